@@ -139,6 +139,7 @@ func (c *Config) setDefaults() error {
 	if c.Roles.Roleless == nil {
 		c.Roles = auth.DefaultPolicy
 	}
+
 	switch {
 	case c.Listener == nil:
 		return errors.New("coordinator: Config.Listener is required")
@@ -160,6 +161,7 @@ func (c *Config) setDefaults() error {
 	case c.AllReduce != "" && !slices.Contains(AllReduceAlgorithms(), c.AllReduce):
 		return fmt.Errorf("got all-reduce algorithm %q, want one of %q", c.AllReduce, AllReduceAlgorithms())
 	}
+
 	if c.JoinAddrs == nil {
 		c.JoinAddrs = []string{c.workerAddr()}
 	}

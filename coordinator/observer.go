@@ -75,9 +75,11 @@ func (p *process) state() ReplicaState {
 		Ready:     int(p.status.ReadyWorkers.Load()),
 		Jobs:      map[fsm.Status]int{},
 	}
+
 	if at := p.status.Ticked.Load(); at != nil && time.Since(*at) > maxStall {
 		s.Stalled = fmt.Errorf("the leader's event loop has been blocked for %v", time.Since(*at).Round(time.Second))
 	}
+
 	s.Leader, _ = n.Leader()
 	switch why := n.Waiting(); {
 	case s.Leader == "" && why != "":
@@ -87,14 +89,20 @@ func (p *process) state() ReplicaState {
 	case !n.Replayed():
 		s.Waiting = errReplaying
 	}
+
 	if !n.Alone() {
 		s.Replicas, _ = n.Membership().Members() // Fails only when raft has stopped.
 	}
+
 	n.View(func(m *fsm.Machine) {
 		generation, members := m.Generation()
-		s.Generation, s.Workers = generation, len(members)
-		s.Step, s.TotalSteps, s.Best = m.Step(), m.TotalSteps(), m.Best()
+		s.Generation = generation
+		s.Workers = len(members)
+		s.Step = m.Step()
+		s.TotalSteps = m.TotalSteps()
+		s.Best = m.Best()
 		s.Job = m.Request().Name
+
 		if recent := m.Recent(); len(recent) > 0 {
 			last := recent[len(recent)-1]
 			s.Last = &last
@@ -103,13 +111,16 @@ func (p *process) state() ReplicaState {
 			last := all[len(all)-1]
 			s.Evaluation = &last
 		}
+
 		s.Jobs[fsm.Waiting] = len(m.Queue())
 		for _, e := range m.Ended() {
 			s.Jobs[e.Status]++
 		}
+
 		if m.Status() == fsm.Running {
 			s.Jobs[m.Status()]++
 		}
 	})
+
 	return s
 }

@@ -40,9 +40,11 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 	if r := cfg.Replication; r != nil && r.Listener != nil {
 		defer r.Listener.Close()
 	}
+
 	if err := cfg.setDefaults(); err != nil {
 		return nil, err
 	}
+
 	p, err := open(ctx, &cfg)
 	if err != nil {
 		return nil, err
@@ -53,6 +55,7 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 	if err == nil {
 		err = p.run(ctx)
 	}
+
 	if cerr := p.node.Close(); cerr != nil && err == nil {
 		err = fmt.Errorf("close the raft log in %s: %w", cfg.StateDir, cerr)
 	}
@@ -113,20 +116,24 @@ func open(ctx context.Context, cfg *Config) (*process, error) {
 				return nil, err
 			}
 		}
+
 		p.standalone = &standaloneJob{job: j, newID: j.ID, recording: make(chan struct{})}
 		p.jobs = p.standalone
 		stateSize = min(j.Spec.StateSize(), cfg.Storage.inline())
 	}
+
 	// Open the log first, because it locks the directory against other processes.
 	var err error
 	p.node, err = replica.Open(cfg.StateDir, cfg.Storage.Storage, cfg.Replication, stateSize, cfg.Logger)
 	if err != nil {
 		return nil, err
 	}
+
 	store, err := cfg.Storage.openBlobs(cfg.blobDir(), cfg.Logger)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("state directory %s: %w", cfg.StateDir, err), p.node.Close())
 	}
+
 	p.blobs = blobsync.New(blobsync.Options{
 		Node:        p.node,
 		Blobs:       store,
@@ -138,10 +145,12 @@ func open(ctx context.Context, cfg *Config) (*process, error) {
 		IdleTimeout: cfg.HeartbeatTimeout,
 		Logger:      cfg.Logger,
 	})
+
 	var reserved string
 	if rel, err := filepath.Rel(cfg.Out, cfg.StateDir); err == nil && filepath.IsLocal(rel) {
 		reserved, _, _ = strings.Cut(filepath.ToSlash(rel), "/")
 	}
+
 	p.server = server.New(server.Options{
 		Node: p.node, Blobs: p.blobs, Status: &p.status, Settled: &p.settled, Logger: cfg.Logger,
 		LoadedJob: p.jobs.Loaded, Dial: cfg.dialReplica, ReservedName: reserved, DataRoots: cfg.DataRoots,
@@ -149,6 +158,7 @@ func open(ctx context.Context, cfg *Config) (*process, error) {
 		Credentials: cfg.Credentials, Roles: cfg.Roles, HeartbeatTimeout: cfg.HeartbeatTimeout,
 		Authority: cfg.Authority, JoinAddrs: cfg.JoinAddrs,
 	})
+
 	if cfg.Observer.Opened != nil {
 		cfg.Observer.Opened(p.state)
 	}
@@ -205,6 +215,7 @@ func (p *process) run(ctx context.Context) error {
 			p.cfg.Tokens(coordpb.NewTokensClient(conn))
 		}
 	}
+
 	serving := start(func() error { return p.server.Serve(p.cfg.Listener, p.cfg.Nodes) })
 	recordCtx, stopRecorder := context.WithCancel(context.WithoutCancel(ctx))
 	recording := start(func() error { return outputs.Record(recordCtx, p.outputs(), p.jobs) })
@@ -234,8 +245,10 @@ func (p *process) supervise(ctx context.Context, serving, recording *task) (err 
 	var reported bool            // The leader knows that this replica has finished.
 	var linger <-chan time.Time  // The deadline for the other replicas to finish.
 	defer func() { p.endTerm(current, ctx.Err() != nil, err) }()
+
 	ticker := time.NewTicker(superviseInterval)
 	defer ticker.Stop()
+
 	for {
 		select {
 		case lead := <-p.node.Leadership():
@@ -251,13 +264,15 @@ func (p *process) supervise(ctx context.Context, serving, recording *task) (err 
 				}
 				current, termOver = nil, nil
 			}
+
 			reported = false
 			if lead {
 				current = p.startTerm(ctx)
 				termOver = current.done
 			}
 		case <-termOver:
-			if termOver = nil; endsProcess(current.err) {
+			termOver = nil
+			if endsProcess(current.err) {
 				return current.err
 			}
 		case <-recorded:
@@ -319,8 +334,10 @@ func (p *process) reportFinished(ctx context.Context) bool {
 	if addr == "" {
 		return false
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
+
 	conn, err := p.cfg.dialReplica(addr)
 	if err == nil {
 		defer conn.Close()
@@ -330,6 +347,7 @@ func (p *process) reportFinished(ctx context.Context) bool {
 		p.cfg.Logger.Debug("failed to report completion to the leader", "leader", addr, "reason", dial.Reason(err))
 		return false
 	}
+
 	return true
 }
 
@@ -341,17 +359,22 @@ func (p *process) result(ctx context.Context, err error) (*Result, error) {
 		}
 		return &Result{Out: p.cfg.Out}, err
 	}
+
 	res := &Result{Out: p.cfg.Out, AlreadyDone: !p.standalone.ran}
-	res.Spec, res.Majority = p.standalone.job.Spec, p.standalone.job.Majority
+	res.Spec = p.standalone.job.Spec
+	res.Majority = p.standalone.job.Majority
 	s := p.node.Status()
+
 	p.node.View(func(m *fsm.Machine) {
 		res.Steps = m.Step()
 		res.Epochs = m.Epochs()
-		res.Evaluations, res.Untuned = m.Evaluations(), m.Untuned()
+		res.Evaluations = m.Evaluations()
+		res.Untuned = m.Untuned()
 		res.Seconds = m.Seconds()
 		if res.Untuned != nil {
 			res.Seconds += res.Untuned.Seconds
 		}
+
 		res.StateDigest = m.StateDigest()
 		res.StoppedEarly = m.StoppedEarly()
 		res.AdapterStep = m.Step()
@@ -359,6 +382,7 @@ func (p *process) result(ctx context.Context, err error) (*Result, error) {
 			res.AdapterStep = b.Step
 		}
 	})
+
 	var failed *FailedError
 	switch {
 	case err == nil:
@@ -370,5 +394,6 @@ func (p *process) result(ctx context.Context, err error) (*Result, error) {
 	case !s.Started:
 		return nil, err
 	}
+
 	return nil, fmt.Errorf("%w%s", err, outputs.CommittedSuffix(res.Steps, s.TotalSteps, p.cfg.StateDir))
 }

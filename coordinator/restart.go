@@ -31,11 +31,13 @@ func (c *Config) PinnedModel() string {
 		cmp.Or(f.Flags["model"], model) != model {
 		return model // The user has selected another revision.
 	}
+
 	log, err := replica.OpenStopped(cmp.Or(c.StateDir, filepath.Join(c.Out, "state")), slog.New(slog.DiscardHandler))
 	if err != nil {
 		return model // Run reports an unreadable log.
 	}
 	defer log.Close()
+
 	if c.Overwrite && log.Machine.Over() {
 		return model
 	}
@@ -69,6 +71,7 @@ func startOver(cfg *Config, j *job.Handle) error {
 	case err != nil:
 		return fmt.Errorf("%w; an unreadable log is not overwritten, so delete it or use another state directory", err)
 	}
+
 	defer log.Close()
 	m := log.Machine
 	if string(m.Request().Request) != outputs.StandaloneRequest {
@@ -77,6 +80,7 @@ func startOver(cfg *Config, j *job.Handle) error {
 	if diff, err := job.DiffSpec(m.Spec(), j.Spec); err != nil || diff == "" && !m.Over() {
 		return err
 	}
+
 	cfg.Logger.Info("discarding the previous job", "step", m.Step(), "state_dir", cfg.StateDir)
 	return log.Discard()
 }
@@ -84,7 +88,8 @@ func startOver(cfg *Config, j *job.Handle) error {
 // resume restarts the standalone job from its committed state, before any worker or client can see
 // that it had ended. It leaves a running or finished job alone unless the settings extend it.
 func (p *process) resume(ctx context.Context) error {
-	n, j := p.node, p.standalone.job
+	n := p.node
+	j := p.standalone.job
 	for !n.IsLeader() {
 		select {
 		case <-time.After(10 * time.Millisecond):
@@ -94,9 +99,11 @@ func (p *process) resume(ctx context.Context) error {
 			return context.Cause(ctx)
 		}
 	}
+
 	if err := cmp.Or(n.Barrier(), outputs.CheckMode(n, false, p.cfg.StateDir)); err != nil {
 		return err
 	}
+
 	var m fsm.Machine
 	n.View(func(current *fsm.Machine) { m = *current })
 	if !m.Started() {
@@ -105,6 +112,7 @@ func (p *process) resume(ctx context.Context) error {
 	if err := job.CheckResume(m.Spec(), j.Spec); err != nil {
 		return &LoadError{err}
 	}
+
 	var entries []*fsmpb.Entry
 	if len(m.Queue()) == 0 { // Otherwise an interrupted attempt has queued the job already.
 		if int64(m.TotalSteps()) == j.Spec.Steps && (m.Finished() || !m.Over()) {
@@ -115,10 +123,12 @@ func (p *process) resume(ctx context.Context) error {
 		}
 		entries = append(entries, entry.JobResumed(m.JobID(), m.Request().Request))
 	}
+
 	start, err := entry.JobStarted(fsm.ResumedID(m.JobID()), j, p.cfg.Storage.inline())
 	if err != nil {
 		return err
 	}
+
 	for _, e := range append(entries, start) {
 		if err := n.Propose(e).Wait(); err != nil {
 			return err

@@ -47,6 +47,7 @@ func (s *standaloneJob) submit(ctx context.Context, n *replica.Node, inline int)
 		} else if err := n.Propose(entry.JobQueued(id, id, []byte(outputs.StandaloneRequest))).Wait(); err != nil {
 			return err
 		}
+
 		start, err := entry.JobStarted(id, s.job, inline)
 		if err != nil {
 			return err
@@ -82,11 +83,13 @@ func loadStandalone(ctx context.Context, cfg *Config) (*job.Handle, error) {
 		j, err = job.Load(cfg.Settings, cfg.Logger)
 		return err
 	})
+
 	select {
 	case <-loading.done:
 	case <-ctx.Done():
 		return nil, &StoppedError{StateDir: cfg.StateDir, Cause: context.Cause(ctx)}
 	}
+
 	if loading.err != nil {
 		return nil, &LoadError{loading.err}
 	}

@@ -36,27 +36,33 @@ func (p *process) runTerm(ctx context.Context) error {
 	if !n.Alone() {
 		p.cfg.Logger.Info("this replica leads", "replica", n.ID(), "workers_at", p.cfg.workerAddr())
 	}
+
 	if err := n.Propose(entry.CoordinatorJoined(n.ID(), p.cfg.workerAddr())).Wait(); err != nil {
 		return err
 	}
+
 	cfg := p.cfg
 	if err := outputs.CheckMode(n, cfg.Queue, cfg.StateDir); err != nil {
 		return err
 	}
+
 	var running *job.Handle
 	if p.standalone != nil {
 		if n.Status().Over {
 			var queued bool
-			if n.View(func(m *fsm.Machine) { queued = len(m.Queue()) > 0 }); queued {
+			n.View(func(m *fsm.Machine) { queued = len(m.Queue()) > 0 })
+			if queued {
 				return ErrResumeInterrupted
 			}
 			return nil
 		}
+
 		if err := p.standalone.submit(ctx, n, cfg.Storage.inline()); err != nil {
 			return err
 		}
 		running = p.standalone.job
 	}
+
 	p.blobs.BeginTerm()
 	opts := &leader.Options{
 		Node: n, Blobs: p.blobs, Jobs: p.jobs, Status: &p.status, Logger: cfg.Logger,
@@ -67,11 +73,13 @@ func (p *process) runTerm(ctx context.Context) error {
 		HeartbeatTimeout: cfg.HeartbeatTimeout, StepTimeout: cfg.StepTimeout,
 		OnGeneration: cfg.Observer.GenerationStarted, OnCommit: cfg.Observer.Committed, Mark: cfg.Mark,
 	}
+
 	l := leader.New(opts, running)
 	p.server.SetLeader(l, opts.HeartbeatInterval())
 	err := l.Run(ctx)
 	p.server.SetLeader(nil, 0)
 	l.Close(err)
+
 	return err
 }
 
@@ -80,21 +88,25 @@ func (p *process) endTerm(t *term, stopped bool, err error) {
 	if t == nil {
 		return
 	}
+
 	broken := errors.Is(err, errBroken)
 	if broken {
 		// The event loop may be blocked on a proposal that raft will never resolve. Shutdown
 		// unblocks it.
 		p.node.Shutdown()
 	}
+
 	t.stop(err)
 	var timeout <-chan time.Time
 	if broken {
 		timeout = time.After(brokenGrace)
 	}
+
 	select {
 	case <-t.done:
 	case <-timeout:
 	}
+
 	if !broken && (stopped || err != nil) {
 		p.node.HandOver(p.cfg.Logger)
 	}

@@ -152,6 +152,7 @@ func (b *builder) checkLabel(o rows.Object, field string, has bool, want string)
 	if b.labeled == nil {
 		b.labeled = &has
 	}
+
 	switch {
 	case has == *b.labeled || !o.OK():
 	case has:

@@ -95,11 +95,13 @@ func (l *Label) UnmarshalTOML(value any) error {
 	default:
 		return fmt.Errorf("label %v: want a string, or a table with data, target and name", value)
 	}
+
 	for name, v := range fields {
 		text, ok := v.(string)
 		if !ok {
 			return fmt.Errorf("label %v: %s is %v, want a string in quotes", value, name, v)
 		}
+
 		switch name {
 		case "data":
 			l.Data = text
@@ -111,6 +113,7 @@ func (l *Label) UnmarshalTOML(value any) error {
 			return fmt.Errorf("label %v: unknown key %q, want data, target or name", value, name)
 		}
 	}
+
 	return nil
 }
 
@@ -136,6 +139,7 @@ func ParseTaskConfig(data []byte) (TaskConfig, error) {
 	if len(data) > maxTaskConfig {
 		return d, fmt.Errorf("task config has %d bytes, want at most %d", len(data), maxTaskConfig)
 	}
+
 	meta, err := toml.Decode(string(data), &d)
 	if err != nil {
 		if at, ok := errors.AsType[toml.ParseError](err); ok {
@@ -143,6 +147,7 @@ func ParseTaskConfig(data []byte) (TaskConfig, error) {
 		}
 		return d, errors.New(rows.OneLine(err.Error()))
 	}
+
 	if unknown := meta.Undecoded(); len(unknown) > 0 {
 		return d, fmt.Errorf("unknown key %q, want name, title, source, answer, messages, labels, metrics, id, "+
 			"files or templates", unknown[0].String())
@@ -158,6 +163,7 @@ func (d TaskConfig) complete() (TaskConfig, error) {
 	if strings.ContainsAny(d.Title, "/\\\n") {
 		return d, fmt.Errorf("title is %s, want one line without / and \\", rows.Clip(d.Title))
 	}
+
 	d, err := d.withMessages()
 	if err != nil {
 		return d, err
@@ -165,6 +171,7 @@ func (d TaskConfig) complete() (TaskConfig, error) {
 	if d.Answer == "" {
 		return d, errors.New("answer is missing, want the name of the field that holds the answer")
 	}
+
 	d.Labels = slices.Clone(d.Labels)
 	for i := range d.Labels {
 		l := &d.Labels[i]
@@ -175,9 +182,11 @@ func (d TaskConfig) complete() (TaskConfig, error) {
 			l.Name = l.Target
 		}
 	}
+
 	if len(d.Labels) == 1 {
 		return d, errors.New("one label, want at least two, or none for free text")
 	}
+
 	if len(d.Metrics) == 0 && d.Rules == "" {
 		d.Metrics = []string{"em", "f1"}
 		if d.Messages != "" { // A reply rarely matches its reference exactly.
@@ -190,17 +199,20 @@ func (d TaskConfig) complete() (TaskConfig, error) {
 			d.Metrics = []string{"f1_micro", "f1_macro", "accuracy"}
 		}
 	}
+
 	if d.LabelVectors && len(d.Labels) == 0 || d.LabelSeparator != "" && !d.MultiLabel && !d.LabelVectors {
 		return d, errors.New("label_vectors needs labels, and label_separator needs multi_label")
 	}
 	if err := d.Dialect.Validate(); err != nil {
 		return d, err
 	}
+
 	for name := range d.Files {
 		if _, err := resolveSplit(name); err != nil {
 			return d, fmt.Errorf("files: %w", err)
 		}
 	}
+
 	_, err = compile(d)
 	return d, err
 }
@@ -233,19 +245,24 @@ func compile(d TaskConfig) (*spec, error) {
 		}
 		s.rules = r
 	}
+
 	if err := d.checkLimits(); err != nil {
 		return nil, err
 	}
+
 	s.labelIndex = indexLabels(d.Labels)
 	targets := make([]string, len(d.Labels))
 	for i, l := range d.Labels {
-		if targets[i] = l.Target; s.labelIndex.byData[l.Data] != i {
+		targets[i] = l.Target
+		if s.labelIndex.byData[l.Data] != i {
 			return nil, fmt.Errorf("duplicate label %s", rows.Clip(l.Data))
 		}
 	}
+
 	if err := s.addTemplate(DPT, TemplateConfig{d.Source, targets}); err != nil {
 		return nil, err
 	}
+
 	for name, w := range d.Templates {
 		if name == DPT || name == "" || strings.Trim(string(name), nameCharacters) != "" {
 			return nil, fmt.Errorf("template %s, want a name of letters, digits, - and _ other than %q",
@@ -255,6 +272,7 @@ func compile(d TaskConfig) (*spec, error) {
 			return nil, err
 		}
 	}
+
 	for _, name := range d.Metrics {
 		m, err := lookupMetric(name, s)
 		if err != nil {
@@ -262,6 +280,7 @@ func compile(d TaskConfig) (*spec, error) {
 		}
 		s.metrics = append(s.metrics, m)
 	}
+
 	if len(s.metrics) == 0 {
 		return nil, fmt.Errorf("no metrics, want at least one of %s", strings.Join(MetricNames(), ", "))
 	}
@@ -278,10 +297,12 @@ func (s *spec) addTemplate(name Template, w TemplateConfig) error {
 		s.templates[name] = &compiledTemplate{source, s.templates[DPT].targets, s.templates[DPT].classes}
 		return nil
 	}
+
 	classes, err := indexTargets(w.Targets, len(s.Labels))
 	if err := errors.Join(err, checkMultiLabel(s.TaskConfig, w.Targets)); err != nil {
 		return fmt.Errorf("template %s: %w", name, err)
 	}
+
 	s.templates[name] = &compiledTemplate{source, w.Targets, classes}
 	return nil
 }
@@ -291,7 +312,9 @@ func indexTargets(targets []string, labels int) (map[string]int, error) {
 	if len(targets) != labels {
 		return nil, fmt.Errorf("%d targets, want %d, one for each label", len(targets), labels)
 	}
-	classes, size := make(map[string]int, labels), 0
+
+	classes := make(map[string]int, labels)
+	size := 0
 	for i, t := range targets {
 		if strings.TrimFunc(t, textmetric.IsSpace) != t || t == "" {
 			return nil, fmt.Errorf("target %s is empty or has leading or trailing white space", rows.Clip(t))
@@ -299,11 +322,15 @@ func indexTargets(targets []string, labels int) (map[string]int, error) {
 		if _, ok := classes[t]; ok {
 			return nil, fmt.Errorf("target %s is used by two labels", rows.Clip(t))
 		}
-		if classes[t], size = i, size+len(t); len(t) > maxLabel || size > maxTargets {
+
+		classes[t] = i
+		size += len(t)
+		if len(t) > maxLabel || size > maxTargets {
 			return nil, fmt.Errorf("the targets are too long, want at most %d bytes each and %d in total",
 				maxLabel, maxTargets)
 		}
 	}
+
 	return classes, nil
 }
 
@@ -328,6 +355,7 @@ func DescribeTasks(tasks []Task, tmpl Template) map[string]string {
 		}
 		list.Write(t.spec.encode())
 	}
+
 	return map[string]string{
 		TaskKey:     strings.Join(names, ","),
 		TasksKey:    "[" + list.String() + "]",
@@ -338,23 +366,28 @@ func DescribeTasks(tasks []Task, tmpl Template) map[string]string {
 // DescribedTasks is the inverse of DescribeTasks. It returns no tasks if the metadata names none,
 // as in adapters written by other tools.
 func DescribedTasks(metadata map[string]string) (tasks []Task, tmpl Template, err error) {
-	if tmpl = Template(metadata[TemplateKey]); tmpl == "" {
+	tmpl = Template(metadata[TemplateKey])
+	if tmpl == "" {
 		tmpl = DPT
 	}
+
 	if list := metadata[TasksKey]; list != "" {
 		var configs []json.RawMessage // A decoded config is a hundred times larger than "{}".
 		if err := json.Unmarshal([]byte(list), &configs); err != nil {
 			return nil, "", fmt.Errorf("parse the adapter's task configs: %w", err)
 		}
+
 		for _, config := range configs {
 			var d TaskConfig
 			if err := json.Unmarshal(config, &d); err != nil {
 				return nil, "", fmt.Errorf("parse the adapter's task configs: %w", err)
 			}
+
 			// A built-in task may have gained templates since the adapter was written.
 			if s := registry[d.Name]; s != nil && reflect.DeepEqual(d.Templates[tmpl], s.Templates[tmpl]) {
 				d.Templates = s.Templates
 			}
+
 			t, err := NewTask(d)
 			if err != nil {
 				return nil, "", fmt.Errorf("the adapter's config for task %s: %w", rows.Clip(d.Name), err)
@@ -370,9 +403,11 @@ func DescribedTasks(metadata map[string]string) (tasks []Task, tmpl Template, er
 			tasks = append(tasks, t)
 		}
 	}
+
 	if len(tasks) > maxTasks {
 		return nil, "", fmt.Errorf("the adapter has %d tasks, want at most %d", len(tasks), maxTasks)
 	}
+
 	for _, t := range tasks {
 		if _, err := t.template(tmpl); err != nil {
 			return nil, "", err

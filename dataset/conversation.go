@@ -22,7 +22,8 @@ func (d TaskConfig) withMessages() (TaskConfig, error) {
 			len(d.Labels)+len(d.Templates) > 0 || d.Rules != "" {
 			return d, errors.New("messages cannot be combined with source, answer, labels, rules or templates")
 		}
-		d.Source, d.Answer = source, d.Messages
+		d.Source = source
+		d.Answer = d.Messages
 	}
 	return d, nil
 }
@@ -51,17 +52,25 @@ func parseConversation(b *builder, o rows.Object) {
 		b.eval = append(b.eval, Conversation([]tokenizer.Message{{Role: tokenizer.User, Content: text}}))
 		return
 	}
+
 	history, reply := readConversation(o, field)
 	if reply == "" && !b.inference && b.split != splitTest {
 		o.Fail("field %q does not end with a message of the assistant; add the reply, or remove the last message",
 			field)
 	}
-	if b.checkLabel(o, field, reply != "", "a reply"); !o.OK() {
+
+	b.checkLabel(o, field, reply != "", "a reply")
+	if !o.OK() {
 		return
 	}
+
 	e := Conversation(history)
-	if e.ID, e.Location = b.id(b.rowID(o)), b.location(); reply != "" {
-		e.Target, e.Answers = reply, []string{reply}
+	e.ID = b.id(b.rowID(o))
+	e.Location = b.location()
+
+	if reply != "" {
+		e.Answers = []string{reply}
+		e.Target = reply
 		b.train = append(b.train, e)
 	}
 	b.eval = append(b.eval, e)
@@ -78,11 +87,13 @@ func readConversation(o rows.Object, field string) (history []tokenizer.Message,
 	if text, _ := rows.PlainText(raw); strings.HasPrefix(text, "[") && json.Valid([]byte(text)) {
 		raw = []byte(text)
 	}
+
 	o.Fields = map[string]json.RawMessage{field: raw}
 	for _, item := range o.Objects(field) {
 		if !item.Has("role") && item.Has("from") {
 			o.Fail("field %q is in the ShareGPT format; rename from and value to role and content", field)
 		}
+
 		role, ok := tokenizer.ParseRole(item.Text("role"))
 		m := tokenizer.Message{Role: role, Content: readContent(item)}
 		if !ok {
@@ -91,6 +102,7 @@ func readConversation(o rows.Object, field string) (history []tokenizer.Message,
 		if m.Role == tokenizer.Assistant && m.Content == "" {
 			o.Fail("field %q is empty; write the reply, or remove the row", item.Path("content"))
 		}
+
 		for _, key := range slices.Sorted(maps.Keys(item.Fields)) {
 			if key != "role" && key != "content" && item.Has(key) {
 				o.Fail("field %q is not supported; keep only role and content", item.Path(key))
@@ -98,12 +110,15 @@ func readConversation(o rows.Object, field string) (history []tokenizer.Message,
 		}
 		history = append(history, m)
 	}
+
 	if n := len(history); n > 0 && history[n-1].Role == tokenizer.Assistant {
-		history, reply = history[:n-1], history[n-1].Content
+		reply = history[n-1].Content
+		history = history[:n-1]
 	}
 	if n := len(history); n == 0 || history[n-1].Role != tokenizer.User {
 		o.Fail("field %q must end with a message of the user and the assistant's reply", field)
 	}
+
 	return history, reply
 }
 

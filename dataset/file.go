@@ -52,9 +52,11 @@ func splitPattern(file string) (split, pattern string) {
 		if canonicalSplit(word) == "" {
 			return strings.ToLower(word)
 		}
-		split, n = canonicalSplit(word), n+1
+		split = canonicalSplit(word)
+		n++
 		return "*"
 	})
+
 	if n != 1 {
 		return "", ""
 	}
@@ -81,7 +83,8 @@ func holdsSplit(fsys fs.FS, file, split string, d Dialect) bool {
 // file is empty.
 func (t Task) withFile(split, file string, edit func(*spec)) Task {
 	s := *t.spec
-	if s.Files = nil; file != "" {
+	s.Files = nil
+	if file != "" {
 		s.Files = map[string]string{split: "./" + file}
 	}
 	edit(&s)
@@ -91,17 +94,23 @@ func (t Task) withFile(split, file string, edit func(*spec)) Task {
 // WithColumns returns a task that reads each field in from from the column at the same index of to.
 // Unless answer is empty, it reads the answers from that column.
 func (t Task) WithColumns(from, to []string, answer string) (Task, error) {
-	d, pairs := t.Config(), []string{"{{", "{{", "}}", "}}"}
+	d := t.Config()
+	pairs := []string{"{{", "{{", "}}", "}}"}
 	for i, name := range from {
 		pairs = append(pairs, "{"+name+"}", "{"+to[i]+"}")
 	}
+
 	rename := strings.NewReplacer(pairs...).Replace
-	d.Source, d.Answer, d.Templates = rename(d.Source), cmp.Or(answer, d.Answer), maps.Clone(d.Templates)
+	d.Source = rename(d.Source)
+	d.Answer = cmp.Or(answer, d.Answer)
+	d.Templates = maps.Clone(d.Templates)
 	for name, w := range d.Templates {
 		d.Templates[name] = TemplateConfig{rename(w.Source), w.Targets}
 	}
+
 	if d.Messages != "" && len(to) > 0 {
-		d.Messages, d.Answer = to[0], answer
+		d.Messages = to[0]
+		d.Answer = answer
 	}
 	return NewTask(d)
 }
@@ -114,7 +123,11 @@ func (t Task) InDirectory() Task { return t.withFile("", "", func(*spec) {}) }
 // reports the former.
 func (t Task) WholeFile(fsys fs.FS, file, split string) (_ Task, whole bool) {
 	whole = !holdsSplit(fsys, file, split, t.spec.Dialect)
-	return t.withFile(split, file, func(s *spec) { s.Holdout, s.SplitColumn, s.allTables = false, "", whole }), whole
+	return t.withFile(split, file, func(s *spec) {
+		s.Holdout = false
+		s.SplitColumn = ""
+		s.allTables = whole
+	}), whole
 }
 
 // InFile returns a task that reads a split of the data set to which a file in the root of fsys
@@ -125,6 +138,7 @@ func (t Task) InFile(fsys fs.FS, file, split string) (Task, error) {
 	if err != nil {
 		return t, err
 	}
+
 	named, pattern := splitPattern(file)
 	plain := func(s *spec) { s.Holdout = false }
 	switch d := t.spec; {
@@ -136,10 +150,12 @@ func (t Task) InFile(fsys fs.FS, file, split string) (Task, error) {
 	case split == splitTrain && named == "":
 		return t.withFile(split, file, plain), nil
 	}
+
 	entries, err := fs.ReadDir(fsys, ".")
 	if err != nil {
 		return t, renamePath(err, displayPath(fsys, "."))
 	}
+
 	if named != "" && !(t.spec.Holdout && split != splitTest) && !shardName.MatchString(pattern) {
 		var found []string
 		for _, e := range entries {
@@ -148,10 +164,12 @@ func (t Task) InFile(fsys fs.FS, file, split string) (Task, error) {
 			}
 		}
 		sameFormat := func(name string) bool { return path.Ext(name) == path.Ext(file) }
-		if i := slices.IndexFunc(found, sameFormat); found != nil {
+		i := slices.IndexFunc(found, sameFormat)
+		if found != nil {
 			return t.withFile(split, found[max(i, 0)], plain), nil
 		}
 	}
+
 	if named == "" || named == splitTrain {
 		beside := t.withFile(split, "", plain)
 		if names, err := filesOf(fsys, ".", beside, split); err == nil && len(names) == 1 {
@@ -160,6 +178,7 @@ func (t Task) InFile(fsys fs.FS, file, split string) (Task, error) {
 			return beside, err
 		}
 	}
+
 	return t, fmt.Errorf("%s has no split %s, and no file beside it is named as one: %w",
 		displayPath(fsys, file), split, fs.ErrNotExist)
 }
@@ -173,22 +192,30 @@ func (d TaskConfig) ReadRows(file string, fields []string, visit func(Row) error
 		return err
 	}
 	defer f.Close()
+
 	opt := d.readOptions(fields)
-	opt.Keys, opt.AllTables, opt.EmptyRows = splitNames[splitTest], true, true
+	opt.Keys = splitNames[splitTest]
+	opt.AllTables = true
+	opt.EmptyRows = true
+
 	reader, err := rows.Open(f, f, file, opt)
 	if err != nil {
 		return fmt.Errorf("%s: %w", file, err)
 	}
+
 	for {
 		o, err := reader.Next()
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
+
 		if err == nil {
-			if err = o.Err(); err == nil {
+			err = o.Err()
+			if err == nil {
 				err = visit(Row{fields: o.Fields, loose: o.Loose})
 			}
 		}
+
 		if err != nil {
 			return fmt.Errorf("%s%s: %w", file, reader.At(), err)
 		}
@@ -202,12 +229,15 @@ func Columns(file string, dialect Dialect) ([]string, error) {
 		return nil, err
 	}
 	defer f.Close()
+
 	opt := TaskConfig{Dialect: dialect}.readOptions(nil)
-	opt.AllColumns, opt.AllTables = true, true
+	opt.AllColumns = true
+	opt.AllTables = true
 	reader, err := rows.Open(f, f, file, opt)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
+
 	o, err := reader.Next()
 	if errors.Is(err, io.EOF) {
 		return nil, fmt.Errorf("%s has no examples, want at least one row", file)
@@ -215,6 +245,7 @@ func Columns(file string, dialect Dialect) ([]string, error) {
 	if err == nil {
 		err = o.Err()
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("%s%s: %w", file, reader.At(), err)
 	}

@@ -39,6 +39,7 @@ func HasSplit(fsys fs.FS, task Task, split string) (bool, error) {
 	if task.spec == nil {
 		return false, errNoTask
 	}
+
 	files, err := findSplit(fsys, task, split)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
@@ -46,6 +47,7 @@ func HasSplit(fsys fs.FS, task Task, split string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	files.close()
 	return true, nil
 }
@@ -55,23 +57,28 @@ func findSplit(fsys fs.FS, task Task, split string) (splitFiles, error) {
 	if task.spec.Holdout && split == splitVal {
 		split = splitTrain
 	}
+
 	in, dir, done, err := findTask(fsys, task)
 	if err != nil {
 		return splitFiles{}, err
 	}
+
 	names, err := filesOf(in, dir, task, split)
 	if split != splitTrain && errors.Is(err, fs.ErrNotExist) {
 		train, _ := filesOf(in, dir, task, splitTrain) // Reading that split reports the error.
 		if len(train) == 1 && holdsSplit(in, train[0], split, task.spec.Dialect) {
-			names, err = train, nil
+			names = train
+			err = nil
 		}
 	}
+
 	if err != nil {
 		done()
 		shown := displayPath(in, dir)
 		err = fmt.Errorf("cannot open the %s split of %s: %w", split, task.Name(), err)
 		return splitFiles{}, redact.Contents(shown, err)
 	}
+
 	return splitFiles{in, names, done}, nil
 }
 
@@ -87,6 +94,7 @@ func filesOf(fsys fs.FS, dir string, task Task, split string) ([]string, error) 
 		}
 		return []string{path.Join(dir, file)}, nil
 	}
+
 	entries, err := fs.ReadDir(fsys, dir)
 	if err != nil {
 		return nil, renamePath(err, displayPath(fsys, dir))
@@ -114,6 +122,7 @@ func filesOf(fsys fs.FS, dir string, task Task, split string) ([]string, error) 
 				unknown = path.Join(dir, e.Name())
 			}
 		}
+
 		for key, names := range shards {
 			if n, err := strconv.Atoi(key[4:9]); err != nil || n != len(names) {
 				return nil, fmt.Errorf("%s: found %d of %d parts, want all", displayPath(fsys, names[0]), len(names), n)
@@ -122,6 +131,7 @@ func filesOf(fsys fs.FS, dir string, task Task, split string) ([]string, error) 
 			found = append(found, names)
 		}
 	}
+
 	switch {
 	case len(found) == 1:
 		return found[0], nil
@@ -133,6 +143,7 @@ func filesOf(fsys fs.FS, dir string, task Task, split string) ([]string, error) 
 	case unknown != "":
 		return nil, fmt.Errorf("%s: unknown format, want %s", displayPath(fsys, unknown), rows.WantFormats)
 	}
+
 	return nil, &fs.PathError{Op: "open", Path: displayPath(fsys, path.Join(dir, split+".jsonl")), Err: fs.ErrNotExist}
 }
 
@@ -148,32 +159,39 @@ func findTask(fsys fs.FS, task Task) (in fs.FS, dir string, done func(), err err
 			return fsys, ".", func() {}, nil
 		}
 	}
+
 	hasSplits := func(dir string) bool {
 		files, err := fs.ReadDir(fsys, dir)
 		return err == nil && slices.ContainsFunc(files, isSplitFile)
 	}
+
 	// A directory without data, such as a run that is named after its task, does not hide the root.
 	dir, err = taskDir(fsys, task)
 	if err != nil || dir != "" && (task.spec.Files != nil || hasSplits(dir) || !hasSplits(".")) {
 		return fsys, dir, func() {}, err
 	}
+
 	entries, err := fs.ReadDir(fsys, ".")
 	if err != nil {
 		return nil, "", nil, err
 	}
+
 	if i := slices.IndexFunc(entries, task.isArchive); i >= 0 {
 		archive, done, err := openZip(fsys, entries[i].Name())
 		if err != nil {
 			return nil, "", nil, err
 		}
-		if dir, err = taskDir(archive, task); dir == "" && err == nil {
+		dir, err = taskDir(archive, task)
+		if dir == "" && err == nil {
 			dir = "."
 		}
 		return archive, dir, done, err
 	}
+
 	if slices.ContainsFunc(entries, isSplitFile) {
 		return fsys, ".", func() {}, nil
 	}
+
 	const inner = "data" // Many Hugging Face data sets use this directory.
 	if hasSplits(inner) {
 		return fsys, inner, func() {}, nil
@@ -181,6 +199,7 @@ func findTask(fsys fs.FS, task Task) (in fs.FS, dir string, done func(), err err
 	if !task.spec.superGLUE {
 		return fsys, ".", func() {}, nil
 	}
+
 	return nil, "", nil, fmt.Errorf("no data for task %s: found no directory %s, want it to hold %s.jsonl, %s.jsonl, "+
 		"%s.jsonl", task.Name(), displayPath(fsys, task.Dir()), splitTrain, splitVal, splitTest)
 }
@@ -207,10 +226,12 @@ func taskDir(fsys fs.FS, task Task) (string, error) {
 	if info, err := fs.Stat(fsys, task.Dir()); err == nil && info.IsDir() {
 		return task.Dir(), nil
 	}
+
 	entries, err := fs.ReadDir(fsys, ".")
 	if err != nil {
 		return "", fmt.Errorf("cannot list the data directory: %w", renamePath(err, displayPath(fsys, ".")))
 	}
+
 	for _, e := range entries {
 		if !task.named(e.Name()) {
 			continue
@@ -220,6 +241,7 @@ func taskDir(fsys fs.FS, task Task) (string, error) {
 			return e.Name(), nil
 		}
 	}
+
 	return "", nil
 }
 

@@ -41,13 +41,17 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 	if opt.File != "" {
 		d.Files = map[string]string{splitTrain: "./" + opt.File}
 	}
+
 	if err := d.inferSplitColumn(fsys, log); err != nil {
 		return d, err
 	}
+
 	column := labelColumn{counts: map[string]int{}, log: log.With("column", d.Answer)}
 	targets, words := 0, 0
-	strata, held := newHoldout(d, opt.Classify), false
+	strata := newHoldout(d, opt.Classify)
+	held := false
 	required := append([]string{d.Answer}, strata.fields...)
+
 	_, err = d.scan(fsys, nil, func(o rows.Object) {
 		for _, name := range required {
 			if _, ok := o.Find(name); !ok {
@@ -56,7 +60,9 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 				return
 			}
 		}
-		if held = strata.next(o) || held; opt.Classify {
+
+		held = strata.next(o) || held
+		if opt.Classify {
 			value, _ := labelText(o, d.Answer, nil)
 			if len(column.counts) == 0 {
 				column.first = value
@@ -64,13 +70,16 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 			column.counts[value]++
 		} else {
 			target := fieldText(rows.NewObject(o.Fields, o.Loose), d.Answer) // Parsing reports errors.
-			targets, words = targets+1, words+len(strings.Fields(target))
+			targets++
+			words += len(strings.Fields(target))
 		}
 	})
 	if err != nil {
 		return d, err
 	}
-	if d.StrictLabels = opt.Classify; opt.Classify {
+
+	d.StrictLabels = opt.Classify
+	if opt.Classify {
 		if err := column.infer(&d); err != nil {
 			return d, fmt.Errorf("column %q %w", d.Answer, err)
 		}
@@ -78,11 +87,14 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 	if words > longTarget*targets && d.Metrics == nil {
 		d.Metrics = []string{"rougeL", "rouge1", "rouge2"}
 	}
+
 	if !opt.HasVal {
-		if opt.HasVal, err = d.findVal(fsys, opt.File, log); err != nil {
+		opt.HasVal, err = d.findVal(fsys, opt.File, log)
+		if err != nil {
 			return d, err
 		}
 	}
+
 	d.Holdout = held && !opt.HasVal
 	return d.complete()
 }
@@ -94,13 +106,17 @@ func (d TaskConfig) scan(fsys fs.FS, extra []string, visit func(rows.Object)) ([
 	if err != nil {
 		return nil, err
 	}
+
 	files, err := findSplit(fsys, task, splitTrain)
 	if err != nil {
 		return nil, err
 	}
 	defer files.close()
+
 	r := newSplitReader(task, splitTrain, DPT, nil)
-	r.extra, r.keep = extra, func(o rows.Object) bool { visit(o); return false }
+	r.extra = extra
+	r.keep = func(o rows.Object) bool { visit(o); return false }
+
 	for _, name := range files.names {
 		if err := r.readFile(files.fsys, name, rows.MaxRow); err != nil {
 			return nil, err
@@ -117,6 +133,7 @@ func (d *TaskConfig) inferSplitColumn(fsys fs.FS, log *slog.Logger) error {
 			found[[2]string{column, splitIn(o, column)}] = true
 		}
 	})
+
 	for _, column := range splitColumns {
 		has := func(split string) bool { return found[[2]string{column, split}] }
 		if err == nil && column != d.Answer && has("") && (has(splitTrain) || has(splitVal) || has(splitTest)) {
@@ -126,13 +143,16 @@ func (d *TaskConfig) inferSplitColumn(fsys fs.FS, log *slog.Logger) error {
 		if err != nil || column == d.Answer || has("") || !has(splitTrain) || !has(splitVal) && !has(splitTest) {
 			continue
 		}
-		d.SplitColumn, d.Files = column, map[string]string{}
+
+		d.SplitColumn = column
+		d.Files = map[string]string{}
 		for split := range splitNames {
 			if has(split) && len(files) == 1 {
 				d.Files[split] = "./" + files[0]
 			}
 		}
 	}
+
 	return err
 }
 
@@ -146,15 +166,19 @@ func (d *TaskConfig) findVal(fsys fs.FS, file string, log *slog.Logger) (bool, e
 	if file == "" {
 		return HasSplit(fsys, task, splitVal)
 	}
-	if task, err = task.InFile(fsys, file, splitVal); errors.Is(err, fs.ErrNotExist) {
+
+	task, err = task.InFile(fsys, file, splitVal)
+	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	} else if err != nil {
 		return false, err
 	}
+
 	name := task.spec.Files[splitVal]
 	if name == "./"+file && !holdsSplit(fsys, file, splitVal, d.Dialect) {
 		return false, nil
 	}
+
 	if name != "./"+file && SplitOfFile(file) != splitTrain {
 		// Unless the file is named as a training split, the files beside it may be unrelated.
 		if _, err := Load(fsys, task, splitVal, ""); err != nil {
@@ -162,6 +186,7 @@ func (d *TaskConfig) findVal(fsys fs.FS, file string, log *slog.Logger) (bool, e
 			return false, nil
 		}
 	}
+
 	if name != "" {
 		log.Info("found a validation split", "file", displayPath(fsys, name))
 		d.Files[splitVal] = name
@@ -196,6 +221,7 @@ func (h *holdout) next(o rows.Object) bool {
 	for _, field := range h.fields {
 		input = append(input, fieldText(rows.NewObject(o.Fields, o.Loose), field)) // Parsing reports errors.
 	}
+
 	if h.messages != "" {
 		history, _ := readConversation(rows.NewObject(o.Fields, o.Loose), h.messages)
 		input = []string{Conversation(history).Source}
@@ -212,6 +238,7 @@ func (h *holdout) next(o rows.Object) bool {
 		held = n > 0 && prng.New("dpt/dataset/holdout/v1/"+stratum, uint64(n/block)).Perm(block)[0] == n%block
 		h.held[key] = held
 	}
+
 	return held
 }
 
@@ -227,10 +254,12 @@ func (s *Split) Overlap(t *Training) (n int) {
 	if t == nil {
 		return 0
 	}
+
 	inputs := map[[16]byte]int{}
 	for _, e := range s.Eval {
 		inputs[InputKey(e.Source)]++
 	}
+
 	for i := range t.Len() {
 		key := InputKey(t.At(i).Source)
 		n += inputs[key]
@@ -243,27 +272,32 @@ func (s *Split) Overlap(t *Training) (n int) {
 // their indices in s.Eval. Groups stay whole, which may add a few examples. If n is not positive,
 // it returns all examples.
 func (s *Split) Sample(n int) (sample *Split, indices []int) {
-	chosen, groups := make([]bool, len(s.Eval)), map[string][]int{}
+	chosen := make([]bool, len(s.Eval))
+	groups := map[string][]int{}
 	for i, e := range s.Eval {
 		if e.Group != "" {
 			groups[e.Group] = append(groups[e.Group], i)
 		}
 	}
+
 	for _, i := range prng.New("dpt/dataset/sample/v1", 0).Perm(len(s.Eval)) {
 		if n > 0 && len(indices) >= n {
 			break
 		}
 		for _, member := range append([]int{i}, groups[s.Eval[i].Group]...) {
 			if !chosen[member] {
-				chosen[member], indices = true, append(indices, member)
+				chosen[member] = true
+				indices = append(indices, member)
 			}
 		}
 	}
+
 	slices.Sort(indices)
 	sample = new(*s)
 	sample.Eval = nil
 	for _, i := range indices {
 		sample.Eval = append(sample.Eval, s.Eval[i])
 	}
+
 	return sample, indices
 }

@@ -37,9 +37,13 @@ func (c *labelColumn) infer(d *TaskConfig) error {
 	if c.hasDecimalCommas() {
 		return errors.New("has continuous scores with decimal commas; regression is not supported, so bin them")
 	}
+
 	c.inferEncoding(d)
-	classes, spellings, sets := map[string]int{}, map[string]string{}, map[string]bool{}
+	classes := map[string]int{}
+	spellings := map[string]string{}
+	sets := map[string]bool{}
 	padded := ""
+
 	for _, value := range slices.Sorted(maps.Keys(c.counts)) {
 		labels, ok, err := d.labelsIn(value)
 		if err != nil {
@@ -48,20 +52,24 @@ func (c *labelColumn) infer(d *TaskConfig) error {
 		if !ok || !d.MultiLabel && slices.Contains(missing, normalLabel(labels[0])) {
 			continue
 		}
+
 		for i, label := range labels {
 			if trimmed := strings.TrimFunc(label, textmetric.IsSpace); trimmed != label {
 				padded = label
 			}
 			key := labelKey(label)
 			spellings[key] = cmp.Or(spellings[key], normalLabel(label))
-			if labels[i] = spellings[key]; slices.Contains(labels[:i], labels[i]) {
+			labels[i] = spellings[key]
+			if slices.Contains(labels[:i], labels[i]) {
 				return fmt.Errorf("has %s, which repeats a label; token-level tags, counts and "+
 					"probabilities are not supported", rows.Clip(value))
 			}
 			classes[labels[i]] += c.counts[value]
 		}
+
 		sets[fmt.Sprint(slices.Sorted(slices.Values(labels)))] = true
 	}
+
 	if !d.MultiLabel && !d.LabelVectors {
 		c.removeMissing(classes)
 	}
@@ -71,6 +79,7 @@ func (c *labelColumn) infer(d *TaskConfig) error {
 	if len(sets) < 2 {
 		return errors.New("has the same labels in every row, want rows that differ")
 	}
+
 	if !d.LabelVectors {
 		for _, label := range slices.Sorted(maps.Keys(classes)) {
 			l := Label{Data: label}
@@ -80,9 +89,11 @@ func (c *labelColumn) infer(d *TaskConfig) error {
 			d.Labels = append(d.Labels, l)
 		}
 	}
+
 	if padded != "" {
 		c.warn("removing white space around labels", "example", padded)
 	}
+
 	c.warnSimilar(d.Labels)
 	for _, warn := range c.warnings {
 		warn()
@@ -110,40 +121,52 @@ func (c *labelColumn) hasDecimalCommas() (found bool) {
 func (c *labelColumn) inferEncoding(d *TaskConfig) {
 	var values []string
 	for value := range c.counts {
-		if value = strings.TrimSpace(value); !slices.Contains(missing, value) {
+		value = strings.TrimSpace(value)
+		if !slices.Contains(missing, value) {
 			_, _, isList := parseList(value)
-			values, d.MultiLabel = append(values, value), d.MultiLabel || isList
+			values = append(values, value)
+			d.MultiLabel = d.MultiLabel || isList
 		}
 	}
+
 	for _, separator := range []string{"|", ";", ",", " "} {
 		if d.MultiLabel {
 			break
 		}
+
 		does, may := separates(values, separator)
 		if may && !does {
 			c.warn("the values combine the same words, and each combination is a class; if they are several " +
 				"labels, separate them with commas")
 		}
+
 		if does {
 			c.warn("splitting the values into several labels; to keep them whole, list the labels in a task config",
 				"separator", separator)
-			if d.MultiLabel = true; separator != "," {
+			d.MultiLabel = true
+			if separator != "," {
 				d.LabelSeparator = separator
 			}
 		}
 	}
+
 	if !d.MultiLabel {
 		return
 	}
-	length, oneHot := 0, true
+
+	length := 0
+	oneHot := true
 	for _, value := range values {
 		items, _, _ := d.labelsIn(value) // Only vectors can be invalid.
-		if length = cmp.Or(length, len(items)); len(items) != length || length < 2 || !isVector(items) {
+		length = cmp.Or(length, len(items))
+		if len(items) != length || length < 2 || !isVector(items) {
 			return
 		}
 		oneHot = oneHot && len(slices.DeleteFunc(items, func(v string) bool { return labelKey(v) == "0" })) == 1
 	}
-	d.LabelVectors, d.MultiLabel = true, !oneHot
+
+	d.LabelVectors = true
+	d.MultiLabel = !oneHot
 	for i := range length {
 		d.Labels = append(d.Labels, Label{Data: strconv.Itoa(i)})
 	}
@@ -154,34 +177,43 @@ func (c *labelColumn) inferEncoding(d *TaskConfig) {
 // parts are numbers, or if most parts also occur in other values. Because sentences share words
 // too, every word must also occur alone; otherwise the result is only that it may.
 func separates(values []string, separator string) (does, may bool) {
-	uses, joined, numbers := map[string]int{}, map[string]bool{}, true
+	uses := map[string]int{}
+	joined := map[string]bool{}
+	numbers := true
 	for _, value := range values {
 		parts := strings.Split(value, separator)
 		for _, part := range parts {
 			part = strings.TrimSpace(part)
 			numbers = numbers && isInteger(labelKey(part))
-			if uses[part]++; len(parts) > 1 {
+			uses[part]++
+			if len(parts) > 1 {
 				joined[part] = true
 			}
 		}
 	}
+
 	shared, alone := 0, 0
 	for part := range joined {
 		if uses[part] > 1 {
 			shared++
 		}
 	}
+
 	for _, value := range values {
 		if joined[value] {
 			alone++
 		}
 	}
-	if may = 2*shared > len(joined); separator == " " {
+
+	may = 2*shared > len(joined)
+	if separator == " " {
 		// Labels such as "agree" and "strongly agree" share words, but in few combinations.
-		does, may = len(joined) > 0 && alone == len(joined), may && len(values) >= 2*len(uses)
+		does = len(joined) > 0 && alone == len(joined)
+		may = may && len(values) >= 2*len(uses)
 	} else {
 		does = may
 	}
+
 	return does || numbers && len(joined) > 0, may
 }
 
@@ -191,18 +223,26 @@ func (c *labelColumn) removeMissing(classes map[string]int) {
 	var numbers, texts, negative, total int
 	smallest := math.MaxInt
 	for label, n := range classes {
-		if total += n; slices.Contains(maybeMissing, label) {
+		total += n
+		if slices.Contains(maybeMissing, label) {
 			continue
 		}
-		if smallest = min(smallest, n); isText(label) {
+
+		smallest = min(smallest, n)
+		if isText(label) {
 			texts++
-		} else if numbers++; strings.HasPrefix(label, "-") {
-			negative++
+		} else {
+			numbers++
+			if strings.HasPrefix(label, "-") {
+				negative++
+			}
 		}
 	}
+
 	for _, label := range maybeMissing {
 		// Sentiment is often -1, 0 or 1, so -1 must be even rarer among those.
-		n, share := classes[label], 10
+		n := classes[label]
+		share := 10
 		if numbers == 2 {
 			share = 50
 		}
@@ -232,6 +272,7 @@ func (c *labelColumn) check(classes map[string]int, d *TaskConfig) error {
 			singletons++
 		}
 	}
+
 	first := normalLabel(c.first)
 	if d.Columns != nil && classes[first] == 1 && singletons == 1 {
 		if texts == 1 && isText(first) {
@@ -241,6 +282,7 @@ func (c *labelColumn) check(classes map[string]int, d *TaskConfig) error {
 		c.warn("only the first row has its label; if it is a header, remove it or do not set columns",
 			"label", first)
 	}
+
 	switch {
 	case fractions > 0 && texts < fractions:
 		return fmt.Errorf("has continuous scores, with %d distinct values; regression is not supported, so bin them "+
@@ -255,6 +297,7 @@ func (c *labelColumn) check(classes map[string]int, d *TaskConfig) error {
 			"the text and label columns are swapped, use it as a target column or, %s",
 			len(classes), singletons, remedy)
 	}
+
 	return nil
 }
 

@@ -42,7 +42,8 @@ func isInteger(text string) bool { _, err := strconv.Atoi(text); return err == n
 
 // labelKey is equal for spellings of the same value. As in Python, true is 1 and false is 0.
 func labelKey(text string) string {
-	switch text = normalLabel(text); {
+	text = normalLabel(text)
+	switch {
 	case strings.EqualFold(text, "true"):
 		return "1"
 	case strings.EqualFold(text, "false"):
@@ -60,7 +61,8 @@ type labelIndex struct {
 func indexLabels(labels []Label) labelIndex {
 	x := labelIndex{byData: map[string]int{}, byKey: map[string]int{}}
 	for class, l := range slices.Backward(labels) {
-		x.byData[l.Data], x.byKey[labelKey(l.Data)] = class, class
+		x.byData[l.Data] = class
+		x.byKey[labelKey(l.Data)] = class
 		x.numbered = x.numbered || isInteger(l.Data)
 	}
 	return x
@@ -72,6 +74,7 @@ func (s *spec) class(text string, numeral bool) int {
 	if class, ok := s.labelIndex.byData[text]; ok {
 		return class
 	}
+
 	key := labelKey(text)
 	if class, ok := s.labelIndex.byKey[key]; ok {
 		return class
@@ -79,12 +82,14 @@ func (s *spec) class(text string, numeral bool) int {
 	if slices.Contains(missing, key) || slices.Contains(maybeMissing, key) {
 		return unlabeled
 	}
+
 	boolean := key != normalLabel(text)
 	n, err := strconv.Atoi(key)
 	if err == nil && n >= 0 && n < len(s.Labels) && !s.labelIndex.numbered && !s.StrictLabels &&
 		(boolean && len(s.Labels) == 2 || !boolean && numeral) {
 		return n
 	}
+
 	return unknown
 }
 
@@ -95,12 +100,15 @@ func labelText(o rows.Object, field string, labels []Label) (text string, ok boo
 	if !ok {
 		return "", false
 	}
-	if text, ok = rows.PlainText(raw); ok {
+
+	text, ok = rows.PlainText(raw)
+	if ok {
 		return text, true
 	}
 	if raw[0] == '{' {
 		o.Fail("field %q is an object, want %s; select a member as %s.NAME", o.Path(field), wantLabel(labels), field)
 	}
+
 	return string(raw), true
 }
 
@@ -121,13 +129,16 @@ func parseList(text string) (items []string, isList, certain bool) {
 		}
 		return items, true, true
 	}
+
 	if n := len(text); n < 2 || !slices.Contains([]string{"[]", "()", "{}"}, text[:1]+text[n-1:]) {
 		return nil, false, false
 	}
+
 	inner := text[1 : len(text)-1]
 	if numbers := strings.Fields(inner); !slices.ContainsFunc(numbers, isText) {
 		return numbers, true, len(numbers) != 1
 	}
+
 	for _, m := range listItem.FindAllStringSubmatch(inner, -1) {
 		items = append(items, strings.ReplaceAll(m[1], `\'`, "'")+m[2]+m[3])
 		certain = certain || m[3] == ""
@@ -147,24 +158,29 @@ func (d *TaskConfig) labelsIn(text string) (labels []string, ok bool, _ error) {
 	if !d.MultiLabel && !d.LabelVectors {
 		return []string{text}, true, nil
 	}
+
 	text = strings.TrimSpace(text)
 	if slices.Contains(missing, text) && (text != "" || d.LabelVectors) {
 		return nil, false, nil
 	}
+
 	labels, isList, _ := parseList(text)
 	if !isList {
 		for part := range strings.SplitSeq(text, cmp.Or(d.LabelSeparator, ",")) {
-			if part = strings.TrimSpace(part); part != "" {
+			part = strings.TrimSpace(part)
+			if part != "" {
 				labels = append(labels, part)
 			}
 		}
 	}
+
 	if !d.LabelVectors {
 		return labels, true, nil
 	}
 	if len(labels) != len(d.Labels) || !isVector(labels) {
 		return nil, true, fmt.Errorf("want a vector of %d zeros and ones", len(d.Labels))
 	}
+
 	vector := labels
 	labels = nil
 	for i, v := range vector {
@@ -172,6 +188,7 @@ func (d *TaskConfig) labelsIn(text string) (labels []string, ok bool, _ error) {
 			labels = append(labels, d.Labels[i].Data)
 		}
 	}
+
 	if !d.MultiLabel && len(labels) > 1 {
 		return nil, true, errors.New("want a one-hot vector, as the task has one label per row")
 	}
@@ -186,21 +203,26 @@ func isVector(items []string) bool {
 // addLabeled adds e with the labels of a row. Outside the training split, a label that the task
 // lacks makes the example count as an error.
 func (b *builder) addLabeled(o rows.Object, e Example) {
-	d, field := &b.spec.TaskConfig, b.spec.Answer
+	d := &b.spec.TaskConfig
+	field := b.spec.Answer
 	text, present := labelText(o, field, d.Labels)
 	if !present && b.split != splitTest {
 		b.checkLabel(o, field, false, wantLabel(d.Labels))
 	}
+
 	raw, _ := o.Find(field)
 	invalid := func(want any) error {
 		return fmt.Errorf("field %q is %s, %v", o.Path(field), rows.Describe(raw), want)
 	}
+
 	labels, labeled, err := d.labelsIn(text)
-	if labeled = labeled && present && string(raw) != "null"; !labeled {
+	labeled = labeled && present && string(raw) != "null"
+	if !labeled {
 		labels = nil
 	} else if err != nil {
 		o.Fail("%w", invalid(err))
 	}
+
 	var classes []int32
 	for _, label := range labels {
 		switch class := b.spec.class(label, o.Loose || d.MultiLabel || raw[0] != '"'); {
@@ -213,31 +235,41 @@ func (b *builder) addLabeled(o rows.Object, e Example) {
 		case b.split == splitTrain || class == unlabeled || label == text && raw[0] == '[':
 			o.Fail("%w", invalid("want "+wantLabel(d.Labels)))
 		default:
-			if e.Unseen = append(e.Unseen, normalLabel(label)); b.unusable == nil {
+			e.Unseen = append(e.Unseen, normalLabel(label))
+			if b.unusable == nil {
 				b.unusable = invalid("want " + wantLabel(d.Labels))
 			}
 		}
 	}
+
 	if b.spec.superGLUE { // A published split has all of its labels or none.
 		b.checkLabel(o, field, labeled, wantLabel(d.Labels))
 	}
-	switch slices.Sort(classes); {
+
+	slices.Sort(classes)
+	switch {
 	case !o.OK():
 	case !labeled && b.split == splitTest:
-		b.pending, b.size = append(b.pending, e), b.size+e.size()
+		b.pending = append(b.pending, e)
+		b.size += e.size()
 	case !labeled:
-		if b.skipped.Unlabeled++; b.unusable == nil {
+		b.skipped.Unlabeled++
+		if b.unusable == nil {
 			b.unusable = invalid("which means unlabeled, want " + wantLabel(d.Labels))
 		}
 	default:
-		b.labeled, b.usable = new(true), b.usable || classes != nil || e.Unseen == nil
+		b.labeled = new(true)
+		b.usable = b.usable || classes != nil || e.Unseen == nil
 		e.Target = Task{b.spec}.ClassText(b.template, classes)
+
 		if len(classes) == 1 && !d.MultiLabel {
 			e.Label = int(classes[0])
 		} else if !d.MultiLabel {
 			e.Target = e.Unseen[0]
 		}
-		if b.eval = append(b.eval, e); e.Unseen == nil {
+
+		b.eval = append(b.eval, e)
+		if e.Unseen == nil {
 			b.train = append(b.train, e)
 		}
 	}

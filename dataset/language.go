@@ -24,21 +24,31 @@ func (t *Training) ForeignShare() float64 {
 	for i := range n {
 		text := strings.ToLower(t.At(i * t.Len() / n).Source)
 		for word := range strings.FieldsFuncSeq(text, func(r rune) bool { return !unicode.IsLetter(r) && r != '\'' }) {
-			words, english = words+1, english || slices.Contains(englishWords, word)
+			words++
+			english = english || slices.Contains(englishWords, word)
 			for _, r := range word {
-				if letters++; unicode.Is(unicode.Latin, r) {
+				letters++
+				if unicode.Is(unicode.Latin, r) {
 					latin++
 				}
 			}
 		}
+
 		// Some scripts do not separate words, so a passage may also end by its number of letters.
 		if words < passageWords && letters-latin < 2*passageWords && (i < n-1 || passages > 0) {
 			continue
 		}
-		if passages++; !english || 2*latin < letters {
+
+		passages++
+		if !english || 2*latin < letters {
 			foreign++
 		}
-		words, letters, latin, english = 0, 0, 0, false
+
+		words = 0
+		letters = 0
+		latin = 0
+		english = false
 	}
+
 	return float64(foreign) / float64(max(passages, 1))
 }

@@ -33,17 +33,21 @@ func (d TaskConfig) checkLimits() error {
 
 // checkLimits bounds the factor by which a template enlarges a row.
 func (p pattern) checkLimits() error {
-	uses, total := map[string]int{}, 0
+	uses := map[string]int{}
+	total := 0
 	for _, one := range p {
 		if !one.field {
 			continue
 		}
-		if uses[one.text]++; uses[one.text] > maxRepeats {
+		uses[one.text]++
+		if uses[one.text] > maxRepeats {
 			return fmt.Errorf("field %s occurs more than %d times", rows.Clip(one.text), maxRepeats)
 		}
-		if total++; total > maxPlaceholders {
+		total++
+		if total > maxPlaceholders {
 			return fmt.Errorf("more than %d placeholders; join some of the fields", maxPlaceholders)
 		}
 	}
+
 	return nil
 }

@@ -9,10 +9,12 @@ func (s *Split) Majority() (best Metrics, err error) {
 	if s.Task.spec == nil {
 		return nil, nil
 	}
+
 	guesses := s.Task.spec.rules.guesses
 	if guesses == nil {
 		guesses = guessClasses
 	}
+
 	for _, predictions := range guesses(s) {
 		m, err := s.Score(predictions)
 		if err != nil {
@@ -22,6 +24,7 @@ func (s *Split) Majority() (best Metrics, err error) {
 			best = m
 		}
 	}
+
 	return best, nil
 }
 

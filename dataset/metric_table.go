@@ -71,6 +71,7 @@ func lookupMetric(name string, s *spec) (metric, error) {
 		return metric{}, fmt.Errorf("unknown metric %s, want one of %s",
 			rows.Clip(name), strings.Join(MetricNames(), ", "))
 	}
+
 	labels := len(s.TaskConfig.Labels)
 	for _, m := range variants {
 		fits := m.needs == anything ||
@@ -85,6 +86,7 @@ func lookupMetric(name string, s *spec) (metric, error) {
 			return m, nil
 		}
 	}
+
 	if labels == 0 {
 		return metric{}, errors.New("metric " + name + " needs labels; add labels, or use em and f1 for free text")
 	}
@@ -98,7 +100,8 @@ func macroF1(s *Split, predictions []string) float64 {
 	var sum, n float64
 	for _, c := range s.classReports(predictions) {
 		if c.Support+c.predicted > 0 || s.Task.MultiLabel() {
-			sum, n = sum+c.F1, n+1
+			sum += c.F1
+			n++
 		}
 	}
 	return sum / max(n, 1)
@@ -128,12 +131,14 @@ func groupExactMatch(s *Split, predictions []string) float64 {
 		}
 		wrong[group] = wrong[group] || c < 0 || c != e.Label
 	}
+
 	right := 0
 	for _, w := range wrong {
 		if !w {
 			right++
 		}
 	}
+
 	return percent(right, len(wrong))
 }
 
@@ -169,7 +174,8 @@ func (t Task) UnsuitableMetrics(references string) (names []string) {
 		if !unicode.IsLetter(c) {
 			continue
 		}
-		if letters++; c > unicode.MaxASCII {
+		letters++
+		if c > unicode.MaxASCII {
 			nonASCII++
 		}
 		if unicode.In(c, unicode.Han, unicode.Hiragana, unicode.Katakana, unicode.Thai, unicode.Lao, unicode.Khmer,
@@ -177,11 +183,13 @@ func (t Task) UnsuitableMetrics(references string) (names []string) {
 			unspaced++
 		}
 	}
+
 	for _, m := range t.spec.metrics {
 		if strings.HasPrefix(m.name, "rouge") && 10*nonASCII > letters ||
 			m.needs == freeText && m.name != "em" && 10*unspaced > letters {
 			names = append(names, m.name)
 		}
 	}
+
 	return names
 }

@@ -57,18 +57,22 @@ func (m Metrics) MarshalJSON() ([]byte, error) {
 		if i > 0 {
 			out.WriteByte(',')
 		}
+
 		name, err := json.Marshal(one.Name)
 		if err != nil {
 			return nil, fmt.Errorf("name of metric %q: %w", one.Name, err)
 		}
+
 		value, err := json.Marshal(one.Value)
 		if err != nil {
 			return nil, fmt.Errorf("value of metric %q: %w", one.Name, err)
 		}
+
 		out.Write(name)
 		out.WriteByte(':')
 		out.Write(value)
 	}
+
 	out.WriteByte('}')
 	return out.Bytes(), nil
 }
@@ -86,6 +90,7 @@ func (m *Metrics) UnmarshalJSON(data []byte) error {
 	if open != json.Delim('{') {
 		return fmt.Errorf("metrics are %s, want an object of names and numbers", rows.Clip(string(data)))
 	}
+
 	*m = Metrics{}
 	for dec.More() {
 		name, err := dec.Token()
@@ -98,5 +103,6 @@ func (m *Metrics) UnmarshalJSON(data []byte) error {
 		}
 		*m = append(*m, one)
 	}
+
 	return nil
 }

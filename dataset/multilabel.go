@@ -71,7 +71,8 @@ func subsetAccuracy(s *Split, predictions []string) float64 {
 func microF1(s *Split, predictions []string) float64 {
 	var hits, total int
 	for _, c := range s.classReports(predictions) {
-		hits, total = hits+c.hits, total+c.predicted+c.Support
+		hits += c.hits
+		total = total + c.predicted + c.Support
 	}
 	return percent(2*hits, max(total, 1))
 }

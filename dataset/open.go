@@ -24,6 +24,7 @@ func OpenDirIn(roots fsutil.Roots, dir string) (fs.FS, error) {
 	if dir == "" {
 		return namedFS{FS: mini.FS(), dir: "embedded"}, nil
 	}
+
 	info, err := roots.Stat(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("data directory %q does not exist, want %s", dir, wantDir)
@@ -31,12 +32,14 @@ func OpenDirIn(roots fsutil.Roots, dir string) (fs.FS, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot open the data directory: %w", err)
 	}
+
 	if !info.IsDir() && strings.EqualFold(filepath.Ext(dir), ".zip") {
 		// The file is closed when the archive is garbage collected.
 		parent := filepath.Dir(dir)
 		archive, _, err := openZip(namedFS{FS: roots.DirFS(parent), dir: parent}, filepath.Base(dir))
 		return archive, err
 	}
+
 	if !info.IsDir() {
 		return nil, fmt.Errorf("data directory %q is a file, want %s", dir, wantDir)
 	}

@@ -18,6 +18,7 @@ func parseRow(b *builder, o rows.Object) {
 	s := b.spec
 	e := b.render(func(field string) string { return b.text(o, field) })
 	e.ID = b.id(b.rowID(o))
+
 	if b.inference {
 		b.eval = append(b.eval, e)
 		return
@@ -26,11 +27,13 @@ func parseRow(b *builder, o rows.Object) {
 		b.addLabeled(o, e)
 		return
 	}
+
 	answers := o.Values(s.Answer)
 	b.checkLabel(o, s.Answer, len(answers) > 0, "a text")
 	if !o.OK() {
 		return
 	}
+
 	e.Answers = answers
 	if len(answers) > 0 {
 		e.Target = answers[0]

@@ -25,6 +25,7 @@ func parsePattern(text string) (pattern, error) {
 	if len(text) > maxTemplate {
 		return nil, fmt.Errorf("%d bytes, want at most %d", len(text), maxTemplate)
 	}
+
 	var p pattern
 	var plain strings.Builder
 	for i := 0; i < len(text); i++ {
@@ -51,6 +52,7 @@ func parsePattern(text string) (pattern, error) {
 			plain.WriteByte(c)
 		}
 	}
+
 	if plain.Len() > 0 {
 		p = append(p, piece{text: plain.String()})
 	}
@@ -60,6 +62,7 @@ func parsePattern(text string) (pattern, error) {
 	if len(p.fields()) == 0 {
 		return nil, errors.New("no placeholder, want at least one, such as {text}")
 	}
+
 	return p, nil
 }
 

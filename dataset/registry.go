@@ -48,17 +48,21 @@ var registry = func() map[string]*spec {
 		if err != nil {
 			panic(fmt.Sprintf("dataset: %v", err))
 		}
+
 		d, err := ParseTaskConfig(data)
 		if err != nil {
 			panic(fmt.Sprintf("dataset: tasks/%s.toml: %v", name, err))
 		}
+
 		s, err := compile(d)
 		if err != nil {
 			panic(fmt.Sprintf("dataset: tasks/%s.toml: %v", name, err))
 		}
+
 		s.superGLUE = name != Pairs
 		all[name] = s
 	}
+
 	return all
 }()
 
@@ -85,12 +89,14 @@ func NewTask(d TaskConfig) (Task, error) {
 	if err != nil {
 		return Task{}, err
 	}
+
 	if s, ok := registry[d.Name]; ok {
 		if s.Digest() != d.Digest() {
 			return Task{}, fmt.Errorf("name %s is reserved for a built-in task; choose another name", rows.Clip(d.Name))
 		}
 		return Task{s}, nil
 	}
+
 	s, err := compile(d)
 	return Task{s}, err
 }

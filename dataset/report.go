@@ -56,11 +56,13 @@ func (s *Split) Report(predictions []string) *Report {
 		slices.SortStableFunc(r.Classes, func(a, b ClassReport) int { return cmp.Compare(a.F1, b.F1) })
 		r.Confusions = s.confusions(predictions)
 	}
+
 	byOutcome := map[bool][]int{}
 	for i, e := range s.Eval {
 		right := predictions[i] == e.Target && e.Unseen == nil
 		byOutcome[right] = append(byOutcome[right], i)
 	}
+
 	for _, list := range [][]int{byOutcome[false], byOutcome[true]} {
 		n := min(len(list), reportedSamples)
 		for k := range n { // Space the samples evenly, because files are often sorted by label.
@@ -69,6 +71,7 @@ func (s *Split) Report(predictions []string) *Report {
 			r.Samples = append(r.Samples, Sample{excerpt(e.Source), excerpt(e.Target), excerpt(predictions[i])})
 		}
 	}
+
 	return r
 }
 
@@ -106,7 +109,9 @@ func (s *Split) classReports(predictions []string) []ClassReport {
 	if names == nil {
 		return nil
 	}
-	list, unseen := make([]ClassReport, len(names)), map[string]int{}
+
+	list := make([]ClassReport, len(names))
+	unseen := map[string]int{}
 	for i, e := range s.Eval {
 		actual := s.Task.Classes(s.Template, e)
 		for _, class := range actual {
@@ -114,30 +119,37 @@ func (s *Split) classReports(predictions []string) []ClassReport {
 				list[class].Support++
 			}
 		}
+
 		for _, label := range e.Unseen {
 			if _, ok := unseen[label]; !ok {
 				unseen[label], names, list = len(list), append(names, label), append(list, ClassReport{unseen: true})
 			}
 			list[unseen[label]].Support++
 		}
+
 		for _, class := range s.predictedClasses(e, predictions[i]) {
-			if list[class].predicted++; slices.Contains(actual, class) {
+			list[class].predicted++
+			if slices.Contains(actual, class) {
 				list[class].hits++
 			}
 		}
 	}
+
 	for i := range list {
 		c := &list[i]
 		c.Label = names[i]
-		c.Precision, c.Recall = percent(c.hits, max(c.predicted, 1)), percent(c.hits, max(c.Support, 1))
+		c.Precision = percent(c.hits, max(c.predicted, 1))
+		c.Recall = percent(c.hits, max(c.Support, 1))
 		c.F1 = percent(2*c.hits, max(c.predicted+c.Support, 1))
 	}
+
 	return list
 }
 
 // confusions returns the most frequent errors of a single-label task.
 func (s *Split) confusions(predictions []string) (list []Confusion) {
-	names, index := append([]string{"(no valid label)"}, s.Task.LabelNames()...), map[[2]int]int{}
+	names := append([]string{"(no valid label)"}, s.Task.LabelNames()...)
+	index := map[[2]int]int{}
 	for i, class := range s.classesOf(predictions) {
 		label := s.Eval[i].Label
 		if label < 0 || class == label {
@@ -150,6 +162,7 @@ func (s *Split) confusions(predictions []string) (list []Confusion) {
 		}
 		list[index[key]].Count++
 	}
+
 	slices.SortStableFunc(list, func(a, b Confusion) int { return b.Count - a.Count })
 	return list[:min(len(list), reportedConfusions)]
 }

@@ -65,10 +65,12 @@ func (t Task) Example(tmpl Template, row Row) (Example, error) {
 	if t.spec == nil {
 		return Example{}, errNoTask
 	}
+
 	tmpl, err := t.template(tmpl)
 	if err != nil {
 		return Example{}, err
 	}
+
 	b := newBuilder(t.spec, tmpl, splitTest)
 	b.inference = true
 	o := row.object()
@@ -79,5 +81,6 @@ func (t Task) Example(tmpl Template, row Row) (Example, error) {
 	if len(b.eval) != 1 {
 		return Example{}, fmt.Errorf("the row has %d questions, want one", len(b.eval))
 	}
+
 	return b.eval[0], nil
 }

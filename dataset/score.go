@@ -22,6 +22,7 @@ func (s *Split) Score(predictions []string) (Metrics, error) {
 	case len(predictions) == 0:
 		return nil, fmt.Errorf("cannot score %s %s: it has no examples", s.Task.Name(), s.Name)
 	}
+
 	metrics := s.Task.spec.metrics
 	m := make(Metrics, len(metrics))
 	for i, one := range metrics {
@@ -76,6 +77,7 @@ func (s *Split) f1(classes []int, class int) float64 {
 			}
 		}
 	}
+
 	if predicted+actual == 0 {
 		return 0
 	}

@@ -71,6 +71,7 @@ func (s *Split) Warn(overlap int, log *slog.Logger) {
 			empty++
 		}
 	}
+
 	warnEmpty(log, empty)
 	if n, labels := s.Unseen(); n > 0 {
 		log.Warn("examples have labels that the task lacks, and count as errors",
@@ -85,7 +86,8 @@ func (s *Split) Warn(overlap int, log *slog.Logger) {
 // Unseen counts the examples with labels that the task lacks, and returns those labels, sorted.
 func (s *Split) Unseen() (examples int, labels []string) {
 	for _, e := range s.Eval {
-		examples, labels = examples+min(len(e.Unseen), 1), append(labels, e.Unseen...)
+		examples += min(len(e.Unseen), 1)
+		labels = append(labels, e.Unseen...)
 	}
 	slices.Sort(labels)
 	return examples, slices.Compact(labels)
@@ -133,22 +135,29 @@ func readSplit(fsys fs.FS, task Task, split string, tmpl Template, s *store) (r 
 	if task.spec == nil {
 		return nil, "", errNoTask
 	}
-	if tmpl, err = task.template(tmpl); err != nil {
+
+	tmpl, err = task.template(tmpl)
+	if err != nil {
 		return nil, "", err
 	}
-	if split, err = resolveSplit(split); err != nil {
+
+	split, err = resolveSplit(split)
+	if err != nil {
 		return nil, "", err
 	}
+
 	files, err := findSplit(fsys, task, split)
 	if err != nil {
 		return nil, "", err
 	}
 	defer files.close()
+
 	r = newSplitReader(task, split, tmpl, s)
 	if d := task.Config(); d.Holdout && split != splitTest {
 		held := newHoldout(d, len(d.Labels) > 0)
 		r.keep = func(o rows.Object) bool { return held.next(o) == (split == splitVal) }
 	}
+
 	for _, name := range files.names {
 		if err := r.readFile(files.fsys, name, rows.MaxRow); err != nil {
 			return nil, "", err
@@ -166,19 +175,27 @@ func (r *splitReader) readFile(fsys fs.FS, name string, maxRow int) error {
 		return redact.Contents(shown, err)
 	}
 	defer file.Close()
+
 	opt := r.spec.readOptions(r.spec.templates[r.template].source.fields())
-	opt.Keys, opt.AllTables, opt.MaxRow = splitNames[r.stored()], r.spec.allTables, maxRow
+	opt.Keys = splitNames[r.stored()]
+	opt.AllTables = r.spec.allTables
+	opt.MaxRow = maxRow
+
 	// The holdout reads the default template's fields.
 	opt.Optional = slices.Concat(r.extra, r.spec.templates[DPT].source.fields(), []string{r.spec.SplitColumn})
-	if opt.Fields = append(opt.Fields, r.spec.Answer); r.spec.ID != "" {
+	opt.Fields = append(opt.Fields, r.spec.Answer)
+	if r.spec.ID != "" {
 		opt.Fields = append(opt.Fields, r.spec.ID)
 	}
+
 	opt.Optional = slices.DeleteFunc(opt.Optional, func(name string) bool { return name == "" })
 	reader, err := rows.Open(file, file, name, opt)
 	if err != nil {
 		return redact.Contents(shown, fmt.Errorf("%s: %w", shown, err))
 	}
-	r.file, r.earlierRows = path.Base(name), r.rows
+
+	r.file = path.Base(name)
+	r.earlierRows = r.rows
 	return r.readRows(reader, shown)
 }
 
@@ -215,6 +232,7 @@ func (r *splitReader) readRows(reader rows.Reader, shown string) error {
 			r.skipped.Headers++
 			continue
 		}
+
 		if err == nil {
 			if o.OK() && r.selects(o) {
 				r.parse(o)
@@ -224,10 +242,13 @@ func (r *splitReader) readRows(reader rows.Reader, shown string) error {
 			if r.unusable != nil && r.firstUnusable == "" {
 				r.firstUnusable = shown + reader.At()
 			}
-			if err = o.Err(); err == nil {
+
+			err = o.Err()
+			if err == nil {
 				err = r.take()
 			}
 		}
+
 		if err != nil {
 			at := shown + reader.At()
 			return redact.Contents(at, fmt.Errorf("%s: %w", at, err))
@@ -245,15 +266,19 @@ func (r *splitReader) take() error {
 			r.size += e.size()
 		}
 	}
+
 	r.digested = len(r.eval)
 	if r.store != nil {
 		for _, e := range r.train {
 			r.store.add(e)
 		}
 		r.trained += len(r.train)
-		r.train, r.eval, r.digested = r.train[:0], r.eval[:0], 0
+		r.train = r.train[:0]
+		r.eval = r.eval[:0]
+		r.digested = 0
 		r.size = r.store.size
 	}
+
 	if r.size > r.limit {
 		return fmt.Errorf("the examples read so far need %.1f GB, which exceeds the available memory",
 			float64(r.size)/1e9)
@@ -268,11 +293,13 @@ func (r *splitReader) encode(e Example) []byte {
 		number(len(s))
 		r.buf = append(r.buf, s...)
 	}
+
 	r.buf = r.buf[:0]
 	number(e.Label)
 	for _, s := range []string{e.ID, e.Source, e.Target, e.Group} {
 		text(s)
 	}
+
 	number(len(e.Answers))
 	for _, a := range e.Answers {
 		text(a)
@@ -303,14 +330,18 @@ func (r *splitReader) finish(shown string) (*Split, error) {
 	if r.usable || r.unusable != nil {
 		r.skipped.Unlabeled += len(r.pending)
 	} else if r.pending != nil {
-		r.eval, r.labeled, r.size = r.pending, new(false), 0
+		r.eval = r.pending
+		r.labeled = new(false)
+		r.size = 0
 		if err := r.take(); err != nil {
 			return nil, err
 		}
 	}
+
 	if err := r.complete(shown); err != nil {
 		return nil, err
 	}
+
 	return &Split{
 		Task: r.task, Name: r.split, Template: r.template,
 		Train: r.train, Eval: r.eval, Labeled: *r.labeled, Skipped: r.skipped,

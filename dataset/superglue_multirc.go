@@ -14,6 +14,7 @@ func parseMultiRC(b *builder, o rows.Object) {
 		parseMultiRCAnswer(b, o)
 		return
 	}
+
 	passageIdx := o.Int("idx")
 	passage := o.Object("passage")
 	paragraph := passage.Text("text")
@@ -23,6 +24,7 @@ func parseMultiRC(b *builder, o rows.Object) {
 		if !o.OK() {
 			return
 		}
+
 		group := b.id(fmt.Sprintf("%d/%d", passageIdx, questionIdx))
 		for _, a := range q.Objects("answers") {
 			b.addMultiRCAnswer(a, group, a.Int("idx"), question, a.Text("text"), paragraph)
@@ -35,20 +37,25 @@ func parseMultiRC(b *builder, o rows.Object) {
 
 // parseMultiRCAnswer parses a row in the Hugging Face layout, which has one answer per row.
 func parseMultiRCAnswer(b *builder, o rows.Object) {
-	question, answer, paragraph := o.Text("question"), o.Text("answer"), o.Text("paragraph")
+	question := o.Text("question")
+	answer := o.Text("answer")
+	paragraph := o.Text("paragraph")
 	if b.inference {
 		b.addMultiRCAnswer(o, "", 0, question, answer, paragraph)
 		return
 	}
+
 	idx := o.Object("idx")
 	base := fmt.Sprintf("%d/%d", idx.Int("paragraph"), idx.Int("question"))
 	answerIdx := idx.Int("answer")
 	if !o.OK() {
 		return
 	}
+
 	if b.groups == nil {
 		b.groups = map[string]string{}
 	}
+
 	key := base + "\n" + question
 	if b.groups[key] == "" {
 		b.groups[key] = b.id(base)
@@ -66,11 +73,13 @@ func (b *builder) addMultiRCAnswer(o rows.Object, group string, idx int, questio
 	if !o.OK() {
 		return
 	}
+
 	e := b.example(fmt.Sprintf("%s/%d", group, idx), map[string]string{
 		"question":  removeMarkup(question),
 		"answer":    removeMarkup(answer),
 		"paragraph": removeMarkup(paragraph),
 	})
+
 	e.Group = group
 	b.addClassExample(e, class)
 }

@@ -18,20 +18,24 @@ func parseReCoRD(b *builder, o rows.Object) {
 		parseReCoRDQuery(b, o)
 		return
 	}
+
 	passageIdx := o.Int("idx")
 	passage := o.Object("passage")
 	text := passage.Text("text")
+
 	entities := entityTexts(passage, text)
 	queries := o.Objects("qas")
 	joined := joinHighlights(text)
 	for _, q := range queries {
-		query, queryIdx := q.Text("query"), q.Int("idx")
+		query := q.Text("query")
+		queryIdx := q.Int("idx")
 		var answers []string
 		if q.Has("answers") {
 			for _, a := range q.Objects("answers") {
 				answers = append(answers, a.Text("text"))
 			}
 		}
+
 		b.query(q, fmt.Sprintf("%d/%d", passageIdx, queryIdx), query, entities, joined, answers)
 		if !o.OK() {
 			return
@@ -41,7 +45,10 @@ func parseReCoRD(b *builder, o rows.Object) {
 
 // parseReCoRDQuery parses a row in the Hugging Face layout.
 func parseReCoRDQuery(b *builder, o rows.Object) {
-	query, passage, entities := o.Text("query"), o.Text("passage"), o.Strings("entities")
+	query := o.Text("query")
+	passage := o.Text("passage")
+	entities := o.Strings("entities")
+
 	var answers []string
 	id := ""
 	if !b.inference {
@@ -51,6 +58,7 @@ func parseReCoRDQuery(b *builder, o rows.Object) {
 		idx := o.Object("idx")
 		id = fmt.Sprintf("%d/%d", idx.Int("passage"), idx.Int("query"))
 	}
+
 	b.query(o, id, query, distinct(entities), joinHighlights(passage), answers)
 }
 
@@ -62,17 +70,21 @@ func (b *builder) query(o rows.Object, id, query string, entities []string, pass
 	if !o.OK() {
 		return
 	}
+
 	e := b.example(id, map[string]string{
 		"query":    query,
 		"entities": strings.Join(entities, ", "),
 		"passage":  passage,
 	})
+
 	e.Answers = answers
 	for i, answer := range answers {
 		one := e
-		one.ID, one.Target = fmt.Sprintf("%s/%d", e.ID, i), answer
+		one.ID = fmt.Sprintf("%s/%d", e.ID, i)
+		one.Target = answer
 		b.train = append(b.train, one)
 	}
+
 	if len(answers) > 0 {
 		e.Target = answers[0]
 	}
@@ -92,7 +104,8 @@ func entityTexts(passage rows.Object, text string) []string {
 	runes := []rune(text)
 	var entities []string
 	for _, e := range passage.Objects("entities") {
-		start, end := e.Int("start"), e.Int("end")
+		start := e.Int("start")
+		end := e.Int("end")
 		if !e.OK() {
 			return nil
 		}
@@ -106,6 +119,7 @@ func entityTexts(passage rows.Object, text string) []string {
 		}
 		entities = append(entities, string(runes[start:min(end, len(runes)-1)+1]))
 	}
+
 	return distinct(entities)
 }
 
@@ -117,6 +131,7 @@ func joinHighlights(passage string) string {
 	if len(parts) == 1 {
 		return passage
 	}
+
 	var joined strings.Builder
 	for i, part := range parts {
 		joined.WriteString(part)
@@ -128,5 +143,6 @@ func joinHighlights(passage string) string {
 			joined.WriteString(". ")
 		}
 	}
+
 	return joined.String()
 }

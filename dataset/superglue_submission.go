@@ -38,6 +38,7 @@ func (s *Split) Submission(predictions []string) (file []byte, invalid int, err 
 		return nil, 0, fmt.Errorf("found %d predictions for %s %s, want %d, one for each example",
 			len(predictions), s.Task.Name(), s.Name, len(s.Eval))
 	}
+
 	var out submission
 	for i, e := range s.Eval {
 		var label any = predictions[i]
@@ -45,17 +46,20 @@ func (s *Split) Submission(predictions []string) (file []byte, invalid int, err 
 			class, text := s.Answer(i, predictions[i])
 			if class < 0 {
 				invalid++
-				class, text = 0, s.firstLabel()
+				class = 0
+				text = s.firstLabel()
 			}
 			label = text
 			if _, err := strconv.Atoi(text); err == nil {
 				label = class // COPA and MultiRC have numeric labels.
 			}
 		}
+
 		if err := out.add(e, label); err != nil {
 			return nil, 0, err
 		}
 	}
+
 	return out.close(), invalid, nil
 }
 
@@ -112,6 +116,7 @@ func (f *submission) add(e Example, label any) error {
 		}
 		idx = append(idx, n)
 	}
+
 	if e.Group == "" {
 		return f.line(labeled{idx[len(idx)-1], label})
 	}
@@ -119,6 +124,7 @@ func (f *submission) add(e Example, label any) error {
 		f.endPassage()
 		f.passage = &passageAnswers{Index: idx[0]}
 	}
+
 	questions := &f.passage.Passage.Questions
 	if f.group != e.Group {
 		*questions = append(*questions, &questionAnswers{Index: idx[1]})
@@ -126,6 +132,7 @@ func (f *submission) add(e Example, label any) error {
 	}
 	last := (*questions)[len(*questions)-1]
 	last.Answers = append(last.Answers, labeled{idx[2], label})
+
 	return nil
 }
 
@@ -139,7 +146,8 @@ func (f *submission) endPassage() {
 	if f.passage != nil {
 		_ = f.line(f.passage) // Encoding numbers and strings cannot fail.
 	}
-	f.passage, f.group = nil, ""
+	f.passage = nil
+	f.group = ""
 }
 
 func (f *submission) close() []byte {

@@ -14,7 +14,8 @@ func checkSpans(o rows.Object) {
 
 // checkSpan checks that two fields delimit a non-empty, half-open character range of text.
 func checkSpan(o rows.Object, startField, endField, text string) {
-	start, end := o.Int(startField), o.Int(endField)
+	start := o.Int(startField)
+	end := o.Int(endField)
 	n := utf8.RuneCountInString(text)
 	if start < 0 || start >= n {
 		o.Fail("field %q is %d, want a character of the sentence, 0 to %d", startField, start, n-1)

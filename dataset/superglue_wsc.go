@@ -20,10 +20,12 @@ func parseWSC(b *builder, o rows.Object) {
 	if o.Has("target") || !o.Has("span2_text") {
 		target = o.Object("target")
 	}
+
 	var span1 span
 	if !b.inference {
 		span1 = wscSpan(target, "span1", text)
 	}
+
 	span2 := wscSpan(target, "span2", text)
 	class := -1
 	if !b.inference {
@@ -33,6 +35,7 @@ func parseWSC(b *builder, o rows.Object) {
 	if !o.OK() {
 		return
 	}
+
 	mark := markDPT
 	if b.template == T5 {
 		mark = markT5
@@ -42,8 +45,10 @@ func parseWSC(b *builder, o rows.Object) {
 		o.Fail("field %q is the string %s, want a word of the text", target.Path("span2_text"), rows.Clip(span2.text))
 		return
 	}
+
 	e := b.example(id, map[string]string{"text": marked})
-	e.Target, e.Label = span1.text, class
+	e.Label = class
+	e.Target = span1.text
 	b.eval = append(b.eval, e)
 	if class == 1 {
 		b.train = append(b.train, e)
@@ -68,9 +73,11 @@ func wscSpan(target rows.Object, name, text string) span {
 	if s.text == "" {
 		target.Fail("field %q is empty, want words of the text", target.Path(name+"_text"))
 	}
+
 	if !target.OK() || strings.Contains(text, s.text) {
 		return s
 	}
+
 	fixed := s.text
 	if fields := strings.FieldsFunc(text, textmetric.IsSpace); s.word < len(fields) {
 		first, size := utf8.DecodeRuneInString(fixed)
@@ -81,6 +88,7 @@ func wscSpan(target rows.Object, name, text string) span {
 		}
 		fixed = string(first) + fixed[size:]
 	}
+
 	fixed = strings.ReplaceAll(strings.TrimRight(fixed, "."), "\n", " ")
 	if strings.Contains(text, fixed) && fixed != "" {
 		s.text = fixed
@@ -94,7 +102,8 @@ func wscSpan(target rows.Object, name, text string) span {
 func markDPT(text string, pronoun span) string {
 	at := afterWords(text, pronoun.word)
 	if at < 0 || !strings.HasPrefix(text[at:], pronoun.text) {
-		if at = wordAt(text, pronoun); at < 0 {
+		at = wordAt(text, pronoun)
+		if at < 0 {
 			return ""
 		}
 	}
@@ -133,22 +142,27 @@ func afterWords(text string, n int) int {
 // wordAt returns the offset of the whole-word occurrence of the pronoun closest to its index,
 // preferring the later one in a tie, or -1 if there is none.
 func wordAt(text string, pronoun span) int {
-	best, bestDistance := -1, 0
+	best := -1
+	bestDistance := 0
 	for at := 0; at < len(text); {
 		i := strings.Index(text[at:], pronoun.text)
 		if i < 0 {
 			break
 		}
+
 		at += i
 		if isWholeWord(text, at, at+len(pronoun.text)) {
 			distance := strings.Count(text[:at], " ") - pronoun.word
-			if distance = max(distance, -distance); best < 0 || distance <= bestDistance {
+			distance = max(distance, -distance)
+			if best < 0 || distance <= bestDistance {
 				best, bestDistance = at, distance
 			}
 		}
+
 		_, size := utf8.DecodeRuneInString(text[at:])
 		at += size
 	}
+
 	return best
 }
 
@@ -169,7 +183,8 @@ var determiners = []string{
 // matches the noun, 0 if it does not, and -1 if it is empty. They match if the words of one are a
 // subset of the other's, ignoring case and determiners. A possessive matches only a possessive.
 func predictsReferent(prediction, noun string) int {
-	p, n := bareWords(prediction), bareWords(noun)
+	p := bareWords(prediction)
+	n := bareWords(noun)
 	if strings.Join(p, " ") == "" {
 		return -1
 	}
@@ -179,6 +194,7 @@ func predictsReferent(prediction, noun string) int {
 	if subset(p, n) || subset(n, p) {
 		return 1
 	}
+
 	return 0
 }
 

@@ -118,6 +118,7 @@ func (t Task) template(name Template) (Template, error) {
 	if name == "" {
 		name = DPT
 	}
+
 	if _, ok := t.spec.templates[name]; !ok {
 		var names []string
 		for _, n := range t.Templates() {
@@ -126,6 +127,7 @@ func (t Task) template(name Template) (Template, error) {
 		return "", fmt.Errorf("%s has no template %q, want one of %s",
 			TaskPhrase(t.Name()), name, strings.Join(names, ", "))
 	}
+
 	return name, nil
 }
 

@@ -63,13 +63,16 @@ func (t *Training) At(i int) Example {
 func (t *Training) Describe(log *slog.Logger) {
 	t.Skipped.Warn(log.With(TaskAttr(t.Task.Name()), "split", splitTrain))
 	if !t.Task.spec.superGLUE { // ReCoRD has an example per answer.
-		inputs, empty := map[[16]byte]bool{}, 0
+		inputs := map[[16]byte]bool{}
+		empty := 0
 		for i := range t.Len() {
 			e := t.At(i)
-			if inputs[InputKey(e.Source)] = true; e.isEmpty() {
+			inputs[InputKey(e.Source)] = true
+			if e.isEmpty() {
 				empty++
 			}
 		}
+
 		warnEmpty(log.With(TaskAttr(t.Task.Name()), "split", splitTrain), empty)
 		if n := t.Len() - len(inputs); 10*n > t.Len() {
 			log.Warn("many training inputs are duplicates, so they weigh more in training; "+
@@ -77,6 +80,7 @@ func (t *Training) Describe(log *slog.Logger) {
 				TaskAttr(t.Task.Name()), "duplicates", n, "distinct", len(inputs))
 		}
 	}
+
 	attrs := []any{TaskAttr(t.Task.Name()), "examples", t.Len()}
 	if names := t.Task.LabelNames(); names != nil {
 		counts := make([]int, len(names))
@@ -85,9 +89,11 @@ func (t *Training) Describe(log *slog.Logger) {
 				counts[class]++
 			}
 		}
+
 		n := slices.Min(counts)
 		attrs = append(attrs, "classes", len(names),
 			"smallest_class", names[slices.Index(counts, n)], "smallest_class_size", n)
+
 		if n == 1 && t.Len() > 2*len(names) {
 			log.Warn("a class has only one example, so it cannot be validated and will rarely be predicted; "+
 				"check its spelling, or add examples", "class", names[slices.Index(counts, n)])
@@ -96,6 +102,7 @@ func (t *Training) Describe(log *slog.Logger) {
 			attrs = append(attrs, "multi_label", true)
 		}
 	}
+
 	log.Info("training data", attrs...)
 }
 
@@ -107,20 +114,24 @@ func (t *Training) KShot(k int, seed uint64) (*Training, error) {
 	if k < 1 || k > n {
 		return nil, fmt.Errorf("cannot draw %d training examples of %s, want 1 to %d", k, t.Task.Name(), n)
 	}
+
 	few := *t
 	few.chosen = prng.New("dpt/dataset/kshot/v1", seed).Perm(n)[:k]
 	slices.Sort(few.chosen)
+
 	if t.chosen != nil {
 		for i, j := range few.chosen {
 			few.chosen[i] = t.chosen[j]
 		}
 	}
+
 	h := newDigest("dpt/dataset/kshot/v1", string(t.Digest[:]))
 	var b [16]byte
 	binary.LittleEndian.PutUint64(b[:8], uint64(k))
 	binary.LittleEndian.PutUint64(b[8:], seed)
 	h.Write(b[:])
 	few.Digest = [32]byte(h.Sum(nil))
+
 	return &few, nil
 }
 
@@ -166,19 +177,24 @@ func (s *store) add(e Example) {
 	for _, text := range []string{e.ID, e.Location, e.Source, e.Target, e.Group} {
 		s.open = appendText(s.open, text)
 	}
+
 	s.open = binary.AppendUvarint(s.open, uint64(len(e.Answers)))
 	for _, a := range e.Answers {
 		s.open = appendText(s.open, a)
 	}
+
 	s.open = binary.AppendUvarint(s.open, uint64(len(e.Fields)))
 	for _, f := range e.Fields {
 		s.open = binary.AppendUvarint(binary.AppendUvarint(s.open, uint64(f.Start)), uint64(f.End))
 	}
+
 	s.open = binary.AppendUvarint(s.open, uint64(len(e.Messages)))
 	for _, m := range e.Messages {
 		s.open = appendText(appendText(s.open, m.Role), m.Content)
 	}
-	if s.n++; s.n%perBlock == 0 {
+
+	s.n++
+	if s.n%perBlock == 0 {
 		s.seal()
 	}
 }
@@ -193,7 +209,8 @@ func (s *store) seal() {
 		return
 	}
 	block := bytes.Clone(encoder().EncodeAll(s.open, nil)) // Cloning releases the spare capacity.
-	s.blocks, s.open = append(s.blocks, block), s.open[:0]
+	s.blocks = append(s.blocks, block)
+	s.open = s.open[:0]
 	s.size += int64(len(block))
 }
 
@@ -208,6 +225,7 @@ func (s *store) at(i int) Example {
 		block = &openBlock{i / perBlock, data}
 		s.last.Store(block)
 	}
+
 	r := storeReader(block.data)
 	for range i % perBlock {
 		r.skip()
@@ -238,15 +256,18 @@ func (r *storeReader) example() Example {
 	for _, text := range []*string{&e.ID, &e.Location, &e.Source, &e.Target, &e.Group} {
 		*text = string(r.bytes())
 	}
+
 	if n := r.number(); n > 0 {
 		e.Answers = make([]string, n)
 		for i := range e.Answers {
 			e.Answers[i] = string(r.bytes())
 		}
 	}
+
 	for range r.number() {
 		e.Fields = append(e.Fields, tokenizer.Span{Start: r.number(), End: r.number()})
 	}
+
 	for range r.number() {
 		e.Messages = append(e.Messages, tokenizer.Message{Role: string(r.bytes()), Content: string(r.bytes())})
 	}
@@ -259,12 +280,15 @@ func (r *storeReader) skip() {
 	for range 5 {
 		r.bytes()
 	}
+
 	for range r.number() {
 		r.bytes()
 	}
+
 	for range 2 * r.number() {
 		r.number()
 	}
+
 	for range 2 * r.number() {
 		r.bytes()
 	}

@@ -44,16 +44,19 @@ func openZip(fsys fs.FS, name string) (archive fs.FS, done func(), err error) {
 	if err != nil {
 		return nil, nil, redact.Contents(shown, renamePath(err, shown))
 	}
+
 	at, size, err := rows.RandomAccess(f, f)
 	if err == nil {
 		var z *zip.Reader
-		if z, err = zip.NewReader(at, size); err == nil {
+		z, err = zip.NewReader(at, size)
+		if err == nil {
 			err = checkNames(z)
 		}
 		if err == nil {
 			return namedFS{FS: zipFS{z}, dir: shown}, func() { _ = f.Close() }, nil
 		}
 	}
+
 	_ = f.Close()
 	return nil, nil, redact.Contents(shown, fmt.Errorf("%s: invalid zip file: %w", shown, err))
 }

@@ -20,14 +20,17 @@ func (b *Backbone) Classify(w adapter.Weights, pairs []Pair) ([]Reply, Result, e
 		}
 		queries[i] = Query{Source: p.Source, Prefix: w.Prefix, LoRA: w.LoRA, Head: w.Head}
 	}
+
 	replies, err := b.Infer([][]float32{w.Prompt}, queries)
 	if err != nil {
 		return nil, Result{}, err
 	}
+
 	res := newResult(w, pairs)
 	for i, r := range replies {
 		res.Losses[i] = w.Head.Loss(r.Features, pairs[i].Target)
 	}
+
 	err = res.finish()
 	return replies, res, err
 }
@@ -42,28 +45,34 @@ func (b *Backbone) LossGrads(w adapter.Weights, microBatches [][]Pair) ([]Result
 	if err := checkFinite(w.Prompt); err != nil {
 		return nil, nil, err
 	}
-	results, losses := make([]Result, len(microBatches)), make([][]float64, len(microBatches))
+
+	results := make([]Result, len(microBatches))
+	losses := make([][]float64, len(microBatches))
 	for i, pairs := range microBatches {
 		results[i] = newResult(w, pairs)
 		losses[i] = results[i].Losses
 	}
+
 	grads := make([][]float32, len(microBatches))
 	if err := b.withinMemory(func() error { return b.net.LossGrads(w, microBatches, losses, grads) }); err != nil {
 		return nil, nil, err
 	}
+
 	for i, pairs := range microBatches {
 		if !finite(losses[i]) || firstNonFinite(grads[i]) >= 0 {
 			return nil, nil, &MicroBatchError{Index: i, Err: b.nonFinitePair(w, pairs)}
 		}
 		results[i].sum()
 	}
+
 	return results, grads, nil
 }
 
 // nonFinitePair recomputes the pairs individually and returns an error that identifies the first
 // one with a non-finite loss or gradient.
 func (b *Backbone) nonFinitePair(w adapter.Weights, pairs []Pair) error {
-	losses, grads := [][]float64{{0}}, make([][]float32, 1)
+	losses := [][]float64{{0}}
+	grads := make([][]float32, 1)
 	for i := range pairs {
 		if err := b.net.LossGrads(w, [][]Pair{pairs[i : i+1]}, losses, grads); err != nil {
 			return fmt.Errorf("pair %d: %w", i, err)
@@ -71,6 +80,7 @@ func (b *Backbone) nonFinitePair(w adapter.Weights, pairs []Pair) error {
 		if loss := losses[0][0]; !isFinite(loss) {
 			return fmt.Errorf("pair %d: loss is %v, want a finite number", i, loss)
 		}
+
 		if j := firstNonFinite(grads[0]); j >= 0 {
 			what := fmt.Sprintf("parameter %d", j)
 			if j < len(w.Prompt) {
@@ -79,6 +89,7 @@ func (b *Backbone) nonFinitePair(w adapter.Weights, pairs []Pair) error {
 			return fmt.Errorf("pair %d: gradient of %s is %v, want a finite number", i, what, grads[0][j])
 		}
 	}
+
 	return fmt.Errorf("the summed gradient of %d pairs is not finite in float32", len(pairs))
 }
 
@@ -91,6 +102,7 @@ func (b *Backbone) Evaluate(w adapter.Weights, pairs []Pair, maxNew int) (out []
 	if err := checkFinite(w.Prompt); err != nil {
 		return nil, Result{}, err
 	}
+
 	if w.Head != nil {
 		replies, res, err := b.Classify(w, pairs)
 		for _, r := range replies {
@@ -98,12 +110,15 @@ func (b *Backbone) Evaluate(w adapter.Weights, pairs []Pair, maxNew int) (out []
 		}
 		return out, res, err
 	}
+
 	res = newResult(w, pairs)
 	err = b.withinMemory(func() (err error) {
 		out, err = b.net.Evaluate(w, pairs, maxNew, res.Losses)
 		return err
 	})
-	if err = cmp.Or(err, res.finish()); err != nil {
+
+	err = cmp.Or(err, res.finish())
+	if err != nil {
 		return nil, Result{}, err
 	}
 	return out, res, nil

@@ -21,6 +21,7 @@ func openCUDA(o Options, dtype string) (engine.Engine, error) {
 	if o.Device.kind == deviceGPU {
 		opt.GPU = o.Device.gpu
 	}
+
 	if o.architecture != nil {
 		tolerance := selftest.Float32
 		if opt.BF16 {
@@ -28,6 +29,7 @@ func openCUDA(o Options, dtype string) (engine.Engine, error) {
 		}
 		opt.SelfTest = func(e engine.Trainer) error { return selftest.Run(e, o.architecture, tolerance) }
 	}
+
 	return cuda.New(opt)
 }
 

@@ -100,7 +100,8 @@ func (o Options) candidates() (_ []builtin, dtype string, _ error) {
 	}
 
 	var found []builtin
-	named, fits := o.Engine == "" || o.Engine == auto, false
+	named := o.Engine == "" || o.Engine == auto
+	fits := false
 	for _, b := range builtins() {
 		if o.Engine != "" && o.Engine != auto && b.name != o.Engine {
 			continue
@@ -123,6 +124,7 @@ func (o Options) candidates() (_ []builtin, dtype string, _ error) {
 		return nil, "", fmt.Errorf("engine %s on device %s is not supported; specify only one of them",
 			o.Engine, o.Device)
 	}
+
 	if len(found) == 0 {
 		var have []string
 		for _, b := range builtins() {
@@ -135,6 +137,7 @@ func (o Options) candidates() (_ []builtin, dtype string, _ error) {
 		return nil, "", fmt.Errorf("dtype %s with engine %s: this build has %s%s",
 			dtype, name, strings.Join(have, ", "), withoutCPU)
 	}
+
 	return found, dtype, nil
 }
 
@@ -145,6 +148,7 @@ func newEngine(o Options) (_ engine.Engine, why string, _ error) {
 	if err != nil {
 		return nil, "", err
 	}
+
 	reason := "fastest available" + withoutCPU
 	var failed error
 	for _, b := range found {
@@ -157,10 +161,12 @@ func newEngine(o Options) (_ engine.Engine, why string, _ error) {
 			}
 			continue
 		}
+
 		if o.Engine == "" || o.Engine == auto {
 			why = " (" + auto + ": " + reason + ")"
 		}
 		return e, why, nil
 	}
+
 	return nil, "", failed
 }

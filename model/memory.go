@@ -16,10 +16,12 @@ func (b *Backbone) boundMemory() error {
 	if b.opt.MaxMemory > 0 {
 		return nil
 	}
+
 	free, _, err := b.device.Memory()
 	if err != nil {
 		return err
 	}
+
 	b.net.SetMaxElems(int(max(float64(free)*freeShare/4, 1)))
 	return nil
 }

@@ -71,10 +71,12 @@ func (o Options) nn() (nn.Options, error) {
 	if o.MaxMemory < 0 {
 		return nn.Options{}, fmt.Errorf("memory limit is %d bytes, want 0 (the default) or more", o.MaxMemory)
 	}
+
 	bytes := o.MaxMemory
 	if bytes == 0 {
 		bytes = DefaultMaxMemory
 	}
+
 	return nn.Options{
 		MaxElems:     int(max(bytes/4, 1)),
 		NoAbsorption: o.DisableAbsorption,
@@ -129,6 +131,7 @@ func Load(openCheckpoint func() (*checkpoint.Model, error), opt Options) (*Backb
 	if err != nil {
 		return nil, err
 	}
+
 	b, err := load(ckpt, opt)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open model %s: %w", ckpt.Name(), err), ckpt.Close())
@@ -136,6 +139,7 @@ func Load(openCheckpoint func() (*checkpoint.Model, error), opt Options) (*Backb
 	if err := ckpt.Close(); err != nil {
 		return nil, errors.Join(fmt.Errorf("open model %s: %w", ckpt.Name(), err), b.Close())
 	}
+
 	return b, nil
 }
 
@@ -153,6 +157,7 @@ func load(ckpt *checkpoint.Model, opt Options) (*Backbone, error) {
 	if err := arch.CheckNames(ckpt.Names()); err != nil {
 		return nil, err
 	}
+
 	var digest [32]byte
 	var failed error
 	var wg sync.WaitGroup
@@ -165,6 +170,7 @@ func load(ckpt *checkpoint.Model, opt Options) (*Backbone, error) {
 	if failed != nil {
 		return nil, errors.Join(failed, b.Close())
 	}
+
 	b.digest = digest
 	return b, nil
 }
@@ -196,25 +202,30 @@ func newBackbone(name string, arch nn.Architecture, w nn.Weights, opt Options) (
 	if err != nil {
 		return nil, err
 	}
+
 	opt.architecture = arch
 	eng, why, err := newEngine(opt)
 	if err != nil {
 		return nil, err
 	}
+
 	device, _ := eng.(engine.Accelerator)
 	if opt.Wrap != nil {
 		eng = opt.Wrap(eng)
 	}
 	defer debug.FreeOSMemory()
+
 	b := &Backbone{name: name, why: why, eng: eng, device: device, opt: opt, arch: arch, info: Describe(arch, w)}
 	if f, ok := arch.(nn.FineTunable); ok {
 		b.layout = f.Layout(w)
 	}
+
 	weights := &collectingWeights{Weights: w}
 	b.net, err = nn.New(eng, arch, weights, options)
 	if err == nil && device != nil {
 		err = b.boundMemory()
 	}
+
 	if err != nil {
 		if device != nil && !weights.failed && nn.Check(arch, w) == nil {
 			err = &EngineError{eng.Name(), err}
@@ -222,6 +233,7 @@ func newBackbone(name string, arch nn.Architecture, w nn.Weights, opt Options) (
 		eng.Close()
 		return nil, err
 	}
+
 	if d, ok := device.(interface{ FreezeNumerics() }); ok {
 		d.FreezeNumerics()
 	}
@@ -290,6 +302,7 @@ func (b *Backbone) Infer(prompts [][]float32, queries []Query) ([]Reply, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	for i, r := range replies {
 		if !finite(r.Losses) {
 			return nil, fmt.Errorf("query %d: losses %v, want finite numbers", i, r.Losses)

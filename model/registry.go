@@ -48,9 +48,11 @@ func ParseArchitecture(file func(name string) []byte) (nn.Architecture, error) {
 	if file("config.json") == nil {
 		return nil, errors.New("config.json is missing")
 	}
+
 	if err := json.Unmarshal(file("config.json"), &config); err != nil {
 		return nil, fmt.Errorf("parse config: %w", err)
 	}
+
 	parse := families[config.ModelType]
 	if parse == nil {
 		return nil, fmt.Errorf("config: model_type is %q, want one of %s",
@@ -59,6 +61,7 @@ func ParseArchitecture(file func(name string) []byte) (nn.Architecture, error) {
 	if q := string(config.Quantization); q != "" && q != "null" {
 		return nil, fmt.Errorf("config: quantization_config is %.60s; use an unquantized checkpoint", q)
 	}
+
 	arch, err := parse(file)
 	if err != nil {
 		return nil, err
@@ -110,7 +113,8 @@ func ForPEFT(ckpt *checkpoint.Model, file adapter.File) (adapter.File, error) {
 	arch, err := ParseArchitecture(ckpt.File)
 	if decoder, ok := arch.(llama.Config); ok && file.Prefix.Size() > 0 {
 		x := *file.Prefix
-		if err = decoder.Info().CheckPrefix(&x, nil); err == nil {
+		err = decoder.Info().CheckPrefix(&x, nil)
+		if err == nil {
 			x.KV, err = decoder.PrefixKV(ckpt, &x)
 		}
 		file.Prefix = &x

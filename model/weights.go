@@ -40,7 +40,9 @@ func (b *Backbone) WeightsLossGrad(weights []float32, pairs []Pair, into []float
 	if err != nil {
 		return Result{}, nil, err
 	}
-	res, grad := newResult(adapter.Weights{}, pairs), into
+
+	res := newResult(adapter.Weights{}, pairs)
+	grad := into
 	if len(grad) != len(weights) {
 		grad = make([]float32, len(weights))
 	}
@@ -53,6 +55,7 @@ func (b *Backbone) WeightsLossGrad(weights []float32, pairs []Pair, into []float
 	if i := firstNonFinite(grad); i >= 0 {
 		return Result{}, nil, fmt.Errorf("gradient of weight %d is %v, want a finite number", i, grad[i])
 	}
+
 	return res, grad, nil
 }
 
@@ -62,6 +65,7 @@ func (b *Backbone) WeightsEvaluate(weights []float32, pairs []Pair, maxNew int) 
 	if err != nil {
 		return nil, Result{}, err
 	}
+
 	res := newResult(adapter.Weights{}, pairs)
 	out, err := f.trainer.Model().Evaluate(adapter.Weights{}, pairs, maxNew, res.Losses)
 	if err == nil {
@@ -70,6 +74,7 @@ func (b *Backbone) WeightsEvaluate(weights []float32, pairs []Pair, maxNew int) 
 	if err != nil {
 		return nil, Result{}, err
 	}
+
 	return out, res, nil
 }
 
@@ -82,6 +87,7 @@ func (b *Backbone) train(weights []float32) (*fullTraining, error) {
 	if n := b.Weights(); len(weights) != n {
 		return nil, fmt.Errorf("%d weights, want the model's %d", len(weights), n)
 	}
+
 	if f := b.full; f != nil {
 		if bytes.Equal(memoryOf(f.weights), memoryOf(weights)) {
 			return f, nil
@@ -89,14 +95,17 @@ func (b *Backbone) train(weights []float32) (*fullTraining, error) {
 		f.weights = append(f.weights[:0], weights...)
 		return f, f.trainer.Set(weights)
 	}
+
 	eng, _, err := newEngine(b.opt)
 	if err != nil {
 		return nil, err
 	}
+
 	trainer, err := arch.NewTrainer(eng, b.layout, weights)
 	if err != nil {
 		return nil, errors.Join(err, eng.Close())
 	}
+
 	b.full = &fullTraining{eng: eng, trainer: trainer, weights: slices.Clone(weights)}
 	return b.full, nil
 }

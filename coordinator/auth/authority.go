@@ -63,10 +63,13 @@ func OpenAuthority(dir string, now func() time.Time) (*Authority, error) {
 		})
 		a.Created = err == nil && !files[0].Kept
 	}
+
 	if err != nil {
 		return nil, err
 	}
-	if a.ca, err = certs.LoadCA(dir, now()); err != nil {
+
+	a.ca, err = certs.LoadCA(dir, now())
+	if err != nil {
 		return nil, err
 	}
 	return a, nil

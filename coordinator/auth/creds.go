@@ -36,11 +36,13 @@ type serverCredentials struct {
 func (s *serverCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), handshakeTimeout)
 	defer cancel()
+
 	conn := tls.Server(raw, s.conf.Server(http2))
 	err := conn.HandshakeContext(ctx)
 	if err == nil && conn.ConnectionState().NegotiatedProtocol != http2 {
 		err = errors.New("the client did not negotiate HTTP/2")
 	}
+
 	if err != nil {
 		s.refusals.handshakeFailed(s.role, raw.RemoteAddr(), err)
 		if bad, ok := errors.AsType[tls.RecordHeaderError](err); ok && bad.Conn != nil {
@@ -49,6 +51,7 @@ func (s *serverCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials
 		conn.Close()
 		return nil, nil, err
 	}
+
 	return conn, infoOf(conn), nil
 }
 
@@ -135,18 +138,22 @@ func (cc *ClientCredentials) ClientHandshake(ctx context.Context, authority stri
 		_, info, err := insecure.NewCredentials().ClientHandshake(ctx, authority, raw)
 		return &plainConn{Conn: raw, peer: authority, recordOutcome: cc.recordOutcome}, info, err
 	}
+
 	conn := tls.Client(raw, cc.conf.Client(hostOf(authority), http2))
 	first := make([]byte, 1<<10)
 	err := conn.HandshakeContext(ctx)
 	if err == nil && conn.ConnectionState().NegotiatedProtocol != http2 {
 		err = errors.New("the server did not negotiate HTTP/2")
 	}
+
 	if err == nil {
 		var n int
 		n, err = readFirst(ctx, conn, first)
 		first = first[:n]
 	}
-	if err = cc.recordOutcome(authority, raw, err); err != nil {
+
+	err = cc.recordOutcome(authority, raw, err)
+	if err != nil {
 		conn.Close()
 		return nil, nil, err
 	}
@@ -160,6 +167,7 @@ func (cc *ClientCredentials) recordOutcome(peer string, raw net.Conn, err error)
 	if err != nil {
 		r = refusal(peerName(peer, raw), err)
 	}
+
 	cc.mu.Lock()
 	if r == nil {
 		delete(cc.refused, peer)
@@ -167,12 +175,14 @@ func (cc *ClientCredentials) recordOutcome(peer string, raw net.Conn, err error)
 		cc.refused[peer] = r
 	}
 	cc.mu.Unlock()
+
 	if r == nil {
 		return err
 	}
 	if cc.refusals != nil {
 		cc.refusals.warn("connection refused", "to", cc.role, "remote", r.Peer, "reason", "it "+r.Reason)
 	}
+
 	return r
 }
 
@@ -239,10 +249,13 @@ func (p *plainConn) Read(b []byte) (int, error) {
 				Reason: "requires TLS; configure a certificate, key and CA, or a join token",
 			}
 		}
-		if refused = p.recordOutcome(p.peer, p.Conn, refused); refused != nil {
+
+		refused = p.recordOutcome(p.peer, p.Conn, refused)
+		if refused != nil {
 			return 0, refused
 		}
 	}
+
 	return n, err
 }
 

@@ -31,14 +31,17 @@ func (f Files) load(now time.Time) (*material, error) {
 	if err != nil {
 		return nil, fmt.Errorf("TLS certificate: %w", err)
 	}
+
 	keyPEM, err := os.ReadFile(f.Key)
 	if err != nil {
 		return nil, fmt.Errorf("TLS key: %w", err)
 	}
+
 	caPEM, err := os.ReadFile(f.CA)
 	if err != nil {
 		return nil, fmt.Errorf("TLS CA: %w", err)
 	}
+
 	chain, err := certificates(certPEM)
 	if err != nil {
 		return nil, fmt.Errorf("TLS certificate %s: %w", f.Cert, err)
@@ -46,10 +49,12 @@ func (f Files) load(now time.Time) (*material, error) {
 	if err := checkKey(keyPEM); err != nil {
 		return nil, fmt.Errorf("TLS key %s: %w", f.Key, err)
 	}
+
 	cas, err := certificates(caPEM)
 	if err != nil {
 		return nil, fmt.Errorf("TLS CA %s: %w", f.CA, err)
 	}
+
 	m := &material{roots: x509.NewCertPool()}
 	for i, ca := range cas {
 		if !ca.IsCA {
@@ -57,13 +62,16 @@ func (f Files) load(now time.Time) (*material, error) {
 		}
 		m.roots.AddCert(ca)
 	}
+
 	// Both files are valid by now, so an error here means a mismatch.
-	if m.cert, err = tls.X509KeyPair(certPEM, keyPEM); err != nil {
+	m.cert, err = tls.X509KeyPair(certPEM, keyPEM)
+	if err != nil {
 		return nil, fmt.Errorf("TLS key %s does not match TLS certificate %s: %w", f.Key, f.Cert, err)
 	}
 	if err := f.checkLeaf(chain, cas, m.roots, now); err != nil {
 		return nil, fmt.Errorf("TLS certificate %s: %w", f.Cert, err)
 	}
+
 	return m, nil
 }
 
@@ -77,10 +85,12 @@ func (f Files) checkLeaf(chain, cas []*x509.Certificate, roots *x509.CertPool, n
 		return fmt.Errorf("certificate %q has no subject alternative names, want the machine's DNS names or "+
 			"IP addresses", nameOf(leaf))
 	}
+
 	opts := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool(), CurrentTime: now}
 	for _, c := range chain[1:] {
 		opts.Intermediates.AddCert(c)
 	}
+
 	for _, use := range []struct {
 		usage x509.ExtKeyUsage
 		name  string
@@ -107,6 +117,7 @@ func (f Files) checkLeaf(chain, cas []*x509.Certificate, roots *x509.CertPool, n
 			return fmt.Errorf("certificate %q: %w", nameOf(leaf), err)
 		}
 	}
+
 	return nil
 }
 
@@ -129,18 +140,23 @@ func certificates(data []byte) ([]*x509.Certificate, error) {
 	found := "no PEM data"
 	for rest := data; ; {
 		var block *pem.Block
-		if block, rest = pem.Decode(rest); block == nil {
+		block, rest = pem.Decode(rest)
+		if block == nil {
 			break
 		}
-		if found = fmt.Sprintf("%q", block.Type); block.Type != "CERTIFICATE" {
+
+		found = fmt.Sprintf("%q", block.Type)
+		if block.Type != "CERTIFICATE" {
 			continue
 		}
+
 		c, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
 			return nil, fmt.Errorf("certificate %d: %w", len(list)+1, err)
 		}
 		list = append(list, c)
 	}
+
 	if len(list) == 0 {
 		return nil, fmt.Errorf("found %s, want PEM with a CERTIFICATE block", found)
 	}
@@ -153,9 +169,11 @@ func checkKey(data []byte) error {
 	found := "no PEM data"
 	for rest := data; ; {
 		var block *pem.Block
-		if block, rest = pem.Decode(rest); block == nil {
+		block, rest = pem.Decode(rest)
+		if block == nil {
 			return fmt.Errorf("found %s, %s", found, want)
 		}
+
 		found = fmt.Sprintf("%q", block.Type)
 		if block.Type == "ENCRYPTED PRIVATE KEY" || strings.Contains(block.Headers["Proc-Type"], "ENCRYPTED") {
 			return fmt.Errorf("found an encrypted key, %s without a password", want)
@@ -179,6 +197,7 @@ func nameOf(c *x509.Certificate) string {
 	default:
 		name = "number " + c.SerialNumber.String()
 	}
+
 	return name[:min(len(name), longest)]
 }
 

@@ -80,11 +80,13 @@ func (m *Member) join(ctx context.Context) error {
 		if _, rejected := errors.AsType[*JoinError](err); err == nil || rejected {
 			return err
 		}
+
 		if ctx.Err() == nil && time.Since(warned) >= joinWarning {
 			warned = time.Now()
 			m.log.Warn("cannot join the cluster yet; retrying", "reason", dial.Reason(err),
 				"remedy", "start the coordinator, or correct its address")
 		}
+
 		select {
 		case <-time.After(joinRetry):
 		case <-ctx.Done():
@@ -103,10 +105,12 @@ func (m *Member) Renew(ctx context.Context) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
+
 		leaf := m.source.current().cert.Leaf
 		if leaf.NotAfter.Sub(m.now()) > leaf.NotAfter.Sub(leaf.NotBefore)/2 {
 			continue
 		}
+
 		// Only the authenticated coordinator's verdict is final. Anyone can fail a handshake.
 		if err := m.enroll(ctx); status.Code(err) == codes.PermissionDenied {
 			return err
@@ -123,23 +127,28 @@ func (m *Member) enroll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	csr, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)
 	if err != nil {
 		return err
 	}
+
 	// The current certificate outlives the token, but an expired one would fail the handshake.
 	presented := new(material)
 	if held := m.source.current(); held.cert.Leaf != nil && m.now().Add(certs.Skew).Before(held.cert.Leaf.NotAfter) {
 		presented = held
 	}
+
 	pinned := &Transport{
 		source: &source{lastValid: presented}, now: m.now, log: m.log,
 		pin: m.cfg.Token.pin, peerRole: Replica, serverName: joinName,
 	}
+
 	res, err := m.request(ctx, pinned.ClientCredentials("the coordinator", false), csr)
 	if err != nil {
 		return err
 	}
+
 	leaf, leafErr := x509.ParseCertificate(res.Certificate)
 	ca, caErr := x509.ParseCertificate(res.Ca)
 	if err := cmp.Or(leafErr, caErr); err != nil {
@@ -148,6 +157,7 @@ func (m *Member) enroll(ctx context.Context) error {
 	if err := checkValidity(leaf, m.now()); err != nil {
 		return &JoinError{fmt.Errorf("%w; synchronize it with the coordinator's", err)}
 	}
+
 	issued := &material{
 		cert:  tls.Certificate{Certificate: [][]byte{leaf.Raw}, PrivateKey: key, Leaf: leaf},
 		roots: x509.NewCertPool(),
@@ -155,6 +165,7 @@ func (m *Member) enroll(ctx context.Context) error {
 	issued.roots.AddCert(ca)
 	m.source.replace(issued)
 	m.log.Info("received a worker certificate", "token", m.cfg.Token.ID, "expires", formatTime(leaf.NotAfter))
+
 	return nil
 }
 
@@ -164,6 +175,7 @@ func (m *Member) request(ctx context.Context, cc *ClientCredentials, csr []byte)
 	if err != nil {
 		return nil, &JoinError{err}
 	}
+
 	res, err := coordpb.NewTokensClient(conn).Join(ctx, &coordpb.JoinRequest{Token: m.cfg.Token.Reveal(), Csr: csr})
 	switch status.Code(err) {
 	case codes.OK:
@@ -171,12 +183,14 @@ func (m *Member) request(ctx context.Context, cc *ClientCredentials, csr []byte)
 	case codes.PermissionDenied, codes.InvalidArgument, codes.FailedPrecondition, codes.Unimplemented:
 		return nil, &JoinError{err}
 	}
+
 	var refusals []string
 	for _, addr := range m.cfg.Addrs {
 		if r := cc.Refusal(addr); r != nil {
 			refusals = append(refusals, "coordinator "+r.Error())
 		}
 	}
+
 	if len(refusals) == len(m.cfg.Addrs) {
 		return nil, &JoinError{fmt.Errorf("%s; use the address and the token that the coordinator printed, or no "+
 			"token if it listens only on loopback", strings.Join(refusals, "; "))}

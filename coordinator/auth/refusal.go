@@ -36,6 +36,7 @@ func refusal(peer string, err error) *RefusedError {
 	if already, ok := errors.AsType[*RefusedError](err); ok {
 		return already
 	}
+
 	r := &RefusedError{Peer: peer, Err: err}
 	if bad, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		r.Reason = "has an untrusted certificate"
@@ -45,10 +46,12 @@ func refusal(peer string, err error) *RefusedError {
 		r.Reason += fmt.Sprintf(": %v", bad.Err)
 		return r
 	}
+
 	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
 		r.Reason = "does not speak TLS"
 		return r
 	}
+
 	// Package crypto/tls does not export the type of received alerts.
 	if remote, ok := errors.AsType[*net.OpError](err); ok && remote.Op == "remote error" {
 		what := "refused the connection"
@@ -58,6 +61,7 @@ func refusal(peer string, err error) *RefusedError {
 		r.Reason = fmt.Sprintf("%s (%v)", what, remote.Err)
 		return r
 	}
+
 	if isNetworkError(err) {
 		return nil
 	}
@@ -65,6 +69,7 @@ func refusal(peer string, err error) *RefusedError {
 		r.Reason = "presented no certificate"
 		return r
 	}
+
 	r.Reason = fmt.Sprintf("failed the TLS handshake: %v", err)
 	return r
 }
@@ -120,16 +125,19 @@ func (d *refusalLog) warn(message string, attrs ...any) {
 	} else {
 		d.tokens = min(refusalBurst, d.tokens+max(0, float64(now.Sub(d.lastRefill))/float64(refusalEvery)))
 	}
+
 	d.lastRefill = now
 	if d.tokens < 1 {
 		d.suppressed++
 		d.mu.Unlock()
 		return
 	}
+
 	d.tokens--
 	suppressed := d.suppressed
 	d.suppressed = 0
 	d.mu.Unlock()
+
 	if suppressed > 0 {
 		attrs = append(attrs, "suppressed", suppressed)
 	}

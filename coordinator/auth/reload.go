@@ -37,19 +37,23 @@ func newSource(files Files, now func() time.Time, log *slog.Logger) (*source, er
 func (s *source) current() *material {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.files == (Files{}) {
 		return s.lastValid
 	}
+
 	// Stat before reading, so that a concurrent change triggers another reload.
 	seen := stat(s.files)
 	changed := false
 	for i := range seen {
 		changed = changed || !sameFile(seen[i], s.seen[i])
 	}
+
 	now := s.now()
 	if !changed && !(s.invalid && now.Sub(s.lastAttempt) >= retryInvalid) {
 		return s.lastValid
 	}
+
 	m, err := s.files.load(now)
 	if err != nil {
 		if changed {
@@ -61,7 +65,10 @@ func (s *source) current() *material {
 		leaf := m.cert.Leaf
 		s.log.Info("TLS files reloaded", "certificate", nameOf(leaf), "expires", formatTime(leaf.NotAfter))
 	}
-	s.seen, s.invalid, s.lastAttempt = seen, err != nil, now
+
+	s.seen = seen
+	s.invalid = err != nil
+	s.lastAttempt = now
 	return s.lastValid
 }
 

@@ -61,13 +61,16 @@ func (p Policy) Check(c *x509.Certificate, wanted ...Role) error {
 	has := RolesOf(c)
 	found := "has the roles " + JoinRoles(has)
 	if len(has) == 0 {
-		has, found = p.Roleless, "has no role"
+		has = p.Roleless
+		found = "has no role"
 	}
+
 	if slices.ContainsFunc(wanted, func(r Role) bool {
 		return slices.Contains(has, r) || r == User && slices.Contains(has, Admin)
 	}) {
 		return nil
 	}
+
 	return fmt.Errorf("certificate %q %s, want %s; issue a certificate with that role",
 		c.Subject.CommonName, found, JoinRoles(wanted))
 }

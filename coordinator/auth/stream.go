@@ -48,7 +48,8 @@ func (s *servedConn) handshake() error {
 	s.once.Do(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), handshakeTimeout)
 		defer cancel()
-		if s.err = s.HandshakeContext(ctx); s.err != nil {
+		s.err = s.HandshakeContext(ctx)
+		if s.err != nil {
 			s.listener.refusals.handshakeFailed(s.listener.role, s.RemoteAddr(), s.err)
 			return
 		}
@@ -78,11 +79,14 @@ func (c *Transport) Dial(ctx context.Context, addr, protocol string) (net.Conn, 
 	if err != nil || !c.Enabled() {
 		return raw, err
 	}
+
 	conn := tls.Client(raw, c.Client(hostOf(addr), protocol))
-	if err = conn.HandshakeContext(ctx); err == nil {
+	err = conn.HandshakeContext(ctx)
+	if err == nil {
 		var verdict [1]byte
 		_, err = readFirst(ctx, conn, verdict[:])
 	}
+
 	if err != nil {
 		conn.Close()
 		if r := refusal(peerName(addr, raw), err); r != nil {
@@ -90,5 +94,6 @@ func (c *Transport) Dial(ctx context.Context, addr, protocol string) (net.Conn, 
 		}
 		return nil, err
 	}
+
 	return conn, nil
 }

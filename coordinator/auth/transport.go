@@ -44,7 +44,8 @@ type Transport struct {
 // instead of the dialed host.
 func (c *Transport) ForPeer(role Role) *Transport {
 	scoped := *c
-	scoped.peerRole, scoped.serverName = role, c.serverNames[role]
+	scoped.peerRole = role
+	scoped.serverName = c.serverNames[role]
 	return &scoped
 }
 
@@ -98,15 +99,20 @@ func Open(cfg Config) (*Transport, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c.serverNames = maps.Clone(cfg.ServerNames)
 	if cfg.Policy.Roleless != nil {
 		c.policy = cfg.Policy
 	}
+
 	leaf := c.source.current().cert.Leaf
-	logLine, message := log.Info, "connections use TLS"
+	logLine := log.Info
+	message := "connections use TLS"
 	if time.Until(leaf.NotAfter) < expiryWarning {
-		logLine, message = log.Warn, "the TLS certificate expires soon"
+		logLine = log.Warn
+		message = "the TLS certificate expires soon"
 	}
+
 	logLine(message, "certificate", nameOf(leaf), "names", names(leaf), "expires", formatTime(leaf.NotAfter))
 	return c, nil
 }
@@ -185,12 +191,14 @@ func (c *Transport) server(protocol string, clients tls.ClientAuthType) *tls.Con
 		MinVersion: tls.VersionTLS13,
 		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 			m := c.source.current()
-			cert, clients := m.cert, clients
+			cert := m.cert
+			clients := clients
 			if c.authority != nil && hello.ServerName == joinName {
 				// The worker knows only the CA's pin, so it needs the CA's certificate.
 				cert.Certificate = append(slices.Clip(cert.Certificate), c.authority.ca.Cert.Raw)
 				clients = tls.VerifyClientCertIfGiven
 			}
+
 			return &tls.Config{
 				MinVersion:   tls.VersionTLS13,
 				Time:         c.now,
@@ -214,6 +222,7 @@ func (c *Transport) Client(host, protocol string) *tls.Config {
 	if !c.Enabled() {
 		return nil
 	}
+
 	host = c.expectedName(host)
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
@@ -250,20 +259,25 @@ func (c *Transport) verifyChain(chain []*x509.Certificate, host string) (err err
 		CurrentTime:   c.now(),
 		KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}
+
 	if c.pin != "" {
-		if opts.Roots, err = pinnedRoots(chain[1:], c.pin); err != nil {
+		opts.Roots, err = pinnedRoots(chain[1:], c.pin)
+		if err != nil {
 			return err
 		}
 	}
+
 	for _, cert := range chain[1:] {
 		opts.Intermediates.AddCert(cert)
 	}
+
 	if _, err := chain[0].Verify(opts); err != nil {
 		return err
 	}
 	if err := c.checkPeerRole(chain[0]); err != nil || c.isPeerAnywhere(chain[0]) {
 		return err
 	}
+
 	return chain[0].VerifyHostname(host)
 }
 

@@ -64,6 +64,7 @@ func (d *directory) Create(name string) (File, error) {
 func (d *directory) create() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	if d.created {
 		return nil
 	}
@@ -73,6 +74,7 @@ func (d *directory) create() error {
 	if err := fsutil.SyncDir(filepath.Dir(d.path)); err != nil {
 		return err
 	}
+
 	d.created = true
 	return nil
 }

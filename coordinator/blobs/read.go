@@ -53,6 +53,7 @@ func (r *Reader) Read(p []byte) (int, error) {
 	n, err := r.file.Read(p)
 	r.hash.Write(p[:n])
 	r.read += int64(n)
+
 	if err == io.EOF {
 		got := ids.Digest(r.hash.Sum(nil))
 		switch {
@@ -64,6 +65,7 @@ func (r *Reader) Read(p []byte) (int, error) {
 		}
 		return n, io.EOF
 	}
+
 	if err != nil {
 		return n, fmt.Errorf("read blob: %w", err)
 	}

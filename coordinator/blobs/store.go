@@ -55,6 +55,7 @@ func OpenOn(disk Disk, dir string, logger *slog.Logger) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("blobs: %w", err)
 	}
+
 	for _, name := range names {
 		if strings.HasSuffix(name, partialSuffix) || strings.HasSuffix(name, corruptSuffix) {
 			if err := disk.Remove(name); err != nil {
@@ -62,11 +63,13 @@ func OpenOn(disk Disk, dir string, logger *slog.Logger) (*Store, error) {
 			}
 			continue
 		}
+
 		d, err := ids.ParseDigest(name)
 		if err != nil {
 			logger.Warn("unexpected file in the blob directory", "file", filepath.Join(dir, name))
 			continue
 		}
+
 		size, err := s.check(d)
 		switch {
 		case errors.Is(err, ErrCorrupt):
@@ -80,6 +83,7 @@ func OpenOn(disk Disk, dir string, logger *slog.Logger) (*Store, error) {
 			s.sizes[d] = size
 		}
 	}
+
 	return s, nil
 }
 
@@ -123,6 +127,7 @@ func (s *Store) Discard(d ids.Digest) error {
 func (s *Store) Keep(wanted func(ids.Digest) bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	var errs []error
 	byDigest := func(a, b ids.Digest) int { return bytes.Compare(a[:], b[:]) } // Keeps errors deterministic.
 	for _, d := range slices.SortedFunc(maps.Keys(s.sizes), byDigest) {
@@ -135,5 +140,6 @@ func (s *Store) Keep(wanted func(ids.Digest) bool) error {
 		}
 		delete(s.sizes, d)
 	}
+
 	return errors.Join(errs...)
 }

@@ -45,9 +45,11 @@ func (w *Writer) Write(p []byte) (int, error) {
 		return 0, &ContentError{Text: fmt.Sprintf("blob %s: %d bytes and more, want %d",
 			w.blob.Digest.Short(), total, w.blob.Size)}
 	}
+
 	n, err := w.file.Write(p)
 	w.hash.Write(p[:n])
 	w.written += int64(n)
+
 	if err != nil {
 		return n, fmt.Errorf("write blob %s after %d bytes of %d: %w",
 			w.blob.Digest.Short(), w.written, w.blob.Size, err)
@@ -89,6 +91,7 @@ func (w *Writer) publish() error {
 	if err := w.file.Sync(); err != nil {
 		return errors.Join(err, w.Abort())
 	}
+
 	f := w.file
 	w.file = nil
 	if err := f.Close(); err != nil {
@@ -97,6 +100,7 @@ func (w *Writer) publish() error {
 	if err := w.store.disk.Rename(w.name, w.blob.Digest.String()); err != nil {
 		return errors.Join(err, w.store.disk.Remove(w.name))
 	}
+
 	return nil
 }
 

@@ -73,14 +73,17 @@ func New(cfg Config) (*Client, error) {
 	if len(cfg.Addrs) == 0 {
 		return nil, errors.New("no coordinator address; set Config.Addrs")
 	}
+
 	for _, addr := range cfg.Addrs {
 		if _, _, err := net.SplitHostPort(addr); err != nil {
 			return nil, fmt.Errorf("coordinator %w", err)
 		}
 	}
+
 	if cfg.Timeout < 0 || cfg.RetryTimeout < 0 {
 		return nil, errors.New("timeouts must not be negative")
 	}
+
 	cfg.Addrs = slices.Clone(cfg.Addrs)
 	cfg.Timeout = cmp.Or(cfg.Timeout, defaultTimeout)
 	cfg.RetryTimeout = cmp.Or(cfg.RetryTimeout, defaultRetryTimeout)
@@ -88,6 +91,7 @@ func New(cfg Config) (*Client, error) {
 	if cfg.Credentials == nil {
 		cfg.Credentials = insecure.NewCredentials()
 	}
+
 	return &Client{cfg: cfg, dialer: dial.Dialer{Lookup: cfg.Lookup}}, nil
 }
 
@@ -119,7 +123,9 @@ func (c *Client) unary(call func(context.Context, grpc.ClientConnInterface) erro
 // do sends req to the leader and retries with exponential backoff while none is available.
 func (c *Client) do(ctx context.Context, req request) error {
 	policy := backoff.NewExponentialBackOff()
-	policy.InitialInterval, policy.MaxInterval = 50*time.Millisecond, 500*time.Millisecond
+	policy.InitialInterval = 50 * time.Millisecond
+	policy.MaxInterval = 500 * time.Millisecond
+
 	nextWarning := time.Now().Add(firstWarning)
 	warn := func(err error, _ time.Duration) {
 		if time.Now().After(nextWarning) {
@@ -127,6 +133,7 @@ func (c *Client) do(ctx context.Context, req request) error {
 			nextWarning = time.Now().Add(warningInterval)
 		}
 	}
+
 	_, err := backoff.Retry(ctx, func() (struct{}, error) {
 		err := c.tryReplicas(ctx, req)
 		if err != nil && !IsUnavailable(err) {
@@ -137,6 +144,7 @@ func (c *Client) do(ctx context.Context, req request) error {
 	if err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
+
 	return err
 }
 
@@ -148,42 +156,51 @@ func (c *Client) tryReplicas(ctx context.Context, req request) (err error) {
 		}
 		c.lastRoute.CompareAndSwap(r, nil)
 	}
+
 	for _, addr := range c.cfg.Addrs {
 		targets, resolveErr := c.dialer.Targets(ctx, addr)
 		if resolveErr != nil {
 			err = &Error{Addr: addr, Err: resolveErr}
 		}
 		for _, t := range targets {
-			if err = c.followRedirects(ctx, t, req); !IsUnavailable(err) {
+			err = c.followRedirects(ctx, t, req)
+			if !IsUnavailable(err) {
 				return err
 			}
 		}
 	}
+
 	return err
 }
 
 // followRedirects sends req to first, and then to the leader that each replica names.
 func (c *Client) followRedirects(ctx context.Context, first dial.Target, req request) (err error) {
-	r, redirected := c.routeTo(first), false
+	r := c.routeTo(first)
+	redirected := false
 	for range maxRedirects {
-		if err = c.send(ctx, r, req); !IsUnavailable(err) {
+		err = c.send(ctx, r, req)
+		if !IsUnavailable(err) {
 			return err
 		}
 		leader := coordpb.RedirectOf(err)
 		if leader == "" || leader == r.name || !redirected && leader == first.Addr {
 			break
 		}
-		r, redirected = route{name: leader, label: leader, connect: c.dialer.Dial}, true
+		r = route{name: leader, label: leader, connect: c.dialer.Dial}
+		redirected = true
 	}
+
 	if !redirected {
 		return err
 	}
+
 	// The leader's address may be routable only inside the cluster, so try relaying.
 	r = c.routeTo(first)
 	r.relay = true
 	if relayErr := c.send(ctx, r, req); relayErr == nil || coordpb.RedirectOf(relayErr) == "" {
 		return relayErr
 	}
+
 	return err // Followers do not relay this RPC.
 }
 
@@ -192,6 +209,7 @@ func (c *Client) send(ctx context.Context, r route, req request) error {
 	if r.relay {
 		ctx = coordpb.Relayed(ctx)
 	}
+
 	conn, err := dial.Client(r.name, lingering(r.connect), grpc.WithTransportCredentials(c.cfg.Credentials),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseBytes)),
 		// Without keepalives, a stream from a host that lost power would block forever.
@@ -199,6 +217,7 @@ func (c *Client) send(ctx context.Context, r route, req request) error {
 	if err == nil {
 		err = req(ctx, conn)
 	}
+
 	if err != nil {
 		return &Error{Addr: r.label, Err: err}
 	}

@@ -86,6 +86,7 @@ func (s *serverStream) RecvMsg(m any) error {
 		}
 		return err
 	}
+
 	err := s.client.do(s.ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
 		stream, err := conn.NewStream(ctx, s.desc, s.method, s.opts...)
 		if err == nil {
@@ -94,20 +95,25 @@ func (s *serverStream) RecvMsg(m any) error {
 		if err == nil {
 			err = stream.RecvMsg(m)
 		}
+
 		if err != nil {
 			conn.Close()
 			return err
 		}
+
 		stop := context.AfterFunc(ctx, func() { conn.Close() })
-		s.stream, s.release = stream, func() {
+		s.stream = stream
+		s.release = func() {
 			stop()
 			conn.Close()
 		}
+
 		return nil
 	})
 	if errors.Is(err, io.EOF) { // The stream is empty.
 		return io.EOF
 	}
+
 	return err
 }
 

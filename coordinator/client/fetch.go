@@ -31,28 +31,35 @@ func (c *Client) Fetch(ctx context.Context, name, dir string, onProgress func(Fe
 	if err != nil {
 		return FetchProgress{}, err
 	}
+
 	p := FetchProgress{Files: len(files)}
 	for _, file := range files {
 		p.TotalBytes += file.Size
 	}
+
 	for i, file := range files {
-		p.Path, p.File = file.Path, i+1
+		p.Path = file.Path
+		p.File = i + 1
 		path := filepath.Join(dir, filepath.FromSlash(file.Path))
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			return p, err
 		}
+
 		before := p.Bytes
 		options := download.Options{Logger: c.cfg.Logger, Progress: func(n int64) {
-			if p.Bytes = before + n; onProgress != nil {
+			p.Bytes = before + n
+			if onProgress != nil {
 				onProgress(p)
 			}
 		}}
+
 		want := download.File{Size: file.Size, Sum: file.Sha256}
 		if err := download.Fetch(ctx, path, want, c.fileSource(name, file.Path), options); err != nil {
 			return p, err
 		}
 		p.Bytes = before + file.Size
 	}
+
 	return p, nil
 }
 
@@ -63,6 +70,7 @@ func (c *Client) listFiles(ctx context.Context, name string) (files []*coordpb.J
 		if err != nil {
 			return err
 		}
+
 		for files = nil; ; {
 			file, err := stream.Recv()
 			switch {
@@ -75,6 +83,7 @@ func (c *Client) listFiles(ctx context.Context, name string) (files []*coordpb.J
 			case !job.IsOutput(file.Path):
 				return status.Errorf(codes.InvalidArgument, "file %q is not a job output", file.Path)
 			}
+
 			files = append(files, file)
 		}
 	})
@@ -111,6 +120,7 @@ func (r *chunkReader) Read(p []byte) (int, error) {
 		}
 		r.unread = chunk.Data
 	}
+
 	n := copy(p, r.unread)
 	r.unread = r.unread[n:]
 	return n, nil

@@ -67,6 +67,7 @@ func (c *Client) Watch(
 			onUpdate(u)
 		}
 	}}
+
 	proto.Merge(&w.Request, req)
 	for {
 		connected = false
@@ -92,6 +93,7 @@ type Probe struct {
 func (c *Client) Probe(ctx context.Context, addr string) ([]Probe, error) {
 	lookupCtx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
+
 	targets, err := c.dialer.Targets(lookupCtx, addr)
 	probes := make([]Probe, len(targets))
 	for i, t := range targets {
@@ -106,6 +108,7 @@ func (c *Client) Probe(ctx context.Context, addr string) ([]Probe, error) {
 			p.Err = cmp.Or(creds.Refusal(t.Name), p.Err)
 		}
 	}
+
 	return probes, err
 }
 

@@ -44,11 +44,14 @@ func (w *Watcher) watchStream(ctx context.Context, jobs coordpb.JobsClient) (aga
 		cancel()
 		return false, err
 	}
+
 	type received struct {
 		update *coordpb.JobUpdate
 		err    error
 	}
-	updates, ended := make(chan received), make(chan struct{})
+
+	updates := make(chan received)
+	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
 		for err := error(nil); err == nil; {
@@ -61,9 +64,11 @@ func (w *Watcher) watchStream(ctx context.Context, jobs coordpb.JobsClient) (aga
 			}
 		}
 	}()
+
 	defer func() { cancel(); <-ended }()
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
+
 	delivered := w.evaluations // Each new stream repeats all evaluations.
 	seen := false
 	for {
@@ -76,23 +81,30 @@ func (w *Watcher) watchStream(ctx context.Context, jobs coordpb.JobsClient) (aga
 		case <-ctx.Done():
 			return false, status.FromContextError(ctx.Err()).Err()
 		}
+
 		u := r.update
 		if errors.Is(r.err, io.EOF) {
 			return false, nil
 		} else if r.err != nil {
 			return false, r.err
 		}
+
 		if u.Job != nil {
 			jobChanged := w.job != nil && u.Job.Id != w.job.Id
 			missing := jobChanged && !seen && w.Request.AfterStep > 0
 			if jobChanged {
-				w.evaluations, delivered, w.Request.AfterStep = 0, 0, 0
+				w.evaluations = 0
+				delivered = 0
+				w.Request.AfterStep = 0
 			}
-			w.job, seen = u.Job, true
+
+			w.job = u.Job
+			seen = true
 			if missing {
 				return true, nil
 			}
 		}
+
 		skip := min(delivered, len(u.Evaluations))
 		delivered -= skip
 		u.Evaluations = u.Evaluations[skip:]

@@ -17,10 +17,13 @@ import (
 // addresses.
 func Start(t *testing.T, id string, join bool, options ...func(*coordinator.Config)) (work, raft string) {
 	t.Helper()
-	workers, replicas := testutil.Listen(t), testutil.Listen(t)
+	workers := testutil.Listen(t)
+	replicas := testutil.Listen(t)
 	raft = replicas.Addr().String()
 	s := job.DefaultSettings()
-	s.PromptLength, s.Bottleneck = 4, 2
+	s.PromptLength = 4
+	s.Bottleneck = 2
+
 	cfg := coordinator.Config{
 		Settings: s, Nodes: 1, MinNodes: 1, Listener: workers, Out: t.TempDir(),
 		HeartbeatTimeout: 5 * time.Second, StepTimeout: time.Minute,
@@ -29,9 +32,11 @@ func Start(t *testing.T, id string, join bool, options ...func(*coordinator.Conf
 			ID: id, Peers: []replica.Peer{{ID: id, Addr: raft}}, Join: join, Listener: replicas,
 		},
 	}
+
 	for _, option := range options {
 		option(&cfg)
 	}
+
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan struct{})
 	go func() { defer close(ended); _, _ = coordinator.Run(ctx, cfg) }()

@@ -31,12 +31,17 @@ func ReadOutputs(dir string) (*Outputs, error) {
 	if !o.Job.Finished {
 		return nil, fmt.Errorf("job.json: the job has status %q, want it finished", o.Job.Status)
 	}
-	if o.Adapter, err = os.ReadFile(filepath.Join(dir, "adapter.safetensors")); err != nil {
+
+	o.Adapter, err = os.ReadFile(filepath.Join(dir, "adapter.safetensors"))
+	if err != nil {
 		return nil, err
 	}
-	if data, err = os.ReadFile(filepath.Join(dir, "metrics.jsonl")); err != nil {
+
+	data, err = os.ReadFile(filepath.Join(dir, "metrics.jsonl"))
+	if err != nil {
 		return nil, err
 	}
+
 	for i, raw := range bytes.Split(bytes.TrimSpace(data), []byte("\n")) {
 		var l outputs.StepLine
 		if err := json.Unmarshal(raw, &l); err != nil {
@@ -44,6 +49,7 @@ func ReadOutputs(dir string) (*Outputs, error) {
 		}
 		o.Steps = append(o.Steps, l)
 	}
+
 	return o, o.checkSteps()
 }
 
@@ -53,6 +59,7 @@ func (o *Outputs) checkSteps() error {
 		epoch   int
 		example string
 	}
+
 	fitted := o.Job.Settings.FitExamples()
 	seen := map[use]int64{} // The step that applied the example.
 	for i, l := range o.Steps {
@@ -71,19 +78,24 @@ func (o *Outputs) checkSteps() error {
 			seen[u] = l.Step
 		}
 	}
+
 	s := o.Job.Settings
-	steps, examples := s.Steps, s.Epochs*s.TrainExamples
+	steps := s.Steps
+	examples := s.Epochs * s.TrainExamples
 	if o.Job.StoppedEarly != "" {
-		steps, examples = o.Job.Step, int(o.Job.Step)*s.BatchSize
+		steps = o.Job.Step
+		examples = int(o.Job.Step) * s.BatchSize
 	}
 	if fitted > 0 {
 		examples += s.TrainExamples - min(s.BatchSize, s.TrainExamples)
 	}
+
 	if int64(len(o.Steps)) != steps {
 		return fmt.Errorf("metrics.jsonl has %d lines, want %d", len(o.Steps), steps)
 	}
 	if len(seen) != examples {
 		return fmt.Errorf("%d examples are applied in all epochs together, want %d", len(seen), examples)
 	}
+
 	return nil
 }

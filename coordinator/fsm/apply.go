@@ -17,6 +17,7 @@ func (m *Machine) Apply(data []byte) (*fsmpb.Entry, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	// These entries are valid whether or not a job runs.
 	switch b := e.Body.(type) {
 	case *fsmpb.Entry_CoordinatorJoined:
@@ -36,6 +37,7 @@ func (m *Machine) Apply(data []byte) (*fsmpb.Entry, error) {
 	case *fsmpb.Entry_JobStarted:
 		return e, startJob(m, b.JobStarted)
 	}
+
 	// All other entries require a running job.
 	switch {
 	case m.finished:
@@ -45,6 +47,7 @@ func (m *Machine) Apply(data []byte) (*fsmpb.Entry, error) {
 	case m.failure != nil:
 		return e, reject("the job has failed at step %d", m.failure.Step)
 	}
+
 	switch b := e.Body.(type) {
 	case *fsmpb.Entry_GenerationStarted:
 		err = startGeneration(m, b.GenerationStarted)
@@ -61,6 +64,7 @@ func (m *Machine) Apply(data []byte) (*fsmpb.Entry, error) {
 	default:
 		err = fmt.Errorf("log entry of %d bytes: unknown kind of entry; was it written by a newer version?", len(data))
 	}
+
 	return e, err
 }
 
@@ -73,6 +77,7 @@ func joinCoordinator(m *Machine, e *fsmpb.CoordinatorJoined) error {
 	case !known && len(m.replicas) == maxCoordinators:
 		return reject("cannot register replica %s: the limit is %d replicas", e.Id, maxCoordinators)
 	}
+
 	if m.replicas == nil {
 		m.replicas = map[string]string{}
 	}
@@ -90,14 +95,17 @@ func startJob(m *Machine, e *fsmpb.JobStarted) error {
 	case e.Patience < 0:
 		return reject("job with a patience of %d evaluations, want at least 0", e.Patience)
 	}
+
 	d, err := checkState(e.State, e.StateDigest, e.StateSize)
 	if err != nil {
 		return err
 	}
+
 	resumed, err := dequeueJob(m, e)
 	if err != nil {
 		return err
 	}
+
 	m.job = &fsmpb.JobStarted{
 		JobId:         e.JobId,
 		Spec:          e.Spec,
@@ -106,6 +114,7 @@ func startJob(m *Machine, e *fsmpb.JobStarted) error {
 		Patience:      e.Patience,
 		Majority:      e.Majority,
 	}
+
 	if resumed {
 		return nil
 	}
@@ -127,6 +136,7 @@ func startGeneration(m *Machine, e *fsmpb.GenerationStarted) error {
 	case m.numerics != "" && e.Numerics != m.numerics:
 		return reject("generation %d computes with %q, the job with %q", e.Generation, e.Numerics, m.numerics)
 	}
+
 	members := make([]Member, len(e.Members))
 	seen := make(map[string]bool, len(e.Members))
 	for i, p := range e.Members {
@@ -136,10 +146,15 @@ func startGeneration(m *Machine, e *fsmpb.GenerationStarted) error {
 		seen[p.Id] = true
 		members[i] = Member{ID: p.Id, Addr: p.Addr}
 	}
-	m.generation, m.members, m.numerics, m.offer = ids.Generation(e.Generation), members, e.Numerics, nil
+
+	m.generation = ids.Generation(e.Generation)
+	m.members = members
+	m.numerics = e.Numerics
+	m.offer = nil
 	if e.Mixed && m.mixedFrom == 0 {
 		m.mixedFrom = m.step + 1
 	}
+
 	return nil
 }
 
@@ -160,6 +175,7 @@ func offerState(m *Machine, e *fsmpb.StateOffered) error {
 	case e.Size < 1:
 		return reject("state after step %d offered with %d bytes, want at least 1", e.Step, e.Size)
 	}
+
 	m.offer = &Offer{ids.Generation(e.Generation), ids.Step(e.Step), ids.Blob{Digest: d, Size: e.Size}}
 	return nil
 }
@@ -173,13 +189,16 @@ func commitStep(m *Machine, e *fsmpb.StepCommitted) error {
 	if m.Exhausted() {
 		return reject("step %d after %s", e.Step, m.patienceText())
 	}
+
 	// Check all steps before the first one changes the machine.
 	next := m.step
 	batches := make([]ids.Digest, 0, len(e.Earlier)+1)
 	states := make([]ids.Digest, 0, len(e.Earlier)+1)
 	all := append(e.Earlier[:len(e.Earlier):len(e.Earlier)], e)
+
 	for i, s := range all {
-		switch next++; {
+		next++
+		switch {
 		case ids.Generation(s.Generation) != m.generation:
 			return reject("step %d of generation %d, current is %d", s.Step, s.Generation, m.generation)
 		case ids.Step(s.Step) != next:
@@ -191,16 +210,21 @@ func commitStep(m *Machine, e *fsmpb.StepCommitted) error {
 		case i < len(all)-1 && (len(s.State) > 0 || s.StateSize != 0 || len(s.Earlier) > 0):
 			return reject("step %d carries a state or earlier steps, want them of step %d only", s.Step, e.Step)
 		}
+
 		batch, err := ids.DigestOf(s.BatchDigest)
 		if err != nil {
 			return reject("step %d: batch %v", s.Step, err)
 		}
+
 		state, err := ids.DigestOf(s.StateDigest)
 		if err != nil {
 			return reject("step %d: state %v", s.Step, err)
 		}
-		batches, states = append(batches, batch), append(states, state)
+
+		batches = append(batches, batch)
+		states = append(states, state)
 	}
+
 	d, err := checkState(e.State, e.StateDigest, e.StateSize)
 	if err != nil {
 		return err
@@ -224,10 +248,16 @@ func commitStep(m *Machine, e *fsmpb.StepCommitted) error {
 		m.epochs[epoch].Tokens += s.Tokens
 		m.seconds += s.Seconds
 	}
-	m.step, m.state, m.stateDigest, m.stateSize, m.offer = next, e.State, d, e.StateSize, nil
+
+	m.step = next
+	m.stateDigest = d
+	m.stateSize = e.StateSize
+	m.offer = nil
+	m.state = e.State
 	if e.Evaluation != nil {
 		return commitEvaluation(m, e.Evaluation)
 	}
+
 	return nil
 }
 
@@ -256,11 +286,13 @@ func commitEvaluation(m *Machine, e *fsmpb.EvaluationCommitted) error {
 	case !finite(e.Score) || !finite(e.Loss):
 		return reject("evaluation of step %d has score %v and loss %v", e.Step, e.Score, e.Loss)
 	}
+
 	v := evaluationOf(e)
 	if v.Untuned {
 		m.untuned = &v // The baseline is not in eval.jsonl, so it does not count toward the job's time.
 		return nil
 	}
+
 	m.seconds += v.Seconds
 	if m.best.BeatenBy(v) {
 		m.best = &Best{Step: m.step, Score: v.Score, Loss: v.Loss, State: m.state, Blob: m.Blob()}
@@ -271,6 +303,7 @@ func commitEvaluation(m *Machine, e *fsmpb.EvaluationCommitted) error {
 	} else {
 		v.Report = nil
 	}
+
 	m.evaluations = append(m.evaluations, v)
 	return nil
 }
@@ -287,6 +320,7 @@ func completeEvaluation(m *Machine, e *fsmpb.EvaluationCommitted) error {
 	case !finite(e.Score) || !finite(e.Loss):
 		return reject("evaluation of step %d has score %v and loss %v", e.Step, e.Score, e.Loss)
 	}
+
 	m.seconds += v.Seconds
 	v.Seconds += m.evaluations[i].Seconds
 	m.evaluations = slices.Clone(m.evaluations) // Readers may still hold the old list.
@@ -320,6 +354,7 @@ func failJob(m *Machine, e *fsmpb.JobFailed) error {
 	case ids.Step(e.Step) < m.step || ids.Step(e.Step) > m.TotalSteps():
 		return reject("failure at step %d, want %d to %d", e.Step, m.step, m.TotalSteps())
 	}
+
 	m.failure = &Failure{Step: ids.Step(e.Step), Reason: e.Error}
 	m.archiveJob()
 	return nil
@@ -338,6 +373,7 @@ func checkState(state, digest []byte, size int64) (ids.Digest, error) {
 	if size > 0 {
 		return d, nil
 	}
+
 	if got := ids.Sum(state); got != d {
 		return d, reject("state of %d bytes has digest %s, want the entry's %s", len(state), got.Short(), d.Short())
 	}

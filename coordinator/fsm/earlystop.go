@@ -14,8 +14,10 @@ func Stale(evaluations []Evaluation) int {
 	var best *Best
 	stale := 0
 	for _, e := range evaluations {
-		if stale++; best.BeatenBy(e) {
-			best, stale = &Best{Step: e.Step, Score: e.Selection().Score, Loss: e.Selection().Loss}, 0
+		stale++
+		if best.BeatenBy(e) {
+			best = &Best{Step: e.Step, Score: e.Selection().Score, Loss: e.Selection().Loss}
+			stale = 0
 		}
 	}
 	return stale

@@ -56,6 +56,7 @@ func unseal(data []byte, into proto.Message) error {
 	if data[0] != sealFormat {
 		return fmt.Errorf("format %d, this build reads %d", data[0], sealFormat)
 	}
+
 	want := binary.LittleEndian.Uint32(data[1:])
 	if got := crc32.Checksum(data[sealSize:], castagnoli); got != want {
 		return fmt.Errorf("checksum %08x, want %08x: corrupted in transit or on disk", got, want)
@@ -63,6 +64,7 @@ func unseal(data []byte, into proto.Message) error {
 	if err := proto.Unmarshal(data[sealSize:], into); err != nil {
 		return err
 	}
+
 	return checkFields(into.ProtoReflect())
 }
 
@@ -73,6 +75,7 @@ func checkFields(m protoreflect.Message) (err error) {
 		return fmt.Errorf("%s has fields that this build does not know; was it written by a newer version?",
 			m.Descriptor().Name())
 	}
+
 	m.Range(func(fd protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		switch {
 		case fd.Kind() != protoreflect.MessageKind:
@@ -85,5 +88,6 @@ func checkFields(m protoreflect.Message) (err error) {
 		}
 		return err == nil
 	})
+
 	return err
 }

@@ -149,6 +149,7 @@ func (m *Machine) Blobs() (list []ids.Blob) {
 			list = append(list, b)
 		}
 	}
+
 	add(m.Blob())
 	if m.best != nil {
 		add(m.best.Blob)
@@ -156,6 +157,7 @@ func (m *Machine) Blobs() (list []ids.Blob) {
 	if m.offer != nil {
 		add(m.offer.Blob)
 	}
+
 	for _, q := range m.queue {
 		if c := q.checkpoint; c != nil && c.step > 0 {
 			for _, b := range c.Blobs() {
@@ -163,6 +165,7 @@ func (m *Machine) Blobs() (list []ids.Blob) {
 			}
 		}
 	}
+
 	for _, e := range m.ended {
 		if e.archive != nil && e.Step > 0 {
 			for _, b := range e.archive.Blobs() {
@@ -170,6 +173,7 @@ func (m *Machine) Blobs() (list []ids.Blob) {
 			}
 		}
 	}
+
 	return list
 }
 

@@ -117,6 +117,7 @@ func enqueueJob(m *Machine, e *fsmpb.JobQueued) error {
 	case !hasRoom(m, e.Request):
 		return reject("job %q: the queue is full (%d bytes of large settings)", e.Name, largeBudget)
 	}
+
 	m.queue = append(m.queue[:len(m.queue):len(m.queue)], Queued{ID: e.JobId, Name: e.Name, Request: e.Request})
 	return nil
 }
@@ -139,6 +140,7 @@ func cancelJob(m *Machine, e *fsmpb.JobCancelled) error {
 		return reject("cancel job %s with a reason of %d bytes, want at most %d",
 			e.JobId, len(e.Reason), MaxFailureLength)
 	}
+
 	if i := slices.IndexFunc(m.queue, func(q Queued) bool { return q.ID == e.JobId }); i >= 0 {
 		q := m.queue[i]
 		m.queue = slices.Delete(slices.Clone(m.queue), i, i+1)
@@ -146,23 +148,28 @@ func cancelJob(m *Machine, e *fsmpb.JobCancelled) error {
 		if e.Reason != "" {
 			ended.Status = Failed
 		}
+
 		if q.checkpoint != nil {
 			a := *q.checkpoint
-			if a.cancelled = e.Reason == ""; !a.cancelled {
+			a.cancelled = e.Reason == ""
+			if !a.cancelled {
 				a.failure = &Failure{Step: a.step, Reason: e.Reason}
 			}
 			a.archiveJob()
 			ended = a.ended[0]
 		}
+
 		addEnded(m, ended)
 		return nil
 	}
+
 	switch {
 	case m.job == nil || m.request.ID != e.JobId || e.Reason != "":
 		return reject("cancel job %s: no such job is queued or running", e.JobId)
 	case m.Over():
 		return reject("cancel job %s: it is %s", e.JobId, m.Status())
 	}
+
 	m.cancelled = true
 	m.archiveJob()
 	return nil
@@ -193,11 +200,16 @@ func (m *Machine) archiveJob() {
 		Evaluations: m.evaluations,
 		Baselines:   m.Baselines(),
 	}
+
 	if m.failure != nil {
 		e.Reason = m.failure.Reason
 	}
+
 	archive := *m
-	archive.queue, archive.ended, archive.replicas, archive.tokens = nil, nil, nil, nil
+	archive.queue = nil
+	archive.ended = nil
+	archive.replicas = nil
+	archive.tokens = nil
 	e.archive = &archive
 	addEnded(m, e)
 }
@@ -211,15 +223,18 @@ func addEnded(m *Machine, e *Ended) {
 		if len(e.Request) <= smallRequest {
 			continue
 		}
-		if large += len(e.Request) + len(e.Spec); large > largeBudget && e.archive == nil {
+		large += len(e.Request) + len(e.Spec)
+		if large > largeBudget && e.archive == nil {
 			m.ended = slices.Delete(slices.Clone(m.ended), i, i+1)
 		}
 	}
+
 	for i := len(m.ended) - 1; i >= 0; i-- {
 		if m.ended[i].archive == nil {
 			continue
 		}
-		if kept++; kept > keptArchives {
+		kept++
+		if kept > keptArchives {
 			bare := *m.ended[i]
 			bare.archive = nil
 			m.ended = slices.Clone(m.ended)
@@ -242,23 +257,33 @@ func dequeueJob(m *Machine, e *fsmpb.JobStarted) (resumed bool, err error) {
 	case m.queue[i].ID != e.JobId:
 		return false, fmt.Errorf("%w: cannot start job %s, job %s is next", ErrNotNext, e.JobId, m.queue[i].ID)
 	}
+
 	q := m.queue[i]
 	next := Machine{request: q}
 	if q.checkpoint != nil {
-		if next = *q.checkpoint; ids.Step(e.TotalSteps) < next.TotalSteps() {
+		next = *q.checkpoint
+		if ids.Step(e.TotalSteps) < next.TotalSteps() {
 			return false, reject("job %s has %d steps, want at least %d", q.ID, e.TotalSteps, next.TotalSteps())
 		}
 		// Readers may still hold the checkpoint.
-		next.epochs, next.recent = slices.Clone(next.epochs), slices.Clone(next.recent)
+		next.epochs = slices.Clone(next.epochs)
+		next.recent = slices.Clone(next.recent)
 		next.evaluations = slices.Clone(next.evaluations)
 	}
+
 	next.queue = slices.Delete(slices.Clone(m.queue), i, i+1)
 	if m.Status() == Running {
 		next.queue = slices.Insert(next.queue, 0, withCheckpoint(m.request, *m))
 	}
-	next.generation, next.firstGeneration, next.members = m.generation, m.generation, m.members
-	next.replicas, next.tokens, next.ended = m.replicas, m.tokens, m.ended
+
+	next.firstGeneration = m.generation
+	next.generation = m.generation
+	next.members = m.members
+	next.replicas = m.replicas
+	next.tokens = m.tokens
+	next.ended = m.ended
 	*m = next
+
 	return q.checkpoint != nil, nil
 }
 
@@ -286,12 +311,15 @@ func (e *Ended) proto() (*fsmpb.JobEnded, error) {
 		Majority:    e.Baselines.Majority,
 		Untuned:     e.Baselines.Untuned,
 	}
+
 	if e.archive != nil {
 		var err error
-		if p.Archive, err = e.archive.Snapshot(); err != nil {
+		p.Archive, err = e.archive.Snapshot()
+		if err != nil {
 			return nil, err
 		}
 	}
+
 	for _, v := range e.Evaluations {
 		p.Evaluations = append(p.Evaluations, v.Proto())
 	}
@@ -313,13 +341,17 @@ func endedOf(p *fsmpb.JobEnded) (*Ended, error) {
 		return nil, fmt.Errorf("ended job %q with status %q, want an id and finished, failed or cancelled",
 			e.ID, e.Status)
 	}
+
 	var err error
-	if e.StateDigest, err = ids.DigestOf(p.StateDigest); err != nil {
+	e.StateDigest, err = ids.DigestOf(p.StateDigest)
+	if err != nil {
 		return nil, fmt.Errorf("ended job %s: %w", e.ID, err)
 	}
+
 	for _, v := range p.Evaluations {
 		e.Evaluations = append(e.Evaluations, evaluationOf(v))
 	}
+
 	if len(p.Archive) > 0 {
 		e.archive = New()
 		if err := e.archive.Restore(p.Archive); err != nil {
@@ -329,5 +361,6 @@ func endedOf(p *fsmpb.JobEnded) (*Ended, error) {
 			return nil, fmt.Errorf("ended job %s: its archive holds jobs of its own, want none", e.ID)
 		}
 	}
+
 	return e, nil
 }

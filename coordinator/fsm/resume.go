@@ -15,11 +15,19 @@ func (q Queued) Checkpoint() *Machine { return q.checkpoint }
 
 // withCheckpoint returns q with the job state of m as its checkpoint.
 func withCheckpoint(q Queued, m Machine) Queued {
-	m.request, m.job = q, proto.CloneOf(m.job)
+	m.request = q
+	m.job = proto.CloneOf(m.job)
 	m.job.JobId = q.ID
-	m.queue, m.ended, m.replicas, m.tokens, m.offer = nil, nil, nil, nil, nil
-	m.finished, m.cancelled, m.failure = false, false, nil
+	m.queue = nil
+	m.ended = nil
+	m.replicas = nil
+	m.tokens = nil
+	m.offer = nil
+	m.finished = false
+	m.cancelled = false
+	m.failure = nil
 	q.checkpoint = &m
+
 	return q
 }
 
@@ -50,6 +58,7 @@ func resumeJob(m *Machine, e *fsmpb.JobResumed) error {
 	case !hasRoom(m, e.Request):
 		return reject("resume job %s: the queue is full (%d bytes of large settings)", e.JobId, largeBudget)
 	}
+
 	ended := m.ended[i]
 	q := Queued{ID: ResumedID(ended.ID), Name: ended.Name, Request: e.Request}
 	switch {
@@ -61,6 +70,7 @@ func resumeJob(m *Machine, e *fsmpb.JobResumed) error {
 	case ended.Step > 0:
 		return reject("only the last %d jobs keep their state; submit job %s under another name", keptArchives, q.Name)
 	}
+
 	m.ended = slices.Delete(slices.Clone(m.ended), i, i+1)
 	m.queue = append(slices.Clip(m.queue), q)
 	return nil

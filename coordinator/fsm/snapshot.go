@@ -44,16 +44,23 @@ func (m *Machine) Snapshot() ([]byte, error) {
 		Finished:        m.finished,
 		Cancelled:       m.cancelled,
 	}
+
 	for _, p := range m.members {
 		s.Members = append(s.Members, &fsmpb.Member{Id: p.ID, Addr: p.Addr})
 	}
+
 	if m.best != nil {
-		s.HasBest, s.BestStep, s.BestState = true, int64(m.best.Step), m.best.State
-		s.BestScore, s.BestLoss = m.best.Score, m.best.Loss
+		s.HasBest = true
+		s.BestStep = int64(m.best.Step)
+		s.BestState = m.best.State
+		s.BestScore = m.best.Score
+		s.BestLoss = m.best.Loss
 		if b := m.best.Blob; b.Size > 0 {
-			s.BestDigest, s.BestSize = b.Digest[:], b.Size
+			s.BestDigest = b.Digest[:]
+			s.BestSize = b.Size
 		}
 	}
+
 	if o := m.offer; o != nil {
 		s.Offered = &fsmpb.StateOffered{
 			Generation: uint64(o.Generation),
@@ -62,28 +69,36 @@ func (m *Machine) Snapshot() ([]byte, error) {
 			Size:       o.Size,
 		}
 	}
+
 	if m.untuned != nil {
 		s.Untuned = m.untuned.Proto()
 	}
+
 	for _, e := range m.evaluations {
 		s.Evaluations = append(s.Evaluations, e.Proto())
 	}
+
 	for _, e := range m.epochs {
 		s.Epochs = append(s.Epochs, &fsmpb.EpochStat{LossSum: e.LossSum, Tokens: e.Tokens})
 	}
+
 	for _, r := range m.recent {
 		s.Recent = append(s.Recent, r.proto())
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(m.replicas)) {
 		s.Coordinators = append(s.Coordinators, &fsmpb.CoordinatorJoined{Id: id, WorkerAddr: m.replicas[id]})
 	}
+
 	for _, t := range m.tokens {
 		e := &fsmpb.TokenCreated{Id: t.ID, Digest: t.Digest[:], Expires: t.Expires, Revoked: t.Revoked}
 		s.Tokens = append(s.Tokens, e)
 	}
+
 	if m.failure != nil {
 		s.Failed = &fsmpb.JobFailed{Step: int64(m.failure.Step), Error: m.failure.Reason}
 	}
+
 	for _, q := range m.queue {
 		s.Queue = append(s.Queue, q.proto())
 		if q.checkpoint != nil {
@@ -94,6 +109,7 @@ func (m *Machine) Snapshot() ([]byte, error) {
 			s.Checkpoints = append(s.Checkpoints, data)
 		}
 	}
+
 	for _, e := range m.ended {
 		p, err := e.proto()
 		if err != nil {
@@ -101,6 +117,7 @@ func (m *Machine) Snapshot() ([]byte, error) {
 		}
 		s.Ended = append(s.Ended, p)
 	}
+
 	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(s)
 	if err != nil {
 		return nil, err
@@ -118,6 +135,7 @@ func (m *Machine) Restore(data []byte) error {
 	if s.Version != snapshotVersion {
 		return fmt.Errorf("snapshot has version %d, this build reads %d", s.Version, snapshotVersion)
 	}
+
 	n := &Machine{
 		job:             s.Job,
 		generation:      ids.Generation(s.Generation),
@@ -136,17 +154,22 @@ func (m *Machine) Restore(data []byte) error {
 		if err != nil {
 			return fmt.Errorf("snapshot at step %d: %w", s.Step, err)
 		}
-		n.stateDigest, n.stateSize = d, s.StateSize
-		if n.history, err = ids.DigestOf(s.HistoryDigest); err != nil {
+
+		n.stateDigest = d
+		n.stateSize = s.StateSize
+		n.history, err = ids.DigestOf(s.HistoryDigest)
+		if err != nil {
 			return fmt.Errorf("snapshot at step %d: history %w", s.Step, err)
 		}
 		if s.Step < 0 || n.step > n.TotalSteps() {
 			return fmt.Errorf("snapshot at step %d of a job of %d steps", s.Step, n.TotalSteps())
 		}
 	}
+
 	for _, p := range s.Members {
 		n.members = append(n.members, Member{ID: p.Id, Addr: p.Addr})
 	}
+
 	if s.HasBest {
 		n.best = &Best{Step: ids.Step(s.BestStep), Score: s.BestScore, Loss: s.BestLoss, State: s.BestState}
 		if s.BestSize != 0 {
@@ -160,6 +183,7 @@ func (m *Machine) Restore(data []byte) error {
 			n.best.Blob = ids.Blob{Digest: d, Size: s.BestSize}
 		}
 	}
+
 	if s.Offered != nil {
 		if err := offerState(n, s.Offered); err != nil {
 			return fmt.Errorf("snapshot at step %d: %w", s.Step, err)
@@ -168,36 +192,44 @@ func (m *Machine) Restore(data []byte) error {
 	if s.Untuned != nil {
 		n.untuned = new(evaluationOf(s.Untuned))
 	}
+
 	for _, e := range s.Evaluations {
 		n.evaluations = append(n.evaluations, evaluationOf(e))
 	}
+
 	for _, e := range s.Epochs {
 		n.epochs = append(n.epochs, EpochStat{LossSum: e.LossSum, Tokens: e.Tokens})
 	}
+
 	for _, r := range s.Recent[max(0, len(s.Recent)-recentSteps):] {
 		addRecord(n, recordOf(r))
 	}
+
 	for _, c := range s.Coordinators {
 		if err := joinCoordinator(n, c); err != nil {
 			return fmt.Errorf("snapshot at step %d: %w", s.Step, err)
 		}
 	}
+
 	for _, t := range s.Tokens {
 		if err := createToken(n, t); err != nil {
 			return fmt.Errorf("snapshot at step %d: %w", s.Step, err)
 		}
 	}
+
 	if s.Failed != nil {
 		if err := failJob(n, s.Failed); err != nil {
 			return fmt.Errorf("snapshot at step %d: %w", s.Step, err)
 		}
 	}
+
 	// failJob has archived the job, but the snapshot already lists it among the ended jobs.
 	n.ended = nil
 	n.request = queuedOf(s.Request)
 	for _, q := range s.Queue {
 		n.queue = append(n.queue, queuedOf(q))
 	}
+
 	for _, data := range s.Checkpoints {
 		c := New()
 		if err := c.Restore(data); err != nil {
@@ -209,6 +241,7 @@ func (m *Machine) Restore(data []byte) error {
 		}
 		n.queue[i] = withCheckpoint(n.queue[i], *c)
 	}
+
 	for _, p := range s.Ended {
 		e, err := endedOf(p)
 		if err != nil {
@@ -216,6 +249,7 @@ func (m *Machine) Restore(data []byte) error {
 		}
 		n.ended = append(n.ended, e)
 	}
+
 	*m = *n
 	return nil
 }
@@ -226,6 +260,7 @@ func (e Evaluation) Proto() *fsmpb.EvaluationCommitted {
 	if s := e.Sample; s != nil {
 		sample = &fsmpb.Selection{Score: s.Score, Loss: s.Loss}
 	}
+
 	return &fsmpb.EvaluationCommitted{
 		Step:     int64(e.Step),
 		Split:    e.Split,
@@ -248,6 +283,7 @@ func evaluationOf(e *fsmpb.EvaluationCommitted) Evaluation {
 	if s := e.Sample; s != nil {
 		sample = &Selection{s.Score, s.Loss}
 	}
+
 	return Evaluation{
 		Step:     ids.Step(e.Step),
 		Split:    e.Split,
@@ -291,6 +327,7 @@ func recordOf(e *fsmpb.StepCommitted) StepRecord {
 		Seconds:      e.Seconds,
 		Workers:      int(e.Workers),
 	}
+
 	copy(r.BatchDigest[:], e.BatchDigest)
 	copy(r.StateDigest[:], e.StateDigest)
 	return r

@@ -40,6 +40,7 @@ func createToken(m *Machine, e *fsmpb.TokenCreated) error {
 	if err != nil || e.Id == "" || m.tokenIndex(e.Id) >= 0 {
 		return reject("token %q, want a unique ID and a digest", e.Id)
 	}
+
 	tokens := slices.Clone(m.tokens) // Readers may still hold the old list.
 	if len(tokens) == maxTokens {
 		i := slices.IndexFunc(tokens, func(t Token) bool { return t.Revoked || t.Expires <= e.Created })
@@ -48,6 +49,7 @@ func createToken(m *Machine, e *fsmpb.TokenCreated) error {
 		}
 		tokens = slices.Delete(tokens, i, i+1)
 	}
+
 	m.tokens = append(tokens, Token{ID: e.Id, Digest: digest, Expires: e.Expires, Revoked: e.Revoked})
 	return nil
 }

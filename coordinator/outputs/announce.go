@@ -22,24 +22,28 @@ type announcement struct {
 func Announce(dir string, coord []string) (withdraw func(), err error) {
 	// Lock the file before renaming it, so that readers never see it unlocked.
 	var f *os.File
-	if err = os.MkdirAll(dir, 0o755); err == nil {
+	err = os.MkdirAll(dir, 0o755)
+	if err == nil {
 		f, err = os.CreateTemp(dir, announcementName+"-*")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("output directory: %w; choose a writable directory", err)
 	}
+
 	path := filepath.Join(dir, announcementName)
 	held, err := lock(f.Name())
 	err = errors.Join(err, json.NewEncoder(f).Encode(announcement{coord}))
 	if err == nil {
 		err = os.Rename(f.Name(), path)
 	}
+
 	if err != nil {
 		os.Remove(f.Name())
 		held.Close()
 		f.Close()
 		return nil, fmt.Errorf("output directory: publish coordinator address: %w", err)
 	}
+
 	return func() {
 		ours, err := f.Stat()
 		if now, nowErr := os.Stat(path); err == nil && nowErr == nil && os.SameFile(ours, now) {
@@ -59,9 +63,11 @@ func Announced(dir string) ([]string, error) {
 		return nil, fmt.Errorf("output directory: %w", err)
 	}
 	defer f.Close()
+
 	if !isLocked(f.Name()) {
 		return nil, nil // The file was left by a process that crashed.
 	}
+
 	var a announcement
 	if err := json.NewDecoder(f).Decode(&a); err != nil {
 		return nil, fmt.Errorf("%s: %w", f.Name(), err)

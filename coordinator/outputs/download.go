@@ -17,6 +17,7 @@ func Files(dir string) (list []string, err error) {
 		return nil, fmt.Errorf("output directory: %w", err)
 	}
 	defer root.Close()
+
 	for _, name := range job.OutputNames {
 		err := fs.WalkDir(root.FS(), name, func(at string, e fs.DirEntry, err error) error {
 			if errors.Is(err, fs.ErrNotExist) {
@@ -31,6 +32,7 @@ func Files(dir string) (list []string, err error) {
 			return nil, fmt.Errorf("output directory %s: %w", dir, err)
 		}
 	}
+
 	return list, nil
 }
 
@@ -39,11 +41,13 @@ func OpenFile(dir, name string) (*os.File, error) {
 	if !job.IsOutput(name) {
 		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
 	}
+
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return nil, err
 	}
 	defer root.Close()
+
 	// Reject all symbolic links, because even one within the directory may point to a private file.
 	info, err := root.Lstat(filepath.FromSlash(name))
 	if err != nil {
@@ -52,5 +56,6 @@ func OpenFile(dir, name string) (*os.File, error) {
 	if !info.Mode().IsRegular() {
 		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
 	}
+
 	return root.Open(filepath.FromSlash(name))
 }

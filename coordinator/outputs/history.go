@@ -25,10 +25,12 @@ func Steps(dir string, after, through int64, limit int) ([]StepLine, error) {
 		return nil, fmt.Errorf("read a job's steps: %w", err)
 	}
 	defer f.Close()
+
 	info, err := f.Stat()
 	if err != nil {
 		return nil, fmt.Errorf("read a job's steps: %w", err)
 	}
+
 	h := history{f: f, size: info.Size()}
 	list, err := h.read(after, through, max(2, limit))
 	if err != nil {
@@ -54,15 +56,18 @@ func (h *history) read(after, through int64, limit int) ([]StepLine, error) {
 	if !found || err != nil || first.Step > through {
 		return nil, err
 	}
+
 	// Find the first line past the range.
 	end := h.size
 	next, found, err := h.search(through)
 	if err != nil {
 		return nil, err
 	}
+
 	if found {
 		end = next.start
 	}
+
 	count := through - first.Step + 1 // This is an upper bound, because the file may have gaps.
 	if !found {
 		last, err := h.last()
@@ -71,6 +76,7 @@ func (h *history) read(after, through int64, limit int) ([]StepLine, error) {
 		}
 		count = last.Step - first.Step + 1
 	}
+
 	if count <= int64(limit) {
 		return h.all(first.start, end)
 	}
@@ -81,6 +87,7 @@ func (h *history) read(after, through int64, limit int) ([]StepLine, error) {
 			list = append(list, l.StepLine)
 		}
 	}
+
 	for i := int64(1); i < int64(limit)-1; i++ {
 		l, found, err := h.lineAfter(first.start + (end-first.start)*i/int64(limit-1))
 		if err != nil {
@@ -90,6 +97,7 @@ func (h *history) read(after, through int64, limit int) ([]StepLine, error) {
 			take(l)
 		}
 	}
+
 	last, err := (&history{f: h.f, size: end}).last()
 	take(last)
 	return list, err
@@ -106,6 +114,7 @@ func (h *history) all(start, end int64) (list []StepLine, err error) {
 		if err != nil {
 			return nil, err
 		}
+
 		var l StepLine
 		if err := json.Unmarshal(line, &l); err != nil {
 			return nil, err
@@ -116,7 +125,9 @@ func (h *history) all(start, end int64) (list []StepLine, err error) {
 
 // search finds the first line after a step.
 func (h *history) search(after int64) (at historyLine, found bool, err error) {
-	low, high := int64(0), h.size // The line starts in [low, high).
+	// The line starts in [low, high).
+	low := int64(0)
+	high := h.size
 	for low < high {
 		middle := low + (high-low)/2
 		l, ok, err := h.lineAfter(middle)
@@ -126,11 +137,14 @@ func (h *history) search(after int64) (at historyLine, found bool, err error) {
 		case !ok:
 			high = middle
 		case l.Step > after:
-			at, found, high = l, true, middle
+			at = l
+			found = true
+			high = middle
 		default:
 			low = l.end
 		}
 	}
+
 	return at, found, nil
 }
 
@@ -148,6 +162,7 @@ func (h *history) last() (at historyLine, err error) {
 			}
 			at = l
 		}
+
 		if at.Step > 0 || from == 0 {
 			return at, nil
 		}
@@ -160,6 +175,7 @@ func (h *history) lineAfter(offset int64) (l historyLine, found bool, err error)
 	if offset > 0 {
 		l.start-- // Include the preceding byte, which may be a newline.
 	}
+
 	r := bufio.NewReaderSize(io.NewSectionReader(h.f, l.start, h.size-l.start), 1<<10)
 	if offset > 0 {
 		for {
@@ -176,6 +192,7 @@ func (h *history) lineAfter(offset int64) (l historyLine, found bool, err error)
 			}
 		}
 	}
+
 	line, err := r.ReadBytes('\n')
 	if errors.Is(err, io.EOF) {
 		return l, false, nil
@@ -183,6 +200,7 @@ func (h *history) lineAfter(offset int64) (l historyLine, found bool, err error)
 	if err != nil {
 		return l, false, err
 	}
+
 	l.end = l.start + int64(len(line))
 	return l, true, json.Unmarshal(line, &l.StepLine)
 }

@@ -37,6 +37,7 @@ func ReadJob(dir string) (*coordpb.Job, error) {
 	if f == nil || err != nil {
 		return nil, err
 	}
+
 	j := &coordpb.Job{
 		Id:          f.JobID,
 		Name:        f.JobID,
@@ -48,19 +49,25 @@ func ReadJob(dir string) (*coordpb.Job, error) {
 		Majority:    f.Majority,
 		Untuned:     f.Untuned,
 	}
-	if j.Spec, err = json.Marshal(f.Settings); err != nil {
+
+	j.Spec, err = json.Marshal(f.Settings)
+	if err != nil {
 		return nil, fmt.Errorf("%s: job.json: %w", dir, err)
 	}
+
 	// job.json lags behind the metrics after a crash. A long remainder is estimated from a sample.
 	const sampleSize = 2048
 	counted := int64(-1) // The last step that f.Seconds includes.
-	if j.Seconds = f.Seconds; f.Seconds > 0 {
+	j.Seconds = f.Seconds
+	if f.Seconds > 0 {
 		counted = f.Step
 	}
+
 	steps, err := Steps(dir, counted-1, math.MaxInt64, sampleSize)
 	if err != nil {
 		return nil, err
 	}
+
 	if n := len(steps); n > 0 {
 		j.Last = steps[n-1].Proto()
 		j.Step = max(j.Step, j.Last.Step)
@@ -71,10 +78,12 @@ func ReadJob(dir string) (*coordpb.Job, error) {
 			}
 		}
 	}
+
 	evaluations, err := readEvaluations(dir)
 	if err != nil {
 		return nil, err
 	}
+
 	var best *fsm.Best
 	for _, l := range evaluations {
 		e := &coordpb.JobEvaluation{
@@ -88,14 +97,18 @@ func ReadJob(dir string) (*coordpb.Job, error) {
 			Examples: l.Examples,
 			Seconds:  l.Seconds,
 		}
+
 		if l.Step > counted {
 			j.Seconds += l.Seconds
 		}
+
 		j.Evaluations = append(j.Evaluations, e)
 		if v := (fsm.Evaluation{Score: e.Score, Loss: e.Loss, Sample: l.Sample}); best.BeatenBy(v) {
-			best, j.Best = &fsm.Best{Score: v.Selection().Score, Loss: v.Selection().Loss}, e
+			best = &fsm.Best{Score: v.Selection().Score, Loss: v.Selection().Loss}
+			j.Best = e
 		}
 	}
+
 	return j, nil
 }
 
@@ -108,6 +121,7 @@ func readEvaluations(dir string) (list []EvalLine, err error) {
 	} else if err != nil {
 		return nil, err
 	}
+
 	for dec := json.NewDecoder(bytes.NewReader(data)); dec.More(); {
 		var l EvalLine
 		if err := dec.Decode(&l); err != nil {
@@ -115,5 +129,6 @@ func readEvaluations(dir string) (list []EvalLine, err error) {
 		}
 		list = append(list, l)
 	}
+
 	return list, nil
 }

@@ -85,6 +85,7 @@ func ReadJobFile(dir string) (*JobFile, error) {
 	} else if err != nil {
 		return nil, err
 	}
+
 	f := new(JobFile)
 	if err := json.Unmarshal(data, f); err != nil {
 		return nil, redact.Contents(path, fmt.Errorf("%s: %w", path, err))
@@ -123,6 +124,7 @@ func takeOver(dir, jobID string, overwrite bool, metrics *os.File) error {
 			return fmt.Errorf("output directory: %w", err)
 		}
 	}
+
 	for _, name := range append([]string{""}, resultNames...) {
 		if err := fsutil.RemoveTempFiles(filepath.Join(dir, name)); err != nil {
 			return fmt.Errorf("output directory: %w", err)

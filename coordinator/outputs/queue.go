@@ -38,16 +38,21 @@ func CheckMode(n *replica.Node, queue bool, stateDir string) error {
 	var q fsm.Queued
 	var found bool
 	n.View(func(m *fsm.Machine) {
-		if q, found = m.Request(), m.Started(); !found && len(m.Queue()) > 0 {
-			q, found = m.Queue()[0], true
+		q = m.Request()
+		found = m.Started()
+		if !found && len(m.Queue()) > 0 {
+			q = m.Queue()[0]
+			found = true
 		}
 	})
+
 	switch standalone := string(q.Request) == StandaloneRequest; {
 	case standalone && queue:
 		return fmt.Errorf("state directory %s belongs to a standalone job; use another one for a queue", stateDir)
 	case found && !standalone && !queue:
 		return fmt.Errorf("state directory %s belongs to a job queue; use another one for this job", stateDir)
 	}
+
 	return nil
 }
 
@@ -62,10 +67,12 @@ func Record(ctx context.Context, o Options, cache JobLoader) error {
 	if err != nil {
 		return err
 	}
+
 	o.Settled.Add(done.ids...)
 	if err := awaitReplay(ctx, o.Node, changes); err != nil {
 		return err
 	}
+
 	var unavailable []string // These skipped jobs are tried again when retry fires.
 	var retry <-chan time.Time
 	for {
@@ -73,6 +80,7 @@ func Record(ctx context.Context, o Options, cache JobLoader) error {
 		if err != nil {
 			return err
 		}
+
 		if q.ID == "" {
 			select {
 			case <-changes:
@@ -93,9 +101,11 @@ func Record(ctx context.Context, o Options, cache JobLoader) error {
 			o.Settled.Add(q.ID)
 			return err
 		}
+
 		own := o
 		own.Dir = filepath.Join(o.Dir, q.Name)
 		err = recordJob(ctx, own, q, done, cache, changes)
+
 		var failed *FailedError
 		switch {
 		case err == nil:
@@ -118,11 +128,13 @@ func Record(ctx context.Context, o Options, cache JobLoader) error {
 				"job", q.Name, "reason", err)
 			done.skipped[q.ID] = true // It is retried after a restart.
 			if job.IsUnavailable(err) {
-				unavailable, retry = append(unavailable, q.ID), time.After(unavailableRetry)
+				unavailable = append(unavailable, q.ID)
+				retry = time.After(unavailableRetry)
 			}
 			o.Settled.Add(q.ID)
 			continue
 		}
+
 		if err := done.add(q.ID, o.Node); err != nil {
 			return err
 		}
@@ -162,15 +174,18 @@ func recordJob(
 	if rel, err := filepath.Rel(o.Dir, o.StateDir); err == nil && filepath.IsLocal(rel) && o.Queue {
 		return fmt.Errorf("its output directory %s contains the state directory", o.Dir)
 	}
+
 	// The job must stay loaded after ctx is canceled, until its outputs are written.
 	loaded, release := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer release(nil)
+
 	stop := context.AfterFunc(ctx, func() { release(context.Cause(ctx)) })
 	j, err := loadOrPostpone(loaded, release, o, q, done, cache, changes)
 	stop()
 	if err != nil {
 		return err
 	}
+
 	return (&recorder{opts: o, job: j, changes: changes}).run(ctx)
 }
 
@@ -193,6 +208,7 @@ func loadOrPostpone(
 		j, err := loadWhileRunning(ctx, o.Node, q, cache)
 		result <- loaded{j, err}
 	}()
+
 	grace := time.After(loadGrace)
 	mayPostpone := done.postponed[q.ID]
 	waits := func(other fsm.Queued) bool { return other.ID != q.ID && !done.postponed[other.ID] }
@@ -204,6 +220,7 @@ func loadOrPostpone(
 			mayPostpone = true
 		case <-changes:
 		}
+
 		o.Node.View(func(m *fsm.Machine) {
 			for _, e := range m.Ended() {
 				if e.ID == q.ID && e.Status == fsm.Cancelled {
@@ -211,6 +228,7 @@ func loadOrPostpone(
 				}
 			}
 		})
+
 		if mayPostpone && slices.ContainsFunc(done.pending(o.Node), waits) {
 			abandon(errPostponed)
 		}
@@ -264,6 +282,7 @@ func nextToRecord(o Options, done *recorded) (next fsm.Queued, err error) {
 	if err := CheckMode(o.Node, o.Queue, o.StateDir); err != nil {
 		return next, err
 	}
+
 	for _, q := range pending {
 		if !o.Queue {
 			return q, nil // A standalone job rewrites its outputs on every start.
@@ -277,5 +296,6 @@ func nextToRecord(o Options, done *recorded) (next fsm.Queued, err error) {
 		}
 		o.Settled.Add(q.ID)
 	}
+
 	return next, nil
 }

@@ -31,6 +31,7 @@ func openRecorded(path string) (*recorded, error) {
 	if err == nil {
 		err = json.Unmarshal(data, &r.ids)
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("list of recorded jobs: %w; delete %s to have them recorded again", err, path)
 	}
@@ -52,6 +53,7 @@ func (r *recorded) pending(n *replica.Node) (list []fsm.Queued) {
 			list = append(list, q)
 		}
 	}
+
 	n.View(func(m *fsm.Machine) {
 		for _, e := range m.Ended() {
 			if e.Archive() != nil {
@@ -62,6 +64,7 @@ func (r *recorded) pending(n *replica.Node) (list []fsm.Queued) {
 			add(m.Request())
 		}
 	})
+
 	return append(list, later...)
 }
 
@@ -73,6 +76,7 @@ func (r *recorded) add(id string, n *replica.Node) error {
 			kept[e.ID] = e.Archive() != nil
 		}
 	})
+
 	r.ids = append(slices.DeleteFunc(r.ids, func(o string) bool { return !kept[o] }), id)
 	data, err := json.Marshal(r.ids)
 	if err != nil {
@@ -81,5 +85,6 @@ func (r *recorded) add(id string, n *replica.Node) error {
 	if err := fsutil.WriteFileAtomic(r.path, data); err != nil {
 		return fmt.Errorf("list of recorded jobs: %w", err)
 	}
+
 	return nil
 }

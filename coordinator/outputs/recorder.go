@@ -128,11 +128,13 @@ func (r *recorder) run(ctx context.Context) (err error) {
 	defer r.limitWork(ctx)()
 	defer func() {
 		if r.writer != nil {
-			if cerr := r.writer.close(); err == nil {
+			cerr := r.writer.close()
+			if err == nil {
 				err = cerr
 			}
 		}
 	}()
+
 	for {
 		done, err := r.catchUp(ctx)
 		if done || err != nil {
@@ -166,13 +168,16 @@ func (r *recorder) limitWork(ctx context.Context) (stop func()) {
 				return false
 			}
 		}
+
 		for stopped := false; !stopped && ctx.Err() == nil && wait(workGrace/6); {
 			r.view(func(m *fsm.Machine) { stopped = m.Over() && !m.Finished() })
 		}
+
 		if wait(workGrace) {
 			cancel(errTooSlow)
 		}
 	})
+
 	return func() { cancel(nil); watching.Wait() }
 }
 
@@ -183,6 +188,7 @@ func (r *recorder) stop(ctx context.Context) error {
 	if !done && err == nil && r.writer != nil {
 		err = r.writeJobFile()
 	}
+
 	var failed *FailedError
 	switch {
 	case done, errors.As(err, &failed), errors.Is(err, errCancelled):
@@ -192,6 +198,7 @@ func (r *recorder) stop(ctx context.Context) error {
 			"out", r.opts.Dir, "reason", err)
 		return err
 	}
+
 	return context.Cause(ctx)
 }
 
@@ -265,20 +272,26 @@ func (r *recorder) open(s jobState) (err error) {
 	if err := r.checkJob(); err != nil {
 		return err
 	}
-	if r.writer, err = openWriter(&r.opts, r.job, s.id, s.step); err != nil {
+
+	r.writer, err = openWriter(&r.opts, r.job, s.id, s.step)
+	if err != nil {
 		return err
 	}
+
 	r.evaluations = -1
-	if r.alreadyOver = s.status != fsm.Running; r.alreadyOver {
+	r.alreadyOver = s.status != fsm.Running
+	if r.alreadyOver {
 		return nil
 	}
 	if err := r.writeJobFile(); err != nil {
 		return err
 	}
+
 	if s.step > 0 {
 		r.opts.Logger.Info("resuming job from its committed step",
 			"step", s.step, "of", s.total, "state_dir", r.opts.StateDir)
 	}
+
 	// The spec covers the data and the tokenizer, but not how a build formats and truncates
 	// examples.
 	const checkedSteps = 4
@@ -293,6 +306,7 @@ func (r *recorder) open(s jobState) (err error) {
 	if r.opts.OnStart != nil {
 		r.opts.OnStart(r.job.Spec, s.step)
 	}
+
 	return nil
 }
 
@@ -306,6 +320,7 @@ func (r *recorder) recordSteps(recent []fsm.StepRecord, report bool) error {
 			r.opts.Logger.Warn("this replica fell too far behind; metrics.jsonl lacks steps that other replicas have",
 				"from", r.writer.last+1, "to", rec.Step-1)
 		}
+
 		p, err := r.job.Plan(r.work, rec.Step)
 		if errors.Is(err, errTooSlow) {
 			r.opts.Logger.Warn("metrics.jsonl lacks the last steps", "from", rec.Step, "reason", err)
@@ -313,10 +328,12 @@ func (r *recorder) recordSteps(recent []fsm.StepRecord, report bool) error {
 		} else if err != nil {
 			return err
 		}
+
 		r.opts.mark(BeforeOutput)
 		if err := r.writer.writeStep(rec, p); err != nil {
 			return err
 		}
+
 		r.opts.mark(AfterOutput)
 		if report && r.opts.OnStep != nil {
 			r.opts.OnStep(rec, tokensPerSecond(rec, p))
@@ -335,11 +352,13 @@ func (r *recorder) recordEvaluations(s jobState) error {
 	if err := r.writer.writeEvaluations(s.evaluations); err != nil {
 		return err
 	}
+
 	if r.evaluations >= 0 && r.opts.OnEvaluation != nil {
 		for _, e := range s.evaluations[min(r.evaluations, n):] {
 			r.opts.OnEvaluation(e)
 		}
 	}
+
 	r.evaluations = n
 	return nil
 }
@@ -354,10 +373,12 @@ func (r *recorder) recordEnd(ctx context.Context, s jobState) (done bool, err er
 	} else if err := r.refreshAdapter(); err != nil {
 		return false, err
 	}
+
 	// Sync first: once job.json marks a queued job as ended, its files are never rewritten.
 	if err := r.writer.sync(); err != nil {
 		return false, err
 	}
+
 	r.opts.mark(Synced + r.opts.Dir)
 	r.durable = true
 	err = r.writeJobFile()
@@ -374,6 +395,7 @@ func (r *recorder) recordEnd(ctx context.Context, s jobState) (done bool, err er
 	case s.failure != nil:
 		return false, &FailedError{Failure: *s.failure, Committed: s.step, Total: s.total, StateDir: r.opts.StateDir}
 	}
+
 	return false, errCancelled
 }
 
@@ -422,6 +444,7 @@ func (r *recorder) checkJob() error {
 		}
 		failure = m.Failure()
 	})
+
 	switch {
 	case err != nil:
 		return fmt.Errorf("state directory %s: %w", r.opts.StateDir, err)
@@ -437,6 +460,7 @@ func (r *recorder) checkJob() error {
 	case r.opts.Node.Alone():
 		return mismatchf("state directory %s %w: %s", r.opts.StateDir, other, diff)
 	}
+
 	return mismatchf("the log in %s holds another job than the one configured on replica %s: %s; every replica "+
 		"needs the same settings, data and model", r.opts.StateDir, r.opts.Node.ID(), diff)
 }

@@ -49,10 +49,12 @@ func (r *recorder) refreshAdapter() error {
 	if !r.view(func(m *fsm.Machine) { best, _ = resultsOf(m) }) {
 		return errCompacted
 	}
+
 	due := best.evaluation != nil || r.writer.adapterStep < 0 || r.stopping
 	if r.job.Spec.FineTunes() || !due || best.step == r.writer.adapterStep || !r.opts.Blobs.Has(best.blob) {
 		return nil
 	}
+
 	err := r.export(best, false)
 	if errors.Is(err, errTooSlow) || errors.Is(err, blobs.ErrCorrupt) || errors.Is(err, blobs.ErrMissing) {
 		r.opts.Logger.Warn("best adapter not written yet", "step", best.step, "reason", err)
@@ -61,6 +63,7 @@ func (r *recorder) refreshAdapter() error {
 	if err != nil {
 		return err
 	}
+
 	return r.writeJobFile()
 }
 
@@ -71,6 +74,7 @@ func (r *recorder) writeResults(ctx context.Context) error {
 		if !r.view(func(m *fsm.Machine) { best, last = resultsOf(m) }) {
 			return errCompacted
 		}
+
 		if !r.opts.Blobs.Has(best.blob) || !r.opts.Blobs.Has(last.blob) {
 			select {
 			case <-time.After(blobPoll):
@@ -79,6 +83,7 @@ func (r *recorder) writeResults(ctx context.Context) error {
 				return context.Cause(ctx)
 			}
 		}
+
 		err := r.export(last, true)
 		if err == nil {
 			err = r.export(best, false)
@@ -96,12 +101,14 @@ func (r *recorder) export(from result, final bool) error {
 	var errParams, err error
 	e.Params, errParams = r.opts.Blobs.Params(from.state, from.blob, r.job.Spec.Parameters)
 	e.Facts, err = about(r.job.Spec, from.evaluation)
-	if err = cmp.Or(errParams, err); err == nil {
+	err = cmp.Or(errParams, err)
+	if err == nil {
 		err = r.job.Export(r.work, e)
 	}
 	if err == nil && !final {
 		r.writer.adapterStep = from.step
 	}
+
 	return err
 }
 
@@ -112,13 +119,16 @@ func about(spec job.Spec, evaluation *fsm.Evaluation) ([]adapter.Fact, error) {
 		{Name: "training", Value: fmt.Sprintf("batches of %d, learning rate %v, at most %d source tokens",
 			spec.BatchSize, spec.LR, spec.MaxSourceLength)},
 	}
+
 	if evaluation == nil {
 		return facts, nil
 	}
+
 	metrics, err := metricsOf(*evaluation)
 	if err != nil {
 		return nil, err
 	}
+
 	return append(facts, adapter.Fact{
 		Name:  "evaluation",
 		Value: fmt.Sprintf("%v, on the %d examples of %s", metrics, evaluation.Examples, evaluation.Split),

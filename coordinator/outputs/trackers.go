@@ -57,7 +57,10 @@ func (t *trackers) resetIfAhead(committed int64) (bool, error) {
 	if max(t.events.Last(stepTag), t.events.Last(evalTag)) <= committed {
 		return false, nil
 	}
-	t.history, t.loss, t.losses, t.last = nil, 0, 0, 0
+	t.history = nil
+	t.loss = 0
+	t.losses = 0
+	t.last = 0
 	return true, t.events.Reset()
 }
 
@@ -71,16 +74,20 @@ func (t *trackers) step(l StepLine) error {
 	t.last = l.Step
 	t.loss += l.Loss
 	t.losses++
+
 	if l.Step%t.every == 0 || l.Step == t.spec.Steps {
 		t.history = append(t.history, logEntry{
 			"epoch": t.epoch(l.Step), "step": l.Step, "loss": t.loss / float64(t.losses),
 			"learning_rate": l.LR, "grad_norm": l.GradNorm,
 		})
-		t.loss, t.losses = 0, 0
+		t.loss = 0
+		t.losses = 0
 	}
+
 	if l.Step <= t.events.Last(stepTag) {
 		return nil
 	}
+
 	return t.events.Add(l.Step, time.Now(),
 		tensorboard.Scalar{Tag: stepTag, Value: l.Loss},
 		tensorboard.Scalar{Tag: "train/learning_rate", Value: l.LR},
@@ -98,18 +105,22 @@ func (t *trackers) evaluate(all []fsm.Evaluation) error {
 		if int64(e.Step) <= t.events.Last(evalTag) {
 			continue
 		}
+
 		metrics, err := metricsOf(e)
 		if err != nil {
 			return err
 		}
+
 		scalars := []tensorboard.Scalar{{Tag: evalTag, Value: e.Score}, {Tag: "eval/loss", Value: e.Loss}}
 		for _, m := range metrics {
 			scalars = append(scalars, tensorboard.Scalar{Tag: "eval/" + m.Name, Value: m.Value})
 		}
+
 		if err := t.events.Add(int64(e.Step), time.Now(), scalars...); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -128,12 +139,15 @@ func (t *trackers) writeState() error {
 	var best *fsm.Evaluation
 	for i, e := range t.evaluations {
 		for len(steps) > 0 && steps[0]["step"].(int64) <= int64(e.Step) {
-			history, steps = append(history, steps[0]), steps[1:]
+			history = append(history, steps[0])
+			steps = steps[1:]
 		}
+
 		metrics, err := metricsOf(e)
 		if err != nil {
 			return err
 		}
+
 		entry := logEntry{
 			"epoch": t.epoch(int64(e.Step)), "step": int64(e.Step), "eval_loss": e.Loss, "eval_score": e.Score,
 			"eval_runtime": e.Seconds, "eval_samples_per_second": float64(e.Examples) / max(e.Seconds, 1e-9),
@@ -141,11 +155,13 @@ func (t *trackers) writeState() error {
 		for _, m := range metrics {
 			entry["eval_"+m.Name] = m.Value
 		}
+
 		history = append(history, entry)
 		if best == nil || e.Score > best.Score {
 			best = &t.evaluations[i]
 		}
 	}
+
 	history = append(history, steps...)
 	state := map[string]any{
 		"best_global_step":      nil,
@@ -169,12 +185,15 @@ func (t *trackers) writeState() error {
 		"trial_name":            nil,
 		"trial_params":          nil,
 	}
+
 	if best != nil {
-		state["best_global_step"], state["best_metric"] = int64(best.Step), best.Score
+		state["best_global_step"] = int64(best.Step)
+		state["best_metric"] = best.Score
 	}
 	data, err := json.MarshalIndent(state, "", "  ")
 	if err != nil {
 		return fmt.Errorf("trainer_state.json: %w", err)
 	}
+
 	return fsutil.WriteFileAtomic(filepath.Join(t.dir, "trainer_state.json"), append(data, '\n'))
 }

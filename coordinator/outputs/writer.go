@@ -36,11 +36,13 @@ func openWriter(o *Options, j *job.Handle, jobID string, committed ids.Step) (_ 
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, fmt.Errorf("output directory: %w", err)
 	}
+
 	path := filepath.Join(dir, "metrics.jsonl")
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
 		return nil, fmt.Errorf("output directory: %w", err)
 	}
+
 	held, err := lock(path)
 	w := &writer{lock: held, dir: dir, job: j, logExamples: o.LogExamples, metrics: f, adapterStep: -1}
 	defer func() {
@@ -49,6 +51,7 @@ func openWriter(o *Options, j *job.Handle, jobID string, committed ids.Step) (_ 
 			held.Close()
 		}
 	}()
+
 	if err != nil {
 		return nil, fmt.Errorf("output directory %s: %w", dir, err)
 	}
@@ -56,7 +59,8 @@ func openWriter(o *Options, j *job.Handle, jobID string, committed ids.Step) (_ 
 		return nil, err
 	}
 
-	if w.trackers, err = openTrackers(dir, j.Spec); err != nil {
+	w.trackers, err = openTrackers(dir, j.Spec)
+	if err != nil {
 		return nil, err
 	}
 	defer func() {
@@ -64,9 +68,11 @@ func openWriter(o *Options, j *job.Handle, jobID string, committed ids.Step) (_ 
 			w.trackers.close()
 		}
 	}()
+
 	if err := w.readLines(committed); err != nil {
 		return nil, err
 	}
+
 	if again, err := w.trackers.resetIfAhead(int64(w.last)); err != nil {
 		return nil, err
 	} else if again {
@@ -74,6 +80,7 @@ func openWriter(o *Options, j *job.Handle, jobID string, committed ids.Step) (_ 
 			return nil, err
 		}
 	}
+
 	if err := f.Truncate(w.size); err != nil {
 		return nil, fmt.Errorf("truncate %s: %w", path, err)
 	}
@@ -82,16 +89,19 @@ func openWriter(o *Options, j *job.Handle, jobID string, committed ids.Step) (_ 
 
 // readLines finds the longest valid, committed prefix of metrics.jsonl.
 func (w *writer) readLines(committed ids.Step) error {
-	w.last, w.size = 0, 0
+	w.last = 0
+	w.size = 0
 	if _, err := w.metrics.Seek(0, io.SeekStart); err != nil {
 		return fmt.Errorf("read %s: %w", w.metrics.Name(), err)
 	}
+
 	r := bufio.NewReader(w.metrics)
 	for {
 		line, err := r.ReadBytes('\n')
 		if err != nil && !errors.Is(err, io.EOF) {
 			return fmt.Errorf("read %s: %w", w.metrics.Name(), err)
 		}
+
 		var l StepLine
 		if err != nil || json.Unmarshal(line, &l) != nil {
 			return nil
@@ -99,6 +109,7 @@ func (w *writer) readLines(committed ids.Step) error {
 		if ids.Step(l.Step) > committed || ids.Step(l.Step) <= w.last {
 			return nil
 		}
+
 		w.last = ids.Step(l.Step)
 		w.size += int64(len(line))
 		if err := w.trackers.step(l); err != nil {
@@ -128,17 +139,21 @@ func (w *writer) writeStep(r fsm.StepRecord, p *job.StepPlan) error {
 		Workers:      r.Workers,
 		StateDigest:  r.StateDigest.String(),
 	}
+
 	if w.logExamples {
 		l.Examples = p.IDs
 	}
+
 	line, err := json.Marshal(l)
 	if err != nil {
 		return fmt.Errorf("metrics of step %d: %w", r.Step, err)
 	}
+
 	line = append(line, '\n')
 	if _, err := w.metrics.WriteAt(line, w.size); err != nil {
 		return errors.Join(fmt.Errorf("write metrics of step %d: %w", r.Step, err), w.metrics.Truncate(w.size))
 	}
+
 	w.size += int64(len(line))
 	w.last = r.Step
 	return w.trackers.step(l)
@@ -167,15 +182,18 @@ func (w *writer) writeEvaluations(all []fsm.Evaluation) error {
 
 			BaselineSampleMetrics: e.BaselineSampleMetrics,
 		}
+
 		if w.job.Spec.Patience > 0 {
 			l.Stale = fsm.Stale(all[:i+1])
 		}
+
 		line, err := json.Marshal(l)
 		if err != nil {
 			return fmt.Errorf("evaluation of step %d: %w", e.Step, err)
 		}
 		buf.Write(append(line, '\n'))
 	}
+
 	if err := fsutil.WriteFileAtomic(filepath.Join(w.dir, "eval.jsonl"), buf.Bytes()); err != nil {
 		return err
 	}
@@ -188,6 +206,7 @@ func (w *writer) writeJobFile(m *fsm.Machine, o *Options, stopping bool) error {
 	if err := w.trackers.writeState(); err != nil {
 		return err
 	}
+
 	f := JobFile{
 		JobID:         m.JobID(),
 		Version:       o.Version,
@@ -206,6 +225,7 @@ func (w *writer) writeJobFile(m *fsm.Machine, o *Options, stopping bool) error {
 		Numerics:      m.Numerics(),
 		MixedFrom:     int64(m.MixedFrom()),
 	}
+
 	best, _ := resultsOf(m)
 	if w.adapterStep >= 0 && w.adapterStep != best.step { // The best state has not been downloaded yet.
 		best = result{step: w.adapterStep}
@@ -217,9 +237,11 @@ func (w *writer) writeJobFile(m *fsm.Machine, o *Options, stopping bool) error {
 	if stopping && !m.Over() {
 		f.Status = Stopped
 	}
+
 	if e := m.Failure(); e != nil {
 		f.Failure = fmt.Sprintf("step %d: %s", e.Step, e.Reason)
 	}
+
 	data, err := json.MarshalIndent(f, "", "  ")
 	if err != nil {
 		return fmt.Errorf("job.json: %w", err)

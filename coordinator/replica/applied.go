@@ -19,7 +19,9 @@ func skipApplied(m *raft.AppendEntriesRequest, applied uint64) {
 	m.LeaderCommitIndex = min(m.LeaderCommitIndex, m.PrevLogEntry+count)
 	if m.PrevLogEntry <= applied {
 		m.Entries = m.Entries[min(applied-m.PrevLogEntry, count):]
-		m.PrevLogEntry, m.PrevLogTerm = 0, 0 // This disables the consistency check.
+		// This disables the consistency check.
+		m.PrevLogEntry = 0
+		m.PrevLogTerm = 0
 	}
 }
 

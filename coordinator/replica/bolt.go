@@ -108,6 +108,7 @@ func checkHeaders(path string, pageSize int) error {
 		return fmt.Errorf("raft log: %w", err)
 	}
 	defer f.Close()
+
 	const pageHeader = 16 // This is the offset of the header in its page.
 	const body = 56       // The checksum covers this many bytes.
 	for i := range 2 {
@@ -122,5 +123,6 @@ func checkHeaders(path string, pageSize int) error {
 				path, errCorrupt, i, got, want)
 		}
 	}
+
 	return nil
 }

@@ -47,7 +47,8 @@ func (n *Node) Cluster() string { return clusterName(n.joiner.identity().Cluster
 
 // hello returns the handshake request for a peer.
 func (j *joiner) hello(to raft.ServerID) *hello {
-	i, p := j.identity(), j.node.book.get(to)
+	i := j.identity()
+	p := j.node.book.get(to)
 	return &hello{
 		From:           i.Replica,
 		Addr:           j.node.addr,
@@ -66,11 +67,14 @@ func (j *joiner) handleHello(h *hello) *helloResponse {
 	// Wait for a join in progress. Reporting an empty log now could bootstrap a second cluster.
 	j.entering <- struct{}{}
 	<-j.entering
-	i, a := j.identity(), &helloResponse{Replica: string(j.node.id)}
+	i := j.identity()
+
+	a := &helloResponse{Replica: string(j.node.id)}
 	if h.To != a.Replica {
 		a.Refusal = fmt.Sprintf("this is replica %s, not %s", a.Replica, h.To)
 		return a
 	}
+
 	if i.Cluster == "" && h.Cluster != "" {
 		var err error
 		switch {
@@ -79,21 +83,25 @@ func (j *joiner) handleHello(h *hello) *helloResponse {
 		case h.Admitted == i.Incarnation || injected.Enabled(injected.IgnoreLostDisk):
 			err = j.enter(identity{Cluster: h.Cluster, Since: h.Since})
 		}
+
 		if err != nil {
 			a.Refusal = err.Error()
 			return a
 		}
 		i = j.identity()
 	}
+
 	a.ClusterName = clusterName(i.Cluster)
 	switch {
 	case i.Cluster == "":
-		a.Incarnation, a.Addr = i.Incarnation, j.node.addr
+		a.Incarnation = i.Incarnation
+		a.Addr = j.node.addr
 		a.Refusal = fmt.Sprintf("replica %s has no log", i.Replica)
 	case h.Cluster == "":
 		a.Refusal = fmt.Sprintf("replica %s is part of cluster %s", i.Replica, a.ClusterName)
 		if isInitialMember(i.InitialMembers, h.From, h.Incarnation) {
-			a.Cluster, a.InitialMembers = i.Cluster, i.InitialMembers
+			a.Cluster = i.Cluster
+			a.InitialMembers = i.InitialMembers
 		}
 	case h.Cluster != i.Cluster:
 		a.Refusal = fmt.Sprintf("replica %s belongs to cluster %s, but replica %s belongs to cluster %s; give one "+
@@ -101,6 +109,7 @@ func (j *joiner) handleHello(h *hello) *helloResponse {
 	default:
 		j.node.book.prefer(raft.ServerID(h.From), h.Addr)
 	}
+
 	return a
 }
 
@@ -111,13 +120,17 @@ func (j *joiner) enter(i identity) error {
 	default:
 		return fmt.Errorf("replica %s is starting", j.node.id)
 	}
+
 	j.entering <- struct{}{}
 	defer func() { <-j.entering }()
+
 	old := j.identity()
 	if old.Cluster != "" {
 		return nil
 	}
-	i.Replica, i.Incarnation = old.Replica, old.Incarnation
+
+	i.Replica = old.Replica
+	i.Incarnation = old.Incarnation
 	if err := i.save(j.node.log); err != nil {
 		return err
 	}
@@ -129,9 +142,11 @@ func (j *joiner) enter(i identity) error {
 			return cmp.Or(j.node.log.err(), raft.ErrRaftShutdown)
 		}
 	}
+
 	j.mu.Lock()
 	j.self = &i
 	j.mu.Unlock()
+
 	j.node.logger.Info("replica joined the cluster", "replica", i.Replica, "cluster", clusterName(i.Cluster),
 		"bootstrap", len(i.InitialMembers) > 0)
 	if len(i.InitialMembers) > 0 && i.InitialMembers[0].ID == i.Replica {
@@ -158,10 +173,12 @@ func completeBootstrap(log *checkedLog, initial []initialMember) error {
 	if err != nil || last > 0 || len(initial) == 0 {
 		return err
 	}
+
 	term, err := log.GetUint64(termKey)
 	if err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return err
 	}
+
 	entry := bootstrapEntry(initial)
 	if term > entry.Term || term > 0 && injected.Enabled(injected.SkipBootstrapRecovery) {
 		return nil
@@ -169,6 +186,7 @@ func completeBootstrap(log *checkedLog, initial []initialMember) error {
 	if err := log.SetUint64(termKey, entry.Term); err != nil {
 		return err
 	}
+
 	return log.StoreLog(entry)
 }
 
@@ -195,9 +213,11 @@ func (j *joiner) bootstrap(ctx context.Context) {
 		if i.Cluster != "" {
 			return
 		}
+
 		initial := []initialMember{{ID: i.Replica, Addr: j.node.addr, Incarnation: i.Incarnation}}
 		var bootstrapped *helloResponse
 		began := time.Now()
+
 		for _, p := range j.node.peers {
 			if p.ID == i.Replica {
 				continue
@@ -210,6 +230,7 @@ func (j *joiner) bootstrap(ctx context.Context) {
 				bootstrapped = a
 			}
 		}
+
 		var err error
 		switch {
 		case bootstrapped != nil:
@@ -224,10 +245,12 @@ func (j *joiner) bootstrap(ctx context.Context) {
 			}
 			err = j.enter(identity{Cluster: clusterOf(initial), InitialMembers: initial})
 		}
+
 		if err != nil && !deposed(err) {
 			j.node.fail(fmt.Errorf("bootstrap cluster: %w", err))
 			return
 		}
+
 		select {
 		case <-time.After(pause):
 		case <-ctx.Done():

@@ -131,11 +131,13 @@ func (l *checkedLog) GetLog(index uint64, entry *raft.Log) error {
 		return l.halt(fmt.Errorf("raft log %s: entry %d: %w: found entry %d in its place",
 			l.path, index, errCorrupt, entry.Index))
 	}
+
 	want := entrySum(entry)
 	if string(want) != string(entry.Extensions) && !injected.Enabled(injected.SkipLogChecksum) {
 		return l.halt(fmt.Errorf("raft log %s: entry %d: %w: checksum is %x, want %x",
 			l.path, index, errCorrupt, want, entry.Extensions))
 	}
+
 	entry.Extensions = nil
 	return nil
 }
@@ -183,6 +185,7 @@ func (l *checkedLog) Get(key []byte) (value []byte, err error) {
 	} else if err != nil {
 		return nil, l.halt(fmt.Errorf("raft log %s: value %s: %w", l.path, key, err))
 	}
+
 	n := len(value) - crc32.Size
 	if n < 0 || string(valueSum(key, value[:n])) != string(value[n:]) {
 		return nil, l.halt(fmt.Errorf("raft log %s: value %s: %w: checksum mismatch in %d bytes",

@@ -39,6 +39,7 @@ func markFormat(dir string, logger *slog.Logger) error {
 	} else if marked {
 		return nil
 	}
+
 	s, err := OpenStopped(dir, logger)
 	if err == nil {
 		err = s.Close()
@@ -46,6 +47,7 @@ func markFormat(dir string, logger *slog.Logger) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	return fsutil.WriteFileAtomic(filepath.Join(dir, "format"), []byte(format+"\n"))
 }
 

@@ -67,6 +67,7 @@ func handshake(c net.Conn, h *hello, deadline time.Time) (*helloResponse, error)
 	if _, err := c.Write(frame([]byte(handshakeMagic), h)); err != nil {
 		return nil, fmt.Errorf("send handshake: %w", err)
 	}
+
 	a := new(helloResponse)
 	if err := readFrame(c, a); err != nil {
 		return nil, fmt.Errorf("read handshake response: %w", err)
@@ -74,6 +75,7 @@ func handshake(c net.Conn, h *hello, deadline time.Time) (*helloResponse, error)
 	if a.Refusal != "" {
 		return a, &refusedError{*a}
 	}
+
 	return a, c.SetDeadline(time.Time{})
 }
 
@@ -86,6 +88,7 @@ func readHello(c net.Conn) (*hello, error) {
 	if n, err := io.ReadFull(c, got); err != nil {
 		return nil, fmt.Errorf("handshake of %d bytes, want %d: %w", n, len(handshakeMagic), err)
 	}
+
 	last := len(handshakeMagic) - 1
 	switch {
 	case string(got[:last]) != handshakeMagic[:last]:
@@ -94,6 +97,7 @@ func readHello(c net.Conn) (*hello, error) {
 		return nil, fmt.Errorf("%w: the peer uses protocol %d, this replica uses %d",
 			errOtherVersion, got[last], handshakeMagic[last])
 	}
+
 	h := new(hello)
 	if err := readFrame(c, h); err != nil {
 		return nil, fmt.Errorf("read handshake: %w", err)
@@ -116,10 +120,12 @@ func readFrame(r io.Reader, message any) error {
 	if _, err := io.ReadFull(r, size[:]); err != nil {
 		return err
 	}
+
 	n := binary.BigEndian.Uint16(size[:])
 	if n > maxHandshake {
 		return fmt.Errorf("%d bytes, want at most %d", n, maxHandshake)
 	}
+
 	data := make([]byte, n)
 	if _, err := io.ReadFull(r, data); err != nil {
 		return err

@@ -42,7 +42,8 @@ type initialMember struct {
 
 // bootstrap makes the replica an initial member of a new cluster.
 func (i *identity) bootstrap(initial []initialMember) {
-	i.Cluster, i.InitialMembers = clusterOf(initial), initial
+	i.Cluster = clusterOf(initial)
+	i.InitialMembers = initial
 }
 
 // clusterOf derives the cluster ID from the initial members, so that all compute the same one.
@@ -110,6 +111,7 @@ func (n *Node) identify(rep *Replication, existing bool, dir string) (*identity,
 	if err != nil {
 		return nil, err
 	}
+
 	id := string(n.id)
 	switch {
 	case i == nil || i.Cluster == "" && !existing:
@@ -117,6 +119,7 @@ func (n *Node) identify(rep *Replication, existing bool, dir string) (*identity,
 		if i == nil || i.Replica != id {
 			i = &identity{Replica: id, Incarnation: rand.Text()}
 		}
+
 		switch {
 		case existing && rep != nil:
 			return nil, fmt.Errorf("%w: the log has no cluster identity", errCorrupt)
@@ -125,6 +128,7 @@ func (n *Node) identify(rep *Replication, existing bool, dir string) (*identity,
 		case len(rep.Peers) == 1 && !rep.Join:
 			i.bootstrap([]initialMember{{ID: id, Addr: rep.Peers[0].Addr, Incarnation: i.Incarnation}})
 		}
+
 		return i, i.save(n.log)
 	case i.Replica == id || i.Replica == standaloneID:
 		return i, nil
@@ -132,6 +136,7 @@ func (n *Node) identify(rep *Replication, existing bool, dir string) (*identity,
 		return nil, fmt.Errorf("the log belongs to replica %s of %s; start it with its ID and peers, or convert %s "+
 			"to a standalone coordinator with dpt coord recover", i.Replica, members(i), dir)
 	}
+
 	return nil, fmt.Errorf("the log belongs to replica %s, not %s; use the ID %s or another state directory",
 		i.Replica, id, i.Replica)
 }

@@ -84,6 +84,7 @@ func (n *Node) ConfirmLeadership(ctx context.Context) error {
 		// heartbeats sent before the call.
 		n.raft.VerifyLeader()
 	}
+
 	for pause := time.Millisecond / 4; ; pause = min(2*pause, maxConfirmPause) {
 		confirmed := n.caughtUp.Load() == term && n.isFollowedAfter(sent)
 		if !n.IsLeader() || n.Term() != term {
@@ -92,6 +93,7 @@ func (n *Node) ConfirmLeadership(ctx context.Context) error {
 		if confirmed {
 			return nil
 		}
+
 		select {
 		case <-time.After(pause):
 		case <-ctx.Done():
@@ -108,7 +110,8 @@ func (n *Node) isFollowedAfter(number uint64) bool {
 		if s.Suffrage != raft.Voter {
 			continue
 		}
-		if voters++; s.ID == n.id || n.book.get(s.ID).followed > number {
+		voters++
+		if s.ID == n.id || n.book.get(s.ID).followed > number {
 			following++
 		}
 	}
@@ -130,9 +133,11 @@ func (n *Node) HandOver(logger *slog.Logger) {
 	if n.Alone() || !n.IsLeader() {
 		return
 	}
+
 	const failed = "leadership transfer failed; the other replicas will elect a leader"
 	done := make(chan error, 1)
 	go func() { done <- n.raft.LeadershipTransfer().Error() }()
+
 	select {
 	case err := <-done:
 		if err != nil {

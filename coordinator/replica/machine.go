@@ -140,7 +140,8 @@ func (m *machine) wake() {
 // replayTo records the last log index at startup.
 func (m *machine) replayTo(last uint64) {
 	m.mu.Lock()
-	m.replayed, m.restored = last, 0
+	m.replayed = last
+	m.restored = 0
 	m.mu.Unlock()
 	m.wake()
 }
@@ -159,9 +160,11 @@ func (m *machine) Apply(l *raft.Log) any {
 func (m *machine) apply(l *raft.Log) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if m.broken != nil {
 		return m.broken
 	}
+
 	_, err := m.fsm.Apply(l.Data)
 	m.index = l.Index
 	if err != nil && !errors.Is(err, fsm.ErrRejected) {
@@ -169,6 +172,7 @@ func (m *machine) apply(l *raft.Log) error {
 		m.fail(m.broken)
 		return m.broken
 	}
+
 	return err
 }
 

@@ -57,6 +57,7 @@ func (ms *Membership) member(s raft.Server) Member {
 	if s.ID == ms.node.id || ms.node.Alone() {
 		return m
 	}
+
 	p := ms.node.book.get(s.ID)
 	if len(p.addrs) > 0 {
 		m.Addr = p.addrs[0]
@@ -67,6 +68,7 @@ func (ms *Membership) member(s raft.Server) Member {
 	if silent := time.Since(p.contact); silent > 4*ms.node.fresh {
 		m.Silent = silent
 	}
+
 	return m
 }
 
@@ -76,7 +78,8 @@ var ErrNoMajority = errors.New("fewer than a majority of the remaining replicas 
 // checkMajority returns ErrNoMajority unless a majority of the voters other than without is
 // reachable from the leader.
 func (ms *Membership) checkMajority(ctx context.Context, members []Member, without string) error {
-	voters, silent := 0, []string(nil)
+	voters := 0
+	silent := []string(nil)
 	for _, m := range members {
 		if !m.Voter || m.ID == without {
 			continue
@@ -89,6 +92,7 @@ func (ms *Membership) checkMajority(ctx context.Context, members []Member, witho
 			silent = append(silent, fmt.Sprintf("%s at %s", m.ID, m.Addr))
 		}
 	}
+
 	if voters-len(silent) > voters/2 {
 		return nil
 	}
@@ -129,6 +133,7 @@ func membershipError(f raft.IndexFuture) error {
 func (ms *Membership) manageMembers(ctx context.Context) {
 	ticker := time.NewTicker(reviewInterval)
 	defer ticker.Stop()
+
 	var failed string // Repeated errors are logged once.
 	for {
 		select {
@@ -136,16 +141,19 @@ func (ms *Membership) manageMembers(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+
 		if !ms.node.IsLeader() {
 			continue
 		}
 		if ms.node.caughtUp.Load() != ms.node.Term() && ms.node.Barrier() != nil {
 			continue // The configuration may be uncommitted.
 		}
+
 		err := ms.reviewMembers(ctx)
 		if errors.Is(err, ErrDeposed) || ctx.Err() != nil {
 			continue
 		}
+
 		if err == nil {
 			failed = ""
 		} else if failed != err.Error() {
@@ -161,6 +169,7 @@ func (ms *Membership) reviewMembers(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	known := map[string]bool{}
 	for _, m := range members {
 		known[m.ID] = true
@@ -172,10 +181,12 @@ func (ms *Membership) reviewMembers(ctx context.Context) error {
 			ms.node.logger.Info("promoting replica to voter", "id", m.ID, "address", m.Addr)
 			err = ms.promote(m.ID)
 		}
+
 		if err != nil {
 			return err
 		}
 	}
+
 	var nonMembers []probeResult
 	for _, p := range ms.node.peers {
 		if known[p.ID] {
@@ -187,6 +198,7 @@ func (ms *Membership) reviewMembers(ctx context.Context) error {
 		}
 		nonMembers = append(nonMembers, probeResult{id: raft.ServerID(p.ID), response: a})
 	}
+
 	if err := ms.node.checkCluster(nonMembers, len(members)+len(nonMembers)); err != nil {
 		ms.node.fail(err)
 	}
@@ -219,6 +231,7 @@ func (ms *Membership) admitNew(ctx context.Context, id string, members []Member)
 		ms.node.logger.Debug("replica not admitted", "id", id, "reason", err)
 		return a, nil
 	}
+
 	since := ms.node.raft.LastIndex()
 	i := slices.IndexFunc(members, func(m Member) bool { return m.ID == id })
 	switch {
@@ -226,15 +239,18 @@ func (ms *Membership) admitNew(ctx context.Context, id string, members []Member)
 		err = ms.Add(id, a.Addr)
 	case members[i].Voter:
 		ms.node.logger.Warn("replica has lost its log; demoting it to learner", "id", id, "address", a.Addr)
-		if err = ms.checkMajority(ctx, members, id); err == nil {
+		err = ms.checkMajority(ctx, members, id)
+		if err == nil {
 			err = membershipError(ms.node.raft.DemoteVoter(raft.ServerID(id), 0, membershipTimeout))
 		}
 	default:
 		err = nil
 	}
+
 	if err != nil {
 		return a, fmt.Errorf("replica %s has no log and was not admitted: %w", id, err)
 	}
+
 	ms.node.book.admit(raft.ServerID(id), a.Incarnation, since)
 	ms.node.logger.Info("replica admitted as a learner", "id", id, "address", a.Addr)
 	if _, err := ms.node.probe(ctx, raft.ServerID(id)); err != nil { // The handshake carries the admission.

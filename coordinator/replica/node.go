@@ -84,6 +84,7 @@ func (n *Node) stop() error {
 	if n.raft != nil {
 		err = errors.Join(err, n.raft.Shutdown().Error())
 	}
+
 	n.tasks.Wait()
 	return errors.Join(err, n.log.close())
 }

@@ -105,15 +105,18 @@ func Open(
 		if err := markFormat(dir, logger); err != nil {
 			return nil, err
 		}
-		if storage.Log, err = openBolt(path); err != nil {
+		storage.Log, err = openBolt(path)
+		if err != nil {
 			return nil, fmt.Errorf("state directory %s: %w", dir, err)
 		}
 	}
+
 	for _, d := range []string{dir, filepath.Join(dir, snapshotsDir)} {
 		if err := fsutil.RemoveTempFiles(d); err != nil {
 			return nil, errors.Join(fmt.Errorf("state directory: %w", err), storage.Log.Close())
 		}
 	}
+
 	leadership := make(chan bool, 8)
 	n := &Node{
 		id:         standaloneID,
@@ -125,6 +128,7 @@ func Open(
 		fail:       fail,
 		started:    make(chan struct{}),
 	}
+
 	n.joiner = joiner{node: n, entering: make(chan struct{}, 1)}
 	n.membership.node, n.monitor.node = n, n
 	defer func() {
@@ -132,25 +136,33 @@ func Open(
 			err = errors.Join(err, n.stop())
 		}
 	}()
+
 	if storage.Snapshots == nil {
-		if storage.Snapshots, err = openSnapshots(filepath.Join(dir, snapshotsDir), logger); err != nil {
+		storage.Snapshots, err = openSnapshots(filepath.Join(dir, snapshotsDir), logger)
+		if err != nil {
 			return nil, err
 		}
 	}
 
 	conf := raft.DefaultConfig()
-	conf.Logger, conf.NotifyCh = hclogTo(logger), leadership
+	conf.Logger = hclogTo(logger)
+	conf.NotifyCh = leadership
+
 	// A leader that removes itself remains a non-voting follower until Close. Shutting down would
 	// leave the futures of the removal and of unapplied proposals unresolved.
 	conf.ShutdownOnRemove = false
 	storage.Compact.apply(conf)
 	conf.MaxAppendEntries = max(1, min(64, maxAppendBytes/max(1, stateSize)))
+
 	if rep != nil {
-		n.id, n.peers = raft.ServerID(rep.ID), rep.Peers
-		if n.addr, err = rep.addr(); err != nil {
+		n.id = raft.ServerID(rep.ID)
+		n.peers = rep.Peers
+		n.addr, err = rep.addr()
+		if err != nil {
 			return nil, err
 		}
 	}
+
 	conf.LocalID = n.id
 	if err := n.start(conf, storage.Snapshots, rep, dir); err != nil {
 		if rep != nil && errors.Is(err, errCorrupt) {
@@ -159,6 +171,7 @@ func Open(
 		}
 		return nil, fmt.Errorf("state directory %s: %w", dir, err)
 	}
+
 	return n, nil
 }
 
@@ -168,7 +181,9 @@ func (n *Node) connect(conf *raft.Config, rep *Replication) raft.Transport {
 		// A standalone replica needs no network and can elect itself immediately.
 		_, alone := raft.NewInmemTransport(standaloneID)
 		t := 50 * time.Millisecond
-		conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = t, t, t
+		conf.HeartbeatTimeout = t
+		conf.ElectionTimeout = t
+		conf.LeaderLeaseTimeout = t
 		conf.CommitTimeout = 5 * time.Millisecond
 		return alone
 	}
@@ -179,7 +194,9 @@ func (n *Node) connect(conf *raft.Config, rep *Replication) raft.Transport {
 	if t == 0 {
 		t = DefaultElectionTimeout
 	}
-	conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = t, t, t
+	conf.HeartbeatTimeout = t
+	conf.ElectionTimeout = t
+	conf.LeaderLeaseTimeout = t
 	n.fresh = t / 2 // raft sends heartbeats every t/10 to t/5.
 
 	// Pipelining is disabled because it can deadlock in raft 1.7: after a follower rejects an
@@ -204,9 +221,12 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 	if err != nil {
 		return fmt.Errorf("read raft's state: %w", err)
 	}
-	if n.joiner.self, err = n.identify(rep, existing, dir); err != nil {
+
+	n.joiner.self, err = n.identify(rep, existing, dir)
+	if err != nil {
 		return err
 	}
+
 	n.machine.admittedAfter(n.joiner.self.Since)
 	if existing && n.joiner.self.Replica != string(n.id) {
 		// A standalone coordinator's log seeds a replicated cluster.
@@ -226,10 +246,12 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 	// A corrupt snapshot is reported only if raft cannot start without it.
 	var corrupt error
 	if dir, ok := snapshots.(*snapshotDir); ok {
-		if _, corrupt, err = dir.all(); err != nil {
+		_, corrupt, err = dir.all()
+		if err != nil {
 			return err
 		}
 	}
+
 	initial := n.joiner.self.InitialMembers
 	if rep == nil {
 		initial = []initialMember{{ID: standaloneID, Addr: standaloneID}}
@@ -237,13 +259,17 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 	if err := completeBootstrap(n.log, initial); err != nil {
 		return err
 	}
+
 	logs, err := raft.NewLogCache(cachedLogs, n.log)
 	if err != nil {
 		return fmt.Errorf("raft log: %w", err)
 	}
-	if snapshots, err = newSupersedingSnapshots(snapshots, logs, n.fail); err != nil {
+
+	snapshots, err = newSupersedingSnapshots(snapshots, logs, n.fail)
+	if err != nil {
 		return err
 	}
+
 	last, err := lastCommand(n.log)
 	if err != nil {
 		return err
@@ -252,16 +278,19 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 	n.machine.self = n.id
 	n.machine.replayTo(math.MaxUint64) // Replay is incomplete until raft has started.
 	transport := n.connect(conf, rep)  // Peers can connect from here on.
+
 	r, err := newRaft(conf, n.machine, logs, n.log, snapshots, transport)
 	if err != nil {
 		// A corrupt snapshot is the likely cause of a gap in the log.
 		return fmt.Errorf("start raft: %w", errors.Join(err, corrupt))
 	}
+
 	n.raft = r
 	if r.LastIndex() == 0 && (rep == nil || corrupt != nil) {
 		return errors.Join(fmt.Errorf("%w: the log is at term %d but has no entries and no valid snapshot",
 			errCorrupt, r.CurrentTerm()), corrupt)
 	}
+
 	n.machine.join(r.GetConfiguration().Configuration())
 	n.machine.replayTo(last)
 	n.log.running.Store(true)
@@ -269,11 +298,13 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 	if rep == nil {
 		return nil
 	}
+
 	ctx, stop := context.WithCancel(context.Background())
 	n.stopTasks = stop
 	if !rep.Join {
 		n.tasks.Go(func() { n.joiner.bootstrap(ctx) })
 	}
+
 	n.tasks.Go(func() { n.membership.manageMembers(ctx) })
 	n.tasks.Go(func() { n.monitor.watchLeader(ctx) })
 	return nil
@@ -285,10 +316,12 @@ func lastCommand(logs raft.LogStore) (uint64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("raft log: %w", err)
 	}
+
 	at, err := logs.LastIndex()
 	if err != nil {
 		return 0, fmt.Errorf("raft log: %w", err)
 	}
+
 	for ; at > 0 && at >= first; at-- {
 		var l raft.Log
 		if err := logs.GetLog(at, &l); errors.Is(err, raft.ErrLogNotFound) {
@@ -300,6 +333,7 @@ func lastCommand(logs raft.LogStore) (uint64, error) {
 			return at, nil
 		}
 	}
+
 	return 0, nil
 }
 

@@ -76,7 +76,8 @@ func (b *peerBook) answered(id raft.ServerID, lastLog uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	p := b.peer(id)
-	p.contact, p.lastLog = time.Now(), lastLog
+	p.contact = time.Now()
+	p.lastLog = lastLog
 }
 
 // follows records that a replica acknowledged the append with the given sequence number.
@@ -92,7 +93,8 @@ func (b *peerBook) admit(id raft.ServerID, incarnation string, since uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	p := b.peer(id)
-	p.admitted, p.since = incarnation, since
+	p.admitted = incarnation
+	p.since = since
 }
 
 // get returns a copy of a replica's entry.

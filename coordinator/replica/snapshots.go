@@ -82,6 +82,7 @@ func (d *snapshotDir) all() (list []*raft.SnapshotMeta, bad, err error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("snapshots: %w", err)
 	}
+
 	for _, e := range entries {
 		id, ok := strings.CutSuffix(e.Name(), snapshotExt)
 		if !ok {
@@ -94,6 +95,7 @@ func (d *snapshotDir) all() (list []*raft.SnapshotMeta, bad, err error) {
 		}
 		list = append(list, meta)
 	}
+
 	slices.SortFunc(list, func(a, b *raft.SnapshotMeta) int {
 		return cmp.Or(cmp.Compare(b.Term, a.Term), cmp.Compare(b.Index, a.Index), strings.Compare(b.ID, a.ID))
 	})
@@ -117,6 +119,7 @@ func (d *snapshotDir) read(id string) (*raft.SnapshotMeta, []byte, error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("snapshot: %w", err)
 	}
+
 	meta, body, err := parseSnapshot(data)
 	if err == nil && meta.ID != id {
 		err = fmt.Errorf("%w: it holds snapshot %s", errCorrupt, meta.ID)
@@ -124,6 +127,7 @@ func (d *snapshotDir) read(id string) (*raft.SnapshotMeta, []byte, error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("snapshot %s: %w", d.path(id), err)
 	}
+
 	return meta, body, nil
 }
 
@@ -133,17 +137,21 @@ func parseSnapshot(data []byte) (*raft.SnapshotMeta, []byte, error) {
 	if len(data) < head+sha256.Size {
 		return nil, nil, fmt.Errorf("%w: %d bytes, want at least %d", errCorrupt, len(data), head+sha256.Size)
 	}
-	content, sum := data[:len(data)-sha256.Size], data[len(data)-sha256.Size:]
+
+	content := data[:len(data)-sha256.Size]
+	sum := data[len(data)-sha256.Size:]
 	if got := sha256.Sum256(content); !bytes.Equal(got[:], sum) {
 		return nil, nil, fmt.Errorf("%w: %d bytes have digest %x, want %x", errCorrupt, len(content), got[:6], sum[:6])
 	}
 	if string(content[:len(snapshotMagic)]) != snapshotMagic {
 		return nil, nil, fmt.Errorf("starts with %q, want %q", content[:len(snapshotMagic)], snapshotMagic)
 	}
+
 	n := uint64(binary.LittleEndian.Uint32(content[len(snapshotMagic):]))
 	if n > uint64(len(content)-head) {
 		return nil, nil, fmt.Errorf("%w: %d bytes of metadata in a file of %d", errCorrupt, n, len(data))
 	}
+
 	meta := new(raft.SnapshotMeta)
 	if err := json.Unmarshal(content[head:head+int(n)], meta); err != nil {
 		return nil, nil, fmt.Errorf("metadata: %w", err)
@@ -175,18 +183,21 @@ func (s *snapshotSink) Close() error {
 	if s.done {
 		return nil
 	}
+
 	s.done = true
 	s.meta.Size = int64(s.body.Len())
 	meta, err := json.Marshal(s.meta)
 	if err != nil {
 		return fmt.Errorf("snapshot metadata: %w", err)
 	}
+
 	data := append([]byte(snapshotMagic), binary.LittleEndian.AppendUint32(nil, uint32(len(meta)))...)
 	data = append(append(data, meta...), s.body.Bytes()...)
 	sum := sha256.Sum256(data)
 	if err := fsutil.WriteFileAtomic(s.dir.path(s.meta.ID), append(data, sum[:]...)); err != nil {
 		return fmt.Errorf("snapshot: %w", err)
 	}
+
 	return s.dir.reap()
 }
 

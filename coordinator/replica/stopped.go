@@ -34,24 +34,30 @@ func OpenStopped(dir string, logger *slog.Logger) (s *Stopped, err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if r := recover(); r != nil { // bbolt panics on some corrupt pages.
-			s, err = nil, fmt.Errorf("%w: %v", errCorrupt, r)
+			s = nil
+			err = fmt.Errorf("%w: %v", errCorrupt, r)
 		}
 	}()
+
 	if _, err := checkFormat(dir); err != nil {
 		return nil, err
 	}
+
 	path := filepath.Join(dir, "raft.db")
 	if _, err := os.Stat(path); err != nil {
 		return nil, fmt.Errorf("found no raft log, want a coordinator's state directory such as OUT/state: %w", err)
 	}
+
 	options := &bbolt.Options{Timeout: lockTimeout, ReadOnly: true, FreelistType: bbolt.FreelistMapType}
 	if err := withBolt(path, options, checkExtent); err != nil {
 		return nil, err
 	}
+
 	store, err := raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: options})
 	if err != nil {
 		return nil, fmt.Errorf("open raft log %s: %w", path, err)
 	}
+
 	s = &Stopped{Machine: fsm.New(), log: &checkedLog{path: path, store: store, fail: func(error) {}}}
 	if err := s.replay(&snapshotDir{dir: filepath.Join(dir, snapshotsDir), logger: logger}); err != nil {
 		return nil, errors.Join(err, s.Close())
@@ -65,14 +71,17 @@ func (s *Stopped) replay(snapshots *snapshotDir) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	first, err := s.log.FirstIndex()
 	if err != nil {
 		return err
 	}
+
 	last, err := s.log.LastIndex()
 	if err != nil {
 		return err
 	}
+
 	at := uint64(0) // This is the last applied index.
 	if len(list) > 0 {
 		_, data, err := snapshots.read(list[0].ID)
@@ -87,9 +96,11 @@ func (s *Stopped) replay(snapshots *snapshotDir) error {
 		}
 		at = list[0].Index
 	}
+
 	if last > at && first > at+1 {
 		return fmt.Errorf("%w: the log starts at entry %d, the last good snapshot ends at %d", errCorrupt, first, at)
 	}
+
 	for at++; at <= last; at++ {
 		var entry raft.Log
 		if err := s.log.GetLog(at, &entry); err != nil {
@@ -98,6 +109,7 @@ func (s *Stopped) replay(snapshots *snapshotDir) error {
 		if entry.Type != raft.LogCommand {
 			continue
 		}
+
 		m := s.Machine
 		e, err := m.Apply(entry.Data)
 		if e.GetJobStarted() != nil && !m.Started() && len(m.Queue())+len(m.Ended()) == 0 {
@@ -107,6 +119,7 @@ func (s *Stopped) replay(snapshots *snapshotDir) error {
 			return fmt.Errorf("entry %d: %w", at, err)
 		}
 	}
+
 	return nil
 }
 

@@ -39,9 +39,13 @@ type Compaction struct {
 
 // apply sets the compaction in raft's configuration.
 func (c Compaction) apply(conf *raft.Config) {
-	conf.SnapshotThreshold, conf.TrailingLogs, conf.SnapshotInterval = snapshotThreshold, trailingLogs, snapshotInterval
+	conf.SnapshotThreshold = snapshotThreshold
+	conf.TrailingLogs = trailingLogs
+	conf.SnapshotInterval = snapshotInterval
 	if c != (Compaction{}) {
-		conf.SnapshotThreshold, conf.TrailingLogs, conf.SnapshotInterval = c.Threshold, c.Trailing, c.Interval
+		conf.SnapshotThreshold = c.Threshold
+		conf.TrailingLogs = c.Trailing
+		conf.SnapshotInterval = c.Interval
 	}
 }
 

@@ -68,6 +68,7 @@ func newRaftStream(n *Node, rep *Replication) *raftStream {
 	if s.dial == nil {
 		s.dial = dial.Dialer{}.Dial
 	}
+
 	return s
 }
 
@@ -114,6 +115,7 @@ func (s *raftStream) connect(ctx context.Context, id raft.ServerID) (net.Conn, *
 	if len(addrs) == 0 {
 		return nil, nil, fmt.Errorf("no address of replica %s is known", id)
 	}
+
 	var failed error
 	for i, addr := range addrs {
 		// Divide the remaining time among the remaining addresses.
@@ -126,6 +128,7 @@ func (s *raftStream) connect(ctx context.Context, id raft.ServerID) (net.Conn, *
 		}
 		failed = errors.Join(failed, fmt.Errorf("%s: %w", addr, err))
 	}
+
 	return nil, nil, failed
 }
 
@@ -165,10 +168,12 @@ func (s *raftStream) Close() error {
 	conns := s.conns
 	s.conns = nil
 	s.mu.Unlock()
+
 	err := s.Listener.Close()
 	for c := range conns {
 		_ = c.Conn.Close() // Unsent data is lost in any case.
 	}
+
 	if errors.Is(err, net.ErrClosed) {
 		return nil
 	}
@@ -198,11 +203,13 @@ func (c *raftConn) Read(p []byte) (int, error) {
 		c.awaitsHandshake = false
 		connlimit.Admit(c.RemoteAddr())
 	}
+
 	n, err := c.Conn.Read(p)
 	c.mu.Lock()
 	c.read += n
 	read := c.read
 	c.mu.Unlock()
+
 	if read > maxRaftRequest {
 		return 0, fmt.Errorf("replica at %s sent %d bytes without waiting for a response, want at most %d",
 			c.RemoteAddr(), read, maxRaftRequest)
@@ -219,6 +226,7 @@ func (c *raftConn) acceptHandshake() error {
 	if err := c.Conn.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
 		return err
 	}
+
 	h, err := readHello(c.Conn)
 	if errors.Is(err, errOtherVersion) {
 		_, werr := c.Conn.Write(frame(nil, &helloResponse{Replica: string(c.stream.id), Refusal: err.Error()}))
@@ -226,6 +234,7 @@ func (c *raftConn) acceptHandshake() error {
 	} else if err != nil {
 		return err
 	}
+
 	a := c.stream.handleHello(h)
 	_, err = c.Conn.Write(frame(nil, a))
 	switch {
@@ -236,6 +245,7 @@ func (c *raftConn) acceptHandshake() error {
 	case a.Refusal != "":
 		return fmt.Errorf("replica %s: %w", h.From, &refusedError{*a})
 	}
+
 	return c.Conn.SetDeadline(time.Time{})
 }
 

@@ -36,6 +36,7 @@ func (s *supersedingSnapshots) supersede(index, term uint64) error {
 	if err != nil || first == 0 || first > index {
 		return err
 	}
+
 	var entry raft.Log
 	switch err := s.logs.GetLog(index, &entry); {
 	case err == nil && entry.Term == term:
@@ -43,6 +44,7 @@ func (s *supersedingSnapshots) supersede(index, term uint64) error {
 	case err != nil && !errors.Is(err, raft.ErrLogNotFound):
 		return fmt.Errorf("compare the log with its snapshot: %w", err)
 	}
+
 	return s.logs.DeleteRange(first, index)
 }
 

@@ -42,16 +42,20 @@ func Recover(dir string, logger *slog.Logger) (r Recovered, err error) {
 	if _, err := os.Stat(path); err != nil {
 		return r, fmt.Errorf("state directory %s: found no raft log: %w", dir, err)
 	}
+
 	store, err := openBolt(path)
 	if err != nil {
 		return r, fmt.Errorf("state directory %s: %w", dir, err)
 	}
+
 	log := &checkedLog{path: path, store: store, fail: func(error) {}}
 	defer func() { err = errors.Join(err, log.close()) }()
+
 	snapshots, err := openSnapshots(filepath.Join(dir, "snapshots"), logger)
 	if err != nil {
 		return r, err
 	}
+
 	i, err := loadIdentity(log)
 	if err != nil {
 		return r, err
@@ -62,7 +66,8 @@ func Recover(dir string, logger *slog.Logger) (r Recovered, err error) {
 	r.Replica = i.Replica
 
 	conf := raft.DefaultConfig()
-	conf.Logger, conf.LocalID = hclogTo(logger), standaloneID
+	conf.Logger = hclogTo(logger)
+	conf.LocalID = standaloneID
 	if err := takeOver(conf, log, snapshots, raft.Server{ID: standaloneID, Address: standaloneID}); err != nil {
 		return r, fmt.Errorf("state directory %s: %w", dir, err)
 	}
@@ -76,14 +81,19 @@ func Recover(dir string, logger *slog.Logger) (r Recovered, err error) {
 	if err != nil || len(list) == 0 {
 		return r, errors.Join(err, fmt.Errorf("state directory %s: found no snapshot after the recovery", dir))
 	}
+
 	_, data, err := snapshots.read(list[0].ID)
 	if err != nil {
 		return r, err
 	}
+
 	m := fsm.New()
 	if err := m.Restore(data); err != nil {
 		return r, err
 	}
-	r.JobID, r.Step, r.Total = m.JobID(), m.Step(), m.TotalSteps()
+
+	r.JobID = m.JobID()
+	r.Step = m.Step()
+	r.Total = m.TotalSteps()
 	return r, nil
 }

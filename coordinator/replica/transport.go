@@ -68,6 +68,7 @@ func (t *transport) forward() {
 			if m, ok := rpc.Command.(*raft.AppendEntriesRequest); ok {
 				skipApplied(m, applied)
 			}
+
 			select {
 			case t.rpcs <- rpc:
 			case <-t.closed:
@@ -108,18 +109,24 @@ func (t *transport) refuse(rpc raft.RPC) bool {
 	var response any
 	switch m := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
-		term, response = m.Term, &raft.AppendEntriesResponse{}
+		term = m.Term
+		response = &raft.AppendEntriesResponse{}
 	case *raft.RequestVoteRequest:
-		term, response = m.Term, &raft.RequestVoteResponse{}
+		term = m.Term
+		response = &raft.RequestVoteResponse{}
 	case *raft.RequestPreVoteRequest:
-		term, response = m.Term, &raft.RequestPreVoteResponse{}
+		term = m.Term
+		response = &raft.RequestPreVoteResponse{}
 	case *raft.InstallSnapshotRequest:
-		term, response = m.Term, &raft.InstallSnapshotResponse{}
+		term = m.Term
+		response = &raft.InstallSnapshotResponse{}
 	}
+
 	own := t.term()
 	if term < own || term-own <= maxTermJump {
 		return false
 	}
+
 	rpc.Respond(response, fmt.Errorf("message of term %d, want one near this replica's, %d", term, own))
 	return true
 }

@@ -34,31 +34,38 @@ type leaderMonitor struct {
 func (lm *leaderMonitor) watchLeader(ctx context.Context) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
+
 	next := time.Now().Add(silentWait)
-	counted, term := time.Now(), lm.node.Term()
+	counted := time.Now()
+	term := lm.node.Term()
 	for {
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
 			return
 		}
+
 		if time.Since(counted) > waitingInterval {
 			if elections := lm.node.Term() - term; elections > maxElections {
 				lm.node.logger.Warn("frequent leader elections; increase the election timeout if machines are "+
 					"overloaded or links are slow",
 					"elections", elections, "in", waitingInterval)
 			}
-			counted, term = time.Now(), lm.node.Term()
+			counted = time.Now()
+			term = lm.node.Term()
 		}
+
 		if id, _ := lm.node.Leader(); id != "" {
 			lm.waiting.Store(nil)
 			next = time.Now().Add(silentWait)
 			continue
 		}
+
 		lm.node.forgetSilentLeader()
 		if time.Now().Before(next) {
 			continue
 		}
+
 		next = time.Now().Add(waitingInterval)
 		others := lm.probePeers(ctx)
 		if ctx.Err() != nil {
@@ -68,10 +75,13 @@ func (lm *leaderMonitor) watchLeader(ctx context.Context) {
 			lm.node.fail(err)
 			return
 		}
-		why, list := lm.waitsFor(others), make([]string, len(others))
+
+		why := lm.waitsFor(others)
+		list := make([]string, len(others))
 		for i, o := range others {
 			list[i] = o.String()
 		}
+
 		text := why + ": " + strings.Join(list, "; ")
 		lm.waiting.Store(&text)
 		lm.node.logger.Warn(why, "replica", string(lm.node.id), "others", strings.Join(list, "; "))
@@ -113,13 +123,16 @@ func (lm *leaderMonitor) probePeers(ctx context.Context) []probeResult {
 			list = append(list, probeResult{id: id})
 		}
 	}
+
 	for _, s := range lm.node.raft.GetConfiguration().Configuration().Servers {
 		lm.node.book.suggest(s.ID, string(s.Address))
 		add(s.ID)
 	}
+
 	for _, p := range lm.node.peers {
 		add(raft.ServerID(p.ID))
 	}
+
 	var probes sync.WaitGroup
 	for i := range list {
 		probes.Go(func() {
@@ -128,6 +141,7 @@ func (lm *leaderMonitor) probePeers(ctx context.Context) []probeResult {
 			o.addr = lm.node.book.addr(o.id, "")
 		})
 	}
+
 	probes.Wait()
 	return list
 }
@@ -148,6 +162,7 @@ func (lm *leaderMonitor) waitsFor(others []probeResult) string {
 		return fmt.Sprintf("waiting to be added; run dpt coord add with ID %s and address %s",
 			lm.node.id, lm.node.addr)
 	}
+
 	return "waiting for all peers to respond before bootstrapping a new cluster"
 }
 
@@ -157,16 +172,19 @@ func (n *Node) checkCluster(others []probeResult, all int) error {
 	if own == "" {
 		return nil
 	}
+
 	count := map[string]int{}
 	for _, o := range others {
 		if o.response == nil || o.response.ClusterName == "" || o.response.ClusterName == own {
 			continue
 		}
 		name := o.response.ClusterName
-		if count[name]++; count[name] > all/2 {
+		count[name]++
+		if count[name] > all/2 {
 			return fmt.Errorf("replica %s belongs to cluster %s, but the others belong to cluster %s; restart it "+
 				"with an empty state directory to join them", n.id, own, name)
 		}
 	}
+
 	return nil
 }

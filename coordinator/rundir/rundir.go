@@ -77,6 +77,7 @@ func (s *Status) filter(names []string) error {
 	if len(names) == 0 {
 		return nil
 	}
+
 	var kept Status
 	for _, name := range names {
 		found := false
@@ -86,15 +87,19 @@ func (s *Status) filter(names []string) error {
 				continue
 			}
 			found = true
-			if kept.Jobs = append(kept.Jobs, j); s.RunNumbers != nil {
+			kept.Jobs = append(kept.Jobs, j)
+			if s.RunNumbers != nil {
 				kept.RunNumbers = append(kept.RunNumbers, s.RunNumbers[i])
 			}
 		}
+
 		if !found {
 			return &client.NotFoundError{Job: name}
 		}
 	}
-	s.Jobs, s.RunNumbers = kept.Jobs, kept.RunNumbers
+
+	s.Jobs = kept.Jobs
+	s.RunNumbers = kept.RunNumbers
 	return nil
 }
 
@@ -105,12 +110,14 @@ func (r Reader) queryCoordinator(ctx context.Context, dir string) (*coordpb.JobL
 	if coord == nil || err != nil {
 		return nil, err
 	}
+
 	var c *client.Client
 	if r.Connect != nil {
 		c, err = r.Connect(coord)
 	} else {
 		c, err = client.New(client.Config{Addrs: coord})
 	}
+
 	if err != nil {
 		return nil, err
 	}
@@ -124,6 +131,7 @@ func (r Reader) readRuns(ctx context.Context, dir, name string) (*Status, error)
 	if err != nil {
 		return nil, err
 	}
+
 	if list != nil {
 		for _, j := range list.Jobs {
 			if j.Name == j.Id {
@@ -132,10 +140,12 @@ func (r Reader) readRuns(ctx context.Context, dir, name string) (*Status, error)
 		}
 		return FromList(list), nil
 	}
+
 	j, err := ReadJob(dir, name)
 	if err != nil {
 		return nil, err
 	}
+
 	if j != nil {
 		s := &Status{Jobs: []*coordpb.Job{j}}
 		if j.Status == outputs.Stopped {
@@ -143,6 +153,7 @@ func (r Reader) readRuns(ctx context.Context, dir, name string) (*Status, error)
 		}
 		return s, nil
 	}
+
 	if dir != r.Dir {
 		return nil, nil
 	}
@@ -152,6 +163,7 @@ func (r Reader) readRuns(ctx context.Context, dir, name string) (*Status, error)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, e := range entries {
 		if !e.IsDir() {
 			continue
@@ -164,6 +176,7 @@ func (r Reader) readRuns(ctx context.Context, dir, name string) (*Status, error)
 			all.Jobs = append(all.Jobs, s.Jobs...)
 		}
 	}
+
 	if len(all.Jobs) == 0 {
 		return nil, nil
 	}
@@ -177,7 +190,8 @@ func ReadJob(dir, name string) (*coordpb.Job, error) {
 	if j == nil || err != nil {
 		return nil, err
 	}
-	if j.Name = name; j.Status == string(fsm.Running) { // The coordinator was killed.
+	j.Name = name
+	if j.Status == string(fsm.Running) { // The coordinator was killed.
 		j.Status = outputs.Stopped
 	}
 	return j, nil
@@ -188,34 +202,44 @@ func (r Reader) readSweep(ctx context.Context) (*Status, error) {
 	if _, err := os.Stat(filepath.Join(r.Dir, sweep.GridFile)); errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
+
 	grid, err := sweep.ReadGrid(r.Dir)
 	if err != nil {
 		return nil, err
 	}
+
 	list, err := r.queryCoordinator(ctx, r.Dir)
 	if err != nil {
 		return nil, err
 	}
+
 	results, err := sweep.Read(r.Dir) // Read these last, so that a run that just ended is not missed.
 	if err != nil {
 		return nil, err
 	}
+
 	var jobs []*coordpb.Job
 	if list != nil {
 		jobs = list.Jobs
-	} else if jobs, err = stoppedRuns(filepath.Join(r.Dir, sweep.RunsDir), results); err != nil {
-		return nil, err
+	} else {
+		jobs, err = stoppedRuns(filepath.Join(r.Dir, sweep.RunsDir), results)
+		if err != nil {
+			return nil, err
+		}
 	}
+
 	o := sweep.NewOverview(grid, results, jobs, sweep.JobPrefix(r.Dir))
 
 	s := &Status{Jobs: o.Runs, Cluster: list.GetCluster()}
 	for i := range o.Runs {
 		s.RunNumbers = append(s.RunNumbers, i+1)
 	}
+
 	s.Summary = fmt.Sprintf("%d of %s finished", o.Count(fsm.Finished), format.Count(o.Total, "run"))
 	if n := o.Count(fsm.Failed) + o.Count(fsm.Cancelled); n > 0 {
 		s.Summary += fmt.Sprintf(", %d without a result", n)
 	}
+
 	switch {
 	case list != nil && o.SecondsLeft > 0:
 		s.Summary += fmt.Sprintf(", about %s left; %s", format.Duration(o.SecondsLeft), jobview.Cluster(list.Cluster))
@@ -224,6 +248,7 @@ func (r Reader) readSweep(ctx context.Context) (*Status, error) {
 	case o.Count(fsm.Finished) < o.Total:
 		s.Summary += "; rerun dpt sweep to resume"
 	}
+
 	return s, nil
 }
 
@@ -235,6 +260,7 @@ func stoppedRuns(dir string, results []sweep.Result) (jobs []*coordpb.Job, err e
 	} else if err != nil {
 		return nil, err
 	}
+
 	for _, e := range entries {
 		if slices.ContainsFunc(results, func(r sweep.Result) bool { return r.Key == e.Name() }) {
 			continue
@@ -247,5 +273,6 @@ func stoppedRuns(dir string, results []sweep.Result) (jobs []*coordpb.Job, err e
 			jobs = append(jobs, j)
 		}
 	}
+
 	return jobs, nil
 }

@@ -58,6 +58,7 @@ func (f *fileJobs) List(ctx context.Context, m *coordpb.ListJobs, _ ...grpc.Call
 	if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
+
 	list := &coordpb.JobList{Time: time.Now().UnixNano()}
 	for _, j := range s.Jobs {
 		if len(m.Names) > 0 && !slices.Contains(m.Names, j.Name) && !slices.Contains(m.Names, j.Id) {
@@ -65,10 +66,12 @@ func (f *fileJobs) List(ctx context.Context, m *coordpb.ListJobs, _ ...grpc.Call
 		}
 		j.Id = j.Name
 		if !m.Evaluations {
-			j.Evaluations, j.Spec = nil, nil
+			j.Evaluations = nil
+			j.Spec = nil
 		}
 		list.Jobs = append(list.Jobs, j)
 	}
+
 	return list, nil
 }
 
@@ -78,6 +81,7 @@ func (f *fileJobs) find(ctx context.Context, name string) (*coordpb.Job, error) 
 	if name != "" {
 		wanted.Names = []string{name}
 	}
+
 	list, err := f.List(ctx, wanted)
 	if err != nil {
 		return nil, err
@@ -85,6 +89,7 @@ func (f *fileJobs) find(ctx context.Context, name string) (*coordpb.Job, error) 
 	if len(list.Jobs) == 0 {
 		return nil, status.Errorf(codes.NotFound, "found no run %q in %s", name, f.Dir)
 	}
+
 	return (&Status{Jobs: list.Jobs}).Latest(), nil
 }
 
@@ -94,13 +99,16 @@ func (f *fileJobs) Steps(ctx context.Context, m *coordpb.ListSteps, _ ...grpc.Ca
 	if err != nil {
 		return nil, err
 	}
-	through, points := m.Through, int(m.Points)
+
+	through := m.Through
+	points := int(m.Points)
 	if through == 0 {
 		through = j.Step
 	}
 	if points == 0 {
 		points = 1000
 	}
+
 	return f.steps(j, m.After, through, points)
 }
 
@@ -110,10 +118,12 @@ func (f *fileJobs) steps(j *coordpb.Job, after, through int64, points int) (*coo
 	if dir == "" {
 		return list, nil // The job ran on a remote coordinator.
 	}
+
 	lines, err := outputs.Steps(dir, after, through, points)
 	if err != nil {
 		return nil, status.Error(codes.Internal, err.Error())
 	}
+
 	for _, l := range lines {
 		list.Steps = append(list.Steps, l.Proto())
 	}
@@ -161,17 +171,26 @@ func (s *fileStream) next() (*coordpb.JobUpdate, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if s.job != nil && j.Id != s.job.Id { // A newer job has started.
-		s.job, s.step, s.evaluations = nil, 0, 0
+		s.job = nil
+		s.step = 0
+		s.evaluations = 0
 	}
+
 	list, err := s.files.steps(j, s.step, j.Step, 1000)
 	if err != nil {
 		return nil, err
 	}
+
 	u := &coordpb.JobUpdate{Steps: list.Steps, Evaluations: j.Evaluations[min(s.evaluations, len(j.Evaluations)):]}
-	s.step, s.evaluations, j.Evaluations = j.Step, len(j.Evaluations), nil
+	s.step = j.Step
+	s.evaluations = len(j.Evaluations)
+	j.Evaluations = nil
+
 	if !proto.Equal(j, s.job) {
-		s.job, u.Job = j, j
+		s.job = j
+		u.Job = j
 	}
 	return u, nil
 }

@@ -25,10 +25,12 @@ func WriteGrid(dir string, g Grid) error {
 	if err := g.Validate(); err != nil {
 		return err
 	}
+
 	data, err := json.MarshalIndent(g, "", "  ")
 	if err != nil {
 		return fmt.Errorf("sweep: %w", err)
 	}
+
 	path := filepath.Join(dir, GridFile)
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 		have, err := ReadGrid(dir)
@@ -41,6 +43,7 @@ func WriteGrid(dir string, g Grid) error {
 		}
 		return nil
 	}
+
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("sweep directory: %w", err)
 	}
@@ -56,6 +59,7 @@ func ReadGrid(dir string) (Grid, error) {
 	} else if err != nil {
 		return Grid{}, fmt.Errorf("sweep: %w", err)
 	}
+
 	var g Grid
 	dec := json.NewDecoder(bytes.NewReader(data))
 	dec.DisallowUnknownFields()
@@ -65,5 +69,6 @@ func ReadGrid(dir string) (Grid, error) {
 	if err := g.Validate(); err != nil {
 		return Grid{}, fmt.Errorf("%s: %w", path, err)
 	}
+
 	return g, nil
 }

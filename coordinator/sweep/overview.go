@@ -52,8 +52,10 @@ func NewOverview(g Grid, results []Result, jobs []*coordpb.Job, prefix string) *
 				running = j
 			}
 		}
+
 		o.Runs = append(o.Runs, j)
 	}
+
 	if n := len(results); n > 0 {
 		left := o.Total - n
 		if running.GetSecondsLeft() > 0 {
@@ -62,6 +64,7 @@ func NewOverview(g Grid, results []Result, jobs []*coordpb.Job, prefix string) *
 		}
 		o.SecondsLeft += float64(left) * seconds / float64(n)
 	}
+
 	return o
 }
 
@@ -86,15 +89,18 @@ func (r Result) job() *coordpb.Job {
 		StateDigest: r.StateDigest,
 		Seconds:     r.Seconds,
 	}
+
 	// Both values were decoded from JSON, so encoding cannot fail.
 	j.Spec, _ = json.Marshal(r.Settings)
 	metrics, _ := json.Marshal(r.Metrics)
 	for _, e := range r.Evaluations {
 		p := &coordpb.JobEvaluation{Step: e.Step, Score: e.Score, Loss: e.Loss}
 		if e.Step == r.BestStep {
-			p.Metrics, j.Best = metrics, p
+			j.Best = p
+			p.Metrics = metrics
 		}
 		j.Evaluations = append(j.Evaluations, p)
 	}
+
 	return j
 }

@@ -75,16 +75,19 @@ func Open(dir string) (*Results, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, fmt.Errorf("sweep directory: %w", err)
 	}
+
 	path := filepath.Join(dir, File)
 	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
 		return nil, fmt.Errorf("sweep results: %w", err)
 	}
+
 	lock := flock.New(path, flock.SetFlag(os.O_RDWR))
 	if locked, err := lock.TryLock(); err == nil && !locked { // Some file systems have no locks.
 		return nil, errors.Join(fmt.Errorf("sweep directory %s is in use by another sweep; "+
 			"wait for it to end or use another directory", dir), file.Close())
 	}
+
 	list, size, err := read(path)
 	if err == nil {
 		err = file.Truncate(size)
@@ -92,6 +95,7 @@ func Open(dir string) (*Results, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("sweep results: %w", err), file.Close(), lock.Close())
 	}
+
 	r := &Results{path: path, file: file, lock: lock, size: size, byKey: map[string]Result{}}
 	for _, x := range list {
 		r.byKey[x.Key] = x
@@ -115,10 +119,12 @@ func (r *Results) Add(x Result) error {
 	if r.Has(x.Run) {
 		return fmt.Errorf("%s: run %s has a result already", r.path, x.Key)
 	}
+
 	line, err := json.Marshal(x)
 	if err != nil {
 		return fmt.Errorf("%s: run %s: %w", r.path, x.Key, err)
 	}
+
 	line = append(line, '\n')
 	if _, err := r.file.WriteAt(line, r.size); err != nil {
 		return errors.Join(fmt.Errorf("write %s: %w", r.path, err), r.file.Truncate(r.size))
@@ -126,6 +132,7 @@ func (r *Results) Add(x Result) error {
 	if err := r.file.Sync(); err != nil {
 		return fmt.Errorf("write %s: %w", r.path, err)
 	}
+
 	r.size += int64(len(line))
 	r.byKey[x.Key] = x
 	return nil
@@ -162,6 +169,7 @@ func parse(path string, data []byte) (list []Result, size int64, err error) {
 		if !whole {
 			return list, size, nil
 		}
+
 		var r Result
 		if err := json.Unmarshal(line, &r); err != nil {
 			return nil, 0, fmt.Errorf("%s:%d: %w", path, n, err)
@@ -169,9 +177,11 @@ func parse(path string, data []byte) (list []Result, size int64, err error) {
 		if r.Key != r.Run.Key() {
 			return nil, 0, fmt.Errorf("%s:%d: found key %q, want %q, the run's own", path, n, r.Key, r.Run.Key())
 		}
+
 		if first, ok := seen[r.Key]; ok {
 			return nil, 0, fmt.Errorf("%s:%d: run %s is on line %d already", path, n, r.Key, first)
 		}
+
 		seen[r.Key] = n
 		list = append(list, r)
 		size += int64(len(line)) + 1

@@ -67,6 +67,7 @@ func (r *Runner) Run(ctx context.Context) error {
 	n := r.Results.Len()
 	t := &tally{started: time.Now(), before: n, done: n, total: r.Grid.Total()}
 	r.Logger.Info("sweep", "preset", r.Grid.Preset, "runs", t.total, "done", t.done)
+
 	outstanding := map[string]Run{} // The key is the job name.
 	todo := slices.DeleteFunc(r.Grid.ShardRuns(), r.Results.Has)
 	for len(todo) > 0 || len(outstanding) > 0 {
@@ -82,6 +83,7 @@ func (r *Runner) Run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		ended := 0
 		for _, j := range jobs {
 			run, ours := outstanding[j.Name]
@@ -94,21 +96,25 @@ func (r *Runner) Run(ctx context.Context) error {
 			delete(outstanding, j.Name)
 			ended++
 		}
+
 		if r.OnProgress != nil {
 			r.OnProgress(t.progress(jobs, outstanding))
 		}
 		if ended > 0 && r.Finished != nil {
 			r.Finished(t.done, t.total)
 		}
+
 		if ended > 0 || len(outstanding) == 0 {
 			continue // More runs may be ready.
 		}
+
 		select {
 		case <-time.After(r.Poll):
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
 	}
+
 	if t.failed > 0 {
 		return fmt.Errorf("%d of %d runs have no result; the first: %s", t.failed, t.total, t.firstFailure)
 	}
@@ -125,6 +131,7 @@ func (r *Runner) endRun(t *tally, run Run, j *coordpb.Job) error {
 		r.Logger.Error("run without a result", "run", run.Key(), "status", j.Status, "reason", j.Reason)
 		return nil
 	}
+
 	x, err := resultOf(run, j)
 	if err != nil {
 		return fmt.Errorf("run %s: %w", run.Key(), err)
@@ -132,6 +139,7 @@ func (r *Runner) endRun(t *tally, run Run, j *coordpb.Job) error {
 	if err := r.Results.Add(x); err != nil {
 		return err
 	}
+
 	t.done++
 	r.Logger.Info("run finished",
 		"run", run.Key(),
@@ -140,6 +148,7 @@ func (r *Runner) endRun(t *tally, run Run, j *coordpb.Job) error {
 		"done", t.done,
 		"of", t.total,
 		"left", t.remaining())
+
 	return nil
 }
 
@@ -157,12 +166,14 @@ func (t *tally) progress(jobs []*coordpb.Job, outstanding map[string]Run) Progre
 			p.Run, p.Job = run.Key(), j
 		}
 	}
+
 	if t.done > t.before {
 		p.Left = t.remaining()
 	} else if p.Job.GetSecondsLeft() > 0 { // Extrapolate from the first run.
 		left := p.Job.SecondsLeft + float64(t.total-t.done-1)*(p.Job.Seconds+p.Job.SecondsLeft)
 		p.Left = time.Duration(left * float64(time.Second))
 	}
+
 	return p
 }
 
@@ -176,6 +187,7 @@ func (r *Runner) submit(ctx context.Context, run Run) (string, error) {
 			names[i] += fmt.Sprintf(".%d", i+1)
 		}
 	}
+
 	jobs, err := r.Jobs.List(ctx, names)
 	if err != nil {
 		return "", err
@@ -183,6 +195,7 @@ func (r *Runner) submit(ctx context.Context, run Run) (string, error) {
 	if len(jobs) == maxAttempts {
 		return "", fmt.Errorf("%d attempts failed, the last: %s", maxAttempts, jobs[maxAttempts-1].Reason)
 	}
+
 	attempt := len(jobs)
 	if attempt > 0 {
 		last := fsm.Status(jobs[attempt-1].Status)
@@ -190,6 +203,7 @@ func (r *Runner) submit(ctx context.Context, run Run) (string, error) {
 			attempt--
 		}
 	}
+
 	return names[attempt], r.Jobs.Submit(ctx, names[attempt], r.Grid.RunSettings(run))
 }
 
@@ -202,6 +216,7 @@ func resultOf(run Run, j *coordpb.Job) (Result, error) {
 	if j.Best == nil {
 		return Result{}, fmt.Errorf("job %s has finished without an evaluation, want at least one", j.Id)
 	}
+
 	x := Result{
 		Run:         run,
 		Parameters:  int64(spec.Parameters),
@@ -214,9 +229,11 @@ func resultOf(run Run, j *coordpb.Job) (Result, error) {
 		StateDigest: j.StateDigest,
 		Settings:    &spec,
 	}
+
 	if err := json.Unmarshal(j.Best.Metrics, &x.Metrics); err != nil {
 		return Result{}, fmt.Errorf("metrics of job %s: %w", j.Id, err)
 	}
+
 	for _, e := range j.Evaluations {
 		p := Evaluation{Step: e.Step, Score: e.Score, Loss: e.Loss}
 		if len(e.Probe) > 0 {
@@ -227,5 +244,6 @@ func resultOf(run Run, j *coordpb.Job) (Result, error) {
 		}
 		x.Evaluations = append(x.Evaluations, p)
 	}
+
 	return x, nil
 }

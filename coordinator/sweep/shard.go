@@ -70,6 +70,7 @@ func Load(dir string) (Grid, []Result, error) {
 	if err != nil {
 		return Grid{}, nil, err
 	}
+
 	var merged Grid
 	byKey := map[string]Result{}
 	for i, part := range parts {
@@ -80,23 +81,28 @@ func Load(dir string) (Grid, []Result, error) {
 		if part != dir {
 			g.Shard = Shard{}
 		}
+
 		if i > 0 && !reflect.DeepEqual(g, merged) {
 			return Grid{}, nil, fmt.Errorf("%s and %s hold different sweeps; run all shards with the same settings",
 				parts[0], part)
 		}
+
 		merged = g
 		results, err := Read(part)
 		if err != nil {
 			return Grid{}, nil, err
 		}
+
 		for _, r := range results {
 			byKey[r.Key] = r
 		}
 	}
+
 	position := map[string]int{}
 	for i, run := range merged.ShardRuns() {
 		position[run.Key()] = i
 	}
+
 	return merged, slices.SortedFunc(maps.Values(byKey), func(a, b Result) int {
 		return cmp.Or(cmp.Compare(position[a.Key], position[b.Key]), cmp.Compare(a.Key, b.Key))
 	}), nil
@@ -109,12 +115,14 @@ func sweepDirs(dir string) ([]string, error) {
 	if err != nil && !os.IsNotExist(err) {
 		return nil, fmt.Errorf("sweep directory: %w", err)
 	}
+
 	dirs := []string{dir}
 	for _, e := range entries {
 		if shardDirName.MatchString(e.Name()) {
 			dirs = append(dirs, filepath.Join(dir, e.Name()))
 		}
 	}
+
 	dirs = slices.DeleteFunc(dirs, func(d string) bool {
 		_, err := os.Stat(filepath.Join(d, File))
 		return os.IsNotExist(err)
@@ -122,5 +130,6 @@ func sweepDirs(dir string) ([]string, error) {
 	if len(dirs) == 0 {
 		return []string{dir}, nil
 	}
+
 	return dirs, nil
 }

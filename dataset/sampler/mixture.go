@@ -60,6 +60,7 @@ func NewMixture(sizes []int, shares Shares, batch, micro int, seed uint64) (*Mix
 		}
 		m.slots += m.shares[i]
 	}
+
 	if len(sizes) < 1 || batch < 1 || micro < 1 {
 		return nil, fmt.Errorf("mixture of %d tasks in batches of %d and micro-batches of %d, want at least 1 of each",
 			len(sizes), batch, micro)
@@ -94,12 +95,14 @@ func (m *Mixture) orderOf(epoch int64) []int {
 		for k := range m.shares[i] {
 			at := epoch*int64(m.shares[i]) + int64(k) // This indexes the task's concatenated permutations.
 			if r := at / int64(n); r != round {
-				round, perm = r, prng.New("dpt/dataset/mixture/task/v1", m.seed, uint64(i), uint64(r)).Perm(n)
+				round = r
+				perm = prng.New("dpt/dataset/mixture/task/v1", m.seed, uint64(i), uint64(r)).Perm(n)
 			}
 			examples = append(examples, base+perm[at%int64(n)])
 		}
 		base += n
 	}
+
 	order := make([]int, m.slots)
 	for to, from := range prng.New("dpt/dataset/mixture/v1", m.seed, uint64(epoch)).Perm(m.slots) {
 		order[to] = examples[from]

@@ -49,7 +49,8 @@ func (s *Sampler) Step(t int64) (epoch int64, micro [][]int) {
 	}
 	epoch = t / s.StepsPerEpoch()
 	if s.perm == nil || s.epoch != epoch {
-		s.epoch, s.perm = epoch, prng.New("dpt/dataset/sampler/v1", s.seed, uint64(epoch)).Perm(s.examples)
+		s.epoch = epoch
+		s.perm = prng.New("dpt/dataset/sampler/v1", s.seed, uint64(epoch)).Perm(s.examples)
 	}
 	first := int(t%s.StepsPerEpoch()) * s.batch
 	return epoch, groups(s.perm[first:min(first+s.batch, s.examples)], s.micro)

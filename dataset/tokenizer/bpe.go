@@ -60,8 +60,10 @@ func (m *mergeJSON) UnmarshalJSON(data []byte) error {
 var byteRunes = func() (runes [256]rune) {
 	next := rune(256)
 	for b := range rune(256) {
-		if runes[b] = b; b <= ' ' || 0x7f <= b && b <= 0xa0 || b == 0xad {
-			runes[b], next = next, next+1
+		runes[b] = b
+		if b <= ' ' || 0x7f <= b && b <= 0xa0 || b == 0xad {
+			runes[b] = next
+			next++
 		}
 	}
 	return runes
@@ -76,11 +78,13 @@ func openBPE(data []byte) (Tokenizer, error) {
 	if err := json.Unmarshal(data, &file); err != nil {
 		return nil, err
 	}
+
 	m, pre := file.Model, file.PreTokenizer
 	if file.Normalizer != nil || pre.Type != "ByteLevel" || !pre.UseRegex || m.Dropout != 0 ||
 		m.Prefix+m.Suffix != "" || m.IgnoreMerges {
 		return nil, errors.New("this form of BPE is not supported, want RoBERTa's, with only a ByteLevel pre_tokenizer")
 	}
+
 	t := &bpe{prefixSpace: pre.PrefixSpace}
 	return t, cmp.Or(t.init(m.Vocab, file.AddedTokens, unkPiece, validUTF8, file), t.setMerges(m, false))
 }
@@ -95,6 +99,7 @@ func (t *bpe) setMerges(m bpeModel, partial bool) (err error) {
 		}
 		return id
 	}
+
 	for b, r := range byteRunes {
 		if _, ok := m.Vocab[string(r)]; !ok && partial {
 			t.bytes[b] = -1
@@ -102,6 +107,7 @@ func (t *bpe) setMerges(m bpeModel, partial bool) (err error) {
 			t.bytes[b] = find(string(r))
 		}
 	}
+
 	for rank, pair := range m.Merges {
 		t.merges[[2]int32{find(pair[0]), find(pair[1])}] = merge{int32(rank), find(pair[0] + pair[1])}
 	}
@@ -115,7 +121,8 @@ func (t *bpe) Encode(text string) []int32 {
 		}
 		for text != "" {
 			n := wordLength(text)
-			ids, text = t.appendWord(ids, text[:n]), text[n:]
+			ids = t.appendWord(ids, text[:n])
+			text = text[n:]
 		}
 		return ids
 	})
@@ -130,6 +137,7 @@ func wordLength(text string) int {
 			return len(contraction)
 		}
 	}
+
 	other := func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsNumber(r) && !isSpace(r) }
 	word := strings.TrimPrefix(text, " ")
 	for _, class := range [...]func(rune) bool{unicode.IsLetter, unicode.IsNumber, other} {
@@ -137,6 +145,7 @@ func wordLength(text string) int {
 			return len(text) - len(rest)
 		}
 	}
+
 	n := len(text) - len(strings.TrimLeftFunc(text, isSpace))
 	if _, last := utf8.DecodeLastRuneInString(text[:n]); n < len(text) && n > last {
 		return n - last // The last space belongs to the next word.
@@ -168,44 +177,58 @@ func (c candidates) Less(i, j int) bool {
 }
 
 func (c *candidates) Pop() (x any) {
-	*c, x = (*c)[:len(*c)-1], (*c)[len(*c)-1]
+	x = (*c)[len(*c)-1]
+	*c = (*c)[:len(*c)-1]
 	return x
 }
 
 // appendWord merges the bytes of a word in O(n log n) time.
 func (t *bpe) appendWord(ids []int32, word string) []int32 {
-	symbols, queue := make([]symbol, 0, len(word)), &candidates{}
+	symbols := make([]symbol, 0, len(word))
+	queue := &candidates{}
 	for _, b := range []byte(word) {
-		if i := len(symbols); t.bytes[b] >= 0 {
+		i := len(symbols)
+		if t.bytes[b] >= 0 {
 			symbols = append(symbols, symbol{t.bytes[b], i - 1, i + 1})
 		}
 	}
+
 	mergeAt := func(i int) (m merge, ok bool) {
 		if i >= 0 && symbols[i].next < len(symbols) {
 			m, ok = t.merges[[2]int32{symbols[i].id, symbols[symbols[i].next].id}]
 		}
 		return m, ok
 	}
+
 	offer := func(i int) {
 		if m, ok := mergeAt(i); ok {
 			heap.Push(queue, candidate{m, i})
 		}
 	}
+
 	for i := range symbols {
 		offer(i)
 	}
+
 	for queue.Len() > 0 {
 		c := heap.Pop(queue).(candidate)
 		if m, ok := mergeAt(c.at); !ok || m != c.merge {
 			continue
 		}
-		left, right := &symbols[c.at], &symbols[symbols[c.at].next]
-		if left.id, left.next, right.id = c.id, right.next, -1; left.next < len(symbols) {
+
+		left := &symbols[c.at]
+		right := &symbols[symbols[c.at].next]
+		left.id = c.id
+		left.next = right.next
+		right.id = -1
+		if left.next < len(symbols) {
 			symbols[left.next].prev = c.at
 		}
+
 		offer(left.prev)
 		offer(c.at)
 	}
+
 	for i := 0; i < len(symbols); i = symbols[i].next {
 		ids = append(ids, symbols[i].id)
 	}

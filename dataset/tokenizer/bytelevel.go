@@ -51,7 +51,8 @@ func byteLevelTokens(extraIDs int) []addedToken {
 // consecutive from 259. A single-byte token may also have the ID of its byte.
 func newByteLevel(tokens []addedToken, cleanUp bool) (*byteLevel, error) {
 	slices.SortFunc(tokens, func(a, b addedToken) int { return cmp.Compare(a.ID, b.ID) })
-	want, added := int32(0), map[int32]addedToken{}
+	want := int32(0)
+	added := map[int32]addedToken{}
 	for _, a := range tokens {
 		added[a.ID] = a
 		if len(a.Content) == 1 && a.ID == int32(a.Content[0])+byteOffset {
@@ -61,24 +62,30 @@ func newByteLevel(tokens []addedToken, cleanUp bool) (*byteLevel, error) {
 			return nil, fmt.Errorf("added token %q has id %d, want %d: 0, 1, 2, and from %d on without a gap",
 				a.Content, a.ID, want, firstExtra)
 		}
-		if want++; want == byteOffset {
+
+		want++
+		if want == byteOffset {
 			want = firstExtra
 		}
 	}
+
 	if want < byteOffset {
 		return nil, fmt.Errorf("%d special tokens, want at least %s, %s and %s",
 			len(tokens), padPiece, eosPiece, unkPiece)
 	}
+
 	s, err := newSpecials(tokens, isPythonSpace)
 	if err != nil {
 		return nil, fmt.Errorf("special tokens: %w", err)
 	}
+
 	t := &byteLevel{size: int(want), added: added, cleanUp: cleanUp, specials: s}
 	h := []byte("byte-level tokenizer 1")
 	for _, a := range append([]addedToken{{ID: int32(t.size), LStrip: cleanUp}}, tokens...) {
 		h = binary.LittleEndian.AppendUint32(h, uint32(a.ID))
 		h = fmt.Appendf(h, "%q %t %t %t\n", a.Content, a.LStrip, a.RStrip, a.SingleWord)
 	}
+
 	t.digest = sha256.Sum256(h)
 	return t, nil
 }
@@ -95,6 +102,7 @@ func (t *byteLevel) Encode(text string) []int32 {
 		}
 		at = after
 	}
+
 	return ids
 }
 
@@ -109,6 +117,7 @@ func (t *byteLevel) Decode(ids []int32) string {
 			out = append(out, byte(id-byteOffset))
 		}
 	}
+
 	valid := out[:0]
 	for len(out) > 0 {
 		r, n := utf8.DecodeRune(out)
@@ -117,6 +126,7 @@ func (t *byteLevel) Decode(ids []int32) string {
 		}
 		out = out[n:]
 	}
+
 	if t.cleanUp {
 		return cleanUp(string(valid))
 	}

@@ -60,6 +60,7 @@ func openCausal(data []byte, post *postProcessor, cfg *config) (Tokenizer, error
 	if err := json.Unmarshal(data, &file); err != nil {
 		return nil, err
 	}
+
 	m := file.Model
 	t := &causal{bpe: &bpe{}, normalize: validUTF8, wholeWords: m.IgnoreMerges}
 	if err := t.setPreTokenizer(file.PreTokenizer); err != nil {
@@ -68,39 +69,51 @@ func openCausal(data []byte, post *postProcessor, cfg *config) (Tokenizer, error
 	if m.Dropout != 0 || m.Prefix+m.Suffix != "" {
 		return nil, errors.New("BPE has dropout, a subword prefix or a word suffix, want none")
 	}
+
 	if n := file.Normalizer; n != nil {
 		if n.Type != "NFC" {
 			return nil, fmt.Errorf("the normalizer is %q, want NFC or none", n.Type)
 		}
 		t.normalize = func(text string) string { return norm.NFC.String(validUTF8(text)) }
 	}
+
 	if err := cmp.Or(t.index(m.Vocab, file.AddedTokens, t.normalize, file), t.setMerges(m, true)); err != nil {
 		return nil, err
 	}
+
 	for _, a := range cfg.tokens {
 		if !slices.ContainsFunc(t.added, a.same) {
 			return nil, fmt.Errorf("it lacks the added token %q of %s: load the tokenizer in Python and save it again",
 				a.Content, configFile)
 		}
 	}
+
 	plain := func(s *specials) (*specials, error) {
 		special := func(a addedToken) bool { return a.Special }
 		return newSpecials(slices.DeleteFunc(slices.Clone(s.tokens), special), isSpace)
 	}
+
 	var errs [3]error
 	t.plainRaw, errs[0] = plain(t.raw)
 	t.plainNormal, errs[1] = plain(t.normal)
-	if t.eos, errs[2] = t.find(string(cfg.EOS)); errs[2] != nil {
+	t.eos, errs[2] = t.find(string(cfg.EOS))
+	if errs[2] != nil {
 		errs[2] = fmt.Errorf("a decoder-only model needs one of its tokens as eos_token in %s, found %q",
 			configFile, cfg.EOS)
 	}
+
 	if err := cmp.Or(errs[:]...); err != nil {
 		return nil, err
 	}
-	t.pad, t.unk, t.bos = t.eos, -1, -1
+
+	t.pad = t.eos
+	t.unk = -1
+	t.bos = -1
+
 	if id, err := t.find(string(cfg.BOS)); err == nil {
 		start, _ := post.leadingTokens(t.VocabSize()) // If they matter, setChat reports the error.
-		t.bos, t.addBOS = id, slices.Equal(start, []int32{id})
+		t.bos = id
+		t.addBOS = slices.Equal(start, []int32{id})
 	}
 	return t, t.setChat(post, cfg)
 }
@@ -116,18 +129,23 @@ func (t *causal) setPreTokenizer(p preTokenizer) error {
 	switch {
 	case last.Type != "ByteLevel" || last.PrefixSpace || len(steps) > 2:
 	case useRegex && (len(steps) == 1 || first.Type == "Digits" && first.Digits):
-		if t.wordLength, t.digits, t.splitter = wordLength, len(steps) == 2, "gpt2"; t.digits {
+		t.wordLength = wordLength
+		t.digits = len(steps) == 2
+		t.splitter = "gpt2"
+		if t.digits {
 			t.splitter = "smollm"
 		}
 		return nil
 	case !useRegex && first.Type == "Split" && first.Behavior == "Isolated" && !first.Invert:
 		for name, digits := range map[string]string{"qwen": `\p{N}`, "llama3": `\p{N}{1,3}`} {
 			if first.Pattern.Regex == fmt.Sprintf(splitPattern, digits) {
-				t.wordLength, t.splitter = matcher(first.Pattern.Regex), name
+				t.wordLength = matcher(first.Pattern.Regex)
+				t.splitter = name
 				return nil
 			}
 		}
 	}
+
 	return errors.New("this form of BPE is not supported, want the byte-level pre_tokenizer of GPT-2, SmolLM, " +
 		"Llama 3 or Qwen")
 }
@@ -138,6 +156,7 @@ func matcher(pattern string) func(text string) int {
 	const space = `\s\v\x{85}\p{Z}`
 	pattern = strings.NewReplacer(`\s+(?!\S)|\s+`, `([`+space+`]+)`, `[^\s`, `[^`+space, `\s`, `[`+space+`]`).
 		Replace(pattern)
+
 	re := regexp.MustCompile(`^(?:` + pattern + `)`)
 	return func(text string) int {
 		match := re.FindStringSubmatchIndex(text) // Every character starts a match.
@@ -169,6 +188,7 @@ func (t *causal) appendWords(ids []int32, text string) []int32 {
 				part = text[:cmp.Or(i, size)]
 			}
 		}
+
 		for text = text[len(part):]; part != ""; {
 			n := t.wordLength(part)
 			if id, ok := t.wholeWord(part[:n]); ok {
@@ -219,6 +239,7 @@ func DescribeBPE(t Tokenizer) (BPE, bool) {
 	if !ok {
 		return BPE{}, false
 	}
+
 	start := c.chat.separators[boundary{to: User}].IDs
 	out := BPE{
 		Pieces: slices.Clone(c.pieces), Added: maps.Clone(c.silent), Splitter: c.splitter, WholeWords: c.wholeWords,
@@ -228,6 +249,7 @@ func DescribeBPE(t Tokenizer) (BPE, bool) {
 	for _, pair := range slices.SortedFunc(maps.Keys(c.merges), byRank) {
 		out.Merges = append(out.Merges, c.pieces[pair[0]]+" "+c.pieces[pair[1]])
 	}
+
 	return out, true
 }
 

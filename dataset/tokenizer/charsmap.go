@@ -29,6 +29,7 @@ func parseCharsmap(data []byte) (*charsmap, error) {
 	if len(data) < unitBytes {
 		return nil, fmt.Errorf("precompiled_charsmap is %d bytes, want at least %d", len(data), unitBytes)
 	}
+
 	size := uint64(binary.LittleEndian.Uint32(data))
 	data = data[unitBytes:]
 	if size >= uint64(len(data)) {
@@ -42,6 +43,7 @@ func parseCharsmap(data []byte) (*charsmap, error) {
 	if data[len(data)-1] != 0 {
 		return nil, errors.New("precompiled_charsmap's replacements do not end with a NUL byte")
 	}
+
 	m := &charsmap{units: make([]uint32, size/unitBytes), replacements: string(data[size:])}
 	for i := range m.units {
 		m.units[i] = binary.LittleEndian.Uint32(data[i*unitBytes:])
@@ -60,6 +62,7 @@ func (m *charsmap) check() error {
 			}
 			continue
 		}
+
 		children := uint32(i) ^ offset(u)
 		if children|0xff >= n {
 			return fmt.Errorf("precompiled_charsmap unit %d points at unit %d of %d", i, children|0xff, n)
@@ -68,6 +71,7 @@ func (m *charsmap) check() error {
 			return fmt.Errorf("precompiled_charsmap unit %d says that unit %d is a leaf, which it is not", i, children)
 		}
 	}
+
 	if isLeaf(m.units[0]) {
 		return errors.New("precompiled_charsmap's root is a leaf")
 	}
@@ -87,9 +91,11 @@ func (m *charsmap) longest(s string) (replacement string, n int) {
 		}
 		node ^= offset(u)
 		if hasLeaf(u) {
-			value, n = leafValue(m.units[node]), i+1
+			value = leafValue(m.units[node])
+			n = i + 1
 		}
 	}
+
 	if n == 0 {
 		return "", 0
 	}
@@ -103,16 +109,19 @@ func (m *charsmap) unchanged(c byte) bool {
 	if _, n := m.longest(string([]byte{c})); n != 0 {
 		return false
 	}
+
 	node := offset(m.units[0]) ^ uint32(c)
 	if label(m.units[node]) != uint32(c) {
 		return true
 	}
+
 	node ^= offset(m.units[node])
 	for next := uint32(0); next < 0x80; next++ {
 		if label(m.units[node^next]) == next {
 			return false
 		}
 	}
+
 	return true
 }
 

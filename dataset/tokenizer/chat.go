@@ -29,7 +29,8 @@ const firstSystem = "the first system message"
 // boundaryAt returns the boundary before message i.
 func boundaryAt(messages []Message, i int) (b boundary) {
 	if i > 0 {
-		if b.from = messages[i-1].Role; i == 1 && b.from == System {
+		b.from = messages[i-1].Role
+		if i == 1 && b.from == System {
 			b.from = firstSystem
 		}
 	}
@@ -75,12 +76,14 @@ func (t *chatTemplate) UnmarshalJSON(data []byte) error {
 	if json.Unmarshal(data, &named) != nil {
 		return json.Unmarshal(data, (*string)(t))
 	}
+
 	for _, n := range named {
 		if n.Name == "default" {
 			*t = chatTemplate(n.Template)
 			return nil
 		}
 	}
+
 	if len(named) > 0 {
 		return errors.New("no chat_template has the name \"default\"")
 	}
@@ -110,6 +113,7 @@ func chatProbes() (all [][]Message) {
 			sequences = append(sequences, append([]string{role}, sequences[i]...))
 		}
 	}
+
 	for _, roles := range append(sequences, []string{System, User, Assistant, User, Assistant, User, Assistant, User}) {
 		var messages []Message
 		for i, role := range roles {
@@ -117,6 +121,7 @@ func chatProbes() (all [][]Message) {
 		}
 		all = append(all, messages)
 	}
+
 	return all
 }
 
@@ -126,6 +131,7 @@ func (t *causal) setChat(post *postProcessor, cfg *config) error {
 	if err := cfg.readChat(); err != nil {
 		return err
 	}
+
 	t.chat = chat{source: string(cfg.Chat), separators: map[boundary]separator{}, trims: map[string]bool{}}
 	if cfg.Chat == "" {
 		start, err := post.leadingTokens(t.VocabSize())
@@ -135,17 +141,21 @@ func (t *causal) setChat(post *postProcessor, cfg *config) error {
 		t.chat.separators = map[boundary]separator{{to: User}: {IDs: start}, {from: User}: {After: "\n"}}
 		return nil
 	}
+
 	conversations := chatProbes()
 	results, err := renderRequest{t.chat.source, string(cfg.BOS), string(cfg.EOS), conversations}.run()
 	if err != nil {
 		return fmt.Errorf("chat template: %w", err)
 	}
-	texts, varies := map[boundary]string{}, map[boundary]bool{}
+
+	texts := map[boundary]string{}
+	varies := map[boundary]bool{}
 	for i, messages := range conversations {
 		between, err := t.chat.split(results[i], messages)
 		if err != nil && i == 0 {
 			return fmt.Errorf("chat template: %w", err)
 		}
+
 		for k, text := range between {
 			b := boundaryAt(messages, k)
 			if known, ok := texts[b]; !ok {
@@ -155,6 +165,7 @@ func (t *causal) setChat(post *postProcessor, cfg *config) error {
 			}
 		}
 	}
+
 	for b, text := range texts {
 		// The first probe defines the separators of a single message, which always works.
 		if b.from == "" && b.to == User || b.to == "" {
@@ -164,6 +175,7 @@ func (t *causal) setChat(post *postProcessor, cfg *config) error {
 		}
 		t.chat.separators[b] = t.separator(text, b.from == "")
 	}
+
 	return nil
 }
 
@@ -172,6 +184,7 @@ func (c *chat) split(r rendered, messages []Message) (between []string, _ error)
 	if r.Error != "" {
 		return nil, errors.New(r.Error)
 	}
+
 	rest := r.Text
 	for _, m := range messages {
 		marker := strings.TrimSpace(m.Content)
@@ -183,8 +196,10 @@ func (c *chat) split(r rendered, messages []Message) (between []string, _ error)
 		if !found || strings.Count(r.Text, marker) > 1 {
 			return nil, errors.New("the output must contain the user's message once and unchanged")
 		}
-		between, rest = append(between, before), after
+		between = append(between, before)
+		rest = after
 	}
+
 	return append(between, rest), nil
 }
 
@@ -198,7 +213,8 @@ func (t *causal) separator(text string, first bool) (s separator) {
 	for _, token, end := t.raw.next(text, 0); token != nil; _, token, end = t.raw.next(text, end) {
 		last = end
 	}
-	s.IDs, s.Before = t.Encode(text[:last]), text[last:]
+	s.IDs = t.Encode(text[:last])
+	s.Before = text[last:]
 	return s
 }
 
@@ -207,6 +223,7 @@ func (p *postProcessor) leadingTokens(vocabulary int) (ids []int32, _ error) {
 	if p == nil || p.Type == "ByteLevel" {
 		return nil, nil
 	}
+
 	if p.Type == "Sequence" {
 		for _, step := range p.Processors {
 			more, err := step.leadingTokens(vocabulary)
@@ -217,10 +234,12 @@ func (p *postProcessor) leadingTokens(vocabulary int) (ids []int32, _ error) {
 		}
 		return ids, nil
 	}
+
 	single, _, err := p.templates()
 	if err != nil {
 		return nil, err
 	}
+
 	invalid := func(id int32) bool { return id < 0 || int(id) >= vocabulary }
 	if len(single.Parts[1]) > 0 || slices.ContainsFunc(single.Parts[0], invalid) {
 		return nil, fmt.Errorf("it adds the ids %v, want only tokens of the vocabulary before the text", single.Parts)
@@ -235,11 +254,16 @@ func (t *causal) Digest() [32]byte {
 
 // encodeFields implements EncodeFields. It never truncates the template or the text's first token.
 func (t *causal) encodeFields(text string, fields []Span, limit int) (ids, removed []int32) {
-	head, tail := t.chat.separators[boundary{to: User}], t.chat.separators[boundary{from: User}]
-	plain, kept := plainText{t}, t.chat.kept(Message{User, text})
-	start, end, prompt := kept.Start, kept.End, slices.Concat(tail.IDs, plain.Encode(tail.Before))
+	head := t.chat.separators[boundary{to: User}]
+	tail := t.chat.separators[boundary{from: User}]
+	plain := plainText{t}
+	kept := t.chat.kept(Message{User, text})
+	start := kept.Start
+	end := kept.End
+	prompt := slices.Concat(tail.IDs, plain.Encode(tail.Before))
 	framed := head.Before + text[start:end] + tail.After
 	ids = plain.Encode(framed)
+
 	if excess := len(head.IDs) + len(ids) + len(prompt) - limit; limit > 0 && excess > 0 {
 		spans := func(fields ...Span) []Span {
 			at := func(i int) int { return len(head.Before) + min(max(i, start), end) - start }
@@ -249,6 +273,7 @@ func (t *causal) encodeFields(text string, fields []Span, limit int) (ids, remov
 			}
 			return tokenSpans(plain, framed, moved, ids)
 		}
+
 		cuts := cutLongest(spans(fields...), excess)
 		if cuts == nil {
 			all := spans(Span{start, end})[0]
@@ -256,6 +281,7 @@ func (t *causal) encodeFields(text string, fields []Span, limit int) (ids, remov
 		}
 		ids, removed = remove(ids, cuts)
 	}
+
 	return slices.Concat(head.IDs, ids, prompt), removed
 }
 

@@ -41,6 +41,7 @@ func parseConfig(data []byte) (*config, error) {
 	if err := json.Unmarshal(data, c); err != nil {
 		return nil, fmt.Errorf("%s: %w", configFile, err)
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(c.Added)) {
 		id, err := strconv.ParseInt(key, 10, 32)
 		if err != nil || id < 0 {
@@ -50,11 +51,13 @@ func parseConfig(data []byte) (*config, error) {
 		t.ID = int32(id)
 		c.tokens = append(c.tokens, t)
 	}
+
 	// Distinct keys such as "1" and "01" may have the same ID. They keep their key order.
 	slices.SortStableFunc(c.tokens, func(a, b addedToken) int { return cmp.Compare(a.ID, b.ID) })
 	if c.ExtraIDs != nil && (*c.ExtraIDs < 0 || *c.ExtraIDs > maxExtraIDs) {
 		return nil, fmt.Errorf("%s has extra_ids %d, want 0 to %d", configFile, *c.ExtraIDs, maxExtraIDs)
 	}
+
 	c.addNames(configFile, c.ExtraSpecial, c.Additional)
 	return c, nil
 }
@@ -78,19 +81,24 @@ func (c *config) readAdded(fsys fs.FS) error {
 			Normalizer   *step        `json:"normalizer"`
 			PreTokenizer *step        `json:"pre_tokenizer"`
 		}
+
 		if err := json.Unmarshal(data, &file); err != nil {
 			return fmt.Errorf("%s: %w", jsonFile, err)
 		}
-		c.external, c.externalFile = file.AddedTokens, jsonFile
+
+		c.external = file.AddedTokens
+		c.externalFile = jsonFile
 		n := normSpec{around: spacesAround{kept: true}}
 		if file.Normalizer != nil && file.PreTokenizer != nil &&
 			errors.Join(n.addNormalizer(*file.Normalizer), n.addPreTokenizer(*file.PreTokenizer)) == nil {
 			c.around = &n.around
 		}
 	}
+
 	if errors.Is(err, fs.ErrNotExist) && len(c.tokens) == 0 {
 		var ids map[string]int32
-		if data, err = readFile(fsys, addedFile); err == nil {
+		data, err = readFile(fsys, addedFile)
+		if err == nil {
 			if err := json.Unmarshal(data, &ids); err != nil {
 				return fmt.Errorf("%s: %w", addedFile, err)
 			}
@@ -100,9 +108,11 @@ func (c *config) readAdded(fsys fs.FS) error {
 			c.externalFile = addedFile
 		}
 	}
+
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	slices.SortFunc(c.external, func(a, b addedToken) int {
 		return cmp.Or(cmp.Compare(a.ID, b.ID), strings.Compare(a.Content, b.Content))
 	})
@@ -126,6 +136,7 @@ func (c *config) addNames(file string, lists ...json.RawMessage) {
 				tokens = append(tokens, named[key])
 			}
 		}
+
 		for _, raw := range tokens {
 			var text string
 			if json.Unmarshal(raw, &text) != nil {
@@ -135,7 +146,9 @@ func (c *config) addNames(file string, lists ...json.RawMessage) {
 				}
 				text = t.Content
 			}
-			if name := (tokenName{text, file}); !c.isNamed(text) {
+
+			name := (tokenName{text, file})
+			if !c.isNamed(text) {
 				c.names = append(c.names, name)
 			}
 		}
@@ -153,6 +166,7 @@ func (c *config) readSpecialMap(fsys fs.FS) error {
 	if len(c.tokens) > 0 {
 		return nil
 	}
+
 	data, err := readFile(fsys, specialMapFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -160,6 +174,7 @@ func (c *config) readSpecialMap(fsys fs.FS) error {
 	if err != nil {
 		return err
 	}
+
 	var file struct {
 		Extra      json.RawMessage `json:"extra_special_tokens"`
 		Additional json.RawMessage `json:"additional_special_tokens"`
@@ -167,6 +182,7 @@ func (c *config) readSpecialMap(fsys fs.FS) error {
 	if err := json.Unmarshal(data, &file); err != nil {
 		return fmt.Errorf("%s: %w", specialMapFile, err)
 	}
+
 	c.addNames(specialMapFile, file.Extra, file.Additional)
 	return nil
 }
@@ -192,12 +208,14 @@ func (c *config) extraIDs(otherwise int) int {
 			sentinels++
 		}
 	}
+
 	switch {
 	case sentinels > 0:
 		return sentinels
 	case c.ExtraIDs != nil:
 		return *c.ExtraIDs
 	}
+
 	return otherwise
 }
 
@@ -212,12 +230,14 @@ func (c *config) addTokens(s *spec) error {
 		}
 		return nil
 	}
+
 	for i, p := range s.pieces {
 		if (p.kind == control || p.kind == unknown) &&
 			(p.text == padPiece || p.text == eosPiece || p.text == unkPiece) {
 			s.added = append(s.added, addedToken{ID: int32(i), Content: p.text, Special: true})
 		}
 	}
+
 	s.addExtraIDs(c.extraIDs(defaultExtraIDs))
 	return nil
 }
@@ -229,20 +249,24 @@ func (c *config) byteLevel() (Tokenizer, error) {
 	if len(tokens) == 0 {
 		tokens = byteLevelTokens(c.extraIDs(byT5ExtraIDs))
 	}
+
 	for _, t := range c.external {
 		if !slices.ContainsFunc(tokens, t.same) {
 			return nil, fmt.Errorf("%s: added token %q has id %d, which the byte level does not have: "+
 				"want it in added_tokens_decoder of %s", c.externalFile, t.Content, t.ID, configFile)
 		}
 	}
+
 	for i := range min(len(tokens), byteOffset) {
 		if want := [byteOffset]string{padPiece, eosPiece, unkPiece}[i]; tokens[i].Content != want {
 			return nil, fmt.Errorf("%s: special token %d is %q, want %q", configFile, i, tokens[i].Content, want)
 		}
 	}
+
 	if err := c.checkNames(tokens); err != nil {
 		return nil, err
 	}
+
 	t, err := newByteLevel(tokens, c.CleanUp)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", configFile, err)

@@ -40,6 +40,7 @@ func (c *Content) UnmarshalJSON(data []byte) error {
 	if json.Unmarshal(data, &parts) != nil {
 		return json.Unmarshal(data, (*string)(c))
 	}
+
 	var texts []string
 	for _, part := range parts {
 		if part.Type != "text" {
@@ -47,6 +48,7 @@ func (c *Content) UnmarshalJSON(data []byte) error {
 		}
 		texts = append(texts, part.Text)
 	}
+
 	*c = Content(strings.Join(texts, "\n"))
 	return nil
 }
@@ -58,10 +60,12 @@ func CheckConversation(t Tokenizer, messages []Message) error {
 	if !ok {
 		return errors.New("conversations need a decoder-only model, such as HuggingFaceTB/SmolLM2-135M-Instruct")
 	}
+
 	messages, reply := cutReply(messages)
 	if len(messages) == 0 || messages[len(messages)-1].Role != User {
 		return errors.New("the message to reply to must have the role user")
 	}
+
 	for i := 0; i <= len(messages) && len(messages) > 1; i++ {
 		b := boundaryAt(messages, i)
 		s, ok := c.chat.separators[b]
@@ -76,6 +80,7 @@ func CheckConversation(t Tokenizer, messages []Message) error {
 				"instruction-tuned variant, or change eos_token in %s", c.pieces[c.eos], configFile)
 		}
 	}
+
 	return nil
 }
 
@@ -109,17 +114,22 @@ func EncodeConversation(t Tokenizer, messages []Message, maxHistory, maxReply in
 	if maxHistory > 0 && len(out.IDs) > maxHistory {
 		out = c.truncate(history, contents, out.IDs, maxHistory)
 	}
+
 	if reply == nil {
 		return out
 	}
+
 	// The reply can merge with the end of the generation prompt.
 	before := c.chat.separators[boundaryAt(history, len(history))].Before
 	ids, content := c.encodeContent(before, *reply, "")
 	start := len(out.IDs) - len(plainText{c}.Encode(before))
+
 	if maxReply > 0 && content.End-content.Start >= maxReply {
 		end := content.Start + maxReply - 1
-		ids, out.Removed = ids[:end], append(out.Removed, ids[end:]...)
+		out.Removed = append(out.Removed, ids[end:]...)
+		ids = ids[:end]
 	}
+
 	out.IDs = append(append(out.IDs[:start], ids...), c.eos)
 	out.Replies = append(out.Replies, Span{start + content.Start, len(out.IDs)})
 	return out
@@ -133,11 +143,14 @@ func (t *causal) encodeMessages(messages []Message) (out Conversation, contents 
 		next := t.chat.separators[boundaryAt(messages, i+1)]
 		ids, content := t.encodeContent(previous.Before, m, next.After)
 		contents = append(contents, Span{len(out.IDs) + content.Start, len(out.IDs) + content.End})
-		if out.IDs = append(out.IDs, ids...); m.Role == Assistant {
+		out.IDs = append(out.IDs, ids...)
+		if m.Role == Assistant {
 			out.Replies = append(out.Replies, Span{contents[i].Start, len(out.IDs) + 1})
 		}
-		out.IDs, previous = append(out.IDs, next.IDs...), next
+		out.IDs = append(out.IDs, next.IDs...)
+		previous = next
 	}
+
 	out.IDs = append(out.IDs, plainText{t}.Encode(previous.Before)...)
 	return out, contents
 }
@@ -145,7 +158,8 @@ func (t *causal) encodeMessages(messages []Message) (out Conversation, contents 
 // encodeContent encodes a message between two texts of the template, and returns the range of the
 // tokens that are the message's. A token that also covers the end of before belongs to it.
 func (t *causal) encodeContent(before string, m Message, after string) ([]int32, Span) {
-	plain, kept := plainText{t}, t.chat.kept(m)
+	plain := plainText{t}
+	kept := t.chat.kept(m)
 	text := before + m.Content[kept.Start:kept.End]
 	ids := plain.Encode(text + after)
 	content := Span{commonPrefix(ids, plain.Encode(before)), len(ids)}
@@ -168,25 +182,31 @@ func (t *causal) truncate(messages []Message, contents []Span, ids []int32, limi
 	if messages[0].Role == System {
 		first = 1
 	}
+
 	var starts []int // These are the messages at which the shortened conversation may resume.
 	for i, m := range messages {
 		if m.Role == User {
 			starts = append(starts, i)
 		}
 	}
+
 	from := func(k int) (Conversation, []Span) {
 		return t.encodeMessages(slices.Concat(messages[:first], messages[starts[k]:]))
 	}
+
 	k := sort.Search(len(starts)-1, func(k int) bool { out, _ := from(k); return len(out.IDs) <= limit })
 	out, spans := from(k)
 	_, out.Removed = remove(ids, contents[first:starts[k]])
+
 	if excess := len(out.IDs) - limit; excess > 0 { // No reply is left, so out.Replies is empty.
 		spare := 0
 		for _, s := range spans {
 			spare += max(0, s.End-s.Start-1)
 		}
 		kept, removed := remove(out.IDs, cutLongest(spans, min(excess, spare)))
-		out.IDs, out.Removed = kept, append(out.Removed, removed...)
+		out.IDs = kept
+		out.Removed = append(out.Removed, removed...)
 	}
+
 	return out
 }

@@ -32,7 +32,8 @@ var isolate bool
 // first in the main function of a program that opens untrusted models. Templates then run in a
 // subprocess whose CPU time and memory Linux limits. Otherwise they run in process, without limits.
 func MainIfSubprocess() {
-	if isolate = true; len(os.Args) != 2 || os.Args[1] != subprocessArg {
+	isolate = true
+	if len(os.Args) != 2 || os.Args[1] != subprocessArg {
 		return
 	}
 	debug.SetGCPercent(-1) // Most endless loops then reach the memory limit long before the time limit.
@@ -61,13 +62,16 @@ func (r renderRequest) run() (results []rendered, _ error) {
 	if !isolate {
 		return r.renderAll(), nil
 	}
+
 	self, err := subprocess.Executable()
 	if err != nil {
 		return nil, err
 	}
+
 	input, _ := json.Marshal(r) // It consists of strings.
 	cmd := exec.Command(self, subprocessArg)
 	cmd.Stdin = bytes.NewReader(input)
+
 	output, err := cmd.Output()
 	if exit, ended := errors.AsType[*exec.ExitError](err); ended {
 		if cause, _, _ := bytes.Cut(exit.Stderr, []byte("\n")); len(cause) > 0 {
@@ -78,6 +82,7 @@ func (r renderRequest) run() (results []rendered, _ error) {
 	} else if err != nil {
 		return nil, err
 	}
+
 	err = json.Unmarshal(output, &results)
 	return results, err
 }
@@ -94,6 +99,7 @@ func (r renderRequest) renderAll() []rendered {
 			results[i] = rendered{Error: fmt.Sprintf("%.500v", err)}
 		}
 	}
+
 	return results
 }
 
@@ -115,10 +121,12 @@ func (r renderRequest) render(template *jinja.Template, messages []Message) (tex
 	noClock := func([]jinja.Value, map[string]jinja.Value) (jinja.Value, error) {
 		return jinja.None(), errors.New("results must not depend on the date; write a fixed one in the template")
 	}
+
 	var list []any
 	for _, m := range messages {
 		list = append(list, map[string]any{"role": m.Role, "content": m.Content})
 	}
+
 	text, err = template.RenderValues(map[string]jinja.Value{
 		"messages":              jinja.FromGoValue(list),
 		"add_generation_prompt": jinja.NewBool(true),
@@ -133,5 +141,6 @@ func (r renderRequest) render(template *jinja.Template, messages []Message) (tex
 	if err == nil && len(text) > maxChatBytes {
 		err = fmt.Errorf("its output has %d bytes, want at most %d", len(text), maxChatBytes)
 	}
+
 	return text, err
 }

@@ -49,9 +49,11 @@ func (e *vocabEntry) UnmarshalJSON(data []byte) error {
 	if len(pair) != 2 {
 		return fmt.Errorf("vocabulary entry has %d members, want a piece and its score", len(pair))
 	}
+
 	if err := json.Unmarshal(pair[0], &e.text); err != nil {
 		return fmt.Errorf("vocabulary entry's piece: %w", err)
 	}
+
 	// SentencePiece's scores are float32; the file has them in decimal, exactly.
 	if err := json.Unmarshal(pair[1], &e.score); err != nil {
 		return fmt.Errorf("score of the vocabulary entry %q: %w", e.text, err)
@@ -66,11 +68,13 @@ func parseJSON(data []byte) (*spec, error) {
 	if err := json.Unmarshal(data, &file); err != nil {
 		return nil, fmt.Errorf("tokenizer.json: %w", err)
 	}
+
 	s := &spec{byteFallback: file.Model.ByteFallback, norm: normSpec{trimSpaces: true}}
 	s.norm.around.kept = true
 	if file.Model.UnkID == nil {
 		return nil, errors.New("tokenizer.json's model has no unk_id, which T5 needs")
 	}
+
 	s.unk = *file.Model.UnkID
 	s.pieces = make([]piece, len(file.Model.Vocab))
 	for i, e := range file.Model.Vocab {
@@ -79,15 +83,18 @@ func parseJSON(data []byte) (*spec, error) {
 			s.pieces[i].kind = byteKind
 		}
 	}
+
 	if s.unk < 0 || int(s.unk) >= len(s.pieces) {
 		return nil, fmt.Errorf("tokenizer.json's unk_id is %d, want an id of its %d pieces", s.unk, len(s.pieces))
 	}
+
 	s.pieces[s.unk].kind = unknown
 	for _, t := range file.AddedTokens {
 		if err := s.addToken(t); err != nil {
 			return nil, fmt.Errorf("tokenizer.json: %w", err)
 		}
 	}
+
 	if file.Normalizer != nil {
 		if err := s.norm.addNormalizer(*file.Normalizer); err != nil {
 			return nil, fmt.Errorf("tokenizer.json's normalizer: %w", err)
@@ -96,12 +103,14 @@ func parseJSON(data []byte) (*spec, error) {
 	if file.PreTokenizer == nil {
 		return nil, errors.New("tokenizer.json has no pre_tokenizer, want Metaspace")
 	}
+
 	if err := s.norm.addPreTokenizer(*file.PreTokenizer); err != nil {
 		return nil, fmt.Errorf("tokenizer.json's pre_tokenizer: %w", err)
 	}
 	if !s.norm.escapeSpaces {
 		return nil, errors.New("tokenizer.json's pre_tokenizer has no Metaspace, which T5 needs")
 	}
+
 	if d := file.Decoder; d != nil && d.Type != "Metaspace" {
 		return nil, fmt.Errorf("tokenizer.json has a decoder of type %q, want Metaspace", d.Type)
 	}
@@ -149,12 +158,14 @@ func (n *normSpec) addPreTokenizer(s step) error {
 		if s.Replacement != space {
 			return fmt.Errorf("step Metaspace with the replacement %q, want %q", s.Replacement, space)
 		}
+
 		n.escapeSpaces = true
 		switch {
 		case s.PrependScheme == "always", s.PrependScheme == "" && (s.AddPrefixSpace == nil || *s.AddPrefixSpace):
 			n.dummyPrefix = true
 		case s.PrependScheme == "first" && n.around.kept:
-			n.dummyPrefix, n.around.firstOnly = true, true
+			n.dummyPrefix = true
+			n.around.firstOnly = true
 		case s.PrependScheme == "never", s.PrependScheme == "":
 		default:
 			return fmt.Errorf("step Metaspace with the prepend_scheme %q, want always, never or, without "+

@@ -33,12 +33,14 @@ func newNormalizer(spec normSpec, user *trie) (*normalizer, error) {
 		}
 		n.rules = rules
 	}
+
 	for c := range byte(len(n.unchanged)) {
 		n.unchanged[c] = n.rules == nil || n.rules.unchanged(c)
 		if user != nil && user.units[user.units[0].base^uint32(c)].check == 0 {
 			n.unchanged[c] = false
 		}
 	}
+
 	return n, nil
 }
 
@@ -54,9 +56,11 @@ func (n *normalizer) appendNormalized(dst []byte, text string) []byte {
 			text = text[width:]
 		}
 	}
+
 	if text == "" {
 		return dst
 	}
+
 	ws := " "
 	if n.escapeSpaces {
 		ws = space
@@ -64,6 +68,7 @@ func (n *normalizer) appendNormalized(dst []byte, text string) []byte {
 	if n.dummyPrefix && !n.spaceIsSuffix {
 		dst = append(dst, ws...)
 	}
+
 	// skip is set after a space, to collapse runs.
 	skip := n.trimSpaces
 	for i := 0; i < len(text); {
@@ -79,14 +84,17 @@ func (n *normalizer) appendNormalized(dst []byte, text string) []byte {
 			}
 			continue
 		}
+
 		out, width := n.prefix(text[i:])
 		i += width
 		for skip && out != "" && out[0] == ' ' {
 			out = out[1:]
 		}
+
 		if out == "" {
 			continue
 		}
+
 		for j := range len(out) {
 			if out[j] == ' ' {
 				dst = append(dst, ws...)
@@ -94,14 +102,17 @@ func (n *normalizer) appendNormalized(dst []byte, text string) []byte {
 				dst = append(dst, out[j])
 			}
 		}
+
 		skip = n.trimSpaces && out[len(out)-1] == ' '
 	}
+
 	if n.trimSpaces {
 		// As in SentencePiece, a literal trailing "▁" is also removed.
 		for bytes.HasSuffix(dst, []byte(ws)) {
 			dst = dst[:len(dst)-len(ws)]
 		}
 	}
+
 	if n.dummyPrefix && n.spaceIsSuffix {
 		dst = append(dst, ws...)
 	}
@@ -122,12 +133,14 @@ func (n *normalizer) rewrite(text string) string {
 		}
 		text = string(out)
 	}
+
 	if n.around.stripRight {
 		text = strings.TrimRightFunc(text, isSpace)
 	}
 	if n.around.runs != "" {
 		text = spaceRuns.ReplaceAllLiteralString(text, n.around.runs)
 	}
+
 	return text
 }
 
@@ -159,6 +172,7 @@ func (n *normalizer) prefix(s string) (out string, width int) {
 			return out, width
 		}
 	}
+
 	if r, width := utf8.DecodeRuneInString(s); r != utf8.RuneError || width > 1 {
 		return s[:width], width
 	}

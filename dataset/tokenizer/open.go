@@ -76,16 +76,19 @@ func openFS(fsys fs.FS) (Tokenizer, error) {
 	case err != nil:
 		return nil, err
 	default:
-		if cfg, err = parseConfig(data); err != nil {
+		cfg, err = parseConfig(data)
+		if err != nil {
 			return nil, err
 		}
 	}
+
 	if err := cfg.readSpecialMap(fsys); err != nil {
 		return nil, err
 	}
 	if err := cfg.readAdded(fsys); err != nil {
 		return nil, err
 	}
+
 	cfg.files = fsys
 	t, err := openVocabulary(fsys, cfg, haveConfig)
 	if err != nil {
@@ -102,6 +105,7 @@ func openVocabulary(fsys fs.FS, cfg *config, haveConfig bool) (Tokenizer, error)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+
 	data, err = readFile(fsys, jsonFile)
 	if err == nil {
 		return openJSON(data, cfg)
@@ -115,6 +119,7 @@ func openVocabulary(fsys fs.FS, cfg *config, haveConfig bool) (Tokenizer, error)
 	if !haveConfig {
 		return nil, fmt.Errorf("%w: found none of %s, %s and %s", fsutil.ErrIncomplete, modelFile, jsonFile, configFile)
 	}
+
 	return nil, fmt.Errorf("%w: found neither %s nor %s, and %s has tokenizer_class %q, which needs one; "+
 		"only %s does not", fsutil.ErrIncomplete, modelFile, jsonFile, configFile, cfg.Class, byT5Class)
 }
@@ -132,6 +137,7 @@ func openFileIn(roots fsutil.Roots, path string) (Tokenizer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open tokenizer %s: %w", path, err)
 	}
+
 	open := openModel
 	if bytes.HasPrefix(bytes.TrimLeft(data, " \t\r\n"), []byte("{")) {
 		open = openJSON
@@ -140,6 +146,7 @@ func openFileIn(roots fsutil.Roots, path string) (Tokenizer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open tokenizer %s: %w", path, err)
 	}
+
 	return t, nil
 }
 
@@ -154,12 +161,14 @@ func openModel(data []byte, cfg *config) (Tokenizer, error) {
 	if err := s.addMissing(cfg.external); err != nil {
 		return nil, fmt.Errorf("%s: %w", cfg.externalFile, err)
 	}
+
 	if cfg.around != nil {
 		s.norm.around = *cfg.around
 	}
 	if err := cfg.checkNames(s.added); err != nil {
 		return nil, err
 	}
+
 	s.cleanUp = cfg.CleanUp
 	t, err := newSentencePiece(s)
 	if err != nil {
@@ -178,9 +187,11 @@ func openJSON(data []byte, cfg *config) (Tokenizer, error) {
 			Merges  json.RawMessage
 		}
 	}
+
 	if err := json.Unmarshal(data, &file); err != nil {
 		return nil, fmt.Errorf("%s: %w", jsonFile, err)
 	}
+
 	cfg.encoder = file.PostProcessor.startsText()
 	var t Tokenizer
 	var err error
@@ -188,7 +199,8 @@ func openJSON(data []byte, cfg *config) (Tokenizer, error) {
 	case m.MaxWord != nil:
 		t, err = openWordPiece(data)
 	case m.Merges != nil && !file.PostProcessor.endsText():
-		if t, err = openCausal(data, file.PostProcessor, cfg); err == nil {
+		t, err = openCausal(data, file.PostProcessor, cfg)
+		if err == nil {
 			return t, nil
 		}
 	case m.Merges != nil && cfg.encoder:
@@ -197,10 +209,12 @@ func openJSON(data []byte, cfg *config) (Tokenizer, error) {
 		return nil, fmt.Errorf("%s has a model of type %q, want Unigram or, except for T5, WordPiece or BPE",
 			jsonFile, cmp.Or(m.Type, "BPE"))
 	default:
-		if t, err = openUnigram(data, cfg); err != nil {
+		t, err = openUnigram(data, cfg)
+		if err != nil {
 			return nil, err
 		}
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", jsonFile, err)
 	}
@@ -218,11 +232,14 @@ func openUnigram(data []byte, cfg *config) (Tokenizer, error) {
 	if err := cfg.checkNames(s.added); err != nil {
 		return nil, err
 	}
-	s.cleanUp, s.norm.wordwise = cfg.CleanUp, cfg.encoder
+
+	s.cleanUp = cfg.CleanUp
+	s.norm.wordwise = cfg.encoder
 	t, err := newSentencePiece(s)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", jsonFile, err)
 	}
+
 	return t, nil
 }
 
@@ -232,6 +249,7 @@ func readFile(fsys fs.FS, name string) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
+
 	data, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", name, err)
@@ -242,5 +260,6 @@ func readFile(fsys fs.FS, name string) ([]byte, error) {
 	if len(data) > maxFileBytes {
 		return nil, fmt.Errorf("%s is larger than %d MiB, the limit for a tokenizer", name, maxFileBytes>>20)
 	}
+
 	return data, nil
 }

@@ -41,46 +41,62 @@ func newSentencePiece(s *spec) (*sentencePiece, error) {
 	if err := s.check(); err != nil {
 		return nil, err
 	}
+
 	slices.SortFunc(s.added, func(a, b addedToken) int { return cmp.Compare(a.ID, b.ID) })
 	t := &sentencePiece{cleanUp: s.cleanUp, digest: s.digest()}
 	var err error
-	if t.pad, err = s.reserved(padPiece); err != nil {
+	t.pad, err = s.reserved(padPiece)
+	if err != nil {
 		return nil, err
 	}
-	if t.eos, err = s.reserved(eosPiece); err != nil {
+
+	t.eos, err = s.reserved(eosPiece)
+	if err != nil {
 		return nil, err
 	}
-	if t.model, err = newUnigram(s); err != nil {
+
+	t.model, err = newUnigram(s)
+	if err != nil {
 		return nil, err
 	}
+
 	var symbols []trieKey
 	for i, p := range s.pieces {
 		if p.kind == userDefined {
 			symbols = append(symbols, trieKey{text: p.text, id: int32(i)})
 		}
 	}
+
 	var user *trie
 	if len(symbols) > 0 {
-		if user, err = newTrie(symbols); err != nil {
+		user, err = newTrie(symbols)
+		if err != nil {
 			return nil, err
 		}
 	}
-	if t.norm, err = newNormalizer(s.norm, user); err != nil {
+
+	t.norm, err = newNormalizer(s.norm, user)
+	if err != nil {
 		return nil, err
 	}
 	if err := t.indexAddedTokens(s, user); err != nil {
 		return nil, err
 	}
+
 	t.surfaces = make([]string, len(s.pieces))
 	t.kinds = make([]kind, len(s.pieces))
 	t.silent = make([]bool, len(s.pieces))
+
 	for i, p := range s.pieces {
-		t.surfaces[i], t.kinds[i] = p.text, p.kind
+		t.surfaces[i] = p.text
+		t.kinds[i] = p.kind
 		t.silent[i] = p.kind == control || p.kind == unknown
 	}
+
 	for _, a := range s.added {
 		t.silent[a.ID] = a.Special
 	}
+
 	for _, id := range []int32{t.pad, t.eos, s.unk} {
 		t.silent[id] = true
 	}
@@ -105,13 +121,18 @@ func (t *sentencePiece) indexAddedTokens(s *spec, user *trie) error {
 		a.Content = form
 		normal = append(normal, a)
 	}
+
 	var err error
-	if t.specials, err = newSpecials(raw, isSpace); err != nil || len(normal) == 0 && !s.norm.around.firstOnly {
+	t.specials, err = newSpecials(raw, isSpace)
+	if err != nil || len(normal) == 0 && !s.norm.around.firstOnly {
 		return err
 	}
-	if t.normalSpecials, err = newSpecials(normal, isSpace); err != nil {
+
+	t.normalSpecials, err = newSpecials(normal, isSpace)
+	if err != nil {
 		return err
 	}
+
 	rest := s.norm
 	rest.charsmap = nil
 	t.spaces, err = newNormalizer(rest, user)
@@ -130,6 +151,7 @@ func (t *sentencePiece) Encode(text string) []int32 {
 		}
 		at = after
 	}
+
 	if cap(sc.norm) <= maxKeptScratch && cap(sc.ends) <= maxKeptScratch {
 		t.scratch.Put(sc)
 	}
@@ -145,6 +167,7 @@ func (t *sentencePiece) appendIDs(ids []int32, text string, first bool, sc *scra
 		sc.norm = t.norm.appendNormalized(sc.norm[:0], text)
 		return t.model.appendIDs(ids, sc.norm, &sc.lattice)
 	}
+
 	text = t.norm.rewrite(text)
 	for at := 0; at < len(text); {
 		before, token, after := t.normalSpecials.next(text, at)
@@ -155,6 +178,7 @@ func (t *sentencePiece) appendIDs(ids []int32, text string, first bool, sc *scra
 		}
 		at = after
 	}
+
 	return ids
 }
 
@@ -166,6 +190,7 @@ func (t *sentencePiece) Decode(ids []int32) string {
 		if id < 0 || int(id) >= len(t.surfaces) || t.silent[id] {
 			continue
 		}
+
 		s := t.surfaces[id]
 		if t.kinds[id] == byteKind {
 			b, _ := byteOf(s) // The piece was validated on load.
@@ -173,6 +198,7 @@ func (t *sentencePiece) Decode(ids []int32) string {
 			first = false
 			continue
 		}
+
 		flushBytes(&out, &raw)
 		if first {
 			s = strings.ReplaceAll(s, space, "")
@@ -182,6 +208,7 @@ func (t *sentencePiece) Decode(ids []int32) string {
 		out.WriteString(s)
 		first = false
 	}
+
 	flushBytes(&out, &raw)
 	if t.cleanUp {
 		return cleanUp(out.String())

@@ -110,6 +110,7 @@ func (s *spec) addMissing(tokens []addedToken) error {
 		if slices.ContainsFunc(s.added, t.same) {
 			continue
 		}
+
 		// The mapping between texts and IDs must be one-to-one.
 		for _, o := range s.added {
 			if o.ID == t.ID || o.Content == t.Content {
@@ -117,6 +118,7 @@ func (s *spec) addMissing(tokens []addedToken) error {
 					t.Content, t.ID, o.Content, o.ID)
 			}
 		}
+
 		if err := s.addToken(t); err != nil {
 			return err
 		}
@@ -139,6 +141,7 @@ func (s *spec) addToken(t addedToken) error {
 	case t.Special && (s.pieces[t.ID].kind == normal || s.pieces[t.ID].kind == unused):
 		s.pieces[t.ID].kind = control // Exclude it from segmentation.
 	}
+
 	s.added = append(s.added, t)
 	return nil
 }
@@ -151,6 +154,7 @@ func (s *spec) check() error {
 	if s.unk < 0 || int(s.unk) >= len(s.pieces) || s.pieces[s.unk].kind != unknown {
 		return fmt.Errorf("none of its pieces is the unknown piece (%s), want one", unkPiece)
 	}
+
 	for i, p := range s.pieces {
 		switch {
 		case p.text == "":
@@ -167,6 +171,7 @@ func (s *spec) check() error {
 			return fmt.Errorf("piece %d (%q) is a byte, but byte_fallback is off", i, p.text)
 		}
 	}
+
 	return nil
 }
 
@@ -185,6 +190,7 @@ func (s *spec) byteIDs() (ids [256]int32, err error) {
 	for i := range ids {
 		ids[i] = -1
 	}
+
 	for i, p := range s.pieces {
 		if p.kind != byteKind {
 			continue
@@ -195,6 +201,7 @@ func (s *spec) byteIDs() (ids [256]int32, err error) {
 		}
 		ids[b] = int32(i)
 	}
+
 	for b, id := range ids {
 		if id < 0 {
 			return ids, fmt.Errorf("byte_fallback is on, but there is no piece %q", bytePiece(byte(b)))
@@ -211,7 +218,8 @@ func byteOf(text string) (byte, bool) {
 	if len(text) != 6 || !strings.HasPrefix(text, "<0x") || text[5] != '>' {
 		return 0, false
 	}
-	hi, lo := strings.IndexByte(digits, text[3]), strings.IndexByte(digits, text[4])
+	hi := strings.IndexByte(digits, text[3])
+	lo := strings.IndexByte(digits, text[4])
 	return byte(hi<<4 | lo), hi >= 0 && lo >= 0
 }
 
@@ -223,6 +231,7 @@ func (s *spec) digest() [32]byte {
 		buf = binary.LittleEndian.AppendUint64(buf, uint64(len(t)))
 		buf = append(buf, t...)
 	}
+
 	flags := func(fs ...bool) {
 		for _, f := range fs {
 			if f {
@@ -232,16 +241,19 @@ func (s *spec) digest() [32]byte {
 			}
 		}
 	}
+
 	str("unigram tokenizer 1")
 	str(string(s.norm.charsmap))
 	flags(s.norm.dummyPrefix, s.norm.trimSpaces, s.norm.escapeSpaces, s.norm.spaceIsSuffix, s.byteFallback, s.cleanUp)
 	buf = binary.LittleEndian.AppendUint32(buf, uint32(s.unk))
 	buf = binary.LittleEndian.AppendUint64(buf, uint64(len(s.pieces)))
+
 	for _, p := range s.pieces {
 		str(p.text)
 		buf = binary.LittleEndian.AppendUint32(buf, math.Float32bits(p.score))
 		buf = append(buf, byte(p.kind))
 	}
+
 	buf = binary.LittleEndian.AppendUint64(buf, uint64(len(s.added)))
 	for _, t := range s.added {
 		buf = binary.LittleEndian.AppendUint32(buf, uint32(t.ID))
@@ -253,11 +265,13 @@ func (s *spec) digest() [32]byte {
 			str(s.norm.around.runs)
 		}
 	}
+
 	if s.norm.around.firstOnly {
 		str("prepend first")
 		flags(s.norm.around.stripRight)
 		str(s.norm.around.runs)
 	}
+
 	h.Write(buf)
 	return [32]byte(h.Sum(nil))
 }

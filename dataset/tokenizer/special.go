@@ -20,6 +20,7 @@ func newSpecials(tokens []addedToken, space func(rune) bool) (*specials, error) 
 	if len(tokens) == 0 {
 		return s, nil
 	}
+
 	keys := make([]trieKey, len(tokens))
 	var starts []byte
 	for i, t := range tokens {
@@ -28,12 +29,14 @@ func newSpecials(tokens []addedToken, space func(rune) bool) (*specials, error) 
 			starts = append(starts, t.Content[0])
 		}
 	}
+
 	slices.Sort(starts)
 	s.starts = string(slices.Compact(starts))
 	find, err := newTrie(keys)
 	if err != nil {
 		return nil, err
 	}
+
 	s.find = find
 	return s, nil
 }
@@ -47,21 +50,26 @@ func (s *specials) next(text string, from int) (before string, token *addedToken
 		if skip < 0 {
 			break
 		}
+
 		at += skip
 		i, n := s.find.longest(text[at:])
 		if n == 0 {
 			at++
 			continue
 		}
-		token, end := &s.tokens[i], at+n
+
+		token := &s.tokens[i]
+		end := at + n
 		if token.SingleWord && (endsInWord(text[:at]) || startsWithWord(text[end:])) {
 			at = end
 			continue
 		}
+
 		before = text[from:at]
 		if token.LStrip {
 			before = strings.TrimRightFunc(before, s.space)
 		}
+
 		after = end
 		if token.RStrip {
 			after = len(text) - len(strings.TrimLeftFunc(text[end:], s.space))
@@ -75,7 +83,9 @@ func (s *specials) next(text string, from int) (before string, token *addedToken
 func (s *specials) split(ids []int32, text string, encode func(ids []int32, text string) []int32) []int32 {
 	for at := 0; at < len(text); {
 		before, token, after := s.next(text, at)
-		if ids, at = encode(ids, before), after; token != nil {
+		ids = encode(ids, before)
+		at = after
+		if token != nil {
 			ids = append(ids, token.ID)
 		}
 	}

@@ -78,7 +78,9 @@ func (t *templated) encodeFields(text string, fields []Span, limit int) (ids, re
 	if t.MaxLength > 0 {
 		limit = min(limit, t.MaxLength)
 	}
-	text, fields = t.Prefix+text, shifted(fields, len(t.Prefix))
+
+	text = t.Prefix + text
+	fields = shifted(fields, len(t.Prefix))
 	if len(fields) != 2 || t.pair.Parts == nil {
 		ids = t.Encode(text)
 		if excess := len(ids) + t.single.size() - limit; limit > 0 && excess > 0 {
@@ -90,21 +92,27 @@ func (t *templated) encodeFields(text string, fields []Span, limit int) (ids, re
 	split := fields[0].End
 	// White space that the template puts between the texts belongs to neither.
 	resume := fields[1].Start - len(strings.TrimLeftFunc(text[split:fields[1].Start], isSpace))
-	first, second := t.Encode(text[:split]), t.Encode(text[resume:])
+	first := t.Encode(text[:split])
+	second := t.Encode(text[resume:])
+
 	if excess := len(first) + len(second) + t.pair.size() - limit; limit > 0 && excess > 0 {
 		spans := slices.Concat(tokenSpans(t, text[:split], fields[:1], first),
 			shifted(tokenSpans(t, text[resume:], shifted(fields[1:], -resume), second), len(first)))
 		if spans[0].End-spans[0].Start > spans[1].End-spans[1].Start {
 			slices.Reverse(spans) // As in Transformers, the longer text keeps an odd token.
 		}
-		cuts, n := cutsFor(spans, len(first)+len(second), excess), len(first)
+
+		cuts := cutsFor(spans, len(first)+len(second), excess)
+		n := len(first)
 		slices.SortFunc(cuts, func(a, b Span) int { return a.Start - b.Start })
 		for _, cut := range cuts {
 			n -= max(0, min(cut.End, len(first))-cut.Start)
 		}
+
 		ids, removed = remove(slices.Concat(first, second), cuts)
 		first, second = ids[:n], ids[n:]
 	}
+
 	return t.pair.fill(first, second), removed
 }
 
@@ -138,7 +146,8 @@ type templateItem struct {
 func (p *postProcessor) templates() (single, pair template, err error) {
 	cls, _ := p.CLS[1].(float64)
 	sep, _ := p.SEP[1].(float64)
-	start, end := []int32{int32(cls)}, []int32{int32(sep)}
+	start := []int32{int32(cls)}
+	end := []int32{int32(sep)}
 	single = template{[][]int32{start, end}, []int32{0}}
 	switch p.Type {
 	case "BertProcessing":
@@ -146,11 +155,13 @@ func (p *postProcessor) templates() (single, pair template, err error) {
 	case "RobertaProcessing":
 		return single, template{[][]int32{start, {end[0], end[0]}, end}, []int32{0, 0}}, nil
 	case "TemplateProcessing":
-		if single, err = p.parse(p.Single, "A"); err == nil && p.Pair != nil {
+		single, err = p.parse(p.Single, "A")
+		if err == nil && p.Pair != nil {
 			pair, err = p.parse(p.Pair, "AB")
 		}
 		return single, pair, err
 	}
+
 	return single, pair, fmt.Errorf("type %q, want TemplateProcessing, BertProcessing or RobertaProcessing", p.Type)
 }
 
@@ -174,19 +185,23 @@ func (p *postProcessor) endsText() bool {
 
 // parse converts a template whose texts must be named by the letters of want.
 func (p *postProcessor) parse(items []struct{ SpecialToken, Sequence *templateItem }, want string) (template, error) {
-	t, texts := template{Parts: [][]int32{nil}}, ""
+	t := template{Parts: [][]int32{nil}}
+	texts := ""
 	for _, item := range items {
 		switch it := cmp.Or(item.Sequence, item.SpecialToken); {
 		case it == nil || it.Type < 0 || it.Type > 1:
 			return t, errors.New("an item is not a text or special token of type 0 or 1")
 		case item.Sequence != nil:
-			t.Parts, t.Types, texts = append(t.Parts, nil), append(t.Types, it.Type*SecondType), texts+it.ID
+			t.Parts = append(t.Parts, nil)
+			t.Types = append(t.Types, it.Type*SecondType)
+			texts += it.ID
 		default:
 			for _, id := range p.Specials[it.ID].IDs {
 				t.Parts[len(t.Types)] = append(t.Parts[len(t.Types)], id|it.Type*SecondType)
 			}
 		}
 	}
+
 	if texts != want || len(t.Types) != len(want) {
 		return t, fmt.Errorf("a template has the texts %q, want %q", texts, want)
 	}
@@ -199,15 +214,19 @@ func withTemplates(t Tokenizer, p *postProcessor, cfg *config) (Tokenizer, error
 	if p == nil {
 		return t, nil
 	}
+
 	single, pair, err := p.templates()
 	if err != nil {
 		return nil, fmt.Errorf("%s's post_processor: %w", jsonFile, err)
 	}
+
 	for _, id := range slices.Concat(append(single.Parts, pair.Parts...)...) {
-		if id &^= SecondType; id < 0 || int(id) >= t.VocabSize() {
+		id &^= SecondType
+		if id < 0 || int(id) >= t.VocabSize() {
 			return nil, fmt.Errorf("%s's post_processor has the id %d, want 0 to %d", jsonFile, id, t.VocabSize()-1)
 		}
 	}
+
 	if len(single.Parts[0]) == 0 {
 		return t, nil
 	}
@@ -230,6 +249,7 @@ func ParseSentenceSettings(file func(name string) []byte) (SentenceSettings, err
 		Prompts   map[string]string `json:"prompts"`
 		Default   string            `json:"default_prompt_name"`
 	}
+
 	for _, name := range []string{"sentence_bert_config.json", "config_sentence_transformers.json"} {
 		if data := file(name); data != nil {
 			if err := json.Unmarshal(data, &s); err != nil {
@@ -237,6 +257,7 @@ func ParseSentenceSettings(file func(name string) []byte) (SentenceSettings, err
 			}
 		}
 	}
+
 	prefix, ok := s.Prompts[s.Default]
 	if !ok && s.Default != "" {
 		return SentenceSettings{}, fmt.Errorf("config_sentence_transformers.json: default_prompt_name is %q, "+
@@ -250,6 +271,7 @@ func withSentenceSettings(t Tokenizer, fsys fs.FS, cfg *config) (Tokenizer, erro
 	if _, err := fs.Stat(fsys, "modules.json"); errors.Is(err, fs.ErrNotExist) {
 		return t, nil
 	}
+
 	var failed error
 	s, err := ParseSentenceSettings(func(name string) []byte {
 		data, err := readFile(fsys, name)
@@ -258,13 +280,17 @@ func withSentenceSettings(t Tokenizer, fsys fs.FS, cfg *config) (Tokenizer, erro
 		}
 		return data
 	})
-	if err = cmp.Or(failed, err); err != nil {
+
+	err = cmp.Or(failed, err)
+	if err != nil {
 		return nil, err
 	}
+
 	out, ok := t.(*templated)
 	if !ok {
 		out = &templated{Tokenizer: t, single: template{[][]int32{nil, {t.EOSID()}}, []int32{0}}}
 	}
+
 	s.MaxLength = cmp.Or(s.MaxLength, cfg.maxLength())
 	out.SentenceSettings = s
 	return out, nil

@@ -66,6 +66,7 @@ func EncodeFields(t Tokenizer, text string, fields []Span, limit int) (ids, remo
 	case *causal:
 		return t.encodeFields(text, fields, limit)
 	}
+
 	ids = t.Encode(text)
 	if excess := len(ids) + 1 - limit; limit > 0 && excess > 0 {
 		ids, removed = remove(ids, cutsFor(tokenSpans(t, text, fields, ids), len(ids), excess))
@@ -73,6 +74,7 @@ func EncodeFields(t Tokenizer, text string, fields []Span, limit int) (ids, remo
 	if k, ok := t.(eosKeeper); ok && k.keepsEOS() && len(ids) > 0 && ids[len(ids)-1] == t.EOSID() {
 		return ids, removed
 	}
+
 	return append(ids, t.EOSID()), removed
 }
 
@@ -89,7 +91,8 @@ func remove(ids []int32, cuts []Span) (kept, removed []int32) {
 	end := 0
 	for _, cut := range cuts {
 		if cut.Start < cut.End {
-			kept, removed = append(kept, ids[end:cut.Start]...), append(removed, ids[cut.Start:cut.End]...)
+			kept = append(kept, ids[end:cut.Start]...)
+			removed = append(removed, ids[cut.Start:cut.End]...)
 			end = cut.End
 		}
 	}
@@ -105,25 +108,34 @@ const fewFields = 8
 // It takes linear time. With more than a few fields, encoding restarts at the last space before
 // each. If the text has too few spaces for that, the result is nil.
 func tokenSpans(t Tokenizer, text string, fields []Span, ids []int32) (spans []Span) {
-	from, before, end := 0, 0, 0 // The tokens of text[:from] are ids[:before].
+	// The tokens of text[:from] are ids[:before].
+	from := 0
+	before := 0
+	end := 0
 	budget := fewFields * len(text)
 	for _, f := range fields {
-		if budget -= f.End - from; budget < 0 {
+		budget -= f.End - from
+		if budget < 0 {
 			return nil
 		}
+
 		if space := strings.LastIndexByte(text[from:f.Start], ' '); space > 0 && len(fields) > fewFields {
 			head := t.Encode(text[from : from+space])
 			if slices.Equal(head, ids[before:min(before+len(head), len(ids))]) {
-				from, before = from+space, before+len(head)
+				from += space
+				before += len(head)
 				end = max(end, before)
 			}
 		}
-		start, prefix := max(end, before+len(t.Encode(text[from:f.Start]))), t.Encode(text[from:f.End])
+
+		start := max(end, before+len(t.Encode(text[from:f.Start])))
+		prefix := t.Encode(text[from:f.End])
 		for end < min(before+len(prefix), len(ids)) && prefix[end-before] == ids[end] {
 			end++
 		}
 		spans = append(spans, Span{min(start, end), end})
 	}
+
 	return spans
 }
 
@@ -139,14 +151,17 @@ func cutLongest(spans []Span, n int) (cuts []Span) {
 	if above(1) < n {
 		return nil
 	}
+
 	length := 1 + sort.Search(above(0), func(i int) bool { return above(1+i) <= n })
 	n -= above(length)
 	for _, s := range spans {
 		keep := min(s.End-s.Start, length)
 		if keep == length && n > 0 {
-			keep, n = keep-1, n-1
+			keep--
+			n--
 		}
 		cuts = append(cuts, Span{s.Start + keep, s.End})
 	}
+
 	return cuts
 }

@@ -48,11 +48,13 @@ func newTrie(keys []trieKey) (*trie, error) {
 			return nil, errors.New("a piece is empty, want at least one byte")
 		}
 		if i > 0 && keys[i-1].text == k.text {
-			lo, hi := min(keys[i-1].id, k.id), max(keys[i-1].id, k.id)
+			lo := min(keys[i-1].id, k.id)
+			hi := max(keys[i-1].id, k.id)
 			return nil, fmt.Errorf("pieces %d and %d are both %q, want distinct pieces", lo, hi, k.text)
 		}
 		t.maxLen = max(t.maxLen, len(k.text))
 	}
+
 	b := builder{trie: t, head: -1, tail: -1}
 	b.grow()
 	b.take(0, rootMark)
@@ -63,18 +65,22 @@ func newTrie(keys []trieKey) (*trie, error) {
 // longest returns the ID and length of the longest key that is a prefix of s. The length is 0 if
 // there is none.
 func (t *trie) longest(s string) (id int32, n int) {
-	cur, base := uint32(0), t.units[0].base
+	cur := uint32(0)
+	base := t.units[0].base
 	for i := 0; i < len(s); i++ {
 		next := base ^ uint32(s[i])
 		u := &t.units[next]
 		if u.check != cur {
 			break
 		}
-		cur, base = next, u.base
+		cur = next
+		base = u.base
 		if u.id >= 0 {
-			id, n = u.id, i+1
+			id = u.id
+			n = i + 1
 		}
 	}
+
 	return id, n
 }
 
@@ -89,12 +95,15 @@ type builder struct {
 // insert builds the subtree at unit at for keys that share a prefix of depth bytes.
 func (b *builder) insert(keys []trieKey, at uint32, depth int) {
 	if len(keys[0].text) == depth { // A key that ends here sorts first.
-		b.units[at].id, b.units[at].score = keys[0].id, keys[0].score
+		b.units[at].id = keys[0].id
+		b.units[at].score = keys[0].score
 		keys = keys[1:]
 	}
+
 	if len(keys) == 0 {
 		return
 	}
+
 	var labels [256]byte
 	n := 0
 	for i, k := range keys {
@@ -103,11 +112,13 @@ func (b *builder) insert(keys []trieKey, at uint32, depth int) {
 			n++
 		}
 	}
+
 	base := b.place(labels[:n])
 	b.units[at].base = base
 	for _, c := range labels[:n] {
 		b.take(base^uint32(c), at)
 	}
+
 	for len(keys) > 0 {
 		c := keys[0].text[depth]
 		end, _ := slices.BinarySearchFunc(keys, int(c)+1, func(k trieKey, c int) int {
@@ -131,6 +142,7 @@ next:
 		}
 		return base
 	}
+
 	base := uint32(len(b.units))
 	b.grow()
 	return base
@@ -150,6 +162,7 @@ func (b *builder) grow() {
 		}
 		b.tail = int32(i)
 	}
+
 	for oldest := start - (window-1)*block; b.head >= 0 && int(b.head) < oldest; {
 		b.unlink(b.head)
 	}

@@ -51,14 +51,17 @@ func newUnigram(s *spec) (*unigram, error) {
 		}
 		keys = append(keys, k)
 	}
+
 	if len(keys) == 0 {
 		return nil, errors.New("no piece can be made from text, want at least one normal piece")
 	}
+
 	u.unkScore -= unkPenalty
 	t, err := newTrie(keys)
 	if err != nil {
 		return nil, err
 	}
+
 	u.pieces = t
 	if s.byteFallback {
 		ids, err := s.byteIDs()
@@ -67,6 +70,7 @@ func newUnigram(s *spec) (*unigram, error) {
 		}
 		u.bytes = &ids
 	}
+
 	return u, nil
 }
 
@@ -98,9 +102,11 @@ func (u *unigram) backtrack(dst []int32, text []byte, l *lattice) []int32 {
 		case !afterUnk:
 			back = append(back, e.id)
 		}
+
 		afterUnk = e.id == u.unk
 		end = start
 	}
+
 	slices.Reverse(back)
 	l.back = back
 	return append(dst, back...)
@@ -115,26 +121,34 @@ func (u *unigram) search(text []byte, l *lattice) {
 		l.ends = l.ends[:size+1]
 		clear(l.ends)
 	}
-	ends, units := l.ends, u.pieces.units
+
+	ends := l.ends
+	units := u.pieces.units
 	root := units[0].base
 	for start := 0; start < size; {
 		if s := ends[start].score; s < -rebaseAt || s > rebaseAt {
 			u.rebase(ends, start)
 		}
+
 		sofar := ends[start].score
 		width := min(int(charLen[text[start]>>4]), size-start)
 		whole := false // This is set if a piece matches exactly this character.
-		cur, base := uint32(0), root
+		cur := uint32(0)
+		base := root
+
 		for i, c := range text[start:] {
 			next := base ^ uint32(c)
 			n := &units[next]
 			if n.check != cur {
 				break
 			}
-			cur, base = next, n.base
+
+			cur = next
+			base = n.base
 			if n.id < 0 {
 				continue
 			}
+
 			length := i + 1
 			if e, score := &ends[start+length], n.score+sofar; e.n == 0 || score > e.score {
 				*e = best{score: score, id: n.id, n: int32(length)}
@@ -143,6 +157,7 @@ func (u *unigram) search(text []byte, l *lattice) {
 				whole = true
 			}
 		}
+
 		if !whole {
 			if e, score := &ends[start+width], u.unkScore+sofar; e.n == 0 || score > e.score {
 				*e = best{score: score, id: u.unk, n: int32(width)}

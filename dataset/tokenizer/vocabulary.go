@@ -41,16 +41,19 @@ func (v *vocabulary) index(ids map[string]int32, added []addedToken, normalize f
 	if err != nil {
 		return err
 	}
+
 	*v = vocabulary{
 		pieces: make([]string, len(ids)), ids: ids, added: slices.Clone(added), silent: map[int32]bool{},
 		digest: sha256.Sum256(canonical),
 	}
+
 	for piece, id := range ids {
 		if id < 0 || int(id) >= len(v.pieces) || v.pieces[id] != "" {
 			return fmt.Errorf("the vocabulary's ids are not 0 to %d", len(v.pieces)-1)
 		}
 		v.pieces[id] = piece
 	}
+
 	slices.SortStableFunc(v.added, func(a, b addedToken) int { return cmp.Compare(a.ID, b.ID) })
 	var raw, normal []addedToken
 	forms := map[string]bool{"": true} // The first token with a given normal form wins.
@@ -61,12 +64,19 @@ func (v *vocabulary) index(ids map[string]int32, added []addedToken, normalize f
 		if a.ID < 0 || int(a.ID) >= len(v.pieces) || v.pieces[a.ID] != a.Content {
 			return fmt.Errorf("added token %q has id %d, want that of its piece or the next id", a.Content, a.ID)
 		}
-		if v.silent[a.ID] = a.Special; !a.normalized() {
+
+		v.silent[a.ID] = a.Special
+		if !a.normalized() {
 			raw = append(raw, a)
-		} else if a.Content = normalize(a.Content); !forms[a.Content] {
-			normal, forms[a.Content] = append(normal, a), true
+		} else {
+			a.Content = normalize(a.Content)
+			if !forms[a.Content] {
+				normal = append(normal, a)
+				forms[a.Content] = true
+			}
 		}
 	}
+
 	var errs [2]error
 	v.raw, errs[0] = newSpecials(raw, isSpace)
 	v.normal, errs[1] = newSpecials(normal, isSpace)

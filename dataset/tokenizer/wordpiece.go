@@ -52,6 +52,7 @@ func openWordPiece(data []byte) (Tokenizer, error) {
 	if t.Model.MaxWord < 1 || t.Model.MaxWord > maxWord {
 		return nil, fmt.Errorf("max_input_chars_per_word is %d, want 1 to %d", t.Model.MaxWord, maxWord)
 	}
+
 	t.Normalizer.StripAccents = cmp.Or(t.Normalizer.StripAccents, &t.Normalizer.Lowercase)
 	for piece := range t.Model.Vocab {
 		t.longest = max(t.longest, len(piece))
@@ -84,7 +85,8 @@ func in(r rune, categories ...*unicode.RangeTable) bool {
 // normalize implements BertNormalizer. Invalid UTF-8 counts as U+FFFD.
 func (t *wordPiece) normalize(text string) string {
 	n := &t.Normalizer
-	out, ascii := make([]rune, 0, len(text)), true
+	out := make([]rune, 0, len(text))
+	ascii := true
 	for _, r := range text {
 		ascii = ascii && r < utf8.RuneSelf
 		switch {
@@ -100,12 +102,14 @@ func (t *wordPiece) normalize(text string) string {
 			out = append(out, r)
 		}
 	}
+
 	if *n.StripAccents && !ascii {
 		out = slices.DeleteFunc(decompose(out), func(r rune) bool { return in(r, unicode.Mn) })
 	}
 	if n.Lowercase {
 		return lower(string(out))
 	}
+
 	return string(out)
 }
 
@@ -127,18 +131,21 @@ func decompose(text []rune) (out []rune) {
 			out = append(out, []rune(norm.NFD.String(string(r)))...)
 		}
 	}
+
 	class := func(r rune) int {
 		if r < utf8.RuneSelf || !unicode.Is(decomposed, r) {
 			return 0
 		}
 		return int(norm.NFD.PropertiesString(string(r)).CCC())
 	}
+
 	for lo, hi := 0, 0; lo < len(out); lo = hi + 1 {
 		for hi = lo; hi < len(out) && class(out[hi]) != 0; {
 			hi++
 		}
 		slices.SortStableFunc(out[lo:hi], func(a, b rune) int { return class(a) - class(b) })
 	}
+
 	return out
 }
 
@@ -153,11 +160,13 @@ func (t *wordPiece) appendWords(ids []int32, text string) []int32 {
 		if !punctuation && !unicode.IsSpace(r) {
 			continue
 		}
-		ids, start = t.appendWord(ids, text[start:i]), i+utf8.RuneLen(r)
+		ids = t.appendWord(ids, text[start:i])
+		start = i + utf8.RuneLen(r)
 		if punctuation {
 			ids = t.appendWord(ids, text[i:start])
 		}
 	}
+
 	return t.appendWord(ids, text[start:])
 }
 
@@ -166,7 +175,9 @@ func (t *wordPiece) appendWord(ids []int32, word string) []int32 {
 	if utf8.RuneCountInString(word) > t.Model.MaxWord {
 		return append(ids, t.unk)
 	}
-	first, prefix := len(ids), ""
+
+	first := len(ids)
+	prefix := ""
 	for word != "" {
 		n := min(len(word), t.longest)
 		for ; n > 0; n-- {
@@ -175,11 +186,14 @@ func (t *wordPiece) appendWord(ids []int32, word string) []int32 {
 				break
 			}
 		}
+
 		if n == 0 {
 			return append(ids[:first], t.unk)
 		}
-		word, prefix = word[n:], t.Model.Continuation
+		word = word[n:]
+		prefix = t.Model.Continuation
 	}
+
 	return ids
 }
 

@@ -12,12 +12,14 @@ import (
 
 // appendWords encodes text that has no unnormalized added tokens.
 func (t *sentencePiece) appendWords(ids []int32, text string, first bool) []int32 {
-	n, around := t.norm, t.norm.around
+	n := t.norm
+	around := t.norm.around
 	encode := func(ids []int32, text string) []int32 {
 		words := []string{strings.ReplaceAll(text, " ", space)}
 		if !around.kept {
 			words = strings.FieldsFunc(text, isSpace)
 		}
+
 		for _, word := range words {
 			if n.dummyPrefix && (first || !around.firstOnly) && word != "" && !strings.HasPrefix(word, space) {
 				word = space + word
@@ -27,13 +29,17 @@ func (t *sentencePiece) appendWords(ids []int32, text string, first bool) []int3
 				if i := strings.Index(word[1:], space); i >= 0 {
 					end = 1 + i
 				}
-				ids, word = t.model.appendWord(ids, word[:end]), word[end:]
+				ids = t.model.appendWord(ids, word[:end])
+				word = word[end:]
 			}
 		}
+
 		first = false
 		return ids
 	}
-	if text = n.rewrite(text); t.normalSpecials != nil {
+
+	text = n.rewrite(text)
+	if t.normalSpecials != nil {
 		return t.normalSpecials.split(ids, text, encode)
 	}
 	return encode(ids, text)
@@ -52,6 +58,7 @@ func (m *charsmap) rewriteGraphemes(text string) string {
 		}
 		return false
 	}
+
 	for state := -1; text != ""; {
 		var grapheme string
 		grapheme, text, _, state = uniseg.FirstGraphemeClusterInString(text, state)
@@ -64,30 +71,37 @@ func (m *charsmap) rewriteGraphemes(text string) string {
 			}
 		}
 	}
+
 	return out.String()
 }
 
 // appendWord is like appendIDs for one word, but sums the scores in float64.
 func (u *unigram) appendWord(ids []int32, word string) []int32 {
-	ends, scores := make([]best, len(word)+1), make([]float64, len(word)+1)
+	ends := make([]best, len(word)+1)
+	scores := make([]float64, len(word)+1)
 	extend := func(start, n int, id int32, score float32) {
 		if sum := scores[start] + float64(score); ends[start+n].n == 0 || sum > scores[start+n] {
-			ends[start+n], scores[start+n] = best{id: id, n: int32(n)}, sum
+			ends[start+n] = best{id: id, n: int32(n)}
+			scores[start+n] = sum
 		}
 	}
+
 	units := u.pieces.units
 	for start, width := 0, 0; start < len(word); start += width {
 		_, width = utf8.DecodeRuneInString(word[start:])
 		whole := false // This is set if a piece matches exactly this character.
 		for i, cur := start, uint32(0); i < len(word) && units[units[cur].base^uint32(word[i])].check == cur; i++ {
-			if cur = units[cur].base ^ uint32(word[i]); units[cur].id >= 0 {
+			cur = units[cur].base ^ uint32(word[i])
+			if units[cur].id >= 0 {
 				extend(start, i+1-start, units[cur].id, units[cur].score)
 				whole = whole || i+1-start == width
 			}
 		}
+
 		if !whole {
 			extend(start, width, u.unk, u.unkScore)
 		}
 	}
+
 	return u.backtrack(ids, []byte(word), &lattice{ends: ends})
 }

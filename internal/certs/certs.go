@@ -71,10 +71,12 @@ func Issue(ca *KeyPair, hosts []string, roles []string, v Validity) (*KeyPair, e
 	if len(hosts) == 0 {
 		return nil, fmt.Errorf("issue a certificate: at least one host is required")
 	}
+
 	leaf := newLeaf(hosts[0])
 	for _, r := range roles {
 		leaf.URIs = append(leaf.URIs, &url.URL{Scheme: RoleScheme, Opaque: r})
 	}
+
 	for _, h := range slices.Concat(hosts, loopback) {
 		if err := CheckHost(h); err != nil {
 			return nil, fmt.Errorf("issue a certificate: host %q: %w", h, err)
@@ -87,6 +89,7 @@ func Issue(ca *KeyPair, hosts []string, roles []string, v Validity) (*KeyPair, e
 			leaf.IPAddresses = append(leaf.IPAddresses, ip)
 		}
 	}
+
 	if v.Until.After(ca.Cert.NotAfter) {
 		v.Until = ca.Cert.NotAfter
 	}
@@ -94,6 +97,7 @@ func Issue(ca *KeyPair, hosts []string, roles []string, v Validity) (*KeyPair, e
 		return nil, fmt.Errorf("issue a certificate for %s: the CA %q expired %s",
 			hosts[0], ca.Cert.Subject.CommonName, formatTime(ca.Cert.NotAfter))
 	}
+
 	return issue(leaf, ca, v)
 }
 
@@ -119,8 +123,13 @@ func SignRequest(ca *KeyPair, csr []byte, name, host string, uris []*url.URL, v 
 	if err := request.CheckSignature(); err != nil {
 		return nil, err
 	}
+
 	leaf := newLeaf(name)
-	leaf.DNSNames, leaf.URIs, leaf.NotBefore, leaf.NotAfter = []string{host}, uris, v.From, v.Until
+	leaf.DNSNames = []string{host}
+	leaf.URIs = uris
+	leaf.NotBefore = v.From
+	leaf.NotAfter = v.Until
+
 	return x509.CreateCertificate(rand.Reader, leaf, ca.Cert, request.PublicKey, ca.Key)
 }
 
@@ -131,7 +140,9 @@ func issue(template *x509.Certificate, ca *KeyPair, v Validity) (*KeyPair, error
 	if err != nil {
 		return nil, fmt.Errorf("generate a key for %s: %w", name, err)
 	}
-	template.NotBefore, template.NotAfter = v.From, v.Until
+
+	template.NotBefore = v.From
+	template.NotAfter = v.Until
 	parent, signer := template, key
 	if ca != nil {
 		parent, signer = ca.Cert, ca.Key
@@ -140,14 +151,18 @@ func issue(template *x509.Certificate, ca *KeyPair, v Validity) (*KeyPair, error
 	if err != nil {
 		return nil, fmt.Errorf("sign the certificate of %s: %w", name, err)
 	}
+
 	p := &KeyPair{Key: key, CertPEM: pem.EncodeToMemory(&pem.Block{Type: certificateBlock, Bytes: der})}
-	if p.Cert, err = x509.ParseCertificate(der); err != nil {
+	p.Cert, err = x509.ParseCertificate(der)
+	if err != nil {
 		return nil, fmt.Errorf("read back the certificate of %s: %w", name, err)
 	}
+
 	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
 		return nil, fmt.Errorf("encode the key of %s: %w", name, err)
 	}
+
 	p.KeyPEM = pem.EncodeToMemory(&pem.Block{Type: keyBlock, Bytes: keyDER})
 	return p, nil
 }
@@ -158,16 +173,20 @@ func parseCA(certPEM, keyPEM []byte) (*KeyPair, error) {
 	if block == nil || block.Type != keyBlock {
 		return nil, fmt.Errorf("its key file holds no PEM block %q", keyBlock)
 	}
+
 	parsed, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	if err != nil {
 		return nil, fmt.Errorf("its key: %w", err)
 	}
+
 	key, ok := parsed.(*ecdsa.PrivateKey)
 	if !ok {
 		return nil, fmt.Errorf("its key is a %T, want ECDSA", parsed)
 	}
+
 	for rest := certPEM; ; {
-		if block, rest = pem.Decode(rest); block == nil {
+		block, rest = pem.Decode(rest)
+		if block == nil {
 			return nil, fmt.Errorf("no CA certificate matches the key")
 		}
 		cert, err := x509.ParseCertificate(block.Bytes)
@@ -186,14 +205,17 @@ func CheckHost(h string) error {
 	if net.ParseIP(h) != nil {
 		return nil
 	}
+
 	const want = "want a DNS name or an IP address"
 	if _, _, err := net.SplitHostPort(h); err == nil {
 		return fmt.Errorf("found a port, %s", want)
 	}
+
 	name := strings.TrimPrefix(h, "*.")
 	if name == "" || len(name) > 253 {
 		return fmt.Errorf("found %d bytes, %s", len(h), want)
 	}
+
 	for label := range strings.SplitSeq(name, ".") {
 		if label == "" || len(label) > 63 || label[0] == '-' || strings.ContainsFunc(label, notInName) {
 			return fmt.Errorf("found the label %q, %s", label, want)

@@ -65,6 +65,7 @@ func Make(r Request) ([]File, error) {
 	if err := os.MkdirAll(r.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("create the certificate directory: %w", err)
 	}
+
 	owners := map[string]string{CAFile: "the CA", CAKeyFile: "the CA"}
 	for _, hosts := range r.Leaves {
 		cert, key := LeafFiles(hosts[0])
@@ -72,6 +73,7 @@ func Make(r Request) ([]File, error) {
 		if r.Secrets {
 			names = append(names, SecretDir(hosts[0]))
 		}
+
 		for _, name := range names {
 			if owner, ok := owners[name]; ok {
 				return nil, fmt.Errorf("the file %s of %s conflicts with that of %s", name, hosts[0], owner)
@@ -84,16 +86,19 @@ func Make(r Request) ([]File, error) {
 			}
 		}
 	}
+
 	ca, kept, err := openCA(r)
 	if err != nil {
 		return nil, err
 	}
+
 	type write struct {
 		name string
 		data []byte
 		mode fs.FileMode
 		what string
 	}
+
 	var writes []write
 	add := func(cert, key string, p *KeyPair, what string) {
 		until := ", valid until " + formatTime(p.Cert.NotAfter)
@@ -101,6 +106,7 @@ func Make(r Request) ([]File, error) {
 			write{key, p.KeyPEM, 0o600, "key of the " + what},
 			write{cert, p.CertPEM, 0o644, what + until})
 	}
+
 	var files []File
 	if kept {
 		what := fmt.Sprintf("CA %q, valid until %s", ca.Cert.Subject.CommonName, formatTime(ca.Cert.NotAfter))
@@ -108,17 +114,20 @@ func Make(r Request) ([]File, error) {
 	} else {
 		add(CAFile, CAKeyFile, ca, fmt.Sprintf("CA %q", ca.Cert.Subject.CommonName))
 	}
+
 	for _, hosts := range r.Leaves {
 		leaf, err := Issue(ca, hosts, r.Roles, ValidFor(r.Now, r.LeafFor))
 		if err != nil {
 			return nil, err
 		}
+
 		cert, key := LeafFiles(hosts[0])
 		what := "certificate for " + strings.Join(hosts, ", ")
 		if len(r.Roles) > 0 {
 			what += " as " + strings.Join(r.Roles, ", ")
 		}
 		add(cert, key, leaf, what)
+
 		if r.Secrets {
 			dir := SecretDir(hosts[0])
 			writes = append(writes,
@@ -127,6 +136,7 @@ func Make(r Request) ([]File, error) {
 				write{filepath.Join(dir, SecretCert), leaf.CertPEM, 0o644, "the certificate for a Secret"})
 		}
 	}
+
 	for _, w := range writes {
 		path := filepath.Join(r.Dir, w.name)
 		err := os.MkdirAll(filepath.Dir(path), 0o700)
@@ -138,12 +148,14 @@ func Make(r Request) ([]File, error) {
 		}
 		files = append(files, File{Path: path, What: w.what})
 	}
+
 	return files, nil
 }
 
 // openCA loads the directory's CA, or creates one if neither of its files exists.
 func openCA(r Request) (ca *KeyPair, kept bool, err error) {
-	if ca, err = LoadCA(r.Dir, r.Now); !errors.Is(err, fs.ErrNotExist) {
+	ca, err = LoadCA(r.Dir, r.Now)
+	if !errors.Is(err, fs.ErrNotExist) {
 		return ca, err == nil, err
 	}
 	var nonce [4]byte
@@ -157,7 +169,8 @@ func openCA(r Request) (ca *KeyPair, kept bool, err error) {
 // LoadCA loads the CA in dir, which must not have expired. The error wraps fs.ErrNotExist only if
 // neither of its files exists.
 func LoadCA(dir string, now time.Time) (*KeyPair, error) {
-	certPath, keyPath := filepath.Join(dir, CAFile), filepath.Join(dir, CAKeyFile)
+	certPath := filepath.Join(dir, CAFile)
+	keyPath := filepath.Join(dir, CAKeyFile)
 	cert, certErr := os.ReadFile(certPath)
 	key, keyErr := os.ReadFile(keyPath)
 	switch noCert, noKey := errors.Is(certErr, fs.ErrNotExist), errors.Is(keyErr, fs.ErrNotExist); {
@@ -170,6 +183,7 @@ func LoadCA(dir string, now time.Time) (*KeyPair, error) {
 	case certErr != nil || keyErr != nil:
 		return nil, cmp.Or(certErr, keyErr)
 	}
+
 	ca, err := parseCA(cert, key)
 	if err != nil {
 		return nil, fmt.Errorf("the CA in %s: %w", dir, err)
@@ -178,5 +192,6 @@ func LoadCA(dir string, now time.Time) (*KeyPair, error) {
 		return nil, fmt.Errorf("the CA in %s: %q expired %s; create a new CA in another directory",
 			dir, ca.Cert.Subject.CommonName, formatTime(ca.Cert.NotAfter))
 	}
+
 	return ca, nil
 }

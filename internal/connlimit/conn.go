@@ -108,6 +108,7 @@ func (c *Conn) Read(p []byte) (int, error) {
 		}
 		admitted = true
 	}
+
 	if c.next == c.end && len(p) > 0 {
 		size := pendingBuffer
 		if admitted {
@@ -116,15 +117,18 @@ func (c *Conn) Read(p []byte) (int, error) {
 		if admitted && len(p) >= size {
 			return c.Conn.Read(p)
 		}
+
 		if len(c.buffer) < size {
 			c.buffer = make([]byte, size)
 		}
 		n, err := c.Conn.Read(c.buffer[:size])
-		c.next, c.end = 0, n
+		c.next = 0
+		c.end = n
 		if err != nil && n == 0 {
 			return 0, err
 		}
 	}
+
 	if !admitted {
 		p = p[:min(len(p), c.allowance)]
 		c.allowance -= readCost
@@ -132,6 +136,7 @@ func (c *Conn) Read(p []byte) (int, error) {
 	n := copy(p, c.buffer[c.next:c.end])
 	c.next += n
 	c.allowance -= n
+
 	return n, nil
 }
 

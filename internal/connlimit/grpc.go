@@ -49,18 +49,22 @@ func admitCall(ctx context.Context, _ *tap.Info) (context.Context, error) {
 	if !ok {
 		return ctx, nil
 	}
+
 	a, ok := p.Addr.(*addr)
 	if !ok || a.conn.isAdmitted() {
 		return ctx, nil
 	}
+
 	// gRPC cancels an RPC's context before the client sees it finish.
 	if c := a.conn; c.call == nil || c.call.Err() != nil {
-		c.call, c.allowance = ctx, callBytes
+		c.call = ctx
+		c.allowance = callBytes
 		c.listener.mu.Lock()
 		c.called = true
 		c.listener.mu.Unlock()
 		return ctx, nil
 	}
+
 	return ctx, status.Error(codes.Unavailable,
 		"concurrent calls are not allowed before the handshake completes; send one at a time")
 }

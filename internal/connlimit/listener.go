@@ -61,6 +61,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c := &Conn{
 		Conn:      raw,
 		listener:  l,
@@ -69,6 +70,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 		closed:    make(chan struct{}),
 		allowance: handshakeBytes,
 	}
+
 	var evicted *Conn
 	logged := 0
 	l.mu.Lock()
@@ -77,14 +79,17 @@ func (l *Listener) Accept() (net.Conn, error) {
 		_ = raw.Close()
 		return nil, net.ErrClosed
 	}
+
 	if len(l.pending) >= l.options.MaxPending {
 		evicted = l.victim()
 		l.forget(evicted)
 		logged = l.evictions.Add()
 	}
+
 	l.pending[c] = struct{}{}
 	c.timer = time.AfterFunc(l.options.HandshakeTimeout, c.expire)
 	l.mu.Unlock()
+
 	if evicted != nil {
 		_ = evicted.Close() // Its reader receives the error.
 	}
@@ -92,6 +97,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 		l.options.Logger.Warn("pending connection limit reached; closed connections with no handshake",
 			"address", l.Addr().String(), "limit", l.options.MaxPending, "closed", logged, "last_from", evicted.from)
 	}
+
 	return c, nil
 }
 
@@ -107,6 +113,7 @@ func (l *Listener) Close() error {
 		}
 	}
 	l.mu.Unlock()
+
 	for _, c := range silent {
 		_ = c.Close()
 	}
@@ -115,23 +122,27 @@ func (l *Listener) Close() error {
 
 // victim selects the connection to evict. l.mu must be held.
 func (l *Listener) victim() *Conn {
-	from, most := map[string]int{}, 0
+	from := map[string]int{}
+	most := 0
 	for c := range l.pending {
 		from[c.from]++
 		most = max(most, from[c.from])
 	}
+
 	var candidates []*Conn
 	for c := range l.pending {
 		if from[c.from] == most {
 			candidates = append(candidates, c)
 		}
 	}
+
 	return candidates[rand.IntN(len(candidates))]
 }
 
 // forget removes c from the pending set and reports whether it was there. l.mu must be held.
 func (l *Listener) forget(c *Conn) (was bool) {
-	if _, was = l.pending[c]; was {
+	_, was = l.pending[c]
+	if was {
 		delete(l.pending, c)
 		c.timer.Stop()
 	}
@@ -147,11 +158,13 @@ func originOf(a net.Addr) string {
 		}
 		return a.String()
 	}
+
 	ip := at.Addr().Unmap()
 	if ip.Is6() {
 		if network, err := ip.WithZone("").Prefix(64); err == nil {
 			return network.String()
 		}
 	}
+
 	return ip.String()
 }

@@ -21,6 +21,7 @@ func (c *LogLimiter) Add() int {
 		return 0
 	}
 	n := c.count
-	c.logged, c.count = now, 0
+	c.logged = now
+	c.count = 0
 	return n
 }

@@ -57,12 +57,15 @@ func (d Dialer) Targets(ctx context.Context, addr string) ([]Target, error) {
 	if _, err := netip.ParseAddr(host); err == nil || host == "" { // An empty host means localhost.
 		return []Target{{Name: addr, Addr: addr}}, nil
 	}
+
 	lookup := d.Lookup
 	if lookup == nil {
 		lookup = net.DefaultResolver.LookupHost
 	}
+
 	bounded, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
+
 	ips, err := lookup(bounded, host)
 	if err == nil && len(ips) == 0 {
 		err = errors.New("no addresses found")
@@ -70,6 +73,7 @@ func (d Dialer) Targets(ctx context.Context, addr string) ([]Target, error) {
 	if err != nil {
 		return nil, &ResolveError{Host: host, Err: err}
 	}
+
 	targets := make([]Target, 0, len(ips))
 	for _, ip := range ips {
 		t := Target{Name: addr, Addr: net.JoinHostPort(ip, port)}
@@ -77,6 +81,7 @@ func (d Dialer) Targets(ctx context.Context, addr string) ([]Target, error) {
 			targets = append(targets, t)
 		}
 	}
+
 	return targets, nil
 }
 
@@ -87,6 +92,7 @@ func (d Dialer) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	failed := &ConnectError{Name: addr}
 	for i, t := range targets {
 		timeout := addressTimeout
@@ -100,11 +106,13 @@ func (d Dialer) Dial(ctx context.Context, addr string) (net.Conn, error) {
 		if t.Addr == t.Name {
 			return nil, err // The error already includes the address.
 		}
+
 		failed.Attempts = append(failed.Attempts, Attempt{Addr: t.Addr, Err: err})
 		if ctx.Err() != nil {
 			break
 		}
 	}
+
 	return nil, failed
 }
 
@@ -127,6 +135,7 @@ func (d Dialer) LocalIP(ctx context.Context, addr string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	failed := &ConnectError{Name: addr}
 	for _, t := range targets {
 		conn, err := new(net.Dialer).DialContext(ctx, "udp", t.Addr) // This only selects a route.
@@ -137,6 +146,7 @@ func (d Dialer) LocalIP(ctx context.Context, addr string) (string, error) {
 		host, _, err := net.SplitHostPort(conn.LocalAddr().String())
 		return host, errors.Join(err, conn.Close())
 	}
+
 	return "", failed
 }
 

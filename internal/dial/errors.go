@@ -21,7 +21,8 @@ func (e *ResolveError) Error() string {
 	reason := e.Err.Error()
 	if dns, ok := errors.AsType[*net.DNSError](e.Err); ok {
 		// Avoid repeating the host name.
-		if reason = dns.Err; dns.Server != "" {
+		reason = dns.Err
+		if dns.Server != "" {
 			reason += " (name server " + dns.Server + ")"
 		}
 	}
@@ -75,22 +76,28 @@ func Reason(err error) string {
 	if !ok {
 		return err.Error()
 	}
+
 	message := s.Message()
 	// gRPC quotes the error that it wraps: desc = "transport: Error while dialing: ..."
 	at := strings.Index(message, grpcConnection)
 	if at < 0 {
 		return message
 	}
+
 	desc, err := strconv.QuotedPrefix(message[at+len(grpcConnection):])
 	if err != nil {
 		return message
 	}
-	if desc, err = strconv.Unquote(desc); err != nil {
+
+	desc, err = strconv.Unquote(desc)
+	if err != nil {
 		return message
 	}
+
 	for _, prefix := range []string{"transport: ", "Error while dialing: ", "authentication handshake failed: "} {
 		desc = strings.TrimPrefix(desc, prefix)
 	}
+
 	if strings.Contains(desc, "http2: frame too large") {
 		return "the server does not speak gRPC; check the port"
 	}

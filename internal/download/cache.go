@@ -50,6 +50,7 @@ func (c *Cache) Open(ctx context.Context, name string,
 	if err := os.MkdirAll(c.Dir, 0o755); err != nil {
 		return nil, fmt.Errorf("cache: %w", err)
 	}
+
 	path := filepath.Join(c.Dir, name)
 	lock, err := Lock(ctx, path+lockSuffix, false, func() {
 		c.Logger.Info("waiting for another process to finish the download", "into", path)
@@ -58,17 +59,21 @@ func (c *Cache) Open(ctx context.Context, name string,
 		return nil, fmt.Errorf("cache: %w", err)
 	}
 	defer lock.Close()
+
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-		if err := c.fill(ctx, name, lock, fill); !lock.Held() {
+		err := c.fill(ctx, name, lock, fill)
+		if !lock.Held() {
 			return c.Open(ctx, name, fill)
 		} else if err != nil {
 			return nil, err
 		}
 	}
+
 	inUse, err := Lock(ctx, path+inUseSuffix, true, nil)
 	if err != nil {
 		return nil, fmt.Errorf("cache: %w", err)
 	}
+
 	touch(lock.Name(), time.Now())
 	return &Entry{Dir: path, inUse: inUse}, nil
 }
@@ -85,6 +90,7 @@ func (c *Cache) fill(ctx context.Context, name string, lock *Lease, fill func(st
 	if !lock.Held() {
 		return errLost
 	}
+
 	if err := os.Rename(path+incomplete, path); err != nil {
 		return fmt.Errorf("cache: %w", err)
 	}
@@ -104,22 +110,26 @@ func (c *Cache) makeRoom(ctx context.Context, name string, size int64) error {
 		return fmt.Errorf("cache %s: the download of %s exceeds the capacity of %s",
 			c.Dir, format.Bytes(size), format.Bytes(c.Max))
 	}
+
 	// Without this lock, an entry that another process is evicting would count as in use.
 	evicting, err := Lock(ctx, filepath.Join(c.Dir, evictionLock), false, nil)
 	if err != nil {
 		return fmt.Errorf("cache: %w", err)
 	}
 	defer evicting.Close()
+
 	list, err := c.list()
 	if err != nil {
 		return fmt.Errorf("cache: %w", err)
 	}
+
 	total := size
 	for _, e := range list {
 		if e.name != name {
 			total += e.size
 		}
 	}
+
 	for _, e := range list {
 		if total <= c.Max {
 			return nil
@@ -127,16 +137,19 @@ func (c *Cache) makeRoom(ctx context.Context, name string, size int64) error {
 		if e.name == name {
 			continue
 		}
+
 		removed, err := c.removeUnused(e.name)
 		if err != nil {
 			return fmt.Errorf("cache: %w", err)
 		}
+
 		if removed {
 			c.Logger.Info("evicted from the cache", "dir", filepath.Join(c.Dir, e.name), "bytes", e.size,
 				"last_used", e.used.Format(time.DateTime))
 			total -= e.size
 		}
 	}
+
 	if total > c.Max {
 		return fmt.Errorf("cache %s: %s are in use, so another %s would exceed the capacity of %s",
 			c.Dir, format.Bytes(total-size), format.Bytes(size), format.Bytes(c.Max))
@@ -150,17 +163,20 @@ func (c *Cache) list() (list []stored, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, e := range entries {
 		name, ok := strings.CutSuffix(e.Name(), lockSuffix)
 		if !ok {
 			continue
 		}
+
 		info, err := e.Info()
 		if errors.Is(err, fs.ErrNotExist) {
 			continue // Another process evicted it.
 		} else if err != nil {
 			return nil, err
 		}
+
 		s := stored{name: name, used: info.ModTime()}
 		for _, dir := range []string{name, name + incomplete} {
 			size, err := sizeOf(filepath.Join(c.Dir, dir))
@@ -169,8 +185,10 @@ func (c *Cache) list() (list []stored, err error) {
 			}
 			s.size += size
 		}
+
 		list = append(list, s)
 	}
+
 	slices.SortStableFunc(list, func(a, b stored) int { return a.used.Compare(b.used) })
 	return list, nil
 }
@@ -180,7 +198,8 @@ func sizeOf(dir string) (size int64, err error) {
 	err = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
 		if err == nil && e.Type().IsRegular() {
 			var info fs.FileInfo
-			if info, err = e.Info(); err == nil {
+			info, err = e.Info()
+			if err == nil {
 				size += info.Size()
 			}
 		}
@@ -202,9 +221,11 @@ func (c *Cache) removeUnused(name string) (removed bool, err error) {
 		return false, err
 	}
 	defer entryLock.Close()
+
 	if lock(entryLock, false) != nil || !isAt(entryLock, path+lockSuffix) {
 		return false, nil
 	}
+
 	if inUse, err := os.OpenFile(path+inUseSuffix, os.O_RDWR, 0); err == nil {
 		// No process can open the entry while entryLock is held, so a single probe suffices.
 		if busy, err := lock(inUse, false) != nil, inUse.Close(); busy || err != nil {
@@ -213,6 +234,7 @@ func (c *Cache) removeUnused(name string) (removed bool, err error) {
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return false, err
 	}
+
 	return true, removeEntry(path)
 }
 

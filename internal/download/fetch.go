@@ -67,12 +67,14 @@ func fetch(ctx context.Context, path string, file File, from Source, o Options) 
 	if complete, err := file.Is(path); complete || err != nil {
 		return err
 	}
+
 	f, err := Lock(ctx, path+incomplete, false, func() {
 		o.Logger.Info("waiting for another process to finish the download", "file", path)
 	})
 	if err != nil {
 		return err
 	}
+
 	t := &transfer{Options: o, path: path, want: file, from: from, file: f}
 	err = t.run(ctx)
 	if err != nil && t.written == 0 {
@@ -103,6 +105,7 @@ func (t *transfer) run(ctx context.Context) error {
 	if err := t.resume(); err != nil {
 		return err
 	}
+
 	resumed := t.written > 0
 	for {
 		if err := checkSpace(t.path, t.want.Size-t.written); err != nil {
@@ -111,6 +114,7 @@ func (t *transfer) run(ctx context.Context) error {
 		if err := t.receive(ctx); err != nil {
 			return err
 		}
+
 		err := t.want.mismatch(t.hash.Sum(nil))
 		if err == nil {
 			break
@@ -118,6 +122,7 @@ func (t *transfer) run(ctx context.Context) error {
 		if !resumed {
 			return errors.Join(err, t.drop())
 		}
+
 		// The resumed prefix may be corrupt, so retry once from the start.
 		t.Logger.Warn("partial download is corrupt; restarting", "file", t.path)
 		resumed = false
@@ -125,6 +130,7 @@ func (t *transfer) run(ctx context.Context) error {
 			return err
 		}
 	}
+
 	return t.publish()
 }
 
@@ -133,23 +139,27 @@ func (t *transfer) resume() error {
 	t.hash = t.want.hash()
 	n, err := t.file.Seek(0, io.SeekEnd)
 	if err == nil && len(t.want.Sum) > 0 && n <= t.want.Size {
-		if _, err = t.file.Seek(0, io.SeekStart); err == nil {
+		_, err = t.file.Seek(0, io.SeekStart)
+		if err == nil {
 			n, err = io.Copy(t.hash, t.file)
 		}
 	}
+
 	if err != nil {
 		return err
 	}
 	if n > t.want.Size {
 		return t.restart()
 	}
+
 	t.written = n
 	return nil
 }
 
 // restart empties the file.
 func (t *transfer) restart() error {
-	t.hash, t.written = t.want.hash(), 0
+	t.hash = t.want.hash()
+	t.written = 0
 	if err := t.file.Truncate(0); err != nil {
 		return err
 	}
@@ -160,18 +170,22 @@ func (t *transfer) restart() error {
 // receive reads from the source, with retries, until the file is complete.
 func (t *transfer) receive(ctx context.Context) error {
 	t.report()
-	attempts, failures := cmp.Or(t.Attempts, 6), 0
+	attempts := cmp.Or(t.Attempts, 6)
+	failures := 0
+
 	delays := backoff.ExponentialBackOff{
 		InitialInterval: cmp.Or(t.Pause, time.Second),
 		Multiplier:      2,
 		MaxInterval:     maxPause,
 	}
+
 	for t.written < t.want.Size {
 		before := t.written
 		err := t.attempt(ctx)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
+
 		var content *ContentError
 		var full *SpaceError
 		if errors.As(err, &content) || errors.As(err, &full) {
@@ -189,22 +203,27 @@ func (t *transfer) receive(ctx context.Context) error {
 			delays.Reset()
 			failures = 0
 		}
-		if failures++; failures >= attempts {
+		failures++
+
+		if failures >= attempts {
 			return fmt.Errorf("%w (after %d attempts, with %s of %s downloaded)",
 				err, failures, format.Bytes(t.written), format.Bytes(t.want.Size))
 		}
+
 		delay := delays.NextBackOff()
 		if later, ok := errors.AsType[*RetryAfterError](err); ok {
 			delay = max(delay, later.After)
 		}
 		t.Logger.Warn("download interrupted; resuming", "file", t.path, "after", delay.Round(time.Millisecond),
 			"downloaded", format.Bytes(t.written), "of", format.Bytes(t.want.Size), "reason", err)
+
 		select {
 		case <-time.After(delay):
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
 	}
+
 	return nil
 }
 
@@ -213,8 +232,10 @@ func (t *transfer) attempt(ctx context.Context) error {
 	silence := cmp.Or(t.Silence, 30*time.Second)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	watch := time.AfterFunc(silence, func() { cancel(fmt.Errorf("no data received for %v", silence)) })
 	defer watch.Stop()
+
 	r, err := t.from(ctx, t.written)
 	if err == nil {
 		err = errors.Join(t.copy(watchedReader{r, watch, silence}), r.Close())
@@ -222,6 +243,7 @@ func (t *transfer) attempt(ctx context.Context) error {
 	if err != nil && context.Cause(ctx) != nil {
 		return context.Cause(ctx)
 	}
+
 	return err
 }
 
@@ -251,6 +273,7 @@ func (t *transfer) copy(r io.Reader) error {
 				return err
 			}
 		}
+
 		switch {
 		case err == io.EOF && t.written < t.want.Size:
 			return fmt.Errorf("the transfer ends after %d bytes, want %d: %w",
@@ -299,11 +322,13 @@ func (t *transfer) publish() error {
 	if !t.file.Held() {
 		return errLost
 	}
+
 	if err := os.Rename(t.file.Name(), t.path); err != nil {
 		return err
 	}
 	if t.Volatile {
 		return nil
 	}
+
 	return fsutil.SyncDir(filepath.Dir(t.path))
 }

@@ -68,6 +68,7 @@ func (f File) Is(path string) (bool, error) {
 	if err := f.check(); err != nil {
 		return false, err
 	}
+
 	info, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
@@ -80,11 +81,13 @@ func (f File) Is(path string) (bool, error) {
 	if len(f.Sum) == 0 {
 		return true, nil
 	}
+
 	r, err := os.Open(path)
 	if err != nil {
 		return false, err
 	}
 	defer r.Close()
+
 	h := f.hash()
 	if _, err := io.Copy(h, r); err != nil {
 		return false, err

@@ -69,12 +69,15 @@ func Lock(ctx context.Context, path string, shared bool, waiting func(), partial
 		waiting = func() {}
 	}
 	waiting = sync.OnceFunc(waiting)
+
 	for {
 		f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o666)
 		if err != nil {
 			return nil, err
 		}
-		if err = await(ctx, f, shared, waiting, partial); err == nil && isAt(f, path) {
+
+		err = await(ctx, f, shared, waiting, partial)
+		if err == nil && isAt(f, path) {
 			renewing, stop := context.WithCancel(context.WithoutCancel(ctx))
 			l := &Lease{File: f, stop: stop}
 			if !shared { // No process waits for a shared lock.
@@ -82,6 +85,7 @@ func Lock(ctx context.Context, path string, shared bool, waiting func(), partial
 			}
 			return l, nil
 		}
+
 		// The file was removed or renamed, so lock the new one.
 		if err := errors.Join(err, f.Close()); err != nil {
 			return nil, err
@@ -100,9 +104,11 @@ func await(ctx context.Context, f *os.File, shared bool, waiting func(), partial
 		if !isAt(f, f.Name()) {
 			return nil
 		}
+
 		waiting()
 		if now := versionOf(watched); now != last {
-			last, idle = now, 0
+			last = now
+			idle = 0
 		} else if idle >= lockLease {
 			for _, path := range watched {
 				if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -111,6 +117,7 @@ func await(ctx context.Context, f *os.File, shared bool, waiting func(), partial
 			}
 			return nil
 		}
+
 		select {
 		case <-time.After(lockPoll):
 		case <-ctx.Done():

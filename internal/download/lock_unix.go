@@ -16,6 +16,7 @@ func lock(f *os.File, shared bool) error {
 	if shared {
 		how = unix.LOCK_SH
 	}
+
 	for {
 		err := unix.Flock(int(f.Fd()), how|unix.LOCK_NB)
 		if errors.Is(err, unix.EINTR) {

@@ -69,6 +69,7 @@ func RemoveTempFiles(dir string) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
 		return err
 	}
+
 	for _, e := range entries {
 		if e.Type().IsRegular() && tempName.MatchString(e.Name()) {
 			if err := os.Remove(filepath.Join(dir, e.Name())); err != nil {
@@ -76,6 +77,7 @@ func RemoveTempFiles(dir string) error {
 			}
 		}
 	}
+
 	return nil
 }
 

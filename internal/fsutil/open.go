@@ -22,6 +22,7 @@ func (r Roots) Open(path string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	info, err := f.Stat()
 	if err == nil {
 		err = checkRegular(path, info)
@@ -30,6 +31,7 @@ func (r Roots) Open(path string) (*os.File, error) {
 		f.Close()
 		return nil, err
 	}
+
 	return f, nil
 }
 
@@ -65,11 +67,13 @@ func (d dirFS) Open(name string) (fs.File, error) {
 	if _, err := d.Stat(name); err != nil {
 		return nil, &fs.PathError{Op: "open", Path: name, Err: StripPath(err)}
 	}
+
 	path := filepath.Join(d.dir, filepath.FromSlash(name))
 	f, err := d.roots.openAny(path)
 	if err != nil {
 		return nil, err
 	}
+
 	info, err := f.Stat()
 	if err == nil && !info.IsDir() {
 		err = cmp.Or(checkRegular(path, info), checkSize(path, f))
@@ -78,6 +82,7 @@ func (d dirFS) Open(name string) (fs.File, error) {
 		f.Close()
 		return nil, err
 	}
+
 	return f, nil
 }
 
@@ -97,6 +102,7 @@ func checkRegular(path string, info fs.FileInfo) error {
 	if info.Mode().IsRegular() {
 		return nil
 	}
+
 	kind := "a special file"
 	switch mode := info.Mode(); {
 	case mode.IsDir():
@@ -106,6 +112,7 @@ func checkRegular(path string, info fs.FileInfo) error {
 	case mode&fs.ModeDevice != 0:
 		kind = "a device"
 	}
+
 	return &fs.PathError{Op: "open", Path: path, Err: redact.SafeError("it is " + kind + ", want a regular file")}
 }
 

@@ -40,13 +40,15 @@ func (s *Source) next() float64 {
 		return s.spare
 	}
 	for {
-		u, v := s.uniform(), s.uniform()
+		u := s.uniform()
+		v := s.uniform()
 		r := float64(u*u) + float64(v*v)
 		if r >= 1 || r == 0 {
 			continue
 		}
 		f := math.Sqrt(float64(-2*Log(r)) / r)
-		s.spare, s.have = float64(v*f), true
+		s.spare = float64(v * f)
+		s.have = true
 		return float64(u * f)
 	}
 }
@@ -61,9 +63,11 @@ func (s *Source) uniform() float64 {
 func Log(x float64) float64 {
 	f, e := math.Frexp(x)
 	if f < math.Sqrt2/2 {
-		f, e = 2*f, e-1
+		f = 2 * f
+		e--
 	}
 	s := (f - 1) / (f + 1) // |s| < 0.172
+
 	q := float64(s * s)
 	sum := 0.0
 	for n := 23; n >= 3; n -= 2 { // q^11/23 < 1e-18
@@ -86,7 +90,8 @@ func Exp(x float64) float64 {
 		return 0
 	}
 	k := math.Round(x / math.Ln2)
-	r, sum := x-float64(k*math.Ln2), 1.0
+	r := x - float64(k*math.Ln2)
+	sum := 1.0
 	for _, inverse := range taylorSteps {
 		sum = 1 + float64(sum*float64(r*inverse))
 	}

@@ -19,10 +19,12 @@ func LimitRemaining(bytes, seconds int64) error {
 	if err != nil {
 		return err
 	}
+
 	var skip, pages int64
 	if _, err := fmt.Sscan(string(statm), &skip, &skip, &skip, &skip, &skip, &pages); err != nil {
 		return err
 	}
+
 	var used syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &used); err != nil {
 		return err
@@ -30,6 +32,7 @@ func LimitRemaining(bytes, seconds int64) error {
 	if err := LimitMemory(pages*int64(os.Getpagesize()) + bytes); err != nil {
 		return err
 	}
+
 	return lower(syscall.RLIMIT_CPU, uint64((used.Utime.Nano()+used.Stime.Nano())/1e9+seconds))
 }
 

@@ -19,7 +19,8 @@ type limitedReader struct {
 // Read implements io.Reader.
 func (u *limitedReader) Read(p []byte) (int, error) {
 	n, err := u.r.Read(p)
-	if u.n += int64(n); u.n > u.limit {
+	u.n += int64(n)
+	if u.n > u.limit {
 		return 0, redact.SafeError(fmt.Sprintf("the decompressed size exceeds the %.1f GB of available memory",
 			float64(u.limit)/1e9))
 	}

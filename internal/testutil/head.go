@@ -22,5 +22,6 @@ func HeadSplits(data fs.FS, train, val, test int) fs.FS {
 			head[name] = &fstest.MapFile{Data: bytes.Join(lines[:min(n, len(lines))], nil)}
 		}
 	}
+
 	return head
 }

@@ -32,6 +32,7 @@ func NewTerminal(t testing.TB, columns int) *Terminal {
 		t.Skipf("this machine has no pseudo-terminals: %v", err)
 	}
 	t.Cleanup(func() { master.Close() })
+
 	number, err := unix.IoctlGetInt(int(master.Fd()), unix.TIOCGPTN)
 	if err == nil {
 		err = unix.IoctlSetPointerInt(int(master.Fd()), unix.TIOCSPTLCK, 0)
@@ -39,6 +40,7 @@ func NewTerminal(t testing.TB, columns int) *Terminal {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	program, err := os.OpenFile(fmt.Sprintf("/dev/pts/%d", number), os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -46,6 +48,7 @@ func NewTerminal(t testing.TB, columns int) *Terminal {
 	t.Cleanup(func() { program.Close() })
 	s := &Terminal{File: program, t: t, master: master, rows: [][]rune{nil}}
 	s.resize(columns)
+
 	return s
 }
 
@@ -54,16 +57,21 @@ func (s *Terminal) Wrap(columns int) {
 	s.t.Helper()
 	s.Read()
 	s.resize(columns)
+
 	var rows [][]rune
 	for i, row := range s.rows {
 		for len(row) > columns {
-			rows, row = append(rows, row[:columns:columns]), row[columns:]
+			rows = append(rows, row[:columns:columns])
+			row = row[columns:]
 		}
-		if rows = append(rows, row); i == s.row {
+		rows = append(rows, row)
+		if i == s.row {
 			s.column = len(row)
 		}
 	}
-	s.rows, s.row = rows, len(rows)-1
+
+	s.rows = rows
+	s.row = len(rows) - 1
 }
 
 func (s *Terminal) resize(columns int) {
@@ -86,6 +94,7 @@ func (s *Terminal) Read() {
 	if _, err := s.WriteString(mark); err != nil {
 		s.t.Fatal(err)
 	}
+
 	for buf := make([]byte, 1<<12); !strings.HasSuffix(string(s.pending), mark); {
 		n, err := s.master.Read(buf)
 		if err != nil {
@@ -93,6 +102,7 @@ func (s *Terminal) Read() {
 		}
 		s.pending = append(s.pending, buf[:n]...)
 	}
+
 	for rest := string(s.pending); rest != ""; {
 		next := sequence.FindString(rest)
 		if next == "" {
@@ -101,6 +111,7 @@ func (s *Terminal) Read() {
 		s.show(next)
 		rest = rest[len(next):]
 	}
+
 	s.pending = nil
 }
 
@@ -126,10 +137,12 @@ func (s *Terminal) show(next string) {
 			s.column = 0
 			s.down()
 		}
+
 		line := s.rows[s.row]
 		for len(line) <= s.column {
 			line = append(line, ' ')
 		}
+
 		line[s.column], _ = utf8.DecodeRuneInString(next)
 		s.rows[s.row] = line
 		s.column++
@@ -137,7 +150,8 @@ func (s *Terminal) show(next string) {
 }
 
 func (s *Terminal) down() {
-	if s.row++; s.row == len(s.rows) {
+	s.row++
+	if s.row == len(s.rows) {
 		s.rows = append(s.rows, nil)
 	}
 }

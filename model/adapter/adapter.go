@@ -141,27 +141,35 @@ func New(c Config, base Base) (*Adapter, error) {
 		c.Head == nil && c.Method == MethodHead, c.Head != nil && c.FineTunes():
 		return nil, fmt.Errorf("the parts of the adapter do not match its method %s", c.Method)
 	}
+
 	a := &Adapter{Config: c}
 	if c.PromptLayers != "" {
-		if a.layers, err = base.prefixLayers(c); err != nil {
+		a.layers, err = base.prefixLayers(c)
+		if err != nil {
 			return nil, err
 		}
 	}
+
 	if method.Prompt != nil {
 		if err := c.Prompt().Validate(); err != nil {
 			return nil, err
 		}
 		a.promptSize = a.Prompts() * c.Prompt().Size()
 	}
+
 	if l := c.LoRA; l != nil {
-		if a.LoRA, err = base.LoRA(l.Rank, l.Alpha, l.Targets, c.Head == nil); err != nil {
+		a.LoRA, err = base.LoRA(l.Rank, l.Alpha, l.Targets, c.Head == nil)
+		if err != nil {
 			return nil, err
 		}
 	}
+
 	if err := c.Head.validate(cmp.Or(base.Features, base.Dim)); err != nil {
 		return nil, err
 	}
-	if a.size = a.promptSize + a.LoRA.Size() + a.Head.Size(); c.FineTunes() {
+
+	a.size = a.promptSize + a.LoRA.Size() + a.Head.Size()
+	if c.FineTunes() {
 		a.size = base.Parameters
 	}
 	return a, nil
@@ -184,6 +192,7 @@ func (a *Adapter) Groups(lr float64) []optim.Group {
 	if a.FineTunes() {
 		return []optim.Group{{Size: a.size, LR: lr}}
 	}
+
 	var groups []optim.Group
 	for range a.Prompts() {
 		for _, t := range a.Prompt().Tensors() {
@@ -194,11 +203,13 @@ func (a *Adapter) Groups(lr float64) []optim.Group {
 			groups = append(groups, g)
 		}
 	}
+
 	for _, m := range a.LoRA.modules() {
 		r := a.LoRA.Rank
 		groups = append(groups,
 			optim.Group{Size: r * m.In, LR: lr, FactorCols: m.In}, optim.Group{Size: m.Out * r, LR: lr, FactorCols: r})
 	}
+
 	if h := a.Head; h != nil {
 		groups = append(groups,
 			optim.Group{Size: h.Classes * h.Dim, LR: h.LR / h.FeatureScale}, optim.Group{Size: h.Classes, LR: h.LR})
@@ -206,6 +217,7 @@ func (a *Adapter) Groups(lr float64) []optim.Group {
 	if n := a.Head.thresholds(); n > 0 {
 		groups = append(groups, optim.Group{Size: n}) // A rate of 0 keeps them as they were fitted.
 	}
+
 	return groups
 }
 
@@ -226,15 +238,19 @@ func (a *Adapter) Weights(params []float32) (Weights, error) {
 	if err != nil || a.promptSize == 0 {
 		return w, err
 	}
+
 	if a.graph == nil {
-		if a.graph, err = prompt.NewGraph(a.Prompt()); err != nil {
+		a.graph, err = prompt.NewGraph(a.Prompt())
+		if err != nil {
 			return w, err
 		}
 	}
+
 	if a.layers == nil {
 		w.Prompt, err = a.graph.Embeddings(params[:a.promptSize])
 		return w, err
 	}
+
 	w.Prefix = &Prefix{Length: a.PromptLength}
 	for i, name := range a.layers {
 		rows, err := a.graph.Embeddings(a.promptParams(params, i))
@@ -243,6 +259,7 @@ func (a *Adapter) Weights(params []float32) (Weights, error) {
 		}
 		w.Prefix.Layers = append(w.Prefix.Layers, LayerPrompt{name, rows})
 	}
+
 	return w, nil
 }
 
@@ -253,13 +270,18 @@ func (a *Adapter) Backward(params []float32, grads [][]float32) ([][]float32, er
 	for i := range grads {
 		grads[i] = append(grads[i], make([]float32, a.Head.thresholds())...)
 	}
+
 	if a.promptSize == 0 {
 		return grads, nil
 	}
-	rows, upstreams, out := a.PromptLength*a.Dim, make([][]float32, len(grads)), make([][]float32, len(grads))
+
+	rows := a.PromptLength * a.Dim
+	upstreams := make([][]float32, len(grads))
+	out := make([][]float32, len(grads))
 	for i := range out {
 		out[i] = make([]float32, 0, a.size)
 	}
+
 	for k := range a.Prompts() {
 		for i, grad := range grads {
 			upstreams[i] = grad[k*rows : (k+1)*rows]
@@ -272,6 +294,7 @@ func (a *Adapter) Backward(params []float32, grads [][]float32) ([][]float32, er
 			out[i] = append(out[i], factors[i]...)
 		}
 	}
+
 	for i := range out {
 		out[i] = append(out[i], grads[i][a.Prompts()*rows:]...)
 	}
@@ -286,7 +309,10 @@ func (a *Adapter) File(params []float32, metadata map[string]string) (file File,
 	} else if err == nil && a.promptSize > 0 {
 		file, err = PromptFile(a.Prompt(), params[:a.promptSize], nil)
 	}
-	file.Dim, file.Metadata, file.LoRA, file.Head = a.Dim, metadata, w.LoRA, w.Head
+	file.Dim = a.Dim
+	file.Metadata = metadata
+	file.LoRA = w.LoRA
+	file.Head = w.Head
 	return file, err
 }
 
@@ -317,6 +343,7 @@ func (a *Adapter) Init(o Options, start Start) (params []float32, err error) {
 	if a.FineTunes() {
 		return start.ModelWeights()
 	}
+
 	saved := start.Saved
 	if o.Init != "" && (saved.LoRA != nil) != (a.LoRA != nil) ||
 		(saved.Length > 0 || saved.Prefix != nil) && a.promptSize == 0 {
@@ -326,17 +353,21 @@ func (a *Adapter) Init(o Options, start Start) (params []float32, err error) {
 		return nil, fmt.Errorf("it does not fit the prompt layers %q; select those that it was trained with",
 			cmp.Or(a.PromptLayers, LayersInput))
 	}
+
 	var rows, lora []float32
 	if a.promptSize > 0 {
-		if rows, err = a.initPrompt(o, start); err != nil {
+		rows, err = a.initPrompt(o, start)
+		if err != nil {
 			return nil, err
 		}
 	}
+
 	if saved.LoRA != nil {
 		lora, err = a.LoRA.Flatten(saved.LoRA)
 	} else if a.LoRA != nil {
 		lora = a.LoRA.Init(start.Seed)
 	}
+
 	head := make([]float32, a.Head.Size())
 	if h := a.Head.View(head); h != nil {
 		for class := range h.Thresholds {
@@ -346,6 +377,7 @@ func (a *Adapter) Init(o Options, start Start) (params []float32, err error) {
 			copy(head, slices.Concat(from.Weight, from.Bias, from.Thresholds))
 		}
 	}
+
 	return slices.Concat(rows, lora, head), err
 }
 
@@ -353,17 +385,21 @@ func (a *Adapter) initPrompt(o Options, start Start) (_ []float32, err error) {
 	if a.layers != nil {
 		return a.initPrefix(o, start)
 	}
+
 	s := prompt.Initializer{Seed: start.Seed, Std: o.InitStd}
 	switch from := o.Initialization(); from {
 	case prompt.InitGaussian:
 	case prompt.InitUniform:
-		s.Std, s.Uniform = 0, uniformRange
+		s.Std = 0
+		s.Uniform = uniformRange
 	case prompt.InitFile:
 		return initFromFile(a.Prompt(), start.Saved, s)
 	default:
-		if s.Rows, err = start.Embeddings(from); err != nil {
+		s.Rows, err = start.Embeddings(from)
+		if err != nil {
 			return nil, err
 		}
 	}
+
 	return a.Prompt().Init(s)
 }

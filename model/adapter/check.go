@@ -39,13 +39,16 @@ func (s *moduleSet) UnmarshalJSON(data []byte) (err error) {
 	if err := json.Unmarshal(data, &pattern); err != nil {
 		return errors.New("target_modules and exclude_modules must be strings or lists of strings")
 	}
+
 	if strings.EqualFold(pattern, AllLinear) {
 		pattern = ".*"
 	}
 	if len(pattern) > maxSelector {
 		return fmt.Errorf("a pattern has %d bytes, want at most %d", len(pattern), maxSelector)
 	}
-	if s.pattern, err = regexp.Compile("^(?:" + pattern + ")$"); err != nil {
+
+	s.pattern, err = regexp.Compile("^(?:" + pattern + ")$")
+	if err != nil {
 		return fmt.Errorf("%w; list the names of the modules instead", err)
 	}
 	return nil
@@ -105,6 +108,7 @@ func (p File) checkConfig() error {
 	case c.rank != p.LoRA.Rank:
 		return fmt.Errorf("%s has r %d, but the tensors have rank %d", adapterConfig, c.rank, p.LoRA.Rank)
 	}
+
 	for _, m := range p.LoRA.Modules {
 		if !c.targets.has(m.Name, []string{m.Name}) { // Check applies the model's defaults.
 			return untargeted(m.Name)
@@ -134,15 +138,19 @@ func (p File) Check(m Model, logger *slog.Logger) error {
 	if p.Dim != m.Dim && (p.Length > 0 || p.Prefix.Size() > 0 || p.FineTuned) {
 		return fmt.Errorf("embedding size is %d, want %d, the d_model of model %s", p.Dim, m.Dim, m.Name)
 	}
+
 	err := cmp.Or(m.CheckPrefix(p.Prefix, p.LoRA), p.checkLoRA(m.Base, logger), p.Head.CheckDim(m.Features))
 	if err != nil {
 		return fmt.Errorf("%w; load the adapter's base model instead of %s", err, m.Name)
 	}
-	trained, c := p.Metadata["model_digest"], p.config
+
+	trained := p.Metadata["model_digest"]
+	c := p.config
 	if trained != "" && trained != hex.EncodeToString(m.Digest[:]) {
 		return fmt.Errorf("it was trained on another model than %s; load %s",
 			m.Name, cmp.Or(p.Metadata["base_model"], "the model with digest "+trained))
 	}
+
 	switch {
 	case c == nil || trained != "":
 	case !slices.Contains([]string{"", m.TaskType, featureExtraction}, c.TaskType):
@@ -152,6 +160,7 @@ func (p File) Check(m Model, logger *slog.Logger) error {
 		logger.Warn("the adapter's config describes another model; its outputs are meaningless unless the weights "+
 			"are the same", "base_model", *cmp.Or(c.BaseModel, new("")), "model", m.Name)
 	}
+
 	return nil
 }
 
@@ -159,7 +168,8 @@ func (p File) Check(m Model, logger *slog.Logger) error {
 // because models are moved and copied.
 func (c *peftConfig) describes(m Model) bool {
 	name, commit, _ := strings.Cut(m.Name, "@")
-	want, revision := *cmp.Or(c.BaseModel, new("")), *cmp.Or(c.Revision, new(""))
+	want := *cmp.Or(c.BaseModel, new(""))
+	revision := *cmp.Or(c.Revision, new(""))
 	return (want == "" || strings.EqualFold(filepath.Base(want), filepath.Base(name))) &&
 		(len(revision) != len(commit) || revision == commit) &&
 		(c.NumAttentionHeads == nil || *c.NumAttentionHeads == m.Heads || *c.NumAttentionHeads == m.KVHeads)
@@ -170,13 +180,17 @@ func (p File) checkLoRA(base Base, logger *slog.Logger) error {
 	if p.LoRA == nil {
 		return nil
 	}
-	layers, adapted := slices.Concat(base.Encoder, base.Decoder), map[string]bool{}
+
+	layers := slices.Concat(base.Encoder, base.Decoder)
+	adapted := map[string]bool{}
 	for _, m := range p.LoRA.Modules {
 		i := slices.IndexFunc(layers, func(l Module) bool { return l.Name == m.Name })
 		if adapted[m.Name] {
 			return fmt.Errorf("LoRA module %s has two pairs of factors", m.Name)
 		}
-		switch adapted[m.Name] = true; {
+
+		adapted[m.Name] = true
+		switch {
 		case i < 0:
 			return fmt.Errorf("LoRA module %s is not an attention or feed-forward layer of the model", m.Name)
 		case layers[i].Out != m.Out || layers[i].In != m.In:
@@ -186,6 +200,7 @@ func (p File) checkLoRA(base Base, logger *slog.Logger) error {
 			return untargeted(m.Name)
 		}
 	}
+
 	for _, l := range layers {
 		if p.config != nil && !adapted[l.Name] && p.config.targets.has(l.Name, base.DefaultTargets) {
 			logger.Warn("the adapter's config selects modules that have no tensors and stay unchanged; the file may "+
@@ -193,6 +208,7 @@ func (p File) checkLoRA(base Base, logger *slog.Logger) error {
 			break
 		}
 	}
+
 	return nil
 }
 
@@ -200,36 +216,47 @@ func (p File) checkLoRA(base Base, logger *slog.Logger) error {
 // which explicit returns true. It returns the names of the options that the adapter determines.
 // Those of a LoRA remain zero, because they depend on the model; see [Options.WithLoRAOf].
 func (o *Options) Inherit(saved File, explicit func(name string) bool) (names []string) {
-	method, bottleneck, layers := MethodHead, 0, ""
+	method := MethodHead
+	bottleneck := 0
+	layers := ""
 	if x := saved.Prefix; x != nil {
 		elsewhere := func(l LayerPrompt) bool { return !strings.HasPrefix(l.Name, "decoder.") }
-		if layers = LayersDecoder; slices.ContainsFunc(x.Layers, elsewhere) {
+		layers = LayersDecoder
+		if slices.ContainsFunc(x.Layers, elsewhere) {
 			layers = LayersAll
 		}
 		if x.Layers != nil {
 			saved = saved.Layer(x.Layers[0].Name)
 		}
 	}
+
 	if saved.LoRA != nil {
-		method, names = MethodLoRA, []string{"lora-r", "lora-alpha", "target-modules"}
+		method = MethodLoRA
+		names = []string{"lora-r", "lora-alpha", "target-modules"}
 	} else if c, _, ok := saved.Prompt(); ok && saved.Length > 0 {
 		method, bottleneck = c.Method, c.Bottleneck
 	}
+
 	if layers != "" && method != prompt.DPT { // The file has the rows without their factors.
-		method, bottleneck = prompt.DPT, 0
+		method = prompt.DPT
+		bottleneck = 0
 	}
 	if !explicit("method") {
 		o.Method = method
 	}
 	if !explicit("prompt-layers") && (layers == "" || o.Method == method) {
-		o.PromptLayers, names = layers, append(names, "prompt-layers")
+		o.PromptLayers = layers
+		names = append(names, "prompt-layers")
 	}
 	if saved.Length > 0 && !explicit("prompt-length") {
-		o.PromptLength, names = saved.Length, append(names, "prompt-length")
+		o.PromptLength = saved.Length
+		names = append(names, "prompt-length")
 	}
 	if o.Method == method && !explicit("bottleneck") {
-		o.Bottleneck, names = bottleneck, append(names, "bottleneck")
+		o.Bottleneck = bottleneck
+		names = append(names, "bottleneck")
 	}
+
 	return names
 }
 
@@ -239,20 +266,25 @@ func (o Options) WithLoRAOf(l *LoRA, base Base, decoder bool) Options {
 	if l == nil || o.Method != MethodLoRA {
 		return o
 	}
+
 	var names, kinds []string
 	for _, m := range l.Modules {
 		names = append(names, m.Name)
 	}
+
 	for _, m := range slices.Concat(base.Encoder, base.Decoder) { // The model's order is canonical.
 		kind := m.Name[strings.LastIndexByte(m.Name, '.')+1:]
 		if slices.Contains(names, m.Name) && !slices.Contains(kinds, kind) {
 			kinds = append(kinds, kind)
 		}
 	}
+
 	if c, err := base.LoRA(l.Rank, l.Alpha, kinds, decoder); err == nil && len(c.targeted) == len(names) {
 		names = kinds
 	}
-	o.LoRARank, o.LoRAAlpha = cmp.Or(o.LoRARank, l.Rank), cmp.Or(o.LoRAAlpha, l.Alpha)
+
+	o.LoRARank = cmp.Or(o.LoRARank, l.Rank)
+	o.LoRAAlpha = cmp.Or(o.LoRAAlpha, l.Alpha)
 	o.LoRATargets = cmp.Or(o.LoRATargets, strings.Join(names, ","))
 	return o
 }

@@ -79,24 +79,29 @@ func (p File) Validate() error {
 	if p.Prefix != nil && (p.Length > 0 || p.LoRA != nil) {
 		return errors.New("per-layer prompts cannot be combined with an input prompt or LoRA")
 	}
+
 	empty := p.Length == 0 && p.Prefix == nil && p.LoRA == nil && p.Head == nil && !p.FineTuned
 	if p.Length < 0 || empty || p.Dim <= 0 {
 		return fmt.Errorf("prompt of length %d and dimension %d, want both positive", p.Length, p.Dim)
 	}
+
 	for _, t := range append([]Factor{{tensorPrompt, []int{p.Length, p.Dim}, p.Embeddings}}, p.Factors...) {
 		want := 1
 		for _, d := range t.Shape {
 			want *= d
 		}
+
 		if len(t.Data) != want {
 			return fmt.Errorf("tensor %s: %d elements, want %d", t.Name, len(t.Data), want)
 		}
+
 		for i, v := range t.Data {
 			if math.IsNaN(float64(v)) || math.IsInf(float64(v), 0) {
 				return fmt.Errorf("tensor %s: element %d is %v, want a finite value", t.Name, i, v)
 			}
 		}
 	}
+
 	for i, t := range p.Factors {
 		if t.Name == tensorPrompt || t.Name == tensorPEFT || i > 0 && t.Name <= p.Factors[i-1].Name {
 			return fmt.Errorf("tensor %s: factors must be sorted by name, unique, and named differently from "+
@@ -104,6 +109,7 @@ func (p File) Validate() error {
 				t.Name)
 		}
 	}
+
 	return nil
 }
 
@@ -130,25 +136,31 @@ func ReadIn(roots fsutil.Roots, path string) (File, error) {
 	if _, err := os.Stat(filepath.Join(path, fineTunedFile)); err == nil {
 		return readFineTuned(roots, path)
 	}
+
 	var config *peftConfig
 	if dir, ok := adapterDir(path); ok {
 		var err error
-		if config, err = readAdapterConfig(roots, dir); err != nil {
+		config, err = readAdapterConfig(roots, dir)
+		if err != nil {
 			return File{}, fmt.Errorf("read %s: %w", path, err)
 		}
 		if dir == path {
-			if path, err = adapterFile(dir); err != nil {
+			path, err = adapterFile(dir)
+			if err != nil {
 				return File{}, err
 			}
 		}
 	}
+
 	p, err := readWeights(roots, path, config)
-	if p.config = config; err != nil {
+	p.config = config
+	if err != nil {
 		return File{}, err
 	}
 	if err := cmp.Or(p.Validate(), p.checkConfig()); err != nil {
 		return File{}, fmt.Errorf("read %s: %w", path, err)
 	}
+
 	return p, nil
 }
 
@@ -161,17 +173,21 @@ func readWeights(roots fsutil.Roots, path string, config *peftConfig) (p File, e
 			err = fmt.Errorf("read %s: the file is corrupt or changed while it was read: %v", path, e)
 		}
 	}()
+
 	f, err := checkpoint.OpenIn(roots, path)
 	if err != nil {
 		return p, err
 	}
 	defer f.Close()
-	if err = checkLimits(f); err == nil {
+
+	err = checkLimits(f)
+	if err == nil {
 		p, err = readAdapter(f, config)
 	}
 	if err == nil && f.Has(tensorPEFT) && p.Prefix == nil {
 		err = p.encoderRows(config)
 	}
+
 	if err != nil {
 		return p, fmt.Errorf("read %s: %w", path, err)
 	}
@@ -229,11 +245,13 @@ func readAdapter(f *checkpoint.File, config *peftConfig) (File, error) {
 		return p, fmt.Errorf("got adapter format %.20q, want at most %q; upgrade dpt to read it",
 			version, extendedVersion)
 	}
+
 	delete(p.Metadata, keyVersion)
 	names, err := p.readParts(f, config)
 	if err != nil || len(names) == 0 && len(f.Names()) > 0 {
 		return p, err
 	}
+
 	rows := tensorPrompt
 	if f.Has(tensorPEFT) {
 		rows = tensorPEFT
@@ -248,6 +266,7 @@ func readAdapter(f *checkpoint.File, config *peftConfig) (File, error) {
 	if f.Has(tensorA) != f.Has(tensorB) {
 		return p, fmt.Errorf("found the tensors %q, want both %q and %q or neither", f.Names(), tensorA, tensorB)
 	}
+
 	if f.Has(rows) {
 		m, err := readFactor(f, rows)
 		if err == nil {
@@ -256,8 +275,11 @@ func readAdapter(f *checkpoint.File, config *peftConfig) (File, error) {
 		if err != nil {
 			return p, err
 		}
-		p.Length, p.Dim, p.Embeddings = m.Shape[0], m.Shape[1], m.Data
+		p.Length = m.Shape[0]
+		p.Dim = m.Shape[1]
+		p.Embeddings = m.Data
 	}
+
 	if rows == tensorPEFT {
 		return p, nil
 	}
@@ -273,6 +295,7 @@ func readAdapter(f *checkpoint.File, config *peftConfig) (File, error) {
 		}
 		p.Factors = append(p.Factors, t)
 	}
+
 	slices.SortFunc(p.Factors, func(a, b Factor) int { return strings.Compare(a.Name, b.Name) })
 	if !factors {
 		return p, nil
@@ -287,10 +310,13 @@ func readAdapter(f *checkpoint.File, config *peftConfig) (File, error) {
 	if a.Shape[1] != b.Shape[0] {
 		return p, fmt.Errorf("tensors A %v and B %v cannot be multiplied, want [e b] and [b c]", a.Shape, b.Shape)
 	}
+
 	if p.Embeddings == nil {
-		p.Length, p.Dim = b.Shape[1], a.Shape[0]
+		p.Length = b.Shape[1]
+		p.Dim = a.Shape[0]
 		p.Embeddings = product(a.Data, b.Data, a.Shape[0], a.Shape[1], b.Shape[1])
 	}
+
 	if a.Shape[0] != p.Dim || b.Shape[1] != p.Length {
 		return p, fmt.Errorf("tensors A %v and B %v do not make a prompt of shape [%d %d]",
 			a.Shape, b.Shape, p.Length, p.Dim)

@@ -40,17 +40,20 @@ func (p File) Tensors(embeddings string) (tensors []Factor) {
 	if p.Length > 0 {
 		tensors = append(tensors, Factor{embeddings, []int{p.Length, p.Dim}, p.Embeddings})
 	}
+
 	if x := p.Prefix; x != nil {
 		for _, l := range x.Layers {
 			tensors = append(tensors, Factor{l.Name + prefixSuffix, []int{x.Length, p.Dim}, l.Rows})
 		}
-		if name := embeddings; x.KV != nil {
+		name := embeddings
+		if x.KV != nil {
 			if name != tensorPEFT {
 				name = tensorKV
 			}
 			tensors = append(tensors, Factor{name, []int{x.Length, len(x.KV) / x.Length}, x.KV})
 		}
 	}
+
 	if l := p.LoRA; l != nil {
 		for _, m := range l.Modules {
 			tensors = append(tensors,
@@ -58,6 +61,7 @@ func (p File) Tensors(embeddings string) (tensors []Factor) {
 				Factor{loraPrefix + m.Name + loraB, []int{m.Out, l.Rank}, m.B})
 		}
 	}
+
 	if h := p.Head; h != nil {
 		n := len(h.Bias)
 		tensors = append(tensors,
@@ -120,13 +124,16 @@ func (p File) write(path string, tensors []Factor, extra map[string]string) erro
 	if p.LoRA != nil {
 		metadata[keyAlpha] = fmt.Sprint(p.LoRA.Alpha)
 	}
+
 	if p.Head != nil && p.Head.MultiLabel {
 		metadata[keyProblemType] = multiLabel
 		if t := p.Head.Thresholds; t != nil {
 			data, _ := json.Marshal(t) // Validate has checked that they are finite.
-			metadata[keyThresholds], metadata[keyVersion] = string(data), extendedVersion
+			metadata[keyThresholds] = string(data)
+			metadata[keyVersion] = extendedVersion
 		}
 	}
+
 	var list []checkpoint.Tensor
 	for _, t := range tensors {
 		list = append(list, checkpoint.F32(t.Name, t.Shape, t.Data))
@@ -156,6 +163,7 @@ func (p *File) readParts(f *checkpoint.File, config *peftConfig) (rest []string,
 			return nil, err
 		}
 	}
+
 	slices.SortFunc(p.Factors, func(a, b Factor) int { return strings.Compare(a.Name, b.Name) })
 	switch isLoRA := config != nil && config.PEFTType == peftLoRA; {
 	case isLoRA && len(rest) > 0:
@@ -166,10 +174,12 @@ func (p *File) readParts(f *checkpoint.File, config *peftConfig) (rest []string,
 	case isLoRA:
 		p.LoRA.Alpha = config.alpha
 	default:
-		if p.LoRA.Alpha, err = strconv.ParseFloat(p.Metadata[keyAlpha], 64); err != nil {
+		p.LoRA.Alpha, err = strconv.ParseFloat(p.Metadata[keyAlpha], 64)
+		if err != nil {
 			err = fmt.Errorf("%s is unknown; pass the adapter's directory with its %s", keyAlpha, adapterConfig)
 		}
 	}
+
 	return rest, err
 }
 
@@ -182,6 +192,7 @@ func (p *File) readHead(f *checkpoint.File) error {
 	if !slices.Equal(b.Shape, w.Shape[:1]) {
 		return fmt.Errorf("tensor %s: shape %v, want %v", headBias, b.Shape, w.Shape[:1])
 	}
+
 	p.Dim = cmp.Or(p.Dim, w.Shape[1])
 	p.Head = &Head{Weight: w.Data, Bias: b.Data, MultiLabel: p.Metadata[keyProblemType] == multiLabel}
 	if text, ok := p.Metadata[keyThresholds]; ok {
@@ -190,6 +201,7 @@ func (p *File) readHead(f *checkpoint.File) error {
 		}
 		delete(p.Metadata, keyThresholds)
 	}
+
 	return nil
 }
 
@@ -202,13 +214,17 @@ func (p *File) readModule(f *checkpoint.File, name string) error {
 	if err := cmp.Or(errA, errB, a.wantMatrix(), b.wantMatrix()); err != nil {
 		return err
 	}
+
 	p.LoRA = cmp.Or(p.LoRA, &LoRA{Rank: a.Shape[0]})
 	m := Module{Name: strings.TrimPrefix(name, loraPrefix), Out: b.Shape[0], In: a.Shape[1]}
-	m.A, m.B = a.Data, b.Data
+	m.A = a.Data
+	m.B = b.Data
 	p.LoRA.Modules = append(p.LoRA.Modules, m)
-	if p.Dim = m.In; outputLayer.MatchString(name) {
+	p.Dim = m.In
+	if outputLayer.MatchString(name) {
 		p.Dim = m.Out
 	}
+
 	return nil
 }
 
@@ -221,10 +237,12 @@ func (p File) loraConfig(task string, base, revision *string) map[string]any {
 	for _, m := range p.LoRA.Modules {
 		targets = append(targets, m.Name)
 	}
+
 	slices.Sort(targets)
 	if p.Head != nil {
 		task = featureExtraction
 	}
+
 	return map[string]any{
 		"peft_type": peftLoRA, "task_type": task, "base_model_name_or_path": base, "revision": revision,
 		"r": p.LoRA.Rank, keyAlpha: p.LoRA.Alpha, "target_modules": targets,
@@ -245,9 +263,11 @@ func parseLoRAConfig(data []byte) (*peftConfig, error) {
 		Alpha          float64 `json:"lora_alpha"`
 		RankStabilized bool    `json:"use_rslora"`
 	}{R: 8, Alpha: 8} // These are PEFT's defaults.
+
 	if err := errors.Join(json.Unmarshal(data, &all), json.Unmarshal(data, &c)); err != nil {
 		return nil, fmt.Errorf("%s: %w", adapterConfig, err)
 	}
+
 	for _, key := range []string{
 		"use_dora", "use_qalora", "lora_bias", "rank_pattern", "alpha_pattern", "modules_to_save", "layer_replication",
 		"alora_invocation_tokens", "use_bdlora", "arrow_config", "kasa_config", "target_parameters",
@@ -262,6 +282,7 @@ func parseLoRAConfig(data []byte) (*peftConfig, error) {
 				adapterConfig, key, all[key])
 		}
 	}
+
 	if max(c.Modules.size(), c.Exclude.size(), len(c.Layers)) > maxSelector {
 		return nil, fmt.Errorf("%s: target_modules, exclude_modules or layers_to_transform is too long; shorten it",
 			adapterConfig)
@@ -269,6 +290,7 @@ func parseLoRAConfig(data []byte) (*peftConfig, error) {
 	if c.RankStabilized {
 		c.Alpha *= math.Sqrt(float64(c.R))
 	}
+
 	return &peftConfig{
 		PEFTType: peftLoRA, BaseModel: c.BaseModel, Revision: c.Revision, TaskType: c.TaskType,
 		alpha: c.Alpha, rank: c.R, targets: c.targets,

@@ -15,6 +15,7 @@ func PromptFile(c prompt.Config, params []float32, metadata map[string]string) (
 	if err != nil {
 		return File{}, err
 	}
+
 	p := File{Length: c.Length, Dim: c.Dim, Embeddings: rows, Metadata: metadata}
 	for _, t := range c.Tensors() {
 		if t.Name != tensorPrompt {
@@ -22,6 +23,7 @@ func PromptFile(c prompt.Config, params []float32, metadata map[string]string) (
 			p.Factors = append(p.Factors, Factor{Name: t.Name, Shape: t.Shape, Data: data})
 		}
 	}
+
 	slices.SortFunc(p.Factors, func(a, b Factor) int { return strings.Compare(a.Name, b.Name) })
 	return p, nil
 }
@@ -34,12 +36,15 @@ func (p File) Prompt() (c prompt.Config, params []float32, ok bool) {
 	for _, f := range p.Factors {
 		shapes[f.Name] = f.Shape
 	}
+
 	if len(shapes) == 0 {
 		shapes[tensorPrompt] = []int{p.Length, p.Dim}
 	}
-	if c, ok = prompt.Detect(p.Dim, p.Length, shapes); !ok {
+	c, ok = prompt.Detect(p.Dim, p.Length, shapes)
+	if !ok {
 		return c, nil, false
 	}
+
 	for _, t := range c.Tensors() {
 		data := p.Embeddings
 		if f, ok := p.Factor(t.Name); ok {
@@ -47,6 +52,7 @@ func (p File) Prompt() (c prompt.Config, params []float32, ok bool) {
 		}
 		params = append(params, data...)
 	}
+
 	return c, params, true
 }
 
@@ -57,6 +63,7 @@ func initFromFile(c prompt.Config, p File, s prompt.Initializer) ([]float32, err
 		return nil, fmt.Errorf("prompt is [%d %d], want [%d %d] (prompt length, d_model)",
 			p.Length, p.Dim, c.Length, c.Dim)
 	}
+
 	have, params, ok := p.Prompt()
 	if ok && have == c {
 		return params, nil
@@ -65,6 +72,7 @@ func initFromFile(c prompt.Config, p File, s prompt.Initializer) ([]float32, err
 		return nil, fmt.Errorf("prompt of method %s has bottleneck %d, want %d",
 			c.Method, have.Bottleneck, c.Bottleneck)
 	}
+
 	s.Rows = p.Embeddings
 	return c.Init(s)
 }

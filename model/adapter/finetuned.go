@@ -41,7 +41,8 @@ func WriteFineTuned(dir string, dim int, metadata map[string]string) error {
 func readFineTuned(roots fsutil.Roots, dir string) (File, error) {
 	var file fineTuned
 	data, err := readSmall(roots, filepath.Join(dir, fineTunedFile))
-	if err = cmp.Or(err, json.Unmarshal(data, &file)); err != nil {
+	err = cmp.Or(err, json.Unmarshal(data, &file))
+	if err != nil {
 		return File{}, fmt.Errorf("read %s in %s: %w", fineTunedFile, dir, err)
 	}
 	p := File{Dim: file.Dim, Metadata: map[string]string{}, FineTuned: true}
@@ -58,14 +59,17 @@ func BaseModel(path string) (string, error) {
 	if err != nil || p.Metadata["base_model"] != "" || p.Metadata["model_digest"] != "" || !isPEFT {
 		return p.Metadata["base_model"], err
 	}
+
 	var config struct {
 		Name     string `json:"base_model_name_or_path"`
 		Revision string `json:"revision"`
 	}
+
 	data, err := fsutil.ReadFile(filepath.Join(dir, adapterConfig))
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	}
+
 	err = cmp.Or(err, json.Unmarshal(data, &config))
 	return strings.TrimSuffix(config.Name+"@"+config.Revision, "@"), err
 }

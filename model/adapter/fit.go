@@ -84,23 +84,33 @@ func (c *HeadConfig) FitTo(params []float32, sum Summer) (FitResult, error) {
 		f.passes++
 		return sum(size, term)
 	}
+
 	if err := f.standardize(); err != nil {
 		return FitResult{}, err
 	}
+
 	best := &candidate{c: defaultC, models: [][]float64{make([]float64, c.Classes*f.width)}}
 	var err error
 	if c.Fit.Folds > 1 {
-		if best, err = f.search(); err != nil {
+		best, err = f.search()
+		if err != nil {
 			return FitResult{}, err
 		}
 	}
-	res, w, head := FitResult{C: best.c}, best.models[0], c.View(params)
-	if res.Converged, err = f.solve(w, best.c, noFold, finalTolerance); err != nil {
+
+	res := FitResult{C: best.c}
+	w := best.models[0]
+	head := c.View(params)
+	res.Converged, err = f.solve(w, best.c, noFold, finalTolerance)
+	if err != nil {
 		return FitResult{}, err
 	}
-	if res.Loss, _, _, err = f.lossGrad(w, noFold); err != nil {
+
+	res.Loss, _, _, err = f.lossGrad(w, noFold)
+	if err != nil {
 		return FitResult{}, err
 	}
+
 	for class := range c.Classes {
 		row := w[class*f.width:][:f.width]
 		bias := float64(row[c.Dim] * intercept)
@@ -111,15 +121,19 @@ func (c *HeadConfig) FitTo(params []float32, sum Summer) (FitResult, error) {
 		}
 		head.Bias[class] = float32(bias)
 	}
+
 	thresholds := best.counts.thresholds(c)
 	for class := range head.Thresholds {
 		head.Thresholds[class] = float32(thresholds[class]) / bins
 	}
+
 	if best.counts != nil {
 		scores := best.counts.scores(thresholds, c.MultiLabel)
-		scores.Examples, scores.Loss = best.examples, best.loss
+		scores.Examples = best.examples
+		scores.Loss = best.loss
 		res.HeldOut = &scores
 	}
+
 	res.Passes = f.passes
 	return res, nil
 }
@@ -134,7 +148,10 @@ const ridge = 2
 
 // standardize measures the features and derives their scales and the preconditioner.
 func (f *fitter) standardize() error {
-	d, width, n := f.Dim, f.width, float64(f.Fit.Examples)
+	d := f.Dim
+	width := f.width
+	n := float64(f.Fit.Examples)
+
 	means, err := f.sum(d, func(b FitBatch) []float32 {
 		ones := resize(&f.residuals, len(b.Targets))
 		for i := range ones {
@@ -146,13 +163,16 @@ func (f *fitter) standardize() error {
 	if err != nil {
 		return err
 	}
+
 	for _, v := range means {
 		// This first scale keeps the second moments within the range of the exact sum.
 		f.mean = append(f.mean, float32(v/n*f.FeatureScale))
 		f.scale = append(f.scale, float32(1/f.FeatureScale/math.Sqrt(float64(d))))
 	}
+
 	moments, err := f.sum(width*width, func(b FitBatch) []float32 {
-		rows, z := len(b.Targets), f.standardized(b)
+		rows := len(b.Targets)
+		z := f.standardized(b)
 		transposed := resize(&f.residuals, len(z))
 		for i, v := range z {
 			transposed[i%width*rows+i/width] = v
@@ -169,15 +189,18 @@ func (f *fitter) standardize() error {
 	for j := range d {
 		variance += moments[j*width+j] / n
 	}
+
 	factors := make([]float64, width)
 	for j := range d {
 		factors[j] = math.Sqrt(1.1 / (float64(float64(d)*(moments[j*width+j]/n)) + variance/10))
 		f.scale[j] = float32(float64(f.scale[j]) * factors[j])
 	}
+
 	factors[d] = 1
 	for i := range moments {
 		moments[i] *= float64(factors[i/width]*factors[i%width]) / n
 	}
+
 	for j := range width {
 		moments[j*width+j] += ridge / float64(d)
 	}
@@ -198,7 +221,9 @@ func resize(buffer *[]float32, n int) []float32 {
 func (f *fitter) standardized(b FitBatch) []float32 {
 	z := resize(&f.z, len(b.Targets)*f.width)
 	for i := range b.Targets {
-		row, mean, scale := z[i*f.width:][:f.Dim], f.mean[:f.Dim], f.scale[:f.Dim]
+		row := z[i*f.width:][:f.Dim]
+		mean := f.mean[:f.Dim]
+		scale := f.scale[:f.Dim]
 		for j, x := range b.Features[i*f.Dim:][:f.Dim] {
 			row[j] = (x - mean[j]) * scale[j]
 		}
@@ -210,10 +235,12 @@ func (f *fitter) standardized(b FitBatch) []float32 {
 // forward returns a function that calls visit with the logits of each example of a batch under the
 // model w. visit may overwrite them.
 func (f *fitter) forward(w []float64) func(b FitBatch, visit func(i int, logits []float64)) {
-	transposed, row := make([]float32, len(w)), make([]float64, f.Classes)
+	transposed := make([]float32, len(w))
+	row := make([]float64, f.Classes)
 	for i, v := range w {
 		transposed[i%f.width*f.Classes+i/f.width] = float32(v)
 	}
+
 	return func(b FitBatch, visit func(int, []float64)) {
 		rows := len(b.Targets)
 		kernels.Matmul(resize(&f.logits, rows*f.Classes), f.standardized(b), transposed, rows, f.width, f.Classes)
@@ -233,21 +260,28 @@ func (f *fitter) lossGrad(w []float64, fold int) (loss float64, grad []float64, 
 		if b.Index%f.Fit.Folds == fold {
 			return nil
 		}
-		rows, total := len(b.Targets), 0.0
-		residuals, out := resize(&f.residuals, f.Classes*rows), resize(&f.out, len(w)+2)
+
+		rows := len(b.Targets)
+		total := 0.0
+		residuals := resize(&f.residuals, f.Classes*rows)
+		out := resize(&f.out, len(w)+2)
+
 		forward(b, func(i int, z []float64) {
 			total += crossEntropy(z, b.Targets[i], f.MultiLabel, f.ClassWeights)
 			for class, dz := range z {
 				residuals[class*rows+i] = float32(dz)
 			}
 		})
+
 		kernels.Matmul(out, residuals, f.z, f.Classes, rows, f.width)
-		out[len(w)], out[len(w)+1] = float32(total), float32(rows)
+		out[len(w)] = float32(total)
+		out[len(w)+1] = float32(rows)
 		return out
 	})
 	if err != nil {
 		return 0, nil, 0, err
 	}
+
 	n = sums[len(w)+1]
 	for i := range sums {
 		sums[i] /= n
@@ -257,7 +291,8 @@ func (f *fitter) lossGrad(w []float64, fold int) (loss float64, grad []float64, 
 
 // solve minimizes the regularized loss on the examples outside a fold, starting from w.
 func (f *fitter) solve(w []float64, c float64, fold int, tolerance float64) (converged bool, err error) {
-	in, out := make([]float32, len(w)), make([]float32, len(w))
+	in := make([]float32, len(w))
+	out := make([]float32, len(w))
 	return optim.LBFGS{
 		Func: func(w []float64) (float64, []float64, error) {
 			loss, grad, n, err := f.lossGrad(w, fold)

@@ -32,7 +32,8 @@ func (f *fitter) search() (*candidate, error) {
 	factor := 3.0
 	for i := 0; i < maxSearch && err == nil; i++ {
 		var next *candidate
-		switch next, err = f.crossValidate(float64(best.c*factor), best.models); {
+		next, err = f.crossValidate(float64(best.c*factor), best.models)
+		switch {
 		case err != nil:
 		case next.loss < best.loss:
 			best = next
@@ -42,41 +43,52 @@ func (f *fitter) search() (*candidate, error) {
 			factor = 1 / factor
 		}
 	}
+
 	return best, err
 }
 
 // crossValidate solves for c without each of the first len(starts) folds, and scores those folds.
 func (f *fitter) crossValidate(c float64, starts [][]float64) (*candidate, error) {
 	size := f.Classes * 2 * bins
-	result, total := &candidate{c: c}, make([]float64, size+2)
+	result := &candidate{c: c}
+	total := make([]float64, size+2)
 	for fold, start := range starts {
 		w := slices.Clone(start)
 		if _, err := f.solve(w, c, fold, searchTolerance); err != nil {
 			return nil, err
 		}
+
 		forward := f.forward(w)
 		sums, err := f.sum(size+2, func(b FitBatch) []float32 {
 			if b.Index%f.Fit.Folds != fold {
 				return nil
 			}
-			out, loss := resize(&f.out, size+2), 0.0
+
+			out := resize(&f.out, size+2)
+			loss := 0.0
 			clear(out)
 			forward(b, func(i int, z []float64) {
 				f.count(out, z, b.Targets[i])
 				loss += crossEntropy(z, b.Targets[i], f.MultiLabel, f.ClassWeights)
 			})
-			out[size], out[size+1] = float32(loss), float32(len(b.Targets))
+
+			out[size] = float32(loss)
+			out[size+1] = float32(len(b.Targets))
 			return out
 		})
 		if err != nil {
 			return nil, err
 		}
+
 		for i, v := range sums {
 			total[i] += v
 		}
 		result.models = append(result.models, w)
 	}
-	result.counts, result.loss, result.examples = total[:size], total[size]/total[size+1], int(total[size+1])
+
+	result.counts = total[:size]
+	result.loss = total[size] / total[size+1]
+	result.examples = int(total[size+1])
 	return result, nil
 }
 
@@ -107,10 +119,12 @@ func (f *fitter) count(h []float32, z []float64, target []int32) {
 
 // outcomes returns the true positives, false positives and false negatives of a class.
 func (h histogram) outcomes(class, threshold int) (tp, fp, fn float64) {
-	negative, positive := h[2*bins*class:][:bins], h[2*bins*class+bins:][:bins]
+	negative := h[2*bins*class:][:bins]
+	positive := h[2*bins*class+bins:][:bins]
 	for bin := range bins {
 		if bin >= threshold {
-			tp, fp = tp+positive[bin], fp+negative[bin]
+			tp += positive[bin]
+			fp += negative[bin]
 		} else {
 			fn += positive[bin]
 		}
@@ -126,11 +140,15 @@ func (h histogram) scores(thresholds []int, multiLabel bool) (s FitScores) {
 	var allTP, allFP, allFN, classes float64
 	for class, threshold := range thresholds {
 		tp, fp, fn := h.outcomes(class, threshold)
-		allTP, allFP, allFN = allTP+tp, allFP+fp, allFN+fn
-		if s.MacroF1 += f1(tp, fp, fn); multiLabel || tp+fp+fn > 0 {
+		allTP += tp
+		allFP += fp
+		allFN += fn
+		s.MacroF1 += f1(tp, fp, fn)
+		if multiLabel || tp+fp+fn > 0 {
 			classes++
 		}
 	}
+
 	return FitScores{MicroF1: f1(allTP, allFP, allFN), MacroF1: s.MacroF1 / classes}
 }
 
@@ -146,10 +164,12 @@ func (h histogram) thresholds(c *HeadConfig) []int {
 	if h == nil || !c.MultiLabel {
 		return shared(bins / 2)
 	}
+
 	list := shared(bestThreshold(func(k int) float64 {
 		s := h.scores(shared(k), true)
 		return s.MicroF1 + s.MacroF1
 	}))
+
 	for class := range list {
 		if tp, _, _ := h.outcomes(class, 0); tp >= enoughPositives {
 			list[class] = bestThreshold(func(k int) float64 { return f1(h.outcomes(class, k)) })

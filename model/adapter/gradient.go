@@ -13,19 +13,25 @@ func (p File) Gradients(grad []float32) (tensors []checkpoint.Tensor, err error)
 	if p.Prefix != nil && p.Prefix.Layers == nil {
 		return nil, errors.New("the keys and values of PEFT's prefix tuning have no gradient; compute only the losses")
 	}
+
 	rest := grad
 	for _, t := range p.Tensors(tensorPrompt) {
-		tensors, rest = append(tensors, checkpoint.F32(t.Name, t.Shape, rest[:len(t.Data)])), rest[len(t.Data):]
+		tensors = append(tensors, checkpoint.F32(t.Name, t.Shape, rest[:len(t.Data)]))
+		rest = rest[len(t.Data):]
 	}
+
 	if p.Prefix == nil {
 		return appendFactorGradients(tensors, "", p, grad[:len(p.Embeddings)])
 	}
+
 	for _, l := range p.Prefix.Layers {
-		if tensors, err = appendFactorGradients(tensors, l.Name+".", p.Layer(l.Name), grad[:len(l.Rows)]); err != nil {
+		tensors, err = appendFactorGradients(tensors, l.Name+".", p.Layer(l.Name), grad[:len(l.Rows)])
+		if err != nil {
 			return nil, err
 		}
 		grad = grad[len(l.Rows):]
 	}
+
 	return tensors, nil
 }
 
@@ -37,14 +43,17 @@ func appendFactorGradients(
 	if !ok || len(p.Factors) == 0 {
 		return tensors, nil
 	}
+
 	graph, err := prompt.NewGraph(cfg)
 	if err != nil {
 		return nil, err
 	}
+
 	factors, err := graph.Backward(params, grad)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, t := range cfg.Tensors() {
 		tensors = append(tensors, checkpoint.F32(scope+"d"+t.Name, t.Shape, factors[t.Offset:t.Offset+t.Size()]))
 	}

@@ -77,7 +77,8 @@ func (h *Head) Losses(features []float64) []float64 {
 	losses := h.logits(features)
 	norm := logSumExp(losses...)
 	for c, z := range losses {
-		if losses[c] = norm - z; h.MultiLabel {
+		losses[c] = norm - z
+		if h.MultiLabel {
 			losses[c] = logSumExp(0, -z)
 		}
 	}
@@ -90,6 +91,7 @@ func (h *Head) Predict(losses []float64) (classes []int32) {
 	if !h.MultiLabel {
 		return []int32{int32(slices.Index(losses, slices.Min(losses)))}
 	}
+
 	for c, loss := range losses {
 		limit := math.Ln2
 		if h.Thresholds != nil {
@@ -99,6 +101,7 @@ func (h *Head) Predict(losses []float64) (classes []int32) {
 			classes = append(classes, int32(c))
 		}
 	}
+
 	return classes
 }
 
@@ -111,29 +114,39 @@ func (h *Head) Loss(features []float64, target []int32) float64 {
 // logits z with their gradient. weights may be nil.
 func crossEntropy(z []float64, target []int32, multiLabel bool, weights []float64) (loss float64) {
 	if !multiLabel {
-		top, sum, w := slices.Max(z), 0.0, classWeight(weights, int(target[0]))
+		top := slices.Max(z)
+		sum := 0.0
+		w := classWeight(weights, int(target[0]))
 		loss = top - z[target[0]]
+
 		for c, v := range z {
 			z[c] = gauss.Exp(v - top)
 			sum += z[c]
 		}
+
 		for c := range z {
 			z[c] *= w / sum
 		}
 		z[target[0]] -= w
 		return float64(w * (loss + gauss.Log(sum)))
 	}
+
 	for c, v := range z {
 		sign, w := 1.0, 1.0
 		if slices.Contains(target, int32(c)) {
-			sign, w, v = -1, classWeight(weights, c), -v
+			sign = -1
+			w = classWeight(weights, c)
+			v = -v
 		}
+
 		e := gauss.Exp(-math.Abs(v))
 		loss += float64(w * (max(v, 0) + gauss.Log(1+e)))
-		if z[c] = sign * w / (1 + e); v < 0 {
+		z[c] = sign * w / (1 + e)
+		if v < 0 {
 			z[c] *= e
 		}
 	}
+
 	return loss
 }
 
@@ -151,19 +164,23 @@ func (h *Head) Backward(features []float64, target []int32, grad []float64) (los
 	loss = crossEntropy(dz, target, h.MultiLabel, h.ClassWeights)
 	d := len(features)
 	dfeatures = make([]float64, d)
+
 	for c, g := range dz {
-		w, dw := h.Weight[c*d:][:d], grad[c*d:][:d]
+		w := h.Weight[c*d:][:d]
+		dw := grad[c*d:][:d]
 		for j, x := range features {
 			dw[j] += float64(g * x)
 			dfeatures[j] += float64(g * float64(w[j]))
 		}
 		grad[len(h.Weight)+c] += g
 	}
+
 	return loss, dfeatures
 }
 
 func logSumExp(z ...float64) float64 {
-	top, sum := slices.Max(z), 0.0
+	top := slices.Max(z)
+	sum := 0.0
 	for _, v := range z {
 		sum += gauss.Exp(v - top)
 	}

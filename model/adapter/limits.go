@@ -27,27 +27,34 @@ const (
 
 // checkLimits bounds the memory and time that a file implies. It reads only the header.
 func checkLimits(f *checkpoint.File) error {
-	names, metadata := f.Names(), 0
+	names := f.Names()
+	metadata := 0
 	for key, value := range f.Metadata() {
 		metadata += len(key) + len(value)
 	}
+
 	if len(names) > maxTensors || metadata > maxMetadata {
 		return fmt.Errorf("found %d tensors and %d bytes of metadata, want at most %d and %d",
 			len(names), metadata, maxTensors, maxMetadata)
 	}
+
 	var total int64
 	var layer []int
 	for _, name := range names {
-		shape, size, rows := f.Shape(name), int64(1), MaxPromptLength
+		shape := f.Shape(name)
+		size := int64(1)
+		rows := MaxPromptLength
 		if len(name) > maxTensorName {
 			return fmt.Errorf("tensor %.100s: want a name of at most %d bytes", name, maxTensorName)
 		}
 		if len(shape) < 1 || len(shape) > 2 || slices.Contains(shape, 0) {
 			return fmt.Errorf("tensor %s: shape %v, want a matrix or a vector", name, shape[:min(len(shape), 8)])
 		}
+
 		for _, n := range shape {
 			size *= int64(n) // The tensor fits in the file, so this cannot overflow.
 		}
+
 		total += size
 		isLayer := strings.HasSuffix(name, prefixSuffix)
 		if name == tensorPEFT {
@@ -62,16 +69,19 @@ func checkLimits(f *checkpoint.File) error {
 			layer = shape
 		}
 	}
+
 	if total > int64(f.DataSize()) { // The tensors of a PyTorch file may overlap.
 		return fmt.Errorf("the tensors have %d elements in %d bytes; save them without shared storage",
 			total, f.DataSize())
 	}
+
 	if a, b := f.Shape(tensorA), f.Shape(tensorB); len(a) == 2 && len(b) == 2 && !f.Has(tensorPrompt) {
 		if b[1] > MaxPromptLength || a[0] > maxEmbeddings/b[1] || a[1] > maxMatmul/(a[0]*b[1]) {
 			return fmt.Errorf("tensors A %v and B %v are too large, want a prompt of at most %d virtual tokens, "+
 				"%d elements and %d multiplications", a, b, MaxPromptLength, maxEmbeddings, maxMatmul)
 		}
 	}
+
 	const copies = 4 // Loading and serving convert, copy and pack the float32 values.
 	return sysmem.Check(copies * 4 * total)
 }

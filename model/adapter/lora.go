@@ -35,7 +35,8 @@ func (l *LoRA) Scale() float32 { return float32(l.Alpha / float64(l.Rank)) }
 
 // Merge returns weight [m.Out, m.In] plus the update of one of the modules.
 func (l *LoRA) Merge(m Module, weight []float32) []float32 {
-	merged, update := make([]float32, len(weight)), make([]float64, m.In)
+	merged := make([]float32, len(weight))
+	update := make([]float64, m.In)
 	for i := range m.Out {
 		clear(update)
 		for r, b := range m.B[i*l.Rank:][:l.Rank] {
@@ -47,6 +48,7 @@ func (l *LoRA) Merge(m Module, weight []float32) []float32 {
 			merged[i*m.In+j] = float32(float64(weight[i*m.In+j]) + float64(u*float64(l.Scale())))
 		}
 	}
+
 	return merged
 }
 
@@ -59,12 +61,14 @@ func (l *LoRA) Validate() error {
 		return fmt.Errorf("LoRA has rank %d and alpha %v, want a rank of 1 to %d and a positive alpha",
 			l.Rank, l.Alpha, MaxRank)
 	}
+
 	for _, m := range l.Modules {
 		err := cmp.Or(checkTensor(m.Name+".lora_A", m.A, l.Rank*m.In), checkTensor(m.Name+".lora_B", m.B, m.Out*l.Rank))
 		if err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -88,6 +92,7 @@ func (b Base) LoRA(rank int, alpha float64, targets []string, decoder bool) (*Lo
 	if decoder {
 		modules = slices.Concat(b.Encoder, b.Decoder)
 	}
+
 	c := &LoRAConfig{Rank: rank, Alpha: alpha}
 	var names []string
 	matched := map[string]bool{}
@@ -96,12 +101,14 @@ func (b Base) LoRA(rank int, alpha float64, targets []string, decoder bool) (*Lo
 		if !slices.Contains(names, last) {
 			names = append(names, last)
 		}
+
 		selected := false
 		for _, target := range targets {
 			if target != AllLinear && !strings.HasSuffix("."+m.Name, "."+target) {
 				continue
 			}
-			matched[target], selected = true, true
+			matched[target] = true
+			selected = true
 			if target == AllLinear {
 				target = last
 			}
@@ -109,16 +116,19 @@ func (b Base) LoRA(rank int, alpha float64, targets []string, decoder bool) (*Lo
 				c.Targets = append(c.Targets, target)
 			}
 		}
+
 		if selected {
 			c.targeted = append(c.targeted, m)
 		}
 	}
+
 	for _, target := range targets {
 		if !matched[target] {
 			return nil, fmt.Errorf("the model has no LoRA target module %q, want %s or any of %s",
 				target, AllLinear, strings.Join(names, ", "))
 		}
 	}
+
 	if c.targeted == nil {
 		return nil, errors.New("LoRA has no target modules, want at least one")
 	}
@@ -146,12 +156,16 @@ func (c *LoRAConfig) View(params []float32) *LoRA {
 	if c == nil {
 		return nil
 	}
+
 	l := &LoRA{Rank: c.Rank, Alpha: c.Alpha, Modules: slices.Clone(c.targeted)}
 	for i := range l.Modules {
 		m := &l.Modules[i]
-		m.A, params = params[:c.Rank*m.In], params[c.Rank*m.In:]
-		m.B, params = params[:c.Rank*m.Out], params[c.Rank*m.Out:]
+		m.A = params[:c.Rank*m.In]
+		params = params[c.Rank*m.In:]
+		m.B = params[:c.Rank*m.Out]
+		params = params[c.Rank*m.Out:]
 	}
+
 	return l
 }
 
@@ -171,6 +185,7 @@ func (c *LoRAConfig) Flatten(l *LoRA) (params []float32, err error) {
 		return nil, fmt.Errorf("LoRA has rank %d, alpha %v and %d modules, want %d, %v and %d",
 			l.Rank, l.Alpha, len(l.Modules), c.Rank, c.Alpha, len(want))
 	}
+
 	for _, w := range want {
 		i := slices.IndexFunc(l.Modules, func(m Module) bool { return m.Name == w.Name })
 		if i < 0 || l.Modules[i].In != w.In || l.Modules[i].Out != w.Out {
@@ -178,5 +193,6 @@ func (c *LoRAConfig) Flatten(l *LoRA) (params []float32, err error) {
 		}
 		params = append(append(params, l.Modules[i].A...), l.Modules[i].B...)
 	}
+
 	return params, nil
 }

@@ -46,71 +46,91 @@ var metadataFacts = []Fact{
 // card renders a model card that describes the adapter and how to load it.
 func card(p File, model Base, baseModel string, revision *string, about []Fact) []byte {
 	var b strings.Builder
-	pipeline, tag, title := "text2text-generation", "prompt-tuning", "Soft prompt"
+	pipeline := "text2text-generation"
+	tag := "prompt-tuning"
+	title := "Soft prompt"
+
 	if p.Head != nil {
 		pipeline = "text-classification"
 	} else if model.DecoderOnly {
 		pipeline = "text-generation"
 	}
+
 	if p.LoRA != nil {
-		tag, title = "lora", "LoRA"
+		tag = "lora"
+		title = "LoRA"
 	} else if p.Prefix != nil {
-		tag, title = "prefix-tuning", "Per-layer prompts"
+		tag = "prefix-tuning"
+		title = "Per-layer prompts"
 	} else if p.Length == 0 {
-		tag, title = "linear-probe", "Linear probe"
+		tag = "linear-probe"
+		title = "Linear probe"
 	}
+
 	library := "peft"
 	if !p.LoadsInPEFT() {
 		library = "transformers"
 	}
 	fmt.Fprintf(&b, "---\nlibrary_name: %s\npipeline_tag: %s\n", library, pipeline)
+
 	if baseModel != "" {
 		name, _ := json.Marshal(baseModel) // a JSON string is a YAML string
 		fmt.Fprintf(&b, "base_model: %s\n", name)
 	}
+
 	fmt.Fprintf(&b, "tags:\n- %s\n- %s\n---\n\n", tag, model.ModelType)
 	if task := p.Metadata["task"]; task != "" && task != "custom" {
 		title += " for " + cell(task)
 	}
 	fmt.Fprintf(&b, "# %s\n\nThis adapter adds %s to a frozen model.\n\n", title, p.describe())
+
 	if p.Prefix != nil && !p.LoadsInPEFT() {
 		b.WriteString("PEFT cannot load it, because its prefix tuning reaches only decoder self-attention and gives " +
 			"the prefix positions.\n\n")
 	}
+
 	b.WriteString("| | |\n|---|---|\n")
 	for _, f := range metadataFacts {
 		if v := p.Metadata[f.Name]; v != "" {
 			about = append(about, Fact{f.Value, v})
 		}
 	}
+
 	for _, f := range about {
 		fmt.Fprintf(&b, "| %s | %s |\n", cell(f.Name), cell(f.Value))
 	}
+
 	var tasks bytes.Buffer
 	if json.Indent(&tasks, []byte(p.Metadata["tasks"]), "", "  ") == nil {
 		fmt.Fprintf(&b, "\n## Template and labels\n\nFormat inputs with `source`, or with the entry of `templates` "+
 			"named above.\n\n```json\n%s\n```\n", &tasks)
 	}
+
 	base := strconv.Quote(cmp.Or(baseModel, "MODEL"))
 	if revision != nil {
 		base += ", revision=" + strconv.Quote(*revision)
 	}
+
 	b.WriteString("\n## How to use it\n\nReplace ADAPTER with this directory. Run `dpt predict ADAPTER`.\n")
 	if p.Head != nil && p.Mergeable() {
 		b.WriteString("`dpt export ADAPTER --out DIR` writes a classifier for sentence-transformers.\n")
 	} else if p.Head != nil {
 		b.WriteString("No standard loader can run a prompt together with a linear head.\n")
 	}
+
 	if p.Head != nil && model.EncoderClass == "" {
 		return []byte(b.String())
 	}
+
 	b.WriteString("\nIn Python, call `predict` with the template's fields:\n\n```python\n")
 	data := map[string]any{"Base": base, "Model": model, "LoRA": p.LoRA, "Head": p.Head, "Length": p.Length}
 	if p.Prefix != nil {
 		unused := func(a Attention) bool { return p.Layer(a.Name).Length == 0 }
-		data["Prefix"], data["Limit"] = p.Prefix, PrefixRMSLimit
+		data["Prefix"] = p.Prefix
+		data["Limit"] = PrefixRMSLimit
 		data["Attention"] = slices.DeleteFunc(slices.Clone(model.Attention), unused)
 	}
+
 	code := snippet
 	if model.DecoderOnly {
 		code = decoderSnippet
@@ -118,6 +138,7 @@ func card(p File, model Base, baseModel string, revision *string, about []Fact) 
 	if err := template.Must(template.New("").Parse(code)).Execute(&b, data); err != nil {
 		panic(err) // The template is embedded, and writing to b cannot fail.
 	}
+
 	b.WriteString("```\n")
 	return []byte(b.String())
 }
@@ -144,5 +165,6 @@ func (p File) describe() string {
 	if p.Head != nil {
 		parts = append(parts, fmt.Sprintf("a linear head with %d classes", len(p.Head.Bias)))
 	}
+
 	return strings.Join(parts, " and ")
 }

@@ -126,7 +126,8 @@ func (o Options) Initialization() string {
 // Validate checks the options that do not depend on the model or the task. It returns the first
 // violation, a *setting.Error.
 func (o Options) Validate() error {
-	lora, other := o.Method == MethodLoRA, "it omitted unless the method is "+MethodLoRA
+	lora := o.Method == MethodLoRA
+	other := "it omitted unless the method is " + MethodLoRA
 	names := MethodNames()
 	return cmp.Or(
 		setting.Require(slices.Contains(names, o.Method), "method", o.Method, "one of "+strings.Join(names, ", ")),
@@ -159,7 +160,8 @@ func (o Options) validateLayers() error {
 
 // validatePrompt checks the prompt's size and initialization against the method.
 func (o Options) validatePrompt() error {
-	m, omit := o.promptMethod(), "it omitted with method "+o.Method
+	m := o.promptMethod()
+	omit := "it omitted with method " + o.Method
 	bottleneck := setting.Require(o.Bottleneck == 0 || m != nil && m.Bottleneck != nil,
 		"bottleneck", o.Bottleneck, omit)
 	if m == nil {
@@ -170,13 +172,18 @@ func (o Options) validatePrompt() error {
 			setting.Require(o.InitFrom == "", "init-from", o.InitFrom, omit),
 			bottleneck)
 	}
+
 	supported := slices.DeleteFunc(slices.Clone(InitFroms), func(s string) bool { return !slices.Contains(m.Inits, s) })
-	name, found := "init-from", o.InitFrom
+	name := "init-from"
+	found := o.InitFrom
 	if o.Init != "" {
-		name, found = "init", o.Init
+		name = "init"
+		found = o.Init
 	} else if o.InitText != "" {
-		name, found = "init-text", o.InitText
+		name = "init-text"
+		found = o.InitText
 	}
+
 	return cmp.Or(
 		setting.Between("prompt-length", o.PromptLength, 1, MaxPromptLength),
 		bottleneck,
@@ -226,8 +233,10 @@ func (o Options) Resolve(base Base, classes *Classes, lr float64) (*Adapter, err
 	c := Config{Method: o.Method, Dim: base.Dim, PromptLength: o.PromptRows()}
 	c.Bottleneck = cmp.Or(o.Bottleneck, prompt.DefaultBottleneck(o.Method, c.Dim, c.PromptLength))
 	if o.PerLayer() {
-		c.PromptLayers, c.Bottleneck = o.PromptLayers, cmp.Or(o.Bottleneck, defaultPrefixBottleneck)
+		c.PromptLayers = o.PromptLayers
+		c.Bottleneck = cmp.Or(o.Bottleneck, defaultPrefixBottleneck)
 	}
+
 	if o.Method == MethodLoRA {
 		rank := cmp.Or(o.LoRARank, defaultLoRARank)
 		c.LoRA = &LoRAConfig{Rank: rank, Alpha: cmp.Or(o.LoRAAlpha, float64(rank)), Targets: base.DefaultTargets}
@@ -235,6 +244,7 @@ func (o Options) Resolve(base Base, classes *Classes, lr float64) (*Adapter, err
 			c.LoRA.Targets = strings.Split(strings.ReplaceAll(o.LoRATargets, " ", ""), ",")
 		}
 	}
+
 	if classes != nil {
 		c.Head = o.head(cmp.Or(base.Features, base.Dim), *classes, lr)
 	}
@@ -252,9 +262,11 @@ func (o Options) head(dim int, c Classes, lr float64) *HeadConfig {
 	if o.NeedsHead() {
 		h.LR = o.PeakLR(lr)
 	}
+
 	if o.ClassWeights != balanced {
 		return h
 	}
+
 	// The weight is n/(classes·count) or, for a multi-label head, the ratio of negatives to positives.
 	for _, count := range c.Counts {
 		weight := float64(c.Examples) / float64(h.Classes) / float64(max(count, 1))
@@ -263,5 +275,6 @@ func (o Options) head(dim int, c Classes, lr float64) *HeadConfig {
 		}
 		h.ClassWeights = append(h.ClassWeights, weight)
 	}
+
 	return h
 }

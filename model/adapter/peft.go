@@ -59,17 +59,21 @@ func ExportPEFT(dir string, p File, baseModel string, model Base, about ...Fact)
 		return fmt.Errorf("export adapter %s: prompt has dimension %d, want the model's d_model %d",
 			dir, p.Dim, model.Dim)
 	}
+
 	var base, revision *string
 	if name, commit, ok := strings.Cut(baseModel, "@"); ok && len(commit) == 40 {
-		baseModel, revision = name, &commit
+		baseModel = name
+		revision = &commit
 	}
 	if baseModel != "" {
 		base = &baseModel
 	}
+
 	var buf bytes.Buffer
 	enc := json.NewEncoder(&buf)
 	enc.SetEscapeHTML(false)
 	enc.SetIndent("", "  ")
+
 	var settings any = peftConfig{
 		BaseModel:                base,
 		InferenceMode:            true,
@@ -83,9 +87,11 @@ func ExportPEFT(dir string, p File, baseModel string, model Base, about ...Fact)
 		TaskType:                 model.TaskType,
 		TokenDim:                 p.Dim,
 	}
+
 	if p.LoRA != nil {
 		settings = p.loraConfig(model.TaskType, base, revision)
 	}
+
 	if x := p.Prefix; x != nil && x.KV != nil {
 		settings = map[string]any{
 			"peft_type": peftPrefix, "task_type": model.TaskType, "base_model_name_or_path": base, "revision": revision,
@@ -94,6 +100,7 @@ func ExportPEFT(dir string, p File, baseModel string, model Base, about ...Fact)
 			"inference_mode": true,
 		}
 	}
+
 	if p.LoRA != nil && p.Length > 0 {
 		return fmt.Errorf("export adapter %s: PEFT cannot combine a prompt with LoRA", dir)
 	}
@@ -103,6 +110,7 @@ func ExportPEFT(dir string, p File, baseModel string, model Base, about ...Fact)
 	if err := os.MkdirAll(dir, 0o777); err != nil {
 		return fmt.Errorf("export adapter %s: %w", dir, fsutil.StripPath(err))
 	}
+
 	format := map[string]string{"format": "pt"}
 	tensors := p.Tensors(tensorPEFT)
 	if p.Prefix != nil { // PEFT ignores the rows and their factors, which Options.Init needs.
@@ -111,6 +119,7 @@ func ExportPEFT(dir string, p File, baseModel string, model Base, about ...Fact)
 	if err := p.write(filepath.Join(dir, adapterWeights), tensors, format); err != nil {
 		return err
 	}
+
 	readme := card(p, model, baseModel, revision, about)
 	if err := fsutil.WriteFileAtomic(filepath.Join(dir, adapterCard), readme); err != nil {
 		return err
@@ -118,6 +127,7 @@ func ExportPEFT(dir string, p File, baseModel string, model Base, about ...Fact)
 	if !p.LoadsInPEFT() {
 		return os.RemoveAll(filepath.Join(dir, adapterConfig))
 	}
+
 	return fsutil.WriteFileAtomic(filepath.Join(dir, adapterConfig), buf.Bytes())
 }
 
@@ -156,9 +166,11 @@ func readAdapterConfig(roots fsutil.Roots, dir string) (*peftConfig, error) {
 	if err == nil {
 		err = checkpoint.CheckLFS(data)
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", adapterConfig, fsutil.StripPath(err))
 	}
+
 	var a peftConfig
 	// Check the method first, because other methods may use different field types.
 	var method struct {
@@ -174,6 +186,7 @@ func readAdapterConfig(roots fsutil.Roots, dir string) (*peftConfig, error) {
 		return nil, fmt.Errorf("%s: peft_type %q, want %q, %q or %q; other adapter types are not supported",
 			adapterConfig, method.PEFTType, "PROMPT_TUNING", peftPrefix, peftLoRA)
 	}
+
 	if err := json.Unmarshal(data, &a); err != nil {
 		return nil, fmt.Errorf("%s: %w", adapterConfig, err)
 	}
@@ -191,6 +204,7 @@ func (p *File) encoderRows(a *peftConfig) error {
 		}
 		return nil
 	}
+
 	if n := a.NumVirtualTokens; n < 1 || p.Length%n != 0 {
 		return fmt.Errorf("%s: num_virtual_tokens %d, want a divisor of the %d rows of %s",
 			adapterConfig, n, p.Length, tensorPEFT)
@@ -199,6 +213,7 @@ func (p *File) encoderRows(a *peftConfig) error {
 		return fmt.Errorf("%s: num_virtual_tokens %d times num_transformer_submodules %d, want the %d rows of %s",
 			adapterConfig, a.NumVirtualTokens, n, p.Length, tensorPEFT)
 	}
+
 	p.Length = a.NumVirtualTokens
 	p.Embeddings = p.Embeddings[:p.Length*p.Dim]
 	return nil

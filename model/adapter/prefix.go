@@ -96,9 +96,11 @@ func (x *Prefix) Validate(dim int) (err error) {
 	if x.Length > MaxPromptLength {
 		return fmt.Errorf("per-layer prompts of length %d, want at most %d", x.Length, MaxPromptLength)
 	}
+
 	for _, l := range x.Layers {
 		err = cmp.Or(err, checkTensor(l.Name+prefixSuffix, l.Rows, x.Length*dim))
 	}
+
 	if x.KV != nil {
 		err = cmp.Or(err, checkTensor(tensorKV, x.KV, len(x.KV)))
 	}
@@ -114,7 +116,9 @@ func (b Base) CheckPrefix(x *Prefix, lora *LoRA) error {
 	if lora != nil {
 		return errors.New("a per-layer prompt cannot be combined with LoRA")
 	}
-	if width := 2 * len(b.Attention) * b.KVDim; x.Layers == nil {
+
+	width := 2 * len(b.Attention) * b.KVDim
+	if x.Layers == nil {
 		if !b.DecoderOnly {
 			return errors.New("PEFT's prefix tuning is supported only for decoder-only models")
 		}
@@ -124,6 +128,7 @@ func (b Base) CheckPrefix(x *Prefix, lora *LoRA) error {
 	} else if b.DecoderOnly && len(x.Layers) != len(b.Attention) {
 		return fmt.Errorf("found prompts for %d layers, want all %d", len(x.Layers), len(b.Attention))
 	}
+
 	for _, l := range x.Layers {
 		if !slices.ContainsFunc(b.Attention, func(a Attention) bool { return a.Name == l.Name }) {
 			return fmt.Errorf("the prompt for %s does not belong to an attention sublayer of the model", l.Name)
@@ -133,6 +138,7 @@ func (b Base) CheckPrefix(x *Prefix, lora *LoRA) error {
 				l.Name, len(l.Rows), x.Length, b.Dim)
 		}
 	}
+
 	return nil
 }
 
@@ -145,6 +151,7 @@ func (b Base) prefixLayers(c Config) (names []string, _ error) {
 		return nil, fmt.Errorf("%s models do not support per-layer prompts; select the prompt layers %q",
 			b.ModelType, LayersInput)
 	}
+
 	for _, a := range b.Attention {
 		// A head replaces the decoder, unless the model has nothing else.
 		runs := c.Head == nil || !a.Decoder || b.Attention[0].Decoder
@@ -152,6 +159,7 @@ func (b Base) prefixLayers(c Config) (names []string, _ error) {
 			names = append(names, a.Name)
 		}
 	}
+
 	if names == nil {
 		return nil, fmt.Errorf("the prompt layers are %q, but no decoder runs with this model and head; select %q",
 			c.PromptLayers, LayersAll)
@@ -161,7 +169,8 @@ func (b Base) prefixLayers(c Config) (names []string, _ error) {
 
 // initPrefix returns the initial factors of each layer's prompt.
 func (a *Adapter) initPrefix(o Options, start Start) (params []float32, _ error) {
-	saved, c := start.Saved, a.Prompt()
+	saved := start.Saved
+	c := a.Prompt()
 	if o.Init != "" && saved.Prefix.Layers == nil {
 		return nil, errors.New("PEFT's prefix tuning stores keys and values, which cannot be trained as DPT; omit init")
 	}
@@ -169,6 +178,7 @@ func (a *Adapter) initPrefix(o Options, start Start) (params []float32, _ error)
 		return nil, fmt.Errorf("it has prompts for %d attention sublayers, want %d; select its prompt layers and head",
 			len(saved.Prefix.Layers), len(a.layers))
 	}
+
 	std := o.InitStd * math.Sqrt(prefixInitRMS/math.Sqrt(float64(c.Bottleneck)))
 	for _, name := range a.layers {
 		s := prompt.Initializer{Seed: start.Seed, Std: std, Scope: name + "."}
@@ -181,6 +191,7 @@ func (a *Adapter) initPrefix(o Options, start Start) (params []float32, _ error)
 		}
 		params = append(params, factors...)
 	}
+
 	return params, nil
 }
 
@@ -197,6 +208,7 @@ func (a *Adapter) prefixFile(params []float32) (File, error) {
 			file.Factors = append(file.Factors, Factor{name + "." + f.Name, f.Shape, f.Data})
 		}
 	}
+
 	slices.SortFunc(file.Factors, func(a, b Factor) int { return strings.Compare(a.Name, b.Name) })
 	return file, nil
 }
@@ -223,8 +235,11 @@ func (p *File) readLayer(f *checkpoint.File, name string) error {
 	if err := cmp.Or(err, rows.wantMatrix()); err != nil {
 		return err
 	}
-	p.Prefix, p.Dim = cmp.Or(p.Prefix, &Prefix{Length: rows.Shape[0]}), rows.Shape[1]
+
+	p.Prefix = cmp.Or(p.Prefix, &Prefix{Length: rows.Shape[0]})
+	p.Dim = rows.Shape[1]
 	p.Prefix.Layers = append(p.Prefix.Layers, LayerPrompt{name, rows.Data})
+
 	for _, factor := range []string{name + "." + tensorA, name + "." + tensorB} {
 		if f.Has(factor) {
 			t, err := readFactor(f, factor)
@@ -234,6 +249,7 @@ func (p *File) readLayer(f *checkpoint.File, name string) error {
 			p.Factors = append(p.Factors, t)
 		}
 	}
+
 	return nil
 }
 
@@ -246,7 +262,8 @@ func (p *File) readKV(f *checkpoint.File, name string) error {
 	if err := cmp.Or(err, kv.wantMatrix()); err != nil {
 		return err
 	}
-	p.Prefix, p.Dim = &Prefix{Length: kv.Shape[0], KV: kv.Data}, kv.Shape[1]
+	p.Prefix = &Prefix{Length: kv.Shape[0], KV: kv.Data}
+	p.Dim = kv.Shape[1]
 	return nil
 }
 

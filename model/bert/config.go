@@ -43,9 +43,11 @@ func Parse(file func(name string) []byte) (nn.Architecture, error) {
 		},
 		Activation: "gelu", PositionType: "absolute",
 	}
+
 	if err := json.Unmarshal(file("config.json"), &j); err != nil {
 		return nil, fmt.Errorf("parse config: %w", err)
 	}
+
 	c := j.Config
 	switch {
 	case j.Activation != "gelu":
@@ -55,12 +57,16 @@ func Parse(file func(name string) []byte) (nn.Architecture, error) {
 	case j.IsDecoder:
 		return nil, errors.New("config: is_decoder is true, want an encoder")
 	case c.ModelType == "mpnet":
-		c.TokenTypes, c.Pad = 0, 1 // Transformers ignores both settings.
+		// Transformers ignores both settings.
+		c.TokenTypes = 0
+		c.Pad = 1
 	case c.ModelType == "bert":
-		c.Buckets, c.Pad = 0, 0
+		c.Buckets = 0
+		c.Pad = 0
 	default:
 		c.Buckets = 0
 	}
+
 	return c, c.validate()
 }
 
@@ -70,6 +76,7 @@ func (c Config) validate() error {
 		name          string
 		value, lo, hi int
 	}
+
 	bounds := []bound{
 		{"vocab_size", c.VocabSize, 2, maxSize},
 		{"hidden_size", c.Dim, 1, maxSize},
@@ -80,20 +87,24 @@ func (c Config) validate() error {
 		{"max_position_embeddings", c.Positions, c.firstPosition() + 1, maxSize},
 		{"type_vocab_size", c.TokenTypes, 1, maxSize},
 	}
+
 	if c.ModelType == "mpnet" { // Transformers uses 32 buckets whatever the size of the table.
 		bounds[len(bounds)-1] = bound{"relative_attention_num_buckets", c.Buckets, 32, 32}
 	}
+
 	for _, b := range bounds {
 		if b.value < b.lo || b.value > b.hi {
 			return fmt.Errorf("config: %s is %d, want %d to %d", b.name, b.value, b.lo, b.hi)
 		}
 	}
+
 	if c.Dim%c.Heads != 0 {
 		return fmt.Errorf("config: hidden_size is %d, want a multiple of num_attention_heads %d", c.Dim, c.Heads)
 	}
 	if !(c.Eps > 0) {
 		return fmt.Errorf("config: layer_norm_eps is %v, want more than 0", c.Eps)
 	}
+
 	return nil
 }
 
@@ -115,6 +126,7 @@ func (c Config) Info() nn.Info {
 	if c.ModelType == "mpnet" {
 		base.DefaultTargets = []string{"q", "v"}
 	}
+
 	for i := range c.Layers {
 		n := c.layerNames(i)
 		for _, name := range []string{n.q, n.k, n.v, n.o} {
@@ -126,6 +138,7 @@ func (c Config) Info() nn.Info {
 		base.Encoder = append(base.Encoder,
 			adapter.Module{Name: n.up, Out: c.FF, In: c.Dim}, adapter.Module{Name: n.down, Out: c.Dim, In: c.FF})
 	}
+
 	return nn.Info{
 		Base: base, VocabSize: c.VocabSize, MaxLength: c.Positions - c.firstPosition(), TokenTypes: c.TokenTypes,
 	}
@@ -150,7 +163,11 @@ func (c Config) StepFLOPs(rows int, pairs []nn.Pair) (flops float64) {
 
 // Miniature implements nn.Architecture. It keeps the head size and the width.
 func (c Config) Miniature() (nn.Architecture, nn.Weights) {
-	c.Layers, c.FF, c.VocabSize, c.Pad, c.Positions = 1, 128, 256, min(c.Pad, 1), 160
+	c.Layers = 1
+	c.FF = 128
+	c.VocabSize = 256
+	c.Pad = min(c.Pad, 1)
+	c.Positions = 160
 	return c, Random(1)
 }
 
@@ -162,7 +179,8 @@ func (Random) Has(name string) bool { return name == wordEmbeddings }
 
 // Float32 implements nn.Weights.
 func (seed Random) Float32(name string, shape ...int) ([]float32, error) {
-	mean, deviation := 0.0, 1/math.Sqrt(float64(shape[len(shape)-1]))
+	mean := 0.0
+	deviation := 1 / math.Sqrt(float64(shape[len(shape)-1]))
 	if strings.HasSuffix(name, "LayerNorm.weight") {
 		mean = 1
 	}

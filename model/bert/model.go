@@ -62,36 +62,45 @@ func (m *network) Encode(in *nn.Input) engine.Tensor {
 	x := embedded.Y
 	for i := range m.layers {
 		m.Poll()
-		w, s, ws := &m.layers[i], &m.saved[i], m.LayerSpace(i, in.Train)
+		w := &m.layers[i]
+		s := &m.saved[i]
+		ws := m.LayerSpace(i, in.Train)
 		m.Tmp.Reset()
-		s.x, s.attention.QKV = x, m.Linear(ws, engine.Narrow, x, w.attention.QKV)
+		s.x = x
+		s.attention.QKV = m.Linear(ws, engine.Narrow, x, w.attention.QKV)
 		s.attended = m.addNorm(ws, x, m.SelfAttend(ws, &w.attention, &s.attention, segments), w.attentionNorm)
 
 		m.Tmp.Reset()
 		x = s.attended.Y
 		s.hidden = m.Linear(ws, engine.Narrow, x, w.up)
-		if s.activated = s.hidden; in.Train {
+		s.activated = s.hidden
+		if in.Train {
 			s.activated = m.InputSpace(ws, w.down).Tensor(engine.Narrow, x.Rows(), m.cfg.FF)
 		}
 		m.Engine.GELUForward(s.activated, s.hidden)
 		s.output = m.addNorm(ws, x, m.Output(s.activated, w.down), w.outputNorm)
 		x = s.output.Y
 	}
-	m.segments, m.embedded = segments, embedded
+
+	m.segments = segments
+	m.embedded = embedded
 	return x
 }
 
 // embed returns the input of the first layer.
 func (m *network) embed(in *nn.Input) nn.NormSaved {
 	c := &m.cfg
-	m.wordIDs, m.positionIDs = m.wordIDs[:0], m.positionIDs[:0]
+	m.wordIDs = m.wordIDs[:0]
+	m.positionIDs = m.positionIDs[:0]
+
 	for _, span := range in.Spans {
 		next := c.firstPosition()
 		for _, id := range in.IDs[span.Start:][:span.Len] {
 			position := next
 			if id >= 0 {
 				second := id&tokenizer.SecondType != 0
-				if id &^= tokenizer.SecondType; c.ModelType != "bert" && int(id) == c.Pad {
+				id &^= tokenizer.SecondType
+				if c.ModelType != "bert" && int(id) == c.Pad {
 					position = c.Pad // As in Transformers, a padding token in the text is not counted.
 				} else {
 					next++
@@ -100,10 +109,14 @@ func (m *network) embed(in *nn.Input) nn.NormSaved {
 					position += c.Positions
 				}
 			}
-			m.wordIDs, m.positionIDs = append(m.wordIDs, id), append(m.positionIDs, int32(position))
+
+			m.wordIDs = append(m.wordIDs, id)
+			m.positionIDs = append(m.positionIDs, int32(position))
 		}
 	}
-	words, positions := m.Tmp.Tensor(engine.Wide, len(in.IDs), c.Dim), m.Tmp.Tensor(engine.Wide, len(in.IDs), c.Dim)
+
+	words := m.Tmp.Tensor(engine.Wide, len(in.IDs), c.Dim)
+	positions := m.Tmp.Tensor(engine.Wide, len(in.IDs), c.Dim)
 	m.Engine.EmbedForward(words, m.words, in.Prompt.X, m.Tmp.Index(m.wordIDs))
 	m.Engine.EmbedForward(positions, m.positions, nil, m.Tmp.Index(m.positionIDs))
 	return m.addNorm(m.Batch, words, positions, m.norm)
@@ -111,7 +124,8 @@ func (m *network) embed(in *nn.Input) nn.NormSaved {
 
 // addNorm computes norm(x + delta) in ws.
 func (m *network) addNorm(ws engine.Workspace, x, delta engine.Tensor, w layerNorm) nn.NormSaved {
-	n, d := x.Rows(), x.Cols()
+	n := x.Rows()
+	d := x.Cols()
 	s := nn.NormSaved{X: ws.Tensor(engine.Wide, n, d), R: ws.Tensor(engine.Wide, n, 1), Y: ws.Tensor(engine.Wide, n, d)}
 	m.Engine.LayerNormForward(s.Y, s.X, s.R, x, delta, w.weight, w.bias, m.cfg.Eps)
 	return s
@@ -122,7 +136,8 @@ func (m *network) addNorm(ws engine.Workspace, x, delta engine.Tensor, w layerNo
 func (m *network) EncodeBackward(in *nn.Input, dx engine.Tensor) {
 	for i := len(m.layers) - 1; i >= 0; i-- {
 		m.Poll()
-		w, s := &m.layers[i], &m.saved[i]
+		w := &m.layers[i]
+		s := &m.saved[i]
 		m.Tmp.Reset()
 		m.Engine.LayerNormBackward(dx, dx, s.output.X, s.output.R, w.outputNorm.weight)
 		dhidden := m.LinearBackward(engine.Narrow, dx, s.activated, w.down)
@@ -142,9 +157,12 @@ func (m *network) EncodeBackward(in *nn.Input, dx engine.Tensor) {
 // Elems implements nn.Network.
 func (m *network) Elems(c int, p nn.Pair, mode nn.Mode) int {
 	d, f := m.cfg.Dim, m.cfg.FF
-	layer, layers := 8*d+f+m.cfg.Heads+2, 2 // In inference, only two layers are live at a time.
+	// In inference, only two layers are live at a time.
+	layer := 8*d + f + m.cfg.Heads + 2
+	layers := 2
 	if mode.Train {
-		if layers = m.cfg.Layers; mode.LoRA {
+		layers = m.cfg.Layers
+		if mode.LoRA {
 			layer += f
 		}
 	}

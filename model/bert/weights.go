@@ -24,12 +24,22 @@ type layerNames struct{ q, k, v, o, attentionNorm, up, down, outputNorm string }
 func (c Config) layerNames(i int) layerNames {
 	p := fmt.Sprintf("encoder.layer.%d.", i)
 	n := layerNames{up: p + "intermediate.dense", down: p + "output.dense", outputNorm: p + "output.LayerNorm"}
-	if p += "attention."; c.ModelType == "mpnet" {
-		n.q, n.k, n.v, n.o, n.attentionNorm = p+"attn.q", p+"attn.k", p+"attn.v", p+"attn.o", p+"LayerNorm"
+	p += "attention."
+
+	if c.ModelType == "mpnet" {
+		n.q = p + "attn.q"
+		n.k = p + "attn.k"
+		n.v = p + "attn.v"
+		n.o = p + "attn.o"
+		n.attentionNorm = p + "LayerNorm"
 	} else {
-		n.q, n.k, n.v = p+"self.query", p+"self.key", p+"self.value"
-		n.o, n.attentionNorm = p+"output.dense", p+"output.LayerNorm"
+		n.q = p + "self.query"
+		n.k = p + "self.key"
+		n.v = p + "self.value"
+		n.o = p + "output.dense"
+		n.attentionNorm = p + "output.LayerNorm"
 	}
+
 	return n
 }
 
@@ -55,13 +65,16 @@ func (c Config) CheckNames(names []string) error {
 		"": true, wordEmbeddings: true, positionEmbeddings: true,
 		typeEmbeddings: c.TokenTypes > 0, relativeBias: c.Buckets > 0,
 	}
+
 	modules := []string{embeddingNorm, "pooler.dense"} // Features do not use the pooler.
 	for i := range c.Layers {
 		n := c.layerNames(i)
 		modules = append(modules, n.q, n.k, n.v, n.o, n.attentionNorm, n.up, n.down, n.outputNorm)
 	}
+
 	for _, module := range modules {
-		known[module+".weight"], known[module+".bias"] = true, true
+		known[module+".weight"] = true
+		known[module+".bias"] = true
 	}
 	return nn.CheckNames(names, func(name string) bool { return known[c.TensorName(name)] })
 }
@@ -103,13 +116,16 @@ func (c Config) FeatureScale(w nn.Weights) (float64, error) {
 func (c Config) Load(l *nn.Loader) nn.Network {
 	l.Weights = c.renamed(l.Weights)
 	m := &network{Pass: l.Pass, cfg: c, saved: make([]layerSaved, c.Layers)}
-	m.words, m.positions = l.Table(wordEmbeddings, c.VocabSize, c.Dim), c.loadPositions(l)
+	m.words = l.Table(wordEmbeddings, c.VocabSize, c.Dim)
+	m.positions = c.loadPositions(l)
 	m.norm = c.loadNorm(l, embeddingNorm)
+
 	var bias engine.Bias
 	if c.Buckets > 0 {
 		bias = l.RelativeBias(relativeBias,
 			nn.Buckets{Count: c.Buckets, Heads: c.Heads, MaxDistance: 128, Bidirectional: true})
 	}
+
 	square := nn.Shape{Out: c.Dim, In: c.Dim, Bias: true}
 	for i := range c.Layers {
 		n := c.layerNames(i)
@@ -124,6 +140,7 @@ func (c Config) Load(l *nn.Loader) nn.Network {
 			outputNorm:    c.loadNorm(l, n.outputNorm),
 		})
 	}
+
 	return m
 }
 

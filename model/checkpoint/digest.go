@@ -34,9 +34,11 @@ func (m *Model) digestTensors() ([][32]byte, error) {
 	if len(names) == 0 {
 		return nil, errors.New("the model is closed")
 	}
+
 	sums := make([][32]byte, len(names))
 	var group errgroup.Group
 	group.SetLimit(runtime.GOMAXPROCS(0))
+
 	for i, name := range names {
 		group.Go(func() error {
 			t, err := m.tensors[name].Tensor(name)
@@ -46,6 +48,7 @@ func (m *Model) digestTensors() ([][32]byte, error) {
 			return err
 		})
 	}
+
 	return sums, group.Wait()
 }
 

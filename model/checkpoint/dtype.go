@@ -60,6 +60,7 @@ func (t Tensor) WriteData(w io.Writer) error {
 		}
 		t = F32(t.Name, t.Shape, values)
 	}
+
 	if size, err := byteSize(t.DType, t.Shape); err != nil || size != uint64(len(t.Data)) {
 		return fmt.Errorf("tensor %s: %d bytes of data do not fit %s %v", t.Name, len(t.Data), t.DType, t.Shape)
 	}
@@ -89,6 +90,7 @@ func (t Tensor) Float32() ([]float32, error) {
 	if err := t.check(); err != nil {
 		return nil, err
 	}
+
 	d := t.Data
 	switch t.DType {
 	case Float64:
@@ -110,6 +112,7 @@ func (t Tensor) Float32() ([]float32, error) {
 		}
 		return out, nil
 	}
+
 	// Float32
 	if len(d) == 0 {
 		return []float32{}, nil
@@ -117,6 +120,7 @@ func (t Tensor) Float32() ([]float32, error) {
 	if littleEndian && uintptr(unsafe.Pointer(&d[0]))%4 == 0 {
 		return unsafe.Slice((*float32)(unsafe.Pointer(&d[0])), len(d)/4), nil
 	}
+
 	out := make([]float32, len(d)/4)
 	for i := range out {
 		out[i] = math.Float32frombits(binary.LittleEndian.Uint32(d[4*i:]))
@@ -134,6 +138,7 @@ func (t Tensor) check() error {
 		return fmt.Errorf("tensor %s: %d bytes of data, want %d for %s %v",
 			t.Name, len(t.Data), size, t.DType, t.Shape)
 	}
+
 	switch t.DType {
 	case Float16, BFloat16, Float32, Float64:
 		return nil
@@ -162,6 +167,7 @@ func byteSize(dtype DType, shape []int) (uint64, error) {
 	if !ok {
 		return 0, fmt.Errorf("unknown dtype %q", string(dtype))
 	}
+
 	n := dt.bits
 	for _, d := range shape {
 		if d < 0 {
@@ -172,6 +178,7 @@ func byteSize(dtype DType, shape []int) (uint64, error) {
 		}
 		n *= uint64(d)
 	}
+
 	if n%8 != 0 {
 		return 0, fmt.Errorf("%s %v is %d bits, not a whole number of bytes", dtype, shape, n)
 	}

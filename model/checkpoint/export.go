@@ -12,17 +12,20 @@ import (
 // CreateDir creates dir atomically: write fills a temporary sibling directory, which is then
 // renamed. It fails if dir exists and is not empty.
 func CreateDir(dir string, write func(tmp string) error) (err error) {
-	if dir, err = filepath.Abs(dir); err != nil {
+	dir, err = filepath.Abs(dir)
+	if err != nil {
 		return err
 	}
 	if err := os.MkdirAll(filepath.Dir(dir), 0o777); err != nil {
 		return err
 	}
+
 	parent, err := os.MkdirTemp(filepath.Dir(dir), ".export-*")
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(parent)) }()
+
 	// MkdirTemp uses mode 0700, so a subdirectory is needed to get the default permissions.
 	tmp := filepath.Join(parent, "export")
 	if err := os.Mkdir(tmp, 0o777); err != nil {
@@ -31,6 +34,7 @@ func CreateDir(dir string, write func(tmp string) error) (err error) {
 	if err := write(tmp); err != nil {
 		return err
 	}
+
 	// Remove fails on a non-empty directory, but it would delete a regular file.
 	if info, err := os.Stat(dir); err == nil && !info.IsDir() {
 		return fmt.Errorf("%s is a file; choose a new or empty directory", dir)
@@ -38,6 +42,7 @@ func CreateDir(dir string, write func(tmp string) error) (err error) {
 	if err := os.Remove(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	return os.Rename(tmp, dir)
 }
 
@@ -48,11 +53,13 @@ func CopyModel(dir string, from fs.FS, optional ...string) error {
 	if err != nil {
 		return err
 	}
+
 	for _, name := range optional {
 		if exists(from, name) {
 			names = append(names, name)
 		}
 	}
+
 	return CreateDir(dir, func(tmp string) error {
 		for _, name := range append(names, weights...) {
 			if err := copyFile(from, name, filepath.Join(tmp, filepath.FromSlash(name))); err != nil {
@@ -69,13 +76,16 @@ func copyFile(from fs.FS, name, to string) error {
 		return err
 	}
 	defer r.Close()
+
 	if err := os.MkdirAll(filepath.Dir(to), 0o777); err != nil {
 		return err
 	}
+
 	w, err := os.Create(to)
 	if err != nil {
 		return err
 	}
+
 	_, err = io.Copy(w, r)
 	return errors.Join(err, w.Close())
 }

@@ -43,6 +43,7 @@ func ModelFiles(fsys fs.FS) (weights, others []string, err error) {
 			others = append(others, name)
 		}
 	}
+
 	file, index, err := FindWeights(has)
 	if err != nil {
 		return nil, nil, err
@@ -50,10 +51,12 @@ func ModelFiles(fsys fs.FS) (weights, others []string, err error) {
 	if index == "" {
 		return []string{file}, others, nil
 	}
+
 	data, err := readSmall(fsys, index)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	shards, err := parseIndex(data)
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s: %w", index, err)

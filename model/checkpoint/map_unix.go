@@ -23,6 +23,7 @@ func mapFile(roots fsutil.Roots, path string) (data []byte, unmap func() error, 
 		return nil, nil, fsutil.StripPath(err)
 	}
 	defer f.Close()
+
 	st, err := f.Stat()
 	if err != nil {
 		return nil, nil, fsutil.StripPath(err)
@@ -34,6 +35,7 @@ func mapFile(roots fsutil.Roots, path string) (data []byte, unmap func() error, 
 	if int64(int(st.Size())) != st.Size() {
 		return nil, nil, fmt.Errorf("%d bytes do not fit the address space", st.Size())
 	}
+
 	data, err = unix.Mmap(int(f.Fd()), 0, int(st.Size()), unix.PROT_READ, unix.MAP_SHARED)
 	if err != nil {
 		return nil, nil, fmt.Errorf("map %d bytes: %w", st.Size(), err)

@@ -65,6 +65,7 @@ func OpenModelIn(roots fsutil.Roots, dir string) (*Model, error) {
 		return nil, fmt.Errorf("open model %s: is a file, want a directory with %s and %s",
 			dir, configFile, weightsFile)
 	}
+
 	fsys := roots.DirFS(dir)
 	return openModel(dir, source{
 		read: func(file string) ([]byte, error) { return readSmall(fsys, file) },
@@ -112,6 +113,7 @@ func (m *Model) load(src source) error {
 	if !src.has(configFile) {
 		return fmt.Errorf("%s is missing", configFile)
 	}
+
 	m.files = map[string][]byte{}
 	for _, name := range ConfigFiles() {
 		if !src.has(name) {
@@ -123,6 +125,7 @@ func (m *Model) load(src source) error {
 		}
 		m.files[name] = data
 	}
+
 	var object map[string]json.RawMessage
 	if err := json.Unmarshal(m.files[configFile], &object); err != nil {
 		return fmt.Errorf("%s: %w", configFile, err)
@@ -142,6 +145,7 @@ func (m *Model) load(src source) error {
 	case index != "":
 		return m.loadIndex(src, index)
 	}
+
 	return m.loadFile(src, file)
 }
 
@@ -150,10 +154,12 @@ func (m *Model) loadFile(src source, file string) error {
 	if err != nil {
 		return err
 	}
+
 	m.shards[file] = f
 	for _, name := range f.names {
 		m.tensors[name] = f
 	}
+
 	if len(m.tensors) == 0 {
 		return fmt.Errorf("%s holds no tensor", file)
 	}
@@ -182,11 +188,13 @@ func (m *Model) loadShards(src source, index string, weightMap map[string]string
 					fsutil.ErrIncomplete, shard, index, name)
 			}
 			var err error
-			if f, err = src.open(shard); err != nil {
+			f, err = src.open(shard)
+			if err != nil {
 				return err
 			}
 			m.shards[shard] = f
 		}
+
 		if f.alias[name] {
 			continue
 		}
@@ -208,12 +216,14 @@ func parseIndex(data []byte) (map[string]string, error) {
 			var skip json.RawMessage
 			return dec.Decode(&skip)
 		}
+
 		weightMap = make(map[string]string)
 		return eachField(dec, func(name string) error {
 			tok, err := dec.Token()
 			if err != nil {
 				return err
 			}
+
 			shard, ok := tok.(string)
 			if !ok {
 				return fmt.Errorf("weight_map: shard of tensor %s is not a string", name)
@@ -222,6 +232,7 @@ func parseIndex(data []byte) (map[string]string, error) {
 				return fmt.Errorf("weight_map: shard %q of tensor %s is not the name of a file in the model directory",
 					shard, name)
 			}
+
 			weightMap[name] = shard
 			return nil
 		})
@@ -235,6 +246,7 @@ func parseIndex(data []byte) (map[string]string, error) {
 	if len(weightMap) == 0 {
 		return nil, errors.New("weight_map is missing or empty")
 	}
+
 	return weightMap, nil
 }
 
@@ -293,6 +305,7 @@ func (m *Model) tensor(name string, shape []int) (Tensor, error) {
 	if f == nil {
 		return Tensor{}, fmt.Errorf("read model %s: tensor %s is missing, want shape %v", m.name, name, shape)
 	}
+
 	t, err := f.Tensor(name)
 	if err != nil {
 		return Tensor{}, err
@@ -300,6 +313,7 @@ func (m *Model) tensor(name string, shape []int) (Tensor, error) {
 	if !slices.Equal(t.Shape, shape) {
 		return Tensor{}, fmt.Errorf("read %s: tensor %s: shape %v, want %v", f.name, name, t.Shape, shape)
 	}
+
 	return t, nil
 }
 
@@ -309,7 +323,8 @@ func (m *Model) Close() error {
 	for _, name := range slices.Sorted(maps.Keys(m.shards)) {
 		errs = append(errs, m.shards[name].Close())
 	}
-	m.shards, m.tensors = nil, nil
+	m.shards = nil
+	m.tensors = nil
 	return errors.Join(errs...)
 }
 
@@ -327,6 +342,7 @@ func readSmall(fsys fs.FS, file string) ([]byte, error) {
 	if st.Size() > maxJSON {
 		return nil, fmt.Errorf("read %s: %d bytes, want at most %d", file, st.Size(), maxJSON)
 	}
+
 	data, err := fs.ReadFile(fsys, file)
 	if err == nil {
 		err = CheckLFS(data)
@@ -334,5 +350,6 @@ func readSmall(fsys fs.FS, file string) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", file, fsutil.StripPath(err))
 	}
+
 	return data, nil
 }

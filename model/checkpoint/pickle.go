@@ -71,7 +71,8 @@ func unpickle(data []byte) (any, error) {
 
 // next decodes the pickle at the current position.
 func (u *unpickler) next() (any, error) {
-	u.stack, u.memo = nil, make(map[uint64]any)
+	u.stack = nil
+	u.memo = make(map[uint64]any)
 	for {
 		at := u.at
 		op, err := u.take(1)
@@ -220,12 +221,14 @@ func (u *unpickler) popN(n int) ([]any, error) {
 	if from < 0 {
 		return nil, fmt.Errorf("takes %d values from a stack of %d", n, len(u.stack))
 	}
+
 	list := append([]any(nil), u.stack[from:]...)
 	for _, v := range list {
 		if _, ok := v.(pickleMark); ok {
 			return nil, errors.New("takes a mark from the stack as a value")
 		}
 	}
+
 	u.stack = u.stack[:from]
 	return list, nil
 }
@@ -254,15 +257,18 @@ func (u *unpickler) integer(op byte) error {
 		}
 		width = int(n)
 	}
+
 	v, err := u.uint(width)
 	if err != nil {
 		return err
 	}
+
 	if signed := op == 'J' || op == 0x8a; signed && width > 0 {
 		shift := 64 - 8*width
 		u.push(int64(v) << shift >> shift)
 		return nil
 	}
+
 	u.push(int64(v))
 	return nil
 }
@@ -272,10 +278,12 @@ func (u *unpickler) memoize(op byte) error {
 	i := uint64(len(u.memo))
 	if width := map[byte]int{'q': 1, 'r': 4}[op]; width > 0 {
 		var err error
-		if i, err = u.uint(width); err != nil {
+		i, err = u.uint(width)
+		if err != nil {
 			return err
 		}
 	}
+
 	if len(u.stack) == 0 {
 		return errors.New("the stack is empty")
 	}
@@ -295,19 +303,22 @@ func (u *unpickler) fill(op byte) error {
 	default:
 		items, err = u.popMark()
 	}
+
 	if err != nil {
 		return err
 	}
 	if len(u.stack) == 0 {
 		return errors.New("the stack is empty")
 	}
+
 	switch to := u.stack[len(u.stack)-1].(type) {
 	case *pickleDict:
 		if op == 'a' || op == 'e' || len(items)%2 != 0 {
 			return errors.New("appends to a dictionary, want pairs of key and value")
 		}
 		for i := 0; i < len(items); i += 2 {
-			to.keys, to.values = append(to.keys, items[i]), append(to.values, items[i+1])
+			to.keys = append(to.keys, items[i])
+			to.values = append(to.values, items[i+1])
 		}
 	case *pickleList:
 		if op == 's' || op == 'u' {
@@ -317,6 +328,7 @@ func (u *unpickler) fill(op byte) error {
 	default:
 		return fmt.Errorf("adds items to %s, want a dictionary or a list", describe(to))
 	}
+
 	return nil
 }
 
@@ -345,6 +357,7 @@ func (u *unpickler) global(op byte) error {
 		}
 		name = module + "." + attribute
 	}
+
 	switch name {
 	case rebuildTensor, rebuildParameter, orderedDict, torchSize:
 	default:
@@ -353,6 +366,7 @@ func (u *unpickler) global(op byte) error {
 				name)
 		}
 	}
+
 	u.push(pickleGlobal(name))
 	return nil
 }
@@ -364,6 +378,7 @@ func (u *unpickler) storage() error {
 	if err != nil {
 		return err
 	}
+
 	id, ok := v.(pickleTuple)
 	if ok && len(id) == 6 && id[5] == nil {
 		id = id[:5]
@@ -371,6 +386,7 @@ func (u *unpickler) storage() error {
 	if !ok || len(id) != 5 || id[0] != "storage" {
 		return fmt.Errorf("persistent id is %s, want a PyTorch storage", describe(v))
 	}
+
 	class, ok1 := id[1].(pickleGlobal)
 	key, ok2 := id[2].(string)
 	numel, ok3 := id[4].(int64)
@@ -378,10 +394,12 @@ func (u *unpickler) storage() error {
 	if !ok1 || !ok2 || !ok3 || !ok4 || numel < 0 {
 		return errors.New("persistent id of a storage, want its type, key, location and number of elements")
 	}
+
 	s := pickleStorage{dtype: dtype, key: key, numel: uint64(numel)}
 	if known, ok := u.storages[key]; ok && known != s {
 		return fmt.Errorf("storage %.40s has two types or sizes", key)
 	}
+
 	u.storages[key] = s
 	u.push(s)
 	return nil
@@ -393,11 +411,13 @@ func (u *unpickler) reduce() error {
 	if err != nil {
 		return err
 	}
+
 	f, ok1 := pair[0].(pickleGlobal)
 	args, ok2 := pair[1].(pickleTuple)
 	if !ok1 || !ok2 {
 		return fmt.Errorf("calls %s with %s, want a function and a tuple", describe(pair[0]), describe(pair[1]))
 	}
+
 	switch {
 	case f == orderedDict && len(args) == 0:
 		u.push(&pickleDict{})
@@ -418,6 +438,7 @@ func (u *unpickler) reduce() error {
 	default:
 		return fmt.Errorf("calls %s with %d arguments", f, len(args))
 	}
+
 	return nil
 }
 
@@ -430,6 +451,7 @@ func newPickleTensor(args pickleTuple) (*pickleTensor, error) {
 	if !ok1 || !ok2 || !ok3 || !ok4 || offset < 0 || len(shape) != len(strides) {
 		return nil, errors.New("invalid tensor arguments, want storage, offset, shape and strides")
 	}
+
 	t := &pickleTensor{storage: s, offset: uint64(offset), shape: shape, strides: strides, elements: 1}
 	last := t.offset
 	for i, n := range shape {
@@ -445,9 +467,11 @@ func newPickleTensor(args pickleTuple) (*pickleTensor, error) {
 			last = s.numel // Clamp to avoid overflow; the tensor is already out of bounds.
 		}
 	}
+
 	if t.elements == 0 {
 		return t, nil
 	}
+
 	t.reach = last + 1
 	if t.reach > s.numel {
 		return nil, fmt.Errorf("tensor of shape %v and strides %v at offset %d exceeds its storage of %d",
@@ -457,6 +481,7 @@ func newPickleTensor(args pickleTuple) (*pickleTensor, error) {
 		return nil, fmt.Errorf("tensor of shape %v and strides %v repeats elements of its storage, want each once",
 			shape, strides)
 	}
+
 	return t, nil
 }
 
@@ -478,6 +503,7 @@ func intTuple(v any) ([]int, bool) {
 	if !ok || len(list) > 16 {
 		return nil, false
 	}
+
 	out := make([]int, len(list))
 	for i, x := range list {
 		n, ok := x.(int64)
@@ -486,6 +512,7 @@ func intTuple(v any) ([]int, bool) {
 		}
 		out[i] = int(n)
 	}
+
 	return out, true
 }
 

@@ -101,7 +101,10 @@ func (f *File) Tensor(name string) (Tensor, error) {
 // Close releases the file's memory. Tensors of the file must not be used after.
 func (f *File) Close() error {
 	unmap := f.unmap
-	f.unmap, f.data, f.tensors, f.names = nil, nil, nil, nil
+	f.unmap = nil
+	f.data = nil
+	f.tensors = nil
+	f.names = nil
 	if unmap == nil {
 		return nil
 	}
@@ -121,6 +124,7 @@ func (f *File) parse(data []byte) error {
 	if len(data) < 8 {
 		return fmt.Errorf("file is %d bytes, want at least the 8 of a safetensors header length", len(data))
 	}
+
 	n := binary.LittleEndian.Uint64(data)
 	if n > maxHeader {
 		return fmt.Errorf("header length %d exceeds the limit of %d: not a safetensors file", n, maxHeader)
@@ -128,6 +132,7 @@ func (f *File) parse(data []byte) error {
 	if n > uint64(len(data)-8) {
 		return fmt.Errorf("header of %d bytes does not fit the file's %d: %w", n, len(data), errTruncated)
 	}
+
 	header := data[8 : 8+n]
 	f.data = data[8+n:]
 	if !utf8.Valid(header) {
@@ -136,6 +141,7 @@ func (f *File) parse(data []byte) error {
 	if len(header) == 0 || header[0] != '{' {
 		return errors.New("header does not start with '{': not a safetensors file")
 	}
+
 	if err := f.parseHeader(header); err != nil {
 		return fmt.Errorf("header: %w", err)
 	}
@@ -147,6 +153,7 @@ func (f *File) parseHeader(header []byte) error {
 	f.metadata = make(map[string]string)
 	dec := json.NewDecoder(bytes.NewReader(header))
 	dec.UseNumber()
+
 	err := eachField(dec, func(name string) error {
 		if name == "__metadata__" {
 			return eachField(dec, func(key string) error {
@@ -162,16 +169,19 @@ func (f *File) parseHeader(header []byte) error {
 				return nil
 			})
 		}
+
 		e, err := decodeEntry(dec)
 		if err != nil {
 			return fmt.Errorf("tensor %s: %w", name, err)
 		}
+
 		f.tensors[name] = e
 		return nil
 	})
 	if err != nil {
 		return err
 	}
+
 	if tok, err := dec.Token(); err != io.EOF {
 		return fmt.Errorf("%v after the closing brace", tok)
 	}
@@ -194,13 +204,15 @@ func decodeEntry(dec *json.Decoder) (entry, error) {
 			if !ok {
 				return fmt.Errorf("dtype %v is not a string", tok)
 			}
-			e.dtype, dtype = DType(s), true
+			e.dtype = DType(s)
+			dtype = true
 		case "shape":
 			dims, err := decodeUints(dec)
 			if err != nil {
 				return fmt.Errorf("shape: %w", err)
 			}
-			e.shape, shape = make([]int, len(dims)), true
+			e.shape = make([]int, len(dims))
+			shape = true
 			for i, d := range dims {
 				e.shape[i] = int(d)
 			}
@@ -212,7 +224,9 @@ func decodeEntry(dec *json.Decoder) (entry, error) {
 			if len(o) != 2 {
 				return fmt.Errorf("data_offsets has %d elements, want 2", len(o))
 			}
-			e.begin, e.end, offsets = o[0], o[1], true
+			e.begin = o[0]
+			e.end = o[1]
+			offsets = true
 		default:
 			var skip json.RawMessage
 			return dec.Decode(&skip)
@@ -225,6 +239,7 @@ func decodeEntry(dec *json.Decoder) (entry, error) {
 	if !dtype || !shape || !offsets {
 		return entry{}, errors.New("want the fields dtype, shape and data_offsets")
 	}
+
 	return e, nil
 }
 
@@ -239,13 +254,16 @@ func (f *File) checkLayout() error {
 		}
 		return cmpUint(x.end, y.end)
 	})
-	area, at := uint64(len(f.data)), uint64(0)
+
+	area := uint64(len(f.data))
+	at := uint64(0)
 	for _, name := range order {
 		e := f.tensors[name]
 		size, err := byteSize(e.dtype, e.shape)
 		if err != nil {
 			return fmt.Errorf("tensor %s: %w", name, err)
 		}
+
 		switch {
 		case e.end < e.begin:
 			return fmt.Errorf("tensor %s: data_offsets [%d %d] run backwards", name, e.begin, e.end)
@@ -262,8 +280,10 @@ func (f *File) checkLayout() error {
 				"tensor %s: data_offsets [%d %d] end beyond the file's %d bytes of tensors: %w",
 				name, e.begin, e.end, area, errTruncated)
 		}
+
 		at = e.end
 	}
+
 	if at != area {
 		return fmt.Errorf("tensors end at %d of %d bytes: %d bytes belong to no tensor", at, area, area-at)
 	}
@@ -291,12 +311,14 @@ func eachField(dec *json.Decoder, field func(key string) error) error {
 	if tok != json.Delim('{') {
 		return fmt.Errorf("found %v, want a JSON object", tok)
 	}
+
 	seen := make(map[string]bool)
 	for dec.More() {
 		tok, err := dec.Token()
 		if err != nil {
 			return noEOF(err)
 		}
+
 		key, ok := tok.(string)
 		if !ok {
 			return fmt.Errorf("found %v, want a name", tok)
@@ -304,11 +326,13 @@ func eachField(dec *json.Decoder, field func(key string) error) error {
 		if seen[key] {
 			return fmt.Errorf("%q appears twice", key)
 		}
+
 		seen[key] = true
 		if err := field(key); err != nil {
 			return noEOF(err)
 		}
 	}
+
 	_, err = dec.Token()
 	return noEOF(err)
 }
@@ -322,22 +346,26 @@ func decodeUints(dec *json.Decoder) ([]uint64, error) {
 	if tok != json.Delim('[') {
 		return nil, fmt.Errorf("found %v, want an array", tok)
 	}
+
 	out := []uint64{}
 	for dec.More() {
 		tok, err := dec.Token()
 		if err != nil {
 			return nil, err
 		}
+
 		num, ok := tok.(json.Number)
 		if !ok {
 			return nil, fmt.Errorf("found %v, want a number", tok)
 		}
+
 		v, err := strconv.ParseUint(num.String(), 10, strconv.IntSize-1)
 		if err != nil {
 			return nil, fmt.Errorf("found %s, want an integer from 0 to %d", num, uint64(1)<<(strconv.IntSize-1)-1)
 		}
 		out = append(out, v)
 	}
+
 	_, err = dec.Token()
 	return out, err
 }

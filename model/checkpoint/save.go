@@ -26,6 +26,7 @@ func BF16(name string, shape []int, data []float32) Tensor {
 		}
 		binary.LittleEndian.PutUint16(t.Data[2*i:], uint16(u>>16))
 	}
+
 	return t
 }
 
@@ -39,6 +40,7 @@ func WriteModel(dir string, config []byte, tensors []Tensor, extra map[string][]
 	if err := Write(filepath.Join(dir, weightsFile), tensors, map[string]string{"format": "pt"}); err != nil {
 		return err
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(extra)) {
 		if err := fsutil.WriteFileAtomic(filepath.Join(dir, name), extra[name]); err != nil {
 			return err

@@ -54,20 +54,25 @@ func (f *File) parseTorch() error {
 	if bytes.HasPrefix(f.data, legacyMagic) {
 		return f.parseLegacy()
 	}
+
 	archive, err := zip.NewReader(bytes.NewReader(f.data), int64(len(f.data)))
 	if err != nil {
 		return fmt.Errorf("archive of torch.save: %w", err)
 	}
-	root, files := "", make(map[string]*zip.File, len(archive.File))
+
+	root := ""
+	files := make(map[string]*zip.File, len(archive.File))
 	for _, z := range archive.File {
 		files[z.Name] = z
 		if dir, ok := strings.CutSuffix(z.Name, "/data.pkl"); ok && root == "" {
 			root = dir
 		}
 	}
+
 	if root == "" {
 		return errors.New("is a zip archive without data.pkl, want one that torch.save wrote")
 	}
+
 	if order := files[root+"/byteorder"]; order != nil {
 		text, err := readZip(order, 16)
 		if err != nil {
@@ -77,14 +82,17 @@ func (f *File) parseTorch() error {
 			return fmt.Errorf("byteorder is %.16q, want \"little\"", text)
 		}
 	}
+
 	pickled, err := readZip(files[root+"/data.pkl"], maxPickle)
 	if err != nil {
 		return err
 	}
+
 	result, err := unpickle(pickled)
 	if err != nil {
 		return err
 	}
+
 	return f.place(result, func(s pickleStorage) (uint64, error) {
 		return locate(files[root+"/data/"+s.key], s, int64(len(f.data)))
 	})
@@ -97,12 +105,14 @@ func (f *File) place(result any, begin func(pickleStorage) (uint64, error)) erro
 	if !ok {
 		return fmt.Errorf("holds %s, want a dictionary of tensors", describe(result))
 	}
+
 	f.tensors = make(map[string]entry, len(dict.keys))
 	for i, key := range dict.keys {
 		name, ok := key.(string)
 		if !ok {
 			return fmt.Errorf("holds %s as a tensor's name, want a string", describe(key))
 		}
+
 		t, ok := dict.values[i].(*pickleTensor)
 		if !ok {
 			return fmt.Errorf("%.100q is %s, want a tensor", name, describe(dict.values[i]))
@@ -110,12 +120,14 @@ func (f *File) place(result any, begin func(pickleStorage) (uint64, error)) erro
 		if f.Has(name) {
 			return fmt.Errorf("tensor %.100q appears twice", name)
 		}
+
 		at, err := begin(t.storage)
 		if err != nil {
 			return fmt.Errorf("tensor %.100s: %w", name, err)
 		}
 		f.tensors[name] = t.entry(at)
 	}
+
 	f.dropAliases()
 	f.names = slices.Sorted(maps.Keys(f.tensors))
 	return nil
@@ -129,11 +141,13 @@ func locate(z *zip.File, s pickleStorage, fileSize int64) (uint64, error) {
 	if z.Method != zip.Store {
 		return 0, fmt.Errorf("its storage %.100s is compressed, want it stored", z.Name)
 	}
+
 	size := dtypes[s.dtype].bits / 8
 	if s.numel > z.UncompressedSize64/size {
 		return 0, fmt.Errorf("its storage %.100s is %d bytes, want %d elements of %d: %w",
 			z.Name, z.UncompressedSize64, s.numel, size, errTruncated)
 	}
+
 	start, err := z.DataOffset()
 	if err != nil {
 		return 0, fmt.Errorf("its storage %.100s: %w", z.Name, err)
@@ -142,6 +156,7 @@ func locate(z *zip.File, s pickleStorage, fileSize int64) (uint64, error) {
 		return 0, fmt.Errorf("its storage %.100s ends beyond the file's %d bytes: %w",
 			z.Name, fileSize, errTruncated)
 	}
+
 	return uint64(start), nil
 }
 
@@ -152,7 +167,8 @@ func (t *pickleTensor) entry(begin uint64) entry {
 		return e
 	}
 	size := dtypes[t.storage.dtype].bits / 8
-	e.begin, e.end = begin+t.offset*size, begin+t.reach*size
+	e.begin = begin + t.offset*size
+	e.end = begin + t.reach*size
 	if !t.rowMajor() {
 		e.strides = t.strides
 	}
@@ -168,6 +184,7 @@ func (f *File) dropAliases() {
 		if e.end == e.begin {
 			continue
 		}
+
 		place := fmt.Sprint(e.dtype, e.begin, e.shape, e.strides)
 		kept, ok := first[place]
 		switch {
@@ -191,8 +208,10 @@ func rowMajorCopy(data []byte, e entry) []byte {
 	for _, d := range e.shape {
 		n *= d
 	}
+
 	out := make([]byte, 0, n)
-	index, at := make([]int, len(e.shape)), 0
+	index := make([]int, len(e.shape))
+	at := 0
 	for len(out) < n {
 		out = append(out, data[at*size:(at+1)*size]...)
 		for i := len(index) - 1; i >= 0; i-- {
@@ -205,6 +224,7 @@ func rowMajorCopy(data []byte, e entry) []byte {
 			index[i] = 0
 		}
 	}
+
 	return out
 }
 
@@ -215,6 +235,7 @@ func readZip(z *zip.File, limit int64) ([]byte, error) {
 		return nil, fmt.Errorf("%.100s: %w", z.Name, err)
 	}
 	defer r.Close()
+
 	data, err := io.ReadAll(io.LimitReader(r, limit+1))
 	if err != nil {
 		return nil, fmt.Errorf("%.100s: %w", z.Name, err)
@@ -222,5 +243,6 @@ func readZip(z *zip.File, limit int64) ([]byte, error) {
 	if int64(len(data)) > limit {
 		return nil, fmt.Errorf("%.100s exceeds the limit of %d bytes", z.Name, limit)
 	}
+
 	return data, nil
 }

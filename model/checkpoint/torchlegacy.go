@@ -17,14 +17,20 @@ func (f *File) parseLegacy() error {
 	var parts [4]any
 	for i := range parts {
 		var err error
-		if parts[i], err = u.next(); err != nil {
+		parts[i], err = u.next()
+		if err != nil {
 			return err
 		}
 	}
-	version, machine, result, keys := parts[0], parts[1], parts[2], parts[3]
+
+	version := parts[0]
+	machine := parts[1]
+	result := parts[2]
+	keys := parts[3]
 	if version != legacyVersion {
 		return fmt.Errorf("has the protocol version %s, want %d", describe(version), legacyVersion)
 	}
+
 	if d, ok := machine.(*pickleDict); ok {
 		for i, key := range d.keys {
 			if key == "little_endian" && d.values[i] != true {
@@ -32,6 +38,7 @@ func (f *File) parseLegacy() error {
 			}
 		}
 	}
+
 	list, ok := keys.(*pickleList)
 	if !ok {
 		return fmt.Errorf("has %s for its storages, want a list of keys", describe(keys))
@@ -44,18 +51,22 @@ func (f *File) parseLegacy() error {
 		if !ok {
 			return fmt.Errorf("storage %s is not used by any tensor", describe(item))
 		}
+
 		count, err := u.take(8)
 		if err == nil && binary.LittleEndian.Uint64(count) != s.numel {
 			return fmt.Errorf("storage %.40s has %d elements, want %d", key, binary.LittleEndian.Uint64(count), s.numel)
 		}
+
 		size := dtypes[s.dtype].bits / 8
 		if err != nil || s.numel > uint64(len(f.data)-u.at)/size {
 			return fmt.Errorf("storage %.40s of %d elements ends beyond the file's %d bytes: %w",
 				key, s.numel, len(f.data), errTruncated)
 		}
+
 		begins[key] = uint64(u.at)
 		u.at += int(s.numel * size)
 	}
+
 	return f.place(result, func(s pickleStorage) (uint64, error) {
 		begin, ok := begins[s.key]
 		if !ok {

@@ -22,6 +22,7 @@ func Write(path string, tensors []Tensor, metadata map[string]string) error {
 	if err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
+
 	return fsutil.WriteAtomic(path, func(w io.Writer) error {
 		if _, err := w.Write(header); err != nil {
 			return err
@@ -50,6 +51,7 @@ func encodeHeader(tensors []Tensor, metadata map[string]string) ([]byte, []Tenso
 	var buf bytes.Buffer
 	buf.Write(make([]byte, 8))
 	buf.WriteByte('{')
+
 	if len(metadata) > 0 {
 		buf.WriteString(`"__metadata__":{`)
 		for i, key := range slices.Sorted(maps.Keys(metadata)) {
@@ -64,6 +66,7 @@ func encodeHeader(tensors []Tensor, metadata map[string]string) ([]byte, []Tenso
 				return nil, nil, fmt.Errorf("metadata %s: %w", key, err)
 			}
 		}
+
 		buf.WriteByte('}')
 	}
 
@@ -73,6 +76,7 @@ func encodeHeader(tensors []Tensor, metadata map[string]string) ([]byte, []Tenso
 		if t.Name == "__metadata__" || seen[t.Name] {
 			return nil, nil, fmt.Errorf("tensor name %q is taken", t.Name)
 		}
+
 		seen[t.Name] = true
 		size, err := byteSize(t.DType, t.Shape)
 		if err != nil {
@@ -82,12 +86,14 @@ func encodeHeader(tensors []Tensor, metadata map[string]string) ([]byte, []Tenso
 			return nil, nil, fmt.Errorf("tensor %s: %d bytes of data, want %d for %s %v",
 				t.Name, len(t.Data), size, t.DType, t.Shape)
 		}
+
 		if i > 0 || len(metadata) > 0 {
 			buf.WriteByte(',')
 		}
 		if err := writeString(&buf, t.Name); err != nil {
 			return nil, nil, fmt.Errorf("tensor name: %w", err)
 		}
+
 		shape := strings.ReplaceAll(strings.Trim(fmt.Sprint(t.Shape), "[]"), " ", ",")
 		fmt.Fprintf(&buf, `:{"dtype":"%s","shape":[%s],"data_offsets":[%d,%d]}`, t.DType, shape, at, at+size)
 		at += size

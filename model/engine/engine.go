@@ -104,7 +104,8 @@ func (s SegmentSpec) Check() {
 			len(s.Q), len(s.KV), len(s.Offset)))
 	}
 	for i, q := range s.Q {
-		kv, off := s.KV[i], s.OffsetOf(i)
+		kv := s.KV[i]
+		off := s.OffsetOf(i)
 		if q.Start < 0 || q.Len < 1 || kv.Start < 0 || kv.Len < 1 || off < 0 {
 			panic(fmt.Sprintf("engine: segment %d: queries %+v, keys %+v, offset %d", i, q, kv, off))
 		}
@@ -137,6 +138,7 @@ func (s LinearSpec) Out() (int, error) {
 		}
 		out += len(w) / s.In
 	}
+
 	if out == 0 {
 		return 0, errors.New("linear: no weights")
 	}

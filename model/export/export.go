@@ -27,18 +27,23 @@ func Merge(ckpt *checkpoint.Model, lora *adapter.LoRA, rename func(string) strin
 	for i := 0; lora != nil && i < len(lora.Modules); i++ {
 		pending[lora.Modules[i].Name+".weight"] = lora.Modules[i]
 	}
+
 	var tensors []checkpoint.Tensor
 	seen := map[string]bool{"": true}
 	for _, stored := range ckpt.Names() {
-		name, shape := rename(stored), ckpt.Shape(stored)
+		name := rename(stored)
+		shape := ckpt.Shape(stored)
 		if seen[name] {
 			continue
 		}
+
 		seen[name] = true
 		m, adapted := pending[name]
-		if adapted = adapted && slices.Equal(shape, []int{m.Out, m.In}); adapted {
+		adapted = adapted && slices.Equal(shape, []int{m.Out, m.In})
+		if adapted {
 			delete(pending, name)
 		}
+
 		compute := func() ([]float32, error) {
 			values, err := ckpt.Float32(stored, shape...)
 			if err == nil && adapted {
@@ -46,9 +51,11 @@ func Merge(ckpt *checkpoint.Model, lora *adapter.LoRA, rename func(string) strin
 			}
 			return values, err
 		}
+
 		tensors = append(tensors,
 			checkpoint.Tensor{Name: name, DType: checkpoint.Float32, Shape: shape, Compute: compute})
 	}
+
 	if left := slices.Sorted(maps.Keys(pending)); len(left) > 0 {
 		return nil, fmt.Errorf("the LoRA for %s fits no tensor of the model", left[0])
 	}
@@ -63,6 +70,7 @@ func Transformers(dir string, lora *adapter.LoRA, ckpt *checkpoint.Model, files 
 	if err != nil {
 		return err
 	}
+
 	extra := map[string][]byte{}
 	if data := ckpt.File("generation_config.json"); data != nil {
 		extra["generation_config.json"] = data
@@ -70,10 +78,12 @@ func Transformers(dir string, lora *adapter.LoRA, ckpt *checkpoint.Model, files 
 	if err := ReadTokenizer(files, extra); err != nil {
 		return err
 	}
+
 	config, err := Float32Config(ckpt.Config())
 	if err != nil {
 		return err
 	}
+
 	data, err := json.MarshalIndent(config, "", "  ")
 	if err != nil {
 		return err
@@ -100,7 +110,8 @@ func Float32Config(data []byte) (config map[string]any, _ error) {
 	if err := dec.Decode(&config); err != nil {
 		return nil, err
 	}
-	config["dtype"], config["torch_dtype"] = "float32", "float32"
+	config["dtype"] = "float32"
+	config["torch_dtype"] = "float32"
 	return config, nil
 }
 
@@ -111,14 +122,17 @@ func GGUF(path, name string, lora *adapter.LoRA, arch nn.Architecture, ckpt *che
 		return fmt.Errorf("GGUF export supports only decoder-only models, not %s; export for Transformers",
 			arch.Info().ModelType)
 	}
+
 	tok, err := tokenizer.OpenFS(files, ckpt.Name())
 	if err != nil {
 		return err
 	}
+
 	tensors, err := Merge(ckpt, lora, sameName)
 	if err != nil {
 		return err
 	}
+
 	file := family.GGUF(tensors)
 	file.Metadata["general.name"] = name
 	if err := file.SetTokenizer(tok, arch.Info().VocabSize, arch.Info().EOS); err != nil {

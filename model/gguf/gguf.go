@@ -45,33 +45,45 @@ func (f *File) SetTokenizer(t tokenizer.Tokenizer, size int, stop []int32) error
 	if !ok || len(v.Pieces) > size {
 		return errors.New("the tokenizer is not one for this model")
 	}
+
 	// llama.cpp infers from the name of the pre-tokenizer whether whole words skip the merges.
 	pre := map[string]string{"gpt2": "gpt-2", "smollm": "smollm", "llama3": "llama-bpe", "qwen": "qwen2"}[v.Splitter]
 	if v.WholeWords != (pre == "llama-bpe") {
 		return fmt.Errorf("llama.cpp has no %s tokenizer with ignore_merges %t; export for Transformers",
 			pre, v.WholeWords)
 	}
+
 	kinds := slices.Repeat([]int32{normalToken}, len(v.Pieces))
 	for id, special := range v.Added {
-		if kinds[id] = userDefinedToken; special {
+		kinds[id] = userDefinedToken
+		if special {
 			kinds[id] = controlToken
 		}
 	}
+
 	for id := len(v.Pieces); id < size; id++ {
-		v.Pieces, kinds = append(v.Pieces, fmt.Sprintf("[PAD%d]", id)), append(kinds, unusedToken)
+		v.Pieces = append(v.Pieces, fmt.Sprintf("[PAD%d]", id))
+		kinds = append(kinds, unusedToken)
 	}
+
 	m := f.Metadata
-	m["tokenizer.ggml.model"], m["tokenizer.ggml.pre"] = "gpt2", pre
-	m["tokenizer.ggml.tokens"], m["tokenizer.ggml.token_type"], m["tokenizer.ggml.merges"] = v.Pieces, kinds, v.Merges
-	m["tokenizer.ggml.eos_token_id"], m["tokenizer.ggml.add_bos_token"] = uint32(t.EOSID()), v.AddBOS
+	m["tokenizer.ggml.model"] = "gpt2"
+	m["tokenizer.ggml.pre"] = pre
+	m["tokenizer.ggml.tokens"] = v.Pieces
+	m["tokenizer.ggml.token_type"] = kinds
+	m["tokenizer.ggml.merges"] = v.Merges
+	m["tokenizer.ggml.eos_token_id"] = uint32(t.EOSID())
+	m["tokenizer.ggml.add_bos_token"] = v.AddBOS
 	if v.BOS >= 0 {
 		m["tokenizer.ggml.bos_token_id"] = uint32(v.BOS)
 	}
+
 	// The format has room for two more stop tokens. llama.cpp also recognizes common ones by name.
 	others := slices.DeleteFunc(slices.Clone(stop), func(id int32) bool { return id == t.EOSID() })
 	for i, key := range []string{"tokenizer.ggml.eot_token_id", "tokenizer.ggml.eom_token_id"}[:min(2, len(others))] {
 		m[key] = uint32(others[i])
 	}
+
 	if v.ChatTemplate != "" {
 		m["tokenizer.chat_template"] = v.ChatTemplate
 	}
@@ -93,20 +105,25 @@ func (f *File) Write(path string) error {
 	for _, key := range slices.Sorted(maps.Keys(f.Metadata)) {
 		header = appendValue(appendString(header, key), f.Metadata[key])
 	}
+
 	var offset uint64
 	sizes := make([]uint64, len(f.Tensors))
 	for i, t := range f.Tensors {
-		header, sizes[i] = le.AppendUint32(appendString(header, t.Name), uint32(len(t.Shape))), 4
+		header = le.AppendUint32(appendString(header, t.Name), uint32(len(t.Shape)))
+		sizes[i] = 4
 		for _, n := range slices.Backward(t.Shape) { // The fastest dimension comes first.
-			header, sizes[i] = le.AppendUint64(header, uint64(n)), sizes[i]*uint64(n)
+			header = le.AppendUint64(header, uint64(n))
+			sizes[i] = sizes[i] * uint64(n)
 		}
 		header = le.AppendUint64(le.AppendUint32(header, typeF32), offset)
 		offset += sizes[i] + padding(sizes[i])
 	}
+
 	return fsutil.WriteAtomic(path, func(w io.Writer) error {
 		_, err := w.Write(append(header, make([]byte, padding(uint64(len(header))))...))
 		for i := 0; err == nil && i < len(f.Tensors); i++ {
-			if err = f.Tensors[i].WriteData(w); err == nil {
+			err = f.Tensors[i].WriteData(w)
+			if err == nil {
 				_, err = w.Write(make([]byte, padding(sizes[i])))
 			}
 		}
@@ -122,6 +139,7 @@ func appendValue(b []byte, value any) []byte {
 	array := func(kind uint32, n int) []byte {
 		return le.AppendUint64(le.AppendUint32(le.AppendUint32(b, typeArray), kind), uint64(n))
 	}
+
 	switch v := value.(type) {
 	case uint32:
 		return le.AppendUint32(le.AppendUint32(b, typeUint32), v)
@@ -141,5 +159,6 @@ func appendValue(b []byte, value any) []byte {
 	default:
 		panic(fmt.Sprintf("gguf: metadata of type %T", value))
 	}
+
 	return b
 }

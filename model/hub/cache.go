@@ -33,6 +33,7 @@ func (c *Client) Fetch(ctx context.Context, r Repo, commit string, files []strin
 			return "", err
 		}
 	}
+
 	return dir, nil
 }
 
@@ -43,6 +44,7 @@ func verify(path string) error {
 	if err != nil {
 		return err
 	}
+
 	blob, _ := os.Readlink(path)
 	sum, err := hex.DecodeString(filepath.Base(blob))
 	if err != nil || len(sum) != sha1.Size && len(sum) != sha256.Size {
@@ -51,6 +53,7 @@ func verify(path string) error {
 	if ok, err := (download.File{Size: info.Size(), Sum: sum}).Is(path); ok || err != nil {
 		return err
 	}
+
 	return fmt.Errorf("cached file %s is corrupt", path)
 }
 
@@ -63,6 +66,7 @@ func (c *Client) verifyIfChanged(r Repo, path string) error {
 	if statErr != nil || linkErr != nil || time.Since(info.ModTime()) < 2*time.Second {
 		return verify(path)
 	}
+
 	record := filepath.Join(c.Cache, ".locks", r.folder(), filepath.Base(blob)+".verified")
 	stamp := fmt.Sprintln(info.Size(), info.ModTime().UnixNano())
 	if last, _ := os.ReadFile(record); string(last) == stamp {
@@ -71,6 +75,7 @@ func (c *Client) verifyIfChanged(r Repo, path string) error {
 	if err := verify(path); err != nil {
 		return err
 	}
+
 	_ = os.WriteFile(record, []byte(stamp), 0o666) // A read-only cache is verified every time.
 	return nil
 }
@@ -82,12 +87,15 @@ func (c *Client) fetchFile(ctx context.Context, r Repo, commit, name, path strin
 	if err != nil {
 		return err
 	}
-	blobs, locks := filepath.Join(c.Cache, r.folder(), "blobs"), filepath.Join(c.Cache, ".locks", r.folder())
+
+	blobs := filepath.Join(c.Cache, r.folder(), "blobs")
+	locks := filepath.Join(c.Cache, ".locks", r.folder())
 	for _, dir := range []string{blobs, locks, filepath.Dir(path)} {
 		if err := os.MkdirAll(dir, 0o777); err != nil {
 			return fmt.Errorf("hub cache: %w", err)
 		}
 	}
+
 	blob := filepath.Join(blobs, f.etag)
 	lock, err := download.Lock(ctx, filepath.Join(locks, f.etag+".lock"), false, func() {
 		c.Logger.Info("waiting for another process to finish the download", "file", name)
@@ -95,6 +103,7 @@ func (c *Client) fetchFile(ctx context.Context, r Repo, commit, name, path strin
 	if err != nil {
 		return fmt.Errorf("hub cache: %w", err)
 	}
+
 	err = download.Fetch(ctx, blob, f.File, c.source(r, at), download.Options{
 		Logger: c.Logger,
 		Pause:  c.Pause,
@@ -107,6 +116,7 @@ func (c *Client) fetchFile(ctx context.Context, r Repo, commit, name, path strin
 	if err == nil {
 		err = link(blob, path)
 	}
+
 	return errors.Join(err, lock.Close())
 }
 
@@ -125,6 +135,7 @@ func link(blob, path string) error {
 	if err := os.Symlink(to, path); err != nil {
 		return os.Rename(blob, path)
 	}
+
 	return nil
 }
 
@@ -171,11 +182,13 @@ func (c *Client) List(kind Kind) (list []Snapshot, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, dir := range dirs {
 		r, ok := Origin(dir)
 		if !ok {
 			continue
 		}
+
 		s := Snapshot{Repo: r, Dir: dir}
 		err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 			if err != nil {
@@ -192,5 +205,6 @@ func (c *Client) List(kind Kind) (list []Snapshot, err error) {
 		}
 		list = append(list, s)
 	}
+
 	return list, nil
 }

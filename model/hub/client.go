@@ -56,6 +56,7 @@ func FromEnvironment(logger *slog.Logger) (*Client, error) {
 		}
 		home = filepath.Join(cache, "huggingface")
 	}
+
 	token := cmp.Or(os.Getenv("HF_TOKEN"), os.Getenv("HUGGING_FACE_HUB_TOKEN"))
 	if token == "" {
 		file := cmp.Or(os.Getenv("HF_TOKEN_PATH"), filepath.Join(home, "token"))
@@ -65,10 +66,12 @@ func FromEnvironment(logger *slog.Logger) (*Client, error) {
 		}
 		token = string(data)
 	}
+
 	endpoint := strings.TrimRight(cmp.Or(os.Getenv("HF_ENDPOINT"), "https://huggingface.co"), "/")
 	if !strings.Contains(endpoint, "://") {
 		return nil, errors.New("HF_ENDPOINT has no scheme; start it with https:// or http://")
 	}
+
 	return &Client{
 		Endpoint: endpoint,
 		Token:    strings.TrimSpace(token),
@@ -116,6 +119,7 @@ func (c *Client) Files(ctx context.Context, r Repo) (commit string, files []stri
 			Name string `json:"rfilename"`
 		} `json:"siblings"`
 	}
+
 	at := c.Endpoint + "/api/" + string(r.Kind) + "/" + r.Name + "/revision/" + url.PathEscape(r.revision())
 	err = c.retry(ctx, func(ctx context.Context) error {
 		resp, err := c.send(ctx, http.MethodGet, at, r, nil, nil)
@@ -132,12 +136,14 @@ func (c *Client) Files(ctx context.Context, r Repo) (commit string, files []stri
 		return "", nil, fmt.Errorf("%s: found commit %.50q, want 40 hexadecimal digits; check HF_ENDPOINT",
 			at, list.SHA)
 	}
+
 	for _, s := range list.Siblings {
 		if !filepath.IsLocal(s.Name) {
 			return "", nil, fmt.Errorf("%s: a file is named %.100q, want a path within the repository", at, s.Name)
 		}
 		files = append(files, s.Name)
 	}
+
 	return list.SHA, files, nil
 }
 
@@ -160,11 +166,13 @@ func (c *Client) retry(ctx context.Context, f func(context.Context) error) error
 		if failures == attempts {
 			return fmt.Errorf("%w (after %d attempts)", err, failures)
 		}
+
 		delay := delays.NextBackOff()
 		if later, ok := errors.AsType[*download.RetryAfterError](err); ok {
 			delay = max(delay, later.After)
 		}
 		c.Logger.Warn("hub request failed; retrying", "after", delay, "reason", err)
+
 		select {
 		case <-time.After(delay):
 		case <-ctx.Done():
@@ -181,15 +189,18 @@ func (c *Client) send(
 	if err != nil {
 		return nil, &download.PermanentError{Err: err}
 	}
+
 	for k, v := range header {
 		req.Header[k] = v
 	}
+
 	req.Header.Set("User-Agent", "dpt")
 	client := *c.HTTP
 	client.Transport = tokenTransport{c}
 	if method == http.MethodHead {
 		client.CheckRedirect = withinHub
 	}
+
 	resp, err := client.Do(req)
 	if err != nil {
 		return nil, err
@@ -197,6 +208,7 @@ func (c *Client) send(
 	if resp.StatusCode < 400 {
 		return resp, nil
 	}
+
 	if err := resp.Body.Close(); err != nil {
 		return nil, err
 	}
@@ -237,6 +249,7 @@ func (c *Client) statusError(resp *http.Response, r Repo) error {
 	if why := resp.Header.Get("X-Error-Message"); why != "" {
 		text += fmt.Sprintf(" (%.200s)", why)
 	}
+
 	switch code := resp.StatusCode; {
 	case code == http.StatusTooManyRequests || code == http.StatusRequestTimeout || code >= 500:
 		after, err := strconv.Atoi(resp.Header.Get("Retry-After"))
@@ -253,6 +266,7 @@ func (c *Client) statusError(resp *http.Response, r Repo) error {
 	case code == http.StatusNotFound:
 		text += ": check the repository name, revision and file"
 	}
+
 	return &download.PermanentError{Err: &RefusedError{resp.StatusCode, text}}
 }
 
@@ -273,18 +287,22 @@ func (c *Client) describe(ctx context.Context, r Repo, at string) (f remote, err
 		if err := resp.Body.Close(); err != nil {
 			return err
 		}
+
 		h := resp.Header
 		etag := cmp.Or(h.Get("X-Linked-Etag"), h.Get("Etag"))
 		f.etag = strings.Trim(strings.TrimPrefix(etag, "W/"), `"`)
 		size := cmp.Or(h.Get("X-Linked-Size"), h.Get("Content-Length"))
-		if f.Size, err = strconv.ParseInt(size, 10, 64); err != nil || f.Size < 0 {
+		f.Size, err = strconv.ParseInt(size, 10, 64)
+		if err != nil || f.Size < 0 {
 			return &download.PermanentError{Err: fmt.Errorf("%s: found size %.50q, want a number of bytes", at, size)}
 		}
+
 		return nil
 	})
 	if err != nil {
 		return f, err
 	}
+
 	// The ETag is a SHA-256 for LFS files and a Git blob hash otherwise.
 	if sum, err := hex.DecodeString(f.etag); err == nil && (len(sum) == 32 || len(sum) == 20) {
 		f.Sum = sum
@@ -300,6 +318,7 @@ func (c *Client) source(r Repo, at string) download.Source {
 		if offset > 0 {
 			header.Set("Range", fmt.Sprintf("bytes=%d-", offset))
 		}
+
 		resp, err := c.send(ctx, http.MethodGet, at, r, header, nil)
 		if err != nil {
 			return nil, err
@@ -307,6 +326,7 @@ func (c *Client) source(r Repo, at string) download.Source {
 		if offset == 0 || resp.StatusCode == http.StatusPartialContent {
 			return resp.Body, nil
 		}
+
 		// The server ignored the Range header, so skip to the offset.
 		if _, err := io.CopyN(io.Discard, resp.Body, offset); err != nil {
 			return nil, errors.Join(err, resp.Body.Close())

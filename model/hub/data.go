@@ -39,10 +39,12 @@ func (c *Client) Data(ctx context.Context, r Repo, dir string, subsets []string)
 	if err == nil {
 		return updateManifest(dir, r, subsets, names)
 	}
+
 	_, refused := errors.AsType[*RefusedError](err)
 	if refused || ctx.Err() != nil || !isDownloaded(dir, r, subsets) {
 		return err
 	}
+
 	c.Logger.Warn("cannot check the dataset for updates; using the existing download",
 		"data", r.String(), "dir", dir, "reason", err)
 	return nil
@@ -64,7 +66,8 @@ func readManifest(dir string) (list map[string]map[string]int64) {
 }
 
 func updateManifest(dir string, r Repo, subsets, names []string) error {
-	list, sizes := readManifest(dir), map[string]int64{}
+	list := readManifest(dir)
+	sizes := map[string]int64{}
 	for _, name := range names {
 		info, err := os.Stat(filepath.Join(dir, name))
 		if err != nil {
@@ -72,6 +75,7 @@ func updateManifest(dir string, r Repo, subsets, names []string) error {
 		}
 		sizes[name] = info.Size()
 	}
+
 	list[manifestKey(r, subsets)] = sizes
 	text, err := json.MarshalIndent(list, "", "  ")
 	if err != nil {
@@ -98,31 +102,38 @@ func (c *Client) fetchData(
 	if c.Offline {
 		return nil, fmt.Errorf("data set %s: %w", r, errOffline)
 	}
+
 	commit, files, err := c.Files(ctx, r)
 	if err != nil {
 		return nil, err
 	}
+
 	parts := partsOf(files)
 	if len(parts) == 0 && r.Revision == "" {
 		r.Revision = converted
-		if commit, files, err = c.Files(ctx, r); err != nil {
+		commit, files, err = c.Files(ctx, r)
+		if err != nil {
 			return nil, fmt.Errorf("data set %s has no Parquet files: %w", r.Name, err)
 		}
 		parts = partsOf(files)
 	}
+
 	if len(parts) == 0 {
 		return nil, fmt.Errorf("data set %s: found no Parquet files named like train-00000-of-00001.parquet", r)
 	}
+
 	var all []string
 	for _, p := range parts {
 		all = append(all, p.subset)
 	}
+
 	slices.Sort(all)
 	all = slices.Compact(all)
 	subsets, err := choose(all)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, p := range parts {
 		if len(subsets) > 0 && !slices.Contains(subsets, p.subset) {
 			continue
@@ -136,6 +147,7 @@ func (c *Client) fetchData(
 		}
 		names = append(names, name)
 	}
+
 	return names, nil
 }
 
@@ -149,6 +161,7 @@ func (c *Client) saveFile(ctx context.Context, r Repo, commit string, p part, pa
 	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
 		return err
 	}
+
 	return download.Fetch(ctx, path, f.File, c.source(r, at), download.Options{
 		Logger: c.Logger,
 		Pause:  c.Pause,
@@ -181,12 +194,15 @@ func partsOf(files []string) (parts []part) {
 	for _, file := range files {
 		p := part{file: file}
 		if m := published.FindStringSubmatch(file); m != nil {
-			p.subset, p.split = m[1], m[2]
+			p.subset = m[1]
+			p.split = m[2]
 		} else if m := convertedName.FindStringSubmatch(file); m != nil {
-			p.subset, p.split = m[1], m[2]
+			p.subset = m[1]
+			p.split = m[2]
 		} else {
 			continue
 		}
+
 		if p.subset == "" || p.subset == "data" {
 			p.subset = defaultSubset
 		}
@@ -194,6 +210,7 @@ func partsOf(files []string) (parts []part) {
 		splits[path.Join(p.subset, p.split)]++
 		parts = append(parts, p)
 	}
+
 	for i, p := range parts {
 		parts[i].of = splits[path.Join(p.subset, p.split)]
 	}

@@ -15,10 +15,12 @@ func Locate(ctx context.Context, name string, logger *slog.Logger) (dir string, 
 	if !IsName(name) {
 		return InCache(name)
 	}
+
 	repo, err := Parse(Models, name)
 	if err != nil {
 		return "", err
 	}
+
 	client, err := FromEnvironment(logger)
 	if err != nil {
 		return "", err

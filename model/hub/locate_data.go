@@ -54,13 +54,16 @@ func (c *Client) CachedData(ctx context.Context, r Repo, tasks []string) (dir st
 				"data set %s has the subsets %s; run dpt data get %s --subset NAME --out DIR, and use DIR/NAME",
 				r, strings.Join(all, ", "), r)}
 		})
-		if err = cmp.Or(err, ctx.Err()); err != nil {
+
+		err = cmp.Or(err, ctx.Err())
+		if err != nil {
 			return "", err
 		}
 		if err := updateManifest(dir, r, tasks, names); err != nil {
 			return "", err
 		}
 	}
+
 	for name := range readManifest(dir)[manifestKey(r, tasks)] {
 		if filepath.Dir(name) == defaultSubset {
 			return filepath.Join(dir, defaultSubset), nil
@@ -78,16 +81,20 @@ func LocateData(
 	if !ok {
 		return data, nil
 	}
+
 	repo, err := Parse(Datasets, name)
 	if err != nil {
 		return "", err
 	}
+
 	client, err := FromEnvironment(logger)
 	if err != nil {
 		return "", err
 	}
+
 	client.Progress = progress
-	if dir, err = client.CachedData(ctx, repo, tasks); err != nil {
+	dir, err = client.CachedData(ctx, repo, tasks)
+	if err != nil {
 		return "", fmt.Errorf("data %s does not exist locally, and cannot be downloaded: %w", name, err)
 	}
 	return dir, nil

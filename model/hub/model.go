@@ -33,9 +33,11 @@ func (c *Client) Model(ctx context.Context, r Repo, newest bool) (dir string, er
 			return "", fmt.Errorf("model %s in %s: %w: %w", r, dir, missing, errOffline)
 		}
 	}
+
 	if c.Offline {
 		return "", fmt.Errorf("model %s is not in the cache %s: %w", r, c.Cache, errOffline)
 	}
+
 	commit, files, err := c.Files(ctx, r)
 	if err != nil {
 		return "", err
@@ -47,24 +49,31 @@ func (c *Client) Model(ctx context.Context, r Repo, newest bool) (dir string, er
 	if err != nil {
 		return "", fmt.Errorf("model %s: %w", r, err)
 	}
+
 	small := slices.DeleteFunc(append(checkpoint.ConfigFiles(), tokenizer.Files()...), func(name string) bool {
 		return !has(name)
 	})
+
 	if index != "" {
 		small = append(small, index)
 	}
-	if dir, err = c.Fetch(ctx, r, commit, small); err != nil {
+	dir, err = c.Fetch(ctx, r, commit, small)
+	if err != nil {
 		return "", err
 	}
+
 	if _, err := model.ReadArchitecture(dir); err != nil {
 		return "", fmt.Errorf("model %s: %w", r, err)
 	}
+
 	shards := []string{weights}
 	if index != "" {
-		if shards, _, err = checkpoint.ModelFiles(fsutil.DirFS(dir)); err != nil {
+		shards, _, err = checkpoint.ModelFiles(fsutil.DirFS(dir))
+		if err != nil {
 			return "", fmt.Errorf("model %s: %w", r, err)
 		}
 	}
+
 	if _, err := c.Fetch(ctx, r, commit, shards); err != nil {
 		return "", err
 	}
@@ -85,13 +94,16 @@ func (c *Client) Architecture(ctx context.Context, r Repo) (nn.Architecture, err
 		}
 		return readArchitecture(dir)
 	}
+
 	if c.Offline {
 		return nil, errOffline
 	}
+
 	commit, files, err := c.Files(ctx, r)
 	if err != nil {
 		return nil, err
 	}
+
 	absent := func(name string) bool { return !slices.Contains(files, name) }
 	dir, err := c.Fetch(ctx, r, commit, slices.DeleteFunc(checkpoint.ConfigFiles(), absent))
 	if err != nil {
@@ -132,16 +144,20 @@ func (c *Client) Adapter(ctx context.Context, r Repo) (dir string, err error) {
 	if c.Offline {
 		return "", fmt.Errorf("adapter %s is not in the cache %s: %w", r, c.Cache, errOffline)
 	}
+
 	commit, files, err := c.Files(ctx, r)
 	if err != nil {
 		return "", err
 	}
+
 	missing := func(name string) bool { return !slices.Contains(files, name) }
 	files = slices.DeleteFunc(adapter.FileNames(), missing)
 	if len(files) == 0 {
 		return "", fmt.Errorf("%s has no adapter; load it as a model", r)
 	}
-	if dir, err = c.Fetch(ctx, r, commit, files); err != nil {
+
+	dir, err = c.Fetch(ctx, r, commit, files)
+	if err != nil {
 		return "", err
 	}
 	return dir, c.saveRef(r, commit)
@@ -167,17 +183,20 @@ func missingFrom(dir string, wantTokenizer bool) error {
 	if err != nil {
 		return err
 	}
+
 	for _, name := range append(weights, checkpoint.ConfigFiles()[0]) {
 		if _, err := fs.Stat(fsys, name); err != nil {
 			return err
 		}
 	}
+
 	if wantTokenizer && !slices.ContainsFunc(tokenizer.Files(), func(name string) bool {
 		_, err := fs.Stat(fsys, name)
 		return err == nil
 	}) {
 		return errors.New("found no tokenizer")
 	}
+
 	return nil
 }
 
@@ -189,14 +208,17 @@ func InCache(dir string) (string, error) {
 	if !ok || err != nil {
 		return dir, nil
 	}
+
 	c := &Client{Cache: filepath.Dir(dir)}
 	if commit, ok := c.Commit(r); ok {
 		return c.snapshot(r, commit), nil
 	}
+
 	names := make([]string, len(snapshots))
 	for i, s := range snapshots {
 		names[i] = s.Name()
 	}
+
 	if len(names) != 1 {
 		return "", fmt.Errorf("%s holds %d revisions and no main ref; specify one of its snapshots: %s",
 			dir, len(names), strings.Join(names, ", "))

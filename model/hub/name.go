@@ -71,7 +71,8 @@ func (r Repo) folder() string {
 // a cached snapshot.
 func Origin(dir string) (Repo, bool) {
 	dir = filepath.Clean(dir)
-	commit, snapshots := filepath.Base(dir), filepath.Dir(dir)
+	commit := filepath.Base(dir)
+	snapshots := filepath.Dir(dir)
 	if filepath.Base(snapshots) != "snapshots" || !isCommit(commit) {
 		return Repo{}, false
 	}

@@ -48,10 +48,12 @@ func (c *Client) Push(ctx context.Context, r Repo, dir, message string, private 
 	if c.Token == "" {
 		return "", &RefusedError{http.StatusUnauthorized, "no hub token; set HF_TOKEN to a token with write access"}
 	}
+
 	files, err := filesOf(dir)
 	if err != nil {
 		return "", err
 	}
+
 	// A token may be allowed to write to an existing repository but not to create one.
 	created := c.create(ctx, r, private)
 	if _, refused := errors.AsType[*RefusedError](created); created != nil && !refused {
@@ -63,6 +65,7 @@ func (c *Client) Push(ctx context.Context, r Repo, dir, message string, private 
 	if err := c.store(ctx, r, files); err != nil {
 		return "", err
 	}
+
 	return c.commit(ctx, r, files, message)
 }
 
@@ -80,6 +83,7 @@ func filesOf(dir string) (files []*uploadFile, err error) {
 		case !e.Type().IsRegular():
 			return nil
 		}
+
 		info, err := e.Info()
 		if err != nil {
 			return err
@@ -87,10 +91,12 @@ func filesOf(dir string) (files []*uploadFile, err error) {
 		if info.Size() > maxPush {
 			return fmt.Errorf("%s has %s, want at most %s", path, format.Bytes(info.Size()), format.Bytes(maxPush))
 		}
+
 		data, err := os.ReadFile(path)
 		if err != nil {
 			return err
 		}
+
 		name, err := filepath.Rel(dir, path)
 		files = append(files, &uploadFile{
 			path: filepath.ToSlash(name), data: data, sum: fmt.Sprintf("%x", sha256.Sum256(data)),
@@ -100,6 +106,7 @@ func filesOf(dir string) (files []*uploadFile, err error) {
 	if err == nil && len(files) == 0 {
 		err = fmt.Errorf("%s: found no file to push", dir)
 	}
+
 	return files, err
 }
 
@@ -109,6 +116,7 @@ func (c *Client) create(ctx context.Context, r Repo, private bool) error {
 	if !ok {
 		return fmt.Errorf("%s names no owner, want OWNER/NAME", r)
 	}
+
 	request := map[string]string{"name": name, "organization": owner, "type": strings.TrimSuffix(string(r.Kind), "s")}
 	if private { // Otherwise the owner's default visibility applies.
 		request["visibility"] = "private"
@@ -117,6 +125,7 @@ func (c *Client) create(ctx context.Context, r Repo, private bool) error {
 	if refused, ok := errors.AsType[*RefusedError](err); ok && refused.Status == http.StatusConflict {
 		return nil
 	}
+
 	return err
 }
 
@@ -127,21 +136,25 @@ func (c *Client) fetchUploadModes(ctx context.Context, r Repo, files []*uploadFi
 		Sample []byte `json:"sample"`
 		Size   int    `json:"size"`
 	}
+
 	var request struct {
 		Files []file `json:"files"`
 	}
 	for _, f := range files {
 		request.Files = append(request.Files, file{f.path, f.data[:min(len(f.data), sampleSize)], len(f.data)})
 	}
+
 	var response struct {
 		Files []struct {
 			Path string `json:"path"`
 			Mode string `json:"uploadMode"`
 		} `json:"files"`
 	}
+
 	if err := c.post(ctx, r, c.api(r, "preupload"), nil, request, &response); err != nil {
 		return err
 	}
+
 	for _, a := range response.Files {
 		for _, f := range files {
 			f.lfs = f.lfs || f.path == a.Path && a.Mode == "lfs"
@@ -180,13 +193,16 @@ func (c *Client) store(ctx context.Context, r Repo, files []*uploadFile) error {
 			objects = append(objects, lfsObject{f.sum, len(f.data)})
 		}
 	}
+
 	if len(objects) == 0 {
 		return nil
 	}
+
 	at := c.Endpoint + "/"
 	if r.Kind != Models {
 		at += string(r.Kind) + "/"
 	}
+
 	var response struct {
 		Objects []struct {
 			lfsObject
@@ -199,6 +215,7 @@ func (c *Client) store(ctx context.Context, r Repo, files []*uploadFile) error {
 			} `json:"error"`
 		} `json:"objects"`
 	}
+
 	err := c.post(ctx, r, at+r.Name+".git/info/lfs/objects/batch", lfsHeader, map[string]any{
 		"operation": "upload", "transfers": []string{"basic"}, "objects": objects, "hash_algo": "sha256",
 		"ref": map[string]string{"name": r.revision()},
@@ -206,6 +223,7 @@ func (c *Client) store(ctx context.Context, r Repo, files []*uploadFile) error {
 	if err != nil {
 		return err
 	}
+
 	for _, o := range response.Objects {
 		f := byOID[o.OID]
 		switch {
@@ -217,6 +235,7 @@ func (c *Client) store(ctx context.Context, r Repo, files []*uploadFile) error {
 		case o.Actions == nil || o.Actions.Upload == nil:
 			continue // The object already exists.
 		}
+
 		if err := c.upload(ctx, r, f, o.Actions.Upload); err != nil {
 			return err
 		}
@@ -226,6 +245,7 @@ func (c *Client) store(ctx context.Context, r Repo, files []*uploadFile) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -238,19 +258,23 @@ func (c *Client) upload(ctx context.Context, r Repo, f *uploadFile, to *lfsActio
 			defer progress.stop()
 			read = progress
 		}
+
 		req, err := http.NewRequestWithContext(ctx, http.MethodPut, to.Href, read)
 		if err != nil {
 			return &download.PermanentError{Err: err}
 		}
+
 		req.ContentLength = int64(len(f.data))
 		for k, v := range to.Header {
 			req.Header.Set(k, v)
 		}
+
 		resp, err := c.HTTP.Do(req)
 		if err != nil {
 			return err
 		}
 		defer resp.Body.Close()
+
 		if resp.StatusCode >= 400 {
 			return c.statusError(resp, r)
 		}
@@ -293,6 +317,7 @@ func (c *Client) commit(ctx context.Context, r Repo, files []*uploadFile, messag
 		Value any    `json:"value"`
 	}
 	var body bytes.Buffer
+
 	lines := []line{{"header", map[string]string{"summary": message, "description": ""}}}
 	for _, f := range files {
 		if f.lfs {
@@ -303,16 +328,19 @@ func (c *Client) commit(ctx context.Context, r Repo, files []*uploadFile, messag
 			lines = append(lines, line{"file", map[string]any{"path": f.path, "encoding": "base64", "content": f.data}})
 		}
 	}
+
 	for _, l := range lines {
 		if err := json.NewEncoder(&body).Encode(l); err != nil {
 			return "", err
 		}
 	}
+
 	var response struct {
 		URL string `json:"commitUrl"`
 	}
 	header := http.Header{"Content-Type": {"application/x-ndjson"}}
 	err := c.post(ctx, r, c.api(r, "commit"), header, body.Bytes(), &response)
+
 	return response.URL, err
 }
 
@@ -321,13 +349,16 @@ func (c *Client) post(ctx context.Context, r Repo, at string, header http.Header
 	body, ready := request.([]byte)
 	if !ready {
 		var err error
-		if body, err = json.Marshal(request); err != nil {
+		body, err = json.Marshal(request)
+		if err != nil {
 			return err
 		}
 	}
+
 	if header == nil {
 		header = http.Header{"Content-Type": {"application/json"}}
 	}
+
 	return c.retry(ctx, func(ctx context.Context) error {
 		resp, err := c.send(ctx, http.MethodPost, at, r, header, body)
 		if err != nil {

@@ -63,10 +63,14 @@ func (m *network) rotate(qkv engine.Tensor, b *batch, inverse bool) {
 // attentionForward computes x + o(attention(rope(qkv(norm(x))))).
 func (m *network) attentionForward(ws engine.Workspace, layer int, b *batch, x nn.Stream) (nn.Stream, attentionSaved) {
 	m.Tmp.Reset()
-	c, w, n := &m.cfg, &m.layers[layer].attention, len(b.ids)
+	c := &m.cfg
+	w := &m.layers[layer].attention
+	n := len(b.ids)
 	s := attentionSaved{norm: m.Norm(ws, x, w.norm, w.qkv)}
+
 	if c.normalizesQK() {
-		s.projected, s.r = m.Linear(ws, engine.Wide, s.norm.Y, w.qkv), ws.Tensor(engine.Wide, n, c.Heads+c.KVHeads)
+		s.projected = m.Linear(ws, engine.Wide, s.norm.Y, w.qkv)
+		s.r = ws.Tensor(engine.Wide, n, c.Heads+c.KVHeads)
 		s.qkv = ws.Tensor(engine.Narrow, n, s.projected.Cols())
 		m.Engine.GatherRows(s.qkv, s.projected, b.all)
 		for i := range c.Heads + c.KVHeads {
@@ -76,18 +80,22 @@ func (m *network) attentionForward(ws engine.Workspace, layer int, b *batch, x n
 	} else {
 		s.qkv = m.Linear(ws, engine.Narrow, s.norm.Y, w.qkv)
 	}
+
 	m.rotate(s.qkv, b, false)
 
 	keys := m.keys(b, layer, m.keysAndValues(s.qkv))
 	if b.keep != nil {
 		b.keep(keys)
 	}
-	s.out, s.lse = ws.Tensor(engine.Narrow, n, c.inner()), ws.Tensor(engine.Wide, n, c.Heads)
+
+	s.out = ws.Tensor(engine.Narrow, n, c.inner())
+	s.lse = ws.Tensor(engine.Wide, n, c.Heads)
 	for h := range c.Heads {
 		k, v := m.forHead(keys, h)
 		m.Engine.AttentionForward(m.heads(s.out, h, 1), m.column(s.lse, h), m.heads(s.qkv, h, 1), k, v,
 			b.segments, nil, 1)
 	}
+
 	return nn.Stream{X: s.norm.X, Delta: m.Output(s.out, w.o)}, s
 }
 
@@ -97,11 +105,18 @@ func (m *network) attentionBackward(
 	layer int, b *batch, s *attentionSaved, dx engine.Tensor, visit func(layer int, dkeys engine.Tensor),
 ) {
 	m.Tmp.Reset()
-	c, w, n := &m.cfg, &m.layers[layer].attention, len(b.ids)
+	c := &m.cfg
+	w := &m.layers[layer].attention
+	n := len(b.ids)
+
 	dout := m.LinearBackward(engine.Narrow, dx, s.out, w.o)
-	keys, dqkv := m.keys(b, layer, m.keysAndValues(s.qkv)), m.Tmp.Tensor(engine.Narrow, n, s.qkv.Cols())
-	dkeys, term := m.Zeros(m.Tmp, keys.Rows(), keys.Cols()), m.Tmp.Tensor(engine.Narrow, keys.Rows(), keys.Cols())
-	rows, groupSize := m.Tmp.Index(complemented(engine.Span{Len: keys.Rows()})), c.Heads/c.KVHeads
+	keys := m.keys(b, layer, m.keysAndValues(s.qkv))
+	dqkv := m.Tmp.Tensor(engine.Narrow, n, s.qkv.Cols())
+	dkeys := m.Zeros(m.Tmp, keys.Rows(), keys.Cols())
+	term := m.Tmp.Tensor(engine.Narrow, keys.Rows(), keys.Cols())
+	rows := m.Tmp.Index(complemented(engine.Span{Len: keys.Rows()}))
+	groupSize := c.Heads / c.KVHeads
+
 	for member := range groupSize { // One query head of each group fills all columns of term.
 		for h := member; h < c.Heads; h += groupSize {
 			k, v := m.forHead(keys, h)
@@ -111,6 +126,7 @@ func (m *network) attentionBackward(
 		}
 		m.Engine.EmbedBackward(dkeys, term, rows)
 	}
+
 	visit(layer, dkeys)
 	m.Engine.GatherRows(m.keysAndValues(dqkv), dkeys, b.ownIndex)
 	m.rotate(dqkv, b, true)

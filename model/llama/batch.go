@@ -33,18 +33,23 @@ type batch struct {
 func (m *network) add(b *batch, context engine.Span, parts ...[]int32) engine.Span {
 	run := engine.Span{Start: len(b.ids)}
 	for _, ids := range parts {
-		b.ids, run.Len = append(b.ids, ids...), run.Len+len(ids)
+		b.ids = append(b.ids, ids...)
+		run.Len += len(ids)
 	}
+
 	keys := engine.Span{Start: context.Start, Len: context.Len + run.Len}
 	if !b.inPlace {
 		keys.Start = len(b.contextRows)
 		b.contextRows = append(nn.AppendRows(b.contextRows, context), make([]int32, run.Len)...)
 	}
+
 	for position := context.Len; position < keys.Len; position++ {
 		b.angles = append(b.angles, m.rotations.of(position)...)
 		b.ownRows = append(b.ownRows, int32(keys.Start+position))
 	}
-	b.spec.Q, b.spec.KV = append(b.spec.Q, run), append(b.spec.KV, keys)
+
+	b.spec.Q = append(b.spec.Q, run)
+	b.spec.KV = append(b.spec.KV, keys)
 	b.spec.Offset = append(b.spec.Offset, context.Len)
 	return run
 }
@@ -54,7 +59,9 @@ func (m *network) upload(ws engine.Workspace, b *batch) {
 	b.spec.Causal = true
 	b.rotations = ws.Tensor(engine.Wide, len(b.ids), m.cfg.HeadDim)
 	m.Engine.Upload(b.rotations, b.angles)
-	b.segments, b.contextIndex, b.ownIndex = ws.Segments(b.spec), ws.Index(b.contextRows), ws.Index(b.ownRows)
+	b.segments = ws.Segments(b.spec)
+	b.contextIndex = ws.Index(b.contextRows)
+	b.ownIndex = ws.Index(b.ownRows)
 	b.all = ws.Index(nn.AppendRows(nil, engine.Span{Len: len(b.ids)}))
 }
 

@@ -77,12 +77,14 @@ func Parse(file func(name string) []byte) (nn.Architecture, error) {
 	if file("modules.json") != nil {
 		return nil, errors.New("modules.json: decoder-only sentence-transformers are not supported; use an encoder")
 	}
+
 	c := j.resolve()
 	if data := file("generation_config.json"); data != nil {
 		if err := c.applyGeneration(data); err != nil {
 			return nil, fmt.Errorf("generation_config.json: %w", err)
 		}
 	}
+
 	if err := cmp.Or(c.validate(), c.RoPE.validate()); err != nil {
 		return nil, fmt.Errorf("config: %w", err)
 	}
@@ -113,14 +115,21 @@ func (j *configJSON) resolve() Config {
 		c.RoPE.Type = cmp.Or(s.Type, s.OldType)
 	}
 	r := &c.RoPE
-	r.Type, r.Theta, r.Partial = cmp.Or(r.Type, "default"), cmp.Or(r.Theta, j.Theta), cmp.Or(r.Partial, j.Partial)
+	r.Type = cmp.Or(r.Type, "default")
+	r.Theta = cmp.Or(r.Theta, j.Theta)
+	r.Partial = cmp.Or(r.Partial, j.Partial)
+
 	switch c.ModelType {
 	case "qwen2":
-		c.AttentionBias, c.MLPBias = false, false
+		c.AttentionBias = false
+		c.MLPBias = false
 	case "qwen3":
-		c.HeadDim, c.MLPBias = cmp.Or(c.HeadDim, 128), false
+		c.HeadDim = cmp.Or(c.HeadDim, 128)
+		c.MLPBias = false
 	}
-	c.KVHeads, c.HeadDim = cmp.Or(c.KVHeads, c.Heads), cmp.Or(c.HeadDim, c.Dim/max(c.Heads, 1))
+
+	c.KVHeads = cmp.Or(c.KVHeads, c.Heads)
+	c.HeadDim = cmp.Or(c.HeadDim, c.Dim/max(c.Heads, 1))
 	return c
 }
 
@@ -133,6 +142,7 @@ func (c *Config) applyGeneration(data []byte) error {
 	if string(settings["do_sample"]) == "true" {
 		delete(settings, "repetition_penalty") // It is one of the sampling defaults, which are ignored.
 	}
+
 	if eos := settings["eos_token_id"]; eos != nil {
 		if err := json.Unmarshal(eos, &c.EOS); err != nil {
 			return fmt.Errorf("eos_token_id: %w", err)
@@ -160,6 +170,7 @@ func (c Config) validate() error {
 			return fmt.Errorf("%s is %d, want %d to %d", b.name, b.value, b.lo, b.hi)
 		}
 	}
+
 	switch {
 	case c.Heads%c.KVHeads != 0:
 		return fmt.Errorf("num_attention_heads is %d, want a multiple of num_key_value_heads %d", c.Heads, c.KVHeads)
@@ -170,6 +181,7 @@ func (c Config) validate() error {
 	case len(c.EOS) == 0 || slices.Min(c.EOS) < 0 || int(slices.Max(c.EOS)) >= c.VocabSize:
 		return fmt.Errorf("eos_token_id is %v, want one or more of 0 to %d", c.EOS, c.VocabSize-1)
 	}
+
 	return nil
 }
 
@@ -187,7 +199,9 @@ func (c Config) Info() nn.Info {
 		Generates: true, DecoderOnly: true,
 		DefaultTargets: []string{"q_proj", "v_proj"}, TaskType: adapter.CausalLM, AutoClass: "AutoModelForCausalLM",
 	}
-	base.KVHeads, base.KVDim = c.KVHeads, c.kv()
+
+	base.KVHeads = c.KVHeads
+	base.KVDim = c.kv()
 	for i := range c.Layers {
 		base.Attention = append(base.Attention, adapter.Attention{
 			Name: layerName(i) + "self_attn", Key: "k_proj", Value: "v_proj", Norm: layerName(i) + "input_layernorm",
@@ -199,6 +213,7 @@ func (c Config) Info() nn.Info {
 			}
 		}
 	}
+
 	return nn.Info{
 		Base: base, VocabSize: c.VocabSize, MaxLength: c.Positions, EOS: c.EOS,
 		PromptKV: c.Layers * 2 * c.kv(),
@@ -226,7 +241,13 @@ func (c Config) StepFLOPs(rows int, pairs []nn.Pair) float64 {
 
 // Miniature implements nn.Architecture. It keeps the head size and the width.
 func (c Config) Miniature() (nn.Architecture, nn.Weights) {
-	c.Layers, c.Heads, c.KVHeads, c.FF, c.VocabSize, c.Positions, c.EOS = 2, 2, 1, 128, 256, 160, tokens{1}
+	c.Layers = 2
+	c.Heads = 2
+	c.KVHeads = 1
+	c.FF = 128
+	c.VocabSize = 256
+	c.Positions = 160
+	c.EOS = tokens{1}
 	return c, Random(1)
 }
 
@@ -238,7 +259,8 @@ func (Random) Has(name string) bool { return name == embeddings }
 
 // Float32 implements nn.Weights.
 func (seed Random) Float32(name string, shape ...int) ([]float32, error) {
-	mean, deviation := 0.0, 1/math.Sqrt(float64(shape[len(shape)-1]))
+	mean := 0.0
+	deviation := 1 / math.Sqrt(float64(shape[len(shape)-1]))
 	if strings.HasSuffix(name, "norm.weight") {
 		mean = 1
 	}

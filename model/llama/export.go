@@ -12,15 +12,19 @@ import (
 // float64 and needs no engine.
 func (c Config) PrefixKV(w nn.Weights, x *adapter.Prefix) ([]float32, error) {
 	const limit = adapter.PrefixRMSLimit
-	l, width := &nn.Loader{Weights: w}, 2*c.kv()
+	l := &nn.Loader{Weights: w}
+	width := 2 * c.kv()
 	all := make([]float32, x.Length*c.Layers*width)
 	for layer, a := range c.Info().Attention {
-		norm, bias := l.Tensor(a.Norm+".weight", c.Dim), make([]float32, width)
-		k, v := a.Name+"."+a.Key, a.Name+"."+a.Value
+		norm := l.Tensor(a.Norm+".weight", c.Dim)
+		bias := make([]float32, width)
+		k := a.Name + "." + a.Key
+		v := a.Name + "." + a.Value
 		weight := slices.Concat(l.Tensor(k+".weight", c.kv(), c.Dim), l.Tensor(v+".weight", c.kv(), c.Dim))
 		if c.projections(layer)[0].Bias {
 			bias = slices.Concat(l.Tensor(k+".bias", c.kv()), l.Tensor(v+".bias", c.kv()))
 		}
+
 		var keyNorm []float32
 		if c.normalizesQK() {
 			keyNorm = l.Tensor(a.Name+".k_norm.weight", c.HeadDim)
@@ -28,10 +32,13 @@ func (c Config) PrefixKV(w nn.Weights, x *adapter.Prefix) ([]float32, error) {
 		if l.Err != nil {
 			return nil, l.Err
 		}
+
 		rows := x.Layers[slices.IndexFunc(x.Layers, func(p adapter.LayerPrompt) bool { return p.Name == a.Name })].Rows
 		for i := range x.Length {
-			row, kv := slices.Clone(rows[i*c.Dim:][:c.Dim]), all[(i*c.Layers+layer)*width:][:width]
+			row := slices.Clone(rows[i*c.Dim:][:c.Dim])
+			kv := all[(i*c.Layers+layer)*width:][:width]
 			normalize(row, norm, limit*limit, limit)
+
 			for j := range kv {
 				sum := float64(bias[j])
 				for col, value := range row {
@@ -39,11 +46,13 @@ func (c Config) PrefixKV(w nn.Weights, x *adapter.Prefix) ([]float32, error) {
 				}
 				kv[j] = float32(sum)
 			}
+
 			for h := 0; keyNorm != nil && h < c.KVHeads; h++ {
 				normalize(kv[h*c.HeadDim:][:c.HeadDim], keyNorm, c.Eps, 1)
 			}
 		}
 	}
+
 	return all, nil
 }
 

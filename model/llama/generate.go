@@ -78,12 +78,16 @@ func (m *network) PlanSequence(c int, q nn.Query) nn.SequencePlan {
 	step := func(n, copies int) int {
 		return m.Elems(0, nn.Pair{Target: make([]int32, n)}, nn.Mode{}) + copies*m.CacheElems(0, context)/m.cfg.Layers
 	}
+
 	longest, total := 0, 0
 	for _, t := range q.Targets {
-		longest, total = max(longest, len(t)), total+len(t)
+		longest = max(longest, len(t))
+		total += len(t)
 	}
+
 	prefill := m.Elems(0, nn.Pair{Source: make([]int32, context)}, nn.Mode{}) + m.CacheElems(0, context)/m.cfg.Layers
 	score := step(max(longest, min(total, nn.ScoredTokens)), min(len(q.Targets), nn.ScoredTokens))
+
 	// Decoding keeps all logits, and Reorder copies the rows of one layer.
 	decode := q.Beams() * (step(1, 0) + m.CacheElems(0, context+q.MaxNew)/m.cfg.Layers)
 	return nn.SequencePlan{KVRows: q.Beams() * (context + q.MaxNew), StepElems: max(prefill, score, decode)}
@@ -101,7 +105,8 @@ func lastSourceToken(q *nn.Sequence) []int32 { return q.Query.Source[len(q.Query
 type rowCopy struct{ from, to []int32 }
 
 func (r *rowCopy) add(from, to []int32) {
-	r.from, r.to = append(r.from, from...), append(r.to, to[:len(from)]...)
+	r.from = append(r.from, from...)
+	r.to = append(r.to, to[:len(from)]...)
 }
 
 // copyRows reads all rows before it writes any.
@@ -118,21 +123,27 @@ func (c *cache) Prefill(in *nn.Input, sequences []*nn.Sequence) {
 	b := &batch{prompt: in.Prompt.X, context: c.kv, inPlace: true}
 	for i, q := range sequences {
 		s := startOf(q)
-		source, known := s, q.Query.Prefix.Rows()
+		source := s
+		known := q.Query.Prefix.Rows()
 		switch old, fresh := s.common(c.starts), s.common(sources); {
 		case len(fresh) > len(old):
 			computed.add(fresh, s.rows)
-			source.rows, known = slices.Concat(fresh, s.rows[len(fresh):]), len(fresh)
+			source.rows = slices.Concat(fresh, s.rows[len(fresh):])
+			known = len(fresh)
 		case len(old) > 0:
 			cached.add(old, s.rows)
 			known = len(old)
 		case known > 0:
 			prefixed = append(prefixed, s)
 		}
-		if end := in.Spans[i].Start + in.Spans[i].Len - 1; known < len(s.rows) {
+
+		end := in.Spans[i].Start + in.Spans[i].Len - 1
+		if known < len(s.rows) {
 			c.add(b, engine.Span{Start: q.KVRows.Start, Len: known}, in.IDs[end-len(s.rows)+known:end])
 		}
-		starts, sources = append(starts, s), append(sources, source)
+
+		starts = append(starts, s)
+		sources = append(sources, source)
 	}
 
 	// This loop must not poll, because a step that preempts it could overwrite the cached rows.
@@ -147,12 +158,15 @@ func (c *cache) Prefill(in *nn.Input, sequences []*nn.Sequence) {
 			c.copyRows(kv, computed)
 		}
 	}
+
 	c.starts = slices.DeleteFunc(c.starts, func(s start) bool {
 		return len(s.rows) == 0 || slices.ContainsFunc(sequences, func(q *nn.Sequence) bool {
 			return int(s.rows[0]) < q.KVRows.Start+q.KVRows.Len && q.KVRows.Start < int(s.rows[0])+len(s.rows)
 		})
 	})
-	if b.keep = func(kv engine.Tensor) { c.copyRows(kv, computed) }; b.ids != nil {
+
+	b.keep = func(kv engine.Tensor) { c.copyRows(kv, computed) }
+	if b.ids != nil {
 		c.forward(b, nil)
 	}
 	c.starts = append(c.starts, starts...)
@@ -194,12 +208,14 @@ func (c *cache) Reorder(q *nn.Sequence, parents []int) {
 		rows.Len++ // Next has added the current position.
 		return rows
 	}
+
 	var copies rowCopy
 	for beam, parent := range parents {
 		if beam != parent {
 			copies.add(nn.AppendRows(nil, filled(parent)), nn.AppendRows(nil, filled(beam)))
 		}
 	}
+
 	for i := 0; copies.from != nil && i < len(c.kv); i++ {
 		c.Poll()
 		c.Tmp.Reset()

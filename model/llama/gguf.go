@@ -24,6 +24,7 @@ func (c Config) GGUF(tensors []checkpoint.Tensor) gguf.File {
 		c.ModelType + ".attention.layer_norm_rms_epsilon": float32(c.Eps),
 		c.ModelType + ".rope.freq_base":                   float32(c.RoPE.Theta),
 	}}
+
 	for key, n := range map[string]int{
 		"vocab_size": c.VocabSize, "context_length": c.Positions, "block_count": c.Layers,
 		"embedding_length": c.Dim, "feed_forward_length": c.FF, "rope.dimension_count": c.HeadDim,
@@ -32,6 +33,7 @@ func (c Config) GGUF(tensors []checkpoint.Tensor) gguf.File {
 	} {
 		f.Metadata[c.ModelType+"."+key] = uint32(n)
 	}
+
 	for _, t := range tensors {
 		if strings.HasSuffix(t.Name, ".inv_freq") {
 			continue
@@ -42,6 +44,7 @@ func (c Config) GGUF(tensors []checkpoint.Tensor) gguf.File {
 		t.Name = ggufNames.Replace(t.Name)
 		f.Tensors = append(f.Tensors, t)
 	}
+
 	if c.RoPE.Type == "llama3" { // llama.cpp divides the default frequencies by this tensor.
 		factors := RoPE{Theta: c.RoPE.Theta}.frequencies(c.HeadDim)
 		for i, scaled := range c.RoPE.frequencies(c.HeadDim) {
@@ -49,21 +52,25 @@ func (c Config) GGUF(tensors []checkpoint.Tensor) gguf.File {
 		}
 		f.Tensors = append(f.Tensors, checkpoint.F32("rope_freqs.weight", []int{len(factors)}, factors))
 	}
+
 	return f
 }
 
 // interleaved reorders the rows of each head of a query or key projection. For Llama, llama.cpp
 // rotates adjacent elements, whereas Transformers pairs the two halves of a head.
 func interleaved(t checkpoint.Tensor, headDim int) checkpoint.Tensor {
-	compute, rows := t.Compute, t.Shape[0]
+	compute := t.Compute
+	rows := t.Shape[0]
 	t.Compute = func() ([]float32, error) {
 		values, err := compute()
-		out, width := make([]float32, 0, len(values)), len(values)/rows
+		out := make([]float32, 0, len(values))
+		width := len(values) / rows
 		for row := range rows {
 			i := row % headDim
 			out = append(out, values[(row-i+i/2+i%2*headDim/2)*width:][:width]...)
 		}
 		return out, err
 	}
+
 	return t
 }

@@ -58,15 +58,19 @@ func (m *network) forward(b *batch, train engine.Workspace) (nn.Stream, trace) {
 		ws = m.Batch
 	}
 	m.upload(ws, b)
-	x, t := nn.Stream{X: ws.Tensor(engine.Wide, len(b.ids), m.cfg.Dim)}, trace{b, make([]layerSaved, len(m.layers))}
+	x := nn.Stream{X: ws.Tensor(engine.Wide, len(b.ids), m.cfg.Dim)}
+	t := trace{b, make([]layerSaved, len(m.layers))}
 	m.Engine.EmbedForward(x.X, m.embed, b.prompt, ws.Index(b.ids))
+
 	for i := range m.layers {
-		if m.Poll(); train == nil {
+		m.Poll()
+		if train == nil {
 			ws = m.LayerSpace(i, false)
 		}
 		x, t.saved[i].attention = m.attentionForward(ws, i, b, x)
 		x, t.saved[i].ff = m.FeedForwardForward(ws, &m.layers[i].ff, x)
 	}
+
 	return x, t
 }
 
@@ -82,7 +86,9 @@ func (m *network) backward(t trace, dx engine.Tensor, visit func(layer int, dkey
 // finalNorm normalizes some rows of the stream into scratch memory.
 func (m *network) finalNorm(x nn.Stream, rows []int32) nn.NormSaved {
 	m.Tmp.Reset()
-	n, d, index := len(rows), m.cfg.Dim, m.Tmp.Index(rows)
+	n := len(rows)
+	d := m.cfg.Dim
+	index := m.Tmp.Index(rows)
 	selected := nn.Stream{X: m.Tmp.Tensor(engine.Wide, n, d), Delta: m.Tmp.Tensor(engine.Wide, n, d)}
 	m.Engine.GatherRows(selected.X, x.X, index)
 	m.Engine.GatherRows(selected.Delta, x.Delta, index)
@@ -106,12 +112,14 @@ func (m *network) Forward(in *nn.Input, pairs []nn.Pair) engine.Tensor {
 			}
 		}
 	}
+
 	var train engine.Workspace
 	if in.Train {
 		train = m.LayerSpace(0, true)
 	}
 	x, t := m.forward(b, train)
 	m.examples, m.final, m.outputRows = t, m.finalNorm(x, rows), rows
+
 	return m.final.Y
 }
 
@@ -121,14 +129,17 @@ func (m *network) Backward(_ *nn.Input, dhidden engine.Tensor) {
 	b := m.examples.batch
 	m.Examples = b.spec.Q
 	m.Tmp.Reset()
-	dselected, dx := m.Zeros(m.Tmp, dhidden.Rows(), m.cfg.Dim), m.Zeros(m.Batch, len(b.ids), m.cfg.Dim)
+	dselected := m.Zeros(m.Tmp, dhidden.Rows(), m.cfg.Dim)
+	dx := m.Zeros(m.Batch, len(b.ids), m.cfg.Dim)
 	m.NormBackward(dselected, dhidden, m.final, m.norm)
 	m.Engine.ScatterRows(dx, dselected, m.Tmp.Index(m.outputRows))
+
 	// Each example has its own copy of the stem's keys, so examples are summed in order.
 	to := make([]int32, len(b.contextRows))
 	for i, keys := range b.spec.KV {
 		copy(to[keys.Start:], complemented(m.stem.gradRows(m.MicroBatch[i])))
 	}
+
 	index := m.Batch.Index(to)
 	m.backward(m.examples, dx, func(layer int, dkeys engine.Tensor) {
 		if m.stem.rows > 0 {
@@ -152,18 +163,26 @@ func (*network) Group(int, nn.Pair) int { return 0 }
 // counts the shared start for each pair.
 func (m *network) Elems(c int, p nn.Pair, mode nn.Mode) int {
 	cfg := &m.cfg
-	d, qkv := cfg.Dim, cfg.inner()+2*cfg.kv()
-	layer, layers := 2*d+qkv+cfg.inner()+cfg.Heads+2*cfg.FF+2, 2 // In inference, two layers are live.
+	d := cfg.Dim
+	qkv := cfg.inner() + 2*cfg.kv()
+
+	// In inference, two layers are live.
+	layer := 2*d + qkv + cfg.inner() + cfg.Heads + 2*cfg.FF + 2
+	layers := 2
 	if cfg.normalizesQK() {
 		layer += qkv + cfg.Heads + cfg.KVHeads
 	}
+
 	if mode.Train {
-		if layers = cfg.Layers; mode.LoRA {
+		layers = cfg.Layers
+		if mode.LoRA {
 			layer += 2*d + cfg.FF
 		}
 	}
+
 	scratch := d + max(3*cfg.FF, cfg.inner()+2*qkv+6*cfg.kv())
-	tokens, labels := len(p.Source)+len(p.Target), len(p.Labels())
+	tokens := len(p.Source) + len(p.Target)
+	labels := len(p.Labels())
 	logits := nn.LogitRows(labels, cfg.VocabSize)*cfg.VocabSize + labels*(2*d+3)
 	return tokens*(layers*layer+3*d+cfg.HeadDim+scratch) + c*6*cfg.kv() + logits
 }

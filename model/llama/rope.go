@@ -51,6 +51,7 @@ func (r RoPE) frequencies(headDim int) []float32 {
 			all[i] = float32((1-kept)*f/r.Factor + float64(kept*f))
 		}
 	}
+
 	return all
 }
 
@@ -67,7 +68,8 @@ func (r *rotations) of(position int) []float32 {
 		row := make([]float32, 2*half)
 		for i, f := range r.frequencies {
 			sin, cos := sincos(float64(float32(float32(p) * f)))
-			row[i], row[half+i] = float32(cos), float32(sin)
+			row[i] = float32(cos)
+			row[half+i] = float32(sin)
 		}
 		r.table = append(r.table, row...)
 	}

@@ -31,13 +31,17 @@ func (m *network) BeginPrompt(p *nn.Prompt) {
 		keys, _ := m.prefixKeys(m.Call, layer, p.Prefix)
 		s.keys = append(s.keys, keys)
 	}
+
 	if s.rows > prefix.Len {
-		b, all := &batch{prompt: p.X, context: s.keys}, nn.AppendRows(nil, engine.Span{Len: s.rows})
+		b := &batch{prompt: p.X, context: s.keys}
+		all := nn.AppendRows(nil, engine.Span{Len: s.rows})
 		m.add(b, prefix, complemented(engine.Span{Len: p.Rows}), p.Shared)
-		s.keys, b.keep = nil, func(keys engine.Tensor) { s.keys = append(s.keys, m.Gather(m.Call, keys, all)) }
+		b.keep = func(keys engine.Tensor) { s.keys = append(s.keys, m.Gather(m.Call, keys, all)) }
+		s.keys = nil
 		_, s.trace = m.forward(b, m.Call)
 		b.keep = nil
 	}
+
 	for range s.keys {
 		s.grads = append(s.grads, m.Zeros(m.Call, p.MicroBatches*s.rows, 2*m.cfg.kv()))
 	}
@@ -58,14 +62,20 @@ func (m *network) EndPrompt(p *nn.Prompt) {
 			}
 			continue
 		}
+
 		m.Batch.Reset()
-		m.Examples, m.MicroBatch = s.batch.spec.Q, []int{i}
-		dx, all := m.Zeros(m.Batch, len(s.batch.ids), m.cfg.Dim), m.Batch.Index(complemented(s.gradRows(0)))
+		m.Examples = s.batch.spec.Q
+		m.MicroBatch = []int{i}
+
+		dx := m.Zeros(m.Batch, len(s.batch.ids), m.cfg.Dim)
+		all := m.Batch.Index(complemented(s.gradRows(0)))
 		m.backward(s.trace, dx, func(layer int, dkeys engine.Tensor) {
-			if m.Engine.EmbedBackward(dkeys, accumulated(layer), all); p.Prefix != nil {
+			m.Engine.EmbedBackward(dkeys, accumulated(layer), all)
+			if p.Prefix != nil {
 				m.prefixBackward(layer, p.Prefix, i, m.Rows(dkeys, 0, p.Prefix.Length))
 			}
 		})
+
 		if p.Rows > 0 {
 			rows := nn.AppendRows(nil, engine.Span{Start: i * p.Rows, Len: p.Rows})
 			m.Engine.ScatterRows(p.DX, m.Rows(dx, 0, p.Rows), m.Batch.Index(rows))
@@ -92,10 +102,12 @@ func (m *network) prefixKeys(ws engine.Workspace, layer int, x *adapter.Prefix) 
 
 // prefixBackward accumulates a micro-batch's gradient dkeys of the result of prefixKeys.
 func (m *network) prefixBackward(layer int, x *adapter.Prefix, microBatch int, dkeys engine.Tensor) {
-	w, heads := &m.layers[layer].attention, m.cfg.KVHeads
+	w := &m.layers[layer].attention
+	heads := m.cfg.KVHeads
 	if m.cfg.normalizesQK() {
 		_, r := m.prefixKeys(m.Tmp, layer, x)
-		projected, dprojected := m.PrefixKeys(x, w.qkv), m.Zeros(m.Tmp, x.Length, dkeys.Cols())
+		projected := m.PrefixKeys(x, w.qkv)
+		dprojected := m.Zeros(m.Tmp, x.Length, dkeys.Cols())
 		for h := range heads {
 			m.Engine.NormBackward(m.heads(dprojected, h, 1), m.heads(dkeys, h, 1), m.heads(projected, h, 1),
 				m.column(r, h), w.kNorm.Weight)
@@ -104,5 +116,6 @@ func (m *network) prefixBackward(layer int, x *adapter.Prefix, microBatch int, d
 		m.Engine.GatherRows(m.heads(dprojected, heads, heads), m.heads(dkeys, heads, heads), all)
 		dkeys = dprojected
 	}
+
 	m.AddPrefixGradient(w.qkv, microBatch, dkeys)
 }

@@ -23,7 +23,8 @@ type projection struct {
 
 // projections returns the QKV, output, up and down projections of a layer.
 func (c Config) projections(layer int) [4]projection {
-	a, m := layerName(layer)+"self_attn.", layerName(layer)+"mlp."
+	a := layerName(layer) + "self_attn."
+	m := layerName(layer) + "mlp."
 	qkvBias := c.AttentionBias || c.ModelType == "qwen2"
 	return [4]projection{
 		{
@@ -44,15 +45,18 @@ func (c Config) CheckNames(names []string) error {
 	known := map[string]bool{embeddings: true, finalNorm + ".weight": true, lmHead + ".weight": true}
 	for i := range c.Layers {
 		name := layerName(i)
-		known[name+"input_layernorm.weight"], known[name+"post_attention_layernorm.weight"] = true, true
+		known[name+"input_layernorm.weight"] = true
+		known[name+"post_attention_layernorm.weight"] = true
 		known[name+"self_attn.q_norm.weight"] = c.normalizesQK()
 		known[name+"self_attn.k_norm.weight"] = c.normalizesQK()
 		for _, p := range c.projections(i) {
 			for _, module := range p.modules {
-				known[module+".weight"], known[module+".bias"] = true, p.Bias
+				known[module+".weight"] = true
+				known[module+".bias"] = p.Bias
 			}
 		}
 	}
+
 	return nn.CheckNames(names, func(name string) bool {
 		return known[name] || strings.HasSuffix(name, ".rotary_emb.inv_freq") // Transformers ignores it too.
 	})
@@ -72,7 +76,9 @@ func (c Config) FeatureScale(w nn.Weights) (float64, error) {
 // Load implements nn.Architecture.
 func (c Config) Load(l *nn.Loader) nn.Network {
 	m := &network{Pass: l.Pass, cfg: c, rotations: rotations{frequencies: c.RoPE.frequencies(c.HeadDim)}}
-	m.embed, m.norm = l.Table(embeddings, c.VocabSize, c.Dim), l.RMSNorm(finalNorm, c.Dim, c.Eps)
+	m.embed = l.Table(embeddings, c.VocabSize, c.Dim)
+	m.norm = l.RMSNorm(finalNorm, c.Dim, c.Eps)
+
 	if !c.Tied || l.Weights.Has(lmHead+".weight") {
 		m.head = l.Linear(nn.Shape{Out: c.VocabSize, In: c.Dim}, lmHead)
 	} else if l.Err == nil {
@@ -80,21 +86,25 @@ func (c Config) Load(l *nn.Loader) nn.Network {
 		l.Fail(embeddings, err)
 		m.head = &nn.Linear{Weight: tied}
 	}
+
 	for i := range c.Layers {
 		var linear [4]*nn.Linear
 		for j, p := range c.projections(i) {
 			linear[j] = l.Linear(p.Shape, p.modules...)
 		}
+
 		name := layerName(i)
 		a := attention{norm: l.RMSNorm(name+"input_layernorm", c.Dim, c.Eps), qkv: linear[0], o: linear[1]}
 		if c.normalizesQK() {
 			a.qNorm = l.RMSNorm(name+"self_attn.q_norm", c.HeadDim, c.Eps)
 			a.kNorm = l.RMSNorm(name+"self_attn.k_norm", c.HeadDim, c.Eps)
 		}
+
 		m.layers = append(m.layers, layer{a, nn.FeedForward{
 			Activation: nn.GatedSiLU, Norm: l.RMSNorm(name+"post_attention_layernorm", c.Dim, c.Eps),
 			Up: linear[2], Down: linear[3],
 		}})
 	}
+
 	return m
 }

@@ -55,15 +55,20 @@ func (l *Isolated) Run(budget time.Duration) {
 func (l *Isolated) run(p *matmul, times *[]time.Duration, budget time.Duration) {
 	mark := l.ws.Mark()
 	defer l.ws.Release(mark)
-	x, y := l.ws.Tensor(p.x, p.rows, p.in), l.ws.Tensor(p.y, p.rows, p.out)
+
+	x := l.ws.Tensor(p.x, p.rows, p.in)
+	y := l.ws.Tensor(p.y, p.rows, p.out)
+
 	// Fill both operands, because either may be an input and subnormal values are slow.
 	fill(l.e, x)
 	fill(l.e, y)
+
 	repeat := 1
 	if l.device != nil {
 		repeat = queued
 		_ = l.device.Synchronize()
 	}
+
 	for began, n := time.Now(), 0; n < 3 || time.Since(began) < budget; n++ {
 		start := time.Now()
 		for range repeat {
@@ -73,6 +78,7 @@ func (l *Isolated) run(p *matmul, times *[]time.Duration, budget time.Duration) 
 				l.e.LinearForward(y, x, p.weight)
 			}
 		}
+
 		if l.device != nil && l.device.Synchronize() != nil {
 			return // The main workload reports device errors.
 		}
@@ -99,6 +105,7 @@ func (l *Isolated) Limits() (median, fastest float64) {
 		medians += n * times[len(times)/2].Seconds()
 		best += n * times[0].Seconds()
 	}
+
 	if flops == 0 {
 		return 0, 0
 	}

@@ -74,6 +74,7 @@ func New(e engine.Engine) *Engine {
 		work:      make(map[engine.Segments]float64),
 		precision: make(map[engine.Tensor]engine.Precision),
 	}
+
 	if _, ok := e.(engine.Masker); ok {
 		m.sparse = Sparse
 	}
@@ -83,7 +84,9 @@ func New(e engine.Engine) *Engine {
 
 // Reset clears all measurements.
 func (m *Profile) Reset() {
-	m.entries, m.order, m.shapes = make(map[key]*Entry), nil, make(map[shape]*matmul)
+	m.entries = make(map[key]*Entry)
+	m.order = nil
+	m.shapes = make(map[shape]*matmul)
 	m.peak = m.live
 }
 
@@ -129,10 +132,12 @@ func (m *Profile) failure(err error) error {
 
 func (m *Profile) record(kind Kind, flops float64, began time.Time) {
 	if m.wait {
-		if err := m.device.Synchronize(); m.failed == nil {
+		err := m.device.Synchronize()
+		if m.failed == nil {
 			m.failed = err
 		}
 	}
+
 	k := key{m.part, kind}
 	e := m.entries[k]
 	if e == nil {
@@ -140,6 +145,7 @@ func (m *Profile) record(kind Kind, flops float64, began time.Time) {
 		m.entries[k] = e
 		m.order = append(m.order, k)
 	}
+
 	e.Calls++
 	e.Time += time.Since(began)
 	e.FLOPs += flops
@@ -172,15 +178,18 @@ func (m *Profile) linear(kind Kind, x, y engine.Tensor, w engine.Linear, backwar
 		x:          m.precision[x],
 		y:          m.precision[y],
 	}
+
 	if kind == Sparse {
 		return 0
 	}
+
 	p := m.shapes[s]
 	if p == nil {
 		p = &matmul{shape: s, weight: w}
 		m.shapes[s] = p
 	}
 	p.count++
+
 	return s.flops()
 }
 

@@ -85,7 +85,8 @@ func Dir(tb testing.TB) string {
 // DirWithVocabulary is like Dir for a model with n embeddings.
 func DirWithVocabulary(tb testing.TB, n int) string {
 	tb.Helper()
-	dir, c := tb.TempDir(), config()
+	dir := tb.TempDir()
+	c := config()
 	c.VocabSize = n
 	if err := write(dir, c, tensors(c)); err != nil {
 		tb.Fatal(err)
@@ -104,12 +105,14 @@ func Main(m *testing.M, dir *string) (code int) {
 		fmt.Fprintln(os.Stderr, "write the model for tests:", err)
 		return 1
 	}
+
 	*dir = temp
 	code = m.Run()
 	if err := os.RemoveAll(temp); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		code = max(code, 1)
 	}
+
 	return code
 }
 
@@ -118,7 +121,10 @@ func Main(m *testing.M, dir *string) (code int) {
 // among them.
 func tensors(c t5.Config) []checkpoint.Tensor {
 	var b builder
-	dModel, inner, dFF := float64(c.DModel), c.NumHeads*c.DKV, float64(c.DFF)
+	dModel := float64(c.DModel)
+	inner := c.NumHeads * c.DKV
+	dFF := float64(c.DFF)
+
 	attention := func(prefix string, bias bool) {
 		b.normal(prefix+".q.weight", 1/math.Sqrt(dModel*float64(c.DKV)), inner, c.DModel)
 		b.normal(prefix+".k.weight", 1/math.Sqrt(dModel), inner, c.DModel)
@@ -128,23 +134,27 @@ func tensors(c t5.Config) []checkpoint.Tensor {
 			b.normal(prefix+".relative_attention_bias.weight", 1/math.Sqrt(dModel), c.RelativeBuckets, c.NumHeads)
 		}
 	}
+
 	stack := func(name string, layers int, cross bool) {
 		for i := range layers {
 			block := fmt.Sprintf("%s.block.%d.layer.", name, i)
 			attention(block+"0.SelfAttention", i == 0)
 			b.ones(block+"0.layer_norm.weight", c.DModel)
+
 			mlp := "1"
 			if cross {
 				attention(block+"1.EncDecAttention", false)
 				b.ones(block+"1.layer_norm.weight", c.DModel)
 				mlp = "2"
 			}
+
 			b.normal(block+mlp+".DenseReluDense.wi.weight", 1/math.Sqrt(dModel), c.DFF, c.DModel)
 			b.normal(block+mlp+".DenseReluDense.wo.weight", 1/math.Sqrt(dFF), c.DModel, c.DFF)
 			b.ones(block+mlp+".layer_norm.weight", c.DModel)
 		}
 		b.ones(name+".final_layer_norm.weight", c.DModel)
 	}
+
 	b.normal("shared.weight", 1, c.VocabSize, c.DModel)
 	stack("encoder", c.NumLayers, false)
 	stack("decoder", c.NumDecoderLayers, true)

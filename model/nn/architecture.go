@@ -115,7 +115,8 @@ type Weights interface {
 func RandomTensor(seed uint64, name string, shape []int, mean, deviation float64) []float32 {
 	h := fnv.New64a()
 	h.Write([]byte(name))
-	src, width := rand.NewPCG(seed, h.Sum64()), deviation*math.Sqrt(12)
+	src := rand.NewPCG(seed, h.Sum64())
+	width := deviation * math.Sqrt(12)
 	data := make([]float32, Parameter{Shape: shape}.Size())
 	for i := range data {
 		data[i] = float32(mean + float64((float64(float64(src.Uint64()>>11)/(1<<53))-0.5)*width))

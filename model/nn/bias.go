@@ -20,10 +20,12 @@ func bucket(distance int, bidirectional bool, buckets, maxDistance int) int {
 	} else {
 		distance = max(-distance, 0)
 	}
+
 	exact := buckets / 2
 	if distance < exact {
 		return first + distance
 	}
+
 	l := float32(gauss.Log(float64(float32(distance) / float32(exact))))
 	l /= float32(gauss.Log(float64(maxDistance) / float64(exact)))
 	l *= float32(buckets - exact)

@@ -45,13 +45,16 @@ func (m *Model) Infer(prompts [][]float32, queries []Query) ([]Reply, error) {
 	if err := m.info.checkQueries(prompts, queries); err != nil {
 		return nil, err
 	}
+
 	all := make([]*Sequence, len(queries))
 	for i, q := range queries {
 		all[i] = m.newSequence(prompts[q.Prompt], q)
 	}
+
 	if err := m.complete(all); err != nil {
 		return nil, err
 	}
+
 	replies := make([]Reply, len(all))
 	for i, q := range all {
 		replies[i] = q.Reply
@@ -68,34 +71,44 @@ func (m *Model) Evaluate(w adapter.Weights, pairs []Pair, maxNew int, losses []f
 	if maxNew < 0 {
 		return nil, fmt.Errorf("%d new tokens, want 0 or more", maxNew)
 	}
+
 	err := cmp.Or(checkLosses(losses, pairs), m.info.checkAdapter(w), m.info.checkPairs(nil, pairs, true))
 	if err != nil {
 		return nil, err
 	}
-	all, best := make([]*Sequence, len(pairs)), make([]func() []int32, len(pairs))
+
+	all := make([]*Sequence, len(pairs))
+	best := make([]func() []int32, len(pairs))
 	for i, p := range pairs {
 		q := Query{Source: p.Source, MaxNew: maxNew, Prefix: w.Prefix, LoRA: w.LoRA}
 		if len(p.Choices) > 0 {
-			q.Targets, q.MaxNew = p.Choices, 0
+			q.Targets = p.Choices
+			q.MaxNew = 0
 		} else if len(p.Target) > 0 {
 			q.Targets = [][]int32{p.Target}
 		}
-		if all[i] = m.newSequence(w.Prompt, q); len(p.Choices) > 0 {
+		all[i] = m.newSequence(w.Prompt, q)
+		if len(p.Choices) > 0 {
 			best[i] = all[i].rank(p)
 		}
 	}
+
 	if err := m.complete(all); err != nil {
 		return nil, err
 	}
+
 	out := make([][]int32, len(pairs))
 	for i, q := range all {
-		if losses[i] = 0; len(pairs[i].Target) > 0 {
+		losses[i] = 0
+		if len(pairs[i].Target) > 0 {
 			losses[i] = q.Losses[0]
 		}
-		if out[i] = q.Output; best[i] != nil {
+		out[i] = q.Output
+		if best[i] != nil {
 			out[i] = best[i]()
 		}
 	}
+
 	return out, nil
 }
 
@@ -111,26 +124,34 @@ func (s *Sequence) rank(p Pair) (best func() []int32) {
 	if known < 0 && len(p.Target) > 0 {
 		targets = append(targets, p.Target)
 	}
+
 	known = max(known, 0)
 	// scored and first map choices and first tokens to their indices in Losses.
-	scored, first := map[int]int{known: len(targets)}, map[int32]int{}
+	scored := map[int]int{known: len(targets)}
+	first := map[int32]int{}
 	targets = append(targets, p.Choices[known])
+
 	for i, c := range p.Choices {
 		if len(p.Choices) <= fewChoices && i != known {
-			scored[i], targets = len(targets), append(targets, c)
+			scored[i] = len(targets)
+			targets = append(targets, c)
 		} else if first[c[0]] == 0 && i != known {
-			first[c[0]], targets = len(targets), append(targets, c[:1])
+			first[c[0]] = len(targets)
+			targets = append(targets, c[:1])
 		}
 	}
+
 	s.Query.Targets = targets
 	s.more = func() (more [][]int32) {
 		for i, c := range p.Choices {
 			if _, ok := scored[i]; !ok && s.Losses[first[c[0]]] <= s.Losses[scored[known]]+rounding {
-				scored[i], more = len(targets)+len(more), append(more, c)
+				scored[i] = len(targets) + len(more)
+				more = append(more, c)
 			}
 		}
 		return more
 	}
+
 	return func() []int32 {
 		byLoss := func(a, b int) int { return cmp.Compare(s.Losses[scored[a]], s.Losses[scored[b]]) }
 		choice := p.Choices[slices.MinFunc(slices.Sorted(maps.Keys(scored)), byLoss)]
@@ -145,11 +166,17 @@ func (m *Model) complete(all []*Sequence) error {
 		hi = m.plan.passEnd(lo, len(all), func(i int) int {
 			return all[i].stepElems + m.cacheElems(all[i].SourceRows.Len, all[i].KVRows.Len)
 		})
-		batch, sourceRows, kvRows := slices.Clone(all[lo:hi]), 0, 0
+
+		batch := slices.Clone(all[lo:hi])
+		sourceRows := 0
+		kvRows := 0
 		for _, q := range batch {
-			q.SourceRows.Start, q.KVRows.Start = sourceRows, kvRows
-			sourceRows, kvRows = sourceRows+q.SourceRows.Len, kvRows+q.KVRows.Len
+			q.SourceRows.Start = sourceRows
+			q.KVRows.Start = kvRows
+			sourceRows += q.SourceRows.Len
+			kvRows += q.KVRows.Len
 		}
+
 		m.cache.Reset()
 		session := newSession(m, m.cache, sourceRows, kvRows)
 		for ; len(batch) > 0; batch = slices.DeleteFunc(batch, (*Sequence).Done) {
@@ -158,11 +185,13 @@ func (m *Model) complete(all []*Sequence) error {
 			}
 		}
 	}
+
 	for i, q := range all {
 		if nan, ok := errors.AsType[*NaNError](q.Err); ok {
 			nan.Source = i
 			return nan
 		}
 	}
+
 	return nil
 }

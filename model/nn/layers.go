@@ -53,7 +53,8 @@ type NormSaved struct{ X, R, Y engine.Tensor }
 
 // Norm applies RMSNorm to the stream, producing the input of the projection next.
 func (p *Pass) Norm(ws engine.Workspace, s Stream, w RMSNorm, next *Linear) NormSaved {
-	n, d := s.X.Rows(), s.X.Cols()
+	n := s.X.Rows()
+	d := s.X.Cols()
 	saved := NormSaved{X: s.X, Y: p.InputSpace(ws, next).Tensor(engine.Narrow, n, d), R: ws.Tensor(engine.Wide, n, 1)}
 	if s.Delta == nil {
 		p.Engine.NormForward(saved.Y, saved.R, s.X, w.Weight, w.Eps)
@@ -113,7 +114,8 @@ type Segments struct {
 func (p *Pass) Segments(spec engine.SegmentSpec, prefixes []*adapter.Prefix) Segments {
 	seg := Segments{own: p.Batch.Segments(spec)}
 	if slices.ContainsFunc(prefixes, func(x *adapter.Prefix) bool { return x != nil }) {
-		seg.queries, seg.prefixes = slices.Clone(spec.Q), prefixes
+		seg.queries = slices.Clone(spec.Q)
+		seg.prefixes = prefixes
 	}
 	return seg
 }
@@ -147,7 +149,9 @@ func (p *Pass) Attend(
 func (p *Pass) SelfAttend(
 	ws engine.Workspace, w *SelfAttention, s *AttentionSaved, seg Segments,
 ) engine.Tensor {
-	s.Q, s.K, s.V = Columns(ws, s.QKV, 0, 3), Columns(ws, s.QKV, 1, 3), Columns(ws, s.QKV, 2, 3)
+	s.Q = Columns(ws, s.QKV, 0, 3)
+	s.K = Columns(ws, s.QKV, 1, 3)
+	s.V = Columns(ws, s.QKV, 2, 3)
 	p.scaleQueries(s.Q, w)
 	return p.Attend(ws, w, s, seg)
 }
@@ -181,7 +185,8 @@ func (p *Pass) SelfAttentionCached(
 	qkv := p.Linear(p.Tmp, engine.Narrow, norm.Y, w.QKV)
 	p.Engine.ScatterRows(cache, p.Tmp.View(qkv, 0, qkv.Rows(), inner, 2*inner), rows)
 	saved := AttentionSaved{Q: Columns(p.Tmp, qkv, 0, 3)}
-	saved.K, saved.V = Columns(p.Tmp, cache, 0, 2), Columns(p.Tmp, cache, 1, 2)
+	saved.K = Columns(p.Tmp, cache, 0, 2)
+	saved.V = Columns(p.Tmp, cache, 1, 2)
 	p.scaleQueries(saved.Q, w)
 	return Stream{norm.X, p.Attend(ws, w, &saved, seg)}
 }
@@ -195,10 +200,14 @@ func (p *Pass) SelfAttendBackward(
 	if w.BiasGrad != nil {
 		p.Trainer.AttentionBiasGradient(w.BiasGrad, dout, s.Out, s.LogNorm, s.Q, s.K, s.V, seg.own, w.Bias, w.Heads)
 	}
+
 	dqkv := p.Tmp.Tensor(engine.Narrow, s.QKV.Rows(), s.QKV.Cols())
-	dq, dk, dv := Columns(p.Tmp, dqkv, 0, 3), Columns(p.Tmp, dqkv, 1, 3), Columns(p.Tmp, dqkv, 2, 3)
+	dq := Columns(p.Tmp, dqkv, 0, 3)
+	dk := Columns(p.Tmp, dqkv, 1, 3)
+	dv := Columns(p.Tmp, dqkv, 2, 3)
 	p.AttentionBackward(dq, dk, dv, dout, s, seg, w.Bias, w.QKV)
 	p.scaleQueries(dq, w)
+
 	return dqkv
 }
 
@@ -221,7 +230,8 @@ type FeedForwardSaved struct {
 func (p *Pass) FeedForwardForward(ws engine.Workspace, w *FeedForward, s Stream) (Stream, FeedForwardSaved) {
 	p.Tmp.Reset()
 	saved := FeedForwardSaved{norm: p.Norm(ws, s, w.Norm, w.Up)}
-	y, actSpace := saved.norm.Y, p.InputSpace(ws, w.Down)
+	y := saved.norm.Y
+	actSpace := p.InputSpace(ws, w.Down)
 	if w.Activation != ReLU {
 		saved.hidden = p.Linear(ws, engine.Narrow, y, w.Up)
 		saved.act = actSpace.Tensor(engine.Narrow, y.Rows(), w.Down.Weight.In())
@@ -235,6 +245,7 @@ func (p *Pass) FeedForwardForward(ws engine.Workspace, w *FeedForward, s Stream)
 		saved.positive = ws.Mask(y.Rows(), w.Down.Weight.In())
 		p.Engine.ReLUForward(saved.act, saved.act, saved.positive)
 	}
+
 	return Stream{saved.norm.X, p.Output(saved.act, w.Down)}, saved
 }
 
@@ -253,6 +264,7 @@ func (p *Pass) FeedForwardBackward(w *FeedForward, s *FeedForwardSaved, dx engin
 	} else {
 		dhidden = p.reluLinearBackward(dx, s.act, w.Down, s.positive)
 	}
+
 	dy := p.LinearBackward(engine.Wide, dhidden, s.norm.Y, w.Up)
 	p.NormBackward(dx, dy, s.norm, w.Norm)
 }

@@ -92,9 +92,12 @@ func (p *Pass) trainableBackward(dx, dy, x engine.Tensor, w *Linear) {
 		if len(r.da) == 0 {
 			continue
 		}
+
 		h := p.down(x, r.a)
 		for lo, hi := 0, 0; lo < len(p.Examples); lo = hi {
-			i, first, n := p.MicroBatch[lo], p.Examples[lo].Start, 0
+			i := p.MicroBatch[lo]
+			first := p.Examples[lo].Start
+			n := 0
 			for ; hi < len(p.Examples) && p.MicroBatch[hi] == i && (hi == lo || !p.perExample); hi++ {
 				n += p.Examples[hi].Len
 			}

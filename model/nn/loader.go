@@ -64,7 +64,8 @@ type Shape struct {
 // Linear fuses the weights of modules along the output dimension, and makes the modules available
 // to LoRA.
 func (l *Loader) Linear(s Shape, modules ...string) *Linear {
-	w, spec := &Linear{}, engine.LinearSpec{In: s.In, SparseInput: s.SparseInput}
+	w := &Linear{}
+	spec := engine.LinearSpec{In: s.In, SparseInput: s.SparseInput}
 	var bias []float32
 	col := 0
 	for i, name := range modules {
@@ -80,11 +81,13 @@ func (l *Loader) Linear(s Shape, modules ...string) *Linear {
 		}
 		col += s.Out
 	}
+
 	if l.Err == nil {
 		var err error
 		w.Weight, err = l.Pass.Engine.NewLinear(spec)
 		l.Fail(modules[0]+".weight", err)
 	}
+
 	if l.Err == nil && s.Bias {
 		var err error
 		w.Bias, err = l.Pass.Engine.NewTable(1, len(bias), bias)

@@ -33,6 +33,7 @@ func (m *Model) CheckLoRA(l *adapter.LoRA) error {
 	if l == nil {
 		return nil
 	}
+
 	for _, f := range l.Modules {
 		switch to := m.pass.lora.modules[f.Name]; {
 		case to == nil:
@@ -42,6 +43,7 @@ func (m *Model) CheckLoRA(l *adapter.LoRA) error {
 				f.Name, f.Out, f.In, to.out, to.in)
 		}
 	}
+
 	return nil
 }
 
@@ -54,13 +56,17 @@ func (m *Model) setLoRA(l *adapter.LoRA) error {
 	if err := m.CheckLoRA(l); err != nil {
 		return err
 	}
+
 	for _, to := range s.modules {
 		to.linear.lora = to.linear.lora[:0]
 	}
-	s.current, s.attached = l, s.attached[:0]
+
+	s.current = l
+	s.attached = s.attached[:0]
 	if l == nil {
 		return nil
 	}
+
 	for _, f := range l.Modules {
 		if err := s.attach(m.pass.Engine, l, f); err != nil {
 			return errors.Join(fmt.Errorf("LoRA module %s: %w", f.Name, err), m.setLoRA(nil))
@@ -75,6 +81,7 @@ func (s *loraState) attach(eng engine.Engine, l *adapter.LoRA, f adapter.Module)
 	if !ok {
 		return fmt.Errorf("engine %s cannot update weights; use another engine", eng.Name())
 	}
+
 	load := func(w *engine.Linear, in int, values []float32) (err error) {
 		if *w != nil {
 			return trainer.SetLinear(*w, values)
@@ -85,19 +92,23 @@ func (s *loraState) attach(eng engine.Engine, l *adapter.LoRA, f adapter.Module)
 		}
 		return err
 	}
+
 	to := s.modules[f.Name]
 	if to.byRank[l.Rank] == nil {
 		to.byRank[l.Rank] = &lowRank{col: to.col}
 	}
 	r := to.byRank[l.Rank]
 	if r.source != l {
-		r.source, s.buffer = nil, appendTransposed(s.buffer[:0], f.B, l.Rank, l.Scale())
+		r.source = nil
+		s.buffer = appendTransposed(s.buffer[:0], f.B, l.Rank, l.Scale())
 		if err := errors.Join(load(&r.a, f.In, f.A), load(&r.b, f.Out, s.buffer)); err != nil {
 			return err
 		}
 		r.source = l
 	}
-	to.linear.lora, s.attached = append(to.linear.lora, r), append(s.attached, r)
+
+	to.linear.lora = append(to.linear.lora, r)
+	s.attached = append(s.attached, r)
 	return nil
 }
 
@@ -116,7 +127,8 @@ func (p *Pass) beginLoRAGradients(microBatches int) {
 func (p *Pass) endLoRAGradients() {
 	p.Trainer = nil
 	for _, r := range p.lora.attached {
-		r.da, r.db = r.da[:0], r.db[:0]
+		r.da = r.da[:0]
+		r.db = r.db[:0]
 	}
 }
 
@@ -130,17 +142,20 @@ func loraSize(l *adapter.LoRA) (n int) {
 
 // appendLoRAGradients appends a micro-batch's gradients of A and B of each module to grad.
 func (p *Pass) appendLoRAGradients(grad []float32, microBatch int) ([]float32, error) {
-	s, eng := &p.lora, p.Trainer
+	s := &p.lora
+	eng := p.Trainer
 	for i, r := range s.attached {
 		f := s.current.Modules[i]
 		s.buffer = slices.Grow(s.buffer[:0], len(f.A)+len(f.B))
-		da, db := s.buffer[:len(f.A)], s.buffer[len(f.A):len(f.A)+len(f.B)]
+		da := s.buffer[:len(f.A)]
+		db := s.buffer[len(f.A) : len(f.A)+len(f.B)]
 		err := errors.Join(eng.DownloadFloat32(da, r.da[microBatch]), eng.DownloadFloat32(db, r.db[microBatch]))
 		if err != nil {
 			return nil, fmt.Errorf("gradient of %s: %w", f.Name, err)
 		}
 		grad = appendTransposed(append(grad, da...), db, f.Out, s.current.Scale())
 	}
+
 	return grad, nil
 }
 

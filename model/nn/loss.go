@@ -54,17 +54,20 @@ func (m *Model) LossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 	if err := cmp.Or(m.info.checkAdapter(w), m.setLoRA(w.LoRA)); err != nil {
 		return err
 	}
+
 	for i, pairs := range microBatches {
 		if err := cmp.Or(m.info.checkPairs(w.Head, pairs, false), checkLosses(losses[i], pairs)); err != nil {
 			return &MicroBatchError{i, err}
 		}
 	}
+
 	for lo, hi := 0, 0; lo < len(microBatches); lo = hi {
 		hi = m.callEnd(w, microBatches, lo)
 		if err := m.lossGrads(w, microBatches[lo:hi], losses[lo:hi], grads[lo:hi]); err != nil {
 			return err
 		}
 	}
+
 	m.pass.Part("")
 	return nil
 }
@@ -75,10 +78,12 @@ func (m *Model) LossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 // These micro-batches have the same shared start. If an engine sums a LoRA gradient over all rows
 // of a micro-batch in one op, they must also fit in one pass.
 func (m *Model) callEnd(w adapter.Weights, microBatches [][]Pair, lo int) int {
-	hi, shared := lo+1, m.sharedStart(microBatches[lo])
+	hi := lo + 1
+	shared := m.sharedStart(microBatches[lo])
 	for hi < len(microBatches) && slices.Equal(m.sharedStart(microBatches[hi]), shared) {
 		hi++
 	}
+
 	if m.plan.limit > 0 {
 		// A PromptAccumulator needs about three times the prompt's size, and a head uses float64.
 		elems := 4*len(w.Prompt) + loraSize(w.LoRA) + 2*headSize(w.Head)
@@ -86,9 +91,11 @@ func (m *Model) callEnd(w adapter.Weights, microBatches [][]Pair, lo int) int {
 		elems += w.Prefix.Size() + 2*m.pass.prefixElems(w.Prefix)
 		hi = min(hi, lo+max(1, m.plan.limit/4/max(elems, 1)))
 	}
+
 	if m.splitsMicroBatches(w) {
 		return hi
 	}
+
 	return m.plan.passEnd(lo, hi, func(i int) (elems int) {
 		for _, p := range microBatches[i] {
 			elems += m.elems(w, p, true)
@@ -149,7 +156,9 @@ func headSize(h *adapter.Head) int {
 
 // lossGrads is LossGrads for micro-batches whose accumulators fit in memory.
 func (m *Model) lossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]float64, grads [][]float32) error {
-	p, work, n := &m.pass, &m.work, len(microBatches)
+	p := &m.pass
+	work := &m.work
+	n := len(microBatches)
 	prompt := m.uploadPrompt(w.Prompt)
 	if prompt.Rows > 0 {
 		prompt.DX = p.Zeros(p.Call, n*prompt.Rows, m.info.Dim)
@@ -161,13 +170,16 @@ func (m *Model) lossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 		p.beginLoRAGradients(n)
 		defer p.endLoRAGradients()
 	}
+
 	work.head = slices.Grow(work.head[:0], n*headSize(w.Head))[:n*headSize(w.Head)]
 	clear(work.head)
 
 	train := w.AdaptsBackbone() || p.Trainer != nil
-	if prompt.Shared = m.sharedStart(microBatches[0]); train {
+	prompt.Shared = m.sharedStart(microBatches[0])
+	if train {
 		prompt.MicroBatches = n
 	}
+
 	m.beginPrompt(prompt, w.Prefix)
 	m.arrange(w, microBatches)
 	for lo, hi := 0, len(work.pairs); lo < len(work.pairs); lo = hi {
@@ -178,16 +190,19 @@ func (m *Model) lossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 		if train {
 			p.train(in, work.microBatch[lo:hi])
 		}
+
 		var err error
 		if w.Head != nil {
 			err = m.headPass(w.Head, in, work.pairs[lo:hi], work.places[lo:hi], losses)
 		} else {
 			err = m.tokenPass(in, work.pairs[lo:hi], work.places[lo:hi], losses)
 		}
+
 		if err != nil {
 			return err
 		}
 	}
+
 	if deferred, ok := m.network.(PromptAccumulator); ok && train {
 		deferred.EndPrompt(prompt)
 	}
@@ -198,37 +213,49 @@ func (m *Model) lossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 func (m *Model) downloadGradients(w adapter.Weights, prompt *Prompt, grads [][]float32) (err error) {
 	var dprompt []float64
 	if prompt.Rows > 0 {
-		if dprompt, err = m.pass.fetch(prompt.DX); err != nil {
+		dprompt, err = m.pass.fetch(prompt.DX)
+		if err != nil {
 			return fmt.Errorf("gradient: %w", err)
 		}
 	}
-	n, c, h := len(grads), len(w.Prompt), headSize(w.Head)
+
+	n := len(grads)
+	c := len(w.Prompt)
+	h := headSize(w.Head)
 	for i := range grads {
 		grads[i] = slices.Grow(grads[i][:0], c+w.Prefix.Size()+loraSize(w.LoRA)+h)
 		grads[i] = appendScaled(grads[i], dprompt[i*c:(i+1)*c], 1)
 	}
+
 	if x := w.Prefix; x.Size() > 0 {
 		rest, err := m.pass.fetch(m.pass.prefixGradients(x, n, m.info.Dim))
 		if err != nil {
 			return fmt.Errorf("gradient: %w", err)
 		}
 		for i, size := 0, x.Length*m.info.Dim; len(rest) > 0; i++ {
-			grads[i%n], rest = appendScaled(grads[i%n], rest[:size], 1), rest[size:]
+			grads[i%n] = appendScaled(grads[i%n], rest[:size], 1)
+			rest = rest[size:]
 		}
 	}
+
 	for i, grad := range grads {
-		if grad, err = m.pass.appendLoRAGradients(grad, i); err != nil {
+		grad, err = m.pass.appendLoRAGradients(grad, i)
+		if err != nil {
 			return err
 		}
 		grads[i] = appendScaled(grad, m.work.head[i*h:(i+1)*h], 1)
 	}
+
 	return nil
 }
 
 // arrange puts the pairs in execution order.
 func (m *Model) arrange(w adapter.Weights, microBatches [][]Pair) {
 	work := &m.work
-	work.places, work.pairs, work.microBatch = work.places[:0], work.pairs[:0], work.microBatch[:0]
+	work.places = work.places[:0]
+	work.pairs = work.pairs[:0]
+	work.microBatch = work.microBatch[:0]
+
 	for i, pairs := range microBatches {
 		for j, p := range pairs {
 			at := place{microBatch: i, index: j}
@@ -238,6 +265,7 @@ func (m *Model) arrange(w adapter.Weights, microBatches [][]Pair) {
 			work.places = append(work.places, at)
 		}
 	}
+
 	slices.SortStableFunc(work.places, func(a, b place) int { return a.group - b.group })
 	for _, at := range work.places {
 		work.pairs = append(work.pairs, microBatches[at.microBatch][at.index])
@@ -247,7 +275,8 @@ func (m *Model) arrange(w adapter.Weights, microBatches [][]Pair) {
 
 // beginPrompt prepares the passes of a call.
 func (m *Model) beginPrompt(prompt *Prompt, prefix *adapter.Prefix) {
-	if prompt.Prefix = prefix; prefix != nil {
+	prompt.Prefix = prefix
+	if prefix != nil {
 		m.pass.loadPrefixes(prefix)
 	}
 	if deferred, ok := m.network.(PromptAccumulator); ok {
@@ -274,17 +303,21 @@ func (m *Model) tokenPass(in *Input, pairs []Pair, places []place, losses [][]fl
 	for _, pair := range pairs {
 		p.targets = append(p.targets, pair.Labels()...)
 	}
+
 	loss, dhidden := m.crossEntropy(hidden, in.Train)
 	if in.Train {
 		m.generator.Backward(in, dhidden)
 	}
+
 	rest, err := p.fetch(loss)
 	if err != nil {
 		return fmt.Errorf("losses: %w", err)
 	}
+
 	for i, at := range places {
 		n := len(pairs[i].Labels())
-		losses[at.microBatch][at.index], rest = sum(rest[:n]), rest[n:]
+		losses[at.microBatch][at.index] = sum(rest[:n])
+		rest = rest[n:]
 	}
 	return nil
 }
@@ -299,12 +332,15 @@ func LogitRows(n, vocabSize int) int { return min(n, max(1, maxLogits/vocabSize)
 // predict them, and the gradient of those states if train is set. It computes the logits in chunks,
 // which does not affect results.
 func (m *Model) crossEntropy(hidden engine.Tensor, train bool) (loss, dhidden engine.Tensor) {
-	p, head, n := &m.pass, m.generator.Head(), hidden.Rows()
+	p := &m.pass
+	head := m.generator.Head()
+	n := hidden.Rows()
 	p.Part("loss")
 	loss = p.Batch.Tensor(engine.Wide, n, 1)
 	if train {
 		dhidden = p.Batch.Tensor(engine.Wide, n, hidden.Cols())
 	}
+
 	size := LogitRows(n, m.info.VocabSize)
 	if m.plan.limit > 0 {
 		size = min(size, max(1, m.plan.limit/2/m.info.VocabSize))
@@ -312,18 +348,24 @@ func (m *Model) crossEntropy(hidden engine.Tensor, train bool) (loss, dhidden en
 	if head.trainable() {
 		size = n // The rounding of a weight gradient depends on how its rows are grouped.
 	}
+
 	for first := 0; first < n; first += size {
 		p.Poll()
-		rows, mark := min(size, n-first), p.Batch.Mark()
-		x, targets := p.Rows(hidden, first, rows), p.Batch.Index(p.targets[first:first+rows])
-		logits, logNorm := p.Linear(p.Batch, engine.Wide, x, head), p.Batch.Tensor(engine.Wide, rows, 1)
+		rows := min(size, n-first)
+		mark := p.Batch.Mark()
+		x := p.Rows(hidden, first, rows)
+		targets := p.Batch.Index(p.targets[first : first+rows])
+		logits := p.Linear(p.Batch, engine.Wide, x, head)
+		logNorm := p.Batch.Tensor(engine.Wide, rows, 1)
 		p.Engine.CrossEntropyForward(p.Rows(loss, first, rows), logNorm, logits, targets)
+
 		if train {
 			p.Engine.CrossEntropyBackward(logits, logits, logNorm, targets)
 			p.LinearBackwardInto(p.Rows(dhidden, first, rows), logits, x, head, false)
 		}
 		p.Batch.Release(mark)
 	}
+
 	return loss, dhidden
 }
 
@@ -335,11 +377,15 @@ func (m *Model) logits(hidden engine.Tensor) engine.Tensor {
 // headPass classifies the pairs and accumulates the head's gradient. It backpropagates through the
 // network if in.Train is set.
 func (m *Model) headPass(head *adapter.Head, in *Input, pairs []Pair, places []place, losses [][]float64) error {
-	p, work, d, size := &m.pass, &m.work, m.info.Dim, headSize(head)
+	p := &m.pass
+	work := &m.work
+	d := m.info.Dim
+	size := headSize(head)
 	hidden := m.network.Encode(in)
 	p.Part("loss")
 	work.dhidden = slices.Grow(work.dhidden[:0], hidden.Rows()*d)[:hidden.Rows()*d]
 	clear(work.dhidden) // Prompt rows are not pooled, so they stay zero.
+
 	for i, at := range places {
 		s, err := m.pool(hidden, in.Spans[i], len(pairs[i].Source))
 		if err != nil {
@@ -351,12 +397,14 @@ func (m *Model) headPass(head *adapter.Head, in *Input, pairs []Pair, places []p
 			m.info.Pooling.backward(work.dhidden, s, dfeatures)
 		}
 	}
+
 	if in.Train {
 		p.Part("encoder backward")
 		dout := p.Batch.Tensor(engine.Wide, hidden.Rows(), d)
 		p.Engine.Upload(dout, work.dhidden)
 		m.network.EncodeBackward(in, dout)
 	}
+
 	return nil
 }
 
@@ -369,9 +417,13 @@ func (m *Model) Logits(w adapter.Weights, pairs []Pair) (_ [][]float32, err erro
 	if err := cmp.Or(m.info.checkAdapter(w), m.info.checkPairs(nil, pairs, false), m.setLoRA(w.LoRA)); err != nil {
 		return nil, err
 	}
-	prompt, work, out := m.uploadPrompt(w.Prompt), &m.work, make([][]float32, len(pairs))
+
+	prompt := m.uploadPrompt(w.Prompt)
+	work := &m.work
+	out := make([][]float32, len(pairs))
 	m.beginPrompt(prompt, w.Prefix)
 	m.arrange(w, [][]Pair{pairs})
+
 	for lo, hi := 0, 0; lo < len(pairs); lo = hi {
 		hi = m.plan.passEnd(lo, len(pairs), func(i int) int { return m.elems(w, work.pairs[i], false) })
 		in := m.beginPass(prompt, work.pairs[lo:hi])
@@ -381,9 +433,11 @@ func (m *Model) Logits(w adapter.Weights, pairs []Pair) (_ [][]float32, err erro
 		}
 		for _, at := range work.places[lo:hi] {
 			n := len(pairs[at.index].Labels()) * m.info.VocabSize
-			out[at.index], rest = appendScaled(make([]float32, 0, n), rest[:n], 1), rest[n:]
+			out[at.index] = appendScaled(make([]float32, 0, n), rest[:n], 1)
+			rest = rest[n:]
 		}
 	}
+
 	m.pass.Part("")
 	return out, nil
 }

@@ -70,23 +70,29 @@ func New(eng engine.Engine, arch Architecture, w Weights, opt Options) (*Model, 
 	if opt.MaxElems < 0 {
 		return nil, fmt.Errorf("MaxElems is %d, want 0 or more", opt.MaxElems)
 	}
+
 	m := &Model{
 		info:  arch.Info(),
 		pass:  Pass{Engine: eng, Memory: newMemory(eng), interrupted: opt.Interrupted},
 		plan:  planner{limit: opt.MaxElems},
 		cache: eng.NewWorkspace(),
 	}
-	m.pass.lora.modules, m.pass.perExample = map[string]*module{}, m.info.DecoderOnly
+
+	m.pass.lora.modules = map[string]*module{}
+	m.pass.perExample = m.info.DecoderOnly
 	l := &Loader{Pass: &m.pass, Weights: w, Options: opt}
-	if m.network = arch.Load(l); l.Err == nil {
+	m.network = arch.Load(l)
+	if l.Err == nil {
 		l.loadPrefixLayers(&m.info)
 	}
+
 	if l.Err != nil {
 		return nil, l.Err
 	}
 	if m.info.Generates {
 		m.generator = m.network.(Generator)
 	}
+
 	return m, nil
 }
 

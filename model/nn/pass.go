@@ -148,20 +148,24 @@ func (p *Pass) layOut(prompt *Prompt, n int, source func(i int) []int32) *Input 
 	in := &p.input
 	*in = Input{Prompt: prompt, IDs: in.IDs[:0], Spans: in.Spans[:0], GradientIDs: in.GradientIDs[:0]}
 	for i := range n {
-		start, rows := len(in.IDs), prompt.of(i)
+		start := len(in.IDs)
+		rows := prompt.of(i)
 		for r := range rows.Len {
 			in.IDs = append(in.IDs, ^int32(rows.Start+r))
 		}
 		in.IDs = append(in.IDs, source(i)...)
 		in.Spans = append(in.Spans, engine.Span{Start: start, Len: len(in.IDs) - start})
 	}
+
 	return in
 }
 
 // train prepares in for a backward pass, given the micro-batch of each example.
 func (p *Pass) train(in *Input, microBatch []int) {
-	in.Train, in.GradientIDs = true, append(in.GradientIDs, in.IDs...)
-	p.Examples, p.MicroBatch = in.Spans, microBatch
+	in.Train = true
+	in.GradientIDs = append(in.GradientIDs, in.IDs...)
+	p.Examples = in.Spans
+	p.MicroBatch = microBatch
 	for i, span := range in.Spans {
 		for r := range in.Prompt.Rows {
 			in.GradientIDs[span.Start+r] = ^int32(microBatch[i]*in.Prompt.Rows + r)

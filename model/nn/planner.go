@@ -31,16 +31,23 @@ func (pl *planner) passEnd(lo, n int, size func(i int) int) int {
 		pl.largestPass = max(pl.largestPass, n-lo)
 		return n
 	}
-	all, passes, pass := 0, 1, 0
+
+	all := 0
+	passes := 1
+	pass := 0
 	for i := lo; i < n; i++ {
 		s := size(i)
-		if all += s; pass > 0 && pass+s > limit {
-			passes, pass = passes+1, 0
+		all += s
+		if pass > 0 && pass+s > limit {
+			passes++
+			pass = 0
 		}
 		pass += s
 	}
+
 	even := min(limit, (all+passes-1)/passes)
-	hi, total := lo+1, size(lo)
+	hi := lo + 1
+	total := size(lo)
 	for ; hi < n; hi++ {
 		s := size(hi)
 		if 2*total+s > 2*even || total+s > limit {
@@ -48,6 +55,7 @@ func (pl *planner) passEnd(lo, n int, size func(i int) int) int {
 		}
 		total += s
 	}
+
 	pl.largestPass = max(pl.largestPass, hi-lo)
 	return hi
 }

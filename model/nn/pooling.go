@@ -47,7 +47,8 @@ type pooled struct {
 
 // pool computes the features of a source, which is the last n rows of a span of hidden.
 func (m *Model) pool(hidden engine.Tensor, span engine.Span, n int) (pooled, error) {
-	d, c := m.info.Dim, &m.info.Pooling
+	d := m.info.Dim
+	c := &m.info.Pooling
 	s := pooled{rows: engine.Span{Start: span.Start + span.Len - n, Len: n}}
 	switch c.Mode {
 	case FirstToken:
@@ -55,26 +56,31 @@ func (m *Model) pool(hidden engine.Tensor, span engine.Span, n int) (pooled, err
 	case LastToken:
 		s.rows = engine.Span{Start: s.rows.Start + n - 1, Len: 1}
 	}
+
 	values, err := m.pass.fetch(m.pass.Batch.View(hidden, s.rows.Start, s.rows.Len, 0, d))
 	if err != nil {
 		return s, fmt.Errorf("encoder output: %w", err)
 	}
+
 	var x []float64
 	if c.Mode == Max {
 		x, s.argmax = columnMaxima(values, d)
 	} else {
 		x = columnMeans(values, d)
 	}
+
 	for _, layer := range c.Dense {
 		x = layer.forward(x)
 		s.outputs = append(s.outputs, x)
 	}
+
 	if c.Normalize {
 		x, s.norm = slices.Clone(x), max(math.Sqrt(dot(x, x)), 1e-12)
 		for j := range x {
 			x[j] /= s.norm
 		}
 	}
+
 	s.features = x
 	return s, nil
 }
@@ -88,13 +94,16 @@ func (c *Pooling) backward(dhidden []float32, s pooled, dx []float64) {
 			dx[j] = (dx[j] - float64(along*y)) / s.norm
 		}
 	}
+
 	for i, layer := range slices.Backward(c.Dense) {
 		dx = layer.backward(dx, s.outputs[i])
 	}
+
 	d := len(dx)
 	for j, row := range s.argmax {
 		dhidden[(s.rows.Start+row)*d+j] = float32(dx[j])
 	}
+
 	for row := s.rows.Start; c.Mode != Max && row < s.rows.Start+s.rows.Len; row++ {
 		appendScaled(dhidden[:row*d], dx, 1/float64(s.rows.Len))
 	}
@@ -115,10 +124,12 @@ func columnMeans(values []float64, cols int) []float64 {
 
 // columnMaxima returns the maximum of each column and its first row. It propagates NaN.
 func columnMaxima(values []float64, cols int) (maxima []float64, rows []int) {
-	maxima, rows = slices.Clone(values[:cols]), make([]int, cols)
+	maxima = slices.Clone(values[:cols])
+	rows = make([]int, cols)
 	for i, v := range values {
 		if v > maxima[i%cols] || v != v {
-			maxima[i%cols], rows[i%cols] = v, i/cols
+			maxima[i%cols] = v
+			rows[i%cols] = i / cols
 		}
 	}
 	return maxima, rows
@@ -135,7 +146,8 @@ func dot[F float32 | float64](a []F, b []float64) (sum float64) {
 func (l Dense) forward(x []float64) []float64 {
 	y := make([]float64, len(l.Bias))
 	for i, bias := range l.Bias {
-		if y[i] = float64(bias) + dot(l.Weight[i*len(x):], x); l.Tanh {
+		y[i] = float64(bias) + dot(l.Weight[i*len(x):], x)
+		if l.Tanh {
 			e := gauss.Exp(float64(-2 * math.Abs(y[i])))
 			y[i] = math.Copysign((1-e)/(1+e), y[i])
 		}

@@ -36,13 +36,17 @@ func (l *Loader) loadPrefixLayers(info *Info) {
 			}
 		}
 		norm, err := l.Pass.Engine.NewNormWeight(weight)
-		if l.Fail(a.Name, err); l.Err != nil {
+		l.Fail(a.Name, err)
+		if l.Err != nil {
 			return
 		}
-		k, v := l.Pass.lora.modules[a.Name+"."+a.Key], l.Pass.lora.modules[a.Name+"."+a.Value]
+
+		k := l.Pass.lora.modules[a.Name+"."+a.Key]
+		v := l.Pass.lora.modules[a.Name+"."+a.Value]
 		if k.linear != v.linear || k.col+k.out != v.col {
 			panic("nn: the key and value projections of " + a.Name + " are not adjacent in one Linear")
 		}
+
 		k.linear.prefix = &prefixLayer{
 			index: i, norm: RMSNorm{Weight: norm, Eps: limit * limit}, linear: k.linear, col: k.col, width: 2 * k.out,
 		}
@@ -88,22 +92,28 @@ func (p *Pass) loadPrefixes(all ...*adapter.Prefix) {
 	total, missing := 0, 0
 	for _, x := range all {
 		if x != nil && !slices.Contains(distinct, x) {
-			distinct, total = append(distinct, x), total+x.Length
+			distinct = append(distinct, x)
+			total += x.Length
 			missing += x.Length - c.entries[x].Len
 		}
 	}
+
 	if c.used+missing > c.rows {
 		c.ws.Reset()
-		c.used, c.rows, c.entries = 0, max(c.rows, 2*total), map[*adapter.Prefix]cachedPrefix{}
+		c.used = 0
+		c.rows = max(c.rows, 2*total)
+		c.entries = map[*adapter.Prefix]cachedPrefix{}
 		c.kv = make([]engine.Tensor, len(p.prefixLayers))
 		for _, l := range p.prefixLayers {
 			c.kv[l.index] = c.ws.Tensor(engine.Narrow, c.rows, l.width)
 		}
 	}
+
 	for _, x := range distinct {
 		if _, ok := c.entries[x]; ok {
 			continue
 		}
+
 		entry := cachedPrefix{engine.Span{Start: c.used, Len: x.Length}, make([]bool, len(c.kv))}
 		rows := AppendRows(nil, entry.Span)
 		for _, prompt := range x.Layers {
@@ -112,6 +122,7 @@ func (p *Pass) loadPrefixes(all ...*adapter.Prefix) {
 			p.Engine.ScatterRows(c.kv[l.index], l.keysAndValues(p.Tmp, projected), p.Tmp.Index(rows))
 			entry.has[l.index] = true
 		}
+
 		if x.Layers == nil {
 			p.Tmp.Reset()
 			all := p.Tmp.Tensor(engine.Narrow, x.Length, len(x.KV)/x.Length)
@@ -121,7 +132,9 @@ func (p *Pass) loadPrefixes(all ...*adapter.Prefix) {
 				entry.has[i] = true
 			}
 		}
-		c.entries[x], c.used = entry, c.used+x.Length
+
+		c.entries[x] = entry
+		c.used += x.Length
 	}
 }
 
@@ -161,20 +174,28 @@ func (p *Pass) attendToPrefixes(s *AttentionSaved, seg Segments, kv *Linear) {
 			continue
 		}
 		q := seg.queries[i]
-		spec.Q, spec.KV = append(spec.Q, q), append(spec.KV, p.prefixes.entries[x].Span)
+		spec.Q = append(spec.Q, q)
+		spec.KV = append(spec.KV, p.prefixes.entries[x].Span)
 		if last := len(runs) - 1; last >= 0 && runs[last].Start+runs[last].Len == q.Start {
 			runs[last].Len += q.Len
 		} else {
 			runs = append(runs, q)
 		}
 	}
+
 	if runs == nil {
 		return
 	}
-	n, heads, cached := s.Q.Rows(), s.LogNorm.Cols(), p.prefixes.kv[kv.prefix.index]
-	out, lse := p.Tmp.Tensor(engine.Narrow, n, s.Out.Cols()), p.Tmp.Tensor(engine.Wide, n, heads)
-	k, v := Columns(p.Tmp, cached, 0, 2), Columns(p.Tmp, cached, 1, 2)
+
+	n := s.Q.Rows()
+	heads := s.LogNorm.Cols()
+	cached := p.prefixes.kv[kv.prefix.index]
+	out := p.Tmp.Tensor(engine.Narrow, n, s.Out.Cols())
+	lse := p.Tmp.Tensor(engine.Wide, n, heads)
+	k := Columns(p.Tmp, cached, 0, 2)
+	v := Columns(p.Tmp, cached, 1, 2)
 	p.Engine.AttentionForward(out, lse, s.Q, k, v, p.Tmp.Segments(spec), nil, heads)
+
 	for _, r := range runs {
 		rows := func(t engine.Tensor) engine.Tensor { return p.Rows(t, r.Start, r.Len) }
 		p.Engine.MergeAttention(rows(s.Out), rows(s.LogNorm), rows(out), rows(lse))
@@ -188,7 +209,9 @@ func (p *Pass) prefixBackward(dq, dout engine.Tensor, s *AttentionSaved, seg Seg
 	if seg.prefixes == nil || !p.HasPrefix(seg.prefixes[0], kv) {
 		return
 	}
-	l, span := kv.prefix, p.prefixes.entries[seg.prefixes[0]].Span
+
+	l := kv.prefix
+	span := p.prefixes.entries[seg.prefixes[0]].Span
 	spec := engine.SegmentSpec{Q: seg.queries}
 	var from, to []int32
 	for i := range seg.queries {
@@ -196,7 +219,9 @@ func (p *Pass) prefixBackward(dq, dout engine.Tensor, s *AttentionSaved, seg Seg
 		from = AppendRows(from, span)
 		to = AppendRows(to, engine.Span{Start: p.MicroBatch[i] * span.Len, Len: span.Len})
 	}
-	copies, dcopies := p.Gather(p.Tmp, p.prefixes.kv[l.index], from), p.Tmp.Tensor(engine.Narrow, len(from), l.width)
+
+	copies := p.Gather(p.Tmp, p.prefixes.kv[l.index], from)
+	dcopies := p.Tmp.Tensor(engine.Narrow, len(from), l.width)
 	term := p.Tmp.Tensor(engine.Narrow, dq.Rows(), dq.Cols())
 	p.Engine.AttentionBackward(term, Columns(p.Tmp, dcopies, 0, 2), Columns(p.Tmp, dcopies, 1, 2), dout,
 		s.Out, s.LogNorm, s.Q, Columns(p.Tmp, copies, 0, 2), Columns(p.Tmp, copies, 1, 2),
@@ -224,7 +249,8 @@ func (p *Pass) beginPrefixGradients(x *adapter.Prefix, microBatches int) {
 // prefixGradients returns the gradient of the rows, [layers·micro-batches·x.Length, Dim]. The rows
 // are the same in all examples, so each micro-batch's sum is backpropagated once.
 func (p *Pass) prefixGradients(x *adapter.Prefix, microBatches, dim int) engine.Tensor {
-	grads, row := p.Zeros(p.Call, len(x.Layers)*microBatches*x.Length, dim), 0
+	grads := p.Zeros(p.Call, len(x.Layers)*microBatches*x.Length, dim)
+	row := 0
 	for _, prompt := range x.Layers {
 		l := p.prefixLayers[prompt.Name]
 		saved := p.normPrefix(l, prompt.Rows)
@@ -234,5 +260,6 @@ func (p *Pass) prefixGradients(x *adapter.Prefix, microBatches, dim int) engine.
 			row += x.Length
 		}
 	}
+
 	return grads
 }

@@ -85,6 +85,7 @@ func (s *searchState) extend(cfg *Info, logits []float64, poll func()) (parents 
 		s.sample(cfg, logits)
 		return []int{0}
 	}
+
 	vocab := cfg.VocabSize
 	for i := range s.running {
 		poll()
@@ -94,6 +95,7 @@ func (s *searchState) extend(cfg *Info, logits []float64, poll func()) (parents 
 			row[j] += s.running[i].score
 		}
 	}
+
 	return s.extendBeams(cfg, logits)
 }
 
@@ -101,19 +103,26 @@ func (s *searchState) extend(cfg *Info, logits []float64, poll func()) (parents 
 func (s *searchState) sample(cfg *Info, logits []float64) {
 	one := &s.running[0]
 	ids, probabilities := s.Distribution(logits)
+
 	// Sample by inverting the cumulative distribution.
-	left, id := s.random.Float64(), ids[len(ids)-1]
+	left := s.random.Float64()
+	id := ids[len(ids)-1]
 	for i, p := range probabilities {
-		if left -= p; left < 0 {
+		left -= p
+		if left < 0 {
 			id = ids[i]
 			break
 		}
 	}
+
 	if !slices.Contains(cfg.EOS, id) {
 		one.ids = append(one.ids, id)
 	}
+
 	if slices.Contains(cfg.EOS, id) || len(one.ids) == s.limit {
-		s.finished, s.done, s.running = s.running, true, nil
+		s.finished = s.running
+		s.done = true
+		s.running = nil
 	}
 }
 
@@ -124,6 +133,7 @@ func (s *Search) Distribution(logits []float64) (ids []int32, probabilities []fl
 	for i := range ids {
 		ids[i] = int32(i)
 	}
+
 	slices.SortFunc(ids, func(a, b int32) int { return cmp.Or(cmp.Compare(logits[b], logits[a]), int(a-b)) })
 	if s.TopK > 0 && s.TopK < len(ids) {
 		n := s.TopK
@@ -132,17 +142,22 @@ func (s *Search) Distribution(logits []float64) (ids []int32, probabilities []fl
 		}
 		ids = ids[:n]
 	}
+
 	sum := 0.0
 	for _, id := range ids {
 		probabilities = append(probabilities, math.Exp((logits[id]-logits[ids[0]])/s.Temperature))
 		sum += probabilities[len(probabilities)-1]
 	}
-	kept, n := 0.0, 0
+
+	kept := 0.0
+	n := 0
 	for n < len(ids) && (n == 0 || kept < s.TopP*sum) {
 		kept += probabilities[n]
 		n++
 	}
-	ids, probabilities = ids[:n], probabilities[:n]
+
+	ids = ids[:n]
+	probabilities = probabilities[:n]
 	for i := range probabilities {
 		probabilities[i] /= kept
 	}
@@ -160,9 +175,11 @@ func (s *searchState) extendBeams(cfg *Info, scores []float64) (parents []int) {
 	length := len(s.running[0].ids) + 1
 	before := s.running
 	s.running = nil
+
 	full := len(s.finished) == s.Beams
 	for rank, at := range best(scores, keep) {
-		parent, id := at/vocab, int32(at%vocab)
+		parent := at / vocab
+		id := int32(at % vocab)
 		ends := slices.Contains(cfg.EOS, id)
 		if !ends && length < s.limit {
 			if len(s.running) < s.Beams {
@@ -171,15 +188,18 @@ func (s *searchState) extendBeams(cfg *Info, scores []float64) (parents []int) {
 			}
 			continue
 		}
+
 		if rank >= s.Beams || full && s.EarlyStopping == "true" {
 			continue
 		}
+
 		ids := slices.Clone(before[parent].ids)
 		if !ends {
 			ids = append(ids, id)
 		}
 		s.finish(hypothesis{ids, scores[at] / math.Pow(float64(length), s.LengthPenalty)})
 	}
+
 	s.done = len(s.running) == 0 || len(s.finished) == s.Beams && !s.canImprove(length)
 	if s.done {
 		return nil
@@ -227,12 +247,14 @@ func best(scores []float64, n int) []int {
 		top = slices.Insert(top, at, i)
 		top = top[:min(len(top), n)]
 	}
+
 	return top
 }
 
 // logSoftmax turns logits into log probabilities.
 func logSoftmax(x []float64) {
-	highest, sum := slices.Max(x), 0.0
+	highest := slices.Max(x)
+	sum := 0.0
 	for _, v := range x {
 		sum += math.Exp(v - highest)
 	}

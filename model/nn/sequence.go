@@ -39,23 +39,28 @@ func (m *Model) newSequence(prompt []float32, q Query) *Sequence {
 	c := len(prompt) / m.info.Dim
 	var plan SequencePlan
 	if q.Head != nil {
-		q.Targets, q.MaxNew = nil, 0
+		q.Targets = nil
+		q.MaxNew = 0
 		plan.StepElems = m.network.Elems(c, Pair{Source: q.Source}, q.Mode())
 	} else {
 		plan = m.generator.PlanSequence(c, q)
 	}
+
 	plan.StepElems += 2 * m.pass.prefixElems(q.Prefix) // See loadPrefixes.
 	s := &Sequence{
 		Query: q, Group: plan.Group, Prompt: prompt,
 		tokens: c + len(q.Source), stepElems: plan.StepElems, generated: q.MaxNew == 0,
 	}
-	s.SourceRows.Len, s.KVRows.Len = plan.SourceRows, plan.KVRows
+	s.SourceRows.Len = plan.SourceRows
+	s.KVRows.Len = plan.KVRows
+
 	if q.Search != nil {
 		s.search = &searchState{
 			Search: q.Search, limit: q.MaxNew, running: make([]hypothesis, 1),
 			random: rand.New(rand.NewPCG(q.Search.Seed, 0)),
 		}
 	}
+
 	return s
 }
 
@@ -92,9 +97,11 @@ func (s *Sequence) StepElems() int { return s.stepElems }
 
 // NextTargets returns the targets of the next scoring step.
 func (s *Sequence) NextTargets() [][]int32 {
-	targets, tokens := s.Query.Targets[len(s.Losses):], 0
+	targets := s.Query.Targets[len(s.Losses):]
+	tokens := 0
 	for i, t := range targets {
-		if tokens += len(t); i > 0 && tokens > ScoredTokens {
+		tokens += len(t)
+		if i > 0 && tokens > ScoredTokens {
 			return targets[:i]
 		}
 	}

@@ -36,7 +36,9 @@ func NewSession(m *Model) *Session {
 	half := cmp.Or(m.MaxElems(), math.MaxInt) / 2
 	rows := min(half/max(m.cacheElems(1, 1), 1), maxCacheRows)
 	s := newSession(m, m.pass.Engine.NewWorkspace(), rows, rows)
-	s.sourceRows.shared, s.kvRows.shared, s.stepElems = rows-rows/8, rows-rows/8, half/MaxDepth
+	s.sourceRows.shared = rows - rows/8
+	s.kvRows.shared = rows - rows/8
+	s.stepElems = half / MaxDepth
 	return s
 }
 
@@ -68,6 +70,7 @@ func (s *Session) NewSequence(prompt []float32, q Query) (*Sequence, error) {
 	if err := cmp.Or(cfg.checkPrompt(prompt), cfg.checkQuery(q), s.m.CheckLoRA(q.LoRA)); err != nil {
 		return nil, err
 	}
+
 	seq := s.m.newSequence(prompt, q)
 	if rows := max(seq.SourceRows.Len, seq.KVRows.Len); rows > s.kvRows.shared {
 		return nil, fmt.Errorf("%w: it needs %d cached tokens, want at most %d", ErrTooLarge, rows, s.kvRows.shared)
@@ -76,6 +79,7 @@ func (s *Session) NewSequence(prompt []float32, q Query) (*Sequence, error) {
 		return nil, fmt.Errorf("%w: it needs %d bytes per step, want at most %d",
 			ErrTooLarge, 4*seq.stepElems, 4*s.stepElems)
 	}
+
 	return seq, nil
 }
 
@@ -88,7 +92,8 @@ func (s *Session) Start(seq *Sequence, reserve bool) bool {
 	if !s.sourceRows.allocate(&seq.SourceRows, reserve) {
 		return false
 	}
-	if seq.started = s.kvRows.allocate(&seq.KVRows, reserve); !seq.started {
+	seq.started = s.kvRows.allocate(&seq.KVRows, reserve)
+	if !seq.started {
 		s.sourceRows.free(seq.SourceRows)
 	}
 	return seq.started
@@ -111,13 +116,16 @@ func (s *Session) Step(batch []*Sequence, yield func()) (err error) {
 	if s.depth > len(s.nested) {
 		s.nested = append(s.nested, newMemory(m.pass.Engine))
 	}
+
 	if i := s.depth - 1; i >= 0 {
 		swap := func() { m.pass.Memory, s.nested[i] = s.nested[i], m.pass.Memory }
 		swap()
 		defer swap()
 	}
+
 	lora := m.pass.lora.current
-	s.depth, m.pass.yield = s.depth+1, yield
+	s.depth++
+	m.pass.yield = yield
 	defer func() { s.depth, m.pass.yield, err = s.depth-1, nil, cmp.Or(err, m.setLoRA(lora)) }()
 	defer endInterrupted(&err)
 
@@ -128,6 +136,7 @@ func (s *Session) Step(batch []*Sequence, yield func()) (err error) {
 		if err := m.setLoRA(l); err != nil {
 			return err
 		}
+
 		m.pass.loadPrefixes(prefixesOf(group)...)
 		encoded, fresh := Partition(group, func(q *Sequence) bool { return q.encoded })
 		scoring, decoding := Partition(encoded, (*Sequence).scoring)
@@ -137,6 +146,7 @@ func (s *Session) Step(batch []*Sequence, yield func()) (err error) {
 			return err
 		}
 	}
+
 	m.pass.Part("")
 	return nil
 }
@@ -159,6 +169,7 @@ func (s *Session) classify(batch []*Sequence) error {
 	if len(batch) == 0 {
 		return nil
 	}
+
 	in := s.beginEncoding(batch)
 	hidden := s.m.network.Encode(in)
 	for i, q := range batch {
@@ -170,6 +181,7 @@ func (s *Session) classify(batch []*Sequence) error {
 		losses := q.Query.Head.Losses(features)
 		q.Reply, q.encoded = Reply{Output: q.Query.Head.Predict(losses), Losses: losses, Features: features}, true
 	}
+
 	return nil
 }
 
@@ -186,7 +198,8 @@ func (s *Session) prefill(batch []*Sequence) {
 func (s *Session) uploadPrompts(batch []*Sequence) *Prompt {
 	d := s.m.info.Dim
 	var all []float32
-	spans, seen := make([]engine.Span, len(batch)), map[*float32]engine.Span{}
+	spans := make([]engine.Span, len(batch))
+	seen := map[*float32]engine.Span{}
 	for i, q := range batch {
 		if len(q.Prompt) == 0 {
 			continue
@@ -198,6 +211,7 @@ func (s *Session) uploadPrompts(batch []*Sequence) *Prompt {
 		}
 		spans[i] = seen[key]
 	}
+
 	in := s.m.uploadPrompt(all)
 	in.spans = spans
 	return in
@@ -208,6 +222,7 @@ func (s *Session) score(batch []*Sequence) error {
 	if len(batch) == 0 {
 		return nil
 	}
+
 	p := &s.m.pass
 	p.begin()
 	slices.SortStableFunc(batch, func(a, b *Sequence) int { return a.Group - b.Group })
@@ -215,19 +230,24 @@ func (s *Session) score(batch []*Sequence) error {
 	for _, q := range batch {
 		p.targets = append(p.targets, slices.Concat(q.NextTargets()...)...)
 	}
+
 	loss, _ := s.m.crossEntropy(s.cache.Score(batch), false)
 	rest, err := p.fetch(loss)
 	if err != nil {
 		return fmt.Errorf("losses: %w", err)
 	}
+
 	for _, q := range batch {
 		for _, t := range q.NextTargets() {
-			q.Losses, rest = append(q.Losses, sum(rest[:len(t)])), rest[len(t):]
+			q.Losses = append(q.Losses, sum(rest[:len(t)]))
+			rest = rest[len(t):]
 		}
 		if !q.scoring() && q.more != nil {
-			q.Query.Targets, q.more = append(q.Query.Targets, q.more()...), nil
+			q.Query.Targets = append(q.Query.Targets, q.more()...)
+			q.more = nil
 		}
 	}
+
 	return nil
 }
 
@@ -236,6 +256,7 @@ func (s *Session) decode(batch []*Sequence) error {
 	if len(batch) == 0 {
 		return nil
 	}
+
 	p := &s.m.pass
 	p.begin()
 	p.Part("decoding")
@@ -244,6 +265,7 @@ func (s *Session) decode(batch []*Sequence) error {
 	if err := p.Engine.Argmax(next, logits); err != nil {
 		return fmt.Errorf("next tokens: %w", err)
 	}
+
 	row := 0
 	for _, q := range batch {
 		n := q.Beams()
@@ -260,9 +282,11 @@ func (s *Session) decode(batch []*Sequence) error {
 			q.Output = append(q.Output, next[row])
 			q.generated = len(q.Output) == q.Query.MaxNew
 		}
+
 		q.Position++
 		row += n
 	}
+
 	return nil
 }
 
@@ -274,12 +298,15 @@ func (s *Session) extend(q *Sequence, logits engine.Tensor) error {
 	if err != nil {
 		return fmt.Errorf("next tokens: %w", err)
 	}
+
 	parents := q.search.extend(&s.m.info, values, p.Poll)
-	if q.generated = q.search.done; q.generated {
+	q.generated = q.search.done
+	if q.generated {
 		q.Output = q.search.finished[0].ids
 	} else if q.search.Sample {
 		q.Output = q.search.running[0].ids
 	}
+
 	s.cache.Reorder(q, parents)
 	return nil
 }
@@ -295,16 +322,22 @@ func (a *rowAllocator) allocate(span *engine.Span, reserve bool) bool {
 	if span.Len == 0 {
 		return true
 	}
-	start, end, i := 0, a.shared, 0
+
+	start := 0
+	end := a.shared
+	i := 0
 	if reserve {
 		start, end = a.shared, a.size
 	}
+
 	for ; i < len(a.used) && a.used[i].Start < start+span.Len; i++ {
 		start = max(start, a.used[i].Start+a.used[i].Len)
 	}
+
 	if start+span.Len > end {
 		return false
 	}
+
 	span.Start = start
 	a.used = slices.Insert(a.used, i, *span)
 	return true

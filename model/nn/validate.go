@@ -29,6 +29,7 @@ func (c *Info) checkPairs(head *adapter.Head, pairs []Pair, noTarget bool) error
 		for _, choice := range p.Choices {
 			err = cmp.Or(err, c.checkIDs("choice", choice))
 		}
+
 		if head != nil {
 			err = cmp.Or(err, head.CheckClasses(p.Target))
 		} else if n := len(p.Target); c.DecoderOnly && !noTarget && n > 0 && p.Target[n-1] >= 0 {
@@ -36,6 +37,7 @@ func (c *Info) checkPairs(head *adapter.Head, pairs []Pair, noTarget bool) error
 		} else if !noTarget || len(p.Target) > 0 {
 			err = cmp.Or(err, c.checkIDs("target", p.Target))
 		}
+
 		if err != nil {
 			return fmt.Errorf("pair %d: %w", i, err)
 		}
@@ -61,6 +63,7 @@ func (c *Info) checkIDs(what string, ids []int32) error {
 	if len(ids) == 0 {
 		return fmt.Errorf("%s is empty, want at least one token", what)
 	}
+
 	for i, id := range ids {
 		if c.TokenTypes > 1 {
 			id &^= tokenizer.SecondType
@@ -70,6 +73,7 @@ func (c *Info) checkIDs(what string, ids []int32) error {
 				what, i, id, c.VocabSize)
 		}
 	}
+
 	return nil
 }
 
@@ -79,6 +83,7 @@ func (c *Info) checkQueries(prompts [][]float32, queries []Query) error {
 			return fmt.Errorf("prompt %d: %w", i, err)
 		}
 	}
+
 	for i, q := range queries {
 		if q.Prompt < 0 || q.Prompt >= len(prompts) {
 			return fmt.Errorf("query %d: prompt %d, want one of %d", i, q.Prompt, len(prompts))
@@ -87,6 +92,7 @@ func (c *Info) checkQueries(prompts [][]float32, queries []Query) error {
 			return fmt.Errorf("query %d: %w", i, err)
 		}
 	}
+
 	return nil
 }
 
@@ -97,11 +103,13 @@ func (c *Info) checkQuery(q Query) error {
 	if err := cmp.Or(c.checkSource(q.Source), c.checkAdapter(q.parts())); err != nil {
 		return err
 	}
+
 	for i, t := range q.Targets {
 		if err := c.checkIDs("target", t); err != nil {
 			return fmt.Errorf("target %d: %w", i, err)
 		}
 	}
+
 	if q.Search != nil {
 		return q.Search.Check()
 	}

@@ -47,10 +47,12 @@ func (c classifier) Predict(classes []int32, losses []float64) Prediction {
 	if !c.task.MultiLabel() {
 		return mostProbable(names, losses)
 	}
+
 	pred := Prediction{Labels: []string{}}
 	for i, loss := range losses {
 		pred.Probabilities = append(pred.Probabilities, Probability{names[i], math.Exp(-loss)})
 	}
+
 	for _, class := range classes {
 		pred.Labels = append(pred.Labels, names[class])
 	}

@@ -29,6 +29,7 @@ func (l Limits) CheckOutput(output []int32, vocabulary int) error {
 	case len(output) > l.MaxTokens:
 		return fmt.Errorf("an output of %d tokens, want at most %d", len(output), l.MaxTokens)
 	}
+
 	for _, id := range output {
 		if id < 0 || int(id) >= vocabulary {
 			return fmt.Errorf("the token id %d, want 0 to %d", id, vocabulary-1)

@@ -123,7 +123,8 @@ func (c Encoder) Output(text string, limit int) Tokens {
 }
 
 func (c Encoder) tokens(text string, ids, removed []int32) Tokens {
-	t, unknown := Tokens{IDs: ids, Removed: removed, Text: text}, c.Tokenizer.UnkID()
+	t := Tokens{IDs: ids, Removed: removed, Text: text}
+	unknown := c.Tokenizer.UnkID()
 	t.Unknown = slices.Contains(t.IDs, unknown) || slices.Contains(t.IDs, unknown|tokenizer.SecondType) ||
 		slices.Contains(t.Removed, unknown) || tokenizer.Drops(c.Tokenizer, text)
 	return t

@@ -34,6 +34,7 @@ func mostProbable(labels []string, losses []float64) Prediction {
 			best = i
 		}
 	}
+
 	pred := Prediction{Label: labels[best], Probabilities: make([]Probability, len(labels))}
 	var sum float64
 	for i, loss := range losses {
@@ -41,6 +42,7 @@ func mostProbable(labels []string, losses []float64) Prediction {
 		pred.Probabilities[i] = Probability{labels[i], p}
 		sum += p
 	}
+
 	for i := range pred.Probabilities {
 		pred.Probabilities[i].Value /= sum
 	}
@@ -56,6 +58,7 @@ func (pred Prediction) Probability() float64 {
 		}
 		return joint
 	}
+
 	for _, p := range pred.Probabilities {
 		if p.Label == pred.Label {
 			return p.Value
@@ -89,21 +92,25 @@ func (pred Prediction) MarshalJSON() ([]byte, error) {
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)
 	enc.SetEscapeHTML(false)
+
 	put := func(v any) error {
 		err := enc.Encode(v)
 		b.Truncate(b.Len() - 1) // Drop the trailing newline.
 		return err
 	}
+
 	if pred.Probabilities == nil {
 		err := put(pred.Text)
 		return b.Bytes(), err
 	}
+
 	b.WriteString(`{"label":`)
 	errs := []error{put(pred.Label)}
 	if pred.Labels != nil {
 		b.WriteString(`,"labels":`)
 		errs = append(errs, put(pred.Labels))
 	}
+
 	b.WriteString(`,"probabilities":{`)
 	for i, p := range pred.Probabilities {
 		if i > 0 {
@@ -113,6 +120,7 @@ func (pred Prediction) MarshalJSON() ([]byte, error) {
 		b.WriteByte(':')
 		errs = append(errs, put(p.Value))
 	}
+
 	b.WriteString("}}")
 	return b.Bytes(), errors.Join(errs...)
 }

@@ -12,12 +12,15 @@ func (c Config) adamW(s State, grad []float32, lr float64) {
 	// PyTorch computes these scalars in float64 and rounds them when applying them to a tensor.
 	decay := float32(1 - float64(lr*c.WeightDecay))
 	weight1 := float32(1 - c.Beta1)
-	beta2, weight2 := float32(c.Beta2), float32(1-c.Beta2)
+	beta2 := float32(c.Beta2)
+	weight2 := float32(1 - c.Beta2)
 	stepSize := float32(-lr / correction1)
 	root2 := float32(math.Sqrt(correction2))
 	eps := float32(c.Epsilon)
 
-	params, m, v := s.Params[:len(grad)], s.M[:len(grad)], s.V[:len(grad)]
+	params := s.Params[:len(grad)]
+	m := s.M[:len(grad)]
+	v := s.V[:len(grad)]
 	for i, g := range grad {
 		m[i] += float32(weight1 * (g - m[i]))
 		v[i] = float32(beta2*v[i]) + float32(float32(weight2*g)*g)

@@ -80,28 +80,34 @@ func (c Config) Update(s *State, grad []float32, factor float64, groups ...Group
 	if groups == nil {
 		groups = []Group{{Size: len(grad), LR: c.LR}}
 	}
+
 	norm = ClipGlobalNorm(grad, c.MaxGradNorm)
 	if err := cmp.Or(c.Validate(), s.check(), checkStep(len(s.Params), grad, factor, groups)); err != nil {
 		return norm, fmt.Errorf("optimizer: %w", err)
 	}
+
 	s.Step++
 	from := 0
 	for _, g := range groups {
-		to, lr := from+g.Size, float64(g.LR*factor)
+		to := from + g.Size
+		lr := float64(g.LR * factor)
 		part := State{Step: s.Step, Params: s.Params[from:to], M: s.M[from:to], V: s.V[from:to]}
 		if c.Optimizer == Muon && g.FactorCols > 0 {
 			c.muon(part, grad[from:to], g.FactorCols, lr)
 		} else {
 			c.adamW(part, grad[from:to], lr)
 		}
+
 		for i, p := range part.Params {
 			if p-p != 0 {
 				return norm, fmt.Errorf("optimizer: parameter %d became %v at step %d (learning rate %g): "+
 					"training diverged", from+i, p, s.Step, lr)
 			}
 		}
+
 		from = to
 	}
+
 	return norm, nil
 }
 
@@ -113,18 +119,22 @@ func checkStep(n int, grad []float32, factor float64, groups []Group) error {
 	if !(factor >= 0 && factor < math.Inf(1)) {
 		return fmt.Errorf("learning rate factor is %v, want a number in [0, +Inf)", factor)
 	}
+
 	for i, g := range grad {
 		if !(g >= -maxGrad && g <= maxGrad) {
 			return fmt.Errorf("gradient of parameter %d is %v, want a finite number of magnitude at most %g",
 				i, g, float64(maxGrad))
 		}
 	}
+
 	for _, g := range groups {
-		if n -= g.Size; g.Size < 1 || n < 0 || g.Size%max(g.FactorCols, 1) != 0 ||
+		n -= g.Size
+		if g.Size < 1 || n < 0 || g.Size%max(g.FactorCols, 1) != 0 ||
 			!(g.LR >= 0 && g.LR < math.Inf(1)) {
 			return fmt.Errorf("invalid group %+v for %d parameters", g, len(grad))
 		}
 	}
+
 	if n != 0 {
 		return fmt.Errorf("the groups omit %d of %d parameters", n, len(grad))
 	}

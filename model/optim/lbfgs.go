@@ -34,6 +34,7 @@ func (l LBFGS) Minimize(x []float64) (converged bool, err error) {
 	if err != nil {
 		return false, err
 	}
+
 	var history []curvature
 	scale := 1.0
 	for calls := 1; ; {
@@ -43,31 +44,39 @@ func (l LBFGS) Minimize(x []float64) (converged bool, err error) {
 		if !(slope > 0) || len(history) > 2 && slope <= float64(l.Tolerance*value) {
 			return true, nil
 		}
+
 		var next, nextGrad []float64
 		var nextValue float64
 		for step := 1.0; ; step /= 4 {
 			if float64(step*slope) < float64(1e-8*value) {
 				return true, nil // The decrease would be lost in the rounding of Func.
 			}
-			if calls++; calls > l.MaxCalls {
+
+			calls++
+			if calls > l.MaxCalls {
 				return false, nil
 			}
+
 			next = slices.Clone(x)
 			linalg.AddScaled(next, direction, -step)
-			if nextValue, nextGrad, err = l.Func(next); err != nil {
+			nextValue, nextGrad, err = l.Func(next)
+			if err != nil {
 				return false, err
 			}
 			if nextValue <= value-float64(1e-4*float64(step*slope)) {
 				break
 			}
 		}
+
 		c := curvature{s: slices.Clone(next), y: slices.Clone(nextGrad)}
 		linalg.AddScaled(c.s, x, -1)
 		linalg.AddScaled(c.y, grad, -1)
-		if c.sy = linalg.Dot(c.s, c.y); c.sy > 0 {
+		c.sy = linalg.Dot(c.s, c.y)
+		if c.sy > 0 {
 			history = append(history[max(0, len(history)+1-lbfgsMemory):], c)
 			scale = c.sy / linalg.Dot(c.y, l.Precondition(c.y))
 		}
+
 		copy(x, next)
 		value, grad = nextValue, nextGrad
 	}
@@ -75,15 +84,18 @@ func (l LBFGS) Minimize(x []float64) (converged bool, err error) {
 
 // direction multiplies grad by the estimate of the inverse Hessian.
 func (l LBFGS) direction(grad []float64, history []curvature, scale float64) []float64 {
-	q, alphas := slices.Clone(grad), make([]float64, len(history))
+	q := slices.Clone(grad)
+	alphas := make([]float64, len(history))
 	for i, c := range slices.Backward(history) {
 		alphas[i] = linalg.Dot(c.s, q) / c.sy
 		linalg.AddScaled(q, c.y, -alphas[i])
 	}
+
 	q = l.Precondition(q)
 	for i := range q {
 		q[i] *= scale
 	}
+
 	for i, c := range history {
 		linalg.AddScaled(q, c.s, alphas[i]-linalg.Dot(c.y, q)/c.sy)
 	}

@@ -22,11 +22,16 @@ const (
 // Gram matrix instead of by Newton-Schulz iterations.
 func (c Config) muon(s State, grad []float32, cols int, lr float64) {
 	// View the matrix as k vectors of length n, with k ≤ n. Element j of vector i is at i·di + j·dj.
-	k, n, di, dj := len(grad)/cols, cols, cols, 1
+	k := len(grad) / cols
+	n := cols
+	di := cols
+	dj := 1
 	if k > n {
 		k, n, di, dj = n, k, dj, di
 	}
-	beta, vectors := float32(c.Beta1), make([][]float64, k)
+
+	beta := float32(c.Beta1)
+	vectors := make([][]float64, k)
 	for i := range vectors {
 		vectors[i] = make([]float64, n)
 		for j := range n {
@@ -35,6 +40,7 @@ func (c Config) muon(s State, grad []float32, cols int, lr float64) {
 			vectors[i][j] = float64(float32(beta*s.M[at]) + grad[at])
 		}
 	}
+
 	decay := 1 - float64(lr*c.WeightDecay)
 	step := float64(float64(lr*muonRMS) * math.Sqrt(float64(n)))
 	for i, update := range linalg.Polar(vectors, muonFloor) {

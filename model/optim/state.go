@@ -76,14 +76,17 @@ func decodeState(data []byte) (*State, error) {
 	if len(data) < stateHeader {
 		return nil, fmt.Errorf("%d bytes, want at least the header's %d", len(data), stateHeader)
 	}
+
 	step, n, err := decodeHeader(data[:stateHeader])
 	if err != nil {
 		return nil, err
 	}
+
 	body := data[stateHeader:]
 	if n > uint64(len(body))/12 || uint64(len(body)) != 12*n {
 		return nil, fmt.Errorf("%d bytes after the header, want 12 for each of %d parameters", len(body), n)
 	}
+
 	s := NewState(make([]float32, n))
 	s.Step = step
 	for k, part := range s.parts() {
@@ -91,6 +94,7 @@ func decodeState(data []byte) (*State, error) {
 			return nil, err
 		}
 	}
+
 	return s, s.check()
 }
 
@@ -121,6 +125,7 @@ func decodeFloats(into []float32, data []byte, k, first int) error {
 		}
 		into[i] = v
 	}
+
 	return nil
 }
 

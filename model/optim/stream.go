@@ -18,6 +18,7 @@ func (s *State) Write(w io.Writer) error {
 	if err := s.check(); err != nil {
 		return fmt.Errorf("encode state: %w", err)
 	}
+
 	header := append(make([]byte, 0, stateHeader), stateMagic...)
 	header = binary.LittleEndian.AppendUint32(header, stateVersion)
 	header = binary.LittleEndian.AppendUint64(header, uint64(s.Step))
@@ -25,6 +26,7 @@ func (s *State) Write(w io.Writer) error {
 	if _, err := w.Write(header); err != nil {
 		return fmt.Errorf("write state: %w", err)
 	}
+
 	for _, part := range s.parts() {
 		for chunk := range slices.Chunk(part, chunkSize/4) {
 			if _, err := w.Write(littleEndian(chunk)); err != nil {
@@ -32,6 +34,7 @@ func (s *State) Write(w io.Writer) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -73,6 +76,7 @@ func (s *State) read(r io.Reader, parts [3][]float32) error {
 	if err := readFull(r, chunk[:stateHeader]); err != nil {
 		return err
 	}
+
 	step, n, err := decodeHeader(chunk[:stateHeader])
 	if err != nil {
 		return err
@@ -83,6 +87,7 @@ func (s *State) read(r io.Reader, parts [3][]float32) error {
 	if step < 0 {
 		return fmt.Errorf("state at step %d, want 0 or more", step)
 	}
+
 	s.Step = step
 	var dropped [chunkSize / 4]float32
 	for k, part := range parts {
@@ -91,6 +96,7 @@ func (s *State) read(r io.Reader, parts [3][]float32) error {
 			if err := readFull(r, chunk[:4*n]); err != nil {
 				return err
 			}
+
 			into := dropped[:n]
 			if part != nil {
 				into = part[at : at+n]
@@ -101,6 +107,7 @@ func (s *State) read(r io.Reader, parts [3][]float32) error {
 			at += n
 		}
 	}
+
 	return nil
 }
 

@@ -57,6 +57,7 @@ func (s GenerationConfig) Search() (*model.Search, error) {
 	if !search.Sample && search.Beams == 1 {
 		return nil, nil
 	}
+
 	return &search, nil
 }
 

@@ -52,6 +52,7 @@ func (p Preprocessor) ForAdapter(metadata map[string]string) Preprocessor {
 		}
 		return fallback
 	}
+
 	p.last = new(atomic.Pointer[cachedObjective])
 	if p.defaultSource {
 		p.MaxSource = length("max_source_length", DefaultMaxSourceLength)
@@ -59,6 +60,7 @@ func (p Preprocessor) ForAdapter(metadata map[string]string) Preprocessor {
 	if p.defaultTarget {
 		p.MaxTarget = length("max_target_length", DefaultMaxTargetLength)
 	}
+
 	return p
 }
 
@@ -101,6 +103,7 @@ func (p *Preprocessor) Chat(schema *Schema, messages []tokenizer.Message) (*Inpu
 	case !tokenizer.DecoderOnly(p.Tokenizer):
 		return nil, errors.New("only decoder-only models support conversations; send exactly one user message")
 	}
+
 	messages = slices.Clone(messages)
 	for i, m := range messages {
 		if m.Role == tokenizer.User && len(schema.Fields) > 0 && !schema.Task.Conversational() {
@@ -111,6 +114,7 @@ func (p *Preprocessor) Chat(schema *Schema, messages []tokenizer.Message) (*Inpu
 			messages[i].Content = in.Source
 		}
 	}
+
 	return p.checkedInput(schema, dataset.Conversation(messages))
 }
 
@@ -125,10 +129,12 @@ func (p *Preprocessor) ParseInput(schema *Schema, input []byte) (*Input, error) 
 		}
 		return p.Message(schema, *text)
 	}
+
 	var object map[string]json.RawMessage
 	if err := json.Unmarshal(input, &object); err != nil {
 		return nil, fmt.Errorf("%w, want %s", err, schema.fieldList())
 	}
+
 	if schema.isText(object) {
 		var text *string
 		if err := json.Unmarshal(object["source"], &text); err != nil || text == nil {
@@ -136,12 +142,14 @@ func (p *Preprocessor) ParseInput(schema *Schema, input []byte) (*Input, error) 
 		}
 		return p.Text(schema, *text), nil
 	}
+
 	if schema.Task == (dataset.Task{}) {
 		return nil, fmt.Errorf("found an object without \"source\", want %s", schema.fieldList())
 	}
 	if texts, ok := allTexts(object); ok {
 		return p.Row(schema, dataset.TextRow(texts))
 	}
+
 	row, err := dataset.ParseRow(input)
 	if err != nil {
 		return nil, err
@@ -207,6 +215,7 @@ func (p *Preprocessor) Row(schema *Schema, row dataset.Row) (*Input, error) {
 	if schema.Task == (dataset.Task{}) {
 		return nil, errors.New("no task is configured; pass plain text, or use an adapter that records its task")
 	}
+
 	e, err := schema.Task.Example(schema.Template, row)
 	if err != nil && schema.Task.Name() != dataset.Custom {
 		err = fmt.Errorf("task %s: %w", schema.Task.Name(), err)
@@ -214,6 +223,7 @@ func (p *Preprocessor) Row(schema *Schema, row dataset.Row) (*Input, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	e.Target = "" // A conversation may include its reply.
 	return p.checkedInput(schema, e)
 }
@@ -226,7 +236,8 @@ func (p *Preprocessor) checkedInput(schema *Schema, e dataset.Example) (*Input, 
 }
 
 func (in *Input) use(kind objective.Kind) {
-	p, cache := in.pre, in.pre.last != nil && kind == objective.Rank
+	p := in.pre
+	cache := in.pre.last != nil && kind == objective.Rank
 	if cache {
 		if c := p.last.Load(); c != nil && c.schema == in.schema && c.maxSource == p.MaxSource &&
 			c.maxTarget == p.MaxTarget {
@@ -234,7 +245,9 @@ func (in *Input) use(kind objective.Kind) {
 			return
 		}
 	}
-	if in.objective = objective.New(kind, p.Encoder, in.schema.Task, in.schema.Template); cache {
+
+	in.objective = objective.New(kind, p.Encoder, in.schema.Task, in.schema.Template)
+	if cache {
 		p.last.Store(&cachedObjective{in.schema, p.MaxSource, p.MaxTarget, in.objective})
 	}
 }
@@ -265,7 +278,8 @@ func (in *Input) Tokens() int { return len(in.ids) }
 // Query returns the input as a request for a [serving.Batcher]. The adapter may be nil.
 func (in *Input) Query(p *serving.Adapter) serving.Query {
 	query := serving.Query{Adapter: p, Source: in.ids}
-	if query.Targets, query.MaxNew = in.objective.Request(); query.MaxNew > 0 {
+	query.Targets, query.MaxNew = in.objective.Request()
+	if query.MaxNew > 0 {
 		query.Search = in.pre.search
 		if s := query.Search; s != nil && s.Sample && in.pre.randomSeed {
 			seeded := *s

@@ -83,14 +83,17 @@ func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 	case cfg.MaxTargetLength < 0:
 		return nil, fmt.Errorf("MaxTargetLength is %d, want at least 0", cfg.MaxTargetLength)
 	}
+
 	var err error
 	var file adapter.File
 	if cfg.Adapter != "" {
-		if file, err = adapter.Read(cfg.Adapter); err != nil {
+		file, err = adapter.Read(cfg.Adapter)
+		if err != nil {
 			return nil, err
 		}
 		file.WarnIfUntrained(cmp.Or(cfg.Logger, slog.Default()), cfg.Adapter)
 	}
+
 	p := &Pipeline{
 		schema: &Schema{},
 		logger: cmp.Or(cfg.Logger, slog.Default()),
@@ -104,22 +107,30 @@ func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 			defaultTarget: cfg.MaxTargetLength == 0,
 		},
 	}
+
 	if err := p.pre.SetGeneration(cfg.Generation); err != nil {
 		return nil, err
 	}
+
 	if cfg.ModelFS == nil {
-		if cfg.Model, err = hub.Locate(ctx, cfg.Model, p.logger); err != nil {
+		cfg.Model, err = hub.Locate(ctx, cfg.Model, p.logger)
+		if err != nil {
 			return nil, err
 		}
 	}
-	if p.pre.Tokenizer, err = cfg.openTokenizer(); err != nil {
+
+	p.pre.Tokenizer, err = cfg.openTokenizer()
+	if err != nil {
 		return nil, err
 	}
+
 	interrupted := cfg.Options.Interrupted
 	cfg.Options.Interrupted = func() bool {
 		return p.canceled != nil && p.canceled() != nil || interrupted != nil && interrupted()
 	}
-	if p.backbone, err = cfg.openBackbone(); err != nil {
+
+	p.backbone, err = cfg.openBackbone()
+	if err != nil {
 		return nil, err
 	}
 	if got, limit := p.pre.Tokenizer.VocabSize(), p.backbone.VocabSize(); got > limit {
@@ -127,11 +138,13 @@ func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 	} else if cfg.Adapter != "" {
 		err = p.SetAdapter(cfg.Adapter, file)
 	}
+
 	if err == nil && cfg.Schema != nil {
 		schema := *cfg.Schema
 		schema.kind, err = p.objectiveFor(schema.Task)
 		p.schema = &schema
 	}
+
 	if err != nil {
 		return nil, errors.Join(err, p.Close())
 	}
@@ -178,20 +191,25 @@ func CheckAdapter(b *model.Backbone, name string, file adapter.File, logger *slo
 	base := adapter.Model{Base: b.Base(), Name: hub.NameOf(b.Name()), Digest: b.Digest()}
 	logger = logger.With("adapter", name)
 	schemas, err := schemasOf(file.Metadata)
-	if err = cmp.Or(err, file.Check(base, logger)); err != nil {
+	err = cmp.Or(err, file.Check(base, logger))
+	if err != nil {
 		return nil, fmt.Errorf("adapter %s: %w", name, err)
 	}
+
 	for _, schema := range schemas {
-		if schema.kind, err = objective.ForAdapter(file.Head, schemas[0].Task, schema.Task); err != nil {
+		schema.kind, err = objective.ForAdapter(file.Head, schemas[0].Task, schema.Task)
+		if err != nil {
 			return nil, fmt.Errorf("adapter %s: %w", name, err)
 		}
 	}
+
 	for _, key := range []string{"max_source_length", "max_target_length"} {
 		if n, _ := strconv.Atoi(file.Metadata[key]); n > MaxAdapterLength {
 			logger.Warn("the adapter's length applies only up to a limit; set the maximum length to allow more",
 				key, n, "limit", MaxAdapterLength)
 		}
 	}
+
 	return schemas, nil
 }
 
@@ -234,6 +252,7 @@ func (p *Pipeline) Predict(ctx context.Context, inputs ...*Input) ([]Prediction,
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
+
 		queries := make([]model.Query, len(batch))
 		for i, in := range batch {
 			if err := in.Check(); err != nil {
@@ -244,16 +263,21 @@ func (p *Pipeline) Predict(ctx context.Context, inputs ...*Input) ([]Prediction,
 			}
 			q := in.Query(nil)
 			queries[i] = model.Query{Source: q.Source, Targets: q.Targets, MaxNew: q.MaxNew, Search: q.Search}
-			queries[i].Prefix, queries[i].LoRA, queries[i].Head = p.adapter.Prefix, p.adapter.LoRA, p.adapter.Head
+			queries[i].Prefix = p.adapter.Prefix
+			queries[i].LoRA = p.adapter.LoRA
+			queries[i].Head = p.adapter.Head
 		}
+
 		replies, err := p.backbone.Infer([][]float32{p.adapter.Embeddings}, queries)
 		if err != nil {
 			return nil, cmp.Or(context.Cause(ctx), err)
 		}
+
 		for i, reply := range replies {
 			predictions = append(predictions, batch[i].Prediction(reply))
 		}
 	}
+
 	p.warnTruncated(truncated, len(inputs))
 	return predictions, nil
 }
@@ -286,12 +310,15 @@ func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evalua
 		return e, err
 	}
 	defer p.interruptOn(ctx)()
-	tokens, o := 0, objective.New(kind, p.pre.Encoder, split.Task, split.Template)
+
+	tokens := 0
+	o := objective.New(kind, p.pre.Encoder, split.Task, split.Template)
 	choices, _ := o.Request()
 	for batch := range slices.Chunk(split.Eval, BatchSize) {
 		if ctx.Err() != nil {
 			return Evaluation{}, context.Cause(ctx)
 		}
+
 		pairs := make([]model.Pair, len(batch))
 		for i, example := range batch {
 			if err := p.pre.Check(example); err != nil {
@@ -303,18 +330,25 @@ func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evalua
 			}
 			pairs[i] = model.Pair{Source: source.IDs, Target: o.Target(example).IDs, Choices: choices}
 		}
+
 		outputs, result, err := p.backbone.Evaluate(p.adapter.Weights(), pairs, p.pre.MaxTarget)
-		if err = cmp.Or(context.Cause(ctx), err); err != nil {
+		err = cmp.Or(context.Cause(ctx), err)
+		if err != nil {
 			return Evaluation{}, fmt.Errorf("examples %s to %s: %w", batch[0].ID, batch[len(batch)-1].ID, err)
 		}
+
 		for i, ids := range outputs {
-			if e.Outputs = append(e.Outputs, o.Decode(ids)); batch[i].Unseen != nil {
-				result.Loss, result.Tokens = result.Loss-result.Losses[i], result.Tokens-result.Counts[i]
+			e.Outputs = append(e.Outputs, o.Decode(ids))
+			if batch[i].Unseen != nil {
+				result.Loss -= result.Losses[i]
+				result.Tokens -= result.Counts[i]
 			}
 		}
+
 		e.Loss += result.Loss
 		tokens += result.Tokens
 	}
+
 	p.warnTruncated(e.Truncated, len(split.Eval))
 	e.Loss /= float64(max(tokens, 1))
 	if split.Labeled {

@@ -33,12 +33,15 @@ func schemasOf(metadata map[string]string) ([]*Schema, error) {
 	if len(tasks) == 0 {
 		return []*Schema{{}}, err
 	}
+
 	schemas := make([]*Schema, len(tasks))
 	for i, task := range tasks {
-		if schemas[i], err = NewSchema(task, template); err != nil {
+		schemas[i], err = NewSchema(task, template)
+		if err != nil {
 			return nil, err
 		}
 	}
+
 	return schemas, nil
 }
 

@@ -37,10 +37,12 @@ type Gradient struct {
 // for each trained factor such as A, a tensor "dA" of the same shape. For per-layer prompts, these
 // names follow the sublayer's. Gradients of LoRA factors and of a head have their tensors' names.
 func (p *Pipeline) PromptGradient() *Gradient {
-	file, size := p.adapter, 0
+	file := p.adapter
+	size := 0
 	for _, t := range file.Tensors("prompt") {
 		size += len(t.Data)
 	}
+
 	return &Gradient{
 		sum: make([]float64, size),
 		lossGrad: func(pairs []model.Pair) (model.Result, []float32, error) {
@@ -57,10 +59,12 @@ func (p *Pipeline) WeightGradient(ckpt *checkpoint.Model) (*Gradient, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	weights, err := cfg.ReadAll(ckpt)
 	if err != nil {
 		return nil, fmt.Errorf("model %s: %w", ckpt.Name(), err)
 	}
+
 	params := cfg.Layout(ckpt)
 	return &Gradient{
 		sum: make([]float64, len(weights)),

@@ -46,17 +46,20 @@ func (c Config) Validate() error {
 		name  string
 		value int
 	}
+
 	sizes := []size{{"dimension", c.Dim}, {"length", c.Length}}
 	if m.Bottleneck != nil {
 		sizes = append(sizes, size{"bottleneck", c.Bottleneck})
 	} else if c.Bottleneck != 0 {
 		return fmt.Errorf("prompt: bottleneck is %d, want 0: method %s has none", c.Bottleneck, c.Method)
 	}
+
 	for _, d := range sizes {
 		if d.value < 1 || d.value > maxSize {
 			return fmt.Errorf("prompt: %s is %d, want a number from 1 to %d", d.name, d.value, maxSize)
 		}
 	}
+
 	if m.check != nil {
 		if err := m.check(c); err != nil {
 			return fmt.Errorf("prompt: %w", err)
@@ -78,6 +81,7 @@ func (c Config) Validate() error {
 		}
 		total += n
 	}
+
 	return nil
 }
 
@@ -123,13 +127,16 @@ func Detect(dim, length int, shapes map[string][]int) (Config, bool) {
 			}
 			c.Bottleneck = shape[b.axis]
 		}
+
 		if c.Validate() != nil {
 			continue
 		}
+
 		want := map[string][]int{}
 		for _, t := range c.Tensors() {
 			want[t.Name] = t.Shape
 		}
+
 		if maps.EqualFunc(want, shapes, slices.Equal) {
 			return c, true
 		}

@@ -33,7 +33,8 @@ var decomposed = Method{
 	build: func(c Config, trained gorgonia.Nodes) (*gorgonia.Node, error) {
 		// Computing Pᵀ as Bᵀ·Aᵀ transposes only the small factors.
 		var g builder
-		at, bt := g.do(transpose(trained[0], c.Dim, c.Bottleneck)), g.do(transpose(trained[1], c.Bottleneck, c.Length))
+		at := g.do(transpose(trained[0], c.Dim, c.Bottleneck))
+		bt := g.do(transpose(trained[1], c.Bottleneck, c.Length))
 		return g.mul(bt, at), g.err
 	},
 	initialize: func(c Config, s Initializer, params [][]float32) error {
@@ -60,10 +61,12 @@ func factor(rows []float32, c Config, a, b []float32) {
 			}
 			continue
 		}
+
 		share := math.Sqrt(values[k])
 		for j := range c.Dim {
 			a[j*c.Bottleneck+k] = float32(float64(right[k][j] * share))
 		}
+
 		for i := range c.Length {
 			b[k*c.Length+i] = float32(float64(left[k][i] * share))
 		}

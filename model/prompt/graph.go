@@ -56,16 +56,19 @@ func (g *Graph) addBackward() (err error) {
 	defer recoverTo(&err, "build the graph")
 	buildMu.Lock()
 	defer buildMu.Unlock()
+
 	prog, trained, p, err := build(g.cfg)
 	if err != nil {
 		return err
 	}
+
 	upstream := gorgonia.NewMatrix(p.Graph(), tensor.Float32,
 		gorgonia.WithName("dP"), gorgonia.WithShape(g.cfg.Length, g.cfg.Dim))
 	grads, err := gorgonia.Backpropagate(gorgonia.Nodes{p}, gorgonia.Nodes{upstream}, trained)
 	if err != nil {
 		return fmt.Errorf("prompt: differentiate the graph: %w", err)
 	}
+
 	prog.compile(grads...)
 	g.backward = append(g.backward, &backwardProgram{prog, upstream, grads})
 	return nil
@@ -77,12 +80,16 @@ func newEmbedding(cfg Config) (g *Graph, err error) {
 		return nil, err
 	}
 	defer recoverTo(&err, "build the graph")
+
 	buildMu.Lock()
 	defer buildMu.Unlock()
+
 	g = &Graph{cfg: cfg}
-	if g.embed, _, g.prompt, err = build(cfg); err != nil {
+	g.embed, _, g.prompt, err = build(cfg)
+	if err != nil {
 		return nil, err
 	}
+
 	g.embed.compile(g.prompt)
 	return g, nil
 }
@@ -108,6 +115,7 @@ func build(cfg Config) (*program, gorgonia.Nodes, *gorgonia.Node, error) {
 		}
 		trained = append(trained, prog.input(eg, t.Name, shape[0], shape[1]))
 	}
+
 	p, err := find(cfg.Method).build(cfg, trained)
 	if err != nil {
 		return nil, nil, nil, fmt.Errorf("prompt: build %s: %w", cfg.Method, err)
@@ -151,17 +159,23 @@ func (p *program) run(params []float32) (err error) {
 	for _, in := range p.inputs {
 		params = params[copy(in, params):]
 	}
+
 	for _, n := range p.order {
 		var operands []gorgonia.Value
 		for _, operand := range p.operands[n] {
 			operands = append(operands, p.values[operand])
 		}
+
 		if operands == nil {
 			p.values[n] = n.Value()
-		} else if p.values[n], err = n.Op().Do(operands...); err != nil {
-			return fmt.Errorf("%v: %w", n.Op(), err)
+		} else {
+			p.values[n], err = n.Op().Do(operands...)
+			if err != nil {
+				return fmt.Errorf("%v: %w", n.Op(), err)
+			}
 		}
 	}
+
 	return nil
 }
 
@@ -196,6 +210,7 @@ func (g *Graph) BackwardAll(params []float32, upstreams [][]float32) ([][]float3
 			return nil, err
 		}
 	}
+
 	grads := make([][]float32, len(upstreams))
 	var group errgroup.Group
 	for first, b := range g.backward[:n] {
@@ -206,6 +221,7 @@ func (g *Graph) BackwardAll(params []float32, upstreams [][]float32) ([][]float3
 			return err
 		})
 	}
+
 	return grads, group.Wait()
 }
 
@@ -213,17 +229,20 @@ func (g *Graph) runBackward(b *backwardProgram, params, upstream []float32) (gra
 	if err := g.check(params); err != nil {
 		return nil, err
 	}
+
 	c, e := g.cfg.Length, g.cfg.Dim
 	if len(upstream) != c*e {
 		return nil, fmt.Errorf("prompt: got a gradient of %d elements, want %d (%d×%d)", len(upstream), c*e, c, e)
 	}
 	defer recoverTo(&err, "compute the gradient")
+
 	if err := gorgonia.Let(b.upstream, tensor.New(tensor.WithShape(c, e), tensor.WithBacking(upstream))); err != nil {
 		return nil, fmt.Errorf("prompt: bind the gradient: %w", err)
 	}
 	if err := b.run(params); err != nil {
 		return nil, fmt.Errorf("prompt: compute the gradient: %w", err)
 	}
+
 	grad = make([]float32, 0, len(params))
 	for i, t := range g.cfg.Tensors() {
 		d, err := floats(b.values[b.grads[i]], t.Size())
@@ -232,6 +251,7 @@ func (g *Graph) runBackward(b *backwardProgram, params, upstream []float32) (gra
 		}
 		grad = append(grad, d...)
 	}
+
 	return grad, nil
 }
 

@@ -41,6 +41,7 @@ func (c Config) Init(s Initializer) ([]float32, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
+
 	bad := func(v float64) bool { return math.IsNaN(v) || math.IsInf(v, 0) || v < 0 }
 	if bad(s.Std) || bad(s.Uniform) || (s.Std > 0) == (s.Uniform > 0) {
 		return nil, fmt.Errorf(
@@ -51,6 +52,7 @@ func (c Config) Init(s Initializer) ([]float32, error) {
 		return nil, fmt.Errorf("prompt: initial embeddings have %d elements, want %d (%d×%d)",
 			len(s.Rows), c.Length*c.Dim, c.Length, c.Dim)
 	}
+
 	params := make([]float32, c.Size())
 	if err := find(c.Method).initialize(c, s, c.split(params)); err != nil {
 		return nil, fmt.Errorf("prompt: %w", err)

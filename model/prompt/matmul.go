@@ -23,7 +23,8 @@ type matmulOp struct {
 var _ gorgonia.SDOp = matmulOp{}
 
 func matmul(a, b *gorgonia.Node) (*gorgonia.Node, error) {
-	as, bs := a.Shape(), b.Shape()
+	as := a.Shape()
+	bs := b.Shape()
 	if len(as) != 2 || len(bs) != 2 || as[1] != bs[0] {
 		return nil, fmt.Errorf("cannot multiply shapes %v and %v", as, bs)
 	}
@@ -56,7 +57,8 @@ func (op matmulOp) Do(in ...gorgonia.Value) (gorgonia.Value, error) {
 // SymDiff returns dA = dC·Bᵀ and dB = Aᵀ·dC.
 func (op matmulOp) SymDiff(in gorgonia.Nodes, _, grad *gorgonia.Node) (gorgonia.Nodes, error) {
 	// Constants belong to no graph until they are added to one.
-	a, b := grad.Graph().AddNode(in[0]), grad.Graph().AddNode(in[1])
+	a := grad.Graph().AddNode(in[0])
+	b := grad.Graph().AddNode(in[1])
 	var g builder
 	da := g.mul(grad, g.do(transpose(b, op.k, op.n)))
 	db := g.mul(g.do(transpose(a, op.m, op.k)), grad)

@@ -42,6 +42,7 @@ var residual = Method{
 			}
 			s.stream(t.Name).FillUniform(params[1+i], 1/math.Sqrt(float64(in)))
 		}
+
 		for i := range params[5] {
 			params[5][i] = 1
 		}
@@ -65,7 +66,10 @@ func residualTensors(c Config) []Tensor {
 // row of ones.
 func buildResidual(c Config, trained gorgonia.Nodes) (p *gorgonia.Node, err error) {
 	b := &builder{}
-	down, downBias, up, upBias := trained[1], trained[2], trained[3], trained[4]
+	down := trained[1]
+	downBias := trained[2]
+	up := trained[3]
+	upBias := trained[4]
 	normWeight, normBias := trained[5], trained[6]
 	all := ones(1, c.Length)
 	mean := filled(1, c.Dim, 1/float32(c.Dim)) // mean·X is the mean of each column
@@ -80,7 +84,8 @@ func buildResidual(c Config, trained gorgonia.Nodes) (p *gorgonia.Node, err erro
 	deviation := b.do(gorgonia.Sqrt(b.add(variance, filled(1, c.Length, normEpsilon))))
 	normed := b.do(gorgonia.HadamardDiv(centered, b.mul(spread, deviation)))
 	y = b.add(b.times(normed, b.mul(normWeight, all)), b.mul(normBias, all))
-	if p = b.add(x, y); b.err != nil {
+	p = b.add(x, y)
+	if b.err != nil {
 		return nil, b.err
 	}
 	return transpose(p, c.Dim, c.Length)

@@ -19,6 +19,7 @@ func Sample(population, n int, seed uint64) []int {
 			}
 		}
 	}
+
 	out := make([]int, n)
 	if n > population {
 		for i := range out {
@@ -26,10 +27,12 @@ func Sample(population, n int, seed uint64) []int {
 		}
 		return out
 	}
+
 	all := make([]int, population)
 	for i := range all {
 		all[i] = i
 	}
+
 	for i := range out {
 		j := i + below(uint64(population-i))
 		all[i], all[j] = all[j], all[i]

@@ -37,19 +37,24 @@ var rankProbe = Method{
 		}
 	},
 	build: func(c Config, trained gorgonia.Nodes) (*gorgonia.Node, error) {
-		u, sigma, v := trained[0], trained[1], trained[2]
+		u := trained[0]
+		sigma := trained[1]
+		v := trained[2]
 		rectified, err := gorgonia.Rectify(sigma)
 		if err != nil {
 			return nil, err
 		}
+
 		scale, err := matmul(rectified, ones(1, c.Length))
 		if err != nil {
 			return nil, err
 		}
+
 		scaled, err := gorgonia.HadamardProd(scale, v)
 		if err != nil {
 			return nil, err
 		}
+
 		p, err := matmul(u, scaled)
 		if err != nil {
 			return nil, err
@@ -60,9 +65,11 @@ var rankProbe = Method{
 		if s.Rows != nil {
 			return errors.New("method svd supports only random initialization")
 		}
+
 		s.sample("U", params[0])
 		s.sample("Sigma", params[1])
 		s.sample("V", params[2])
+
 		for i, v := range params[1] { // the paper: "initialized with positive values along the diagonal"
 			if v < 0 {
 				params[1][i] = -v
@@ -87,6 +94,7 @@ var rankProbe = Method{
 				p.Negative++
 			}
 		}
+
 		_, values, _ := linalg.SVD(rows, c.Length, c.Dim)
 		p.Rank = linalg.Rank(values, c.Length, c.Dim)
 		return p

@@ -39,24 +39,30 @@ func Export(dir string, p adapter.File, arch nn.Architecture, ckpt *checkpoint.M
 	if len(tasks) != 1 || len(tasks[0].LabelNames()) != len(p.Head.Bias) {
 		return errors.New("the adapter does not record the labels of its head")
 	}
+
 	tensors, err := export.Merge(ckpt, p.LoRA, arch.TensorName)
 	if err != nil {
 		return err
 	}
+
 	settings, err := tokenizer.ParseSentenceSettings(ckpt.File)
 	if err != nil {
 		return err
 	}
+
 	encoder := map[string]any{"do_lower_case": settings.Lowercase}
 	if n, err := strconv.Atoi(p.Metadata["max_source_length"]); err == nil {
 		encoder["max_seq_length"] = n
 	}
 	extra := map[string][]byte{encoderFile: encode(encoder)}
+
 	tok, err := tokenizer.OpenFS(files, ckpt.Name())
 	if err != nil {
 		return err
 	}
-	if extra["README.md"], err = card(tasks[0], templateName, tok); err != nil {
+
+	extra["README.md"], err = card(tasks[0], templateName, tok)
+	if err != nil {
 		return err
 	}
 	if settings.Prefix != "" {
@@ -64,12 +70,16 @@ func Export(dir string, p adapter.File, arch nn.Architecture, ckpt *checkpoint.M
 			"prompts": map[string]string{"default": settings.Prefix}, "default_prompt_name": "default",
 		})
 	}
+
 	if err := export.ReadTokenizer(files, extra); err != nil {
 		return err
 	}
-	if extra[modulesFile], err = writeModules(dir, arch.Info(), p.Head); err != nil {
+
+	extra[modulesFile], err = writeModules(dir, arch.Info(), p.Head)
+	if err != nil {
 		return err
 	}
+
 	config, err := labeledConfig(ckpt.Config(), tasks[0].LabelNames(), p.Head)
 	if err != nil {
 		return err
@@ -86,15 +96,18 @@ func encode(v any) []byte {
 // writeModules writes the modules after the encoder and returns modules.json. It uses the names and
 // settings that all versions of sentence-transformers read.
 func writeModules(dir string, info nn.Info, head *adapter.Head) ([]byte, error) {
-	modules, errs := []module{{Name: "0", Type: "sentence_transformers.models.Transformer"}}, []error{}
+	modules := []module{{Name: "0", Type: "sentence_transformers.models.Transformer"}}
+	errs := []error{}
 	add := func(class string, config any) (path string) {
 		i := len(modules)
 		m := module{i, strconv.Itoa(i), fmt.Sprintf("%d_%s", i, class), "sentence_transformers.models." + class}
-		modules, path = append(modules, m), filepath.Join(dir, m.Path)
+		modules = append(modules, m)
+		path = filepath.Join(dir, m.Path)
 		errs = append(errs,
 			os.MkdirAll(path, 0o777), fsutil.WriteFileAtomic(filepath.Join(path, "config.json"), encode(config)))
 		return path
 	}
+
 	dense := func(l nn.Dense) {
 		c := denseConfig{In: len(l.Weight) / len(l.Bias), Out: len(l.Bias), Bias: true, Activation: identity}
 		if l.Tanh {
@@ -126,20 +139,30 @@ func labeledConfig(data []byte, labels []string, head *adapter.Head) ([]byte, er
 	if err != nil {
 		return nil, err
 	}
-	names, ids := map[int]string{}, map[string]int{}
+
+	names := map[int]string{}
+	ids := map[string]int{}
 	for i, label := range labels {
-		names[i], ids[label] = label, i
+		names[i] = label
+		ids[label] = i
 	}
+
 	for _, stale := range []string{"architectures", "num_labels", "_num_labels"} {
 		delete(config, stale)
 	}
-	config["id2label"], config["label2id"], config["problem_type"] = names, ids, "single_label_classification"
+
+	config["id2label"] = names
+	config["label2id"] = ids
+	config["problem_type"] = "single_label_classification"
+
 	if head.MultiLabel {
-		config["problem_type"], config["thresholds"] = "multi_label_classification", head.Thresholds
+		config["problem_type"] = "multi_label_classification"
+		config["thresholds"] = head.Thresholds
 		if head.Thresholds == nil {
 			config["thresholds"] = slices.Repeat([]float32{0.5}, len(labels))
 		}
 	}
+
 	return encode(config), nil
 }
 
@@ -154,11 +177,14 @@ func card(task dataset.Task, name dataset.Template, tok tokenizer.Tokenizer) ([]
 	if err != nil {
 		return nil, err
 	}
+
 	if len(fields) == 2 && tokenizer.SeparatesPairs(tok) && !task.TruncatesEnd(name) {
 		parts := strings.SplitAfterN(source, "{"+fields[0]+"}", 2)
 		second := strings.TrimLeftFunc(strings.Join(parts[1:], ""), unicode.IsSpace)
-		data["First"], data["Second"] = strconv.Quote(parts[0]), strconv.Quote(second)
+		data["First"] = strconv.Quote(parts[0])
+		data["Second"] = strconv.Quote(second)
 	}
+
 	var b bytes.Buffer
 	err = template.Must(template.New("").Parse(cardTemplate)).Execute(&b, data)
 	return b.Bytes(), err

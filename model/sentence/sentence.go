@@ -55,14 +55,17 @@ func Wrap(arch nn.Architecture, file func(name string) []byte) (nn.Architecture,
 	if file(modulesFile) == nil {
 		return arch, nil
 	}
+
 	var modules []module
 	if err := decode(file, modulesFile, &modules); err != nil {
 		return nil, err
 	}
+
 	settings, err := tokenizer.ParseSentenceSettings(file)
 	if err != nil {
 		return nil, err
 	}
+
 	e := &encoder{Architecture: arch, features: arch.Info().Dim, prefix: settings.Prefix, lowercase: settings.Lowercase}
 	for i, m := range modules {
 		switch class := m.class(); {
@@ -81,6 +84,7 @@ func Wrap(arch nn.Architecture, file func(name string) []byte) (nn.Architecture,
 			return nil, err
 		}
 	}
+
 	return e, nil
 }
 
@@ -113,22 +117,26 @@ func (e *encoder) readPooling(file func(string) []byte, dir string) error {
 	if config["include_prompt"] == false && e.prefix != "" {
 		return fmt.Errorf("%s: include_prompt is false, which is not supported with a default prompt", name)
 	}
+
 	var modes []string
 	for _, key := range slices.Sorted(maps.Keys(config)) {
 		if strings.HasPrefix(key, "pooling_mode_") && config[key] == true {
 			modes = append(modes, key)
 		}
 	}
+
 	selected := cmp.Or(strings.Join(modes, " "), "mean")
 	if mode := config["pooling_mode"]; mode != nil { // It is a name or a list of names.
 		selected = strings.Trim(fmt.Sprint(mode), "[]")
 	}
+
 	for i, mode := range poolingModes {
 		if selected == mode.name || selected == mode.flag {
 			e.pooling.Mode = nn.PoolingMode(i)
 			return nil
 		}
 	}
+
 	return fmt.Errorf("%s: the pooling mode is %q, want exactly one of mean, cls, lasttoken and max", name, selected)
 }
 
@@ -150,10 +158,12 @@ const (
 
 func (e *encoder) readDense(file func(string) []byte, dir string) error {
 	const embedding = "sentence_embedding"
-	c, name := denseConfig{Bias: true, Activation: tanh}, dir+"/config.json"
+	c := denseConfig{Bias: true, Activation: tanh}
+	name := dir + "/config.json"
 	if err := decode(file, name, &c); err != nil {
 		return err
 	}
+
 	switch {
 	case c.In != e.features || c.Out < 1:
 		return fmt.Errorf("%s: %d inputs and %d outputs, want %d and at least 1", name, c.In, c.Out, e.features)
@@ -162,24 +172,32 @@ func (e *encoder) readDense(file func(string) []byte, dir string) error {
 	case c.Residual || cmp.Or(c.Input, embedding) != embedding || cmp.Or(c.Output, embedding) != embedding:
 		return fmt.Errorf("%s: only a layer on the sentence embedding without a residual is supported", name)
 	}
+
 	name = dir + "/model.safetensors"
 	if file(name) == nil {
 		return fmt.Errorf("%s is missing; save the model again with safe_serialization=True", name)
 	}
+
 	f, err := checkpoint.Parse(name, file(name))
 	if err != nil {
 		return err
 	}
+
 	layer := nn.Dense{Tanh: c.Activation == tanh}
-	if layer.Weight, err = readTensor(f, "linear.weight", c.Out, c.In); err == nil {
-		if layer.Bias = make([]float32, c.Out); c.Bias {
+	layer.Weight, err = readTensor(f, "linear.weight", c.Out, c.In)
+	if err == nil {
+		layer.Bias = make([]float32, c.Out)
+		if c.Bias {
 			layer.Bias, err = readTensor(f, "linear.bias", c.Out)
 		}
 	}
+
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
-	e.pooling.Dense, e.features = append(e.pooling.Dense, layer), c.Out
+
+	e.pooling.Dense = append(e.pooling.Dense, layer)
+	e.features = c.Out
 	return nil
 }
 
@@ -196,7 +214,9 @@ func readTensor(f *checkpoint.File, name string, shape ...int) ([]float32, error
 
 func (e *encoder) Info() nn.Info {
 	info := e.Architecture.Info()
-	info.Pooling, info.Features, info.EncoderClass = e.pooling, e.features, ""
+	info.Pooling = e.pooling
+	info.Features = e.features
+	info.EncoderClass = ""
 	return info
 }
 

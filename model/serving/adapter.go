@@ -27,15 +27,19 @@ func NewAdapter(file adapter.File) (*Adapter, error) {
 	if err := file.Validate(); err != nil {
 		return nil, err
 	}
+
 	p := &Adapter{length: file.Length, dim: file.Dim, prefix: file.Prefix, lora: file.LoRA, head: file.Head}
 	if config, params, ok := file.Prompt(); ok && len(params) < len(file.Embeddings) {
 		// The stored embeddings are authoritative, so use the factors only if they reproduce them
 		// exactly.
 		if rows, err := prompt.Embeddings(config, params); err == nil && slices.Equal(rows, file.Embeddings) {
-			p.config, p.params = config, slices.Clone(params) // Clone drops excess capacity.
+			// Clone drops excess capacity.
+			p.config = config
+			p.params = slices.Clone(params)
 			return p, nil
 		}
 	}
+
 	p.rows = slices.Clone(file.Embeddings)
 	return p, nil
 }
@@ -82,22 +86,26 @@ func (c *cache) get(p *Adapter) ([]float32, error) {
 		}
 		return p.rows, nil
 	}
+
 	c.uses++
 	key := weak.Make(p)
 	if e := c.entries[key]; e != nil {
 		e.used = c.uses
 		return e.rows, nil
 	}
+
 	rows, err := p.embeddings()
 	if err != nil {
 		return nil, err
 	}
+
 	c.makeRoom(4 * len(rows))
 	if c.entries == nil {
 		c.entries = map[weak.Pointer[Adapter]]*cached{}
 	}
 	c.entries[key] = &cached{rows, c.uses}
 	c.bytes += 4 * len(rows)
+
 	return rows, nil
 }
 
@@ -108,17 +116,20 @@ func (c *cache) makeRoom(bytes int) {
 		c.bytes -= 4 * len(c.entries[key].rows)
 		delete(c.entries, key)
 	}
+
 	for key := range c.entries {
 		if key.Value() == nil {
 			drop(key)
 		}
 	}
+
 	for len(c.entries) > 0 && c.bytes+bytes > cacheBytes {
 		var oldest weak.Pointer[Adapter]
 		used := c.uses
 		for key, e := range c.entries {
 			if e.used < used {
-				oldest, used = key, e.used
+				oldest = key
+				used = e.used
 			}
 		}
 		drop(oldest)

@@ -132,26 +132,31 @@ func (b *Batcher) Infer(ctx context.Context, queries ...Query) ([]model.Reply, e
 func (b *Batcher) Stream(
 	ctx context.Context, queries []Query, progress func(i int, output []int32),
 ) ([]model.Reply, error) {
-	r, tokens := &request{ctx: ctx, since: time.Now()}, 0
+	r := &request{ctx: ctx, since: time.Now()}
+	tokens := 0
 	for i, q := range queries {
 		err := b.CheckSize(len(queries), len(q.Targets))
 		if err != nil {
 			return nil, err
 		}
+
 		seq, err := b.newSequence(q)
 		if err != nil {
 			return nil, fmt.Errorf("input %d: %w", i, err)
 		}
+
 		r.pending = append(r.pending, &task{Sequence: seq, query: q, request: r, index: i})
 		if progress != nil {
 			tokens += q.MaxNew
 		}
 	}
+
 	r.updates = make(chan update, tokens)
 	tasks := slices.Clone(r.pending)
 	if err := b.enqueue(r); err != nil {
 		return nil, err
 	}
+
 	for open := true; open; {
 		var u update
 		select {
@@ -163,9 +168,11 @@ func (b *Batcher) Stream(
 			}
 		}
 	}
+
 	if r.err != nil {
 		return nil, r.err
 	}
+
 	replies := make([]model.Reply, len(queries))
 	for i, t := range tasks {
 		replies[i] = t.Reply
@@ -184,10 +191,14 @@ func (b *Batcher) newSequence(q Query) (*nn.Sequence, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	query := model.Query{Source: q.Source, Targets: q.Targets, MaxNew: q.MaxNew, Search: q.Search}
 	if q.Adapter != nil {
-		query.Prefix, query.LoRA, query.Head = q.Adapter.prefix, q.Adapter.lora, q.Adapter.head
+		query.Prefix = q.Adapter.prefix
+		query.LoRA = q.Adapter.lora
+		query.Head = q.Adapter.head
 	}
+
 	seq, err := b.session.NewSequence(embeddings, query)
 	if errors.Is(err, nn.ErrTooLarge) {
 		err = fmt.Errorf("%w: %w; use fewer tokens or beams, or give the server more memory", ErrTooLarge, err)
@@ -198,17 +209,20 @@ func (b *Batcher) newSequence(q Query) (*nn.Sequence, error) {
 func (b *Batcher) enqueue(r *request) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	// A single query may overflow the queue, so that one large request cannot lock out all others.
 	limit := b.limits.Waiting
 	if len(r.pending) == 1 {
 		limit += limit / 8
 	}
+
 	switch {
 	case b.closed:
 		return ErrClosed
 	case b.Waiting()+len(r.pending) > limit:
 		return ErrBusy
 	}
+
 	b.waiting.Add(int64(len(r.pending)))
 	b.arrived = append(b.arrived, r)
 	b.changed.Signal()
@@ -222,7 +236,8 @@ func (b *Batcher) dequeue(wait bool) (arrived []*request) {
 	for wait && len(b.arrived) == 0 && !b.closed {
 		b.changed.Wait()
 	}
-	arrived, b.arrived = b.arrived, nil
+	arrived = b.arrived
+	b.arrived = nil
 	return arrived
 }
 

@@ -39,7 +39,8 @@ type scheduler struct {
 
 func (s *scheduler) run() {
 	for {
-		if s.active = s.batcher.dequeue(true); len(s.active) == 0 {
+		s.active = s.batcher.dequeue(true)
+		if len(s.active) == 0 {
 			return
 		}
 		for len(s.active) > 0 {
@@ -63,15 +64,18 @@ func (s *scheduler) step(below int) bool {
 
 // retire ends a request and returns true if it has finished, failed or been canceled.
 func (s *scheduler) retire(r *request) bool {
-	if r.err = cmp.Or(r.err, context.Cause(r.ctx)); r.running || r.err == nil && len(r.pending) > 0 {
+	r.err = cmp.Or(r.err, context.Cause(r.ctx))
+	if r.running || r.err == nil && len(r.pending) > 0 {
 		return false
 	}
+
 	for _, t := range r.pending {
 		if !t.Started() {
 			s.batcher.waiting.Add(-1)
 		}
 		s.session.Release(t.Sequence)
 	}
+
 	if s.starved == r {
 		s.starved = nil
 	}
@@ -90,7 +94,8 @@ func (r *request) class() (class int) {
 // pick takes one query from each request of a class in turn, until the step is full.
 func (s *scheduler) pick(class int) (batch []*task) {
 	limit := s.batcher.limits.Batch
-	cost, elems := max(minStepCost, limit*nn.DecoderCost), s.session.StepElems()
+	cost := max(minStepCost, limit*nn.DecoderCost)
+	elems := s.session.StepElems()
 	turn := slices.DeleteFunc(slices.Clone(s.active), func(r *request) bool { return r.running || r.class() != class })
 	for i := 0; len(turn) > 0; i++ {
 		var next []*request
@@ -105,20 +110,26 @@ func (s *scheduler) pick(class int) (batch []*task) {
 			if !t.Started() && !s.start(t) {
 				continue
 			}
-			batch, cost, elems = append(batch, t), cost-t.Cost(), elems-t.StepElems()
+
+			batch = append(batch, t)
+			cost -= t.Cost()
+			elems -= t.StepElems()
 			if i+1 < len(r.pending) {
 				next = append(next, r)
 			}
 		}
+
 		turn = next
 	}
+
 	return batch
 }
 
 // start allocates cache rows. Only a request without a started query may use the reserve.
 func (s *scheduler) start(t *task) bool {
 	r := t.request
-	first, shared := t == r.pending[0], s.starved == nil || s.starved == r
+	first := t == r.pending[0]
+	shared := s.starved == nil || s.starved == r
 	if shared && s.session.Start(t.Sequence, false) || first && s.session.Start(t.Sequence, true) {
 		s.batcher.waiting.Add(-1)
 		if shared {
@@ -126,6 +137,7 @@ func (s *scheduler) start(t *task) bool {
 		}
 		return true
 	}
+
 	if first && shared {
 		s.starved = r
 	}
@@ -134,12 +146,17 @@ func (s *scheduler) start(t *task) bool {
 
 // execute runs a step. Between its layers, lighter classes get up to half of the time.
 func (s *scheduler) execute(class int, batch []*task) {
-	began, stats, adapters := time.Now(), Batch{Queries: len(batch)}, map[*Adapter]bool{}
+	began := time.Now()
+	stats := Batch{Queries: len(batch)}
+	adapters := map[*Adapter]bool{}
 	var sequences []*nn.Sequence
 	for _, t := range batch {
-		sequences, adapters[t.query.Adapter], t.request.running = append(sequences, t.Sequence), true, true
+		sequences = append(sequences, t.Sequence)
+		adapters[t.query.Adapter] = true
+		t.request.running = true
 		stats.Waited = max(stats.Waited, began.Sub(t.request.since))
 	}
+
 	resumed := began
 	yield := func() {
 		if !slices.ContainsFunc(batch, func(t *task) bool { return t.request.ctx.Err() == nil }) {
@@ -148,23 +165,31 @@ func (s *scheduler) execute(class int, batch []*task) {
 		if class == 0 {
 			return
 		}
+
 		runtime.Gosched() // The engine may occupy every CPU, which would delay the handlers.
-		paused, credit := time.Now(), min(s.credit[class]+time.Since(resumed), maxCredit)
+		paused := time.Now()
+		credit := min(s.credit[class]+time.Since(resumed), maxCredit)
 		for more := true; more && time.Since(paused) <= credit; {
 			more = s.step(class)
 		}
+
 		resumed = time.Now()
 		s.credit[class] = credit - resumed.Sub(paused)
 	}
+
 	err := panics.Catch(func() error { return s.session.Step(sequences, yield) })
 	retry := err != nil && slices.ContainsFunc(batch, func(t *task) bool { return t.request != batch[0].request })
 	s.credit[class] += time.Since(resumed)
-	if stats.Adapters, stats.Took = len(adapters), time.Since(began); s.observe != nil {
+	stats.Adapters = len(adapters)
+	stats.Took = time.Since(began)
+	if s.observe != nil {
 		s.observe(stats)
 	}
+
 	for _, t := range batch {
 		if r := t.request; r.running {
-			r.running, r.since = false, time.Now()
+			r.running = false
+			r.since = time.Now()
 			s.active = append(slices.DeleteFunc(s.active, func(other *request) bool { return other == r }), r)
 			if retry {
 				s.isolate(r)
@@ -172,11 +197,13 @@ func (s *scheduler) execute(class int, batch []*task) {
 		}
 		if !retry {
 			failure := panics.Catch(func() error { return s.advance(t, cmp.Or(err, t.Err)) })
-			if r := t.request; failure != nil {
+			r := t.request
+			if failure != nil {
 				r.err = cmp.Or(context.Cause(r.ctx), fmt.Errorf("input %d: %w", t.index, failure))
 			}
 		}
 	}
+
 	s.active = slices.DeleteFunc(s.active, s.retire)
 }
 
@@ -189,7 +216,8 @@ func (s *scheduler) isolate(r *request) {
 			continue
 		}
 		fresh, err := s.batcher.newSequence(t.query)
-		if r.err = cmp.Or(r.err, err); err == nil {
+		r.err = cmp.Or(r.err, err)
+		if err == nil {
 			s.session.Release(t.Sequence)
 			s.batcher.waiting.Add(1)
 			t.Sequence = fresh
@@ -199,13 +227,16 @@ func (s *scheduler) isolate(r *request) {
 
 // advance reports a query's progress after a step, and releases it if it has ended.
 func (s *scheduler) advance(t *task, err error) error {
-	r, done := t.request, t.Done()
+	r := t.request
+	done := t.Done()
 	if len(t.Output) > t.sent {
-		if t.sent = len(t.Output); cap(r.updates) > 0 {
+		t.sent = len(t.Output)
+		if cap(r.updates) > 0 {
 			r.updates <- update{t.index, slices.Clip(t.Output)}
 		}
 		done = t.query.Stop != nil && t.query.Stop(t.Output) || done
 	}
+
 	if done {
 		s.session.Release(t.Sequence)
 		r.pending = slices.DeleteFunc(r.pending, func(other *task) bool { return other == t })
@@ -213,5 +244,6 @@ func (s *scheduler) advance(t *task, err error) error {
 			err = fmt.Errorf("loss %d is %v, want a finite number", i, t.Losses[i])
 		}
 	}
+
 	return err
 }

@@ -41,17 +41,20 @@ func (c Config) Info() nn.Info {
 		DefaultTargets: []string{"q", "v"}, TaskType: "SEQ_2_SEQ_LM",
 		Generates: !c.EncoderOnly, AutoClass: "AutoModelForSeq2SeqLM", EncoderClass: "AutoModelForTextEncoding",
 	}
+
 	for _, p := range c.Parameters(true) {
 		name := strings.TrimSuffix(p.Name, ".weight")
 		if len(p.Shape) != 2 || name == "shared" || strings.HasSuffix(name, "relative_attention_bias") {
 			continue
 		}
-		if m := (adapter.Module{Name: name, Out: p.Shape[0], In: p.Shape[1]}); strings.HasPrefix(name, "encoder.") {
+		m := (adapter.Module{Name: name, Out: p.Shape[0], In: p.Shape[1]})
+		if strings.HasPrefix(name, "encoder.") {
 			base.Encoder = append(base.Encoder, m)
 		} else if !c.EncoderOnly {
 			base.Decoder = append(base.Decoder, m)
 		}
 	}
+
 	attention := func(stack string, block, layer int, module, norm string) {
 		parent := fmt.Sprintf("%s.block.%d.layer.%d.", stack, block, layer)
 		base.Attention = append(base.Attention, adapter.Attention{
@@ -59,9 +62,11 @@ func (c Config) Info() nn.Info {
 			Decoder: stack == "decoder",
 		})
 	}
+
 	for i := range c.NumLayers {
 		attention("encoder", i, 0, "SelfAttention", "")
 	}
+
 	for i := 0; i < c.NumDecoderLayers && !c.EncoderOnly; i++ {
 		attention("decoder", i, 0, "SelfAttention", "")
 		attention("decoder", i, 1, "EncDecAttention", "encoder.final_layer_norm")
@@ -86,9 +91,16 @@ func (c Config) FeatureScale(w nn.Weights) (float64, error) {
 // Miniature implements nn.Architecture. It keeps the head size and the activation, and enough
 // columns for reductions across warps and thread blocks.
 func (c Config) Miniature() (nn.Architecture, nn.Weights) {
-	c.NumLayers, c.NumDecoderLayers, c.NumHeads = 1, 1, 2
-	c.DModel, c.DFF, c.VocabSize = min(c.DModel, 768), 2*c.DKV, min(c.VocabSize, 4104)
-	c.PadTokenID, c.DecoderStartToken, c.GenerationStartToken, c.EOSTokenIDs = 0, 0, nil, []int32{1}
+	c.NumLayers = 1
+	c.NumDecoderLayers = 1
+	c.NumHeads = 2
+	c.DModel = min(c.DModel, 768)
+	c.DFF = 2 * c.DKV
+	c.VocabSize = min(c.VocabSize, 4104)
+	c.PadTokenID = 0
+	c.DecoderStartToken = 0
+	c.GenerationStartToken = nil
+	c.EOSTokenIDs = []int32{1}
 	return c.architecture(), c.Random(1)
 }
 
@@ -106,7 +118,8 @@ func (w seededWeights) Has(name string) bool {
 
 // Float32 returns uniform samples with the standard deviation of T5PreTrainedModel._init_weights.
 func (w seededWeights) Float32(name string, shape ...int) ([]float32, error) {
-	deviation, mean := 1/math.Sqrt(float64(shape[len(shape)-1])), 0.0
+	deviation := 1 / math.Sqrt(float64(shape[len(shape)-1]))
+	mean := 0.0
 	switch {
 	case len(shape) == 1: // norm weight
 		deviation, mean = 0, 1
@@ -117,5 +130,6 @@ func (w seededWeights) Float32(name string, shape ...int) ([]float32, error) {
 	case strings.HasSuffix(name, "relative_attention_bias.weight"):
 		deviation = 1 / math.Sqrt(float64(w.cfg.DModel))
 	}
+
 	return nn.RandomTensor(w.seed, name, shape, mean, deviation), nil
 }

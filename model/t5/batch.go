@@ -71,10 +71,13 @@ func (b *batchBuilder) deduplicate(ids []int32, c int) (distinct, place engine.I
 	for len(b.slot) < b.cfg.VocabSize {
 		b.slot = append(b.slot, -1)
 	}
-	b.distinct, b.place = b.distinct[:0], b.place[:0]
+
+	b.distinct = b.distinct[:0]
+	b.place = b.place[:0]
 	for r := range c {
 		b.distinct = append(b.distinct, ^int32(r))
 	}
+
 	for _, id := range ids {
 		if id < 0 {
 			b.place = append(b.place, ^id)
@@ -86,6 +89,7 @@ func (b *batchBuilder) deduplicate(ids []int32, c int) (distinct, place engine.I
 		}
 		b.place = append(b.place, b.slot[id])
 	}
+
 	for _, id := range b.distinct[c:] {
 		b.slot[id] = -1
 	}
@@ -97,12 +101,16 @@ func (b *batchBuilder) deduplicate(ids []int32, c int) (distinct, place engine.I
 func (b *batchBuilder) decoderInput(
 	pairs []nn.Pair, prefixes []*adapter.Prefix, sources []engine.Span, absorbed int, enc engine.Tensor,
 ) decoderInput {
-	b.ids, b.q, b.kv = b.ids[:0], append(b.q[:0], sources...), b.kv[:0]
+	b.q = append(b.q[:0], sources...)
+	b.kv = b.kv[:0]
+	b.ids = b.ids[:0]
+
 	for _, p := range pairs {
 		b.kv = append(b.kv, engine.Span{Start: len(b.ids), Len: len(p.Target)})
 		b.ids = append(b.ids, b.cfg.DecoderStartToken)
 		b.ids = append(b.ids, p.Target[:len(p.Target)-1]...)
 	}
+
 	return decoderInput{
 		tableRows:  b.tableRows(b.ids),
 		ids:        b.pass.Batch.Index(b.ids),
@@ -131,19 +139,24 @@ func (b *batchBuilder) crossInput(
 		in.memory = b.pass.Batch.View(enc, 0, rows, 0, d)
 		in.memorySegments = b.pass.Batch.Segments(engine.SegmentSpec{Q: b.perHead, KV: sources[:absorbed]})
 	}
+
 	if absorbed < len(targets) {
-		targets, sources = targets[absorbed:], sources[absorbed:]
+		targets = targets[absorbed:]
+		sources = sources[absorbed:]
 		end := 0
 		b.perHead = b.perHead[:0]
+
 		for i := range targets {
 			b.perHead = append(b.perHead, engine.Span{Start: targets[i].Start - in.absorbed, Len: targets[i].Len})
 			end = max(end, sources[i].Start+sources[i].Len)
 			sources[i].Start -= rows
 		}
+
 		in.rest = b.pass.Batch.View(enc, rows, end-rows, 0, enc.Cols())
 		prefixes = prefixes[min(absorbed, len(prefixes)):]
 		in.restSegments = b.pass.Segments(engine.SegmentSpec{Q: b.perHead, KV: sources}, prefixes)
 	}
+
 	return in
 }
 

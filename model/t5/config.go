@@ -68,23 +68,28 @@ func ParseConfig(data []byte) (Config, error) {
 	if err := json.Unmarshal(data, &j); err != nil {
 		return Config{}, fmt.Errorf("parse config: %w", err)
 	}
+
 	c := Config{
 		RelativeBuckets:  valueOr(j.Buckets, 32),
 		RelativeDistance: valueOr(j.MaxDistance, 128),
 		LayerNormEpsilon: valueOr(j.Epsilon, 1e-6),
 		PadTokenID:       valueOr(j.Pad, 0),
 	}
+
 	c.EncoderOnly = len(j.Architectures) == 1 && strings.HasSuffix(j.Architectures[0], "T5EncoderModel")
 	defaultFF := "relu"
-	switch c.ModelType = valueOr(j.ModelType, ""); c.ModelType {
+	c.ModelType = valueOr(j.ModelType, "")
+	switch c.ModelType {
 	case "t5":
 	case "mt5":
 		defaultFF = "gated-gelu"
 	case "umt5":
-		defaultFF, c.LayerBiases = "gated-gelu", true
+		defaultFF = "gated-gelu"
+		c.LayerBiases = true
 	default:
 		return Config{}, fmt.Errorf("config: model_type is %q, want \"t5\", \"mt5\" or \"umt5\"", c.ModelType)
 	}
+
 	for _, f := range []struct {
 		name string
 		from *int
@@ -102,16 +107,21 @@ func ParseConfig(data []byte) (Config, error) {
 		}
 		*f.to = *f.from
 	}
+
 	c.NumDecoderLayers = valueOr(j.NumDecoderLayers, c.NumLayers)
 	c.DecoderStartToken = valueOr(j.DecoderStart, c.PadTokenID)
 
 	var err error
-	if c.GatedGELU, c.GatedSiLU, err = parseActivation(j, defaultFF); err != nil {
+	c.GatedGELU, c.GatedSiLU, err = parseActivation(j, defaultFF)
+	if err != nil {
 		return Config{}, err
 	}
-	if c.EOSTokenIDs, err = parseEOS(j.EOS); err != nil {
+
+	c.EOSTokenIDs, err = parseEOS(j.EOS)
+	if err != nil {
 		return Config{}, err
 	}
+
 	// T5 v1.0 scales the output and ties the embeddings; v1.1 does neither. Older configs express
 	// both through tie_word_embeddings, whereas Transformers 5 writes scale_decoder_outputs. mT5
 	// never scales, and UMT5 uses only tie_word_embeddings.
@@ -139,6 +149,7 @@ func parseActivation(j configJSON, defaultFF string) (gatedGELU, gatedSiLU bool,
 		return false, false, fmt.Errorf(
 			"config: feed_forward_proj is %q, want \"relu\", \"gated-gelu\" or \"gated-silu\"", ff)
 	}
+
 	gated = valueOr(j.IsGated, gated)
 	act = valueOr(j.DenseAct, act)
 	switch {
@@ -164,10 +175,12 @@ func parseEOS(raw json.RawMessage) ([]int32, error) {
 	if len(raw) == 0 || string(raw) == "null" {
 		return []int32{1}, nil
 	}
+
 	var id int32
 	if err := json.Unmarshal(raw, &id); err == nil {
 		return []int32{id}, nil
 	}
+
 	var ids []int32
 	if err := json.Unmarshal(raw, &ids); err != nil || len(ids) == 0 {
 		return nil, fmt.Errorf("config: eos_token_id is %s, want an id or a list of ids", raw)
@@ -201,6 +214,7 @@ func (c Config) Validate() error {
 			return fmt.Errorf("config: %s is %d, want %d to %d", f.name, f.value, f.minimum, maxSize)
 		}
 	}
+
 	// The maximum distance must exceed the range of the exact buckets.
 	if c.RelativeDistance <= c.RelativeBuckets/2 {
 		return fmt.Errorf(
@@ -213,6 +227,7 @@ func (c Config) Validate() error {
 	if !(c.LayerNormEpsilon > 0) {
 		return fmt.Errorf("config: layer_norm_epsilon is %v, want more than 0", c.LayerNormEpsilon)
 	}
+
 	ids := append([]int32{c.PadTokenID, c.DecoderStartToken}, c.EOSTokenIDs...)
 	for i, id := range ids {
 		if id < 0 || int(id) >= c.VocabSize {
@@ -223,6 +238,7 @@ func (c Config) Validate() error {
 			return fmt.Errorf("config: %s is %d, want one in [0, vocab_size %d)", name, id, c.VocabSize)
 		}
 	}
+
 	return nil
 }
 

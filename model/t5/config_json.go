@@ -67,19 +67,24 @@ func (c Config) JSON(tied bool, dtype string) ([]byte, error) {
 	case "umt5":
 		w.Architectures[0] = "UMT5ForConditionalGeneration"
 	}
+
 	if c.GatedGELU {
-		w.DenseAct, w.FeedForward = "gelu_new", "gated-gelu"
+		w.DenseAct = "gelu_new"
+		w.FeedForward = "gated-gelu"
 	}
 	if c.GatedSiLU {
-		w.DenseAct, w.FeedForward = "silu", "gated-silu"
+		w.DenseAct = "silu"
+		w.FeedForward = "gated-silu"
 	}
 	if len(c.EOSTokenIDs) == 1 {
 		w.EOS = c.EOSTokenIDs[0]
 	}
+
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)
 	enc.SetEscapeHTML(false)
 	enc.SetIndent("", "  ")
 	err := enc.Encode(w)
+
 	return b.Bytes(), err
 }

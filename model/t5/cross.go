@@ -33,6 +33,7 @@ func (m *network) crossAttentionForward(
 	q := m.Linear(ws, engine.Narrow, norm.Y, w.q)
 	out := ws.Tensor(engine.Narrow, q.Rows(), q.Cols())
 	saved.out = out
+
 	if n := in.absorbed; n > 0 {
 		rows := n * m.cfg.NumHeads
 		saved.absorbedQ = ws.Tensor(engine.Narrow, rows, m.cfg.DModel)
@@ -42,17 +43,21 @@ func (m *network) crossAttentionForward(
 		m.Engine.SharedAttentionForward(saved.context, saved.logNorm, saved.absorbedQ, in.memory, in.memorySegments)
 		m.Engine.ContractHeads(m.Rows(out, 0, n), saved.context, w.v)
 	}
+
 	if n := q.Rows() - in.absorbed; n > 0 {
 		if kv == nil {
 			kv = m.Linear(ws, engine.Narrow, in.rest, w.kv)
 		}
 		saved.kv = kv
 		r := &saved.rest
-		r.K, r.V = nn.Columns(ws, kv, 0, 2), nn.Columns(ws, kv, 1, 2)
-		r.Q, r.Out = ws.View(q, in.absorbed, n, 0, q.Cols()), ws.View(out, in.absorbed, n, 0, q.Cols())
+		r.K = nn.Columns(ws, kv, 0, 2)
+		r.V = nn.Columns(ws, kv, 1, 2)
+		r.Q = ws.View(q, in.absorbed, n, 0, q.Cols())
+		r.Out = ws.View(out, in.absorbed, n, 0, q.Cols())
 		r.LogNorm = ws.Tensor(engine.Wide, n, m.cfg.NumHeads)
 		m.Attention(r, in.restSegments, nil, w.kv)
 	}
+
 	return nn.Stream{X: norm.X, Delta: m.Output(out, w.o)}, saved
 }
 
@@ -82,9 +87,11 @@ func (m *network) crossAttentionBackward(
 			m.Engine.ContractHeads(m.Rows(dq, 0, n), dfolded, w.k)
 		}
 	}
+
 	if n := dout.Rows() - in.absorbed; n > 0 {
 		dkv := m.Tmp.Tensor(engine.Narrow, s.kv.Rows(), s.kv.Cols())
-		dk, dv := nn.Columns(m.Tmp, dkv, 0, 2), nn.Columns(m.Tmp, dkv, 1, 2)
+		dk := nn.Columns(m.Tmp, dkv, 0, 2)
+		dv := nn.Columns(m.Tmp, dkv, 1, 2)
 		m.AttentionBackward(m.Rows(dq, in.absorbed, n), dk, dv, m.Rows(dout, in.absorbed, n), &s.rest,
 			in.restSegments, nil, w.kv)
 		if denc != nil {
@@ -94,6 +101,7 @@ func (m *network) crossAttentionBackward(
 			m.Examples = targets
 		}
 	}
+
 	if !needInputGrad {
 		return
 	}

@@ -19,15 +19,18 @@ func (m *network) decoderForward(in *decoderInput, train bool) engine.Tensor {
 	m.Part("decoder forward")
 	x := m.Batch.Tensor(engine.Wide, in.ids.Len(), m.cfg.DModel)
 	m.Engine.EmbedForward(x, m.embed, nil, in.ids)
+
 	s := nn.Stream{X: x}
 	for i := range m.decoder {
 		m.Poll()
-		layer, saved := &m.decoder[i], &m.savedDecoder[i]
+		layer := &m.decoder[i]
+		saved := &m.savedDecoder[i]
 		ws := m.LayerSpace(i, train)
 		s, saved.self = m.SelfAttentionForward(ws, &layer.self, s, in.self)
 		s, saved.cross = m.crossAttentionForward(ws, &layer.cross, s, &in.cross, nil)
 		s, saved.ff = m.FeedForwardForward(ws, &layer.ff, s)
 	}
+
 	in.final = m.finalNorm(s, train)
 	return in.final.Y
 }
@@ -54,14 +57,17 @@ func (m *network) decoderBackward(in *decoderInput, source *nn.Input, dy engine.
 	if m.trainsEncoder(source) {
 		denc = m.Zeros(m.Batch, in.sourceRows, m.cfg.DModel)
 	}
+
 	dx := m.Zeros(m.Batch, dy.Rows(), m.cfg.DModel)
 	if m.cfg.ScaleOutput {
 		m.Engine.Scale(dy, m.cfg.outputScale())
 	}
+
 	m.NormBackward(dx, dy, in.final, m.decoderNorm)
 	for i := len(m.decoder) - 1; i >= 0; i-- {
 		m.Poll()
-		layer, saved := &m.decoder[i], &m.savedDecoder[i]
+		layer := &m.decoder[i]
+		saved := &m.savedDecoder[i]
 		m.FeedForwardBackward(&layer.ff, &saved.ff, dx)
 		// In a frozen model without a prefix, nothing before the first cross-attention needs a gradient.
 		needInputGrad := i > 0 || m.Trainer != nil || source.Prefixes != nil
@@ -70,6 +76,7 @@ func (m *network) decoderBackward(in *decoderInput, source *nn.Input, dy engine.
 			m.SelfAttentionBackward(&layer.self, &saved.self, dx, in.self)
 		}
 	}
+
 	if m.embedGrad != nil {
 		m.Engine.EmbedBackward(m.embedGrad, dx, in.tableRows)
 	}

@@ -34,23 +34,28 @@ func canonicalConfig(config []byte) ([]byte, error) {
 	if err := json.Unmarshal(config, &object); err != nil {
 		return nil, err
 	}
+
 	out := make([][2]any, 0, len(digested))
 	for _, f := range digested {
 		v := object[f.field]
 		if v == nil {
 			v = f.absent
 		}
+
 		if v == nil { // absent, with a default that depends on another field
 			switch f.field {
 			case "num_decoder_layers":
-				if v = object["num_layers"]; v == nil {
+				v = object["num_layers"]
+				if v == nil {
 					v = 6.0
 				}
 			case "scale_decoder_outputs": // written by Transformers 5
 				v = object["tie_word_embeddings"] != false
 			}
 		}
+
 		out = append(out, [2]any{f.field, v})
 	}
+
 	return json.Marshal(out)
 }

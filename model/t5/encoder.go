@@ -26,13 +26,16 @@ func (m *network) trainsEncoder(in *nn.Input) bool {
 
 // Encode implements nn.Network.
 func (m *network) Encode(input *nn.Input) engine.Tensor {
-	in, train := m.host.encoderInput(input, m.sharesFirstLayer()), m.trainsEncoder(input)
+	in := m.host.encoderInput(input, m.sharesFirstLayer())
+	train := m.trainsEncoder(input)
 	x := m.Batch.Tensor(engine.Wide, in.ids.Len(), m.cfg.DModel)
 	m.Engine.EmbedForward(x, m.embed, in.prompt.X, in.ids)
+
 	s := nn.Stream{X: x}
 	for i := range m.encoder {
 		m.Poll()
-		layer, saved := &m.encoder[i], &m.savedEncoder[i]
+		layer := &m.encoder[i]
+		saved := &m.savedEncoder[i]
 		ws := m.LayerSpace(i, train)
 		if i == 0 && m.sharesFirstLayer() {
 			s, saved.self = m.firstAttentionForward(ws, &layer.self, &in, x)
@@ -42,6 +45,7 @@ func (m *network) Encode(input *nn.Input) engine.Tensor {
 		m.Poll()
 		s, saved.ff = m.FeedForwardForward(ws, &layer.ff, s)
 	}
+
 	out := m.Batch.Tensor(engine.Narrow, x.Rows(), m.cfg.DModel)
 	in.final = m.FinalNorm(m.LayerSpace(len(m.encoder), train), out, s, m.encoderNorm)
 	m.source = in
@@ -75,13 +79,18 @@ func (m *network) EncodeBackward(input *nn.Input, dout engine.Tensor) {
 	if !m.trainsEncoder(input) {
 		return
 	}
-	in, rows := &m.source, m.Batch.Index(input.GradientIDs)
+
+	in := &m.source
+	rows := m.Batch.Index(input.GradientIDs)
 	dx := m.Zeros(m.Batch, dout.Rows(), dout.Cols())
 	m.NormBackward(dx, dout, in.final, m.encoderNorm)
+
 	for i := len(m.encoder) - 1; i >= 0; i-- {
 		m.Poll()
-		layer, saved := &m.encoder[i], &m.savedEncoder[i]
+		layer := &m.encoder[i]
+		saved := &m.savedEncoder[i]
 		m.FeedForwardBackward(&layer.ff, &saved.ff, dx)
+
 		if i == 0 && m.sharesFirstLayer() {
 			dqkv := m.SelfAttendBackward(&layer.self, &saved.self, dx, in.segments)
 			if in.prompt.DX != nil {
@@ -89,8 +98,10 @@ func (m *network) EncodeBackward(input *nn.Input, dout engine.Tensor) {
 			}
 			break
 		}
+
 		m.SelfAttentionBackward(&layer.self, &saved.self, dx, in.segments)
 	}
+
 	if m.embedGrad != nil {
 		m.Engine.EmbedBackward(m.embedGrad, dx, in.tableRows)
 	}

@@ -50,15 +50,19 @@ func (c *cache) Score(batch []*nn.Sequence) engine.Tensor {
 	var sources []engine.Span
 	var prefixes []*adapter.Prefix
 	absorbed := 0
+
 	for _, q := range batch {
 		for _, t := range q.NextTargets() {
-			pairs, prefixes = append(pairs, nn.Pair{Target: t}), append(prefixes, q.Query.Prefix)
+			pairs = append(pairs, nn.Pair{Target: t})
+			prefixes = append(prefixes, q.Query.Prefix)
 			sources = append(sources, engine.Span{Start: len(rows), Len: q.SourceRows.Len})
 		}
-		if rows = nn.AppendRows(rows, q.SourceRows); q.Group == absorbedGroup {
+		rows = nn.AppendRows(rows, q.SourceRows)
+		if q.Group == absorbedGroup {
 			absorbed = len(pairs)
 		}
 	}
+
 	in := c.host.decoderInput(pairs, prefixes, sources, absorbed, c.Gather(c.Batch, c.enc, rows))
 	return c.decoderForward(&in, false)
 }
@@ -75,14 +79,18 @@ func (c *cache) Next(batch []*nn.Sequence) engine.Tensor {
 	spec := engine.SegmentSpec{Causal: true}
 	for _, q := range batch {
 		for beam := range q.Beams() {
-			last, self := valueOr(c.cfg.GenerationStartToken, c.cfg.DecoderStartToken), selfRows(q, beam)
+			last := valueOr(c.cfg.GenerationStartToken, c.cfg.DecoderStartToken)
+			self := selfRows(q, beam)
 			if q.Position > 0 {
 				last = q.LastToken(beam)
 			}
-			ids, rows = append(ids, last), append(rows, int32(self.Start+q.Position))
+			ids = append(ids, last)
+			rows = append(rows, int32(self.Start+q.Position))
 			spec.Q = append(spec.Q, engine.Span{Start: len(spec.Q), Len: 1})
-			spec.KV, spec.Offset = append(spec.KV, self), append(spec.Offset, q.Position)
+			spec.KV = append(spec.KV, self)
+			spec.Offset = append(spec.Offset, q.Position)
 			prefixes = append(prefixes, q.Query.Prefix)
+
 			if absorbs(q) {
 				memory = append(memory, q.SourceRows)
 			} else {
@@ -90,7 +98,9 @@ func (c *cache) Next(batch []*nn.Sequence) engine.Tensor {
 			}
 		}
 	}
-	newRows, self := c.Batch.Index(rows), c.Segments(spec, prefixes)
+
+	newRows := c.Batch.Index(rows)
+	self := c.Segments(spec, prefixes)
 	cross := c.host.crossInput(c.enc, spec.Q[:len(memory)], memory, nil, len(memory))
 	if projected != nil {
 		rest := engine.SegmentSpec{Q: spec.Q[:len(projected)], KV: projected}
@@ -101,7 +111,8 @@ func (c *cache) Next(batch []*nn.Sequence) engine.Tensor {
 	c.Engine.EmbedForward(x.X, c.embed, nil, c.Batch.Index(ids))
 	for i := range c.decoder {
 		c.Poll()
-		layer, ws := &c.decoder[i], c.LayerSpace(i, false)
+		layer := &c.decoder[i]
+		ws := c.LayerSpace(i, false)
 		x = c.SelfAttentionCached(ws, &layer.self, x, c.kv[i], newRows, self)
 		x, _ = c.crossAttentionForward(ws, &layer.cross, x, &cross, c.kv[i])
 		x, _ = c.FeedForwardForward(ws, &layer.ff, x)
@@ -114,13 +125,17 @@ func (c *cache) project(batch []*nn.Sequence) {
 	var from, to []int32
 	for _, q := range batch {
 		if q.Position == c.planQuery(&q.Query).absorbSteps() {
-			from, to = nn.AppendRows(from, q.SourceRows), nn.AppendRows(to, crossRows(q))
+			from = nn.AppendRows(from, q.SourceRows)
+			to = nn.AppendRows(to, crossRows(q))
 		}
 	}
+
 	if from == nil {
 		return
 	}
-	enc, rows := c.Gather(c.Batch, c.enc, from), c.Batch.Index(to)
+
+	enc := c.Gather(c.Batch, c.enc, from)
+	rows := c.Batch.Index(to)
 	for i := range c.decoder {
 		c.Poll()
 		c.Tmp.Reset()
@@ -132,9 +147,11 @@ func (c *cache) Reorder(q *nn.Sequence, parents []int) {
 	var from, to []int32
 	for beam, parent := range parents {
 		if beam != parent {
-			from, to = nn.AppendRows(from, selfRows(q, parent)), nn.AppendRows(to, selfRows(q, beam))
+			from = nn.AppendRows(from, selfRows(q, parent))
+			to = nn.AppendRows(to, selfRows(q, beam))
 		}
 	}
+
 	for i := 0; from != nil && i < len(c.kv); i++ {
 		c.Poll()
 		c.Tmp.Reset()

@@ -19,6 +19,7 @@ func ApplyGeneration(c *Config, data []byte) error {
 	if err := nn.CheckGeneration(settings); err != nil {
 		return fmt.Errorf("generation_config.json: %w", err)
 	}
+
 	var special struct {
 		Start *int32          `json:"decoder_start_token_id"`
 		EOS   json.RawMessage `json:"eos_token_id"`
@@ -29,14 +30,17 @@ func ApplyGeneration(c *Config, data []byte) error {
 	if id := special.Start; id != nil && (*id < 0 || int(*id) >= c.VocabSize) {
 		return fmt.Errorf("generation_config.json: decoder_start_token_id is %d, want 0 to %d", *id, c.VocabSize-1)
 	}
+
 	c.GenerationStartToken = special.Start
 	if len(special.EOS) == 0 || string(special.EOS) == "null" {
 		return nil
 	}
+
 	eos, err := parseEOS(special.EOS)
 	if err != nil {
 		return fmt.Errorf("generation_config.json: %w", err)
 	}
+
 	slices.Sort(eos)
 	if want := slices.Sorted(slices.Values(c.EOSTokenIDs)); !slices.Equal(eos, want) {
 		return fmt.Errorf("generation_config.json: eos_token_id is %v, want config.json's %v", eos, want)

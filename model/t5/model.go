@@ -53,7 +53,8 @@ func (m *network) Head() *nn.Linear { return m.head }
 
 // Forward implements nn.Generator.
 func (m *network) Forward(in *nn.Input, pairs []nn.Pair) engine.Tensor {
-	enc, absorbed := m.Encode(in), 0
+	enc := m.Encode(in)
+	absorbed := 0
 	pl := m.plan(m.HasLoRA() || in.Prefixes != nil)
 	for absorbed < len(pairs) && pl.absorbs(in.Spans[absorbed].Len, len(pairs[absorbed].Target)) {
 		absorbed++

@@ -16,7 +16,9 @@ func (c Config) Parameters(tied bool) []nn.Parameter {
 		offset += p.Size()
 		list = append(list, p)
 	}
-	d, inner := c.DModel, c.inner()
+
+	d := c.DModel
+	inner := c.inner()
 	attention := func(prefix string, biased bool) {
 		add(prefix+".q.weight", inner, d)
 		add(prefix+".k.weight", inner, d)
@@ -26,6 +28,7 @@ func (c Config) Parameters(tied bool) []nn.Parameter {
 			add(prefix+".relative_attention_bias.weight", c.RelativeBuckets, c.NumHeads)
 		}
 	}
+
 	add("shared.weight", c.VocabSize, d)
 	for _, stack := range []struct {
 		name   string
@@ -36,23 +39,27 @@ func (c Config) Parameters(tied bool) []nn.Parameter {
 			block := fmt.Sprintf("%s.block.%d.layer.", stack.name, i)
 			attention(block+"0.SelfAttention", i == 0 || c.LayerBiases)
 			add(block+"0.layer_norm.weight", d)
+
 			ff := block + "1."
 			if stack.cross {
 				attention(block+"1.EncDecAttention", false)
 				add(block+"1.layer_norm.weight", d)
 				ff = block + "2."
 			}
+
 			if c.gated() {
 				add(ff+"DenseReluDense.wi_0.weight", c.DFF, d)
 				add(ff+"DenseReluDense.wi_1.weight", c.DFF, d)
 			} else {
 				add(ff+"DenseReluDense.wi.weight", c.DFF, d)
 			}
+
 			add(ff+"DenseReluDense.wo.weight", d, c.DFF)
 			add(ff+"layer_norm.weight", d)
 		}
 		add(stack.name+".final_layer_norm.weight", d)
 	}
+
 	if !tied {
 		add("lm_head.weight", c.VocabSize, d)
 	}
@@ -70,6 +77,7 @@ func (c Config) ReadAll(w nn.Weights) ([]float32, error) {
 	if err := checkTables(c, w); err != nil {
 		return nil, err
 	}
+
 	params := c.Layout(w)
 	last := params[len(params)-1]
 	all := make([]float32, last.Offset+last.Size())
@@ -84,6 +92,7 @@ func (c Config) ReadAll(w nn.Weights) ([]float32, error) {
 		}
 		copy(all[p.Offset:], v)
 	}
+
 	return all, nil
 }
 

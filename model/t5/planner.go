@@ -49,13 +49,17 @@ func (m *network) PlanSequence(c int, q nn.Query) nn.SequencePlan {
 	if q.MaxNew > pl.absorbSteps() {
 		s.KVRows += s.SourceRows
 	}
+
 	longest, total := 0, 0
 	for _, t := range q.Targets {
-		longest, total = max(longest, len(t)), total+len(t)
+		longest = max(longest, len(t))
+		total += len(t)
 	}
+
 	if longest > 0 && pl.absorbs(s.SourceRows, longest) {
 		s.Group = absorbedGroup
 	}
+
 	scored := nn.Pair{Source: q.Source, Target: make([]int32, max(longest, min(total, nn.ScoredTokens)))}
 	s.StepElems = max(pl.pairElems(c, scored, false), pl.decodingElems(q))
 	return s
@@ -69,17 +73,25 @@ func (m *network) CacheElems(sourceRows, kvRows int) int {
 // pairElems estimates the activation elements of a pair with a prompt of length c.
 func (pl planner) pairElems(c int, p nn.Pair, train bool) int {
 	cfg := pl.cfg
-	source, target := c+len(p.Source), len(p.Target)
-	perTarget, perSource := 2*cfg.inner(), 2*cfg.inner() // cross-attention in one layer
+	source := c + len(p.Source)
+	target := len(p.Target)
+
+	// cross-attention in one layer
+	perTarget := 2 * cfg.inner()
+	perSource := 2 * cfg.inner()
 	if pl.absorbs(source, max(target, 1)) {
-		perTarget, perSource = perTarget+cfg.NumHeads*(2*cfg.DModel+1), 0
+		perTarget += cfg.NumHeads * (2*cfg.DModel + 1)
+		perSource = 0
 	}
+
 	encoder := 2*cfg.DModel + 4*cfg.inner() + cfg.NumHeads + 2 + cfg.savedHidden()
 	decoder := 3*cfg.DModel + 4*cfg.inner() + 2*cfg.NumHeads + 3 + cfg.savedHidden() + perTarget
-	encoderLayers, decoderLayers := cfg.NumLayers, cfg.NumDecoderLayers
+	encoderLayers := cfg.NumLayers
+	decoderLayers := cfg.NumDecoderLayers
 	if !train {
 		encoderLayers, decoderLayers = 2, 2 // Only two layers are live at a time.
 	}
+
 	return source*(encoderLayers*encoder+decoderLayers*perSource+perSource+pl.scratchElems()) +
 		target*(decoderLayers*decoder+perTarget+pl.scratchElems()+cfg.VocabSize)
 }
@@ -119,7 +131,9 @@ func (pl planner) absorbs(source, target int) bool {
 	if pl.noAbsorption {
 		return false
 	}
-	e, inner, heads := pl.cfg.DModel, pl.cfg.inner(), pl.cfg.NumHeads
+	e := pl.cfg.DModel
+	inner := pl.cfg.inner()
+	heads := pl.cfg.NumHeads
 	// Attention has two forward matmuls and five backward, including the recomputed scores.
 	absorbed := 7*target*heads*source*e + 4*target*inner*e
 	direct := 7*target*inner*source + 4*source*inner*e

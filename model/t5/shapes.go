@@ -23,23 +23,46 @@ func Shape(name string) (Config, error) {
 	}
 	size := strings.TrimPrefix(name, "t5-")
 	if v11 := strings.TrimPrefix(size, "v1_1-"); v11 != size {
-		size, c.GatedGELU, c.ScaleOutput = v11, true, false
+		size = v11
+		c.GatedGELU = true
+		c.ScaleOutput = false
 	}
+
 	switch {
 	case name == size:
 	case size == "small" && c.GatedGELU:
-		c.DModel, c.DFF, c.NumHeads, c.NumLayers = 512, 1024, 6, 8
+		c.DModel = 512
+		c.DFF = 1024
+		c.NumHeads = 6
+		c.NumLayers = 8
 	case size == "small":
-		c.DModel, c.DFF, c.NumHeads, c.NumLayers = 512, 2048, 8, 6
+		c.DModel = 512
+		c.DFF = 2048
+		c.NumHeads = 8
+		c.NumLayers = 6
 	case size == "base":
-		c.DModel, c.DFF, c.NumHeads, c.NumLayers = 768, 3072, 12, 12
+		c.DModel = 768
+		c.DFF = 3072
+		c.NumHeads = 12
+		c.NumLayers = 12
 	case size == "large":
-		c.DModel, c.DFF, c.NumHeads, c.NumLayers = 1024, 4096, 16, 24
+		c.DModel = 1024
+		c.DFF = 4096
+		c.NumHeads = 16
+		c.NumLayers = 24
 	case size == "3b" && !c.GatedGELU:
-		c.DModel, c.DFF, c.NumHeads, c.NumLayers, c.DKV = 1024, 16384, 32, 24, 128
+		c.DModel = 1024
+		c.DFF = 16384
+		c.NumHeads = 32
+		c.NumLayers = 24
+		c.DKV = 128
 	case size == "xl" && c.GatedGELU:
-		c.DModel, c.DFF, c.NumHeads, c.NumLayers = 2048, 5120, 32, 24
+		c.DModel = 2048
+		c.DFF = 5120
+		c.NumHeads = 32
+		c.NumLayers = 24
 	}
+
 	if c.DModel == 0 {
 		return Config{}, fmt.Errorf("shape %s, want one of %s", name, strings.Join(Shapes(), ", "))
 	}
@@ -47,6 +70,7 @@ func Shape(name string) (Config, error) {
 		c.DFF = c.DFF * 2 / 3 // Rounding up to a multiple of 256 gives 2048 for base and 2816 for large.
 		c.DFF = (c.DFF + 255) / 256 * 256
 	}
+
 	c.NumDecoderLayers = c.NumLayers
 	return c, nil
 }
@@ -55,18 +79,23 @@ func Shape(name string) (Config, error) {
 // given length. It assumes frozen weights, saved attention probabilities, no padding and no other
 // optimizations.
 func (c Config) StepFLOPs(rows int, pairs []nn.Pair) float64 {
-	d, inner, f := float64(c.DModel), float64(c.inner()), float64(c.DFF)
+	d := float64(c.DModel)
+	inner := float64(c.inner())
+	f := float64(c.DFF)
 	ff := 2 * d * f
 	if c.gated() {
 		ff = 3 * d * f
 	}
+
 	var macs float64
 	for _, p := range pairs {
-		n, t := float64(rows+len(p.Source)), float64(len(p.Target))
+		n := float64(rows + len(p.Source))
+		t := float64(len(p.Target))
 		// A linear layer has one matmul per direction. Attention has two forward and four backward.
 		encoder := 2*n*(4*d*inner+ff) + 6*n*n*inner
 		decoder := 2*t*(6*d*inner+ff) + 2*n*2*d*inner + 6*t*t*inner + 6*t*n*inner
 		macs += float64(c.NumLayers)*encoder + float64(c.NumDecoderLayers)*decoder + 2*t*d*float64(c.VocabSize)
 	}
+
 	return 2 * macs
 }

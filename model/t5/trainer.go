@@ -37,18 +37,23 @@ func (c Config) NewTrainer(eng engine.Engine, layout []nn.Parameter, weights []f
 	if !ok {
 		return nil, fmt.Errorf("engine %s does not support weight gradients; use another engine", eng.Name())
 	}
+
 	v, err := newVector(layout, weights)
 	if err != nil {
 		return nil, err
 	}
+
 	model, err := nn.New(eng, c, v, nn.Options{NoAbsorption: true, NoFirstLayer: true})
 	if err != nil {
 		return nil, err
 	}
+
 	m := model.Network().(*network)
-	m.Trainer, m.host.trainTable = te, true
+	m.host.trainTable = true
+	m.Trainer = te
 	t := &Trainer{model: model, m: m, eng: te, tied: tied(v), sums: eng.NewWorkspace()}
 	t.unfreeze(v)
+
 	return t, nil
 }
 
@@ -57,16 +62,20 @@ func (t *Trainer) Model() *nn.Model { return t.model }
 
 // unfreeze attaches a gradient accumulator to every weight.
 func (t *Trainer) unfreeze(v *vector) {
-	cfg, m := t.m.cfg, t.m
+	cfg := t.m.cfg
+	m := t.m
+
 	// A fused projection is identified by the name of its first parameter.
 	linear := func(p *nn.Linear, name string) {
 		set := func(values []float32) error { return t.eng.SetLinear(p.Weight, values) }
 		p.Grad = t.slot(v, name, p.Weight.Out(), p.Weight.In(), set)
 	}
+
 	norm := func(n *nn.RMSNorm, name string) {
 		set := func(values []float32) error { return t.eng.SetNormWeight(n.Weight, values) }
 		n.Grad = t.slot(v, name, 1, cfg.DModel, set)
 	}
+
 	var biasGrad engine.Tensor // Layers without their own bias share the most recent one.
 	self := func(w *nn.SelfAttention, prefix string, bidirectional bool) {
 		if p, ok := v.params[prefix+"SelfAttention.relative_attention_bias.weight"]; ok {
@@ -77,6 +86,7 @@ func (t *Trainer) unfreeze(v *vector) {
 		linear(w.QKV, prefix+"SelfAttention.q.weight")
 		linear(w.O, prefix+"SelfAttention.o.weight")
 	}
+
 	feedForward := func(w *nn.FeedForward, prefix string) {
 		wi := "DenseReluDense.wi.weight"
 		if cfg.gated() {
@@ -93,18 +103,23 @@ func (t *Trainer) unfreeze(v *vector) {
 		}
 		return t.eng.SetTable(m.embed, values)
 	})
+
 	if t.tied {
 		m.head.Grad = m.embedGrad
 	} else {
 		linear(m.head, "lm_head.weight")
 	}
+
 	for i := range m.encoder {
-		w, p := &m.encoder[i], fmt.Sprintf("encoder.block.%d.layer.", i)
+		w := &m.encoder[i]
+		p := fmt.Sprintf("encoder.block.%d.layer.", i)
 		self(&w.self, p+"0.", true)
 		feedForward(&w.ff, p+"1.")
 	}
+
 	for i := range m.decoder {
-		w, p := &m.decoder[i], fmt.Sprintf("decoder.block.%d.layer.", i)
+		w := &m.decoder[i]
+		p := fmt.Sprintf("decoder.block.%d.layer.", i)
 		self(&w.self, p+"0.", false)
 		norm(&w.cross.norm, p+"1.layer_norm.weight")
 		linear(w.cross.q, p+"1.EncDecAttention.q.weight")
@@ -112,6 +127,7 @@ func (t *Trainer) unfreeze(v *vector) {
 		linear(w.cross.o, p+"1.EncDecAttention.o.weight")
 		feedForward(&w.ff, p+"2.")
 	}
+
 	norm(&m.encoderNorm, "encoder.final_layer_norm.weight")
 	norm(&m.decoderNorm, "decoder.final_layer_norm.weight")
 }
@@ -132,6 +148,7 @@ func (t *Trainer) biasSlot(p nn.Parameter, b engine.Bias, bidirectional bool) en
 	lo, hi := buckets.Distances()
 	span := hi - lo + 1
 	sum := t.sums.Tensor(engine.Wide, cfg.NumHeads, span)
+
 	t.slots = append(t.slots, slot{
 		offset: p.Offset, size: p.Size(), sum: sum,
 		set: func(table []float32) error { return t.eng.SetBias(b, buckets.Expand(table)) },
@@ -145,6 +162,7 @@ func (t *Trainer) biasSlot(p nn.Parameter, b engine.Bias, bidirectional bool) en
 			}
 		},
 	})
+
 	return sum
 }
 
@@ -171,10 +189,12 @@ func (t *Trainer) LossGrad(pairs []nn.Pair, losses []float64, grad []float32) er
 		}
 		t.eng.Zero(s.sum)
 	}
+
 	err := t.model.LossGrads(adapter.Weights{}, [][]nn.Pair{pairs}, [][]float64{losses}, make([][]float32, 1))
 	if err != nil {
 		return nn.WithoutIndex(err)
 	}
+
 	for _, s := range t.slots {
 		dst := grad[s.offset : s.offset+s.size]
 		if s.fold == nil {
@@ -183,11 +203,13 @@ func (t *Trainer) LossGrad(pairs []nn.Pair, losses []float64, grad []float32) er
 			}
 			continue
 		}
+
 		t.buffer = append(t.buffer[:0], make([]float32, s.sum.Rows()*s.sum.Cols())...)
 		if err := t.eng.DownloadFloat32(t.buffer, s.sum); err != nil {
 			return fmt.Errorf("gradient: %w", err)
 		}
 		s.fold(dst, t.buffer)
 	}
+
 	return nil
 }

@@ -32,24 +32,29 @@ type decoderLayer struct {
 
 // Load implements nn.Architecture.
 func (c Config) Load(from *nn.Loader) nn.Network {
-	if from.Err = c.Validate(); from.Err != nil {
+	from.Err = c.Validate()
+	if from.Err != nil {
 		return nil
 	}
+
 	l := loader{from, c}
 	m := &network{
 		Pass: l.Pass, cfg: c, opt: l.Options, host: batchBuilder{cfg: c, pass: l.Pass},
 		savedEncoder: make([]encoderSaved, c.NumLayers), savedDecoder: make([]decoderSaved, c.NumDecoderLayers),
 	}
 	m.embed, m.head = l.embedding()
+
 	for i := range c.NumLayers {
 		p := fmt.Sprintf("encoder.block.%d.layer.", i)
 		m.encoder = append(m.encoder, encoderLayer{self: l.selfAttention(p + "0."), ff: l.feedForward(p + "1.")})
 		m.encoder[i].self.Bias = l.bias("encoder", i, m.encoder[0].self.Bias)
 	}
+
 	m.encoderNorm = l.norm("encoder.final_layer_norm")
 	if c.EncoderOnly {
 		return m
 	}
+
 	for i := range c.NumDecoderLayers {
 		p := fmt.Sprintf("decoder.block.%d.layer.", i)
 		m.decoder = append(m.decoder, decoderLayer{
@@ -59,6 +64,7 @@ func (c Config) Load(from *nn.Loader) nn.Network {
 		})
 		m.decoder[i].self.Bias = l.bias("decoder", i, m.decoder[0].self.Bias)
 	}
+
 	m.decoderNorm = l.norm("decoder.final_layer_norm")
 	return m
 }
@@ -80,7 +86,9 @@ func (l loader) heads(name string) engine.Heads {
 }
 
 func (l loader) selfAttention(prefix string) nn.SelfAttention {
-	inner, d, a := l.cfg.inner(), l.cfg.DModel, prefix+"SelfAttention."
+	inner := l.cfg.inner()
+	d := l.cfg.DModel
+	a := prefix + "SelfAttention."
 	return nn.SelfAttention{
 		Heads: l.cfg.NumHeads,
 		Norm:  l.norm(prefix + "layer_norm"),
@@ -90,28 +98,38 @@ func (l loader) selfAttention(prefix string) nn.SelfAttention {
 }
 
 func (l loader) crossAttention(prefix string) crossAttention {
-	inner, d, a := l.cfg.inner(), l.cfg.DModel, prefix+"EncDecAttention."
+	inner := l.cfg.inner()
+	d := l.cfg.DModel
+	a := prefix + "EncDecAttention."
 	w := crossAttention{
 		norm: l.norm(prefix + "layer_norm"),
 		q:    l.Linear(nn.Shape{Out: inner, In: d}, a+"q"),
 		kv:   l.Linear(nn.Shape{Out: inner, In: d}, a+"k", a+"v"),
 		o:    l.Linear(nn.Shape{Out: d, In: inner}, a+"o"),
 	}
+
 	if !l.Options.NoAbsorption {
-		w.k, w.v = l.heads(a+"k.weight"), l.heads(a+"v.weight")
+		w.k = l.heads(a + "k.weight")
+		w.v = l.heads(a + "v.weight")
 	}
 	return w
 }
 
 func (l loader) feedForward(prefix string) nn.FeedForward {
-	d, f, a := l.cfg.DModel, l.cfg.DFF, prefix+"DenseReluDense."
-	ff, up := nn.FeedForward{Norm: l.norm(prefix + "layer_norm")}, []string{a + "wi"}
+	d := l.cfg.DModel
+	f := l.cfg.DFF
+	a := prefix + "DenseReluDense."
+	ff := nn.FeedForward{Norm: l.norm(prefix + "layer_norm")}
+	up := []string{a + "wi"}
+
 	if l.cfg.gated() {
-		ff.Activation, up = nn.GatedGELU, []string{a + "wi_0", a + "wi_1"}
+		ff.Activation = nn.GatedGELU
+		up = []string{a + "wi_0", a + "wi_1"}
 	}
 	if l.cfg.GatedSiLU {
 		ff.Activation = nn.GatedSiLU
 	}
+
 	ff.Up = l.Linear(nn.Shape{Out: f, In: d}, up...)
 	ff.Down = l.Linear(nn.Shape{Out: d, In: f, SparseInput: !l.cfg.gated()}, a+"wo")
 	return ff
@@ -139,6 +157,7 @@ func (l loader) embedding() (engine.Table, *nn.Linear) {
 	if l.Err != nil || !tied(l.Weights) {
 		return table, l.Linear(nn.Shape{Out: l.cfg.VocabSize, In: l.cfg.DModel}, "lm_head")
 	}
+
 	head, err := l.Pass.Engine.TableLinear(table)
 	l.Fail(name, err)
 	return table, &nn.Linear{Weight: head}
@@ -154,10 +173,12 @@ func checkTables(cfg Config, w nn.Weights) error {
 		if alias == name || !w.Has(alias) {
 			continue
 		}
+
 		table, err := w.Float32(name, cfg.VocabSize, cfg.DModel)
 		if err != nil {
 			return err
 		}
+
 		other, err := w.Float32(alias, cfg.VocabSize, cfg.DModel)
 		if err != nil {
 			return err
@@ -167,6 +188,7 @@ func checkTables(cfg Config, w nn.Weights) error {
 				name, alias)
 		}
 	}
+
 	return nil
 }
 

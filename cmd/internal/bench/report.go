@@ -69,6 +69,7 @@ func newReport(b *Runner, batches [][]model.Pair, times []time.Duration) *Report
 		PassSeconds: median, FastestSeconds: times[0].Seconds(), LoadSeconds: b.loaded.Seconds(),
 	}
 	var standard float64
+
 	for _, pairs := range batches {
 		standard += b.StepFLOPs(c, pairs)
 		lengths := make([][2]int, len(pairs))
@@ -79,13 +80,18 @@ func newReport(b *Runner, batches [][]model.Pair, times []time.Duration) *Report
 		}
 		r.Lengths = append(r.Lengths, lengths)
 	}
+
 	n := float64(len(times))
-	r.ExamplesPerSecond, r.TokensPerSecond = float64(r.Examples)/median, float64(r.Tokens)/median
-	r.StandardGFLOPs, r.DoneGFLOPs = standard/median/1e9, b.meter.FLOPs()/n/median/1e9
+	r.ExamplesPerSecond = float64(r.Examples) / median
+	r.TokensPerSecond = float64(r.Tokens) / median
+	r.StandardGFLOPs = standard / median / 1e9
+	r.DoneGFLOPs = b.meter.FLOPs() / n / median / 1e9
+
 	var total time.Duration
 	for _, t := range times {
 		total += t
 	}
+
 	for _, e := range b.meter.Entries() {
 		if e.Kind == meter.Sparse {
 			r.SparseShare += e.Time.Seconds() / total.Seconds()
@@ -100,7 +106,9 @@ func (r *Report) setParts(entries []meter.Entry, times []time.Duration) {
 	for _, t := range times {
 		total += t
 	}
-	n, rest := float64(len(times)), total
+
+	n := float64(len(times))
+	rest := total
 	for _, e := range entries {
 		p := Part{
 			Part: e.Part, Kind: string(e.Kind),
@@ -112,9 +120,11 @@ func (r *Report) setParts(entries []meter.Entry, times []time.Duration) {
 		if p.Part == "" {
 			p.Part = "begin"
 		}
+
 		r.Parts = append(r.Parts, p)
 		rest -= e.Time
 	}
+
 	r.Parts = append(r.Parts, Part{
 		Part: "between ops", Kind: "other",
 		Seconds: rest.Seconds() / n, Share: rest.Seconds() / total.Seconds(),
@@ -123,7 +133,8 @@ func (r *Report) setParts(entries []meter.Entry, times []time.Duration) {
 
 // setLimits records the peak throughput, given in FLOP/s.
 func (r *Report) setLimits(median, fastest float64) {
-	r.LimitGFLOPs, r.FastestGFLOPs = median/1e9, fastest/1e9
+	r.LimitGFLOPs = median / 1e9
+	r.FastestGFLOPs = fastest / 1e9
 	if median > 0 {
 		dense := r.DoneGFLOPs / (1 - r.SparseShare)
 		r.LimitShare = dense / r.LimitGFLOPs
@@ -138,6 +149,7 @@ func (r *Report) String() string {
 	line := func(name, format string, args ...any) {
 		fmt.Fprintf(&b, "%-22s %s\n", name, fmt.Sprintf(format, args...))
 	}
+
 	line("model", "%s", r.Model)
 	line("engine", "%s", r.Engine)
 	line("numerics", "%s", r.Numerics)
@@ -148,6 +160,7 @@ func (r *Report) String() string {
 	line("tokens/s", "%.4g, excluding the prompt", r.TokensPerSecond)
 	line("GFLOP/s executed", "%.4g, excluding sparse matmuls", r.DoneGFLOPs)
 	line("GFLOP/s nominal", "%.4g, counting optimized-away work", r.StandardGFLOPs)
+
 	if r.LimitGFLOPs > 0 {
 		line("peak matmul rate", "%.4g GFLOP/s median, %.4g fastest",
 			r.LimitGFLOPs, r.FastestGFLOPs)
@@ -155,6 +168,7 @@ func (r *Report) String() string {
 		line("utilization (fastest)", "%.1f%% of the fastest peak; %.1f%% for the median pass",
 			100*r.FastestShare, 100*r.MedianOfFastest)
 	}
+
 	line("loading", "%.3g s", r.LoadSeconds)
 	if r.PeakBytes > 0 {
 		line("peak memory", "%.0f MiB resident, including weights", float64(r.PeakBytes)/(1<<20))
@@ -162,6 +176,7 @@ func (r *Report) String() string {
 	if r.DeviceBytes > 0 {
 		line("GPU memory", "%.0f MiB in use on the GPU after the passes", float64(r.DeviceBytes)/(1<<20))
 	}
+
 	fmt.Fprintf(&b, "\n%-18s %-10s %10s %8s %10s\n", "part", "kind", "ms", "share", "GFLOP/s")
 	for _, p := range r.Parts {
 		gflops := ""
@@ -171,5 +186,6 @@ func (r *Report) String() string {
 		row := fmt.Sprintf("%-18s %-10s %10.2f %7.1f%% %10s", p.Part, p.Kind, 1000*p.Seconds, 100*p.Share, gflops)
 		fmt.Fprintln(&b, strings.TrimRight(row, " "))
 	}
+
 	return b.String()
 }

@@ -52,26 +52,31 @@ func Open(cfg Config) (b *Runner, err error) {
 	if cfg.Progress == nil {
 		cfg.Progress = func(int64, int64, ...string) {}
 	}
+
 	b = &Runner{cfg: cfg}
 	cfg.Options.Wrap = func(e engine.Engine) engine.Engine {
 		b.meter = meter.New(e)
 		return b.meter
 	}
+
 	began := time.Now()
 	if cfg.Model == "" && cfg.Shape != "" {
 		b.Backbone, err = model.OpenRandom(cfg.Shape, 1, cfg.Options)
 	} else {
 		b.Backbone, err = model.Load(tiny.Opener(cfg.Model), cfg.Options)
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	b.loaded = time.Since(began)
 	var classes *adapter.Classes
 	if cfg.Classes > 0 {
 		classes = &adapter.Classes{Counts: make([]int, cfg.Classes), FeatureScale: 1}
 	}
-	if b.adapter, err = cfg.Adapter.Resolve(b.Base(), classes, 0); err == nil {
+	b.adapter, err = cfg.Adapter.Resolve(b.Base(), classes, 0)
+	if err == nil {
 		// Zeros, with which LoRA and heads start, would make sparse matmuls unrealistically fast.
 		b.params = make([]float32, b.adapter.Size())
 		std := 0.02
@@ -80,6 +85,7 @@ func Open(cfg Config) (b *Runner, err error) {
 		}
 		gauss.New(1, "bench").Fill(b.params, std)
 	}
+
 	if err != nil {
 		return nil, errors.Join(err, b.Close())
 	}
@@ -102,6 +108,7 @@ func (b *Runner) Measure(ctx context.Context, batches [][]model.Pair) (*Report, 
 	if len(batches) == 0 {
 		return nil, errors.New("no batches to measure")
 	}
+
 	if b.cfg.Classes > 0 {
 		for _, pairs := range batches {
 			for i := range pairs {
@@ -109,6 +116,7 @@ func (b *Runner) Measure(ctx context.Context, batches [][]model.Pair) (*Report, 
 			}
 		}
 	}
+
 	var steps []float64
 	pass := func() (time.Duration, error) {
 		began := time.Now()
@@ -122,8 +130,10 @@ func (b *Runner) Measure(ctx context.Context, batches [][]model.Pair) (*Report, 
 			}
 			steps = append(steps, time.Since(start).Seconds())
 		}
+
 		return time.Since(began), nil
 	}
+
 	usage.ResetPeak()
 	b.cfg.Progress(0, 0, "warming up")
 	for len(steps) < 2 {
@@ -131,6 +141,7 @@ func (b *Runner) Measure(ctx context.Context, batches [][]model.Pair) (*Report, 
 			return nil, err
 		}
 	}
+
 	b.reset()
 	steps = nil
 	passes := b.cfg.Passes
@@ -138,6 +149,7 @@ func (b *Runner) Measure(ctx context.Context, batches [][]model.Pair) (*Report, 
 	var total time.Duration
 	var peak int64
 	var isolated *meter.Isolated
+
 	// Measure the peak both midway and at the end, so that it sees the same machine load as the
 	// passes.
 	limit := min(b.cfg.Duration, 3*time.Second) / 2
@@ -146,6 +158,7 @@ func (b *Runner) Measure(ctx context.Context, batches [][]model.Pair) (*Report, 
 		if err != nil {
 			return nil, err
 		}
+
 		times = append(times, took)
 		total += took
 		n := len(times)
@@ -157,35 +170,43 @@ func (b *Runner) Measure(ctx context.Context, batches [][]model.Pair) (*Report, 
 				isolated.Run(limit)
 			}
 		}
+
 		if passes > 0 {
 			b.cfg.Progress(int64(n), int64(passes), fmt.Sprintf("pass %d of %d", n, passes))
 		} else {
 			b.cfg.Progress(int64(total), int64(b.cfg.Duration), format.Count(n, "pass"),
 				fmt.Sprintf("%s of %s", format.Duration(total.Seconds()), format.Duration(b.cfg.Duration.Seconds())))
 		}
+
 		if passes > 0 && n >= passes || passes == 0 && n >= 3 && total >= b.cfg.Duration {
 			break
 		}
 	}
+
 	if !b.cfg.SkipPeak {
 		b.cfg.Progress(0, 0, "measuring peak throughput again")
 		isolated.Run(limit)
 	}
+
 	report := newReport(b, batches, times)
-	report.PeakBytes, report.StepSeconds = peak, steps
+	report.PeakBytes = peak
+	report.StepSeconds = steps
 	report.setLimits(isolated.Limits())
+
 	if !b.meter.Wait(true) {
 		report.setParts(b.entries(), times)
 		return report, nil
 	}
 	// GPU ops are asynchronous, so the breakdown needs an extra synchronized pass.
 	defer b.meter.Wait(false)
+
 	report.DeviceBytes = b.DeviceMemory()
 	b.reset()
 	took, err := pass()
 	if err != nil {
 		return nil, err
 	}
+
 	report.setParts(b.entries(), []time.Duration{took})
 	return report, nil
 }
@@ -197,15 +218,18 @@ func (b *Runner) step(pairs []model.Pair) error {
 		size = len(pairs)
 	}
 	microBatches := slices.Collect(slices.Chunk(pairs, size))
+
 	perCall := len(microBatches)
 	if b.cfg.SeparatePasses {
 		perCall = 1
 	}
+
 	began := time.Now()
 	w, err := b.adapter.Weights(b.params)
 	if err != nil {
 		return err
 	}
+
 	b.graphTime += time.Since(began)
 	for call := range slices.Chunk(microBatches, perCall) {
 		_, grads, err := b.LossGrads(w, call)
@@ -218,5 +242,6 @@ func (b *Runner) step(pairs []model.Pair) error {
 		}
 		b.graphTime += time.Since(began)
 	}
+
 	return nil
 }

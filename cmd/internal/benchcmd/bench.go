@@ -93,15 +93,21 @@ func (f *benchFlags) check(ctx context.Context, cmd *cli.Command, std cli.IO) (e
 	if f.Adapter.NeedsHead() && f.Classes == 0 {
 		return cmd.Usagef("--method %s trains only a linear head; pass --classes", f.Adapter.Method)
 	}
+
 	if err := f.Adapter.Validate(); err != nil {
 		return cmd.Usagef("--%s", err)
 	}
-	if f.Options, err = f.device.Options(cmd); err != nil {
+
+	f.Options, err = f.device.Options(cmd)
+	if err != nil {
 		return err
 	}
-	if f.Model, err = models.Find(ctx, f.Model, cli.DefaultLog().Logger(std.Err), std.Err); err != nil {
+
+	f.Model, err = models.Find(ctx, f.Model, cli.DefaultLog().Logger(std.Err), std.Err)
+	if err != nil {
 		return err
 	}
+
 	f.Options.DisableAbsorption = slices.Contains(f.without, "absorption")
 	f.Options.DisableFirstLayer = slices.Contains(f.without, "first-layer")
 	return f.Options.Check()
@@ -113,7 +119,8 @@ func (f *benchFlags) open(std cli.IO) (*bench.Runner, error) {
 	f.line = progress.NewLine(std.Err)
 	f.line.Draw(0, 0, "loading "+cmp.Or(f.Model, f.Shape))
 	cfg := f.Config
-	cfg.Progress, cfg.SeparatePasses = f.line.Draw, slices.Contains(f.without, "shared-passes")
+	cfg.Progress = f.line.Draw
+	cfg.SeparatePasses = slices.Contains(f.without, "shared-passes")
 	if cfg.Shape == embeddedShape {
 		cfg.Shape = ""
 	}
@@ -136,6 +143,7 @@ func (f *benchFlags) run(ctx context.Context, b *bench.Runner, what string, batc
 	if err != nil {
 		return err
 	}
+
 	what += ", method " + f.Adapter.Method
 	if f.Adapter.PerLayer() {
 		what += fmt.Sprintf(" with %d rows in %s layers", f.Adapter.PromptLength, f.Adapter.PromptLayers)
@@ -146,10 +154,13 @@ func (f *benchFlags) run(ctx context.Context, b *bench.Runner, what string, batc
 	if f.MicroBatch > 0 {
 		what += fmt.Sprintf(", in micro-batches of %d", f.MicroBatch)
 	}
-	report.What, report.Without = what, append([]string{}, f.without...)
+
+	report.What = what
+	report.Without = append([]string{}, f.without...)
 	if f.json {
 		return json.NewEncoder(w).Encode(report)
 	}
+
 	_, err = io.WriteString(w, report.String())
 	return err
 }

@@ -42,6 +42,7 @@ func dataCommand() *cli.Command {
 		Command: "dpt bench data --shape t5-base --data ./superglue --tokenizer spiece.model --task boolq,copa",
 	}}
 	f.bindModel(cmd)
+
 	g := cmd.Group("Data")
 	g.Strings(&f.tasks, "task", "sample batches from "+
 		"`TASK,...`: "+strings.Join(dataset.Tasks(), ", "), func(v string) error {
@@ -50,6 +51,7 @@ func dataCommand() *cli.Command {
 		}
 		return nil
 	}).DefaultText("all of them")
+
 	g.String(&f.data, "data", "read data from `DIR`, with one subdirectory per task as in SuperGLUE", cli.ExistingDir).
 		DefaultText("the embedded data set")
 	g.Choice(&f.template, "template", "select the template that formats examples",
@@ -61,6 +63,7 @@ func dataCommand() *cli.Command {
 	g.Int(&f.maxSource, "source-length", "truncate sources to `N` tokens, including </s>", cli.AtLeast(1))
 	g.Int(&f.maxTarget, "target-length", "truncate targets to `N` tokens, including </s>", cli.AtLeast(1))
 	f.bindMeasurement(cmd)
+
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if err := f.check(ctx, cmd, std); err != nil {
 			return err
@@ -69,27 +72,33 @@ func dataCommand() *cli.Command {
 			return cmd.Usagef("--tokenizer is missing; --shape %s has no tokenizer, so pass --tokenizer FILE|DIR|byte",
 				f.Shape)
 		}
+
 		tok, err := models.OpenTokenizer(f.tokenizer, f.Model)
 		if err != nil {
 			return err
 		}
+
 		batches, err := f.load(tok)
 		if err != nil {
 			return err
 		}
+
 		b, err := f.open(std)
 		if err != nil {
 			return err
 		}
 		defer func() { _ = b.Close() }()
+
 		if tok.VocabSize() > b.VocabSize() {
 			return fmt.Errorf("tokenizer: %d ids, want at most %d, the vocab_size of model %s",
 				tok.VocabSize(), b.VocabSize(), b.Name())
 		}
+
 		what := fmt.Sprintf("%s of up to %d examples from %s, %d prompt tokens",
 			format.Count(len(batches), "batch"), f.batch, strings.Join(f.tasks, ", "), f.Adapter.VirtualTokens())
 		return f.run(ctx, b, what, batches, std.Out)
 	}
+
 	return cmd
 }
 
@@ -99,20 +108,24 @@ func (f *benchDataFlags) load(tok tokenizer.Tokenizer) ([][]model.Pair, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var batches [][]model.Pair
 	for _, name := range f.tasks {
 		task, err := dataset.Lookup(name)
 		if err != nil {
 			return nil, err
 		}
+
 		train, err := dataset.LoadTraining(fsys, task, dataset.Template(f.template))
 		if err != nil {
 			return nil, err
 		}
+
 		order, err := sampler.New(train.Len(), f.batch, f.batch, f.seed)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", task.Name(), err)
 		}
+
 		for t := range f.batches {
 			_, micro := order.Step(int64(t))
 			var pairs []model.Pair
@@ -122,6 +135,7 @@ func (f *benchDataFlags) load(tok tokenizer.Tokenizer) ([][]model.Pair, error) {
 			batches = append(batches, pairs)
 		}
 	}
+
 	return batches, nil
 }
 

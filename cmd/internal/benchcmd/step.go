@@ -27,23 +27,28 @@ func stepCommand() *cli.Command {
 	g.Int(&source, "source-length", "set the source length in tokens, excluding the prompt", cli.AtLeast(1))
 	g.Int(&target, "target-length", "set the target length in tokens", cli.AtLeast(1))
 	f.bindMeasurement(cmd)
+
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if err := f.check(ctx, cmd, std); err != nil {
 			return err
 		}
+
 		b, err := f.open(std)
 		if err != nil {
 			return err
 		}
 		defer func() { _ = b.Close() }()
+
 		r := rand.New(rand.NewPCG(2, 2))
 		pairs := make([]model.Pair, f.batch)
 		for i := range pairs {
 			pairs[i] = randomPair(r, source, target, b.VocabSize())
 		}
+
 		what := fmt.Sprintf("%d examples of %d source, %d prompt and %d target tokens",
 			f.batch, source, f.Adapter.VirtualTokens(), target)
 		return f.run(ctx, b, what, [][]model.Pair{pairs}, std.Out)
 	}
+
 	return cmd
 }

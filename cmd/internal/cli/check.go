@@ -96,6 +96,7 @@ func existing(path, want string, dirs, files bool) error {
 	case !info.IsDir() && !files:
 		return fmt.Errorf("found a file, want %s", want)
 	}
+
 	return nil
 }
 

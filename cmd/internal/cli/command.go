@@ -78,10 +78,12 @@ func NewCommand(name, synopsis, about string) *Command {
 		DisableAutoGenTag: true,
 		CompletionOptions: cobra.CompletionOptions{DisableDefaultCmd: true},
 	}
+
 	c.cobra.SetFlagErrorFunc(c.flagError)
 	c.cobra.SetHelpFunc(func(cc *cobra.Command, _ []string) {
 		cc.Print(c.Help(Width(cc.OutOrStdout()), c.helpAll))
 	})
+
 	c.set = c.cobra.Flags()
 	c.set.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		name = strings.ReplaceAll(name, "_", "-")
@@ -90,11 +92,13 @@ func NewCommand(name, synopsis, about string) *Command {
 		}
 		return pflag.NormalizedName(name)
 	})
+
 	c.set.BoolVarP(&c.help, "help", "h", false, "print this help and exit")
 	c.set.BoolVar(&c.helpAll, "help-all", false, "print the help with all flags and exit")
 	c.set.BoolVar(&c.version, "version", false, "print version, commit, Go version and engines, and exit")
 	c.set.StringVar(&c.config, "config", "", "read flags from a TOML `FILE` (batch-size = 8); environment variables "+
 		"(DPT_BATCH_SIZE=8) override the file, and the command line overrides both")
+
 	return c
 }
 
@@ -169,11 +173,13 @@ func (c *Command) validate() error {
 	if err := c.readSources(); err != nil {
 		return err
 	}
+
 	if dir := c.Arg(0); c.runDir && !c.Changed("out") && !c.Changed("coord") && ExistingDir(dir) == nil &&
 		(c.MaxArgs == 0 || strings.ContainsAny(dir, "/.")) { // A bare word may be the name of a job.
 		c.skipped = 1
 		_ = c.set.Set("out", dir) // The flag accepts any directory.
 	}
+
 	if len(c.Args()) > c.MaxArgs {
 		extra := c.Arg(c.MaxArgs)
 		if strings.EqualFold(extra, "true") || strings.EqualFold(extra, "false") {
@@ -182,11 +188,13 @@ func (c *Command) validate() error {
 		return c.Usagef("unexpected argument %s; %s", quoteIfNeeded(extra),
 			cmp.Or(c.hints[""], "the usage is "+c.Name+" "+c.Synopsis))
 	}
+
 	for _, pair := range c.exclusive {
 		if c.Changed(pair[0]) && c.Changed(pair[1]) {
 			return c.Usagef("--%s and --%s are mutually exclusive", pair[0], pair[1])
 		}
 	}
+
 	for _, g := range c.groups {
 		for _, f := range g.flags {
 			if f.required && !f.flag.Changed {
@@ -195,6 +203,7 @@ func (c *Command) validate() error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -252,6 +261,7 @@ func (c *Command) explain(err error) string {
 			}
 			return text
 		}
+
 		name := unknown.GetSpecifiedName()
 		if advice := c.hints[strings.ReplaceAll(name, "_", "-")]; advice != "" {
 			return fmt.Sprintf("unknown flag --%s; %s", name, advice)
@@ -259,12 +269,14 @@ func (c *Command) explain(err error) string {
 		if near := c.nearest(name); near != "" {
 			return fmt.Sprintf("unknown flag --%s, did you mean --%s?", name, near)
 		}
+
 		return fmt.Sprintf("unknown flag --%s", name)
 	case errors.As(err, &missing):
 		metavar, usage := pflag.UnquoteUsage(missing.GetFlag())
 		return fmt.Sprintf("--%s has no value, want %s (%s)", missing.GetFlag().Name, metavar, usage)
 	case errors.As(err, &invalid):
-		name, want := invalid.GetFlag().Name, "want true or false"
+		name := invalid.GetFlag().Name
+		want := "want true or false"
 		if bad, ok := errors.AsType[*badValue](err); ok {
 			want = bad.want
 		}
@@ -275,6 +287,7 @@ func (c *Command) explain(err error) string {
 	case errors.As(err, &syntax):
 		return fmt.Sprintf("bad flag %s, want --name or --name=value", quoteIfNeeded(syntax.GetSpecifiedFlag()))
 	}
+
 	return err.Error()
 }
 
@@ -288,7 +301,8 @@ func (c *Command) nearest(name string) string {
 // Nearest returns the name closest to typed, or "" if none is close. A name is close if its edit
 // distance is at most two and less than half its length.
 func Nearest(typed string, names []string) string {
-	best, at := "", 3
+	best := ""
+	at := 3
 	for _, name := range names {
 		if d := levenshtein.ComputeDistance(typed, name); d < at && 2*d < len(name) {
 			best, at = name, d

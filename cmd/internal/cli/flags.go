@@ -129,6 +129,7 @@ func (g *Group) Strings(dst *[]string, name, usage string, checks ...Check[strin
 			if !first {
 				list = *dst
 			}
+
 			for item := range strings.SplitSeq(s, ",") {
 				for _, check := range checks {
 					if err := check(item); err != nil {
@@ -137,6 +138,7 @@ func (g *Group) Strings(dst *[]string, name, usage string, checks ...Check[strin
 				}
 				list = append(list, item)
 			}
+
 			first = false
 			return list, nil
 		}, nil)

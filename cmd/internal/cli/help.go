@@ -26,6 +26,7 @@ func (c *Command) Help(width int, all bool) string {
 	writeWrapped(&b, c.Name+" "+c.Synopsis, len(usage), width)
 	b.WriteString("\n")
 	writeWrapped(&b, c.About, 0, width)
+
 	if len(c.children) > 0 {
 		c.writeCommands(&b, width, all)
 	} else if all {
@@ -33,12 +34,14 @@ func (c *Command) Help(width int, all bool) string {
 	} else {
 		writeFlags(&b, []*Group{c.commonGroup()}, width, (*Flag).summary)
 	}
+
 	for paragraph := range strings.SplitSeq(strings.TrimSpace(c.Notes), "\n\n") {
 		if paragraph != "" && all {
 			b.WriteString("\n")
 			writeWrapped(&b, paragraph, 0, width)
 		}
 	}
+
 	if len(c.Examples) == 1 {
 		b.WriteString("\nExample:\n")
 	} else if len(c.Examples) > 1 {
@@ -63,10 +66,12 @@ func (c *Command) writeCommands(b *strings.Builder, width int, all bool) {
 		fmt.Fprintf(b, "  %-*s ", cc.NamePadding(), cc.Name())
 		writeWrapped(b, cc.Short, cc.NamePadding()+3, width)
 	}
+
 	b.WriteString("\n")
 	if omitted != nil {
 		writeWrapped(b, "--help-all also describes "+strings.Join(omitted, ", ")+".", 0, width)
 	}
+
 	writeWrapped(b, fmt.Sprintf(`Run "%s help COMMAND" for details, or "%[1]s version" for the build.`, c.Name),
 		0, width)
 }
@@ -80,6 +85,7 @@ func writeFlags(b *strings.Builder, groups []*Group, width int, text func(*Flag)
 			}
 		}
 	}
+
 	column += 2
 	for _, g := range groups {
 		b.WriteString("\n" + g.title + ":\n")
@@ -106,7 +112,8 @@ func (c *Command) allGroups() []*Group {
 
 // commonGroup returns the flags in Command.Common, in its order, and --help-all.
 func (c *Command) commonGroup() *Group {
-	byName, common := map[string]*Flag{}, &Group{title: "Common flags"}
+	byName := map[string]*Flag{}
+	common := &Group{title: "Common flags"}
 	for _, g := range c.allGroups() {
 		for _, f := range g.flags {
 			byName[f.flag.Name] = f
@@ -132,6 +139,7 @@ func formatExamples(examples []Example, width int) string {
 			writeCommand(b, line, width)
 		}
 	}
+
 	return b.String()
 }
 
@@ -209,9 +217,11 @@ func writeWrapped(b *strings.Builder, text string, indent, width int) {
 				at++
 			}
 		}
+
 		b.WriteString(word)
 		at += n
 	}
+
 	b.WriteByte('\n')
 }
 

@@ -70,6 +70,7 @@ func (l Log) Logger(w io.Writer) *slog.Logger {
 	if l.Quiet {
 		level = max(level, slog.LevelWarn)
 	}
+
 	options := &slog.HandlerOptions{Level: level, ReplaceAttr: durationAsSeconds}
 	switch l.For(w).Format {
 	case formatLines:
@@ -77,6 +78,7 @@ func (l Log) Logger(w io.Writer) *slog.Logger {
 	case formatJSON:
 		return slog.New(slog.NewJSONHandler(w, options))
 	}
+
 	return slog.New(slog.NewTextHandler(w, options))
 }
 

@@ -67,6 +67,7 @@ func (h *lineHandler) Handle(_ context.Context, r slog.Record) error {
 		h.write(&line, styleFaint, r.Time.Format(time.TimeOnly))
 		line.WriteByte(' ')
 	}
+
 	switch {
 	case r.Level >= slog.LevelError:
 		h.write(&line, styleRed, "error: ")
@@ -75,6 +76,7 @@ func (h *lineHandler) Handle(_ context.Context, r slog.Record) error {
 	case r.Level < slog.LevelInfo:
 		h.write(&line, styleFaint, "debug: ")
 	}
+
 	line.WriteString(printable(oneLine(r.Message)))
 	r.Attrs(func(a slog.Attr) bool {
 		if a.Key == "reason" && h.prefix == "" {
@@ -84,6 +86,7 @@ func (h *lineHandler) Handle(_ context.Context, r slog.Record) error {
 		}
 		return true
 	})
+
 	text := line.String() + h.attrs + rest.String() + "\n"
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -103,9 +106,11 @@ func (h *lineHandler) writeAttr(b *strings.Builder, prefix string, a slog.Attr) 
 		}
 		return
 	}
+
 	if a.Equal(slog.Attr{}) {
 		return
 	}
+
 	b.WriteByte(' ')
 	h.write(b, styleFaint, printable(prefix+a.Key)+"=")
 	b.WriteString(formatValue(v))
@@ -137,12 +142,14 @@ func formatValue(v slog.Value) string {
 	case slog.KindTime:
 		return v.Time().Format(time.DateTime)
 	}
+
 	text := fmt.Sprint(v.Any())
 	if text == "" || strings.ContainsFunc(text, func(r rune) bool {
 		return unicode.IsSpace(r) || r == '"' || r == '=' || !unicode.IsPrint(r)
 	}) {
 		return strconv.Quote(text)
 	}
+
 	return text
 }
 

@@ -29,13 +29,16 @@ func (r *interruptible) Read(p []byte) (int, error) {
 		return 0, context.Cause(r.ctx)
 	}
 	if r.results == nil {
-		r.buf, r.results = make([]byte, 256<<10), make(chan readResult, 1)
+		r.buf = make([]byte, 256<<10)
+		r.results = make(chan readResult, 1)
 	}
+
 	buf := r.buf[:min(len(p), len(r.buf))]
 	go func() {
 		n, err := r.src.Read(buf)
 		r.results <- readResult{n, err}
 	}()
+
 	select {
 	case got := <-r.results:
 		copy(p, buf[:got.n])

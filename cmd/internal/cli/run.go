@@ -73,7 +73,9 @@ func WithSignals(parent context.Context, name string, w io.Writer) (ctx context.
 	ctx, cancel := context.WithCancelCause(parent)
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
-	quit, done := make(chan struct{}), make(chan struct{})
+
+	quit := make(chan struct{})
+	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		for caught := 0; ; caught++ {
@@ -89,6 +91,7 @@ func WithSignals(parent context.Context, name string, w io.Writer) (ctx context.
 			}
 		}
 	}()
+
 	return ctx, func() {
 		signal.Stop(signals)
 		close(quit)
@@ -104,11 +107,13 @@ func Run(ctx context.Context, root *Command, args []string, std IO) int {
 	if target.DynamicFlags != nil {
 		target.dynamicErr = target.DynamicFlags(rest)
 	}
+
 	cc := root.Cobra()
 	cc.SetArgs(append([]string{}, args...)) // Cobra replaces a nil slice with os.Args.
 	cc.SetIn(std.In)
 	cc.SetOut(std.Out)
 	cc.SetErr(std.Err)
+
 	err := cc.ExecuteContext(ctx)
 	var usage *UsageError
 	switch {
@@ -118,11 +123,13 @@ func Run(ctx context.Context, root *Command, args []string, std IO) int {
 		fmt.Fprintf(std.Err, "%s: %s\n", usage.Command, oneLine(err.Error()))
 		return ExitUsage
 	}
+
 	// The cause of a cancellation says more than the bare error.
 	if cause := context.Cause(ctx); cause != nil && err == context.Canceled {
 		err = cause
 	}
 	fmt.Fprintf(std.Err, "%s: %s\n", target.Name, oneLine(err.Error()))
+
 	var failure interface{ Permanent() bool }
 	if errors.As(err, &failure) && failure.Permanent() {
 		return ExitPermanent

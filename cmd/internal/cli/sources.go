@@ -32,6 +32,7 @@ func (c *Command) readSources() error {
 		}
 		return nil
 	}
+
 	var names []string
 	c.set.VisitAll(func(f *pflag.Flag) { names = append(names, f.Name) })
 	for _, name := range append(names, slices.Sorted(maps.Keys(c.aliases))...) {
@@ -44,6 +45,7 @@ func (c *Command) readSources() error {
 			return c.Usagef("%s: %s", envName(name), c.explain(err))
 		}
 	}
+
 	if c.config == "" {
 		return nil
 	}
@@ -56,10 +58,12 @@ func (c *Command) warnOfMisspelledVariables(w io.Writer) {
 	if c.CommandLineOnly {
 		return
 	}
+
 	log := DefaultLog()
 	if c.log != nil {
 		log = *c.log
 	}
+
 	for _, entry := range slices.Sorted(slices.Values(os.Environ())) {
 		variable, value, _ := strings.Cut(entry, "=")
 		rest, ok := strings.CutPrefix(variable, environmentPrefix)
@@ -84,6 +88,7 @@ func (c *Command) readFile(path string) error {
 	if err != nil {
 		return c.Usagef("--config: %v", err)
 	}
+
 	var all map[string]any
 	if err := toml.Unmarshal(data, &all); err != nil {
 		if parse, ok := errors.AsType[toml.ParseError](err); ok {
@@ -91,12 +96,14 @@ func (c *Command) readFile(path string) error {
 		}
 		return c.Usagef("--config %s: %v", path, err)
 	}
+
 	own := strings.TrimPrefix(c.Name, "dpt ")
 	if table, ok := all[own].(map[string]any); ok {
 		if err := c.readTable(path, table); err != nil {
 			return err
 		}
 	}
+
 	maps.DeleteFunc(all, func(name string, value any) bool {
 		_, table := value.(map[string]any)
 		return table && (name == own || Nearest(name, []string{own}) == "")
@@ -118,19 +125,23 @@ func (c *Command) readTable(path string, table map[string]any) error {
 			}
 			return c.Usagef("%s", text)
 		}
+
 		if given[f.Name] {
 			continue
 		}
+
 		values, err := flagValues(table[name])
 		if err != nil {
 			return c.Usagef("--config %s: %s: %v", path, name, err)
 		}
+
 		for _, value := range values {
 			if err := c.set.Set(f.Name, value); err != nil {
 				return c.Usagef("--config %s: %s", path, c.explain(err))
 			}
 		}
 	}
+
 	return nil
 }
 

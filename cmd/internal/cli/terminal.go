@@ -42,15 +42,19 @@ type escaper struct {
 func (e *escaper) Write(p []byte) (int, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	text, out := append(e.partial, p...), make([]byte, 0, len(p))
+
+	text := append(e.partial, p...)
+	out := make([]byte, 0, len(p))
 	for utf8.FullRune(text) {
 		r, size := utf8.DecodeRune(text)
-		if text = text[size:]; r != '\n' && r != '\t' && unicode.In(r, unicode.Cc, unicode.Bidi_Control) {
+		text = text[size:]
+		if r != '\n' && r != '\t' && unicode.In(r, unicode.Cc, unicode.Bidi_Control) {
 			out = fmt.Appendf(out, `\u%04x`, r)
 		} else {
 			out = utf8.AppendRune(out, r) // An invalid byte becomes U+FFFD.
 		}
 	}
+
 	e.partial = text
 	if _, err := e.w.Write(out); err != nil {
 		return 0, err

@@ -13,6 +13,7 @@ func NewParent(name, about string) *Command {
 	c := NewCommand(name, "COMMAND [flags]", about)
 	// Stop at a misspelled subcommand, so that it is reported instead of its flags.
 	c.set.SetInterspersed(false)
+
 	c.cobra.RunE = func(_ *cobra.Command, args []string) error {
 		switch {
 		case c.helpAll:
@@ -26,6 +27,7 @@ func NewParent(name, about string) *Command {
 		}
 		return c.unknownCommand(args[0])
 	}
+
 	c.cobra.SetHelpCommand(&cobra.Command{
 		Use:   "help [COMMAND]",
 		Short: "Show help for a command",
@@ -38,7 +40,8 @@ func NewParent(name, about string) *Command {
 func (c *Command) Add(heading string, children ...*Command) {
 	c.cobra.AddGroup(&cobra.Group{ID: heading, Title: heading})
 	for _, child := range children {
-		child.parent, child.cobra.GroupID = c, heading
+		child.parent = c
+		child.cobra.GroupID = heading
 		c.children = append(c.children, child)
 		c.cobra.AddCommand(child.Cobra())
 	}
@@ -46,7 +49,8 @@ func (c *Command) Add(heading string, children ...*Command) {
 
 // Cobra returns the underlying command, with its documentation filled in.
 func (c *Command) Cobra() *cobra.Command {
-	c.cobra.Short, c.cobra.Long = c.Short, strings.TrimSpace(c.About+"\n\n"+c.Notes)
+	c.cobra.Short = c.Short
+	c.cobra.Long = strings.TrimSpace(c.About + "\n\n" + c.Notes)
 	c.cobra.Example = formatExamples(c.Examples, maxWidth)
 	return c.cobra
 }

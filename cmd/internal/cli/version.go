@@ -44,10 +44,12 @@ func stamped(v, commit string) (string, string) {
 
 // buildVersion returns the module version and the commit, which is marked if the tree was dirty.
 func buildVersion(info *debug.BuildInfo) (v, commit string) {
-	v, commit = info.Main.Version, "unknown"
+	v = info.Main.Version
+	commit = "unknown"
 	if v == "" {
 		v = "(devel)"
 	}
+
 	modified := false
 	for _, s := range info.Settings {
 		switch s.Key {
@@ -57,6 +59,7 @@ func buildVersion(info *debug.BuildInfo) (v, commit string) {
 			modified = s.Value == "true"
 		}
 	}
+
 	if modified {
 		commit += " (modified)"
 	}

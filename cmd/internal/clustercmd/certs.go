@@ -18,7 +18,10 @@ const oneDay = 24 * time.Hour
 // Certs returns the "dpt certs" command.
 func Certs() *cli.Command {
 	var out string
-	days, caDays, force, secrets := 365, 3650, false, false
+	days := 365
+	caDays := 3650
+	force := false
+	secrets := false
 	roles := []string{string(auth.Worker)}
 	cmd := cli.NewCommand("dpt certs", "--out DIR HOST[,HOST...] ...",
 		"Create a certificate and key for each machine, signed by a private CA that is created in DIR if necessary. "+
@@ -28,6 +31,7 @@ func Certs() *cli.Command {
 	cmd.Notes = "Pass --tls-cert HOST.pem --tls-key HOST-key.pem --tls-ca ca.pem to each program. Every certificate " +
 		"is also valid for localhost, 127.0.0.1 and ::1. Do not distribute ca-key.pem: it grants access to the " +
 		"cluster, and these flags do not need it.\n\nReplaced certificates are reloaded without a restart."
+
 	cmd.Examples = []cli.Example{
 		{Text: "Create a coordinator's certificate:",
 			Command: "dpt certs --out certs --role replica,user trainer.example,10.0.0.1"},
@@ -36,6 +40,7 @@ func Certs() *cli.Command {
 		{Text: "For Kubernetes: kubectl create secret generic dpt-coord-tls --from-file=certs/dpt-coord",
 			Command: "dpt certs --out certs --secrets --role replica,user dpt-coord"},
 	}
+
 	cmd.MaxArgs = 1 << 16
 	g := cmd.Group("Certificates")
 	g.String(&out, "out", "write the files to `DIR`, reusing its CA if it has one", cli.NotEmpty).Required()
@@ -47,10 +52,12 @@ func Certs() *cli.Command {
 	g.Bool(&secrets, "secrets", "also write a directory per machine with tls.crt, tls.key and ca.crt for a "+
 		"Kubernetes Secret")
 	g.Bool(&force, "force", "overwrite existing certificates, except the CA")
+
 	cmd.Run = func(_ context.Context, std cli.IO) error {
 		if len(cmd.Args()) == 0 {
 			return cmd.Usagef("no host given; pass one comma-separated list of DNS names and IP addresses per machine")
 		}
+
 		r := certs.Request{
 			Dir: out, Roles: roles, Force: force, Secrets: secrets, Now: time.Now(),
 			CAFor: time.Duration(caDays) * oneDay, LeafFor: time.Duration(days) * oneDay,
@@ -64,10 +71,12 @@ func Certs() *cli.Command {
 			}
 			r.Leaves = append(r.Leaves, hosts)
 		}
+
 		files, err := certs.Make(r)
 		if errors.Is(err, fs.ErrExist) {
 			err = fmt.Errorf("%w; use --force to overwrite it", err)
 		}
+
 		for _, f := range files {
 			verb := "wrote"
 			if f.Kept {
@@ -77,7 +86,9 @@ func Certs() *cli.Command {
 				err = werr
 			}
 		}
+
 		return err
 	}
+
 	return cmd
 }

@@ -40,11 +40,13 @@ func addCommand() *cli.Command {
 		"Add a replica to a running coordinator. Start the new replica, before or after this command, with --join, "+
 			"an empty state directory and the job's settings. It becomes a voter once it has caught up.")
 	cmd.Short = "Add a replica"
+
 	cmd.Examples = []cli.Example{
 		{Text: "On the new machine:", Command: "dpt-coord --join --id d --peers d=spare:7071 --listen spare:7070 " +
 			"--insecure --data ./superglue --task record"},
 		{Text: "On any machine:", Command: "dpt coord add --coord trainer:7070 --id d --addr spare:7071 --insecure"},
 	}
+
 	g := cmd.Group("Replica")
 	g.String(&r.Id, "id", "`ID` of the new replica", cli.NotEmpty).Required()
 	g.String(&r.Addr, "addr", "raft `ADDRESS` of the new replica", cli.HostPort).Required()
@@ -83,6 +85,7 @@ func membershipCommand(
 		}
 		return writeReplicas(std.Out, list)
 	}
+
 	return cmd
 }
 
@@ -97,6 +100,7 @@ func writeReplicas(w io.Writer, list *coordpb.ReplicaList) error {
 		case r.Learner:
 			role = "learner"
 		}
+
 		fmt.Fprintf(&b, "%s\t%s\t%s", r.Id, r.Addr, role)
 		switch {
 		case r.Id == list.Leader:
@@ -105,8 +109,10 @@ func writeReplicas(w io.Writer, list *coordpb.ReplicaList) error {
 		case r.Lag > 0:
 			fmt.Fprintf(&b, "\t%d entries behind", r.Lag)
 		}
+
 		b.WriteByte('\n')
 	}
+
 	_, err := io.WriteString(w, b.String())
 	return err
 }

@@ -58,6 +58,7 @@ func Doctor() *cli.Command {
 	cmd.Short = "Diagnose cluster problems"
 	cmd.Examples = []cli.Example{{Command: "dpt doctor --coord h1:7070,h2:7070,h3:7070 --insecure"}}
 	f.BindWithDir(cmd)
+
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if err := f.Check(cmd); err != nil {
 			return err
@@ -75,6 +76,7 @@ func Doctor() *cli.Command {
 				cli.Version(), strings.Join(model.Engines(), ", "),
 				format.Count(runtime.NumCPU(), "CPU"), format.Bytes(sysmem.Available())),
 		}}
+
 		for _, addr := range f.Addrs {
 			probes, err := c.Probe(ctx, addr)
 			if err != nil {
@@ -84,6 +86,7 @@ func Doctor() *cli.Command {
 				all = append(all, examineReplica(p.Addr, p.Err, &p.Peer))
 			}
 		}
+
 		sent := time.Now()
 		list, err := c.List(ctx, false)
 		if err == nil {
@@ -99,6 +102,7 @@ func Doctor() *cli.Command {
 			all = append(all, finding{"the coordinator", "has no reachable leader",
 				"make sure that a majority of replicas is running and can reach each other's --raft-listen"})
 		}
+
 		problems, err := writeFindings(std.Out, all)
 		if err != nil {
 			return err
@@ -106,8 +110,10 @@ func Doctor() *cli.Command {
 		if problems > 0 {
 			return fmt.Errorf("found %s", format.Count(problems, "problem"))
 		}
+
 		return nil
 	}
+
 	return cmd
 }
 
@@ -117,7 +123,8 @@ func writeFindings(w io.Writer, all []finding) (problems int, err error) {
 	for _, f := range all {
 		mark := "ok"
 		if f.remedy != "" {
-			mark, f.detail = "PROBLEM", f.detail+": "+f.remedy
+			mark = "PROBLEM"
+			f.detail = f.detail + ": " + f.remedy
 			problems++
 		}
 		fmt.Fprintf(t, "%s\t%s\t%s\n", mark, f.machine, strings.Join(strings.Fields(f.detail), " "))
@@ -131,32 +138,40 @@ func examineReplica(machine string, err error, p *peer.Peer) finding {
 		reason, _, _ := strings.Cut(refused.Reason, "; ")
 		return finding{machine, reason, useCertificates}
 	}
+
 	f := finding{machine: machine, detail: "leads"}
 	reason := ""
 	if err != nil {
 		reason = dial.Reason(err)
 	}
+
 	switch {
 	case err == nil:
 	case p.Addr == nil && strings.Contains(reason, "refused"):
-		f.detail, f.remedy = reason, "start dpt-coord with a reachable --listen address"
+		f.detail = reason
+		f.remedy = "start dpt-coord with a reachable --listen address"
 		return f
 	case p.Addr == nil && client.IsUnavailable(err):
-		f.detail, f.remedy = reason, "check that the machine is up and that no firewall blocks the port"
+		f.detail = reason
+		f.remedy = "check that the machine is up and that no firewall blocks the port"
 		return f
 	case client.IsUnavailable(err) && coordpb.RedirectOf(err) != "":
 		f.detail = "follows " + coordpb.RedirectOf(err)
 	case client.IsUnavailable(err):
-		f.detail, f.remedy = reason, "check the replica's log"
+		f.detail = reason
+		f.remedy = "check the replica's log"
 	default:
-		f.detail, f.remedy = reason, "use a certificate with the user role; see dpt certs"
+		f.detail = reason
+		f.remedy = "use a certificate with the user role; see dpt certs"
 		return f
 	}
+
 	info, ok := p.AuthInfo.(credentials.TLSInfo)
 	if !ok {
 		f.detail += ", without TLS"
 		return f
 	}
+
 	if certs := info.State.PeerCertificates; len(certs) > 0 {
 		f.detail += fmt.Sprintf(", %s until %s", tls.VersionName(info.State.Version),
 			certs[0].NotAfter.Format(time.DateOnly))
@@ -164,6 +179,7 @@ func examineReplica(machine string, err error, p *peer.Peer) finding {
 			f.remedy = "renew its certificate: see dpt certs"
 		}
 	}
+
 	return f
 }
 
@@ -173,6 +189,7 @@ func examineMembers(ctx context.Context, c *client.Client) (list []finding) {
 	if err != nil {
 		return nil
 	}
+
 	for _, r := range members.Replicas {
 		f := finding{machine: "replica " + r.Id, detail: "is up to date"}
 		if r.Lag > 0 {
@@ -186,6 +203,7 @@ func examineMembers(ctx context.Context, c *client.Client) (list []finding) {
 			list = append(list, f)
 		}
 	}
+
 	return list
 }
 
@@ -198,7 +216,8 @@ func examineLeader(list *coordpb.JobList, version string, sent, received time.Ti
 	}
 	if list.Time > 0 {
 		// Only a timestamp outside the round trip proves that the clocks differ.
-		at, ahead := time.Unix(0, list.Time), 0.0
+		at := time.Unix(0, list.Time)
+		ahead := 0.0
 		if at.Before(sent) {
 			ahead = -sent.Sub(at).Seconds()
 		} else if at.After(received) {
@@ -209,6 +228,7 @@ func examineLeader(list *coordpb.JobList, version string, sent, received time.Ti
 			f.remedy = setClock
 		}
 	}
+
 	if list.Version != version {
 		f.remedy = "install the same build on both machines; this one has dpt " + version
 	}
@@ -235,6 +255,7 @@ func examineWorker(w *coordpb.Worker, version string) finding {
 	if w.Engine != "" {
 		parts = append(parts, "has the job's model", "engine "+w.Engine)
 	}
+
 	parts = append(parts, describeClock(w.ClockSeconds, "the leader's"))
 	f.detail = strings.Join(parts, ", ")
 	_, port, _ := net.SplitHostPort(w.Addr)
@@ -250,5 +271,6 @@ func examineWorker(w *coordpb.Worker, version string) finding {
 	case w.Version != version:
 		f.remedy = fmt.Sprintf("install the leader's build: it has dpt %s, the leader %s", w.Version, version)
 	}
+
 	return f
 }

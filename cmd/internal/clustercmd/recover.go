@@ -23,19 +23,23 @@ func recoverCommand() *cli.Command {
 	g.String(&dir, "state-dir", "recover the raft log in `DIR`, usually OUT/state", cli.NotEmpty).
 		Required().Alias("data-dir")
 	log.Bind(g)
+
 	cmd.Run = func(_ context.Context, std cli.IO) error {
 		r, err := replica.Recover(dir, log.Logger(std.Err))
 		if err != nil {
 			return err
 		}
+
 		position := "before any job"
 		if r.JobID != "" {
 			position = fmt.Sprintf("at committed step %d of %d", r.Step, r.Total)
 		}
+
 		_, err = fmt.Fprintf(std.Out, "Recovered replica %s as a single-replica cluster, %s. Any later "+
 			"steps are lost.\n",
 			r.Replica, position)
 		return err
 	}
+
 	return cmd
 }

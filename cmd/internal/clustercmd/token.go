@@ -24,7 +24,8 @@ func Token() *cli.Command {
 }
 
 func createTokenCommand() *cli.Command {
-	ttl, bare := auth.DefaultTokenTTL, false
+	ttl := auth.DefaultTokenTTL
+	bare := false
 	cmd := cli.NewCommand("dpt token create", "[--ttl TIME]",
 		"Create a join token and print the worker command that uses it. The token cannot be shown again.")
 	cmd.Short = "Create a token and print a worker command"
@@ -36,6 +37,7 @@ func createTokenCommand() *cli.Command {
 	g.Duration(&ttl, "ttl", "let new workers join for this long; workers that have joined stay",
 		cli.AtLeast(time.Second))
 	g.Bool(&bare, "token-only", "print only the token")
+
 	return tokenCommand(cmd, func(ctx context.Context, c coordpb.TokensClient) (string, error) {
 		t, err := c.Create(ctx, &coordpb.CreateToken{TtlSeconds: int64(ttl.Seconds())})
 		if bare {
@@ -61,6 +63,7 @@ func revokeTokenCommand() *cli.Command {
 	cmd.Short = "Revoke a token and evict its workers"
 	cmd.Examples = []cli.Example{{Command: "dpt token revoke 3f9a1c07"}}
 	cmd.MaxArgs = 1
+
 	return tokenCommand(cmd, func(ctx context.Context, c coordpb.TokensClient) (string, error) {
 		id := cmd.Arg(0)
 		if id == "" {
@@ -89,6 +92,7 @@ func tokenCommand(cmd *cli.Command, call func(context.Context, coordpb.TokensCli
 		}
 		return err
 	}
+
 	return cmd
 }
 

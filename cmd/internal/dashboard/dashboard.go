@@ -75,12 +75,14 @@ func (d *Dashboard) Register(handle func(pattern string, h http.Handler)) {
 	if err != nil {
 		panic(err) // The directory is embedded.
 	}
+
 	handle(theme.Pattern, theme.Handler())
 	serve := http.StripPrefix("/static/", http.FileServerFS(files))
 	handle("GET /static/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Cache-Control", "no-cache")
 		serve.ServeHTTP(w, r)
 	}))
+
 	handle("GET /{$}", http.HandlerFunc(d.servePage))
 	handle("GET /events", http.HandlerFunc(d.serveEvents))
 	handle("GET /steps", http.HandlerFunc(d.serveSteps))
@@ -89,6 +91,7 @@ func (d *Dashboard) Register(handle func(pattern string, h http.Handler)) {
 		_, err := jobs.Cancel(ctx, &coordpb.CancelJob{Job: job})
 		return err
 	}))
+
 	handle("POST /jobs/next", d.change(func(ctx context.Context, jobs coordpb.JobsClient, job string) error {
 		_, err := jobs.Prioritize(ctx, &coordpb.PrioritizeJob{Job: job})
 		return err
@@ -100,16 +103,19 @@ func (d *Dashboard) servePage(w http.ResponseWriter, r *http.Request) {
 	v := d.newView(r)
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
+
 	code := http.StatusOK
 	if err := d.load(ctx, v); err != nil {
 		v.Outage = status.Convert(err).Message()
 		code = httpStatus(err)
 	}
+
 	var text bytes.Buffer
 	if err := page.ExecuteTemplate(&text, "page", v); err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
+
 	w.Header().Set("Content-Security-Policy", policy)
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.WriteHeader(code)
@@ -122,9 +128,12 @@ func (d *Dashboard) load(ctx context.Context, v *view) error {
 	if err != nil {
 		return err
 	}
-	if v.list, err = d.list.get(ctx, jobs); err != nil {
+
+	v.list, err = d.list.get(ctx, jobs)
+	if err != nil {
 		return err
 	}
+
 	d.addReplicas(ctx, v)
 	if v.With != "" {
 		if err := v.addOther(ctx, jobs); err != nil {
@@ -135,6 +144,7 @@ func (d *Dashboard) load(ctx context.Context, v *view) error {
 	if err == nil {
 		v.add(u)
 	}
+
 	return err
 }
 
@@ -165,9 +175,11 @@ func (d *Dashboard) serveSteps(w http.ResponseWriter, r *http.Request) {
 		}
 		*dst = v
 	}
+
 	m.Points = int32(min(points, maxPoints))
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
+
 	jobs, err := d.client()
 	var list *coordpb.StepList
 	if err == nil {
@@ -177,6 +189,7 @@ func (d *Dashboard) serveSteps(w http.ResponseWriter, r *http.Request) {
 		fail(w, err)
 		return
 	}
+
 	w.Header().Set("Content-Type", "application/json")
 	_, _ = w.Write(encode(columnsOf(list.Steps)))
 }
@@ -186,6 +199,7 @@ func (d *Dashboard) change(do func(ctx context.Context, jobs coordpb.JobsClient,
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 		defer cancel()
+
 		jobs, err := d.client()
 		if err == nil {
 			err = do(ctx, jobs, r.PostFormValue("job"))
@@ -194,6 +208,7 @@ func (d *Dashboard) change(do func(ctx context.Context, jobs coordpb.JobsClient,
 			fail(w, err)
 			return
 		}
+
 		d.list.invalidate()
 		http.Redirect(w, r, "/", http.StatusSeeOther)
 	})

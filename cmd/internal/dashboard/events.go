@@ -102,6 +102,7 @@ func (d *Dashboard) serveEvents(w http.ResponseWriter, r *http.Request) {
 	s := sender{view: v, w: w, flush: http.NewResponseController(w)}
 	refresh := time.NewTicker(refreshInterval)
 	defer refresh.Stop()
+
 	d.refresh(ctx, v)
 	for {
 		var u update
@@ -112,6 +113,7 @@ func (d *Dashboard) serveEvents(w http.ResponseWriter, r *http.Request) {
 		case <-ctx.Done():
 			return
 		}
+
 		if u.err != nil {
 			v.Outage = status.Convert(u.err).Message()
 		}
@@ -119,6 +121,7 @@ func (d *Dashboard) serveEvents(w http.ResponseWriter, r *http.Request) {
 			v.Outage = ""
 			v.add(u.delta)
 		}
+
 		if err := s.send(u.delta); err != nil {
 			return
 		}
@@ -129,6 +132,7 @@ func (d *Dashboard) serveEvents(w http.ResponseWriter, r *http.Request) {
 func (d *Dashboard) refresh(ctx context.Context, v *view) {
 	ctx, cancel := context.WithTimeout(ctx, refreshInterval)
 	defer cancel()
+
 	v.now = time.Now()
 	jobs, err := d.client()
 	if err != nil {
@@ -137,6 +141,7 @@ func (d *Dashboard) refresh(ctx context.Context, v *view) {
 	if list, err := d.list.get(ctx, jobs); err == nil {
 		v.list = list
 	}
+
 	d.addReplicas(ctx, v)
 	if v.With != "" {
 		_ = v.addOther(ctx, jobs)
@@ -157,6 +162,7 @@ func (d *Dashboard) follow(ctx context.Context, wanted string, to chan<- update)
 		case <-ctx.Done():
 		}
 	}
+
 	w := client.Watcher{
 		Request: coordpb.WatchJob{Job: wanted, IntervalMs: int32(updateInterval.Milliseconds())},
 		OnUpdate: func(u *coordpb.JobUpdate) {
@@ -165,6 +171,7 @@ func (d *Dashboard) follow(ctx context.Context, wanted string, to chan<- update)
 			}
 		},
 	}
+
 	for ctx.Err() == nil {
 		jobs, err := d.client()
 		if err == nil {
@@ -173,9 +180,11 @@ func (d *Dashboard) follow(ctx context.Context, wanted string, to chan<- update)
 		if err != nil {
 			send(update{err: err})
 		}
+
 		if err == nil && wanted != "" || status.Code(err) == codes.NotFound {
 			return
 		}
+
 		select {
 		case <-time.After(retryInterval):
 		case <-ctx.Done():
@@ -200,10 +209,12 @@ func (s *sender) send(delta *coordpb.JobUpdate) error {
 	if len(delta.GetEvaluations()) > 0 {
 		m.Evaluations = s.view.points()
 	}
+
 	if o := s.view.Other; o != nil && !s.view.otherSent {
 		m.Other = &comparison{columnsOf(s.view.otherSteps), pointsOf(o.Evaluations, o.Best)}
 		s.view.otherSent = true
 	}
+
 	for _, name := range parts {
 		var text bytes.Buffer
 		if err := page.ExecuteTemplate(&text, name, s.view); err != nil {
@@ -213,16 +224,20 @@ func (s *sender) send(delta *coordpb.JobUpdate) error {
 			m.Parts[name] = html
 		}
 	}
+
 	if s.sent == nil {
 		s.sent = map[string]string{}
 	}
+
 	for name, html := range m.Parts {
 		s.sent[name] = html
 	}
+
 	line := ": keepalive\n\n"
 	if m.Steps != nil || m.Evaluations != nil || m.Other != nil || len(m.Parts) > 0 {
 		line = fmt.Sprintf("data: %s\n\n", encode(m))
 	}
+
 	_ = s.flush.SetWriteDeadline(time.Now().Add(requestTimeout))
 	if _, err := io.WriteString(s.w, line); err != nil {
 		return err

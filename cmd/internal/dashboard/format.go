@@ -57,6 +57,7 @@ func number(v float64) string {
 	case size < .001:
 		return strconv.FormatFloat(v, 'e', 2, 64)
 	}
+
 	return strconv.FormatFloat(v, 'f', 3-int(math.Floor(math.Log10(size))), 64)
 }
 
@@ -64,7 +65,8 @@ func number(v float64) string {
 func thousands(digits string) string {
 	sign := ""
 	if strings.HasPrefix(digits, "-") {
-		sign, digits = "-", digits[1:]
+		sign = "-"
+		digits = digits[1:]
 	}
 	var groups []string
 	for len(digits) > 3 {
@@ -82,6 +84,7 @@ func duration(d time.Duration) string {
 	case d < time.Minute:
 		return fmt.Sprintf("%d s", d/time.Second)
 	}
+
 	const day = 24 * time.Hour
 	for _, u := range []struct {
 		size, part time.Duration
@@ -96,6 +99,7 @@ func duration(d time.Duration) string {
 		}
 		return text
 	}
+
 	return ""
 }
 

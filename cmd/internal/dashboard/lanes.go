@@ -59,7 +59,9 @@ func (v *view) Lanes() lanes {
 	if len(v.Events) == 0 {
 		return lanes{}
 	}
-	from, to := v.Events[0].Time, v.Events[len(v.Events)-1].Time
+
+	from := v.Events[0].Time
+	to := v.Events[len(v.Events)-1].Time
 	if v.Running() || v.Job == nil {
 		to = max(to, v.now.UnixNano())
 	}
@@ -73,6 +75,7 @@ func (v *view) Lanes() lanes {
 	byID := map[string]*lane{}
 	began := map[string]int64{} // These hold the start of each worker's open bars.
 	suspended := map[string]int64{}
+
 	of := func(id, host string) *lane {
 		w := byID[id]
 		if w == nil {
@@ -82,6 +85,7 @@ func (v *view) Lanes() lanes {
 		}
 		return w
 	}
+
 	closeBar := func(w *lane, open map[string]int64, kind string, t int64) {
 		since, is := open[w.ID]
 		if !is {
@@ -98,6 +102,7 @@ func (v *view) Lanes() lanes {
 		if generation == nil {
 			return
 		}
+
 		at, width := span(generation.Time, t)
 		g := bar{At: at, Width: width, Kind: "even", Title: fmt.Sprintf("generation %d: %s, from step %d, %s",
 			generation.Generation, format.Count(generation.Workers, "worker"), generation.Step+1,
@@ -108,9 +113,11 @@ func (v *view) Lanes() lanes {
 		if width > 4 {
 			g.Text = fmt.Sprint(generation.Generation)
 		}
+
 		l.Generations = append(l.Generations, g)
 		generation = nil
 	}
+
 	for _, e := range v.Events {
 		switch e.Kind {
 		case "started":
@@ -121,9 +128,11 @@ func (v *view) Lanes() lanes {
 			endGeneration(e.Time)
 			continue
 		}
+
 		if e.Worker == "" {
 			continue
 		}
+
 		w := of(e.Worker, e.Host)
 		w.seen = e.Time
 		switch e.Kind {
@@ -140,16 +149,20 @@ func (v *view) Lanes() lanes {
 			closeBar(w, began, "connected", e.Time)
 			closeBar(w, suspended, "suspended", e.Time)
 		}
+
 		w.Marks = append(w.Marks, mark{place(e.Time), e.Kind, jobview.Event(e)})
 	}
+
 	endGeneration(to)
 	for _, now := range v.Cluster.GetWorkers() {
 		w := of(now.Id, now.Host)
-		w.Worker, w.seen = now, to
+		w.seen = to
+		w.Worker = now
 		if _, known := began[w.ID]; !known {
 			began[w.ID] = from
 		}
 	}
+
 	for _, w := range l.Workers {
 		closeBar(w, began, "connected", to)
 		closeBar(w, suspended, "suspended", to)
@@ -166,6 +179,7 @@ func (v *view) Lanes() lanes {
 		}
 		return cmp.Compare(b.seen, a.seen)
 	})
+
 	l.Hidden = max(0, len(l.Workers)-maxLanes)
 	l.Workers = l.Workers[:len(l.Workers)-l.Hidden]
 	l.Ticks = ticks(time.Duration(to - from))
@@ -179,12 +193,14 @@ func ticks(whole time.Duration) (list []tick) {
 		2 * time.Minute, 5 * time.Minute, 10 * time.Minute, 30 * time.Minute, time.Hour, 2 * time.Hour,
 		6 * time.Hour, 12 * time.Hour, 24 * time.Hour, 48 * time.Hour, 168 * time.Hour,
 	}
+
 	each := steps[len(steps)-1]
 	for _, s := range slices.Backward(steps) {
 		if whole/s < 6 {
 			each = s
 		}
 	}
+
 	for back := each; back < whole*95/100; back += each {
 		text := strings.Replace(duration(back), ".0", "", 1)
 		list = append(list, tick{100 - float64(back)/float64(whole)*100, "−" + text})

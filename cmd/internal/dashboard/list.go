@@ -22,15 +22,19 @@ type jobList struct {
 func (l *jobList) get(ctx context.Context, jobs coordpb.JobsClient) (*coordpb.JobList, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	began := time.Now()
 	if began.Before(l.next) {
 		return l.last, nil
 	}
+
 	list, err := jobs.List(ctx, &coordpb.ListJobs{})
 	if err != nil {
 		return nil, err
 	}
-	l.last, l.next = list, began.Add(max(refreshInterval, listCostFactor*time.Since(began)))
+
+	l.last = list
+	l.next = began.Add(max(refreshInterval, listCostFactor*time.Since(began)))
 	return list, nil
 }
 

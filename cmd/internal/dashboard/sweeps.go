@@ -65,7 +65,8 @@ type sweepRun struct {
 
 // Mean returns the task's primary metric averaged over the finished runs, as in the report.
 func (c sweepCell) Mean() float64 {
-	sum, n := 0., 0
+	sum := 0.
+	n := 0
 	for _, r := range c.Runs {
 		if r.scored() {
 			sum += primaryMetric(r.Best)
@@ -106,14 +107,17 @@ func (r sweepRun) Title() string {
 func (s *sweeps) get(list *coordpb.JobList) template.HTML {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if list == nil {
 		return ""
 	}
+
 	for _, m := range s.cache {
 		if m.list == list {
 			return m.html
 		}
 	}
+
 	var tables []*sweepTable
 	var figures []string
 	if s.dir == "" {
@@ -121,8 +125,10 @@ func (s *sweeps) get(list *coordpb.JobList) template.HTML {
 	} else if o, err := s.overview(list.Jobs); err != nil {
 		return template.HTML(template.HTMLEscapeString(err.Error()))
 	} else {
-		tables, figures = tablesOf(o.Runs), s.figures()
+		tables = tablesOf(o.Runs)
+		figures = s.figures()
 	}
+
 	var text bytes.Buffer
 	if err := page.ExecuteTemplate(&text, "sweeps", struct {
 		Tables  []*sweepTable
@@ -130,6 +136,7 @@ func (s *sweeps) get(list *coordpb.JobList) template.HTML {
 	}{tables, figures}); err != nil {
 		return template.HTML(template.HTMLEscapeString(err.Error()))
 	}
+
 	m := renderedSweeps{list, template.HTML(text.String())}
 	s.cache = append(s.cache[max(0, len(s.cache)-3):], m)
 	return m.html
@@ -171,6 +178,7 @@ func (s *sweeps) serveFigure(w http.ResponseWriter, r *http.Request) {
 		http.NotFound(w, r)
 		return
 	}
+
 	text, err := os.ReadFile(filepath.Join(s.dir, name))
 	if errors.Is(err, fs.ErrNotExist) {
 		http.NotFound(w, r)
@@ -179,6 +187,7 @@ func (s *sweeps) serveFigure(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
+
 	w.Header().Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'; frame-ancestors 'none'")
 	w.Header().Set("Content-Type", "image/svg+xml")
 	_, _ = io.WriteString(w, report.ForPage(text))
@@ -191,6 +200,7 @@ func tablesOf(jobs []*coordpb.Job) (tables []*sweepTable) {
 		sweep.JobName
 		sweepRun
 	}
+
 	var runs []*run
 	byKey := map[string]*run{}
 	numbers := map[string]int{} // numbers counts the runs per sweep.
@@ -204,10 +214,13 @@ func tablesOf(jobs []*coordpb.Job) (tables []*sweepTable) {
 			before.Job = j
 			continue
 		}
+
 		of := sweepOf(name.Table)
-		if numbers[of]++; numbers[of] == 1 {
+		numbers[of]++
+		if numbers[of] == 1 {
 			sweeps = append(sweeps, of)
 		}
+
 		r := &run{name, sweepRun{Job: j, Number: numbers[of], Seed: name.Seed}}
 		byKey[name.Key] = r
 		runs = append(runs, r)
@@ -218,25 +231,30 @@ func tablesOf(jobs []*coordpb.Job) (tables []*sweepTable) {
 		t.Name = r.Table
 		row := findOrAppend(&t.Rows, func(row *sweepRow) bool { return row.Name == r.Method })
 		row.Name = r.Method
+
 		column := slices.Index(t.Tasks, r.Task)
 		if column < 0 {
 			column = len(t.Tasks)
 			t.Tasks = append(t.Tasks, r.Task)
 		}
+
 		for len(row.Cells) <= column {
 			row.Cells = append(row.Cells, sweepCell{})
 		}
+
 		row.Cells[column].Runs = append(row.Cells[column].Runs, r.sweepRun)
 		t.Total++
 		if r.Status == string(fsm.Finished) {
 			t.Done++
 		}
 	}
+
 	for _, t := range tables {
 		for _, row := range t.Rows {
 			row.Cells = append(row.Cells, make([]sweepCell, len(t.Tasks)-len(row.Cells))...)
 		}
 	}
+
 	slices.SortStableFunc(tables, func(a, b *sweepTable) int {
 		return slices.Index(sweeps, sweepOf(b.Name)) - slices.Index(sweeps, sweepOf(a.Name))
 	})

@@ -67,13 +67,16 @@ func (d *Dashboard) newView(r *http.Request) *view {
 func (v *view) add(u *coordpb.JobUpdate) {
 	if u.Job != nil {
 		if u.Job.Id != v.Job.GetId() {
-			v.Settings, v.Last, v.Evaluations = nil, nil, nil
+			v.Settings = nil
+			v.Last = nil
+			v.Evaluations = nil
 		}
 		v.Job = u.Job
 		if len(u.Job.Spec) > 0 {
 			v.Settings = settingsOf(u.Job.Spec)
 		}
 	}
+
 	if n := len(u.Steps); n > 0 {
 		v.Last = u.Steps[n-1]
 	}
@@ -82,6 +85,7 @@ func (v *view) add(u *coordpb.JobUpdate) {
 	if u.Cluster != nil {
 		v.Cluster = u.Cluster
 	}
+
 	v.Events = append(v.Events, u.Events...)
 	v.Events = v.Events[max(0, len(v.Events)-maxEvents):]
 }
@@ -92,20 +96,26 @@ func (v *view) addOther(ctx context.Context, jobs coordpb.JobsClient) error {
 	if err != nil {
 		return err
 	}
+
 	if len(list.Jobs) == 0 {
-		v.Other, v.otherSteps = nil, nil
+		v.Other = nil
+		v.otherSteps = nil
 		return nil
 	}
+
 	before := v.Other
 	v.Other = list.Jobs[len(list.Jobs)-1]
 	if o := v.Other; before.GetId() == o.Id && before.Step == o.Step && len(before.Evaluations) == len(o.Evaluations) {
 		return nil
 	}
+
 	steps, err := jobs.Steps(ctx, &coordpb.ListSteps{Job: v.Other.Id})
 	if err != nil {
 		return err
 	}
-	v.otherSteps, v.otherSent = steps.Steps, false
+
+	v.otherSteps = steps.Steps
+	v.otherSent = false
 	return nil
 }
 
@@ -115,15 +125,18 @@ func settingsOf(spec []byte) (list []setting) {
 	if _, err := dec.Token(); err != nil {
 		return nil
 	}
+
 	for dec.More() {
 		name, err := dec.Token()
 		if err != nil {
 			return list
 		}
+
 		var value json.RawMessage
 		if err := dec.Decode(&value); err != nil {
 			return list
 		}
+
 		text := string(value)
 		_ = json.Unmarshal(value, &text) // Unquote strings and leave other values unchanged.
 		if name == "model" {
@@ -131,6 +144,7 @@ func settingsOf(spec []byte) (list []setting) {
 		}
 		list = append(list, setting{strings.ReplaceAll(name.(string), "_", " "), text})
 	}
+
 	return list
 }
 
@@ -152,6 +166,7 @@ func pointsOf(list []*coordpb.JobEvaluation, best *coordpb.JobEvaluation) []eval
 			points[i].Metrics = metrics
 		}
 	}
+
 	return points
 }
 
@@ -191,6 +206,7 @@ func (v *view) About() string {
 			list = append(list, s)
 		}
 	}
+
 	if v.Job != nil && len(list) > 0 {
 		model, _, _ := strings.Cut(v.setting("model"), "@")
 		if model == "" {
@@ -198,6 +214,7 @@ func (v *view) About() string {
 		}
 		list = append(list, model[strings.LastIndexByte(model, '/')+1:])
 	}
+
 	return strings.Join(list, " · ")
 }
 

@@ -31,6 +31,7 @@ func batchesCommand() *cli.Command {
 	g.Int64(&count, "count", "print `N` steps", cli.AtLeast(int64(1)))
 	flags := jobflags.Bind(cmd, &s)
 	log.Bind(cmd.Group("Logging"))
+
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		logger := log.Logger(std.Err)
 		if err := flags.Check(ctx, logger, std.Err); err != nil {
@@ -39,14 +40,18 @@ func batchesCommand() *cli.Command {
 		if err := jobflags.FindData(ctx, &s, logger, std.Err); err != nil {
 			return err
 		}
+
 		var err error
-		if s.Model, err = models.Find(ctx, s.Model, logger, std.Err); err != nil {
+		s.Model, err = models.Find(ctx, s.Model, logger, std.Err)
+		if err != nil {
 			return err
 		}
+
 		plan, err := job.Plans(s, logger)
 		if err != nil {
 			return err
 		}
+
 		enc := json.NewEncoder(std.Out)
 		for step := first; step < first+count && ctx.Err() == nil; step++ {
 			for _, micro := range plan(ids.Step(step)).Micro {
@@ -57,8 +62,10 @@ func batchesCommand() *cli.Command {
 				}
 			}
 		}
+
 		return context.Cause(ctx)
 	}
+
 	return cmd
 }
 

@@ -41,7 +41,8 @@ var textFormats = map[string]func(w io.Writer) rowWriter{
 
 func convertCommand() *cli.Command {
 	var f dataFlags
-	out, fileFormat := "", "jsonl"
+	out := ""
+	fileFormat := "jsonl"
 	cmd := cli.NewCommand("dpt data convert", "--task TASK [--data DIR] --out DIR [--format jsonl|csv|parquet]",
 		"Apply the task's template and write each split with the columns id, source and target, for use with other "+
 			"tools or with --task "+dataset.Pairs+". Multiple tasks are written to separate directories.")
@@ -53,14 +54,17 @@ func convertCommand() *cli.Command {
 	g := cmd.Group("Output")
 	g.String(&out, "out", "write the files to `DIR`", cli.NotEmpty).Required()
 	g.Choice(&fileFormat, "format", "set the output format", "jsonl", "csv", "parquet")
+
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if err := f.open(cmd); err != nil {
 			return err
 		}
+
 		for _, task := range f.tasks {
 			if task.Conversational() {
 				return cmd.Usagef("task %s holds conversations, which have no source and target columns", task)
 			}
+
 			dir := out
 			if len(f.tasks) > 1 {
 				dir = filepath.Join(out, task.Title())
@@ -68,6 +72,7 @@ func convertCommand() *cli.Command {
 			if err := os.MkdirAll(dir, 0o777); err != nil {
 				return fmt.Errorf("--out: %w", err)
 			}
+
 			for _, name := range splitNames {
 				split, err := f.examples(task, name, cli.DefaultLog().Logger(std.Err))
 				if err != nil {
@@ -76,18 +81,22 @@ func convertCommand() *cli.Command {
 				if split == nil {
 					continue
 				}
+
 				path := filepath.Join(dir, name+"."+fileFormat)
 				if err := writeTexts(ctx, path, split, textFormats[fileFormat]); err != nil {
 					return err
 				}
+
 				n := format.Count(split.Len(), "example")
 				if _, err := fmt.Fprintf(std.Out, "%s\t%s\n", path, n); err != nil {
 					return err
 				}
 			}
 		}
+
 		return nil
 	}
+
 	return cmd
 }
 
@@ -109,6 +118,7 @@ func writeTexts(ctx context.Context, path string, split examples, fileFormat fun
 				return fmt.Errorf("example %s: %w", e.ID, err)
 			}
 		}
+
 		return w.Close()
 	})
 }

@@ -51,14 +51,17 @@ func (f *dataFlags) open(cmd *cli.Command) error {
 	if err != nil {
 		return err
 	}
-	s.Task, s.TaskConfigs, s.Data = list.Names, list.TaskConfigs, cmp.Or(s.Data, list.Dir)
+	s.Task = list.Names
+	s.TaskConfigs = list.TaskConfigs
+	s.Data = cmp.Or(s.Data, list.Dir)
 	return f.load(cmd)
 }
 
 // load parses the tasks of the resolved settings and opens their data directory.
 func (f *dataFlags) load(cmd *cli.Command) (err error) {
 	s := &f.settings
-	if f.tasks, err = job.ParseTasks(s.Task, s.TaskConfigs...); err != nil {
+	f.tasks, err = job.ParseTasks(s.Task, s.TaskConfigs...)
+	if err != nil {
 		return err
 	}
 	for _, task := range f.tasks {
@@ -78,10 +81,12 @@ func (f *dataFlags) examples(task dataset.Task, split string, log *slog.Logger) 
 	if err != nil {
 		return nil, err
 	}
+
 	exists, err := dataset.HasSplit(fsys, task, split)
 	if err != nil || !exists {
 		return nil, err
 	}
+
 	if split == "train" {
 		train, err := dataset.LoadTraining(fsys, task, dataset.Template(f.settings.Template))
 		if err == nil {
@@ -89,10 +94,12 @@ func (f *dataFlags) examples(task dataset.Task, split string, log *slog.Logger) 
 		}
 		return train, err
 	}
+
 	s, err := dataset.Load(fsys, task, split, dataset.Template(f.settings.Template))
 	if err != nil {
 		return nil, err
 	}
+
 	s.Warn(0, log)
 	return evalExamples(s.Eval), nil
 }

@@ -27,10 +27,12 @@ func getCommand() *cli.Command {
 	g.Strings(&subsets, "subset", "download only the subsets `NAME,...`, such as individual SuperGLUE tasks",
 		cli.NotEmpty).DefaultText("all")
 	log.Bind(cmd.Group("Logging"))
+
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if len(cmd.Args()) == 0 {
 			return cmd.Usagef("no dataset given; pass superglue or a name such as stanfordnlp/sst2")
 		}
+
 		name := cmd.Args()[0]
 		if name == "superglue" {
 			name = hub.SuperGLUE
@@ -41,8 +43,10 @@ func getCommand() *cli.Command {
 		if err := models.GetData(ctx, name, out, subsets, log.Logger(std.Err), std.Err); err != nil {
 			return err
 		}
+
 		_, err := fmt.Fprintln(std.Out, out)
 		return err
 	}
+
 	return cmd
 }

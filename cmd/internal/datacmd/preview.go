@@ -41,6 +41,7 @@ func previewCommand() *cli.Command {
 	}
 	cmd.Examples = []cli.Example{{Command: "dpt data preview --task reviews/reviews.toml --model ./t5-base"}}
 	cmd.Group("Examples").Int(&f.show, "examples", "show the first `N` examples", cli.AtLeast(0))
+
 	flags := jobflags.Bind(cmd, s)
 	cmd.Run = func(ctx context.Context, std cli.IO) (err error) {
 		logger := cli.DefaultLog().Logger(std.Err)
@@ -50,19 +51,24 @@ func previewCommand() *cli.Command {
 		if err := jobflags.FindData(ctx, s, logger, std.Err); err != nil {
 			return err
 		}
+
 		if s.Data == "" && s.Model != "" {
 			logger.Warn("no data specified; showing the embedded toy sentences, which are not SuperGLUE")
 		}
 		if err := f.load(cmd); err != nil {
 			return err
 		}
-		if s.Model, err = models.Find(ctx, s.Model, logger, std.Err); err != nil {
+
+		s.Model, err = models.Find(ctx, s.Model, logger, std.Err)
+		if err != nil {
 			return err
 		}
+
 		tok, err := models.OpenTokenizer(s.Tokenizer, s.Model)
 		if err != nil {
 			return err
 		}
+
 		for _, task := range f.tasks {
 			if err := f.preview(ctx, task, tok, logger, std.Out); err != nil {
 				return err
@@ -70,6 +76,7 @@ func previewCommand() *cli.Command {
 		}
 		return nil
 	}
+
 	return cmd
 }
 
@@ -78,27 +85,33 @@ func (f *previewFlags) preview(
 	ctx context.Context, task dataset.Task, tok tokenizer.Tokenizer, log *slog.Logger, w io.Writer,
 ) error {
 	var trained map[[16]byte]bool
-	kind, template := f.settings.Objective(task), cmp.Or(dataset.Template(f.settings.Template), dataset.DPT)
+	kind := f.settings.Objective(task)
+	template := cmp.Or(dataset.Template(f.settings.Template), dataset.DPT)
 	enc := objective.Encoder{Tokenizer: tok}
 	whole := objective.New(kind, enc, task, template)
-	enc.MaxSource, enc.MaxTarget = f.settings.MaxSourceLength, f.settings.MaxTargetLength
+	enc.MaxSource = f.settings.MaxSourceLength
+	enc.MaxTarget = f.settings.MaxTargetLength
+
 	truncated := objective.New(kind, enc, task, template)
 	for _, name := range splitNames {
 		split, err := f.examples(task, name, log)
 		if err != nil {
 			return err
 		}
+
 		if split == nil {
 			if _, err := fmt.Fprintf(w, "%s %s: not found\n", task.Title(), name); err != nil {
 				return err
 			}
 			continue
 		}
+
 		for i := 0; task.Conversational() && i < split.Len(); i++ {
 			if err := enc.Check(split.At(i)); err != nil {
 				return fmt.Errorf("%s: %w", split.At(i).Location, err)
 			}
 		}
+
 		if trained == nil { // Only the first split's examples are shown.
 			for i := range min(f.show, split.Len()) {
 				if _, err := io.WriteString(w, formatExample(split.At(i), truncated, tok)); err != nil {
@@ -106,6 +119,7 @@ func (f *previewFlags) preview(
 				}
 			}
 		}
+
 		s := summary{maxSource: f.settings.MaxSourceLength, maxTarget: f.settings.MaxTargetLength, trained: trained,
 			labels: map[int]int{}, seen: map[[16]byte]bool{}}
 		stride := (split.Len()-1)/measuredExamples + 1
@@ -122,6 +136,7 @@ func (f *previewFlags) preview(
 				}
 			}
 		}
+
 		if name == "train" {
 			trained = s.seen
 		} else if trained == nil {
@@ -132,6 +147,7 @@ func (f *previewFlags) preview(
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -148,6 +164,7 @@ func formatExample(e dataset.Example, o objective.Objective, tok tokenizer.Token
 			fmt.Fprintf(&b, "  truncated %d of %d tokens: %s\n", n, n+len(t.IDs), tok.Decode(t.Removed))
 		}
 	}
+
 	write("source", e.Source, o.Source(e))
 	write("target", e.Target, o.Target(e))
 	b.WriteByte('\n')
@@ -165,6 +182,7 @@ func tokenList(tok tokenizer.Tokenizer, ids []int32) string {
 		}
 		parts = append(parts, fmt.Sprintf("%d %q", id, text))
 	}
+
 	if rest := len(ids) - limit; rest > 0 {
 		parts = append(parts, fmt.Sprintf("and %d more", rest))
 	}
@@ -188,6 +206,7 @@ func (s *summary) count(e dataset.Example, classes []int32) {
 	if s.trained[source] {
 		s.leaked++
 	}
+
 	s.seen[source] = true
 	for _, class := range classes {
 		if class >= 0 {
@@ -202,6 +221,7 @@ func (s *summary) text(task dataset.Task) string {
 	if len(s.targets) > 0 {
 		fmt.Fprintf(&b, "  target tokens  %s\n", lengths(s.targets, s.maxTarget))
 	}
+
 	if names := task.LabelNames(); len(names) > 0 && len(s.labels) > 0 {
 		total := 0
 		for _, k := range s.labels {
@@ -212,12 +232,14 @@ func (s *summary) text(task dataset.Task) string {
 		}
 		fmt.Fprintf(&b, "  labels         %s\n", strings.Join(names, ", "))
 	}
+
 	if s.duplicates > 0 {
 		fmt.Fprintf(&b, "  duplicates     %s seen earlier in the split\n", format.Count(s.duplicates, "source"))
 	}
 	if s.leaked > 0 {
 		fmt.Fprintf(&b, "  overlap        %s also in the training split\n", format.Count(s.leaked, "source"))
 	}
+
 	return b.String()
 }
 
@@ -231,6 +253,7 @@ func lengths(all []int, limit int) string {
 			truncated++
 		}
 	}
+
 	at := func(share float64) int { return all[int(share*float64(len(all)-1))] }
 	text := fmt.Sprintf("median %d, 95%% up to %d, longest %d", at(0.5), at(0.95), all[len(all)-1])
 	if truncated > 0 {

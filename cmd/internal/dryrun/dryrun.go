@@ -49,41 +49,53 @@ func Run(
 	if s.FineTunes() {
 		return nil, errors.New("--dry-run does not support --method ft; time a short run with --steps instead")
 	}
+
 	j, err := job.Load(s, logger)
 	if err != nil {
 		return nil, err
 	}
+
 	usage.ResetPeak()
 	b, err := model.Load(tiny.Opener(s.Model), options)
 	if err != nil {
 		return nil, err
 	}
 	defer b.Close()
+
 	w, err := j.Adapter.Weights(j.Initial.Params)
 	if err != nil {
 		return nil, err
 	}
+
 	e := &Estimate{Spec: j.Spec, Engine: b.EngineName(), Steps: j.Spec.Steps}
-	if e.StepTime, err = measureSteps(ctx, j, b, w, measure); err != nil {
+	e.StepTime, err = measureSteps(ctx, j, b, w, measure)
+	if err != nil {
 		return nil, err
 	}
+
 	for step := ids.Step(0); step <= ids.Step(e.Steps) && j.Eval.Len() > 0; step++ {
 		if j.EvalDue(step) {
 			e.Evaluations++
 		}
 	}
+
 	e.EvalExamples = e.Evaluations * int64(j.Periodic.Len())
 	if j.Untuned != nil {
-		e.Evaluations, e.EvalExamples = e.Evaluations+1, e.EvalExamples+int64(j.Untuned.Len())
+		e.Evaluations++
+		e.EvalExamples += int64(j.Untuned.Len())
 	}
 	if j.Periodic != j.Eval {
-		e.Evaluations, e.EvalExamples = e.Evaluations+1, e.EvalExamples+int64(j.Eval.Len())
+		e.Evaluations++
+		e.EvalExamples += int64(j.Eval.Len())
 	}
+
 	if e.Evaluations > 0 {
-		if e.EvalTime, err = measureEvaluation(ctx, j, b, w, measure); err != nil {
+		e.EvalTime, err = measureEvaluation(ctx, j, b, w, measure)
+		if err != nil {
 			return nil, err
 		}
 	}
+
 	e.Memory = usage.PeakResident()
 	return e, nil
 }
@@ -107,6 +119,7 @@ func measureSteps(
 		for _, c := range p.Costs {
 			cost += c
 		}
+
 		all += cost
 		if i > 0 && elapsed >= measure {
 			continue
@@ -114,17 +127,21 @@ func measureSteps(
 		if err := ctx.Err(); err != nil {
 			return 0, context.Cause(ctx)
 		}
+
 		pairs := make([][]model.Pair, len(p.Micro))
 		for k, mb := range p.Micro {
 			pairs[k] = pairsOf(mb.Examples)
 		}
+
 		start := time.Now()
 		if _, _, err := b.LossGrads(w, pairs); err != nil {
 			return 0, fmt.Errorf("training step: %w", err)
 		}
+
 		elapsed += time.Since(start)
 		measured += cost
 	}
+
 	mean := float64(elapsed) / float64(measured) * float64(all) / float64(n)
 	// Fitting a head needs only forward passes, which cost about half as much.
 	mean *= 1 + float64(j.Spec.FitExamples())/float64(2*j.Spec.BatchSize)/float64(j.Spec.Steps)
@@ -146,6 +163,7 @@ func measureEvaluation(
 		if err := ctx.Err(); err != nil {
 			return 0, context.Cause(ctx)
 		}
+
 		from := at * chunk
 		to := min(from+chunk, j.Eval.Len())
 		start := time.Now()
@@ -153,9 +171,11 @@ func measureEvaluation(
 		if err != nil {
 			return 0, fmt.Errorf("evaluation: %w", err)
 		}
+
 		elapsed += time.Since(start)
 		done += to - from
 	}
+
 	return elapsed * time.Duration(j.Eval.Len()) / time.Duration(done), nil
 }
 
@@ -172,7 +192,8 @@ func pairsOf(examples []*coordpb.Example) []model.Pair {
 
 // Print writes a human-readable report.
 func (e *Estimate) Print(w io.Writer) error {
-	s, task := e.Spec, ""
+	s := e.Spec
+	task := ""
 	if s.Task != dataset.Custom {
 		task = s.Task + ", "
 	}
@@ -180,6 +201,7 @@ func (e *Estimate) Print(w io.Writer) error {
 		task, s.TrainExamples, s.Method, s.Parameters, tiny.NameOf(s.Model))
 	fmt.Fprintf(w, "Steps:       %d of %d examples, %s each: %s\n",
 		e.Steps, s.BatchSize, formatDuration(e.StepTime), formatDuration(e.Training()))
+
 	total := e.Training() + e.Evaluating()
 	if e.Evaluations > 0 {
 		fmt.Fprintf(w, "Evaluations: %d, of %d examples in total: %s, %.0f%% of the time\n",
@@ -188,9 +210,11 @@ func (e *Estimate) Print(w io.Writer) error {
 	} else {
 		fmt.Fprintln(w, "Evaluations: none")
 	}
+
 	if e.Memory > 0 {
 		fmt.Fprintf(w, "Memory:      %d MiB for a worker\n", e.Memory>>20)
 	}
+
 	_, err := fmt.Fprintf(w, "Total:       %s on this machine (%s)\n", formatDuration(total), e.Engine)
 	if err == nil && e.Evaluating() > e.Training() {
 		_, err = fmt.Fprintln(w, "Evaluation dominates; increase --eval-every or decrease --max-target-length")

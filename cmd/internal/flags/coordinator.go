@@ -47,13 +47,15 @@ func (f *Coordinator) BindWithDir(cmd *cli.Command) *cli.Group {
 // Check validates the flags. With --out, it sets Addrs to the coordinator that writes there.
 func (f *Coordinator) Check(cmd *cli.Command) (err error) {
 	if f.Dir != "" {
-		if f.Addrs, err = outputs.Announced(f.Dir); err != nil {
+		f.Addrs, err = outputs.Announced(f.Dir)
+		if err != nil {
 			return err
 		}
 		if f.Addrs == nil {
 			return fmt.Errorf("--out %s: no coordinator is running; list its jobs with dpt status --out %[1]s", f.Dir)
 		}
 	}
+
 	f.Security.FindLocal(f.Addrs)
 	addrs := make([]Address, len(f.Addrs))
 	for i, addr := range f.Addrs {

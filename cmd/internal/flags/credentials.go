@@ -44,10 +44,12 @@ func (f *TLS) OpenAuthority(log *slog.Logger, replicated bool) (ca *auth.Authori
 	if !f.automatic {
 		return nil, nil
 	}
+
 	dir, err := tlsDir()
 	if err == nil {
 		ca, err = auth.OpenAuthority(dir, time.Now)
 	}
+
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("open the CA for join tokens: %w; set DPT_TLS_DIR to a private, writable directory", err)
@@ -56,6 +58,7 @@ func (f *TLS) OpenAuthority(log *slog.Logger, replicated bool) (ca *auth.Authori
 	case ca.Created:
 		log.Info("created a CA", "dir", dir)
 	}
+
 	f.files = ca.Files
 	return ca, nil
 }
@@ -82,12 +85,15 @@ func (f *TLS) Publish(addr string) (withdraw func(), err error) {
 	if f.files.Cert == "" {
 		return withdraw, nil
 	}
+
 	p := published{f.files, f.serverNames}
 	for _, path := range []*string{&p.Cert, &p.Key, &p.CA} {
-		if *path, err = filepath.Abs(*path); err != nil {
+		*path, err = filepath.Abs(*path)
+		if err != nil {
 			return withdraw, err
 		}
 	}
+
 	data, _ := json.Marshal(p) // Strings always encode.
 	path, err := publishedPath(addr)
 	if err == nil {
@@ -96,17 +102,21 @@ func (f *TLS) Publish(addr string) (withdraw func(), err error) {
 	if err == nil {
 		err = fsutil.WriteFileAtomicMode(path, data, 0o600)
 	}
+
 	if err != nil {
 		return withdraw, err
 	}
+
 	lock := flock.New(path, flock.SetFlag(os.O_RDWR))
 	// FindLocal holds the lock only briefly, but a coordinator with the same port on another address
 	// holds it until it exits.
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
+
 	if _, err := lock.TryLockContext(ctx, 10*time.Millisecond); err != nil {
 		return withdraw, fmt.Errorf("another coordinator on this machine uses the same port: %w", err)
 	}
+
 	return func() {
 		os.Remove(path)
 		lock.Close()
@@ -121,12 +131,15 @@ func (f *TLS) FindLocal(addrs []string) {
 		if err != nil || !f.unset() {
 			return
 		}
+
 		lock := flock.New(path, flock.SetFlag(os.O_RDONLY))
 		stale, _ := lock.TryRLock()
 		lock.Close()
+
 		var p published
 		if data, err := os.ReadFile(path); !stale && err == nil && json.Unmarshal(data, &p) == nil {
-			f.files, f.serverNames = p.Files, p.ServerNames
+			f.files = p.Files
+			f.serverNames = p.ServerNames
 		}
 	}
 }

@@ -17,7 +17,9 @@ type Device struct {
 
 // Bind adds the flags to the group.
 func (f *Device) Bind(g *cli.Group) {
-	f.gpu, f.engine, f.dtype = -1, "auto", "auto"
+	f.gpu = -1
+	f.dtype = "auto"
+	f.engine = "auto"
 	g.Int(&f.gpu, "gpu", "use GPU `N`, a zero-based index into CUDA_VISIBLE_DEVICES; requires a release or make gpu",
 		cli.AtLeast(0)).
 		DefaultText("a free GPU if supported, else the CPU")
@@ -44,5 +46,6 @@ func (f *Device) Options(cmd *cli.Command) (model.Options, error) {
 	case f.gpu >= 0:
 		o.Device = model.GPU(f.gpu)
 	}
+
 	return o, o.Check()
 }

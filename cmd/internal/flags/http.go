@@ -35,6 +35,7 @@ func (f *HTTP) Check(cmd *cli.Command, security *TLS) error {
 	if f.dashboard {
 		f.addr = "127.0.0.1:0"
 	}
+
 	if f.addr == "" {
 		for _, name := range []string{"http-plain", "http-pprof"} {
 			if cmd.Changed(name) {
@@ -43,6 +44,7 @@ func (f *HTTP) Check(cmd *cli.Command, security *TLS) error {
 		}
 		return nil
 	}
+
 	if f.plain {
 		return nil
 	}
@@ -56,15 +58,18 @@ func (f *HTTP) Open(
 	if f.addr == "" {
 		return nil, nil
 	}
+
 	l, err := cli.Listen("http", f.addr)
 	if err != nil {
 		return nil, err
 	}
+
 	host, _, _ := net.SplitHostPort(f.addr)
 	p := httpserver.Start(l, httpserver.Config{
 		Program: program, Version: cli.Version(), Host: host, TLS: secure,
 		PlainProbes: f.plain, Insecure: security.insecure, Pprof: f.pprof, Logger: logger,
 	})
 	logger.Info("serving health, readiness and metrics", "address", "http://"+p.Addr())
+
 	return p, nil
 }

@@ -50,17 +50,20 @@ func defaultRoleless() (names []string) {
 func serverNameEntry(v string) error {
 	role, name, ok := strings.Cut(v, "=")
 	if !ok {
-		role, name = "", v
+		role = ""
+		name = v
 	}
 	if ok && role != "coordinator" && role != "worker" {
 		return fmt.Errorf("found the role %q, want coordinator or worker", role)
 	}
+
 	if err := certs.CheckHost(name); err != nil {
 		return err
 	}
 	if strings.Contains(name, "*") {
 		return errors.New("found a wildcard, want a concrete host name")
 	}
+
 	return nil
 }
 
@@ -74,8 +77,10 @@ func (f *TLS) namesByRole() (map[auth.Role]string, error) {
 			roles[0] = auth.Replica
 		}
 		if !ok {
-			name, roles = v, []auth.Role{auth.Replica, auth.Worker}
+			name = v
+			roles = []auth.Role{auth.Replica, auth.Worker}
 		}
+
 		for _, r := range roles {
 			if names[r] != "" {
 				return nil, fmt.Errorf("--tls-server-name %s: found two names for the %s, want one",
@@ -84,6 +89,7 @@ func (f *TLS) namesByRole() (map[auth.Role]string, error) {
 			names[r] = name
 		}
 	}
+
 	return names, nil
 }
 
@@ -99,6 +105,7 @@ func (f *TLS) Check(cmd *cli.Command, addresses ...Address) error {
 			given = append(given, file.flag)
 		}
 	}
+
 	switch {
 	case len(given) > 0 && len(missing) > 0:
 		return cmd.Usagef("%s without %s, want all of --tls-cert, --tls-key and --tls-ca or none",
@@ -108,12 +115,14 @@ func (f *TLS) Check(cmd *cli.Command, addresses ...Address) error {
 	case len(given) == 0 && len(f.serverNames) > 0:
 		return cmd.Usagef("--tls-server-name requires --tls-cert, --tls-key and --tls-ca")
 	}
+
 	if _, err := f.namesByRole(); err != nil {
 		return cmd.Usagef("%v", err)
 	}
 	if len(given) > 0 || f.insecure || f.automatic {
 		return nil
 	}
+
 	for _, a := range addresses {
 		if a.Addr == "" || cli.Loopback(a.Addr) {
 			continue
@@ -125,6 +134,7 @@ func (f *TLS) Check(cmd *cli.Command, addresses ...Address) error {
 		return cmd.Usagef("--%s %s: non-loopback address without TLS; set %s--tls-cert, --tls-key and --tls-ca "+
 			"(see dpt certs), or use a loopback address or --insecure", a.Flag, a.Addr, token)
 	}
+
 	return nil
 }
 
@@ -136,10 +146,12 @@ func (f *TLS) Open(log *slog.Logger) (*auth.Transport, error) {
 	if f.files.Cert == "" {
 		return auth.Plain(log), nil
 	}
+
 	names, err := f.namesByRole()
 	if err != nil {
 		return nil, err
 	}
+
 	cfg := auth.Config{Files: f.files, ServerNames: names, Logger: log}
 	for _, r := range f.roleless {
 		cfg.Policy.Roleless = append(cfg.Policy.Roleless, auth.Role(r))
@@ -162,5 +174,6 @@ func (f *TLS) Args() []string {
 	if f.insecure {
 		args = append(args, "--insecure")
 	}
+
 	return args
 }

@@ -72,6 +72,7 @@ func RequireKey(key string, h http.Handler) http.Handler {
 			http.Redirect(w, r, r.URL.Path, http.StatusSeeOther)
 			return
 		}
+
 		if c, err := r.Cookie(name); err != nil || !is(c.Value) {
 			http.Error(w, "missing or invalid key; open the URL that dpt dashboard printed",
 				http.StatusForbidden)

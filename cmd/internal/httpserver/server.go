@@ -75,6 +75,7 @@ func Start(l net.Listener, cfg Config) *Server {
 		secure: cmp.Or(cfg.TLS, auth.Plain(logger)), plain: cfg.PlainProbes, insecure: cfg.Insecure, host: cfg.Host,
 	}
 	ctx, cancelRequests := context.WithCancel(context.Background())
+
 	p := &Server{
 		listener:       l,
 		access:         a,
@@ -83,18 +84,22 @@ func Start(l net.Listener, cfg Config) *Server {
 		registry:       prometheus.NewRegistry(),
 		cancelRequests: cancelRequests,
 	}
+
 	p.server = httpguard.NewServer(p.mux, handlerTimeout, logger)
 	p.server.BaseContext = func(net.Listener) context.Context { return ctx }
 	p.mux.Handle("GET /healthz", a.forProbes(http.HandlerFunc(p.serveLiveness)))
 	p.mux.Handle("GET /readyz", a.forProbes(http.HandlerFunc(p.serveReadiness)))
+
 	p.mux.Handle("GET /metrics", a.forProbes(promhttp.HandlerFor(p.registry, promhttp.HandlerOpts{
 		ErrorLog:            slog.NewLogLogger(logger.Handler(), slog.LevelWarn),
 		ErrorHandling:       promhttp.ContinueOnError,
 		MaxRequestsInFlight: maxScrapes,
 	})))
+
 	if cfg.Pprof {
 		p.handleProfiles()
 	}
+
 	p.registerProcess(cfg.Program, cfg.Version)
 	p.start()
 	return p
@@ -110,10 +115,12 @@ func (p *Server) start() {
 			}
 		})
 	}
+
 	if !p.access.secure.Enabled() {
 		serve(l)
 		return
 	}
+
 	plain, secure := split(l, &p.serving)
 	serve(plain)
 	serve(tls.NewListener(secure, p.access.secure.Server("http/1.1")))
@@ -169,13 +176,16 @@ func (p *Server) Close() error {
 	if p == nil {
 		return nil
 	}
+
 	p.cancelRequests()
 	ctx, cancel := context.WithTimeout(context.Background(), closeGrace)
 	defer cancel()
+
 	err := p.server.Shutdown(ctx)
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = p.server.Close()
 	}
+
 	p.serving.Wait()
 	return err
 }
@@ -205,11 +215,13 @@ func (p *Server) serveReadiness(w http.ResponseWriter, _ *http.Request) {
 	p.mu.Lock()
 	checks := p.checks
 	p.mu.Unlock()
+
 	var text strings.Builder
 	ready := len(checks) > 0
 	if !ready {
 		text.WriteString("the program is starting\n")
 	}
+
 	for _, c := range checks {
 		if err := c.run(); err != nil {
 			ready = false
@@ -218,6 +230,7 @@ func (p *Server) serveReadiness(w http.ResponseWriter, _ *http.Request) {
 		}
 		fmt.Fprintf(&text, "%s: ok\n", c.name)
 	}
+
 	if !ready {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}

@@ -33,6 +33,7 @@ func split(l net.Listener, wg *sync.WaitGroup) (plain, secure net.Listener) {
 	wg.Go(func() {
 		defer pending.Range(func(conn, _ any) bool { _ = conn.(net.Conn).Close(); return true })
 		defer close(closed)
+
 		for {
 			conn, err := l.Accept()
 			if errors.Is(err, net.ErrClosed) {
@@ -42,21 +43,25 @@ func split(l net.Listener, wg *sync.WaitGroup) (plain, secure net.Listener) {
 				time.Sleep(acceptRetry)
 				continue
 			}
+
 			pending.Store(conn, nil)
 			wg.Go(func() {
 				first := &peekedConn{Conn: conn, r: bufio.NewReaderSize(conn, 16)}
 				_ = conn.SetReadDeadline(time.Now().Add(httpguard.HeaderTimeout))
 				b, err := first.r.Peek(1)
 				pending.Delete(conn)
+
 				if err != nil {
 					conn.Close()
 					return
 				}
+
 				_ = conn.SetReadDeadline(time.Time{})
 				to := p.conns
 				if b[0] == recordTypeHandshake {
 					to = s.conns
 				}
+
 				select {
 				case to <- first:
 				case <-closed:
@@ -65,6 +70,7 @@ func split(l net.Listener, wg *sync.WaitGroup) (plain, secure net.Listener) {
 			})
 		}
 	})
+
 	return p, s
 }
 

@@ -38,6 +38,7 @@ func (f *columnFlags) rename(cmd *cli.Command, task dataset.Task, template datas
 	if task.Name() == "" || task.Embedded() {
 		return task, cmd.Usagef("column flags apply only to an adapter of a custom task; rename the columns")
 	}
+
 	fields, err := task.Fields(template)
 	if err != nil {
 		return task, err
@@ -45,7 +46,9 @@ func (f *columnFlags) rename(cmd *cli.Command, task dataset.Task, template datas
 	if f.text != nil && len(f.text) != len(fields) {
 		return task, cmd.Usagef("pass --text-column once for each input: %s", strings.Join(fields, ", "))
 	}
-	if task, err = task.WithColumns(fields[:len(f.text)], f.text, f.answer); err != nil {
+
+	task, err = task.WithColumns(fields[:len(f.text)], f.text, f.answer)
+	if err != nil {
 		return task, cmd.Usagef("%s", err)
 	}
 	return task, nil

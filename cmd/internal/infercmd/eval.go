@@ -51,11 +51,13 @@ func Eval() *cli.Command {
 		"model", "gpu",
 	}
 	cmd.Hint("", "pass the file to evaluate with --data")
+
 	cmd.Examples = []cli.Example{
 		{Command: "dpt eval runs/support --data test.csv --report"},
 		{Text: "Write files for the SuperGLUE leaderboard:",
 			Command: "dpt eval runs/cb --data ./superglue --split test --submission ./submission"},
 	}
+
 	cmd.MaxArgs = 1
 	f.bind(cmd)
 	g := cmd.Group("Data")
@@ -81,6 +83,7 @@ func Eval() *cli.Command {
 	g.Bool(&f.analyze, "report", "add per-class precision and recall, frequent confusions and sample predictions")
 	g.String(&f.submission, "submission", "write files for SuperGLUE's leaderboard, such as CB.jsonl, to `DIR`",
 		cli.NotEmpty)
+
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if err := f.check(ctx, cmd, std.Err); err != nil {
 			return err
@@ -90,6 +93,7 @@ func Eval() *cli.Command {
 				"the tasks %s",
 				strings.Join(dataset.Tasks(), ", "))
 		}
+
 		tasks, err := f.readTasks(cmd)
 		if err != nil {
 			return err
@@ -97,24 +101,30 @@ func Eval() *cli.Command {
 		if f.adapter != "" {
 			f.run, _ = outputs.ReadJobFile(filepath.Dir(f.adapter)) // An adapter need not be in a run's directory.
 		}
+
 		if err := f.checkData(cmd, tasks); err != nil {
 			return err
 		}
+
 		splits, err := f.load(ctx, cmd, tasks, std.Err)
 		if err != nil {
 			return err
 		}
+
 		pipe, err := f.open(ctx, pipeline.Config{}, std.Err)
 		if err != nil {
 			return err
 		}
 		defer pipe.Close()
-		if b := pipe.Backbone(); f.data == "" && !f.usesRunData() {
+
+		b := pipe.Backbone()
+		if f.data == "" && !f.usesRunData() {
 			logger := cli.DefaultLog().Logger(std.Err)
 			if err := job.CheckEmbeddedData(f.model, b.VocabSize(), b.Dim(), logger); err != nil {
 				return err
 			}
 		}
+
 		var predictions []prediction
 		for _, split := range splits {
 			result, err := pipe.Evaluate(ctx, split.Split)
@@ -126,11 +136,13 @@ func Eval() *cli.Command {
 			}
 			predictions = append(predictions, predictionsOf(split.Split, result.Outputs, len(splits) > 1)...)
 		}
+
 		if f.predictions != "" {
 			return writePredictions(f.predictions, predictions)
 		}
 		return nil
 	}
+
 	return cmd
 }
 
@@ -141,13 +153,15 @@ func (f *evalFlags) checkData(cmd *cli.Command, tasks []dataset.Task) error {
 		if err != nil {
 			return cmd.Usagef("--template %s: %s", f.template, err)
 		}
-		if tasks[i], err = f.columns.rename(cmd, task, dataset.Template(f.template)); err != nil {
+		tasks[i], err = f.columns.rename(cmd, task, dataset.Template(f.template))
+		if err != nil {
 			return err
 		}
 		if f.data == "" && (!task.Embedded() && !f.usesRunData() || tasks[i] != task) {
 			return cmd.Usagef("--data is missing; pass the file or directory to evaluate")
 		}
 	}
+
 	if out, err := os.Stat(f.predictions); err == nil {
 		if in, err := os.Stat(f.data); err == nil && os.SameFile(in, out) {
 			return cmd.Usagef("--predictions would overwrite --data; choose another file")
@@ -166,6 +180,7 @@ func (f *evalFlags) report(split evalSplit, result pipeline.Evaluation, std cli.
 	if !split.Labeled {
 		return nil
 	}
+
 	var report *dataset.Report
 	if f.analyze {
 		report = split.Report(result.Outputs)
@@ -174,10 +189,12 @@ func (f *evalFlags) report(split evalSplit, result pipeline.Evaluation, std cli.
 		_, err := io.WriteString(std.Out, reportTable(result, split, report))
 		return err
 	}
+
 	line, err := reportLine(result, split, report)
 	if err != nil {
 		return err
 	}
+
 	_, err = std.Out.Write(line)
 	return err
 }
@@ -188,6 +205,7 @@ func (f *evalFlags) writeSubmission(split *dataset.Split, texts []string, std cl
 	if err != nil {
 		return fmt.Errorf("--submission: %w", err)
 	}
+
 	if invalid > 0 {
 		if _, err := fmt.Fprintf(std.Err, "%s: %d of %d predictions are not valid labels and were replaced with the "+
 			"first label\n",
@@ -195,6 +213,7 @@ func (f *evalFlags) writeSubmission(split *dataset.Split, texts []string, std cl
 			return err
 		}
 	}
+
 	if err := os.MkdirAll(f.submission, 0o777); err != nil {
 		return fmt.Errorf("--submission: %w", err)
 	}
@@ -209,14 +228,17 @@ func (f *evalFlags) readTasks(cmd *cli.Command) (tasks []dataset.Task, err error
 		if err != nil {
 			return nil, err
 		}
+
 		var template dataset.Template
-		if tasks, template, err = dataset.DescribedTasks(p.Metadata); err != nil {
+		tasks, template, err = dataset.DescribedTasks(p.Metadata)
+		if err != nil {
 			return nil, fmt.Errorf("%s: %w", f.adapter, err)
 		}
 		if f.template == "" {
 			f.template = string(template)
 		}
 	}
+
 	if f.task != "" {
 		list, err := jobflags.ReadTasks(f.task)
 		if err != nil {
@@ -227,6 +249,7 @@ func (f *evalFlags) readTasks(cmd *cli.Command) (tasks []dataset.Task, err error
 		}
 		return list.List()
 	}
+
 	if len(tasks) == 0 {
 		return nil, cmd.Usagef("--task is missing and %s does not record its task; pass --task TASK", f.adapter)
 	}
@@ -241,22 +264,26 @@ func reportTable(result pipeline.Evaluation, split evalSplit, report *dataset.Re
 	for _, m := range result.Metrics {
 		fmt.Fprintf(table, "  %s\t%6.2f\n", m.Name, m.Value)
 	}
+
 	fmt.Fprintf(table, "  loss\t%8.4f\n", result.Loss)
 	if report == nil {
 		report = &dataset.Report{}
 	}
+
 	for i, c := range report.Classes {
 		if i == 0 {
 			fmt.Fprint(table, "\nClass, weakest first\tprecision\trecall\t   F1\tsupport\n")
 		}
 		fmt.Fprintf(table, "  %s\t%9.1f\t%6.1f\t%5.1f\t%7d\n", c.Label, c.Precision, c.Recall, c.F1, c.Support)
 	}
+
 	for i, c := range report.Confusions {
 		if i == 0 {
 			fmt.Fprint(table, "\nLabel\tpredicted as\texamples\n")
 		}
 		fmt.Fprintf(table, "  %s\t%s\t%8d\n", c.Label, c.Predicted, c.Count)
 	}
+
 	_ = table.Flush() // A strings.Builder does not fail.
 	for _, s := range report.Samples {
 		fmt.Fprintf(&b, "\nInput:      %s\nTarget:     %s\nPrediction: %s\n", s.Source, s.Target, s.Prediction)
@@ -272,6 +299,7 @@ func reportLine(result pipeline.Evaluation, split evalSplit, report *dataset.Rep
 	if err != nil {
 		return nil, err
 	}
+
 	about, err := json.Marshal(struct {
 		Loss      float64 `json:"loss"`
 		Task      string  `json:"task"`
@@ -290,6 +318,7 @@ func reportLine(result pipeline.Evaluation, split evalSplit, report *dataset.Rep
 	if err != nil { // JSON has no NaN
 		return nil, fmt.Errorf("loss %v, want a finite number", loss)
 	}
+
 	// Merge the two objects, preserving key order.
 	return bytes.Join([][]byte{bytes.TrimSuffix(values, []byte("}")), append(about[1:], '\n')}, []byte(",")), nil
 }
@@ -310,12 +339,14 @@ func predictionsOf(split *dataset.Split, texts []string, several bool) []predict
 		_, label := split.Answer(i, texts[i])
 		out[i] = prediction{ID: e.ID, Prediction: texts[i], Label: label, Target: e.Target}
 		if len(e.Answers) > 0 {
-			out[i].Target, out[i].Answers = "", e.Answers
+			out[i].Answers = e.Answers
+			out[i].Target = ""
 		}
 		if several {
 			out[i].Task = split.Task.Name()
 		}
 	}
+
 	return out
 }
 

@@ -38,16 +38,23 @@ func (f *evalFlags) load(
 	for _, task := range tasks {
 		names = append(names, task.Name())
 	}
+
 	dir, file := "", ""
 	if dataset.IsDataFile(f.data) {
-		dir, file = filepath.Dir(f.data), filepath.Base(f.data)
-	} else if dir, err = models.FindData(ctx, models.DataURL(f.data), names, logger, stderr); err != nil {
-		return nil, err
+		dir = filepath.Dir(f.data)
+		file = filepath.Base(f.data)
+	} else {
+		dir, err = models.FindData(ctx, models.DataURL(f.data), names, logger, stderr)
+		if err != nil {
+			return nil, err
+		}
 	}
+
 	fsys, err := dataset.OpenDir(dir)
 	if err != nil {
 		return nil, err
 	}
+
 	run := f.run
 	for _, task := range tasks {
 		var split *dataset.Split
@@ -56,15 +63,18 @@ func (f *evalFlags) load(
 		} else {
 			split, err = f.loadSplit(fsys, file, task, cmd.Changed("split"), logger)
 		}
+
 		if err != nil {
 			return nil, f.columns.explain(err)
 		}
+
 		title := "split " + split.Name
 		if split.Name == allRows || file != "" && !cmd.Changed("split") {
 			title = f.data
 		} else if task.Name() != dataset.Custom {
 			title += " of " + task.Name()
 		}
+
 		if !split.Labeled && f.predictions == "" && f.submission == "" {
 			return nil, fmt.Errorf("%s has no labels in column %q; choose a labeled --split or another "+
 				"--label-column, or pass --predictions FILE or --submission DIR", title, task.Config().Answer)
@@ -73,12 +83,14 @@ func (f *evalFlags) load(
 			return nil, fmt.Errorf("--submission: task %s is not part of SuperGLUE; use --predictions FILE",
 				task.Name())
 		}
+
 		if run != nil {
 			if s := run.Settings; s.Task == task.Name() && s.Template == string(split.Template) &&
 				s.EvalSplit == split.Name && s.EvalDigest != ids.Digest(split.Digest).String() {
 				logger.Warn("these are not the rows that the run evaluated under this name", "split", split.Name)
 			}
 		}
+
 		sample, _ := split.Sample(f.limit)
 		s := evalSplit{Split: sample, title: title}
 		if s.Labeled && s.Name != "train" && f.adapter != "" {
@@ -87,6 +99,7 @@ func (f *evalFlags) load(
 		s.Warn(s.overlap, logger)
 		splits = append(splits, s)
 	}
+
 	return splits, nil
 }
 
@@ -109,15 +122,18 @@ func (f *evalFlags) loadRunSplit(task dataset.Task) (*dataset.Split, error) {
 	if f.crossValidated() {
 		return nil, errCrossValidated
 	}
+
 	s := f.run.Request
 	own, err := job.ParseTasks(task.Name(), s.TaskConfigs...) // Adapters do not record the names of files.
 	if err != nil {
 		return nil, err
 	}
+
 	fsys, task, err := s.OpenSplit(nil, own[0], f.split)
 	if err != nil {
 		return nil, err
 	}
+
 	split, err := dataset.Load(fsys, task, f.split, dataset.Template(f.template))
 	if err != nil {
 		return nil, fmt.Errorf("%w; pass the file to evaluate with --data", err)
@@ -130,7 +146,8 @@ func (f *evalFlags) loadRunSplit(task dataset.Task) (*dataset.Split, error) {
 func (f *evalFlags) loadSplit(
 	fsys fs.FS, file string, task dataset.Task, named bool, logger *slog.Logger,
 ) (*dataset.Split, error) {
-	name, whole := f.split, false
+	name := f.split
+	whole := false
 	switch {
 	case file == "":
 	case !named || name == "test" && dataset.SplitOfFile(file) == "" && task.Config().SplitColumn == "":
@@ -138,17 +155,21 @@ func (f *evalFlags) loadSplit(
 		task, whole = task.WholeFile(fsys, file, name)
 	default:
 		var err error
-		if task, err = task.InFile(fsys, file, name); errors.Is(err, fs.ErrNotExist) && f.crossValidated() {
+		task, err = task.InFile(fsys, file, name)
+		if errors.Is(err, fs.ErrNotExist) && f.crossValidated() {
 			return nil, errCrossValidated
 		} else if err != nil {
 			return nil, fmt.Errorf("%w; omit --split to evaluate all of its rows", err)
 		}
+
 		for _, found := range task.Config().Files {
-			if found = filepath.Base(found); found != file {
+			found = filepath.Base(found)
+			if found != file {
 				logger.Info("the split is in another file", "split", name, "file", found)
 			}
 		}
 	}
+
 	split, err := dataset.Load(fsys, task, name, dataset.Template(f.template))
 	if err == nil && whole && !named {
 		split.Name = cmp.Or(dataset.SplitOfFile(file), allRows)
@@ -156,6 +177,7 @@ func (f *evalFlags) loadSplit(
 			split.Name = allRows
 		}
 	}
+
 	return split, err
 }
 
@@ -169,12 +191,14 @@ func trainingOf(
 			return train
 		}
 	}
+
 	if file != "" {
 		if dataset.SplitOfFile(file) == "" {
 			return nil
 		}
 		task, _ = task.InFile(fsys, file, "train") // Without such a split, loading fails too.
 	}
+
 	train, _ := dataset.LoadTraining(fsys, task, template)
 	return train
 }

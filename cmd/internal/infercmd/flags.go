@@ -45,13 +45,18 @@ func (f *pipelineFlags) bindModel(cmd *cli.Command) {
 
 // check validates the parsed flags and resolves RUN. Download progress goes to stderr.
 func (f *pipelineFlags) check(ctx context.Context, cmd *cli.Command, stderr io.Writer) (err error) {
-	if f.options, err = f.device.Options(cmd); err != nil {
+	f.options, err = f.device.Options(cmd)
+	if err != nil {
 		return err
 	}
-	if f.adapter, err = models.RunArg(cmd, f.adapter); err != nil || f.adapter == "" {
+
+	f.adapter, err = models.RunArg(cmd, f.adapter)
+	if err != nil || f.adapter == "" {
 		return err
 	}
-	if f.adapter, err = models.FindRun(ctx, f.adapter, stderr); err != nil {
+
+	f.adapter, err = models.FindRun(ctx, f.adapter, stderr)
+	if err != nil {
 		return err
 	}
 	return f.defaultModel(f.adapter)
@@ -69,7 +74,8 @@ func (f *pipelineFlags) defaultModel(path string) error {
 
 // bindLengths adds the length limits of the commands that generate text.
 func (f *pipelineFlags) bindLengths(cmd *cli.Command) {
-	f.maxSource, f.maxTarget = pipeline.DefaultMaxSourceLength, pipeline.DefaultMaxTargetLength
+	f.maxSource = pipeline.DefaultMaxSourceLength
+	f.maxTarget = pipeline.DefaultMaxTargetLength
 	f.lengths = cmd
 	g := cmd.Group("Lengths")
 	g.Int(&f.maxSource, "max-source-length", "truncate sources to `N` tokens, including </s>; 0 disables truncation",
@@ -82,21 +88,27 @@ func (f *pipelineFlags) bindLengths(cmd *cli.Command) {
 func (f *pipelineFlags) open(ctx context.Context, cfg pipeline.Config, stderr io.Writer) (*pipeline.Pipeline, error) {
 	var err error
 	cfg.Logger = cli.DefaultLog().Logger(stderr)
-	if f.model, err = models.Find(ctx, f.model, cfg.Logger, stderr); err != nil {
+	f.model, err = models.Find(ctx, f.model, cfg.Logger, stderr)
+	if err != nil {
 		return nil, err
 	}
+
 	if f.tokenizer != "" {
-		if cfg.Tokenizer, err = models.OpenTokenizer(f.tokenizer, f.model); err != nil {
+		cfg.Tokenizer, err = models.OpenTokenizer(f.tokenizer, f.model)
+		if err != nil {
 			return nil, err
 		}
 	}
+
 	cfg.Model, cfg.Adapter, cfg.Options = f.model, f.adapter, f.options
-	cfg.MaxSourceLength, cfg.MaxTargetLength = cmp.Or(f.maxSource, pipeline.NoTruncation), f.maxTarget
+	cfg.MaxSourceLength = cmp.Or(f.maxSource, pipeline.NoTruncation)
+	cfg.MaxTargetLength = f.maxTarget
 	if f.lengths != nil && !f.lengths.Changed("max-source-length") {
 		cfg.MaxSourceLength = 0
 	}
 	if f.lengths != nil && !f.lengths.Changed("max-target-length") {
 		cfg.MaxTargetLength = 0
 	}
+
 	return models.OpenPipeline(ctx, cfg)
 }

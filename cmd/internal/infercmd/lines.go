@@ -38,6 +38,7 @@ func (l *lineReader) next() ([]byte, error) {
 			l.buf = append(l.buf, part...)
 			continue
 		}
+
 		line := part
 		if len(l.buf) > 0 {
 			l.buf = append(l.buf, part...)
@@ -46,12 +47,14 @@ func (l *lineReader) next() ([]byte, error) {
 		if err == io.EOF && len(line) > 0 {
 			err = nil
 		}
+
 		if err != nil {
 			if err != io.EOF {
 				err = fmt.Errorf("%s: after line %d: %w", l.name, l.number, err)
 			}
 			return nil, err
 		}
+
 		l.number++
 		return bytes.TrimRight(line, "\r\n"), nil
 	}
@@ -73,6 +76,7 @@ func (l *lineReader) unmarshal(line []byte, into any, want string) error {
 	if len(bytes.TrimSpace(line)) == 0 {
 		return l.errorf("found an empty line, want %s", want)
 	}
+
 	if err := json.Unmarshal(line, into); err != nil {
 		var kind *json.UnmarshalTypeError
 		if errors.As(err, &kind) {
@@ -83,6 +87,7 @@ func (l *lineReader) unmarshal(line []byte, into any, want string) error {
 		}
 		return l.errorf("%w, want %s", err, want)
 	}
+
 	return nil
 }
 

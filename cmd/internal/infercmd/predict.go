@@ -48,17 +48,20 @@ func Predict() *cli.Command {
 		"gpu",
 	}
 	cmd.Hint("", "enclose TEXT in quotes")
+
 	cmd.Notes = `A line may also be a JSON string. An object with the string "source" bypasses the template.` +
 		"\n\nEach field of the task is available as a flag, such as --premise and --hypothesis for cb. On a " +
 		"terminal, the command prompts for the fields.\n\nWith --format csv or tsv, the header names the fields. " +
 		"Rows are written back with label and probability columns, or an output column.\n\nWithout RUN, the " +
 		"base model is used on its own."
+
 	cmd.Examples = []cli.Example{
 		{Command: `dpt predict runs/support "Where is my card?"`},
 		{Command: "dpt predict runs/support new.csv > predictions.jsonl"},
 		{Command: "dpt predict runs/support --format csv < new.csv > labeled.csv"},
 		{Command: `dpt predict runs/cb --premise "It rains." --hypothesis "It is wet."`},
 	}
+
 	cmd.MaxArgs = 2
 	f.bind(cmd)
 	g := cmd.Group("Task")
@@ -76,14 +79,17 @@ func Predict() *cli.Command {
 	g.Bool(&f.showSource, "show-source", "include the encoder input in the output")
 	f.bindLengths(cmd)
 	f.search.bind(cmd)
+
 	var schema *pipeline.Schema
 	var schemaErr error
 	cmd.DynamicFlags = func(args []string) error {
-		if schema, schemaErr = f.bindFields(cmd, args); schemaErr != nil && flagValue(args, "task") == "" {
+		schema, schemaErr = f.bindFields(cmd, args)
+		if schemaErr != nil && flagValue(args, "task") == "" {
 			return fmt.Errorf("read the fields of the adapter's task: %w", schemaErr)
 		}
 		return nil
 	}
+
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if err := f.check(ctx, cmd, std.Err); err != nil {
 			return err
@@ -96,6 +102,7 @@ func Predict() *cli.Command {
 		}
 		return f.run(ctx, cmd, schema, std)
 	}
+
 	return cmd
 }
 
@@ -105,24 +112,29 @@ func (f *predictFlags) run(ctx context.Context, cmd *cli.Command, schema *pipeli
 	if err != nil {
 		return err
 	}
+
 	if f.columns.text != nil {
 		task, err := f.columns.rename(cmd, schema.Task, schema.Template)
 		if err != nil {
 			return err
 		}
-		if schema, err = pipeline.NewSchema(task, schema.Template); err != nil {
+		schema, err = pipeline.NewSchema(task, schema.Template)
+		if err != nil {
 			return err
 		}
 	}
+
 	row, err := f.resolveInput(cmd, schema)
 	if err != nil {
 		return err
 	}
+
 	pipe, err := f.open(ctx, pipeline.Config{Schema: schema, Generation: search}, std.Err)
 	if err != nil {
 		return err
 	}
 	defer pipe.Close()
+
 	p := &predictor{
 		Pipeline: pipe, showSource: f.showSource, format: f.format, out: std.Out,
 		readable: cli.IsTerminal(std.Out) && f.format != "jsonl", single: row != nil,
@@ -133,25 +145,32 @@ func (f *predictFlags) run(ctx context.Context, cmd *cli.Command, schema *pipeli
 	if f.data != "" && f.format != "text" {
 		warnIfHeaderless(f.data, schema, std.Err)
 	}
-	name, in := "standard input", std.In
+
+	name := "standard input"
+	in := std.In
 	switch file, _ := in.(*os.File); {
 	case row != nil:
 		return p.predictRow(ctx, row)
 	case f.data != "" && f.format == "" && !holdsLines(f.data, schema) || f.data != "" && f.format == "jsonl":
 		return f.columns.explain(p.predictFile(ctx, f.data))
 	case f.data != "":
-		if file, err = os.Open(f.data); err != nil {
+		file, err = os.Open(f.data)
+		if err != nil {
 			return err
 		}
 		defer file.Close()
-		name, in = f.data, file
+		name = f.data
+		in = file
 	case f.format == "" && file != nil && term.IsTerminal(int(file.Fd())):
 		return p.interact(ctx, std)
 	}
+
 	if f.format == "csv" || f.format == "tsv" {
 		return f.columns.explain(p.predictTable(ctx, name, in))
 	}
-	if in, err = schema.Task.Config().DecodeInput(in); err != nil {
+
+	in, err = schema.Task.Config().DecodeInput(in)
+	if err != nil {
 		return err
 	}
 	return p.predictLines(ctx, newLineReader(ctx, name, in))
@@ -160,8 +179,11 @@ func (f *predictFlags) run(ctx context.Context, cmd *cli.Command, schema *pipeli
 // resolveInput returns the row that TEXT or the fields' flags define, if any. It sets f.data if the
 // second argument is a file.
 func (f *predictFlags) resolveInput(cmd *cli.Command, schema *pipeline.Schema) (map[string]string, error) {
-	row, text, hasText := f.givenFields(cmd), cmd.Arg(1), len(cmd.Args()) == 2
-	exists, isData := cli.ExistingFile(text) == nil, dataset.IsDataFile(text)
+	row := f.givenFields(cmd)
+	text := cmd.Arg(1)
+	hasText := len(cmd.Args()) == 2
+	exists := cli.ExistingFile(text) == nil
+	isData := dataset.IsDataFile(text)
 	switch {
 	case row != nil && (hasText || f.data != "") || hasText && f.data != "":
 		return nil, cmd.Usagef("TEXT, FILE, --data and the fields' flags are mutually exclusive; pass only one")
@@ -181,6 +203,7 @@ func (f *predictFlags) resolveInput(cmd *cli.Command, schema *pipeline.Schema) (
 		return nil, cmd.Usagef("%s has several fields; replace TEXT with --%s, or with JSON on standard input",
 			dataset.TaskPhrase(schema.Task.Name()), strings.Join(schema.Fields, " and --"))
 	}
+
 	return map[string]string{cmp.Or(cmp.Or(schema.Fields...), "source"): text}, nil
 }
 
@@ -200,14 +223,17 @@ func (f *predictFlags) bindFields(cmd *cli.Command, args []string) (*pipeline.Sc
 	if run == "" && len(args) > 0 && models.IsHubRun(args[0]) {
 		run = args[0]
 	}
+
 	if run != "" {
 		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 		defer stop()
 		var err error
-		if run, err = models.FindRun(ctx, run, io.Discard); err != nil {
+		run, err = models.FindRun(ctx, run, io.Discard)
+		if err != nil {
 			return nil, err
 		}
 	}
+
 	for _, arg := range args { // RUN is the first argument that names an adapter.
 		if path := models.LocalRun(arg); run == "" && models.CheckAdapter(path) == nil {
 			if _, err := adapter.Read(path); err == nil {
@@ -215,10 +241,12 @@ func (f *predictFlags) bindFields(cmd *cli.Command, args []string) (*pipeline.Sc
 			}
 		}
 	}
+
 	schema, err := loadSchema(run, flagValue(args, "task"), flagValue(args, "template"))
 	if err != nil {
 		return nil, err
 	}
+
 	for _, name := range schema.Fields {
 		if cmd.Has(name) || strings.ContainsAny(name, " =") || strings.HasPrefix(name, "-") {
 			continue // The field can still be set through JSON or interactively.
@@ -228,6 +256,7 @@ func (f *predictFlags) bindFields(cmd *cli.Command, args []string) (*pipeline.Sc
 		cmd.Group("Fields of task "+schema.Task.Name()).String(value, name, "set this "+
 			"field to `TEXT`").DefaultText("none")
 	}
+
 	return schema, nil
 }
 
@@ -256,28 +285,36 @@ func loadSchema(run, task, template string) (*pipeline.Schema, error) {
 		}
 		metadata = p.Metadata
 	}
+
 	if task == "" && template == "" {
 		return pipeline.SchemaFromMetadata(metadata, "")
 	}
+
 	tasks, own, err := dataset.DescribedTasks(metadata)
 	if err != nil {
 		return nil, err
 	}
+
 	if task != "" {
 		if i := slices.IndexFunc(tasks, func(t dataset.Task) bool { return t.Name() == task }); i >= 0 {
 			tasks = tasks[i:] // Prefer the task config used in training.
 		} else if list, err := jobflags.ReadTasks(task); err != nil {
 			return nil, fmt.Errorf("--task: %w", err)
-		} else if tasks, err = list.List(); err != nil {
-			return nil, fmt.Errorf("--task: %w", err)
+		} else {
+			tasks, err = list.List()
+			if err != nil {
+				return nil, fmt.Errorf("--task: %w", err)
+			}
 		}
 	}
+
 	if len(tasks) == 0 {
 		return nil, errors.New("--template requires --task or an adapter that records its task")
 	}
 	if template != "" {
 		own = dataset.Template(template)
 	}
+
 	return pipeline.NewSchema(tasks[0], own)
 }
 

@@ -52,11 +52,14 @@ func (f *generationFlags) search(cmd *cli.Command, classifies bool) (pipeline.Ge
 		TopP:          ifSet(cmd, "top-p", &f.TopP),
 		Seed:          ifSet(cmd, "seed", &f.Seed),
 	}
+
 	if classifies && !f.Sample {
-		if cfg.TopK = nil; cfg.Temperature != nil || cfg.TopP != nil || cfg.Seed != nil {
+		cfg.TopK = nil
+		if cfg.Temperature != nil || cfg.TopP != nil || cfg.Seed != nil {
 			return cfg, cmd.Usagef("--temperature, --top-p and --seed have no effect on classification; omit them")
 		}
 	}
+
 	if _, err := cfg.Search(); err != nil {
 		return cfg, cmd.Usagef("%s", flagNames.Replace(err.Error()))
 	}

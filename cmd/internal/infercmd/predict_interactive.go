@@ -21,6 +21,7 @@ func (p *predictor) interact(ctx context.Context, std cli.IO) error {
 	if _, err := fmt.Fprintf(std.Err, "%s. Press Ctrl-D to exit.\n", p.about()); err != nil {
 		return err
 	}
+
 	for {
 		row := map[string]string{}
 		for _, name := range fields {
@@ -36,6 +37,7 @@ func (p *predictor) interact(ctx context.Context, std cli.IO) error {
 			}
 			row[name] = string(line)
 		}
+
 		text, err := p.formatPrediction(ctx, row)
 		if err != nil {
 			text = "error: " + err.Error() // Errors do not end the session.

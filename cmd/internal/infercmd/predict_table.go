@@ -22,10 +22,14 @@ func (p *predictor) predictTable(ctx context.Context, name string, r io.Reader) 
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
-	out, header := csv.NewWriter(p.out), in.Columns
-	if out.Comma = in.Comma; header == nil {
+
+	out := csv.NewWriter(p.out)
+	header := in.Columns
+	out.Comma = in.Comma
+	if header == nil {
 		return fmt.Errorf("%s is empty, want a header line with the field names", name)
 	}
+
 	columns := []string{"output"}
 	if p.Schema().Labels != nil {
 		columns = []string{"label", "probability"}
@@ -33,11 +37,13 @@ func (p *predictor) predictTable(ctx context.Context, name string, r io.Reader) 
 	if p.showSource {
 		columns = append(columns, "source")
 	}
+
 	for i := range columns {
 		for slices.Contains(header, columns[i]) {
 			columns[i] = "predicted_" + columns[i]
 		}
 	}
+
 	if err := out.Write(append(header[:len(header):len(header)], columns...)); err != nil {
 		return err
 	}
@@ -53,17 +59,22 @@ func (p *predictor) predictTable(ctx context.Context, name string, r io.Reader) 
 				err = fmt.Errorf("%s: line %d: %w", name, in.Line(), err)
 				return errors.Join(p.writeRecords(ctx, out, rows, inputs), err)
 			}
+
 			fields := map[string]string{}
 			for i, name := range header {
 				fields[name] = row[i]
 			}
+
 			input, err := p.rowInput(fields)
 			if err != nil {
 				err = fmt.Errorf("%s: line %d: %w", name, in.Line(), err)
 				return errors.Join(p.writeRecords(ctx, out, rows, inputs), err)
 			}
-			rows, inputs = append(rows, row), append(inputs, input)
+
+			rows = append(rows, row)
+			inputs = append(inputs, input)
 		}
+
 		if len(rows) == 0 {
 			out.Flush()
 			return out.Error()
@@ -84,11 +95,13 @@ func (p *predictor) fields() []string {
 
 // predictFile predicts each row of a data file.
 func (p *predictor) predictFile(ctx context.Context, path string) error {
-	schema, pre := p.Schema(), p.Preprocessor()
+	schema := p.Schema()
+	pre := p.Preprocessor()
 	if schema.Fields == nil {
 		pairs, _ := dataset.Lookup(dataset.Pairs) // Its template is the field "source".
 		schema, _ = pipeline.NewSchema(pairs, dataset.DPT)
 	}
+
 	var inputs []*pipeline.Input
 	flush := func() error {
 		batch := inputs
@@ -96,16 +109,19 @@ func (p *predictor) predictFile(ctx context.Context, path string) error {
 		predictions, err := p.Predict(ctx, batch...)
 		return cmp.Or(err, p.write(batch, predictions))
 	}
+
 	err := schema.Task.Config().ReadRows(path, schema.Fields, func(row dataset.Row) error {
 		input, err := pre.Row(schema, row)
 		if err != nil {
 			return err
 		}
-		if inputs = append(inputs, input); len(inputs) < pipeline.BatchSize {
+		inputs = append(inputs, input)
+		if len(inputs) < pipeline.BatchSize {
 			return nil
 		}
 		return flush()
 	})
+
 	return errors.Join(flush(), err)
 }
 
@@ -116,6 +132,7 @@ func (p *predictor) rowInput(fields map[string]string) (*pipeline.Input, error) 
 			return nil, fmt.Errorf("field %q is not valid UTF-8; convert the input to UTF-8", name)
 		}
 	}
+
 	if p.Schema().Task == (dataset.Task{}) {
 		source, ok := fields["source"]
 		if !ok {
@@ -123,6 +140,7 @@ func (p *predictor) rowInput(fields map[string]string) (*pipeline.Input, error) 
 		}
 		return p.Text(source), nil
 	}
+
 	return p.Row(fields)
 }
 
@@ -134,6 +152,7 @@ func (p *predictor) writeRecords(
 	if err != nil {
 		return err
 	}
+
 	for i, a := range predictions {
 		row := append(rows[i], a.Text)
 		if a.Probabilities != nil {
@@ -146,6 +165,7 @@ func (p *predictor) writeRecords(
 			return err
 		}
 	}
+
 	out.Flush()
 	return out.Error()
 }

@@ -31,22 +31,29 @@ const shownLabels = 5
 // render formats a prediction for a terminal.
 func (p *predictor) render(input *pipeline.Input, a pipeline.Prediction) string {
 	var b strings.Builder
-	indent, k := "", max(shownLabels, len(a.Labels))
+	indent := ""
+	k := max(shownLabels, len(a.Labels))
+
 	if p.showSource {
 		fmt.Fprintf(&b, "source: %s\n", input.Source)
-	} else if text := strings.Join(strings.Fields(input.Source), " "); !p.single {
-		if short := fmt.Sprintf("%.96s", text); short != text {
-			text = short + "…"
+	} else {
+		text := strings.Join(strings.Fields(input.Source), " ")
+		if !p.single {
+			if short := fmt.Sprintf("%.96s", text); short != text {
+				text = short + "…"
+			}
+			fmt.Fprintln(&b, text)
+			indent = "  "
 		}
-		fmt.Fprintln(&b, text)
-		indent = "  "
 	}
+
 	if a.Probabilities == nil {
 		return b.String() + indent + a.Text + "\n"
 	}
 	if p.top != nil {
 		k = *p.top
 	}
+
 	for _, label := range a.Top(k) {
 		chosen := ""
 		if slices.Contains(a.Labels, label.Label) {
@@ -54,6 +61,7 @@ func (p *predictor) render(input *pipeline.Input, a pipeline.Prediction) string 
 		}
 		fmt.Fprintf(&b, "%s%5.1f%%  %s%s\n", indent, 100*label.Value, label.Label, chosen)
 	}
+
 	return b.String()
 }
 
@@ -62,6 +70,7 @@ func (p *predictor) write(inputs []*pipeline.Input, predictions []pipeline.Predi
 	var out bytes.Buffer
 	enc := json.NewEncoder(&out)
 	enc.SetEscapeHTML(false)
+
 	for i, a := range predictions {
 		if p.readable {
 			out.WriteString(p.render(inputs[i], a))
@@ -70,6 +79,7 @@ func (p *predictor) write(inputs []*pipeline.Input, predictions []pipeline.Predi
 		if p.top != nil && a.Probabilities != nil {
 			a.Probabilities = a.Top(*p.top)
 		}
+
 		var line any = a
 		if p.showSource {
 			line = struct {
@@ -77,10 +87,12 @@ func (p *predictor) write(inputs []*pipeline.Input, predictions []pipeline.Predi
 				Answer pipeline.Prediction `json:"answer"`
 			}{inputs[i].Source, a}
 		}
+
 		if err := enc.Encode(line); err != nil {
 			return err
 		}
 	}
+
 	_, err := p.out.Write(out.Bytes())
 	return err
 }
@@ -100,7 +112,9 @@ func (p *predictor) predictRow(ctx context.Context, row map[string]string) error
 // parseLine reads a line of JSON or of plain text. Unless the user chose the format, it rejects
 // lines that suggest another one, because they would otherwise get a plausible prediction.
 func (p *predictor) parseLine(line []byte, first bool) (*pipeline.Input, error) {
-	pre, fields, text := p.Preprocessor(), p.fields(), strings.TrimSpace(string(line))
+	pre := p.Preprocessor()
+	fields := p.fields()
+	text := strings.TrimSpace(string(line))
 	header := strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(",;\t\"", r) })
 	switch {
 	case p.format == "jsonl" || p.format == "" && strings.HasPrefix(text, `"`) && json.Valid(line):
@@ -121,6 +135,7 @@ func (p *predictor) parseLine(line []byte, first bool) (*pipeline.Input, error) 
 	case text == "" && p.format == "":
 		return nil, errors.New("the line is empty; remove it, or pass --format text to predict it too")
 	}
+
 	return p.rowInput(map[string]string{fields[0]: string(line)})
 }
 
@@ -135,14 +150,17 @@ func (p *predictor) predictLines(ctx context.Context, in *lineReader) error {
 		if len(inputs) == 0 {
 			return nil
 		}
+
 		predictions, err := p.Predict(ctx, inputs...)
 		if err != nil {
 			return fmt.Errorf("%s: lines %d to %d: %w", in.name, in.number-len(inputs)+1, in.number, err)
 		}
+
 		err = p.write(inputs, predictions)
 		inputs = inputs[:0]
 		return err
 	}
+
 	for {
 		line, err := in.next()
 		if err == io.EOF {
@@ -150,6 +168,7 @@ func (p *predictor) predictLines(ctx context.Context, in *lineReader) error {
 		} else if err != nil {
 			return err
 		}
+
 		input, err := p.parseLine(line, in.number == 1)
 		if err != nil {
 			err = in.errorf("%w", err)
@@ -157,6 +176,7 @@ func (p *predictor) predictLines(ctx context.Context, in *lineReader) error {
 			in.number--
 			return errors.Join(flush(), err)
 		}
+
 		inputs = append(inputs, input)
 		if len(inputs) == pipeline.BatchSize || in.wouldBlock() {
 			if err := flush(); err != nil {

@@ -52,6 +52,7 @@ func Score() *cli.Command {
 	g.String(&f.grad, "grad", "write the gradient with respect to the prompt to `OUT`", cli.NewFile)
 	g.String(&f.logits, "logits", "write the logits to `OUT`", cli.NewFile)
 	g.String(&f.weights, "weight-grad", "write the gradient with respect to all weights to `OUT`", cli.NewFile)
+
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if err := f.check(ctx, cmd, std.Err); err != nil {
 			return err
@@ -69,21 +70,26 @@ func Score() *cli.Command {
 		if f.weights != "" && f.weights == f.logits {
 			return cmd.Usagef("--weight-grad and --logits are both %s; use different files", f.weights)
 		}
+
 		pipe, err := f.open(ctx, pipeline.Config{}, std.Err)
 		if err != nil {
 			return err
 		}
 		defer pipe.Close()
+
 		name, r, done, err := openInput(f.data, std.In)
 		if err != nil {
 			return err
 		}
+
 		s := scorer{Pipeline: pipe, flags: &f, in: newLineReader(ctx, name, r), out: bufio.NewWriter(std.Out)}
-		if err = s.run(ctx); s.truncated > 0 {
+		err = s.run(ctx)
+		if s.truncated > 0 {
 			cli.DefaultLog().Logger(std.Err).Warn("pairs were truncated", "truncated", s.truncated)
 		}
 		return errors.Join(err, done())
 	}
+
 	return cmd
 }
 
@@ -126,16 +132,19 @@ func (s *scorer) run(ctx context.Context) error {
 	if s.flags.grad != "" {
 		s.grad = s.PromptGradient()
 	}
+
 	if s.flags.weights != "" {
 		ckpt, err := tiny.Opener(s.flags.model)()
 		if err != nil {
 			return err
 		}
 		defer ckpt.Close()
-		if s.grad, err = s.WeightGradient(ckpt); err != nil {
+		s.grad, err = s.WeightGradient(ckpt)
+		if err != nil {
 			return err
 		}
 	}
+
 	for {
 		pairs, err := s.read()
 		if err != nil {
@@ -147,10 +156,12 @@ func (s *scorer) run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
+
 		if err := s.pass(pairs); err != nil {
 			return fmt.Errorf("%s: lines %d to %d: %w", s.in.name, s.in.number-len(pairs)+1, s.in.number, err)
 		}
 	}
+
 	if s.tokens == 0 {
 		return fmt.Errorf(`%s: no lines, want a {"source", "target"} on each`, s.in.name)
 	}
@@ -160,6 +171,7 @@ func (s *scorer) run(ctx context.Context) error {
 	if err := s.out.Flush(); err != nil {
 		return err
 	}
+
 	return s.write()
 }
 
@@ -173,6 +185,7 @@ func (s *scorer) read() ([]model.Pair, error) {
 		} else if err != nil {
 			return nil, err
 		}
+
 		const want = `an object with the strings "source" and "target"`
 		var text struct {
 			Source *string `json:"source"`
@@ -181,6 +194,7 @@ func (s *scorer) read() ([]model.Pair, error) {
 		if err := s.in.unmarshal(line, &text, want); err != nil {
 			return nil, err
 		}
+
 		if text.Source == nil || text.Target == nil {
 			missing := "source"
 			if text.Source != nil {
@@ -188,6 +202,7 @@ func (s *scorer) read() ([]model.Pair, error) {
 			}
 			return nil, s.in.errorf("no %q, want %s", missing, want)
 		}
+
 		pair, truncated, err := s.Pair(*text.Source, *text.Target, s.flags.maxSource, s.flags.maxTarget)
 		if err != nil {
 			return nil, s.in.errorf("%v", err)
@@ -195,9 +210,11 @@ func (s *scorer) read() ([]model.Pair, error) {
 		if truncated {
 			s.truncated++
 		}
+
 		pairs = append(pairs, pair)
 		tokens += s.Adapter().Length + len(pair.Source) + len(pair.Target)
 	}
+
 	return pairs, nil
 }
 
@@ -210,9 +227,11 @@ func (s *scorer) pass(pairs []model.Pair) error {
 	} else {
 		_, result, err = s.Backbone().Evaluate(s.Adapter().Weights(), pairs, 0)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	for i, loss := range result.Losses {
 		if err := s.print(loss, result.Counts[i]); err != nil {
 			return err
@@ -220,13 +239,16 @@ func (s *scorer) pass(pairs []model.Pair) error {
 		s.loss += loss
 		s.tokens += result.Counts[i]
 	}
+
 	if s.flags.logits == "" {
 		return nil
 	}
+
 	logits, err := s.Logits(pairs)
 	if err != nil {
 		return err
 	}
+
 	for i, rows := range logits {
 		shape := []int{len(pairs[i].Target), len(rows) / len(pairs[i].Target)}
 		s.logits = append(s.logits, checkpoint.F32(fmt.Sprintf("logits.%d", len(s.logits)), shape, rows))
@@ -254,6 +276,7 @@ func (s *scorer) write() error {
 	if s.grad == nil {
 		return nil
 	}
+
 	tensors, err := s.grad.Tensors()
 	if err != nil {
 		return err

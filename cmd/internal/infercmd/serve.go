@@ -84,6 +84,7 @@ func (f *serveFlags) command() *cli.Command {
 	f.http.Bind(cmd.Group("Health and metrics"))
 	f.security.Bind(cmd.Group("Security"))
 	f.log.Bind(cmd.Group("Logging"))
+
 	return cmd
 }
 
@@ -106,6 +107,7 @@ func (f *serveFlags) check(ctx context.Context, cmd *cli.Command, stderr io.Writ
 	if err := f.pipelineFlags.check(ctx, cmd, stderr); err != nil {
 		return err
 	}
+
 	if f.adapter != "" { // RUN is served under its base name.
 		name := strings.Join(strings.FieldsFunc(models.RunName(cmd.Arg(0)), func(c rune) bool {
 			return c == '=' || httpapi.CheckName(string(c)) != nil
@@ -113,8 +115,10 @@ func (f *serveFlags) check(ctx context.Context, cmd *cli.Command, stderr io.Writ
 		if err := httpapi.CheckName(name); err != nil {
 			return cmd.Usagef("%s; pass --adapter NAME=PATH", err)
 		}
-		f.adapters, f.adapter = append(f.adapters, name+"="+f.adapter), ""
+		f.adapters = append(f.adapters, name+"="+f.adapter)
+		f.adapter = ""
 	}
+
 	if err := f.security.Check(cmd, flags.Address{Flag: "listen", Addr: f.listen}); err != nil {
 		return err
 	}
@@ -129,15 +133,18 @@ func (f *serveFlags) named(ctx context.Context, cmd *cli.Command, stderr io.Writ
 		if named[name] != "" {
 			return nil, cmd.Usagef("--adapter: the name %s is used twice; choose unique names", name)
 		}
+
 		path, err := models.FindRun(ctx, path, stderr)
 		if err != nil {
 			return nil, err
 		}
+
 		named[name] = filepath.Clean(path)
 		if err := f.defaultModel(path); err != nil {
 			return nil, err
 		}
 	}
+
 	if len(named) == 0 && f.adapterDir != "" {
 		entries, _ := os.ReadDir(f.adapterDir) // Loading the adapters reports errors.
 		for _, e := range entries {
@@ -146,6 +153,7 @@ func (f *serveFlags) named(ctx context.Context, cmd *cli.Command, stderr io.Writ
 			}
 		}
 	}
+
 	return named, nil
 }
 
@@ -164,22 +172,27 @@ func Serve() *cli.Command {
 	cmd.Hint("port", "use --listen 127.0.0.1:PORT")
 	cmd.Hint("host", "use --listen HOST:PORT")
 	cmd.Hint("", "serve more runs with --adapter NAME=PATH or --adapter-dir DIR")
+
 	cmd.Run = func(ctx context.Context, std cli.IO) (err error) {
 		if err := f.check(ctx, cmd, std.Err); err != nil {
 			return err
 		}
+
 		named, err := f.named(ctx, cmd, std.Err)
 		if err != nil {
 			return err
 		}
+
 		logger := f.log.Logger(std.Err)
 		secure, err := f.security.Open(logger)
 		if err != nil {
 			return err
 		}
+
 		var tokens *httpapi.Tokens
 		if f.tokens != "" {
-			if tokens, err = httpapi.ReadTokens(f.tokens); err != nil {
+			tokens, err = httpapi.ReadTokens(f.tokens)
+			if err != nil {
 				return err
 			}
 		}
@@ -191,15 +204,18 @@ func Serve() *cli.Command {
 			return err
 		}
 		defer func() { err = errors.Join(err, port.Close()) }()
+
 		var state atomic.Pointer[string] // the reason for not being ready, or nil
 		await := func(what string) { state.Store(&what) }
 		await("loading the model")
+
 		port.AddCheck("adapters", func() error {
 			if what := state.Load(); what != nil {
 				return errors.New(*what)
 			}
 			return nil
 		})
+
 		listener, err := cli.Listen("listen", f.listen)
 		if err != nil {
 			return err
@@ -214,15 +230,18 @@ func Serve() *cli.Command {
 		// Loading adapters creates garbage of several times their size. Frequent collection is
 		// cheap compared with inference.
 		defer debug.SetGCPercent(debug.SetGCPercent(serveGCPercent))
+
 		library := httpapi.NewLibrary(pipe.Backbone(), logger)
 		files := httpapi.NewFiles(library, named, f.adapterDir, logger)
 		if err := files.Load(); err != nil {
 			return err
 		}
+
 		debug.FreeOSMemory()
 		metrics := httpapi.NewMetrics()
 		batcher := serving.New(pipe.Backbone(), f.limits, metrics.Observe)
 		defer batcher.Close()
+
 		port.Register(metrics.Collectors(library, batcher)...)
 		var tlsConfig *tls.Config
 		if secure.Enabled() {
@@ -231,6 +250,7 @@ func Serve() *cli.Command {
 				tlsConfig = secure.OpenServer("http/1.1")
 			}
 		}
+
 		server, err := httpapi.Serve(listener, httpapi.Options{
 			Library:      library,
 			Batcher:      batcher,
@@ -247,6 +267,7 @@ func Serve() *cli.Command {
 		if err != nil {
 			return err
 		}
+
 		state.Store(nil)
 		logger.Info("serving adapters", "address", server.URL(), "adapters", library.Len(),
 			"engine", pipe.Backbone().EngineName())
@@ -264,5 +285,6 @@ func Serve() *cli.Command {
 		await("stopping")
 		return errors.Join(err, server.Stop(f.stopGrace))
 	}
+
 	return cmd
 }

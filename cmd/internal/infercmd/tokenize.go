@@ -26,6 +26,7 @@ func Tokenize() *cli.Command {
 	g := cmd.Group("Tokenizer")
 	models.BindTokenizer(g, &spec).Required()
 	g.Bool(&eos, "eos", "append the ID of </s>")
+
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		tok, err := models.OpenTokenizer(spec, "")
 		if err != nil {
@@ -33,6 +34,7 @@ func Tokenize() *cli.Command {
 		}
 		return tokenize(newLineReader(ctx, "standard input", std.In), tok, eos, std.Out)
 	}
+
 	return cmd
 }
 
@@ -40,6 +42,7 @@ func tokenize(in *lineReader, tok tokenizer.Tokenizer, eos bool, w io.Writer) (e
 	out := bufio.NewWriterSize(w, readSize)
 	// Flush earlier output even if a line is invalid.
 	defer func() { err = errors.Join(err, out.Flush()) }()
+
 	var text string
 	var row []byte
 	for {
@@ -54,22 +57,26 @@ func tokenize(in *lineReader, tok tokenizer.Tokenizer, eos bool, w io.Writer) (e
 		} else if err != nil {
 			return err
 		}
+
 		if err := in.unmarshal(line, &text, "a JSON string"); err != nil {
 			return err
 		}
 		if bytes.Equal(bytes.TrimSpace(line), []byte("null")) { // Unmarshal accepts null silently.
 			return in.errorf("found null, want a JSON string")
 		}
+
 		row = append(row[:0], '[')
 		for _, id := range tok.Encode(text) {
 			row = append(strconv.AppendInt(row, int64(id), 10), ',')
 		}
+
 		if eos {
 			row = append(strconv.AppendInt(row, int64(tok.EOSID()), 10), ',')
 		}
 		if len(row) > 1 {
 			row = row[:len(row)-1]
 		}
+
 		if _, err := out.Write(append(row, ']', '\n')); err != nil {
 			return nil // as above
 		}

@@ -54,10 +54,12 @@ func Resume() *cli.Command {
 	g.Int64(&r.Steps, "steps", "extend the job to `N` steps in total", cli.AtLeast(int64(1))).DefaultText("unchanged")
 	g.Int(&r.Epochs, "epochs", "extend the job to `N` epochs in total", cli.Between(1, 1<<30)).DefaultText("unchanged")
 	flags.BindMixedNumerics(g, &r.AllowMixedNumerics)
+
 	resumeQueued := updateCommand(cmd, func(ctx context.Context, c *client.Client, name string) (string, error) {
 		j, err := c.Resume(ctx, &coordpb.ResumeJob{Job: name, Steps: r.Steps, Epochs: int32(r.Epochs)})
 		return fmt.Sprintf("%s resumes after step %d", j.GetName(), j.GetStep()), err
 	}).Run
+
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		dir := cmp.Or(cmd.Values()["out"], cmd.Arg(0))
 		f, _ := outputs.ReadJobFile(dir)
@@ -71,6 +73,7 @@ func Resume() *cli.Command {
 		}
 		return resumeQueued(ctx, std)
 	}
+
 	return cmd
 }
 
@@ -81,20 +84,25 @@ func updateCommand(
 	var f flags.Coordinator
 	cmd.MaxArgs = 1
 	f.BindWithDir(cmd)
+
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if len(cmd.Args()) == 0 {
 			return missingJob(cmd)
 		}
+
 		c, err := f.Connect(cmd)
 		if err != nil {
 			return err
 		}
+
 		result, err := update(ctx, c, cmd.Arg(0))
 		if err != nil {
 			return err
 		}
+
 		_, err = fmt.Fprintln(std.Out, result)
 		return err
 	}
+
 	return cmd
 }

@@ -28,38 +28,47 @@ func Dashboard() *cli.Command {
 	cmd.Short = "Monitor jobs in a browser"
 	cmd.AcceptRunDir()
 	cmd.Common = []string{"out", "coord", "listen"}
+
 	cmd.Examples = []cli.Example{
 		{Command: "dpt dashboard --coord trainer:7070 --insecure"},
 		{Text: "Show a local sweep with its tables and figures:", Command: "dpt dashboard runs/table1"},
 		{Text: "Show all runs in a directory:", Command: "dpt dashboard runs"},
 	}
+
 	g := f.BindWithDir(cmd)
 	g.String(&listen, "listen", "listen on the loopback `ADDRESS`; port 0 picks a free port", cli.HostPort)
 	log.Bind(cmd.Group("Logging"))
+
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if !cli.Loopback(listen) {
 			return cmd.Usagef("--listen %s: want a loopback address such as 127.0.0.1:0", listen)
 		}
+
 		var page dashboard.Dashboard
 		if err := connectDashboard(ctx, cmd, &f, &page); err != nil {
 			return err
 		}
+
 		l, err := cli.Listen("listen", listen)
 		if err != nil {
 			return err
 		}
+
 		server := httpserver.Start(l, httpserver.Config{
 			Program: "dpt", Version: cli.Version(), Logger: log.Logger(std.Err),
 		})
 		defer server.Close()
+
 		key := rand.Text()
 		page.Register(func(pattern string, h http.Handler) { server.Handle(pattern, httpserver.RequireKey(key, h)) })
 		if _, err := fmt.Fprintf(std.Out, "%s?key=%s\n", server.URL(), key); err != nil {
 			return err
 		}
+
 		<-ctx.Done()
 		return nil
 	}
+
 	return cmd
 }
 
@@ -71,6 +80,7 @@ func connectDashboard(ctx context.Context, cmd *cli.Command, f *flags.Coordinato
 	if f.Dir != "" {
 		page.Name = models.RunName(f.Dir)
 	}
+
 	if offline, err := isOffline(f); err != nil {
 		return err
 	} else if offline {
@@ -78,10 +88,12 @@ func connectDashboard(ctx context.Context, cmd *cli.Command, f *flags.Coordinato
 		_, err := readDir(ctx, cmd, f) // Report an invalid directory at startup.
 		return err
 	}
+
 	c, err := f.Connect(cmd)
 	if err != nil {
 		return err
 	}
+
 	page.Watch(coordpb.NewJobsClient(c))
 	page.WatchReplicas(coordpb.NewReplicasClient(c))
 	return nil

@@ -35,14 +35,17 @@ func Describe() *cli.Command {
 		{Text: "Describe the third run of a sweep:", Command: "dpt describe --out runs/table1 3"},
 	}
 	f.BindWithDir(cmd)
+
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if f.Dir == "" && len(cmd.Args()) == 0 {
 			return missingJob(cmd)
 		}
+
 		read, err := newStatusSource(cmd, &f, client.Config{}, true)
 		if err != nil {
 			return err
 		}
+
 		s, err := read(ctx)
 		if err != nil {
 			return err
@@ -50,8 +53,10 @@ func Describe() *cli.Command {
 		if len(s.Jobs) == 0 {
 			return fmt.Errorf("--out %s: no job has started yet", f.Dir)
 		}
+
 		return writeJob(std.Out, s.Latest(), s)
 	}
+
 	return cmd
 }
 
@@ -66,6 +71,7 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 	if j.Reason != "" {
 		row("Reason", "%s", strings.Join(strings.Fields(j.Reason), " "))
 	}
+
 	runs := j.Status == string(fsm.Running)
 	if j.TotalSteps > 0 {
 		row("Step", "%d of %d", j.Progress(), j.TotalSteps)
@@ -79,6 +85,7 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 		row("Time", "%s", elapsed)
 		row("State", "%s", j.StateDigest)
 	}
+
 	if last := j.Last; last != nil {
 		row("Loss", "%.4f", last.Loss)
 		row("Speed", "%.0f tokens/s with %s", last.TokensPerSecond, format.Count(last.Workers, "worker"))
@@ -86,6 +93,7 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 	if j.Best != nil {
 		row("Best", "%s at step %d", jobview.Score(j.Best), j.Best.Step)
 	}
+
 	if baselines := jobview.Baselines(j); baselines != "" {
 		row("Baselines", "%s", baselines)
 	}
@@ -99,12 +107,14 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 			return err
 		}
 	}
+
 	if len(j.Evaluations) > 0 {
 		fmt.Fprintf(t, "\nEVALUATION\tSPLIT\tLOSS\tMETRICS\n")
 		for _, e := range j.Evaluations {
 			fmt.Fprintf(t, "step %d\t%s\t%.4f\t%s\n", e.Step, e.Split, e.Loss, jobview.Score(e))
 		}
 	}
+
 	if len(j.Spec) > 0 {
 		settings := map[string]json.RawMessage{}
 		if err := json.Unmarshal(j.Spec, &settings); err != nil {
@@ -115,6 +125,7 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 			fmt.Fprintf(t, "%s\t%s\n", name, settings[name])
 		}
 	}
+
 	return t.Flush()
 }
 
@@ -125,16 +136,19 @@ func writeWorkers(w io.Writer, workers []*coordpb.Worker) error {
 	for _, o := range workers {
 		var speed, lag, memory string
 		if o.Speed > 0 {
-			speed, lag = fmt.Sprintf("%.1f", o.Speed), format.Duration(o.LagSeconds)
+			speed = fmt.Sprintf("%.1f", o.Speed)
+			lag = format.Duration(o.LagSeconds)
 		}
 		if o.Memory > 0 {
 			memory = format.Bytes(o.Memory)
 		}
+
 		state := o.State
 		if o.Reason != "" {
 			state += ": " + strings.Join(strings.Fields(o.Reason), " ")
 		}
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%d\t%s\n", o.Id, o.Host, state, speed, lag, memory, o.Steps, o.Engine)
 	}
+
 	return t.Flush()
 }

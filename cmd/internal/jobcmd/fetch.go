@@ -25,6 +25,7 @@ func Fetch() *cli.Command {
 			"Existing files are skipped and interrupted downloads resume.")
 	cmd.Short = "Download a job's output files"
 	cmd.MaxArgs = 1
+
 	cmd.Examples = []cli.Example{
 		{Command: "dpt fetch --coord trainer:7070 --insecure rte-1 --out runs/rte-1"},
 		{
@@ -32,10 +33,12 @@ func Fetch() *cli.Command {
 			Command: "kubectl exec dpt-coord-0 -- dpt fetch rte-1 --out - | tar x",
 		},
 	}
+
 	g := f.Bind(cmd)
 	g.String(&out, "out", "write the files to `DIR`, or as a tar archive to standard output if DIR is -", cli.NotEmpty).
 		DefaultText("the job's name")
 	log.Bind(cmd.Group("Logging"))
+
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if len(cmd.Args()) == 0 {
 			return missingJob(cmd)
@@ -43,17 +46,21 @@ func Fetch() *cli.Command {
 		if err := f.Check(cmd); err != nil {
 			return err
 		}
+
 		if out == "" {
 			out = cmd.Arg(0)
 		}
+
 		if out == "-" {
 			if cli.IsTerminal(std.Out) {
 				return cmd.Usagef("--out -: standard output is a terminal; redirect it or pipe it to tar x")
 			}
 			return fetchArchive(ctx, &f, cmd.Arg(0), log, std)
 		}
+
 		return fetchJob(ctx, &f, cmd.Arg(0), out, log, std)
 	}
+
 	return cmd
 }
 
@@ -64,10 +71,12 @@ func fetchArchive(ctx context.Context, f *flags.Coordinator, job string, log cli
 		return err
 	}
 	defer os.RemoveAll(dir)
+
 	// Verify all files before writing any output.
 	if err := fetchJob(ctx, f, job, filepath.Join(dir, job), log, cli.IO{Out: io.Discard, Err: std.Err}); err != nil {
 		return err
 	}
+
 	w := tar.NewWriter(std.Out)
 	if err := w.AddFS(os.DirFS(dir)); err != nil {
 		return err
@@ -79,10 +88,12 @@ func fetchArchive(ctx context.Context, f *flags.Coordinator, job string, log cli
 func fetchJob(ctx context.Context, f *flags.Coordinator, job, dir string, log cli.Log, std cli.IO) error {
 	line, _, logger := progress.WithLogger(std.Err, log)
 	defer line.Stop()
+
 	c, err := f.Client(retryForever(logger))
 	if err != nil {
 		return err
 	}
+
 	total, err := c.Fetch(ctx, job, dir, func(p client.FetchProgress) {
 		line.Draw(p.Bytes, p.TotalBytes, fmt.Sprintf("file %d of %d", p.File, p.Files),
 			format.Bytes(p.Bytes)+" of "+format.Bytes(p.TotalBytes), p.Path)
@@ -90,6 +101,7 @@ func fetchJob(ctx context.Context, f *flags.Coordinator, job, dir string, log cl
 	if err != nil {
 		return err
 	}
+
 	line.Stop()
 	_, err = fmt.Fprintf(std.Out, "%s: %s, %s\n", dir, format.Count(total.Files, "file"), format.Bytes(total.Bytes))
 	return err

@@ -33,6 +33,7 @@ func Logs() *cli.Command {
 	g.ShortBool(&follow, "follow", "f", "stream updates until the job ends")
 	g.Int(&tail, "tail", "start with the last `N` steps; 0 prints all, downsampled to 10,000",
 		cli.AtLeast(0))
+
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		p := newLogPrinter(std.Out)
 		if offline, err := isOffline(&f); err != nil {
@@ -40,35 +41,44 @@ func Logs() *cli.Command {
 		} else if offline {
 			return printStopped(ctx, cmd, &f, tail, p)
 		}
+
 		c, err := f.Connect(cmd)
 		if err != nil {
 			return err
 		}
+
 		name, err := selectJob(ctx, cmd, &f, c)
 		if err != nil {
 			return err
 		}
+
 		list, err := c.List(ctx, false, name)
 		if err != nil {
 			return err
 		}
+
 		req := &coordpb.WatchJob{Job: list.Jobs[0].Id, Points: 10_000}
 		if tail > 0 {
 			req.AfterStep = max(0, list.Jobs[0].Step-int64(tail))
 		}
+
 		if follow {
-			if c, err = f.Client(retryForever(cli.DefaultLog().Logger(std.Err))); err == nil {
+			c, err = f.Client(retryForever(cli.DefaultLog().Logger(std.Err)))
+			if err == nil {
 				_, err = c.Watch(ctx, req, p.print)
 			}
 			return errors.Join(err, p.err)
 		}
+
 		u, err := client.CurrentState(ctx, coordpb.NewJobsClient(c), req)
 		if err != nil {
 			return err
 		}
+
 		p.print(u)
 		return p.err
 	}
+
 	return cmd
 }
 
@@ -78,16 +88,19 @@ func printStopped(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, t
 	if err != nil {
 		return err
 	}
+
 	name := s.Latest().Name
 	dir := dirReader(cmd, f).JobDir(name)
 	if dir == "" {
 		return fmt.Errorf("--out %s: no coordinator is running, and job %s has no files; list the jobs with dpt "+
 			"status --out %s", f.Dir, name, f.Dir)
 	}
+
 	j, err := rundir.ReadJob(dir, name)
 	if err != nil {
 		return err
 	}
+
 	u := &coordpb.JobUpdate{Job: j, Evaluations: j.Evaluations}
 	after := int64(0)
 	if tail > 0 {
@@ -97,6 +110,7 @@ func printStopped(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, t
 	if err != nil {
 		return err
 	}
+
 	for _, l := range lines {
 		u.Steps = append(u.Steps, l.Proto())
 	}
@@ -133,17 +147,21 @@ func (p *logPrinter) print(u *coordpb.JobUpdate) {
 				format.Count(e.Examples, "example"), e.Split, format.Duration(e.Seconds))
 		}
 	}
+
 	for _, s := range u.Steps {
 		until(s.Step)
 		p.line("step %d, epoch %d: loss %.4f, learning rate %.4g, gradient norm %.4g, %.0f tokens/s, %s",
 			s.Step, s.Epoch, s.Loss, s.LearningRate, s.GradNorm, s.TokensPerSecond, format.Count(s.Workers, "worker"))
 	}
+
 	until(1 << 62)
 	if waiting := u.Cluster.GetWaiting(); u.Cluster != nil && waiting != p.waiting {
-		if p.waiting = waiting; waiting != "" {
+		p.waiting = waiting
+		if waiting != "" {
 			p.line("%s", waiting)
 		}
 	}
+
 	if u.Job != nil && u.Job.Status != p.status {
 		p.status = u.Job.Status
 		p.line("%s", describeEnd(u.Job))

@@ -25,10 +25,12 @@ func newStatusSource(cmd *cli.Command, f *flags.Coordinator, cfg client.Config, 
 	if err := f.Check(cmd); err != nil {
 		return nil, err
 	}
+
 	c, err := f.Client(cfg)
 	if err != nil {
 		return nil, err
 	}
+
 	return func(ctx context.Context) (*rundir.Status, error) {
 		list, err := c.List(ctx, details, cmd.Args()...)
 		if err != nil && !cmd.Changed("coord") && len(cmd.Args()) == 0 {
@@ -72,10 +74,12 @@ func selectJob(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, c *c
 	if f.Dir == "" {
 		return "", missingJob(cmd)
 	}
+
 	list, err := c.List(ctx, false)
 	if err != nil {
 		return "", err
 	}
+
 	j := rundir.FromList(list).Latest()
 	if j == nil || j.Status == string(fsm.Waiting) {
 		return "", fmt.Errorf("--out %s: no job has started yet", f.Dir)

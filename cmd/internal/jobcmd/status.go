@@ -32,14 +32,17 @@ func Status() *cli.Command {
 	cmd.Short = "List jobs and their progress"
 	cmd.AcceptRunDir()
 	cmd.MaxArgs = 1 << 12
+
 	cmd.Examples = []cli.Example{
 		{Command: "dpt status --coord trainer:7070 --insecure --watch"},
 		{Text: "Check a local run:", Command: "dpt status --out runs/cb"},
 		{Text: "Show the third run of a sweep:", Command: "dpt status --out runs/table1 3"},
 	}
+
 	g := f.BindWithDir(cmd)
 	g.Bool(&asJSON, "json", "print one JSON line per job, including its evaluations")
 	g.Bool(&watch, "watch", "refresh every second until interrupted")
+
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		var cfg client.Config
 		if watch {
@@ -49,6 +52,7 @@ func Status() *cli.Command {
 		if err != nil {
 			return err
 		}
+
 		write := writeJobs
 		if asJSON {
 			write = writeJobLines
@@ -56,12 +60,14 @@ func Status() *cli.Command {
 		if watch {
 			return watchJobs(ctx, read, write, std)
 		}
+
 		s, err := read(ctx)
 		if err != nil {
 			return err
 		}
 		return write(std.Out, s)
 	}
+
 	return cmd
 }
 
@@ -76,10 +82,12 @@ func watchJobs(ctx context.Context, read statusSource, write func(io.Writer, *ru
 		} else if err != nil {
 			return err
 		}
+
 		var text bytes.Buffer
 		if err := write(cli.Escaped(&text), s); err != nil {
 			return err
 		}
+
 		shown := text.String()
 		if onTerminal { // Overwrite in place, because clearing the screen would flicker.
 			shown = cursorHome + strings.ReplaceAll(shown, "\n", clearLine+"\n") + clearRest
@@ -87,6 +95,7 @@ func watchJobs(ctx context.Context, read statusSource, write func(io.Writer, *ru
 		if _, err := io.WriteString(cli.Raw(std.Out), shown); err != nil {
 			return err
 		}
+
 		select {
 		case <-time.After(refreshInterval):
 		case <-ctx.Done():
@@ -102,10 +111,12 @@ func writeJobs(w io.Writer, s *rundir.Status) error {
 		_, err := fmt.Fprintf(w, "no job yet; %s\n", s.Summary)
 		return err
 	}
+
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	if s.RunNumbers != nil {
 		fmt.Fprint(t, "RUN\t")
 	}
+
 	fmt.Fprintln(t, "JOB\tSTATUS\tSTEP\tTIME\tLEFT\tLOSS\tSPEED\tBEST")
 	for i, j := range s.Jobs {
 		var steps, elapsed, left, loss, speed string
@@ -120,6 +131,7 @@ func writeJobs(w io.Writer, s *rundir.Status) error {
 			loss = fmt.Sprintf("%.4f", j.Last.Loss)
 			speed = fmt.Sprintf("%.0f tokens/s", j.Last.TokensPerSecond)
 		}
+
 		var remarks []string
 		if j.Best != nil {
 			remarks = append(remarks, fmt.Sprintf("%s at step %d", jobview.Score(j.Best), j.Best.Step))
@@ -133,9 +145,11 @@ func writeJobs(w io.Writer, s *rundir.Status) error {
 		if s.RunNumbers != nil {
 			fmt.Fprintf(t, "%d\t", s.RunNumbers[i])
 		}
+
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", j.Name, j.Status, steps, elapsed, left, loss, speed,
 			strings.Join(remarks, "; "))
 	}
+
 	if err := t.Flush(); err != nil || s.Summary == "" {
 		return err
 	}
@@ -192,20 +206,24 @@ func writeJobLines(w io.Writer, s *rundir.Status) error {
 			SecondsLeft:  j.SecondsLeft,
 			Workers:      j.Last.GetWorkers(),
 		}
+
 		if s.RunNumbers != nil {
 			line.Run = s.RunNumbers[i]
 		}
 		if j.Status == string(fsm.Running) {
 			line.Waiting = s.Cluster.GetWaiting()
 		}
+
 		for _, e := range j.Evaluations {
 			line.Evaluations = append(line.Evaluations, jobEvaluation{
 				Step: e.Step, Split: e.Split, Loss: e.Loss, Score: e.Score, Metrics: e.Metrics,
 			})
 		}
+
 		if err := enc.Encode(line); err != nil {
 			return fmt.Errorf("job %s: %w", cmp.Or(j.Name, j.Id), err)
 		}
 	}
+
 	return nil
 }

@@ -26,23 +26,27 @@ func Submit() *cli.Command {
 		"coord", "name", "wait", "fetch", "data", "text-column", "label-column", "target-column", "task", "model",
 		"method", "epochs", "lr",
 	}
+
 	cmd.Examples = []cli.Example{
 		{Command: "dpt submit --coord trainer:7070 --name rte-1 --task rte --data /data/superglue " +
 			"--model /models/t5-large --insecure"},
 		{Text: "Wait for the job and download its outputs:",
 			Command: "dpt submit --wait --fetch out --coord trainer:7070 --insecure --name cb-1 --task cb"},
 	}
+
 	g := f.Bind(cmd)
 	g.String(&name, "name", "use `NAME` for the job and its output directory", cli.NotEmpty).
 		Required()
 	g.Bool(&wait, "wait", "wait for the job to end, like dpt wait")
 	bindFetch(g, &fetch)
 	log.Bind(cmd.Group("Logging"))
+
 	jobFlags := jobflags.Bind(cmd, &s)
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if err := jobFlags.Check(ctx, log.Logger(std.Err), std.Err); err != nil {
 			return err
 		}
+
 		c, err := f.Connect(cmd)
 		if err != nil {
 			return err
@@ -50,6 +54,7 @@ func Submit() *cli.Command {
 		if err := jobflags.Absolute(ctx, &s, cli.DefaultLog().Logger(std.Err)); err != nil {
 			return err
 		}
+
 		j, err := c.Submit(ctx, name, s)
 		if err != nil {
 			return err
@@ -58,10 +63,13 @@ func Submit() *cli.Command {
 			log.Logger(std.Err).Warn("the job has already ended; continue it with dpt resume, or use another name",
 				"job", j.Name, "status", j.Status)
 		}
-		if _, err = fmt.Fprintln(std.Out, j.Id); err != nil || !wait && fetch == "" {
+
+		_, err = fmt.Fprintln(std.Out, j.Id)
+		if err != nil || !wait && fetch == "" {
 			return err
 		}
 		return waitForJob(ctx, &f, j.Id, fetch, log, std)
 	}
+
 	return cmd
 }

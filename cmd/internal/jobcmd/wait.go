@@ -32,22 +32,26 @@ func Wait() *cli.Command {
 	f.BindWithDir(cmd)
 	bindFetch(cmd.Group("Coordinator"), &fetch)
 	log.Bind(cmd.Group("Logging"))
+
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if offline, err := isOffline(&f); err != nil {
 			return err
 		} else if offline && fetch == "" {
 			return reportStopped(ctx, cmd, &f, std.Out)
 		}
+
 		c, err := f.Connect(cmd)
 		if err != nil {
 			return err
 		}
+
 		name, err := selectJob(ctx, cmd, &f, c)
 		if err != nil {
 			return err
 		}
 		return waitForJob(ctx, &f, name, fetch, log, std)
 	}
+
 	return cmd
 }
 
@@ -63,6 +67,7 @@ func waitForJob(ctx context.Context, f *flags.Coordinator, name, fetch string, l
 	if err != nil {
 		return err
 	}
+
 	j, err := c.Watch(ctx, &coordpb.WatchJob{Job: name}, display.Show)
 	display.Stop()
 	if err != nil {
@@ -71,6 +76,7 @@ func waitForJob(ctx context.Context, f *flags.Coordinator, name, fetch string, l
 	if err := reportEnd(std.Out, j); err != nil || fetch == "" {
 		return err
 	}
+
 	return fetchJob(ctx, f, j.Id, fetch, log, std)
 }
 
@@ -120,6 +126,7 @@ func describeEnd(j *coordpb.Job) string {
 			text += " (" + baselines + ")"
 		}
 	}
+
 	if j.Reason != "" {
 		text += "; " + j.Reason
 	}

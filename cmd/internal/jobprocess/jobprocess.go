@@ -30,9 +30,11 @@ var supported bool
 // main. It includes [tokenizer.MainIfSubprocess], because a job opens a tokenizer.
 func MainIfSubprocess() {
 	tokenizer.MainIfSubprocess()
-	if supported = true; len(os.Args) != 3 || os.Args[1] != subprocessArg {
+	supported = true
+	if len(os.Args) != 3 || os.Args[1] != subprocessArg {
 		return
 	}
+
 	signal.Ignore(os.Interrupt, syscall.SIGTERM) // The parent still needs it while it shuts down.
 	limit, err := strconv.ParseInt(os.Args[2], 10, 64)
 	if err == nil {
@@ -41,6 +43,7 @@ func MainIfSubprocess() {
 	if err != nil {
 		panic(err)
 	}
+
 	debug.SetMemoryLimit(limit / 4 * 3)
 	job.Serve(pipes{exitAtEOF{os.Stdin}, os.Stdout, os.Stdout.Close}, limit)
 	os.Exit(0)
@@ -87,17 +90,21 @@ func Starter(limit int64, logger *slog.Logger) func() (io.ReadWriteCloser, error
 		if err != nil {
 			return nil, err
 		}
+
 		cmd := exec.Command(self, subprocessArg, fmt.Sprint(limit))
 		var stderr head
 		cmd.Stderr = &stderr
 		stdin, errIn := cmd.StdinPipe()
 		stdout, errOut := cmd.StdoutPipe()
-		if err = errors.Join(errIn, errOut); err == nil {
+		err = errors.Join(errIn, errOut)
+		if err == nil {
 			err = cmd.Start()
 		}
+
 		if err != nil {
 			return nil, err
 		}
+
 		return pipes{stdout, stdin, sync.OnceValue(func() error {
 			_ = cmd.Process.Kill() // It may have ended already.
 			err := cmd.Wait()

@@ -51,6 +51,7 @@ func Report(ctx context.Context, jobs coordpb.JobsClient, logger *slog.Logger) {
 		Request:  coordpb.WatchJob{IntervalMs: int32(interval.Milliseconds()), Points: 1},
 		OnUpdate: func(u *coordpb.JobUpdate) { r.update(ctx, u) },
 	}
+
 	w.Follow(ctx, jobs)
 	// Retry the final report, because no later one will replace it.
 	for try := 0; r.failing && try < finalRetries; try++ {
@@ -79,6 +80,7 @@ func (r *reporter) update(ctx context.Context, u *coordpb.JobUpdate) {
 	if u.Job != nil {
 		r.job = u.Job
 	}
+
 	if n := len(u.Steps); n > 0 {
 		r.step = u.Steps[n-1]
 	}
@@ -124,9 +126,11 @@ func (r *reporter) status(now time.Time) trainerStatus {
 		seconds := int32(min(math.Ceil(left), math.MaxInt32))
 		s.EstimatedRemainingSeconds = &seconds
 	}
+
 	add := func(name string, value float64) {
 		s.Metrics = append(s.Metrics, metric{name, strconv.FormatFloat(value, 'g', -1, 64)})
 	}
+
 	if r.step != nil {
 		add("step", float64(r.step.Step))
 		add("epoch", float64(r.step.Epoch))
@@ -134,6 +138,7 @@ func (r *reporter) status(now time.Time) trainerStatus {
 		add("learning_rate", r.step.LearningRate)
 		add("grad_norm", r.step.GradNorm)
 	}
+
 	if e := r.evaluation; e != nil {
 		add("eval_step", float64(e.Step))
 		add("eval_loss", e.Loss)
@@ -145,6 +150,7 @@ func (r *reporter) status(now time.Time) trainerStatus {
 			}
 		}
 	}
+
 	return s
 }
 
@@ -153,26 +159,33 @@ func send(ctx context.Context, s trainerStatus) error {
 	if err != nil {
 		return err
 	}
+
 	ca, err := os.ReadFile(os.Getenv(caVariable))
 	if err != nil {
 		return fmt.Errorf("%s: %w", caVariable, err)
 	}
+
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(ca) {
 		return fmt.Errorf("%s: found no certificate in %s, want the Trainer's CA", caVariable, os.Getenv(caVariable))
 	}
+
 	token, err := os.ReadFile(os.Getenv(tokenVariable))
 	if err != nil {
 		return fmt.Errorf("%s: %w", tokenVariable, err)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, os.Getenv(serverVariable), bytes.NewReader(body))
 	if err != nil {
 		return fmt.Errorf("%s: %w", serverVariable, err)
 	}
+
 	request.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
 	request.Header.Set("Content-Type", "application/json")
+
 	// Use a new connection, because the certificates may have been rotated.
 	client := dial.Web()
 	client.Transport = &http.Transport{
@@ -180,11 +193,13 @@ func send(ctx context.Context, s trainerStatus) error {
 		TLSClientConfig:   &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12},
 		DisableKeepAlives: true,
 	}
+
 	resp, err := client.Do(request)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
+
 	if resp.StatusCode != http.StatusOK {
 		text, _ := io.ReadAll(io.LimitReader(resp.Body, 200))
 		return fmt.Errorf("%s: got status %s, want 200: %q", request.URL.Host, resp.Status, text)

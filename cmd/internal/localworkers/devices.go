@@ -18,7 +18,8 @@ type Devices struct {
 
 // Bind adds the flags to the group.
 func (d *Devices) Bind(g *cli.Group) {
-	d.dtype, d.engine = "auto", "auto"
+	d.dtype = "auto"
+	d.engine = "auto"
 	g.Int(&d.gpus, "gpus", "run one local worker on each of the first `N` GPUs; requires a release or make gpu",
 		cli.Between(0, 64)).DefaultText("the CPU")
 	g.String(&d.dtype, "dtype", "compute matmuls on local workers in `TYPE`: f32, bf16 or auto (f32)")
@@ -38,12 +39,14 @@ func (d *Devices) Check(cmd *cli.Command, nodes *int, local bool) error {
 				f.name, f.workerFlag)
 		}
 	}
+
 	switch {
 	case d.gpus > 0 && !cmd.Changed("nodes"):
 		*nodes = d.gpus
 	case d.gpus > 0 && *nodes != d.gpus:
 		return cmd.Usagef("--gpus %d and --nodes %d, want one worker for each GPU", d.gpus, *nodes)
 	}
+
 	return d.Options(0).Check()
 }
 

@@ -59,6 +59,7 @@ func supervise(ctx context.Context, args []string, stderr io.Writer) error {
 	if err != nil {
 		return fmt.Errorf("locate the executable: %w", err)
 	}
+
 	for quickExits := 0; ; {
 		start := time.Now()
 		output := &lastLine{w: stderr}
@@ -67,17 +68,21 @@ func supervise(ctx context.Context, args []string, stderr io.Writer) error {
 		cmd.SysProcAttr = childAttr()
 		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 		cmd.WaitDelay = stopGrace
+
 		err := cmd.Run()
 		if err == nil || ctx.Err() != nil {
 			return nil
 		}
-		if quickExits++; time.Since(start) > minUptime {
+
+		quickExits++
+		if time.Since(start) > minUptime {
 			quickExits = 1
 		}
 		if quickExits >= maxQuickExits {
 			return fmt.Errorf("exited %d times shortly after starting, last with %w: %s",
 				quickExits, err, output.line())
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil

@@ -40,6 +40,7 @@ func NewCoordinator() *Coordinator {
 			"Time from a step's proposal to its commit (leader only)."),
 		evaluations: newHistogram("dpt_evaluation_duration_seconds", "Duration of evaluations."),
 	}
+
 	g := c.gauges
 	g.add("dpt_replica_ready", "1 if this replica knows a leader and has applied its log.")
 	g.add("dpt_replica_leader", "1 if this replica is the leader.")
@@ -59,6 +60,7 @@ func NewCoordinator() *Coordinator {
 	g.add("dpt_job_evaluation_loss", "Mean token loss of the last evaluation.", "split")
 	g.add("dpt_job_evaluation_score", "Score of the last evaluation, in percent.", "split")
 	g.add("dpt_job_best_score", "Score of the best evaluation, in percent.")
+
 	return c
 }
 
@@ -95,13 +97,15 @@ func (c *Coordinator) Observer() coordinator.Observer {
 		JobStarted: func(spec job.Spec, _ ids.Step) {
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			c.spec, c.step = &spec, 0
+			c.spec = &spec
+			c.step = 0
 		},
 		Step: func(r fsm.StepRecord, tokensPerSecond float64) {
 			c.steps.Observe(r.Seconds)
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			c.step, c.speed = r.Step, tokensPerSecond
+			c.step = r.Step
+			c.speed = tokensPerSecond
 		},
 		Evaluation: func(e fsm.Evaluation) { c.evaluations.Observe(e.Seconds) },
 		Committed:  func(latency time.Duration) { c.commits.Observe(latency.Seconds()) },
@@ -121,11 +125,13 @@ func (c *Coordinator) Collect(to chan<- prometheus.Metric) {
 	c.steps.Collect(to)
 	c.commits.Collect(to)
 	c.evaluations.Collect(to)
+
 	state := c.current()
 	if state == nil {
 		c.gauges.send(to, "dpt_replica_ready", 0)
 		return
 	}
+
 	s := state()
 	send := func(name string, value float64, labels ...string) { c.gauges.send(to, name, value, labels...) }
 	send("dpt_replica_ready", number(s.Waiting == nil))
@@ -133,15 +139,18 @@ func (c *Coordinator) Collect(to chan<- prometheus.Metric) {
 	send("dpt_replica_unapplied_entries", float64(s.Unapplied))
 	send("dpt_generation", float64(s.Generation))
 	send("dpt_workers", float64(s.Workers))
+
 	if s.Leads {
 		send("dpt_workers_ready", float64(s.Ready))
 		for _, r := range s.Replicas {
 			send("dpt_replica_lag_entries", float64(r.Lag), r.ID)
 		}
 	}
+
 	for _, status := range []fsm.Status{fsm.Waiting, fsm.Running, fsm.Finished, fsm.Failed, fsm.Cancelled} {
 		send("dpt_jobs", float64(s.Jobs[status]), string(status))
 	}
+
 	if s.Job != "" {
 		c.collectJob(send, s)
 	}
@@ -149,11 +158,15 @@ func (c *Coordinator) Collect(to chan<- prometheus.Metric) {
 
 func (c *Coordinator) collectJob(send func(string, float64, ...string), s coordinator.ReplicaState) {
 	c.mu.Lock()
-	spec, step, speed := c.spec, c.step, c.speed
+	spec := c.spec
+	step := c.step
+	speed := c.speed
 	c.mu.Unlock()
+
 	if spec != nil {
 		send("dpt_job_info", 1, s.Job, spec.Task, spec.Method, tiny.NameOf(spec.Model))
 	}
+
 	send("dpt_job_step", float64(s.Step))
 	send("dpt_job_steps", float64(s.TotalSteps))
 	if r := s.Last; r != nil {
@@ -161,6 +174,7 @@ func (c *Coordinator) collectJob(send func(string, float64, ...string), s coordi
 		send("dpt_job_learning_rate", r.LearningRate)
 		send("dpt_job_gradient_norm", r.GradNorm)
 	}
+
 	if step > 0 {
 		send("dpt_job_tokens_per_second", speed)
 	}

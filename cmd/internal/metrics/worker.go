@@ -42,6 +42,7 @@ func NewWorker() *Worker {
 		allReduces: newHistogram("dpt_worker_all_reduce_duration_seconds",
 			"Time for a step's all-reduce, the wait for slower workers included."),
 	}
+
 	w.gauges.add("dpt_worker_joined", "1 if this worker is connected and either ready for the job or idle.")
 	w.gauges.add("dpt_worker_step", "The last step that this worker has computed.")
 	w.gauges.add("dpt_worker_generation", "Number of the generation of that step.")

@@ -69,20 +69,24 @@ func Export() *cli.Command {
 		cli.NotEmpty).DefaultText("--model")
 	g.Bool(&f.force, "force", "overwrite the exported files if they exist, and keep all others")
 	cmd.Hint("merge", "use --format merged")
+
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		var err error
-		if f.adapter, err = models.RunArg(cmd, f.adapter); err != nil {
+		f.adapter, err = models.RunArg(cmd, f.adapter)
+		if err != nil {
 			return err
 		}
 		if f.adapter == "" {
 			return cmd.Usagef("RUN is missing; pass the output directory of dpt train")
 		}
+
 		if err := f.run(ctx, cmd, std.Err); err != nil {
 			return err
 		}
 		_, err = fmt.Fprintln(std.Out, f.out)
 		return err
 	}
+
 	return cmd
 }
 
@@ -100,6 +104,7 @@ func (f *exportFlags) run(ctx context.Context, cmd *cli.Command, stderr io.Write
 	if err != nil {
 		return err
 	}
+
 	p, err := adapter.Read(path)
 	if err != nil {
 		return err
@@ -107,21 +112,26 @@ func (f *exportFlags) run(ctx context.Context, cmd *cli.Command, stderr io.Write
 	if err := f.resolve(cmd, path, p); err != nil {
 		return err
 	}
+
 	logger := cli.DefaultLog().Logger(stderr)
 	p.WarnIfUntrained(logger, path)
-	if f.model, err = models.Find(ctx, f.model, logger, stderr); err != nil {
+	f.model, err = models.Find(ctx, f.model, logger, stderr)
+	if err != nil {
 		return err
 	}
 	if f.format != formatPEFT {
 		return f.exportModel(p, logger)
 	}
+
 	if why, ok := notForPEFT[p.Loader()]; ok {
 		fmt.Fprintln(stderr, "Warning:", why)
 	}
+
 	base, err := describeBase(f.model, &p, logger)
 	if err != nil {
 		return err
 	}
+
 	name := cmp.Or(f.baseModel, hub.NameOf(f.model))
 	return f.writeDir(func(dir string) error { return adapter.ExportPEFT(dir, p, name, base) })
 }
@@ -137,6 +147,7 @@ func (f *exportFlags) resolve(cmd *cli.Command, path string, p adapter.File) (er
 	default:
 		f.format = formatPEFT
 	}
+
 	merges := f.format != formatPEFT
 	switch ext := strings.ToLower(filepath.Ext(f.out)); {
 	case slices.Contains([]string{".onnx", ".pt", ".pth", ".bin", ".safetensors", ".zip"}, ext):
@@ -159,18 +170,23 @@ func (f *exportFlags) resolve(cmd *cli.Command, path string, p adapter.File) (er
 		return fmt.Errorf("PEFT cannot express the per-layer prompts of %s; use the Transformers code in the "+
 			"model card of the run's adapter directory, or train with --prompt-layers input", f.adapter)
 	}
+
 	if f.out == "" {
-		if f.out = models.RunName(f.adapter) + "-" + f.format; f.format == formatGGUF {
+		f.out = models.RunName(f.adapter) + "-" + f.format
+		if f.format == formatGGUF {
 			f.out = models.RunName(f.adapter) + ".gguf"
 		}
 	}
+
 	// In the other cases, describeBase can assume a T5.
 	if f.model == "" && (merges || p.Loader() != adapter.PEFT || p.DecoderOnly()) {
 		f.model, err = adapter.BaseModel(path)
-		if f.model = hub.NameOf(f.model); err == nil && f.model == "" && p.DecoderOnly() {
+		f.model = hub.NameOf(f.model)
+		if err == nil && f.model == "" && p.DecoderOnly() {
 			err = fmt.Errorf("adapter %s does not name its model; pass it with --model", f.adapter)
 		}
 	}
+
 	return err
 }
 
@@ -181,10 +197,12 @@ func (f *exportFlags) exportModel(p adapter.File, logger *slog.Logger) error {
 		return err
 	}
 	defer m.Close()
+
 	arch, err := model.Inspect(m)
 	if err != nil {
 		return fmt.Errorf("model %s: %w", m.Name(), err)
 	}
+
 	digest, err := model.Digest(m)
 	if err != nil {
 		return err
@@ -193,6 +211,7 @@ func (f *exportFlags) exportModel(p adapter.File, logger *slog.Logger) error {
 		return fmt.Errorf("adapter %s was trained on another model than %s; pass its model with --model",
 			f.adapter, hub.NameOf(m.Name()))
 	}
+
 	base := adapter.Model{Base: model.Describe(arch, m).Base, Name: hub.NameOf(m.Name()), Digest: digest}
 	if err := p.Check(base, logger); err != nil {
 		return fmt.Errorf("the adapter does not fit --model: %w", err)
@@ -200,6 +219,7 @@ func (f *exportFlags) exportModel(p adapter.File, logger *slog.Logger) error {
 	if p.Loader() == adapter.SentenceTransformers && f.format == formatMerged {
 		return f.writeDir(func(dir string) error { return sentence.Export(dir, p, arch, m, files) })
 	}
+
 	tasks, name, _ := dataset.DescribedTasks(p.Metadata) // The export does not depend on them.
 	for _, task := range tasks {
 		template := cmp.Or(task.Config().Templates[name].Source, task.Config().Source)
@@ -207,18 +227,21 @@ func (f *exportFlags) exportModel(p adapter.File, logger *slog.Logger) error {
 			logger.Info("format the model's inputs as in training", dataset.TaskAttr(task.Name()), "template", template)
 		}
 	}
+
 	if f.format == formatGGUF && !base.DecoderOnly {
 		return fmt.Errorf("--format gguf needs a decoder-only model, not %s; use --format merged", base.ModelType)
 	}
 	if f.format == formatMerged {
 		return f.writeDir(func(dir string) error { return export.Transformers(dir, p.LoRA, m, files) })
 	}
+
 	if _, err := os.Stat(f.out); err == nil && !f.force {
 		return fmt.Errorf("%s exists; choose another --out, or pass --force", f.out)
 	}
 	if err := cli.NewFile(f.out); err != nil {
 		return fmt.Errorf("--out %s: %w", f.out, err)
 	}
+
 	return export.GGUF(f.out, models.RunName(f.adapter), p.LoRA, arch, m, files)
 }
 
@@ -241,23 +264,30 @@ func describeBase(dir string, p *adapter.File, logger *slog.Logger) (adapter.Bas
 		return adapter.Base{}, err
 	}
 	defer m.Close()
+
 	arch, err := model.ParseArchitecture(m.File)
 	if err != nil {
 		return adapter.Base{}, fmt.Errorf("model %s: %w", dir, err)
 	}
+
 	base := arch.Info().Base
 	if dir == "" {
-		base.Dim, base.Layers, base.Heads = p.Dim, 0, 0
+		base.Dim = p.Dim
+		base.Layers = 0
+		base.Heads = 0
 		return base, nil
 	}
+
 	digest, err := model.Digest(m)
 	if err != nil {
 		return base, err
 	}
+
 	base = model.Describe(arch, m).Base
 	if err := p.Check(adapter.Model{Base: base, Name: hub.NameOf(dir), Digest: digest}, logger); err != nil {
 		return base, fmt.Errorf("the adapter does not fit --model: %w", err)
 	}
+
 	*p, err = model.ForPEFT(m, *p)
 	return base, err
 }
@@ -274,6 +304,7 @@ func (f *exportFlags) writeDir(write func(dir string) error) error {
 	default:
 		err = fmt.Errorf("it already contains %s; choose an empty or new directory, or pass --force", entries[0].Name())
 	}
+
 	if err != nil {
 		return fmt.Errorf("export to %s: %w", f.out, err)
 	}

@@ -36,6 +36,7 @@ func getCommand() *cli.Command {
 	cmd.Examples = []cli.Example{{Command: "dpt model get google-t5/t5-large"}}
 	cmd.MaxArgs = 1
 	log.Bind(cmd.Group("Logging"))
+
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if len(cmd.Args()) == 0 {
 			return cmd.Usagef("no model given; pass a name such as google-t5/t5-large")
@@ -43,13 +44,16 @@ func getCommand() *cli.Command {
 		if _, err := hub.Parse(hub.Models, cmd.Args()[0]); err != nil {
 			return cmd.Usagef("%s", err)
 		}
+
 		dir, err := models.Get(ctx, cmd.Args()[0], true, log.Logger(std.Err), std.Err)
 		if err != nil {
 			return err
 		}
+
 		_, err = fmt.Fprintln(std.Out, dir)
 		return err
 	}
+
 	return cmd
 }
 
@@ -58,15 +62,18 @@ func listCommand() *cli.Command {
 		"Print each cached model's name and commit, size and directory, separated by tabs.")
 	cmd.Short = "List cached models"
 	cmd.Examples = []cli.Example{{Command: "dpt model list"}}
+
 	cmd.Run = func(_ context.Context, std cli.IO) error {
 		client, err := hub.FromEnvironment(cli.DefaultLog().Logger(std.Err))
 		if err != nil {
 			return err
 		}
+
 		list, err := client.List(hub.Models)
 		if err != nil {
 			return err
 		}
+
 		for _, s := range list {
 			if _, err := fmt.Fprintf(std.Out, "%s\t%s\t%s\n", s.Repo, format.Bytes(s.Size), s.Dir); err != nil {
 				return err
@@ -74,6 +81,7 @@ func listCommand() *cli.Command {
 		}
 		return nil
 	}
+
 	return cmd
 }
 
@@ -87,11 +95,13 @@ func exportCommand() *cli.Command {
 	g := cmd.Group("Model")
 	g.String(&out, "out", "write to `DIR`, which must be new or empty", cli.NotEmpty).Required()
 	g.String(&name, "model", "load "+models.Usage, models.Check).DefaultText("the embedded tiny T5")
+
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		dir, err := models.Find(ctx, name, cli.DefaultLog().Logger(std.Err), std.Err)
 		if err != nil {
 			return err
 		}
+
 		from := tiny.FS()
 		if dir != "" {
 			from = os.DirFS(dir)
@@ -99,7 +109,9 @@ func exportCommand() *cli.Command {
 		if err := checkpoint.CopyModel(out, from, tokenizer.Files()...); err != nil {
 			return fmt.Errorf("export model %s to %s: %w", tiny.NameOf(name), out, err)
 		}
+
 		return nil
 	}
+
 	return cmd
 }

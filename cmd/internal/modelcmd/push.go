@@ -14,7 +14,8 @@ import (
 
 // Push returns the "dpt push" command.
 func Push() *cli.Command {
-	message, private := "", false
+	message := ""
+	private := false
 	log := cli.DefaultLog()
 	cmd := cli.NewCommand("dpt push", "RUN OWNER/NAME[@BRANCH]",
 		"Upload an adapter and its model card to the Hugging Face Hub as one commit, and print the commit URL. RUN "+
@@ -29,10 +30,12 @@ func Push() *cli.Command {
 	g.Bool(&private, "private", "make a new repository private")
 	g.String(&message, "message", "use `TEXT` as the commit message", cli.NotEmpty).DefaultText("Upload RUN with dpt")
 	log.Bind(cmd.Group("Logging"))
+
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if len(cmd.Args()) != 2 {
 			return cmd.Usagef("pass a run directory and a repository, as in dpt push runs/cb OWNER/NAME")
 		}
+
 		dir, err := adapterIn(cmd.Args()[0])
 		if err != nil {
 			return err
@@ -40,13 +43,16 @@ func Push() *cli.Command {
 		if message == "" {
 			message = "Upload " + filepath.Base(filepath.Clean(cmd.Args()[0])) + " with dpt"
 		}
+
 		at, err := models.Push(ctx, cmd.Args()[1], dir, message, private, log.Logger(std.Err), std.Err)
 		if err != nil {
 			return err
 		}
+
 		_, err = fmt.Fprintln(std.Out, at)
 		return err
 	}
+
 	return cmd
 }
 

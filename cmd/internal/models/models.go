@@ -51,6 +51,7 @@ func Get(ctx context.Context, name string, newest bool, logger *slog.Logger, w i
 		dir, err = client.Model(ctx, r, newest)
 		return err
 	})
+
 	if _, refused := errors.AsType[*hub.RefusedError](err); refused {
 		if !strings.Contains(name, "@") {
 			err = fmt.Errorf("%w; no local directory has that name either", err)
@@ -60,6 +61,7 @@ func Get(ctx context.Context, name string, newest bool, logger *slog.Logger, w i
 		}
 		return "", cli.Permanent(err)
 	}
+
 	return dir, err
 }
 
@@ -135,23 +137,28 @@ func Pin(ctx context.Context, model string, logger *slog.Logger) (string, error)
 	if !hub.IsName(model) {
 		return filepath.Abs(model)
 	}
+
 	r, err := hub.Parse(hub.Models, model)
 	if err != nil {
 		return "", err
 	}
+
 	client, err := hub.FromEnvironment(logger)
 	if err != nil {
 		return "", err
 	}
+
 	commit, err := client.Resolve(ctx, r)
 	if _, refused := errors.AsType[*hub.RefusedError](err); refused || ctx.Err() != nil {
 		return "", err
 	}
+
 	if err != nil {
 		logger.Warn("cannot resolve the model revision; leaving it to the coordinator",
 			"model", model, "reason", err)
 		return model, nil
 	}
+
 	r.Revision = commit
 	return r.String(), nil
 }
@@ -242,10 +249,12 @@ func withClient(
 	if err != nil {
 		return err
 	}
+
 	client, err := hub.FromEnvironment(logger)
 	if err != nil {
 		return err
 	}
+
 	bar := &progress.Files{W: w, Logger: logger}
 	defer bar.Stop()
 	client.Progress = bar.Report

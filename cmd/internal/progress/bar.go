@@ -35,12 +35,14 @@ func (b *Bar) Show(u *coordpb.JobUpdate) {
 	if b.firstEstimate() {
 		fmt.Fprintf(b.Above(), "Estimated time: %s.\n", format.Duration(b.job.SecondsLeft))
 	}
+
 	if b.waiting.IsZero() {
 		b.hinted = false
 	} else if !b.hinted && now.Sub(b.waiting) >= hintDelay {
 		b.hinted = true
 		fmt.Fprintln(b.Above(), b.cluster.Waiting)
 	}
+
 	done, total, parts := b.parts()
 	b.Draw(done, total, parts...)
 }
@@ -55,7 +57,9 @@ func (b *Bar) parts() (done, total int64, parts []string) {
 		}
 		return 0, 0, []string{waits}
 	}
-	done, total = j.Progress(), j.TotalSteps
+
+	done = j.Progress()
+	total = j.TotalSteps
 	at := fmt.Sprintf("step %d of %d", done, total)
 	loss, score := "", ""
 	if b.step != nil {
@@ -64,6 +68,7 @@ func (b *Bar) parts() (done, total int64, parts []string) {
 	if b.eval != nil {
 		score = jobview.Score(b.eval)
 	}
+
 	switch e := c.GetEvaluation(); {
 	case j.Status != "running":
 		return done, total, []string{at, j.Status, loss, score}
@@ -83,6 +88,7 @@ func (b *Bar) parts() (done, total int64, parts []string) {
 			loss,
 		}
 	}
+
 	parts = []string{at, b.left(), loss, score}
 	if b.step != nil {
 		parts = append(parts, fmt.Sprintf("%.0f tokens/s", b.step.TokensPerSecond),

@@ -31,14 +31,17 @@ func (f *Files) Report(file string, done, size int64) {
 	interval := fileInterval
 	if f.file != file {
 		f.Stop()
-		f.file, f.line = file, NewLine(f.W)
+		f.file = file
+		f.line = NewLine(f.W)
 		interval = 0
 	} else if f.line != nil {
 		interval = drawInterval
 	}
+
 	if time.Since(f.since) < interval && done < size {
 		return
 	}
+
 	f.since = time.Now()
 	if f.line == nil {
 		f.Logger.Info("downloading", "file", file, "done", format.Bytes(done), "total", format.Bytes(size))

@@ -76,7 +76,8 @@ func (l *Line) Stop() {
 	if l.line != "" {
 		fmt.Fprintln(l.w)
 	}
-	l.line, l.ended = "", true
+	l.line = ""
+	l.ended = true
 }
 
 // Above returns a writer that prints complete lines above the bar.
@@ -111,6 +112,7 @@ func (l *Line) draw(line string) {
 			text.WriteString(clearLine)
 		}
 	}
+
 	text.WriteString(line)
 	l.line = line
 	_, _ = io.WriteString(l.w, text.String())
@@ -134,6 +136,7 @@ func compose(width int, done, total int64, parts []string) string {
 	if total > 0 && width >= narrow {
 		room -= frame + minBar
 	}
+
 	text := ""
 	for _, part := range parts {
 		if part == "" {
@@ -147,10 +150,12 @@ func compose(width int, done, total int64, parts []string) string {
 		}
 		text = part
 	}
+
 	columns := min(width-utf8.RuneCountInString(text)-frame, maxBar)
 	if total <= 0 || columns < minBar {
 		return text
 	}
+
 	share := min(1, float64(done)/float64(total))
 	full := int(share * float64(columns))
 	bar := strings.Repeat("█", full) + strings.Repeat(" ", columns-full)

@@ -36,13 +36,15 @@ type Lines struct {
 
 // Show implements Display.
 func (l *Lines) Show(u *coordpb.JobUpdate) {
-	now, before := time.Now(), l.step
+	now := time.Now()
+	before := l.step
 	first := l.apply(u, now)
 	if first {
 		l.Logger.Info("job", "job", l.job.Name, dataset.TaskAttr(l.spec.Task), "model", tiny.NameOf(l.spec.Model),
 			"method", l.spec.Method, "parameters", l.spec.Parameters, "examples", l.spec.TrainExamples,
 			"batch", l.spec.BatchSize, "lr", l.spec.LR, "step", l.job.Step, "steps", l.job.TotalSteps)
 	}
+
 	for i, e := range u.Evaluations {
 		if l.loggedBefore(e) {
 			continue
@@ -53,6 +55,7 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 		l.Logger.Info("evaluation", "step", e.Step, "split", e.Split, "loss", round(e.Loss, 4),
 			"metrics", jobview.Score(e), "best", l.job.GetBest().GetStep() == e.Step)
 	}
+
 	if s := l.step; s != nil && (first || s.Step != before.GetStep()) &&
 		(l.firstEstimate() || now.Sub(l.lastLogged) >= lineInterval || s.Step == l.job.GetTotalSteps()) {
 		l.lastLogged = now
@@ -68,10 +71,12 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 		}
 		l.Logger.Info("step", args...)
 	}
+
 	if f := l.cluster.GetFit(); f != nil && now.Sub(l.lastLogged) >= lineInterval {
 		l.lastLogged = now
 		l.Logger.Info("fitting the head", "features", f.Encoded, "of", f.Examples, "pass", f.Round)
 	}
+
 	switch e := l.cluster.GetEvaluation(); {
 	case e == nil:
 		l.evaluating = time.Time{}
@@ -81,6 +86,7 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 		l.evaluating = now
 		l.Logger.Info("evaluating", "step", e.Step, "examples", e.Done, "of", e.Examples)
 	}
+
 	switch waiting := l.cluster.GetWaiting(); {
 	case waiting == "":
 		l.hinted = ""

@@ -45,6 +45,7 @@ func (s *state) apply(u *coordpb.JobUpdate, now time.Time) (started bool) {
 			started = true
 		}
 	}
+
 	if n := len(u.Steps); n > 0 {
 		s.step = u.Steps[n-1]
 	}
@@ -52,6 +53,7 @@ func (s *state) apply(u *coordpb.JobUpdate, now time.Time) (started bool) {
 	if n := len(u.Evaluations); n > 0 {
 		s.eval = u.Evaluations[n-1]
 	}
+
 	if u.Cluster != nil {
 		s.cluster = u.Cluster
 		switch {
@@ -61,6 +63,7 @@ func (s *state) apply(u *coordpb.JobUpdate, now time.Time) (started bool) {
 			s.waiting = now
 		}
 	}
+
 	return started
 }
 

@@ -42,6 +42,7 @@ func New() *cli.Command {
 	cmd.Add("Clusters (see also dpt-coord and dpt-worker)", clustercmd.Token(), jobcmd.Submit(), jobcmd.Wait(),
 		jobcmd.Fetch(), jobcmd.Next(), jobcmd.Cancel(), clustercmd.Doctor(), clustercmd.Coord(), clustercmd.Certs())
 	cmd.Add("Shell integration", completionCommand(), manCommand())
+
 	return cmd
 }
 

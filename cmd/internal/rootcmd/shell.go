@@ -24,11 +24,13 @@ func completionCommand() *cli.Command {
 		{Text: "Enable completion in bash:", Command: "source <(dpt completion bash)"},
 		{Text: "Enable completion in fish:", Command: "dpt completion fish | source"},
 	}
+
 	cmd.Run = func(_ context.Context, std cli.IO) (err error) {
 		for _, program := range programs() {
 			if only != "" && only != program.Name {
 				continue
 			}
+
 			switch cmd.Arg(0) {
 			case "bash":
 				err = program.Cobra().GenBashCompletionV2(std.Out, true)
@@ -39,12 +41,14 @@ func completionCommand() *cli.Command {
 			default:
 				err = cmd.Usagef("got shell %q, want one of bash, zsh, fish", cmd.Arg(0))
 			}
+
 			if err != nil {
 				return err
 			}
 		}
 		return nil
 	}
+
 	return cmd
 }
 
@@ -55,10 +59,12 @@ func manCommand() *cli.Command {
 	cmd.Short = "Generate manual pages"
 	cmd.Group("Output").String(&dir, "out", "write the pages to `DIR`", cli.NotEmpty).Required()
 	cmd.Examples = []cli.Example{{Command: "dpt man --out ~/.local/share/man/man1 && man dpt-train"}}
+
 	cmd.Run = func(context.Context, cli.IO) error {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return err
 		}
+
 		// The page of the dpt-coord program replaces the page of "dpt coord", which has the same
 		// name.
 		for _, program := range programs() {
@@ -68,8 +74,10 @@ func manCommand() *cli.Command {
 				return err
 			}
 		}
+
 		return nil
 	}
+
 	return cmd
 }
 

@@ -37,15 +37,18 @@ func checkRate(text string) error {
 func parseRate(text string) (r sweep.Rate, err error) {
 	method, x, own := strings.Cut(text, "=")
 	if !own {
-		method, x = "", text
+		method = ""
+		x = text
 	}
 	r.Method = method
-	if r.LR, err = strconv.ParseFloat(x, 64); err != nil || !(r.LR > 0) || r.LR > 1e6 {
+	r.LR, err = strconv.ParseFloat(x, 64)
+	if err != nil || !(r.LR > 0) || r.LR > 1e6 {
 		return r, errors.New("want positive numbers, or METHOD=X")
 	}
 	if own && !slices.Contains(adapter.MethodNames(), method) {
 		return r, fmt.Errorf("want METHOD one of %s", strings.Join(adapter.MethodNames(), ", "))
 	}
+
 	return r, nil
 }
 
@@ -68,6 +71,7 @@ func (f *sweepFlags) grid(cmd *cli.Command, s job.Settings) (sweep.Grid, error) 
 	if err != nil {
 		return g, err
 	}
+
 	if f.columns {
 		g.Tasks = []string{s.Task}
 	} else if f.tasks != nil {
@@ -75,6 +79,7 @@ func (f *sweepFlags) grid(cmd *cli.Command, s job.Settings) (sweep.Grid, error) 
 			return g, err
 		}
 	}
+
 	// The recipe was applied before the tasks were known, so it may have chosen a template of
 	// SuperGLUE.
 	lacks := func(d dataset.TaskConfig) bool { return d.Templates[dataset.Template(s.Template)].Source == "" }
@@ -89,12 +94,14 @@ func (f *sweepFlags) grid(cmd *cli.Command, s job.Settings) (sweep.Grid, error) 
 	if f.models == nil {
 		g.ShortenPrompts()
 	}
+
 	if f.seeds != nil {
 		g.Seeds = nil
 		for _, n := range parseNumbers(f.seeds) {
 			g.Seeds = append(g.Seeds, uint64(n))
 		}
 	}
+
 	if f.shots != nil {
 		g.Shots = parseNumbers(f.shots)
 	}
@@ -104,11 +111,13 @@ func (f *sweepFlags) grid(cmd *cli.Command, s job.Settings) (sweep.Grid, error) 
 	if f.bottlenecks != nil {
 		g.VaryBottlenecks(parseNumbers(f.bottlenecks))
 	}
+
 	// The paper's sizes belong to its experiments. Other grids train what dpt train would.
 	fast := s.Recipe == "fast" || !cmd.Changed("recipe") && len(s.TaskConfigs) > 0
 	if f.preset == "custom" && f.models != nil && fast {
 		g.UseRecipeSizes(f.lengths != nil, f.bottlenecks != nil)
 	}
+
 	var rates []sweep.Rate
 	for _, text := range f.lrs {
 		r, err := parseRate(text)
@@ -121,21 +130,32 @@ func (f *sweepFlags) grid(cmd *cli.Command, s job.Settings) (sweep.Grid, error) 
 		}
 		rates = append(rates, r)
 	}
+
 	tuning := func(r sweep.Rate) bool { return r.Method == "" || r.Method == adapter.MethodFull }
 	if f.models == nil && !cmd.Changed("lr") && !slices.ContainsFunc(rates, tuning) {
 		rates = append(rates, sweep.Rate{Method: adapter.MethodFull, LR: embeddedFineTuningLR})
 	}
 	g.VaryLearningRates(rates)
+
 	if f.shard != "" {
-		if g.Shard, err = sweep.ParseShard(f.shard); err != nil {
+		g.Shard, err = sweep.ParseShard(f.shard)
+		if err != nil {
 			return g, cmd.Usagef("--shard: %s", err)
 		}
 	}
-	s.Model, s.Task, s.Method, s.Shots, s.Seed = "", "", "", 0, 0 // These vary by run.
-	g.Settings, g.Explicit = s, cmd.Changed
+
+	// These vary by run.
+	s.Task = ""
+	s.Method = ""
+	s.Shots = 0
+	s.Seed = 0
+	s.Model = ""
+	g.Settings = s
+	g.Explicit = cmd.Changed
 	if err := g.Validate(); err != nil {
 		return g, cmd.Usagef("%s", err)
 	}
+
 	return g, nil
 }
 
@@ -145,20 +165,25 @@ func (f *sweepFlags) applyTasks(g *sweep.Grid, s *job.Settings) error {
 	if err != nil {
 		return err
 	}
+
 	tasks, err := t.List()
 	if err != nil {
 		return err
 	}
+
 	g.Tasks = nil
 	for _, task := range tasks {
 		g.Tasks = append(g.Tasks, task.Name())
 	}
+
 	s.TaskConfigs = t.TaskConfigs
 	if s.Data == "" && t.Dir != "" {
-		if s.Data, err = filepath.Abs(t.Dir); err != nil {
+		s.Data, err = filepath.Abs(t.Dir)
+		if err != nil {
 			return fmt.Errorf("%s: %w", t.Dir, err)
 		}
 	}
+
 	return nil
 }
 
@@ -169,6 +194,7 @@ func checkSplits(g sweep.Grid) error {
 	if err != nil {
 		return err
 	}
+
 	for _, task := range tasks {
 		if _, err := task.Fields(dataset.Template(s.Template)); err != nil {
 			return err
@@ -178,6 +204,7 @@ func checkSplits(g sweep.Grid) error {
 			if err != nil {
 				return err
 			}
+
 			exists, err := dataset.HasSplit(fsys, task, split)
 			if err != nil {
 				return err
@@ -189,5 +216,6 @@ func checkSplits(g sweep.Grid) error {
 			}
 		}
 	}
+
 	return nil
 }

@@ -30,10 +30,12 @@ func (f *sweepFlags) startLocalQueue(
 	if err != nil {
 		return nil, fmt.Errorf("listen for workers: %w", err)
 	}
+
 	f.Coordinator = flags.Coordinator{Addrs: []string{listener.Addr().String()}}
 	if !logger.Enabled(ctx, slog.LevelDebug) { // The coordinator is too verbose for many short jobs.
 		logger = cli.WarningsOnly(logger)
 	}
+
 	sweeping, muteWorkers := context.WithCancel(ctx)
 	cfg := local.Config{
 		Config: coordinator.Config{
@@ -46,6 +48,7 @@ func (f *sweepFlags) startLocalQueue(
 		},
 		RunWorker: localworkers.Runner(sweeping, f.nodes, &f.devices, &f.Security, f.log, stderr),
 	}
+
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var running sync.WaitGroup
 	running.Go(func() {
@@ -53,6 +56,7 @@ func (f *sweepFlags) startLocalQueue(
 			abort(err)
 		}
 	})
+
 	return func() {
 		muteWorkers()
 		cancel()

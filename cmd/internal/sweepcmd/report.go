@@ -16,6 +16,7 @@ func Report() *cli.Command {
 	cmd.Short = "Render a sweep's tables and figures"
 	cmd.Examples = []cli.Example{{Text: "After a sweep, or while it runs:", Command: "dpt report runs/table1"}}
 	cmd.MaxArgs = 1
+
 	cmd.Run = func(_ context.Context, std cli.IO) error {
 		if len(cmd.Args()) == 0 {
 			return cmd.Usagef("no directory given; pass the output directory of dpt sweep")
@@ -27,5 +28,6 @@ func Report() *cli.Command {
 		_, err = fmt.Fprintln(std.Out, path)
 		return err
 	}
+
 	return cmd
 }

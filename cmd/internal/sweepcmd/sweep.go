@@ -60,6 +60,7 @@ func Sweep() *cli.Command {
 		"(Figure 4), bottleneck (Figures 5 and 10), length (Figures 6 and 11), short (Figure 7), overparam (Figure " +
 		"8) and rank (Figures 3 and 9, one seed). The custom preset runs dpt on all tasks unless flags " +
 		"override it. " + embeddedNote
+
 	cmd.Examples = []cli.Example{
 		{Text: "Run Table 1 locally on the embedded model and data:",
 			Command: "dpt sweep --preset table1 --out runs/table1"},
@@ -67,6 +68,7 @@ func Sweep() *cli.Command {
 			Command: "dpt sweep --preset length --models /models/t5-large --data /data/superglue " +
 				"--coord trainer:7070 --insecure --out runs/length"},
 	}
+
 	g := cmd.Group("Experiment")
 	g.Choice(&f.preset, "preset", "select the experiment", sweep.Presets...)
 	g.Strings(&f.models, "models", "use the backbones `MODEL,...`, given as directories or Hugging Face Hub names",
@@ -96,6 +98,7 @@ func Sweep() *cli.Command {
 	f.Security.Bind(cmd.Group("Security"))
 	shared := jobflags.BindShared(cmd, &s)
 	f.log.Bind(cmd.Group("Logging"))
+
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		grid, err := f.prepare(ctx, cmd, shared, &s, f.log.Logger(std.Err))
 		if err != nil {
@@ -103,6 +106,7 @@ func Sweep() *cli.Command {
 		}
 		return f.run(ctx, cmd, grid, std)
 	}
+
 	return cmd
 }
 
@@ -118,39 +122,52 @@ func (f *sweepFlags) prepare(
 	if err := shared.Check(ctx, logger, io.Discard); err != nil {
 		return grid, err
 	}
-	if f.columns, err = shared.ColumnTask(ctx, cmp.Or(cmp.Or(f.models...), tiny.Name), logger, io.Discard); err != nil {
+
+	f.columns, err = shared.ColumnTask(ctx, cmp.Or(cmp.Or(f.models...), tiny.Name), logger, io.Discard)
+	if err != nil {
 		return grid, err
 	}
-	if s.Model = ""; s.EvalEvery < 0 {
+
+	s.Model = ""
+	if s.EvalEvery < 0 {
 		return grid, cmd.Usagef("--eval-every -1: a sweep compares evaluations, want 0 or a number of steps")
 	}
 	if cmd.Changed("nodes") && len(f.Addrs) > 0 {
 		return grid, cmd.Usagef("--nodes and --coord are mutually exclusive")
 	}
+
 	if err := f.devices.Check(cmd, &f.nodes, len(f.Addrs) == 0); err != nil {
 		return grid, err
 	}
 	if err := f.Check(cmd); err != nil {
 		return grid, err
 	}
-	if err = jobflags.Absolute(ctx, s, logger); err != nil {
+
+	err = jobflags.Absolute(ctx, s, logger)
+	if err != nil {
 		return grid, err
 	}
+
 	for i, model := range f.models {
-		if f.models[i], err = models.Pin(ctx, model, logger); err != nil {
+		f.models[i], err = models.Pin(ctx, model, logger)
+		if err != nil {
 			return grid, fmt.Errorf("--models: %w", err)
 		}
 	}
+
 	grid, err = f.grid(cmd, *s)
 	if err != nil {
 		return grid, err
 	}
+
 	grid.Families = map[string]string{}
 	for _, model := range grid.Models {
-		if grid.Families[model], err = jobflags.FindFamily(ctx, model, logger, io.Discard); err != nil {
+		grid.Families[model], err = jobflags.FindFamily(ctx, model, logger, io.Discard)
+		if err != nil {
 			return grid, err
 		}
 	}
+
 	// A remote coordinator's data may not exist on this machine.
 	_, missing := os.Stat(grid.Settings.Data)
 	if data := grid.Settings.Data; len(f.Addrs) == 0 && !hub.IsDataURL(data) || data != "" && missing == nil {
@@ -158,6 +175,7 @@ func (f *sweepFlags) prepare(
 			return grid, err
 		}
 	}
+
 	return grid, nil
 }
 
@@ -167,28 +185,34 @@ func (f *sweepFlags) run(ctx context.Context, cmd *cli.Command, grid sweep.Grid,
 		f.log.Logger(std.Err).Warn("this shard has no runs; use fewer shards", "shard", f.shard)
 		return nil
 	}
+
 	f.out = grid.Shard.Dir(f.out)
 	release, err := outputs.Claim(f.out)
 	if err != nil {
 		return err
 	}
 	defer release()
+
 	if run, _ := outputs.ReadJobFile(f.out); run != nil {
 		return fmt.Errorf("--out %s holds a training run; use another directory", f.out)
 	}
 	if err := sweep.WriteGrid(f.out, grid); err != nil {
 		return err
 	}
+
 	results, err := sweep.Open(f.out)
 	if err != nil {
 		return err
 	}
 	defer results.Close()
+
 	line, above, logger := progress.WithLogger(std.Err, f.log)
 	defer line.Stop()
+
 	std.Err = above
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	remote := len(f.Addrs) > 0
 	if !remote {
 		stop, err := f.startLocalQueue(ctx, cancel, logger, std.Err)
@@ -197,20 +221,24 @@ func (f *sweepFlags) run(ctx context.Context, cmd *cli.Command, grid sweep.Grid,
 		}
 		defer stop()
 	}
+
 	c, err := f.Client(client.Config{RetryTimeout: client.RetryForever, Logger: logger})
 	if err != nil {
 		return err
 	}
+
 	withdraw, err := outputs.Announce(f.out, f.Addrs)
 	if err != nil {
 		return err
 	}
 	defer withdraw()
+
 	show := func(p sweep.Progress) { drawSweep(line, p) }
 	if line == nil {
 		log := progressLog{logger: logger}
 		show = func(p sweep.Progress) { log.show(p, time.Now()) }
 	}
+
 	runner := &sweep.Runner{
 		Jobs: queue{c}, Grid: grid, Results: results, Logger: logger, Poll: pollInterval,
 		OnProgress: show,
@@ -220,9 +248,11 @@ func (f *sweepFlags) run(ctx context.Context, cmd *cli.Command, grid sweep.Grid,
 			}
 		},
 	}
+
 	if remote {
 		runner.Prefix = sweep.JobPrefix(f.out)
 	}
+
 	runErr := runner.Run(ctx)
 	if errors.Is(runErr, context.Cause(ctx)) && ctx.Err() != nil {
 		return fmt.Errorf("%w; %d of %d runs are finished; to resume, run: %s",
@@ -231,10 +261,12 @@ func (f *sweepFlags) run(ctx context.Context, cmd *cli.Command, grid sweep.Grid,
 	if runErr != nil && results.Len() == 0 {
 		return runErr
 	}
+
 	path, err := report.Write(f.out)
 	if err := errors.Join(runErr, err); err != nil {
 		return err
 	}
+
 	line.Stop()
 	_, err = fmt.Fprintln(std.Out, path)
 	return err
@@ -248,6 +280,7 @@ func drawSweep(line *progress.Line, p sweep.Progress) {
 	if p.Left > 0 {
 		parts[1] = format.Duration(p.Left.Seconds()) + " left"
 	}
+
 	if j := p.Job; j.GetTotalSteps() > 0 {
 		done += unitsPerRun * j.Progress() / j.TotalSteps
 		parts = append(parts, fmt.Sprintf("step %d of %d", j.Progress(), j.TotalSteps))
@@ -258,6 +291,7 @@ func drawSweep(line *progress.Line, p sweep.Progress) {
 			parts = append(parts, "best "+jobview.Score(j.Best))
 		}
 	}
+
 	line.Draw(done, int64(p.Total)*unitsPerRun, parts...)
 }
 
@@ -274,7 +308,8 @@ func (l *progressLog) show(p sweep.Progress, now time.Time) {
 	if p.Job == nil || p.Run == l.run && now.Sub(l.at) < interval {
 		return
 	}
-	l.run, l.at = p.Run, now
+	l.at = now
+	l.run = p.Run
 	l.logger.Info("run in progress", "run", p.Run, "step", p.Job.Progress(), "of", p.Job.TotalSteps)
 }
 

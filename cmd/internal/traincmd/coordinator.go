@@ -94,6 +94,7 @@ func build(bind binder) *cli.Command {
 		}
 		return o.run(ctx, cmd, s, cfg, log.For(std.Err), std)
 	}
+
 	return cmd
 }
 
@@ -108,17 +109,20 @@ func (o *options) check(cmd *cli.Command, jobFlags *jobflags.Flags, s *job.Setti
 	if cfg.MinNodes > cfg.Nodes {
 		return cmd.Usagef("--min-nodes %d: want at most --nodes, %d", cfg.MinNodes, cfg.Nodes)
 	}
+
 	if o.local && !cmd.Changed("listen") {
 		o.listen = "127.0.0.1:0"
 	}
 	if err := o.findPeers(cmd, os.Hostname); err != nil {
 		return err
 	}
+
 	addrs := []string{o.listen, o.advertise, o.raftListen}
 	for _, peer := range o.peers {
 		_, addr, _ := strings.Cut(peer, "=")
 		addrs = append(addrs, addr)
 	}
+
 	o.security.UseAuthority(addrs...)
 	if err := o.security.Check(cmd, flags.Address{Flag: "listen", Addr: o.listen}); err != nil {
 		return err
@@ -129,12 +133,14 @@ func (o *options) check(cmd *cli.Command, jobFlags *jobflags.Flags, s *job.Setti
 	if err := o.replication(cmd, cfg); err != nil {
 		return err
 	}
+
 	if cfg.Out == "" && cfg.Queue {
 		cfg.Out = "runs"
 	}
 	if cfg.Out == "" {
 		cfg.Out = filepath.Join("runs", strings.ReplaceAll(strings.ToLower(s.Task), ",", "+"))
 	}
+
 	return nil
 }
 
@@ -145,21 +151,25 @@ func (o *options) run(
 	if err := jobflags.FindData(ctx, &s, log.Logger(std.Err), std.Err); err != nil {
 		return err
 	}
+
 	cfg.Settings = s
 	model, err := models.Find(ctx, cfg.PinnedModel(), log.Logger(std.Err), std.Err)
 	if err != nil {
 		return err
 	}
+
 	cfg.Settings.Model = model
 	again, err := o.recordCommand(cmd, &cfg)
 	if err != nil {
 		return err
 	}
+
 	display, logger := newDisplay(&std, log, &cfg)
 	cfg.Logger = logger
 	cfg.FindModel = func(ctx context.Context, model string) (string, error) {
 		return models.Find(ctx, model, logger, io.Discard)
 	}
+
 	cfg.StartJobProcess = jobprocess.Starter(sysmem.Limit()/4*3, cfg.Logger) // Leave room for the coordinator.
 	var watchers sync.WaitGroup
 	page := dashboard.Dashboard{Name: models.RunName(cfg.Out)}
@@ -190,8 +200,10 @@ func (o *options) run(
 	if err != nil {
 		return err
 	}
+
 	joinCtx, stopJoin := context.WithCancel(ctx)
 	defer stopJoin()
+
 	if cfg.Authority != nil {
 		cfg.Tokens = func(tokens coordpb.TokensClient) {
 			watchers.Go(func() { printJoinCommand(joinCtx, tokens, log, logger, std.Err) })
@@ -200,11 +212,13 @@ func (o *options) run(
 	if len(cfg.DataRoots) == 0 {
 		cfg.DataRoots = defaultRoots(secure.Enabled() || !cli.Loopback(o.listen))
 	}
+
 	port, err := o.http.Open("dpt-coord", secure, &o.security, cfg.Logger)
 	if err != nil {
 		return err
 	}
 	defer port.Close()
+
 	if port != nil {
 		replica := metrics.NewCoordinator()
 		port.Register(replica)
@@ -215,12 +229,15 @@ func (o *options) run(
 		cfg.Replicas = page.WatchReplicas
 		cfg.Logger.Info("watch in a browser", "address", port.URL())
 	}
+
 	if err := o.openListeners(ctx, cmd, &cfg, secure); err != nil {
 		return err
 	}
+
 	res, err := o.serve(ctx, cfg, secure, log, std.Err)
 	stopJoin()
 	watchers.Wait()
+
 	switch stopped, ok := errors.AsType[*coordinator.StoppedError](err); {
 	case ok && stopped.Total == 0:
 		return errors.New("stopped before the job started")
@@ -235,21 +252,27 @@ func (o *options) run(
 	case err != nil || cfg.Queue:
 		return withRemedy(err)
 	}
+
 	return summarize(std.Out, s, res, time.Since(start), log.JSON())
 }
 
 // openCredentials secures the coordinator's port.
 func (o *options) openCredentials(cfg *coordinator.Config) (secure *auth.Transport, err error) {
-	if cfg.Authority, err = o.security.OpenAuthority(cfg.Logger, cfg.Replication != nil); err != nil {
+	cfg.Authority, err = o.security.OpenAuthority(cfg.Logger, cfg.Replication != nil)
+	if err != nil {
 		return nil, err
 	}
-	if secure, err = o.security.Open(cfg.Logger); err != nil {
+
+	secure, err = o.security.Open(cfg.Logger)
+	if err != nil {
 		return nil, err
 	}
 	if err := secure.ForPeer(auth.Replica).CheckRole(); err != nil {
 		return nil, fmt.Errorf("--tls-cert: %w", err)
 	}
-	cfg.Credentials, cfg.Roles = secure.WithAuthority(cfg.Authority).ServerCredentials("workers"), secure.Policy()
+
+	cfg.Credentials = secure.WithAuthority(cfg.Authority).ServerCredentials("workers")
+	cfg.Roles = secure.Policy()
 	return secure, nil
 }
 
@@ -261,28 +284,33 @@ func (o *options) serve(
 	// A coordinator's heap is small, and each step copies the trainer state several times. Untouched
 	// memory, which is not resident, keeps the garbage collector from running every few steps.
 	defer runtime.KeepAlive(make([]byte, 32<<20))
+
 	release, err := outputs.Claim(cfg.Out)
 	if err != nil {
 		return nil, err
 	}
 	defer release()
+
 	addr := dial.LocalAddr(cfg.Listener.Addr())
 	unpublish, err := o.security.Publish(addr)
 	if err != nil {
 		cfg.Logger.Info("commands on this machine need TLS flags", "reason", err)
 	}
 	defer unpublish()
+
 	withdraw, err := outputs.Announce(cfg.Out, []string{addr})
 	if err != nil {
 		return nil, err
 	}
 	defer withdraw()
+
 	if !o.local {
 		return coordinator.Run(ctx, cfg)
 	}
 	if err := checkLocal(secure, addr); err != nil {
 		return nil, err
 	}
+
 	runWorker := localworkers.Runner(ctx, cfg.Nodes, &o.devices, &o.security, log, stderr)
 	return local.Train(ctx, local.Config{Config: cfg, RunWorker: runWorker})
 }
@@ -295,32 +323,40 @@ func (o *options) openListeners(
 	if err != nil {
 		return err
 	}
+
 	cfg.Listener = listener
 	if r := cfg.Replication; r != nil {
-		if r.Listener, err = listenForReplicas(ctx, o.raftListen, cfg.Logger); err != nil {
+		r.Listener, err = listenForReplicas(ctx, o.raftListen, cfg.Logger)
+		if err != nil {
 			listener.Close()
 			return fmt.Errorf("--raft-listen %s: %w", o.raftListen, err)
 		}
+
 		r.WorkerAddr = o.workerAddr(listener.Addr())
 		r.Listener = secure.RequireRole(auth.Replica).Listen(r.Listener, "replicas", raftProtocol)
 		r.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 			return secure.ForPeer(auth.Replica).Dial(ctx, addr, raftProtocol)
 		}
+
 		r.Credentials = secure.ForPeer(auth.Replica).ClientCredentials("the other replicas", false)
 		cfg.Logger.Info("listening for replicas",
 			"address", r.Listener.Addr().String(), "replica", r.ID, "replicas", len(r.Peers))
 	}
+
 	addr := listener.Addr().String()
 	level := slog.LevelInfo
 	if o.local && !cmd.Changed("listen") {
 		level = slog.LevelDebug // No external workers are expected.
 	}
-	cfg.JoinAddrs, cfg.WorkerFlags = o.joinAddrs(ctx, listener.Addr()), o.security.WorkerFlags()
+
+	cfg.JoinAddrs = o.joinAddrs(ctx, listener.Addr())
+	cfg.WorkerFlags = o.security.WorkerFlags()
 	attrs := []any{"address", addr, "nodes", cfg.Nodes}
 	if cfg.Authority == nil { // Otherwise printJoinCommand prints the complete command.
 		attrs = append(attrs, "join", "dpt-worker --coord "+strings.Join(cfg.JoinAddrs, ",")+cfg.WorkerFlags)
 	}
 	cfg.Logger.Log(ctx, level, "listening for workers", attrs...)
+
 	return nil
 }
 
@@ -478,6 +514,7 @@ func previousJobs(cfg *coordinator.Config) (jobs []*coordpb.Job) {
 			}
 		}
 	}
+
 	for _, dir := range dirs {
 		if j, _ := outputs.ReadJob(dir); j != nil {
 			jobs = append(jobs, j)

@@ -26,6 +26,7 @@ func (o *options) joinAddrs(ctx context.Context, listening net.Addr) []string {
 		host = ownIP(ctx)
 	}
 	addrs := []string{net.JoinHostPort(host, port)}
+
 	for _, v := range o.peers {
 		id, raft, _ := strings.Cut(v, "=")
 		host, _, _ := net.SplitHostPort(raft)
@@ -33,6 +34,7 @@ func (o *options) joinAddrs(ctx context.Context, listening net.Addr) []string {
 			addrs = append(addrs, addr)
 		}
 	}
+
 	return addrs
 }
 
@@ -71,6 +73,7 @@ func printJoinCommand(ctx context.Context, tokens coordpb.TokensClient, log cli.
 		default:
 			logger.Warn("failed to create a join token; run dpt token create", "reason", dial.Reason(err))
 		}
+
 		return
 	}
 }

@@ -50,6 +50,7 @@ func (o *options) findPeers(cmd *cli.Command, hostname func() (string, error)) e
 	case len(o.peers) > 0:
 		return cmd.Usagef("--peers and --peers-dns are mutually exclusive")
 	}
+
 	if o.id == "" {
 		host, err := hostname()
 		if err != nil {
@@ -57,6 +58,7 @@ func (o *options) findPeers(cmd *cli.Command, hostname func() (string, error)) e
 		}
 		o.id, _, _ = strings.Cut(host, ".")
 	}
+
 	port := raftPort
 	if o.raftListen == "" {
 		// Listen on all interfaces, because this replica's name may not resolve yet.
@@ -64,10 +66,12 @@ func (o *options) findPeers(cmd *cli.Command, hostname func() (string, error)) e
 	} else if _, p, err := net.SplitHostPort(o.raftListen); err == nil {
 		port = p
 	}
+
 	at := strings.LastIndexByte(o.id, '-')
 	if n, err := strconv.Atoi(o.id[at+1:]); at < 1 || err != nil || n < 0 {
 		return cmd.Usagef("--id %s: want STEM-N with --peers-dns, as Kubernetes names pods", o.id)
 	}
+
 	for i := range o.replicas {
 		id := o.id[:at+1] + strconv.Itoa(i)
 		o.peers = append(o.peers, id+"="+net.JoinHostPort(id+"."+o.peersDNS, port))
@@ -85,18 +89,23 @@ func (o *options) replication(cmd *cli.Command, cfg *coordinator.Config) error {
 		}
 		return nil
 	}
+
 	if o.id == "" {
 		return cmd.Usagef("--peers requires --id")
 	}
+
 	r := &replica.Replication{ID: o.id, Join: o.join, ElectionTimeout: o.election}
-	own, seen := "", map[string]bool{}
+	own := ""
+	seen := map[string]bool{}
 	for _, v := range o.peers {
 		id, addr, _ := strings.Cut(v, "=")
 		if seen[id] || seen[addr] {
 			return cmd.Usagef("--peers %s: %s repeats an ID or address",
 				strings.Join(o.peers, ","), v)
 		}
-		seen[id], seen[addr] = true, true
+
+		seen[id] = true
+		seen[addr] = true
 		if id == o.id {
 			own = addr
 		}
@@ -105,6 +114,7 @@ func (o *options) replication(cmd *cli.Command, cfg *coordinator.Config) error {
 		}
 		r.Peers = append(r.Peers, replica.Peer{ID: id, Addr: addr})
 	}
+
 	if own == "" {
 		return cmd.Usagef("--id %s: want one of --peers %s", o.id, strings.Join(o.peers, ","))
 	}
@@ -112,12 +122,14 @@ func (o *options) replication(cmd *cli.Command, cfg *coordinator.Config) error {
 		return cmd.Usagef("--peers %s: found %d replicas, want an odd number such as 3 or 5",
 			strings.Join(o.peers, ","), len(r.Peers))
 	}
+
 	if o.raftListen == "" {
 		o.raftListen = own
 	}
 	if err := o.security.Check(cmd, flags.Address{Flag: "raft-listen", Addr: o.raftListen}); err != nil {
 		return err
 	}
+
 	cfg.Replication = r
 	return nil
 }
@@ -140,11 +152,13 @@ func listenForReplicas(ctx context.Context, addr string, logger *slog.Logger) (n
 		if _, unresolved := errors.AsType[*net.DNSError](err); !unresolved || time.Now().After(deadline) {
 			return l, err
 		}
+
 		if !warned {
 			warned = true
 			logger.Warn("raft address does not resolve yet; retrying",
 				"address", addr, "for", listenWait, "reason", err)
 		}
+
 		select {
 		case <-time.After(listenRetry):
 		case <-ctx.Done():
@@ -159,19 +173,23 @@ func (o *options) workerAddr(listening net.Addr) string {
 	if o.advertise != "" {
 		return o.advertise
 	}
+
 	tcp, ok := listening.(*net.TCPAddr)
 	if !ok || !tcp.IP.IsUnspecified() {
 		return listening.String()
 	}
+
 	_, port, err := net.SplitHostPort(listening.String())
 	if err != nil {
 		return listening.String()
 	}
+
 	for _, v := range o.peers {
 		id, addr, _ := strings.Cut(v, "=")
 		if host, _, err := net.SplitHostPort(addr); id == o.id && err == nil {
 			return net.JoinHostPort(host, port)
 		}
 	}
+
 	return listening.String()
 }

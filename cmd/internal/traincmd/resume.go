@@ -35,18 +35,23 @@ func ResumeRun(ctx context.Context, dir string, r ResumeOptions, std cli.IO) err
 		repeated := cmp.Or(r.Steps, int64(r.Epochs)*f.Settings.StepsPerEpoch) == f.Settings.Steps
 		err = f.Request.Extend(f.Settings, f.Finished && !repeated, r.Steps, r.Epochs)
 	}
+
 	if err != nil {
 		return cli.Permanent(fmt.Errorf("cannot resume %s: %w", dir, err))
 	}
+
 	s := *f.Request
 	s.Model = f.Settings.Model
 	if _, err := os.Stat(s.Model); err != nil {
 		s.Model = hub.NameOf(s.Model) // Download the same commit again.
 	}
-	f.Flags["steps"], f.Flags["epochs"] = fmt.Sprint(s.Steps), fmt.Sprint(s.Epochs)
+
+	f.Flags["steps"] = fmt.Sprint(s.Steps)
+	f.Flags["epochs"] = fmt.Sprint(s.Epochs)
 	if r.AllowMixedNumerics {
 		f.Flags["allow-mixed-numerics"] = "true"
 	}
+
 	args := []string{"--resume", "--out=" + dir}
 	for _, name := range restoredFlags {
 		if value := f.Flags[name]; value != "" {
@@ -60,7 +65,9 @@ func ResumeRun(ctx context.Context, dir string, r ResumeOptions, std cli.IO) err
 	if err := cmd.Parse(args); err != nil {
 		return err
 	}
-	o.listen, o.resumed = "127.0.0.1:0", f
+
+	o.listen = "127.0.0.1:0"
+	o.resumed = f
 	if err := cmp.Or(o.devices.Check(cmd, &cfg.Nodes, true), o.http.Check(cmd, &o.security)); err != nil {
 		return err
 	}
@@ -80,6 +87,7 @@ func readResumable(dir string) (*outputs.JobFile, error) {
 	case f.Request == nil || f.Flags == nil || f.Flags["local"] == "false":
 		return nil, errors.New("it does not record a local run; repeat its command with --resume")
 	}
+
 	if _, err := os.Stat(cmp.Or(f.Flags["state-dir"], filepath.Join(dir, "state"))); err != nil {
 		return nil, fmt.Errorf("%w; restore the state, or start a new run from the adapter with --init", err)
 	}
@@ -89,16 +97,21 @@ func readResumable(dir string) (*outputs.JobFile, error) {
 // recordCommand sets the fields of cfg that job.json records for ResumeRun, which may be called in
 // another working directory. It returns the command that continues the run after an interruption.
 func (o *options) recordCommand(cmd *cli.Command, cfg *coordinator.Config) (again string, err error) {
-	cfg.Version, cfg.Flags, again = cli.Version(), cmd.Values(), cmd.CommandLine()
+	cfg.Version = cli.Version()
+	cfg.Flags = cmd.Values()
+	again = cmd.CommandLine()
 	for _, name := range o.unused {
 		delete(cfg.Flags, name)
 	}
+
 	if o.resumed != nil {
-		cfg.Flags, again = o.resumed.Flags, cli.ShellJoin([]string{"dpt", "resume", cfg.Out})
+		cfg.Flags = o.resumed.Flags
+		again = cli.ShellJoin([]string{"dpt", "resume", cfg.Out})
 	}
 	if cfg.Queue || cfg.Replication != nil {
 		return again, nil
 	}
+
 	if cfg.StateDir != "" {
 		cfg.Flags["state-dir"], err = filepath.Abs(cfg.StateDir)
 	}

@@ -37,6 +37,7 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 	if len(res.Evaluations) == 0 {
 		return nil
 	}
+
 	rowOf := func(name string, e fsm.Evaluation) scoreRow {
 		row := scoreRow{name: name, loss: fmt.Sprintf("%.4f", e.Loss)}
 		if e.Examples < int64(res.Spec.EvalExamples) {
@@ -45,10 +46,12 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 		err = errors.Join(err, json.Unmarshal(e.Metrics, &row.metrics))
 		return row
 	}
+
 	var baselines, trained []scoreRow
 	if res.Majority != nil {
 		baselines = append(baselines, scoreRow{name: majorityRow, metrics: res.Majority})
 	}
+
 	if res.Untuned != nil {
 		name := "untuned model"
 		if res.Spec.UntunedTemplate != res.Spec.Template {
@@ -56,6 +59,7 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 		}
 		baselines = append(baselines, rowOf(name, *res.Untuned))
 	}
+
 	var best scoreRow
 	var report dataset.Report
 	for _, e := range res.Evaluations {
@@ -65,9 +69,11 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 			if res.Untuned != nil && len(e.BaselineSampleMetrics) > 0 {
 				sample := fsm.Evaluation{Metrics: e.BaselineSampleMetrics, Examples: res.Untuned.Examples}
 				part := rowOf(best.name, sample)
-				part.loss, baselines[len(baselines)-1].rival = "", part.metrics
+				part.loss = ""
+				baselines[len(baselines)-1].rival = part.metrics
 				trained = append(trained, part)
 			}
+
 			trained = append(trained, best)
 			if len(e.Report) > 0 {
 				err = errors.Join(err, json.Unmarshal(e.Report, &report))
@@ -82,6 +88,7 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 			}
 		}
 	}
+
 	if err != nil {
 		return fmt.Errorf("read the committed metrics: %w", err)
 	}
@@ -92,10 +99,12 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 	} else {
 		fmt.Fprintf(w, "Scores on the %d examples of split %s:\n", res.Spec.EvalExamples, e.Split)
 	}
+
 	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	for _, m := range best.metrics {
 		fmt.Fprint(table, "\t", m.Name)
 	}
+
 	fmt.Fprintln(table, "\tloss")
 	for _, row := range slices.Concat(baselines, trained) {
 		fmt.Fprint(table, "  ", row.name, "\t")
@@ -107,9 +116,11 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 		}
 		fmt.Fprintln(table, row.loss)
 	}
+
 	if err := table.Flush(); err != nil {
 		return err
 	}
+
 	writeWeaknesses(w, report)
 	warnIfNoGain(w, best.metrics, baselines, res.Spec)
 	return nil
@@ -141,6 +152,7 @@ func warnIfNoGain(w io.Writer, best dataset.Metrics, baselines []scoreRow, spec 
 	if m.Value == 0 { // Exact match can stay at zero while F1 improves.
 		m = best[len(best)-1]
 	}
+
 	for _, b := range baselines {
 		v, ok := b.metrics.Get(m.Name)
 		ours, sampled := b.rival.Get(m.Name)
@@ -150,6 +162,7 @@ func warnIfNoGain(w io.Writer, best dataset.Metrics, baselines []scoreRow, spec 
 		if !ok || ours > v {
 			continue
 		}
+
 		share, _ := b.metrics.Get("accuracy")
 		majority := b.name == majorityRow
 		if majority && share == 100 {
@@ -157,6 +170,7 @@ func warnIfNoGain(w io.Writer, best dataset.Metrics, baselines []scoreRow, spec 
 			fmt.Fprintln(w, "Add examples of the other classes, or pass --val-data.")
 			return
 		}
+
 		fmt.Fprintf(w, "Warning: the best %s does not beat the %s.\n", m.Name, b.name)
 		switch fits := spec.FitExamples() > 0; {
 		case fits && majority && share >= imbalancedShare && !spec.WeightsClasses():
@@ -166,6 +180,7 @@ func warnIfNoGain(w io.Writer, best dataset.Metrics, baselines []scoreRow, spec 
 		default:
 			fmt.Fprintf(w, "Try more --steps, another --lr, %sor a larger --model.\n", moreCapacity(spec.Method))
 		}
+
 		return
 	}
 }

@@ -55,12 +55,14 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed tim
 		StateDigest:    res.StateDigest.String(),
 		Seconds:        elapsed.Seconds(),
 	}
+
 	if len(res.Epochs) > 1 {
 		sum.TrainLossBefore = first.Mean()
 	}
 	if s.FineTunes() {
 		sum.AdapterFile, sum.Adapter, sum.Model = "", "", filepath.Join(res.Out, "model")
 	}
+
 	for _, e := range res.Evaluations {
 		if e.Step == 0 {
 			sum.EvalBefore = e.Metrics
@@ -68,14 +70,18 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed tim
 		if e.Step == res.AdapterStep {
 			sum.EvalAfter = e.Metrics
 		}
-		sum.EvalSplit, sum.EvalFinal, sum.EvalMajority = e.Split, e.Metrics, res.Majority
+		sum.EvalSplit = e.Split
+		sum.EvalFinal = e.Metrics
+		sum.EvalMajority = res.Majority
 	}
+
 	if res.Untuned != nil {
 		sum.EvalUntuned = res.Untuned.Metrics
 	}
 	if asJSON {
 		return json.NewEncoder(w).Encode(sum)
 	}
+
 	var b strings.Builder
 	if res.AlreadyDone {
 		b.WriteString("This job had already finished; its outputs were rewritten. Use a different --out to start " +
@@ -84,6 +90,7 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed tim
 	if res.StoppedEarly != "" {
 		fmt.Fprintf(&b, "The job %s.\n", res.StoppedEarly)
 	}
+
 	fmt.Fprintf(&b, "Done: step %d, epoch %d.\n",
 		res.Steps, len(res.Epochs))
 	if len(res.Epochs) > 1 {
@@ -91,20 +98,24 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed tim
 	} else {
 		fmt.Fprintf(&b, "Mean training loss: %.4f.\n", last.Mean())
 	}
+
 	if err := writeScores(&b, res); err != nil {
 		return err
 	}
+
 	fmt.Fprintf(&b, "Time:    %s\n", describeTime(res, elapsed))
 	if sum.Model != "" {
 		fmt.Fprintf(&b, "Model:   %s (for Transformers)\n", sum.Model)
 	} else {
 		writeAdapter(&b, sum)
 	}
+
 	fmt.Fprintf(&b, "Details: %s\n", filepath.Join(res.Out, "{job.json,metrics.jsonl,eval.jsonl}"))
 	b.WriteString("Next:\n")
 	for _, command := range nextCommands(s, res.Out, sum) {
 		b.WriteString("  " + command + "\n")
 	}
+
 	_, err := io.WriteString(w, b.String())
 	return err
 }
@@ -126,8 +137,10 @@ func describeTime(res *coordinator.Result, elapsed time.Duration) string {
 	lines, err := outputs.Steps(res.Out, 0, int64(res.Steps), 10_000)
 	var tokens, seconds float64
 	for _, l := range lines {
-		tokens, seconds = tokens+l.TokensPerSec*l.Seconds, seconds+l.Seconds
+		tokens += l.TokensPerSec * l.Seconds
+		seconds += l.Seconds
 	}
+
 	if err == nil && seconds > 0 {
 		text += fmt.Sprintf(" (%.0f tokens/s)", tokens/seconds)
 	}
@@ -135,10 +148,12 @@ func describeTime(res *coordinator.Result, elapsed time.Duration) string {
 		text += fmt.Sprintf(", %s in %s", format.Duration(evaluations),
 			format.Count(len(all), "evaluation"))
 	}
+
 	rest := elapsed.Seconds() - res.Seconds
 	if rest < 0 { // The job was resumed.
 		return text + ", earlier runs included"
 	}
+
 	return fmt.Sprintf("%s: %s, %s loading and waiting",
 		format.Duration(elapsed.Seconds()), text, format.Duration(rest))
 }
@@ -169,21 +184,26 @@ func nextCommands(s job.Settings, run string, sum Summary) []string {
 		}
 		return []string{name, value}
 	}
-	data, tokenizer := flag("--data", s.Data), flag("--tokenizer", s.Tokenizer)
+
+	data := flag("--data", s.Data)
+	tokenizer := flag("--tokenizer", s.Tokenizer)
 	split := cmp.Or(sum.EvalSplit, "train")
 	list := [][]string{
 		slices.Concat([]string{dpt, "eval", run}, tokenizer, splitFlags(s, split)),
 		slices.Concat([]string{dpt, "predict", run, inputPlaceholder(s)}, tokenizer),
 		slices.Concat([]string{dpt, "serve", run}, tokenizer),
 	}
+
 	if split == job.CrossValidation { // Every row of the data has been trained on.
 		list[0] = slices.Concat([]string{dpt, "eval", run}, tokenizer, flag("--data", "TEST_FILE"))
 	}
+
 	if task := otherTask(s); task != "" {
 		model := flag("--model", cmp.Or(sum.Model, hub.NameOf(s.Model)))
 		list = append(list, slices.Concat([]string{dpt, "train", "--task", task}, model, tokenizer, data,
 			initFlags(s, sum)))
 	}
+
 	commands := make([]string, len(list))
 	for i, words := range list {
 		commands[i] = cli.ShellJoin(words)
@@ -207,6 +227,7 @@ func splitFlags(s job.Settings, split string) []string {
 	if s.ValData != "" {
 		return []string{"--data", s.ValData}
 	}
+
 	data := s.Data
 	for _, d := range s.TaskConfigs {
 		file, train := d.Files[split], d.Files["train"]
@@ -214,11 +235,13 @@ func splitFlags(s job.Settings, split string) []string {
 			file = train
 		}
 		if path := filepath.Join(s.Data, file); d.Name == s.Task && cli.ExistingFile(path) == nil {
-			if data = path; file != train && dataset.SplitOfFile(filepath.Base(file)) != split {
+			data = path
+			if file != train && dataset.SplitOfFile(filepath.Base(file)) != split {
 				return []string{"--data", data}
 			}
 		}
 	}
+
 	if data == "" {
 		return []string{"--split", split}
 	}

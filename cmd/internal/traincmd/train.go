@@ -36,11 +36,13 @@ func newTrainCommand(
 	flags.BindMixedNumerics(g, &cfg.AllowMixedNumerics)
 	o.http.BindDashboard(cmd.Group("Monitoring"))
 	bindOutput(cmd, cfg, o, log)
+
 	cmd.Examples = []cli.Example{
 		{Command: "dpt train --data train.csv --text-column text --label-column category --out runs/support"},
 		{Command: "dpt train --data rows.csv --text-column text --target-column title --model google/flan-t5-small"},
 		{Command: "dpt train --data chats.jsonl --model HuggingFaceTB/SmolLM2-135M-Instruct --method lora"},
 		{Command: "dpt train --data superglue --task rte --model google-t5/t5-base --gpus 1"},
 	}
+
 	return cmd, jobFlags
 }

@@ -20,6 +20,7 @@ func PeakResident() int64 {
 	if err != nil {
 		return 0
 	}
+
 	for line := range bytes.Lines(status) {
 		if rest, ok := bytes.CutPrefix(line, []byte("VmHWM:")); ok {
 			kib, err := strconv.ParseInt(string(bytes.TrimSuffix(bytes.TrimSpace(rest), []byte(" kB"))), 10, 64)
@@ -29,5 +30,6 @@ func PeakResident() int64 {
 			return kib << 10
 		}
 	}
+
 	return 0
 }

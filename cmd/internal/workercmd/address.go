@@ -34,6 +34,7 @@ func (o *addressResolver) findAddr(ctx context.Context, listening net.Addr, coor
 	if !ok || !tcp.IP.IsUnspecified() {
 		return listening.String(), nil
 	}
+
 	for {
 		for _, addr := range coord {
 			host, err := o.dialer.LocalIP(ctx, addr)
@@ -64,11 +65,13 @@ func (o *addressResolver) awaitName(ctx context.Context, advertise string) error
 		if err == nil {
 			return nil
 		}
+
 		if time.Now().After(deadline) {
 			o.logger.Warn("advertised address does not resolve locally; joining anyway",
 				"advertise", advertise, "reason", err)
 			return nil
 		}
+
 		o.warn("advertised address does not resolve yet; retrying",
 			"advertise", advertise, "for", advertiseTimeout, "reason", err)
 		if err := pause(ctx, addrRetry); err != nil {

@@ -19,16 +19,19 @@ import (
 // readToken returns the token in --token or --token-file, or nil. The flags do not validate it,
 // because their errors would quote it.
 func (f *workerFlags) readToken(cmd *cli.Command) (*auth.Token, error) {
-	text, source := f.tokenText, "--token"
+	text := f.tokenText
+	source := "--token"
 	if f.tokenFile != "" {
 		data, err := fsutil.ReadFile(f.tokenFile)
 		if err != nil {
 			return nil, fmt.Errorf("--token-file: %w", err)
 		}
-		text, source = string(data), "--token-file "+f.tokenFile
+		text = string(data)
+		source = "--token-file " + f.tokenFile
 	} else if !cmd.Changed("token") {
 		return nil, nil
 	}
+
 	token, err := auth.ParseToken(text)
 	if err != nil {
 		return nil, cmd.Usagef("%s: %v", source, err)
@@ -48,15 +51,19 @@ func (f *workerFlags) withCredentials(
 		}
 		return run(ctx, secure)
 	}
+
 	connect := func(creds credentials.TransportCredentials) (grpc.ClientConnInterface, error) {
 		return client.New(client.Config{Addrs: f.coord, Credentials: creds, RetryTimeout: time.Nanosecond})
 	}
+
 	member, err := auth.Join(ctx, auth.JoinConfig{Addrs: f.coord, Connect: connect, Token: *f.token, Logger: logger})
 	if err != nil {
 		return err
 	}
+
 	var renewing sync.WaitGroup
 	defer renewing.Wait()
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	renewing.Go(func() { cancel(member.Renew(ctx)) })

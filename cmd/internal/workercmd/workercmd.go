@@ -103,6 +103,7 @@ func newCommand() *cli.Command {
 		{Text: "A worker on the coordinator's machine:", Command: name + " --coord 127.0.0.1:7070"},
 		{Text: "A worker on another machine:", Command: name + " --coord trainer:7070 --token TOKEN --gpu 0"},
 	}
+
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		options, err := f.engine.Options(cmd)
 		if err != nil {
@@ -116,20 +117,24 @@ func newCommand() *cli.Command {
 			return f.run(ctx, options, secure, logger)
 		})
 	}
+
 	return cmd
 }
 
 // check chooses the default listen address and validates the network flags.
 func (f *workerFlags) check(cmd *cli.Command) (err error) {
-	if f.token, err = f.readToken(cmd); err != nil {
+	f.token, err = f.readToken(cmd)
+	if err != nil {
 		return err
 	}
+
 	f.security.FindLocal(f.coord)
 	defaultListen := "127.0.0.1:0"
 	var addrs []flags.Address
 	for _, addr := range f.coord {
 		addrs = append(addrs, flags.Address{Flag: "coord", Addr: addr})
 	}
+
 	if slices.ContainsFunc(f.coord, func(addr string) bool { return !cli.Loopback(addr) }) {
 		defaultListen = ":0"
 	}
@@ -137,6 +142,7 @@ func (f *workerFlags) check(cmd *cli.Command) (err error) {
 	if err := f.security.Check(cmd, append(addrs, flags.Address{Flag: "listen", Addr: f.listen})...); err != nil {
 		return err
 	}
+
 	return f.monitor.Check(cmd, &f.security)
 }
 
@@ -148,6 +154,7 @@ func (f *workerFlags) run(
 		return err
 	}
 	defer port.Close()
+
 	var observer worker.Observer
 	if port != nil {
 		w := metrics.NewWorker()
@@ -155,17 +162,21 @@ func (f *workerFlags) run(
 		port.AddCheck("worker", w.Ready)
 		observer = w
 	}
+
 	listener, err := cli.Listen("listen", f.listen)
 	if err != nil {
 		return err
 	}
 	defer listener.Close()
+
 	resolver := addressResolver{logger: logger}
 	if f.advertise == "" {
-		if f.advertise, err = resolver.findAddr(ctx, listener.Addr(), f.coord); err != nil {
+		f.advertise, err = resolver.findAddr(ctx, listener.Addr(), f.coord)
+		if err != nil {
 			return err
 		}
 	}
+
 	if host, _, err := net.SplitHostPort(f.advertise); err == nil {
 		if err := secure.ForPeer(auth.Worker).CheckHost(host); err != nil {
 			return fmt.Errorf("%w; use --advertise to set a different address", err)
@@ -174,6 +185,7 @@ func (f *workerFlags) run(
 	if err := resolver.awaitName(ctx, f.advertise); err != nil {
 		return err
 	}
+
 	err = worker.Run(ctx, worker.Config{
 		Coordinators: f.coord, ID: cmp.Or(f.id, newID()),
 		Listener: listener, Advertise: f.advertise, Model: f.modelDir,
@@ -185,6 +197,7 @@ func (f *workerFlags) run(
 			RingClient:  secure.ForPeer(auth.Worker).ClientCredentials("the ring neighbor", true),
 		},
 	})
+
 	var stopped *cli.Interrupted
 	if errors.As(err, &stopped) {
 		return fmt.Errorf("left the job (%w); run the same command to rejoin", err)
@@ -192,6 +205,7 @@ func (f *workerFlags) run(
 	if _, permanent := errors.AsType[*worker.PermanentError](err); permanent {
 		return cli.Permanent(err)
 	}
+
 	return err
 }
 

@@ -67,6 +67,7 @@ func (w Work) Assign() (shards, audits [][]int, err error) {
 	if len(w.Speeds) == 0 {
 		return nil, nil, fmt.Errorf("assign %d micro-batches: found no ranks, want at least one", len(w.Costs))
 	}
+
 	d := newAssignment(w)
 	for r, v := range w.Speeds {
 		if !(v > 0) {
@@ -75,10 +76,12 @@ func (w Work) Assign() (shards, audits [][]int, err error) {
 		}
 		d.pace[r] = 1 / v
 	}
+
 	longestFirst := make([]int, len(w.Costs))
 	for i := range longestFirst {
 		longestFirst[i] = i
 	}
+
 	sort.SliceStable(longestFirst, func(a, b int) bool { return w.Costs[longestFirst[a]] > w.Costs[longestFirst[b]] })
 	for i := range w.Costs {
 		if r, ok := w.Cached[i]; ok && !d.bars(i, r) {
@@ -89,6 +92,7 @@ func (w Work) Assign() (shards, audits [][]int, err error) {
 			d.loads[r] += float64(w.Costs[i])
 		}
 	}
+
 	for _, i := range longestFirst {
 		if d.owner[i] >= 0 {
 			// The micro-batch stays with its current rank.
@@ -101,14 +105,17 @@ func (w Work) Assign() (shards, audits [][]int, err error) {
 			}
 		}
 	}
+
 	for d.improve() {
 	}
 	d.search()
+
 	for _, i := range longestFirst {
 		if w.Audited[i] && d.auditor[i] < 0 {
 			_ = d.place(task{micro: i, audit: true}) // It may have moved to a class that has an auditor.
 		}
 	}
+
 	d.measure(longestFirst)
 	shards, audits = d.lists()
 	return shards, audits, nil
@@ -124,14 +131,17 @@ func newAssignment(w Work) *assignment {
 		owner:      make([]int, len(w.Costs)),
 		auditor:    make([]int, len(w.Costs)),
 	}
+
 	for i := range w.Costs {
-		d.owner[i], d.auditor[i] = -1, -1
+		d.owner[i] = -1
+		d.auditor[i] = -1
 	}
 	return d
 }
 
 func (d *assignment) lists() (shards, audits [][]int) {
-	shards, audits = make([][]int, len(d.Speeds)), make([][]int, len(d.Speeds))
+	shards = make([][]int, len(d.Speeds))
+	audits = make([][]int, len(d.Speeds))
 	for i, r := range d.owner {
 		shards[r] = append(shards[r], i)
 	}
@@ -180,26 +190,31 @@ func (d *assignment) remove(r, at int) task {
 
 // place assigns a task to the rank that would finish it earliest.
 func (d *assignment) place(p task) error {
-	best, end, cost := -1, math.Inf(1), float64(d.Costs[p.micro])
+	best := -1
+	end := math.Inf(1)
+	cost := float64(d.Costs[p.micro])
 	pace := d.pace[:len(d.loads)]
 	for r, load := range d.loads {
 		if e := (load + cost) * pace[r]; e < end && d.allows(p, r) {
 			best, end = r, e
 		}
 	}
+
 	switch {
 	case best >= 0:
 		d.add(p, best)
 	case !p.audit:
 		return fmt.Errorf("assign micro-batch %d: none of %d ranks may have it", p.micro, len(d.byRank))
 	}
+
 	return nil
 }
 
 // improve applies the move or swap that most reduces the makespan, and reports whether there was
 // one.
 func (d *assignment) improve() bool {
-	last, end := 0, d.end(0, 0)
+	last := 0
+	end := d.end(0, 0)
 	for r := range d.byRank {
 		if e := d.end(r, 0); e > end {
 			last, end = r, e
@@ -208,36 +223,52 @@ func (d *assignment) improve() bool {
 
 	// The best exchange so far moves task `at` of the slowest rank to rank `to`, in return for task
 	// `back`, or for none if that is -1.
-	best, to, at, back := end, -1, 0, -1
+	best := end
+	to := -1
+	at := 0
+	back := -1
+
 	for i, p := range d.byRank[last] {
 		cost := d.Costs[p.micro]
 		for r := range d.byRank {
-			if d.trials++; d.trials > maxTrials {
+			d.trials++
+			if d.trials > maxTrials {
 				return false
 			}
 			if r == last || !d.allows(p, r) {
 				continue
 			}
+
 			if e := max(d.end(r, cost), d.end(last, -cost)); e < best {
-				best, to, at, back = e, r, i, -1
+				best = e
+				to = r
+				at = i
+				back = -1
 			}
+
 			for j, q := range d.byRank[r] {
 				other := d.Costs[q.micro]
 				d.trials++
 				e := max(d.end(r, cost-other), d.end(last, other-cost))
 				if e < best && q.micro != p.micro && d.allows(q, last) {
-					best, to, at, back = e, r, i, j
+					best = e
+					to = r
+					at = i
+					back = j
 				}
 			}
 		}
 	}
+
 	if to < 0 || best >= end*(1-1e-9) {
 		return false
 	}
+
 	p := d.remove(last, at)
 	if back >= 0 {
 		d.add(d.remove(to, back), last)
 	}
+
 	d.add(p, to)
 	return true
 }

@@ -32,13 +32,18 @@ func (d *assignment) search() {
 		total += d.loads[r]
 		speed += d.Speeds[r]
 	}
+
 	s.lowerBound = max(total/speed, d.pigeonholeBound(tasks))
-	if s.try(0, 0); s.found == nil {
+	s.try(0, 0)
+	if s.found == nil {
 		return
 	}
+
 	for r := range d.byRank {
-		d.byRank[r], d.loads[r] = nil, float64(d.inProgress[r])
+		d.loads[r] = float64(d.inProgress[r])
+		d.byRank[r] = nil
 	}
+
 	for i, p := range tasks {
 		d.add(p, s.found[i])
 	}
@@ -85,13 +90,17 @@ type searcher struct {
 // try branches on the rank of task i. end is the makespan of the preceding tasks.
 func (s *searcher) try(i int, end float64) {
 	limit := s.best * (1 - 1e-9)
-	if s.trials++; s.trials > maxTrials || end >= limit || s.lowerBound >= limit {
+	s.trials++
+	if s.trials > maxTrials || end >= limit || s.lowerBound >= limit {
 		return
 	}
+
 	if i == len(s.tasks) {
-		s.best, s.found = end, slices.Clone(s.ranks)
+		s.best = end
+		s.found = slices.Clone(s.ranks)
 		return
 	}
+
 	p := s.tasks[i]
 	for r := range s.loads {
 		if s.bars(p.micro, r) || p.audit && !s.mayAudit(i, r) || !p.audit && s.repeats(r) {

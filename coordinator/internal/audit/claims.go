@@ -57,17 +57,22 @@ func (c *Claims) Add(w *tracker.Worker, what Claim) {
 	case !c.acceptsClass(w):
 		return
 	case c.first == nil:
-		c.first, c.numerics = &what, w.Numerics
+		c.first = &what
+		c.numerics = w.Numerics
 	case w.Numerics != c.numerics:
 		what = *c.first // Both refute the failure.
 	}
+
 	if c.ByWorker == nil {
-		c.ByWorker, c.Names = map[string]Claim{}, map[string]string{}
+		c.ByWorker = map[string]Claim{}
+		c.Names = map[string]string{}
 	}
 	if _, ok := c.ByWorker[w.ID]; !ok {
 		c.Workers = append(c.Workers, w.ID)
 	}
-	c.ByWorker[w.ID], c.Names[w.ID] = what, w.String()
+
+	c.ByWorker[w.ID] = what
+	c.Names[w.ID] = w.String()
 }
 
 // CanVote reports whether w has made no claim yet and its result would be comparable.
@@ -96,20 +101,24 @@ func (c *Claims) Verdict() (winner Claim, decided bool) {
 	for _, o := range c.ByWorker {
 		votes[o]++
 	}
+
 	for o, n := range votes {
 		if n < 2 {
 			continue
 		}
+
 		decided = true
 		for other, m := range votes {
 			if other != o && m >= n {
 				decided = false
 			}
 		}
+
 		if decided {
 			return o, true
 		}
 	}
+
 	return Claim{}, false
 }
 

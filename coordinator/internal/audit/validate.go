@@ -22,6 +22,7 @@ func CheckReport(r *coordpb.Report) error {
 	if r.Tokens < 1 {
 		return fmt.Errorf("%d tokens, want at least 1", r.Tokens)
 	}
+
 	for _, f := range []struct {
 		name  string
 		value float64
@@ -34,6 +35,7 @@ func CheckReport(r *coordpb.Report) error {
 			return fmt.Errorf("a %s of %v, want a finite number", f.name, f.value)
 		}
 	}
+
 	_, err := ParseFit(r.Fit)
 	return err
 }
@@ -58,8 +60,10 @@ func CheckOutputs(set *job.TokenizedSet, from, to, vocabulary int, outputs []*co
 	if len(outputs) != to-from {
 		return fmt.Errorf("%d outputs, want %d", len(outputs), to-from)
 	}
+
 	for i, e := range set.Examples[from:to] {
-		o, limits := outputs[i], set.Limits[set.Tasks[from+i]]
+		o := outputs[i]
+		limits := set.Limits[set.Tasks[from+i]]
 		terms := int64(limits.LossTerms(e.Target))
 		limit := float64(max(1, terms)) * math.MaxFloat32 // The bound keeps the total loss finite.
 		switch err := limits.CheckOutput(o.Tokens, vocabulary); {
@@ -71,6 +75,7 @@ func CheckOutputs(set *job.TokenizedSet, from, to, vocabulary int, outputs []*co
 			return fmt.Errorf("a loss of %v, want a finite float32 for each token", o.LossSum)
 		}
 	}
+
 	return nil
 }
 
@@ -87,5 +92,6 @@ func OutputsDigest(outputs []*coordpb.Output) ids.Digest {
 		b = binary.LittleEndian.AppendUint64(b, uint64(o.LossTokens))
 		h.Write(b)
 	}
+
 	return ids.Digest(h.Sum(nil))
 }

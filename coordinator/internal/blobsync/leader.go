@@ -63,6 +63,7 @@ func (s *Sync) RecordReport(m *coordpb.BlobReport) error {
 			"replica %s holds %d blobs at an address of %d bytes, want at most %d and %d",
 			m.Id, len(m.Digests), len(h.addr), maxHeld, coordpb.MaxNameLength)
 	}
+
 	for _, data := range m.Digests {
 		d, err := ids.DigestOf(data)
 		if err != nil {
@@ -70,6 +71,7 @@ func (s *Sync) RecordReport(m *coordpb.BlobReport) error {
 		}
 		h.digests = append(h.digests, d)
 	}
+
 	s.mu.Lock()
 	s.holders[m.Id] = h
 	s.mu.Unlock()
@@ -84,8 +86,10 @@ func (s *Sync) HeldByQuorum(o fsm.Offer) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	holding, voters := 0, 0
 	for _, m := range members {
 		if !m.Voter {
@@ -98,6 +102,7 @@ func (s *Sync) HeldByQuorum(o fsm.Offer) (bool, error) {
 			holding++
 		}
 	}
+
 	return 2*holding > voters, nil
 }
 
@@ -120,7 +125,8 @@ func (s *Sync) report(ctx context.Context, wanted []ids.Blob, offer *fsm.Offer) 
 		}
 		m.Digests = append(m.Digests, b.Digest[:])
 		if offer != nil && offer.Blob == b {
-			m.Generation, m.Step = uint64(offer.Generation), int64(offer.Step)
+			m.Generation = uint64(offer.Generation)
+			m.Step = int64(offer.Step)
 		}
 	}
 
@@ -129,8 +135,10 @@ func (s *Sync) report(ctx context.Context, wanted []ids.Blob, offer *fsm.Offer) 
 	if content == s.reported && (offer == nil || time.Since(s.reportedAt) < reportInterval) {
 		return true
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
+
 	conn, err := s.opts.Dial(addr)
 	if err == nil {
 		defer conn.Close()
@@ -140,6 +148,8 @@ func (s *Sync) report(ctx context.Context, wanted []ids.Blob, offer *fsm.Offer) 
 		s.opts.Logger.Debug("failed to report blobs to the leader", "leader", addr, "reason", err)
 		return false
 	}
-	s.reported, s.reportedAt = content, time.Now()
+
+	s.reported = content
+	s.reportedAt = time.Now()
 	return true
 }

@@ -15,12 +15,14 @@ import (
 func (s *Sync) write(b ids.Blob, fill func(io.Writer) error) error {
 	w, err := s.opts.Blobs.Create(b)
 	if err == nil {
-		if err = fill(w); err == nil {
+		err = fill(w)
+		if err == nil {
 			err = w.Commit()
 		} else {
 			err = errors.Join(err, w.Abort())
 		}
 	}
+
 	if err != nil {
 		s.opts.Node.Fail(err)
 	}
@@ -51,8 +53,10 @@ func (s *Sync) Params(inline []byte, b ids.Blob, n int) (params []float32, err e
 	if b.Size == 0 {
 		return optim.ReadParams(bytes.NewReader(inline), n)
 	}
+
 	err = s.read(b, func(r io.Reader) error {
-		if params, err = optim.ReadParams(r, n); err != nil {
+		params, err = optim.ReadParams(r, n)
+		if err != nil {
 			return err
 		}
 		more, err := io.Copy(io.Discard, r) // The digest is verified at EOF.
@@ -61,5 +65,6 @@ func (s *Sync) Params(inline []byte, b ids.Blob, n int) (params []float32, err e
 		}
 		return err
 	})
+
 	return params, err
 }

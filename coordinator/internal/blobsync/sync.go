@@ -129,7 +129,10 @@ func (s *Sync) Run(ctx context.Context) error {
 func (s *Sync) round(ctx context.Context) (wait time.Duration) {
 	var wanted []ids.Blob
 	var offer *fsm.Offer
-	s.opts.Node.View(func(m *fsm.Machine) { wanted, offer = m.Blobs(), m.Offered() })
+	s.opts.Node.View(func(m *fsm.Machine) {
+		wanted = m.Blobs()
+		offer = m.Offered()
+	})
 	if len(wanted) == 0 && !s.opts.Blobs.Any() {
 		return 0
 	}
@@ -147,6 +150,7 @@ func (s *Sync) round(ctx context.Context) (wait time.Duration) {
 			incomplete = true
 		}
 	}
+
 	if !incomplete {
 		s.missingSince = time.Time{}
 	}
@@ -179,6 +183,7 @@ func (s *Sync) logMissing(b ids.Blob, reason error) {
 			"digest", b.Digest.Short(), "bytes", b.Size, "reason", reason)
 		return
 	}
+
 	s.loggedAt = now
 	s.opts.Logger.Warn("failed to download trainer state; retrying",
 		"digest", b.Digest.Short(), "bytes", b.Size, "missing_for", missingFor.Round(time.Second), "reason", reason)
@@ -203,10 +208,13 @@ func (s *Sync) sweep() error {
 	var step ids.Step
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.opts.Node.View(func(m *fsm.Machine) {
-		wanted, step = m.Blobs(), m.Step()
+		wanted = m.Blobs()
+		step = m.Step()
 		generation, _ = m.Generation()
 	})
+
 	for u, a := range s.uploads {
 		if u.Generation < generation || u.Step <= step {
 			delete(s.uploads, u)
@@ -214,6 +222,7 @@ func (s *Sync) sweep() error {
 			wanted = append(wanted, a.blob)
 		}
 	}
+
 	return s.opts.Blobs.Keep(func(d ids.Digest) bool {
 		return slices.ContainsFunc(wanted, func(b ids.Blob) bool { return b.Digest == d })
 	})
@@ -225,6 +234,7 @@ func (s *Sync) get(ctx context.Context, b ids.Blob) error {
 	if j != nil && j.InitialBlob == b {
 		return s.write(b, func(w io.Writer) error { return j.WriteInitial(ctx, w) })
 	}
+
 	if s.opts.Node.Alone() {
 		err := fmt.Errorf("trainer state of %d bytes with digest %s is missing or corrupt in %s, and there is no "+
 			"other replica to fetch it from", b.Size, b.Digest, s.opts.Dir)
@@ -242,6 +252,7 @@ func (s *Sync) get(ctx context.Context, b ids.Blob) error {
 		}
 		failed = errors.Join(failed, err)
 	}
+
 	if failed == nil {
 		failed = errors.New("no replica is known to have it")
 	}
@@ -267,6 +278,7 @@ func (s *Sync) sources(d ids.Digest) (list []string) {
 			list = append(list, addr)
 		}
 	}
+
 	s.mu.Lock()
 	for _, h := range s.holders {
 		if slices.Contains(h.digests, d) {
@@ -274,9 +286,11 @@ func (s *Sync) sources(d ids.Digest) (list []string) {
 		}
 	}
 	s.mu.Unlock()
+
 	slices.Sort(list)
 	_, leader := s.opts.Node.Leader()
 	add(leader)
+
 	s.opts.Node.View(func(m *fsm.Machine) {
 		for _, addr := range m.WorkerAddrs() {
 			add(addr)

@@ -30,19 +30,23 @@ func (s *Sync) fetch(ctx context.Context, addr string, b ids.Blob) (err error) {
 	began := time.Now()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	idle := time.AfterFunc(s.opts.IdleTimeout, func() {
 		cancel(fmt.Errorf("no data received for %v", s.opts.IdleTimeout))
 	})
 	defer idle.Stop()
+
 	conn, err := s.opts.Dial(addr)
 	if err != nil {
 		return fmt.Errorf("replica at %s: %w", addr, err)
 	}
 	defer conn.Close()
+
 	stream, err := coordpb.NewBlobsClient(conn).Fetch(ctx, &coordpb.FetchBlob{Digest: b.Digest[:]})
 	if err != nil {
 		return fmt.Errorf("replica at %s: %w", addr, err)
 	}
+
 	err = s.receive(b, func() ([]byte, error) {
 		m, err := stream.Recv()
 		idle.Reset(s.opts.IdleTimeout)
@@ -56,11 +60,13 @@ func (s *Sync) fetch(ctx context.Context, addr string, b ids.Blob) (err error) {
 		case !s.isWanted(b.Digest):
 			return nil, &peerError{errUnwanted}
 		}
+
 		return m.Data, nil
 	})
 	if err != nil {
 		return fmt.Errorf("replica at %s: %w", addr, err)
 	}
+
 	s.opts.Logger.Debug("trainer state fetched",
 		"digest", b.Digest.Short(), "bytes", b.Size, "from", addr, "took", time.Since(began))
 	return nil
@@ -72,32 +78,38 @@ func (s *Sync) receive(b ids.Blob, next func() ([]byte, error)) error {
 	if s.opts.Blobs.Has(b.Digest) {
 		return nil
 	}
+
 	w, err := s.opts.Blobs.Create(b)
 	if err != nil {
 		s.opts.Node.Fail(err)
 		return err
 	}
+
 	for {
 		chunk, err := next()
 		switch {
 		case err == io.EOF:
-			if err = w.Commit(); err == nil {
+			err = w.Commit()
+			if err == nil {
 				return nil
 			}
 		case err == nil && len(chunk) > coordpb.MaxChunkSize:
 			text := fmt.Sprintf("a chunk of %d bytes, want at most %d", len(chunk), coordpb.MaxChunkSize)
 			err = &blobs.ContentError{Text: text}
 		case err == nil:
-			if _, err = w.Write(chunk); err == nil {
+			_, err = w.Write(chunk)
+			if err == nil {
 				continue
 			}
 		}
+
 		err = errors.Join(err, w.Abort())
 		var peer *peerError
 		var content *blobs.ContentError
 		if !errors.As(err, &peer) && !errors.As(err, &content) {
 			s.opts.Node.Fail(err)
 		}
+
 		return err
 	}
 }
@@ -109,17 +121,20 @@ func (s *Sync) Fetch(m *coordpb.FetchBlob, stream grpc.ServerStreamingServer[coo
 		return status.Errorf(codes.InvalidArgument, "blob for a worker id of %d bytes, want at most %d: %v",
 			len(m.WorkerId), coordpb.MaxNameLength, err)
 	}
+
 	var sent error
 	err = s.read(ids.Blob{Digest: d}, func(r io.Reader) error {
 		chunk := make([]byte, coordpb.ChunkSize)
 		for {
 			n, err := io.ReadFull(r, chunk)
 			if n > 0 {
-				if sent = stream.Send(&coordpb.BlobChunk{Data: chunk[:n]}); sent != nil {
+				sent = stream.Send(&coordpb.BlobChunk{Data: chunk[:n]})
+				if sent != nil {
 					return sent
 				}
 				s.recordTransfer(m.WorkerId)
 			}
+
 			if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 				return nil
 			} else if err != nil {
@@ -136,6 +151,7 @@ func (s *Sync) Fetch(m *coordpb.FetchBlob, stream grpc.ServerStreamingServer[coo
 		s.opts.Logger.Error("blob not sent", "reason", err)
 		return status.Errorf(codes.Unavailable, "replica %s: %v", s.opts.Node.ID(), err)
 	}
+
 	return nil
 }
 
@@ -146,10 +162,12 @@ func (s *Sync) Store(stream grpc.ClientStreamingServer[coordpb.StoreBlob, coordp
 	if err != nil {
 		return err
 	}
+
 	h := first.GetHead()
 	if h == nil {
 		return status.Errorf(codes.InvalidArgument, "first message is %T, want a header", first.GetBody())
 	}
+
 	d, err := ids.DigestOf(h.Digest)
 	if err != nil {
 		return status.Errorf(codes.InvalidArgument, "blob: %v", err)
@@ -188,6 +206,7 @@ func (s *Sync) Store(stream grpc.ClientStreamingServer[coordpb.StoreBlob, coordp
 	case err != nil:
 		return status.Errorf(codes.Unavailable, "replica %s: %v", s.opts.Node.ID(), err)
 	}
+
 	s.recordTransfer(u.Worker)
 	return stream.SendAndClose(&coordpb.StoredBlob{})
 }
@@ -197,6 +216,7 @@ func (s *Sync) Store(stream grpc.ClientStreamingServer[coordpb.StoreBlob, coordp
 func (s *Sync) beginUpload(u Upload, b ids.Blob) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	a := s.uploads[u]
 	switch {
 	case a == nil:
@@ -210,11 +230,14 @@ func (s *Sync) beginUpload(u Upload, b ids.Blob) error {
 		return status.Errorf(codes.InvalidArgument, "trainer state after step %d has digest %s, want %s as before",
 			u.Step, b.Digest.Short(), a.blob.Digest.Short())
 	}
+
 	if a.busy {
 		return status.Errorf(codes.Aborted, "the state after step %d of generation %d is already being uploaded",
 			u.Step, u.Generation)
 	}
-	a.blob, a.busy = b, true
+
+	a.blob = b
+	a.busy = true
 	return nil
 }
 

@@ -22,18 +22,24 @@ func JobStarted(id string, j *job.Handle, inline int) (*fsmpb.Entry, error) {
 		StepsPerEpoch: j.Spec.StepsPerEpoch,
 		Patience:      int64(j.Spec.Patience),
 	}
+
 	if j.Majority != nil {
 		var err error
-		if e.Majority, err = json.Marshal(j.Majority); err != nil {
+		e.Majority, err = json.Marshal(j.Majority)
+		if err != nil {
 			return nil, fmt.Errorf("majority baseline: %w", err)
 		}
 	}
+
 	if j.Spec.NeedsBlobs(inline) {
-		e.StateSize, e.StateDigest = j.InitialBlob.Size, j.InitialBlob.Digest[:]
+		e.StateSize = j.InitialBlob.Size
+		e.StateDigest = j.InitialBlob.Digest[:]
 	} else {
 		d := ids.Sum(j.InitialInline)
-		e.State, e.StateDigest = j.InitialInline, d[:]
+		e.State = j.InitialInline
+		e.StateDigest = d[:]
 	}
+
 	return &fsmpb.Entry{Body: &fsmpb.Entry_JobStarted{JobStarted: e}}, nil
 }
 

@@ -33,6 +33,7 @@ func (l *fifoSemaphore) enter() (turn chan struct{}, leave func()) {
 func (l *fifoSemaphore) leave(turn chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if i := slices.Index(l.waiting, turn); i >= 0 {
 		l.waiting = slices.Delete(l.waiting, i, i+1)
 		return
@@ -41,6 +42,7 @@ func (l *fifoSemaphore) leave(turn chan struct{}) {
 		l.free++
 		return
 	}
+
 	close(l.waiting[0])
 	l.waiting = l.waiting[1:]
 }

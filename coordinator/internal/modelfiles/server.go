@@ -72,6 +72,7 @@ func (m model) openWeights(name string, offset int64) (f io.ReadCloser, err erro
 	if err != nil {
 		return nil, err
 	}
+
 	if _, err := f.(io.Seeker).Seek(offset, io.SeekStart); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
@@ -84,6 +85,7 @@ func (s *Server) find(digest []byte) (m model, err error) {
 	if err != nil {
 		return m, status.Errorf(codes.InvalidArgument, "model: %v", err)
 	}
+
 	j := s.loaded()
 	if j == nil || j.ModelDigest != want {
 		return m, status.Errorf(codes.NotFound, "this coordinator has no job with model %s now", want.Short())
@@ -91,6 +93,7 @@ func (s *Server) find(digest []byte) (m model, err error) {
 	if j.ModelPath == "" {
 		return model{FS: tiny.FS()}, nil
 	}
+
 	return model{j.Roots.DirFS(j.ModelPath), j.ModelPath, j.Roots, j.ExportedFiles}, nil
 }
 
@@ -114,12 +117,15 @@ func describe(dir model) (*coordpb.ModelFiles, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	list := &coordpb.ModelFiles{}
 	total := int64(0)
 	small := map[string][]byte{}
 	maps.Copy(small, dir.parsed)
+
 	for _, name := range others {
-		if small[name], err = fs.ReadFile(dir, name); err != nil {
+		small[name], err = fs.ReadFile(dir, name)
+		if err != nil {
 			return nil, err
 		}
 		if strings.HasSuffix(name, ".safetensors") {
@@ -130,20 +136,25 @@ func describe(dir model) (*coordpb.ModelFiles, error) {
 			return nil, fmt.Errorf("%s is not valid JSON", name)
 		}
 	}
+
 	for _, name := range append(others, tokenizer.Files()...) {
 		content, found := small[name]
 		if !found {
 			continue
 		}
+
 		size := int64(len(content))
 		if total+size > maxSmall && !slices.Contains(others, name) {
 			continue // Workers do not tokenize, so they can do without a large multilingual vocabulary.
 		}
-		if total += size; total > maxSmall {
+
+		total += size
+		if total > maxSmall {
 			return nil, fmt.Errorf("%s and the files before it have %d bytes, want at most %d", name, total, maxSmall)
 		}
 		list.Files = append(list.Files, &coordpb.ModelFile{Name: name, Size: size, Content: content})
 	}
+
 	for _, name := range weights {
 		info, err := fs.Stat(dir, name)
 		if err != nil {
@@ -151,6 +162,7 @@ func describe(dir model) (*coordpb.ModelFiles, error) {
 		}
 		list.Files = append(list.Files, &coordpb.ModelFile{Name: name, Size: info.Size()})
 	}
+
 	return list, nil
 }
 
@@ -163,11 +175,13 @@ func (s *Server) Fetch(m *coordpb.FetchModel, stream grpc.ServerStreamingServer[
 	if m.Offset < 0 {
 		return status.Errorf(codes.InvalidArgument, "weights from byte %d, want at least 0", m.Offset)
 	}
+
 	weights, _, err := checkpoint.ModelFiles(from)
 	if err == nil && !slices.Contains(weights, m.Name) {
 		return status.Errorf(codes.NotFound, "the model has no weights in %.*q, want one of %q",
 			coordpb.MaxNameLength, m.Name, weights)
 	}
+
 	var f io.ReadCloser
 	if err == nil {
 		f, err = from.openWeights(m.Name, m.Offset)
@@ -181,8 +195,10 @@ func (s *Server) Fetch(m *coordpb.FetchModel, stream grpc.ServerStreamingServer[
 	// Wait for a slot, and keep the worker informed of its position.
 	turn, leave := s.slots.enter()
 	defer leave()
+
 	word := time.NewTicker(positionInterval)
 	defer word.Stop()
+
 	for waiting := true; waiting; {
 		select {
 		case <-turn:
@@ -190,9 +206,11 @@ func (s *Server) Fetch(m *coordpb.FetchModel, stream grpc.ServerStreamingServer[
 			continue
 		default:
 		}
+
 		if err := stream.Send(&coordpb.ModelChunk{Ahead: s.slots.ahead(turn)}); err != nil {
 			return err
 		}
+
 		select {
 		case <-turn:
 			waiting = false
@@ -201,6 +219,7 @@ func (s *Server) Fetch(m *coordpb.FetchModel, stream grpc.ServerStreamingServer[
 			return context.Cause(stream.Context())
 		}
 	}
+
 	idle := time.AfterFunc(s.turnTimeout, leave)
 	defer idle.Stop()
 	return s.send(f, stream, func() { idle.Reset(s.turnTimeout) })
@@ -217,6 +236,7 @@ func (s *Server) send(f io.Reader, stream grpc.ServerStreamingServer[coordpb.Mod
 			}
 			sent()
 		}
+
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 			return nil
 		} else if err != nil {

@@ -64,6 +64,7 @@ func Start(total int64) []*fsmpb.Entry {
 		State:         state,
 		StateDigest:   d[:],
 	}
+
 	generation := &fsmpb.GenerationStarted{Generation: 1, Members: []*fsmpb.Member{{Id: "w", Addr: "w:1"}}}
 	return []*fsmpb.Entry{
 		{Body: &fsmpb.Entry_JobQueued{JobQueued: &fsmpb.JobQueued{JobId: "job", Name: "job", Request: job.Spec}}},
@@ -76,7 +77,8 @@ func Start(total int64) []*fsmpb.Entry {
 func Steps(from, to int64, size int) (list []*fsmpb.Entry) {
 	for t := from; t <= to; t++ {
 		state := bytes.Repeat([]byte{byte('A' + t%20)}, size)
-		d, b := ids.Sum(state), ids.Sum([]byte{byte(t)})
+		d := ids.Sum(state)
+		b := ids.Sum([]byte{byte(t)})
 		list = append(list, &fsmpb.Entry{Body: &fsmpb.Entry_StepCommitted{StepCommitted: &fsmpb.StepCommitted{
 			Generation:  1,
 			Step:        t,

@@ -68,10 +68,13 @@ func (srv *Server) authorize(ctx context.Context, method string) (token string, 
 	if cert == nil {
 		return "", status.Error(codes.Unauthenticated, "this call requires a client certificate")
 	}
+
 	if err := srv.opts.Roles.Check(cert, requiredRoles[method]...); err != nil {
 		return "", status.Error(codes.PermissionDenied, err.Error())
 	}
-	if token = auth.TokenOf(cert); token == "" {
+
+	token = auth.TokenOf(cert)
+	if token == "" {
 		return "", nil
 	}
 	return token, srv.checkToken(token)

@@ -22,25 +22,30 @@ func (srv *Server) Files(m *coordpb.ListFiles, stream grpc.ServerStreamingServer
 	if err != nil {
 		return err
 	}
+
 	names, err := outputs.Files(dir)
 	if err != nil {
 		return srv.fileError(m.Job, err)
 	}
+
 	for _, name := range names {
 		file, err := outputs.OpenFile(dir, name)
 		if err != nil {
 			return srv.fileError(m.Job, err)
 		}
+
 		digest := sha256.New()
 		size, err := io.Copy(digest, cancelableReader{file, stream})
 		file.Close()
 		if err != nil {
 			return srv.fileError(m.Job, err)
 		}
+
 		if err := stream.Send(&coordpb.JobFile{Path: name, Size: size, Sha256: digest.Sum(nil)}); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -50,6 +55,7 @@ func (srv *Server) ReadFile(m *coordpb.ReadJobFile, stream grpc.ServerStreamingS
 	if err != nil {
 		return err
 	}
+
 	file, err := outputs.OpenFile(dir, m.Path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return status.Errorf(codes.NotFound, "job %s has no file %.200q", m.Job, m.Path)
@@ -57,9 +63,11 @@ func (srv *Server) ReadFile(m *coordpb.ReadJobFile, stream grpc.ServerStreamingS
 		return srv.fileError(m.Job, err)
 	}
 	defer file.Close()
+
 	if _, err := file.Seek(m.Offset, io.SeekStart); err != nil {
 		return status.Errorf(codes.InvalidArgument, "offset %d, want at least 0", m.Offset)
 	}
+
 	piece := make([]byte, coordpb.ChunkSize)
 	for {
 		n, err := io.ReadFull(file, piece)
@@ -94,6 +102,7 @@ func (srv *Server) writtenOutputs(ctx context.Context, ref string) (dir string, 
 	if err := srv.requireLeader(ctx, false); err != nil {
 		return "", err
 	}
+
 	settled := srv.outputsComplete(ref)
 	j := srv.job(ref)
 	switch {
@@ -106,6 +115,7 @@ func (srv *Server) writtenOutputs(ctx context.Context, ref string) (dir string, 
 		return "", status.Errorf(codes.Unavailable, "replica %s has not written all files of job %s yet",
 			srv.node.ID(), j.Name)
 	}
+
 	dir = srv.outputDir(j)
 	written, err := outputs.IsRecorded(dir, j.Id)
 	if err != nil {
@@ -115,6 +125,7 @@ func (srv *Server) writtenOutputs(ctx context.Context, ref string) (dir string, 
 		return "", status.Errorf(codes.NotFound, "replica %s has no files for job %s (%s); they were moved or never "+
 			"written, so try another replica", srv.node.ID(), j.Name, j.Status)
 	}
+
 	return dir, nil
 }
 

@@ -31,11 +31,13 @@ func (srv *Server) serveInProcess() (*inProcessConn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create in-process connection: %w", err)
 	}
+
 	s := &inProcessConn{link: &srv.link, local: local, server: grpc.NewServer()}
 	coordpb.RegisterJobsServer(s.server, srv)
 	coordpb.RegisterReplicasServer(s.server, srv)
 	coordpb.RegisterTokensServer(s.server, srv.tokens)
 	go func() { _ = s.server.Serve(l) }()
+
 	return s, nil
 }
 

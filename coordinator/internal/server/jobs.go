@@ -52,10 +52,12 @@ func (srv *Server) Submit(ctx context.Context, m *coordpb.SubmitJob) (*coordpb.J
 		return nil, status.Errorf(codes.InvalidArgument, "job name %q is reserved for the state directory; choose "+
 			"another name", m.Name)
 	}
+
 	s, err := job.ParseRequest(m.Settings)
 	if err != nil {
 		return nil, status.Errorf(codes.InvalidArgument, "job %s: %v", m.Name, err)
 	}
+
 	request, err := s.Request()
 	if err != nil {
 		return nil, status.Errorf(codes.InvalidArgument, "job %s: %v", m.Name, err)
@@ -66,10 +68,12 @@ func (srv *Server) Submit(ctx context.Context, m *coordpb.SubmitJob) (*coordpb.J
 	if err := srv.checkFiles(ctx, m.Name, s); err != nil {
 		return nil, err
 	}
+
 	var id [8]byte
 	if _, err := rand.Read(id[:]); err != nil {
 		return nil, status.Errorf(codes.Internal, "generate job ID: %v", err)
 	}
+
 	err = srv.node.Propose(entry.JobQueued(hex.EncodeToString(id[:]), m.Name, request)).Wait()
 	existing := srv.job(m.Name)
 	switch {
@@ -82,6 +86,7 @@ func (srv *Server) Submit(ctx context.Context, m *coordpb.SubmitJob) (*coordpb.J
 	case existing == nil:
 		return nil, status.Errorf(codes.Internal, "job %s was committed but is missing from the queue", m.Name)
 	}
+
 	srv.logger.Info("job queued", "job", m.Name, "id", existing.Id)
 	return existing, nil
 }
@@ -97,15 +102,18 @@ func (srv *Server) checkFiles(ctx context.Context, name string, s job.Settings) 
 				checked <- errors.New("its files cannot be read; see the coordinator's log")
 			}
 		}()
+
 		if srv.opts.FindData != nil {
 			s.Data = srv.opts.FindData(s.Data)
 		}
+
 		err := s.CheckRoots(srv.opts.DataRoots)
 		if err == nil {
 			err = s.CheckFiles(srv.opts.DataRoots)
 		}
 		checked <- err
 	}()
+
 	select {
 	case err := <-checked:
 		if err != nil {
@@ -129,6 +137,7 @@ func (srv *Server) resubmitted(existing *coordpb.Job, name string, request []byt
 			same = same || e.Name == name && string(e.Request) == string(request)
 		}
 	})
+
 	if !same {
 		return nil, status.Errorf(codes.AlreadyExists, "job %s is already %s with other settings; choose another name",
 			name, existing.Status)
@@ -141,10 +150,12 @@ func (srv *Server) List(ctx context.Context, m *coordpb.ListJobs) (*coordpb.JobL
 	if err := srv.requireLeader(ctx, false); err != nil {
 		return nil, err
 	}
+
 	wanted := map[string]bool{}
 	for _, n := range m.Names {
 		wanted[n] = true
 	}
+
 	all := len(wanted) == 0
 	list := &coordpb.JobList{
 		Workers: srv.opts.Status.ReadyWorkers.Load(),
@@ -153,9 +164,11 @@ func (srv *Server) List(ctx context.Context, m *coordpb.ListJobs) (*coordpb.JobL
 		Version: srv.opts.Version,
 		Jobs:    srv.jobs(m.Evaluations, func(id, name string) bool { return all || wanted[name] || wanted[id] }),
 	}
+
 	list.Cluster, _ = srv.opts.Status.Read(math.MaxInt64)
 	for _, j := range list.Jobs {
-		if j.Last = j.Computed; j.Status != string(fsm.Running) || j.Step == 0 || j.Last != nil {
+		j.Last = j.Computed
+		if j.Status != string(fsm.Running) || j.Step == 0 || j.Last != nil {
 			continue
 		}
 		// The recorder may be a few steps behind.
@@ -164,6 +177,7 @@ func (srv *Server) List(ctx context.Context, m *coordpb.ListJobs) (*coordpb.JobL
 			j.Last = last[len(last)-1]
 		}
 	}
+
 	return list, nil
 }
 
@@ -186,10 +200,12 @@ func (srv *Server) changeJob(
 	if err := srv.requireLeader(ctx, true); err != nil {
 		return nil, err
 	}
+
 	existing := srv.job(ref)
 	if existing == nil {
 		return nil, noSuchJob(ref)
 	}
+
 	err := srv.node.Propose(entry(existing.Id)).Wait()
 	switch {
 	case errors.Is(err, fsm.ErrRejected):
@@ -198,6 +214,7 @@ func (srv *Server) changeJob(
 	case err != nil:
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
+
 	srv.logger.Info("job "+what, "job", existing.Name, "id", existing.Id)
 	return srv.job(existing.Id), nil
 }
@@ -218,11 +235,13 @@ func (srv *Server) jobs(evaluations bool, wanted func(id, name string) bool) (li
 		reason, _ := v.(string)
 		return reason
 	}
+
 	srv.node.View(func(m *fsm.Machine) {
 		for _, e := range m.Ended() {
 			if !wanted(e.ID, e.Name) {
 				continue
 			}
+
 			j := &coordpb.Job{
 				Id:         e.ID,
 				Name:       e.Name,
@@ -241,10 +260,13 @@ func (srv *Server) jobs(evaluations bool, wanted func(id, name string) bool) (li
 			if len(e.Spec) > 0 {
 				j.StateDigest = e.StateDigest.String()
 			}
+
 			addEvaluations(j, e.Evaluations, evaluations)
 			list = append(list, j)
 		}
-		id, name := m.JobID(), m.Request().Name
+
+		id := m.JobID()
+		name := m.Request().Name
 		if m.Status() == fsm.Running && wanted(id, name) {
 			j := &coordpb.Job{
 				Id:          id,
@@ -259,24 +281,30 @@ func (srv *Server) jobs(evaluations bool, wanted func(id, name string) bool) (li
 				Untuned:     m.Baselines().Untuned,
 				Reason:      blocked(id),
 			}
+
 			uncommitted := srv.opts.Status.Uncommitted(id, j.Step)
 			for _, step := range uncommitted {
-				j.Computed, j.Seconds = step, j.Seconds+step.Seconds
+				j.Computed = step
+				j.Seconds += step.Seconds
 			}
+
 			j.SecondsLeft = secondsLeft(m, uncommitted)
 			addEvaluations(j, m.Evaluations(), evaluations)
 			list = append(list, j)
 		}
+
 		for _, q := range m.Queue() {
 			if wanted(q.ID, q.Name) {
 				j := &coordpb.Job{Id: q.ID, Name: q.Name, Status: string(fsm.Waiting), Reason: blocked(q.ID)}
 				if c := q.Checkpoint(); c != nil {
-					j.Step, j.TotalSteps = int64(c.Step()), int64(c.TotalSteps())
+					j.Step = int64(c.Step())
+					j.TotalSteps = int64(c.TotalSteps())
 				}
 				list = append(list, j)
 			}
 		}
 	})
+
 	return list
 }
 
@@ -289,7 +317,8 @@ func addEvaluations(j *coordpb.Job, list []fsm.Evaluation, all bool) {
 			j.Evaluations = append(j.Evaluations, p)
 		}
 		if best.BeatenBy(e) {
-			best, j.Best = &fsm.Best{Step: e.Step, Score: e.Score, Loss: e.Loss}, p
+			best = &fsm.Best{Step: e.Step, Score: e.Score, Loss: e.Loss}
+			j.Best = p
 		}
 	}
 }

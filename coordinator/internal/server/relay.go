@@ -38,11 +38,14 @@ func (l *leaderLink) get() (*grpc.ClientConn, error) {
 	if n.IsLeader() || id == "" || id == n.ID() || addr == "" {
 		return nil, nil
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.addr == addr {
 		return l.conn, nil
 	}
+
 	conn, err := l.dial(addr)
 	if err != nil {
 		return nil, err
@@ -50,7 +53,9 @@ func (l *leaderLink) get() (*grpc.ClientConn, error) {
 	if l.conn != nil {
 		l.conn.Close() // The leader has changed.
 	}
-	l.addr, l.conn = addr, conn
+
+	l.addr = addr
+	l.conn = conn
 	return conn, nil
 }
 
@@ -87,6 +92,7 @@ func (l *leaderLink) relayUnary(
 	if conn == nil {
 		return handle(ctx, request)
 	}
+
 	_, response, err := messagesOf(info.FullMethod)
 	if err != nil {
 		return nil, err
@@ -104,6 +110,7 @@ func (l *leaderLink) relayStream(
 	if conn == nil {
 		return handle(server, stream)
 	}
+
 	request, response, err := messagesOf(info.FullMethod)
 	if err != nil {
 		return err
@@ -111,6 +118,7 @@ func (l *leaderLink) relayStream(
 	if err := stream.RecvMsg(request); err != nil {
 		return err
 	}
+
 	leader, err := conn.NewStream(stream.Context(), &grpc.StreamDesc{ServerStreams: true}, info.FullMethod)
 	if err != nil {
 		return err
@@ -121,6 +129,7 @@ func (l *leaderLink) relayStream(
 	if err := leader.CloseSend(); err != nil {
 		return err
 	}
+
 	for {
 		proto.Reset(response)
 		if err := leader.RecvMsg(response); errors.Is(err, io.EOF) {
@@ -141,6 +150,7 @@ func messagesOf(method string) (request, response proto.Message, err error) {
 	if err != nil {
 		return nil, nil, status.Error(codes.Unimplemented, fmt.Sprintf("relay %s: %v", method, err))
 	}
+
 	d := found.(protoreflect.MethodDescriptor)
 	var made [2]proto.Message
 	for i, ref := range []protoreflect.FullName{d.Input().FullName(), d.Output().FullName()} {
@@ -150,5 +160,6 @@ func messagesOf(method string) (request, response proto.Message, err error) {
 		}
 		made[i] = t.New().Interface()
 	}
+
 	return made[0], made[1], nil
 }

@@ -27,6 +27,7 @@ func (srv *Server) Add(ctx context.Context, m *coordpb.AddReplica) (*coordpb.Rep
 		return nil, status.Errorf(codes.InvalidArgument,
 			"replica %q at %q, want a name and an address of at most %d bytes", r.GetId(), r.GetAddr(), limit)
 	}
+
 	return srv.changeMembers(ctx, func(members []replica.Member) (change func() error, err error) {
 		for _, o := range members {
 			if o.ID == r.Id && o.Addr == r.Addr {
@@ -69,14 +70,17 @@ func (srv *Server) changeMembers(
 	if err := srv.requireLeader(ctx, false); err != nil {
 		return nil, err
 	}
+
 	members, err := srv.node.Membership().Members()
 	if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
+
 	change, err := plan(members)
 	if err != nil {
 		return nil, err
 	}
+
 	if change != nil {
 		if err := change(); errors.Is(err, replica.ErrDeposed) {
 			return nil, srv.redirect()
@@ -85,10 +89,12 @@ func (srv *Server) changeMembers(
 		} else if err != nil {
 			return nil, status.Errorf(codes.Internal, "change the replicas: %v", err)
 		}
-		if members, err = srv.node.Membership().Members(); err != nil {
+		members, err = srv.node.Membership().Members()
+		if err != nil {
 			return nil, status.Error(codes.Unavailable, err.Error())
 		}
 	}
+
 	list := &coordpb.ReplicaList{Leader: srv.node.ID(), Cluster: srv.node.Cluster()}
 	for _, o := range members {
 		list.Replicas = append(list.Replicas, &coordpb.Replica{
@@ -99,6 +105,7 @@ func (srv *Server) changeMembers(
 			SilentSeconds: o.Silent.Seconds(),
 		})
 	}
+
 	return list, nil
 }
 
@@ -142,14 +149,17 @@ func (srv *Server) UnfinishedReplicas() ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
+
 	var list []string
 	for _, o := range members {
 		if o.ID != srv.node.ID() && !srv.finished[o.ID] {
 			list = append(list, o.ID)
 		}
 	}
+
 	return list, nil
 }
 
@@ -164,6 +174,7 @@ func (srv *Server) ReportBlobs(ctx context.Context, m *coordpb.BlobReport) (*coo
 	if err := srv.blobs.RecordReport(m); err != nil {
 		return nil, err
 	}
+
 	if s := srv.leading(); s != nil {
 		if err := s.leader.Post(ctx, leader.Event{}); err != nil {
 			return nil, err

@@ -21,10 +21,12 @@ func (srv *Server) Resume(ctx context.Context, m *coordpb.ResumeJob) (*coordpb.J
 	if err := srv.requireLeader(ctx, true); err != nil {
 		return nil, err
 	}
+
 	j := srv.job(m.Job)
 	if j == nil {
 		return nil, noSuchJob(m.Job)
 	}
+
 	var request []byte
 	err := fmt.Errorf("it is already %s", j.Status)
 	srv.node.View(func(machine *fsm.Machine) {
@@ -34,15 +36,18 @@ func (srv *Server) Resume(ctx context.Context, m *coordpb.ResumeJob) (*coordpb.J
 			}
 		}
 	})
+
 	if err != nil {
 		return nil, status.Errorf(codes.FailedPrecondition, "cannot resume job %s: %v", j.Name, err)
 	}
+
 	switch err := srv.node.Propose(entry.JobResumed(j.Id, request)).Wait(); {
 	case errors.Is(err, fsm.ErrRejected):
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	case err != nil:
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
+
 	srv.logger.Info("job resumed", "job", j.Name, "step", j.Step)
 	return srv.job(j.Name), nil
 }
@@ -53,12 +58,14 @@ func resumeRequest(e *fsm.Ended, m *coordpb.ResumeJob) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	spec := job.Spec{StepsPerEpoch: 1} // A job that never ran has no spec.
 	if len(e.Spec) > 0 {
 		if err := json.Unmarshal(e.Spec, &spec); err != nil {
 			return nil, err
 		}
 	}
+
 	s.Model = hub.Pin(s.Model, spec.Model)
 	if err := s.Extend(spec, e.Status == fsm.Finished, m.Steps, int(m.Epochs)); err != nil {
 		return nil, err

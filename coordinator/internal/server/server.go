@@ -167,12 +167,14 @@ func (srv *Server) newGRPCServer() *grpc.Server {
 			PermitWithoutStream: true,
 		}),
 	)...)
+
 	coordpb.RegisterCoordinatorServer(gs, srv)
 	coordpb.RegisterReplicasServer(gs, srv)
 	coordpb.RegisterJobsServer(gs, srv)
 	coordpb.RegisterTokensServer(gs, srv.tokens)
 	coordpb.RegisterBlobsServer(gs, srv.blobs)
 	coordpb.RegisterModelsServer(gs, modelfiles.NewServer(srv.opts.LoadedJob, srv.opts.Logger))
+
 	return gs
 }
 

@@ -27,13 +27,16 @@ func (srv *Server) Session(stream coordpb.Coordinator_SessionServer) error {
 		return status.Errorf(codes.ResourceExhausted, "%d sessions are open at this coordinator, want at most %d",
 			n-1, maxSessions)
 	}
+
 	deadline := time.Now().Add(leaderWait)
 	poll := time.NewTicker(leaderPoll)
 	defer poll.Stop()
+
 	for {
 		if s := srv.leading(); s != nil {
 			return s.serve(stream)
 		}
+
 		if !srv.opts.Queue { // In queue mode, another job may follow.
 			s := srv.node.Status()
 			if s.Failure != nil {
@@ -43,12 +46,14 @@ func (srv *Server) Session(stream coordpb.Coordinator_SessionServer) error {
 				return stream.Send(leader.FinishMessage(s.Step))
 			}
 		}
+
 		if id, addr := srv.node.Leader(); id != "" && id != srv.node.ID() && addr != "" {
 			return srv.redirect()
 		}
 		if time.Now().After(deadline) {
 			return srv.redirect()
 		}
+
 		select {
 		case <-srv.stopping:
 			deadline = time.Time{} // Check once more, because the job may have just ended.
@@ -76,10 +81,12 @@ type sessions struct {
 func (s *sessions) serve(stream coordpb.Coordinator_SessionServer) error {
 	ctx, end := context.WithCancelCause(stream.Context())
 	defer end(nil)
+
 	hello, err := s.hello(ctx, stream)
 	if err != nil {
 		return err
 	}
+
 	connlimit.AdmitCaller(ctx)
 	w := tracker.NewWorker(hello, end)
 	if p, ok := peer.FromContext(ctx); ok {
@@ -88,6 +95,7 @@ func (s *sessions) serve(stream coordpb.Coordinator_SessionServer) error {
 	if err := s.leader.Post(ctx, leader.Event{Worker: w, Hello: hello}); err != nil {
 		return err
 	}
+
 	// The reader exits when this handler returns and gRPC closes the stream.
 	go s.read(ctx, stream, w)
 	err = s.write(ctx, stream, w)
@@ -95,6 +103,7 @@ func (s *sessions) serve(stream coordpb.Coordinator_SessionServer) error {
 	if lost := s.leader.Post(context.WithoutCancel(ctx), leader.Event{Worker: w, Left: err}); lost != nil {
 		s.logger.Debug("session ended after the leadership term", "worker", w.ID, "reason", err)
 	}
+
 	return err
 }
 
@@ -109,8 +118,10 @@ func (s *sessions) hello(ctx context.Context, stream coordpb.Coordinator_Session
 		m, err := stream.Recv()
 		got <- received{m, err}
 	}()
+
 	timer := time.NewTimer(helloTimeout)
 	defer timer.Stop()
+
 	var first received
 	select {
 	case first = <-got:
@@ -119,9 +130,11 @@ func (s *sessions) hello(ctx context.Context, stream coordpb.Coordinator_Session
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
+
 	if first.err != nil {
 		return nil, first.err
 	}
+
 	h := first.m.GetHello()
 	if h == nil {
 		return nil, status.Errorf(codes.InvalidArgument, "first message is %T, want a hello", first.m.GetBody())
@@ -129,6 +142,7 @@ func (s *sessions) hello(ctx context.Context, stream coordpb.Coordinator_Session
 	if h.Protocol != coordpb.ProtocolVersion {
 		return nil, s.rejectProtocol(h)
 	}
+
 	return h, cmp.Or(
 		leader.CheckName("id", h.WorkerId),
 		leader.CheckName("ring address", h.RingAddr),
@@ -163,6 +177,7 @@ func (s *sessions) read(ctx context.Context, stream coordpb.Coordinator_SessionS
 			w.End(err)
 			return
 		}
+
 		w.Touch(time.Now())
 		if beat := m.GetHeartbeat(); beat != nil {
 			w.Heartbeat(beat)
@@ -178,6 +193,7 @@ func (s *sessions) read(ctx context.Context, stream coordpb.Coordinator_SessionS
 func (s *sessions) write(ctx context.Context, stream coordpb.Coordinator_SessionServer, w *tracker.Worker) error {
 	beat := time.NewTicker(s.beat)
 	defer beat.Stop()
+
 	var tickets chan string // It is nil until the leader has welcomed the worker.
 	for {
 		select {

@@ -56,10 +56,13 @@ func (s *tokenServer) Create(ctx context.Context, m *coordpb.CreateToken) (*coor
 	if longest := int64(maxTokenTTL.Seconds()); m.TtlSeconds < 1 || m.TtlSeconds > longest {
 		return nil, status.Errorf(codes.InvalidArgument, "got a TTL of %d seconds, want 1 to %d", m.TtlSeconds, longest)
 	}
-	token, now := ca.NewToken(), ca.Now().Unix()
+
+	token := ca.NewToken()
+	now := ca.Now().Unix()
 	if err := s.commit(entry.TokenCreated(token.ID, token.Digest(), now, m.TtlSeconds)); err != nil {
 		return nil, err
 	}
+
 	s.srv.logger.Info("join token created", "token", token.ID, "expires", formatUnix(now+m.TtlSeconds))
 	return &coordpb.CreatedToken{Token: token.Reveal(), Addrs: s.srv.opts.JoinAddrs}, nil
 }
@@ -95,6 +98,7 @@ func (s *tokenServer) List(ctx context.Context, _ *coordpb.ListTokens) (*coordpb
 	if err != nil {
 		return nil, err
 	}
+
 	var tokens []fsm.Token
 	s.srv.node.View(func(m *fsm.Machine) { tokens = m.Tokens() })
 	list := new(coordpb.TokenList)
@@ -107,6 +111,7 @@ func (s *tokenServer) List(ctx context.Context, _ *coordpb.ListTokens) (*coordpb
 		}
 		list.Tokens = append(list.Tokens, info)
 	}
+
 	return list, nil
 }
 
@@ -116,10 +121,12 @@ func (s *tokenServer) Join(ctx context.Context, m *coordpb.JoinRequest) (*coordp
 	if ca := s.srv.opts.Authority; ca != nil && !s.joins.Allow(p.Addr, ca.Now(), joinBurst, joinInterval) {
 		return nil, status.Error(codes.ResourceExhausted, "too many attempts to join from this address")
 	}
+
 	ca, err := s.authority(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	id, err := s.verify(ctx, m.Token, ca.Now())
 	if err != nil {
 		s.mu.Lock()
@@ -130,10 +137,13 @@ func (s *tokenServer) Join(ctx context.Context, m *coordpb.JoinRequest) (*coordp
 		}
 		return nil, status.Error(codes.PermissionDenied, err.Error())
 	}
+
 	res := new(coordpb.JoinResponse)
-	if res.Certificate, res.Ca, err = ca.Issue(m.Csr, id); err != nil {
+	res.Certificate, res.Ca, err = ca.Issue(m.Csr, id)
+	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
+
 	s.srv.logger.Info("worker certificate issued", "token", id, "remote", p.Addr.String())
 	return res, nil
 }
@@ -145,9 +155,11 @@ func (s *tokenServer) verify(ctx context.Context, text string, now time.Time) (i
 	if err != nil {
 		return "", err
 	}
+
 	stored, found := s.srv.token(token.ID)
 	digest := token.Digest()
 	cert, _ := clientCertificate(ctx)
+
 	renewal := cert != nil && auth.TokenOf(cert) == token.ID
 	switch {
 	case !found || subtle.ConstantTimeCompare(digest[:], stored.Digest[:]) != 1:
@@ -157,6 +169,7 @@ func (s *tokenServer) verify(ctx context.Context, text string, now time.Time) (i
 	case now.Unix() >= stored.Expires && !renewal:
 		return "", tokenError(token.ID, "expired at "+formatUnix(stored.Expires))
 	}
+
 	return token.ID, nil
 }
 

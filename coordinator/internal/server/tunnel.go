@@ -29,10 +29,12 @@ func (srv *Server) Tunnel(stream coordpb.Coordinator_TunnelServer) error {
 	if srv.openTunnels.Add(1) > maxTunnels {
 		return status.Errorf(codes.ResourceExhausted, "this coordinator already relays %d connections", maxTunnels/2)
 	}
+
 	s := srv.leading()
 	if s == nil {
 		return srv.redirect()
 	}
+
 	ctx := stream.Context()
 	own := make(tunnelEnd)
 	go own.fill(stream) // It exits when this handler returns and gRPC closes the stream.
@@ -40,6 +42,7 @@ func (srv *Server) Tunnel(stream coordpb.Coordinator_TunnelServer) error {
 	if err != nil {
 		return err
 	}
+
 	for frame, open := new(coordpb.TunnelFrame), true; open; { // The empty frame announces the other end.
 		if err := stream.Send(frame); err != nil {
 			return err
@@ -50,6 +53,7 @@ func (srv *Server) Tunnel(stream coordpb.Coordinator_TunnelServer) error {
 			return context.Cause(ctx)
 		}
 	}
+
 	return nil
 }
 
@@ -73,14 +77,19 @@ func (e tunnelEnd) fill(stream coordpb.Coordinator_TunnelServer) {
 func (s *sessions) pair(ctx context.Context, own tunnelEnd) (tunnelEnd, error) {
 	timeout := time.NewTimer(helloTimeout)
 	defer timeout.Stop()
-	ticket, pending := rand.Text(), pendingTunnel{own, make(chan tunnelEnd, 1)}
+
+	ticket := rand.Text()
+	pending := pendingTunnel{own, make(chan tunnelEnd, 1)}
 	defer s.takeTunnel(ticket)
+
 	// The channels are enabled in turn: the first frame, the request to the target, and its response.
-	first, target := own, chan<- string(nil)
+	first := own
+	target := chan<- string(nil)
 	for {
 		select {
 		case frame := <-first:
-			if first = nil; frame.GetTicket() != "" {
+			first = nil
+			if frame.GetTicket() != "" {
 				requested, ok := s.takeTunnel(frame.Ticket)
 				if !ok {
 					return nil, status.Error(codes.NotFound, "the tunnel is no longer requested")
@@ -89,7 +98,9 @@ func (s *sessions) pair(ctx context.Context, own tunnelEnd) (tunnelEnd, error) {
 				requested.accepted <- own
 				return requested.caller, nil
 			}
-			if target = s.offerTunnel(frame.GetWorkerId(), ticket, pending); target == nil {
+
+			target = s.offerTunnel(frame.GetWorkerId(), ticket, pending)
+			if target == nil {
 				return nil, status.Error(codes.NotFound, "no connected worker has this ID")
 			}
 			connlimit.AdmitCaller(ctx)

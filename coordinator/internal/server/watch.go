@@ -37,10 +37,12 @@ func (srv *Server) Watch(m *coordpb.WatchJob, stream coordpb.Jobs_WatchServer) e
 		return status.Errorf(codes.ResourceExhausted, "this coordinator already has %d watchers; the limit is %d",
 			n-1, maxWatchers)
 	}
+
 	interval := watchInterval
 	if m.IntervalMs > 0 {
 		interval = max(minWatchInterval, time.Duration(m.IntervalMs)*time.Millisecond)
 	}
+
 	w := watcher{
 		Server: srv,
 		wanted: m.Job,
@@ -48,11 +50,14 @@ func (srv *Server) Watch(m *coordpb.WatchJob, stream coordpb.Jobs_WatchServer) e
 		event:  m.EventsAfter,
 		points: pointsOf(m.Points),
 	}
+
 	if err := srv.requireLeader(stream.Context(), false); err != nil {
 		return err
 	}
+
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
+
 	for stopping := false; ; {
 		u, over, err := w.next()
 		if err != nil {
@@ -63,12 +68,14 @@ func (srv *Server) Watch(m *coordpb.WatchJob, stream coordpb.Jobs_WatchServer) e
 				return err
 			}
 		}
+
 		switch {
 		case over:
 			return nil
 		case stopping:
 			return status.Errorf(codes.Unavailable, "replica %s is shutting down", srv.node.ID())
 		}
+
 		select {
 		case <-ticker.C:
 		case <-srv.stopping:
@@ -113,11 +120,13 @@ func (w *watcher) next() (u *coordpb.JobUpdate, over bool, err error) {
 	if !w.node.IsLeader() {
 		return nil, false, w.redirect()
 	}
+
 	id := w.job.GetId()
 	if id == "" {
 		id = cmp.Or(w.wanted, w.node.Status().JobID)
 	}
 	settled := w.outputsComplete(id) // Check this first, so that the reads below are final.
+
 	found := w.jobs(true, func(o, name string) bool { return o == id || name == id })
 	if len(found) == 0 && w.wanted != "" {
 		return nil, false, noSuchJob(w.wanted)
@@ -130,19 +139,26 @@ func (w *watcher) next() (u *coordpb.JobUpdate, over bool, err error) {
 		}
 		over = settled && (w.wanted != "" || !w.opts.Queue)
 	}
+
 	cluster, events := w.opts.Status.Read(w.event)
 	if cluster != w.cluster {
-		w.cluster, u.Cluster = cluster, cluster
+		w.cluster = cluster
+		u.Cluster = cluster
 	}
+
 	for _, e := range events {
 		w.event = e.Time
 		if e.Job == "" || e.Job == w.job.GetId() {
 			u.Events = append(u.Events, e)
 		}
 	}
+
 	if settled && !over && w.node.Status().JobID != id {
-		w.job, w.step, w.evaluations = nil, 0, 0
+		w.job = nil
+		w.step = 0
+		w.evaluations = 0
 	}
+
 	if proto.Size(u) == 0 {
 		return nil, over, nil
 	}
@@ -154,7 +170,9 @@ func (w *watcher) addJob(u *coordpb.JobUpdate, j *coordpb.Job) error {
 	spec := j.Spec
 	u.Evaluations = j.Evaluations[min(w.evaluations, len(j.Evaluations)):]
 	w.evaluations = len(j.Evaluations)
-	j.Spec, j.Evaluations = nil, nil
+	j.Spec = nil
+	j.Evaluations = nil
+
 	if j.Step > w.step {
 		lines, err := w.steps(j, w.step, j.Step, w.points)
 		if err != nil {
@@ -162,15 +180,19 @@ func (w *watcher) addJob(u *coordpb.JobUpdate, j *coordpb.Job) error {
 		}
 		u.Steps = lines
 	}
+
 	if n := len(u.Steps); n > 0 {
 		w.step = u.Steps[n-1].Step
 	}
 	if proto.Equal(j, w.job) {
 		return nil
 	}
+
 	started := w.job.GetTotalSteps() > 0
 	w.job = j
-	if u.Job = j; !started && len(spec) > 0 {
+	u.Job = j
+
+	if !started && len(spec) > 0 {
 		u.Job = proto.CloneOf(j)
 		u.Job.Spec = spec
 	}
@@ -192,6 +214,7 @@ func (srv *Server) outputsComplete(ref string) (settled bool) {
 			}
 		}
 	})
+
 	return settled
 }
 
@@ -201,12 +224,14 @@ func (srv *Server) steps(j *coordpb.Job, after, through int64, points int) ([]*c
 	if other, err := outputs.OtherOwner(dir, j.Id); err != nil || other != nil {
 		return nil, nil
 	}
+
 	lines, err := outputs.Steps(dir, after, through, points)
 	if err != nil {
 		srv.logger.Warn("failed to read job metrics", "job", j.Name, "reason", err)
 		return nil, status.Errorf(codes.Internal, "cannot read the steps of job %s; see the coordinator's log",
 			j.Name)
 	}
+
 	list := make([]*coordpb.JobStep, len(lines))
 	for i, l := range lines {
 		list[i] = l.Proto()
@@ -226,15 +251,18 @@ func (srv *Server) Steps(ctx context.Context, m *coordpb.ListSteps) (*coordpb.St
 	if err := srv.requireLeader(ctx, false); err != nil {
 		return nil, err
 	}
+
 	j := srv.job(m.Job)
 	if j == nil {
 		return nil, noSuchJob(m.Job)
 	}
+
 	through := j.Step
 	if m.Through > 0 {
 		through = min(through, m.Through)
 	}
 	list, err := srv.steps(j, m.After, through, pointsOf(m.Points))
+
 	return &coordpb.StepList{Steps: list}, err
 }
 
@@ -253,9 +281,11 @@ func secondsLeft(m *fsm.Machine, uncommitted []*coordpb.JobStep) float64 {
 	for _, r := range committed[max(0, len(committed)-recentSteps):] {
 		recent = append(recent, r.Seconds)
 	}
+
 	for _, step := range uncommitted {
 		recent = append(recent, step.Seconds)
 	}
+
 	done := int64(m.Step()) + int64(len(uncommitted))
 	recent = recent[max(0, len(recent)-recentSteps):]
 	if done > 0 && int64(len(recent)) == done && fitsHead(m.Spec()) {
@@ -264,15 +294,18 @@ func secondsLeft(m *fsm.Machine, uncommitted []*coordpb.JobStep) float64 {
 	if len(recent) == 0 {
 		return 0
 	}
+
 	var steps, evaluations float64
 	for _, seconds := range recent {
 		steps += seconds
 	}
+
 	for _, e := range m.Evaluations() {
 		if e.Step > 0 {
 			evaluations += e.Seconds
 		}
 	}
+
 	each := steps/float64(len(recent)) + evaluations/float64(done)
 	return each * float64(int64(m.TotalSteps())-done)
 }

@@ -33,7 +33,9 @@ func (t *Tracker) QuarantineSuspects(reports []FailureReport, madeProgress bool)
 			k.Peer.failedPeers[k.Reporter.ID] = true
 		}
 	}
-	why, stalled := map[*Worker]string{}, false
+
+	why := map[*Worker]string{}
+	stalled := false
 	for _, k := range reports {
 		stalled = stalled || k.Stalled
 		if !t.Has(k.Reporter) || k.Peer != nil && !t.Has(k.Peer) {
@@ -47,8 +49,10 @@ func (t *Tracker) QuarantineSuspects(reports []FailureReport, madeProgress bool)
 			why[suspect] = fmt.Sprintf("%s: %s", k.Reporter, k.Reason)
 		}
 	}
+
 	for w, text := range why {
-		if w.quarantine(madeProgress && !stalled); w.QuarantineLeft() > 0 {
+		w.quarantine(madeProgress && !stalled)
+		if w.QuarantineLeft() > 0 {
 			t.logger.Warn("worker quarantined after all-reduce failures", "worker", w.ID, "host", w.Host,
 				"duration", w.QuarantineLeft(), "reason", text)
 		}
@@ -120,15 +124,19 @@ func (t *Tracker) RecordExit(w *Worker) {
 // RecordStep credits the members of a generation with a completed step.
 func (t *Tracker) RecordStep(members []*Worker) {
 	for _, w := range members {
-		if w.healthySteps++; w.healthySteps >= recoverySteps {
+		w.healthySteps++
+		if w.healthySteps >= recoverySteps {
 			w.strikes = 0
 			clear(w.failedPeers)
 		}
-		if w.steps++; w.steps == recoverySteps {
+
+		w.steps++
+		if w.steps == recoverySteps {
 			delete(t.crashes, w.machine())
 		}
 		if w.state == Unreachable && len(members) > 1 {
-			w.state, w.reason = Ready, ""
+			w.reason = ""
+			w.state = Ready
 		}
 	}
 }

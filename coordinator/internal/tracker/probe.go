@@ -25,7 +25,10 @@ type probe struct {
 // startProbe asks a few peers to connect to w. Without peers, w is ready immediately.
 func (t *Tracker) startProbe(w *Worker) {
 	p := &probe{since: time.Now(), pending: map[*Worker]bool{}}
-	w.state, w.reason, w.probe = Probing, "", p
+	w.reason = ""
+	w.probe = p
+	w.state = Probing
+
 	at, _ := t.search(w.ID)
 	for i := range t.ready {
 		peer := t.ready[(at+1+i)%len(t.ready)]
@@ -35,6 +38,7 @@ func (t *Tracker) startProbe(w *Worker) {
 			peer.Send(&coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Probe{Probe: m}})
 		}
 	}
+
 	t.resolveProbe(w, p.since)
 }
 
@@ -45,7 +49,8 @@ func (t *Tracker) RecordProbe(peer *Worker, id, failure string) {
 		switch {
 		case w.ID != id || w.state != Probing || !w.probe.pending[peer]:
 		case failure == "":
-			w.state, w.probe = Ready, nil
+			w.probe = nil
+			w.state = Ready
 		default:
 			delete(w.probe.pending, peer)
 			w.probe.failure = fmt.Sprintf("%s: %s", peer, failure)
@@ -62,11 +67,15 @@ func (t *Tracker) resolveProbe(w *Worker, now time.Time) {
 	if len(p.pending) > 0 && now.Sub(p.since) < ProbeTimeout {
 		return
 	}
-	w.state, w.probe = Ready, nil
+
+	w.probe = nil
+	w.state = Ready
 	if p.failure == "" || injected.Enabled(injected.SkipQuarantine) {
 		return
 	}
-	w.state, w.reason = Unreachable, p.failure
+
+	w.reason = p.failure
+	w.state = Unreachable
 	w.quarantine(false)
 	t.logger.Warn("worker quarantined because its ring address is unreachable", "worker", w.ID, "host", w.Host,
 		"ring", w.Addr, "duration", w.QuarantineLeft(), "reason", p.failure)

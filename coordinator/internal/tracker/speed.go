@@ -34,6 +34,7 @@ func (p *Throughput) Measure(cost int64, took time.Duration) {
 	v := max(minSpeed, float64(cost)/max(took.Seconds(), 1e-9))
 	before := p.last
 	p.last = v
+
 	rose := func(v float64) bool { return v > p.Speed*speedJump }
 	fell := func(v float64) bool { return v*speedJump < p.Speed }
 	switch {
@@ -44,13 +45,17 @@ func (p *Throughput) Measure(cost int64, took time.Duration) {
 	default:
 		p.Speed += speedWeight * (v - p.Speed)
 	}
-	p.Provisional, p.unmeasured = false, 0
+
+	p.Provisional = false
+	p.unmeasured = 0
 }
 
 // Cap provisionally lowers the estimate to at most speed.
 func (p *Throughput) Cap(speed float64) {
-	if speed = max(minSpeed, speed); p.Speed == 0 || speed < p.Speed {
-		p.Speed, p.Provisional = speed, true
+	speed = max(minSpeed, speed)
+	if p.Speed == 0 || speed < p.Speed {
+		p.Speed = speed
+		p.Provisional = true
 	}
 }
 

@@ -58,7 +58,9 @@ func (w *Worker) IsReady() bool { return w.state != Loading && w.state != Incomp
 
 // Suspend marks the worker as a straggler that must abandon the given workload.
 func (w *Worker) Suspend(abandoned Workload) {
-	w.state, w.probe, w.abandoned = Suspended, nil, abandoned
+	w.probe = nil
+	w.abandoned = abandoned
+	w.state = Suspended
 	w.quarantine(true)
 }
 
@@ -67,15 +69,19 @@ func (w *Worker) Resume(m *coordpb.Suspended) bool {
 	if w.state != Suspended {
 		return false
 	}
-	w.state, w.measureAfter = Ready, 1
+
+	w.measureAfter = 1
+	w.state = Ready
 	if w.reason != "" {
 		w.state = Unreachable
 	}
+
 	if cost, took := w.abandoned.Clamp(m.GradientCost, m.GradientNs); cost > 0 && took > 0 {
 		// The measurement replaces the current estimate, and the next one replaces it in turn.
 		w.Provisional = true
 		w.Measure(cost, took)
 		w.Provisional = true
 	}
+
 	return true
 }

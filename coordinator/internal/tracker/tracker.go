@@ -63,19 +63,22 @@ func (t *Tracker) Conflict(w *Worker) (same *Worker, err error) {
 		}
 		return nil, fmt.Errorf("the worker id %s of %s is taken by %s; every worker needs an id of its own", w.ID, w, o)
 	}
+
 	for _, o := range t.workers {
 		if o.Addr == w.Addr && o.Host == w.Host && o.Origin == w.Origin {
 			return nil, fmt.Errorf("the ring address %s of worker %s is taken by %s; "+
 				"every worker needs an address of its own", w.Addr, w.ID, o)
 		}
 	}
+
 	return nil, nil
 }
 
 // Add registers a worker. The caller must first resolve any Conflict.
 func (t *Tracker) Add(w *Worker) {
 	t.workers[w.ID] = w
-	if t.addrs[w.Addr]++; t.addrs[w.Addr] > 1 {
+	t.addrs[w.Addr]++
+	if t.addrs[w.Addr] > 1 {
 		t.logger.Info("workers share a ring address, so the leader relays their all-reduce traffic",
 			"worker", w.ID, "ring", w.Addr)
 	}
@@ -93,7 +96,8 @@ func (t *Tracker) Remove(w *Worker) {
 		return
 	}
 	delete(t.workers, w.ID)
-	if t.addrs[w.Addr]--; t.addrs[w.Addr] == 0 {
+	t.addrs[w.Addr]--
+	if t.addrs[w.Addr] == 0 {
 		delete(t.addrs, w.Addr)
 	}
 	t.removeReady(w)
@@ -115,15 +119,20 @@ func (t *Tracker) Admit(w *Worker) {
 // Reject marks a worker as incompatible with the current job.
 func (t *Tracker) Reject(w *Worker, reason string) {
 	t.removeReady(w)
-	w.state, w.reason, w.probe = Incompatible, reason, nil
+	w.reason = reason
+	w.probe = nil
+	w.state = Incompatible
 }
 
 // Reset returns all workers to [Loading] when a job ends, and discards their speed estimates.
 func (t *Tracker) Reset() {
 	t.ready = nil
 	for _, w := range t.workers {
-		w.state, w.reason, w.probe = Loading, "", nil
-		w.Numerics, w.Throughput = "", Throughput{}
+		w.reason = ""
+		w.probe = nil
+		w.state = Loading
+		w.Numerics = ""
+		w.Throughput = Throughput{}
 	}
 }
 
@@ -184,6 +193,7 @@ func (t *Tracker) Incompatible() map[string]string {
 			reasons[id] = w.reason
 		}
 	}
+
 	groups := t.groups()
 	largest := slices.MaxFunc(groups, func(a, b []*Worker) int { return len(a) - len(b) })
 	for _, group := range groups {
@@ -193,6 +203,7 @@ func (t *Tracker) Incompatible() map[string]string {
 			}
 		}
 	}
+
 	return reasons
 }
 
@@ -210,6 +221,7 @@ func (t *Tracker) groups() [][]*Worker {
 	if t.AllowMixedNumerics || !slices.ContainsFunc(list, differs) {
 		return [][]*Worker{list} // This is always the case after the first generation.
 	}
+
 	list = slices.Clone(list)
 	slices.SortStableFunc(list, func(a, b *Worker) int { return strings.Compare(a.Numerics, b.Numerics) })
 	var groups [][]*Worker
@@ -218,7 +230,9 @@ func (t *Tracker) groups() [][]*Worker {
 		if n < 0 {
 			n = len(list)
 		}
-		groups, list = append(groups, list[:n]), list[n:]
+		groups = append(groups, list[:n])
+		list = list[n:]
 	}
+
 	return groups
 }

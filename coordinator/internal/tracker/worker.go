@@ -102,6 +102,7 @@ func (w *Worker) Describe(now time.Time) *coordpb.Worker {
 	if state == Probing {
 		state = Ready // Probes are too brief to be worth showing.
 	}
+
 	return &coordpb.Worker{
 		Id: w.ID, Host: w.Host, Addr: w.Addr, Version: w.Version, Engine: w.Engine,
 		Rank:         -1,

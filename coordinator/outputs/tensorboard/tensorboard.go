@@ -42,6 +42,7 @@ func Open(dir string) (_ *File, err error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, fmt.Errorf("TensorBoard event file: %w", err)
 	}
+
 	f, err := os.OpenFile(filepath.Join(dir, FileName), os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
 		return nil, fmt.Errorf("TensorBoard event file: %w", err)
@@ -51,17 +52,20 @@ func Open(dir string) (_ *File, err error) {
 			f.Close()
 		}
 	}()
+
 	e := &File{f: f, last: map[string]int64{}}
-	if e.size, err = read(f, func(step int64, scalars []Scalar) {
+	e.size, err = read(f, func(step int64, scalars []Scalar) {
 		for _, s := range scalars {
 			e.last[s.Tag] = step
 		}
-	}); err != nil {
+	})
+	if err != nil {
 		return nil, err
 	}
 	if e.size == 0 {
 		return e, e.Reset()
 	}
+
 	if err := f.Truncate(e.size); err != nil {
 		return nil, fmt.Errorf("TensorBoard event file: %w", err)
 	}
@@ -137,6 +141,7 @@ func appendEvent(b []byte, step int64, at time.Time, scalars []Scalar) []byte {
 	b = appendTime(b, at)
 	b = protowire.AppendTag(b, 2, protowire.VarintType) // Event.step
 	b = protowire.AppendVarint(b, uint64(step))
+
 	var summary []byte
 	for _, s := range scalars {
 		var value []byte
@@ -147,6 +152,7 @@ func appendEvent(b []byte, step int64, at time.Time, scalars []Scalar) []byte {
 		summary = protowire.AppendTag(summary, 1, protowire.BytesType) // Summary.value
 		summary = protowire.AppendBytes(summary, value)
 	}
+
 	b = protowire.AppendTag(b, 5, protowire.BytesType) // Event.summary
 	return protowire.AppendBytes(b, summary)
 }
@@ -180,10 +186,12 @@ func read(file io.Reader, f func(step int64, scalars []Scalar)) (size int64, err
 		if err != nil {
 			return size, fmt.Errorf("TensorBoard event file: %w", err)
 		}
+
 		step, scalars, ok := parseEvent(event)
 		if !ok {
 			return size, nil
 		}
+
 		size += int64(len(head) + len(event) + 4)
 		if len(scalars) > 0 {
 			f(step, scalars)
@@ -197,10 +205,12 @@ func readRecord(r io.Reader, head []byte) (event []byte, err error) {
 	if _, err := io.ReadFull(r, head); err != nil {
 		return nil, err
 	}
+
 	n := binary.LittleEndian.Uint64(head)
 	if checksum(head[:8]) != binary.LittleEndian.Uint32(head[8:]) || n > maxEvent {
 		return nil, errCorrupt
 	}
+
 	event = make([]byte, n+4)
 	if _, err := io.ReadFull(r, event); err != nil {
 		return nil, err
@@ -208,6 +218,7 @@ func readRecord(r io.Reader, head []byte) (event []byte, err error) {
 	if checksum(event[:n]) != binary.LittleEndian.Uint32(event[n:]) {
 		return nil, errCorrupt
 	}
+
 	return event[:n], nil
 }
 
@@ -229,6 +240,7 @@ func parseEvent(b []byte) (step int64, scalars []Scalar, ok bool) {
 					}
 					return true
 				})
+
 				scalars = append(scalars, s)
 				return ok
 			})
@@ -246,6 +258,7 @@ func fields(b []byte, f func(n protowire.Number, number uint64, text []byte) boo
 		if size < 0 {
 			return false
 		}
+
 		b = b[size:]
 		var number uint64
 		var text []byte
@@ -263,6 +276,7 @@ func fields(b []byte, f func(n protowire.Number, number uint64, text []byte) boo
 		default:
 			size = protowire.ConsumeFieldValue(n, kind, b)
 		}
+
 		if size < 0 || !f(n, number, text) {
 			return false
 		}

@@ -52,6 +52,7 @@ func (g *grid) customFigure(model string) *figure {
 		for _, t := range g.tasks {
 			p.names = append(p.names, taskHeading(t))
 		}
+
 		for i, k := range rows {
 			s := series{name: g.label(k), color: i}
 			if placeIn(methodOrder, k.method) < len(methodOrder) {
@@ -64,7 +65,9 @@ func (g *grid) customFigure(model string) *figure {
 			}
 			p.series = append(p.series, s)
 		}
-		f.caption, f.panels = fmt.Sprintf("Scores by task, %s.", modelName(model)), [][]panel{{p}}
+
+		f.caption = fmt.Sprintf("Scores by task, %s.", modelName(model))
+		f.panels = [][]panel{{p}}
 	case 1:
 		x, ticks := over[0].axis(rows)
 		f.panels = g.scorePanels(over[0].name, rows, x, ticks, over[0].log && ticks[0].value > 0)
@@ -74,6 +77,7 @@ func (g *grid) customFigure(model string) *figure {
 		f.caption = fmt.Sprintf("Each line is a setting, %s: its values on the axes, and its score on the last one. "+
 			"The best setting of each method is bold.", modelName(model))
 	}
+
 	return f
 }
 
@@ -84,24 +88,29 @@ func (g *grid) parallelPanel(rows []row, task string, over []variable) panel {
 	if len(scored) == 0 {
 		return p
 	}
+
 	lines := make([][]point, len(scored))
 	add := func(i int, name string, ticks []tick, x func(row) float64) {
-		low, high := ticks[0].value, ticks[len(ticks)-1].value
+		low := ticks[0].value
+		high := ticks[len(ticks)-1].value
 		place := func(v float64) float64 {
 			if low == high {
 				return 0.5
 			}
 			return (v - low) / (high - low)
 		}
+
 		a := axis{name: name}
 		for _, m := range ticks {
 			a.ticks = append(a.ticks, tick{place(m.value), m.label})
 		}
+
 		p.axes = append(p.axes, a)
 		for j, k := range scored {
 			lines[j] = append(lines[j], single(float64(i), place(x(k))))
 		}
 	}
+
 	for i, v := range over {
 		x, ticks := v.axis(scored)
 		// Space the values evenly, because they often span orders of magnitude.
@@ -111,6 +120,7 @@ func (g *grid) parallelPanel(rows []row, task string, over []variable) panel {
 		values := distinct(scored, x)
 		add(i, v.name, ticks, func(k row) float64 { return float64(slices.Index(values, x(k))) })
 	}
+
 	score := func(k row) float64 { return g.cells[k][task].mean() }
 	low := math.Floor(slices.Min(distinct(scored, score))/10) * 10
 	add(len(over), "score", scoreTicks(min(low, 90)), score)
@@ -121,6 +131,7 @@ func (g *grid) parallelPanel(rows []row, task string, over []variable) panel {
 			best[k.method] = k
 		}
 	}
+
 	for j, k := range scored {
 		p.series = append(p.series, series{
 			name:   methodName(k.method),
@@ -129,5 +140,6 @@ func (g *grid) parallelPanel(rows []row, task string, over []variable) panel {
 			thin:   best[k.method] != k,
 		})
 	}
+
 	return p
 }

@@ -77,13 +77,16 @@ func (t *table) markdown() string {
 		}
 		b.WriteString("|\n")
 	}
+
 	line(t.Head)
 	rule := make([]string, len(t.Head))
 	for i := range rule {
-		if rule[i] = "---"; t.Numeric(i) {
+		rule[i] = "---"
+		if t.Numeric(i) {
 			rule[i] = "---:"
 		}
 	}
+
 	line(rule)
 	for _, g := range t.Groups {
 		if g.Name != "" {
@@ -95,6 +98,7 @@ func (t *table) markdown() string {
 			line(r)
 		}
 	}
+
 	return b.String()
 }
 
@@ -106,6 +110,7 @@ func (d *document) markdown() []byte {
 		if s.Long {
 			continue
 		}
+
 		fmt.Fprintf(&b, "\n## %s\n", s.Title)
 		if s.Text != "" {
 			fmt.Fprintf(&b, "\n%s\n", s.Text)
@@ -113,10 +118,12 @@ func (d *document) markdown() []byte {
 		if s.Table != nil {
 			fmt.Fprintf(&b, "\n%s", s.Table.markdown())
 		}
+
 		for _, f := range s.Figures {
 			fmt.Fprintf(&b, "\n![%s](%s.svg)\n\n%s\n", f.caption, f.name, f.caption)
 		}
 	}
+
 	return b.Bytes()
 }
 

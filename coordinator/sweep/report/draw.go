@@ -38,7 +38,10 @@ const (
 	dotsPerInch  = 150
 )
 
-func init() { plot.DefaultFont.Variant, plotter.DefaultFont.Variant = "Sans", "Sans" }
+func init() {
+	plot.DefaultFont.Variant = "Sans"
+	plotter.DefaultFont.Variant = "Sans"
+}
 
 // picture is a drawn figure.
 type picture struct{ svg, png []byte }
@@ -50,16 +53,19 @@ func (f figure) draw() (p picture, err error) {
 	for _, line := range f.panels {
 		width = max(width, len(line))
 	}
+
 	if width == 0 {
 		return p, fmt.Errorf("figure %s: no panels", f.name)
 	}
+
 	plots := make([][]*plot.Plot, len(f.panels))
 	var key legend
 	wide := vg.Length(1)
 	for i, line := range f.panels {
 		plots[i] = make([]*plot.Plot, width)
 		for j, p := range line {
-			if plots[i][j], err = p.plot(&key); err != nil {
+			plots[i][j], err = p.plot(&key)
+			if err != nil {
 				return picture{}, fmt.Errorf("figure %s, %s: %w", f.name, p.title, err)
 			}
 			if p.axes != nil || len(p.names) > 4 {
@@ -67,6 +73,7 @@ func (f figure) draw() (p picture, err error) {
 			}
 		}
 	}
+
 	w := wide * panelWidth * vg.Length(width)
 	lines := key.lines(w - 2*margin)
 	head := legendHeight * vg.Length(len(lines))
@@ -83,6 +90,7 @@ func (f figure) draw() (p picture, err error) {
 		canvas := draw.New(out.canvas)
 		canvas.SetColor(color.White)
 		canvas.Fill(canvas.Rectangle.Path())
+
 		tiles := draw.Tiles{
 			Rows:      len(plots),
 			Cols:      width,
@@ -93,9 +101,11 @@ func (f figure) draw() (p picture, err error) {
 			PadBottom: margin,
 			PadLeft:   margin,
 		}
+
 		for i, line := range lines {
 			line.draw(draw.Crop(canvas, margin, -margin, 0, -margin-legendHeight*vg.Length(i)))
 		}
+
 		for i, line := range plot.Align(plots, tiles, draw.Crop(canvas, 0, 0, 0, -head)) {
 			for j, c := range line {
 				if plots[i][j] != nil {
@@ -103,12 +113,14 @@ func (f figure) draw() (p picture, err error) {
 				}
 			}
 		}
+
 		var b bytes.Buffer
 		if _, err := out.from.WriteTo(&b); err != nil {
 			return picture{}, fmt.Errorf("figure %s: %w", f.name, err)
 		}
 		*out.to = b.Bytes()
 	}
+
 	p.svg, err = fitText(p.svg)
 	return p, err
 }
@@ -133,7 +145,8 @@ func (l *legend) add(name string, thumbs ...plot.Thumbnailer) {
 // one returns a legend with only this entry.
 func (e legendEntry) one() plot.Legend {
 	l := plot.NewLegend()
-	l.Left, l.Top = true, true
+	l.Left = true
+	l.Top = true
 	l.TextStyle.Font.Size = 10
 	l.Add(e.name, e.thumbs...)
 	return l
@@ -150,15 +163,18 @@ func (l legend) lines(width vg.Length) (lines []legend) {
 	if len(l) < 2 {
 		return nil
 	}
+
 	var used vg.Length
 	for _, e := range l {
 		if len(lines) == 0 || used+e.width() > width {
-			lines, used = append(lines, nil), 0
+			lines = append(lines, nil)
+			used = 0
 		}
 		last := len(lines) - 1
 		lines[last] = append(lines[last], e)
 		used += e.width()
 	}
+
 	return lines
 }
 
@@ -174,14 +190,19 @@ func (l legend) draw(c draw.Canvas) {
 // plot converts the panel to a plot and adds its series to key.
 func (p panel) plot(key *legend) (*plot.Plot, error) {
 	l := plot.New()
-	l.Title.Text, l.X.Label.Text, l.Y.Label.Text = p.title, p.x, p.y
+	l.Title.Text = p.title
+	l.X.Label.Text = p.x
+	l.Y.Label.Text = p.y
 	l.BackgroundColor = color.White
 	if p.axes != nil {
 		return l, p.addParallel(l, key)
 	}
+
 	grid := plotter.NewGrid()
-	grid.Vertical.Color, grid.Horizontal.Color = color.Gray{225}, color.Gray{225}
+	grid.Vertical.Color = color.Gray{225}
+	grid.Horizontal.Color = color.Gray{225}
 	l.Add(grid)
+
 	if p.names != nil {
 		if err := p.addBars(l, key); err != nil {
 			return nil, err
@@ -199,6 +220,7 @@ func (p panel) plot(key *legend) (*plot.Plot, error) {
 			}
 		}
 	}
+
 	p.scaleAxes(l)
 	return l, nil
 }
@@ -227,27 +249,38 @@ func scoreTicks(low float64) (list []tick) {
 
 // scaleAxes caps score axes at 100 and pads the others.
 func (p panel) scaleAxes(l *plot.Plot) {
-	low, high := math.Inf(1), math.Inf(-1)
+	low := math.Inf(1)
+	high := math.Inf(-1)
 	for _, s := range p.series {
 		for _, v := range s.points {
-			low, high = math.Min(low, v.low), math.Max(high, v.high)
+			low = math.Min(low, v.low)
+			high = math.Max(high, v.high)
 		}
 	}
+
 	switch {
 	case p.percent && p.names != nil: // Bars start at 0.
-		l.Y.Min, l.Y.Max, l.Y.Tick.Marker = 0, 100, marks(scoreTicks(0))
+		l.Y.Min = 0
+		l.Y.Max = 100
+		l.Y.Tick.Marker = marks(scoreTicks(0))
 	case p.percent:
 		low = min(90, max(0, 10*math.Floor((low-1)/10)))
-		l.Y.Min, l.Y.Max, l.Y.Tick.Marker = low, 100, marks(scoreTicks(low))
+		l.Y.Min = low
+		l.Y.Max = 100
+		l.Y.Tick.Marker = marks(scoreTicks(low))
 	default:
 		room := math.Max(high-low, 1)
-		l.Y.Min, l.Y.Max = low-0.05*room, high+0.05*room
+		l.Y.Min = low - 0.05*room
+		l.Y.Max = high + 0.05*room
 	}
+
 	if p.names == nil && l.X.Min == l.X.Max {
 		if p.log {
-			l.X.Min, l.X.Max = l.X.Min/2, l.X.Max*2
+			l.X.Min = l.X.Min / 2
+			l.X.Max = l.X.Max * 2
 		} else {
-			l.X.Min, l.X.Max = l.X.Min-1, l.X.Max+1
+			l.X.Min--
+			l.X.Max++
 		}
 	}
 }
@@ -259,38 +292,48 @@ func (s series) addLine(l *plot.Plot, key *legend) error {
 	spread := false
 	for i, p := range s.points {
 		xy[i] = plotter.XY{X: p.x, Y: p.y}
-		bars.YErrors[i].Low, bars.YErrors[i].High = p.low-p.y, p.high-p.y
+		bars.YErrors[i].Low = p.low - p.y
+		bars.YErrors[i].High = p.high - p.y
 		spread = spread || p.low < p.high
 	}
+
 	line, err := plotter.NewLine(xy)
 	if err != nil {
 		return err
 	}
-	line.Color, line.Width = palette[s.color%len(palette)], vg.Points(1.5)
+
+	line.Color = palette[s.color%len(palette)]
+	line.Width = vg.Points(1.5)
 	if s.dashed {
 		line.Dashes = []vg.Length{vg.Points(5), vg.Points(3)}
 		l.Add(line)
 		key.add(s.name, line)
 		return nil
 	}
+
 	dots, err := plotter.NewScatter(xy)
 	if err != nil {
 		return err
 	}
+
 	dots.GlyphStyle = draw.GlyphStyle{Color: line.Color, Radius: vg.Points(2.5), Shape: draw.CircleGlyph{}}
 	if len(xy) > 40 {
 		dots.Radius = vg.Points(1)
 	}
+
 	l.Add(line, dots)
 	key.add(s.name, line, dots)
 	if !spread {
 		return nil
 	}
+
 	e, err := plotter.NewYErrorBars(bars)
 	if err != nil {
 		return err
 	}
-	e.Color, e.Width = line.Color, vg.Points(0.75)
+
+	e.Color = line.Color
+	e.Width = vg.Points(0.75)
 	l.Add(e)
 	return nil
 }
@@ -308,20 +351,25 @@ func (p panel) addBars(l *plot.Plot, key *legend) error {
 		room *= 2
 	}
 	width := vg.Points(min(24, room/float64(len(p.series)*len(p.names))))
+
 	for i, s := range p.series {
 		values := make(plotter.Values, len(p.names))
 		for _, v := range s.points {
 			values[int(v.x)] = v.y
 		}
+
 		b, err := plotter.NewBarChart(values, width)
 		if err != nil {
 			return err
 		}
-		b.Color, b.LineStyle.Width = palette[s.color%len(palette)], 0
+
+		b.Color = palette[s.color%len(palette)]
+		b.LineStyle.Width = 0
 		b.Offset = width * vg.Length(float64(i)-float64(len(p.series)-1)/2)
 		l.Add(b)
 		key.add(s.name, b)
 	}
+
 	l.NominalX(p.names...)
 	return nil
 }
@@ -337,6 +385,7 @@ func (p panel) addParallel(l *plot.Plot, key *legend) error {
 		if err != nil {
 			return err
 		}
+
 		line.Color = color.Gray{120}
 		l.Add(line)
 		for _, t := range a.ticks {
@@ -344,33 +393,45 @@ func (p panel) addParallel(l *plot.Plot, key *legend) error {
 			labels.Labels = append(labels.Labels, t.label)
 		}
 	}
+
 	for _, s := range p.series {
 		xy := make(plotter.XYs, len(s.points))
 		for i, v := range s.points {
 			xy[i] = plotter.XY{X: v.x, Y: v.y}
 		}
+
 		line, err := plotter.NewLine(xy)
 		if err != nil {
 			return err
 		}
-		line.Color, line.Width = palette[s.color%len(palette)], vg.Points(2.5)
+
+		line.Color = palette[s.color%len(palette)]
+		line.Width = vg.Points(2.5)
 		if s.thin {
 			faint := palette[s.color%len(palette)]
-			line.Color, line.Width = color.NRGBA{faint.R, faint.G, faint.B, 110}, vg.Points(0.75)
+			line.Color = color.NRGBA{faint.R, faint.G, faint.B, 110}
+			line.Width = vg.Points(0.75)
 		} else {
 			key.add(s.name, line)
 		}
+
 		l.Add(line)
 	}
+
 	text, err := plotter.NewLabels(labels)
 	if err != nil {
 		return err
 	}
+
 	text.Offset = vg.Point{X: vg.Points(6), Y: vg.Points(-3)}
 	l.Add(onWhite{text})
 	l.NominalX(names...)
-	l.X.Min, l.X.Max, l.Y.Min, l.Y.Max = -0.1, float64(len(names))-0.6, -0.03, 1.03
+	l.X.Min = -0.1
+	l.X.Max = float64(len(names)) - 0.6
+	l.Y.Min = -0.03
+	l.Y.Max = 1.03
 	l.HideY()
+
 	return nil
 }
 
@@ -408,5 +469,6 @@ func fitText(svg []byte) ([]byte, error) {
 			`%sfont-family:Liberation Sans,Arimo,Arial,Helvetica,sans-serif;%sfont-size:%spx%s>%s</text>`,
 			face.Width(html.UnescapeString(string(m[5]))).Points(), m[1], m[2], m[3], m[4], m[5])
 	})
+
 	return svg, failed
 }

@@ -80,6 +80,7 @@ func (g *grid) figures(preset string) []figure {
 		case "custom":
 			f = g.customFigure(model)
 		}
+
 		if f != nil {
 			f.name = fmt.Sprintf("%s-%s", f.name, sweep.ModelKey(model))
 			if f.hasRanges() {
@@ -89,6 +90,7 @@ func (g *grid) figures(preset string) []figure {
 			list = append(list, *f)
 		}
 	}
+
 	return list
 }
 
@@ -106,9 +108,11 @@ func (g *grid) averageFigure(model string) *figure {
 			p.series = append(p.series, series{name: g.label(k), color: len(p.series), points: []point{single(0, v)}})
 		}
 	}
+
 	if len(p.series) == 0 {
 		return nil
 	}
+
 	return &figure{
 		name:    "figure1-average",
 		caption: "Average over all tasks (as the paper's figure 1).",
@@ -130,6 +134,7 @@ func linesByMethod(rows []row, x func(row) float64, value func(row) (point, bool
 				s.points = append(s.points, p)
 			}
 		}
+
 		slices.SortStableFunc(s.points, func(a, b point) int { return cmp.Compare(a.x, b.x) })
 		if len(s.points) > 0 {
 			list = append(list, s)
@@ -164,12 +169,14 @@ func shotsAxis(rows []row) (x func(row) float64, ticks []tick) {
 	for _, k := range rows {
 		most = max(most, float64(k.shots))
 	}
+
 	x = func(k row) float64 {
 		if k.shots == 0 {
 			return 2 * most
 		}
 		return float64(k.shots)
 	}
+
 	ticks = ticksOf(rows, x)
 	if last := len(ticks) - 1; last >= 0 && ticks[last].value > most {
 		ticks[last].label = "all"
@@ -206,6 +213,7 @@ func (g *grid) fewShotFigure(model string) *figure {
 			series:  linesByMethod(rows, shots, value),
 		}
 	}
+
 	var panels []panel
 	average := panelOf("average", func(k row) (point, bool) {
 		v := g.average(k)
@@ -214,6 +222,7 @@ func (g *grid) fewShotFigure(model string) *figure {
 	if len(average.series) > 0 && len(g.tasks) > 1 {
 		panels = append(panels, average)
 	}
+
 	tasks := g.taskPanels(func(t string) panel { return panelOf(taskHeading(t), g.cellOf(t)) })
 	return &figure{
 		name:    "figure4-fewshot",
@@ -261,8 +270,10 @@ func (g *grid) bottleneckFigure(model string) *figure {
 				points: []point{single(ticks[0].value, s.mean()), single(ticks[len(ticks)-1].value, s.mean())},
 			})
 		}
+
 		return p
 	})
+
 	return &figure{
 		name: "figure5-bottleneck",
 		caption: fmt.Sprintf("Sensitivity to the bottleneck b, %s (as the paper's figures 5 and 10).",
@@ -291,6 +302,7 @@ func (g *grid) shortPromptFigure(model string) *figure {
 	for _, c := range lengths {
 		names = append(names, fmt.Sprintf("c = %d", c))
 	}
+
 	category := func(k row) float64 { return float64(slices.Index(lengths, k.length)) }
 	panels := g.taskPanels(func(t string) panel {
 		return panel{
@@ -301,6 +313,7 @@ func (g *grid) shortPromptFigure(model string) *figure {
 			series:  linesByMethod(rows, category, g.cellOf(t)),
 		}
 	})
+
 	return &figure{
 		name:    "figure7-short",
 		caption: fmt.Sprintf("Short prompts and a bottleneck of 2, %s (as the paper's figure 7).", modelName(model)),
@@ -328,6 +341,7 @@ func (g *grid) rankFigure(model string) *figure {
 			if r.Model != model || r.Task != t {
 				continue
 			}
+
 			positive := series{name: "positive", color: 3}
 			negative := series{name: "negative", color: 1}
 			rank := series{name: "rank", color: 2}
@@ -340,22 +354,27 @@ func (g *grid) rankFigure(model string) *figure {
 				negative.points = append(negative.points, single(step, float64(e.Probe.Negative)))
 				rank.points = append(rank.points, single(step, float64(e.Probe.Rank)))
 			}
+
 			if len(rank.points) == 0 {
 				continue // This method has no probe.
 			}
+
 			entries = append(entries, panel{
 				title:  taskTitle(t),
 				x:      "step",
 				y:      "entries of Σ",
 				series: []series{positive, negative},
 			})
+
 			ranks = append(ranks, panel{x: "step", y: "rank of P", series: []series{rank}})
 			break // The paper shows one seed.
 		}
 	}
+
 	if len(entries) == 0 {
 		return nil
 	}
+
 	return &figure{
 		name: "figure9-rank",
 		caption: fmt.Sprintf("The rank probe, %s: entries of Σ, and the rank of the prompt"+

@@ -20,6 +20,7 @@ func Write(dir string) (string, error) {
 	if len(results) == 0 {
 		return "", fmt.Errorf("%s: no finished run yet, want at least one", filepath.Join(dir, sweep.File))
 	}
+
 	d := document{
 		Title: "Sweep " + g.Preset, Intro: fmt.Sprintf("%d of %d runs are finished.", len(results), g.Total()),
 	}
@@ -27,9 +28,11 @@ func Write(dir string) (string, error) {
 		d.Intro += fmt.Sprintf(" In %s, training did not improve on the initial state, whose score is shown; try more "+
 			"steps or other learning rates.", format.Count(n, "run"))
 	}
+
 	if err := d.addScores(dir, g.Preset, newGrid(results)); err != nil {
 		return "", err
 	}
+
 	d.Sections = append(d.Sections, section{Title: "All runs", Table: runsTable(results), Long: true})
 	if t := settingsTable(results); len(t.Groups[0].Rows) > 0 {
 		d.Sections = append(d.Sections, section{Title: "Settings", Table: t})
@@ -54,11 +57,13 @@ func (d *document) addScores(dir, preset string, all *grid) error {
 			"cells show the mean best evaluation over %s.", format.Count(all.seeds(), "seed")),
 		Table: all.means(),
 	})
+
 	if all.seeds() > 1 {
 		d.Sections = append(d.Sections, section{
 			Title: "Standard deviation", Text: "Over seeds, as the paper's Table 3.", Table: all.deviations(),
 		})
 	}
+
 	text, err := all.csv()
 	if err != nil {
 		return err
@@ -80,6 +85,7 @@ func (d *document) addScores(dir, preset string, all *grid) error {
 		}
 		figures.Figures = append(figures.Figures, drawn{f, p})
 	}
+
 	if len(figures.Figures) > 0 {
 		d.Sections = append(d.Sections, figures)
 	}

@@ -81,6 +81,7 @@ func settingsTable(results []sweep.Result) *table {
 				values = append(values, v)
 			}
 		}
+
 		text := strings.Join(values, "; ")
 		if len(values) > maxValues {
 			text = fmt.Sprintf("%s; and %d more", strings.Join(values[:maxValues], "; "), len(values)-maxValues)
@@ -89,6 +90,7 @@ func settingsTable(results []sweep.Result) *table {
 			t.Groups[0].Rows = append(t.Groups[0].Rows, []string{line.name, text})
 		}
 	}
+
 	return t
 }
 

@@ -95,20 +95,24 @@ func newGrid(results []sweep.Result) *grid {
 		if _, ok := models[r.Model]; !ok {
 			models[r.Model] = len(models)
 		}
+
 		if g.cells[k] == nil {
 			g.cells[k] = map[string]samples{}
 			g.rows = append(g.rows, k)
 			g.parameters[k] = r.Parameters
 		}
+
 		g.cells[k][r.Task] = append(g.cells[k][r.Task], r.Headline())
 		if !slices.Contains(g.tasks, r.Task) {
 			g.tasks = append(g.tasks, r.Task)
 		}
 	}
+
 	taskOrder := dataset.PaperOrder()
 	slices.SortStableFunc(g.tasks, func(a, b string) int {
 		return cmp.Compare(placeIn(taskOrder, a), placeIn(taskOrder, b))
 	})
+
 	slices.SortStableFunc(g.rows, func(a, b row) int {
 		return cmp.Or(
 			cmp.Compare(models[a.model], models[b.model]),
@@ -119,6 +123,7 @@ func newGrid(results []sweep.Result) *grid {
 			cmp.Compare(a.lr, b.lr),
 		)
 	})
+
 	return g
 }
 
@@ -196,12 +201,14 @@ func (g *grid) label(k row) string {
 	if len(distinct(same, func(r row) float64 { return r.lr })) > 1 {
 		name += fmt.Sprintf(", lr = %g", k.lr)
 	}
+
 	if len(distinct(g.rows, func(r row) int { return r.shots })) > 1 {
 		if k.shots == 0 {
 			return name + ", all examples"
 		}
 		name += fmt.Sprintf(", %d shots", k.shots)
 	}
+
 	return name
 }
 

@@ -67,30 +67,37 @@ func (g *grid) table(ends []string, outer func(row) []string, cell func(samples)
 	if ends != nil {
 		t.Head = append(t.Head, ends[0])
 	}
+
 	for _, task := range g.tasks {
 		t.Head = append(t.Head, taskHeading(task))
 	}
+
 	if ends != nil {
 		t.Head = append(t.Head, ends[1])
 	}
+
 	model := "\x00" // This matches no model.
 	for _, k := range g.rows {
 		if k.model != model {
 			model = k.model
 			t.Groups = append(t.Groups, group{Name: modelName(model)})
 		}
+
 		cells := []string{g.label(k)}
 		var last []string
 		if outer != nil {
 			o := outer(k)
-			cells, last = append(cells, o[0]), o[1:]
+			cells = append(cells, o[0])
+			last = o[1:]
 		}
+
 		for _, task := range g.tasks {
 			cells = append(cells, cell(g.cells[k][task]))
 		}
 		rows := &t.Groups[len(t.Groups)-1].Rows
 		*rows = append(*rows, append(cells, last...))
 	}
+
 	return t
 }
 
@@ -129,6 +136,7 @@ func (g *grid) csv() ([]byte, error) {
 		"model", "method", "prompt_length", "bottleneck", "shots", "lr", "trainable_parameters",
 		"task", "metric", "seeds", "mean", "standard_deviation", "min", "max",
 	}}
+
 	for _, k := range g.rows {
 		named := []string{
 			k.model,
@@ -139,11 +147,13 @@ func (g *grid) csv() ([]byte, error) {
 			rateText(k),
 			strconv.FormatInt(g.parameters[k], 10),
 		}
+
 		for _, t := range g.tasks {
 			s := g.cells[k][t]
 			if len(s) == 0 {
 				continue
 			}
+
 			records = append(records, slices.Concat(named, []string{
 				t,
 				g.metric(t),
@@ -154,11 +164,13 @@ func (g *grid) csv() ([]byte, error) {
 				exact(s.max()),
 			}))
 		}
+
 		if len(g.tasks) > 1 {
 			average := []string{"average", "", "", exact(g.average(k)), "", "", ""}
 			records = append(records, slices.Concat(named, average))
 		}
 	}
+
 	if err := w.WriteAll(records); err != nil {
 		return nil, fmt.Errorf("tables as CSV: %w", err)
 	}

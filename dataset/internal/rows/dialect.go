@@ -88,18 +88,22 @@ func decodeText(r io.Reader, encoding string) (io.Reader, error) {
 		if err != nil {
 			return nil, fmt.Errorf("unknown encoding %s, want a name such as latin1 or utf-16le", Clip(encoding))
 		}
+
 		if _, singleByte := enc.(*charmap.Charmap); singleByte {
 			// Any byte sequence is valid in such an encoding, so the decoder cannot detect a mismatch.
 			buffered := bufio.NewReaderSize(r, 1<<20)
-			if r = buffered; startsAsUTF8(buffered) {
+			r = buffered
+			if startsAsUTF8(buffered) {
 				return nil, fmt.Errorf("the text is UTF-8, but the encoding is %s; convert the file or add a "+
 					"byte order mark", Clip(encoding))
 			}
 		}
+
 		if enc != unicode.UTF8 {
 			decoder = enc.NewDecoder()
 		}
 	}
+
 	return transform.NewReader(r, unicode.BOMOverride(decoder)), nil
 }
 
@@ -119,6 +123,7 @@ func (d Dialect) DecodeInput(r io.Reader) (io.Reader, error) {
 	if err != nil || d.Encoding == "" {
 		return r, err
 	}
+
 	enc, err := htmlindex.Get(d.Encoding)
 	if err != nil {
 		return nil, fmt.Errorf("unknown encoding %s", Clip(d.Encoding))
@@ -126,6 +131,7 @@ func (d Dialect) DecodeInput(r io.Reader) (io.Reader, error) {
 	if enc == unicode.UTF8 {
 		return r, nil
 	}
+
 	return &inputDecoder{lines: bufio.NewReaderSize(r, 64<<10), decoder: enc.NewDecoder()}, nil
 }
 
@@ -143,16 +149,22 @@ func (d *inputDecoder) Read(p []byte) (int, error) {
 		if len(line) == 0 {
 			return 0, err
 		}
+
 		other := !utf8.Valid(line) || bytes.ContainsAny(line, "\x00\x1b") // UTF-16 has NUL, and ISO 2022 ESC.
-		if d.ascii = line; other || utf8.RuneCount(line) < len(line) {
-			if d.ascii, d.rest = nil, io.MultiReader(bytes.NewReader(line), d.lines); other {
+		d.ascii = line
+		if other || utf8.RuneCount(line) < len(line) {
+			d.ascii = nil
+			d.rest = io.MultiReader(bytes.NewReader(line), d.lines)
+			if other {
 				d.rest = transform.NewReader(d.rest, d.decoder)
 			}
 		}
 	}
+
 	if d.rest != nil {
 		return d.rest.Read(p)
 	}
+
 	n := copy(p, d.ascii)
 	d.ascii = d.ascii[n:]
 	return n, nil

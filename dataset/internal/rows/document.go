@@ -27,6 +27,7 @@ func openJSON(f fs.File, r io.Reader, opt Options) (Reader, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	data = WithoutNaN(data)
 	dec := json.NewDecoder(bytes.NewReader(data))
 	var doc json.RawMessage
@@ -37,10 +38,12 @@ func openJSON(f fs.File, r io.Reader, opt Options) (Reader, error) {
 	if err != nil || len(bytes.TrimSpace(data[dec.InputOffset():])) > 0 {
 		return openJSONL(f, bytes.NewReader(data), opt)
 	}
+
 	d := &documentRows{opt: opt}
 	tables := []json.RawMessage{doc}
 	if o := parse(doc); !hasAny(o, opt.Fields) {
-		own, all := tablesIn(o, opt.Keys), tablesIn(o, opt.Splits)
+		own := tablesIn(o, opt.Keys)
+		all := tablesIn(o, opt.Splits)
 		switch data := tablesIn(o, []string{"data"}); {
 		case own != nil:
 			tables = own[:1]
@@ -51,10 +54,12 @@ func openJSON(f fs.File, r io.Reader, opt Options) (Reader, error) {
 		case data != nil:
 			tables = data
 		}
+
 		if o.Has("columns") && opt.Columns == nil {
 			d.opt.Columns = o.Values("columns")
 		}
 	}
+
 	for _, table := range tables {
 		rows, err := tableRows(table, opt.Fields)
 		if err != nil {
@@ -62,6 +67,7 @@ func openJSON(f fs.File, r io.Reader, opt Options) (Reader, error) {
 		}
 		d.rows = append(d.rows, rows...)
 	}
+
 	return d, nil
 }
 
@@ -80,14 +86,18 @@ func HasTable(f fs.File, name string, opt Options) bool {
 	if _, format, _, _ := FormatOf(name); format != ".json" {
 		return false
 	}
+
 	_, r, _, err := decode(f, f, name, opt.Encoding)
 	if err != nil {
 		return false
 	}
+
 	data, err := io.ReadAll(sysmem.LimitReader(r))
-	if data = bytes.TrimSpace(data); err != nil || len(data) == 0 {
+	data = bytes.TrimSpace(data)
+	if err != nil || len(data) == 0 {
 		return false
 	}
+
 	return slices.ContainsFunc(tablesIn(parse(WithoutNaN(data)), opt.Keys), func(table json.RawMessage) bool {
 		return len(bytes.TrimSpace(table[1:len(table)-1])) > 0
 	})
@@ -104,6 +114,7 @@ func tableRows(table json.RawMessage, fields []string) ([]json.RawMessage, error
 	if err != nil || table[0] == '[' {
 		return values, err
 	}
+
 	o := parse(table)
 	scalar := func(v json.RawMessage) bool { return v[0] != '{' && v[0] != '[' }
 	switch {
@@ -113,6 +124,7 @@ func tableRows(table json.RawMessage, fields []string) ([]json.RawMessage, error
 	case !hasAny(o, fields):
 		return values, nil
 	}
+
 	return []json.RawMessage{table}, nil
 }
 
@@ -125,9 +137,11 @@ func transpose(names []string, columns []json.RawMessage) (rows []json.RawMessag
 		if err != nil {
 			return nil, err
 		}
+
 		for j, id := range ids {
 			if cells[id] == nil {
-				order, cells[id] = append(order, id), map[string]json.RawMessage{}
+				order = append(order, id)
+				cells[id] = map[string]json.RawMessage{}
 			}
 			if cells[id][names[i]] != nil {
 				return nil, fmt.Errorf("column %s has two values for row %s", Clip(names[i]), Clip(id))
@@ -135,6 +149,7 @@ func transpose(names []string, columns []json.RawMessage) (rows []json.RawMessag
 			cells[id][names[i]] = values[j]
 		}
 	}
+
 	for _, id := range order {
 		row, err := json.Marshal(cells[id])
 		if err != nil {
@@ -142,6 +157,7 @@ func transpose(names []string, columns []json.RawMessage) (rows []json.RawMessag
 		}
 		rows = append(rows, row)
 	}
+
 	return rows, nil
 }
 
@@ -155,8 +171,10 @@ func members(raw json.RawMessage) (keys []string, values []json.RawMessage, err 
 			key, err = dec.Token()
 		}
 		err = cmp.Or(err, dec.Decode(&value))
-		keys, values = append(keys, fmt.Sprint(key)), append(values, value)
+		keys = append(keys, fmt.Sprint(key))
+		values = append(values, value)
 	}
+
 	return keys, values, err
 }
 

@@ -63,7 +63,8 @@ const WantFormats = ".jsonl, .csv, .tsv, .txt or .parquet, optionally followed b
 // whether the format is supported.
 func FormatOf(name string) (stem, format, compression string, ok bool) {
 	if ext := strings.ToLower(path.Ext(name)); decompressors[ext] != nil {
-		compression, name = ext, strings.TrimSuffix(name, path.Ext(name))
+		compression = ext
+		name = strings.TrimSuffix(name, path.Ext(name))
 	}
 	format = strings.ToLower(path.Ext(name))
 	return strings.TrimSuffix(name, path.Ext(name)), format, compression, formats[format] != nil
@@ -95,19 +96,25 @@ func decode(f fs.File, r io.Reader, name, encoding string) (_ fs.File, _ io.Read
 	if !ok {
 		return nil, nil, "", errors.New("unknown format, want " + WantFormats)
 	}
+
 	if compression != "" {
 		plain, err := decompressors[compression](r)
 		if err != nil {
 			return nil, nil, "", fmt.Errorf("decompress: %w", err)
 		}
-		f, r = nil, sysmem.LimitReader(plain)
+		f = nil
+		r = sysmem.LimitReader(plain)
 	}
+
 	if format == ".parquet" {
 		return f, r, format, nil
 	}
-	if r, err = decodeText(r, encoding); err != nil {
+
+	r, err = decodeText(r, encoding)
+	if err != nil {
 		return nil, nil, "", err
 	}
+
 	text := bufio.NewReader(r)
 	if head, _ := text.Peek(4); len(head) == 4 && encoding == "" { // The parser reports a read error.
 		for i, order := range []string{"be", "le"} {
@@ -116,6 +123,7 @@ func decode(f fs.File, r io.Reader, name, encoding string) (_ fs.File, _ io.Read
 			}
 		}
 	}
+
 	return f, text, format, nil
 }
 
@@ -128,6 +136,7 @@ func RandomAccess(f fs.File, r io.Reader) (io.ReaderAt, int64, error) {
 		}
 		return at, info.Size(), nil
 	}
+
 	data, err := io.ReadAll(sysmem.LimitReader(r))
 	if err != nil {
 		return nil, 0, err

@@ -48,12 +48,14 @@ func (j *jsonRows) Next() (Object, error) {
 		}
 		return j.opt.parseRow(line)
 	}
+
 	switch err := j.lines.Err(); {
 	case errors.Is(err, bufio.ErrTooLong) || len(j.lines.Bytes()) > j.opt.MaxRow:
 		return Object{}, fmt.Errorf("line is longer than %d bytes, want one JSON object per line", j.opt.MaxRow)
 	case err != nil:
 		return Object{}, fmt.Errorf("reading failed: %w", err)
 	}
+
 	return Object{}, io.EOF
 }
 
@@ -85,6 +87,7 @@ func (opt Options) parseRow(raw []byte) (Object, error) {
 	} else if opt.Columns != nil && len(values) != len(opt.Columns) {
 		return Object{}, fmt.Errorf("got %d values, want %d, one per column", len(values), len(opt.Columns))
 	}
+
 	for i, v := range values {
 		name := strconv.Itoa(i)
 		if opt.Columns != nil {
@@ -92,6 +95,7 @@ func (opt Options) parseRow(raw []byte) (Object, error) {
 		}
 		o.Fields[name] = v
 	}
+
 	for name, v := range o.Fields {
 		if opt.uses(name) && !utf8.Valid(v) {
 			o.Fail("line is not valid UTF-8, want a JSON object in UTF-8; set encoding to read another")

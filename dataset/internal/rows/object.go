@@ -115,6 +115,7 @@ func (o Object) Int(field string) int {
 	if !ok {
 		return 0
 	}
+
 	text := string(raw)
 	if o.Loose {
 		text = strings.Trim(text, `"`)
@@ -124,6 +125,7 @@ func (o Object) Int(field string) int {
 		o.mistyped(field, want)
 		return 0
 	}
+
 	return n
 }
 
@@ -144,11 +146,13 @@ func (o Object) Objects(field string) []Object {
 	if !ok {
 		return nil
 	}
+
 	var elements []json.RawMessage
 	if err := json.Unmarshal(raw, &elements); err != nil {
 		o.Fail("field %q cannot be read as an array: %w", o.Path(field), err)
 		return nil
 	}
+
 	objects := make([]Object, len(elements))
 	for i, e := range elements {
 		objects[i] = Object{path: fmt.Sprintf("%s[%d]", o.Path(field), i), Loose: o.Loose, err: o.err}
@@ -161,6 +165,7 @@ func (o Object) Objects(field string) []Object {
 			return nil
 		}
 	}
+
 	return objects
 }
 
@@ -185,20 +190,25 @@ func (o Object) Find(field string) (json.RawMessage, bool) {
 	if raw, ok := o.Fields[field]; ok {
 		return raw, true
 	}
+
 	outer, inner, nested := strings.Cut(field, ".")
 	raw, ok := o.Fields[outer]
 	if !ok || !nested {
 		return nil, false
 	}
+
 	var items []json.RawMessage
 	if raw[0] != '[' || json.Unmarshal(raw, &items) != nil {
 		return Parse(raw).Find(inner)
 	}
+
 	for i, item := range items {
-		if items[i], ok = Parse(item).Find(inner); !ok {
+		items[i], ok = Parse(item).Find(inner)
+		if !ok {
 			return nil, false
 		}
 	}
+
 	raw, err := json.Marshal(items)
 	return raw, err == nil
 }
@@ -226,12 +236,14 @@ func (o Object) FieldNames() string {
 	for i, name := range names {
 		names[i] = Clip(name)
 	}
+
 	switch {
 	case len(names) == 0:
 		return "no fields"
 	case len(names) > limit:
 		return strings.Join(names[:limit], ", ") + " and others"
 	}
+
 	return strings.Join(names, ", ")
 }
 
@@ -276,6 +288,7 @@ func (o Object) Values(field string) []string {
 	if !ok || string(raw) == "null" {
 		return nil
 	}
+
 	if raw[0] == '[' {
 		var texts []string
 		items, _ := Items(raw)
@@ -289,6 +302,7 @@ func (o Object) Values(field string) []string {
 		}
 		return texts
 	}
+
 	if text := o.Plain(field); text != "" {
 		return []string{text}
 	}

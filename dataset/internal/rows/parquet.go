@@ -31,6 +31,7 @@ func openParquet(f fs.File, r io.Reader, opt Options) (rows Reader, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	// A sequential scan needs neither page indexes nor Bloom filters, even if they are corrupt.
 	file, err := parquet.OpenFile(at, size, parquet.SkipPageIndex(true), parquet.SkipBloomFilters(true))
 	if err != nil {
@@ -39,7 +40,10 @@ func openParquet(f fs.File, r io.Reader, opt Options) (rows Reader, err error) {
 	if err := checkRowGroups(file, opt); err != nil {
 		return nil, err
 	}
-	p, used, schema := &parquetRows{maxRow: opt.MaxRow}, parquet.Group{}, file.Schema()
+
+	p := &parquetRows{maxRow: opt.MaxRow}
+	used := parquet.Group{}
+	schema := file.Schema()
 	for _, column := range schema.Fields() {
 		if opt.uses(column.Name()) {
 			used[column.Name()] = column
@@ -47,6 +51,7 @@ func openParquet(f fs.File, r io.Reader, opt Options) (rows Reader, err error) {
 			p.unused = append(p.unused, column.Name())
 		}
 	}
+
 	if len(used) == 0 {
 		return nil, fmt.Errorf("column %s is missing; the file has %q", Clip(opt.Fields[0]), p.unused)
 	}
@@ -54,6 +59,7 @@ func openParquet(f fs.File, r io.Reader, opt Options) (rows Reader, err error) {
 		schema = parquet.NewSchema(schema.Name(), used)
 	}
 	p.r = parquet.NewGenericReader[any](file, schema)
+
 	return p, nil
 }
 
@@ -90,15 +96,18 @@ func (p *parquetRows) Next() (o Object, err error) {
 		}
 		return Object{}, fmt.Errorf("the row cannot be read: %w", err)
 	}
+
 	fields, ok := row[0].(map[string]any)
 	if !ok {
 		return Object{}, fmt.Errorf("the row is of type %T, want columns with names", row[0])
 	}
+
 	o = Object{Fields: make(map[string]json.RawMessage, len(fields)), err: new(error)}
 	for _, name := range p.unused {
 		o.Fields[name] = null
 		delete(fields, name)
 	}
+
 	size := 0
 	for name, v := range fields {
 		raw, err := appendJSON(nil, reflect.ValueOf(v))
@@ -106,11 +115,13 @@ func (p *parquetRows) Next() (o Object, err error) {
 			o.Fail("field %q %w", name, err)
 			return o, nil
 		}
-		if size += len(raw); size > p.maxRow {
+		size += len(raw)
+		if size > p.maxRow {
 			return o, fmt.Errorf("the row is longer than %d bytes", p.maxRow)
 		}
 		o.Fields[name] = raw
 	}
+
 	return o, nil
 }
 
@@ -122,6 +133,7 @@ func appendJSON(b []byte, v reflect.Value) ([]byte, error) {
 	for v.IsValid() && (v.Kind() == reflect.Interface || v.Kind() == reflect.Pointer) {
 		v = v.Elem()
 	}
+
 	if !v.IsValid() {
 		return append(b, "null"...), nil
 	}
@@ -129,6 +141,7 @@ func appendJSON(b []byte, v reflect.Value) ([]byte, error) {
 		f, _ := decimal.Float64()
 		v = reflect.ValueOf(f)
 	}
+
 	switch v.Kind() {
 	case reflect.Bool:
 		return strconv.AppendBool(b, v.Bool()), nil
@@ -151,6 +164,7 @@ func appendJSON(b []byte, v reflect.Value) ([]byte, error) {
 	case reflect.Map:
 		return appendMap(b, v)
 	}
+
 	return b, fmt.Errorf("has values of type %s, want strings, numbers, booleans, lists or structs", v.Type())
 }
 
@@ -168,7 +182,8 @@ func appendList(b []byte, v reflect.Value) (_ []byte, err error) {
 		if i > 0 {
 			b = append(b, ',')
 		}
-		if b, err = appendJSON(b, v.Index(i)); err != nil {
+		b, err = appendJSON(b, v.Index(i))
+		if err != nil {
 			return b, err
 		}
 	}
@@ -181,13 +196,17 @@ func appendMap(b []byte, v reflect.Value) (_ []byte, err error) {
 		if i > 0 {
 			b = append(b, ',')
 		}
-		if b, err = appendString(b, fmt.Sprint(key.Interface())); err != nil {
+		b, err = appendString(b, fmt.Sprint(key.Interface()))
+		if err != nil {
 			return b, err
 		}
+
 		b = append(b, ':')
-		if b, err = appendJSON(b, v.MapIndex(key)); err != nil {
+		b, err = appendJSON(b, v.MapIndex(key))
+		if err != nil {
 			return b, err
 		}
 	}
+
 	return append(b, '}'), nil
 }

@@ -34,11 +34,16 @@ func OpenTable(r io.Reader, format string, opt Options) (*Table, error) {
 	if err := opt.Dialect.Validate(); err != nil {
 		return nil, err
 	}
+
 	in := bufio.NewReaderSize(r, 64<<10)
 	s := scanner{r: in, quote: cmp.Or(opt.Quote, `"`)[0], maxRow: opt.MaxRow}
-	if s.comma = opt.delimiter(firstLine(in), format); opt.Delimiter != "" && s.comma != opt.Delimiter {
-		s.quote, opt.Quoting = '"', "" // The file does not have the dialect of the training data.
+	s.comma = opt.delimiter(firstLine(in), format)
+	if opt.Delimiter != "" && s.comma != opt.Delimiter {
+		// The file does not have the dialect of the training data.
+		s.quote = '"'
+		opt.Quoting = ""
 	}
+
 	literal := opt.Quoting == "none"
 	if opt.Quoting == "" && opt.Quote == "" && (s.comma == "\t" || format == ".txt") {
 		data, err := io.ReadAll(sysmem.LimitReader(in))
@@ -46,11 +51,13 @@ func OpenTable(r io.Reader, format string, opt Options) (*Table, error) {
 			return nil, err
 		}
 		s.r = bytes.NewReader(data)
-		if literal, err = hasLiteralQuotes(s); err != nil {
+		literal, err = hasLiteralQuotes(s)
+		if err != nil {
 			return nil, err
 		}
 		s.r = bytes.NewReader(data)
 	}
+
 	s.literal = literal
 	t := &Table{Comma: []rune(s.comma)[0], scanner: s, opt: opt}
 	return t, t.readHeader()
@@ -79,6 +86,7 @@ func (opt Options) delimiter(line []byte, format string) string {
 	if format == ".csv" {
 		usual = ","
 	}
+
 	for _, comma := range []string{cmp.Or(opt.Delimiter, usual), usual, "\t", ";", "|", ","} {
 		s := scanner{r: bytes.NewReader(line), comma: comma, quote: cmp.Or(opt.Quote, `"`)[0], maxRow: len(line)}
 		record, err := s.scan()
@@ -90,6 +98,7 @@ func (opt Options) delimiter(line []byte, format string) string {
 			return comma
 		}
 	}
+
 	return cmp.Or(opt.Delimiter, usual)
 }
 
@@ -101,14 +110,17 @@ func (t *Table) readHeader() error {
 	} else if err != nil {
 		return err
 	}
+
 	t.Columns = record
 	lacks := func(name string) bool { return !slices.Contains(record, name) }
 	if names := t.opt.Columns; names != nil && (t.opt.Fields == nil || slices.ContainsFunc(t.opt.Fields, lacks)) {
 		// One cell that repeats its column's name marks a header whose other columns are renamed.
-		if t.Columns = names; len(record) != len(names) || t.namedCells(record) == 0 {
+		t.Columns = names
+		if len(record) != len(names) || t.namedCells(record) == 0 {
 			t.ahead = record
 		}
 	}
+
 	for i, name := range t.Columns {
 		if name != "" && t.opt.uses(name) && slices.Contains(t.Columns[:i], name) {
 			return fmt.Errorf("duplicate column name %s", Clip(name))
@@ -132,19 +144,25 @@ func (t *Table) namedCells(record []string) (n int) {
 // Read returns the next record, with one field per column, or io.EOF. A record may omit trailing
 // columns that the task does not use.
 func (t *Table) Read() (record []string, err error) {
-	if record, t.ahead = t.ahead, nil; record == nil {
+	record = t.ahead
+	t.ahead = nil
+	if record == nil {
 		previous := t.lines
-		if record, err = t.scan(); err != nil {
+		record, err = t.scan()
+		if err != nil {
 			return nil, err
 		}
 		if t.opt.EmptyRows && len(t.Columns) == 1 {
 			t.empty = t.start - previous - 1
 		}
 	}
+
 	if t.empty > 0 {
-		t.empty, t.ahead = t.empty-1, record
+		t.empty--
+		t.ahead = record
 		return []string{""}, nil
 	}
+
 	if n := len(record); n > len(t.Columns) || slices.ContainsFunc(t.Columns[n:], t.opt.uses) {
 		return nil, errors.New("the line and the header have different numbers of fields; check delimiter and quoting")
 	}
@@ -163,17 +181,21 @@ func (t *Table) Next() (Object, error) {
 	if err != nil {
 		return Object{}, err
 	}
+
 	o := NewObject(make(map[string]json.RawMessage, len(record)), true)
 	used := 0
 	for i, name := range t.Columns {
-		if o.Fields[name] = null; !t.opt.uses(name) {
+		o.Fields[name] = null
+		if !t.opt.uses(name) {
 			continue
 		}
-		if used++; !utf8.ValidString(record[i]) {
+		used++
+		if !utf8.ValidString(record[i]) {
 			o.Fail("field %q is not valid UTF-8, want a file in UTF-8; set encoding to read another", name)
 		}
 		o.Fields[name], _ = json.Marshal(record[i]) // A string always marshals.
 	}
+
 	if t.namedCells(record) >= max(used, 2) {
 		return Object{}, ErrHeader
 	}
@@ -192,9 +214,12 @@ func hasLiteralQuotes(s scanner) (literal bool, ambiguous error) {
 		if errors.Is(err, io.EOF) {
 			return false, ambiguous
 		}
-		if columns = cmp.Or(columns, len(record)); err != nil || len(record) != columns {
+
+		columns = cmp.Or(columns, len(record))
+		if err != nil || len(record) != columns {
 			return true, nil
 		}
+
 		for _, field := range record {
 			if ambiguous == nil && strings.Contains(field, "\n") && strings.Count(field, s.comma) >= columns-1 {
 				ambiguous = fmt.Errorf("line %d: a quoted field spans several rows; set quoting to none if quotes "+
@@ -224,19 +249,24 @@ func (s *scanner) next(quoted bool) (byte, error) {
 	if err != nil || c != '\r' && c != '\n' {
 		return c, err
 	}
+
 	lf := c == '\n'
 	if !lf {
 		after, err := s.r.ReadByte()
-		if lf = err == nil && after == '\n'; err == nil && !lf {
+		lf = err == nil && after == '\n'
+		if err == nil && !lf {
 			_ = s.r.UnreadByte() // It cannot fail after ReadByte.
 			if s.lf || quoted && !s.started {
 				return c, nil
 			}
 		}
 	}
+
 	if !s.started && !quoted {
-		s.started, s.lf = true, lf
+		s.started = true
+		s.lf = lf
 	}
+
 	s.lines++
 	return '\n', nil
 }
@@ -245,21 +275,28 @@ func (s *scanner) next(quoted bool) (byte, error) {
 func (s *scanner) scan() (record []string, _ error) {
 	const remedy = "; set quote to the file's quote character, or quoting to none if quotes are literal"
 	var field []byte
-	quoted, closed := false, -1 // closed is the length of field at its closing quote.
+
+	// closed is the length of field at its closing quote.
+	quoted := false
+	closed := -1
 	for size := 0; size <= s.maxRow; size++ {
 		if size == 0 {
 			s.start = s.lines + 1
 		}
+
 		c, err := s.next(quoted)
 		if err != nil && !errors.Is(err, io.EOF) {
 			return nil, err
 		}
-		last, isQuote := err != nil || c == '\n', c == s.quote && !s.literal
+
+		last := err != nil || c == '\n'
+		isQuote := c == s.quote && !s.literal
 		switch {
 		case quoted && err != nil:
 			return nil, errors.New("invalid quoting: a quoted field is not closed" + remedy)
 		case quoted && isQuote:
-			quoted, closed = false, len(field)
+			quoted = false
+			closed = len(field)
 		case quoted:
 			field = append(field, c)
 		case last && size == 0 && err != nil:
@@ -267,25 +304,33 @@ func (s *scanner) scan() (record []string, _ error) {
 		case last && size == 0:
 			size--
 		case isQuote && closed == len(field): // The quote is doubled.
-			quoted, field = true, append(field, c)
+			quoted = true
+			field = append(field, c)
 		case isQuote && len(field) == 0:
 			quoted = true
 		case isQuote && s.strict:
 			return nil, errors.New("invalid quoting: an unquoted field contains a quote")
 		default:
 			if !last {
-				if field = append(field, c); !bytes.HasSuffix(field[max(closed, 0):], []byte(s.comma)) {
+				field = append(field, c)
+				if !bytes.HasSuffix(field[max(closed, 0):], []byte(s.comma)) {
 					continue
 				}
 				field = field[:len(field)-len(s.comma)]
 			}
+
 			if closed >= 0 && closed != len(field) {
 				return nil, errors.New("invalid quoting: text follows a closing quote" + remedy)
 			}
-			if record, field, closed = append(record, string(field)), field[:0], -1; last {
+
+			record = append(record, string(field))
+			field = field[:0]
+			closed = -1
+			if last {
 				return record, nil
 			}
 		}
 	}
+
 	return nil, fmt.Errorf("a row is longer than %d bytes; check for an unclosed quote", s.maxRow)
 }

@@ -21,15 +21,18 @@ func harmonic(hits, predicted, wanted int) float64 {
 	if hits == 0 {
 		return 0
 	}
-	precision, recall := float64(hits)/float64(predicted), float64(hits)/float64(wanted)
+	precision := float64(hits) / float64(predicted)
+	recall := float64(hits) / float64(wanted)
 	return 2 * precision * recall / (precision + recall)
 }
 
 // RougeN returns the n-gram F-measure.
 func RougeN(n int) func(answer, prediction string) float64 {
 	return func(a, p string) float64 {
-		answer, prediction := rougeWords(a), rougeWords(p)
-		wanted, predicted := map[string]int{}, map[string]int{}
+		answer := rougeWords(a)
+		prediction := rougeWords(p)
+		wanted := map[string]int{}
+		predicted := map[string]int{}
 		countNGrams(wanted, answer, n)
 		countNGrams(predicted, prediction, n)
 		hits := 0
@@ -42,17 +45,22 @@ func RougeN(n int) func(answer, prediction string) float64 {
 
 // RougeL returns the F-measure of the longest common subsequence.
 func RougeL(a, p string) float64 {
-	answer, prediction := rougeWords(a), rougeWords(p)
+	answer := rougeWords(a)
+	prediction := rougeWords(p)
 	return harmonic(len(commonSubsequence(answer, prediction)), len(prediction), len(answer))
 }
 
 // RougeLsum returns the summary-level F-measure (Lin, 2004, section 3.2). As in rouge_score, each
 // line is a sentence.
 func RougeLsum(a, p string) float64 {
-	prediction, unused, hits := rougeWords(p), map[string]int{}, 0
+	prediction := rougeWords(p)
+	unused := map[string]int{}
+	hits := 0
 	countNGrams(unused, prediction, 1)
+
 	for line := range strings.Lines(a) {
-		sentence, union := rougeWords(line), map[int]bool{}
+		sentence := rougeWords(line)
+		union := map[int]bool{}
 		for other := range strings.Lines(p) {
 			for _, i := range commonSubsequence(sentence, rougeWords(other)) {
 				if !union[i] && unused[sentence[i]] > 0 {
@@ -63,6 +71,7 @@ func RougeLsum(a, p string) float64 {
 		}
 		hits += len(union)
 	}
+
 	return harmonic(hits, len(prediction), len(rougeWords(a)))
 }
 
@@ -73,22 +82,27 @@ func commonSubsequence(a, b []string) (indices []int) {
 	for i := range a {
 		row := make([]int32, len(b)+1)
 		for j := range b {
-			if row[j+1] = max(row[j], lengths[i][j+1]); a[i] == b[j] {
+			row[j+1] = max(row[j], lengths[i][j+1])
+			if a[i] == b[j] {
 				row[j+1] = lengths[i][j] + 1
 			}
 		}
 		lengths = append(lengths, row)
 	}
+
 	for i, j := len(a), len(b); i > 0 && j > 0; {
 		switch {
 		case a[i-1] == b[j-1]:
-			i, j, indices = i-1, j-1, append(indices, i-1)
+			j--
+			indices = append(indices, i-1)
+			i--
 		case lengths[i][j-1] > lengths[i-1][j]:
 			j--
 		default:
 			i--
 		}
 	}
+
 	return indices
 }
 
@@ -110,21 +124,26 @@ func BLEU(references [][]string, predictions []string) float64 {
 	for i, p := range predictions {
 		words := bleuWords(p)
 		length += len(words)
-		wanted, nearest := map[string]int{}, -1
+		wanted := map[string]int{}
+		nearest := -1
 		for _, a := range references[i] {
 			answer := bleuWords(a)
-			off, least := distance(len(answer), len(words)), distance(nearest, len(words))
+			off := distance(len(answer), len(words))
+			least := distance(nearest, len(words))
 			if nearest < 0 || off < least || off == least && len(answer) < nearest {
 				nearest = len(answer)
 			}
+
 			counts := map[string]int{}
 			for n := 1; n <= bleuOrder; n++ {
 				countNGrams(counts, answer, n)
 			}
+
 			for sequence, k := range counts {
 				wanted[sequence] = max(wanted[sequence], k)
 			}
 		}
+
 		wantedLength += nearest
 		for n := range bleuOrder {
 			counts := map[string]int{}
@@ -135,6 +154,7 @@ func BLEU(references [][]string, predictions []string) float64 {
 			}
 		}
 	}
+
 	return bleuOf(hits, total, length, wantedLength)
 }
 
@@ -146,6 +166,7 @@ func bleuOf(hits, total [bleuOrder]int, length, wanted int) float64 {
 	if hits == [bleuOrder]int{} {
 		return 0
 	}
+
 	var logs float64
 	for n, smoothing := 0, 1.0; n < bleuOrder; n++ {
 		if total[n] == 0 {
@@ -158,6 +179,7 @@ func bleuOf(hits, total [bleuOrder]int, length, wanted int) float64 {
 		}
 		logs += math.Log(precision)
 	}
+
 	brevity := 1.0
 	if length < wanted {
 		brevity = math.Exp(1 - float64(wanted)/float64(length))

@@ -41,12 +41,14 @@ func removeArticles(s string) string {
 		if end < 0 {
 			end = len(rest)
 		}
+
 		switch word := rest[:end]; word {
 		case "a", "an", "the":
 			out.WriteByte(' ')
 		default:
 			out.WriteString(word)
 		}
+
 		next := strings.IndexFunc(rest[end:], IsWord)
 		if next < 0 {
 			next = len(rest) - end
@@ -54,6 +56,7 @@ func removeArticles(s string) string {
 		out.WriteString(rest[end : end+next])
 		rest = rest[end+next:]
 	}
+
 	return out.String()
 }
 
@@ -64,6 +67,7 @@ func wordF1(target, prediction []string) float64 {
 	for _, w := range target {
 		count[w]++
 	}
+
 	same := 0
 	for _, w := range prediction {
 		if count[w] > 0 {
@@ -71,9 +75,11 @@ func wordF1(target, prediction []string) float64 {
 			same++
 		}
 	}
+
 	if same == 0 {
 		return 0
 	}
+
 	precision := float64(same) / float64(len(prediction))
 	recall := float64(same) / float64(len(target))
 	return 2 * precision * recall / (precision + recall)
@@ -97,6 +103,7 @@ func Lower(s string) string {
 	if !strings.ContainsRune(s, sigma) {
 		return strings.ToLower(strings.ReplaceAll(s, "\u0130", "i\u0307"))
 	}
+
 	runes := []rune(s)
 	var b strings.Builder
 	for i, r := range runes {
@@ -109,6 +116,7 @@ func Lower(s string) string {
 			b.WriteRune(unicode.ToLower(r))
 		}
 	}
+
 	return b.String()
 }
 

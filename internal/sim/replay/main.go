@@ -51,29 +51,36 @@ func run(out string, seed int64, bug string, log bool) error {
 	if out == "" && seed < 0 {
 		return errors.New("specify -o or -seed")
 	}
+
 	dir, err := os.MkdirTemp("", "dpt-replay-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
+
 	if out == "" {
 		out = filepath.Join(dir, "simulation.test")
 	}
-	if out, err = filepath.Abs(out); err != nil {
+	out, err = filepath.Abs(out)
+	if err != nil {
 		return err
 	}
+
 	if err := build(dir, out); err != nil {
 		return err
 	}
 	if seed < 0 {
 		return nil
 	}
+
 	cmd := exec.Command(out, "-test.run", "^TestSimulation$", "-test.v", "-test.timeout", "0")
 	cmd.Env = append(os.Environ(), fmt.Sprintf("SIM_FROM=%d", seed), "SIM_SEEDS=1", "SIM_BUG="+bug)
 	if log {
 		cmd.Env = append(cmd.Env, "SIM_LOG=1")
 	}
-	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
+
+	cmd.Stdout = os.Stdout
+	cmd.Stderr = os.Stderr
 	return cmd.Run()
 }
 
@@ -88,6 +95,7 @@ func build(dir, out string) error {
 	if err != nil {
 		return err
 	}
+
 	list := []string{"list", "-export", "-overlay", overlay, "-f", "{{.Export}}"}
 	goflags, err := output("go", "env", "GOFLAGS")
 	if err != nil {
@@ -97,22 +105,27 @@ func build(dir, out string) error {
 		// With -trimpath the go command itself names the originals in place of the edited copies.
 		list = append(list, "-gcflags", "runtime=-trimpath="+trimPaths)
 	}
+
 	runtime, err := output("go", append(list, "runtime")...)
 	if err != nil {
 		return err
 	}
+
 	self, err := os.Executable()
 	if err != nil {
 		return err
 	}
+
 	// Skip vet, which -toolexec would rerun on all dependencies.
 	cmd := exec.Command("go", "test", "-c", "-vet=off", "-tags", "replay,injectbugs",
 		"-toolexec", self, "-o", out, simulation)
 	cmd.Env = append(os.Environ(), linkVariable+"="+runtime)
-	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
+	cmd.Stdout = os.Stderr
+	cmd.Stderr = os.Stderr
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("build the simulation: %w", err)
 	}
+
 	return nil
 }
 
@@ -124,10 +137,12 @@ func runTool(runtime string, args []string) error {
 		if name != "link" || a != "-importcfg" || i+1 == len(args) {
 			continue
 		}
+
 		data, err := os.ReadFile(args[i+1])
 		if err != nil {
 			return err
 		}
+
 		lines := strings.Split(string(data), "\n")
 		found := 0
 		for k, line := range lines {
@@ -136,6 +151,7 @@ func runTool(runtime string, args []string) error {
 				found++
 			}
 		}
+
 		if found != 1 {
 			return fmt.Errorf("%s: found the runtime %d times, want once", args[i+1], found)
 		}
@@ -143,8 +159,11 @@ func runTool(runtime string, args []string) error {
 			return err
 		}
 	}
+
 	cmd := exec.Command(args[0], args[1:]...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
+	cmd.Stdin = os.Stdin
+	cmd.Stdout = os.Stdout
+	cmd.Stderr = os.Stderr
 	return cmd.Run()
 }
 

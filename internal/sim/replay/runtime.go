@@ -115,6 +115,7 @@ func edit(dir string) (overlay, trimPaths string, err error) {
 	if err != nil {
 		return "", "", err
 	}
+
 	var list struct{ Replace map[string]string }
 	list.Replace = map[string]string{}
 	for name, changes := range edits {
@@ -123,6 +124,7 @@ func edit(dir string) (overlay, trimPaths string, err error) {
 		if err != nil {
 			return "", "", err
 		}
+
 		text := string(data)
 		for _, c := range changes {
 			if n := strings.Count(text, c.from); n != 1 {
@@ -131,19 +133,23 @@ func edit(dir string) (overlay, trimPaths string, err error) {
 			}
 			text = strings.Replace(text, c.from, c.to, 1)
 		}
+
 		if name == "rand.go" {
 			text += addition
 		}
+
 		list.Replace[path] = filepath.Join(dir, name)
 		trimPaths += list.Replace[path] + "=>$GOROOT/src/runtime/" + name + ";"
 		if err := os.WriteFile(list.Replace[path], []byte(text), 0o644); err != nil {
 			return "", "", err
 		}
 	}
+
 	data, err := json.Marshal(list)
 	if err != nil {
 		return "", "", err
 	}
+
 	overlay = filepath.Join(dir, "overlay.json")
 	return overlay, trimPaths, os.WriteFile(overlay, data, 0o644)
 }

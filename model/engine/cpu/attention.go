@@ -47,7 +47,12 @@ func (e *attentionOps) AttentionBackward(
 	b engine.Bias,
 	heads int,
 ) {
-	dqm, dkm, dvm, dom, qm, km := mat(dq), mat(dk), mat(dv), mat(dout), mat(q), mat(k)
+	dqm := mat(dq)
+	dkm := mat(dk)
+	dvm := mat(dv)
+	dom := mat(dout)
+	qm := mat(q)
+	km := mat(k)
 	check("AttentionBackward", "dout", dom, qm.rows, qm.cols)
 	check("AttentionBackward", "dq", dqm, qm.rows, qm.cols)
 	check("AttentionBackward", "dk", dkm, km.rows, km.cols)
@@ -55,6 +60,7 @@ func (e *attentionOps) AttentionBackward(
 	if dom.dt != qm.dt {
 		panic("cpu: AttentionBackward: dout and q are of different precision")
 	}
+
 	args := C.dpt_attn{backward: 1, dq: dqm.mat(), dk: dkm.mat(), dv: dvm.mat(), dout: dom.mat()}
 	e.attention("AttentionBackward", args, out, lse, q, k, v, seg, b, heads)
 }
@@ -62,7 +68,10 @@ func (e *attentionOps) AttentionBackward(
 // MergeAttention implements engine.Engine.
 func (e *attentionOps) MergeAttention(out, lse, otherOut, otherLSE engine.Tensor) {
 	const op = "MergeAttention"
-	y, r, x, x2 := mat(out), mat(lse), mat(otherOut), mat(otherLSE)
+	y := mat(out)
+	r := mat(lse)
+	x := mat(otherOut)
+	x2 := mat(otherLSE)
 	check(op, "otherOut", x, y.rows, y.cols)
 	check(op, "out", y, y.rows, y.cols/r.cols*r.cols)
 	checkWide(op, "lse", r, y.rows, r.cols)
@@ -80,13 +89,18 @@ func (e *attentionOps) SharedAttentionForward(out, lse, q, kv engine.Tensor, seg
 
 // SharedAttentionBackward implements engine.Engine.
 func (e *attentionOps) SharedAttentionBackward(dq, dkv, dout, out, lse, q, kv engine.Tensor, seg engine.Segments) {
-	dqm, dm, dom, qm, km := mat(dq), mat(dkv), mat(dout), mat(q), mat(kv)
+	dqm := mat(dq)
+	dm := mat(dkv)
+	dom := mat(dout)
+	qm := mat(q)
+	km := mat(kv)
 	check("SharedAttentionBackward", "dout", dom, qm.rows, qm.cols)
 	check("SharedAttentionBackward", "dq", dqm, qm.rows, qm.cols)
 	check("SharedAttentionBackward", "dkv", dm, km.rows, km.cols)
 	if dom.dt != qm.dt {
 		panic("cpu: SharedAttentionBackward: dout and q are of different precision")
 	}
+
 	args := C.dpt_attn{backward: 1, shared: 1, dq: dqm.mat(), dk: dm.mat(), dv: dm.mat(), dout: dom.mat()}
 	e.attention("SharedAttentionBackward", args, out, lse, q, kv, kv, notCausal(seg), nil, 1)
 }
@@ -106,7 +120,12 @@ func (e *attentionOps) attention(
 	b engine.Bias,
 	heads int,
 ) {
-	om, lm, qm, km, vm, s := mat(out), mat(lse), mat(q), mat(k), mat(v), seg.(*segments)
+	om := mat(out)
+	lm := mat(lse)
+	qm := mat(q)
+	km := mat(k)
+	vm := mat(v)
+	s := seg.(*segments)
 	d := qm.cols / heads
 	check(op, "q", qm, qm.rows, d*heads)
 	check(op, "k", km, km.rows, qm.cols)
@@ -120,20 +139,32 @@ func (e *attentionOps) attention(
 		panic(fmt.Sprintf("cpu: %s: segments need %d query and %d key rows, tensors have %d and %d",
 			op, s.qEnd, s.kEnd, qm.rows, km.rows))
 	}
-	args.out, args.lse, args.q, args.k, args.v = om.mat(), lm.mat(), qm.mat(), km.mat(), vm.mat()
-	args.heads, args.d, args.segments = C.long(heads), C.long(d), s.p
+
+	args.out = om.mat()
+	args.lse = lm.mat()
+	args.q = qm.mat()
+	args.k = km.mat()
+	args.v = vm.mat()
+	args.heads = C.long(heads)
+	args.d = C.long(d)
+	args.segments = s.p
 	if s.causal {
 		args.causal = 1
 	}
+
 	if b != nil {
 		bm := b.(*bias)
 		if bm.heads != heads {
 			panic(fmt.Sprintf("cpu: %s: bias for %d heads, want %d", op, bm.heads, heads))
 		}
-		args.bias, args.lo, args.hi = (*C.float)(bm.p), C.long(bm.lo), C.long(bm.hi)
+		args.bias = (*C.float)(bm.p)
+		args.lo = C.long(bm.lo)
+		args.hi = C.long(bm.hi)
 	}
+
 	t := &e.attn
-	t.e, t.args = e, args
+	t.e = e
+	t.args = args
 	e.reserve(int(C.dpt_attention_scratch(e.kernels, &t.args, C.long(s.qMax), C.long(s.kMax))))
 	e.run(s.n*heads, 8*s.work*qm.cols, t)
 	t.args = C.dpt_attn{}

@@ -50,6 +50,7 @@ func open(opt Options) *Engine {
 	if opt.backend == nil {
 		opt.backend = newNative
 	}
+
 	exec := newExecutor((*C.dpt_kernels)(kernels.Tables()[opt.kernels]), opt)
 	return &Engine{
 		executor:     exec,

@@ -25,14 +25,17 @@ func (e *linearOps) NewHeads(n, in int, w []float32) (engine.Heads, error) {
 		return nil, fmt.Errorf("heads: weight has %d elements, want a multiple of %d heads of %d columns",
 			len(w), n, in)
 	}
+
 	h := &heads{d: len(w) / (n * in), in: in}
 	for i := range n {
 		l, err := e.backend.pack(w[i*h.d*in:(i+1)*h.d*in], h.d, in)
 		if err != nil {
 			return nil, fmt.Errorf("heads: %w", err)
 		}
-		h.contract, h.expand = append(h.contract, l.forward...), append(h.expand, l.backward...)
+		h.contract = append(h.contract, l.forward...)
+		h.expand = append(h.expand, l.backward...)
 	}
+
 	return h, nil
 }
 

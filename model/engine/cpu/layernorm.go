@@ -13,7 +13,12 @@ import "github.com/dptune/dpt/model/engine"
 func (e *rowOps) LayerNormForward(
 	y, c, r, x, delta engine.Tensor, g engine.NormWeight, b engine.Table, eps float64,
 ) {
-	ym, cm, rm, xm, dm, gm := mat(y), mat(c), mat(r), mat(x), mat(delta), g.(*normWeight)
+	ym := mat(y)
+	cm := mat(c)
+	rm := mat(r)
+	xm := mat(x)
+	dm := mat(delta)
+	gm := g.(*normWeight)
 	checkNorm("LayerNormForward", ym, rm, xm, gm)
 	checkWide("LayerNormForward", "c", cm, xm.rows, xm.cols)
 	check("LayerNormForward", "delta", dm, xm.rows, xm.cols)
@@ -25,7 +30,11 @@ func (e *rowOps) LayerNormForward(
 
 // LayerNormBackward implements engine.Engine.
 func (e *rowOps) LayerNormBackward(ds, dy, c, r engine.Tensor, g engine.NormWeight) {
-	dsm, dym, cm, rm, gm := mat(ds), mat(dy), mat(c), mat(r), g.(*normWeight)
+	dsm := mat(ds)
+	dym := mat(dy)
+	cm := mat(c)
+	rm := mat(r)
+	gm := g.(*normWeight)
 	checkNorm("LayerNormBackward", dsm, rm, cm, gm)
 	check("LayerNormBackward", "dy", dym, cm.rows, cm.cols)
 	e.each(cm.rows, 5*cm.cols, C.dpt_rows{
@@ -43,14 +52,17 @@ func (e *rowOps) AddBias(y engine.Tensor, b engine.Table) {
 
 // GELUForward implements engine.Engine.
 func (e *rowOps) GELUForward(y, x engine.Tensor) {
-	ym, xm := mat(y), mat(x)
+	ym := mat(y)
+	xm := mat(x)
 	check("GELUForward", "y", ym, xm.rows, xm.cols)
 	e.each(xm.rows, 20*xm.cols, C.dpt_rows{op: C.DPT_GELU, cols: C.long(xm.cols), y: ym.mat(), x: xm.mat()})
 }
 
 // GELUBackward implements engine.Engine.
 func (e *rowOps) GELUBackward(dx, dy, x engine.Tensor) {
-	dxm, dym, xm := mat(dx), mat(dy), mat(x)
+	dxm := mat(dx)
+	dym := mat(dy)
+	xm := mat(x)
 	check("GELUBackward", "dx", dxm, xm.rows, xm.cols)
 	check("GELUBackward", "dy", dym, xm.rows, xm.cols)
 	e.each(xm.rows, 20*xm.cols,

@@ -70,12 +70,14 @@ func (e *linearOps) NewLinear(spec engine.LinearSpec) (engine.Linear, error) {
 	if len(spec.Weights) == 1 {
 		return e.backend.pack(spec.Weights[0], out, spec.In)
 	}
+
 	size := out * spec.In
 	tmp := e.memory.alloc(4 * size)
 	if tmp == nil {
 		return nil, fmt.Errorf("linear: no memory for %d×%d weights", out, spec.In)
 	}
 	defer e.memory.free(tmp)
+
 	all := unsafe.Slice((*float32)(tmp), size)[:0]
 	for _, w := range spec.Weights {
 		all = append(all, w...)
@@ -95,7 +97,9 @@ func (e *linearOps) TableLinear(t engine.Table) (engine.Linear, error) {
 
 // LinearForward implements engine.Engine.
 func (e *linearOps) LinearForward(y, x engine.Tensor, w engine.Linear) {
-	l, ym, xm := w.(*linear), mat(y), mat(x)
+	l := w.(*linear)
+	ym := mat(y)
+	xm := mat(x)
 	check("LinearForward", "x", xm, xm.rows, l.in)
 	check("LinearForward", "y", ym, xm.rows, l.out)
 	e.multiply(product{x: *xm, y: *ym, w: l.forward})
@@ -103,7 +107,9 @@ func (e *linearOps) LinearForward(y, x engine.Tensor, w engine.Linear) {
 
 // LinearBackward implements engine.Engine.
 func (e *linearOps) LinearBackward(dx, dy engine.Tensor, w engine.Linear, accumulate bool) {
-	l, dxm, dym := w.(*linear), mat(dx), mat(dy)
+	l := w.(*linear)
+	dxm := mat(dx)
+	dym := mat(dy)
 	check("LinearBackward", "dy", dym, dym.rows, l.out)
 	check("LinearBackward", "dx", dxm, dym.rows, l.in)
 	e.multiply(product{x: *dym, y: *dxm, w: l.backward, accumulate: accumulate})
@@ -115,6 +121,7 @@ func (e *linearOps) SetLinear(w engine.Linear, weights ...[]float32) error {
 	if err := engine.CheckLinear(l, weights); err != nil {
 		return err
 	}
+
 	if len(weights) != 1 {
 		e.stacked = e.stacked[:0]
 		for _, v := range weights {
@@ -122,5 +129,6 @@ func (e *linearOps) SetLinear(w engine.Linear, weights ...[]float32) error {
 		}
 		weights = [][]float32{e.stacked}
 	}
+
 	return e.backend.fill(l, weights[0])
 }

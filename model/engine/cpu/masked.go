@@ -25,7 +25,11 @@ func (e *linearOps) LinearBackwardMasked(dx, dy engine.Tensor, w engine.Linear, 
 		e.LinearBackward(dx, dy, w, false)
 		return
 	}
-	l, dxm, dym, m := w.(*linear), mat(dx), mat(dy), needed.(*mask)
+
+	l := w.(*linear)
+	dxm := mat(dx)
+	dym := mat(dy)
+	m := needed.(*mask)
 	check("LinearBackwardMasked", "dy", dym, dym.rows, l.out)
 	check("LinearBackwardMasked", "dx", dxm, dym.rows, l.in)
 	m.check("LinearBackwardMasked", dym.rows, l.in)
@@ -50,7 +54,8 @@ func (e *native) multiplyMasked(dx, dy *tensor, l *linear, m *mask) {
 	// sparse rows, which the task then overwrites.
 	dense := func(row int) bool { return bool(C.dpt_mask_is_dense(e.kernels, &e.masked.args, C.long(row))) }
 	for first, end := 0, 0; first < dy.rows; first = end {
-		if end++; !dense(first) {
+		end++
+		if !dense(first) {
 			continue
 		}
 		for i := end; i < min(dy.rows, end+C.DPT_DENSE_GAP); i++ {
@@ -60,6 +65,7 @@ func (e *native) multiplyMasked(dx, dy *tensor, l *linear, m *mask) {
 		}
 		e.multiply(product{x: dy.slice(first, end), y: dx.slice(first, end), w: l.backward})
 	}
+
 	e.reserve(int(e.kernels.matmul_scratch))
 	e.run((dy.rows+size-1)/size, dy.rows*l.in*l.out, &e.masked)
 }

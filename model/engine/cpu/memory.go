@@ -53,6 +53,7 @@ func (a *allocator) hold(n int) unsafe.Pointer {
 	if n > slabBytes/2 {
 		return a.alloc(n)
 	}
+
 	if n > a.slab.size {
 		p := a.alloc(slabBytes)
 		if p == nil {
@@ -60,6 +61,7 @@ func (a *allocator) hold(n int) unsafe.Pointer {
 		}
 		a.slab = chunk{p, slabBytes}
 	}
+
 	p := a.slab.p
 	a.slab = chunk{unsafe.Add(p, n), a.slab.size - n}
 	return p

@@ -63,22 +63,26 @@ func download[F float32 | float64](op string, dst []F, src engine.Tensor) error 
 	if len(dst) != m.rows*m.cols {
 		panic(fmt.Sprintf("cpu: %s: %d elements from %d×%d", op, len(dst), m.rows, m.cols))
 	}
+
 	for i := range m.rows {
 		row := dst[i*m.cols : (i+1)*m.cols]
 		if same, ok := any(row).([]float32); ok && m.dt == f32 {
 			copy(same, unsafe.Slice((*float32)(m.at(i, 0)), m.cols))
 			continue
 		}
+
 		if m.dt == f32 {
 			for j, v := range unsafe.Slice((*float32)(m.at(i, 0)), m.cols) {
 				row[j] = F(v)
 			}
 			continue
 		}
+
 		for j, v := range unsafe.Slice((*uint16)(m.at(i, 0)), m.cols) {
 			row[j] = F(math.Float32frombits(uint32(v) << 16))
 		}
 	}
+
 	return nil
 }
 
@@ -96,7 +100,9 @@ func (e *moveOps) Scale(t engine.Tensor, s float64) {
 
 // GatherRows implements engine.Engine.
 func (e *moveOps) GatherRows(dst, src engine.Tensor, rows engine.Index) {
-	ym, xm, ids := mat(dst), mat(src), rows.(*index)
+	ym := mat(dst)
+	xm := mat(src)
+	ids := rows.(*index)
 	check("GatherRows", "dst", ym, len(ids.ids), xm.cols)
 	checkIndex("GatherRows", ids, ym.rows, xm.rows)
 	e.each(ym.rows, ym.cols, C.dpt_rows{op: C.DPT_GATHER, cols: C.long(ym.cols), y: ym.mat(), x: xm.mat(), ids: ids.p})
@@ -104,7 +110,9 @@ func (e *moveOps) GatherRows(dst, src engine.Tensor, rows engine.Index) {
 
 // ScatterRows implements engine.Engine.
 func (e *moveOps) ScatterRows(dst, src engine.Tensor, rows engine.Index) {
-	ym, xm, ids := mat(dst), mat(src), rows.(*index)
+	ym := mat(dst)
+	xm := mat(src)
+	ids := rows.(*index)
 	check("ScatterRows", "src", xm, len(ids.ids), ym.cols)
 	checkIndex("ScatterRows", ids, xm.rows, ym.rows)
 	e.each(xm.rows, xm.cols, C.dpt_rows{op: C.DPT_SCATTER, cols: C.long(xm.cols), y: ym.mat(), x: xm.mat(), ids: ids.p})
@@ -112,14 +120,19 @@ func (e *moveOps) ScatterRows(dst, src engine.Tensor, rows engine.Index) {
 
 // EmbedForward implements engine.Engine.
 func (e *moveOps) EmbedForward(dst engine.Tensor, tbl engine.Table, prompt engine.Tensor, ids engine.Index) {
-	ym, w, x := mat(dst), &tbl.(*table).w, ids.(*index)
+	ym := mat(dst)
+	w := &tbl.(*table).w
+	x := ids.(*index)
+
 	args := C.dpt_rows{op: C.DPT_EMBED, cols: C.long(w.cols), y: ym.mat(), x: w.mat(), ids: x.p}
 	c := 0
 	if prompt != nil {
 		pm := mat(prompt)
 		check("EmbedForward", "prompt", pm, pm.rows, w.cols)
-		args.x2, c = pm.mat(), pm.rows
+		args.x2 = pm.mat()
+		c = pm.rows
 	}
+
 	check("EmbedForward", "dst", ym, len(x.ids), w.cols)
 	for i, id := range x.ids {
 		if int(id) >= w.rows || int(^id) >= c {
@@ -141,16 +154,22 @@ const embedCols = 64
 
 // EmbedBackward implements engine.Engine.
 func (e *moveOps) EmbedBackward(dprompt, dx engine.Tensor, ids engine.Index) {
-	pm, xm, x := mat(dprompt), mat(dx), ids.(*index)
+	pm := mat(dprompt)
+	xm := mat(dx)
+	x := ids.(*index)
 	check("EmbedBackward", "dx", xm, len(x.ids), pm.cols)
+
 	for i, id := range x.ids {
 		if int(^id) >= pm.rows {
 			panic(fmt.Sprintf("cpu: EmbedBackward: index %d is %d, want at least %d", i, id, -pm.rows))
 		}
 	}
+
 	e.reserve(4 * embedCols * pm.rows)
 	t := &e.embed
-	t.e, t.cols = e.executor, pm.cols
+	t.e = e.executor
+	t.cols = pm.cols
+
 	t.args = C.dpt_embed_backward{
 		dprompt:     pm.mat(),
 		dx:          xm.mat(),
@@ -158,6 +177,7 @@ func (e *moveOps) EmbedBackward(dprompt, dx engine.Tensor, ids engine.Index) {
 		n:           C.long(xm.rows),
 		ids:         x.p,
 	}
+
 	e.run((pm.cols+embedCols-1)/embedCols, xm.rows*xm.cols, t)
 	t.args = C.dpt_embed_backward{}
 }

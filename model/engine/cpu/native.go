@@ -63,7 +63,10 @@ func (e *native) panelCols() int { return int(e.kernels.panel) }
 
 // panelLayout returns the native layout of a weight.
 func (e *native) panelLayout(w *packed) C.dpt_layout {
-	k, n, dt, v := w.k, w.n, w.dt, 4/w.dt.size()
+	k := w.k
+	n := w.n
+	dt := w.dt
+	v := 4 / w.dt.size()
 	return C.dpt_layout{
 		k:    C.long(k),
 		n:    C.long(n),
@@ -88,9 +91,12 @@ func (e *native) pack(w []float32, out, in int) (*linear, error) {
 	if fitsBF16(w) {
 		forward.dt = bf16
 	}
-	if forward.memory = e.memory.hold(e.panels(out) * e.panelBytes(forward)); forward.memory == nil {
+
+	forward.memory = e.memory.hold(e.panels(out) * e.panelBytes(forward))
+	if forward.memory == nil {
 		return nil, fmt.Errorf("linear: no memory for %d×%d weights", out, in)
 	}
+
 	backward := &packed{k: out, n: in, dt: forward.dt, source: forward}
 	l := &linear{out: out, in: in, forward: []*packed{forward}, backward: []*packed{backward}}
 	e.write(l, w)
@@ -123,7 +129,8 @@ func (e *native) fill(l *linear, w []float32) error {
 // write packs w into the memory of l.
 func (e *native) write(l *linear, w []float32) {
 	l.backward[0].cached = false
-	layout, cols := e.panelLayout(l.forward[0]), e.panelCols()
+	layout := e.panelLayout(l.forward[0])
+	cols := e.panelCols()
 	e.run(e.panels(l.out), 2*len(w), pool.Func(func(i, _ int) {
 		C.dpt_pack_run(e.kernels, &layout, l.forward[0].memory, floats(w), C.long(l.in),
 			C.long(i*cols), C.long(min(l.out, (i+1)*cols)))
@@ -137,7 +144,9 @@ func (e *native) materialize(group []*packed) bool {
 		if w.source == nil || w.cached {
 			continue
 		}
-		panels, bytes := e.panels(w.n), e.panelBytes(w)
+
+		panels := e.panels(w.n)
+		bytes := e.panelBytes(w)
 		if w.memory == nil {
 			if panels*bytes > e.cacheRoom {
 				return false
@@ -149,6 +158,7 @@ func (e *native) materialize(group []*packed) bool {
 			w.memory = m
 			e.cacheRoom -= panels * bytes
 		}
+
 		e.run(panels, 2*w.k*w.n, pool.Func(func(i, _ int) { e.transpose(w, i, unsafe.Add(w.memory, i*bytes)) }))
 		w.cached = true
 	}
@@ -191,14 +201,19 @@ const (
 )
 
 func (e *native) multiply(p product) {
-	t, ready := panelTask{product: p, e: e}, e.materialize(p.w)
-	w, rows, dt := p.w[0], p.x.rows, e.operand
+	t := panelTask{product: p, e: e}
+	ready := e.materialize(p.w)
+	w := p.w[0]
+	rows := p.x.rows
+	dt := e.operand
 	t.copied = t.x.dt != dt || w.k*dt.size()%4 != 0
-	t.from, t.to = 0, e.panels(w.n)
+	t.from = 0
+	t.to = e.panels(w.n)
 	t.plan()
 	work := 2 * rows * w.k * w.n * len(t.w)
 	bytes := paddedRow(w.k, dt) * e.panelCols() // the largest panel of any weight in the group
 	t.xOffset = int(e.kernels.matmul_scratch) + align(bytes)
+
 	scratch := t.xOffset
 	if t.copied {
 		scratch += t.chunkRows * paddedRow(w.k, dt)
@@ -222,6 +237,7 @@ func (e *native) multiply(p product) {
 	t.perWeight = step * bytes
 	e.memory.grow(&e.transposeBuf, t.perWeight*len(t.w))
 	t.transposeBuf = e.transposeBuf.p
+
 	for all := t.to; t.from < all; t.from += step {
 		t.to = min(all, t.from+step)
 		t.strips = (t.to - t.from + t.panels - 1) / t.panels
@@ -231,12 +247,15 @@ func (e *native) multiply(p product) {
 		task.phase = multiplyPanels
 		e.run(t.chunks*t.strips*len(t.w), work, task)
 	}
+
 	*task = panelTask{}
 }
 
 // plan splits the rows into chunks, and the panels into strips if more parallelism is needed.
 func (t *panelTask) plan() {
-	rows, panels, workers := t.x.rows, t.to-t.from, t.e.pool.Workers()
+	rows := t.x.rows
+	panels := t.to - t.from
+	workers := t.e.pool.Workers()
 	t.chunks, t.chunkRows = splitRows(rows)
 	// Several parts per worker balance the load.
 	t.strips = min(max(1, panels*t.e.panelCols()/64), max(1, 6*(workers-1)/(t.chunks*len(t.w))))
@@ -253,21 +272,25 @@ func splitRows(rows int) (chunks, size int) {
 func (t *panelTask) Do(part, worker int) {
 	w := t.w[0]
 	if t.phase == transposePanels {
-		panel, member := t.from+part%(t.to-t.from), part/(t.to-t.from)
+		panel := t.from + part%(t.to-t.from)
+		member := part / (t.to - t.from)
 		bytes := t.e.panelBytes(t.w[member])
 		t.e.transpose(t.w[member], panel, unsafe.Add(t.transposeBuf, member*t.perWeight+(panel-t.from)*bytes))
 		return
 	}
+
 	strip := part % t.strips
 	part /= t.strips
 	chunk, member := part%t.chunks, part/t.chunks
 	row := chunk * t.chunkRows
 	rows := min(t.chunkRows, t.x.rows-row)
+
 	x := tensor{rows: rows, cols: w.k, ld: t.x.ld, dt: t.x.dt, p: t.x.at(row, member*t.xStep)}
 	scratch := t.e.scratch[worker].p
 	if t.copied {
 		x = t.copy(x, unsafe.Add(scratch, t.xOffset))
 	}
+
 	first := t.from + strip*t.panels
 	last := min(t.to, first+t.panels)
 	if t.phase == transposeMultiplyPanels {
@@ -278,6 +301,7 @@ func (t *panelTask) Do(part, worker int) {
 		}
 		return
 	}
+
 	bytes := t.e.panelBytes(t.w[member])
 	var weights unsafe.Pointer
 	if t.transposeBuf == nil {
@@ -290,7 +314,8 @@ func (t *panelTask) Do(part, worker int) {
 
 // multiply multiplies x by panels [first, last) of a group member, stored at weights.
 func (t *panelTask) multiply(x tensor, row, member, first, last int, weights, scratch unsafe.Pointer) {
-	w, cols := t.w[member], t.e.panelCols()
+	w := t.w[member]
+	cols := t.e.panelCols()
 	col := first * cols
 	y := C.dpt_mat{p: t.y.at(row, member*t.yStep+col), ld: C.long(t.y.ld), dt: C.int(t.y.dt)}
 	C.dpt_matmul_run(t.e.kernels, y, x.mat(), weights, C.int(w.dt), C.long(w.k), C.long(w.n),

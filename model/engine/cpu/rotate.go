@@ -28,15 +28,18 @@ func (e *rowOps) Rotate(x, rotations engine.Tensor, inverse bool) {
 }
 
 func (t *rotateTask) Do(part, _ int) {
-	d, half := t.rotations.cols, t.rotations.cols/2
+	d := t.rotations.cols
+	half := t.rotations.cols / 2
 	widen := func(v uint16) float32 { return math.Float32frombits(uint32(v) << 16) }
 	for i := part * rowsPerPart; i < min(t.x.rows, (part+1)*rowsPerPart); i++ {
 		angles := unsafe.Slice((*float32)(t.rotations.at(i, 0)), d)
 		// The explicit rounding of the products prevents fused multiply-adds.
 		rotate := func(j int, a, b float32) (float32, float32) {
-			cos, sin := angles[j], t.sign*angles[half+j]
+			cos := angles[j]
+			sin := t.sign * angles[half+j]
 			return float32(a*cos) - float32(b*sin), float32(b*cos) + float32(a*sin)
 		}
+
 		for col := 0; col < t.x.cols; col += d {
 			if t.x.dt == f32 {
 				head := unsafe.Slice((*float32)(t.x.at(i, col)), d)
@@ -45,10 +48,12 @@ func (t *rotateTask) Do(part, _ int) {
 				}
 				continue
 			}
+
 			head := unsafe.Slice((*uint16)(t.x.at(i, col)), d)
 			for j := range half {
 				a, b := rotate(j, widen(head[j]), widen(head[half+j]))
-				head[j], head[half+j] = toBF16(a), toBF16(b)
+				head[j] = toBF16(a)
+				head[half+j] = toBF16(b)
 			}
 		}
 	}

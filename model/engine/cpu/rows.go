@@ -37,7 +37,9 @@ const rowsPerPart = 32
 // each runs an op over rows rows, at about cost scalar operations per row.
 func (e *executor) each(rows, cost int, args C.dpt_rows) {
 	t := &e.rows
-	t.e, t.rows, t.args = e, rows, args
+	t.e = e
+	t.rows = rows
+	t.args = args
 	e.run((rows+rowsPerPart-1)/rowsPerPart, rows*cost, t)
 	t.args = C.dpt_rows{}
 }
@@ -54,8 +56,12 @@ func (e *executor) copyRows(op C.int, y, x C.dpt_mat, rows, cols int) {
 
 // NormForward implements engine.Engine.
 func (e *rowOps) NormForward(y, r, x engine.Tensor, g engine.NormWeight, eps float64) {
-	ym, rm, xm, gm := mat(y), mat(r), mat(x), g.(*normWeight)
+	ym := mat(y)
+	rm := mat(r)
+	xm := mat(x)
+	gm := g.(*normWeight)
 	checkNorm("NormForward", ym, rm, xm, gm)
+
 	e.each(xm.rows, 2*xm.cols, C.dpt_rows{
 		op:     C.DPT_NORM,
 		cols:   C.long(gm.n),
@@ -69,10 +75,16 @@ func (e *rowOps) NormForward(y, r, x engine.Tensor, g engine.NormWeight, eps flo
 
 // AddNormForward implements engine.Engine.
 func (e *rowOps) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.NormWeight, eps float64) {
-	sm, ym, rm, xm, dm, gm := mat(sum), mat(y), mat(r), mat(x), mat(delta), g.(*normWeight)
+	sm := mat(sum)
+	ym := mat(y)
+	rm := mat(r)
+	xm := mat(x)
+	dm := mat(delta)
+	gm := g.(*normWeight)
 	checkNorm("AddNormForward", ym, rm, xm, gm)
 	check("AddNormForward", "sum", sm, xm.rows, xm.cols)
 	check("AddNormForward", "delta", dm, xm.rows, xm.cols)
+
 	e.each(xm.rows, 3*xm.cols, C.dpt_rows{
 		op:     C.DPT_ADD_NORM,
 		cols:   C.long(gm.n),
@@ -94,9 +106,14 @@ func checkNorm(op string, y, r, x *tensor, g *normWeight) {
 
 // NormBackward implements engine.Engine.
 func (e *rowOps) NormBackward(dx, dy, x, r engine.Tensor, g engine.NormWeight) {
-	dxm, dym, xm, rm, gm := mat(dx), mat(dy), mat(x), mat(r), g.(*normWeight)
+	dxm := mat(dx)
+	dym := mat(dy)
+	xm := mat(x)
+	rm := mat(r)
+	gm := g.(*normWeight)
 	checkNorm("NormBackward", dxm, rm, xm, gm)
 	check("NormBackward", "dy", dym, xm.rows, xm.cols)
+
 	e.each(xm.rows, 4*xm.cols, C.dpt_rows{
 		op:     C.DPT_NORM_BACKWARD,
 		cols:   C.long(gm.n),
@@ -110,7 +127,8 @@ func (e *rowOps) NormBackward(dx, dy, x, r engine.Tensor, g engine.NormWeight) {
 
 // ReLUForward implements engine.Engine.
 func (e *rowOps) ReLUForward(y, x engine.Tensor, positive engine.Mask) {
-	ym, xm := mat(y), mat(x)
+	ym := mat(y)
+	xm := mat(x)
 	check("ReLUForward", "y", ym, xm.rows, xm.cols)
 	var bits C.dpt_bits
 	if positive != nil {
@@ -123,7 +141,9 @@ func (e *rowOps) ReLUForward(y, x engine.Tensor, positive engine.Mask) {
 
 // ReLUBackward implements engine.Engine.
 func (e *rowOps) ReLUBackward(dx, dy engine.Tensor, positive engine.Mask) {
-	dxm, dym, m := mat(dx), mat(dy), positive.(*mask)
+	dxm := mat(dx)
+	dym := mat(dy)
+	m := positive.(*mask)
 	check("ReLUBackward", "dx", dxm, dym.rows, dym.cols)
 	m.check("ReLUBackward", dym.rows, dym.cols)
 	e.each(dym.rows, dym.cols,
@@ -132,14 +152,17 @@ func (e *rowOps) ReLUBackward(dx, dy engine.Tensor, positive engine.Mask) {
 
 // GatedGELUForward implements engine.Engine.
 func (e *rowOps) GatedGELUForward(y, x engine.Tensor) {
-	ym, xm := mat(y), mat(x)
+	ym := mat(y)
+	xm := mat(x)
 	check("GatedGELUForward", "x", xm, ym.rows, 2*ym.cols)
 	e.each(ym.rows, 8*xm.cols, C.dpt_rows{op: C.DPT_GATED_GELU, cols: C.long(ym.cols), y: ym.mat(), x: xm.mat()})
 }
 
 // GatedGELUBackward implements engine.Engine.
 func (e *rowOps) GatedGELUBackward(dx, dy, x engine.Tensor) {
-	dxm, dym, xm := mat(dx), mat(dy), mat(x)
+	dxm := mat(dx)
+	dym := mat(dy)
+	xm := mat(x)
 	check("GatedGELUBackward", "x", xm, dym.rows, 2*dym.cols)
 	check("GatedGELUBackward", "dx", dxm, dym.rows, 2*dym.cols)
 	e.each(dym.rows, 20*dym.cols,
@@ -148,14 +171,17 @@ func (e *rowOps) GatedGELUBackward(dx, dy, x engine.Tensor) {
 
 // GatedSiLUForward implements engine.Engine.
 func (e *rowOps) GatedSiLUForward(y, x engine.Tensor) {
-	ym, xm := mat(y), mat(x)
+	ym := mat(y)
+	xm := mat(x)
 	check("GatedSiLUForward", "x", xm, ym.rows, 2*ym.cols)
 	e.each(ym.rows, 8*xm.cols, C.dpt_rows{op: C.DPT_GATED_SILU, cols: C.long(ym.cols), y: ym.mat(), x: xm.mat()})
 }
 
 // GatedSiLUBackward implements engine.Engine.
 func (e *rowOps) GatedSiLUBackward(dx, dy, x engine.Tensor) {
-	dxm, dym, xm := mat(dx), mat(dy), mat(x)
+	dxm := mat(dx)
+	dym := mat(dy)
+	xm := mat(x)
 	check("GatedSiLUBackward", "x", xm, dym.rows, 2*dym.cols)
 	check("GatedSiLUBackward", "dx", dxm, dym.rows, 2*dym.cols)
 	e.each(dym.rows, 20*dym.cols,
@@ -164,7 +190,10 @@ func (e *rowOps) GatedSiLUBackward(dx, dy, x engine.Tensor) {
 
 // CrossEntropyForward implements engine.Engine.
 func (e *rowOps) CrossEntropyForward(loss, lse, logits engine.Tensor, targets engine.Index) {
-	lm, sm, xm, ids := mat(loss), mat(lse), mat(logits), targets.(*index)
+	lm := mat(loss)
+	sm := mat(lse)
+	xm := mat(logits)
+	ids := targets.(*index)
 	check("CrossEntropyForward", "loss", lm, xm.rows, 1)
 	checkWide("CrossEntropyForward", "lse", sm, xm.rows, 1)
 	checkIndex("CrossEntropyForward", ids, xm.rows, xm.cols)
@@ -174,10 +203,14 @@ func (e *rowOps) CrossEntropyForward(loss, lse, logits engine.Tensor, targets en
 
 // CrossEntropyBackward implements engine.Engine.
 func (e *rowOps) CrossEntropyBackward(dlogits, logits, lse engine.Tensor, targets engine.Index) {
-	dm, xm, sm, ids := mat(dlogits), mat(logits), mat(lse), targets.(*index)
+	dm := mat(dlogits)
+	xm := mat(logits)
+	sm := mat(lse)
+	ids := targets.(*index)
 	check("CrossEntropyBackward", "dlogits", dm, xm.rows, xm.cols)
 	checkWide("CrossEntropyBackward", "lse", sm, xm.rows, 1)
 	checkIndex("CrossEntropyBackward", ids, xm.rows, xm.cols)
+
 	e.each(xm.rows, 8*xm.cols, C.dpt_rows{
 		op:   C.DPT_CROSS_ENTROPY_BACKWARD,
 		cols: C.long(xm.cols),

@@ -89,6 +89,7 @@ func checkKnownAnswers(e *Engine) error {
 			wrong = append(wrong, fmt.Sprintf("%s: got digest %#08x, want %#08x", a.op, got, want))
 		}
 	}
+
 	if wrong != nil {
 		return errors.New(strings.Join(wrong, "; "))
 	}
@@ -98,22 +99,27 @@ func checkKnownAnswers(e *Engine) error {
 // checkIntegerMatmul computes x + x·x for a square matrix of small integers.
 func checkIntegerMatmul(e *Engine) error {
 	const n = 35
-	values, got := make([]float32, n*n), make([]float32, n*n)
+	values := make([]float32, n*n)
+	got := make([]float32, n*n)
 	for i := range values {
 		values[i] = float32(i*i%13 - 6)
 	}
+
 	w, err := e.NewLinear(engine.LinearSpec{In: n, Weights: [][]float32{values}})
 	if err != nil {
 		return err
 	}
+
 	ws := e.NewWorkspace()
-	x, y := ws.Tensor(engine.Narrow, n, n), ws.Tensor(engine.Wide, n, n)
+	x := ws.Tensor(engine.Narrow, n, n)
+	y := ws.Tensor(engine.Wide, n, n)
 	e.Upload(x, values)
 	e.Upload(y, values)
 	e.LinearBackward(y, x, w, true)
 	if err := e.DownloadFloat32(got, y); err != nil {
 		return err
 	}
+
 	for i, want := range values {
 		for k := range n {
 			want += float32(values[i/n*n+k] * values[k*n+i%n])
@@ -122,6 +128,7 @@ func checkIntegerMatmul(e *Engine) error {
 			return fmt.Errorf("integer matmul: element %d is %v, want %v", i, got[i], want)
 		}
 	}
+
 	return nil
 }
 
@@ -159,7 +166,11 @@ func (f *fixture) matmul(mean float32) error {
 	if err != nil {
 		return err
 	}
-	x, y, dx, positive := f.narrow(n, in), f.wide(n, out), f.narrow(n, in), f.ws.Mask(n, in)
+
+	x := f.narrow(n, in)
+	y := f.wide(n, out)
+	dx := f.narrow(n, in)
+	positive := f.ws.Mask(n, in)
 	f.e.Upload(x, f.values(n*in, mean))
 	f.e.ReLUForward(x, x, positive)
 	f.e.LinearForward(y, x, w)
@@ -167,6 +178,7 @@ func (f *fixture) matmul(mean float32) error {
 	f.e.LinearBackward(dx, y, w, true)
 	f.e.ReLUBackward(dx, dx, positive)
 	f.e.LinearWeightGradient(f.wide(out, out), y, y)
+
 	return nil
 }
 
@@ -176,10 +188,16 @@ func (f *fixture) attention() error {
 	if err != nil {
 		return err
 	}
+
 	rows := func() engine.Tensor { return f.narrow(n, width) }
 	spans := []engine.Span{{Len: n}}
 	seg := f.ws.Segments(engine.SegmentSpec{Q: spans, KV: spans, Causal: true})
-	q, k, v, out, dout, lse := rows(), rows(), rows(), rows(), rows(), f.wide(n, heads)
+	q := rows()
+	k := rows()
+	v := rows()
+	out := rows()
+	dout := rows()
+	lse := f.wide(n, heads)
 	f.e.AttentionForward(out, lse, q, k, v, seg, bias, heads)
 	f.e.AttentionBackward(rows(), rows(), rows(), dout, out, lse, q, k, v, seg, bias, heads)
 	f.e.AttentionBiasGradient(f.wide(heads, 9), dout, out, lse, q, k, v, seg, bias, heads)
@@ -196,11 +214,15 @@ func (f *fixture) norm() error {
 	if err != nil {
 		return err
 	}
-	x, r, dy := f.wide(n, d), f.wide(n, 1), f.wide(n, d)
+
+	x := f.wide(n, d)
+	r := f.wide(n, 1)
+	dy := f.wide(n, d)
 	f.e.AddNormForward(x, f.narrow(n, d), r, x, dy, g, 1e-6)
 	f.e.NormBackward(f.wide(n, d), dy, x, r, g)
 	f.e.NormWeightGradient(f.wide(1, d), dy, x, r)
 	f.e.EmbedBackward(f.wide(2, d), dy, f.ws.Index([]int32{-1, -2, 0, -1, -2, 0, -1, -2, 0}))
+
 	return nil
 }
 
@@ -211,18 +233,24 @@ func (f *fixture) layerNorm() error {
 	if err := cmp.Or(errWeight, errBias); err != nil {
 		return err
 	}
-	x, y, r, dy := f.wide(n, d), f.wide(n, d), f.wide(n, 1), f.wide(n, d)
+
+	x := f.wide(n, d)
+	y := f.wide(n, d)
+	r := f.wide(n, 1)
+	dy := f.wide(n, d)
 	f.e.LayerNormForward(y, x, r, x, dy, g, b, 1e-12)
 	f.e.LayerNormBackward(f.wide(n, d), dy, x, r, g)
 	f.e.AddBias(y, b)
 	f.e.GELUForward(f.narrow(n, d), y)
 	f.e.GELUBackward(f.narrow(n, d), dy, y)
+
 	return nil
 }
 
 func (f *fixture) activations() error {
 	const n, d = 3, 101
-	x, dy := f.narrow(n, 2*d), f.narrow(n, d)
+	x := f.narrow(n, 2*d)
+	dy := f.narrow(n, d)
 	f.e.Scale(x, 3)
 	f.e.GatedGELUForward(f.narrow(n, d), x)
 	f.e.GatedGELUBackward(f.narrow(n, 2*d), dy, x)
@@ -232,7 +260,9 @@ func (f *fixture) activations() error {
 }
 
 func (f *fixture) crossEntropy() error {
-	logits, lse, targets := f.wide(3, 1101), f.wide(3, 1), f.ws.Index([]int32{0, 500, 1100})
+	logits := f.wide(3, 1101)
+	lse := f.wide(3, 1)
+	targets := f.ws.Index([]int32{0, 500, 1100})
 	f.e.Scale(logits, 12)
 	f.e.CrossEntropyForward(f.wide(3, 1), lse, logits, targets)
 	f.e.CrossEntropyBackward(logits, logits, lse, targets)

@@ -53,12 +53,15 @@ const weightRows = 96 // WG_ROWS
 
 // LinearWeightGradient implements engine.Trainer.
 func (e *gradientOps) LinearWeightGradient(dw, dy, x engine.Tensor) {
-	dwm, dym, xm := mat(dw), mat(dy), mat(x)
+	dwm := mat(dw)
+	dym := mat(dy)
+	xm := mat(x)
 	checkWide("LinearWeightGradient", "dw", dwm, dym.cols, xm.cols)
 	check("LinearWeightGradient", "x", xm, dym.rows, xm.cols)
 	e.reserve(int(C.dpt_weight_gradient_scratch(e.kernels)))
 	t := &e.weight
 	t.e = e
+
 	t.args = C.dpt_weight_gradient{
 		dw:  dwm.mat(),
 		dy:  dym.mat(),
@@ -67,6 +70,7 @@ func (e *gradientOps) LinearWeightGradient(dw, dy, x engine.Tensor) {
 		in:  C.long(dwm.cols),
 		n:   C.long(xm.rows),
 	}
+
 	if e.bf16 {
 		t.args.bf16 = 1
 	}
@@ -87,12 +91,16 @@ type normWeightGradientTask struct {
 
 // NormWeightGradient implements engine.Trainer.
 func (e *gradientOps) NormWeightGradient(dg, dy, x, r engine.Tensor) {
-	dgm, dym, xm, rm := mat(dg), mat(dy), mat(x), mat(r)
+	dgm := mat(dg)
+	dym := mat(dy)
+	xm := mat(x)
+	rm := mat(r)
 	checkWide("NormWeightGradient", "dg", dgm, 1, xm.cols)
 	check("NormWeightGradient", "dy", dym, xm.rows, xm.cols)
 	checkWide("NormWeightGradient", "r", rm, xm.rows, 1)
 	t := &e.normWeightGrad
-	t.e, t.cols = e, xm.cols
+	t.e = e
+	t.cols = xm.cols
 	t.args = C.dpt_norm_weight_gradient{dg: dgm.mat(), dy: dym.mat(), x: xm.mat(), r: rm.mat(), n: C.long(xm.rows)}
 	e.run((xm.cols+embedCols-1)/embedCols, 3*xm.rows*xm.cols, t)
 	t.args = C.dpt_norm_weight_gradient{}
@@ -118,9 +126,15 @@ func (e *gradientOps) AttentionBiasGradient(
 	heads int,
 ) {
 	const op = "AttentionBiasGradient"
-	dbm, dom, om, lm := mat(dbias), mat(dout), mat(out), mat(lse)
-	qm, km, vm := mat(q), mat(k), mat(v)
-	s, bm := seg.(*segments), b.(*bias)
+	dbm := mat(dbias)
+	dom := mat(dout)
+	om := mat(out)
+	lm := mat(lse)
+	qm := mat(q)
+	km := mat(k)
+	vm := mat(v)
+	s := seg.(*segments)
+	bm := b.(*bias)
 	d := qm.cols / heads
 	checkWide(op, "dbias", dbm, heads, bm.hi-bm.lo+1)
 	check(op, "q", qm, qm.rows, d*heads)
@@ -129,13 +143,17 @@ func (e *gradientOps) AttentionBiasGradient(
 	check(op, "out", om, qm.rows, qm.cols)
 	check(op, "dout", dom, qm.rows, qm.cols)
 	checkWide(op, "lse", lm, qm.rows, heads)
+
 	if bm.heads != heads || s.qEnd > qm.rows || s.kEnd > km.rows {
 		panic(fmt.Sprintf("cpu: %s: "+
 			"bias for %d heads and segments of %d query and %d key rows, want %d, and at most %d and %d",
 			op, bm.heads, s.qEnd, s.kEnd, heads, qm.rows, km.rows))
 	}
+
 	t := &e.biasGrad
-	t.e, t.segments = e, s.n
+	t.e = e
+	t.segments = s.n
+
 	t.args = C.dpt_attn{
 		q:        qm.mat(),
 		k:        km.mat(),
@@ -152,9 +170,11 @@ func (e *gradientOps) AttentionBiasGradient(
 		hi:       C.long(bm.hi),
 		backward: 1,
 	}
+
 	if s.causal {
 		t.args.causal = 1
 	}
+
 	e.reserve(int(C.dpt_bias_gradient_scratch(e.kernels, &t.args, C.long(s.qMax), C.long(s.kMax))))
 	e.run(heads, 6*s.work*qm.cols, t)
 	t.args = C.dpt_attn{}

@@ -23,13 +23,16 @@ func (e *weightStore) NewTable(rows, cols int, w []float32) (engine.Table, error
 	if len(w) != rows*cols || rows < 1 || cols < 1 {
 		return nil, fmt.Errorf("table: %d elements, want %d×%d", len(w), rows, cols)
 	}
+
 	t := &table{tensor{rows: rows, cols: cols, ld: cols, dt: f32}}
 	if rows > 1 && fitsBF16(w) { // The kernels read a bias as float32.
 		t.w.dt = bf16
 	}
-	if t.w.p = e.memory.hold(len(w) * t.w.dt.size()); t.w.p == nil {
+	t.w.p = e.memory.hold(len(w) * t.w.dt.size())
+	if t.w.p == nil {
 		return nil, fmt.Errorf("table: no memory for %d elements", len(w))
 	}
+
 	upload(&t.w, w)
 	return t, nil
 }
@@ -80,9 +83,11 @@ func (e *weightStore) SetTable(t engine.Table, w []float32) error {
 	if len(w) != m.rows*m.cols {
 		return fmt.Errorf("table: %d new values, want %d", len(w), m.rows*m.cols)
 	}
+
 	p, err := e.memory.keep(w) // A trained table needs float32.
 	if err == nil {
-		m.p, m.dt = p, f32
+		m.p = p
+		m.dt = f32
 	}
 	return err
 }

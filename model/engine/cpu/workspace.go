@@ -62,6 +62,7 @@ func (w *workspace) take(n int) unsafe.Pointer {
 		w.chunk++
 		w.used = 0
 	}
+
 	if w.chunk == len(w.chunks) {
 		w.chunks = append(w.chunks, w.memory.newChunk(max(size, chunkBytes)))
 	}
@@ -69,6 +70,7 @@ func (w *workspace) take(n int) unsafe.Pointer {
 	w.used += size
 	w.live += size
 	w.peak = max(w.peak, w.live)
+
 	return p
 }
 
@@ -141,14 +143,19 @@ func (w *workspace) Segments(spec engine.SegmentSpec) engine.Segments {
 	s := w.segs.Next()
 	p := w.take(max(len(spec.Q), 1) * 5 * int(unsafe.Sizeof(C.long(0))))
 	*s = segments{n: len(spec.Q), p: (*C.long)(p), causal: spec.Causal}
+
 	rows := unsafe.Slice((*[5]C.long)(p), s.n)
 	for i, q := range spec.Q {
-		kv, off := spec.KV[i], spec.OffsetOf(i)
+		kv := spec.KV[i]
+		off := spec.OffsetOf(i)
 		rows[i] = [5]C.long{C.long(q.Start), C.long(q.Len), C.long(kv.Start), C.long(kv.Len), C.long(off)}
 		s.work += q.Len * kv.Len
-		s.qEnd, s.kEnd = max(s.qEnd, q.Start+q.Len), max(s.kEnd, kv.Start+kv.Len)
-		s.qMax, s.kMax = max(s.qMax, q.Len), max(s.kMax, kv.Len)
+		s.qEnd = max(s.qEnd, q.Start+q.Len)
+		s.kEnd = max(s.kEnd, kv.Start+kv.Len)
+		s.qMax = max(s.qMax, q.Len)
+		s.kMax = max(s.kMax, kv.Len)
 	}
+
 	return s
 }
 
@@ -160,8 +167,13 @@ func (w *workspace) Mark() int {
 func (w *workspace) Release(m int) {
 	at := w.marks[m]
 	w.marks = w.marks[:m]
-	w.chunk, w.used, w.live = at.chunk, at.used, at.live
-	w.tensors.Used, w.masks.Used, w.indexes.Used, w.segs.Used = at.tensors, at.masks, at.indexes, at.segs
+	w.chunk = at.chunk
+	w.used = at.used
+	w.live = at.live
+	w.tensors.Used = at.tensors
+	w.masks.Used = at.masks
+	w.indexes.Used = at.indexes
+	w.segs.Used = at.segs
 }
 
 func (w *workspace) Reset() {
@@ -171,6 +183,13 @@ func (w *workspace) Reset() {
 		}
 		w.chunks = append(w.chunks[:0], w.memory.newChunk(w.peak+w.peak/8)) // Leave some headroom.
 	}
-	w.chunk, w.used, w.live, w.marks = 0, 0, 0, w.marks[:0]
-	w.tensors.Used, w.masks.Used, w.indexes.Used, w.segs.Used = 0, 0, 0, 0
+
+	w.chunk = 0
+	w.used = 0
+	w.live = 0
+	w.marks = w.marks[:0]
+	w.tensors.Used = 0
+	w.masks.Used = 0
+	w.indexes.Used = 0
+	w.segs.Used = 0
 }

@@ -52,6 +52,7 @@ func newAttention(op string, out, lse, q, k, v engine.Tensor, seg engine.Segment
 			panic(fmt.Sprintf("cuda: %s: bias for %d heads, want %d", op, a.bias.heads, heads))
 		}
 	}
+
 	rows, cols := int(a.q.rows), int(a.q.cols)
 	a.q.check(op, rows, cols/heads*heads)
 	a.k.check(op, int(a.k.rows), cols)
@@ -65,6 +66,7 @@ func newAttention(op string, out, lse, q, k, v engine.Tensor, seg engine.Segment
 		panic(fmt.Sprintf("cuda: %s: segments need %d query and %d key rows, tensors have %d and %d",
 			op, a.seg.qEnd, a.seg.kEnd, rows, a.k.rows))
 	}
+
 	return a
 }
 
@@ -72,7 +74,9 @@ func newAttention(op string, out, lse, q, k, v engine.Tensor, seg engine.Segment
 func (a *attention) spec(longest, rows int) attentionSpec {
 	s := attentionSpec{segments: a.seg.p, tiles: int32(blocks(longest, rows))}
 	if a.bias != nil {
-		s.bias, s.lo, s.hi = a.bias.p, int32(a.bias.lo), int32(a.bias.hi)
+		s.lo = int32(a.bias.lo)
+		s.hi = int32(a.bias.hi)
+		s.bias = a.bias.p
 	}
 	if a.seg.causal {
 		s.causal = 1
@@ -140,6 +144,7 @@ func (e *attentionOps) AttentionForward(
 	if a.seg.Len() == 0 || a.q.cols == 0 {
 		return
 	}
+
 	f := a.fused()
 	if f == nil {
 		for h := range heads {
@@ -147,9 +152,12 @@ func (e *attentionOps) AttentionForward(
 		}
 		return
 	}
-	kernel, rows := "attention_forward_", f.queries
+
+	kernel := "attention_forward_"
+	rows := f.queries
 	if a.seg.qMax <= fewQueries {
-		kernel, rows = "attention_few_", fewQueries
+		kernel = "attention_few_"
+		rows = fewQueries
 	}
 	s := a.spec(a.seg.qMax, rows)
 	launchShared(e.executor, kernel+f.name, a.grid(s), min(2*rows, 128), f.shared(rows+2*f.keys, rows, f.keys),
@@ -173,6 +181,7 @@ func (e *attentionOps) AttentionBackward(
 	if a.seg.Len() == 0 || a.q.cols == 0 {
 		return
 	}
+
 	f := a.fused(g.dq, g.dk, g.dv, g.dout)
 	if f == nil {
 		for h := range heads {
@@ -180,6 +189,7 @@ func (e *attentionOps) AttentionBackward(
 		}
 		return
 	}
+
 	const rows = 64
 	sums := dense(e.temporary(4*int(a.q.rows)*heads), int(a.q.rows), heads)
 	s := a.spec(a.seg.qMax, rows)
@@ -196,7 +206,9 @@ type mergeAttentionArgs struct{ out, lse, other, otherLSE matrix }
 // MergeAttention implements engine.Engine.
 func (e *attentionOps) MergeAttention(out, lse, otherOut, otherLSE engine.Tensor) {
 	const op, warps = "MergeAttention", 4
-	a, rows, heads := mergeAttentionArgs{mat(out), mat(lse), mat(otherOut), mat(otherLSE)}, lse.Rows(), lse.Cols()
+	a := mergeAttentionArgs{mat(out), mat(lse), mat(otherOut), mat(otherLSE)}
+	rows := lse.Rows()
+	heads := lse.Cols()
 	a.out.check(op, rows, out.Cols()/heads*heads)
 	a.other.check(op, rows, out.Cols())
 	a.otherLSE.check(op, rows, heads)
@@ -219,11 +231,14 @@ func (a attention) head(h int) attention {
 		seg:   a.seg,
 		heads: 1,
 	}
+
 	if a.bias != nil {
 		b := *a.bias
-		b.heads, b.p = 1, b.p+driver.Pointer(h*(b.hi-b.lo+1)*int(unsafe.Sizeof(float32(0))))
+		b.heads = 1
+		b.p += driver.Pointer(h * (b.hi - b.lo + 1) * int(unsafe.Sizeof(float32(0))))
 		one.bias = &b
 	}
+
 	return one
 }
 
@@ -234,6 +249,7 @@ func (g attentionGradients) head(h, heads int) attentionGradients {
 // part is the i-th of n equal groups of columns.
 func (m matrix) part(i, n int) matrix {
 	cols := int(m.cols) / n
-	m.p, m.cols = m.at(0, i*cols), int32(cols)
+	m.p = m.at(0, i*cols)
+	m.cols = int32(cols)
 	return m
 }

@@ -52,10 +52,12 @@ func open(opt Options) (*Engine, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	opt.Logger = cmp.Or(opt.Logger, slog.New(slog.DiscardHandler))
 	if err := loadKernels(dev, opt); err != nil {
 		return nil, errors.Join(err, dev.Close())
 	}
+
 	lt, err := dev.Lt()
 	if errors.Is(err, driver.ErrNoLt) {
 		opt.Logger.Warn("using slower native matmuls on the GPU", "reason", err)
@@ -68,8 +70,10 @@ func open(opt Options) (*Engine, error) {
 	if err != nil && lt != nil && !errors.Is(err, driver.ErrOutOfMemory) {
 		opt.Logger.Warn("GPU self-test failed; retrying without cuBLASLt", "reason", err)
 		lt.Close()
-		lt, err = nil, selfTest(dev, nil, opt)
+		lt = nil
+		err = selfTest(dev, nil, opt)
 	}
+
 	e := compose(dev, lt, opt)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("self-test on %s: %w", e.info.Name, err), e.Close())
@@ -86,6 +90,7 @@ func loadKernels(dev *driver.Device, opt Options) error {
 	case !opt.BF16 && hasBF16:
 		opt.Logger.Info("dtype f32 does not use this GPU's tensor cores; consider bf16", "gpu", info.Name)
 	}
+
 	image, err := kernels.Image(info.Major, info.Minor)
 	if err != nil {
 		return err

@@ -19,6 +19,7 @@ func openDevice(gpu int) (*driver.Device, error) {
 	if gpu != AnyGPU {
 		return driver.Open(gpu)
 	}
+
 	n, err := driver.Count()
 	if err != nil {
 		return nil, err
@@ -26,11 +27,13 @@ func openDevice(gpu int) (*driver.Device, error) {
 	if n == 0 {
 		return nil, fmt.Errorf("found no GPU")
 	}
+
 	var why error
 	for i := range n {
 		dev, err := driver.Open(i)
 		if err == nil {
-			if err = checkFree(i, dev); err == nil {
+			err = checkFree(i, dev)
+			if err == nil {
 				return dev, nil
 			}
 			_ = dev.Close() // Report why the GPU was skipped instead.
@@ -39,6 +42,7 @@ func openDevice(gpu int) (*driver.Device, error) {
 			why = err
 		}
 	}
+
 	if n > 1 {
 		why = fmt.Errorf("none of %d GPUs is free: %w", n, why)
 	}

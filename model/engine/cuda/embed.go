@@ -47,11 +47,13 @@ type grouping struct {
 // appendTo appends the rows with negative ids, group after group and in order within each, and then
 // the groups.
 func (g *grouping) appendTo(dst, ids []int32) []int32 {
-	g.rows, g.count = 0, 0
+	g.rows = 0
+	g.count = 0
 	last := int32(-1)
 	for _, id := range ids {
 		last = max(last, ^id)
 	}
+
 	g.next = slices.Grow(g.next[:0], int(last+1))[:last+1]
 	clear(g.next)
 	for _, id := range ids {
@@ -60,6 +62,7 @@ func (g *grouping) appendTo(dst, ids []int32) []int32 {
 			g.rows++
 		}
 	}
+
 	start := len(dst)
 	dst = slices.Grow(dst, g.rows)[:start+g.rows]
 	from := int32(0)
@@ -71,6 +74,7 @@ func (g *grouping) appendTo(dst, ids []int32) []int32 {
 			g.count++
 		}
 	}
+
 	order := dst[start : start+g.rows]
 	for i, id := range ids {
 		if id < 0 {
@@ -78,5 +82,6 @@ func (g *grouping) appendTo(dst, ids []int32) []int32 {
 			g.next[^id]++
 		}
 	}
+
 	return dst
 }

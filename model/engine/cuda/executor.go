@@ -68,10 +68,12 @@ func (e *executor) reserve(b *block, n int) (driver.Pointer, error) {
 		e.free(b.p)
 		*b = block{}
 	}
+
 	p, err := e.alloc(n)
 	if err != nil {
 		return 0, err
 	}
+
 	*b = block{p, n}
 	return p, nil
 }
@@ -116,11 +118,13 @@ func (e *executor) upload(dst matrix, src []float32) {
 		e.dev.Upload(dst.p, unsafe.Pointer(&src[0]), 4*len(src))
 		return
 	}
+
 	p, err := e.reserve(&e.staging, 4*len(src))
 	if err != nil {
 		e.dev.Fail(fmt.Errorf("memory to upload a tensor: %w", err))
 		return
 	}
+
 	e.dev.Upload(p, unsafe.Pointer(&src[0]), 4*len(src))
 	e.copyMatrix(dst, dense(p, int(dst.rows), int(dst.cols)))
 }

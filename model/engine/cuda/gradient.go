@@ -13,9 +13,12 @@ type gradientOps struct{ *executor }
 // LinearWeightGradient: dw [out,in] += dyᵀ·x for dy [n,out] and x [n,in]. Rows are summed in
 // order.
 func (e *gradientOps) LinearWeightGradient(dw, dy, x engine.Tensor) {
-	dwm, dym, xm := mat(dw), mat(dy), mat(x)
+	dwm := mat(dw)
+	dym := mat(dy)
+	xm := mat(x)
 	dwm.check("LinearWeightGradient", int(dym.cols), int(xm.cols))
 	xm.check("LinearWeightGradient", int(dym.rows), int(xm.cols))
+
 	e.multiply(matmul{
 		c:           dwm,
 		a:           dym,
@@ -42,13 +45,15 @@ type addPartsArgs struct{ sum, parts matrix }
 // NormWeightGradient implements engine.Trainer. Rows are summed in order, normWeightRows at a time,
 // and then the sums.
 func (e *gradientOps) NormWeightGradient(dg, dy, x, r engine.Tensor) {
-	sum, a := mat(dg), normWeightPartsArgs{dy: mat(dy), x: mat(x), r: mat(r), rows: normWeightRows}
+	sum := mat(dg)
+	a := normWeightPartsArgs{dy: mat(dy), x: mat(x), r: mat(r), rows: normWeightRows}
 	sum.check("NormWeightGradient", 1, x.Cols())
 	a.dy.check("NormWeightGradient", x.Rows(), x.Cols())
 	a.r.check("NormWeightGradient", x.Rows(), 1)
 	if x.Rows() == 0 || x.Cols() == 0 {
 		return
 	}
+
 	parts := blocks(x.Rows(), normWeightRows)
 	a.parts = dense(e.temporary(4*parts*x.Cols()), parts, x.Cols())
 	chunked(e.executor, "norm_weight_parts", a.parts.rows, a.parts.cols, a)
@@ -76,13 +81,15 @@ func (e *gradientOps) AttentionBiasGradient(
 ) {
 	const op = "AttentionBiasGradient"
 	a := newAttention(op, out, lse, q, k, v, seg, b, heads)
-	sum, dom := mat(dbias), mat(dout)
+	sum := mat(dbias)
+	dom := mat(dout)
 	span := a.bias.hi - a.bias.lo + 1
 	sum.check(op, heads, span)
 	dom.check(op, q.Rows(), q.Cols())
 	if a.seg.Len() == 0 || a.q.cols == 0 {
 		return
 	}
+
 	s := a.spec(a.seg.qMax, 64)
 	grid := a.grid(s)
 	parts := dense(e.temporary(4*grid.X*heads*span), grid.X*heads, span)

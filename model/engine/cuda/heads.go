@@ -34,8 +34,11 @@ func (e *linearOps) NewHeads(n, in int, w []float32) (engine.Heads, error) {
 
 // ExpandHeads: y [n·heads, in]; row i·heads+h = x[i, h·d:(h+1)·d]·w_h for x [n, heads·d].
 func (e *linearOps) ExpandHeads(y, x engine.Tensor, w engine.Heads) {
-	h, ym, xm := w.(*heads), mat(y), mat(x)
+	h := w.(*heads)
+	ym := mat(y)
+	xm := mat(x)
 	h.check("ExpandHeads", xm, ym)
+
 	e.multiply(matmul{
 		c:           h.first(ym),
 		a:           xm,
@@ -52,8 +55,11 @@ func (e *linearOps) ExpandHeads(y, x engine.Tensor, w engine.Heads) {
 
 // ContractHeads: y [n, heads·d]; y[i, h·d:(h+1)·d] = x[i·heads+h]·w_hᵀ for x [n·heads, in].
 func (e *linearOps) ContractHeads(y, x engine.Tensor, w engine.Heads) {
-	h, ym, xm := w.(*heads), mat(y), mat(x)
+	h := w.(*heads)
+	ym := mat(y)
+	xm := mat(x)
 	h.check("ContractHeads", ym, xm)
+
 	e.multiply(matmul{
 		c:     ym,
 		a:     h.first(xm),

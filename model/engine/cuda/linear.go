@@ -57,12 +57,14 @@ const fillBytes = 8 << 20
 
 // fill copies stacked weights into w.
 func (e *linearOps) fill(w matrix, weights [][]float32) {
-	row, cols := 0, int(w.cols)
+	row := 0
+	cols := int(w.cols)
 	for _, values := range weights {
 		for len(values) > 0 {
 			n := min(len(values)/cols, max(fillBytes/(4*cols), 1))
 			e.upload(w.span(row, n), values[:n*cols])
-			row, values = row+n, values[n*cols:]
+			row += n
+			values = values[n*cols:]
 		}
 	}
 }
@@ -94,7 +96,9 @@ func (e *linearOps) TableLinear(t engine.Table) (engine.Linear, error) {
 
 // LinearForward: y [n,out] = x [n,in]·wᵀ.
 func (e *linearOps) LinearForward(y, x engine.Tensor, w engine.Linear) {
-	ym, xm, l := mat(y), mat(x), w.(*linear)
+	ym := mat(y)
+	xm := mat(x)
+	l := w.(*linear)
 	xm.check("LinearForward", int(xm.rows), l.In())
 	ym.check("LinearForward", int(xm.rows), l.Out())
 	e.planner.matmul(ym, xm, l.w, true, false)
@@ -102,7 +106,9 @@ func (e *linearOps) LinearForward(y, x engine.Tensor, w engine.Linear) {
 
 // LinearBackward: dx [n,in] = dy [n,out]·w, or dx += dy·w.
 func (e *linearOps) LinearBackward(dx, dy engine.Tensor, w engine.Linear, accumulate bool) {
-	dxm, dym, l := mat(dx), mat(dy), w.(*linear)
+	dxm := mat(dx)
+	dym := mat(dy)
+	l := w.(*linear)
 	dym.check("LinearBackward", int(dym.rows), l.Out())
 	dxm.check("LinearBackward", int(dym.rows), l.In())
 	e.planner.matmul(dxm, dym, l.w, false, accumulate)

@@ -31,7 +31,8 @@ type crossEntropyArgs struct {
 // CrossEntropyForward implements engine.Engine.
 func (e *rowOps) CrossEntropyForward(loss, lse, logits engine.Tensor, targets engine.Index) {
 	const op = "CrossEntropyForward"
-	x, ids := mat(logits), targets.(*index)
+	x := mat(logits)
+	ids := targets.(*index)
 	a := crossEntropyArgs{loss: mat(loss), lse: mat(lse), logits: x, targets: ids.p}
 	a.loss.check(op, logits.Rows(), 1)
 	a.lse.check(op, logits.Rows(), 1)
@@ -39,8 +40,10 @@ func (e *rowOps) CrossEntropyForward(loss, lse, logits engine.Tensor, targets en
 	if x.rows == 0 {
 		return
 	}
+
 	parts := blocks(logits.Cols(), partCols)
-	a.parts, a.count = e.temporary(8*logits.Rows()*parts), int32(parts)
+	a.parts = e.temporary(8 * logits.Rows() * parts)
+	a.count = int32(parts)
 	launch(e.executor, "sum_exp_parts", driver.Grid{X: logits.Rows(), Y: parts},
 		heldThreads(min(logits.Cols(), partCols)),
 		sumExpArgs{x, a.parts})
@@ -77,6 +80,7 @@ func (e *rowOps) Argmax(dst []int32, logits engine.Tensor) error {
 	if len(dst) == 0 {
 		return e.dev.Synchronize()
 	}
+
 	parts := blocks(logits.Cols(), partCols)
 	e.best = slices.Grow(e.best[:0], len(dst)*parts)[:len(dst)*parts]
 	p := e.temporary(8 * len(e.best))
@@ -85,6 +89,7 @@ func (e *rowOps) Argmax(dst []int32, logits engine.Tensor) error {
 	if err := e.dev.Download(unsafe.Pointer(&e.best[0]), p, 8*len(e.best)); err != nil {
 		return err
 	}
+
 	for i := range dst {
 		var best uint64 // encoded as by rank_of in kernels/logits.cu
 		for _, b := range e.best[i*parts : (i+1)*parts] {
@@ -92,5 +97,6 @@ func (e *rowOps) Argmax(dst []int32, logits engine.Tensor) error {
 		}
 		dst[i] = int32(^uint32(best))
 	}
+
 	return nil
 }

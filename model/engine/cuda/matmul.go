@@ -21,15 +21,19 @@ func (e *executor) multiply(p matmul, n int) {
 	if p.rows == 0 || p.cols == 0 || n == 0 {
 		return
 	}
+
 	rows, cols := int(p.rows), int(p.cols)
 	// Large tiles reduce memory traffic and small tiles improve occupancy. Their results are
 	// identical.
-	large, small := blocks(rows, 128)*blocks(cols, 128), blocks(rows, 64)*blocks(cols, 64)
+	large := blocks(rows, 128) * blocks(cols, 128)
+	small := blocks(rows, 64) * blocks(cols, 64)
+
 	if min(rows, cols) > 64 && large*n >= e.info.Multiprocessors && e.plain(p) {
 		launchShared(e, ofType(e, "matmul_f32_128", "matmul_bf16_128"), driver.Grid{X: large, Y: n}, 256,
 			ofType(e, 4*16*(128+4)*4, 4*128*(32+8)*2), p)
 		return
 	}
+
 	launchShared(e, ofType(e, "matmul_f32_64", "matmul_bf16_64"), driver.Grid{X: small, Y: n}, 128,
 		ofType(e, 4*16*(64+4)*4, 4*64*(32+8)*2), p)
 }

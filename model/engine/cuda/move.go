@@ -54,14 +54,17 @@ func (e *moveOps) DownloadFloat32(dst []float32, src engine.Tensor) error {
 	if len(dst) == 0 {
 		return e.dev.Synchronize()
 	}
+
 	p := m.p
 	if m.bf16 == 1 || !m.dense() {
 		var err error
-		if p, err = e.reserve(&e.staging, 4*len(dst)); err != nil {
+		p, err = e.reserve(&e.staging, 4*len(dst))
+		if err != nil {
 			return fmt.Errorf("memory to download a tensor: %w", err)
 		}
 		e.copyMatrix(dense(p, int(m.rows), int(m.cols)), m)
 	}
+
 	return e.dev.Download(unsafe.Pointer(&dst[0]), p, 4*len(dst))
 }
 
@@ -95,7 +98,8 @@ type gatherArgs struct {
 
 // GatherRows implements engine.Engine.
 func (e *moveOps) GatherRows(dst, src engine.Tensor, rows engine.Index) {
-	a, ids := gatherArgs{dst: mat(dst), src: mat(src)}, rows.(*index)
+	a := gatherArgs{dst: mat(dst), src: mat(src)}
+	ids := rows.(*index)
 	a.dst.check("GatherRows", ids.Len(), src.Cols())
 	ids.check("GatherRows", dst.Rows(), 0, src.Rows())
 	a.rows = ids.p

@@ -59,26 +59,31 @@ func (e *planner) run(m *matmulPlan, y, x, w matrix, accumulate bool) error {
 		e.multiply(p, 1)
 		return nil
 	}
+
 	for row := 0; row < int(y.rows); row += m.maxRows {
 		n := min(int(y.rows)-row, m.maxRows)
 		if err := e.launchLt(m, y.span(row, n), x.span(row, n), w, accumulate); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
 // launchLt multiplies with cuBLASLt. Operands with the wrong dtype, too few rows or unaligned rows
 // are copied through scratch memory.
 func (e *planner) launchLt(m *matmulPlan, y, x, w matrix, accumulate bool) error {
-	rows, algorithm := max(y.rows, int32(m.minRows)), &m.algorithm
+	rows := max(y.rows, int32(m.minRows))
+	algorithm := &m.algorithm
 	if int(y.rows) <= m.smallRows {
-		rows, algorithm = y.rows, &m.small
+		rows = y.rows
+		algorithm = &m.small
 	}
 	from := matrix{rows: rows, cols: x.cols, ld: x.cols, bf16: w.bf16}
 	to := matrix{rows: rows, cols: y.cols, ld: y.cols, bf16: y.bf16}
 	copyX := rows > y.rows || x.bf16 != w.bf16 || !x.aligned()
 	copyY := rows > y.rows || !y.aligned()
+
 	size := 0
 	if copyX {
 		size = (from.bytes() + alignment - 1) &^ (alignment - 1)
@@ -86,13 +91,16 @@ func (e *planner) launchLt(m *matmulPlan, y, x, w matrix, accumulate bool) error
 	if copyY {
 		size += to.bytes()
 	}
+
 	var memory driver.Pointer
 	if size > 0 {
 		var err error
-		if memory, err = e.reserve(&e.scratch, size); err != nil {
+		memory, err = e.reserve(&e.scratch, size)
+		if err != nil {
 			return fmt.Errorf("allocate matmul operands: %w", err)
 		}
 	}
+
 	n := int(y.rows)
 	if copyY {
 		to.p = memory + driver.Pointer(size-to.bytes())
@@ -102,12 +110,14 @@ func (e *planner) launchLt(m *matmulPlan, y, x, w matrix, accumulate bool) error
 	} else {
 		to = y
 	}
+
 	if copyX {
 		from.p = memory
 		e.copyMatrix(from.span(0, n), x)
 	} else {
 		from = x
 	}
+
 	err := e.lt.Multiply(driver.LtMatmul{
 		Rows:       int(rows),
 		Cols:       m.cols,
@@ -123,6 +133,7 @@ func (e *planner) launchLt(m *matmulPlan, y, x, w matrix, accumulate bool) error
 	if err == nil && copyY {
 		e.copyMatrix(y, to.span(0, n))
 	}
+
 	return err
 }
 

@@ -65,6 +65,7 @@ func (e *planner) matmul(y, x, w matrix, transposed, accumulate bool) {
 	if y.rows == 0 || e.dev.Err() != nil { // A trial would consume the deferred error.
 		return
 	}
+
 	m, err := e.planFor(shapeOf(w, transposed, y.bf16 == 1))
 	if err == nil && m.extensible && int(y.rows) > m.maxRows {
 		err = e.extend(m, int(y.rows))
@@ -82,6 +83,7 @@ func (e *planner) planFor(s shape) (*matmulPlan, error) {
 	if m, ok := e.plans[s]; ok {
 		return m, nil
 	}
+
 	m, err := e.libraryPlan(s)
 	if m == nil && err == nil {
 		m, err = e.nativePlan(s)
@@ -89,6 +91,7 @@ func (e *planner) planFor(s shape) (*matmulPlan, error) {
 	if err != nil {
 		return nil, fmt.Errorf("test %v: %w", s, err)
 	}
+
 	e.plans[s] = m
 	return m, nil
 }
@@ -113,10 +116,12 @@ func (e *planner) libraryPlan(s shape) (*matmulPlan, error) {
 	if e.lt == nil || e.frozen || s.cols%8 != 0 || s.depth%8 != 0 {
 		return nil, nil
 	}
+
 	algorithms, err := e.algorithms(s, typicalRows)
 	if err != nil {
 		return nil, err
 	}
+
 	var variable, fixed []*matmulPlan
 	for _, a := range algorithms {
 		variable = append(variable,
@@ -124,6 +129,7 @@ func (e *planner) libraryPlan(s shape) (*matmulPlan, error) {
 			&matmulPlan{shape: s, algorithm: a, minRows: fewRows, maxRows: trialRows, extensible: true})
 		fixed = append(fixed, &matmulPlan{shape: s, algorithm: a, minRows: fixedRows, maxRows: fixedRows})
 	}
+
 	m, err := e.firstVerified(variable, trialRows)
 	if err != nil {
 		return nil, err
@@ -131,6 +137,7 @@ func (e *planner) libraryPlan(s shape) (*matmulPlan, error) {
 	if m != nil {
 		return e.withSmall(m)
 	}
+
 	return e.firstVerified(fixed, 2*fixedRows)
 }
 
@@ -140,6 +147,7 @@ func (e *planner) algorithms(s shape, rows int) ([]driver.LtAlgorithm, error) {
 	if s.transposed {
 		ld = s.depth
 	}
+
 	found, err := e.lt.Algorithms(driver.LtMatmul{
 		Rows:       rows,
 		Cols:       s.cols,
@@ -151,6 +159,7 @@ func (e *planner) algorithms(s shape, rows int) ([]driver.LtAlgorithm, error) {
 		BF16:       e.bf16,
 		YBF16:      s.bf16,
 	})
+
 	return found[:min(len(found), candidates)], err
 }
 
@@ -160,15 +169,18 @@ func (e *planner) withSmall(m *matmulPlan) (*matmulPlan, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var plans []*matmulPlan
 	for _, a := range algorithms {
 		if a == m.algorithm { // The remaining ones are expected to be slower.
 			break
 		}
 		with := *m
-		with.small, with.smallRows = a, smallRows
+		with.small = a
+		with.smallRows = smallRows
 		plans = append(plans, &with)
 	}
+
 	with, err := e.firstVerified(plans, trialRows)
 	return cmp.Or(with, m), err
 }
@@ -178,41 +190,50 @@ func (e *planner) firstVerified(plans []*matmulPlan, rows int) (*matmulPlan, err
 	if len(plans) == 0 {
 		return nil, nil
 	}
+
 	t, err := newTrial(e, plans[0].shape, rows)
 	if err != nil {
 		return nil, err
 	}
 	defer e.free(t.memory)
+
 	for _, m := range plans {
-		if m.digest, err = t.checkInvariant(m); err == nil {
+		m.digest, err = t.checkInvariant(m)
+		if err == nil {
 			err = t.checkExact(m)
 		}
 		if !errors.Is(err, errUnsuitable) && !errors.Is(err, errInexact) {
 			return m, err
 		}
+
 		if errors.Is(err, errInexact) && !e.warned {
 			e.warned = true
 			e.logger.Warn("a cuBLASLt algorithm returned wrong results; using only verified ones",
 				"op", m.shape.String(), "version", e.lt.Version())
 		}
 	}
+
 	return nil, nil
 }
 
 // extend raises m.maxRows to cover rows if such a launch is bitwise identical to several verified
 // ones. Otherwise batches continue to be split, so the outcome affects only speed.
 func (e *planner) extend(m *matmulPlan, rows int) error {
-	larger, limit := *m, maxLaunchElems/max(m.cols, m.depth)
+	larger := *m
+	limit := maxLaunchElems / max(m.cols, m.depth)
+
 	// An odd count leaves a partial tile. The headroom avoids a trial for each new batch size.
 	larger.maxRows = min(rows+rows/4, limit) | 1
 	if larger.maxRows <= m.maxRows {
 		return nil
 	}
+
 	t, err := newTrial(e, m.shape, larger.maxRows)
 	if err == nil {
 		err = t.checkEqual(m, &larger, rows)
 		e.free(t.memory)
 	}
+
 	switch {
 	case err == nil:
 		*m = larger
@@ -222,6 +243,7 @@ func (e *planner) extend(m *matmulPlan, rows int) error {
 	case !errors.Is(err, driver.ErrOutOfMemory): // Without memory for a trial, split this batch.
 		return err
 	}
+
 	return nil
 }
 

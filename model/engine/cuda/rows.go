@@ -93,7 +93,8 @@ func (e *rowOps) ReLUForward(y, x engine.Tensor, positive engine.Mask) {
 	if positive != nil {
 		m := positive.(*mask)
 		m.check("ReLUForward", x.Rows(), x.Cols())
-		a.positive, a.bytes = m.p, int32(4*m.ld)
+		a.positive = m.p
+		a.bytes = int32(4 * m.ld)
 	}
 	chunked(e.executor, "relu", a.x.rows, a.x.cols, a)
 }
@@ -126,7 +127,8 @@ func (e *rowOps) GatedSiLUBackward(dx, dy, x engine.Tensor) {
 type gatedArgs struct{ y, gate, up matrix }
 
 func (e *rowOps) gated(kernel string, y, x engine.Tensor) {
-	ym, xm := mat(y), mat(x)
+	ym := mat(y)
+	xm := mat(x)
 	xm.check(kernel, y.Rows(), 2*y.Cols())
 	gate, up := xm.halves()
 	chunked(e.executor, kernel, ym.rows, ym.cols, gatedArgs{ym, gate, up})
@@ -135,7 +137,9 @@ func (e *rowOps) gated(kernel string, y, x engine.Tensor) {
 type gatedBackwardArgs struct{ dgate, dup, dy, gate, up matrix }
 
 func (e *rowOps) gatedBackward(kernel string, dx, dy, x engine.Tensor) {
-	dxm, dym, xm := mat(dx), mat(dy), mat(x)
+	dxm := mat(dx)
+	dym := mat(dy)
+	xm := mat(x)
 	xm.check(kernel, dy.Rows(), 2*dy.Cols())
 	dxm.check(kernel, dy.Rows(), 2*dy.Cols())
 	dgate, dup := dxm.halves()
@@ -159,7 +163,8 @@ type rotateArgs struct {
 
 // Rotate implements engine.Engine.
 func (e *rowOps) Rotate(x, rotations engine.Tensor, inverse bool) {
-	a, d := rotateArgs{mat(x), mat(rotations), 1}, rotations.Cols()
+	a := rotateArgs{mat(x), mat(rotations), 1}
+	d := rotations.Cols()
 	a.x.check("Rotate", rotations.Rows(), x.Cols()/d*d)
 	if inverse {
 		a.sign = -1

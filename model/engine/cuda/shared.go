@@ -81,11 +81,13 @@ func notCausal(seg engine.Segments) engine.Segments {
 // scores allocates one [queries, keys] matrix per element size, padded to whole tiles, and one
 // float32 per row.
 func (e *attentionOps) scores(a attention, sizes ...int) ([]matrix, driver.Pointer) {
-	rows, cols := a.seg.qEnd, blocks(a.seg.kMax, 64)*64
+	rows := a.seg.qEnd
+	cols := blocks(a.seg.kMax, 64) * 64
 	n := (4*rows + 15) &^ 15
 	for _, size := range sizes {
 		n += rows * cols * size
 	}
+
 	p := e.temporary(n)
 	all := make([]matrix, len(sizes))
 	for i, size := range sizes {
@@ -95,6 +97,7 @@ func (e *attentionOps) scores(a attention, sizes ...int) ([]matrix, driver.Point
 		}
 		p += driver.Pointer(rows * cols * size)
 	}
+
 	return all, p
 }
 
@@ -125,11 +128,13 @@ func (e *attentionOps) wideBackward(a attention, g attentionGradients) {
 		p, ds, a.q, a.k, g.dout, a.v, a.lse.p, sums, int64(a.lse.ld), s,
 	})
 	e.sharedMatmul("shared_queries_", size, a.seg, a.seg.qMax, sharedMatmulArgs{y: g.dq, p: ds, x: a.k})
+
 	if g.dv.cols == 0 {
 		e.sharedMatmul("shared_keys_", size, a.seg, a.seg.kMax,
 			sharedMatmulArgs{y: g.dk, p: ds, x: a.q, p2: p, x2: g.dout, accumulate: 1})
 		return
 	}
+
 	e.sharedMatmul("shared_keys_", size, a.seg, a.seg.kMax, sharedMatmulArgs{y: g.dk, p: ds, x: a.q})
 	e.sharedMatmul("shared_keys_", size, a.seg, a.seg.kMax, sharedMatmulArgs{y: g.dv, p: p, x: g.dout})
 }
@@ -137,19 +142,25 @@ func (e *attentionOps) wideBackward(a attention, g attentionGradients) {
 // eachRow launches a kernel with a warp for each query row of the segments.
 func (e *attentionOps) eachRow(kernel string, s *segments, args sharedRowsArgs) {
 	tiles := blocks(s.qMax, rowsOfBlock)
-	args.segments, args.tiles = s.p, int32(tiles)
+	args.segments = s.p
+	args.tiles = int32(tiles)
 	launch(e.executor, kernel, driver.Grid{X: s.Len() * tiles}, rowThreads, args)
 }
 
 // sharedMatmul launches a matmul whose output spans have at most `longest` rows.
 func (e *attentionOps) sharedMatmul(kernel string, size int, s *segments, longest int, args sharedMatmulArgs) {
-	tiles, shared := blocks(longest, 64), pipelineBytes(size)
+	tiles := blocks(longest, 64)
+	shared := pipelineBytes(size)
 	if size == 4 {
-		kernel, shared = kernel+"f32", shared+tileBytes(size) // One extra tile holds the transposed operand.
+		// One extra tile holds the transposed operand.
+		kernel += "f32"
+		shared += tileBytes(size)
 	} else {
 		kernel += "bf16"
 	}
-	args.segments, args.tiles = s.p, int32(tiles)
+
+	args.segments = s.p
+	args.tiles = int32(tiles)
 	grid := driver.Grid{X: s.Len() * tiles, Y: blocks(int(args.y.cols), 64)}
 	launchShared(e.executor, kernel, grid, 128, shared, args)
 }

@@ -34,29 +34,38 @@ func newTrial(e *planner, s shape, rows int) (*trial, error) {
 	t := &trial{shape: s, e: e, rows: rows}
 	// The weight has the same stride as a real one.
 	t.w = matrix{rows: int32(s.cols), cols: int32(s.depth), ld: int32(s.depth), bf16: ofType[int32](e.executor, 0, 1)}
+
 	if !s.transposed {
-		t.w.rows, t.w.cols, t.w.ld = int32(s.depth), int32(s.cols), int32(s.cols)
+		t.w.rows = int32(s.depth)
+		t.w.ld = int32(s.cols)
+		t.w.cols = int32(s.cols)
 	}
+
 	t.x = dense(0, t.rows, s.depth+8)
 	t.x.bf16 = t.w.bf16
 	t.y = dense(0, t.rows, s.cols+8)
 	if s.bf16 {
 		t.y.bf16 = 1
 	}
+
 	size := 0
 	place := func(n int) driver.Pointer {
 		at := size
 		size += (n + alignment - 1) &^ (alignment - 1)
 		return driver.Pointer(at)
 	}
+
 	for _, m := range []*matrix{&t.w, &t.x, &t.y} {
 		m.p = place(int(m.rows) * int(m.ld) * m.size())
 	}
+
 	t.digests = place(8 * rows)
 	var err error
-	if t.memory, err = e.alloc(size); err != nil {
+	t.memory, err = e.alloc(size)
+	if err != nil {
 		return nil, err
 	}
+
 	for _, p := range []*driver.Pointer{&t.w.p, &t.x.p, &t.y.p, &t.digests} {
 		*p += t.memory
 	}
@@ -102,7 +111,8 @@ type trialOperandArgs struct {
 func (t *trial) randomWeight() {
 	w := trialOperandArgs{m: t.w, cols: int32(t.depth), negate: 1, scale: 1, seed: 1}
 	if !t.transposed {
-		w.rows, w.cols = w.cols, 0
+		w.rows = w.cols
+		w.cols = 0
 	}
 	perRow(t, "trial_operand", t.w, w)
 }
@@ -122,6 +132,7 @@ func (t *trial) compare(reference, m *matmulPlan, accumulate bool, sizes ...int)
 	if err != nil {
 		return nil, err
 	}
+
 	for i, n := range sizes {
 		first := (t.rows - n) * (i + 1) / len(sizes)
 		got, err := t.multiplyRandom(m, first, n, accumulate)
@@ -129,6 +140,7 @@ func (t *trial) compare(reference, m *matmulPlan, accumulate bool, sizes ...int)
 			return nil, cmp.Or(err, errUnsuitable)
 		}
 	}
+
 	return want, nil
 }
 
@@ -139,10 +151,12 @@ func (t *trial) checkInvariant(m *matmulPlan) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	accumulated, err := t.compare(m, m, true, 1, 130)
 	if err != nil {
 		return 0, err
 	}
+
 	h := fnv.New64a()
 	fmt.Fprint(h, t.shape, plain[:trialRows], accumulated[:trialRows])
 	return h.Sum64(), nil
@@ -178,6 +192,7 @@ func (t *trial) checkExact(m *matmulPlan) error {
 	if !t.transposed {
 		w.rowPeriod, w.colPeriod = w.colPeriod, w.rowPeriod
 	}
+
 	perRow(t, "trial_integers", t.w, w)
 	for _, accumulate := range []bool{false, true} {
 		want := t.exactDigests(accumulate)
@@ -189,6 +204,7 @@ func (t *trial) checkExact(m *matmulPlan) error {
 			if err != nil {
 				return err
 			}
+
 			for i, digest := range got {
 				if digest != want[i%rowPeriod] {
 					return errInexact
@@ -196,6 +212,7 @@ func (t *trial) checkExact(m *matmulPlan) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -205,10 +222,12 @@ func (s shape) exactDigests(accumulate bool) (digests [rowPeriod]uint64) {
 	for k := range s.depth {
 		var w [colPeriod]float32
 		for j := range w {
-			if w[j] = trialInteger(wSeed, k, j); s.transposed {
+			w[j] = trialInteger(wSeed, k, j)
+			if s.transposed {
 				w[j] = trialInteger(wSeed, j, k)
 			}
 		}
+
 		for i := range sums {
 			x := trialInteger(xSeed, i, k)
 			for j := range w {
@@ -216,6 +235,7 @@ func (s shape) exactDigests(accumulate bool) (digests [rowPeriod]uint64) {
 			}
 		}
 	}
+
 	for i := range sums {
 		for j := range s.cols {
 			y := sums[i][j%colPeriod]
@@ -228,6 +248,7 @@ func (s shape) exactDigests(accumulate bool) (digests [rowPeriod]uint64) {
 			digests[i] += mix64(uint64(j)<<32 | uint64(math.Float32bits(y)))
 		}
 	}
+
 	return digests
 }
 

@@ -64,19 +64,23 @@ func (w *workspace) take(n int) driver.Pointer {
 		w.chunk++
 		w.used = 0
 	}
+
 	if w.chunk == len(w.chunks) {
 		all := 0
 		for _, c := range w.chunks {
 			all += c.size
 		}
+
 		if err := w.grow(max(size, all/4, chunkBytes)); err != nil {
-			if err = w.grow(size); err != nil {
+			err = w.grow(size)
+			if err != nil {
 				w.e.dev.Fail(fmt.Errorf("memory for tensors: %w", err))
 				w.e.allocFailures++
 				return 0
 			}
 		}
 	}
+
 	p := w.chunks[w.chunk].p + driver.Pointer(w.used)
 	w.used += size
 	w.live += size
@@ -119,6 +123,7 @@ func (w *workspace) Index(ids []int32) engine.Index {
 	if len(w.upload) > 0 {
 		w.e.dev.Upload(p, unsafe.Pointer(&w.upload[0]), 4*len(w.upload))
 	}
+
 	order := p + driver.Pointer(4*len(ids))
 	*x = index{
 		ids:    append(x.ids[:0], ids...),
@@ -127,6 +132,7 @@ func (w *workspace) Index(ids []int32) engine.Index {
 		group:  order + driver.Pointer(4*w.groups.rows),
 		groups: w.groups.count,
 	}
+
 	return x
 }
 
@@ -134,12 +140,17 @@ func (w *workspace) Segments(spec engine.SegmentSpec) engine.Segments {
 	spec.Check()
 	s := w.segs.Next()
 	*s = segments{all: s.all[:0], causal: spec.Causal}
+
 	for i, q := range spec.Q {
-		kv, off := spec.KV[i], spec.OffsetOf(i)
+		kv := spec.KV[i]
+		off := spec.OffsetOf(i)
 		s.all = append(s.all, segment{int32(q.Start), int32(q.Len), int32(kv.Start), int32(kv.Len), int32(off)})
-		s.qEnd, s.kEnd = max(s.qEnd, q.Start+q.Len), max(s.kEnd, kv.Start+kv.Len)
-		s.qMax, s.kMax = max(s.qMax, q.Len), max(s.kMax, kv.Len)
+		s.qEnd = max(s.qEnd, q.Start+q.Len)
+		s.kEnd = max(s.kEnd, kv.Start+kv.Len)
+		s.qMax = max(s.qMax, q.Len)
+		s.kMax = max(s.kMax, kv.Len)
 	}
+
 	size := len(s.all) * int(unsafe.Sizeof(segment{}))
 	s.p = w.take(size)
 	if size > 0 {
@@ -156,8 +167,13 @@ func (w *workspace) Mark() int {
 func (w *workspace) Release(m int) {
 	at := w.marks[m]
 	w.marks = w.marks[:m]
-	w.chunk, w.used, w.live = at.chunk, at.used, at.live
-	w.tensors.Used, w.masks.Used, w.indexes.Used, w.segs.Used = at.tensors, at.masks, at.indexes, at.segs
+	w.chunk = at.chunk
+	w.used = at.used
+	w.live = at.live
+	w.tensors.Used = at.tensors
+	w.masks.Used = at.masks
+	w.indexes.Used = at.indexes
+	w.segs.Used = at.segs
 }
 
 func (w *workspace) Reset() {
@@ -168,13 +184,22 @@ func (w *workspace) Reset() {
 		}
 		w.chunks = w.chunks[:0]
 	}
+
 	switch {
 	case short:
-		w.seen, w.peak = w.e.allocFailures, 0
+		w.seen = w.e.allocFailures
+		w.peak = 0
 	case len(w.chunks) == 0 && w.peak > 0:
 		// Leave headroom for a slightly larger step. If this fails, take allocates on demand.
 		_ = w.grow(w.peak + w.peak/8)
 	}
-	w.chunk, w.used, w.live, w.marks = 0, 0, 0, w.marks[:0]
-	w.tensors.Used, w.masks.Used, w.indexes.Used, w.segs.Used = 0, 0, 0, 0
+
+	w.chunk = 0
+	w.used = 0
+	w.live = 0
+	w.marks = w.marks[:0]
+	w.tensors.Used = 0
+	w.masks.Used = 0
+	w.indexes.Used = 0
+	w.segs.Used = 0
 }

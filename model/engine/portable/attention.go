@@ -71,10 +71,14 @@ func (e *attentionOps[F]) MergeAttention(out, lse, otherOut, otherLSE engine.Ten
 
 // mergeAttention weights each result by its share of the softmax denominator.
 func (t *rowsTask[F]) mergeAttention(i int) {
-	out, other, lse, d := t.y.row(i), t.x.row(i), t.r.row(i), t.y.cols/t.r.cols
+	out := t.y.row(i)
+	other := t.x.row(i)
+	lse := t.r.row(i)
+	d := t.y.cols / t.r.cols
 	for h, otherLSE := range t.x2.row(i) {
 		top := float64(max(lse[h], otherLSE))
-		a, b := math.Exp(float64(lse[h])-top), math.Exp(float64(otherLSE)-top)
+		a := math.Exp(float64(lse[h]) - top)
+		b := math.Exp(float64(otherLSE) - top)
 		lse[h] = F(top + math.Log(a+b))
 		for j := h * d; j < (h+1)*d; j++ {
 			out[j] = F((a*float64(out[j]) + b*float64(other[j])) / (a + b))
@@ -108,22 +112,29 @@ func notCausal(seg engine.Segments) engine.Segments {
 }
 
 func (e *attentionOps[F]) attention(op string, t attentionTask[F], seg engine.Segments, b engine.Bias, heads int) {
-	t.e, t.seg, t.heads, t.d = e.executor, seg.(*segments), heads, t.q.cols/heads
+	t.e = e.executor
+	t.seg = seg.(*segments)
+	t.heads = heads
+	t.d = t.q.cols / heads
+
 	if b != nil {
 		t.bias = b.(*bias[F])
 		if t.bias.heads != heads {
 			panic(fmt.Sprintf("portable: %s: bias for %d heads, want %d", op, t.bias.heads, heads))
 		}
 	}
+
 	check(op, "q", &t.q, t.q.rows, t.d*heads)
 	check(op, "k", &t.k, t.k.rows, t.q.cols)
 	check(op, "v", &t.v, t.k.rows, t.q.cols)
 	check(op, "out", &t.out, t.q.rows, t.q.cols)
 	check(op, "lse", &t.lse, t.q.rows, heads)
+
 	if t.seg.qEnd > t.q.rows || t.seg.kEnd > t.k.rows {
 		panic(fmt.Sprintf("portable: %s: segments need %d query and %d key rows, tensors have %d and %d",
 			op, t.seg.qEnd, t.seg.kEnd, t.q.rows, t.k.rows))
 	}
+
 	e.attn = t
 	e.run(t.seg.Len()*heads, 8*t.seg.work*t.q.cols, &e.attn)
 	e.attn = attentionTask[F]{}
@@ -131,13 +142,17 @@ func (e *attentionOps[F]) attention(op string, t attentionTask[F], seg engine.Se
 
 func (t *attentionTask[F]) Do(part, worker int) {
 	s, h := part/t.heads, part%t.heads
-	q, kv, pos := t.seg.spec.Q[s], t.seg.spec.KV[s], t.seg.spec.Offset[s]
+	q := t.seg.spec.Q[s]
+	kv := t.seg.spec.KV[s]
+	pos := t.seg.spec.Offset[s]
+
 	if t.backward && !t.accumulate {
 		for j := range kv.Len {
 			clear(t.head(&t.dk, kv.Start+j, h))
 			clear(t.head(&t.dv, kv.Start+j, h))
 		}
 	}
+
 	for i := 0; i < q.Len; i += blockRows {
 		b := queryBlock{first: q.Start + i, rows: min(blockRows, q.Len-i), pos: pos + i, kv: kv, head: h}
 		if t.seg.spec.Causal {
@@ -178,7 +193,8 @@ func (t *attentionTask[F]) visible(b queryBlock, r int) int {
 // pack is scratch space for the keys.
 func (t *attentionTask[F]) matmul(b queryBlock, s []F, ld int, x, y *matrix[F], pack []F) {
 	clear(s)
-	keys, keysLD := t.from(y, b.kv.Start, b.head), y.ld
+	keys := t.from(y, b.kv.Start, b.head)
+	keysLD := y.ld
 	if !isAligned(keys) {
 		keysLD = padded(t.d)
 		for j := range b.kv.Len {
@@ -195,20 +211,24 @@ func (t *attentionTask[F]) blockForward(b queryBlock, worker int) {
 	s := t.e.scratchFor(worker, size+b.kv.Len*padded(t.d))
 	s, pack := s[:size], s[size:]
 	t.matmul(b, s, ld, &t.q, &t.k, pack)
+
 	for r := range b.rows {
 		n := t.visible(b, r)
 		row := s[r*ld : r*ld+b.kv.Len]
 		t.bias.add(b.head, row[:n], b.pos+r)
 		m := maximum(row[:n])
 		sum := expSub(row[:n], m)
+
 		inv := F(1 / sum)
 		for j := range row[:n] {
 			row[j] *= inv
 		}
+
 		clear(row[n:])
 		t.lse.data[(b.first+r)*t.lse.ld+b.head] = F(float64(m) + math.Log(sum))
 		clear(t.head(&t.out, b.first+r, b.head))
 	}
+
 	gemm(blas.NoTrans, blas.NoTrans, b.rows, t.d, b.kv.Len, s, ld, t.from(&t.v, b.kv.Start, b.head), t.v.ld,
 		t.from(&t.out, b.first, b.head), t.out.ld)
 }
@@ -219,27 +239,35 @@ func (t *attentionTask[F]) blockBackward(b queryBlock, worker int) {
 	ld := padded(b.kv.Len)
 	size := b.rows * ld
 	s := t.e.scratchFor(worker, 2*size+b.kv.Len*padded(t.d))
-	p, ds, pack := s[:size], s[size:2*size], s[2*size:]
+	p := s[:size]
+	ds := s[size : 2*size]
+	pack := s[2*size:]
 	t.matmul(b, p, ld, &t.q, &t.k, pack)
 	t.matmul(b, ds, ld, &t.dout, &t.v, pack)
+
 	for r := range b.rows {
 		n := t.visible(b, r)
-		prow, dsrow := p[r*ld:r*ld+b.kv.Len], ds[r*ld:r*ld+b.kv.Len]
+		prow := p[r*ld : r*ld+b.kv.Len]
+		dsrow := ds[r*ld : r*ld+b.kv.Len]
 		t.bias.add(b.head, prow[:n], b.pos+r)
 		expSub(prow[:n], t.lse.data[(b.first+r)*t.lse.ld+b.head])
+
 		var sum float64
 		dout := t.head(&t.dout, b.first+r, b.head)
 		for j, o := range t.head(&t.out, b.first+r, b.head) {
 			sum += float64(o) * float64(dout[j])
 		}
+
 		d := F(sum)
 		for j, pv := range prow[:n] {
 			dsrow[j] = pv * (dsrow[j] - d)
 		}
+
 		clear(prow[n:])
 		clear(dsrow[n:])
 		clear(t.head(&t.dq, b.first+r, b.head))
 	}
+
 	gemm(blas.NoTrans, blas.NoTrans, b.rows, t.d, b.kv.Len, ds, ld, t.from(&t.k, b.kv.Start, b.head), t.k.ld,
 		t.from(&t.dq, b.first, b.head), t.dq.ld)
 	gemm(blas.Trans, blas.NoTrans, b.kv.Len, t.d, b.rows, ds, ld, t.from(&t.q, b.first, b.head), t.q.ld,

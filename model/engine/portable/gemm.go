@@ -57,12 +57,14 @@ func gemm[F Float](ta, tb blas.Transpose, m, n, k int, a []F, lda int, b []F, ld
 	if tb == blas.Trans {
 		cols = dotCols
 	}
+
 	for i := 0; i < m; i += blockRows {
 		mi := min(blockRows, m-i)
 		ai := i * lda
 		if ta == blas.Trans {
 			ai = i
 		}
+
 		for j := 0; j < n; j += cols {
 			nj := min(cols, n-j)
 			bj := j
@@ -93,19 +95,24 @@ func (t *gemmTask[F]) cols() int {
 
 func (t *gemmTask[F]) Do(part, worker int) {
 	cols := t.cols()
-	i, j := part/t.colBlocks*blockRows, part%t.colBlocks*cols
-	m, n := min(blockRows, t.m-i), min(cols, t.n-j)
+	i := part / t.colBlocks * blockRows
+	j := part % t.colBlocks * cols
+
+	m := min(blockRows, t.m-i)
+	n := min(cols, t.n-j)
 	c := t.c.data[i*t.c.ld+j:]
 	if !t.accumulate {
 		for r := range m {
 			clear(c[r*t.c.ld : r*t.c.ld+n])
 		}
 	}
+
 	a := t.a.data[i*t.a.ld:]
 	if t.tb == blas.Trans {
 		gemmBlock(blas.NoTrans, blas.Trans, m, n, t.k, a, t.a.ld, t.b.data[j*t.b.ld:], t.b.ld, c, t.c.ld)
 		return
 	}
+
 	b := t.b.data[j:]
 	if t.k <= sumDepth {
 		t.addRows(m, n, t.k, a, b, c, t.c.ld)
@@ -119,11 +126,14 @@ func (t *gemmTask[F]) Do(part, worker int) {
 		if blocks == 0 {
 			clear(sum)
 		}
+
 		clear(block)
 		depth := min(sumDepth, t.k-l)
 		t.addRows(m, n, depth, a[l:], b[l*t.b.ld:], block, n)
 		addTo(sum, block)
-		if blocks++; blocks == sumBlocks || l+depth == t.k {
+		blocks++
+
+		if blocks == sumBlocks || l+depth == t.k {
 			for r := range m {
 				addTo(c[r*t.c.ld:][:n], sum[r*n:][:n])
 			}
@@ -165,7 +175,9 @@ func (e *linearOps[F]) multiply(t gemmTask[F]) {
 
 // LinearForward implements engine.Engine.
 func (e *linearOps[F]) LinearForward(y, x engine.Tensor, w engine.Linear) {
-	l, ym, xm := w.(*linear[F]), mat[F](y), mat[F](x)
+	l := w.(*linear[F])
+	ym := mat[F](y)
+	xm := mat[F](x)
 	check("LinearForward", "x", xm, xm.rows, l.in)
 	check("LinearForward", "y", ym, xm.rows, l.out)
 	tb := blas.Trans
@@ -177,7 +189,9 @@ func (e *linearOps[F]) LinearForward(y, x engine.Tensor, w engine.Linear) {
 
 // LinearBackward implements engine.Engine.
 func (e *linearOps[F]) LinearBackward(dx, dy engine.Tensor, w engine.Linear, accumulate bool) {
-	l, dxm, dym := w.(*linear[F]), mat[F](dx), mat[F](dy)
+	l := w.(*linear[F])
+	dxm := mat[F](dx)
+	dym := mat[F](dy)
 	check("LinearBackward", "dy", dym, dym.rows, l.out)
 	check("LinearBackward", "dx", dxm, dym.rows, l.in)
 	tb := blas.NoTrans

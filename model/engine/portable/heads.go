@@ -58,11 +58,14 @@ func (e *linearOps[F]) perHead(op string, t headsTask[F]) {
 }
 
 func (t *headsTask[F]) Do(part, _ int) {
-	h, first := part/t.blocks, part%t.blocks*blockRows
+	h := part / t.blocks
+	first := part % t.blocks * blockRows
 	rows := min(blockRows, t.narrow.rows-first)
 	w := t.w.w.data[h*t.w.d*t.w.w.ld:]
-	wide, ldWide := t.wide.data[(first*t.w.heads+h)*t.wide.ld:], t.w.heads*t.wide.ld
+	wide := t.wide.data[(first*t.w.heads+h)*t.wide.ld:]
+	ldWide := t.w.heads * t.wide.ld
 	narrow := t.narrow.data[first*t.narrow.ld+h*t.w.d:]
+
 	if t.expand {
 		for i := range rows {
 			clear(wide[i*ldWide : i*ldWide+t.wide.cols])
@@ -70,6 +73,7 @@ func (t *headsTask[F]) Do(part, _ int) {
 		gemm(blas.NoTrans, blas.NoTrans, rows, t.wide.cols, t.w.d, narrow, t.narrow.ld, w, t.w.w.ld, wide, ldWide)
 		return
 	}
+
 	for i := range rows {
 		clear(narrow[i*t.narrow.ld : i*t.narrow.ld+t.w.d])
 	}

@@ -60,12 +60,14 @@ func biasRow[F Float](op string, b engine.Table, cols int) []F {
 }
 
 func (t *rowsTask[F]) layerNorm(i int) {
-	c, x := t.y2.row(i), t.x.row(i)
+	c := t.y2.row(i)
+	x := t.x.row(i)
 	var sum float64
 	for j, d := range t.x2.row(i) {
 		c[j] = x[j] + d
 		sum += float64(c[j])
 	}
+
 	for j := range c {
 		c[j] -= F(sum / float64(len(c)))
 	}
@@ -75,14 +77,21 @@ func (t *rowsTask[F]) layerNorm(i int) {
 
 // layerNormBackward: ds = r·(g∘dy − mean(g∘dy)) − c·r³·mean(c∘g∘dy).
 func (t *rowsTask[F]) layerNormBackward(i int) {
-	c, dy, ds := t.x.row(i), t.x2.row(i), t.y.row(i)
-	r, n := t.r.data[i*t.r.ld], float64(len(c))
+	c := t.x.row(i)
+	dy := t.x2.row(i)
+	ds := t.y.row(i)
+	r := t.r.data[i*t.r.ld]
+	n := float64(len(c))
+
 	var sum, dot float64
 	for j, v := range c {
 		d := float64(t.normWeight[j] * dy[j])
-		sum, dot = sum+d, dot+float64(v)*d
+		sum += d
+		dot += float64(v) * d
 	}
-	mean, along := F(sum/n), F(dot/n*float64(r)*float64(r)*float64(r))
+
+	mean := F(sum / n)
+	along := F(dot / n * float64(r) * float64(r) * float64(r))
 	for j, v := range c {
 		ds[j] = r*(t.normWeight[j]*dy[j]-mean) - along*v
 	}
@@ -106,7 +115,8 @@ func (t *rowsTask[F]) exactGELU(i int) {
 }
 
 func (t *rowsTask[F]) exactGELUBackward(i int) {
-	dx, dy := t.y.row(i), t.x.row(i)
+	dx := t.y.row(i)
+	dy := t.x.row(i)
 	for j, v := range t.x2.row(i) {
 		x := float64(v)
 		dx[j] = dy[j] * F(normalCDF(x)+x*math.Exp(-x*x/2)/(math.Sqrt2*math.SqrtPi))

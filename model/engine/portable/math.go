@@ -21,7 +21,8 @@ func maximum[F Float](x []F) F {
 func expSub[F Float](x []F, c F) float64 {
 	var sum float64
 	if unsafe.Sizeof(c) == 4 {
-		x32, c32 := as[float32](x), float32(c)
+		x32 := as[float32](x)
+		c32 := float32(c)
 		for i, v := range x32 {
 			v = exp32(v - c32)
 			x32[i] = v
@@ -29,6 +30,7 @@ func expSub[F Float](x []F, c F) float64 {
 		}
 		return sum
 	}
+
 	for i, v := range x {
 		e := math.Exp(float64(v - c))
 		x[i] = F(e)
@@ -47,6 +49,7 @@ func sumExpSub[F Float](x []F, c F) float64 {
 		}
 		return sum
 	}
+
 	for _, v := range x {
 		sum += math.Exp(float64(v - c))
 	}
@@ -66,12 +69,14 @@ func exp32(x float32) float32 {
 	if x < -87.33 {
 		return 0
 	}
+
 	if !(x < 88.02) {
 		if x > 88.72284 {
 			return float32(math.Inf(1))
 		}
 		return float32(math.Exp(float64(x))) // near overflow, or NaN
 	}
+
 	// x = n·ln 2 + r with |r| ≤ ln 2 / 2. Adding 2²³·1.5 rounds to an integer in the low
 	// bits.
 	const round = 1.5 * (1 << 23)
@@ -84,6 +89,7 @@ func exp32(x float32) float32 {
 	p = p*r + 1.0/6
 	p = p*r + 0.5
 	p = p*(r*r) + r + 1
+
 	return p * math.Float32frombits(uint32(int32(n)+127)<<23)
 }
 

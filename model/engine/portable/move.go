@@ -120,7 +120,8 @@ func (e *moveOps[F]) EmbedBackward(dprompt, dx engine.Tensor, ids engine.Index) 
 }
 
 func (t *embedBackwardTask[F]) Do(part, _ int) {
-	from, to := part*embedCols, min((part+1)*embedCols, t.dx.cols)
+	from := part * embedCols
+	to := min((part+1)*embedCols, t.dx.cols)
 	for i, id := range t.ids {
 		if id >= 0 {
 			continue

@@ -17,8 +17,11 @@ func (t *rowsTask[F]) rotate(i int) {
 	cos, sin := t.x.row(i)[:half], t.x.row(i)[half:]
 	for head := t.y.row(i); len(head) > 0; head = head[2*half:] {
 		for j, c := range cos {
-			a, b, s := head[j], head[half+j], t.s*sin[j]
-			head[j], head[half+j] = F(a*c)-F(b*s), F(b*c)+F(a*s)
+			a := head[j]
+			b := head[half+j]
+			s := t.s * sin[j]
+			head[j] = F(a*c) - F(b*s)
+			head[half+j] = F(b*c) + F(a*s)
 		}
 	}
 }

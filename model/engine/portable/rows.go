@@ -140,6 +140,7 @@ func (e *rowOps[F]) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.N
 		normWeight: g.(*normWeight[F]).w,
 		eps:        eps,
 	}
+
 	t.checkNorm("AddNormForward")
 	check("AddNormForward", "sum", &t.y2, t.x.rows, t.x.cols)
 	check("AddNormForward", "delta", &t.x2, t.x.rows, t.x.cols)
@@ -153,7 +154,8 @@ func (t *rowsTask[F]) checkNorm(op string) {
 }
 
 func (t *rowsTask[F]) addNorm(i int) {
-	sum, x := t.y2.row(i), t.x.row(i)
+	sum := t.y2.row(i)
+	x := t.x.row(i)
 	for j, d := range t.x2.row(i) {
 		sum[j] = x[j] + d
 	}
@@ -190,12 +192,16 @@ func (e *rowOps[F]) NormBackward(dx, dy, x, r engine.Tensor, g engine.NormWeight
 
 // normBackward: y = r·x∘g, so dx = r·(g∘dy) − x·r³·mean(x∘g∘dy).
 func (t *rowsTask[F]) normBackward(i int) {
-	x, dy, dx := t.x.row(i), t.x2.row(i), t.y.row(i)
+	x := t.x.row(i)
+	dy := t.x2.row(i)
+	dx := t.y.row(i)
 	r := t.r.data[i*t.r.ld]
+
 	var dot float64
 	for j, v := range x {
 		dot += float64(v) * float64(t.normWeight[j]*dy[j])
 	}
+
 	c := F(dot / float64(len(x)) * float64(r) * float64(r) * float64(r))
 	for j, v := range x {
 		dx[j] += r*t.normWeight[j]*dy[j] - c*v
@@ -214,7 +220,8 @@ func (e *rowOps[F]) ReLUForward(y, x engine.Tensor, positive engine.Mask) {
 }
 
 func (t *rowsTask[F]) relu(i int) {
-	x, y := t.x.row(i), t.y.row(i)
+	x := t.x.row(i)
+	y := t.y.row(i)
 	if t.mask != nil {
 		bits := t.mask.row(i)
 		clear(bits)
@@ -224,6 +231,7 @@ func (t *rowsTask[F]) relu(i int) {
 			}
 		}
 	}
+
 	for j, v := range x {
 		if v <= 0 { // This comparison preserves NaN.
 			v = 0
@@ -241,7 +249,8 @@ func (e *rowOps[F]) ReLUBackward(dx, dy engine.Tensor, positive engine.Mask) {
 }
 
 func (t *rowsTask[F]) reluBackward(i int) {
-	dx, bits := t.y.row(i), t.mask.row(i)
+	dx := t.y.row(i)
+	bits := t.mask.row(i)
 	for j, v := range t.x.row(i) {
 		if bits[j/64]>>(j%64)&1 == 0 {
 			v = 0
@@ -258,7 +267,8 @@ func (e *rowOps[F]) GatedGELUForward(y, x engine.Tensor) {
 }
 
 func (t *rowsTask[F]) gatedGELU(i int) {
-	x, y := t.x.row(i), t.y.row(i)
+	x := t.x.row(i)
+	y := t.y.row(i)
 	up := x[len(y):]
 	for j, v := range x[:len(y)] {
 		y[j] = gelu(v) * up[j]
@@ -274,7 +284,9 @@ func (e *rowOps[F]) GatedGELUBackward(dx, dy, x engine.Tensor) {
 }
 
 func (t *rowsTask[F]) gatedGELUBackward(i int) {
-	dx, dy, x := t.y.row(i), t.x.row(i), t.x2.row(i)
+	dx := t.y.row(i)
+	dy := t.x.row(i)
+	x := t.x2.row(i)
 	f := len(dy)
 	for j, d := range dy {
 		y, dgelu := geluGrad(x[j])
@@ -291,7 +303,8 @@ func (e *rowOps[F]) GatedSiLUForward(y, x engine.Tensor) {
 }
 
 func (t *rowsTask[F]) gatedSiLU(i int) {
-	x, y := t.x.row(i), t.y.row(i)
+	x := t.x.row(i)
+	y := t.y.row(i)
 	up := x[len(y):]
 	for j, v := range x[:len(y)] {
 		y[j] = v * sigmoid(v) * up[j]
@@ -307,7 +320,9 @@ func (e *rowOps[F]) GatedSiLUBackward(dx, dy, x engine.Tensor) {
 }
 
 func (t *rowsTask[F]) gatedSiLUBackward(i int) {
-	dx, dy, x := t.y.row(i), t.x.row(i), t.x2.row(i)
+	dx := t.y.row(i)
+	dy := t.x.row(i)
+	x := t.x2.row(i)
 	f := len(dy)
 	for j, d := range dy {
 		v := x[j]

@@ -37,8 +37,10 @@ func (e *gradientOps[F]) LinearWeightGradient(dw, dy, x engine.Tensor) {
 }
 
 func (t *weightGradientTask[F]) Do(part, _ int) {
-	i, j := part/t.colBlocks*blockRows, part%t.colBlocks*axpyCols
-	m, n := min(blockRows, t.dw.rows-i), min(axpyCols, t.dw.cols-j)
+	i := part / t.colBlocks * blockRows
+	j := part % t.colBlocks * axpyCols
+	m := min(blockRows, t.dw.rows-i)
+	n := min(axpyCols, t.dw.cols-j)
 	for l := 0; l < t.x.rows; l += axpyDepth {
 		gemmBlock(blas.Trans, blas.NoTrans, m, n, min(axpyDepth, t.x.rows-l), t.dy.data[l*t.dy.ld+i:], t.dy.ld,
 			t.x.data[l*t.x.ld+j:], t.x.ld, t.dw.data[i*t.dw.ld+j:], t.dw.ld)
@@ -60,10 +62,12 @@ func (e *gradientOps[F]) NormWeightGradient(dg, dy, x, r engine.Tensor) {
 }
 
 func (t *normWeightGradientTask[F]) Do(part, _ int) {
-	from, to := part*embedCols, min((part+1)*embedCols, t.x.cols)
+	from := part * embedCols
+	to := min((part+1)*embedCols, t.x.cols)
 	sum := t.dg.row(0)[from:to]
 	for i := range t.x.rows {
-		r, dy := t.r.data[i*t.r.ld], t.dy.row(i)[from:to]
+		r := t.r.data[i*t.r.ld]
+		dy := t.dy.row(i)[from:to]
 		for j, v := range t.x.row(i)[from:to] {
 			sum[j] += dy[j] * v * r
 		}
@@ -95,11 +99,13 @@ func (e *gradientOps[F]) AttentionBiasGradient(
 	check("AttentionBiasGradient", "lse", &t.lse, t.q.rows, heads)
 	check("AttentionBiasGradient", "k", &t.k, t.k.rows, t.q.cols)
 	check("AttentionBiasGradient", "v", &t.v, t.k.rows, t.q.cols)
+
 	if t.bias.heads != heads || t.seg.qEnd > t.q.rows || t.seg.kEnd > t.k.rows {
 		panic(fmt.Sprintf("portable: AttentionBiasGradient: "+
 			"bias for %d heads and segments of %d query and %d key rows, want %d, and at most %d and %d",
 			t.bias.heads, t.seg.qEnd, t.seg.kEnd, heads, t.q.rows, t.k.rows))
 	}
+
 	e.biasGrad = t
 	e.run(heads, 6*t.seg.work*t.q.cols, &e.biasGrad)
 	e.biasGrad = biasGradientTask[F]{}
@@ -125,24 +131,32 @@ func (t *biasGradientTask[F]) block(b queryBlock, worker int) {
 	ld := padded(b.kv.Len)
 	size := b.rows * ld
 	s := t.e.scratchFor(worker, 2*size+b.kv.Len*padded(t.d))
-	p, ds, pack := s[:size], s[size:2*size], s[2*size:]
+	p := s[:size]
+	ds := s[size : 2*size]
+	pack := s[2*size:]
 	t.matmul(b, p, ld, &t.q, &t.k, pack)
 	t.matmul(b, ds, ld, &t.dout, &t.v, pack)
+
 	sum := t.dbias.row(b.head)
 	for r := range b.rows {
-		n, pos := t.visible(b, r), b.pos+r
+		n := t.visible(b, r)
+		pos := b.pos + r
 		row := p[r*ld : r*ld+n]
 		t.bias.add(b.head, row, pos)
 		expSub(row, t.lse.data[(b.first+r)*t.lse.ld+b.head])
+
 		var dot float64
 		dout := t.head(&t.dout, b.first+r, b.head)
 		for j, o := range t.head(&t.out, b.first+r, b.head) {
 			dot += float64(o) * float64(dout[j])
 		}
+
 		// Sum the many clamped distances per row first, to limit float32 rounding error.
 		var low, high F
 		for j, v := range row {
-			switch d, g := j-pos, v*(ds[r*ld+j]-F(dot)); {
+			d := j - pos
+			g := v * (ds[r*ld+j] - F(dot))
+			switch {
 			case d <= t.bias.lo:
 				low += g
 			case d >= t.bias.hi:
@@ -151,6 +165,7 @@ func (t *biasGradientTask[F]) block(b queryBlock, worker int) {
 				sum[d-t.bias.lo] += g
 			}
 		}
+
 		sum[0] += low
 		sum[len(sum)-1] += high
 	}

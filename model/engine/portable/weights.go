@@ -28,12 +28,14 @@ func (e *weightStore[F]) NewLinear(spec engine.LinearSpec) (engine.Linear, error
 	if err != nil {
 		return nil, err
 	}
+
 	l := &linear[F]{out: out, in: spec.In, transposed: spec.SparseInput}
 	if l.transposed {
 		l.w = newMatrix[F](spec.In, out)
 	} else {
 		l.w = newMatrix[F](out, spec.In)
 	}
+
 	l.fill(spec.Weights)
 	return l, nil
 }
@@ -131,18 +133,22 @@ func (b *bias[F]) add(h int, scores []F, pos int) {
 	if b == nil {
 		return
 	}
+
 	span := b.hi - b.lo + 1
 	v := b.values[h*span : (h+1)*span]
-	from, to := min(max(pos+b.lo, 0), len(scores)), min(max(pos+b.hi+1, 0), len(scores))
+	from := min(max(pos+b.lo, 0), len(scores))
+	to := min(max(pos+b.hi+1, 0), len(scores))
 	for j := range scores[:from] {
 		scores[j] += v[0]
 	}
+
 	if from < to {
 		mid := scores[from:to]
 		for j, x := range v[from-pos-b.lo:][:len(mid)] {
 			mid[j] += x
 		}
 	}
+
 	for j := range scores[to:] {
 		scores[to+j] += v[span-1]
 	}

@@ -45,6 +45,7 @@ func (w *workspace[F]) take(n int) []F {
 		w.chunk++
 		w.used = 0
 	}
+
 	if w.chunk == len(w.chunks) {
 		all := 0
 		for _, c := range w.chunks {
@@ -52,6 +53,7 @@ func (w *workspace[F]) take(n int) []F {
 		}
 		w.chunks = append(w.chunks, aligned[F](max(size, all/4, chunkElems)))
 	}
+
 	s := w.chunks[w.chunk][w.used : w.used+n : w.used+n]
 	w.used += size
 	return s
@@ -127,14 +129,19 @@ func (w *workspace[F]) Segments(spec engine.SegmentSpec) engine.Segments {
 	s.spec.KV = append(s.spec.KV[:0], spec.KV...)
 	s.spec.Offset = s.spec.Offset[:0]
 	s.spec.Causal = spec.Causal
-	s.work, s.qEnd, s.kEnd = 0, 0, 0
+	s.work = 0
+	s.qEnd = 0
+	s.kEnd = 0
+
 	for i, q := range spec.Q {
-		kv, off := spec.KV[i], spec.OffsetOf(i)
+		kv := spec.KV[i]
+		off := spec.OffsetOf(i)
 		s.spec.Offset = append(s.spec.Offset, off)
 		s.work += q.Len * kv.Len
 		s.qEnd = max(s.qEnd, q.Start+q.Len)
 		s.kEnd = max(s.kEnd, kv.Start+kv.Len)
 	}
+
 	return s
 }
 
@@ -146,11 +153,20 @@ func (w *workspace[F]) Mark() int {
 func (w *workspace[F]) Release(m int) {
 	at := w.marks[m]
 	w.marks = w.marks[:m]
-	w.chunk, w.used = at.chunk, at.used
-	w.mats.Used, w.masks.Used, w.indexes.Used, w.segs.Used = at.mats, at.masks, at.indexes, at.segs
+	w.chunk = at.chunk
+	w.used = at.used
+	w.mats.Used = at.mats
+	w.masks.Used = at.masks
+	w.indexes.Used = at.indexes
+	w.segs.Used = at.segs
 }
 
 func (w *workspace[F]) Reset() {
-	w.chunk, w.used, w.marks = 0, 0, w.marks[:0]
-	w.mats.Used, w.masks.Used, w.indexes.Used, w.segs.Used = 0, 0, 0, 0
+	w.chunk = 0
+	w.used = 0
+	w.marks = w.marks[:0]
+	w.mats.Used = 0
+	w.masks.Used = 0
+	w.indexes.Used = 0
+	w.segs.Used = 0
 }

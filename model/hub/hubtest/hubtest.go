@@ -66,16 +66,20 @@ func (h *Hub) serve(w http.ResponseWriter, r *http.Request) {
 	if h.begin(w, r) {
 		return
 	}
+
 	h.Mu.Lock()
 	defer h.Mu.Unlock()
+
 	if h.Token != "" && r.Header.Get("Authorization") != "Bearer "+h.Token {
 		w.Header().Set("X-Error-Message", "Repository not found")
 		http.Error(w, "", http.StatusUnauthorized)
 		return
 	}
+
 	if h.servePush(w, r) {
 		return
 	}
+
 	listing := strings.Replace(r.URL.Path, "/revision/"+h.Commit, "/revision/main", 1)
 	if listing == "/api/models/o/n/revision/main" || listing == "/api/datasets/o/n/revision/main" {
 		var siblings []map[string]string
@@ -85,12 +89,14 @@ func (h *Hub) serve(w http.ResponseWriter, r *http.Request) {
 		_ = json.NewEncoder(w).Encode(map[string]any{"sha": h.Commit, "siblings": siblings})
 		return
 	}
+
 	name := strings.TrimPrefix(r.URL.Path, "/datasets")
 	data, ok := h.Files[strings.TrimPrefix(name, "/o/n/resolve/"+h.Commit+"/")]
 	if !ok {
 		http.NotFound(w, r)
 		return
 	}
+
 	w.Header().Set("X-Repo-Commit", h.Commit)
 	if len(data) >= large {
 		w.Header().Set("X-Linked-Etag", fmt.Sprintf(`"%x"`, sha256.Sum256(data)))
@@ -99,6 +105,7 @@ func (h *Hub) serve(w http.ResponseWriter, r *http.Request) {
 		http.Redirect(w, r, fmt.Sprintf("%s/%x", at, sha256.Sum256(data)), http.StatusFound)
 		return
 	}
+
 	w.Header().Set("Etag", fmt.Sprintf(`"%x"`, sha1.Sum(append(fmt.Appendf(nil, "blob %d\x00", len(data)), data...))))
 	http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(data))
 }
@@ -111,8 +118,10 @@ func (h *Hub) serveStore(w http.ResponseWriter, r *http.Request) {
 	if h.begin(w, r) {
 		return
 	}
+
 	h.Mu.Lock()
 	defer h.Mu.Unlock()
+
 	if r.Method == http.MethodPut {
 		h.keep(w, r)
 		return

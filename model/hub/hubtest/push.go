@@ -15,15 +15,18 @@ func (h *Hub) servePush(w http.ResponseWriter, r *http.Request) bool {
 	if r.Method != http.MethodPost {
 		return false
 	}
+
 	response := func(v any) {
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(v)
 	}
+
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return true
 	}
+
 	switch strings.TrimSuffix(r.URL.Path, "/main") {
 	case "/api/repos/create":
 		if h.DenyCreate {
@@ -41,11 +44,13 @@ func (h *Hub) servePush(w http.ResponseWriter, r *http.Request) bool {
 			http.Error(w, `{"error":"Repository not found"}`, http.StatusNotFound)
 			return true
 		}
+
 		var q struct{ Files []struct{ Path string } }
 		if err := json.Unmarshal(body, &q); err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return true
 		}
+
 		var modes []map[string]any
 		for _, f := range q.Files {
 			mode := "regular"
@@ -54,6 +59,7 @@ func (h *Hub) servePush(w http.ResponseWriter, r *http.Request) bool {
 			}
 			modes = append(modes, map[string]any{"path": f.Path, "uploadMode": mode, "shouldIgnore": false})
 		}
+
 		response(map[string]any{"files": modes})
 	case "/o/n.git/info/lfs/objects/batch":
 		var q struct {
@@ -62,10 +68,12 @@ func (h *Hub) servePush(w http.ResponseWriter, r *http.Request) bool {
 				Size int64
 			}
 		}
+
 		if err := json.Unmarshal(body, &q); err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return true
 		}
+
 		objects := []any{}
 		for _, o := range q.Objects {
 			object := map[string]any{"oid": o.OID, "size": o.Size}
@@ -79,6 +87,7 @@ func (h *Hub) servePush(w http.ResponseWriter, r *http.Request) bool {
 			}
 			objects = append(objects, object)
 		}
+
 		response(map[string]any{"transfer": "basic", "objects": objects})
 	case "/verify":
 		var o struct{ OID string }
@@ -94,6 +103,7 @@ func (h *Hub) servePush(w http.ResponseWriter, r *http.Request) bool {
 	default:
 		return false
 	}
+
 	return true
 }
 
@@ -108,9 +118,11 @@ func (h *Hub) commit(body []byte) error {
 				Content   []byte
 			}
 		}
+
 		if err := dec.Decode(&l); err != nil {
 			return err
 		}
+
 		switch l.Key {
 		case "header":
 		case "file":
@@ -125,6 +137,7 @@ func (h *Hub) commit(body []byte) error {
 			return fmt.Errorf("key %q", l.Key)
 		}
 	}
+
 	for name, data := range files {
 		h.Files[name] = data
 	}

@@ -21,17 +21,24 @@ func Deep(t *testing.T, open func(threads int) engine.Engine) {
 		}
 		return x
 	}
-	w, dy, wide := operand(out*in), operand(rows*out), operand(rows*in)
+
+	w := operand(out * in)
+	dy := operand(rows * out)
+	wide := operand(rows * in)
 	run := func(e engine.Engine) [2][]float64 {
-		l, ws := must(e.NewLinear(engine.LinearSpec{In: in, Weights: [][]float32{w}})), e.NewWorkspace()
+		l := must(e.NewLinear(engine.LinearSpec{In: in, Weights: [][]float32{w}}))
+		ws := e.NewWorkspace()
 		dyt := upload(e, ws, engine.Wide, dy, rows, out)
-		dx, acc := ws.Tensor(engine.Wide, rows, in), upload(e, ws, engine.Wide, wide, rows, in)
+		dx := ws.Tensor(engine.Wide, rows, in)
+		acc := upload(e, ws, engine.Wide, wide, rows, in)
 		e.LinearBackward(dx, dyt, l, false)
 		e.LinearBackward(acc, dyt, l, true)
 		return [2][]float64{download(t, e, dx), download(t, e, acc)}
 	}
+
 	s := &suite{open: open}
-	got, want := run(s.engine(t, 2)), run(reference(t))
+	got := run(s.engine(t, 2))
+	want := run(reference(t))
 	for i := range want {
 		if off := distance(got[i], want[i]); !(off <= bound) {
 			t.Errorf("%s: the gradient through %d outputs has relative error %.1e, want at most %.0e",

@@ -16,9 +16,11 @@ const numericsRows = 33
 // numerics checks that Numerics names the engine and the dtype, and that neither threads nor ops
 // change it.
 func (s *suite) numerics(t *testing.T) {
-	one, many := s.engine(t, 1), s.engine(t, 3)
+	one := s.engine(t, 1)
+	many := s.engine(t, 3)
 	first, after := runRowOps(t, one)
 	_, afterMany := runRowOps(t, many)
+
 	name, dtype := cutNumerics(after)
 	if short, _, _ := strings.Cut(one.Name(), "/"); name == "" || name != short {
 		t.Errorf("numerics %q of engine %q, want the engine's name before the first slash", after, one.Name())
@@ -29,6 +31,7 @@ func (s *suite) numerics(t *testing.T) {
 	if afterMany != after {
 		t.Errorf("numerics %q with 3 threads, %q with 1", afterMany, after)
 	}
+
 	if again := one.Numerics(); again != after {
 		t.Errorf("numerics %q in a second call, %q in the first", again, after)
 	}
@@ -36,6 +39,7 @@ func (s *suite) numerics(t *testing.T) {
 	for i := range first {
 		checkIdentical(t, "a result of equal numerics", again[i], first[i])
 	}
+
 	if got := one.Numerics(); got != after {
 		t.Errorf("numerics %q after the same ops on the same weights again, %q before", got, after)
 	}
@@ -44,15 +48,18 @@ func (s *suite) numerics(t *testing.T) {
 // Wrapper checks that a wrapping engine reports the inner engine's Numerics if and only if its
 // results are identical, and always keeps the name and dtype.
 func Wrapper(t *testing.T, wrap func(engine.Trainer) engine.Engine) {
-	inner, wrapped := portable.New[float32](1), wrap(portable.New[float32](1))
+	inner := portable.New[float32](1)
+	wrapped := wrap(portable.New[float32](1))
 	defer inner.Close()
 	defer wrapped.Close()
+
 	want, innerNumerics := runRowOps(t, inner)
 	got, numerics := runRowOps(t, wrapped)
 	same := slices.EqualFunc(got, want, func(a, b []float64) bool { return slices.Equal(a, b) })
 	if same != (numerics == innerNumerics) {
 		t.Errorf("identical results: %v, but numerics %q wraps %q", same, numerics, innerNumerics)
 	}
+
 	name, dtype := cutNumerics(numerics)
 	if innerName, innerDType := cutNumerics(innerNumerics); name != innerName || dtype != innerDType {
 		t.Errorf("numerics %q around %q, want its name and dtype", numerics, innerNumerics)

@@ -54,16 +54,21 @@ func rotate(heads, d int) rowOp {
 }
 
 func rowOps(r *rand.Rand) []rowOp {
-	d, f := 1+r.IntN(70), 1+r.IntN(300)
+	d := 1 + r.IntN(70)
+	f := 1 + r.IntN(300)
 	stack := []int{1 + r.IntN(9), 1 + r.IntN(130), 1 + r.IntN(70)}
+
 	out := stack[0] + stack[1] + stack[2]
 	ops := []rowOp{
 		{name: "Norm", in: []operand{wide(d), wide(d), wide(d)}, make: func(e engine.Engine, r *rand.Rand) op {
 			g := must(e.NewNormWeight(random(r, d)))
 			return func(ws engine.Workspace, in []engine.Tensor, _ engine.Index) []engine.Tensor {
-				x, dy, dx := in[0], in[1], in[2]
+				x := in[0]
+				dy := in[1]
+				dx := in[2]
 				n := x.Rows()
-				y, rs := ws.Tensor(engine.Narrow, n, d), ws.Tensor(engine.Wide, n, 1)
+				y := ws.Tensor(engine.Narrow, n, d)
+				rs := ws.Tensor(engine.Wide, n, 1)
 				e.NormForward(y, rs, x, g, 1e-6)
 				e.NormBackward(dx, dy, x, rs, g)
 				return []engine.Tensor{y, rs, dx}
@@ -73,7 +78,9 @@ func rowOps(r *rand.Rand) []rowOp {
 			g := must(e.NewNormWeight(random(r, d)))
 			return func(ws engine.Workspace, in []engine.Tensor, _ engine.Index) []engine.Tensor {
 				n := in[0].Rows()
-				sum, y, rs := ws.Tensor(engine.Wide, n, d), ws.Tensor(engine.Narrow, n, d), ws.Tensor(engine.Wide, n, 1)
+				sum := ws.Tensor(engine.Wide, n, d)
+				y := ws.Tensor(engine.Narrow, n, d)
+				rs := ws.Tensor(engine.Wide, n, 1)
 				e.AddNormForward(sum, y, rs, in[0], in[1], g, 1e-6)
 				y2 := ws.Tensor(engine.Narrow, n, d)
 				e.AddNormForward(in[0], y2, rs, in[0], in[1], g, 1e-6)
@@ -81,15 +88,24 @@ func rowOps(r *rand.Rand) []rowOp {
 			}
 		}},
 		{name: "LayerNorm", in: []operand{wide(f), wide(f), wide(f)}, make: func(e engine.Engine, r *rand.Rand) op {
-			g, b := must(e.NewNormWeight(random(r, f))), must(e.NewTable(1, f, random(r, f)))
+			g := must(e.NewNormWeight(random(r, f)))
+			b := must(e.NewTable(1, f, random(r, f)))
 			return func(ws engine.Workspace, in []engine.Tensor, _ engine.Index) []engine.Tensor {
-				x, delta, dy, n := in[0], in[1], in[2], in[0].Rows()
+				x := in[0]
+				delta := in[1]
+				dy := in[2]
+				n := in[0].Rows()
 				wide := func(cols int) engine.Tensor { return ws.Tensor(engine.Wide, n, cols) }
-				y, c, rs, ds, y2 := wide(f), wide(f), wide(1), wide(f), ws.Tensor(engine.Narrow, n, f)
+				y := wide(f)
+				c := wide(f)
+				rs := wide(1)
+				ds := wide(f)
+				y2 := ws.Tensor(engine.Narrow, n, f)
 				e.LayerNormForward(y, c, rs, x, delta, g, b, 1e-3)
 				e.LayerNormForward(y2, x, rs, x, delta, g, b, 1e-3)
 				e.LayerNormBackward(ds, dy, c, rs, g)
 				e.LayerNormBackward(dy, dy, c, rs, g)
+
 				return []engine.Tensor{y, c, rs, ds, y2, x, dy}
 			}
 		}},
@@ -105,7 +121,8 @@ func rowOps(r *rand.Rand) []rowOp {
 			return func(ws engine.Workspace, in []engine.Tensor, _ engine.Index) []engine.Tensor {
 				x, dy := in[0], in[1]
 				e.Scale(x, 4) // Reach the tails.
-				y, dx := ws.Tensor(engine.Narrow, x.Rows(), f), ws.Tensor(engine.Narrow, x.Rows(), f)
+				y := ws.Tensor(engine.Narrow, x.Rows(), f)
+				dx := ws.Tensor(engine.Narrow, x.Rows(), f)
 				e.GELUForward(y, x)
 				e.GELUBackward(dx, dy, x)
 				e.GELUBackward(dy, dy, x)
@@ -123,11 +140,14 @@ func rowOps(r *rand.Rand) []rowOp {
 				y2 := ws.Tensor(engine.Narrow, n, f)
 				dx := ws.Tensor(engine.Narrow, n, f)
 				e.ReLUForward(y2, x, nil)
-				positive, again := ws.Mask(n, f), ws.Mask(n, f)
+				positive := ws.Mask(n, f)
+				again := ws.Mask(n, f)
+
 				if positive.Rows() != n || positive.Cols() != f {
 					panic(fmt.Sprintf("enginetest: mask is %d×%d, want %d×%d",
 						positive.Rows(), positive.Cols(), n, f))
 				}
+
 				e.ReLUForward(y, x, positive)
 				e.ReLUForward(x, x, again)
 				e.ReLUBackward(dx, dy, positive)
@@ -139,7 +159,8 @@ func rowOps(r *rand.Rand) []rowOp {
 			w := must(e.NewLinear(engine.LinearSpec{In: f, Weights: [][]float32{random(r, out*f)}}))
 			return func(ws engine.Workspace, in []engine.Tensor, _ engine.Index) []engine.Tensor {
 				x, dy := in[0], in[1]
-				dx, positive := ws.Tensor(engine.Narrow, x.Rows(), f), ws.Mask(x.Rows(), f)
+				dx := ws.Tensor(engine.Narrow, x.Rows(), f)
+				positive := ws.Mask(x.Rows(), f)
 				e.ReLUForward(x, x, positive)
 				engine.LinearBackwardMasked(e, dx, dy, w, positive)
 				e.ReLUBackward(dx, dx, positive)
@@ -150,7 +171,8 @@ func rowOps(r *rand.Rand) []rowOp {
 			return func(ws engine.Workspace, in []engine.Tensor, _ engine.Index) []engine.Tensor {
 				x, dy := in[0], in[1]
 				e.Scale(x, 3) // Reach the saturated range of tanh.
-				y, dx := ws.Tensor(engine.Narrow, x.Rows(), f), ws.Tensor(engine.Narrow, x.Rows(), 2*f)
+				y := ws.Tensor(engine.Narrow, x.Rows(), f)
+				dx := ws.Tensor(engine.Narrow, x.Rows(), 2*f)
 				e.GatedGELUForward(y, x)
 				e.GatedGELUBackward(dx, dy, x)
 				return []engine.Tensor{x, y, dx}
@@ -160,7 +182,8 @@ func rowOps(r *rand.Rand) []rowOp {
 			return func(ws engine.Workspace, in []engine.Tensor, _ engine.Index) []engine.Tensor {
 				x, dy := in[0], in[1]
 				e.Scale(x, 3) // Reach the saturated range of the sigmoid.
-				y, dx := ws.Tensor(engine.Narrow, x.Rows(), f), ws.Tensor(engine.Narrow, x.Rows(), 2*f)
+				y := ws.Tensor(engine.Narrow, x.Rows(), f)
+				dx := ws.Tensor(engine.Narrow, x.Rows(), 2*f)
 				e.GatedSiLUForward(y, x)
 				e.GatedSiLUBackward(dx, dy, x)
 				return []engine.Tensor{x, y, dx}
@@ -184,7 +207,8 @@ func rowOps(r *rand.Rand) []rowOp {
 			table := must(e.NewTable(f, d, random(r, f*d)))
 			head := must(e.TableLinear(table))
 			return func(ws engine.Workspace, _ []engine.Tensor, ids engine.Index) []engine.Tensor {
-				x, y := ws.Tensor(engine.Wide, ids.Len(), d), ws.Tensor(engine.Wide, ids.Len(), f)
+				x := ws.Tensor(engine.Wide, ids.Len(), d)
+				y := ws.Tensor(engine.Wide, ids.Len(), f)
 				e.EmbedForward(x, table, nil, ids)
 				xn := ws.Tensor(engine.Narrow, ids.Len(), d)
 				e.EmbedForward(xn, table, nil, ids)
@@ -193,7 +217,9 @@ func rowOps(r *rand.Rand) []rowOp {
 			}
 		}},
 	}
-	heads, dim := 1+r.IntN(5), 1+r.IntN(20)
+
+	heads := 1 + r.IntN(5)
+	dim := 1 + r.IntN(20)
 	ops = append(ops, rowOp{
 		name: "Heads",
 		in:   []operand{narrow(heads * dim), {heads, d, engine.Narrow}},
@@ -203,15 +229,18 @@ func rowOps(r *rand.Rand) []rowOp {
 				panic(fmt.Sprintf("enginetest: heads are %d of %d×%d, want %d of %d×%d",
 					w.Heads(), w.Dim(), w.In(), heads, dim, d))
 			}
+
 			return func(ws engine.Workspace, in []engine.Tensor, _ engine.Index) []engine.Tensor {
 				n := in[0].Rows()
-				expanded, contracted := ws.Tensor(engine.Narrow, n*heads, d), ws.Tensor(engine.Narrow, n, heads*dim)
+				expanded := ws.Tensor(engine.Narrow, n*heads, d)
+				contracted := ws.Tensor(engine.Narrow, n, heads*dim)
 				e.ExpandHeads(expanded, in[0], w)
 				e.ContractHeads(contracted, in[1], w)
 				return []engine.Tensor{expanded, contracted}
 			}
 		},
 	})
+
 	for _, sparse := range []bool{false, true} {
 		ops = append(ops, rowOp{
 			name: fmt.Sprintf("Linear/sparse=%v", sparse),
@@ -221,31 +250,42 @@ func rowOps(r *rand.Rand) []rowOp {
 				for _, o := range stack {
 					spec.Weights = append(spec.Weights, random(r, o*d))
 				}
+
 				w := must(e.NewLinear(spec))
 				if w.Out() != out || w.In() != d {
 					panic(fmt.Sprintf("enginetest: linear is %d×%d, want %d×%d", w.Out(), w.In(), out, d))
 				}
+
 				return func(ws engine.Workspace, in []engine.Tensor, _ engine.Index) []engine.Tensor {
-					x, dy, acc, dyWide := in[0], in[1], in[2], in[3]
+					x := in[0]
+					dy := in[1]
+					acc := in[2]
+					dyWide := in[3]
 					if sparse {
 						e.ReLUForward(x, x, nil)
 					}
-					y, dx := ws.Tensor(engine.Narrow, x.Rows(), out), ws.Tensor(engine.Wide, x.Rows(), d)
+
+					y := ws.Tensor(engine.Narrow, x.Rows(), out)
+					dx := ws.Tensor(engine.Wide, x.Rows(), d)
 					e.LinearForward(y, x, w)
 					e.LinearBackward(dx, dy, w, false)
 					e.LinearBackward(acc, dy, w, true)
 					dxNarrow := ws.Tensor(engine.Narrow, x.Rows(), d)
 					e.LinearBackward(dxNarrow, dyWide, w, false)
+
 					return []engine.Tensor{y, dx, acc, dxNarrow}
 				}
 			},
 		})
 	}
+
 	return ops
 }
 
 func (s *suite) rowOps(t *testing.T) {
-	eng, many, ref := s.engine(t, 1), s.engine(t, 3), reference(t)
+	eng := s.engine(t, 1)
+	many := s.engine(t, 3)
+	ref := reference(t)
 	for seed := range uint64(8) {
 		shapes := rand.New(rand.NewPCG(seed, 0))
 		n := []int{1, 2, 63, 64, 65, 130, 200, 17}[seed]
@@ -256,17 +296,22 @@ func (s *suite) rowOps(t *testing.T) {
 				run := func(e engine.Engine, from, rows int) [][]float64 {
 					return o.run(t, e, placement{}, seed, in, ids, from, rows)
 				}
-				want, got, got3 := run(ref, 0, n), run(eng, 0, n), run(many, 0, n)
+
+				want := run(ref, 0, n)
+				got := run(eng, 0, n)
+				got3 := run(many, 0, n)
 				for i := range want {
 					what := fmt.Sprintf("result %d of %d rows", i, n)
 					s.compare(t, what, got[i], want[i])
 					checkIdentical(t, what+" with 3 threads", got3[i], got[i])
 				}
+
 				for _, at := range placements {
 					for i, x := range o.run(t, many, at, seed, in, ids, 0, n) {
 						checkIdentical(t, fmt.Sprintf("result %d with operands at %+v", i, at), x, got[i])
 					}
 				}
+
 				for _, part := range [][2]int{{0, 1}, {n - 1, 1}, {n / 2, 1}, {n / 3, (n + 2) / 3}} {
 					some := run(many, part[0], part[1])
 					for i := range some {
@@ -305,15 +350,18 @@ func (o rowOp) run(
 	f := o.make(e, rand.New(rand.NewPCG(seed, 2)))
 	ws := e.NewWorkspace()
 	dirty(e, ws)
+
 	var in []engine.Tensor
 	for i, x := range o.in {
 		size := x.group * x.cols
 		in = append(in, at.upload(e, ws, x.p, data[i][from*size:(from+rows)*size], x.group*rows, x.cols))
 	}
+
 	var index engine.Index
 	if ids != nil {
 		index = ws.Index(ids[from : from+rows])
 	}
+
 	var out [][]float64
 	for _, x := range f(ws, in, index) {
 		out = append(out, download(t, e, x))

@@ -21,13 +21,20 @@ type sharedCase struct {
 func randomShared(r *rand.Rand, queries, keys []int) sharedCase {
 	c := sharedCase{cols: 1 + r.IntN(90)}
 	for i, n := range queries {
-		c.nq, c.nk = c.nq+r.IntN(3), c.nk+r.IntN(3) // rows outside any segment
+		// rows outside any segment
+		c.nq += r.IntN(3)
+		c.nk += r.IntN(3)
 		c.spec.Q = append(c.spec.Q, engine.Span{Start: c.nq, Len: n})
 		c.spec.KV = append(c.spec.KV, engine.Span{Start: c.nk, Len: keys[i]})
-		c.nq, c.nk = c.nq+n, c.nk+keys[i]
+		c.nq += n
+		c.nk += keys[i]
 	}
-	c.q, c.dout = random(r, c.nq*c.cols), random(r, c.nq*c.cols)
-	c.kv, c.dkv = random(r, c.nk*c.cols), random(r, c.nk*c.cols)
+
+	c.q = random(r, c.nq*c.cols)
+	c.dout = random(r, c.nq*c.cols)
+	c.kv = random(r, c.nk*c.cols)
+	c.dkv = random(r, c.nk*c.cols)
+
 	for i := range c.q { // Scale scores and their gradients to about 1.
 		c.q[i] /= float32(math.Sqrt(float64(c.cols)))
 		c.dout[i] /= float32(math.Sqrt(float64(c.cols)))
@@ -37,7 +44,8 @@ func randomShared(r *rand.Rand, queries, keys []int) sharedCase {
 
 // segment returns a copy of c that contains only segment i.
 func (c sharedCase) segment(i int) sharedCase {
-	q, kv := c.spec.Q[i], c.spec.KV[i]
+	q := c.spec.Q[i]
+	kv := c.spec.KV[i]
 	part := func(x []float32, s engine.Span) []float32 { return x[s.Start*c.cols : (s.Start+s.Len)*c.cols] }
 	return sharedCase{
 		cols: c.cols,
@@ -56,15 +64,18 @@ func (c sharedCase) run(t *testing.T, e engine.Engine, at placement) [][]float64
 	t.Helper()
 	ws := e.NewWorkspace()
 	dirty(e, ws)
-	q, kv := at.upload(e, ws, engine.Narrow, c.q, c.nq, c.cols), at.upload(e, ws, engine.Narrow, c.kv, c.nk, c.cols)
+	q := at.upload(e, ws, engine.Narrow, c.q, c.nq, c.cols)
+	kv := at.upload(e, ws, engine.Narrow, c.kv, c.nk, c.cols)
 	dout := at.upload(e, ws, engine.Narrow, c.dout, c.nq, c.cols)
 	dkv := at.upload(e, ws, engine.Wide, c.dkv, c.nk, c.cols)
+
 	out := ws.Tensor(engine.Narrow, c.nq, c.cols)
 	lse := ws.Tensor(engine.Wide, c.nq, 1)
 	dq := ws.Tensor(engine.Narrow, c.nq, c.cols)
 	for _, x := range []engine.Tensor{out, lse, dq} {
 		e.Zero(x)
 	}
+
 	seg := ws.Segments(c.spec)
 	e.SharedAttentionForward(out, lse, q, kv, seg)
 	e.SharedAttentionBackward(dq, dkv, dout, out, lse, q, kv, seg)
@@ -72,29 +83,37 @@ func (c sharedCase) run(t *testing.T, e engine.Engine, at placement) [][]float64
 }
 
 func (s *suite) sharedAttention(t *testing.T) {
-	eng, many, ref := s.engine(t, 1), s.engine(t, 3), reference(t)
+	eng := s.engine(t, 1)
+	many := s.engine(t, 3)
+	ref := reference(t)
 	names := []string{"out", "lse", "dq", "dkv"}
 	for seed, lengths := range [][2][]int{
 		{{1}, {1}}, {{12, 1, 24}, {70, 3, 129}}, {{200, 2}, {1, 64}}, {{65, 63, 8}, {31, 65, 200}},
 	} {
 		t.Run(fmt.Sprint(lengths), func(t *testing.T) {
 			c := randomShared(rand.New(rand.NewPCG(uint64(seed), 4)), lengths[0], lengths[1])
-			want, got, got3 := c.run(t, ref, placement{}), c.run(t, eng, placement{}), c.run(t, many, placement{})
+			want := c.run(t, ref, placement{})
+			got := c.run(t, eng, placement{})
+			got3 := c.run(t, many, placement{})
 			for i, name := range names {
 				s.compare(t, name, got[i], want[i])
 				checkIdentical(t, name+" with 3 threads", got3[i], got[i])
 			}
+
 			for _, at := range placements {
 				for i, x := range c.run(t, many, at) {
 					checkIdentical(t, fmt.Sprintf("%s with operands at %+v", names[i], at), x, got[i])
 				}
 			}
+
 			for i := range c.spec.Q {
 				alone := c.segment(i)
 				for j, part := range alone.run(t, many, placement{}) {
-					rows, start := alone.nq, c.spec.Q[i].Start
+					rows := alone.nq
+					start := c.spec.Q[i].Start
 					if names[j] == "dkv" {
-						rows, start = alone.nk, c.spec.KV[i].Start
+						rows = alone.nk
+						start = c.spec.KV[i].Start
 					}
 					cols := len(part) / rows
 					checkIdentical(t, fmt.Sprintf("%s of segment %d alone", names[j], i), part,

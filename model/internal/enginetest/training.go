@@ -13,12 +13,15 @@ import (
 // one.
 func (s *suite) training(t *testing.T) {
 	ref := reference(t).(engine.Trainer)
-	one, many := s.engine(t, 1).(engine.Trainer), s.engine(t, 3).(engine.Trainer)
+	one := s.engine(t, 1).(engine.Trainer)
+	many := s.engine(t, 3).(engine.Trainer)
 	for seed := range uint64(6) {
 		n := []int{1, 65, 17, 300, 600, 2}[seed]
 		for _, c := range weightGradients(rand.New(rand.NewPCG(seed, 20)), n) {
 			t.Run(fmt.Sprintf("%s/%d", c.name, n), func(t *testing.T) {
-				want, got, got3 := c.run(t, ref, placement{}), c.run(t, one, placement{}), c.run(t, many, placement{})
+				want := c.run(t, ref, placement{})
+				got := c.run(t, one, placement{})
+				got3 := c.run(t, many, placement{})
 				loose := *s
 				loose.tol *= 4 // Each element sums hundreds of terms with correlated rounding errors.
 				loose.compare(t, c.name, got, want)
@@ -29,11 +32,15 @@ func (s *suite) training(t *testing.T) {
 			})
 		}
 	}
+
 	t.Run("set", func(t *testing.T) {
-		first, second, want := newWeights(t, one, 1), newWeights(t, one, 2), newWeights(t, ref, 2)
+		first := newWeights(t, one, 1)
+		second := newWeights(t, one, 2)
+		want := newWeights(t, ref, 2)
 		if got := first.results(t, one); slices.Equal(got, second.results(t, one)) {
 			t.Fatal("different weights give equal results")
 		}
+
 		first.set(t, one, 2)
 		checkIdentical(t, "results of replaced weights", first.results(t, one), second.results(t, one))
 		s.compare(t, "results of replaced weights", first.results(t, one), want.results(t, ref))
@@ -54,11 +61,17 @@ type weightGradient struct {
 }
 
 func weightGradients(r *rand.Rand, n int) []weightGradient {
-	out, in := 1+r.IntN(200), 1+r.IntN(150)
-	dy, x, rs, sum := random(r, n*out), random(r, n*in), random(r, n), random(r, out*in)
+	out := 1 + r.IntN(200)
+	in := 1 + r.IntN(150)
+	dy := random(r, n*out)
+	x := random(r, n*in)
+	rs := random(r, n)
+	sum := random(r, out*in)
 	dyn := random(r, n*in)
+
 	download32 := func(t *testing.T, e engine.Trainer, x engine.Tensor) []float64 {
-		single, all := make([]float32, x.Rows()*x.Cols()), download(t, e, x)
+		single := make([]float32, x.Rows()*x.Cols())
+		all := download(t, e, x)
 		if err := e.DownloadFloat32(single, x); err != nil {
 			t.Fatal(err)
 		}
@@ -69,12 +82,14 @@ func weightGradients(r *rand.Rand, n int) []weightGradient {
 		}
 		return all
 	}
+
 	cases := []weightGradient{
 		{"LinearWeightGradient", func(t *testing.T, e engine.Trainer, at placement) []float64 {
 			ws := e.NewWorkspace()
 			dirty(e, ws)
 			dw := at.upload(e, ws, engine.Wide, sum, out, in)
-			xt, dyt := at.upload(e, ws, engine.Narrow, x, n, in), at.upload(e, ws, engine.Narrow, dy, n, out)
+			xt := at.upload(e, ws, engine.Narrow, x, n, in)
+			dyt := at.upload(e, ws, engine.Narrow, dy, n, out)
 			e.LinearWeightGradient(dw, dyt, xt)
 			e.LinearWeightGradient(dw, at.upload(e, ws, engine.Wide, dy, n, out), xt)
 			return download32(t, e, dw)
@@ -91,29 +106,36 @@ func weightGradients(r *rand.Rand, n int) []weightGradient {
 			return download32(t, e, dg)
 		}},
 	}
+
 	longest := min(n, 300)
 	for _, causal := range []bool{false, true} {
 		c := randomAttention(r, true, causal, true, []int{1 + longest/3, 1, 1 + longest/2})
 		run := func(t *testing.T, e engine.Trainer, at placement) []float64 {
 			ws := e.NewWorkspace()
 			dirty(e, ws)
-			inner, span := c.heads*c.d, c.hi-c.lo+1
+			inner := c.heads * c.d
+			span := c.hi - c.lo + 1
 			bias := must(e.NewBias(c.heads, c.lo, c.hi, c.bias))
 			q := at.upload(e, ws, engine.Narrow, c.q, c.nq, inner)
 			kv := at.upload(e, ws, engine.Narrow, c.kv, c.nk, 2*inner)
 			dout := at.upload(e, ws, engine.Narrow, c.dout, c.nq, inner)
-			out, lse := ws.Tensor(engine.Narrow, c.nq, inner), ws.Tensor(engine.Wide, c.nq, c.heads)
-			k, v := ws.View(kv, 0, c.nk, 0, inner), ws.View(kv, 0, c.nk, inner, inner)
+			out := ws.Tensor(engine.Narrow, c.nq, inner)
+			lse := ws.Tensor(engine.Wide, c.nq, c.heads)
+			k := ws.View(kv, 0, c.nk, 0, inner)
+			v := ws.View(kv, 0, c.nk, inner, inner)
 			seg := ws.Segments(c.spec)
 			e.AttentionForward(out, lse, q, k, v, seg, bias, c.heads)
+
 			dbias := at.upload(e, ws, engine.Wide, c.bias, c.heads, span)
 			for range 2 {
 				e.AttentionBiasGradient(dbias, dout, out, lse, q, k, v, seg, bias, c.heads)
 			}
 			return download32(t, e, dbias)
 		}
+
 		cases = append(cases, weightGradient{fmt.Sprintf("AttentionBiasGradient/causal=%v", causal), run})
 	}
+
 	return cases
 }
 
@@ -133,7 +155,9 @@ const (
 // weightValues returns the values of each weight for a seed.
 func weightValues(seed uint64) (a, b, c, table, normWeight, bias []float32) {
 	r := rand.New(rand.NewPCG(seed, 30))
-	a, b, c = random(r, weightsIn*30), random(r, weightsIn*40), random(r, weightsIn*weightsOut)
+	a = random(r, weightsIn*30)
+	b = random(r, weightsIn*40)
+	c = random(r, weightsIn*weightsOut)
 	return a, b, c, random(r, weightsRows*weightsIn), random(r, weightsIn), random(r, 2*(weightsHi-weightsLo+1))
 }
 
@@ -176,18 +200,24 @@ func (w weights) results(t *testing.T, e engine.Trainer) []float64 {
 	ws := e.NewWorkspace()
 	x := ws.Tensor(engine.Wide, n, weightsIn)
 	e.EmbedForward(x, w.table, nil, ws.Index(randomIDs(r, n, weightsRows)))
-	y, rs := ws.Tensor(engine.Narrow, n, weightsIn), ws.Tensor(engine.Wide, n, 1)
+	y := ws.Tensor(engine.Narrow, n, weightsIn)
+	rs := ws.Tensor(engine.Wide, n, 1)
 	e.NormForward(y, rs, x, w.normWeight, 1e-6)
+
 	all := download(t, e, y)
 	for _, l := range []engine.Linear{w.linear, w.sparse, w.head} {
-		z, back := ws.Tensor(engine.Wide, n, l.Out()), ws.Tensor(engine.Wide, n, weightsIn)
+		z := ws.Tensor(engine.Wide, n, l.Out())
+		back := ws.Tensor(engine.Wide, n, weightsIn)
 		e.LinearForward(z, y, l)
 		e.LinearBackward(back, z, l, false)
 		all = append(append(all, download(t, e, z)...), download(t, e, back)...)
 	}
+
 	q := upload(e, ws, engine.Narrow, random(r, n*6), n, 6)
-	out, lse := ws.Tensor(engine.Narrow, n, 6), ws.Tensor(engine.Wide, n, 2)
+	out := ws.Tensor(engine.Narrow, n, 6)
+	lse := ws.Tensor(engine.Wide, n, 2)
 	span := []engine.Span{{Len: n}}
 	e.AttentionForward(out, lse, q, q, q, ws.Segments(engine.SegmentSpec{Q: span, KV: span}), w.bias, 2)
+
 	return append(all, download(t, e, out)...)
 }

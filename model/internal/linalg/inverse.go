@@ -22,6 +22,7 @@ func Inverse(a []float64, n int) []float32 {
 			x[i] = -Dot(x[j:i], row(i)[j:]) / row(i)[i]
 		}
 	}
+
 	inverse := make([]float32, n*n)
 	for i := range n {
 		for j := range i + 1 {
@@ -29,5 +30,6 @@ func Inverse(a []float64, n int) []float32 {
 			inverse[j*n+i] = inverse[i*n+j]
 		}
 	}
+
 	return inverse
 }

@@ -6,8 +6,10 @@ import "math"
 // rows, which should be few. ε is floor times the squared Frobenius norm of G. A zero matrix gives
 // a zero result.
 func Polar(rows [][]float64, floor float64) [][]float64 {
-	k, out := len(rows), matrix(len(rows), len(rows[0]))
-	gram, trace := matrix(k, k), 0.0
+	k := len(rows)
+	out := matrix(len(rows), len(rows[0]))
+	gram := matrix(k, k)
+	trace := 0.0
 	for i := range rows {
 		for j := range i + 1 {
 			gram[i][j] = Dot(rows[i], rows[j])
@@ -15,9 +17,11 @@ func Polar(rows [][]float64, floor float64) [][]float64 {
 		}
 		trace += gram[i][i]
 	}
+
 	if trace == 0 {
 		return out
 	}
+
 	for _, row := range gram {
 		for j := range row {
 			row[j] /= trace // The squares of the raw elements could underflow.
@@ -33,6 +37,7 @@ func Polar(rows [][]float64, floor float64) [][]float64 {
 			AddScaled(root[i], v, float64(scale*v[i]))
 		}
 	}
+
 	for i := range out {
 		for j, row := range rows {
 			AddScaled(out[i], row, root[i][j])

@@ -29,15 +29,20 @@ func decompose(rows [][]float64) (left [][]float64, values []float64, right [][]
 	for i := range rotation {
 		rotation[i][i] = 1
 	}
+
 	for range maxSweeps {
 		if !sweep(rows, rotation) {
 			break
 		}
 	}
-	norms, order := make([]float64, m), make([]int, m)
+
+	norms := make([]float64, m)
+	order := make([]int, m)
 	for i, r := range rows {
-		norms[i], order[i] = math.Sqrt(Dot(r, r)), i
+		norms[i] = math.Sqrt(Dot(r, r))
+		order[i] = i
 	}
+
 	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(norms[b], norms[a]) })
 	for _, i := range order {
 		if norms[i] > 0 {
@@ -45,8 +50,11 @@ func decompose(rows [][]float64) (left [][]float64, values []float64, right [][]
 				rows[i][j] /= norms[i]
 			}
 		}
-		left, values, right = append(left, rotation[i]), append(values, norms[i]), append(right, rows[i])
+		left = append(left, rotation[i])
+		values = append(values, norms[i])
+		right = append(right, rows[i])
 	}
+
 	return left, values, right
 }
 
@@ -57,10 +65,13 @@ func sweep(rows, rotation [][]float64) bool {
 	turned := false
 	for p := range rows {
 		for q := p + 1; q < len(rows); q++ {
-			alpha, beta, gamma := Dot(rows[p], rows[p]), Dot(rows[q], rows[q]), Dot(rows[p], rows[q])
+			alpha := Dot(rows[p], rows[p])
+			beta := Dot(rows[q], rows[q])
+			gamma := Dot(rows[p], rows[q])
 			if math.Abs(gamma) <= float64(tolerance*math.Sqrt(float64(alpha*beta))) {
 				continue
 			}
+
 			turned = true
 			zeta := (beta - alpha) / float64(2*gamma)
 			t := 1 / (math.Abs(zeta) + math.Sqrt(1+float64(zeta*zeta)))
@@ -73,6 +84,7 @@ func sweep(rows, rotation [][]float64) bool {
 			rotate(rotation[p], rotation[q], c, s)
 		}
 	}
+
 	return turned
 }
 

@@ -34,24 +34,32 @@ func Run(e engine.Trainer, full nn.Architecture, tol Tolerance) error {
 	arch, w := full.Miniature()
 	cpu := &tracer{Trainer: portable.New[float32](1)}
 	defer cpu.Close()
+
 	if err := compute(cpu, arch, w); err != nil {
 		return fmt.Errorf("compute the reference: %w", err)
 	}
+
 	traced := &tracer{Trainer: e, reference: cpu.results}
 	err := compute(traced, arch, w)
 	for i, got := range traced.results {
 		var distance, norm, wantNorm float64
 		for j, want := range cpu.results[i].values {
 			v := got.values[j]
-			distance, norm, wantNorm = distance+(v-want)*(v-want), norm+v*v, wantNorm+want*want
+			distance += (v - want) * (v - want)
+			norm += v * v
+			wantNorm += want * want
 		}
-		distance, norm, wantNorm = math.Sqrt(distance), math.Sqrt(norm), math.Sqrt(wantNorm)
+
+		distance = math.Sqrt(distance)
+		norm = math.Sqrt(norm)
+		wantNorm = math.Sqrt(wantNorm)
 		if !(distance <= tol.Distance*wantNorm && math.Abs(norm-wantNorm) <= tol.Norm*wantNorm) {
 			return fmt.Errorf("%s differs from the CPU: got relative errors of %.2g overall and %.2g in the norm, "+
 				"want at most %g and %g; use another device or dtype, and report this error",
 				got.op, distance/wantNorm, math.Abs(norm/wantNorm-1), tol.Distance, tol.Norm)
 		}
 	}
+
 	return err
 }
 
@@ -78,6 +86,7 @@ func compute(e *tracer, arch nn.Architecture, w nn.Weights) error {
 		}
 		return ids
 	}
+
 	// The first source spans several attention tiles, and the second target is too long for the
 	// decoding kernels.
 	pairs := []nn.Pair{{Source: tokens(133), Target: tokens(2)}, {Source: tokens(9), Target: tokens(18)}}
@@ -90,21 +99,27 @@ func compute(e *tracer, arch nn.Architecture, w nn.Weights) error {
 	if err != nil {
 		return err
 	}
+
 	tuned := adapter.Weights{Prompt: prompt}
 	if !cfg.Generates {
-		if tuned, err = withHead(tuned, cfg.Base); err != nil {
+		tuned, err = withHead(tuned, cfg.Base)
+		if err != nil {
 			return err
 		}
 		pairs[0].Target, pairs[1].Target = []int32{0}, []int32{1}
 	}
-	losses, grads := make([]float64, len(pairs)), make([][]float32, 1)
+
+	losses := make([]float64, len(pairs))
+	grads := make([][]float32, 1)
 	if err := m.LossGrads(tuned, [][]nn.Pair{pairs}, [][]float64{losses}, grads); err != nil || e.err != nil {
 		return cmp.Or(e.err, err)
 	}
+
 	grad := make([]float64, len(grads[0]))
 	for i, g := range grads[0] {
 		grad[i] = float64(g)
 	}
+
 	e.results = append(e.results, result{"the loss", losses}, result{"the adapter gradient", grad})
 	query := nn.Query{Source: pairs[1].Source, MaxNew: 2, Head: tuned.Head}
 	if _, err := m.Infer([][]float32{prompt}, []nn.Query{query}); err != nil {
@@ -112,7 +127,9 @@ func compute(e *tracer, arch nn.Architecture, w nn.Weights) error {
 	}
 
 	if len(cfg.Attention) > 0 {
-		tuned.Prompt, tuned.LoRA, tuned.Prefix = nil, nil, &adapter.Prefix{Length: 4}
+		tuned.Prompt = nil
+		tuned.LoRA = nil
+		tuned.Prefix = &adapter.Prefix{Length: 4}
 		for i, a := range cfg.Attention {
 			if i == 0 || cfg.DecoderOnly {
 				tuned.Prefix.Layers = append(tuned.Prefix.Layers, adapter.LayerPrompt{Name: a.Name, Rows: prompt})
@@ -127,10 +144,12 @@ func compute(e *tracer, arch nn.Architecture, w nn.Weights) error {
 	if !ok {
 		return e.err
 	}
+
 	weights, err := f.ReadAll(w)
 	if err != nil {
 		return err
 	}
+
 	trainer, err := f.NewTrainer(e, f.Layout(w), weights)
 	if err == nil {
 		err = trainer.LossGrad(pairs[1:], make([]float64, 1), make([]float32, len(weights)))

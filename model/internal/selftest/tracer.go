@@ -28,7 +28,8 @@ func (e *tracer) record(op string, outputs ...engine.Tensor) {
 			return
 		}
 		values := make([]float64, t.Rows()*t.Cols())
-		if e.err = e.Download(values, t); e.err == nil {
+		e.err = e.Download(values, t)
+		if e.err == nil {
 			e.results = append(e.results, result{op, values})
 		}
 	}
@@ -37,7 +38,8 @@ func (e *tracer) record(op string, outputs ...engine.Tensor) {
 // recordAttention records the softmax denominators instead of their logarithms, which can be too
 // close to zero for a relative comparison.
 func (e *tracer) recordAttention(op string, out, lse engine.Tensor) {
-	if e.record(op, out, lse); e.err == nil {
+	e.record(op, out, lse)
+	if e.err == nil {
 		values := e.results[len(e.results)-1].values
 		for i, v := range values {
 			values[i] = math.Exp(v)
@@ -69,11 +71,13 @@ func (e *tracer) Argmax(dst []int32, logits engine.Tensor) error {
 	if err := errors.Join(e.Trainer.Argmax(dst, logits), e.Download(values, logits)); err != nil {
 		return err
 	}
+
 	for i, got := range dst {
 		if row := values[i*n : (i+1)*n]; int(got) != slices.Index(row, slices.Max(row)) {
 			return errors.New("the result of Argmax is not the largest logit")
 		}
 	}
+
 	clear(dst)
 	return nil
 }
@@ -81,7 +85,8 @@ func (e *tracer) Argmax(dst []int32, logits engine.Tensor) error {
 // ReLUForward continues from the reference's input. Otherwise, rounding could flip the sign of an
 // input near zero and change the gradient by far more than the tolerance.
 func (e *tracer) ReLUForward(y, x engine.Tensor, positive engine.Mask) {
-	if e.record("the input of ReLUForward", x); e.reference != nil && e.err == nil {
+	e.record("the input of ReLUForward", x)
+	if e.reference != nil && e.err == nil {
 		var input []float32
 		for _, v := range e.reference[len(e.results)-1].values {
 			input = append(input, float32(v))

@@ -39,10 +39,12 @@ func (t *Tokens) refresh() error {
 	if t.info != nil && sameFile(t.info, info) {
 		return nil
 	}
+
 	data, err := fsutil.ReadFile(t.path)
 	if err != nil {
 		return fmt.Errorf("tokens: %w", err)
 	}
+
 	var hashes [][sha256.Size]byte
 	for i, line := range strings.Split(string(data), "\n") {
 		line = strings.TrimSpace(line)
@@ -55,10 +57,13 @@ func (t *Tokens) refresh() error {
 		}
 		hashes = append(hashes, sha256.Sum256([]byte(line)))
 	}
+
 	if len(hashes) == 0 {
 		return fmt.Errorf("tokens: %s is empty; add one token per line", t.path)
 	}
-	t.info, t.hashes = info, hashes
+
+	t.info = info
+	t.hashes = hashes
 	return nil
 }
 
@@ -67,14 +72,19 @@ func (t *Tokens) refresh() error {
 func (t *Tokens) has(token string, logger *slog.Logger) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	err := t.refresh()
 	if err != nil && !t.failed {
 		logger.Error("token file is unusable; rejecting all tokens", "reason", err)
 	}
-	if t.failed = err != nil; t.failed {
+
+	t.failed = err != nil
+	if t.failed {
 		return false
 	}
-	hash, found := sha256.Sum256([]byte(token)), 0
+
+	hash := sha256.Sum256([]byte(token))
+	found := 0
 	for _, h := range t.hashes {
 		found |= subtle.ConstantTimeCompare(h[:], hash[:])
 	}
@@ -90,9 +100,11 @@ func (s *Server) authorize(r *http.Request) error {
 		}
 		return nil
 	}
+
 	if s.Tokens == nil {
 		return nil
 	}
+
 	token, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 	if !ok || !s.Tokens.has(strings.TrimSpace(token), s.Logger) {
 		return &statusError{http.StatusUnauthorized,

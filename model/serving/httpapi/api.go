@@ -71,6 +71,7 @@ func invalidJSON(err error) error {
 	if name, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok {
 		return badRequest("unknown field %s; /openapi.yaml lists the supported ones", name)
 	}
+
 	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		field := e.Field[strings.LastIndex(e.Field, ".")+1:] // The path includes embedded Go types.
 		remedy := "see /openapi.yaml"
@@ -79,6 +80,7 @@ func invalidJSON(err error) error {
 		}
 		return badRequest("%s cannot be a JSON %s; %s", cmp.Or(field, "the request body"), e.Value, remedy)
 	}
+
 	return badRequest("invalid request body: %s, want a JSON object",
 		strings.TrimPrefix(err.Error(), "json: "))
 }
@@ -133,11 +135,14 @@ func (s *Server) preprocessor(
 	p *Adapter, generation pipeline.GenerationConfig, name string, maxTokens *int,
 ) (pipeline.Preprocessor, error) {
 	pre := s.Preprocessor.ForAdapter(p.Metadata)
-	if limit := max(pre.MaxTarget, s.Preprocessor.MaxTarget); maxTokens != nil {
-		if pre.MaxTarget = *maxTokens; pre.MaxTarget < 1 || pre.MaxTarget > limit {
+	limit := max(pre.MaxTarget, s.Preprocessor.MaxTarget)
+	if maxTokens != nil {
+		pre.MaxTarget = *maxTokens
+		if pre.MaxTarget < 1 || pre.MaxTarget > limit {
 			return pre, badRequest("%s is %d, want 1 to %d", name, pre.MaxTarget, limit)
 		}
 	}
+
 	if err := pre.SetGeneration(generation); err != nil {
 		return pre, badRequest("%v", err)
 	}
@@ -148,33 +153,42 @@ func (s *Server) preprocessor(
 func (s *Server) parseRequest(r *http.Request) (
 	req request, p *Adapter, schema *pipeline.Schema, list []*pipeline.Input, err error,
 ) {
-	if err = readJSON(r, &req); err == nil {
+	err = readJSON(r, &req)
+	if err == nil {
 		err = req.check(r.URL.Path)
 	} else if req.Inputs == nil && strings.HasPrefix(err.Error(), "unknown field") {
 		err = badRequest(`%v, and the texts or rows belong in "inputs", as in {"inputs": ["text"]}`, err)
 	}
+
 	if err != nil {
 		return req, nil, nil, nil, err
 	}
 	if req.Adapter != "" && req.Prompt != "" {
 		return req, nil, nil, nil, badRequest(`"prompt" is the former name of "adapter"; pass only "adapter"`)
 	}
-	if p, err = s.find(cmp.Or(req.Adapter, req.Prompt)); err != nil {
+
+	p, err = s.find(cmp.Or(req.Adapter, req.Prompt))
+	if err != nil {
 		return req, nil, nil, nil, err
 	}
-	if schema, err = p.Schema(req.Task); err != nil {
+
+	schema, err = p.Schema(req.Task)
+	if err != nil {
 		return req, nil, nil, nil, badRequest("%v", err)
 	}
 	if len(req.Inputs) == 0 {
 		return req, nil, nil, nil, badRequest(`no inputs, want "inputs": a list of texts or rows`)
 	}
+
 	if err := s.Batcher.CheckSize(len(req.Inputs), max(len(req.Targets), len(schema.Labels))); err != nil {
 		return req, nil, nil, nil, err
 	}
+
 	pre, err := s.preprocessor(p, req.GenerationConfig, "max_new_tokens", req.MaxNewTokens)
 	if err != nil {
 		return req, nil, nil, nil, err
 	}
+
 	for i, input := range req.Inputs {
 		if err := context.Cause(r.Context()); err != nil {
 			return req, nil, nil, nil, err
@@ -185,6 +199,7 @@ func (s *Server) parseRequest(r *http.Request) (
 		}
 		list = append(list, q)
 	}
+
 	return req, p, schema, list, nil
 }
 
@@ -196,10 +211,12 @@ func (s *Server) respond(
 	for i, q := range list {
 		queries[i] = q.Query(p.Adapter)
 	}
+
 	replies, err := s.Batcher.Infer(r.Context(), queries...)
 	if err != nil {
 		return err
 	}
+
 	res := response{Adapter: p.Name, Step: p.Metadata["step"], Truncated: truncated(list)}
 	for i, q := range list {
 		res.Outputs = append(res.Outputs, q.Prediction(replies[i]))
@@ -207,6 +224,7 @@ func (s *Server) respond(
 			res.Sources = append(res.Sources, q.Source)
 		}
 	}
+
 	writeJSON(w, http.StatusOK, res)
 	return nil
 }
@@ -258,23 +276,29 @@ func (s *Server) score(w http.ResponseWriter, r *http.Request) error {
 	if len(req.Targets) == 0 {
 		return badRequest(`no targets, want "targets": a list of texts`)
 	}
+
 	targets := make([][]int32, len(req.Targets))
 	limit := max(s.Preprocessor.ForAdapter(p.Metadata).MaxTarget, s.Preprocessor.MaxTarget)
 	for i, t := range req.Targets {
-		if targets[i] = s.Preprocessor.Output(t, 0).IDs; len(targets[i]) > limit {
+		targets[i] = s.Preprocessor.Output(t, 0).IDs
+		if len(targets[i]) > limit {
 			return badRequest("target %d has %d tokens, want at most %d", i, len(targets[i]), limit)
 		}
 	}
+
 	queries := make([]serving.Query, len(list))
 	for i, q := range list {
 		q.Generate()
 		queries[i] = q.Query(p.Adapter)
-		queries[i].MaxNew, queries[i].Targets = 0, targets
+		queries[i].MaxNew = 0
+		queries[i].Targets = targets
 	}
+
 	replies, err := s.Batcher.Infer(r.Context(), queries...)
 	if err != nil {
 		return err
 	}
+
 	res := response{Adapter: p.Name, Step: p.Metadata["step"], Truncated: truncated(list)}
 	for i, q := range list {
 		scores := make([]score, len(targets))
@@ -286,6 +310,7 @@ func (s *Server) score(w http.ResponseWriter, r *http.Request) error {
 			res.Sources = append(res.Sources, q.Source)
 		}
 	}
+
 	writeJSON(w, http.StatusOK, res)
 	return nil
 }

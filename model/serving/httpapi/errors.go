@@ -42,6 +42,7 @@ func statusOf(err error) int {
 	case errors.Is(err, context.Canceled):
 		return 499 // nginx's "client closed request", used only in metrics
 	}
+
 	return http.StatusInternalServerError
 }
 
@@ -58,7 +59,10 @@ type errorBody struct {
 func (s *Server) writeError(w http.ResponseWriter, r *http.Request, err error) int {
 	code := statusOf(err)
 	var body errorBody
-	body.Error.Message, body.Error.Type, body.Error.Code = err.Error(), "invalid_request_error", code
+	body.Error.Message = err.Error()
+	body.Error.Type = "invalid_request_error"
+	body.Error.Code = code
+
 	switch {
 	case code == http.StatusRequestEntityTooLarge && !errors.Is(err, serving.ErrTooLarge):
 		body.Error.Message = fmt.Sprintf("the request is larger than %d bytes; send fewer inputs", s.MaxBody)
@@ -74,6 +78,7 @@ func (s *Server) writeError(w http.ResponseWriter, r *http.Request, err error) i
 		}
 		s.Logger.Error("request failed", "request", r.Method+" "+r.URL.Path, "client", r.RemoteAddr, "reason", err)
 	}
+
 	if w.Header().Get("Content-Type") == eventStream { // The status has already been sent.
 		sendEvent(w, body)
 	} else {

@@ -69,6 +69,7 @@ func (f *Files) Load() error {
 func (f *Files) Watch(ctx context.Context) {
 	ticker := time.NewTicker(PollInterval)
 	defer ticker.Stop()
+
 	failed := ""
 	for {
 		select {
@@ -76,10 +77,12 @@ func (f *Files) Watch(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+
 		err := f.Poll()
 		if err != nil && err.Error() != failed {
 			f.logger.Error("adapter directory scan failed", "reason", err)
 		}
+
 		failed = ""
 		if err != nil {
 			failed = err.Error()
@@ -95,11 +98,13 @@ func (f *Files) Poll() error {
 	if paths == nil {
 		paths = map[string]string{}
 	}
+
 	if f.dir != "" {
 		entries, err := os.ReadDir(f.dir)
 		if err != nil {
 			return fmt.Errorf("read adapter directory: %w", err)
 		}
+
 		for _, e := range entries {
 			name := strings.TrimSuffix(e.Name(), ".safetensors")
 			path := filepath.Join(f.dir, e.Name())
@@ -109,6 +114,7 @@ func (f *Files) Poll() error {
 			paths[name] = path
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(paths)) {
 		if !f.changed(name, paths[name]) {
 			continue
@@ -118,6 +124,7 @@ func (f *Files) Poll() error {
 			f.logger.Error("adapter not loaded", "adapter", name, "reason", err, "kept_previous", kept)
 		}
 	}
+
 	for name := range f.seen {
 		if paths[name] == "" {
 			delete(f.seen, name)
@@ -126,6 +133,7 @@ func (f *Files) Poll() error {
 			f.logger.Info("adapter removed because its file was deleted", "adapter", name)
 		}
 	}
+
 	return nil
 }
 
@@ -139,8 +147,10 @@ func isAdapter(path string) bool {
 // changed reports whether an adapter's files are due to be loaded.
 func (f *Files) changed(name, path string) bool {
 	old, ok := f.seen[name]
-	now, last := versionOf(path), f.changing[name]
+	now := versionOf(path)
+	last := f.changing[name]
 	delete(f.changing, name)
+
 	switch {
 	case ok && (len(now) == 0 || now.equal(old)): // Keep serving a named adapter that was deleted.
 		return false
@@ -148,6 +158,7 @@ func (f *Files) changed(name, path string) bool {
 		f.changing[name] = now
 		return false
 	}
+
 	return true
 }
 
@@ -168,10 +179,12 @@ func (f *Files) read(name, path string) error {
 	if len(f.seen[name]) > 1 && !f.seen[name].equal(versionOf(path)) {
 		return fmt.Errorf("read %s: its files changed while they were read", from)
 	}
+
 	reload := f.library.Get(name) != nil
 	if err := panics.Catch(func() error { return f.library.Set(name, from, p) }); err != nil {
 		return err
 	}
+
 	f.logger.Info("adapter loaded", "adapter", name, "from", from, "step", p.Metadata["step"], "reload", reload)
 	p.WarnIfUntrained(f.logger, from)
 	return nil

@@ -35,17 +35,21 @@ type parameters struct {
 }
 
 func (req inference) parameters() (p parameters, err error) {
-	if err = huggingFaceOptions.decode(req.Parameters, &p); err != nil {
+	err = huggingFaceOptions.decode(req.Parameters, &p)
+	if err != nil {
 		return p, err
 	}
+
 	nested := p.Generate
 	p.Generate = nil
-	if err = huggingFaceOptions.decode(nested, &p); err == nil && p.Generate != nil {
+	err = huggingFaceOptions.decode(nested, &p)
+	if err == nil && p.Generate != nil {
 		err = badRequest("generate_parameters cannot be nested")
 	}
 	if err == nil && !slices.Contains([]string{"", "longest_first", "only_first", "do_not_truncate"}, p.Truncation) {
 		err = badRequest("truncation must be longest_first, only_first or do_not_truncate")
 	}
+
 	return p, err
 }
 
@@ -90,19 +94,23 @@ func (s *Server) infer(w http.ResponseWriter, r *http.Request) error {
 	if err := readJSON(r, &req); err != nil {
 		return err
 	}
+
 	params, err := req.parameters()
 	if err != nil {
 		return err
 	}
+
 	texts, err := stringList("inputs", req.Inputs)
 	stream := req.Stream != nil && *req.Stream
 	if err != nil || len(texts) == 0 || stream && len(texts) > 1 {
 		return badRequest("inputs must be a string or, without stream, a list of strings")
 	}
+
 	p, err := s.find(r.PathValue("name"))
 	if err != nil {
 		return err
 	}
+
 	t := textRequest{texts: texts, stops: params.Stop, maxTokens: params.MaxNewTokens, maxTokensName: "max_new_tokens"}
 	classifies := p.schemas[0].Labels != nil && req.Stream == nil && params.MaxNewTokens == nil &&
 		params.Stop == nil && params.Details == nil && params.ReturnFullText == nil
@@ -113,9 +121,11 @@ func (s *Server) infer(w http.ResponseWriter, r *http.Request) error {
 		}
 		t.generation = params.GenerationConfig
 	}
+
 	if err := s.prepare(r.Context(), p, &t); err != nil {
 		return err
 	}
+
 	switch {
 	case params.Truncation == "do_not_truncate" && truncated(t.inputs) != nil:
 		return badRequest("an input exceeds %d tokens, and truncation is do_not_truncate", t.pre.MaxSource)
@@ -124,6 +134,7 @@ func (s *Server) infer(w http.ResponseWriter, r *http.Request) error {
 	case params.FunctionToApply != "":
 		return badRequest("function_to_apply has no effect on text generation; omit it")
 	}
+
 	var emit func(int, int32, string)
 	events := 0
 	if stream {
@@ -132,10 +143,12 @@ func (s *Server) infer(w http.ResponseWriter, r *http.Request) error {
 			sendEvent(w, generatedText{Index: events, Token: &streamToken{ID: id, Text: text}})
 		}
 	}
+
 	results, err := s.run(r.Context(), &t, emit)
 	if err != nil {
 		return err
 	}
+
 	var out []generatedText
 	for i, result := range results {
 		if params.ReturnFullText != nil && *params.ReturnFullText {
@@ -146,6 +159,7 @@ func (s *Server) infer(w http.ResponseWriter, r *http.Request) error {
 			Details: t.details(i, result), Truncated: t.inputs[i].Truncated,
 		})
 	}
+
 	if stream {
 		// Clients skip the text of a special token.
 		unsent := results[0].unsent
@@ -155,6 +169,7 @@ func (s *Server) infer(w http.ResponseWriter, r *http.Request) error {
 	} else {
 		writeJSON(w, http.StatusOK, out)
 	}
+
 	return nil
 }
 
@@ -169,6 +184,7 @@ func (t *textRequest) details(i int, result textResult) *generationDetails {
 	} else if result.atLimit {
 		d.FinishReason = "length"
 	}
+
 	for _, id := range result.output {
 		d.Tokens = append(d.Tokens, streamToken{ID: id, Text: t.pre.Tokenizer.Decode([]int32{id})})
 	}
@@ -177,10 +193,13 @@ func (t *textRequest) details(i int, result textResult) *generationDetails {
 
 // inferLabels responds with the top_k labels of each input, most probable first.
 func (s *Server) inferLabels(w http.ResponseWriter, r *http.Request, t *textRequest, params parameters) error {
-	topK, function := *cmp.Or(params.TopK, new(0)), "softmax"
-	if params.TopK = nil; t.adapter.schemas[0].Task.MultiLabel() {
+	topK := *cmp.Or(params.TopK, new(0))
+	function := "softmax"
+	params.TopK = nil
+	if t.adapter.schemas[0].Task.MultiLabel() {
 		function = "sigmoid"
 	}
+
 	switch err := rejectSet(params.GenerationConfig, "on classification"); {
 	case err != nil:
 		return err
@@ -189,19 +208,23 @@ func (s *Server) inferLabels(w http.ResponseWriter, r *http.Request, t *textRequ
 	case cmp.Or(params.FunctionToApply, function) != function:
 		return badRequest("function_to_apply must be %s for this adapter", function)
 	}
+
 	for _, in := range t.inputs {
 		in.Classify()
 	}
+
 	results, err := s.run(r.Context(), t, nil)
 	if err != nil {
 		return err
 	}
+
 	out := make([][]labelScore, len(results))
 	for i, result := range results {
 		for _, p := range result.Top(topK) {
 			out[i] = append(out[i], labelScore{p.Label, p.Value, t.inputs[i].Truncated})
 		}
 	}
+
 	writeJSON(w, http.StatusOK, out)
 	return nil
 }

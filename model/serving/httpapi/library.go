@@ -82,14 +82,17 @@ func (l *Library) Set(name, from string, file adapter.File) error {
 	if err := CheckName(name); err != nil {
 		return err
 	}
+
 	schemas, err := pipeline.CheckAdapter(l.backbone, from, file, l.logger)
 	if err != nil {
 		return err
 	}
+
 	small, err := serving.NewAdapter(file)
 	if err != nil {
 		return fmt.Errorf("adapter %s: %w", from, err)
 	}
+
 	p := &Adapter{Adapter: small, Name: name, Metadata: file.Metadata, From: from, Loaded: time.Now()}
 	p.schemas = schemas
 

@@ -31,8 +31,10 @@ func entryOf(p *Adapter) modelEntry {
 		Length:  p.Length(),
 		From:    p.From,
 	}
+
 	if f, err := p.Schema(""); err == nil {
-		e.Fields, e.Labels = f.Fields, f.Labels
+		e.Fields = f.Fields
+		e.Labels = f.Labels
 	}
 	return e
 }

@@ -87,21 +87,28 @@ func (c *completion) request(chat bool) (t textRequest, err error) {
 	case c.TopP != nil && !(*c.TopP > 0 && *c.TopP <= 1):
 		return t, badRequest("top_p is %v, want more than 0, and at most 1", *c.TopP)
 	case chat:
-		if t.messages, err = conversation(c.Messages); err != nil {
+		t.messages, err = conversation(c.Messages)
+		if err != nil {
 			return t, err
 		}
 	case err != nil || len(t.texts) == 0:
 		return t, badRequest("prompt must be a string or a list of strings")
 	}
+
 	// Greedy decoding satisfies any seed and top_p. The OpenAI API has no top_k, so that is disabled.
 	if c.Temperature != nil && *c.Temperature != 0 || c.Temperature == nil && c.TopP != nil && *c.TopP < 1 {
 		t.generation = pipeline.GenerationConfig{
 			DoSample: new(true), Temperature: c.Temperature, TopK: new(0), TopP: c.TopP, Seed: c.Seed,
 		}
 	}
-	if t.maxTokens, t.maxTokensName = c.MaxTokens, "max_tokens"; c.MaxTokens == nil {
-		t.maxTokens, t.maxTokensName = c.MaxCompletionTokens, "max_completion_tokens"
+
+	t.maxTokens = c.MaxTokens
+	t.maxTokensName = "max_tokens"
+	if c.MaxTokens == nil {
+		t.maxTokens = c.MaxCompletionTokens
+		t.maxTokensName = "max_completion_tokens"
 	}
+
 	t.stops, err = stringList("stop", c.Stop)
 	return t, err
 }
@@ -111,6 +118,7 @@ func conversation(messages []message) (out []tokenizer.Message, _ error) {
 	if len(messages) == 0 || len(messages) > maxMessages {
 		return nil, badRequest("messages has %d elements, want 1 to %d", len(messages), maxMessages)
 	}
+
 	for i, m := range messages {
 		role, ok := tokenizer.ParseRole(m.Role)
 		if !ok {
@@ -121,6 +129,7 @@ func conversation(messages []message) (out []tokenizer.Message, _ error) {
 		}
 		out = append(out, tokenizer.Message{Role: role, Content: string(m.Content)})
 	}
+
 	return out, nil
 }
 
@@ -135,10 +144,12 @@ func (s *Server) complete(w http.ResponseWriter, r *http.Request) error {
 	if err := openAIOptions.decode(options, &c); err != nil {
 		return err
 	}
+
 	t, err := c.request(chat)
 	if err != nil {
 		return err
 	}
+
 	p, err := s.find(c.Model)
 	if err != nil {
 		return err
@@ -146,6 +157,7 @@ func (s *Server) complete(w http.ResponseWriter, r *http.Request) error {
 	if err := s.prepare(r.Context(), p, &t); err != nil {
 		return err
 	}
+
 	out := completionWriter{w: w, chat: chat, stream: c.Stream, role: "assistant", res: completionResponse{
 		ID: "cmpl-" + rand.Text(), Created: time.Now().Unix(), Model: t.adapter.Name, Truncated: truncated(t.inputs),
 		Fingerprint: fmt.Sprintf("fp_%x", t.adapter.Loaded.UnixNano()),
@@ -154,10 +166,12 @@ func (s *Server) complete(w http.ResponseWriter, r *http.Request) error {
 	if c.Stream {
 		emit = func(i int, _ int32, text string) { out.add(i, text, nil) }
 	}
+
 	results, err := s.run(r.Context(), &t, emit)
 	if err != nil {
 		return err
 	}
+
 	var read, written int
 	for i, result := range results {
 		reason := "stop"
@@ -165,8 +179,10 @@ func (s *Server) complete(w http.ResponseWriter, r *http.Request) error {
 			reason = "length"
 		}
 		out.add(i, result.unsent, &reason)
-		read, written = read+t.inputs[i].Tokens(), written+result.tokens
+		read += t.inputs[i].Tokens()
+		written += result.tokens
 	}
+
 	out.res.Usage = usage{read, written, read + written}
 	if !c.Stream {
 		writeJSON(w, http.StatusOK, out.res)
@@ -175,6 +191,7 @@ func (s *Server) complete(w http.ResponseWriter, r *http.Request) error {
 	if c.StreamOptions != nil && c.StreamOptions.IncludeUsage {
 		sendEvent(w, out.res)
 	}
+
 	_, _ = io.WriteString(w, "data: [DONE]\n\n") // The client may have disconnected.
 	return nil
 }
@@ -188,17 +205,24 @@ type completionWriter struct {
 }
 
 func (c *completionWriter) add(index int, text string, finishReason *string) {
-	out, m := choice{Index: index, FinishReason: finishReason}, &message{c.role, tokenizer.Content(text)}
+	out := choice{Index: index, FinishReason: finishReason}
+	m := &message{c.role, tokenizer.Content(text)}
 	switch {
 	case !c.chat:
-		c.res.Object, out.Text = "text_completion", &text
+		c.res.Object = "text_completion"
+		out.Text = &text
 	case c.stream:
-		c.res.Object, out.Delta = "chat.completion.chunk", m
+		c.res.Object = "chat.completion.chunk"
+		out.Delta = m
 	default:
-		c.res.Object, out.Message = "chat.completion", m
+		c.res.Object = "chat.completion"
+		out.Message = m
 	}
-	if c.res.Choices = append(c.res.Choices, out); c.stream {
+
+	c.res.Choices = append(c.res.Choices, out)
+	if c.stream {
 		sendEvent(c.w, c.res)
-		c.role, c.res.Choices = "", []choice{}
+		c.role = ""
+		c.res.Choices = []choice{}
 	}
 }

@@ -47,6 +47,7 @@ func (u unsupported) decode(options map[string]json.RawMessage, into any) error 
 			return badRequest("%s is not supported; omit it or set it to %s", name, neutral[0])
 		}
 	}
+
 	data, err := json.Marshal(supported)
 	if err != nil {
 		return err
@@ -67,9 +68,11 @@ func canonical(raw json.RawMessage) string {
 func rejectSet(options any, reason string) error {
 	var set map[string]any
 	data, err := json.Marshal(options)
-	if err = cmp.Or(err, json.Unmarshal(data, &set)); err != nil {
+	err = cmp.Or(err, json.Unmarshal(data, &set))
+	if err != nil {
 		return err
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(set)) {
 		if set[name] != nil {
 			return badRequest("%s has no effect %s; omit it", name, reason)

@@ -58,10 +58,14 @@ func Serve(l net.Listener, o Options) (*Server, error) {
 	if o.Library == nil || o.Batcher == nil || o.Preprocessor.Tokenizer == nil {
 		return nil, errors.New("httpapi: Library, Batcher and Preprocessor.Tokenizer are required")
 	}
+
 	o.Preprocessor.MaxTarget = cmp.Or(o.Preprocessor.MaxTarget, pipeline.DefaultMaxTargetLength)
-	o.MaxBody, o.Timeout = cmp.Or(o.MaxBody, 1<<20), cmp.Or(o.Timeout, time.Minute)
-	o.Metrics, o.Logger = cmp.Or(o.Metrics, NewMetrics()), cmp.Or(o.Logger, slog.Default())
+	o.MaxBody = cmp.Or(o.MaxBody, 1<<20)
+	o.Timeout = cmp.Or(o.Timeout, time.Minute)
+	o.Metrics = cmp.Or(o.Metrics, NewMetrics())
+	o.Logger = cmp.Or(o.Logger, slog.Default())
 	s := &Server{Options: o, listener: l, failed: make(chan error, 1)}
+
 	h := s.handler()
 	if tcp, ok := l.Addr().(*net.TCPAddr); ok && tcp.IP.IsLoopback() && o.Tokens == nil {
 		h = httpguard.CheckHost("", h) // The address is the only access control.
@@ -71,6 +75,7 @@ func Serve(l net.Listener, o Options) (*Server, error) {
 	if o.TLS != nil {
 		l = tls.NewListener(l, o.TLS)
 	}
+
 	s.served.Go(func() {
 		if err := s.http.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 			s.failed <- fmt.Errorf("serve on %s: %w", s.Addr(), err)
@@ -132,13 +137,16 @@ func (s *Server) handler() http.Handler {
 	for pattern, f := range s.routes() {
 		mux.Handle(pattern, s.endpoint(pattern, f))
 	}
+
 	for _, name := range pageFiles {
 		mux.Handle("GET /"+name, servePage(name))
 	}
+
 	mux.Handle("GET /{$}", servePage("page.html"))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, pattern := mux.Handler(r)
-		if mux.ServeHTTP(w, r); pattern == "" { // The mux has written its 404 or 405 as plain text.
+		mux.ServeHTTP(w, r)
+		if pattern == "" { // The mux has written its 404 or 405 as plain text.
 			fmt.Fprintln(w, "Send a POST request to /v1/classify or /v1/generate. /openapi.yaml lists all endpoints.")
 		}
 	})
@@ -150,12 +158,14 @@ func (s *Server) endpoint(pattern string, f func(w http.ResponseWriter, r *http.
 		began := time.Now()
 		ctx, cancel := context.WithTimeoutCause(r.Context(), s.Timeout, errTimeout)
 		defer cancel()
+
 		r = r.WithContext(ctx)
 		r.Body = http.MaxBytesReader(w, r.Body, s.MaxBody)
 		err := s.authorize(r)
 		if err == nil {
 			err = panics.Catch(func() error { return f(w, r) })
 		}
+
 		code := http.StatusOK
 		if err != nil {
 			code = s.writeError(w, r, err)

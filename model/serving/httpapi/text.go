@@ -51,22 +51,28 @@ func (s *Server) prepare(ctx context.Context, p *Adapter, t *textRequest) (err e
 	if len(t.stops) > maxStops || slices.ContainsFunc(t.stops, func(s string) bool { return len(s) > maxStopBytes }) {
 		return badRequest("too many or too long stop sequences, want at most %d of %d bytes", maxStops, maxStopBytes)
 	}
-	if t.pre, err = s.preprocessor(t.adapter, t.generation, t.maxTokensName, t.maxTokens); err != nil {
+
+	t.pre, err = s.preprocessor(t.adapter, t.generation, t.maxTokensName, t.maxTokens)
+	if err != nil {
 		return err
 	}
+
 	schema := t.adapter.schemas[0]
 	if err := s.Batcher.CheckSize(max(1, len(t.texts)), len(schema.Labels)); err != nil {
 		return err
 	}
+
 	if t.messages != nil {
 		in, err := t.pre.Chat(schema, t.messages)
 		if err == nil {
-			t.inputs, err = append(t.inputs, in), in.Check()
+			t.inputs = append(t.inputs, in)
+			err = in.Check()
 		}
 		if err != nil {
 			return badRequest("%v", err)
 		}
 	}
+
 	for i, text := range t.texts {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
@@ -80,6 +86,7 @@ func (s *Server) prepare(ctx context.Context, p *Adapter, t *textRequest) (err e
 		}
 		t.inputs = append(t.inputs, in)
 	}
+
 	return nil
 }
 
@@ -89,12 +96,16 @@ func (s *Server) run(ctx context.Context, t *textRequest, emit func(i int, token
 	[]textResult, error,
 ) {
 	decode := func(output []int32) (string, bool) { return cutAtStop(t.pre.Tokenizer.Decode(output), t.stops) }
-	queries, sent := make([]serving.Query, len(t.inputs)), make([]string, len(t.inputs))
+	queries := make([]serving.Query, len(t.inputs))
+	sent := make([]string, len(t.inputs))
+
 	for i, in := range t.inputs {
-		if queries[i] = in.Query(t.adapter.Adapter); len(t.stops) > 0 {
+		queries[i] = in.Query(t.adapter.Adapter)
+		if len(t.stops) > 0 {
 			queries[i].Stop = func(output []int32) bool { _, stopped := decode(output); return stopped }
 		}
 	}
+
 	var progress func(int, []int32)
 	if emit != nil {
 		progress = func(i int, output []int32) {
@@ -105,6 +116,7 @@ func (s *Server) run(ctx context.Context, t *textRequest, emit func(i int, token
 			emit(i, output[len(output)-1], text)
 		}
 	}
+
 	replies, err := s.Batcher.Stream(ctx, queries, progress)
 	results := make([]textResult, len(replies))
 	for i, reply := range replies {
@@ -113,11 +125,13 @@ func (s *Server) run(ctx context.Context, t *textRequest, emit func(i int, token
 		r.text, r.stopped = cutAtStop(r.Text+r.Label, t.stops)
 		r.unsent = r.text[min(len(r.text), len(sent[i])):]
 		r.tokens = cmp.Or(len(reply.Output), min(1, len(r.Probabilities)))
-		if r.output = reply.Output; queries[i].Search != nil && queries[i].Search.Sample {
+		r.output = reply.Output
+		if queries[i].Search != nil && queries[i].Search.Sample {
 			r.seed = &queries[i].Search.Seed
 		}
 		r.atLimit = !r.stopped && len(reply.Output) == t.pre.MaxTarget
 	}
+
 	return results, err
 }
 
@@ -167,6 +181,7 @@ func stringList(name string, raw json.RawMessage) (list []string, err error) {
 		}
 		return list, nil
 	}
+
 	var one string
 	if json.Unmarshal(raw, &one) != nil {
 		return nil, badRequest("%s must be a string or a list of strings", name)

@@ -34,6 +34,7 @@ func run(out, name, dir string, command []string) error {
 	if err := w.Close(); err != nil {
 		return err
 	}
+
 	config, err := json.Marshal(map[string]any{
 		"architecture": runtime.GOARCH,
 		"os":           "linux",
@@ -43,6 +44,7 @@ func run(out, name, dir string, command []string) error {
 	if err != nil {
 		return err
 	}
+
 	manifest, err := json.Marshal([]map[string]any{
 		{"Config": digest(config) + ".json", "RepoTags": []string{name}, "Layers": []string{"layer.tar"}},
 	})
@@ -55,6 +57,7 @@ func run(out, name, dir string, command []string) error {
 		return err
 	}
 	defer f.Close()
+
 	image := tar.NewWriter(f)
 	for _, file := range []struct {
 		name string
@@ -68,6 +71,7 @@ func run(out, name, dir string, command []string) error {
 			return err
 		}
 	}
+
 	if err := image.Close(); err != nil {
 		return err
 	}

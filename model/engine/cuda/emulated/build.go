@@ -87,10 +87,12 @@ func newBuilder(check bool) (*builder, error) {
 	if runtime.GOOS != "linux" {
 		return nil, fmt.Errorf("only Linux is supported, got %s", runtime.GOOS)
 	}
+
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		return nil, err
 	}
+
 	b := &builder{cache: filepath.Join(cache, "dpt", "emulated"), kernelFlags: kernelFlags}
 	if check {
 		b.kernelFlags = append(slices.Clone(kernelFlags), checkFlags...)
@@ -98,6 +100,7 @@ func newBuilder(check bool) (*builder, error) {
 	if err := os.MkdirAll(b.cache, 0o777); err != nil {
 		return nil, err
 	}
+
 	version, err := exec.Command(compiler()[0], append(compiler()[1:], "--version")...).Output()
 	if err != nil {
 		return nil, fmt.Errorf("%s --version: %w", compiler()[0], err)
@@ -105,11 +108,14 @@ func newBuilder(check bool) (*builder, error) {
 	if runtime.GOARCH == "amd64" && !slices.Contains(flags, "-mavx2") {
 		flags = append(flags, "-mavx2", "-mfma")
 	}
+
 	b.common = fmt.Append(version, compiler(), flags)
 	b.clean()
-	if b.work, err = os.MkdirTemp(b.cache, "work"); err == nil {
+	b.work, err = os.MkdirTemp(b.cache, "work")
+	if err == nil {
 		err = errors.Join(b.unpack(sources, "."), b.unpack(kernels.Sources, "kernels"))
 	}
+
 	if err != nil {
 		b.close()
 		return nil, err
@@ -187,22 +193,26 @@ func (b *builder) objects(files []string) ([]string, error) {
 	objects := make([]string, len(files))
 	var group errgroup.Group
 	group.SetLimit(runtime.GOMAXPROCS(0))
+
 	for i, file := range files {
 		group.Go(func() error {
 			text, err := os.ReadFile(file)
 			if err != nil {
 				return err
 			}
+
 			args := slices.Clone(flags)
 			if filepath.Ext(file) == ".cu" {
 				args = append(args, b.kernelFlags...)
 			}
+
 			objects[i], err = b.make(filepath.Base(file)+".o", fmt.Append(text, args), func(to string) error {
 				return b.run(append(args, "-x", "c++", "-c", file, "-o", to))
 			})
 			return err
 		})
 	}
+
 	return objects, group.Wait()
 }
 
@@ -214,14 +224,17 @@ func (b *builder) make(name string, content []byte, write func(to string) error)
 	if _, err := os.Stat(file); err == nil {
 		return file, os.Chtimes(dir, time.Time{}, time.Now())
 	}
+
 	lock := flock.New(dir + ".lock")
 	if err := lock.Lock(); err != nil {
 		return "", fmt.Errorf("lock %s: %w", lock.Path(), err)
 	}
 	defer lock.Close()
+
 	if _, err := os.Stat(file); err == nil { // Another process built it.
 		return file, nil
 	}
+
 	temporary, err := os.MkdirTemp(b.work, "made")
 	if err != nil {
 		return "", err
@@ -229,6 +242,7 @@ func (b *builder) make(name string, content []byte, write func(to string) error)
 	if err := write(filepath.Join(temporary, name)); err != nil {
 		return "", err
 	}
+
 	return file, os.Rename(temporary, dir)
 }
 

@@ -69,13 +69,16 @@ func Use(t testing.TB, settings ...Setting) {
 		}
 		return
 	}
+
 	if !haveCompiler() {
 		t.Skip("the emulated GPU needs a C++ compiler; found none: install g++, or set CXX")
 	}
+
 	l, err := Build()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Setenv("DPT_LIBCUDA", l.CUDA)
 	t.Setenv("DPT_LIBCUBLASLT", l.CublasLt)
 	for _, s := range settings {

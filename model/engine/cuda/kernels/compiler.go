@@ -26,6 +26,7 @@ func SourcesDigest() string {
 	if err != nil {
 		panic(err) // The pattern is constant.
 	}
+
 	for _, name := range names {
 		text, err := fs.ReadFile(Sources, name)
 		if err != nil {
@@ -33,5 +34,6 @@ func SourcesDigest() string {
 		}
 		fmt.Fprintf(h, "%s %x\n", name, sha256.Sum256(text))
 	}
+
 	return fmt.Sprintf("%x", h.Sum(nil))
 }

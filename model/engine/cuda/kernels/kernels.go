@@ -44,6 +44,7 @@ func Image(major, minor int) ([]byte, error) {
 			name = Cubin(a[0], a[1])
 		}
 	}
+
 	compressed, err := images.ReadFile("images/" + name + ".gz")
 	if err != nil {
 		return nil, fmt.Errorf("kernels for compute capability %d.%d: %w: run make kernels", major, minor, err)

@@ -70,12 +70,15 @@ func (p *Pool) Run(parts int, t Task) {
 		}
 		return
 	}
-	p.task, p.parts = t, int64(parts)
+
+	p.parts = int64(parts)
+	p.task = t
 	p.next.Store(0)
 	p.busy.Add(helpers)
 	for w := range helpers {
 		p.wake <- w + 1
 	}
+
 	p.drain(0)
 	p.busy.Wait()
 	p.task = nil

@@ -37,13 +37,16 @@ func run(dir, cache string) error {
 	if err != nil {
 		return err
 	}
+
 	targets := []string{kernels.PTX}
 	for _, a := range kernels.Architectures() {
 		targets = append(targets, kernels.Cubin(a[0], a[1]))
 	}
+
 	logs := make([]string, len(targets))
 	var group errgroup.Group
 	group.SetLimit(runtime.GOMAXPROCS(0))
+
 	for i, target := range targets {
 		group.Go(func() error {
 			image, log, err := c.compile(program(), sources(), target)
@@ -54,6 +57,7 @@ func run(dir, cache string) error {
 			return write(filepath.Join(dir, target+".gz"), image)
 		})
 	}
+
 	if err := group.Wait(); err != nil {
 		return err
 	}
@@ -110,6 +114,7 @@ func write(name string, image []byte) error {
 	if upToDate(name, image) {
 		return nil
 	}
+
 	var compressed bytes.Buffer
 	w, err := gzip.NewWriterLevel(&compressed, gzip.BestCompression)
 	if err != nil {
@@ -124,5 +129,6 @@ func write(name string, image []byte) error {
 	if err := os.MkdirAll(filepath.Dir(name), 0o777); err != nil {
 		return err
 	}
+
 	return os.WriteFile(name, compressed.Bytes(), 0o666)
 }

@@ -40,12 +40,19 @@ func (c *compiler) compile(program string, headers map[string]string, target str
 		cubin = 1
 		options = append(options, "--ptxas-options=-v")
 	}
-	names, texts := make([]string, 0, len(headers)), make([]string, 0, len(headers))
+
+	names := make([]string, 0, len(headers))
+	texts := make([]string, 0, len(headers))
 	for name, text := range headers {
-		names, texts = append(names, name), append(texts, text)
+		names = append(names, name)
+		texts = append(texts, text)
 	}
-	source, name := C.CString(program), C.CString("kernels.cu")
-	cOptions, cNames, cTexts := cStrings(options), cStrings(names), cStrings(texts)
+
+	source := C.CString(program)
+	name := C.CString("kernels.cu")
+	cOptions := cStrings(options)
+	cNames := cStrings(names)
+	cTexts := cStrings(texts)
 	defer func() {
 		for _, p := range append(append(append(cOptions, cNames...), cTexts...), source, name) {
 			C.free(unsafe.Pointer(p))
@@ -57,12 +64,14 @@ func (c *compiler) compile(program string, headers map[string]string, target str
 		C.int(len(options)), &cOptions[0], cubin, &result)
 	defer C.free(unsafe.Pointer(result.log))
 	defer C.free(unsafe.Pointer(result.image))
+
 	if result.log != nil {
 		log = strings.TrimSpace(C.GoString(result.log))
 	}
 	if code != 0 {
 		return nil, log, fmt.Errorf("NVRTC error %d: %s", int(code), log)
 	}
+
 	return C.GoBytes(unsafe.Pointer(result.image), C.int(result.size)), log, nil
 }
 

@@ -26,7 +26,8 @@ func printUsage(w io.Writer, targets, logs []string) {
 		var kernel, spill string
 		for line := range strings.Lines(log) {
 			if m := entryLine.FindStringSubmatch(line); m != nil {
-				kernel, spill = fmt.Sprintf("%.30s", m[1]), ""
+				kernel = fmt.Sprintf("%.30s", m[1])
+				spill = ""
 				if cells[kernel] == nil {
 					cells[kernel] = make([]string, len(targets))
 				}
@@ -40,16 +41,19 @@ func printUsage(w io.Writer, targets, logs []string) {
 			}
 		}
 	}
+
 	names := make([]string, 0, len(cells))
 	for name := range cells {
 		names = append(names, name)
 	}
+
 	slices.Sort(names)
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprint(table, "registers")
 	for _, target := range targets[1:] {
 		fmt.Fprint(table, "\t", strings.TrimSuffix(target, ".cubin"))
 	}
+
 	for _, name := range names {
 		fmt.Fprint(table, "\n", name, "\t", strings.Join(cells[name][1:], "\t"))
 	}

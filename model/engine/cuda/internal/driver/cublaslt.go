@@ -27,6 +27,7 @@ func (d *Device) Lt() (*Lt, error) {
 	if name == "none" {
 		return nil, nil
 	}
+
 	if name != "" {
 		lt, err := d.newestLt(name)
 		if err != nil {
@@ -34,6 +35,7 @@ func (d *Device) Lt() (*Lt, error) {
 		}
 		return lt, nil
 	}
+
 	lt, err := d.newestLt(cublasLtNames(d.info.Driver)...)
 	if err != nil {
 		return nil, fmt.Errorf("%w (%w); install nvidia-cublas-cu12 with pip in an active virtual environment, or "+
@@ -56,10 +58,12 @@ func (d *Device) newestLt(names ...string) (*Lt, error) {
 	var first error
 	for _, name := range names {
 		handle, _, err := openLibrary(name)
-		if first = cmp.Or(first, err); err == nil {
+		first = cmp.Or(first, err)
+		if err == nil {
 			libraries = append(libraries, ltLibrary{name, handle, int(C.lt_version(handle))})
 		}
 	}
+
 	if len(libraries) == 0 {
 		return nil, first
 	}
@@ -73,6 +77,7 @@ func cublasLtNames(driver int) []string {
 	if driver >= 13000 {
 		versions = []string{"libcublasLt.so.13", "libcublasLt.so.12"}
 	}
+
 	var names []string
 	for _, version := range versions {
 		names = append(names, version)
@@ -81,6 +86,7 @@ func cublasLtNames(driver int) []string {
 			names = append(names, found...)
 		}
 	}
+
 	return names
 }
 
@@ -96,13 +102,16 @@ func libraryDirs() []string {
 	// Search the prefixes of the active Python environment, python3 on PATH, the user and the
 	// system.
 	home, _ := os.UserHomeDir()
+
 	prefixes := []string{os.Getenv("VIRTUAL_ENV"), os.Getenv("CONDA_PREFIX")}
 	if python, err := exec.LookPath("python3"); err == nil {
 		prefixes = append(prefixes, filepath.Dir(filepath.Dir(python)))
-		if python, err = filepath.EvalSymlinks(python); err == nil {
+		python, err = filepath.EvalSymlinks(python)
+		if err == nil {
 			prefixes = append(prefixes, filepath.Dir(filepath.Dir(python)))
 		}
 	}
+
 	prefixes = append(prefixes, filepath.Join(home, ".local"), filepath.Join(home, ".pyenv", "versions", "*"),
 		"/usr/local", "/usr")
 	for _, prefix := range prefixes {
@@ -111,5 +120,6 @@ func libraryDirs() []string {
 				filepath.Join(prefix, "lib", "python3*", "*-packages", "nvidia", "*", "lib"))
 		}
 	}
+
 	return dirs
 }

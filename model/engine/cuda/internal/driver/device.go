@@ -88,24 +88,32 @@ func find(index int) error {
 func Open(index int) (*Device, error) {
 	connection.Lock()
 	defer connection.Unlock()
+
 	err := find(index)
 	if err != nil {
 		return nil, err
 	}
+
 	d := &Device{memory: map[Pointer]int{}, kernels: map[string]*kernel{}}
-	if d.device, err = cu.GetDevice(index); err != nil {
+	d.device, err = cu.GetDevice(index)
+	if err != nil {
 		return nil, fmt.Errorf("open GPU %d: %w", index, known(err))
 	}
-	if d.info, err = describe(d.device); err != nil {
+
+	d.info, err = describe(d.device)
+	if err != nil {
 		return nil, fmt.Errorf("describe GPU %d: %w", index, known(err))
 	}
 	if d.info.Major*10+d.info.Minor < 75 {
 		return nil, fmt.Errorf("GPU %d (%s) has compute capability %d.%d, want 7.5 or later: T4, RTX 20 or newer",
 			index, d.info.Name, d.info.Major, d.info.Minor)
 	}
-	if d.context, err = d.device.RetainPrimaryCtx(); err != nil {
+
+	d.context, err = d.device.RetainPrimaryCtx()
+	if err != nil {
 		return nil, d.occupiedError(index, known(err))
 	}
+
 	connection.devices++
 	if err := d.prepare(); err != nil {
 		d.close()
@@ -145,17 +153,22 @@ func (d *Device) occupiedError(index int, err error) error {
 }
 
 func describe(device cu.Device) (info Info, err error) {
-	if info.Name, err = device.Name(); err != nil {
+	info.Name, err = device.Name()
+	if err != nil {
 		return info, err
 	}
+
 	uuid, err := device.UUID()
 	if err != nil {
 		return info, err
 	}
+
 	info.UUID = "GPU-" + uuid.String()
-	if info.Memory, err = device.TotalMem(); err != nil {
+	info.Memory, err = device.TotalMem()
+	if err != nil {
 		return info, err
 	}
+
 	var domain, bus, slot int
 	for attribute, value := range map[cu.DeviceAttribute]*int{
 		cu.MultiprocessorCount:    &info.Multiprocessors,
@@ -165,10 +178,12 @@ func describe(device cu.Device) (info Info, err error) {
 		cu.PciBusID:               &bus,
 		cu.PciDeviceID:            &slot,
 	} {
-		if *value, err = device.Attribute(attribute); err != nil {
+		*value, err = device.Attribute(attribute)
+		if err != nil {
 			return info, err
 		}
 	}
+
 	info.PCI = fmt.Sprintf("%04x:%02x:%02x.0", domain, bus, slot)
 	info.Driver = cu.Version()
 	return info, nil
@@ -177,7 +192,8 @@ func describe(device cu.Device) (info Info, err error) {
 // prepare makes the stream and the ring of pinned memory.
 func (d *Device) prepare() error {
 	return d.do(func() (err error) {
-		if d.stream, err = cu.MakeStream(cu.NonBlocking); err != nil {
+		d.stream, err = cu.MakeStream(cu.NonBlocking)
+		if err != nil {
 			return err
 		}
 		return check(C.gpu_open(&d.gpu, handle(d.context), handle(d.stream)))
@@ -211,9 +227,11 @@ func (d *Device) Close() error {
 func (d *Device) close() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	if d.closed {
 		return nil
 	}
+
 	d.closed = true
 	connection.devices--
 	err := d.do(func() error {
@@ -222,9 +240,11 @@ func (d *Device) close() error {
 		for p := range d.memory {
 			failed = append(failed, cu.MemFree(cu.DevicePtr(p)))
 		}
+
 		for _, m := range d.modules {
 			failed = append(failed, m.Unload())
 		}
+
 		if d.stream != cu.NoStream {
 			failed = append(failed, d.stream.Destroy())
 		}
@@ -233,5 +253,6 @@ func (d *Device) close() error {
 	if err := cmp.Or(err, known(d.device.ReleasePrimaryCtx())); err != nil {
 		return fmt.Errorf("close GPU %s: %w", d.info.PCI, err)
 	}
+
 	return nil
 }

@@ -36,6 +36,7 @@ func (d *Device) Load(image []byte) error {
 	if err != nil {
 		return fmt.Errorf("load kernels for compute capability %d.%d: %w", d.info.Major, d.info.Minor, err)
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.modules = append(d.modules, m)
@@ -47,15 +48,18 @@ func (d *Device) Load(image []byte) error {
 func (d *Device) Launch(name string, grid Grid, threads, shared int, args unsafe.Pointer, size uintptr) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	if d.err != nil {
 		return
 	}
+
 	k, err := d.kernel(name, shared)
 	if err == nil {
 		d.last = name
 		err = check(C.gpu_launch(&d.gpu, k.function, C.uint(max(grid.X, 1)), C.uint(max(grid.Y, 1)),
 			C.uint(max(grid.Z, 1)), C.uint(threads), C.uint(shared), (*C.char)(args), C.size_t(size)))
 	}
+
 	if err != nil {
 		d.err = fmt.Errorf("launch kernel %s with %d×%d×%d blocks of %d threads and %d bytes of shared memory: %w",
 			name, max(grid.X, 1), max(grid.Y, 1), max(grid.Z, 1), threads, shared, err)
@@ -69,7 +73,8 @@ func (d *Device) kernel(name string, shared int) (*kernel, error) {
 		err := d.do(func() (err error) {
 			var f cu.Function
 			for _, m := range d.modules {
-				if f, err = m.Function(name); err == nil {
+				f, err = m.Function(name)
+				if err == nil {
 					k = &kernel{function: handle(f)}
 					return nil
 				}
@@ -84,12 +89,14 @@ func (d *Device) kernel(name string, shared int) (*kernel, error) {
 		}
 		d.kernels[name] = k
 	}
+
 	if shared > k.shared {
 		if err := check(C.gpu_share(&d.gpu, k.function, C.int(shared))); err != nil {
 			return nil, err
 		}
 		k.shared = shared
 	}
+
 	return k, nil
 }
 
@@ -98,6 +105,7 @@ func (d *Device) Synchronize() error {
 	broken := d.do(d.stream.Synchronize)
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	if broken != nil && d.err == nil {
 		d.err = fmt.Errorf("the GPU failed: %w: the last kernel launched was %q; "+
 			"with CUDA_LAUNCH_BLOCKING=1 the error names the one that failed", broken, d.last)
@@ -105,6 +113,7 @@ func (d *Device) Synchronize() error {
 	if d.err != nil && !errors.As(d.err, new(*engine.DeviceError)) {
 		d.err = &engine.DeviceError{Err: d.err}
 	}
+
 	err := d.err
 	if broken == nil {
 		d.err = nil

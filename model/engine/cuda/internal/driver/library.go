@@ -44,6 +44,7 @@ func openLibrary(names ...string) (library unsafe.Pointer, name string, _ error)
 		}
 		first = cmp.Or(first, errors.New(C.GoString(&reason[0])))
 	}
+
 	return nil, "", first
 }
 
@@ -65,6 +66,7 @@ func connect() error {
 		return fmt.Errorf("found %w (%w), want version 525 or later: install it, "+
 			"give this container the machine's GPUs, or use the CPU", engine.ErrNoDriver, err)
 	}
+
 	if library != connection.library {
 		if connection.devices > 0 {
 			return fmt.Errorf("driver %s: another one is in use: close its GPUs first", name)
@@ -72,6 +74,7 @@ func connect() error {
 		C.gpu_connect(library)
 		connection.library = library
 	}
+
 	if r := C.cuInit(0); r != C.CUDA_SUCCESS {
 		return startError(result(r))
 	}
@@ -79,6 +82,7 @@ func connect() error {
 		return fmt.Errorf("found an NVIDIA driver for CUDA %d.%d, want 12.0 or later: install driver 525 or newer",
 			v/1000, v%1000/10)
 	}
+
 	return nil
 }
 

@@ -40,6 +40,7 @@ type LtAlgorithm [64]byte
 func (d *Device) startLt(libraries []ltLibrary) (*Lt, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	var first error
 	for _, l := range libraries {
 		version := fmt.Sprintf("%d.%d.%d", l.version/10000, l.version/100%100, l.version%100)
@@ -54,6 +55,7 @@ func (d *Device) startLt(libraries []ltLibrary) (*Lt, error) {
 		}
 		first = cmp.Or(first, fmt.Errorf("start %s on %s: %s", l.name, d.info.Name, C.GoString(&reason[0])))
 	}
+
 	return nil, first
 }
 
@@ -87,15 +89,18 @@ func (l *Lt) Algorithms(p LtMatmul) ([]LtAlgorithm, error) {
 func (l *Lt) Multiply(p LtMatmul, a *LtAlgorithm, y, x, w Pointer) error {
 	l.d.mu.Lock()
 	defer l.d.mu.Unlock()
+
 	if l.d.err != nil {
 		return nil
 	}
+
 	c := p.c()
 	status := C.lt_multiply(&l.d.gpu, l.lt, &c, (*C.lt_algorithm)(unsafe.Pointer(a)),
 		C.uint64_t(y), C.uint64_t(x), C.uint64_t(w))
 	if status != 0 {
 		return l.error(p, status)
 	}
+
 	return nil
 }
 

@@ -50,9 +50,11 @@ func (d *Device) Alloc(n int) (Pointer, error) {
 		return 0, fmt.Errorf("%w: want %s, found %s free of %s", ErrOutOfMemory,
 			size(int64(n)), size(free), size(total))
 	}
+
 	if err != nil {
 		return 0, fmt.Errorf("allocate %s on the GPU: %w", size(int64(n)), err)
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.memory[Pointer(p)] = n
@@ -72,13 +74,16 @@ func (d *Device) Release(p Pointer) {
 	if p == 0 {
 		return
 	}
+
 	d.mu.Lock()
 	_, ours := d.memory[p]
 	delete(d.memory, p)
 	d.mu.Unlock()
+
 	if !ours { // released before, or by Close
 		return
 	}
+
 	err := d.do(func() error {
 		// MemFree may wait for the launches itself, but does not promise to.
 		return cmp.Or(d.stream.Synchronize(), cu.MemFree(cu.DevicePtr(p)))

@@ -50,6 +50,7 @@ func run(dir string) error {
 		return fmt.Errorf("found %s on %s, want Linux on amd64 or arm64 for the CUDA engine",
 			runtime.GOOS, runtime.GOARCH)
 	}
+
 	dir, err := filepath.Abs(dir)
 	if err != nil {
 		return err
@@ -58,12 +59,14 @@ func run(dir string) error {
 		return fmt.Errorf("directory %q has a space or quote in its name, which cgo flags do not support; build in "+
 			"another directory", dir)
 	}
+
 	if err := header(filepath.Join(dir, "include")); err != nil {
 		return err
 	}
 	if err := library(filepath.Join(dir, "lib")); err != nil {
 		return err
 	}
+
 	return environment(dir)
 }
 
@@ -73,6 +76,7 @@ func header(dir string) error {
 	if usable(name) {
 		return nil
 	}
+
 	for _, home := range []string{os.Getenv("CUDA_HOME"), "/usr/local/cuda"} {
 		if from := filepath.Join(home, "include", "cuda.h"); home != "" && usable(from) {
 			text, err := os.ReadFile(from)
@@ -82,9 +86,11 @@ func header(dir string) error {
 			return write(name, text)
 		}
 	}
+
 	if err := wheel.Unpack(runtimePackage, headerPattern, dir); err != nil {
 		return err
 	}
+
 	text, err := os.ReadFile(name)
 	if err != nil {
 		return err
@@ -93,6 +99,7 @@ func header(dir string) error {
 		return errors.Join(fmt.Errorf("cuda.h of %s: found SHA-256 %x, want %s", runtimePackage, digest, headerSHA256),
 			os.Remove(name))
 	}
+
 	return nil
 }
 
@@ -112,7 +119,8 @@ func library(dir string) error {
 		return fmt.Errorf("go env CC: %w", err)
 	}
 	cc := strings.Fields(string(out))
-	name, source := filepath.Join(dir, "libcuda.a"), filepath.Join(dir, "libcuda.S")
+	name := filepath.Join(dir, "libcuda.a")
+	source := filepath.Join(dir, "libcuda.S")
 	text := fmt.Appendf(nil, "// Compiled by %s\n%s", strings.Join(cc, " "), trampolines)
 	if old, err := os.ReadFile(source); err == nil && bytes.Equal(old, text) {
 		return nil
@@ -123,7 +131,9 @@ func library(dir string) error {
 		return err
 	}
 	defer os.RemoveAll(work)
-	from, object := filepath.Join(work, "libcuda.S"), filepath.Join(work, "libcuda.o")
+
+	from := filepath.Join(work, "libcuda.S")
+	object := filepath.Join(work, "libcuda.o")
 	archive := filepath.Join(work, "libcuda.a")
 	if err := write(from, text); err != nil {
 		return err
@@ -134,6 +144,7 @@ func library(dir string) error {
 	if err := command("ar", "rcsD", archive, object); err != nil {
 		return err
 	}
+
 	made, err := os.ReadFile(archive)
 	if err != nil {
 		return err
@@ -141,6 +152,7 @@ func library(dir string) error {
 	if err := write(name, made); err != nil {
 		return err
 	}
+
 	return write(source, text)
 }
 

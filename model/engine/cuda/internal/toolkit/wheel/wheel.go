@@ -27,10 +27,12 @@ func Unpack(requirement, pattern, dir string) error {
 	if err := download(requirement, work); err != nil {
 		return err
 	}
+
 	found, err := filepath.Glob(filepath.Join(work, "*.whl"))
 	if err != nil || len(found) != 1 {
 		return fmt.Errorf("download %s: pip wrote %d wheels, want 1", requirement, len(found))
 	}
+
 	archive, err := zip.OpenReader(found[0])
 	if err != nil {
 		return fmt.Errorf("read the wheel of %s: %w", requirement, err)
@@ -49,6 +51,7 @@ func Unpack(requirement, pattern, dir string) error {
 			return fmt.Errorf("unpack %s of %s: %w", f.Name, requirement, err)
 		}
 	}
+
 	if matched == 0 {
 		return fmt.Errorf("unpack %s: found no file %s in its wheel", requirement, pattern)
 	}
@@ -68,12 +71,14 @@ func download(requirement, dir string) error {
 	if exec.Command(python, "-m", "pip", "--version").Run() != nil {
 		return fmt.Errorf("download %s: %s has no pip: install it (Debian: python3-pip)", requirement, python)
 	}
+
 	pip := exec.Command(python, "-m", "pip", "download", "--quiet", "--disable-pip-version-check",
 		"--no-deps", "--only-binary=:all:", "--dest", dir, requirement)
 	if out, err := pip.CombinedOutput(); err != nil {
 		lines := strings.Split(strings.TrimSpace(string(out)), "\n")
 		return fmt.Errorf("download %s: pip: %w: %s", requirement, err, lines[len(lines)-1])
 	}
+
 	return nil
 }
 
@@ -82,11 +87,13 @@ func write(f *zip.File, name string) (err error) {
 	if err := os.MkdirAll(filepath.Dir(name), 0o777); err != nil {
 		return err
 	}
+
 	r, err := f.Open()
 	if err != nil {
 		return err
 	}
 	defer r.Close()
+
 	return fsutil.WriteAtomic(name, func(w io.Writer) error {
 		_, err := io.Copy(w, r)
 		return err
