@@ -26,9 +26,9 @@
 // A peer that accepts no connections is reached through [Config.Relay].
 //
 // A member keeps one unidirectional gRPC stream to each peer that it sends to. Messages carry the
-// job, generation, step, phase, hop and a checksum. A lossless encoding shrinks typical gradients
-// to a third. The goroutine that reads a stream also adds and forwards, so a hop needs no goroutine
-// handoff.
+// job, generation, step, pass, phase, hop and a checksum. A lossless encoding shrinks typical
+// gradients to a third. The goroutine that reads a stream also adds and forwards, so a hop needs no
+// goroutine handoff.
 //
 // # Failures
 //

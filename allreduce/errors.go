@@ -58,14 +58,15 @@ const (
 //
 // If Aborted is set, the peer is alive and only propagated the failure in Err. If all members time
 // out together, each reports the peer it was waiting for, and the report with the lowest Step,
-// Phase and Hop points to the stalled member.
+// Pass, Phase and Hop points to the stalled member.
 type PeerError struct {
 	Generation Generation
 	Rank       Rank
 	ID         string
 	Addr       string
 	Action     Action
-	Step       Step  // Step is zero while joining.
+	Step       Step // Step is zero while joining.
+	Pass       Pass
 	Phase      Phase // Phase is zero between steps.
 	Hop        int   // Hop counts within Phase.
 	Aborted    bool
@@ -76,7 +77,7 @@ func (e *PeerError) Error() string {
 	where := fmt.Sprintf("generation %d", e.Generation)
 	switch {
 	case e.Phase != 0:
-		where = fmt.Sprintf("step %v of generation %d, %v hop %d", e.Step, e.Generation, e.Phase, e.Hop)
+		where = fmt.Sprintf("%v of generation %d, %v hop %d", operationID{e.Step, e.Pass}, e.Generation, e.Phase, e.Hop)
 	case e.Action != Joining:
 		where += ", between steps"
 	}

@@ -166,6 +166,7 @@ func hostileMessagesEndTheirStreamOnly(t *testing.T, config func(*Config), await
 		{"last generation of all", changed(func(h *header) { h.generation = math.MaxUint64 }),
 			"but the stream is of generation"},
 		{"future step", changed(func(h *header) { h.step++ }), "step 8, but step 7 is not complete"},
+		{"future pass", changed(func(h *header) { h.pass++ }), "step 7 (pass 1), but step 7 is not complete"},
 		{"another phase", changed(func(h *header) { h.kind = kindGather }), "gather hop 0"},
 		{"another hop", changed(func(h *header) { h.hop = 1 }), "reduce hop 1"},
 		{"another chunk", changed(func(h *header) { h.chunk ^= 1 }),

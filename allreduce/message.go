@@ -11,7 +11,7 @@ import (
 
 // A message is a fixed header followed by a payload, all little-endian:
 //
-//	 0  magic "dpr" and format version 2
+//	 0  magic "dpr" and format version 3
 //	 4  kind: 1 reduce, 2 gather, 3 abort
 //	 5  reserved, zero
 //	 6  hop, uint16; in an abort, 1 if a member left and otherwise 0
@@ -22,15 +22,16 @@ import (
 //	36  vector length, uint32
 //	40  chunk index, uint32
 //	44  count, uint32: payload elements, or bytes in an abort
-//	48  CRC-32C of the preceding bytes and the payload
-//	52  payload: the encoded chunk (wire.go), or the reason for an abort
+//	48  pass, uint32
+//	52  CRC-32C of the preceding bytes and the payload
+//	56  payload: the encoded chunk (wire.go), or the reason for an abort
 //
 // The checksum is necessary because corruption in the reduce phase reaches all members alike, so
 // comparing their results would not detect it.
 const (
-	headerSize     = 52
-	checksumOffset = 48
-	wireVersion    = 2
+	headerSize     = 56
+	checksumOffset = 52
+	wireVersion    = 3
 	magic          = "dpr"
 
 	// maxReason bounds the reason in an abort, in bytes.
@@ -58,11 +59,14 @@ type header struct {
 	job        uint64
 	generation Generation
 	step       Step
+	pass       Pass
 	from       Rank
 	length     int
 	chunk      int
 	count      int
 }
+
+func (h header) operation() operationID { return operationID{h.step, h.pass} }
 
 // message is a decoded message. Its payload aliases the input buffer.
 type message struct {
@@ -85,6 +89,7 @@ func appendHeader(b []byte, h header) []byte {
 	b = binary.LittleEndian.AppendUint32(b, uint32(h.length))
 	b = binary.LittleEndian.AppendUint32(b, uint32(h.chunk))
 	b = binary.LittleEndian.AppendUint32(b, uint32(h.count))
+	b = binary.LittleEndian.AppendUint32(b, uint32(h.pass))
 	return binary.LittleEndian.AppendUint32(b, 0)
 }
 
@@ -119,6 +124,7 @@ func decodeMessage(b []byte) (message, error) {
 			length:     int(binary.LittleEndian.Uint32(b[36:])),
 			chunk:      int(binary.LittleEndian.Uint32(b[40:])),
 			count:      int(binary.LittleEndian.Uint32(b[44:])),
+			pass:       Pass(binary.LittleEndian.Uint32(b[48:])),
 		},
 		payload: b[headerSize:],
 	}

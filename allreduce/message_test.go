@@ -21,6 +21,7 @@ var sampleHeader = header{
 	job:        1<<63 + 5,
 	generation: 1 << 40,
 	step:       1<<50 + 1,
+	pass:       1<<20 + 3,
 	from:       7,
 	length:     100000,
 	chunk:      8,
@@ -66,10 +67,10 @@ func TestGarbledMessages(t *testing.T) {
 		data []byte
 		want string
 	}{
-		{"empty", nil, "0 bytes, want at least 52"},
-		{"header cut", good[:headerSize-1], "51 bytes"},
+		{"empty", nil, "0 bytes, want at least 56"},
+		{"header cut", good[:headerSize-1], "55 bytes"},
 		{"magic", resealed(0, 'x'), "begins with"},
-		{"version", resealed(3, 9), "version 2"},
+		{"version", resealed(3, 9), "version 3"},
 		{"kind", resealed(4, 4), "kind 4"},
 		{"no kind", resealed(4, 0), "kind 0"},
 		{"reserved", resealed(5, 1), "reserved"},

@@ -49,15 +49,15 @@ type Ring struct {
 	finished chan struct{}           // finished is closed after teardown.
 	done     chan struct{}           // done signals that a step is complete.
 
-	mu       sync.Mutex // mu guards the fields below.
-	err      error      // err is the reason the ring ended, or nil.
-	graceful bool       // graceful is set if the ring was closed between steps.
-	started  bool       // started reports whether last is valid.
-	last     Step       // last is the most recently started step.
+	mu       sync.Mutex  // mu guards the fields below.
+	err      error       // err is the reason the ring ended, or nil.
+	graceful bool        // graceful is set if the ring was closed between steps.
+	started  bool        // started reports whether last is valid.
+	last     operationID // last is the most recently started all-reduce.
 	op       operation
 }
 
-// operation is the state of the all-reduce for step Ring.last, guarded by Ring.mu. It is advanced
+// operation is the state of the all-reduce Ring.last, guarded by Ring.mu. It is advanced
 // first by the caller of AllReduce and then by each hop's receive goroutine.
 type operation struct {
 	running  bool
@@ -171,7 +171,8 @@ func (r *Ring) peerErrorLocked(rank Rank, action Action, err error) *PeerError {
 		ID:         r.members[rank].ID,
 		Addr:       r.members[rank].Addr,
 		Action:     action,
-		Step:       r.last,
+		Step:       r.last.step,
+		Pass:       r.last.pass,
 		Err:        err,
 	}
 	if r.op.running {

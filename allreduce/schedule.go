@@ -9,26 +9,28 @@ import (
 // Generation identifies a ring membership. It increases within a job.
 type Generation uint64
 
-// Step identifies an all-reduce. It increases within a generation.
+// Step identifies a training step. It increases within a generation.
 type Step uint64
 
-// roundBits is the number of high bits of a Step that hold its round.
-const roundBits = 16
+// Pass numbers the all-reduces of a step that has several. It is 0 otherwise.
+type Pass uint32
 
-// Round identifies the n-th of several all-reduces within a step, for n from 0 to 65,535. It
-// follows the earlier rounds of s and precedes the next step.
-func (s Step) Round(n int) Step { return s<<roundBits>>roundBits | Step(n)<<(64-roundBits) }
-
-// String returns the step's number and, unless it is 0, its round.
-func (s Step) String() string {
-	if s == s.Round(0) {
-		return fmt.Sprint(uint64(s))
-	}
-	return fmt.Sprintf("%d (round %d)", uint64(s.Round(0)), uint64(s>>(64-roundBits)))
+// operationID identifies an all-reduce within a generation.
+type operationID struct {
+	step Step
+	pass Pass
 }
 
-func (s Step) before(other Step) bool {
-	return bits.RotateLeft64(uint64(s), roundBits) < bits.RotateLeft64(uint64(other), roundBits)
+// String returns the step and, unless it is 0, the pass.
+func (id operationID) String() string {
+	if id.pass == 0 {
+		return fmt.Sprintf("step %d", id.step)
+	}
+	return fmt.Sprintf("step %d (pass %d)", id.step, id.pass)
+}
+
+func (id operationID) before(other operationID) bool {
+	return id.step < other.step || id.step == other.step && id.pass < other.pass
 }
 
 // Rank is a member's zero-based index. In the ring algorithm, rank r sends to rank r+1 modulo the

@@ -36,7 +36,7 @@ func (t *trainer) fetchState(
 	if t.state.Step != step {
 		return fetched, fmt.Errorf("state after step %d, want step %d", t.state.Step, step)
 	}
-	t.resumedAfter, t.work = step, gradientWork{}
+	t.resumedAfter, t.work = step, shardWork{}
 	t.contributions.dropThrough(step)
 	return fetched, nil
 }

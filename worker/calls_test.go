@@ -78,7 +78,7 @@ func TestCallsTakeSeveralMicroBatches(t *testing.T) {
 				tr.trainable, tr.acc, tr.grad = o, allreduce.NewAccumulator(3), make([]float32, 1)
 				p := planOf(c.tokens...)
 				for _, i := range c.cached {
-					if _, err := tr.compute(1, p.Shard[i:i+1]); err != nil {
+					if _, err := tr.compute(newGradientStep(tr, p), 1, p.Shard[i:i+1]); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -86,7 +86,7 @@ func TestCallsTakeSeveralMicroBatches(t *testing.T) {
 				done := -1
 				io := stepIO{progress: func(_ int64, n, _ int) error { done = n; return nil }}
 				var r coordpb.Report
-				err := tr.gradient(context.Background(), io, p, &r)
+				err := tr.computeShard(context.Background(), io, newGradientStep(tr, p), p, &r)
 				if !slices.Equal(o.calls, c.calls) {
 					t.Errorf("calls of %v micro-batches, want %v", o.calls, c.calls)
 				}
@@ -151,7 +151,8 @@ func TestProgressPrecedesLongCall(t *testing.T) {
 			tr.digest[0]++
 			var got [][2]int
 			io := stepIO{progress: func(_ int64, n, m int) error { got = append(got, [2]int{n, m}); return nil }}
-			if err := tr.gradient(t.Context(), io, planOf(make([]int32, c.pairs)...), &coordpb.Report{}); err != nil {
+			p := planOf(make([]int32, c.pairs)...)
+			if err := tr.computeShard(t.Context(), io, newGradientStep(tr, p), p, &coordpb.Report{}); err != nil {
 				t.Fatal(err)
 			}
 			if !slices.Equal(got, c.want) {

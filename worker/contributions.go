@@ -13,28 +13,36 @@ import (
 // maxCacheBytes limits the size of the contribution cache. A T5-Large prompt gradient takes 45 KB.
 const maxCacheBytes = 64 << 20
 
-// contribution is one micro-batch's gradient, loss and token count.
+// contribution is what a step computes from one micro-batch: a gradient with its loss and token
+// count, or the features for a fit.
 type contribution struct {
-	grad     []float32
-	loss     float64 // Sum over the target tokens.
-	tokens   int     // Target tokens.
-	features bool    // grad holds features instead. They are cached whatever their size.
-	cached   bool    // The cache owns grad, so it must not be reused.
+	grad   []float32
+	loss   float64 // Sum over the target tokens.
+	tokens int     // Target tokens.
+
+	features []float32 // The inputs of the head, [examples × Head.Dim] row-major.
+
+	cached bool // The cache owns the slices, so they must not be reused.
 }
+
+// bytes returns the size of the gradient or the features.
+func (c *contribution) bytes() int { return 4 * (len(c.grad) + len(c.features)) }
 
 // digest hashes the contribution together with its micro-batch index.
 func (c *contribution) digest(index int32) ids.Digest {
 	h := sha256.New()
-	b := make([]byte, 0, min(20+4*len(c.grad), digestBufferSize))
+	b := make([]byte, 0, min(20+c.bytes(), digestBufferSize))
 	b = binary.LittleEndian.AppendUint32(b, uint32(index))
 	b = binary.LittleEndian.AppendUint64(b, uint64(c.tokens))
 	b = binary.LittleEndian.AppendUint64(b, math.Float64bits(c.loss))
-	for _, v := range c.grad {
-		if len(b) == digestBufferSize {
-			h.Write(b)
-			b = b[:0]
+	for _, values := range [][]float32{c.grad, c.features} {
+		for _, v := range values {
+			if len(b) == digestBufferSize {
+				h.Write(b)
+				b = b[:0]
+			}
+			b = binary.LittleEndian.AppendUint32(b, math.Float32bits(v))
 		}
-		b = binary.LittleEndian.AppendUint32(b, math.Float32bits(v))
 	}
 	h.Write(b)
 	return ids.Digest(h.Sum(nil))
@@ -105,15 +113,16 @@ func (cache *contributionCache) list() (held []*coordpb.CachedContribution) {
 	return held
 }
 
-// put stores a contribution if it fits after evicting those of earlier steps.
+// put stores a contribution if it fits after evicting those of earlier steps. Features are
+// stored whatever their size, because the fit holds them in memory anyway.
 func (cache *contributionCache) put(k contributionKey, c *contribution) {
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
-	size := 4 * len(c.grad)
+	size := c.bytes()
 	if cache.bytes+size > maxCacheBytes {
 		cache.dropThroughLocked(k.step - 1)
 	}
-	if _, cached := cache.entries[k]; cached || cache.bytes+size > maxCacheBytes && !c.features {
+	if _, cached := cache.entries[k]; cached || cache.bytes+size > maxCacheBytes && c.features == nil {
 		return
 	}
 	cache.entries[k], c.cached = c, true
@@ -131,7 +140,7 @@ func (cache *contributionCache) dropThroughLocked(step int64) {
 	for k, c := range cache.entries {
 		if k.step <= step {
 			delete(cache.entries, k)
-			cache.bytes -= 4 * len(c.grad)
+			cache.bytes -= c.bytes()
 		}
 	}
 }

@@ -3,6 +3,7 @@ package worker
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"runtime"
 	"slices"
@@ -15,19 +16,33 @@ import (
 	"github.com/dptune/dpt/model/adapter"
 )
 
-// The step that fits a head treats the features of a micro-batch as its contribution, so they are
-// assigned, cached and audited like gradients. The workers then solve the regression together, with
-// one all-reduce per pass over the features. A retry encodes only the micro-batches that were lost,
-// and repeats the much cheaper passes.
+// fitStep is the stepKind that fits the head. The contribution of a micro-batch is its features,
+// which are assigned, cached and audited like gradients. The workers then solve the regression
+// together, with one all-reduce per pass over the features. A retry encodes only the micro-batches
+// that were lost, and repeats the much cheaper passes.
+type fitStep struct {
+	trainer *trainer
+	io      stepIO
+	plan    *coordpb.Plan
 
-// fitting reports whether the next step fits the head.
-func (t *trainer) fitting() bool { return t.state.Step == 0 && t.adapter.FitExamples() > 0 }
+	batches     []adapter.FitBatch // The features and targets of the shard.
+	uncollected int                // Bytes of features since the last garbage collection.
 
-// checkFitMemory checks that the features which a plan adds to the cache fit in memory.
-func (t *trainer) checkFitMemory(p *coordpb.Plan) error {
-	if !t.fitting() {
-		return nil
+	pass         int                            // The current pass, counted from 1.
+	reported     time.Time                      // When a pass was last reported.
+	accumulators map[int]*allreduce.Accumulator // By length.
+
+	fitted []float32 // The head's new parameters; set by reduce.
+	result adapter.FitResult
+}
+
+// newFitStep begins a fit, after checking that the features which it adds to the cache fit in
+// memory.
+func newFitStep(t *trainer, io stepIO, p *coordpb.Plan) (stepKind, error) {
+	if t.adapter.FitExamples() == 0 {
+		return nil, errors.New("plan of a fit, but the adapter has no head to fit")
 	}
+
 	var examples int64
 	for _, mb := range slices.Concat(p.Shard, p.Audit) {
 		if t.contributions.get(t.key(p.Step, mb)) == nil {
@@ -35,107 +50,135 @@ func (t *trainer) checkFitMemory(p *coordpb.Plan) error {
 		}
 	}
 	if err := sysmem.Check(4 * examples * int64(t.adapter.Head.Dim)); err != nil {
-		return fmt.Errorf("the features of %d examples: %w; add workers, or train on fewer examples", examples, err)
+		return nil, fmt.Errorf("the features of %d examples: %w; add workers, or train on fewer examples",
+			examples, err)
 	}
-	return nil
+	return &fitStep{trainer: t, io: io, plan: p, accumulators: map[int]*allreduce.Accumulator{}}, nil
 }
+
+// sharesCalls reports false, because the micro-batches of a fit are large enough on their own.
+func (s *fitStep) sharesCalls() bool { return false }
 
 // collectEvery is the number of bytes of features after which the garbage collector runs. At its
 // default pace, the heap would grow to twice the size of all features.
 const collectEvery = 128 << 20
 
-// features is like lossGrads, but contributes the row-major features of the examples.
-func (t *trainer) features(microBatches [][]model.Pair) ([]*contribution, error) {
+func (s *fitStep) compute(microBatches [][]model.Pair) ([]*contribution, error) {
+	t := s.trainer
 	w, err := t.adapter.Weights(t.state.Params)
 	if err != nil {
 		return nil, err
 	}
+
 	list := make([]*contribution, len(microBatches))
 	for i, pairs := range microBatches {
 		replies, _, err := t.backbone.Classify(w, pairs)
 		if err != nil {
 			return nil, err
 		}
-		x := make([]float32, 0, len(pairs)*t.adapter.Head.Dim)
+		features := make([]float32, 0, len(pairs)*t.adapter.Head.Dim)
 		for _, r := range replies {
 			for _, v := range r.Features {
-				x = append(x, float32(v))
+				features = append(features, float32(v))
 			}
 		}
-		list[i] = &contribution{grad: x, tokens: len(pairs), features: true}
-		if t.uncollected += 4 * len(x); t.uncollected > collectEvery {
-			t.uncollected = 0
+		list[i] = &contribution{features: features}
+
+		s.uncollected += list[i].bytes()
+		if s.uncollected > collectEvery {
+			s.uncollected = 0
 			runtime.GC()
 		}
 	}
 	return list, nil
 }
 
+// check accepts all features. The range of their terms is checked in each pass.
+func (s *fitStep) check(*contribution) error { return nil }
+
+func (s *fitStep) add(mb *coordpb.MicroBatch, c *contribution) error {
+	if len(mb.Examples) == 0 {
+		return nil
+	}
+	b := adapter.FitBatch{Index: int(mb.Index), Features: c.features}
+	for _, e := range mb.Examples {
+		b.Targets = append(b.Targets, e.Target)
+	}
+	s.batches = append(s.batches, b)
+	return nil
+}
+
+// reduce solves the regression.
+func (s *fitStep) reduce(ctx context.Context, ring *allreduce.Ring) (err error) {
+	sum := func(size int, term func(adapter.FitBatch) []float32) ([]float64, error) {
+		return s.sum(ctx, ring, size, term)
+	}
+	s.fitted = slices.Clone(s.headParams())
+	s.result, err = s.trainer.adapter.Head.FitTo(s.fitted, sum)
+	return err
+}
+
 // fitScale multiplies the terms of the fit, which are sums over many examples, to keep them within
 // the accumulator's range. It is a power of two, so it does not round.
 const fitScale = 0x1p-12
 
-// fit completes the step whose features gradient has computed.
-func (t *trainer) fit(ctx context.Context, io stepIO, ring *allreduce.Ring, p *coordpb.Plan, r *coordpb.Report) error {
-	var batches []adapter.FitBatch
-	for _, mb := range p.Shard {
-		c := t.contributions.get(t.key(p.Step, mb))
-		if c == nil {
-			return fmt.Errorf("the features of micro-batch %d are not cached", mb.Index)
-		}
-		b := adapter.FitBatch{Index: int(mb.Index), Features: c.grad}
-		for _, e := range mb.Examples {
-			b.Targets = append(b.Targets, e.Target)
-		}
-		if b.Targets != nil {
-			batches = append(batches, b)
-		}
-	}
-	round, reported := 0, time.Time{}
-	accumulators := map[int]*allreduce.Accumulator{}
-	sum := func(size int, term func(adapter.FitBatch) []float32) ([]float64, error) {
-		if round++; time.Since(reported) >= progressInterval {
-			reported = time.Now()
-			if err := io.fitProgress(p.Step, len(p.Shard)+len(p.Audit), round); err != nil {
-				return nil, err
-			}
-		}
-		if accumulators[size] == nil {
-			accumulators[size] = allreduce.NewAccumulator(size)
-		}
-		acc := accumulators[size]
-		acc.Reset()
-		for _, b := range batches {
-			if err := ctx.Err(); err != nil {
-				return nil, err
-			}
-			values := term(b)
-			for i := range values {
-				values[i] *= fitScale
-			}
-			if err := acc.Add(0, values, allreduce.Limit(int(p.MicroBatches))); err != nil {
-				return nil, &dataError{fmt.Errorf("fit the head: %w", err), int32(b.Index + 1)}
-			}
-		}
-		if err := t.allReduce(ctx, ring, allreduce.Step(p.Step).Round(round), acc); err != nil {
+// sum does one pass: it returns the sum of term over the micro-batches of all workers.
+func (s *fitStep) sum(
+	ctx context.Context, ring *allreduce.Ring, size int, term func(adapter.FitBatch) []float32,
+) ([]float64, error) {
+	p := s.plan
+	s.pass++
+	if time.Since(s.reported) >= progressInterval {
+		s.reported = time.Now()
+		if err := s.io.pass(p.Step, len(p.Shard)+len(p.Audit), s.pass); err != nil {
 			return nil, err
 		}
-		sums := make([]float64, size)
-		for i := range sums {
-			sums[i] = acc.Float64(i) / fitScale
-		}
-		return sums, nil
 	}
 
-	// FitTo changes the parameters only after its last sum, so a failure leaves the state valid.
-	head := t.adapter.Head
-	result, err := head.FitTo(t.state.Params[t.adapter.Size()-head.Size():], sum)
-	if err != nil {
-		return err
+	if s.accumulators[size] == nil {
+		s.accumulators[size] = allreduce.NewAccumulator(size)
 	}
-	t.state.Step++
-	r.Tokens = int64(head.Fit.Examples)
-	r.LossSum = result.Loss * float64(r.Tokens)
-	r.Fit, err = json.Marshal(result)
+	acc := s.accumulators[size]
+	acc.Reset()
+	for _, b := range s.batches {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		values := term(b)
+		for i := range values {
+			values[i] *= fitScale
+		}
+		if err := acc.Add(0, values, allreduce.Limit(int(p.MicroBatches))); err != nil {
+			return nil, &dataError{fmt.Errorf("fit the head: %w", err), int32(b.Index + 1)}
+		}
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, s.trainer.stepTimeout)
+	defer cancel()
+	if err := ring.AllReducePass(ctx, allreduce.Step(p.Step), allreduce.Pass(s.pass), acc); err != nil {
+		return nil, err
+	}
+
+	sums := make([]float64, size)
+	for i := range sums {
+		sums[i] = acc.Float64(i) / fitScale
+	}
+	return sums, nil
+}
+
+// update installs the fitted head. The other parameters and the optimizer's moments do not change.
+func (s *fitStep) update(r *coordpb.Report) (err error) {
+	copy(s.headParams(), s.fitted)
+	s.trainer.state.Step++
+
+	r.Tokens = int64(s.trainer.adapter.FitExamples())
+	r.LossSum = s.result.Loss * float64(r.Tokens)
+	r.Fit, err = json.Marshal(s.result)
 	return err
+}
+
+// headParams returns the head's part of the trainer's parameters.
+func (s *fitStep) headParams() []float32 {
+	a := s.trainer.adapter
+	return s.trainer.state.Params[a.Size()-a.Head.Size():]
 }

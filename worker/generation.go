@@ -43,7 +43,7 @@ type generation struct {
 	done   chan struct{}                    // Closed when the generation has ended.
 
 	// abandonedWork is the work done on the last, incomplete step. It is valid once done is closed.
-	abandonedWork gradientWork
+	abandonedWork shardWork
 }
 
 // newGeneration returns the generation that a message describes, not yet started.
@@ -144,7 +144,7 @@ func (g *generation) run(stopped context.Context) {
 	if err == nil {
 		flush := g.startSending()
 		err = g.serve(ctx, stepIO{
-			ring: awaitRing, progress: g.sendProgress, fitProgress: g.sendFitProgress, blobs: g.session.blobs,
+			ring: awaitRing, progress: g.sendProgress, pass: g.sendPass, blobs: g.session.blobs,
 		})
 		flush()
 	}
@@ -261,9 +261,9 @@ func (g *generation) sendProgress(step int64, done, inProgress int) error {
 	}}})
 }
 
-// sendFitProgress reports that all micro-batches are done and that a round of the fit is beginning.
-func (g *generation) sendFitProgress(step int64, done, round int) error {
-	p := &coordpb.Progress{Generation: uint64(g.number), Step: step, Done: int32(done), FitRound: int32(round)}
+// sendPass reports that all micro-batches are done and that a pass of the fit is beginning.
+func (g *generation) sendPass(step int64, done, pass int) error {
+	p := &coordpb.Progress{Generation: uint64(g.number), Step: step, Done: int32(done), Pass: int32(pass)}
 	return g.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Progress{Progress: p}})
 }
 

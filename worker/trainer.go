@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/dptune/dpt/allreduce"
@@ -35,10 +34,9 @@ type trainer struct {
 	state         optim.State
 	digest        ids.Digest // The digest of state, or zero while state is invalid.
 	contributions *contributionCache
-	work          gradientWork           // The work done in the current step.
+	work          shardWork              // The work done in the current step.
 	resumedAfter  int64                  // The committed step from which the generation resumes.
 	acc           *allreduce.Accumulator // The gradient, then the loss sum and the token count.
-	uncollected   int                    // Bytes of features since the last garbage collection.
 	grad          []float32              // The mean gradient.
 	spareGrad     []float32              // A gradient buffer available for reuse.
 	speed         float64                // Tokens per second in the latest model call.
@@ -116,7 +114,7 @@ func (t *trainer) restore(data []byte, step int64) error {
 		t.state.Step = s.Step
 		s = t.state
 	}
-	t.state, t.resumedAfter, t.work = s, step, gradientWork{}
+	t.state, t.resumedAfter, t.work = s, step, shardWork{}
 	t.contributions.dropThrough(step)
 	t.digest = t.state.Digest()
 	return nil
@@ -131,100 +129,6 @@ func (t *trainer) handle(
 	}
 	r, err := t.step(ctx, io, p)
 	return []*coordpb.WorkerMessage{{Body: &coordpb.WorkerMessage_Report{Report: r}}}, err
-}
-
-// stepIO connects a step with the other workers and the coordinator.
-type stepIO struct {
-	ring        func(context.Context) (*allreduce.Ring, error) // Waits until the ring has formed.
-	progress    func(step int64, done, inProgress int) error   // Reports micro-batch progress.
-	fitProgress func(step int64, done, round int) error        // Reports a round of the fit of a head.
-	blobs       coordpb.BlobsClient
-}
-
-// step does one training step: the shard's gradient, the all-reduce, the update.
-func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordpb.Report, error) {
-	if p.Step != t.state.Step+1 {
-		return nil, fmt.Errorf("plan of step %d, want one of step %d", p.Step, t.state.Step+1)
-	}
-	t.contributions.dropThrough(p.Committed)
-	times := stepTimes{began: time.Now()}
-	r := &coordpb.Report{Generation: p.Generation, Step: p.Step}
-	if err := t.checkFitMemory(p); err != nil {
-		return nil, err
-	}
-	if err := t.gradient(ctx, io, p, r); err != nil {
-		return nil, fmt.Errorf("step %d: %w", p.Step, err)
-	}
-
-	// Sum the gradient over all workers.
-	ring, err := io.ring(ctx)
-	if err != nil {
-		return nil, err
-	}
-	t.mark(BeforeReduce)
-	times.reduced = time.Now()
-	if t.fitting() {
-		err = t.fit(ctx, io, ring, p, r)
-		times.updated = time.Now()
-	} else if err = t.allReduce(ctx, ring, allreduce.Step(p.Step), t.acc); err == nil {
-		t.mark(afterReduce)
-		times.updated = time.Now()
-		t.digest = ids.Digest{} // The state is invalid until the update completes.
-		if err = t.update(r); err != nil {
-			err = &dataError{err: fmt.Errorf("step %d: %w", p.Step, err)}
-		}
-	}
-	if err != nil {
-		return nil, err
-	}
-	if injected.Enabled(injected.SkipDigestComparison) && t.workerID == "w2" && t.state.Step == 4 {
-		t.state.Params[0]++
-	}
-	if injected.Enabled(injected.ApplyStepTwice) && t.state.Step == t.resumedAfter+1 && t.state.Step > 1 {
-		t.state.Step--
-		_ = t.update(r) // The same update has just succeeded.
-	}
-	t.mark(afterUpdate)
-	t.digest = t.state.Digest()
-	r.StateDigest = slices.Clone(t.digest[:])
-	switch {
-	case p.StoreState:
-		err = t.storeState(ctx, io.blobs, p.Generation)
-	case p.AttachState:
-		r.State, err = t.state.MarshalBinary()
-	}
-	if err == nil {
-		t.observe(p, times)
-	}
-	return r, err
-}
-
-// allReduce sums acc over the ring within the step timeout.
-func (t *trainer) allReduce(
-	ctx context.Context, ring *allreduce.Ring, step allreduce.Step, acc *allreduce.Accumulator,
-) error {
-	ctx, cancel := context.WithTimeout(ctx, t.stepTimeout)
-	defer cancel()
-	return ring.AllReduce(ctx, step, acc)
-}
-
-// update turns the reduced sums into the mean gradient, clips it and applies the optimizer. Every
-// worker does the same arithmetic on the same integers.
-func (t *trainer) update(r *coordpb.Report) error {
-	n := len(t.grad)
-	tokens, err := t.acc.Int(n + 1)
-	if err != nil {
-		return fmt.Errorf("token count: %w", err)
-	}
-	if tokens < 1 {
-		return fmt.Errorf("global batch of %d target tokens, want at least 1", tokens)
-	}
-	r.LossSum, r.Tokens = t.acc.Float64(n), tokens
-	t.acc.Quotients(t.grad, float64(tokens))
-	factor := t.schedule.Factor(t.state.Step)
-	r.LearningRate = t.optimizer.LR * factor
-	r.GradNorm, err = t.optimizer.Update(&t.state, t.grad, factor, t.groups...)
-	return err
 }
 
 // evaluate decodes and scores the chunks of one step in a single model call, and returns a report

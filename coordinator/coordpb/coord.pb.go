@@ -27,6 +27,56 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// StepKind selects what a step computes from its micro-batches, and how it changes the state.
+type StepKind int32
+
+const (
+	// The workers sum the gradients of the micro-batches and apply the optimizer.
+	StepKind_STEP_KIND_GRADIENT StepKind = 0
+	// The workers compute the features of all training examples and fit the head to them, with one
+	// all-reduce per pass over the features.
+	StepKind_STEP_KIND_FIT StepKind = 1
+)
+
+// Enum value maps for StepKind.
+var (
+	StepKind_name = map[int32]string{
+		0: "STEP_KIND_GRADIENT",
+		1: "STEP_KIND_FIT",
+	}
+	StepKind_value = map[string]int32{
+		"STEP_KIND_GRADIENT": 0,
+		"STEP_KIND_FIT":      1,
+	}
+)
+
+func (x StepKind) Enum() *StepKind {
+	p := new(StepKind)
+	*p = x
+	return p
+}
+
+func (x StepKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (StepKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_coord_proto_enumTypes[0].Descriptor()
+}
+
+func (StepKind) Type() protoreflect.EnumType {
+	return &file_coord_proto_enumTypes[0]
+}
+
+func (x StepKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use StepKind.Descriptor instead.
+func (StepKind) EnumDescriptor() ([]byte, []int) {
+	return file_coord_proto_rawDescGZIP(), []int{0}
+}
+
 type WorkerMessage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Body:
@@ -1611,7 +1661,8 @@ type Plan struct {
 	Committed    int64                  `protobuf:"varint,8,opt,name=committed,proto3" json:"committed,omitempty"`                        // The last committed step; its cached contributions can be evicted.
 	StoreState   bool                   `protobuf:"varint,9,opt,name=store_state,json=storeState,proto3" json:"store_state,omitempty"`    // This rank stores the new state as a blob, then reports.
 	// The next message continues shard and audit, and holds the fields other than those.
-	Continued     bool `protobuf:"varint,10,opt,name=continued,proto3" json:"continued,omitempty"`
+	Continued     bool     `protobuf:"varint,10,opt,name=continued,proto3" json:"continued,omitempty"`
+	Kind          StepKind `protobuf:"varint,11,opt,name=kind,proto3,enum=dpt.coord.v1.StepKind" json:"kind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1716,6 +1767,13 @@ func (x *Plan) GetContinued() bool {
 	return false
 }
 
+func (x *Plan) GetKind() StepKind {
+	if x != nil {
+		return x.Kind
+	}
+	return StepKind_STEP_KIND_GRADIENT
+}
+
 // Report follows every update that a worker applies.
 type Report struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1730,7 +1788,7 @@ type Report struct {
 	GradientCost  int64                  `protobuf:"varint,9,opt,name=gradient_cost,json=gradientCost,proto3" json:"gradient_cost,omitempty"` // The source, prompt and target tokens computed.
 	State         []byte                 `protobuf:"bytes,10,opt,name=state,proto3" json:"state,omitempty"`                                   // The new state if Plan.attach_state asks for it.
 	Contributions []*Contribution        `protobuf:"bytes,11,rep,name=contributions,proto3" json:"contributions,omitempty"`                   // For Plan.compare and Plan.audit.
-	Fit           []byte                 `protobuf:"bytes,12,opt,name=fit,proto3" json:"fit,omitempty"`                                       // The adapter.FitResult as JSON if the step fitted the head.
+	Fit           []byte                 `protobuf:"bytes,12,opt,name=fit,proto3" json:"fit,omitempty"`                                       // The adapter.FitResult as JSON. Set only by STEP_KIND_FIT.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1853,7 +1911,7 @@ func (x *Report) GetFit() []byte {
 type Contribution struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	MicroBatch    int32                  `protobuf:"varint,1,opt,name=micro_batch,json=microBatch,proto3" json:"micro_batch,omitempty"` // Index within the global batch.
-	Digest        []byte                 `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`                            // SHA-256 of the gradient, loss and token count.
+	Digest        []byte                 `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`                            // SHA-256 of the gradient, loss and token count, or of the features.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1912,7 +1970,7 @@ type Progress struct {
 	// The number of subsequent micro-batches being computed. They are completed and cached even if
 	// the generation ends.
 	InProgress    int32 `protobuf:"varint,4,opt,name=in_progress,json=inProgress,proto3" json:"in_progress,omitempty"`
-	FitRound      int32 `protobuf:"varint,5,opt,name=fit_round,json=fitRound,proto3" json:"fit_round,omitempty"` // The pass over the features that the fit of a head is beginning.
+	Pass          int32 `protobuf:"varint,5,opt,name=pass,proto3" json:"pass,omitempty"` // The pass over the features that a fit is beginning, counted from 1.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1975,9 +2033,9 @@ func (x *Progress) GetInProgress() int32 {
 	return 0
 }
 
-func (x *Progress) GetFitRound() int32 {
+func (x *Progress) GetPass() int32 {
 	if x != nil {
-		return x.FitRound
+		return x.Pass
 	}
 	return 0
 }
@@ -2861,7 +2919,7 @@ const file_coord_proto_rawDesc = "" +
 	"\n" +
 	"MicroBatch\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x05R\x05index\x121\n" +
-	"\bexamples\x18\x02 \x03(\v2\x15.dpt.coord.v1.ExampleR\bexamples\"\xd9\x02\n" +
+	"\bexamples\x18\x02 \x03(\v2\x15.dpt.coord.v1.ExampleR\bexamples\"\x85\x03\n" +
 	"\x04Plan\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -2876,7 +2934,8 @@ const file_coord_proto_rawDesc = "" +
 	"\vstore_state\x18\t \x01(\bR\n" +
 	"storeState\x12\x1c\n" +
 	"\tcontinued\x18\n" +
-	" \x01(\bR\tcontinued\"\x84\x03\n" +
+	" \x01(\bR\tcontinued\x12*\n" +
+	"\x04kind\x18\v \x01(\x0e2\x16.dpt.coord.v1.StepKindR\x04kind\"\x84\x03\n" +
 	"\x06Report\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -2897,7 +2956,7 @@ const file_coord_proto_rawDesc = "" +
 	"\fContribution\x12\x1f\n" +
 	"\vmicro_batch\x18\x01 \x01(\x05R\n" +
 	"microBatch\x12\x16\n" +
-	"\x06digest\x18\x02 \x01(\fR\x06digest\"\x90\x01\n" +
+	"\x06digest\x18\x02 \x01(\fR\x06digest\"\x87\x01\n" +
 	"\bProgress\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -2905,8 +2964,8 @@ const file_coord_proto_rawDesc = "" +
 	"\x04step\x18\x02 \x01(\x03R\x04step\x12\x12\n" +
 	"\x04done\x18\x03 \x01(\x05R\x04done\x12\x1f\n" +
 	"\vin_progress\x18\x04 \x01(\x05R\n" +
-	"inProgress\x12\x1b\n" +
-	"\tfit_round\x18\x05 \x01(\x05R\bfitRound\"@\n" +
+	"inProgress\x12\x12\n" +
+	"\x04pass\x18\x05 \x01(\x05R\x04pass\"@\n" +
 	"\n" +
 	"StallQuery\x12\x1e\n" +
 	"\n" +
@@ -2978,7 +3037,10 @@ const file_coord_proto_rawDesc = "" +
 	"workerAddr\"\a\n" +
 	"\x05Leave\"\x1e\n" +
 	"\x06Finish\x12\x14\n" +
-	"\x05steps\x18\x01 \x01(\x03R\x05steps2\x9f\x01\n" +
+	"\x05steps\x18\x01 \x01(\x03R\x05steps*5\n" +
+	"\bStepKind\x12\x16\n" +
+	"\x12STEP_KIND_GRADIENT\x10\x00\x12\x11\n" +
+	"\rSTEP_KIND_FIT\x10\x012\x9f\x01\n" +
 	"\vCoordinator\x12L\n" +
 	"\aSession\x12\x1b.dpt.coord.v1.WorkerMessage\x1a .dpt.coord.v1.CoordinatorMessage(\x010\x01\x12B\n" +
 	"\x06Tunnel\x12\x19.dpt.coord.v1.TunnelFrame\x1a\x19.dpt.coord.v1.TunnelFrame(\x010\x01B+Z)github.com/dptune/dpt/coordinator/coordpbb\x06proto3"
@@ -2995,89 +3057,92 @@ func file_coord_proto_rawDescGZIP() []byte {
 	return file_coord_proto_rawDescData
 }
 
+var file_coord_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_coord_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_coord_proto_goTypes = []any{
-	(*WorkerMessage)(nil),      // 0: dpt.coord.v1.WorkerMessage
-	(*CoordinatorMessage)(nil), // 1: dpt.coord.v1.CoordinatorMessage
-	(*Hello)(nil),              // 2: dpt.coord.v1.Hello
-	(*Welcome)(nil),            // 3: dpt.coord.v1.Welcome
-	(*Incompatible)(nil),       // 4: dpt.coord.v1.Incompatible
-	(*Idle)(nil),               // 5: dpt.coord.v1.Idle
-	(*TrainSpec)(nil),          // 6: dpt.coord.v1.TrainSpec
-	(*Ready)(nil),              // 7: dpt.coord.v1.Ready
-	(*CachedContribution)(nil), // 8: dpt.coord.v1.CachedContribution
-	(*Probe)(nil),              // 9: dpt.coord.v1.Probe
-	(*ProbeResult)(nil),        // 10: dpt.coord.v1.ProbeResult
-	(*TunnelRequest)(nil),      // 11: dpt.coord.v1.TunnelRequest
-	(*TunnelFrame)(nil),        // 12: dpt.coord.v1.TunnelFrame
-	(*Notice)(nil),             // 13: dpt.coord.v1.Notice
-	(*Member)(nil),             // 14: dpt.coord.v1.Member
-	(*StartGeneration)(nil),    // 15: dpt.coord.v1.StartGeneration
-	(*Example)(nil),            // 16: dpt.coord.v1.Example
-	(*Choice)(nil),             // 17: dpt.coord.v1.Choice
-	(*MicroBatch)(nil),         // 18: dpt.coord.v1.MicroBatch
-	(*Plan)(nil),               // 19: dpt.coord.v1.Plan
-	(*Report)(nil),             // 20: dpt.coord.v1.Report
-	(*Contribution)(nil),       // 21: dpt.coord.v1.Contribution
-	(*Progress)(nil),           // 22: dpt.coord.v1.Progress
-	(*StallQuery)(nil),         // 23: dpt.coord.v1.StallQuery
-	(*StallReport)(nil),        // 24: dpt.coord.v1.StallReport
-	(*Suspend)(nil),            // 25: dpt.coord.v1.Suspend
-	(*Suspended)(nil),          // 26: dpt.coord.v1.Suspended
-	(*Evaluate)(nil),           // 27: dpt.coord.v1.Evaluate
-	(*EvaluationReport)(nil),   // 28: dpt.coord.v1.EvaluationReport
-	(*Output)(nil),             // 29: dpt.coord.v1.Output
-	(*Failure)(nil),            // 30: dpt.coord.v1.Failure
-	(*Heartbeat)(nil),          // 31: dpt.coord.v1.Heartbeat
-	(*Redirect)(nil),           // 32: dpt.coord.v1.Redirect
-	(*Leave)(nil),              // 33: dpt.coord.v1.Leave
-	(*Finish)(nil),             // 34: dpt.coord.v1.Finish
+	(StepKind)(0),              // 0: dpt.coord.v1.StepKind
+	(*WorkerMessage)(nil),      // 1: dpt.coord.v1.WorkerMessage
+	(*CoordinatorMessage)(nil), // 2: dpt.coord.v1.CoordinatorMessage
+	(*Hello)(nil),              // 3: dpt.coord.v1.Hello
+	(*Welcome)(nil),            // 4: dpt.coord.v1.Welcome
+	(*Incompatible)(nil),       // 5: dpt.coord.v1.Incompatible
+	(*Idle)(nil),               // 6: dpt.coord.v1.Idle
+	(*TrainSpec)(nil),          // 7: dpt.coord.v1.TrainSpec
+	(*Ready)(nil),              // 8: dpt.coord.v1.Ready
+	(*CachedContribution)(nil), // 9: dpt.coord.v1.CachedContribution
+	(*Probe)(nil),              // 10: dpt.coord.v1.Probe
+	(*ProbeResult)(nil),        // 11: dpt.coord.v1.ProbeResult
+	(*TunnelRequest)(nil),      // 12: dpt.coord.v1.TunnelRequest
+	(*TunnelFrame)(nil),        // 13: dpt.coord.v1.TunnelFrame
+	(*Notice)(nil),             // 14: dpt.coord.v1.Notice
+	(*Member)(nil),             // 15: dpt.coord.v1.Member
+	(*StartGeneration)(nil),    // 16: dpt.coord.v1.StartGeneration
+	(*Example)(nil),            // 17: dpt.coord.v1.Example
+	(*Choice)(nil),             // 18: dpt.coord.v1.Choice
+	(*MicroBatch)(nil),         // 19: dpt.coord.v1.MicroBatch
+	(*Plan)(nil),               // 20: dpt.coord.v1.Plan
+	(*Report)(nil),             // 21: dpt.coord.v1.Report
+	(*Contribution)(nil),       // 22: dpt.coord.v1.Contribution
+	(*Progress)(nil),           // 23: dpt.coord.v1.Progress
+	(*StallQuery)(nil),         // 24: dpt.coord.v1.StallQuery
+	(*StallReport)(nil),        // 25: dpt.coord.v1.StallReport
+	(*Suspend)(nil),            // 26: dpt.coord.v1.Suspend
+	(*Suspended)(nil),          // 27: dpt.coord.v1.Suspended
+	(*Evaluate)(nil),           // 28: dpt.coord.v1.Evaluate
+	(*EvaluationReport)(nil),   // 29: dpt.coord.v1.EvaluationReport
+	(*Output)(nil),             // 30: dpt.coord.v1.Output
+	(*Failure)(nil),            // 31: dpt.coord.v1.Failure
+	(*Heartbeat)(nil),          // 32: dpt.coord.v1.Heartbeat
+	(*Redirect)(nil),           // 33: dpt.coord.v1.Redirect
+	(*Leave)(nil),              // 34: dpt.coord.v1.Leave
+	(*Finish)(nil),             // 35: dpt.coord.v1.Finish
 }
 var file_coord_proto_depIdxs = []int32{
-	2,  // 0: dpt.coord.v1.WorkerMessage.hello:type_name -> dpt.coord.v1.Hello
-	7,  // 1: dpt.coord.v1.WorkerMessage.ready:type_name -> dpt.coord.v1.Ready
-	20, // 2: dpt.coord.v1.WorkerMessage.report:type_name -> dpt.coord.v1.Report
-	28, // 3: dpt.coord.v1.WorkerMessage.evaluation:type_name -> dpt.coord.v1.EvaluationReport
-	30, // 4: dpt.coord.v1.WorkerMessage.failure:type_name -> dpt.coord.v1.Failure
-	31, // 5: dpt.coord.v1.WorkerMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
-	33, // 6: dpt.coord.v1.WorkerMessage.leave:type_name -> dpt.coord.v1.Leave
-	22, // 7: dpt.coord.v1.WorkerMessage.progress:type_name -> dpt.coord.v1.Progress
-	26, // 8: dpt.coord.v1.WorkerMessage.suspended:type_name -> dpt.coord.v1.Suspended
-	10, // 9: dpt.coord.v1.WorkerMessage.probe_result:type_name -> dpt.coord.v1.ProbeResult
-	4,  // 10: dpt.coord.v1.WorkerMessage.incompatible:type_name -> dpt.coord.v1.Incompatible
-	24, // 11: dpt.coord.v1.WorkerMessage.stall_report:type_name -> dpt.coord.v1.StallReport
-	3,  // 12: dpt.coord.v1.CoordinatorMessage.welcome:type_name -> dpt.coord.v1.Welcome
-	15, // 13: dpt.coord.v1.CoordinatorMessage.start_generation:type_name -> dpt.coord.v1.StartGeneration
-	19, // 14: dpt.coord.v1.CoordinatorMessage.plan:type_name -> dpt.coord.v1.Plan
-	27, // 15: dpt.coord.v1.CoordinatorMessage.evaluate:type_name -> dpt.coord.v1.Evaluate
-	34, // 16: dpt.coord.v1.CoordinatorMessage.finish:type_name -> dpt.coord.v1.Finish
-	31, // 17: dpt.coord.v1.CoordinatorMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
-	25, // 18: dpt.coord.v1.CoordinatorMessage.suspend:type_name -> dpt.coord.v1.Suspend
-	5,  // 19: dpt.coord.v1.CoordinatorMessage.idle:type_name -> dpt.coord.v1.Idle
-	9,  // 20: dpt.coord.v1.CoordinatorMessage.probe:type_name -> dpt.coord.v1.Probe
-	13, // 21: dpt.coord.v1.CoordinatorMessage.notice:type_name -> dpt.coord.v1.Notice
-	23, // 22: dpt.coord.v1.CoordinatorMessage.stall_query:type_name -> dpt.coord.v1.StallQuery
-	11, // 23: dpt.coord.v1.CoordinatorMessage.tunnel_request:type_name -> dpt.coord.v1.TunnelRequest
-	6,  // 24: dpt.coord.v1.Welcome.train:type_name -> dpt.coord.v1.TrainSpec
-	8,  // 25: dpt.coord.v1.Ready.cached:type_name -> dpt.coord.v1.CachedContribution
-	14, // 26: dpt.coord.v1.Probe.member:type_name -> dpt.coord.v1.Member
-	14, // 27: dpt.coord.v1.StartGeneration.members:type_name -> dpt.coord.v1.Member
-	17, // 28: dpt.coord.v1.Example.choices:type_name -> dpt.coord.v1.Choice
-	16, // 29: dpt.coord.v1.MicroBatch.examples:type_name -> dpt.coord.v1.Example
-	18, // 30: dpt.coord.v1.Plan.shard:type_name -> dpt.coord.v1.MicroBatch
-	18, // 31: dpt.coord.v1.Plan.audit:type_name -> dpt.coord.v1.MicroBatch
-	21, // 32: dpt.coord.v1.Report.contributions:type_name -> dpt.coord.v1.Contribution
-	16, // 33: dpt.coord.v1.Evaluate.examples:type_name -> dpt.coord.v1.Example
-	29, // 34: dpt.coord.v1.EvaluationReport.outputs:type_name -> dpt.coord.v1.Output
-	0,  // 35: dpt.coord.v1.Coordinator.Session:input_type -> dpt.coord.v1.WorkerMessage
-	12, // 36: dpt.coord.v1.Coordinator.Tunnel:input_type -> dpt.coord.v1.TunnelFrame
-	1,  // 37: dpt.coord.v1.Coordinator.Session:output_type -> dpt.coord.v1.CoordinatorMessage
-	12, // 38: dpt.coord.v1.Coordinator.Tunnel:output_type -> dpt.coord.v1.TunnelFrame
-	37, // [37:39] is the sub-list for method output_type
-	35, // [35:37] is the sub-list for method input_type
-	35, // [35:35] is the sub-list for extension type_name
-	35, // [35:35] is the sub-list for extension extendee
-	0,  // [0:35] is the sub-list for field type_name
+	3,  // 0: dpt.coord.v1.WorkerMessage.hello:type_name -> dpt.coord.v1.Hello
+	8,  // 1: dpt.coord.v1.WorkerMessage.ready:type_name -> dpt.coord.v1.Ready
+	21, // 2: dpt.coord.v1.WorkerMessage.report:type_name -> dpt.coord.v1.Report
+	29, // 3: dpt.coord.v1.WorkerMessage.evaluation:type_name -> dpt.coord.v1.EvaluationReport
+	31, // 4: dpt.coord.v1.WorkerMessage.failure:type_name -> dpt.coord.v1.Failure
+	32, // 5: dpt.coord.v1.WorkerMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
+	34, // 6: dpt.coord.v1.WorkerMessage.leave:type_name -> dpt.coord.v1.Leave
+	23, // 7: dpt.coord.v1.WorkerMessage.progress:type_name -> dpt.coord.v1.Progress
+	27, // 8: dpt.coord.v1.WorkerMessage.suspended:type_name -> dpt.coord.v1.Suspended
+	11, // 9: dpt.coord.v1.WorkerMessage.probe_result:type_name -> dpt.coord.v1.ProbeResult
+	5,  // 10: dpt.coord.v1.WorkerMessage.incompatible:type_name -> dpt.coord.v1.Incompatible
+	25, // 11: dpt.coord.v1.WorkerMessage.stall_report:type_name -> dpt.coord.v1.StallReport
+	4,  // 12: dpt.coord.v1.CoordinatorMessage.welcome:type_name -> dpt.coord.v1.Welcome
+	16, // 13: dpt.coord.v1.CoordinatorMessage.start_generation:type_name -> dpt.coord.v1.StartGeneration
+	20, // 14: dpt.coord.v1.CoordinatorMessage.plan:type_name -> dpt.coord.v1.Plan
+	28, // 15: dpt.coord.v1.CoordinatorMessage.evaluate:type_name -> dpt.coord.v1.Evaluate
+	35, // 16: dpt.coord.v1.CoordinatorMessage.finish:type_name -> dpt.coord.v1.Finish
+	32, // 17: dpt.coord.v1.CoordinatorMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
+	26, // 18: dpt.coord.v1.CoordinatorMessage.suspend:type_name -> dpt.coord.v1.Suspend
+	6,  // 19: dpt.coord.v1.CoordinatorMessage.idle:type_name -> dpt.coord.v1.Idle
+	10, // 20: dpt.coord.v1.CoordinatorMessage.probe:type_name -> dpt.coord.v1.Probe
+	14, // 21: dpt.coord.v1.CoordinatorMessage.notice:type_name -> dpt.coord.v1.Notice
+	24, // 22: dpt.coord.v1.CoordinatorMessage.stall_query:type_name -> dpt.coord.v1.StallQuery
+	12, // 23: dpt.coord.v1.CoordinatorMessage.tunnel_request:type_name -> dpt.coord.v1.TunnelRequest
+	7,  // 24: dpt.coord.v1.Welcome.train:type_name -> dpt.coord.v1.TrainSpec
+	9,  // 25: dpt.coord.v1.Ready.cached:type_name -> dpt.coord.v1.CachedContribution
+	15, // 26: dpt.coord.v1.Probe.member:type_name -> dpt.coord.v1.Member
+	15, // 27: dpt.coord.v1.StartGeneration.members:type_name -> dpt.coord.v1.Member
+	18, // 28: dpt.coord.v1.Example.choices:type_name -> dpt.coord.v1.Choice
+	17, // 29: dpt.coord.v1.MicroBatch.examples:type_name -> dpt.coord.v1.Example
+	19, // 30: dpt.coord.v1.Plan.shard:type_name -> dpt.coord.v1.MicroBatch
+	19, // 31: dpt.coord.v1.Plan.audit:type_name -> dpt.coord.v1.MicroBatch
+	0,  // 32: dpt.coord.v1.Plan.kind:type_name -> dpt.coord.v1.StepKind
+	22, // 33: dpt.coord.v1.Report.contributions:type_name -> dpt.coord.v1.Contribution
+	17, // 34: dpt.coord.v1.Evaluate.examples:type_name -> dpt.coord.v1.Example
+	30, // 35: dpt.coord.v1.EvaluationReport.outputs:type_name -> dpt.coord.v1.Output
+	1,  // 36: dpt.coord.v1.Coordinator.Session:input_type -> dpt.coord.v1.WorkerMessage
+	13, // 37: dpt.coord.v1.Coordinator.Tunnel:input_type -> dpt.coord.v1.TunnelFrame
+	2,  // 38: dpt.coord.v1.Coordinator.Session:output_type -> dpt.coord.v1.CoordinatorMessage
+	13, // 39: dpt.coord.v1.Coordinator.Tunnel:output_type -> dpt.coord.v1.TunnelFrame
+	38, // [38:40] is the sub-list for method output_type
+	36, // [36:38] is the sub-list for method input_type
+	36, // [36:36] is the sub-list for extension type_name
+	36, // [36:36] is the sub-list for extension extendee
+	0,  // [0:36] is the sub-list for field type_name
 }
 
 func init() { file_coord_proto_init() }
@@ -3118,13 +3183,14 @@ func file_coord_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_coord_proto_rawDesc), len(file_coord_proto_rawDesc)),
-			NumEnums:      0,
+			NumEnums:      1,
 			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_coord_proto_goTypes,
 		DependencyIndexes: file_coord_proto_depIdxs,
+		EnumInfos:         file_coord_proto_enumTypes,
 		MessageInfos:      file_coord_proto_msgTypes,
 	}.Build()
 	File_coord_proto = out.File

@@ -315,6 +315,7 @@ type Job struct {
 	Best        *JobEvaluation         `protobuf:"bytes,11,opt,name=best,proto3" json:"best,omitempty"`                                 // Absent before the first evaluation.
 	Majority    []byte                 `protobuf:"bytes,14,opt,name=majority,proto3" json:"majority,omitempty"`                         // The majority class's metrics as JSON; empty without classes.
 	Untuned     []byte                 `protobuf:"bytes,15,opt,name=untuned,proto3" json:"untuned,omitempty"`                           // The untuned model's metrics as JSON; empty unless it has been evaluated.
+	FitsHead    bool                   `protobuf:"varint,17,opt,name=fits_head,json=fitsHead,proto3" json:"fits_head,omitempty"`        // The first step is the fit of the head, which has no epoch or gradient.
 	// The remaining fields are set only for a running job.
 	Last *JobStep `protobuf:"bytes,12,opt,name=last,proto3" json:"last,omitempty"` // The last computed step; absent before the first.
 	// The last step that all workers have computed, if it awaits a later commit. A failure repeats
@@ -444,6 +445,13 @@ func (x *Job) GetUntuned() []byte {
 		return x.Untuned
 	}
 	return nil
+}
+
+func (x *Job) GetFitsHead() bool {
+	if x != nil {
+		return x.FitsHead
+	}
+	return false
 }
 
 func (x *Job) GetLast() *JobStep {
@@ -1169,7 +1177,7 @@ type Cluster struct {
 	Waiting    string                 `protobuf:"bytes,5,opt,name=waiting,proto3" json:"waiting,omitempty"`        // What the job is waiting for, if anything.
 	// Set while an evaluation is in progress.
 	Evaluation    *EvaluationProgress `protobuf:"bytes,6,opt,name=evaluation,proto3" json:"evaluation,omitempty"`
-	Fit           *FitProgress        `protobuf:"bytes,9,opt,name=fit,proto3" json:"fit,omitempty"` // Set while step 1 fits the head.
+	Fit           *FitProgress        `protobuf:"bytes,9,opt,name=fit,proto3" json:"fit,omitempty"` // Set while the head is being fitted.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1257,7 +1265,7 @@ type FitProgress struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Encoded       int64                  `protobuf:"varint,1,opt,name=encoded,proto3" json:"encoded,omitempty"` // The number of examples whose features have been computed.
 	Examples      int64                  `protobuf:"varint,2,opt,name=examples,proto3" json:"examples,omitempty"`
-	Round         int32                  `protobuf:"varint,3,opt,name=round,proto3" json:"round,omitempty"` // The current pass over the features, or 0 before the first.
+	Pass          int32                  `protobuf:"varint,3,opt,name=pass,proto3" json:"pass,omitempty"` // The current pass over the features, or 0 before the first.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1306,9 +1314,9 @@ func (x *FitProgress) GetExamples() int64 {
 	return 0
 }
 
-func (x *FitProgress) GetRound() int32 {
+func (x *FitProgress) GetPass() int32 {
 	if x != nil {
-		return x.Round
+		return x.Pass
 	}
 	return 0
 }
@@ -1710,7 +1718,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\x06leader\x18\x03 \x01(\tR\x06leader\x12/\n" +
 	"\acluster\x18\x04 \x01(\v2\x15.dpt.coord.v1.ClusterR\acluster\x12\x12\n" +
 	"\x04time\x18\x05 \x01(\x03R\x04time\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\x86\x04\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\"\xa3\x04\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -1726,7 +1734,8 @@ const file_jobs_proto_rawDesc = "" +
 	" \x03(\v2\x1b.dpt.coord.v1.JobEvaluationR\vevaluations\x12/\n" +
 	"\x04best\x18\v \x01(\v2\x1b.dpt.coord.v1.JobEvaluationR\x04best\x12\x1a\n" +
 	"\bmajority\x18\x0e \x01(\fR\bmajority\x12\x18\n" +
-	"\auntuned\x18\x0f \x01(\fR\auntuned\x12)\n" +
+	"\auntuned\x18\x0f \x01(\fR\auntuned\x12\x1b\n" +
+	"\tfits_head\x18\x11 \x01(\bR\bfitsHead\x12)\n" +
 	"\x04last\x18\f \x01(\v2\x15.dpt.coord.v1.JobStepR\x04last\x121\n" +
 	"\bcomputed\x18\x10 \x01(\v2\x15.dpt.coord.v1.JobStepR\bcomputed\x12!\n" +
 	"\fseconds_left\x18\r \x01(\x01R\vsecondsLeft\"\xe1\x01\n" +
@@ -1796,11 +1805,11 @@ const file_jobs_proto_rawDesc = "" +
 	"\n" +
 	"evaluation\x18\x06 \x01(\v2 .dpt.coord.v1.EvaluationProgressR\n" +
 	"evaluation\x12+\n" +
-	"\x03fit\x18\t \x01(\v2\x19.dpt.coord.v1.FitProgressR\x03fit\"Y\n" +
+	"\x03fit\x18\t \x01(\v2\x19.dpt.coord.v1.FitProgressR\x03fit\"W\n" +
 	"\vFitProgress\x12\x18\n" +
 	"\aencoded\x18\x01 \x01(\x03R\aencoded\x12\x1a\n" +
-	"\bexamples\x18\x02 \x01(\x03R\bexamples\x12\x14\n" +
-	"\x05round\x18\x03 \x01(\x05R\x05round\"X\n" +
+	"\bexamples\x18\x02 \x01(\x03R\bexamples\x12\x12\n" +
+	"\x04pass\x18\x03 \x01(\x05R\x04pass\"X\n" +
 	"\x12EvaluationProgress\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\x03R\x04step\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\x03R\x04done\x12\x1a\n" +

@@ -61,7 +61,7 @@ func (j *Info) EvalDue(step ids.Step) bool {
 		return false
 	case t == 0:
 		return j.Spec.EvalFirst
-	case t == 1 && j.Spec.FitExamples() > 0:
+	case j.Spec.StepKind(step) == coordpb.StepKind_STEP_KIND_FIT:
 		return true // The fitted head is the result unless later steps improve on it.
 	}
 	return t%every == 0 || t == j.Spec.Steps

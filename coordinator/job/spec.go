@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/internal/strictjson"
 )
 
@@ -54,6 +55,15 @@ type Spec struct {
 
 	AdapterConfig
 	OptimizerConfig
+}
+
+// StepKind returns the kind of step t, counted from 1. If the job fits a head, that is its first
+// step.
+func (s Spec) StepKind(t ids.Step) coordpb.StepKind {
+	if t == 1 && s.FitExamples() > 0 {
+		return coordpb.StepKind_STEP_KIND_FIT
+	}
+	return coordpb.StepKind_STEP_KIND_GRADIENT
 }
 
 // OnlyFitsHead reports whether the job ends after the step that fits its head.

@@ -46,6 +46,42 @@ func Score(e *coordpb.JobEvaluation) string {
 	return cmp.Or(metricsText(e.Metrics), fmt.Sprintf("score %.1f", e.Score))
 }
 
+// Step names a step of a job, as in "step 7" or "the fit".
+func Step(j *coordpb.Job, step int64) string {
+	if j.IsFit(step) {
+		return "the fit"
+	}
+	return fmt.Sprintf("step %d", step)
+}
+
+// At tells when a job reached a state, as in "at step 7" or "after the fit".
+func At(j *coordpb.Job, step int64) string {
+	if j.IsFit(step) {
+		return "after the fit"
+	}
+	return fmt.Sprintf("at step %d", step)
+}
+
+// Position tells how far a job is after the given number of steps, as in "step 7 of 60" or "head
+// fitted".
+func Position(j *coordpb.Job, done int64) string {
+	switch {
+	case !j.OnlyFitsHead():
+		return fmt.Sprintf("step %d of %d", done, j.GetTotalSteps())
+	case done == 0:
+		return "head not fitted"
+	}
+	return "head fitted"
+}
+
+// Fit describes a fit in progress.
+func Fit(f *coordpb.FitProgress) string {
+	if f.Pass > 0 {
+		return fmt.Sprintf("fitting the head: pass %d", f.Pass)
+	}
+	return fmt.Sprintf("computing features: %d of %d examples", f.Encoded, f.Examples)
+}
+
 // Baselines formats a job's baselines, as in "majority class: accuracy 50.0; untuned model:
 // accuracy 75.0". It returns "" if the job has none.
 func Baselines(j *coordpb.Job) string {
@@ -85,11 +121,14 @@ func InOrder(jobs []*coordpb.Job) (queue, completed []*coordpb.Job) {
 	return queue, completed
 }
 
-// Cluster summarizes the worker count and the current evaluation or wait.
+// Cluster summarizes the worker count and the current fit, evaluation or wait.
 func Cluster(c *coordpb.Cluster) string {
 	text := format.Count(c.GetReady(), "worker") + " ready"
 	if n := len(c.GetWorkers()); n > 0 && c.GetReady() == 0 { // The workers are idle or loading.
 		text = format.Count(n, "worker") + " connected"
+	}
+	if f := c.GetFit(); f != nil {
+		text += "; " + Fit(f)
 	}
 	if e := c.GetEvaluation(); e != nil {
 		text += fmt.Sprintf("; evaluating step %d: %d of %d examples", e.Step, e.Done, e.Examples)

@@ -9,9 +9,10 @@ import (
 
 // StepLine is a line of metrics.jsonl.
 type StepLine struct {
-	Step         int64    `json:"step"`  // Starts at 1.
-	Epoch        int64    `json:"epoch"` // Starts at 1.
-	Loss         float64  `json:"loss"`  // Mean token loss of the global batch, before the update.
+	Step         int64    `json:"step"`          // Starts at 1.
+	Epoch        int64    `json:"epoch"`         // Starts at 1.
+	Fit          bool     `json:"fit,omitempty"` // The step is the fit of the head, so LR and GradNorm are 0.
+	Loss         float64  `json:"loss"`          // Mean token loss of the global batch, before the update.
 	LR           float64  `json:"lr"`
 	GradNorm     float64  `json:"grad_norm"`    // Before clipping.
 	TokensPerSec float64  `json:"tokens_per_s"` // Source and target tokens.

@@ -45,6 +45,7 @@ func ReadJob(dir string) (*coordpb.Job, error) {
 		Reason:      f.Failure + f.StoppedEarly,
 		Step:        f.Step,
 		TotalSteps:  f.Settings.Steps,
+		FitsHead:    f.Settings.FitExamples() > 0,
 		StateDigest: f.StateDigest,
 		Majority:    f.Majority,
 		Untuned:     f.Untuned,

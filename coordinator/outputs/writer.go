@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
@@ -130,6 +131,7 @@ func (w *writer) writeStep(r fsm.StepRecord, p *job.StepPlan) error {
 	l := StepLine{
 		Step:         int64(r.Step),
 		Epoch:        p.Epoch,
+		Fit:          w.job.Spec.StepKind(r.Step) == coordpb.StepKind_STEP_KIND_FIT,
 		Loss:         r.Loss(),
 		LR:           r.LearningRate,
 		GradNorm:     r.GradNorm,

@@ -30,6 +30,10 @@ var functions = template.FuncMap{
 	"clock":     func(ns int64) string { return time.Unix(0, ns).Format("15:04:05") },
 	"instant":   func(ns int64) string { return time.Unix(0, ns).UTC().Format(time.RFC3339) },
 	"metrics":   metricsText,
+	"at":        jobview.At,
+	"position":  jobview.Position,
+	"step":      jobview.Step,
+	"fit":       jobview.Fit,
 	"baselines": jobview.Baselines,
 	"short": func(text string) string { // This strips a trailing parenthetical.
 		text, _, _ = strings.Cut(text, " (")

@@ -236,6 +236,8 @@ func (v *view) Status() string {
 		return "waiting"
 	case v.Job.Status == "running" && v.Cluster.GetEvaluation() != nil:
 		return "evaluating"
+	case v.Job.Status == "running" && v.Cluster.GetFit() != nil:
+		return "fitting"
 	}
 	return v.Job.Status
 }

@@ -74,7 +74,11 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 
 	runs := j.Status == string(fsm.Running)
 	if j.TotalSteps > 0 {
-		row("Step", "%d of %d", j.Progress(), j.TotalSteps)
+		if j.OnlyFitsHead() {
+			row("Progress", "%s", jobview.Position(j, j.Progress()))
+		} else {
+			row("Step", "%d of %d", j.Progress(), j.TotalSteps)
+		}
 		if j.Computed != nil {
 			row("Committed", "step %d", j.Step)
 		}
@@ -91,7 +95,7 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 		row("Speed", "%.0f tokens/s with %s", last.TokensPerSecond, format.Count(last.Workers, "worker"))
 	}
 	if j.Best != nil {
-		row("Best", "%s at step %d", jobview.Score(j.Best), j.Best.Step)
+		row("Best", "%s %s", jobview.Score(j.Best), jobview.At(j, j.Best.Step))
 	}
 
 	if baselines := jobview.Baselines(j); baselines != "" {
@@ -111,7 +115,7 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 	if len(j.Evaluations) > 0 {
 		fmt.Fprintf(t, "\nEVALUATION\tSPLIT\tLOSS\tMETRICS\n")
 		for _, e := range j.Evaluations {
-			fmt.Fprintf(t, "step %d\t%s\t%.4f\t%s\n", e.Step, e.Split, e.Loss, jobview.Score(e))
+			fmt.Fprintf(t, "%s\t%s\t%.4f\t%s\n", jobview.Step(j, e.Step), e.Split, e.Loss, jobview.Score(e))
 		}
 	}
 

@@ -123,7 +123,8 @@ type logPrinter struct {
 	w   io.Writer
 	err error // err is the first write error.
 
-	status, waiting string // These are the last values printed.
+	job             *coordpb.Job // job is the latest state received.
+	status, waiting string       // These are the last values printed.
 }
 
 func newLogPrinter(w io.Writer) *logPrinter { return &logPrinter{w: cli.Printable(w)} }
@@ -136,6 +137,9 @@ func (p *logPrinter) line(format string, args ...any) {
 
 // print interleaves an update's steps, events and evaluations in step order.
 func (p *logPrinter) print(u *coordpb.JobUpdate) {
+	if u.Job != nil {
+		p.job = u.Job
+	}
 	evaluations, events := u.Evaluations, u.Events
 	until := func(step int64) {
 		for ; len(events) > 0 && events[0].Step < step; events = events[1:] {
@@ -143,13 +147,18 @@ func (p *logPrinter) print(u *coordpb.JobUpdate) {
 		}
 		for ; len(evaluations) > 0 && evaluations[0].Step < step; evaluations = evaluations[1:] {
 			e := evaluations[0]
-			p.line("evaluation after step %d: %s, loss %.4f (%s of %s, %s)", e.Step, jobview.Score(e), e.Loss,
-				format.Count(e.Examples, "example"), e.Split, format.Duration(e.Seconds))
+			p.line("evaluation after %s: %s, loss %.4f (%s of %s, %s)", jobview.Step(p.job, e.Step), jobview.Score(e),
+				e.Loss, format.Count(e.Examples, "example"), e.Split, format.Duration(e.Seconds))
 		}
 	}
 
 	for _, s := range u.Steps {
 		until(s.Step)
+		if p.job.IsFit(s.Step) {
+			p.line("fit of the head: loss %.4f, %.0f tokens/s, %s",
+				s.Loss, s.TokensPerSecond, format.Count(s.Workers, "worker"))
+			continue
+		}
 		p.line("step %d, epoch %d: loss %.4f, learning rate %.4g, gradient norm %.4g, %.0f tokens/s, %s",
 			s.Step, s.Epoch, s.Loss, s.LearningRate, s.GradNorm, s.TokensPerSecond, format.Count(s.Workers, "worker"))
 	}

@@ -124,6 +124,9 @@ func writeJobs(w io.Writer, s *rundir.Status) error {
 			steps = fmt.Sprintf("%d/%d", j.Progress(), j.TotalSteps)
 			elapsed = format.Duration(j.Seconds)
 		}
+		if j.OnlyFitsHead() {
+			steps = "fit"
+		}
 		if j.SecondsLeft > 0 {
 			left = format.Duration(j.SecondsLeft)
 		}
@@ -134,7 +137,7 @@ func writeJobs(w io.Writer, s *rundir.Status) error {
 
 		var remarks []string
 		if j.Best != nil {
-			remarks = append(remarks, fmt.Sprintf("%s at step %d", jobview.Score(j.Best), j.Best.Step))
+			remarks = append(remarks, jobview.Score(j.Best)+" "+jobview.At(j, j.Best.Step))
 		}
 		if j.Computed != nil {
 			remarks = append(remarks, fmt.Sprintf("step %d is committed", j.Step))

@@ -118,10 +118,9 @@ func newDisplay(w io.Writer, log cli.Log) (progress.Display, *slog.Logger) {
 
 // describeEnd summarizes a job's outcome in one line.
 func describeEnd(j *coordpb.Job) string {
-	text := fmt.Sprintf("%s is %s: step %d of %d in %s", j.Name, j.Status, j.Step, j.TotalSteps,
-		format.Duration(j.Seconds))
+	text := fmt.Sprintf("%s is %s: %s in %s", j.Name, j.Status, jobview.Position(j, j.Step), format.Duration(j.Seconds))
 	if j.Best != nil {
-		text += fmt.Sprintf("; best %s at step %d", jobview.Score(j.Best), j.Best.Step)
+		text += fmt.Sprintf("; best %s %s", jobview.Score(j.Best), jobview.At(j, j.Best.Step))
 		if baselines := jobview.Baselines(j); baselines != "" {
 			text += " (" + baselines + ")"
 		}

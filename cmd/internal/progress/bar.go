@@ -60,7 +60,7 @@ func (b *Bar) parts() (done, total int64, parts []string) {
 
 	done = j.Progress()
 	total = j.TotalSteps
-	at := fmt.Sprintf("step %d of %d", done, total)
+	at := jobview.Position(j, done)
 	loss, score := "", ""
 	if b.step != nil {
 		loss = fmt.Sprintf("loss %.4f", b.step.Loss)
@@ -75,15 +75,15 @@ func (b *Bar) parts() (done, total int64, parts []string) {
 	case c.GetWaiting() != "":
 		short, _, _ := strings.Cut(c.Waiting, ";")
 		return done, total, []string{at, short, loss, score}
-	case c.GetFit().GetRound() > 0:
-		return c.Fit.Encoded, c.Fit.Examples, []string{"fitting the head", fmt.Sprintf("pass %d", c.Fit.Round)}
+	case c.GetFit().GetPass() > 0:
+		return c.Fit.Encoded, c.Fit.Examples, []string{"fitting the head", fmt.Sprintf("pass %d", c.Fit.Pass)}
 	case c.GetFit() != nil:
 		return c.Fit.Encoded, c.Fit.Examples, []string{
 			"computing features", fmt.Sprintf("%d of %d examples", c.Fit.Encoded, c.Fit.Examples),
 		}
 	case e != nil:
 		return done, total, []string{
-			fmt.Sprintf("evaluating step %d", e.Step),
+			"evaluating " + jobview.Step(j, e.Step),
 			fmt.Sprintf("%d of %d examples", e.Done, e.Examples),
 			loss,
 		}

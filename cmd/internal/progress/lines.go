@@ -40,9 +40,7 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 	before := l.step
 	first := l.apply(u, now)
 	if first {
-		l.Logger.Info("job", "job", l.job.Name, dataset.TaskAttr(l.spec.Task), "model", tiny.NameOf(l.spec.Model),
-			"method", l.spec.Method, "parameters", l.spec.Parameters, "examples", l.spec.TrainExamples,
-			"batch", l.spec.BatchSize, "lr", l.spec.LR, "step", l.job.Step, "steps", l.job.TotalSteps)
+		l.logJob()
 	}
 
 	for i, e := range u.Evaluations {
@@ -52,29 +50,19 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 		if first && i < len(u.Evaluations)-1 {
 			continue // The first update carries the whole history, of which only the latest is logged.
 		}
-		l.Logger.Info("evaluation", "step", e.Step, "split", e.Split, "loss", round(e.Loss, 4),
+		l.Logger.Info("evaluation", l.stepAttr(e.Step), "split", e.Split, "loss", round(e.Loss, 4),
 			"metrics", jobview.Score(e), "best", l.job.GetBest().GetStep() == e.Step)
 	}
 
 	if s := l.step; s != nil && (first || s.Step != before.GetStep()) &&
 		(l.firstEstimate() || now.Sub(l.lastLogged) >= lineInterval || s.Step == l.job.GetTotalSteps()) {
 		l.lastLogged = now
-		args := []any{
-			"step", s.Step, "of", l.job.GetTotalSteps(), "epoch", s.Epoch, "loss", round(s.Loss, 4),
-			"lr", round(s.LearningRate, 5), "grad_norm", round(s.GradNorm, 4), "tokens_per_s", int64(s.TokensPerSecond),
-		}
-		if left := l.job.GetSecondsLeft(); left > 0 {
-			args = append(args, "left", time.Duration(left*float64(time.Second)).Round(time.Second))
-		}
-		if l.job.GetComputed() != nil {
-			args = append(args, "committed", l.job.Step)
-		}
-		l.Logger.Info("step", args...)
+		l.logStep(s)
 	}
 
 	if f := l.cluster.GetFit(); f != nil && now.Sub(l.lastLogged) >= lineInterval {
 		l.lastLogged = now
-		l.Logger.Info("fitting the head", "features", f.Encoded, "of", f.Examples, "pass", f.Round)
+		l.Logger.Info("fitting the head", "features", f.Encoded, "of", f.Examples, "pass", f.Pass)
 	}
 
 	switch e := l.cluster.GetEvaluation(); {
@@ -84,7 +72,7 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 		l.evaluating = now
 	case now.Sub(l.evaluating) >= evaluationInterval:
 		l.evaluating = now
-		l.Logger.Info("evaluating", "step", e.Step, "examples", e.Done, "of", e.Examples)
+		l.Logger.Info("evaluating", l.stepAttr(e.Step), "examples", e.Done, "of", e.Examples)
 	}
 
 	switch waiting := l.cluster.GetWaiting(); {
@@ -94,6 +82,46 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 		l.hinted = waiting
 		l.Logger.Warn(waiting)
 	}
+}
+
+// logJob logs the job's resolved settings.
+func (l *Lines) logJob() {
+	args := []any{
+		"job", l.job.Name, dataset.TaskAttr(l.spec.Task), "model", tiny.NameOf(l.spec.Model),
+		"method", l.spec.Method, "parameters", l.spec.Parameters, "examples", l.spec.TrainExamples,
+	}
+	if !l.job.OnlyFitsHead() {
+		args = append(args, "batch", l.spec.BatchSize, "lr", l.spec.LR, "step", l.job.Step, "steps", l.job.TotalSteps)
+	}
+	l.Logger.Info("job", args...)
+}
+
+// logStep logs a completed step.
+func (l *Lines) logStep(s *coordpb.JobStep) {
+	if l.job.IsFit(s.Step) {
+		l.Logger.Info("fit", "loss", round(s.Loss, 4), "tokens_per_s", int64(s.TokensPerSecond))
+		return
+	}
+
+	args := []any{
+		"step", s.Step, "of", l.job.GetTotalSteps(), "epoch", s.Epoch, "loss", round(s.Loss, 4),
+		"lr", round(s.LearningRate, 5), "grad_norm", round(s.GradNorm, 4), "tokens_per_s", int64(s.TokensPerSecond),
+	}
+	if left := l.job.GetSecondsLeft(); left > 0 {
+		args = append(args, "left", time.Duration(left*float64(time.Second)).Round(time.Second))
+	}
+	if l.job.GetComputed() != nil {
+		args = append(args, "committed", l.job.Step)
+	}
+	l.Logger.Info("step", args...)
+}
+
+// stepAttr identifies the state that an evaluation scores.
+func (l *Lines) stepAttr(step int64) slog.Attr {
+	if l.job.IsFit(step) {
+		return slog.String("after", "fit")
+	}
+	return slog.Int64("step", step)
 }
 
 // loggedBefore reports whether an earlier process committed an evaluation of the current job.

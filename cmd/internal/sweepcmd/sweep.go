@@ -283,7 +283,7 @@ func drawSweep(line *progress.Line, p sweep.Progress) {
 
 	if j := p.Job; j.GetTotalSteps() > 0 {
 		done += unitsPerRun * j.Progress() / j.TotalSteps
-		parts = append(parts, fmt.Sprintf("step %d of %d", j.Progress(), j.TotalSteps))
+		parts = append(parts, jobview.Position(j, j.Progress()))
 		if j.Last != nil {
 			parts = append(parts, fmt.Sprintf("loss %.4f", j.Last.Loss))
 		}

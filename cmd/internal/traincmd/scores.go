@@ -9,6 +9,7 @@ import (
 	"text/tabwriter"
 
 	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
@@ -63,9 +64,16 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 	var best scoreRow
 	var report dataset.Report
 	for _, e := range res.Evaluations {
-		switch e.Step {
-		case res.AdapterStep:
-			best = rowOf(fmt.Sprintf("best (step %d)", e.Step), e)
+		fitted := res.Spec.StepKind(e.Step) == coordpb.StepKind_STEP_KIND_FIT
+		switch {
+		case e.Step == res.AdapterStep:
+			name := fmt.Sprintf("best (step %d)", e.Step)
+			if res.Spec.OnlyFitsHead() && fitted {
+				name = "fitted head"
+			} else if fitted {
+				name = "best (fitted head)"
+			}
+			best = rowOf(name, e)
 			if res.Untuned != nil && len(e.BaselineSampleMetrics) > 0 {
 				sample := fsm.Evaluation{Metrics: e.BaselineSampleMetrics, Examples: res.Untuned.Examples}
 				part := rowOf(best.name, sample)
@@ -78,14 +86,12 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 			if len(e.Report) > 0 {
 				err = errors.Join(err, json.Unmarshal(e.Report, &report))
 			}
-		case 0:
+		case e.Step == 0:
 			trained = append(trained, rowOf("initial (step 0)", e))
-		case res.Steps:
+		case fitted:
+			trained = append(trained, rowOf("fitted head", e))
+		case e.Step == res.Steps:
 			trained = append(trained, rowOf(fmt.Sprintf("final (step %d)", e.Step), e))
-		case 1:
-			if res.Spec.FitExamples() > 0 {
-				trained = append(trained, rowOf("fitted head (step 1)", e))
-			}
 		}
 	}
 

@@ -91,8 +91,11 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed tim
 		fmt.Fprintf(&b, "The job %s.\n", res.StoppedEarly)
 	}
 
-	fmt.Fprintf(&b, "Done: step %d, epoch %d.\n",
-		res.Steps, len(res.Epochs))
+	if res.Spec.OnlyFitsHead() {
+		fmt.Fprintf(&b, "Done: fitted the head to %s.\n", format.Count(res.Spec.FitExamples(), "example"))
+	} else {
+		fmt.Fprintf(&b, "Done: step %d, epoch %d.\n", res.Steps, len(res.Epochs))
+	}
 	if len(res.Epochs) > 1 {
 		fmt.Fprintf(&b, "Mean training loss: %.4f in the first epoch, %.4f in the last.\n", first.Mean(), last.Mean())
 	} else {
@@ -131,7 +134,7 @@ func describeTime(res *coordinator.Result, elapsed time.Duration) string {
 		evaluations += e.Seconds
 	}
 	steps := res.Seconds - evaluations
-	text := fmt.Sprintf("%s in %s", format.Duration(steps), format.Count(int64(res.Steps), "step"))
+	text := fmt.Sprintf("%s in %s", format.Duration(steps), describeSteps(res))
 
 	// Estimate the throughput from a sample of the recorded steps.
 	lines, err := outputs.Steps(res.Out, 0, int64(res.Steps), 10_000)
@@ -156,6 +159,18 @@ func describeTime(res *coordinator.Result, elapsed time.Duration) string {
 
 	return fmt.Sprintf("%s: %s, %s loading and waiting",
 		format.Duration(elapsed.Seconds()), text, format.Duration(rest))
+}
+
+// describeSteps counts the job's steps by kind, as in "the fit and 59 steps".
+func describeSteps(res *coordinator.Result) string {
+	steps := int64(res.Steps)
+	switch {
+	case res.Spec.FitExamples() == 0:
+		return format.Count(steps, "step")
+	case steps == 1:
+		return "the fit"
+	}
+	return "the fit and " + format.Count(steps-1, "step")
 }
 
 // writeAdapter prints the paths of the adapter, and tells how it runs elsewhere.

@@ -13,7 +13,16 @@ func (g *generation) onProgress(w *tracker.Worker, p *coordpb.Progress) {
 	rank, t := g.rank(w), ids.Step(p.Step)
 	if reports := g.steps[t]; rank >= 0 && reports != nil {
 		g.recordProgress(t, reports, rank, int(p.Done), int(p.InProgress))
-		g.onFitRound(t, reports, int(p.FitRound))
+		reports.recordPass(int(p.Pass))
+	}
+}
+
+// recordPass restarts the all-reduce timeout when a rank begins a later pass. The number of passes
+// is bounded, so a worker cannot extend the step indefinitely.
+func (r *stepReports) recordPass(pass int) {
+	if pass > r.pass && pass <= r.kind.maxPasses() && r.count == 0 {
+		r.pass = pass
+		r.waitingSince = time.Now()
 	}
 }
 
@@ -60,7 +69,10 @@ func (jr *jobRun) recordCached(w *tracker.Worker, list []*coordpb.CachedContribu
 	last := status.Step + ids.Step(jr.cfg.CommitWindow) + ids.Step(jr.commitInterval())
 	for _, h := range list[:min(len(list), maxCached)] {
 		t, micro := ids.Step(h.Step), int(h.MicroBatch)
-		if t <= status.Step || t > min(last, status.TotalSteps) || micro < 0 || micro >= jr.maxMicroBatches(t) {
+		if t <= status.Step || t > min(last, status.TotalSteps) {
+			continue
+		}
+		if micro < 0 || micro >= jr.kindOf(t).maxMicroBatches() {
 			continue
 		}
 		other := jr.holders[t][micro]
@@ -72,16 +84,6 @@ func (jr *jobRun) recordCached(w *tracker.Worker, list []*coordpb.CachedContribu
 		}
 		jr.holders[t][micro] = holder{w.ID, h.InProgress}
 	}
-}
-
-// maxMicroBatches bounds the number of micro-batches in step t, whose batch may not be prepared
-// yet.
-func (jr *jobRun) maxMicroBatches(t ids.Step) int {
-	s := &jr.job.Spec
-	if jr.fits(t) {
-		return s.FitExamples()
-	}
-	return (s.BatchSize + s.MicroBatch - 1) / s.MicroBatch
 }
 
 // cachedContributions maps the micro-batches of step t to the ranks that have cached them, or are

@@ -54,7 +54,7 @@ func (g *generation) checkStall(now time.Time) {
 	for _, s := range g.ranks {
 		since = latest(since, g.blobs.LastTransfer(s.ID))
 	}
-	if now.Sub(since) <= g.reduceTimeout()+g.run.fitRoundTime(step) {
+	if now.Sub(since) <= g.reduceTimeout()+reports.kind.passTime() {
 		return
 	}
 	g.timedOut = true

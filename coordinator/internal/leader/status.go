@@ -8,7 +8,6 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
-	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/internal/statuscache"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
@@ -52,8 +51,11 @@ func (l *Leader) publishStatus(now time.Time) {
 		computed = &statuscache.Computed{Job: l.run.jobID, Steps: slices.Clip(g.computed)}
 	}
 	l.statusCache.Computed.Store(computed)
-	if l.run.gen != nil {
-		p.Generation, p.Fit = uint64(l.run.gen.number), l.run.gen.fitProgress()
+	if g := l.run.gen; g != nil {
+		p.Generation = uint64(g.number)
+		for t, reports := range g.steps {
+			reports.kind.describe(l.run.plans[t], reports, p)
+		}
 	}
 	if e := l.run.eval; e != nil {
 		p.Evaluation = &coordpb.EvaluationProgress{
@@ -122,7 +124,7 @@ const (
 func (jr *jobRun) warnIfIdle(workers int) {
 	batch, micro := jr.job.Spec.BatchSize, jr.job.Spec.MicroBatch
 	microBatches := (batch + micro - 1) / micro
-	if workers <= microBatches || jr.fits(ids.Step(jr.job.Spec.Steps)) || jr.warnedIdle {
+	if workers <= microBatches || jr.job.Spec.OnlyFitsHead() || jr.warnedIdle {
 		return
 	}
 	jr.warnedIdle = true

@@ -20,6 +20,7 @@ import (
 
 // stepReports tracks one step in flight. All slices except costs are indexed by rank.
 type stepReports struct {
+	kind     stepKind
 	sent     time.Time
 	costs    []int          // Tokens in each micro-batch.
 	shard    [][]int        // The micro-batches that enter the sum.
@@ -30,8 +31,8 @@ type stepReports struct {
 	done         []int  // The number of assigned micro-batches computed.
 	computed     []bool // All assigned micro-batches are computed.
 	computedAt   []time.Time
-	waitingSince time.Time // The latest value in computedAt, or the start of the latest round.
-	round        int       // The latest round of the fit of a head.
+	waitingSince time.Time // The latest value in computedAt, or the start of the latest pass.
+	pass         int       // The latest pass that a rank has begun.
 
 	reports     []*coordpb.Report // Nil until the rank reports.
 	applyErrors []string          // Empty unless the update failed.
@@ -40,8 +41,9 @@ type stepReports struct {
 	stall       *stall // Nil unless the all-reduce has hung.
 }
 
-func newStepReports(p *job.StepPlan, ranks int) *stepReports {
+func newStepReports(kind stepKind, p *job.StepPlan, ranks int) *stepReports {
 	return &stepReports{
+		kind:        kind,
 		sent:        time.Now(),
 		costs:       p.Costs,
 		assigned:    make([][]int, ranks),
@@ -128,13 +130,14 @@ func (g *generation) sendPlan(t ids.Step) {
 		g.run.assigned[t] = map[*tracker.Worker][]int{}
 	}
 	n := len(g.ranks)
-	reports := newStepReports(p, n)
+	reports := newStepReports(g.run.kindOf(t), p, n)
 	reports.shard = shards
 	attach := g.attachingRank(t)
 	for r, w := range g.ranks {
 		m := &coordpb.Plan{
 			Generation:   uint64(g.number),
 			Step:         int64(t),
+			Kind:         g.run.job.Spec.StepKind(t),
 			MicroBatches: int32(len(p.Micro)),
 			Committed:    int64(g.committedStep()),
 		}
@@ -254,20 +257,16 @@ func (g *generation) completeStep(t ids.Step, reports *stepReports) {
 	now := time.Now()
 	p := g.run.plans[t]
 	e := &fsmpb.StepCommitted{
-		Generation:   uint64(g.number),
-		Step:         int64(t),
-		BatchDigest:  p.Digest[:],
-		StateDigest:  first.StateDigest,
-		LossSum:      first.LossSum,
-		Tokens:       first.Tokens,
-		LearningRate: first.LearningRate,
-		GradNorm:     first.GradNorm,
-		Seconds:      now.Sub(g.run.lastStep).Seconds(),
-		Workers:      int32(len(g.ranks)),
+		Generation:  uint64(g.number),
+		Step:        int64(t),
+		BatchDigest: p.Digest[:],
+		StateDigest: first.StateDigest,
+		LossSum:     first.LossSum,
+		Tokens:      first.Tokens,
+		Seconds:     now.Sub(g.run.lastStep).Seconds(),
+		Workers:     int32(len(g.ranks)),
 	}
-	if g.run.fits(t) {
-		g.run.recordFit(first, e)
-	}
+	reports.kind.record(first, e)
 	g.run.lastStep = now
 	g.recordComputed(e, p)
 	delete(g.steps, t)

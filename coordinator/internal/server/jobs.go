@@ -250,6 +250,7 @@ func (srv *Server) jobs(evaluations bool, wanted func(id, name string) bool) (li
 				Step:       int64(e.Step),
 				TotalSteps: int64(e.TotalSteps),
 				Spec:       e.Spec,
+				FitsHead:   fitsHead(e.Spec),
 				Seconds:    e.Seconds,
 				Majority:   e.Baselines.Majority,
 				Untuned:    e.Baselines.Untuned,
@@ -275,6 +276,7 @@ func (srv *Server) jobs(evaluations bool, wanted func(id, name string) bool) (li
 				Step:        int64(m.Step()),
 				TotalSteps:  int64(m.TotalSteps()),
 				Spec:        m.Spec(),
+				FitsHead:    fitsHead(m.Spec()),
 				StateDigest: m.StateDigest().String(),
 				Seconds:     m.Seconds(),
 				Majority:    m.Baselines().Majority,
@@ -299,6 +301,7 @@ func (srv *Server) jobs(evaluations bool, wanted func(id, name string) bool) (li
 				if c := q.Checkpoint(); c != nil {
 					j.Step = int64(c.Step())
 					j.TotalSteps = int64(c.TotalSteps())
+					j.FitsHead = fitsHead(c.Spec())
 				}
 				list = append(list, j)
 			}

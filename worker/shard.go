@@ -1,0 +1,189 @@
+package worker
+
+import (
+	"context"
+	"fmt"
+	"runtime/debug"
+	"slices"
+	"time"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/model"
+)
+
+// maxCallRows limits the tokens in one model call, to bound memory. Below the limit, a call covers
+// the whole shard, because batching is faster. A generation change does not waste the call: it runs
+// to completion, and the coordinator assigns the same micro-batches again.
+const maxCallRows = 1 << 15
+
+// shardWork measures the computation in one step, excluding cache hits.
+type shardWork struct {
+	cost int64 // Source, prompt and target tokens.
+	took time.Duration
+}
+
+// progressInterval rate-limits Progress messages. It does not apply to the last one or before long
+// calls.
+const progressInterval = 100 * time.Millisecond
+
+// computeShard passes the contributions of the shard to kind, and then computes the audited
+// micro-batches. It adds the requested digests and the work done to the report.
+func (t *trainer) computeShard(
+	ctx context.Context, io stepIO, kind stepKind, p *coordpb.Plan, r *coordpb.Report,
+) error {
+	t.work = shardWork{}
+	reported := time.Now()
+	work := slices.Concat(p.Shard, p.Audit)
+	single := !kind.sharesCalls()
+	for done := 0; done < len(work); {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		next, rows := t.nextCall(p.Step, work[done:], single)
+		long := float64(rows) > t.speed*progressInterval.Seconds()
+		if long || done > 0 && time.Since(reported) >= progressInterval {
+			reported = time.Now()
+			if err := io.progress(p.Step, done, len(next)); err != nil {
+				return err
+			}
+		}
+
+		// If a batched call fails, retry one micro-batch at a time to identify the culprit.
+		list, err := t.compute(kind, p.Step, next)
+		if err != nil && ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err != nil && len(next) > 1 {
+			single = true
+			continue
+		}
+		if err != nil {
+			return blameExample(kind, next[0], err)
+		}
+		for i, c := range list {
+			mb := next[i]
+			audited := done+i >= len(p.Shard)
+			if !audited {
+				if err := kind.add(mb, c); err != nil {
+					return blameExample(kind, mb, err)
+				}
+			}
+			if audited || slices.Contains(p.Compare, mb.Index) {
+				d := c.digest(mb.Index)
+				r.Contributions = append(r.Contributions, &coordpb.Contribution{MicroBatch: mb.Index, Digest: d[:]})
+			}
+			if !c.cached {
+				t.spareGrad = c.grad // A full-model gradient is too large to cache or reallocate.
+			}
+		}
+		done += len(next)
+	}
+
+	r.GradientNs = t.work.took.Nanoseconds()
+	r.GradientCost = t.work.cost
+	return io.progress(p.Step, len(work), 0)
+}
+
+// nextCall returns the prefix of microBatches for the next model call, and its uncached token
+// count. The prefix has at least one element, and exactly one if single is set.
+func (t *trainer) nextCall(step int64, microBatches []*coordpb.MicroBatch, single bool) (
+	call []*coordpb.MicroBatch, rows int64,
+) {
+	for i, mb := range microBatches {
+		var more int64
+		if t.contributions.get(t.key(step, mb)) == nil {
+			more = t.cost(mb.Examples)
+		}
+		if i > 0 && (single || rows+more > maxCallRows) {
+			return microBatches[:i], rows
+		}
+		rows += more
+	}
+	return microBatches, rows
+}
+
+// compute returns the contributions of microBatches, computing the uncached ones in a single call.
+func (t *trainer) compute(kind stepKind, step int64, microBatches []*coordpb.MicroBatch) ([]*contribution, error) {
+	list := make([]*contribution, len(microBatches))
+	var missing []int
+	var pairs [][]model.Pair
+	var rows int64
+	for i, mb := range microBatches {
+		if list[i] = t.contributions.get(t.key(step, mb)); list[i] == nil {
+			missing, pairs = append(missing, i), append(pairs, pairsOf(mb.Examples))
+			rows += t.cost(mb.Examples)
+		}
+	}
+	if len(missing) == 0 {
+		return list, nil
+	}
+	began := time.Now()
+	inProgress := make([]contributionKey, len(missing))
+	for k, i := range missing {
+		inProgress[k] = t.key(step, microBatches[i])
+	}
+	t.contributions.begin(inProgress)
+	computed, err := callModel(kind, pairs...)
+	t.contributions.begin(nil)
+	if err != nil {
+		return nil, err
+	}
+	took := time.Since(began)
+	t.work.took += took
+	t.work.cost += rows
+	t.speed = float64(rows) / max(took.Seconds(), 1e-9)
+	for k, i := range missing {
+		list[i] = computed[k]
+		t.contributions.put(t.key(step, microBatches[i]), list[i])
+	}
+	return list, nil
+}
+
+// key returns a micro-batch's cache key for the current state.
+func (t *trainer) key(step int64, mb *coordpb.MicroBatch) contributionKey {
+	return contributionKey{step, mb.Index, t.digest}
+}
+
+// cost returns the number of source, prompt and target tokens in examples.
+func (t *trainer) cost(examples []*coordpb.Example) (rows int64) {
+	for _, e := range examples {
+		rows += int64(len(e.Source) + t.adapter.VirtualTokens() + len(e.Target))
+	}
+	return rows
+}
+
+// callModel computes contributions, and turns a panic into an error.
+func callModel(kind stepKind, microBatches ...[]model.Pair) (_ []*contribution, err error) {
+	defer func() {
+		if r := recover(); r != nil {
+			err = fmt.Errorf("the loss function panicked: %v\n%s", r, debug.Stack())
+		}
+	}()
+	return kind.compute(microBatches)
+}
+
+// blameExample identifies the example that makes a micro-batch fail. Computation is deterministic,
+// so it would fail on every worker. A GPU failure is returned as it is, so that it does not fail
+// the job.
+func blameExample(kind stepKind, mb *coordpb.MicroBatch, cause error) error {
+	if model.IsDeviceError(cause) {
+		return cause
+	}
+	for _, e := range mb.Examples {
+		list, err := callModel(kind, pairsOf([]*coordpb.Example{e}))
+		if model.IsDeviceError(err) {
+			return err
+		}
+		if err == nil {
+			err = kind.check(list[0])
+		}
+		if err != nil {
+			return &dataError{fmt.Errorf("example %s: %w", e.Id, err), mb.Index + 1}
+		}
+	}
+	ids := make([]string, len(mb.Examples))
+	for i, e := range mb.Examples {
+		ids[i] = e.Id
+	}
+	return &dataError{fmt.Errorf("examples %v together: %w", ids, cause), mb.Index + 1}
+}

@@ -1,0 +1,100 @@
+package worker
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/dptune/dpt/allreduce"
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/model"
+)
+
+// stepIO connects a step with the other workers and the coordinator.
+type stepIO struct {
+	ring     func(context.Context) (*allreduce.Ring, error) // Waits until the ring has formed.
+	progress func(step int64, done, inProgress int) error   // Reports micro-batch progress.
+	pass     func(step int64, done, pass int) error         // Reports the start of a pass of a fit.
+	blobs    coordpb.BlobsClient
+}
+
+// stepKind is the part of a step that depends on its coordpb.StepKind. Caching, audits, progress
+// and reports are the same for all kinds. A value serves one plan.
+type stepKind interface {
+	// sharesCalls reports whether it is faster to compute several micro-batches in one call.
+	sharesCalls() bool
+	// compute returns one contribution per micro-batch, each bitwise independent of the others.
+	compute(microBatches [][]model.Pair) ([]*contribution, error)
+	// check returns the error that add would return for c if it were the only contribution.
+	check(c *contribution) error
+	// add takes the contribution of a micro-batch in this worker's shard.
+	add(mb *coordpb.MicroBatch, c *contribution) error
+	// reduce combines the contributions of all workers. It does not change the trainer state.
+	reduce(ctx context.Context, ring *allreduce.Ring) error
+	// update advances the trainer state, identically on all workers, and reports the result.
+	update(r *coordpb.Report) error
+}
+
+// kindOf returns the implementation of a plan.
+func (t *trainer) kindOf(io stepIO, p *coordpb.Plan) (stepKind, error) {
+	switch p.Kind {
+	case coordpb.StepKind_STEP_KIND_GRADIENT:
+		return newGradientStep(t, p), nil
+	case coordpb.StepKind_STEP_KIND_FIT:
+		return newFitStep(t, io, p)
+	}
+	return nil, fmt.Errorf("plan of unknown kind %d; run the coordinator's version of dpt", p.Kind)
+}
+
+// step does one step of any kind: the shard's contributions, the all-reduce and the update.
+func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordpb.Report, error) {
+	if p.Step != t.state.Step+1 {
+		return nil, fmt.Errorf("plan of step %d, want one of step %d", p.Step, t.state.Step+1)
+	}
+	t.contributions.dropThrough(p.Committed)
+	times := stepTimes{began: time.Now()}
+	kind, err := t.kindOf(io, p)
+	if err != nil {
+		return nil, err
+	}
+
+	r := &coordpb.Report{Generation: p.Generation, Step: p.Step}
+	if err := t.computeShard(ctx, io, kind, p, r); err != nil {
+		return nil, fmt.Errorf("step %d: %w", p.Step, err)
+	}
+
+	ring, err := io.ring(ctx)
+	if err != nil {
+		return nil, err
+	}
+	t.mark(BeforeReduce)
+	times.reduced = time.Now()
+	if err := kind.reduce(ctx, ring); err != nil {
+		return nil, err
+	}
+	t.mark(afterReduce)
+
+	times.updated = time.Now()
+	t.digest = ids.Digest{} // The state is invalid until the update completes.
+	if err := kind.update(r); err != nil {
+		return nil, &dataError{err: fmt.Errorf("step %d: %w", p.Step, err)}
+	}
+	t.injectBugs(kind, r)
+	t.mark(afterUpdate)
+	t.digest = t.state.Digest()
+
+	r.StateDigest = slices.Clone(t.digest[:])
+	switch {
+	case p.StoreState:
+		err = t.storeState(ctx, io.blobs, p.Generation)
+	case p.AttachState:
+		r.State, err = t.state.MarshalBinary()
+	}
+	if err != nil {
+		return nil, err
+	}
+	t.observe(p, times)
+	return r, nil
+}
