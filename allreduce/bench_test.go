@@ -59,7 +59,7 @@ func reportTimes(b *testing.B, times []time.Duration) {
 func BenchmarkAllReduce(b *testing.B) {
 	ctx := context.Background()
 	c := newCluster(b, benchSize, nil)
-	rings := c.join(ctx, 1)
+	groups := c.join(ctx, 1)
 	inputs, accs := make([]*Accumulator, benchSize), make([]*Accumulator, benchSize)
 	for i := range accs {
 		inputs[i], accs[i] = benchGradient(uint64(i)), NewAccumulator(benchLength)
@@ -73,7 +73,7 @@ func BenchmarkAllReduce(b *testing.B) {
 			accs[i].copyFrom(inputs[i])
 		}
 		begin := time.Now()
-		c.each(func(i int) error { return rings[i].AllReduce(ctx, step, accs[i]) })
+		c.each(func(i int) error { return groups[i].AllReduce(ctx, step, accs[i]) })
 		times = append(times, time.Since(begin))
 	}
 	reportTimes(b, times)
@@ -114,7 +114,7 @@ func benchMember() error {
 		return err
 	}
 	ctx := context.Background()
-	ring, err := node.Join(ctx, testJob, 1, rank, members, AlgorithmAuto)
+	group, err := node.Join(ctx, testJob, 1, rank, members, AlgorithmAuto)
 	if err != nil {
 		return err
 	}
@@ -122,7 +122,7 @@ func benchMember() error {
 	began := cpuTime()
 	for step := Step(0); ; step++ {
 		acc.copyFrom(input)
-		if err := ring.AllReduce(ctx, step, acc); err != nil {
+		if err := group.AllReduce(ctx, step, acc); err != nil {
 			fmt.Println(int64(cpuTime() - began)) // The parent process has finished.
 			return nil
 		}
@@ -180,7 +180,7 @@ func BenchmarkAllReduceProcesses(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
-	ring, err := node.Join(ctx, testJob, 1, 0, members, AlgorithmAuto)
+	group, err := node.Join(ctx, testJob, 1, 0, members, AlgorithmAuto)
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -190,7 +190,7 @@ func BenchmarkAllReduceProcesses(b *testing.B) {
 	for step := Step(0); b.Loop(); step++ {
 		acc.copyFrom(input)
 		begin := time.Now()
-		if err := ring.AllReduce(ctx, step, acc); err != nil {
+		if err := group.AllReduce(ctx, step, acc); err != nil {
 			b.Fatal(err)
 		}
 		times = append(times, time.Since(begin))

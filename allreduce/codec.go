@@ -8,9 +8,9 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// codecName is the gRPC content-subtype of the ring's streams. It selects the
+// codecName is the gRPC content-subtype of the group's streams. It selects the
 // codec per stream, so a server may carry other services as well.
-const codecName = "dpt-ring"
+const codecName = "dpt-allreduce"
 
 func init() { encoding.RegisterCodecV2(codec{}) }
 

@@ -1,14 +1,14 @@
 // Package allreduce computes exact sums of vectors across processes.
 //
 // Each process has one [Node], which accepts and dials peer connections. A generation is a fixed
-// membership: [Node.Join] turns a member list into a [Ring], and [Ring.AllReduce] replaces each
+// membership: [Node.Join] turns a member list into a [Group], and [Group.AllReduce] replaces each
 // member's [Accumulator] with the sum over all members.
 //
 //	node, err := allreduce.NewNode(allreduce.Config{Listener: lis})
-//	ring, err := node.Join(ctx, job, generation, rank, members, allreduce.AlgorithmAuto)
+//	group, err := node.Join(ctx, job, generation, rank, members, allreduce.AlgorithmAuto)
 //	acc.Reset()
 //	err = acc.Add(0, gradient, allreduce.Limit(microBatches))
-//	err = ring.AllReduce(ctx, step, acc)
+//	err = group.AllReduce(ctx, step, acc)
 //
 // # Determinism
 //
@@ -32,6 +32,6 @@
 //
 // # Failures
 //
-// A failure ends the ring but not the node. The abort propagates to all members, which can then
+// A failure ends the group but not the node. The abort propagates to all members, which can then
 // join a later generation. An error caused by a peer is a [*PeerError].
 package allreduce

@@ -9,13 +9,13 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 )
 
-// ErrClosed indicates that the local node or ring was closed, either by Close or by joining a later
-// generation.
+// ErrClosed indicates that the local node or group was closed, either by Close or by joining a
+// later generation.
 var ErrClosed = errors.New("closed")
 
-// ErrLeft indicates that a member closed its ring or canceled its call while it was still needed.
+// ErrLeft indicates that a member closed its group or canceled its call while it was still needed.
 // The errors of the members that abort as a result match it too.
-var ErrLeft = errors.New("the peer left the ring")
+var ErrLeft = errors.New("the peer left the group")
 
 // remoteError is a failure that another member reported.
 type remoteError struct {
@@ -53,7 +53,7 @@ const (
 	Receiving Action = "receive from"
 )
 
-// PeerError reports that a ring failed because of a peer, or while waiting for it. Rank, ID and
+// PeerError reports that a group failed because of a peer, or while waiting for it. Rank, ID and
 // Addr identify the peer.
 //
 // If Aborted is set, the peer is alive and only propagated the failure in Err. If all members time

@@ -12,20 +12,20 @@ func TestDepartureIsTyped(t *testing.T) {
 	ctx := testContext(t)
 	c := newCluster(t, 4, ringOnly)
 	for generation, cause := range []error{context.Canceled, errors.New(context.Canceled.Error())} {
-		rings := c.join(ctx, Generation(generation))
+		groups := c.join(ctx, Generation(generation))
 		stopped, stop := context.WithCancelCause(ctx)
 		stop(cause)
-		if err := rings[0].AllReduce(stopped, 1, NewAccumulator(5)); err == nil {
+		if err := groups[0].AllReduce(stopped, 1, NewAccumulator(5)); err == nil {
 			t.Fatal("a canceled all-reduce succeeded")
 		}
 		left := cause == context.Canceled
-		for i, r := range rings[1:] {
+		for i, r := range groups[1:] {
 			<-r.life.Done()
 			if err := r.firstError(nil); left && !errors.Is(err, ErrLeft) {
 				t.Errorf("rank %d: got %v, want ErrLeft", i+1, err)
 			}
 		}
-		abort := rings[0].abortFor(rings[0].firstError(nil))
+		abort := groups[0].abortFor(groups[0].firstError(nil))
 		if got := abortOf(abort.status()); got != abort || errors.Is(got, ErrLeft) != left {
 			t.Errorf("cause %#v: got the status %#v, want a departure: %v", cause, got, left)
 		}

@@ -39,16 +39,16 @@ func Example() {
 	var wg sync.WaitGroup
 	for rank, gradient := range gradients {
 		wg.Go(func() {
-			ring, err := nodes[rank].Join(ctx, "job", 1, allreduce.Rank(rank), members, allreduce.AlgorithmAuto)
+			group, err := nodes[rank].Join(ctx, "job", 1, allreduce.Rank(rank), members, allreduce.AlgorithmAuto)
 			if err != nil {
 				log.Fatal(err)
 			}
-			defer ring.Close()
+			defer group.Close()
 			sum := allreduce.NewAccumulator(len(gradient))
 			if err := sum.Add(0, gradient, allreduce.Limit(len(gradients))); err != nil {
 				log.Fatal(err)
 			}
-			if err := ring.AllReduce(ctx, 1, sum); err != nil {
+			if err := group.AllReduce(ctx, 1, sum); err != nil {
 				log.Fatal(err)
 			}
 			sums[rank] = sum

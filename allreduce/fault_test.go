@@ -85,11 +85,11 @@ func eventually(t testing.TB, what string, condition func() bool) {
 	}
 }
 
-// awaiting reports whether the ring's all-reduce waits for hop i's message.
-func (r *Ring) awaiting(i int) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.op.awaiting && r.op.next == i
+// awaiting reports whether the group's all-reduce waits for hop i's message.
+func (g *Group) awaiting(i int) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.op.awaiting && g.op.next == i
 }
 
 // TestMemberDiesMidStep kills one of four members at various hops and continues with a replacement.
@@ -116,21 +116,21 @@ func memberDiesMidStep(t *testing.T, config func(*Config), hops [3]int) {
 			}
 		})
 		c.members[dead].Addr = c.nodes[dead].Addr()
-		rings := c.join(ctx, Generation(2*round))
+		groups := c.join(ctx, Generation(2*round))
 		// The victim skips the step, which blocks the others. Each round completes one more step
 		// first.
 		for step := range round {
 			accs, sums := randomAccumulators(rng, size, 10)
-			c.each(func(i int) error { return rings[i].AllReduce(ctx, Step(step), accs[i]) })
+			c.each(func(i int) error { return groups[i].AllReduce(ctx, Step(step), accs[i]) })
 			checkSums(t, accs, sums)
 		}
 		accs, _ := randomAccumulators(rng, size, 10)
 		errs := parallel(size, func(i int) error {
 			if i != dead {
-				return rings[i].AllReduce(ctx, 100, accs[i])
+				return groups[i].AllReduce(ctx, 100, accs[i])
 			}
 			eventually(t, "the survivors are as far as they can be", func() bool {
-				return rings[0].awaiting(hops[0]) && rings[1].awaiting(hops[1]) && rings[3].awaiting(hops[2])
+				return groups[0].awaiting(hops[0]) && groups[1].awaiting(hops[1]) && groups[3].awaiting(hops[2])
 			})
 			w.cut()
 			return nil
@@ -151,23 +151,23 @@ func memberDiesMidStep(t *testing.T, config func(*Config), hops [3]int) {
 			if peer.Generation != Generation(2*round) || peer.Step != 100 || peer.Phase != Reduce {
 				t.Errorf("rank %d: wrong place in %v", i, err)
 			}
-			if again := rings[i].AllReduce(ctx, 101, accs[i]); again == nil {
-				t.Errorf("rank %d: the ring lives on after %v", i, err)
+			if again := groups[i].AllReduce(ctx, 101, accs[i]); again == nil {
+				t.Errorf("rank %d: the group lives on after %v", i, err)
 			}
-			rings[i].Close()
+			groups[i].Close()
 		}
 		if named == 0 {
 			t.Errorf("no member saw rank %d itself fail: %v", dead, errs)
 		}
-		// The three survivors form a new ring.
+		// The three survivors form a new group.
 		survivors := &cluster{
 			t:       t,
 			nodes:   slices.Delete(slices.Clone(c.nodes), dead, dead+1),
 			members: slices.Delete(slices.Clone(c.members), dead, dead+1),
 		}
-		rings = survivors.join(ctx, Generation(2*round+1))
+		groups = survivors.join(ctx, Generation(2*round+1))
 		accs, sums := randomAccumulators(rng, size-1, 10)
-		survivors.each(func(i int) error { return rings[i].AllReduce(ctx, 100, accs[i]) })
+		survivors.each(func(i int) error { return groups[i].AllReduce(ctx, 100, accs[i]) })
 		checkSums(t, accs, sums)
 	}
 }
@@ -176,20 +176,20 @@ func TestContextEndsTheWait(t *testing.T) {
 	noLeaks(t)
 	ctx := testContext(t)
 	c := newCluster(t, 3, ringOnly)
-	rings := c.join(ctx, 4)
+	groups := c.join(ctx, 4)
 	gaveUp := errors.New("gave up")
 	waitCtx, cancel := context.WithCancelCause(ctx)
 	// Rank 1 skips the step, so rank 2 waits for it and rank 0 waits for rank 2.
 	errs := parallel(3, func(i int) error {
 		switch i {
 		case 1:
-			eventually(t, "rank 0 waits for its second chunk", func() bool { return rings[0].awaiting(1) })
+			eventually(t, "rank 0 waits for its second chunk", func() bool { return groups[0].awaiting(1) })
 			cancel(gaveUp)
 			return nil
 		case 2:
-			return rings[2].AllReduce(waitCtx, 9, NewAccumulator(5))
+			return groups[2].AllReduce(waitCtx, 9, NewAccumulator(5))
 		}
-		return rings[0].AllReduce(ctx, 9, NewAccumulator(5))
+		return groups[0].AllReduce(ctx, 9, NewAccumulator(5))
 	})
 	peer := peerErrorOf(t, errs[2])
 	want := PeerError{
@@ -215,20 +215,20 @@ func TestContextEndsTheWait(t *testing.T) {
 		t.Errorf("rank 0: got %v, want an abort by rank 2 with its cause", errs[0])
 	}
 	// Rank 1 receives the abort even though it is idle.
-	<-rings[1].life.Done()
-	if peer = peerErrorOf(t, rings[1].AllReduce(ctx, 9, NewAccumulator(5))); !peer.Aborted {
+	<-groups[1].life.Done()
+	if peer = peerErrorOf(t, groups[1].AllReduce(ctx, 9, NewAccumulator(5))); !peer.Aborted {
 		t.Errorf("rank 1: got %v, want an abort by a peer", peer)
 	}
 
 	expired, cancelNow := context.WithDeadline(ctx, time.Unix(0, 0))
 	defer cancelNow()
-	rings = c.join(ctx, 5)
-	if err := rings[0].AllReduce(expired, 1, NewAccumulator(5)); !errors.Is(err, context.DeadlineExceeded) {
+	groups = c.join(ctx, 5)
+	if err := groups[0].AllReduce(expired, 1, NewAccumulator(5)); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("got %v, want a deadline error", err)
 	}
 }
 
-func TestLaterGenerationEndsTheRing(t *testing.T) {
+func TestLaterGenerationEndsTheGroup(t *testing.T) {
 	noLeaks(t)
 	ctx := testContext(t)
 	c := newCluster(t, 3, nil)
@@ -236,16 +236,16 @@ func TestLaterGenerationEndsTheRing(t *testing.T) {
 	waiting := make(chan error)
 	go func() { waiting <- old[2].AllReduce(ctx, 1, NewAccumulator(4)) }()
 	eventually(t, "rank 2 waits", func() bool { return old[2].awaiting(2) })
-	rings := c.join(ctx, 2)
+	groups := c.join(ctx, 2)
 	if err := <-waiting; err == nil {
 		t.Error("a step of generation 1 was completed by one member")
 	}
 	if err := old[0].AllReduce(ctx, 1, NewAccumulator(4)); err == nil {
-		t.Error("the ring of generation 1 still works")
+		t.Error("the group of generation 1 still works")
 	}
 	rng := rand.New(rand.NewPCG(23, 24))
 	accs, sums := randomAccumulators(rng, 3, 4)
-	c.each(func(i int) error { return rings[i].AllReduce(ctx, 1, accs[i]) })
+	c.each(func(i int) error { return groups[i].AllReduce(ctx, 1, accs[i]) })
 	checkSums(t, accs, sums)
 	for _, g := range []Generation{0, 1, 2} {
 		_, err := c.nodes[0].Join(ctx, testJob, g, 0, c.members, AlgorithmAuto)
@@ -263,9 +263,9 @@ func TestStreamWaitsForItsGeneration(t *testing.T) {
 	c.join(ctx, 1)
 	early := make(chan error)
 	go func() {
-		ring, err := c.nodes[0].Join(ctx, testJob, 2, 0, c.members, AlgorithmAuto)
+		group, err := c.nodes[0].Join(ctx, testJob, 2, 0, c.members, AlgorithmAuto)
 		if err == nil {
-			err = ring.AllReduce(ctx, 1, NewAccumulator(3))
+			err = group.AllReduce(ctx, 1, NewAccumulator(3))
 		}
 		early <- err
 	}()
@@ -274,11 +274,11 @@ func TestStreamWaitsForItsGeneration(t *testing.T) {
 		defer c.nodes[1].mu.Unlock()
 		return len(c.nodes[1].pending) == 1
 	})
-	ring, err := c.nodes[1].Join(ctx, testJob, 2, 1, c.members, AlgorithmAuto)
+	group, err := c.nodes[1].Join(ctx, testJob, 2, 1, c.members, AlgorithmAuto)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(ring.AllReduce(ctx, 1, NewAccumulator(3)), <-early); err != nil {
+	if err := errors.Join(group.AllReduce(ctx, 1, NewAccumulator(3)), <-early); err != nil {
 		t.Error(err)
 	}
 }
@@ -393,74 +393,74 @@ func TestMembersThatDisagree(t *testing.T) {
 	}
 }
 
-func TestWrongUseEndsTheRing(t *testing.T) {
+func TestWrongUseEndsTheGroup(t *testing.T) {
 	noLeaks(t)
 	ctx := testContext(t)
 	c := newCluster(t, 2, func(config *Config) { config.MaxMessageBytes = headerSize + maxPacked(10) })
 	tests := []struct {
 		name string
-		act  func(rings []*Ring, i int) error
+		act  func(groups []*Group, i int) error
 		want string
 	}{
-		{"a step again", func(rings []*Ring, i int) error {
-			if err := rings[i].AllReduce(ctx, 5, NewAccumulator(1)); err != nil {
+		{"a step again", func(groups []*Group, i int) error {
+			if err := groups[i].AllReduce(ctx, 5, NewAccumulator(1)); err != nil {
 				return err
 			}
-			return rings[i].AllReduce(ctx, 5, NewAccumulator(1))
+			return groups[i].AllReduce(ctx, 5, NewAccumulator(1))
 		}, "step 5 was begun before"},
-		{"too many hops", func(rings []*Ring, i int) error {
-			return rings[i].AllReduce(ctx, 1, NewAccumulator(2*10*maxHops+1))
-		}, "1310701 elements in messages of at most 214 bytes take 65536 hops, want at most 65535"},
-		{"lengths differ", func(rings []*Ring, i int) error {
-			return rings[i].AllReduce(ctx, 1, NewAccumulator(4+i))
+		{"too many hops", func(groups []*Group, i int) error {
+			return groups[i].AllReduce(ctx, 1, NewAccumulator(2*10*maxHops+1))
+		}, "1310701 elements in messages of at most 218 bytes take 65536 hops, want at most 65535"},
+		{"lengths differ", func(groups []*Group, i int) error {
+			return groups[i].AllReduce(ctx, 1, NewAccumulator(4+i))
 		}, "a vector of"},
-		{"steps differ", func(rings []*Ring, i int) error {
-			return rings[i].AllReduce(ctx, Step(i), NewAccumulator(4))
+		{"steps differ", func(groups []*Group, i int) error {
+			return groups[i].AllReduce(ctx, Step(i), NewAccumulator(4))
 		}, "message with step 1, but step 0 is not complete"},
-		{"overflow", func(rings []*Ring, i int) error {
+		{"overflow", func(groups []*Group, i int) error {
 			acc := NewAccumulator(4)
 			acc.words[3] = word{hi: 1 << 62}
-			return rings[i].AllReduce(ctx, 1, acc)
+			return groups[i].AllReduce(ctx, 1, acc)
 		}, "element 3: the sum overflows the range"},
-		{"two at once", func(rings []*Ring, i int) error {
+		{"two at once", func(groups []*Group, i int) error {
 			if i == 1 {
-				<-rings[1].life.Done()
-				return rings[1].AllReduce(ctx, 1, NewAccumulator(1))
+				<-groups[1].life.Done()
+				return groups[1].AllReduce(ctx, 1, NewAccumulator(1))
 			}
 			first := make(chan error)
-			go func() { first <- rings[0].AllReduce(ctx, 1, NewAccumulator(1)) }()
-			eventually(t, "the first is in progress", func() bool { return rings[0].awaiting(0) })
-			err := rings[0].AllReduce(ctx, 2, NewAccumulator(1))
+			go func() { first <- groups[0].AllReduce(ctx, 1, NewAccumulator(1)) }()
+			eventually(t, "the first is in progress", func() bool { return groups[0].awaiting(0) })
+			err := groups[0].AllReduce(ctx, 2, NewAccumulator(1))
 			if <-first == nil {
 				t.Error("the first all-reduce was completed by one member")
 			}
 			return err
 		}, "step 1 is still in progress"},
-		{"a peer has left", func(rings []*Ring, i int) error {
+		{"a peer has left", func(groups []*Group, i int) error {
 			if i == 1 {
-				return rings[1].Close()
+				return groups[1].Close()
 			}
 			eventually(t, "rank 0 has noticed", func() bool {
-				rings[0].mu.Lock()
-				defer rings[0].mu.Unlock()
-				return rings[0].inLinks[0].left != nil && rings[0].outLinks[0].ended != nil
+				groups[0].mu.Lock()
+				defer groups[0].mu.Unlock()
+				return groups[0].inLinks[0].left != nil && groups[0].outLinks[0].ended != nil
 			})
-			err := rings[0].AllReduce(ctx, 1, NewAccumulator(1))
+			err := groups[0].AllReduce(ctx, 1, NewAccumulator(1))
 			if !errors.Is(err, ErrLeft) {
 				t.Errorf("got %v, want ErrLeft", err)
 			}
 			return err
-		}, "the peer left the ring"},
-		{"a peer leaves mid-step", func(rings []*Ring, i int) error {
+		}, "the peer left the group"},
+		{"a peer leaves mid-step", func(groups []*Group, i int) error {
 			if i == 1 {
-				eventually(t, "rank 0 waits", func() bool { return rings[0].awaiting(0) })
-				return rings[1].Close()
+				eventually(t, "rank 0 waits", func() bool { return groups[0].awaiting(0) })
+				return groups[1].Close()
 			}
-			return rings[0].AllReduce(ctx, 1, NewAccumulator(1))
-		}, "the peer left the ring"},
-		{"closed here", func(rings []*Ring, i int) error {
-			rings[i].Close()
-			err := rings[i].AllReduce(ctx, 1, NewAccumulator(1))
+			return groups[0].AllReduce(ctx, 1, NewAccumulator(1))
+		}, "the peer left the group"},
+		{"closed here", func(groups []*Group, i int) error {
+			groups[i].Close()
+			err := groups[i].AllReduce(ctx, 1, NewAccumulator(1))
 			if !errors.Is(err, ErrClosed) {
 				t.Errorf("got %v, want ErrClosed", err)
 			}
@@ -469,22 +469,22 @@ func TestWrongUseEndsTheRing(t *testing.T) {
 	}
 	for g, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			rings := c.join(ctx, Generation(g))
-			errs := parallel(2, func(i int) error { return tt.act(rings, i) })
+			groups := c.join(ctx, Generation(g))
+			errs := parallel(2, func(i int) error { return tt.act(groups, i) })
 			if err := errors.Join(errs...); err == nil || !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("got %v, want an error with %q", err, tt.want)
 			}
 		})
 	}
 	// One member alone has no peer to fail, but the same rules hold.
-	ring, err := c.nodes[0].Join(ctx, testJob, 100, 0, c.members[:1], AlgorithmAuto)
+	group, err := c.nodes[0].Join(ctx, testJob, 100, 0, c.members[:1], AlgorithmAuto)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := ring.AllReduce(ctx, 1, NewAccumulator(100)); err != nil {
+	if err := group.AllReduce(ctx, 1, NewAccumulator(100)); err != nil {
 		t.Error(err)
 	}
-	if err := ring.AllReduce(ctx, 1, NewAccumulator(100)); err == nil {
+	if err := group.AllReduce(ctx, 1, NewAccumulator(100)); err == nil {
 		t.Error("a step was summed twice")
 	}
 }
@@ -493,9 +493,9 @@ func TestNodeCloseWakesEveryone(t *testing.T) {
 	noLeaks(t)
 	ctx := testContext(t)
 	c := newCluster(t, 3, nil)
-	rings := c.join(ctx, 1)
+	groups := c.join(ctx, 1)
 	reduced, joined := make(chan error), make(chan error)
-	go func() { reduced <- rings[0].AllReduce(ctx, 1, NewAccumulator(4)) }()
+	go func() { reduced <- groups[0].AllReduce(ctx, 1, NewAccumulator(4)) }()
 	go func() {
 		_, err := c.nodes[0].Join(ctx, "another job", 1, 0, c.members, AlgorithmAuto)
 		joined <- err
@@ -503,7 +503,7 @@ func TestNodeCloseWakesEveryone(t *testing.T) {
 	eventually(t, "both wait", func() bool {
 		c.nodes[2].mu.Lock()
 		defer c.nodes[2].mu.Unlock()
-		return rings[0].awaiting(2) && len(c.nodes[2].pending) == 1
+		return groups[0].awaiting(2) && len(c.nodes[2].pending) == 1
 	})
 	c.nodes[0].Close()
 	for _, done := range []chan error{reduced, joined} {
@@ -515,7 +515,7 @@ func TestNodeCloseWakesEveryone(t *testing.T) {
 		t.Errorf("got %v, want ErrClosed", err)
 	}
 	// The failure propagates to the other members.
-	peer := peerErrorOf(t, rings[1].AllReduce(ctx, 1, NewAccumulator(4)))
+	peer := peerErrorOf(t, groups[1].AllReduce(ctx, 1, NewAccumulator(4)))
 	if !peer.Aborted || !strings.Contains(peer.Err.Error(), "rank 0 (w0): node: closed") {
 		t.Errorf("got %v, want an abort because rank 0 was closed", peer)
 	}

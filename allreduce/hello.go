@@ -11,17 +11,17 @@ import (
 
 const (
 	// helloKey is the request metadata that opens a stream.
-	helloKey = "dpt-ring-hello-bin"
+	helloKey = "dpt-allreduce-hello-bin"
 	// acceptKey is the response metadata by which a stream is accepted.
-	acceptKey = "dpt-ring-accept"
+	acceptKey = "dpt-allreduce-accept"
 
 	helloSize = 1 + 8 + 4 + 4 + sha256.Size // The job ID follows.
 	// maxJob is the maximum length of a job ID in bytes.
 	maxJob = 256
 )
 
-// hello is the handshake that identifies a stream's sender and ring. It is sent as request metadata
-// so that a stream can be rejected before any message is read.
+// hello is the handshake that identifies a stream's sender and group. It is sent as request
+// metadata so that a stream can be rejected before any message is read.
 type hello struct {
 	generation Generation
 	from       Rank
@@ -44,7 +44,7 @@ func decodeHello(b []byte) (hello, error) {
 		return hello{}, fmt.Errorf("hello of %d bytes, want %d to %d", len(b), helloSize+1, helloSize+maxJob)
 	}
 	if b[0] != wireVersion {
-		return hello{}, fmt.Errorf("hello uses version %d of the ring protocol, want %d", b[0], wireVersion)
+		return hello{}, fmt.Errorf("hello uses version %d of the all-reduce protocol, want %d", b[0], wireVersion)
 	}
 	h := hello{
 		generation: Generation(binary.LittleEndian.Uint64(b[1:])),

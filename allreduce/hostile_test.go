@@ -22,7 +22,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// fakePeer is rank 1 in a ring of two. The test scripts its messages. It accepts every stream and
+// fakePeer is rank 1 in a group of two. The test scripts its messages. It accepts every stream and
 // keeps it open.
 type fakePeer struct {
 	t       testing.TB
@@ -90,15 +90,15 @@ func (p *fakePeer) hello(generation Generation) hello {
 	return hello{generation: generation, from: 1, size: 2, members: membershipDigest(p.members), job: testJob}
 }
 
-// meet joins the victim and the fake peer in a ring and returns the fake peer's stream.
-func (p *fakePeer) meet(ctx context.Context, victim *Node, generation Generation) (*Ring, grpc.ClientStream) {
+// meet joins the victim and the fake peer in a group and returns the fake peer's stream.
+func (p *fakePeer) meet(ctx context.Context, victim *Node, generation Generation) (*Group, grpc.ClientStream) {
 	p.t.Helper()
 	stream := open(ctx, p.t, p.conn, helloKey, string(p.hello(generation).append(nil)))
-	ring, err := victim.Join(ctx, testJob, generation, 0, p.members, AlgorithmAuto)
+	group, err := victim.Join(ctx, testJob, generation, 0, p.members, AlgorithmAuto)
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	return ring, stream
+	return group, stream
 }
 
 func sendBytes(t testing.TB, stream grpc.ClientStream, b []byte) {
@@ -188,13 +188,13 @@ func hostileMessagesEndTheirStreamOnly(t *testing.T, config func(*Config), await
 	for i, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			generation := Generation(2 * i)
-			ring, stream := p.meet(ctx, victim, generation)
+			group, stream := p.meet(ctx, victim, generation)
 			sendBytes(t, stream, tt.data(generation))
 			acc := NewAccumulator(length)
 			for i := range acc.words {
 				acc.words[i] = word{hi: 1 << 62}
 			}
-			err := ring.AllReduce(ctx, 7, acc)
+			err := group.AllReduce(ctx, 7, acc)
 			if err == nil || !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("got %v, want an error with %q", err, tt.want)
 			}
@@ -208,14 +208,14 @@ func hostileMessagesEndTheirStreamOnly(t *testing.T, config func(*Config), await
 				t.Errorf("the fake peer's stream ends with %v, want the same reason", err)
 			}
 			// The node remains usable.
-			ring, stream = p.meet(ctx, victim, generation+1)
+			group, stream = p.meet(ctx, victim, generation+1)
 			sendBytes(t, stream, sealed(good(generation+1), zeros(awaited.count)))
 			if awaited.count < length {
 				h := good(generation + 1)
 				h.kind, h.chunk = kindGather, 0
 				sendBytes(t, stream, sealed(h, zeros(h.count)))
 			}
-			if err := ring.AllReduce(ctx, 7, NewAccumulator(length)); err != nil {
+			if err := group.AllReduce(ctx, 7, NewAccumulator(length)); err != nil {
 				t.Errorf("the next generation: %v", err)
 			}
 		})
@@ -227,7 +227,7 @@ func TestStaleMessagesAreDropped(t *testing.T) {
 	ctx := testContext(t)
 	victim := newTestNode(t, ringOnly)
 	p := newFakePeer(t, victim)
-	ring, stream := p.meet(ctx, victim, 5)
+	group, stream := p.meet(ctx, victim, 5)
 	message := func(change func(h *header), value byte) []byte {
 		h := header{
 			kind:       kindReduce,
@@ -262,7 +262,7 @@ func TestStaleMessagesAreDropped(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := ring.AllReduce(ctx, Step(8+i), acc); err != nil {
+		if err := group.AllReduce(ctx, Step(8+i), acc); err != nil {
 			t.Fatal(err)
 		}
 		for j := range 2 {
@@ -278,10 +278,10 @@ func TestMessageTooMany(t *testing.T) {
 	noLeaks(t)
 	ctx := testContext(t)
 	c := newCluster(t, 4, doublingOnly)
-	rings := c.join(ctx, 1)
+	groups := c.join(ctx, 1)
 	errs := parallel(2, func(i int) error {
 		if i == 1 {
-			eventually(t, "rank 0 awaits rank 2", func() bool { return rings[0].awaiting(1) })
+			eventually(t, "rank 0 awaits rank 2", func() bool { return groups[0].awaiting(1) })
 			again := sealed(header{
 				kind:       kindReduce,
 				job:        jobTag(testJob),
@@ -291,12 +291,12 @@ func TestMessageTooMany(t *testing.T) {
 				length:     1,
 				count:      1,
 			}, zeros(1))
-			return rings[1].send(rings[1].outTo(0), &again)
+			return groups[1].send(groups[1].outTo(0), &again)
 		}
 		go func() {
-			_ = rings[1].AllReduce(ctx, 3, NewAccumulator(1)) // This fails together with rank 0.
+			_ = groups[1].AllReduce(ctx, 3, NewAccumulator(1)) // This fails together with rank 0.
 		}()
-		return rings[0].AllReduce(ctx, 3, NewAccumulator(1))
+		return groups[0].AllReduce(ctx, 3, NewAccumulator(1))
 	})
 	if peer := peerErrorOf(t, errs[0]); errs[1] != nil || peer.Rank != 1 ||
 		!strings.Contains(peer.Error(), "want nothing more from it") {
@@ -309,7 +309,7 @@ func TestStreamsThatAreRefused(t *testing.T) {
 	ctx := testContext(t)
 	victim := newTestNode(t, func(c *Config) { c.pendingTimeout = time.Millisecond })
 	p := newFakePeer(t, victim)
-	ring, _ := p.meet(ctx, victim, 5)
+	group, _ := p.meet(ctx, victim, 5)
 	with := func(change func(h *hello)) []string {
 		h := p.hello(5)
 		change(&h)
@@ -341,11 +341,11 @@ func TestStreamsThatAreRefused(t *testing.T) {
 			t.Errorf("%s: got %v, want %v with %q", tt.name, err, tt.code, tt.want)
 		}
 	}
-	ring.mu.Lock()
-	err := ring.err
-	ring.mu.Unlock()
+	group.mu.Lock()
+	err := group.err
+	group.mu.Unlock()
 	if err != nil {
-		t.Errorf("the ring has ended: %v", err)
+		t.Errorf("the group has ended: %v", err)
 	}
 }
 
@@ -381,7 +381,7 @@ func TestPendingStreamsAreBounded(t *testing.T) {
 	eventually(t, "streams that were canceled are forgotten", func() bool { return pending() == 0 })
 }
 
-// TestPeerThatReadsNothing has the next member hang: flow control blocks the ring in
+// TestPeerThatReadsNothing has the next member hang: flow control blocks the group in
 // the middle of a step.
 func TestPeerThatReadsNothing(t *testing.T) {
 	noLeaks(t)
@@ -390,7 +390,7 @@ func TestPeerThatReadsNothing(t *testing.T) {
 	victim := newTestNode(t, nil)
 	p := newFakePeer(t, victim)
 	p.deaf.Store(true)
-	ring, stream := p.meet(ctx, victim, 1)
+	group, stream := p.meet(ctx, victim, 1)
 	sendBytes(t, stream, sealed(header{
 		kind:       kindReduce,
 		job:        jobTag(testJob),
@@ -408,11 +408,11 @@ func TestPeerThatReadsNothing(t *testing.T) {
 	for i := range acc.words {
 		acc.words[i] = word{lo: rng.Uint64(), hi: rng.Uint64() >> 2} // These values are incompressible.
 	}
-	go func() { done <- ring.AllReduce(waitCtx, 1, acc) }()
+	go func() { done <- group.AllReduce(waitCtx, 1, acc) }()
 	eventually(t, "the second chunk is being sent", func() bool {
-		ring.mu.Lock()
-		defer ring.mu.Unlock()
-		return ring.op.sending != nil && ring.op.next == 1
+		group.mu.Lock()
+		defer group.mu.Unlock()
+		return group.op.sending != nil && group.op.next == 1
 	})
 	cancel(gaveUp)
 	err := <-done
@@ -420,5 +420,5 @@ func TestPeerThatReadsNothing(t *testing.T) {
 		peer.Rank != 1 || peer.Action != Sending || peer.Phase != Gather {
 		t.Errorf("got %v, want an aborted send to rank 1", err)
 	}
-	<-ring.finished
+	<-group.finished
 }

@@ -23,20 +23,20 @@ type inLink struct {
 	received chan struct{}     // received is closed when receive returns.
 	wakeup   chan struct{}     // wakeup tells receive to retry an early message.
 
-	claimed bool       // claimed is set once the peer connects. Ring.mu guards it.
-	left    *PeerError // left is set if the peer left gracefully. Ring.mu guards it.
+	claimed bool       // claimed is set once the peer connects. Group.mu guards it.
+	left    *PeerError // left is set if the peer left gracefully. Group.mu guards it.
 }
 
 // outLink is an outgoing stream to a peer.
 type outLink struct {
 	rank    Rank
 	conn    *grpc.ClientConn
-	stream  grpc.ClientStream  // stream is set under Ring.mu after the handshake.
+	stream  grpc.ClientStream  // stream is set under Group.mu after the handshake.
 	cancel  context.CancelFunc // cancel is set with stream and ends it.
 	watched chan struct{}      // watched is closed when the stream ends.
 	mu      sync.Mutex         // mu serializes SendMsg and CloseSend.
 
-	ended *PeerError // ended is the reason the stream ended. Ring.mu guards it.
+	ended *PeerError // ended is the reason the stream ended. Group.mu guards it.
 }
 
 // peerLinks returns an unconnected link for every rank that the schedules use.
@@ -72,8 +72,8 @@ func ranks(list []Rank) []Rank {
 }
 
 // inFrom returns the link from rank, or nil.
-func (r *Ring) inFrom(rank Rank) *inLink {
-	for _, i := range r.inLinks {
+func (g *Group) inFrom(rank Rank) *inLink {
+	for _, i := range g.inLinks {
 		if i.rank == rank {
 			return i
 		}
@@ -82,8 +82,8 @@ func (r *Ring) inFrom(rank Rank) *inLink {
 }
 
 // outTo returns the link to rank, or nil.
-func (r *Ring) outTo(rank Rank) *outLink {
-	for _, o := range r.outLinks {
+func (g *Group) outTo(rank Rank) *outLink {
+	for _, o := range g.outLinks {
 		if o.rank == rank {
 			return o
 		}
@@ -101,62 +101,62 @@ func (i *inLink) wake() {
 
 // claimLink reserves the link for the incoming stream of the sender of h. Its errors are gRPC
 // statuses.
-func (r *Ring) claimLink(h hello) (*inLink, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (g *Group) claimLink(h hello) (*inLink, error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	switch {
-	case r.err != nil:
-		return nil, r.abortFor(r.err).status()
-	case h.size != len(r.members):
+	case g.err != nil:
+		return nil, g.abortFor(g.err).status()
+	case h.size != len(g.members):
 		return nil, status.Errorf(codes.FailedPrecondition, "generation %d has %d members at the receiver and %d "+
 			"at the sender",
-			r.generation, len(r.members), h.size)
-	case h.members != membershipDigest(r.members):
+			g.generation, len(g.members), h.size)
+	case h.members != membershipDigest(g.members):
 		return nil, status.Errorf(codes.FailedPrecondition,
-			"generation %d has different member lists at the sender and the receiver", r.generation)
+			"generation %d has different member lists at the sender and the receiver", g.generation)
 	}
-	i := r.inFrom(h.from)
+	i := g.inFrom(h.from)
 	switch {
 	case i == nil:
 		return nil, status.Errorf(codes.FailedPrecondition, "unexpected stream from rank %d to rank %d",
-			h.from, r.rank)
+			h.from, g.rank)
 	case i.claimed:
 		return nil, status.Errorf(codes.AlreadyExists, "rank %d already has a stream to rank %d in generation %d",
-			h.from, r.rank, r.generation)
+			h.from, g.rank, g.generation)
 	}
 	i.claimed = true
 	return i, nil
 }
 
-// serve keeps a claimed stream from a peer open while the ring uses it, and returns the status
+// serve keeps a claimed stream from a peer open while the group uses it, and returns the status
 // to end it with.
-func (r *Ring) serve(i *inLink, stream grpc.ServerStream) error {
+func (g *Group) serve(i *inLink, stream grpc.ServerStream) error {
 	if err := stream.SendHeader(metadata.Pairs(acceptKey, "1")); err != nil {
 		close(i.received)
-		r.fail(r.peerError(i.rank, Joining, plainError(err)))
+		g.fail(g.peerError(i.rank, Joining, plainError(err)))
 		return err
 	}
 	i.stream = stream
 	close(i.attached)
-	go r.receive(i)
+	go g.receive(i)
 	select {
-	case <-i.received: // The peer left, or the ring failed.
-	case <-r.life.Done():
+	case <-i.received: // The peer left, or the group failed.
+	case <-g.life.Done():
 	}
 	// Returning ends the stream, which unblocks receive.
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.err != nil && !r.graceful {
-		return r.abortFor(r.err).status()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.err != nil && !g.graceful {
+		return g.abortFor(g.err).status()
 	}
 	return nil
 }
 
 // watch waits for an outgoing stream to end. The peer never sends messages on it.
-func (r *Ring) watch(o *outLink) {
+func (g *Group) watch(o *outLink) {
 	defer close(o.watched)
 	err := o.stream.RecvMsg(new(inbound))
-	peer := r.peerError(o.rank, Sending, nil)
+	peer := g.peerError(o.rank, Sending, nil)
 	switch {
 	case err == nil:
 		peer.Err = errors.New("the peer sent an unexpected message")
@@ -167,17 +167,17 @@ func (r *Ring) watch(o *outLink) {
 	default:
 		peer.Err = plainError(err)
 	}
-	r.mu.Lock()
+	g.mu.Lock()
 	o.ended = peer
 	// If the peer has already received everything for the current step, its departure fails only
 	// the next step.
-	needed := r.op.running && r.op.plan.sendsTo(o.rank, r.op.next)
-	if !r.op.running {
+	needed := g.op.running && g.op.plan.sendsTo(o.rank, g.op.next)
+	if !g.op.running {
 		needed = err != io.EOF
 	}
-	r.mu.Unlock()
+	g.mu.Unlock()
 	if needed {
-		r.fail(peer)
+		g.fail(peer)
 	}
 }
 
@@ -186,24 +186,24 @@ func (r *Ring) watch(o *outLink) {
 // Blocked senders cannot deadlock, because gRPC accepts a whole message once the earlier ones are
 // nearly written. A member blocked at hop k therefore waits for a peer that is at an earlier hop,
 // and the first hop never blocks.
-func (r *Ring) send(o *outLink, buffer *[]byte) error {
-	r.node.sent.Add(uint64(len(*buffer)))
+func (g *Group) send(o *outLink, buffer *[]byte) error {
+	g.node.sent.Add(uint64(len(*buffer)))
 	o.mu.Lock()
-	err := o.stream.SendMsg(&outbound{mem.NewBuffer(buffer, &r.node.buffers)})
+	err := o.stream.SendMsg(&outbound{mem.NewBuffer(buffer, &g.node.buffers)})
 	o.mu.Unlock()
 	if err == nil {
 		return nil
 	}
 	if err != io.EOF {
-		return r.peerError(o.rank, Sending, plainError(err))
+		return g.peerError(o.rank, Sending, plainError(err))
 	}
 	<-o.watched // watch records why the stream ended.
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.repeatLocked(o.ended)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.repeatLocked(o.ended)
 }
 
-// sendGrace is how long a closing ring waits for a send in progress.
+// sendGrace is how long a closing group waits for a send in progress.
 const sendGrace = 50 * time.Millisecond
 
 // close sends abort if it is not nil, half-closes the stream, waits up to linger for the peer to

@@ -40,7 +40,7 @@ const (
 	abortLeft = 1
 	// maxHops is the limit on hops per phase, whose index has 16 bits.
 	maxHops = 1<<16 - 1
-	// maxMembers is the largest ring whose schedule fits maxHops.
+	// maxMembers is the largest group whose schedule fits maxHops.
 	maxMembers = 1 << 16
 )
 
@@ -102,7 +102,7 @@ func checksum(b []byte) uint32 {
 	return crc32.Update(crc32.Checksum(b[:checksumOffset], castagnoli), castagnoli, b[headerSize:])
 }
 
-// decodeMessage decodes b and validates everything that does not depend on the ring's state.
+// decodeMessage decodes b and validates everything that does not depend on the group's state.
 func decodeMessage(b []byte) (message, error) {
 	if len(b) < headerSize {
 		return message{}, fmt.Errorf("message of %d bytes, want at least %d", len(b), headerSize)

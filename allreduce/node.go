@@ -55,11 +55,11 @@ type Config struct {
 	pendingTimeout time.Duration
 	// reachTimeout is how long Join retries an unreachable peer.
 	reachTimeout time.Duration
-	// linger is how long a closing ring waits for its peers to drain their streams.
+	// linger is how long a closing group waits for its peers to drain their streams.
 	linger time.Duration
 }
 
-// Node is a process's endpoint for all the rings that it joins. It is safe for concurrent use.
+// Node is a process's endpoint for all the groups that it joins. It is safe for concurrent use.
 type Node struct {
 	config  Config
 	log     *slog.Logger
@@ -76,7 +76,7 @@ type Node struct {
 	mu      sync.Mutex // mu guards the fields below.
 	closed  bool
 	jobs    map[string]membership
-	live    map[*Ring]struct{} // live holds the rings that still own resources.
+	live    map[*Group]struct{} // live holds the groups that still own resources.
 	pending map[*pendingStream]struct{}
 	refused connlimit.LogLimiter // refused limits logs about invalid handshakes.
 	// unreachable holds the addresses that are dialed through the relay.
@@ -86,7 +86,7 @@ type Node struct {
 // membership is the latest generation of a job that this node joined.
 type membership struct {
 	generation Generation
-	ring       *Ring
+	group      *Group
 }
 
 // pendingStream is an incoming stream for a generation that this node has not joined yet.
@@ -95,10 +95,10 @@ type pendingStream struct {
 	admission chan admission // The channel has capacity 1.
 }
 
-// admission is the ring for an incoming stream, or the reason for rejecting it.
+// admission is the group for an incoming stream, or the reason for rejecting it.
 type admission struct {
-	ring *Ring
-	err  error
+	group *Group
+	err   error
 }
 
 // NewNode returns a node that serves until Close.
@@ -123,7 +123,7 @@ func NewNode(config Config) (*Node, error) {
 		served:  make(chan struct{}),
 		done:    make(chan struct{}),
 		jobs:    make(map[string]membership),
-		live:    make(map[*Ring]struct{}),
+		live:    make(map[*Group]struct{}),
 		pending: make(map[*pendingStream]struct{}),
 		relayed: make(chan net.Conn),
 
@@ -169,7 +169,7 @@ func (n *Node) Addr() string { return n.config.Listener.Addr().String() }
 // Traffic returns the message bytes sent and received across all generations.
 func (n *Node) Traffic() (sent, received uint64) { return n.sent.Load(), n.received.Load() }
 
-// Close closes all rings, stops the node's server and waits for its goroutines, which takes at
+// Close closes all groups, stops the node's server and waits for its goroutines, which takes at
 // most about two seconds. It is idempotent and always returns nil.
 func (n *Node) Close() error {
 	n.mu.Lock()
@@ -177,16 +177,16 @@ func (n *Node) Close() error {
 		n.closed = true
 		close(n.done)
 	}
-	rings := make([]*Ring, 0, len(n.live))
-	for r := range n.live {
-		rings = append(rings, r)
+	groups := make([]*Group, 0, len(n.live))
+	for g := range n.live {
+		groups = append(groups, g)
 	}
 	n.mu.Unlock()
-	for _, r := range rings {
-		r.leave(fmt.Errorf("node: %w", ErrClosed))
+	for _, g := range groups {
+		g.leave(fmt.Errorf("node: %w", ErrClosed))
 	}
-	for _, r := range rings {
-		<-r.finished
+	for _, g := range groups {
+		<-g.finished
 	}
 	n.handlers.Wait()
 	// A graceful stop lets the streams' last statuses reach the peers.
@@ -197,8 +197,8 @@ func (n *Node) Close() error {
 	return nil
 }
 
-// pass handles an incoming stream. It waits for the stream's ring to be joined and returns when
-// that ring ends.
+// pass handles an incoming stream. It waits for the stream's group to be joined and returns when
+// that group ends.
 func (n *Node) pass(stream grpc.ServerStream) error {
 	n.mu.Lock()
 	if n.closed {
@@ -219,10 +219,10 @@ func (n *Node) pass(stream grpc.ServerStream) error {
 		}
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
-	r, err := n.admit(stream.Context(), h)
+	g, err := n.admit(stream.Context(), h)
 	var i *inLink
 	if err == nil {
-		i, err = r.claimLink(h)
+		i, err = g.claimLink(h)
 	}
 	if err != nil {
 		n.log.Debug("all-reduce stream refused",
@@ -230,12 +230,12 @@ func (n *Node) pass(stream grpc.ServerStream) error {
 		return err
 	}
 	connlimit.AdmitCaller(stream.Context())
-	return r.serve(i, stream)
+	return g.serve(i, stream)
 }
 
-// admit returns the ring for a handshake, waiting until this node joins it. Errors are gRPC
+// admit returns the group for a handshake, waiting until this node joins it. Errors are gRPC
 // statuses, of which Unavailable and ResourceExhausted are retryable.
-func (n *Node) admit(ctx context.Context, h hello) (*Ring, error) {
+func (n *Node) admit(ctx context.Context, h hello) (*Group, error) {
 	n.mu.Lock()
 	if m, ok := n.jobs[h.job]; ok && h.generation <= m.generation {
 		n.mu.Unlock()
@@ -257,7 +257,7 @@ func (n *Node) admit(ctx context.Context, h hello) (*Ring, error) {
 	defer timeout.Stop()
 	select {
 	case v := <-w.admission:
-		return v.ring, v.err
+		return v.group, v.err
 	case <-timeout.C:
 		return nil, status.Errorf(codes.Unavailable, "generation %d of job %q was not joined here within %v",
 			h.generation, h.job, n.config.pendingTimeout)
@@ -279,49 +279,49 @@ func (n *Node) evictPending() {
 }
 
 // admit decides on a stream whose generation is m's or an earlier one.
-func (m membership) admit(h hello) (*Ring, error) {
+func (m membership) admit(h hello) (*Group, error) {
 	if h.generation < m.generation {
 		return nil, status.Errorf(codes.FailedPrecondition,
 			"generation %d of job %q is over: generation %d was joined here", h.generation, h.job, m.generation)
 	}
-	return m.ring, nil
+	return m.group, nil
 }
 
-// register makes r the current ring of its job, closes the previous one and resolves the pending
+// register makes g the current group of its job, closes the previous one and resolves the pending
 // streams.
-func (n *Node) register(r *Ring) error {
+func (n *Node) register(g *Group) error {
 	n.mu.Lock()
 	if n.closed {
 		n.mu.Unlock()
 		return fmt.Errorf("node: %w", ErrClosed)
 	}
-	m, ok := n.jobs[r.job]
-	if ok && r.generation <= m.generation {
+	m, ok := n.jobs[g.job]
+	if ok && g.generation <= m.generation {
 		n.mu.Unlock()
 		return fmt.Errorf("generation %d was joined before, want a later one", m.generation)
 	}
-	before := m.ring
-	m = membership{generation: r.generation, ring: r}
-	n.jobs[r.job] = m
-	n.live[r] = struct{}{}
+	before := m.group
+	m = membership{generation: g.generation, group: g}
+	n.jobs[g.job] = m
+	n.live[g] = struct{}{}
 	for w := range n.pending {
-		if w.hello.job == r.job && w.hello.generation <= r.generation {
-			ring, err := m.admit(w.hello)
-			w.admission <- admission{ring, err}
+		if w.hello.job == g.job && w.hello.generation <= g.generation {
+			group, err := m.admit(w.hello)
+			w.admission <- admission{group, err}
 			delete(n.pending, w)
 		}
 	}
 	n.mu.Unlock()
 	if before != nil {
 		before.leave(fmt.Errorf("generation %d: %w: this member has joined generation %d",
-			before.generation, ErrClosed, r.generation))
+			before.generation, ErrClosed, g.generation))
 	}
 	return nil
 }
 
-// unregister removes a ring that has released its resources.
-func (n *Node) unregister(r *Ring) {
+// unregister removes a group that has released its resources.
+func (n *Node) unregister(g *Group) {
 	n.mu.Lock()
-	delete(n.live, r)
+	delete(n.live, g)
 	n.mu.Unlock()
 }

@@ -33,9 +33,9 @@ func TestRelay(t *testing.T) {
 		}
 	})
 	for generation := range Generation(2) {
-		rings := c.join(ctx, generation)
+		groups := c.join(ctx, generation)
 		accs, sums := randomAccumulators(rand.New(rand.NewPCG(1, 2)), 3, 100)
-		c.each(func(i int) error { return rings[i].AllReduce(ctx, 1, accs[i]) })
+		c.each(func(i int) error { return groups[i].AllReduce(ctx, 1, accs[i]) })
 		checkSums(t, accs, sums)
 		if got := dialed.Load(); got != 6 {
 			t.Errorf("generation %d: %d direct attempts so far, want one per link", generation, got)

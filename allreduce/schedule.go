@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// Generation identifies a ring membership. It increases within a job.
+// Generation identifies the membership of a group. It increases within a job.
 type Generation uint64
 
 // Step identifies a training step. It increases within a generation.
@@ -34,7 +34,7 @@ func (id operationID) before(other operationID) bool {
 }
 
 // Rank is a member's zero-based index. In the ring algorithm, rank r sends to rank r+1 modulo the
-// ring size.
+// group size.
 type Rank int
 
 // Phase is one of the two halves of an all-reduce.

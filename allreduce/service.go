@@ -16,7 +16,7 @@ import (
 // stream, and ends it with OK on a graceful close or Aborted on failure. The descriptor is
 // hand-written because protocol buffers would add an allocation and two copies per chunk.
 const (
-	serviceName = "dpt.allreduce.Ring"
+	serviceName = "dpt.allreduce.Group"
 	methodName  = "Pass"
 	fullMethod  = "/" + serviceName + "/" + methodName
 )
@@ -24,7 +24,7 @@ const (
 var streamDesc = grpc.StreamDesc{
 	StreamName: methodName,
 	Handler: func(server any, stream grpc.ServerStream) error {
-		return server.(ringServer).pass(stream)
+		return server.(groupServer).pass(stream)
 	},
 	ServerStreams: true,
 	ClientStreams: true,
@@ -32,12 +32,12 @@ var streamDesc = grpc.StreamDesc{
 
 var serviceDesc = grpc.ServiceDesc{
 	ServiceName: serviceName,
-	HandlerType: (*ringServer)(nil),
+	HandlerType: (*groupServer)(nil),
 	Streams:     []grpc.StreamDesc{streamDesc},
 }
 
-// ringServer is implemented by *Node.
-type ringServer interface {
+// groupServer is implemented by *Node.
+type groupServer interface {
 	pass(grpc.ServerStream) error
 }
 
@@ -53,7 +53,7 @@ const (
 	pingTimeout = 5 * time.Second
 	// connectionTimeout bounds the handshakes of a new connection.
 	connectionTimeout = 10 * time.Second
-	// maxPendingConns limits the connections that have not completed a ring handshake.
+	// maxPendingConns limits the connections that have not completed an all-reduce handshake.
 	maxPendingConns = 256
 )
 

@@ -23,7 +23,7 @@ type Observer struct {
 	Step func(r fsm.StepRecord, tokensPerSecond float64)
 	// Evaluation is called for each committed evaluation.
 	Evaluation func(e fsm.Evaluation)
-	// GenerationStarted is called on the leader when a new ring resumes after the given step.
+	// GenerationStarted is called on the leader when a new group resumes after the given step.
 	GenerationStarted func(g ids.Generation, workers int, after ids.Step)
 	// Committed is called on the leader with the time from a step's proposal to its commit.
 	Committed func(latency time.Duration)

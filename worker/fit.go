@@ -109,9 +109,9 @@ func (s *fitStep) add(mb *coordpb.MicroBatch, c *contribution) error {
 }
 
 // reduce solves the regression.
-func (s *fitStep) reduce(ctx context.Context, ring *allreduce.Ring) (err error) {
+func (s *fitStep) reduce(ctx context.Context, group *allreduce.Group) (err error) {
 	sum := func(size int, term func(adapter.FitBatch) []float32) ([]float64, error) {
-		return s.sum(ctx, ring, size, term)
+		return s.sum(ctx, group, size, term)
 	}
 	s.fitted = slices.Clone(s.headParams())
 	s.result, err = s.trainer.adapter.Head.FitTo(s.fitted, sum)
@@ -124,7 +124,7 @@ const fitScale = 0x1p-12
 
 // sum does one pass: it returns the sum of term over the micro-batches of all workers.
 func (s *fitStep) sum(
-	ctx context.Context, ring *allreduce.Ring, size int, term func(adapter.FitBatch) []float32,
+	ctx context.Context, group *allreduce.Group, size int, term func(adapter.FitBatch) []float32,
 ) ([]float64, error) {
 	p := s.plan
 	s.pass++
@@ -155,7 +155,7 @@ func (s *fitStep) sum(
 
 	ctx, cancel := context.WithTimeout(ctx, s.trainer.stepTimeout)
 	defer cancel()
-	if err := ring.AllReducePass(ctx, allreduce.Step(p.Step), allreduce.Pass(s.pass), acc); err != nil {
+	if err := group.AllReducePass(ctx, allreduce.Step(p.Step), allreduce.Pass(s.pass), acc); err != nil {
 		return nil, err
 	}
 

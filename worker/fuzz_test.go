@@ -110,7 +110,7 @@ func FuzzCoordinatorMessages(f *testing.F) {
 	generation := func(change func(*coordpb.StartGeneration)) *coordpb.CoordinatorMessage {
 		g := &coordpb.StartGeneration{
 			Generation: 1,
-			Members:    []*coordpb.Member{{Id: "w", RingAddr: "127.0.0.1:1"}},
+			Members:    []*coordpb.Member{{Id: "w", Addr: "127.0.0.1:1"}},
 			State:      state,
 		}
 		if change != nil {
@@ -233,11 +233,11 @@ func FuzzCoordinatorMessages(f *testing.F) {
 		f.Fatal(err)
 	}
 	logger := slog.New(slog.DiscardHandler)
-	ring, err := allreduce.NewNode(allreduce.Config{Listener: listener, Logger: logger})
+	node, err := allreduce.NewNode(allreduce.Config{Listener: listener, Logger: logger})
 	if err != nil {
 		f.Fatal(err)
 	}
-	f.Cleanup(func() { ring.Close() })
+	f.Cleanup(func() { node.Close() })
 	f.Fuzz(func(t *testing.T, data []byte) {
 		s := &scriptedStream{}
 		size := len(data)
@@ -266,7 +266,7 @@ func FuzzCoordinatorMessages(f *testing.F) {
 		w := &worker{
 			Config:   Config{ID: "w", Logger: logger, Version: "v"},
 			hostname: "host",
-			ring:     ring,
+			node:     node,
 			backbone: backbone,
 		}
 		ctx, cancel := context.WithCancelCause(t.Context())

@@ -22,7 +22,7 @@ const outboxSize = 4
 // failed.
 var errUnreportable = errors.New("cannot reach the coordinator")
 
-// generation is this worker's membership in one ring. It runs on its own goroutine until it fails
+// generation is this worker's membership in one group. It runs on its own goroutine until it fails
 // or is stopped.
 type generation struct {
 	// Set by newGeneration and constant from then on.
@@ -71,7 +71,7 @@ func newGeneration(s *session, t *trainer, m *coordpb.StartGeneration) *generati
 }
 
 func memberOf(m *coordpb.Member) allreduce.Member {
-	return allreduce.Member{ID: m.GetId(), Addr: m.GetRingAddr(), Relayed: m.GetRelayed()}
+	return allreduce.Member{ID: m.GetId(), Addr: m.GetAddr(), Relayed: m.GetRelayed()}
 }
 
 // start runs the generation in the background. It first waits for the canceled previous generation
@@ -93,8 +93,8 @@ func (g *generation) start(ctx context.Context, before *generation) {
 	}()
 }
 
-// run restores the state, joins the ring and processes the queue. The ring forms concurrently with
-// the state download and the first gradient, so that faster neighbors do not time out.
+// run restores the state, joins the group and processes the queue. The group forms concurrently
+// with the state download and the first gradient, so that faster neighbors do not time out.
 func (g *generation) run(stopped context.Context) {
 	if g.stateBlob.Size == 0 {
 		if err := g.trainer.restore(g.state, g.resume); err != nil {
@@ -105,35 +105,35 @@ func (g *generation) run(stopped context.Context) {
 	}
 	redone := g.trainer.contributions.cachedSteps()
 
-	// Join the ring in the background. Its failure ends the work too.
+	// Join the group in the background. Its failure ends the work too.
 	ctx, fail := context.WithCancelCause(stopped)
-	var ring *allreduce.Ring
-	joined := make(chan struct{}) // Closed when Join has returned; ring is constant from then on.
+	var group *allreduce.Group
+	joined := make(chan struct{}) // Closed when Join has returned; group is constant from then on.
 	go func() {
 		defer close(joined)
 		joinCtx, cancel := context.WithTimeout(ctx, g.trainer.stepTimeout)
 		defer cancel()
-		r, err := g.session.ring.Join(joinCtx, g.trainer.jobID, g.number, g.rank, g.members, g.algorithm)
+		formed, err := g.session.node.Join(joinCtx, g.trainer.jobID, g.number, g.rank, g.members, g.algorithm)
 		if err != nil {
 			fail(err)
 			return
 		}
-		ring = r
+		group = formed
 		g.session.mark(afterJoin)
 		g.session.Logger.Debug("generation joined", "generation", uint64(g.number), "rank", int(g.rank),
 			"workers", len(g.members), "after_step", g.resume, "redone", redone)
 	}()
 	defer func() {
 		fail(nil)
-		if <-joined; ring != nil {
-			ring.Close()
+		if <-joined; group != nil {
+			group.Close()
 		}
 	}()
-	awaitRing := func(ctx context.Context) (*allreduce.Ring, error) {
+	awaitGroup := func(ctx context.Context) (*allreduce.Group, error) {
 		select {
 		case <-joined:
-			if ring != nil {
-				return ring, nil
+			if group != nil {
+				return group, nil
 			}
 		case <-ctx.Done():
 		}
@@ -144,7 +144,7 @@ func (g *generation) run(stopped context.Context) {
 	if err == nil {
 		flush := g.startSending()
 		err = g.serve(ctx, stepIO{
-			ring: awaitRing, progress: g.sendProgress, pass: g.sendPass, blobs: g.session.blobs,
+			group: awaitGroup, progress: g.sendProgress, pass: g.sendPass, blobs: g.session.blobs,
 		})
 		flush()
 	}
@@ -152,7 +152,7 @@ func (g *generation) run(stopped context.Context) {
 		err = context.Cause(ctx) // Report why the join failed rather than the resulting cancellation.
 	}
 	if stopped.Err() == nil {
-		g.reportFailure(err) // Report before leaving the ring, so that the root cause arrives first.
+		g.reportFailure(err) // Report before leaving the group, so that the root cause arrives first.
 	}
 }
 

@@ -39,7 +39,7 @@ func (w *worker) observeStep(p *coordpb.Plan, t stepTimes) {
 	if w.Observer == nil {
 		return
 	}
-	sent, received := w.ring.Traffic()
+	sent, received := w.node.Traffic()
 	w.Observer.Step(StepStats{
 		Generation: p.Generation,
 		Step:       p.Step,

@@ -8,13 +8,13 @@ import (
 )
 
 const (
-	// probeTimeout bounds the attempt to reach another worker's ring address.
+	// probeTimeout bounds the attempt to reach another worker's all-reduce address.
 	probeTimeout = 4 * time.Second
 	// maxProbes limits concurrent probes. Excess requests are ignored.
 	maxProbes = 64
 )
 
-// probe tests another worker's ring address and reports the result.
+// probe tests another worker's all-reduce address and reports the result.
 func (s *session) probe(ctx context.Context, m *coordpb.Probe) {
 	if s.probing.Add(1) > maxProbes {
 		s.probing.Add(-1)
@@ -25,7 +25,7 @@ func (s *session) probe(ctx context.Context, m *coordpb.Probe) {
 		bounded, cancel := context.WithTimeout(ctx, probeTimeout)
 		defer cancel()
 		response := &coordpb.ProbeResult{WorkerId: m.Member.GetId()}
-		if err := s.ring.Reach(bounded, memberOf(m.Member)); err != nil {
+		if err := s.node.Reach(bounded, memberOf(m.Member)); err != nil {
 			response.Error = err.Error()
 		}
 		if ctx.Err() == nil {

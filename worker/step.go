@@ -14,9 +14,9 @@ import (
 
 // stepIO connects a step with the other workers and the coordinator.
 type stepIO struct {
-	ring     func(context.Context) (*allreduce.Ring, error) // Waits until the ring has formed.
-	progress func(step int64, done, inProgress int) error   // Reports micro-batch progress.
-	pass     func(step int64, done, pass int) error         // Reports the start of a pass of a fit.
+	group    func(context.Context) (*allreduce.Group, error) // Waits until the group has formed.
+	progress func(step int64, done, inProgress int) error    // Reports micro-batch progress.
+	pass     func(step int64, done, pass int) error          // Reports the start of a pass of a fit.
 	blobs    coordpb.BlobsClient
 }
 
@@ -32,7 +32,7 @@ type stepKind interface {
 	// add takes the contribution of a micro-batch in this worker's shard.
 	add(mb *coordpb.MicroBatch, c *contribution) error
 	// reduce combines the contributions of all workers. It does not change the trainer state.
-	reduce(ctx context.Context, ring *allreduce.Ring) error
+	reduce(ctx context.Context, group *allreduce.Group) error
 	// update advances the trainer state, identically on all workers, and reports the result.
 	update(r *coordpb.Report) error
 }
@@ -65,13 +65,13 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 		return nil, fmt.Errorf("step %d: %w", p.Step, err)
 	}
 
-	ring, err := io.ring(ctx)
+	group, err := io.group(ctx)
 	if err != nil {
 		return nil, err
 	}
 	t.mark(BeforeReduce)
 	times.reduced = time.Now()
-	if err := kind.reduce(ctx, ring); err != nil {
+	if err := kind.reduce(ctx, group); err != nil {
 		return nil, err
 	}
 	t.mark(afterReduce)

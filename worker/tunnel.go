@@ -92,7 +92,7 @@ func (t *tunnels) accept(m *coordpb.TunnelRequest) {
 			t.worker.Logger.Debug("tunnel not accepted", "reason", err) // The peer reports the failure.
 			return
 		}
-		t.worker.ring.Serve(conn)
+		t.worker.node.Serve(conn)
 	})
 }
 

@@ -45,7 +45,8 @@ func BenchmarkAllReduce(b *testing.B) {
 			var nodes []*allreduce.Node
 			var list []allreduce.Member
 			for i := range members {
-				server, client := conf.ServerCredentials("the ring"), conf.ClientCredentials("the ring neighbor", true)
+				server := conf.ServerCredentials("the all-reduce")
+				client := conf.ClientCredentials("the all-reduce peer", true)
 				node, err := allreduce.NewNode(allreduce.Config{
 					Listener:      testutil.Listen(b),
 					ServerOptions: []grpc.ServerOption{grpc.Creds(server)},
@@ -57,7 +58,7 @@ func BenchmarkAllReduce(b *testing.B) {
 				defer node.Close()
 				nodes, list = append(nodes, node), append(list, allreduce.Member{ID: fmt.Sprint(i), Addr: node.Addr()})
 			}
-			rings, accs := make([]*allreduce.Ring, members), make([]*allreduce.Accumulator, members)
+			groups, accs := make([]*allreduce.Group, members), make([]*allreduce.Accumulator, members)
 			each := func(do func(i int) error) {
 				var wg sync.WaitGroup
 				for i := range members {
@@ -71,7 +72,8 @@ func BenchmarkAllReduce(b *testing.B) {
 			}
 			each(func(i int) (err error) {
 				accs[i] = allreduce.NewAccumulator(length)
-				rings[i], err = nodes[i].Join(b.Context(), "bench", 1, allreduce.Rank(i), list, allreduce.AlgorithmAuto)
+				rank := allreduce.Rank(i)
+				groups[i], err = nodes[i].Join(b.Context(), "bench", 1, rank, list, allreduce.AlgorithmAuto)
 				return err
 			})
 			if b.Failed() {
@@ -80,7 +82,7 @@ func BenchmarkAllReduce(b *testing.B) {
 			var times []time.Duration
 			for step := allreduce.Step(1); b.Loop(); step++ {
 				began := time.Now()
-				each(func(i int) error { return rings[i].AllReduce(b.Context(), step, accs[i]) })
+				each(func(i int) error { return groups[i].AllReduce(b.Context(), step, accs[i]) })
 				times = append(times, time.Since(began))
 			}
 			slices.Sort(times)

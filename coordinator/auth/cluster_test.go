@@ -68,9 +68,9 @@ func (r *run) workerConfig(conf *auth.Transport, id string, log *slog.Logger) wo
 		Coordinators: []string{r.addr}, ID: id, Listener: testutil.Listen(r.t),
 		Options: model.Options{Threads: 1}, Version: "test", Logger: log,
 		Credentials: worker.Credentials{
-			Coordinator: conf.ClientCredentials("the coordinator", false),
-			RingServer:  conf.ServerCredentials("the ring"),
-			RingClient:  conf.ClientCredentials("the ring neighbor", true),
+			Coordinator:     conf.ClientCredentials("the coordinator", false),
+			AllReduceServer: conf.ServerCredentials("the all-reduce"),
+			AllReduceClient: conf.ClientCredentials("the all-reduce peer", true),
 		},
 	}
 }
@@ -175,8 +175,8 @@ func (r *run) refuses(conf *auth.Transport, log *auth.LogBuffer, want string) <-
 	return done
 }
 
-// A rejected ring handshake ends the generation and is reported to the coordinator.
-func TestRingRejectionIsReported(t *testing.T) {
+// A rejected all-reduce handshake ends the generation and is reported to the coordinator.
+func TestPeerRejectionIsReported(t *testing.T) {
 	ca := auth.NewCA(t, "ca")
 	var log auth.LogBuffer
 	conf := auth.MustOpen(t, auth.WriteFiles(t, auth.NewLeaf(t, ca, "a", auth.Start), ca), auth.NewClock(), &log)
@@ -185,9 +185,9 @@ func TestRingRejectionIsReported(t *testing.T) {
 	ctx, stop := context.WithCancel(context.Background())
 	t.Cleanup(stop)
 	r.wg.Go(func() {
-		// This worker uses TLS for its session but not for its ring port.
+		// This worker uses TLS for its session but not for its all-reduce port.
 		cfg := r.workerConfig(conf, "b", log.Logger())
-		cfg.Credentials.RingServer = auth.Plain(log.Logger()).ServerCredentials("the ring")
+		cfg.Credentials.AllReduceServer = auth.Plain(log.Logger()).ServerCredentials("the all-reduce")
 		_ = worker.Run(ctx, cfg)
 	})
 	logged := func() bool {
@@ -199,7 +199,7 @@ func TestRingRejectionIsReported(t *testing.T) {
 		return false
 	}
 	testutil.Eventually(t, "the reason in the coordinator's log", logged)
-	if !log.Await(`msg="connection refused" to="the ring neighbor"`) {
+	if !log.Await(`msg="connection refused" to="the all-reduce peer"`) {
 		t.Errorf("the worker does not log it: %s", &log)
 	}
 }
@@ -217,7 +217,7 @@ func TestClusterByName(t *testing.T) {
 		secure.SetServerNames(names)
 		cfg := r.workerConfig(secure, id, log.Logger())
 		cfg.Credentials.Coordinator = secure.ForPeer(auth.Replica).ClientCredentials("the coordinator", false)
-		cfg.Credentials.RingClient = secure.ForPeer(auth.Worker).ClientCredentials("the ring neighbor", true)
+		cfg.Credentials.AllReduceClient = secure.ForPeer(auth.Worker).ClientCredentials("the all-reduce peer", true)
 		cfg.Coordinators = []string{host + ":" + port}
 		cfg.Lookup = func(context.Context, string) ([]string, error) { return []string{"::1", "127.0.0.1"}, nil }
 		ended := make(chan error, 1)

@@ -567,7 +567,7 @@ type Hello struct {
 	Protocol      uint32                 `protobuf:"varint,1,opt,name=protocol,proto3" json:"protocol,omitempty"`                // ProtocolVersion of the worker's build
 	Version       string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`                   // The build version, for logs and status.
 	WorkerId      string                 `protobuf:"bytes,3,opt,name=worker_id,json=workerId,proto3" json:"worker_id,omitempty"` // Chosen by the worker at start, unique.
-	RingAddr      string                 `protobuf:"bytes,4,opt,name=ring_addr,json=ringAddr,proto3" json:"ring_addr,omitempty"` // The host:port for all-reduce connections.
+	Addr          string                 `protobuf:"bytes,4,opt,name=addr,proto3" json:"addr,omitempty"`                         // The host:port for all-reduce connections.
 	Host          string                 `protobuf:"bytes,5,opt,name=host,proto3" json:"host,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -624,9 +624,9 @@ func (x *Hello) GetWorkerId() string {
 	return ""
 }
 
-func (x *Hello) GetRingAddr() string {
+func (x *Hello) GetAddr() string {
 	if x != nil {
-		return x.RingAddr
+		return x.Addr
 	}
 	return ""
 }
@@ -1073,7 +1073,7 @@ func (x *CachedContribution) GetInProgress() bool {
 	return false
 }
 
-// Probe asks a worker to test a new worker's ring address.
+// Probe asks a worker to test a new worker's all-reduce address.
 type Probe struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Member        *Member                `protobuf:"bytes,2,opt,name=member,proto3" json:"member,omitempty"`
@@ -1325,7 +1325,7 @@ func (x *Notice) GetText() string {
 type Member struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	RingAddr      string                 `protobuf:"bytes,2,opt,name=ring_addr,json=ringAddr,proto3" json:"ring_addr,omitempty"`
+	Addr          string                 `protobuf:"bytes,2,opt,name=addr,proto3" json:"addr,omitempty"`
 	Relayed       bool                   `protobuf:"varint,3,opt,name=relayed,proto3" json:"relayed,omitempty"` // Another worker has the same address, so peers must use a tunnel.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1368,9 +1368,9 @@ func (x *Member) GetId() string {
 	return ""
 }
 
-func (x *Member) GetRingAddr() string {
+func (x *Member) GetAddr() string {
 	if x != nil {
-		return x.RingAddr
+		return x.Addr
 	}
 	return ""
 }
@@ -1382,7 +1382,7 @@ func (x *Member) GetRelayed() bool {
 	return false
 }
 
-// StartGeneration ends whatever the worker is doing and forms a new ring.
+// StartGeneration ends whatever the worker is doing and forms a new group.
 type StartGeneration struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Generation    uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
@@ -2522,7 +2522,7 @@ type Failure struct {
 	Step       int64                  `protobuf:"varint,2,opt,name=step,proto3" json:"step,omitempty"`
 	Error      string                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	Fatal      bool                   `protobuf:"varint,4,opt,name=fatal,proto3" json:"fatal,omitempty"`                // The same input would fail on every worker.
-	PeerId     string                 `protobuf:"bytes,5,opt,name=peer_id,json=peerId,proto3" json:"peer_id,omitempty"` // The ring neighbor involved, if any.
+	PeerId     string                 `protobuf:"bytes,5,opt,name=peer_id,json=peerId,proto3" json:"peer_id,omitempty"` // The peer involved, if any.
 	// The one-based index of the fatal micro-batch, or 0 if the update failed.
 	MicroBatch    int32 `protobuf:"varint,6,opt,name=micro_batch,json=microBatch,proto3" json:"micro_batch,omitempty"`
 	Propagated    bool  `protobuf:"varint,7,opt,name=propagated,proto3" json:"propagated,omitempty"` // The neighbor only propagated another member's failure.
@@ -2834,12 +2834,12 @@ const file_coord_proto_rawDesc = "" +
 	"\vstall_query\x18\v \x01(\v2\x18.dpt.coord.v1.StallQueryH\x00R\n" +
 	"stallQuery\x12D\n" +
 	"\x0etunnel_request\x18\f \x01(\v2\x1b.dpt.coord.v1.TunnelRequestH\x00R\rtunnelRequestB\x06\n" +
-	"\x04body\"\x8b\x01\n" +
+	"\x04body\"\x82\x01\n" +
 	"\x05Hello\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x1b\n" +
-	"\tworker_id\x18\x03 \x01(\tR\bworkerId\x12\x1b\n" +
-	"\tring_addr\x18\x04 \x01(\tR\bringAddr\x12\x12\n" +
+	"\tworker_id\x18\x03 \x01(\tR\bworkerId\x12\x12\n" +
+	"\x04addr\x18\x04 \x01(\tR\x04addr\x12\x12\n" +
 	"\x04host\x18\x05 \x01(\tR\x04host\"\xd1\x02\n" +
 	"\aWelcome\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\tR\x05jobId\x12\x18\n" +
@@ -2890,10 +2890,10 @@ const file_coord_proto_rawDesc = "" +
 	"\x06ticket\x18\x02 \x01(\tR\x06ticket\x12\x12\n" +
 	"\x04data\x18\x03 \x01(\fR\x04data\"\x1c\n" +
 	"\x06Notice\x12\x12\n" +
-	"\x04text\x18\x01 \x01(\tR\x04text\"O\n" +
+	"\x04text\x18\x01 \x01(\tR\x04text\"F\n" +
 	"\x06Member\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1b\n" +
-	"\tring_addr\x18\x02 \x01(\tR\bringAddr\x12\x18\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x18\n" +
 	"\arelayed\x18\x03 \x01(\bR\arelayed\"\x8d\x02\n" +
 	"\x0fStartGeneration\x12\x1e\n" +
 	"\n" +

@@ -122,7 +122,7 @@ func startJob(m *Machine, e *fsmpb.JobStarted) error {
 	return nil
 }
 
-// startGeneration replaces the ring and withdraws any offer, because its step will be recomputed.
+// startGeneration replaces the group and withdraws any offer, because its step will be recomputed.
 func startGeneration(m *Machine, e *fsmpb.GenerationStarted) error {
 	switch {
 	case m.job == nil:

@@ -9,7 +9,7 @@
 //	JobCancelled          ends a queued or running job
 //	JobResumed            queues an ended job again with its committed state
 //	JobStarted            starts the first job with its settings and initial state
-//	GenerationStarted     forms a new ring that resumes from the committed step
+//	GenerationStarted     forms a new group that resumes from the committed step
 //	StateOffered          asks the replicas to download a large trainer state
 //	StepCommitted         commits a step and the resulting trainer state
 //	EvaluationCommitted   records an evaluation of the committed state

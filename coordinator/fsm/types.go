@@ -12,7 +12,7 @@ type Offer struct {
 // Member is one worker of a generation; its index in the list is its rank.
 type Member struct {
 	ID   string
-	Addr string // The ring address, as host:port.
+	Addr string // The all-reduce address, as host:port.
 }
 
 // Evaluation is a committed evaluation.

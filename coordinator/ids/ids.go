@@ -12,7 +12,7 @@ import (
 // initial one.
 type Step int64
 
-// Generation identifies a ring with fixed membership. It increases monotonically.
+// Generation identifies a group with fixed membership. It increases monotonically.
 type Generation uint64
 
 // Digest is a SHA-256 hash.

@@ -44,6 +44,6 @@ spec:
               app.kubernetes.io/name: dpt
               app.kubernetes.io/component: worker
       ports:
-        - port: ring
+        - port: allreduce
     - ports:
         - port: http

@@ -64,7 +64,7 @@ spec:
                 fieldRef:
                   fieldPath: metadata.name
           ports:
-            - name: ring
+            - name: allreduce
               containerPort: 7072
             - name: http
               containerPort: 9090

@@ -1,7 +1,7 @@
 // Package certs issues a private CA and per-machine certificates for mutual TLS.
 //
 // Keys are ECDSA P-256. Every leaf is valid for both server and client authentication, because
-// workers both accept and dial ring connections. Leaves from [Issue] are also valid for the
+// workers both accept and dial all-reduce connections. Leaves from [Issue] are also valid for the
 // loopback names.
 package certs
 

@@ -59,7 +59,7 @@ func (b Byzantine) install(cfg *worker.Config, h *host, r *rand.Rand, over <-cha
 	}
 	switch b {
 	case Unreachable:
-		l := h.listen(ringPort + 1)
+		l := h.listen(allReducePort + 1)
 		cfg.Advertise = l.addr.String()
 		go func() {
 			for {

@@ -17,7 +17,7 @@ func (w *world) sendGarbage(f Fault) {
 	r := seededRand(w.plan.Seed, "garbage", fmt.Sprint(f.At), f.Host)
 	ports := []int{workerPort, raftPort}
 	if f.Host[0] == 'w' {
-		ports = []int{ringPort}
+		ports = []int{allReducePort}
 	}
 	addr := addressOf(f.Host, pick(r, ports)).String()
 	const preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"

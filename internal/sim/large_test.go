@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// TestRingOf64 runs 64 workers through a disconnect, a crash, a failover and a hang. It also covers
-// ring sizes that are not powers of two.
-func TestRingOf64(t *testing.T) {
+// TestGroupOf64 runs 64 workers through a disconnect, a crash, a failover and a hang. It also
+// covers group sizes that are not powers of two.
+func TestGroupOf64(t *testing.T) {
 	const ms = time.Millisecond
 	workers := 64
 	if raceEnabled {

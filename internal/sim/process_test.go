@@ -119,9 +119,9 @@ func (p *process) rand(of string) *rand.Rand {
 
 // The ports that hosts listen on.
 const (
-	workerPort = 7070 // A coordinator's gRPC services.
-	raftPort   = 7071 // A coordinator's raft transport.
-	ringPort   = 7072 // A worker's all-reduce listener.
+	workerPort    = 7070 // A coordinator's gRPC services.
+	raftPort      = 7071 // A coordinator's raft transport.
+	allReducePort = 7072 // A worker's all-reduce listener.
 )
 
 func (p *process) dial(ctx context.Context, addr string) (net.Conn, error) {
@@ -147,7 +147,7 @@ func (p *process) workerConfig() worker.Config {
 	compute := p.rand("compute")
 	cfg := worker.Config{
 		ID:       p.name,
-		Listener: p.host.listen(ringPort),
+		Listener: p.host.listen(allReducePort),
 		Version:  "sim",
 		Logger:   p.logger(),
 		Dial:     p.dial,

@@ -46,7 +46,7 @@ func NewCoordinator() *Coordinator {
 	g.add("dpt_replica_leader", "1 if this replica is the leader.")
 	g.add("dpt_replica_unapplied_entries", "Committed entries of the log that this replica has yet to apply.")
 	g.add("dpt_replica_lag_entries", "Log entries by which each replica trails the leader (leader only).", "replica")
-	g.add("dpt_generation", "Number of the last generation: a fixed ring of workers.")
+	g.add("dpt_generation", "Number of the last generation: a fixed group of workers.")
 	g.add("dpt_workers", "Workers in the latest generation.")
 	g.add("dpt_workers_ready", "Workers that have loaded the model (leader only).")
 	g.add("dpt_jobs", "Known jobs by status.", "status")

@@ -192,9 +192,9 @@ func (f *workerFlags) run(
 		Cache:   &download.Cache{Dir: f.cacheDir, Max: int64(f.cacheGB * 1e9), Logger: logger},
 		Options: options, Version: cli.Version(), Logger: logger, Observer: observer,
 		Credentials: worker.Credentials{
-			Coordinator: secure.ForPeer(auth.Replica).ClientCredentials("the coordinator", false),
-			RingServer:  secure.RequireRole(auth.Worker).ServerCredentials("the ring"),
-			RingClient:  secure.ForPeer(auth.Worker).ClientCredentials("the ring neighbor", true),
+			Coordinator:     secure.ForPeer(auth.Replica).ClientCredentials("the coordinator", false),
+			AllReduceServer: secure.RequireRole(auth.Worker).ServerCredentials("the all-reduce"),
+			AllReduceClient: secure.ForPeer(auth.Worker).ClientCredentials("the all-reduce peer", true),
 		},
 	})
 

@@ -678,7 +678,7 @@ func (x *Member) GetAddr() string {
 	return ""
 }
 
-// GenerationStarted replaces the ring.
+// GenerationStarted replaces the group.
 type GenerationStarted struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Generation    uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`                   // One more than the last.

@@ -63,7 +63,7 @@ func (ds Disputes) Exhausted(step ids.Step, members []*tracker.Worker) *Dispute 
 }
 
 // WithoutFailing omits the workers that cannot compute a disputed micro-batch. They would break any
-// ring that included them.
+// group that included them.
 func (ds Disputes) WithoutFailing(list []*tracker.Worker) []*tracker.Worker {
 	return slices.DeleteFunc(slices.Clone(list), func(w *tracker.Worker) bool {
 		return slices.ContainsFunc(ds, func(d *Dispute) bool { return d.ByWorker[w.ID].Fails })

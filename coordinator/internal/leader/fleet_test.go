@@ -183,7 +183,7 @@ func fleetLeader(t testing.TB, j *job.Handle, n *replica.Node, workers int) *Lea
 func (f *fleet) connect(i int, ready *coordpb.Ready) {
 	w := tracker.NewWorker(&coordpb.Hello{
 		WorkerId: fmt.Sprintf("worker-%05d", i),
-		RingAddr: fmt.Sprintf("10.0.%d.%d:7072", i/250, i%250),
+		Addr:     fmt.Sprintf("10.0.%d.%d:7072", i/250, i%250),
 		Host:     fmt.Sprintf("host-%d", i),
 		Version:  "v",
 	}, func(err error) { f.ended = append(f.ended, fmt.Errorf("the session of worker %d: %w", i, err)) })

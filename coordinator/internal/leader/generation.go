@@ -10,7 +10,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 )
 
-// generation is a ring with fixed membership, and the steps that it has in flight.
+// generation is a group with fixed membership, and the steps that it has in flight.
 type generation struct {
 	*term
 	run *jobRun

@@ -4,7 +4,7 @@
 //
 //   - [Leader] lasts for a term. It dispatches events and starts queued jobs.
 //   - jobRun lasts for a job. It admits workers, forms generations and resolves disputes.
-//   - generation lasts for one ring of workers. It plans steps, compares reports, proposes commits
+//   - generation lasts for one group of workers. It plans steps, compares reports, proposes commits
 //     and detects stragglers.
 //   - evaluation lasts for one evaluation and survives generation changes.
 //

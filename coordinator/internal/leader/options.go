@@ -48,7 +48,7 @@ const (
 	// publishInterval is how often the status cache is refreshed.
 	publishInterval = 500 * time.Millisecond
 
-	// regroupDelay lets all reports of a failure arrive before a new ring is formed. It doubles
+	// regroupDelay lets all reports of a failure arrive before a new group is formed. It doubles
 	// with each generation that commits no step, up to maxRegroupDelay.
 	regroupDelay, maxRegroupDelay = 200 * time.Millisecond, 5 * time.Second
 	// After more than fewFailedGenerations consecutive generations without a committed step, the
@@ -60,7 +60,7 @@ const (
 	// or are incompatible.
 	tieBreakTimeout = 10 * time.Second
 
-	// stragglerGrace is added to every deadline, because forming a new ring costs about as much.
+	// stragglerGrace is added to every deadline, because forming a new group costs about as much.
 	stragglerGrace = time.Second
 	// A worker is a straggler after stragglerFactor times its expected time, or unmeasuredFactor
 	// times if its speed is unknown.

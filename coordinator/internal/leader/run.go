@@ -42,7 +42,7 @@ type jobRun struct {
 	failures          []tracker.FailureReport // The failure reports from lastGen.
 
 	started           bool          // A generation has run, so MinNodes workers suffice.
-	expected          int           // The previous leader's ring size, until the first new generation.
+	expected          int           // The previous leader's group size, until the first new generation.
 	forming           bool          // GenerationStarted has been proposed.
 	notBefore         time.Time     // The earliest start of the next generation.
 	failedGenerations int           // Generations ended since the last commit.

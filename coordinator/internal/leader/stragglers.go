@@ -68,7 +68,7 @@ func (g *generation) anyMeasured() bool {
 // checkStragglers suspends overdue ranks once all others are waiting for them, and ends the
 // generation. The next generation reuses cached contributions and divides the missing ones.
 //
-// Reassigning work within the generation would not help, because every member of a ring must take
+// Reassigning work within the generation would not help, because every member of a group must take
 // part in the all-reduce. Sums are exact, so the result does not change.
 func (g *generation) checkStragglers(now time.Time) {
 	if len(g.ranks) < 2 || len(g.steps) == 0 {

@@ -44,7 +44,7 @@ func TestUnreachableWorkerIsQuarantined(t *testing.T) {
 	}
 	bad := newcomer(2)
 	for _, w := range f.sessions[:2] {
-		if m := (<-w.Outbox).GetProbe(); m.GetMember().GetRingAddr() != bad.Addr {
+		if m := (<-w.Outbox).GetProbe(); m.GetMember().GetAddr() != bad.Addr {
 			t.Fatalf("%s received %v, want a probe of %s", w, m, bad.Addr)
 		}
 		if f.leader.run.gen.regroup || bad.State(time.Now()) != tracker.Probing {

@@ -145,7 +145,7 @@ func (s *sessions) hello(ctx context.Context, stream coordpb.Coordinator_Session
 
 	return h, cmp.Or(
 		leader.CheckName("id", h.WorkerId),
-		leader.CheckName("ring address", h.RingAddr),
+		leader.CheckName("all-reduce address", h.Addr),
 		leader.CheckName("version", h.Version),
 		leader.CheckName("host", h.Host),
 	)

@@ -18,7 +18,7 @@ const (
 // FailureReport is a worker's report of why its generation failed.
 type FailureReport struct {
 	Reporter *Worker
-	Peer     *Worker // The ring neighbor involved, if any.
+	Peer     *Worker // The peer involved, if any.
 	Reason   string
 	Stalled  bool // The all-reduce hung instead of failing.
 }
@@ -97,7 +97,7 @@ type crashHistory struct {
 	last  time.Time
 }
 
-// machine returns the host part of the ring address, qualified by the network that it is on.
+// machine returns the host part of the all-reduce address, qualified by the network that it is on.
 func (w *Worker) machine() string {
 	host, _, err := net.SplitHostPort(w.Addr)
 	if err != nil {

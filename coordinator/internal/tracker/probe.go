@@ -9,13 +9,13 @@ import (
 	"github.com/dptune/dpt/internal/injected"
 )
 
-// maxProbers is the number of peers that test a new worker's ring address.
+// maxProbers is the number of peers that test a new worker's all-reduce address.
 const maxProbers = 3
 
 // ProbeTimeout is how long the leader waits for workers to respond to a query.
 const ProbeTimeout = 6 * time.Second
 
-// probe is a reachability test of one worker's ring address.
+// probe is a reachability test of one worker's all-reduce address.
 type probe struct {
 	since   time.Time
 	pending map[*Worker]bool // Peers that have not responded.
@@ -77,8 +77,8 @@ func (t *Tracker) resolveProbe(w *Worker, now time.Time) {
 	w.reason = p.failure
 	w.state = Unreachable
 	w.quarantine(false)
-	t.logger.Warn("worker quarantined because its ring address is unreachable", "worker", w.ID, "host", w.Host,
-		"ring", w.Addr, "duration", w.QuarantineLeft(), "reason", p.failure)
+	t.logger.Warn("worker quarantined because its all-reduce address is unreachable", "worker", w.ID, "host", w.Host,
+		"addr", w.Addr, "duration", w.QuarantineLeft(), "reason", p.failure)
 	w.Notify("other workers cannot reach this worker at %s (%s); advertise a reachable address; retrying in %v",
 		w.Addr, p.failure, w.QuarantineLeft())
 }

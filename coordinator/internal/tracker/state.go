@@ -29,7 +29,7 @@ const (
 	Loading State = iota
 	// Incompatible means that the worker cannot run the current job.
 	Incompatible
-	// Probing means that peers are testing the worker's ring address.
+	// Probing means that peers are testing the worker's all-reduce address.
 	Probing
 	// Ready means that the worker is eligible for a generation.
 	Ready

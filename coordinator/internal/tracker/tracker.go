@@ -19,7 +19,7 @@ type Tracker struct {
 
 	logger  *slog.Logger
 	workers map[string]*Worker      // Keyed by ID.
-	addrs   map[string]int          // The number of workers with each ring address.
+	addrs   map[string]int          // The number of workers with each all-reduce address.
 	ready   []*Worker               // The admitted workers, sorted by ID.
 	crashes map[string]crashHistory // Keyed by host.
 }
@@ -54,8 +54,8 @@ func (t *Tracker) IsReady(id string) bool { return t.workers[id] != nil && t.wor
 func (t *Tracker) Has(w *Worker) bool { return t.workers[w.ID] == w }
 
 // Conflict returns the previous session if w is a reconnect, or an error if another worker has the
-// same ID, or the same ring address on the same machine. Machines on different private networks may
-// have the same address; see [Tracker.Member].
+// same ID, or the same all-reduce address on the same machine. Machines on different private
+// networks may have the same address; see [Tracker.Member].
 func (t *Tracker) Conflict(w *Worker) (same *Worker, err error) {
 	if o := t.workers[w.ID]; o != nil {
 		if o.Host == w.Host && o.Addr == w.Addr {
@@ -66,7 +66,7 @@ func (t *Tracker) Conflict(w *Worker) (same *Worker, err error) {
 
 	for _, o := range t.workers {
 		if o.Addr == w.Addr && o.Host == w.Host && o.Origin == w.Origin {
-			return nil, fmt.Errorf("the ring address %s of worker %s is taken by %s; "+
+			return nil, fmt.Errorf("the all-reduce address %s of worker %s is taken by %s; "+
 				"every worker needs an address of its own", w.Addr, w.ID, o)
 		}
 	}
@@ -79,15 +79,15 @@ func (t *Tracker) Add(w *Worker) {
 	t.workers[w.ID] = w
 	t.addrs[w.Addr]++
 	if t.addrs[w.Addr] > 1 {
-		t.logger.Info("workers share a ring address, so the leader relays their all-reduce traffic",
-			"worker", w.ID, "ring", w.Addr)
+		t.logger.Info("workers share an address, so the leader relays their all-reduce traffic",
+			"worker", w.ID, "addr", w.Addr)
 	}
 }
 
 // Member tells peers how to reach w. An address that several workers have could lead to any of
 // them, so it is not dialed.
 func (t *Tracker) Member(w *Worker) *coordpb.Member {
-	return &coordpb.Member{Id: w.ID, RingAddr: w.Addr, Relayed: t.addrs[w.Addr] > 1}
+	return &coordpb.Member{Id: w.ID, Addr: w.Addr, Relayed: t.addrs[w.Addr] > 1}
 }
 
 // Remove unregisters w, unless a newer session has replaced it.
@@ -103,7 +103,7 @@ func (t *Tracker) Remove(w *Worker) {
 	t.removeReady(w)
 }
 
-// Admit adds a worker that has loaded the model to the job, and probes its ring address.
+// Admit adds a worker that has loaded the model to the job, and probes its all-reduce address.
 func (t *Tracker) Admit(w *Worker) {
 	w.readyAt = time.Now()
 	i, _ := t.search(w.ID)

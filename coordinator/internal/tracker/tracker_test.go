@@ -13,7 +13,7 @@ import (
 )
 
 func testWorker(id, host, addr string) *Worker {
-	return NewWorker(&coordpb.Hello{WorkerId: id, Host: host, RingAddr: addr}, func(error) {})
+	return NewWorker(&coordpb.Hello{WorkerId: id, Host: host, Addr: addr}, func(error) {})
 }
 
 func namesOf(list []*Worker) (names []string) {
@@ -38,7 +38,7 @@ func TestConflict(t *testing.T) {
 		{"the same process again", testWorker("a", "h1", "h1:1"), a, ""},
 		{"its id from another host", testWorker("a", "h3", "h3:1"), nil, "the worker id a of"},
 		{"its id at another address", testWorker("a", "h1", "h1:2"), nil, "the worker id a of"},
-		{"its address under another id", testWorker("c", "h1", "h1:1"), nil, "the ring address h1:1 of worker c"},
+		{"its address under another id", testWorker("c", "h1", "h1:1"), nil, "the all-reduce address h1:1 of worker c"},
 		{"id of one and address of another", testWorker("a", "h1", "h2:1"), nil, "the worker id a of"},
 	} {
 		same, err := tr.Conflict(c.w)
@@ -188,12 +188,12 @@ func TestCrashLoopQuarantine(t *testing.T) {
 	}
 }
 
-// Only the worker that repeatedly breaks the ring is quarantined.
+// Only the worker that repeatedly breaks the group is quarantined.
 func TestQuarantineSuspects(t *testing.T) {
 	type failure struct{ Reporter, Peer int } // Peer is -1 if no neighbor is named.
 	for name, c := range map[string]struct {
-		rings [][]failure // The reports from each failed ring.
-		want  int         // The worker to be quarantined.
+		groups [][]failure // The reports from each failed group.
+		want   int         // The worker to be quarantined.
 	}{
 		"two name it":                   {[][]failure{{{0, 1}, {2, 1}}}, 1},
 		"two name it, and it names one": {[][]failure{{{1, 0}, {0, 1}, {2, 1}}}, 1},
@@ -216,12 +216,12 @@ func TestQuarantineSuspects(t *testing.T) {
 				ranks = append(ranks, w)
 			}
 			tr.Remove(ranks[4])
-			for _, ring := range c.rings {
+			for _, group := range c.groups {
 				for _, w := range ranks {
 					w.quarantinedUntil = time.Time{}
 				}
 				var reports []FailureReport
-				for _, k := range ring {
+				for _, k := range group {
 					report := FailureReport{Reporter: ranks[k.Reporter], Reason: "failed"}
 					if k.Peer >= 0 && k.Peer < len(ranks) {
 						report.Peer = ranks[k.Peer]

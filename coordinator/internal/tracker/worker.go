@@ -20,7 +20,7 @@ const outboxSize = 64
 // the first group of fields, Touch and Heartbeat. Everything else belongs to the event loop.
 type Worker struct {
 	ID, Host, Version string
-	Addr              string // Addr is the worker's ring address.
+	Addr              string // Addr is the worker's all-reduce address.
 	Origin            string // Origin is the IP address that its session comes from, after any NAT.
 	Outbox            chan *coordpb.CoordinatorMessage
 	End               context.CancelCauseFunc // End terminates the stream.
@@ -49,7 +49,7 @@ type Worker struct {
 // NewWorker returns a worker in state [Loading].
 func NewWorker(h *coordpb.Hello, end context.CancelCauseFunc) *Worker {
 	w := &Worker{
-		ID: h.WorkerId, Host: h.Host, Version: h.Version, Addr: h.RingAddr,
+		ID: h.WorkerId, Host: h.Host, Version: h.Version, Addr: h.Addr,
 		Outbox:      make(chan *coordpb.CoordinatorMessage, outboxSize),
 		End:         end,
 		failedPeers: map[string]bool{},
@@ -70,7 +70,7 @@ func (w *Worker) Heartbeat(m *coordpb.Heartbeat) {
 }
 
 func (w *Worker) String() string {
-	return fmt.Sprintf("worker %s (%s, ring %s)", w.ID, w.Host, w.Addr)
+	return fmt.Sprintf("worker %s (%s, address %s)", w.ID, w.Host, w.Addr)
 }
 
 // LastHeard returns the arrival time of the worker's latest message.

@@ -132,7 +132,7 @@ spec:
                     - --http-plain
                     - --log-format=json
                   ports:
-                    - name: ring
+                    - name: allreduce
                       containerPort: 7072
                     - name: http
                       containerPort: 9090

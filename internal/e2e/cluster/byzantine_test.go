@@ -17,7 +17,7 @@ import (
 	"github.com/dptune/dpt/worker"
 )
 
-// volatileFields lists the output fields that vary between runs: timings, ring details and the job
+// volatileFields lists the output fields that vary between runs: timings, group details and the job
 // ID.
 var volatileFields = []string{
 	"seconds", "tokens_per_s", "generation", "workers", "job_id", "eval_runtime", "eval_samples_per_second",

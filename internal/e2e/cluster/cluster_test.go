@@ -465,8 +465,8 @@ func TestIncompatibleWorkersAreRejected(t *testing.T) {
 		t.Errorf("worker with a duplicate id: %v", err)
 	}
 	_, same := c.startWorker("b", func(w *worker.Config) { w.Advertise = addr })
-	if err := <-same; !contains(err, "ring address "+addr) {
-		t.Errorf("worker with a duplicate ring address: %v", err)
+	if err := <-same; !contains(err, "all-reduce address "+addr) {
+		t.Errorf("worker with a duplicate all-reduce address: %v", err)
 	}
 	select {
 	case err := <-ended:

@@ -29,7 +29,7 @@ func portOf(t *testing.T, addr string) string {
 	return port
 }
 
-// The coordinator and the ring neighbors have DNS names, and only the last address of each is
+// The coordinator and the peers have DNS names, and only the last address of each is
 // reachable.
 func TestNamesOfSeveralAddresses(t *testing.T) {
 	c := startCoordinator(t, settings(), 2, t.TempDir(), "")

@@ -25,7 +25,7 @@ func openSession(t *testing.T, addr string) (
 			Protocol: coordpb.ProtocolVersion,
 			Version:  "test",
 			WorkerId: "other",
-			RingAddr: "127.0.0.1:1",
+			Addr:     "127.0.0.1:1",
 			Host:     "host",
 		}}})
 		if err != nil && err != io.EOF { // After io.EOF, Recv returns the cause.

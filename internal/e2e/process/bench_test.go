@@ -85,9 +85,9 @@ func runDelayedWorker(t *testing.T) {
 		Logger:       slog.Default(),
 		Options:      model.Options{Threads: 1},
 		Credentials: worker.Credentials{
-			Coordinator: secure.ForPeer(auth.Replica).ClientCredentials("the coordinator", false),
-			RingServer:  secure.RequireRole(auth.Worker).ServerCredentials("the ring"),
-			RingClient:  secure.ForPeer(auth.Worker).ClientCredentials("the ring neighbor", true),
+			Coordinator:     secure.ForPeer(auth.Replica).ClientCredentials("the coordinator", false),
+			AllReduceServer: secure.RequireRole(auth.Worker).ServerCredentials("the all-reduce"),
+			AllReduceClient: secure.ForPeer(auth.Worker).ClientCredentials("the all-reduce peer", true),
 		},
 		Open: func(dir string, options model.Options) (worker.Backbone, error) {
 			b, err := model.Load(tiny.Opener(dir), options)

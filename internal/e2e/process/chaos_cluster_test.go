@@ -279,7 +279,7 @@ func (c *chaos) finished() bool {
 	return false
 }
 
-// awaitHealthy waits until all workers are in the ring and all replicas are receiving steps.
+// awaitHealthy waits until all workers are in the group and all replicas are receiving steps.
 func (c *chaos) awaitHealthy() bool {
 	c.t.Helper()
 	was := c.lastCommitted()

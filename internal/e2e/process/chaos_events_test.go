@@ -13,10 +13,10 @@ type event struct {
 	victim func() *victim
 	inject func(*victim)
 	heal   func(*victim)
-	// newRing reports whether the event ends the generation. If so, recovery is the next
+	// newGeneration reports whether the event ends the generation. If so, recovery is the next
 	// generation's first commit; otherwise it is a fixed number of further commits.
-	newRing bool
-	steps   int64
+	newGeneration bool
+	steps         int64
 }
 
 // signals lists the faults that are injected with signals.
@@ -68,7 +68,7 @@ func (c *chaos) calm(e event) {
 	e.inject(v)
 	if c.await("recovery from "+e.name+" of "+v.name, func() bool {
 		now := c.lastCommitted()
-		return now.Step >= was.Step+e.steps && (!e.newRing || now.Generation > was.Generation)
+		return now.Step >= was.Step+e.steps && (!e.newGeneration || now.Generation > was.Generation)
 	}) {
 		c.times[e.name] = append(c.times[e.name], time.Since(began))
 		c.did[e.name]++

@@ -145,7 +145,7 @@ spec:
                             fieldRef:
                               fieldPath: metadata.labels['jobset.sigs.k8s.io/jobset-name']
                       ports:
-                        - name: ring
+                        - name: allreduce
                           containerPort: 7072
                         - name: http
                           containerPort: 9090

@@ -81,15 +81,15 @@ func forEachSchedule(t *testing.T, test func(t *testing.T, config func(*Config))
 const testJob = "job"
 
 // join makes all members join at once.
-func (c *cluster) join(ctx context.Context, generation Generation) []*Ring {
+func (c *cluster) join(ctx context.Context, generation Generation) []*Group {
 	c.t.Helper()
-	rings := make([]*Ring, len(c.nodes))
+	groups := make([]*Group, len(c.nodes))
 	c.each(func(i int) error {
 		var err error
-		rings[i], err = c.nodes[i].Join(ctx, testJob, generation, Rank(i), c.members, AlgorithmAuto)
+		groups[i], err = c.nodes[i].Join(ctx, testJob, generation, Rank(i), c.members, AlgorithmAuto)
 		return err
 	})
-	return rings
+	return groups
 }
 
 // each runs f for every member at once and fails the test on an error.
@@ -176,13 +176,13 @@ func allReduceSums(t *testing.T, config func(*Config)) {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			ctx := testContext(t)
 			c := newCluster(t, size, config)
-			rings := c.join(ctx, 1)
+			groups := c.join(ctx, 1)
 			for step, length := range []int{0, 1, 2, size - 1, size, size + 1, 100, 1001} {
 				accs, sums := randomAccumulators(rng, size, length)
-				c.each(func(i int) error { return rings[i].AllReduce(ctx, Step(step), accs[i]) })
+				c.each(func(i int) error { return groups[i].AllReduce(ctx, Step(step), accs[i]) })
 				checkSums(t, accs, sums)
 			}
-			c.each(func(i int) error { return rings[i].Close() })
+			c.each(func(i int) error { return groups[i].Close() })
 		})
 	}
 }
@@ -205,7 +205,7 @@ func bitsAreIndependentOfSplitAndOrder(t *testing.T, config func(*Config)) {
 	var want *Accumulator
 	for generation, size := range []int{1, 2, 3, 5} {
 		c := newCluster(t, size, config)
-		rings := c.join(ctx, Generation(generation))
+		groups := c.join(ctx, Generation(generation))
 		accs := make([]*Accumulator, size)
 		for r := range accs {
 			accs[r] = NewAccumulator(length)
@@ -215,7 +215,7 @@ func bitsAreIndependentOfSplitAndOrder(t *testing.T, config func(*Config)) {
 				t.Fatal(err)
 			}
 		}
-		c.each(func(i int) error { return rings[i].AllReduce(ctx, 0, accs[i]) })
+		c.each(func(i int) error { return groups[i].AllReduce(ctx, 0, accs[i]) })
 		for r, acc := range accs {
 			if want == nil {
 				want = acc
@@ -237,7 +237,7 @@ func membersRunAtTheirOwnPace(t *testing.T, config func(*Config)) {
 	const size, steps, length = 4, 40, 50
 	rng := rand.New(rand.NewPCG(11, 12))
 	c := newCluster(t, size, config)
-	rings := c.join(ctx, 1)
+	groups := c.join(ctx, 1)
 	var accs [steps][]*Accumulator
 	var sums [steps][]*big.Int
 	for s := range steps {
@@ -250,12 +250,12 @@ func membersRunAtTheirOwnPace(t *testing.T, config func(*Config)) {
 				time.Sleep(time.Duration(rng.IntN(2000)) * time.Microsecond)
 			}
 			// Steps need not follow one another without a gap.
-			if err := rings[i].AllReduce(ctx, Step(2*s), accs[s][i]); err != nil {
+			if err := groups[i].AllReduce(ctx, Step(2*s), accs[s][i]); err != nil {
 				return err
 			}
 		}
 		// A member may leave immediately after its last step without failing the other members.
-		return rings[i].Close()
+		return groups[i].Close()
 	})
 	for s := range steps {
 		checkSums(t, accs[s], sums[s])
@@ -271,10 +271,10 @@ func nodesCloseAfterTheLastStep(t *testing.T, config func(*Config)) {
 	rng := rand.New(rand.NewPCG(15, 16))
 	for range 10 {
 		c := newCluster(t, 4, config)
-		rings := c.join(ctx, 1)
+		groups := c.join(ctx, 1)
 		accs, sums := randomAccumulators(rng, 4, 5000)
 		c.each(func(i int) error {
-			if err := rings[i].AllReduce(ctx, 1, accs[i]); err != nil {
+			if err := groups[i].AllReduce(ctx, 1, accs[i]); err != nil {
 				return err
 			}
 			return c.nodes[i].Close()
@@ -294,7 +294,7 @@ func TestChunksLargerThanEveryWindow(t *testing.T) {
 			grpc.StaticConnWindowSize(64 << 10),
 		}
 	})
-	rings := c.join(ctx, 1)
+	groups := c.join(ctx, 1)
 	for step := range 2 {
 		accs := make([]*Accumulator, size)
 		for i := range accs {
@@ -303,7 +303,7 @@ func TestChunksLargerThanEveryWindow(t *testing.T) {
 				accs[i].words[j] = word{lo: uint64(j), hi: uint64(i)}
 			}
 		}
-		c.each(func(i int) error { return rings[i].AllReduce(ctx, Step(step), accs[i]) })
+		c.each(func(i int) error { return groups[i].AllReduce(ctx, Step(step), accs[i]) })
 		for j := range length {
 			want := word{lo: size * uint64(j), hi: size * (size - 1) / 2}
 			for i := range accs {

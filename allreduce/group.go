@@ -12,7 +12,7 @@ import (
 	"github.com/dptune/dpt/internal/dial"
 )
 
-// Member identifies a member of a ring.
+// Member identifies a member of a group.
 type Member struct {
 	ID   string
 	Addr string // Addr is the HOST:PORT of the member's node.
@@ -21,12 +21,12 @@ type Member struct {
 	Relayed bool
 }
 
-// Ring is one rank's view of a generation, created by Node.Join. After AllReduce returns an error,
-// the ring is unusable on all members and they must join a later generation.
+// Group is one rank's view of a generation, created by Node.Join. After AllReduce returns an error,
+// the group is unusable on all members and they must join a later generation.
 //
-// A ring owns two goroutines per incoming stream (serve and receive), one per outgoing stream
-// (watch), and one for teardown (run). All exit when the ring ends, and Node.Close waits for them.
-type Ring struct {
+// A group owns two goroutines per incoming stream (serve and receive), one per outgoing stream
+// (watch), and one for teardown (run). All exit when the group ends, and Node.Close waits for them.
+type Group struct {
 	// These fields are immutable. The links are sorted by rank.
 	node       *Node
 	job        string
@@ -43,21 +43,21 @@ type Ring struct {
 	// roundsPlan caches the latest multi-round schedule. It is guarded by mu.
 	roundsPlan schedule
 
-	life     context.Context         // life is canceled when the ring ends.
+	life     context.Context         // life is canceled when the group ends.
 	end      context.CancelCauseFunc // end cancels life. It is called under mu.
 	joinOver chan struct{}           // joinOver is closed when Join returns.
 	finished chan struct{}           // finished is closed after teardown.
 	done     chan struct{}           // done signals that a step is complete.
 
 	mu       sync.Mutex  // mu guards the fields below.
-	err      error       // err is the reason the ring ended, or nil.
-	graceful bool        // graceful is set if the ring was closed between steps.
+	err      error       // err is the reason the group ended, or nil.
+	graceful bool        // graceful is set if the group was closed between steps.
 	started  bool        // started reports whether last is valid.
 	last     operationID // last is the most recently started all-reduce.
 	op       operation
 }
 
-// operation is the state of the all-reduce Ring.last, guarded by Ring.mu. It is advanced
+// operation is the state of the all-reduce Group.last, guarded by Group.mu. It is advanced
 // first by the caller of AllReduce and then by each hop's receive goroutine.
 type operation struct {
 	running  bool
@@ -71,64 +71,64 @@ type operation struct {
 // hop returns the current hop, or the last one once all are done.
 func (o *operation) hop() hop { return o.plan.hops[min(o.next, len(o.plan.hops)-1)] }
 
-// fail ends the ring with err. Only the first error is kept.
-func (r *Ring) fail(err error) { r.endWith(err, false) }
+// fail ends the group with err. Only the first error is kept.
+func (g *Group) fail(err error) { g.endWith(err, false) }
 
-// leave ends the ring gracefully, or with err if an all-reduce is in progress.
-func (r *Ring) leave(err error) { r.endWith(err, true) }
+// leave ends the group gracefully, or with err if an all-reduce is in progress.
+func (g *Group) leave(err error) { g.endWith(err, true) }
 
-// endWith ends the ring, unless it has ended before.
-func (r *Ring) endWith(err error, graceful bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.err != nil {
+// endWith ends the group, unless it has ended before.
+func (g *Group) endWith(err error, graceful bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.err != nil {
 		return
 	}
-	r.err = err
-	r.graceful = graceful && !r.op.running
-	r.op.acc = nil // Ownership returns to the caller.
-	r.end(err)
-	if !r.graceful {
-		r.node.log.Debug("all-reduce ring ended",
-			"job", r.job, "generation", r.generation, "rank", r.rank, "reason", err)
+	g.err = err
+	g.graceful = graceful && !g.op.running
+	g.op.acc = nil // Ownership returns to the caller.
+	g.end(err)
+	if !g.graceful {
+		g.node.log.Debug("all-reduce group ended",
+			"job", g.job, "generation", g.generation, "rank", g.rank, "reason", err)
 	}
 }
 
-// Close leaves the ring. Between steps it waits up to about a second for peers to drain their
+// Close leaves the group. Between steps it waits up to about a second for peers to drain their
 // streams, so that the process can exit after its last step. An all-reduce in progress fails with
 // ErrClosed. Close always returns nil.
-func (r *Ring) Close() error {
-	r.leave(fmt.Errorf("generation %d: ring: %w", r.generation, ErrClosed))
-	r.mu.Lock()
-	graceful := r.graceful
-	r.mu.Unlock()
+func (g *Group) Close() error {
+	g.leave(fmt.Errorf("generation %d: group: %w", g.generation, ErrClosed))
+	g.mu.Lock()
+	graceful := g.graceful
+	g.mu.Unlock()
 	if graceful {
-		<-r.finished
+		<-g.finished
 	}
 	return nil
 }
 
-// run waits for the ring to end, notifies the peers and releases all resources.
-func (r *Ring) run() {
-	defer close(r.finished)
-	defer r.node.unregister(r)
-	<-r.joinOver
-	<-r.life.Done()
-	r.mu.Lock()
+// run waits for the group to end, notifies the peers and releases all resources.
+func (g *Group) run() {
+	defer close(g.finished)
+	defer g.node.unregister(g)
+	<-g.joinOver
+	<-g.life.Done()
+	g.mu.Lock()
 	var abort []byte
-	if !r.graceful {
-		abort = r.abortMessage(r.err)
+	if !g.graceful {
+		abort = g.abortMessage(g.err)
 	}
-	r.mu.Unlock()
+	g.mu.Unlock()
 	var closing sync.WaitGroup
-	for _, o := range r.outLinks {
-		closing.Go(func() { o.close(abort, r.node.config.linger) })
+	for _, o := range g.outLinks {
+		closing.Go(func() { o.close(abort, g.node.config.linger) })
 	}
 	closing.Wait()
-	for _, i := range r.inLinks {
-		r.mu.Lock()
+	for _, i := range g.inLinks {
+		g.mu.Lock()
 		claimed := i.claimed
-		r.mu.Unlock()
+		g.mu.Unlock()
 		if claimed {
 			<-i.received
 		}
@@ -136,9 +136,9 @@ func (r *Ring) run() {
 }
 
 // abortMessage encodes the message that notifies peers of a failure.
-func (r *Ring) abortMessage(err error) []byte {
-	e := r.abortFor(err)
-	h := header{kind: kindAbort, job: r.tag, generation: r.generation, from: r.rank, count: len(e.reason)}
+func (g *Group) abortMessage(err error) []byte {
+	e := g.abortFor(err)
+	h := header{kind: kindAbort, job: g.tag, generation: g.generation, from: g.rank, count: len(e.reason)}
 	if e.left {
 		h.hop = abortLeft
 	}
@@ -149,42 +149,42 @@ func (r *Ring) abortMessage(err error) []byte {
 
 // abortFor returns what peers are told about err. A peer's abort is forwarded unchanged to preserve
 // the root cause.
-func (r *Ring) abortFor(err error) remoteError {
+func (g *Group) abortFor(err error) remoteError {
 	left := errors.Is(err, ErrLeft) || errors.Is(err, ErrClosed) || errors.Is(err, context.Canceled)
 	if peer, ok := errors.AsType[*PeerError](err); ok && peer.Aborted {
 		return remoteError{clipReason(peer.Err.Error()), left}
 	}
-	return remoteError{clipReason(fmt.Sprintf("rank %d (%s): %v", r.rank, r.members[r.rank].ID, err)), left}
+	return remoteError{clipReason(fmt.Sprintf("rank %d (%s): %v", g.rank, g.members[g.rank].ID, err)), left}
 }
 
 // peerError wraps err with the peer's identity and the current position in the schedule.
-func (r *Ring) peerError(rank Rank, action Action, err error) *PeerError {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.peerErrorLocked(rank, action, err)
+func (g *Group) peerError(rank Rank, action Action, err error) *PeerError {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.peerErrorLocked(rank, action, err)
 }
 
-func (r *Ring) peerErrorLocked(rank Rank, action Action, err error) *PeerError {
+func (g *Group) peerErrorLocked(rank Rank, action Action, err error) *PeerError {
 	e := &PeerError{
-		Generation: r.generation,
+		Generation: g.generation,
 		Rank:       rank,
-		ID:         r.members[rank].ID,
-		Addr:       r.members[rank].Addr,
+		ID:         g.members[rank].ID,
+		Addr:       g.members[rank].Addr,
 		Action:     action,
-		Step:       r.last.step,
-		Pass:       r.last.pass,
+		Step:       g.last.step,
+		Pass:       g.last.pass,
 		Err:        err,
 	}
-	if r.op.running {
-		at := r.op.hop()
+	if g.op.running {
+		at := g.op.hop()
 		e.Phase, e.Hop = at.phase, at.index
 	}
 	return e
 }
 
 // repeatLocked returns an earlier peer error, updated to the current position in the schedule.
-func (r *Ring) repeatLocked(earlier *PeerError) *PeerError {
-	e := r.peerErrorLocked(earlier.Rank, earlier.Action, earlier.Err)
+func (g *Group) repeatLocked(earlier *PeerError) *PeerError {
+	e := g.peerErrorLocked(earlier.Rank, earlier.Action, earlier.Err)
 	e.Aborted = earlier.Aborted
 	return e
 }
