@@ -18,10 +18,10 @@ func (b *Backbone) Classify(w adapter.Weights, pairs []Pair) ([]Reply, Result, e
 		if err := w.Head.CheckClasses(p.Target); err != nil {
 			return nil, Result{}, fmt.Errorf("pair %d: %w", i, err)
 		}
-		queries[i] = Query{Source: p.Source, Prefix: w.Prefix, LoRA: w.LoRA, Head: w.Head}
+		queries[i] = Query{Adapter: w, Source: p.Source}
 	}
 
-	replies, err := b.Infer([][]float32{w.Prompt}, queries)
+	replies, err := b.Infer(queries)
 	if err != nil {
 		return nil, Result{}, err
 	}

@@ -291,12 +291,12 @@ type Search = nn.Search
 // DefaultSearch returns the defaults of Transformers.
 func DefaultSearch() Search { return nn.DefaultSearch() }
 
-// Infer runs a batch of queries that may use different prompts; see [nn.Model.Infer]. The caller
+// Infer runs a batch of queries that may use different adapters; see [nn.Model.Infer]. The caller
 // must ensure that the prompts are finite.
-func (b *Backbone) Infer(prompts [][]float32, queries []Query) ([]Reply, error) {
+func (b *Backbone) Infer(queries []Query) ([]Reply, error) {
 	var replies []Reply
 	err := b.withinMemory(func() (err error) {
-		replies, err = b.net.Infer(prompts, queries)
+		replies, err = b.net.Infer(queries)
 		return err
 	})
 	if err != nil {

@@ -89,17 +89,17 @@ func TestEncoderDigestCoversWhatAffectsResults(t *testing.T) {
 
 func TestEncoderRejectsWhatItCannotCompute(t *testing.T) {
 	b := open(t, "parity/testdata/encoders/roberta", 1)
-	head := &adapter.Head{Weight: make([]float32, b.Dim()), Bias: []float32{0}}
+	w := adapter.Weights{Head: &adapter.Head{Weight: make([]float32, b.Dim()), Bias: []float32{0}}}
 	for want, q := range map[string]Query{
 		"cannot generate or score text":                     {Source: []int32{5}, MaxNew: 1},
-		"source has 69 tokens, want at most the model's 68": {Source: make([]int32, 69), Head: head},
-		"want one in [0, 96)":                               {Source: []int32{5 | tokenizer.SecondType}, Head: head},
+		"source has 69 tokens, want at most the model's 68": {Source: make([]int32, 69), Adapter: w},
+		"want one in [0, 96)":                               {Source: []int32{5 | tokenizer.SecondType}, Adapter: w},
 	} {
-		if _, err := b.Infer([][]float32{nil}, []Query{q}); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := b.Infer([]Query{q}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
-	if _, err := b.Infer([][]float32{nil}, []Query{{Source: make([]int32, 68), Head: head}}); err != nil {
+	if _, err := b.Infer([]Query{{Source: make([]int32, 68), Adapter: w}}); err != nil {
 		t.Error(err)
 	}
 }

@@ -39,9 +39,10 @@ type adapterID struct {
 
 // startOf returns the start of a sequence in its own rows.
 func startOf(q *nn.Sequence) start {
-	id := adapterID{size: len(q.Prompt), prefix: weak.Make(q.Query.Prefix), lora: weak.Make(q.Query.LoRA)}
+	w := q.Query.Adapter
+	id := adapterID{size: len(w.Prompt), prefix: weak.Make(w.Prefix), lora: weak.Make(w.LoRA)}
 	if id.size > 0 {
-		id.prompt = weak.Make(&q.Prompt[0])
+		id.prompt = weak.Make(&w.Prompt[0])
 	}
 	return start{id, slices.Clone(q.Query.Source[:len(q.Query.Source)-1]), nn.AppendRows(nil, past(q, 0))}
 }
@@ -73,7 +74,7 @@ func (m *network) CacheElems(_, kvRows int) int { return kvRows * m.cfg.Layers *
 
 // PlanSequence implements nn.Generator.
 func (m *network) PlanSequence(c int, q nn.Query) nn.SequencePlan {
-	context := q.Prefix.Rows() + c + len(q.Source)
+	context := q.Adapter.Prefix.Rows() + c + len(q.Source)
 	// step estimates a step that computes the logits of n tokens from copies of the context.
 	step := func(n, copies int) int {
 		return m.Elems(0, nn.Pair{Target: make([]int32, n)}, nn.Mode{}) + copies*m.CacheElems(0, context)/m.cfg.Layers
@@ -124,7 +125,7 @@ func (c *cache) Prefill(in *nn.Input, sequences []*nn.Sequence) {
 	for i, q := range sequences {
 		s := startOf(q)
 		source := s
-		known := q.Query.Prefix.Rows()
+		known := q.Query.Adapter.Prefix.Rows()
 		switch old, fresh := s.common(c.starts), s.common(sources); {
 		case len(fresh) > len(old):
 			computed.add(fresh, s.rows)

@@ -149,15 +149,18 @@ func TestRepliesDoNotDependOnTheSchedule(t *testing.T) {
 	var queries []nn.Query
 	for i, p := range []int{2, 0, 1, 2, 0, 1, 2, 0, 0, 0, 1, 0} {
 		targets, source := [][]int32{ids(1), ids(4)}, append(ids(20)[:i%4*3], ids(1+i%3*i)...)
-		queries = append(queries, nn.Query{Prompt: p, Source: source, Targets: targets, MaxNew: 5})
+		w := adapter.Weights{Prompt: prompts[p]}
+		queries = append(queries, nn.Query{Adapter: w, Source: source, Targets: targets, MaxNew: 5})
 	}
-	queries[2].Search, queries[4].LoRA = &search, lora.LoRA
-	queries[1].Prefix, queries[7].Prefix, queries[9].Prefix = prefix.Prefix, prefix.Prefix, prefix.Prefix
+	queries[2].Search, queries[4].Adapter.LoRA = &search, lora.LoRA
+	for _, i := range []int{1, 7, 9} {
+		queries[i].Adapter.Prefix = prefix.Prefix
+	}
 	m := load(t, portable.New[float32](1), 1<<22)
 	session := nn.NewSession(m)
 	var all []*nn.Sequence
 	for _, q := range queries {
-		if all = append(all, must(session.NewSequence(prompts[q.Prompt], q))); !session.Start(all[len(all)-1], false) {
+		if all = append(all, must(session.NewSequence(q))); !session.Start(all[len(all)-1], false) {
 			t.Fatal("the session is full")
 		}
 	}
@@ -170,7 +173,7 @@ func TestRepliesDoNotDependOnTheSchedule(t *testing.T) {
 		step(all[:min(7+i, 10)], func() { step(all[10:], nil) })
 	}
 	for i, q := range queries {
-		if want := must(m.Infer(prompts, []nn.Query{q}))[0]; !reflect.DeepEqual(all[i].Reply, want) {
+		if want := must(m.Infer([]nn.Query{q}))[0]; !reflect.DeepEqual(all[i].Reply, want) {
 			t.Errorf("query %d: got %v, want %v", i, all[i].Reply, want)
 		}
 	}
@@ -189,9 +192,8 @@ func TestPrefillReusesCachedStarts(t *testing.T) {
 		{prompt, 9, 5 + 10}, {prompt, 9, 0}, {prompt, 4, 1}, {prompt, 9, 6}, {lora, 9, 10}, {lora, 12, 4},
 		{prefix, 9, 10}, {prefix, 0, 1}, {adapter.Weights{}, 0, 1}, {prompt, 0, 5 + 1},
 	} {
-		q := nn.Query{Source: append(ids(20)[:c.shared], 3, 4), Targets: [][]int32{ids(2)}}
-		q.Prefix, q.LoRA = c.w.Prefix, c.w.LoRA
-		seq := must(session.NewSequence(c.w.Prompt, q))
+		q := nn.Query{Adapter: c.w, Source: append(ids(20)[:c.shared], 3, 4), Targets: [][]int32{ids(2)}}
+		seq := must(session.NewSequence(q))
 		session.Start(seq, false)
 		counter.rows = 0
 		for !seq.Done() {
@@ -200,7 +202,7 @@ func TestPrefillReusesCachedStarts(t *testing.T) {
 		if session.Release(seq); counter.rows-2 != c.computed { // Scoring runs two tokens.
 			t.Errorf("query %d: prefill computed %d rows, want %d", i, counter.rows-2, c.computed)
 		}
-		if want := must(m.Infer([][]float32{c.w.Prompt}, []nn.Query{q}))[0]; !reflect.DeepEqual(seq.Reply, want) {
+		if want := must(m.Infer([]nn.Query{q}))[0]; !reflect.DeepEqual(seq.Reply, want) {
 			t.Errorf("query %d: got %v, want %v", i, seq.Reply, want)
 		}
 	}

@@ -12,24 +12,18 @@ import (
 
 // Query is an inference request: targets to score, text to generate, or both.
 type Query struct {
-	Prompt  int       // index into the prompts passed to Infer
+	// Adapter is optional, and its tensors must not change while the query runs. If it has a head,
+	// the source is classified, and Targets and MaxNew are ignored.
+	Adapter adapter.Weights
+
 	Source  []int32   // includes special tokens
 	Targets [][]int32 // sequences to score; each ends with the end-of-sequence token
 	MaxNew  int       // maximum number of tokens to generate
 	Search  *Search   // nil selects greedy decoding
-
-	Prefix *adapter.Prefix // optional
-	LoRA   *adapter.LoRA   // optional
-	Head   *adapter.Head   // if set, classifies the source; Targets and MaxNew are ignored
-}
-
-// parts returns the adapter of the query, without its prompt.
-func (q *Query) parts() adapter.Weights {
-	return adapter.Weights{Prefix: q.Prefix, LoRA: q.LoRA, Head: q.Head}
 }
 
 // Mode describes the passes of the query.
-func (q *Query) Mode() Mode { return modeOf(q.parts(), false) }
+func (q *Query) Mode() Mode { return modeOf(q.Adapter, false) }
 
 // Reply is the result of a Query.
 type Reply struct {
@@ -39,16 +33,16 @@ type Reply struct {
 	Features []float64 // input of the head, if any
 }
 
-// Infer runs a batch of queries that may use different prompts, encoding each source once. Each
+// Infer runs a batch of queries that may use different adapters, encoding each source once. Each
 // reply is independent of the other queries.
-func (m *Model) Infer(prompts [][]float32, queries []Query) ([]Reply, error) {
-	if err := m.info.checkQueries(prompts, queries); err != nil {
+func (m *Model) Infer(queries []Query) ([]Reply, error) {
+	if err := m.info.checkQueries(queries); err != nil {
 		return nil, err
 	}
 
 	all := make([]*Sequence, len(queries))
 	for i, q := range queries {
-		all[i] = m.newSequence(prompts[q.Prompt], q)
+		all[i] = m.newSequence(q)
 	}
 
 	if err := m.complete(all); err != nil {
@@ -80,14 +74,14 @@ func (m *Model) Evaluate(w adapter.Weights, pairs []Pair, maxNew int, losses []f
 	all := make([]*Sequence, len(pairs))
 	best := make([]func() []int32, len(pairs))
 	for i, p := range pairs {
-		q := Query{Source: p.Source, MaxNew: maxNew, Prefix: w.Prefix, LoRA: w.LoRA}
+		q := Query{Adapter: w, Source: p.Source, MaxNew: maxNew}
 		if len(p.Choices) > 0 {
 			q.Targets = p.Choices
 			q.MaxNew = 0
 		} else if len(p.Target) > 0 {
 			q.Targets = [][]int32{p.Target}
 		}
-		all[i] = m.newSequence(w.Prompt, q)
+		all[i] = m.newSequence(q)
 		if len(p.Choices) > 0 {
 			best[i] = all[i].rank(p)
 		}

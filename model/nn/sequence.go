@@ -21,7 +21,6 @@ type Sequence struct {
 
 	// These fields are for the network's Cache.
 	Query              Query
-	Prompt             []float32   // It must not change during the session.
 	Group              int         // see SequencePlan
 	SourceRows, KVRows engine.Span // the sequence's rows in the cache
 	Position           int         // number of decoding steps so far
@@ -35,10 +34,10 @@ type Sequence struct {
 }
 
 // newSequence plans a valid query.
-func (m *Model) newSequence(prompt []float32, q Query) *Sequence {
-	c := len(prompt) / m.info.Dim
+func (m *Model) newSequence(q Query) *Sequence {
+	c := len(q.Adapter.Prompt) / m.info.Dim
 	var plan SequencePlan
-	if q.Head != nil {
+	if q.Adapter.Head != nil {
 		q.Targets = nil
 		q.MaxNew = 0
 		plan.StepElems = m.network.Elems(c, Pair{Source: q.Source}, q.Mode())
@@ -46,9 +45,9 @@ func (m *Model) newSequence(prompt []float32, q Query) *Sequence {
 		plan = m.generator.PlanSequence(c, q)
 	}
 
-	plan.StepElems += 2 * m.pass.prefixElems(q.Prefix) // See loadPrefixes.
+	plan.StepElems += 2 * m.pass.prefixElems(q.Adapter.Prefix) // See loadPrefixes.
 	s := &Sequence{
-		Query: q, Group: plan.Group, Prompt: prompt,
+		Query: q, Group: plan.Group,
 		tokens: c + len(q.Source), stepElems: plan.StepElems, generated: q.MaxNew == 0,
 	}
 	s.SourceRows.Len = plan.SourceRows
@@ -138,7 +137,7 @@ func (e *NaNError) Error() string {
 func prefixesOf(batch []*Sequence) []*adapter.Prefix {
 	all := make([]*adapter.Prefix, len(batch))
 	for i, q := range batch {
-		all[i] = q.Query.Prefix
+		all[i] = q.Query.Adapter.Prefix
 	}
 	return all
 }

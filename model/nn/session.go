@@ -64,14 +64,13 @@ func (m *Model) cacheElems(sourceRows, kvRows int) int {
 // ErrTooLarge reports a query that does not fit in an empty Session.
 var ErrTooLarge = errors.New("the input exceeds the memory limit")
 
-// NewSequence validates a query, which uses prompt instead of q.Prompt.
-func (s *Session) NewSequence(prompt []float32, q Query) (*Sequence, error) {
-	cfg := &s.m.info
-	if err := cmp.Or(cfg.checkPrompt(prompt), cfg.checkQuery(q), s.m.CheckLoRA(q.LoRA)); err != nil {
+// NewSequence validates and plans a query.
+func (s *Session) NewSequence(q Query) (*Sequence, error) {
+	if err := cmp.Or(s.m.info.checkQuery(q), s.m.CheckLoRA(q.Adapter.LoRA)); err != nil {
 		return nil, err
 	}
 
-	seq := s.m.newSequence(prompt, q)
+	seq := s.m.newSequence(q)
 	if rows := max(seq.SourceRows.Len, seq.KVRows.Len); rows > s.kvRows.shared {
 		return nil, fmt.Errorf("%w: it needs %d cached tokens, want at most %d", ErrTooLarge, rows, s.kvRows.shared)
 	}
@@ -131,8 +130,8 @@ func (s *Session) Step(batch []*Sequence, yield func()) (err error) {
 
 	for len(batch) > 0 {
 		var group []*Sequence
-		l := batch[0].Query.LoRA
-		group, batch = Partition(batch, func(q *Sequence) bool { return q.Query.LoRA == l })
+		l := batch[0].Query.Adapter.LoRA
+		group, batch = Partition(batch, func(q *Sequence) bool { return q.Query.Adapter.LoRA == l })
 		if err := m.setLoRA(l); err != nil {
 			return err
 		}
@@ -140,7 +139,7 @@ func (s *Session) Step(batch []*Sequence, yield func()) (err error) {
 		m.pass.loadPrefixes(prefixesOf(group)...)
 		encoded, fresh := Partition(group, func(q *Sequence) bool { return q.encoded })
 		scoring, decoding := Partition(encoded, (*Sequence).scoring)
-		heads, fresh := Partition(fresh, func(q *Sequence) bool { return q.Query.Head != nil })
+		heads, fresh := Partition(fresh, func(q *Sequence) bool { return q.Query.Adapter.Head != nil })
 		s.prefill(fresh)
 		if err := cmp.Or(s.classify(heads), s.score(scoring), s.decode(decoding)); err != nil {
 			return err
@@ -178,8 +177,10 @@ func (s *Session) classify(batch []*Sequence) error {
 			return err
 		}
 		features := pooled.features
-		losses := q.Query.Head.Losses(features)
-		q.Reply, q.encoded = Reply{Output: q.Query.Head.Predict(losses), Losses: losses, Features: features}, true
+		head := q.Query.Adapter.Head
+		losses := head.Losses(features)
+		q.Reply = Reply{Output: head.Predict(losses), Losses: losses, Features: features}
+		q.encoded = true
 	}
 
 	return nil
@@ -201,13 +202,14 @@ func (s *Session) uploadPrompts(batch []*Sequence) *Prompt {
 	spans := make([]engine.Span, len(batch))
 	seen := map[*float32]engine.Span{}
 	for i, q := range batch {
-		if len(q.Prompt) == 0 {
+		prompt := q.Query.Adapter.Prompt
+		if len(prompt) == 0 {
 			continue
 		}
-		key := &q.Prompt[0]
-		if rows := len(q.Prompt) / d; seen[key].Len != rows {
+		key := &prompt[0]
+		if rows := len(prompt) / d; seen[key].Len != rows {
 			seen[key] = engine.Span{Start: len(all) / d, Len: rows}
-			all = append(all, q.Prompt...)
+			all = append(all, prompt...)
 		}
 		spans[i] = seen[key]
 	}

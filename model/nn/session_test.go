@@ -59,20 +59,20 @@ func TestSessionSchedules(t *testing.T) {
 			q.Targets = append(q.Targets, randomIDs(r, cfg, 1+i%8))
 		}
 		if i%4 == 0 {
-			q.LoRA = lora.View(normal(lora.Size()))
+			q.Adapter.LoRA = lora.View(normal(lora.Size()))
 		} else if i%2 == 1 {
-			q.Prefix = &adapter.Prefix{Length: 1 + i%5}
+			q.Adapter.Prefix = &adapter.Prefix{Length: 1 + i%5}
 			for _, a := range cfg.Info().Attention[i%7%3:] {
-				rows := normal(q.Prefix.Length * cfg.DModel)
-				q.Prefix.Layers = append(q.Prefix.Layers, adapter.LayerPrompt{Name: a.Name, Rows: rows})
+				rows := normal(q.Adapter.Prefix.Length * cfg.DModel)
+				q.Adapter.Prefix.Layers = append(q.Adapter.Prefix.Layers, adapter.LayerPrompt{Name: a.Name, Rows: rows})
 			}
 		}
-		prompt := normal(r.IntN(3) * cfg.DModel)
-		alone, err := m.Infer([][]float32{prompt}, []nn.Query{q})
+		q.Adapter.Prompt = normal(r.IntN(3) * cfg.DModel)
+		alone, err := m.Infer([]nn.Query{q})
 		if err != nil {
 			t.Fatal(err)
 		}
-		seq, err := session.NewSequence(prompt, q)
+		seq, err := session.NewSequence(q)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -119,7 +119,7 @@ func TestEvaluateChoices(t *testing.T) {
 		for range n {
 			p.Choices = append(p.Choices, append(randomIDs(r, cfg, 2), 1))
 		}
-		replies, err := m.Infer([][]float32{nil}, []nn.Query{{Source: p.Source, Targets: p.Choices}})
+		replies, err := m.Infer([]nn.Query{{Source: p.Source, Targets: p.Choices}})
 		if err != nil {
 			t.Fatal(err)
 		}

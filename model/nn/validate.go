@@ -77,17 +77,8 @@ func (c *Info) checkIDs(what string, ids []int32) error {
 	return nil
 }
 
-func (c *Info) checkQueries(prompts [][]float32, queries []Query) error {
-	for i, p := range prompts {
-		if err := c.checkPrompt(p); err != nil {
-			return fmt.Errorf("prompt %d: %w", i, err)
-		}
-	}
-
+func (c *Info) checkQueries(queries []Query) error {
 	for i, q := range queries {
-		if q.Prompt < 0 || q.Prompt >= len(prompts) {
-			return fmt.Errorf("query %d: prompt %d, want one of %d", i, q.Prompt, len(prompts))
-		}
 		if err := c.checkQuery(q); err != nil {
 			return fmt.Errorf("query %d: %w", i, err)
 		}
@@ -100,7 +91,7 @@ func (c *Info) checkQuery(q Query) error {
 	if q.MaxNew < 0 {
 		return fmt.Errorf("%d new tokens, want 0 or more", q.MaxNew)
 	}
-	if err := cmp.Or(c.checkSource(q.Source), c.checkAdapter(q.parts())); err != nil {
+	if err := cmp.Or(c.checkSource(q.Source), c.checkAdapter(q.Adapter)); err != nil {
 		return err
 	}
 

@@ -197,10 +197,10 @@ func checkDecoderAdapter(t *testing.T, b *model.Backbone, w adapter.Weights, pai
 	search := nn.DefaultSearch()
 	search.Beams = beams
 	query := model.Query{Source: pairs[0].Source, Targets: [][]int32{pairs[0].Target}, MaxNew: newTokens}
-	query.Prefix, query.LoRA = w.Prefix, w.LoRA
+	query.Adapter = w
 	queries := []model.Query{query, query}
 	queries[1].Search = &search
-	replies, err := b.Infer([][]float32{w.Prompt}, queries)
+	replies, err := b.Infer(queries)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -147,9 +147,9 @@ func checkEncoder(t *testing.T, dir, golden string, o model.Options) {
 	w := adapter.Weights{Head: &adapter.Head{Weight: values[:n], Bias: values[n:]}}
 	queries := make([]model.Query, len(pairs))
 	for i, p := range pairs {
-		queries[i] = model.Query{Source: p.Source, Head: w.Head}
+		queries[i] = model.Query{Adapter: w, Source: p.Source}
 	}
-	replies, err := b.Infer([][]float32{nil}, queries)
+	replies, err := b.Infer(queries)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -65,7 +65,10 @@ func TestBeams(t *testing.T) {
 				}
 			}
 			soft := tensors(t, name+"/prompt.safetensors")("prompt", length, b.Dim())
-			replies, err := b.Infer([][]float32{soft}, queries)
+			for i := range queries {
+				queries[i].Adapter.Prompt = soft
+			}
+			replies, err := b.Infer(queries)
 			if err != nil {
 				t.Fatal(err)
 			}

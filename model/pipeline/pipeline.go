@@ -262,13 +262,12 @@ func (p *Pipeline) Predict(ctx context.Context, inputs ...*Input) ([]Prediction,
 				truncated++
 			}
 			q := in.Query(nil)
-			queries[i] = model.Query{Source: q.Source, Targets: q.Targets, MaxNew: q.MaxNew, Search: q.Search}
-			queries[i].Prefix = p.adapter.Prefix
-			queries[i].LoRA = p.adapter.LoRA
-			queries[i].Head = p.adapter.Head
+			queries[i] = model.Query{
+				Adapter: p.adapter.Weights(), Source: q.Source, Targets: q.Targets, MaxNew: q.MaxNew, Search: q.Search,
+			}
 		}
 
-		replies, err := p.backbone.Infer([][]float32{p.adapter.Embeddings}, queries)
+		replies, err := p.backbone.Infer(queries)
 		if err != nil {
 			return nil, cmp.Or(context.Cause(ctx), err)
 		}

@@ -14,33 +14,30 @@ import (
 type Adapter struct {
 	length, dim int
 	config      prompt.Config
-	params      []float32 // trained parameters; nil if rows holds the embeddings
-	rows        []float32
-	prefix      *adapter.Prefix
-	lora        *adapter.LoRA
-	head        *adapter.Head
+	params      []float32 // trained parameters; nil if weights holds the prompt
+	weights     adapter.Weights
 }
 
-// NewAdapter validates and copies an adapter. It shares the prefix, the LoRA and the head, which
+// NewAdapter validates and copies an adapter. It shares all tensors except the prompt, and they
 // must not change.
 func NewAdapter(file adapter.File) (*Adapter, error) {
 	if err := file.Validate(); err != nil {
 		return nil, err
 	}
 
-	p := &Adapter{length: file.Length, dim: file.Dim, prefix: file.Prefix, lora: file.LoRA, head: file.Head}
+	p := &Adapter{length: file.Length, dim: file.Dim, weights: file.Weights()}
 	if config, params, ok := file.Prompt(); ok && len(params) < len(file.Embeddings) {
 		// The stored embeddings are authoritative, so use the factors only if they reproduce them
 		// exactly.
 		if rows, err := prompt.Embeddings(config, params); err == nil && slices.Equal(rows, file.Embeddings) {
-			// Clone drops excess capacity.
 			p.config = config
-			p.params = slices.Clone(params)
+			p.params = slices.Clone(params) // Clone drops excess capacity.
+			p.weights.Prompt = nil
 			return p, nil
 		}
 	}
 
-	p.rows = slices.Clone(file.Embeddings)
+	p.weights.Prompt = slices.Clone(file.Embeddings)
 	return p, nil
 }
 
@@ -53,7 +50,7 @@ func (p *Adapter) Dim() int { return p.dim }
 // embeddings returns the prompt's rows, which the caller must not change.
 func (p *Adapter) embeddings() ([]float32, error) {
 	if p.params == nil {
-		return p.rows, nil
+		return p.weights.Prompt, nil
 	}
 	rows, err := prompt.Embeddings(p.config, p.params)
 	if err != nil {
@@ -78,13 +75,10 @@ type cached struct {
 	used int // value of cache.uses at the last use
 }
 
-// get returns the embeddings of p, or nil if p is nil.
+// get returns the embeddings of p.
 func (c *cache) get(p *Adapter) ([]float32, error) {
-	if p == nil || p.params == nil {
-		if p == nil {
-			return nil, nil
-		}
-		return p.rows, nil
+	if p.params == nil {
+		return p.weights.Prompt, nil
 	}
 
 	c.uses++

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/nn"
 )
 
@@ -180,26 +181,26 @@ func (b *Batcher) Stream(
 	return replies, nil
 }
 
-func (b *Batcher) embeddings(p *Adapter) ([]float32, error) {
+// weights returns the tensors of an adapter, which may be nil.
+func (b *Batcher) weights(a *Adapter) (w adapter.Weights, err error) {
+	if a == nil {
+		return adapter.Weights{}, nil
+	}
 	b.cacheMu.Lock()
 	defer b.cacheMu.Unlock()
-	return b.cache.get(p)
+	w = a.weights
+	w.Prompt, err = b.cache.get(a)
+	return w, err
 }
 
 func (b *Batcher) newSequence(q Query) (*nn.Sequence, error) {
-	embeddings, err := b.embeddings(q.Adapter)
+	w, err := b.weights(q.Adapter)
 	if err != nil {
 		return nil, err
 	}
 
-	query := model.Query{Source: q.Source, Targets: q.Targets, MaxNew: q.MaxNew, Search: q.Search}
-	if q.Adapter != nil {
-		query.Prefix = q.Adapter.prefix
-		query.LoRA = q.Adapter.lora
-		query.Head = q.Adapter.head
-	}
-
-	seq, err := b.session.NewSequence(embeddings, query)
+	query := model.Query{Adapter: w, Source: q.Source, Targets: q.Targets, MaxNew: q.MaxNew, Search: q.Search}
+	seq, err := b.session.NewSequence(query)
 	if errors.Is(err, nn.ErrTooLarge) {
 		err = fmt.Errorf("%w: %w; use fewer tokens or beams, or give the server more memory", ErrTooLarge, err)
 	}

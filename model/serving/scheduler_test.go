@@ -167,7 +167,7 @@ func TestPanicFailsOneRequest(t *testing.T) {
 		head := &adapter.Head{Weight: make([]float32, 2*modeltest.DModel), Bias: []float32{0, 0}, MultiLabel: true}
 		head.Thresholds = []float32{0.5}
 		broken, stop := generation(0), generation(3)
-		broken.Adapter = &Adapter{head: head}
+		broken.Adapter = &Adapter{weights: adapter.Weights{Head: head}}
 		stop.Stop = func([]int32) bool { panic("bug") }
 
 		var replies [2][]model.Reply

@@ -155,8 +155,8 @@ func TestConcurrentQueries(t *testing.T) {
 			q.Targets = append(q.Targets, ids(2))
 		}
 		questions[i] = question{q, list[at]}
-		replies, err := backbone.Infer([][]float32{list[at].Embeddings},
-			[]model.Query{{Source: q.Source, Targets: q.Targets, MaxNew: q.MaxNew, Prefix: list[at].Prefix}})
+		replies, err := backbone.Infer(
+			[]model.Query{{Adapter: list[at].Weights(), Source: q.Source, Targets: q.Targets, MaxNew: q.MaxNew}})
 		if err != nil {
 			t.Fatal(err)
 		}

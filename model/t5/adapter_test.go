@@ -124,19 +124,21 @@ func TestQueriesWithDifferentAdaptersAreIndependent(t *testing.T) {
 	a, b := lora.View(randomParams(1, lora.Size())), lora.View(randomParams(2, lora.Size()))
 	conf := &adapter.HeadConfig{Classes: 3, Dim: m.cfg.DModel}
 	head, p := conf.View(randomParams(3, conf.Size())), oddPairs()[0]
-	queries := []Query{{LoRA: a}, {}, {LoRA: b}, {LoRA: a, Head: head}, {Head: head}}
 	all, decoder := randomPrefix(m.cfg, 2, false), randomPrefix(m.cfg, 3, true)
-	queries = append(queries, Query{Prefix: all}, Query{Prefix: decoder}, Query{}, Query{Prefix: all, Head: head})
-	for i := range queries {
-		queries[i].Source, queries[i].Targets, queries[i].MaxNew = p.Source, [][]int32{p.Target}, 3
+	var queries []Query
+	for _, w := range []adapter.Weights{
+		{LoRA: a}, {}, {LoRA: b}, {LoRA: a, Head: head}, {Head: head},
+		{Prefix: all}, {Prefix: decoder}, {}, {Prefix: all, Head: head},
+	} {
+		queries = append(queries, Query{Adapter: w, Source: p.Source, Targets: [][]int32{p.Target}, MaxNew: 3})
 	}
-	together, err := m.Infer([][]float32{nil}, queries)
+	together, err := m.Infer(queries)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i, got := range together {
 		fresh, _ := adapted(t, true)
-		want, err := fresh.Infer([][]float32{nil}, queries[i:i+1])
+		want, err := fresh.Infer(queries[i : i+1])
 		if err != nil || !reflect.DeepEqual(got, want[0]) {
 			t.Errorf("query %d: got %v, want %v (%v)", i, got, want, err)
 		}

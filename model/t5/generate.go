@@ -54,7 +54,7 @@ func (c *cache) Score(batch []*nn.Sequence) engine.Tensor {
 	for _, q := range batch {
 		for _, t := range q.NextTargets() {
 			pairs = append(pairs, nn.Pair{Target: t})
-			prefixes = append(prefixes, q.Query.Prefix)
+			prefixes = append(prefixes, q.Query.Adapter.Prefix)
 			sources = append(sources, engine.Span{Start: len(rows), Len: q.SourceRows.Len})
 		}
 		rows = nn.AppendRows(rows, q.SourceRows)
@@ -89,7 +89,7 @@ func (c *cache) Next(batch []*nn.Sequence) engine.Tensor {
 			spec.Q = append(spec.Q, engine.Span{Start: len(spec.Q), Len: 1})
 			spec.KV = append(spec.KV, self)
 			spec.Offset = append(spec.Offset, q.Position)
-			prefixes = append(prefixes, q.Query.Prefix)
+			prefixes = append(prefixes, q.Query.Adapter.Prefix)
 
 			if absorbs(q) {
 				memory = append(memory, q.SourceRows)

@@ -40,7 +40,7 @@ func TestGenerationStartToken(t *testing.T) {
 		search := nn.DefaultSearch()
 		search.Sample = true // Sampling is sensitive to small changes of the logits.
 		q := Query{Source: []int32{4, 1}, Targets: [][]int32{{3, 1}}, MaxNew: 8, Search: &search}
-		out, err := newModel[float32](t, c, randomWeights{}, Options{}).Infer([][]float32{nil}, []Query{q})
+		out, err := newModel[float32](t, c, randomWeights{}, Options{}).Infer([]Query{q})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -41,7 +41,8 @@ func checkAnswer(t *testing.T, gated bool, opt Options) {
 		}
 		queries := make([]Query, r.IntN(9))
 		for i := range queries {
-			q := Query{Prompt: r.IntN(len(prompts)), Source: ids(1 + r.IntN(9)), MaxNew: r.IntN(7)}
+			w := adapter.Weights{Prompt: prompts[r.IntN(len(prompts))]}
+			q := Query{Adapter: w, Source: ids(1 + r.IntN(9)), MaxNew: r.IntN(7)}
 			length := 1 + r.IntN(12) // Equal target lengths make the absorption choice match training.
 			for range r.IntN(4) {
 				q.Targets = append(q.Targets, ids(length))
@@ -54,12 +55,12 @@ func checkAnswer(t *testing.T, gated bool, opt Options) {
 			opt.MaxElems = 1 + r.IntN(200_000)
 			m = newModel[float32](t, cfg, weights, opt)
 		}
-		replies, err := m.Infer(prompts, queries)
+		replies, err := m.Infer(queries)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for i, q := range queries {
-			output, err := alone.Generate(prompts[q.Prompt], [][]int32{q.Source}, q.MaxNew)
+			output, err := alone.Generate(q.Adapter.Prompt, [][]int32{q.Source}, q.MaxNew)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -71,8 +72,7 @@ func checkAnswer(t *testing.T, gated bool, opt Options) {
 			}
 			for j, target := range q.Targets {
 				loss := make([]float64, 1)
-				w := adapter.Weights{Prompt: prompts[q.Prompt]}
-				if _, err := alone.gradient(w, []Pair{{Source: q.Source, Target: target}}, loss); err != nil {
+				if _, err := alone.gradient(q.Adapter, []Pair{{Source: q.Source, Target: target}}, loss); err != nil {
 					t.Fatal(err)
 				}
 				if replies[i].Losses[j] != loss[0] {
@@ -87,21 +87,19 @@ func checkAnswer(t *testing.T, gated bool, opt Options) {
 func TestInferErrors(t *testing.T) {
 	cfg := oddConfig(false)
 	m := newModel[float32](t, cfg, randomWeights{}, Options{})
-	prompts := [][]float32{make([]float32, cfg.DModel)}
+	ragged := adapter.Weights{Prompt: make([]float32, cfg.DModel+1)}
 	for _, test := range []struct {
-		prompts [][]float32
-		query   Query
-		want    string
+		query Query
+		want  string
 	}{
-		{[][]float32{make([]float32, cfg.DModel+1)}, Query{Source: []int32{1}},
-			fmt.Sprintf("prompt 0: prompt has %d elements, want a multiple of d_model %d", cfg.DModel+1, cfg.DModel)},
-		{prompts, Query{Prompt: 1, Source: []int32{1}}, "query 0: prompt 1, want one of 1"},
-		{prompts, Query{}, "query 0: source is empty, want at least one token"},
-		{prompts, Query{Source: []int32{1}, MaxNew: -1}, "query 0: -1 new tokens, want 0 or more"},
-		{prompts, Query{Source: []int32{1}, Targets: [][]int32{{1}, {}}},
+		{Query{Adapter: ragged, Source: []int32{1}},
+			fmt.Sprintf("query 0: prompt has %d elements, want a multiple of d_model %d", cfg.DModel+1, cfg.DModel)},
+		{Query{}, "query 0: source is empty, want at least one token"},
+		{Query{Source: []int32{1}, MaxNew: -1}, "query 0: -1 new tokens, want 0 or more"},
+		{Query{Source: []int32{1}, Targets: [][]int32{{1}, {}}},
 			"query 0: target 1: target is empty, want at least one token"},
 	} {
-		if _, err := m.Infer(test.prompts, []Query{test.query}); err == nil || err.Error() != test.want {
+		if _, err := m.Infer([]Query{test.query}); err == nil || err.Error() != test.want {
 			t.Errorf("error %v, want %s", err, test.want)
 		}
 	}

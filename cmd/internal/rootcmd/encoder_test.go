@@ -63,7 +63,8 @@ func TestExportedClassifierHasTheSameLogits(t *testing.T) {
 		}
 		defer b.Close()
 		source := tokenizer.EncodeTruncated(tok, "The soup was cold.", 30)
-		replies, err := b.Infer([][]float32{nil}, []model.Query{{Source: source, LoRA: lora, Head: head}})
+		w := adapter.Weights{LoRA: lora, Head: head}
+		replies, err := b.Infer([]model.Query{{Adapter: w, Source: source}})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -121,8 +121,8 @@ func compute(e *tracer, arch nn.Architecture, w nn.Weights) error {
 	}
 
 	e.results = append(e.results, result{"the loss", losses}, result{"the adapter gradient", grad})
-	query := nn.Query{Source: pairs[1].Source, MaxNew: 2, Head: tuned.Head}
-	if _, err := m.Infer([][]float32{prompt}, []nn.Query{query}); err != nil {
+	query := nn.Query{Adapter: tuned, Source: pairs[1].Source, MaxNew: 2}
+	if _, err := m.Infer([]nn.Query{query}); err != nil {
 		return cmp.Or(e.err, err)
 	}
 

@@ -43,7 +43,7 @@ func TestConversations(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		replies, err := b.Infer([][]float32{file.Embeddings}, []model.Query{{Source: source, MaxNew: 4}})
+		replies, err := b.Infer([]model.Query{{Adapter: file.Weights(), Source: source, MaxNew: 4}})
 		if b.Close(); err != nil {
 			t.Fatal(err)
 		}
