@@ -244,7 +244,7 @@ docs: ## Regenerate the command-line reference.
 proto: ## Regenerate the protobuf and gRPC code. Needs protoc.
 	GOBIN='$(CURDIR)/bin/tools' $(GO) install $(PROTOC_GEN_GO)
 	GOBIN='$(CURDIR)/bin/tools' $(GO) install $(PROTOC_GEN_GO_GRPC)
-	PATH='$(CURDIR)/bin/tools':"$$PATH" $(GO) generate ./coordinator/...
+	PATH='$(CURDIR)/bin/tools':"$$PATH" $(GO) generate ./coordinator/... ./dataset/tokenizer/...
 
 .PHONY: kernels
 kernels: ## Download NVIDIA's compiler and rebuild the embedded CUDA kernels.

@@ -12,12 +12,13 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
-	"math"
 	"os"
 	"path/filepath"
 	"time"
 
-	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/dptune/dpt/coordinator/outputs/tensorboard/internal/eventpb"
 )
 
 // FileName is the name of the event file. It is fixed, so that a running TensorBoard follows a
@@ -87,16 +88,12 @@ func (e *File) Reset() error {
 	}
 	e.size = 0
 	clear(e.last)
-	// The first event names the format: Event.file_version is field 3.
-	event := appendTime(nil, time.Now())
-	event = protowire.AppendTag(event, 3, protowire.BytesType)
-	event = protowire.AppendString(event, "brain.Event:2")
-	return e.write(event)
+	return e.write(versionEvent(time.Now()))
 }
 
 // Add appends the values of a step.
 func (e *File) Add(step int64, at time.Time, scalars ...Scalar) error {
-	if err := e.write(appendEvent(nil, step, at, scalars)); err != nil {
+	if err := e.write(scalarEvent(step, at, scalars)); err != nil {
 		return err
 	}
 	for _, s := range scalars {
@@ -123,8 +120,13 @@ func (e *File) Close() error { return e.f.Close() }
 func (e *File) Sync() error { return e.f.Sync() }
 
 // write appends one record, and rolls it back on failure.
-func (e *File) write(event []byte) error {
-	record := appendRecord(nil, event)
+func (e *File) write(event *eventpb.Event) error {
+	data, err := proto.Marshal(event)
+	if err != nil {
+		return fmt.Errorf("TensorBoard event: %w", err)
+	}
+
+	record := appendRecord(nil, data)
 	if _, err := e.f.WriteAt(record, e.size); err != nil {
 		return errors.Join(fmt.Errorf("TensorBoard event file: %w", err), e.f.Truncate(e.size))
 	}
@@ -132,30 +134,21 @@ func (e *File) write(event []byte) error {
 	return nil
 }
 
-func appendTime(b []byte, at time.Time) []byte {
-	b = protowire.AppendTag(b, 1, protowire.Fixed64Type) // Event.wall_time, in seconds
-	return protowire.AppendFixed64(b, math.Float64bits(float64(at.UnixMicro())/1e6))
+// versionEvent returns the first event of a file, which names its format.
+func versionEvent(at time.Time) *eventpb.Event {
+	return &eventpb.Event{WallTime: wallTime(at), FileVersion: proto.String("brain.Event:2")}
 }
 
-func appendEvent(b []byte, step int64, at time.Time, scalars []Scalar) []byte {
-	b = appendTime(b, at)
-	b = protowire.AppendTag(b, 2, protowire.VarintType) // Event.step
-	b = protowire.AppendVarint(b, uint64(step))
-
-	var summary []byte
+func scalarEvent(step int64, at time.Time, scalars []Scalar) *eventpb.Event {
+	summary := &eventpb.Summary{}
 	for _, s := range scalars {
-		var value []byte
-		value = protowire.AppendTag(value, 1, protowire.BytesType) // Summary.Value.tag
-		value = protowire.AppendString(value, s.Tag)
-		value = protowire.AppendTag(value, 2, protowire.Fixed32Type) // Summary.Value.simple_value
-		value = protowire.AppendFixed32(value, math.Float32bits(float32(s.Value)))
-		summary = protowire.AppendTag(summary, 1, protowire.BytesType) // Summary.value
-		summary = protowire.AppendBytes(summary, value)
+		value := &eventpb.Value{Tag: proto.String(s.Tag), SimpleValue: proto.Float32(float32(s.Value))}
+		summary.Values = append(summary.Values, value)
 	}
-
-	b = protowire.AppendTag(b, 5, protowire.BytesType) // Event.summary
-	return protowire.AppendBytes(b, summary)
+	return &eventpb.Event{WallTime: wallTime(at), Step: proto.Int64(step), Summary: summary}
 }
+
+func wallTime(at time.Time) *float64 { return proto.Float64(float64(at.UnixMicro()) / 1e6) }
 
 // checksum returns the masked CRC-32C that TFRecord uses.
 func checksum(b []byte) uint32 {
@@ -224,63 +217,12 @@ func readRecord(r io.Reader, head []byte) (event []byte, err error) {
 
 // parseEvent returns an event's step and scalars, ignoring other fields.
 func parseEvent(b []byte) (step int64, scalars []Scalar, ok bool) {
-	ok = fields(b, func(n protowire.Number, number uint64, text []byte) bool {
-		switch n {
-		case 2:
-			step = int64(number)
-		case 5:
-			return fields(text, func(_ protowire.Number, _ uint64, value []byte) bool {
-				var s Scalar
-				ok := fields(value, func(n protowire.Number, number uint64, text []byte) bool {
-					switch n {
-					case 1:
-						s.Tag = string(text)
-					case 2:
-						s.Value = float64(math.Float32frombits(uint32(number)))
-					}
-					return true
-				})
-
-				scalars = append(scalars, s)
-				return ok
-			})
-		}
-		return true
-	})
-	return step, scalars, ok
-}
-
-// fields calls f with the number and value of each protobuf field. It returns false if the message
-// is malformed or f returns false.
-func fields(b []byte, f func(n protowire.Number, number uint64, text []byte) bool) bool {
-	for len(b) > 0 {
-		n, kind, size := protowire.ConsumeTag(b)
-		if size < 0 {
-			return false
-		}
-
-		b = b[size:]
-		var number uint64
-		var text []byte
-		switch kind {
-		case protowire.VarintType:
-			number, size = protowire.ConsumeVarint(b)
-		case protowire.Fixed32Type:
-			var v uint32
-			v, size = protowire.ConsumeFixed32(b)
-			number = uint64(v)
-		case protowire.Fixed64Type:
-			number, size = protowire.ConsumeFixed64(b)
-		case protowire.BytesType:
-			text, size = protowire.ConsumeBytes(b)
-		default:
-			size = protowire.ConsumeFieldValue(n, kind, b)
-		}
-
-		if size < 0 || !f(n, number, text) {
-			return false
-		}
-		b = b[size:]
+	var event eventpb.Event
+	if proto.Unmarshal(b, &event) != nil {
+		return 0, nil, false
 	}
-	return true
+	for _, v := range event.GetSummary().GetValues() {
+		scalars = append(scalars, Scalar{Tag: v.GetTag(), Value: float64(v.GetSimpleValue())})
+	}
+	return event.GetStep(), scalars, true
 }

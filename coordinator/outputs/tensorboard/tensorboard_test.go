@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/protobuf/encoding/protowire"
+	"github.com/stretchr/testify/require"
 )
 
 // events match testdata/make_events.py.
@@ -33,12 +33,19 @@ func golden(t *testing.T) []byte {
 }
 
 func TestRecordsEqualTensorBoards(t *testing.T) {
-	version := appendTime(nil, time.UnixMicro(1_250_000))
-	version = protowire.AppendTag(version, 3, protowire.BytesType)
-	got := appendRecord(nil, protowire.AppendString(version, "brain.Event:2"))
+	dir := t.TempDir()
+	f, err := os.Create(filepath.Join(dir, FileName))
+	require.NoError(t, err)
+	defer f.Close()
+
+	file := &File{f: f, last: map[string]int64{}}
+	require.NoError(t, file.write(versionEvent(time.UnixMicro(1_250_000))))
 	for _, e := range events {
-		got = appendRecord(got, appendEvent(nil, e.step, time.UnixMicro(1_500_000+e.step*1_000_000), e.scalars))
+		require.NoError(t, file.Add(e.step, time.UnixMicro(1_500_000+e.step*1_000_000), e.scalars...))
 	}
+
+	got, err := os.ReadFile(f.Name())
+	require.NoError(t, err)
 	if want := golden(t); !bytes.Equal(got, want) {
 		t.Errorf("found %d bytes\n%x\nwant %d\n%x", len(got), got, len(want), want)
 	}
