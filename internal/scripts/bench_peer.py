@@ -47,7 +47,7 @@ def main():
         os.environ.update(AVX2)
     peer = Peer(args)
     peer.step([(args.warmup_length, 8)] * BATCH)
-    batches, ours = run_lora(args) if args.lora else run_prompt(args)
+    batches, ours = run_jobs(args)
     theirs = [peer.step(batch) for batch in batches]
     title = f"{args.model}, {'LoRA' if args.lora else 'DPT'}, {peer.isa}"
     text = report(args, title, peer.versions, ours, theirs)
@@ -61,24 +61,24 @@ def dpt(args, *command):
     return subprocess.run(list(map(str, command)), check=True, stdout=subprocess.PIPE).stdout
 
 
-def run_prompt(args):
-    """Returns the (source, target) lengths and the duration of each step, ordered by task."""
-    result = json.loads(dpt(
-        args, "bench", "data", "--json", "--no-limit", "--task", ",".join(args.tasks), "--batches", args.steps,
-        "--passes", 1, "--batch", BATCH, "--micro-batch", 2, "--prompt-length", PROMPT, "--source-length", MAX_SOURCE))
-    return result["lengths"], result["step_seconds"]
+def run_jobs(args):
+    """Returns the (source, target) lengths and the duration of each step, ordered by task.
 
-
-def run_lora(args):
-    """Like run_prompt, but times the steps of a job after two warmup steps."""
+    Each task is a job, whose first two steps are a warmup.
+    """
     import transformers
 
     tokenizer = transformers.AutoTokenizer.from_pretrained(args.model)
+    if args.lora:
+        method = ["--method", "lora", "--lora-r", LORA_RANK, "--target-modules", ",".join(LORA_TARGETS),
+                  "--micro-batch", LORA_MICRO_BATCH]
+    else:
+        method = ["--method", "dpt", "--prompt-layers", "input", "--prompt-length", PROMPT,
+                  "--bottleneck", BOTTLENECK, "--micro-batch", 2]
     batches, seconds = [], []
     for task in args.tasks:
         with tempfile.TemporaryDirectory() as out:
-            dpt(args, "train", "--task", task, "--method", "lora", "--head", "lm", "--lora-r", LORA_RANK,
-                "--target-modules", ",".join(LORA_TARGETS), "--batch-size", BATCH, "--micro-batch", LORA_MICRO_BATCH,
+            dpt(args, "train", "--task", task, *method, "--head", "lm", "--batch-size", BATCH,
                 "--max-source-length", MAX_SOURCE, "--steps", args.steps + 2, "--eval-every", -1, "--log-examples",
                 "--quiet", "--out", out)
             lines = pathlib.Path(out, "metrics.jsonl").read_text().splitlines()

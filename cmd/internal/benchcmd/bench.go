@@ -28,16 +28,16 @@ func New() *cli.Command {
 			"peak throughput on the same matmuls.")
 	cmd.Short = "Benchmark training steps"
 	cmd.Examples = []cli.Example{{Command: "dpt bench step --shape t5-base --batch 8 --source-length 256"}}
-	cmd.Add("Commands", stepCommand(), dataCommand())
+	cmd.Add("Commands", stepCommand())
 	return cmd
 }
 
 const embeddedShape = "tiny"
 
 // optimizations lists the values of --without.
-var optimizations = []string{"ragged", "absorption", "first-layer", "shared-passes"}
+var optimizations = []string{"absorption", "first-layer", "shared-passes"}
 
-// benchFlags holds the flags shared by the step benchmarks.
+// benchFlags holds the flags of dpt bench step, except the lengths.
 type benchFlags struct {
 	bench.Config
 	batch   int
@@ -47,7 +47,7 @@ type benchFlags struct {
 	line    *progress.Line
 }
 
-// bindModel adds the flags that come before a command's own flags.
+// bindModel adds the flags that come before the lengths.
 func (f *benchFlags) bindModel(cmd *cli.Command) {
 	f.Shape, f.Adapter, f.batch = "t5-base", job.DefaultSettings().Options, 8
 	g := cmd.Group("Model")
@@ -70,12 +70,12 @@ func (f *benchFlags) bindModel(cmd *cli.Command) {
 		cli.Between(0, 1<<16))
 }
 
-// bindMeasurement adds the flags that come after a command's own flags.
+// bindMeasurement adds the flags that come after the lengths.
 func (f *benchFlags) bindMeasurement(cmd *cli.Command) {
 	f.Duration = 10 * time.Second
 	f.device.Bind(cmd.Group("Engine"))
 	g := cmd.Group("Measurement")
-	g.Strings(&f.without, "without", "disable the optimizations `NAME,...`: ragged (pad sources to --source-length), "+
+	g.Strings(&f.without, "without", "disable the optimizations `NAME,...`: "+
 		"absorption (always project cross-attention keys and values), first-layer (do not share work in the first "+
 		"encoder layer), shared-passes (compute each micro-batch separately)",
 		cli.OneOf(optimizations...))
@@ -112,8 +112,6 @@ func (f *benchFlags) check(ctx context.Context, cmd *cli.Command, std cli.IO) (e
 	f.Options.DisableFirstLayer = slices.Contains(f.without, "first-layer")
 	return f.Options.Check()
 }
-
-func (f *benchFlags) padded() bool { return slices.Contains(f.without, "ragged") }
 
 func (f *benchFlags) open(std cli.IO) (*bench.Runner, error) {
 	f.line = progress.NewLine(std.Err)

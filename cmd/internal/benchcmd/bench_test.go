@@ -77,41 +77,16 @@ func TestBenchStep(t *testing.T) {
 	}
 }
 
-func TestBenchData(t *testing.T) {
-	args := []string{"data", "--task", "copa,wic", "--batch", "2", "--batches", "3", "--source-length", "90"}
-	r := benchJSON(t, args...)
-	if len(r.Lengths) != 6 || r.Examples != 12 {
-		t.Fatalf("3 batches of 2 examples from each of 2 tasks are reported as %v", r.Lengths)
-	}
-	again := benchJSON(t, append(args, "--max-memory", "1")...) // forces several passes
-	padded := benchJSON(t, append(args, "--without", "ragged")...)
-	short := false
-	for i, batch := range r.Lengths {
-		for j, e := range batch {
-			short = short || e[0] < 90
-			if e[0] > 90 || e[1] < 2 || again.Lengths[i][j] != e || padded.Lengths[i][j] != [2]int{90, e[1]} {
-				t.Errorf("example %d of batch %d: lengths %v, again %v, padded %v",
-					j, i, e, again.Lengths[i][j], padded.Lengths[i][j])
-			}
-		}
-	}
-	if !short {
-		t.Error("no source is shorter than 90 tokens, so padding is not exercised")
-	}
-}
-
 func TestBenchUsage(t *testing.T) {
 	for args, want := range map[string]string{
-		"":                                 "no command given, want step, data or help",
-		"fast":                             "unknown command fast, want step, data or help",
+		"":                                 "no command given, want step or help",
+		"fast":                             "unknown command fast, want step or help",
 		"step --shape t5-xxl":              "--shape t5-xxl: want t5-small",
 		"step --model . --shape tiny":      "--model . and --shape tiny are mutually exclusive",
-		"step --without speed":             "want ragged, absorption, first-layer or shared-passes",
+		"step --without speed":             "want absorption, first-layer or shared-passes",
 		"step --micro-batch -1":            "--micro-batch -1: want at least 0",
 		"step --batch 0":                   "--batch 0: want at least 1",
-		"data":                             "--tokenizer is missing",
-		"data --shape tiny --task squad":   "want one of boolq",
-		"data --shape tiny --time -1s":     "want more than 0s",
+		"step --shape tiny --time -1s":     "want more than 0s",
 		"step --max-memory -1":             "--max-memory -1: want",
 		"step --cpu --gpu 1 --shape tiny":  "--gpu 1 and --cpu",
 		"step --shape tiny --tokenizer ab": "unknown flag --tokenizer",
