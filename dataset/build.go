@@ -158,12 +158,12 @@ func (b *builder) checkLabel(o rows.Object, field string, has bool, want string)
 	case has:
 		o.Fail("field %q is present, but earlier examples have none, want all or none to have it", o.Path(field))
 	case b.split == splitTest:
-		o.Fail("field %q is missing, but earlier examples have it, want all or none to have it", o.Path(field))
+		o.Fail("field %q is %w, but earlier examples have it, want all or none to have it", o.Path(field), ErrMissing)
 	case o.Has(field):
 		o.Fail("field %q is %s, which means unlabeled, want %s; complete or remove the row",
 			o.Path(field), rows.Describe(o.Fields[field]), want)
 	default:
-		o.Fail("field %q is missing, want %s", o.Path(field), want)
+		o.Fail("field %q is %w, want %s", o.Path(field), ErrMissing, want)
 	}
 }
 

@@ -81,7 +81,7 @@ func parseConversation(b *builder, o rows.Object) {
 func readConversation(o rows.Object, field string) (history []tokenizer.Message, reply string) {
 	raw, ok := o.Find(field)
 	if !ok {
-		o.Fail("field %q is missing, want a list of messages; the row has %s", field, o.FieldNames())
+		o.Fail("field %q is %w, want a list of messages; the row has %s", field, ErrMissing, o.FieldNames())
 		return nil, ""
 	}
 	if text, _ := rows.PlainText(raw); strings.HasPrefix(text, "[") && json.Valid([]byte(text)) {

@@ -14,7 +14,11 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/dataset/internal/rows"
+	"github.com/dptune/dpt/internal/setting"
 )
+
+// ErrMissing is wrapped by the error for a row that lacks a field or column that the task reads.
+var ErrMissing = rows.ErrMissing
 
 // IsDataFile reports whether name has the extension of a supported format.
 func IsDataFile(name string) bool {
@@ -115,6 +119,13 @@ func (t Task) WithColumns(from, to []string, answer string) (Task, error) {
 	return NewTask(d)
 }
 
+// WithDialect returns a task that reads its files with other options.
+func (t Task) WithDialect(d Dialect) Task {
+	s := *t.spec
+	s.Dialect = d
+	return Task{&s}
+}
+
 // InDirectory returns a task that finds its splits by their default names.
 func (t Task) InDirectory() Task { return t.withFile("", "", func(*spec) {}) }
 
@@ -183,44 +194,61 @@ func (t Task) InFile(fsys fs.FS, file, split string) (Task, error) {
 		displayPath(fsys, file), split, fs.ErrNotExist)
 }
 
-// ReadRows calls visit for each row of a data file, using the task's reading options. The rows need
-// only the given fields. Of a JSON document with several splits, it reads the test split if there
-// is one, and otherwise all.
-func (d TaskConfig) ReadRows(file string, fields []string, visit func(Row) error) error {
-	f, err := os.Open(file)
+// RowFile reads the rows of a data file.
+type RowFile struct {
+	file   *os.File
+	reader rows.Reader
+}
+
+// OpenRows opens a data file with the task's reading options. The rows need only the given fields.
+// Of a JSON document with several splits, it reads the test split if there is one, and otherwise
+// all. The caller must close the result.
+func (d TaskConfig) OpenRows(name string, fields []string) (*RowFile, error) {
+	file, err := os.Open(name)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	defer f.Close()
 
 	opt := d.readOptions(fields)
 	opt.Keys = splitNames[splitTest]
 	opt.AllTables = true
 	opt.EmptyRows = true
-
-	reader, err := rows.Open(f, f, file, opt)
+	reader, err := rows.Open(file, file, name, opt)
 	if err != nil {
-		return fmt.Errorf("%s: %w", file, err)
+		file.Close()
+		return nil, setting.Errorf("%s: %w", name, err)
 	}
+	return &RowFile{file: file, reader: reader}, nil
+}
 
+// Headerless reports whether the file is a table whose first line is read as a row, because the
+// task names the columns and that line does not.
+func (f *RowFile) Headerless() bool {
+	table, ok := f.reader.(*rows.Table)
+	return ok && table.Headerless
+}
+
+// Each calls visit for each row. It stops at the first error, to which it adds the position.
+func (f *RowFile) Each(visit func(Row) error) error {
 	for {
-		o, err := reader.Next()
+		o, err := f.reader.Next()
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
-
 		if err == nil {
 			err = o.Err()
-			if err == nil {
-				err = visit(Row{fields: o.Fields, loose: o.Loose})
-			}
 		}
-
+		if err == nil {
+			err = visit(Row{fields: o.Fields, loose: o.Loose})
+		}
 		if err != nil {
-			return fmt.Errorf("%s%s: %w", file, reader.At(), err)
+			return setting.Errorf("%s%s: %w", f.file.Name(), f.reader.At(), err)
 		}
 	}
 }
+
+// Close closes the file.
+func (f *RowFile) Close() error { return f.file.Close() }
 
 // Columns returns the sorted names of the fields in the first row of a data file.
 func Columns(file string, dialect Dialect) ([]string, error) {
@@ -235,7 +263,7 @@ func Columns(file string, dialect Dialect) ([]string, error) {
 	opt.AllTables = true
 	reader, err := rows.Open(f, f, file, opt)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", file, err)
+		return nil, setting.Errorf("%s: %w", file, err)
 	}
 
 	o, err := reader.Next()
@@ -247,7 +275,7 @@ func Columns(file string, dialect Dialect) ([]string, error) {
 	}
 
 	if err != nil {
-		return nil, fmt.Errorf("%s%s: %w", file, reader.At(), err)
+		return nil, setting.Errorf("%s%s: %w", file, reader.At(), err)
 	}
 	return slices.Sorted(maps.Keys(o.Fields)), nil
 }

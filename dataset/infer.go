@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"errors"
-	"fmt"
 	"io/fs"
 	"log/slog"
 	"slices"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/dptune/dpt/dataset/internal/prng"
 	"github.com/dptune/dpt/dataset/internal/rows"
+	"github.com/dptune/dpt/internal/setting"
 )
 
 // splitColumns are the usual names of a column that assigns each row to a split.
@@ -55,8 +55,8 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 	_, err = d.scan(fsys, nil, func(o rows.Object) {
 		for _, name := range required {
 			if _, ok := o.Find(name); !ok {
-				o.Fail("column %q is missing; the row has %s; if the file has no header, set columns; if it "+
-					"has another separator, set delimiter", name, o.FieldNames())
+				o.Fail("column %q is %w; the row has %s; if the file has no header, set %s; if it has another "+
+					"separator, set %s", name, ErrMissing, o.FieldNames(), rows.ColumnsOption, rows.DelimiterOption)
 				return
 			}
 		}
@@ -81,7 +81,7 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 	d.StrictLabels = opt.Classify
 	if opt.Classify {
 		if err := column.infer(&d); err != nil {
-			return d, fmt.Errorf("column %q %w", d.Answer, err)
+			return d, setting.Errorf("column %q %w", d.Answer, err)
 		}
 	}
 	if words > longTarget*targets && d.Metrics == nil {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/dptune/dpt/dataset/internal/rows"
 	"github.com/dptune/dpt/dataset/internal/textmetric"
+	"github.com/dptune/dpt/internal/setting"
 )
 
 // maxInferredLabels catches a free-text column that is mistaken for labels.
@@ -276,8 +277,8 @@ func (c *labelColumn) check(classes map[string]int, d *TaskConfig) error {
 	first := normalLabel(c.first)
 	if d.Columns != nil && classes[first] == 1 && singletons == 1 {
 		if texts == 1 && isText(first) {
-			return fmt.Errorf("has %s in its first row and otherwise numbers, so that row is probably a header; "+
-				"remove it or do not set columns", rows.Clip(first))
+			return setting.Errorf("has %s in its first row and otherwise numbers, so that row is probably a header; "+
+				"remove it or do not set %s", rows.Clip(first), rows.ColumnsOption)
 		}
 		c.warn("only the first row has its label; if it is a header, remove it or do not set columns",
 			"label", first)
@@ -293,9 +294,9 @@ func (c *labelColumn) check(classes map[string]int, d *TaskConfig) error {
 		return errors.New("has only one distinct label, want at least 2; choose another column, or add examples " +
 			"of the other classes")
 	case len(classes) > maxInferredLabels || len(classes) > 3 && 2*singletons > len(classes):
-		return fmt.Errorf("has %d labels, of which %d occur once, so it probably holds texts or IDs; check whether "+
-			"the text and label columns are swapped, use it as a target column or, %s",
-			len(classes), singletons, remedy)
+		return setting.Errorf("has %d labels, of which %d occur once, so it probably holds texts or IDs; check "+
+			"whether %s and %s are swapped, pass it as %s or, %s", len(classes), singletons,
+			setting.Name("text-column"), setting.Name("label-column"), setting.Name("target-column"), remedy)
 	}
 
 	return nil

@@ -15,6 +15,7 @@ import (
 
 	"github.com/dptune/dpt/dataset/internal/rows"
 	"github.com/dptune/dpt/internal/redact"
+	"github.com/dptune/dpt/internal/setting"
 )
 
 // These are the canonical split names.
@@ -191,7 +192,7 @@ func (r *splitReader) readFile(fsys fs.FS, name string, maxRow int) error {
 	opt.Optional = slices.DeleteFunc(opt.Optional, func(name string) bool { return name == "" })
 	reader, err := rows.Open(file, file, name, opt)
 	if err != nil {
-		return redact.Contents(shown, fmt.Errorf("%s: %w", shown, err))
+		return redact.Contents(shown, setting.Errorf("%s: %w", shown, err))
 	}
 
 	r.file = path.Base(name)
@@ -251,7 +252,7 @@ func (r *splitReader) readRows(reader rows.Reader, shown string) error {
 
 		if err != nil {
 			at := shown + reader.At()
-			return redact.Contents(at, fmt.Errorf("%s: %w", at, err))
+			return redact.Contents(at, setting.Errorf("%s: %w", at, err))
 		}
 	}
 }

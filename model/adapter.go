@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
+	"github.com/dptune/dpt/internal/numeric"
 	"github.com/dptune/dpt/model/adapter"
 )
 
@@ -78,7 +79,7 @@ func (b *Backbone) nonFinitePair(w adapter.Weights, pairs []Pair) error {
 			return fmt.Errorf("pair %d: %w", i, err)
 		}
 		if loss := losses[0][0]; !isFinite(loss) {
-			return fmt.Errorf("pair %d: loss is %v, want a finite number", i, loss)
+			return numeric.Errorf("pair %d: loss is %v, want a finite number", i, loss)
 		}
 
 		if j := firstNonFinite(grads[0]); j >= 0 {
@@ -86,11 +87,11 @@ func (b *Backbone) nonFinitePair(w adapter.Weights, pairs []Pair) error {
 			if j < len(w.Prompt) {
 				what = fmt.Sprintf("prompt row %d", j/b.Dim())
 			}
-			return fmt.Errorf("pair %d: gradient of %s is %v, want a finite number", i, what, grads[0][j])
+			return numeric.Errorf("pair %d: gradient of %s is %v, want a finite number", i, what, grads[0][j])
 		}
 	}
 
-	return fmt.Errorf("the summed gradient of %d pairs is not finite in float32", len(pairs))
+	return numeric.Errorf("the summed gradient of %d pairs is not finite in float32", len(pairs))
 }
 
 // Evaluate returns an output for each pair and the loss of its target, and runs the encoder once.

@@ -15,6 +15,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/dptune/dpt/internal/numeric"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/engine"
@@ -305,7 +306,7 @@ func (b *Backbone) Infer(queries []Query) ([]Reply, error) {
 
 	for i, r := range replies {
 		if !finite(r.Losses) {
-			return nil, fmt.Errorf("query %d: losses %v, want finite numbers", i, r.Losses)
+			return nil, numeric.Errorf("query %d: losses %v, want finite numbers", i, r.Losses)
 		}
 	}
 	return replies, nil
@@ -318,7 +319,7 @@ func (b *Backbone) NewSession() *nn.Session { return nn.NewSession(b.net) }
 func (r *Result) finish() error {
 	for i, l := range r.Losses {
 		if !isFinite(l) {
-			return fmt.Errorf("pair %d: loss is %v, want a finite number", i, l)
+			return numeric.Errorf("pair %d: loss is %v, want a finite number", i, l)
 		}
 	}
 	r.sum()
@@ -345,7 +346,7 @@ func isFinite(v float64) bool { return !math.IsNaN(v) && !math.IsInf(v, 0) }
 
 func checkFinite(prompt []float32) error {
 	if i := firstNonFinite(prompt); i >= 0 {
-		return fmt.Errorf("prompt element %d is %v, want a finite number", i, prompt[i])
+		return numeric.Errorf("prompt element %d is %v, want a finite number", i, prompt[i])
 	}
 	return nil
 }

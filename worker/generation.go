@@ -286,6 +286,7 @@ func (g *generation) reportFailure(err error) {
 		f.PeerId, f.Propagated = peer.ID, peer.Aborted
 	case errors.As(err, &data):
 		f.Fatal, f.MicroBatch = true, data.microBatch
+		f.Error += "; " + data.remedy(f.Step)
 	case errors.Is(err, model.ErrOutOfMemory):
 		// The worker remains useful for smaller micro-batches and other jobs.
 	default:

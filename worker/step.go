@@ -79,7 +79,7 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 	times.updated = time.Now()
 	t.digest = ids.Digest{} // The state is invalid until the update completes.
 	if err := kind.update(r); err != nil {
-		return nil, &dataError{err: fmt.Errorf("step %d: %w", p.Step, err)}
+		return nil, &dataError{err: err}
 	}
 	t.injectBugs(kind, r)
 	t.mark(afterUpdate)

@@ -10,6 +10,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/internal/injected"
+	"github.com/dptune/dpt/internal/numeric"
 	"github.com/dptune/dpt/internal/strictjson"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
@@ -53,6 +54,15 @@ type dataError struct {
 
 func (e *dataError) Error() string { return e.err.Error() }
 func (e *dataError) Unwrap() error { return e.err }
+
+// remedy returns the advice for a job that fails with e at a step.
+func (e *dataError) remedy(step int64) string {
+	_, notFinite := errors.AsType[*numeric.Error](e.err)
+	if notFinite && step > 1 { // The parameters of step 1 have not been updated.
+		return "training has probably diverged, so lower the learning rate"
+	}
+	return "the same data would fail again, so correct it"
+}
 
 // newTrainer creates the trainer for a job and installs it in the worker.
 func newTrainer(owner *worker, w *coordpb.Welcome) (*trainer, error) {

@@ -180,7 +180,7 @@ func (cc *ClientCredentials) recordOutcome(peer string, raw net.Conn, err error)
 		return err
 	}
 	if cc.refusals != nil {
-		cc.refusals.warn("connection refused", "to", cc.role, "remote", r.Peer, "reason", "it "+r.Reason)
+		cc.refusals.warn("connection refused", "to", cc.role, "remote", r.Peer, "reason", r.describe("it"))
 	}
 
 	return r
@@ -246,7 +246,8 @@ func (p *plainConn) Read(b []byte) (int, error) {
 		if b[0] == tlsAlert {
 			refused = &RefusedError{
 				Peer:   peerName(p.peer, p.Conn),
-				Reason: "requires TLS; configure a certificate, key and CA, or a join token",
+				Reason: "requires TLS",
+				Remedy: "configure a certificate, key and CA, or a join token",
 			}
 		}
 

@@ -19,10 +19,20 @@ import (
 type RefusedError struct {
 	Peer   string // Peer is the dialed name and the address that it resolved to.
 	Reason string // Reason completes a sentence about the peer, such as "does not speak TLS".
+	Remedy string // Remedy is an imperative sentence, or empty.
 	Err    error  // Err is the underlying error, if any.
 }
 
-func (e *RefusedError) Error() string { return e.Peer + " " + e.Reason }
+func (e *RefusedError) Error() string { return e.describe(e.Peer) }
+
+// describe returns the reason and the remedy as a sentence with the given subject.
+func (e *RefusedError) describe(subject string) string {
+	if e.Remedy == "" {
+		return subject + " " + e.Reason
+	}
+	return subject + " " + e.Reason + "; " + e.Remedy
+}
+
 func (e *RefusedError) Unwrap() error { return e.Err }
 
 // peerName formats the dialed name with the remote address, because a name may have several.
@@ -157,7 +167,7 @@ func (d *refusalLog) handshakeFailed(role string, remote net.Addr, err error) {
 	default:
 		reason := err.Error()
 		if r := refusal(remote.String(), err); r != nil {
-			reason = "it " + r.Reason
+			reason = r.describe("it")
 		}
 		d.warn("connection refused", "port_for", role, "remote", remote.String(), "reason", reason)
 	}

@@ -25,16 +25,3 @@ func TestFailedErrorListsCommittedSteps(t *testing.T) {
 		}
 	}
 }
-
-func TestFailedErrorTellsDivergenceFromBadData(t *testing.T) {
-	const nan = "pair 0: loss is NaN, want a finite number"
-	for failure, want := range map[fsm.Failure]string{
-		{Step: 3, Reason: "step 3: " + nan}: "step 3 of 9: " + nan + "; training has probably diverged",
-		{Step: 1, Reason: nan}:              "the same data would fail again",
-		{Step: 3, Reason: "unknown token"}:  "the same data would fail again",
-	} {
-		if got := (&FailedError{Failure: failure, Total: 9}).Error(); !strings.Contains(got, want) {
-			t.Errorf("got %q, want %q in it", got, want)
-		}
-	}
-}

@@ -5,9 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"regexp"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -78,17 +76,9 @@ type FailedError struct {
 }
 
 func (e *FailedError) Error() string {
-	remedy := "the same data would fail again, so correct it"
-	if e.Step > 1 && notFinite.MatchString(e.Reason) { // The parameters of step 1 have not been updated.
-		remedy = "training has probably diverged, so lower the learning rate"
-	}
-	return fmt.Sprintf("the job failed at step %d of %d: %s; %s and use a new output or state directory%s",
-		e.Step, e.Total, strings.TrimPrefix(e.Reason, fmt.Sprintf("step %d: ", e.Step)), remedy,
-		CommittedSuffix(e.Committed, e.Total, e.StateDir))
+	return fmt.Sprintf("the job failed at step %d of %d: %s; to retry, use a new output or state directory%s",
+		e.Step, e.Total, e.Reason, CommittedSuffix(e.Committed, e.Total, e.StateDir))
 }
-
-// notFinite matches the reasons of numerical failures, which the log records only as text.
-var notFinite = regexp.MustCompile(`want (a )?finite|is not finite|are NaN`)
 
 // CommittedSuffix returns a parenthesized suffix for errors that says which steps are committed, or
 // "" if none are.

@@ -67,3 +67,10 @@ func (c *ContentsError) Redacted() string {
 type SafeError string
 
 func (r SafeError) Error() string { return string(r) }
+
+// Safe marks err as quoting no file contents. Unlike a [SafeError], the result still wraps err.
+func Safe(err error) error { return markedSafe{err} }
+
+type markedSafe struct{ error }
+
+func (m markedSafe) Unwrap() []error { return []error{SafeError(m.Error()), m.error} }

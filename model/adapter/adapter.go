@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/dptune/dpt/internal/numeric"
 	"github.com/dptune/dpt/model/optim"
 	"github.com/dptune/dpt/model/prompt"
 )
@@ -50,7 +51,7 @@ func checkTensor(name string, data []float32, size int) error {
 	}
 	for i, v := range data {
 		if v-v != 0 {
-			return fmt.Errorf("tensor %s: element %d is %v, want a finite value", name, i, v)
+			return numeric.Errorf("tensor %s: element %d is %v, want a finite value", name, i, v)
 		}
 	}
 	return nil

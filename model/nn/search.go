@@ -2,10 +2,11 @@ package nn
 
 import (
 	"cmp"
-	"fmt"
 	"math"
 	"math/rand/v2"
 	"slices"
+
+	"github.com/dptune/dpt/internal/setting"
 )
 
 // Search configures decoding like Transformers' GenerationConfig. A nil Search selects greedy
@@ -34,19 +35,20 @@ const MaxBeams = 64
 func (s *Search) Check() error {
 	switch {
 	case s.Beams < 1 || s.Beams > MaxBeams:
-		return fmt.Errorf("num_beams is %d, want 1 to %d", s.Beams, MaxBeams)
+		return setting.Errorf("%s is %d, want 1 to %d", setting.Name("num_beams"), s.Beams, MaxBeams)
 	case s.Sample && s.Beams > 1:
-		return fmt.Errorf("do_sample with num_beams %d is not supported; use either sampling or beam search", s.Beams)
+		return setting.Errorf("%s with %s %d is not supported; use either sampling or beam search",
+			setting.Name("do_sample"), setting.Name("num_beams"), s.Beams)
 	case !finite(s.LengthPenalty):
-		return fmt.Errorf("length_penalty is %v, want a number", s.LengthPenalty)
+		return setting.Errorf("%s is %v, want a number", setting.Name("length_penalty"), s.LengthPenalty)
 	case !slices.Contains([]string{"false", "true", "never"}, s.EarlyStopping):
-		return fmt.Errorf("early_stopping is %q, want false, true or never", s.EarlyStopping)
+		return setting.Errorf("%s is %q, want false, true or never", setting.Name("early_stopping"), s.EarlyStopping)
 	case !finite(s.Temperature) || s.Temperature <= 0:
-		return fmt.Errorf("temperature is %v, want more than 0", s.Temperature)
+		return setting.Errorf("%s is %v, want more than 0", setting.Name("temperature"), s.Temperature)
 	case s.TopK < 0:
-		return fmt.Errorf("top_k is %d, want 0 (all tokens) or more", s.TopK)
+		return setting.Errorf("%s is %d, want 0 (all tokens) or more", setting.Name("top_k"), s.TopK)
 	case !(s.TopP > 0 && s.TopP <= 1):
-		return fmt.Errorf("top_p is %v, want more than 0, and at most 1", s.TopP)
+		return setting.Errorf("%s is %v, want more than 0, and at most 1", setting.Name("top_p"), s.TopP)
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/dptune/dpt/internal/numeric"
 	"github.com/dptune/dpt/internal/setting"
 )
 
@@ -122,7 +123,7 @@ func checkStep(n int, grad []float32, factor float64, groups []Group) error {
 
 	for i, g := range grad {
 		if !(g >= -maxGrad && g <= maxGrad) {
-			return fmt.Errorf("gradient of parameter %d is %v, want a finite number of magnitude at most %g",
+			return numeric.Errorf("gradient of parameter %d is %v, want a finite number of magnitude at most %g",
 				i, g, float64(maxGrad))
 		}
 	}

@@ -2,9 +2,9 @@ package pipeline
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 
+	"github.com/dptune/dpt/internal/setting"
 	"github.com/dptune/dpt/model"
 )
 
@@ -49,10 +49,12 @@ func (s GenerationConfig) Search() (*model.Search, error) {
 		return nil, err
 	}
 	if !search.Sample && (s.Temperature != nil || s.TopK != nil || s.TopP != nil || s.Seed != nil) {
-		return nil, errors.New("temperature, top_k, top_p and seed require do_sample")
+		return nil, setting.Errorf("%s, %s, %s and %s require %s", setting.Name("temperature"),
+			setting.Name("top_k"), setting.Name("top_p"), setting.Name("seed"), setting.Name("do_sample"))
 	}
 	if search.Beams == 1 && (s.LengthPenalty != nil || s.EarlyStopping != nil) {
-		return nil, errors.New("length_penalty and early_stopping require num_beams of 2 or more")
+		return nil, setting.Errorf("%s and %s require %s of 2 or more",
+			setting.Name("length_penalty"), setting.Name("early_stopping"), setting.Name("num_beams"))
 	}
 	if !search.Sample && search.Beams == 1 {
 		return nil, nil

@@ -135,8 +135,7 @@ func writeFindings(w io.Writer, all []finding) (problems int, err error) {
 // examineReplica interprets a replica's response. p.Addr is nil if the connection failed.
 func examineReplica(machine string, err error, p *peer.Peer) finding {
 	if refused, ok := errors.AsType[*auth.RefusedError](err); ok {
-		reason, _, _ := strings.Cut(refused.Reason, "; ")
-		return finding{machine, reason, useCertificates}
+		return finding{machine, refused.Reason, useCertificates}
 	}
 
 	f := finding{machine: machine, detail: "leads"}

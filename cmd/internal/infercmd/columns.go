@@ -3,21 +3,19 @@ package infercmd
 import (
 	"errors"
 	"fmt"
-	"io"
-	"regexp"
-	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/model/pipeline"
 )
 
 // columnFlags maps the fields of an adapter's task to the columns of a file that names them
-// differently.
+// differently, and overrides the options with which training read its files.
 type columnFlags struct {
-	text   []string
-	answer string
+	text    []string
+	answer  string
+	reading flags.Dialect
 }
 
 func (f *columnFlags) bindInputs(g *cli.Group) {
@@ -28,6 +26,33 @@ func (f *columnFlags) bindInputs(g *cli.Group) {
 func (f *columnFlags) bindAnswer(g *cli.Group) {
 	g.String(&f.answer, "label-column", "read the labels or references from column `NAME`", cli.NotEmpty).
 		DefaultText("as in training").Alias("target-column")
+}
+
+func (f *columnFlags) bindReading(cmd *cli.Command) {
+	f.reading.BindOverrides(cmd.Group("Text files"))
+}
+
+// dialect returns the task's reading options, overridden by the flags.
+func (f *columnFlags) dialect(cmd *cli.Command, task dataset.Task) (dataset.Dialect, error) {
+	dialect := f.reading.Apply(cmd, task.Config().Dialect)
+	if err := dialect.Validate(); err != nil {
+		return dialect, cmd.Usagef("%s", flags.NameInError(err))
+	}
+	return dialect, nil
+}
+
+// apply returns the task with the flags' columns and reading options.
+func (f *columnFlags) apply(cmd *cli.Command, task dataset.Task, template dataset.Template) (dataset.Task, error) {
+	task, err := f.rename(cmd, task, template)
+	if err != nil || f.reading.Changed(cmd) == nil {
+		return task, err
+	}
+
+	dialect, err := f.dialect(cmd, task)
+	if err != nil {
+		return task, err
+	}
+	return task.WithDialect(dialect), nil
 }
 
 // rename returns the task with the flags' columns.
@@ -54,34 +79,11 @@ func (f *columnFlags) rename(cmd *cli.Command, task dataset.Task, template datas
 	return task, nil
 }
 
-// dialectAdvice matches the advice of package dataset to set an option that only training has.
-var dialectAdvice = regexp.MustCompile(`; set (encoding|quote|quoting|columns) .*`)
-
-// explain adds the remedy to an error in a data file, which may be nil.
-func (f *columnFlags) explain(err error) error {
-	switch {
-	case err == nil:
-	case strings.Contains(err.Error(), `" is missing`):
+// explainDataError adds the remedy to an error in a data file, which may be nil.
+func explainDataError(err error) error {
+	err = flags.NameInError(err)
+	if errors.Is(err, dataset.ErrMissing) {
 		return fmt.Errorf("%w; if the columns have other names than in training, pass --text-column", err)
-	case dialectAdvice.MatchString(err.Error()):
-		return errors.New(dialectAdvice.ReplaceAllString(err.Error(),
-			"; convert the file to the format and encoding of the training data, or to JSON objects in UTF-8"))
 	}
 	return err
-}
-
-// warnIfHeaderless reports a table that is read by position, as the training data was, because a
-// header with other names cannot be told from a row.
-func warnIfHeaderless(path string, schema *pipeline.Schema, stderr io.Writer) {
-	dialect := schema.Task.Config().Dialect
-	positions := dialect.Columns
-	if positions == nil {
-		return
-	}
-	dialect.Columns = nil
-	header, _ := dataset.Columns(path, dialect) // Reading the rows reports any error.
-	if slices.ContainsFunc(schema.Fields, func(field string) bool { return !slices.Contains(header, field) }) {
-		cli.DefaultLog().Logger(stderr).Warn("reading the file without a header, as in training; if it has one, "+
-			"pass --text-column", "file", path, "columns", strings.Join(positions, ","))
-	}
 }

@@ -74,6 +74,7 @@ func Eval() *cli.Command {
 		DefaultText("the adapter's template, or dpt")
 	g.Int(&f.limit, "limit", "evaluate a fixed random sample of `N` examples; 0 means all", cli.AtLeast(0)).
 		DefaultText("all")
+	f.columns.bindReading(cmd)
 	f.bindLengths(cmd)
 	g = cmd.Group("Output")
 	g.String(&f.predictions, "predictions",
@@ -153,7 +154,7 @@ func (f *evalFlags) checkData(cmd *cli.Command, tasks []dataset.Task) error {
 		if err != nil {
 			return cmd.Usagef("--template %s: %s", f.template, err)
 		}
-		tasks[i], err = f.columns.rename(cmd, task, dataset.Template(f.template))
+		tasks[i], err = f.columns.apply(cmd, task, dataset.Template(f.template))
 		if err != nil {
 			return err
 		}

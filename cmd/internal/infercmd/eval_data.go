@@ -62,10 +62,10 @@ func (f *evalFlags) load(
 			split, err = f.loadRunSplit(task)
 		} else {
 			split, err = f.loadSplit(fsys, file, task, cmd.Changed("split"), logger)
+			err = explainDataError(err)
 		}
-
 		if err != nil {
-			return nil, f.columns.explain(err)
+			return nil, err
 		}
 
 		title := "split " + split.Name

@@ -77,6 +77,7 @@ func Predict() *cli.Command {
 		"text", "jsonl", "csv", "tsv").DefaultText("text or JSON")
 	f.columns.bindInputs(g)
 	g.Bool(&f.showSource, "show-source", "include the encoder input in the output")
+	f.columns.bindReading(cmd)
 	f.bindLengths(cmd)
 	f.search.bind(cmd)
 
@@ -129,6 +130,19 @@ func (f *predictFlags) run(ctx context.Context, cmd *cli.Command, schema *pipeli
 		return err
 	}
 
+	reading := schema.Task.Config()
+	reading.Dialect, err = f.columns.dialect(cmd, schema.Task)
+	if err != nil {
+		return err
+	}
+
+	kind := f.inputKind(row, schema, reading.Dialect, std.In)
+	for _, name := range f.columns.reading.Changed(cmd) {
+		if !kind.uses(name) {
+			return cmd.Usagef("--%s has no effect on this input; omit it, or pass a data file or --format csv", name)
+		}
+	}
+
 	pipe, err := f.open(ctx, pipeline.Config{Schema: schema, Generation: search}, std.Err)
 	if err != nil {
 		return err
@@ -136,44 +150,88 @@ func (f *predictFlags) run(ctx context.Context, cmd *cli.Command, schema *pipeli
 	defer pipe.Close()
 
 	p := &predictor{
-		Pipeline: pipe, showSource: f.showSource, format: f.format, out: std.Out,
-		readable: cli.IsTerminal(std.Out) && f.format != "jsonl", single: row != nil,
+		Pipeline:   pipe,
+		showSource: f.showSource,
+		format:     f.format,
+		readable:   cli.IsTerminal(std.Out) && f.format != "jsonl",
+		single:     kind == oneRow,
+		out:        std.Out,
+		stderr:     std.Err,
+		reading:    reading,
+		named:      cmd.Changed("columns"),
 	}
 	if cmd.Changed("top-k") && search.TopK == nil {
 		p.top = &f.search.TopK
 	}
-	if f.data != "" && f.format != "text" {
-		warnIfHeaderless(f.data, schema, std.Err)
+
+	switch kind {
+	case oneRow:
+		return p.predictRow(ctx, row)
+	case fileOfRows:
+		return p.predictFile(ctx, f.data)
+	case terminal:
+		return p.interact(ctx, std)
 	}
 
 	name := "standard input"
 	in := std.In
-	switch file, _ := in.(*os.File); {
-	case row != nil:
-		return p.predictRow(ctx, row)
-	case f.data != "" && f.format == "" && !holdsLines(f.data, schema) || f.data != "" && f.format == "jsonl":
-		return f.columns.explain(p.predictFile(ctx, f.data))
-	case f.data != "":
-		file, err = os.Open(f.data)
+	if f.data != "" {
+		file, err := os.Open(f.data)
 		if err != nil {
 			return err
 		}
 		defer file.Close()
 		name = f.data
 		in = file
-	case f.format == "" && file != nil && term.IsTerminal(int(file.Fd())):
-		return p.interact(ctx, std)
 	}
 
-	if f.format == "csv" || f.format == "tsv" {
-		return f.columns.explain(p.predictTable(ctx, name, in))
+	if kind == tableStream {
+		return p.predictTable(ctx, name, in)
 	}
 
-	in, err = schema.Task.Config().DecodeInput(in)
+	in, err = reading.DecodeInput(in)
 	if err != nil {
 		return err
 	}
 	return p.predictLines(ctx, newLineReader(ctx, name, in))
+}
+
+// inputKind is the way in which "dpt predict" reads its input.
+type inputKind int
+
+const (
+	oneRow      inputKind = iota // TEXT or the fields' flags
+	fileOfRows                   // a file in any format that training reads
+	terminal                     // fields that the user types
+	tableStream                  // CSV or TSV, which is copied to the output
+	lineStream                   // one text or JSON value per line
+)
+
+// uses reports whether a flag of flags.Dialect affects this kind of input.
+func (k inputKind) uses(flag string) bool {
+	return k == fileOfRows || k == tableStream || k == lineStream && flag == "encoding"
+}
+
+// inputKind classifies the input. row is the result of resolveInput.
+func (f *predictFlags) inputKind(
+	row map[string]string, schema *pipeline.Schema, dialect dataset.Dialect, stdin io.Reader,
+) inputKind {
+	file, isFile := stdin.(*os.File)
+	switch {
+	case row != nil:
+		return oneRow
+	case f.format == "csv" || f.format == "tsv":
+		return tableStream
+	case f.data != "" && f.format == "jsonl":
+		return fileOfRows
+	case f.format != "":
+		return lineStream
+	case f.data != "" && !holdsLines(f.data, schema, dialect):
+		return fileOfRows
+	case f.data == "" && isFile && term.IsTerminal(int(file.Fd())):
+		return terminal
+	}
+	return lineStream
 }
 
 // resolveInput returns the row that TEXT or the fields' flags define, if any. It sets f.data if the
@@ -208,8 +266,7 @@ func (f *predictFlags) resolveInput(cmd *cli.Command, schema *pipeline.Schema) (
 }
 
 // holdsLines reports whether a file has one text per line, instead of a table.
-func holdsLines(path string, schema *pipeline.Schema) bool {
-	dialect := schema.Task.Config().Dialect
+func holdsLines(path string, schema *pipeline.Schema, dialect dataset.Dialect) bool {
 	if !strings.EqualFold(filepath.Ext(path), ".txt") || len(schema.Fields) > 1 || dialect.Columns != nil {
 		return false
 	}

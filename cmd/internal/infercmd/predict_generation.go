@@ -1,9 +1,8 @@
 package infercmd
 
 import (
-	"strings"
-
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/pipeline"
 )
@@ -31,13 +30,6 @@ func (f *generationFlags) bind(cmd *cli.Command) {
 	g.Uint64(&f.Seed, "seed", "seed the sampler").DefaultText("a random seed for each input")
 }
 
-// flagNames converts the names of Transformers in an error to flags.
-var flagNames = strings.NewReplacer(
-	"temperature", "--temperature", "top_k", "--top-k", "top_p", "--top-p", "seed", "--seed",
-	"do_sample", "--do-sample", "num_beams", "--num-beams", "length_penalty", "--length-penalty",
-	"early_stopping", "--early-stopping",
-)
-
 // search returns the validated generation config. For a classifier that does not sample,
 // --top-k is not part of it.
 func (f *generationFlags) search(cmd *cli.Command, classifies bool) (pipeline.GenerationConfig, error) {
@@ -61,7 +53,7 @@ func (f *generationFlags) search(cmd *cli.Command, classifies bool) (pipeline.Ge
 	}
 
 	if _, err := cfg.Search(); err != nil {
-		return cfg, cmd.Usagef("%s", flagNames.Replace(err.Error()))
+		return cfg, cmd.Usagef("%s", flags.NameInError(err))
 	}
 	return cfg, nil
 }

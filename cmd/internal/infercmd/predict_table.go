@@ -9,6 +9,7 @@ import (
 	"io"
 	"slices"
 	"strconv"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
@@ -18,9 +19,12 @@ import (
 
 // predictTable copies a CSV or TSV file with a header, appending prediction columns.
 func (p *predictor) predictTable(ctx context.Context, name string, r io.Reader) error {
-	in, err := p.Schema().Task.Config().OpenTable(cli.ContextReader(ctx, r), p.format, p.fields())
+	in, err := p.reading.OpenTable(cli.ContextReader(ctx, r), p.format, p.fields())
 	if err != nil {
-		return fmt.Errorf("%s: %w", name, err)
+		return fmt.Errorf("%s: %w", name, explainDataError(err))
+	}
+	if in.Headerless {
+		p.warnHeaderless(name)
 	}
 
 	out := csv.NewWriter(p.out)
@@ -56,7 +60,7 @@ func (p *predictor) predictTable(ctx context.Context, name string, r io.Reader) 
 			if errors.Is(err, io.EOF) {
 				break
 			} else if err != nil {
-				err = fmt.Errorf("%s: line %d: %w", name, in.Line(), err)
+				err = fmt.Errorf("%s: line %d: %w", name, in.Line(), explainDataError(err))
 				return errors.Join(p.writeRecords(ctx, out, rows, inputs), err)
 			}
 
@@ -67,7 +71,7 @@ func (p *predictor) predictTable(ctx context.Context, name string, r io.Reader) 
 
 			input, err := p.rowInput(fields)
 			if err != nil {
-				err = fmt.Errorf("%s: line %d: %w", name, in.Line(), err)
+				err = fmt.Errorf("%s: line %d: %w", name, in.Line(), explainDataError(err))
 				return errors.Join(p.writeRecords(ctx, out, rows, inputs), err)
 			}
 
@@ -102,6 +106,15 @@ func (p *predictor) predictFile(ctx context.Context, path string) error {
 		schema, _ = pipeline.NewSchema(pairs, dataset.DPT)
 	}
 
+	file, err := p.reading.OpenRows(path, schema.Fields)
+	if err != nil {
+		return explainDataError(err)
+	}
+	defer file.Close()
+	if file.Headerless() {
+		p.warnHeaderless(path)
+	}
+
 	var inputs []*pipeline.Input
 	flush := func() error {
 		batch := inputs
@@ -110,7 +123,7 @@ func (p *predictor) predictFile(ctx context.Context, path string) error {
 		return cmp.Or(err, p.write(batch, predictions))
 	}
 
-	err := schema.Task.Config().ReadRows(path, schema.Fields, func(row dataset.Row) error {
+	err = file.Each(func(row dataset.Row) error {
 		input, err := pre.Row(schema, row)
 		if err != nil {
 			return err
@@ -122,7 +135,17 @@ func (p *predictor) predictFile(ctx context.Context, path string) error {
 		return flush()
 	})
 
-	return errors.Join(flush(), err)
+	return errors.Join(flush(), explainDataError(err))
+}
+
+// warnHeaderless reports a table that is read by position because the training data was. A header
+// with other names cannot be told from a row.
+func (p *predictor) warnHeaderless(name string) {
+	if p.named {
+		return
+	}
+	cli.DefaultLog().Logger(p.stderr).Warn("reading the file without a header, as in training; if it has one, "+
+		"pass --text-column", "file", name, "columns", strings.Join(p.reading.Columns, ","))
 }
 
 // rowInput builds an input from the task's fields, or from the "source" field if there is no task.

@@ -23,6 +23,9 @@ type predictor struct {
 	single     bool // single is set if the user has just typed the input, so that it needs no echo.
 	top        *int // top, if set, is the number of labels to print; 0 means all.
 	out        io.Writer
+	stderr     io.Writer
+	reading    dataset.TaskConfig // reading is the task's config with the flags' reading options.
+	named      bool               // named is set if --columns names the columns.
 }
 
 // shownLabels is the default number of labels on a terminal.

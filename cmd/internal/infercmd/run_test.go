@@ -110,19 +110,6 @@ func TestReadingWithoutHeaderIsReported(t *testing.T) {
 	}
 }
 
-func TestRemediesDoNotNameOptionsOfTraining(t *testing.T) {
-	run, _ := notesRun(t, dataset.Dialect{})
-	for _, text := range []string{"text,label\ncaf\xe9,late\n", "text,label\n\"a\"b,late\n"} {
-		file := cmdtest.WriteFile(t, run, "rows.csv", text)
-		for _, args := range [][]string{{"predict", run, file}, {"eval", run, "--data", file}} {
-			code, _, stderr := cmdtest.Run(t, nil, args...)
-			if code == 0 || strings.Contains(stderr, "; set ") || !strings.Contains(stderr, "convert the file") {
-				t.Errorf("%s of %q: got exit code %d and %q, want advice to convert it", args[0], text, code, stderr)
-			}
-		}
-	}
-}
-
 // A run that was interrupted before its first step leaves its initial adapter.
 func TestUntrainedAdapterIsReported(t *testing.T) {
 	for step, want := range map[string]bool{"0": true, "1": false} {

@@ -2,7 +2,6 @@ package jobflags
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -12,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/dataset"
 )
@@ -21,11 +21,12 @@ const messagesColumn = "messages"
 
 // columnFlags defines a task without a task config.
 type columnFlags struct {
-	text                 []string
-	label, target, names string
-	messages             string
-	dialect              dataset.Dialect
-	flagNames            []string
+	text          []string
+	label, target string
+	messages      string
+	reading       flags.Dialect
+	dialect       dataset.Dialect // dialect is the result of reading.
+	flagNames     []string
 	// needsHoldout is set if an ignored validation file would take the place of the holdout.
 	needsHoldout bool
 }
@@ -37,12 +38,7 @@ func (f *Flags) bindColumns() {
 	g.String(&c.target, "target-column", "generate the text in column `NAME`", oneColumn(&c.target))
 	g.String(&c.messages, "messages-column", "learn the assistant's turns of the conversations in column `NAME`",
 		cli.NotEmpty).DefaultText(messagesColumn + ", if the file has it")
-	g.String(&c.names, "columns", "assign comma-separated `NAMES` to the columns of a file without a header")
-	g.String(&c.dialect.Delimiter, "delimiter", "split fields at `CHARACTER`").DefaultText("detected")
-	g.Choice(&c.dialect.Quoting, "quoting", "parse quotes as in CSV, or literally", "csv", "none").
-		DefaultText("csv, or detected for TSV")
-	g.String(&c.dialect.Quote, "quote", "enclose fields in `CHARACTER`").DefaultText(`"`).Alias("quotechar")
-	g.String(&c.dialect.Encoding, "encoding", "decode text files from `ENCODING`").DefaultText("utf-8")
+	c.reading.Bind(g)
 	c.flagNames = g.Names()
 }
 
@@ -77,29 +73,19 @@ func describeColumns(file string, names []string) string {
 	return fmt.Sprintf("%s has the columns %.40q", file, names[:min(len(names), 20)])
 }
 
-// keysToFlags converts the keys of a task config in the advice of package dataset to flags.
-var keysToFlags = strings.NewReplacer(
-	"set columns", "set --columns", "set delimiter", "set --delimiter", "set encoding", "set --encoding",
-	"set quot", "set --quot", "or quoting", "or --quoting", "use it as a target column", "pass it as --target-column",
-	"the text and label columns", "--text-column and --label-column",
-)
-
 // explain makes an error in the training file name the flag that fixes it.
 func (f *Flags) explain(err error, file string) error {
 	c := f.columns
 	names, _ := dataset.Columns(file, c.dialect) // err covers a file that cannot be read.
-	flags := append([]string{"label", "target", "messages"}, slices.Repeat([]string{"text"}, len(c.text))...)
+	kinds := append([]string{"label", "target", "messages"}, slices.Repeat([]string{"text"}, len(c.text))...)
 	for i, name := range append([]string{c.label, c.target, c.messages}, c.text...) {
 		outer, _, _ := strings.Cut(name, ".")
 		if name != "" && names != nil && !slices.Contains(names, name) && !slices.Contains(names, outer) {
 			return f.cmd.Usagef("--%s-column %s: %s; choose one, or set --columns if the file has no header, or "+
-				"--delimiter if it has another separator", flags[i], name, describeColumns(file, names))
+				"--delimiter if it has another separator", kinds[i], name, describeColumns(file, names))
 		}
 	}
-	if text := keysToFlags.Replace(err.Error()); text != err.Error() {
-		return errors.New(text)
-	}
-	return err
+	return flags.NameInError(err)
 }
 
 // ColumnTask defines the task of the column flags, for the flags of BindShared. It reports whether
@@ -116,14 +102,7 @@ func (f *Flags) ColumnTask(ctx context.Context, model string, log *slog.Logger, 
 // others.
 func (f *Flags) checkColumns() error {
 	c, s := &f.columns, f.settings
-	if c.dialect.Delimiter == `\t` {
-		c.dialect.Delimiter = "\t"
-	}
-	if c.dialect.Columns = nil; c.names != "" {
-		for name := range strings.SplitSeq(c.names, ",") {
-			c.dialect.Columns = append(c.dialect.Columns, strings.TrimSpace(name))
-		}
-	}
+	c.dialect = c.reading.Apply(f.cmd, dataset.Dialect{})
 	answer, isFile := c.label+c.target, dataset.IsDataFile(s.Data)
 	switch {
 	case f.cmd.Changed("task") || f.cmd.Changed("tasks"):

@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -16,6 +15,8 @@ import (
 	"golang.org/x/text/encoding/htmlindex"
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
+
+	"github.com/dptune/dpt/internal/setting"
 )
 
 // Dialect describes how text files are parsed. The zero value reads UTF-8 with a header line.
@@ -33,17 +34,26 @@ type Dialect struct {
 	Encoding string `toml:"encoding" json:"encoding,omitempty"`
 }
 
+// These are the names of the fields of Dialect in errors.
+const (
+	ColumnsOption   setting.Name = "columns"
+	DelimiterOption setting.Name = "delimiter"
+	quotingOption   setting.Name = "quoting"
+	quoteOption     setting.Name = "quote"
+	encodingOption  setting.Name = "encoding"
+)
+
 // Validate checks the delimiter and the quoting.
 func (d Dialect) Validate() error {
 	switch {
 	case utf8.RuneCountInString(d.Delimiter) > 1 || strings.ContainsAny(d.Delimiter, "\r\n"+cmp.Or(d.Quote, `"`)):
-		return fmt.Errorf("delimiter is %s, want one character other than the quote", Clip(d.Delimiter))
+		return setting.Errorf("%s is %s, want one character other than the quote", DelimiterOption, Clip(d.Delimiter))
 	case d.Quoting != "" && d.Quoting != "csv" && d.Quoting != "none":
-		return fmt.Errorf("quoting is %s, want csv or none", Clip(d.Quoting))
+		return setting.Errorf("%s is %s, want csv or none", quotingOption, Clip(d.Quoting))
 	case len(d.Quote) > 1 || strings.ContainsAny(d.Quote, "\r\n\t,\x00"):
-		return fmt.Errorf("quote is %s, want one ASCII character, such as an apostrophe", Clip(d.Quote))
+		return setting.Errorf("%s is %s, want one ASCII character, such as an apostrophe", quoteOption, Clip(d.Quote))
 	case d.Quote != "" && d.Quoting == "none":
-		return errors.New("quote has no effect if quoting is none; set only one of them")
+		return setting.Errorf("%s has no effect if %s is none; set only one of them", quoteOption, quotingOption)
 	}
 	return nil
 }

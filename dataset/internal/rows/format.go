@@ -17,6 +17,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/dptune/dpt/internal/redact"
+	"github.com/dptune/dpt/internal/setting"
 	"github.com/dptune/dpt/internal/sysmem"
 )
 
@@ -119,7 +120,8 @@ func decode(f fs.File, r io.Reader, name, encoding string) (_ fs.File, _ io.Read
 	if head, _ := text.Peek(4); len(head) == 4 && encoding == "" { // The parser reports a read error.
 		for i, order := range []string{"be", "le"} {
 			if head[i] == 0 && head[i+2] == 0 && head[1-i] != 0 {
-				return nil, nil, "", redact.SafeError("the text looks like UTF-16; set encoding to utf-16" + order)
+				err := setting.Errorf("the text looks like UTF-16; set %s to utf-16%s", encodingOption, order)
+				return nil, nil, "", redact.Safe(err)
 			}
 		}
 	}

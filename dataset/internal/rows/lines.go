@@ -11,6 +11,8 @@ import (
 	"regexp"
 	"strconv"
 	"unicode/utf8"
+
+	"github.com/dptune/dpt/internal/setting"
 )
 
 // MaxRow is the size limit of a row in bytes. The longest SuperGLUE lines have tens of kilobytes.
@@ -43,8 +45,8 @@ func (j *jsonRows) Next() (Object, error) {
 			continue
 		}
 		if line[0] == '[' && j.opt.Columns == nil {
-			return Object{}, fmt.Errorf("line starts with %s, want a JSON object; set columns to read lists",
-				Clip(string(line)))
+			return Object{}, setting.Errorf("line starts with %s, want a JSON object; set %s to read lists",
+				Clip(string(line)), ColumnsOption)
 		}
 		return j.opt.parseRow(line)
 	}
@@ -98,7 +100,7 @@ func (opt Options) parseRow(raw []byte) (Object, error) {
 
 	for name, v := range o.Fields {
 		if opt.uses(name) && !utf8.Valid(v) {
-			o.Fail("line is not valid UTF-8, want a JSON object in UTF-8; set encoding to read another")
+			o.Fail("line is not valid UTF-8, want a JSON object in UTF-8; set %s to read another", encodingOption)
 		}
 	}
 	return o, nil

@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/dptune/dpt/internal/setting"
 )
 
 // Object is a JSON object within a row. Its accessors check presence and type. All objects of a row
@@ -19,6 +21,9 @@ type Object struct {
 	Loose  bool // If Loose is set, numbers may be strings, as in CSV.
 	err    *error
 }
+
+// ErrMissing is wrapped by the error for a row that lacks a required field or column.
+var ErrMissing = errors.New("missing")
 
 // NewObject returns a row with the given fields. If loose is set, every value is a string.
 func NewObject(fields map[string]json.RawMessage, loose bool) Object {
@@ -54,7 +59,7 @@ func parse(line []byte) Object {
 // Fail records an error unless the row already has one.
 func (o Object) Fail(format string, args ...any) {
 	if *o.err == nil {
-		*o.err = fmt.Errorf(format, args...)
+		*o.err = setting.Errorf(format, args...)
 	}
 }
 
@@ -80,7 +85,7 @@ func (o Object) Has(field string) bool {
 func (o Object) get(field, want string, isType func(first byte) bool) (json.RawMessage, bool) {
 	raw, ok := o.Fields[field]
 	if !ok {
-		o.Fail("field %q is missing, want %s", o.Path(field), want)
+		o.Fail("field %q is %w, want %s", o.Path(field), ErrMissing, want)
 		return nil, false
 	}
 	if !isType(raw[0]) {
@@ -219,7 +224,7 @@ func (o Object) Plain(field string) string {
 	const want = "a string or a number"
 	raw, ok := o.Find(field)
 	if !ok {
-		o.Fail("field %q is missing, want %s; the row has %s", o.Path(field), want, o.FieldNames())
+		o.Fail("field %q is %w, want %s; the row has %s", o.Path(field), ErrMissing, want, o.FieldNames())
 		return ""
 	}
 	text, ok := PlainText(raw)

@@ -53,7 +53,7 @@ func openParquet(f fs.File, r io.Reader, opt Options) (rows Reader, err error) {
 	}
 
 	if len(used) == 0 {
-		return nil, fmt.Errorf("column %s is missing; the file has %q", Clip(opt.Fields[0]), p.unused)
+		return nil, fmt.Errorf("column %s is %w; the file has %q", Clip(opt.Fields[0]), ErrMissing, p.unused)
 	}
 	if p.unused != nil {
 		schema = parquet.NewSchema(schema.Name(), used)

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/dptune/dpt/internal/setting"
 	"github.com/dptune/dpt/internal/sysmem"
 )
 
@@ -21,6 +22,8 @@ import (
 type Table struct {
 	Comma   rune     // Comma is the delimiter.
 	Columns []string // Columns is nil if the file is empty.
+	// Headerless reports that the first line is a row, so that Columns are those of the dialect.
+	Headerless bool
 
 	scanner
 	opt   Options
@@ -117,6 +120,7 @@ func (t *Table) readHeader() error {
 		// One cell that repeats its column's name marks a header whose other columns are renamed.
 		t.Columns = names
 		if len(record) != len(names) || t.namedCells(record) == 0 {
+			t.Headerless = true
 			t.ahead = record
 		}
 	}
@@ -164,7 +168,8 @@ func (t *Table) Read() (record []string, err error) {
 	}
 
 	if n := len(record); n > len(t.Columns) || slices.ContainsFunc(t.Columns[n:], t.opt.uses) {
-		return nil, errors.New("the line and the header have different numbers of fields; check delimiter and quoting")
+		return nil, setting.Errorf("the line and the header have different numbers of fields; check %s and %s",
+			DelimiterOption, quotingOption)
 	}
 	return append(record, make([]string, len(t.Columns)-len(record))...), nil
 }
@@ -191,7 +196,7 @@ func (t *Table) Next() (Object, error) {
 		}
 		used++
 		if !utf8.ValidString(record[i]) {
-			o.Fail("field %q is not valid UTF-8, want a file in UTF-8; set encoding to read another", name)
+			o.Fail("field %q is not valid UTF-8, want a file in UTF-8; set %s to read another", name, encodingOption)
 		}
 		o.Fields[name], _ = json.Marshal(record[i]) // A string always marshals.
 	}
@@ -222,8 +227,8 @@ func hasLiteralQuotes(s scanner) (literal bool, ambiguous error) {
 
 		for _, field := range record {
 			if ambiguous == nil && strings.Contains(field, "\n") && strings.Count(field, s.comma) >= columns-1 {
-				ambiguous = fmt.Errorf("line %d: a quoted field spans several rows; set quoting to none if quotes "+
-					"are literal, or to csv", s.start)
+				ambiguous = setting.Errorf("line %d: a quoted field spans several rows; set %s to none if quotes "+
+					"are literal, or to csv", s.start, quotingOption)
 			}
 		}
 	}
@@ -271,9 +276,13 @@ func (s *scanner) next(quoted bool) (byte, error) {
 	return '\n', nil
 }
 
+func quotingError(problem string) error {
+	return setting.Errorf("invalid quoting: %s; set %s to the file's quote character, or %s to none if quotes "+
+		"are literal", problem, quoteOption, quotingOption)
+}
+
 // scan returns the next record that is not an empty line, or io.EOF.
 func (s *scanner) scan() (record []string, _ error) {
-	const remedy = "; set quote to the file's quote character, or quoting to none if quotes are literal"
 	var field []byte
 
 	// closed is the length of field at its closing quote.
@@ -293,7 +302,7 @@ func (s *scanner) scan() (record []string, _ error) {
 		isQuote := c == s.quote && !s.literal
 		switch {
 		case quoted && err != nil:
-			return nil, errors.New("invalid quoting: a quoted field is not closed" + remedy)
+			return nil, quotingError("a quoted field is not closed")
 		case quoted && isQuote:
 			quoted = false
 			closed = len(field)
@@ -320,7 +329,7 @@ func (s *scanner) scan() (record []string, _ error) {
 			}
 
 			if closed >= 0 && closed != len(field) {
-				return nil, errors.New("invalid quoting: text follows a closing quote" + remedy)
+				return nil, quotingError("text follows a closing quote")
 			}
 
 			record = append(record, string(field))

@@ -68,8 +68,10 @@ func invalidJSON(err error) error {
 	if _, converted := errors.AsType[*statusError](err); err == nil || converted {
 		return err
 	}
+
+	// Package encoding/json has no type for this error.
 	if name, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok {
-		return badRequest("unknown field %s; /openapi.yaml lists the supported ones", name)
+		return unknownFieldError{badRequest("unknown field %s; /openapi.yaml lists the supported ones", name)}
 	}
 
 	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
@@ -156,7 +158,7 @@ func (s *Server) parseRequest(r *http.Request) (
 	err = readJSON(r, &req)
 	if err == nil {
 		err = req.check(r.URL.Path)
-	} else if req.Inputs == nil && strings.HasPrefix(err.Error(), "unknown field") {
+	} else if _, unknown := errors.AsType[unknownFieldError](err); unknown && req.Inputs == nil {
 		err = badRequest(`%v, and the texts or rows belong in "inputs", as in {"inputs": ["text"]}`, err)
 	}
 

@@ -24,6 +24,11 @@ func badRequest(format string, args ...any) error {
 	return &statusError{http.StatusBadRequest, fmt.Sprintf(format, args...)}
 }
 
+// unknownFieldError marks the rejection of a request that has an unsupported field.
+type unknownFieldError struct{ error }
+
+func (e unknownFieldError) Unwrap() error { return e.error }
+
 // statusOf maps an error to an HTTP status code.
 func statusOf(err error) int {
 	var own *statusError

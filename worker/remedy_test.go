@@ -1,0 +1,33 @@
+package worker
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/tiny"
+)
+
+func TestRemedyTellsDivergenceFromBadData(t *testing.T) {
+	backbone, err := model.Load(tiny.Opener(""), model.Options{})
+	require.NoError(t, err)
+	defer backbone.Close()
+
+	prompt := make([]float32, backbone.Dim())
+	prompt[0] = float32(math.NaN())
+	_, _, nan := backbone.LossGrad(adapter.Weights{Prompt: prompt}, []model.Pair{{Source: []int32{1}, Target: []int32{1}}})
+	require.Error(t, nan)
+
+	diverged := &dataError{err: fmt.Errorf("example 7: %w", nan)}
+	assert.Contains(t, diverged.remedy(3), "training has probably diverged")
+	assert.Contains(t, diverged.remedy(1), "the same data would fail again")
+
+	invalid := &dataError{err: errors.New("unknown token")}
+	assert.Contains(t, invalid.remedy(3), "the same data would fail again")
+}
