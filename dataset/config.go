@@ -200,7 +200,9 @@ func (d TaskConfig) complete() (TaskConfig, error) {
 		}
 	}
 
-	if d.LabelVectors && len(d.Labels) == 0 || d.LabelSeparator != "" && !d.MultiLabel && !d.LabelVectors {
+	lacksLabels := d.LabelVectors && len(d.Labels) == 0
+	unusedSeparator := d.LabelSeparator != "" && !d.MultiLabel && !d.LabelVectors
+	if lacksLabels || unusedSeparator {
 		return d, errors.New("label_vectors needs labels, and label_separator needs multi_label")
 	}
 	if err := d.Dialect.Validate(); err != nil {

@@ -167,8 +167,11 @@ func findTask(fsys fs.FS, task Task) (in fs.FS, dir string, done func(), err err
 
 	// A directory without data, such as a run that is named after its task, does not hide the root.
 	dir, err = taskDir(fsys, task)
-	if err != nil || dir != "" && (task.spec.Files != nil || hasSplits(dir) || !hasSplits(".")) {
+	if err != nil {
 		return fsys, dir, func() {}, err
+	}
+	if dir != "" && (task.spec.Files != nil || hasSplits(dir) || !hasSplits(".")) {
+		return fsys, dir, func() {}, nil
 	}
 
 	entries, err := fs.ReadDir(fsys, ".")

@@ -135,12 +135,18 @@ func (d *TaskConfig) inferSplitColumn(fsys fs.FS, log *slog.Logger) error {
 	})
 
 	for _, column := range splitColumns {
+		if err != nil || column == d.Answer {
+			continue
+		}
+
 		has := func(split string) bool { return found[[2]string{column, split}] }
-		if err == nil && column != d.Answer && has("") && (has(splitTrain) || has(splitVal) || has(splitTest)) {
-			log.Warn("ignoring a column that names splits, so all rows count as training rows; to use it, give "+
+		hasOtherValue := has("")
+		hasHeldOut := has(splitVal) || has(splitTest)
+		if hasOtherValue && (has(splitTrain) || hasHeldOut) {
+			log.Warn("ignoring a column that names splits, so all rows are training examples; to use it, give "+
 				"every row the value train, val or test", "column", column)
 		}
-		if err != nil || column == d.Answer || has("") || !has(splitTrain) || !has(splitVal) && !has(splitTest) {
+		if hasOtherValue || !has(splitTrain) || !hasHeldOut {
 			continue
 		}
 

@@ -85,7 +85,8 @@ func (c *labelColumn) infer(d *TaskConfig) error {
 		for _, label := range slices.Sorted(maps.Keys(classes)) {
 			l := Label{Data: label}
 			if d.MultiLabel && strings.Contains(label, ",") { // Commas join the targets of a row.
-				l.Target, l.Name = strings.ReplaceAll(label, ",", ";"), label
+				l.Target = strings.ReplaceAll(label, ",", ";")
+				l.Name = label
 			}
 			d.Labels = append(d.Labels, l)
 		}
@@ -112,7 +113,10 @@ func (c *labelColumn) hasDecimalCommas() (found bool) {
 		if value != "" && !isInteger(whole) || ok && !isInteger(fraction) {
 			return false
 		}
-		found = found || ok && (whole == fraction || len(fraction) > 1 && fraction[0] == '0')
+		leadingZero := len(fraction) > 1 && fraction[0] == '0'
+		if ok && (whole == fraction || leadingZero) {
+			found = true
+		}
 		halves = halves && (value == "" || fraction == "0" || fraction == "5")
 	}
 	return found || halves

@@ -85,8 +85,11 @@ func (s *spec) class(text string, numeral bool) int {
 
 	boolean := key != normalLabel(text)
 	n, err := strconv.Atoi(key)
-	if err == nil && n >= 0 && n < len(s.Labels) && !s.labelIndex.numbered && !s.StrictLabels &&
-		(boolean && len(s.Labels) == 2 || !boolean && numeral) {
+	inRange := err == nil && n >= 0 && n < len(s.Labels)
+	if !inRange || s.labelIndex.numbered || s.StrictLabels {
+		return unknown
+	}
+	if (boolean && len(s.Labels) == 2) || (!boolean && numeral) {
 		return n
 	}
 

@@ -185,8 +185,9 @@ func (t Task) UnsuitableMetrics(references string) (names []string) {
 	}
 
 	for _, m := range t.spec.metrics {
-		if strings.HasPrefix(m.name, "rouge") && 10*nonASCII > letters ||
-			m.needs == freeText && m.name != "em" && 10*unspaced > letters {
+		needsASCII := strings.HasPrefix(m.name, "rouge")
+		needsSpaces := m.needs == freeText && m.name != "em"
+		if (needsASCII && 10*nonASCII > letters) || (needsSpaces && 10*unspaced > letters) {
 			names = append(names, m.name)
 		}
 	}

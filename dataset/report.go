@@ -122,7 +122,9 @@ func (s *Split) classReports(predictions []string) []ClassReport {
 
 		for _, label := range e.Unseen {
 			if _, ok := unseen[label]; !ok {
-				unseen[label], names, list = len(list), append(names, label), append(list, ClassReport{unseen: true})
+				unseen[label] = len(list)
+				names = append(names, label)
+				list = append(list, ClassReport{unseen: true})
 			}
 			list[unseen[label]].Support++
 		}

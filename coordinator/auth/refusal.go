@@ -97,10 +97,19 @@ var alerts = map[string]string{
 // isNetworkError reports whether err is a transport failure rather than a rejection.
 func isNetworkError(err error) bool {
 	op, isOp := errors.AsType[*net.OpError](err)
-	isOp = isOp && op.Op != "remote error" && op.Op != "local error" // These operations denote TLS alerts.
-	return isOp || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed) ||
-		errors.Is(err, io.ErrClosedPipe) ||
-		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || isTimeout(err)
+	if isOp && op.Op != "remote error" && op.Op != "local error" { // These operations denote TLS alerts.
+		return true
+	}
+
+	disconnects := []error{
+		io.EOF, io.ErrUnexpectedEOF, io.ErrClosedPipe, net.ErrClosed, syscall.ECONNRESET, syscall.EPIPE,
+	}
+	for _, target := range disconnects {
+		if errors.Is(err, target) {
+			return true
+		}
+	}
+	return isTimeout(err)
 }
 
 func isTimeout(err error) bool {

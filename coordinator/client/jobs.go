@@ -103,7 +103,9 @@ func (c *Client) Probe(ctx context.Context, addr string) ([]Probe, error) {
 			_, err := coordpb.NewJobsClient(conn).List(ctx, none, grpc.Peer(&p.Peer))
 			return err
 		})
-		p.Addr, p.Err = t.String(), errors.Unwrap(c.send(ctx, c.routeTo(t), list))
+		p.Addr = t.String()
+		err := c.send(ctx, c.routeTo(t), list)
+		p.Err = errors.Unwrap(err)
 		if creds, ok := c.cfg.Credentials.(*auth.ClientCredentials); ok && p.Err != nil {
 			p.Err = cmp.Or(creds.Refusal(t.Name), p.Err)
 		}

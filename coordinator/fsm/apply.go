@@ -118,7 +118,10 @@ func startJob(m *Machine, e *fsmpb.JobStarted) error {
 	if resumed {
 		return nil
 	}
-	m.state, m.stateDigest, m.stateSize, m.history = e.State, d, e.StateSize, ids.Sum(e.Spec)
+	m.state = e.State
+	m.stateDigest = d
+	m.stateSize = e.StateSize
+	m.history = ids.Sum(e.Spec)
 	return nil
 }
 
@@ -230,10 +233,12 @@ func commitStep(m *Machine, e *fsmpb.StepCommitted) error {
 		return err
 	}
 
-	if v := e.Evaluation; v != nil && (v.Step != e.Step || v.Untuned || v.Sample != nil ||
-		!finite(v.Score) || !finite(v.Loss)) {
-		return reject("step %d carries an evaluation of step %d with score %v and loss %v",
-			e.Step, v.Step, v.Score, v.Loss)
+	if v := e.Evaluation; v != nil {
+		ofThisStep := v.Step == e.Step && !v.Untuned && v.Sample == nil
+		if !ofThisStep || !finite(v.Score) || !finite(v.Loss) {
+			return reject("step %d carries an evaluation of step %d with score %v and loss %v",
+				e.Step, v.Step, v.Score, v.Loss)
+		}
 	}
 
 	// Nothing fails from here on.

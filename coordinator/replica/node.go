@@ -50,8 +50,8 @@ func (n *Node) Close() error {
 	if n.log.err() == nil && n.machine.err() == nil && !n.Stopped() {
 		err = n.snapshot()
 		// raft has no sentinel error for a pending membership change.
-		if errors.Is(err, raft.ErrNothingNewToSnapshot) ||
-			err != nil && strings.HasPrefix(err.Error(), "cannot take snapshot now") {
+		pending := err != nil && strings.HasPrefix(err.Error(), "cannot take snapshot now")
+		if pending || errors.Is(err, raft.ErrNothingNewToSnapshot) {
 			err = nil
 		}
 	}

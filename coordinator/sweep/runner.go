@@ -163,7 +163,8 @@ func (t *tally) progress(jobs []*coordpb.Job, outstanding map[string]Run) Progre
 	p := Progress{Done: t.done, Total: t.total}
 	for _, j := range jobs {
 		if run, ours := outstanding[j.Name]; ours && fsm.Status(j.Status) == fsm.Running {
-			p.Run, p.Job = run.Key(), j
+			p.Run = run.Key()
+			p.Job = j
 		}
 	}
 

@@ -79,7 +79,8 @@ func (m *Mixture) Step(t int64) (epoch int64, micro [][]int) {
 	}
 	epoch = t / m.StepsPerEpoch()
 	if m.order == nil || m.epoch != epoch {
-		m.epoch, m.order = epoch, m.orderOf(epoch)
+		m.order = m.orderOf(epoch)
+		m.epoch = epoch
 	}
 	first := int(t%m.StepsPerEpoch()) * m.batch
 	return epoch, groups(m.order[first:min(first+m.batch, m.slots)], m.micro)

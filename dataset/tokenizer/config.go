@@ -232,8 +232,8 @@ func (c *config) addTokens(s *spec) error {
 	}
 
 	for i, p := range s.pieces {
-		if (p.kind == control || p.kind == unknown) &&
-			(p.text == padPiece || p.text == eosPiece || p.text == unkPiece) {
+		reserved := p.text == padPiece || p.text == eosPiece || p.text == unkPiece
+		if reserved && (p.kind == control || p.kind == unknown) {
 			s.added = append(s.added, addedToken{ID: int32(i), Content: p.text, Special: true})
 		}
 	}

@@ -72,7 +72,8 @@ func (n *normalizer) appendNormalized(dst []byte, text string) []byte {
 	// skip is set after a space, to collapse runs.
 	skip := n.trimSpaces
 	for i := 0; i < len(text); {
-		if c := text[i]; c < utf8.RuneSelf && n.unchanged[c] && (i+1 == len(text) || text[i+1] < utf8.RuneSelf) {
+		nextIsASCII := i+1 == len(text) || text[i+1] < utf8.RuneSelf
+		if c := text[i]; c < utf8.RuneSelf && n.unchanged[c] && nextIsASCII {
 			i++
 			switch {
 			case c != ' ':
@@ -153,7 +154,8 @@ func (n *normalizer) appendAround(dst []byte, text string, first bool) []byte {
 		return n.appendNormalized(dst, text)
 	}
 	text = strings.ReplaceAll(text, " ", space)
-	if n.dummyPrefix && (first || !n.around.firstOnly) && text != "" && !strings.HasPrefix(text, space) {
+	prefixed := n.dummyPrefix && (first || !n.around.firstOnly)
+	if prefixed && text != "" && !strings.HasPrefix(text, space) {
 		dst = append(dst, space...)
 	}
 	return append(dst, text...)

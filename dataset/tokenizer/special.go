@@ -114,8 +114,8 @@ func isPythonSpace(r rune) bool { return unicode.IsSpace(r) || '\x1c' <= r && r 
 // isWord is \w of Rust's regex crate.
 func isWord(r rune) bool {
 	const joiners = "\u200c\u200d"
-	return unicode.IsLetter(r) || unicode.Is(unicode.M, r) || unicode.Is(unicode.Nd, r) || unicode.Is(unicode.Nl, r) ||
-		unicode.Is(unicode.Pc, r) || unicode.Is(unicode.Other_Alphabetic, r) || strings.ContainsRune(joiners, r)
+	return unicode.In(r, unicode.L, unicode.M, unicode.Nd, unicode.Nl, unicode.Pc, unicode.Other_Alphabetic) ||
+		strings.ContainsRune(joiners, r)
 }
 
 func endsInWord(s string) bool {

@@ -21,7 +21,8 @@ func (t *sentencePiece) appendWords(ids []int32, text string, first bool) []int3
 		}
 
 		for _, word := range words {
-			if n.dummyPrefix && (first || !around.firstOnly) && word != "" && !strings.HasPrefix(word, space) {
+			prefixed := n.dummyPrefix && (first || !around.firstOnly)
+			if prefixed && word != "" && !strings.HasPrefix(word, space) {
 				word = space + word
 			}
 			for word != "" { // Each "▁" starts a word.

@@ -225,7 +225,9 @@ func CheckHost(h string) error {
 }
 
 func notInName(r rune) bool {
-	return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && r != '-' && r != '_'
+	letter := ('a' <= r && r <= 'z') || ('A' <= r && r <= 'Z')
+	digit := '0' <= r && r <= '9'
+	return !letter && !digit && r != '-' && r != '_'
 }
 
 func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }

@@ -346,8 +346,9 @@ func (a *Adapter) Init(o Options, start Start) (params []float32, err error) {
 	}
 
 	saved := start.Saved
-	if o.Init != "" && (saved.LoRA != nil) != (a.LoRA != nil) ||
-		(saved.Length > 0 || saved.Prefix != nil) && a.promptSize == 0 {
+	loraDiffers := o.Init != "" && (saved.LoRA != nil) != (a.LoRA != nil)
+	dropsPrompt := (saved.Length > 0 || saved.Prefix != nil) && a.promptSize == 0
+	if loraDiffers || dropsPrompt {
 		return nil, fmt.Errorf("it does not fit method %s; omit the method to use its own", a.Method)
 	}
 	if o.Init != "" && (saved.Prefix != nil) != (a.layers != nil) {

@@ -83,9 +83,12 @@ func (t targets) has(module string, defaults []string) bool {
 		return false
 	}
 	layers := strings.FieldsFunc(string(t.Layers), func(r rune) bool { return !unicode.IsDigit(r) })
+	if len(layers) == 0 || slices.Contains(t.Modules.names, module) {
+		return true
+	}
+
 	index := layerIndex.FindStringSubmatch(module)
-	return len(layers) == 0 || slices.Contains(t.Modules.names, module) ||
-		index != nil && slices.Contains(layers, index[1])
+	return index != nil && slices.Contains(layers, index[1])
 }
 
 // checkConfig checks that the tensors are what adapter_config.json describes, as far as that does
@@ -170,9 +173,12 @@ func (c *peftConfig) describes(m Model) bool {
 	name, commit, _ := strings.Cut(m.Name, "@")
 	want := *cmp.Or(c.BaseModel, new(""))
 	revision := *cmp.Or(c.Revision, new(""))
-	return (want == "" || strings.EqualFold(filepath.Base(want), filepath.Base(name))) &&
-		(len(revision) != len(commit) || revision == commit) &&
-		(c.NumAttentionHeads == nil || *c.NumAttentionHeads == m.Heads || *c.NumAttentionHeads == m.KVHeads)
+	heads := c.NumAttentionHeads
+
+	nameFits := want == "" || strings.EqualFold(filepath.Base(want), filepath.Base(name))
+	revisionFits := len(revision) != len(commit) || revision == commit
+	headsFit := heads == nil || *heads == m.Heads || *heads == m.KVHeads
+	return nameFits && revisionFits && headsFit
 }
 
 // checkLoRA checks the modules against the model's layers and the config's targets.

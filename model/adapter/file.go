@@ -103,7 +103,8 @@ func (p File) Validate() error {
 	}
 
 	for i, t := range p.Factors {
-		if t.Name == tensorPrompt || t.Name == tensorPEFT || i > 0 && t.Name <= p.Factors[i-1].Name {
+		unsorted := i > 0 && t.Name <= p.Factors[i-1].Name
+		if unsorted || t.Name == tensorPrompt || t.Name == tensorPEFT {
 			return fmt.Errorf("tensor %s: factors must be sorted by name, unique, and named differently from "+
 				"the embeddings",
 				t.Name)

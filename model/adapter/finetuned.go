@@ -1,7 +1,6 @@
 package adapter
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -41,7 +40,9 @@ func WriteFineTuned(dir string, dim int, metadata map[string]string) error {
 func readFineTuned(roots fsutil.Roots, dir string) (File, error) {
 	var file fineTuned
 	data, err := readSmall(roots, filepath.Join(dir, fineTunedFile))
-	err = cmp.Or(err, json.Unmarshal(data, &file))
+	if err == nil {
+		err = json.Unmarshal(data, &file)
+	}
 	if err != nil {
 		return File{}, fmt.Errorf("read %s in %s: %w", fineTunedFile, dir, err)
 	}
@@ -70,6 +71,8 @@ func BaseModel(path string) (string, error) {
 		return "", nil
 	}
 
-	err = cmp.Or(err, json.Unmarshal(data, &config))
+	if err == nil {
+		err = json.Unmarshal(data, &config)
+	}
 	return strings.TrimSuffix(config.Name+"@"+config.Revision, "@"), err
 }

@@ -204,9 +204,15 @@ type HeadConfig struct {
 
 // validate checks that the sizes are in range for a model whose d_model is dim.
 func (c *HeadConfig) validate(dim int) error {
-	if c != nil && (c.Dim != dim || c.Classes < 1 || c.Classes > 1<<20 || !(c.FeatureScale > 0) ||
-		c.ClassWeights != nil && len(c.ClassWeights) != c.Classes ||
-		c.Fit != nil && (c.Fit.Folds < 1 || c.Fit.Folds > min(MaxFolds, c.Fit.Examples))) {
+	if c == nil {
+		return nil
+	}
+
+	validShape := c.Dim == dim && c.Classes >= 1 && c.Classes <= 1<<20
+	validScale := c.FeatureScale > 0
+	validWeights := c.ClassWeights == nil || len(c.ClassWeights) == c.Classes
+	validFolds := c.Fit == nil || (c.Fit.Folds >= 1 && c.Fit.Folds <= min(MaxFolds, c.Fit.Examples))
+	if !validShape || !validScale || !validWeights || !validFolds {
 		return fmt.Errorf("invalid head config for d_model %d: %+v", dim, *c)
 	}
 	return nil

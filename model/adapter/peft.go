@@ -137,7 +137,9 @@ func ExportPEFT(dir string, p File, baseModel string, model Base, about ...Fact)
 // PEFT has none for a head without LoRA or for a Prefix without KV. Its prefix tuning fills only
 // the KV cache of decoder self-attention, where a prefix would receive T5's position bias.
 func (p File) LoadsInPEFT() bool {
-	return p.LoRA != nil || p.Length > 0 && p.Head == nil || p.Prefix != nil && p.Prefix.KV != nil
+	promptTuning := p.Length > 0 && p.Head == nil
+	prefixTuning := p.Prefix != nil && p.Prefix.KV != nil
+	return p.LoRA != nil || promptTuning || prefixTuning
 }
 
 // CausalLM is PEFT's task_type for a decoder-only model. An adapter for one has it in its metadata.

@@ -270,5 +270,9 @@ func (p *File) readKV(f *checkpoint.File, name string) error {
 // isLayerFactor reports whether a tensor is a factor that readLayer reads.
 func isLayerFactor(f *checkpoint.File, name string) bool {
 	dot := strings.LastIndexByte(name, '.')
-	return dot > 0 && (name[dot+1:] == tensorA || name[dot+1:] == tensorB) && f.Has(name[:dot]+prefixSuffix)
+	if dot <= 0 {
+		return false
+	}
+	layer, factor := name[:dot], name[dot+1:]
+	return (factor == tensorA || factor == tensorB) && f.Has(layer+prefixSuffix)
 }

@@ -60,6 +60,12 @@ func (s start) common(others []start) (rows []int32) {
 	return rows
 }
 
+// overlaps reports whether q's part of the cache includes any row of s, which must have one.
+func (s start) overlaps(q *nn.Sequence) bool {
+	first := int(s.rows[0])
+	return first < q.KVRows.Start+q.KVRows.Len && q.KVRows.Start < first+len(s.rows)
+}
+
 // NewCache implements nn.Generator.
 func (m *network) NewCache(ws engine.Workspace, _, kvRows int) nn.Cache {
 	c := &cache{network: m}
@@ -161,9 +167,7 @@ func (c *cache) Prefill(in *nn.Input, sequences []*nn.Sequence) {
 	}
 
 	c.starts = slices.DeleteFunc(c.starts, func(s start) bool {
-		return len(s.rows) == 0 || slices.ContainsFunc(sequences, func(q *nn.Sequence) bool {
-			return int(s.rows[0]) < q.KVRows.Start+q.KVRows.Len && q.KVRows.Start < int(s.rows[0])+len(s.rows)
-		})
+		return len(s.rows) == 0 || slices.ContainsFunc(sequences, s.overlaps)
 	})
 
 	b.keep = func(kv engine.Tensor) { c.copyRows(kv, computed) }

@@ -118,7 +118,9 @@ func (m *network) Forward(in *nn.Input, pairs []nn.Pair) engine.Tensor {
 		train = m.LayerSpace(0, true)
 	}
 	x, t := m.forward(b, train)
-	m.examples, m.final, m.outputRows = t, m.finalNorm(x, rows), rows
+	m.examples = t
+	m.final = m.finalNorm(x, rows)
+	m.outputRows = rows
 
 	return m.final.Y
 }

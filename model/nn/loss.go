@@ -51,7 +51,10 @@ func (m *Model) LossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 	if len(losses) != len(microBatches) || len(grads) != len(microBatches) {
 		return fmt.Errorf("%d loss and %d gradient buffers, want %d each", len(losses), len(grads), len(microBatches))
 	}
-	if err := cmp.Or(m.info.checkAdapter(w), m.setLoRA(w.LoRA)); err != nil {
+	if err := m.info.checkAdapter(w); err != nil {
+		return err
+	}
+	if err := m.setLoRA(w.LoRA); err != nil {
 		return err
 	}
 

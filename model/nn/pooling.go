@@ -75,7 +75,8 @@ func (m *Model) pool(hidden engine.Tensor, span engine.Span, n int) (pooled, err
 	}
 
 	if c.Normalize {
-		x, s.norm = slices.Clone(x), max(math.Sqrt(dot(x, x)), 1e-12)
+		s.norm = max(math.Sqrt(dot(x, x)), 1e-12)
+		x = slices.Clone(x)
 		for j := range x {
 			x[j] /= s.norm
 		}

@@ -125,7 +125,12 @@ func (s *Session) Step(batch []*Sequence, yield func()) (err error) {
 	lora := m.pass.lora.current
 	s.depth++
 	m.pass.yield = yield
-	defer func() { s.depth, m.pass.yield, err = s.depth-1, nil, cmp.Or(err, m.setLoRA(lora)) }()
+	defer func() {
+		restoreErr := m.setLoRA(lora)
+		err = cmp.Or(err, restoreErr)
+		m.pass.yield = nil
+		s.depth--
+	}()
 	defer endInterrupted(&err)
 
 	for len(batch) > 0 {
@@ -141,7 +146,10 @@ func (s *Session) Step(batch []*Sequence, yield func()) (err error) {
 		scoring, decoding := Partition(encoded, (*Sequence).scoring)
 		heads, fresh := Partition(fresh, func(q *Sequence) bool { return q.Query.Adapter.Head != nil })
 		s.prefill(fresh)
-		if err := cmp.Or(s.classify(heads), s.score(scoring), s.decode(decoding)); err != nil {
+		classifyErr := s.classify(heads)
+		scoreErr := s.score(scoring)
+		decodeErr := s.decode(decoding)
+		if err := cmp.Or(classifyErr, scoreErr, decodeErr); err != nil {
 			return err
 		}
 	}

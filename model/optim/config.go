@@ -130,8 +130,9 @@ func checkStep(n int, grad []float32, factor float64, groups []Group) error {
 
 	for _, g := range groups {
 		n -= g.Size
-		if g.Size < 1 || n < 0 || g.Size%max(g.FactorCols, 1) != 0 ||
-			!(g.LR >= 0 && g.LR < math.Inf(1)) {
+		validSize := g.Size >= 1 && n >= 0 && g.Size%max(g.FactorCols, 1) == 0
+		validRate := g.LR >= 0 && g.LR < math.Inf(1)
+		if !validSize || !validRate {
 			return fmt.Errorf("invalid group %+v for %d parameters", g, len(grad))
 		}
 	}

@@ -27,7 +27,8 @@ func (c Config) muon(s State, grad []float32, cols int, lr float64) {
 	di := cols
 	dj := 1
 	if k > n {
-		k, n, di, dj = n, k, dj, di
+		k, n = n, k
+		di, dj = dj, di
 	}
 
 	beta := float32(c.Beta1)

@@ -48,7 +48,9 @@ func (s GenerationConfig) Search() (*model.Search, error) {
 	if err := search.Check(); err != nil {
 		return nil, err
 	}
-	if !search.Sample && (s.Temperature != nil || s.TopK != nil || s.TopP != nil || s.Seed != nil) {
+
+	configuresSampling := s.Temperature != nil || s.TopK != nil || s.TopP != nil || s.Seed != nil
+	if configuresSampling && !search.Sample {
 		return nil, setting.Errorf("%s, %s, %s and %s require %s", setting.Name("temperature"),
 			setting.Name("top_k"), setting.Name("top_p"), setting.Name("seed"), setting.Name("do_sample"))
 	}

@@ -205,7 +205,8 @@ func (p *Preprocessor) input(schema *Schema, kind objective.Kind, e dataset.Exam
 	in := &Input{Source: e.Source, pre: p, schema: schema}
 	in.use(kind)
 	source := in.objective.Source(e)
-	in.ids, in.Truncated = source.IDs, source.Truncated()
+	in.ids = source.IDs
+	in.Truncated = source.Truncated()
 	return in
 }
 

@@ -180,7 +180,10 @@ func (p *Pipeline) SetAdapter(name string, file adapter.File) error {
 	if err != nil {
 		return err
 	}
-	p.adapter, p.schema, p.pre = file, schemas[0], p.pre.ForAdapter(file.Metadata)
+
+	p.adapter = file
+	p.schema = schemas[0]
+	p.pre = p.pre.ForAdapter(file.Metadata)
 	return nil
 }
 

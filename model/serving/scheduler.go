@@ -130,7 +130,11 @@ func (s *scheduler) start(t *task) bool {
 	r := t.request
 	first := t == r.pending[0]
 	shared := s.starved == nil || s.starved == r
-	if shared && s.session.Start(t.Sequence, false) || first && s.session.Start(t.Sequence, true) {
+	started := shared && s.session.Start(t.Sequence, false)
+	if !started && first {
+		started = s.session.Start(t.Sequence, true)
+	}
+	if started {
 		s.batcher.waiting.Add(-1)
 		if shared {
 			s.starved = nil

@@ -162,7 +162,14 @@ func (b *Runner) Measure(ctx context.Context, batches [][]model.Pair) (*Report, 
 		times = append(times, took)
 		total += took
 		n := len(times)
-		if isolated == nil && (passes > 0 && 2*n >= passes || passes == 0 && n >= 2 && 2*total >= b.cfg.Duration) {
+		halfway := 2*n >= passes
+		finished := n >= passes
+		if passes == 0 {
+			halfway = n >= 2 && 2*total >= b.cfg.Duration
+			finished = n >= 3 && total >= b.cfg.Duration
+		}
+
+		if halfway && isolated == nil {
 			peak = usage.PeakResident() // Exclude the memory of the isolated matmuls.
 			isolated = b.meter.Isolate()
 			if !b.cfg.SkipPeak {
@@ -178,7 +185,7 @@ func (b *Runner) Measure(ctx context.Context, batches [][]model.Pair) (*Report, 
 				fmt.Sprintf("%s of %s", format.Duration(total.Seconds()), format.Duration(b.cfg.Duration.Seconds())))
 		}
 
-		if passes > 0 && n >= passes || passes == 0 && n >= 3 && total >= b.cfg.Duration {
+		if finished {
 			break
 		}
 	}

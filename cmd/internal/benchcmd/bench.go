@@ -49,7 +49,9 @@ type benchFlags struct {
 
 // bindModel adds the flags that come before the lengths.
 func (f *benchFlags) bindModel(cmd *cli.Command) {
-	f.Shape, f.Adapter, f.batch = "t5-base", job.DefaultSettings().Options, 8
+	f.Shape = "t5-base"
+	f.Adapter = job.DefaultSettings().Options
+	f.batch = 8
 	g := cmd.Group("Model")
 	shapes := append(model.Shapes(), embeddedShape)
 	g.Choice(&f.Shape, "shape", "use random weights with architecture `NAME`: "+strings.Join(model.Shapes(), ", ")+

@@ -174,8 +174,10 @@ func (c *Command) validate() error {
 		return err
 	}
 
-	if dir := c.Arg(0); c.runDir && !c.Changed("out") && !c.Changed("coord") && ExistingDir(dir) == nil &&
-		(c.MaxArgs == 0 || strings.ContainsAny(dir, "/.")) { // A bare word may be the name of a job.
+	dir := c.Arg(0)
+	wantsDir := c.runDir && !c.Changed("out") && !c.Changed("coord")
+	mayNameJob := c.MaxArgs != 0 && !strings.ContainsAny(dir, "/.")
+	if wantsDir && !mayNameJob && ExistingDir(dir) == nil {
 		c.skipped = 1
 		_ = c.set.Set("out", dir) // The flag accepts any directory.
 	}

@@ -87,7 +87,7 @@ func (f *evalFlags) load(
 		if run != nil {
 			if s := run.Settings; s.Task == task.Name() && s.Template == string(split.Template) &&
 				s.EvalSplit == split.Name && s.EvalDigest != ids.Digest(split.Digest).String() {
-				logger.Warn("these are not the rows that the run evaluated under this name", "split", split.Name)
+				logger.Warn("these are not the examples that the run evaluated under this name", "split", split.Name)
 			}
 		}
 
@@ -104,7 +104,7 @@ func (f *evalFlags) load(
 }
 
 var errCrossValidated = errors.New("the run has no validation split, because it was cross-validated and then " +
-	"fitted to all rows; dpt describe RUN shows those scores; pass --data FILE with other rows, and no --split")
+	"fitted to all examples; dpt describe RUN shows those scores; pass --data FILE with others, and no --split")
 
 // crossValidated reports whether the validation split is requested of a run that has none.
 func (f *evalFlags) crossValidated() bool {
@@ -148,9 +148,10 @@ func (f *evalFlags) loadSplit(
 ) (*dataset.Split, error) {
 	name := f.split
 	whole := false
+	hasSplits := dataset.SplitOfFile(file) != "" || task.Config().SplitColumn != ""
 	switch {
 	case file == "":
-	case !named || name == "test" && dataset.SplitOfFile(file) == "" && task.Config().SplitColumn == "":
+	case !named, name == "test" && !hasSplits:
 		name = "test"
 		task, whole = task.WholeFile(fsys, file, name)
 	default:

@@ -100,7 +100,9 @@ func (f *pipelineFlags) open(ctx context.Context, cfg pipeline.Config, stderr io
 		}
 	}
 
-	cfg.Model, cfg.Adapter, cfg.Options = f.model, f.adapter, f.options
+	cfg.Model = f.model
+	cfg.Adapter = f.adapter
+	cfg.Options = f.options
 	cfg.MaxSourceLength = cmp.Or(f.maxSource, pipeline.NoTruncation)
 	cfg.MaxTargetLength = f.maxTarget
 	if f.lengths != nil && !f.lengths.Changed("max-source-length") {

@@ -243,7 +243,7 @@ func (f *predictFlags) resolveInput(cmd *cli.Command, schema *pipeline.Schema) (
 	exists := cli.ExistingFile(text) == nil
 	isData := dataset.IsDataFile(text)
 	switch {
-	case row != nil && (hasText || f.data != "") || hasText && f.data != "":
+	case row != nil && hasText, row != nil && f.data != "", hasText && f.data != "":
 		return nil, cmd.Usagef("TEXT, FILE, --data and the fields' flags are mutually exclusive; pass only one")
 	case !hasText:
 		return row, nil
@@ -262,7 +262,15 @@ func (f *predictFlags) resolveInput(cmd *cli.Command, schema *pipeline.Schema) (
 			dataset.TaskPhrase(schema.Task.Name()), strings.Join(schema.Fields, " and --"))
 	}
 
-	return map[string]string{cmp.Or(cmp.Or(schema.Fields...), "source"): text}, nil
+	return map[string]string{firstField(schema): text}, nil
+}
+
+// firstField returns the first field of the task, or "source" if there is no task.
+func firstField(schema *pipeline.Schema) string {
+	if len(schema.Fields) == 0 {
+		return "source"
+	}
+	return schema.Fields[0]
 }
 
 // holdsLines reports whether a file has one text per line, instead of a table.
@@ -271,7 +279,7 @@ func holdsLines(path string, schema *pipeline.Schema, dialect dataset.Dialect) b
 		return false
 	}
 	names, _ := dataset.Columns(path, dialect) // Plain text need not be a valid table.
-	return !slices.Contains(names, cmp.Or(cmp.Or(schema.Fields...), "source"))
+	return !slices.Contains(names, firstField(schema))
 }
 
 // bindFields adds a flag for each task field. It must find the task in args before they are parsed.
@@ -355,9 +363,11 @@ func loadSchema(run, task, template string) (*pipeline.Schema, error) {
 	if task != "" {
 		if i := slices.IndexFunc(tasks, func(t dataset.Task) bool { return t.Name() == task }); i >= 0 {
 			tasks = tasks[i:] // Prefer the task config used in training.
-		} else if list, err := jobflags.ReadTasks(task); err != nil {
-			return nil, fmt.Errorf("--task: %w", err)
 		} else {
+			list, err := jobflags.ReadTasks(task)
+			if err != nil {
+				return nil, fmt.Errorf("--task: %w", err)
+			}
 			tasks, err = list.List()
 			if err != nil {
 				return nil, fmt.Errorf("--task: %w", err)

@@ -119,8 +119,11 @@ func (p *predictor) parseLine(line []byte, first bool) (*pipeline.Input, error) 
 	fields := p.fields()
 	text := strings.TrimSpace(string(line))
 	header := strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(",;\t\"", r) })
+	isString := strings.HasPrefix(text, `"`) && json.Valid(line)
+	startsArray := text == "[" || strings.HasPrefix(text, "[{") || strings.HasPrefix(text, `["`)
+
 	switch {
-	case p.format == "jsonl" || p.format == "" && strings.HasPrefix(text, `"`) && json.Valid(line):
+	case p.format == "jsonl", p.format == "" && isString:
 		return pre.ParseInput(p.Schema(), dataset.WithoutNaN(line))
 	case p.format == "" && strings.HasPrefix(text, "{"):
 		input, err := pre.ParseInput(p.Schema(), dataset.WithoutNaN(line))
@@ -128,7 +131,7 @@ func (p *predictor) parseLine(line []byte, first bool) (*pipeline.Input, error) 
 			err = fmt.Errorf("%w; if the line is plain text, pass --format text", err)
 		}
 		return input, err
-	case p.format == "" && (text == "[" || strings.HasPrefix(text, "[{") || strings.HasPrefix(text, `["`)):
+	case p.format == "" && startsArray:
 		return nil, errors.New("the line starts a JSON array; pass the file as an argument, or else --format text")
 	case p.format == "" && first && slices.Contains(header, fields[0]):
 		return nil, errors.New("the line looks like a header; pass --format csv or tsv, or --format text if it is not")

@@ -10,7 +10,8 @@ import (
 // OpenPipeline is like [pipeline.Open], but uses the embedded model if cfg.Model is empty.
 func OpenPipeline(ctx context.Context, cfg pipeline.Config) (*pipeline.Pipeline, error) {
 	if cfg.Model == "" {
-		cfg.Model, cfg.ModelFS = tiny.Name, tiny.FS()
+		cfg.Model = tiny.Name
+		cfg.ModelFS = tiny.FS()
 	}
 	return pipeline.Open(ctx, cfg)
 }

@@ -54,8 +54,10 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 			"metrics", jobview.Score(e), "best", l.job.GetBest().GetStep() == e.Step)
 	}
 
-	if s := l.step; s != nil && (first || s.Step != before.GetStep()) &&
-		(l.firstEstimate() || now.Sub(l.lastLogged) >= lineInterval || s.Step == l.job.GetTotalSteps()) {
+	s := l.step
+	advanced := s != nil && (first || s.Step != before.GetStep())
+	due := now.Sub(l.lastLogged) >= lineInterval || s.GetStep() == l.job.GetTotalSteps()
+	if advanced && (l.firstEstimate() || due) {
 		l.lastLogged = now
 		l.logStep(s)
 	}

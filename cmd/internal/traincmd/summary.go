@@ -60,7 +60,9 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed tim
 		sum.TrainLossBefore = first.Mean()
 	}
 	if s.FineTunes() {
-		sum.AdapterFile, sum.Adapter, sum.Model = "", "", filepath.Join(res.Out, "model")
+		sum.AdapterFile = ""
+		sum.Adapter = ""
+		sum.Model = filepath.Join(res.Out, "model")
 	}
 
 	for _, e := range res.Evaluations {

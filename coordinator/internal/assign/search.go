@@ -103,9 +103,15 @@ func (s *searcher) try(i int, end float64) {
 
 	p := s.tasks[i]
 	for r := range s.loads {
-		if s.bars(p.micro, r) || p.audit && !s.mayAudit(i, r) || !p.audit && s.repeats(r) {
+		switch {
+		case s.bars(p.micro, r):
+			continue
+		case p.audit && !s.mayAudit(i, r):
+			continue
+		case !p.audit && s.repeats(r):
 			continue
 		}
+
 		s.ranks[i] = r
 		s.loads[r] += s.Costs[p.micro]
 		s.try(i+1, max(end, float64(s.loads[r])*s.pace[r]))

@@ -98,7 +98,9 @@ func (s *Sync) HeldByQuorum(o fsm.Offer) (bool, error) {
 		voters++
 		h := s.holders[m.ID]
 		sameOffer := h.generation == o.Generation && h.step == o.Step
-		if m.ID == s.opts.Node.ID() && s.opts.Blobs.Has(o.Digest) || sameOffer && slices.Contains(h.digests, o.Digest) {
+		acknowledged := sameOffer && slices.Contains(h.digests, o.Digest)
+		storedHere := m.ID == s.opts.Node.ID() && s.opts.Blobs.Has(o.Digest)
+		if acknowledged || storedHere {
 			holding++
 		}
 	}

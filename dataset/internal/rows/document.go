@@ -2,7 +2,6 @@ package rows
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -170,7 +169,9 @@ func members(raw json.RawMessage) (keys []string, values []json.RawMessage, err 
 		if raw[0] == '{' {
 			key, err = dec.Token()
 		}
-		err = cmp.Or(err, dec.Decode(&value))
+		if err == nil {
+			err = dec.Decode(&value)
+		}
 		keys = append(keys, fmt.Sprint(key))
 		values = append(values, value)
 	}

@@ -202,7 +202,9 @@ func (f *fixture) attention() error {
 	f.e.AttentionBackward(rows(), rows(), rows(), dout, out, lse, q, k, v, seg, bias, heads)
 	f.e.AttentionBiasGradient(f.wide(heads, 9), dout, out, lse, q, k, v, seg, bias, heads)
 
-	seg, out, lse = f.ws.Segments(engine.SegmentSpec{Q: spans, KV: spans}), rows(), f.wide(n, 1)
+	seg = f.ws.Segments(engine.SegmentSpec{Q: spans, KV: spans})
+	out = rows()
+	lse = f.wide(n, 1)
 	f.e.SharedAttentionForward(out, lse, q, k, seg)
 	f.e.SharedAttentionBackward(rows(), rows(), dout, out, lse, q, k, seg)
 	return nil

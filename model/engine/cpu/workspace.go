@@ -3,7 +3,10 @@
 package cpu
 
 // #include "kernels.h"
-import "C"
+import (
+	"C"
+	"fmt"
+)
 
 import (
 	"fmt"
@@ -121,7 +124,8 @@ func (x *index) Len() int { return len(x.ids) }
 func (w *workspace) Index(ids []int32) engine.Index {
 	x := w.indexes.Next()
 	p := w.take(4 * max(len(ids), 1))
-	x.ids, x.p = unsafe.Slice((*int32)(p), len(ids)), (*C.int32_t)(p)
+	x.ids = unsafe.Slice((*int32)(p), len(ids))
+	x.p = (*C.int32_t)(p)
 	copy(x.ids, ids)
 	return x
 }

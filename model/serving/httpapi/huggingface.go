@@ -112,8 +112,9 @@ func (s *Server) infer(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	t := textRequest{texts: texts, stops: params.Stop, maxTokens: params.MaxNewTokens, maxTokensName: "max_new_tokens"}
-	classifies := p.schemas[0].Labels != nil && req.Stream == nil && params.MaxNewTokens == nil &&
-		params.Stop == nil && params.Details == nil && params.ReturnFullText == nil
+	asksForText := req.Stream != nil || params.MaxNewTokens != nil || params.Stop != nil ||
+		params.Details != nil || params.ReturnFullText != nil
+	classifies := p.schemas[0].Labels != nil && !asksForText
 	if !classifies {
 		// As in Text Generation Inference, a sampling parameter implies do_sample.
 		if params.Temperature != nil || params.TopK != nil || params.TopP != nil {

@@ -96,7 +96,11 @@ func (c *completion) request(chat bool) (t textRequest, err error) {
 	}
 
 	// Greedy decoding satisfies any seed and top_p. The OpenAI API has no top_k, so that is disabled.
-	if c.Temperature != nil && *c.Temperature != 0 || c.Temperature == nil && c.TopP != nil && *c.TopP < 1 {
+	samples := c.TopP != nil && *c.TopP < 1
+	if c.Temperature != nil {
+		samples = *c.Temperature != 0
+	}
+	if samples {
 		t.generation = pipeline.GenerationConfig{
 			DoSample: new(true), Temperature: c.Temperature, TopK: new(0), TopP: c.TopP, Seed: c.Seed,
 		}

@@ -2,7 +2,6 @@ package httpapi
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"maps"
 	"slices"
@@ -68,7 +67,9 @@ func canonical(raw json.RawMessage) string {
 func rejectSet(options any, reason string) error {
 	var set map[string]any
 	data, err := json.Marshal(options)
-	err = cmp.Or(err, json.Unmarshal(data, &set))
+	if err == nil {
+		err = json.Unmarshal(data, &set)
+	}
 	if err != nil {
 		return err
 	}

@@ -5,7 +5,12 @@ package main
 // #cgo LDFLAGS: -ldl
 // #include <stdlib.h>
 // #include "nvrtc.h"
-import "C"
+import (
+	"C"
+	"fmt"
+	"slices"
+	"strings"
+)
 
 import (
 	"fmt"
@@ -54,7 +59,7 @@ func (c *compiler) compile(program string, headers map[string]string, target str
 	cNames := cStrings(names)
 	cTexts := cStrings(texts)
 	defer func() {
-		for _, p := range append(append(append(cOptions, cNames...), cTexts...), source, name) {
+		for _, p := range slices.Concat(cOptions, cNames, cTexts, []*C.char{source, name}) {
 			C.free(unsafe.Pointer(p))
 		}
 	}()
