@@ -363,7 +363,7 @@ func (p *process) result(ctx context.Context, err error) (*Result, error) {
 	res := &Result{Out: p.cfg.Out, AlreadyDone: !p.standalone.ran}
 	res.Spec = p.standalone.job.Spec
 	res.Majority = p.standalone.job.Majority
-	s := p.node.Status()
+	status := p.node.Status()
 
 	p.node.View(func(m *fsm.Machine) {
 		res.Steps = m.Step()
@@ -390,10 +390,10 @@ func (p *process) result(ctx context.Context, err error) (*Result, error) {
 	case errors.As(err, &failed):
 		return nil, err
 	case stopped:
-		return nil, &StoppedError{Step: res.Steps, Total: s.TotalSteps, StateDir: p.cfg.StateDir, Cause: err}
-	case !s.Started:
+		return nil, &StoppedError{Step: res.Steps, Total: status.TotalSteps, StateDir: p.cfg.StateDir, Cause: err}
+	case !status.Started:
 		return nil, err
 	}
 
-	return nil, fmt.Errorf("%w%s", err, outputs.CommittedSuffix(res.Steps, s.TotalSteps, p.cfg.StateDir))
+	return nil, fmt.Errorf("%w%s", err, outputs.CommittedSuffix(res.Steps, status.TotalSteps, p.cfg.StateDir))
 }

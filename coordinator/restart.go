@@ -88,24 +88,24 @@ func startOver(cfg *Config, j *job.Handle) error {
 // resume restarts the standalone job from its committed state, before any worker or client can see
 // that it had ended. It leaves a running or finished job alone unless the settings extend it.
 func (p *process) resume(ctx context.Context) error {
-	n := p.node
+	node := p.node
 	j := p.standalone.job
-	for !n.IsLeader() {
+	for !node.IsLeader() {
 		select {
 		case <-time.After(10 * time.Millisecond):
-		case err := <-n.Broken():
+		case err := <-node.Broken():
 			return err
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
 	}
 
-	if err := cmp.Or(n.Barrier(), outputs.CheckMode(n, false, p.cfg.StateDir)); err != nil {
+	if err := cmp.Or(node.Barrier(), outputs.CheckMode(node, false, p.cfg.StateDir)); err != nil {
 		return err
 	}
 
 	var m fsm.Machine
-	n.View(func(current *fsm.Machine) { m = *current })
+	node.View(func(current *fsm.Machine) { m = *current })
 	if !m.Started() {
 		return nil
 	}
@@ -130,7 +130,7 @@ func (p *process) resume(ctx context.Context) error {
 	}
 
 	for _, e := range append(entries, start) {
-		if err := n.Propose(e).Wait(); err != nil {
+		if err := node.Propose(e).Wait(); err != nil {
 			return err
 		}
 	}

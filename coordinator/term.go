@@ -29,35 +29,35 @@ var ErrResumeInterrupted = errors.New("an attempt to resume the job was interrup
 
 // runTerm runs the event loop for one term. See [leader.Leader.Run] for its result.
 func (p *process) runTerm(ctx context.Context) error {
-	n := p.node
-	if err := n.Barrier(); err != nil {
+	node := p.node
+	if err := node.Barrier(); err != nil {
 		return err
 	}
-	if !n.Alone() {
-		p.cfg.Logger.Info("this replica leads", "replica", n.ID(), "workers_at", p.cfg.workerAddr())
+	if !node.Alone() {
+		p.cfg.Logger.Info("this replica leads", "replica", node.ID(), "workers_at", p.cfg.workerAddr())
 	}
 
-	if err := n.Propose(entry.CoordinatorJoined(n.ID(), p.cfg.workerAddr())).Wait(); err != nil {
+	if err := node.Propose(entry.CoordinatorJoined(node.ID(), p.cfg.workerAddr())).Wait(); err != nil {
 		return err
 	}
 
 	cfg := p.cfg
-	if err := outputs.CheckMode(n, cfg.Queue, cfg.StateDir); err != nil {
+	if err := outputs.CheckMode(node, cfg.Queue, cfg.StateDir); err != nil {
 		return err
 	}
 
 	var running *job.Handle
 	if p.standalone != nil {
-		if n.Status().Over {
+		if node.Status().Over {
 			var queued bool
-			n.View(func(m *fsm.Machine) { queued = len(m.Queue()) > 0 })
+			node.View(func(m *fsm.Machine) { queued = len(m.Queue()) > 0 })
 			if queued {
 				return ErrResumeInterrupted
 			}
 			return nil
 		}
 
-		if err := p.standalone.submit(ctx, n, cfg.Storage.inline()); err != nil {
+		if err := p.standalone.submit(ctx, node, cfg.Storage.inline()); err != nil {
 			return err
 		}
 		running = p.standalone.job
@@ -65,7 +65,7 @@ func (p *process) runTerm(ctx context.Context) error {
 
 	p.blobs.BeginTerm()
 	opts := &leader.Options{
-		Node: n, Blobs: p.blobs, Jobs: p.jobs, Status: &p.status, Logger: cfg.Logger,
+		Node: node, Blobs: p.blobs, Jobs: p.jobs, Status: &p.status, Logger: cfg.Logger,
 		Queue: cfg.Queue, Out: cfg.Out, Overwrite: cfg.Overwrite, Version: cfg.Version,
 		WorkerArgs: strings.Join(cfg.JoinAddrs, ",") + cfg.WorkerFlags, InlineLimit: cfg.Storage.inline(),
 		Nodes: cfg.Nodes, MinNodes: cfg.MinNodes, Audit: cfg.Audit, AllowMixedNumerics: cfg.AllowMixedNumerics,

@@ -206,11 +206,11 @@ func isVector(items []string) bool {
 // addLabeled adds e with the labels of a row. Outside the training split, a label that the task
 // lacks makes the example count as an error.
 func (b *builder) addLabeled(o rows.Object, e Example) {
-	d := &b.spec.TaskConfig
+	config := &b.spec.TaskConfig
 	field := b.spec.Answer
-	text, present := labelText(o, field, d.Labels)
+	text, present := labelText(o, field, config.Labels)
 	if !present && b.split != splitTest {
-		b.checkLabel(o, field, false, wantLabel(d.Labels))
+		b.checkLabel(o, field, false, wantLabel(config.Labels))
 	}
 
 	raw, _ := o.Find(field)
@@ -218,7 +218,7 @@ func (b *builder) addLabeled(o rows.Object, e Example) {
 		return fmt.Errorf("field %q is %s, %v", o.Path(field), rows.Describe(raw), want)
 	}
 
-	labels, labeled, err := d.labelsIn(text)
+	labels, labeled, err := config.labelsIn(text)
 	labeled = labeled && present && string(raw) != "null"
 	if !labeled {
 		labels = nil
@@ -228,25 +228,25 @@ func (b *builder) addLabeled(o rows.Object, e Example) {
 
 	var classes []int32
 	for _, label := range labels {
-		switch class := b.spec.class(label, o.Loose || d.MultiLabel || raw[0] != '"'); {
-		case class == unlabeled && !d.MultiLabel:
+		switch class := b.spec.class(label, o.Loose || config.MultiLabel || raw[0] != '"'); {
+		case class == unlabeled && !config.MultiLabel:
 			labeled = false
 		case class >= 0 && slices.Contains(classes, int32(class)):
 			o.Fail("%w", invalid("want distinct labels; set label_vectors if it is a vector of zeros and ones"))
 		case class >= 0:
 			classes = append(classes, int32(class))
 		case b.split == splitTrain || class == unlabeled || label == text && raw[0] == '[':
-			o.Fail("%w", invalid("want "+wantLabel(d.Labels)))
+			o.Fail("%w", invalid("want "+wantLabel(config.Labels)))
 		default:
 			e.Unseen = append(e.Unseen, normalLabel(label))
 			if b.unusable == nil {
-				b.unusable = invalid("want " + wantLabel(d.Labels))
+				b.unusable = invalid("want " + wantLabel(config.Labels))
 			}
 		}
 	}
 
 	if b.spec.superGLUE { // A published split has all of its labels or none.
-		b.checkLabel(o, field, labeled, wantLabel(d.Labels))
+		b.checkLabel(o, field, labeled, wantLabel(config.Labels))
 	}
 
 	slices.Sort(classes)
@@ -258,16 +258,16 @@ func (b *builder) addLabeled(o rows.Object, e Example) {
 	case !labeled:
 		b.skipped.Unlabeled++
 		if b.unusable == nil {
-			b.unusable = invalid("which means unlabeled, want " + wantLabel(d.Labels))
+			b.unusable = invalid("which means unlabeled, want " + wantLabel(config.Labels))
 		}
 	default:
 		b.labeled = new(true)
 		b.usable = b.usable || classes != nil || e.Unseen == nil
 		e.Target = Task{b.spec}.ClassText(b.template, classes)
 
-		if len(classes) == 1 && !d.MultiLabel {
+		if len(classes) == 1 && !config.MultiLabel {
 			e.Label = int(classes[0])
-		} else if !d.MultiLabel {
+		} else if !config.MultiLabel {
 			e.Target = e.Unseen[0]
 		}
 

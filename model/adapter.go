@@ -85,7 +85,7 @@ func (b *Backbone) nonFinitePair(w adapter.Weights, pairs []Pair) error {
 		if j := firstNonFinite(grads[0]); j >= 0 {
 			what := fmt.Sprintf("parameter %d", j)
 			if j < len(w.Prompt) {
-				what = fmt.Sprintf("prompt row %d", j/b.Dim())
+				what = fmt.Sprintf("prompt vector %d", j/b.Dim())
 			}
 			return numeric.Errorf("pair %d: gradient of %s is %v, want a finite number", i, what, grads[0][j])
 		}

@@ -47,19 +47,19 @@ func refusal(peer string, err error) *RefusedError {
 		return already
 	}
 
-	r := &RefusedError{Peer: peer, Err: err}
+	refused := &RefusedError{Peer: peer, Err: err}
 	if bad, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		r.Reason = "has an untrusted certificate"
+		refused.Reason = "has an untrusted certificate"
 		if len(bad.UnverifiedCertificates) > 0 {
-			r.Reason += fmt.Sprintf(", %q", nameOf(bad.UnverifiedCertificates[0]))
+			refused.Reason += fmt.Sprintf(", %q", nameOf(bad.UnverifiedCertificates[0]))
 		}
-		r.Reason += fmt.Sprintf(": %v", bad.Err)
-		return r
+		refused.Reason += fmt.Sprintf(": %v", bad.Err)
+		return refused
 	}
 
 	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
-		r.Reason = "does not speak TLS"
-		return r
+		refused.Reason = "does not speak TLS"
+		return refused
 	}
 
 	// Package crypto/tls does not export the type of received alerts.
@@ -68,20 +68,20 @@ func refusal(peer string, err error) *RefusedError {
 		if reason, ok := alerts[remote.Err.Error()]; ok {
 			what += ": " + reason
 		}
-		r.Reason = fmt.Sprintf("%s (%v)", what, remote.Err)
-		return r
+		refused.Reason = fmt.Sprintf("%s (%v)", what, remote.Err)
+		return refused
 	}
 
 	if isNetworkError(err) {
 		return nil
 	}
 	if strings.Contains(err.Error(), "didn't provide a certificate") { // This error has no type.
-		r.Reason = "presented no certificate"
-		return r
+		refused.Reason = "presented no certificate"
+		return refused
 	}
 
-	r.Reason = fmt.Sprintf("failed the TLS handshake: %v", err)
-	return r
+	refused.Reason = fmt.Sprintf("failed the TLS handshake: %v", err)
+	return refused
 }
 
 // alerts maps crypto/tls alert messages to explanations (RFC 8446, section 6.2).

@@ -13,42 +13,42 @@ import (
 // After an error that wraps [ErrRejected], the caller continues with the next entry; after any
 // other, it must stop.
 func (m *Machine) Apply(data []byte) (*fsmpb.Entry, error) {
-	e, err := Decode(data)
+	entry, err := Decode(data)
 	if err != nil {
 		return nil, err
 	}
 
 	// These entries are valid whether or not a job runs.
-	switch b := e.Body.(type) {
+	switch b := entry.Body.(type) {
 	case *fsmpb.Entry_CoordinatorJoined:
-		return e, joinCoordinator(m, b.CoordinatorJoined)
+		return entry, joinCoordinator(m, b.CoordinatorJoined)
 	case *fsmpb.Entry_TokenCreated:
-		return e, createToken(m, b.TokenCreated)
+		return entry, createToken(m, b.TokenCreated)
 	case *fsmpb.Entry_TokenRevoked:
-		return e, revokeToken(m, b.TokenRevoked)
+		return entry, revokeToken(m, b.TokenRevoked)
 	case *fsmpb.Entry_JobQueued:
-		return e, enqueueJob(m, b.JobQueued)
+		return entry, enqueueJob(m, b.JobQueued)
 	case *fsmpb.Entry_JobCancelled:
-		return e, cancelJob(m, b.JobCancelled)
+		return entry, cancelJob(m, b.JobCancelled)
 	case *fsmpb.Entry_JobPrioritized:
-		return e, prioritizeJob(m, b.JobPrioritized)
+		return entry, prioritizeJob(m, b.JobPrioritized)
 	case *fsmpb.Entry_JobResumed:
-		return e, resumeJob(m, b.JobResumed)
+		return entry, resumeJob(m, b.JobResumed)
 	case *fsmpb.Entry_JobStarted:
-		return e, startJob(m, b.JobStarted)
+		return entry, startJob(m, b.JobStarted)
 	}
 
 	// All other entries require a running job.
 	switch {
 	case m.finished:
-		return e, reject("the job is finished")
+		return entry, reject("the job is finished")
 	case m.cancelled:
-		return e, reject("the job is cancelled")
+		return entry, reject("the job is cancelled")
 	case m.failure != nil:
-		return e, reject("the job has failed at step %d", m.failure.Step)
+		return entry, reject("the job has failed at step %d", m.failure.Step)
 	}
 
-	switch b := e.Body.(type) {
+	switch b := entry.Body.(type) {
 	case *fsmpb.Entry_GenerationStarted:
 		err = startGeneration(m, b.GenerationStarted)
 	case *fsmpb.Entry_StateOffered:
@@ -65,7 +65,7 @@ func (m *Machine) Apply(data []byte) (*fsmpb.Entry, error) {
 		err = fmt.Errorf("log entry of %d bytes: unknown kind of entry; was it written by a newer version?", len(data))
 	}
 
-	return e, err
+	return entry, err
 }
 
 // joinCoordinator adds a replica or replaces its address.

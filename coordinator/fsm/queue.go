@@ -327,7 +327,7 @@ func (e *Ended) proto() (*fsmpb.JobEnded, error) {
 }
 
 func endedOf(p *fsmpb.JobEnded) (*Ended, error) {
-	e := &Ended{
+	ended := &Ended{
 		Queued:     queuedOf(p.Job),
 		Status:     Status(p.Status),
 		Reason:     p.Reason,
@@ -337,30 +337,30 @@ func endedOf(p *fsmpb.JobEnded) (*Ended, error) {
 		Seconds:    p.Seconds,
 		Baselines:  Baselines{Majority: p.Majority, Untuned: p.Untuned},
 	}
-	if e.ID == "" || e.Status != Finished && e.Status != Failed && e.Status != Cancelled {
+	if ended.ID == "" || ended.Status != Finished && ended.Status != Failed && ended.Status != Cancelled {
 		return nil, fmt.Errorf("ended job %q with status %q, want an id and finished, failed or cancelled",
-			e.ID, e.Status)
+			ended.ID, ended.Status)
 	}
 
 	var err error
-	e.StateDigest, err = ids.DigestOf(p.StateDigest)
+	ended.StateDigest, err = ids.DigestOf(p.StateDigest)
 	if err != nil {
-		return nil, fmt.Errorf("ended job %s: %w", e.ID, err)
+		return nil, fmt.Errorf("ended job %s: %w", ended.ID, err)
 	}
 
 	for _, v := range p.Evaluations {
-		e.Evaluations = append(e.Evaluations, evaluationOf(v))
+		ended.Evaluations = append(ended.Evaluations, evaluationOf(v))
 	}
 
 	if len(p.Archive) > 0 {
-		e.archive = New()
-		if err := e.archive.Restore(p.Archive); err != nil {
-			return nil, fmt.Errorf("ended job %s: %w", e.ID, err)
+		ended.archive = New()
+		if err := ended.archive.Restore(p.Archive); err != nil {
+			return nil, fmt.Errorf("ended job %s: %w", ended.ID, err)
 		}
-		if len(e.archive.ended) > 0 || len(e.archive.queue) > 0 {
-			return nil, fmt.Errorf("ended job %s: its archive holds jobs of its own, want none", e.ID)
+		if len(ended.archive.ended) > 0 || len(ended.archive.queue) > 0 {
+			return nil, fmt.Errorf("ended job %s: its archive holds jobs of its own, want none", ended.ID)
 		}
 	}
 
-	return e, nil
+	return ended, nil
 }

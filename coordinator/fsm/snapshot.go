@@ -26,7 +26,7 @@ func chainHistory(history ids.Digest, step ids.Step, batch, state ids.Digest) id
 
 // Snapshot deterministically encodes the whole machine.
 func (m *Machine) Snapshot() ([]byte, error) {
-	s := &fsmpb.Snapshot{
+	snapshot := &fsmpb.Snapshot{
 		Version:         snapshotVersion,
 		Job:             m.job,
 		Request:         m.request.proto(),
@@ -46,23 +46,23 @@ func (m *Machine) Snapshot() ([]byte, error) {
 	}
 
 	for _, p := range m.members {
-		s.Members = append(s.Members, &fsmpb.Member{Id: p.ID, Addr: p.Addr})
+		snapshot.Members = append(snapshot.Members, &fsmpb.Member{Id: p.ID, Addr: p.Addr})
 	}
 
 	if m.best != nil {
-		s.HasBest = true
-		s.BestStep = int64(m.best.Step)
-		s.BestState = m.best.State
-		s.BestScore = m.best.Score
-		s.BestLoss = m.best.Loss
+		snapshot.HasBest = true
+		snapshot.BestStep = int64(m.best.Step)
+		snapshot.BestState = m.best.State
+		snapshot.BestScore = m.best.Score
+		snapshot.BestLoss = m.best.Loss
 		if b := m.best.Blob; b.Size > 0 {
-			s.BestDigest = b.Digest[:]
-			s.BestSize = b.Size
+			snapshot.BestDigest = b.Digest[:]
+			snapshot.BestSize = b.Size
 		}
 	}
 
 	if o := m.offer; o != nil {
-		s.Offered = &fsmpb.StateOffered{
+		snapshot.Offered = &fsmpb.StateOffered{
 			Generation: uint64(o.Generation),
 			Step:       int64(o.Step),
 			Digest:     o.Digest[:],
@@ -71,42 +71,42 @@ func (m *Machine) Snapshot() ([]byte, error) {
 	}
 
 	if m.untuned != nil {
-		s.Untuned = m.untuned.Proto()
+		snapshot.Untuned = m.untuned.Proto()
 	}
 
 	for _, e := range m.evaluations {
-		s.Evaluations = append(s.Evaluations, e.Proto())
+		snapshot.Evaluations = append(snapshot.Evaluations, e.Proto())
 	}
 
 	for _, e := range m.epochs {
-		s.Epochs = append(s.Epochs, &fsmpb.EpochStat{LossSum: e.LossSum, Tokens: e.Tokens})
+		snapshot.Epochs = append(snapshot.Epochs, &fsmpb.EpochStat{LossSum: e.LossSum, Tokens: e.Tokens})
 	}
 
 	for _, r := range m.recent {
-		s.Recent = append(s.Recent, r.proto())
+		snapshot.Recent = append(snapshot.Recent, r.proto())
 	}
 
 	for _, id := range slices.Sorted(maps.Keys(m.replicas)) {
-		s.Coordinators = append(s.Coordinators, &fsmpb.CoordinatorJoined{Id: id, WorkerAddr: m.replicas[id]})
+		snapshot.Coordinators = append(snapshot.Coordinators, &fsmpb.CoordinatorJoined{Id: id, WorkerAddr: m.replicas[id]})
 	}
 
 	for _, t := range m.tokens {
 		e := &fsmpb.TokenCreated{Id: t.ID, Digest: t.Digest[:], Expires: t.Expires, Revoked: t.Revoked}
-		s.Tokens = append(s.Tokens, e)
+		snapshot.Tokens = append(snapshot.Tokens, e)
 	}
 
 	if m.failure != nil {
-		s.Failed = &fsmpb.JobFailed{Step: int64(m.failure.Step), Error: m.failure.Reason}
+		snapshot.Failed = &fsmpb.JobFailed{Step: int64(m.failure.Step), Error: m.failure.Reason}
 	}
 
 	for _, q := range m.queue {
-		s.Queue = append(s.Queue, q.proto())
+		snapshot.Queue = append(snapshot.Queue, q.proto())
 		if q.checkpoint != nil {
 			data, err := q.checkpoint.Snapshot()
 			if err != nil {
 				return nil, fmt.Errorf("job %s: %w", q.ID, err)
 			}
-			s.Checkpoints = append(s.Checkpoints, data)
+			snapshot.Checkpoints = append(snapshot.Checkpoints, data)
 		}
 	}
 
@@ -115,10 +115,10 @@ func (m *Machine) Snapshot() ([]byte, error) {
 		if err != nil {
 			return nil, fmt.Errorf("job %s: %w", e.ID, err)
 		}
-		s.Ended = append(s.Ended, p)
+		snapshot.Ended = append(snapshot.Ended, p)
 	}
 
-	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(s)
+	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(snapshot)
 	if err != nil {
 		return nil, err
 	}
@@ -128,129 +128,129 @@ func (m *Machine) Snapshot() ([]byte, error) {
 // Restore replaces the machine's state with a snapshot. If the snapshot is corrupt, inconsistent or
 // of another version, it returns an error and changes nothing.
 func (m *Machine) Restore(data []byte) error {
-	s := new(fsmpb.Snapshot)
-	if err := unseal(data, s); err != nil {
+	snapshot := new(fsmpb.Snapshot)
+	if err := unseal(data, snapshot); err != nil {
 		return fmt.Errorf("snapshot of %d bytes: %w", len(data), err)
 	}
-	if s.Version != snapshotVersion {
-		return fmt.Errorf("snapshot has version %d, this build reads %d", s.Version, snapshotVersion)
+	if snapshot.Version != snapshotVersion {
+		return fmt.Errorf("snapshot has version %d, this build reads %d", snapshot.Version, snapshotVersion)
 	}
 
-	n := &Machine{
-		job:             s.Job,
-		generation:      ids.Generation(s.Generation),
-		firstGeneration: ids.Generation(s.FirstGeneration),
-		numerics:        s.Numerics,
-		mixedFrom:       ids.Step(s.MixedFrom),
-		patienceFrom:    int(s.PatienceFrom),
-		step:            ids.Step(s.Step),
-		state:           s.State,
-		seconds:         s.Seconds,
-		finished:        s.Finished,
-		cancelled:       s.Cancelled,
+	restored := &Machine{
+		job:             snapshot.Job,
+		generation:      ids.Generation(snapshot.Generation),
+		firstGeneration: ids.Generation(snapshot.FirstGeneration),
+		numerics:        snapshot.Numerics,
+		mixedFrom:       ids.Step(snapshot.MixedFrom),
+		patienceFrom:    int(snapshot.PatienceFrom),
+		step:            ids.Step(snapshot.Step),
+		state:           snapshot.State,
+		seconds:         snapshot.Seconds,
+		finished:        snapshot.Finished,
+		cancelled:       snapshot.Cancelled,
 	}
-	if n.job != nil {
-		d, err := checkState(s.State, s.StateDigest, s.StateSize)
+	if restored.job != nil {
+		d, err := checkState(snapshot.State, snapshot.StateDigest, snapshot.StateSize)
 		if err != nil {
-			return fmt.Errorf("snapshot at step %d: %w", s.Step, err)
+			return fmt.Errorf("snapshot at step %d: %w", snapshot.Step, err)
 		}
 
-		n.stateDigest = d
-		n.stateSize = s.StateSize
-		n.history, err = ids.DigestOf(s.HistoryDigest)
+		restored.stateDigest = d
+		restored.stateSize = snapshot.StateSize
+		restored.history, err = ids.DigestOf(snapshot.HistoryDigest)
 		if err != nil {
-			return fmt.Errorf("snapshot at step %d: history %w", s.Step, err)
+			return fmt.Errorf("snapshot at step %d: history %w", snapshot.Step, err)
 		}
-		if s.Step < 0 || n.step > n.TotalSteps() {
-			return fmt.Errorf("snapshot at step %d of a job of %d steps", s.Step, n.TotalSteps())
+		if snapshot.Step < 0 || restored.step > restored.TotalSteps() {
+			return fmt.Errorf("snapshot at step %d of a job of %d steps", snapshot.Step, restored.TotalSteps())
 		}
 	}
 
-	for _, p := range s.Members {
-		n.members = append(n.members, Member{ID: p.Id, Addr: p.Addr})
+	for _, p := range snapshot.Members {
+		restored.members = append(restored.members, Member{ID: p.Id, Addr: p.Addr})
 	}
 
-	if s.HasBest {
-		n.best = &Best{Step: ids.Step(s.BestStep), Score: s.BestScore, Loss: s.BestLoss, State: s.BestState}
-		if s.BestSize != 0 {
-			d, err := ids.DigestOf(s.BestDigest)
-			if err == nil && s.BestSize < 0 {
+	if snapshot.HasBest {
+		restored.best = &Best{Step: ids.Step(snapshot.BestStep), Score: snapshot.BestScore, Loss: snapshot.BestLoss, State: snapshot.BestState}
+		if snapshot.BestSize != 0 {
+			d, err := ids.DigestOf(snapshot.BestDigest)
+			if err == nil && snapshot.BestSize < 0 {
 				err = errors.New("want at least 1")
 			}
 			if err != nil {
-				return fmt.Errorf("snapshot at step %d: best state, a blob of %d bytes: %w", s.Step, s.BestSize, err)
+				return fmt.Errorf("snapshot at step %d: best state, a blob of %d bytes: %w", snapshot.Step, snapshot.BestSize, err)
 			}
-			n.best.Blob = ids.Blob{Digest: d, Size: s.BestSize}
+			restored.best.Blob = ids.Blob{Digest: d, Size: snapshot.BestSize}
 		}
 	}
 
-	if s.Offered != nil {
-		if err := offerState(n, s.Offered); err != nil {
-			return fmt.Errorf("snapshot at step %d: %w", s.Step, err)
+	if snapshot.Offered != nil {
+		if err := offerState(restored, snapshot.Offered); err != nil {
+			return fmt.Errorf("snapshot at step %d: %w", snapshot.Step, err)
 		}
 	}
-	if s.Untuned != nil {
-		n.untuned = new(evaluationOf(s.Untuned))
+	if snapshot.Untuned != nil {
+		restored.untuned = new(evaluationOf(snapshot.Untuned))
 	}
 
-	for _, e := range s.Evaluations {
-		n.evaluations = append(n.evaluations, evaluationOf(e))
+	for _, e := range snapshot.Evaluations {
+		restored.evaluations = append(restored.evaluations, evaluationOf(e))
 	}
 
-	for _, e := range s.Epochs {
-		n.epochs = append(n.epochs, EpochStat{LossSum: e.LossSum, Tokens: e.Tokens})
+	for _, e := range snapshot.Epochs {
+		restored.epochs = append(restored.epochs, EpochStat{LossSum: e.LossSum, Tokens: e.Tokens})
 	}
 
-	for _, r := range s.Recent[max(0, len(s.Recent)-recentSteps):] {
-		addRecord(n, recordOf(r))
+	for _, r := range snapshot.Recent[max(0, len(snapshot.Recent)-recentSteps):] {
+		addRecord(restored, recordOf(r))
 	}
 
-	for _, c := range s.Coordinators {
-		if err := joinCoordinator(n, c); err != nil {
-			return fmt.Errorf("snapshot at step %d: %w", s.Step, err)
-		}
-	}
-
-	for _, t := range s.Tokens {
-		if err := createToken(n, t); err != nil {
-			return fmt.Errorf("snapshot at step %d: %w", s.Step, err)
+	for _, c := range snapshot.Coordinators {
+		if err := joinCoordinator(restored, c); err != nil {
+			return fmt.Errorf("snapshot at step %d: %w", snapshot.Step, err)
 		}
 	}
 
-	if s.Failed != nil {
-		if err := failJob(n, s.Failed); err != nil {
-			return fmt.Errorf("snapshot at step %d: %w", s.Step, err)
+	for _, t := range snapshot.Tokens {
+		if err := createToken(restored, t); err != nil {
+			return fmt.Errorf("snapshot at step %d: %w", snapshot.Step, err)
+		}
+	}
+
+	if snapshot.Failed != nil {
+		if err := failJob(restored, snapshot.Failed); err != nil {
+			return fmt.Errorf("snapshot at step %d: %w", snapshot.Step, err)
 		}
 	}
 
 	// failJob has archived the job, but the snapshot already lists it among the ended jobs.
-	n.ended = nil
-	n.request = queuedOf(s.Request)
-	for _, q := range s.Queue {
-		n.queue = append(n.queue, queuedOf(q))
+	restored.ended = nil
+	restored.request = queuedOf(snapshot.Request)
+	for _, q := range snapshot.Queue {
+		restored.queue = append(restored.queue, queuedOf(q))
 	}
 
-	for _, data := range s.Checkpoints {
+	for _, data := range snapshot.Checkpoints {
 		c := New()
 		if err := c.Restore(data); err != nil {
 			return fmt.Errorf("checkpoint of a queued job: %w", err)
 		}
-		i := slices.IndexFunc(n.queue, func(q Queued) bool { return q.ID == c.JobID() })
+		i := slices.IndexFunc(restored.queue, func(q Queued) bool { return q.ID == c.JobID() })
 		if i < 0 || !c.Started() {
 			return fmt.Errorf("snapshot has a checkpoint of job %q, which is not queued", c.JobID())
 		}
-		n.queue[i] = withCheckpoint(n.queue[i], *c)
+		restored.queue[i] = withCheckpoint(restored.queue[i], *c)
 	}
 
-	for _, p := range s.Ended {
+	for _, p := range snapshot.Ended {
 		e, err := endedOf(p)
 		if err != nil {
-			return fmt.Errorf("snapshot at step %d: %w", s.Step, err)
+			return fmt.Errorf("snapshot at step %d: %w", snapshot.Step, err)
 		}
-		n.ended = append(n.ended, e)
+		restored.ended = append(restored.ended, e)
 	}
 
-	*m = *n
+	*m = *restored
 	return nil
 }
 

@@ -113,7 +113,7 @@ func (l *loader) initialEmbeddings(from string) ([]float32, error) {
 	return meanEmbeddings(table, l.Adapter.Prompt(), tokens), nil
 }
 
-// initTokens returns the tokens whose mean embedding initializes each prompt row.
+// initTokens returns the tokens whose mean embedding initializes each prompt vector.
 func (j *Job) initTokens(s Settings, from string) ([][]int32, error) {
 	rows := make([][]int32, 0, s.PromptLength)
 	switch from {

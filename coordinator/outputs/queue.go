@@ -76,12 +76,12 @@ func Record(ctx context.Context, o Options, cache JobLoader) error {
 	var unavailable []string // These skipped jobs are tried again when retry fires.
 	var retry <-chan time.Time
 	for {
-		q, err := nextToRecord(o, done)
+		next, err := nextToRecord(o, done)
 		if err != nil {
 			return err
 		}
 
-		if q.ID == "" {
+		if next.ID == "" {
 			select {
 			case <-changes:
 				continue
@@ -97,48 +97,48 @@ func Record(ctx context.Context, o Options, cache JobLoader) error {
 		}
 
 		if !o.Queue {
-			err = recordJob(ctx, o, q, done, cache, changes)
-			o.Settled.Add(q.ID)
+			err = recordJob(ctx, o, next, done, cache, changes)
+			o.Settled.Add(next.ID)
 			return err
 		}
 
 		own := o
-		own.Dir = filepath.Join(o.Dir, q.Name)
-		err = recordJob(ctx, own, q, done, cache, changes)
+		own.Dir = filepath.Join(o.Dir, next.Name)
+		err = recordJob(ctx, own, next, done, cache, changes)
 
 		var failed *FailedError
 		switch {
 		case err == nil:
-			o.Logger.Info("job finished", "job", q.Name, "out", own.Dir)
+			o.Logger.Info("job finished", "job", next.Name, "out", own.Dir)
 		case errors.As(err, &failed):
-			o.Logger.Error("job failed", "job", q.Name, "step", failed.Step, "reason", failed.Reason)
+			o.Logger.Error("job failed", "job", next.Name, "step", failed.Step, "reason", failed.Reason)
 		case errors.Is(err, errCancelled):
-			o.Logger.Info("job cancelled", "job", q.Name)
+			o.Logger.Info("job cancelled", "job", next.Name)
 		case errors.Is(err, errPostponed):
 			o.Logger.Warn("job outputs postponed; check the storage that holds its model and data",
-				"job", q.Name, "reason", err)
-			done.postponed[q.ID] = true
+				"job", next.Name, "reason", err)
+			done.postponed[next.ID] = true
 			continue
 		case ctx.Err() != nil || isDiskError(err):
 			return err
-		case isRequeued(o.Node, q):
+		case isRequeued(o.Node, next):
 			continue // It is recorded when it starts again.
 		default:
 			o.Logger.Error("job not recorded on this replica; other replicas may have its outputs",
-				"job", q.Name, "reason", err)
-			done.skipped[q.ID] = true // It is retried after a restart.
+				"job", next.Name, "reason", err)
+			done.skipped[next.ID] = true // It is retried after a restart.
 			if job.IsUnavailable(err) {
-				unavailable = append(unavailable, q.ID)
+				unavailable = append(unavailable, next.ID)
 				retry = time.After(unavailableRetry)
 			}
-			o.Settled.Add(q.ID)
+			o.Settled.Add(next.ID)
 			continue
 		}
 
-		if err := done.add(q.ID, o.Node); err != nil {
+		if err := done.add(next.ID, o.Node); err != nil {
 			return err
 		}
-		o.Settled.Add(q.ID)
+		o.Settled.Add(next.ID)
 	}
 }
 

@@ -39,16 +39,16 @@ func openWriter(o *Options, j *job.Handle, jobID string, committed ids.Step) (_ 
 	}
 
 	path := filepath.Join(dir, "metrics.jsonl")
-	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o644)
+	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
 		return nil, fmt.Errorf("output directory: %w", err)
 	}
 
 	held, err := lock(path)
-	w := &writer{lock: held, dir: dir, job: j, logExamples: o.LogExamples, metrics: f, adapterStep: -1}
+	w := &writer{lock: held, dir: dir, job: j, logExamples: o.LogExamples, metrics: file, adapterStep: -1}
 	defer func() {
 		if err != nil {
-			f.Close()
+			file.Close()
 			held.Close()
 		}
 	}()
@@ -56,7 +56,7 @@ func openWriter(o *Options, j *job.Handle, jobID string, committed ids.Step) (_ 
 	if err != nil {
 		return nil, fmt.Errorf("output directory %s: %w", dir, err)
 	}
-	if err := takeOver(dir, jobID, o.Overwrite, f); err != nil {
+	if err := takeOver(dir, jobID, o.Overwrite, file); err != nil {
 		return nil, err
 	}
 
@@ -82,7 +82,7 @@ func openWriter(o *Options, j *job.Handle, jobID string, committed ids.Step) (_ 
 		}
 	}
 
-	if err := f.Truncate(w.size); err != nil {
+	if err := file.Truncate(w.size); err != nil {
 		return nil, fmt.Errorf("truncate %s: %w", path, err)
 	}
 	return w, nil
@@ -209,7 +209,7 @@ func (w *writer) writeJobFile(m *fsm.Machine, o *Options, stopping bool) error {
 		return err
 	}
 
-	f := JobFile{
+	jobFile := JobFile{
 		JobID:         m.JobID(),
 		Version:       o.Version,
 		Settings:      w.job.Spec,
@@ -232,19 +232,19 @@ func (w *writer) writeJobFile(m *fsm.Machine, o *Options, stopping bool) error {
 	if w.adapterStep >= 0 && w.adapterStep != best.step { // The best state has not been downloaded yet.
 		best = result{step: w.adapterStep}
 	}
-	f.AdapterStep = int64(best.step)
+	jobFile.AdapterStep = int64(best.step)
 	if best.evaluation != nil {
-		f.BestScore = best.evaluation.Score
+		jobFile.BestScore = best.evaluation.Score
 	}
 	if stopping && !m.Over() {
-		f.Status = Stopped
+		jobFile.Status = Stopped
 	}
 
 	if e := m.Failure(); e != nil {
-		f.Failure = fmt.Sprintf("step %d: %s", e.Step, e.Reason)
+		jobFile.Failure = fmt.Sprintf("step %d: %s", e.Step, e.Reason)
 	}
 
-	data, err := json.MarshalIndent(f, "", "  ")
+	data, err := json.MarshalIndent(jobFile, "", "  ")
 	if err != nil {
 		return fmt.Errorf("job.json: %w", err)
 	}

@@ -69,10 +69,10 @@ func (j *joiner) handleHello(h *hello) *helloResponse {
 	<-j.entering
 	i := j.identity()
 
-	a := &helloResponse{Replica: string(j.node.id)}
-	if h.To != a.Replica {
-		a.Refusal = fmt.Sprintf("this is replica %s, not %s", a.Replica, h.To)
-		return a
+	response := &helloResponse{Replica: string(j.node.id)}
+	if h.To != response.Replica {
+		response.Refusal = fmt.Sprintf("this is replica %s, not %s", response.Replica, h.To)
+		return response
 	}
 
 	if i.Cluster == "" && h.Cluster != "" {
@@ -85,32 +85,32 @@ func (j *joiner) handleHello(h *hello) *helloResponse {
 		}
 
 		if err != nil {
-			a.Refusal = err.Error()
-			return a
+			response.Refusal = err.Error()
+			return response
 		}
 		i = j.identity()
 	}
 
-	a.ClusterName = clusterName(i.Cluster)
+	response.ClusterName = clusterName(i.Cluster)
 	switch {
 	case i.Cluster == "":
-		a.Incarnation = i.Incarnation
-		a.Addr = j.node.addr
-		a.Refusal = fmt.Sprintf("replica %s has no log", i.Replica)
+		response.Incarnation = i.Incarnation
+		response.Addr = j.node.addr
+		response.Refusal = fmt.Sprintf("replica %s has no log", i.Replica)
 	case h.Cluster == "":
-		a.Refusal = fmt.Sprintf("replica %s is part of cluster %s", i.Replica, a.ClusterName)
+		response.Refusal = fmt.Sprintf("replica %s is part of cluster %s", i.Replica, response.ClusterName)
 		if isInitialMember(i.InitialMembers, h.From, h.Incarnation) {
-			a.Cluster = i.Cluster
-			a.InitialMembers = i.InitialMembers
+			response.Cluster = i.Cluster
+			response.InitialMembers = i.InitialMembers
 		}
 	case h.Cluster != i.Cluster:
-		a.Refusal = fmt.Sprintf("replica %s belongs to cluster %s, but replica %s belongs to cluster %s; give one "+
-			"of them a new state directory", i.Replica, a.ClusterName, h.From, clusterName(h.Cluster))
+		response.Refusal = fmt.Sprintf("replica %s belongs to cluster %s, but replica %s belongs to cluster %s; give one "+
+			"of them a new state directory", i.Replica, response.ClusterName, h.From, clusterName(h.Cluster))
 	default:
 		j.node.book.prefer(raft.ServerID(h.From), h.Addr)
 	}
 
-	return a
+	return response
 }
 
 // enter joins the cluster that i describes, unless this replica already belongs to one.

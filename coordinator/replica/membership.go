@@ -226,19 +226,19 @@ func (ms *Membership) promote(id string) error {
 // Removing and re-adding it would be unsafe: raft would briefly replicate to it from two
 // goroutines, and a late snapshot from the old one could roll it back.
 func (ms *Membership) admitNew(ctx context.Context, id string, members []Member) (*helloResponse, error) {
-	a, err := ms.node.probe(ctx, raft.ServerID(id))
-	if a == nil || !a.isNew() {
+	response, err := ms.node.probe(ctx, raft.ServerID(id))
+	if response == nil || !response.isNew() {
 		ms.node.logger.Debug("replica not admitted", "id", id, "reason", err)
-		return a, nil
+		return response, nil
 	}
 
 	since := ms.node.raft.LastIndex()
 	i := slices.IndexFunc(members, func(m Member) bool { return m.ID == id })
 	switch {
 	case i < 0:
-		err = ms.Add(id, a.Addr)
+		err = ms.Add(id, response.Addr)
 	case members[i].Voter:
-		ms.node.logger.Warn("replica has lost its log; demoting it to learner", "id", id, "address", a.Addr)
+		ms.node.logger.Warn("replica has lost its log; demoting it to learner", "id", id, "address", response.Addr)
 		err = ms.checkMajority(ctx, members, id)
 		if err == nil {
 			err = membershipError(ms.node.raft.DemoteVoter(raft.ServerID(id), 0, membershipTimeout))
@@ -248,13 +248,13 @@ func (ms *Membership) admitNew(ctx context.Context, id string, members []Member)
 	}
 
 	if err != nil {
-		return a, fmt.Errorf("replica %s has no log and was not admitted: %w", id, err)
+		return response, fmt.Errorf("replica %s has no log and was not admitted: %w", id, err)
 	}
 
-	ms.node.book.admit(raft.ServerID(id), a.Incarnation, since)
-	ms.node.logger.Info("replica admitted as a learner", "id", id, "address", a.Addr)
+	ms.node.book.admit(raft.ServerID(id), response.Incarnation, since)
+	ms.node.logger.Info("replica admitted as a learner", "id", id, "address", response.Addr)
 	if _, err := ms.node.probe(ctx, raft.ServerID(id)); err != nil { // The handshake carries the admission.
 		ms.node.logger.Debug("failed to notify the admitted replica", "id", id, "reason", err)
 	}
-	return a, nil
+	return response, nil
 }

@@ -65,8 +65,8 @@ type tally struct {
 // continues with the others and returns an error at the end. The next call retries that run.
 func (r *Runner) Run(ctx context.Context) error {
 	n := r.Results.Len()
-	t := &tally{started: time.Now(), before: n, done: n, total: r.Grid.Total()}
-	r.Logger.Info("sweep", "preset", r.Grid.Preset, "runs", t.total, "done", t.done)
+	progress := &tally{started: time.Now(), before: n, done: n, total: r.Grid.Total()}
+	r.Logger.Info("sweep", "preset", r.Grid.Preset, "runs", progress.total, "done", progress.done)
 
 	outstanding := map[string]Run{} // The key is the job name.
 	todo := slices.DeleteFunc(r.Grid.ShardRuns(), r.Results.Has)
@@ -90,7 +90,7 @@ func (r *Runner) Run(ctx context.Context) error {
 			if status := fsm.Status(j.Status); !ours || status == fsm.Waiting || status == fsm.Running {
 				continue
 			}
-			if err := r.endRun(t, run, j); err != nil {
+			if err := r.endRun(progress, run, j); err != nil {
 				return err
 			}
 			delete(outstanding, j.Name)
@@ -98,10 +98,10 @@ func (r *Runner) Run(ctx context.Context) error {
 		}
 
 		if r.OnProgress != nil {
-			r.OnProgress(t.progress(jobs, outstanding))
+			r.OnProgress(progress.progress(jobs, outstanding))
 		}
 		if ended > 0 && r.Finished != nil {
-			r.Finished(t.done, t.total)
+			r.Finished(progress.done, progress.total)
 		}
 
 		if ended > 0 || len(outstanding) == 0 {
@@ -115,8 +115,8 @@ func (r *Runner) Run(ctx context.Context) error {
 		}
 	}
 
-	if t.failed > 0 {
-		return fmt.Errorf("%d of %d runs have no result; the first: %s", t.failed, t.total, t.firstFailure)
+	if progress.failed > 0 {
+		return fmt.Errorf("%d of %d runs have no result; the first: %s", progress.failed, progress.total, progress.firstFailure)
 	}
 	return nil
 }

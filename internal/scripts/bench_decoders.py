@@ -88,7 +88,7 @@ def peft_step(config, batches):
 
 
 def random_task(name, source, target):
-    """Writes a tokenizer without a chat template, and a task whose examples have no common start."""
+    """Writes a tokenizer without a chat template, and a task whose examples have no common prefix."""
     root, tokenizer = custom.WORK / name, transformers.AutoTokenizer.from_pretrained(MODEL)
     tokenizer.chat_template = None
     tokenizer.save_pretrained(root)

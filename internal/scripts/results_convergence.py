@@ -24,7 +24,7 @@ VARIANTS = {
     "input_muon": ("Input DPT, Muon", "--prompt-layers input --optimizer muon"),
     "all_adamw": ("Per-layer DPT, AdamW", "--prompt-layers all --optimizer adamw"),
     "all_muon": ("Per-layer DPT, Muon", "--prompt-layers all --optimizer muon"),
-    "long_muon": ("Per-layer DPT, 32 rows, rank 5, Muon",
+    "long_muon": ("Per-layer DPT, 32 examples, rank 5, Muon",
                   "--prompt-layers all --optimizer muon --prompt-length 32 --bottleneck 5"),
     "longer_muon": ("Per-layer DPT, 60 rows, rank 5, Muon",
                     "--prompt-layers all --optimizer muon --prompt-length 60 --bottleneck 5"),
@@ -33,7 +33,7 @@ VARIANTS = {
 
 
 def prepare(task):
-    """Returns the training file and the validation rows. Banking77's labels become words."""
+    """Returns the training file and the validation examples. Banking77's labels become words."""
     words = lambda y: y.replace("_", " ") if task == "banking77" else y
     splits = {split: [(x, words(y)) for x, y in rows] for split, rows in custom.read(task).items()}
     path = custom.WORK / f"{task}-pairs" / "train.jsonl"

@@ -7,7 +7,7 @@ DPT, DATA and WORK are as for results_custom.py. The experiments are:
 
     VARIANT-RATE[-STEPS]   train on Disfl-QA and compute the validation loss, as in lora_adamw-0.003
     peft:RUN               repeat a LoRA run with PEFT, on the same batches
-    eval:RUN               generate for the validation rows with a finished run, or with peft:RUN
+    eval:RUN               generate for the validation examples with a finished run, or with peft:RUN
     untuned                generate with an instruction and no adapter
 
 Results are added to docs/results/decoders.json, from which the tables are rebuilt.

@@ -45,7 +45,7 @@ LARGE = {"mpnet": MPNET, "mpnet-lora": f"{MPNET} --method lora --epochs 1 --eval
 
 
 def read(name):
-    """Returns the training and test rows of a data set, as lists of (text, label or labels)."""
+    """Returns the training and test examples of a data set, as lists of (text, label or labels)."""
     def table(path, **options):
         return list(csv.reader(open(DATA / path, newline=""), **options))
 
@@ -92,7 +92,7 @@ def train(name, root, flags=""):
     out = WORK / "runs" / name
     shutil.rmtree(out, ignore_errors=True)
     data = ["--data", root / "train.jsonl", "--text-column", "text", "--label-column", "label"]
-    if "--eval-every -1" in flags:  # Unlike column flags, a task config holds out no rows.
+    if "--eval-every -1" in flags:  # Unlike column flags, a task config holds out no examples.
         labels = json.dumps(sorted({r["label"] for r in lines(root / "train.jsonl")}))
         (root / "task.toml").write_text(f'name = "intents"\nsource = "{{text}}"\nanswer = "label"\nlabels = {labels}\n')
         data = ["--task", root / "task.toml"]

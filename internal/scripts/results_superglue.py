@@ -150,7 +150,7 @@ def wsc():
 
     plain = [row(run, "no") for run in load("paper-wsc-*") + load("shots-wsc-*")]
     rows = sorted(plain + [row(run, "yes") for run in load("dropout/*wsc-*")], key=lambda r: (-r[0], r[1:3]))
-    return ["Training rows", "Seed", "Dropout", "Epochs", "Best", "Mean", "Last", "Mean loss"], rows
+    return ["Training examples", "Seed", "Dropout", "Epochs", "Best", "Mean", "Last", "Mean loss"], rows
 
 
 def runs():
@@ -225,7 +225,7 @@ def few_shot_setting(run):
 
 
 def few_shot_search():
-    """Compares the rates and prompt lengths on 16 training rows."""
+    """Compares the rates and prompt lengths on 16 training examples."""
     runs = [r for r in sweep_runs() if r.get("shots") == 16]
 
     def row(setting):
@@ -237,12 +237,12 @@ def few_shot_search():
                 *(f"{mean(first(r['metrics']) for r in seeds):.1f}, {mean(map(final_loss, seeds)):.3f}"
                   for seeds in tasks)]
 
-    return ["T5-Base, 16 examples", "Prompt rows", "Parameters", "Rate", "CB", "RTE"], [
+    return ["T5-Base, 16 examples", "Prompt vectors", "Parameters", "Rate", "CB", "RTE"], [
         row(setting) for setting in sorted(set(map(few_shot_setting, runs)))]
 
 
 def few_shot():
-    """Compares the prompts by the number of training rows. dpt eval wrote the untuned scores."""
+    """Compares the prompts by the number of training examples. dpt eval wrote the untuned scores."""
     runs = [r for r in sweep_runs() if "shots" in r]
     complete = {few_shot_setting(r) for r in runs if r["shots"] != 16}
     runs = [r for r in runs if few_shot_setting(r) in complete]
@@ -269,7 +269,7 @@ def plot():
             ("fast", "fast recipe", dict(zip(TASKS, PAPER["dpt"]))),
             ("base", "fast recipe, T5-Base", {"cb": PAPER_BASE["dpt"]}),
             ("paper", "paper recipe", dict(zip(TASKS, PAPER["dpt"]))),
-            ("shots", "paper recipe, 32 rows", dict(zip(TASKS, PAPER["dpt"]))),
+            ("shots", "paper recipe, 32 examples", dict(zip(TASKS, PAPER["dpt"]))),
             ("paper-pt", "paper recipe, prompt tuning", dict(zip(TASKS, PAPER["pt"]))),
         )
         for task, title in TASKS.items()

@@ -254,11 +254,11 @@ func (a *Adapter) Weights(params []float32) (Weights, error) {
 
 	w.Prefix = &Prefix{Length: a.PromptLength}
 	for i, name := range a.layers {
-		rows, err := a.graph.Embeddings(a.promptParams(params, i))
+		embeddings, err := a.graph.Embeddings(a.promptParams(params, i))
 		if err != nil {
 			return w, err
 		}
-		w.Prefix.Layers = append(w.Prefix.Layers, LayerPrompt{name, rows})
+		w.Prefix.Layers = append(w.Prefix.Layers, LayerPrompt{name, embeddings})
 	}
 
 	return w, nil
@@ -276,7 +276,7 @@ func (a *Adapter) Backward(params []float32, grads [][]float32) ([][]float32, er
 		return grads, nil
 	}
 
-	rows := a.PromptLength * a.Dim
+	promptElems := a.PromptLength * a.Dim
 	upstreams := make([][]float32, len(grads))
 	out := make([][]float32, len(grads))
 	for i := range out {
@@ -285,7 +285,7 @@ func (a *Adapter) Backward(params []float32, grads [][]float32) ([][]float32, er
 
 	for k := range a.Prompts() {
 		for i, grad := range grads {
-			upstreams[i] = grad[k*rows : (k+1)*rows]
+			upstreams[i] = grad[k*promptElems : (k+1)*promptElems]
 		}
 		factors, err := a.graph.BackwardAll(a.promptParams(params, k), upstreams)
 		if err != nil {
@@ -297,7 +297,7 @@ func (a *Adapter) Backward(params []float32, grads [][]float32) ([][]float32, er
 	}
 
 	for i := range out {
-		out[i] = append(out[i], grads[i][a.Prompts()*rows:]...)
+		out[i] = append(out[i], grads[i][a.Prompts()*promptElems:]...)
 	}
 	return out, nil
 }
@@ -328,7 +328,7 @@ type Start struct {
 	// Saved is the adapter that Options.Init names. Its head is used if it is not nil, so the caller
 	// removes a head that has other labels.
 	Saved File
-	// Embeddings returns the prompt's initial rows, [PromptLength, Dim], for the initializations
+	// Embeddings returns the initial prompt vectors, [PromptLength, Dim], for the initializations
 	// "vocabulary", "labels" and "text".
 	Embeddings func(from string) ([]float32, error)
 	// ModelWeights returns the model's own weights, for full fine-tuning.
@@ -356,9 +356,9 @@ func (a *Adapter) Init(o Options, start Start) (params []float32, err error) {
 			cmp.Or(a.PromptLayers, LayersInput))
 	}
 
-	var rows, lora []float32
+	var prompts, lora []float32
 	if a.promptSize > 0 {
-		rows, err = a.initPrompt(o, start)
+		prompts, err = a.initPrompt(o, start)
 		if err != nil {
 			return nil, err
 		}
@@ -380,7 +380,7 @@ func (a *Adapter) Init(o Options, start Start) (params []float32, err error) {
 		}
 	}
 
-	return slices.Concat(rows, lora, head), err
+	return slices.Concat(prompts, lora, head), err
 }
 
 func (a *Adapter) initPrompt(o Options, start Start) (_ []float32, err error) {
@@ -397,7 +397,7 @@ func (a *Adapter) initPrompt(o Options, start Start) (_ []float32, err error) {
 	case prompt.InitFile:
 		return initFromFile(a.Prompt(), start.Saved, s)
 	default:
-		s.Rows, err = start.Embeddings(from)
+		s.Embeddings, err = start.Embeddings(from)
 		if err != nil {
 			return nil, err
 		}

@@ -93,26 +93,26 @@ func (t targets) has(module string, defaults []string) bool {
 
 // checkConfig checks that the tensors are what adapter_config.json describes, as far as that does
 // not depend on the model.
-func (p File) checkConfig() error {
-	c := p.config
+func (file File) checkConfig() error {
+	c := file.config
 	switch {
 	case c == nil:
 		return nil
-	case (c.PEFTType == peftLoRA) != (p.LoRA != nil), c.PEFTType == peftPrefix && p.Prefix == nil:
+	case (c.PEFTType == peftLoRA) != (file.LoRA != nil), c.PEFTType == peftPrefix && file.Prefix == nil:
 		return fmt.Errorf("%s has peft_type %s, but the tensors are those of %s",
-			adapterConfig, c.PEFTType, p.describe())
-	case c.PEFTType == peftPrefix && c.NumVirtualTokens != p.Prefix.Length:
+			adapterConfig, c.PEFTType, file.describe())
+	case c.PEFTType == peftPrefix && c.NumVirtualTokens != file.Prefix.Length:
 		return fmt.Errorf("%s has num_virtual_tokens %d, but the tensors have %d",
-			adapterConfig, c.NumVirtualTokens, p.Prefix.Length)
-	case c.PEFTType != peftPrefix && c.TokenDim != 0 && c.TokenDim != p.Dim:
-		return fmt.Errorf("%s has token_dim %d, but the tensors have %d", adapterConfig, c.TokenDim, p.Dim)
-	case p.LoRA == nil:
+			adapterConfig, c.NumVirtualTokens, file.Prefix.Length)
+	case c.PEFTType != peftPrefix && c.TokenDim != 0 && c.TokenDim != file.Dim:
+		return fmt.Errorf("%s has token_dim %d, but the tensors have %d", adapterConfig, c.TokenDim, file.Dim)
+	case file.LoRA == nil:
 		return nil
-	case c.rank != p.LoRA.Rank:
-		return fmt.Errorf("%s has r %d, but the tensors have rank %d", adapterConfig, c.rank, p.LoRA.Rank)
+	case c.rank != file.LoRA.Rank:
+		return fmt.Errorf("%s has r %d, but the tensors have rank %d", adapterConfig, c.rank, file.LoRA.Rank)
 	}
 
-	for _, m := range p.LoRA.Modules {
+	for _, m := range file.LoRA.Modules {
 		if !c.targets.has(m.Name, []string{m.Name}) { // Check applies the model's defaults.
 			return untargeted(m.Name)
 		}
@@ -134,24 +134,24 @@ type Model struct {
 
 // Check returns an error unless the adapter is valid and fits the model. Adapters of other tools do
 // not record a digest, so Check logs a warning if theirs names another model.
-func (p File) Check(m Model, logger *slog.Logger) error {
-	if err := p.Validate(); err != nil {
+func (file File) Check(m Model, logger *slog.Logger) error {
+	if err := file.Validate(); err != nil {
 		return err
 	}
-	if p.Dim != m.Dim && (p.Length > 0 || p.Prefix.Size() > 0 || p.FineTuned) {
-		return fmt.Errorf("embedding size is %d, want %d, the d_model of model %s", p.Dim, m.Dim, m.Name)
+	if file.Dim != m.Dim && (file.Length > 0 || file.Prefix.Size() > 0 || file.FineTuned) {
+		return fmt.Errorf("embedding size is %d, want %d, the d_model of model %s", file.Dim, m.Dim, m.Name)
 	}
 
-	err := cmp.Or(m.CheckPrefix(p.Prefix, p.LoRA), p.checkLoRA(m.Base, logger), p.Head.CheckDim(m.Features))
+	err := cmp.Or(m.CheckPrefix(file.Prefix, file.LoRA), file.checkLoRA(m.Base, logger), file.Head.CheckDim(m.Features))
 	if err != nil {
 		return fmt.Errorf("%w; load the adapter's base model instead of %s", err, m.Name)
 	}
 
-	trained := p.Metadata["model_digest"]
-	c := p.config
+	trained := file.Metadata["model_digest"]
+	c := file.config
 	if trained != "" && trained != hex.EncodeToString(m.Digest[:]) {
 		return fmt.Errorf("it was trained on another model than %s; load %s",
-			m.Name, cmp.Or(p.Metadata["base_model"], "the model with digest "+trained))
+			m.Name, cmp.Or(file.Metadata["base_model"], "the model with digest "+trained))
 	}
 
 	switch {
@@ -182,14 +182,14 @@ func (c *peftConfig) describes(m Model) bool {
 }
 
 // checkLoRA checks the modules against the model's layers and the config's targets.
-func (p File) checkLoRA(base Base, logger *slog.Logger) error {
-	if p.LoRA == nil {
+func (file File) checkLoRA(base Base, logger *slog.Logger) error {
+	if file.LoRA == nil {
 		return nil
 	}
 
 	layers := slices.Concat(base.Encoder, base.Decoder)
 	adapted := map[string]bool{}
-	for _, m := range p.LoRA.Modules {
+	for _, m := range file.LoRA.Modules {
 		i := slices.IndexFunc(layers, func(l Module) bool { return l.Name == m.Name })
 		if adapted[m.Name] {
 			return fmt.Errorf("LoRA module %s has two pairs of factors", m.Name)
@@ -202,13 +202,13 @@ func (p File) checkLoRA(base Base, logger *slog.Logger) error {
 		case layers[i].Out != m.Out || layers[i].In != m.In:
 			return fmt.Errorf("LoRA module %s has shape [%d %d], want the model's [%d %d]",
 				m.Name, m.Out, m.In, layers[i].Out, layers[i].In)
-		case p.config != nil && !p.config.targets.has(m.Name, base.DefaultTargets):
+		case file.config != nil && !file.config.targets.has(m.Name, base.DefaultTargets):
 			return untargeted(m.Name)
 		}
 	}
 
 	for _, l := range layers {
-		if p.config != nil && !adapted[l.Name] && p.config.targets.has(l.Name, base.DefaultTargets) {
+		if file.config != nil && !adapted[l.Name] && file.config.targets.has(l.Name, base.DefaultTargets) {
 			logger.Warn("the adapter's config selects modules that have no tensors and stay unchanged; the file may "+
 				"be incomplete or belong to a smaller model", "first", l.Name)
 			break
@@ -243,7 +243,7 @@ func (o *Options) Inherit(saved File, explicit func(name string) bool) (names []
 		method, bottleneck = c.Method, c.Bottleneck
 	}
 
-	if layers != "" && method != prompt.DPT { // The file has the rows without their factors.
+	if layers != "" && method != prompt.DPT { // The file has the prompt vectors without their factors.
 		method = prompt.DPT
 		bottleneck = 0
 	}

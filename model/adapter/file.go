@@ -58,8 +58,8 @@ type Factor struct {
 }
 
 // Factor returns the named factor.
-func (p File) Factor(name string) (Factor, bool) {
-	for _, f := range p.Factors {
+func (file File) Factor(name string) (Factor, bool) {
+	for _, f := range file.Factors {
 		if f.Name == name {
 			return f, true
 		}
@@ -68,24 +68,24 @@ func (p File) Factor(name string) (Factor, bool) {
 }
 
 // Validate checks that the sizes are consistent and all values are finite.
-func (p File) Validate() error {
-	err := errors.Join(p.Prefix.Validate(p.Dim), p.LoRA.Validate(), p.Head.Validate(p.Head.Features()))
+func (file File) Validate() error {
+	err := errors.Join(file.Prefix.Validate(file.Dim), file.LoRA.Validate(), file.Head.Validate(file.Head.Features()))
 	if err != nil {
 		return err
 	}
-	if p.Length > MaxPromptLength {
-		return fmt.Errorf("prompt of length %d, want at most %d", p.Length, MaxPromptLength)
+	if file.Length > MaxPromptLength {
+		return fmt.Errorf("prompt of length %d, want at most %d", file.Length, MaxPromptLength)
 	}
-	if p.Prefix != nil && (p.Length > 0 || p.LoRA != nil) {
+	if file.Prefix != nil && (file.Length > 0 || file.LoRA != nil) {
 		return errors.New("per-layer prompts cannot be combined with an input prompt or LoRA")
 	}
 
-	empty := p.Length == 0 && p.Prefix == nil && p.LoRA == nil && p.Head == nil && !p.FineTuned
-	if p.Length < 0 || empty || p.Dim <= 0 {
-		return fmt.Errorf("prompt of length %d and dimension %d, want both positive", p.Length, p.Dim)
+	empty := file.Length == 0 && file.Prefix == nil && file.LoRA == nil && file.Head == nil && !file.FineTuned
+	if file.Length < 0 || empty || file.Dim <= 0 {
+		return fmt.Errorf("prompt of length %d and dimension %d, want both positive", file.Length, file.Dim)
 	}
 
-	for _, t := range append([]Factor{{tensorPrompt, []int{p.Length, p.Dim}, p.Embeddings}}, p.Factors...) {
+	for _, t := range append([]Factor{{tensorPrompt, []int{file.Length, file.Dim}, file.Embeddings}}, file.Factors...) {
 		want := 1
 		for _, d := range t.Shape {
 			want *= d
@@ -102,8 +102,8 @@ func (p File) Validate() error {
 		}
 	}
 
-	for i, t := range p.Factors {
-		unsorted := i > 0 && t.Name <= p.Factors[i-1].Name
+	for i, t := range file.Factors {
+		unsorted := i > 0 && t.Name <= file.Factors[i-1].Name
 		if unsorted || t.Name == tensorPrompt || t.Name == tensorPEFT {
 			return fmt.Errorf("tensor %s: factors must be sorted by name, unique, and named differently from "+
 				"the embeddings",
@@ -114,13 +114,13 @@ func (p File) Validate() error {
 	return nil
 }
 
-// Write writes p to path as safetensors, atomically: "prompt" [c,e] and
+// Write writes file to path as safetensors, atomically: "prompt" [c,e] and
 // the factors under their names.
-func Write(path string, p File) error {
-	if err := p.Validate(); err != nil {
+func Write(path string, file File) error {
+	if err := file.Validate(); err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
-	return p.write(path, append(p.Tensors(tensorPrompt), p.Factors...), nil)
+	return file.write(path, append(file.Tensors(tensorPrompt), file.Factors...), nil)
 }
 
 // Read reads a file written by Write. It also accepts a file with only "prompt", a
@@ -153,20 +153,20 @@ func ReadIn(roots fsutil.Roots, path string) (File, error) {
 		}
 	}
 
-	p, err := readWeights(roots, path, config)
-	p.config = config
+	file, err := readWeights(roots, path, config)
+	file.config = config
 	if err != nil {
 		return File{}, err
 	}
-	if err := cmp.Or(p.Validate(), p.checkConfig()); err != nil {
+	if err := cmp.Or(file.Validate(), file.checkConfig()); err != nil {
 		return File{}, fmt.Errorf("read %s: %w", path, err)
 	}
 
-	return p, nil
+	return file, nil
 }
 
 // readWeights reads an adapter's weights file. config may be nil.
-func readWeights(roots fsutil.Roots, path string, config *peftConfig) (p File, err error) {
+func readWeights(roots fsutil.Roots, path string, config *peftConfig) (file File, err error) {
 	// Overwriting a memory-mapped file truncates it, after which a read faults.
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -177,22 +177,22 @@ func readWeights(roots fsutil.Roots, path string, config *peftConfig) (p File, e
 
 	f, err := checkpoint.OpenIn(roots, path)
 	if err != nil {
-		return p, err
+		return file, err
 	}
 	defer f.Close()
 
 	err = checkLimits(f)
 	if err == nil {
-		p, err = readAdapter(f, config)
+		file, err = readAdapter(f, config)
 	}
-	if err == nil && f.Has(tensorPEFT) && p.Prefix == nil {
-		err = p.encoderRows(config)
+	if err == nil && f.Has(tensorPEFT) && file.Prefix == nil {
+		err = file.dropDecoderVectors(config)
 	}
 
 	if err != nil {
-		return p, fmt.Errorf("read %s: %w", path, err)
+		return file, fmt.Errorf("read %s: %w", path, err)
 	}
-	return p, nil
+	return file, nil
 }
 
 // Files returns the existing files on which the result of Read(path) depends.
@@ -241,48 +241,48 @@ func adapterFile(dir string) (string, error) {
 }
 
 func readAdapter(f *checkpoint.File, config *peftConfig) (File, error) {
-	p := File{Metadata: maps.Clone(f.Metadata())}
-	if version, ok := p.Metadata[keyVersion]; ok && version != adapterVersion && version != extendedVersion {
-		return p, fmt.Errorf("got adapter format %.20q, want at most %q; upgrade dpt to read it",
+	file := File{Metadata: maps.Clone(f.Metadata())}
+	if version, ok := file.Metadata[keyVersion]; ok && version != adapterVersion && version != extendedVersion {
+		return file, fmt.Errorf("got adapter format %.20q, want at most %q; upgrade dpt to read it",
 			version, extendedVersion)
 	}
 
-	delete(p.Metadata, keyVersion)
-	names, err := p.readParts(f, config)
+	delete(file.Metadata, keyVersion)
+	names, err := file.readParts(f, config)
 	if err != nil || len(names) == 0 && len(f.Names()) > 0 {
-		return p, err
+		return file, err
 	}
 
-	rows := tensorPrompt
+	promptName := tensorPrompt
 	if f.Has(tensorPEFT) {
-		rows = tensorPEFT
+		promptName = tensorPEFT
 	}
 
 	// A file may hold the embeddings, the factors A and B, or both.
 	factors := f.Has(tensorA) && f.Has(tensorB)
-	if !f.Has(rows) && !factors {
-		return p, fmt.Errorf("found the tensors %q, want %q, %q or both %q and %q",
+	if !f.Has(promptName) && !factors {
+		return file, fmt.Errorf("found the tensors %q, want %q, %q or both %q and %q",
 			f.Names(), tensorPrompt, tensorPEFT, tensorA, tensorB)
 	}
 	if f.Has(tensorA) != f.Has(tensorB) {
-		return p, fmt.Errorf("found the tensors %q, want both %q and %q or neither", f.Names(), tensorA, tensorB)
+		return file, fmt.Errorf("found the tensors %q, want both %q and %q or neither", f.Names(), tensorA, tensorB)
 	}
 
-	if f.Has(rows) {
-		m, err := readFactor(f, rows)
+	if f.Has(promptName) {
+		m, err := readFactor(f, promptName)
 		if err == nil {
 			err = m.wantMatrix()
 		}
 		if err != nil {
-			return p, err
+			return file, err
 		}
-		p.Length = m.Shape[0]
-		p.Dim = m.Shape[1]
-		p.Embeddings = m.Data
+		file.Length = m.Shape[0]
+		file.Dim = m.Shape[1]
+		file.Embeddings = m.Data
 	}
 
-	if rows == tensorPEFT {
-		return p, nil
+	if promptName == tensorPEFT {
+		return file, nil
 	}
 
 	// Every other tensor is a factor.
@@ -292,37 +292,37 @@ func readAdapter(f *checkpoint.File, config *peftConfig) (File, error) {
 		}
 		t, err := readFactor(f, name)
 		if err != nil {
-			return p, err
+			return file, err
 		}
-		p.Factors = append(p.Factors, t)
+		file.Factors = append(file.Factors, t)
 	}
 
-	slices.SortFunc(p.Factors, func(a, b Factor) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(file.Factors, func(a, b Factor) int { return strings.Compare(a.Name, b.Name) })
 	if !factors {
-		return p, nil
+		return file, nil
 	}
 
 	// A·B must match the shape of the embeddings, and supplies them if they are absent.
-	a, _ := p.Factor(tensorA)
-	b, _ := p.Factor(tensorB)
+	a, _ := file.Factor(tensorA)
+	b, _ := file.Factor(tensorB)
 	if err := errors.Join(a.wantMatrix(), b.wantMatrix()); err != nil {
-		return p, err
+		return file, err
 	}
 	if a.Shape[1] != b.Shape[0] {
-		return p, fmt.Errorf("tensors A %v and B %v cannot be multiplied, want [e b] and [b c]", a.Shape, b.Shape)
+		return file, fmt.Errorf("tensors A %v and B %v cannot be multiplied, want [e b] and [b c]", a.Shape, b.Shape)
 	}
 
-	if p.Embeddings == nil {
-		p.Length = b.Shape[1]
-		p.Dim = a.Shape[0]
-		p.Embeddings = product(a.Data, b.Data, a.Shape[0], a.Shape[1], b.Shape[1])
+	if file.Embeddings == nil {
+		file.Length = b.Shape[1]
+		file.Dim = a.Shape[0]
+		file.Embeddings = product(a.Data, b.Data, a.Shape[0], a.Shape[1], b.Shape[1])
 	}
 
-	if a.Shape[0] != p.Dim || b.Shape[1] != p.Length {
-		return p, fmt.Errorf("tensors A %v and B %v do not make a prompt of shape [%d %d]",
-			a.Shape, b.Shape, p.Length, p.Dim)
+	if a.Shape[0] != file.Dim || b.Shape[1] != file.Length {
+		return file, fmt.Errorf("tensors A %v and B %v do not make a prompt of shape [%d %d]",
+			a.Shape, b.Shape, file.Length, file.Dim)
 	}
-	return p, nil
+	return file, nil
 }
 
 // readFactor returns a copy of a tensor, which outlives the file.
@@ -358,9 +358,9 @@ func product(a, b []float32, e, k, c int) []float32 {
 	return out
 }
 
-// withMetadata returns a copy of p's metadata with extra added.
-func (p File) withMetadata(extra map[string]string) map[string]string {
-	m := maps.Clone(p.Metadata)
+// withMetadata returns a copy of file's metadata with extra added.
+func (file File) withMetadata(extra map[string]string) map[string]string {
+	m := maps.Clone(file.Metadata)
 	if m == nil {
 		m = make(map[string]string)
 	}

@@ -30,20 +30,20 @@ const (
 )
 
 // Weights returns the tensors that a model needs to apply the adapter.
-func (p File) Weights() Weights {
-	return Weights{Prompt: p.Embeddings, Prefix: p.Prefix, LoRA: p.LoRA, Head: p.Head}
+func (file File) Weights() Weights {
+	return Weights{Prompt: file.Embeddings, Prefix: file.Prefix, LoRA: file.LoRA, Head: file.Head}
 }
 
 // Tensors returns the embeddings under the given name, the per-layer prompts, the LoRA factors and
 // the head, in the order of a gradient.
-func (p File) Tensors(embeddings string) (tensors []Factor) {
-	if p.Length > 0 {
-		tensors = append(tensors, Factor{embeddings, []int{p.Length, p.Dim}, p.Embeddings})
+func (file File) Tensors(embeddings string) (tensors []Factor) {
+	if file.Length > 0 {
+		tensors = append(tensors, Factor{embeddings, []int{file.Length, file.Dim}, file.Embeddings})
 	}
 
-	if x := p.Prefix; x != nil {
+	if x := file.Prefix; x != nil {
 		for _, l := range x.Layers {
-			tensors = append(tensors, Factor{l.Name + prefixSuffix, []int{x.Length, p.Dim}, l.Rows})
+			tensors = append(tensors, Factor{l.Name + prefixSuffix, []int{x.Length, file.Dim}, l.Embeddings})
 		}
 		name := embeddings
 		if x.KV != nil {
@@ -54,7 +54,7 @@ func (p File) Tensors(embeddings string) (tensors []Factor) {
 		}
 	}
 
-	if l := p.LoRA; l != nil {
+	if l := file.LoRA; l != nil {
 		for _, m := range l.Modules {
 			tensors = append(tensors,
 				Factor{loraPrefix + m.Name + loraA, []int{l.Rank, m.In}, m.A},
@@ -62,7 +62,7 @@ func (p File) Tensors(embeddings string) (tensors []Factor) {
 		}
 	}
 
-	if h := p.Head; h != nil {
+	if h := file.Head; h != nil {
 		n := len(h.Bias)
 		tensors = append(tensors,
 			Factor{headWeight, []int{n, h.Features()}, h.Weight}, Factor{headBias, []int{n}, h.Bias})
@@ -72,8 +72,8 @@ func (p File) Tensors(embeddings string) (tensors []Factor) {
 
 // Mergeable reports whether the adapter has only parts that become ordinary weights: LoRA factors
 // and a head.
-func (p File) Mergeable() bool {
-	return len(p.Tensors("")) == len(File{LoRA: p.LoRA, Head: p.Head}.Tensors(""))
+func (file File) Mergeable() bool {
+	return len(file.Tensors("")) == len(File{LoRA: file.LoRA, Head: file.Head}.Tensors(""))
 }
 
 // Loader is the software, other than this module, that can run an exported adapter.
@@ -91,43 +91,43 @@ const (
 )
 
 // Loader returns what can run the whole adapter.
-func (p File) Loader() Loader {
+func (file File) Loader() Loader {
 	switch {
-	case p.Head != nil && p.Mergeable():
+	case file.Head != nil && file.Mergeable():
 		return SentenceTransformers
-	case p.Head != nil:
+	case file.Head != nil:
 		return NoLoader
-	case p.Prefix != nil && !p.DecoderOnly():
+	case file.Prefix != nil && !file.DecoderOnly():
 		return ModelCard
 	}
 	return PEFT
 }
 
 // WarnIfUntrained logs a warning if the adapter is the initial state of its run.
-func (p File) WarnIfUntrained(log *slog.Logger, path string) {
-	if p.Metadata["step"] == "0" {
+func (file File) WarnIfUntrained(log *slog.Logger, path string) {
+	if file.Metadata["step"] == "0" {
 		log.Warn("the adapter is from step 0, before its run trained it; if that run was interrupted, "+
 			"repeat its command to resume it", "adapter", path)
 	}
 }
 
 // NeedsKV reports whether ExportPEFT needs Prefix.KV, which is computed from the model's weights.
-func (p File) NeedsKV() bool { return p.Prefix != nil && p.DecoderOnly() }
+func (file File) NeedsKV() bool { return file.Prefix != nil && file.DecoderOnly() }
 
-// write writes tensors with p's metadata, extra, and the settings of the LoRA and the head.
-func (p File) write(path string, tensors []Factor, extra map[string]string) error {
-	metadata := p.withMetadata(extra)
+// write writes tensors with file's metadata, extra, and the settings of the LoRA and the head.
+func (file File) write(path string, tensors []Factor, extra map[string]string) error {
+	metadata := file.withMetadata(extra)
 	metadata[keyVersion] = adapterVersion
-	if p.Prefix != nil {
+	if file.Prefix != nil {
 		metadata[keyVersion] = extendedVersion
 	}
-	if p.LoRA != nil {
-		metadata[keyAlpha] = fmt.Sprint(p.LoRA.Alpha)
+	if file.LoRA != nil {
+		metadata[keyAlpha] = fmt.Sprint(file.LoRA.Alpha)
 	}
 
-	if p.Head != nil && p.Head.MultiLabel {
+	if file.Head != nil && file.Head.MultiLabel {
 		metadata[keyProblemType] = multiLabel
-		if t := p.Head.Thresholds; t != nil {
+		if t := file.Head.Thresholds; t != nil {
 			data, _ := json.Marshal(t) // Validate has checked that they are finite.
 			metadata[keyThresholds] = string(data)
 			metadata[keyVersion] = extendedVersion
@@ -143,17 +143,17 @@ func (p File) write(path string, tensors []Factor, extra map[string]string) erro
 
 // readParts reads the prefix, the LoRA and the head, if any, and returns the names of the other
 // tensors. config may be nil.
-func (p *File) readParts(f *checkpoint.File, config *peftConfig) (rest []string, err error) {
+func (file *File) readParts(f *checkpoint.File, config *peftConfig) (rest []string, err error) {
 	for _, name := range slices.Sorted(slices.Values(f.Names())) {
 		switch {
 		case name == headWeight:
-			err = p.readHead(f)
+			err = file.readHead(f)
 		case strings.HasSuffix(name, loraA):
-			err = p.readModule(f, strings.TrimSuffix(name, loraA))
+			err = file.readModule(f, strings.TrimSuffix(name, loraA))
 		case strings.HasSuffix(name, prefixSuffix):
-			err = p.readLayer(f, strings.TrimSuffix(name, prefixSuffix))
+			err = file.readLayer(f, strings.TrimSuffix(name, prefixSuffix))
 		case name == tensorKV, name == tensorPEFT && config != nil && config.PEFTType == peftPrefix:
-			err = p.readKV(f, name)
+			err = file.readKV(f, name)
 		case name == headBias && f.Has(headWeight), isLayerFactor(f, name):
 		case strings.HasSuffix(name, loraB) && f.Has(strings.TrimSuffix(name, loraB)+loraA):
 		default:
@@ -164,17 +164,17 @@ func (p *File) readParts(f *checkpoint.File, config *peftConfig) (rest []string,
 		}
 	}
 
-	slices.SortFunc(p.Factors, func(a, b Factor) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(file.Factors, func(a, b Factor) int { return strings.Compare(a.Name, b.Name) })
 	switch isLoRA := config != nil && config.PEFTType == peftLoRA; {
 	case isLoRA && len(rest) > 0:
 		err = fmt.Errorf("tensor %s is not supported in a LoRA adapter; merge the adapter with PEFT instead", rest[0])
-	case p.Prefix != nil && len(rest) > 0:
+	case file.Prefix != nil && len(rest) > 0:
 		err = fmt.Errorf("tensor %s is not part of a per-layer prompt", rest[0])
-	case p.LoRA == nil:
+	case file.LoRA == nil:
 	case isLoRA:
-		p.LoRA.Alpha = config.alpha
+		file.LoRA.Alpha = config.alpha
 	default:
-		p.LoRA.Alpha, err = strconv.ParseFloat(p.Metadata[keyAlpha], 64)
+		file.LoRA.Alpha, err = strconv.ParseFloat(file.Metadata[keyAlpha], 64)
 		if err != nil {
 			err = fmt.Errorf("%s is unknown; pass the adapter's directory with its %s", keyAlpha, adapterConfig)
 		}
@@ -183,7 +183,7 @@ func (p *File) readParts(f *checkpoint.File, config *peftConfig) (rest []string,
 	return rest, err
 }
 
-func (p *File) readHead(f *checkpoint.File) error {
+func (file *File) readHead(f *checkpoint.File) error {
 	w, err := readFactor(f, headWeight)
 	b, errBias := readFactor(f, headBias)
 	if err := cmp.Or(err, errBias, w.wantMatrix()); err != nil {
@@ -193,13 +193,13 @@ func (p *File) readHead(f *checkpoint.File) error {
 		return fmt.Errorf("tensor %s: shape %v, want %v", headBias, b.Shape, w.Shape[:1])
 	}
 
-	p.Dim = cmp.Or(p.Dim, w.Shape[1])
-	p.Head = &Head{Weight: w.Data, Bias: b.Data, MultiLabel: p.Metadata[keyProblemType] == multiLabel}
-	if text, ok := p.Metadata[keyThresholds]; ok {
-		if err := json.Unmarshal([]byte(text), &p.Head.Thresholds); err != nil {
+	file.Dim = cmp.Or(file.Dim, w.Shape[1])
+	file.Head = &Head{Weight: w.Data, Bias: b.Data, MultiLabel: file.Metadata[keyProblemType] == multiLabel}
+	if text, ok := file.Metadata[keyThresholds]; ok {
+		if err := json.Unmarshal([]byte(text), &file.Head.Thresholds); err != nil {
 			return fmt.Errorf("metadata %s: %w", keyThresholds, err)
 		}
-		delete(p.Metadata, keyThresholds)
+		delete(file.Metadata, keyThresholds)
 	}
 
 	return nil
@@ -208,21 +208,21 @@ func (p *File) readHead(f *checkpoint.File) error {
 // outputLayer matches the modules whose output, instead of their input, has the model's width.
 var outputLayer = regexp.MustCompile(`\.(o|wo|output\.dense)$`)
 
-func (p *File) readModule(f *checkpoint.File, name string) error {
+func (file *File) readModule(f *checkpoint.File, name string) error {
 	a, errA := readFactor(f, name+loraA)
 	b, errB := readFactor(f, name+loraB)
 	if err := cmp.Or(errA, errB, a.wantMatrix(), b.wantMatrix()); err != nil {
 		return err
 	}
 
-	p.LoRA = cmp.Or(p.LoRA, &LoRA{Rank: a.Shape[0]})
+	file.LoRA = cmp.Or(file.LoRA, &LoRA{Rank: a.Shape[0]})
 	m := Module{Name: strings.TrimPrefix(name, loraPrefix), Out: b.Shape[0], In: a.Shape[1]}
 	m.A = a.Data
 	m.B = b.Data
-	p.LoRA.Modules = append(p.LoRA.Modules, m)
-	p.Dim = m.In
+	file.LoRA.Modules = append(file.LoRA.Modules, m)
+	file.Dim = m.In
 	if outputLayer.MatchString(name) {
-		p.Dim = m.Out
+		file.Dim = m.Out
 	}
 
 	return nil
@@ -232,20 +232,20 @@ const peftLoRA, peftPrefix, featureExtraction = "LORA", "PREFIX_TUNING", "FEATUR
 
 // loraConfig returns the adapter_config.json of a LoRA. It lists modules by their full names, which
 // describes any subset of the layers.
-func (p File) loraConfig(task string, base, revision *string) map[string]any {
+func (file File) loraConfig(task string, base, revision *string) map[string]any {
 	var targets []string
-	for _, m := range p.LoRA.Modules {
+	for _, m := range file.LoRA.Modules {
 		targets = append(targets, m.Name)
 	}
 
 	slices.Sort(targets)
-	if p.Head != nil {
+	if file.Head != nil {
 		task = featureExtraction
 	}
 
 	return map[string]any{
 		"peft_type": peftLoRA, "task_type": task, "base_model_name_or_path": base, "revision": revision,
-		"r": p.LoRA.Rank, keyAlpha: p.LoRA.Alpha, "target_modules": targets,
+		"r": file.LoRA.Rank, keyAlpha: file.LoRA.Alpha, "target_modules": targets,
 		"lora_dropout": 0, "bias": "none", "inference_mode": true,
 	}
 }

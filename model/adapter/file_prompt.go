@@ -11,43 +11,43 @@ import (
 // PromptFile converts params to a saveable prompt that holds both the embeddings and the trained
 // tensors.
 func PromptFile(c prompt.Config, params []float32, metadata map[string]string) (File, error) {
-	rows, err := prompt.Embeddings(c, params)
+	embeddings, err := prompt.Embeddings(c, params)
 	if err != nil {
 		return File{}, err
 	}
 
-	p := File{Length: c.Length, Dim: c.Dim, Embeddings: rows, Metadata: metadata}
+	file := File{Length: c.Length, Dim: c.Dim, Embeddings: embeddings, Metadata: metadata}
 	for _, t := range c.Tensors() {
 		if t.Name != tensorPrompt {
 			data := params[t.Offset : t.Offset+t.Size()]
-			p.Factors = append(p.Factors, Factor{Name: t.Name, Shape: t.Shape, Data: data})
+			file.Factors = append(file.Factors, Factor{Name: t.Name, Shape: t.Shape, Data: data})
 		}
 	}
 
-	slices.SortFunc(p.Factors, func(a, b Factor) int { return strings.Compare(a.Name, b.Name) })
-	return p, nil
+	slices.SortFunc(file.Factors, func(a, b Factor) int { return strings.Compare(a.Name, b.Name) })
+	return file, nil
 }
 
 // Prompt finds the method whose tensors a prompt file holds, and returns its
 // configuration and parameters. A file with embeddings alone is "pt". It returns
 // false if no method has the file's factors.
-func (p File) Prompt() (c prompt.Config, params []float32, ok bool) {
+func (file File) Prompt() (c prompt.Config, params []float32, ok bool) {
 	shapes := map[string][]int{}
-	for _, f := range p.Factors {
+	for _, f := range file.Factors {
 		shapes[f.Name] = f.Shape
 	}
 
 	if len(shapes) == 0 {
-		shapes[tensorPrompt] = []int{p.Length, p.Dim}
+		shapes[tensorPrompt] = []int{file.Length, file.Dim}
 	}
-	c, ok = prompt.Detect(p.Dim, p.Length, shapes)
+	c, ok = prompt.Detect(file.Dim, file.Length, shapes)
 	if !ok {
 		return c, nil, false
 	}
 
 	for _, t := range c.Tensors() {
-		data := p.Embeddings
-		if f, ok := p.Factor(t.Name); ok {
+		data := file.Embeddings
+		if f, ok := file.Factor(t.Name); ok {
 			data = f.Data
 		}
 		params = append(params, data...)
@@ -58,13 +58,13 @@ func (p File) Prompt() (c prompt.Config, params []float32, ok bool) {
 
 // initFromFile returns initial parameters from a saved prompt. If its method and sizes match c, its
 // parameters are used unchanged. Otherwise its embeddings are passed to Init.
-func initFromFile(c prompt.Config, p File, s prompt.Initializer) ([]float32, error) {
-	if p.Dim != c.Dim || p.Length != c.Length {
+func initFromFile(c prompt.Config, file File, s prompt.Initializer) ([]float32, error) {
+	if file.Dim != c.Dim || file.Length != c.Length {
 		return nil, fmt.Errorf("prompt is [%d %d], want [%d %d] (prompt length, d_model)",
-			p.Length, p.Dim, c.Length, c.Dim)
+			file.Length, file.Dim, c.Length, c.Dim)
 	}
 
-	have, params, ok := p.Prompt()
+	have, params, ok := file.Prompt()
 	if ok && have == c {
 		return params, nil
 	}
@@ -73,6 +73,6 @@ func initFromFile(c prompt.Config, p File, s prompt.Initializer) ([]float32, err
 			c.Method, have.Bottleneck, c.Bottleneck)
 	}
 
-	s.Rows = p.Embeddings
+	s.Embeddings = file.Embeddings
 	return c.Init(s)
 }

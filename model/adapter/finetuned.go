@@ -46,19 +46,19 @@ func readFineTuned(roots fsutil.Roots, dir string) (File, error) {
 	if err != nil {
 		return File{}, fmt.Errorf("read %s in %s: %w", fineTunedFile, dir, err)
 	}
-	p := File{Dim: file.Dim, Metadata: map[string]string{}, FineTuned: true}
-	maps.Copy(p.Metadata, file.Metadata)
-	p.Metadata["base_model"] = dir
-	return p, p.Validate()
+	saved := File{Dim: file.Dim, Metadata: map[string]string{}, FineTuned: true}
+	maps.Copy(saved.Metadata, file.Metadata)
+	saved.Metadata["base_model"] = dir
+	return saved, saved.Validate()
 }
 
 // BaseModel returns the directory or hub name of the model that the adapter at path needs, or "" if
 // it does not record one. Adapters of other tools name it in adapter_config.json.
 func BaseModel(path string) (string, error) {
-	p, err := Read(path)
+	saved, err := Read(path)
 	dir, isPEFT := adapterDir(path)
-	if err != nil || p.Metadata["base_model"] != "" || p.Metadata["model_digest"] != "" || !isPEFT {
-		return p.Metadata["base_model"], err
+	if err != nil || saved.Metadata["base_model"] != "" || saved.Metadata["model_digest"] != "" || !isPEFT {
+		return saved.Metadata["base_model"], err
 	}
 
 	var config struct {

@@ -43,7 +43,7 @@ func checkLimits(f *checkpoint.File) error {
 	for _, name := range names {
 		shape := f.Shape(name)
 		size := int64(1)
-		rows := MaxPromptLength
+		maxLength := MaxPromptLength
 		if len(name) > maxTensorName {
 			return fmt.Errorf("tensor %.100s: want a name of at most %d bytes", name, maxTensorName)
 		}
@@ -58,10 +58,10 @@ func checkLimits(f *checkpoint.File) error {
 		total += size
 		isLayer := strings.HasSuffix(name, prefixSuffix)
 		if name == tensorPEFT {
-			rows *= 2 // PEFT also stores rows for the decoder.
+			maxLength *= 2 // PEFT also stores vectors for the decoder.
 		}
-		if (isLayer || name == tensorPrompt || name == tensorPEFT) && shape[0] > rows {
-			return fmt.Errorf("tensor %s: %d virtual tokens, want at most %d", name, shape[0], rows)
+		if (isLayer || name == tensorPrompt || name == tensorPEFT) && shape[0] > maxLength {
+			return fmt.Errorf("tensor %s: %d virtual tokens, want at most %d", name, shape[0], maxLength)
 		}
 		if isLayer && layer != nil && !slices.Equal(shape, layer) {
 			return fmt.Errorf("tensor %s: shape %v, want %v as in the other layers", name, shape, layer)

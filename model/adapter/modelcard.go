@@ -44,31 +44,31 @@ var metadataFacts = []Fact{
 }
 
 // card renders a model card that describes the adapter and how to load it.
-func card(p File, model Base, baseModel string, revision *string, about []Fact) []byte {
+func card(file File, model Base, baseModel string, revision *string, about []Fact) []byte {
 	var b strings.Builder
 	pipeline := "text2text-generation"
 	tag := "prompt-tuning"
 	title := "Soft prompt"
 
-	if p.Head != nil {
+	if file.Head != nil {
 		pipeline = "text-classification"
 	} else if model.DecoderOnly {
 		pipeline = "text-generation"
 	}
 
-	if p.LoRA != nil {
+	if file.LoRA != nil {
 		tag = "lora"
 		title = "LoRA"
-	} else if p.Prefix != nil {
+	} else if file.Prefix != nil {
 		tag = "prefix-tuning"
 		title = "Per-layer prompts"
-	} else if p.Length == 0 {
+	} else if file.Length == 0 {
 		tag = "linear-probe"
 		title = "Linear probe"
 	}
 
 	library := "peft"
-	if !p.LoadsInPEFT() {
+	if !file.LoadsInPEFT() {
 		library = "transformers"
 	}
 	fmt.Fprintf(&b, "---\nlibrary_name: %s\npipeline_tag: %s\n", library, pipeline)
@@ -79,19 +79,19 @@ func card(p File, model Base, baseModel string, revision *string, about []Fact) 
 	}
 
 	fmt.Fprintf(&b, "tags:\n- %s\n- %s\n---\n\n", tag, model.ModelType)
-	if task := p.Metadata["task"]; task != "" && task != "custom" {
+	if task := file.Metadata["task"]; task != "" && task != "custom" {
 		title += " for " + cell(task)
 	}
-	fmt.Fprintf(&b, "# %s\n\nThis adapter adds %s to a frozen model.\n\n", title, p.describe())
+	fmt.Fprintf(&b, "# %s\n\nThis adapter adds %s to a frozen model.\n\n", title, file.describe())
 
-	if p.Prefix != nil && !p.LoadsInPEFT() {
+	if file.Prefix != nil && !file.LoadsInPEFT() {
 		b.WriteString("PEFT cannot load it, because its prefix tuning reaches only decoder self-attention and gives " +
 			"the prefix positions.\n\n")
 	}
 
 	b.WriteString("| | |\n|---|---|\n")
 	for _, f := range metadataFacts {
-		if v := p.Metadata[f.Name]; v != "" {
+		if v := file.Metadata[f.Name]; v != "" {
 			about = append(about, Fact{f.Value, v})
 		}
 	}
@@ -101,7 +101,7 @@ func card(p File, model Base, baseModel string, revision *string, about []Fact) 
 	}
 
 	var tasks bytes.Buffer
-	if json.Indent(&tasks, []byte(p.Metadata["tasks"]), "", "  ") == nil {
+	if json.Indent(&tasks, []byte(file.Metadata["tasks"]), "", "  ") == nil {
 		fmt.Fprintf(&b, "\n## Template and labels\n\nFormat inputs with `source`, or with the entry of `templates` "+
 			"named above.\n\n```json\n%s\n```\n", &tasks)
 	}
@@ -112,21 +112,21 @@ func card(p File, model Base, baseModel string, revision *string, about []Fact) 
 	}
 
 	b.WriteString("\n## How to use it\n\nReplace ADAPTER with this directory. Run `dpt predict ADAPTER`.\n")
-	if p.Head != nil && p.Mergeable() {
+	if file.Head != nil && file.Mergeable() {
 		b.WriteString("`dpt export ADAPTER --out DIR` writes a classifier for sentence-transformers.\n")
-	} else if p.Head != nil {
+	} else if file.Head != nil {
 		b.WriteString("No standard loader can run a prompt together with a linear head.\n")
 	}
 
-	if p.Head != nil && model.EncoderClass == "" {
+	if file.Head != nil && model.EncoderClass == "" {
 		return []byte(b.String())
 	}
 
 	b.WriteString("\nIn Python, call `predict` with the template's fields:\n\n```python\n")
-	data := map[string]any{"Base": base, "Model": model, "LoRA": p.LoRA, "Head": p.Head, "Length": p.Length}
-	if p.Prefix != nil {
-		unused := func(a Attention) bool { return p.Layer(a.Name).Length == 0 }
-		data["Prefix"] = p.Prefix
+	data := map[string]any{"Base": base, "Model": model, "LoRA": file.LoRA, "Head": file.Head, "Length": file.Length}
+	if file.Prefix != nil {
+		unused := func(a Attention) bool { return file.Layer(a.Name).Length == 0 }
+		data["Prefix"] = file.Prefix
 		data["Limit"] = PrefixRMSLimit
 		data["Attention"] = slices.DeleteFunc(slices.Clone(model.Attention), unused)
 	}
@@ -149,21 +149,21 @@ func cell(text string) string {
 }
 
 // describe lists the parts of the adapter for its model card.
-func (p File) describe() string {
+func (file File) describe() string {
 	var parts []string
-	if p.Length > 0 {
-		parts = append(parts, fmt.Sprintf("%d virtual tokens of dimension %d", p.Length, p.Dim))
+	if file.Length > 0 {
+		parts = append(parts, fmt.Sprintf("%d virtual tokens of dimension %d", file.Length, file.Dim))
 	}
-	if x := p.Prefix; x != nil && x.Layers == nil {
+	if x := file.Prefix; x != nil && x.Layers == nil {
 		parts = append(parts, fmt.Sprintf("the keys and values of %d virtual tokens", x.Length))
 	} else if x != nil {
-		parts = append(parts, fmt.Sprintf("prompts of %d rows at %d attention sublayers", x.Length, len(x.Layers)))
+		parts = append(parts, fmt.Sprintf("prompts of %d vectors at %d attention sublayers", x.Length, len(x.Layers)))
 	}
-	if l := p.LoRA; l != nil {
+	if l := file.LoRA; l != nil {
 		parts = append(parts, fmt.Sprintf("LoRA of rank %d on %d modules", l.Rank, len(l.Modules)))
 	}
-	if p.Head != nil {
-		parts = append(parts, fmt.Sprintf("a linear head with %d classes", len(p.Head.Bias)))
+	if file.Head != nil {
+		parts = append(parts, fmt.Sprintf("a linear head with %d classes", len(file.Head.Bias)))
 	}
 
 	return strings.Join(parts, " and ")

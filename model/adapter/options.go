@@ -160,11 +160,11 @@ func (o Options) validateLayers() error {
 
 // validatePrompt checks the prompt's size and initialization against the method.
 func (o Options) validatePrompt() error {
-	m := o.promptMethod()
+	method := o.promptMethod()
 	omit := "it omitted with method " + o.Method
-	bottleneck := setting.Require(o.Bottleneck == 0 || m != nil && m.Bottleneck != nil,
+	bottleneck := setting.Require(o.Bottleneck == 0 || method != nil && method.Bottleneck != nil,
 		"bottleneck", o.Bottleneck, omit)
-	if m == nil {
+	if method == nil {
 		omit += ", which starts from the model's weights"
 		return cmp.Or(
 			setting.Require(o.Init == "" || !o.FineTunes(), "init", o.Init, omit),
@@ -173,7 +173,7 @@ func (o Options) validatePrompt() error {
 			bottleneck)
 	}
 
-	supported := slices.DeleteFunc(slices.Clone(InitFroms), func(s string) bool { return !slices.Contains(m.Inits, s) })
+	supported := slices.DeleteFunc(slices.Clone(InitFroms), func(s string) bool { return !slices.Contains(method.Inits, s) })
 	name := "init-from"
 	found := o.InitFrom
 	if o.Init != "" {
@@ -191,7 +191,7 @@ func (o Options) validatePrompt() error {
 			"init-from", o.InitFrom, "it omitted when init or init-text is set"),
 		setting.OneOf("init-from", o.InitFrom, InitFroms),
 		setting.Require(o.Init == "" || o.InitText == "", "init-text", o.InitText, "it omitted when init is set"),
-		setting.Require(slices.Contains(m.Inits, o.Initialization()),
+		setting.Require(slices.Contains(method.Inits, o.Initialization()),
 			name, found, strings.Join(supported, " or ")+" with method "+o.Method))
 }
 

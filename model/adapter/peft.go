@@ -46,18 +46,18 @@ type peftConfig struct {
 	targets targets
 }
 
-// ExportPEFT writes p to dir as an adapter for PeftModel.from_pretrained, creating dir
+// ExportPEFT writes file to dir as an adapter for PeftModel.from_pretrained, creating dir
 // if needed. baseModel is the base model's name (NAME@COMMIT for a hub model) and may be empty.
 // The layer and head counts of model may be 0 if unknown. The model card lists about
 // and the prompt's metadata. adapter_config.json is written after the weights, so PEFT never sees
 // an incomplete adapter.
-func ExportPEFT(dir string, p File, baseModel string, model Base, about ...Fact) error {
-	if err := p.Validate(); err != nil {
+func ExportPEFT(dir string, file File, baseModel string, model Base, about ...Fact) error {
+	if err := file.Validate(); err != nil {
 		return fmt.Errorf("export adapter %s: %w", dir, err)
 	}
-	if p.Length > 0 && p.Dim != model.Dim {
+	if file.Length > 0 && file.Dim != model.Dim {
 		return fmt.Errorf("export adapter %s: prompt has dimension %d, want the model's d_model %d",
-			dir, p.Dim, model.Dim)
+			dir, file.Dim, model.Dim)
 	}
 
 	var base, revision *string
@@ -80,19 +80,19 @@ func ExportPEFT(dir string, p File, baseModel string, model Base, about ...Fact)
 		NumAttentionHeads:        known(model.Heads),
 		NumLayers:                known(model.Layers),
 		NumTransformerSubmodules: 1,
-		NumVirtualTokens:         p.Length,
+		NumVirtualTokens:         file.Length,
 		PEFTType:                 "PROMPT_TUNING",
 		PromptTuningInit:         "RANDOM",
 		Revision:                 revision,
 		TaskType:                 model.TaskType,
-		TokenDim:                 p.Dim,
+		TokenDim:                 file.Dim,
 	}
 
-	if p.LoRA != nil {
-		settings = p.loraConfig(model.TaskType, base, revision)
+	if file.LoRA != nil {
+		settings = file.loraConfig(model.TaskType, base, revision)
 	}
 
-	if x := p.Prefix; x != nil && x.KV != nil {
+	if x := file.Prefix; x != nil && x.KV != nil {
 		settings = map[string]any{
 			"peft_type": peftPrefix, "task_type": model.TaskType, "base_model_name_or_path": base, "revision": revision,
 			"num_virtual_tokens": x.Length, "num_layers": model.Layers, "num_attention_heads": model.KVHeads,
@@ -101,7 +101,7 @@ func ExportPEFT(dir string, p File, baseModel string, model Base, about ...Fact)
 		}
 	}
 
-	if p.LoRA != nil && p.Length > 0 {
+	if file.LoRA != nil && file.Length > 0 {
 		return fmt.Errorf("export adapter %s: PEFT cannot combine a prompt with LoRA", dir)
 	}
 	if err := enc.Encode(settings); err != nil {
@@ -112,19 +112,19 @@ func ExportPEFT(dir string, p File, baseModel string, model Base, about ...Fact)
 	}
 
 	format := map[string]string{"format": "pt"}
-	tensors := p.Tensors(tensorPEFT)
-	if p.Prefix != nil { // PEFT ignores the rows and their factors, which Options.Init needs.
-		tensors = append(tensors, p.Factors...)
+	tensors := file.Tensors(tensorPEFT)
+	if file.Prefix != nil { // PEFT ignores the prompt vectors and their factors, which Options.Init needs.
+		tensors = append(tensors, file.Factors...)
 	}
-	if err := p.write(filepath.Join(dir, adapterWeights), tensors, format); err != nil {
+	if err := file.write(filepath.Join(dir, adapterWeights), tensors, format); err != nil {
 		return err
 	}
 
-	readme := card(p, model, baseModel, revision, about)
+	readme := card(file, model, baseModel, revision, about)
 	if err := fsutil.WriteFileAtomic(filepath.Join(dir, adapterCard), readme); err != nil {
 		return err
 	}
-	if !p.LoadsInPEFT() {
+	if !file.LoadsInPEFT() {
 		return os.RemoveAll(filepath.Join(dir, adapterConfig))
 	}
 
@@ -136,18 +136,18 @@ func ExportPEFT(dir string, p File, baseModel string, model Base, about ...Fact)
 //
 // PEFT has none for a head without LoRA or for a Prefix without KV. Its prefix tuning fills only
 // the KV cache of decoder self-attention, where a prefix would receive T5's position bias.
-func (p File) LoadsInPEFT() bool {
-	promptTuning := p.Length > 0 && p.Head == nil
-	prefixTuning := p.Prefix != nil && p.Prefix.KV != nil
-	return p.LoRA != nil || promptTuning || prefixTuning
+func (file File) LoadsInPEFT() bool {
+	promptTuning := file.Length > 0 && file.Head == nil
+	prefixTuning := file.Prefix != nil && file.Prefix.KV != nil
+	return file.LoRA != nil || promptTuning || prefixTuning
 }
 
 // CausalLM is PEFT's task_type for a decoder-only model. An adapter for one has it in its metadata.
 const CausalLM = "CAUSAL_LM"
 
 // DecoderOnly reports whether the adapter is for a decoder-only model.
-func (p File) DecoderOnly() bool {
-	return p.Metadata["task_type"] == CausalLM || p.config != nil && p.config.TaskType == CausalLM
+func (file File) DecoderOnly() bool {
+	return file.Metadata["task_type"] == CausalLM || file.config != nil && file.config.TaskType == CausalLM
 }
 
 // known returns nil for a count of 0, which PEFT then infers from the model.
@@ -195,28 +195,28 @@ func readAdapterConfig(roots fsutil.Roots, dir string) (*peftConfig, error) {
 	return &a, nil
 }
 
-// encoderRows drops the unused decoder rows that PEFT stores in prompt_embeddings by default. Only
-// adapter_config.json records whether they are present. Without it, the prompt is accepted only if
-// ExportPEFT wrote it or its row count is odd.
-func (p *File) encoderRows(a *peftConfig) error {
+// dropDecoderVectors drops the unused decoder vectors that PEFT stores in prompt_embeddings by
+// default. Only adapter_config.json records whether they are present. Without it, the prompt is
+// accepted only if ExportPEFT wrote it or its row count is odd.
+func (file *File) dropDecoderVectors(a *peftConfig) error {
 	if a == nil {
-		if p.Length%2 == 0 && p.Head == nil && p.Metadata["model_digest"] == "" {
-			return fmt.Errorf("%s is missing; add it to specify whether the %d rows of %s include decoder rows",
-				adapterConfig, p.Length, tensorPEFT)
+		if file.Length%2 == 0 && file.Head == nil && file.Metadata["model_digest"] == "" {
+			return fmt.Errorf("%s is missing; add it to specify whether the %d rows of %s include decoder vectors",
+				adapterConfig, file.Length, tensorPEFT)
 		}
 		return nil
 	}
 
-	if n := a.NumVirtualTokens; n < 1 || p.Length%n != 0 {
+	if n := a.NumVirtualTokens; n < 1 || file.Length%n != 0 {
 		return fmt.Errorf("%s: num_virtual_tokens %d, want a divisor of the %d rows of %s",
-			adapterConfig, n, p.Length, tensorPEFT)
+			adapterConfig, n, file.Length, tensorPEFT)
 	}
-	if n := a.NumTransformerSubmodules; n > 0 && p.Length != n*a.NumVirtualTokens {
+	if n := a.NumTransformerSubmodules; n > 0 && file.Length != n*a.NumVirtualTokens {
 		return fmt.Errorf("%s: num_virtual_tokens %d times num_transformer_submodules %d, want the %d rows of %s",
-			adapterConfig, a.NumVirtualTokens, n, p.Length, tensorPEFT)
+			adapterConfig, a.NumVirtualTokens, n, file.Length, tensorPEFT)
 	}
 
-	p.Length = a.NumVirtualTokens
-	p.Embeddings = p.Embeddings[:p.Length*p.Dim]
+	file.Length = a.NumVirtualTokens
+	file.Embeddings = file.Embeddings[:file.Length*file.Dim]
 	return nil
 }

@@ -23,18 +23,19 @@ const (
 var PromptLayers = []string{LayersInput, LayersDecoder, LayersAll}
 
 const (
-	// PrefixRMSLimit bounds the RMS of a row of a Prefix before the norm weight is applied. A trained
-	// row aligns with the directions that the projections amplify, so it must be shorter than a token,
-	// whose RMS is 1. With a limit of 1 or more, training diverges at high learning rates.
+	// PrefixRMSLimit bounds the RMS of a vector of a Prefix before the norm weight is applied. A
+	// trained vector aligns with the directions that the projections amplify, so it must be shorter
+	// than a token, whose RMS is 1. With a limit of 1 or more, training diverges at high learning
+	// rates.
 	PrefixRMSLimit = 0.4
 
-	prefixInitRMS           = 0.1 // RMS of new rows if Options.InitStd is 1
+	prefixInitRMS           = 0.1 // RMS of new vectors if Options.InitStd is 1
 	defaultPrefixBottleneck = 4
 	prefixSuffix            = "." + tensorPrompt
 )
 
 // Prefix holds per-layer prompts: prefix tuning (Li and Liang, 2021) whose keys and values come
-// from the frozen projections. A row x of a sublayer's prompt becomes
+// from the frozen projections. A vector x of a sublayer's prompt becomes
 //
 //	g ∘ x / √(1 + mean(x²)/PrefixRMSLimit²)
 //
@@ -53,8 +54,8 @@ type Prefix struct {
 	KV []float32
 }
 
-// Rows returns the length of x, which may be nil.
-func (x *Prefix) Rows() int {
+// Len returns the length of x, which may be nil.
+func (x *Prefix) Len() int {
 	if x == nil {
 		return 0
 	}
@@ -63,8 +64,8 @@ func (x *Prefix) Rows() int {
 
 // LayerPrompt is the prompt of one attention sublayer.
 type LayerPrompt struct {
-	Name string    // see Attention.Name
-	Rows []float32 // row-major [length, d_model]
+	Name       string    // see Attention.Name
+	Embeddings []float32 // row-major [length, d_model]
 }
 
 // Attention describes an attention sublayer by its modules in Transformers.
@@ -77,10 +78,10 @@ type Attention struct {
 	Decoder bool // Decoder is set if the sublayer is part of the decoder.
 }
 
-// Size returns the number of elements in the rows of x, which may be nil.
+// Size returns the number of elements in the vectors of x, which may be nil.
 func (x *Prefix) Size() (n int) {
 	for i := 0; x != nil && i < len(x.Layers); i++ {
-		n += len(x.Layers[i].Rows)
+		n += len(x.Layers[i].Embeddings)
 	}
 	return n
 }
@@ -98,7 +99,7 @@ func (x *Prefix) Validate(dim int) (err error) {
 	}
 
 	for _, l := range x.Layers {
-		err = cmp.Or(err, checkTensor(l.Name+prefixSuffix, l.Rows, x.Length*dim))
+		err = cmp.Or(err, checkTensor(l.Name+prefixSuffix, l.Embeddings, x.Length*dim))
 	}
 
 	if x.KV != nil {
@@ -123,7 +124,7 @@ func (b Base) CheckPrefix(x *Prefix, lora *LoRA) error {
 			return errors.New("PEFT's prefix tuning is supported only for decoder-only models")
 		}
 		if x.Length < 1 || len(x.KV) != x.Length*width {
-			return fmt.Errorf("the prefix has %d keys and values, want %d rows of %d", len(x.KV), x.Length, width)
+			return fmt.Errorf("the prefix has %d keys and values, want %d vectors of %d", len(x.KV), x.Length, width)
 		}
 	} else if b.DecoderOnly && len(x.Layers) != len(b.Attention) {
 		return fmt.Errorf("found prompts for %d layers, want all %d", len(x.Layers), len(b.Attention))
@@ -133,9 +134,9 @@ func (b Base) CheckPrefix(x *Prefix, lora *LoRA) error {
 		if !slices.ContainsFunc(b.Attention, func(a Attention) bool { return a.Name == l.Name }) {
 			return fmt.Errorf("the prompt for %s does not belong to an attention sublayer of the model", l.Name)
 		}
-		if x.Length < 1 || len(l.Rows) != x.Length*b.Dim {
-			return fmt.Errorf("the prompt for %s has %d elements, want %d rows of d_model %d",
-				l.Name, len(l.Rows), x.Length, b.Dim)
+		if x.Length < 1 || len(l.Embeddings) != x.Length*b.Dim {
+			return fmt.Errorf("the prompt for %s has %d elements, want %d vectors of d_model %d",
+				l.Name, len(l.Embeddings), x.Length, b.Dim)
 		}
 	}
 
@@ -195,7 +196,7 @@ func (a *Adapter) initPrefix(o Options, start Start) (params []float32, _ error)
 	return params, nil
 }
 
-// prefixFile returns the rows and factors of each layer's prompt.
+// prefixFile returns the vectors and factors of each layer's prompt.
 func (a *Adapter) prefixFile(params []float32) (File, error) {
 	file := File{Prefix: &Prefix{Length: a.PromptLength}}
 	for i, name := range a.layers {
@@ -213,15 +214,15 @@ func (a *Adapter) prefixFile(params []float32) (File, error) {
 	return file, nil
 }
 
-// Layer returns the prompt of one sublayer of p.Prefix and its factors, as if it were an input
+// Layer returns the prompt of one sublayer of file.Prefix and its factors, as if it were an input
 // prompt. The result is empty if there is no such layer.
-func (p File) Layer(name string) (layer File) {
-	for _, l := range p.Prefix.Layers {
+func (file File) Layer(name string) (layer File) {
+	for _, l := range file.Prefix.Layers {
 		if l.Name == name {
-			layer = File{Length: p.Prefix.Length, Dim: p.Dim, Embeddings: l.Rows}
+			layer = File{Length: file.Prefix.Length, Dim: file.Dim, Embeddings: l.Embeddings}
 		}
 	}
-	for _, f := range p.Factors {
+	for _, f := range file.Factors {
 		if short, ok := strings.CutPrefix(f.Name, name+"."); ok {
 			layer.Factors = append(layer.Factors, Factor{short, f.Shape, f.Data})
 		}
@@ -229,16 +230,16 @@ func (p File) Layer(name string) (layer File) {
 	return layer
 }
 
-// readLayer reads the rows of a sublayer's prompt, and its factors if the file has them.
-func (p *File) readLayer(f *checkpoint.File, name string) error {
-	rows, err := readFactor(f, name+prefixSuffix)
-	if err := cmp.Or(err, rows.wantMatrix()); err != nil {
+// readLayer reads the vectors of a sublayer's prompt, and its factors if the file has them.
+func (file *File) readLayer(f *checkpoint.File, name string) error {
+	embeddings, err := readFactor(f, name+prefixSuffix)
+	if err := cmp.Or(err, embeddings.wantMatrix()); err != nil {
 		return err
 	}
 
-	p.Prefix = cmp.Or(p.Prefix, &Prefix{Length: rows.Shape[0]})
-	p.Dim = rows.Shape[1]
-	p.Prefix.Layers = append(p.Prefix.Layers, LayerPrompt{name, rows.Data})
+	file.Prefix = cmp.Or(file.Prefix, &Prefix{Length: embeddings.Shape[0]})
+	file.Dim = embeddings.Shape[1]
+	file.Prefix.Layers = append(file.Prefix.Layers, LayerPrompt{name, embeddings.Data})
 
 	for _, factor := range []string{name + "." + tensorA, name + "." + tensorB} {
 		if f.Has(factor) {
@@ -246,15 +247,16 @@ func (p *File) readLayer(f *checkpoint.File, name string) error {
 			if err != nil {
 				return err
 			}
-			p.Factors = append(p.Factors, t)
+			file.Factors = append(file.Factors, t)
 		}
 	}
 
 	return nil
 }
 
-// readKV reads the keys and values of a prefix, unless the file has the rows that they come from.
-func (p *File) readKV(f *checkpoint.File, name string) error {
+// readKV reads the keys and values of a prefix, unless the file has the vectors that they come
+// from.
+func (file *File) readKV(f *checkpoint.File, name string) error {
 	if slices.ContainsFunc(f.Names(), func(n string) bool { return strings.HasSuffix(n, prefixSuffix) }) {
 		return nil
 	}
@@ -262,8 +264,8 @@ func (p *File) readKV(f *checkpoint.File, name string) error {
 	if err := cmp.Or(err, kv.wantMatrix()); err != nil {
 		return err
 	}
-	p.Prefix = &Prefix{Length: kv.Shape[0], KV: kv.Data}
-	p.Dim = kv.Shape[1]
+	file.Prefix = &Prefix{Length: kv.Shape[0], KV: kv.Data}
+	file.Dim = kv.Shape[1]
 	return nil
 }
 

@@ -56,7 +56,7 @@ func TestPerLayerFilesInitializeJobs(t *testing.T) {
 	a := must(o.Resolve(twoStacks, nil, 1))
 	params := must(a.Init(o, Start{Seed: 1}))
 	file := must(a.File(params, nil))
-	first, second := file.Prefix.Layers[0].Rows, file.Prefix.Layers[1].Rows
+	first, second := file.Prefix.Layers[0].Embeddings, file.Prefix.Layers[1].Embeddings
 	var squares float64
 	for _, v := range slices.Concat(first, second) {
 		squares += float64(v * v)
@@ -79,7 +79,7 @@ func TestPerLayerFilesInitializeJobs(t *testing.T) {
 		t.Error("the exported directory does not restore the factors")
 	}
 	exported.Saved.Factors = nil
-	got := must(a.Weights(must(a.Init(o, exported)))).Prefix.Layers[1].Rows
+	got := must(a.Weights(must(a.Init(o, exported)))).Prefix.Layers[1].Embeddings
 	if !slices.EqualFunc(got, second, func(x, y float32) bool { return math.Abs(float64(x-y)) < 1e-6 }) {
 		t.Error("rows without their factors are not restored")
 	}

@@ -7,8 +7,8 @@
 //	layer:       x = norm(x + o(attention(qkv(x))))     MPNet adds a relative position bias
 //	             x = norm(x + down(gelu(up(x))))
 //
-// Prompt rows replace word embeddings. They all have the position of the first token and type 0, so
-// a prompt neither shifts the tokens nor counts toward the maximum length.
+// Prompt vectors replace word embeddings. They all have the position of the first token and type 0,
+// so a prompt neither shifts the tokens nor counts toward the maximum length.
 package bert
 
 import (

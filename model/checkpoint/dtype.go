@@ -91,39 +91,39 @@ func (t Tensor) Float32() ([]float32, error) {
 		return nil, err
 	}
 
-	d := t.Data
+	data := t.Data
 	switch t.DType {
 	case Float64:
-		out := make([]float32, len(d)/8)
+		out := make([]float32, len(data)/8)
 		for i := range out {
-			out[i] = float32(math.Float64frombits(binary.LittleEndian.Uint64(d[8*i:])))
+			out[i] = float32(math.Float64frombits(binary.LittleEndian.Uint64(data[8*i:])))
 		}
 		return out, nil
 	case BFloat16:
-		out := make([]float32, len(d)/2)
+		out := make([]float32, len(data)/2)
 		for i := range out {
-			out[i] = math.Float32frombits(uint32(binary.LittleEndian.Uint16(d[2*i:])) << 16)
+			out[i] = math.Float32frombits(uint32(binary.LittleEndian.Uint16(data[2*i:])) << 16)
 		}
 		return out, nil
 	case Float16:
-		out := make([]float32, len(d)/2)
+		out := make([]float32, len(data)/2)
 		for i := range out {
-			out[i] = halfToFloat32(binary.LittleEndian.Uint16(d[2*i:]))
+			out[i] = halfToFloat32(binary.LittleEndian.Uint16(data[2*i:]))
 		}
 		return out, nil
 	}
 
 	// Float32
-	if len(d) == 0 {
+	if len(data) == 0 {
 		return []float32{}, nil
 	}
-	if littleEndian && uintptr(unsafe.Pointer(&d[0]))%4 == 0 {
-		return unsafe.Slice((*float32)(unsafe.Pointer(&d[0])), len(d)/4), nil
+	if littleEndian && uintptr(unsafe.Pointer(&data[0]))%4 == 0 {
+		return unsafe.Slice((*float32)(unsafe.Pointer(&data[0])), len(data)/4), nil
 	}
 
-	out := make([]float32, len(d)/4)
+	out := make([]float32, len(data)/4)
 	for i := range out {
-		out[i] = math.Float32frombits(binary.LittleEndian.Uint32(d[4*i:]))
+		out[i] = math.Float32frombits(binary.LittleEndian.Uint32(data[4*i:]))
 	}
 	return out, nil
 }

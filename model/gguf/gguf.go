@@ -41,41 +41,41 @@ const (
 // SetTokenizer adds a byte-level BPE and its chat template. size is the number of the model's
 // embeddings, and generation ends at the tokens in stop.
 func (f *File) SetTokenizer(t tokenizer.Tokenizer, size int, stop []int32) error {
-	v, ok := tokenizer.DescribeBPE(t)
-	if !ok || len(v.Pieces) > size {
+	bpe, ok := tokenizer.DescribeBPE(t)
+	if !ok || len(bpe.Pieces) > size {
 		return errors.New("the tokenizer is not one for this model")
 	}
 
 	// llama.cpp infers from the name of the pre-tokenizer whether whole words skip the merges.
-	pre := map[string]string{"gpt2": "gpt-2", "smollm": "smollm", "llama3": "llama-bpe", "qwen": "qwen2"}[v.Splitter]
-	if v.WholeWords != (pre == "llama-bpe") {
+	pre := map[string]string{"gpt2": "gpt-2", "smollm": "smollm", "llama3": "llama-bpe", "qwen": "qwen2"}[bpe.Splitter]
+	if bpe.WholeWords != (pre == "llama-bpe") {
 		return fmt.Errorf("llama.cpp has no %s tokenizer with ignore_merges %t; export for Transformers",
-			pre, v.WholeWords)
+			pre, bpe.WholeWords)
 	}
 
-	kinds := slices.Repeat([]int32{normalToken}, len(v.Pieces))
-	for id, special := range v.Added {
+	kinds := slices.Repeat([]int32{normalToken}, len(bpe.Pieces))
+	for id, special := range bpe.Added {
 		kinds[id] = userDefinedToken
 		if special {
 			kinds[id] = controlToken
 		}
 	}
 
-	for id := len(v.Pieces); id < size; id++ {
-		v.Pieces = append(v.Pieces, fmt.Sprintf("[PAD%d]", id))
+	for id := len(bpe.Pieces); id < size; id++ {
+		bpe.Pieces = append(bpe.Pieces, fmt.Sprintf("[PAD%d]", id))
 		kinds = append(kinds, unusedToken)
 	}
 
 	m := f.Metadata
 	m["tokenizer.ggml.model"] = "gpt2"
 	m["tokenizer.ggml.pre"] = pre
-	m["tokenizer.ggml.tokens"] = v.Pieces
+	m["tokenizer.ggml.tokens"] = bpe.Pieces
 	m["tokenizer.ggml.token_type"] = kinds
-	m["tokenizer.ggml.merges"] = v.Merges
+	m["tokenizer.ggml.merges"] = bpe.Merges
 	m["tokenizer.ggml.eos_token_id"] = uint32(t.EOSID())
-	m["tokenizer.ggml.add_bos_token"] = v.AddBOS
-	if v.BOS >= 0 {
-		m["tokenizer.ggml.bos_token_id"] = uint32(v.BOS)
+	m["tokenizer.ggml.add_bos_token"] = bpe.AddBOS
+	if bpe.BOS >= 0 {
+		m["tokenizer.ggml.bos_token_id"] = uint32(bpe.BOS)
 	}
 
 	// The format has room for two more stop tokens. llama.cpp also recognizes common ones by name.
@@ -84,8 +84,8 @@ func (f *File) SetTokenizer(t tokenizer.Tokenizer, size int, stop []int32) error
 		m[key] = uint32(others[i])
 	}
 
-	if v.ChatTemplate != "" {
-		m["tokenizer.chat_template"] = v.ChatTemplate
+	if bpe.ChatTemplate != "" {
+		m["tokenizer.chat_template"] = bpe.ChatTemplate
 	}
 	return nil
 }

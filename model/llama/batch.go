@@ -6,7 +6,7 @@ import (
 )
 
 // batch is a ragged batch of token runs. Each run continues a context, whose keys and values have
-// already been computed: the stem, or the cached start of a sequence.
+// already been computed: the common prefix, or the cached start of a sequence.
 type batch struct {
 	prompt  engine.Tensor   // the rows that negative IDs select
 	context []engine.Tensor // [rows, 2·kv] for each layer; nil if no run has a context

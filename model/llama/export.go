@@ -33,9 +33,9 @@ func (c Config) PrefixKV(w nn.Weights, x *adapter.Prefix) ([]float32, error) {
 			return nil, l.Err
 		}
 
-		rows := x.Layers[slices.IndexFunc(x.Layers, func(p adapter.LayerPrompt) bool { return p.Name == a.Name })].Rows
+		embeddings := x.Layers[slices.IndexFunc(x.Layers, func(p adapter.LayerPrompt) bool { return p.Name == a.Name })].Embeddings
 		for i := range x.Length {
-			row := slices.Clone(rows[i*c.Dim:][:c.Dim])
+			row := slices.Clone(embeddings[i*c.Dim:][:c.Dim])
 			kv := all[(i*c.Layers+layer)*width:][:width]
 			normalize(row, norm, limit*limit, limit)
 

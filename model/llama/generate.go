@@ -53,7 +53,7 @@ func (s start) common(others []start) (rows []int32) {
 		if o.adapter != s.adapter {
 			continue
 		}
-		if n := len(s.rows) - len(s.tokens) + len(nn.CommonStart(s.tokens, o.tokens)); n > len(rows) {
+		if n := len(s.rows) - len(s.tokens) + len(nn.CommonPrefix(s.tokens, o.tokens)); n > len(rows) {
 			rows = o.rows[:n]
 		}
 	}
@@ -80,7 +80,7 @@ func (m *network) CacheElems(_, kvRows int) int { return kvRows * m.cfg.Layers *
 
 // PlanSequence implements nn.Generator.
 func (m *network) PlanSequence(c int, q nn.Query) nn.SequencePlan {
-	context := q.Adapter.Prefix.Rows() + c + len(q.Source)
+	context := q.Adapter.Prefix.Len() + c + len(q.Source)
 	// step estimates a step that computes the logits of n tokens from copies of the context.
 	step := func(n, copies int) int {
 		return m.Elems(0, nn.Pair{Target: make([]int32, n)}, nn.Mode{}) + copies*m.CacheElems(0, context)/m.cfg.Layers
@@ -131,7 +131,7 @@ func (c *cache) Prefill(in *nn.Input, sequences []*nn.Sequence) {
 	for i, q := range sequences {
 		s := startOf(q)
 		source := s
-		known := q.Query.Adapter.Prefix.Rows()
+		known := q.Query.Adapter.Prefix.Len()
 		switch old, fresh := s.common(c.starts), s.common(sources); {
 		case len(fresh) > len(old):
 			computed.add(fresh, s.rows)

@@ -5,8 +5,8 @@
 //	         x = x + down(silu(gate(norm(x))) ∘ up(norm(x)))
 //
 // An example is its prompt, its source and its target, at consecutive positions. Under causal
-// attention, the keys and values of a token do not depend on later ones, so examples that start
-// alike share them: see stem.go for training and generate.go for inference.
+// attention, the keys and values of a token do not depend on later ones, so examples with a
+// common prefix share them: see common_prefix.go for training and generate.go for inference.
 package llama
 
 import (
@@ -28,7 +28,7 @@ type network struct {
 	head   *nn.Linear
 
 	// The backward passes need these results of training.
-	stem       stem
+	common     commonPrefix
 	examples   trace
 	final      nn.NormSaved
 	outputRows []int32
@@ -101,11 +101,11 @@ func (m *network) Head() *nn.Linear { return m.head }
 // Forward implements nn.Generator.
 func (m *network) Forward(in *nn.Input, pairs []nn.Pair) engine.Tensor {
 	m.Part("decoder forward")
-	b := &batch{context: m.stem.keys}
+	b := &batch{context: m.common.keys}
 	var rows []int32
 	for _, p := range pairs {
-		source := p.Source[len(in.Prompt.Shared):]
-		run := m.add(b, engine.Span{Len: m.stem.rows}, source, p.UnmaskedTarget()[:len(p.Target)-1])
+		source := p.Source[len(in.Prompt.CommonPrefix):]
+		run := m.add(b, engine.Span{Len: m.common.length}, source, p.UnmaskedTarget()[:len(p.Target)-1])
 		for j, id := range p.Target {
 			if id >= 0 {
 				rows = append(rows, int32(run.Start+len(source)-1+j))
@@ -136,16 +136,16 @@ func (m *network) Backward(_ *nn.Input, dhidden engine.Tensor) {
 	m.NormBackward(dselected, dhidden, m.final, m.norm)
 	m.Engine.ScatterRows(dx, dselected, m.Tmp.Index(m.outputRows))
 
-	// Each example has its own copy of the stem's keys, so examples are summed in order.
+	// Each example has its own copy of the common prefix's keys, so examples are summed in order.
 	to := make([]int32, len(b.contextRows))
 	for i, keys := range b.spec.KV {
-		copy(to[keys.Start:], complemented(m.stem.gradRows(m.MicroBatch[i])))
+		copy(to[keys.Start:], complemented(m.common.gradRows(m.MicroBatch[i])))
 	}
 
 	index := m.Batch.Index(to)
 	m.backward(m.examples, dx, func(layer int, dkeys engine.Tensor) {
-		if m.stem.rows > 0 {
-			m.Engine.EmbedBackward(m.stem.grads[layer], dkeys, index)
+		if m.common.length > 0 {
+			m.Engine.EmbedBackward(m.common.grads[layer], dkeys, index)
 		}
 	})
 }
@@ -162,7 +162,7 @@ func (*network) EncodeBackward(*nn.Input, engine.Tensor) { panic(noHead) }
 func (*network) Group(int, nn.Pair) int { return 0 }
 
 // Elems implements nn.Network. It omits the activations of the prompt, which all pairs share, and
-// counts the shared start for each pair.
+// counts the common prefix for each pair.
 func (m *network) Elems(c int, p nn.Pair, mode nn.Mode) int {
 	cfg := &m.cfg
 	d := cfg.Dim

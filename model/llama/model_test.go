@@ -80,7 +80,7 @@ func adapters() (prompt, prefix, lora adapter.Weights) {
 	prefix.Prefix = &adapter.Prefix{Length: 3}
 	for _, a := range must(parse("", "")).Info().Attention {
 		rows := nn.RandomTensor(1, a.Name, []int{3, 32}, 0, 0.2)
-		prefix.Prefix.Layers = append(prefix.Prefix.Layers, adapter.LayerPrompt{Name: a.Name, Rows: rows})
+		prefix.Prefix.Layers = append(prefix.Prefix.Layers, adapter.LayerPrompt{Name: a.Name, Embeddings: rows})
 	}
 	c := must(must(parse("", "")).Info().LoRA(2, 2, []string{adapter.AllLinear}, true))
 	return adapter.Weights{Prompt: nn.RandomTensor(1, "prompt", []int{5, 32}, 0, 0.2)}, prefix,

@@ -7,8 +7,8 @@
 // LoRA factors, applies classification heads, and runs beam search, sampling and continuous
 // batching.
 //
-// A batch is one ragged matrix without padding. Each example contributes its prompt rows followed
-// by its source tokens, and only attention needs the boundaries (see package engine).
+// A batch is one ragged matrix without padding. Each example contributes its prompt vectors
+// followed by its source tokens, and only attention needs the boundaries (see package engine).
 package nn
 
 import (

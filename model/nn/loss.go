@@ -78,19 +78,19 @@ func (m *Model) LossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 // callEnd returns the end of the micro-batches, starting at lo, whose gradients are accumulated
 // together. Their accumulators fit in an additional quarter of Options.MaxElems.
 //
-// These micro-batches have the same shared start. If an engine sums a LoRA gradient over all rows
-// of a micro-batch in one op, they must also fit in one pass.
+// These micro-batches have the same common prefix. If an engine sums a LoRA gradient over all
+// tokens of a micro-batch in one op, they must also fit in one pass.
 func (m *Model) callEnd(w adapter.Weights, microBatches [][]Pair, lo int) int {
 	hi := lo + 1
-	shared := m.sharedStart(microBatches[lo])
-	for hi < len(microBatches) && slices.Equal(m.sharedStart(microBatches[hi]), shared) {
+	common := m.commonPrefixOf(microBatches[lo])
+	for hi < len(microBatches) && slices.Equal(m.commonPrefixOf(microBatches[hi]), common) {
 		hi++
 	}
 
 	if m.plan.limit > 0 {
 		// A PromptAccumulator needs about three times the prompt's size, and a head uses float64.
 		elems := 4*len(w.Prompt) + loraSize(w.LoRA) + 2*headSize(w.Head)
-		elems += (w.Prefix.Rows() + len(w.Prompt)/m.info.Dim + len(shared)) * m.info.PromptKV
+		elems += (w.Prefix.Len() + len(w.Prompt)/m.info.Dim + len(common)) * m.info.PromptKV
 		elems += w.Prefix.Size() + 2*m.pass.prefixElems(w.Prefix)
 		hi = min(hi, lo+max(1, m.plan.limit/4/max(elems, 1)))
 	}
@@ -110,26 +110,26 @@ func (m *Model) callEnd(w adapter.Weights, microBatches [][]Pair, lo int) int {
 // splitsMicroBatches reports whether a pass may end inside a micro-batch; see callEnd.
 func (m *Model) splitsMicroBatches(w adapter.Weights) bool { return w.LoRA == nil || m.pass.perExample }
 
-// minSharing is the smallest micro-batch with a shared start. Fewer examples often agree by chance,
-// so that their shared start would differ from that of the next micro-batch.
-const minSharing = 4
+// minCommonPrefixExamples is the smallest micro-batch with a common prefix. Fewer examples often
+// agree by chance, so that their common prefix would differ from that of the next micro-batch.
+const minCommonPrefixExamples = 4
 
-// sharedStart returns the tokens that a decoder-only model computes once for a micro-batch, such as
-// those of a system message and an instruction. It depends on nothing else, because it affects the
-// rounding of gradients.
-func (m *Model) sharedStart(pairs []Pair) []int32 {
-	if !m.info.DecoderOnly || len(pairs) < minSharing {
+// commonPrefixOf returns the tokens that a decoder-only model computes once for a micro-batch, such
+// as those of a system message and an instruction. It depends on nothing else, because it affects
+// the rounding of gradients.
+func (m *Model) commonPrefixOf(pairs []Pair) []int32 {
+	if !m.info.DecoderOnly || len(pairs) < minCommonPrefixExamples {
 		return nil
 	}
-	shared := pairs[0].Source
+	common := pairs[0].Source
 	for _, p := range pairs {
-		shared = CommonStart(shared, p.Source[:len(p.Source)-1])
+		common = CommonPrefix(common, p.Source[:len(p.Source)-1])
 	}
-	return shared
+	return common
 }
 
-// CommonStart returns the longest start of a with which b also starts.
-func CommonStart(a, b []int32) []int32 {
+// CommonPrefix returns the longest common prefix of a and b.
+func CommonPrefix(a, b []int32) []int32 {
 	n := 0
 	for n < min(len(a), len(b)) && a[n] == b[n] {
 		n++
@@ -159,26 +159,26 @@ func headSize(h *adapter.Head) int {
 
 // lossGrads is LossGrads for micro-batches whose accumulators fit in memory.
 func (m *Model) lossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]float64, grads [][]float32) error {
-	p := &m.pass
+	pass := &m.pass
 	work := &m.work
 	n := len(microBatches)
 	prompt := m.uploadPrompt(w.Prompt)
-	if prompt.Rows > 0 {
-		prompt.DX = p.Zeros(p.Call, n*prompt.Rows, m.info.Dim)
+	if prompt.Length > 0 {
+		prompt.DX = pass.Zeros(pass.Call, n*prompt.Length, m.info.Dim)
 	}
 	if w.Prefix != nil {
-		p.beginPrefixGradients(w.Prefix, n)
+		pass.beginPrefixGradients(w.Prefix, n)
 	}
 	if w.LoRA != nil {
-		p.beginLoRAGradients(n)
-		defer p.endLoRAGradients()
+		pass.beginLoRAGradients(n)
+		defer pass.endLoRAGradients()
 	}
 
 	work.head = slices.Grow(work.head[:0], n*headSize(w.Head))[:n*headSize(w.Head)]
 	clear(work.head)
 
-	train := w.AdaptsBackbone() || p.Trainer != nil
-	prompt.Shared = m.sharedStart(microBatches[0])
+	train := w.AdaptsBackbone() || pass.Trainer != nil
+	prompt.CommonPrefix = m.commonPrefixOf(microBatches[0])
 	if train {
 		prompt.MicroBatches = n
 	}
@@ -191,7 +191,7 @@ func (m *Model) lossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 		}
 		in := m.beginPass(prompt, work.pairs[lo:hi])
 		if train {
-			p.train(in, work.microBatch[lo:hi])
+			pass.train(in, work.microBatch[lo:hi])
 		}
 
 		var err error
@@ -215,7 +215,7 @@ func (m *Model) lossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 // downloadGradients flattens the accumulators of each micro-batch.
 func (m *Model) downloadGradients(w adapter.Weights, prompt *Prompt, grads [][]float32) (err error) {
 	var dprompt []float64
-	if prompt.Rows > 0 {
+	if prompt.Length > 0 {
 		dprompt, err = m.pass.fetch(prompt.DX)
 		if err != nil {
 			return fmt.Errorf("gradient: %w", err)
@@ -335,13 +335,13 @@ func LogitRows(n, vocabSize int) int { return min(n, max(1, maxLogits/vocabSize)
 // predict them, and the gradient of those states if train is set. It computes the logits in chunks,
 // which does not affect results.
 func (m *Model) crossEntropy(hidden engine.Tensor, train bool) (loss, dhidden engine.Tensor) {
-	p := &m.pass
+	pass := &m.pass
 	head := m.generator.Head()
 	n := hidden.Rows()
-	p.Part("loss")
-	loss = p.Batch.Tensor(engine.Wide, n, 1)
+	pass.Part("loss")
+	loss = pass.Batch.Tensor(engine.Wide, n, 1)
 	if train {
-		dhidden = p.Batch.Tensor(engine.Wide, n, hidden.Cols())
+		dhidden = pass.Batch.Tensor(engine.Wide, n, hidden.Cols())
 	}
 
 	size := LogitRows(n, m.info.VocabSize)
@@ -353,20 +353,20 @@ func (m *Model) crossEntropy(hidden engine.Tensor, train bool) (loss, dhidden en
 	}
 
 	for first := 0; first < n; first += size {
-		p.Poll()
+		pass.Poll()
 		rows := min(size, n-first)
-		mark := p.Batch.Mark()
-		x := p.Rows(hidden, first, rows)
-		targets := p.Batch.Index(p.targets[first : first+rows])
-		logits := p.Linear(p.Batch, engine.Wide, x, head)
-		logNorm := p.Batch.Tensor(engine.Wide, rows, 1)
-		p.Engine.CrossEntropyForward(p.Rows(loss, first, rows), logNorm, logits, targets)
+		mark := pass.Batch.Mark()
+		x := pass.Rows(hidden, first, rows)
+		targets := pass.Batch.Index(pass.targets[first : first+rows])
+		logits := pass.Linear(pass.Batch, engine.Wide, x, head)
+		logNorm := pass.Batch.Tensor(engine.Wide, rows, 1)
+		pass.Engine.CrossEntropyForward(pass.Rows(loss, first, rows), logNorm, logits, targets)
 
 		if train {
-			p.Engine.CrossEntropyBackward(logits, logits, logNorm, targets)
-			p.LinearBackwardInto(p.Rows(dhidden, first, rows), logits, x, head, false)
+			pass.Engine.CrossEntropyBackward(logits, logits, logNorm, targets)
+			pass.LinearBackwardInto(pass.Rows(dhidden, first, rows), logits, x, head, false)
 		}
-		p.Batch.Release(mark)
+		pass.Batch.Release(mark)
 	}
 
 	return loss, dhidden
@@ -387,7 +387,7 @@ func (m *Model) headPass(head *adapter.Head, in *Input, pairs []Pair, places []p
 	hidden := m.network.Encode(in)
 	p.Part("loss")
 	work.dhidden = slices.Grow(work.dhidden[:0], hidden.Rows()*d)[:hidden.Rows()*d]
-	clear(work.dhidden) // Prompt rows are not pooled, so they stay zero.
+	clear(work.dhidden) // Prompt vectors are not pooled, so they stay zero.
 
 	for i, at := range places {
 		s, err := m.pool(hidden, in.Spans[i], len(pairs[i].Source))
@@ -417,7 +417,10 @@ func (m *Model) Logits(w adapter.Weights, pairs []Pair) (_ [][]float32, err erro
 	if w.Head != nil {
 		return nil, errors.New("an adapter with a linear head has no token logits; use its class probabilities")
 	}
-	if err := cmp.Or(m.info.checkAdapter(w), m.info.checkPairs(nil, pairs, false), m.setLoRA(w.LoRA)); err != nil {
+	if err := cmp.Or(m.info.checkAdapter(w), m.info.checkPairs(nil, pairs, false)); err != nil {
+		return nil, err
+	}
+	if err := m.setLoRA(w.LoRA); err != nil {
 		return nil, err
 	}
 

@@ -103,9 +103,9 @@ func (m *Model) Network() Network { return m.network }
 func (m *Model) uploadPrompt(values []float32) *Prompt {
 	p := &m.pass
 	p.Call.Reset()
-	p.prompt = Prompt{Rows: len(values) / m.info.Dim}
-	if p.prompt.Rows > 0 {
-		p.prompt.X = p.Call.Tensor(engine.Wide, p.prompt.Rows, m.info.Dim)
+	p.prompt = Prompt{Length: len(values) / m.info.Dim}
+	if p.prompt.Length > 0 {
+		p.prompt.X = p.Call.Tensor(engine.Wide, p.prompt.Length, m.info.Dim)
 		p.Engine.Upload(p.prompt.X, values)
 	}
 	return &p.prompt

@@ -15,7 +15,7 @@ type Network interface {
 	// Encode returns the final hidden states [len(in.IDs), Dim].
 	Encode(in *Input) engine.Tensor
 	// EncodeBackward backpropagates the gradient of Encode's result, and adds the gradient of the
-	// prompt rows to in.Prompt.DX, unless that is nil.
+	// prompt vectors to in.Prompt.DX, unless that is nil.
 	EncodeBackward(in *Input, dout engine.Tensor)
 	// Elems estimates the activation elements of a pair with a prompt of length c. Under a head,
 	// the target is empty. It is safe for concurrent use.
@@ -30,7 +30,7 @@ type Mode struct {
 }
 
 // PromptAccumulator is a Network that defers part of the prompt's backward pass until all passes of
-// a call have run. Its methods are also called if the prompt has no rows.
+// a call have run. Its methods are also called if the prompt is empty.
 type PromptAccumulator interface {
 	// BeginPrompt allocates additional accumulators in Pass.Call. It may also run the part of the
 	// forward pass that all examples share.
@@ -86,8 +86,8 @@ type Cache interface {
 
 // Prompt holds the soft prompts of a call and their gradient accumulators.
 type Prompt struct {
-	Rows int           // total prompt length c
-	X    engine.Tensor // [c, Dim]; nil without a prompt
+	Length int           // total number of prompt vectors, c
+	X      engine.Tensor // [c, Dim]; nil without a prompt
 	// DX [micro-batches·c, Dim] accumulates the gradient of X for each micro-batch, and is nil if
 	// none is needed. Examples must be added sequentially, so that a sum depends neither on other
 	// micro-batches nor on pass boundaries.
@@ -95,17 +95,17 @@ type Prompt struct {
 
 	MicroBatches int             // number of gradients to compute; 0 if no backward pass follows
 	Prefix       *adapter.Prefix // the per-layer prompts of all sources, or nil
-	// Shared holds tokens that all sources start with and continue. It is empty unless the model is
-	// decoder-only.
-	Shared []int32
+	// CommonPrefix holds tokens that all sources start with and continue. It is empty unless the model
+	// is decoder-only.
+	CommonPrefix []int32
 
-	spans []engine.Span // prompt rows of each source; nil if all sources share one prompt
+	spans []engine.Span // prompt vectors of each source; nil if all sources share one prompt
 }
 
 // of returns the rows of the i-th source's prompt.
 func (p *Prompt) of(i int) engine.Span {
 	if p.spans == nil {
-		return engine.Span{Len: p.Rows}
+		return engine.Span{Len: p.Length}
 	}
 	return p.spans[i]
 }

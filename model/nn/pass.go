@@ -167,8 +167,8 @@ func (p *Pass) train(in *Input, microBatch []int) {
 	p.Examples = in.Spans
 	p.MicroBatch = microBatch
 	for i, span := range in.Spans {
-		for r := range in.Prompt.Rows {
-			in.GradientIDs[span.Start+r] = ^int32(microBatch[i]*in.Prompt.Rows + r)
+		for r := range in.Prompt.Length {
+			in.GradientIDs[span.Start+r] = ^int32(microBatch[i]*in.Prompt.Length + r)
 		}
 	}
 }

@@ -16,7 +16,7 @@ import (
 // prefixLayer is an attention sublayer that can take a prefix.
 type prefixLayer struct {
 	index      int
-	norm       RMSNorm // limits the RMS of a row and applies the norm weight
+	norm       RMSNorm // limits the RMS of a vector and applies the norm weight
 	linear     *Linear // its output columns [col, col+width) are the keys followed by the values
 	col, width int
 	// grad [micro-batches·length, linear's outputs] accumulates the gradient of the projected prefix.
@@ -70,7 +70,7 @@ type prefixCache struct {
 
 type cachedPrefix struct {
 	engine.Span
-	has []bool // whether the prefix has rows for each prefixLayer
+	has []bool // whether the prefix has a prompt for each prefixLayer
 }
 
 // prefixElems returns the size of the keys and values of a prefix, which may be nil, in all layers.
@@ -87,39 +87,39 @@ func (p *Pass) prefixElems(x *adapter.Prefix) (n int) {
 // loadPrefixes caches prefixes for the following passes, ignoring nil ones. If they do not fit, it
 // empties the cache and gives it room for twice their rows.
 func (p *Pass) loadPrefixes(all ...*adapter.Prefix) {
-	c := &p.prefixes
+	cache := &p.prefixes
 	var distinct []*adapter.Prefix
 	total, missing := 0, 0
 	for _, x := range all {
 		if x != nil && !slices.Contains(distinct, x) {
 			distinct = append(distinct, x)
 			total += x.Length
-			missing += x.Length - c.entries[x].Len
+			missing += x.Length - cache.entries[x].Len
 		}
 	}
 
-	if c.used+missing > c.rows {
-		c.ws.Reset()
-		c.used = 0
-		c.rows = max(c.rows, 2*total)
-		c.entries = map[*adapter.Prefix]cachedPrefix{}
-		c.kv = make([]engine.Tensor, len(p.prefixLayers))
+	if cache.used+missing > cache.rows {
+		cache.ws.Reset()
+		cache.used = 0
+		cache.rows = max(cache.rows, 2*total)
+		cache.entries = map[*adapter.Prefix]cachedPrefix{}
+		cache.kv = make([]engine.Tensor, len(p.prefixLayers))
 		for _, l := range p.prefixLayers {
-			c.kv[l.index] = c.ws.Tensor(engine.Narrow, c.rows, l.width)
+			cache.kv[l.index] = cache.ws.Tensor(engine.Narrow, cache.rows, l.width)
 		}
 	}
 
 	for _, x := range distinct {
-		if _, ok := c.entries[x]; ok {
+		if _, ok := cache.entries[x]; ok {
 			continue
 		}
 
-		entry := cachedPrefix{engine.Span{Start: c.used, Len: x.Length}, make([]bool, len(c.kv))}
+		entry := cachedPrefix{engine.Span{Start: cache.used, Len: x.Length}, make([]bool, len(cache.kv))}
 		rows := AppendRows(nil, entry.Span)
 		for _, prompt := range x.Layers {
 			l := p.prefixLayers[prompt.Name]
-			projected := p.Linear(p.Tmp, engine.Narrow, p.normPrefix(l, prompt.Rows).Y, l.linear)
-			p.Engine.ScatterRows(c.kv[l.index], l.keysAndValues(p.Tmp, projected), p.Tmp.Index(rows))
+			projected := p.Linear(p.Tmp, engine.Narrow, p.normPrefix(l, prompt.Embeddings).Y, l.linear)
+			p.Engine.ScatterRows(cache.kv[l.index], l.keysAndValues(p.Tmp, projected), p.Tmp.Index(rows))
 			entry.has[l.index] = true
 		}
 
@@ -127,28 +127,28 @@ func (p *Pass) loadPrefixes(all ...*adapter.Prefix) {
 			p.Tmp.Reset()
 			all := p.Tmp.Tensor(engine.Narrow, x.Length, len(x.KV)/x.Length)
 			p.Engine.Upload(all, x.KV)
-			for i, kv := range c.kv {
-				p.Engine.ScatterRows(kv, Columns(p.Tmp, all, i, len(c.kv)), p.Tmp.Index(rows))
+			for i, kv := range cache.kv {
+				p.Engine.ScatterRows(kv, Columns(p.Tmp, all, i, len(cache.kv)), p.Tmp.Index(rows))
 				entry.has[i] = true
 			}
 		}
 
-		c.entries[x] = entry
-		c.used += x.Length
+		cache.entries[x] = entry
+		cache.used += x.Length
 	}
 }
 
 // normPrefix resets the scratch memory and computes the input of a layer's projection in it.
-func (p *Pass) normPrefix(l *prefixLayer, rows []float32) NormSaved {
+func (p *Pass) normPrefix(l *prefixLayer, embeddings []float32) NormSaved {
 	p.Tmp.Reset()
 	dim := l.linear.Weight.In()
-	x := p.Tmp.Tensor(engine.Wide, len(rows)/dim, dim)
-	p.Engine.Upload(x, rows)
+	x := p.Tmp.Tensor(engine.Wide, len(embeddings)/dim, dim)
+	p.Engine.Upload(x, embeddings)
 	return p.Norm(p.Tmp, Stream{X: x}, l.norm, l.linear)
 }
 
-// HasPrefix reports whether x, a prefix of the current pass or nil, has rows for the sublayer whose
-// keys come from kv.
+// HasPrefix reports whether x, a prefix of the current pass or nil, has a prompt for the sublayer
+// whose keys come from kv.
 func (p *Pass) HasPrefix(x *adapter.Prefix, kv *Linear) bool {
 	return x != nil && kv.prefix != nil && p.prefixes.entries[x].has[kv.prefix.index]
 }
@@ -246,14 +246,14 @@ func (p *Pass) beginPrefixGradients(x *adapter.Prefix, microBatches int) {
 	}
 }
 
-// prefixGradients returns the gradient of the rows, [layers·micro-batches·x.Length, Dim]. The rows
-// are the same in all examples, so each micro-batch's sum is backpropagated once.
+// prefixGradients returns the gradient of the vectors, [layers·micro-batches·x.Length, Dim]. The
+// rows are the same in all examples, so each micro-batch's sum is backpropagated once.
 func (p *Pass) prefixGradients(x *adapter.Prefix, microBatches, dim int) engine.Tensor {
 	grads := p.Zeros(p.Call, len(x.Layers)*microBatches*x.Length, dim)
 	row := 0
 	for _, prompt := range x.Layers {
 		l := p.prefixLayers[prompt.Name]
-		saved := p.normPrefix(l, prompt.Rows)
+		saved := p.normPrefix(l, prompt.Embeddings)
 		dy := p.LinearBackward(engine.Wide, l.grad, nil, l.linear)
 		for i := range microBatches {
 			p.NormBackward(p.Rows(grads, row, x.Length), p.Rows(dy, i*x.Length, x.Length), saved, l.norm)

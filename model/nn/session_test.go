@@ -64,7 +64,8 @@ func TestSessionSchedules(t *testing.T) {
 			q.Adapter.Prefix = &adapter.Prefix{Length: 1 + i%5}
 			for _, a := range cfg.Info().Attention[i%7%3:] {
 				rows := normal(q.Adapter.Prefix.Length * cfg.DModel)
-				q.Adapter.Prefix.Layers = append(q.Adapter.Prefix.Layers, adapter.LayerPrompt{Name: a.Name, Rows: rows})
+				layer := adapter.LayerPrompt{Name: a.Name, Embeddings: rows}
+				q.Adapter.Prefix.Layers = append(q.Adapter.Prefix.Layers, layer)
 			}
 		}
 		q.Adapter.Prompt = normal(r.IntN(3) * cfg.DModel)

@@ -137,7 +137,7 @@ func checkDecoder(t *testing.T, dir string, want *decoderGolden, o model.Options
 		size, layers := promptLength*b.Dim(), b.Base().Attention
 		x, rows := &adapter.Prefix{Length: promptLength}, pattern(len(layers)*size, 256)
 		for i, a := range layers {
-			x.Layers = append(x.Layers, adapter.LayerPrompt{Name: a.Name, Rows: rows[i*size:][:size]})
+			x.Layers = append(x.Layers, adapter.LayerPrompt{Name: a.Name, Embeddings: rows[i*size:][:size]})
 		}
 		checkDecoderAdapter(t, b, adapter.Weights{Prefix: x}, pairs, want.Prefix)
 

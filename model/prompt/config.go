@@ -37,7 +37,7 @@ func (t Tensor) Size() int {
 
 // Validate checks the method name and the sizes.
 func (c Config) Validate() error {
-	m, err := Lookup(c.Method)
+	method, err := Lookup(c.Method)
 	if err != nil {
 		return fmt.Errorf("prompt: %w", err)
 	}
@@ -48,7 +48,7 @@ func (c Config) Validate() error {
 	}
 
 	sizes := []size{{"dimension", c.Dim}, {"length", c.Length}}
-	if m.Bottleneck != nil {
+	if method.Bottleneck != nil {
 		sizes = append(sizes, size{"bottleneck", c.Bottleneck})
 	} else if c.Bottleneck != 0 {
 		return fmt.Errorf("prompt: bottleneck is %d, want 0: method %s has none", c.Bottleneck, c.Method)
@@ -60,15 +60,15 @@ func (c Config) Validate() error {
 		}
 	}
 
-	if m.check != nil {
-		if err := m.check(c); err != nil {
+	if method.check != nil {
+		if err := method.check(c); err != nil {
 			return fmt.Errorf("prompt: %w", err)
 		}
 	}
 
 	// Check the total size.
 	total := 0
-	for _, t := range append(m.tensors(c), Tensor{Name: "P", Shape: []int{c.Dim, c.Length}}) {
+	for _, t := range append(method.tensors(c), Tensor{Name: "P", Shape: []int{c.Dim, c.Length}}) {
 		n := 1
 		for _, d := range t.Shape {
 			if n > maxSize/d {

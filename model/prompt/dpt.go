@@ -40,8 +40,8 @@ var decomposed = Method{
 	initialize: func(c Config, s Initializer, params [][]float32) error {
 		s.sample("A", params[0])
 		s.sample("B", params[1])
-		if s.Rows != nil {
-			factor(s.Rows, c, params[0], params[1])
+		if s.Embeddings != nil {
+			factor(s.Embeddings, c, params[0], params[1])
 		}
 		return nil
 	},
@@ -51,8 +51,8 @@ var decomposed = Method{
 // value evenly between them. If the prompt's rank is below b, the remaining columns of A are zero
 // and the remaining rows of B keep their random values, so A·B is exact and all of A receives a
 // gradient.
-func factor(rows []float32, c Config, a, b []float32) {
-	left, values, right := linalg.SVD(rows, c.Length, c.Dim)
+func factor(embeddings []float32, c Config, a, b []float32) {
+	left, values, right := linalg.SVD(embeddings, c.Length, c.Dim)
 	full := linalg.Rank(values, c.Length, c.Dim)
 	for k := range c.Bottleneck {
 		if k >= full {

@@ -180,7 +180,7 @@ func (p *program) run(params []float32) (err error) {
 }
 
 // Embeddings returns the prompt, c×e row-major: a row per virtual token.
-func (g *Graph) Embeddings(params []float32) (rows []float32, err error) {
+func (g *Graph) Embeddings(params []float32) (embeddings []float32, err error) {
 	if err := g.check(params); err != nil {
 		return nil, err
 	}

@@ -47,7 +47,7 @@ func TestRegistry(t *testing.T) {
 func TestInits(t *testing.T) {
 	for _, m := range Methods() {
 		cfg := Config{Method: m.Name, Dim: 8, Length: 3, Bottleneck: DefaultBottleneck(m.Name, 8, 3)}
-		_, err := cfg.Init(Initializer{Std: 1, Rows: make([]float32, 24)})
+		_, err := cfg.Init(Initializer{Std: 1, Embeddings: make([]float32, 24)})
 		for _, initialize := range []string{InitVocabulary, InitLabels, InitText} {
 			if slices.Contains(m.Inits, initialize) != (err == nil) {
 				t.Errorf("method %s: starts %v; from rows: %v", m.Name, m.Inits, err)

@@ -248,7 +248,7 @@ func TestMethodsRefuse(t *testing.T) {
 		"want one positive":                  {Seed: 1},
 		"uniform range is ±0.5, want one":    {Std: 1, Uniform: 0.5},
 		"standard deviation is NaN":          {Std: math.NaN()},
-		"initial embeddings have 3 elements": {Std: 1, Rows: make([]float32, 3)},
+		"initial embeddings have 3 elements": {Std: 1, Embeddings: make([]float32, 3)},
 	} {
 		if _, err := (Config{Method: "pt", Dim: 2, Length: 2}).Init(s); err == nil ||
 			!strings.Contains(err.Error(), want) {
@@ -256,8 +256,8 @@ func TestMethodsRefuse(t *testing.T) {
 		}
 	}
 	if _, err := (Config{Method: "svd", Dim: 2, Length: 2, Bottleneck: 2}).Init(Initializer{
-		Std:  1,
-		Rows: make([]float32, 4),
+		Std:        1,
+		Embeddings: make([]float32, 4),
 	}); err == nil {
 		t.Error("the rank probe starts from rows")
 	}
@@ -304,7 +304,7 @@ func TestInitResidual(t *testing.T) {
 	cfg := Config{Method: "respt", Dim: 16, Length: 2, Bottleneck: 25}
 	rows := make([]float32, 32)
 	gauss.New(1, "rows").Fill(rows, 3)
-	params, err := cfg.Init(Initializer{Seed: 1, Std: 1, Rows: rows})
+	params, err := cfg.Init(Initializer{Seed: 1, Std: 1, Embeddings: rows})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -361,7 +361,7 @@ func TestInitFactors(t *testing.T) {
 			math.Sqrt(values[4]*values[4] + values[5]*values[5] + values[6]*values[6])},
 		{"more inner dimensions than rows", dpt(e, 9, c), full, 0},
 	} {
-		params, err := tc.cfg.Init(Initializer{Seed: 1, Std: 1, Rows: tc.rows})
+		params, err := tc.cfg.Init(Initializer{Seed: 1, Std: 1, Embeddings: tc.rows})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -21,9 +21,9 @@ func ProbeOf(c Config, params []float32) (Probe, error) {
 	if !c.Probed() {
 		return Probe{}, fmt.Errorf("prompt: method %q does not support the rank probe", c.Method)
 	}
-	rows, err := Embeddings(c, params)
+	embeddings, err := Embeddings(c, params)
 	if err != nil {
 		return Probe{}, err
 	}
-	return find(c.Method).probe(c, c.split(params), rows), nil
+	return find(c.Method).probe(c, c.split(params), embeddings), nil
 }

@@ -19,7 +19,7 @@ var promptTuning = Method{
 		return trained[0], nil
 	},
 	initialize: func(_ Config, s Initializer, params [][]float32) error {
-		s.rows("prompt", params[0])
+		s.embeddings("prompt", params[0])
 		return nil
 	},
 }

@@ -33,7 +33,7 @@ var residual = Method{
 	tensors: residualTensors,
 	build:   buildResidual,
 	initialize: func(c Config, s Initializer, params [][]float32) error {
-		s.rows("embeddings", params[0])
+		s.embeddings("embeddings", params[0])
 		// PyTorch's initialization of a linear layer and a layer norm.
 		for i, t := range residualTensors(c)[1:5] {
 			in := c.Dim

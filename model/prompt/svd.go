@@ -62,7 +62,7 @@ var rankProbe = Method{
 		return transpose(p, c.Dim, c.Length)
 	},
 	initialize: func(_ Config, s Initializer, params [][]float32) error {
-		if s.Rows != nil {
+		if s.Embeddings != nil {
 			return errors.New("method svd supports only random initialization")
 		}
 

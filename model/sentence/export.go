@@ -31,16 +31,16 @@ import (
 //
 // LoRA factors are merged into the weights, which are written in float32. The head becomes a final
 // Dense module. config.json gets the labels and, for a multi-label head, their thresholds.
-func Export(dir string, p adapter.File, arch nn.Architecture, ckpt *checkpoint.Model, files fs.FS) error {
-	tasks, templateName, err := dataset.DescribedTasks(p.Metadata)
+func Export(dir string, saved adapter.File, arch nn.Architecture, ckpt *checkpoint.Model, files fs.FS) error {
+	tasks, templateName, err := dataset.DescribedTasks(saved.Metadata)
 	if err != nil {
 		return err
 	}
-	if len(tasks) != 1 || len(tasks[0].LabelNames()) != len(p.Head.Bias) {
+	if len(tasks) != 1 || len(tasks[0].LabelNames()) != len(saved.Head.Bias) {
 		return errors.New("the adapter does not record the labels of its head")
 	}
 
-	tensors, err := export.Merge(ckpt, p.LoRA, arch.TensorName)
+	tensors, err := export.Merge(ckpt, saved.LoRA, arch.TensorName)
 	if err != nil {
 		return err
 	}
@@ -51,7 +51,7 @@ func Export(dir string, p adapter.File, arch nn.Architecture, ckpt *checkpoint.M
 	}
 
 	encoder := map[string]any{"do_lower_case": settings.Lowercase}
-	if n, err := strconv.Atoi(p.Metadata["max_source_length"]); err == nil {
+	if n, err := strconv.Atoi(saved.Metadata["max_source_length"]); err == nil {
 		encoder["max_seq_length"] = n
 	}
 	extra := map[string][]byte{encoderFile: encode(encoder)}
@@ -75,12 +75,12 @@ func Export(dir string, p adapter.File, arch nn.Architecture, ckpt *checkpoint.M
 		return err
 	}
 
-	extra[modulesFile], err = writeModules(dir, arch.Info(), p.Head)
+	extra[modulesFile], err = writeModules(dir, arch.Info(), saved.Head)
 	if err != nil {
 		return err
 	}
 
-	config, err := labeledConfig(ckpt.Config(), tasks[0].LabelNames(), p.Head)
+	config, err := labeledConfig(ckpt.Config(), tasks[0].LabelNames(), saved.Head)
 	if err != nil {
 		return err
 	}

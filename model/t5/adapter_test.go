@@ -39,7 +39,7 @@ func randomPrefix(cfg Config, length int, decoder bool) *adapter.Prefix {
 	for i, a := range cfg.Info().Attention {
 		if a.Decoder || !decoder {
 			rows := randomParams(uint64(i), length*cfg.DModel)
-			x.Layers = append(x.Layers, adapter.LayerPrompt{Name: a.Name, Rows: rows})
+			x.Layers = append(x.Layers, adapter.LayerPrompt{Name: a.Name, Embeddings: rows})
 		}
 	}
 	return x
@@ -87,7 +87,7 @@ func TestAdapterGradientsAgainstFiniteDifferences(t *testing.T) {
 				if c.prefix { // Models cache a prefix by address.
 					w.Prefix = &adapter.Prefix{Length: 2, Layers: slices.Clone(prefix.Layers)}
 					for i := range w.Prefix.Layers {
-						w.Prefix.Layers[i].Rows = params[(c.rows+2*i)*d:][:2*d]
+						w.Prefix.Layers[i].Embeddings = params[(c.rows+2*i)*d:][:2*d]
 					}
 				}
 				w.Head = conf.Head.View(params[len(params)-conf.Head.Size():])

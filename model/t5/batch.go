@@ -24,8 +24,8 @@ type batchBuilder struct {
 // encoderInput is a ragged batch of sources, each preceded by its prompt.
 type encoderInput struct {
 	prompt    *nn.Prompt
-	ids       engine.Index // [n]: token ids, and ^i for prompt row i
-	distinct  engine.Index // [u]: the unique IDs, prompt rows first
+	ids       engine.Index // [n]: token ids, and ^i for prompt vector i
+	distinct  engine.Index // [u]: the unique IDs, prompt vectors first
 	place     engine.Index // [n]: each row's index into distinct
 	segments  nn.Segments
 	final     nn.NormSaved
@@ -60,12 +60,12 @@ func (b *batchBuilder) encoderInput(input *nn.Input, deduplicate bool) encoderIn
 		segments: b.pass.Segments(engine.SegmentSpec{Q: input.Spans, KV: input.Spans}, input.Prefixes),
 	}
 	if deduplicate {
-		in.distinct, in.place = b.deduplicate(input.IDs, input.Prompt.Rows)
+		in.distinct, in.place = b.deduplicate(input.IDs, input.Prompt.Length)
 	}
 	return in
 }
 
-// deduplicate returns the distinct ids, the c prompt rows first, and the index of each id among
+// deduplicate returns the distinct ids, the c prompt vectors first, and the index of each id among
 // them.
 func (b *batchBuilder) deduplicate(ids []int32, c int) (distinct, place engine.Index) {
 	for len(b.slot) < b.cfg.VocabSize {

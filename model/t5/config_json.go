@@ -36,7 +36,7 @@ type savedConfig struct {
 // JSON encodes c as a config.json for ParseConfig and Transformers. tied indicates tied input and
 // output embeddings, and dtype is the PyTorch name of the stored weight type.
 func (c Config) JSON(tied bool, dtype string) ([]byte, error) {
-	w := savedConfig{
+	saved := savedConfig{
 		Architectures:     []string{"T5ForConditionalGeneration"},
 		DFF:               c.DFF,
 		DKV:               c.DKV,
@@ -63,28 +63,28 @@ func (c Config) JSON(tied bool, dtype string) ([]byte, error) {
 	}
 	switch c.ModelType {
 	case "mt5":
-		w.Architectures[0] = "MT5ForConditionalGeneration"
+		saved.Architectures[0] = "MT5ForConditionalGeneration"
 	case "umt5":
-		w.Architectures[0] = "UMT5ForConditionalGeneration"
+		saved.Architectures[0] = "UMT5ForConditionalGeneration"
 	}
 
 	if c.GatedGELU {
-		w.DenseAct = "gelu_new"
-		w.FeedForward = "gated-gelu"
+		saved.DenseAct = "gelu_new"
+		saved.FeedForward = "gated-gelu"
 	}
 	if c.GatedSiLU {
-		w.DenseAct = "silu"
-		w.FeedForward = "gated-silu"
+		saved.DenseAct = "silu"
+		saved.FeedForward = "gated-silu"
 	}
 	if len(c.EOSTokenIDs) == 1 {
-		w.EOS = c.EOSTokenIDs[0]
+		saved.EOS = c.EOSTokenIDs[0]
 	}
 
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)
 	enc.SetEscapeHTML(false)
 	enc.SetIndent("", "  ")
-	err := enc.Encode(w)
+	err := enc.Encode(saved)
 
 	return b.Bytes(), err
 }

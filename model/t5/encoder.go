@@ -18,7 +18,7 @@ func (m *network) sharesFirstLayer() bool { return !m.opt.NoFirstLayer && !m.Has
 // trainsEncoder reports whether a backward pass through the encoder follows. It does not if only
 // the decoder has a prefix.
 func (m *network) trainsEncoder(in *nn.Input) bool {
-	if !in.Train || in.Prefixes == nil || in.Prompt.Rows > 0 {
+	if !in.Train || in.Prefixes == nil || in.Prompt.Length > 0 {
 		return in.Train
 	}
 	return slices.ContainsFunc(m.encoder, func(l encoderLayer) bool { return m.HasPrefix(in.Prefixes[0], l.self.QKV) })
@@ -72,7 +72,7 @@ func (m *network) firstAttentionForward(
 
 // EncodeBackward implements nn.Network.
 //
-// With frozen weights, only the prompt rows of the first layer's input need a gradient. They are
+// With frozen weights, only the prompt vectors of the first layer's input need a gradient. They are
 // identical in every example and the backward pass is linear, so the gradients of their QKV
 // projections are summed per micro-batch, and EndPrompt backpropagates each sum once.
 func (m *network) EncodeBackward(input *nn.Input, dout engine.Tensor) {
@@ -126,8 +126,8 @@ func (m *network) EndPrompt(in *nn.Prompt) {
 	w := &m.encoder[0].self
 	saved := m.Norm(m.Tmp, nn.Stream{X: in.X}, w.Norm, w.QKV)
 	dy := m.LinearBackward(engine.Wide, m.promptQKV, nil, w.QKV)
-	for start := 0; start < dy.Rows(); start += in.Rows {
-		dx := m.Tmp.View(in.DX, start, in.Rows, 0, in.DX.Cols())
-		m.NormBackward(dx, m.Tmp.View(dy, start, in.Rows, 0, dy.Cols()), saved, w.Norm)
+	for start := 0; start < dy.Rows(); start += in.Length {
+		dx := m.Tmp.View(in.DX, start, in.Length, 0, in.DX.Cols())
+		m.NormBackward(dx, m.Tmp.View(dy, start, in.Length, 0, dy.Cols()), saved, w.Norm)
 	}
 }

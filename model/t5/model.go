@@ -43,7 +43,7 @@ type network struct {
 	target       decoderInput
 	savedEncoder []encoderSaved
 	savedDecoder []decoderSaved
-	// promptQKV [micro-batches·c, 3·inner] accumulates the gradient of the prompt rows at the
+	// promptQKV [micro-batches·c, 3·inner] accumulates the gradient of the prompt vectors at the
 	// output of the first QKV projection; see EncodeBackward.
 	promptQKV engine.Tensor
 }

@@ -55,7 +55,7 @@ func (m *Model) Generate(prompt []float32, sources [][]int32, maxNew int) ([][]i
 	return m.Evaluate(adapter.Weights{Prompt: prompt}, pairs, maxNew, make([]float64, len(pairs)))
 }
 
-// encoded returns the encoder's output for the pairs, prompt rows included.
+// encoded returns the encoder's output for the pairs, prompt vectors included.
 func (m *Model) encoded(prompt []float32, pairs []Pair) (all []float32, err error) {
 	for i := range pairs {
 		if _, err := m.Logits(adapter.Weights{Prompt: prompt}, pairs[i:i+1]); err != nil {

@@ -146,7 +146,7 @@ func (f *benchFlags) run(ctx context.Context, b *bench.Runner, what string, batc
 
 	what += ", method " + f.Adapter.Method
 	if f.Adapter.PerLayer() {
-		what += fmt.Sprintf(" with %d rows in %s layers", f.Adapter.PromptLength, f.Adapter.PromptLayers)
+		what += fmt.Sprintf(" with %d prompt vectors in %s layers", f.Adapter.PromptLength, f.Adapter.PromptLayers)
 	}
 	if f.Classes > 0 {
 		what += fmt.Sprintf(" with a head of %d classes", f.Classes)

@@ -138,7 +138,7 @@ func examineReplica(machine string, err error, p *peer.Peer) finding {
 		return finding{machine, refused.Reason, useCertificates}
 	}
 
-	f := finding{machine: machine, detail: "leads"}
+	found := finding{machine: machine, detail: "leads"}
 	reason := ""
 	if err != nil {
 		reason = dial.Reason(err)
@@ -147,39 +147,39 @@ func examineReplica(machine string, err error, p *peer.Peer) finding {
 	switch {
 	case err == nil:
 	case p.Addr == nil && strings.Contains(reason, "refused"):
-		f.detail = reason
-		f.remedy = "start dpt-coord with a reachable --listen address"
-		return f
+		found.detail = reason
+		found.remedy = "start dpt-coord with a reachable --listen address"
+		return found
 	case p.Addr == nil && client.IsUnavailable(err):
-		f.detail = reason
-		f.remedy = "check that the machine is up and that no firewall blocks the port"
-		return f
+		found.detail = reason
+		found.remedy = "check that the machine is up and that no firewall blocks the port"
+		return found
 	case client.IsUnavailable(err) && coordpb.RedirectOf(err) != "":
-		f.detail = "follows " + coordpb.RedirectOf(err)
+		found.detail = "follows " + coordpb.RedirectOf(err)
 	case client.IsUnavailable(err):
-		f.detail = reason
-		f.remedy = "check the replica's log"
+		found.detail = reason
+		found.remedy = "check the replica's log"
 	default:
-		f.detail = reason
-		f.remedy = "use a certificate with the user role; see dpt certs"
-		return f
+		found.detail = reason
+		found.remedy = "use a certificate with the user role; see dpt certs"
+		return found
 	}
 
 	info, ok := p.AuthInfo.(credentials.TLSInfo)
 	if !ok {
-		f.detail += ", without TLS"
-		return f
+		found.detail += ", without TLS"
+		return found
 	}
 
 	if certs := info.State.PeerCertificates; len(certs) > 0 {
-		f.detail += fmt.Sprintf(", %s until %s", tls.VersionName(info.State.Version),
+		found.detail += fmt.Sprintf(", %s until %s", tls.VersionName(info.State.Version),
 			certs[0].NotAfter.Format(time.DateOnly))
 		if time.Until(certs[0].NotAfter) < renewBefore {
-			f.remedy = "renew its certificate: see dpt certs"
+			found.remedy = "renew its certificate: see dpt certs"
 		}
 	}
 
-	return f
+	return found
 }
 
 // examineMembers reports the leader's view of its followers, if there are any.

@@ -98,10 +98,10 @@ func PromptFromParams(t *testing.T, cfg prompt.Config, params []float32) adapter
 	return p
 }
 
-func WritePrompt(t *testing.T, dir, name string, p adapter.File) string {
+func WritePrompt(t *testing.T, dir, name string, file adapter.File) string {
 	t.Helper()
 	path := filepath.Join(dir, name)
-	if err := adapter.Write(path, p); err != nil {
+	if err := adapter.Write(path, file); err != nil {
 		t.Fatal(err)
 	}
 	return path

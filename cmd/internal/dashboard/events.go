@@ -202,16 +202,16 @@ type sender struct {
 
 // send writes the changes or, if there are none, a keepalive that detects closed connections.
 func (s *sender) send(delta *coordpb.JobUpdate) error {
-	m := message{Job: s.view.Job.GetId(), First: s.sent == nil, Parts: map[string]string{}}
+	update := message{Job: s.view.Job.GetId(), First: s.sent == nil, Parts: map[string]string{}}
 	if len(delta.GetSteps()) > 0 {
-		m.Steps = columnsOf(delta.Steps)
+		update.Steps = columnsOf(delta.Steps)
 	}
 	if len(delta.GetEvaluations()) > 0 {
-		m.Evaluations = s.view.points()
+		update.Evaluations = s.view.points()
 	}
 
 	if o := s.view.Other; o != nil && !s.view.otherSent {
-		m.Other = &comparison{columnsOf(s.view.otherSteps), pointsOf(o.Evaluations, o.Best)}
+		update.Other = &comparison{columnsOf(s.view.otherSteps), pointsOf(o.Evaluations, o.Best)}
 		s.view.otherSent = true
 	}
 
@@ -221,7 +221,7 @@ func (s *sender) send(delta *coordpb.JobUpdate) error {
 			return err
 		}
 		if html := text.String(); html != s.sent[name] {
-			m.Parts[name] = html
+			update.Parts[name] = html
 		}
 	}
 
@@ -229,13 +229,13 @@ func (s *sender) send(delta *coordpb.JobUpdate) error {
 		s.sent = map[string]string{}
 	}
 
-	for name, html := range m.Parts {
+	for name, html := range update.Parts {
 		s.sent[name] = html
 	}
 
 	line := ": keepalive\n\n"
-	if m.Steps != nil || m.Evaluations != nil || m.Other != nil || len(m.Parts) > 0 {
-		line = fmt.Sprintf("data: %s\n\n", encode(m))
+	if update.Steps != nil || update.Evaluations != nil || update.Other != nil || len(update.Parts) > 0 {
+		line = fmt.Sprintf("data: %s\n\n", encode(update))
 	}
 
 	_ = s.flush.SetWriteDeadline(time.Now().Add(requestTimeout))

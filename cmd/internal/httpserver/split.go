@@ -27,8 +27,8 @@ type branch struct {
 // result closes l. Its goroutines are added to wg.
 func split(l net.Listener, wg *sync.WaitGroup) (plain, secure net.Listener) {
 	closed := make(chan struct{})
-	p := branch{l, make(chan net.Conn), closed}
-	s := branch{l, make(chan net.Conn), closed}
+	plainBranch := branch{l, make(chan net.Conn), closed}
+	secureBranch := branch{l, make(chan net.Conn), closed}
 	var pending sync.Map // pending holds connections that have sent no data.
 	wg.Go(func() {
 		defer pending.Range(func(conn, _ any) bool { _ = conn.(net.Conn).Close(); return true })
@@ -57,9 +57,9 @@ func split(l net.Listener, wg *sync.WaitGroup) (plain, secure net.Listener) {
 				}
 
 				_ = conn.SetReadDeadline(time.Time{})
-				to := p.conns
+				to := plainBranch.conns
 				if b[0] == recordTypeHandshake {
-					to = s.conns
+					to = secureBranch.conns
 				}
 
 				select {
@@ -71,7 +71,7 @@ func split(l net.Listener, wg *sync.WaitGroup) (plain, secure net.Listener) {
 		}
 	})
 
-	return p, s
+	return plainBranch, secureBranch
 }
 
 // Accept implements net.Listener.

@@ -225,13 +225,13 @@ func (f *evalFlags) writeSubmission(split *dataset.Split, texts []string, std cl
 // metadata.
 func (f *evalFlags) readTasks(cmd *cli.Command) (tasks []dataset.Task, err error) {
 	if f.adapter != "" {
-		p, err := adapter.Read(f.adapter)
+		saved, err := adapter.Read(f.adapter)
 		if err != nil {
 			return nil, err
 		}
 
 		var template dataset.Template
-		tasks, template, err = dataset.DescribedTasks(p.Metadata)
+		tasks, template, err = dataset.DescribedTasks(saved.Metadata)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", f.adapter, err)
 		}

@@ -344,11 +344,11 @@ func flagValue(args []string, name string) (value string) {
 func loadSchema(run, task, template string) (*pipeline.Schema, error) {
 	var metadata map[string]string
 	if run != "" && models.CheckAdapter(run) == nil {
-		p, err := adapter.Read(run)
+		saved, err := adapter.Read(run)
 		if err != nil {
 			return nil, err
 		}
-		metadata = p.Metadata
+		metadata = saved.Metadata
 	}
 
 	if task == "" && template == "" {

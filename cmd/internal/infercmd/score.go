@@ -249,9 +249,9 @@ func (s *scorer) pass(pairs []model.Pair) error {
 		return err
 	}
 
-	for i, rows := range logits {
-		shape := []int{len(pairs[i].Target), len(rows) / len(pairs[i].Target)}
-		s.logits = append(s.logits, checkpoint.F32(fmt.Sprintf("logits.%d", len(s.logits)), shape, rows))
+	for i, values := range logits {
+		shape := []int{len(pairs[i].Target), len(values) / len(pairs[i].Target)}
+		s.logits = append(s.logits, checkpoint.F32(fmt.Sprintf("logits.%d", len(s.logits)), shape, values))
 	}
 	return nil
 }

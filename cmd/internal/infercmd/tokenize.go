@@ -44,7 +44,7 @@ func tokenize(in *lineReader, tok tokenizer.Tokenizer, eos bool, w io.Writer) (e
 	defer func() { err = errors.Join(err, out.Flush()) }()
 
 	var text string
-	var row []byte
+	var encoded []byte
 	for {
 		if in.wouldBlock() {
 			if err := out.Flush(); err != nil {
@@ -65,19 +65,19 @@ func tokenize(in *lineReader, tok tokenizer.Tokenizer, eos bool, w io.Writer) (e
 			return in.errorf("found null, want a JSON string")
 		}
 
-		row = append(row[:0], '[')
+		encoded = append(encoded[:0], '[')
 		for _, id := range tok.Encode(text) {
-			row = append(strconv.AppendInt(row, int64(id), 10), ',')
+			encoded = append(strconv.AppendInt(encoded, int64(id), 10), ',')
 		}
 
 		if eos {
-			row = append(strconv.AppendInt(row, int64(tok.EOSID()), 10), ',')
+			encoded = append(strconv.AppendInt(encoded, int64(tok.EOSID()), 10), ',')
 		}
-		if len(row) > 1 {
-			row = row[:len(row)-1]
+		if len(encoded) > 1 {
+			encoded = encoded[:len(encoded)-1]
 		}
 
-		if _, err := out.Write(append(row, ']', '\n')); err != nil {
+		if _, err := out.Write(append(encoded, ']', '\n')); err != nil {
 			return nil // as above
 		}
 	}

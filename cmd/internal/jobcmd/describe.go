@@ -63,8 +63,8 @@ func Describe() *cli.Command {
 // writeJob prints a job's summary, followed by its workers, evaluations and settings.
 func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 	w = cli.Printable(w)
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	row := func(name, format string, args ...any) { fmt.Fprintf(t, name+"\t"+format+"\n", args...) }
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	row := func(name, format string, args ...any) { fmt.Fprintf(table, name+"\t"+format+"\n", args...) }
 	row("Job", "%s", j.Name)
 	row("Id", "%s", j.Id)
 	row("Status", "%s", j.Status)
@@ -106,16 +106,16 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 	}
 
 	if workers := s.Cluster.GetWorkers(); runs && len(workers) > 0 {
-		fmt.Fprintln(t)
-		if err := errors.Join(t.Flush(), writeWorkers(w, workers)); err != nil {
+		fmt.Fprintln(table)
+		if err := errors.Join(table.Flush(), writeWorkers(w, workers)); err != nil {
 			return err
 		}
 	}
 
 	if len(j.Evaluations) > 0 {
-		fmt.Fprintf(t, "\nEVALUATION\tSPLIT\tLOSS\tMETRICS\n")
+		fmt.Fprintf(table, "\nEVALUATION\tSPLIT\tLOSS\tMETRICS\n")
 		for _, e := range j.Evaluations {
-			fmt.Fprintf(t, "%s\t%s\t%.4f\t%s\n", jobview.Step(j, e.Step), e.Split, e.Loss, jobview.Score(e))
+			fmt.Fprintf(table, "%s\t%s\t%.4f\t%s\n", jobview.Step(j, e.Step), e.Split, e.Loss, jobview.Score(e))
 		}
 	}
 
@@ -124,13 +124,13 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 		if err := json.Unmarshal(j.Spec, &settings); err != nil {
 			return fmt.Errorf("job %s: settings: %w", j.Name, err)
 		}
-		fmt.Fprintf(t, "\nSETTING\tVALUE\n")
+		fmt.Fprintf(table, "\nSETTING\tVALUE\n")
 		for _, name := range slices.Sorted(maps.Keys(settings)) {
-			fmt.Fprintf(t, "%s\t%s\n", name, settings[name])
+			fmt.Fprintf(table, "%s\t%s\n", name, settings[name])
 		}
 	}
 
-	return t.Flush()
+	return table.Flush()
 }
 
 // writeWorkers prints a table of workers. LAG is the delay relative to the fastest worker.

@@ -35,11 +35,11 @@ func Logs() *cli.Command {
 		cli.AtLeast(0))
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		p := newLogPrinter(std.Out)
+		printer := newLogPrinter(std.Out)
 		if offline, err := isOffline(&f); err != nil {
 			return err
 		} else if offline {
-			return printStopped(ctx, cmd, &f, tail, p)
+			return printStopped(ctx, cmd, &f, tail, printer)
 		}
 
 		c, err := f.Connect(cmd)
@@ -65,9 +65,9 @@ func Logs() *cli.Command {
 		if follow {
 			c, err = f.Client(retryForever(cli.DefaultLog().Logger(std.Err)))
 			if err == nil {
-				_, err = c.Watch(ctx, req, p.print)
+				_, err = c.Watch(ctx, req, printer.print)
 			}
-			return errors.Join(err, p.err)
+			return errors.Join(err, printer.err)
 		}
 
 		u, err := client.CurrentState(ctx, coordpb.NewJobsClient(c), req)
@@ -75,8 +75,8 @@ func Logs() *cli.Command {
 			return err
 		}
 
-		p.print(u)
-		return p.err
+		printer.print(u)
+		return printer.err
 	}
 
 	return cmd

@@ -112,12 +112,12 @@ func writeJobs(w io.Writer, s *rundir.Status) error {
 		return err
 	}
 
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	if s.RunNumbers != nil {
-		fmt.Fprint(t, "RUN\t")
+		fmt.Fprint(table, "RUN\t")
 	}
 
-	fmt.Fprintln(t, "JOB\tSTATUS\tSTEP\tTIME\tLEFT\tLOSS\tSPEED\tBEST")
+	fmt.Fprintln(table, "JOB\tSTATUS\tSTEP\tTIME\tLEFT\tLOSS\tSPEED\tBEST")
 	for i, j := range s.Jobs {
 		var steps, elapsed, left, loss, speed string
 		if j.TotalSteps > 0 {
@@ -146,14 +146,14 @@ func writeJobs(w io.Writer, s *rundir.Status) error {
 			remarks = append(remarks, strings.Join(strings.Fields(j.Reason), " "))
 		}
 		if s.RunNumbers != nil {
-			fmt.Fprintf(t, "%d\t", s.RunNumbers[i])
+			fmt.Fprintf(table, "%d\t", s.RunNumbers[i])
 		}
 
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", j.Name, j.Status, steps, elapsed, left, loss, speed,
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", j.Name, j.Status, steps, elapsed, left, loss, speed,
 			strings.Join(remarks, "; "))
 	}
 
-	if err := t.Flush(); err != nil || s.Summary == "" {
+	if err := table.Flush(); err != nil || s.Summary == "" {
 		return err
 	}
 	_, err := fmt.Fprintln(w, s.Summary)

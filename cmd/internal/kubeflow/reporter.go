@@ -117,18 +117,18 @@ type metric struct {
 
 // status builds a complete report. Metric names match trainer_state.json.
 func (r *reporter) status(now time.Time) trainerStatus {
-	s := trainerStatus{LastUpdatedTime: now.UTC().Truncate(time.Second)}
+	current := trainerStatus{LastUpdatedTime: now.UTC().Truncate(time.Second)}
 	if total := r.job.GetTotalSteps(); total > 0 {
 		percent := int32(100 * r.job.Progress() / total)
-		s.ProgressPercentage = &percent
+		current.ProgressPercentage = &percent
 	}
 	if left := r.job.GetSecondsLeft(); left > 0 {
 		seconds := int32(min(math.Ceil(left), math.MaxInt32))
-		s.EstimatedRemainingSeconds = &seconds
+		current.EstimatedRemainingSeconds = &seconds
 	}
 
 	add := func(name string, value float64) {
-		s.Metrics = append(s.Metrics, metric{name, strconv.FormatFloat(value, 'g', -1, 64)})
+		current.Metrics = append(current.Metrics, metric{name, strconv.FormatFloat(value, 'g', -1, 64)})
 	}
 
 	if r.step != nil {
@@ -151,7 +151,7 @@ func (r *reporter) status(now time.Time) trainerStatus {
 		}
 	}
 
-	return s
+	return current
 }
 
 func send(ctx context.Context, s trainerStatus) error {

@@ -105,44 +105,45 @@ func (f *exportFlags) run(ctx context.Context, cmd *cli.Command, stderr io.Write
 		return err
 	}
 
-	p, err := adapter.Read(path)
+	saved, err := adapter.Read(path)
 	if err != nil {
 		return err
 	}
-	if err := f.resolve(cmd, path, p); err != nil {
+	if err := f.resolve(cmd, path, saved); err != nil {
 		return err
 	}
 
 	logger := cli.DefaultLog().Logger(stderr)
-	p.WarnIfUntrained(logger, path)
+	saved.WarnIfUntrained(logger, path)
 	f.model, err = models.Find(ctx, f.model, logger, stderr)
 	if err != nil {
 		return err
 	}
 	if f.format != formatPEFT {
-		return f.exportModel(p, logger)
+		return f.exportModel(saved, logger)
 	}
 
-	if why, ok := notForPEFT[p.Loader()]; ok {
+	if why, ok := notForPEFT[saved.Loader()]; ok {
 		fmt.Fprintln(stderr, "Warning:", why)
 	}
 
-	base, err := describeBase(f.model, &p, logger)
+	base, err := describeBase(f.model, &saved, logger)
 	if err != nil {
 		return err
 	}
 
 	name := cmp.Or(f.baseModel, hub.NameOf(f.model))
-	return f.writeDir(func(dir string) error { return adapter.ExportPEFT(dir, p, name, base) })
+	return f.writeDir(func(dir string) error { return adapter.ExportPEFT(dir, saved, name, base) })
 }
 
-// resolve applies the defaults for the adapter p in path, and checks that the format can hold it.
-func (f *exportFlags) resolve(cmd *cli.Command, path string, p adapter.File) (err error) {
+// resolve applies the defaults for the adapter saved in path, and checks that the format can hold
+// it.
+func (f *exportFlags) resolve(cmd *cli.Command, path string, saved adapter.File) (err error) {
 	switch {
 	case f.format != "":
 	case strings.EqualFold(filepath.Ext(f.out), ".gguf"):
 		f.format = formatGGUF
-	case p.Loader() == adapter.SentenceTransformers:
+	case saved.Loader() == adapter.SentenceTransformers:
 		f.format = formatMerged
 	default:
 		f.format = formatPEFT
@@ -153,20 +154,20 @@ func (f *exportFlags) resolve(cmd *cli.Command, path string, p adapter.File) (er
 	case slices.Contains([]string{".onnx", ".pt", ".pth", ".bin", ".safetensors", ".zip"}, ext):
 		return cmd.Usagef("--out %s: there is no export to a %s file; pass the name of a directory, or FILE.gguf",
 			f.out, ext)
-	case p.FineTuned && merges:
+	case saved.FineTuned && merges:
 		return fmt.Errorf("%s is already a Transformers model; use that directory", path)
-	case merges && !p.Mergeable():
+	case merges && !saved.Mergeable():
 		remedy := "train with --method lora"
-		if f.format == formatGGUF && !p.DecoderOnly() {
+		if f.format == formatGGUF && !saved.DecoderOnly() {
 			remedy = "train a decoder-only model with --method lora"
 		}
-		if p.Loader() != adapter.ModelCard {
+		if saved.Loader() != adapter.ModelCard {
 			remedy = "use --format peft, or " + remedy
 		}
 		return fmt.Errorf("%s has a prompt, which cannot be merged into the weights; %s", f.adapter, remedy)
 	case merges && f.baseModel != "":
 		return cmd.Usagef("--base-model does not apply to the format %s, which includes its base model", f.format)
-	case !merges && p.Loader() == adapter.ModelCard:
+	case !merges && saved.Loader() == adapter.ModelCard:
 		return fmt.Errorf("PEFT cannot express the per-layer prompts of %s; use the Transformers code in the "+
 			"model card of the run's adapter directory, or train with --prompt-layers input", f.adapter)
 	}
@@ -179,10 +180,10 @@ func (f *exportFlags) resolve(cmd *cli.Command, path string, p adapter.File) (er
 	}
 
 	// In the other cases, describeBase can assume a T5.
-	if f.model == "" && (merges || p.Loader() != adapter.PEFT || p.DecoderOnly()) {
+	if f.model == "" && (merges || saved.Loader() != adapter.PEFT || saved.DecoderOnly()) {
 		f.model, err = adapter.BaseModel(path)
 		f.model = hub.NameOf(f.model)
-		if err == nil && f.model == "" && p.DecoderOnly() {
+		if err == nil && f.model == "" && saved.DecoderOnly() {
 			err = fmt.Errorf("adapter %s does not name its model; pass it with --model", f.adapter)
 		}
 	}
@@ -191,7 +192,7 @@ func (f *exportFlags) resolve(cmd *cli.Command, path string, p adapter.File) (er
 }
 
 // exportModel writes the base model with the adapter merged into it.
-func (f *exportFlags) exportModel(p adapter.File, logger *slog.Logger) error {
+func (f *exportFlags) exportModel(saved adapter.File, logger *slog.Logger) error {
 	m, files, err := openModel(f.model)
 	if err != nil {
 		return err
@@ -207,20 +208,20 @@ func (f *exportFlags) exportModel(p adapter.File, logger *slog.Logger) error {
 	if err != nil {
 		return err
 	}
-	if own := p.Metadata["model_digest"]; own != "" && own != fmt.Sprintf("%x", digest) {
+	if own := saved.Metadata["model_digest"]; own != "" && own != fmt.Sprintf("%x", digest) {
 		return fmt.Errorf("adapter %s was trained on another model than %s; pass its model with --model",
 			f.adapter, hub.NameOf(m.Name()))
 	}
 
 	base := adapter.Model{Base: model.Describe(arch, m).Base, Name: hub.NameOf(m.Name()), Digest: digest}
-	if err := p.Check(base, logger); err != nil {
+	if err := saved.Check(base, logger); err != nil {
 		return fmt.Errorf("the adapter does not fit --model: %w", err)
 	}
-	if p.Loader() == adapter.SentenceTransformers && f.format == formatMerged {
-		return f.writeDir(func(dir string) error { return sentence.Export(dir, p, arch, m, files) })
+	if saved.Loader() == adapter.SentenceTransformers && f.format == formatMerged {
+		return f.writeDir(func(dir string) error { return sentence.Export(dir, saved, arch, m, files) })
 	}
 
-	tasks, name, _ := dataset.DescribedTasks(p.Metadata) // The export does not depend on them.
+	tasks, name, _ := dataset.DescribedTasks(saved.Metadata) // The export does not depend on them.
 	for _, task := range tasks {
 		template := cmp.Or(task.Config().Templates[name].Source, task.Config().Source)
 		if fields, _ := task.Fields(name); len(fields) != 1 || template != "{"+fields[0]+"}" {
@@ -232,7 +233,7 @@ func (f *exportFlags) exportModel(p adapter.File, logger *slog.Logger) error {
 		return fmt.Errorf("--format gguf needs a decoder-only model, not %s; use --format merged", base.ModelType)
 	}
 	if f.format == formatMerged {
-		return f.writeDir(func(dir string) error { return export.Transformers(dir, p.LoRA, m, files) })
+		return f.writeDir(func(dir string) error { return export.Transformers(dir, saved.LoRA, m, files) })
 	}
 
 	if _, err := os.Stat(f.out); err == nil && !f.force {
@@ -242,7 +243,7 @@ func (f *exportFlags) exportModel(p adapter.File, logger *slog.Logger) error {
 		return fmt.Errorf("--out %s: %w", f.out, err)
 	}
 
-	return export.GGUF(f.out, models.RunName(f.adapter), p.LoRA, arch, m, files)
+	return export.GGUF(f.out, models.RunName(f.adapter), saved.LoRA, arch, m, files)
 }
 
 // openModel opens the model in dir, or the embedded one if dir is empty.
@@ -255,10 +256,10 @@ func openModel(dir string) (*checkpoint.Model, fs.FS, error) {
 	return m, fsutil.DirFS(dir), err
 }
 
-// describeBase describes the model in dir and checks that p fits it. Without one, it assumes a T5
-// of the adapter's width, whose other sizes PEFT infers when loading. It adds to p what PEFT needs
-// from the model's weights.
-func describeBase(dir string, p *adapter.File, logger *slog.Logger) (adapter.Base, error) {
+// describeBase describes the model in dir and checks that saved fits it. Without one, it assumes a
+// T5 of the adapter's width, whose other sizes PEFT infers when loading. It adds to saved what PEFT
+// needs from the model's weights.
+func describeBase(dir string, saved *adapter.File, logger *slog.Logger) (adapter.Base, error) {
 	m, _, err := openModel(dir)
 	if err != nil {
 		return adapter.Base{}, err
@@ -272,7 +273,7 @@ func describeBase(dir string, p *adapter.File, logger *slog.Logger) (adapter.Bas
 
 	base := arch.Info().Base
 	if dir == "" {
-		base.Dim = p.Dim
+		base.Dim = saved.Dim
 		base.Layers = 0
 		base.Heads = 0
 		return base, nil
@@ -284,11 +285,11 @@ func describeBase(dir string, p *adapter.File, logger *slog.Logger) (adapter.Bas
 	}
 
 	base = model.Describe(arch, m).Base
-	if err := p.Check(adapter.Model{Base: base, Name: hub.NameOf(dir), Digest: digest}, logger); err != nil {
+	if err := saved.Check(adapter.Model{Base: base, Name: hub.NameOf(dir), Digest: digest}, logger); err != nil {
 		return base, fmt.Errorf("the adapter does not fit --model: %w", err)
 	}
 
-	*p, err = model.ForPEFT(m, *p)
+	*saved, err = model.ForPEFT(m, *saved)
 	return base, err
 }
 

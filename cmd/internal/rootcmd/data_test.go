@@ -68,7 +68,7 @@ func TestSplitsKeepTheirMeaning(t *testing.T) {
 	if f, err := outputs.ReadJobFile(run); err != nil || f.Settings.EvalExamples != 4 {
 		t.Errorf("got %+v, %v; want the 4 examples of --val-data", f, err)
 	}
-	wantAll(t, eval(run, "--data", dir), "not the rows that the run evaluated")
+	wantAll(t, eval(run, "--data", dir), "not the examples that the run evaluated")
 }
 
 func TestPredictReadsWhatTrains(t *testing.T) {

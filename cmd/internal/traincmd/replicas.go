@@ -94,7 +94,7 @@ func (o *options) replication(cmd *cli.Command, cfg *coordinator.Config) error {
 		return cmd.Usagef("--peers requires --id")
 	}
 
-	r := &replica.Replication{ID: o.id, Join: o.join, ElectionTimeout: o.election}
+	config := &replica.Replication{ID: o.id, Join: o.join, ElectionTimeout: o.election}
 	own := ""
 	seen := map[string]bool{}
 	for _, v := range o.peers {
@@ -112,15 +112,15 @@ func (o *options) replication(cmd *cli.Command, cfg *coordinator.Config) error {
 		if err := o.security.Check(cmd, flags.Address{Flag: "peers", Addr: addr}); err != nil {
 			return err
 		}
-		r.Peers = append(r.Peers, replica.Peer{ID: id, Addr: addr})
+		config.Peers = append(config.Peers, replica.Peer{ID: id, Addr: addr})
 	}
 
 	if own == "" {
 		return cmd.Usagef("--id %s: want one of --peers %s", o.id, strings.Join(o.peers, ","))
 	}
-	if len(r.Peers)%2 == 0 && !o.join {
+	if len(config.Peers)%2 == 0 && !o.join {
 		return cmd.Usagef("--peers %s: found %d replicas, want an odd number such as 3 or 5",
-			strings.Join(o.peers, ","), len(r.Peers))
+			strings.Join(o.peers, ","), len(config.Peers))
 	}
 
 	if o.raftListen == "" {
@@ -130,7 +130,7 @@ func (o *options) replication(cmd *cli.Command, cfg *coordinator.Config) error {
 		return err
 	}
 
-	cfg.Replication = r
+	cfg.Replication = config
 	return nil
 }
 

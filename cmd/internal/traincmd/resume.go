@@ -29,32 +29,32 @@ var restoredFlags = []string{
 
 // ResumeRun continues or extends the local run in dir, with the settings in its job.json.
 func ResumeRun(ctx context.Context, dir string, r ResumeOptions, std cli.IO) error {
-	f, err := readResumable(dir)
+	jobFile, err := readResumable(dir)
 	if err == nil {
 		// Like dpt train, a command that is repeated after its last step completes the outputs.
-		repeated := cmp.Or(r.Steps, int64(r.Epochs)*f.Settings.StepsPerEpoch) == f.Settings.Steps
-		err = f.Request.Extend(f.Settings, f.Finished && !repeated, r.Steps, r.Epochs)
+		repeated := cmp.Or(r.Steps, int64(r.Epochs)*jobFile.Settings.StepsPerEpoch) == jobFile.Settings.Steps
+		err = jobFile.Request.Extend(jobFile.Settings, jobFile.Finished && !repeated, r.Steps, r.Epochs)
 	}
 
 	if err != nil {
 		return cli.Permanent(fmt.Errorf("cannot resume %s: %w", dir, err))
 	}
 
-	s := *f.Request
-	s.Model = f.Settings.Model
-	if _, err := os.Stat(s.Model); err != nil {
-		s.Model = hub.NameOf(s.Model) // Download the same commit again.
+	settings := *jobFile.Request
+	settings.Model = jobFile.Settings.Model
+	if _, err := os.Stat(settings.Model); err != nil {
+		settings.Model = hub.NameOf(settings.Model) // Download the same commit again.
 	}
 
-	f.Flags["steps"] = fmt.Sprint(s.Steps)
-	f.Flags["epochs"] = fmt.Sprint(s.Epochs)
+	jobFile.Flags["steps"] = fmt.Sprint(settings.Steps)
+	jobFile.Flags["epochs"] = fmt.Sprint(settings.Epochs)
 	if r.AllowMixedNumerics {
-		f.Flags["allow-mixed-numerics"] = "true"
+		jobFile.Flags["allow-mixed-numerics"] = "true"
 	}
 
 	args := []string{"--resume", "--out=" + dir}
 	for _, name := range restoredFlags {
-		if value := f.Flags[name]; value != "" {
+		if value := jobFile.Flags[name]; value != "" {
 			args = append(args, "--"+name+"="+value)
 		}
 	}
@@ -67,11 +67,11 @@ func ResumeRun(ctx context.Context, dir string, r ResumeOptions, std cli.IO) err
 	}
 
 	o.listen = "127.0.0.1:0"
-	o.resumed = f
+	o.resumed = jobFile
 	if err := cmp.Or(o.devices.Check(cmd, &cfg.Nodes, true), o.http.Check(cmd, &o.security)); err != nil {
 		return err
 	}
-	return o.run(ctx, cmd, s, cfg, log.For(std.Err), std)
+	return o.run(ctx, cmd, settings, cfg, log.For(std.Err), std)
 }
 
 // readResumable reads the job.json of a local run that still has its state.

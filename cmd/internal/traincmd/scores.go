@@ -100,7 +100,7 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 	}
 
 	if e := res.Evaluations[0]; e.Split == job.CrossValidation {
-		fmt.Fprintf(w, "Cross-validated scores on %d held-out rows; the saved head was then fitted to all %d:\n",
+		fmt.Fprintf(w, "Cross-validated scores on %d held-out examples; the saved head was then fitted to all %d:\n",
 			e.Examples, res.Spec.TrainExamples)
 	} else {
 		fmt.Fprintf(w, "Scores on the %d examples of split %s:\n", res.Spec.EvalExamples, e.Split)

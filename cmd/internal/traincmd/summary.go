@@ -211,7 +211,7 @@ func nextCommands(s job.Settings, run string, sum Summary) []string {
 		slices.Concat([]string{dpt, "serve", run}, tokenizer),
 	}
 
-	if split == job.CrossValidation { // Every row of the data has been trained on.
+	if split == job.CrossValidation { // Every example has been trained on.
 		list[0] = slices.Concat([]string{dpt, "eval", run}, tokenizer, flag("--data", "TEST_FILE"))
 	}
 

@@ -68,13 +68,13 @@ func (w Work) Assign() (shards, audits [][]int, err error) {
 		return nil, nil, fmt.Errorf("assign %d micro-batches: found no ranks, want at least one", len(w.Costs))
 	}
 
-	d := newAssignment(w)
+	assigned := newAssignment(w)
 	for r, v := range w.Speeds {
 		if !(v > 0) {
 			return nil, nil, fmt.Errorf("assign %d micro-batches: rank %d has speed %v, want a positive one",
 				len(w.Costs), r, v)
 		}
-		d.pace[r] = 1 / v
+		assigned.pace[r] = 1 / v
 	}
 
 	longestFirst := make([]int, len(w.Costs))
@@ -84,40 +84,40 @@ func (w Work) Assign() (shards, audits [][]int, err error) {
 
 	sort.SliceStable(longestFirst, func(a, b int) bool { return w.Costs[longestFirst[a]] > w.Costs[longestFirst[b]] })
 	for i := range w.Costs {
-		if r, ok := w.Cached[i]; ok && !d.bars(i, r) {
-			d.owner[i] = r
-		} else if r, ok := w.InProgress[i]; ok && !d.bars(i, r) {
-			d.owner[i] = r
-			d.inProgress[r] += w.Costs[i]
-			d.loads[r] += float64(w.Costs[i])
+		if r, ok := w.Cached[i]; ok && !assigned.bars(i, r) {
+			assigned.owner[i] = r
+		} else if r, ok := w.InProgress[i]; ok && !assigned.bars(i, r) {
+			assigned.owner[i] = r
+			assigned.inProgress[r] += w.Costs[i]
+			assigned.loads[r] += float64(w.Costs[i])
 		}
 	}
 
 	for _, i := range longestFirst {
-		if d.owner[i] >= 0 {
+		if assigned.owner[i] >= 0 {
 			// The micro-batch stays with its current rank.
-		} else if err := d.place(task{micro: i}); err != nil {
+		} else if err := assigned.place(task{micro: i}); err != nil {
 			return nil, nil, err
 		}
 		if w.Audited[i] && len(w.Speeds) > 1 {
-			if err := d.place(task{micro: i, audit: true}); err != nil {
+			if err := assigned.place(task{micro: i, audit: true}); err != nil {
 				return nil, nil, err
 			}
 		}
 	}
 
-	for d.improve() {
+	for assigned.improve() {
 	}
-	d.search()
+	assigned.search()
 
 	for _, i := range longestFirst {
-		if w.Audited[i] && d.auditor[i] < 0 {
-			_ = d.place(task{micro: i, audit: true}) // It may have moved to a class that has an auditor.
+		if w.Audited[i] && assigned.auditor[i] < 0 {
+			_ = assigned.place(task{micro: i, audit: true}) // It may have moved to a class that has an auditor.
 		}
 	}
 
-	d.measure(longestFirst)
-	shards, audits = d.lists()
+	assigned.measure(longestFirst)
+	shards, audits = assigned.lists()
 	return shards, audits, nil
 }
 

@@ -116,14 +116,14 @@ func (s *Sync) receive(b ids.Blob, next func() ([]byte, error)) error {
 
 // Fetch implements coordpb.BlobsServer: it sends a blob to a replica or a worker.
 func (s *Sync) Fetch(m *coordpb.FetchBlob, stream grpc.ServerStreamingServer[coordpb.BlobChunk]) error {
-	d, err := ids.DigestOf(m.Digest)
+	digest, err := ids.DigestOf(m.Digest)
 	if err != nil || len(m.WorkerId) > coordpb.MaxNameLength {
 		return status.Errorf(codes.InvalidArgument, "blob for a worker id of %d bytes, want at most %d: %v",
 			len(m.WorkerId), coordpb.MaxNameLength, err)
 	}
 
 	var sent error
-	err = s.read(ids.Blob{Digest: d}, func(r io.Reader) error {
+	err = s.read(ids.Blob{Digest: digest}, func(r io.Reader) error {
 		chunk := make([]byte, coordpb.ChunkSize)
 		for {
 			n, err := io.ReadFull(r, chunk)
@@ -146,7 +146,7 @@ func (s *Sync) Fetch(m *coordpb.FetchBlob, stream grpc.ServerStreamingServer[coo
 	case sent != nil:
 		return sent
 	case errors.Is(err, blobs.ErrMissing):
-		return status.Errorf(codes.NotFound, "replica %s has no blob %s", s.opts.Node.ID(), d.Short())
+		return status.Errorf(codes.NotFound, "replica %s has no blob %s", s.opts.Node.ID(), digest.Short())
 	case err != nil:
 		s.opts.Logger.Error("blob not sent", "reason", err)
 		return status.Errorf(codes.Unavailable, "replica %s: %v", s.opts.Node.ID(), err)
@@ -174,12 +174,12 @@ func (s *Sync) Store(stream grpc.ClientStreamingServer[coordpb.StoreBlob, coordp
 	}
 
 	// Reject unexpected uploads before reading any data.
-	u := Upload{Worker: h.WorkerId, Generation: ids.Generation(h.Generation), Step: ids.Step(h.Step)}
+	upload := Upload{Worker: h.WorkerId, Generation: ids.Generation(h.Generation), Step: ids.Step(h.Step)}
 	b := ids.Blob{Digest: d, Size: h.Size}
-	if err := s.beginUpload(u, b); err != nil {
+	if err := s.beginUpload(upload, b); err != nil {
 		return err
 	}
-	defer s.endUpload(u)
+	defer s.endUpload(upload)
 	s.opts.Admit(stream.Context())
 
 	err = s.receive(b, func() ([]byte, error) {
@@ -189,7 +189,7 @@ func (s *Sync) Store(stream grpc.ClientStreamingServer[coordpb.StoreBlob, coordp
 		} else if err != nil {
 			return nil, &peerError{err}
 		}
-		s.recordTransfer(u.Worker)
+		s.recordTransfer(upload.Worker)
 		if m.GetHead() != nil {
 			return nil, &blobs.ContentError{Text: "got a second header, want a chunk"}
 		}
@@ -202,12 +202,12 @@ func (s *Sync) Store(stream grpc.ClientStreamingServer[coordpb.StoreBlob, coordp
 	case errors.As(err, &peer):
 		return peer.err
 	case errors.As(err, &content):
-		return status.Errorf(codes.InvalidArgument, "trainer state after step %d: %v", u.Step, content)
+		return status.Errorf(codes.InvalidArgument, "trainer state after step %d: %v", upload.Step, content)
 	case err != nil:
 		return status.Errorf(codes.Unavailable, "replica %s: %v", s.opts.Node.ID(), err)
 	}
 
-	s.recordTransfer(u.Worker)
+	s.recordTransfer(upload.Worker)
 	return stream.SendAndClose(&coordpb.StoredBlob{})
 }
 

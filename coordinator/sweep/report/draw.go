@@ -189,40 +189,40 @@ func (l legend) draw(c draw.Canvas) {
 
 // plot converts the panel to a plot and adds its series to key.
 func (p panel) plot(key *legend) (*plot.Plot, error) {
-	l := plot.New()
-	l.Title.Text = p.title
-	l.X.Label.Text = p.x
-	l.Y.Label.Text = p.y
-	l.BackgroundColor = color.White
+	chart := plot.New()
+	chart.Title.Text = p.title
+	chart.X.Label.Text = p.x
+	chart.Y.Label.Text = p.y
+	chart.BackgroundColor = color.White
 	if p.axes != nil {
-		return l, p.addParallel(l, key)
+		return chart, p.addParallel(chart, key)
 	}
 
 	grid := plotter.NewGrid()
 	grid.Vertical.Color = color.Gray{225}
 	grid.Horizontal.Color = color.Gray{225}
-	l.Add(grid)
+	chart.Add(grid)
 
 	if p.names != nil {
-		if err := p.addBars(l, key); err != nil {
+		if err := p.addBars(chart, key); err != nil {
 			return nil, err
 		}
 	} else {
 		if p.log {
-			l.X.Scale = plot.LogScale{}
+			chart.X.Scale = plot.LogScale{}
 		}
 		if p.ticks != nil {
-			l.X.Tick.Marker = marks(p.ticks)
+			chart.X.Tick.Marker = marks(p.ticks)
 		}
 		for _, s := range p.series {
-			if err := s.addLine(l, key); err != nil {
+			if err := s.addLine(chart, key); err != nil {
 				return nil, err
 			}
 		}
 	}
 
-	p.scaleAxes(l)
-	return l, nil
+	p.scaleAxes(chart)
+	return chart, nil
 }
 
 func marks(ticks []tick) (list plot.ConstantTicks) {

@@ -209,7 +209,7 @@ func TestTrainingDigestOfDecoders(t *testing.T) {
 	pairs = append(pairs, pairs...) // Four examples share their first two tokens.
 	prefix := &adapter.Prefix{Length: 2}
 	for _, a := range arch.Info().Attention {
-		prefix.Layers = append(prefix.Layers, adapter.LayerPrompt{Name: a.Name, Rows: seeded(a.Name, 2*70)})
+		prefix.Layers = append(prefix.Layers, adapter.LayerPrompt{Name: a.Name, Embeddings: seeded(a.Name, 2*70)})
 	}
 	gradients := func(e engine.Engine) [3][]float32 {
 		defer e.Close()

@@ -3,10 +3,7 @@
 package cpu
 
 // #include "kernels.h"
-import (
-	"C"
-	"fmt"
-)
+import "C"
 
 import (
 	"fmt"

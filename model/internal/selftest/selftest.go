@@ -132,7 +132,7 @@ func compute(e *tracer, arch nn.Architecture, w nn.Weights) error {
 		tuned.Prefix = &adapter.Prefix{Length: 4}
 		for i, a := range cfg.Attention {
 			if i == 0 || cfg.DecoderOnly {
-				tuned.Prefix.Layers = append(tuned.Prefix.Layers, adapter.LayerPrompt{Name: a.Name, Rows: prompt})
+				tuned.Prefix.Layers = append(tuned.Prefix.Layers, adapter.LayerPrompt{Name: a.Name, Embeddings: prompt})
 			}
 		}
 		if err := m.LossGrads(tuned, [][]nn.Pair{pairs[1:]}, [][]float64{{0}}, grads); err != nil {

@@ -111,7 +111,7 @@ func (s *Server) infer(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	t := textRequest{texts: texts, stops: params.Stop, maxTokens: params.MaxNewTokens, maxTokensName: "max_new_tokens"}
+	textReq := textRequest{texts: texts, stops: params.Stop, maxTokens: params.MaxNewTokens, maxTokensName: "max_new_tokens"}
 	asksForText := req.Stream != nil || params.MaxNewTokens != nil || params.Stop != nil ||
 		params.Details != nil || params.ReturnFullText != nil
 	classifies := p.schemas[0].Labels != nil && !asksForText
@@ -120,18 +120,18 @@ func (s *Server) infer(w http.ResponseWriter, r *http.Request) error {
 		if params.Temperature != nil || params.TopK != nil || params.TopP != nil {
 			params.DoSample = cmp.Or(params.DoSample, new(true))
 		}
-		t.generation = params.GenerationConfig
+		textReq.generation = params.GenerationConfig
 	}
 
-	if err := s.prepare(r.Context(), p, &t); err != nil {
+	if err := s.prepare(r.Context(), p, &textReq); err != nil {
 		return err
 	}
 
 	switch {
-	case params.Truncation == "do_not_truncate" && truncated(t.inputs) != nil:
-		return badRequest("an input exceeds %d tokens, and truncation is do_not_truncate", t.pre.MaxSource)
+	case params.Truncation == "do_not_truncate" && truncated(textReq.inputs) != nil:
+		return badRequest("an input exceeds %d tokens, and truncation is do_not_truncate", textReq.pre.MaxSource)
 	case classifies:
-		return s.inferLabels(w, r, &t, params)
+		return s.inferLabels(w, r, &textReq, params)
 	case params.FunctionToApply != "":
 		return badRequest("function_to_apply has no effect on text generation; omit it")
 	}
@@ -145,7 +145,7 @@ func (s *Server) infer(w http.ResponseWriter, r *http.Request) error {
 		}
 	}
 
-	results, err := s.run(r.Context(), &t, emit)
+	results, err := s.run(r.Context(), &textReq, emit)
 	if err != nil {
 		return err
 	}
@@ -157,7 +157,7 @@ func (s *Server) infer(w http.ResponseWriter, r *http.Request) error {
 		}
 		out = append(out, generatedText{
 			Text: &result.text, Summary: &result.text, Translation: &result.text,
-			Details: t.details(i, result), Truncated: t.inputs[i].Truncated,
+			Details: textReq.details(i, result), Truncated: textReq.inputs[i].Truncated,
 		})
 	}
 
@@ -165,7 +165,7 @@ func (s *Server) infer(w http.ResponseWriter, r *http.Request) error {
 		// Clients skip the text of a special token.
 		unsent := results[0].unsent
 		out[0].Index = events + 1
-		out[0].Token = &streamToken{ID: t.pre.Tokenizer.EOSID(), Text: unsent, Special: unsent == ""}
+		out[0].Token = &streamToken{ID: textReq.pre.Tokenizer.EOSID(), Text: unsent, Special: unsent == ""}
 		sendEvent(w, out[0])
 	} else {
 		writeJSON(w, http.StatusOK, out)

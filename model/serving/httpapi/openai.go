@@ -149,7 +149,7 @@ func (s *Server) complete(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	t, err := c.request(chat)
+	textReq, err := c.request(chat)
 	if err != nil {
 		return err
 	}
@@ -158,20 +158,20 @@ func (s *Server) complete(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	if err := s.prepare(r.Context(), p, &t); err != nil {
+	if err := s.prepare(r.Context(), p, &textReq); err != nil {
 		return err
 	}
 
 	out := completionWriter{w: w, chat: chat, stream: c.Stream, role: "assistant", res: completionResponse{
-		ID: "cmpl-" + rand.Text(), Created: time.Now().Unix(), Model: t.adapter.Name, Truncated: truncated(t.inputs),
-		Fingerprint: fmt.Sprintf("fp_%x", t.adapter.Loaded.UnixNano()),
+		ID: "cmpl-" + rand.Text(), Created: time.Now().Unix(), Model: textReq.adapter.Name, Truncated: truncated(textReq.inputs),
+		Fingerprint: fmt.Sprintf("fp_%x", textReq.adapter.Loaded.UnixNano()),
 	}}
 	var emit func(int, int32, string)
 	if c.Stream {
 		emit = func(i int, _ int32, text string) { out.add(i, text, nil) }
 	}
 
-	results, err := s.run(r.Context(), &t, emit)
+	results, err := s.run(r.Context(), &textReq, emit)
 	if err != nil {
 		return err
 	}
@@ -183,7 +183,7 @@ func (s *Server) complete(w http.ResponseWriter, r *http.Request) error {
 			reason = "length"
 		}
 		out.add(i, result.unsent, &reason)
-		read += t.inputs[i].Tokens()
+		read += textReq.inputs[i].Tokens()
 		written += result.tokens
 	}
 

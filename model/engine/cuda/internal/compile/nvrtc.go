@@ -5,15 +5,11 @@ package main
 // #cgo LDFLAGS: -ldl
 // #include <stdlib.h>
 // #include "nvrtc.h"
-import (
-	"C"
-	"fmt"
-	"slices"
-	"strings"
-)
+import "C"
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"unsafe"
 

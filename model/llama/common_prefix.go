@@ -6,36 +6,36 @@ import (
 	"github.com/dptune/dpt/model/nn"
 )
 
-// stem is what precedes the distinct tokens of all examples in a call: the per-layer prompts, the
-// input prompt and the shared start of the sources. Its forward pass runs once per call, and its
-// backward pass once per micro-batch.
-type stem struct {
-	trace // Its batch is nil if the stem has only per-layer prompts, which do not pass through layers.
-	rows  int
-	keys  []engine.Tensor // [rows, 2·kv] for each layer; nil if there are no rows
-	grads []engine.Tensor // [micro-batches·rows, 2·kv] for each layer
+// commonPrefix is what precedes the distinct tokens of all examples in a call: the per-layer
+// prompts, the input prompt and the tokens that start every source. Its forward pass runs once per
+// call, and its backward pass once per micro-batch.
+type commonPrefix struct {
+	trace // Its batch is nil if there are only per-layer prompts, which do not pass through layers.
+	length int // length counts prompt vectors and tokens.
+	keys  []engine.Tensor // [length, 2·kv] for each layer; nil if length is 0
+	grads []engine.Tensor // [micro-batches·length, 2·kv] for each layer
 }
 
 // gradRows returns the rows of grads that belong to a micro-batch.
-func (s *stem) gradRows(microBatch int) engine.Span {
-	return engine.Span{Start: microBatch * s.rows, Len: s.rows}
+func (s *commonPrefix) gradRows(microBatch int) engine.Span {
+	return engine.Span{Start: microBatch * s.length, Len: s.length}
 }
 
-// BeginPrompt implements nn.PromptAccumulator. It runs the stem's forward pass.
+// BeginPrompt implements nn.PromptAccumulator. It runs the common prefix's forward pass.
 func (m *network) BeginPrompt(p *nn.Prompt) {
 	m.Part("prompt forward")
-	prefix := engine.Span{Len: p.Prefix.Rows()}
-	s := stem{rows: prefix.Len + p.Rows + len(p.Shared)}
+	prefix := engine.Span{Len: p.Prefix.Len()}
+	s := commonPrefix{length: prefix.Len + p.Length + len(p.CommonPrefix)}
 	for layer := 0; p.Prefix != nil && layer < len(m.layers); layer++ {
 		m.Tmp.Reset()
 		keys, _ := m.prefixKeys(m.Call, layer, p.Prefix)
 		s.keys = append(s.keys, keys)
 	}
 
-	if s.rows > prefix.Len {
+	if s.length > prefix.Len {
 		b := &batch{prompt: p.X, context: s.keys}
-		all := nn.AppendRows(nil, engine.Span{Len: s.rows})
-		m.add(b, prefix, complemented(engine.Span{Len: p.Rows}), p.Shared)
+		all := nn.AppendRows(nil, engine.Span{Len: s.length})
+		m.add(b, prefix, complemented(engine.Span{Len: p.Length}), p.CommonPrefix)
 		b.keep = func(keys engine.Tensor) { s.keys = append(s.keys, m.Gather(m.Call, keys, all)) }
 		s.keys = nil
 		_, s.trace = m.forward(b, m.Call)
@@ -43,18 +43,18 @@ func (m *network) BeginPrompt(p *nn.Prompt) {
 	}
 
 	for range s.keys {
-		s.grads = append(s.grads, m.Zeros(m.Call, p.MicroBatches*s.rows, 2*m.cfg.kv()))
+		s.grads = append(s.grads, m.Zeros(m.Call, p.MicroBatches*s.length, 2*m.cfg.kv()))
 	}
-	m.stem = s
+	m.common = s
 }
 
-// EndPrompt implements nn.PromptAccumulator. The stem predicts no target, so its gradient comes
-// only from its keys and values.
+// EndPrompt implements nn.PromptAccumulator. The common prefix predicts no target, so its gradient
+// comes only from its keys and values.
 func (m *network) EndPrompt(p *nn.Prompt) {
 	m.Part("prompt backward")
-	s := &m.stem
+	s := &m.common
 	for i := range p.MicroBatches {
-		accumulated := func(layer int) engine.Tensor { return m.Rows(s.grads[layer], s.gradRows(i).Start, s.rows) }
+		accumulated := func(layer int) engine.Tensor { return m.Rows(s.grads[layer], s.gradRows(i).Start, s.length) }
 		if s.batch == nil {
 			for layer := range s.grads {
 				m.Tmp.Reset()
@@ -76,9 +76,9 @@ func (m *network) EndPrompt(p *nn.Prompt) {
 			}
 		})
 
-		if p.Rows > 0 {
-			rows := nn.AppendRows(nil, engine.Span{Start: i * p.Rows, Len: p.Rows})
-			m.Engine.ScatterRows(p.DX, m.Rows(dx, 0, p.Rows), m.Batch.Index(rows))
+		if p.Length > 0 {
+			rows := nn.AppendRows(nil, engine.Span{Start: i * p.Length, Len: p.Length})
+			m.Engine.ScatterRows(p.DX, m.Rows(dx, 0, p.Length), m.Batch.Index(rows))
 		}
 	}
 }
