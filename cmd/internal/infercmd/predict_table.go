@@ -152,7 +152,8 @@ func (p *predictor) warnHeaderless(name string) {
 func (p *predictor) rowInput(fields map[string]string) (*pipeline.Input, error) {
 	for _, name := range p.fields() {
 		if !utf8.ValidString(fields[name]) {
-			return nil, fmt.Errorf("field %q is not valid UTF-8; convert the input to UTF-8", name)
+			return nil, fmt.Errorf("field %q is not valid UTF-8; convert the input to UTF-8, or set --encoding "+
+				"to read a file in another encoding", name)
 		}
 	}
 

@@ -23,7 +23,7 @@ func TestReadingFlagsFixTheErrorsThatNameThem(t *testing.T) {
 		{text: "text,label\n\"a\"b,late\n", remedy: "or --quoting", flag: "--quoting=none", source: `\"a\"b`},
 		{text: "text,label\n'a,b',late\n", remedy: "check --delimiter", flag: "--quote='", source: "a,b"},
 		{text: "text#label\na,b#late\n", remedy: "check --delimiter", flag: "--delimiter=#", source: "a,b"},
-		{text: "late,a\nlate,a\n", remedy: "is missing", flag: "--columns=label,text", source: "a"},
+		{text: "late,a\nearly,b\n", remedy: "is missing", flag: "--columns=label,text", source: "a"},
 		{
 			trained: dataset.Dialect{Quote: "'"},
 			text:    "text,label\n'a,late\n", remedy: "set --quote", flag: "--quoting=none", source: "'a",
