@@ -63,11 +63,13 @@ func (a *Accumulator) Add(offset int, values []float32, limit float64) error {
 	if offset < 0 || offset > len(a.words)-len(values) {
 		return fmt.Errorf("add %d values at offset %d: the accumulator holds %d", len(values), offset, len(a.words))
 	}
+
 	dst := a.words[offset : offset+len(values)]
 	overflow, largest := addFloat32s(dst, values)
 	if !overflow && float64(largest) < limit {
 		return nil
 	}
+
 	// Subtraction modulo 2^128 undoes addition modulo 2^128, whether it wrapped or not.
 	index := -1
 	for i, v := range values {
@@ -77,6 +79,7 @@ func (a *Accumulator) Add(offset int, values []float32, limit float64) error {
 			index = offset + i
 		}
 	}
+
 	for i, v := range values {
 		if !(math.Abs(float64(v)) < limit) {
 			return &RangeError{Index: offset + i, Value: float64(v), Limit: limit}
@@ -91,6 +94,7 @@ func addFloat32s(dst []word, values []float32) (overflow bool, largest float32) 
 	var overflows uint64
 	var magnitude uint32
 	dst = dst[:len(values)]
+
 	for i, v := range values {
 		b := math.Float32bits(v)
 		x := fromExactFloat32(b) // This is fromFloat32, which is too large to be inlined.
@@ -99,8 +103,10 @@ func addFloat32s(dst []word, values []float32) (overflow bool, largest float32) 
 		}
 		var o uint64
 		dst[i], o = dst[i].plus(x)
-		overflows, magnitude = overflows|o, max(magnitude, b<<1)
+		overflows = overflows | o
+		magnitude = max(magnitude, b<<1)
 	}
+
 	return overflows>>63 != 0, math.Float32frombits(magnitude >> 1)
 }
 

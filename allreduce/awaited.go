@@ -19,9 +19,11 @@ func (n *Node) Awaited(job string, generation Generation) (peer *PeerError, hops
 func (g *Group) awaited() (peer *PeerError, hops int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if g.err != nil {
 		return nil, 0
 	}
+
 	select {
 	case <-g.joinOver:
 	default:
@@ -37,9 +39,11 @@ func (g *Group) awaited() (peer *PeerError, hops int) {
 		}
 		return nil, 0
 	}
+
 	if !g.op.running {
 		return nil, 0
 	}
+
 	h := g.op.hop()
 	switch {
 	case g.op.sending != nil:
@@ -49,6 +53,7 @@ func (g *Group) awaited() (peer *PeerError, hops int) {
 	default:
 		return nil, 0
 	}
+
 	// A large vector needs several rounds.
 	perPhase := max(1, len(g.members)-1)
 	return peer, 1 + (2*(h.index/perPhase)+int(h.phase-Reduce))*len(g.members) + h.index%perPhase

@@ -81,6 +81,7 @@ func (e *PeerError) Error() string {
 	case e.Action != Joining:
 		where += ", between steps"
 	}
+
 	verb := ""
 	if e.Aborted {
 		verb = "it aborted because of "

@@ -62,7 +62,8 @@ var float32Units = func() (units [512]word) {
 // fromExactFloat32 is fromFloat32 for the bits of a value that needs no rounding. It multiplies
 // instead of shifting, which needs no branches.
 func fromExactFloat32(b uint32) (w word) {
-	m, unit := uint64(b&(1<<mantissa32-1)|1<<mantissa32), &float32Units[b>>mantissa32]
+	m := uint64(b&(1<<mantissa32-1) | 1<<mantissa32)
+	unit := &float32Units[b>>mantissa32]
 	w.hi, w.lo = bits.Mul64(m, unit.lo)
 	w.hi += m * unit.hi
 	return w
@@ -113,10 +114,12 @@ func (w word) roundedShift(s uint) uint64 {
 	if s == 0 {
 		return w.lo
 	}
+
 	q := w.lo>>s | w.hi<<(64-s) | w.hi>>(s-64)
 	rest := w.minus(shiftedLeft(q, s))
 	half := shiftedLeft(1, s-1)
 	above := rest.hi > half.hi || rest.hi == half.hi && rest.lo > half.lo
+
 	// A shift of more than 128 makes half vanish, but then w, which has at most
 	// 128 bits, is below it.
 	if s <= 128 && (above || rest == half && q&1 == 1) {
@@ -129,15 +132,22 @@ func (w word) roundedShift(s uint) uint64 {
 func (w word) float64() float64 {
 	sign := uint64(int64(w.hi) >> 63)
 	lo, carry := bits.Add64(w.lo^sign, sign&1, 0)
-	hi, exponent := w.hi^sign+carry, 64-fractionBits // The minimum value maps to its magnitude, 2^127.
+
+	// The minimum value maps to its magnitude, 2^127.
+	hi := w.hi ^ sign + carry
+	exponent := 64 - fractionBits
 	if hi == 0 {
-		hi, lo, exponent = lo, 0, exponent-64
+		hi = lo
+		lo = 0
+		exponent -= 64
 	}
+
 	// Keep the leading 63 bits, and set the last of them if any later bit is set. The conversion then
 	// rounds correctly, and the scaling is exact.
 	n := bits.LeadingZeros64(hi) & 63
 	top := hi<<n | lo>>1>>(63-n)
 	rest := top&1 | lo<<n
 	top = top>>1 | (rest|-rest)>>63
+
 	return float64(int64(top)) * math.Float64frombits(sign<<63|uint64(1023+exponent+1-n)<<52)
 }

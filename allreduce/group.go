@@ -81,13 +81,16 @@ func (g *Group) leave(err error) { g.endWith(err, true) }
 func (g *Group) endWith(err error, graceful bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if g.err != nil {
 		return
 	}
+
 	g.err = err
 	g.graceful = graceful && !g.op.running
 	g.op.acc = nil // Ownership returns to the caller.
 	g.end(err)
+
 	if !g.graceful {
 		g.node.log.Debug("all-reduce group ended",
 			"job", g.job, "generation", g.generation, "rank", g.rank, "reason", err)
@@ -112,6 +115,7 @@ func (g *Group) Close() error {
 func (g *Group) run() {
 	defer close(g.finished)
 	defer g.node.unregister(g)
+
 	<-g.joinOver
 	<-g.life.Done()
 	g.mu.Lock()
@@ -120,10 +124,12 @@ func (g *Group) run() {
 		abort = g.abortMessage(g.err)
 	}
 	g.mu.Unlock()
+
 	var closing sync.WaitGroup
 	for _, o := range g.outLinks {
 		closing.Go(func() { o.close(abort, g.node.config.linger) })
 	}
+
 	closing.Wait()
 	for _, i := range g.inLinks {
 		g.mu.Lock()
@@ -175,9 +181,11 @@ func (g *Group) peerErrorLocked(rank Rank, action Action, err error) *PeerError 
 		Pass:       g.last.pass,
 		Err:        err,
 	}
+
 	if g.op.running {
 		at := g.op.hop()
-		e.Phase, e.Hop = at.phase, at.index
+		e.Phase = at.phase
+		e.Hop = at.index
 	}
 	return e
 }

@@ -46,12 +46,14 @@ func decodeHello(b []byte) (hello, error) {
 	if b[0] != wireVersion {
 		return hello{}, fmt.Errorf("hello uses version %d of the all-reduce protocol, want %d", b[0], wireVersion)
 	}
+
 	h := hello{
 		generation: Generation(binary.LittleEndian.Uint64(b[1:])),
 		from:       Rank(binary.LittleEndian.Uint32(b[9:])),
 		size:       int(binary.LittleEndian.Uint32(b[13:])),
 		job:        string(b[helloSize:]),
 	}
+
 	copy(h.members[:], b[17:])
 	if h.size < 2 || h.size > maxMembers || int(h.from) >= h.size {
 		return hello{}, fmt.Errorf("hello from rank %d of %d, want a rank below a size of 2 to %d",

@@ -44,9 +44,11 @@ func peerLinks(plans ...schedule) (ins []*inLink, outs []*outLink) {
 	var from, to []Rank
 	for _, plan := range plans {
 		for _, h := range plan.hops {
-			from, to = append(from, h.from), append(to, h.to)
+			from = append(from, h.from)
+			to = append(to, h.to)
 		}
 	}
+
 	for _, rank := range ranks(from) {
 		ins = append(ins, &inLink{
 			rank:     rank,
@@ -55,6 +57,7 @@ func peerLinks(plans ...schedule) (ins []*inLink, outs []*outLink) {
 			wakeup:   make(chan struct{}, 1),
 		})
 	}
+
 	for _, rank := range ranks(to) {
 		outs = append(outs, &outLink{rank: rank, watched: make(chan struct{})})
 	}
@@ -104,6 +107,7 @@ func (i *inLink) wake() {
 func (g *Group) claimLink(h hello) (*inLink, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	switch {
 	case g.err != nil:
 		return nil, g.abortFor(g.err).status()
@@ -115,6 +119,7 @@ func (g *Group) claimLink(h hello) (*inLink, error) {
 		return nil, status.Errorf(codes.FailedPrecondition,
 			"generation %d has different member lists at the sender and the receiver", g.generation)
 	}
+
 	i := g.inFrom(h.from)
 	switch {
 	case i == nil:
@@ -124,6 +129,7 @@ func (g *Group) claimLink(h hello) (*inLink, error) {
 		return nil, status.Errorf(codes.AlreadyExists, "rank %d already has a stream to rank %d in generation %d",
 			h.from, g.rank, g.generation)
 	}
+
 	i.claimed = true
 	return i, nil
 }
@@ -136,16 +142,20 @@ func (g *Group) serve(i *inLink, stream grpc.ServerStream) error {
 		g.fail(g.peerError(i.rank, Joining, plainError(err)))
 		return err
 	}
+
 	i.stream = stream
 	close(i.attached)
 	go g.receive(i)
+
 	select {
 	case <-i.received: // The peer left, or the group failed.
 	case <-g.life.Done():
 	}
+
 	// Returning ends the stream, which unblocks receive.
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if g.err != nil && !g.graceful {
 		return g.abortFor(g.err).status()
 	}
@@ -163,12 +173,15 @@ func (g *Group) watch(o *outLink) {
 	case err == io.EOF:
 		peer.Err = ErrLeft
 	case status.Code(err) == codes.Aborted:
-		peer.Err, peer.Aborted = abortOf(err), true
+		peer.Err = abortOf(err)
+		peer.Aborted = true
 	default:
 		peer.Err = plainError(err)
 	}
+
 	g.mu.Lock()
 	o.ended = peer
+
 	// If the peer has already received everything for the current step, its departure fails only
 	// the next step.
 	needed := g.op.running && g.op.plan.sendsTo(o.rank, g.op.next)
@@ -176,6 +189,7 @@ func (g *Group) watch(o *outLink) {
 		needed = err != io.EOF
 	}
 	g.mu.Unlock()
+
 	if needed {
 		g.fail(peer)
 	}
@@ -191,12 +205,14 @@ func (g *Group) send(o *outLink, buffer *[]byte) error {
 	o.mu.Lock()
 	err := o.stream.SendMsg(&outbound{mem.NewBuffer(buffer, &g.node.buffers)})
 	o.mu.Unlock()
+
 	if err == nil {
 		return nil
 	}
 	if err != io.EOF {
 		return g.peerError(o.rank, Sending, plainError(err))
 	}
+
 	<-o.watched // watch records why the stream ended.
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -217,8 +233,10 @@ func (o *outLink) close(abort []byte, linger time.Duration) {
 		if abort != nil {
 			_ = o.stream.SendMsg(&outbound{mem.SliceBuffer(abort)}) // The stream may have ended.
 		}
+
 		_ = o.stream.CloseSend() // CloseSend always returns nil.
 		o.mu.Unlock()
+
 		<-o.watched
 		lingering.Stop()
 		o.cancel()

@@ -90,6 +90,7 @@ func appendHeader(b []byte, h header) []byte {
 	b = binary.LittleEndian.AppendUint32(b, uint32(h.chunk))
 	b = binary.LittleEndian.AppendUint32(b, uint32(h.count))
 	b = binary.LittleEndian.AppendUint32(b, uint32(h.pass))
+
 	return binary.LittleEndian.AppendUint32(b, 0)
 }
 
@@ -110,9 +111,11 @@ func decodeMessage(b []byte) (message, error) {
 	if string(b[:3]) != magic || b[3] != wireVersion {
 		return message{}, fmt.Errorf("message begins with % x, want %q and version %d", b[:4], magic, wireVersion)
 	}
+
 	if got, want := binary.LittleEndian.Uint32(b[checksumOffset:]), checksum(b); got != want {
 		return message{}, fmt.Errorf("message has checksum %08x, want %08x", got, want)
 	}
+
 	m := message{
 		header: header{
 			kind:       kind(b[4]),
@@ -128,9 +131,11 @@ func decodeMessage(b []byte) (message, error) {
 		},
 		payload: b[headerSize:],
 	}
+
 	if b[5] != 0 {
 		return message{}, fmt.Errorf("message has %d in its reserved byte, want 0", b[5])
 	}
+
 	var err error
 	switch m.kind {
 	case kindReduce, kindGather:
@@ -145,6 +150,7 @@ func decodeMessage(b []byte) (message, error) {
 	default:
 		return message{}, fmt.Errorf("message of kind %d, want 1 to 3", b[4])
 	}
+
 	if err != nil {
 		return message{}, fmt.Errorf("message announces %d items in %d bytes, but %w", m.count, len(m.payload), err)
 	}

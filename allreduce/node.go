@@ -106,6 +106,7 @@ func NewNode(config Config) (*Node, error) {
 	if config.Listener == nil {
 		return nil, errors.New("all-reduce node: Config.Listener is required")
 	}
+
 	setDefault(&config.MaxMessageBytes, 16<<20)
 	setDefault(&config.maxDirect, connlimit.MaxMesh)
 	setDefault(&config.maxShort, math.MaxInt)
@@ -117,6 +118,7 @@ func NewNode(config Config) (*Node, error) {
 	if config.Dial == nil {
 		config.Dial = dial.Dialer{}.Dial
 	}
+
 	n := &Node{
 		config:  config,
 		log:     config.Logger,
@@ -129,10 +131,12 @@ func NewNode(config Config) (*Node, error) {
 
 		unreachable: make(map[string]failedDial),
 	}
+
 	n.server = grpc.NewServer(serverOptions(config)...)
 	n.server.RegisterService(&serviceDesc, n)
 	relayed := &relayListener{conns: n.relayed, addr: config.Listener.Addr()}
 	relayed.life, relayed.end = context.WithCancel(context.Background())
+
 	go func() {
 		defer close(n.served)
 		var serving sync.WaitGroup
@@ -140,6 +144,7 @@ func NewNode(config Config) (*Node, error) {
 		n.serve(config.Listener)
 		serving.Wait()
 	}()
+
 	return n, nil
 }
 
@@ -177,23 +182,28 @@ func (n *Node) Close() error {
 		n.closed = true
 		close(n.done)
 	}
+
 	groups := make([]*Group, 0, len(n.live))
 	for g := range n.live {
 		groups = append(groups, g)
 	}
 	n.mu.Unlock()
+
 	for _, g := range groups {
 		g.leave(fmt.Errorf("node: %w", ErrClosed))
 	}
+
 	for _, g := range groups {
 		<-g.finished
 	}
+
 	n.handlers.Wait()
 	// A graceful stop lets the streams' last statuses reach the peers.
 	linger := time.AfterFunc(n.config.linger, n.server.Stop)
 	n.server.GracefulStop()
 	linger.Stop()
 	<-n.served
+
 	return nil
 }
 
@@ -219,16 +229,19 @@ func (n *Node) pass(stream grpc.ServerStream) error {
 		}
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
+
 	g, err := n.admit(stream.Context(), h)
 	var i *inLink
 	if err == nil {
 		i, err = g.claimLink(h)
 	}
+
 	if err != nil {
 		n.log.Debug("all-reduce stream refused",
 			"job", h.job, "generation", h.generation, "from", h.from, "reason", err)
 		return err
 	}
+
 	connlimit.AdmitCaller(stream.Context())
 	return g.serve(i, stream)
 }
@@ -253,8 +266,10 @@ func (n *Node) admit(ctx context.Context, h hello) (*Group, error) {
 		delete(n.pending, w)
 		n.mu.Unlock()
 	}()
+
 	timeout := time.NewTimer(n.config.pendingTimeout)
 	defer timeout.Stop()
+
 	select {
 	case v := <-w.admission:
 		return v.group, v.err
@@ -295,15 +310,18 @@ func (n *Node) register(g *Group) error {
 		n.mu.Unlock()
 		return fmt.Errorf("node: %w", ErrClosed)
 	}
+
 	m, ok := n.jobs[g.job]
 	if ok && g.generation <= m.generation {
 		n.mu.Unlock()
 		return fmt.Errorf("generation %d was joined before, want a later one", m.generation)
 	}
+
 	before := m.group
 	m = membership{generation: g.generation, group: g}
 	n.jobs[g.job] = m
 	n.live[g] = struct{}{}
+
 	for w := range n.pending {
 		if w.hello.job == g.job && w.hello.generation <= g.generation {
 			group, err := m.admit(w.hello)
@@ -312,6 +330,7 @@ func (n *Node) register(g *Group) error {
 		}
 	}
 	n.mu.Unlock()
+
 	if before != nil {
 		before.leave(fmt.Errorf("generation %d: %w: this member has joined generation %d",
 			before.generation, ErrClosed, g.generation))

@@ -18,6 +18,7 @@ func (n *Node) Reach(ctx context.Context, peer Member) error {
 		return err
 	}
 	defer conn.Close()
+
 	stream, err := conn.NewStream(ctx, &streamDesc, reachMethod)
 	if err == nil {
 		err = stream.RecvMsg(new(inbound))
@@ -25,6 +26,7 @@ func (n *Node) Reach(ctx context.Context, peer Member) error {
 	if status.Code(err) == codes.Unimplemented {
 		return nil
 	}
+
 	if n.config.Refusal != nil {
 		if refused := n.config.Refusal(peer.Addr); refused != nil {
 			return refused

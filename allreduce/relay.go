@@ -35,7 +35,9 @@ func (n *Node) dial(ctx context.Context, peer Member) (net.Conn, error) {
 		conn, err := n.config.Relay(ctx, peer.ID)
 		return conn, plainError(err)
 	}
-	direct, known := n.directFailure(addr), true
+
+	direct := n.directFailure(addr)
+	known := true
 	if direct == nil {
 		bounded, cancel := context.WithTimeout(ctx, directTimeout)
 		defer cancel()
@@ -43,23 +45,28 @@ func (n *Node) dial(ctx context.Context, peer Member) (net.Conn, error) {
 		if err == nil || ctx.Err() != nil {
 			return conn, err
 		}
-		direct, known = err, false
+		direct = err
+		known = false
 	}
+
 	conn, err := n.config.Relay(ctx, peer.ID)
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	switch {
 	case err != nil && ctx.Err() == nil:
 		delete(n.unreachable, addr) // The peer may be down, and reachable when it returns.
 	case !known:
 		n.unreachable[addr] = failedDial{direct, time.Now()}
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("%w; through the relay: %v", direct, plainError(err))
 	}
 	if !known {
 		n.log.Info("relaying all-reduce traffic to a peer that accepts no connections", "peer", addr, "reason", direct)
 	}
+
 	return conn, nil
 }
 

@@ -91,10 +91,12 @@ func (s *schedule) receivesFrom(rank Rank, hops int) bool {
 // rounds, each round reduces one part of the vector.
 func ringSchedule(rank Rank, size, rounds int) schedule {
 	chunk := func(i int) int { return ((int(rank)+i)%size + size) % size }
-	to, from := Rank(chunk(1)), Rank(chunk(-1))
+	to := Rank(chunk(1))
+	from := Rank(chunk(-1))
 	s := schedule{chunks: size * rounds}
 	for round := range rounds {
-		first, index := size*round, (size-1)*round
+		first := size * round
+		index := (size - 1) * round
 		for i := range size - 1 {
 			s.hops = append(s.hops, hop{Reduce, index + i, to, from, first + chunk(-i), first + chunk(-i-1)})
 		}
@@ -103,6 +105,7 @@ func ringSchedule(rank Rank, size, rounds int) schedule {
 			s.hops = append(s.hops, hop{Gather, index + i, to, from, first + chunk(1-i), first + chunk(-i)})
 		}
 	}
+
 	return s
 }
 
@@ -110,11 +113,13 @@ func ringSchedule(rank Rank, size, rounds int) schedule {
 // phase, a rank sends to all others before it waits for any, so the network is crossed only twice.
 // A message's index is the distance from its sender to its receiver, less one.
 func directSchedule(rank Rank, size int) schedule {
-	s, own := schedule{chunks: size}, int(rank)
+	s := schedule{chunks: size}
+	own := int(rank)
 	for _, phase := range []Phase{Reduce, Gather} {
 		var receives []hop
 		for i := range size - 1 {
-			to, from := (own+1+i)%size, (own+size-1-i)%size
+			to := (own + 1 + i) % size
+			from := (own + size - 1 - i) % size
 			send, receive := to, own
 			if phase == Gather {
 				send, receive = own, from
@@ -122,8 +127,10 @@ func directSchedule(rank Rank, size int) schedule {
 			s.hops = append(s.hops, hop{phase: phase, index: i, to: Rank(to), from: noRank, send: send})
 			receives = append(receives, hop{phase: phase, index: i, to: noRank, from: Rank(from), receive: receive})
 		}
+
 		s.hops = append(s.hops, receives...)
 	}
+
 	return s
 }
 
@@ -138,6 +145,7 @@ func doublingSchedule(rank Rank, size int) schedule {
 	if size == 1 {
 		return s
 	}
+
 	doublings := bits.Len(uint(size)) - 1
 	low := Rank(1) << doublings
 	first := 0 // This is the hop index of the first exchange.
@@ -145,6 +153,7 @@ func doublingSchedule(rank Rank, size int) schedule {
 	if folded {
 		first = 1
 	}
+
 	switch partner := rank + low; {
 	case rank >= low:
 		s.hops = append(s.hops,
@@ -154,10 +163,12 @@ func doublingSchedule(rank Rank, size int) schedule {
 	case int(partner) < size:
 		s.hops = append(s.hops, hop{phase: Reduce, to: noRank, from: partner})
 	}
+
 	for i := range doublings {
 		partner := rank ^ 1<<i
 		s.hops = append(s.hops, hop{phase: Reduce, index: first + i, to: partner, from: partner})
 	}
+
 	if partner := rank + low; int(partner) < size {
 		s.hops = append(s.hops, hop{phase: Gather, to: partner, from: noRank})
 	}

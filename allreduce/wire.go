@@ -38,18 +38,22 @@ func checkPacked(data []byte, n int) error {
 		if len(data) < blockHeader {
 			return errTruncated
 		}
+
 		shift, width := int(data[0]), int(data[1])
 		if width > wordSize || shift > 127 || shift+8*width > 128+7 {
 			return fmt.Errorf("a block has elements of %d bytes shifted by %d bits, want at most 128 bits",
 				width, shift)
 		}
+
 		size := blockHeader + width*min(n, blockSize)
 		if len(data) < size {
 			return errTruncated
 		}
+
 		data = data[size:]
 		n -= min(n, blockSize)
 	}
+
 	if len(data) != 0 {
 		return fmt.Errorf("%d trailing bytes remain of %d", len(data), total)
 	}
@@ -76,6 +80,7 @@ func packBlock(b []byte, n int, words []word) int {
 		low.lo |= w.lo
 		high.hi |= w.hi ^ uint64(int64(w.hi)>>63)
 	}
+
 	length := 65 + bits.Len64(high.hi) // This includes the sign bit.
 	if high.hi == 0 {
 		for i := range words {
@@ -83,22 +88,27 @@ func packBlock(b []byte, n int, words []word) int {
 		}
 		length = 1 + bits.Len64(high.lo)
 	}
+
 	shift := bits.TrailingZeros64(low.lo)
 	if low.lo == 0 {
 		for i := range words {
 			low.hi |= words[i].hi
 		}
 		if low.hi == 0 {
-			b[n], b[n+1] = 0, 0
+			b[n] = 0
+			b[n+1] = 0
 			return n + blockHeader
 		}
 		shift = 64 + bits.TrailingZeros64(low.hi)
 	}
+
 	// Each store writes a whole word and overwrites the previous store's excess bytes.
 	width := max(1, (length-shift+7)/8)
-	b[n], b[n+1] = byte(shift), byte(width)
+	b[n] = byte(shift)
+	b[n+1] = byte(width)
 	n += blockHeader
 	end := n + width*len(words)
+
 	out := unsafe.Pointer(unsafe.SliceData(b[n : end+slack]))
 	s := uint(shift) & 63
 	switch {
@@ -121,6 +131,7 @@ func packBlock(b []byte, n int, words []word) int {
 			out = unsafe.Add(out, width)
 		}
 	}
+
 	return end
 }
 
@@ -134,7 +145,8 @@ type block struct {
 // next reads the header of the first block in data, which has n elements, and returns the remaining
 // data.
 func (b *block) next(data []byte, n int) []byte {
-	b.shift, b.width = int(data[0]), int(data[1])
+	b.shift = int(data[0])
+	b.width = int(data[1])
 	elements := data[blockHeader:]
 	rest := elements[b.width*n:]
 	if len(rest) < slack {
@@ -150,7 +162,8 @@ func (b *block) narrow() bool { return b.width > 0 && b.width <= 8 && b.shift < 
 
 // word decodes element i.
 func (b *block) word(i int) word {
-	at, unused := unsafe.Add(b.in, i*b.width), uint(-8*b.width)&63
+	at := unsafe.Add(b.in, i*b.width)
+	unused := uint(-8*b.width) & 63
 	switch {
 	case b.width == 0:
 		return word{}
@@ -195,9 +208,13 @@ func (a *Accumulator) addSpan(lo, hi int, data []byte) error {
 			}
 			continue
 		}
+
 		// The common case is branch-free. The overflowing element is located only if there is one.
-		at, unused, shift := b.in, uint(-8*b.width)&63, uint(b.shift)&63
+		at := b.in
+		unused := uint(-8*b.width) & 63
+		shift := uint(b.shift) & 63
 		var wrapped uint64
+
 		for i := range dst {
 			v := int64(load(at)<<(unused&63)) >> (unused & 63)
 			sum, overflow := dst[i].plus(word{
@@ -208,6 +225,7 @@ func (a *Accumulator) addSpan(lo, hi int, data []byte) error {
 			wrapped |= overflow
 			at = unsafe.Add(at, b.width)
 		}
+
 		if wrapped>>63 != 0 {
 			for i := range dst {
 				before := dst[i].minus(b.word(i))
@@ -217,5 +235,6 @@ func (a *Accumulator) addSpan(lo, hi int, data []byte) error {
 			}
 		}
 	}
+
 	return nil
 }

@@ -241,6 +241,7 @@ func (f *RowFile) Each(visit func(Row) error) error {
 		if err == nil {
 			err = visit(Row{fields: o.Fields, loose: o.Loose})
 		}
+
 		if err != nil {
 			return setting.Errorf("%s%s: %w", f.file.Name(), f.reader.At(), err)
 		}

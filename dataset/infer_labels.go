@@ -119,6 +119,7 @@ func (c *labelColumn) hasDecimalCommas() (found bool) {
 		}
 		halves = halves && (value == "" || fraction == "0" || fraction == "5")
 	}
+
 	return found || halves
 }
 

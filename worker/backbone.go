@@ -45,6 +45,7 @@ func (s *session) loadBackbone(ctx context.Context, name string, want ids.Digest
 		}
 		return s.openBackbone(s.Model)
 	}
+
 	if s.backbone != nil && s.backbone.Digest() == want {
 		return nil
 	}
@@ -87,6 +88,7 @@ func (s *session) loadCached(ctx context.Context, want ids.Digest) error {
 		} else if err != nil {
 			return fmt.Errorf("%w (check the directory and size of the worker's model cache)", err)
 		}
+
 		err = s.openBackbone(entry.Dir)
 		if err == nil && s.backbone.Digest() == want {
 			s.copy = entry
@@ -95,6 +97,7 @@ func (s *session) loadCached(ctx context.Context, want ids.Digest) error {
 		if errors.As(err, new(*model.EngineError)) {
 			return errors.Join(err, entry.Close())
 		}
+
 		if err == nil {
 			err = fmt.Errorf("the model in %s has digest %s, want %s",
 				entry.Dir, ids.Digest(s.backbone.Digest()).Short(), want.Short())
@@ -115,7 +118,8 @@ func (w *worker) openBackbone(path string) error {
 	if err != nil {
 		return err
 	}
-	w.backbone, w.backbonePath = b, path
+	w.backbone = b
+	w.backbonePath = path
 	w.Logger.Info("backbone loaded", "model", tiny.NameOf(path), "engine", b.EngineName(),
 		"d_model", b.Base().Dim, "digest", ids.Digest(b.Digest()).Short(),
 		"seconds", time.Since(began).Round(time.Millisecond).Seconds())
@@ -141,17 +145,21 @@ func (s *session) fetchModel(ctx context.Context, want ids.Digest, dir string, m
 	if err != nil {
 		return fmt.Errorf("%w: %w", errModelDownload, plainError(err))
 	}
+
 	total := int64(0)
 	for _, f := range list.Files {
-		if total += f.Size; f.Size < 0 || total < 0 || !filepath.IsLocal(f.Name) || len(list.Files) > maxModelFiles {
+		total += f.Size
+		if f.Size < 0 || total < 0 || !filepath.IsLocal(f.Name) || len(list.Files) > maxModelFiles {
 			return fmt.Errorf("coordinator %s: invalid model file %.*q (%d bytes, one of %d), want at most %d files "+
 				"with local paths",
 				s.addr, coordpb.MaxNameLength, f.Name, f.Size, len(list.Files), maxModelFiles)
 		}
 	}
+
 	if err := makeRoom(total); err != nil {
 		return err
 	}
+
 	s.Logger.Info("downloading the model from the coordinator", "bytes", total, "into", s.Cache.Dir)
 	began := time.Now()
 	for _, f := range list.Files {
@@ -159,16 +167,19 @@ func (s *session) fetchModel(ctx context.Context, want ids.Digest, dir string, m
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			return err
 		}
+
 		if int64(len(f.Content)) == f.Size {
 			if err := os.WriteFile(path, f.Content, 0o644); err != nil {
 				return err
 			}
 			continue
 		}
+
 		if err := s.fetchWeights(ctx, want, f, path); err != nil {
 			return err
 		}
 	}
+
 	s.Logger.Info("model downloaded", "seconds", time.Since(began).Round(time.Millisecond).Seconds())
 	return nil
 }
@@ -185,6 +196,7 @@ func (s *session) fetchWeights(ctx context.Context, model ids.Digest, f *coordpb
 		}
 		return &weightsReader{session: s, stream: stream, cancel: cancel}, nil
 	}
+
 	return download.Fetch(ctx, path, download.File{Size: f.Size}, source, download.Options{
 		Attempts: fetchAttempts,
 		Logger:   s.Logger,
@@ -219,6 +231,7 @@ func (r *weightsReader) Read(b []byte) (int, error) {
 		} else if err != nil {
 			return 0, fmt.Errorf("%w: %w", errModelDownload, plainError(err))
 		}
+
 		if len(m.Data) > coordpb.MaxChunkSize {
 			return 0, fmt.Errorf("%w: a chunk of %d bytes, want at most %d",
 				errModelDownload, len(m.Data), coordpb.MaxChunkSize)
@@ -226,8 +239,11 @@ func (r *weightsReader) Read(b []byte) (int, error) {
 		if m.Ahead != r.ahead && m.Ahead > 0 {
 			r.session.Logger.Info("model download queued behind other workers", "ahead", m.Ahead)
 		}
-		r.rest, r.ahead = m.Data, m.Ahead
+
+		r.rest = m.Data
+		r.ahead = m.Ahead
 	}
+
 	n := copy(b, r.rest)
 	r.rest = r.rest[n:]
 	return n, nil

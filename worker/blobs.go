@@ -33,10 +33,13 @@ func (t *trainer) fetchState(
 		}
 		fetched = true
 	}
+
 	if t.state.Step != step {
 		return fetched, fmt.Errorf("state after step %d, want step %d", t.state.Step, step)
 	}
-	t.resumedAfter, t.work = step, shardWork{}
+
+	t.resumedAfter = step
+	t.work = shardWork{}
 	t.contributions.dropThrough(step)
 	return fetched, nil
 }
@@ -69,10 +72,12 @@ func (t *trainer) fetchBlob(ctx context.Context, from coordpb.BlobsClient, b ids
 	if err != nil {
 		return err
 	}
+
 	if got := ids.Digest(h.Sum(nil)); got != b.Digest {
 		return fmt.Errorf("%w: a blob of %d bytes with digest %s, want %s",
 			errTransfer, b.Size, got.Short(), b.Digest.Short())
 	}
+
 	t.digest = b.Digest
 	return nil
 }
@@ -98,6 +103,7 @@ func (p *chunkReader) Read(b []byte) (int, error) {
 		}
 		p.rest = m.Data
 	}
+
 	n := copy(b, p.rest)
 	p.rest = p.rest[n:]
 	return n, nil
@@ -108,10 +114,12 @@ func (p *chunkReader) Read(b []byte) (int, error) {
 func (t *trainer) storeState(ctx context.Context, to coordpb.BlobsClient, generation uint64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	stream, err := to.Store(ctx)
 	if err != nil {
 		return transferError(err)
 	}
+
 	err = stream.Send(&coordpb.StoreBlob{Body: &coordpb.StoreBlob_Head{Head: &coordpb.BlobHeader{
 		WorkerId:   t.workerID,
 		Generation: generation,
@@ -122,12 +130,14 @@ func (t *trainer) storeState(ctx context.Context, to coordpb.BlobsClient, genera
 	if err == nil {
 		err = t.state.Write(chunkWriter{stream})
 	}
+
 	if err != nil && !errors.Is(err, io.EOF) { // io.EOF means that the server has already responded.
 		return transferError(err)
 	}
 	if _, err := stream.CloseAndRecv(); err != nil {
 		return fmt.Errorf("store the state after step %d: %w", t.state.Step, transferError(err))
 	}
+
 	return nil
 }
 
@@ -144,7 +154,8 @@ func (s chunkWriter) Write(p []byte) (int, error) {
 		if err := s.stream.Send(&coordpb.StoreBlob{Body: &coordpb.StoreBlob_Data{Data: p[:n]}}); err != nil {
 			return sent, err
 		}
-		sent, p = sent+n, p[n:]
+		sent += n
+		p = p[n:]
 	}
 	return sent, nil
 }

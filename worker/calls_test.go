@@ -117,13 +117,13 @@ func TestCallsTakeSeveralMicroBatches(t *testing.T) {
 }
 
 func TestCallSize(t *testing.T) {
-	p := planOf(slices.Repeat([]int32{1}, maxCallRows)...)
+	p := planOf(slices.Repeat([]int32{1}, maxCallTokens)...)
 	tr := newTestTrainer(1)
 	for _, c := range []struct {
 		microBatches int
 		single       bool
 		want         int
-	}{{1, false, 1}, {9, false, 9}, {9, true, 1}, {maxCallRows, false, maxCallRows / 2}} {
+	}{{1, false, 1}, {9, false, 9}, {9, true, 1}, {maxCallTokens, false, maxCallTokens / 2}} {
 		call, rows := tr.nextCall(1, p.Shard[:c.microBatches], c.single)
 		if len(call) != c.want || rows != 2*int64(c.want) {
 			t.Errorf("of %d micro-batches, a call received %d with %d rows, want %d with 2 each",

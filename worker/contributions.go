@@ -35,6 +35,7 @@ func (c *contribution) digest(index int32) ids.Digest {
 	b = binary.LittleEndian.AppendUint32(b, uint32(index))
 	b = binary.LittleEndian.AppendUint64(b, uint64(c.tokens))
 	b = binary.LittleEndian.AppendUint64(b, math.Float64bits(c.loss))
+
 	for _, values := range [][]float32{c.grad, c.features} {
 		for _, v := range values {
 			if len(b) == digestBufferSize {
@@ -44,6 +45,7 @@ func (c *contribution) digest(index int32) ids.Digest {
 			b = binary.LittleEndian.AppendUint32(b, math.Float32bits(v))
 		}
 	}
+
 	h.Write(b)
 	return ids.Digest(h.Sum(nil))
 }
@@ -74,7 +76,10 @@ func (cache *contributionCache) forJob(job string) *contributionCache {
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
 	if cache.job != job {
-		cache.job, cache.entries, cache.bytes, cache.inProgress = job, map[contributionKey]*contribution{}, 0, nil
+		cache.job = job
+		cache.entries = map[contributionKey]*contribution{}
+		cache.inProgress = nil
+		cache.bytes = 0
 	}
 	return cache
 }
@@ -118,6 +123,7 @@ func (cache *contributionCache) list() (held []*coordpb.CachedContribution) {
 func (cache *contributionCache) put(k contributionKey, c *contribution) {
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
+
 	size := c.bytes()
 	if cache.bytes+size > maxCacheBytes {
 		cache.dropThroughLocked(k.step - 1)
@@ -125,7 +131,9 @@ func (cache *contributionCache) put(k contributionKey, c *contribution) {
 	if _, cached := cache.entries[k]; cached || cache.bytes+size > maxCacheBytes && c.features == nil {
 		return
 	}
-	cache.entries[k], c.cached = c, true
+
+	cache.entries[k] = c
+	c.cached = true
 	cache.bytes += size
 }
 

@@ -59,11 +59,14 @@ func (d *discovery) candidates(ctx context.Context) iter.Seq[candidate] {
 			c := candidate{Target: hinted(d.leaderHint, known)}
 			d.leaderHint = ""
 			for len(all) > 0 && (c.Name == "" || asked[c.Target]) {
-				c, all = all[0], all[1:]
+				c = all[0]
+				all = all[1:]
 			}
+
 			if c.Name == "" || asked[c.Target] {
 				return
 			}
+
 			asked[c.Target] = true
 			d.next++
 			if !yield(c) {
@@ -110,6 +113,7 @@ func (d *discovery) resolve(ctx context.Context) []candidate {
 			}
 		})
 	}
+
 	wait.Wait()
 	return slices.Concat(found...)
 }

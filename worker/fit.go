@@ -90,6 +90,7 @@ func (s *fitStep) compute(microBatches [][]model.Pair) ([]*contribution, error) 
 			runtime.GC()
 		}
 	}
+
 	return list, nil
 }
 
@@ -140,6 +141,7 @@ func (s *fitStep) sum(
 	}
 	acc := s.accumulators[size]
 	acc.Reset()
+
 	for _, b := range s.batches {
 		if err := ctx.Err(); err != nil {
 			return nil, err

@@ -61,9 +61,11 @@ func newGeneration(s *session, t *trainer, m *coordpb.StartGeneration) *generati
 		sent:      make(chan struct{}),
 		done:      make(chan struct{}),
 	}
+
 	if m.StateSize > 0 {
 		g.stateBlob = ids.Blob{Digest: ids.Digest(m.StateDigest), Size: m.StateSize}
 	}
+
 	for _, p := range m.Members {
 		g.members = append(g.members, memberOf(p))
 	}
@@ -113,22 +115,27 @@ func (g *generation) run(stopped context.Context) {
 		defer close(joined)
 		joinCtx, cancel := context.WithTimeout(ctx, g.trainer.stepTimeout)
 		defer cancel()
+
 		formed, err := g.session.node.Join(joinCtx, g.trainer.jobID, g.number, g.rank, g.members, g.algorithm)
 		if err != nil {
 			fail(err)
 			return
 		}
+
 		group = formed
 		g.session.mark(afterJoin)
 		g.session.Logger.Debug("generation joined", "generation", uint64(g.number), "rank", int(g.rank),
 			"workers", len(g.members), "after_step", g.resume, "redone", redone)
 	}()
+
 	defer func() {
 		fail(nil)
-		if <-joined; group != nil {
+		<-joined
+		if group != nil {
 			group.Close()
 		}
 	}()
+
 	awaitGroup := func(ctx context.Context) (*allreduce.Group, error) {
 		select {
 		case <-joined:
@@ -148,6 +155,7 @@ func (g *generation) run(stopped context.Context) {
 		})
 		flush()
 	}
+
 	if ctx.Err() != nil {
 		err = context.Cause(ctx) // Report why the join failed rather than the resulting cancellation.
 	}
@@ -182,19 +190,23 @@ func (g *generation) serve(ctx context.Context, io stepIO) error {
 			case m = <-g.queue:
 			}
 		}
+
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
+
 		var chunks []*coordpb.Evaluate
 		chunks, next = g.takeChunks(m)
 		replies, err := g.trainer.handle(ctx, io, m.GetPlan(), chunks)
 		if err != nil {
 			return err
 		}
+
 		if p := m.GetPlan(); p != nil {
 			g.session.Logger.Debug("step computed", "step", p.Step, "rows", g.trainer.work.cost,
 				"gradient_seconds", g.trainer.work.took.Seconds())
 		}
+
 		for _, reply := range replies {
 			if err := g.send(reply); err != nil {
 				return err
@@ -213,6 +225,7 @@ func (g *generation) takeChunks(m *coordpb.CoordinatorMessage) (
 	if first == nil {
 		return nil, nil
 	}
+
 	for {
 		e := m.GetEvaluate()
 		if e == nil || e.Step != first.Step || e.Untuned != first.Untuned || e.MaxNewTokens != first.MaxNewTokens {
@@ -273,19 +286,23 @@ func (g *generation) reportFailure(err error) {
 	if errors.Is(err, errUnreportable) {
 		return
 	}
+
 	if errors.Is(err, errTransfer) {
 		g.session.Logger.Warn("generation failed", "generation", uint64(g.number), "reason", err)
 		g.session.abort(err)
 		return
 	}
+
 	f := &coordpb.Failure{Generation: uint64(g.number), Step: g.trainer.state.Step + 1, Error: err.Error()}
 	var peer *allreduce.PeerError
 	var data *dataError
 	switch {
 	case errors.As(err, &peer):
-		f.PeerId, f.Propagated = peer.ID, peer.Aborted
+		f.PeerId = peer.ID
+		f.Propagated = peer.Aborted
 	case errors.As(err, &data):
-		f.Fatal, f.MicroBatch = true, data.microBatch
+		f.Fatal = true
+		f.MicroBatch = data.microBatch
 		f.Error += "; " + data.remedy(f.Step)
 	case errors.Is(err, model.ErrOutOfMemory):
 		// The worker remains useful for smaller micro-batches and other jobs.
@@ -293,11 +310,13 @@ func (g *generation) reportFailure(err error) {
 		// Neither a neighbor nor the data is at fault, so this worker is.
 		defer g.session.abort(&localError{err})
 	}
+
 	if errors.Is(err, allreduce.ErrLeft) {
 		g.session.Logger.Info("generation ended because a worker left it",
 			"generation", uint64(g.number), "step", f.Step)
 	} else {
 		g.session.Logger.Warn("generation failed", "generation", uint64(g.number), "step", f.Step, "reason", err)
 	}
+
 	_ = g.session.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Failure{Failure: f}})
 }

@@ -24,10 +24,13 @@ const (
 func heartbeatsOf(
 	welcome *coordpb.Welcome, idle *coordpb.Idle,
 ) (interval, timeout time.Duration, err error) {
-	intervalMs, timeoutMs := welcome.GetHeartbeatIntervalMs(), welcome.GetHeartbeatTimeoutMs()
+	intervalMs := welcome.GetHeartbeatIntervalMs()
+	timeoutMs := welcome.GetHeartbeatTimeoutMs()
 	if idle != nil {
-		intervalMs, timeoutMs = idle.HeartbeatIntervalMs, idle.HeartbeatTimeoutMs
+		intervalMs = idle.HeartbeatIntervalMs
+		timeoutMs = idle.HeartbeatTimeoutMs
 	}
+
 	interval = defaultHeartbeat
 	if intervalMs > maxHeartbeat.Milliseconds() {
 		return 0, 0, fmt.Errorf("heartbeats every %d ms, want at most %d", intervalMs, maxHeartbeat.Milliseconds())
@@ -41,6 +44,7 @@ func heartbeatsOf(
 		return 0, 0, fmt.Errorf("heartbeat timeout of %d ms, want more than the interval of %d ms and at most %d",
 			timeoutMs, interval.Milliseconds(), maxSilence.Milliseconds())
 	}
+
 	return interval, time.Duration(timeoutMs) * time.Millisecond, nil
 }
 
@@ -48,6 +52,7 @@ func heartbeatsOf(
 func (s *session) sendHeartbeats(ctx context.Context, interval time.Duration) {
 	t := time.NewTicker(interval)
 	defer t.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():

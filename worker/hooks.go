@@ -51,6 +51,7 @@ func (c *Config) targetDialer(t dial.Target) dial.Func {
 	if c.Dial != nil {
 		return c.Dial
 	}
+
 	if t.Addr == "" {
 		// All addresses of a redirect target share one welcomeTimeout.
 		return func(ctx context.Context, addr string) (net.Conn, error) {
@@ -59,6 +60,7 @@ func (c *Config) targetDialer(t dial.Target) dial.Func {
 			return c.dialer()(ctx, addr)
 		}
 	}
+
 	return dial.Dialer{Lookup: c.Lookup}.DialTarget(t)
 }
 

@@ -39,6 +39,7 @@ func (w *worker) observeStep(p *coordpb.Plan, t stepTimes) {
 	if w.Observer == nil {
 		return
 	}
+
 	sent, received := w.node.Traffic()
 	w.Observer.Step(StepStats{
 		Generation: p.Generation,

@@ -21,7 +21,8 @@ func TestRemedyTellsDivergenceFromBadData(t *testing.T) {
 
 	prompt := make([]float32, backbone.Dim())
 	prompt[0] = float32(math.NaN())
-	_, _, nan := backbone.LossGrad(adapter.Weights{Prompt: prompt}, []model.Pair{{Source: []int32{1}, Target: []int32{1}}})
+	pairs := []model.Pair{{Source: []int32{1}, Target: []int32{1}}}
+	_, _, nan := backbone.LossGrad(adapter.Weights{Prompt: prompt}, pairs)
 	require.Error(t, nan)
 
 	diverged := &dataError{err: fmt.Errorf("example 7: %w", nan)}

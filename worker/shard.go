@@ -11,10 +11,10 @@ import (
 	"github.com/dptune/dpt/model"
 )
 
-// maxCallRows limits the tokens in one model call, to bound memory. Below the limit, a call covers
+// maxCallTokens limits the tokens in one model call, to bound memory. Below the limit, a call covers
 // the whole shard, because batching is faster. A generation change does not waste the call: it runs
 // to completion, and the coordinator assigns the same micro-batches again.
-const maxCallRows = 1 << 15
+const maxCallTokens = 1 << 15
 
 // shardWork measures the computation in one step, excluding cache hits.
 type shardWork struct {
@@ -39,8 +39,8 @@ func (t *trainer) computeShard(
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		next, rows := t.nextCall(p.Step, work[done:], single)
-		long := float64(rows) > t.speed*progressInterval.Seconds()
+		next, tokens := t.nextCall(p.Step, work[done:], single)
+		long := float64(tokens) > t.speed*progressInterval.Seconds()
 		if long || done > 0 && time.Since(reported) >= progressInterval {
 			reported = time.Now()
 			if err := io.progress(p.Step, done, len(next)); err != nil {
@@ -60,6 +60,7 @@ func (t *trainer) computeShard(
 		if err != nil {
 			return blameExample(kind, next[0], err)
 		}
+
 		for i, c := range list {
 			mb := next[i]
 			audited := done+i >= len(p.Shard)
@@ -76,6 +77,7 @@ func (t *trainer) computeShard(
 				t.spareGrad = c.grad // A full-model gradient is too large to cache or reallocate.
 			}
 		}
+
 		done += len(next)
 	}
 
@@ -87,19 +89,19 @@ func (t *trainer) computeShard(
 // nextCall returns the prefix of microBatches for the next model call, and its uncached token
 // count. The prefix has at least one element, and exactly one if single is set.
 func (t *trainer) nextCall(step int64, microBatches []*coordpb.MicroBatch, single bool) (
-	call []*coordpb.MicroBatch, rows int64,
+	call []*coordpb.MicroBatch, tokens int64,
 ) {
 	for i, mb := range microBatches {
 		var more int64
 		if t.contributions.get(t.key(step, mb)) == nil {
 			more = t.cost(mb.Examples)
 		}
-		if i > 0 && (single || rows+more > maxCallRows) {
-			return microBatches[:i], rows
+		if i > 0 && (single || tokens+more > maxCallTokens) {
+			return microBatches[:i], tokens
 		}
-		rows += more
+		tokens += more
 	}
-	return microBatches, rows
+	return microBatches, tokens
 }
 
 // compute returns the contributions of microBatches, computing the uncached ones in a single call.
@@ -107,31 +109,38 @@ func (t *trainer) compute(kind stepKind, step int64, microBatches []*coordpb.Mic
 	list := make([]*contribution, len(microBatches))
 	var missing []int
 	var pairs [][]model.Pair
-	var rows int64
+	var tokens int64
 	for i, mb := range microBatches {
-		if list[i] = t.contributions.get(t.key(step, mb)); list[i] == nil {
-			missing, pairs = append(missing, i), append(pairs, pairsOf(mb.Examples))
-			rows += t.cost(mb.Examples)
+		list[i] = t.contributions.get(t.key(step, mb))
+		if list[i] == nil {
+			missing = append(missing, i)
+			pairs = append(pairs, pairsOf(mb.Examples))
+			tokens += t.cost(mb.Examples)
 		}
 	}
+
 	if len(missing) == 0 {
 		return list, nil
 	}
+
 	began := time.Now()
 	inProgress := make([]contributionKey, len(missing))
 	for k, i := range missing {
 		inProgress[k] = t.key(step, microBatches[i])
 	}
+
 	t.contributions.begin(inProgress)
 	computed, err := callModel(kind, pairs...)
 	t.contributions.begin(nil)
 	if err != nil {
 		return nil, err
 	}
+
 	took := time.Since(began)
 	t.work.took += took
-	t.work.cost += rows
-	t.speed = float64(rows) / max(took.Seconds(), 1e-9)
+	t.work.cost += tokens
+	t.speed = float64(tokens) / max(took.Seconds(), 1e-9)
+
 	for k, i := range missing {
 		list[i] = computed[k]
 		t.contributions.put(t.key(step, microBatches[i]), list[i])
@@ -145,11 +154,11 @@ func (t *trainer) key(step int64, mb *coordpb.MicroBatch) contributionKey {
 }
 
 // cost returns the number of source, prompt and target tokens in examples.
-func (t *trainer) cost(examples []*coordpb.Example) (rows int64) {
+func (t *trainer) cost(examples []*coordpb.Example) (tokens int64) {
 	for _, e := range examples {
-		rows += int64(len(e.Source) + t.adapter.VirtualTokens() + len(e.Target))
+		tokens += int64(len(e.Source) + t.adapter.VirtualTokens() + len(e.Target))
 	}
-	return rows
+	return tokens
 }
 
 // callModel computes contributions, and turns a panic into an error.
@@ -169,6 +178,7 @@ func blameExample(kind stepKind, mb *coordpb.MicroBatch, cause error) error {
 	if model.IsDeviceError(cause) {
 		return cause
 	}
+
 	for _, e := range mb.Examples {
 		list, err := callModel(kind, pairsOf([]*coordpb.Example{e}))
 		if model.IsDeviceError(err) {
@@ -181,6 +191,7 @@ func blameExample(kind stepKind, mb *coordpb.MicroBatch, cause error) error {
 			return &dataError{fmt.Errorf("example %s: %w", e.Id, err), mb.Index + 1}
 		}
 	}
+
 	ids := make([]string, len(mb.Examples))
 	for i, e := range mb.Examples {
 		ids[i] = e.Id

@@ -92,6 +92,7 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 	case p.AttachState:
 		r.State, err = t.state.MarshalBinary()
 	}
+
 	if err != nil {
 		return nil, err
 	}

@@ -53,10 +53,12 @@ func newTrainable(b Backbone, config []byte) (*adapter.Adapter, trainable, error
 	if err := strictjson.Unmarshal(config, &c); err != nil {
 		return nil, nil, fmt.Errorf("adapter config: %w; run the coordinator's version of dpt", err)
 	}
+
 	a, err := adapter.New(c, b.Base())
 	if err != nil {
 		return nil, nil, fmt.Errorf("model %s: %w", b.Name(), err)
 	}
+
 	if a.FineTunes() {
 		f, ok := b.(trainableBackbone)
 		if !ok {
@@ -64,10 +66,12 @@ func newTrainable(b Backbone, config []byte) (*adapter.Adapter, trainable, error
 		}
 		return a, fullFineTuning{f}, nil
 	}
+
 	if n := optim.StateSize(a.Prompts() * a.PromptLength * (a.Dim + a.Bottleneck)); n > coordpb.MaxMessage {
 		return nil, nil, fmt.Errorf("a prompt of %d tokens needs %d bytes, want at most %d",
 			a.PromptLength, n, coordpb.MaxMessage)
 	}
+
 	// The accumulator and the gradients take about twice as much memory as the state.
 	if err := sysmem.Check(3 * int64(optim.StateSize(a.Size()))); err != nil {
 		return nil, nil, fmt.Errorf("an adapter of %d parameters: %w", a.Size(), err)
@@ -88,6 +92,7 @@ func (f frozen) lossGrads(params []float32, microBatches [][]model.Pair, _ []flo
 	if err != nil {
 		return nil, err
 	}
+
 	results, grads, err := f.backbone.LossGrads(w, microBatches)
 	if failed, ok := errors.AsType[*model.MicroBatchError](err); ok {
 		err = failed.Err // The index is relative to this call.
@@ -95,9 +100,11 @@ func (f frozen) lossGrads(params []float32, microBatches [][]model.Pair, _ []flo
 	if err == nil {
 		grads, err = f.adapter.Backward(params, grads)
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	for i, res := range results {
 		list = append(list, &contribution{grad: grads[i], loss: res.Loss, tokens: res.Tokens})
 	}
@@ -111,7 +118,8 @@ func (f frozen) evaluate(
 ) (_ [][]int32, _ model.Result, err error) {
 	var w adapter.Weights
 	if !untuned {
-		if w, err = f.adapter.Weights(params); err != nil {
+		w, err = f.adapter.Weights(params)
+		if err != nil {
 			return nil, model.Result{}, err
 		}
 	}
@@ -130,7 +138,8 @@ func (w fullFineTuning) lossGrads(params []float32, microBatches [][]model.Pair,
 		if err != nil {
 			return nil, err
 		}
-		list[i], into = &contribution{grad: grad, loss: res.Loss, tokens: res.Tokens}, nil
+		list[i] = &contribution{grad: grad, loss: res.Loss, tokens: res.Tokens}
+		into = nil
 	}
 	return list, nil
 }

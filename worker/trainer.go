@@ -66,18 +66,22 @@ func (e *dataError) remedy(step int64) string {
 
 // newTrainer creates the trainer for a job and installs it in the worker.
 func newTrainer(owner *worker, w *coordpb.Welcome) (*trainer, error) {
-	b, spec := owner.backbone, w.Train
+	b := owner.backbone
+	spec := w.Train
 	if spec == nil {
 		return nil, errors.New("the welcome message has no training specification")
 	}
+
 	var optimizer optim.Config
 	if err := strictjson.Unmarshal(spec.Optimizer, &optimizer); err != nil {
 		return nil, fmt.Errorf("optimizer config: %w; run the coordinator's version of dpt", err)
 	}
+
 	a, what, err := newTrainable(b, spec.Adapter)
 	if err != nil {
 		return nil, err
 	}
+
 	n := a.Size()
 	t := &trainer{
 		jobID:         w.JobId,
@@ -95,12 +99,17 @@ func newTrainer(owner *worker, w *coordpb.Welcome) (*trainer, error) {
 	}
 	if before := owner.trainer; before != nil && before.jobID == t.jobID && len(before.grad) == n {
 		// This is a reconnect to the same job, so reuse the state and the buffers.
-		t.state, t.digest = before.state, before.digest
-		t.acc, t.grad, t.spareGrad = before.acc, before.grad, before.spareGrad
+		t.digest = before.digest
+		t.state = before.state
+		t.acc = before.acc
+		t.grad = before.grad
+		t.spareGrad = before.spareGrad
 	} else {
 		owner.trainer = nil
-		t.acc, t.grad = allreduce.NewAccumulator(n+2), make([]float32, n)
+		t.acc = allreduce.NewAccumulator(n + 2)
+		t.grad = make([]float32, n)
 	}
+
 	owner.trainer = t
 	return t, nil
 }
@@ -120,13 +129,18 @@ func (t *trainer) restore(data []byte, step int64) error {
 		return fmt.Errorf("state after step %d with %d parameters, want step %d and %d",
 			s.Step, len(s.Params), step, t.adapter.Size())
 	}
+
 	if injected.Enabled(injected.KeepStaleState) && t.state.Step > s.Step {
 		t.state.Step = s.Step
 		s = t.state
 	}
-	t.state, t.resumedAfter, t.work = s, step, shardWork{}
+
+	t.resumedAfter = step
+	t.work = shardWork{}
+	t.state = s
 	t.contributions.dropThrough(step)
 	t.digest = t.state.Digest()
+
 	return nil
 }
 
@@ -152,17 +166,20 @@ func (t *trainer) evaluate(chunks []*coordpb.Evaluate) ([]*coordpb.WorkerMessage
 		return nil, fmt.Errorf("evaluation of step %d with outputs of %d tokens, want 0 to %d",
 			first.Step, first.MaxNewTokens, maxNewTokens)
 	}
+
 	var pairs []model.Pair
 	for _, e := range chunks {
 		pairs = append(pairs, pairsOf(e.Examples)...)
 	}
+
 	outputs, score, err := t.trainable.evaluate(t.state.Params, first.Untuned, pairs, int(first.MaxNewTokens))
 	if err != nil {
 		return nil, fmt.Errorf("evaluate step %d: %w", first.Step, err)
 	}
 
 	// Split the outputs by chunk.
-	replies, next := make([]*coordpb.WorkerMessage, len(chunks)), 0
+	replies := make([]*coordpb.WorkerMessage, len(chunks))
+	next := 0
 	for i, e := range chunks {
 		r := &coordpb.EvaluationReport{
 			Generation: e.Generation, Step: e.Step, Chunk: e.Chunk, Untuned: e.Untuned, Full: e.Full,
@@ -175,8 +192,10 @@ func (t *trainer) evaluate(chunks []*coordpb.Evaluate) ([]*coordpb.WorkerMessage
 			})
 			next++
 		}
+
 		replies[i] = &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Evaluation{Evaluation: r}}
 	}
+
 	return replies, nil
 }
 

@@ -59,7 +59,8 @@ func (t *tunnels) close() {
 func (t *tunnels) start(f func()) (started bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if started = t.life.Err() == nil; started {
+	started = t.life.Err() == nil
+	if started {
 		t.running.Go(f)
 	}
 	return started
@@ -104,9 +105,11 @@ func (t *tunnels) open(ctx context.Context, first *coordpb.TunnelFrame) (net.Con
 	if err != nil {
 		return nil, err
 	}
+
 	life, cancel := context.WithCancel(t.life)
 	release := func() { cancel(); client.Close() }
 	stop := context.AfterFunc(ctx, cancel)
+
 	stream, err := coordpb.NewCoordinatorClient(client).Tunnel(life)
 	if err == nil {
 		_ = stream.Send(first) // Recv returns the cause of a failure.
@@ -115,6 +118,7 @@ func (t *tunnels) open(ctx context.Context, first *coordpb.TunnelFrame) (net.Con
 	if !stop() {
 		err = status.Error(codes.Unavailable, context.Cause(ctx).Error())
 	}
+
 	near, far := net.Pipe()
 	if err == nil && !t.start(func() { defer release(); carry(life, cancel, far, stream) }) {
 		err = errNoSession
@@ -123,6 +127,7 @@ func (t *tunnels) open(ctx context.Context, first *coordpb.TunnelFrame) (net.Con
 		release()
 		return nil, err
 	}
+
 	return near, nil
 }
 
@@ -141,6 +146,7 @@ func carry(ctx context.Context, cancel func(), conn net.Conn, stream coordpb.Coo
 			_, _ = conn.Write(frame.Data) // After a local close, the stream is drained.
 		}
 	}()
+
 	buffer := make([]byte, coordpb.MaxTunnelFrame)
 	for {
 		n, err := conn.Read(buffer)
@@ -148,6 +154,7 @@ func carry(ctx context.Context, cancel func(), conn net.Conn, stream coordpb.Coo
 			break
 		}
 	}
+
 	_ = stream.CloseSend() // CloseSend always returns nil.
 	defer time.AfterFunc(tunnelLinger, cancel).Stop()
 	<-received

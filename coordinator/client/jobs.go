@@ -103,6 +103,7 @@ func (c *Client) Probe(ctx context.Context, addr string) ([]Probe, error) {
 			_, err := coordpb.NewJobsClient(conn).List(ctx, none, grpc.Peer(&p.Peer))
 			return err
 		})
+
 		p.Addr = t.String()
 		err := c.send(ctx, c.routeTo(t), list)
 		p.Err = errors.Unwrap(err)

@@ -87,7 +87,8 @@ func (m *Machine) Snapshot() ([]byte, error) {
 	}
 
 	for _, id := range slices.Sorted(maps.Keys(m.replicas)) {
-		snapshot.Coordinators = append(snapshot.Coordinators, &fsmpb.CoordinatorJoined{Id: id, WorkerAddr: m.replicas[id]})
+		joined := &fsmpb.CoordinatorJoined{Id: id, WorkerAddr: m.replicas[id]}
+		snapshot.Coordinators = append(snapshot.Coordinators, joined)
 	}
 
 	for _, t := range m.tokens {
@@ -171,14 +172,20 @@ func (m *Machine) Restore(data []byte) error {
 	}
 
 	if snapshot.HasBest {
-		restored.best = &Best{Step: ids.Step(snapshot.BestStep), Score: snapshot.BestScore, Loss: snapshot.BestLoss, State: snapshot.BestState}
+		restored.best = &Best{
+			Step:  ids.Step(snapshot.BestStep),
+			Score: snapshot.BestScore,
+			Loss:  snapshot.BestLoss,
+			State: snapshot.BestState,
+		}
 		if snapshot.BestSize != 0 {
 			d, err := ids.DigestOf(snapshot.BestDigest)
 			if err == nil && snapshot.BestSize < 0 {
 				err = errors.New("want at least 1")
 			}
 			if err != nil {
-				return fmt.Errorf("snapshot at step %d: best state, a blob of %d bytes: %w", snapshot.Step, snapshot.BestSize, err)
+				return fmt.Errorf("snapshot at step %d: best state, a blob of %d bytes: %w",
+					snapshot.Step, snapshot.BestSize, err)
 			}
 			restored.best.Blob = ids.Blob{Digest: d, Size: snapshot.BestSize}
 		}

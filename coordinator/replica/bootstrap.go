@@ -104,8 +104,8 @@ func (j *joiner) handleHello(h *hello) *helloResponse {
 			response.InitialMembers = i.InitialMembers
 		}
 	case h.Cluster != i.Cluster:
-		response.Refusal = fmt.Sprintf("replica %s belongs to cluster %s, but replica %s belongs to cluster %s; give one "+
-			"of them a new state directory", i.Replica, response.ClusterName, h.From, clusterName(h.Cluster))
+		response.Refusal = fmt.Sprintf("replica %s belongs to cluster %s, but replica %s belongs to cluster %s; "+
+			"give one of them a new state directory", i.Replica, response.ClusterName, h.From, clusterName(h.Cluster))
 	default:
 		j.node.book.prefer(raft.ServerID(h.From), h.Addr)
 	}

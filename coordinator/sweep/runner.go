@@ -116,7 +116,8 @@ func (r *Runner) Run(ctx context.Context) error {
 	}
 
 	if progress.failed > 0 {
-		return fmt.Errorf("%d of %d runs have no result; the first: %s", progress.failed, progress.total, progress.firstFailure)
+		return fmt.Errorf("%d of %d runs have no result; the first: %s",
+			progress.failed, progress.total, progress.firstFailure)
 	}
 	return nil
 }

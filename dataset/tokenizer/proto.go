@@ -19,6 +19,7 @@ func parseModel(data []byte) (*spec, error) {
 	if err := proto.Unmarshal(data, &m); err != nil {
 		return nil, fmt.Errorf("SentencePiece model is truncated or in another format: %w", err)
 	}
+
 	trainer := m.GetTrainerSpec()
 	normalizer := m.GetNormalizerSpec()
 	if err := cmp.Or(checkWireTypes(&m), checkWireTypes(trainer), checkWireTypes(normalizer)); err != nil {
@@ -39,6 +40,7 @@ func parseModel(data []byte) (*spec, error) {
 			spaceIsSuffix: trainer.GetTreatWhitespaceAsSuffix(),
 		},
 	}
+
 	for id, stored := range m.Pieces {
 		if err := checkWireTypes(stored); err != nil {
 			return nil, fmt.Errorf("SentencePiece model: piece %d: %w", id, err)
@@ -52,6 +54,7 @@ func parseModel(data []byte) (*spec, error) {
 		}
 		s.pieces = append(s.pieces, p)
 	}
+
 	return s, nil
 }
 
@@ -69,5 +72,6 @@ func checkWireTypes(m proto.Message) error {
 		}
 		rest = rest[size:]
 	}
+
 	return nil
 }

@@ -25,6 +25,7 @@ func (t *sentencePiece) appendWords(ids []int32, text string, first bool) []int3
 			if prefixed && word != "" && !strings.HasPrefix(word, space) {
 				word = space + word
 			}
+
 			for word != "" { // Each "▁" starts a word.
 				end := len(word)
 				if i := strings.Index(word[1:], space); i >= 0 {

@@ -46,6 +46,7 @@ func readFineTuned(roots fsutil.Roots, dir string) (File, error) {
 	if err != nil {
 		return File{}, fmt.Errorf("read %s in %s: %w", fineTunedFile, dir, err)
 	}
+
 	saved := File{Dim: file.Dim, Metadata: map[string]string{}, FineTuned: true}
 	maps.Copy(saved.Metadata, file.Metadata)
 	saved.Metadata["base_model"] = dir

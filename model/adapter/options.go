@@ -173,7 +173,8 @@ func (o Options) validatePrompt() error {
 			bottleneck)
 	}
 
-	supported := slices.DeleteFunc(slices.Clone(InitFroms), func(s string) bool { return !slices.Contains(method.Inits, s) })
+	unsupported := func(from string) bool { return !slices.Contains(method.Inits, from) }
+	supported := slices.DeleteFunc(slices.Clone(InitFroms), unsupported)
 	name := "init-from"
 	found := o.InitFrom
 	if o.Init != "" {

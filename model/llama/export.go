@@ -33,7 +33,8 @@ func (c Config) PrefixKV(w nn.Weights, x *adapter.Prefix) ([]float32, error) {
 			return nil, l.Err
 		}
 
-		embeddings := x.Layers[slices.IndexFunc(x.Layers, func(p adapter.LayerPrompt) bool { return p.Name == a.Name })].Embeddings
+		at := slices.IndexFunc(x.Layers, func(p adapter.LayerPrompt) bool { return p.Name == a.Name })
+		embeddings := x.Layers[at].Embeddings
 		for i := range x.Length {
 			row := slices.Clone(embeddings[i*c.Dim:][:c.Dim])
 			kv := all[(i*c.Layers+layer)*width:][:width]

@@ -277,8 +277,8 @@ func (in *Input) Prediction(r model.Reply) Prediction {
 func (in *Input) Tokens() int { return len(in.ids) }
 
 // Query returns the input as a request for a [serving.Batcher]. The adapter may be nil.
-func (in *Input) Query(p *serving.Adapter) serving.Query {
-	query := serving.Query{Adapter: p, Source: in.ids}
+func (in *Input) Query(a *serving.Adapter) serving.Query {
+	query := serving.Query{Adapter: a, Source: in.ids}
 	query.Targets, query.MaxNew = in.objective.Request()
 	if query.MaxNew > 0 {
 		query.Search = in.pre.search

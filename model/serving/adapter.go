@@ -25,38 +25,38 @@ func NewAdapter(file adapter.File) (*Adapter, error) {
 		return nil, err
 	}
 
-	p := &Adapter{length: file.Length, dim: file.Dim, weights: file.Weights()}
+	a := &Adapter{length: file.Length, dim: file.Dim, weights: file.Weights()}
 	if config, params, ok := file.Prompt(); ok && len(params) < len(file.Embeddings) {
 		// The stored embeddings are authoritative, so use the factors only if they reproduce them
 		// exactly.
-		if rows, err := prompt.Embeddings(config, params); err == nil && slices.Equal(rows, file.Embeddings) {
-			p.config = config
-			p.params = slices.Clone(params) // Clone drops excess capacity.
-			p.weights.Prompt = nil
-			return p, nil
+		if vectors, err := prompt.Embeddings(config, params); err == nil && slices.Equal(vectors, file.Embeddings) {
+			a.config = config
+			a.params = slices.Clone(params) // Clone drops excess capacity.
+			a.weights.Prompt = nil
+			return a, nil
 		}
 	}
 
-	p.weights.Prompt = slices.Clone(file.Embeddings)
-	return p, nil
+	a.weights.Prompt = slices.Clone(file.Embeddings)
+	return a, nil
 }
 
 // Length returns the number of virtual tokens.
-func (p *Adapter) Length() int { return p.length }
+func (a *Adapter) Length() int { return a.length }
 
 // Dim returns the embedding size.
-func (p *Adapter) Dim() int { return p.dim }
+func (a *Adapter) Dim() int { return a.dim }
 
-// embeddings returns the prompt's rows, which the caller must not change.
-func (p *Adapter) embeddings() ([]float32, error) {
-	if p.params == nil {
-		return p.weights.Prompt, nil
+// embeddings returns the prompt vectors, which the caller must not change.
+func (a *Adapter) embeddings() ([]float32, error) {
+	if a.params == nil {
+		return a.weights.Prompt, nil
 	}
-	rows, err := prompt.Embeddings(p.config, p.params)
+	vectors, err := prompt.Embeddings(a.config, a.params)
 	if err != nil {
 		return nil, fmt.Errorf("compute prompt embeddings: %w", err)
 	}
-	return rows, nil
+	return vectors, nil
 }
 
 // cacheBytes is the capacity of the embedding cache.
@@ -71,43 +71,43 @@ type cache struct {
 }
 
 type cached struct {
-	rows []float32
-	used int // value of cache.uses at the last use
+	vectors []float32
+	used    int // value of cache.uses at the last use
 }
 
-// get returns the embeddings of p.
-func (c *cache) get(p *Adapter) ([]float32, error) {
-	if p.params == nil {
-		return p.weights.Prompt, nil
+// get returns the embeddings of a.
+func (c *cache) get(a *Adapter) ([]float32, error) {
+	if a.params == nil {
+		return a.weights.Prompt, nil
 	}
 
 	c.uses++
-	key := weak.Make(p)
+	key := weak.Make(a)
 	if e := c.entries[key]; e != nil {
 		e.used = c.uses
-		return e.rows, nil
+		return e.vectors, nil
 	}
 
-	rows, err := p.embeddings()
+	vectors, err := a.embeddings()
 	if err != nil {
 		return nil, err
 	}
 
-	c.makeRoom(4 * len(rows))
+	c.makeRoom(4 * len(vectors))
 	if c.entries == nil {
 		c.entries = map[weak.Pointer[Adapter]]*cached{}
 	}
-	c.entries[key] = &cached{rows, c.uses}
-	c.bytes += 4 * len(rows)
+	c.entries[key] = &cached{vectors, c.uses}
+	c.bytes += 4 * len(vectors)
 
-	return rows, nil
+	return vectors, nil
 }
 
 // makeRoom removes the entries of collected adapters, then evicts least recently used entries until
 // bytes more fit.
 func (c *cache) makeRoom(bytes int) {
 	drop := func(key weak.Pointer[Adapter]) {
-		c.bytes -= 4 * len(c.entries[key].rows)
+		c.bytes -= 4 * len(c.entries[key].vectors)
 		delete(c.entries, key)
 	}
 

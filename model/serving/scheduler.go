@@ -134,6 +134,7 @@ func (s *scheduler) start(t *task) bool {
 	if !started && first {
 		started = s.session.Start(t.Sequence, true)
 	}
+
 	if started {
 		s.batcher.waiting.Add(-1)
 		if shared {

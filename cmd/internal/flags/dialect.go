@@ -74,6 +74,7 @@ func (f *Dialect) Apply(cmd *cli.Command, base dataset.Dialect) dataset.Dialect 
 	if cmd.Changed("encoding") {
 		base.Encoding = f.encoding
 	}
+
 	return base
 }
 

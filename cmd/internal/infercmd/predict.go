@@ -160,6 +160,7 @@ func (f *predictFlags) run(ctx context.Context, cmd *cli.Command, schema *pipeli
 		reading:    reading,
 		named:      cmd.Changed("columns"),
 	}
+
 	if cmd.Changed("top-k") && search.TopK == nil {
 		p.top = &f.search.TopK
 	}
@@ -231,6 +232,7 @@ func (f *predictFlags) inputKind(
 	case f.data == "" && isFile && term.IsTerminal(int(file.Fd())):
 		return terminal
 	}
+
 	return lineStream
 }
 

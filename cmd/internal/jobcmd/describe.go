@@ -82,6 +82,7 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 		if j.Computed != nil {
 			row("Committed", "step %d", j.Step)
 		}
+
 		elapsed := format.Duration(j.Seconds)
 		if j.SecondsLeft > 0 {
 			elapsed += ", about " + format.Duration(j.SecondsLeft) + " left"

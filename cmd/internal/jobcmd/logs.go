@@ -140,6 +140,7 @@ func (p *logPrinter) print(u *coordpb.JobUpdate) {
 	if u.Job != nil {
 		p.job = u.Job
 	}
+
 	evaluations, events := u.Evaluations, u.Events
 	until := func(step int64) {
 		for ; len(events) > 0 && events[0].Step < step; events = events[1:] {

@@ -84,7 +84,8 @@ func manCommand() *cli.Command {
 // escapeMarkdown escapes help text such as "</s>", which cobra/doc would interpret as markup.
 func escapeMarkdown(c *cobra.Command) {
 	escape := strings.NewReplacer(`*`, `\*`, `_`, `\_`, `<`, `\<`, `>`, `\>`).Replace
-	c.Use, c.Long = escape(c.Use), escape(c.Long)
+	c.Use = escape(c.Use)
+	c.Long = escape(c.Long)
 	c.Flags().VisitAll(func(f *pflag.Flag) { f.Usage = escape(f.Usage) })
 	for _, child := range c.Commands() {
 		escapeMarkdown(child)

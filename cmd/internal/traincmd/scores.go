@@ -74,6 +74,7 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 				name = "best (fitted head)"
 			}
 			best = rowOf(name, e)
+
 			if res.Untuned != nil && len(e.BaselineSampleMetrics) > 0 {
 				sample := fsm.Evaluation{Metrics: e.BaselineSampleMetrics, Examples: res.Untuned.Examples}
 				part := rowOf(best.name, sample)

@@ -18,10 +18,12 @@ func (g *generation) outcomesAgree(t ids.Step, reports *stepReports) bool {
 	for rank := range reports.reports {
 		votes[reports.outcome(rank)]++
 	}
+
 	_, fails := votes[stepOutcome{fails: true}]
 	if len(votes) == 1 && !fails || injected.Enabled(injected.SkipDigestComparison) {
 		return true
 	}
+
 	for winner, n := range votes {
 		if 2*n <= len(reports.reports) {
 			continue
@@ -34,12 +36,14 @@ func (g *generation) outcomesAgree(t ids.Step, reports *stepReports) bool {
 		g.evictMinority(t, reports, winner, n)
 		return false
 	}
+
 	reason := fmt.Errorf("workers disagree about step %d and no majority agrees: %s",
 		t, reports.describe(g))
 	var voters []string
 	for _, w := range g.ranks {
 		voters = append(voters, w.ID)
 	}
+
 	if fail := func() { g.run.fail("%w", reason) }; !g.run.awaitTieBreaker(voters, reason, fail) {
 		fail()
 	}
@@ -50,7 +54,8 @@ func (g *generation) outcomesAgree(t ids.Step, reports *stepReports) bool {
 func (g *generation) evictMinority(t ids.Step, reports *stepReports, winner stepOutcome, n int) {
 	g.run.tie = nil
 	for rank := range slices.Backward(reports.reports) {
-		w, got := g.ranks[rank], reports.outcome(rank)
+		w := g.ranks[rank]
+		got := reports.outcome(rank)
 		switch {
 		case got == winner:
 		case got.fails:
@@ -85,6 +90,7 @@ func (r *stepReports) outcome(rank int) stepOutcome {
 	if r.applyErrors[rank] != "" {
 		return stepOutcome{fails: true}
 	}
+
 	m := r.reports[rank]
 	return stepOutcome{
 		state:        string(m.StateDigest),
@@ -142,12 +148,14 @@ func (g *generation) contributionsAgree(t ids.Step, reports *stepReports) bool {
 		if !differ && g.run.disputes.Find(t, micro) == nil {
 			continue
 		}
+
 		d := g.run.disputes.Open(t, micro, g.committedStep())
 		for _, r := range digests[micro] {
 			d.Add(g.ranks[r.rank], audit.Claim{Digest: r.digest})
 		}
 		open = append(open, d)
 	}
+
 	for _, wantDecided := range []bool{true, false} {
 		for _, d := range open {
 			if _, decided := d.Verdict(); decided == wantDecided && !g.run.resolveDispute(d) {
@@ -155,6 +163,7 @@ func (g *generation) contributionsAgree(t ids.Step, reports *stepReports) bool {
 			}
 		}
 	}
+
 	return true
 }
 
@@ -168,12 +177,14 @@ type rankDigest struct {
 func (g *generation) reportedDigests(t ids.Step, reports *stepReports) (list map[int][]rankDigest, ok bool) {
 	list = map[int][]rankDigest{}
 	for rank, r := range reports.reports {
-		w, want := g.ranks[rank], reports.digests[rank]
+		w := g.ranks[rank]
+		want := reports.digests[rank]
 		if len(r.Contributions) != len(want) {
 			g.run.evict(w, "%s reports the digests of %d contributions to step %d, want %d",
 				w, len(r.Contributions), t, len(want))
 			return nil, false
 		}
+
 		for _, p := range r.Contributions {
 			micro := int(p.MicroBatch)
 			d, err := ids.DigestOf(p.Digest)
@@ -186,5 +197,6 @@ func (g *generation) reportedDigests(t ids.Step, reports *stepReports) (list map
 			list[micro] = append(list[micro], rankDigest{rank, d})
 		}
 	}
+
 	return list, true
 }

@@ -18,7 +18,8 @@ import (
 // onMicroBatchFailure handles a report that a micro-batch cannot be computed. A second worker must
 // confirm it before the job fails, because faulty hardware also produces NaNs.
 func (jr *jobRun) onMicroBatchFailure(w *tracker.Worker, f *coordpb.Failure) {
-	step, micro := ids.Step(f.Step), int(f.MicroBatch)-1
+	step := ids.Step(f.Step)
+	micro := int(f.MicroBatch) - 1
 	status := jr.node.Status()
 	if jr.job == nil || f.Generation <= uint64(status.FirstGeneration) {
 		return // The job has already ended.
@@ -30,6 +31,7 @@ func (jr *jobRun) onMicroBatchFailure(w *tracker.Worker, f *coordpb.Failure) {
 		jr.failJob(step, f.Error)
 		return
 	}
+
 	// The report is valid in any generation, but only from a worker that was assigned the
 	// micro-batch.
 	if !slices.Contains(jr.assigned[step][w], micro) {
@@ -37,6 +39,7 @@ func (jr *jobRun) onMicroBatchFailure(w *tracker.Worker, f *coordpb.Failure) {
 			"which it was not asked for", w, micro, step)
 		return
 	}
+
 	d := jr.disputes.Open(step, micro, jr.committedStep())
 	d.Add(w, audit.Claim{Fails: true})
 	if d.Failure == "" {
@@ -71,15 +74,19 @@ func (jr *jobRun) resolveDispute(d *audit.Dispute) (proceed bool) {
 			}
 			return false
 		}
+
 		if jr.awaitTieBreaker(d.Workers, errors.New(d.String()), func() { jr.resolveDispute(d) }) {
 			return false
 		}
-		if jr.disputes.Close(d); len(d.Workers) > 1 || !d.ByWorker[d.Workers[0]].Fails {
+
+		jr.disputes.Close(d)
+		if len(d.Workers) > 1 || !d.ByWorker[d.Workers[0]].Fails {
 			jr.fail("%s; no other worker is available to break the tie", d)
 			return false
 		}
 		winner = d.ByWorker[d.Workers[0]] // No second opinion is available.
 	}
+
 	jr.disputes.Close(d)
 	if winner.Fails {
 		jr.failJob(d.Step, d.Failure)
@@ -96,6 +103,7 @@ func (jr *jobRun) evictDissenters(what string, list *audit.Claims, winner audit.
 		if list.ByWorker[id] == winner {
 			continue
 		}
+
 		jr.tie = nil
 		w := jr.workers.All()[id]
 		if w == nil {
@@ -103,9 +111,11 @@ func (jr *jobRun) evictDissenters(what string, list *audit.Claims, winner audit.
 				"worker", list.Names[id], "reason", what)
 			continue
 		}
+
 		proceed = proceed && (jr.gen == nil || jr.gen.rank(w) < 0)
 		jr.evict(w, "%s: this machine computes differently from the others", what)
 	}
+
 	return proceed
 }
 
@@ -129,10 +139,13 @@ func (jr *jobRun) awaitTieBreaker(voters []string, reason error, resolve func())
 		jr.tie = nil
 		return false
 	}
-	jr.tie, t.resolve = t, resolve
+
+	jr.tie = t
+	t.resolve = resolve
 	for _, id := range voters {
 		t.voters[id] = true
 	}
+
 	if jr.gen != nil {
 		jr.endGeneration(reason)
 		jr.logger.Warn("waiting for another worker to break a tie", "for", tieBreakTimeout)
@@ -148,11 +161,13 @@ func (jr *jobRun) needsTieBreaker(members []*tracker.Worker) bool {
 		jr.tie = nil
 		return false
 	}
+
 	for _, w := range members {
 		if !t.voters[w.ID] {
 			return false
 		}
 	}
+
 	if time.Since(t.since) >= tieBreakTimeout {
 		t.resolve()
 	}

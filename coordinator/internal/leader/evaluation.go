@@ -89,6 +89,7 @@ func newEvaluation(jr *jobRun, step ids.Step, untuned, full bool) *evaluation {
 	if set == nil {
 		return nil
 	}
+
 	examples := len(set.Examples)
 	n := (examples + evalChunkSize - 1) / evalChunkSize
 	e := &evaluation{
@@ -105,12 +106,14 @@ func newEvaluation(jr *jobRun, step ids.Step, untuned, full bool) *evaluation {
 		missing:  n,
 		answered: map[*tracker.Worker]int{},
 	}
+
 	for i := range e.chunks {
 		e.chunks[i].wanted = 1
 		if audit.Sampled(jr.job.Spec.Seed, step, -1-i, jr.cfg.Audit) {
 			e.chunks[i].wanted = 2
 		}
 	}
+
 	e.requeue()
 	return e
 }
@@ -145,6 +148,7 @@ func (e *evaluation) evaluate() {
 			held[h.Worker]++
 		}
 	}
+
 	for round := range maxEvalAhead {
 		for _, w := range e.run.gen.ranks {
 			if held[w] > round || held[w] >= e.capacity(w) {
@@ -160,6 +164,7 @@ func (e *evaluation) evaluate() {
 			e.sendChunk(w, chunk)
 		}
 	}
+
 	e.reassignLateChunks(held)
 	e.resolveOpenChunks()
 }
@@ -175,12 +180,14 @@ func (e *evaluation) reassignLateChunks(held map[*tracker.Worker]int) {
 	if e.returned == 0 {
 		return
 	}
+
 	allowed := stragglerGrace + stragglerFactor*e.took/time.Duration(e.returned)
 	for i := range e.chunks {
 		h := &e.chunks[i]
 		if len(h.holders) == 0 || time.Since(h.holders[len(h.holders)-1].since) < allowed {
 			continue
 		}
+
 		for _, w := range e.run.gen.ranks {
 			if held[w] == 0 && h.canAssignTo(w) {
 				held[w]++
@@ -213,32 +220,38 @@ func (e *evaluation) onEvaluation(w *tracker.Worker, r *coordpb.EvaluationReport
 	if ids.Step(r.Step) != e.step || r.Untuned != e.untuned || r.Full != e.full {
 		return
 	}
+
 	chunk := int(r.Chunk)
 	if chunk < 0 || chunk >= len(e.chunks) || e.chunks[chunk].holder(w) < 0 {
 		w.Close(codes.InvalidArgument, "%s returns evaluation chunk %d of step %d, which it does not hold",
 			w, chunk, r.Step)
 		return
 	}
+
 	h := &e.chunks[chunk]
 	at := h.holder(w)
 	since := h.holders[at].since
 	h.holders = slices.Delete(h.holders, at, at+1)
+
 	from, to := e.bounds(chunk)
 	if err := audit.CheckOutputs(e.set, from, to, e.run.job.Vocabulary, r.Outputs); err != nil {
 		e.run.evict(w, "%s returns evaluation chunk %d of step %d with %v", w, chunk, r.Step, err)
 		return
 	}
+
 	e.took += time.Since(since)
 	e.returned++
 	e.answered[w]++
 	answer := audit.Claim{Digest: audit.OutputsDigest(r.Outputs)}
 	h.claims.Add(w, answer)
+
 	if h.decided { // Another worker finished first.
 		if winner, sure := h.claims.Verdict(); sure {
 			e.run.evictDissenters(e.describeChunk(chunk), &h.claims, winner)
 		}
 		return
 	}
+
 	if h.outputs == nil {
 		h.outputs = map[audit.Claim][]*coordpb.Output{}
 	}
@@ -248,8 +261,10 @@ func (e *evaluation) onEvaluation(w *tracker.Worker, r *coordpb.EvaluationReport
 
 // proposeEvaluation scores the outputs in the background, and then proposes the evaluation.
 func (e *evaluation) proposeEvaluation() {
-	jr, split := e.run, e.run.job.Spec.EvalSplit
+	jr := e.run
+	split := e.run.job.Spec.EvalSplit
 	_, state, blob := jr.workerState() // The evaluated state does not change during an evaluation.
+
 	// Clients choose the files of queued jobs, so samples would let them read the coordinator's files.
 	scoring := job.Scoring{Set: e.name, Outputs: e.outputs, Samples: !e.cfg.Queue}
 	inBackground(jr, func(ctx context.Context) (scores *job.Scores, err error) {
@@ -292,6 +307,7 @@ func (e *evaluation) resolveChunk(chunk int) {
 	default:
 		return
 	}
+
 	e.acceptChunk(chunk, winner)
 }
 
@@ -303,6 +319,7 @@ func (e *evaluation) resolveOpenChunks() {
 		if len(h.claims.Workers) == 0 || len(h.holders) > 0 || slices.ContainsFunc(e.run.available(), h.canAssignTo) {
 			continue
 		}
+
 		if !h.claims.Unanimous() {
 			if e.run.awaitTieBreaker(h.claims.Workers, errors.New(e.describeChunk(chunk)), e.resolveOpenChunks) {
 				return
@@ -310,6 +327,7 @@ func (e *evaluation) resolveOpenChunks() {
 			e.run.fail("%s; no other worker is available to break the tie", e.describeChunk(chunk))
 			return
 		}
+
 		e.queue = slices.DeleteFunc(e.queue, func(o int) bool { return o == chunk })
 		e.acceptChunk(chunk, h.claims.ByWorker[h.claims.Workers[0]])
 		if e.run.gen == nil {
@@ -324,7 +342,8 @@ func (e *evaluation) acceptChunk(chunk int, winner audit.Claim) {
 	h := &e.chunks[chunk]
 	from, to := e.bounds(chunk)
 	copy(e.outputs[from:to], h.outputs[winner])
-	h.decided, h.outputs = true, nil
+	h.decided = true
+	h.outputs = nil
 	e.queue = slices.DeleteFunc(e.queue, func(o int) bool { return o == chunk })
 	e.missing--
 	e.run.evictDissenters(e.describeChunk(chunk), &h.claims, winner)

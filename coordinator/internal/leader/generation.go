@@ -52,6 +52,7 @@ func (jr *jobRun) formGeneration() {
 		jr.workers.QuarantineSuspects(jr.failures, jr.lastGen.madeProgress)
 		jr.failures = nil
 	}
+
 	members := jr.available()
 	_, _, blob := jr.workerState()
 	if len(members) < jr.requiredWorkers() || !jr.blobs.Has(blob) || jr.needsTieBreaker(members) {
@@ -60,6 +61,7 @@ func (jr *jobRun) formGeneration() {
 	if len(members) < jr.expected && now.Before(jr.rejoinBy) {
 		return
 	}
+
 	jr.forming = true
 	jr.propose(&proposal{entry: generationStarted(jr.node.Status(), members), members: members})
 }
@@ -73,6 +75,7 @@ func (jr *jobRun) onGeneration(e *fsmpb.GenerationStarted, members []*tracker.Wo
 			return // A member has left; advance will form another generation.
 		}
 	}
+
 	resume := ids.Step(e.ResumeStep)
 	step, state, blob := jr.workerState()
 	jr.gen = &generation{
@@ -85,8 +88,12 @@ func (jr *jobRun) onGeneration(e *fsmpb.GenerationStarted, members []*tracker.Wo
 		steps:   map[ids.Step]*stepReports{},
 		free:    make([]time.Time, len(members)),
 	}
-	jr.started, jr.expected, jr.rejections = true, 0, nil
+
+	jr.started = true
+	jr.expected = 0
+	jr.rejections = nil
 	status := jr.node.Status()
+
 	messages := jr.startGenerationMessages(members, step, state, blob)
 	for r, m := range messages {
 		w := members[r]
@@ -94,6 +101,7 @@ func (jr *jobRun) onGeneration(e *fsmpb.GenerationStarted, members []*tracker.Wo
 		w.Send(m)
 		jr.cfg.markHalf(HalfGeneration, r, len(members))
 	}
+
 	jr.lastStep = time.Now()
 	jr.logger.Info("generation started",
 		"generation", jr.gen.number, "workers", len(members), "after_step", e.ResumeStep)
@@ -101,6 +109,7 @@ func (jr *jobRun) onGeneration(e *fsmpb.GenerationStarted, members []*tracker.Wo
 	if e.Mixed {
 		jr.logger.Warn("numerics are mixed; the job is not bitwise reproducible", "from_step", status.MixedFrom)
 	}
+
 	if f := jr.cfg.OnGeneration; f != nil {
 		f(jr.gen.number, len(members), resume)
 	}
@@ -111,11 +120,14 @@ func (jr *jobRun) onGeneration(e *fsmpb.GenerationStarted, members []*tracker.Wo
 func (jr *jobRun) endGeneration(reason error) {
 	jr.logger.Warn("generation ended", "generation", jr.gen.number, "reason", reason)
 	jr.emit("ended", nil, reason.Error())
-	jr.lastGen, jr.lastGenError, jr.gen = jr.gen, reason, nil
+	jr.lastGen = jr.gen
+	jr.lastGenError = reason
+	jr.gen = nil
 	jr.failedGenerations++
 	if jr.lastGen.timedOut {
 		jr.reduceTimeouts++
 	}
+
 	delay := regroupDelay << min(jr.failedGenerations-1, 10)
 	jr.notBefore = time.Now().Add(min(delay, maxRegroupDelay))
 	if jr.eval != nil {

@@ -102,6 +102,7 @@ func New(o *Options, running *job.Handle) *Leader {
 		proposals: make(chan *proposal, o.CommitWindow+8),
 		rejoinBy:  time.Now().Add(rejoinGrace),
 	}
+
 	t.workers.AllowMixedNumerics = o.AllowMixedNumerics
 	l := &Leader{
 		endJob:      func() {},
@@ -113,6 +114,7 @@ func New(o *Options, running *job.Handle) *Leader {
 		ticked:      time.Now(),
 		nextWarning: time.Now().Add(workersWait),
 	}
+
 	t.ctx = context.Background()
 	t.background = func(work func() func()) {
 		l.tasks.Go(func() {
@@ -122,6 +124,7 @@ func New(o *Options, running *job.Handle) *Leader {
 			}
 		})
 	}
+
 	return l
 }
 
@@ -165,10 +168,13 @@ func (l *Leader) Run(ctx context.Context) error {
 			}
 		}
 	}()
+
 	defer func() { stop(nil); close(l.proposals); <-waiter; l.tasks.Wait() }()
-	l.life, l.ctx = ctx, ctx
+	l.life = ctx
+	l.ctx = ctx
 	ticker := time.NewTicker(tickInterval)
 	defer ticker.Stop()
+
 	l.run.lastStep = time.Now()
 	for {
 		select {
@@ -192,6 +198,7 @@ func (l *Leader) Close(err error) {
 	l.statusCache.Ticked.Store(nil)
 	l.statusCache.Clear()
 	l.statusCache.Blocked.Clear()
+
 	status := l.node.Status()
 	for _, w := range l.workers.All() {
 		switch {
@@ -292,6 +299,7 @@ func (l *Leader) onTick() {
 	if now.Sub(l.ticked) > stragglerGrace {
 		l.pausedAt = now // Messages sent during the pause may still be queued.
 	}
+
 	l.ticked = now
 	l.statusCache.Ticked.Store(&now)
 	l.dropSilent()
@@ -301,6 +309,7 @@ func (l *Leader) onTick() {
 	if l.run.gen != nil {
 		l.run.gen.checkStragglers(now)
 	}
+
 	l.workers.Tick(now)
 	l.blockIfIncompatible(now)
 	if l.run.failedGenerations > maxFailedGenerations {
@@ -310,6 +319,7 @@ func (l *Leader) onTick() {
 		l.run.gen = nil
 		l.blockRun(l.run.unavailable)
 	}
+
 	l.run.rejoin()
 	l.warnIfWaiting(now)
 	l.publishStatus(now)
@@ -347,15 +357,18 @@ func (l *Leader) onApplied(a *proposal) {
 		} // Otherwise the job was canceled before the entry was applied.
 		return
 	}
+
 	if a.err != nil {
 		// Leadership was lost or the disk failed. The job resumes under the next leader.
 		l.deposed = a.err
 		return
 	}
+
 	l.cfg.mark(AfterCommit)
 	if a.job == nil && !l.run.isRunning() {
 		return // The job has already ended.
 	}
+
 	switch b := a.entry.Body.(type) {
 	case *fsmpb.Entry_JobStarted:
 		l.startRun(a.job)
@@ -363,7 +376,8 @@ func (l *Leader) onApplied(a *proposal) {
 		l.unblock(l.run.jobID)
 		l.run.onGeneration(b.GenerationStarted, a.members)
 	case *fsmpb.Entry_StepCommitted:
-		l.run.failedGenerations, l.run.reduceTimeouts = 0, 0
+		l.run.failedGenerations = 0
+		l.run.reduceTimeouts = 0
 		committed := func(t ids.Step) bool { return t <= ids.Step(b.StepCommitted.Step) }
 		maps.DeleteFunc(l.run.holders, func(t ids.Step, _ map[int]holder) bool { return committed(t) })
 		maps.DeleteFunc(l.run.assigned, func(t ids.Step, _ map[*tracker.Worker][]int) bool { return committed(t) })

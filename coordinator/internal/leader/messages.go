@@ -63,6 +63,7 @@ func (jr *jobRun) startGenerationMessages(
 	for r, w := range ranks {
 		members[r] = jr.workers.Member(w)
 	}
+
 	list := make([]*coordpb.CoordinatorMessage, len(ranks))
 	for r := range ranks {
 		m := &coordpb.StartGeneration{
@@ -73,11 +74,14 @@ func (jr *jobRun) startGenerationMessages(
 			State:      state,
 			AllReduce:  jr.cfg.AllReduce,
 		}
+
 		if blob.Size > 0 {
-			m.StateSize, m.StateDigest = blob.Size, blob.Digest[:]
+			m.StateSize = blob.Size
+			m.StateDigest = blob.Digest[:]
 		}
 		list[r] = &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_StartGeneration{StartGeneration: m}}
 	}
+
 	return list
 }
 
@@ -90,14 +94,19 @@ func planMessages(m *coordpb.Plan, tokens int) (list []*coordpb.CoordinatorMessa
 	if tokens < planPart/256 { // Measuring an ordinary plan would only cost time.
 		return append(list, planMessage(m))
 	}
-	shard, audit := splitBySize(m.Shard), splitBySize(m.Audit)
+
+	shard := splitBySize(m.Shard)
+	audit := splitBySize(m.Audit)
 	for _, part := range shard[:len(shard)-1] {
 		list = append(list, planMessage(&coordpb.Plan{Shard: part, Continued: true}))
 	}
+
 	for _, part := range audit[:len(audit)-1] {
 		list = append(list, planMessage(&coordpb.Plan{Audit: part, Continued: true}))
 	}
-	m.Shard, m.Audit = shard[len(shard)-1], audit[len(audit)-1]
+
+	m.Shard = shard[len(shard)-1]
+	m.Audit = audit[len(audit)-1]
 	return append(list, planMessage(m))
 }
 
@@ -106,8 +115,11 @@ func splitBySize(all []*coordpb.MicroBatch) (parts [][]*coordpb.MicroBatch) {
 	from, size := 0, 0
 	for i, mb := range all {
 		n := proto.Size(mb)
-		if size += n; size > planPart && i > from {
-			parts, from, size = append(parts, all[from:i:i]), i, n
+		size += n
+		if size > planPart && i > from {
+			parts = append(parts, all[from:i:i])
+			from = i
+			size = n
 		}
 	}
 	return append(parts, all[from:])

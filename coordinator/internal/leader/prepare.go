@@ -45,13 +45,18 @@ func (jr *jobRun) planOf(t ids.Step) *job.StepPlan {
 	for jr.plans[next] != nil {
 		next++
 	}
+
 	if !jr.planning && next <= min(t+plansAhead, ids.Step(jr.job.Spec.Steps)) {
 		committed := jr.committedStep()
 		maps.DeleteFunc(jr.plans, func(step ids.Step, _ *job.StepPlan) bool { return step <= committed })
 		jr.planning = true
 		work := func(ctx context.Context) (*job.StepPlan, error) { return jr.job.Plan(ctx, next) }
-		inBackground(jr, work, func(p *job.StepPlan) { jr.plans[next], jr.planning = p, false })
+		inBackground(jr, work, func(p *job.StepPlan) {
+			jr.plans[next] = p
+			jr.planning = false
+		})
 	}
+
 	return jr.plans[t]
 }
 

@@ -10,7 +10,8 @@ import (
 
 // onProgress records which micro-batches a rank has computed, so that a retry can reuse them.
 func (g *generation) onProgress(w *tracker.Worker, p *coordpb.Progress) {
-	rank, t := g.rank(w), ids.Step(p.Step)
+	rank := g.rank(w)
+	t := ids.Step(p.Step)
 	if reports := g.steps[t]; rank >= 0 && reports != nil {
 		g.recordProgress(t, reports, rank, int(p.Done), int(p.InProgress))
 		reports.recordPass(int(p.Pass))
@@ -41,6 +42,7 @@ func (g *generation) recordProgress(t ids.Step, reports *stepReports, rank, done
 	if g.run.holders[t] == nil {
 		g.run.holders[t] = map[int]holder{}
 	}
+
 	for i, micro := range list[reports.done[rank] : done+started] {
 		h := holder{g.ranks[rank].ID, reports.done[rank]+i >= done}
 		if other := g.run.holders[t][micro]; h.started && other.id != "" && !other.started {
@@ -50,6 +52,7 @@ func (g *generation) recordProgress(t ids.Step, reports *stepReports, rank, done
 		}
 		g.run.holders[t][micro] = h
 	}
+
 	reports.done[rank] = done
 	if done == len(list) && !reports.computed[rank] {
 		reports.computed[rank] = true
@@ -68,13 +71,15 @@ func (jr *jobRun) recordCached(w *tracker.Worker, list []*coordpb.CachedContribu
 	status := jr.node.Status()
 	last := status.Step + ids.Step(jr.cfg.CommitWindow) + ids.Step(jr.commitInterval())
 	for _, h := range list[:min(len(list), maxCached)] {
-		t, micro := ids.Step(h.Step), int(h.MicroBatch)
+		t := ids.Step(h.Step)
+		micro := int(h.MicroBatch)
 		if t <= status.Step || t > min(last, status.TotalSteps) {
 			continue
 		}
 		if micro < 0 || micro >= jr.kindOf(t).maxMicroBatches() {
 			continue
 		}
+
 		other := jr.holders[t][micro]
 		if jr.workers.IsReady(other.id) && (h.InProgress || !other.started) {
 			continue
@@ -92,11 +97,14 @@ func (g *generation) cachedContributions(t ids.Step, microBatches int) (held, st
 	if len(g.run.holders[t]) == 0 {
 		return nil, nil
 	}
+
 	ranks := make(map[string]int, len(g.ranks))
 	for r, w := range g.ranks {
 		ranks[w.ID] = r
 	}
-	held, started = map[int]int{}, map[int]int{}
+
+	held = map[int]int{}
+	started = map[int]int{}
 	for micro, h := range g.run.holders[t] {
 		if micro >= microBatches {
 			continue
@@ -107,5 +115,6 @@ func (g *generation) cachedContributions(t ids.Step, microBatches int) (held, st
 			held[micro] = r
 		}
 	}
+
 	return held, started
 }

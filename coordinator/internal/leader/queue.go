@@ -39,17 +39,20 @@ func (l *Leader) advanceQueue() {
 	if l.failed != nil || l.deposed != nil {
 		return
 	}
+
 	if l.run.job != nil {
 		if l.run.isRunning() {
 			return
 		}
-		if l.done = !l.cfg.Queue; l.done {
+		l.done = !l.cfg.Queue
+		if l.done {
 			return
 		}
 		l.unblock(l.run.jobID)
 		l.scannedAt = time.Now()
 		l.endRun()
 	}
+
 	q, _ := l.nextJob()
 	if q.ID == "" {
 		l.scannedAt = time.Now()
@@ -57,13 +60,16 @@ func (l *Leader) advanceQueue() {
 	if l.loading != "" && l.loading != q.ID {
 		l.endJob() // The job was canceled or another was prioritized.
 	}
+
 	if l.loading != "" || l.inFlight > 0 || q.ID == "" {
 		return
 	}
+
 	l.loading = q.ID
 	l.endJob()
 	ctx, cancel := context.WithCancelCause(l.life)
-	l.ctx, l.endJob = ctx, func() { cancel(errAbandoned) }
+	l.ctx = ctx
+	l.endJob = func() { cancel(errAbandoned) }
 	l.background(func() func() {
 		j, err := l.cfg.Jobs.Load(ctx, q.ID, q.Name, q.Request)
 		return func() { l.onLoaded(q.ID, j, err) }
@@ -75,7 +81,8 @@ func (l *Leader) nextJob() (q fsm.Queued, running bool) {
 	runnable := func(q fsm.Queued) bool { return !l.blocked[q.ID].retryAt.After(l.scannedAt) }
 	l.node.View(func(m *fsm.Machine) {
 		if m.Status() == fsm.Running && runnable(m.Request()) {
-			q, running = m.Request(), true
+			q = m.Request()
+			running = true
 		} else if i := slices.IndexFunc(m.Queue(), runnable); i >= 0 {
 			q = m.Queue()[i]
 		}
@@ -116,6 +123,7 @@ func (l *Leader) onLoaded(id string, j *job.Handle, err error) {
 	if l.life.Err() != nil {
 		return // The term is ending, which may have interrupted the load.
 	}
+
 	q, running := l.nextJob()
 	switch {
 	case q.ID != id || l.ctx.Err() != nil:
@@ -143,11 +151,13 @@ func (l *Leader) onLoaded(id string, j *job.Handle, err error) {
 			l.rejectJob(q, err)
 			return
 		}
+
 		e, err := entry.JobStarted(j.ID, j, l.cfg.InlineLimit)
 		if err != nil {
 			l.rejectJob(q, err)
 			return
 		}
+
 		e.GetJobStarted().Blocked = slices.Sorted(maps.Keys(l.blocked))
 		l.propose(&proposal{entry: e, job: j})
 	}
@@ -172,6 +182,7 @@ func (l *Leader) checkOutputDir(q fsm.Queued) error {
 	if err == nil && other != nil {
 		err = fmt.Errorf("output directory %s holds another job's outputs", dir)
 	}
+
 	if err == nil || l.cfg.Overwrite {
 		return nil
 	}

@@ -65,11 +65,14 @@ func newRun(t *term, j *job.Handle) *jobRun {
 		assigned: map[ids.Step]map[*tracker.Worker][]int{},
 		lastStep: time.Now(),
 	}
+
 	if j != nil {
 		s := t.node.Status()
 		r.jobID = s.JobID
-		r.started, r.expected = s.Generation > s.FirstGeneration, s.Workers
+		r.started = s.Generation > s.FirstGeneration
+		r.expected = s.Workers
 	}
+
 	return r
 }
 
@@ -79,28 +82,32 @@ func (jr *jobRun) advance() {
 	if jr.gen != nil {
 		jr.gen.commitOffer()
 	}
-	s := jr.node.Status()
-	untunedDue := jr.job.Spec.UntunedTemplate != "" && s.Step == 0 && !s.HasUntuned
-	evalDue := untunedDue || jr.job.EvalDue(s.Step) && !s.Evaluated
-	full := jr.fullEvaluationDue(s)
-	if (s.Step == s.TotalSteps || s.Exhausted) && !evalDue && !full {
+
+	status := jr.node.Status()
+	untunedDue := jr.job.Spec.UntunedTemplate != "" && status.Step == 0 && !status.HasUntuned
+	evalDue := untunedDue || jr.job.EvalDue(status.Step) && !status.Evaluated
+	full := jr.fullEvaluationDue(status)
+	if (status.Step == status.TotalSteps || status.Exhausted) && !evalDue && !full {
 		if !jr.finishing && jr.inFlight == 0 {
 			jr.finishing = true
-			jr.propose(&proposal{entry: entry.JobFinished(s.Step < s.TotalSteps)})
+			jr.propose(&proposal{entry: entry.JobFinished(status.Step < status.TotalSteps)})
 		}
 		return
 	}
 
 	// Workers join only at a committed step boundary.
-	step, reason := s.Step, ""
+	step := status.Step
+	reason := ""
 	if full {
-		step = s.Best.Step
+		step = status.Best.Step
 	}
+
 	if g := jr.gen; g != nil && g.regroup && g.planned == step {
 		reason = "a worker is joining"
 	} else if g != nil && full && g.planned != step {
 		reason = "the workers load the best state to evaluate the whole split"
 	}
+
 	if reason != "" && jr.inFlight == 0 {
 		jr.logger.Info("generation ended", "generation", jr.gen.number, "reason", reason)
 		jr.emit("ended", nil, reason)
@@ -109,8 +116,9 @@ func (jr *jobRun) advance() {
 			jr.eval.requeue()
 		}
 	}
+
 	if jr.gen == nil {
-		jr.planOf(s.Step + 1)
+		jr.planOf(status.Step + 1)
 		jr.formGeneration()
 		return
 	}
@@ -126,13 +134,15 @@ func (jr *jobRun) advance() {
 		}
 		return
 	}
-	jr.gen.plan(s.Step, s.TotalSteps)
+
+	jr.gen.plan(status.Step, status.TotalSteps)
 }
 
 // fullEvaluationDue reports whether training has ended and the best state, which was chosen on a
 // sample, remains to be evaluated on the whole split. Generations then start from that state.
 func (jr *jobRun) fullEvaluationDue(s replica.Status) bool {
-	return jr.job.Sampled && (s.Step == s.TotalSteps || s.Exhausted) && s.Evaluated && !s.BestCompleted
+	ended := s.Step == s.TotalSteps || s.Exhausted
+	return jr.job.Sampled && ended && s.Evaluated && !s.BestCompleted
 }
 
 // workerState returns the state from which a new generation starts.
@@ -162,7 +172,8 @@ func (jr *jobRun) failJob(at ids.Step, reason string) {
 	if jr.failing {
 		return
 	}
-	jr.failing, jr.gen = true, nil
+	jr.failing = true
+	jr.gen = nil
 	s := jr.node.Status()
 	at = min(max(at, s.Step), s.TotalSteps)
 	reason = entry.TruncateReason(reason)
@@ -195,12 +206,14 @@ func (jr *jobRun) onFailure(w *tracker.Worker, f *coordpb.Failure) {
 		jr.onMicroBatchFailure(w, f)
 		return
 	}
+
 	if !jr.isCurrent(f.Generation) || jr.gen.rank(w) < 0 {
 		if g := jr.lastGen; jr.gen == nil && g != nil && uint64(g.number) == f.Generation {
 			jr.recordFailure(w, g, f)
 		}
 		return
 	}
+
 	rank := jr.gen.rank(w)
 	if reports := jr.gen.steps[ids.Step(f.Step)]; f.Fatal && reports != nil && reports.reports[rank] == nil {
 		// The update failed. The other ranks' reports will show whether the job or this worker is
@@ -209,6 +222,7 @@ func (jr *jobRun) onFailure(w *tracker.Worker, f *coordpb.Failure) {
 		jr.gen.addReport(ids.Step(f.Step), reports, rank, &coordpb.Report{})
 		return
 	}
+
 	jr.recordFailure(w, jr.gen, f)
 	jr.endGeneration(fmt.Errorf("%s at step %d: %s", w, f.Step, f.Error))
 }
@@ -218,12 +232,14 @@ func (jr *jobRun) recordFailure(w *tracker.Worker, g *generation, m *coordpb.Fai
 	if m.Propagated || g.rank(w) < 0 || injected.Enabled(injected.SkipQuarantine) {
 		return
 	}
+
 	k := tracker.FailureReport{Reporter: w, Reason: m.Error}
 	for _, o := range g.ranks {
 		if o.ID == m.PeerId {
 			k.Peer = o
 		}
 	}
+
 	if len(jr.failures) < 2*len(g.ranks) {
 		jr.failures = append(jr.failures, k)
 	}

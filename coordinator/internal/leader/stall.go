@@ -34,6 +34,7 @@ func (g *generation) checkStall(now time.Time) {
 	if len(g.ranks) < 2 || len(g.steps) == 0 {
 		return
 	}
+
 	step, reports := g.oldestStep()
 	if s := reports.stall; s != nil {
 		over := now.Sub(s.since) > tracker.ProbeTimeout
@@ -47,16 +48,20 @@ func (g *generation) checkStall(now time.Time) {
 		}
 		return
 	}
+
 	if slices.Contains(reports.computed, false) || reports.count > 0 && !reports.isReportLate(now) {
 		return
 	}
+
 	since := latest(reports.waitingSince, g.pausedAt)
 	for _, s := range g.ranks {
 		since = latest(since, g.blobs.LastTransfer(s.ID))
 	}
+
 	if now.Sub(since) <= g.reduceTimeout()+reports.kind.passTime() {
 		return
 	}
+
 	g.timedOut = true
 	reports.stall = &stall{since: now, pending: map[int]bool{}}
 	for r, s := range g.ranks {
@@ -78,10 +83,12 @@ func (g *generation) onStallReport(w *tracker.Worker, m *coordpb.StallReport) {
 	if g.rank(w) < 0 {
 		return
 	}
+
 	reports := g.steps[ids.Step(m.Step)]
 	if reports == nil || reports.stall == nil || !reports.stall.pending[g.rank(w)] {
 		return
 	}
+
 	st := reports.stall
 	delete(st.pending, g.rank(w))
 	for _, o := range g.ranks {

@@ -26,11 +26,14 @@ func (jr *jobRun) emit(kind string, w *tracker.Worker, reason string) {
 		Reason:     reason,
 		Workers:    int32(len(jr.workers.Ready())),
 	}
+
 	if w != nil {
-		e.Worker, e.Host = w.ID, w.Host
+		e.Host = w.Host
+		e.Worker = w.ID
 	} else if jr.gen != nil {
 		e.Workers = int32(len(jr.gen.ranks))
 	}
+
 	jr.statusCache.AddEvent(e)
 	jr.publishedAt = time.Time{} // Refresh the worker list on the next tick.
 }
@@ -40,42 +43,50 @@ func (l *Leader) publishStatus(now time.Time) {
 	if now.Sub(l.publishedAt) < publishInterval {
 		return
 	}
+
 	l.publishedAt = now
-	p := &coordpb.Cluster{
+	cluster := &coordpb.Cluster{
 		Ready:    int32(len(l.workers.Ready())),
 		Required: int32(l.run.requiredWorkers()),
 		Waiting:  l.waitReason(),
 	}
+
 	var computed *statuscache.Computed
 	if g := l.run.gen; g != nil {
 		computed = &statuscache.Computed{Job: l.run.jobID, Steps: slices.Clip(g.computed)}
 	}
 	l.statusCache.Computed.Store(computed)
+
 	if g := l.run.gen; g != nil {
-		p.Generation = uint64(g.number)
+		cluster.Generation = uint64(g.number)
 		for t, reports := range g.steps {
-			reports.kind.describe(l.run.plans[t], reports, p)
+			reports.kind.describe(l.run.plans[t], reports, cluster)
 		}
 	}
+
 	if e := l.run.eval; e != nil {
-		p.Evaluation = &coordpb.EvaluationProgress{
+		cluster.Evaluation = &coordpb.EvaluationProgress{
 			Step: int64(e.step), Done: int64(e.done()), Examples: int64(len(e.outputs)),
 		}
 	}
+
 	for _, w := range l.workers.All() {
 		info := w.Describe(now)
 		if l.run.gen != nil && l.run.gen.rank(w) >= 0 {
-			info.State, info.Reason, info.Rank = "working", "", int32(l.run.gen.rank(w))
+			info.State = "working"
+			info.Reason = ""
+			info.Rank = int32(l.run.gen.rank(w))
 		} else if l.run.job == nil {
 			info.State = "idle"
 		}
-		p.Workers = append(p.Workers, info)
+		cluster.Workers = append(cluster.Workers, info)
 	}
-	slices.SortFunc(p.Workers, func(a, b *coordpb.Worker) int {
+
+	slices.SortFunc(cluster.Workers, func(a, b *coordpb.Worker) int {
 		// Rank -1 comes last.
 		return cmp.Or(cmp.Compare(uint32(a.Rank), uint32(b.Rank)), cmp.Compare(a.Id, b.Id))
 	})
-	l.statusCache.SetCluster(p)
+	l.statusCache.SetCluster(cluster)
 }
 
 // recordComputed lets clients see a completed step before the next commit.
@@ -106,6 +117,7 @@ func (l *Leader) waitReason() string {
 	case l.workers.Loading() >= missing:
 		return fmt.Sprintf("waiting for %s to load the model", format.Count(missing, "worker"))
 	}
+
 	reason := fmt.Sprintf("waiting for %s; start one with dpt-worker --coord %s",
 		format.Count(missing, "worker"), l.cfg.WorkerArgs)
 	if rejections := l.run.describeRejections(); rejections != "" {
@@ -122,11 +134,13 @@ const (
 
 // warnIfIdle logs, once per job, that a batch has too few micro-batches to occupy all workers.
 func (jr *jobRun) warnIfIdle(workers int) {
-	batch, micro := jr.job.Spec.BatchSize, jr.job.Spec.MicroBatch
+	batch := jr.job.Spec.BatchSize
+	micro := jr.job.Spec.MicroBatch
 	microBatches := (batch + micro - 1) / micro
 	if workers <= microBatches || jr.job.Spec.OnlyFitsHead() || jr.warnedIdle {
 		return
 	}
+
 	jr.warnedIdle = true
 	remedy := fmt.Sprintf("raise the batch size to %d", workers*micro)
 	if batch >= workers {
@@ -146,11 +160,13 @@ func (l *Leader) warnIfWaiting(now time.Time) {
 	if now.Before(l.nextWarning) {
 		return
 	}
+
 	l.nextWarning = now.Add(workersInterval)
 	if len(l.run.available())+l.workers.Loading() >= need {
 		l.logger.Info(l.waitReason())
 		return
 	}
+
 	l.logger.Warn("waiting for workers; start one with dpt-worker --coord "+l.cfg.WorkerArgs,
 		"ready", len(l.run.available()), "want", need, "step", l.committedStep())
 }

@@ -68,6 +68,7 @@ func (g *generation) plan(committed, total ids.Step) {
 	for !g.run.isCommitStep(next) {
 		next++
 	}
+
 	blobs := g.run.statesAreBlobs()
 	for t := g.planned + 1; t <= total && t <= next+ids.Step(g.cfg.CommitWindow); t++ {
 		if len(g.steps) >= maxStepsAhead {
@@ -85,12 +86,14 @@ func (g *generation) plan(committed, total ids.Step) {
 		if g.run.planOf(t) == nil {
 			return
 		}
+
 		g.sendPlan(t)
 		if g.run.gen != g {
 			return
 		}
 		g.planned = t
 	}
+
 	g.run.planOf(g.planned + 1)
 }
 
@@ -105,8 +108,8 @@ func (g *generation) attachingRank(t ids.Step) int {
 
 // sendPlan assigns the micro-batches of step t and sends each rank its plan.
 func (g *generation) sendPlan(t ids.Step) {
-	p := g.run.plans[t]
-	work := g.workOf(t, p)
+	plan := g.run.plans[t]
+	work := g.workOf(t, plan)
 	shards, audits, err := work.Assign()
 	if d := g.run.disputes.Exhausted(t, g.ranks); err != nil && d != nil {
 		// The workers that could vote have left, or the dispute already has a verdict.
@@ -115,10 +118,12 @@ func (g *generation) sendPlan(t ids.Step) {
 		}
 		return
 	}
+
 	if err != nil {
 		g.run.fail("step %d: %w", t, err)
 		return
 	}
+
 	audited := map[int]bool{}
 	for _, list := range audits {
 		for _, i := range list {
@@ -130,47 +135,53 @@ func (g *generation) sendPlan(t ids.Step) {
 		g.run.assigned[t] = map[*tracker.Worker][]int{}
 	}
 	n := len(g.ranks)
-	reports := newStepReports(g.run.kindOf(t), p, n)
+	reports := newStepReports(g.run.kindOf(t), plan, n)
 	reports.shard = shards
+
 	attach := g.attachingRank(t)
-	for r, w := range g.ranks {
-		m := &coordpb.Plan{
+	for rank, w := range g.ranks {
+		message := &coordpb.Plan{
 			Generation:   uint64(g.number),
 			Step:         int64(t),
 			Kind:         g.run.job.Spec.StepKind(t),
-			MicroBatches: int32(len(p.Micro)),
+			MicroBatches: int32(len(plan.Micro)),
 			Committed:    int64(g.committedStep()),
 		}
-		if r == attach && g.run.statesAreBlobs() {
-			m.StoreState = true
+
+		if rank == attach && g.run.statesAreBlobs() {
+			message.StoreState = true
 			upload := blobsync.Upload{Worker: w.ID, Generation: g.number, Step: t}
 			g.blobs.ExpectUpload(upload, int64(g.run.job.Spec.StateSize()))
 		} else {
-			m.AttachState = r == attach
+			message.AttachState = rank == attach
 		}
-		reports.digests[r] = map[int]bool{}
-		for _, i := range shards[r] {
-			m.Shard = append(m.Shard, p.Micro[i])
+
+		reports.digests[rank] = map[int]bool{}
+		for _, i := range shards[rank] {
+			message.Shard = append(message.Shard, plan.Micro[i])
 			if audited[i] || g.run.disputes.Find(t, i) != nil {
-				m.Compare = append(m.Compare, int32(i))
-				reports.digests[r][i] = true
+				message.Compare = append(message.Compare, int32(i))
+				reports.digests[rank][i] = true
 			}
-			if h, ok := work.Cached[i]; !ok || h != r {
-				reports.cost[r] += p.Costs[i]
+			if h, ok := work.Cached[i]; !ok || h != rank {
+				reports.cost[rank] += plan.Costs[i]
 			}
 		}
-		for _, i := range audits[r] {
-			m.Audit = append(m.Audit, p.Micro[i])
-			reports.digests[r][i] = true
-			reports.cost[r] += p.Costs[i]
+
+		for _, i := range audits[rank] {
+			message.Audit = append(message.Audit, plan.Micro[i])
+			reports.digests[rank][i] = true
+			reports.cost[rank] += plan.Costs[i]
 		}
-		reports.assigned[r] = slices.Concat(shards[r], audits[r])
-		g.run.assigned[t][w] = append(g.run.assigned[t][w], reports.assigned[r]...)
-		for _, part := range planMessages(m, p.Tokens) {
+
+		reports.assigned[rank] = slices.Concat(shards[rank], audits[rank])
+		g.run.assigned[t][w] = append(g.run.assigned[t][w], reports.assigned[rank]...)
+		for _, part := range planMessages(message, plan.Tokens) {
 			w.Send(part)
 		}
-		g.cfg.markHalf(HalfPlan, r, n)
+		g.cfg.markHalf(HalfPlan, rank, n)
 	}
+
 	g.steps[t] = reports
 }
 
@@ -184,11 +195,13 @@ func (g *generation) workOf(t ids.Step, p *job.StepPlan) assign.Work {
 		Audited:    g.auditedMicroBatches(t, len(p.Micro)),
 		Measured:   g.ranksToMeasure(),
 	}
+
 	if g.cfg.AllowMixedNumerics {
 		for _, w := range g.ranks {
 			work.Classes = append(work.Classes, w.Numerics)
 		}
 	}
+
 	for _, d := range g.run.disputes {
 		if d.Step != t {
 			continue
@@ -202,6 +215,7 @@ func (g *generation) workOf(t ids.Step, p *job.StepPlan) assign.Work {
 			return d != nil && !d.CanVote(g.ranks[r])
 		}
 	}
+
 	return work
 }
 
@@ -214,6 +228,7 @@ func (g *generation) onReport(w *tracker.Worker, r *coordpb.Report) {
 			w, r.Step, r.Generation)
 		return
 	}
+
 	t, first := g.oldestStep()
 	if t < ids.Step(r.Step) && first.reports[rank] == nil && !injected.Enabled(injected.AcceptReportOutOfOrder) {
 		w.Close(codes.InvalidArgument, "%s reports step %d before step %d", w, r.Step, t)
@@ -223,6 +238,7 @@ func (g *generation) onReport(w *tracker.Worker, r *coordpb.Report) {
 		w.Close(codes.InvalidArgument, "%s reports step %d with %v", w, r.Step, err)
 		return
 	}
+
 	g.recordProgress(ids.Step(r.Step), reports, rank, len(reports.assigned[rank]), 0)
 	g.measureSpeed(w, reports, rank, r)
 	g.addReport(ids.Step(r.Step), reports, rank, r)
@@ -236,7 +252,8 @@ func (g *generation) addReport(t ids.Step, reports *stepReports, rank int, r *co
 	if reports.count == 0 {
 		reports.firstReport = time.Now()
 	}
-	if reports.count++; reports.count == len(g.ranks) {
+	reports.count++
+	if reports.count == len(g.ranks) {
 		g.completeStep(t, reports)
 	}
 }
@@ -247,6 +264,7 @@ func (g *generation) completeStep(t ids.Step, reports *stepReports) {
 	if !g.outcomesAgree(t, reports) || !g.contributionsAgree(t, reports) {
 		return
 	}
+
 	g.updateWorkerStats(reports)
 	g.run.lastReduce = max(0, reports.firstReport.Sub(reports.waitingSince))
 	attach := g.attachingRank(t)
@@ -254,6 +272,7 @@ func (g *generation) completeStep(t ids.Step, reports *stepReports) {
 	if attach >= 0 && !g.checkState(t, g.ranks[attach], first) {
 		return
 	}
+
 	now := time.Now()
 	p := g.run.plans[t]
 	e := &fsmpb.StepCommitted{
@@ -266,19 +285,24 @@ func (g *generation) completeStep(t ids.Step, reports *stepReports) {
 		Seconds:     now.Sub(g.run.lastStep).Seconds(),
 		Workers:     int32(len(g.ranks)),
 	}
+
 	reports.kind.record(first, e)
 	g.run.lastStep = now
 	g.recordComputed(e, p)
 	delete(g.steps, t)
+
 	if attach < 0 {
 		g.pending = append(g.pending, e)
 		return
 	}
-	e.Earlier, g.pending = g.pending, nil
+
+	e.Earlier = g.pending
+	g.pending = nil
 	if g.run.statesAreBlobs() {
 		g.offerState(e)
 		return
 	}
+
 	e.State = first.State
 	g.propose(&proposal{entry: entry.StepCommitted(e)})
 }
@@ -293,10 +317,12 @@ func (g *generation) checkState(t ids.Step, w *tracker.Worker, r *coordpb.Report
 			w, t, r.StateDigest)
 		return false
 	}
+
 	got := ids.Sum(r.State)
 	if string(got[:]) == string(r.StateDigest) {
 		return true
 	}
+
 	g.run.evict(w, "%s attached a state to step %d with digest %s, but reports %x", w, t, got.Short(), r.StateDigest)
 	return false
 }
@@ -318,11 +344,13 @@ func (g *generation) commitOffer() {
 	if g.offer == nil {
 		return
 	}
+
 	e := g.offer
 	offer := g.node.Status().Offer
 	if offer == nil || offer.Step != ids.Step(e.Step) || offer.Generation != g.number {
 		return // The offer has not been applied yet.
 	}
+
 	enough, err := g.blobs.HeldByQuorum(*offer)
 	if err != nil {
 		g.logger.Debug("failed to check blob replication", "step", e.Step, "reason", err)

@@ -42,6 +42,7 @@ func (g *generation) speeds() []float64 {
 			sum += w.Speed
 		}
 	}
+
 	for r, w := range g.ranks {
 		switch {
 		case w.Speed > 0:
@@ -52,6 +53,7 @@ func (g *generation) speeds() []float64 {
 			list[r] = 1
 		}
 	}
+
 	return list
 }
 
@@ -74,6 +76,7 @@ func (g *generation) checkStragglers(now time.Time) {
 	if len(g.ranks) < 2 || len(g.steps) == 0 {
 		return
 	}
+
 	step, reports := g.oldestStep()
 	late, waiting, busy := g.lateRanks(step, reports, now)
 	if busy || len(late) == 0 || waiting == 0 {
@@ -82,6 +85,7 @@ func (g *generation) checkStragglers(now time.Time) {
 	if waiting+g.spareWorkers() < g.cfg.MinNodes && !reports.isReportLate(now) {
 		return // Too few workers would remain, so keep waiting.
 	}
+
 	var reason error
 	for r, w := range g.ranks {
 		if late[r] == nil {
@@ -92,6 +96,7 @@ func (g *generation) checkStragglers(now time.Time) {
 		}
 		g.suspend(w, reports, r, now, late[r])
 	}
+
 	g.run.endGeneration(reason)
 	g.run.regroupNow()
 }
@@ -113,6 +118,7 @@ func (g *generation) lateRanks(step ids.Step, reports *stepReports, now time.Tim
 	speeds := g.speeds()
 	silence := time.Duration(silentBeats * float64(g.cfg.HeartbeatInterval()))
 	late = map[int]error{}
+
 	for r, w := range g.ranks {
 		took := now.Sub(g.computingSince(reports, r))
 		unheard := now.Sub(w.LastHeard())
@@ -138,6 +144,7 @@ func (g *generation) lateRanks(step ids.Step, reports *stepReports, now time.Tim
 			return nil, 0, true
 		}
 	}
+
 	return late, waiting, false
 }
 
@@ -184,6 +191,7 @@ func (g *generation) suspend(w *tracker.Worker, reports *stepReports, rank int, 
 		}
 		w.Cap(float64(cost) / now.Sub(reports.sent).Seconds())
 	}
+
 	g.logger.Warn("straggler suspended", "worker", w.ID, "host", w.Host, "reason", reason)
 	g.run.emit("suspended", w, reason.Error())
 	w.Send(suspendMessage(g.number))
@@ -198,12 +206,14 @@ func (g *generation) updateWorkerStats(reports *stepReports) {
 			first = at
 		}
 	}
+
 	for r, w := range g.ranks {
 		if len(reports.assigned[r]) > 0 {
 			w.RecordLag(reports.computedAt[r].Sub(first))
 		}
 		w.ScheduleMeasurement(reports.reports[r].GradientCost != 0, len(reports.shard[r]) > 0)
 	}
+
 	g.workers.RecordStep(g.ranks)
 }
 

@@ -22,11 +22,13 @@ func (l *Leader) onHello(w *tracker.Worker) {
 		w.Close(codes.FailedPrecondition, "%s", err)
 		return
 	}
+
 	if same != nil {
 		// The worker reconnected before its old stream timed out.
 		l.run.drop(same, errors.New("reconnected"))
 		same.Close(codes.Aborted, "worker %s reconnected", same.ID)
 	}
+
 	l.workers.Add(w)
 	l.welcome(w)
 }
@@ -45,19 +47,23 @@ func (jr *jobRun) onReady(w *tracker.Worker, r *coordpb.Ready) {
 	if jr.job == nil || r.JobId != jr.jobID || w.State(time.Now()) == tracker.Incompatible {
 		return // The message is stale, or the worker was already rejected.
 	}
+
 	got, err := ids.DigestOf(r.ModelDigest)
 	if err != nil {
 		w.Close(codes.InvalidArgument, "%s: model %v", w, err)
 		return
 	}
+
 	if want := jr.job.ModelDigest; got != want {
 		jr.reject(w, "worker %s has model %q with digest %s, the job's model %q has digest %s",
 			w.ID, tiny.NameOf(r.ModelName), got.Short(), tiny.NameOf(jr.job.Spec.Model), want.Short())
 		return
 	}
+
 	if w.IsReady() || !jr.checkNumerics(w, r.Numerics) {
 		return
 	}
+
 	w.Engine, _, _ = strings.Cut(r.Engine, " (") // Omit the explanation of why the engine was chosen.
 	w.Numerics = r.Numerics
 	jr.warnOfMixedNumerics(w)
@@ -109,6 +115,7 @@ func (l *Leader) blockIfIncompatible(now time.Time) {
 		jr.incompatibleSince = time.Time{}
 		return
 	}
+
 	if jr.incompatibleSince.IsZero() {
 		jr.incompatibleSince = now
 	}

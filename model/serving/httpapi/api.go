@@ -109,8 +109,8 @@ func (s *Server) find(name string) (*Adapter, error) {
 		}
 		return nil, badRequest("no adapter specified; GET /v1/models lists the adapters")
 	}
-	if p := s.Library.Get(name); p != nil {
-		return p, nil
+	if served := s.Library.Get(name); served != nil {
+		return served, nil
 	}
 	return nil, &statusError{http.StatusNotFound,
 		"unknown adapter " + strings.ToValidUTF8(name, "?") + "; GET /v1/models lists the adapters"}
@@ -134,9 +134,9 @@ func (req request) check(path string) error {
 // preprocessor returns the adapter's preprocessor for a request. maxTokens is the value of the
 // option with the given name, or nil.
 func (s *Server) preprocessor(
-	p *Adapter, generation pipeline.GenerationConfig, name string, maxTokens *int,
+	served *Adapter, generation pipeline.GenerationConfig, name string, maxTokens *int,
 ) (pipeline.Preprocessor, error) {
-	pre := s.Preprocessor.ForAdapter(p.Metadata)
+	pre := s.Preprocessor.ForAdapter(served.Metadata)
 	limit := max(pre.MaxTarget, s.Preprocessor.MaxTarget)
 	if maxTokens != nil {
 		pre.MaxTarget = *maxTokens
@@ -153,7 +153,7 @@ func (s *Server) preprocessor(
 
 // parseRequest decodes and validates a request, and tokenizes its inputs.
 func (s *Server) parseRequest(r *http.Request) (
-	req request, p *Adapter, schema *pipeline.Schema, list []*pipeline.Input, err error,
+	req request, served *Adapter, schema *pipeline.Schema, list []*pipeline.Input, err error,
 ) {
 	err = readJSON(r, &req)
 	if err == nil {
@@ -169,12 +169,12 @@ func (s *Server) parseRequest(r *http.Request) (
 		return req, nil, nil, nil, badRequest(`"prompt" is the former name of "adapter"; pass only "adapter"`)
 	}
 
-	p, err = s.find(cmp.Or(req.Adapter, req.Prompt))
+	served, err = s.find(cmp.Or(req.Adapter, req.Prompt))
 	if err != nil {
 		return req, nil, nil, nil, err
 	}
 
-	schema, err = p.Schema(req.Task)
+	schema, err = served.Schema(req.Task)
 	if err != nil {
 		return req, nil, nil, nil, badRequest("%v", err)
 	}
@@ -186,7 +186,7 @@ func (s *Server) parseRequest(r *http.Request) (
 		return req, nil, nil, nil, err
 	}
 
-	pre, err := s.preprocessor(p, req.GenerationConfig, "max_new_tokens", req.MaxNewTokens)
+	pre, err := s.preprocessor(served, req.GenerationConfig, "max_new_tokens", req.MaxNewTokens)
 	if err != nil {
 		return req, nil, nil, nil, err
 	}
@@ -202,16 +202,16 @@ func (s *Server) parseRequest(r *http.Request) (
 		list = append(list, q)
 	}
 
-	return req, p, schema, list, nil
+	return req, served, schema, list, nil
 }
 
 // respond runs inference and writes the response.
 func (s *Server) respond(
-	w http.ResponseWriter, r *http.Request, req request, p *Adapter, list []*pipeline.Input,
+	w http.ResponseWriter, r *http.Request, req request, served *Adapter, list []*pipeline.Input,
 ) error {
 	queries := make([]serving.Query, len(list))
 	for i, q := range list {
-		queries[i] = q.Query(p.Adapter)
+		queries[i] = q.Query(served.Adapter)
 	}
 
 	replies, err := s.Batcher.Infer(r.Context(), queries...)
@@ -219,7 +219,7 @@ func (s *Server) respond(
 		return err
 	}
 
-	res := response{Adapter: p.Name, Step: p.Metadata["step"], Truncated: truncated(list)}
+	res := response{Adapter: served.Name, Step: served.Metadata["step"], Truncated: truncated(list)}
 	for i, q := range list {
 		res.Outputs = append(res.Outputs, q.Prediction(replies[i]))
 		if req.ShowSource {
@@ -232,47 +232,47 @@ func (s *Server) respond(
 }
 
 // checkDecoder rejects an adapter that cannot generate or score text.
-func (p *Adapter) checkDecoder() error {
-	if err := p.schemas[0].CheckText(); err != nil {
-		return badRequest("%s: %v; use /v1/classify", p.Name, err)
+func (served *Adapter) checkDecoder() error {
+	if err := served.schemas[0].CheckText(); err != nil {
+		return badRequest("%s: %v; use /v1/classify", served.Name, err)
 	}
 	return nil
 }
 
 func (s *Server) generate(w http.ResponseWriter, r *http.Request) error {
-	req, p, _, list, err := s.parseRequest(r)
+	req, served, _, list, err := s.parseRequest(r)
 	if err != nil {
 		return err
 	}
-	if err := p.checkDecoder(); err != nil {
+	if err := served.checkDecoder(); err != nil {
 		return err
 	}
 	for _, q := range list {
 		q.Generate()
 	}
-	return s.respond(w, r, req, p, list)
+	return s.respond(w, r, req, served, list)
 }
 
 func (s *Server) classify(w http.ResponseWriter, r *http.Request) error {
-	req, p, schema, list, err := s.parseRequest(r)
+	req, served, schema, list, err := s.parseRequest(r)
 	if err != nil {
 		return err
 	}
 	if schema.Labels == nil {
-		return badRequest("adapter %s has no labels; use /v1/generate", p.Name)
+		return badRequest("adapter %s has no labels; use /v1/generate", served.Name)
 	}
 	for _, q := range list {
 		q.Classify()
 	}
-	return s.respond(w, r, req, p, list)
+	return s.respond(w, r, req, served, list)
 }
 
 func (s *Server) score(w http.ResponseWriter, r *http.Request) error {
-	req, p, _, list, err := s.parseRequest(r)
+	req, served, _, list, err := s.parseRequest(r)
 	if err != nil {
 		return err
 	}
-	if err := p.checkDecoder(); err != nil {
+	if err := served.checkDecoder(); err != nil {
 		return err
 	}
 	if len(req.Targets) == 0 {
@@ -280,7 +280,7 @@ func (s *Server) score(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	targets := make([][]int32, len(req.Targets))
-	limit := max(s.Preprocessor.ForAdapter(p.Metadata).MaxTarget, s.Preprocessor.MaxTarget)
+	limit := max(s.Preprocessor.ForAdapter(served.Metadata).MaxTarget, s.Preprocessor.MaxTarget)
 	for i, t := range req.Targets {
 		targets[i] = s.Preprocessor.Output(t, 0).IDs
 		if len(targets[i]) > limit {
@@ -291,7 +291,7 @@ func (s *Server) score(w http.ResponseWriter, r *http.Request) error {
 	queries := make([]serving.Query, len(list))
 	for i, q := range list {
 		q.Generate()
-		queries[i] = q.Query(p.Adapter)
+		queries[i] = q.Query(served.Adapter)
 		queries[i].MaxNew = 0
 		queries[i].Targets = targets
 	}
@@ -301,7 +301,7 @@ func (s *Server) score(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	res := response{Adapter: p.Name, Step: p.Metadata["step"], Truncated: truncated(list)}
+	res := response{Adapter: served.Name, Step: served.Metadata["step"], Truncated: truncated(list)}
 	for i, q := range list {
 		scores := make([]score, len(targets))
 		for j, loss := range replies[i].Losses {

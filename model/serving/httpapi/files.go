@@ -172,7 +172,7 @@ func (f *Files) read(name, path string) error {
 	// Stat before reading, so that a concurrent change triggers another reload.
 	f.seen[name] = versionOf(path)
 	from := cmp.Or(adapter.InRun(path), path)
-	p, err := adapter.Read(from)
+	saved, err := adapter.Read(from)
 	if err != nil {
 		return err
 	}
@@ -181,11 +181,11 @@ func (f *Files) read(name, path string) error {
 	}
 
 	reload := f.library.Get(name) != nil
-	if err := panics.Catch(func() error { return f.library.Set(name, from, p) }); err != nil {
+	if err := panics.Catch(func() error { return f.library.Set(name, from, saved) }); err != nil {
 		return err
 	}
 
-	f.logger.Info("adapter loaded", "adapter", name, "from", from, "step", p.Metadata["step"], "reload", reload)
-	p.WarnIfUntrained(f.logger, from)
+	f.logger.Info("adapter loaded", "adapter", name, "from", from, "step", saved.Metadata["step"], "reload", reload)
+	saved.WarnIfUntrained(f.logger, from)
 	return nil
 }

@@ -106,15 +106,17 @@ func (s *Server) infer(w http.ResponseWriter, r *http.Request) error {
 		return badRequest("inputs must be a string or, without stream, a list of strings")
 	}
 
-	p, err := s.find(r.PathValue("name"))
+	served, err := s.find(r.PathValue("name"))
 	if err != nil {
 		return err
 	}
 
-	textReq := textRequest{texts: texts, stops: params.Stop, maxTokens: params.MaxNewTokens, maxTokensName: "max_new_tokens"}
+	textReq := textRequest{
+		texts: texts, stops: params.Stop, maxTokens: params.MaxNewTokens, maxTokensName: "max_new_tokens",
+	}
 	asksForText := req.Stream != nil || params.MaxNewTokens != nil || params.Stop != nil ||
 		params.Details != nil || params.ReturnFullText != nil
-	classifies := p.schemas[0].Labels != nil && !asksForText
+	classifies := served.schemas[0].Labels != nil && !asksForText
 	if !classifies {
 		// As in Text Generation Inference, a sampling parameter implies do_sample.
 		if params.Temperature != nil || params.TopK != nil || params.TopP != nil {
@@ -123,7 +125,7 @@ func (s *Server) infer(w http.ResponseWriter, r *http.Request) error {
 		textReq.generation = params.GenerationConfig
 	}
 
-	if err := s.prepare(r.Context(), p, &textReq); err != nil {
+	if err := s.prepare(r.Context(), served, &textReq); err != nil {
 		return err
 	}
 

@@ -26,8 +26,8 @@ type Adapter struct {
 }
 
 // Schema returns the schema of the named task, or of the first task if the name is empty.
-func (p *Adapter) Schema(task string) (*pipeline.Schema, error) {
-	return pipeline.FindSchema(p.schemas, task)
+func (a *Adapter) Schema(task string) (*pipeline.Schema, error) {
+	return pipeline.FindSchema(a.schemas, task)
 }
 
 // Library holds adapters by name. It is safe for concurrent use.
@@ -93,12 +93,12 @@ func (l *Library) Set(name, from string, file adapter.File) error {
 		return fmt.Errorf("adapter %s: %w", from, err)
 	}
 
-	p := &Adapter{Adapter: small, Name: name, Metadata: file.Metadata, From: from, Loaded: time.Now()}
-	p.schemas = schemas
+	served := &Adapter{Adapter: small, Name: name, Metadata: file.Metadata, From: from, Loaded: time.Now()}
+	served.schemas = schemas
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.adapters[name] = p
+	l.adapters[name] = served
 	return nil
 }
 

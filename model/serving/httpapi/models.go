@@ -19,20 +19,20 @@ type modelEntry struct {
 	From    string   `json:"from"`
 }
 
-func entryOf(p *Adapter) modelEntry {
+func entryOf(served *Adapter) modelEntry {
 	e := modelEntry{
-		ID:      p.Name,
+		ID:      served.Name,
 		Object:  "model",
-		Created: p.Loaded.Unix(),
+		Created: served.Loaded.Unix(),
 		OwnedBy: "dpt",
-		Base:    p.Metadata["base_model"],
-		Task:    p.Metadata["task"],
-		Step:    p.Metadata["step"],
-		Length:  p.Length(),
-		From:    p.From,
+		Base:    served.Metadata["base_model"],
+		Task:    served.Metadata["task"],
+		Step:    served.Metadata["step"],
+		Length:  served.Length(),
+		From:    served.From,
 	}
 
-	if f, err := p.Schema(""); err == nil {
+	if f, err := served.Schema(""); err == nil {
 		e.Fields = f.Fields
 		e.Labels = f.Labels
 	}

@@ -163,7 +163,8 @@ func (s *Server) complete(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	out := completionWriter{w: w, chat: chat, stream: c.Stream, role: "assistant", res: completionResponse{
-		ID: "cmpl-" + rand.Text(), Created: time.Now().Unix(), Model: textReq.adapter.Name, Truncated: truncated(textReq.inputs),
+		ID: "cmpl-" + rand.Text(), Created: time.Now().Unix(), Model: textReq.adapter.Name,
+		Truncated:   truncated(textReq.inputs),
 		Fingerprint: fmt.Sprintf("fp_%x", textReq.adapter.Loaded.UnixNano()),
 	}}
 	var emit func(int, int32, string)

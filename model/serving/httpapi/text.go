@@ -46,8 +46,8 @@ type textResult struct {
 }
 
 // prepare validates a request for an adapter and applies the task's template.
-func (s *Server) prepare(ctx context.Context, p *Adapter, t *textRequest) (err error) {
-	t.adapter = p
+func (s *Server) prepare(ctx context.Context, served *Adapter, t *textRequest) (err error) {
+	t.adapter = served
 	if len(t.stops) > maxStops || slices.ContainsFunc(t.stops, func(s string) bool { return len(s) > maxStopBytes }) {
 		return badRequest("too many or too long stop sequences, want at most %d of %d bytes", maxStops, maxStopBytes)
 	}
