@@ -7,6 +7,9 @@ import (
 	"math/big"
 	"math/rand/v2"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // bigOf returns w as a big integer, in units of 2^-96.
@@ -80,9 +83,7 @@ func TestAddRoundsOnceToTheUnit(t *testing.T) {
 		values = append(values, randomFloat32(rng))
 	}
 	a := NewAccumulator(len(values))
-	if err := a.Add(0, values, Limit(1)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, a.Add(0, values, Limit(1)))
 	for i, v := range values {
 		if got, want := bigOf(a.words[i]), bigUnits(float64(v)); got.Cmp(want) != 0 {
 			t.Errorf("float32 %v: got %v units, want %v", v, got, want)
@@ -93,9 +94,7 @@ func TestAddRoundsOnceToTheUnit(t *testing.T) {
 	}
 	for _, v := range append(interesting, 0x1.fffffffffffffp29, 0x1.fffffffffffffp-45, 0x1.fffffffffffffp-44, 1.0/3) {
 		a.Reset()
-		if err := a.AddFloat64(0, v, Limit(1)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, a.AddFloat64(0, v, Limit(1)))
 		if got, want := bigOf(a.words[0]), bigUnits(v); got.Cmp(want) != 0 {
 			t.Errorf("float64 %v: got %v units, want %v", v, got, want)
 		}
@@ -126,26 +125,22 @@ func TestSumsAreExactInAnyOrder(t *testing.T) {
 		for _, c := range rng.Perm(contributions) {
 			cut := rng.IntN(elements + 1)
 			p := parts[rng.IntN(len(parts))]
-			if err := errors.Join(
+			err := errors.Join(
 				p.Add(cut, all[c][cut:], Limit(contributions)),
 				p.Add(0, all[c][:cut], Limit(contributions)),
-			); err != nil {
-				t.Fatal(err)
-			}
+			)
+			require.NoError(t, err)
 		}
 		sum := NewAccumulator(elements)
 		for _, i := range rng.Perm(len(parts)) {
-			if err := sum.mergeFrom(parts[i]); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, sum.mergeFrom(parts[i]))
 		}
 		for i := range want {
-			if got := bigOf(sum.words[i]); got.Cmp(want[i]) != 0 {
-				t.Fatalf("number %d: got %v units, want %v", i, got, want[i])
-			}
-			if got := sum.Float64(i); got != bigFloat64(want[i]) {
-				t.Fatalf("number %d: got %v, want %v", i, got, bigFloat64(want[i]))
-			}
+			got := bigOf(sum.words[i])
+			require.Zerof(t, got.Cmp(want[i]), "number %d: got %v units, want %v", i, got, want[i])
+
+			actual := sum.Float64(i)
+			require.Equalf(t, bigFloat64(want[i]), actual, "number %d", i)
 		}
 	}
 }
@@ -154,33 +149,31 @@ func TestLimitKeepsSumsInRange(t *testing.T) {
 	for _, c := range []int{-1, 0, 1, 2, 3, 4, 5, 7, 8, 9, 1000, 1024, 1025, 1 << 20, 1<<31 + 1, math.MaxInt} {
 		limit := Limit(c)
 		n := float64(max(c, 1))
-		if limit > 1<<30 || limit*n > 1<<31 {
-			t.Errorf("Limit(%d) = %v: the sum may reach %v", c, limit, limit*n)
+		assert.LessOrEqualf(t, limit, float64(1<<30), "Limit(%d) = %v", c, limit)
+		assert.LessOrEqualf(t, limit*n, float64(1<<31), "Limit(%d) = %v", c, limit)
+
+		if limit < 1<<30 {
+			assert.Greaterf(t, limit*2*n, float64(1<<31), "Limit(%d) = %v, but twice that is safe", c, limit)
 		}
-		if limit < 1<<30 && limit*2*n <= 1<<31 {
-			t.Errorf("Limit(%d) = %v, but twice that is safe", c, limit)
-		}
-		if fraction, _ := math.Frexp(limit); fraction != 0.5 {
-			t.Errorf("Limit(%d) = %v, want a power of two", c, limit)
-		}
+
+		fraction, _ := math.Frexp(limit)
+		assert.Equalf(t, 0.5, fraction, "Limit(%d) = %v, want a power of two", c, limit)
+
 		// The largest contributions stay below the limit when rounded to the unit.
 		units := new(big.Int).Lsh(big.NewInt(1), uint(math.Ilogb(limit)+fractionBits))
-		if v := math.Nextafter(limit, 0); bigUnits(v).Cmp(units) >= 0 {
-			t.Errorf("Limit(%d): %v rounds up to the limit", c, v)
-		}
+		v := math.Nextafter(limit, 0)
+		assert.Negativef(t, bigUnits(v).Cmp(units), "Limit(%d): %v rounds up to the limit", c, v)
 	}
 	// Add the declared number of maximal contributions, with both signs.
 	for _, c := range []int{1, 2, 3, 5, 8} {
 		largest := math.Nextafter32(float32(Limit(c)), 0)
 		a := NewAccumulator(2)
 		for i := range c {
-			if err := a.Add(0, []float32{largest, -largest}, Limit(c)); err != nil {
-				t.Fatalf("contribution %d of %d: %v", i, c, err)
-			}
+			require.NoErrorf(t, a.Add(0, []float32{largest, -largest}, Limit(c)), "contribution %d of %d", i, c)
 		}
-		if got, want := a.Float64(0), float64(c)*float64(largest); got != want || a.Float64(1) != -want {
-			t.Errorf("%d times %v: got %v and %v", c, largest, got, a.Float64(1))
-		}
+		got, want := a.Float64(0), float64(c)*float64(largest)
+		assert.Equalf(t, want, got, "%d times %v", c, largest)
+		assert.Equalf(t, -want, a.Float64(1), "%d times %v", c, largest)
 	}
 }
 
@@ -208,22 +201,21 @@ func TestRefusedContributionChangesNothing(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			a, before := NewAccumulator(4), NewAccumulator(4)
 			for _, x := range []*Accumulator{a, before} {
-				if err := x.Add(0, []float32{1, -2, 3, -4}, 8); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, x.Add(0, []float32{1, -2, 3, -4}, 8))
 			}
 			err := a.Add(tt.offset, tt.values, tt.limit)
 			r, isRange := errors.AsType[*RangeError](err)
-			if err == nil || isRange != (tt.index >= 0) || isRange && (r.Index != tt.index || r.Limit != tt.limit) {
-				t.Errorf("got error %v, want one for index %d", err, tt.index)
-			}
-			if !a.Equal(before) {
-				t.Error("the accumulator has changed")
-			}
+			assert.Error(t, err)
+			assert.Equal(t, tt.index >= 0, isRange)
 			if isRange {
-				if err := a.AddFloat64(r.Index, r.Value, tt.limit); err == nil || !a.Equal(before) {
-					t.Errorf("AddFloat64 of %v: error %v, want one and no change", r.Value, err)
-				}
+				assert.Equal(t, tt.index, r.Index)
+				assert.Equal(t, tt.limit, r.Limit)
+			}
+			assert.True(t, a.Equal(before), "the accumulator has changed")
+
+			if isRange {
+				assert.Errorf(t, a.AddFloat64(r.Index, r.Value, tt.limit), "AddFloat64 of %v", r.Value)
+				assert.Truef(t, a.Equal(before), "AddFloat64 of %v", r.Value)
 			}
 		})
 	}
@@ -233,71 +225,58 @@ func TestOverflowChangesNothing(t *testing.T) {
 	const almost = 1<<31 - 256
 	a, before := NewAccumulator(4), NewAccumulator(4)
 	for _, x := range []*Accumulator{a, before} {
-		if err := x.Add(0, []float32{5, almost, -almost, almost}, 1<<31); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, x.Add(0, []float32{5, almost, -almost, almost}, 1<<31))
 	}
 	check := func(err error, index int) {
 		t.Helper()
-		if o, ok := errors.AsType[*OverflowError](err); !ok || o.Index != index {
-			t.Errorf("got error %v, want an overflow of number %d", err, index)
+		o, ok := errors.AsType[*OverflowError](err)
+		if assert.Truef(t, ok, "got error %v", err) {
+			assert.Equalf(t, index, o.Index, "got error %v", err)
 		}
-		if !a.Equal(before) {
-			t.Error("the accumulator has changed")
-		}
+		assert.True(t, a.Equal(before), "the accumulator has changed")
 	}
 	check(a.Add(0, []float32{1, -1, -512, 512}, 1<<30), 2)
 	check(a.AddFloat64(1, 512, 1<<30), 1)
 	check(a.AddInt(3, 256), 3)
 	check(a.mergeFrom(before), 1)
-	if err := a.AddInt(3, 255); err != nil {
-		t.Errorf("the largest integer does not fit: %v", err)
-	}
+	assert.NoError(t, a.AddInt(3, 255), "the largest integer does not fit")
 }
 
 func TestInt(t *testing.T) {
 	a := NewAccumulator(1)
 	var want int64
 	for _, v := range []int64{0, 1, -1, 1<<31 - 1, -(1<<31 - 1), 12345, -1 << 30, -1 << 30} {
-		if err := a.AddInt(0, v); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, a.AddInt(0, v))
 		want += v
-		if got, err := a.Int(0); err != nil || got != want || a.Float64(0) != float64(want) {
-			t.Errorf("after adding %d: got %d, %v, %v, want %d", v, got, a.Float64(0), err, want)
-		}
+		got, err := a.Int(0)
+		require.NoErrorf(t, err, "after adding %d", v)
+		assert.Equalf(t, want, got, "after adding %d", v)
+		assert.Equalf(t, float64(want), a.Float64(0), "after adding %d", v)
 	}
 	for _, v := range []int64{1 << 31, -1 << 31, math.MinInt64, math.MaxInt64} {
-		if _, ok := errors.AsType[*RangeError](a.AddInt(0, v)); !ok {
-			t.Errorf("AddInt of %d is no *RangeError", v)
-		}
+		assert.ErrorAsf(t, a.AddInt(0, v), new(*RangeError), "AddInt of %d is no *RangeError", v)
 	}
 	for _, v := range []float64{0.5, 0x1p-96, -0x1p-96, 0x1p-32, 1.25} {
 		a.Reset()
-		if err := a.AddFloat64(0, v, 2); err != nil {
-			t.Fatal(err)
-		}
-		if got, err := a.Int(0); err == nil {
-			t.Errorf("%v reads as the integer %d", v, got)
-		}
+		require.NoError(t, a.AddFloat64(0, v, 2))
+		got, err := a.Int(0)
+		assert.Errorf(t, err, "%v reads as the integer %d", v, got)
 	}
 }
 
 func TestSmallestNumber(t *testing.T) {
 	a := &Accumulator{words: []word{{hi: 1 << 63}}}
-	if got := a.Float64(0); got != -1<<31 {
-		t.Errorf("got %v, want -2^31", got)
-	}
-	if got, err := a.Int(0); err != nil || got != -1<<31 {
-		t.Errorf("got %d, %v, want -2^31", got, err)
-	}
+	assert.Equal(t, float64(-1<<31), a.Float64(0))
+
+	got, err := a.Int(0)
+	require.NoError(t, err)
+	assert.Equal(t, int64(-1<<31), got)
 }
 
 func TestAccumulatorsOfDifferentLengths(t *testing.T) {
 	a, b := NewAccumulator(3), NewAccumulator(2)
-	if a.Equal(b) || a.mergeFrom(b) == nil {
-		t.Error("accumulators of different lengths are equal, or merge")
-	}
+	assert.False(t, a.Equal(b), "accumulators of different lengths are equal, or merge")
+	assert.Error(t, a.mergeFrom(b), "accumulators of different lengths are equal, or merge")
 }
 
 func TestAddDoesNotAllocate(t *testing.T) {
@@ -305,13 +284,12 @@ func TestAddDoesNotAllocate(t *testing.T) {
 	for i := range values {
 		values[i] = float32(i) - 500.25
 	}
-	if n := testing.AllocsPerRun(10, func() {
+	n := testing.AllocsPerRun(10, func() {
 		if err := a.Add(0, values, Limit(64)); err != nil {
 			t.Fatal(err)
 		}
-	}); n != 0 {
-		t.Errorf("Add allocates %v times", n)
-	}
+	})
+	assert.Zerof(t, n, "Add allocates %v times", n)
 }
 
 func FuzzAccumulatorFloat(f *testing.F) {
@@ -324,26 +302,23 @@ func FuzzAccumulatorFloat(f *testing.F) {
 		sum := new(big.Int)
 		for _, v := range []float64{x, y, float64(float32(x)), float64(float32(y))} {
 			err := a.AddFloat64(0, v, 1<<29)
-			if inside := math.Abs(v) < 1<<29; inside != (err == nil) {
-				t.Fatalf("adding %v: error %v", v, err)
-			}
+			require.Equalf(t, err == nil, math.Abs(v) < 1<<29, "adding %v: error %v", v, err)
+
 			if err == nil {
 				sum.Add(sum, bigUnits(v))
 			}
 			if v32 := float32(v); float64(v32) == v && err == nil {
 				b, c := NewAccumulator(1), NewAccumulator(1)
 				err := errors.Join(b.Add(0, []float32{v32}, 1<<29), c.AddFloat64(0, v, 1<<29))
-				if err != nil || !b.Equal(c) {
-					t.Fatalf("%v: float32 gives %v, float64 %v, error %v", v, b.words, c.words, err)
-				}
+				require.NoErrorf(t, err, "%v", v)
+				require.Truef(t, b.Equal(c), "%v: float32 gives %v", v, b.words)
 			}
 		}
-		if got := bigOf(a.words[0]); got.Cmp(sum) != 0 {
-			t.Fatalf("%v + %v twice: got %v units, want %v", x, y, got, sum)
-		}
-		if got := a.Float64(0); got != bigFloat64(sum) {
-			t.Fatalf("%v units: got %v, want %v", sum, got, bigFloat64(sum))
-		}
+		got := bigOf(a.words[0])
+		require.Zerof(t, got.Cmp(sum), "%v + %v twice: got %v units, want %v", x, y, got, sum)
+
+		actual := a.Float64(0)
+		require.Equalf(t, bigFloat64(sum), actual, "%v units", sum)
 	})
 }
 
@@ -353,9 +328,7 @@ func FuzzWordFloat64(f *testing.F) {
 	f.Add(uint64(1<<63), uint64(0x001fffffffffffff))
 	f.Fuzz(func(t *testing.T, lo, hi uint64) {
 		w := word{lo, hi}
-		if got, want := w.float64(), bigFloat64(bigOf(w)); got != want {
-			t.Fatalf("%+v: got %v, want %v", w, got, want)
-		}
+		require.Equalf(t, bigFloat64(bigOf(w)), w.float64(), "%+v", w)
 	})
 }
 
@@ -388,8 +361,8 @@ func TestQuotientsRoundToNearestEven(t *testing.T) {
 	got := make([]float32, len(a.words))
 	a.Quotients(got, 3)
 	for i, w := range a.words {
-		if want := bigFloat64(bigOf(w)); a.Float64(i) != want || got[i] != float32(want/3) {
-			t.Errorf("%#x: got %v and a third of %v, want %v", w, a.Float64(i), got[i], want)
-		}
+		want := bigFloat64(bigOf(w))
+		assert.Equalf(t, want, a.Float64(i), "%#x", w)
+		assert.Equalf(t, float32(want/3), got[i], "%#x", w)
 	}
 }

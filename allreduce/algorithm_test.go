@@ -2,8 +2,9 @@ package allreduce
 
 import (
 	"math/rand/v2"
-	"reflect"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 )
 
 // Every algorithm selects its documented schedule and returns the exact sum.
@@ -40,15 +41,15 @@ func TestAlgorithms(t *testing.T) {
 			r.mu.Lock()
 			plan, err := r.planFor(test.length)
 			r.mu.Unlock()
-			if err != nil || !reflect.DeepEqual(*plan, test.want(Rank(rank), test.size)) {
-				t.Errorf("case %d, rank %d: got schedule %v and error %v", i, rank, plan, err)
+			if assert.NoErrorf(t, err, "case %d, rank %d", i, rank) {
+				assert.Equalf(t, test.want(Rank(rank), test.size), *plan, "case %d, rank %d", i, rank)
 			}
+
 			return r.AllReduce(ctx, 1, accs[rank])
 		})
 		checkSums(t, accs, sums)
 	}
 	c := newCluster(t, 1, nil)
-	if _, err := c.nodes[0].Join(ctx, testJob, 1, 0, c.members, "tree"); err == nil {
-		t.Error("an unknown algorithm was accepted")
-	}
+	_, err := c.nodes[0].Join(ctx, testJob, 1, 0, c.members, "tree")
+	assert.Error(t, err, "an unknown algorithm was accepted")
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
 )
 
 // A member that stalls before or after joining is identified as the awaited peer with the fewest
@@ -68,9 +70,9 @@ func awaitedMember(t *testing.T, c *cluster, silent int, joins bool) {
 		}
 		return true
 	})
-	if peer, _ := c.nodes[0].Awaited(testJob, 2); peer != nil {
-		t.Errorf("of another generation: %v", peer)
-	}
+	peer, _ := c.nodes[0].Awaited(testJob, 2)
+	assert.Nil(t, peer, "of another generation")
+
 	cancel()
 	for i, err := range <-ended {
 		if i != silent && err == nil {

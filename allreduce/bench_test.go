@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 )
 
 // The benchmarks are a step of T5-Large's prompt among four members: 11,240
@@ -176,14 +178,10 @@ func BenchmarkAllReduceProcesses(b *testing.B) {
 		inputs, outputs = append(inputs, json.NewEncoder(stdin)), append(outputs, lines)
 	}
 	for _, in := range inputs {
-		if err := in.Encode(members); err != nil {
-			b.Fatal(err)
-		}
+		require.NoError(b, in.Encode(members))
 	}
 	group, err := node.Join(ctx, testJob, 1, 0, members, AlgorithmAuto)
-	if err != nil {
-		b.Fatal(err)
-	}
+	require.NoError(b, err)
 	input, acc := benchGradient(0), NewAccumulator(benchLength)
 	var times []time.Duration
 	began := cpuTime()

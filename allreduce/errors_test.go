@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // All members can tell a departure from a failure, whatever the text of the failure is.
@@ -15,19 +18,18 @@ func TestDepartureIsTyped(t *testing.T) {
 		groups := c.join(ctx, Generation(generation))
 		stopped, stop := context.WithCancelCause(ctx)
 		stop(cause)
-		if err := groups[0].AllReduce(stopped, 1, NewAccumulator(5)); err == nil {
-			t.Fatal("a canceled all-reduce succeeded")
-		}
+		require.Error(t, groups[0].AllReduce(stopped, 1, NewAccumulator(5)), "a canceled all-reduce succeeded")
+
 		left := cause == context.Canceled
 		for i, r := range groups[1:] {
 			<-r.life.Done()
-			if err := r.firstError(nil); left && !errors.Is(err, ErrLeft) {
-				t.Errorf("rank %d: got %v, want ErrLeft", i+1, err)
+			if err := r.firstError(nil); left {
+				assert.ErrorIsf(t, err, ErrLeft, "rank %d", i+1)
 			}
 		}
 		abort := groups[0].abortFor(groups[0].firstError(nil))
-		if got := abortOf(abort.status()); got != abort || errors.Is(got, ErrLeft) != left {
-			t.Errorf("cause %#v: got the status %#v, want a departure: %v", cause, got, left)
-		}
+		got := abortOf(abort.status())
+		assert.Equalf(t, abort, got, "cause %#v", cause)
+		assert.Equalf(t, left, errors.Is(got, ErrLeft), "cause %#v", cause)
 	}
 }

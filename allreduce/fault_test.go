@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 )
 
@@ -79,9 +81,7 @@ func (w *connTracker) cut() {
 func eventually(t testing.TB, what string, condition func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(testTimeout); !condition(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not in %v: %s", testTimeout, what)
-		}
+		require.Falsef(t, time.Now().After(deadline), "not in %v: %s", testTimeout, what)
 	}
 }
 
@@ -148,17 +148,15 @@ func memberDiesMidStep(t *testing.T, config func(*Config), hops [3]int) {
 			default:
 				t.Errorf("rank %d does not blame rank %d: %v", i, dead, err)
 			}
-			if peer.Generation != Generation(2*round) || peer.Step != 100 || peer.Phase != Reduce {
-				t.Errorf("rank %d: wrong place in %v", i, err)
-			}
-			if again := groups[i].AllReduce(ctx, 101, accs[i]); again == nil {
-				t.Errorf("rank %d: the group lives on after %v", i, err)
-			}
+			assert.Equalf(t, Generation(2*round), peer.Generation, "rank %d: wrong place in %v", i, err)
+			assert.Equalf(t, Step(100), peer.Step, "rank %d: wrong place in %v", i, err)
+			assert.Equalf(t, Reduce, peer.Phase, "rank %d: wrong place in %v", i, err)
+			assert.Errorf(t, groups[i].AllReduce(ctx, 101, accs[i]), "rank %d: the group lives on after %v", i, err)
+
 			groups[i].Close()
 		}
-		if named == 0 {
-			t.Errorf("no member saw rank %d itself fail: %v", dead, errs)
-		}
+		assert.NotZerof(t, named, "no member saw rank %d itself fail: %v", dead, errs)
+
 		// The three survivors form a new group.
 		survivors := &cluster{
 			t:       t,
@@ -203,29 +201,28 @@ func TestContextEndsTheWait(t *testing.T) {
 		Hop:        0,
 		Err:        gaveUp,
 	}
-	if *peer != want || !errors.Is(errs[2], gaveUp) {
-		t.Errorf("rank 2: got %+v, want %+v", *peer, want)
-	}
+	assert.Truef(t, *peer == want, "rank 2: got %+v, want %+v", *peer, want)
+	assert.ErrorIs(t, errs[2], gaveUp, "rank 2")
+
 	text := "step 9 of generation 4, reduce hop 0: receive from rank 1 (w1 at " + c.members[1].Addr + "): gave up"
-	if got := peer.Error(); got != text {
-		t.Errorf("got %q, want %q", got, text)
-	}
-	if peer = peerErrorOf(t, errs[0]); !peer.Aborted || peer.Hop != 1 ||
-		!strings.HasPrefix(peer.Err.Error(), "rank 2 (w2): ") || !strings.HasSuffix(peer.Err.Error(), "gave up") {
-		t.Errorf("rank 0: got %v, want an abort by rank 2 with its cause", errs[0])
-	}
+	assert.Equal(t, text, peer.Error())
+
+	peer = peerErrorOf(t, errs[0])
+	assert.Truef(t, peer.Aborted, "rank 0: got %v", errs[0])
+	assert.Equalf(t, 1, peer.Hop, "rank 0: got %v", errs[0])
+	assert.Truef(t, strings.HasPrefix(peer.Err.Error(), "rank 2 (w2): "), "rank 0: got %v", errs[0])
+	assert.Truef(t, strings.HasSuffix(peer.Err.Error(), "gave up"),
+		"rank 0: got %v, want an abort by rank 2 with its cause", errs[0])
+
 	// Rank 1 receives the abort even though it is idle.
 	<-groups[1].life.Done()
-	if peer = peerErrorOf(t, groups[1].AllReduce(ctx, 9, NewAccumulator(5))); !peer.Aborted {
-		t.Errorf("rank 1: got %v, want an abort by a peer", peer)
-	}
+	peer = peerErrorOf(t, groups[1].AllReduce(ctx, 9, NewAccumulator(5)))
+	assert.Truef(t, peer.Aborted, "rank 1: got %v, want an abort by a peer", peer)
 
 	expired, cancelNow := context.WithDeadline(ctx, time.Unix(0, 0))
 	defer cancelNow()
 	groups = c.join(ctx, 5)
-	if err := groups[0].AllReduce(expired, 1, NewAccumulator(5)); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("got %v, want a deadline error", err)
-	}
+	assert.ErrorIs(t, groups[0].AllReduce(expired, 1, NewAccumulator(5)), context.DeadlineExceeded)
 }
 
 func TestLaterGenerationEndsTheGroup(t *testing.T) {
@@ -237,21 +234,16 @@ func TestLaterGenerationEndsTheGroup(t *testing.T) {
 	go func() { waiting <- old[2].AllReduce(ctx, 1, NewAccumulator(4)) }()
 	eventually(t, "rank 2 waits", func() bool { return old[2].awaiting(2) })
 	groups := c.join(ctx, 2)
-	if err := <-waiting; err == nil {
-		t.Error("a step of generation 1 was completed by one member")
-	}
-	if err := old[0].AllReduce(ctx, 1, NewAccumulator(4)); err == nil {
-		t.Error("the group of generation 1 still works")
-	}
+	assert.Error(t, <-waiting, "a step of generation 1 was completed by one member")
+	assert.Error(t, old[0].AllReduce(ctx, 1, NewAccumulator(4)), "the group of generation 1 still works")
+
 	rng := rand.New(rand.NewPCG(23, 24))
 	accs, sums := randomAccumulators(rng, 3, 4)
 	c.each(func(i int) error { return groups[i].AllReduce(ctx, 1, accs[i]) })
 	checkSums(t, accs, sums)
 	for _, g := range []Generation{0, 1, 2} {
 		_, err := c.nodes[0].Join(ctx, testJob, g, 0, c.members, AlgorithmAuto)
-		if err == nil || !strings.Contains(err.Error(), "generation 2 was joined before") {
-			t.Errorf("joining generation %d after 2: got %v", g, err)
-		}
+		assert.ErrorContainsf(t, err, "generation 2 was joined before", "joining generation %d after 2", g)
 	}
 }
 
@@ -275,21 +267,15 @@ func TestStreamWaitsForItsGeneration(t *testing.T) {
 		return len(c.nodes[1].pending) == 1
 	})
 	group, err := c.nodes[1].Join(ctx, testJob, 2, 1, c.members, AlgorithmAuto)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(group.AllReduce(ctx, 1, NewAccumulator(3)), <-early); err != nil {
-		t.Error(err)
-	}
+	require.NoError(t, err)
+	assert.NoError(t, errors.Join(group.AllReduce(ctx, 1, NewAccumulator(3)), <-early))
 }
 
 func TestJoinWaitsForAMemberThatStartsLater(t *testing.T) {
 	noLeaks(t)
 	ctx := testContext(t)
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	addr := lis.Addr().String()
 	lis.Close()
 	first := newTestNode(t, nil)
@@ -305,10 +291,11 @@ func TestJoinWaitsForAMemberThatStartsLater(t *testing.T) {
 	cancel()
 	err = <-failed
 	peer := peerErrorOf(t, err)
-	if !errors.Is(err, context.Canceled) || peer.Action != Joining ||
-		peer.Rank != 1 || peer.ID != "b" || peer.Addr != addr {
-		t.Errorf("join of b: got %v, want a cancellation", err)
-	}
+	assert.ErrorIs(t, err, context.Canceled, "join of b")
+	assert.Equal(t, Joining, peer.Action, "join of b")
+	assert.Equal(t, Rank(1), peer.Rank, "join of b")
+	assert.Equal(t, "b", peer.ID, "join of b")
+	assert.Equal(t, addr, peer.Addr, "join of b")
 
 	joined := make(chan error)
 	go func() {
@@ -321,12 +308,9 @@ func TestJoinWaitsForAMemberThatStartsLater(t *testing.T) {
 			t.Skipf("the port was taken by another process: %v", err)
 		}
 	})
-	if _, err := second.Join(ctx, testJob, 2, 1, members, AlgorithmAuto); err != nil {
-		t.Error(err)
-	}
-	if err := <-joined; err != nil {
-		t.Error(err)
-	}
+	_, joinErr := second.Join(ctx, testJob, 2, 1, members, AlgorithmAuto)
+	assert.NoError(t, joinErr)
+	assert.NoError(t, <-joined)
 }
 
 // An unreachable member fails the join even without a context deadline.
@@ -334,25 +318,22 @@ func TestAddressThatIsNotReached(t *testing.T) {
 	noLeaks(t)
 	ctx := testContext(t)
 	gone, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	gone.Close()
 	a := newTestNode(t, func(c *Config) { c.reachTimeout = time.Millisecond })
 	b := newTestNode(t, nil)
-	if err := a.Reach(ctx, Member{Addr: b.Addr()}); err != nil {
-		t.Errorf("reachable node: %v", err)
-	}
-	if err := a.Reach(ctx, Member{Addr: gone.Addr().String()}); err == nil ||
-		!strings.Contains(err.Error(), "refused") {
-		t.Errorf("closed port: got %v, want connection refused", err)
-	}
+	assert.NoError(t, a.Reach(ctx, Member{Addr: b.Addr()}), "reachable node")
+
+	err = a.Reach(ctx, Member{Addr: gone.Addr().String()})
+	assert.ErrorContains(t, err, "refused", "closed port, want connection refused")
+
 	members := []Member{{ID: "a", Addr: a.Addr()}, {ID: "b", Addr: gone.Addr().String()}}
 	_, err = a.Join(ctx, testJob, 1, 0, members, AlgorithmAuto)
-	if peer := peerErrorOf(t, err); peer.ID != "b" || peer.Action != Joining || peer.Aborted ||
-		!strings.Contains(err.Error(), "not reached within") {
-		t.Errorf("got %v, want an error reporting b as unreachable", err)
-	}
+	peer := peerErrorOf(t, err)
+	assert.Equal(t, "b", peer.ID)
+	assert.Equal(t, Joining, peer.Action)
+	assert.False(t, peer.Aborted)
+	assert.ErrorContains(t, err, "not reached within")
 }
 
 func TestMembersThatDisagree(t *testing.T) {
@@ -368,9 +349,7 @@ func TestMembersThatDisagree(t *testing.T) {
 		return err
 	})
 	for i, err := range errs {
-		if err == nil || !strings.Contains(err.Error(), "different member lists") {
-			t.Errorf("rank %d: got %v, want a membership mismatch", i, err)
-		}
+		assert.ErrorContainsf(t, err, "different member lists", "rank %d, want a membership mismatch", i)
 	}
 	ids := []Member{{ID: "a"}, {ID: "b"}}
 	for _, tt := range []struct {
@@ -387,9 +366,8 @@ func TestMembersThatDisagree(t *testing.T) {
 		{"id twice", "j", 0, []Member{{ID: "a"}, {ID: "a"}}},
 		{"no id", "j", 0, []Member{{ID: "a"}, {}}},
 	} {
-		if _, err := c.nodes[0].Join(ctx, tt.job, 1, tt.rank, tt.members, AlgorithmAuto); err == nil {
-			t.Errorf("%s: joined", tt.name)
-		}
+		_, err := c.nodes[0].Join(ctx, tt.job, 1, tt.rank, tt.members, AlgorithmAuto)
+		assert.Errorf(t, err, "%s: joined", tt.name)
 	}
 }
 
@@ -431,9 +409,8 @@ func TestWrongUseEndsTheGroup(t *testing.T) {
 			go func() { first <- groups[0].AllReduce(ctx, 1, NewAccumulator(1)) }()
 			eventually(t, "the first is in progress", func() bool { return groups[0].awaiting(0) })
 			err := groups[0].AllReduce(ctx, 2, NewAccumulator(1))
-			if <-first == nil {
-				t.Error("the first all-reduce was completed by one member")
-			}
+			assert.Error(t, <-first, "the first all-reduce was completed by one member")
+
 			return err
 		}, "step 1 is still in progress"},
 		{"a peer has left", func(groups []*Group, i int) error {
@@ -446,9 +423,8 @@ func TestWrongUseEndsTheGroup(t *testing.T) {
 				return groups[0].inLinks[0].left != nil && groups[0].outLinks[0].ended != nil
 			})
 			err := groups[0].AllReduce(ctx, 1, NewAccumulator(1))
-			if !errors.Is(err, ErrLeft) {
-				t.Errorf("got %v, want ErrLeft", err)
-			}
+			assert.ErrorIs(t, err, ErrLeft)
+
 			return err
 		}, "the peer left the group"},
 		{"a peer leaves mid-step", func(groups []*Group, i int) error {
@@ -461,9 +437,8 @@ func TestWrongUseEndsTheGroup(t *testing.T) {
 		{"closed here", func(groups []*Group, i int) error {
 			groups[i].Close()
 			err := groups[i].AllReduce(ctx, 1, NewAccumulator(1))
-			if !errors.Is(err, ErrClosed) {
-				t.Errorf("got %v, want ErrClosed", err)
-			}
+			assert.ErrorIs(t, err, ErrClosed)
+
 			return err
 		}, "closed"},
 	}
@@ -471,22 +446,15 @@ func TestWrongUseEndsTheGroup(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			groups := c.join(ctx, Generation(g))
 			errs := parallel(2, func(i int) error { return tt.act(groups, i) })
-			if err := errors.Join(errs...); err == nil || !strings.Contains(err.Error(), tt.want) {
-				t.Errorf("got %v, want an error with %q", err, tt.want)
-			}
+			err := errors.Join(errs...)
+			assert.ErrorContains(t, err, tt.want)
 		})
 	}
 	// One member alone has no peer to fail, but the same rules hold.
 	group, err := c.nodes[0].Join(ctx, testJob, 100, 0, c.members[:1], AlgorithmAuto)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := group.AllReduce(ctx, 1, NewAccumulator(100)); err != nil {
-		t.Error(err)
-	}
-	if err := group.AllReduce(ctx, 1, NewAccumulator(100)); err == nil {
-		t.Error("a step was summed twice")
-	}
+	require.NoError(t, err)
+	assert.NoError(t, group.AllReduce(ctx, 1, NewAccumulator(100)))
+	assert.Error(t, group.AllReduce(ctx, 1, NewAccumulator(100)), "a step was summed twice")
 }
 
 func TestNodeCloseWakesEveryone(t *testing.T) {
@@ -507,17 +475,15 @@ func TestNodeCloseWakesEveryone(t *testing.T) {
 	})
 	c.nodes[0].Close()
 	for _, done := range []chan error{reduced, joined} {
-		if err := <-done; !errors.Is(err, ErrClosed) {
-			t.Errorf("got %v, want ErrClosed", err)
-		}
+		assert.ErrorIs(t, <-done, ErrClosed)
 	}
-	if _, err := c.nodes[0].Join(ctx, testJob, 2, 0, c.members, AlgorithmAuto); !errors.Is(err, ErrClosed) {
-		t.Errorf("got %v, want ErrClosed", err)
-	}
+	_, err := c.nodes[0].Join(ctx, testJob, 2, 0, c.members, AlgorithmAuto)
+	assert.ErrorIs(t, err, ErrClosed)
+
 	// The failure propagates to the other members.
 	peer := peerErrorOf(t, groups[1].AllReduce(ctx, 1, NewAccumulator(4)))
-	if !peer.Aborted || !strings.Contains(peer.Err.Error(), "rank 0 (w0): node: closed") {
-		t.Errorf("got %v, want an abort because rank 0 was closed", peer)
-	}
+	assert.Truef(t, peer.Aborted, "got %v", peer)
+	assert.ErrorContains(t, peer.Err, "rank 0 (w0): node: closed", "want an abort because rank 0 was closed")
+
 	c.nodes[0].Close()
 }

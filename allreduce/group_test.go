@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 )
 
@@ -28,17 +30,13 @@ func testContext(t testing.TB) context.Context {
 func newTestNode(t testing.TB, change func(*Config)) *Node {
 	t.Helper()
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	config := Config{Listener: lis, Logger: slog.New(slog.DiscardHandler), reachTimeout: testTimeout}
 	if change != nil {
 		change(&config)
 	}
 	n, err := NewNode(config)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { n.Close() })
 	return n
 }
@@ -96,9 +94,7 @@ func (c *cluster) join(ctx context.Context, generation Generation) []*Group {
 func (c *cluster) each(f func(i int) error) {
 	c.t.Helper()
 	for i, err := range parallel(len(c.nodes), f) {
-		if err != nil {
-			c.t.Fatalf("rank %d: %v", i, err)
-		}
+		require.NoErrorf(c.t, err, "rank %d", i)
 	}
 }
 
@@ -134,9 +130,8 @@ func checkSums(t testing.TB, accs []*Accumulator, sums []*big.Int) {
 	t.Helper()
 	for r, acc := range accs {
 		for i, want := range sums {
-			if got := bigOf(acc.words[i]); got.Cmp(want) != 0 {
-				t.Fatalf("rank %d, number %d: got %v units, want %v", r, i, got, want)
-			}
+			got := bigOf(acc.words[i])
+			require.Zerof(t, got.Cmp(want), "rank %d, number %d: got %v units, want %v", r, i, got, want)
 		}
 	}
 }
@@ -145,9 +140,8 @@ func checkSums(t testing.TB, accs []*Accumulator, sums []*big.Int) {
 func peerErrorOf(t testing.TB, err error) *PeerError {
 	t.Helper()
 	peer, ok := errors.AsType[*PeerError](err)
-	if !ok {
-		t.Fatalf("got error %v, want a *PeerError", err)
-	}
+	require.Truef(t, ok, "got error %v, want a *PeerError", err)
+
 	return peer
 }
 
@@ -211,18 +205,14 @@ func bitsAreIndependentOfSplitAndOrder(t *testing.T, config func(*Config)) {
 			accs[r] = NewAccumulator(length)
 		}
 		for _, m := range rng.Perm(microBatches) {
-			if err := accs[rng.IntN(size)].Add(0, gradients[m], Limit(microBatches)); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, accs[rng.IntN(size)].Add(0, gradients[m], Limit(microBatches)))
 		}
 		c.each(func(i int) error { return groups[i].AllReduce(ctx, 0, accs[i]) })
 		for r, acc := range accs {
 			if want == nil {
 				want = acc
 			}
-			if !acc.Equal(want) {
-				t.Errorf("rank %d of %d: result differs from that of a single member", r, size)
-			}
+			assert.Truef(t, acc.Equal(want), "rank %d of %d: result differs from that of a single member", r, size)
 		}
 	}
 }
@@ -316,7 +306,6 @@ func TestChunksLargerThanEveryWindow(t *testing.T) {
 }
 
 func TestNodeNeedsAListener(t *testing.T) {
-	if _, err := NewNode(Config{}); err == nil {
-		t.Error("a node without a listener was accepted")
-	}
+	_, err := NewNode(Config{})
+	assert.Error(t, err, "a node without a listener was accepted")
 }

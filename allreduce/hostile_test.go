@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/mem"
@@ -49,9 +51,7 @@ func (p *fakePeer) pass(stream grpc.ServerStream) error {
 func newFakePeer(t testing.TB, victim *Node) *fakePeer {
 	t.Helper()
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	members := []Member{{ID: "victim", Addr: victim.Addr()}, {ID: "fake", Addr: lis.Addr().String()}}
 	p := &fakePeer{t: t, members: members}
 	server := grpc.NewServer(grpc.WaitForHandlers(true))
@@ -69,9 +69,7 @@ func newFakePeer(t testing.TB, victim *Node) *fakePeer {
 func dialNode(t testing.TB, n *Node) *grpc.ClientConn {
 	t.Helper()
 	conn, err := grpc.NewClient("passthrough:///"+n.Addr(), dialOptions(Config{})...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { conn.Close() })
 	return conn
 }
@@ -80,9 +78,7 @@ func dialNode(t testing.TB, n *Node) *grpc.ClientConn {
 func open(ctx context.Context, t testing.TB, conn *grpc.ClientConn, md ...string) grpc.ClientStream {
 	t.Helper()
 	stream, err := conn.NewStream(metadata.AppendToOutgoingContext(ctx, md...), &streamDesc, fullMethod)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return stream
 }
 
@@ -95,9 +91,7 @@ func (p *fakePeer) meet(ctx context.Context, victim *Node, generation Generation
 	p.t.Helper()
 	stream := open(ctx, p.t, p.conn, helloKey, string(p.hello(generation).append(nil)))
 	group, err := victim.Join(ctx, testJob, generation, 0, p.members, AlgorithmAuto)
-	if err != nil {
-		p.t.Fatal(err)
-	}
+	require.NoError(p.t, err)
 	return group, stream
 }
 
@@ -195,18 +189,19 @@ func hostileMessagesEndTheirStreamOnly(t *testing.T, config func(*Config), await
 				acc.words[i] = word{hi: 1 << 62}
 			}
 			err := group.AllReduce(ctx, 7, acc)
-			if err == nil || !strings.Contains(err.Error(), tt.want) {
-				t.Errorf("got %v, want an error with %q", err, tt.want)
-			}
+			assert.ErrorContains(t, err, tt.want)
+
 			if _, overflow := errors.AsType[*OverflowError](err); !overflow {
-				if peer := peerErrorOf(t, err); peer.Rank != 1 || peer.ID != "fake" || peer.Action != Receiving {
-					t.Errorf("got %+v, want an error attributed to the fake peer", peer)
-				}
+				peer := peerErrorOf(t, err)
+				assert.Equal(t, Rank(1), peer.Rank)
+				assert.Equal(t, "fake", peer.ID)
+				assert.Equal(t, Receiving, peer.Action)
 			}
 			reason := strings.TrimPrefix(tt.want, "it aborted because of ")
-			if err := endOf(stream); status.Code(err) == codes.OK || !strings.Contains(err.Error(), reason) {
-				t.Errorf("the fake peer's stream ends with %v, want the same reason", err)
-			}
+			err = endOf(stream)
+			assert.NotEqual(t, codes.OK, status.Code(err))
+			assert.ErrorContains(t, err, reason)
+
 			// The node remains usable.
 			group, stream = p.meet(ctx, victim, generation+1)
 			sendBytes(t, stream, sealed(good(generation+1), zeros(awaited.count)))
@@ -215,9 +210,7 @@ func hostileMessagesEndTheirStreamOnly(t *testing.T, config func(*Config), await
 				h.kind, h.chunk = kindGather, 0
 				sendBytes(t, stream, sealed(h, zeros(h.count)))
 			}
-			if err := group.AllReduce(ctx, 7, NewAccumulator(length)); err != nil {
-				t.Errorf("the next generation: %v", err)
-			}
+			assert.NoError(t, group.AllReduce(ctx, 7, NewAccumulator(length)), "the next generation")
 		})
 	}
 }
@@ -258,17 +251,13 @@ func TestStaleMessagesAreDropped(t *testing.T) {
 	for i, want := range [][2]int64{{20, 12}, {40, 32}} {
 		acc := NewAccumulator(2)
 		for j := range 2 {
-			if err := acc.AddInt(j, int64(j+1)); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, acc.AddInt(j, int64(j+1)))
 		}
-		if err := group.AllReduce(ctx, Step(8+i), acc); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, group.AllReduce(ctx, Step(8+i), acc))
 		for j := range 2 {
-			if got, err := acc.Int(j); err != nil || got != want[j] {
-				t.Errorf("step %d, number %d: got %d, %v, want %d", 8+i, j, got, err, want[j])
-			}
+			got, err := acc.Int(j)
+			require.NoErrorf(t, err, "step %d, number %d", 8+i, j)
+			assert.Equalf(t, want[j], got, "step %d, number %d", 8+i, j)
 		}
 	}
 }
@@ -298,10 +287,10 @@ func TestMessageTooMany(t *testing.T) {
 		}()
 		return groups[0].AllReduce(ctx, 3, NewAccumulator(1))
 	})
-	if peer := peerErrorOf(t, errs[0]); errs[1] != nil || peer.Rank != 1 ||
-		!strings.Contains(peer.Error(), "want nothing more from it") {
-		t.Errorf("got %v, want an excess message from rank 1", errs)
-	}
+	peer := peerErrorOf(t, errs[0])
+	require.NoError(t, errs[1])
+	assert.Equal(t, Rank(1), peer.Rank)
+	assert.Contains(t, peer.Error(), "want nothing more from it", "want an excess message from rank 1")
 }
 
 func TestStreamsThatAreRefused(t *testing.T) {
@@ -337,16 +326,13 @@ func TestStreamsThatAreRefused(t *testing.T) {
 	}
 	for _, tt := range tests {
 		err := endOf(open(ctx, t, p.conn, tt.md...))
-		if status.Code(err) != tt.code || !strings.Contains(err.Error(), tt.want) {
-			t.Errorf("%s: got %v, want %v with %q", tt.name, err, tt.code, tt.want)
-		}
+		assert.Equal(t, tt.code, status.Code(err), tt.name)
+		assert.ErrorContains(t, err, tt.want, tt.name)
 	}
 	group.mu.Lock()
 	err := group.err
 	group.mu.Unlock()
-	if err != nil {
-		t.Errorf("the group has ended: %v", err)
-	}
+	assert.NoError(t, err, "the group has ended")
 }
 
 func TestPendingStreamsAreBounded(t *testing.T) {
@@ -368,15 +354,14 @@ func TestPendingStreamsAreBounded(t *testing.T) {
 		eventually(t, "the stream waits", func() bool { return pending() == i+1 })
 	}
 	newcomer := open(streamCtx, t, dialNode(t, victim), helloKey, string(p.hello(2).append(nil)))
-	if err := <-ends; status.Code(err) != codes.ResourceExhausted {
-		t.Errorf("got %v, want a pending stream to be evicted", err)
-	}
+	err := <-ends
+	assert.Equalf(t, codes.ResourceExhausted, status.Code(err), "got %v, want a pending stream to be evicted", err)
+
 	eventually(t, "the newcomer waits", func() bool { return pending() == 2 })
 	cancel()
 	for _, err := range []error{endOf(newcomer), <-ends} {
-		if status.Code(err) != codes.Canceled {
-			t.Errorf("got %v, want a stream that waited until it was canceled", err)
-		}
+		assert.Equalf(t, codes.Canceled, status.Code(err),
+			"got %v, want a stream that waited until it was canceled", err)
 	}
 	eventually(t, "streams that were canceled are forgotten", func() bool { return pending() == 0 })
 }
@@ -416,9 +401,11 @@ func TestPeerThatReadsNothing(t *testing.T) {
 	})
 	cancel(gaveUp)
 	err := <-done
-	if peer := peerErrorOf(t, err); !errors.Is(err, gaveUp) ||
-		peer.Rank != 1 || peer.Action != Sending || peer.Phase != Gather {
-		t.Errorf("got %v, want an aborted send to rank 1", err)
-	}
+	peer := peerErrorOf(t, err)
+	assert.ErrorIs(t, err, gaveUp)
+	assert.Equal(t, Rank(1), peer.Rank)
+	assert.Equal(t, Sending, peer.Action)
+	assert.Equal(t, Gather, peer.Phase)
+
 	<-group.finished
 }

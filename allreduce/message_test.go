@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/metadata"
 )
 
@@ -44,16 +46,15 @@ func zeros(n int) []byte {
 func TestMessageRoundTrip(t *testing.T) {
 	payload := elements(word{lo: 1}, word{hi: 1 << 60})
 	m, err := decodeMessage(sealed(sampleHeader, payload))
-	if err != nil || m.header != sampleHeader || !bytes.Equal(m.payload, payload) {
-		t.Errorf("got %+v, %v", m, err)
-	}
-	if n := len(appendHeader(nil, sampleHeader)); n != headerSize {
-		t.Errorf("header of %d bytes, want %d", n, headerSize)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, sampleHeader, m.header)
+	assert.Equal(t, payload, m.payload)
+	assert.Equal(t, headerSize, len(appendHeader(nil, sampleHeader)))
+
 	h := header{kind: kindAbort, count: 4}
-	if m, err = decodeMessage(sealed(h, []byte("a\xff\xc3b"))); err != nil || m.reason() != "a\ufffdb" {
-		t.Errorf("got reason %q, %v", m.reason(), err)
-	}
+	m, err = decodeMessage(sealed(h, []byte("a\xff\xc3b")))
+	require.NoError(t, err)
+	assert.Equal(t, "a\ufffdb", m.reason())
 }
 
 func TestGarbledMessages(t *testing.T) {
@@ -94,9 +95,8 @@ func TestGarbledMessages(t *testing.T) {
 			"at most 512"},
 	}
 	for _, tt := range tests {
-		if _, err := decodeMessage(tt.data); err == nil || !strings.Contains(err.Error(), tt.want) {
-			t.Errorf("%s: got error %v, want one with %q", tt.name, err, tt.want)
-		}
+		_, err := decodeMessage(tt.data)
+		assert.ErrorContains(t, err, tt.want, tt.name)
 	}
 }
 
@@ -109,9 +109,10 @@ func TestHello(t *testing.T) {
 		members:    membershipDigest([]Member{{ID: "a"}, {ID: "b"}}),
 	}
 	data := h.append(nil)
-	if got, err := decodeHello(data); err != nil || got != h {
-		t.Errorf("got %+v, %v", got, err)
-	}
+	got, err := decodeHello(data)
+	require.NoError(t, err)
+	assert.Equal(t, h, got)
+
 	bad := func(change func(h *hello)) []byte {
 		c := h
 		change(&c)
@@ -128,20 +129,17 @@ func TestHello(t *testing.T) {
 		"huge size":     bad(func(h *hello) { h.size = maxMembers + 1 }),
 		"version":       append([]byte{wireVersion + 1}, data[1:]...),
 	} {
-		if got, err := decodeHello(data); err == nil {
-			t.Errorf("%s: decoded as %+v", name, got)
-		}
+		got, err := decodeHello(data)
+		assert.Errorf(t, err, "%s: decoded as %+v", name, got)
 	}
-	if _, err := helloOf(context.Background()); err == nil {
-		t.Error("a request without metadata has a hello")
-	}
+	_, err = helloOf(context.Background())
+	assert.Error(t, err, "a request without metadata has a hello")
+
 	two := metadata.Pairs(helloKey, string(data), helloKey, string(data))
-	if _, err := helloOf(metadata.NewIncomingContext(context.Background(), two)); err == nil {
-		t.Error("a request with two hellos is accepted")
-	}
-	if membershipDigest([]Member{{ID: "a"}, {ID: "bc"}}) == membershipDigest([]Member{{ID: "ab"}, {ID: "c"}}) {
-		t.Error("different members have one digest")
-	}
+	_, err = helloOf(metadata.NewIncomingContext(context.Background(), two))
+	assert.Error(t, err, "a request with two hellos is accepted")
+	assert.NotEqual(t, membershipDigest([]Member{{ID: "ab"}, {ID: "c"}}),
+		membershipDigest([]Member{{ID: "a"}, {ID: "bc"}}), "different members have one digest")
 }
 
 func FuzzDecodeMessage(f *testing.F) {
@@ -162,9 +160,9 @@ func FuzzDecodeMessage(f *testing.F) {
 			if err != nil {
 				continue
 			}
-			if again := sealed(m.header, m.payload); !bytes.Equal(again, b) {
-				t.Fatalf("decoded %+v encodes as % x, not as % x", m, again, b)
-			}
+			again := sealed(m.header, m.payload)
+			require.Truef(t, bytes.Equal(again, b), "decoded %+v encodes as % x, not as % x", m, again, b)
+
 			if m.kind == kindAbort {
 				_ = m.reason()
 			} else {
@@ -172,9 +170,8 @@ func FuzzDecodeMessage(f *testing.F) {
 				acc.setSpan(0, m.count, m.payload)
 				again := NewAccumulator(m.count)
 				again.setSpan(0, m.count, acc.appendSpan(nil, 0, m.count))
-				if !again.Equal(acc) {
-					t.Fatal("values differ after a second round trip")
-				}
+				require.True(t, again.Equal(acc), "values differ after a second round trip")
+
 				_ = acc.addSpan(0, m.count, m.payload) // Overflow is allowed.
 			}
 		}
@@ -184,8 +181,8 @@ func FuzzDecodeMessage(f *testing.F) {
 func FuzzDecodeHello(f *testing.F) {
 	f.Add(hello{generation: 1, from: 1, size: 2, job: "j"}.append(nil))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		if h, err := decodeHello(data); err == nil && !bytes.Equal(h.append(nil), data) {
-			t.Fatalf("decoded %+v does not encode as % x", h, data)
+		if h, err := decodeHello(data); err == nil {
+			require.Truef(t, bytes.Equal(h.append(nil), data), "decoded %+v does not encode as % x", h, data)
 		}
 	})
 }

@@ -5,9 +5,10 @@ import (
 	"errors"
 	"math/rand/v2"
 	"net"
-	"strings"
 	"sync/atomic"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 )
 
 // Members that cannot dial each other sum through the relay, and do not try to dial again.
@@ -37,13 +38,10 @@ func TestRelay(t *testing.T) {
 		accs, sums := randomAccumulators(rand.New(rand.NewPCG(1, 2)), 3, 100)
 		c.each(func(i int) error { return groups[i].AllReduce(ctx, 1, accs[i]) })
 		checkSums(t, accs, sums)
-		if got := dialed.Load(); got != 6 {
-			t.Errorf("generation %d: %d direct attempts so far, want one per link", generation, got)
-		}
+		got := dialed.Load()
+		assert.Equalf(t, int32(6), got, "generation %d: %d direct attempts so far, want one per link", generation, got)
 	}
 	const want = "no route; through the relay: no such peer"
-	if err := c.nodes[0].Reach(ctx, Member{ID: "gone", Addr: "gone:1"}); err == nil ||
-		!strings.Contains(err.Error(), want) {
-		t.Errorf("got %v, want %q", err, want)
-	}
+	err := c.nodes[0].Reach(ctx, Member{ID: "gone", Addr: "gone:1"})
+	assert.ErrorContains(t, err, want)
 }

@@ -1,8 +1,10 @@
 package allreduce
 
 import (
-	"reflect"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestSchedules(t *testing.T) {
@@ -49,9 +51,7 @@ func TestSchedules(t *testing.T) {
 		}}},
 	}
 	for _, tt := range tests {
-		if !reflect.DeepEqual(tt.got, tt.want) {
-			t.Errorf("%s: got %v, want %v", tt.name, tt.got, tt.want)
-		}
+		assert.Equal(t, tt.want, tt.got, tt.name)
 	}
 }
 
@@ -108,9 +108,10 @@ func playSchedule(t *testing.T, name string, size int, plan func(Rank, int) sche
 				}
 				m := mail[link][0]
 				mail[link] = mail[link][1:]
-				if m.phase != h.phase || m.index != h.index || m.chunk != h.receive {
-					t.Fatalf("%s, size %d: rank %d gets %+v, want %+v", name, size, r, m, h)
-				}
+				require.Equalf(t, h.phase, m.phase, "%s, size %d: rank %d", name, size, r)
+				require.Equalf(t, h.index, m.index, "%s, size %d: rank %d", name, size, r)
+				require.Equalf(t, h.receive, m.chunk, "%s, size %d: rank %d", name, size, r)
+
 				if h.phase == Gather {
 					have[r][h.receive] = m.set
 				} else if have[r][h.receive]&m.set != 0 {
@@ -124,13 +125,12 @@ func playSchedule(t *testing.T, name string, size int, plan func(Rank, int) sche
 		}
 	}
 	for r := range size {
-		if at[r] != len(plans[r].hops) {
-			t.Errorf("%s, size %d: rank %d waits in hop %d for ever", name, size, r, at[r])
-		}
+		assert.Equalf(t, len(plans[r].hops), at[r],
+			"%s, size %d: rank %d waits in hop %d for ever", name, size, r, at[r])
+
 		for c := range have[r] {
-			if have[r][c] != 1<<size-1 {
-				t.Errorf("%s, size %d: chunk %d of rank %d sums the ranks %b", name, size, c, r, have[r][c])
-			}
+			assert.Equalf(t, uint64(1<<size-1), have[r][c],
+				"%s, size %d: chunk %d of rank %d sums the ranks %b", name, size, c, r, have[r][c])
 		}
 	}
 	for link, left := range mail {
@@ -147,14 +147,13 @@ func TestSpanCoversTheVector(t *testing.T) {
 			at := 0
 			for chunk := range size {
 				lo, hi := span(length, size, chunk)
-				if lo != at || hi-lo != length/size && hi-lo != length/size+1 {
-					t.Errorf("%d elements in %d chunks: chunk %d is [%d,%d)", length, size, chunk, lo, hi)
-				}
+				assert.Equalf(t, at, lo, "%d elements in %d chunks: chunk %d", length, size, chunk)
+				assert.Falsef(t, hi-lo != length/size && hi-lo != length/size+1,
+					"%d elements in %d chunks: chunk %d is [%d,%d)", length, size, chunk, lo, hi)
+
 				at = hi
 			}
-			if at != length {
-				t.Errorf("%d elements in %d chunks: they end at %d", length, size, at)
-			}
+			assert.Equalf(t, length, at, "%d elements in %d chunks: they end at", length, size)
 		}
 	}
 }

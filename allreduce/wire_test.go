@@ -3,6 +3,9 @@ package allreduce
 import (
 	"math/rand/v2"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // TestPackedNumbersAreExact encodes every bit range at every position in a block.
@@ -22,10 +25,9 @@ func TestPackedNumbersAreExact(t *testing.T) {
 				}
 			}
 			data := a.appendSpan([]byte("x"), 0, a.length())[1:]
-			if err := checkPacked(data, a.length()); err != nil || len(data) > maxPacked(a.length()) {
-				t.Fatalf("bits %d to %d, %d elements: %d bytes, want at most %d; %v",
-					bottom, top, a.length(), len(data), maxPacked(a.length()), err)
-			}
+			require.NoErrorf(t, checkPacked(data, a.length()), "bits %d to %d", bottom, top)
+			require.LessOrEqualf(t, len(data), maxPacked(a.length()), "bits %d to %d", bottom, top)
+
 			b := NewAccumulator(a.length())
 			for i := range b.words {
 				b.words[i] = word{lo: 5, hi: 5}
@@ -65,9 +67,7 @@ func TestPackedLength(t *testing.T) {
 			[]word{fromFloat32(0x1.fffffep-3), fromFloat32(-0x1.fffffep-3)}, 2 + 2*4},
 		{"everything", []word{{lo: 1}, {hi: 1 << 62}}, 2 + 2*16},
 	} {
-		if got := len(elements(tt.words...)); got != tt.want {
-			t.Errorf("%s: %d bytes, want %d", tt.name, got, tt.want)
-		}
+		assert.Equal(t, tt.want, len(elements(tt.words...)), tt.name)
 	}
 }
 
@@ -79,9 +79,9 @@ func TestAddSpanNamesTheOverflow(t *testing.T) {
 	b := NewAccumulator(100)
 	b.words[67].hi, b.words[68].hi = 1<<62, 1<<62 // 67·2^56 + 2^62 is 2^63 or more
 	err := b.addSpan(0, 100, elements(a.words...))
-	if overflow, ok := err.(*OverflowError); !ok || overflow.Index != 67 {
-		t.Errorf("got %v, want an overflow at 67", err)
-	}
+	overflow, ok := err.(*OverflowError)
+	require.Truef(t, ok, "got %v", err)
+	assert.Equalf(t, 67, overflow.Index, "got %v", err)
 }
 
 func BenchmarkPack(b *testing.B) {

@@ -1,12 +1,14 @@
 package coordinator_test
 
 import (
-	"bytes"
 	"os"
-	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/jobtest"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/worker"
@@ -26,14 +28,12 @@ func TestInvalidConfig(t *testing.T) {
 	} {
 		cfg := coordinator.Config{Listener: testutil.Listen(t), Out: t.TempDir()}
 		change(&cfg)
-		if _, err := coordinator.Run(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want an error containing %q", err, want)
-		}
+		_, err := coordinator.Run(t.Context(), cfg)
+		assert.ErrorContains(t, err, want)
 	}
 	for _, cfg := range []worker.Config{{}, {Listener: testutil.Listen(t)}} {
-		if err := worker.Run(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), "is required") {
-			t.Errorf("got %v, want an error that names the missing field", err)
-		}
+		err := worker.Run(t.Context(), cfg)
+		assert.ErrorContains(t, err, "is required", "want an error that names the missing field")
 	}
 }
 
@@ -46,26 +46,22 @@ func TestStandaloneJobWithDefaults(t *testing.T) {
 	workerErr := make(chan error, 1)
 	go func() { workerErr <- worker.Run(t.Context(), workerCfg) }()
 	first, err := coordinator.Run(t.Context(), cfg)
-	if err != nil || first.Steps != 2 || first.AlreadyDone {
-		t.Fatalf("got %+v, %v; want 2 new steps", first, err)
-	}
-	if err := <-workerErr; err != nil {
-		t.Errorf("worker: %v", err)
-	}
+	require.NoError(t, err)
+	require.Equal(t, ids.Step(2), first.Steps)
+	require.Falsef(t, first.AlreadyDone, "got %+v", first)
+	assert.NoError(t, <-workerErr, "worker")
 
 	cfg.Listener, cfg.Queue = testutil.Listen(t), true
-	if _, err := coordinator.Run(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), "standalone job") {
-		t.Errorf("queue mode: got %v, want the state directory rejected", err)
-	}
+	_, err = coordinator.Run(t.Context(), cfg)
+	assert.ErrorContains(t, err, "standalone job", "queue mode, want the state directory rejected")
 
 	prompt := testutil.ReadFile(t, cfg.Out, "adapter.safetensors")
 	testutil.RemoveFile(t, cfg.Out, "adapter.safetensors")
 	cfg.Listener, cfg.Queue = testutil.Listen(t), false
 	second, err := coordinator.Run(t.Context(), cfg)
-	if err != nil || !second.AlreadyDone || second.StateDigest != first.StateDigest {
-		t.Fatalf("second run: got %+v, %v; want the finished job", second, err)
-	}
-	if !bytes.Equal(prompt, testutil.ReadFile(t, cfg.Out, "adapter.safetensors")) {
-		t.Error("the second run did not restore the prompt")
-	}
+	require.NoError(t, err, "second run")
+	require.Truef(t, second.AlreadyDone, "second run: got %+v", second)
+	require.Equal(t, first.StateDigest, second.StateDigest, "second run")
+	assert.Equal(t, testutil.ReadFile(t, cfg.Out, "adapter.safetensors"), prompt,
+		"the second run did not restore the prompt")
 }

@@ -10,6 +10,9 @@ import (
 	"testing"
 	"testing/fstest"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -25,9 +28,7 @@ func TestClassGoldens(t *testing.T) {
 			Scores                       map[string]float64
 			Report                       map[string][]float64
 		}
-		if err := json.Unmarshal(line, &g); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, json.Unmarshal(line, &g))
 		d := TaskConfig{Name: "t", Source: "{x}", Answer: "y", MultiLabel: g.Multi}
 		d.Metrics = slices.Sorted(maps.Keys(g.Scores))
 		for _, class := range g.Classes {
@@ -39,24 +40,22 @@ func TestClassGoldens(t *testing.T) {
 		}
 		s := must(Load(fstest.MapFS{"test.csv": {Data: data}}, must(NewTask(d)), "test", ""))
 		for _, m := range must(s.Score(g.Predictions)) {
-			if covered[m.Name] = true; !near(m.Value, g.Scores[m.Name]) {
-				t.Errorf("%s is %v for %s", m.Name, m.Value, line)
-			}
+			covered[m.Name] = true
+			assert.Truef(t, near(m.Value, g.Scores[m.Name]), "%s is %v for %s", m.Name, m.Value, line)
 		}
 		classes := s.Report(g.Predictions).Classes
 		for _, c := range classes {
 			got := []float64{c.Precision, c.Recall, c.F1, float64(c.Support)}
-			if !slices.EqualFunc(got, g.Report[c.Label], near) {
-				t.Errorf("class %s has %v for %s", c.Label, got, line)
-			}
+			assert.Truef(t, slices.EqualFunc(got, g.Report[c.Label], near),
+				"class %s has %v for %s", c.Label, got, line)
 		}
-		if !g.Multi && len(classes) != len(g.Report) {
-			t.Errorf("the report has %d classes for %s", len(classes), line)
+		if !g.Multi {
+			assert.Lenf(t, classes, len(g.Report), "classes for %s", line)
 		}
 	}
 	for name, variants := range metricTable {
-		if variants[0].needs != freeText && !covered[name] {
-			t.Errorf("metric %s has no goldens", name)
+		if variants[0].needs != freeText {
+			assert.Truef(t, covered[name], "metric %s has no goldens", name)
 		}
 	}
 }

@@ -3,10 +3,12 @@ package dataset
 import (
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 const sentiment = `
@@ -24,47 +26,42 @@ labels = [
 func newTask(t testing.TB, text string) Task {
 	t.Helper()
 	d, err := ParseTaskConfig([]byte(text))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	task, err := NewTask(d)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return task
 }
 
 func TestCustomLabelTask(t *testing.T) {
 	task := newTask(t, sentiment)
-	if task.Title() != "sentiment" || task.Heading() != "sentiment Acc." || task.Embedded() ||
-		!slices.Equal(task.Metrics(), []string{"accuracy", "f1_macro"}) ||
-		!slices.Equal(task.Labels(DPT), []string{"bad", "fair", "good"}) ||
-		!slices.Equal(task.LabelNames(), []string{"bad", "So-so", "good"}) {
-		t.Errorf("task is %+v", task.spec)
-	}
+	assert.Equal(t, "sentiment", task.Title())
+	assert.Equal(t, "sentiment Acc.", task.Heading())
+	assert.Falsef(t, task.Embedded(), "task is %+v", task.spec)
+	assert.Equal(t, []string{"accuracy", "f1_macro"}, task.Metrics())
+	assert.Equal(t, []string{"bad", "fair", "good"}, task.Labels(DPT))
+	assert.Equal(t, []string{"bad", "So-so", "good"}, task.LabelNames())
+
 	fsys := fstest.MapFS{"train.jsonl": {Data: []byte(
 		`{"text": "Not bad", "shop": {"name": "Ann's", "id": 7}, "stars": 2}` + "\n" +
 			`{"text": 12.50, "shop": {"name": true}, "stars": "3"}`)}}
 	s, err := Load(fsys, task, "train", "")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	want := []Example{
 		{ID: "0", Source: "review: Not bad shop: Ann's", Target: "fair", Label: 1},
 		{ID: "1", Source: "review: 12.5 shop: True", Target: "good", Label: 2},
 	}
 	for i, e := range s.Train {
-		if e.ID != want[i].ID || e.Source != want[i].Source || e.Target != want[i].Target || e.Label != want[i].Label {
-			t.Errorf("example %d is %+v, want %+v", i, e, want[i])
-		}
+		assert.Equal(t, want[i].ID, e.ID)
+		assert.Equal(t, want[i].Source, e.Source)
+		assert.Equal(t, want[i].Target, e.Target)
+		assert.Equal(t, want[i].Label, e.Label)
 	}
 	m, err := s.Score([]string{" fair", "bad"})
-	if err != nil || m.String() != "accuracy 50.00, f1_macro 33.33" {
-		t.Errorf("metrics %v, %v", m, err)
-	}
-	if _, err := Load(fsys, task, "train", T5); err == nil || !strings.Contains(err.Error(), `no template "t5"`) {
-		t.Errorf("error %v, want one about the template", err)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, "accuracy 50.00, f1_macro 33.33", m.String())
+
+	_, err = Load(fsys, task, "train", T5)
+	assert.ErrorContains(t, err, `no template "t5"`, "want one about the template")
 }
 
 func TestCustomTextTask(t *testing.T) {
@@ -81,30 +78,29 @@ source = "ask: {question}"
 			`{"key": "a#2", "question": "Why?", "answers": {"text": ["because"]}}` + "\n" +
 			`{"key": "a", "question": "How?", "answers": {"text": ["so"]}}`)}}
 	s, err := Load(fsys, task, "val", "")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if e := s.Eval[0]; e.Source != "{ Who? }" || e.Target != "Ann" || len(e.Answers) != 2 || e.Label != -1 {
-		t.Errorf("example is %+v", e)
-	}
-	if err := checkInvariants(s); err != nil {
-		t.Error(err)
-	}
+	require.NoError(t, err)
+	e := s.Eval[0]
+	assert.Equal(t, "{ Who? }", e.Source)
+	assert.Equal(t, "Ann", e.Target)
+	assert.Len(t, e.Answers, 2)
+	assert.Equal(t, -1, e.Label)
+	assert.NoError(t, checkInvariants(s))
+
 	m, err := s.Score([]string{"the Ann B", "why", "so."})
-	if err != nil || m.String() != "em 66.67, f1 66.67" {
-		t.Errorf("metrics %v, %v", m, err)
-	}
-	if s, err = Load(fsys, task, "val", T5); err != nil || s.Eval[0].Source != "ask: Who?" {
-		t.Errorf("in the other template: %+v, %v", s, err)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, "em 66.67, f1 66.67", m.String())
+
+	s, err = Load(fsys, task, "val", T5)
+	require.NoError(t, err, "in the other template")
+	assert.Equal(t, "ask: Who?", s.Eval[0].Source, "in the other template")
 }
 
 func TestPairs(t *testing.T) {
 	fsys := fstest.MapFS{"train.jsonl": {Data: []byte(`{"source": "say yes", "target": "yes"}`)}}
 	s, err := Load(fsys, lookup(t, Pairs), "train", DPT)
-	if err != nil || s.Train[0].Source != "say yes" || s.Train[0].Target != "yes" {
-		t.Errorf("split %+v, %v", s, err)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, "say yes", s.Train[0].Source)
+	assert.Equal(t, "yes", s.Train[0].Target)
 }
 
 func TestInvalidTaskConfig(t *testing.T) {
@@ -133,16 +129,16 @@ func TestInvalidTaskConfig(t *testing.T) {
 		{`name = "sentiment"`, `name = sentiment`}:                   "line 2",
 	} {
 		text := strings.Replace(sentiment, change[0], change[1], 1)
-		if text == sentiment {
-			t.Errorf("change %q changes nothing", change)
-		}
+		assert.NotEqualf(t, sentiment, text, "change %q changes nothing", change)
+
 		d, err := ParseTaskConfig([]byte(text))
 		if err == nil {
 			_, err = NewTask(d)
 		}
-		if want == "" != (err == nil) ||
-			err != nil && (!strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "\n")) {
-			t.Errorf("%q: error is %v, want one line with %q", change, err, want)
+		require.Equalf(t, want == "", err == nil, "%q: error is %v, want one line with %q", change, err, want)
+		if err != nil {
+			require.ErrorContainsf(t, err, want, "%q", change)
+			assert.NotContainsf(t, err.Error(), "\n", "%q", change)
 		}
 	}
 }
@@ -151,36 +147,37 @@ func TestInvalidTaskConfig(t *testing.T) {
 func TestAdapterDescribesItsTasks(t *testing.T) {
 	mine := newTask(t, sentiment)
 	tasks, tmpl, err := DescribedTasks(DescribeTasks([]Task{lookup(t, "wsc"), mine}, DPT))
-	if err != nil || tmpl != DPT || len(tasks) != 2 || tasks[0] != lookup(t, "wsc") ||
-		tasks[1].Config().Digest() != mine.Config().Digest() {
-		t.Errorf("tasks are %v, template %q, error %v", tasks, tmpl, err)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, DPT, tmpl)
+	require.Len(t, tasks, 2)
+	assert.Truef(t, tasks[0] == lookup(t, "wsc"), "tasks are %v", tasks)
+	assert.Equal(t, mine.Config().Digest(), tasks[1].Config().Digest())
+
 	tasks, tmpl, err = DescribedTasks(map[string]string{"task": "cb,rte", "template": "t5"})
-	if err != nil || tmpl != T5 || len(tasks) != 2 || tasks[1].Name() != "rte" {
-		t.Errorf("tasks are %v, template %q, error %v", tasks, tmpl, err)
-	}
-	if tasks, _, err := DescribedTasks(nil); err != nil || tasks != nil {
-		t.Errorf("tasks of no metadata are %v, %v", tasks, err)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, T5, tmpl)
+	require.Len(t, tasks, 2)
+	assert.Equal(t, "rte", tasks[1].Name())
+
+	tasks, _, err = DescribedTasks(nil)
+	require.NoError(t, err)
+	assert.Nil(t, tasks)
+
 	for key, value := range map[string]string{"task": "squad", "tasks": "{", "template": "x"} {
 		m := DescribeTasks([]Task{mine}, DPT)
 		if m[key] = value; key == "task" {
 			delete(m, "tasks")
 		}
-		if _, _, err := DescribedTasks(m); err == nil {
-			t.Errorf("metadata %v are accepted, want an error", m)
-		}
+		_, _, err := DescribedTasks(m)
+		assert.Errorf(t, err, "metadata %v are accepted", m)
 	}
 }
 
 func TestReadTaskConfig(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s.toml")
-	if err := os.WriteFile(path, []byte(sentiment+"x = 1"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := ReadTaskConfig(path); err == nil || !strings.Contains(err.Error(), path+": unknown key") {
-		t.Errorf("error is %v, want one that names the file", err)
-	}
+	require.NoError(t, os.WriteFile(path, []byte(sentiment+"x = 1"), 0o600))
+	_, err := ReadTaskConfig(path)
+	assert.ErrorContains(t, err, path+": unknown key", "want one that names the file")
 }
 
 // FuzzParseTaskConfig checks that an accepted config survives a round trip through adapter
@@ -188,22 +185,17 @@ func TestReadTaskConfig(t *testing.T) {
 func FuzzParseTaskConfig(f *testing.F) {
 	f.Add([]byte(sentiment))
 	entries, err := configs.ReadDir("tasks")
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	for _, e := range entries {
 		data, err := configs.ReadFile("tasks/" + e.Name())
-		if err != nil {
-			f.Fatal(err)
-		}
+		require.NoError(f, err)
 		f.Add(data)
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		d, err := ParseTaskConfig(data)
 		if err != nil {
-			if strings.ContainsAny(err.Error(), "\r\n") {
-				t.Errorf("error is not one line: %q", err)
-			}
+			assert.Falsef(t, strings.ContainsAny(err.Error(), "\r\n"), "error is not one line: %q", err)
+
 			return
 		}
 		task, err := NewTask(d)
@@ -211,9 +203,8 @@ func FuzzParseTaskConfig(f *testing.F) {
 			return
 		}
 		back, _, err := DescribedTasks(DescribeTasks([]Task{task}, DPT))
-		if err != nil || back[0].Config().Digest() != task.Config().Digest() {
-			t.Errorf("round trip of %s: got %v, %v", data, back, err)
-		}
+		require.NoErrorf(t, err, "round trip of %s", data)
+		assert.Equalf(t, task.Config().Digest(), back[0].Config().Digest(), "round trip of %s", data)
 	})
 }
 
@@ -221,7 +212,7 @@ func TestAdapterPredatesBuiltInTemplate(t *testing.T) {
 	old := lookup(t, "cb").Config()
 	old.Templates = map[Template]TemplateConfig{T5: old.Templates[T5]}
 	tasks, _, err := DescribedTasks(map[string]string{TasksKey: "[" + string(old.encode()) + "]", TemplateKey: "t5"})
-	if err != nil || len(tasks) != 1 || tasks[0] != lookup(t, "cb") {
-		t.Errorf("got tasks %v (%v), want the built-in cb", tasks, err)
-	}
+	require.NoError(t, err)
+	require.Len(t, tasks, 1)
+	assert.Truef(t, tasks[0] == lookup(t, "cb"), "got tasks %v", tasks)
 }

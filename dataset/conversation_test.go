@@ -2,19 +2,19 @@ package dataset
 
 import (
 	"fmt"
-	"reflect"
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/dataset/tokenizer"
 )
 
 func conversationTask(t *testing.T) Task {
 	task, err := NewTask(TaskConfig{Name: "chat", Messages: "turns"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return task
 }
 
@@ -34,12 +34,11 @@ func TestConversationsInEveryFormat(t *testing.T) {
 		"train.csv":   "id,turns\n" + strings.Repeat(`1,"`+strings.ReplaceAll(list, `"`, `""`)+"\"\n", 2),
 	} {
 		train, err := LoadTraining(fstest.MapFS{name: {Data: []byte(text)}}, conversationTask(t), DPT)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if e := train.At(1); !reflect.DeepEqual(e.Messages, want) || e.Target != "a" || e.Location != name+":2" {
-			t.Errorf("%s: got %+v, want the reply to %v", name, e, want)
-		}
+		require.NoError(t, err)
+		e := train.At(1)
+		assert.Equal(t, want, e.Messages, name)
+		assert.Equal(t, "a", e.Target, name)
+		assert.Equal(t, name+":2", e.Location, name)
 	}
 }
 
@@ -49,13 +48,11 @@ func TestMessageParts(t *testing.T) {
 	row := `{"turns": [{"role": "developer", "content": ` + parts + "}, " + question +
 		`, {"role": "assistant", "content": ` + parts + "}]}"
 	train, err := LoadTraining(fstest.MapFS{"train.jsonl": {Data: []byte(row)}}, conversationTask(t), DPT)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	want := []tokenizer.Message{{Role: "system", Content: "a\nb"}, {Role: "user", Content: "q"}}
-	if e := train.At(0); !reflect.DeepEqual(e.Messages, want) || e.Target != "a\nb" {
-		t.Errorf("got %+v, want the reply to %v", e, want)
-	}
+	e := train.At(0)
+	assert.Equal(t, want, e.Messages)
+	assert.Equal(t, "a\nb", e.Target)
 }
 
 func TestInvalidConversations(t *testing.T) {
@@ -71,9 +68,8 @@ func TestInvalidConversations(t *testing.T) {
 		"[" + question + `, {"role": "assistant", "content": ""}]`: `"turns[1].content" is empty`,
 	} {
 		files := fstest.MapFS{"train.jsonl": {Data: []byte(`{"turns": ` + list + "}")}}
-		if _, err := LoadTraining(files, conversationTask(t), DPT); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: got %v, want an error with %q", list, err, want)
-		}
+		_, err := LoadTraining(files, conversationTask(t), DPT)
+		assert.ErrorContains(t, err, want, list)
 	}
 }
 
@@ -84,11 +80,9 @@ func TestConversationsAreHeldOutByTheirMessages(t *testing.T) {
 	}
 	files := fstest.MapFS{"chats.jsonl": {Data: text}}
 	d, err := InferConfig(files, TaskConfig{Name: "chat", Messages: "turns"}, Inference{File: "chats.jsonl"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	val, err := Load(files, must(NewTask(d)), "val", DPT)
-	if err != nil || len(val.Eval) < 3 || len(val.Eval) > 4 {
-		t.Errorf("got %+v and %v, want a tenth of 40 conversations", val, err)
-	}
+	require.NoError(t, err)
+	assert.GreaterOrEqual(t, len(val.Eval), 3)
+	assert.LessOrEqual(t, len(val.Eval), 4)
 }

@@ -3,6 +3,9 @@ package dataset
 import (
 	"testing"
 	"testing/fstest"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestJSONLayouts(t *testing.T) {
@@ -21,23 +24,18 @@ func TestJSONLayouts(t *testing.T) {
 		dialect := Dialect{Columns: c.columns}
 		task := must(NewTask(TaskConfig{Name: "t", Source: c.source, Answer: "y", Dialect: dialect}))
 		split, err := Load(fstest.MapFS{"train.json": {Data: []byte(c.doc)}}, task, "train", DPT)
-		if err != nil {
-			t.Fatalf("%s: %v", c.doc, err)
-		}
+		require.NoError(t, err, c.doc)
 		got := ""
 		for _, e := range split.Train {
 			got += e.Source + "=" + e.Target + ";"
 		}
-		if want := "a, 1=p;b=q;"; got != want {
-			t.Errorf("%s: got %q, want %q", c.doc, got, want)
-		}
+		assert.Equal(t, "a, 1=p;b=q;", got, c.doc)
 	}
 }
 
 func TestRunDirectoryDoesNotHideData(t *testing.T) {
 	files := fstest.MapFS{"train.csv": {Data: []byte("x,y\na,b\n")}, "t/eval.jsonl": {}}
 	task := must(NewTask(TaskConfig{Name: "t", Source: "{x}", Answer: "y"}))
-	if _, err := Load(files, task, "train", DPT); err != nil {
-		t.Error(err)
-	}
+	_, err := Load(files, task, "train", DPT)
+	assert.NoError(t, err)
 }

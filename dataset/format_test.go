@@ -4,7 +4,6 @@ import (
 	"archive/zip"
 	"bytes"
 	"compress/gzip"
-	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -16,6 +15,8 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 	"github.com/parquet-go/parquet-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/internal/testutil"
 )
@@ -47,12 +48,9 @@ func parquetBytes(t testing.TB) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	w := parquet.NewGenericWriter[review](&b, parquet.Compression(&parquet.Snappy))
-	if _, err := w.Write(reviewRows); err != nil {
-		t.Fatal(err)
-	}
-	if err := w.Close(); err != nil {
-		t.Fatal(err)
-	}
+	_, err := w.Write(reviewRows)
+	require.NoError(t, err)
+	require.NoError(t, w.Close())
 	return b.Bytes()
 }
 
@@ -74,21 +72,16 @@ func gzipped(t testing.TB, data []byte) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	w := gzip.NewWriter(&b)
-	if _, err := w.Write(data); err != nil {
-		t.Fatal(err)
-	}
-	if err := w.Close(); err != nil {
-		t.Fatal(err)
-	}
+	_, err := w.Write(data)
+	require.NoError(t, err)
+	require.NoError(t, w.Close())
 	return b.Bytes()
 }
 
 func zstdPacked(t testing.TB, data []byte) []byte {
 	t.Helper()
 	w, err := zstd.NewWriter(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return w.EncodeAll(data, nil)
 }
 
@@ -98,16 +91,11 @@ func zipped(t testing.TB, files map[string]string) []byte {
 	w := zip.NewWriter(&b)
 	for name, content := range files {
 		f, err := w.Create(name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := io.WriteString(f, content); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
+		_, err = io.WriteString(f, content)
+		require.NoError(t, err)
 	}
-	if err := w.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, w.Close())
 	return b.Bytes()
 }
 
@@ -116,12 +104,11 @@ func TestFormats(t *testing.T) {
 	task := newTask(t, reviews)
 	elsewhere := newTask(t, reviews+`files = {train = "2024/all.csv"}`)
 	want, err := Load(fstest.MapFS{"train.jsonl": {Data: []byte(reviewsJSONL)}}, task, "train", "")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if e := want.Train[2]; e.Source != " so-so  | 1e-07 | True" || e.Target != "fair" {
-		t.Errorf("example is %+v", e)
-	}
+	require.NoError(t, err)
+	e := want.Train[2]
+	assert.Equal(t, " so-so  | 1e-07 | True", e.Source)
+	assert.Equal(t, "fair", e.Target)
+
 	columns := parquetBytes(t)
 	first, rest, _ := strings.Cut(reviewsJSONL, "\n")
 	tabs := "text\tprice\tnew\tstars\n" +
@@ -152,19 +139,18 @@ func TestFormats(t *testing.T) {
 			task = elsewhere
 		}
 		got, err := Load(fsys, task, "train", "")
-		if err != nil {
-			t.Errorf("%s: %v", name, err)
+		if !assert.NoError(t, err, name) {
 			continue
 		}
+
 		if name == "CSV with a mark" { // Its text uses a different line ending.
 			got.Train[0].Source = strings.ReplaceAll(got.Train[0].Source, "\r\n", "\n")
 			for i := range got.Train { // The locations differ in the file name.
 				e := &got.Train[i]
 				e.Location = strings.Replace(e.Location, "Train.CSV", "train.jsonl", 1)
 			}
-			if fmt.Sprint(got.Train) != fmt.Sprint(want.Train) {
-				t.Errorf("%s: examples are %+v, want %+v", name, got.Train, want.Train)
-			}
+			assert.Equalf(t, fmt.Sprint(want.Train), fmt.Sprint(got.Train),
+				"%s: examples are %+v, want %+v", name, got.Train, want.Train)
 		} else if got.Digest != want.Digest {
 			t.Errorf("%s: examples are %+v, want %+v", name, got.Train, want.Train)
 		}
@@ -270,32 +256,27 @@ func TestUnreadableFiles(t *testing.T) {
 			task = lookup(t, "rte")
 		}
 		_, err := Load(fsys, task, "val", "")
-		if err == nil || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), "\n") {
-			t.Errorf("%s: error is %v, want one line with %q", name, err, c.want)
-		}
+		require.ErrorContains(t, err, c.want, name)
+		assert.NotContains(t, err.Error(), "\n", name)
+
 		there, err := HasSplit(fsys, task, "val")
-		if !there && err == nil {
-			t.Errorf("%s: the split counts as missing", name)
+		if !there {
+			assert.Errorf(t, err, "%s: the split counts as missing", name)
 		}
 	}
 }
 
 func TestZipAsDataDirectory(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "combined.zip")
-	if err := os.WriteFile(path, zipped(t, map[string]string{"RTE/train.jsonl": lineOf["rte"]}), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(path, zipped(t, map[string]string{"RTE/train.jsonl": lineOf["rte"]}), 0o600))
 	fsys, err := OpenDir(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := Load(fsys, lookup(t, "rte"), "train", ""); err != nil {
-		t.Error(err)
-	}
+	require.NoError(t, err)
+	_, err = Load(fsys, lookup(t, "rte"), "train", "")
+	assert.NoError(t, err)
+
 	_, err = Load(fsys, lookup(t, "rte"), "val", "")
-	if !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), filepath.Join(path, "RTE", "val.jsonl")) {
-		t.Errorf("error is %v, want one with the whole path", err)
-	}
+	require.ErrorIs(t, err, fs.ErrNotExist)
+	assert.ErrorContains(t, err, filepath.Join(path, "RTE", "val.jsonl"))
 }
 
 // fuzzFile checks that a reader terminates and returns single-line errors.
@@ -308,14 +289,11 @@ func fuzzFile(f *testing.F, name string, seeds ...[]byte) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		s, err := Load(fstest.MapFS{name: {Data: data}}, task, "test", "")
 		if err != nil {
-			if strings.ContainsAny(err.Error(), "\r\n") {
-				t.Errorf("error is not one line: %q", err)
-			}
+			assert.Falsef(t, strings.ContainsAny(err.Error(), "\r\n"), "error is not one line: %q", err)
+
 			return
 		}
-		if err := checkInvariants(s); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, checkInvariants(s))
 	})
 }
 
@@ -334,15 +312,11 @@ func TestParquetColumns(t *testing.T) {
 		"{t}": "a=x, y;b=;", "{meta.stars} {meta.tags}": "4.5 p, q=x, y;3.0 r=;",
 	} {
 		d, err := InferConfig(fsys, TaskConfig{Name: "x", Source: source, Answer: "l"}, Inference{Classify: true})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		got := ""
 		for _, e := range must(Load(fsys, must(NewTask(d)), "train", "")).Train {
 			got += e.Source + "=" + e.Target + ";"
 		}
-		if got != want {
-			t.Errorf("%s: got %q, want %q", source, got, want)
-		}
+		assert.Equal(t, want, got, source)
 	}
 }

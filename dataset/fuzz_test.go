@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf8"
+
+	"github.com/stretchr/testify/assert"
 )
 
 // fuzzTask checks that any input yields a single-line error or a valid split.
@@ -33,14 +35,12 @@ func fuzzTask(f *testing.F, name string) {
 		}
 		s, err := read(bytes.NewReader(data), "f", task, split, tmpl, 1<<16)
 		if err != nil {
-			if strings.ContainsAny(err.Error(), "\n\r") || !utf8.ValidString(err.Error()) {
-				t.Errorf("error is not one line of text: %q", err)
-			}
+			assert.Falsef(t, strings.ContainsAny(err.Error(), "\n\r"), "error is not one line of text: %q", err)
+			assert.Truef(t, utf8.ValidString(err.Error()), "error is not one line of text: %q", err)
+
 			return
 		}
-		if err := checkInvariants(s); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, checkInvariants(s))
 	})
 }
 

@@ -7,15 +7,15 @@ import (
 	"testing"
 	"testing/fstest"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/dataset/internal/rows"
 )
 
 func lookup(t testing.TB, name string) Task {
 	t.Helper()
 	task, err := Lookup(name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return task
 }
 
@@ -23,13 +23,9 @@ func lookup(t testing.TB, name string) Task {
 func loadEmbedded(t testing.TB, task, split string, tmpl Template) *Split {
 	t.Helper()
 	fsys, err := OpenDir("")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	s, err := Load(fsys, lookup(t, task), split, tmpl)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return s
 }
 
@@ -46,9 +42,7 @@ func loadLines(t testing.TB, task, split string, tmpl Template, lines ...string)
 func mustLoadLines(t testing.TB, task, split string, tmpl Template, lines ...string) *Split {
 	t.Helper()
 	s, err := loadLines(t, task, split, tmpl, lines...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return s
 }
 

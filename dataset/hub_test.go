@@ -9,6 +9,9 @@ import (
 	"testing"
 	"testing/fstest"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/dataset/mini"
 	"github.com/dptune/dpt/internal/testutil"
 )
@@ -84,51 +87,38 @@ func TestHubRows(t *testing.T) {
 		task := lookup(t, name)
 		for _, split := range []string{"train", "val", "test"} {
 			superGLUE, err := fs.ReadFile(data, task.Dir()+"/"+split+".jsonl")
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			var lines, questions []string
 			for line := range strings.Lines(string(superGLUE)) {
 				var row fields
-				if err := json.Unmarshal([]byte(line), &row); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, json.Unmarshal([]byte(line), &row))
 				for _, row := range hubRows(task, row) {
 					text, err := json.Marshal(row)
-					if err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, err)
 					lines = append(lines, string(text))
 					maps := []string{"idx", "label", "answers", "span1_text", "span1_index", "start1", "end1"}
 					for _, unneeded := range maps {
 						delete(row, unneeded)
 					}
 					text, err = json.Marshal(row)
-					if err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, err)
 					questions = append(questions, string(text))
 				}
 			}
 			for _, tmpl := range []Template{DPT, T5} {
 				want, err := Load(data, task, split, tmpl)
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				hub := fstest.MapFS{name + "/" + split + ".jsonl": {Data: []byte(strings.Join(lines, "\n"))}}
 				got, err := Load(hub, task, split, tmpl)
-				if err != nil {
-					t.Errorf("%s %s: %v", name, split, err)
+				if !assert.NoErrorf(t, err, "%s %s", name, split) {
 					continue
 				}
-				if got.Digest != want.Digest || got.Labeled != want.Labeled {
-					t.Errorf("%s %s %s: examples are like %+v, want %+v", name, split, tmpl, got.Eval[0], want.Eval[0])
-				}
+				assert.Equalf(t, want.Digest, got.Digest, "%s %s %s", name, split, tmpl)
+				assert.Equalf(t, want.Labeled, got.Labeled, "%s %s %s", name, split, tmpl)
+
 				for i, q := range questions {
 					row, err := ParseRow([]byte(q))
-					if err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, err)
 					if e, err := task.Example(tmpl, row); err != nil || e.Source != want.Eval[i].Source {
 						t.Errorf("%s %s: source of %s is %q (%v), want %q",
 							name, tmpl, q, e.Source, err, want.Eval[i].Source)
@@ -153,20 +143,19 @@ func TestSourceOfTexts(t *testing.T) {
 			"Ann ate as * she * sat."},
 	} {
 		names, err := lookup(t, c.task).Fields(DPT)
-		if err != nil || !slices.Equal(names, c.fields) {
-			t.Errorf("%s: fields are %q (%v), want %q", c.task, names, err, c.fields)
-		}
+		require.NoError(t, err, c.task)
+		assert.Equal(t, c.fields, names, c.task)
+
 		row := map[string]string{}
 		for i, name := range c.fields {
 			row[name] = c.values[i]
 		}
-		if e, err := lookup(t, c.task).Example(DPT, TextRow(row)); err != nil || e.Source != c.source {
-			t.Errorf("%s: source is %q (%v), want %q", c.task, e.Source, err, c.source)
-		}
+		e, err := lookup(t, c.task).Example(DPT, TextRow(row))
+		require.NoError(t, err, c.task)
+		assert.Equal(t, c.source, e.Source, c.task)
+
 		delete(row, c.fields[0])
 		_, err = lookup(t, c.task).Example(DPT, TextRow(row))
-		if want := fmt.Sprintf("field %q is missing", c.fields[0]); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: error is %v, want %q", c.task, err, want)
-		}
+		assert.ErrorContains(t, err, fmt.Sprintf("field %q is missing", c.fields[0]), c.task)
 	}
 }

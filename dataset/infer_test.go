@@ -8,6 +8,9 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestInferConfigReadsLayouts(t *testing.T) {
@@ -57,14 +60,13 @@ func TestInferConfigReadsLayouts(t *testing.T) {
 		d, err := InferConfig(fsys, TaskConfig{Name: "x", Source: "{t}", Answer: "l", Dialect: tt.dialect},
 			Inference{File: tt.file, Classify: true})
 		if err != nil {
-			if !strings.HasPrefix(err.Error(), tt.want) {
-				t.Errorf("%s: got %v, want %s", tt.file, err, tt.want)
-			}
+			assert.Truef(t, strings.HasPrefix(err.Error(), tt.want), "%s: got %v, want %s", tt.file, err, tt.want)
+
 			continue
 		}
-		if got := must(Load(fsys, must(NewTask(d)), "train", "")).Train; len(got) != 2 || got[0].Source != tt.want {
-			t.Errorf("%s: got %v, want two examples, starting with %s", tt.file, got, tt.want)
-		}
+		got := must(Load(fsys, must(NewTask(d)), "train", "")).Train
+		require.Len(t, got, 2, tt.file)
+		assert.Equal(t, tt.want, got[0].Source, tt.file)
 	}
 }
 
@@ -74,9 +76,8 @@ func TestInferredLabelsRejectIndices(t *testing.T) {
 		"test.csv":  {Data: []byte("t,l\na,1\n")},
 	}
 	task := inferTask(t, fsys, "", io.Discard)
-	if _, err := Load(fsys, task, "test", ""); err == nil || !strings.Contains(err.Error(), "want spam or wanted") {
-		t.Errorf("got %v, want an error that lists the labels", err)
-	}
+	_, err := Load(fsys, task, "test", "")
+	assert.ErrorContains(t, err, "want spam or wanted", "want an error that lists the labels")
 }
 
 func TestHoldoutIsStratifiedAndDisjoint(t *testing.T) {
@@ -95,15 +96,15 @@ func TestHoldoutIsStratifiedAndDisjoint(t *testing.T) {
 		seen[e.Source] = true
 		held[e.Label]++
 	}
-	if len(seen) != 301 || len(train.Eval)+len(val.Eval) != 301 {
-		t.Errorf("got %d distinct rows in %d + %d, want 301", len(seen), len(train.Eval), len(val.Eval))
-	}
-	if min(held[0], held[1], held[2]) < 9 || len(val.Eval) > 30 || held[3] != 0 {
-		t.Errorf("held out %v, want a tenth of each class", held)
-	}
-	if got, _ := train.Sample(20); len(got.Eval) != 20 || got.Eval[19].Label == 0 {
-		t.Errorf("got sample %v, want 20 rows from the whole file", got)
-	}
+	assert.Len(t, seen, 301)
+	assert.Equal(t, 301, len(train.Eval)+len(val.Eval))
+	assert.GreaterOrEqual(t, min(held[0], held[1], held[2]), 9)
+	assert.LessOrEqual(t, len(val.Eval), 30)
+	assert.Zero(t, held[3])
+
+	got, _ := train.Sample(20)
+	require.Len(t, got.Eval, 20)
+	assert.NotZero(t, got.Eval[19].Label, "want 20 rows from the whole file")
 }
 
 func infer(fsys fs.FS, file string, log io.Writer) (TaskConfig, error) {
@@ -114,9 +115,7 @@ func infer(fsys fs.FS, file string, log io.Writer) (TaskConfig, error) {
 func inferTask(t *testing.T, fsys fs.FS, file string, log io.Writer) Task {
 	t.Helper()
 	d, err := infer(fsys, file, log)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return must(NewTask(d))
 }
 
@@ -180,13 +179,12 @@ func TestInferLabels(t *testing.T) {
 				got = "multi " + got
 			}
 		}
-		if got != c.want && (err == nil || !strings.Contains(got, c.want)) {
-			t.Errorf("%.60s: got %s, want %s", c.values, got, c.want)
+		if got != c.want {
+			assert.Errorf(t, err, "%.60s", c.values)
+			assert.Containsf(t, got, c.want, "%.60s", c.values)
 		}
-		if warned := strings.Contains(log.String(), "WARN"); warned != (c.warns != "") ||
-			!strings.Contains(log.String(), c.warns) {
-			t.Errorf("%.60s: logged %q, want a warning with %q", c.values, &log, c.warns)
-		}
+		assert.Equalf(t, c.warns != "", strings.Contains(log.String(), "WARN"), "%.60s", c.values)
+		assert.Containsf(t, log.String(), c.warns, "%.60s", c.values)
 	}
 }
 
@@ -198,17 +196,18 @@ func TestHoldoutKeepsEqualInputsTogether(t *testing.T) {
 	fsys := fstest.MapFS{"train.csv": {Data: data}}
 	task := inferTask(t, fsys, "", io.Discard)
 	train, val := must(LoadTraining(fsys, task, "")), must(Load(fsys, task, "val", ""))
-	if n := len(val.Eval); val.Overlap(train) != 0 || n+train.Len() != 300 || n != 27 && n != 30 {
-		t.Errorf("held out %d rows, of which %d are trained on; want a tenth and none", n, val.Overlap(train))
-	}
+	n := len(val.Eval)
+	assert.Zero(t, val.Overlap(train))
+	assert.Equal(t, 300, n+train.Len())
+	assert.Falsef(t, n != 27 && n != 30, "held out %d rows", n)
+
 	var log strings.Builder
-	if train.Describe(slog.New(slog.NewTextHandler(&log, nil))); !strings.Contains(log.String(), "are duplicates") {
-		t.Errorf("logged %s, want a warning about the duplicates", &log)
-	}
+	train.Describe(slog.New(slog.NewTextHandler(&log, nil)))
+	assert.Contains(t, log.String(), "are duplicates", "want a warning about the duplicates")
+
 	whole, _ := task.WholeFile(fsys, "train.csv", "test")
-	if got := must(Load(fsys, whole, "test", "")).Overlap(train); got != train.Len() {
-		t.Errorf("the whole file overlaps in %d rows, want %d", got, train.Len())
-	}
+	got := must(Load(fsys, whole, "test", "")).Overlap(train)
+	assert.Equalf(t, train.Len(), got, "the whole file overlaps in %d rows", got)
 }
 
 // Training and evaluation find the same validation split wherever the data has one.
@@ -237,13 +236,11 @@ func TestValidationSplitIsFound(t *testing.T) {
 			fsys[name] = &fstest.MapFile{Data: []byte(data)}
 		}
 		task := inferTask(t, fsys, c.file, io.Discard)
-		if got := must(LoadTraining(fsys, task, "")).Len(); got != 2 {
-			t.Errorf("%v: %d training examples, want 2", c.files, got)
-		}
+		assert.Equalf(t, 2, must(LoadTraining(fsys, task, "")).Len(), "%v", c.files)
+
 		if !c.found {
-			if file := task.Config().Files["val"]; file != "" {
-				t.Errorf("%v: validates on %s", c.files, file)
-			}
+			assert.Emptyf(t, task.Config().Files["val"], "%v: validates on", c.files)
+
 			continue
 		}
 		tasks := []Task{task}
@@ -252,9 +249,10 @@ func TestValidationSplitIsFound(t *testing.T) {
 			tasks = append(tasks, must(must(NewTask(d)).InFile(fsys, c.file, "val")))
 		}
 		for _, task := range tasks {
-			if s, err := Load(fsys, task, "val", ""); err != nil || len(s.Eval) != 1 || s.Eval[0].Source != "v" {
-				t.Errorf("%v: got %v, %v; want the row v", c.files, s, err)
-			}
+			s, err := Load(fsys, task, "val", "")
+			require.NoErrorf(t, err, "%v", c.files)
+			require.Lenf(t, s.Eval, 1, "%v", c.files)
+			assert.Equalf(t, "v", s.Eval[0].Source, "%v", c.files)
 		}
 	}
 }
@@ -267,9 +265,7 @@ func TestEvaluationLabels(t *testing.T) {
 	s := must(Load(fsys, inferTask(t, fsys, "", io.Discard), "test", ""))
 	// The classes 0, 1 and 7 have an F1 of 1, 2/3 and 0.
 	got := fmt.Sprint(must(s.Score([]string{"0", "1", "1"})), s.Skipped, fmt.Sprintln(s.Unseen()))
-	if want := "accuracy 66.67, f1_macro 55.56 {2 0}1 [7]\n"; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
+	assert.Equal(t, "accuracy 66.67, f1_macro 55.56 {2 0}1 [7]\n", got)
 }
 
 func TestOpenTable(t *testing.T) {
@@ -293,9 +289,8 @@ func TestOpenTable(t *testing.T) {
 		for ; err == nil; record, err = table.Read() {
 			got = append(got, record)
 		}
-		if err != io.EOF || fmt.Sprint(got) != tt.want {
-			t.Errorf("%q: got %v, %v, want %s", tt.data, got, err, tt.want)
-		}
+		assert.Truef(t, err == io.EOF, "%q, %v", tt.data, err)
+		assert.Equalf(t, tt.want, fmt.Sprint(got), "%q", tt.data)
 	}
 }
 
@@ -305,7 +300,7 @@ func TestQuestionableRowsAreReported(t *testing.T) {
 	task, log := inferTask(t, fsys, "all.csv", &text), slog.New(slog.NewTextHandler(&text, nil))
 	must(LoadTraining(fsys, task, "")).Describe(log)
 	must(Load(fsys, task, "train", "")).Warn(0, log)
-	if got := text.String(); !strings.Contains(got, "column=split") || strings.Count(got, "no input text") != 2 {
-		t.Errorf("logged %q, want warnings about the split column and the empty input", got)
-	}
+	got := text.String()
+	assert.Contains(t, got, "column=split")
+	assert.Equal(t, 2, strings.Count(got, "no input text"), "want warnings about the split column and the empty input")
 }

@@ -5,6 +5,9 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestForeignShare(t *testing.T) {
@@ -26,15 +29,9 @@ func TestForeignShare(t *testing.T) {
 			fmt.Fprintf(&rows, `{"text": %q, "answer": "x"}`+"\n", c.texts[i%len(c.texts)])
 		}
 		task, err := NewTask(TaskConfig{Name: "texts", Source: "{text}", Answer: "answer"})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		train, err := LoadTraining(fstest.MapFS{"train.jsonl": {Data: []byte(rows.String())}}, task, DPT)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got := train.ForeignShare(); got != c.want {
-			t.Errorf("%q: got %v, want %v", c.texts, got, c.want)
-		}
+		require.NoError(t, err)
+		assert.Equalf(t, c.want, train.ForeignShare(), "%q", c.texts)
 	}
 }

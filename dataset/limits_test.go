@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 )
 
 func TestTaskConfigsAreBounded(t *testing.T) {
@@ -31,8 +33,6 @@ func TestTaskConfigsAreBounded(t *testing.T) {
 		{wide, nil, "more than 256 placeholders"},
 	} {
 		_, err := NewTask(TaskConfig{Name: "t", Source: c.source, Answer: "y", Labels: c.labels})
-		if !strings.Contains(fmt.Sprint(err), c.want) {
-			t.Errorf("got %v, want %q", err, c.want)
-		}
+		assert.Containsf(t, fmt.Sprint(err), c.want, "got %v", err)
 	}
 }

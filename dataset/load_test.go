@@ -5,10 +5,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/dataset/internal/rows"
 	"github.com/dptune/dpt/internal/testutil"
@@ -75,9 +77,8 @@ func TestMalformedLines(t *testing.T) {
 	} {
 		good := lineOf[c.task]
 		bad := strings.Replace(good, c.edit[0], c.edit[1], 1)
-		if bad == good {
-			t.Errorf("%s: edit %q changes nothing", c.task, c.edit)
-		}
+		assert.NotEqualf(t, good, bad, "%s: edit %q changes nothing", c.task, c.edit)
+
 		_, err := loadLines(t, c.task, "train", DPT, good, "", bad)
 		if err == nil {
 			t.Errorf("%s with %q is accepted, want an error", c.task, c.edit[1])
@@ -89,9 +90,7 @@ func TestMalformedLines(t *testing.T) {
 				t.Errorf("%s with %q: error is\n%v, want %q in it", c.task, c.edit[1], err, part)
 			}
 		}
-		if strings.Contains(err.Error(), "\n") {
-			t.Errorf("error has several lines: %q", err)
-		}
+		assert.NotContains(t, err.Error(), "\n", "error has several lines")
 	}
 }
 
@@ -100,9 +99,7 @@ func TestLabelVariants(t *testing.T) {
 		`true`: "1", `false`: "0", `1`: "1", `0`: "0", `"True"`: "1", `"false"`: "0",
 	} {
 		s := mustLoadLines(t, "boolq", "train", DPT, strings.Replace(lineOf["boolq"], "true", value, 1))
-		if got := s.Train[0].Target; got != want {
-			t.Errorf("label %s gives the target %q, want %q", value, got, want)
-		}
+		assert.Equalf(t, want, s.Train[0].Target, "label %s", value)
 	}
 }
 
@@ -115,27 +112,29 @@ func TestUnlabeledTestSplit(t *testing.T) {
 		line := strings.Replace(lineOf[c.task], c.remove, "", 1)
 		line = strings.Replace(line, `, "label": 0`, "", 1)
 		s := mustLoadLines(t, c.task, "test", T5, line)
-		if s.Labeled || len(s.Train) != 0 || len(s.Eval) == 0 || s.Eval[0].Label != -1 ||
-			(s.Eval[0].Target != "") != (c.task == "wsc") {
-			t.Errorf("%s: split is %+v, want one without labels", c.task, s)
-		}
-		if _, err := s.Score(make([]string, len(s.Eval))); err == nil {
-			t.Errorf("%s: a split without labels is scored, want an error", c.task)
-		}
-		if _, err := loadLines(t, c.task, "test", T5, line, lineOf[c.task]); err == nil {
-			t.Errorf("%s: a label after none is accepted, want an error", c.task)
-		}
-		if _, err := loadLines(t, c.task, "test", T5, lineOf[c.task], line); err == nil {
-			t.Errorf("%s: no label after one is accepted, want an error", c.task)
-		}
-		if s := mustLoadLines(t, c.task, "test", T5, lineOf[c.task]); !s.Labeled {
-			t.Errorf("%s: labels of a test split are ignored, want them used", c.task)
-		}
+		assert.Falsef(t, s.Labeled, "%s: split is %+v", c.task, s)
+		require.Empty(t, s.Train, c.task)
+		require.NotEmpty(t, s.Eval, c.task)
+		assert.Equal(t, -1, s.Eval[0].Label, c.task)
+		assert.Equalf(t, c.task == "wsc", s.Eval[0].Target != "", "%s: split is %+v", c.task, s)
+
+		_, err := s.Score(make([]string, len(s.Eval)))
+		assert.Errorf(t, err, "%s: a split without labels is scored", c.task)
+
+		_, err = loadLines(t, c.task, "test", T5, line, lineOf[c.task])
+		assert.Errorf(t, err, "%s: a label after none is accepted", c.task)
+
+		_, err = loadLines(t, c.task, "test", T5, lineOf[c.task], line)
+		assert.Errorf(t, err, "%s: no label after one is accepted", c.task)
+
+		s = mustLoadLines(t, c.task, "test", T5, lineOf[c.task])
+		assert.Truef(t, s.Labeled, "%s: labels of a test split are ignored, want them used", c.task)
 	}
 	empty := strings.Replace(lineOf["record"], `"answers": [`, `"answers": [], "x": [`, 1)
-	if s := mustLoadLines(t, "record", "test", DPT, empty); s.Labeled || len(s.Eval) != 1 || s.Eval[0].Answers != nil {
-		t.Errorf("split is %+v, want one query without answers", s)
-	}
+	s := mustLoadLines(t, "record", "test", DPT, empty)
+	assert.Falsef(t, s.Labeled, "split is %+v", s)
+	require.Len(t, s.Eval, 1)
+	assert.Nil(t, s.Eval[0].Answers)
 }
 
 func TestRepeatedIdx(t *testing.T) {
@@ -144,9 +143,7 @@ func TestRepeatedIdx(t *testing.T) {
 	for _, e := range s.Train {
 		ids = append(ids, e.ID)
 	}
-	if want := []string{"7", "7#2", "7#3"}; !slices.Equal(ids, want) {
-		t.Errorf("IDs are %q, want %q", ids, want)
-	}
+	assert.Equal(t, []string{"7", "7#2", "7#3"}, ids)
 }
 
 func TestLineEnds(t *testing.T) {
@@ -158,9 +155,8 @@ func TestLineEnds(t *testing.T) {
 		"byte order mark":    "\ufeff" + lineOf["boolq"] + "\n" + lineOf["boolq"],
 	} {
 		got := mustLoadLines(t, "boolq", "train", DPT, text)
-		if len(got.Train) != 2 || got.Train[1].Source != want.Train[1].Source {
-			t.Errorf("%s: training examples are %+v, want %+v", name, got.Train, want.Train)
-		}
+		require.Len(t, got.Train, 2, name)
+		assert.Equal(t, want.Train[1].Source, got.Train[1].Source, name)
 	}
 }
 
@@ -171,37 +167,30 @@ func TestEmptySplit(t *testing.T) {
 		"no questions": `{"idx": 1, "passage": {"text": "x", "questions": []}}`,
 	} {
 		_, err := loadLines(t, "multirc", "val", DPT, text)
-		if err == nil || !strings.Contains(err.Error(), "MultiRC/val.jsonl has no examples") {
-			t.Errorf("%s: got %v, want an error about missing examples", name, err)
-		}
+		assert.ErrorContainsf(t, err, "MultiRC/val.jsonl has no examples",
+			"%s, want an error about missing examples", name)
 	}
 	untrue := strings.Replace(lineOf["wsc"], "true", "false", 1)
 	_, err := loadLines(t, "wsc", "train", DPT, untrue)
-	if err == nil || !strings.Contains(err.Error(), "nothing to train on") {
-		t.Errorf("got %v, want an error about an empty training set", err)
-	}
-	if _, err := loadLines(t, "wsc", "val", DPT, untrue); err != nil {
-		t.Errorf("validation data without true examples gives %v, want none", err)
-	}
+	assert.ErrorContains(t, err, "nothing to train on", "want an error about an empty training set")
+
+	_, err = loadLines(t, "wsc", "val", DPT, untrue)
+	assert.NoErrorf(t, err, "validation data without true examples gives %v", err)
 }
 
 func TestLongLines(t *testing.T) {
 	const maxRow = 300 << 10 // more than the reader's buffer
 	good := strings.Replace(lineOf["boolq"], "Hill", strings.Repeat("h", maxRow-len(lineOf["boolq"])+len("Hill")), 1)
-	if len(good) != maxRow {
-		t.Fatalf("test line has %d bytes, want %d", len(good), maxRow)
-	}
+	require.Lenf(t, good, maxRow, "test line has %d bytes", len(good))
+
 	task := lookup(t, "boolq")
 	for _, end := range []string{"", "\n", "\r\n"} {
 		s, err := read(strings.NewReader(good+end), "f", task, "val", DPT, maxRow)
-		if err != nil || len(s.Eval[0].Source) < maxRow/2 {
-			t.Errorf("line of %d bytes that ends with %q gives %v, want an example", maxRow, end, err)
-		}
+		require.NoErrorf(t, err, "bytes that ends with %q", end)
+		assert.GreaterOrEqualf(t, len(s.Eval[0].Source), maxRow/2, "bytes that ends with %q", end)
 	}
 	_, err := read(strings.NewReader(lineOf["boolq"]+"\n"+good+"h"), "f", task, "val", DPT, maxRow)
-	if err == nil || !strings.Contains(err.Error(), "f:2: line is longer than 307200 bytes") {
-		t.Errorf("error is %v, want one about the length of line 2", err)
-	}
+	assert.ErrorContains(t, err, "f:2: line is longer than 307200 bytes", "want one about the length of line 2")
 }
 
 type failingReader struct{ err error }
@@ -210,9 +199,8 @@ func (r failingReader) Read([]byte) (int, error) { return 0, r.err }
 
 func TestReadFailure(t *testing.T) {
 	broken := errors.New("disk on fire")
-	if _, err := read(failingReader{broken}, "f", lookup(t, "rte"), "val", DPT, rows.MaxRow); !errors.Is(err, broken) {
-		t.Errorf("error is %v, want %v in its chain", err, broken)
-	}
+	_, err := read(failingReader{broken}, "f", lookup(t, "rte"), "val", DPT, rows.MaxRow)
+	assert.ErrorIs(t, err, broken)
 }
 
 func TestDirectories(t *testing.T) {
@@ -220,21 +208,23 @@ func TestDirectories(t *testing.T) {
 	task := lookup(t, "boolq")
 	for _, dir := range []string{"BoolQ", "boolq", "BOOLQ"} {
 		fsys := fstest.MapFS{dir + "/train.jsonl": data}
-		if _, err := Load(fsys, task, "train", ""); err != nil {
-			t.Errorf("directory %s: %v", dir, err)
-		}
-		if !hasSplit(fsys, task, "train") || hasSplit(fsys, task, "validation") || hasSplit(fsys, task, "dev") {
-			t.Errorf("directory %s: HasSplit does not distinguish train from validation", dir)
-		}
+		_, err := Load(fsys, task, "train", "")
+		assert.NoErrorf(t, err, "directory %s", dir)
+		assert.Truef(t, hasSplit(fsys, task, "train"),
+			"directory %s: HasSplit does not distinguish train from validation", dir)
+		assert.Falsef(t, hasSplit(fsys, task, "validation"),
+			"directory %s: HasSplit does not distinguish train from validation", dir)
+		assert.Falsef(t, hasSplit(fsys, task, "dev"),
+			"directory %s: HasSplit does not distinguish train from validation", dir)
 	}
 	// A regular file named after the task is not its directory.
-	if hasSplit(fstest.MapFS{"boolq": data, "BoolQ.zip": data}, task, "train") {
-		t.Error("a file counts as a directory")
-	}
+	assert.False(t, hasSplit(fstest.MapFS{"boolq": data, "BoolQ.zip": data}, task, "train"),
+		"a file counts as a directory")
+
 	_, err := Load(fstest.MapFS{"BoolQ/train.jsonl": data}, task, "validation", DPT)
-	if !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), "BoolQ/val.jsonl") {
-		t.Errorf("got %v, want an error about the missing BoolQ/val.jsonl", err)
-	}
+	require.ErrorIs(t, err, fs.ErrNotExist)
+	assert.ErrorContains(t, err, "BoolQ/val.jsonl", "want an error about the missing BoolQ/val.jsonl")
+
 	for name, load := range map[string]func() error{
 		"no directory":  func() error { _, err := Load(fstest.MapFS{}, task, "train", DPT); return err },
 		"no task":       func() error { _, err := Load(fstest.MapFS{}, Task{}, "train", DPT); return err },
@@ -243,44 +233,37 @@ func TestDirectories(t *testing.T) {
 		"unknown task":  func() error { _, err := Lookup("squad"); return err },
 		"no such drive": func() error { _, err := OpenDir(filepath.Join(t.TempDir(), "none")); return err },
 	} {
-		if err := load(); err == nil || !strings.Contains(err.Error(), "want") || strings.Contains(err.Error(), "\n") {
-			t.Errorf("%s: got %v, want a one-line error with the expected value", name, err)
-		}
+		err := load()
+		require.ErrorContains(t, err, "want", name)
+		assert.NotContains(t, err.Error(), "\n", name)
 	}
 }
 
 func TestErrorsNameTheWholePath(t *testing.T) {
 	dir := t.TempDir()
-	if err := os.Mkdir(filepath.Join(dir, "rte"), 0o755); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Mkdir(filepath.Join(dir, "rte"), 0o755))
 	path := filepath.Join(dir, "rte", "train.jsonl")
-	if err := os.WriteFile(path, []byte("{}"), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(path, []byte("{}"), 0o644))
 	fsys, err := OpenDir(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err = Load(fsys, lookup(t, "RTE"), "train", DPT); err == nil || !strings.HasPrefix(err.Error(), path+":1: ") {
-		t.Errorf("error is %v, want it to start with %s:1", err, path)
-	}
+	require.NoError(t, err)
+	_, err = Load(fsys, lookup(t, "RTE"), "train", DPT)
+	require.Error(t, err)
+	assert.Truef(t, strings.HasPrefix(err.Error(), path+":1: "), "error is %v, want it to start with %s:1", err, path)
+
 	_, err = Load(fsys, lookup(t, "RTE"), "val", DPT)
-	if err == nil || !strings.Contains(err.Error(), filepath.Join(dir, "rte", "val.jsonl")) {
-		t.Errorf("error is %v, want the whole path of val.jsonl in it", err)
-	}
-	if _, err := OpenDir(path); err == nil || !strings.Contains(err.Error(), "is a file") {
-		t.Errorf("got %v, want an error that the path is a file", err)
-	}
+	assert.ErrorContains(t, err, filepath.Join(dir, "rte", "val.jsonl"), "want the whole path of val.jsonl in it")
+
+	_, err = OpenDir(path)
+	assert.ErrorContains(t, err, "is a file", "want an error that the path is a file")
 }
 
 func TestDigest(t *testing.T) {
 	seen := map[[32]byte]string{}
 	add := func(name string, s *Split) {
 		t.Helper()
-		if other, ok := seen[s.Digest]; ok {
-			t.Errorf("digests of %s and %s agree", name, other)
-		}
+		other, ok := seen[s.Digest]
+		assert.Falsef(t, ok, "digests of %s and %s agree", name, other)
+
 		seen[s.Digest] = name
 	}
 	base := mustLoadLines(t, "rte", "train", DPT, lineOf["rte"], lineOf["rte"])
@@ -291,48 +274,39 @@ func TestDigest(t *testing.T) {
 	add("task", mustLoadLines(t, "cb", "train", DPT, lineOf["rte"], lineOf["rte"]))
 	all, err := LoadTraining(fstest.MapFS{"RTE/train.jsonl": {Data: []byte(lineOf["rte"] + "\n" + lineOf["rte"])}},
 		lookup(t, "rte"), DPT)
-	if err != nil || all.Digest != base.Digest {
-		t.Fatalf("the digest of the training examples is %x, want %x: %v", all.Digest, base.Digest, err)
-	}
+	require.NoError(t, err)
+	require.Equal(t, base.Digest, all.Digest)
+
 	for _, k := range []int{1, 2} {
 		for seed := range uint64(2) {
 			few, err := all.KShot(k, seed)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			add("few", &Split{Digest: few.Digest})
 		}
 	}
-	if again := mustLoadLines(t, "rte", "train", "", lineOf["rte"], "", lineOf["rte"]); again.Digest != base.Digest {
-		t.Error("digests of two readings differ")
-	}
+	again := mustLoadLines(t, "rte", "train", "", lineOf["rte"], "", lineOf["rte"])
+	assert.Equal(t, base.Digest, again.Digest, "digests of two readings differ")
 }
 
 // The real files are those of FewGLUE. They are not part of the repository.
 func TestFewGLUE(t *testing.T) {
 	dir := testutil.DataPath(t, "fewglue")
 	fsys, err := OpenDir(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for name, want := range map[string][2]int{
 		"boolq": {32, 32}, "cb": {32, 32}, "copa": {32, 32}, "multirc": {154, 154},
 		"record": {44, 32}, "rte": {32, 32}, "wic": {32, 32}, "wsc": {32, 32},
 	} {
 		for _, tmpl := range []Template{DPT, T5} {
 			s, err := Load(fsys, lookup(t, name), "train", tmpl)
-			if err != nil {
-				t.Errorf("%s: %v", name, err)
+			if !assert.NoError(t, err, name) {
 				continue
 			}
-			if got := [2]int{len(s.Train), len(s.Eval)}; got != want {
-				t.Errorf("%s has %v examples, want %v", name, got, want)
-			}
+			assert.Equal(t, want, [2]int{len(s.Train), len(s.Eval)}, name)
+
 			scoresItself(t, s)
 		}
-		if hasSplit(fsys, lookup(t, name), "val") {
-			t.Errorf("%s has a validation split, want none", name)
-		}
+		assert.Falsef(t, hasSplit(fsys, lookup(t, name), "val"), "%s has a validation split, want none", name)
 	}
 }
 

@@ -3,6 +3,9 @@ package dataset_test
 import (
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/mini"
 )
@@ -11,21 +14,14 @@ func TestMajority(t *testing.T) {
 	for _, name := range dataset.Tasks() {
 		for _, tmpl := range []dataset.Template{dataset.DPT, dataset.T5} {
 			task, err := dataset.Lookup(name)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			s, err := dataset.Load(mini.FS(), task, "val", tmpl)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			got, err := s.Majority()
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if name == "record" {
-				if got != nil {
-					t.Errorf("%s: %v, want no constant guess", name, got)
-				}
+				assert.Nilf(t, got, "%s, want no constant guess", name)
+
 				continue
 			}
 			count := map[int]int{}
@@ -38,12 +34,11 @@ func TestMajority(t *testing.T) {
 			if name == "multirc" { // Always predicting true has perfect recall.
 				want = 100 * 2 * float64(count[1]) / float64(count[1]+len(s.Eval))
 			}
-			if v := got[0].Value; v < want-1e-9 || v > want+1e-9 {
-				t.Errorf("%s, template %s: %v, want %v by counting", name, tmpl, got, want)
-			}
+			v := got[0].Value
+			assert.GreaterOrEqualf(t, v, want-1e-9, "%s, template %s: %v", name, tmpl, got)
+			assert.LessOrEqualf(t, v, want+1e-9, "%s, template %s: %v", name, tmpl, got)
 		}
 	}
-	if _, err := (&dataset.Split{}).Majority(); err != nil {
-		t.Errorf("a split without a task: %v, want no guess and no error", err)
-	}
+	_, err := (&dataset.Split{}).Majority()
+	assert.NoError(t, err, "a split without a task, want no guess and no error")
 }

@@ -3,61 +3,56 @@ package dataset
 import (
 	"encoding/json"
 	"math"
-	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestMetrics(t *testing.T) {
 	m := Metrics{{"f1", 50}, {"em", 25.125}}
-	if got := m.Primary(); got != 37.5625 {
-		t.Errorf("Primary is %v, want the mean 37.5625", got)
-	}
-	if got := (Metrics)(nil).Primary(); got != 0 {
-		t.Errorf("Primary of no metrics is %v, want 0", got)
-	}
-	if v, ok := m.Get("em"); v != 25.125 || !ok {
-		t.Errorf("em is %v, %v, want 25.125", v, ok)
-	}
-	if _, ok := m.Get("accuracy"); ok {
-		t.Error("got an accuracy, want none")
-	}
-	if got, want := m.String(), "f1 50.00, em 25.12"; got != want {
-		t.Errorf("String is %q, want %q", got, want)
-	}
+	assert.Equal(t, 37.5625, m.Primary())
+	assert.Zero(t, (Metrics)(nil).Primary(), "Primary of no metrics")
+
+	v, ok := m.Get("em")
+	assert.Equal(t, 25.125, v)
+	assert.Truef(t, ok, "%v", ok)
+
+	_, ok = m.Get("accuracy")
+	assert.False(t, ok, "got an accuracy, want none")
+	assert.Equal(t, "f1 50.00, em 25.12", m.String())
 }
 
 func TestMetricsJSON(t *testing.T) {
 	m := Metrics{{"f1", 50}, {"em", 25.125}}
 	text, err := json.Marshal(map[string]any{"metrics": m})
-	if err != nil || string(text) != `{"metrics":{"f1":50,"em":25.125}}` {
-		t.Errorf("JSON is %s, %v", text, err)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, `{"metrics":{"f1":50,"em":25.125}}`, string(text))
+
 	var back struct{ Metrics Metrics }
-	if err := json.Unmarshal(text, &back); err != nil || !slices.Equal(back.Metrics, m) {
-		t.Errorf("read back as %v, %v, want %v", back.Metrics, err, m)
-	}
-	if text, err := json.Marshal(Metrics{}); err != nil || string(text) != `{}` {
-		t.Errorf("JSON of no metrics is %s, %v, want {}", text, err)
-	}
-	if _, err := json.Marshal(Metrics{{"f1", math.NaN()}}); err == nil {
-		t.Error("NaN becomes JSON, want an error")
-	}
+	require.NoError(t, json.Unmarshal(text, &back))
+	assert.Equal(t, m, back.Metrics)
+
+	text, err = json.Marshal(Metrics{})
+	require.NoError(t, err)
+	assert.Equal(t, `{}`, string(text))
+
+	_, err = json.Marshal(Metrics{{"f1", math.NaN()}})
+	assert.Error(t, err, "NaN becomes JSON")
+
 	for _, bad := range []string{`[1]`, `{"f1":"x"}`, `3`} {
-		if err := json.Unmarshal([]byte(bad), &m); err == nil {
-			t.Errorf("%s is read as metrics, want an error", bad)
-		}
+		assert.Errorf(t, json.Unmarshal([]byte(bad), &m), "%s is read as metrics", bad)
 	}
 }
 
 func TestScoreRefuses(t *testing.T) {
 	s := loadEmbedded(t, "cb", "val", DPT)
-	if _, err := s.Score(make([]string, len(s.Eval)-1)); err == nil {
-		t.Error("too few predictions are scored, want an error")
-	}
+	_, err := s.Score(make([]string, len(s.Eval)-1))
+	assert.Error(t, err, "too few predictions are scored")
+
 	for _, s := range []*Split{{}, {Task: s.Task, Labeled: true}} {
-		if _, err := s.Score(nil); err == nil {
-			t.Errorf("%+v is scored, want an error", s)
-		}
+		_, err := s.Score(nil)
+		assert.Errorf(t, err, "%+v is scored", s)
 	}
 }
 
@@ -66,8 +61,6 @@ func TestUnsuitableMetrics(t *testing.T) {
 	for text, want := range map[string][]string{
 		"The café is open.": nil, "Лампа горит.": {"rougeL"}, "灯亮着": {"bleu", "rougeL"},
 	} {
-		if got := task.UnsuitableMetrics(text); !slices.Equal(got, want) {
-			t.Errorf("%s: got %v, want %v", text, got, want)
-		}
+		assert.Equal(t, want, task.UnsuitableMetrics(text), text)
 	}
 }

@@ -6,6 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -24,15 +27,11 @@ func TestPublishedDataSets(t *testing.T) {
 			d.Columns = strings.Split(c.columns, ",")
 		}
 		d, err := InferConfig(fsys, d, Inference{Classify: c.dir != "disfl-qa"})
-		if err != nil {
-			t.Fatalf("%s: %v", c.dir, err)
-		}
+		require.NoError(t, err, c.dir)
 		var sizes []int
 		for _, split := range []string{"train", "val", "test"} {
 			s, err := Load(fsys, must(NewTask(d)), split, "")
-			if err != nil {
-				t.Fatalf("%s: %v", c.dir, err)
-			}
+			require.NoError(t, err, c.dir)
 			if sizes = append(sizes, len(s.Eval)); split == "val" && d.Holdout {
 				sizes = []int{sizes[0] + sizes[1]}
 			}
@@ -41,15 +40,13 @@ func TestPublishedDataSets(t *testing.T) {
 		if d.MultiLabel {
 			got += ", multi-label"
 		}
-		if got += ": " + strings.Trim(fmt.Sprint(sizes), "[]"); got != c.want {
-			t.Errorf("%s: got %s, want %s", c.dir, got, c.want)
-		}
+		got += ": " + strings.Trim(fmt.Sprint(sizes), "[]")
+		assert.Equal(t, c.want, got, c.dir)
 	}
 	for _, name := range Tasks() {
 		for _, split := range []string{"train", "val"} {
-			if _, err := Load(os.DirFS(testutil.DataPath(t, "superglue")), lookup(t, name), split, ""); err != nil {
-				t.Error(err)
-			}
+			_, err := Load(os.DirFS(testutil.DataPath(t, "superglue")), lookup(t, name), split, "")
+			assert.NoError(t, err)
 		}
 	}
 }

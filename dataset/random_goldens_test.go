@@ -2,19 +2,19 @@ package dataset
 
 import (
 	"encoding/json"
-	"math"
 	"os"
 	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // TestRandomGoldens scores a thousand random predictions of each task and template. The wanted
 // scores come from scikit-learn and the T5 and SuperGLUE code; see testdata/make_random_goldens.py.
 func TestRandomGoldens(t *testing.T) {
 	data, err := os.ReadFile("testdata/random_goldens.json")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var goldens []struct {
 		Task        string
 		Template    Template
@@ -22,9 +22,7 @@ func TestRandomGoldens(t *testing.T) {
 		Pool        []string
 		Predictions []int
 	}
-	if err := json.Unmarshal(data, &goldens); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal(data, &goldens))
 	covered := map[string]bool{}
 	for _, g := range goldens {
 		task := lookup(t, g.Task)
@@ -32,9 +30,7 @@ func TestRandomGoldens(t *testing.T) {
 		var all []Example
 		for _, split := range []string{"train", "val"} {
 			part, err := Load(os.DirFS("testdata/tasks"), task, split, g.Template)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			for _, e := range part.Eval {
 				e.Group = split + "/" + e.Group
 				all = append(all, e)
@@ -49,30 +45,25 @@ func TestRandomGoldens(t *testing.T) {
 				invalid++
 			}
 		}
-		if len(texts) != 1000 || invalid < 100 {
-			t.Errorf("%s %s: %d predictions, %d of them invalid, want 1000 and at least 100",
-				g.Task, g.Template, len(texts), invalid)
-		}
+		assert.Lenf(t, texts, 1000, "%s %s", g.Task, g.Template)
+		assert.GreaterOrEqualf(t, invalid, 100, "%s %s", g.Task, g.Template)
+
 		got, err := s.Score(texts)
-		if err != nil {
-			t.Errorf("%s %s: %v", g.Task, g.Template, err)
+		if !assert.NoErrorf(t, err, "%s %s", g.Task, g.Template) {
 			continue
 		}
-		if len(got) != len(g.Metrics) {
-			t.Errorf("%s has metrics %v, want those of %v", g.Task, got, g.Metrics)
-		}
+		assert.Len(t, got, len(g.Metrics), g.Task)
+
 		for _, m := range got {
-			if want, ok := g.Metrics[m.Name]; !ok || math.Abs(m.Value-want) > 1e-9 {
-				t.Errorf("%s %s: %s is %v, want %v (%v)", g.Task, g.Template, m.Name, m.Value, want, ok)
-			}
+			want, ok := g.Metrics[m.Name]
+			assert.Truef(t, ok, "%s %s: %s (%v)", g.Task, g.Template, m.Name, ok)
+			assert.InDeltaf(t, want, m.Value, 1e-9, "%s %s: %s", g.Task, g.Template, m.Name)
 		}
 		covered[g.Task+" "+string(g.Template)] = true
 	}
 	for _, name := range Tasks() {
 		for _, tmpl := range []Template{DPT, T5} {
-			if !covered[name+" "+string(tmpl)] {
-				t.Errorf("no predictions of %s %s", name, tmpl)
-			}
+			assert.Truef(t, covered[name+" "+string(tmpl)], "no predictions of %s %s", name, tmpl)
 		}
 	}
 }

@@ -5,6 +5,9 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // TestSubmission: lines are as jiant writes them for the leaderboard.
@@ -29,21 +32,19 @@ func TestSubmission(t *testing.T) {
 		s := mustLoadLines(t, c.task, "test", DPT, slices.Repeat([]string{lineOf[c.task]}, c.lines)...)
 		got, invalid, err := s.Submission(c.predictions)
 		want := strings.ReplaceAll(c.want, "|", "\n") + "\n"
-		if err != nil || invalid != c.invalid || string(got) != want {
-			t.Errorf("%s: %v, %d invalid, lines\n%swant %d and\n%s", c.task, err, invalid, got, c.invalid, want)
-		}
-		if _, _, err := s.Submission(nil); err == nil {
-			t.Errorf("%s: no predictions are accepted, want an error", task)
-		}
+		require.NoError(t, err, c.task)
+		assert.Equalf(t, c.invalid, invalid, "%s, lines", c.task)
+		assert.Equalf(t, want, string(got), "%s, lines", c.task)
+
+		_, _, err = s.Submission(nil)
+		assert.Errorf(t, err, "%s: no predictions are accepted", task)
 	}
 	own := newTask(t, reviews)
 	s, err := Load(fstest.MapFS{"test.csv": {Data: []byte(reviewsCSV)}}, own, "test", "")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, _, err := s.Submission([]string{"a", "b", "c"}); err == nil || own.SubmissionFile() != "" {
-		t.Error("a task of one's own has a submission, want an error")
-	}
+	require.NoError(t, err)
+	_, _, err = s.Submission([]string{"a", "b", "c"})
+	assert.Error(t, err, "a task of one's own has a submission")
+	assert.Empty(t, own.SubmissionFile(), "a task of one's own has a submission")
 }
 
 // MultiRC's file has a line for each passage.
@@ -58,7 +59,7 @@ func TestSubmissionOfPassages(t *testing.T) {
 		`{"idx":9,"answers":[{"idx":3,"label":0}]}]}}` + "\n" +
 		`{"idx":5,"passage":{"questions":[{"idx":8,"answers":[{"idx":1,"label":0},{"idx":2,"label":1}]},` +
 		`{"idx":9,"answers":[{"idx":3,"label":1}]}]}}` + "\n"
-	if err != nil || invalid != 1 || string(got) != want {
-		t.Errorf("%v, %d invalid, lines\n%swant 1 and\n%s", err, invalid, got, want)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, 1, invalid, "lines")
+	assert.Equal(t, want, string(got), "lines")
 }

@@ -4,6 +4,8 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/dptune/dpt/dataset/internal/rows"
 )
 
@@ -31,12 +33,8 @@ func TestMarkPronoun(t *testing.T) {
 			"Tom said *that man* left."},
 		{"absent", "Tom left.", span{"it", 1}, "", ""},
 	} {
-		if got := markDPT(c.text, c.pronoun); got != c.dpt {
-			t.Errorf("%s: DPT marks %q, want %q", c.name, got, c.dpt)
-		}
-		if got := markT5(c.text, c.pronoun); got != c.t5 {
-			t.Errorf("%s: T5 marks %q, want %q", c.name, got, c.t5)
-		}
+		assert.Equalf(t, c.dpt, markDPT(c.text, c.pronoun), "%s: DPT marks", c.name)
+		assert.Equalf(t, c.t5, markT5(c.text, c.pronoun), "%s: T5 marks", c.name)
 	}
 }
 
@@ -50,8 +48,8 @@ func TestWSCSpanIsCorrected(t *testing.T) {
 		{"not correctable", "In the big sun", "The sun", "The sun"},
 	} {
 		o := rows.Parse([]byte(`{"span1_text": ` + strconv.Quote(c.span) + `, "span1_index": 1}`))
-		if got := wscSpan(o, "span1", c.text); got.text != c.want || !o.OK() {
-			t.Errorf("%s: span is %q (%v), want %q", c.name, got.text, o.Err(), c.want)
-		}
+		got := wscSpan(o, "span1", c.text)
+		assert.Equal(t, c.want, got.text, c.name)
+		assert.True(t, o.OK(), c.name)
 	}
 }

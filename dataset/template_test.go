@@ -1,8 +1,10 @@
 package dataset
 
 import (
-	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // lineOf has a valid line of each task.
@@ -96,18 +98,16 @@ func TestTemplates(t *testing.T) {
 		for _, e := range s.Train {
 			got = append(got, [3]string{e.ID, e.Source, e.Target})
 		}
-		if !slices.Equal(got, c.want) {
-			t.Errorf("%s %s gives\n%q, want\n%q", c.task, c.template, got, c.want)
-		}
+		assert.Equalf(t, c.want, got, "%s %s gives", c.task, c.template)
 	}
 }
 
 func TestEvalOfReCoRDIsPerQuery(t *testing.T) {
 	s := mustLoadLines(t, "record", "val", DPT, lineOf["record"])
-	if len(s.Eval) != 1 || s.Eval[0].ID != "8/1" || s.Eval[0].Target != "Zo" ||
-		!slices.Equal(s.Eval[0].Answers, []string{"Zo", "Zoë"}) {
-		t.Errorf("Eval is %+v, want one example 8/1 with the answers Zo and Zoë", s.Eval)
-	}
+	require.Len(t, s.Eval, 1)
+	assert.Equal(t, "8/1", s.Eval[0].ID)
+	assert.Equal(t, "Zo", s.Eval[0].Target)
+	assert.Equal(t, []string{"Zo", "Zoë"}, s.Eval[0].Answers, "want one example 8/1 with the answers Zo and Zoë")
 }
 
 func TestMultiRCGroupsByQuestion(t *testing.T) {
@@ -116,32 +116,24 @@ func TestMultiRCGroupsByQuestion(t *testing.T) {
 	for _, e := range s.Eval {
 		groups, ids = append(groups, e.Group), append(ids, e.ID)
 	}
-	if want := []string{"2/4", "2/4", "2/4#2", "2/4#2"}; !slices.Equal(groups, want) {
-		t.Errorf("groups are %q, want %q", groups, want)
-	}
-	if want := []string{"2/4/5", "2/4/6", "2/4#2/5", "2/4#2/6"}; !slices.Equal(ids, want) {
-		t.Errorf("IDs are %q, want %q", ids, want)
-	}
+	assert.Equal(t, []string{"2/4", "2/4", "2/4#2", "2/4#2"}, groups)
+	assert.Equal(t, []string{"2/4/5", "2/4/6", "2/4#2/5", "2/4#2/6"}, ids)
 }
 
 func TestWSCTrainsOnTrueOnly(t *testing.T) {
 	untrue := `{"text": "Ann saw Eva as she left.", "target": {"span1_text": "Eva", "span1_index": 2, ` +
 		`"span2_text": "she", "span2_index": 4}, "idx": 6, "label": false}`
 	s := mustLoadLines(t, "wsc", "train", T5, lineOf["wsc"], untrue)
-	if len(s.Train) != 1 || s.Train[0].ID != "6" {
-		t.Errorf("Train is %+v, want the true example alone", s.Train)
-	}
-	if len(s.Eval) != 2 || s.Eval[1].ID != "6#2" || s.Eval[1].Target != "Eva" || s.Eval[1].Label != 0 {
-		t.Errorf("Eval is %+v, want both examples with their nouns", s.Eval)
-	}
+	require.Len(t, s.Train, 1)
+	assert.Equal(t, "6", s.Train[0].ID)
+	require.Len(t, s.Eval, 2)
+	assert.Equal(t, "6#2", s.Eval[1].ID)
+	assert.Equal(t, "Eva", s.Eval[1].Target)
+	assert.Zero(t, s.Eval[1].Label, "want both examples with their nouns")
 }
 
 func TestLabels(t *testing.T) {
 	cb := lookup(t, "CB")
-	if got := cb.Labels(DPT); !slices.Equal(got, []string{"0", "1", "2"}) {
-		t.Errorf("labels of cb are %q, want three digits", got)
-	}
-	if got := lookup(t, "wsc").Labels(T5); got != nil {
-		t.Errorf("labels of wsc are %q, want none", got)
-	}
+	assert.Equal(t, []string{"0", "1", "2"}, cb.Labels(DPT), "labels of cb, want three digits")
+	assert.Nil(t, lookup(t, "wsc").Labels(T5), "labels of wsc")
 }

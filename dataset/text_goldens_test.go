@@ -8,15 +8,16 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // TestTextGoldens scores a thousand random predictions of free text and of classes. The wanted
 // scores come from rouge_score, sacrebleu and scikit-learn; see testdata/make_text_goldens.py.
 func TestTextGoldens(t *testing.T) {
 	data, err := os.ReadFile("testdata/text_goldens.json")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var g struct {
 		Words    []string
 		Scores   map[string]float64
@@ -29,9 +30,7 @@ func TestTextGoldens(t *testing.T) {
 			TwoScores           map[string]float64 `json:"two_scores"`
 		}
 	}
-	if err := json.Unmarshal(data, &g); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal(data, &g))
 	join := func(words []int) string {
 		var b strings.Builder
 		for _, i := range words {
@@ -44,12 +43,8 @@ func TestTextGoldens(t *testing.T) {
 	for _, e := range g.Examples {
 		var prediction []int
 		var answers [][]int
-		if err := json.Unmarshal(e[0], &prediction); err != nil {
-			t.Fatal(err)
-		}
-		if err := json.Unmarshal(e[1], &answers); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, json.Unmarshal(e[0], &prediction))
+		require.NoError(t, json.Unmarshal(e[1], &answers))
 		var texts []string
 		for _, a := range answers {
 			texts = append(texts, join(a))
@@ -83,12 +78,12 @@ answer = "b"
 metrics = ["`+strings.Join(names, `", "`)+"\"]\n"+labels)
 	s := &Split{Task: task, Name: "test", Template: DPT, Labeled: true, Eval: examples}
 	got, err := s.Score(predictions)
-	if err != nil || len(predictions) != 1000 || len(got) != len(want) || len(want) == 0 {
-		t.Fatalf("%d predictions have the metrics %v, error %v, want 1000 with %v", len(predictions), got, err, names)
-	}
+	require.NoErrorf(t, err, "want 1000 with %v", names)
+	require.Lenf(t, predictions, 1000, "want 1000 with %v", names)
+	require.Lenf(t, got, len(want), "want 1000 with %v", names)
+	require.NotEmptyf(t, want, "want 1000 with %v", names)
+
 	for _, m := range got {
-		if math.Abs(m.Value-want[m.Name]) > 1e-9 {
-			t.Errorf("%s is %v, want %v", m.Name, m.Value, want[m.Name])
-		}
+		assert.InDelta(t, want[m.Name], m.Value, 1e-9, m.Name)
 	}
 }

@@ -4,37 +4,33 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"reflect"
 	"runtime"
 	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // TestTraining checks that the training examples and digest match the split for any number of
 // blocks.
 func TestTraining(t *testing.T) {
 	fsys, err := OpenDir("")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, name := range Tasks() {
 		for _, tmpl := range []Template{DPT, T5} {
 			want := loadEmbedded(t, name, "train", tmpl)
 			got, err := LoadTraining(fsys, lookup(t, name), tmpl)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if got.Len() != len(want.Train) || got.Digest != want.Digest || got.Len() <= perBlock {
-				t.Fatalf("%s %s: %d examples, want %d with the digest of the split",
-					name, tmpl, got.Len(), len(want.Train))
-			}
+			require.NoError(t, err)
+			require.Equalf(t, len(want.Train), got.Len(), "%s %s", name, tmpl)
+			require.Equalf(t, want.Digest, got.Digest, "%s %s", name, tmpl)
+			require.Greaterf(t, got.Len(), perBlock, "%s %s", name, tmpl)
+
 			for i, e := range want.Train {
-				if !reflect.DeepEqual(got.At(i), e) {
-					t.Errorf("%s %s: example %d is %+v, want %+v", name, tmpl, i, got.At(i), e)
-				}
+				assert.Equalf(t, e, got.At(i), "%s %s: example %d", name, tmpl, i)
 			}
 		}
 	}
@@ -42,9 +38,7 @@ func TestTraining(t *testing.T) {
 	untrue := strings.Replace(lineOf["wsc"], "true", "false", 1)
 	for text, want := range map[string]string{"\n": "has no examples", untrue: "has nothing to train on"} {
 		_, err := LoadTraining(fstest.MapFS{"WSC/train.jsonl": {Data: []byte(text)}}, task, DPT)
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("error is %v, want one with %q", err, want)
-		}
+		assert.ErrorContains(t, err, want)
 	}
 }
 
@@ -103,9 +97,7 @@ func (f pipeFile) Read(p []byte) (int, error) { return f.r.Read(p) }
 // keeps, and the time to get a batch.
 func BenchmarkTraining(b *testing.B) {
 	task, err := Lookup("record")
-	if err != nil {
-		b.Fatal(err)
-	}
+	require.NoError(b, err)
 	for b.Loop() {
 		train, err := LoadTraining(recordFS{fstest.MapFS{"ReCoRD/train.jsonl": {}}}, task, DPT)
 		if err != nil {
@@ -128,20 +120,14 @@ func BenchmarkTraining(b *testing.B) {
 
 func TestKShot(t *testing.T) {
 	fsys, err := OpenDir("")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	s, err := LoadTraining(fsys, lookup(t, "record"), DPT)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	few, err := s.KShot(8, 1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if few.Len() != 8 || few.Task != s.Task {
-		t.Errorf("8-shot split has %d training examples, want 8", few.Len())
-	}
+	require.NoError(t, err)
+	assert.Equal(t, 8, few.Len())
+	assert.True(t, few.Task == s.Task)
+
 	ids := func(s *Training) (ids []string) {
 		for i := range s.Len() {
 			ids = append(ids, s.At(i).ID)
@@ -153,32 +139,29 @@ func TestKShot(t *testing.T) {
 	for _, id := range ids(few) {
 		places = append(places, slices.Index(all, id))
 	}
-	if !slices.IsSorted(places) || places[0] < 0 || len(slices.Compact(slices.Clone(places))) != 8 {
-		t.Errorf("places are %v, want 8 different ones in the order of the file", places)
-	}
+	assert.Truef(t, slices.IsSorted(places), "places are %v", places)
+	assert.GreaterOrEqual(t, places[0], 0)
+	assert.Len(t, slices.Compact(slices.Clone(places)), 8, "want 8 different ones in the order of the file")
+
 	again, _ := s.KShot(8, 1)
-	if !slices.Equal(ids(again), ids(few)) || again.Digest != few.Digest {
-		t.Error("the same seed samples different examples")
-	}
+	assert.Equal(t, ids(few), ids(again), "the same seed samples different examples")
+	assert.Equal(t, few.Digest, again.Digest, "the same seed samples different examples")
+
 	other, _ := s.KShot(8, 2)
-	if slices.Equal(ids(other), ids(few)) {
-		t.Error("a different seed samples the same examples")
-	}
+	assert.False(t, slices.Equal(ids(other), ids(few)), "a different seed samples the same examples")
+
 	more, _ := s.KShot(16, 1)
 	for _, id := range ids(few) {
-		if !slices.Contains(ids(more), id) {
-			t.Errorf("16-shot lacks %s of 8-shot", id)
-		}
+		assert.Containsf(t, ids(more), id, "16-shot lacks %s of 8-shot", id)
 	}
-	if !slices.Equal(ids(s), all) {
-		t.Error("sampling modified the original split")
-	}
-	if fewer, err := more.KShot(3, 1); err != nil || !slices.Contains(ids(more), fewer.At(2).ID) {
-		t.Errorf("3 of 16: error %v", err)
-	}
+	assert.Equal(t, all, ids(s), "sampling modified the original split")
+
+	fewer, err := more.KShot(3, 1)
+	require.NoError(t, err)
+	assert.Contains(t, ids(more), fewer.At(2).ID)
+
 	for _, k := range []int{0, -1, len(all) + 1} {
-		if _, err := s.KShot(k, 1); err == nil {
-			t.Errorf("sampled %d shots from %d examples, want an error", k, len(all))
-		}
+		_, err := s.KShot(k, 1)
+		assert.Errorf(t, err, "sampled %d shots from %d examples", k, len(all))
 	}
 }

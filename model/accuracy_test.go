@@ -4,6 +4,9 @@ import (
 	"math"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/portable"
@@ -17,17 +20,13 @@ import (
 func TestGradientAccuracy(t *testing.T) {
 	testutil.Extended(t)
 	cfg, err := t5.Shape("t5-small")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	weights := cfg.Random(1)
 	prompt := randomPrompt(4, cfg.DModel)
 	reference := &kinks{Engine: portable.New[float64](0)}
 	defer reference.Close()
 	exact, err := nn.New(reference, cfg, weights, nn.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 
 	// ReLU's derivative is discontinuous at 0, so use the first pair whose activations avoid it.
 	var pairs []Pair
@@ -36,9 +35,7 @@ func TestGradientAccuracy(t *testing.T) {
 	for id := int32(100); reference.nearest < 3e-6; id++ {
 		reference.nearest = math.Inf(1)
 		pairs = []Pair{{Source: []int32{id, 900, 31000, 1}, Target: []int32{7, 12345, 1}}}
-		if err := exact.LossGrads(soft(prompt), [][]Pair{pairs}, [][]float64{{0}}, grads); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, exact.LossGrads(soft(prompt), [][]Pair{pairs}, [][]float64{{0}}, grads))
 	}
 	for _, g := range grads[0] {
 		want = append(want, float64(g))
@@ -53,22 +50,17 @@ func TestGradientAccuracy(t *testing.T) {
 			bound = 1.1e-6
 		}
 		b, err := newBackbone("random", cfg, weights, Options{Engine: name})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer b.Close()
 		_, got, err := b.LossGrad(soft(prompt), pairs)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		var diff, norm float64
 		for i, w := range want {
 			diff += math.Pow(float64(got[i])-w, 2)
 			norm += w * w
 		}
-		if off := math.Sqrt(diff / norm); !(off <= bound) {
-			t.Errorf("%s: the gradient is %.1e off float64, want %.1e at most", name, off, bound)
-		}
+		off := math.Sqrt(diff / norm)
+		assert.LessOrEqualf(t, off, bound, "%s: the gradient is %.1e off float64", name, off)
 	}
 }
 

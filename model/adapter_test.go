@@ -3,8 +3,10 @@ package model
 import (
 	"errors"
 	"math"
-	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/internal/gauss"
 	"github.com/dptune/dpt/model/adapter"
@@ -18,14 +20,10 @@ func checkLoRA(t *testing.T, opt Options, rank int) {
 	pairs := []Pair{{Source: []int32{5, 9, 7, 1}, Target: []int32{8, 1}}, {Source: []int32{6, 1}, Target: []int32{1}}}
 	gradient := func(opt Options) []float32 {
 		b, err := Open(goldenDir, opt)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer b.Close()
 		conf, err := b.Base().LoRA(rank, 6, []string{adapter.AllLinear}, true)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		params, numerics := make([]float32, conf.Size()), b.Numerics()
 		gauss.New(1, "lora").Fill(params, 0.02)
 		_, before, errBefore := b.Evaluate(soft(nil), pairs, 0)
@@ -35,26 +33,23 @@ func checkLoRA(t *testing.T, opt Options, rank int) {
 		trained, withHead, errHead := b.LossGrad(w, pairs[1:])
 		_, classified, errClassify := b.Classify(w, pairs[1:])
 		_, after, errAfter := b.Evaluate(soft(nil), pairs, 0)
-		if err := errors.Join(errBefore, err, errHead, errClassify, errAfter); err != nil {
-			t.Fatal(err)
+		require.NoError(t, errors.Join(errBefore, err, errHead, errClassify, errAfter))
+		assert.Lessf(t, math.Abs(classified.Loss-trained.Loss), 1e-5,
+			"got a head loss of %v in inference, want %v as in training", classified.Loss, trained.Loss)
+
+		if b.device != nil {
+			assert.Equal(t, numerics, b.device.Numerics(), "LoRA changed the GPU's numerics")
 		}
-		if !(math.Abs(classified.Loss-trained.Loss) < 1e-5) {
-			t.Errorf("got a head loss of %v in inference, want %v as in training", classified.Loss, trained.Loss)
-		}
-		if b.device != nil && b.device.Numerics() != numerics {
-			t.Errorf("LoRA changed the GPU's numerics to %s, want %s", b.device.Numerics(), numerics)
-		}
-		if !slices.Equal(before.Losses, after.Losses) || b.Numerics() != numerics {
-			t.Errorf("got %v in %s after LoRA, want %v in %s", after.Losses, b.Numerics(), before.Losses, numerics)
-		}
+		assert.Equal(t, after.Losses, before.Losses)
+		assert.Equal(t, numerics, b.Numerics())
+
 		return append(grad, withHead...)
 	}
 	opt.Threads = 1
 	got, want := gradient(opt), gradient(Options{Device: CPU, Engine: "portable"})
 	opt.Threads, opt.MaxMemory = 3, 1
-	if !slices.Equal(got, gradient(opt)) {
-		t.Error("the gradient depends on the threads or the memory limit")
-	}
+	assert.Equal(t, gradient(opt), got, "the gradient depends on the threads or the memory limit")
+
 	var off, norm float64
 	for i, v := range want {
 		off, norm = math.Hypot(off, float64(got[i]-v)), math.Hypot(norm, float64(v))
@@ -63,7 +58,5 @@ func checkLoRA(t *testing.T, opt Options, rank int) {
 	if opt.DType == "bf16" {
 		limit = 0.1
 	}
-	if !(off < limit*norm) {
-		t.Errorf("got a relative error of %g, want less than %g", off/norm, limit)
-	}
+	assert.Lessf(t, off, limit*norm, "got a relative error of %g, want less than %g", off/norm, limit)
 }

@@ -7,6 +7,9 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -28,9 +31,7 @@ func TestBF16AtT5Base(t *testing.T) {
 	var grads [][]float32
 	for _, dtype := range DTypes() {
 		b, err := OpenRandom("t5-base", 1, Options{Engine: "cpu", DType: dtype})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if prompt == nil {
 			prompt = make([]float32, 100*b.Dim())
 			for i := range prompt { // about as large as an embedding
@@ -38,13 +39,9 @@ func TestBF16AtT5Base(t *testing.T) {
 			}
 		}
 		res, grad, err := b.LossGrad(soft(prompt), pairs)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		losses, grads = append(losses, res.Loss), append(grads, grad)
-		if err := b.Close(); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, b.Close())
 	}
 	var dot, n0, n1 float64
 	for i, g := range grads[0] {
@@ -55,10 +52,7 @@ func TestBF16AtT5Base(t *testing.T) {
 	cosine := dot / math.Sqrt(n0*n1)
 	t.Logf("loss %v in float32, %v in bfloat16; gradient of norm %.4g and %.4g, cosine %.5f",
 		losses[0], losses[1], math.Sqrt(n0), math.Sqrt(n1), cosine)
-	if d := math.Abs(losses[1]-losses[0]) / losses[0]; !(d <= 0.01) {
-		t.Errorf("loss %v in bfloat16, want %v within 1%%", losses[1], losses[0])
-	}
-	if !(cosine >= 0.999) {
-		t.Errorf("cosine %v between the gradients, want 0.999 or more", cosine)
-	}
+	d := math.Abs(losses[1]-losses[0]) / losses[0]
+	assert.LessOrEqualf(t, d, 0.01, "loss %v in bfloat16, want %v within 1%%", losses[1], losses[0])
+	assert.GreaterOrEqualf(t, cosine, 0.999, "cosine %v between the gradients, want 0.999 or more", cosine)
 }

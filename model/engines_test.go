@@ -4,47 +4,43 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestEngines(t *testing.T) {
-	if e := Engines(); e[len(e)-1] != "portable" {
-		t.Errorf("engines %v, want portable last", e)
-	}
+	e := Engines()
+	assert.Equalf(t, "portable", e[len(e)-1], "engines %v, want portable last", e)
+
 	for _, name := range Engines() {
 		b, err := Open(goldenDir, Options{Engine: name, Threads: 1})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !strings.HasPrefix(b.EngineName(), name) || strings.Contains(b.EngineName(), "auto") ||
-			!strings.HasPrefix(b.Numerics(), name) {
-			t.Errorf("engine %s: name %q, numerics %q", name, b.EngineName(), b.Numerics())
-		}
+		require.NoError(t, err)
+		assert.Truef(t, strings.HasPrefix(b.EngineName(), name), "engine %s", name)
+		assert.NotContainsf(t, b.EngineName(), "auto", "engine %s", name)
+		assert.Truef(t, strings.HasPrefix(b.Numerics(), name), "engine %s", name)
+
 		b.Close()
 	}
 	b := open(t, goldenDir, 1)
-	if want := Engines()[0]; !strings.HasPrefix(b.EngineName(), want) ||
-		!strings.Contains(b.EngineName(), "(auto: fastest available") {
-		t.Errorf("auto opened %q, want %s and why", b.EngineName(), want)
-	}
+	want := Engines()[0]
+	assert.Truef(t, strings.HasPrefix(b.EngineName(), want), "want %s and why", want)
+	assert.Contains(t, b.EngineName(), "(auto: fastest available")
 }
 
 // TestNumerics: Numerics depends on the dtype, not on the number of threads.
 func TestNumerics(t *testing.T) {
 	first := open(t, goldenDir, 1).Numerics()
-	if other := open(t, goldenDir, 2).Numerics(); other != first {
-		t.Errorf("numerics %q with 1 thread, %q with 2", first, other)
-	}
+	assert.Equal(t, first, open(t, goldenDir, 2).Numerics())
+
 	if !slices.Contains(Engines(), "cpu") {
 		return
 	}
 	half, err := Open(goldenDir, Options{DType: "bf16"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer half.Close()
-	if half.Numerics() == first || !strings.Contains(half.Numerics(), "bf16") {
-		t.Errorf("numerics %q in bf16, %q in f32", half.Numerics(), first)
-	}
+	assert.NotEqual(t, first, half.Numerics())
+	assert.Contains(t, half.Numerics(), "bf16")
 }
 
 func TestEngineErrors(t *testing.T) {
@@ -57,11 +53,10 @@ func TestEngineErrors(t *testing.T) {
 		{Options{Engine: "portable", DType: "bf16"}, "dtype bf16 with engine portable: this build has "},
 		{Options{Threads: -1}, "-1 threads"},
 	} {
-		if _, err := Open(goldenDir, c.opt); err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%+v: %v, want %q", c.opt, err, c.want)
-		}
-		if err := c.opt.Check(); err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%+v: Check: %v, want %q", c.opt, err, c.want)
-		}
+		_, err := Open(goldenDir, c.opt)
+		assert.ErrorContainsf(t, err, c.want, "%+v", c.opt)
+
+		err = c.opt.Check()
+		assert.ErrorContainsf(t, err, c.want, "%+v: Check", c.opt)
 	}
 }

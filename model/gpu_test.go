@@ -3,12 +3,14 @@
 package model
 
 import (
-	"errors"
 	"fmt"
 	"math"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/model/engine/cuda/emulated"
 )
@@ -30,27 +32,23 @@ func TestGPUMemory(t *testing.T) {
 		// Lift the automatic limit so that the GPU runs out of memory.
 		b := openWith(t, goldenDir, Options{Device: GPU(0), MaxMemory: most})
 		res, grad, err := b.LossGrad(soft(randomPrompt(5, b.Dim())), randomPairs(24, b.VocabSize()))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if short := b.net.MaxElems() < most/4; short != (memory == gpuShort) {
-			t.Errorf("%d MiB are too few: %v", memory, short)
-		}
+		require.NoError(t, err)
+		assert.Equalf(t, memory == gpuShort, b.net.MaxElems() < most/4, "%d MiB are too few", memory)
+
 		return res, grad
 	}
 	var want, got Result
 	var wantGrad, gotGrad []float32
 	t.Run("enough", func(t *testing.T) { want, wantGrad = compute(t, 1024) })
 	t.Run("short", func(t *testing.T) { got, gotGrad = compute(t, gpuShort) })
-	if !slices.Equal(got.Losses, want.Losses) || !slices.Equal(gotGrad, wantGrad) {
-		t.Error("results differ under a memory limit")
-	}
+	assert.Equal(t, want.Losses, got.Losses, "results differ under a memory limit")
+	assert.Equal(t, wantGrad, gotGrad, "results differ under a memory limit")
+
 	t.Run("none", func(t *testing.T) {
 		emulated.Use(t, emulated.Setting{Name: emulated.Memory, Value: "100000"})
 		_, err := Open(goldenDir, Options{Device: GPU(0)})
-		if !errors.As(err, new(*EngineError)) || !strings.Contains(err.Error(), "out of GPU memory") {
-			t.Errorf("a model on a GPU of 100 kB: %v", err)
-		}
+		require.ErrorAs(t, err, new(*EngineError), "a model on a GPU of 100 kB")
+		assert.ErrorContains(t, err, "out of GPU memory", "a model on a GPU of 100 kB")
 	})
 }
 
@@ -74,9 +72,8 @@ func TestGPUOrCPU(t *testing.T) {
 	} {
 		b, err := Open(goldenDir, c.opt)
 		if err != nil {
-			if !strings.Contains(err.Error(), c.want) {
-				t.Errorf("%+v: %v, want %q", c.opt, err, c.want)
-			}
+			assert.ErrorContainsf(t, err, c.want, "%+v", c.opt)
+
 			continue
 		}
 		if !strings.HasPrefix(b.EngineName(), c.want) {
@@ -88,14 +85,11 @@ func TestGPUOrCPU(t *testing.T) {
 	t.Run("no GPU", func(t *testing.T) {
 		emulated.Use(t, emulated.Setting{Name: emulated.Devices, Value: "0"})
 		b, err := Open(goldenDir, Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer b.Close()
 		name := b.EngineName()
-		if strings.HasPrefix(name, "cuda") || !strings.Contains(name, "(auto: fallback after engine cuda: ") {
-			t.Errorf("engine %q, want one for CPUs and why", name)
-		}
+		assert.Falsef(t, strings.HasPrefix(name, "cuda"), "engine %q", name)
+		assert.Contains(t, name, "(auto: fallback after engine cuda: ")
 	})
 }
 
@@ -106,9 +100,7 @@ func TestGPUNearCPU(t *testing.T) {
 	gradient := func(o Options) (float64, []float32) {
 		b := openWith(t, "tiny/data", o)
 		res, grad, err := b.LossGrad(soft(randomPrompt(5, b.Dim())), randomPairs(3, b.VocabSize()))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return res.Loss, grad
 	}
 	wantLoss, want := gradient(Options{Device: CPU})
@@ -128,10 +120,8 @@ func TestGPUNearCPU(t *testing.T) {
 		}
 		off := 1 - dot/math.Sqrt(n0*n1)
 		t.Logf("%s: loss %v, CPU %v; 1 − cosine %.2g", c.dtype, loss, wantLoss, off)
-		if !(math.Abs(loss-wantLoss) <= c.loss*wantLoss) || !(off <= c.direction) {
-			t.Errorf("%s: loss %v, want %v; 1 − cosine of the gradients %.2g, want %.2g",
-				c.dtype, loss, wantLoss, off, c.direction)
-		}
+		assert.LessOrEqual(t, math.Abs(loss-wantLoss), c.loss*wantLoss, c.dtype)
+		assert.LessOrEqual(t, off, c.direction, c.dtype)
 	}
 }
 
@@ -155,16 +145,14 @@ func TestGPUSelfTestDetectsFaults(t *testing.T) {
 		t.Run(c.kernel, func(t *testing.T) {
 			emulated.Use(t, emulated.Setting{Name: emulated.DisabledKernel, Value: c.kernel})
 			_, err := Open(goldenDir, Options{Device: GPU(0), DType: c.dtype})
-			if !errors.As(err, new(*EngineError)) || !strings.Contains(err.Error(), " "+c.op) {
-				t.Errorf("got %v, want an EngineError that names %s", err, c.op)
-			}
+			require.ErrorAs(t, err, new(*EngineError))
+			assert.ErrorContains(t, err, " "+c.op)
 		})
 	}
 	emulated.Use(t, emulated.Setting{Name: emulated.DisabledKernel, Value: "norm_backward"})
 	name := openWith(t, goldenDir, Options{}).EngineName()
-	if strings.HasPrefix(name, "cuda") || !strings.Contains(name, "NormBackward differs") {
-		t.Errorf("got engine %q, want a CPU engine and the failed op", name)
-	}
+	assert.Falsef(t, strings.HasPrefix(name, "cuda"), "got engine %q", name)
+	assert.Contains(t, name, "NormBackward differs", "want a CPU engine and the failed op")
 }
 
 // If cuBLASLt's backward matmuls return zeros, the gradients must still match the CPU's.

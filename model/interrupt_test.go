@@ -1,9 +1,11 @@
 package model
 
 import (
-	"errors"
 	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/model/t5"
 )
@@ -40,22 +42,21 @@ func TestInterruptedCalls(t *testing.T) {
 			for what, call := range calls {
 				asked, end = 0, -1
 				want, err := call()
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				layers := asked
-				if least := 2 * (b.info.Layers + b.arch.(t5.Config).NumDecoderLayers); layers < least {
-					t.Errorf("%s checked for interruption %d times, want at least %d", what, layers, least)
-				}
+				least := 2 * (b.info.Layers + b.arch.(t5.Config).NumDecoderLayers)
+				assert.GreaterOrEqualf(t, layers, least, "%s checked for interruption %d times", what, layers)
+
 				for n := 1; n <= layers; n++ {
 					asked, end = 0, n
-					if _, err := call(); !errors.Is(err, ErrInterrupted) || asked != n {
-						t.Errorf("%s interrupted before layer %d: %v after %d", what, n, err, asked)
-					}
+					_, err := call()
+					assert.ErrorIsf(t, err, ErrInterrupted, "%s interrupted before layer %d", what, n)
+					assert.Equalf(t, n, asked, "%s interrupted before layer %d", what, n)
+
 					asked, end = 0, -1
-					if got, err := call(); err != nil || !slices.Equal(got, want) {
-						t.Errorf("%s after an interruption before layer %d differs: %v", what, n, err)
-					}
+					got, err := call()
+					require.NoErrorf(t, err, "%s after an interruption before layer %d differs", what, n)
+					assert.Equalf(t, want, got, "%s after an interruption before layer %d differs", what, n)
 				}
 			}
 		})

@@ -1,12 +1,13 @@
 package model
 
 import (
-	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/meter"
@@ -47,26 +48,21 @@ func checkMicroBatches(t *testing.T, dir string, o Options) {
 	var wantGrads [][]float32
 	for _, pairs := range microBatches {
 		res, grad, err := alone.LossGrad(soft(prompt), pairs)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		want, wantGrads = append(want, res), append(wantGrads, grad)
 	}
 	for _, bytes := range []int64{0, 1, 600_000, 2_000_000} {
 		o.MaxMemory = bytes
 		b := openWith(t, dir, o)
 		results, grads, err := b.LossGrads(soft(prompt), microBatches)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for i := range want {
-			if !slices.Equal(results[i].Losses, want[i].Losses) || results[i].Loss != want[i].Loss ||
-				!slices.Equal(results[i].Counts, want[i].Counts) || results[i].Tokens != want[i].Tokens {
-				t.Errorf("within %d bytes: micro-batch %d is %+v, want %+v", bytes, i, results[i], want[i])
-			}
-			if !slices.Equal(grads[i], wantGrads[i]) {
-				t.Errorf("within %d bytes: micro-batch %d has another gradient than alone", bytes, i)
-			}
+			assert.Equalf(t, want[i].Losses, results[i].Losses, "within %d bytes", bytes)
+			assert.Equalf(t, want[i].Loss, results[i].Loss, "within %d bytes", bytes)
+			assert.Equalf(t, want[i].Counts, results[i].Counts, "within %d bytes", bytes)
+			assert.Equalf(t, want[i].Tokens, results[i].Tokens, "within %d bytes", bytes)
+			assert.Equalf(t, wantGrads[i], grads[i],
+				"within %d bytes: micro-batch %d has another gradient than alone", bytes, i)
 		}
 	}
 }
@@ -84,20 +80,22 @@ func TestLossGradsNamesTheMicroBatch(t *testing.T) {
 	} {
 		_, _, err := b.LossGrads(soft(prompt), [][]Pair{{good, good}, {good}, {good, c.bad}})
 		var failed *MicroBatchError
-		if !errors.As(err, &failed) || failed.Index != 2 || !strings.HasPrefix(err.Error(), c.want) {
-			t.Errorf("LossGrads: %v, want %q", err, c.want)
-		}
-		if _, _, err := b.LossGrad(soft(prompt), []Pair{good, c.bad}); err == nil ||
-			strings.Contains(err.Error(), "micro-batch") {
-			t.Errorf("LossGrad: %v, want an error about a pair", err)
-		}
+		require.ErrorAs(t, err, &failed, "LossGrads")
+		assert.Equal(t, 2, failed.Index, "LossGrads")
+		assert.Truef(t, strings.HasPrefix(err.Error(), c.want), "LossGrads: %v, want %q", err, c.want)
+
+		_, _, err = b.LossGrad(soft(prompt), []Pair{good, c.bad})
+		require.Error(t, err, "LossGrad")
+		assert.NotContains(t, err.Error(), "micro-batch", "LossGrad")
 	}
 	prompt[3] = float32(math.Inf(1))
-	if _, _, err := b.LossGrads(soft(prompt), [][]Pair{{good}}); err == nil ||
-		!strings.HasPrefix(err.Error(), "prompt element 3 is +Inf") {
-		t.Errorf("LossGrads of an infinite prompt: %v", err)
-	}
-	if res, grads, err := b.LossGrads(soft(nil), nil); err != nil || len(res) != 0 || len(grads) != 0 {
-		t.Errorf("LossGrads of an empty batch: %v %v %v", res, grads, err)
-	}
+	_, _, err := b.LossGrads(soft(prompt), [][]Pair{{good}})
+	require.Error(t, err, "LossGrads of an infinite prompt")
+	assert.Truef(t, strings.HasPrefix(err.Error(), "prompt element 3 is +Inf"),
+		"LossGrads of an infinite prompt: %v", err)
+
+	res, grads, err := b.LossGrads(soft(nil), nil)
+	require.NoError(t, err, "LossGrads of an empty batch")
+	assert.Empty(t, res, "LossGrads of an empty batch")
+	assert.Empty(t, grads, "LossGrads of an empty batch")
 }

@@ -2,14 +2,17 @@ package model
 
 import (
 	"encoding/json"
-	"errors"
 	"math"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/model/adapter"
 )
@@ -27,13 +30,9 @@ func open(t *testing.T, dir string, threads int) *Backbone {
 func openWith(t *testing.T, dir string, opt Options) *Backbone {
 	t.Helper()
 	b, err := Open(dir, opt)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() {
-		if err := b.Close(); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, b.Close())
 	})
 	return b
 }
@@ -82,73 +81,48 @@ func checkNeighbours(t *testing.T, one, three *Backbone) {
 		sources[i].Source = p.Source
 	}
 	res1, grad1, err := one.LossGrad(soft(prompt), pairs)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	res3, grad3, err := three.LossGrad(soft(prompt), pairs)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !slices.Equal(res1.Losses, res3.Losses) || !slices.Equal(grad1, grad3) {
-		t.Error("results differ between 1 and 3 threads")
-	}
+	require.NoError(t, err)
+	assert.Equal(t, res3.Losses, res1.Losses, "results differ between 1 and 3 threads")
+	assert.Equal(t, grad3, grad1, "results differ between 1 and 3 threads")
+
 	gen, _, err := three.Evaluate(soft(prompt), sources, 7)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	logits, err := three.Logits(soft(prompt), pairs)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for i := range pairs {
 		alone, _, err := one.LossGrad(soft(prompt), pairs[i:i+1])
-		if err != nil {
-			t.Fatal(err)
-		}
-		if alone.Losses[0] != res1.Losses[i] || alone.Tokens != len(pairs[i].Target) ||
-			alone.Counts[0] != res1.Counts[i] {
-			t.Errorf("pair %d: alone %+v, in the batch loss %v of %d tokens", i, alone, res1.Losses[i], res1.Counts[i])
-		}
+		require.NoError(t, err)
+		assert.Equalf(t, res1.Losses[i], alone.Losses[0], "pair %d", i)
+		require.Equalf(t, len(pairs[i].Target), alone.Tokens, "pair %d", i)
+		assert.Equalf(t, res1.Counts[i], alone.Counts[0], "pair %d", i)
+
 		l, err := one.Logits(soft(prompt), pairs[i:i+1])
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !slices.Equal(l[0], logits[i]) {
-			t.Errorf("pair %d: logits differ between alone and the batch", i)
-		}
+		require.NoError(t, err)
+		assert.Equalf(t, logits[i], l[0], "pair %d: logits differ between alone and the batch", i)
+
 		g, _, err := one.Evaluate(soft(prompt), sources[i:i+1], 7)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !slices.Equal(g[0], gen[i]) {
-			t.Errorf("source %d: generated %v alone, %v in the batch", i, g[0], gen[i])
-		}
+		require.NoError(t, err)
+		assert.Equalf(t, gen[i], g[0], "source %d", i)
 	}
 	// Reversing the batch changes every pair's position.
 	reversed := slices.Clone(pairs)
 	slices.Reverse(reversed)
 	_, back, err := three.Evaluate(soft(prompt), reversed, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	slices.Reverse(back.Losses)
-	if !slices.Equal(back.Losses, res1.Losses) {
-		t.Error("reversing the pairs changes their losses")
-	}
+	assert.Equal(t, res1.Losses, back.Losses, "reversing the pairs changes their losses")
+
 	again, grad, err := one.LossGrad(soft(prompt), pairs)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !slices.Equal(again.Losses, res1.Losses) || !slices.Equal(grad, grad1) {
-		t.Error("the result depends on earlier calls")
-	}
+	require.NoError(t, err)
+	assert.Equal(t, res1.Losses, again.Losses, "the result depends on earlier calls")
+	assert.Equal(t, grad1, grad, "the result depends on earlier calls")
+
 	_, score, err := three.Evaluate(soft(prompt), pairs, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if score.Loss != res1.Loss || score.Tokens != res1.Tokens {
-		t.Errorf("Evaluate: loss %v of %d tokens, LossGrad: %v of %d", score.Loss, score.Tokens, res1.Loss, res1.Tokens)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, res1.Loss, score.Loss, "Evaluate, LossGrad")
+	assert.Equal(t, res1.Tokens, score.Tokens, "Evaluate, LossGrad")
 }
 
 // Results must be independent of the memory limit.
@@ -157,45 +131,33 @@ func TestMemoryLimitInvariance(t *testing.T) {
 		whole := open(t, dir, 2)
 		pairs, prompt := randomPairs(20, whole.VocabSize()), randomPrompt(9, whole.Dim())
 		want, wantGrad, err := whole.LossGrad(soft(prompt), pairs)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		outputs, _, err := whole.Evaluate(soft(prompt), pairs, 40)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		logits, err := whole.Logits(soft(prompt), pairs)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, bytes := range []int64{1, 600_000, 2_000_000} {
 			b := openWith(t, dir, Options{Device: CPU, Threads: 2, MaxMemory: bytes})
 			res, grad, err := b.LossGrad(soft(prompt), pairs)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if !slices.Equal(res.Losses, want.Losses) || !slices.Equal(grad, wantGrad) {
-				t.Errorf("%s: a limit of %d bytes changes the losses or the gradient", dir, bytes)
-			}
+			require.NoError(t, err)
+			assert.Equalf(t, want.Losses, res.Losses,
+				"%s: a limit of %d bytes changes the losses or the gradient", dir, bytes)
+			assert.Equalf(t, wantGrad, grad, "%s: a limit of %d bytes changes the losses or the gradient", dir, bytes)
+
 			out, scored, err := b.Evaluate(soft(prompt), pairs, 40)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if !slices.Equal(scored.Losses, want.Losses) || !slices.EqualFunc(out, outputs, slices.Equal) {
-				t.Errorf("%s: a limit of %d bytes changes the evaluation", dir, bytes)
-			}
+			require.NoError(t, err)
+			assert.Equalf(t, want.Losses, scored.Losses, "%s: a limit of %d bytes changes the evaluation", dir, bytes)
+			assert.Emptyf(t, cmp.Diff(outputs, out, cmpopts.EquateEmpty()),
+				"%s: a limit of %d bytes changes the evaluation", dir, bytes)
+
 			l, err := b.Logits(soft(prompt), pairs)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if !slices.EqualFunc(l, logits, slices.Equal) {
-				t.Errorf("%s: a limit of %d bytes changes the logits", dir, bytes)
-			}
+			require.NoError(t, err)
+			assert.Emptyf(t, cmp.Diff(logits, l, cmpopts.EquateEmpty()),
+				"%s: a limit of %d bytes changes the logits", dir, bytes)
 		}
 	}
-	if _, err := Open(goldenDir, Options{MaxMemory: -1}); err == nil || !strings.Contains(err.Error(), "-1 bytes") {
-		t.Errorf("-1 bytes: %v", err)
-	}
+	_, err := Open(goldenDir, Options{MaxMemory: -1})
+	assert.ErrorContains(t, err, "-1 bytes", "-1 bytes")
 }
 
 // TestEvaluate: scoring and generating together equals doing each alone.
@@ -207,40 +169,35 @@ func TestEvaluate(t *testing.T) {
 		sources[i].Source = p.Source
 	}
 	_, scored, err := b.Evaluate(soft(prompt), pairs, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	generated, _, err := b.Evaluate(soft(prompt), sources, 40)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	want := Result{Losses: slices.Clone(scored.Losses), Counts: slices.Clone(scored.Counts)}
 	for _, i := range []int{0, 5, 6, 11} {
 		pairs[i].Target, want.Losses[i], want.Counts[i] = nil, 0, 0
 	}
 	want.sum()
 	out, got, err := b.Evaluate(soft(prompt), pairs, 40)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !slices.Equal(got.Losses, want.Losses) || !slices.Equal(got.Counts, want.Counts) || got.Loss != want.Loss ||
-		got.Tokens != want.Tokens {
-		t.Errorf("Evaluate: %+v, want %+v", got, want)
-	}
-	if !slices.EqualFunc(out, generated, slices.Equal) {
-		t.Errorf("Evaluate: outputs %v, Generate's %v", out, generated)
-	}
-	if out, res, err := b.Evaluate(soft(nil), pairs, 0); err != nil || len(out) != len(pairs) || len(out[3]) != 0 ||
-		res.Tokens != want.Tokens {
-		t.Errorf("Evaluate with 0 new tokens: %v %+v %v", out, res, err)
-	}
-	if out, res, err := b.Evaluate(soft(nil), nil, 3); err != nil || len(out) != 0 || res.Tokens != 0 {
-		t.Errorf("Evaluate of an empty batch: %v %+v %v", out, res, err)
-	}
-	if _, _, err := b.Evaluate(soft(prompt), []Pair{{Source: []int32{1}}, {Target: []int32{1}}}, 3); err == nil ||
-		!strings.Contains(err.Error(), "pair 1: source is empty") {
-		t.Errorf("Evaluate of an empty source: %v", err)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, want.Losses, got.Losses, "Evaluate")
+	assert.Equal(t, want.Counts, got.Counts, "Evaluate")
+	assert.Equal(t, want.Loss, got.Loss, "Evaluate")
+	assert.Equal(t, want.Tokens, got.Tokens, "Evaluate")
+	assert.Empty(t, cmp.Diff(generated, out, cmpopts.EquateEmpty()), "Evaluate")
+
+	out, res, err := b.Evaluate(soft(nil), pairs, 0)
+	require.NoError(t, err, "Evaluate with 0 new tokens")
+	require.Len(t, out, len(pairs), "Evaluate with 0 new tokens")
+	assert.Empty(t, out[3], "Evaluate with 0 new tokens")
+	assert.Equal(t, want.Tokens, res.Tokens, "Evaluate with 0 new tokens")
+
+	out, res, err = b.Evaluate(soft(nil), nil, 3)
+	require.NoError(t, err, "Evaluate of an empty batch")
+	assert.Empty(t, out, "Evaluate of an empty batch")
+	assert.Zero(t, res.Tokens, "Evaluate of an empty batch")
+
+	_, _, err = b.Evaluate(soft(prompt), []Pair{{Source: []int32{1}}, {Target: []int32{1}}}, 3)
+	assert.ErrorContains(t, err, "pair 1: source is empty", "Evaluate of an empty source")
 }
 
 func TestBadInput(t *testing.T) {
@@ -265,20 +222,19 @@ func TestBadInput(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			_, _, err := b.LossGrad(soft(c.prompt), c.pairs)
-			if err == nil || !strings.Contains(err.Error(), c.want) {
-				t.Errorf("LossGrad: %v, want %q", err, c.want)
-			}
-			if _, err := b.Logits(soft(c.prompt), c.pairs); err == nil || !strings.Contains(err.Error(), c.want) {
-				t.Errorf("Logits: %v, want %q", err, c.want)
-			}
+			assert.ErrorContains(t, err, c.want, "LossGrad")
+
+			_, err = b.Logits(soft(c.prompt), c.pairs)
+			assert.ErrorContains(t, err, c.want, "Logits")
 		})
 	}
-	if _, _, err := b.Evaluate(soft(nil), []Pair{good}, -1); err == nil {
-		t.Error("Evaluate of -1 tokens: no error")
-	}
-	if res, grad, err := b.LossGrad(soft(nil), nil); err != nil || res.Tokens != 0 || len(grad) != 0 {
-		t.Errorf("LossGrad of an empty batch: %+v %v %v", res, grad, err)
-	}
+	_, _, err := b.Evaluate(soft(nil), []Pair{good}, -1)
+	assert.Error(t, err, "Evaluate of -1 tokens: no error")
+
+	res, grad, err := b.LossGrad(soft(nil), nil)
+	require.NoError(t, err, "LossGrad of an empty batch")
+	assert.Zero(t, res.Tokens, "LossGrad of an empty batch")
+	assert.Empty(t, grad, "LossGrad of an empty batch")
 }
 
 // poisonedModel returns a directory with a model in which token 200 has an infinite embedding.
@@ -287,15 +243,11 @@ func poisonedModel(t *testing.T) (dir string) {
 	dir = t.TempDir()
 	for _, f := range []string{"config.json", "model.safetensors"} {
 		data, err := os.ReadFile(filepath.Join(goldenDir, f))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if f == "model.safetensors" {
 			poison(t, data, "shared.weight", 200*32)
 		}
-		if err := os.WriteFile(filepath.Join(dir, f), data, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(filepath.Join(dir, f), data, 0o600))
 	}
 	return dir
 }
@@ -306,24 +258,20 @@ func TestNotFiniteNamesThePair(t *testing.T) {
 	good := Pair{Source: []int32{5, 1}, Target: []int32{7, 1}}
 	pairs := []Pair{good, good, good, {Source: []int32{5, 200, 1}, Target: []int32{7, 1}}}
 	prompt := randomPrompt(2, b.Dim())
-	if _, _, err := b.LossGrad(soft(prompt), pairs); err == nil || !strings.Contains(err.Error(), "pair 3: ") {
-		t.Errorf("LossGrad: %v, want an error about pair 3", err)
-	}
-	if _, _, err := b.Evaluate(soft(prompt), pairs, 0); err == nil ||
-		!strings.Contains(err.Error(), "pair 3: ") {
-		t.Errorf("Evaluate: %v, want an error about pair 3", err)
-	}
-	if _, _, err := b.Evaluate(soft(prompt), []Pair{pairs[3], pairs[0]}, 2); err == nil ||
-		!strings.Contains(err.Error(), "0: ") {
-		t.Errorf("Evaluate: %v, want an error about the first pair", err)
-	}
-	if _, _, err := b.LossGrad(soft(prompt), pairs[:3]); err != nil {
-		t.Errorf("LossGrad of good pairs: %v", err)
-	}
-	if _, _, err := b.Evaluate(soft(prompt), pairs[2:], 2); err == nil ||
-		!strings.Contains(err.Error(), "source 1: ") {
-		t.Errorf("Evaluate: %v, want an error about source 1", err)
-	}
+	_, _, err := b.LossGrad(soft(prompt), pairs)
+	assert.ErrorContains(t, err, "pair 3: ", "LossGrad, want an error about pair 3")
+
+	_, _, err = b.Evaluate(soft(prompt), pairs, 0)
+	assert.ErrorContains(t, err, "pair 3: ", "Evaluate, want an error about pair 3")
+
+	_, _, err = b.Evaluate(soft(prompt), []Pair{pairs[3], pairs[0]}, 2)
+	assert.ErrorContains(t, err, "0: ", "Evaluate, want an error about the first pair")
+
+	_, _, err = b.LossGrad(soft(prompt), pairs[:3])
+	assert.NoError(t, err, "LossGrad of good pairs")
+
+	_, _, err = b.Evaluate(soft(prompt), pairs[2:], 2)
+	assert.ErrorContains(t, err, "source 1: ", "Evaluate, want an error about source 1")
 }
 
 // poison writes an infinity over one element of a float32 tensor in a safetensors file.
@@ -333,24 +281,21 @@ func poison(t *testing.T, file []byte, name string, element int) {
 	var header map[string]struct {
 		Offsets []int `json:"data_offsets"`
 	}
-	if err := json.Unmarshal(file[8:8+n], &header); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal(file[8:8+n], &header))
 	at := 8 + n + header[name].Offsets[0] + 4*element
 	copy(file[at:], []byte{0, 0, 0x80, 0x7f})
 }
 
 func TestOpenErrors(t *testing.T) {
-	if _, err := Open(goldenDir, Options{Device: GPU(2)}); !errors.Is(err, ErrNoCUDA) ||
-		!strings.Contains(err.Error(), "gpu 2: ") {
-		t.Errorf("GPU in a build without CUDA: %v", err)
-	}
-	if _, err := Open(goldenDir, Options{Threads: -1}); err == nil || !strings.Contains(err.Error(), "-1 threads") {
-		t.Errorf("-1 threads: %v", err)
-	}
-	if _, err := Open(t.TempDir(), Options{}); err == nil {
-		t.Error("empty directory: no error")
-	}
+	_, err := Open(goldenDir, Options{Device: GPU(2)})
+	require.ErrorIs(t, err, ErrNoCUDA, "GPU in a build without CUDA")
+	assert.ErrorContains(t, err, "gpu 2: ", "GPU in a build without CUDA")
+
+	_, err = Open(goldenDir, Options{Threads: -1})
+	assert.ErrorContains(t, err, "-1 threads", "-1 threads")
+
+	_, err = Open(t.TempDir(), Options{})
+	assert.Error(t, err, "empty directory: no error")
 }
 
 // TestSteadyStateMemory: once a batch has been computed, computing it again allocates only the
@@ -360,33 +305,28 @@ func TestSteadyStateMemory(t *testing.T) {
 	pairs := randomPairs(10, b.VocabSize())
 	prompt := randomPrompt(5, b.Dim())
 	step := func() {
-		if _, _, err := b.LossGrad(soft(prompt), pairs); err != nil {
-			t.Fatal(err)
-		}
+		_, _, err := b.LossGrad(soft(prompt), pairs)
+		require.NoError(t, err)
 	}
 	step()
 	step()
-	if n := testing.AllocsPerRun(5, step); n > 12 {
-		t.Errorf("a step allocates %v times, want only its results", n)
-	}
+	n := testing.AllocsPerRun(5, step)
+	assert.LessOrEqualf(t, n, 12.0, "a step allocates %v times, want only its results", n)
 }
 
 // TestEmbeddedModel: the default model opens, and a gradient step on its prompt lowers the loss.
 func TestEmbeddedModel(t *testing.T) {
 	b, err := OpenFS(os.DirFS("tiny/data"), "tiny", Options{Threads: 2})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer b.Close()
-	if b.Name() != "tiny" || b.Digest() == [32]byte{} || b.EngineName() == "" {
-		t.Errorf("embedded model: name %q, digest %x, engine %q", b.Name(), b.Digest(), b.EngineName())
-	}
+	assert.Equal(t, "tiny", b.Name(), "embedded model")
+	assert.NotEqual(t, [32]byte{}, b.Digest(), "embedded model")
+	assert.NotEmpty(t, b.EngineName(), "embedded model")
+
 	pairs := randomPairs(4, b.VocabSize())
 	prompt := randomPrompt(4, b.Dim())
 	before, grad, err := b.LossGrad(soft(prompt), pairs)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var norm float64
 	for _, g := range grad {
 		norm += float64(g) * float64(g)
@@ -395,10 +335,6 @@ func TestEmbeddedModel(t *testing.T) {
 		prompt[i] -= grad[i] * float32(0.01/math.Sqrt(norm))
 	}
 	_, after, err := b.Evaluate(soft(prompt), pairs, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !(after.Loss < before.Loss) {
-		t.Errorf("loss %v after a step down the gradient, %v before", after.Loss, before.Loss)
-	}
+	require.NoError(t, err)
+	assert.Lessf(t, after.Loss, before.Loss, "loss %v after a step down the gradient", after.Loss)
 }

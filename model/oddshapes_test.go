@@ -7,6 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/internal/gauss"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/t5"
@@ -31,9 +34,7 @@ var oddShapes = []struct{ dModel, dKV, heads, dFF int }{
 func writeRandom(t *testing.T, cfg t5.Config) string {
 	t.Helper()
 	encoded, err := cfg.JSON(true, "float32")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var tensors []checkpoint.Tensor
 	for _, p := range cfg.Parameters(true) {
 		values := make([]float32, p.Size())
@@ -50,9 +51,7 @@ func writeRandom(t *testing.T, cfg t5.Config) string {
 		tensors = append(tensors, checkpoint.F32(p.Name, p.Shape, values))
 	}
 	dir := t.TempDir()
-	if err := checkpoint.WriteModel(dir, encoded, tensors, nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, checkpoint.WriteModel(dir, encoded, tensors, nil))
 	return dir
 }
 
@@ -90,13 +89,9 @@ func checkOddShape(t *testing.T, b, reference *Backbone, maxNew int) {
 	pairs := randomPairs(9, b.VocabSize())
 	prompt := randomPrompt(3, b.Dim())
 	res, grad, err := b.LossGrad(soft(prompt), pairs)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	want, wantGrad, err := reference.LossGrad(soft(prompt), pairs)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for i, l := range want.Losses {
 		if math.Abs(res.Losses[i]-l) > 1e-4*max(1, l) {
 			t.Errorf("pair %d: loss %v, want %v", i, res.Losses[i], l)
@@ -107,32 +102,27 @@ func checkOddShape(t *testing.T, b, reference *Backbone, maxNew int) {
 		diff += math.Pow(float64(grad[i]-g), 2)
 		norm += math.Pow(float64(g), 2)
 	}
-	if math.Sqrt(diff) > 1e-3*math.Sqrt(norm)+1e-6 {
-		t.Errorf("the gradient differs by %v of %v", math.Sqrt(diff), math.Sqrt(norm))
-	}
+	assert.LessOrEqualf(t, math.Sqrt(diff), 1e-3*math.Sqrt(norm)+1e-6,
+		"the gradient differs by %v of %v", math.Sqrt(diff), math.Sqrt(norm))
 
 	sources := make([]Pair, len(pairs))
 	for i, p := range pairs {
 		sources[i].Source = p.Source
 	}
 	out, _, err := b.Evaluate(soft(prompt), sources, maxNew)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for i, ids := range out {
 		target := slices.Clone(ids)
 		if len(ids) < maxNew {
 			target = append(target, 1)
 		}
 		logits, err := b.Logits(soft(prompt), []Pair{{Source: sources[i].Source, Target: target}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for j, id := range target {
 			row := logits[0][j*b.VocabSize() : (j+1)*b.VocabSize()]
-			if best := slices.Max(row); row[id] < best-1e-3 {
-				t.Errorf("source %d, token %d: chose %d with logit %v, the best is %v", i, j, id, row[id], best)
-			}
+			best := slices.Max(row)
+			assert.GreaterOrEqualf(t, row[id], best-1e-3,
+				"source %d, token %d: chose %d, the best is %v", i, j, id, best)
 		}
 	}
 }

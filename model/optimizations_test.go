@@ -4,6 +4,9 @@ import (
 	"math"
 	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // Disabling an optimization must change only rounding.
@@ -14,17 +17,13 @@ func TestOptimizations(t *testing.T) {
 	run := func(o Options) (Result, []float32) {
 		o.Threads = 2
 		b, err := Open(goldenDir, o)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer b.Close()
 		if prompt == nil {
 			prompt = randomPrompt(5, b.Dim())
 		}
 		res, grad, err := b.LossGrad(soft(prompt), pairs)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return res, grad
 	}
 	want, wantGrad := run(Options{})
@@ -39,10 +38,8 @@ func TestOptimizations(t *testing.T) {
 			diff += math.Pow(float64(g)-float64(wantGrad[i]), 2)
 			norm += math.Pow(float64(wantGrad[i]), 2)
 		}
-		if !(math.Abs(got.Loss-want.Loss) <= 1e-5*want.Loss) || !(diff <= 1e-8*norm) {
-			t.Errorf("without %s: loss %v, want %v; gradient differs by %.2g of %.2g",
-				name, got.Loss, want.Loss, math.Sqrt(diff), math.Sqrt(norm))
-		}
+		assert.LessOrEqualf(t, math.Abs(got.Loss-want.Loss), 1e-5*want.Loss, "without %s", name)
+		assert.LessOrEqualf(t, diff, 1e-8*norm, "without %s", name)
 	}
 }
 
@@ -57,16 +54,12 @@ func TestSteadyStateStep(t *testing.T) {
 			continue // this build's engines lack it
 		}
 		b, err := Open(tinyModel, o)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer b.Close()
 		pairs, prompt := randomPairs(12, b.VocabSize()), randomPrompt(20, b.Dim())
 		microBatches, losses, grads := [][]Pair{pairs}, [][]float64{make([]float64, len(pairs))}, make([][]float32, 1)
 		step := func() {
-			if err := b.net.LossGrads(soft(prompt), microBatches, losses, grads); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, b.net.LossGrads(soft(prompt), microBatches, losses, grads))
 		}
 		for range 3 {
 			step()
@@ -80,15 +73,13 @@ func TestSteadyStateStep(t *testing.T) {
 			return [2]int{blocks, bytes}
 		}
 		before := held()
-		if _, ok := b.eng.(holder); ok && before[1] == 0 {
-			t.Error("the engine reports no memory in use")
+		if _, ok := b.eng.(holder); ok {
+			assert.NotZero(t, before[1], "the engine reports no memory in use")
 		}
-		if n := testing.AllocsPerRun(5, step); n > 0 {
-			t.Errorf("%s: a step allocates %v times", dtype, n)
-		}
-		if after := held(); after != before {
-			t.Errorf("%s: the engine's blocks and bytes were %v before steps that had run before, and are %v",
-				dtype, before, after)
-		}
+
+		n := testing.AllocsPerRun(5, step)
+		assert.LessOrEqualf(t, n, 0.0, "%s: a step allocates %v times", dtype, n)
+		assert.Equalf(t, before, held(),
+			"%s: the engine's blocks and bytes were %v before steps that had run before", dtype, before)
 	}
 }

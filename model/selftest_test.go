@@ -5,6 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/portable"
 	"github.com/dptune/dpt/model/internal/selftest"
@@ -27,14 +30,12 @@ func TestSelfTestChecksNormAndDirection(t *testing.T) {
 	arch := openWith(t, goldenDir, Options{Device: CPU}).arch
 	e := portable.New[float64](1)
 	defer e.Close()
-	if err := selftest.Run(e, arch, selftest.Float32); err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, selftest.Run(e, arch, selftest.Float32))
+
 	for _, factor := range []float64{1.04, -1, math.NaN()} {
 		err := selftest.Run(scaledKeys{e, factor}, arch, selftest.BFloat16)
-		if err == nil || !strings.HasPrefix(err.Error(), "AttentionBackward differs") {
-			t.Errorf("factor %v: got %v, want an error that names AttentionBackward", factor, err)
-		}
+		require.Errorf(t, err, "factor %v", factor)
+		assert.Truef(t, strings.HasPrefix(err.Error(), "AttentionBackward differs"), "factor %v: got %v", factor, err)
 	}
 }
 
@@ -50,11 +51,9 @@ func TestSelfTestOfEncoder(t *testing.T) {
 	arch := open(t, "parity/testdata/encoders/bert", 1).arch
 	e := portable.New[float64](1)
 	defer e.Close()
-	if err := selftest.Run(e, arch, selftest.Float32); err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, selftest.Run(e, arch, selftest.Float32))
+
 	err := selftest.Run(scaledGELU{e}, arch, selftest.Float32)
-	if err == nil || !strings.HasPrefix(err.Error(), "GELUBackward differs") {
-		t.Errorf("got %v, want an error that names GELUBackward", err)
-	}
+	require.Error(t, err)
+	assert.Truef(t, strings.HasPrefix(err.Error(), "GELUBackward differs"), "got %v", err)
 }

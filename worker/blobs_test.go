@@ -7,9 +7,10 @@ import (
 	"errors"
 	"io"
 	"slices"
-	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -122,23 +123,22 @@ func TestFetchOnlyWhatIsMissing(t *testing.T) {
 	d := &fakeBlobs{fetch: chunks}
 	tr := newTestTrainer(n)
 	for i, want := range []bool{true, false, false} {
-		if fetched, err := tr.fetchState(t.Context(), d, b, 5); err != nil || fetched != want {
-			t.Fatalf("time %d: fetched %v (%v), want %v", i, fetched, err, want)
-		}
+		fetched, err := tr.fetchState(t.Context(), d, b, 5)
+		require.NoErrorf(t, err, "time %d", i)
+		require.Equalf(t, want, fetched, "time %d", i)
 	}
 	first := &tr.state.Params[0]
 	tr.digest = ids.Digest{} // a step has begun to change it
 	fetched, err := tr.fetchState(t.Context(), d, b, 5)
-	if same := &tr.state.Params[0] == first; err != nil || !fetched || !same {
-		t.Errorf("after a step that was abandoned: fetched %v (%v), into the same memory: %v", fetched, err, same)
-	}
-	if d.fetched != 2 || tr.state.Digest() != b.Digest {
-		t.Errorf("fetched %d times, want twice; the state is %x", d.fetched, tr.state.Digest())
-	}
+	same := &tr.state.Params[0] == first
+	require.NoErrorf(t, err, "after a step that was abandoned: fetched %v", fetched)
+	assert.Truef(t, fetched, "after a step that was abandoned: fetched %v, into the same memory", fetched)
+	assert.Truef(t, same, "after a step that was abandoned: fetched %v, into the same memory: %v", fetched, same)
+	assert.Equal(t, 2, d.fetched)
+	assert.Equal(t, [32]byte(b.Digest), tr.state.Digest())
+
 	_, err = tr.fetchState(t.Context(), d, b, 6)
-	if err == nil || !strings.Contains(err.Error(), "state after step 5, want step 6") {
-		t.Errorf("the state of another step: %v", err)
-	}
+	assert.ErrorContains(t, err, "state after step 5, want step 6", "the state of another step")
 }
 
 // After a failed transfer, the trainer treats its state as invalid and can download it again.
@@ -163,20 +163,17 @@ func TestFetchRefuses(t *testing.T) {
 	} {
 		tr := newTestTrainer(4)
 		good := &fakeBlobs{fetch: [][]byte{data}}
-		if _, err := tr.fetchState(t.Context(), good, b, 5); err != nil {
-			t.Fatal(err)
-		}
+		_, err := tr.fetchState(t.Context(), good, b, 5)
+		require.NoError(t, err)
 		tr.digest = ids.Digest{}
-		_, err := tr.fetchState(t.Context(), &fakeBlobs{fetch: c.chunks, failure: c.failure}, c.blob, 5)
-		if !errors.Is(err, errTransfer) || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s: error %v, want one of the transfer with %q", name, err, c.want)
-		}
-		if tr.digest != (ids.Digest{}) {
-			t.Errorf("%s: the state is considered complete", name)
-		}
-		if fetched, err := tr.fetchState(t.Context(), good, b, 5); err != nil || !fetched {
-			t.Errorf("%s: afterwards fetched %v (%v), want the state again", name, fetched, err)
-		}
+		_, err = tr.fetchState(t.Context(), &fakeBlobs{fetch: c.chunks, failure: c.failure}, c.blob, 5)
+		require.ErrorIs(t, err, errTransfer, name)
+		assert.ErrorContains(t, err, c.want, name)
+		assert.Equalf(t, ids.Digest{}, tr.digest, "%s: the state is considered complete", name)
+
+		fetched, err := tr.fetchState(t.Context(), good, b, 5)
+		require.NoError(t, err, name)
+		assert.Truef(t, fetched, "%s: afterwards fetched %v", name, fetched)
 	}
 }
 
@@ -185,27 +182,26 @@ func TestStoreSendsTheState(t *testing.T) {
 	data, b := stateAfter(5, n)
 	tr := newTestTrainer(n)
 	chunks := slices.Collect(slices.Chunk(data, 1<<20))
-	if _, err := tr.fetchState(t.Context(), &fakeBlobs{fetch: chunks}, b, 5); err != nil {
-		t.Fatal(err)
-	}
+	_, err := tr.fetchState(t.Context(), &fakeBlobs{fetch: chunks}, b, 5)
+	require.NoError(t, err)
 	d := new(fakeBlobs)
-	if err := tr.storeState(t.Context(), d, 3); err != nil || !bytes.Equal(d.stored, data) ||
-		d.head.WorkerId != "w" || d.head.Generation != 3 || d.head.Step != 5 || d.head.Size != b.Size {
-		t.Errorf("stored %d bytes under %v (%v), want the state", len(d.stored), d.head, err)
-	}
+	require.NoError(t, tr.storeState(t.Context(), d, 3))
+	assert.Equal(t, data, d.stored)
+	assert.Equal(t, "w", d.head.WorkerId)
+	assert.Equal(t, uint64(3), d.head.Generation)
+	assert.Equal(t, int64(5), d.head.Step)
+	assert.Equal(t, b.Size, d.head.Size)
+
 	for code, kind := range map[codes.Code]error{
 		codes.Aborted:         errUnreportable,
 		codes.Unavailable:     errTransfer,
 		codes.InvalidArgument: nil,
 	} {
 		err := tr.storeState(t.Context(), &fakeBlobs{response: status.Error(code, "the reason")}, 3)
-		if err == nil || !strings.Contains(err.Error(), "the reason") {
-			t.Errorf("refused with %v: %v, want the reason", code, err)
-		}
+		assert.ErrorContainsf(t, err, "the reason", "refused with %v", code)
+
 		for _, k := range []error{errUnreportable, errTransfer} {
-			if errors.Is(err, k) != (k == kind) {
-				t.Errorf("refused with %v: %v, want kind %v", code, err, kind)
-			}
+			assert.Equalf(t, k == kind, errors.Is(err, k), "refused with %v: %v, want kind %v", code, err, kind)
 		}
 	}
 }
@@ -232,9 +228,8 @@ func FuzzFetch(f *testing.F) {
 		}
 		tr := newTestTrainer(n)
 		_, err := tr.fetchState(t.Context(), d, b, 5)
-		if (err == nil) != bytes.Equal(bytes.Join(d.fetch, nil), good) {
-			t.Errorf("%x: error %v", d.fetch, err)
-		}
+		assert.Equalf(t, bytes.Equal(bytes.Join(d.fetch, nil), good), err == nil, "%x: error %v", d.fetch, err)
+
 		if (err == nil) != (tr.digest == b.Digest) {
 			t.Errorf("%x: error %v with a state of digest %v", d.fetch, err, tr.digest)
 		}

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/allreduce"
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -78,39 +80,34 @@ func TestCallsTakeSeveralMicroBatches(t *testing.T) {
 				tr.trainable, tr.acc, tr.grad = o, allreduce.NewAccumulator(3), make([]float32, 1)
 				p := planOf(c.tokens...)
 				for _, i := range c.cached {
-					if _, err := tr.compute(newGradientStep(tr, p), 1, p.Shard[i:i+1]); err != nil {
-						t.Fatal(err)
-					}
+					_, err := tr.compute(newGradientStep(tr, p), 1, p.Shard[i:i+1])
+					require.NoError(t, err)
 				}
 				o.calls = nil
 				done := -1
 				io := stepIO{progress: func(_ int64, n, _ int) error { done = n; return nil }}
 				var r coordpb.Report
 				err := tr.computeShard(context.Background(), io, newGradientStep(tr, p), p, &r)
-				if !slices.Equal(o.calls, c.calls) {
-					t.Errorf("calls of %v micro-batches, want %v", o.calls, c.calls)
-				}
+				assert.Equal(t, c.calls, o.calls)
+
 				if c.bad != "" {
 					var failed *dataError
-					if !errors.As(err, &failed) || !strings.Contains(err.Error(), c.bad) ||
-						failed.microBatch != int32(slices.Index(c.tokens, 13))+1 {
-						t.Errorf("error %v, want one about micro-batch %d: %s", err, slices.Index(c.tokens, 13), c.bad)
-					}
+					require.ErrorAs(t, err, &failed)
+					require.ErrorContains(t, err, c.bad)
+					assert.Equal(t, int32(slices.Index(c.tokens, 13))+1, failed.microBatch)
+
 					return
 				}
-				if err != nil || done != len(c.tokens) {
-					t.Errorf("%d micro-batches are done: %v", done, err)
-				}
+				require.NoError(t, err)
+				assert.Equal(t, len(c.tokens), done)
+
 				var sum float64
 				for _, token := range c.tokens {
 					sum += float64(token)
 				}
-				if got := tr.acc.Float64(1); got != sum || tr.acc.Float64(0) != float64(len(c.tokens)) {
-					t.Errorf("sums %v and %v, want %d and %v", tr.acc.Float64(0), got, len(c.tokens), sum)
-				}
-				if want := 2 * int64(len(c.tokens)-len(c.cached)); r.GradientCost != want {
-					t.Errorf("%d rows, want %d: cached ones do not count", r.GradientCost, want)
-				}
+				assert.Equal(t, sum, tr.acc.Float64(1))
+				assert.Equal(t, float64(len(c.tokens)), tr.acc.Float64(0))
+				assert.Equal(t, 2*int64(len(c.tokens)-len(c.cached)), r.GradientCost, "cached ones do not count")
 			})
 		})
 	}
@@ -125,10 +122,8 @@ func TestCallSize(t *testing.T) {
 		want         int
 	}{{1, false, 1}, {9, false, 9}, {9, true, 1}, {maxCallTokens, false, maxCallTokens / 2}} {
 		call, rows := tr.nextCall(1, p.Shard[:c.microBatches], c.single)
-		if len(call) != c.want || rows != 2*int64(c.want) {
-			t.Errorf("of %d micro-batches, a call received %d with %d rows, want %d with 2 each",
-				c.microBatches, len(call), rows, c.want)
-		}
+		assert.Len(t, call, c.want)
+		assert.Equal(t, 2*int64(c.want), rows)
 	}
 }
 
@@ -152,12 +147,8 @@ func TestProgressPrecedesLongCall(t *testing.T) {
 			var got [][2]int
 			io := stepIO{progress: func(_ int64, n, m int) error { got = append(got, [2]int{n, m}); return nil }}
 			p := planOf(make([]int32, c.pairs)...)
-			if err := tr.computeShard(t.Context(), io, newGradientStep(tr, p), p, &coordpb.Report{}); err != nil {
-				t.Fatal(err)
-			}
-			if !slices.Equal(got, c.want) {
-				t.Errorf("of %d micro-batches it reports %v done and begun, want %v", c.pairs, got, c.want)
-			}
+			require.NoError(t, tr.computeShard(t.Context(), io, newGradientStep(tr, p), p, &coordpb.Report{}))
+			assert.Equalf(t, c.want, got, "of %d micro-batches it reports %v done and begun", c.pairs, got)
 		}
 	})
 }

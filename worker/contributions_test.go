@@ -5,6 +5,10 @@ import (
 	"encoding/binary"
 	"math"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+
+	"github.com/dptune/dpt/coordinator/ids"
 )
 
 // Hashing a contribution in chunks yields the digest of its full encoding.
@@ -19,8 +23,7 @@ func TestContributionDigest(t *testing.T) {
 			c.grad = append(c.grad, float32(i)+0.25)
 			whole = binary.LittleEndian.AppendUint32(whole, math.Float32bits(c.grad[i]))
 		}
-		if c.digest(7) != sha256.Sum256(whole) {
-			t.Errorf("the digest of %d elements differs when hashed in chunks", n)
-		}
+		assert.Equalf(t, ids.Digest(sha256.Sum256(whole)), c.digest(7),
+			"the digest of %d elements differs when hashed in chunks", n)
 	}
 }

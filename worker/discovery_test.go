@@ -3,8 +3,10 @@ package worker
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/internal/dial"
@@ -40,9 +42,8 @@ func TestDiscoveryOrder(t *testing.T) {
 				var asked []string
 				for replica := range f.candidates(t.Context()) {
 					addr := replica.Name
-					if len(asked) == len(r.answers) {
-						t.Fatalf("round %d dials %s after %v", i, addr, asked)
-					}
+					require.NotEqualf(t, len(r.answers), len(asked), "round %d dials %s after %v", i, addr, asked)
+
 					err := r.answers[len(asked)]
 					asked = append(asked, addr)
 					f.recordAttempt(replica.Target, err)
@@ -50,9 +51,7 @@ func TestDiscoveryOrder(t *testing.T) {
 						break
 					}
 				}
-				if !slices.Equal(asked, r.asked) {
-					t.Errorf("round %d dials %v, want %v", i, asked, r.asked)
-				}
+				assert.Equalf(t, r.asked, asked, "round %d", i)
 			}
 		})
 	}

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
@@ -69,9 +71,7 @@ func (s *scriptedStream) CloseSend() error { return nil }
 // follow.
 func FuzzCoordinatorMessages(f *testing.F) {
 	backbone, err := model.Open(modeltest.Dir(f), model.Options{Threads: 1})
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	f.Cleanup(func() { backbone.Close() })
 	digest := backbone.Digest()
 	adapterJSON := func(method string, dim, length, bottleneck int) []byte {
@@ -87,9 +87,7 @@ func FuzzCoordinatorMessages(f *testing.F) {
 		}
 	}
 	state, err := optim.NewState(make([]float32, (backbone.Dim()+2)*1)).MarshalBinary()
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	example := func(source ...int32) *coordpb.Example {
 		return &coordpb.Example{Id: "x", Source: source, Target: []int32{5, 1}}
 	}
@@ -150,9 +148,7 @@ func FuzzCoordinatorMessages(f *testing.F) {
 		data := []byte{before}
 		for _, m := range messages {
 			b, err := proto.Marshal(m)
-			if err != nil {
-				f.Fatal(err)
-			}
+			require.NoError(f, err)
 			data = append(binary.AppendUvarint(data, uint64(len(b))), b...)
 		}
 		f.Add(data)
@@ -229,14 +225,10 @@ func FuzzCoordinatorMessages(f *testing.F) {
 	add(3, suspend, generation(func(g *coordpb.StartGeneration) { g.Generation = 2 }))
 
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	logger := slog.New(slog.DiscardHandler)
 	node, err := allreduce.NewNode(allreduce.Config{Listener: listener, Logger: logger})
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	f.Cleanup(func() { node.Close() })
 	f.Fuzz(func(t *testing.T, data []byte) {
 		s := &scriptedStream{}
@@ -287,18 +279,18 @@ func FuzzCoordinatorMessages(f *testing.F) {
 		s.session.stopGeneration()
 		s.session.suspensions.Wait()
 		runtime.ReadMemStats(&after)
-		if s.finished != (err == nil) {
-			t.Errorf("the session ended with %v when %d messages were left; finished: %v",
-				err, len(s.lines), s.finished)
+		assert.Equalf(t, err == nil, s.finished,
+			"the session ended with %v when %d messages were left; finished", err, len(s.lines))
+
+		if err != nil {
+			assert.NotEmpty(t, err.Error(), "the session ended without a reason")
 		}
-		if err != nil && err.Error() == "" {
-			t.Error("the session ended without a reason")
-		}
-		if n := s.session.unfinished.Load(); n != 0 {
-			t.Errorf("%d generations outlive the session", n)
-		}
-		if used := after.TotalAlloc - before.TotalAlloc; used > 256<<20+uint64(size)<<16 {
-			t.Errorf("%d bytes of messages took %d bytes of memory", size, used)
-		}
+
+		n := s.session.unfinished.Load()
+		assert.Zerof(t, n, "%d generations outlive the session", n)
+
+		used := after.TotalAlloc - before.TotalAlloc
+		assert.LessOrEqualf(t, used, 256<<20+uint64(size)<<16,
+			"%d bytes of messages took %d bytes of memory", size, used)
 	})
 }

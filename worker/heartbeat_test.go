@@ -2,9 +2,10 @@ package worker
 
 import (
 	"math"
-	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
@@ -39,10 +40,7 @@ func TestHeartbeatsOf(t *testing.T) {
 		} {
 			interval, timeout, err := get()
 			if tt.want != "" {
-				if err == nil || !strings.Contains(err.Error(), tt.want) {
-					t.Errorf("%s of %d and %d ms: error %v, want %q in it",
-						name, tt.intervalMs, tt.timeoutMs, err, tt.want)
-				}
+				assert.ErrorContainsf(t, err, tt.want, "%s of %d and %d ms", name, tt.intervalMs, tt.timeoutMs)
 			} else if err != nil || interval != tt.interval || timeout != tt.timeout {
 				t.Errorf("%s of %d and %d ms: %v and %v (%v), want %v and %v",
 					name, tt.intervalMs, tt.timeoutMs, interval, timeout, err, tt.interval, tt.timeout)

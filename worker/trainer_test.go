@@ -1,8 +1,10 @@
 package worker
 
 import (
-	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/model"
@@ -12,9 +14,7 @@ import (
 // A worker that ignored a newer coordinator's hyperparameter would compute another result.
 func TestUnknownHyperparametersAreRejected(t *testing.T) {
 	b, err := model.Open(modeltest.Dir(t), model.Options{Threads: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer b.Close()
 	for _, spec := range []*coordpb.TrainSpec{
 		{Adapter: []byte(`{"method":"dpt"}`), Optimizer: []byte(`{"lr":1,"novel":1}`)},
@@ -22,8 +22,6 @@ func TestUnknownHyperparametersAreRejected(t *testing.T) {
 		{Adapter: []byte(`{"method":"lora","lora":{"novel":1}}`), Optimizer: []byte(`{"lr":1}`)},
 	} {
 		_, err := newTrainer(&worker{backbone: b}, &coordpb.Welcome{Train: spec})
-		if err == nil || !strings.Contains(err.Error(), `unknown field "novel"`) {
-			t.Errorf("%v: got %v, want an unknown field", spec, err)
-		}
+		assert.ErrorContainsf(t, err, `unknown field "novel"`, "%v, want an unknown field", spec)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -30,9 +31,7 @@ func TestRoles(t *testing.T) {
 			roles = append(roles, string(r))
 		}
 		leaf, err := certs.Issue(ca, []string{name}, roles, certs.ValidFor(auth.Start, time.Hour))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return auth.MustOpen(t, auth.WriteFiles(t, leaf, ca), c, &log)
 	}
 	server := holder(auth.Replica)
@@ -86,9 +85,7 @@ func TestRoles(t *testing.T) {
 		conf := holder(test.granted...)
 		creds := conf.ClientCredentials("the coordinator", false)
 		conn, err := dial.Client(r.addr, nil, grpc.WithTransportCredentials(creds))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for what, call := range calls {
 			err := call(conf, conn)
 			if allowed := status.Code(err) != codes.PermissionDenied; allowed != strings.Contains(test.does, what) {

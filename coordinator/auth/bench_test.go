@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 
 	"github.com/dptune/dpt/allreduce"
@@ -52,9 +54,7 @@ func BenchmarkAllReduce(b *testing.B) {
 					ServerOptions: []grpc.ServerOption{grpc.Creds(server)},
 					DialOptions:   []grpc.DialOption{grpc.WithTransportCredentials(client)},
 				})
-				if err != nil {
-					b.Fatal(err)
-				}
+				require.NoError(b, err)
 				defer node.Close()
 				nodes, list = append(nodes, node), append(list, allreduce.Member{ID: fmt.Sprint(i), Addr: node.Addr()})
 			}
@@ -63,9 +63,7 @@ func BenchmarkAllReduce(b *testing.B) {
 				var wg sync.WaitGroup
 				for i := range members {
 					wg.Go(func() {
-						if err := do(i); err != nil {
-							b.Error(err)
-						}
+						assert.NoError(b, do(i))
 					})
 				}
 				wg.Wait()

@@ -1,7 +1,6 @@
 package auth_test
 
 import (
-	"bytes"
 	"context"
 	"log/slog"
 	"net"
@@ -9,6 +8,9 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/auth"
@@ -86,9 +88,7 @@ func (r *run) work(conf *auth.Transport, id string, log *slog.Logger) (stop cont
 
 func (r *run) prompt() []byte {
 	r.t.Helper()
-	if err := await(r.t, r.ended, "the job to end"); err != nil {
-		r.t.Fatalf("coordinator: %v", err)
-	}
+	require.NoError(r.t, await(r.t, r.ended, "the job to end"), "coordinator")
 	return testutil.ReadFile(r.t, r.out, "adapter.safetensors")
 }
 
@@ -109,9 +109,7 @@ func TestTLSDoesNotChangeResults(t *testing.T) {
 	plain := coordinate(t, settings, auth.Plain(log.Logger()), 1, log.Logger())
 	_, ended := plain.work(auth.Plain(log.Logger()), "alone", log.Logger())
 	want := plain.prompt()
-	if err := await(t, ended, "the worker"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, await(t, ended, "the worker"))
 
 	ca, other := auth.NewCA(t, "ca"), auth.NewCA(t, "other")
 	c := auth.NewClock()
@@ -142,13 +140,10 @@ func TestTLSDoesNotChangeResults(t *testing.T) {
 	first()
 	// The job may finish before the new worker joins.
 	r.work(auth.MustOpen(t, auth.WriteFiles(t, auth.NewLeaf(t, ca, "d", auth.Start), ca), c, &log), "d", log.Logger())
-	if got := r.prompt(); !bytes.Equal(got, want) {
-		t.Error("adapter.safetensors differs from that of a run without TLS")
-	}
+	assert.Equal(t, want, r.prompt(), "adapter.safetensors differs from that of a run without TLS")
+
 	for _, ended := range workers {
-		if err := await(t, ended, "a worker"); err != nil {
-			t.Errorf("worker: %v", err)
-		}
+		assert.NoError(t, await(t, ended, "a worker"), "worker")
 	}
 }
 
@@ -160,17 +155,16 @@ func (r *run) refuses(conf *auth.Transport, log *auth.LogBuffer, want string) <-
 	go func() {
 		defer close(done)
 		err := <-ended
-		if err == nil || !strings.Contains(err.Error(), want) ||
-			!strings.HasPrefix(err.Error(), "coordinator "+r.addr) {
-			r.t.Errorf("the refused worker ends with %v, want %q", err, want)
+		if assert.ErrorContains(r.t, err, want) {
+			assert.Truef(r.t, strings.HasPrefix(err.Error(), "coordinator "+r.addr),
+				"the refused worker ends with %v", err)
 		}
+
 		refusals := func() int { return strings.Count(log.String(), `msg="connection refused" port_for=workers`) }
 		for i := 0; i < 6000 && refusals() == before; i++ { // The log record may follow the rejection.
 			time.Sleep(10 * time.Millisecond)
 		}
-		if refusals() == before {
-			r.t.Error("the coordinator does not log the refusal")
-		}
+		assert.NotEqual(r.t, before, refusals(), "the coordinator does not log the refusal")
 	}()
 	return done
 }
@@ -199,9 +193,8 @@ func TestPeerRejectionIsReported(t *testing.T) {
 		return false
 	}
 	testutil.Eventually(t, "the reason in the coordinator's log", logged)
-	if !log.Await(`msg="connection refused" to="the all-reduce peer"`) {
-		t.Errorf("the worker does not log it: %s", &log)
-	}
+	assert.Truef(t, log.Await(`msg="connection refused" to="the all-reduce peer"`),
+		"the worker does not log it: %s", &log)
 }
 
 // Workers verify the dialed or configured server name, even if the certificate is valid for the IP
@@ -230,16 +223,14 @@ func TestClusterByName(t *testing.T) {
 	// One address is unreachable and the other fails verification, so the worker logs the reason
 	// and retries.
 	work("x", "other.test", nil)
-	if !log.Await("no coordinator available; retrying", "other.test:"+port) {
-		t.Errorf("the log omits the rejected name: %s", &log)
-	}
-	if !log.Await("certificate is valid for trainer.test, localhost, not other.test") {
-		t.Errorf("the log does not say which name was refused: %s", &log)
-	}
+	assert.Truef(t, log.Await("no coordinator available; retrying", "other.test:"+port),
+		"the log omits the rejected name: %s", &log)
+	assert.Truef(t, log.Await("certificate is valid for trainer.test, localhost, not other.test"),
+		"the log does not say which name was refused: %s", &log)
+
 	work("y", "trainer.test", map[auth.Role]string{auth.Replica: "coordinator.test"})
-	if !log.Await("certificate is valid for trainer.test, localhost, not coordinator.test") {
-		t.Errorf("the log does not say which role's name was refused: %s", &log)
-	}
+	assert.Truef(t, log.Await("certificate is valid for trainer.test, localhost, not coordinator.test"),
+		"the log does not say which role's name was refused: %s", &log)
 
 	all := []<-chan error{
 		work("a", "trainer.test", nil),
@@ -248,8 +239,6 @@ func TestClusterByName(t *testing.T) {
 	}
 	r.prompt()
 	for _, ended := range all {
-		if err := await(t, ended, "a worker"); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, await(t, ended, "a worker"))
 	}
 }

@@ -13,6 +13,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/internal/certs"
 	"github.com/dptune/dpt/internal/testutil"
 )
@@ -89,9 +92,10 @@ func TestInvalidFiles(t *testing.T) {
 			test.change(t, f)
 			_, err := f.load(start.Add(test.at))
 			want := strings.NewReplacer("{cert}", f.Cert, "{key}", f.Key, "{ca}", f.CA).Replace(test.want)
-			if (err == nil) != (test.want == "") ||
-				err != nil && (!strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "\n")) {
-				t.Errorf("load: %v\nwant %q", err, want)
+			require.Equalf(t, test.want == "", err == nil, "load: %v\nwant %q", err, want)
+			if err != nil {
+				require.ErrorContains(t, err, want, "load")
+				assert.NotContains(t, err.Error(), "\n", "load")
 			}
 		})
 	}
@@ -102,9 +106,7 @@ func TestInvalidFiles(t *testing.T) {
 func shortCA(t *testing.T, f Files, usages []x509.ExtKeyUsage) {
 	t.Helper()
 	ca, err := certs.NewCA("short", certs.Validity{From: start, Until: start.Add(time.Hour)})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(7), NotBefore: start, NotAfter: start.Add(24 * time.Hour), ExtKeyUsage: usages,
 	}
@@ -116,17 +118,11 @@ func shortCA(t *testing.T, f Files, usages []x509.ExtKeyUsage) {
 		template.DNSNames = []string{"a"}
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	der, err := x509.CreateCertificate(rand.Reader, template, ca.Cert, &key.PublicKey, ca.Key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	keyDER, err := x509.MarshalECPrivateKey(key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	f.Replace(t, &certs.KeyPair{
 		CertPEM: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
 		KeyPEM:  pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: keyDER}),
@@ -135,13 +131,9 @@ func shortCA(t *testing.T, f Files, usages []x509.ExtKeyUsage) {
 
 func FuzzLoad(f *testing.F) {
 	ca, err := certs.NewCA("ca", certs.ValidFor(start, time.Hour))
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	leaf, err := certs.Issue(ca, []string{"a"}, nil, certs.ValidFor(start, time.Hour))
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	f.Add(leaf.CertPEM, leaf.KeyPEM, ca.CertPEM)
 	f.Add(ca.CertPEM, leaf.CertPEM, leaf.KeyPEM)
 	f.Add([]byte("-----BEGIN CERTIFICATE-----\nAA==\n-----END CERTIFICATE-----\n"), []byte{}, []byte("x"))
@@ -149,13 +141,13 @@ func FuzzLoad(f *testing.F) {
 	paths := Files{Cert: filepath.Join(dir, "cert"), Key: filepath.Join(dir, "key"), CA: filepath.Join(dir, "ca")}
 	f.Fuzz(func(t *testing.T, cert, key, ca []byte) {
 		for path, data := range map[string][]byte{paths.Cert: cert, paths.Key: key, paths.CA: ca} {
-			if err := os.WriteFile(path, data, 0o600); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, os.WriteFile(path, data, 0o600))
 		}
 		m, err := paths.load(start)
-		if err == nil && (m.cert.Leaf == nil || m.cert.PrivateKey == nil || m.roots == nil) {
-			t.Error("accepted an incomplete configuration")
+		if err == nil {
+			require.NotNil(t, m.cert.Leaf, "accepted an incomplete configuration")
+			require.NotNil(t, m.cert.PrivateKey, "accepted an incomplete configuration")
+			assert.NotNil(t, m.roots, "accepted an incomplete configuration")
 		}
 	})
 }

@@ -2,12 +2,13 @@ package auth
 
 import (
 	"crypto/x509"
-	"errors"
 	"net"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/credentials"
 
 	"github.com/dptune/dpt/internal/certs"
@@ -86,27 +87,30 @@ func checkMeeting(t *testing.T, server, client side, serverReason, clientSays st
 	var serverLog, clientLog LogBuffer
 	m, refused := connect(t, server.open(t, &serverLog), client.open(t, &clientLog))
 	if serverReason == "" && clientSays == "" {
-		if m.client != nil || refused != nil || strings.Contains(serverLog.String()+clientLog.String(), "refused") {
-			t.Errorf("client %v (refusal %v), server %v, want them to meet", m.client, refused, m.server)
+		if assert.NoError(t, m.client) {
+			if assert.NoError(t, refused) {
+				assert.NotContains(t, serverLog.String()+clientLog.String(), "refused")
+			}
 		}
+
 		is := func(got, want *x509.Certificate) bool { return got != nil && got.Equal(want) }
-		if !server.plain && (!is(m.clientSaw, server.leaf.Cert) || !is(m.serverSaw, client.leaf.Cert)) {
-			t.Error("the sides do not see each other's certificates")
+		if !server.plain {
+			assert.True(t, is(m.clientSaw, server.leaf.Cert), "the sides do not see each other's certificates")
+			assert.True(t, is(m.serverSaw, client.leaf.Cert), "the sides do not see each other's certificates")
 		}
+
 		return
 	}
 	var typed *RefusedError
-	if m.client == nil || !errors.As(m.client, &typed) || !strings.Contains(m.client.Error(), clientSays) ||
-		strings.Contains(m.client.Error(), "\n") {
-		t.Errorf("client error %v, want a rejection containing %q", m.client, clientSays)
-	}
-	if refused == nil || refused.Error() != m.client.Error() {
-		t.Errorf("the client's refusal is %v, want %v", refused, m.client)
-	}
-	if client.plain {
-		if !strings.Contains(clientLog.String(), "requires TLS") {
-			t.Errorf("the client's log omits the rejection: %s", &clientLog)
+	if assert.ErrorAs(t, m.client, &typed) {
+		if assert.ErrorContains(t, m.client, clientSays) {
+			assert.NotContains(t, m.client.Error(), "\n")
 		}
+	}
+	assert.EqualError(t, refused, m.client.Error(), "the client's refusal")
+
+	if client.plain {
+		assert.Contains(t, clientLog.String(), "requires TLS", "the client's log omits the rejection")
 	} else if !strings.Contains(clientLog.String(),
 		`level=WARN msg="connection refused" to="the coordinator" remote=127.0.0.1:`) {
 		t.Errorf("the client's log omits the rejection: %s", &clientLog)
@@ -114,9 +118,9 @@ func checkMeeting(t *testing.T, server, client side, serverReason, clientSays st
 	if server.plain {
 		return
 	}
-	if !serverLog.Await(`level=WARN msg="connection refused" port_for=workers remote=127.0.0.1:`, serverReason) {
-		t.Errorf("the server logs %s, want %q", &serverLog, serverReason)
-	}
+	assert.Truef(t,
+		serverLog.Await(`level=WARN msg="connection refused" port_for=workers remote=127.0.0.1:`, serverReason),
+		"the server logs %s, want %q", &serverLog, serverReason)
 }
 
 func TestHostsAreVerified(t *testing.T) {
@@ -127,9 +131,9 @@ func TestHostsAreVerified(t *testing.T) {
 		"trainer.example": true, "127.0.0.1": true, "::1": true, "localhost": true,
 		"other.example": false, "10.0.0.1": false, "": false,
 	} {
-		if err := conf.CheckHost(host); (err == nil) != lastValid {
-			t.Errorf("CheckHost(%q) = %v, want good: %v", host, err, lastValid)
-		}
+		err := conf.CheckHost(host)
+		assert.Equalf(t, lastValid, err == nil, "CheckHost(%q) = %v, want good: %v", host, err, lastValid)
+
 		if host == "" {
 			continue
 		}
@@ -143,13 +147,12 @@ func TestHostsAreVerified(t *testing.T) {
 			}
 			served <- err
 		}()
-		_, _, err := creds.ClientHandshake(t.Context(), addr, client)
-		if refused := creds.Refusal(addr); (err == nil) != lastValid || lastValid == (refused != nil) {
-			t.Errorf("dialed as %q: %v, refusal %v; want accepted: %v", host, err, refused, lastValid)
-		}
-		if refused := creds.Refusal(addr); refused != nil {
-			t.Errorf("dialed as %q: the rejection %v is repeated", host, refused)
-		}
+		_, _, err = creds.ClientHandshake(t.Context(), addr, client)
+		refused := creds.Refusal(addr)
+		assert.Equalf(t, lastValid, err == nil, "dialed as %q: %v, refusal %v: %v", host, err, refused, lastValid)
+		assert.NotEqualf(t, refused != nil, lastValid, "dialed as %q: %v, refusal %v", host, err, refused)
+		assert.NoErrorf(t, creds.Refusal(addr), "dialed as %q", host)
+
 		client.Close()
 		server.Close()
 		<-served
@@ -163,13 +166,9 @@ func TestClientWithoutACertificateIsRefused(t *testing.T) {
 	client := open(t, files(t, newLeaf(t, ca, "b", start), ca), newClock(), &clientLog)
 	client.source.lastValid.cert.Certificate = nil // Open would reject a missing certificate.
 	m, refused := connect(t, server, client)
-	if m.client == nil || refused == nil ||
-		!strings.Contains(refused.Error(), "it requires a client certificate (tls: certificate required)") {
-		t.Errorf("client error: %v", m.client)
-	}
-	if !log.Await(`reason="it presented no certificate"`) {
-		t.Errorf("the server logs %s", &log)
-	}
+	assert.Error(t, m.client, "client error")
+	assert.ErrorContains(t, refused, "it requires a client certificate (tls: certificate required)", "client error")
+	assert.Truef(t, log.Await(`reason="it presented no certificate"`), "the server logs %s", &log)
 }
 
 func TestNetworkErrorsAreNotRejections(t *testing.T) {
@@ -185,9 +184,7 @@ func TestNetworkErrorsAreNotRejections(t *testing.T) {
 		}
 	}()
 	raw, err := net.Dial("tcp", l.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	creds := conf.ClientCredentials("peer", true)
 	if _, _, err := creds.ClientHandshake(t.Context(), l.Addr().String(), raw); err == nil {
 		t.Error("a handshake with a peer that hangs up succeeds")
@@ -198,12 +195,9 @@ func TestNetworkErrorsAreNotRejections(t *testing.T) {
 
 	client, server := net.Pipe()
 	client.Close()
-	if _, _, err := conf.ServerCredentials("workers").ServerHandshake(server); err == nil {
-		t.Error("a handshake without a peer succeeded")
-	}
-	if strings.Contains(log.String(), "WARN") {
-		t.Errorf("a silent client caused a warning: %s", &log)
-	}
+	_, _, err = conf.ServerCredentials("workers").ServerHandshake(server)
+	assert.Error(t, err, "a handshake without a peer succeeded")
+	assert.NotContains(t, log.String(), "WARN", "a silent client caused a warning")
 }
 
 func TestRefusalsDoNotFloodTheLog(t *testing.T) {
@@ -213,23 +207,20 @@ func TestRefusalsDoNotFloodTheLog(t *testing.T) {
 	for range 1000 {
 		d.warn("refused")
 	}
-	if n := strings.Count(log.String(), "\n"); n != refusalBurst {
-		t.Errorf("%d lines for 1000 refusals at once, want %d", n, refusalBurst)
-	}
+	n := strings.Count(log.String(), "\n")
+	assert.Equalf(t, refusalBurst, n, "%d lines for 1000 refusals at once", n)
+
 	c.advance(refusalEvery)
 	d.warn("refused")
 	d.warn("refused")
-	if n := strings.Count(log.String(), "\n"); n != refusalBurst+1 ||
-		!strings.Contains(log.String(), "suppressed=990") {
-		t.Errorf("%d lines, want one more, with the number of those not logged:\n%s", n, &log)
-	}
+	assert.Equal(t, refusalBurst+1, strings.Count(log.String(), "\n"), "with the number of those not logged")
+	assert.Contains(t, log.String(), "suppressed=990", "with the number of those not logged")
+
 	c.advance(-time.Hour) // A backward clock jump neither adds nor removes tokens.
 	d.warn("refused")
 	c.advance(time.Hour + refusalEvery*refusalBurst*2)
 	for range 100 {
 		d.warn("refused")
 	}
-	if n := strings.Count(log.String(), "\n"); n != 2*refusalBurst+1 {
-		t.Errorf("%d lines, want the burst again after a silence", n)
-	}
+	assert.Equal(t, 2*refusalBurst+1, strings.Count(log.String(), "\n"), "want the burst again after a silence")
 }

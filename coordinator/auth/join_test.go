@@ -10,12 +10,13 @@ import (
 	"errors"
 	"log/slog"
 	"net/url"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
@@ -47,9 +48,8 @@ func startJoinable(t *testing.T) *joinable {
 	clock, l := auth.NewClock(), testutil.Listen(t)
 	j := &joinable{run: &run{t: t, addr: l.Addr().String()}, clock: clock}
 	var err error
-	if j.ca, err = auth.OpenAuthority(t.TempDir(), clock.Now); err != nil {
-		t.Fatal(err)
-	}
+	j.ca, err = auth.OpenAuthority(t.TempDir(), clock.Now)
+	require.NoError(t, err)
 	secure := auth.MustOpen(t, j.ca.Files, clock, &j.log)
 	cfg := coordinator.Config{
 		Queue: true, Listener: l, Out: t.TempDir(), Logger: j.log.Logger(),
@@ -63,26 +63,20 @@ func startJoinable(t *testing.T) *joinable {
 
 func (j *joinable) dial(creds credentials.TransportCredentials) *client.Client {
 	c, err := client.New(client.Config{Addrs: []string{j.addr}, Credentials: creds, RetryTimeout: time.Minute})
-	if err != nil {
-		j.t.Fatal(err)
-	}
+	require.NoError(j.t, err)
 	return c
 }
 
 func (j *joinable) create(ttl time.Duration) string {
 	j.t.Helper()
 	created, err := j.admin.Create(j.t.Context(), &coordpb.CreateToken{TtlSeconds: int64(ttl.Seconds())})
-	if err != nil {
-		j.t.Fatal(err)
-	}
+	require.NoError(j.t, err)
 	return created.Token
 }
 
 func (j *joinable) joinAt(addr, text string) (*auth.Member, error) {
 	token, err := auth.ParseToken(text)
-	if err != nil {
-		j.t.Fatal(err)
-	}
+	require.NoError(j.t, err)
 	addrs := []string{addr}
 	connect := func(creds credentials.TransportCredentials) (grpc.ClientConnInterface, error) {
 		return client.New(client.Config{Addrs: addrs, Credentials: creds, RetryTimeout: time.Nanosecond})
@@ -94,9 +88,7 @@ func (j *joinable) joinAt(addr, text string) (*auth.Member, error) {
 func (j *joinable) mustJoin(token string) *auth.Member {
 	j.t.Helper()
 	m, err := j.joinAt(j.addr, token)
-	if err != nil {
-		j.t.Fatal(err)
-	}
+	require.NoError(j.t, err)
 	return m
 }
 
@@ -107,8 +99,9 @@ func (j *joinable) withoutCertificate() *client.Client {
 
 func wantRejection(t *testing.T, what string, err error, want string) {
 	t.Helper()
-	if _, ok := errors.AsType[*auth.JoinError](err); !ok || !strings.Contains(err.Error(), want) {
-		t.Errorf("%s: got %v, want a JoinError with %q", what, err, want)
+	_, ok := errors.AsType[*auth.JoinError](err)
+	if assert.True(t, ok, what) {
+		assert.ErrorContains(t, err, want, what)
 	}
 }
 
@@ -127,29 +120,24 @@ func TestTokenLifecycle(t *testing.T) {
 	j.clock.Advance(time.Hour)
 	_, err = j.joinAt(j.addr, token)
 	wantRejection(t, "expired token", err, "join token "+id+" expired at 2031-02-03T05:05:06Z")
-	if err := member.Enroll(t.Context()); err != nil {
-		t.Errorf("renewal after the token has expired: %v", err)
-	}
+	assert.NoError(t, member.Enroll(t.Context()), "renewal after the token has expired")
+
 	// A certificate does not revive a different token.
 	foreign := j.dial(j.mustJoin(other).ForPeer(auth.Replica).ClientCredentials("", false))
 	_, err = coordpb.NewTokensClient(foreign).Join(t.Context(), &coordpb.JoinRequest{Token: token})
-	if err == nil || !strings.Contains(err.Error(), "expired") {
-		t.Errorf("expired token with another token's certificate: got %v", err)
-	}
+	assert.ErrorContains(t, err, "expired", "expired token with another token's certificate")
+
 	survivor := j.mustJoin(other)
 	j.clock.Advance(13 * time.Hour)
 	wantRejection(t, "expired token and certificate", member.Enroll(t.Context()), "expired at")
-	if err := survivor.Enroll(t.Context()); err != nil {
-		t.Errorf("valid token with an expired certificate: %v", err)
-	}
+	assert.NoError(t, survivor.Enroll(t.Context()), "valid token with an expired certificate")
 
 	list, err := j.admin.List(t.Context(), &coordpb.ListTokens{})
-	if err != nil || len(list.Tokens) != 2 || list.Tokens[0].Status != "expired" || list.Tokens[1].Status != "valid" {
-		t.Errorf("got tokens %v (%v), want an expired and a valid one", list, err)
-	}
-	if strings.Contains(j.log.String()+list.String(), secret) {
-		t.Error("the log or the list contains the secret")
-	}
+	require.NoError(t, err)
+	require.Len(t, list.Tokens, 2)
+	assert.Equal(t, "expired", list.Tokens[0].Status)
+	assert.Equal(t, "valid", list.Tokens[1].Status)
+	assert.NotContains(t, j.log.String()+list.String(), secret, "the log or the list contains the secret")
 }
 
 func TestRevocationEvictsWorkers(t *testing.T) {
@@ -157,31 +145,26 @@ func TestRevocationEvictsWorkers(t *testing.T) {
 	token := j.create(time.Hour)
 	id, member := strings.Split(token, ".")[1], j.mustJoin(token)
 	_, ended := j.work(member.ForPeer(auth.Replica), "w", j.log.Logger())
-	if !j.log.Await("joined the coordinator") {
-		t.Fatalf("the worker did not join: %s", &j.log)
-	}
-	if _, err := j.admin.Revoke(t.Context(), &coordpb.RevokeToken{Id: id}); err != nil {
-		t.Fatal(err)
-	}
+	require.Truef(t, j.log.Await("joined the coordinator"), "the worker did not join: %s", &j.log)
+
+	_, err := j.admin.Revoke(t.Context(), &coordpb.RevokeToken{Id: id})
+	require.NoError(t, err)
 	want := "join token " + id + " was revoked"
-	if err, ok := errors.AsType[*worker.PermanentError](await(t, ended, "the eviction")); !ok ||
-		!strings.Contains(err.Error(), want) {
-		t.Errorf("the worker ended with %v, want %q", err, want)
-	}
+	asTypeErr, ok := errors.AsType[*worker.PermanentError](await(t, ended, "the eviction"))
+	require.True(t, ok)
+	assert.Contains(t, asTypeErr.Error(), want)
+
 	wantRejection(t, "renewal", member.Enroll(t.Context()), want)
-	_, err := j.joinAt(j.addr, token)
+	_, err = j.joinAt(j.addr, token)
 	wantRejection(t, "join", err, want)
 	models := coordpb.NewModelsClient(j.dial(member.ForPeer(auth.Replica).ClientCredentials("", false)))
-	if _, err := models.Describe(t.Context(), &coordpb.DescribeModel{}); status.Code(err) != codes.PermissionDenied {
-		t.Errorf("model download: got %v, want PermissionDenied", err)
-	}
+	_, err = models.Describe(t.Context(), &coordpb.DescribeModel{})
+	assert.Equalf(t, codes.PermissionDenied, status.Code(err), "model download: got %v", err)
 }
 
 func TestJoinWaitsForCoordinator(t *testing.T) {
 	token, err := auth.ParseToken(startJoinable(t).create(time.Hour))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	addrs := []string{"127.0.0.1:1"}
 	connect := func(creds credentials.TransportCredentials) (grpc.ClientConnInterface, error) {
 		return client.New(client.Config{Addrs: addrs, Credentials: creds, RetryTimeout: time.Nanosecond})
@@ -197,13 +180,11 @@ func TestJoinWaitsForCoordinator(t *testing.T) {
 		_, err := auth.Join(ctx, cfg)
 		done <- err
 	}()
-	if !log.Await("start the coordinator, or correct its address") {
-		t.Errorf("got the log %q, want a warning with a remedy", log.String())
-	}
+	assert.Truef(t, log.Await("start the coordinator, or correct its address"),
+		"got the log %q, want a warning with a remedy", log.String())
+
 	cancel()
-	if err := <-done; !errors.Is(err, context.Canceled) {
-		t.Errorf("got %v, want Join to retry until it is canceled", err)
-	}
+	assert.ErrorIs(t, <-done, context.Canceled, "want Join to retry until it is canceled")
 }
 
 // Neither another CA's coordinator nor a worker of the same CA receives a token or a session.
@@ -232,14 +213,11 @@ func TestImpostorCoordinator(t *testing.T) {
 	addr := serve(j.mustJoin(token).Transport)
 	_, err = j.joinAt(addr, token)
 	wantRejection(t, "a worker", err, "has the roles worker, want replica")
-	if _, err = member.ForPeer(auth.Replica).Dial(t.Context(), addr, "h2"); err == nil ||
-		!strings.Contains(err.Error(), "has the roles worker, want replica") {
-		t.Errorf("dialing a worker as a coordinator: got %v", err)
-	}
+	_, err = member.ForPeer(auth.Replica).Dial(t.Context(), addr, "h2")
+	assert.ErrorContains(t, err, "has the roles worker, want replica", "dialing a worker as a coordinator")
+
 	conn, err := member.ForPeer(auth.Worker).Dial(t.Context(), addr, "h2")
-	if err != nil {
-		t.Fatalf("dialing a worker as a worker: %v", err)
-	}
+	require.NoError(t, err, "dialing a worker as a worker")
 	conn.Close()
 }
 
@@ -247,28 +225,21 @@ func TestTokenGrantsOnlyWorkerRole(t *testing.T) {
 	j := startJoinable(t)
 	token := j.create(time.Hour)
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	csr, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{
 		DNSNames: []string{"localhost"}, URIs: []*url.URL{{Scheme: certs.RoleScheme, Opaque: "replica"}},
 	}, key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	anonymous := j.withoutCertificate()
 	res, err := coordpb.NewTokensClient(anonymous).Join(t.Context(), &coordpb.JoinRequest{Token: token, Csr: csr})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	leaf, err := x509.ParseCertificate(res.Certificate)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if roles := auth.RolesOf(leaf); !slices.Equal(roles, []auth.Role{auth.Worker}) || leaf.IsCA ||
-		leaf.VerifyHostname("localhost") == nil || leaf.NotAfter.Sub(auth.Start) != 12*time.Hour {
-		t.Errorf("got roles %v for %v until %v, want only worker for 12 hours", roles, leaf.DNSNames, leaf.NotAfter)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, []auth.Role{auth.Worker}, auth.RolesOf(leaf))
+	assert.Falsef(t, leaf.IsCA, "for %v", leaf.DNSNames)
+	require.Error(t, leaf.VerifyHostname("localhost"))
+	assert.Equal(t, 12*time.Hour, leaf.NotAfter.Sub(auth.Start))
+
 	member := j.dial(j.mustJoin(token).ForPeer(auth.Replica).ClientCredentials("", false))
 	for conn, want := range map[*client.Client]codes.Code{
 		anonymous: codes.Unauthenticated, member: codes.PermissionDenied,
@@ -278,9 +249,8 @@ func TestTokenGrantsOnlyWorkerRole(t *testing.T) {
 		if watchErr == nil {
 			_, watchErr = watch.Recv()
 		}
-		if status.Code(createErr) != want || status.Code(watchErr) != want {
-			t.Errorf("got %v and %v, want %v", createErr, watchErr, want)
-		}
+		assert.Equal(t, want, status.Code(createErr))
+		assert.Equal(t, want, status.Code(watchErr))
 	}
 }
 
@@ -292,9 +262,9 @@ func TestJoinsAreRateLimited(t *testing.T) {
 		return status.Code(err)
 	}
 	for i := range 65 {
-		if got := attempt(t.Context()); (got == codes.ResourceExhausted) != (i == 64) {
-			t.Fatalf("attempt %d: got %v, want only the 65th to be limited", i+1, got)
-		}
+		got := attempt(t.Context())
+		require.Equalf(t, i == 64, got == codes.ResourceExhausted,
+			"attempt %d: got %v, want only the 65th to be limited", i+1, got)
 	}
 	j.clock.Advance(time.Second)
 	j.mustJoin(token)

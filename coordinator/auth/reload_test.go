@@ -9,6 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/internal/certs"
 	"github.com/dptune/dpt/internal/testutil"
 )
@@ -17,15 +20,9 @@ import (
 func mustConnect(t *testing.T, server, client *Transport, serverName, clientName string) {
 	t.Helper()
 	m, _ := connect(t, server, client)
-	if m.client != nil {
-		t.Fatalf("client: %v (server: %v)", m.client, m.server)
-	}
-	if got := nameOf(m.clientSaw); got != serverName {
-		t.Errorf("the server shows %s, want %s", got, serverName)
-	}
-	if got := nameOf(m.serverSaw); got != clientName {
-		t.Errorf("the client shows %s, want %s", got, clientName)
-	}
+	require.NoErrorf(t, m.client, "client: %v)", m.server)
+	assert.Equal(t, serverName, nameOf(m.clientSaw), "the server shows")
+	assert.Equal(t, clientName, nameOf(m.serverSaw), "the client shows")
 }
 
 func TestReloadsCertificates(t *testing.T) {
@@ -36,30 +33,25 @@ func TestReloadsCertificates(t *testing.T) {
 	server, client := open(t, sf, c, &log), open(t, cf, c, &log)
 	kept := client.Client("127.0.0.1", "test") // An existing configuration must also reload.
 	mustConnect(t, server, client, "server-1", "client-1")
-	if strings.Contains(log.String(), "read again") {
-		t.Errorf("files that did not change were read again: %s", &log)
-	}
+	assert.NotContains(t, log.String(), "read again", "files that did not change were read again")
 
 	sf.Replace(t, newLeaf(t, ca, "server-2", start), ca)
 	mustConnect(t, server, client, "server-2", "client-1")
 	cf.Replace(t, newLeaf(t, ca, "client-2", start), ca)
 	mustConnect(t, server, client, "server-2", "client-2")
-	if cert, err := kept.GetClientCertificate(nil); err != nil || nameOf(cert.Leaf) != "client-2" {
-		t.Errorf("a kept configuration shows %v, %v, want client-2", nameOf(cert.Leaf), err)
-	}
-	if n := strings.Count(log.String(), `msg="TLS files reloaded"`); n != 2 {
-		t.Errorf("%d lines of files read again, want 2: %s", n, &log)
-	}
+	cert, err := kept.GetClientCertificate(nil)
+	require.NoError(t, err)
+	assert.Equal(t, "client-2", nameOf(cert.Leaf))
+
+	n := strings.Count(log.String(), `msg="TLS files reloaded"`)
+	assert.Equalf(t, 2, n, "%d lines of files read again: %s", n, &log)
 
 	// Overwrite the files in place, keeping their inodes.
 	next := newLeaf(t, ca, "server-3", start)
 	for path, data := range map[string][]byte{sf.Cert: next.CertPEM, sf.Key: next.KeyPEM} {
-		if err := os.WriteFile(path, data, 0o600); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.Chtimes(path, start, start); err != nil { // Force a different modification time.
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(path, data, 0o600))
+		// Force a different modification time.
+		require.NoError(t, os.Chtimes(path, start, start))
 	}
 	mustConnect(t, server, client, "server-3", "client-2")
 }
@@ -82,9 +74,7 @@ func (v *secretVolume) files() Files {
 func (v *secretVolume) Replace(t *testing.T, leaf, ca *certs.KeyPair) {
 	t.Helper()
 	must := func(err error) {
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 	}
 	data, next := filepath.Join(v.dir, "..data"), filepath.Join(v.dir, "..data_tmp")
 	before, _ := os.Readlink(data)
@@ -117,9 +107,10 @@ func TestReloadsSecretVolume(t *testing.T) {
 	mustConnect(t, conf, conf, "a-2", "a-2")
 	volume.Replace(t, newLeaf(t, after, "a-3", start), after)
 	mustConnect(t, conf, conf, "a-3", "a-3")
-	if got := log.String(); strings.Contains(got, "level=ERROR") || strings.Count(got, "TLS files reloaded") != 2 {
-		t.Errorf("want each of the two versions loaded once, without errors: %s", got)
-	}
+	got := log.String()
+	assert.NotContains(t, got, "level=ERROR", "without errors")
+	assert.Equal(t, 2, strings.Count(got, "TLS files reloaded"),
+		"want each of the two versions loaded once, without errors")
 }
 
 func TestReplacesExpiredCertificate(t *testing.T) {
@@ -131,9 +122,9 @@ func TestReplacesExpiredCertificate(t *testing.T) {
 	server, client := open(t, sf, c, &log), open(t, cf, c, &log)
 	mustConnect(t, server, client, "server", "client")
 	c.advance(23*time.Hour + 30*time.Minute)
-	if m, _ := connect(t, server, client); m.client == nil || !strings.Contains(m.client.Error(), "has expired") {
-		t.Fatalf("expired server: %v", m.client)
-	}
+	m, _ := connect(t, server, client)
+	require.ErrorContains(t, m.client, "has expired", "expired server")
+
 	sf.Replace(t, newLeaf(t, ca, "server-2", start), ca)
 	mustConnect(t, server, client, "server-2", "client")
 }
@@ -163,10 +154,9 @@ func TestBrokenFilesLeaveTheOldCertificate(t *testing.T) {
 			mustConnect(t, conf, conf, "a", "a")
 		}
 		got := log.String()
-		if strings.Count(got, "level=ERROR") != 1 || !strings.Contains(got, c.want) ||
-			!strings.Contains(got, "keeping the previous certificate") {
-			t.Errorf("want one error with %q, got: %s", c.want, got)
-		}
+		assert.Equal(t, 1, strings.Count(got, "level=ERROR"))
+		assert.Contains(t, got, c.want)
+		assert.Contains(t, got, "keeping the previous certificate")
 	}
 	log.Reset()
 	f.Replace(t, newLeaf(t, ca, "d", start), ca)
@@ -206,13 +196,9 @@ func TestCARotation(t *testing.T) {
 	both("a-2", "b-2")
 
 	stale := open(t, files(t, newLeaf(t, before, "stale", start), before, after), c, &log)
-	if _, refused := connect(t, a, stale); refused == nil ||
-		!strings.Contains(refused.Error(), "does not know the CA") {
-		t.Errorf("a certificate of the CA that went: %v", refused)
-	}
-	if strings.Contains(log.String(), "level=ERROR") {
-		t.Errorf("the change was not smooth: %s", &log)
-	}
+	_, refused := connect(t, a, stale)
+	assert.ErrorContains(t, refused, "does not know the CA", "a certificate of the CA that went")
+	assert.NotContains(t, log.String(), "level=ERROR", "the change was not smooth")
 }
 
 // Concurrent reloads must not race or pair a certificate with the wrong key.
@@ -225,9 +211,8 @@ func TestConcurrentReload(t *testing.T) {
 	for range 4 {
 		wg.Go(func() {
 			for range 10 {
-				if m, _ := connect(t, conf, conf); m.client != nil {
-					t.Errorf("while files change: %v", m.client)
-				}
+				m, _ := connect(t, conf, conf)
+				assert.NoError(t, m.client, "while files change")
 			}
 		})
 	}

@@ -2,7 +2,6 @@ package auth
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -11,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
@@ -38,17 +39,13 @@ func (i *issuer) Invoke(_ context.Context, _ string, args, reply any, _ ...grpc.
 func TestRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ca, err := OpenAuthority(t.TempDir(), time.Now)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		coordinator := &issuer{ca: ca}
 		coordinator.code.Store(uint32(codes.ResourceExhausted))
 		time.AfterFunc(time.Minute, func() { coordinator.code.Store(uint32(codes.OK)) })
 		connect := func(credentials.TransportCredentials) (grpc.ClientConnInterface, error) { return coordinator, nil }
 		m, err := Join(t.Context(), JoinConfig{Addrs: []string{"a:1"}, Token: ca.NewToken(), Connect: connect})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		ended := make(chan error, 1)
 		go func() { ended <- m.Renew(t.Context()) }()
 		for _, test := range []struct {
@@ -65,38 +62,32 @@ func TestRenewal(t *testing.T) {
 			coordinator.code.Store(uint32(test.code))
 			time.Sleep(test.wait)
 			synctest.Wait()
-			if newKey := pinOf(m.Leaf()) != pinOf(before); newKey != test.renewed {
-				t.Errorf("after %v with code %v: new key is %v, want %v", test.wait, test.code, newKey, test.renewed)
-			}
+			newKey := pinOf(m.Leaf()) != pinOf(before)
+			assert.Equalf(t, test.renewed, newKey, "after %v with code %v: new key", test.wait, test.code)
 		}
 		coordinator.code.Store(uint32(codes.PermissionDenied))
-		if _, ok := errors.AsType[*JoinError](<-ended); !ok {
-			t.Error("a rejected renewal does not end with a JoinError")
-		}
+		assert.ErrorAs(t, <-ended, new(*JoinError), "a rejected renewal does not end with a JoinError")
 	})
 }
 
 func TestFormattingHidesToken(t *testing.T) {
 	ca, err := OpenAuthority(t.TempDir(), time.Now)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	token := ca.NewToken()
 	var b strings.Builder
 	fmt.Fprintf(&b, "%v %s %+v", token, &token, JoinConfig{Token: token})
 	slog.New(slog.NewJSONHandler(&b, nil)).Info("", "token", token)
 	_, err = ParseToken(token.Reveal() + "x")
 	fmt.Fprint(&b, err)
-	if strings.Contains(b.String(), token.secret) || err == nil {
-		t.Errorf("got %s, want an error and no secret", &b)
-	}
+	assert.NotContains(t, b.String(), token.secret)
+	assert.Error(t, err)
 }
 
 func FuzzParseToken(f *testing.F) {
 	f.Add("dpt1.0123abcd." + strings.Repeat("A", 26) + "." + strings.Repeat("B", 52) + "\n")
 	f.Fuzz(func(t *testing.T, text string) {
-		if token, err := ParseToken(text); err == nil && token.Reveal() != strings.TrimSpace(text) {
-			t.Errorf("%q was parsed as %q", text, token.Reveal())
+		if token, err := ParseToken(text); err == nil {
+			assert.Equalf(t, strings.TrimSpace(text), token.Reveal(), "%q", text)
 		}
 	})
 }

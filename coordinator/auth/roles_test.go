@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 )
 
 func TestPolicyCheck(t *testing.T) {
@@ -30,11 +32,7 @@ func TestPolicyCheck(t *testing.T) {
 			cert.URIs = append(cert.URIs, &url.URL{Scheme: scheme, Opaque: role})
 		}
 		got := slices.DeleteFunc(slices.Clone(AllRoles), func(r Role) bool { return test.policy.Check(cert, r) != nil })
-		if !slices.Equal(got, test.want) {
-			t.Errorf("URIs %q with policy %v: got roles %v, want %v", test.uris, test.policy, got, test.want)
-		}
-		if test.policy.Check(cert) == nil {
-			t.Errorf("URIs %q: authorized for an RPC that allows no role", test.uris)
-		}
+		assert.Equalf(t, test.want, got, "URIs %q with policy %v", test.uris, test.policy)
+		assert.Errorf(t, test.policy.Check(cert), "URIs %q: authorized for an RPC that allows no role", test.uris)
 	}
 }

@@ -2,15 +2,15 @@ package auth
 
 import (
 	"context"
-	"errors"
 	"io"
 	"net"
-	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/internal/testutil"
 )
@@ -44,34 +44,31 @@ func TestStreams(t *testing.T) {
 	echo(t, server.Listen(l, "replicas", "dpt-test"))
 
 	conn, err := client.Dial(t.Context(), addr, "dpt-test")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	const said = "the dialing side speaks first"
 	got := make([]byte, len(said))
-	if _, err := conn.Write([]byte(said)); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := io.ReadFull(conn, got); err != nil || string(got) != said {
-		t.Fatalf("echo %q, %v", got, err)
-	}
+	_, err = conn.Write([]byte(said))
+	require.NoError(t, err)
+	_, err = io.ReadFull(conn, got)
+	require.NoError(t, err)
+	require.Equal(t, said, string(got))
+
 	conn.Close()
 
 	var refused *RefusedError
-	if _, err := foreign.Dial(t.Context(), addr, "dpt-test"); !errors.As(err, &refused) ||
-		!strings.Contains(err.Error(), "it does not know the CA") {
-		t.Errorf("untrusted client: got %v, want a rejection with the reason", err)
-	}
-	if !log.Await(`msg="connection refused" port_for=replicas`, "unknown authority") {
-		t.Errorf("the server logs %s", &log)
-	}
-	if _, err := client.Dial(t.Context(), addr, "another"); !errors.As(err, &refused) ||
-		!strings.Contains(err.Error(), "it serves another protocol on this port") {
-		t.Errorf("wrong protocol: got %v, want a rejection with the reason", err)
-	}
-	if _, err := client.Dial(t.Context(), "localhost:1", "dpt-test"); err == nil || errors.As(err, &refused) {
-		t.Errorf("closed port: got %v, want a connection error", err)
-	}
+	_, err = foreign.Dial(t.Context(), addr, "dpt-test")
+	require.ErrorAs(t, err, &refused, "untrusted client")
+	assert.ErrorContains(t, err, "it does not know the CA", "untrusted client")
+	assert.Truef(t, log.Await(`msg="connection refused" port_for=replicas`, "unknown authority"),
+		"the server logs %s", &log)
+
+	_, err = client.Dial(t.Context(), addr, "another")
+	require.ErrorAs(t, err, &refused, "wrong protocol")
+	assert.ErrorContains(t, err, "it serves another protocol on this port", "wrong protocol")
+
+	_, err = client.Dial(t.Context(), "localhost:1", "dpt-test")
+	require.Error(t, err, "closed port")
+	assert.NotErrorAs(t, err, &refused, "closed port")
 
 	// The dialed name is verified, even if the certificate is valid for the IP address.
 	client.dialer.Lookup = func(context.Context, string) ([]string, error) {
@@ -84,10 +81,12 @@ func TestStreams(t *testing.T) {
 		conn.Close()
 	}
 	_, err = client.Dial(t.Context(), "other:"+port, "dpt-test")
-	if !errors.As(err, &refused) || !strings.Contains(err.Error(), "other:"+port+" (127.0.0.1:"+port+") has an "+
-		`untrusted certificate, "a"`) || !strings.Contains(err.Error(), "not other") {
-		t.Errorf("wrong name: got %v, want a rejection with the reason", err)
-	}
+	require.ErrorAs(t, err, &refused, "wrong name")
+	require.ErrorContains(t, err, "other:"+port+" (127.0.0.1:"+port+") has an "+
+		`untrusted certificate, "a"`,
+		"wrong name")
+	assert.ErrorContains(t, err, "not other", "wrong name")
+
 	client.serverNames = map[Role]string{Replica: "a"}
 	if conn, err := client.ForPeer(Replica).Dial(t.Context(), "other:"+port, "dpt-test"); err != nil {
 		t.Errorf("another name with --tls-server-name: %v", err)
@@ -97,9 +96,10 @@ func TestStreams(t *testing.T) {
 
 	plain := Plain(clientLog.Logger())
 	open := testutil.Listen(t)
-	if plain.Listen(open, "replicas", "dpt-test") != open || plain.Server("x") != nil || plain.Client("a", "x") != nil {
-		t.Error("without TLS something is secured")
-	}
+	assert.True(t, plain.Listen(open, "replicas", "dpt-test") == open, "without TLS something is secured")
+	require.Nil(t, plain.Server("x"), "without TLS something is secured")
+	assert.Nil(t, plain.Client("a", "x"), "without TLS something is secured")
+
 	echo(t, open)
 	if conn, err := plain.Dial(t.Context(), open.Addr().String(), "dpt-test"); err != nil {
 		t.Errorf("without TLS: %v", err)
@@ -141,9 +141,9 @@ func TestRaftTransport(t *testing.T) {
 		rpc.Respond(&raft.RequestVoteResponse{Term: rpc.Command.(*raft.RequestVoteRequest).Term, Granted: true}, nil)
 	}()
 	var resp raft.RequestVoteResponse
-	if err := a.RequestVote("b", b.LocalAddr(), &raft.RequestVoteRequest{Term: 7}, &resp); err != nil ||
-		resp.Term != 7 || !resp.Granted {
-		t.Errorf("vote: %+v, %v", resp, err)
-	}
+	require.NoError(t, a.RequestVote("b", b.LocalAddr(), &raft.RequestVoteRequest{Term: 7}, &resp), "vote")
+	assert.Equal(t, uint64(7), resp.Term, "vote")
+	assert.Truef(t, resp.Granted, "vote: %+v", resp)
+
 	<-answered
 }

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/internal/certs"
 	"github.com/dptune/dpt/internal/testutil"
 )
@@ -40,9 +42,7 @@ func (c *clock) advance(d time.Duration) {
 func newCA(t testing.TB, name string) *certs.KeyPair {
 	t.Helper()
 	ca, err := certs.NewCA(name, certs.ValidFor(start, 240*time.Hour))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return ca
 }
 
@@ -50,9 +50,7 @@ func newCA(t testing.TB, name string) *certs.KeyPair {
 func newLeaf(t testing.TB, ca *certs.KeyPair, name string, from time.Time) *certs.KeyPair {
 	t.Helper()
 	leaf, err := certs.Issue(ca, []string{name}, nil, certs.Validity{From: from, Until: from.Add(24 * time.Hour)})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return leaf
 }
 
@@ -88,9 +86,7 @@ func (r *LogBuffer) Logger() *slog.Logger {
 func open(t testing.TB, f Files, c *clock, r *LogBuffer) *Transport {
 	t.Helper()
 	conf, err := openWithClock(f, c.now, r.Logger())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return conf
 }
 
@@ -126,9 +122,7 @@ func connect(t testing.TB, server, client *Transport) (m handshakeResult, refuse
 		}
 	}()
 	raw, err := net.Dial("tcp", l.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer raw.Close()
 	creds := client.ClientCredentials("the coordinator", true)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -7,9 +7,11 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/ids"
 )
@@ -17,9 +19,7 @@ import (
 func open(t *testing.T, dir string) *Store {
 	t.Helper()
 	s, err := Open(dir, slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return s
 }
 
@@ -53,9 +53,10 @@ func get(s *Store, d ids.Digest) ([]byte, error) {
 func files(t *testing.T, dir string) (names []string) {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
-	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		t.Fatal(err)
+	if err != nil {
+		require.ErrorIs(t, err, os.ErrNotExist)
 	}
+
 	for _, e := range entries {
 		names = append(names, e.Name())
 	}
@@ -65,46 +66,41 @@ func files(t *testing.T, dir string) (names []string) {
 func TestPersistence(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "blobs")
 	s := open(t, dir)
-	if s.Any() || len(files(t, dir)) > 0 {
-		t.Error("a store without blobs has files")
-	}
+	assert.False(t, s.Any(), "a store without blobs has files")
+	assert.Empty(t, files(t, dir), "a store without blobs has files")
+
 	for _, data := range [][]byte{[]byte("one"), bytes.Repeat([]byte("two"), 100), {7}} {
 		b := blobOf(data)
-		if s.Has(b.Digest) {
-			t.Errorf("the store has %q before it was written", data)
-		}
+		assert.Falsef(t, s.Has(b.Digest), "the store has %q before it was written", data)
+
 		for range 2 { // Storing is idempotent.
-			if err := put(s, b, data); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, put(s, b, data))
 		}
 		for _, s := range []*Store{s, open(t, dir)} {
-			if got, err := get(s, b.Digest); !s.Has(b.Digest) || err != nil || !bytes.Equal(got, data) {
-				t.Errorf("got %q (%v), want %q", got, err, data)
-			}
+			got, err := get(s, b.Digest)
+			assert.True(t, s.Has(b.Digest))
+			require.NoError(t, err)
+			assert.Equal(t, data, got)
 		}
 	}
-	if _, err := get(s, ids.Sum([]byte("other"))); !errors.Is(err, ErrMissing) {
-		t.Errorf("a blob that the store does not have: %v", err)
-	}
+	_, err := get(s, ids.Sum([]byte("other")))
+	assert.ErrorIs(t, err, ErrMissing, "a blob that the store does not have")
 
 	// A reader of a blob that is removed meanwhile still reads all of it.
 	one := ids.Sum([]byte("one"))
 	r, err := s.Open(one)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	keep := ids.Sum([]byte{7})
-	if err := s.Keep(func(d ids.Digest) bool { return d == keep }); err != nil {
-		t.Fatal(err)
-	}
-	if got, err := io.ReadAll(r); err != nil || string(got) != "one" {
-		t.Errorf("read %q (%v) of a blob that was removed meanwhile, want all of it", got, err)
-	}
+	require.NoError(t, s.Keep(func(d ids.Digest) bool { return d == keep }))
+	got, err := io.ReadAll(r)
+	require.NoError(t, err)
+	assert.Equal(t, "one", string(got), "of a blob that was removed meanwhile")
+
 	r.Close()
-	if names := files(t, dir); len(names) != 1 || names[0] != keep.String() || s.Has(one) {
-		t.Errorf("files %v are left, want %s", names, keep)
-	}
+	names := files(t, dir)
+	require.Len(t, names, 1)
+	assert.Equal(t, keep.String(), names[0])
+	assert.False(t, s.Has(one))
 }
 
 // A write with the wrong content leaves no file and does not affect other blobs.
@@ -112,9 +108,7 @@ func TestWrongBytesLeaveNothing(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
 	old := []byte("the old one")
-	if err := put(s, blobOf(old), old); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, put(s, blobOf(old), old))
 	data := []byte("what was announced")
 	b := blobOf(data)
 	for _, c := range []struct {
@@ -129,16 +123,15 @@ func TestWrongBytesLeaveNothing(t *testing.T) {
 			"has digest " + ids.Sum(bytes.ToUpper(data)).Short() + ", want " + b.Digest.Short()},
 	} {
 		err := put(s, b, c.data)
-		if content, ok := errors.AsType[*ContentError](err); !ok || !strings.Contains(content.Text, c.want) {
-			t.Errorf("%s: error %v, want one with %q", c.name, err, c.want)
-		}
-		if s.Has(b.Digest) || len(files(t, dir)) != 1 {
-			t.Errorf("%s leaves %v, want the old blob alone", c.name, files(t, dir))
-		}
+		content, ok := errors.AsType[*ContentError](err)
+		require.Truef(t, ok, "%s: error %v", c.name, err)
+		assert.Containsf(t, content.Text, c.want, "%s: error %v", c.name, err)
+		assert.False(t, s.Has(b.Digest), c.name)
+		assert.Len(t, files(t, dir), 1, c.name)
 	}
-	if got, err := get(s, ids.Sum(old)); err != nil || !bytes.Equal(got, old) {
-		t.Errorf("the old blob is %q (%v)", got, err)
-	}
+	got, err := get(s, ids.Sum(old))
+	require.NoError(t, err)
+	assert.Equal(t, old, got)
 }
 
 // full is a disk with room for a few more bytes, and may fail to sync.
@@ -174,31 +167,27 @@ func TestFullDisk(t *testing.T) {
 	dir := t.TempDir()
 	disk := &full{directory: directory{path: dir}, room: 1 << 20}
 	s, err := OpenOn(disk, dir, slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	old, data := []byte("the old one"), []byte("the new one")
-	if err := put(s, blobOf(old), old); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, put(s, blobOf(old), old))
 	disk.room = 5
 	err = put(s, blobOf(data), data)
-	if !errors.Is(err, syscall.ENOSPC) ||
-		!strings.Contains(err.Error(), "after 5 bytes of 11") || !strings.Contains(err.Error(), dir) {
-		t.Errorf("error %v, want one that names the file, the bytes written and why", err)
-	}
-	if s.Has(ids.Sum(data)) || !s.Has(ids.Sum(old)) || len(files(t, dir)) != 1 {
-		t.Errorf("files %v are left, want the old blob's", files(t, dir))
-	}
+	require.ErrorIs(t, err, syscall.ENOSPC, "the bytes written and why")
+	require.ErrorContains(t, err, "after 5 bytes of 11", "the bytes written and why")
+	assert.ErrorContains(t, err, dir, "the bytes written and why")
+	assert.False(t, s.Has(ids.Sum(data)))
+	assert.True(t, s.Has(ids.Sum(old)))
+	assert.Len(t, files(t, dir), 1)
+
 	disk.room, disk.syncErr = 1<<20, syscall.EIO
 	err = put(s, blobOf(data), data)
-	if !errors.Is(err, syscall.EIO) || s.Has(ids.Sum(data)) || len(files(t, dir)) != 1 {
-		t.Errorf("a blob that could not be made durable: %v, files %v", err, files(t, dir))
-	}
+	assert.ErrorIs(t, err, syscall.EIO, "a blob that could not be made durable")
+	assert.False(t, s.Has(ids.Sum(data)), "a blob that could not be made durable")
+	assert.Len(t, files(t, dir), 1, "a blob that could not be made durable")
+
 	disk.syncErr = nil
-	if err := put(s, blobOf(data), data); err != nil || !s.Has(ids.Sum(data)) {
-		t.Errorf("with room again: %v", err)
-	}
+	require.NoError(t, put(s, blobOf(data), data), "with room again")
+	assert.True(t, s.Has(ids.Sum(data)), "with room again")
 }
 
 // Reads detect corruption, and reopening the store sets the corrupt blob aside.
@@ -218,46 +207,33 @@ func TestCorruption(t *testing.T) {
 			dir := t.TempDir()
 			s := open(t, dir)
 			for _, data := range [][]byte{good, bad} {
-				if err := put(s, blobOf(data), data); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, put(s, blobOf(data), data))
 			}
 			d := ids.Sum(bad)
 			partial := d.String() + ".3.tmp"
 			for name, data := range map[string][]byte{d.String(): c.data, partial: {'x'}, "stray": {'x'}} {
-				if err := os.WriteFile(filepath.Join(dir, name), data, 0o644); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, os.WriteFile(filepath.Join(dir, name), data, 0o644))
 			}
 			_, err := get(s, d)
-			if !errors.Is(err, ErrCorrupt) ||
-				!strings.Contains(err.Error(), c.read) || !strings.Contains(err.Error(), dir) {
-				t.Errorf("read with %v, want an error that names the file and %q", err, c.read)
-			}
+			require.ErrorIs(t, err, ErrCorrupt)
+			require.ErrorContains(t, err, c.read)
+			assert.ErrorContains(t, err, dir)
 
 			var log bytes.Buffer
 			again, err := Open(dir, slog.New(slog.NewTextHandler(&log, nil)))
-			if err != nil {
-				t.Fatal(err)
-			}
-			if again.Has(d) || !again.Has(ids.Sum(good)) {
-				t.Errorf("opened again the store has the corrupt blob: %v, the good one: %v; want the good one alone",
-					again.Has(d), again.Has(ids.Sum(good)))
-			}
+			require.NoError(t, err)
+			assert.False(t, again.Has(d), "opened again the store has the corrupt blob, the good one")
+			assert.True(t, again.Has(ids.Sum(good)), "opened again the store has the corrupt blob, the good one")
+
 			for _, want := range []string{c.logged, "stray"} {
-				if !strings.Contains(log.String(), want) {
-					t.Errorf("opened again the store does not log %q:\n%s", want, &log)
-				}
+				assert.Containsf(t, log.String(), want, "opened again the store does not log %q", want)
 			}
-			if _, err := os.Stat(filepath.Join(dir, partial)); !errors.Is(err, os.ErrNotExist) {
-				t.Error("the partial file of a crashed process was not removed")
-			}
-			if err := put(again, blobOf(bad), bad); err != nil || !again.Has(d) {
-				t.Errorf("the corrupt blob cannot be stored again: %v", err)
-			}
-			if err := again.Discard(d); err != nil || again.Has(d) {
-				t.Errorf("discarded: %v", err)
-			}
+			_, err = os.Stat(filepath.Join(dir, partial))
+			assert.ErrorIs(t, err, os.ErrNotExist, "the partial file of a crashed process was not removed")
+			require.NoError(t, put(again, blobOf(bad), bad), "the corrupt blob cannot be stored again")
+			assert.True(t, again.Has(d), "the corrupt blob cannot be stored again")
+			require.NoError(t, again.Discard(d), "discarded")
+			assert.False(t, again.Has(d), "discarded")
 		})
 	}
 }

@@ -3,9 +3,11 @@ package client
 import (
 	"context"
 	"net"
-	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -18,9 +20,7 @@ func TestResolvesNames(t *testing.T) {
 	t.Setenv("HTTPS_PROXY", "http://127.0.0.1:9")
 	addr, raft := coordtest.Start(t, "a", false)
 	_, port, err := net.SplitHostPort(addr)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	lookup := func(_ context.Context, host string) ([]string, error) {
 		if host != "trainer.test" {
 			return nil, &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}
@@ -32,14 +32,13 @@ func TestResolvesNames(t *testing.T) {
 		replica := &coordpb.Replica{Id: "a", Addr: raft}
 		return coordpb.NewReplicasClient(c).Add(t.Context(), &coordpb.AddReplica{Replica: replica})
 	}
-	if list, err := ask("trainer.test", RetryForever); err != nil || len(list.Replicas) != 1 {
-		t.Errorf("replicas %v, %v; want one", list, err)
-	}
+	list, err := ask("trainer.test", RetryForever)
+	require.NoError(t, err)
+	assert.Len(t, list.Replicas, 1)
+
 	_, err = ask("other.test", time.Nanosecond)
 	want := "coordinator other.test:" + port + ": cannot resolve other.test: no such host"
-	if err == nil || !strings.Contains(err.Error(), want) {
-		t.Errorf("unknown name: %v, want %q", err, want)
-	}
+	assert.ErrorContains(t, err, want, "unknown name")
 }
 
 // The client can reach only a follower, as with kubectl port-forward.
@@ -56,40 +55,35 @@ func TestRelaysThroughFollower(t *testing.T) {
 	})
 	c := newClient(t, Config{Addrs: []string{leader}, RetryTimeout: RetryForever})
 	add := &coordpb.AddReplica{Replica: &coordpb.Replica{Id: "b", Addr: raft}}
-	if _, err := coordpb.NewReplicasClient(c).Add(t.Context(), add); err != nil {
-		t.Fatal(err)
-	}
+	_, err := coordpb.NewReplicasClient(c).Add(t.Context(), add)
+	require.NoError(t, err)
 	c = newClient(t, Config{Addrs: []string{other}, RetryTimeout: RetryForever})
 	list, err := c.List(t.Context(), false)
-	if err != nil || list.Leader != "a" || len(list.Jobs) != 1 {
-		t.Fatalf("list: %v, %v; want the leader's with one job", list, err)
-	}
+	require.NoError(t, err, "list")
+	require.Equal(t, "a", list.Leader, "list")
+	require.Len(t, list.Jobs, 1, "list")
+
 	watched, err := CurrentState(t.Context(), coordpb.NewJobsClient(c), &coordpb.WatchJob{Job: list.Jobs[0].Id})
-	if err != nil || watched.GetJob().GetId() != list.Jobs[0].Id {
-		t.Errorf("watch: %v, %v; want an update of job %s", watched, err, list.Jobs[0].Id)
-	}
+	require.NoError(t, err, "watch")
+	assert.Equal(t, list.Jobs[0].Id, watched.GetJob().GetId(), "watch")
+
 	// Membership changes are not relayed.
 	c.cfg.RetryTimeout = time.Nanosecond
 	_, err = coordpb.NewReplicasClient(c).Remove(t.Context(), &coordpb.RemoveReplica{Id: "b"})
-	if err == nil || !strings.Contains(err.Error(), inside) {
-		t.Errorf("remove: got %v, want %s to be unreachable", err, inside)
-	}
+	assert.ErrorContains(t, err, inside, "remove")
 }
 
 func TestNewRejectsInvalidConfig(t *testing.T) {
 	for _, cfg := range []Config{{}, {Addrs: []string{"no-port"}}, {Addrs: []string{"h:1"}, Timeout: -1}} {
-		if _, err := New(cfg); err == nil {
-			t.Errorf("New(%+v) succeeded", cfg)
-		}
+		_, err := New(cfg)
+		assert.Errorf(t, err, "New(%+v) succeeded", cfg)
 	}
 }
 
 func newClient(t *testing.T, cfg Config) *Client {
 	t.Helper()
 	c, err := New(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return c
 }
 
@@ -98,7 +92,5 @@ func TestUnreachableCoordinatorHasRemedy(t *testing.T) {
 	if err == nil {
 		_, err = c.List(t.Context(), false)
 	}
-	if err == nil || !strings.Contains(err.Error(), "check the address") {
-		t.Errorf("got %v, want a remedy", err)
-	}
+	assert.ErrorContains(t, err, "check the address")
 }

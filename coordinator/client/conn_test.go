@@ -1,9 +1,11 @@
 package client
 
 import (
-	"errors"
 	"io"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/internal/dial"
 	"github.com/dptune/dpt/internal/testutil"
@@ -28,16 +30,9 @@ func TestLingering(t *testing.T) {
 		ended <- err
 	}()
 	c, err := lingering(dial.Dialer{}.Dial)(t.Context(), l.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := io.ReadFull(c, make([]byte, 1)); err != nil {
-		t.Fatal(err)
-	}
-	if err := c.Close(); err != nil {
-		t.Error(err)
-	}
-	if err := <-ended; !errors.Is(err, io.EOF) {
-		t.Errorf("the peer sees %v, want %v", err, io.EOF)
-	}
+	require.NoError(t, err)
+	_, err = io.ReadFull(c, make([]byte, 1))
+	require.NoError(t, err)
+	assert.NoError(t, c.Close())
+	assert.ErrorIs(t, <-ended, io.EOF, "the peer sees")
 }

@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -15,19 +18,16 @@ import (
 func TestLargeRequest(t *testing.T) {
 	addr, _ := coordtest.Start(t, "a", false, func(c *coordinator.Config) { c.Queue = true })
 	c, err := client.New(client.Config{Addrs: []string{addr}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	names := make([]string, 500)
 	for i := range names {
 		names[i] = fmt.Sprintf("%0100d", i)
 	}
 	last := names[len(names)-1]
-	if _, err := c.Submit(t.Context(), last, job.DefaultSettings()); err != nil {
-		t.Fatal(err)
-	}
+	_, err = c.Submit(t.Context(), last, job.DefaultSettings())
+	require.NoError(t, err)
 	list, err := coordpb.NewJobsClient(c).List(t.Context(), &coordpb.ListJobs{Names: names})
-	if err != nil || len(list.Jobs) != 1 || list.Jobs[0].Name != last {
-		t.Errorf("got %v, %v, want only the job %s", list.GetJobs(), err, last)
-	}
+	require.NoError(t, err)
+	require.Len(t, list.Jobs, 1)
+	assert.Equal(t, last, list.Jobs[0].Name)
 }

@@ -4,9 +4,10 @@ import (
 	"context"
 	"errors"
 	"io"
-	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -68,18 +69,12 @@ func TestWatcherResumes(t *testing.T) {
 			evaluations = append(evaluations, e.Step)
 		}
 	}}
-	if err := w.Watch(t.Context(), jobs); err == nil {
-		t.Error("no error from a stream that breaks off")
-	}
-	if err := w.Watch(t.Context(), jobs); err != nil {
-		t.Error(err)
-	}
-	if !slices.Equal(steps, []int64{123_456, 123_457}) || !slices.Equal(evaluations, []int64{120_000, 123_457}) {
-		t.Errorf("saw steps %v and evaluations %v, want each once", steps, evaluations)
-	}
-	if !slices.Equal(jobs.cursors, []int64{0, 123_456}) {
-		t.Errorf("requested the steps after %v, want only unseen steps", jobs.cursors)
-	}
+	assert.Error(t, w.Watch(t.Context(), jobs), "no error from a stream that breaks off")
+	assert.NoError(t, w.Watch(t.Context(), jobs))
+	assert.Equal(t, []int64{123_456, 123_457}, steps)
+	assert.Equal(t, []int64{120_000, 123_457}, evaluations)
+	assert.Equal(t, []int64{0, 123_456}, jobs.cursors, "requested the steps after, want only unseen steps")
+
 	if w.Job().GetName() != "cb-1" {
 		t.Errorf("the job is %v", w.Job())
 	}
@@ -110,8 +105,6 @@ func TestWatcherEndsWithItsContext(t *testing.T) {
 		ended := make(chan error)
 		go func() { ended <- (&Watcher{OnUpdate: func(*coordpb.JobUpdate) {}}).Watch(ctx, silentJobs{}) }()
 		cancel()
-		if err := <-ended; err == nil {
-			t.Fatal("got no error for an unfinished job")
-		}
+		require.Error(t, <-ended, "got no error for an unfinished job")
 	}
 }

@@ -2,8 +2,10 @@ package fsm
 
 import (
 	"slices"
-	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/ids"
@@ -24,15 +26,16 @@ func TestBlobs(t *testing.T) {
 	}
 	mustKeep()
 	mustApply(t, m, queued("x"), withBlob(started("x", 4)))
-	if m.State() != nil || m.Blob() != blob(0) {
-		t.Errorf("the state is %q and the blob %v, want no state and %v", m.State(), m.Blob(), blob(0))
-	}
+	require.Nil(t, m.State())
+	assert.Equal(t, blob(0), m.Blob())
+
 	mustKeep(blob(0))
 	mustApply(t, m, generation(1, 0, "a"), evaluation(0, 10), offer(1, 2))
 	mustKeep(blob(0), blob(2))
-	if o := m.Offered(); o == nil || *o != (Offer{1, 2, blob(2)}) {
-		t.Errorf("offered is %+v", m.Offered())
-	}
+	o := m.Offered()
+	require.NotNil(t, o)
+	assert.Equal(t, Offer{1, 2, blob(2)}, *o)
+
 	mustApply(t, m, steps(withBlob(step(1, 2)), step(1, 1)))
 	mustKeep(blob(2), blob(0))
 	mustApply(t, m, evaluation(2, 30), offer(1, 3))
@@ -41,9 +44,7 @@ func TestBlobs(t *testing.T) {
 	// An offer from the previous generation can no longer be committed.
 	mustApply(t, m, generation(2, 2, "a"))
 	mustKeep(blob(2))
-	if m.Offered() != nil {
-		t.Errorf("%+v is offered after its generation", m.Offered())
-	}
+	assert.Nil(t, m.Offered())
 
 	// An inline state may follow blob states.
 	mustApply(t, m, step(2, 3))
@@ -130,8 +131,7 @@ func TestRestoreRefusesBlobs(t *testing.T) {
 		{"state of generation 9 offered, current is 1", func(s *fsmpb.Snapshot) { s.Offered.Generation = 9 }},
 		{"state digest of 0 bytes, want 32", func(s *fsmpb.Snapshot) { s.StateDigest = nil }},
 	} {
-		if err := New().Restore(edited(t, m, c.change)); err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("error %v, want one with %q", err, c.want)
-		}
+		err := New().Restore(edited(t, m, c.change))
+		assert.ErrorContains(t, err, c.want)
 	}
 }

@@ -1,12 +1,11 @@
 package fsm
 
 import (
-	"bytes"
-	"errors"
 	"fmt"
-	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
@@ -154,9 +153,7 @@ func edit[T any](e *fsmpb.Entry, body func(*fsmpb.Entry) T, change func(T)) *fsm
 func encode(t *testing.T, e *fsmpb.Entry) []byte {
 	t.Helper()
 	data, err := Encode(e)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return data
 }
 
@@ -173,29 +170,24 @@ func apply(t *testing.T, m *Machine, entries ...*fsmpb.Entry) error {
 
 func mustApply(t *testing.T, m *Machine, entries ...*fsmpb.Entry) {
 	t.Helper()
-	if err := apply(t, m, entries...); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, apply(t, m, entries...))
 }
 
 // mustReject checks that m rejects e with an error that contains want, and does not change.
 func mustReject(t *testing.T, m *Machine, what string, e *fsmpb.Entry, want string) {
 	t.Helper()
 	before := snapshot(t, m)
-	if err := apply(t, m, e); !errors.Is(err, ErrRejected) || !strings.Contains(err.Error(), want) {
-		t.Errorf("%s: error %v, want a rejection with %q", what, err, want)
+	err := apply(t, m, e)
+	if assert.ErrorIs(t, err, ErrRejected, what) {
+		assert.ErrorContains(t, err, want, what)
 	}
-	if !bytes.Equal(before, snapshot(t, m)) {
-		t.Errorf("%s: the rejected entry changed the machine", what)
-	}
+	assert.Equalf(t, snapshot(t, m), before, "%s: the rejected entry changed the machine", what)
 }
 
 func snapshot(t *testing.T, m *Machine) []byte {
 	t.Helper()
 	data, err := m.Snapshot()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return data
 }
 
@@ -204,12 +196,9 @@ func restored(t *testing.T, m *Machine) *Machine {
 	t.Helper()
 	n := New()
 	data := snapshot(t, m)
-	if err := n.Restore(data); err != nil {
-		t.Fatal(err)
-	}
-	if !bytes.Equal(data, snapshot(t, n)) {
-		t.Fatal("the restored machine's snapshot differs")
-	}
+	require.NoError(t, n.Restore(data))
+	require.Equal(t, snapshot(t, n), data, "the restored machine's snapshot differs")
+
 	return n
 }
 
@@ -217,13 +206,9 @@ func restored(t *testing.T, m *Machine) *Machine {
 func edited(t *testing.T, m *Machine, change func(*fsmpb.Snapshot)) []byte {
 	t.Helper()
 	s := new(fsmpb.Snapshot)
-	if err := unseal(snapshot(t, m), s); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, unseal(snapshot(t, m), s))
 	change(s)
 	data, err := proto.Marshal(s)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return seal(data)
 }

@@ -2,14 +2,16 @@ package fsm
 
 import (
 	"bytes"
-	"errors"
 	"math"
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
+	"github.com/dptune/dpt/coordinator/ids"
 )
 
 func TestJobFromStartToFinish(t *testing.T) {
@@ -19,12 +21,16 @@ func TestJobFromStartToFinish(t *testing.T) {
 		generation(1, 0, "a", "b"), evaluation(0, 10), step(1, 1), step(1, 2), evaluation(2, 30),
 		generation(2, 2, "b"), step(2, 3), step(2, 4), evaluation(4, 30),
 		finish())
-	if m.Step() != 4 || !m.Finished() || string(m.State()) != "state 4" || m.StateDigest() != blob(4).Digest {
-		t.Errorf("ended at step %d, finished %v, state %q", m.Step(), m.Finished(), m.State())
-	}
-	if b := m.Best(); b == nil || b.Step != 2 || string(b.State) != "state 2" {
-		t.Errorf("best = %+v, want the earlier of two equals, step 2", b)
-	}
+	assert.Equal(t, ids.Step(4), m.Step())
+	assert.True(t, m.Finished())
+	assert.Equal(t, "state 4", string(m.State()))
+	assert.Equal(t, blob(4).Digest, m.StateDigest())
+
+	b := m.Best()
+	require.NotNil(t, b, "step 2")
+	assert.Equal(t, ids.Step(2), b.Step, "step 2")
+	assert.Equal(t, "state 2", string(b.State), "step 2")
+
 	lower := edit(evaluation(4, 30), (*fsmpb.Entry).GetEvaluationCommitted, func(e *fsmpb.EvaluationCommitted) {
 		e.Loss = 0.5
 	})
@@ -32,15 +38,20 @@ func TestJobFromStartToFinish(t *testing.T) {
 	mustApply(t, n,
 		queued("job"), job(4, 2),
 		generation(1, 0, "a"), step(1, 1), step(1, 2), evaluation(2, 30), step(1, 3), step(1, 4), lower)
-	if b := n.Best(); b.Step != 4 || b.Loss != 0.5 {
-		t.Errorf("best = %+v, want step 4: of equal scores the lower loss", b)
-	}
-	if e := m.Epochs(); len(e) != 2 || e[0].Mean() != 9.0/12 || e[1].Mean() != 21.0/12 {
-		t.Errorf("epochs = %+v", e)
-	}
-	if g, members := m.Generation(); g != 2 || len(members) != 1 || members[0] != (Member{"b", "b:1"}) {
-		t.Errorf("generation %d of %v", g, members)
-	}
+	b = n.Best()
+	assert.Equalf(t, ids.Step(4), b.Step, "best = %+v: of equal scores the lower loss", b)
+	assert.Equalf(t, 0.5, b.Loss, "best = %+v: of equal scores the lower loss", b)
+
+	e := m.Epochs()
+	require.Len(t, e, 2)
+	assert.Equal(t, 9.0/12, e[0].Mean())
+	assert.Equal(t, 21.0/12, e[1].Mean())
+
+	g, members := m.Generation()
+	assert.Equal(t, ids.Generation(2), g)
+	require.Len(t, members, 1)
+	assert.Equal(t, Member{"b", "b:1"}, members[0])
+
 	mustReject(t, m, "a step after the end", step(2, 5), "finished")
 }
 
@@ -140,12 +151,10 @@ func TestUnreadableEntriesAreNotRejected(t *testing.T) {
 			mustApply(t, m, queued("job"), job(3, 2), generation(1, 0, "a"), step(1, 1))
 			before := snapshot(t, m)
 			_, err := m.Apply(c.data)
-			if err == nil || errors.Is(err, ErrRejected) || !strings.Contains(err.Error(), c.want) {
-				t.Errorf("error %v, want one with %q that is no rejection", err, c.want)
-			}
-			if !bytes.Equal(before, snapshot(t, m)) {
-				t.Error("the entry changed the machine")
-			}
+			require.Error(t, err)
+			assert.NotErrorIs(t, err, ErrRejected)
+			assert.ErrorContains(t, err, c.want)
+			assert.Equal(t, snapshot(t, m), before, "the entry changed the machine")
 		})
 	}
 }
@@ -154,9 +163,8 @@ func TestBatchedStepsMatchSingleSteps(t *testing.T) {
 	one, three := New(), New()
 	mustApply(t, one, queued("job"), job(4, 2), generation(1, 0, "a"), step(1, 1), step(1, 2), step(1, 3))
 	mustApply(t, three, queued("job"), job(4, 2), generation(1, 0, "a"), steps(step(1, 3), step(1, 1), step(1, 2)))
-	if !bytes.Equal(snapshot(t, one), snapshot(t, three)) {
-		t.Error("three steps in one entry leave another machine than three entries")
-	}
+	assert.Equal(t, snapshot(t, three), snapshot(t, one),
+		"three steps in one entry leave another machine than three entries")
 }
 
 func TestReplicasAreRemembered(t *testing.T) {
@@ -165,9 +173,10 @@ func TestReplicasAreRemembered(t *testing.T) {
 		coordinatorJoined("b", "h:1"),
 		queued("job"), job(1, 1), generation(1, 0, "a"), step(1, 1), finish(),
 		coordinatorJoined("b", "h:2"), coordinatorJoined("a", "h:3"))
-	if a, b, c := m.WorkerAddr("a"), m.WorkerAddr("b"), m.WorkerAddr("c"); a != "h:3" || b != "h:2" || c != "" {
-		t.Errorf("replicas at %q, %q and %q, want h:3, h:2 and none", a, b, c)
-	}
+	a, b, c := m.WorkerAddr("a"), m.WorkerAddr("b"), m.WorkerAddr("c")
+	assert.Equal(t, "h:3", a, "h:2 and none")
+	assert.Equal(t, "h:2", b, "h:2 and none")
+	assert.Empty(t, c, "h:2 and none")
 }
 
 func TestSnapshotRestoresEverything(t *testing.T) {
@@ -179,9 +188,8 @@ func TestSnapshotRestoresEverything(t *testing.T) {
 	rest := []*fsmpb.Entry{generation(2, 2, "a"), step(2, 3), evaluation(3, 9), step(2, 4), finish()}
 	mustApply(t, m, rest...)
 	mustApply(t, r, rest...)
-	if !bytes.Equal(snapshot(t, m), snapshot(t, r)) || m.History() != r.History() {
-		t.Error("the restored machine continues differently")
-	}
+	assert.Equal(t, snapshot(t, r), snapshot(t, m), "the restored machine continues differently")
+	assert.Equal(t, r.History(), m.History(), "the restored machine continues differently")
 }
 
 func TestRecentIsBoundedAndRestored(t *testing.T) {
@@ -193,10 +201,10 @@ func TestRecentIsBoundedAndRestored(t *testing.T) {
 	}
 	for _, n := range []*Machine{m, restored(t, m)} {
 		list := n.Recent()
-		if len(list) != recentSteps || list[0].Step != 11 || list[recentSteps-1].Step != total ||
-			list[0].Loss() != 33.0/6 {
-			t.Errorf("%d records from step %d, want %d from 11", len(list), list[0].Step, recentSteps)
-		}
+		require.Len(t, list, recentSteps)
+		assert.Equal(t, ids.Step(11), list[0].Step)
+		assert.Equal(t, ids.Step(total), list[recentSteps-1].Step)
+		assert.Equal(t, 33.0/6, list[0].Loss())
 	}
 }
 
@@ -217,12 +225,9 @@ func TestRestoreRefuses(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			n := New()
-			if err := n.Restore(c.data); err == nil || !strings.Contains(err.Error(), c.want) {
-				t.Errorf("error %v, want one with %q", err, c.want)
-			}
-			if n.Started() {
-				t.Error("the refused snapshot was restored")
-			}
+			err := n.Restore(c.data)
+			assert.ErrorContains(t, err, c.want)
+			assert.False(t, n.Started(), "the refused snapshot was restored")
 		})
 	}
 }
@@ -234,9 +239,7 @@ func TestHistoryTellsBatchesApart(t *testing.T) {
 	})
 	mustApply(t, a, queued("job"), job(4, 2), generation(1, 0, "a"), step(1, 1))
 	mustApply(t, b, queued("job"), job(4, 2), generation(1, 0, "x", "y"), otherBatch)
-	if a.History() == b.History() {
-		t.Error("another batch left the same history")
-	}
+	assert.NotEqual(t, b.History(), a.History(), "another batch left the same history")
 }
 
 func TestFailedJobRejectsEntries(t *testing.T) {
@@ -247,21 +250,23 @@ func TestFailedJobRejectsEntries(t *testing.T) {
 	mustReject(t, m, "a long reason", failure(2, strings.Repeat("x", MaxFailureLength+1)), "reason of 4097 bytes")
 	mustReject(t, m, "a step of the past", failure(0, "why"), "failure at step 0, want 1 to 4")
 	mustReject(t, m, "no step of the job", failure(5, "why"), "failure at step 5, want 1 to 4")
-	if m.Failure() != nil {
-		t.Errorf("failure %v after rejected entries", m.Failure())
-	}
+	assert.Nil(t, m.Failure())
+
 	mustApply(t, m, failure(2, "example 7"))
-	if f := m.Failure(); f == nil || *f != (Failure{Step: 2, Reason: "example 7"}) || m.Finished() {
-		t.Errorf("failure %v, finished %v", f, m.Finished())
-	}
+	f := m.Failure()
+	require.NotNil(t, f)
+	assert.Equal(t, Failure{Step: 2, Reason: "example 7"}, *f)
+	assert.False(t, m.Finished())
+
 	for _, e := range []*fsmpb.Entry{
 		step(1, 2), generation(2, 1, "a"), evaluation(1, 1), finish(), failure(3, "again"),
 	} {
 		mustReject(t, m, "after the failure", e, "the job has failed at step 2")
 	}
-	if f := restored(t, m).Failure(); f == nil || *f != *m.Failure() {
-		t.Errorf("restored: failure %v, want %v", f, m.Failure())
-	}
+	f = restored(t, m).Failure()
+	require.NotNil(t, f, "restored")
+	assert.Equal(t, *m.Failure(), *f, "restored")
+
 	mustApply(t, m, coordinatorJoined("b", "b:1")) // Membership changes are still accepted.
 }
 
@@ -274,9 +279,7 @@ func FuzzApply(f *testing.F) {
 		withBlob(step(1, 2)),
 	} {
 		data, err := proto.Marshal(e)
-		if err != nil {
-			f.Fatal(err)
-		}
+		require.NoError(f, err)
 		f.Add(data)
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
@@ -284,8 +287,8 @@ func FuzzApply(f *testing.F) {
 		mustApply(t, m, queued("job"), job(3, 2), generation(1, 0, "a", "b"), step(1, 1))
 		before := snapshot(t, m)
 		for _, entry := range [][]byte{data, seal(data)} { // Try it both raw and with a valid checksum.
-			if _, err := m.Apply(entry); err != nil && !bytes.Equal(before, snapshot(t, m)) {
-				t.Errorf("error %v changed the machine", err)
+			if _, err := m.Apply(entry); err != nil {
+				assert.Truef(t, bytes.Equal(before, snapshot(t, m)), "error %v changed the machine", err)
 			}
 		}
 	})
@@ -296,17 +299,12 @@ func FuzzRestore(f *testing.F) {
 	m := New()
 	for _, e := range []*fsmpb.Entry{queued("job"), job(3, 2), generation(1, 0, "a"), step(1, 1), evaluation(1, 3)} {
 		data, err := Encode(e)
-		if err != nil {
-			f.Fatal(err)
-		}
-		if _, err := m.Apply(data); err != nil {
-			f.Fatal(err)
-		}
+		require.NoError(f, err)
+		_, err = m.Apply(data)
+		require.NoError(f, err)
 	}
 	good, err := m.Snapshot()
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	f.Add(good[sealSize:])
 	f.Fuzz(func(t *testing.T, data []byte) {
 		a, b := New(), New()
@@ -314,11 +312,7 @@ func FuzzRestore(f *testing.F) {
 			return
 		}
 		first := snapshot(t, a)
-		if err := b.Restore(first); err != nil {
-			t.Fatalf("own snapshot refused: %v", err)
-		}
-		if !bytes.Equal(first, snapshot(t, b)) {
-			t.Error("snapshot of a restored snapshot differs")
-		}
+		require.NoError(t, b.Restore(first), "own snapshot refused")
+		assert.True(t, bytes.Equal(first, snapshot(t, b)), "snapshot of a restored snapshot differs")
 	})
 }

@@ -3,12 +3,14 @@ package fsm
 import (
 	"errors"
 	"fmt"
-	"reflect"
-	"slices"
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
+	"github.com/dptune/dpt/coordinator/ids"
 )
 
 // waitingNames lists the names of the jobs that wait.
@@ -32,9 +34,8 @@ func TestQueue(t *testing.T) {
 	mustApply(t, m, queued("a"), queued("b"), queued("c"), queued("d"), queued("e"))
 	mustReject(t, m, "a name that is taken", queued("c"), "already exists")
 	mustApply(t, m, prioritized("c"))
-	if got := waitingNames(m); !slices.Equal(got, []string{"c", "a", "b", "d", "e"}) {
-		t.Errorf("after c was put first: %q", got)
-	}
+	assert.Equal(t, []string{"c", "a", "b", "d", "e"}, waitingNames(m), "after c was put first")
+
 	mustApply(t, m, prioritized("a"), prioritized("a"))
 	mustReject(t, m, "not the first", started("b", 1), "job id-a is next")
 	mustReject(t, m, "a job that is not queued", started("x", 1), "job id-a is next")
@@ -43,9 +44,11 @@ func TestQueue(t *testing.T) {
 	mustReject(t, m, "put the running job first", prioritized("a"), "no such job is queued")
 	mustReject(t, m, "the running job's name", queued("a"), "already exists")
 	mustApply(t, m, generation(1, 0, "w"), step(1, 1))
-	if q := m.Request(); q.Name != "a" || m.Status() != Running || m.Over() {
-		t.Errorf("job %+v is %s", q, m.Status())
-	}
+	q := m.Request()
+	assert.Equal(t, "a", q.Name)
+	assert.Equal(t, Running, m.Status())
+	assert.False(t, m.Over())
+
 	mustApply(t, m, finish())
 	mustReject(t, m, "a step after the end", step(1, 2), "the job is finished")
 	mustReject(t, m, "cancel a finished job", cancelled("a", ""), "it is finished")
@@ -53,37 +56,36 @@ func TestQueue(t *testing.T) {
 
 	// The next job starts from scratch, but generation numbers keep increasing.
 	mustApply(t, m, cancelled("c", ""), started("b", 1))
-	if m.Step() != 0 || m.Numerics() != "" || len(m.Epochs()) != 0 || m.Over() {
-		t.Errorf("job b starts at step %d with %d epochs, ended: %v", m.Step(), len(m.Epochs()), m.Over())
-	}
+	assert.Zero(t, m.Step(), "ended")
+	assert.Empty(t, m.Numerics(), "ended")
+	assert.Empty(t, m.Epochs(), "ended")
+	assert.False(t, m.Over(), "ended")
+
 	mustReject(t, m, "the number of an earlier generation", generation(1, 0, "w"), "generation 1 after generation 1")
 	mustApply(t, m, generation(2, 0, "w"), cancelled("b", ""))
 	mustReject(t, m, "a step of a cancelled job", step(2, 1), "the job is cancelled")
 	mustReject(t, m, "why a job that has run cannot start", cancelled("b", "no such file"), "no such job")
 	mustApply(t, m, cancelled("d", "no such file"), started("e", 1))
 	for _, n := range []*Machine{m, restored(t, m)} {
-		if n.FirstGeneration() != 2 {
-			t.Errorf("job e's generations begin after %d, want 2", n.FirstGeneration())
-		}
+		assert.Equal(t, ids.Generation(2), n.FirstGeneration(), "job e's generations begin after")
+
 		want := []string{"a finished", "c cancelled", "b cancelled", "d failed"}
-		if got := endedNames(n); !slices.Equal(got, want) {
-			t.Errorf("ended: %q, want %q", got, want)
-		}
-		if got := waitingNames(n); len(got) != 0 {
-			t.Errorf("waiting: %q, want none", got)
-		}
+		assert.Equal(t, want, endedNames(n), "ended")
+		assert.Empty(t, waitingNames(n), "waiting")
+
 		a := n.Ended()[0]
 		archive := a.Archive()
-		if a.StateDigest != digest || a.Step != 1 ||
-			archive == nil || archive.StateDigest() != digest || !archive.Finished() {
-			t.Errorf("job a is remembered as %+v", a)
-		}
-		if d := n.Ended()[3]; d.Reason != "no such file" || d.Archive() != nil {
-			t.Errorf("job d is remembered as %+v", d)
-		}
-		if n.JobID() != "id-e" || n.Request().Name != "e" {
-			t.Errorf("job %s runs, want id-e", n.JobID())
-		}
+		assert.Equal(t, digest, a.StateDigest)
+		assert.Equal(t, ids.Step(1), a.Step)
+		require.NotNil(t, archive)
+		assert.Equal(t, digest, archive.StateDigest())
+		assert.True(t, archive.Finished())
+
+		d := n.Ended()[3]
+		assert.Equal(t, "no such file", d.Reason)
+		assert.Nil(t, d.Archive())
+		assert.Equal(t, "id-e", n.JobID())
+		assert.Equal(t, "e", n.Request().Name)
 	}
 }
 
@@ -97,16 +99,12 @@ func TestArchiveRetention(t *testing.T) {
 		mustApply(t, m, queued(name), started(name, 1), generation(uint64(i+1), 0, "w"), timed, finish())
 	}
 	for _, n := range []*Machine{m, restored(t, m)} {
-		if len(n.Ended()) != jobs {
-			t.Fatalf("%d jobs remembered, want %d", len(n.Ended()), jobs)
-		}
+		require.Len(t, n.Ended(), jobs)
+
 		for i, e := range n.Ended() {
-			if archived := e.Archive() != nil; archived != (i >= jobs-keptArchives) {
-				t.Errorf("job %d of %d has an archive: %v", i, jobs, archived)
-			}
-			if e.Step != 1 || e.Seconds != 2 {
-				t.Errorf("job %d remembered with %d steps in %v s", i, e.Step, e.Seconds)
-			}
+			assert.Equalf(t, i >= jobs-keptArchives, e.Archive() != nil, "job %d of %d has an archive", i, jobs)
+			assert.Equalf(t, ids.Step(1), e.Step, "job %d", i)
+			assert.Equalf(t, 2.0, e.Seconds, "job %d", i)
 		}
 	}
 }
@@ -117,17 +115,16 @@ func TestBaselinesOutliveTheJob(t *testing.T) {
 	start.GetJobStarted().Majority, untuned.GetEvaluationCommitted().Untuned = want.Majority, true
 	m := New()
 	mustApply(t, m, queued("a"), start, generation(1, 0, "w"), untuned)
-	if got := restored(t, m).Baselines(); !reflect.DeepEqual(got, want) {
-		t.Errorf("running job: got %s, want %s", got, want)
-	}
+	got := restored(t, m).Baselines()
+	assert.Equal(t, want, got, "running job")
+
 	mustApply(t, m, step(1, 1), finish(), queued("b"), started("b", 1))
 	m = restored(t, m)
-	if got := m.Ended()[0].Baselines; !reflect.DeepEqual(got, want) {
-		t.Errorf("ended job: got %s, want %s", got, want)
-	}
-	if got := m.Baselines(); !reflect.DeepEqual(got, Baselines{}) {
-		t.Errorf("next job: got %s, want none", got)
-	}
+	got = m.Ended()[0].Baselines
+	assert.Equal(t, want, got, "ended job")
+
+	got = m.Baselines()
+	assert.Equal(t, Baselines{}, got, "next job")
 }
 
 func TestQueueBounds(t *testing.T) {
@@ -154,13 +151,10 @@ func TestQueueBounds(t *testing.T) {
 			s.Queue = append(s.Queue, queued(fmt.Sprint(i)).GetJobQueued())
 		}
 	})
-	if err := m.Restore(almostFull); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, m.Restore(almostFull))
 	mustApply(t, m, queued("last"))
-	if got := len(m.Queue()); got != maxQueued {
-		t.Fatalf("%d jobs wait, want %d", got, maxQueued)
-	}
+	require.Equal(t, maxQueued, len(m.Queue()))
+
 	mustReject(t, m, "one job too many", queued("more"), "the queue is full")
 	mustReject(t, New(), "a job that was never queued", job(1, 1), ErrNotNext.Error())
 
@@ -198,14 +192,15 @@ func TestLargeSettingsShareABudget(t *testing.T) {
 	for i := range fit {
 		err = errors.Join(err, apply(large(i)))
 	}
-	if err := apply(large(fit)); !errors.Is(err, ErrRejected) {
-		t.Errorf("got %v, want a full queue", err)
-	}
+	assert.ErrorIs(t, apply(large(fit)), ErrRejected, "want a full queue")
+
 	err = errors.Join(err, apply(queued("other")), apply(cancelled("0", "")), apply(large(fit)))
 	for i := range fit {
 		err = errors.Join(err, apply(cancelled(fmt.Sprint(i+1), "")))
 	}
-	if got := endedNames(m); err != nil || len(got) != fit+1 || got[0] != "small cancelled" || got[1] != "1 cancelled" {
-		t.Errorf("got %q and %v, want all but the oldest large job", got, err)
-	}
+	got := endedNames(m)
+	require.NoError(t, err)
+	require.Len(t, got, fit+1)
+	assert.Equal(t, "small cancelled", got[0])
+	assert.Equal(t, "1 cancelled", got[1], "want all but the oldest large job")
 }

@@ -2,8 +2,9 @@ package fsm
 
 import (
 	"fmt"
-	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 
 	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/ids"
@@ -26,9 +27,7 @@ func TestTokensOutliveJobsAndSnapshots(t *testing.T) {
 	mustReject(t, m, "a duplicate", tokenCreated("a", 0, 99), "want a unique ID")
 	mustReject(t, m, "an unknown token", tokenRevoked("c"), "no token has the ID")
 	want := []Token{{"a", ids.Sum([]byte("a")), 10, false}, {"b", ids.Sum([]byte("b")), 30, true}}
-	if got := restored(t, m).Tokens(); !slices.Equal(got, want) {
-		t.Errorf("got tokens %v, want %v", got, want)
-	}
+	assert.Equal(t, want, restored(t, m).Tokens())
 }
 
 func TestOnlyInvalidTokensAreEvicted(t *testing.T) {
@@ -39,8 +38,7 @@ func TestOnlyInvalidTokensAreEvicted(t *testing.T) {
 	mustReject(t, m, "one token too many", tokenCreated("x", 0, 5000), "revoke one")
 	mustApply(t, m, tokenRevoked("7"), tokenCreated("x", 0, 5000), tokenCreated("y", 1000, 5000))
 	for id, want := range map[string]bool{"0": true, "7": false, "999": true, "1000": false, "x": true, "y": true} {
-		if _, found := m.Token(id); found != want {
-			t.Errorf("token %s is stored: %v, want %v", id, found, want)
-		}
+		_, found := m.Token(id)
+		assert.Equalf(t, want, found, "token %s is stored", id)
 	}
 }

@@ -3,16 +3,19 @@ package ids
 import (
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestParseDigest(t *testing.T) {
 	d := Sum([]byte("x"))
-	if got, err := ParseDigest(d.String()); err != nil || got != d {
-		t.Errorf("round trip of %v: got %v (%v)", d, got, err)
-	}
+	got, err := ParseDigest(d.String())
+	require.NoError(t, err)
+	assert.Equal(t, d, got)
+
 	for _, bad := range []string{"", d.String()[2:], strings.ToUpper(d.String()), d.String() + ".tmp", "no digest"} {
-		if _, err := ParseDigest(bad); err == nil {
-			t.Errorf("%q was accepted as a digest", bad)
-		}
+		_, err := ParseDigest(bad)
+		assert.Errorf(t, err, "%q was accepted as a digest", bad)
 	}
 }

@@ -2,10 +2,11 @@ package job_test
 
 import (
 	"log/slog"
-	"math"
 	"slices"
-	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/model/adapter"
@@ -23,9 +24,8 @@ func TestInvalidAdapterSettings(t *testing.T) {
 	} {
 		s := job.DefaultSettings()
 		edit(&s)
-		if _, err := job.Load(s, slog.Default()); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want %q", err, want)
-		}
+		_, err := job.Load(s, slog.Default())
+		assert.ErrorContains(t, err, want)
 	}
 }
 
@@ -33,12 +33,10 @@ func TestHeadIsFittedOnDistinctExamplesWithBalancedWeights(t *testing.T) {
 	s := job.DefaultSettings()
 	s.Task, s.Shots, s.Head, s.ClassWeights = "cb", 50, job.HeadLinear, "balanced"
 	j, err := job.Load(s, slog.Default())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if ids := slices.Compact(slices.Sorted(slices.Values(j.Plan(1).IDs))); len(ids) != s.Shots {
-		t.Errorf("step 1 has %d distinct examples, want %d", len(ids), s.Shots)
-	}
+	require.NoError(t, err)
+	ids := slices.Compact(slices.Sorted(slices.Values(j.Plan(1).IDs)))
+	assert.Lenf(t, ids, s.Shots, "step 1 has %d distinct examples", len(ids))
+
 	var totals [3]float64
 	for _, mb := range j.Plan(1).Micro {
 		for _, e := range mb.Examples {
@@ -46,8 +44,6 @@ func TestHeadIsFittedOnDistinctExamplesWithBalancedWeights(t *testing.T) {
 		}
 	}
 	for class, got := range totals {
-		if want := float64(s.Shots) / 3; math.Abs(got-want) > 1e-9 {
-			t.Errorf("class %d has a total weight of %v, want %v", class, got, want)
-		}
+		assert.InDeltaf(t, float64(s.Shots)/3, got, 1e-9, "class %d has a total weight of %v", class, got)
 	}
 }

@@ -5,6 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/jobtest"
 	"github.com/dptune/dpt/coordinator/job"
@@ -15,10 +18,12 @@ import (
 func TestMixtureTrainsOnAllTasks(t *testing.T) {
 	j := jobtest.Load(t, func(s *job.Settings) { s.Task, s.Shots, s.BatchSize = "cb, RTE", 10, 5 })
 	spec := j.Spec
-	if spec.Task != "cb,rte" || spec.Mixture != "proportional" || spec.MixtureLimit != 1<<18 ||
-		spec.TrainExamples != 20 || spec.StepsPerEpoch != 4 {
-		t.Errorf("spec %+v", spec)
-	}
+	assert.Equal(t, "cb,rte", spec.Task)
+	assert.Equal(t, "proportional", spec.Mixture)
+	assert.Equal(t, 1<<18, spec.MixtureLimit)
+	assert.Equal(t, 20, spec.TrainExamples)
+	assert.Equal(t, int64(4), spec.StepsPerEpoch)
+
 	seen := map[string]int{}
 	for step := ids.Step(1); step <= 4; step++ {
 		for _, id := range j.Plan(step).IDs {
@@ -27,14 +32,14 @@ func TestMixtureTrainsOnAllTasks(t *testing.T) {
 			seen[id]++
 		}
 	}
-	if seen["cb"] != 10 || seen["rte"] != 10 || len(seen) != 22 {
-		t.Errorf("an epoch has %d of cb and %d of rte, %d different, want 10, 10 and 20",
-			seen["cb"], seen["rte"], len(seen)-2)
-	}
+	assert.Equal(t, 10, seen["cb"])
+	assert.Equal(t, 10, seen["rte"])
+	assert.Len(t, seen, 22)
+
 	labels, err := j.Labels()
-	if want := lookup(t, "cb").Labels(dataset.DPT); err != nil || strings.Join(labels, " ") != strings.Join(want, " ") {
-		t.Errorf("labels %v (%v), want %v", labels, err, want)
-	}
+	want := lookup(t, "cb").Labels(dataset.DPT)
+	require.NoError(t, err)
+	assert.Equal(t, strings.Join(want, " "), strings.Join(labels, " "))
 }
 
 // TestMixtureIsEvaluatedOnAllTasks: the score of a mixture is the mean of its tasks' scores.
@@ -42,12 +47,10 @@ func TestMixtureIsEvaluatedOnAllTasks(t *testing.T) {
 	j := jobtest.Load(t, func(s *job.Settings) { s.Task = "cb,rte" })
 	cb, rte := j.Eval.Splits[0], j.Eval.Splits[1]
 	firstRTE := j.Eval.Examples(len(cb.Eval), len(cb.Eval)+1)[0].Id
-	if n := j.Spec.EvalExamples; n != len(cb.Eval)+len(rte.Eval) {
-		t.Errorf("evaluates %d examples, want %d of cb and %d of rte", n, len(cb.Eval), len(rte.Eval))
-	}
-	if !strings.HasPrefix(j.Eval.All()[0].ID, "cb:") || firstRTE != "rte:val.jsonl:1" {
-		t.Errorf("evaluates from %s, and rte from %s", j.Eval.All()[0].ID, firstRTE)
-	}
+	n := j.Spec.EvalExamples
+	assert.Equalf(t, len(cb.Eval)+len(rte.Eval), n, "want %d of cb and %d of rte", len(cb.Eval), len(rte.Eval))
+	assert.True(t, strings.HasPrefix(j.Eval.All()[0].ID, "cb:"))
+	assert.Equal(t, "rte:val.jsonl:1", firstRTE)
 
 	// Predict a constant for CB and the correct labels for RTE.
 	texts := make([]string, j.Eval.Len())
@@ -57,48 +60,39 @@ func TestMixtureIsEvaluatedOnAllTasks(t *testing.T) {
 		}
 	}
 	metrics, score, err := j.Eval.Score(texts)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	want, err := cb.Score(texts[:len(cb.Eval)])
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var names []string
 	for _, m := range metrics {
 		names = append(names, m.Name)
 	}
-	if got := strings.Join(names, " "); got != "cb.accuracy cb.f1_macro rte.accuracy" {
-		t.Errorf("metrics %s", got)
-	}
-	if right, _ := metrics.Get("rte.accuracy"); right != 100 || score != (want.Primary()+100)/2 {
-		t.Errorf("rte's accuracy is %v and the score %v, want 100 and %v", right, score, (want.Primary()+100)/2)
-	}
+	assert.Equal(t, "cb.accuracy cb.f1_macro rte.accuracy", strings.Join(names, " "))
+
+	right, _ := metrics.Get("rte.accuracy")
+	assert.Equal(t, 100.0, right)
+	assert.Equal(t, (want.Primary()+100)/2, score)
 }
 
 func TestMixtureSettings(t *testing.T) {
 	two := jobtest.Load(t, func(s *job.Settings) { s.Task = "cb,rte" })
 	one := jobtest.Load(t, func(s *job.Settings) { s.Task = "rte" })
-	if one.Spec.Mixture != "" || one.Spec.TrainDigest == two.Spec.TrainDigest ||
-		strings.Contains(one.Eval.All()[0].ID, ":") {
-		t.Error("a single task is treated as a mixture")
-	}
+	assert.Empty(t, one.Spec.Mixture, "a single task is treated as a mixture")
+	assert.NotEqual(t, two.Spec.TrainDigest, one.Spec.TrainDigest, "a single task is treated as a mixture")
+	assert.NotContains(t, one.Eval.All()[0].ID, ":", "a single task is treated as a mixture")
+
 	equal := jobtest.Load(t, func(s *job.Settings) { s.Task, s.Mixture = "cb,rte", "equal" })
-	if equal.Spec.Mixture != "equal" || equal.Spec.MixtureLimit != 0 {
-		t.Errorf("spec %+v", equal.Spec)
-	}
+	assert.Equal(t, "equal", equal.Spec.Mixture)
+	assert.Zero(t, equal.Spec.MixtureLimit)
+
 	limited := jobtest.Load(t, func(s *job.Settings) { s.Task, s.MixtureLimit, s.BatchSize = "cb,rte", 8, 4 })
-	if limited.Spec.StepsPerEpoch != 4 {
-		t.Errorf("%d steps an epoch, want 4 for 8 examples of each", limited.Spec.StepsPerEpoch)
-	}
+	assert.Equal(t, int64(4), limited.Spec.StepsPerEpoch, "want 4 for 8 examples of each")
 }
 
 func lookup(t *testing.T, name string) dataset.Task {
 	t.Helper()
 	task, err := dataset.Lookup(name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return task
 }
 
@@ -109,9 +103,8 @@ func TestMixtureRefuses(t *testing.T) {
 		"mixture: half, want one of proportional": func(s *job.Settings) { s.Task, s.Mixture = "rte,cb", "half" },
 		"mixture: equal, want several tasks":      func(s *job.Settings) { s.Mixture = "equal" },
 	} {
-		if _, err := jobtest.TryLoad(change); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("error %v, want one with %q", err, want)
-		}
+		_, err := jobtest.TryLoad(change)
+		assert.ErrorContains(t, err, want)
 	}
 }
 
@@ -121,14 +114,10 @@ func TestDefaultsDoNotTruncate(t *testing.T) {
 		s := job.DefaultSettings()
 		s.Task, s.Template = strings.Join(dataset.Tasks(), ","), string(template)
 		j, err := job.Load(s, slog.New(slog.DiscardHandler))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		fits := func(text, flag string, limit int) {
-			if n := len(j.Tokenizer.Encode(text)) + 1; n > limit {
-				t.Errorf("template %s: %d tokens with </s>, want at most the %d of --%s: %s",
-					template, n, limit, flag, text)
-			}
+			n := len(j.Tokenizer.Encode(text)) + 1
+			assert.LessOrEqualf(t, n, limit, "template %s, of --%s: %s", template, flag, text)
 		}
 		for _, examples := range [][]dataset.Example{j.TrainExamples(), j.Eval.All()} {
 			for _, e := range examples {

@@ -1,9 +1,9 @@
 package job_test
 
 import (
-	"slices"
-	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/jobtest"
@@ -14,19 +14,16 @@ func TestJobWithoutValidationSplitTrainsWithoutEvaluation(t *testing.T) {
 	data := jobtest.RTE(t, rteLine)
 	j := jobtest.Load(t, func(s *job.Settings) { s.Data = data })
 	for _, step := range []ids.Step{0, 1, ids.Step(j.Spec.Steps)} {
-		if j.EvalDue(step) {
-			t.Errorf("evaluation is due at step %d without a split to evaluate", step)
-		}
+		assert.Falsef(t, j.EvalDue(step), "evaluation is due at step %d without a split to evaluate", step)
 	}
 	_, err := jobtest.TryLoad(func(s *job.Settings) { s.Data, s.Patience = data, 2 })
 	want := "patience: 2, want 0, as the data has no split to evaluate"
-	if err == nil || !strings.Contains(err.Error(), want) {
-		t.Errorf("patience without evaluations: error %v, want one with %q", err, want)
-	}
+	assert.ErrorContains(t, err, want, "patience without evaluations")
+
 	j = jobtest.Load(t, func(s *job.Settings) { s.Data, s.Patience, s.EvalSplit = data, 2, "train" })
-	if !j.EvalDue(0) || !j.EvalDue(ids.Step(j.Spec.Steps)) || j.Spec.EvalExamples != 1 {
-		t.Errorf("--eval-split train: spec %+v, want one with evaluations of 1 example", j.Spec)
-	}
+	assert.True(t, j.EvalDue(0), "--eval-split train")
+	assert.Truef(t, j.EvalDue(ids.Step(j.Spec.Steps)), "--eval-split train: spec %+v", j.Spec)
+	assert.Equal(t, 1, j.Spec.EvalExamples, "--eval-split train")
 }
 
 func TestEvalDue(t *testing.T) {
@@ -48,8 +45,6 @@ func TestEvalDue(t *testing.T) {
 				due = append(due, step)
 			}
 		}
-		if !slices.Equal(due, c.due) {
-			t.Errorf("every %d: due at %v, want %v", c.every, due, c.due)
-		}
+		assert.Equalf(t, c.due, due, "every %d", c.every)
 	}
 }

@@ -3,6 +3,8 @@ package job_test
 import (
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/dptune/dpt/coordinator/internal/jobtest"
 	"github.com/dptune/dpt/coordinator/job"
 )
@@ -29,15 +31,14 @@ func TestFewShotDrawsAreTheSameForAllMethods(t *testing.T) {
 				spec := j.Spec
 				if first == nil {
 					first = j
-					if other, ok := seen[spec.TrainDigest]; ok {
-						t.Errorf("%s: %s and %s are the same examples", task, draw.name, other)
-					}
+					other, ok := seen[spec.TrainDigest]
+					assert.Falsef(t, ok, "%s: %s and %s are the same examples", task, draw.name, other)
+
 					seen[spec.TrainDigest] = draw.name
 				}
-				if spec.TrainDigest != first.Spec.TrainDigest || spec.EvalDigest != first.Spec.EvalDigest {
-					t.Errorf("%s, %s: %s trains on %s and is evaluated on %s, dpt %s and %s", task, draw.name, method,
-						spec.TrainDigest, spec.EvalDigest, first.Spec.TrainDigest, first.Spec.EvalDigest)
-				}
+				assert.Equalf(t, first.Spec.TrainDigest, spec.TrainDigest, "%s, %s: %s", task, draw.name, method)
+				assert.Equalf(t, first.Spec.EvalDigest, spec.EvalDigest, "%s, %s: %s", task, draw.name, method)
+
 				if a, b := j.Plan(2).Digest, first.Plan(2).Digest; a != b {
 					t.Errorf("%s, %s: step 2 of %s has batch %s, of dpt %s",
 						task, draw.name, method, a.Short(), b.Short())

@@ -1,9 +1,11 @@
 package job_test
 
 import (
-	"errors"
 	"log/slog"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/model/adapter"
@@ -30,9 +32,7 @@ func writeModel(t *testing.T, dir string, vocabulary int) {
 		EOSTokenIDs:      []int32{1},
 	}
 	config, err := cfg.JSON(true, "float32")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var tensors []checkpoint.Tensor
 	for _, p := range cfg.Parameters(true) {
 		tensors = append(tensors, checkpoint.F32(p.Name, p.Shape, make([]float32, p.Size())))
@@ -40,9 +40,7 @@ func writeModel(t *testing.T, dir string, vocabulary int) {
 	files := map[string][]byte{
 		"tokenizer_config.json": []byte(`{"tokenizer_class": "ByT5Tokenizer", "extra_ids": 125}`),
 	}
-	if err := checkpoint.WriteModel(dir, config, tensors, files); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, checkpoint.WriteModel(dir, config, tensors, files))
 }
 
 // TestFineTuningCommitsRarely: a large state is committed as often as its size allows.
@@ -52,9 +50,7 @@ func TestFineTuningCommitsRarely(t *testing.T) {
 	s.Data = "../../dataset/testdata/tasks"
 	writeModel(t, s.Model, 40000)
 	j, err := job.Load(s, slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	// 5.1 million parameters make a 61.8 MB state, committed every 8 steps as a blob or every 30
 	// inline.
 	for _, c := range []struct {
@@ -66,16 +62,14 @@ func TestFineTuningCommitsRarely(t *testing.T) {
 		{1, 64 << 20, 30},
 		{100, job.InlineState, 100},
 	} {
-		if got := j.Spec.CommitInterval(c.every, c.inline); got != c.want {
-			t.Errorf("requested interval %d, %d bytes inline: commits every %d steps, want %d",
-				c.every, c.inline, got, c.want)
-		}
+		got := j.Spec.CommitInterval(c.every, c.inline)
+		assert.Equalf(t, c.want, got,
+			"requested interval %d, %d bytes inline: commits every %d steps", c.every, c.inline, got)
 	}
 	prompts := j.Spec
 	prompts.Method, prompts.PromptLength = "respt", 10
-	if got := prompts.CommitInterval(1, 64<<20); got != 1 {
-		t.Errorf("a prompt's state is committed every %d steps, want the requested 1", got)
-	}
+	got := prompts.CommitInterval(1, 64<<20)
+	assert.Equalf(t, int64(1), got, "a prompt's state is committed every %d steps", got)
 }
 
 func TestFineTuningSettings(t *testing.T) {
@@ -87,13 +81,11 @@ func TestFineTuningSettings(t *testing.T) {
 	} {
 		s := job.DefaultSettings()
 		s.Method = adapter.MethodFull
-		if err := s.Validate(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.Validate())
 		change(&s)
 		var bad *job.SettingError
-		if err := s.Validate(); !errors.As(err, &bad) || bad.Name != flag {
-			t.Errorf("--%s with ft: error %v, want one about the flag", flag, err)
-		}
+		err := s.Validate()
+		require.ErrorAsf(t, err, &bad, "--%s with ft", flag)
+		assert.Equal(t, flag, bad.Name)
 	}
 }

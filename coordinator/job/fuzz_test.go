@@ -2,8 +2,10 @@ package job_test
 
 import (
 	"bytes"
-	"reflect"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/job"
 )
@@ -12,14 +14,11 @@ import (
 func FuzzParseRequest(f *testing.F) {
 	s := job.DefaultSettings()
 	good, err := s.Request()
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	f.Add(good)
 	s.Patience, s.Shots, s.Task, s.Mixture = 3, 16, "rte,cb", "equal"
-	if good, err = s.Request(); err != nil {
-		f.Fatal(err)
-	}
+	good, err = s.Request()
+	require.NoError(f, err)
 	f.Add(good)
 	f.Add(bytes.Replace(good, []byte(`"LR":0.3`), []byte(`"LR":-1`), 1))
 	f.Add(append(bytes.Clone(good), "{}"...))
@@ -32,11 +31,9 @@ func FuzzParseRequest(f *testing.F) {
 			return
 		}
 		again, err := s.Request()
-		if err != nil {
-			t.Fatalf("%s parses as %+v, which is out of range: %v", data, s, err)
-		}
-		if back, err := job.ParseRequest(again); err != nil || !reflect.DeepEqual(back, s) {
-			t.Errorf("%s parses as %+v, but round-trips to %+v, %v", data, s, back, err)
-		}
+		require.NoErrorf(t, err, "%s parses as %+v, which is out of range", data, s)
+		back, err := job.ParseRequest(again)
+		require.NoErrorf(t, err, "%s", data)
+		assert.Equalf(t, s, back, "%s", data)
 	})
 }

@@ -6,6 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/internal/jobtest"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/model/adapter"
@@ -21,14 +24,10 @@ const dim = modeltest.DModel
 func embeddingOf(t *testing.T) (row func(id int) []float32) {
 	t.Helper()
 	m, err := checkpoint.OpenModel(jobtest.Model)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { m.Close() })
 	data, err := m.Float32("shared.weight", modeltest.VocabSize, dim)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return func(id int) []float32 { return data[id*dim : (id+1)*dim] }
 }
 
@@ -61,11 +60,11 @@ func TestMethodDefaults(t *testing.T) {
 	} {
 		j := load(t, func(s *job.Settings) { s.Method = c.method })
 		spec := j.Spec
-		if spec.Bottleneck != c.bottleneck || spec.InitFrom != c.from || spec.LR != 0.3 ||
-			spec.Parameters != c.size || len(j.Initial.Params) != c.size {
-			t.Errorf("%s: bottleneck %d, from %s, %d parameters, rate %v; want %d, %s, %d, 0.3",
-				c.method, spec.Bottleneck, spec.InitFrom, spec.Parameters, spec.LR, c.bottleneck, c.from, c.size)
-		}
+		assert.Equal(t, c.bottleneck, spec.Bottleneck, c.method)
+		assert.Equal(t, c.from, spec.InitFrom, c.method)
+		assert.Equal(t, 0.3, spec.LR, c.method)
+		assert.Equal(t, c.size, spec.Parameters, c.method)
+		assert.Len(t, j.Initial.Params, c.size, c.method)
 	}
 }
 
@@ -83,20 +82,17 @@ func TestStartFromVocabulary(t *testing.T) {
 					id = k
 				}
 			}
-			if id < 0 || slices.Contains(drawn[seed], id) {
-				t.Fatalf("seed %d: row %d is token %d, want a distinct token", seed, i, id)
-			}
+			require.GreaterOrEqualf(t, id, 0, "seed %d: row %d", seed, i)
+			require.NotContainsf(t, drawn[seed], id, "seed %d: row %d", seed, i)
+
 			drawn[seed] = append(drawn[seed], id)
 		}
 	}
-	if slices.Equal(drawn[1], drawn[2]) {
-		t.Error("two seeds sample the same tokens")
-	}
+	assert.False(t, slices.Equal(drawn[1], drawn[2]), "two seeds sample the same tokens")
+
 	// More rows than tokens: with replacement.
 	j := load(t, func(s *job.Settings) { s.Method, s.PromptLength = "pt", 500 })
-	if j.Spec.Parameters != 500*dim {
-		t.Errorf("%d parameters", j.Spec.Parameters)
-	}
+	assert.Equal(t, 500*dim, j.Spec.Parameters)
 }
 
 func TestStartFromText(t *testing.T) {
@@ -105,20 +101,18 @@ func TestStartFromText(t *testing.T) {
 	want := slices.Concat(abc, abc, row('a'+3))
 	for _, method := range []string{"pt", "respt"} {
 		j := load(t, func(s *job.Settings) { s.Method, s.InitText = method, "abc" })
-		if j.Spec.InitFrom != "text" || !slices.Equal(j.Initial.Params[:7*dim], want) {
-			t.Errorf("%s: the prompt does not start from the text's tokens, again and again", method)
-		}
+		assert.Equalf(t, "text", j.Spec.InitFrom,
+			"%s: the prompt does not start from the text's tokens, again and again", method)
+		assert.Equalf(t, want, j.Initial.Params[:7*dim],
+			"%s: the prompt does not start from the text's tokens, again and again", method)
 	}
 	short := params(t, func(s *job.Settings) { s.Method, s.InitText, s.PromptLength = "pt", "abc", 2 })
-	if !slices.Equal(short, want[:2*dim]) {
-		t.Error("a text longer than the prompt is not truncated")
-	}
+	assert.Equal(t, want[:2*dim], short, "a text longer than the prompt is not truncated")
+
 	// Three different rows have rank 3, so that a bottleneck of 10 holds them.
 	j := load(t, func(s *job.Settings) { s.InitText = "abc" })
 	rows, err := prompt.Embeddings(j.Spec.Prompt(), j.Initial.Params)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for i, v := range rows {
 		if d := v - want[i]; d > 1e-5 || d < -1e-5 {
 			t.Fatalf("dpt: number %d is %v, want %v", i, v, want[i])
@@ -129,13 +123,11 @@ func TestStartFromText(t *testing.T) {
 func TestStartFromLabels(t *testing.T) {
 	row := embeddingOf(t)
 	got := params(t, func(s *job.Settings) { s.Method, s.InitFrom = "pt", "labels" })
-	if !slices.Equal(got[:2*dim], slices.Concat(row('0'+3), row('1'+3))) {
-		t.Error("the first rows are not the labels 0 and 1")
-	}
+	assert.Equal(t, slices.Concat(row('0'+3), row('1'+3)), got[:2*dim], "the first rows are not the labels 0 and 1")
+
 	sampled := params(t, func(s *job.Settings) { s.Method, s.PromptLength = "pt", 5 })
-	if !slices.Equal(got[2*dim:], sampled) {
-		t.Error("the other rows are not drawn from the vocabulary")
-	}
+	assert.Equal(t, sampled, got[2*dim:], "the other rows are not drawn from the vocabulary")
+
 	// Labels of several tokens are the mean of them: "choice1" and "choice2" differ in one of
 	// seven.
 	words := params(t, func(s *job.Settings) {
@@ -143,9 +135,11 @@ func TestStartFromLabels(t *testing.T) {
 	})
 	for k := range dim {
 		want := (float64(row('2' + 3)[k]) - float64(row('1' + 3)[k])) / 7
-		if d := float64(words[dim+k]-words[k]) - want; d > 1e-6 || d < -1e-6 {
-			t.Fatalf("number %d of the labels' rows differs by %v, want %v", k, words[dim+k]-words[k], want)
-		}
+		d := float64(words[dim+k]-words[k]) - want
+		require.LessOrEqualf(t, d, 1e-6,
+			"number %d of the labels' rows differs by %v, want %v", k, words[dim+k]-words[k], want)
+		require.GreaterOrEqualf(t, d, -1e-6,
+			"number %d of the labels' rows differs by %v, want %v", k, words[dim+k]-words[k], want)
 	}
 }
 
@@ -156,26 +150,19 @@ func TestStartFromFile(t *testing.T) {
 	for _, method := range []string{"dpt", "pt", "respt", "svd"} {
 		j := load(t, func(s *job.Settings) { s.Method, s.Seed = method, 9 })
 		p, err := adapter.PromptFile(j.Spec.Prompt(), j.Initial.Params, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		files[method] = filepath.Join(dir, method)
-		if err := adapter.Write(files[method], p); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, adapter.Write(files[method], p))
 		again := params(t, func(s *job.Settings) { s.Method, s.Init = method, files[method] })
-		if !slices.Equal(again, j.Initial.Params) {
-			t.Errorf("%s does not continue its own file", method)
-		}
+		assert.Equalf(t, j.Initial.Params, again, "%s does not continue its own file", method)
 	}
 	p, err := adapter.Read(files["dpt"])
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, method := range []string{"pt", "respt"} {
 		got := params(t, func(s *job.Settings) { s.Method, s.Init = method, files["dpt"] })
-		if !slices.Equal(got[:7*dim], p.Embeddings) || method == "pt" && len(got) > 7*dim {
-			t.Errorf("%s does not start from dpt's prompt", method)
+		assert.Equalf(t, p.Embeddings, got[:7*dim], "%s does not start from dpt's prompt", method)
+		if method == "pt" {
+			assert.LessOrEqualf(t, len(got), 7*dim, "%s does not start from dpt's prompt", method)
 		}
 	}
 }
@@ -184,16 +171,10 @@ func TestStartRefuses(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "p")
 	cfg := prompt.Config{Method: "dpt", Dim: dim, Length: 100, Bottleneck: 3}
 	initial, err := cfg.Init(prompt.Initializer{Seed: 1, Std: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	p, err := adapter.PromptFile(cfg, initial, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := adapter.Write(file, p); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, adapter.Write(file, p))
 	for _, c := range []struct {
 		change func(s *job.Settings)
 		want   string
@@ -243,8 +224,7 @@ func TestStartRefuses(t *testing.T) {
 			"bottleneck is 90, want at most 64, the diagonal length of a 64 by 100",
 		},
 	} {
-		if _, err := jobtest.TryLoad(c.change); err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("error %v, want one with %q", err, c.want)
-		}
+		_, err := jobtest.TryLoad(c.change)
+		assert.ErrorContains(t, err, c.want)
 	}
 }

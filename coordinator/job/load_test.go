@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/internal/jobtest"
 	"github.com/dptune/dpt/coordinator/job"
@@ -19,12 +21,8 @@ func tinyDir(t *testing.T, file string, change func([]byte) []byte) string {
 	dir := modeltest.Dir(t)
 	path := filepath.Join(dir, file)
 	data, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(path, change(data), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(path, change(data), 0o644))
 	return dir
 }
 
@@ -39,9 +37,7 @@ func TestLoadRefuses(t *testing.T) {
 	malformed := jobtest.RTE(t, rteLine, `{"premise":7}`)
 	init := filepath.Join(t.TempDir(), "init.safetensors")
 	misshapen := adapter.File{Length: 2, Dim: 3, Embeddings: make([]float32, 6)}
-	if err := adapter.Write(init, misshapen); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, adapter.Write(init, misshapen))
 	half := func(b []byte) []byte { return b[:len(b)/2] }
 	for name, c := range map[string]struct {
 		change func(s *job.Settings)
@@ -88,13 +84,10 @@ func TestLoadRefuses(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := jobtest.TryLoad(c.change)
-			if err == nil {
-				t.Fatal("accepted")
-			}
+			require.Error(t, err, "accepted")
+
 			for _, want := range c.wants {
-				if !strings.Contains(err.Error(), want) {
-					t.Errorf("error %q, want one with %q", err, want)
-				}
+				assert.ErrorContains(t, err, want)
 			}
 		})
 	}

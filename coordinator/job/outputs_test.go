@@ -1,14 +1,16 @@
 package job
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+)
 
 func TestIsOutput(t *testing.T) {
 	for name, want := range map[string]bool{
 		"job.json": true, "adapter/README.md": true,
 		".bashrc": false, "Makefile": false, "state/raft.db": false, "model/../x": false, "model/.git/config": false,
 	} {
-		if got := IsOutput(name); got != want {
-			t.Errorf("%s: got %v, want %v", name, got, want)
-		}
+		assert.Equal(t, want, IsOutput(name), name)
 	}
 }

@@ -2,9 +2,11 @@ package job
 
 import (
 	"fmt"
-	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset"
@@ -16,9 +18,7 @@ import (
 func testPlanner(t *testing.T, n, batch, micro int, seed uint64) *planner {
 	t.Helper()
 	batches, err := sampler.New(n, batch, micro, seed)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	enc := objective.Encoder{Tokenizer: tokenizer.NewByteLevel(125), MaxSource: 12, MaxTarget: 4}
 	o := objective.New(objective.Generate, enc, dataset.Task{}, "")
 	p := &planner{sampler: batches, promptLength: 5}
@@ -37,39 +37,32 @@ func TestPlanIsPureAndCoversEachEpochOnce(t *testing.T) {
 		for i := range int64(3) {
 			step := ids.Step(epoch*3 + i + 1)
 			p := (&Job{planner: a}).Plan(step)
-			if p.Epoch != epoch+1 {
-				t.Errorf("step %d is in epoch %d, want %d", step, p.Epoch, epoch+1)
-			}
+			assert.Equalf(t, epoch+1, p.Epoch, "step %d", step)
+
 			for m, mb := range p.Micro {
 				cost := 0
 				for _, e := range mb.Examples {
 					seen[e.Id]++
-					if last := e.Source[len(e.Source)-1]; len(e.Source) > 12 || last != 1 {
-						t.Errorf("example %s has %d source ids ending in %d, want at most 12 ending in </s>",
-							e.Id, len(e.Source), last)
-					}
+					last := e.Source[len(e.Source)-1]
+					assert.LessOrEqual(t, len(e.Source), 12)
+					assert.Equal(t, int32(1), last)
+
 					cost += len(e.Source) + 5 + len(e.Target)
 				}
-				if len(mb.Examples) > micro || p.Costs[m] != cost {
-					t.Errorf("micro-batch of %d examples, cost %d, want %d", len(mb.Examples), p.Costs[m], cost)
-				}
+				assert.LessOrEqual(t, len(mb.Examples), micro)
+				assert.Equal(t, cost, p.Costs[m])
 			}
 			// Plans do not depend on the planner instance or the order of requests.
 			(&Job{planner: b}).Plan(1)
-			if q := (&Job{planner: b}).Plan(step); q.Digest != p.Digest || !reflect.DeepEqual(q.IDs, p.IDs) {
-				t.Errorf("step %d: two planners of one seed differ", step)
-			}
+			q := (&Job{planner: b}).Plan(step)
+			assert.Equalf(t, p.Digest, q.Digest, "step %d: two planners of one seed differ", step)
+			assert.Equalf(t, p.IDs, q.IDs, "step %d: two planners of one seed differ", step)
 		}
 		for id, times := range seen {
-			if times != 1 {
-				t.Errorf("epoch %d: example %s occurs %d times", epoch, id, times)
-			}
+			assert.Equalf(t, 1, times, "epoch %d: example %s occurs %d times", epoch, id, times)
 		}
-		if len(seen) != n {
-			t.Errorf("epoch %d: %d of %d examples", epoch, len(seen), n)
-		}
+		assert.Lenf(t, seen, n, "epoch %d", epoch)
 	}
-	if (&Job{planner: testPlanner(t, n, batch, micro, 8)}).Plan(1).Digest == (&Job{planner: a}).Plan(1).Digest {
-		t.Error("another seed gives the same batch")
-	}
+	assert.NotEqual(t, (&Job{planner: a}).Plan(1).Digest,
+		(&Job{planner: testPlanner(t, n, batch, micro, 8)}).Plan(1).Digest, "another seed gives the same batch")
 }

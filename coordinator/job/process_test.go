@@ -9,10 +9,12 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"reflect"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
@@ -56,21 +58,18 @@ func TestProcessGivesTheSameResults(t *testing.T) {
 		}
 		var initial bytes.Buffer
 		export := job.Export{Dir: t.TempDir(), Params: make([]float32, j.Spec.Parameters)}
-		if err := errors.Join(j.WriteInitial(ctx, &initial), j.Export(ctx, export)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, errors.Join(j.WriteInitial(ctx, &initial), j.Export(ctx, export)))
 		scores := must(j.Score(ctx, scoring))
-		if scores.Score != 100 || scores.Loss != 1.5 || !bytes.Equal(initial.Bytes(), j.InitialInline) {
-			t.Errorf("got the score %v and the loss %v, want 100 and 1.5", scores.Score, scores.Loss)
-		}
+		assert.Equal(t, 100.0, scores.Score)
+		assert.Equal(t, 1.5, scores.Loss)
+		assert.Equal(t, j.InitialInline, initial.Bytes())
+
 		results[i] = []any{
 			j.Spec.Canonical(), must(j.Plan(ctx, 2)).Digest, scores, set.Limits,
 			testutil.ReadFile(t, export.Dir, "adapter.safetensors"),
 		}
 	}
-	if !reflect.DeepEqual(results[0], results[1]) {
-		t.Error("the results differ")
-	}
+	assert.Equal(t, results[1], results[0], "the results differ")
 }
 
 func TestProcessLifetime(t *testing.T) {
@@ -83,31 +82,29 @@ func TestProcessLifetime(t *testing.T) {
 	j := must(c.Load(ctx, "id", "name", request(t, func(s *job.Settings) {
 		s.Task, s.Data, s.Shots, s.EvalEvery = "pairs", data, 0, 0
 	})))
-	if !strings.Contains(log.String(), "no validation split") {
-		t.Errorf("the log lacks the process's warning:\n%s", &log)
-	}
+	assert.Contains(t, log.String(), "no validation split", "the log lacks the process's warning")
 
 	(<-started).Close()
-	if _, err := j.Plan(ctx, 1); err != nil {
-		t.Errorf("after one crash: %v", err)
-	}
+	_, err := j.Plan(ctx, 1)
+	assert.NoError(t, err, "after one crash")
+
 	(<-started).Close()
 	testutil.WriteFile(t, file, []byte(`{"source":"other","target":"b"}`))
-	if _, err := j.Plan(ctx, 2); !job.IsUnavailable(err) {
-		t.Errorf("after a crash and a change of the data: got %v, want an unavailable job", err)
-	}
+	_, err = j.Plan(ctx, 2)
+	assert.Truef(t, job.IsUnavailable(err),
+		"after a crash and a change of the data: got %v, want an unavailable job", err)
+
 	<-started
 	testutil.WriteFile(t, file, []byte(`{"source":"a","target":"b"}`))
-	if _, err := j.Plan(ctx, 2); err != nil {
-		t.Errorf("after the data is restored: %v", err)
-	}
+	_, err = j.Plan(ctx, 2)
+	assert.NoError(t, err, "after the data is restored")
 
 	release()
 	child := <-started
 	testutil.Eventually(t, "the process ends", func() bool { return child.SetDeadline(time.Time{}) != nil })
-	if _, err := j.Plan(t.Context(), 3); err == nil || len(started) > 0 {
-		t.Errorf("after its release: got %v and %d more processes", err, len(started))
-	}
+	_, err = j.Plan(t.Context(), 3)
+	assert.Error(t, err, "after its release")
+	assert.Empty(t, started, "after its release")
 }
 
 // Neither an invalid file nor the IDs that workers put in their errors may reveal a file's
@@ -119,9 +116,7 @@ func TestProcessRevealsNoContents(t *testing.T) {
 		"-----BEGIN EC PRIVATE KEY-----\nhunter2\n": "holds a private key",
 	} {
 		data := t.TempDir()
-		if err := os.WriteFile(filepath.Join(data, "train.csv"), []byte(content), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(filepath.Join(data, "train.csv"), []byte(content), 0o600))
 		c, _ := pipeProcesses(io.Discard)
 		j, err := c.Load(t.Context(), "id", "name", request(t, func(s *job.Settings) {
 			d := dataset.TaskConfig{Name: "t", Source: "{line}", Answer: "line", ID: "line"}
@@ -129,9 +124,8 @@ func TestProcessRevealsNoContents(t *testing.T) {
 			s.Task, s.TaskConfigs, s.Data, s.Shots = "t", []dataset.TaskConfig{d}, data, 0
 		}))
 		if want == "" && err == nil {
-			if id := must(j.Plan(t.Context(), 1)).Micro[0].Examples[0].Id; id != "train.csv:1" {
-				t.Errorf("workers know the example as %q, want its location", id)
-			}
+			id := must(j.Plan(t.Context(), 1)).Micro[0].Examples[0].Id
+			assert.Equal(t, "train.csv:1", id, "workers know the example, want its location")
 		} else if err == nil || want == "" || !strings.Contains(redact.Message(err), want) ||
 			strings.Contains(redact.Message(err), "hunter2") {
 			t.Errorf("%q: got %v, want %q for a remote client", content, err, want)
@@ -154,9 +148,8 @@ func TestReportRevealsNoUnseenLabel(t *testing.T) {
 		scores := must(j.Score(t.Context(), job.Scoring{
 			Set: job.FullSet, Outputs: []*coordpb.Output{{LossTokens: 1}, {LossTokens: 1}}, Samples: samples,
 		}))
-		if report := string(scores.Report); strings.Contains(report, "hunter2") != samples ||
-			strings.Contains(report, "(unseen label)") == samples {
-			t.Errorf("samples %t: got report %s", samples, report)
-		}
+		report := string(scores.Report)
+		assert.Equal(t, samples, strings.Contains(report, "hunter2"))
+		assert.NotEqual(t, samples, strings.Contains(report, "(unseen label)"))
 	}
 }

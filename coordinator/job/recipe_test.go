@@ -10,6 +10,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/testutil"
@@ -43,9 +46,9 @@ func TestRecipeSelection(t *testing.T) {
 		s := job.DefaultSettings()
 		s.Model, s.Task, s.Data = c.model, c.task, "data"
 		err := s.ApplyRecipe(func(name string) bool { return name == c.explicit })
-		if got := s.Recipe + " " + s.Template + " " + s.InitFrom; err != nil || got != c.want {
-			t.Errorf("%+v: got %q (%v)", c, got, err)
-		}
+		got := s.Recipe + " " + s.Template + " " + s.InitFrom
+		require.NoErrorf(t, err, "%+v", c)
+		assert.Equalf(t, c.want, got, "%+v", c)
 	}
 }
 
@@ -62,18 +65,13 @@ func TestRecipeEvaluation(t *testing.T) {
 	} {
 		s := job.DefaultSettings()
 		s.Recipe, s.Task = recipe, "boolq"
-		if err := s.ApplyRecipe(nil); err != nil {
-			t.Fatal(err)
-		}
-		if s.MaxSourceLength != want.maxSource {
-			t.Errorf("%s: got a source limit of %d, want %d", recipe, s.MaxSourceLength, want.maxSource)
-		}
+		require.NoError(t, s.ApplyRecipe(nil))
+		assert.Equal(t, want.maxSource, s.MaxSourceLength, recipe)
+
 		example := func(maxLength int) (*job.Job, *coordpb.Example) {
 			s.MaxSourceLength = maxLength
 			j, err := job.Load(s, slog.New(slog.DiscardHandler))
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			return j, j.Eval.Examples(0, 1)[0]
 		}
 		j, whole := example(256)
@@ -81,9 +79,8 @@ func TestRecipeEvaluation(t *testing.T) {
 		for _, c := range whole.Choices {
 			labels = append(labels, j.Tokenizer.Decode(c.Tokens))
 		}
-		if !slices.Equal(labels, want.labels) {
-			t.Errorf("%s: got the choices %q, want %q", recipe, labels, want.labels)
-		}
+		assert.Equal(t, want.labels, labels, recipe)
+
 		n := len(whole.Source) - 2
 		_, short := example(n)
 		if got := slices.Equal(short.Source[:n-1], whole.Source[:n-1]); got != want.truncatesEnd {
@@ -96,39 +93,32 @@ func TestRecipeEvaluation(t *testing.T) {
 func TestPaperRecipe(t *testing.T) {
 	s := job.DefaultSettings()
 	s.Recipe, s.Task = "paper", "cb"
-	if err := s.ApplyRecipe(nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.ApplyRecipe(nil))
 	s.StepLimit, s.EvalCount = 40, 4
 	for metric, want := range map[string]string{s.MetricForBest: "accuracy", "f1_macro": "f1_macro"} {
 		s.MetricForBest = metric
 		j, err := job.Load(s, slog.New(slog.DiscardHandler))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for set, prefix := range map[*job.EvalSet]string{
 			j.Eval: "superglue-cb premise: ", j.Untuned: "cb hypothesis: ",
 		} {
-			if got := j.Tokenizer.Decode(set.Examples(0, 1)[0].Source); !strings.HasPrefix(got, prefix) {
-				t.Errorf("got source %q, want the prefix %q", got, prefix)
-			}
+			got := j.Tokenizer.Decode(set.Examples(0, 1)[0].Source)
+			assert.Truef(t, strings.HasPrefix(got, prefix), "got source %q, want the prefix %q", got, prefix)
 		}
 		metrics, score, err := j.Eval.Score(slices.Repeat([]string{"0"}, j.Eval.Len()))
-		if v, _ := metrics.Get(want); err != nil || score != v {
-			t.Errorf("%s: got score %v from %v (%v), want %s", metric, score, metrics, err, want)
-		}
+		v, _ := metrics.Get(want)
+		require.NoErrorf(t, err, "%s: from %v, want %s", metric, metrics, want)
+		assert.Equalf(t, v, score, "%s: from %v, want %s", metric, metrics, want)
 		// 640 training examples allow only two evaluations of 256.
-		if j.Spec.Steps != 40 || j.Spec.EvalEvery != 20 {
-			t.Errorf("got %d steps and an interval of %d, want 40 and 20", j.Spec.Steps, j.Spec.EvalEvery)
-		}
+		assert.Equal(t, int64(40), j.Spec.Steps)
+		assert.Equal(t, int64(20), j.Spec.EvalEvery)
 	}
 	s.MetricForBest = "bleu"
-	if _, err := job.Load(s, slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), "f1_macro") {
-		t.Errorf("got %v, want an error that lists the task's metrics", err)
-	}
-	if _, err := s.Request(); err == nil || !strings.Contains(err.Error(), "f1_macro") {
-		t.Errorf("got %v, want the same error before the job is submitted", err)
-	}
+	_, err := job.Load(s, slog.New(slog.DiscardHandler))
+	assert.ErrorContains(t, err, "f1_macro", "want an error that lists the task's metrics")
+
+	_, err = s.Request()
+	assert.ErrorContains(t, err, "f1_macro", "want the same error before the job is submitted")
 }
 
 func TestBudget(t *testing.T) {
@@ -148,12 +138,8 @@ func TestBudget(t *testing.T) {
 		testutil.WriteFile(t, filepath.Join(s.Data, "train.jsonl"), []byte(strings.Repeat(row, 16)))
 		s.Steps, s.StepLimit, s.TokenLimit = c.steps, c.stepLimit, c.tokenLimit
 		j, err := job.Load(s, slog.New(slog.DiscardHandler))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if j.Spec.Steps != c.want {
-			t.Errorf("%+v: got %d steps", c, j.Spec.Steps)
-		}
+		require.NoError(t, err)
+		assert.Equalf(t, c.want, j.Spec.Steps, "%+v", c)
 	}
 }
 
@@ -168,9 +154,7 @@ func TestEncoderRecipe(t *testing.T) {
 		s := job.DefaultSettings()
 		s.Model, s.Data, s.Family = "model", "data", job.FamilyEncoder
 		isExplicit := func(name string) bool { return name == explicit }
-		if err := s.ApplyRecipe(isExplicit); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, s.ApplyRecipe(isExplicit))
 		got := s.Method
 		if s.OnlyFitsHead() {
 			got += " only"
@@ -178,9 +162,8 @@ func TestEncoderRecipe(t *testing.T) {
 		if unused := s.UnusedSettings(isExplicit); len(unused) > 0 {
 			got += fmt.Sprint(" ", slices.Sorted(maps.Keys(unused)))
 		}
-		if got != want || s.Head != job.HeadLinear {
-			t.Errorf("with %q: got %q and head %s, want %q and a linear head", explicit, got, s.Head, want)
-		}
+		assert.Equalf(t, want, got, "with %q", explicit)
+		assert.Equalf(t, job.HeadLinear, s.Head, "with %q", explicit)
 	}
 }
 
@@ -189,12 +172,10 @@ func TestEncoderCannotGenerate(t *testing.T) {
 	for _, head := range []string{job.HeadLinear, job.HeadLM} {
 		s := job.DefaultSettings()
 		s.Model, s.Data, s.Family, s.Task, s.Head = "model", "data", job.FamilyEncoder, "record", head
-		if err := s.ApplyRecipe(func(name string) bool { return name == "head" }); err != nil {
-			t.Fatal(err)
-		}
-		if err := s.Validate(); err == nil || !strings.Contains(err.Error(), "choose a model that generates text") {
-			t.Errorf("head %s: got %v, want an error that asks for another model", head, err)
-		}
+		require.NoError(t, s.ApplyRecipe(func(name string) bool { return name == "head" }))
+		err := s.Validate()
+		assert.ErrorContainsf(t, err, "choose a model that generates text",
+			"head %s, want an error that asks for another model", head)
 	}
 }
 
@@ -211,9 +192,8 @@ func TestGenerationRecipe(t *testing.T) {
 		s.Recipe, s.Task, s.Method = "fast", c.task, c.method
 		err := errors.Join(s.ApplyRecipe(func(name string) bool { return name == c.explicit }), s.Validate())
 		got := fmt.Sprintf("%s %s %v %s", s.PromptLayers, s.Optimizer, s.LR, s.InitFrom)
-		if err != nil || got != c.want {
-			t.Errorf("%+v: got %q (%v)", c, got, err)
-		}
+		require.NoErrorf(t, err, "%+v", c)
+		assert.Equalf(t, c.want, got, "%+v", c)
 	}
 }
 
@@ -228,9 +208,9 @@ func TestDecoderRecipe(t *testing.T) {
 		s.Recipe, s.Task, s.Method, s.Family = "fast", "pairs", c.method, job.FamilyDecoder
 		explicit := func(name string) bool { return slices.Contains(strings.Fields(c.explicit), name) }
 		err := errors.Join(s.ApplyRecipe(explicit), s.Validate())
-		if got := fmt.Sprintf("%s %s %v", s.PromptLayers, s.Optimizer, s.LR); err != nil || got != c.want {
-			t.Errorf("%+v: got %q (%v)", c, got, err)
-		}
+		got := fmt.Sprintf("%s %s %v", s.PromptLayers, s.Optimizer, s.LR)
+		require.NoErrorf(t, err, "%+v", c)
+		assert.Equalf(t, c.want, got, "%+v", c)
 	}
 }
 
@@ -248,8 +228,6 @@ func TestUnusedSettings(t *testing.T) {
 	} {
 		s := job.DefaultSettings()
 		s.Method, s.InitFrom, s.Steps = c.method, c.from, c.steps
-		if got := slices.Sorted(maps.Keys(s.UnusedSettings(explicit))); !slices.Equal(got, c.want) {
-			t.Errorf("%+v: got %q", c, got)
-		}
+		assert.Equalf(t, c.want, slices.Sorted(maps.Keys(s.UnusedSettings(explicit))), "%+v", c)
 	}
 }

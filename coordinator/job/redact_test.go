@@ -6,6 +6,9 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/internal/jobtest"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/redact"
@@ -25,12 +28,8 @@ func TestErrorsAreRedacted(t *testing.T) {
 		for _, file := range []string{
 			"data/RTE/train.jsonl", "model/config.json", "model/model.safetensors", "prompt", "tokenizer",
 		} {
-			if err := os.MkdirAll(filepath.Dir(at(file)), 0o700); err != nil {
-				t.Fatal(err)
-			}
-			if err := os.WriteFile(at(file), []byte(secret), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, os.MkdirAll(filepath.Dir(at(file)), 0o700))
+			require.NoError(t, os.WriteFile(at(file), []byte(secret), 0o600))
 		}
 		for _, tt := range []struct {
 			change func(*job.Settings)
@@ -48,12 +47,8 @@ func TestErrorsAreRedacted(t *testing.T) {
 			s := jobtest.Settings()
 			tt.change(&s)
 			_, err := job.Load(s, slog.New(slog.DiscardHandler))
-			if err == nil {
-				t.Fatalf("%s: no error, want %q", name, tt.want)
-			}
-			if got := redact.Message(err); got != tt.want {
-				t.Errorf("%s: a submitter reads %q, want %q; the error is %v", name, got, tt.want, err)
-			}
+			require.Errorf(t, err, "%s: no error, want %q", name, tt.want)
+			assert.Equalf(t, tt.want, redact.Message(err), "%s: a submitter reads; the error is %v", name, err)
 		}
 	}
 }

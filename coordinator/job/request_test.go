@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 )
@@ -20,9 +23,10 @@ func TestExtend(t *testing.T) {
 		{true, 0, 0, -1}, {true, 20, 0, -1}, {true, 21, 0, 21},
 	} {
 		s := job.Settings{Steps: 20}
-		if err := s.Extend(spec, c.finished, c.steps, c.epochs); (err != nil) != (c.want < 0) ||
-			err == nil && s.Steps != c.want {
-			t.Errorf("%+v: got %d steps and %v", c, s.Steps, err)
+		err := s.Extend(spec, c.finished, c.steps, c.epochs)
+		assert.Equalf(t, c.want < 0, err != nil, "%+v: steps and %v", c, err)
+		if err == nil {
+			assert.Equalf(t, c.want, s.Steps, "%+v", c)
 		}
 	}
 }
@@ -33,16 +37,13 @@ func TestRequestHoldsThousandsOfLabels(t *testing.T) {
 		d.Labels = append(d.Labels, dataset.Label{Data: fmt.Sprint("a_rather_long_product_category_", i)})
 	}
 	task, err := dataset.NewTask(d)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	s := job.DefaultSettings()
 	s.Model, s.Data, s.Task, s.TaskConfigs = "model", "data", d.Name, []dataset.TaskConfig{task.Config()}
 	request, err := s.Request()
 	if err == nil {
 		s, err = job.ParseRequest(request)
 	}
-	if err != nil || len(s.TaskConfigs[0].Labels) != len(d.Labels) {
-		t.Errorf("got %v, want all labels", err)
-	}
+	require.NoError(t, err)
+	assert.Len(t, s.TaskConfigs[0].Labels, len(d.Labels))
 }

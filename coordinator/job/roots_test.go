@@ -15,6 +15,8 @@ import (
 	"testing/fstest"
 
 	"github.com/parquet-go/parquet-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/testutil"
@@ -28,9 +30,7 @@ func TestCheckRoots(t *testing.T) {
 	root, outside := t.TempDir(), t.TempDir()
 	for link, to := range map[string]string{"good/loop": ".", "bad/x": outside, "indirect/x": "../bad"} {
 		link = filepath.Join(root, link)
-		if err := errors.Join(os.Mkdir(filepath.Dir(link), 0o700), os.Symlink(to, link)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, errors.Join(os.Mkdir(filepath.Dir(link), 0o700), os.Symlink(to, link)))
 	}
 	for suffix, allowed := range map[string]bool{
 		"/good": true, "/missing": true,
@@ -40,9 +40,8 @@ func TestCheckRoots(t *testing.T) {
 		for _, s := range []Settings{
 			{Model: path}, {Data: path}, {Tokenizer: path}, {Options: adapter.Options{Init: path}},
 		} {
-			if err := s.CheckRoots([]string{root}); (err == nil) != allowed {
-				t.Errorf("%s: got %v", suffix, err)
-			}
+			err := s.CheckRoots([]string{root})
+			assert.Equalf(t, allowed, err == nil, "%s: got %v", suffix, err)
 		}
 	}
 }
@@ -51,9 +50,9 @@ func TestTokenizerFilesAreParsed(t *testing.T) {
 	for _, name := range tokenizer.Files() {
 		dir := fstest.MapFS{"tokenizer_config.json": {Data: []byte(`{"tokenizer_class":"ByT5Tokenizer"}`)}}
 		dir[name] = &fstest.MapFile{Data: []byte("PRIVATE KEY")}
-		if files, err := tokenizerFiles(dir); err != nil || files[name] != nil {
-			t.Errorf("%s: got %q, %v", name, files, err)
-		}
+		files, err := tokenizerFiles(dir)
+		require.NoError(t, err, name)
+		assert.Nil(t, files[name], name)
 	}
 }
 
@@ -64,26 +63,18 @@ func filesIn(t *testing.T, dir string) Settings {
 	s.Model, s.Tokenizer, s.Data = dir+"/model", dir+"/tokenizer", dir
 	model := os.DirFS(modeltest.Dir(t))
 	testutil.WriteFile(t, dir+"/train.jsonl", []byte(`{"source":"a","target":"b"}`))
-	if err := errors.Join(os.CopyFS(s.Model, model), os.CopyFS(s.Tokenizer, model)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(os.CopyFS(s.Model, model), os.CopyFS(s.Tokenizer, model)))
 	j, err := Load(s, slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	s.Init = dir + "/init.safetensors"
 	init := adapter.File{Length: 1, Dim: j.Spec.Dim, Embeddings: make([]float32, j.Spec.Dim)}
-	if err := adapter.Write(s.Init, init); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, adapter.Write(s.Init, init))
 	return s
 }
 
 func loadThrough(t *testing.T, c *Cache, s Settings) (*Handle, error) {
 	request, err := s.Request()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	c.Logger = slog.New(slog.DiscardHandler)
 	return c.Load(t.Context(), "id", "name", request)
 }
@@ -98,14 +89,13 @@ func TestLoadIsConfined(t *testing.T) {
 		for _, to := range []string{root, t.TempDir()} {
 			c := &Cache{Roots: []string{root}, FindData: func(data string) string {
 				target, err := filepath.EvalSymlinks(path)
-				if err = errors.Join(err, os.Rename(target, to+"/moved"), os.Symlink(to+"/moved", target)); err != nil {
-					t.Error(err)
-				}
+				err = errors.Join(err, os.Rename(target, to+"/moved"), os.Symlink(to+"/moved", target))
+				assert.NoError(t, err)
+
 				return data
 			}}
-			if _, err := loadThrough(t, c, s); (err == nil) != (to == root) {
-				t.Errorf("%s linked inside the root: %v; got %v", name, to == root, err)
-			}
+			_, err := loadThrough(t, c, s)
+			assert.Equalf(t, to == root, err == nil, "%s linked inside the root: %v; got %v", name, to == root, err)
 		}
 	}
 }
@@ -116,16 +106,13 @@ func TestStartedJobWaitsForItsFiles(t *testing.T) {
 	root, repo, commit := t.TempDir(), t.TempDir()+"/models--org--t5", strings.Repeat("a", 40)
 	s, snapshot := filesIn(t, root), repo+"/snapshots/"+commit
 	weights := snapshot + "/model.safetensors"
-	if err := errors.Join(
+	err := errors.Join(
 		os.CopyFS(snapshot, os.DirFS(s.Model)), os.Rename(weights, repo+"/blob"), os.Symlink("../../blob", weights),
-	); err != nil {
-		t.Fatal(err)
-	}
+	)
+	require.NoError(t, err)
 	s.Model = snapshot
 	started, err := loadThrough(t, new(Cache), s)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	s.Model = "org/t5@dev"
 	c := &Cache{Roots: []string{root}, CommittedSpec: func(string) []byte { return started.Spec.Canonical() }}
 	c.FindModel = func(_ context.Context, name string) (string, error) {
@@ -134,15 +121,13 @@ func TestStartedJobWaitsForItsFiles(t *testing.T) {
 	original := testutil.ReadFile(t, root, "train.jsonl")
 	for _, data := range []string{`{"source":"a","target":"c"}`, `{"sour`} {
 		testutil.WriteFile(t, root+"/train.jsonl", []byte(data))
-		if _, err := loadThrough(t, c, s); !IsUnavailable(err) {
-			t.Errorf("%s: got %v, want an unavailable job", data, err)
-		}
+		_, err := loadThrough(t, c, s)
+		assert.Truef(t, IsUnavailable(err), "%s: got %v, want an unavailable job", data, err)
 	}
 	testutil.WriteFile(t, root+"/train.jsonl", original)
 	testutil.WriteFile(t, root+"/ȺȺȺȺȺȺȺȺ", nil) // This unrelated name is longer in lower case.
-	if _, err := loadThrough(t, c, s); err != nil {
-		t.Error(err)
-	}
+	_, err = loadThrough(t, c, s)
+	assert.NoError(t, err)
 }
 
 // A queue downloads a dataset from the hub to its cache, which is outside the roots.
@@ -152,21 +137,17 @@ func TestQueueDownloadsData(t *testing.T) {
 		Target string `parquet:"target"`
 	}
 	var data bytes.Buffer
-	if err := parquet.Write(&data, []pair{{"a", "b"}, {"c", "d"}, {"e", "f"}}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, parquet.Write(&data, []pair{{"a", "b"}, {"c", "d"}, {"e", "f"}}))
 	t.Setenv("HF_ENDPOINT", hubtest.New(t, map[string][]byte{"train-00000-of-00001.parquet": data.Bytes()}).URL)
 	t.Setenv("HF_HUB_CACHE", t.TempDir())
 	t.Setenv("HF_HUB_OFFLINE", "")
 	root := t.TempDir()
 	s := filesIn(t, root)
 	s.Data = hub.DataPrefix + "o/n"
-	if err := errors.Join(s.MakeAbsolute(), s.CheckFiles([]string{root})); err != nil {
-		t.Fatal(err)
-	}
-	if j, err := loadThrough(t, &Cache{Roots: []string{root}}, s); err != nil || j.Spec.TrainExamples != 3 {
-		t.Errorf("got %v, want the hub's 3 examples", err)
-	}
+	require.NoError(t, errors.Join(s.MakeAbsolute(), s.CheckFiles([]string{root})))
+	j, err := loadThrough(t, &Cache{Roots: []string{root}}, s)
+	require.NoError(t, err)
+	assert.Equal(t, 3, j.Spec.TrainExamples)
 }
 
 // A job that has not started is unavailable, and not invalid, while its environment is broken.
@@ -199,12 +180,9 @@ func TestNewJobWaitsForItsEnvironment(t *testing.T) {
 		},
 	} {
 		c, s := new(Cache), filesIn(t, t.TempDir())
-		if err := breakIt(c, &s); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := loadThrough(t, c, s); !IsUnavailable(err) {
-			t.Errorf("%s: got %v, want an unavailable job", name, err)
-		}
+		require.NoError(t, breakIt(c, &s))
+		_, err := loadThrough(t, c, s)
+		assert.Truef(t, IsUnavailable(err), "%s: got %v, want an unavailable job", name, err)
 	}
 }
 
@@ -215,12 +193,11 @@ func TestCheckFilesOpensNoArchive(t *testing.T) {
 	for _, data := range []string{dir, dir + "/RTE.zip"} {
 		s := DefaultSettings()
 		s.Data = data
-		if err := s.CheckFiles(nil); err != nil {
-			t.Error(err)
-		}
-		if _, err := loadThrough(t, new(Cache), s); err == nil || IsUnavailable(err) {
-			t.Errorf("%s: got %v, want an invalid job", data, err)
-		}
+		assert.NoError(t, s.CheckFiles(nil))
+
+		_, err := loadThrough(t, new(Cache), s)
+		require.Error(t, err, data)
+		assert.Falsef(t, IsUnavailable(err), "%s: got %v", data, err)
 	}
 }
 
@@ -228,10 +205,8 @@ func TestCheckFilesOpensNoArchive(t *testing.T) {
 func TestLoadParsesExportedFiles(t *testing.T) {
 	s := filesIn(t, t.TempDir())
 	j, err := loadThrough(t, new(Cache), s)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !slices.ContainsFunc(tokenizer.Files(), func(name string) bool { return j.ExportedFiles[name] != nil }) {
-		t.Errorf("got %d files, want the tokenizer's among them", len(j.ExportedFiles))
-	}
+	require.NoError(t, err)
+	assert.Truef(t,
+		slices.ContainsFunc(tokenizer.Files(), func(name string) bool { return j.ExportedFiles[name] != nil }),
+		"got %d files, want the tokenizer's among them", len(j.ExportedFiles))
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/testutil"
 )
@@ -32,8 +34,6 @@ func TestDataChecks(t *testing.T) {
 		testutil.WriteFile(t, filepath.Join(s.Data, "train.csv"), fmt.Appendf(nil, "x,y\n1,%s\n2,%s\n", c.a, c.b))
 		var log strings.Builder
 		_, err := Load(s, slog.New(slog.NewTextHandler(&log, nil)))
-		if got := fmt.Sprint(&log, err); !strings.Contains(got, c.want) {
-			t.Errorf("answers %q and %q: got %s, want %q", c.a, c.b, got, c.want)
-		}
+		assert.Containsf(t, fmt.Sprint(&log, err), c.want, "answers %q and %q", c.a, c.b)
 	}
 }

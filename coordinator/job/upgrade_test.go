@@ -5,6 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/optim"
 )
@@ -13,9 +16,9 @@ func TestSettingsOfTheFirstRelease(t *testing.T) {
 	var s Settings
 	err := json.Unmarshal([]byte(`{"Method":"pt","LR":0.5,"WeightDecay":0.25,"MaxGradNorm":2}`), &s)
 	want := optim.Config{LR: 0.5, WeightDecay: 0.25, Beta1: 0.9, Beta2: 0.999, Epsilon: 1e-8, MaxGradNorm: 2}
-	if err != nil || s.Method != "pt" || s.OptimizerConfig != want {
-		t.Errorf("got method %q and %+v (%v), want pt and %+v", s.Method, s.OptimizerConfig, err, want)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, "pt", s.Method)
+	assert.Equal(t, want, s.OptimizerConfig)
 }
 
 func TestLoRASpecOfTheFirstRelease(t *testing.T) {
@@ -24,9 +27,9 @@ func TestLoRASpecOfTheFirstRelease(t *testing.T) {
 	for rank, same := range map[int]bool{8: true, 4: false} {
 		var want Spec
 		want.LoRA = &adapter.LoRAConfig{Rank: rank, Alpha: 8, Targets: []string{"q"}}
-		if diff, err := DiffSpec(stored, want); err != nil || (diff == "") != same {
-			t.Errorf("rank %d: got the difference %q, %v", rank, diff, err)
-		}
+		diff, err := DiffSpec(stored, want)
+		require.NoErrorf(t, err, "rank %d", rank)
+		assert.Equalf(t, same, diff == "", "rank %d: got the difference %q", rank, diff)
 	}
 }
 
@@ -37,8 +40,9 @@ func TestDiffSpecNamesTheMethodFirst(t *testing.T) {
 		AdapterConfig: AdapterConfig{Method: "lora"},
 	}
 	diff, err := DiffSpec(have.Canonical(), want)
-	if err != nil || !strings.HasPrefix(diff, "method is head, want lora; ") ||
-		!strings.HasSuffix(diff, "; and 2 more differences") {
-		t.Errorf("got %q, %v, want the method, five other differences and a count of the rest", diff, err)
-	}
+	require.NoError(t, err)
+	assert.Truef(t, strings.HasPrefix(diff, "method is head, want lora; "),
+		"got %q, five other differences and a count of the rest", diff)
+	assert.Truef(t, strings.HasSuffix(diff, "; and 2 more differences"),
+		"got %q, five other differences and a count of the rest", diff)
 }

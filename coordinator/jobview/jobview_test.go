@@ -3,6 +3,8 @@ package jobview
 import (
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
@@ -19,8 +21,6 @@ func TestFormatting(t *testing.T) {
 		{Cluster(nil), "0 workers ready"},
 		{Cluster(&coordpb.Cluster{Workers: []*coordpb.Worker{{}}, Waiting: "loading"}), "1 worker connected; loading"},
 	} {
-		if test[0] != test[1] {
-			t.Errorf("got %q, want %q", test[0], test[1])
-		}
+		assert.Equal(t, test[1], test[0])
 	}
 }

@@ -5,8 +5,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // Unrelated files in the output directory are never served.
@@ -16,29 +18,25 @@ func TestOnlyOutputsAreListedAndOpened(t *testing.T) {
 		"job.json", "adapter/adapter_config.json", "secret", "state/log", "adapter/.x.json1234567890123456789",
 	} {
 		path := filepath.Join(dir, filepath.FromSlash(name))
-		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, nil, 0o600)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, nil, 0o600)))
 	}
 	if err := os.Symlink("../secret", filepath.Join(dir, "adapter", "link")); err != nil {
 		t.Skip("no symbolic links here:", err)
 	}
 	list, err := Files(dir)
-	if want := []string{"job.json", "adapter/adapter_config.json"}; err != nil || !slices.Equal(list, want) {
-		t.Errorf("files %v, %v; want %v", list, err, want)
-	}
+	want := []string{"job.json", "adapter/adapter_config.json"}
+	require.NoError(t, err)
+	assert.Equal(t, want, list)
+
 	for _, name := range list {
 		f, err := OpenFile(dir, name)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		f.Close()
 	}
 	for _, name := range []string{
 		"secret", "state/log", "adapter/link", "adapter/../secret", "adapter", "eval.jsonl", "/job.json", "", ".",
 	} {
-		if f, err := OpenFile(dir, name); !errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("open %q: %v, %v; want it not to exist", name, f, err)
-		}
+		f, err := OpenFile(dir, name)
+		assert.ErrorIsf(t, err, fs.ErrNotExist, "open %q: %v", name, f)
 	}
 }

@@ -8,20 +8,23 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestStepsReadsPartsOfMetrics(t *testing.T) {
 	dir := t.TempDir()
-	if list, err := Steps(dir, 0, 10, 5); err != nil || list != nil {
-		t.Fatalf("without a file %v, %v, want nothing", list, err)
-	}
+	list, err := Steps(dir, 0, 10, 5)
+	require.NoError(t, err)
+	require.Nil(t, list)
+
 	file := filepath.Join(dir, "file")
-	if err := os.WriteFile(file, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if list, err := Steps(file, 0, 10, 5); err != nil || list != nil {
-		t.Fatalf("a file instead of the directory: got %v, %v, want no result", list, err)
-	}
+	require.NoError(t, os.WriteFile(file, nil, 0o600))
+	list, err = Steps(file, 0, 10, 5)
+	require.NoError(t, err, "a file instead of the directory")
+	require.Nil(t, list, "a file instead of the directory")
+
 	var text strings.Builder
 	var all []int64
 	for step := int64(1); step <= 5000; step++ {
@@ -33,16 +36,12 @@ func TestStepsReadsPartsOfMetrics(t *testing.T) {
 			l.Examples = []string{strings.Repeat("x", 3000)}
 		}
 		line, err := json.Marshal(l)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		text.Write(append(line, '\n'))
 		all = append(all, step)
 	}
 	text.WriteString(`{"step":5001,"lo`) // half written
-	if err := os.WriteFile(filepath.Join(dir, "metrics.jsonl"), []byte(text.String()), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "metrics.jsonl"), []byte(text.String()), 0o600))
 	between := func(after, through int64) (list []int64) {
 		for _, step := range all {
 			if step > after && step <= through {
@@ -60,29 +59,24 @@ func TestStepsReadsPartsOfMetrics(t *testing.T) {
 		{0, 5000, 100}, {0, 9000, 2}, {1000, 4000, 64}, {0, 5000, 1},
 	} {
 		list, err := Steps(dir, c.after, c.through, c.limit)
-		if err != nil {
-			t.Fatalf("%+v: %v", c, err)
-		}
+		require.NoErrorf(t, err, "%+v", c)
 		got := make([]int64, len(list))
 		for i, l := range list {
 			got[i] = l.Step
-			if l.Loss != 1/float64(l.Step) {
-				t.Errorf("%+v: loss %v of step %d, want %v", c, l.Loss, l.Step, 1/float64(l.Step))
-			}
+			assert.Equalf(t, 1/float64(l.Step), l.Loss, "%+v: of step %d", c, l.Step)
 		}
 		want := between(c.after, c.through)
 		if len(want) <= c.limit {
-			if !slices.Equal(got, want) {
-				t.Errorf("%+v: steps %v, want %v", c, got, want)
-			}
+			assert.Equalf(t, want, got, "%+v", c)
+
 			continue
 		}
-		if len(got) > max(2, c.limit) || len(got) < c.limit*3/4 ||
-			got[0] != want[0] || got[len(got)-1] != want[len(want)-1] ||
-			!slices.IsSorted(got) || len(slices.Compact(slices.Clone(got))) != len(got) {
-			t.Errorf("%+v: %d steps from %d to %d, want about %d from %d to %d that grow",
-				c, len(got), got[0], got[len(got)-1], c.limit, want[0], want[len(want)-1])
-		}
+		require.LessOrEqualf(t, len(got), max(2, c.limit), "%+v", c)
+		require.GreaterOrEqualf(t, len(got), c.limit*3/4, "%+v", c)
+		assert.Equalf(t, want[0], got[0], "%+v", c)
+		assert.Equalf(t, want[len(want)-1], got[len(got)-1], "%+v", c)
+		assert.Truef(t, slices.IsSorted(got), "%+v: %d", c, len(got))
+		assert.Lenf(t, slices.Compact(slices.Clone(got)), len(got), "%+v", c)
 	}
 }
 
@@ -105,7 +99,8 @@ func TestLongRunIsSampled(t *testing.T) {
 	const steps = 860_000
 	var f longHistory
 	list, err := (&history{f: &f, size: steps * longLine}).read(0, steps, 1000)
-	if err != nil || len(list) != 1000 || list[999].Step != steps || f.read > steps*longLine/100 {
-		t.Errorf("got %d lines from %d bytes (%v), want 1000 from a hundredth of the file", len(list), f.read, err)
-	}
+	require.NoError(t, err)
+	require.Len(t, list, 1000)
+	assert.Equal(t, int64(steps), list[999].Step)
+	assert.LessOrEqual(t, f.read, steps*longLine/100)
 }

@@ -5,6 +5,9 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -16,7 +19,8 @@ func TestReadJobReadsOnlyTheTail(t *testing.T) {
 	}
 	testutil.WriteFile(t, filepath.Join(dir, "metrics.jsonl"), lines)
 	testutil.WriteFile(t, filepath.Join(dir, "job.json"), []byte(`{"step":990,"seconds":1980}`))
-	if j, err := ReadJob(dir); err != nil || j.Step != 1000 || j.Seconds != 2000 {
-		t.Errorf("got %v, %v; want 1000 steps in 2000 s", j, err)
-	}
+	j, err := ReadJob(dir)
+	require.NoError(t, err)
+	assert.Equal(t, int64(1000), j.Step)
+	assert.Equal(t, 2000.0, j.Seconds)
 }

@@ -1,11 +1,13 @@
 package outputs
 
 import (
-	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/internal/jobtest"
 	"github.com/dptune/dpt/coordinator/job"
@@ -29,51 +31,39 @@ func TestOutputDirectoryBelongsToOneJob(t *testing.T) {
 	}
 	for name, text := range files {
 		path := filepath.Join(o.Dir, filepath.FromSlash(name))
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
+		require.NoError(t, os.WriteFile(path, []byte(text), 0o644))
 	}
 	// expect checks which files are present and unchanged.
 	expect := func(when string, is func(name string) bool) {
 		t.Helper()
 		for name, text := range files {
 			data, err := os.ReadFile(filepath.Join(o.Dir, filepath.FromSlash(name)))
-			if complete := err == nil && string(data) == text; complete != is(name) {
-				t.Errorf("%s: %s is unchanged: %v, want %v", when, name, complete, !complete)
-			}
+			complete := err == nil && string(data) == text
+			assert.Equalf(t, is(name), complete, "%s: %s is unchanged, want %v", when, name, !complete)
 		}
 	}
 
 	_, err := openWriter(o, j.Handle(), "b", 1)
-	if err == nil || !strings.Contains(err.Error(), "(a, task cb, finished at step 1)") {
-		t.Errorf("different job: got %v, want an error that names the first job", err)
-	}
+	assert.ErrorContains(t, err, "(a, task cb, finished at step 1)",
+		"different job, want an error that names the first job")
+
 	expect("another job", func(string) bool { return true })
 
 	w, err := openWriter(o, j.Handle(), "a", 1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	whole := func(name string) bool { return !strings.Contains(name, "1234567890") }
 	expect("the same job", whole)
-	if _, err := openWriter(o, j.Handle(), "a", 1); !errors.Is(err, errInUse) {
-		t.Errorf("a second writer: %v, want %v", err, errInUse)
-	}
-	if err := w.close(); err != nil {
-		t.Fatal(err)
-	}
+	_, err = openWriter(o, j.Handle(), "a", 1)
+	assert.ErrorIs(t, err, errInUse, "a second writer")
+	require.NoError(t, w.close())
 
 	o.Overwrite = true
-	if w, err = openWriter(o, j.Handle(), "b", 1); err != nil {
-		t.Fatal(err)
-	}
+	w, err = openWriter(o, j.Handle(), "b", 1)
+	require.NoError(t, err)
 	defer w.close()
-	if w.last != 0 {
-		t.Errorf("%d steps of the previous job were attributed to the new one", w.last)
-	}
+	assert.Zerof(t, w.last, "%d steps of the previous job were attributed to the new one", w.last)
+
 	// job.json is the recorder's next file.
 	expect("written over", func(name string) bool { return name == "notes.tmp" || name == "job.json" })
 }
@@ -81,15 +71,12 @@ func TestOutputDirectoryBelongsToOneJob(t *testing.T) {
 func TestClaim(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "runs", "cb")
 	release, err := Claim(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := Claim(dir); !errors.Is(err, errInUse) {
-		t.Errorf("a second claim: %v, want %v", err, errInUse)
-	}
+	require.NoError(t, err)
+	_, err = Claim(dir)
+	assert.ErrorIs(t, err, errInUse, "a second claim")
+
 	release()
-	if release, err = Claim(dir); err != nil {
-		t.Fatalf("after the release: %v", err)
-	}
+	release, err = Claim(dir)
+	require.NoError(t, err, "after the release")
 	release()
 }

@@ -4,8 +4,10 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
-	"reflect"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
@@ -23,15 +25,13 @@ func seen(t *testing.T, dir string) map[string]map[int64]float64 {
 			if values[s.Tag] == nil {
 				values[s.Tag] = map[int64]float64{}
 			}
-			if old, twice := values[s.Tag][step]; twice {
-				t.Errorf("%s at step %d: found %v and %v, want one value", s.Tag, step, old, s.Value)
-			}
+			old, twice := values[s.Tag][step]
+			assert.Falsef(t, twice, "%s at step %d: found %v and %v, want one value", s.Tag, step, old, s.Value)
+
 			values[s.Tag][step] = s.Value
 		}
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return values
 }
 
@@ -52,24 +52,14 @@ func TestTrackersFollowTheLog(t *testing.T) {
 		evaluations int
 	}{{0, 3, 2}, {3, 5, 3}, {2, 4, 2}, {4, 6, 3}} {
 		w, err := openWriter(&Options{Dir: dir}, j.Handle(), "job", run.committed)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for s := w.last + 1; s <= run.to; s++ {
 			r := fsm.StepRecord{Step: s, LossSum: loss(s), Tokens: 1, Seconds: 1, Workers: 3, LearningRate: 0.25}
-			if err := w.writeStep(r, j.Plan(s)); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, w.writeStep(r, j.Plan(s)))
 		}
-		if err := w.writeEvaluations(evaluations[:run.evaluations]); err != nil {
-			t.Fatal(err)
-		}
-		if err := w.trackers.writeState(); err != nil {
-			t.Fatal(err)
-		}
-		if err := w.close(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, w.writeEvaluations(evaluations[:run.evaluations]))
+		require.NoError(t, w.trackers.writeState())
+		require.NoError(t, w.close())
 		values := seen(t, dir)
 		for s := ids.Step(1); s <= run.to; s++ {
 			if got := values["train/loss"][int64(s)]; got != float64(float32(loss(s))) {
@@ -80,16 +70,12 @@ func TestTrackersFollowTheLog(t *testing.T) {
 		for _, e := range evaluations[:run.evaluations] {
 			accuracy[int64(e.Step)] = e.Score
 		}
-		if len(values["train/loss"]) != int(run.to) || !reflect.DeepEqual(values["eval/accuracy"], accuracy) {
-			t.Errorf("from %d to %d: %d steps and %v, want %d and %v",
-				run.committed, run.to, len(values["train/loss"]), values["eval/accuracy"], run.to, accuracy)
-		}
+		assert.Lenf(t, values["train/loss"], int(run.to), "from %d to %d", run.committed, run.to)
+		assert.Equalf(t, accuracy, values["eval/accuracy"], "from %d to %d", run.committed, run.to)
 	}
 
 	data, err := os.ReadFile(filepath.Join(dir, "trainer_state.json"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var state struct {
 		Best    float64 `json:"best_metric"`
 		At      int64   `json:"best_global_step"`
@@ -100,11 +86,12 @@ func TestTrackersFollowTheLog(t *testing.T) {
 			Accuracy *float64 `json:"eval_accuracy"`
 		} `json:"log_history"`
 	}
-	if err := json.Unmarshal(data, &state); err != nil {
-		t.Fatal(err)
-	}
-	if state.Best != 75.5 || state.At != 2 || state.Step != 6 || len(state.History) != 6+3 ||
-		state.History[0].Accuracy == nil || state.History[2].Loss != loss(2) || state.History[3].Step != 2 {
-		t.Errorf("trainer_state.json: %+v", state)
-	}
+	require.NoError(t, json.Unmarshal(data, &state))
+	assert.Equal(t, 75.5, state.Best, "trainer_state.json")
+	assert.Equal(t, int64(2), state.At, "trainer_state.json")
+	assert.Equal(t, int64(6), state.Step, "trainer_state.json")
+	require.Len(t, state.History, 6+3, "trainer_state.json")
+	require.NotNil(t, state.History[0].Accuracy, "trainer_state.json")
+	assert.Equal(t, loss(2), state.History[2].Loss, "trainer_state.json")
+	assert.Equal(t, int64(2), state.History[3].Step, "trainer_state.json")
 }

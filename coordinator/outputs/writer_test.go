@@ -6,6 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/jobtest"
@@ -21,9 +24,7 @@ func TestMetricsFileFollowsTheLog(t *testing.T) {
 	}
 	steps := func(dir string) string {
 		b, err := os.ReadFile(filepath.Join(dir, "metrics.jsonl"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		var list []string
 		for _, line := range strings.Split(strings.TrimSuffix(string(b), "\n"), "\n") {
 			_, rest, _ := strings.Cut(line, `"step":`)
@@ -51,24 +52,16 @@ func TestMetricsFileFollowsTheLog(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			if err := os.WriteFile(filepath.Join(dir, "metrics.jsonl"), []byte(c.file), 0o644); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, os.WriteFile(filepath.Join(dir, "metrics.jsonl"), []byte(c.file), 0o644))
 			o, err := openWriter(&Options{Dir: dir}, j.Handle(), "job", c.committed)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			defer o.close()
 			for _, r := range c.recent {
 				if r.Step > o.last {
-					if err := o.writeStep(r, j.Plan(r.Step)); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, o.writeStep(r, j.Plan(r.Step)))
 				}
 			}
-			if got := steps(dir); got != c.want {
-				t.Errorf("steps %q, want %q", got, c.want)
-			}
+			assert.Equal(t, c.want, steps(dir))
 		})
 	}
 }

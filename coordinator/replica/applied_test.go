@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestSkipApplied(t *testing.T) {
@@ -28,9 +30,9 @@ func TestSkipApplied(t *testing.T) {
 		}
 		skipApplied(m, applied)
 		same := slices.EqualFunc(m.Entries, c.entries, func(l *raft.Log, i uint64) bool { return l.Index == i })
-		if !same || m.PrevLogEntry != c.compared || m.LeaderCommitIndex != c.commit {
-			t.Errorf("raft gets %+v, want %+v", m, c)
-		}
+		require.True(t, same)
+		assert.Equal(t, c.compared, m.PrevLogEntry)
+		assert.Equal(t, c.commit, m.LeaderCommitIndex)
 	}
 }
 

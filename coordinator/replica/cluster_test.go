@@ -12,6 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/internal/replicatest"
 	"github.com/dptune/dpt/coordinator/replica"
 )
@@ -52,9 +55,7 @@ func (s *replicaSet) dial(ctx context.Context, addr string) (net.Conn, error) {
 func (s *replicaSet) start(peers ...string) *replica.Node {
 	s.t.Helper()
 	n, err := s.tryStart(peers...)
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	require.NoError(s.t, err)
 	return n
 }
 
@@ -67,9 +68,7 @@ func (s *replicaSet) tryStart(peers ...string) (*replica.Node, error) {
 	}
 	rep.ID = rep.Peers[0].ID
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	require.NoError(s.t, err)
 	if s.dirs[rep.ID] == "" {
 		s.dirs[rep.ID] = s.t.TempDir()
 	}
@@ -99,9 +98,8 @@ func (s *replicaSet) startThree(suffix string) {
 func (s *replicaSet) stop(ids ...string) {
 	s.t.Helper()
 	for _, id := range ids {
-		if err := s.open[id].Stop(); err != nil {
-			s.t.Errorf("stop %s: %v", id, err)
-		}
+		assert.NoErrorf(s.t, s.open[id].Stop(), "stop %s", id)
+
 		delete(s.open, id)
 	}
 }
@@ -110,9 +108,7 @@ func (s *replicaSet) stop(ids ...string) {
 func (s *replicaSet) wipe(ids ...string) {
 	s.t.Helper()
 	for _, id := range ids {
-		if err := os.RemoveAll(s.dirs[id]); err != nil {
-			s.t.Fatal(err)
-		}
+		require.NoError(s.t, os.RemoveAll(s.dirs[id]))
 	}
 }
 
@@ -170,9 +166,7 @@ func (s *replicaSet) mustHave(step int64) {
 	})
 	for id, n := range s.open {
 		eventually(s.t, fmt.Sprintf("%s has step %d", id, step), func() bool { return int64(n.Status().Step) >= step })
-		if got := int64(n.Status().Step); got != step {
-			s.t.Errorf("replica %s has step %d, want %d", id, got, step)
-		}
+		assert.Equalf(s.t, step, int64(n.Status().Step), "replica %s", id)
 	}
 }
 
@@ -181,8 +175,6 @@ func (s *replicaSet) mustWait(id string, words ...string) {
 	s.t.Helper()
 	eventually(s.t, id+" reports which replicas it waits for", func() bool { return s.open[id].Waiting() != "" })
 	for _, w := range words {
-		if got := s.open[id].Waiting(); !strings.Contains(got, w) {
-			s.t.Errorf("%s reports %q, want substring %q", id, got, w)
-		}
+		assert.Contains(s.t, s.open[id].Waiting(), w, id)
 	}
 }

@@ -2,18 +2,19 @@ package replica_test
 
 import (
 	"bytes"
-	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	bbolterrors "go.etcd.io/bbolt/errors"
 
 	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/replicatest"
 	"github.com/dptune/dpt/coordinator/replica"
 	"github.com/dptune/dpt/internal/testutil"
@@ -38,9 +39,7 @@ func dirWithTenSteps(t *testing.T, snapshot bool) string {
 	if snapshot {
 		stop = n.Close
 	}
-	if err := stop(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, stop())
 	return dir
 }
 
@@ -49,13 +48,9 @@ func TestNodeResumesFromDisk(t *testing.T) {
 		dir := dirWithTenSteps(t, snapshot)
 		n := replicatest.OpenLeader(t, dir)
 		n.View(func(m *fsm.Machine) {
-			if m.Step() != 10 {
-				t.Errorf("after a restart (snapshot %v) the step is %d, want 10", snapshot, m.Step())
-			}
+			assert.Equalf(t, ids.Step(10), m.Step(), "after a restart (snapshot %v)", snapshot)
 		})
-		if err := n.Close(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, n.Close())
 	}
 }
 
@@ -63,39 +58,30 @@ func TestNodeResumesFromDisk(t *testing.T) {
 func TestFlippedBitInTheLog(t *testing.T) {
 	testutil.Extended(t)
 	good, err := os.ReadFile(filepath.Join(dirWithTenSteps(t, false), logFile))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	refused := 0
 	for at := 40; at < len(good); at += 1 + len(good)/61 {
 		bad := bytes.Clone(good)
 		bad[at] ^= 0x10
 		dir := t.TempDir()
 		path := filepath.Join(dir, logFile)
-		if err := os.WriteFile(path, bad, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(path, bad, 0o600))
 		n, err := open(dir)
 		if err != nil {
-			if !strings.Contains(err.Error(), path) {
-				t.Errorf("byte %d flipped: error %v, want one that names the file", at, err)
-			}
+			assert.ErrorContainsf(t, err, path, "byte %d flipped, want one that names the file", at)
+
 			refused++
 			continue
 		}
 		replicatest.AwaitLeadership(t, n)
 		n.View(func(m *fsm.Machine) {
-			if m.Step() != 10 || m.State()[0] != 'A'+10 {
-				t.Errorf("byte %d flipped: started with step %d, want 10 or an error", at, m.Step())
-			}
+			assert.Equalf(t, ids.Step(10), m.Step(), "byte %d flipped", at)
+			assert.Equalf(t, byte('A'+10), m.State()[0], "byte %d flipped", at)
 		})
-		if err := n.Stop(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, n.Stop())
 	}
-	if refused == 0 {
-		t.Error("no flipped byte was found")
-	}
+	assert.NotZero(t, refused, "no flipped byte was found")
+
 	t.Logf("%d of some 60 flipped bytes refused; the others were in free pages", refused)
 }
 
@@ -103,25 +89,17 @@ func TestFlippedBitInAnEntryNamesIt(t *testing.T) {
 	dir := dirWithTenSteps(t, false)
 	path := filepath.Join(dir, logFile)
 	data, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	at := bytes.Index(data, bytes.Repeat([]byte{'A' + 7}, 5000)) // in step 7's state
-	if at < 0 {
-		t.Fatal("step 7's state is not in the log's file")
-	}
+	require.GreaterOrEqual(t, at, 0, "step 7's state is not in the log's file")
+
 	data[at+4000] ^= 1
-	if err := os.WriteFile(path, data, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(path, data, 0o600))
 	_, err = open(dir)
-	if !errors.Is(err, replica.ErrCorrupt) {
-		t.Fatalf("error %v, want a corruption error", err)
-	}
+	require.ErrorIs(t, err, replica.ErrCorrupt)
+
 	for _, want := range []string{path, "entry 1"} {
-		if !strings.Contains(err.Error(), want) {
-			t.Errorf("error %v, want one with %q", err, want)
-		}
+		assert.ErrorContains(t, err, want)
 	}
 }
 
@@ -129,16 +107,11 @@ func TestTruncatedLog(t *testing.T) {
 	dir := dirWithTenSteps(t, false)
 	path := filepath.Join(dir, logFile)
 	info, err := os.Stat(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, size := range []int64{1, 4096, info.Size() / 2} {
-		if err := os.Truncate(path, size); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := open(dir); err == nil || !strings.Contains(err.Error(), path) {
-			t.Errorf("log truncated to %d bytes: error %v, want one that names the file", size, err)
-		}
+		require.NoError(t, os.Truncate(path, size))
+		_, err := open(dir)
+		assert.ErrorContainsf(t, err, path, "log truncated to %d bytes, want one that names the file", size)
 	}
 }
 
@@ -146,38 +119,28 @@ func TestTruncatedLog(t *testing.T) {
 func TestLogTruncatedAnywhere(t *testing.T) {
 	t.Parallel()
 	whole, err := os.ReadFile(filepath.Join(dirWithTenSteps(t, false), logFile))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	refused := 0
 	const cuts = 60
 	for i := range cuts {
 		dir := t.TempDir()
 		path := filepath.Join(dir, logFile)
 		size := len(whole)*(i+1)/(cuts+1) + i*7
-		if err := os.WriteFile(path, whole[:size], 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(path, whole[:size], 0o600))
 		n, err := open(dir)
 		if err != nil {
-			if !strings.Contains(err.Error(), path) {
-				t.Errorf("log truncated to %d of %d bytes: error %v, want one that names the file",
-					size, len(whole), err)
-			}
+			assert.ErrorContainsf(t, err, path,
+				"log truncated to %d of %d bytes, want one that names the file", size, len(whole))
+
 			refused++
 			continue
 		}
 		replicatest.AwaitLeadership(t, n)
-		if got := n.Status().Step; got != 10 {
-			t.Errorf("log truncated to %d of %d bytes: step %d, want 10 or an error", size, len(whole), got)
-		}
-		if err := n.Close(); err != nil {
-			t.Fatal(err)
-		}
+		assert.Equalf(t, ids.Step(10), n.Status().Step, "log truncated to %d of %d bytes", size, len(whole))
+		require.NoError(t, n.Close())
 	}
-	if refused == 0 {
-		t.Error("no truncation was detected")
-	}
+	assert.NotZero(t, refused, "no truncation was detected")
+
 	t.Logf("%d of %d cuts refused", refused, cuts)
 }
 
@@ -192,26 +155,21 @@ func TestCorruptSnapshot(t *testing.T) {
 			n := replicatest.OpenLeader(t, dir)
 			replicatest.Commit(t, n, replicatest.Start(1000)...)
 			replicatest.Commit(t, n, replicatest.Steps(1, 400, 10)...)
-			if err := n.Close(); err != nil { // its snapshot replaces the first entries of the log
-				t.Fatal(err)
-			}
+			// its snapshot replaces the first entries of the log
+			require.NoError(t, n.Close())
 			files, err := filepath.Glob(filepath.Join(dir, "snapshots", "*"+replica.SnapshotExt))
-			if err != nil || len(files) == 0 {
-				t.Fatalf("snapshots %v, %v", files, err)
-			}
+			require.NoError(t, err)
+			require.NotEmpty(t, files)
+
 			for _, path := range files {
 				data, err := os.ReadFile(path)
-				if err != nil {
-					t.Fatal(err)
-				}
-				if err := os.WriteFile(path, corrupt(data), 0o600); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
+				require.NoError(t, os.WriteFile(path, corrupt(data), 0o600))
 			}
 			newest := files[len(files)-1]
-			if _, err := open(dir); !errors.Is(err, replica.ErrCorrupt) || !strings.Contains(err.Error(), newest) {
-				t.Errorf("error %v, want a corruption error that names %s", err, newest)
-			}
+			_, err = open(dir)
+			require.ErrorIs(t, err, replica.ErrCorrupt)
+			assert.ErrorContains(t, err, newest)
 		})
 	}
 }
@@ -222,24 +180,18 @@ func TestUnreadableCommittedEntryStopsTheReplica(t *testing.T) {
 	n := replicatest.OpenLeader(t, t.TempDir())
 	defer n.Stop()
 	replicatest.Commit(t, n, replicatest.Start(10)...)
-	if err := n.ApplyRaw([]byte("what a newer version might write")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, n.ApplyRaw([]byte("what a newer version might write")))
 	select {
 	case err := <-n.Broken():
-		if !strings.Contains(err.Error(), "cannot be applied here") {
-			t.Errorf("replica ends with %v", err)
-		}
+		assert.ErrorContains(t, err, "cannot be applied here", "replica ends")
 	case <-time.After(time.Minute):
 		t.Fatal("the replica is still running")
 	}
-	if err := n.Propose(replicatest.Steps(1, 1, 4)[0]).Wait(); err == nil {
-		t.Error("a step was applied after an entry that could not be")
-	}
+	err := n.Propose(replicatest.Steps(1, 1, 4)[0]).Wait()
+	assert.Error(t, err, "a step was applied after an entry that could not be")
+
 	n.View(func(m *fsm.Machine) {
-		if m.Step() != 0 {
-			t.Errorf("step %d after an entry that could not be applied, want 0", m.Step())
-		}
+		assert.Zero(t, m.Step())
 	})
 }
 
@@ -248,23 +200,17 @@ func TestFailedWriteStopsTheReplica(t *testing.T) {
 	n := replicatest.OpenLeader(t, t.TempDir())
 	defer n.Stop()
 	replicatest.Commit(t, n, replicatest.Start(10)...)
-	if err := n.CloseStore(); err != nil { // Simulate a disk failure.
-		t.Fatal(err)
-	}
-	if err := n.Propose(replicatest.Steps(1, 1, 4)[0]).Wait(); err == nil {
-		t.Error("a step was committed without a disk")
-	}
+	// Simulate a disk failure.
+	require.NoError(t, n.CloseStore())
+	assert.Error(t, n.Propose(replicatest.Steps(1, 1, 4)[0]).Wait(), "a step was committed without a disk")
+
 	select {
 	case err := <-n.Broken():
 		for _, want := range []string{n.LogPath(), bbolterrors.ErrDatabaseNotOpen.Error()} {
-			if !strings.Contains(err.Error(), want) {
-				t.Errorf("replica ends with %v, want an error with %q", err, want)
-			}
+			assert.ErrorContains(t, err, want, "replica ends")
 		}
 	case <-time.After(time.Minute):
 		t.Fatal("the replica is still running")
 	}
-	if err := n.StoreLog(&raft.Log{Index: 99}); err == nil {
-		t.Error("a later write was accepted")
-	}
+	assert.Error(t, n.StoreLog(&raft.Log{Index: 99}), "a later write was accepted")
 }

@@ -8,32 +8,29 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // FuzzParseSnapshot checks that parsing fails or returns slices of the input.
 func FuzzParseSnapshot(f *testing.F) {
 	dir, err := openSnapshots(f.TempDir(), slog.New(slog.DiscardHandler))
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	sink, err := dir.Create(1, 7, 3, raft.Configuration{Servers: []raft.Server{{ID: "a", Address: "a:1"}}}, 2, nil)
-	if err != nil {
-		f.Fatal(err)
-	}
-	if _, err := sink.Write([]byte("the machine")); err != nil {
-		f.Fatal(err)
-	}
-	if err := sink.Close(); err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
+	_, err = sink.Write([]byte("the machine"))
+	require.NoError(f, err)
+	require.NoError(f, sink.Close())
 	list, err := dir.List()
-	if err != nil || len(list) != 1 {
-		f.Fatalf("%d snapshots, %v, want one", len(list), err)
-	}
+	require.NoError(f, err)
+	require.Len(f, list, 1)
+
 	good, body, err := dir.read(list[0].ID)
-	if err != nil || good.Index != 7 || good.Term != 3 || string(body) != "the machine" {
-		f.Fatalf("got %+v with %q, %v", good, body, err)
-	}
+	require.NoError(f, err)
+	require.Equal(f, uint64(7), good.Index)
+	require.Equal(f, uint64(3), good.Term)
+	require.Equal(f, "the machine", string(body))
+
 	seal := func(content []byte) []byte {
 		sum := sha256.Sum256(content)
 		return append(bytes.Clone(content), sum[:]...)
@@ -50,9 +47,9 @@ func FuzzParseSnapshot(f *testing.F) {
 				continue
 			}
 			content := file[:len(file)-sha256.Size]
-			if meta == nil || len(body) > len(content)-len(snapshotMagic)-4 || !bytes.HasSuffix(content, body) {
-				t.Errorf("%d bytes give %+v and %d bytes of the machine", len(file), meta, len(body))
-			}
+			assert.NotNilf(t, meta, "%d", len(file))
+			assert.LessOrEqualf(t, len(body), len(content)-len(snapshotMagic)-4, "%d", len(file))
+			assert.Truef(t, bytes.HasSuffix(content, body), "%d %d", len(file), len(body))
 		}
 	})
 }

@@ -2,10 +2,13 @@ package replica_test
 
 import (
 	"log/slog"
-	"strings"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/replica"
 )
 
@@ -47,9 +50,11 @@ func TestLostMajority(t *testing.T) {
 	s.mustWait("c", "replica a has no log", "replica b has no log")
 	s.stop("c")
 	r, err := replica.Recover(s.dirs["c"], slog.New(slog.DiscardHandler))
-	if err != nil || r.Replica != "c" || r.Step != 10 || r.Total != 1000 {
-		t.Fatalf("recovered %+v, %v; want replica c with step 10 of 1000", r, err)
-	}
+	require.NoError(t, err)
+	require.Equal(t, "c", r.Replica)
+	require.Equal(t, ids.Step(10), r.Step)
+	require.Equal(t, ids.Step(1000), r.Total)
+
 	s.start("c:1", "a:1", "b:1")
 	s.mustHave(10)
 	s.commit(11)
@@ -87,13 +92,13 @@ func TestOneBecomesThree(t *testing.T) {
 	s.stop("a")
 	s.commit(11)
 	s.stop("b", "c")
-	if _, err := open(s.dirs["a"]); err == nil || !strings.Contains(err.Error(), "dpt coord recover") {
-		t.Errorf("replica a started alone: %v, want an error that names dpt coord recover", err)
-	}
+	_, err := open(s.dirs["a"])
+	assert.ErrorContains(t, err, "dpt coord recover",
+		"replica a started alone, want an error that names dpt coord recover")
+
 	s.dirs["d"] = s.dirs["a"]
-	if _, err := s.tryStart("d:1", "b:1", "c:1"); err == nil || !strings.Contains(err.Error(), "use the ID a") {
-		t.Errorf("replica a started as d: %v, want an error that names use the ID a", err)
-	}
+	_, err = s.tryStart("d:1", "b:1", "c:1")
+	assert.ErrorContains(t, err, "use the ID a", "replica a started as d, want an error that names use the ID a")
 }
 
 // A replica from another cluster is rejected and exits with an error that names both clusters.
@@ -113,9 +118,7 @@ func TestLogOfAnotherCluster(t *testing.T) {
 	select {
 	case err := <-c.Broken():
 		for _, want := range []string{foreign, s.open["a"].Cluster(), "empty state directory"} {
-			if !strings.Contains(err.Error(), want) {
-				t.Errorf("it ends with %v, want %q in it", err, want)
-			}
+			assert.ErrorContains(t, err, want)
 		}
 	case <-time.After(time.Minute):
 		t.Error("a replica with another cluster's log is still running")

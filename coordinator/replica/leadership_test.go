@@ -1,10 +1,10 @@
 package replica_test
 
 import (
-	"errors"
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/assert"
 
 	"github.com/dptune/dpt/coordinator/replica"
 )
@@ -26,9 +26,7 @@ func TestConfirmLeadership(t *testing.T) {
 			s.stop(id)
 		}
 	}
-	if err := leader.ConfirmLeadership(t.Context()); !errors.Is(err, replica.ErrDeposed) {
-		t.Errorf("without followers: %v, want %v", err, replica.ErrDeposed)
-	}
+	assert.ErrorIs(t, leader.ConfirmLeadership(t.Context()), replica.ErrDeposed, "without followers")
 }
 
 // A lagging candidate that received one heartbeat from a failed leader must still vote for the

@@ -8,6 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/internal/replicatest"
 	"github.com/dptune/dpt/coordinator/replica"
@@ -20,9 +23,7 @@ func openThree(t *testing.T) []*replica.Node {
 	var listeners []net.Listener
 	for i := range 3 {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		listeners = append(listeners, l)
 		peers = append(peers, replica.Peer{ID: fmt.Sprint(i), Addr: l.Addr().String()})
 	}
@@ -30,13 +31,9 @@ func openThree(t *testing.T) []*replica.Node {
 	for i, p := range peers {
 		rep := &replica.Replication{ID: p.ID, Peers: peers, Listener: listeners[i]}
 		n, err := replica.Open(t.TempDir(), replica.Storage{}, rep, 0, slog.New(slog.DiscardHandler))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		t.Cleanup(func() {
-			if err := n.Close(); err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, n.Close())
 		})
 		nodes = append(nodes, n)
 	}
@@ -47,9 +44,7 @@ func openThree(t *testing.T) []*replica.Node {
 func eventually(t *testing.T, what string, condition func() bool) {
 	t.Helper()
 	for began := time.Now(); !condition(); time.Sleep(time.Millisecond) {
-		if time.Since(began) > time.Minute {
-			t.Fatalf("after a minute: %s is not so", what)
-		}
+		require.LessOrEqualf(t, time.Since(began), time.Minute, "after a minute: %s is not so", what)
 	}
 }
 
@@ -102,9 +97,7 @@ func removeLeader(t *testing.T) bool {
 			if errors.Is(err, replica.ErrDeposed) {
 				return false
 			}
-			if err != nil {
-				t.Errorf("request %d of %d: %v", i+1, len(answers), err)
-			}
+			assert.NoErrorf(t, err, "request %d of %d", i+1, len(answers))
 		case <-time.After(time.Minute):
 			t.Fatalf("request %d of %d has no answer; the last is the removal", i+1, len(answers))
 		}
@@ -115,9 +108,10 @@ func removeLeader(t *testing.T) bool {
 		for _, n := range nodes {
 			if n != leader && n.IsLeader() && n.Barrier() == nil {
 				members, err := n.Membership().Members()
-				if err != nil || len(members) != 2 || n.Stopped() {
-					t.Fatalf("replicas are %v (%v), want two remaining", members, err)
-				}
+				require.NoError(t, err)
+				require.Len(t, members, 2)
+				require.False(t, n.Stopped())
+
 				return true
 			}
 		}

@@ -1,7 +1,6 @@
 package replica_test
 
 import (
-	"errors"
 	"io"
 	"log/slog"
 	"math"
@@ -12,6 +11,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/internal/replicatest"
 	"github.com/dptune/dpt/coordinator/replica"
@@ -20,15 +21,11 @@ import (
 // A client that is not a replica is rejected without affecting the replica.
 func TestInvalidHandshake(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	addr := l.Addr().String()
 	rep := &replica.Replication{ID: "a", Peers: []replica.Peer{{ID: "a", Addr: addr}}, Listener: l}
 	n, err := replica.Open(t.TempDir(), replica.Storage{}, rep, 0, slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer n.Stop()
 	replicatest.AwaitLeadership(t, n)
 	for name, say := range map[string]struct{ sent, helloResponse string }{
@@ -37,20 +34,16 @@ func TestInvalidHandshake(t *testing.T) {
 		"garbage": {replica.Handshake + strings.Repeat("\xff", 4096), ""},
 	} {
 		c, err := net.Dial("tcp", addr)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := io.WriteString(c, say.sent); err != nil {
-			t.Fatal(err)
-		}
-		if err := c.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
+		_, err = io.WriteString(c, say.sent)
+		require.NoError(t, err)
+		require.NoError(t, c.SetReadDeadline(time.Now().Add(time.Minute)))
 		got, err := io.ReadAll(c)
-		if errors.Is(err, os.ErrDeadlineExceeded) || (len(got) > 0) != (say.helloResponse != "") ||
-			!strings.Contains(string(got), say.helloResponse) {
-			t.Errorf("%s: answered %q, %v; want %q and the connection closed", name, got, err, say.helloResponse)
-		}
+		assert.NotErrorIs(t, err, os.ErrDeadlineExceeded, name)
+		assert.Equalf(t, say.helloResponse != "", len(got) > 0,
+			"%s: answered %q; want %q and the connection closed", name, got, say.helloResponse)
+		assert.Contains(t, string(got), say.helloResponse, name)
+
 		c.Close()
 	}
 	replicatest.Commit(t, n, replicatest.Start(10)...)
@@ -84,9 +77,7 @@ func TestAbsurdTerm(t *testing.T) {
 		want         string
 	}{{false, "belongs to cluster"}, {true, "want one near this replica's"}} {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		hostile := raft.NewNetworkTransport(hostileLayer{l, n, c.knowsCluster}, 1, time.Minute, io.Discard)
 		header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("b"), Addr: []byte("b")}
 		heartbeat := &raft.AppendEntriesRequest{RPCHeader: header, Term: math.MaxUint64}
@@ -97,16 +88,10 @@ func TestAbsurdTerm(t *testing.T) {
 			hostile.RequestVote("a", at, vote, new(raft.RequestVoteResponse)),
 		}
 		for _, err := range errs {
-			if err == nil || !strings.Contains(err.Error(), c.want) {
-				t.Errorf("a message of the last term (cluster known: %v): %v, want %q", c.knowsCluster, err, c.want)
-			}
+			assert.ErrorContainsf(t, err, c.want, "a message of the last term (cluster known: %v)", c.knowsCluster)
 		}
-		if err := hostile.Close(); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, hostile.Close())
 	}
 	s.commit(4)
-	if n.Term() != term {
-		t.Errorf("term %d, want %d as before", n.Term(), term)
-	}
+	assert.Equal(t, term, n.Term())
 }

@@ -1,28 +1,25 @@
 package replica
 
 import (
-	"errors"
 	"syscall"
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // logOf returns a log with an entry for each term, from index 1. Term 0 leaves a gap.
 func logOf(t *testing.T, terms ...uint64) raft.LogStore {
 	t.Helper()
 	logs, err := openBolt(t.TempDir() + "/raft.db")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { logs.Close() })
 	for i, term := range terms {
 		if term == 0 {
 			continue
 		}
-		if err := logs.StoreLog(&raft.Log{Index: uint64(i + 1), Term: term, Type: raft.LogNoop}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, logs.StoreLog(&raft.Log{Index: uint64(i + 1), Term: term, Type: raft.LogNoop}))
 	}
 	return logs
 }
@@ -50,26 +47,24 @@ func TestSnapshotSupersedesEntries(t *testing.T) {
 		for _, crashed := range []bool{false, true} { // The crash occurs between the snapshot and the removal.
 			logs, store := logOf(t, c.terms...), raft.NewInmemSnapshotStore()
 			s, err := newSupersedingSnapshots(store, logs, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if !crashed {
 				err = storeSnapshot(s)
 			} else if err = storeSnapshot(store); err == nil {
 				_, err = newSupersedingSnapshots(store, logs, nil)
 			}
-			if first, _ := logs.FirstIndex(); err != nil || first != c.first {
-				t.Errorf("%s, crashed %v: the log starts at %d (%v), want %d", c.name, crashed, first, err, c.first)
-			}
+			first, _ := logs.FirstIndex()
+			require.NoErrorf(t, err, "%s, crashed %v", c.name, crashed)
+			assert.Equalf(t, c.first, first, "%s, crashed %v", c.name, crashed)
 		}
 	}
 }
 
 // A gap that a snapshot covers does not prevent startup.
 func TestLastCommandStopsAtGap(t *testing.T) {
-	if last, err := lastCommand(logOf(t, 1, 2, 0, 0, 3)); last != 0 || err != nil {
-		t.Errorf("found entry %d, %v; want none", last, err)
-	}
+	last, err := lastCommand(logOf(t, 1, 2, 0, 0, 3))
+	assert.Zero(t, last)
+	assert.NoError(t, err)
 }
 
 // fullSink is a snapshot on a full disk.
@@ -81,7 +76,6 @@ func TestFailedSnapshotEndsReplica(t *testing.T) {
 	var ended error
 	store := &supersedingSnapshots{fail: func(err error) { ended = err }}
 	err := (&supersedingSink{SnapshotSink: fullSink{}, store: store}).Close()
-	if !errors.Is(err, syscall.ENOSPC) || !errors.Is(ended, syscall.ENOSPC) {
-		t.Errorf("raft received %v and the replica exited with %v, want a disk-full error in both", err, ended)
-	}
+	assert.ErrorIs(t, err, syscall.ENOSPC)
+	assert.ErrorIs(t, ended, syscall.ENOSPC)
 }

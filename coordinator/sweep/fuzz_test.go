@@ -3,8 +3,10 @@ package sweep
 import (
 	"bytes"
 	"encoding/json"
-	"reflect"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // FuzzParse checks that parsed results survive a round trip and that only an incomplete last line
@@ -15,9 +17,7 @@ func FuzzParse(f *testing.F) {
 		x := resultWith(seed)
 		x.Key = x.Run.Key()
 		line, err := json.Marshal(x)
-		if err != nil {
-			f.Fatal(err)
-		}
+		require.NoError(f, err)
 		good = append(append(good, line...), '\n')
 	}
 	f.Add(good)
@@ -31,21 +31,21 @@ func FuzzParse(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if size < 0 || size > int64(len(data)) || bytes.IndexByte(data[size:], '\n') >= 0 ||
-			len(list) != bytes.Count(data[:size], []byte{'\n'}) {
-			t.Fatalf("%d results in the first %d of %d bytes, want one per complete line", len(list), size, len(data))
-		}
+		require.GreaterOrEqual(t, size, int64(0))
+		require.LessOrEqual(t, size, int64(len(data)))
+		require.Negative(t, bytes.IndexByte(data[size:], '\n'))
+		require.Len(t, list, bytes.Count(data[:size], []byte{'\n'}))
+
 		var again []byte
 		for _, x := range list {
 			line, err := json.Marshal(x)
-			if err != nil {
-				t.Fatalf("result %+v: %v", x, err)
-			}
+			require.NoErrorf(t, err, "result %+v", x)
 			again = append(append(again, line...), '\n')
 		}
 		back, _, err := parse("results.jsonl", again)
-		if err != nil || len(list) > 0 && !reflect.DeepEqual(back, list) {
-			t.Errorf("round trip of %+v: got %+v, %v", list, back, err)
+		require.NoError(t, err)
+		if len(list) > 0 {
+			assert.Equal(t, list, back)
 		}
 	})
 }

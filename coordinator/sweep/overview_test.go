@@ -2,8 +2,10 @@ package sweep
 
 import (
 	"fmt"
-	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/dataset"
@@ -11,9 +13,7 @@ import (
 
 func TestOverview(t *testing.T) {
 	g, err := Preset("custom", []string{""})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	g.Tasks, g.Seeds = []string{"cb"}, []uint64{1, 2, 3, 4, 5}
 	key := func(n int) string { return g.Runs()[n-1].Key() }
 	results := []Result{}
@@ -38,10 +38,9 @@ func TestOverview(t *testing.T) {
 		key(1) + " finished 10", key(2) + " finished 20", key(3) + " running 0", key(4) + " failed 0",
 		key(5) + " queued 0",
 	}
-	if !slices.Equal(found, want) {
-		t.Errorf("runs\n%q, want\n%q", found, want)
-	}
-	if o.Total != 5 || o.SecondsLeft != 230 { // 30 for the third run, 100 for each of two more
-		t.Errorf("%d runs, %v s left, want 5 and 230", o.Total, o.SecondsLeft)
-	}
+	assert.Equal(t, want, found, "runs")
+
+	// 30 for the third run, 100 for each of two more
+	assert.Equal(t, 5, o.Total)
+	assert.Equal(t, 230.0, o.SecondsLeft)
 }

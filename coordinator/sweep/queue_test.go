@@ -7,6 +7,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
 )
@@ -76,9 +78,7 @@ func (q *fakeQueue) end(j *coordpb.Job) error {
 func runSweep(t *testing.T, jobs Jobs, g Grid, prefix, dir string) error {
 	t.Helper()
 	results, err := Open(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer results.Close()
 	r := &Runner{Jobs: jobs, Grid: g, Prefix: prefix, Results: results, Logger: slog.New(slog.DiscardHandler)}
 	return r.Run(context.Background())
@@ -88,11 +88,8 @@ func runSweep(t *testing.T, jobs Jobs, g Grid, prefix, dir string) error {
 func mustRead(t *testing.T, dir string, n int) []Result {
 	t.Helper()
 	list, err := Read(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if len(list) != n {
-		t.Fatalf("%d results, want %d", len(list), n)
-	}
+	require.NoError(t, err)
+	require.Len(t, list, n)
+
 	return list
 }

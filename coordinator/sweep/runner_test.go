@@ -2,8 +2,10 @@ package sweep
 
 import (
 	"context"
-	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/job"
 )
@@ -11,40 +13,39 @@ import (
 func TestRunner(t *testing.T) {
 	t.Parallel()
 	g, err := Preset("short", []string{""})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	g.Settings = job.DefaultSettings()
 	g.Settings.BatchSize = 8
 	dir := t.TempDir()
 	bad := g.Runs()[7]
 	q := &fakeQueue{fails: "x." + bad.Key()}
 	// Another sweep's jobs are in the queue too.
-	if err := q.Submit(context.Background(), "other", job.Settings{}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, q.Submit(context.Background(), "other", job.Settings{}))
 	want := "1 of 36 runs have no result; the first: " + bad.Key() + " is failed: no such data"
-	if err := runSweep(t, q, g, "x.", dir); err == nil || !strings.Contains(err.Error(), want) {
-		t.Errorf("error %v, want one with %q", err, want)
-	}
+	err = runSweep(t, q, g, "x.", dir)
+	assert.ErrorContains(t, err, want)
+
 	r := mustRead(t, dir, 35)[0]
-	if r.Score != 60 || r.BestStep != 5 || r.Steps != 10 || r.Headline() != 60 || r.Evaluations[0].Probe.Rank != 3 ||
-		r.Parameters != int64(r.PromptLength) {
-		t.Errorf("result %+v", r)
-	}
+	assert.Equal(t, 60.0, r.Score)
+	assert.Equal(t, int64(5), r.BestStep)
+	assert.Equal(t, int64(10), r.Steps)
+	assert.Equal(t, 60.0, r.Headline())
+	assert.Equal(t, 3, r.Evaluations[0].Probe.Rank)
+	assert.Equal(t, int64(r.PromptLength), r.Parameters)
+
 	for name, s := range q.settings {
-		if name != "other" && (s.BatchSize != 8 || s.Method == "" || s.Seed == 0) {
-			t.Errorf("job %s has settings %+v, want the run's on top of the shared ones", name, s)
+		if name != "other" {
+			assert.Equalf(t, 8, s.BatchSize, "job %s", name)
+			assert.NotEmptyf(t, s.Method, "job %s", name)
+			assert.NotZerof(t, s.Seed, "job %s, want the run's on top of the shared ones", name)
 		}
 	}
 
 	// The next call tries the failed run again, and no other.
 	before := len(q.jobs)
-	if err := runSweep(t, q, g, "x.", dir); err != nil {
-		t.Error(err)
-	}
-	if len(q.jobs) != before+1 || q.jobs[before].Name != "x."+bad.Key()+".2" {
-		t.Errorf("%d more jobs, want one more attempt of the failed run", len(q.jobs)-before)
-	}
+	assert.NoError(t, runSweep(t, q, g, "x.", dir))
+	require.Len(t, q.jobs, before+1)
+	assert.Equal(t, "x."+bad.Key()+".2", q.jobs[before].Name, "want one more attempt of the failed run")
+
 	mustRead(t, dir, 36)
 }

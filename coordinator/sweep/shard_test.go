@@ -2,10 +2,11 @@ package sweep
 
 import (
 	"math"
-	"reflect"
 	"slices"
-	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/job"
 )
@@ -41,16 +42,11 @@ func contestScore(s job.Settings) float64 {
 func runShard(t *testing.T, g Grid, s Shard, root string) int {
 	t.Helper()
 	g.Shard = s
-	if err := WriteGrid(s.Dir(root), g); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, WriteGrid(s.Dir(root), g))
 	q := &fakeQueue{score: contestScore}
-	if err := runSweep(t, q, g, "", s.Dir(root)); err != nil {
-		t.Fatal(err)
-	}
-	if len(q.jobs) != g.Total() {
-		t.Errorf("shard %v submitted %d jobs, want %d", s, len(q.jobs), g.Total())
-	}
+	require.NoError(t, runSweep(t, q, g, "", s.Dir(root)))
+	assert.Lenf(t, q.jobs, g.Total(), "shard %v submitted %d jobs", s, len(q.jobs))
+
 	return len(q.jobs)
 }
 
@@ -61,9 +57,7 @@ func TestShardsMerge(t *testing.T) {
 	whole, sharded := t.TempDir(), t.TempDir()
 	runShard(t, g, Shard{}, whole)
 	wantGrid, want, err := Load(whole)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	// The second pass repeats all runs.
 	for _, count := range []int{3, 5} {
 		jobs := 0
@@ -71,13 +65,12 @@ func TestShardsMerge(t *testing.T) {
 			jobs += runShard(t, g, Shard{i, count}, sharded)
 		}
 		gotGrid, got, err := Load(sharded)
-		if err != nil || jobs != g.Total() || !reflect.DeepEqual(gotGrid, wantGrid) {
-			t.Fatalf("%d shards: got %d jobs, grid %+v and error %v, want %d jobs and grid %+v",
-				count, jobs, gotGrid, err, g.Total(), wantGrid)
-		}
-		if !slices.EqualFunc(got, want, func(a, b Result) bool { return a.Key == b.Key && a.Score == b.Score }) {
-			t.Errorf("%d shards: got results %v, want %v", count, got, want)
-		}
+		require.NoErrorf(t, err, "%d shards", count)
+		require.Equalf(t, g.Total(), jobs, "%d shards", count)
+		require.Equalf(t, wantGrid, gotGrid, "%d shards", count)
+		assert.Truef(t,
+			slices.EqualFunc(got, want, func(a, b Result) bool { return a.Key == b.Key && a.Score == b.Score }),
+			"%d shards: got results %v, want %v", count, got, want)
 	}
 }
 
@@ -85,27 +78,25 @@ func TestMissingAndMismatchedShards(t *testing.T) {
 	t.Parallel()
 	g, dir := contestGrid(), t.TempDir()
 	jobs := runShard(t, g, Shard{1, 2}, dir)
-	if got, results, err := Load(dir); err != nil || len(results) != jobs || got.Total() != g.Total() {
-		t.Errorf("got %d of %d results and error %v, want %d of %d", len(results), got.Total(), err, jobs, g.Total())
-	}
+	got, results, err := Load(dir)
+	require.NoError(t, err)
+	assert.Len(t, results, jobs)
+	assert.Equal(t, g.Total(), got.Total())
+
 	g.Settings.Epochs++
 	runShard(t, g, Shard{0, 2}, dir)
-	if _, _, err := Load(dir); err == nil || !strings.Contains(err.Error(), "different sweeps") {
-		t.Errorf("got error %v, want one about different sweeps", err)
-	}
+	_, _, err = Load(dir)
+	assert.ErrorContains(t, err, "different sweeps", "want one about different sweeps")
 }
 
 func TestParseShard(t *testing.T) {
 	s, err := ParseShard("3/4")
-	if err != nil || s != (Shard{3, 4}) {
-		t.Errorf("got %v and error %v, want shard 3 of 4", s, err)
-	}
-	if got := JobPrefix(s.Dir("runs/table1")); got != "table1." {
-		t.Errorf("got job prefix %q, want that of the sweep", got)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, Shard{3, 4}, s)
+	assert.Equal(t, "table1.", JobPrefix(s.Dir("runs/table1")), "want that of the sweep")
+
 	for _, text := range []string{"", "1", "/4", "4/4", "-1/4", "0/0", "1/2/3"} {
-		if _, err := ParseShard(text); err == nil {
-			t.Errorf("shard %q was accepted", text)
-		}
+		_, err := ParseShard(text)
+		assert.Errorf(t, err, "shard %q was accepted", text)
 	}
 }

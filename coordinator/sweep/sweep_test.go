@@ -4,10 +4,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"reflect"
-	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/dataset"
 )
@@ -25,47 +26,31 @@ func TestPresets(t *testing.T) {
 	}
 	for _, name := range Presets {
 		g, err := Preset(name, []string{""})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := g.Validate(); err != nil {
-			t.Error(err)
-		}
-		if got := len(g.Runs()); got != runs[name] {
-			t.Errorf("preset %s has %d runs, want %d", name, got, runs[name])
-		}
+		require.NoError(t, err)
+		assert.NoError(t, g.Validate())
+		assert.Equalf(t, runs[name], len(g.Runs()), "preset %s", name)
+
 		for _, task := range g.Tasks {
-			if _, err := dataset.Lookup(task); err != nil {
-				t.Errorf("preset %s: %v", name, err)
-			}
+			_, err := dataset.Lookup(task)
+			assert.NoErrorf(t, err, "preset %s", name)
 		}
 	}
-	if _, err := Preset("table2", nil); err == nil || !strings.Contains(err.Error(), "want one of table1") {
-		t.Errorf("unknown preset: error %v, want the names", err)
-	}
+	_, err := Preset("table2", nil)
+	assert.ErrorContains(t, err, "want one of table1", "unknown preset")
 }
 
 func TestRestrictMethods(t *testing.T) {
 	g, err := Preset("table1", []string{""})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := g.RestrictMethods([]string{"dpt", "respt-10", "svd"}); err != nil {
-		t.Fatal(err)
-	}
-	if want := []Variant{dpt, shortRespt, probe}; !reflect.DeepEqual(g.Variants, want) {
-		t.Errorf("prompts %v, want %v", g.Variants, want)
-	}
+	require.NoError(t, err)
+	require.NoError(t, g.RestrictMethods([]string{"dpt", "respt-10", "svd"}))
+	assert.Equal(t, []Variant{dpt, shortRespt, probe}, g.Variants)
+
 	g, _ = Preset("length", []string{""})
-	if err := g.RestrictMethods([]string{"respt"}); err != nil {
-		t.Fatal(err)
-	}
-	if len(g.Variants) != 3 {
-		t.Errorf("preset length restricted to respt has %v, want its three lengths", g.Variants)
-	}
-	if err := g.RestrictMethods([]string{"prefix"}); err == nil || !strings.Contains(err.Error(), "respt-10") {
-		t.Errorf("unknown method: error %v, want the names", err)
-	}
+	require.NoError(t, g.RestrictMethods([]string{"respt"}))
+	assert.Lenf(t, g.Variants, 3, "preset length restricted to respt has %v, want its three lengths", g.Variants)
+
+	err = g.RestrictMethods([]string{"prefix"})
+	assert.ErrorContains(t, err, "respt-10", "unknown method")
 }
 
 func TestKeys(t *testing.T) {
@@ -80,21 +65,22 @@ func TestKeys(t *testing.T) {
 		{Run{Model: "../..", Task: "wic", Method: "ft", Seed: 1}, "..-wic-ft-seed1"},
 		{Run{Model: "a/../etc passwd\\", Task: "wic", Method: "ft", Seed: 1}, "etc_passwd_-wic-ft-seed1"},
 	} {
-		if got := c.run.Key(); got != c.want {
-			t.Errorf("key %q, want %q", got, c.want)
-		}
+		assert.Equal(t, c.want, c.run.Key())
+
 		n, is := ParseJobName("a-sweep." + c.want + ".2")
-		if !is || n.Key != "a-sweep."+c.want || n.Table != "a-sweep."+ModelKey(c.run.Model) || n.Task != c.run.Task ||
-			!strings.HasPrefix(n.Method, c.run.Method) || n.Seed != fmt.Sprint(c.run.Seed) {
-			t.Errorf("the job of %s is %+v, %v", c.want, n, is)
-		}
+		require.Truef(t, is, "%v", is)
+		assert.Equal(t, "a-sweep."+c.want, n.Key)
+		assert.Equal(t, "a-sweep."+ModelKey(c.run.Model), n.Table)
+		assert.Equal(t, c.run.Task, n.Task)
+		assert.Truef(t, strings.HasPrefix(n.Method, c.run.Method), "%+v", n)
+		assert.Equal(t, fmt.Sprint(c.run.Seed), n.Seed)
 	}
 	for name, want := range map[string]string{
 		"t5-cb-dpt-c100-b10-k16-lr0.3-seed1": "dpt c100 b10 k16 lr0.3", "lr-0.3": "", "my-dpt-run": "",
 	} {
-		if n, is := ParseJobName(name); n.Method != want || is != (want != "") {
-			t.Errorf("the job %s is %+v, %v", name, n, is)
-		}
+		n, is := ParseJobName(name)
+		assert.Equalf(t, want, n.Method, "the job %s", name)
+		assert.Equalf(t, want != "", is, "the job %s", name)
 	}
 	g := Grid{
 		Preset:   "custom",
@@ -104,9 +90,8 @@ func TestKeys(t *testing.T) {
 		Shots:    []int{0},
 		Seeds:    []uint64{1},
 	}
-	if err := g.Validate(); err == nil || !strings.Contains(err.Error(), "both called t5-rte") {
-		t.Errorf("two models of one name: error %v, want it refused", err)
-	}
+	err := g.Validate()
+	assert.ErrorContains(t, err, "both called t5-rte", "two models of one name")
 }
 
 func TestVaryLearningRates(t *testing.T) {
@@ -130,17 +115,12 @@ func TestVaryLearningRates(t *testing.T) {
 		"embedded-rte-dpt-c100-b10-lr0.1-seed1 0.1",
 		"embedded-rte-dpt-c100-b10-lr0.03-seed1 0.03",
 	}
-	if !slices.Equal(got, want) {
-		t.Errorf("runs %q, want %q", got, want)
-	}
-	if err := g.Validate(); err != nil {
-		t.Error(err)
-	}
+	assert.Equal(t, want, got)
+	assert.NoError(t, g.Validate())
+
 	g.Variants = []Variant{pt, dpt}
 	g.VaryLearningRates([]Rate{{"pt", 0.5}})
-	if lr := g.RunSettings(g.Runs()[1]).LR; lr != 0.3 {
-		t.Errorf("dpt has the learning rate %v, want the shared 0.3", lr)
-	}
+	assert.Equal(t, 0.3, g.RunSettings(g.Runs()[1]).LR, "dpt has the learning rate")
 }
 
 // resultWith is a result of a run with the seed.
@@ -164,50 +144,33 @@ func TestResultsAfterAKill(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	out, err := Open(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for seed := range uint64(3) {
-		if err := out.Add(resultWith(seed)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, out.Add(resultWith(seed)))
 	}
-	if err := out.Add(resultWith(2)); err == nil || !strings.Contains(err.Error(), "has a result already") {
-		t.Errorf("the same run twice: error %v, want it refused", err)
-	}
-	if err := out.Close(); err != nil {
-		t.Fatal(err)
-	}
+	err = out.Add(resultWith(2))
+	assert.ErrorContains(t, err, "has a result already", "the same run twice")
+	require.NoError(t, out.Close())
 	whole, err := os.ReadFile(filepath.Join(dir, File))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for cut := 0; cut <= len(whole); cut += 7 {
 		dir := t.TempDir()
-		if err := os.WriteFile(filepath.Join(dir, File), whole[:cut], 0o644); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(filepath.Join(dir, File), whole[:cut], 0o644))
 		out, err := Open(dir)
-		if err != nil {
-			t.Fatalf("truncated at %d: %v", cut, err)
-		}
+		require.NoErrorf(t, err, "truncated at %d", cut)
 		kept := strings.Count(string(whole[:cut]), "\n")
 		for seed := range uint64(3) {
-			if got := out.Has(resultWith(seed).Run); got != (int(seed) < kept) {
-				t.Errorf("truncated at %d: run %d has a result: %v", cut, seed, got)
-			}
+			got := out.Has(resultWith(seed).Run)
+			assert.Equalf(t, int(seed) < kept, got, "truncated at %d: run %d has a result", cut, seed)
+
 			if int(seed) >= kept {
-				if err := out.Add(resultWith(seed)); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, out.Add(resultWith(seed)))
 			}
 		}
 		out.Close()
 		again, err := os.ReadFile(filepath.Join(dir, File))
-		if err != nil || string(again) != string(whole) {
-			t.Errorf("truncated at %d and appended: %d bytes (%v), want the original %d",
-				cut, len(again), err, len(whole))
-		}
+		require.NoErrorf(t, err, "truncated at %d and appended", cut)
+		assert.Equalf(t, string(whole), string(again), "truncated at %d and appended", cut)
 	}
 }
 
@@ -216,15 +179,10 @@ func TestResultsHaveOneWriter(t *testing.T) {
 	dir := t.TempDir()
 	for range 2 {
 		results, err := Open(dir)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := Open(dir); err == nil || !strings.Contains(err.Error(), "in use by another sweep") {
-			t.Errorf("second writer: got %v, want it to be rejected", err)
-		}
-		if err := results.Close(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
+		_, err = Open(dir)
+		assert.ErrorContains(t, err, "in use by another sweep", "second writer")
+		require.NoError(t, results.Close())
 	}
 }
 
@@ -237,62 +195,48 @@ func TestReadRefuses(t *testing.T) {
 		{"twice", line + line, "results.jsonl:2: run embedded-rte-dpt-seed1 is on line 1 already"},
 	} {
 		dir := t.TempDir()
-		if err := os.WriteFile(filepath.Join(dir, File), []byte(c.data), 0o644); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := Read(dir); err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s: error %v, want one with %q", c.name, err, c.want)
-		}
-		if _, err := Open(dir); err == nil {
-			t.Errorf("%s: opened for more results", c.name)
-		}
+		require.NoError(t, os.WriteFile(filepath.Join(dir, File), []byte(c.data), 0o644))
+		_, err := Read(dir)
+		assert.ErrorContains(t, err, c.want, c.name)
+
+		_, err = Open(dir)
+		assert.Errorf(t, err, "%s: opened for more results", c.name)
 	}
-	if _, err := Read(t.TempDir()); err == nil || !strings.Contains(err.Error(), "found no results.jsonl") {
-		t.Errorf("no file: error %v", err)
-	}
+	_, err := Read(t.TempDir())
+	assert.ErrorContains(t, err, "found no results.jsonl", "no file")
 }
 
 func TestGridFile(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "new")
 	g, err := Preset("length", []string{"", "t5-base"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for range 2 { // The second write resumes the sweep.
-		if err := WriteGrid(dir, g); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, WriteGrid(dir, g))
 	}
 	back, err := ReadGrid(dir)
-	if err != nil || !reflect.DeepEqual(back, g) {
-		t.Errorf("read %+v (%v), want %+v", back, err, g)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, g, back)
+
 	g.Seeds = g.Seeds[:1]
-	if err := WriteGrid(dir, g); err == nil || !strings.Contains(err.Error(), "holds a different sweep") {
-		t.Errorf("another grid in the same directory: error %v, want it refused", err)
-	}
+	err = WriteGrid(dir, g)
+	assert.ErrorContains(t, err, "holds a different sweep", "another grid in the same directory")
 }
 
 // A sweep that version 0.1.0 started can be resumed.
 func TestGridOfVersion010(t *testing.T) {
 	dir := t.TempDir()
-	if err := os.CopyFS(dir, os.DirFS("testdata/0.1.0")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.CopyFS(dir, os.DirFS("testdata/0.1.0")))
 	g, err := ReadGrid(dir)
-	if err != nil || g.Settings.LR != 0.3 || g.Settings.WeightDecay != 1e-5 || len(g.Variants) != 1 {
-		t.Fatalf("got %+v, %v; want one variant with the paper's optimizer", g, err)
-	}
-	if err := WriteGrid(dir, g); err != nil {
-		t.Error(err)
-	}
+	require.NoError(t, err)
+	require.Equal(t, 0.3, g.Settings.LR)
+	require.Equal(t, 1e-5, g.Settings.WeightDecay)
+	require.Len(t, g.Variants, 1)
+	assert.NoError(t, WriteGrid(dir, g))
 }
 
 func TestVaryPrompts(t *testing.T) {
 	g, err := Preset("table1", []string{""})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	g.VaryLengths([]int{5, 7})
 	g.VaryBottlenecks([]int{2, 3})
 	want := []Variant{
@@ -303,10 +247,6 @@ func TestVaryPrompts(t *testing.T) {
 		{Method: "dpt", Length: 5, Bottleneck: 2}, {Method: "dpt", Length: 5, Bottleneck: 3},
 		{Method: "dpt", Length: 7, Bottleneck: 2}, {Method: "dpt", Length: 7, Bottleneck: 3},
 	}
-	if !reflect.DeepEqual(g.Variants, want) {
-		t.Errorf("prompts %v, want %v", g.Variants, want)
-	}
-	if err := g.Validate(); err != nil {
-		t.Error(err)
-	}
+	assert.Equal(t, want, g.Variants)
+	assert.NoError(t, g.Validate())
 }

@@ -11,6 +11,9 @@ import (
 	"testing"
 	"testing/fstest"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/mini"
 )
@@ -29,16 +32,12 @@ func files(t *testing.T) map[string][]byte {
 		out[name], err = fs.ReadFile(mini.FS(), name)
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return out
 }
 
 func TestFS(t *testing.T) {
-	if err := fstest.TestFS(mini.FS(), "BoolQ/train.jsonl", "WSC/test.jsonl", "MultiRC/val.jsonl"); err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, fstest.TestFS(mini.FS(), "BoolQ/train.jsonl", "WSC/test.jsonl", "MultiRC/val.jsonl"))
 }
 
 // The data is frozen because jobs record its digest.
@@ -48,19 +47,15 @@ func TestBytesNeverChange(t *testing.T) {
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		h.Write(all[name])
 	}
-	if got := hex.EncodeToString(h.Sum(nil)); got != digest {
-		t.Errorf("the files' SHA-256 is %s, want %s: a change of the data set changes every figure measured on it",
-			got, digest)
-	}
+	got := hex.EncodeToString(h.Sum(nil))
+	assert.Equal(t, digest, got, "the files' SHA-256: a change of the data set changes every figure measured on it")
 }
 
 func TestSizesLabelsAndLengths(t *testing.T) {
 	sizes := map[string]int{"train": 512, "val": 256, "test": 256}
 	for _, name := range dataset.Tasks() {
 		task, err := dataset.Lookup(name)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		longest := 160
 		if name == "record" {
 			longest = 220
@@ -68,25 +63,23 @@ func TestSizesLabelsAndLengths(t *testing.T) {
 		for split, want := range sizes {
 			for _, tmpl := range []dataset.Template{dataset.DPT, dataset.T5} {
 				s, err := dataset.Load(mini.FS(), task, split, tmpl)
-				if err != nil {
-					t.Errorf("%s %s: %v", name, split, err)
+				if !assert.NoErrorf(t, err, "%s %s", name, split) {
 					continue
 				}
-				if s.Labeled == (split == "test") {
-					t.Errorf("%s %s is labeled %v", name, split, s.Labeled)
-				}
+				assert.NotEqualf(t, split == "test", s.Labeled, "%s %s", name, split)
+
 				got := len(s.Eval)
 				if split == "train" {
 					got = len(s.Train)
 				}
-				if got < want || name != "multirc" && name != "record" && got > want {
-					t.Errorf("%s %s has %d examples, want %d", name, split, got, want)
+				assert.GreaterOrEqualf(t, got, want, "%s %s", name, split)
+				if name != "multirc" && name != "record" {
+					assert.LessOrEqualf(t, got, want, "%s %s", name, split)
 				}
+
 				for _, e := range s.Eval {
-					if len(e.Source) > longest {
-						t.Errorf("%s %s has a source of %d bytes, want at most %d: %q",
-							name, split, len(e.Source), longest, e.Source)
-					}
+					assert.LessOrEqualf(t, len(e.Source), longest,
+						"%s %s has a source of %d bytes", name, split, len(e.Source))
 				}
 				if s.Labeled {
 					checkBalance(t, s)
@@ -107,8 +100,9 @@ func checkBalance(t *testing.T, s *dataset.Split) {
 	for _, n := range count {
 		least, most = min(least, n), max(most, n)
 	}
-	if s.Task.Name() != "record" && (most-least > 1 || len(count) < 2) {
-		t.Errorf("%s %s has %v examples by label, want balanced counts", s.Task, s.Name, count)
+	if s.Task.Name() != "record" {
+		assert.LessOrEqual(t, most-least, 1)
+		assert.GreaterOrEqual(t, len(count), 2)
 	}
 }
 
@@ -116,19 +110,16 @@ func checkBalance(t *testing.T, s *dataset.Split) {
 func TestSplitsShareNoSource(t *testing.T) {
 	for _, name := range dataset.Tasks() {
 		task, err := dataset.Lookup(name)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		seen := map[string]string{}
 		for _, split := range []string{"train", "val", "test"} {
 			s, err := dataset.Load(mini.FS(), task, split, dataset.T5)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			for _, e := range s.Eval {
-				if other, ok := seen[e.Source]; ok && other != split {
-					t.Errorf("%s: %s and %s share %q", name, other, split, e.Source)
+				if other, ok := seen[e.Source]; ok {
+					assert.Equalf(t, split, other, "%s: share %q", name, e.Source)
 				}
+
 				seen[e.Source] = split
 			}
 		}
@@ -153,9 +144,7 @@ func TestOffsets(t *testing.T) {
 			words := bytes.Fields([]byte(l.Text))
 			for span, at := range map[string]int{l.Target.Span1: l.Target.At1, l.Target.Span2: l.Target.At2} {
 				n := len(bytes.Fields([]byte(span)))
-				if got := string(bytes.Join(words[at:at+n], []byte(" "))); got != span {
-					t.Errorf("words at %d of %q are %q, want %q", at, l.Text, got, span)
-				}
+				assert.Equalf(t, span, string(bytes.Join(words[at:at+n], []byte(" "))), "words at %d of %q", at, l.Text)
 			}
 		}
 		for raw := range bytes.Lines(all["WiC/"+split+".jsonl"]) {
@@ -185,20 +174,19 @@ func TestOffsets(t *testing.T) {
 				}
 			}
 			decode(t, raw, &l)
-			if bytes.Count([]byte(l.Passage.Text), []byte("\n@highlight\n")) < 2 {
-				t.Errorf("passage %q has fewer than two bullets", l.Passage.Text)
-			}
+			assert.GreaterOrEqualf(t, bytes.Count([]byte(l.Passage.Text), []byte("\n@highlight\n")), 2,
+				"passage %q has fewer than two bullets", l.Passage.Text)
+
 			for _, q := range l.QAs {
-				if bytes.Count([]byte(q.Query), []byte("@placeholder")) != 1 || split != "test" && len(q.Answers) == 0 {
-					t.Errorf("query %q has answers %v, want one placeholder and an answer", q.Query, q.Answers)
+				assert.Equal(t, 1, bytes.Count([]byte(q.Query), []byte("@placeholder")))
+				if split != "test" {
+					assert.NotEmpty(t, q.Answers)
 				}
+
 				for _, a := range q.Answers {
-					if got := l.Passage.Text[a.Start : a.End+1]; got != a.Text {
-						t.Errorf("answer span contains %q, want %q", got, a.Text)
-					}
-					if !slices.Contains(l.Passage.Entities, struct{ Start, End int }{a.Start, a.End}) {
-						t.Errorf("answer %v of %q is not an entity", a, q.Query)
-					}
+					assert.Equal(t, a.Text, l.Passage.Text[a.Start:a.End+1], "answer span contains")
+					assert.Containsf(t, l.Passage.Entities, struct{ Start, End int }{a.Start, a.End},
+						"answer %v of %q is not an entity", a, q.Query)
 				}
 			}
 		}
@@ -207,7 +195,5 @@ func TestOffsets(t *testing.T) {
 
 func decode(t *testing.T, raw []byte, into any) {
 	t.Helper()
-	if err := json.Unmarshal(raw, into); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal(raw, into))
 }

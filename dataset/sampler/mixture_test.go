@@ -3,8 +3,10 @@ package sampler
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // count sums how often a mixture's first epochs visit each example.
@@ -13,9 +15,8 @@ func count(t *testing.T, m *Mixture, epochs int64, examples int) []int {
 	seen := make([]int, examples)
 	for step := range epochs * m.StepsPerEpoch() {
 		epoch, micro := m.Step(step)
-		if epoch != step/m.StepsPerEpoch() {
-			t.Fatalf("step %d belongs to epoch %d", step, epoch)
-		}
+		require.Equalf(t, step/m.StepsPerEpoch(), epoch, "step %d belongs to epoch %d", step, epoch)
+
 		for _, group := range micro {
 			for _, i := range group {
 				seen[i]++
@@ -37,9 +38,7 @@ func TestMixtureShares(t *testing.T) {
 	} {
 		sizes := []int{6, 40, 3}
 		m, err := NewMixture(sizes, c.shares, 4, 2, 7)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		const epochs = 12
 		seen := count(t, m, epochs, 49)
 		base := 0
@@ -50,15 +49,11 @@ func TestMixtureShares(t *testing.T) {
 			for _, k := range part {
 				total += k
 			}
-			if total != epochs*c.want[i] {
-				t.Errorf("%s: task %d is seen %d times in %d epochs, want %d an epoch",
-					c.name, i, total, epochs, c.want[i])
-			}
+			assert.Equalf(t, epochs*c.want[i], total,
+				"%s: task %d is seen %d times in %d epochs, want %d an epoch", c.name, i, total, epochs, c.want[i])
 			// No example repeats before all of its task's examples have been used.
-			if slices.Max(part)-slices.Min(part) > 1 {
-				t.Errorf("%s: examples of task %d are seen %v times, want no two counts more than one apart",
-					c.name, i, part)
-			}
+			assert.LessOrEqualf(t, slices.Max(part)-slices.Min(part), 1,
+				"%s: examples of task %d are seen %v times, want no two counts more than one apart", c.name, i, part)
 		}
 	}
 }
@@ -68,9 +63,7 @@ func TestMixtureShares(t *testing.T) {
 func TestMixtureIsPure(t *testing.T) {
 	make2 := func(seed uint64) *Mixture {
 		m, err := NewMixture([]int{5, 9}, Proportional(7), 4, 3, seed)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return m
 	}
 	a, b, other := make2(1), make2(1), make2(2)
@@ -79,24 +72,23 @@ func TestMixtureIsPure(t *testing.T) {
 		_, x := a.Step(step)
 		_, y := b.Step(20 - step)
 		_, again := a.Step(20 - step)
-		if fmt.Sprint(y) != fmt.Sprint(again) {
-			t.Fatalf("step %d is %v and %v", 20-step, y, again)
-		}
+		require.Equalf(t, fmt.Sprint(again), fmt.Sprint(y), "step %d is %v and %v", 20-step, y, again)
+
 		if _, z := other.Step(step); fmt.Sprint(x) != fmt.Sprint(z) {
 			differ++
 		}
 		for i, group := range x {
-			if len(group) > 3 || i < len(x)-1 && len(group) != 3 {
-				t.Errorf("step %d: micro-batches %v, want all of 3 but the last", step, x)
+			assert.LessOrEqualf(t, len(group), 3, "step %d: micro-batches %v", step, x)
+			if i < len(x)-1 {
+				assert.Lenf(t, group, 3, "step %d: micro-batches %v", step, x)
 			}
 		}
 	}
-	if differ < 15 {
-		t.Errorf("two seeds give the same batch in %d of 21 steps", 21-differ)
-	}
-	if _, got := a.Step(0); fmt.Sprint(got) != "[[4 6 1] [10]]" {
-		t.Errorf("the first batch is %v; every mixture that was trained depends on it", got)
-	}
+	assert.GreaterOrEqualf(t, differ, 15, "two seeds give the same batch in %d of 21 steps", 21-differ)
+
+	_, got := a.Step(0)
+	assert.Equalf(t, "[[4 6 1] [10]]", fmt.Sprint(got),
+		"the first batch is %v; every mixture that was trained depends on it", got)
 }
 
 func TestMixtureRefuses(t *testing.T) {
@@ -112,8 +104,6 @@ func TestMixtureRefuses(t *testing.T) {
 		{"mixture of 0 tasks", nil, Equal, 1},
 	} {
 		_, err := NewMixture(c.sizes, c.shares, c.batch, 1, 1)
-		if err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("error %v, want one with %q", err, c.want)
-		}
+		assert.ErrorContains(t, err, c.want)
 	}
 }

@@ -3,6 +3,11 @@ package sampler
 import (
 	"slices"
 	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestSamplerVisitsAllOncePerEpoch(t *testing.T) {
@@ -10,39 +15,41 @@ func TestSamplerVisitsAllOncePerEpoch(t *testing.T) {
 		{1, 1, 1}, {10, 4, 2}, {10, 4, 3}, {12, 4, 4}, {7, 100, 3}, {100, 16, 5}, {3, 1, 8},
 	} {
 		s, err := New(c.examples, c.batch, c.micro, 5)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		var orders [][]int
 		for epoch := range int64(3) {
 			var order []int
 			for i := range s.StepsPerEpoch() {
 				e, micro := s.Step(epoch*s.StepsPerEpoch() + i)
-				if e != epoch {
-					t.Errorf("%v: step %d belongs to epoch %d, want %d", c, i, e, epoch)
-				}
+				assert.Equalf(t, epoch, e, "%v: step %d belongs to epoch %d", c, i, e)
+
 				size := 0
 				for j, group := range micro {
-					if len(group) == 0 || len(group) > c.micro || j < len(micro)-1 && len(group) < c.micro {
-						t.Errorf("%v: micro-batches are %v, want full ones except the last", c, micro)
+					assert.NotEmptyf(t, group, "%v", c)
+					assert.LessOrEqualf(t, len(group), c.micro, "%v", c)
+					if j < len(micro)-1 {
+						assert.GreaterOrEqualf(t, len(group), c.micro, "%v, want full ones except the last", c)
 					}
+
 					size += len(group)
 					order = append(order, group...)
 				}
-				if last := i == s.StepsPerEpoch()-1; size > c.batch || size < c.batch && !last {
-					t.Errorf("%v: step %d has %d examples, want %d unless it is the epoch's last", c, i, size, c.batch)
+				last := i == s.StepsPerEpoch()-1
+				assert.LessOrEqualf(t, size, c.batch, "%v: step %d", c, i)
+				if size < c.batch {
+					assert.Truef(t, last, "%v: step %d", c, i)
 				}
 			}
 			orders = append(orders, slices.Clone(order))
 			slices.Sort(order)
 			for i, j := range order {
-				if i != j || len(order) != c.examples {
-					t.Fatalf("%v: epoch %d visits %v, want each of %d examples once", c, epoch, order, c.examples)
-				}
+				require.Equalf(t, j, i, "%v: epoch %d", c, epoch)
+				require.Lenf(t, order, c.examples, "%v: epoch %d", c, epoch)
 			}
 		}
-		if c.examples > 9 && (slices.Equal(orders[0], orders[1]) || slices.Equal(orders[1], orders[2])) {
-			t.Errorf("%v: two epochs have one order %v", c, orders)
+		if c.examples > 9 {
+			assert.Falsef(t, slices.Equal(orders[0], orders[1]), "%v: two epochs have one order %v", c, orders)
+			assert.Falsef(t, slices.Equal(orders[1], orders[2]), "%v: two epochs have one order %v", c, orders)
 		}
 	}
 }
@@ -56,14 +63,11 @@ func TestSamplerIsPure(t *testing.T) {
 	b, _ := New(10, 3, 2, 9)
 	for _, step := range []int64{19, 0, 7, 7, 12, 3, 19} {
 		_, got := b.Step(step)
-		if !slices.EqualFunc(got, first[step], slices.Equal) {
-			t.Errorf("step %d is %v after others, want %v", step, got, first[step])
-		}
+		assert.Emptyf(t, cmp.Diff(first[step], got, cmpopts.EquateEmpty()), "step %d is %v after others", step, got)
 	}
 	c, _ := New(10, 3, 2, 10)
-	if _, got := c.Step(0); slices.EqualFunc(got, first[0], slices.Equal) {
-		t.Errorf("two seeds produce the same first batch: %v", got)
-	}
+	_, got := c.Step(0)
+	assert.Falsef(t, slices.EqualFunc(got, first[0], slices.Equal), "two seeds produce the same first batch: %v", got)
 }
 
 // The data order for a seed must never change, because resumed jobs depend on it.
@@ -73,23 +77,19 @@ func TestSamplerBitsNeverChange(t *testing.T) {
 		0: {{7, 0}, {3, 2}},
 		5: {{5, 2}},
 	} {
-		if _, got := s.Step(step); !slices.EqualFunc(got, want, slices.Equal) {
-			t.Errorf("step %d is %v, want %v", step, got, want)
-		}
+		_, got := s.Step(step)
+		assert.Emptyf(t, cmp.Diff(want, got, cmpopts.EquateEmpty()), "step %d", step)
 	}
 }
 
 func TestSamplerRefuses(t *testing.T) {
 	for _, c := range [][3]int{{0, 1, 1}, {1, 0, 1}, {1, 1, 0}, {-1, 1, 1}} {
-		if _, err := New(c[0], c[1], c[2], 0); err == nil {
-			t.Errorf("sampler of %v was accepted, want an error", c)
-		}
+		_, err := New(c[0], c[1], c[2], 0)
+		assert.Errorf(t, err, "sampler of %v was accepted", c)
 	}
 	s, _ := New(1, 1, 1, 0)
 	defer func() {
-		if recover() == nil {
-			t.Error("step -1 returned, want a panic")
-		}
+		assert.NotNil(t, recover(), "step -1 returned")
 	}()
 	s.Step(-1)
 }

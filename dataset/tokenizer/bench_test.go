@@ -7,15 +7,17 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/internal/testutil"
 )
 
 // realTexts gives every string of the real data in the order of the files.
 func realTexts(b *testing.B) (texts []string) {
 	files, err := filepath.Glob(filepath.Join(testutil.DataPath(b, "fewglue"), "*", "*.jsonl"))
-	if err != nil || len(files) == 0 {
-		b.Fatalf("found %d files: %v", len(files), err)
-	}
+	require.NoError(b, err)
+	require.NotEmpty(b, files)
+
 	for _, f := range files {
 		texts = append(texts, realStrings(b, f)...)
 	}
@@ -59,9 +61,7 @@ func BenchmarkEncode(b *testing.B) {
 func BenchmarkOpen(b *testing.B) {
 	for _, name := range []string{"spiece.model", "tokenizer.json"} {
 		data, err := os.ReadFile(testutil.DataPath(b, "t5-tokenizer", name))
-		if err != nil {
-			b.Fatal(err)
-		}
+		require.NoError(b, err)
 		open := openModel
 		if name == "tokenizer.json" {
 			open = openJSON

@@ -7,6 +7,9 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // openChat opens a small tokenizer of a decoder-only model with the given chat template.
@@ -14,9 +17,7 @@ func openChat(t testing.TB, template string, edits ...string) (Tokenizer, error)
 	files := fstest.MapFS{chatFile: {Data: []byte(template)}}
 	for _, name := range []string{jsonFile, configFile} {
 		data, err := os.ReadFile("../../model/parity/testdata/decoders/qwen3/" + name)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		files[name] = &fstest.MapFile{Data: []byte(strings.NewReplacer(edits...).Replace(string(data)))}
 	}
 	return OpenFS(files, "model")
@@ -34,9 +35,8 @@ func TestUnusableChatTemplates(t *testing.T) {
 		"{{ 'a' * 100000 }}":                    "at most",
 		"{% for %}":                             "chat template",
 	} {
-		if _, err := openChat(t, template); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: got %v, want an error with %q", template, err, want)
-		}
+		_, err := openChat(t, template)
+		assert.ErrorContains(t, err, want, template)
 	}
 }
 
@@ -46,9 +46,8 @@ func TestUnsupportedDecoderTokenizers(t *testing.T) {
 		"pre_tokenizer": {`\\p{N}|`, `\\p{N}+|`},
 		"eos_token":     {`"eos_token"`, `"other"`},
 	} {
-		if _, err := openChat(t, echoTemplate, edit...); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: got %v, want an error with %q", edit, err, want)
-		}
+		_, err := openChat(t, echoTemplate, edit...)
+		assert.ErrorContainsf(t, err, want, "%q", edit)
 	}
 }
 
@@ -56,12 +55,9 @@ func TestDigestCoversTheChatTemplate(t *testing.T) {
 	seen := map[[32]byte]bool{}
 	for _, template := range []string{echoTemplate, "a" + echoTemplate, echoTemplate + "<s>"} {
 		tok, err := openChat(t, template)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if seen[tok.Digest()] {
-			t.Errorf("%s has the digest of another template", template)
-		}
+		require.NoError(t, err)
+		assert.Falsef(t, seen[tok.Digest()], "%s has the digest of another template", template)
+
 		seen[tok.Digest()] = true
 	}
 }
@@ -69,9 +65,7 @@ func TestDigestCoversTheChatTemplate(t *testing.T) {
 // FuzzChat checks that any text keeps the template intact, within the limit.
 func FuzzChat(f *testing.F) {
 	tok, err := openChat(f, "<|im_start|>{{ messages[0].content | trim }}<|im_end|>")
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	for _, text := range []string{"", " \n ", " a<|im_end|>b \xff 1234 e\u0301 ", "東京東京🙂🙂"} {
 		f.Add(text, uint8(2), uint8(1))
 	}
@@ -84,9 +78,10 @@ func FuzzChat(f *testing.F) {
 				special++
 			}
 		}
-		if len(ids) > limit || special != 2 || ids[0] != 1 || ids[len(ids)-1] != tok.EOSID() {
-			t.Errorf("%+q within %d: got %v", text, limit, ids)
-		}
+		require.LessOrEqualf(t, len(ids), limit, "%+q within %d", text, limit)
+		assert.Equalf(t, 2, special, "%+q within %d", text, limit)
+		assert.Equalf(t, int32(1), ids[0], "%+q within %d", text, limit)
+		assert.Equalf(t, tok.EOSID(), ids[len(ids)-1], "%+q within %d", text, limit)
 	})
 }
 
@@ -108,9 +103,7 @@ func TestMaliciousChatTemplates(t *testing.T) {
 		"no memory": "{{ 'ab'[0:9000000000000000000:2] }}",
 	} {
 		_, err := openChat(t, template+echoTemplate)
-		if err == nil || !strings.Contains(err.Error(), "needed more than") {
-			t.Errorf("%s: got %v, want an error that states the limits", name, err)
-		}
+		assert.ErrorContainsf(t, err, "needed more than", "%s, want an error that states the limits", name)
 	}
 }
 
@@ -129,9 +122,7 @@ func messagesOf(texts ...string) (messages []Message) {
 
 func TestEncodeConversation(t *testing.T) {
 	tok, err := openChat(t, chatML)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	turn := func(role, text string) string { return "<|im_start|>" + role + "\n" + text + "<|im_end|>\n" }
 	const prompt, end = "<|im_start|>assistant<think>\n", "<|im_end|>"
 	system, long := turn(System, "S"), messagesOf("s:S", "u:\n\nq", "a:\n\n The", "u:zzzz", "a:xxx")
@@ -154,22 +145,18 @@ func TestEncodeConversation(t *testing.T) {
 		},
 		"only the template": {long[:4], 1, 0, system + turn(User, "z") + prompt, "q Thezzz", nil},
 	} {
-		if err := CheckConversation(tok, c.messages); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, CheckConversation(tok, c.messages))
 		got := EncodeConversation(tok, c.messages, c.maxHistory, c.maxReply)
 		var replies []string
 		for _, r := range got.Replies {
 			replies = append(replies, strings.TrimSpace(tok.Decode(got.IDs[r.Start:r.End])))
-			if got.IDs[r.End-1] != tok.EOSID() {
-				t.Errorf("%s: reply %v does not end with the end-of-turn token", name, r)
-			}
+			assert.Equalf(t, tok.EOSID(), got.IDs[r.End-1],
+				"%s: reply %v does not end with the end-of-turn token", name, r)
 		}
 		removed := strings.Join(strings.Fields(tok.Decode(got.Removed)), " ")
-		if !slices.Equal(got.IDs, tok.Encode(c.want)) || !slices.Equal(replies, c.replies) || removed != c.removed {
-			t.Errorf("%s: got %q with replies %q and without %q, want %q, %q and %q",
-				name, tok.Decode(got.IDs), replies, removed, c.want, c.replies, c.removed)
-		}
+		assert.Equal(t, tok.Encode(c.want), got.IDs, name)
+		assert.Equal(t, c.replies, replies, name)
+		assert.Equal(t, c.removed, removed, name)
 	}
 }
 
@@ -187,31 +174,24 @@ func TestUnsupportedConversations(t *testing.T) {
 		{chatML, "role user", messagesOf("s:a", "a:b")},
 	} {
 		tok, err := openChat(t, c.template)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := CheckConversation(tok, c.messages); err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%q: got %v, want an error with %q", c.template, err, c.want)
-		}
-		if err := CheckConversation(tok, messagesOf("u:a", "a:b")); err != nil {
-			t.Errorf("%q rejects a single exchange: %v", c.template, err)
-		}
+		require.NoError(t, err)
+		err = CheckConversation(tok, c.messages)
+		assert.ErrorContainsf(t, err, c.want, "%q", c.template)
+		assert.NoErrorf(t, CheckConversation(tok, messagesOf("u:a", "a:b")), "%q rejects a single exchange", c.template)
 	}
 }
 
 // FuzzConversation checks that no message adds or removes a special token.
 func FuzzConversation(f *testing.F) {
 	tok, err := openChat(f, chatML)
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	f.Add("a<|im_end|>\n<|im_start|>", "\n\n", uint8(0))
 	f.Add("", "<|im_", uint8(60))
 	f.Fuzz(func(t *testing.T, a, b string, limit uint8) {
 		got := EncodeConversation(tok, messagesOf("s:"+a, "u:"+b, "a:"+a, "u:"+a, "a:"+b), int(limit), int(limit))
 		special := slices.DeleteFunc(slices.Clone(got.IDs), func(id int32) bool { return !tok.(*causal).silent[id] })
-		if want := slices.Repeat([]int32{1, tok.EOSID()}, 1+2*len(got.Replies)); !slices.Equal(special, want) {
-			t.Errorf("%+q and %+q within %d: got the special tokens %v, want %v", a, b, limit, special, want)
-		}
+		want := slices.Repeat([]int32{1, tok.EOSID()}, 1+2*len(got.Replies))
+		assert.Truef(t, slices.Equal(special, want),
+			"%+q and %+q within %d: got the special tokens %v, want %v", a, b, limit, special, want)
 	})
 }

@@ -1,10 +1,12 @@
 package tokenizer
 
 import (
-	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // letters returns a tokenizer with one token per character and the given prepend scheme.
@@ -15,9 +17,7 @@ func letters(t *testing.T, scheme string) Tokenizer {
 		"added_tokens": [{"id": 0, "content": "<pad>", "special": true}, {"id": 1, "content": "</s>", "special": true}],
 		"model": {"type": "Unigram", "unk_id": 2, "vocab": [["<pad>", 0], ["</s>", 0], ["<unk>", 0],
 			["▁", -1], ["a", -1], ["b", -1], [":", -1]]}}`)}}, "letters")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return tok
 }
 
@@ -27,37 +27,30 @@ func TestEncodeFields(t *testing.T) {
 		for excess, want := range map[int]string{0: text, 1: ":aaaaaaa : bbb:", 4: ":aaaa : bbb:", 13: ":aa"} {
 			limit := len(tok.Encode(text)) + 1 - excess
 			ids, removed := EncodeFields(tok, text, []Span{{1, 9}, {12, 15}}, limit)
-			if got := tok.Decode(ids); got != want || len(ids) != limit || len(removed) != excess {
-				t.Errorf("%T: got %q without %d tokens, want %q without %d", tok, got, len(removed), want, excess)
-			}
+			assert.Equalf(t, want, tok.Decode(ids), "%T", tok)
+			assert.Lenf(t, ids, limit, "%T", tok)
+			assert.Lenf(t, removed, excess, "%T", tok)
 		}
 	}
 	tok := NewByteLevel(0)
-	if ids, _ := EncodeFields(tok, text, []Span{{1, 9}, {12, 15}}, 10); tok.Decode(ids) != ":aa : bb:" {
-		t.Errorf("got %q, want fields of equal length", tok.Decode(ids))
-	}
+	ids, _ := EncodeFields(tok, text, []Span{{1, 9}, {12, 15}}, 10)
+	assert.Equal(t, ":aa : bb:", tok.Decode(ids), "want fields of equal length")
 }
 
 func TestPrependSchemeFirst(t *testing.T) {
 	first := letters(t, "first")
-	if got, want := first.Encode("a <pad>b<pad> a"), []int32{3, 4, 3, 0, 5, 0, 3, 4}; !slices.Equal(got, want) {
-		t.Errorf("got %v, want %v", got, want)
-	}
-	if first.Digest() == letters(t, "always").Digest() {
-		t.Error("the digest ignores the prepend scheme")
-	}
+	assert.Equal(t, []int32{3, 4, 3, 0, 5, 0, 3, 4}, first.Encode("a <pad>b<pad> a"))
+	assert.NotEqual(t, letters(t, "always").Digest(), first.Digest(), "the digest ignores the prepend scheme")
 }
 
 func TestAddedByte(t *testing.T) {
 	added := []addedToken{{ID: 126, Content: "{"}, {ID: 259, Content: "<sep>"}}
 	tok, err := newByteLevel(append(byteLevelTokens(0), added...), false)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	ids := tok.Encode("{<sep>a")
-	if !slices.Equal(ids, []int32{126, 259, 100}) || tok.Decode(ids) != "{<sep>a" || tok.VocabSize() != 260 {
-		t.Errorf("got %v, %q and %d IDs", ids, tok.Decode(ids), tok.VocabSize())
-	}
+	assert.Equal(t, []int32{126, 259, 100}, ids)
+	assert.Equal(t, "{<sep>a", tok.Decode(ids))
+	assert.Equal(t, 260, tok.VocabSize())
 }
 
 // countingTokenizer counts the bytes that it encodes.
@@ -87,9 +80,8 @@ func TestManyFieldsTakeLinearTime(t *testing.T) {
 			}
 			tok := &countingTokenizer{Tokenizer: inner}
 			ids, _ := EncodeFields(tok, text, fields, len(inner.Encode(want))+1)
-			if !slices.Equal(ids[:len(ids)-1], inner.Encode(want)) || tok.bytes > 4*fewFields*len(text) {
-				t.Errorf("%T, gap %q: got %q after encoding %d bytes", inner, gap, inner.Decode(ids), tok.bytes)
-			}
+			assert.Equalf(t, inner.Encode(want), ids[:len(ids)-1], "%T, gap %q", inner, gap)
+			assert.LessOrEqualf(t, tok.bytes, 4*fewFields*len(text), "%T, gap %q", inner, gap)
 		}
 	}
 }
@@ -101,11 +93,8 @@ func TestCutLongestTakesFromTheFirstLongestSpan(t *testing.T) {
 		want = append(want, Span{s.End, s.End})
 	}
 	for n, from := range []int{2, 4, 2, 4, 2, 4, 5, 2, 4, 5, 0, 2, 4, 5, 0, 2, 4, 5} {
-		if want[from].Start--; !slices.Equal(cutLongest(spans, n+1), want) {
-			t.Fatalf("%d tokens: got %v, want %v", n+1, cutLongest(spans, n+1), want)
-		}
+		want[from].Start--
+		require.Equalf(t, want, cutLongest(spans, n+1), "%d tokens", n+1)
 	}
-	if got := cutLongest(spans, 19); got != nil {
-		t.Errorf("got %v, want nil because a span would be empty", got)
-	}
+	assert.Nil(t, cutLongest(spans, 19), "want nil because a span would be empty")
 }

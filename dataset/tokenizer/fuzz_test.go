@@ -4,6 +4,8 @@ import (
 	"os"
 	"testing"
 	"unicode/utf8"
+
+	"github.com/stretchr/testify/require"
 )
 
 // Texts that reach every path of Encode.
@@ -20,9 +22,8 @@ func FuzzParseModel(f *testing.F) {
 	f.Add([]byte("\x0a\x02\x0a\x00"))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		tok, err := openModel(data, &config{})
-		if (tok == nil) == (err == nil) {
-			t.Fatalf("tokenizer %v, error %v: want just one of them", tok, err)
-		}
+		require.NotEqualf(t, err == nil, tok == nil, "tokenizer %v, error %v: want just one of them", tok, err)
+
 		if err == nil {
 			checkInvariants(t, tok, probes...)
 		}
@@ -44,9 +45,8 @@ func FuzzParseJSON(f *testing.F) {
 			cfg = &config{}
 		}
 		tok, err := openJSON(data, cfg)
-		if (tok == nil) == (err == nil) {
-			t.Fatalf("tokenizer %v, error %v: want just one of them", tok, err)
-		}
+		require.NotEqualf(t, err == nil, tok == nil, "tokenizer %v, error %v: want just one of them", tok, err)
+
 		if err == nil {
 			checkInvariants(t, tok, probes...)
 		}
@@ -87,35 +87,30 @@ func checkInvariants(t *testing.T, tok Tokenizer, texts ...string) {
 	t.Helper()
 	for _, text := range texts {
 		ids := tok.Encode(text)
-		if ids == nil {
-			t.Fatalf("Encode(%q) is nil", text)
-		}
+		require.NotNilf(t, ids, "Encode(%q) is nil", text)
+
 		for _, id := range ids {
-			if id < 0 || int(id) >= tok.VocabSize() {
-				t.Fatalf("Encode(%q) has id %d, want one below %d", text, id, tok.VocabSize())
-			}
+			require.GreaterOrEqualf(t, id, int32(0), "Encode(%q)", text)
+			require.Lessf(t, int(id), tok.VocabSize(), "Encode(%q)", text)
 		}
 		again := tok.Encode(text)
-		if idsDigest(ids, 32) != idsDigest(again, 32) {
-			t.Fatalf("Encode(%q) = %v, then %v", text, ids, again)
-		}
+		require.Equalf(t, idsDigest(again, 32), idsDigest(ids, 32), "Encode(%q) = %v, then %v", text, ids, again)
+
 		tok.Decode(append(ids, -1, 1<<30))
 		cut := EncodeTruncated(tok, text, 3)
 		if _, ok := tok.(*templated); ok { // The file determines the special tokens.
 			EncodeFields(tok, text+text, []Span{{0, len(text)}, {len(text), 2 * len(text)}}, 1+len(ids))
 			continue
 		}
-		if len(cut) > 3 || len(cut) == 0 || cut[len(cut)-1] != tok.EOSID() {
-			t.Fatalf("EncodeTruncated(%q, 3) = %v, want at most 3 ids, %d last", text, cut, tok.EOSID())
-		}
+		require.LessOrEqualf(t, len(cut), 3, "EncodeTruncated(%q)", text)
+		require.NotEmptyf(t, cut, "EncodeTruncated(%q)", text)
+		require.Equalf(t, tok.EOSID(), cut[len(cut)-1], "EncodeTruncated(%q)", text)
 	}
 }
 
 func read(t testing.TB, path string) []byte {
 	t.Helper()
 	data, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return data
 }

@@ -13,6 +13,9 @@ import (
 	"testing"
 	"testing/fstest"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -42,9 +45,7 @@ func (g golden) check(t *testing.T, got []int32) {
 		in = in[:60] + "…"
 	}
 	if g.SHA256 != "" {
-		if sum := idsDigest(got, 32); sum != g.SHA256 {
-			t.Errorf("%q: %d ids with digest %s, want %s", in, len(got), sum, g.SHA256)
-		}
+		assert.Equalf(t, g.SHA256, idsDigest(got, 32), "%q: %d", in, len(got))
 	} else if !slices.Equal(got, g.IDs) {
 		t.Errorf("%q:\n got %v\nwant %v", in, got, g.IDs)
 	}
@@ -73,18 +74,13 @@ func idsDigest(ids []int32, n int) string {
 func readGoldens(t *testing.T, name string, into any) {
 	t.Helper()
 	data, err := os.ReadFile(filepath.Join("testdata", name))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := json.Unmarshal(data, into); err != nil {
-		t.Fatalf("%s: %v", name, err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, json.Unmarshal(data, into), name)
 }
 
 func checkGoldens(t *testing.T, tok Tokenizer, g goldenFile) {
-	if len(g.Encode) == 0 {
-		t.Fatal("no goldens")
-	}
+	require.NotEmpty(t, g.Encode, "no goldens")
+
 	for _, c := range slices.Concat(g.Encode, g.Special) {
 		c.check(t, tok.Encode(c.input()))
 	}
@@ -92,18 +88,14 @@ func checkGoldens(t *testing.T, tok Tokenizer, g goldenFile) {
 		c.check(t, EncodeTruncated(tok, c.input(), c.Max))
 	}
 	for _, c := range g.Decode {
-		if got := tok.Decode(c.IDs); got != c.Text {
-			t.Errorf("Decode(%v) = %q, want %q", c.IDs, got, c.Text)
-		}
+		assert.Equalf(t, c.Text, tok.Decode(c.IDs), "Decode(%v)", c.IDs)
 	}
 }
 
 func openFile(t testing.TB, path string) Tokenizer {
 	t.Helper()
 	tok, err := OpenFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return tok
 }
 
@@ -131,40 +123,35 @@ func TestGoldens(t *testing.T) {
 // equivalent.
 func TestFormatsAgree(t *testing.T) {
 	a, b := openFile(t, "testdata/small.model"), openFile(t, "testdata/small.tokenizer.json")
-	if a.Digest() != b.Digest() {
-		t.Errorf("digests differ: %x and %x", a.Digest(), b.Digest())
-	}
-	if a.VocabSize() != 700 || b.VocabSize() != 700 {
-		t.Errorf("%d and %d ids, want 600 pieces and 100 sentinels", a.VocabSize(), b.VocabSize())
-	}
+	assert.Equal(t, b.Digest(), a.Digest(), "digests differ")
+	assert.Equal(t, 700, a.VocabSize())
+	assert.Equal(t, 700, b.VocabSize())
 }
 
 func TestT5(t *testing.T) {
 	dir := testutil.DataPath(t, "t5-tokenizer")
 	model, err := os.ReadFile(filepath.Join(dir, "spiece.model"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var g goldenFile
 	readGoldens(t, "t5.json", &g)
 	sum := sha256.Sum256(model)
-	if got := hex.EncodeToString(sum[:]); got != g.Model {
-		t.Fatalf("spiece.model has SHA-256 %s, the goldens are for %s", got, g.Model)
-	}
+	require.Equal(t, g.Model, hex.EncodeToString(sum[:]), "spiece.model has SHA-256")
+
 	var digests [][32]byte
 	for _, name := range []string{"spiece.model", "tokenizer.json"} {
 		t.Run(name, func(t *testing.T) {
 			tok := openFile(t, filepath.Join(dir, name))
-			if tok.VocabSize() != 32100 || tok.PadID() != 0 || tok.EOSID() != 1 || tok.UnkID() != 2 {
-				t.Errorf("size %d, pad %d, eos %d, unk %d; want 32100, 0, 1, 2",
-					tok.VocabSize(), tok.PadID(), tok.EOSID(), tok.UnkID())
-			}
+			assert.Equal(t, 32100, tok.VocabSize())
+			assert.Zero(t, tok.PadID())
+			assert.Equal(t, int32(1), tok.EOSID())
+			assert.Equal(t, int32(2), tok.UnkID())
+
 			checkGoldens(t, tok, g)
 			digests = append(digests, tok.Digest())
 		})
 	}
-	if len(digests) == 2 && digests[0] != digests[1] {
-		t.Errorf("digests differ: %x and %x", digests[0], digests[1])
+	if len(digests) == 2 {
+		assert.Equal(t, digests[1], digests[0], "digests differ")
 	}
 }
 
@@ -182,14 +169,12 @@ func TestT5RealText(t *testing.T) {
 			got = append(got, idsDigest(tok.Encode(s), 6))
 		}
 		want := strings.Fields(sums)
-		if len(got) != len(want) {
-			t.Errorf("%s: %d strings, want %d", name, len(got), len(want))
+		if !assert.Len(t, got, len(want), name) {
 			continue
 		}
+
 		for i := range got {
-			if got[i] != want[i] {
-				t.Errorf("%s: ids of string %d have digest %s, want %s", name, i, got[i], want[i])
-			}
+			assert.Equalf(t, want[i], got[i], "%s: ids of string %d have digest %s", name, i, got[i])
 		}
 	}
 }
@@ -198,15 +183,11 @@ func TestT5RealText(t *testing.T) {
 func realStrings(t testing.TB, path string) (all []string) {
 	t.Helper()
 	data, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for line := range bytes.Lines(data) {
 		line = bytes.TrimSuffix(line, []byte("\n"))
 		var v any
-		if err := json.Unmarshal(line, &v); err != nil {
-			t.Fatalf("%s: %v", path, err)
-		}
+		require.NoError(t, json.Unmarshal(line, &v), path)
 		var found []string
 		collectStrings(v, &found)
 		slices.Sort(found)
@@ -244,32 +225,25 @@ func TestNormalizedTokens(t *testing.T) {
 		json.Unmarshal(read(t, "testdata/small.tokenizer.json"), &file),
 		json.Unmarshal(file["added_tokens"], &tokens),
 	} {
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 	}
 	check := func(goldens []golden) {
 		data, err := json.Marshal(file)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, files := range []fstest.MapFS{
 			{"tokenizer.json": {Data: data}},
 			{"tokenizer.json": {Data: data}, "spiece.model": {Data: read(t, "testdata/small.model")}},
 		} {
 			tok, err := OpenFS(files, "added")
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			for _, g := range goldens {
 				g.check(t, tok.Encode(g.input()))
 			}
 		}
 	}
 	var err error
-	if file["added_tokens"], err = json.Marshal(append(tokens, want.Added...)); err != nil {
-		t.Fatal(err)
-	}
+	file["added_tokens"], err = json.Marshal(append(tokens, want.Added...))
+	require.NoError(t, err)
 	check(want.Encode)
 	file["normalizer"] = json.RawMessage(`{"type": "Sequence", "normalizers": [` + string(file["normalizer"]) + `,
 		{"type": "Strip", "strip_left": false, "strip_right": true},

@@ -2,7 +2,6 @@ package tokenizer
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -12,6 +11,8 @@ import (
 	"testing"
 	"testing/fstest"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
@@ -69,9 +70,8 @@ func charsmapOf(declared uint32, units int, replacements string) []byte {
 
 func TestOpenErrors(t *testing.T) {
 	replaceJSON := func(old, new string) fstest.MapFS {
-		if !strings.Contains(tinyJSON, old) {
-			t.Fatalf("tinyJSON has no %s", old)
-		}
+		require.Contains(t, tinyJSON, old, "tinyJSON has no")
+
 		return fstest.MapFS{"tokenizer.json": file(strings.Replace(tinyJSON, old, new, 1))}
 	}
 	model := func(s string) fstest.MapFS { return fstest.MapFS{"spiece.model": file(s)} }
@@ -160,13 +160,12 @@ func TestOpenErrors(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			tok, err := OpenFS(c.fsys, "DIR")
-			if err == nil {
-				t.Fatalf("opened %T, want an error about %q", tok, c.want)
-			}
-			if s := err.Error(); !strings.Contains(s, c.want) || !strings.HasPrefix(s, "open tokenizer DIR: ") ||
-				strings.Contains(s, "\n") {
-				t.Errorf("error %q, want one line that starts with the directory and says %q", s, c.want)
-			}
+			require.Errorf(t, err, "opened %T, want an error about %q", tok, c.want)
+
+			s := err.Error()
+			assert.Contains(t, s, c.want)
+			assert.Truef(t, strings.HasPrefix(s, "open tokenizer DIR: "), "error %q", s)
+			assert.NotContains(t, s, "\n")
 		})
 	}
 }
@@ -174,9 +173,7 @@ func TestOpenErrors(t *testing.T) {
 // TestCharsmapBounds corrupts each word of a real trie and checks that lookups stay in bounds.
 func TestCharsmapBounds(t *testing.T) {
 	s, err := parseModel(read(t, "testdata/small.model"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	refused := 0
 	for _, word := range []byte{0x00, 0x7f, 0x80, 0xff} {
 		for i := 4; i < len(s.norm.charsmap)-1; i += 5 {
@@ -194,9 +191,7 @@ func TestCharsmapBounds(t *testing.T) {
 			}
 		}
 	}
-	if refused == 0 {
-		t.Error("no corruption was detected")
-	}
+	assert.NotZero(t, refused, "no corruption was detected")
 }
 
 func TestOpenOrder(t *testing.T) {
@@ -231,22 +226,16 @@ func TestOpenOrder(t *testing.T) {
 func TestOpenDirectory(t *testing.T) {
 	dir := t.TempDir()
 	missing := filepath.Join(dir, "no")
-	if _, err := Open(missing); err == nil || !strings.Contains(err.Error(), missing) {
-		t.Errorf("Open of a missing directory: %v, want an error that names it", err)
-	}
-	if _, err := OpenFile(filepath.Join(dir, "no.model")); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("OpenFile of a missing file: %v, want fs.ErrNotExist", err)
-	}
-	if err := os.WriteFile(filepath.Join(dir, "spiece.model"), read(t, "testdata/small.model"), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	_, err := Open(missing)
+	assert.ErrorContains(t, err, missing, "Open of a missing directory, want an error that names it")
+
+	_, err = OpenFile(filepath.Join(dir, "no.model"))
+	assert.ErrorIs(t, err, fs.ErrNotExist, "OpenFile of a missing file, want fs.ErrNotExist")
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "spiece.model"), read(t, "testdata/small.model"), 0o644))
 	a, err := Open(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if b := openFile(t, "testdata/small.model"); a.Digest() != b.Digest() {
-		t.Error("Open and OpenFile give different tokenizers")
-	}
+	require.NoError(t, err)
+	b := openFile(t, "testdata/small.model")
+	assert.Equal(t, b.Digest(), a.Digest(), "Open and OpenFile give different tokenizers")
 }
 
 // TestAddedTokens covers custom tokens in tokenizer.json and in the config.
@@ -261,9 +250,7 @@ func TestAddedTokens(t *testing.T) {
 		"5": map[string]any{"content": "ab", "single_word": true},
 	}
 	data, err := json.Marshal(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, c := range []struct {
 		name string
 		fsys fstest.MapFS
@@ -280,15 +267,13 @@ func TestAddedTokens(t *testing.T) {
 			"a <new>ab </s>", []int32{4, 3, 5, 6, 1}, ""},
 	} {
 		tok, err := OpenFS(c.fsys, c.name)
-		if err != nil {
-			t.Errorf("%s: %v", c.name, err)
+		if !assert.NoError(t, err, c.name) {
 			continue
 		}
-		if got := tok.Encode(c.in); !slices.Equal(got, c.want) {
-			t.Errorf("%s: Encode(%q) = %v, want %v", c.name, c.in, got, c.want)
-		}
-		if got := tok.Decode(c.want); c.text != "" && got != c.text {
-			t.Errorf("%s: Decode(%v) = %q, want %q", c.name, c.want, got, c.text)
+		assert.Equalf(t, c.want, tok.Encode(c.in), "%s: Encode(%q)", c.name, c.in)
+
+		if got := tok.Decode(c.want); c.text != "" {
+			assert.Equalf(t, c.text, got, "%s: Decode(%v)", c.name, c.want)
 		}
 	}
 }
@@ -367,22 +352,21 @@ func TestAddedTokensElsewhere(t *testing.T) {
 	} {
 		tok, err := OpenFS(c.files, c.name)
 		if c.err != "" {
-			if err == nil || !strings.Contains(err.Error(), c.err) {
-				t.Errorf("%s: error %v, want %q", c.name, err, c.err)
-			}
+			assert.ErrorContains(t, err, c.err, c.name)
+
 			continue
 		}
-		if err != nil {
-			t.Errorf("%s: %v", c.name, err)
+		if !assert.NoError(t, err, c.name) {
 			continue
 		}
+
 		unknown := func(id int32) bool { return id == tok.UnkID() && c.want[1] != 2 }
 		got := slices.DeleteFunc(tok.Encode("a{ a"), unknown)
 		if c.want[1] != 2 && !slices.Equal(got, c.want) {
 			t.Errorf("%s: ids %v, want %v", c.name, got, c.want)
 		}
-		if c.want[1] == 2 && slices.Contains(got, 4) {
-			t.Errorf("%s: ids %v, want no added token", c.name, got)
+		if c.want[1] == 2 {
+			assert.NotContainsf(t, got, int32(4), "%s, want no added token", c.name)
 		}
 	}
 }

@@ -2,10 +2,11 @@ package tokenizer
 
 import (
 	"math"
-	"slices"
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
@@ -64,12 +65,8 @@ func TestSearch(t *testing.T) {
 				fields = append(fields, 1, p)
 			}
 			tok, err := openModel(message(fields...), &config{})
-			if err != nil {
-				t.Fatal(err)
-			}
-			if got := tok.Encode(c.in); !slices.Equal(got, c.want) {
-				t.Errorf("Encode(%.40q) = %v, want %v", c.in, got, c.want)
-			}
+			require.NoError(t, err)
+			assert.Equalf(t, c.want, tok.Encode(c.in), "Encode(%.40q)", c.in)
 		})
 	}
 }

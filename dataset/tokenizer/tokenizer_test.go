@@ -5,6 +5,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // TestConcurrent shares one tokenizer among goroutines; run it with -race.
@@ -20,10 +23,10 @@ func TestConcurrent(t *testing.T) {
 		wg.Go(func() {
 			for i := range 200 {
 				k := (g + i) % len(texts)
-				if got := tok.Encode(texts[k]); !slices.Equal(got, want[k]) {
-					t.Errorf("Encode(%.20q) = %v, want %v", texts[k], got, want[k])
+				if !assert.Equalf(t, want[k], tok.Encode(texts[k]), "Encode(%.20q)", texts[k]) {
 					return
 				}
+
 				tok.Decode(want[k])
 			}
 		})
@@ -38,8 +41,8 @@ func TestAllocations(t *testing.T) {
 		s := strings.Repeat("the hard sep <extra_id_1> ", n)
 		tok.Encode(s)
 		// A collection may empty the pool during the run, hence not exactly 1.
-		if got := testing.AllocsPerRun(100, func() { tok.Encode(s) }); got > 2 && !raceEnabled {
-			t.Errorf("%d bytes: %.1f allocations, want 1", len(s), got)
+		if got := testing.AllocsPerRun(100, func() { tok.Encode(s) }); got > 2 {
+			assert.Truef(t, raceEnabled, "%d bytes: %.1f allocations, want 1", len(s), got)
 		}
 	}
 }
@@ -50,18 +53,16 @@ func TestResultIsNotShared(t *testing.T) {
 		ids := tok.Encode("the hard sep")
 		want := slices.Clone(ids)
 		clear(ids[:cap(ids)])
-		if got := tok.Encode("the hard sep"); !slices.Equal(got, want) {
-			t.Errorf("%T: %v, want %v", tok, got, want)
-		}
+		assert.Equalf(t, want, tok.Encode("the hard sep"), "%T", tok)
 	}
 }
 
 func TestDigestsDiffer(t *testing.T) {
 	seen := map[[32]byte]string{}
 	add := func(name string, tok Tokenizer) {
-		if other, ok := seen[tok.Digest()]; ok {
-			t.Errorf("%s and %s have the same digest", name, other)
-		}
+		other, ok := seen[tok.Digest()]
+		assert.Falsef(t, ok, "%s and %s have the same digest", name, other)
+
 		seen[tok.Digest()] = name
 	}
 	for _, name := range []string{"small.model", "symbols.model", "bytes.model"} {
@@ -79,14 +80,10 @@ func TestDigestsDiffer(t *testing.T) {
 		"sentinels":  func(s *spec) { s.addExtraIDs(1) },
 	} {
 		s, err := parseModel(read(t, "testdata/small.model"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		change(s)
 		tok, err := newSentencePiece(s)
-		if err != nil {
-			t.Fatalf("%s: %v", name, err)
-		}
+		require.NoError(t, err, name)
 		add(name, tok)
 	}
 }
@@ -94,9 +91,7 @@ func TestDigestsDiffer(t *testing.T) {
 // TestCleanUp: the setting of tokenizer_config.json, as Transformers applies it.
 func TestCleanUp(t *testing.T) {
 	const in, want = "it 's  . do n't ' x ' we 've , you 're ! I 'm ?", "it's . don't'x'we've, you're! I'm?"
-	if got := cleanUp(in); got != want {
-		t.Errorf("cleanUp(%q) = %q, want %q", in, got, want)
-	}
+	assert.Equalf(t, want, cleanUp(in), "cleanUp(%q)", in)
 }
 
 // TestTrie compares the double array with a linear search over keys that share
@@ -112,9 +107,7 @@ func TestTrie(t *testing.T) {
 	add(strings.Repeat("long", 200))
 	want := slices.Clone(keys)
 	tr, err := newTrie(keys)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	texts := []string{"", "xay", "xa", strings.Repeat("long", 201)}
 	for _, k := range want {
 		texts = append(texts, k.text, k.text+"z", k.text[:len(k.text)-1])
@@ -126,11 +119,11 @@ func TestTrie(t *testing.T) {
 				id, n = int(k.id), len(k.text)
 			}
 		}
-		if gotID, gotN := tr.longest(s); gotN != n || n > 0 && int(gotID) != id {
-			t.Errorf("longest(%q) = %d, %d; want %d, %d", s, gotID, gotN, id, n)
+		gotID, gotN := tr.longest(s)
+		assert.Equalf(t, n, gotN, "longest(%q)", s)
+		if n > 0 {
+			assert.Equalf(t, id, int(gotID), "longest(%q)", s)
 		}
 	}
-	if tr.maxLen != 800 {
-		t.Errorf("longest key %d bytes, want 800", tr.maxLen)
-	}
+	assert.Equalf(t, 800, tr.maxLen, "longest key %d bytes", tr.maxLen)
 }

@@ -12,6 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -26,9 +29,7 @@ func request(dir string, leaves ...[]string) Request {
 func mustMake(t *testing.T, r Request) []File {
 	t.Helper()
 	files, err := Make(r)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return files
 }
 
@@ -36,21 +37,17 @@ func TestMadeCertificatesVerify(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "certs")
 	files := mustMake(t,
 		request(dir, []string{"a.example", "10.0.0.1"}, []string{"2001:db8::7"}, []string{"*.b.example"}))
-	if len(files) != 8 {
-		t.Errorf("%d files, want the CA's two and two for each of three machines", len(files))
-	}
+	assert.Len(t, files, 8, "want the CA's two and two for each of three machines")
+
 	for _, f := range files {
 		info, err := os.Stat(f.Path)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		want := fs.FileMode(0o644)
 		if strings.HasSuffix(f.Path, "-key.pem") {
 			want = 0o600
 		}
-		if info.Mode().Perm() != want || f.Kept {
-			t.Errorf("%s: mode %v, want %v; kept %v", f.Path, info.Mode(), want, f.Kept)
-		}
+		assert.Equal(t, want, info.Mode().Perm(), f.Path)
+		assert.Falsef(t, f.Kept, "%s; kept %v", f.Path, f.Kept)
 	}
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(testutil.ReadFile(t, dir, CAFile))
@@ -65,26 +62,22 @@ func TestMadeCertificatesVerify(t *testing.T) {
 	} {
 		certFile, keyFile := LeafFiles(test.file)
 		pair, err := tls.X509KeyPair(testutil.ReadFile(t, dir, certFile), testutil.ReadFile(t, dir, keyFile))
-		if err != nil {
-			t.Fatalf("%s: %v", test.file, err)
-		}
+		require.NoError(t, err, test.file)
 		for _, use := range []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth} {
 			for _, host := range slices.Concat(test.good, test.bad) {
 				_, err := pair.Leaf.Verify(x509.VerifyOptions{
 					Roots: roots, CurrentTime: now, DNSName: host, KeyUsages: []x509.ExtKeyUsage{use},
 				})
-				if want := slices.Contains(test.good, host); (err == nil) != want {
-					t.Errorf("%s as %s, usage %v: %v, want accepted: %v", test.file, host, use, err, want)
-				}
+				want := slices.Contains(test.good, host)
+				assert.Equalf(t, want, err == nil,
+					"%s as %s, usage %v: %v, want accepted: %v", test.file, host, use, err, want)
 			}
 		}
 		for at, want := range map[time.Duration]bool{
 			-Skew - time.Second: false, -Skew: true, 10 * time.Hour: true, 10*time.Hour + time.Second: false,
 		} {
 			_, err := pair.Leaf.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: now.Add(at)})
-			if (err == nil) != want {
-				t.Errorf("%s at %v: %v, want valid: %v", test.file, at, err, want)
-			}
+			assert.Equalf(t, want, err == nil, "%s at %v: %v, want valid: %v", test.file, at, err, want)
 		}
 	}
 }
@@ -96,28 +89,24 @@ func TestAuthorityIsKept(t *testing.T) {
 		testutil.ReadFile(t, dir, "a.pem")
 
 	r := request(dir, []string{"a"}, []string{"b"})
-	if _, err := Make(r); err == nil || !strings.Contains(err.Error(), "a.pem: file already exists") {
-		t.Errorf("second time without force: %v", err)
-	}
-	if _, err := os.Stat(filepath.Join(dir, "b.pem")); err == nil {
-		t.Error("a refused request has written a file")
-	}
+	_, err := Make(r)
+	assert.ErrorContains(t, err, "a.pem: file already exists", "second time without force")
+
+	_, err = os.Stat(filepath.Join(dir, "b.pem"))
+	assert.Error(t, err, "a refused request has written a file")
+
 	r.Force, r.LeafFor = true, 1000*time.Hour
 	files := mustMake(t, r)
-	if !files[0].Kept || !bytes.Equal(testutil.ReadFile(t, dir, CAFile), ca) ||
-		!bytes.Equal(testutil.ReadFile(t, dir, CAKeyFile), key) {
-		t.Error("the CA was not kept")
-	}
-	if bytes.Equal(testutil.ReadFile(t, dir, "a.pem"), a) {
-		t.Error("the leaf was not replaced by force")
-	}
+	assert.True(t, files[0].Kept, "the CA was not kept")
+	assert.Equal(t, ca, testutil.ReadFile(t, dir, CAFile), "the CA was not kept")
+	assert.Equal(t, key, testutil.ReadFile(t, dir, CAKeyFile), "the CA was not kept")
+	assert.False(t, bytes.Equal(testutil.ReadFile(t, dir, "a.pem"), a), "the leaf was not replaced by force")
+
 	pair, err := tls.X509KeyPair(testutil.ReadFile(t, dir, "a.pem"), testutil.ReadFile(t, dir, "a-key.pem"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if want := now.Add(100 * time.Hour); !pair.Leaf.NotAfter.Equal(want) {
-		t.Errorf("a leaf that would outlive its CA is valid until %v, want %v", pair.Leaf.NotAfter, want)
-	}
+	require.NoError(t, err)
+	want := now.Add(100 * time.Hour)
+	assert.Truef(t, pair.Leaf.NotAfter.Equal(want),
+		"a leaf that would outlive its CA is valid until %v, want %v", pair.Leaf.NotAfter, want)
 
 	// During a CA rotation, the key determines which CA signs.
 	next := t.TempDir()
@@ -126,13 +115,11 @@ func TestAuthorityIsKept(t *testing.T) {
 	mustMake(t, r)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(ca)
-	if pair,
-		err = tls.X509KeyPair(testutil.ReadFile(t, dir, "a.pem"), testutil.ReadFile(t, dir, "a-key.pem")); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := pair.Leaf.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: now}); err != nil {
-		t.Errorf("signed by the other CA: %v", err)
-	}
+	pair,
+		err = tls.X509KeyPair(testutil.ReadFile(t, dir, "a.pem"), testutil.ReadFile(t, dir, "a-key.pem"))
+	require.NoError(t, err)
+	_, err = pair.Leaf.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: now})
+	assert.NoError(t, err, "signed by the other CA")
 }
 
 func TestMakeRefuses(t *testing.T) {
@@ -166,27 +153,22 @@ func TestMakeRefuses(t *testing.T) {
 		mustMake(t, r)
 		r.Leaves = [][]string{{"z"}}
 		test.change(t, &r)
-		if _, err := Make(r); err == nil || !strings.Contains(err.Error(), test.want) {
-			t.Errorf("%s: %v, want an error with %q", test.name, err, test.want)
-		}
-		if _, err := os.Stat(filepath.Join(r.Dir, "z.pem")); err == nil {
-			t.Errorf("%s: a refused request has written a file", test.name)
-		}
+		_, err := Make(r)
+		assert.ErrorContains(t, err, test.want, test.name)
+
+		_, err = os.Stat(filepath.Join(r.Dir, "z.pem"))
+		assert.Errorf(t, err, "%s: a refused request has written a file", test.name)
 	}
 }
 
 func TestCheckHost(t *testing.T) {
 	for _, h := range []string{"a", "a-b.c_d.Example9", "10.0.0.1", "::1", "*.a.b", strings.Repeat("a", 63) + ".b"} {
-		if err := CheckHost(h); err != nil {
-			t.Errorf("%q: %v", h, err)
-		}
+		assert.NoErrorf(t, CheckHost(h), "%q", h)
 	}
 	for _, h := range []string{
 		"", ".", "a.", ".a", "a..b", "-a", "a b", "a/b", "..", "a:7070", "[::1]:1", "*", "*.", "a.*.b", "ä", "a\n",
 		strings.Repeat("a", 64), strings.Repeat("a.", 127),
 	} {
-		if err := CheckHost(h); err == nil {
-			t.Errorf("%q is accepted", h)
-		}
+		assert.Errorf(t, CheckHost(h), "%q is accepted", h)
 	}
 }

@@ -7,6 +7,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // port is a listener whose connections come from addresses that the test names.
@@ -34,9 +37,7 @@ func visit(t *testing.T, l *Listener, addr string) (client, server net.Conn) {
 	client, there := net.Pipe()
 	go func() { l.Listener.(port) <- from{there, place(addr)} }()
 	server, err := l.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return client, server
 }
 
@@ -71,10 +72,10 @@ func TestEviction(t *testing.T) {
 		}
 		for i := range 20 {
 			c, _ := visit(t, l, "[2001:db8::4]:1")
-			if !isOpen(c) || !isOpen(alone) || !isOpen(trusted) {
-				t.Fatalf("attempt %d: new, pending and admitted connections open: %v, %v, %v, want all",
-					i, isOpen(c), isOpen(alone), isOpen(trusted))
-			}
+			require.Truef(t, isOpen(c), "attempt %d: new, pending and admitted connections open", i)
+			require.Truef(t, isOpen(alone), "attempt %d: new, pending and admitted connections open", i)
+			require.Truef(t, isOpen(trusted), "attempt %d: new, pending and admitted connections open", i)
+
 			crowd = append(crowd, c)
 			open := 0
 			for _, c := range crowd {
@@ -82,22 +83,17 @@ func TestEviction(t *testing.T) {
 					open++
 				}
 			}
-			if open != 3 {
-				t.Fatalf("visit %d: %d of the crowd have a place, want 3", i, open)
-			}
+			require.Equalf(t, 3, open, "visit %d", i)
 		}
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if isOpen(alone) || !isOpen(trusted) {
-			t.Error("want only the unauthenticated connection closed after a minute")
-		}
+		assert.False(t, isOpen(alone))
+		assert.True(t, isOpen(trusted), "want only the unauthenticated connection closed after a minute")
+
 		late, _ := visit(t, l, "192.0.2.1:2")
-		if err := l.Close(); err != nil {
-			t.Error(err)
-		}
-		if isOpen(late) || !isOpen(trusted) {
-			t.Error("want only the pending connection closed with the listener")
-		}
+		assert.NoError(t, l.Close())
+		assert.False(t, isOpen(late))
+		assert.True(t, isOpen(trusted), "want only the pending connection closed with the listener")
 	})
 }
 
@@ -108,9 +104,8 @@ func TestAllowance(t *testing.T) {
 		const size = 3 * handshakeBytes
 		go func() {
 			for i := range size {
-				if _, err := client.Write([]byte{byte(i % 251)}); err != nil {
-					t.Error(err)
-				}
+				_, err := client.Write([]byte{byte(i % 251)})
+				assert.NoError(t, err)
 			}
 			client.Close()
 		}()
@@ -128,17 +123,16 @@ func TestAllowance(t *testing.T) {
 			}
 		}()
 		synctest.Wait()
-		if len(got) == 0 || len(got) > handshakeBytes {
-			t.Errorf("read %d bytes of an unauthenticated connection, want 1 to %d", len(got), handshakeBytes)
-		}
+		assert.NotEmpty(t, got)
+		assert.LessOrEqual(t, len(got), handshakeBytes)
+
 		Admit(server.RemoteAddr())
-		if err := <-done; err != io.EOF || len(got) != size {
-			t.Errorf("read %d bytes and %v, want %d and the end", len(got), err, size)
-		}
+		err := <-done
+		assert.Truef(t, err == io.EOF, "bytes and %v", err)
+		assert.Len(t, got, size)
+
 		for i, b := range got {
-			if b != byte(i%251) {
-				t.Fatalf("byte %d is wrong", i)
-			}
+			require.Equalf(t, byte(i%251), b, "byte %d is wrong", i)
 		}
 	})
 }

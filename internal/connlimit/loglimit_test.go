@@ -4,6 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/assert"
 )
 
 // TestCounterLogsEachIntervalOnce checks that the first rejection is logged immediately and that
@@ -25,9 +27,7 @@ func TestCounterLogsEachIntervalOnce(t *testing.T) {
 			{10 * logInterval, 1}, // nothing was refused meanwhile
 		} {
 			time.Sleep(step.after)
-			if got := c.Add(); got != step.want {
-				t.Errorf("refusal %d: %d to log, want %d", i, got, step.want)
-			}
+			assert.Equalf(t, step.want, c.Add(), "refusal %d", i)
 		}
 	})
 }

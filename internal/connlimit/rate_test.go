@@ -4,6 +4,8 @@ import (
 	"net"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
 )
 
 func TestRateLimiter(t *testing.T) {
@@ -22,16 +24,12 @@ func TestRateLimiter(t *testing.T) {
 		want  int
 	}{{0, 3}, {999 * time.Millisecond, 0}, {time.Millisecond, 1}, {time.Hour, 3}} {
 		now = now.Add(test.after)
-		if got := allowed(net.IPv4(10, 0, 0, 1)); got != test.want {
-			t.Errorf("%v later: allowed %d requests, want %d", test.after, got, test.want)
-		}
+		assert.Equalf(t, test.want, allowed(net.IPv4(10, 0, 0, 1)), "%v later", test.after)
 	}
 	// Any one host may share the exhausted bucket, so try several.
 	others := 0
 	for i := range byte(8) {
 		others += allowed(net.IPv4(10, 0, 1, i))
 	}
-	if others == 0 {
-		t.Error("one host locks out the others")
-	}
+	assert.NotZero(t, others, "one host locks out the others")
 }

@@ -7,11 +7,12 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
@@ -45,9 +46,7 @@ func addresses(ips ...string) Lookup {
 func serve(t *testing.T) (port string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { l.Close() })
 	_, port, _ = net.SplitHostPort(l.Addr().String())
 	return port
@@ -64,12 +63,9 @@ func TestDialTriesEachAddress(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
 			defer cancel()
 			conn, err := Dialer{Lookup: addresses(ips...)}.Dial(ctx, "peer.test:"+port)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if want := "127.0.0.1:" + port; conn.RemoteAddr().String() != want {
-				t.Errorf("connected to %s, want %s", conn.RemoteAddr(), want)
-			}
+			require.NoError(t, err)
+			assert.Equal(t, "127.0.0.1:"+port, conn.RemoteAddr().String())
+
 			conn.Close()
 		})
 	}
@@ -79,32 +75,29 @@ func TestErrorsNameTheNameAndEachAddress(t *testing.T) {
 	d := Dialer{Lookup: addresses("::1", "127.0.0.1", "127.0.0.1")}
 	_, err := d.Dial(t.Context(), "peer.test:1")
 	var failed *ConnectError
-	if !errors.As(err, &failed) || len(failed.Attempts) != 2 {
-		t.Fatalf("closed port: got %v, want a ConnectError about two addresses", err)
-	}
+	require.ErrorAs(t, err, &failed, "closed port")
+	require.Len(t, failed.Attempts, 2, "closed port, want a ConnectError about two addresses")
+
 	const want = "cannot connect to peer.test:1: [::1]:1: "
-	if text := err.Error(); !strings.HasPrefix(text, want) ||
-		!strings.HasSuffix(text, "; 127.0.0.1:1: connect: connection refused") {
-		t.Errorf("closed port: got %v", err)
-	}
+	text := err.Error()
+	assert.Truef(t, strings.HasPrefix(text, want), "closed port: got %v", err)
+	assert.Truef(t, strings.HasSuffix(text, "; 127.0.0.1:1: connect: connection refused"), "closed port: got %v", err)
+
 	_, err = d.Dial(t.Context(), "other.test:1")
 	var unresolved *ResolveError
-	if !errors.As(err, &unresolved) ||
-		err.Error() != "cannot resolve other.test: no such host (name server 10.0.0.53:53)" {
-		t.Errorf("unknown name: %v", err)
-	}
-	if _, err = d.Dial(t.Context(), "127.0.0.1:1"); errors.As(err, &failed) ||
-		!strings.Contains(err.Error(), "127.0.0.1:1: connect: connection refused") {
-		t.Errorf("an IP address: %v, want the system's error", err)
-	}
-	if _, err = d.Dial(t.Context(), "peer.test"); err == nil || !strings.Contains(err.Error(), "missing port") {
-		t.Errorf("no port: %v", err)
-	}
+	require.ErrorAs(t, err, &unresolved, "unknown name")
+	assert.EqualError(t, err, "cannot resolve other.test: no such host (name server 10.0.0.53:53)", "unknown name")
+
+	_, err = d.Dial(t.Context(), "127.0.0.1:1")
+	assert.NotErrorAs(t, err, &failed, "an IP address")
+	assert.ErrorContains(t, err, "127.0.0.1:1: connect: connection refused", "an IP address")
+
+	_, err = d.Dial(t.Context(), "peer.test")
+	assert.ErrorContains(t, err, "missing port", "no port")
+
 	d.Lookup = func(context.Context, string) ([]string, error) { return nil, nil }
 	_, err = d.Targets(t.Context(), "peer.test:1")
-	if err == nil || err.Error() != "cannot resolve peer.test: no addresses found" {
-		t.Errorf("no address: %v", err)
-	}
+	assert.EqualError(t, err, "cannot resolve peer.test: no addresses found", "no address")
 }
 
 func TestTargets(t *testing.T) {
@@ -115,27 +108,23 @@ func TestTargets(t *testing.T) {
 		"[fe80::1%lo]:7": {{"[fe80::1%lo]:7", "[fe80::1%lo]:7"}},
 		":7":             {{":7", ":7"}},
 	} {
-		if got, err := d.Targets(t.Context(), addr); err != nil || !slices.Equal(got, want) {
-			t.Errorf("targets of %s: %v, %v; want %v", addr, got, err, want)
-		}
+		got, err := d.Targets(t.Context(), addr)
+		require.NoErrorf(t, err, "targets of %s", addr)
+		assert.Equalf(t, want, got, "targets of %s", addr)
 	}
 	for want, target := range map[string]Target{
 		"peer.test:7 (10.0.0.1:7)": {"peer.test:7", "10.0.0.1:7"},
 		"10.0.0.1:7":               {"10.0.0.1:7", "10.0.0.1:7"},
 		"peer.test:7":              {"peer.test:7", ""},
 	} {
-		if got := target.String(); got != want {
-			t.Errorf("%#v prints as %s, want %s", target, got, want)
-		}
+		assert.Equalf(t, want, target.String(), "%#v", target)
 	}
 }
 
 // TestClient dials by name and must bypass the proxies that TestMain sets.
 func TestClient(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	server := grpc.NewServer()
 	grpc_health_v1.RegisterHealthServer(server, health.NewServer())
 	served := make(chan error, 1)
@@ -148,32 +137,27 @@ func TestClient(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		conn, err := Client(name+":"+port, d, grpc.WithTransportCredentials(insecure.NewCredentials()))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer conn.Close()
 		_, err = grpc_health_v1.NewHealthClient(conn).Check(ctx, &grpc_health_v1.HealthCheckRequest{})
 		return err
 	}
-	if err := check("peer.test", Dialer{Lookup: addresses("::1", "127.0.0.1")}.Dial); err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, check("peer.test", Dialer{Lookup: addresses("::1", "127.0.0.1")}.Dial))
+
 	// A target is dialed at its own address, whatever its name resolves to.
 	target := Target{Name: "peer.test:" + port, Addr: "127.0.0.1:" + port}
-	if err := check("peer.test", Dialer{Lookup: addresses()}.DialTarget(target)); err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, check("peer.test", Dialer{Lookup: addresses()}.DialTarget(target)))
+
 	err = check("other.test", Dialer{Lookup: addresses()}.Dial)
 	const want = "cannot resolve other.test: no such host (name server 10.0.0.53:53)"
-	if err == nil || Reason(err) != want {
-		t.Errorf("the reason of %v is %q, want %q", err, Reason(err), want)
-	}
+	require.Error(t, err)
+	assert.Equal(t, want, Reason(err))
 }
 
 func TestReason(t *testing.T) {
-	if got := Reason(errors.New("plain")); got != "plain" {
-		t.Errorf("reason %q of an error that is not gRPC's", got)
-	}
+	got := Reason(errors.New("plain"))
+	assert.Equalf(t, "plain", got, "reason %q of an error that is not gRPC's", got)
+
 	for _, test := range []struct{ message, want string }{
 		{"no leader", "no leader"},
 		{`connection error: desc = "transport: Error while dialing: a \"b\" c"`, `a "b" c`},
@@ -182,21 +166,19 @@ func TestReason(t *testing.T) {
 			"the server does not speak gRPC; check the port"},
 		{"connection error: desc = torn", "connection error: desc = torn"},
 	} {
-		if got := Reason(unavailable(test.message)); got != test.want {
-			t.Errorf("reason %q of %q, want %q", got, test.message, test.want)
-		}
+		assert.Equalf(t, test.want, Reason(unavailable(test.message)), "of %q", test.message)
 	}
 }
 
 func TestLocalIP(t *testing.T) {
 	d := Dialer{Lookup: addresses("127.0.0.1")}
-	if ip, err := d.LocalIP(t.Context(), "peer.test:1"); err != nil || ip != "127.0.0.1" {
-		t.Errorf("towards loopback this machine is %s, %v; want 127.0.0.1", ip, err)
-	}
+	ip, err := d.LocalIP(t.Context(), "peer.test:1")
+	require.NoError(t, err)
+	assert.Equal(t, "127.0.0.1", ip)
+
 	var unresolved *ResolveError
-	if _, err := d.LocalIP(t.Context(), "other.test:1"); !errors.As(err, &unresolved) {
-		t.Errorf("towards an unknown name: %v, want a ResolveError", err)
-	}
+	_, err = d.LocalIP(t.Context(), "other.test:1")
+	assert.ErrorAs(t, err, &unresolved, "towards an unknown name")
 }
 
 // TestNothingElseDials finds connections that other packages make on their own: those would use a
@@ -222,15 +204,11 @@ func TestNothingElseDials(t *testing.T) {
 			"grpc.NewClient(", "grpc.Dial(", "grpc.DialContext(", "net.Dial", "tls.Dial", "http.Get(",
 			"http.DefaultClient", "http.Client{",
 		} {
-			if strings.Contains(string(text), call) {
-				t.Errorf("%s has %s, want the connection made by internal/dial", here, call)
-			}
+			assert.NotContainsf(t, string(text), call, "%s, want the connection made by internal/dial", here)
 		}
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 }
 
 func unavailable(message string) error { return status.Error(codes.Unavailable, message) }

@@ -3,6 +3,9 @@ package dial
 import (
 	"net"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestLocalAddr(t *testing.T) {
@@ -10,11 +13,7 @@ func TestLocalAddr(t *testing.T) {
 		"0.0.0.0:7": "127.0.0.1:7", "[::]:7": "127.0.0.1:7", "10.0.0.1:7": "10.0.0.1:7", "[::1]:7": "[::1]:7",
 	} {
 		tcp, err := net.ResolveTCPAddr("tcp", addr)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got := LocalAddr(tcp); got != want {
-			t.Errorf("LocalAddr(%s) = %s, want %s", addr, got, want)
-		}
+		require.NoError(t, err)
+		assert.Equalf(t, want, LocalAddr(tcp), "LocalAddr(%s)", addr)
 	}
 }

@@ -6,13 +6,14 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func newCache(t *testing.T, most int64) *Cache {
@@ -33,9 +34,7 @@ func filler(size int) func(string, func(int64) error) error {
 func (c *Cache) entries(t *testing.T) (names []string) {
 	t.Helper()
 	all, err := os.ReadDir(c.Dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, e := range all {
 		if e.IsDir() {
 			names = append(names, e.Name())
@@ -49,24 +48,18 @@ func TestCacheStaysWithinItsBound(t *testing.T) {
 	open := func(name string, size int) *Entry {
 		t.Helper()
 		e, err := c.Open(t.Context(), name, filler(size))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return e
 	}
 	expect := func(names ...string) {
 		t.Helper()
-		if got := c.entries(t); !slices.Equal(got, names) {
-			t.Errorf("the cache has %v, want %v", got, names)
-		}
+		assert.Equal(t, names, c.entries(t))
 	}
 	// Set the times explicitly so that the order does not depend on the clock's resolution.
 	used := func(name string, ago time.Duration) {
 		t.Helper()
 		then := time.Now().Add(-ago)
-		if err := os.Chtimes(filepath.Join(c.Dir, name+lockSuffix), then, then); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.Chtimes(filepath.Join(c.Dir, name+lockSuffix), then, then))
 	}
 	a, b := open("a", 40), open("b", 40)
 	a.Close()
@@ -81,15 +74,12 @@ func TestCacheStaysWithinItsBound(t *testing.T) {
 	open("d", 60).Close() // a is in use
 	expect("a", "d")
 	_, err := c.Open(t.Context(), "e", filler(61))
-	if err == nil ||
-		!strings.Contains(err.Error(), "40 bytes are in use, so another 61 bytes would exceed the capacity of 100") {
-		t.Errorf("cache full of entries in use: got %v", err)
-	}
+	assert.ErrorContains(t, err, "40 bytes are in use, so another 61 bytes would exceed the capacity of 100",
+		"cache full of entries in use")
+
 	a.Close()
 	_, err = c.Open(t.Context(), "e", filler(101))
-	if err == nil || !strings.Contains(err.Error(), "the download of 101 bytes exceeds the capacity of 100 bytes") {
-		t.Errorf("larger than the cache: %v", err)
-	}
+	assert.ErrorContains(t, err, "the download of 101 bytes exceeds the capacity of 100 bytes", "larger than the cache")
 }
 
 // Partial files are kept for the next attempt, and a corrupt entry is refilled.
@@ -99,46 +89,30 @@ func TestCacheFills(t *testing.T) {
 	_, err := c.Open(t.Context(), "a", func(dir string, _ func(int64) error) error {
 		return errors.Join(os.WriteFile(filepath.Join(dir, "half"), nil, 0o600), broken)
 	})
-	if !errors.Is(err, broken) {
-		t.Fatalf("an attempt that breaks off: %v", err)
-	}
+	require.ErrorIs(t, err, broken, "an attempt that breaks off")
+
 	fills := 0
 	fill := func(dir string, makeRoom func(int64) error) error {
 		fills++
-		if _, err := os.Stat(filepath.Join(dir, "half")); (err == nil) != (fills == 1) {
-			t.Errorf("fill %d: leftovers of the previous attempt: %v", fills, err)
-		}
+		_, err := os.Stat(filepath.Join(dir, "half"))
+		assert.Equalf(t, fills == 1, err == nil, "fill %d: leftovers of the previous attempt: %v", fills, err)
+
 		return filler(10)(dir, makeRoom)
 	}
 	for want := range 2 {
 		one, err := c.Open(t.Context(), "a", fill)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		two, err := c.Open(t.Context(), "a", fill)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if fills != want+1 {
-			t.Errorf("filled %d times, want %d", fills, want+1)
-		}
+		require.NoError(t, err)
+		assert.Equal(t, want+1, fills)
 		// Both discard the entry. The second must not remove the refilled one.
-		if err := one.Discard(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, one.Discard(t.Context()))
 		three, err := c.Open(t.Context(), "a", filler(10))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := two.Discard(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := os.Stat(filepath.Join(three.Dir, "file")); err != nil {
-			t.Error(err)
-		}
-		if err := three.Discard(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
+		require.NoError(t, two.Discard(t.Context()))
+		_, err = os.Stat(filepath.Join(three.Dir, "file"))
+		assert.NoError(t, err)
+		require.NoError(t, three.Discard(t.Context()))
 	}
 }
 
@@ -164,27 +138,24 @@ func TestCacheIsShared(t *testing.T) {
 				fills.Add(1)
 				return filler(10)(dir, makeRoom)
 			})
-			if err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, err)
 		}
 		concurrently(len(entries), open)
-		if n := fills.Load(); n != 1 || t.Failed() {
-			t.Fatalf("filled %d times, want once", n)
-		}
+		require.Equal(t, int32(1), fills.Load())
+		require.False(t, t.Failed())
+
 		concurrently(len(entries), func(i int) {
-			if err := entries[i].Discard(t.Context()); err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, entries[i].Discard(t.Context()))
+
 			open(i)
 		})
-		if n := fills.Load(); n != 2 || t.Failed() {
-			t.Fatalf("filled %d times after discarding, want twice", n)
-		}
+		require.Equal(t, int32(2), fills.Load())
+		require.False(t, t.Failed())
+
 		for _, e := range entries {
-			if _, err := os.Stat(filepath.Join(e.Dir, "file")); err != nil {
-				t.Error(err)
-			}
+			_, err := os.Stat(filepath.Join(e.Dir, "file"))
+			assert.NoError(t, err)
+
 			e.Close()
 		}
 	}
@@ -195,21 +166,17 @@ func TestCacheEvictsConcurrently(t *testing.T) {
 	for range 10 {
 		c := newCache(t, 100)
 		old, err := c.Open(t.Context(), "old", filler(100))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		old.Close()
 		concurrently(4, func(i int) {
 			e, err := c.Open(t.Context(), strconv.Itoa(i), filler(10))
-			if err != nil {
-				t.Error(err)
+			if !assert.NoError(t, err) {
 				return
 			}
+
 			e.Close()
 		})
-		if got, want := c.entries(t), []string{"0", "1", "2", "3"}; !slices.Equal(got, want) {
-			t.Fatalf("the cache has %v, want %v", got, want)
-		}
+		require.Equal(t, []string{"0", "1", "2", "3"}, c.entries(t))
 	}
 }
 
@@ -218,22 +185,15 @@ func TestCacheEvictsConcurrently(t *testing.T) {
 func TestCacheRefillsDeletedEntryInUse(t *testing.T) {
 	c := newCache(t, 100)
 	first, err := c.Open(t.Context(), "a", filler(10))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer first.Close()
-	if err := os.RemoveAll(first.Dir); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.RemoveAll(first.Dir))
 	// With a canceled context, Open fails if it has to wait.
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	second, err := c.Open(ctx, "a", filler(10))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer second.Close()
-	if _, err := os.Stat(filepath.Join(second.Dir, "file")); err != nil {
-		t.Error(err)
-	}
+	_, err = os.Stat(filepath.Join(second.Dir, "file"))
+	assert.NoError(t, err)
 }

@@ -11,13 +11,15 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/iotest"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // fast disables the backoff.
@@ -58,12 +60,14 @@ func (g *flakySource) open(_ context.Context, offset int64) (io.ReadCloser, erro
 
 func want(t *testing.T, path string, data []byte) {
 	t.Helper()
-	if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, data) {
-		t.Errorf("the file has %d bytes (%v), want the %d that were announced", len(got), err, len(data))
+	got, err := os.ReadFile(path)
+	if assert.NoError(t, err) {
+		assert.Equal(t, data, got)
 	}
+
 	entries, err := os.ReadDir(filepath.Dir(path))
-	if err != nil || len(entries) != 1 {
-		t.Errorf("%d files beside one another (%v), want the one alone", len(entries), err)
+	if assert.NoError(t, err) {
+		assert.Len(t, entries, 1)
 	}
 }
 
@@ -77,30 +81,20 @@ func TestFetch(t *testing.T) {
 			var there int64
 			o := fast
 			o.Progress = func(n int64) {
-				if n < there {
-					t.Errorf("progress decreased from %d to %d", there, n)
-				}
+				assert.GreaterOrEqualf(t, n, there, "progress decreased from %d to %d", there, n)
+
 				there = n
 			}
-			if err := Fetch(t.Context(), path, file, g.open, o); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, Fetch(t.Context(), path, file, g.open, o))
 			want(t, path, data)
-			if there != file.Size {
-				t.Errorf("the last progress is %d, want %d", there, file.Size)
-			}
+			assert.Equal(t, file.Size, there, "the last progress")
 
 			// A matching file is kept, and a different one is replaced.
 			before := g.calls.Load()
-			if err := Fetch(t.Context(), path, file, g.open, fast); err != nil || g.calls.Load() != before {
-				t.Errorf("cached file: %v after %d calls, want none", err, g.calls.Load()-before)
-			}
-			if err := os.WriteFile(path, append(bytes.Clone(data), 'x'), 0o600); err != nil {
-				t.Fatal(err)
-			}
-			if err := Fetch(t.Context(), path, file, g.open, fast); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, Fetch(t.Context(), path, file, g.open, fast), "cached file")
+			assert.Equal(t, before, g.calls.Load(), "cached file")
+			require.NoError(t, os.WriteFile(path, append(bytes.Clone(data), 'x'), 0o600))
+			require.NoError(t, Fetch(t.Context(), path, file, g.open, fast))
 			want(t, path, data)
 		}
 	}
@@ -114,12 +108,11 @@ func TestResume(t *testing.T) {
 	once.Attempts = 1
 	g := &flakySource{data: data, most: 60_000}
 	err := Fetch(t.Context(), path, fileOf(data), g.open, once)
-	if err == nil || !strings.Contains(err.Error(), "connection reset (after 1 attempts, with 60000 bytes of 100000") {
-		t.Fatalf("a stream that breaks off: %v", err)
-	}
-	if err := Fetch(t.Context(), path, fileOf(data), g.open, once); err != nil || g.offset.Load() != 60_000 {
-		t.Fatalf("the retry starts at offset %d (%v), want 60000", g.offset.Load(), err)
-	}
+	require.ErrorContains(t, err, "connection reset (after 1 attempts, with 60000 bytes of 100000",
+		"a stream that breaks off")
+	require.NoError(t, Fetch(t.Context(), path, fileOf(data), g.open, once))
+	require.Equal(t, int64(60_000), g.offset.Load())
+
 	want(t, path, data)
 
 	for name, left := range map[string][]byte{
@@ -127,12 +120,9 @@ func TestResume(t *testing.T) {
 		"too long":    content(200_000),
 		"all":         data,
 	} {
-		if err := errors.Join(os.Remove(path), os.WriteFile(path+incomplete, left, 0o600)); err != nil {
-			t.Fatal(err)
-		}
-		if err := Fetch(t.Context(), path, fileOf(data), (&flakySource{data: data}).open, once); err != nil {
-			t.Errorf("%s: %v", name, err)
-		}
+		require.NoError(t, errors.Join(os.Remove(path), os.WriteFile(path+incomplete, left, 0o600)))
+		assert.NoError(t, Fetch(t.Context(), path, fileOf(data), (&flakySource{data: data}).open, once), name)
+
 		want(t, path, data)
 	}
 }
@@ -159,15 +149,16 @@ func TestRefused(t *testing.T) {
 		}
 		dir := t.TempDir()
 		err := Fetch(t.Context(), filepath.Join(dir, "file"), c.file, c.from, fast)
-		if err == nil || !strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), dir) {
-			t.Errorf("%s: %v, want an error that names the file and has %q", name, err, c.want)
+		require.ErrorContains(t, err, c.want, name)
+		assert.ErrorContains(t, err, dir, name)
+
+		if name == "no room" {
+			assert.ErrorIs(t, err, syscall.ENOSPC, name)
 		}
-		if name == "no room" && !errors.Is(err, syscall.ENOSPC) {
-			t.Errorf("%s: %v, want ENOSPC", name, err)
-		}
-		if entries, err := os.ReadDir(dir); err != nil || len(entries) > 0 {
-			t.Errorf("%s leaves %v (%v), want nothing", name, entries, err)
-		}
+
+		entries, err := os.ReadDir(dir)
+		require.NoError(t, err, name)
+		assert.Empty(t, entries, name)
 	}
 }
 
@@ -185,9 +176,8 @@ func TestSilence(t *testing.T) {
 		return g.open(ctx, offset)
 	}
 	path := filepath.Join(t.TempDir(), "file")
-	if err := Fetch(t.Context(), path, fileOf(data), from, o); err != nil || g.calls.Load() != 2 {
-		t.Errorf("after %d calls: %v", g.calls.Load(), err)
-	}
+	require.NoError(t, Fetch(t.Context(), path, fileOf(data), from, o))
+	assert.Equal(t, int32(2), g.calls.Load())
 
 	ctx, cancel := context.WithCancelCause(t.Context())
 	stopped := errors.New("stopped")
@@ -197,9 +187,7 @@ func TestSilence(t *testing.T) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}, fast)
-	if !errors.Is(err, stopped) {
-		t.Errorf("stopped: %v", err)
-	}
+	assert.ErrorIs(t, err, stopped, "stopped")
 }
 
 // Concurrent downloads of one file are deduplicated.
@@ -210,14 +198,13 @@ func TestOneFetchesForAll(t *testing.T) {
 	var wg sync.WaitGroup
 	for range 8 {
 		wg.Go(func() {
-			if err := Fetch(t.Context(), path, fileOf(data), g.open, fast); err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, Fetch(t.Context(), path, fileOf(data), g.open, fast))
 		})
 	}
 	wg.Wait()
-	if n := g.calls.Load(); n != 1 && freeSpace(t.TempDir()) >= 0 {
-		t.Errorf("%d transfers, want 1", n)
+	if n := g.calls.Load(); n != 1 {
+		assert.Negativef(t, freeSpace(t.TempDir()), "%d transfers", n)
 	}
+
 	want(t, path, data)
 }

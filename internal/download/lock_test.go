@@ -11,6 +11,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestOnlyAStoppedHolderLosesItsLock(t *testing.T) {
@@ -18,9 +21,7 @@ func TestOnlyAStoppedHolderLosesItsLock(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			path, partial := filepath.Join(t.TempDir(), "lock"), filepath.Join(t.TempDir(), "partial")
 			first, err := Lock(t.Context(), path, false, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			defer first.Close()
 			if holder != "renews" {
 				first.stop()
@@ -36,15 +37,14 @@ func TestOnlyAStoppedHolderLosesItsLock(t *testing.T) {
 				done <- err
 			}()
 			for n := 0; holder == "writes" && ctx.Err() == nil; n++ {
-				if err := os.WriteFile(partial, make([]byte, n), 0o666); err != nil {
-					t.Error(err)
-				}
+				assert.NoError(t, os.WriteFile(partial, make([]byte, n), 0o666))
+
 				time.Sleep(lockLease / 2)
 			}
 			err = <-done
-			if lost := holder == "stopped"; first.Held() == lost || errors.Is(err, context.DeadlineExceeded) == lost {
-				t.Errorf("holder %s: held %v, and the second Lock returned %v", holder, first.Held(), err)
-			}
+			lost := holder == "stopped"
+			assert.NotEqualf(t, lost, first.Held(), "holder %s", holder)
+			assert.NotEqualf(t, lost, errors.Is(err, context.DeadlineExceeded), "holder %s", holder)
 		})
 	}
 }
@@ -64,11 +64,8 @@ func TestFormerHolderPublishesNothing(t *testing.T) {
 			return io.NopCloser(strings.NewReader("data"[at:])), err
 		}, Options{})
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer e.Close()
-	if got, err := os.ReadFile(filepath.Join(e.Dir, "file")); string(got) != "data" {
-		t.Errorf("got %q and %v, want the whole file", got, err)
-	}
+	got, err := os.ReadFile(filepath.Join(e.Dir, "file"))
+	assert.Equalf(t, "data", string(got), "%v, want the whole file", err)
 }

@@ -1,6 +1,10 @@
 package format
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+)
 
 func TestFormat(t *testing.T) {
 	for _, c := range [][2]string{
@@ -17,8 +21,6 @@ func TestFormat(t *testing.T) {
 		{Duration(50 * 3600), "2d02h"},
 		{Duration(1e18), "years"},
 	} {
-		if c[0] != c[1] {
-			t.Errorf("got %q, want %q", c[0], c[1])
-		}
+		assert.Equal(t, c[1], c[0])
 	}
 }

@@ -7,9 +7,11 @@ import (
 	"math"
 	"os"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/internal/sysmem"
 )
@@ -19,18 +21,14 @@ import (
 func TestOnlyRegularFilesAreOpened(t *testing.T) {
 	dir := t.TempDir()
 	at := func(name string) string { return filepath.Join(dir, name) }
-	if err := os.WriteFile(at("file"), []byte("text"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(at("file"), []byte("text"), 0o600))
 	for _, err := range []error{
 		os.Symlink("file", at("link")),
 		os.Symlink("/dev/zero", at("device")),
 		syscall.Mkfifo(at("pipe"), 0o600),
 		os.Mkdir(at("dir"), 0o700),
 	} {
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 	}
 	for name, want := range map[string]string{
 		"file":    "",
@@ -45,17 +43,19 @@ func TestOnlyRegularFilesAreOpened(t *testing.T) {
 			"DirFS":    func() ([]byte, error) { return fs.ReadFile(DirFS(dir), name) },
 		} {
 			data, err := read()
-			if want == "" && (err != nil || string(data) != "text") {
-				t.Errorf("%s of %s: %q, %v", how, name, data, err)
+			if want == "" {
+				require.NoErrorf(t, err, "%s of %s", how, name)
+				assert.Equalf(t, "text", string(data), "%s of %s", how, name)
 			}
-			if want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
-				t.Errorf("%s of %s: error %v, want %q", how, name, err, want)
+
+			if want != "" {
+				assert.ErrorContainsf(t, err, want, "%s of %s", how, name)
 			}
 		}
 	}
-	if entries, err := fs.ReadDir(DirFS(dir), "."); err != nil || len(entries) != 5 {
-		t.Errorf("%d entries, %v", len(entries), err)
-	}
+	entries, err := fs.ReadDir(DirFS(dir), ".")
+	require.NoError(t, err)
+	assert.Len(t, entries, 5)
 }
 
 // A file larger than the memory is refused before it is read.
@@ -64,9 +64,7 @@ func TestFilesThatDoNotFit(t *testing.T) {
 		t.Skip("the free memory is not known here")
 	}
 	path := filepath.Join(t.TempDir(), "sparse")
-	if err := os.WriteFile(path, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(path, nil, 0o600))
 	if err := os.Truncate(path, 1<<43); err != nil {
 		t.Skip("no sparse files here:", err)
 	}
@@ -74,8 +72,7 @@ func TestFilesThatDoNotFit(t *testing.T) {
 		func() ([]byte, error) { return ReadFile(path) },
 		func() ([]byte, error) { return fs.ReadFile(DirFS(filepath.Dir(path)), "sparse") },
 	} {
-		if _, err := read(); err == nil || !strings.Contains(err.Error(), "8796.1 GB of memory") {
-			t.Errorf("a file of 8 TiB: %v", err)
-		}
+		_, err := read()
+		assert.ErrorContains(t, err, "8796.1 GB of memory", "a file of 8 TiB")
 	}
 }

@@ -3,6 +3,8 @@ package gauss
 import (
 	"math"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 )
 
 func TestLn(t *testing.T) {
@@ -11,9 +13,7 @@ func TestLn(t *testing.T) {
 			t.Errorf("Log(%g) = %v, want %v", x, got, want)
 		}
 	}
-	if got := Log(1); got != 0 {
-		t.Errorf("Log(1) = %v", got)
-	}
+	assert.Zero(t, Log(1))
 }
 
 // TestBits pins the stream: changing it would change every training run.
@@ -21,9 +21,7 @@ func TestBits(t *testing.T) {
 	s := New(7, "A")
 	want := []uint64{0xbfc6517c4d767a72, 0xbfe8ee82594fab4c, 0x3ff39f827ad516f4, 0xbff882ad678c4754}
 	for i, w := range want {
-		if got := math.Float64bits(s.next()); got != w {
-			t.Errorf("number %d has the bits %#016x, want %#016x", i, got, w)
-		}
+		assert.Equalf(t, w, math.Float64bits(s.next()), "number %d", i)
 	}
 }
 
@@ -54,18 +52,15 @@ func TestDistribution(t *testing.T) {
 		{"fourth moment", m4 / n, 3, math.Sqrt(96)},
 		{"beyond three", float64(tails) / n, 0.0026998, math.Sqrt(0.0027)},
 	} {
-		if d := math.Abs(c.got - c.want); d > 5*c.sigma/math.Sqrt(n) {
-			t.Errorf("%s is %v, want %v", c.name, c.got, c.want)
-		}
+		d := math.Abs(c.got - c.want)
+		assert.LessOrEqualf(t, d, 5*c.sigma/math.Sqrt(n), "%s is %v, want %v", c.name, c.got, c.want)
 	}
 }
 
 func TestStreamsDiffer(t *testing.T) {
 	first := New(1, "A").next()
 	for _, other := range []*Source{New(2, "A"), New(1, "B"), New(256, "A")} {
-		if other.next() == first {
-			t.Error("two streams start with the same values")
-		}
+		assert.NotEqual(t, first, other.next(), "two streams start with the same values")
 	}
 	a, b := make([]float32, 5), make([]float32, 5)
 	New(1, "A").Fill(a, 1)
@@ -79,8 +74,7 @@ func TestStreamsDiffer(t *testing.T) {
 
 func TestExp(t *testing.T) {
 	for x := -45.0; x <= 0; x += 0.0625 {
-		if got, want := Exp(x), math.Exp(x); math.Abs(got/want-1) > 1e-14 {
-			t.Errorf("Exp(%v): got %v, want %v", x, got, want)
-		}
+		got, want := Exp(x), math.Exp(x)
+		assert.InDeltaf(t, 1, got/want, 1e-14, "Exp(%v): got %v, want %v", x, got, want)
 	}
 }

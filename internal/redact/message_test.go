@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io/fs"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 )
 
 func TestMessageOmitsContents(t *testing.T) {
@@ -17,11 +19,7 @@ func TestMessageOmitsContents(t *testing.T) {
 		"a.csv: too large":           Contents("a.csv", errors.Join(secret, SafeError("too large"))),
 		"a.csv: file does not exist": Contents("a.csv", errors.Join(secret, fs.ErrNotExist)),
 	} {
-		if got := Message(err); got != want {
-			t.Errorf("got %q, want %q", got, want)
-		}
+		assert.Equal(t, want, Message(err))
 	}
-	if err := Contents("a.csv", nil); err != nil {
-		t.Errorf("wrapping nil returned %v", err)
-	}
+	assert.NoError(t, Contents("a.csv", nil), "wrapping nil returned")
 }

@@ -23,6 +23,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/dataset/mini"
 	"github.com/dptune/dpt/internal/testutil"
 )
@@ -157,9 +160,8 @@ func runPlan(t *testing.T, plan Plan, options Options) (rep *Report) {
 	cryptotest.SetGlobalRandom(t, plan.Seed) // Job IDs come from crypto/rand.
 	synctest.Test(t, func(t *testing.T) {
 		var err error
-		if rep, err = Run(plan, options); err != nil {
-			t.Fatal(err)
-		}
+		rep, err = Run(plan, options)
+		require.NoError(t, err)
 	})
 	return rep
 }
@@ -182,9 +184,9 @@ func references(t *testing.T) References {
 	}
 	for _, plan := range plans {
 		rep := runPlan(t, plan, Options{})
-		if len(rep.Violations) > 0 || len(rep.References) == 0 {
-			t.Fatalf("reference run: %q\n%s", rep.Violations, strings.Join(rep.Trace, "\n"))
-		}
+		require.Empty(t, rep.Violations, "reference run")
+		require.NotEmpty(t, rep.References, "reference run")
+
 		maps.Copy(refs, rep.References)
 	}
 	madeReferences = refs
@@ -199,9 +201,7 @@ func envNumber(t *testing.T, name string, otherwise uint64) uint64 {
 		return otherwise
 	}
 	n, err := strconv.ParseUint(text, 10, 64)
-	if err != nil {
-		t.Fatalf("%s=%q, want a number", name, text)
-	}
+	require.NoErrorf(t, err, "%s=%q", name, text)
 	return n
 }
 
@@ -212,17 +212,14 @@ func TestChild(t *testing.T) {
 	if os.Getenv(childSpan) == "" {
 		t.Skip("runs seeds for other tests")
 	}
-	if _, err := fmt.Sscanf(os.Getenv(childSpan), "%d:%d:%d", &s.from, &s.to, &s.stride); err != nil {
-		t.Fatal(err)
-	}
+	_, err := fmt.Sscanf(os.Getenv(childSpan), "%d:%d:%d", &s.from, &s.to, &s.stride)
+	require.NoError(t, err)
 	var refs References
 	data, err := os.ReadFile(referencesFile)
 	if err == nil {
 		err = json.Unmarshal(data, &refs)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for seed := s.from; seed < s.to; seed += s.stride {
 		fmt.Printf("\n@start %d\n", seed)
 		plan := PlanOf(seed)
@@ -241,9 +238,7 @@ func TestChild(t *testing.T) {
 			MaxRedone:  rep.MaxRedone,
 			Crashed:    rep.Crashed,
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		fmt.Printf("\n@seed %s\n", line)
 	}
 }
@@ -267,9 +262,7 @@ func newChildRunner(t *testing.T, bug string) *childRunner {
 		}
 	}
 	data, err := json.Marshal(refs)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return &childRunner{bug: bug, references: data}
 }
 
@@ -395,6 +388,7 @@ func (g *childRunner) runSeeds(t *testing.T, from, n uint64, tell func(outcome) 
 				if ctx.Err() != nil {
 					return
 				}
+				// Stopping also interrupts the other children.
 				if err := g.run(ctx, s, func(o outcome) bool {
 					mu.Lock()
 					defer mu.Unlock()
@@ -405,8 +399,8 @@ func (g *childRunner) runSeeds(t *testing.T, from, n uint64, tell func(outcome) 
 						stop()
 					}
 					return ctx.Err() == nil
-				}); err != nil && ctx.Err() == nil { // Stopping also interrupts the other children.
-					t.Error(err)
+				}); err != nil {
+					assert.Errorf(t, ctx.Err(), "%v", err)
 				}
 			}
 		})

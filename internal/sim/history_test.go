@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"google.golang.org/grpc/codes"
 
 	"github.com/dptune/dpt/coordinator/fsm"
@@ -47,8 +48,6 @@ func TestHistory(t *testing.T) {
 		for _, k := range c.calls {
 			h.add(k.call, h.tick(), k.reply)
 		}
-		if got := h.linearizable(); got != c.want {
-			t.Errorf("%s: linearizable is %v, want %v", c.name, got, c.want)
-		}
+		assert.Equal(t, c.want, h.linearizable(), c.name)
 	}
 }

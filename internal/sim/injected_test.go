@@ -5,6 +5,8 @@ package sim
 import (
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/dptune/dpt/internal/injected"
 )
 
@@ -36,9 +38,7 @@ func TestInjectedBugs(t *testing.T) {
 				}
 				return !found
 			})
-			if !found {
-				t.Error("not found within 1,000 seeds")
-			}
+			assert.True(t, found, "not found within 1,000 seeds")
 		})
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
 )
 
 // TestGroupOf64 runs 64 workers through a disconnect, a crash, a failover and a hang. It also
@@ -29,19 +31,16 @@ func TestGroupOf64(t *testing.T) {
 	if t.Failed() {
 		t.Log(trace)
 	}
-	if rep.Commits == 0 || rep.Processes < workers+3+2 {
-		t.Errorf("%d commits and %d processes, want some and at least %d:\n%s",
-			rep.Commits, rep.Processes, workers+3+2, trace)
-	}
+	assert.NotZero(t, rep.Commits, trace)
+	assert.GreaterOrEqual(t, rep.Processes, workers+3+2, trace)
+
 	for _, want := range []string{
 		fmt.Sprintf("generation 1 of %d workers", workers),
 		"generation 2 of ",
 		fmt.Sprintf(" of %d workers", workers-1),
 		"resumes after step",
 	} {
-		if !strings.Contains(trace, want) {
-			t.Errorf("the faults were injected at the wrong times: no %q in\n%s", want, trace)
-		}
+		assert.Contains(t, trace, want, "the faults were injected at the wrong times")
 	}
 	t.Logf("%d commits in %v of simulated time, %d processes", rep.Commits, rep.Took, rep.Processes)
 }

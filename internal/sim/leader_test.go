@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -32,17 +34,14 @@ func TestWorkOutlivesTheLeader(t *testing.T) {
 			},
 		})
 		trace := strings.Join(rep.Trace, "\n")
-		if len(rep.Violations) > 0 || len(rep.References) != 1 {
-			t.Fatalf("%q\n%s", rep.Violations, trace)
-		}
-		if !strings.Contains(trace, "starts generation 2 of 3 workers") {
-			t.Errorf("no new leader resumed with all workers:\n%s", trace)
-		}
+		require.Empty(t, rep.Violations, trace)
+		require.Len(t, rep.References, 1, trace)
+		assert.Contains(t, trace, "starts generation 2 of 3 workers", "no new leader resumed with all workers")
+
 		settings := plan.settings()
 		want := settings.Shots * settings.Epochs / settings.MicroBatch
-		if got := int(computed.Load()); got != want {
-			t.Errorf("window %d: %d micro-batches were computed, want each of %d once:\n%s", window, got, want, trace)
-		}
+		got := int(computed.Load())
+		assert.Equalf(t, want, got, "window %d: %d micro-batches were computed:\n%s", window, got, trace)
 	}
 }
 
@@ -64,9 +63,9 @@ func TestLeaderWithoutBlobs(t *testing.T) {
 			ComputeTime: func(string, []model.Pair) time.Duration { return time.Second },
 		})
 		trace := strings.Join(rep.Trace, "\n")
-		if len(rep.Violations) > 0 || rep.Took > outage {
-			t.Fatalf("seed %d took %v, want less than the outage: %q\n%s", seed, rep.Took, rep.Violations, trace)
-		}
+		require.Emptyf(t, rep.Violations, "seed %d took %v\n%s", seed, rep.Took, trace)
+		require.LessOrEqualf(t, rep.Took, outage, "seed %d took %v\n%s", seed, rep.Took, trace)
+
 		if strings.Contains(trace, "c1.3 starts generation 3 of 1 workers after step 1") {
 			return
 		}
@@ -95,9 +94,9 @@ func TestMajoritySuffices(t *testing.T) {
 		plan.Faults, plan.FailingWrite = slices.DeleteFunc(plan.Faults, needsAll), nil
 		at := between(seededRand(seed, "outage"), time.Second, faultWindow)
 		plan.Faults = append(plan.Faults, Fault{At: at, For: outage, Kind: Hang, Host: Leader})
-		if rep := mustPass(t, plan); rep.Took > outage {
-			t.Errorf("seed %d waits for the replica that hangs:\n%s", seed, strings.Join(rep.Trace, "\n"))
-		}
+		rep := mustPass(t, plan)
+		assert.LessOrEqualf(t, rep.Took, outage,
+			"seed %d waits for the replica that hangs:\n%s", seed, strings.Join(rep.Trace, "\n"))
 	}
 }
 
@@ -123,8 +122,7 @@ func TestMembershipNeedsConfirmedLeader(t *testing.T) {
 				p.crash(true, "power loss")
 			}
 		}
-		if members(t.Context(), admin.connect(list.Leader)) {
-			t.Errorf("got %v from a leader without a quorum", list)
-		}
+		assert.Falsef(t, members(t.Context(), admin.connect(list.Leader)),
+			"got %v from a leader without a quorum", list)
 	})
 }

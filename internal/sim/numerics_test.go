@@ -3,6 +3,8 @@ package sim
 import (
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
 )
 
 // Audits within a class evict a Byzantine worker and no other, and a second class can take over.
@@ -18,7 +20,6 @@ func TestMixedNumerics(t *testing.T) {
 		{At: time.Second, For: time.Hour, Kind: Crash, Host: "w1"},
 		{At: 2 * time.Second, Kind: Join, Host: "w2"},
 	}
-	if rep := mustPass(t, takeover); rep.Took > time.Hour {
-		t.Error("the job waited for its original worker")
-	}
+	rep := mustPass(t, takeover)
+	assert.LessOrEqual(t, rep.Took, time.Hour, "the job waited for its original worker")
 }

@@ -6,6 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/model"
 )
@@ -42,9 +45,8 @@ func TestFlawOnOneReplica(t *testing.T) {
 			plan := ReferenceQueuePlans()[0]
 			plan.Replicas, plan.Flaws = 3, []Flaw{{Kind: kind, Host: host, Job: "b"}}
 			plan.Users[0] = append(plan.Users[0], Call{After: 15 * time.Second, Method: List})
-			if rep := mustPass(t, plan); len(rep.References) < 2 {
-				t.Errorf("files %s on %s: %d jobs have finished, want the two others", kind, host, len(rep.References))
-			}
+			rep := mustPass(t, plan)
+			assert.GreaterOrEqualf(t, len(rep.References), 2, "files %s on %s, want the two others", kind, host)
 		}
 	}
 }
@@ -59,9 +61,9 @@ func TestOutputsAfterLateStorage(t *testing.T) {
 	}
 	plan.Flaws = []Flaw{{At: 4 * time.Second, For: 10 * time.Second, Kind: Missing, Host: "c1", Job: "b"}}
 	rep := runPlan(t, plan, Options{}) // Without references, every finished job must be recorded.
-	if len(rep.Violations) > 0 || len(rep.References) != 1 || rep.Took < 14*time.Second {
-		t.Errorf("%q\n%s", rep.Violations, strings.Join(rep.Trace, "\n"))
-	}
+	assert.Empty(t, rep.Violations)
+	assert.Len(t, rep.References, 1)
+	assert.GreaterOrEqual(t, rep.Took, 14*time.Second)
 }
 
 // The only worker is killed 30 times before it can finish a step. The job must outlast that, and in
@@ -90,14 +92,10 @@ func TestRepeatedlyFailingGenerations(t *testing.T) {
 			},
 		})
 		trace := strings.Join(rep.Trace, "\n")
-		if len(rep.Violations) > 0 || len(rep.References) != max(1, len(slices.Concat(users...))) {
-			t.Fatalf("%d jobs finished: %q\n%s", len(rep.References), rep.Violations, trace)
-		}
-		if blocked := strings.Contains(trace, "job blocked"); blocked != plan.usesQueue() {
-			t.Errorf("got blocked = %v, want %v:\n%s", blocked, plan.usesQueue(), trace)
-		}
-		if strings.Contains(trace, "without a committed step") != plan.usesQueue() {
-			t.Errorf("the coordinator gave up on a standalone job, or blocked a job without a reason:\n%s", trace)
-		}
+		require.Empty(t, rep.Violations, trace)
+		require.Len(t, rep.References, max(1, len(slices.Concat(users...))), trace)
+		assert.Equal(t, plan.usesQueue(), strings.Contains(trace, "job blocked"), trace)
+		assert.Equalf(t, plan.usesQueue(), strings.Contains(trace, "without a committed step"),
+			"the coordinator gave up on a standalone job, or blocked a job without a reason:\n%s", trace)
 	}
 }

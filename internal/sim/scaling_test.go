@@ -8,6 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/model"
 )
@@ -19,9 +22,9 @@ var scalingFile = flag.String("scaling", "", "write the simulated scaling curves
 func TestWeakScaling(t *testing.T) {
 	const compute, rtt, hops = time.Second, 80 * time.Millisecond, 2
 	want := (compute + hops*rtt/2).Seconds()
-	if got := simulatedStepSeconds(t, 8, compute, rtt); got < 0.98*want || got > 1.02*want {
-		t.Errorf("got %.3f s per step, want %.3f s within 2%%", got, want)
-	}
+	got := simulatedStepSeconds(t, 8, compute, rtt)
+	assert.GreaterOrEqual(t, got, 0.98*want)
+	assert.LessOrEqual(t, got, 1.02*want)
 }
 
 // TestScalingCurves generates the simulated curves in BENCHMARKS.md.
@@ -30,9 +33,7 @@ func TestScalingCurves(t *testing.T) {
 		t.Skip("pass -scaling FILE to generate the curves")
 	}
 	f, err := os.Create(*scalingFile)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer f.Close()
 	for _, compute := range []time.Duration{75 * time.Millisecond, time.Second} {
 		for _, rtt := range []time.Duration{200 * time.Microsecond, 80 * time.Millisecond} {
@@ -41,9 +42,7 @@ func TestScalingCurves(t *testing.T) {
 					"workers": workers, "compute_ms": compute.Milliseconds(), "rtt_ms": 1000 * rtt.Seconds(),
 					"step_ms": 1000 * simulatedStepSeconds(t, workers, compute, rtt),
 				})
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 			}
 		}
 	}
@@ -64,18 +63,17 @@ func simulatedStepSeconds(t *testing.T, workers int, compute, rtt time.Duration)
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(plan, options, t.TempDir())
 		var err error
-		if w.dim, w.model, err = embedded(); err != nil {
-			t.Fatal(err)
-		}
+		w.dim, w.model, err = embedded()
+		require.NoError(t, err)
 		hosts := append(plan.coordinators(), plan.workers()...)
 		w.net.createLinks(hosts)
 		for _, host := range hosts {
 			w.net.changeLinks(host, "", true, func(l *link) { l.base, l.jitter = rtt/2, time.Microsecond })
 		}
 		w.runScript()
-		if len(w.report.Violations) > 0 || len(w.report.References) != 1 {
-			t.Fatalf("%q\n%q", w.report.Violations, w.report.Trace)
-		}
+		require.Empty(t, w.report.Violations)
+		require.Len(t, w.report.References, 1)
+
 		for _, result := range w.report.References {
 			mean = seconds(result.Steps[skipped:]) / measured
 		}

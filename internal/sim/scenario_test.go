@@ -6,6 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -96,9 +99,9 @@ func TestFailingFirstWrites(t *testing.T) {
 			three := alone
 			three.Replicas, three.FailingWrite = 3, map[string]int{host: write}
 			three.Faults = []Fault{{At: 2 * time.Second, For: time.Minute, Kind: Crash, Host: "c3"}}
-			if rep := mustPass(t, three); rep.Took > time.Minute {
-				t.Errorf("write %d of %s fails: the job waits for c3, want it to end without", write, host)
-			}
+			rep := mustPass(t, three)
+			assert.LessOrEqualf(t, rep.Took, time.Minute,
+				"write %d of %s fails: the job waits for c3, want it to end without", write, host)
 		}
 	}
 }
@@ -107,8 +110,8 @@ func TestFailingFirstWrites(t *testing.T) {
 func mustPass(t *testing.T, plan Plan) *Report {
 	t.Helper()
 	rep := runPlan(t, plan, Options{References: references(t)})
-	if len(rep.Violations) > 0 {
-		t.Fatalf("%+v: %s\n%s", plan, strings.Join(rep.Violations, "\n"), strings.Join(rep.Trace, "\n"))
-	}
+	require.Emptyf(t, rep.Violations,
+		"%+v: %s\n%s", plan, strings.Join(rep.Violations, "\n"), strings.Join(rep.Trace, "\n"))
+
 	return rep
 }

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/worker"
@@ -51,17 +53,14 @@ func TestSimulation(t *testing.T) {
 		}
 		return true
 	})
-	if uint64(seeds) != n {
-		t.Errorf("%d seeds were run, want %d", seeds, n)
-	}
+	assert.Equalf(t, n, uint64(seeds), "%d seeds were run", seeds)
+
 	t.Logf("%d seeds in %v: %.0f s of simulated time, %d steps committed, %d repeated, "+
 		"at most %d after one failure, %d calls of queues, %d processes started, crashes at crash points: %v",
 		seeds, time.Since(began).Round(time.Millisecond), took, commits, redone, most, calls, processes, crashed)
 	if n >= 1000 {
 		for _, point := range slices.Concat(coordinator.Marks(), worker.Marks()) {
-			if crashed[point] == 0 {
-				t.Errorf("no process crashed at the point %q", point)
-			}
+			assert.NotZerof(t, crashed[point], "no process crashed at the point %q", point)
 		}
 	}
 }

@@ -8,6 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/model"
@@ -57,9 +60,9 @@ func (s workload) runPlan(t *testing.T) (job.Settings, []fsm.StepRecord) {
 		}
 		return time.Duration(rows) * rowTime
 	}})
-	if len(rep.Violations) > 0 || len(rep.References) != 1 {
-		t.Fatalf("%q\n%q", rep.Violations, rep.Trace)
-	}
+	require.Empty(t, rep.Violations)
+	require.Len(t, rep.References, 1)
+
 	return settings, slices.Collect(maps.Values(rep.References))[0].Steps
 }
 
@@ -69,9 +72,7 @@ func (s workload) ideals(
 ) (divisible, whole float64) {
 	t.Helper()
 	job, err := job.Load(settings, (&process{world: &world{}}).logger())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var speeds []float64
 	var sum float64
 	for _, f := range s.slowBy {
@@ -148,11 +149,10 @@ func TestThroughputWithASlowWorker(t *testing.T) {
 			took := seconds(steps)
 			t.Logf("%d steps in %.2f s: %.1f%% of the divisible ideal, %.1f%% of the optimal assignment",
 				len(steps), took, 100*divisible/took, 100*whole/took)
-			if whole/took < 0.85 {
-				t.Errorf("%.1f%% of the optimal assignment, want at least 85%%", 100*whole/took)
-			}
-			if s.batch/s.micro >= 16 && divisible/took < 0.85 {
-				t.Errorf("%.1f%% of the divisible ideal, want at least 85%%", 100*divisible/took)
+			assert.GreaterOrEqualf(t, whole/took, 0.85, "%.1f%% of the optimal assignment", 100*whole/took)
+
+			if s.batch/s.micro >= 16 {
+				assert.GreaterOrEqualf(t, divisible/took, 0.85, "%.1f%% of the divisible ideal", 100*divisible/took)
 			}
 		})
 	}
@@ -189,14 +189,11 @@ func TestThroughputAfterASpeedChanges(t *testing.T) {
 		shape workload
 		steps []fsm.StepRecord
 	}{"before": {s, before}, "while it is slow": {slow, during}, "after": {s, after}} {
-		if len(c.steps) == 0 {
-			t.Fatalf("no steps %s, in all %.1f s", name, at)
-		}
+		require.NotEmptyf(t, c.steps, "no steps %s, in all %.1f s", name, at)
+
 		divisible, _ := c.shape.ideals(t, settings, c.steps)
 		got := divisible / seconds(c.steps)
 		t.Logf("%s: %d steps, %.1f%% of the divisible ideal", name, len(c.steps), 100*got)
-		if got < 0.85 {
-			t.Errorf("%s: %.1f%% of the ideal, want at least 85%%", name, 100*got)
-		}
+		assert.GreaterOrEqualf(t, got, 0.85, "%s: %.1f%% of the ideal", name, 100*got)
 	}
 }

@@ -3,16 +3,15 @@ package sysmem
 import (
 	"runtime"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 )
 
 func TestCheck(t *testing.T) {
-	if err := Check(minLimit); err != nil {
-		t.Errorf("the guaranteed minimum was rejected: %v", err)
-	}
-	if Check(-1) == nil {
-		t.Error("an overflowed size was accepted")
-	}
-	if runtime.GOOS == "linux" && Check(1<<60) == nil {
-		t.Error("an exbibyte was accepted")
+	assert.NoError(t, Check(minLimit), "the guaranteed minimum was rejected")
+	assert.Error(t, Check(-1), "an overflowed size was accepted")
+
+	if runtime.GOOS == "linux" {
+		assert.Error(t, Check(1<<60), "an exbibyte was accepted")
 	}
 }

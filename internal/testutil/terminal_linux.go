@@ -8,6 +8,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 )
 
@@ -37,14 +38,10 @@ func NewTerminal(t testing.TB, columns int) *Terminal {
 	if err == nil {
 		err = unix.IoctlSetPointerInt(int(master.Fd()), unix.TIOCSPTLCK, 0)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 
 	program, err := os.OpenFile(fmt.Sprintf("/dev/pts/%d", number), os.O_RDWR|unix.O_NOCTTY, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { program.Close() })
 	s := &Terminal{File: program, t: t, master: master, rows: [][]rune{nil}}
 	s.resize(columns)
@@ -77,9 +74,7 @@ func (s *Terminal) Wrap(columns int) {
 func (s *Terminal) resize(columns int) {
 	s.t.Helper()
 	size := &unix.Winsize{Row: 24, Col: uint16(columns)}
-	if err := unix.IoctlSetWinsize(int(s.master.Fd()), unix.TIOCSWINSZ, size); err != nil {
-		s.t.Fatal(err)
-	}
+	require.NoError(s.t, unix.IoctlSetWinsize(int(s.master.Fd()), unix.TIOCSWINSZ, size))
 	s.columns = columns
 }
 
@@ -91,23 +86,19 @@ func (s *Terminal) Read() {
 	s.t.Helper()
 	// A sentinel marks the end of the pending output.
 	const mark = "\x1b[99z"
-	if _, err := s.WriteString(mark); err != nil {
-		s.t.Fatal(err)
-	}
+	_, err := s.WriteString(mark)
+	require.NoError(s.t, err)
 
 	for buf := make([]byte, 1<<12); !strings.HasSuffix(string(s.pending), mark); {
 		n, err := s.master.Read(buf)
-		if err != nil {
-			s.t.Fatal(err)
-		}
+		require.NoError(s.t, err)
 		s.pending = append(s.pending, buf[:n]...)
 	}
 
 	for rest := string(s.pending); rest != ""; {
 		next := sequence.FindString(rest)
-		if next == "" {
-			s.t.Fatalf("unsupported control sequence at %q", rest)
-		}
+		require.NotEmptyf(s.t, next, "unsupported control sequence at %q", rest)
+
 		s.show(next)
 		rest = rest[len(next):]
 	}

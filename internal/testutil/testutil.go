@@ -10,44 +10,36 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 )
 
 // ReadFile returns the contents of the file at the joined path.
 func ReadFile(t testing.TB, parts ...string) []byte {
 	t.Helper()
 	data, err := os.ReadFile(filepath.Join(parts...))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return data
 }
 
 // WriteFile replaces a file atomically.
 func WriteFile(t testing.TB, path string, data []byte) {
 	t.Helper()
-	if err := os.WriteFile(path+".new", data, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Rename(path+".new", path); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(path+".new", data, 0o600))
+	require.NoError(t, os.Rename(path+".new", path))
 }
 
 // RemoveFile removes the file at the joined path.
 func RemoveFile(t testing.TB, parts ...string) {
 	t.Helper()
-	if err := os.Remove(filepath.Join(parts...)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Remove(filepath.Join(parts...)))
 }
 
 // Listen returns a listener on a free loopback port. It is closed when the test ends.
 func Listen(t testing.TB) net.Listener {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { l.Close() })
 	return l
 }
@@ -100,9 +92,7 @@ func (o *Output) Await(texts ...string) bool {
 func Eventually(t testing.TB, what string, done func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(5 * time.Minute); !done(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for %s", what)
-		}
+		require.Falsef(t, time.Now().After(deadline), "timed out waiting for %s", what)
 	}
 }
 
@@ -127,8 +117,7 @@ func DataPath(t testing.TB, parts ...string) string {
 		t.Skip("requires public data sets; set DPT_TEST_DATA as described in docs/design/testing.md")
 	}
 	path := filepath.Join(append([]string{root}, parts...)...)
-	if _, err := os.Stat(path); err != nil {
-		t.Fatal(err)
-	}
+	_, err := os.Stat(path)
+	require.NoError(t, err)
 	return path
 }

@@ -8,6 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -58,15 +61,12 @@ func TestAdapterIsCheckedAgainstItsConfigAndModel(t *testing.T) {
 		{other, ``, "trained on another model"},
 	} {
 		dir := t.TempDir()
-		if err := ExportPEFT(dir, c.file, "", m.Base); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, ExportPEFT(dir, c.file, "", m.Base))
 		var config map[string]any
 		path := filepath.Join(dir, adapterConfig)
-		if err := errors.Join(json.Unmarshal(testutil.ReadFile(t, path), &config),
-			json.Unmarshal([]byte("{"+c.config+"}"), &config)); err != nil {
-			t.Fatal(err)
-		}
+		err := errors.Join(json.Unmarshal(testutil.ReadFile(t, path), &config),
+			json.Unmarshal([]byte("{"+c.config+"}"), &config))
+		require.NoError(t, err)
 		data, _ := json.Marshal(config)
 		testutil.WriteFile(t, path, data)
 
@@ -78,8 +78,9 @@ func TestAdapterIsCheckedAgainstItsConfigAndModel(t *testing.T) {
 		if err != nil {
 			got.WriteString(err.Error())
 		}
-		if !strings.Contains(got.String(), c.want) || c.want == "" && got.Len() > 0 {
-			t.Errorf("%s with {%s}: got %q, want %q", c.file.describe(), c.config, &got, c.want)
+		assert.Containsf(t, got.String(), c.want, "with {%s}", c.config)
+		if c.want == "" {
+			assert.LessOrEqualf(t, got.Len(), 0, "with {%s}", c.config)
 		}
 	}
 }

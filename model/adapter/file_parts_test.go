@@ -3,9 +3,10 @@ package adapter
 import (
 	"errors"
 	"path/filepath"
-	"reflect"
-	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestAdapterPartsRoundTrip(t *testing.T) {
@@ -20,27 +21,25 @@ func TestAdapterPartsRoundTrip(t *testing.T) {
 	} {
 		dir, file := t.TempDir(), filepath.Join(t.TempDir(), "adapter.safetensors")
 		err := errors.Join(Write(file, want), ExportPEFT(dir, want, "", Base{Dim: 2}))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, path := range []string{file, dir} {
 			got, err := Read(path)
-			if got.Metadata, got.config = nil, nil; err != nil || !reflect.DeepEqual(got, want) {
-				t.Errorf("%s in %s: got %+v, %v", want.describe(), path, got, err)
-			}
+			got.Metadata, got.config = nil, nil
+			require.NoErrorf(t, err, "in %s", path)
+			assert.Equalf(t, want, got, "in %s", path)
 		}
 	}
 }
 
 func TestLoRAVariants(t *testing.T) {
-	if c, err := parseLoRAConfig([]byte(`{"r": 4, "lora_alpha": 3, "use_rslora": true}`)); err != nil || c.alpha != 6 {
-		t.Errorf("rsLoRA: got %+v, %v; want alpha 6", c, err)
-	}
+	c, err := parseLoRAConfig([]byte(`{"r": 4, "lora_alpha": 3, "use_rslora": true}`))
+	require.NoError(t, err, "rsLoRA")
+	assert.Equal(t, 6.0, c.alpha, "rsLoRA")
+
 	for _, config := range []string{
 		`{"use_dora": true}`, `{"alpha_pattern": {"q": 2}}`, `{"init_lora_weights": "pissa"}`,
 	} {
-		if _, err := parseLoRAConfig([]byte(config)); err == nil || !strings.Contains(err.Error(), "not supported") {
-			t.Errorf("%s: got %v, want it rejected", config, err)
-		}
+		_, err := parseLoRAConfig([]byte(config))
+		assert.ErrorContains(t, err, "not supported", config)
 	}
 }

@@ -7,10 +7,12 @@ import (
 	"math"
 	"os"
 	"path/filepath"
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/checkpoint"
@@ -37,13 +39,10 @@ func TestPromptRoundTrip(t *testing.T) {
 	other := plain
 	other.Factors = []Factor{{"mlp.bias", []int{4}, []float32{1, 2, 3, 4}}, {"table", []int{1, 2}, []float32{5, 6}}}
 	for _, want := range []File{dpt(), plain, other} {
-		if err := Write(path, want); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, Write(path, want))
 		got, err := Read(path)
-		if err != nil || !reflect.DeepEqual(got, want) {
-			t.Errorf("read %+v, want %+v (%v)", got, want, err)
-		}
+		require.NoError(t, err)
+		assert.Equal(t, want, got)
 	}
 }
 
@@ -77,21 +76,19 @@ func TestReadPromptForms(t *testing.T) {
 			"tensor prompt: element 1 is +Inf, want a finite value"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if err := checkpoint.Write(path, c.tensors, nil); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, checkpoint.Write(path, c.tensors, nil))
 			p, err := Read(path)
 			if c.err != "" {
-				if err == nil || !strings.Contains(err.Error(), c.err) ||
-					!strings.HasPrefix(err.Error(), "read "+path+": ") {
-					t.Errorf("error %v, want one with %q", err, c.err)
-				}
+				require.ErrorContains(t, err, c.err)
+				assert.Truef(t, strings.HasPrefix(err.Error(), "read "+path+": "), "error %v", err)
+
 				return
 			}
-			if err != nil || p.Length != 3 || p.Dim != 2 || len(p.Factors) != c.factors ||
-				!slices.Equal(p.Embeddings, rows) {
-				t.Errorf("read %+v (%v)", p, err)
-			}
+			require.NoError(t, err)
+			assert.Equal(t, 3, p.Length)
+			assert.Equal(t, 2, p.Dim)
+			assert.Len(t, p.Factors, c.factors)
+			assert.Equal(t, rows, p.Embeddings)
 		})
 	}
 }
@@ -118,31 +115,24 @@ func TestWritePromptRefuses(t *testing.T) {
 	} {
 		p := dpt()
 		change(&p)
-		if err := Write(path, p); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("error %v, want one with %q", err, want)
-		}
+		err := Write(path, p)
+		assert.ErrorContains(t, err, want)
 	}
-	if _, err := os.Stat(path); err == nil {
-		t.Error("a file was written")
-	}
+	_, err := os.Stat(path)
+	assert.Error(t, err, "a file was written")
 }
 
 func TestExportPEFT(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "runs", "adapter")
 	p := dpt()
 	commit := strings.Repeat("a1", 20)
-	if err := ExportPEFT(dir, p, "google-t5/t5-small@"+commit,
-		Base{Dim: 2, Layers: 6, Heads: 8, TaskType: "SEQ_2_SEQ_LM"}, Fact{"data", "3 | 4"}); err != nil {
-		t.Fatal(err)
-	}
+	err := ExportPEFT(dir, p, "google-t5/t5-small@"+commit,
+		Base{Dim: 2, Layers: 6, Heads: 8, TaskType: "SEQ_2_SEQ_LM"}, Fact{"data", "3 | 4"})
+	require.NoError(t, err)
 	data, err := os.ReadFile(filepath.Join(dir, "adapter_config.json"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var got map[string]any
-	if err := json.Unmarshal(data, &got); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal(data, &got))
 	maps.DeleteFunc(got, func(_ string, v any) bool { return v == nil })
 	want := map[string]any{
 		"base_model_name_or_path":    "google-t5/t5-small",
@@ -157,45 +147,34 @@ func TestExportPEFT(t *testing.T) {
 		"task_type":                  "SEQ_2_SEQ_LM",
 		"token_dim":                  2.0,
 	}
-	if !reflect.DeepEqual(got, want) {
-		t.Errorf("configuration %v, want %v", got, want)
-	}
+	assert.Equal(t, want, got)
+
 	back, err := Read(filepath.Join(dir, "adapter_model.safetensors"))
-	if err != nil || !slices.Equal(back.Embeddings, p.Embeddings) || back.Length != 3 ||
-		back.Metadata["format"] != "pt" {
-		t.Errorf("read back %+v (%v)", back, err)
-	}
-	if p.Metadata["format"] != "" {
-		t.Error("the caller's metadata changed")
-	}
+	require.NoError(t, err)
+	assert.Equal(t, p.Embeddings, back.Embeddings)
+	assert.Equal(t, 3, back.Length)
+	assert.Equal(t, "pt", back.Metadata["format"])
+	assert.Empty(t, p.Metadata["format"], "the caller's metadata changed")
 
 	card, err := os.ReadFile(filepath.Join(dir, "README.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, want := range []string{
 		"---\nlibrary_name: peft\n",
 		"\nbase_model: \"google-t5/t5-small\"\n",
 		`from_pretrained("google-t5/t5-small", revision=`,
 		"\n| data | 3 \\| 4 |\n",
 	} {
-		if !strings.Contains(string(card), want) {
-			t.Errorf("the model card lacks %q:\n%s", want, card)
-		}
+		assert.Contains(t, string(card), want, "the model card lacks")
 	}
 
 	// An unknown base model must be null, because PEFT would look up an empty name on the hub.
-	if err := ExportPEFT(dir, p, "", Base{Dim: 2}); err != nil {
-		t.Fatal(err)
-	}
-	if data, err = os.ReadFile(filepath.Join(dir, "adapter_config.json")); err != nil ||
-		!strings.Contains(string(data), `"base_model_name_or_path": null`) {
-		t.Errorf("without a base model: %s (%v)", data, err)
-	}
-	if err := ExportPEFT(dir, p, "", Base{Dim: 512}); err == nil ||
-		!strings.Contains(err.Error(), "prompt has dimension 2, want the model's d_model 512") {
-		t.Errorf("error %v", err)
-	}
+	require.NoError(t, ExportPEFT(dir, p, "", Base{Dim: 2}))
+	data, err = os.ReadFile(filepath.Join(dir, "adapter_config.json"))
+	require.NoError(t, err, "without a base model")
+	assert.Contains(t, string(data), `"base_model_name_or_path": null`, "without a base model")
+
+	err = ExportPEFT(dir, p, "", Base{Dim: 512})
+	assert.ErrorContains(t, err, "prompt has dimension 2, want the model's d_model 512")
 }
 
 // TestImportPEFT reads adapters as PEFT writes them, which by default hold the
@@ -215,21 +194,18 @@ func TestImportPEFT(t *testing.T) {
 			rows := []float32{2, 3, 20, 30, 200, 300, 0, 0, 0, 0, 0, 0}
 			dir := t.TempDir()
 			tensors := tensorList{f32("prompt_embeddings", []int{6, 2}, rows)}
-			if err := checkpoint.Write(filepath.Join(dir, "adapter_model.safetensors"), tensors, nil); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, checkpoint.Write(filepath.Join(dir, "adapter_model.safetensors"), tensors, nil))
 			testutil.WriteFile(t, filepath.Join(dir, "adapter_config.json"), []byte(c.config))
 			for _, path := range []string{dir, filepath.Join(dir, "adapter_model.safetensors")} {
 				p, err := Read(path)
 				if c.err != "" {
-					if err == nil || !strings.Contains(err.Error(), c.err) {
-						t.Errorf("error %v, want one with %q", err, c.err)
-					}
+					assert.ErrorContains(t, err, c.err)
+
 					continue
 				}
-				if err != nil || p.Length != 3 || !slices.Equal(p.Embeddings, rows[:6]) {
-					t.Errorf("read %+v (%v)", p, err)
-				}
+				require.NoError(t, err)
+				assert.Equal(t, 3, p.Length)
+				assert.Equal(t, rows[:6], p.Embeddings)
 			}
 		})
 	}
@@ -237,14 +213,11 @@ func TestImportPEFT(t *testing.T) {
 
 func TestUnknownAdapterVersion(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "adapter.safetensors")
-	if err := Write(path, File{Length: 1, Dim: 1, Embeddings: []float32{1}}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, Write(path, File{Length: 1, Dim: 1, Embeddings: []float32{1}}))
 	newer := bytes.Replace(testutil.ReadFile(t, path), []byte(`"dpt_format":"1"`), []byte(`"dpt_format":"9"`), 1)
 	testutil.WriteFile(t, path, newer)
-	if _, err := Read(path); err == nil || !strings.Contains(err.Error(), `adapter format "9"`) {
-		t.Errorf("got %v, want an unknown format", err)
-	}
+	_, err := Read(path)
+	assert.ErrorContains(t, err, `adapter format "9"`, "want an unknown format")
 }
 
 var torchDir = filepath.Join("..", "parity", "testdata", "torch")
@@ -255,30 +228,26 @@ func TestTorchAdapter(t *testing.T) {
 	dir := filepath.Join(torchDir, "two-submodules")
 	for _, path := range []string{dir, filepath.Join(dir, "adapter_model.bin")} {
 		p, err := Read(path)
-		if err != nil || p.Length != 3 || p.Dim != 8 {
-			t.Errorf("%s: prompt of %d×%d (%v), want 3×8", path, p.Length, p.Dim, err)
-		}
+		require.NoError(t, err, path)
+		assert.Equal(t, 3, p.Length, path)
+		assert.Equal(t, 8, p.Dim, path)
 	}
 	lora := filepath.Join(torchDir, "lora")
 	for _, path := range []string{lora, filepath.Join(lora, "adapter_model.bin")} {
 		p, err := Read(path)
-		if err != nil || p.Dim != 8 || p.LoRA.Rank != 2 || p.LoRA.Alpha != 8 {
-			t.Errorf("%s: got %+v, %v; want a LoRA of rank 2 and alpha 8", path, p, err)
-		}
+		require.NoError(t, err, path)
+		assert.Equal(t, 8, p.Dim, path)
+		assert.Equal(t, 2, p.LoRA.Rank, path)
+		assert.Equal(t, 8.0, p.LoRA.Alpha, path)
 	}
-	if _, err := Read(t.TempDir()); err == nil ||
-		!strings.Contains(err.Error(), "found neither adapter_model.safetensors nor adapter_model.bin") {
-		t.Errorf("an empty directory: error %v", err)
-	}
+	_, err := Read(t.TempDir())
+	assert.ErrorContains(t, err, "found neither adapter_model.safetensors nor adapter_model.bin", "an empty directory")
 
 	// Without the configuration, an even number of rows may be of two submodules.
 	data, err := os.ReadFile(filepath.Join(dir, "adapter_model.bin"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	alone := t.TempDir()
 	testutil.WriteFile(t, filepath.Join(alone, "adapter_model.bin"), data)
-	if _, err := Read(alone); err == nil || !strings.Contains(err.Error(), "adapter_config.json is missing") {
-		t.Errorf("without its configuration: error %v", err)
-	}
+	_, err = Read(alone)
+	assert.ErrorContains(t, err, "adapter_config.json is missing", "without its configuration")
 }

@@ -3,8 +3,10 @@ package adapter
 import (
 	"math"
 	"math/rand/v2"
-	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // fitBatches returns 10 batches of rows examples, which draw fills.
@@ -35,9 +37,9 @@ func fit(t *testing.T, c HeadConfig, batches []FitBatch) (*Head, FitResult) {
 		return sums, nil
 	})
 	head := c.View(params)
-	if err != nil || !res.Converged || head.Validate(c.Dim) != nil {
-		t.Fatalf("got %+v, %v and the head %+v", res, err, head)
-	}
+	require.NoError(t, err)
+	require.Truef(t, res.Converged, "got %+v", res)
+	require.NoError(t, head.Validate(c.Dim))
 	return head, res
 }
 
@@ -54,14 +56,11 @@ func TestFitRecoversTheLogOdds(t *testing.T) {
 		for _, gap := range []float64{-1, 0, 1} {
 			losses := head.Losses([]float64{50, 50 + gap, 7})
 			got, want := losses[0]-losses[1], 2*gap+math.Log(weight/3)
-			if math.Abs(got-want) > 0.1 || losses[2] < 5 {
-				t.Errorf("weight %v, gap %v: got the losses %v, want log-odds of %v", weight, gap, losses, want)
-			}
+			assert.InDeltaf(t, want, got, 0.1, "weight %v, gap %v", weight, gap)
+			assert.GreaterOrEqualf(t, losses[2], 5.0, "weight %v, gap %v", weight, gap)
 		}
 		// The Bayes accuracy is 87.3 without weights, and 84.1 with them.
-		if want := map[float64]float64{1: 87.3, 3: 84.1}[weight]; math.Abs(res.HeldOut.MicroF1-want) > 1.5 {
-			t.Errorf("weight %v: got a held-out accuracy of %v, want %v", weight, res.HeldOut.MicroF1, want)
-		}
+		assert.InDeltaf(t, map[float64]float64{1: 87.3, 3: 84.1}[weight], res.HeldOut.MicroF1, 1.5, "weight %v", weight)
 	}
 }
 
@@ -73,9 +72,11 @@ func TestFitRegularizesNoise(t *testing.T) {
 		}
 		return x, []int32{int32(r.IntN(2))}
 	}))
-	if s := res.HeldOut; res.C > 1 || s.Examples != 200 || s.MicroF1 > 62 || math.Abs(s.Loss-math.Ln2) > 0.03 {
-		t.Errorf("got C = %v and %+v, want strong regularization and chance on 200 examples", res.C, *s)
-	}
+	s := res.HeldOut
+	assert.LessOrEqual(t, res.C, 1.0)
+	assert.Equal(t, 200, s.Examples)
+	assert.LessOrEqual(t, s.MicroF1, 62.0)
+	assert.InDelta(t, math.Ln2, s.Loss, 0.03, "want strong regularization and chance on 200 examples")
 }
 
 // Class 0 is present in 30% of the examples with x₀ = 1 and never otherwise, so a threshold of one
@@ -92,11 +93,8 @@ func TestFitChoosesThresholds(t *testing.T) {
 	})
 	head, res := fit(t, HeadConfig{Classes: 2, Dim: 2, MultiLabel: true}, batches)
 	for x, want := range map[[2]float64][]int32{{0, 0}: nil, {1, 0}: {0}, {0, 1}: {1}, {1, 1}: {0, 1}} {
-		if got := head.Predict(head.Losses(x[:])); !slices.Equal(got, want) {
-			t.Errorf("features %v: got %v, want %v; the thresholds are %v", x, got, want, head.Thresholds)
-		}
+		got := head.Predict(head.Losses(x[:]))
+		assert.Equalf(t, want, got, "features %v; the thresholds are %v", x, head.Thresholds)
 	}
-	if want := (100 + 200*0.3/1.3) / 2; math.Abs(res.HeldOut.MacroF1-want) > 3 {
-		t.Errorf("got a macro-F1 of %v, want %v", res.HeldOut.MacroF1, want)
-	}
+	assert.InDelta(t, (100+200*0.3/1.3)/2, res.HeldOut.MacroF1, 3)
 }

@@ -5,6 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/checkpoint"
 )
@@ -32,14 +35,11 @@ func TestShapesAreBounded(t *testing.T) {
 		for name, s := range c.shapes {
 			tensors = append(tensors, checkpoint.F32(name, s[:], make([]float32, s[0]*s[1])))
 		}
-		if err := checkpoint.Write(filepath.Join(dir, adapterWeights), tensors, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, checkpoint.Write(filepath.Join(dir, adapterWeights), tensors, nil))
 		if c.config != "" {
 			testutil.WriteFile(t, filepath.Join(dir, adapterConfig), []byte(c.config))
 		}
-		if _, err := Read(dir); err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%v: got %v, want %q", c.shapes, err, c.want)
-		}
+		_, err := Read(dir)
+		assert.ErrorContainsf(t, err, c.want, "%v", c.shapes)
 	}
 }

@@ -1,6 +1,10 @@
 package adapter
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+)
 
 func TestLoader(t *testing.T) {
 	prefix := &Prefix{Length: 1, Layers: []LayerPrompt{{Name: "layer"}}}
@@ -16,8 +20,6 @@ func TestLoader(t *testing.T) {
 		"per-layer, with encoder": {File{Prefix: prefix}, ModelCard},
 		"per-layer, decoder-only": {File{Prefix: prefix, Metadata: causal}, PEFT},
 	} {
-		if got := c.file.Loader(); got != c.want {
-			t.Errorf("%s: got the loader %d, want %d", name, got, c.want)
-		}
+		assert.Equal(t, c.want, c.file.Loader(), name)
 	}
 }

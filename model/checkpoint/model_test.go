@@ -7,10 +7,12 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 const lfsPointer = "version https://git-lfs.github.com/spec/v1\noid sha256:4d7a\nsize 242013376\n"
@@ -25,9 +27,7 @@ func file(t *testing.T, tensors map[string][]float32) []byte {
 		list = append(list, F32(name, []int{len(v) / 2, 2}, v))
 	}
 	data, err := encode(list, map[string]string{"format": "pt"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return data
 }
 
@@ -48,9 +48,7 @@ func write(t *testing.T, files map[string][]byte) string {
 	t.Helper()
 	dir := t.TempDir()
 	for name, data := range files {
-		if err := os.WriteFile(filepath.Join(dir, name), data, 0o666); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), data, 0o666))
 	}
 	return dir
 }
@@ -78,13 +76,9 @@ func sharded(t *testing.T) map[string][]byte {
 
 func digest(t *testing.T, m *Model, err error) [32]byte {
 	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	d, err := m.Digest(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return d
 }
 
@@ -92,51 +86,41 @@ func TestModel(t *testing.T) {
 	for name, files := range map[string]map[string][]byte{"one file": whole(t), "shards": sharded(t)} {
 		dir := write(t, files)
 		onDisk, err := OpenModel(dir)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		inMemory, err := OpenModelFS(toFS(files), "memory")
-		if err != nil {
-			t.Fatal(err)
-		}
-		if onDisk.Name() != dir || inMemory.Name() != "memory" {
-			t.Errorf("%s: names %q and %q", name, onDisk.Name(), inMemory.Name())
-		}
+		require.NoError(t, err)
+		assert.Equal(t, dir, onDisk.Name(), name)
+		assert.Equal(t, "memory", inMemory.Name(), name)
+
 		for _, m := range []*Model{onDisk, inMemory} {
-			if string(m.Config()) != tinyConfig {
-				t.Errorf("%s: config %s", name, m.Config())
-			}
-			if got := m.Names(); !slices.Equal(got, []string{"a", "b", "shared.weight"}) {
-				t.Errorf("%s: names %q", name, got)
-			}
+			assert.Equal(t, tinyConfig, string(m.Config()), name)
+			assert.Equal(t, []string{"a", "b", "shared.weight"}, m.Names(), name)
+
 			for tensor, want := range all {
 				got, err := m.Float32(tensor, len(want)/2, 2)
-				if err != nil || !slices.Equal(got, want) {
-					t.Errorf("%s: %s = %v, want %v (%v)", name, tensor, got, want, err)
-				}
+				require.NoErrorf(t, err, "%s: %s", name, tensor)
+				assert.Equalf(t, want, got, "%s: %s", name, tensor)
 			}
-			if !m.Has("a") || m.Has("c") {
-				t.Errorf("%s: Has is wrong", name)
-			}
-			if _, err := m.Float32("c", 1, 2); err == nil ||
-				err.Error() != "read model "+m.Name()+": tensor c is missing, want shape [1 2]" {
-				t.Errorf("%s: error %v", name, err)
-			}
-			if _, err := m.Float32("b", 2, 1); err == nil ||
-				!strings.HasSuffix(err.Error(), ".safetensors: tensor b: shape [1 2], want [2 1]") {
-				t.Errorf("%s: error %v", name, err)
-			}
+			assert.Truef(t, m.Has("a"), "%s: Has is wrong", name)
+			assert.Falsef(t, m.Has("c"), "%s: Has is wrong", name)
+
+			_, err := m.Float32("c", 1, 2)
+			assert.EqualError(t, err, "read model "+m.Name()+": tensor c is missing, want shape [1 2]", name)
+
+			_, err = m.Float32("b", 2, 1)
+			require.Error(t, err, name)
+			assert.Truef(t, strings.HasSuffix(err.Error(), ".safetensors: tensor b: shape [1 2], want [2 1]"),
+				"%s: error %v", name, err)
+
 			for _, tensor := range []string{"a", "b", "c"} {
 				for _, shape := range [][]int{{1, 2}, {2, 1}} {
 					_, want := m.Float32(tensor, shape...)
-					if got := m.Check(tensor, shape...); fmt.Sprint(got) != fmt.Sprint(want) {
-						t.Errorf("%s: Check of %s %v fails with %v, Float32 with %v", name, tensor, shape, got, want)
-					}
+					got := m.Check(tensor, shape...)
+					assert.Equalf(t, fmt.Sprint(want), fmt.Sprint(got),
+						"%s: Check of %s %v fails with %v, Float32 with %v", name, tensor, shape, got, want)
 				}
 			}
-			if err := m.Close(); err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, m.Close())
 		}
 	}
 }
@@ -147,16 +131,14 @@ func TestDigest(t *testing.T) {
 		return digest(t, m, err)
 	}
 	want := open(whole(t))
-	if got := open(sharded(t)); got != want {
-		t.Error("the digest depends on the sharding")
-	}
+	assert.Equal(t, want, open(sharded(t)), "the digest depends on the sharding")
+
 	m, err := OpenModelFS(toFS(whole(t)), "memory")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got, err := m.Digest([]byte("another architecture")); err != nil || got == want {
-		t.Errorf("got digest %x (%v), want it to depend on the architecture", got, err)
-	}
+	require.NoError(t, err)
+	got, err := m.Digest([]byte("another architecture"))
+	require.NoError(t, err)
+	assert.NotEqual(t, want, got)
+
 	for _, change := range []func(map[string][]float32){
 		func(m map[string][]float32) { m["b"] = []float32{7, 9} },
 		func(m map[string][]float32) { m["c"] = m["b"]; delete(m, "b") },
@@ -167,9 +149,7 @@ func TestDigest(t *testing.T) {
 		change(changed)
 		files := whole(t)
 		files["model.safetensors"] = file(t, changed)
-		if open(files) == want {
-			t.Errorf("the digest is the same with %v", changed)
-		}
+		assert.NotEqualf(t, want, open(files), "the digest is the same with %v", changed)
 	}
 }
 
@@ -236,26 +216,24 @@ func TestOpenModelRefuses(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			dir := write(t, c.files)
-			if _, err := OpenModel(dir); err == nil || !strings.HasPrefix(err.Error(), "open model "+dir+": ") ||
-				!strings.Contains(err.Error(), c.want) {
-				t.Errorf("error %v, want one with %q", err, c.want)
-			}
-			if _, err := OpenModelFS(toFS(c.files), "memory"); err == nil || !strings.Contains(err.Error(), c.want) {
-				t.Errorf("in memory: error %v, want one with %q", err, c.want)
-			}
+			_, err := OpenModel(dir)
+			require.Error(t, err)
+			assert.Truef(t, strings.HasPrefix(err.Error(), "open model "+dir+": "), "error %v", err)
+			assert.ErrorContains(t, err, c.want)
+
+			_, err = OpenModelFS(toFS(c.files), "memory")
+			assert.ErrorContains(t, err, c.want, "in memory")
 		})
 	}
 	missing := filepath.Join(t.TempDir(), "none")
-	if _, err := OpenModel(missing); err == nil ||
-		err.Error() != "open model "+missing+
-			": no such file or directory; want a directory with config.json and model.safetensors" {
-		t.Errorf("missing directory: error %v", err)
-	}
+	_, err := OpenModel(missing)
+	assert.EqualError(t, err, "open model "+missing+
+		": no such file or directory; want a directory with config.json and model.safetensors",
+		"missing directory")
+
 	dir := write(t, whole(t))
-	if _, err := OpenModel(filepath.Join(dir, "config.json")); err == nil ||
-		!strings.Contains(err.Error(), "is a file, want a directory") {
-		t.Errorf("a file: error %v", err)
-	}
+	_, err = OpenModel(filepath.Join(dir, "config.json"))
+	assert.ErrorContains(t, err, "is a file, want a directory", "a file")
 }
 
 func FuzzIndex(f *testing.F) {
@@ -267,13 +245,11 @@ func FuzzIndex(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if !json.Valid(data) {
-			t.Fatalf("accepted %q, which is not JSON", data)
-		}
+		require.Truef(t, json.Valid(data), "accepted %q, which is not JSON", data)
+
 		for tensor, shard := range m {
-			if !filepath.IsLocal(filepath.FromSlash(shard)) {
-				t.Fatalf("shard %q of %s leads out of the directory", shard, tensor)
-			}
+			require.Truef(t, filepath.IsLocal(filepath.FromSlash(shard)),
+				"shard %q of %s leads out of the directory", shard, tensor)
 		}
 	})
 }
@@ -282,22 +258,21 @@ func FuzzIndex(f *testing.F) {
 // first one open.
 func TestReopen(t *testing.T) {
 	m, err := OpenModelFS(toFS(whole(t)), "first")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	other := m.Reopen("other")
 	want, err := m.Digest(nil)
-	if got, err2 := other.Digest(nil); err != nil || err2 != nil || got != want || other.Name() != "other" ||
-		!other.Has("a") || string(other.Config()) != tinyConfig {
-		t.Errorf("%s has digest %x, want %x (%v, %v)", other.Name(), got, want, err, err2)
-	}
-	if err := other.Close(); err != nil {
-		t.Error(err)
-	}
-	if v, err := m.Float32("a", 1, 2); err != nil || v[1] != 2 || other.Has("a") {
-		t.Errorf("after the other one is closed: %v, %v", v, err)
-	}
-	if err := m.Close(); err != nil {
-		t.Error(err)
-	}
+	got, err2 := other.Digest(nil)
+	require.NoError(t, err)
+	require.NoError(t, err2)
+	assert.Equal(t, want, got)
+	assert.Equal(t, "other", other.Name())
+	assert.True(t, other.Has("a"))
+	assert.Equal(t, tinyConfig, string(other.Config()))
+	assert.NoError(t, other.Close())
+
+	v, err := m.Float32("a", 1, 2)
+	require.NoError(t, err, "after the other one is closed")
+	assert.Equal(t, float32(2), v[1], "after the other one is closed")
+	assert.False(t, other.Has("a"), "after the other one is closed")
+	assert.NoError(t, m.Close())
 }

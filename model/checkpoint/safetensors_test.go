@@ -10,6 +10,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // encode returns the bytes that Write writes.
@@ -91,10 +94,8 @@ func TestParseRefuses(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			_, err := Parse("x.safetensors", c.data)
-			if err == nil || !strings.Contains(err.Error(), c.want) ||
-				!strings.HasPrefix(err.Error(), "read x.safetensors: ") {
-				t.Errorf("error %v, want one with %q", err, c.want)
-			}
+			require.ErrorContains(t, err, c.want)
+			assert.Truef(t, strings.HasPrefix(err.Error(), "read x.safetensors: "), "error %v", err)
 		})
 	}
 }
@@ -103,28 +104,27 @@ func TestParseAccepts(t *testing.T) {
 	f, err := Parse("x", raw(`{"b":{"data_offsets":[0,0],"shape":[0,5],"dtype":"F32"},`+
 		`"a":{"dtype":"BF16","shape":[],"data_offsets":[0,2],"more":[{}]},`+
 		`"__metadata__":{"k":"v"}}   `, 2))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got := f.Names(); !slices.Equal(got, []string{"a", "b"}) {
-		t.Errorf("names %q", got)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, []string{"a", "b"}, f.Names())
+
 	if f.Metadata()["k"] != "v" {
 		t.Errorf("metadata %v", f.Metadata())
 	}
 	b, err := f.Tensor("b")
-	if err != nil || !slices.Equal(b.Shape, []int{0, 5}) || len(b.Data) != 0 {
-		t.Errorf("b = %+v, %v", b, err)
-	}
-	if v, err := b.Float32(); err != nil || len(v) != 0 {
-		t.Errorf("b.Float32() = %v, %v", v, err)
-	}
-	if _, err := f.Tensor("c"); err == nil || err.Error() != "read x: tensor c is missing" {
-		t.Errorf("error %v", err)
-	}
-	if f, err := Parse("empty", raw(`{}`, 0)); err != nil || len(f.Names()) != 0 {
-		t.Errorf("empty file: %v", err)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, []int{0, 5}, b.Shape)
+	assert.Empty(t, b.Data)
+
+	v, err := b.Float32()
+	require.NoError(t, err)
+	assert.Empty(t, v)
+
+	_, err = f.Tensor("c")
+	assert.EqualError(t, err, "read x: tensor c is missing")
+
+	f, err = Parse("empty", raw(`{}`, 0))
+	require.NoError(t, err, "empty file")
+	assert.Empty(t, f.Names(), "empty file")
 }
 
 func TestWriteRoundTrip(t *testing.T) {
@@ -141,25 +141,17 @@ func TestWriteRoundTrip(t *testing.T) {
 		{Name: "i", DType: "I64", Shape: []int{1}, Data: make([]byte, 8)},
 	}
 	meta := map[string]string{"format": "pt", "b": "2", "a": "<1>"}
-	if err := Write(path, tensors, meta); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, Write(path, tensors, meta))
 	got, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	slices.Reverse(tensors)
 	want, err := encode(tensors, meta)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !bytes.Equal(got, want) {
-		t.Error("the bytes depend on the order of the tensors")
-	}
+	require.NoError(t, err)
+	assert.Equal(t, want, got, "the bytes depend on the order of the tensors")
+
 	n := binary.LittleEndian.Uint64(got)
-	if (8+n)%8 != 0 {
-		t.Errorf("tensor area starts at %d, want a multiple of 8", 8+n)
-	}
+	assert.Zerof(t, (8+n)%8, "tensor area starts at %d", 8+n)
+
 	const header = `{"__metadata__":{"a":"<1>","b":"2","format":"pt"},` +
 		`"i":{"dtype":"I64","shape":[1],"data_offsets":[0,8]},` +
 		`"quo\"te <&> é":{"dtype":"F32","shape":[],"data_offsets":[8,12]},` +
@@ -168,24 +160,24 @@ func TestWriteRoundTrip(t *testing.T) {
 		t.Errorf("header %s", got[8:8+n])
 	}
 	f, err := Open(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer f.Close()
 	for _, w := range tensors {
 		g, err := f.Tensor(w.Name)
-		if err != nil || g.DType != w.DType || !slices.Equal(g.Shape, w.Shape) || !bytes.Equal(g.Data, w.Data) {
-			t.Errorf("tensor %s differs (%v)", w.Name, err)
-		}
+		require.NoErrorf(t, err, "tensor %s differs", w.Name)
+		assert.Equalf(t, w.DType, g.DType, "tensor %s differs", w.Name)
+		assert.Equalf(t, w.Shape, g.Shape, "tensor %s differs", w.Name)
+		assert.Equalf(t, w.Data, g.Data, "tensor %s differs", w.Name)
 	}
 	z, _ := f.Tensor("z")
-	if v, err := z.Float32(); err != nil || !slices.Equal(v, big) {
-		t.Errorf("z differs (%v)", err)
-	}
+	v, err := z.Float32()
+	require.NoError(t, err, "z differs")
+	assert.Equal(t, big, v, "z differs")
+
 	h, _ := f.Tensor("h")
-	if v, err := h.Float32(); err != nil || !slices.Equal(v, []float32{0.5, 1, -2}) {
-		t.Errorf("h = %v, %v", v, err)
-	}
+	v, err = h.Float32()
+	require.NoError(t, err)
+	assert.Equal(t, []float32{0.5, 1, -2}, v)
 }
 
 const mapMinFloats = 20_000 // three rows of these are above mapMin
@@ -200,13 +192,11 @@ func TestWriteRefuses(t *testing.T) {
 		`unknown dtype "F31"`:                 {{Name: "a", DType: "F31"}},
 		"has a negative dimension":            {{Name: "a", DType: "F32", Shape: []int{-1}}},
 	} {
-		if err := Write(path, tensors, nil); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("error %v, want one with %q", err, want)
-		}
+		err := Write(path, tensors, nil)
+		assert.ErrorContains(t, err, want)
 	}
-	if left, _ := os.ReadDir(filepath.Dir(path)); len(left) != 0 {
-		t.Errorf("left behind: %v", left)
-	}
+	left, _ := os.ReadDir(filepath.Dir(path))
+	assert.Empty(t, left, "left behind")
 }
 
 // TestHalf checks every finite binary16 against arithmetic: converting is exact.
@@ -237,30 +227,27 @@ func TestFloat32Conversions(t *testing.T) {
 	d := binary.LittleEndian.AppendUint64(nil, math.Float64bits(1e-3))
 	d = binary.LittleEndian.AppendUint64(d, math.Float64bits(-1e300))
 	v, err := Tensor{Name: "d", DType: "F64", Shape: []int{2}, Data: d}.Float32()
-	if err != nil || v[0] != 1e-3 || !math.IsInf(float64(v[1]), -1) {
-		t.Errorf("F64: %v, %v", v, err)
-	}
+	require.NoError(t, err, "F64")
+	assert.Equal(t, float32(1e-3), v[0], "F64")
+	assert.Truef(t, math.IsInf(float64(v[1]), -1), "F64: %v", v)
+
 	unaligned := append([]byte{9}, F32("", nil, []float32{1, 2}).Data...)[1:]
 	v, err = Tensor{Name: "u", DType: "F32", Shape: []int{2}, Data: unaligned}.Float32()
-	if err != nil || !slices.Equal(v, []float32{1, 2}) {
-		t.Errorf("unaligned: %v, %v", v, err)
-	}
-	if _, err := (Tensor{Name: "i", DType: "I64", Shape: []int{1}, Data: make([]byte, 8)}).Float32(); err == nil ||
-		err.Error() != "tensor i: dtype I64, want F32, F16, BF16 or F64" {
-		t.Errorf("I64: error %v", err)
-	}
+	require.NoError(t, err, "unaligned")
+	assert.Equal(t, []float32{1, 2}, v, "unaligned")
+
+	_, err = (Tensor{Name: "i", DType: "I64", Shape: []int{1}, Data: make([]byte, 8)}).Float32()
+	assert.EqualError(t, err, "tensor i: dtype I64, want F32, F16, BF16 or F64", "I64")
 }
 
 func TestOpenNamesTheFile(t *testing.T) {
 	dir := t.TempDir()
 	missing := filepath.Join(dir, "none.safetensors")
-	if _, err := Open(missing); err == nil ||
-		err.Error() != fmt.Sprintf("read %s: no such file or directory", missing) {
-		t.Errorf("missing file: error %v", err)
-	}
-	if _, err := Open(dir); err == nil || !strings.Contains(err.Error(), "want a regular file") {
-		t.Errorf("directory: error %v", err)
-	}
+	_, err := Open(missing)
+	assert.EqualError(t, err, fmt.Sprintf("read %s: no such file or directory", missing), "missing file")
+
+	_, err = Open(dir)
+	assert.ErrorContains(t, err, "want a regular file", "directory")
 }
 
 func FuzzParse(f *testing.F) {
@@ -277,28 +264,24 @@ func FuzzParse(f *testing.F) {
 		var tensors []Tensor
 		for _, name := range file.Names() {
 			ten, err := file.Tensor(name)
-			if err != nil {
-				t.Fatal(err)
+			require.NoError(t, err)
+			if v, err := ten.Float32(); err == nil {
+				require.Equalf(t, 8*len(ten.Data), len(v)*int(dtypes[ten.DType].bits),
+					"tensor %s: %d elements from %d bytes", name, len(v), len(ten.Data))
 			}
-			if v, err := ten.Float32(); err == nil && len(v)*int(dtypes[ten.DType].bits) != 8*len(ten.Data) {
-				t.Fatalf("tensor %s: %d elements from %d bytes", name, len(v), len(ten.Data))
-			}
+
 			tensors = append(tensors, ten)
 		}
 		// Accepted input must round-trip.
 		out, err := encode(tensors, file.Metadata())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		again, err := Parse("again", out)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, want := range tensors {
 			got, err := again.Tensor(want.Name)
-			if err != nil || !bytes.Equal(got.Data, want.Data) || !slices.Equal(got.Shape, want.Shape) {
-				t.Fatalf("tensor %s changed (%v)", want.Name, err)
-			}
+			require.NoErrorf(t, err, "tensor %s changed", want.Name)
+			require.Truef(t, bytes.Equal(got.Data, want.Data), "tensor %s changed", want.Name)
+			require.Truef(t, slices.Equal(got.Shape, want.Shape), "tensor %s changed", want.Name)
 		}
 	})
 }

@@ -4,8 +4,10 @@ import (
 	"math"
 	"os"
 	"path/filepath"
-	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestBF16(t *testing.T) {
@@ -16,17 +18,12 @@ func TestBF16(t *testing.T) {
 		{inf, inf}, {-inf, -inf}, {math.MaxFloat32, inf}, {math.SmallestNonzeroFloat32, 0},
 	} {
 		got, err := BF16("x", []int{1}, []float32{c.in}).Float32()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got[0] != c.want {
-			t.Errorf("%v rounds to %v, want %v", c.in, got[0], c.want)
-		}
+		require.NoError(t, err)
+		assert.Equalf(t, c.want, got[0], "%v", c.in)
 	}
 	got, err := BF16("x", []int{1}, []float32{float32(math.NaN())}).Float32()
-	if err != nil || got[0] == got[0] {
-		t.Errorf("NaN rounds to %v (%v), want NaN", got, err)
-	}
+	require.NoError(t, err)
+	assert.NotEqual(t, got[0], got[0])
 }
 
 func TestWriteModel(t *testing.T) {
@@ -35,27 +32,19 @@ func TestWriteModel(t *testing.T) {
 	tensors := []Tensor{F32("w", []int{2, 3}, data), BF16("v", []int{6}, data)}
 	tokenizer := map[string][]byte{"tokenizer_config.json": []byte("{}")}
 	for range 2 { // The second write overwrites the first.
-		if err := WriteModel(dir, []byte(`{"model_type":"t5"}`), tensors, tokenizer); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, WriteModel(dir, []byte(`{"model_type":"t5"}`), tensors, tokenizer))
 	}
 	m, err := OpenModel(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer m.Close()
 	for name, shape := range map[string][]int{"w": {2, 3}, "v": {6}} {
-		if got, err := m.Float32(name, shape...); err != nil || !slices.Equal(got, data) {
-			t.Errorf("%s is %v (%v), want %v", name, got, err, data)
-		}
+		got, err := m.Float32(name, shape...)
+		require.NoError(t, err, name)
+		assert.Equal(t, data, got, name)
 	}
-	if extra, err := os.ReadFile(filepath.Join(dir, "tokenizer_config.json")); err != nil || string(extra) != "{}" {
-		t.Errorf("tokenizer_config.json is %q (%v)", extra, err)
-	}
-	if err := os.WriteFile(filepath.Join(dir, "file"), nil, 0o666); err != nil {
-		t.Fatal(err)
-	}
-	if err := WriteModel(filepath.Join(dir, "file"), nil, nil, nil); err == nil {
-		t.Error("a model was written into a file")
-	}
+	extra, err := os.ReadFile(filepath.Join(dir, "tokenizer_config.json"))
+	require.NoError(t, err)
+	assert.Equal(t, "{}", string(extra))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "file"), nil, 0o666))
+	assert.Error(t, WriteModel(filepath.Join(dir, "file"), nil, nil, nil), "a model was written into a file")
 }

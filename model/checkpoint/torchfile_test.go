@@ -8,6 +8,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // torchDir holds files that PyTorch and PEFT wrote: see model/parity/README.md.
@@ -17,28 +20,22 @@ var torchDir = filepath.Join("..", "parity", "testdata", "torch")
 // aliased tensors.
 func TestTorchFile(t *testing.T) {
 	want, err := Open(filepath.Join(torchDir, "state.safetensors"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer want.Close()
 	for _, name := range []string{"state.bin", "protocol4.bin", "legacy.bin"} {
 		got, err := Open(filepath.Join(torchDir, name))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer got.Close()
-		if !slices.Equal(got.Names(), want.Names()) {
-			t.Errorf("%s: tensors %q, want %q", name, got.Names(), want.Names())
-		}
+		assert.Equal(t, want.Names(), got.Names(), name)
+
 		for _, tensor := range want.Names() {
 			w, err := want.Tensor(tensor)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			g, err := got.Tensor(tensor)
-			if err != nil || g.DType != w.DType || !slices.Equal(g.Shape, w.Shape) || !bytes.Equal(g.Data, w.Data) {
-				t.Errorf("%s: tensor %s is %+v (%v), want %+v", name, tensor, g, err, w)
-			}
+			require.NoErrorf(t, err, "%s: tensor %s", name, tensor)
+			assert.Equalf(t, w.DType, g.DType, "%s: tensor %s", name, tensor)
+			assert.Equalf(t, w.Shape, g.Shape, "%s: tensor %s", name, tensor)
+			assert.Equalf(t, w.Data, g.Data, "%s: tensor %s", name, tensor)
 		}
 	}
 }
@@ -47,9 +44,7 @@ func TestTorchFile(t *testing.T) {
 func TestTorchModel(t *testing.T) {
 	read := func(name string) []byte {
 		data, err := os.ReadFile(filepath.Join(torchDir, name))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return data
 	}
 	config := []byte(tinyConfig)
@@ -71,19 +66,12 @@ func TestTorchModel(t *testing.T) {
 	} {
 		files["config.json"] = config
 		inMemory, err := OpenModelFS(toFS(files), "memory")
-		if digest(t, inMemory, err) != sum {
-			t.Errorf("%s: the digest is not that of model.safetensors", form)
-		}
+		assert.Equalf(t, sum, digest(t, inMemory, err), "%s: the digest is not that of model.safetensors", form)
+
 		onDisk, err := OpenModel(write(t, files))
-		if digest(t, onDisk, err) != sum {
-			t.Errorf("%s: the digest on disk is not that of model.safetensors", form)
-		}
-		if onDisk.Has("lm_head.weight") {
-			t.Errorf("%s: the tied output projection is a tensor of its own", form)
-		}
-		if err := onDisk.Close(); err != nil {
-			t.Error(err)
-		}
+		assert.Equalf(t, sum, digest(t, onDisk, err), "%s: the digest on disk is not that of model.safetensors", form)
+		assert.Falsef(t, onDisk.Has("lm_head.weight"), "%s: the tied output projection is a tensor of its own", form)
+		assert.NoError(t, onDisk.Close())
 	}
 }
 
@@ -93,9 +81,8 @@ func TestTorchFileRefuses(t *testing.T) {
 		"nested.bin": `"state_dict" is a dictionary, want a tensor`,
 	} {
 		_, err := Open(filepath.Join(torchDir, name))
-		if err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), name) {
-			t.Errorf("%s: error %v, want one with %q", name, err, want)
-		}
+		require.ErrorContains(t, err, want, name)
+		assert.ErrorContains(t, err, name)
 	}
 
 	// Archives that PyTorch would not write.
@@ -131,8 +118,11 @@ func TestTorchFileRefuses(t *testing.T) {
 		{"python 2", "\x80\x01}.", eight, zip.Store, "protocol 1, want 2 to 5"},
 	} {
 		_, err := parseWeights(c.name, archive(t, c.pickle, c.data, c.method))
-		if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
-			t.Errorf("%s: error %v, want one with %q", c.name, err, c.want)
+		if c.want == "" {
+			assert.NoError(t, err, c.name)
+		}
+		if c.want != "" {
+			assert.ErrorContains(t, err, c.want, c.name)
 		}
 	}
 }
@@ -140,13 +130,10 @@ func TestTorchFileRefuses(t *testing.T) {
 // TestLegacyFile checks that truncated or inconsistent pre-1.6 files are rejected.
 func TestLegacyFile(t *testing.T) {
 	data, err := os.ReadFile(filepath.Join(torchDir, "legacy.bin"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for n := len(legacyMagic); n < len(data); n++ {
-		if _, err := parseWeights("cut.bin", data[:n]); err == nil {
-			t.Fatalf("the first %d of %d bytes: no error", n, len(data))
-		}
+		_, err := parseWeights("cut.bin", data[:n])
+		require.Errorf(t, err, "the first %d of %d bytes: no error", n, len(data))
 	}
 	for _, c := range []struct{ from, to, want string }{
 		{"\x80\x02M\xe9\x03.", "\x80\x02M\xea\x03.", "has the protocol version 1002, want 1001"},
@@ -156,9 +143,7 @@ func TestLegacyFile(t *testing.T) {
 	} {
 		changed := strings.Replace(string(data), c.from, c.to, 1)
 		_, err := parseWeights("changed.bin", []byte(changed))
-		if err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%q for %q: error %v, want one with %q", c.to, c.from, err, c.want)
-		}
+		assert.ErrorContainsf(t, err, c.want, "%q for %q", c.to, c.from)
 	}
 }
 
@@ -175,13 +160,9 @@ func archive(t testing.TB, pickle, data string, method uint16) []byte {
 		if err == nil {
 			_, err = out.Write([]byte(f.data))
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 	}
-	if err := w.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, w.Close())
 	return b.Bytes()
 }
 
@@ -189,9 +170,7 @@ func archive(t testing.TB, pickle, data string, method uint16) []byte {
 func FuzzTorchFile(f *testing.F) {
 	for _, name := range []string{"state.bin", "protocol4.bin", "evil.bin", "nested.bin", "legacy.bin"} {
 		data, err := os.ReadFile(filepath.Join(torchDir, name))
-		if err != nil {
-			f.Fatal(err)
-		}
+		require.NoError(f, err)
 		f.Add(data)
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
@@ -210,15 +189,11 @@ func FuzzTorchFile(f *testing.F) {
 func FuzzPickle(f *testing.F) {
 	for _, name := range []string{"state.bin", "protocol4.bin", "evil.bin", "nested.bin"} {
 		r, err := zip.OpenReader(filepath.Join(torchDir, name))
-		if err != nil {
-			f.Fatal(err)
-		}
+		require.NoError(f, err)
 		for _, z := range r.File {
 			if strings.HasSuffix(z.Name, "data.pkl") {
 				data, err := readZip(z, maxPickle)
-				if err != nil {
-					f.Fatal(err)
-				}
+				require.NoError(f, err)
 				f.Add(data)
 			}
 		}
@@ -236,12 +211,10 @@ func FuzzPickle(f *testing.F) {
 func readAll(t *testing.T, f *File, size int) {
 	for _, name := range f.Names() {
 		tensor, err := f.Tensor(name)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		want, err := byteSize(tensor.DType, tensor.Shape)
-		if err != nil || uint64(len(tensor.Data)) != want || len(tensor.Data) > size {
-			t.Fatalf("tensor %s %v has %d bytes, want %d (%v)", name, tensor.Shape, len(tensor.Data), want, err)
-		}
+		require.NoErrorf(t, err, "tensor %s", name)
+		require.Equalf(t, want, uint64(len(tensor.Data)), "tensor %s", name)
+		require.LessOrEqualf(t, len(tensor.Data), size, "tensor %s", name)
 	}
 }

@@ -12,6 +12,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 )
 
 type transportFunc func(*http.Request) *http.Response
@@ -29,9 +31,8 @@ func FuzzResponses(f *testing.F) {
 		c := &Client{Endpoint: "https://hub.test", Token: "secret", Pause: 1, Logger: slog.New(slog.DiscardHandler)}
 		c.HTTP = &http.Client{Transport: transportFunc(func(r *http.Request) *http.Response {
 			sent := r.Header.Get("Authorization") == "Bearer secret"
-			if sent != home.MatchString(r.URL.Scheme+"://"+r.URL.Host) {
-				t.Errorf("%s: token sent: %v", r.URL, sent)
-			}
+			assert.Equalf(t, home.MatchString(r.URL.Scheme+"://"+r.URL.Host), sent, "%s: token sent", r.URL)
+
 			if r.Response == nil {
 				return &http.Response{StatusCode: 302, Header: http.Header{"Location": {location}}, Body: http.NoBody}
 			}
@@ -39,9 +40,7 @@ func FuzzResponses(f *testing.F) {
 		})}
 		_, files, _ := c.Files(t.Context(), Repo{Kind: Models, Name: "org/t5"})
 		for _, name := range files {
-			if !filepath.IsLocal(name) {
-				t.Errorf("file %q is outside the repository", name)
-			}
+			assert.Truef(t, filepath.IsLocal(name), "file %q is outside the repository", name)
 		}
 	})
 }
@@ -70,9 +69,7 @@ func FuzzModelDownload(f *testing.F) {
 		_, _ = c.Model(t.Context(), Repo{Kind: Models, Name: "org/t5"}, false)
 		entries, _ := os.ReadDir(dir)
 		for _, e := range entries {
-			if e.Name() != "hub" {
-				t.Errorf("%s was written outside the cache", e.Name())
-			}
+			assert.Equalf(t, "hub", e.Name(), "%s was written outside the cache", e.Name())
 		}
 	})
 }

@@ -16,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
 	"github.com/dptune/dpt/model/hub/hubtest"
@@ -41,12 +43,10 @@ func TestUnsupportedModelIsRejectedBeforeItsWeights(t *testing.T) {
 	})
 	r, _ := Parse(Models, "o/n")
 	_, err := clientOf(t, h).Model(t.Context(), r, false)
-	if err == nil || !strings.Contains(err.Error(), `model_type is "bart"`) {
-		t.Errorf("got %v, want an error about model_type", err)
-	}
-	if asked, _ := h.Since(0); strings.Contains(fmt.Sprint(asked), "safetensors") {
-		t.Errorf("requested %q, want no weights", asked)
-	}
+	assert.ErrorContains(t, err, `model_type is "bart"`, "want an error about model_type")
+
+	asked, _ := h.Since(0)
+	assert.NotContainsf(t, fmt.Sprint(asked), "safetensors", "requested %q, want no weights", asked)
 }
 
 // Every checkpoint format is downloaded intact, cached, and updated only on request.
@@ -72,56 +72,52 @@ func TestModel(t *testing.T) {
 			c := clientOf(t, h)
 			c.Token, h.Token = "secret", "secret"
 			r, err := Parse(Models, "o/n")
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			dir, err := c.Model(t.Context(), r, false)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			entries, err := os.ReadDir(dir)
-			if err != nil || len(entries) != len(want)+2 {
-				t.Errorf("%d files (%v), want the weights, config.json and the tokenizer", len(entries), err)
-			}
+			require.NoError(t, err)
+			assert.Len(t, entries, len(want)+2, "config.json and the tokenizer")
+
 			for _, e := range entries {
 				got, err := os.ReadFile(filepath.Join(dir, e.Name()))
-				if err != nil || !bytes.Equal(got, files[e.Name()]) {
-					t.Errorf("%s has %d bytes (%v), want %d", e.Name(), len(got), err, len(files[e.Name()]))
-				}
+				require.NoError(t, err)
+				assert.Equal(t, files[e.Name()], got)
 			}
-			if origin, ok := Origin(dir); !ok || origin.String() != "o/n@"+hubtest.Commit1 {
-				t.Errorf("%s is of %v, want o/n at %s", dir, origin, hubtest.Commit1)
-			}
-			if found, err := InCache(filepath.Dir(filepath.Dir(dir))); err != nil || found != dir {
-				t.Errorf("the repository's directory leads to %s (%v), want %s", found, err, dir)
-			}
+			origin, ok := Origin(dir)
+			assert.True(t, ok, dir)
+			assert.Equal(t, "o/n@"+hubtest.Commit1, origin.String(), dir)
+
+			found, err := InCache(filepath.Dir(filepath.Dir(dir)))
+			require.NoError(t, err)
+			assert.Equal(t, dir, found)
 
 			// Cached files need no requests, and an update downloads only changed files.
 			_, before := h.Since(0)
-			if again, err := c.Model(t.Context(), r, false); err != nil || again != dir {
-				t.Errorf("the second time: %s (%v), want %s", again, err, dir)
-			}
-			if asked, _ := h.Since(before); len(asked) > 0 {
-				t.Errorf("the second call requested %q, want no requests", asked)
-			}
+			again, err := c.Model(t.Context(), r, false)
+			require.NoError(t, err, "the second time")
+			assert.Equal(t, dir, again, "the second time")
+
+			asked, _ := h.Since(before)
+			assert.Empty(t, asked, "the second call requested, want no requests")
+
 			h.Mu.Lock()
 			h.Commit, h.Files["config.json"] = hubtest.Commit2, []byte(config+" ")
 			h.Mu.Unlock()
 			newer, err := c.Model(t.Context(), r, true)
-			if err != nil || filepath.Base(newer) != hubtest.Commit2 {
-				t.Fatalf("the newest: %s (%v), want that of %s", newer, err, hubtest.Commit2)
-			}
-			asked, _ := h.Since(before)
+			require.NoError(t, err, "the newest")
+			require.Equal(t, hubtest.Commit2, filepath.Base(newer), "the newest")
+
+			asked, _ = h.Since(before)
 			asked = slices.DeleteFunc(asked, func(s string) bool { return !strings.HasPrefix(s, "GET /o") })
-			if len(asked) != 1 {
-				t.Errorf("%q were downloaded again, want only config.json", asked)
-			}
+			assert.Lenf(t, asked, 1, "%q were downloaded again, want only config.json", asked)
+
 			c.Offline, c.Endpoint = true, "http://127.0.0.1:1"
 			for revision, want := range map[string]string{"": newer, hubtest.Commit1: dir} {
 				r.Revision = revision
-				if got, err := c.Model(t.Context(), r, true); err != nil || got != want {
-					t.Errorf("offline, %s is in %s (%v), want %s", r, got, err, want)
-				}
+				got, err := c.Model(t.Context(), r, true)
+				require.NoErrorf(t, err, "offline, %s", r)
+				assert.Equalf(t, want, got, "offline, %s", r)
 			}
 		})
 	}
@@ -207,27 +203,24 @@ func TestFaults(t *testing.T) {
 			client := clientOf(t, h)
 			dir, err := client.Model(t.Context(), r, false)
 			if c.want != "" {
-				if err == nil || !strings.Contains(err.Error(), c.want) {
-					t.Fatalf("%v, want an error with %q", err, c.want)
-				}
+				require.ErrorContains(t, err, c.want)
+
 				client.Offline = true
-				if _, err := client.Model(t.Context(), r, false); !errors.Is(err, errOffline) {
-					t.Errorf("offline: %v, want %v", err, errOffline)
-				}
+				_, err := client.Model(t.Context(), r, false)
+				assert.ErrorIs(t, err, errOffline, "offline")
+
 				return
 			}
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			got, err := os.ReadFile(filepath.Join(dir, "model.safetensors"))
-			if err != nil || !bytes.Equal(got, weights(1)) {
-				t.Errorf("%d bytes of weights (%v), want %d", len(got), err, len(weights(1)))
-			}
+			require.NoError(t, err)
+			assert.Equal(t, weights(1), got)
+
 			if name == "cut connections" {
 				all, _ := h.Since(0)
-				if last := all[len(all)-1]; !strings.HasSuffix(last, "bytes=150000-") {
-					t.Errorf("the last request is %q, want one for the missing range", last)
-				}
+				last := all[len(all)-1]
+				assert.Truef(t, strings.HasSuffix(last, "bytes=150000-"),
+					"the last request is %q, want one for the missing range", last)
 			}
 		})
 	}
@@ -249,43 +242,32 @@ func TestData(t *testing.T) {
 	c := clientOf(t, h)
 	r := Repo{Kind: Datasets, Name: "o/n"}
 	dir := t.TempDir()
-	if err := c.Data(t.Context(), r, dir, nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, c.Data(t.Context(), r, dir, nil))
 	for name, want := range map[string][]byte{
 		"cb/train-00001-of-00002.parquet":      weights(2),
 		"cb/validation-00000-of-00001.parquet": []byte("small"),
 		"rte/test-00000-of-00001.parquet":      weights(3),
 	} {
-		if got, err := os.ReadFile(filepath.Join(dir, name)); err != nil || !bytes.Equal(got, want) {
-			t.Errorf("%s has %d bytes (%v), want %d", name, len(got), err, len(want))
-		}
+		got, err := os.ReadFile(filepath.Join(dir, name))
+		require.NoError(t, err, name)
+		assert.Equal(t, want, got, name)
 	}
 	_, before := h.Since(0)
-	if err := c.Data(t.Context(), r, dir, []string{"cb"}); err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, c.Data(t.Context(), r, dir, []string{"cb"}))
+
 	asked, _ := h.Since(before)
-	if slices.ContainsFunc(asked, func(s string) bool { return strings.HasPrefix(s, "GET /datasets") }) {
-		t.Errorf("the second call requested %q, want no file", asked)
-	}
-	if err := c.Data(t.Context(), r, dir, []string{"wic"}); err == nil || !strings.Contains(err.Error(), "cb, rte") {
-		t.Errorf("unknown subset: got %v, want a list of the available subsets", err)
-	}
+	assert.Falsef(t, slices.ContainsFunc(asked, func(s string) bool { return strings.HasPrefix(s, "GET /datasets") }),
+		"the second call requested %q, want no file", asked)
+
+	err := c.Data(t.Context(), r, dir, []string{"wic"})
+	assert.ErrorContains(t, err, "cb, rte", "unknown subset, want a list of the available subsets")
+
 	// A complete earlier download works offline.
 	c.Offline = true
-	if err := c.Data(t.Context(), r, dir, []string{"cb"}); err != nil {
-		t.Errorf("offline with all files cached: %v", err)
-	}
-	if err := c.Data(t.Context(), r, dir, []string{"rte"}); !errors.Is(err, errOffline) {
-		t.Errorf("offline with an uncached subset: %v, want %v", err, errOffline)
-	}
-	if err := os.Remove(filepath.Join(dir, "cb/validation-00000-of-00001.parquet")); err != nil {
-		t.Fatal(err)
-	}
-	if err := c.Data(t.Context(), r, dir, []string{"cb"}); !errors.Is(err, errOffline) {
-		t.Errorf("offline with a deleted file: %v, want %v", err, errOffline)
-	}
+	assert.NoError(t, c.Data(t.Context(), r, dir, []string{"cb"}), "offline with all files cached")
+	assert.ErrorIs(t, c.Data(t.Context(), r, dir, []string{"rte"}), errOffline, "offline with an uncached subset")
+	require.NoError(t, os.Remove(filepath.Join(dir, "cb/validation-00000-of-00001.parquet")))
+	assert.ErrorIs(t, c.Data(t.Context(), r, dir, []string{"cb"}), errOffline, "offline with a deleted file")
 
 	// Download one subset from the Parquet conversion branch.
 	got := partsOf([]string{
@@ -298,9 +280,7 @@ func TestData(t *testing.T) {
 		{"default/train/0001.parquet", "default", "train", 1, 2},
 		{"default/partial-test/0000.parquet", "default", "test", 0, 1},
 	}
-	if !slices.Equal(got, want) {
-		t.Errorf("parts %v, want %v", got, want)
-	}
+	assert.Equal(t, want, got)
 }
 
 func TestNames(t *testing.T) {
@@ -319,8 +299,9 @@ func TestNames(t *testing.T) {
 	} {
 		r, err := Parse(Models, name)
 		got := r.folder() + " " + r.revision()
-		if (err != nil) != (want == "") || err == nil && got != want {
-			t.Errorf("%q is %q (%v), want %q", name, got, err, want)
+		assert.Equalf(t, want == "", err != nil, "%q (%v), want %q", name, err, want)
+		if err == nil {
+			assert.Equalf(t, want, got, "%q", name)
 		}
 	}
 }
@@ -332,37 +313,34 @@ func TestFromEnvironment(t *testing.T) {
 		t.Setenv(name, "")
 	}
 	t.Setenv("HF_HOME", home)
-	if err := os.WriteFile(filepath.Join(home, "token"), []byte("abc\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(filepath.Join(home, "token"), []byte("abc\n"), 0o600))
 	c, err := FromEnvironment(slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if c.Token != "abc" || c.Cache != filepath.Join(home, "hub") || c.Offline ||
-		c.Endpoint != "https://huggingface.co" {
-		t.Errorf("token %q, cache %s, offline %v, endpoint %s", c.Token, c.Cache, c.Offline, c.Endpoint)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, "abc", c.Token)
+	assert.Equal(t, filepath.Join(home, "hub"), c.Cache)
+	assert.Falsef(t, c.Offline, "offline %v", c.Offline)
+	assert.Equal(t, "https://huggingface.co", c.Endpoint)
+
 	t.Setenv("HF_ENDPOINT", "mirror:80")
-	if _, err := FromEnvironment(nil); err == nil || !strings.Contains(err.Error(), "HF_ENDPOINT has no scheme") {
-		t.Errorf("got %v, want an error that names the variable", err)
-	}
+	_, err = FromEnvironment(nil)
+	assert.ErrorContains(t, err, "HF_ENDPOINT has no scheme", "want an error that names the variable")
+
 	t.Setenv("HF_ENDPOINT", "http://mirror/")
 	t.Setenv("HF_HUB_OFFLINE", "1")
 	t.Setenv("HF_TOKEN", "def")
 	t.Setenv("HF_HUB_CACHE", "/c")
-	if c, err = FromEnvironment(slog.New(slog.DiscardHandler)); err != nil {
-		t.Fatal(err)
-	}
-	if c.Token != "def" || c.Cache != "/c" || !c.Offline || c.Endpoint != "http://mirror" {
-		t.Errorf("token %q, cache %s, offline %v, endpoint %s", c.Token, c.Cache, c.Offline, c.Endpoint)
-	}
-	if _, err := c.Model(t.Context(), Repo{Kind: Models, Name: "o/n"}, false); !errors.Is(err, errOffline) {
-		t.Errorf("offline: %v", err)
-	}
-	if _, err := os.Stat("/c"); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("looking leaves a cache: %v", err)
-	}
+	c, err = FromEnvironment(slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	assert.Equal(t, "def", c.Token)
+	assert.Equal(t, "/c", c.Cache)
+	assert.Truef(t, c.Offline, "offline %v", c.Offline)
+	assert.Equal(t, "http://mirror", c.Endpoint)
+
+	_, err = c.Model(t.Context(), Repo{Kind: Models, Name: "o/n"}, false)
+	assert.ErrorIs(t, err, errOffline, "offline")
+
+	_, err = os.Stat("/c")
+	assert.ErrorIs(t, err, fs.ErrNotExist, "looking leaves a cache")
 }
 
 // A process that waited for another one's download must not replace the link, even briefly.
@@ -371,13 +349,11 @@ func TestLinkKeepsValidLink(t *testing.T) {
 	blob, path := filepath.Join(dir, "blob"), filepath.Join(dir, "config.json")
 	// The second name keeps the link's inode from being reused.
 	first := filepath.Join(dir, "first")
-	if err := errors.Join(os.WriteFile(blob, nil, 0o600), link(blob, path),
-		unix.Linkat(unix.AT_FDCWD, path, unix.AT_FDCWD, first, 0), link(blob, path)); err != nil {
-		t.Fatal(err)
-	}
+	err := errors.Join(os.WriteFile(blob, nil, 0o600), link(blob, path),
+		unix.Linkat(unix.AT_FDCWD, path, unix.AT_FDCWD, first, 0), link(blob, path))
+	require.NoError(t, err)
 	before, err1 := os.Lstat(first)
 	after, err2 := os.Lstat(path)
-	if err := errors.Join(err1, err2); err != nil || !os.SameFile(before, after) {
-		t.Errorf("the link was replaced (error %v)", err)
-	}
+	require.NoError(t, errors.Join(err1, err2))
+	assert.True(t, os.SameFile(before, after))
 }

@@ -4,6 +4,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/portable"
 	"github.com/dptune/dpt/model/internal/enginetest"
@@ -25,17 +28,14 @@ func TestMeasures(t *testing.T) {
 	defer m.Close()
 	none := m.Isolate()
 	none.Run(time.Millisecond)
-	if median, fastest := none.Limits(); median != 0 || fastest != 0 {
-		t.Error("a limit before any product ran")
-	}
+	median, fastest := none.Limits()
+	assert.Zero(t, median, "a limit before any product ran")
+	assert.Zero(t, fastest, "a limit before any product ran")
+
 	w, err := m.NewLinear(engine.LinearSpec{In: 8, Weights: [][]float32{make([]float32, 8*6)}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	heads, err := m.NewHeads(2, 8, make([]float32, 6*8))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	ws := m.NewWorkspace()
 	x := ws.Tensor(engine.Narrow, 10, 8)
 	m.Zero(x)
@@ -57,9 +57,8 @@ func TestMeasures(t *testing.T) {
 
 	var got []meter.Entry
 	for _, e := range m.Entries() {
-		if e.Time < 0 {
-			t.Errorf("%s %s took %v", e.Part, e.Kind, e.Time)
-		}
+		assert.GreaterOrEqualf(t, e.Time, time.Duration(0), "%s %s", e.Part, e.Kind)
+
 		e.Time = 0
 		got = append(got, e)
 	}
@@ -69,34 +68,29 @@ func TestMeasures(t *testing.T) {
 		{Part: "two", Kind: meter.Linear, Calls: 2, FLOPs: 2*10*8*6 + 2*10*6*8},
 		{Part: "two", Kind: meter.Attention, Calls: 1, FLOPs: 2 * 2 * 20 * 10 * 8},
 	}
-	if len(got) != len(want) {
-		t.Fatalf("entries %+v, want %+v", got, want)
-	}
+	require.Len(t, got, len(want))
+
 	for i := range want {
-		if got[i] != want[i] {
-			t.Errorf("entry %d is %+v, want %+v", i, got[i], want[i])
-		}
+		assert.Equalf(t, want[i], got[i], "entry %d", i)
 	}
-	if total := m.FLOPs(); total != 4*960+6400 {
-		t.Errorf("%v FLOPs in all, want %v", total, 4*960+6400)
-	}
-	if peak, want := m.PeakElems(), 80+60+160+20+160; peak != want {
-		t.Errorf("at most %d numbers at once, want %d", peak, want)
-	}
+	assert.Equal(t, float64(4*960+6400), m.FLOPs())
+	assert.Equal(t, 80+60+160+20+160, m.PeakElems())
+
 	isolated := m.Isolate()
 	for range 2 {
 		isolated.Run(time.Millisecond)
 	}
-	if median, fastest := isolated.Limits(); !(median > 0) || fastest < median {
-		t.Errorf("limits %v by medians and %v by the fastest times, want more than 0 and no less", median, fastest)
-	}
-	if total := m.FLOPs(); total != 4*960+6400 {
-		t.Errorf("%v FLOPs in all after isolated runs, want %v as before", total, 4*960+6400)
-	}
+	median, fastest = isolated.Limits()
+	assert.Positive(t, median)
+	assert.GreaterOrEqual(t, fastest, median)
+
+	total := m.FLOPs()
+	assert.Equalf(t, float64(4*960+6400), total, "%v FLOPs in all after isolated runs", total)
+
 	m.Reset()
-	if len(m.Entries()) != 0 || m.FLOPs() != 0 || m.PeakElems() != 81 {
-		t.Errorf("after Reset: %v, %v FLOPs, %d numbers", m.Entries(), m.FLOPs(), m.PeakElems())
-	}
+	assert.Empty(t, m.Entries(), "after Reset")
+	assert.Zero(t, m.FLOPs(), "after Reset")
+	assert.Equal(t, 81, m.PeakElems(), "after Reset")
 }
 
 // masker is an engine that claims to skip zeros.
@@ -111,9 +105,7 @@ func TestSparseMatmuls(t *testing.T) {
 	m := meter.New(masker{portable.New[float32](1)})
 	defer m.Close()
 	w, err := m.NewLinear(engine.LinearSpec{In: 4, Weights: [][]float32{make([]float32, 16)}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	ws := m.NewWorkspace()
 	x, y, positive := ws.Tensor(engine.Wide, 1, 4), ws.Tensor(engine.Wide, 1, 4), ws.Mask(1, 4)
 	m.Zero(y)
@@ -123,7 +115,5 @@ func TestSparseMatmuls(t *testing.T) {
 	m.LinearBackwardMasked(x, y, w, positive)
 	m.ReLUBackward(x, x, positive)
 	m.LinearBackward(y, x, w, false)
-	if got := m.FLOPs(); got != 32 {
-		t.Errorf("got %v FLOPs, want the first matmul's 32", got)
-	}
+	assert.Equal(t, 32.0, m.FLOPs(), "want the first matmul's 32")
 }

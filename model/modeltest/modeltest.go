@@ -14,6 +14,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/internal/gauss"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/t5"
@@ -76,9 +78,7 @@ func write(dir string, c t5.Config, weights []checkpoint.Tensor) error {
 func Dir(tb testing.TB) string {
 	tb.Helper()
 	dir := tb.TempDir()
-	if err := write(dir, config(), cachedTensors()); err != nil {
-		tb.Fatal(err)
-	}
+	require.NoError(tb, write(dir, config(), cachedTensors()))
 	return dir
 }
 
@@ -88,9 +88,7 @@ func DirWithVocabulary(tb testing.TB, n int) string {
 	dir := tb.TempDir()
 	c := config()
 	c.VocabSize = n
-	if err := write(dir, c, tensors(c)); err != nil {
-		tb.Fatal(err)
-	}
+	require.NoError(tb, write(dir, c, tensors(c)))
 	return dir
 }
 

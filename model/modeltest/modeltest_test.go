@@ -4,6 +4,9 @@ import (
 	"encoding/hex"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
@@ -18,32 +21,22 @@ const digest = "78ed97e3a0c6adbd268460d02ece4ab084c1033fc802361a41008d41b16f25e2
 func TestDir(t *testing.T) {
 	dir := Dir(t)
 	m, err := checkpoint.OpenModel(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer m.Close()
 	sum, err := model.Digest(m)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got := hex.EncodeToString(sum[:]); got != digest {
-		t.Errorf("the model's digest is %s, want %s", got, digest)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, digest, hex.EncodeToString(sum[:]), "the model's digest")
+
 	c, err := t5.ParseConfig(m.Config())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := nn.Check(c, m); err != nil {
-		t.Error(err)
-	}
-	if c.DModel != DModel || c.VocabSize != VocabSize || m.Has("lm_head.weight") {
-		t.Errorf("d_model %d, vocabulary %d, tied %v; want %d, %d and tied",
-			c.DModel, c.VocabSize, !m.Has("lm_head.weight"), DModel, VocabSize)
-	}
+	require.NoError(t, err)
+	assert.NoError(t, nn.Check(c, m))
+	assert.Equal(t, DModel, c.DModel)
+	assert.Equal(t, VocabSize, c.VocabSize)
+	assert.False(t, m.Has("lm_head.weight"))
+
 	tok, err := tokenizer.Open(dir)
-	if err != nil || tok.VocabSize() != VocabSize {
-		t.Errorf("tokenizer %v (%v), want one of %d ids", tok, err, VocabSize)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, VocabSize, tok.VocabSize())
 }
 
 func BenchmarkTensors(b *testing.B) {

@@ -1,8 +1,9 @@
 package nn
 
 import (
-	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 )
 
 func TestPasses(t *testing.T) {
@@ -25,8 +26,6 @@ func TestPasses(t *testing.T) {
 			lo = plan.passEnd(lo, len(c.sizes), func(i int) int { return c.sizes[i] })
 			ends = append(ends, lo)
 		}
-		if !slices.Equal(ends, c.ends) {
-			t.Errorf("%v within %d: passes end at %v, want %v", c.sizes, c.limit, ends, c.ends)
-		}
+		assert.Equalf(t, c.ends, ends, "%v within %d: passes end at", c.sizes, c.limit)
 	}
 }

@@ -5,6 +5,9 @@ import (
 	"math"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
 )
@@ -17,9 +20,7 @@ func newObjective(t *testing.T, head, multi bool, labels ...string) Objective {
 		config.Labels = append(config.Labels, dataset.Label{Data: label})
 	}
 	task, err := dataset.NewTask(config)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	enc := Encoder{Tokenizer: tokenizer.NewByteLevel(0), MaxSource: 3, MaxTarget: 2}
 	return New(Select(task, head), enc, task, dataset.DPT)
 }
@@ -66,18 +67,14 @@ func TestObjectives(t *testing.T) {
 			c.o.Decode(c.output), c.o.Predict(c.output, losses))
 		want := fmt.Sprint([]int{100, 101, 1}, []int{102, 103}, c.target, c.target, nil, c.choices, c.maxNew,
 			c.terms, nil, true, c.e.Target) + c.prediction
-		if got != want {
-			t.Errorf("%s:\ngot  %s\nwant %s", name, got, want)
-		}
+		assert.Equal(t, want, got, name)
 	}
-	if _, err := newObjective(t, true, false, "a", "b").ParseTarget("c"); err == nil {
-		t.Error("a classifier accepted a target that is not a label")
-	}
+	_, err := newObjective(t, true, false, "a", "b").ParseTarget("c")
+	assert.Error(t, err, "a classifier accepted a target that is not a label")
 }
 
 func TestProbabilitiesDoNotUnderflow(t *testing.T) {
 	got := mostProbable([]string{"a", "b"}, []float64{1000 + math.Log(3), 1000})
-	if got.Label != "b" || !(math.Abs(got.Probability()-0.75) < 1e-9) {
-		t.Errorf("got %+v, want b with probability 0.75", got)
-	}
+	assert.Equal(t, "b", got.Label)
+	assert.Less(t, math.Abs(got.Probability()-0.75), 1e-9)
 }

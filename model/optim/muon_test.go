@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"gonum.org/v1/gonum/mat"
 
 	"github.com/dptune/dpt/internal/gauss"
@@ -51,9 +53,8 @@ func TestMuonMatchesReference(t *testing.T) {
 			polar.Scale(0.25*lr*math.Sqrt(float64(rows*cols))/mat.Norm(&polar, 2), &polar)
 			want.Scale(1-lr*decay, want)
 			want.Sub(want, &polar)
-			if _, err := newMuon(lr).Update(s, grad, 1, Group{rows * cols, lr, cols}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := newMuon(lr).Update(s, grad, 1, Group{rows * cols, lr, cols})
+			require.NoError(t, err)
 		}
 		if got := dense(rows, cols, s.Params); !mat.EqualApprox(got, want, 1e-4) {
 			t.Errorf("%d×%d: got\n%v\nwant\n%v", rows, cols, mat.Formatted(got), mat.Formatted(want))
@@ -72,9 +73,8 @@ func TestMuonDoesNotAmplifyNoise(t *testing.T) {
 		}
 		_, err := newMuon(1).Update(s, grad, 1, Group{rows * cols, 1, cols})
 		got, want := GlobalNorm(s.Params), 0.25*math.Sqrt(float64(rank*cols))
-		if err != nil || math.Abs(got-want) > 1e-3 {
-			t.Errorf("rank %d: got an update of norm %v (%v), want %v", rank, got, err, want)
-		}
+		require.NoErrorf(t, err, "rank %d", rank)
+		assert.InDeltaf(t, want, got, 1e-3, "rank %d", rank)
 	}
 }
 
@@ -85,14 +85,10 @@ func TestMuonDeterminism(t *testing.T) {
 	for step := range 30 {
 		grad := normal(fmt.Sprint("grad", step), 70)
 		_, err := newMuon(1).Update(s, grad, 1, Group{48, 1, 4}, Group{12, 1, 3}, Group{10, 0.1, 0})
-		if _, errAdam := NewAdamW(0.1, 0.01).Update(adam, grad[60:], 1); err != nil || errAdam != nil {
-			t.Fatal(err, errAdam)
-		}
+		_, errAdam := NewAdamW(0.1, 0.01).Update(adam, grad[60:], 1)
+		require.NoError(t, err)
+		require.NoError(t, errAdam)
 	}
-	if !slices.Equal(s.Params[60:], adam.Params) {
-		t.Errorf("got %v outside the factors, want AdamW's %v", s.Params[60:], adam.Params)
-	}
-	if got, want := fmt.Sprintf("%.8x", s.Digest()), "9df1a24ec42719d8"; got != want {
-		t.Errorf("got the digest %s, want %s", got, want)
-	}
+	assert.Equal(t, adam.Params, s.Params[60:])
+	assert.Equal(t, "9df1a24ec42719d8", fmt.Sprintf("%.8x", s.Digest()))
 }

@@ -7,8 +7,10 @@ import (
 	"math"
 	"os"
 	"slices"
-	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 type goldens struct {
@@ -35,13 +37,9 @@ type goldens struct {
 func readGoldens(t *testing.T) goldens {
 	t.Helper()
 	data, err := os.ReadFile("testdata/goldens.json")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var g goldens
-	if err := json.Unmarshal(data, &g); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal(data, &g))
 	return g
 }
 
@@ -53,23 +51,23 @@ func TestAdamWGoldens(t *testing.T) {
 			a := Config{LR: c.LR, Beta1: c.Beta1, Beta2: c.Beta2, Epsilon: c.Eps, WeightDecay: c.WeightDecay}
 			sched := Linear{Warmup: c.Warmup, Total: c.Total}
 			s := NewState(slices.Clone(c.Init))
-			if len(c.Steps) < 20 {
-				t.Fatalf("%d steps, want 20 or more", len(c.Steps))
-			}
+			require.GreaterOrEqual(t, len(c.Steps), 20, "want 20 or more")
+
 			worst := 0.0
 			for i, step := range c.Steps {
 				g := slices.Clone(step.Grad)
 				norm := ClipGlobalNorm(g, c.MaxNorm)
-				if step.Norm != nil && relative(norm, *step.Norm) > 1e-6 {
-					t.Fatalf("step %d: norm %v, want %v", i, norm, *step.Norm)
+				if step.Norm != nil {
+					require.LessOrEqualf(t, relative(norm, *step.Norm), 1e-6,
+						"step %d: norm %v, want %v", i, norm, *step.Norm)
 				}
+
 				f := sched.Factor(int64(i))
-				if relative(f, step.Factor) > 1e-12 {
-					t.Fatalf("step %d: factor %v, want %v", i, f, step.Factor)
-				}
-				if _, err := a.Update(s, g, f); err != nil {
-					t.Fatal(err)
-				}
+				require.LessOrEqualf(t, relative(f, step.Factor), 1e-12,
+					"step %d: factor %v, want %v", i, f, step.Factor)
+
+				_, err := a.Update(s, g, f)
+				require.NoError(t, err)
 				for _, p := range []struct {
 					name      string
 					got, want []float32
@@ -86,9 +84,8 @@ func TestAdamWGoldens(t *testing.T) {
 					}
 				}
 			}
-			if s.Step != int64(len(c.Steps)) {
-				t.Errorf("step %d, want %d", s.Step, len(c.Steps))
-			}
+			assert.Equalf(t, int64(len(c.Steps)), s.Step, "want %d", len(c.Steps))
+
 			t.Logf("largest relative difference %.2g", worst)
 		})
 	}
@@ -121,37 +118,34 @@ func TestWarmupSteps(t *testing.T) {
 		{0.1, 1000, 100}, {0.1, 19, 1}, {0, 50, 0}, {1, 50, 50}, {2, 50, 2}, {500.9, 50, 500}, {0.3, 10, 3},
 		{0.7, 10, 7},
 	} {
-		if got := WarmupSteps(c.w, c.total); got != c.want {
-			t.Errorf("WarmupSteps(%v, %d) = %d, want %d", c.w, c.total, got, c.want)
-		}
+		assert.Equalf(t, c.want, WarmupSteps(c.w, c.total), "WarmupSteps(%v, %d)", c.w, c.total)
 	}
 }
 
 func TestClipGlobalNorm(t *testing.T) {
 	g := []float32{3, -4}
-	if n := ClipGlobalNorm(g, 1); n != 5 || math.Abs(GlobalNorm(g)-1) > 1e-6 || g[1] >= 0 {
-		t.Errorf("norm %v, clipped %v", n, g)
-	}
+	assert.Equal(t, 5.0, ClipGlobalNorm(g, 1))
+	assert.InDelta(t, 1, GlobalNorm(g), 1e-6)
+	assert.Negative(t, g[1])
+
 	g = []float32{0.3, -0.4}
-	if ClipGlobalNorm(g, 1); !slices.Equal(g, []float32{0.3, -0.4}) {
-		t.Errorf("clipped a short gradient to %v", g)
-	}
+	ClipGlobalNorm(g, 1)
+	assert.Equal(t, []float32{0.3, -0.4}, g, "clipped a short gradient")
+
 	g = []float32{3, -4}
-	if n := ClipGlobalNorm(g, 0); n != 5 || !slices.Equal(g, []float32{3, -4}) {
-		t.Errorf("max 0: norm %v, %v", n, g)
-	}
+	assert.Equal(t, 5.0, ClipGlobalNorm(g, 0), "max 0")
+	assert.Equal(t, []float32{3, -4}, g, "max 0")
+
 	nan := float32(math.NaN())
 	g = []float32{1, nan}
-	if n := ClipGlobalNorm(g, 1); !math.IsNaN(n) || g[0] != 1 {
-		t.Errorf("NaN: norm %v, %v", n, g)
-	}
+	n := ClipGlobalNorm(g, 1)
+	assert.Truef(t, math.IsNaN(n), "NaN: norm %v", n)
+	assert.Equal(t, float32(1), g[0], "NaN")
+
 	// Norms of float32's largest and smallest numbers neither overflow nor vanish.
-	if n := GlobalNorm([]float32{math.MaxFloat32, math.MaxFloat32}); math.IsInf(n, 0) {
-		t.Errorf("norm %v", n)
-	}
-	if n := GlobalNorm([]float32{1e-45}); n == 0 {
-		t.Errorf("norm %v", n)
-	}
+	n = GlobalNorm([]float32{math.MaxFloat32, math.MaxFloat32})
+	assert.Falsef(t, math.IsInf(n, 0), "norm %v", n)
+	assert.NotZero(t, GlobalNorm([]float32{1e-45}))
 }
 
 func TestUpdateRefuses(t *testing.T) {
@@ -180,11 +174,11 @@ func TestUpdateRefuses(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			before := c.s.Clone()
 			_, err := c.a.Update(c.s, c.grad, c.factor)
-			if err == nil || !strings.Contains(err.Error(), c.want) {
-				t.Fatalf("error %v, want one with %q", err, c.want)
-			}
-			if c.name != "diverged" && (c.s.Step != before.Step || !slices.Equal(c.s.Params, before.Params)) {
-				t.Error("the state changed")
+			require.ErrorContains(t, err, c.want)
+
+			if c.name != "diverged" {
+				assert.Equal(t, before.Step, c.s.Step, "the state changed")
+				assert.Equal(t, before.Params, c.s.Params, "the state changed")
 			}
 		})
 	}
@@ -200,38 +194,29 @@ func TestUpdateDeterminism(t *testing.T) {
 			g[j] = s.Params[j]/3 + float32(i%7)/11 - float32(j)/13
 		}
 		ClipGlobalNorm(g, 1)
-		if _, err := a.Update(s, g, Linear{Warmup: 100, Total: 1000}.Factor(int64(i))); err != nil {
-			t.Fatal(err)
-		}
+		_, err := a.Update(s, g, Linear{Warmup: 100, Total: 1000}.Factor(int64(i)))
+		require.NoError(t, err)
 	}
 	d := s.Digest()
 	const want = "83157bc658538990179b82a1c927754609e8b1e0a4050afc6de9d8f7feaad708"
-	if got := hex.EncodeToString(d[:]); got != want {
-		t.Errorf("digest %s, want %s", got, want)
-	}
+	assert.Equal(t, want, hex.EncodeToString(d[:]))
 }
 
 func TestStateEncoding(t *testing.T) {
 	s := &State{Step: 7, Params: []float32{1, -2}, M: []float32{0.5, -0.25}, V: []float32{0, 3}}
 	data, err := s.MarshalBinary()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	const want = "4450545354415445" + "01000000" + "0700000000000000" + "0200000000000000" +
 		"0000803f000000c0" + "0000003f000080be" + "0000000000004040"
-	if got := hex.EncodeToString(data); got != want {
-		t.Errorf("encoding %s, want %s", got, want)
-	}
+	assert.Equal(t, want, hex.EncodeToString(data))
+
 	var back State
-	if err := back.UnmarshalBinary(data); err != nil {
-		t.Fatal(err)
-	}
-	if back.Digest() != s.Digest() {
-		t.Error("the decoded state differs")
-	}
-	if c := s.Clone(); c.Digest() != s.Digest() || &c.Params[0] == &s.Params[0] {
-		t.Error("Clone is not a deep copy")
-	}
+	require.NoError(t, back.UnmarshalBinary(data))
+	assert.Equal(t, s.Digest(), back.Digest(), "the decoded state differs")
+
+	c := s.Clone()
+	assert.Equal(t, s.Digest(), c.Digest(), "Clone is not a deep copy")
+	assert.NotSame(t, &s.Params[0], &c.Params[0], "Clone is not a deep copy")
 
 	change := func(at int, b ...byte) []byte {
 		d := slices.Clone(data)
@@ -252,16 +237,12 @@ func TestStateEncoding(t *testing.T) {
 		"second moment 1 is -3, want 0 or more":     change(51, 0xc0),
 	} {
 		back := s.Clone()
-		if err := back.UnmarshalBinary(bad); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("error %v, want one with %q", err, want)
-		}
-		if back.Digest() != s.Digest() {
-			t.Error("a failed decoding changed the state")
-		}
+		err := back.UnmarshalBinary(bad)
+		assert.ErrorContains(t, err, want)
+		assert.Equal(t, s.Digest(), back.Digest(), "a failed decoding changed the state")
 	}
-	if _, err := (&State{Params: []float32{1}}).MarshalBinary(); err == nil {
-		t.Error("encoded a state without moments")
-	}
+	_, err = (&State{Params: []float32{1}}).MarshalBinary()
+	assert.Error(t, err, "encoded a state without moments")
 }
 
 func FuzzState(f *testing.F) {
@@ -269,9 +250,7 @@ func FuzzState(f *testing.F) {
 		NewState(nil), NewState([]float32{1, 2}), {Step: 3, Params: []float32{1}, M: []float32{2}, V: []float32{3}},
 	} {
 		data, err := s.MarshalBinary()
-		if err != nil {
-			f.Fatal(err)
-		}
+		require.NoError(f, err)
 		f.Add(data)
 		f.Add(data[:len(data)/2])
 	}
@@ -281,9 +260,8 @@ func FuzzState(f *testing.F) {
 			return
 		}
 		again, err := s.MarshalBinary()
-		if err != nil || !bytes.Equal(again, data) {
-			t.Fatalf("%x decodes and encodes to %x (%v)", data, again, err)
-		}
+		require.NoError(t, err)
+		require.Truef(t, bytes.Equal(again, data), "%x decodes and encodes to %x", data, again)
 	})
 }
 

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"io"
 	"slices"
-	"strings"
 	"testing"
 	"testing/iotest"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // largest is a buffer that records its largest write.
@@ -37,38 +39,33 @@ func TestStateStreaming(t *testing.T) {
 	for _, n := range []int{0, 1, 2, chunk/3 - 3, chunk / 3, chunk - 7, chunk - 1, chunk, chunk + 1, 3*chunk + 5} {
 		s := numbered(n)
 		whole, err := s.MarshalBinary()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		var out largest
-		if err := s.Write(&out); err != nil || !bytes.Equal(out.Bytes(), whole) || out.chunk > chunkSize {
-			t.Fatalf("%d parameters: %d bytes in chunks of up to %d (%v), want %d in chunks of at most %d",
-				n, out.Len(), out.chunk, err, len(whole), chunkSize)
-		}
+		require.NoErrorf(t, s.Write(&out), "%d parameters", n)
+		require.Equalf(t, whole, out.Bytes(), "%d parameters", n)
+		require.LessOrEqualf(t, out.chunk, chunkSize, "%d parameters", n)
+
 		back := numbered(n)
 		back.Step = 1
 		clear(back.V)
 		rest := bytes.NewReader(append(slices.Clone(whole), "rest"...))
-		if err := back.Read(iotest.HalfReader(rest)); err != nil || back.Step != s.Step ||
-			!slices.Equal(back.Params, s.Params) || !slices.Equal(back.M, s.M) || !slices.Equal(back.V, s.V) {
-			t.Errorf("round trip of %d parameters failed (%v)", n, err)
-		}
-		if rest.Len() != len("rest") {
-			t.Errorf("%d parameters: %d bytes are left to read, want the 4 behind the state", n, rest.Len())
-		}
+		require.NoErrorf(t, back.Read(iotest.HalfReader(rest)), "round trip of %d parameters failed", n)
+		assert.Equalf(t, s.Step, back.Step, "round trip of %d parameters failed", n)
+		assert.Equalf(t, s.Params, back.Params, "round trip of %d parameters failed", n)
+		assert.Equalf(t, s.M, back.M, "round trip of %d parameters failed", n)
+		assert.Equalf(t, s.V, back.V, "round trip of %d parameters failed", n)
+		assert.Equalf(t, len("rest"), rest.Len(), "%d parameters, want the 4 behind the state", n)
+
 		params, err := ReadParams(bytes.NewReader(whole), n)
-		if err != nil || !slices.Equal(params, s.Params) {
-			t.Errorf("round trip of %d parameters without moments failed (%v)", n, err)
-		}
+		require.NoErrorf(t, err, "round trip of %d parameters without moments failed", n)
+		assert.Equalf(t, s.Params, params, "round trip of %d parameters without moments failed", n)
 	}
 }
 
 func TestStateStreamingErrors(t *testing.T) {
 	s := numbered(3)
 	data, err := s.MarshalBinary()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	change := func(at int, b ...byte) []byte {
 		d := slices.Clone(data)
 		copy(d[at:], b)
@@ -85,20 +82,15 @@ func TestStateStreamingErrors(t *testing.T) {
 		"first moment 2 is":                         change(48, 0, 0, 0xc0, 0x7f),
 		"second moment 0 is -3, want 0 or more":     change(52, 0, 0, 0x40, 0xc0),
 	} {
-		if err := numbered(3).Read(bytes.NewReader(bad)); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("error %v, want one with %q", err, want)
-		}
-		if _, err := ReadParams(bytes.NewReader(bad), 3); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("parameters alone: error %v, want one with %q", err, want)
-		}
+		err := numbered(3).Read(bytes.NewReader(bad))
+		assert.ErrorContains(t, err, want)
+
+		_, err = ReadParams(bytes.NewReader(bad), 3)
+		assert.ErrorContains(t, err, want, "parameters alone")
 	}
 	readFull := errors.New("no space left")
-	if err := s.Write(failing{readFull}); !errors.Is(err, readFull) {
-		t.Errorf("error %v, want the writer's", err)
-	}
-	if err := s.Read(iotest.ErrReader(readFull)); !errors.Is(err, readFull) {
-		t.Errorf("error %v, want the reader's", err)
-	}
+	assert.ErrorIs(t, s.Write(failing{readFull}), readFull)
+	assert.ErrorIs(t, s.Read(iotest.ErrReader(readFull)), readFull)
 }
 
 type failing struct{ err error }
@@ -109,9 +101,7 @@ func (f failing) Write([]byte) (int, error) { return 0, f.err }
 func FuzzRead(f *testing.F) {
 	for _, n := range []int{0, 1, 3} {
 		data, err := numbered(n).MarshalBinary()
-		if err != nil {
-			f.Fatal(err)
-		}
+		require.NoError(f, err)
 		f.Add(data, uint8(n))
 		f.Add(data[:len(data)/2], uint8(n))
 	}
@@ -123,11 +113,11 @@ func FuzzRead(f *testing.F) {
 		if wantErr == nil && len(whole.Params) != int(n) {
 			wantErr = io.ErrUnexpectedEOF // The parameter count differs.
 		}
-		if (err == nil) != (wantErr == nil) {
-			t.Fatalf("%x for %d parameters: %v in chunks, %v in one buffer", data, n, err, wantErr)
-		}
-		if err == nil && s.Digest() != whole.Digest() {
-			t.Fatalf("%x for %d parameters decodes differently in chunks", data, n)
+		require.Equalf(t, wantErr == nil, err == nil,
+			"%x for %d parameters: %v in chunks, %v in one buffer", data, n, err, wantErr)
+
+		if err == nil {
+			require.Equalf(t, whole.Digest(), s.Digest(), "%x for %d parameters decodes differently in chunks", data, n)
 		}
 	})
 }

@@ -7,6 +7,9 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
 )
@@ -29,12 +32,8 @@ var device = model.CPU
 func readJSON(t *testing.T, path string, v any) {
 	t.Helper()
 	data, err := os.ReadFile(filepath.Join("testdata", path))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := json.Unmarshal(data, v); err != nil {
-		t.Fatalf("parse %s: %v", path, err)
-	}
+	require.NoError(t, err)
+	require.NoErrorf(t, json.Unmarshal(data, v), "parse %s", path)
 }
 
 // tensors opens a safetensors file of testdata; get returns one of its tensors in float32 and fails
@@ -42,30 +41,22 @@ func readJSON(t *testing.T, path string, v any) {
 func tensors(t *testing.T, path string) (get func(name string, shape ...int) []float32) {
 	t.Helper()
 	f, err := checkpoint.Open(filepath.Join("testdata", path))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { f.Close() })
 	return func(name string, shape ...int) []float32 {
 		t.Helper()
 		tensor, err := f.Tensor(name)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		values, err := tensor.Float32()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		size := 1
 		for i, n := range shape {
 			size *= n
-			if len(tensor.Shape) != len(shape) || tensor.Shape[i] != n {
-				t.Fatalf("%s: tensor %s has shape %v, want %v", path, name, tensor.Shape, shape)
-			}
+			require.Lenf(t, tensor.Shape, len(shape), "%s: tensor %s", path, name)
+			require.Equalf(t, n, tensor.Shape[i], "%s: tensor %s", path, name)
 		}
-		if len(values) != size {
-			t.Fatalf("%s: tensor %s has %d values, want %d", path, name, len(values), size)
-		}
+		require.Lenf(t, values, size, "%s: tensor %s", path, name)
+
 		return values
 	}
 }
@@ -74,13 +65,9 @@ func tensors(t *testing.T, path string) (get func(name string, shape ...int) []f
 func backbone(t *testing.T, name string) *model.Backbone {
 	t.Helper()
 	b, err := model.Open(filepath.Join("testdata", name), model.Options{Device: device})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() {
-		if err := b.Close(); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, b.Close())
 	})
 	return b
 }
@@ -130,9 +117,9 @@ func orInf(x float64) float64 {
 // otherwise.
 func within(t *testing.T, what string, measured, bound float64) {
 	t.Helper()
-	if measured > bound {
-		t.Errorf("%s differs by %.2g, bound %.0g", what, measured, bound)
+	if !assert.LessOrEqual(t, measured, bound, what) {
 		return
 	}
+
 	t.Logf("%s differs by %.2g, bound %.0g", what, measured, bound)
 }

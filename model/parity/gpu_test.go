@@ -9,6 +9,9 @@ import (
 	"regexp"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/engine/cuda/emulated"
@@ -32,9 +35,7 @@ func TestGPU(t *testing.T) {
 
 func TestGPUCheckFailsOnHang(t *testing.T) {
 	dir := t.TempDir()
-	if err := os.Mkdir(filepath.Join(dir, "model"), 0o777); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Mkdir(filepath.Join(dir, "model"), 0o777))
 	for name, text := range map[string]string{
 		"gpu_check.py": string(testutil.ReadFile(t, "../../internal/scripts/gpu_check.py")),
 		"dpt":          "#!/bin/sh\necho '{\"numerics\": \"cuda/f32/sm_75/\"}'",
@@ -42,12 +43,10 @@ func TestGPUCheckFailsOnHang(t *testing.T) {
 		"driver.test":  "#!/bin/sh\n",
 		"cuda.test":    "#!/bin/sh\nsleep 3600",
 	} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o777); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o777))
 	}
 	out, err := exec.Command("python3", filepath.Join(dir, "gpu_check.py"), "--timeout", "1").CombinedOutput()
-	if err == nil || !regexp.MustCompile(`(?s)FAILED \(timed out\).*FAILED after`).Match(out) {
-		t.Errorf("got %v, want a failure that reports the timeout:\n%s", err, out)
-	}
+	assert.Error(t, err)
+	assert.Truef(t, regexp.MustCompile(`(?s)FAILED \(timed out\).*FAILED after`).Match(out),
+		"want a failure that reports the timeout:\n%s", out)
 }

@@ -1,8 +1,10 @@
 package parity_test
 
 import (
-	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
@@ -43,45 +45,34 @@ func checkPublished(t *testing.T, want hubGolden) {
 	p, err := pipeline.Open(t.Context(), pipeline.Config{
 		Model: want.Model, MaxTargetLength: want.MaxNewTokens, Options: model.Options{Device: device},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer p.Close()
 	b, pre := p.Backbone(), p.Preprocessor()
 	prompt := adapter.File{Length: want.PromptLength, Dim: b.Dim()}
 	for i := range prompt.Length * prompt.Dim {
 		prompt.Embeddings = append(prompt.Embeddings, float32(i*37%101-50)/8)
 	}
-	if err := p.SetAdapter("golden", prompt); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, p.SetAdapter("golden", prompt))
 	var pairs []model.Pair
 	var inputs []*pipeline.Input
 	for _, e := range want.Examples {
 		pair := model.Pair{Source: pre.Output(e.Source, 0).IDs, Target: pre.Output(e.Target, 0).IDs}
-		if !slices.Equal(pair.Source, e.SourceIDs) || !slices.Equal(pair.Target, e.TargetIDs) {
-			t.Fatalf("%q: got tokens %v, want %v and %v", e.Source, pair, e.SourceIDs, e.TargetIDs)
-		}
+		require.Equalf(t, e.SourceIDs, pair.Source, "%q", e.Source)
+		require.Equalf(t, e.TargetIDs, pair.Target, "%q", e.Source)
+
 		pairs, inputs = append(pairs, pair), append(inputs, p.Text(e.Source))
 	}
 	result, grad, err := b.LossGrad(adapter.Weights{Prompt: prompt.Embeddings}, pairs)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	within(t, "gradient", relativeNorm(grad, want.Gradient), gradientBound)
 	outputs, _, err := b.Evaluate(adapter.Weights{Prompt: prompt.Embeddings}, pairs, want.MaxNewTokens)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	predictions, err := p.Predict(t.Context(), inputs...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for i, e := range want.Examples {
 		// Adding 1 makes the tolerance absolute for losses near zero.
 		within(t, "loss", relative(1+result.Losses[i], 1+e.Loss), lossBound)
-		if !slices.Equal(outputs[i], e.OutputIDs) || predictions[i].Text != e.Output {
-			t.Errorf("%q: got %q %v, want %q %v", e.Source, predictions[i].Text, outputs[i], e.Output, e.OutputIDs)
-		}
+		assert.Equalf(t, e.OutputIDs, outputs[i], "%q", e.Source)
+		assert.Equalf(t, e.Output, predictions[i].Text, "%q", e.Source)
 	}
 }

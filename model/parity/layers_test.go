@@ -1,8 +1,12 @@
 package parity_test
 
 import (
-	"slices"
 	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
@@ -22,9 +26,7 @@ func TestPerLayerPrompts(t *testing.T) {
 				b, golden, want := backbone(t, name), tensors(t, name+"/layers.safetensors"), expected[layers]
 				o := adapter.Options{Method: "dpt", PromptLength: length, Bottleneck: bottleneck, PromptLayers: layers}
 				a, err := o.Resolve(b.Base(), nil, 0)
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				var params []float32
 				for _, l := range b.Base().Attention {
 					if l.Decoder || layers == adapter.LayersAll {
@@ -33,30 +35,21 @@ func TestPerLayerPrompts(t *testing.T) {
 					}
 				}
 				w, err := a.Weights(params)
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				res, grad, err := b.LossGrad(w, in.pairs())
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				for i := range grad {
 					grad[i] /= float32(res.Tokens)
 				}
 				grads, err := a.Backward(params, [][]float32{grad})
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				within(t, "loss", relative(res.Loss/float64(res.Tokens), want.Loss), lossBound)
 				within(t, "gradient", relativeNorm(grads[0], golden(layers, a.Size())), 1e-5)
 
 				outputs, scored, err := b.Evaluate(w, in.pairs(), in.MaxNewTokens)
-				if err != nil || !slices.EqualFunc(outputs, want.Greedy, slices.Equal) {
-					t.Errorf("got the outputs %v (%v), want %v", outputs, err, want.Greedy)
-				}
-				if !slices.Equal(scored.Losses, res.Losses) {
-					t.Errorf("got the losses %v in inference, want %v as in training", scored.Losses, res.Losses)
-				}
+				require.NoError(t, err)
+				assert.Empty(t, cmp.Diff(want.Greedy, outputs, cmpopts.EquateEmpty()))
+				assert.Equal(t, res.Losses, scored.Losses)
 			})
 		}
 	}
@@ -67,23 +60,17 @@ func TestPerLayerPromptsInEncoder(t *testing.T) {
 	b, golden := backbone(t, "encoders/roberta"), tensors(t, "encoders/roberta-layers.safetensors")
 	o := adapter.Options{Method: "dpt", PromptLength: 5, Bottleneck: 2, PromptLayers: adapter.LayersAll}
 	a, err := o.Resolve(b.Base(), &adapter.Classes{Counts: []int{1, 1}, FeatureScale: 1}, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	params := golden("params", a.Size())
 	w, err := a.Weights(params)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	_, grads, err := b.LossGrads(w, [][]model.Pair{{
 		{Source: []int32{0, 9, 17, 40, 5, 2}, Target: []int32{0}}, {Source: []int32{0, 33, 2}, Target: []int32{1}},
 	}})
 	if err == nil {
 		grads, err = a.Backward(params, grads)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	factors := a.Size() - a.Head.Size()
 	within(t, "gradient", relativeNorm(grads[0][:factors], golden("grad", a.Size())[:factors]), 1e-5)
 }

@@ -2,8 +2,10 @@ package parity_test
 
 import (
 	"slices"
-	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
@@ -60,16 +62,12 @@ func TestForward(t *testing.T) {
 					rows += len(p.Target)
 				}
 				logits, err := b.Logits(adapter.Weights{Prompt: soft}, pairs)
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				wantLogits := tensors(t, name+"/expected.safetensors")(mode+".logits", rows, b.VocabSize())
 				within(t, "logits", farthest(slices.Concat(logits...), wantLogits), logitBound)
 
 				_, score, err := b.Evaluate(adapter.Weights{Prompt: soft}, pairs, 0)
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				checkResult(t, score, want)
 
 				sources := make([]model.Pair, len(pairs))
@@ -77,13 +75,9 @@ func TestForward(t *testing.T) {
 					sources[i].Source = p.Source
 				}
 				outputs, _, err := b.Evaluate(adapter.Weights{Prompt: soft}, sources, in.MaxNewTokens)
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				for i := range sources {
-					if !slices.Equal(outputs[i], want.Greedy[i]) {
-						t.Errorf("greedy output of source %d is %v, want %v", i, outputs[i], want.Greedy[i])
-					}
+					assert.Equalf(t, want.Greedy[i], outputs[i], "greedy output of source %d is %v", i, outputs[i])
 				}
 			})
 		}
@@ -92,9 +86,8 @@ func TestForward(t *testing.T) {
 
 func checkResult(t *testing.T, got model.Result, want outcome) {
 	t.Helper()
-	if !slices.Equal(got.Counts, want.Tokens) {
-		t.Fatalf("token counts are %v, want %v", got.Counts, want.Tokens)
-	}
+	require.Equal(t, want.Tokens, got.Counts, "token counts")
+
 	within(t, "mean loss", relative(got.Loss/float64(got.Tokens), want.Loss), lossBound)
 	worst := 0.0
 	for i := range want.Losses {
@@ -122,20 +115,14 @@ func TestGradient(t *testing.T) {
 				"A": given("A", e, bottleneck), "B": given("B", bottleneck, length),
 			})
 			graph, err := prompt.NewGraph(cfg)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			embeddings, err := graph.Embeddings(params)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			within(t, "prompt", relativeNorm(embeddings, given("prompt", length, e)), 1e-6)
 
 			var dP []float32
 			loss, grad, err := meanLoss(b, graph, params, in.pairs(), &dP)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			within(t, "loss", relative(loss, expected["prompt"].Loss), lossBound)
 			within(t, "loss against float64", relative(loss, expected["float64"].Loss), lossBound)
 			within(t, "dP", relativeNorm(dP, want("dP", length, e)), gradientBound)
@@ -154,9 +141,9 @@ func parameters(t *testing.T, cfg prompt.Config, values map[string][]float32) []
 	params := make([]float32, cfg.Size())
 	for _, part := range cfg.Tensors() {
 		v, ok := values[part.Name]
-		if !ok || len(v) != part.Size() {
-			t.Fatalf("the prompt's tensor %s has %d elements, the golden's %d", part.Name, part.Size(), len(v))
-		}
+		require.Truef(t, ok, "the prompt's tensor %s", part.Name)
+		require.Lenf(t, v, part.Size(), "the prompt's tensor %s", part.Name)
+
 		copy(params[part.Offset:], v)
 	}
 	return params
@@ -201,16 +188,14 @@ func TestGoldensDetectChanges(t *testing.T) {
 			in.Pairs[longest].Source[0] ^= 1 // the farthest token, which only the outermost bucket reaches
 
 			_, result, err := b.Evaluate(adapter.Weights{Prompt: soft}, in.pairs(), 0)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if d := relative(result.Losses[longest], expected["prompt"].Losses[longest]); d < 10*lossBound {
-				t.Errorf("one changed token moves the loss by %.2g only; the goldens would miss a mistake", d)
-			}
+			require.NoError(t, err)
+			d := relative(result.Losses[longest], expected["prompt"].Losses[longest])
+			assert.GreaterOrEqualf(t, d, 10*lossBound,
+				"one changed token moves the loss by %.2g only; the goldens would miss a mistake", d)
+
 			for i := range longest {
-				if d := relative(result.Losses[i], expected["prompt"].Losses[i]); d > lossBound {
-					t.Errorf("pair %d moved by %.2g with a token of pair %d", i, d, longest)
-				}
+				d := relative(result.Losses[i], expected["prompt"].Losses[i])
+				assert.LessOrEqualf(t, d, lossBound, "pair %d moved by %.2g with a token of pair %d", i, d, longest)
 			}
 		})
 	}
@@ -219,9 +204,9 @@ func TestGoldensDetectChanges(t *testing.T) {
 // TestNames: the models of testdata have their names and sizes.
 func TestNames(t *testing.T) {
 	for _, name := range tiny {
-		if b := backbone(t, name); !strings.Contains(b.Name(), name) || b.VocabSize() != 384 || b.Dim() != 32 {
-			t.Errorf("%s opened as %q with %d ids and %d dimensions, want 384 and 32",
-				name, b.Name(), b.VocabSize(), b.Dim())
-		}
+		b := backbone(t, name)
+		assert.Contains(t, b.Name(), name)
+		assert.Equal(t, 384, b.VocabSize())
+		assert.Equal(t, 32, b.Dim())
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"os"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/testutil"
@@ -46,9 +48,8 @@ func TestTrajectorySynthetic(t *testing.T) {
 		t.Run(method, func(t *testing.T) {
 			var want trajectory
 			readJSON(t, "trajectory/"+name+".json", &want)
-			if want.Method != method {
-				t.Fatalf("the golden is of %s", want.Method)
-			}
+			require.Equal(t, want.Method, method)
+
 			pairs := make([]model.Pair, len(want.Examples))
 			for i, e := range want.Examples {
 				pairs[i] = want.pair(e.Source, e.Target)
@@ -63,13 +64,9 @@ func TestTrajectoryRTE(t *testing.T) {
 	var want trajectory
 	readJSON(t, "trajectory/rte.json", &want)
 	task, err := dataset.Lookup(want.Task)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	split, err := dataset.Load(os.DirFS(testutil.DataPath(t, "fewglue")), task, want.Split, want.Template)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	pairs := make([]model.Pair, len(split.Train))
 	for i, e := range split.Train {
 		pairs[i] = want.pair(e.Source, e.Target)
@@ -99,9 +96,7 @@ func follow(t *testing.T, name string, want trajectory, pairs []model.Pair) {
 	}
 	state := optim.NewState(parameters(t, cfg, initial))
 	graph, err := prompt.NewGraph(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	adam := optim.NewAdamW(want.LR, want.WeightDecay)
 	total := int64(len(want.Steps))
 	schedule := optim.Linear{Warmup: optim.WarmupSteps(want.Warmup, total), Total: total}
@@ -113,9 +108,7 @@ func follow(t *testing.T, name string, want trajectory, pairs []model.Pair) {
 			chosen[j] = pairs[index]
 		}
 		loss, grad, err := meanLoss(b, graph, state.Params, chosen, nil)
-		if err != nil {
-			t.Fatalf("step %d: %v", i+1, err)
-		}
+		require.NoErrorf(t, err, "step %d", i+1)
 		if i == 0 && want.Method != "dpt" { // TestGradient checks those of dpt
 			for _, part := range cfg.Tensors() {
 				within(t, "first gradient of "+part.Name,
@@ -125,12 +118,12 @@ func follow(t *testing.T, name string, want trajectory, pairs []model.Pair) {
 		}
 		norm := optim.ClipGlobalNorm(grad, want.MaxNorm)
 		factor := schedule.Factor(int64(i))
-		if d := factor*adam.LR - step.LR; d > 1e-12 || d < -1e-12 {
-			t.Fatalf("step %d: learning rate %v, want %v", i+1, factor*adam.LR, step.LR)
-		}
-		if _, err := adam.Update(state, grad, factor); err != nil {
-			t.Fatalf("step %d: %v", i+1, err)
-		}
+		d := factor*adam.LR - step.LR
+		require.LessOrEqualf(t, d, 1e-12, "step %d: learning rate %v, want %v", i+1, factor*adam.LR, step.LR)
+		require.GreaterOrEqualf(t, d, -1e-12, "step %d: learning rate %v, want %v", i+1, factor*adam.LR, step.LR)
+
+		_, err = adam.Update(state, grad, factor)
+		require.NoErrorf(t, err, "step %d", i+1)
 		worstLoss = max(worstLoss, relative(loss, step.Loss))
 		worstNorm = max(worstNorm, relative(norm, step.GradNorm))
 		if i == len(want.Steps)-1 {

@@ -5,6 +5,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 )
@@ -31,9 +34,7 @@ func checkVariant(t *testing.T, dir, engine string) {
 	}
 	readJSON(t, filepath.Join(dir, "expected.json"), &want)
 	b, err := model.Open(filepath.Join("testdata", dir), model.Options{Engine: engine})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer b.Close()
 	tokens := 0
 	var sources []model.Pair
@@ -45,14 +46,10 @@ func checkVariant(t *testing.T, dir, engine string) {
 	prompt := get("prompt", 3, b.Dim())
 
 	logits, err := b.Logits(adapter.Weights{Prompt: prompt}, want.Pairs)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	within(t, "logits", farthest(slices.Concat(logits...), get("logits", tokens, b.VocabSize())), logitBound)
 	res, grad, err := b.LossGrad(adapter.Weights{Prompt: prompt}, want.Pairs)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for i, l := range want.Losses {
 		within(t, "loss", relative(res.Losses[i], l), lossBound)
 	}
@@ -61,12 +58,8 @@ func checkVariant(t *testing.T, dir, engine string) {
 	}
 	within(t, "dP", relativeNorm(grad, get("dP", 3, b.Dim())), gradientBound)
 	out, _, err := b.Evaluate(adapter.Weights{Prompt: prompt}, sources, want.Max)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for i := range out {
-		if !slices.Equal(out[i], want.Greedy[i]) {
-			t.Errorf("source %d: greedy output %v, want %v", i, out[i], want.Greedy[i])
-		}
+		assert.Equalf(t, want.Greedy[i], out[i], "source %d: greedy output", i)
 	}
 }

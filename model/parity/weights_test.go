@@ -6,6 +6,9 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/nn"
@@ -17,41 +20,25 @@ import (
 func trainer(t *testing.T, name string) (nn.Trainer, []float32, []nn.Parameter, []nn.Pair) {
 	t.Helper()
 	m, err := checkpoint.OpenModel(filepath.Join("testdata", name))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer m.Close()
 	cfg, err := t5.ParseConfig(m.Config())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	weights, err := cfg.ReadAll(m)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	eng, err := model.OpenEngine(model.Options{Device: device})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() {
-		if err := eng.Close(); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, eng.Close())
 	})
 	tr, err := cfg.NewTrainer(eng, cfg.Layout(m), weights)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var batch struct {
 		Pairs []struct{ Source, Target []int32 }
 	}
 	data, err := os.ReadFile(filepath.Join("testdata", name, "batch.json"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := json.Unmarshal(data, &batch); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, json.Unmarshal(data, &batch))
 	var pairs []nn.Pair
 	for _, p := range batch.Pairs {
 		pairs = append(pairs, nn.Pair{Source: p.Source, Target: p.Target})
@@ -63,9 +50,7 @@ func trainer(t *testing.T, name string) (nn.Trainer, []float32, []nn.Parameter, 
 func step(t *testing.T, tr nn.Trainer, pairs []nn.Pair, grad []float32) float64 {
 	t.Helper()
 	losses := make([]float64, len(pairs))
-	if err := tr.LossGrad(pairs, losses, grad); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, tr.LossGrad(pairs, losses, grad))
 	var loss float64
 	tokens := 0
 	for i, p := range pairs {
@@ -112,12 +97,9 @@ func TestFineTuning(t *testing.T) {
 			for _, w := range want.Steps {
 				loss := step(t, tr, pairs, grad)
 				norm := optim.ClipGlobalNorm(grad, want.MaxNorm)
-				if _, err := optim.NewAdamW(want.LR, want.WeightDecay).Update(s, grad, 1); err != nil {
-					t.Fatal(err)
-				}
-				if err := tr.Set(s.Params); err != nil {
-					t.Fatal(err)
-				}
+				_, err := optim.NewAdamW(want.LR, want.WeightDecay).Update(s, grad, 1)
+				require.NoError(t, err)
+				require.NoError(t, tr.Set(s.Params))
 				within(t, "loss", relative(loss, w.Loss), trajectoryBound)
 				within(t, "gradient norm", relative(norm, w.Norm), trajectoryBound)
 			}

@@ -2,12 +2,14 @@ package pipeline
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
@@ -20,9 +22,7 @@ func open(t *testing.T, cfg Config) *Pipeline {
 	t.Helper()
 	cfg.Model, cfg.Options.Threads = modeltest.Dir(t), 1
 	p, err := Open(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { p.Close() })
 	return p
 }
@@ -40,17 +40,15 @@ func TestOpenErrors(t *testing.T) {
 		"vocab_size":         {Model: dir, Tokenizer: tokenizer.NewByteLevel(1000)},
 		"not in the cache":   {Model: "owner/name"},
 	} {
-		if _, err := Open(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got error %v, want %q", err, want)
-		}
+		_, err := Open(t.Context(), cfg)
+		assert.ErrorContains(t, err, want)
 	}
 }
 
 func TestTruncation(t *testing.T) {
 	for limit, want := range map[int]int{0: DefaultMaxSourceLength, 10: 10, NoTruncation: 301} {
-		if got := open(t, Config{MaxSourceLength: limit}).Text(strings.Repeat("a", 300)).Tokens(); got != want {
-			t.Errorf("limit %d: got %d tokens, want %d", limit, got, want)
-		}
+		got := open(t, Config{MaxSourceLength: limit}).Text(strings.Repeat("a", 300)).Tokens()
+		assert.Equalf(t, want, got, "limit %d", limit)
 	}
 }
 
@@ -58,43 +56,42 @@ func TestChatWithEncoderDecoder(t *testing.T) {
 	p := open(t, Config{})
 	user := tokenizer.Message{Role: tokenizer.User, Content: "abc"}
 	reply := tokenizer.Message{Role: tokenizer.Assistant, Content: "d"}
-	if in, err := p.Chat(user); err != nil || in.Source != "abc" || in.Tokens() != 4 {
-		t.Errorf("got %+v, %v; want the message's three bytes and </s>", in, err)
-	}
+	in, err := p.Chat(user)
+	require.NoError(t, err)
+	assert.Equal(t, "abc", in.Source)
+	assert.Equal(t, 4, in.Tokens(), "want the message's three bytes and </s>")
+
 	for want, messages := range map[string][]tokenizer.Message{
 		"must have the role user": {user, reply},
 		"only decoder-only":       {user, reply, user},
 	} {
-		if _, err := p.Chat(messages...); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got error %v, want %q", err, want)
-		}
+		_, err := p.Chat(messages...)
+		assert.ErrorContains(t, err, want)
 	}
 }
 
 func TestSetAdapter(t *testing.T) {
 	p := open(t, Config{})
 	row := map[string]string{"premise": "a", "hypothesis": "b"}
-	if _, err := p.Row(row); err == nil {
-		t.Error("Row succeeded without a task")
-	}
-	if err := p.SetAdapter("p", adapter.File{Length: 1, Dim: 1, Embeddings: []float32{0}}); err == nil {
-		t.Error("an adapter with the wrong embedding size was accepted")
-	}
+	_, err := p.Row(row)
+	assert.Error(t, err, "Row succeeded without a task")
+
+	err = p.SetAdapter("p", adapter.File{Length: 1, Dim: 1, Embeddings: []float32{0}})
+	assert.Error(t, err, "an adapter with the wrong embedding size was accepted")
+
 	dim := p.Backbone().Dim()
 	file := adapter.File{
 		Length: 1, Dim: dim, Embeddings: make([]float32, dim),
 		Metadata: map[string]string{dataset.TaskKey: "cb", "model_digest": "00"},
 	}
-	if err := p.SetAdapter("p", file); err == nil || !strings.Contains(err.Error(), "another model") {
-		t.Errorf("got %v, want an error about the base model", err)
-	}
+	err = p.SetAdapter("p", file)
+	assert.ErrorContains(t, err, "another model", "want an error about the base model")
+
 	delete(file.Metadata, "model_digest")
-	if err := p.SetAdapter("p", file); err != nil {
-		t.Fatal(err)
-	}
-	if in, err := p.Row(row); err != nil || len(in.Query(nil).Targets) != 3 {
-		t.Errorf("got %v, %v; want an input with the labels of cb", in, err)
-	}
+	require.NoError(t, p.SetAdapter("p", file))
+	in, err := p.Row(row)
+	require.NoError(t, err)
+	assert.Len(t, in.Query(nil).Targets, 3)
 }
 
 func TestPredictMatchesEvaluate(t *testing.T) {
@@ -106,18 +103,19 @@ func TestPredictMatchesEvaluate(t *testing.T) {
 		inputs = append(inputs, p.Text(fmt.Sprint(i)))
 	}
 	e, err := p.Evaluate(t.Context(), &split)
-	if err != nil || e.Loss <= 0 || len(e.Outputs) != len(inputs) {
-		t.Fatalf("got %+v, %v", e, err)
-	}
+	require.NoError(t, err)
+	require.Positive(t, e.Loss)
+	require.Len(t, e.Outputs, len(inputs))
+
 	got, err := p.Predict(t.Context(), inputs...)
-	if err != nil || !slices.EqualFunc(got, e.Outputs, func(p Prediction, s string) bool { return p.Text == s }) {
-		t.Errorf("got %v, %v; want %q", got, err, e.Outputs)
-	}
+	require.NoError(t, err)
+	assert.Truef(t, slices.EqualFunc(got, e.Outputs, func(p Prediction, s string) bool { return p.Text == s }),
+		"got %v; want %q", got, e.Outputs)
+
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := p.Predict(ctx, inputs...); !errors.Is(err, context.Canceled) {
-		t.Errorf("got %v, want context.Canceled", err)
-	}
+	_, err = p.Predict(ctx, inputs...)
+	assert.ErrorIs(t, err, context.Canceled, "want context.Canceled")
 }
 
 func FuzzParseInput(f *testing.F) {
@@ -125,13 +123,12 @@ func FuzzParseInput(f *testing.F) {
 		f.Add([]byte(seed))
 	}
 	schema, err := SchemaFromMetadata(map[string]string{dataset.TaskKey: "cb"}, "")
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	pre := Preprocessor{Encoder: objective.Encoder{Tokenizer: tokenizer.NewByteLevel(0), MaxSource: 8}}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		if in, err := pre.ParseInput(schema, data); err == nil && (in.Tokens() < 1 || in.Tokens() > 8) {
-			t.Errorf("got %d tokens, want 1 to 8", in.Tokens())
+		if in, err := pre.ParseInput(schema, data); err == nil {
+			assert.GreaterOrEqual(t, in.Tokens(), 1)
+			assert.LessOrEqual(t, in.Tokens(), 8)
 		}
 	})
 }

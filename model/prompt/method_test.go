@@ -4,43 +4,43 @@ import (
 	"maps"
 	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // TestRegistry: every method is described in full, and no two share a name or a title.
 func TestRegistry(t *testing.T) {
 	names, titles := map[string]bool{}, map[string]bool{}
 	for _, m := range Methods() {
-		if m.Name == "" || names[m.Name] || m.Title == "" || titles[m.Title] || m.Summary == "" {
-			t.Errorf("method %q: title %q, summary %q, want all set, with a unique name and title",
-				m.Name, m.Title, m.Summary)
-		}
+		assert.NotEmpty(t, m.Name, "with a unique name and title")
+		assert.Falsef(t, names[m.Name], "method %q, with a unique name and title", m.Name)
+		assert.NotEmptyf(t, m.Title, "method %q, with a unique name and title", m.Name)
+		assert.Falsef(t, titles[m.Title], "method %q: title %q, with a unique name and title", m.Name, m.Title)
+		assert.NotEmptyf(t, m.Summary, "method %q, with a unique name and title", m.Name)
+
 		names[m.Name], titles[m.Title] = true, true
-		if got, err := Lookup(m.Name); err != nil || got.Title != m.Title {
-			t.Errorf("method %s: found %q (%v)", m.Name, got.Title, err)
-		}
-		if !slices.Contains(m.Inits, m.DefaultInit) {
-			t.Errorf("method %s: starts from %s, want one of %v", m.Name, m.DefaultInit, m.Inits)
-		}
+		got, err := Lookup(m.Name)
+		require.NoErrorf(t, err, "method %s", m.Name)
+		assert.Equalf(t, m.Title, got.Title, "method %s", m.Name)
+		assert.Containsf(t, m.Inits, m.DefaultInit, "method %s: starts from", m.Name)
+
 		for _, initialize := range m.Inits {
-			if !slices.Contains(allInits, initialize) {
-				t.Errorf("method %s: start %q, want one of %v", m.Name, initialize, allInits)
-			}
+			assert.Containsf(t, allInits, initialize, "method %s", m.Name)
 		}
-		if b := m.Bottleneck; b != nil && (b.Meaning == "" || b.DefaultText == "") {
-			t.Errorf("method %s: bottleneck %+v, want words for help texts", m.Name, *b)
+		if b := m.Bottleneck; b != nil {
+			assert.NotEmptyf(t, b.Meaning, "method %s", m.Name)
+			assert.NotEmptyf(t, b.DefaultText, "method %s", m.Name)
 		}
+
 		cfg := Config{Method: m.Name, Dim: 8, Length: 3, Bottleneck: DefaultBottleneck(m.Name, 8, 3)}
-		if err := cfg.Validate(); err != nil {
-			t.Errorf("method %s with its default bottleneck: %v", m.Name, err)
-		}
-		_, err := ProbeOf(cfg, initial(cfg, 1, 1))
-		if cfg.Probed() != (err == nil) {
-			t.Errorf("method %s: probed %v, error %v", m.Name, cfg.Probed(), err)
-		}
+		assert.NoErrorf(t, cfg.Validate(), "method %s with its default bottleneck", m.Name)
+
+		_, err = ProbeOf(cfg, initial(cfg, 1, 1))
+		assert.Equalf(t, err == nil, cfg.Probed(), "method %s, error %v", m.Name, err)
 	}
-	if sorted := slices.Sorted(maps.Keys(names)); !slices.Equal(Names(), sorted) {
-		t.Errorf("names %v, want %v", Names(), sorted)
-	}
+	sorted := slices.Sorted(maps.Keys(names))
+	assert.Equal(t, sorted, Names())
 }
 
 // A method accepts initial embeddings if and only if it lists an initialization that provides them.
@@ -49,9 +49,8 @@ func TestInits(t *testing.T) {
 		cfg := Config{Method: m.Name, Dim: 8, Length: 3, Bottleneck: DefaultBottleneck(m.Name, 8, 3)}
 		_, err := cfg.Init(Initializer{Std: 1, Embeddings: make([]float32, 24)})
 		for _, initialize := range []string{InitVocabulary, InitLabels, InitText} {
-			if slices.Contains(m.Inits, initialize) != (err == nil) {
-				t.Errorf("method %s: starts %v; from rows: %v", m.Name, m.Inits, err)
-			}
+			assert.Equalf(t, err == nil, slices.Contains(m.Inits, initialize),
+				"method %s: starts %v; from rows: %v", m.Name, m.Inits, err)
 		}
 	}
 }

@@ -5,9 +5,11 @@ import (
 	"math"
 	"runtime"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/internal/gauss"
 )
@@ -43,9 +45,7 @@ func initial(cfg Config, seed uint64, std float64) []float32 {
 func newGraph(t testing.TB, cfg Config) *Graph {
 	t.Helper()
 	g, err := NewGraph(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return g
 }
 
@@ -54,9 +54,7 @@ func TestEmbeddings(t *testing.T) {
 	for _, cfg := range sizes {
 		params := initial(cfg, 1, 1)
 		got, err := newGraph(t, cfg).Embeddings(params)
-		if err != nil {
-			t.Fatalf("%+v: %v", cfg, err)
-		}
+		require.NoErrorf(t, err, "%+v", cfg)
 		a, b := params[:cfg.Dim*cfg.Bottleneck], params[cfg.Dim*cfg.Bottleneck:]
 		for i := range cfg.Length {
 			for j := range cfg.Dim {
@@ -64,9 +62,7 @@ func TestEmbeddings(t *testing.T) {
 				for k := range cfg.Bottleneck {
 					want += float64(a[j*cfg.Bottleneck+k]) * float64(b[k*cfg.Length+i])
 				}
-				if got[i*cfg.Dim+j] != float32(want) {
-					t.Fatalf("%+v: token %d, dimension %d is %v, want %v", cfg, i, j, got[i*cfg.Dim+j], float32(want))
-				}
+				require.Equalf(t, float32(want), got[i*cfg.Dim+j], "%+v: token %d, dimension %d", cfg, i, j)
 			}
 		}
 	}
@@ -80,21 +76,18 @@ func TestGradientByHand(t *testing.T) {
 		g := newGraph(t, cfg)
 		params := initial(cfg, 2, 0.5)
 		rows, err := g.Embeddings(params)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		var seen, dP []float32
 		value, grad, err := g.gradient(params, func(x []float32) (float64, []float32, error) {
 			loss, grad, err := bumpy(x)
 			seen, dP = slices.Clone(x), grad
 			return loss, grad, err
 		})
-		if err != nil {
-			t.Fatalf("%+v: %v", cfg, err)
-		}
-		if want, _, _ := bumpy(rows); value != want || !slices.Equal(seen, rows) {
-			t.Errorf("%+v: loss %v, want %v on the embeddings", cfg, value, want)
-		}
+		require.NoErrorf(t, err, "%+v", cfg)
+		want, _, _ := bumpy(rows)
+		assert.Equalf(t, want, value, "%+v", cfg)
+		assert.Equalf(t, rows, seen, "%+v", cfg)
+
 		A, B := params[:e*b], params[e*b:]
 		for i := range grad {
 			var want float64
@@ -121,9 +114,7 @@ func TestGradientByDifferences(t *testing.T) {
 		g := newGraph(t, cfg)
 		params := initial(cfg, 3, 0.7)
 		_, grad, err := g.gradient(params, bumpy)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, tensor := range cfg.Tensors() {
 			dir := make([]float32, len(params))
 			gauss.New(4, tensor.Name).Fill(dir[tensor.Offset:tensor.Offset+tensor.Size()], 1)
@@ -134,9 +125,7 @@ func TestGradientByDifferences(t *testing.T) {
 					x[i] += h * dir[i]
 				}
 				v, _, err := g.gradient(x, bumpy)
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				return v
 			}
 			got := (at(h) - at(-h)) / (2 * h)
@@ -144,9 +133,7 @@ func TestGradientByDifferences(t *testing.T) {
 			for i := range dir {
 				want += float64(dir[i]) * float64(grad[i])
 			}
-			if math.Abs(got-want) > 1e-3*math.Abs(want) {
-				t.Errorf("%+v: %s: difference %v, gradient %v", cfg, tensor.Name, got, want)
-			}
+			assert.InDeltaf(t, want, got, 1e-3*math.Abs(want), "%+v: %s", cfg, tensor.Name)
 		}
 	}
 }
@@ -157,9 +144,7 @@ func TestDeterminism(t *testing.T) {
 	cfg := dpt(130, 10, 100)
 	params := initial(cfg, 5, 0.1)
 	_, want, err := newGraph(t, cfg).gradient(params, bumpy)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	for _, procs := range []int{1, 3, 8} {
 		runtime.GOMAXPROCS(procs)
@@ -167,17 +152,17 @@ func TestDeterminism(t *testing.T) {
 		for range 4 {
 			wg.Go(func() {
 				g, err := NewGraph(cfg)
-				if err != nil {
-					t.Error(err)
+				if !assert.NoError(t, err) {
 					return
 				}
+
 				for range 3 {
-					if _, _, err := g.gradient(initial(cfg, 9, 2), bumpy); err != nil {
-						t.Error(err)
-					}
+					_, _, err := g.gradient(initial(cfg, 9, 2), bumpy)
+					assert.NoError(t, err)
+
 					_, got, err := g.gradient(params, bumpy)
-					if err != nil || !slices.Equal(got, want) {
-						t.Errorf("the gradient differs (%v)", err)
+					if assert.NoError(t, err, "the gradient differs") {
+						assert.Equal(t, want, got, "the gradient differs")
 					}
 				}
 			})
@@ -207,19 +192,17 @@ func TestGradientErrors(t *testing.T) {
 	params := initial(cfg, 1, 1)
 	const want = "gradient of 11 elements, want 12 (4×3)"
 	grad, err := g.Backward(params, make([]float32, 11))
-	if err == nil || !strings.Contains(err.Error(), want) || grad != nil {
-		t.Errorf("error %v, want one with %q", err, want)
-	}
-	if _, _, err := g.gradient(params, bumpy); err != nil {
-		t.Errorf("after an error: %v", err)
-	}
-	if _, _, err := g.gradient(params[1:], bumpy); err == nil ||
-		!strings.Contains(err.Error(), "13 parameters, want 14") {
-		t.Errorf("error %v", err)
-	}
-	if _, err := g.Embeddings(nil); err == nil || !strings.Contains(err.Error(), "0 parameters, want 14") {
-		t.Errorf("error %v", err)
-	}
+	assert.ErrorContains(t, err, want)
+	assert.Nil(t, grad)
+
+	_, _, err = g.gradient(params, bumpy)
+	assert.NoError(t, err, "after an error")
+
+	_, _, err = g.gradient(params[1:], bumpy)
+	assert.ErrorContains(t, err, "13 parameters, want 14")
+
+	_, err = g.Embeddings(nil)
+	assert.ErrorContains(t, err, "0 parameters, want 14")
 }
 
 // TestNoGrowth runs thousands of steps: neither the heap nor the number of
@@ -231,14 +214,12 @@ func TestNoGrowth(t *testing.T) {
 	grad := make([]float32, cfg.Dim*cfg.Length)
 	run := func(n int) (heap uint64, objects uint64) {
 		for range n {
-			if _, _, err := g.gradient(params, func([]float32) (float64, []float32, error) {
+			_, _, err := g.gradient(params, func([]float32) (float64, []float32, error) {
 				return 1, grad, nil
-			}); err != nil {
-				t.Fatal(err)
-			}
-			if _, err := g.Embeddings(params); err != nil {
-				t.Fatal(err)
-			}
+			})
+			require.NoError(t, err)
+			_, err = g.Embeddings(params)
+			require.NoError(t, err)
 		}
 		runtime.GC()
 		runtime.GC()
@@ -249,23 +230,20 @@ func TestNoGrowth(t *testing.T) {
 	heap, objects := run(200)
 	before := runtime.NumGoroutine()
 	heap2, objects2 := run(4000)
-	if heap2 > heap+64<<10 || objects2 > objects+400 {
-		t.Errorf("heap grew from %d to %d bytes, %d to %d objects, in 4000 steps", heap, heap2, objects, objects2)
-	}
-	if after := runtime.NumGoroutine(); after > before+2 {
-		t.Errorf("goroutines grew from %d to %d", before, after)
-	}
+	assert.LessOrEqual(t, heap2, heap+64<<10, "in 4000 steps")
+	assert.LessOrEqual(t, objects2, objects+400, "in 4000 steps")
+
+	after := runtime.NumGoroutine()
+	assert.LessOrEqualf(t, after, before+2, "goroutines grew from %d to %d", before, after)
 }
 
 func TestConfig(t *testing.T) {
 	cfg := dpt(1024, 10, 100)
-	if cfg.Size() != 11_240 {
-		t.Errorf("T5-Large's prompt has %d parameters, want 11240", cfg.Size())
-	}
+	assert.Equal(t, 11_240, cfg.Size())
+
 	got := fmt.Sprint(cfg.Tensors())
-	if want := "[{A [1024 10] 0 true} {B [10 100] 10240 true}]"; got != want {
-		t.Errorf("tensors %s, want %s", got, want)
-	}
+	assert.Equal(t, "[{A [1024 10] 0 true} {B [10 100] 10240 true}]", got)
+
 	for want, bad := range map[string]Config{
 		`unknown method "lora", want one of dpt`: {Method: "lora", Dim: 1, Length: 1, Bottleneck: 1},
 		"dimension is 0":                         dpt(0, 1, 1),
@@ -273,9 +251,8 @@ func TestConfig(t *testing.T) {
 		"length is 0":                            dpt(1, 1, 0),
 		"has more than":                          dpt(1<<20, 1<<20, 1),
 	} {
-		if _, err := NewGraph(bad); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("error %v, want one with %q", err, want)
-		}
+		_, err := NewGraph(bad)
+		assert.ErrorContains(t, err, want)
 	}
 }
 
@@ -287,16 +264,12 @@ func TestInit(t *testing.T) {
 		0.01428827, 0.013426814, -0.023700915, -0.018555649, 0.0012596999, 0.0058108247, 0.018135061, 0.013495016,
 		0.009749654, 0.042621356, -0.024549566, -0.0012280685, 0.0155553445, -0.01498858,
 	}
-	if !slices.Equal(got, want) {
-		t.Errorf("Init(42, 0.02) = %#v, want %#v", got, want)
-	}
+	assert.Equal(t, want, got, "Init")
+
 	a := initial(cfg, 42, 1)
-	if wider := initial(dpt(3, 2, 9), 42, 1); !slices.Equal(wider[:6], a[:6]) {
-		t.Error("A depends on the size of B")
-	}
-	if slices.Equal(a[:6], a[6:12]) {
-		t.Error("A and B start with the same values")
-	}
+	wider := initial(dpt(3, 2, 9), 42, 1)
+	assert.Equal(t, a[:6], wider[:6], "A depends on the size of B")
+	assert.False(t, slices.Equal(a[:6], a[6:12]), "A and B start with the same values")
 }
 
 // A reused graph must match a fresh one bit for bit, and must not modify its inputs.
@@ -307,12 +280,10 @@ func TestBackwardReuse(t *testing.T) {
 		for seed := range uint64(3) {
 			params, upstream := initial(cfg, seed, 1), initial(Config{Method: PT, Dim: 8, Length: 3}, seed, 1)
 			got, err := g.Backward(params, upstream)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if want, err := newGraph(t, cfg).Backward(params, upstream); err != nil || !slices.Equal(got, want) {
-				t.Errorf("%s: gradient %d differs from that of a fresh graph (error: %v)", m.Name, seed, err)
-			}
+			require.NoError(t, err)
+			want, err := newGraph(t, cfg).Backward(params, upstream)
+			require.NoErrorf(t, err, "%s: gradient %d differs from that of a fresh graph", m.Name, seed)
+			assert.Equalf(t, want, got, "%s: gradient %d differs from that of a fresh graph", m.Name, seed)
 		}
 	}
 }
@@ -348,18 +319,15 @@ func TestBackwardAllEqualsBackward(t *testing.T) {
 		upstreams[i][7*i] = 1
 	}
 	got, err := g.BackwardAll(params, upstreams)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for i, upstream := range upstreams {
-		if want, err := g.Backward(params, upstream); err != nil || !slices.Equal(got[i], want) {
-			t.Errorf("gradient %d: got %v, want %v (%v)", i, got[i], want, err)
-		}
+		want, err := g.Backward(params, upstream)
+		require.NoErrorf(t, err, "gradient %d", i)
+		assert.Equalf(t, want, got[i], "gradient %d", i)
 	}
 	upstreams[3] = nil
-	if _, err := g.BackwardAll(params, upstreams); err == nil {
-		t.Error("a gradient of the wrong size was accepted")
-	}
+	_, err = g.BackwardAll(params, upstreams)
+	assert.Error(t, err, "a gradient of the wrong size was accepted")
 }
 
 // BenchmarkGradient measures the graphs of one step with 16 micro-batches.

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/prompt"
@@ -22,16 +24,11 @@ func benchAdapters(b *testing.B, n, dim int) []*Adapter {
 	list := make([]*Adapter, n)
 	for i := range list {
 		params, err := c.Init(prompt.Initializer{Seed: uint64(i), Std: 0.5})
-		if err != nil {
-			b.Fatal(err)
-		}
+		require.NoError(b, err)
 		file, err := adapter.PromptFile(c, params, nil)
-		if err != nil {
-			b.Fatal(err)
-		}
-		if list[i], err = NewAdapter(file); err != nil {
-			b.Fatal(err)
-		}
+		require.NoError(b, err)
+		list[i], err = NewAdapter(file)
+		require.NoError(b, err)
 	}
 	return list
 }
@@ -40,9 +37,7 @@ func benchAdapters(b *testing.B, n, dim int) []*Adapter {
 // query has 60 tokens and three labels. It reports the fastest pass to reduce noise.
 func BenchmarkMixedPass(b *testing.B) {
 	backbone, err := model.OpenRandom(*benchShape, 1, model.Options{})
-	if err != nil {
-		b.Fatal(err)
-	}
+	require.NoError(b, err)
 	defer backbone.Close()
 	const queries = 64
 	adapters := benchAdapters(b, queries, backbone.Dim())
@@ -59,9 +54,8 @@ func BenchmarkMixedPass(b *testing.B) {
 			batch[i] = Query{Adapter: adapters[i%different], Source: source, Targets: labels}
 		}
 		began := time.Now()
-		if _, err := batcher.Infer(b.Context(), batch...); err != nil {
-			b.Fatal(err)
-		}
+		_, err := batcher.Infer(b.Context(), batch...)
+		require.NoError(b, err)
 		return time.Since(began)
 	}
 	one, mixed := time.Duration(math.MaxInt64), time.Duration(math.MaxInt64)

@@ -3,10 +3,12 @@ package serving
 import (
 	"context"
 	"errors"
-	"reflect"
 	"slices"
 	"testing"
 	"testing/synctest"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/internal/panics"
 	"github.com/dptune/dpt/model"
@@ -67,9 +69,7 @@ func TestRequestsJoinAndLeaveBetweenSteps(t *testing.T) {
 		stopped.Stop = func(output []int32) bool { return len(output) == 2 }
 		s.submit(t.Context(), generation(5))
 		s.submit(t.Context(), stopped)
-		if got, want := s.drain(), []int{1, 2, 2, 2, 1, 1}; !slices.Equal(got, want) {
-			t.Errorf("got steps of %v queries, want %v", got, want)
-		}
+		assert.Equal(t, []int{1, 2, 2, 2, 1, 1}, s.drain())
 	})
 }
 
@@ -79,13 +79,11 @@ func TestSmallRequestPreemptsLargeOne(t *testing.T) {
 		large := Query{Source: slices.Repeat([]int32{5}, 20), Targets: slices.Repeat([][]int32{{5, 6, 1}}, 600)}
 		s.submit(ctx, slices.Repeat([]Query{large}, 64)...)
 		// The small request needs three steps. Only the step in progress precedes them.
-		if got := s.until(s.submit(t.Context(), generation(2))); len(got) != 4 {
-			t.Errorf("got steps of %v queries, want four steps", got)
-		}
+		assert.Len(t, s.until(s.submit(t.Context(), generation(2))), 4, "want four steps")
+
 		cancel()
-		if got := s.drain(); len(got) != 1 || s.Waiting() != 0 {
-			t.Errorf("got %d steps and %d waiting queries after cancellation, want 1 and 0", len(got), s.Waiting())
-		}
+		assert.Len(t, s.drain(), 1)
+		assert.Zero(t, s.Waiting())
 	})
 }
 
@@ -109,9 +107,10 @@ func TestCacheIsShared(t *testing.T) {
 		}
 		s.submit(t.Context(), many...)
 		done := s.submit(t.Context(), reserving(largest, 1))
-		if got := s.until(done); len(got) > 12 || len(done) == 0 || <-done != nil {
-			t.Errorf("got steps of %v queries, want success within 12 steps", got)
-		}
+		got := s.until(done)
+		assert.LessOrEqual(t, len(got), 12)
+		assert.NotEmpty(t, done)
+		assert.NoError(t, <-done)
 	})
 }
 
@@ -129,17 +128,14 @@ func TestLimits(t *testing.T) {
 			"step":    {[]Query{{Source: good.Source, Targets: [][]int32{make([]int32, 1<<16)}}}, ErrTooLarge},
 			"targets": {[]Query{{Source: good.Source, Targets: make([][]int32, maxTargets+1)}}, ErrTooLarge},
 		} {
-			if _, err := s.Infer(t.Context(), c.queries...); !errors.Is(err, c.want) {
-				t.Errorf("%s: got %v, want %v", name, err, c.want)
-			}
+			_, err := s.Infer(t.Context(), c.queries...)
+			assert.ErrorIs(t, err, c.want, name)
 		}
-		if _, err := s.Infer(t.Context(), Query{Source: []int32{modeltest.VocabSize}}); err == nil {
-			t.Error("an invalid token was accepted")
-		}
+		_, err := s.Infer(t.Context(), Query{Source: []int32{modeltest.VocabSize}})
+		assert.Error(t, err, "an invalid token was accepted")
+
 		s.drain()
-		if err := errors.Join(<-running, <-queued); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, errors.Join(<-running, <-queued))
 	})
 }
 
@@ -149,16 +145,14 @@ func TestMemoryLimit(t *testing.T) {
 	var eng *meter.Engine
 	wrap := func(e engine.Engine) engine.Engine { eng = meter.New(e); return eng }
 	backbone, err := model.Open(modeltest.Dir(t), model.Options{Threads: 1, MaxMemory: limit, Wrap: wrap})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer backbone.Close()
 	b := New(backbone, Limits{}, nil)
 	replies, err := b.Infer(t.Context(), Query{Source: []int32{5, 1}, Targets: slices.Repeat([][]int32{{5, 1}}, 2000)})
 	b.Close()
-	if err != nil || len(replies[0].Losses) != 2000 || 4*eng.PeakElems() > limit {
-		t.Errorf("got %v and a peak of %d bytes, want 2000 losses within %d", err, 4*eng.PeakElems(), limit)
-	}
+	require.NoError(t, err)
+	assert.Len(t, replies[0].Losses, 2000)
+	assert.LessOrEqual(t, 4*eng.PeakElems(), limit)
 }
 
 func TestPanicFailsOneRequest(t *testing.T) {
@@ -174,25 +168,21 @@ func TestPanicFailsOneRequest(t *testing.T) {
 		for i := range replies {
 			go func() {
 				var err error
-				if replies[i], err = s.Infer(t.Context(), generation(6), generation(4)); err != nil {
-					t.Error(err)
-				}
+				replies[i], err = s.Infer(t.Context(), generation(6), generation(4))
+				assert.NoError(t, err)
 			}()
 			if synctest.Wait(); i == 0 {
 				s.drain()
 			}
 		}
 		failing := []chan error{s.submit(t.Context(), broken), s.submit(t.Context(), stop)}
-		if sizes := s.drain(); sizes[1] != 4 {
-			t.Errorf("got steps of %v queries, want all 4 in the second", sizes)
-		}
+		sizes := s.drain()
+		assert.Equalf(t, 4, sizes[1], "got steps of %v queries, want all 4 in the second", sizes)
+
 		for _, done := range failing {
-			if _, ok := errors.AsType[*panics.Error](<-done); !ok {
-				t.Error("a request that panics does not report it")
-			}
+			assert.ErrorAs(t, <-done, new(*panics.Error), "a request that panics does not report it")
 		}
-		if !reflect.DeepEqual(replies[0], replies[1]) || s.Waiting() != 0 {
-			t.Errorf("got %v with %d waiting, want %v", replies[1], s.Waiting(), replies[0])
-		}
+		assert.Equal(t, replies[1], replies[0])
+		assert.Zero(t, s.Waiting())
 	})
 }

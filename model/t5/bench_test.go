@@ -8,6 +8,8 @@ import (
 	"runtime"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/model/engine/portable"
 )
 
@@ -59,9 +61,7 @@ func benchPairs(n, vocab int) []Pair {
 func BenchmarkT5SmallLossGrad(b *testing.B) {
 	run := func(gated bool, variant string, opt Options) {
 		cfg, err := Shape("t5-small")
-		if err != nil {
-			b.Fatal(err)
-		}
+		require.NoError(b, err)
 		name := "relu"
 		if gated {
 			cfg.GatedGELU, cfg.DFF, name = true, 1024, "gated"

@@ -3,6 +3,9 @@ package t5
 import (
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/model/nn"
 )
 
@@ -16,9 +19,8 @@ func TestBuckets(t *testing.T) {
 		Runs                 [][2]int // first distance, bucket
 	}
 	readJSON(t, "testdata/buckets.json", &golden)
-	if len(golden) == 0 {
-		t.Fatal("testdata/buckets.json is empty")
-	}
+	require.NotEmpty(t, golden, "testdata/buckets.json is empty")
+
 	for _, g := range golden {
 		var want int
 		buckets := nn.Buckets{Count: g.Buckets, MaxDistance: g.MaxDistance, Bidirectional: g.Bidirectional}
@@ -27,16 +29,14 @@ func TestBuckets(t *testing.T) {
 			if len(runs) > 0 && runs[0][0] == d {
 				want, runs = runs[0][1], runs[1:]
 			}
-			if got := buckets.Of(d); got != want {
-				t.Errorf("%d buckets to distance %d, bidirectional %v: distance %d is in bucket %d, want %d",
-					g.Buckets, g.MaxDistance, g.Bidirectional, d, got, want)
-			}
+			assert.Equalf(t, want, buckets.Of(d),
+				"%d buckets to distance %d, bidirectional %v: distance %d", g.Buckets, g.MaxDistance, g.Bidirectional,
+				d)
+
 			// Expand keeps distances up to maxDistance and repeats the ends.
 			end := max(min(d, g.MaxDistance), -g.MaxDistance)
-			if got := buckets.Of(end); got != want {
-				t.Errorf("%d buckets to distance %d: distance %d is in bucket %d, its end %d in %d",
-					g.Buckets, g.MaxDistance, d, want, end, got)
-			}
+			assert.Equalf(t, want, buckets.Of(end),
+				"%d buckets to distance %d: distance %d, its end %d", g.Buckets, g.MaxDistance, d, end)
 		}
 	}
 }

@@ -4,9 +4,10 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
-	"reflect"
-	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // v10Config is the config.json of google-t5/t5-small as far as it is read.
@@ -96,9 +97,8 @@ func TestParseConfig(t *testing.T) {
 			changed(func(c *Config) { c.RelativeDistance, c.RelativeBuckets = 64, 16 })},
 	} {
 		got, err := ParseConfig(with(c.fields))
-		if err != nil || !reflect.DeepEqual(got, c.want) {
-			t.Errorf("%s: %+v (%v), want %+v", c.name, got, err, c.want)
-		}
+		require.NoError(t, err, c.name)
+		assert.Equal(t, c.want, got, c.name)
 	}
 	for _, c := range []struct {
 		fields f
@@ -123,9 +123,8 @@ func TestParseConfig(t *testing.T) {
 		{f{"layer_norm_epsilon": 0}, "layer_norm_epsilon is 0"},
 		{f{"relative_attention_max_distance": 16}, "relative_attention_max_distance is 16, want more than half"},
 	} {
-		if _, err := ParseConfig(with(c.fields)); err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%v: error %v, want %q", c.fields, err, c.want)
-		}
+		_, err := ParseConfig(with(c.fields))
+		assert.ErrorContainsf(t, err, c.want, "%v", c.fields)
 	}
 }
 
@@ -136,15 +135,13 @@ func FuzzParseConfig(f *testing.F) {
 	f.Add([]byte("{}"))
 	for _, v := range []string{"v10", "v11"} {
 		data, err := os.ReadFile(filepath.Join("..", "parity", "testdata", v, "config.json"))
-		if err != nil {
-			f.Fatal(err)
-		}
+		require.NoError(f, err)
 		f.Add(data)
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		c, err := ParseConfig(data)
-		if err == nil && c.Validate() != nil {
-			t.Errorf("parsed %+v, which is invalid: %v", c, c.Validate())
+		if err == nil {
+			assert.NoErrorf(t, c.Validate(), "parsed %+v, which is invalid", c)
 		}
 	})
 }
@@ -156,16 +153,10 @@ func TestConfigJSON(t *testing.T) {
 			c.EOSTokenIDs = eos
 			c.GatedGELU, c.GatedSiLU = gated && len(eos) == 1, gated && len(eos) > 1
 			data, err := c.JSON(!gated, "float32")
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			got, err := ParseConfig(data)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if !reflect.DeepEqual(got, c) {
-				t.Errorf("read back as %+v, want %+v", got, c)
-			}
+			require.NoError(t, err)
+			assert.Equal(t, c, got, "read back")
 		}
 	}
 }

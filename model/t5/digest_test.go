@@ -1,13 +1,16 @@
 package t5
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
 
 func TestCanonicalConfig(t *testing.T) {
 	canonical := func(config string) string {
 		data, err := canonicalConfig([]byte(config))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return string(data)
 	}
 	want := canonical(`{"model_type": "t5", "d_model": 2, "num_layers": 1, "vocab_size": 3}`)
@@ -19,9 +22,7 @@ func TestCanonicalConfig(t *testing.T) {
 			"layer_norm_epsilon": 0.000001, "d_kv": 64, "tie_word_embeddings": true, "scale_decoder_outputs": true,
 			"pad_token_id": null}`,
 	} {
-		if canonical(same) != want {
-			t.Errorf("the digest differs for %s", same)
-		}
+		assert.Equalf(t, want, canonical(same), "the digest differs for %s", same)
 	}
 	for _, other := range []string{
 		`{"model_type": "t5", "d_model": 2, "num_layers": 2, "vocab_size": 3}`,
@@ -31,8 +32,6 @@ func TestCanonicalConfig(t *testing.T) {
 		`{"model_type": "t5", "d_model": 2, "num_layers": 1, "vocab_size": 3, "tie_word_embeddings": false}`,
 		`{"model_type": "t5", "d_model": 2, "num_layers": 1, "vocab_size": 3, "scale_decoder_outputs": false}`,
 	} {
-		if canonical(other) == want {
-			t.Errorf("the digest is the same for %s", other)
-		}
+		assert.NotEqualf(t, want, canonical(other), "the digest is the same for %s", other)
 	}
 }

@@ -7,6 +7,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine/portable"
 	"github.com/dptune/dpt/model/nn"
@@ -40,9 +43,7 @@ func checkMicroBatches[F portable.Float](t *testing.T, gated bool, opt Options) 
 			w.Prompt = w.Prompt[:min(len(w.Prompt), round/14*cfg.DModel)]
 		} else if round%4 > 1 {
 			lora, err := cfg.Info().LoRA(2, 4, []string{adapter.AllLinear}, w.Head == nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			w.LoRA = lora.View(randomParams(4, lora.Size()))
 		}
 		microBatches := randomMicroBatches(r, cfg.VocabSize, w.Head != nil)
@@ -53,9 +54,8 @@ func checkMicroBatches[F portable.Float](t *testing.T, gated bool, opt Options) 
 		for i, pairs := range microBatches {
 			var err error
 			losses[i], wantLosses[i] = make([]float64, len(pairs)), make([]float64, len(pairs))
-			if want[i], err = m.gradient(w, pairs, wantLosses[i]); err != nil {
-				t.Fatal(err)
-			}
+			want[i], err = m.gradient(w, pairs, wantLosses[i])
+			require.NoError(t, err)
 			for _, p := range pairs {
 				elems += m.net.Elems(len(w.Prompt)/cfg.DModel, p, nn.Mode{Train: true})
 			}
@@ -63,15 +63,11 @@ func checkMicroBatches[F portable.Float](t *testing.T, gated bool, opt Options) 
 
 		// Compute all at once, in one pass or in about two or three.
 		m.SetMaxElems(cmp.Or(opt.MaxElems, []int{0, elems / 2, elems / 3}[round%3]))
-		if err := m.LossGrads(w, microBatches, losses, grads); err != nil {
-			t.Fatal(err)
-		}
-		if !slices.EqualFunc(losses, wantLosses, slices.Equal) {
-			t.Errorf("round %d: got losses %v together, want %v", round, losses, wantLosses)
-		}
-		if !slices.EqualFunc(grads, want, slices.Equal) {
-			t.Errorf("round %d: batching micro-batches changes their gradients", round)
-		}
+		require.NoError(t, m.LossGrads(w, microBatches, losses, grads))
+		assert.Truef(t, slices.EqualFunc(losses, wantLosses, slices.Equal),
+			"round %d: got losses %v together, want %v", round, losses, wantLosses)
+		assert.Truef(t, slices.EqualFunc(grads, want, slices.Equal),
+			"round %d: batching micro-batches changes their gradients", round)
 	}
 }
 
@@ -100,8 +96,7 @@ func randomMicroBatches(r *rand.Rand, vocab int, classes bool) [][]Pair {
 func TestLossGradsChecksSizes(t *testing.T) {
 	m := newModel[float32](t, oddConfig(false), randomWeights{}, Options{})
 	for _, losses := range [][][]float64{nil, {{0}}, {{0, 0, 0, 0}, {}}} {
-		if err := m.LossGrads(adapter.Weights{}, [][]Pair{oddPairs()}, losses, make([][]float32, 1)); err == nil {
-			t.Errorf("loss buffers %v for 4 pairs: no error", losses)
-		}
+		err := m.LossGrads(adapter.Weights{}, [][]Pair{oddPairs()}, losses, make([][]float32, 1))
+		assert.Errorf(t, err, "loss buffers %v for 4 pairs: no error", losses)
 	}
 }

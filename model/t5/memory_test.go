@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine/portable"
 	"github.com/dptune/dpt/model/meter"
@@ -39,13 +42,10 @@ func TestMemoryEstimates(t *testing.T) {
 					eng := meter.New(portable.New[float32](2))
 					defer eng.Close()
 					var err error
-					if m, err = New(eng, cfg, randomWeights{lmHead: gated}, opt); err != nil {
-						t.Fatal(err)
-					}
+					m, err = New(eng, cfg, randomWeights{lmHead: gated}, opt)
+					require.NoError(t, err)
 					eng.Reset()
-					if err := call(); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, call())
 					sum := 0
 					for _, p := range pairs {
 						sum += estimate(p)
@@ -90,22 +90,19 @@ func TestShapes(t *testing.T) {
 	}
 	for _, name := range Shapes() {
 		c, err := Shape(name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := c.Validate(); err != nil {
-			t.Errorf("%s: %v", name, err)
-		}
+		require.NoError(t, err)
+		assert.NoError(t, c.Validate(), name)
+
 		attention, ff := 4*c.DModel*c.inner(), 2*c.DModel*c.DFF
 		n := c.VocabSize*c.DModel + c.NumLayers*(attention+ff) + c.NumDecoderLayers*(2*attention+ff)
 		if c.GatedGELU {
 			n += c.VocabSize*c.DModel + (c.NumLayers+c.NumDecoderLayers)*c.DModel*c.DFF
 		}
-		if want := parameters[name]; want != 0 && (n > want || n < want-want/200) {
-			t.Errorf("%s has %d weights, want about %d", name, n, want)
+		if want := parameters[name]; want != 0 {
+			assert.LessOrEqual(t, n, want, name)
+			assert.GreaterOrEqual(t, n, want-want/200, name)
 		}
 	}
-	if _, err := Shape("t5-v1_1-3b"); err == nil {
-		t.Error("t5-v1_1-3b: no error")
-	}
+	_, err := Shape("t5-v1_1-3b")
+	assert.Error(t, err, "t5-v1_1-3b: no error")
 }

@@ -9,6 +9,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/engine/portable"
@@ -36,12 +41,8 @@ type goldenRun struct {
 func readJSON(t *testing.T, path string, v any) {
 	t.Helper()
 	data, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := json.Unmarshal(data, v); err != nil {
-		t.Fatalf("%s: %v", path, err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, json.Unmarshal(data, v), path)
 }
 
 func openGolden(t *testing.T, version string) golden {
@@ -58,13 +59,10 @@ func openGolden(t *testing.T, version string) golden {
 	g.maxNew = batch.Max
 	readJSON(t, filepath.Join(g.dir, "expected.json"), &g.want)
 	p, err := adapter.Read(filepath.Join(g.dir, "prompt.safetensors"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	g.prompt = p.Embeddings
-	if g.tensors, err = checkpoint.Open(filepath.Join(g.dir, "expected.safetensors")); err != nil {
-		t.Fatal(err)
-	}
+	g.tensors, err = checkpoint.Open(filepath.Join(g.dir, "expected.safetensors"))
+	require.NoError(t, err)
 	t.Cleanup(func() { g.tensors.Close() })
 	return g
 }
@@ -72,13 +70,9 @@ func openGolden(t *testing.T, version string) golden {
 func (g golden) tensor(t *testing.T, name string) []float32 {
 	t.Helper()
 	ts, err := g.tensors.Tensor(name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	data, err := ts.Float32()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return data
 }
 
@@ -91,20 +85,14 @@ var variants = map[string]Options{
 func load[F portable.Float](t *testing.T, dir string, threads int, opt Options) *Model {
 	t.Helper()
 	ckpt, err := checkpoint.OpenModel(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { ckpt.Close() })
 	cfg, err := ParseConfig(ckpt.Config())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	eng := portable.New[F](threads)
 	t.Cleanup(func() { eng.Close() })
 	m, err := New(eng, cfg, ckpt, opt)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return m
 }
 
@@ -150,16 +138,12 @@ func testParity(t *testing.T, g golden, m *Model, sources [][]int32, name string
 				prompt = nil
 			}
 			enc, err := m.encoded(prompt, g.pairs)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if d := maxDiff(enc, g.tensor(t, run+".encoder")); !(d <= 1e-4) {
-				t.Errorf("encoder output differs by %.2g, want at most 1e-4", d)
-			}
+			require.NoError(t, err)
+			d := maxDiff(enc, g.tensor(t, run+".encoder"))
+			assert.LessOrEqualf(t, d, 1e-4, "encoder output differs by %.2g", d)
+
 			logits, err := m.Logits(adapter.Weights{Prompt: prompt}, g.pairs)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if d := maxDiff(slices.Concat(logits...), g.tensor(t, run+".logits")); !(d <= 1e-4) {
 				t.Errorf("logits differ by %.2g, want at most 1e-4", d)
 			} else {
@@ -167,17 +151,12 @@ func testParity(t *testing.T, g golden, m *Model, sources [][]int32, name string
 			}
 			losses := make([]float64, len(g.pairs))
 			grad := make([]float64, len(prompt))
-			if err := m.LossGrad(prompt, g.pairs, losses, grad); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, m.LossGrad(prompt, g.pairs, losses, grad))
 			checkLosses(t, losses, want)
 			scored := make([]float64, len(g.pairs))
-			if err := m.Score(prompt, g.pairs, scored); err != nil {
-				t.Fatal(err)
-			}
-			if !slices.Equal(scored, losses) {
-				t.Errorf("Score gives %v, LossGrad %v: want equal bits", scored, losses)
-			}
+			require.NoError(t, m.Score(prompt, g.pairs, scored))
+			assert.Equal(t, losses, scored, "want equal bits")
+
 			if prompt != nil {
 				tokens := 0
 				for _, n := range want.Tokens {
@@ -193,23 +172,15 @@ func testParity(t *testing.T, g golden, m *Model, sources [][]int32, name string
 				}
 			}
 			out, err := m.Generate(prompt, sources, g.maxNew)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			for i := range out {
-				if !slices.Equal(out[i], want.Greedy[i]) {
-					t.Errorf("source %d: greedy output %v, want %v", i, out[i], want.Greedy[i])
-				}
+				assert.Equalf(t, want.Greedy[i], out[i], "source %d: greedy output", i)
 			}
 			evaluated := make([]float64, len(g.pairs))
 			outputs, err := m.Evaluate(adapter.Weights{Prompt: prompt}, g.pairs, g.maxNew, evaluated)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if !slices.Equal(evaluated, losses) || !slices.EqualFunc(outputs, out, slices.Equal) {
-				t.Errorf("Evaluate gives losses %v and outputs %v, Score %v and Generate %v",
-					evaluated, outputs, losses, out)
-			}
+			require.NoError(t, err)
+			assert.Equal(t, losses, evaluated)
+			assert.Empty(t, cmp.Diff(out, outputs, cmpopts.EquateEmpty()))
 		})
 	}
 }
@@ -225,7 +196,5 @@ func checkLosses(t *testing.T, losses []float64, want goldenRun) {
 		sum += l
 		tokens += want.Tokens[i]
 	}
-	if mean := sum / float64(tokens); math.Abs(mean-want.Loss) > 1e-5*want.Loss {
-		t.Errorf("mean token loss %.8g, want %.8g within 1e-5 relative", mean, want.Loss)
-	}
+	assert.InDelta(t, want.Loss, sum/float64(tokens), 1e-5*want.Loss, "mean token loss")
 }

@@ -7,8 +7,10 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine/portable"
@@ -39,9 +41,7 @@ func newModel[F portable.Float](t *testing.T, cfg Config, w Weights, opt Options
 	eng := portable.New[F](2)
 	t.Cleanup(func() { eng.Close() })
 	m, err := New(eng, cfg, w, opt)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return m
 }
 
@@ -79,13 +79,9 @@ func checkGradient(t *testing.T, m *Model) {
 	}
 	pairs := oddPairs()
 	losses, grad := make([]float64, len(pairs)), make([]float64, len(prompt))
-	if err := m.LossGrad(prompt, pairs, losses, grad); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, m.LossGrad(prompt, pairs, losses, grad))
 	loss := func() float64 {
-		if err := m.Score(prompt, pairs, losses); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, m.Score(prompt, pairs, losses))
 		var sum float64
 		for _, l := range losses {
 			sum += l
@@ -113,18 +109,14 @@ func TestFloat64Parity(t *testing.T) {
 		g := openGolden(t, version)
 		m := load[float64](t, g.dir, 1, Options{})
 		losses, grad := make([]float64, len(g.pairs)), make([]float64, len(g.prompt))
-		if err := m.LossGrad(g.prompt, g.pairs, losses, grad); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, m.LossGrad(g.prompt, g.pairs, losses, grad))
 		for i, want := range g.want["float64"].Losses {
 			if math.Abs(losses[i]-want) > 1e-11*want {
 				t.Errorf("%s: pair %d: loss %.15g, want %.15g", version, i, losses[i], want)
 			}
 		}
 		dp, err := g.tensors.Tensor("dP64")
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		tokens := 0
 		for _, p := range g.pairs {
 			tokens += len(p.Target)
@@ -136,9 +128,8 @@ func TestFloat64Parity(t *testing.T) {
 			norm += want * want
 		}
 		// dP64 was taken at A·B in float64, this at the product rounded to float32.
-		if d := math.Sqrt(diff / norm); !(d <= 1e-6) {
-			t.Errorf("%s: dP differs by %.2g relative, want at most 1e-6", version, d)
-		}
+		d := math.Sqrt(diff / norm)
+		assert.LessOrEqualf(t, d, 1e-6, "%s: dP differs by %.2g relative", version, d)
 	}
 }
 
@@ -148,9 +139,9 @@ func TestGenerateFollowsLogits(t *testing.T) {
 	for _, gated := range []bool{false, true} {
 		cfg := oddConfig(gated)
 		m := newModel[float32](t, cfg, randomWeights{lmHead: gated}, Options{})
-		if n := m.net.plan(false).absorbSteps(); n != 9 {
-			t.Fatalf("absorption ends after %d tokens, want 9", n)
-		}
+		n := m.net.plan(false).absorbSteps()
+		require.Equalf(t, 9, n, "absorption ends after %d tokens", n)
+
 		prompt := make([]float32, 3*cfg.DModel)
 		for i := range prompt {
 			prompt[i] = float32(math.Cos(float64(i)))
@@ -161,30 +152,25 @@ func TestGenerateFollowsLogits(t *testing.T) {
 		}
 		const maxNew = 25 // beyond the trained distance
 		out, err := m.Generate(prompt, sources, maxNew)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for i, ids := range out {
 			target := slices.Clone(ids)
 			if len(ids) < maxNew {
 				target = append(target, cfg.EOSTokenIDs[0])
 			}
 			logits, err := m.Logits(adapter.Weights{Prompt: prompt}, []Pair{{Source: sources[i], Target: target}})
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			for j, id := range target {
 				row := logits[0][j*cfg.VocabSize : (j+1)*cfg.VocabSize]
-				if best := slices.Max(row); row[id] < best-1e-4 {
-					t.Errorf("gated=%v source %d, token %d: chose %d with logit %v, the best is %v",
-						gated, i, j, id, row[id], best)
-				}
+				best := slices.Max(row)
+				assert.GreaterOrEqualf(t, row[id], best-1e-4,
+					"gated=%v source %d, token %d: chose %d, the best is %v", gated, i, j, id, best)
 			}
 		}
 		none, err := m.Generate(prompt, sources, 0)
-		if err != nil || len(none) != len(sources) || len(none[0]) != 0 {
-			t.Errorf("Generate of 0 tokens: %v (%v)", none, err)
-		}
+		require.NoError(t, err, "Generate of 0 tokens")
+		require.Len(t, none, len(sources), "Generate of 0 tokens")
+		assert.Empty(t, none[0], "Generate of 0 tokens")
 	}
 }
 
@@ -213,9 +199,8 @@ func TestNewNamesTheTensor(t *testing.T) {
 		"decoder.block.0.layer.2.DenseReluDense.wo.weight",
 	} {
 		_, err := New(eng, oddConfig(false), missingWeights{name: name}, Options{})
-		if !errors.Is(err, errMissing) || !strings.Contains(err.Error(), name) {
-			t.Errorf("without %s: %v", name, err)
-		}
+		require.ErrorIsf(t, err, errMissing, "without %s", name)
+		assert.ErrorContains(t, err, name)
 	}
 }
 
@@ -238,15 +223,9 @@ func TestEmbeddingAlias(t *testing.T) {
 	cfg := oddConfig(false)
 	pairs := oddPairs()
 	losses, want := make([]float64, len(pairs)), make([]float64, len(pairs))
-	if err := newModel[float32](t, cfg, randomWeights{}, Options{}).Score(nil, pairs, want); err != nil {
-		t.Fatal(err)
-	}
-	if err := newModel[float32](t, cfg, onlyEmbedTokens{}, Options{}).Score(nil, pairs, losses); err != nil {
-		t.Fatal(err)
-	}
-	if !slices.Equal(losses, want) {
-		t.Errorf("losses %v, want %v", losses, want)
-	}
+	require.NoError(t, newModel[float32](t, cfg, randomWeights{}, Options{}).Score(nil, pairs, want))
+	require.NoError(t, newModel[float32](t, cfg, onlyEmbedTokens{}, Options{}).Score(nil, pairs, losses))
+	assert.Equal(t, want, losses)
 }
 
 // tableWeights holds a table for the encoder beside shared.weight.
@@ -274,16 +253,15 @@ func TestTables(t *testing.T) {
 	eng := portable.New[float32](1)
 	defer eng.Close()
 	cfg := oddConfig(false)
-	if _, err := New(eng, cfg, tableWeights{same: true}, Options{}); err != nil {
-		t.Errorf("equal tables: %v", err)
-	}
+	_, err := New(eng, cfg, tableWeights{same: true}, Options{})
+	assert.NoError(t, err, "equal tables")
+
 	const want = "tensors shared.weight and encoder.embed_tokens.weight differ"
-	if _, err := New(eng, cfg, tableWeights{}, Options{}); err == nil || !strings.Contains(err.Error(), want) {
-		t.Errorf("other tables: error %v, want %q", err, want)
-	}
-	if _, err := cfg.ReadAll(tableWeights{}); err == nil || !strings.Contains(err.Error(), want) {
-		t.Errorf("other tables: ReadAll: error %v, want %q", err, want)
-	}
+	_, err = New(eng, cfg, tableWeights{}, Options{})
+	assert.ErrorContains(t, err, want, "other tables")
+
+	_, err = cfg.ReadAll(tableWeights{})
+	assert.ErrorContains(t, err, want, "other tables: ReadAll")
 }
 
 func TestCheckNames(t *testing.T) {
@@ -293,15 +271,13 @@ func TestCheckNames(t *testing.T) {
 		names = append(names, p.Name)
 	}
 	names = append(names, "encoder.embed_tokens.weight", "decoder.embed_tokens.weight", unusedBias)
-	if err := cfg.CheckNames(names); err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, cfg.CheckNames(names))
+
 	for want, extra := range map[string][]string{
 		"tensor encoder.block.2.layer.0.layer_norm.weight is unexpected": {"encoder.block.2.layer.0.layer_norm.weight"},
 		"tensor a.SCB and 2 others are unexpected":                       {"a.SCB", "b", "c"},
 	} {
-		if err := cfg.CheckNames(slices.Concat(names, extra)); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("error %v, want %q", err, want)
-		}
+		err := cfg.CheckNames(slices.Concat(names, extra))
+		assert.ErrorContains(t, err, want)
 	}
 }

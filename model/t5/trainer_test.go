@@ -3,8 +3,10 @@ package t5
 import (
 	"fmt"
 	"math"
-	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/model/engine/portable"
 	"github.com/dptune/dpt/model/nn"
@@ -15,13 +17,9 @@ func newTrainer[F portable.Float](t *testing.T, threads int, cfg Config, w Weigh
 	eng := portable.New[F](threads)
 	t.Cleanup(func() { eng.Close() })
 	all, err := cfg.ReadAll(w)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	tr, err := cfg.NewTrainer(eng, cfg.Layout(w), all)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return tr, all
 }
 
@@ -44,19 +42,11 @@ func TestWeightGradientsAgainstFiniteDifferences(t *testing.T) {
 			}
 			pairs := oddPairs()
 			losses, grad := make([]float64, len(pairs)), make([]float32, len(all))
-			if err := tr.Set(all); err != nil {
-				t.Fatal(err)
-			}
-			if err := tr.LossGrad(pairs, losses, grad); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, tr.Set(all))
+			require.NoError(t, tr.LossGrad(pairs, losses, grad))
 			loss := func() float64 {
-				if err := tr.Set(all); err != nil {
-					t.Fatal(err)
-				}
-				if err := (&Model{Model: tr.Model()}).Score(nil, pairs, losses); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, tr.Set(all))
+				require.NoError(t, (&Model{Model: tr.Model()}).Score(nil, pairs, losses))
 				var sum float64
 				for _, l := range losses {
 					sum += l
@@ -73,9 +63,8 @@ func TestWeightGradientsAgainstFiniteDifferences(t *testing.T) {
 					down := loss()
 					all[i] = v
 					want := (up - down) / (2 * step)
-					if math.Abs(float64(grad[i])-want) > 2e-6*max(1, math.Abs(want)) {
-						t.Errorf("%s: element %d: gradient %.9g, finite difference %.9g", p.Name, at, grad[i], want)
-					}
+					assert.InDeltaf(t, want, float64(grad[i]), 2e-6*max(1, math.Abs(want)),
+						"%s: element %d, finite difference", p.Name, at)
 				}
 			}
 		})
@@ -91,28 +80,15 @@ func TestTrainerDeterminism(t *testing.T) {
 	many, _ := newTrainer[float32](t, 3, cfg, w)
 	losses, want := make([]float64, len(pairs)), make([]float64, len(pairs))
 	first, grad := make([]float32, len(all)), make([]float32, len(all))
-	if err := tr.LossGrad(pairs, losses, first); err != nil {
-		t.Fatal(err)
-	}
-	if err := (&Model{Model: tr.Model()}).Score(nil, pairs, want); err != nil {
-		t.Fatal(err)
-	}
-	if !slices.Equal(losses, want) {
-		t.Errorf("losses %v, Score gives %v", losses, want)
-	}
+	require.NoError(t, tr.LossGrad(pairs, losses, first))
+	require.NoError(t, (&Model{Model: tr.Model()}).Score(nil, pairs, want))
+	assert.Equal(t, want, losses)
+
 	for _, other := range []nn.Trainer{tr, many} {
-		if err := other.LossGrad(pairs[1:3], losses[:2], grad); err != nil {
-			t.Fatal(err)
-		}
-		if err := other.Set(all); err != nil {
-			t.Fatal(err)
-		}
-		if err := other.LossGrad(pairs, losses, grad); err != nil {
-			t.Fatal(err)
-		}
-		if !slices.Equal(grad, first) {
-			t.Error("the gradient differs on the second call")
-		}
+		require.NoError(t, other.LossGrad(pairs[1:3], losses[:2], grad))
+		require.NoError(t, other.Set(all))
+		require.NoError(t, other.LossGrad(pairs, losses, grad))
+		assert.Equal(t, first, grad, "the gradient differs on the second call")
 	}
 }
 
@@ -120,19 +96,13 @@ func TestTrainerErrors(t *testing.T) {
 	cfg := oddConfig(false)
 	tr, all := newTrainer[float32](t, 1, cfg, randomWeights{})
 	pairs := oddPairs()
-	if err := tr.LossGrad(pairs, make([]float64, 1), all); err == nil {
-		t.Error("a short loss buffer was accepted")
-	}
-	if err := tr.LossGrad(pairs, make([]float64, len(pairs)), all[1:]); err == nil {
-		t.Error("a short gradient buffer was accepted")
-	}
-	if err := tr.LossGrad([]Pair{{Source: []int32{99}, Target: []int32{1}}}, make([]float64, 1), all); err == nil {
-		t.Error("an id outside the vocabulary was accepted")
-	}
-	if err := tr.Set(all[1:]); err == nil {
-		t.Error("too few weights were accepted")
-	}
-	if _, err := cfg.NewTrainer(tr.(*Trainer).eng, cfg.Parameters(true), all[1:]); err == nil {
-		t.Error("a trainer was created from too few weights")
-	}
+	assert.Error(t, tr.LossGrad(pairs, make([]float64, 1), all), "a short loss buffer was accepted")
+	assert.Error(t, tr.LossGrad(pairs, make([]float64, len(pairs)), all[1:]), "a short gradient buffer was accepted")
+
+	err := tr.LossGrad([]Pair{{Source: []int32{99}, Target: []int32{1}}}, make([]float64, 1), all)
+	assert.Error(t, err, "an id outside the vocabulary was accepted")
+	assert.Error(t, tr.Set(all[1:]), "too few weights were accepted")
+
+	_, err = cfg.NewTrainer(tr.(*Trainer).eng, cfg.Parameters(true), all[1:])
+	assert.Error(t, err, "a trainer was created from too few weights")
 }

@@ -6,8 +6,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"io/fs"
-	"reflect"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/testutil"
@@ -30,42 +32,35 @@ func TestProvenance(t *testing.T) {
 			}
 		}
 	}
-	if err := json.Unmarshal(testutil.ReadFile(t, "provenance.json"), &p); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal(testutil.ReadFile(t, "provenance.json"), &p))
 	total := 0
 	for name, want := range p.Model.Files {
 		data, err := fs.ReadFile(FS(), name)
-		if sum := fmt.Sprintf("%x", sha256.Sum256(data)); err != nil || len(data) != want.Bytes || sum != want.SHA256 {
-			t.Errorf("%s: got %d bytes with SHA-256 %s (%v), want %+v", name, len(data), sum, err, want)
-		}
+		sum := fmt.Sprintf("%x", sha256.Sum256(data))
+		require.NoError(t, err, name)
+		assert.Len(t, data, want.Bytes, name)
+		assert.Equal(t, want.SHA256, sum, name)
+
 		total += len(data)
 	}
-	if entries, _ := fs.ReadDir(FS(), "."); len(entries) != len(p.Model.Files) || total > maxBytes {
-		t.Errorf("got %d files of %d bytes, want %d of at most %d", len(entries), total, len(p.Model.Files), maxBytes)
-	}
+	entries, _ := fs.ReadDir(FS(), ".")
+	assert.Len(t, entries, len(p.Model.Files))
+	assert.LessOrEqual(t, total, maxBytes)
+
 	m, err := Open()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if digest, err := model.Digest(m); err != nil || hex.EncodeToString(digest[:]) != p.Model.Digest {
-		t.Errorf("got digest %x (%v), want %s", digest, err, p.Model.Digest)
-	}
+	require.NoError(t, err)
+	digest, err := model.Digest(m)
+	require.NoError(t, err)
+	assert.Equal(t, p.Model.Digest, hex.EncodeToString(digest[:]))
 }
 
 // TestShape checks that the model has the documented architecture.
 func TestShape(t *testing.T) {
 	m, err := Open()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	got, err := t5.ParseConfig(m.Config())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := nn.Check(got, m); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, nn.Check(got, m))
 	params := got.Layout(m)
 	last := params[len(params)-1]
 	want := t5.Config{ModelType: "t5",
@@ -81,11 +76,11 @@ func TestShape(t *testing.T) {
 		LayerNormEpsilon: 1e-6,
 		GatedGELU:        true,
 		EOSTokenIDs:      []int32{1}}
-	if n := last.Offset + last.Size(); !reflect.DeepEqual(got, want) || n != 2_878_848 {
-		t.Errorf("got %d parameters and %+v, want 2878848 and %+v", n, got, want)
-	}
+	n := last.Offset + last.Size()
+	assert.Equal(t, want, got)
+	assert.Equal(t, 2_878_848, n)
+
 	tok, err := tokenizer.OpenFS(FS(), Name)
-	if err != nil || tok.VocabSize() != 384 {
-		t.Errorf("tokenizer %v (%v), want one of 384 ids", tok, err)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, 384, tok.VocabSize())
 }

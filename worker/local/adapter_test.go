@@ -1,18 +1,18 @@
 package local
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
-	"math"
 	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -46,9 +46,7 @@ func topicSettings(t *testing.T, method, head string, multiLabel bool) job.Setti
 	testutil.WriteFile(t, filepath.Join(s.Data, "train.jsonl"), rows[0])
 	testutil.WriteFile(t, filepath.Join(s.Data, "val.jsonl"), rows[1])
 	s.TaskConfigs = []dataset.TaskConfig{task}
-	if err := s.ApplyRecipe(func(name string) bool { return name == "head" }); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, s.ApplyRecipe(func(name string) bool { return name == "head" }))
 	return s
 }
 
@@ -77,9 +75,10 @@ func TestAdaptersDoNotDependOnWorkersOrRestarts(t *testing.T) {
 						}
 					},
 				})
-				if err != nil && !errors.As(err, new(*coordinator.StoppedError)) {
-					t.Fatal(err)
+				if err != nil {
+					require.ErrorAs(t, err, new(*coordinator.StoppedError))
 				}
+
 				return res
 			}
 			one, several := t.TempDir(), t.TempDir()
@@ -87,9 +86,8 @@ func TestAdaptersDoNotDependOnWorkersOrRestarts(t *testing.T) {
 			train(several, 3, true)
 			train(several, 2, false)
 			const file = "final.safetensors"
-			if !bytes.Equal(testutil.ReadFile(t, one, file), testutil.ReadFile(t, several, file)) {
-				t.Error("the adapters differ")
-			}
+			assert.Equal(t, testutil.ReadFile(t, several, file), testutil.ReadFile(t, one, file), "the adapters differ")
+
 			checkInference(t, s, filepath.Join(one, file), res.Evaluations[len(res.Evaluations)-1].Loss)
 		})
 	}
@@ -102,9 +100,7 @@ func TestPerLayerMuonDoesNotDependOnWorkersOrFailures(t *testing.T) {
 		s.BatchSize, s.MicroBatch, s.Steps, s.MaxTargetLength = 6, 2, 6, 2
 		one, three := t.TempDir(), t.TempDir()
 		res, err := Train(t.Context(), Config{Config: coordinator.Config{Settings: s, Out: one}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 
 		// The first worker to compute its third gradient stops before it is summed.
 		var killed atomic.Bool
@@ -135,13 +131,14 @@ func TestPerLayerMuonDoesNotDependOnWorkersOrFailures(t *testing.T) {
 			}
 			return err
 		}
-		if _, err := Train(t.Context(), cfg); err != nil || !killed.Load() {
-			t.Fatalf("%s: got %v, and a killed worker: %v", head, err, killed.Load())
-		}
+		_, err = Train(t.Context(), cfg)
+		require.NoError(t, err, head)
+		require.True(t, killed.Load(), head)
+
 		const file = "final.safetensors"
-		if !bytes.Equal(testutil.ReadFile(t, one, file), testutil.ReadFile(t, three, file)) {
-			t.Errorf("%s: the adapters differ", head)
-		}
+		assert.Equalf(t, testutil.ReadFile(t, three, file), testutil.ReadFile(t, one, file),
+			"%s: the adapters differ", head)
+
 		checkInference(t, s, filepath.Join(one, file), res.Evaluations[len(res.Evaluations)-1].Loss)
 	}
 }
@@ -153,23 +150,18 @@ func checkInference(t *testing.T, s job.Settings, path string, loss float64) {
 	p, err := pipeline.Open(t.Context(), pipeline.Config{
 		Model: "tiny", ModelFS: tiny.FS(), Adapter: path, MaxTargetLength: s.MaxTargetLength,
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer p.Close()
 	split, err := dataset.Load(os.DirFS(s.Data), p.Schema().Task, "val", dataset.DPT)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	e, err := p.Evaluate(t.Context(), split)
-	if err != nil || math.Abs(e.Loss-loss) > 1e-9 {
-		t.Fatalf("got a loss of %v (%v), want %v", e.Loss, err, loss)
-	}
+	require.NoError(t, err)
+	require.InDelta(t, loss, e.Loss, 1e-9)
+
 	for i := 0; i < len(split.Eval) && p.Adapter().Head != nil; i++ {
 		got, err := p.Predict(t.Context(), p.Text(split.Eval[i].Source))
-		if err != nil || got[0].Label != e.Outputs[i] {
-			t.Errorf("example %d: got %v (%v), want %q", i, got, err, e.Outputs[i])
-		}
+		require.NoErrorf(t, err, "example %d", i)
+		assert.Equalf(t, e.Outputs[i], got[0].Label, "example %d", i)
 	}
 }
 
@@ -179,13 +171,9 @@ func TestPublishedCheckpointLearns(t *testing.T) {
 		s := topicSettings(t, method, job.HeadAuto, false)
 		s.Model = "google/flan-t5-small"
 		res, err := Train(t.Context(), Config{Config: coordinator.Config{Settings: s, Out: t.TempDir()}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		first, last := res.Evaluations[0], res.Evaluations[len(res.Evaluations)-1]
-		if last.Score < 80 || last.Loss >= first.Loss {
-			t.Errorf("%s: got a score of %.1f and losses from %v to %v, want at least 80 and a decrease",
-				method, last.Score, first.Loss, last.Loss)
-		}
+		assert.GreaterOrEqual(t, last.Score, 80.0, method)
+		assert.Less(t, last.Loss, first.Loss, method)
 	}
 }

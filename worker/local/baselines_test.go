@@ -1,11 +1,12 @@
 package local
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
-	"math"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -25,30 +26,23 @@ func TestBaselines(t *testing.T) {
 			Config:   coordinator.Config{Settings: s, Out: t.TempDir()},
 			OnUpdate: func(u *coordpb.JobUpdate) { last = cmp.Or(u.Job, last) },
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return res, last
 	}
 	lora, _ := train("lora", "t5")
 	prompt, reported := train("dpt", "paper")
 	got, want := prompt.Untuned, lora.Evaluations[0]
-	if math.Abs(got.Loss-want.Loss) > 1e-5*want.Loss || !bytes.Equal(got.Metrics, want.Metrics) {
-		t.Errorf("untuned model: got loss %v and %s, want %v and %s", got.Loss, got.Metrics, want.Loss, want.Metrics)
-	}
+	assert.InDelta(t, want.Loss, got.Loss, 1e-5*want.Loss, "untuned model")
+	assert.Equal(t, want.Metrics, got.Metrics, "untuned model")
 
 	majority, err := json.Marshal(prompt.Majority)
-	if err != nil || len(prompt.Majority) == 0 {
-		t.Fatalf("got the majority baseline %s, %v; want metrics", majority, err)
-	}
+	require.NoErrorf(t, err, "got the majority baseline %s", majority)
+	require.NotEmptyf(t, prompt.Majority, "got the majority baseline %s", majority)
+
 	recorded, err := outputs.ReadJob(prompt.Out)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	text := jobview.Baselines(&coordpb.Job{Majority: majority, Untuned: want.Metrics})
 	for name, j := range map[string]*coordpb.Job{"client": reported, "job.json": recorded} {
-		if got := jobview.Baselines(j); got != text {
-			t.Errorf("%s: got %q, want %q", name, got, text)
-		}
+		assert.Equal(t, text, jobview.Baselines(j), name)
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/dptune/dpt/coordinator"
@@ -21,9 +23,8 @@ func TestIncompleteConfig(t *testing.T) {
 		"invalid settings": {Out: t.TempDir()},
 		"Config.RunWorker": {Out: t.TempDir(), Credentials: insecure.NewCredentials()},
 	} {
-		if _, err := Train(t.Context(), Config{Config: cfg}); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want %q", err, want)
-		}
+		_, err := Train(t.Context(), Config{Config: cfg})
+		assert.ErrorContains(t, err, want)
 	}
 }
 
@@ -37,9 +38,7 @@ func TestWorkersStartAfterTheJobLoads(t *testing.T) {
 			return nil
 		},
 	})
-	if _, ok := errors.AsType[*coordinator.LoadError](err); !ok {
-		t.Errorf("got %v, want a LoadError", err)
-	}
+	assert.ErrorAs(t, err, new(*coordinator.LoadError))
 }
 
 func TestWorkerFailureEndsTraining(t *testing.T) {
@@ -49,9 +48,7 @@ func TestWorkerFailureEndsTraining(t *testing.T) {
 			Config:    coordinator.Config{Settings: job.DefaultSettings(), Queue: queue, Out: t.TempDir()},
 			RunWorker: func(context.Context, int, string) error { return failure },
 		})
-		if !errors.Is(err, failure) {
-			t.Errorf("queue %v: got %v, want the worker's error", queue, err)
-		}
+		assert.ErrorIsf(t, err, failure, "queue %v", queue)
 	}
 }
 
@@ -59,20 +56,15 @@ func TestRestartKeepsModelRevision(t *testing.T) {
 	commit, s := strings.Repeat("a", 40), job.DefaultSettings()
 	s.Task, s.Steps, s.BatchSize, s.PromptLength, s.EvalEvery = "cb", 1, 2, 2, -1
 	s.Model = filepath.Join(t.TempDir(), "models--org--t5", "snapshots", commit)
-	if err := os.CopyFS(s.Model, tiny.FS()); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.CopyFS(s.Model, tiny.FS()))
 	cfg := coordinator.Config{Settings: s, Out: t.TempDir(), Flags: map[string]string{"model": "org/t5@dev"}}
-	if _, err := Train(t.Context(), Config{Config: cfg}); err != nil {
-		t.Fatal(err)
-	}
+	_, err := Train(t.Context(), Config{Config: cfg})
+	require.NoError(t, err)
 	for name, want := range map[string]string{
 		"org/t5": "org/t5@" + commit, "org/t5@dev": "org/t5@" + commit,
 		"org/t5@v2": "org/t5@v2", "org/other": "org/other",
 	} {
 		cfg.Settings.Model = name
-		if got := cfg.PinnedModel(); got != want {
-			t.Errorf("got %s, want %s", got, want)
-		}
+		assert.Equal(t, want, cfg.PinnedModel())
 	}
 }

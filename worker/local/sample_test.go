@@ -3,9 +3,11 @@ package local
 import (
 	"encoding/json"
 	"log/slog"
-	"math"
 	"path/filepath"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/job"
@@ -21,12 +23,10 @@ func TestBestStateIsReportedOnTheWholeSplit(t *testing.T) {
 	res, err := Train(t.Context(), Config{Config: coordinator.Config{
 		Settings: s, Out: out, Nodes: 2, Logger: slog.New(slog.DiscardHandler),
 	}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if res.AdapterStep == res.Steps || res.Untuned.Examples != 6 {
-		t.Fatalf("step %d is the best and the baseline has %d examples", res.AdapterStep, res.Untuned.Examples)
-	}
+	require.NoError(t, err)
+	require.NotEqual(t, res.Steps, res.AdapterStep)
+	require.Equal(t, int64(6), res.Untuned.Examples)
+
 	for _, e := range res.Evaluations {
 		best := e.Step == res.AdapterStep
 		if (e.Sample != nil) != best || e.Examples != map[bool]int64{true: 12, false: 6}[best] {
@@ -34,17 +34,16 @@ func TestBestStateIsReportedOnTheWholeSplit(t *testing.T) {
 		} else if best {
 			// The sample's own evaluation selected this state, and must agree with the whole split's.
 			var onSample dataset.Metrics
-			if err := json.Unmarshal(e.BaselineSampleMetrics, &onSample); err != nil {
-				t.Fatal(err)
-			}
-			if got := onSample.Primary(); got != e.Sample.Score || got == e.Score {
-				t.Errorf("the sample scores %v, want %v and not the split's %v", got, e.Sample.Score, e.Score)
-			}
+			require.NoError(t, json.Unmarshal(e.BaselineSampleMetrics, &onSample))
+			got := onSample.Primary()
+			assert.Equal(t, e.Sample.Score, got)
+			assert.NotEqual(t, e.Score, got)
+
 			checkInference(t, s, filepath.Join(out, "adapter.safetensors"), e.Loss)
 			stored, err := outputs.ReadJob(out)
-			if err != nil || stored.Best.Examples != 12 || math.Abs(stored.Best.Loss-e.Loss) > 1e-12 {
-				t.Errorf("the run directory has the best evaluation %v (%v), want %+v", stored.GetBest(), err, e)
-			}
+			require.NoError(t, err)
+			assert.Equal(t, int64(12), stored.Best.Examples)
+			assert.InDelta(t, e.Loss, stored.Best.Loss, 1e-12)
 		}
 	}
 }

@@ -1,7 +1,6 @@
 package local
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,8 +11,12 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/replica"
@@ -28,9 +31,7 @@ func TestUpgrade(t *testing.T) {
 	const fixture = "testdata/format1"
 	must := func(err error) {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 	}
 	s := job.DefaultSettings()
 	s.Task, s.Steps, s.BatchSize, s.PromptLength, s.Bottleneck, s.EvalEvery = "cb", 2, 2, 2, 1, -1
@@ -49,19 +50,19 @@ func TestUpgrade(t *testing.T) {
 	}
 	out := t.TempDir()
 	must(os.CopyFS(out, os.DirFS(fixture)))
-	if res, err := train(out); err != nil || !res.AlreadyDone || res.Steps != 2 {
-		t.Fatalf("got %+v, %v; want the finished job", res, err)
-	}
+	res, err := train(out)
+	require.NoError(t, err)
+	require.Truef(t, res.AlreadyDone, "got %+v", res)
+	require.Equal(t, ids.Step(2), res.Steps)
 
 	must(os.WriteFile(out+"/state/format", []byte("999"), 0o600))
 	before, err := os.ReadFile(out + "/state/raft.db")
 	must(err)
-	if _, err := train(out); !errors.Is(err, replica.ErrFormat) {
-		t.Errorf("got %v, want ErrFormat", err)
-	}
-	if after, _ := os.ReadFile(out + "/state/raft.db"); !bytes.Equal(before, after) {
-		t.Error("a rejected log was modified")
-	}
+	_, err = train(out)
+	assert.ErrorIs(t, err, replica.ErrFormat)
+
+	after, _ := os.ReadFile(out + "/state/raft.db")
+	assert.Equal(t, after, before, "a rejected log was modified")
 }
 
 // An earlier build's interrupted job continues from its recorded settings. The engine may round
@@ -77,23 +78,21 @@ func TestUpgradeUnfinishedJob(t *testing.T) {
 	_, adapterErr := adapter.Read(out + "/prompt.safetensors")
 	var want []float64
 	err := json.Unmarshal(testutil.ReadFile(t, out, "losses.json"), &want)
-	if err := errors.Join(copyErr, readErr, adapterErr, err); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(copyErr, readErr, adapterErr, err))
 	got := trainLosses(t, coordinator.Config{Settings: *f.Request, Out: out, AllowMixedNumerics: true})
 	near := func(a, b float64) bool { return math.Abs(a-b) <= 1e-3*b }
-	if f.Step == 0 || len(got) == 0 || !slices.EqualFunc(got, want[f.Step:], near) {
-		t.Errorf("after step %d: got the losses %v, want %v", f.Step, got, want[f.Step:])
-	}
+	require.NotZero(t, f.Step)
+	require.NotEmpty(t, got)
+	assert.Truef(t, slices.EqualFunc(got, want[f.Step:], near),
+		"after step %d: got the losses %v, want %v", f.Step, got, want[f.Step:])
 }
 
 // trainLosses finishes a job and returns the losses of its new steps.
 func trainLosses(t *testing.T, cfg coordinator.Config) (losses []float64) {
 	t.Helper()
 	cfg.Observer.Step = func(r fsm.StepRecord, _ float64) { losses = append(losses, r.Loss()) }
-	if _, err := Train(t.Context(), Config{Config: cfg}); err != nil {
-		t.Fatal(err)
-	}
+	_, err := Train(t.Context(), Config{Config: cfg})
+	require.NoError(t, err)
 	return losses
 }
 
@@ -102,9 +101,7 @@ func writeUnfinishedFixture(t *testing.T, dir string) {
 	s.Task, s.Steps, s.Shots, s.BatchSize, s.PromptLength, s.Bottleneck = "cb", 8, 6, 2, 2, 1
 	s.MaxSourceLength, s.EvalEvery, s.EvalFirst = 24, 8, true
 	losses, err := json.Marshal(trainLosses(t, coordinator.Config{Settings: s, Out: t.TempDir()}))
-	if err := errors.Join(err, os.RemoveAll(dir)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(err, os.RemoveAll(dir)))
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	cfg := coordinator.Config{Settings: s, Request: &s, Out: dir}
@@ -113,11 +110,9 @@ func writeUnfinishedFixture(t *testing.T, dir string) {
 			stop()
 		}
 	}
-	if _, err := Train(ctx, Config{Config: cfg}); !errors.Is(err, context.Canceled) {
-		t.Fatalf("got %v, want an interrupted job", err)
-	}
+	_, err = Train(ctx, Config{Config: cfg})
+	require.ErrorIs(t, err, context.Canceled, "want an interrupted job")
+
 	testutil.WriteFile(t, dir+"/losses.json", losses)
-	if err := os.RemoveAll(dir + "/tensorboard"); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.RemoveAll(dir+"/tensorboard"))
 }

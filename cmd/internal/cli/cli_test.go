@@ -11,12 +11,14 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime/debug"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 	"unicode/utf8"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/internal/testutil"
 )
@@ -85,20 +87,15 @@ func TestParse(t *testing.T) {
 	err := c.Parse(strings.Fields("--nodes=2 --steps 9000000000 --seed 18446744073709551615 --lr 1e-3 --warmup 1 " +
 		"--template t5 --local --listen :0 --peers b:2,c:3 --peers d:4 --wait 5m --prompt p " +
 		"--model " + dir + " --data " + file))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	want := settings{
 		nodes: 2, steps: 9e9, seed: 1<<64 - 1, lr: 1e-3, warmup: 1, tmpl: "t5", local: true, listen: ":0",
 		peers: []string{"b:2", "c:3", "d:4"}, wait: 5 * time.Minute, prompt: "p", model: dir, data: file,
 		logging: DefaultLog(),
 	}
-	if got, want := fmt.Sprintf("%+v", *s), fmt.Sprintf("%+v", want); got != want {
-		t.Errorf("parsed\n%s, want\n%s", got, want)
-	}
-	if !c.Changed("nodes") || c.Changed("quiet") {
-		t.Errorf("Changed(nodes), Changed(quiet) = %v, %v, want true, false", c.Changed("nodes"), c.Changed("quiet"))
-	}
+	assert.Equal(t, fmt.Sprintf("%+v", want), fmt.Sprintf("%+v", *s), "parsed")
+	assert.True(t, c.Changed("nodes"), "Changed(nodes), false")
+	assert.False(t, c.Changed("quiet"), "Changed(nodes), false")
 }
 
 // Aliases accept underscores, and errors use the canonical name.
@@ -107,16 +104,13 @@ func TestAlias(t *testing.T) {
 		lr := 0.3
 		c := NewCommand("p", "", "")
 		c.Group("Job").Float(&lr, "lr", "rate", MoreThan(0.0)).Alias("learning-rate")
-		if err := c.Parse(strings.Fields(args)); err != nil || lr != 1e-3 || !c.Changed("lr") {
-			t.Errorf("%s: %v, lr %g, Changed(lr) %v, want 0.001, true", args, err, lr, c.Changed("lr"))
-		}
-		if help := c.Help(80, true); !strings.Contains(help, "rate; also --learning-rate (default") {
-			t.Errorf("the help omits the alias:\n%s", help)
-		}
+		require.NoError(t, c.Parse(strings.Fields(args)), args)
+		assert.Equalf(t, 1e-3, lr, "%s, true", args)
+		assert.Truef(t, c.Changed("lr"), "%s, true", args)
+		assert.Contains(t, c.Help(80, true), "rate; also --learning-rate (default", "the help omits the alias")
+
 		err := c.Parse([]string{"--learning_rate", "0"})
-		if err == nil || !strings.Contains(err.Error(), "--lr 0: want more") {
-			t.Errorf("--learning_rate 0: %v, want an error about --lr", err)
-		}
+		assert.ErrorContains(t, err, "--lr 0: want more", "--learning_rate 0, want an error about --lr")
 	}
 }
 
@@ -166,21 +160,16 @@ func TestUsageErrors(t *testing.T) {
 		var out, errs bytes.Buffer
 		code := Run(t.Context(), newSettings().command(), strings.Fields(test.args), IO{Out: &out, Err: &errs})
 		want := "prog sub: " + test.want + " (see prog sub --help)\n"
-		if code != ExitUsage || errs.String() != want || out.Len() > 0 {
-			t.Errorf("%s: exit %d, stderr %q, stdout %q; want exit 2, stderr %q",
-				test.args, code, errs.String(), out.String(), want)
-		}
+		assert.Equalf(t, ExitUsage, code, "%s, stderr %q, stdout %q", test.args, errs.String(), out.String())
+		assert.Equal(t, want, errs.String(), test.args)
+		assert.LessOrEqual(t, out.Len(), 0, test.args)
 	}
 }
 
 func TestInvalidValueIsNotStored(t *testing.T) {
 	s := newSettings()
-	if err := s.command().Parse([]string{"--prompt", "p", "--nodes", "-3"}); err == nil {
-		t.Fatal("--nodes -3 was accepted")
-	}
-	if s.nodes != 4 {
-		t.Errorf("nodes = %d after a refused value, want the default 4", s.nodes)
-	}
+	require.Error(t, s.command().Parse([]string{"--prompt", "p", "--nodes", "-3"}), "--nodes -3 was accepted")
+	assert.Equalf(t, 4, s.nodes, "nodes = %d after a refused value", s.nodes)
 }
 
 func TestHelp(t *testing.T) {
@@ -188,9 +177,7 @@ func TestHelp(t *testing.T) {
 	for _, width := range []int{50, 72, 100} {
 		help := s.command().Help(width, true)
 		for line := range strings.Lines(help) {
-			if n := utf8.RuneCountInString(strings.TrimRight(line, "\n")); n > width {
-				t.Errorf("width %d: %d columns in %q", width, n, line)
-			}
+			assert.LessOrEqualf(t, utf8.RuneCountInString(strings.TrimRight(line, "\n")), width, "columns in %q", line)
 		}
 	}
 	help := s.command().Help(100, true)
@@ -205,9 +192,8 @@ func TestHelp(t *testing.T) {
 		"\nExample:\n  The usual:\n    prog sub --prompt p.safetensors\n",
 	} {
 		next := strings.Index(help[at+1:], part)
-		if next < 0 {
-			t.Fatalf("help lacks %q after byte %d:\n%s", part, at, help)
-		}
+		require.GreaterOrEqualf(t, next, 0, "help lacks %q after byte %d:\n%s", part, at, help)
+
 		at += 1 + next
 	}
 }
@@ -217,9 +203,7 @@ func TestFlagPrecedence(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "dpt.toml")
 	write := func(text string) {
 		t.Helper()
-		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
 	}
 	var n, m, k, l int
 	var texts []string
@@ -253,12 +237,13 @@ unknown = 2
 	t.Setenv("DPT_SECOND", "3")
 	t.Setenv("DPT_THIRD", "")
 	t.Setenv("DPT_CONFIG", file)
-	if err := parse("--first-flag", "4"); err != nil {
-		t.Fatal(err)
-	}
-	if n != 4 || m != 3 || k != 2 || l != 1 || !slices.Equal(texts, []string{"a", "b"}) || !on {
-		t.Errorf("flags %d %d %d %d %v %v, want 4 3 2 1 [a b] true", n, m, k, l, texts, on)
-	}
+	require.NoError(t, parse("--first-flag", "4"))
+	assert.Equal(t, 4, n)
+	assert.Equal(t, 3, m)
+	assert.Equal(t, 2, k)
+	assert.Equal(t, 1, l)
+	assert.Equal(t, []string{"a", "b"}, texts)
+	assert.Truef(t, on, "%v", on)
 
 	for text, want := range map[string]string{
 		"fourth = -1":         "--config FILE: --fourth -1: want at least 0",
@@ -270,14 +255,12 @@ unknown = 2
 	} {
 		write(text)
 		err := parse()
-		if err == nil || !strings.Contains(strings.ReplaceAll(err.Error(), file, "FILE"), want) {
-			t.Errorf("file %q: %v, want %q", text, err, want)
-		}
+		require.Errorf(t, err, "file %q", text)
+		assert.Containsf(t, strings.ReplaceAll(err.Error(), file, "FILE"), want, "file %q", text)
 	}
 	t.Setenv("DPT_FOURTH", "x")
-	if err := parse(); err == nil || !strings.Contains(err.Error(), "DPT_FOURTH: --fourth x: want an integer") {
-		t.Errorf("a bad variable: %v", err)
-	}
+	err := parse()
+	assert.ErrorContains(t, err, "DPT_FOURTH: --fourth x: want an integer", "a bad variable")
 }
 
 func TestRunExitCodes(t *testing.T) {
@@ -318,29 +301,27 @@ func TestRunExitCodes(t *testing.T) {
 	} {
 		var out, errs bytes.Buffer
 		code := Run(test.ctx, test.run, args[test.run], IO{Out: &out, Err: &errs})
-		if code != test.code || !strings.HasPrefix(out.String(), test.out) || (test.out == "" && out.Len() > 0) ||
-			errs.String() != test.err {
-			t.Errorf("%s: exit %d, stdout %q, stderr %q; want %d, %q, %q",
-				test.name, code, out.String(), errs.String(), test.code, test.out, test.err)
+		assert.Equalf(t, test.code, code,
+			"%s, stdout %q, stderr %q, %q, %q", test.name, out.String(), errs.String(), test.out, test.err)
+		assert.Truef(t, strings.HasPrefix(out.String(), test.out),
+			"%s, stdout %q, %q", test.name, out.String(), test.out)
+		if test.out == "" {
+			assert.LessOrEqual(t, out.Len(), 0, test.name)
 		}
+		assert.Equal(t, test.err, errs.String(), test.name)
 	}
 }
 
 func TestFirstSignalCancels(t *testing.T) {
 	var errs bytes.Buffer
 	ctx, stop := WithSignals(t.Context(), "prog", &errs)
-	if err := syscall.Kill(os.Getpid(), syscall.SIGTERM); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, syscall.Kill(os.Getpid(), syscall.SIGTERM))
 	<-ctx.Done()
 	stop()
 	var interrupted *Interrupted
-	if !errors.As(context.Cause(ctx), &interrupted) || interrupted.Signal != syscall.SIGTERM {
-		t.Errorf("cause %v, want Interrupted by SIGTERM", context.Cause(ctx))
-	}
-	if got := errs.String(); got != "prog: terminated: stopping; signal again to force exit\n" {
-		t.Errorf("stderr %q", got)
-	}
+	require.ErrorAs(t, context.Cause(ctx), &interrupted)
+	assert.Equal(t, syscall.SIGTERM, interrupted.Signal)
+	assert.Equal(t, "prog: terminated: stopping; signal again to force exit\n", errs.String())
 }
 
 // The test re-executes its own binary to observe the exit.
@@ -350,9 +331,7 @@ func TestSecondSignalExits(t *testing.T) {
 		ctx, stop := WithSignals(context.Background(), "prog", os.Stderr)
 		defer stop()
 		for range 2 {
-			if err := syscall.Kill(os.Getpid(), syscall.SIGINT); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, syscall.Kill(os.Getpid(), syscall.SIGINT))
 			<-ctx.Done()
 		}
 		select {} // Simulate a hung shutdown.
@@ -361,9 +340,9 @@ func TestSecondSignalExits(t *testing.T) {
 	cmd.Env = append(os.Environ(), role+"=1")
 	out, err := cmd.CombinedOutput()
 	var exit *exec.ExitError
-	if !errors.As(err, &exit) || exit.ExitCode() != ExitInterrupted || strings.Count(string(out), "stopping") != 1 {
-		t.Errorf("after two interrupts: %v, output %q; want exit 130 and one notice", err, out)
-	}
+	require.ErrorAs(t, err, &exit, "after two interrupts")
+	assert.Equal(t, ExitInterrupted, exit.ExitCode(), "after two interrupts")
+	assert.Equal(t, 1, strings.Count(string(out), "stopping"), "after two interrupts")
 }
 
 func TestLogger(t *testing.T) {
@@ -379,14 +358,11 @@ func TestLogger(t *testing.T) {
 		log.Debug("d")
 		log.Info("i")
 		log.Warn("w", "step", 3)
-		if got := strings.Count(b.String(), "\n"); got != test.lines {
-			t.Errorf("%+v: %d lines, want %d:\n%s", test.log, got, test.lines, b.String())
-		}
+		assert.Equalf(t, test.lines, strings.Count(b.String(), "\n"), "%+v:\n%s", test.log, b.String())
+
 		if test.log.Format == "json" {
 			for line := range strings.Lines(b.String()) {
-				if !json.Valid([]byte(line)) {
-					t.Errorf("%+v: not JSON: %s", test.log, line)
-				}
+				assert.Truef(t, json.Valid([]byte(line)), "%+v: not JSON: %s", test.log, line)
 			}
 		}
 	}
@@ -397,30 +373,27 @@ func TestBuildVersion(t *testing.T) {
 		Main:     debug.Module{Version: "v1.2.3"},
 		Settings: []debug.BuildSetting{{Key: "vcs.revision", Value: "abc"}, {Key: "vcs.modified", Value: "true"}},
 	})
-	if v != "v1.2.3" || commit != "abc (modified)" {
-		t.Errorf("version %q, commit %q", v, commit)
-	}
+	assert.Equal(t, "v1.2.3", v)
+	assert.Equal(t, "abc (modified)", commit)
+
 	t.Cleanup(func() { version, revision = "", "" })
-	if version, revision = "v2", "def"; Version() != "v2 def" {
-		t.Errorf("stamped by the linker, Version() = %q, want v2 def", Version())
-	}
-	if got := Version(); len(strings.Fields(got)) < 2 || strings.Contains(got, "\n") {
-		t.Errorf("Version() = %q, want a version and a commit on one line", got)
-	}
+	version, revision = "v2", "def"
+	assert.Equal(t, "v2 def", Version(), "stamped by the linker, want v2 def")
+
+	got := Version()
+	assert.GreaterOrEqual(t, len(strings.Fields(got)), 2)
+	assert.NotContains(t, got, "\n", "want a version and a commit on one line")
+
 	text := VersionText("prog", []string{"portable", "cuda"})
 	for _, want := range []string{"prog ", "commit ", "go1.", "engines: portable, cuda\n"} {
-		if !strings.Contains(text, want) {
-			t.Errorf("version text lacks %q:\n%s", want, text)
-		}
+		assert.Contains(t, text, want, "version text lacks")
 	}
 }
 
 func TestWidth(t *testing.T) {
 	for columns, want := range map[string]int{"": 100, "80": 80, "500": 100, "10": 50, "x": 100} {
 		t.Setenv("COLUMNS", columns)
-		if got := Width(&bytes.Buffer{}); got != want {
-			t.Errorf("COLUMNS=%q: width %d, want %d", columns, got, want)
-		}
+		assert.Equalf(t, want, Width(&bytes.Buffer{}), "COLUMNS=%q", columns)
 	}
 }
 
@@ -431,9 +404,9 @@ func TestCommandLineSurvivesTheShell(t *testing.T) {
 	c.Run = func(context.Context, IO) error { return nil }
 	Run(t.Context(), c, args, IO{})
 	out, err := exec.Command("sh", "-c", "printf '%s|' "+c.CommandLine()).Output()
-	if want := "prog|sub|" + strings.Join(args, "|") + "|"; err != nil || string(out) != want {
-		t.Errorf("got %q, %v; want %q", out, err, want)
-	}
+	want := "prog|sub|" + strings.Join(args, "|") + "|"
+	require.NoError(t, err)
+	assert.Equal(t, want, string(out))
 }
 
 func TestAliasInEnvironment(t *testing.T) {
@@ -441,9 +414,8 @@ func TestAliasInEnvironment(t *testing.T) {
 	var dir string
 	c := NewCommand("prog", "", "")
 	c.Group("Flags").String(&dir, "state-dir", "").Alias("data-dir")
-	if err := c.Parse(nil); err != nil || dir != "old" {
-		t.Errorf("got %q, %v; want the value of DPT_DATA_DIR", dir, err)
-	}
+	require.NoError(t, c.Parse(nil))
+	assert.Equal(t, "old", dir)
 }
 
 func TestMisspelledVariableIsReported(t *testing.T) {
@@ -467,26 +439,20 @@ func TestMisspelledVariableIsReported(t *testing.T) {
 			c.Run = func(context.Context, IO) error { return nil }
 			var stderr bytes.Buffer
 			args := append(tc.args, "--log-format", "json")
-			if code := Run(t.Context(), c, args, IO{Out: io.Discard, Err: &stderr}); code != ExitDone {
-				t.Fatalf("got exit code %d: %s", code, &stderr)
-			}
+			require.Equalf(t, ExitDone, Run(t.Context(), c, args, IO{Out: io.Discard, Err: &stderr}), "%s", &stderr)
+
 			var got struct {
 				DidYouMean string `json:"did_you_mean"`
 			}
 			if stderr.Len() > 0 {
-				if err := json.Unmarshal(stderr.Bytes(), &got); err != nil {
-					t.Fatalf("%s: %v", &stderr, err)
-				}
+				require.NoErrorf(t, json.Unmarshal(stderr.Bytes(), &got), "%s", &stderr)
 			}
-			if got.DidYouMean != tc.want {
-				t.Errorf("got %q, want the suggestion %q", &stderr, tc.want)
-			}
+			assert.Equalf(t, tc.want, got.DidYouMean, "got %q", &stderr)
 		})
 	}
 }
 
 func TestConfigMustBeARegularFile(t *testing.T) {
-	if err := NewCommand("prog", "", "").Parse([]string{"--config", os.DevNull}); err == nil {
-		t.Error("a device was accepted as the config file")
-	}
+	err := NewCommand("prog", "", "").Parse([]string{"--config", os.DevNull})
+	assert.Error(t, err, "a device was accepted as the config file")
 }

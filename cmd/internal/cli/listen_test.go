@@ -4,13 +4,16 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/internal/testutil"
 )
 
 func TestListenOnABusyPort(t *testing.T) {
 	addr := testutil.Listen(t).Addr().String()
 	_, err := Listen("http", addr)
-	if err == nil || !strings.HasPrefix(err.Error(), "--http "+addr) || !strings.Contains(err.Error(), "another port") {
-		t.Errorf("got %v, want an error that names the flag and suggests another port", err)
-	}
+	require.Error(t, err)
+	assert.Truef(t, strings.HasPrefix(err.Error(), "--http "+addr), "got %v", err)
+	assert.ErrorContains(t, err, "another port", "want an error that names the flag and suggests another port")
 }

@@ -8,6 +8,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestLineHandler(t *testing.T) {
@@ -30,25 +33,21 @@ func TestLineHandler(t *testing.T) {
 		out.Reset()
 		r := slog.NewRecord(at, c.level, c.text, 0)
 		r.Add(c.attrs...)
-		if err := h.Handle(context.Background(), r); err != nil || out.String() != c.want {
-			t.Errorf("%v\n%q, want\n%q", err, &out, c.want)
-		}
+		require.NoError(t, h.Handle(context.Background(), r))
+		assert.Equal(t, c.want, out.String())
 	}
 
 	out.Reset()
 	log := slog.New(h).With("from", "coordinator").WithGroup("g")
 	log.Debug("left out")
 	log.Info("text", "key", 1)
-	if got := out.String(); !strings.HasSuffix(got, " text from=coordinator g.key=1\n") {
-		t.Errorf("with attributes and a group: %q", got)
-	}
+	got := out.String()
+	assert.Truef(t, strings.HasSuffix(got, " text from=coordinator g.key=1\n"), "with attributes and a group: %q", got)
 
 	h.color = true
 	out.Reset()
 	slog.New(h).Warn("text")
-	if got := out.String(); !strings.Contains(got, "\x1b[33mwarning: \x1b[0mtext\n") {
-		t.Errorf("in color: %q", got)
-	}
+	assert.Contains(t, out.String(), "\x1b[33mwarning: \x1b[0mtext\n", "in color")
 }
 
 func TestTypedFields(t *testing.T) {
@@ -59,8 +58,6 @@ func TestTypedFields(t *testing.T) {
 	} {
 		var out bytes.Buffer
 		Log{Format: format, Level: "info"}.Logger(&out).Info("m", "took", 1500*time.Millisecond, "n", 2)
-		if !strings.Contains(out.String(), want) {
-			t.Errorf("format %q: %s, want %s", format, &out, want)
-		}
+		assert.Containsf(t, out.String(), want, "format %q", format)
 	}
 }

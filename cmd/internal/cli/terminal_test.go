@@ -4,6 +4,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestEscaped(t *testing.T) {
@@ -13,12 +16,10 @@ func TestEscaped(t *testing.T) {
 		var got strings.Builder
 		w := Escaped(&got)
 		for chunk := range slices.Chunk([]byte(text), size) {
-			if n, err := w.Write(chunk); n != len(chunk) || err != nil {
-				t.Fatal(n, err)
-			}
+			n, err := w.Write(chunk)
+			require.Equal(t, len(chunk), n)
+			require.NoError(t, err)
 		}
-		if got.String() != want {
-			t.Errorf("writes of %d bytes: got %q, want %q", size, got.String(), want)
-		}
+		assert.Equalf(t, want, got.String(), "writes of %d bytes", size)
 	}
 }

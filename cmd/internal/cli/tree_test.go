@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 )
 
 // testTree returns a root with a leaf command and a nested parent.
@@ -55,10 +57,9 @@ func TestTree(t *testing.T) {
 		tree := testTree()
 		args := strings.Fields(test.args)
 		code := Run(t.Context(), tree, args, IO{Out: &out, Err: &errs})
-		if code != test.code || !strings.HasPrefix(out.String()+errs.String(), test.want) {
-			t.Errorf("prog %s: exit %d, stdout %q, stderr %q; want exit %d and %q",
-				test.args, code, out.String(), errs.String(), test.code, test.want)
-		}
+		assert.Equalf(t, test.code, code, "prog %s, stdout %q, stderr %q", test.args, out.String(), errs.String())
+		assert.Truef(t, strings.HasPrefix(out.String()+errs.String(), test.want),
+			"prog %s, stdout %q, stderr %q; %q", test.args, out.String(), errs.String(), test.want)
 	}
 }
 
@@ -79,8 +80,7 @@ func TestCompletion(t *testing.T) {
 		var out, errs bytes.Buffer
 		code := Run(t.Context(), testTree(), append([]string{"__complete"}, test.args...),
 			IO{Out: &out, Err: &errs})
-		if code != ExitDone || out.String() != test.want {
-			t.Errorf("%q: exit %d, %q, %q, want %q", test.args, code, out.String(), errs.String(), test.want)
-		}
+		assert.Equalf(t, ExitDone, code, "%q, %q, %q", test.args, out.String(), errs.String())
+		assert.Equalf(t, test.want, out.String(), "%q, %q", test.args, errs.String())
 	}
 }

@@ -1,11 +1,13 @@
 package clustercmd
 
 import (
-	"bytes"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/internal/testutil"
@@ -19,21 +21,19 @@ func TestCerts(t *testing.T) {
 		"trainer.example.pem: certificate for trainer.example, 10.0.0.1 as worker, valid until ",
 		"trainer.example-key.pem: key ", "10.0.0.2.pem: certificate ", "10.0.0.2-key.pem: key ",
 	} {
-		if !strings.Contains(out, "wrote "+filepath.Join(dir, file)) {
-			t.Errorf("the output lacks %q:\n%s", file, out)
-		}
+		assert.Containsf(t, out, "wrote "+filepath.Join(dir, file), "the output lacks %q", file)
 	}
-	if n := strings.Count(out, "\n"); n != 6 {
-		t.Errorf("%d lines of output, want one per file", n)
-	}
-	if out := cmdtest.MustRun(t, nil, "certs", "--out", dir, "b"); !strings.HasPrefix(out,
-		"kept "+filepath.Join(dir, "ca.pem")) {
-		t.Errorf("a second machine does not keep the CA:\n%s", out)
-	}
+	assert.Equal(t, 6, strings.Count(out, "\n"), "want one per file")
+
+	out = cmdtest.MustRun(t, nil, "certs", "--out", dir, "b")
+	assert.Truef(t, strings.HasPrefix(out,
+		"kept "+filepath.Join(dir, "ca.pem")),
+		"a second machine does not keep the CA:\n%s", out)
+
 	code, _, errs := cmdtest.Run(t, nil, "certs", "--out", dir, "b")
-	if code != 1 || !strings.Contains(errs, "b.pem: file already exists; use --force") {
-		t.Errorf("again: exit %d, stderr %q", code, errs)
-	}
+	assert.Equalf(t, 1, code, "again, stderr %q", errs)
+	assert.Contains(t, errs, "b.pem: file already exists; use --force", "again")
+
 	cmdtest.MustRun(t, nil, "certs", "--out", dir, "b", "--force")
 }
 
@@ -45,21 +45,17 @@ func TestCertsForSecrets(t *testing.T) {
 	cmdtest.MustRun(t, nil, hosts...)
 	for folder, files := range map[string]string{"dpt-coord": "dpt-coord", "_.dpt-worker": "_.dpt-worker"} {
 		entries, err := os.ReadDir(filepath.Join(dir, folder))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		same := map[string]string{"ca.crt": "ca.pem", "tls.crt": files + ".pem", "tls.key": files + "-key.pem"}
 		for _, e := range entries {
-			if !bytes.Equal(testutil.ReadFile(t, dir, folder, e.Name()), testutil.ReadFile(t, dir, same[e.Name()])) {
-				t.Errorf("%s/%s differs from %s", folder, e.Name(), same[e.Name()])
-			}
+			assert.Equalf(t, testutil.ReadFile(t, dir, same[e.Name()]), testutil.ReadFile(t, dir, folder, e.Name()),
+				"%s/%s differs from %s", folder, e.Name(), same[e.Name()])
 		}
-		if len(entries) != len(same) {
-			t.Errorf("%s holds %v, want the files of a Secret alone", folder, entries)
-		}
+		assert.Lenf(t, entries, len(same), "%s, want the files of a Secret alone", folder)
 	}
-	if code, _, errs := cmdtest.Run(t, nil, hosts...); code != 1 || !strings.Contains(errs, "use --force") {
-		t.Errorf("again: exit %d, stderr %q", code, errs)
-	}
+	code, _, errs := cmdtest.Run(t, nil, hosts...)
+	assert.Equalf(t, 1, code, "again, stderr %q", errs)
+	assert.Contains(t, errs, "use --force", "again")
+
 	cmdtest.MustRun(t, nil, append(hosts, "--force")...)
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/coordinator/coordtest"
@@ -17,14 +19,12 @@ func TestCoordAddAndRemove(t *testing.T) {
 	alone := "a\t" + raftA + "\tleader\n"
 	learns, votes := alone+"b\t"+raftB+"\tlearner", alone+"b\t"+raftB+"\tvoter\n"
 	got := cmdtest.Await(t, "", "coord", "add", "--coord", workA, "--id", "b", "--addr", raftB)
-	if !strings.HasPrefix(got, learns) {
-		t.Errorf("after the addition:\n%s, want\n%s", got, learns)
-	}
+	assert.Truef(t, strings.HasPrefix(got, learns), "after the addition:\n%s, want\n%s", got, learns)
+
 	cmdtest.Await(t, votes, "coord", "list", "--coord", workA)
 	// The new replica redirects to the leader.
-	if got := cmdtest.Await(t, "", "coord", "remove", "--coord", workB, "--id", "b"); got != alone {
-		t.Errorf("after the removal:\n%s, want\n%s", got, alone)
-	}
+	assert.Equal(t, alone, cmdtest.Await(t, "", "coord", "remove", "--coord", workB, "--id", "b"), "after the removal")
+
 	for _, c := range []struct{ args, says string }{
 		{"coord remove --id x --coord " + workA, `no replica is called "x", want one of a`},
 		{"coord remove --id a --coord " + workA, "replica a is the only one"},
@@ -37,8 +37,7 @@ func TestCoordAddAndRemove(t *testing.T) {
 		var errs bytes.Buffer
 		std := cli.IO{Out: io.Discard, Err: &errs}
 		code := cli.Run(t.Context(), cmdtest.Root(), strings.Fields(c.args), std)
-		if code == cli.ExitDone || !strings.Contains(errs.String(), c.says) {
-			t.Errorf("%s: exit %d, output %q; want substring %q", c.args, code, errs.String(), c.says)
-		}
+		assert.NotEqualf(t, cli.ExitDone, code, "%s, output %q; want substring %q", c.args, errs.String(), c.says)
+		assert.Contains(t, errs.String(), c.says, c.args)
 	}
 }

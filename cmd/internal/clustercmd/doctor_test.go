@@ -6,11 +6,12 @@ import (
 	"crypto/x509"
 	"net"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
@@ -65,13 +66,10 @@ func TestDoctorFindings(t *testing.T) {
 	} {
 		var b bytes.Buffer
 		problems, err := writeFindings(&b, []finding{c.finding})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !regexp.MustCompile(c.want).MatchString(b.String()) ||
-			problems > 0 != strings.HasPrefix(b.String(), "PROBLEM") {
-			t.Errorf("%d problems, found %swant %s", problems, b.String(), c.want)
-		}
+		require.NoError(t, err)
+		assert.Regexp(t, c.want, b.String())
+		assert.Equalf(t, strings.HasPrefix(b.String(), "PROBLEM"), problems > 0,
+			"%d problems, found %s", problems, b.String())
 	}
 }
 
@@ -84,10 +82,9 @@ func TestDoctorWithCoordinator(t *testing.T) {
 	in := func(name string) string { return filepath.Join(dir, name) }
 	_, out, _ := cmdtest.Run(t, nil, "doctor", "--coord", work, "--tls-cert", in("127.0.0.1.pem"),
 		"--tls-key", in("127.0.0.1-key.pem"), "--tls-ca", in("ca.pem"))
-	if !regexp.MustCompile(`PROBLEM +`+work+` +does not speak TLS: set --tls-cert`).MatchString(out) ||
-		strings.Contains(out, "no reachable leader") {
-		t.Errorf("with certificates for a coordinator without TLS:\n%s", out)
-	}
+	assert.Regexp(t, `PROBLEM +`+work+` +does not speak TLS: set --tls-cert`, out,
+		"with certificates for a coordinator without TLS")
+	assert.NotContains(t, out, "no reachable leader", "with certificates for a coordinator without TLS")
 
 	// The second address refuses connections.
 	code, out, errs := cmdtest.Run(t, nil, "doctor", "--coord", work+",127.0.0.1:1")
@@ -95,11 +92,8 @@ func TestDoctorWithCoordinator(t *testing.T) {
 		"ok +this machine +dpt ", "ok +" + work + " +leads, without TLS", `PROBLEM +127\.0\.0\.1:1 .*refused`,
 		"leader a .*clock matches this machine's", "PROBLEM +the job +is blocked: waiting for 1 worker; start one with",
 	} {
-		if !regexp.MustCompile(want).MatchString(out) {
-			t.Errorf("missing %s in\n%s", want, out)
-		}
+		assert.Regexp(t, want, out)
 	}
-	if code != cli.ExitFailed || !strings.Contains(errs, "problems") {
-		t.Errorf("exit %d, %s", code, errs)
-	}
+	assert.Equal(t, cli.ExitFailed, code, errs)
+	assert.Contains(t, errs, "problems")
 }

@@ -9,13 +9,14 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
-	"reflect"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -123,14 +124,10 @@ func serveDashboard(t *testing.T, d *Dashboard) string {
 func get(t *testing.T, url string) (*http.Response, string) {
 	t.Helper()
 	r, err := http.Get(url)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer r.Body.Close()
 	text, err := io.ReadAll(r.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return r, string(text)
 }
 
@@ -163,9 +160,7 @@ func TestUntrustedTextIsEscaped(t *testing.T) {
 	addr := serve(t, s)
 	r, text := get(t, addr+"/?with="+url.QueryEscape(hostile))
 	for _, want := range []string{"default-src 'none'", "script-src 'self'", "frame-ancestors 'none'"} {
-		if got := r.Header.Get("Content-Security-Policy"); !strings.Contains(got, want) {
-			t.Errorf("the page's policy is %q, want %s in it", got, want)
-		}
+		assert.Contains(t, r.Header.Get("Content-Security-Policy"), want, "the page's policy")
 	}
 	var m message
 	for m = range messages(t, addr+"/events?job="+url.QueryEscape(hostile)) {
@@ -174,9 +169,9 @@ func TestUntrustedTextIsEscaped(t *testing.T) {
 	for _, html := range m.Parts {
 		text += html
 	}
-	if n := strings.Count(text, "&lt;img src=x"); n < 20 {
-		t.Errorf("found the hostile text %d times, want it in all places", n)
-	}
+	n := strings.Count(text, "&lt;img src=x")
+	assert.GreaterOrEqualf(t, n, 20, "found the hostile text %d times, want it in all places", n)
+
 	for _, bad := range []string{"<img src=x", "<script>", "<table></td>", `"">`} {
 		if i := strings.Index(text, bad); i >= 0 {
 			t.Errorf("found %s on the page: %s", bad, text[max(0, i-100):i+100])
@@ -193,9 +188,7 @@ func TestPageShowsBaselines(t *testing.T) {
 		list:    &coordpb.JobList{Jobs: []*coordpb.Job{job}},
 		streams: []stream{{updates: []*coordpb.JobUpdate{{Job: job}}}},
 	}))
-	if want := "majority class: accuracy 50.0; untuned model: accuracy 75.0"; !strings.Contains(page, want) {
-		t.Errorf("the page lacks %q:\n%s", want, page)
-	}
+	assert.Contains(t, page, "majority class: accuracy 50.0; untuned model: accuracy 75.0", "the page lacks")
 }
 
 // messages yields the server-sent events from url.
@@ -204,29 +197,23 @@ func messages(t *testing.T, url string) func(func(message) bool) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		r, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		answer, err := http.DefaultClient.Do(r)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer answer.Body.Close()
 		lines := bufio.NewReader(answer.Body)
 		for {
 			line, err := lines.ReadBytes('\n')
-			if err != nil {
-				t.Errorf("the events end: %v", err)
+			if !assert.NoError(t, err, "the events end") {
 				return
 			}
+
 			data, is := bytes.CutPrefix(line, []byte("data: "))
 			if !is {
 				continue
 			}
 			var m message
-			if err := json.Unmarshal(data, &m); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, json.Unmarshal(data, &m))
 			if !yield(m) {
 				return
 			}
@@ -256,16 +243,18 @@ func TestEventsFollowTheLeader(t *testing.T) {
 	var steps []int64
 	var troubles []string
 	for m := range messages(t, serve(t, s)+"/events") {
-		if m.First && len(steps) > 0 {
-			t.Error("the charts were reset without a reconnect")
+		if m.First {
+			assert.Empty(t, steps, "the charts were reset without a reconnect")
 		}
+
 		if _, head, is := strings.Cut(m.Parts["head"], `role="alert">`); is {
 			text, _, _ := strings.Cut(head, "<")
 			troubles = append(troubles, text)
 		}
-		if m.Evaluations != nil && len(m.Evaluations) != 1 {
-			t.Errorf("%d evaluations, want the one", len(m.Evaluations))
+		if m.Evaluations != nil {
+			assert.Len(t, m.Evaluations, 1)
 		}
+
 		if m.Steps != nil {
 			steps = append(steps, m.Steps.Step...)
 		}
@@ -273,18 +262,15 @@ func TestEventsFollowTheLeader(t *testing.T) {
 			break
 		}
 	}
-	if want := []int64{1, 2, 3, 4, 1, 2, 3, 4, 5}; !reflect.DeepEqual(steps, want) {
-		t.Errorf("steps %v, want %v", steps, want)
-	}
-	if want := []string{"replica a stops", "replica a stops"}; !reflect.DeepEqual(troubles, want) {
-		t.Errorf("the page shows %q, want %q", troubles, want)
-	}
+	assert.Equal(t, []int64{1, 2, 3, 4, 1, 2, 3, 4, 5}, steps)
+	assert.Equal(t, []string{"replica a stops", "replica a stops"}, troubles, "the page shows")
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i, want := range []struct{ step, event int64 }{{0, 0}, {3, 7}, {4, 7}, {0, 7}} {
-		if got := s.watched[i]; got.AfterStep != want.step || got.EventsAfter != want.event {
-			t.Errorf("call %d requested %v, want the updates after %+v", i, got, want)
-		}
+		got := s.watched[i]
+		assert.Equalf(t, want.step, got.AfterStep, "call %d", i)
+		assert.Equalf(t, want.event, got.EventsAfter, "call %d", i)
 	}
 }
 
@@ -304,16 +290,19 @@ func TestEndpoints(t *testing.T) {
 		{"/static/uplot.LICENSE", 200, "MIT"},
 		{"/other", 404, ""},
 	} {
-		if r, text := get(t, addr+c.path); r.StatusCode != c.code || !strings.Contains(text, c.says) {
-			t.Errorf("%s: %s %.200q, want %d and %q", c.path, r.Status, text, c.code, c.says)
-		}
+		r, text := get(t, addr+c.path)
+		assert.Equalf(t, c.code, r.StatusCode, "%s: %s %.200q, %q", c.path, r.Status, text, c.says)
+		assert.Contains(t, text, c.says, c.path)
 	}
-	if m := s.steps; m.Job != "a" || m.After != 2 || m.Through != 3_000_000_000 || m.Points != 9 {
-		t.Errorf("unexpected request %v", m)
-	}
-	if r, text := get(t, serve(t, nil)); r.StatusCode != 503 || !strings.Contains(text, "is starting") {
-		t.Errorf("before the coordinator has started: %s", r.Status)
-	}
+	m := s.steps
+	assert.Equal(t, "a", m.Job)
+	assert.Equal(t, int64(2), m.After)
+	assert.Equal(t, int64(3_000_000_000), m.Through)
+	assert.Equal(t, int32(9), m.Points)
+
+	r, text := get(t, serve(t, nil))
+	assert.Equalf(t, 503, r.StatusCode, "before the coordinator has started: %s", r.Status)
+	assert.Contains(t, text, "is starting", "before the coordinator has started")
 }
 
 func TestForms(t *testing.T) {
@@ -331,22 +320,21 @@ func TestForms(t *testing.T) {
 		{"/jobs/cancel", url.Values{"job": {"over"}}, 409, "job over is finished"},
 	} {
 		r, err := c.PostForm(addr+f.path, f.form)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		text, err := io.ReadAll(r.Body)
 		r.Body.Close()
-		if err != nil || r.StatusCode != f.code || !strings.Contains(string(text), f.says) {
-			t.Errorf("%s %v: %s %q, want %d and %q", f.path, f.form, r.Status, text, f.code, f.says)
-		}
+		require.NoErrorf(t, err, "%s %v", f.path, f.form)
+		assert.Equalf(t, f.code, r.StatusCode, "%s %v: %s, %q", f.path, f.form, r.Status, f.says)
+		assert.Containsf(t, string(text), f.says, "%s %v", f.path, f.form)
 	}
-	if s.cancelled != "7" || s.next != "8" {
-		t.Errorf("cancelled %q and prioritized %q, want 7 and 8", s.cancelled, s.next)
-	}
+	assert.Equal(t, "7", s.cancelled)
+	assert.Equal(t, "8", s.next)
+
 	for _, path := range []string{"/jobs/cancel?job=8", "/jobs/next?job=9"} {
-		if r, _ := get(t, addr+path); r.StatusCode != 405 || s.cancelled != "7" || s.next != "8" {
-			t.Errorf("a link to %s changes something: %s", path, r.Status)
-		}
+		r, _ := get(t, addr+path)
+		assert.Equalf(t, 405, r.StatusCode, "a link to %s changes something: %s", path, r.Status)
+		assert.Equalf(t, "7", s.cancelled, "a link to %s changes something", path)
+		assert.Equalf(t, "8", s.next, "a link to %s changes something", path)
 	}
 }
 
@@ -374,11 +362,14 @@ func FuzzHandlers(f *testing.F) {
 			}
 			mux.ServeHTTP(w, r)
 			html := strings.Contains(w.Header().Get("Content-Type"), "html")
-			if w.Code == 500 || html && strings.Contains(w.Body.String(), "<fuzz") {
-				t.Errorf("got status %d and %s", w.Code, w.Body)
+			assert.NotEqual(t, 500, w.Code)
+			if html {
+				assert.NotContains(t, w.Body.String(), "<fuzz")
 			}
-			if !post && (s.cancelled != "" || s.next != "") {
-				t.Error("a GET request changed a job")
+
+			if !post {
+				assert.Empty(t, s.cancelled, "a GET request changed a job")
+				assert.Empty(t, s.next, "a GET request changed a job")
 			}
 		})
 	})
@@ -387,7 +378,5 @@ func FuzzHandlers(f *testing.F) {
 func TestHubModelIsShownByName(t *testing.T) {
 	commit := strings.Repeat("a", 40)
 	spec := `{"method":"dpt","model":"/cache/models--o--little-t5/snapshots/` + commit + `"}`
-	if got, want := settingsOf([]byte(spec))[1].Value, "o/little-t5@"+commit; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
+	assert.Equal(t, "o/little-t5@"+commit, settingsOf([]byte(spec))[1].Value)
 }

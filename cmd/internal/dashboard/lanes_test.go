@@ -6,6 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
@@ -47,20 +50,18 @@ func TestLanes(t *testing.T) {
 b: suspended 60+20 connected 10+90 joined@10 suspended@60 resumed@80
 a: connected 0+40 connected 100+0 joined@0 left@40 joined@100
 old: connected 0+90 left@90`
-	if text.String() != want {
-		t.Errorf("found%s\nwant%s", text.String(), want)
-	}
-	if n := len(l.Ticks); n != 4 || l.Ticks[0] != (tick{80, "−2 s"}) {
-		t.Errorf("the axis has %v, want every 2 s", l.Ticks)
-	}
+	assert.Equal(t, want, text.String())
+	assert.Equal(t, 4, len(l.Ticks))
+	assert.Equal(t, tick{80, "−2 s"}, l.Ticks[0])
 
 	v.Events = nil
 	for i := range 100 {
 		v.Events = append(v.Events, at(int64(i), "left", fmt.Sprint(i)))
 	}
-	if l := v.Lanes(); len(l.Workers) != maxLanes || l.Hidden != 102-maxLanes || l.Workers[0].ID != "b" {
-		t.Errorf("%d lanes and %d hidden, want the connected workers and the last ones", len(l.Workers), l.Hidden)
-	}
+	l = v.Lanes()
+	require.Len(t, l.Workers, maxLanes)
+	assert.Equal(t, 102-maxLanes, l.Hidden)
+	assert.Equal(t, "b", l.Workers[0].ID, "want the connected workers and the last ones")
 }
 
 func TestFormats(t *testing.T) {
@@ -69,19 +70,14 @@ func TestFormats(t *testing.T) {
 		1234567: "1\u202f234\u202f567",
 		2.5e-5:  "2.50e-05", -12345: "-12\u202f345",
 	} {
-		if got := number(v); got != want {
-			t.Errorf("number(%v) is %q, want %q", v, got, want)
-		}
+		assert.Equalf(t, want, number(v), "number(%v)", v)
 	}
 	for d, want := range map[time.Duration]string{
 		300 * time.Millisecond: "0.3 s", 42 * time.Second: "42 s", 5 * time.Minute: "5 min",
 		62 * time.Second: "1 min 2 s", 25 * time.Hour: "1 d 1 h", 90 * time.Minute: "1 h 30 min",
 	} {
-		if got := duration(d); got != want {
-			t.Errorf("duration(%d) is %q, want %q", d, got, want)
-		}
+		assert.Equalf(t, want, duration(d), "duration(%d)", d)
 	}
-	if got := metricsText([]byte(`{"accuracy":98.828125,"f1_macro":50}`)); got != "accuracy 98.83, f1 macro 50.00" {
-		t.Errorf("found metrics %q", got)
-	}
+	got := metricsText([]byte(`{"accuracy":98.828125,"f1_macro":50}`))
+	assert.Equal(t, "accuracy 98.83, f1 macro 50.00", got, "found metrics")
 }

@@ -6,6 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/modeltest"
@@ -53,9 +56,7 @@ reviews val: 2 examples
 
 reviews test: not found
 `
-	if out != want {
-		t.Errorf("preview is\n%swant\n%s", out, want)
-	}
+	assert.Equal(t, want, out, "preview is")
 }
 
 // The preview shows what training would use, which depends on the default recipe.
@@ -72,52 +73,41 @@ func TestDataPreviewFollowsRecipe(t *testing.T) {
 		"source  xxx":               {"--data", dir, "--text-column", "text", "--target-column", "rating"},
 	} {
 		out := cmdtest.MustRun(t, nil, append([]string{"data", "preview", "--model", model}, flags...)...)
-		if !strings.Contains(out, want) {
-			t.Errorf("the preview with %q lacks %q:\n%s", flags, want, out)
-		}
+		assert.Containsf(t, out, want, "the preview with %q", flags)
 	}
 }
 
 // Every format round-trips.
 func TestDataConvert(t *testing.T) {
 	data, err := dataset.OpenDir("")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	pairs, err := dataset.Lookup(dataset.Pairs)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, c := range []struct{ task, format string }{{"record", "jsonl"}, {"record", "parquet"}, {"cb", "csv"}} {
 		dir := t.TempDir()
 		out := cmdtest.MustRun(t, nil, "data", "convert", "--task", c.task, "--out", dir, "--format", c.format)
-		if strings.Count(out, "\n") != 3 || !strings.Contains(out, filepath.Join(dir, "val."+c.format)+"\t") {
-			t.Errorf("%+v: output %s, want a line for each of three files", c, out)
-		}
+		assert.Equalf(t, 3, strings.Count(out, "\n"), "%+v", c)
+		assert.Containsf(t, out, filepath.Join(dir, "val."+c.format)+"\t",
+			"%+v, want a line for each of three files", c)
+
 		task, err := dataset.Lookup(c.task)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, split := range []string{"train", "val"} {
 			want, err := dataset.Load(data, task, split, dataset.DPT)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			got, err := dataset.Load(os.DirFS(dir), pairs, split, dataset.DPT)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			examples := want.Eval
 			if split == "train" {
 				examples = want.Train
 			}
-			if len(got.Eval) != len(examples) {
-				t.Fatalf("%+v: %d examples of %s, want %d", c, len(got.Eval), split, len(examples))
-			}
+			require.Lenf(t, got.Eval, len(examples), "%+v: examples of %s", c, split)
+
 			for i, e := range got.Eval {
-				if e.Source != examples[i].Source || e.Target != examples[i].Target ||
-					split == "val" && c.task == "record" && len(e.Answers) != len(examples[i].Answers) {
-					t.Errorf("%+v: example is %+v, want %+v", c, e, examples[i])
+				assert.Equalf(t, examples[i].Source, e.Source, "%+v", c)
+				assert.Equalf(t, examples[i].Target, e.Target, "%+v", c)
+				if split == "val" && c.task == "record" {
+					assert.Lenf(t, e.Answers, len(examples[i].Answers), "%+v", c)
 				}
 			}
 		}
@@ -126,9 +116,8 @@ func TestDataConvert(t *testing.T) {
 	cmdtest.WriteFile(t, dir, "val.jsonl", `{"source": "a", "target": ["b", "c"]}`)
 	code, _, errs := cmdtest.Run(t, nil, "data", "convert", "--task", "pairs", "--data", dir, "--out",
 		dir, "--format", "csv")
-	if code != 1 || !strings.Contains(errs, "use --format jsonl or parquet") {
-		t.Errorf("several answers in CSV: exit %d, %s", code, errs)
-	}
+	assert.Equalf(t, 1, code, "several answers in CSV, %s", errs)
+	assert.Contains(t, errs, "use --format jsonl or parquet", "several answers in CSV")
 }
 
 // Each example appears once per epoch.
@@ -139,11 +128,12 @@ func TestDataBatches(t *testing.T) {
 	lines := cmdtest.JSONLines[batchLine](t, out)
 	for _, l := range lines {
 		seen[l.ID] = true
-		if len(l.Source) > 9 || l.Source[len(l.Source)-1] != 1 || l.Target[len(l.Target)-1] != 1 {
-			t.Errorf("example %+v, want ids that end in </s>", l)
-		}
+		require.LessOrEqual(t, len(l.Source), 9)
+		require.Equal(t, int32(1), l.Source[len(l.Source)-1])
+		assert.Equal(t, int32(1), l.Target[len(l.Target)-1], "want ids that end in </s>")
 	}
-	if len(lines) != 4 || len(seen) != 4 || lines[3].Step != 2 || lines[2].Micro != 1 {
-		t.Errorf("batches are %+v, want the 4 examples in two steps", lines)
-	}
+	require.Len(t, lines, 4)
+	assert.Len(t, seen, 4)
+	assert.Equal(t, int64(2), lines[3].Step)
+	assert.Equal(t, int32(1), lines[2].Micro)
 }

@@ -5,6 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
@@ -22,33 +25,26 @@ func TestRun(t *testing.T) {
 	s.PromptLength, s.MaxTargetLength = 5, 4
 	s.Steps, s.EvalEvery, s.EvalFirst = 50, 20, true
 	e, err := Run(t.Context(), s, model.Options{Device: model.CPU}, 0, slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	// Evaluations are due at steps 0, 20, 40 and 50.
-	if e.Steps != 50 || e.Evaluations != 4 || e.StepTime <= 0 || e.EvalTime <= 0 {
-		t.Errorf("found %+v, want 50 steps and 4 evaluations that take time", e)
-	}
+	assert.Equal(t, int64(50), e.Steps)
+	assert.Equal(t, int64(4), e.Evaluations)
+	assert.Positive(t, e.StepTime)
+	assert.Positive(t, e.EvalTime, "want 50 steps and 4 evaluations that take time")
+
 	var out strings.Builder
-	if err := e.Print(&out); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, e.Print(&out))
 	for _, want := range []string{"50 of 4 examples", "4, of 1024 examples", "% of the time", "Total:"} {
-		if !strings.Contains(out.String(), want) {
-			t.Errorf("missing %q in\n%s", want, out.String())
-		}
+		assert.Contains(t, out.String(), want)
 	}
 
 	s.EvalEvery, s.EvalFirst = -1, false
-	if e, err = Run(t.Context(), s, model.Options{Device: model.CPU}, 0, slog.New(slog.DiscardHandler)); err != nil {
-		t.Fatal(err)
-	}
-	if e.Evaluations != 0 || e.Evaluating() != 0 {
-		t.Errorf("without evaluation: found %d of them, %v", e.Evaluations, e.Evaluating())
-	}
+	e, err = Run(t.Context(), s, model.Options{Device: model.CPU}, 0, slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	assert.Zero(t, e.Evaluations, "without evaluation")
+	assert.Zero(t, e.Evaluating(), "without evaluation")
+
 	s.Method = adapter.MethodFull
 	_, err = Run(t.Context(), s, model.Options{}, 0, slog.New(slog.DiscardHandler))
-	if err == nil || !strings.Contains(err.Error(), "does not support --method ft") {
-		t.Errorf("full fine-tuning: %v", err)
-	}
+	assert.ErrorContains(t, err, "does not support --method ft", "full fine-tuning")
 }

@@ -4,6 +4,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/model"
 )
@@ -13,18 +16,17 @@ func TestDeviceOptions(t *testing.T) {
 		var f Device
 		cmd := cli.NewCommand("test", "", "")
 		f.Bind(cmd.Group("Engine"))
-		if err := cmd.Parse(strings.Fields(args)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, cmd.Parse(strings.Fields(args)))
 		return f.Options(cmd)
 	}
 	o, err := parse("--cpu --threads 3 --max-memory 2")
-	if err != nil || o.Device != model.CPU || o.Threads != 3 || o.MaxMemory != 2<<20 {
-		t.Errorf("got %+v, %v", o, err)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, model.CPU, o.Device)
+	assert.Equal(t, 3, o.Threads)
+	assert.Equal(t, int64(2<<20), o.MaxMemory)
+
 	for _, args := range []string{"--cpu --gpu 0", "--engine unknown", "--dtype f8"} {
-		if _, err := parse(args); err == nil {
-			t.Errorf("%s was accepted", args)
-		}
+		_, err := parse(args)
+		assert.Errorf(t, err, "%s was accepted", args)
 	}
 }

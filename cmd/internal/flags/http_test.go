@@ -1,8 +1,10 @@
 package flags
 
 import (
-	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 )
@@ -23,12 +25,11 @@ func TestHTTPCheck(t *testing.T) {
 		cmd := cli.NewCommand("test", "", "")
 		f.Bind(cmd.Group("HTTP"))
 		security.Bind(cmd.Group("Security"))
-		if err := cmd.Parse(c.args); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, cmd.Parse(c.args))
 		err := f.Check(cmd, &security)
-		if (err == nil) != (c.says == "") || err != nil && !strings.Contains(err.Error(), c.says) {
-			t.Errorf("%v: %v, want %q", c.args, err, c.says)
+		require.Equalf(t, c.says == "", err == nil, "%v: %v, want %q", c.args, err, c.says)
+		if err != nil {
+			assert.ErrorContainsf(t, err, c.says, "%v", c.args)
 		}
 	}
 }

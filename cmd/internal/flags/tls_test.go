@@ -6,6 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/auth"
 )
@@ -65,23 +68,20 @@ func TestTLS(t *testing.T) {
 			secure := slices.DeleteFunc(slices.Clone(args), func(a string) bool {
 				return a == "--listen" || strings.Contains(a, ":")
 			})
-			if len(f.Args()) != len(secure) {
-				t.Errorf("%s: the child's flags are %v", test.args, f.Args())
-			}
+			assert.Lenf(t, f.Args(), len(secure), "%s: the child's flags", test.args)
 		}
 	}
 }
 
 func TestTLSOpen(t *testing.T) {
 	var f TLS
-	if args := f.Args(); len(args) > 0 {
-		t.Errorf("no flags: the child's are %q", args)
-	}
-	if c, err := f.Open(nil); err != nil || c.Enabled() {
-		t.Errorf("no flags: TLS %v, %v", c != nil && c.Enabled(), err)
-	}
+	assert.Empty(t, f.Args(), "no flags")
+
+	c, err := f.Open(nil)
+	require.NoError(t, err, "no flags")
+	assert.False(t, c.Enabled(), "no flags")
+
 	f.files = auth.Files{Cert: "nowhere", Key: "nowhere", CA: "nowhere"}
-	if _, err := f.Open(nil); err == nil || !strings.Contains(err.Error(), "TLS certificate: open nowhere") {
-		t.Errorf("no files: %v", err)
-	}
+	_, err = f.Open(nil)
+	assert.ErrorContains(t, err, "TLS certificate: open nowhere", "no files")
 }

@@ -15,6 +15,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/internal/certs"
 	"github.com/dptune/dpt/internal/testutil"
@@ -24,15 +27,11 @@ import (
 func open(t *testing.T, addr string, cfg Config) *Server {
 	t.Helper()
 	l, err := net.Listen("tcp", addr)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	cfg.Program = "test"
 	p := Start(l, cfg)
 	t.Cleanup(func() {
-		if err := p.Close(); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, p.Close())
 	})
 	p.Handle("/page", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, "page")
@@ -44,9 +43,7 @@ func open(t *testing.T, addr string, cfg Config) *Server {
 func send(t *testing.T, c *http.Client, method, url string, change func(*http.Request)) (int, string) {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), method, url, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	if change != nil {
 		change(r)
 	}
@@ -56,9 +53,7 @@ func send(t *testing.T, c *http.Client, method, url string, change func(*http.Re
 	}
 	defer resp.Body.Close()
 	text, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return resp.StatusCode, string(text)
 }
 
@@ -67,10 +62,9 @@ func TestReadiness(t *testing.T) {
 	c := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	expect := func(path string, status int, text string) {
 		t.Helper()
-		if got, body := send(t, c, "GET", "http://"+p.Addr()+path, nil); got != status ||
-			!strings.Contains(body, text) {
-			t.Errorf("%s: %d %q, want %d and %q", path, got, body, status, text)
-		}
+		got, body := send(t, c, "GET", "http://"+p.Addr()+path, nil)
+		assert.Equal(t, status, got, path)
+		assert.Contains(t, body, text, path)
 	}
 	expect("/healthz", 200, "ok")
 	expect("/readyz", 503, "starting")
@@ -104,23 +98,18 @@ func TestCSRFAndDNSRebinding(t *testing.T) {
 		"with a dot":     {"GET", func(r *http.Request) { r.Host = "evil.example." }, 421},
 		"like localhost": {"GET", func(r *http.Request) { r.Host = "localhost.evil.example" }, 421},
 	} {
-		if got, text := send(t, c, ca.method, "http://"+p.Addr()+"/page", ca.change); got != ca.status {
-			t.Errorf("%s: %d %q, want %d", name, got, text, ca.status)
-		}
+		got, text := send(t, c, ca.method, "http://"+p.Addr()+"/page", ca.change)
+		assert.Equalf(t, ca.status, got, "%s: %q", name, text)
 	}
 	r, err := c.Get("http://" + p.Addr() + "/debug/pprof/symbol")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	r.Body.Close()
 	for header, want := range map[string]string{
 		"Content-Security-Policy": "frame-ancestors 'none'",
 		"X-Frame-Options":         "DENY",
 		"X-Content-Type-Options":  "nosniff",
 	} {
-		if got := r.Header.Get(header); !strings.Contains(got, want) {
-			t.Errorf("%s: %q, want %q", header, got, want)
-		}
+		assert.Contains(t, r.Header.Get(header), want, header)
 	}
 }
 
@@ -128,22 +117,16 @@ func TestCSRFAndDNSRebinding(t *testing.T) {
 func TestAccess(t *testing.T) {
 	remote := outerAddress(t)
 	ca, err := certs.NewCA("ca", certs.ValidFor(time.Now(), time.Hour))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	dir := t.TempDir()
 	testutil.WriteFile(t, filepath.Join(dir, "ca.pem"), ca.CertPEM)
 	issue := func(name string, may ...string) tls.Certificate {
 		leaf, err := certs.Issue(ca, []string{name, remote}, may, certs.ValidFor(time.Now(), time.Hour))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		testutil.WriteFile(t, filepath.Join(dir, name+".pem"), leaf.CertPEM)
 		testutil.WriteFile(t, filepath.Join(dir, name+"-key.pem"), leaf.KeyPEM)
 		pair, err := tls.X509KeyPair(leaf.CertPEM, leaf.KeyPEM)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return pair
 	}
 	issue("127.0.0.1", "replica")
@@ -153,9 +136,7 @@ func TestAccess(t *testing.T) {
 		Key:  filepath.Join(dir, "127.0.0.1-key.pem"),
 		CA:   filepath.Join(dir, "ca.pem"),
 	}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	withTLS := Config{TLS: secure}
 	client := func(list ...tls.Certificate) *http.Client {
 		return &http.Client{Transport: &http.Transport{
@@ -186,14 +167,11 @@ func TestAccess(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			p := open(t, "0.0.0.0:0", c.cfg)
 			_, port, err := net.SplitHostPort(p.Addr())
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			for path, want := range map[string]int{"/healthz": c.health, "/metrics": c.metrics, "/page": c.pages} {
 				url := c.scheme + "://" + net.JoinHostPort(c.host, port) + path
-				if got, text := send(t, c.client, "GET", url, nil); got != want {
-					t.Errorf("%s: %d %q, want %d", path, got, text, want)
-				}
+				got, text := send(t, c.client, "GET", url, nil)
+				assert.Equalf(t, want, got, "%s: %q", path, text)
 			}
 		})
 	}
@@ -203,9 +181,7 @@ func TestAccess(t *testing.T) {
 func outerAddress(t *testing.T) string {
 	t.Helper()
 	list, err := net.InterfaceAddrs()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, a := range list {
 		if n, ok := a.(*net.IPNet); ok && n.IP.To4() != nil && !n.IP.IsLoopback() {
 			return n.IP.String()
@@ -225,56 +201,40 @@ func TestClose(t *testing.T) {
 		ended <- r.Context().Err()
 	}))
 	resp, err := http.Get("http://" + p.Addr() + "/stream")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer resp.Body.Close()
 	pending, err := net.Dial("tcp", p.Addr())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer pending.Close()
-	if err := p.Close(); err != nil {
-		t.Error(err)
-	}
-	if err := <-ended; !errors.Is(err, context.Canceled) {
-		t.Errorf("the stream ended with %v", err)
-	}
-	if err := (*Server)(nil).Close(); err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, p.Close())
+	assert.ErrorIs(t, <-ended, context.Canceled, "the stream ended")
+	assert.NoError(t, (*Server)(nil).Close())
 }
 
 func TestStalledRequestsDoNotBlockProbes(t *testing.T) {
 	p := open(t, "127.0.0.1:0", Config{})
 	for range maxConnections + 8 {
 		c, err := net.Dial("tcp", p.Addr())
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer c.Close()
 		fmt.Fprint(c, "GET /healthz HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\n")
 	}
-	if code, text := send(t, &http.Client{Timeout: 20 * time.Second}, "GET", p.URL()+"healthz", nil); code != 200 {
-		t.Errorf("got %d %q, want 200", code, text)
-	}
+	code, text := send(t, &http.Client{Timeout: 20 * time.Second}, "GET", p.URL()+"healthz", nil)
+	assert.Equalf(t, 200, code, "%q", text)
 }
 
 func TestLiveness(t *testing.T) {
 	p := open(t, "127.0.0.1:0", Config{})
 	p.SetLiveness(func() error { return errors.New("stalled") })
-	if code, text := send(t, http.DefaultClient, "GET", p.URL()+"healthz", nil); code != 503 ||
-		!strings.Contains(text, "stalled") {
-		t.Errorf("got %d %q, want 503 and the reason", code, text)
-	}
+	code, text := send(t, http.DefaultClient, "GET", p.URL()+"healthz", nil)
+	assert.Equalf(t, 503, code, "%q", text)
+	assert.Contains(t, text, "stalled")
 }
 
 // No request from a remote client may reach a page on a port that is open for probes.
 func FuzzProbeAccess(f *testing.F) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	p := Start(l, Config{Insecure: true, PlainProbes: true})
 	defer p.Close()
 	p.Handle("/", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) }))
@@ -287,8 +247,7 @@ func FuzzProbeAccess(f *testing.F) {
 		}
 		r.RemoteAddr = "192.0.2.1:1234"
 		w := httptest.NewRecorder()
-		if p.server.Handler.ServeHTTP(w, r); w.Code == http.StatusTeapot {
-			t.Error("the request reached a page")
-		}
+		p.server.Handler.ServeHTTP(w, r)
+		assert.NotEqual(t, http.StatusTeapot, w.Code, "the request reached a page")
 	})
 }

@@ -7,6 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/dataset"
@@ -17,36 +20,35 @@ func TestEval(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range dataset.Tasks() {
 		task, err := dataset.Lookup(name)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		predictions := filepath.Join(dir, name+".jsonl")
 		out := cmdtest.MustRun(t, nil, "eval", "--task", name, "--limit", "3", "--max-target-length", "4",
 			"--predictions", predictions)
 		var report map[string]any
-		if err := json.Unmarshal([]byte(out), &report); err != nil {
-			t.Fatalf("%s: %q: %v", name, out, err)
-		}
+		require.NoErrorf(t, json.Unmarshal([]byte(out), &report), "%s: %q", name, out)
 		for _, metric := range task.Metrics() {
-			if v, ok := report[metric].(float64); !ok || v < 0 || v > 100 {
-				t.Errorf("%s: %s is %v, want a percentage: %s", name, metric, report[metric], out)
-			}
+			v, ok := report[metric].(float64)
+			assert.Truef(t, ok, "%s: %s is %v: %s", name, metric, report[metric], out)
+			assert.GreaterOrEqualf(t, v, 0.0, "%s: %s is %v: %s", name, metric, report[metric], out)
+			assert.LessOrEqualf(t, v, 100.0, "%s: %s is %v: %s", name, metric, report[metric], out)
 		}
-		if loss, ok := report["loss"].(float64); !ok || loss <= 0 {
-			t.Errorf("%s: loss %v, want a positive number", name, report["loss"])
-		}
+		loss, ok := report["loss"].(float64)
+		assert.Truef(t, ok, "%s: loss %v", name, report["loss"])
+		assert.Positivef(t, loss, "%s: loss %v", name, report["loss"])
+
 		examples := 3.0
 		if name == "multirc" { // A sample keeps the answers of a question together.
 			examples = 4
 		}
-		if report["task"] != name || report["split"] != "val" || report["template"] != "dpt" ||
-			report["examples"] != examples {
-			t.Errorf("%s: report %s", name, out)
-		}
+		assert.Equalf(t, name, report["task"], "report %s", out)
+		assert.Equalf(t, "val", report["split"], "%s: report %s", name, out)
+		assert.Equalf(t, "dpt", report["template"], "%s: report %s", name, out)
+		assert.Equalf(t, examples, report["examples"], "%s: report %s", name, out)
+
 		for _, p := range cmdtest.JSONLines[prediction](t, string(testutil.ReadFile(t, predictions))) {
-			if p.ID == "" || (p.Target == "") == (p.Answers == nil) {
-				t.Errorf("%s: prediction %+v, want an id and a target or answers", name, p)
-			}
+			assert.NotEmpty(t, p.ID, name)
+			assert.NotEqualf(t, p.Answers == nil, p.Target == "",
+				"%s: prediction %+v, want an id and a target or answers", name, p)
 		}
 	}
 }
@@ -56,9 +58,8 @@ func TestEvalTakesTaskFromPrompt(t *testing.T) {
 	p := cmdtest.WritePrompt(t, t.TempDir(), "adapter.safetensors", cmdtest.NewPrompt(t))
 	out := cmdtest.MustRun(t, nil, "eval", "--adapter", p, "--limit", "2", "--max-target-length", "2", "--split",
 		"train")
-	if !strings.Contains(out, `"task":"copa","split":"train","template":"t5","examples":2`) {
-		t.Errorf("report %s, want COPA's train split in the t5 template", out)
-	}
+	assert.Contains(t, out, `"task":"copa","split":"train","template":"t5","examples":2`,
+		"want COPA's train split in the t5 template")
 }
 
 // A prompt for several tasks is evaluated on each.
@@ -71,29 +72,25 @@ func TestEvalSeveralTasks(t *testing.T) {
 		"--limit", "2",
 		"--max-target-length", "2", "--predictions", predictions)
 	lines := strings.Split(strings.TrimSpace(out), "\n")
-	if len(lines) != 2 || !strings.Contains(lines[0], `"task":"copa"`) || !strings.Contains(lines[1], `"task":"cb"`) ||
-		!strings.Contains(lines[1], `"f1_macro"`) {
-		t.Errorf("report %s, want a line of COPA and one of CB", out)
-	}
+	require.Lenf(t, lines, 2, "report %s", out)
+	assert.Containsf(t, lines[0], `"task":"copa"`, "report %s", out)
+	assert.Containsf(t, lines[1], `"task":"cb"`, "report %s", out)
+	assert.Containsf(t, lines[1], `"f1_macro"`, "report %s", out)
+
 	var tasks []string
 	for _, p := range cmdtest.JSONLines[prediction](t, string(testutil.ReadFile(t, predictions))) {
 		tasks = append(tasks, p.Task)
 	}
-	if got := strings.Join(tasks, " "); got != "copa copa cb cb" {
-		t.Errorf("predictions of %s", got)
-	}
+	assert.Equal(t, "copa copa cb cb", strings.Join(tasks, " "))
 }
 
 func TestEvalRefusesUnlabeled(t *testing.T) {
 	dir := t.TempDir()
-	if err := os.Mkdir(filepath.Join(dir, "RTE"), 0o700); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Mkdir(filepath.Join(dir, "RTE"), 0o700))
 	cmdtest.WriteFile(t, dir, "RTE/test.jsonl", `{"premise":"a","hypothesis":"b","idx":0}`+"\n")
 	code, _, errs := cmdtest.Run(t, nil, "eval", "--task", "rte", "--data", dir, "--split", "test")
-	if code != cli.ExitFailed || !strings.Contains(errs, "split test of rte has no labels") {
-		t.Errorf("exit %d, stderr %q", code, errs)
-	}
+	assert.Equalf(t, cli.ExitFailed, code, "stderr %q", errs)
+	assert.Contains(t, errs, "split test of rte has no labels")
 }
 
 // A custom task is evaluated from its task config, and predictions use the dataset's labels.
@@ -110,17 +107,18 @@ labels = [{data = "good", target = "copy"}, "bad"]
 	predictions := filepath.Join(dir, "answers.jsonl")
 	out := cmdtest.MustRun(t, nil, "eval", "--task", description, "--max-target-length", "2", "--predictions",
 		predictions)
-	if !strings.Contains(out, `"accuracy":`) || !strings.Contains(out, `"task":"reviews","split":"val"`) {
-		t.Errorf("report %s, want the accuracy of reviews", out)
-	}
-	if lines := cmdtest.JSONLines[prediction](t, string(testutil.ReadFile(t, predictions))); len(lines) != 2 ||
-		lines[0].Target != "copy" || lines[1].ID != "1" {
-		t.Errorf("predictions %+v", lines)
-	}
+	assert.Contains(t, out, `"accuracy":`)
+	assert.Contains(t, out, `"task":"reviews","split":"val"`)
+
+	lines := cmdtest.JSONLines[prediction](t, string(testutil.ReadFile(t, predictions)))
+	require.Len(t, lines, 2)
+	assert.Equal(t, "copy", lines[0].Target)
+	assert.Equal(t, "1", lines[1].ID)
+
 	code, _, errs := cmdtest.Run(t, nil, "eval", "--task", description, "--split", "test", "--submission", dir)
-	if code != 1 || !strings.Contains(errs, "reviews is not part of SuperGLUE") {
-		t.Errorf("exit %d: %s; want a refusal of the submission", code, errs)
-	}
+	assert.Equal(t, 1, code, errs)
+	assert.Contains(t, errs, "reviews is not part of SuperGLUE")
+
 	cmdtest.MustRun(t, nil, "eval", "--task", description, "--split", "test", "--max-target-length", "2",
 		"--predictions", filepath.Join(dir, "unlabeled.jsonl"))
 }
@@ -129,14 +127,15 @@ labels = [{data = "good", target = "copy"}, "bad"]
 func TestEvalSubmission(t *testing.T) {
 	dir := t.TempDir()
 	args := []string{"eval", "--task", "cb,wsc", "--split", "test", "--limit", "3", "--max-target-length", "2"}
-	if code, out, errs := cmdtest.Run(t, nil, args...); code != 1 || !strings.Contains(errs, "--submission DIR") {
-		t.Errorf("exit %d: %s%s; want one that names --submission", code, out, errs)
-	}
+	code, out, errs := cmdtest.Run(t, nil, args...)
+	assert.Equalf(t, 1, code, "%s%s", out, errs)
+	assert.Contains(t, errs, "--submission DIR", out)
+
 	cmdtest.MustRun(t, nil, append(args, "--submission", dir)...)
 	for _, file := range []string{"CB.jsonl", "WSC.jsonl"} {
 		text := string(testutil.ReadFile(t, filepath.Join(dir, file)))
-		if strings.Count(text, "\n") != 3 || !strings.HasPrefix(text, `{"idx":39,"label":"`) {
-			t.Errorf("%s holds %s, want three lines with idx and label", file, text)
-		}
+		assert.Equal(t, 3, strings.Count(text, "\n"), file)
+		assert.Truef(t, strings.HasPrefix(text, `{"idx":39,"label":"`),
+			"%s holds %s, want three lines with idx and label", file, text)
 	}
 }

@@ -6,6 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 )
 
@@ -19,36 +22,27 @@ func TestPredictKeepsOrder(t *testing.T) {
 	for i := range n {
 		showSource[i] = fmt.Sprintf("%d %s?", i*i, strings.Repeat("abc ", i%9))
 		line, err := json.Marshal(showSource[i])
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if i%2 == 1 {
 			line = fmt.Appendf(nil, `{"source":%s,"target":"unused"}`, line)
 		}
 		in.Write(append(line, '\n'))
 	}
 	outputs := cmdtest.JSONLines[string](t, cmdtest.MustRun(t, strings.NewReader(in.String()), args...))
-	if len(outputs) != n {
-		t.Fatalf("%d outputs, want %d", len(outputs), n)
-	}
+	require.Len(t, outputs, n)
+
 	differ := false
 	for i := 0; i < n; i += 7 {
 		line, err := json.Marshal(showSource[i])
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		alone := cmdtest.JSONLines[string](t, cmdtest.MustRun(t, strings.NewReader(string(line)), args...))
-		if len(alone) != 1 || alone[0] != outputs[i] {
-			t.Errorf("source %d alone gives %q, want %q", i, alone, outputs[i])
-		}
+		require.Len(t, alone, 1)
+		assert.Equal(t, outputs[i], alone[0])
+
 		differ = differ || outputs[i] != outputs[0]
 	}
-	if !differ {
-		t.Error("all outputs are equal: this test cannot see their order")
-	}
-	if out := cmdtest.MustRun(t, nil, "predict"); out != "" {
-		t.Errorf("no input gives %q, want nothing", out)
-	}
+	assert.True(t, differ, "all outputs are equal: this test cannot see their order")
+	assert.Empty(t, cmdtest.MustRun(t, nil, "predict"), "no input")
 }
 
 // TestPredictRows checks that flags, JSON and CSV all yield the most probable label.
@@ -61,35 +55,29 @@ func TestPredictRows(t *testing.T) {
 		Label         string
 		Probabilities map[string]float64
 	}
-	if err := json.Unmarshal([]byte(byFlags), &got); err != nil {
-		t.Fatalf("%v: %s", err, byFlags)
-	}
+	require.NoError(t, json.Unmarshal([]byte(byFlags), &got), byFlags)
 	for label, p := range got.Probabilities {
-		if p > got.Probabilities[got.Label] {
-			t.Errorf("the answer is %s, and %s is more probable: %s", got.Label, label, byFlags)
-		}
+		assert.LessOrEqualf(t, p, got.Probabilities[got.Label],
+			"the answer is %s, and %s is more probable: %s", got.Label, label, byFlags)
 	}
 	row := `{"hypothesis":"It is wet.","premise":"It rains.","idx":7}`
-	if line := cmdtest.MustRun(t, strings.NewReader(row), "predict", "--adapter", p); line != byFlags {
-		t.Errorf("as JSON %s, by flags %s", line, byFlags)
-	}
+	assert.Equal(t, byFlags, cmdtest.MustRun(t, strings.NewReader(row), "predict", "--adapter", p), "by flags")
+
 	table := cmdtest.MustRun(t, strings.NewReader("premise,hypothesis\nIt rains.,It is wet.\n\"a, b\",c\n"),
 		"predict", "--adapter", p, "--format", "csv")
 	lines := strings.Split(table, "\n")
-	if len(lines) != 4 || lines[0] != "premise,hypothesis,label,probability" ||
-		!strings.HasPrefix(lines[1], "It rains.,It is wet.,"+got.Label+",0.") ||
-		!strings.HasPrefix(lines[2], `"a, b",c,`) {
-		t.Errorf("as CSV:\n%s", table)
-	}
+	require.Lenf(t, lines, 4, "as CSV:\n%s", table)
+	assert.Equalf(t, "premise,hypothesis,label,probability", lines[0], "as CSV:\n%s", table)
+	assert.Truef(t, strings.HasPrefix(lines[1], "It rains.,It is wet.,"+got.Label+",0."), "as CSV:\n%s", table)
+	assert.Truef(t, strings.HasPrefix(lines[2], `"a, b",c,`), "as CSV:\n%s", table)
 
 	// Override the prompt's task and show the encoder input.
 	shown := cmdtest.MustRun(t, nil, "predict", "--adapter", p, "--task", "wic", "--template", "t5", "--show-source",
 		"--sentence1", "a", "--sentence2", "b", "--word", "c")
-	if !strings.HasPrefix(shown, `{"source":"wic sentence1: a sentence2: b word: c","answer":{"label":`) {
-		t.Errorf("with --show-source: %s", shown)
-	}
-	if code, _, errs := cmdtest.Run(t, nil, "predict", "--adapter", p, "--premise", "a"); code != 1 ||
-		!strings.Contains(errs, "hypothesis") {
-		t.Errorf("without a field: exit %d, %s", code, errs)
-	}
+	assert.Truef(t, strings.HasPrefix(shown, `{"source":"wic sentence1: a sentence2: b word: c","answer":{"label":`),
+		"with --show-source: %s", shown)
+
+	code, _, errs := cmdtest.Run(t, nil, "predict", "--adapter", p, "--premise", "a")
+	assert.Equalf(t, 1, code, "without a field, %s", errs)
+	assert.Contains(t, errs, "hypothesis", "without a field")
 }

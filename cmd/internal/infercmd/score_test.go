@@ -7,6 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
@@ -33,28 +36,29 @@ func TestScore(t *testing.T) {
 	for _, with := range [][]string{nil, {"--adapter", p}} {
 		scores := cmdtest.JSONLines[score](t, cmdtest.MustRun(t, nil, append([]string{"score", "--data", data},
 			with...)...))
-		if len(scores) != n+1 {
-			t.Fatalf("%d lines, want %d", len(scores), n+1)
-		}
+		require.Len(t, scores, n+1)
+
 		var sum float64
 		tokens := 0
 		for i, s := range scores[:n] {
-			if want := i%5 + 1; s.Tokens != want { // bytes and </s>
-				t.Errorf("line %d: %d tokens, want %d", i, s.Tokens, want)
-			}
+			// bytes and </s>
+			assert.Equalf(t, i%5+1, s.Tokens, "line %d", i)
+
 			sum += s.Loss * float64(s.Tokens)
 			tokens += s.Tokens
 		}
-		if last := scores[n]; last.Tokens != tokens || !cmdtest.Near(last.Loss, sum/float64(tokens), 1e-12) {
-			t.Errorf("last line %+v, want loss %v over %d tokens", last, sum/float64(tokens), tokens)
-		}
+		last := scores[n]
+		assert.Equal(t, tokens, last.Tokens)
+		assert.Truef(t, cmdtest.Near(last.Loss, sum/float64(tokens), 1e-12),
+			"last line %+v, want loss %v over %d tokens", last, sum/float64(tokens), tokens)
+
 		// A pair's loss is independent of its batch.
 		lines := slices.Collect(strings.Lines(text))
 		out := cmdtest.MustRun(t, strings.NewReader(lines[n-1]), append([]string{"score", "--data", "-"}, with...)...)
 		alone := cmdtest.JSONLines[score](t, out)
-		if len(alone) != 2 || alone[0] != scores[n-1] || alone[1] != alone[0] {
-			t.Errorf("the last pair alone gives %v, want %v twice", alone, scores[n-1])
-		}
+		require.Len(t, alone, 2)
+		assert.Equal(t, scores[n-1], alone[0])
+		assert.Equal(t, alone[0], alone[1])
 	}
 }
 
@@ -62,9 +66,8 @@ func TestScoreTruncates(t *testing.T) {
 	pair := `{"source":"a long source","target":"a long target"}` + "\n" + `{"source":"a l","target":"a l"}`
 	scores := cmdtest.JSONLines[score](t, cmdtest.MustRun(t, strings.NewReader(pair), "score", "--data", "-",
 		"--max-source-length", "4", "--max-target-length", "4"))
-	if scores[0] != scores[1] || scores[0].Tokens != 4 {
-		t.Errorf("truncated to the same 4 tokens: got %v, want equal scores of 4 tokens", scores)
-	}
+	assert.Equal(t, scores[1], scores[0], "truncated to the same 4 tokens")
+	assert.Equal(t, 4, scores[0].Tokens, "truncated to the same 4 tokens")
 }
 
 func TestScoreLogits(t *testing.T) {
@@ -74,21 +77,15 @@ func TestScoreLogits(t *testing.T) {
 	out := filepath.Join(dir, "logits.safetensors")
 	cmdtest.MustRun(t, nil, "score", "--data", data, "--logits", out)
 	f, err := checkpoint.Open(out)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer f.Close()
-	if len(f.Names()) != n {
-		t.Fatalf("%d tensors, want %d", len(f.Names()), n)
-	}
+	require.Len(t, f.Names(), n)
+
 	for i := range n {
 		tensor, err := f.Tensor(fmt.Sprintf("logits.%d", i))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if want := []int{i%5 + 1, modeltest.VocabSize}; !slices.Equal(tensor.Shape, want) || tensor.DType != "F32" {
-			t.Errorf("%s is %s %v, want F32 %v", tensor.Name, tensor.DType, tensor.Shape, want)
-		}
+		require.NoError(t, err)
+		assert.Equal(t, []int{i%5 + 1, modeltest.VocabSize}, tensor.Shape, tensor.Name)
+		assert.Equal(t, checkpoint.DType("F32"), tensor.DType, tensor.Name)
 	}
 }
 
@@ -117,18 +114,16 @@ func TestScoreGradient(t *testing.T) {
 		for i, v := range grad {
 			up[i], down[i] = from[i]+float32(h*float64(v)), from[i]-float32(h*float64(v))
 		}
-		if got := (loss(at(up)) - loss(at(down))) / (2 * h); !cmdtest.Near(got, norm2, 2e-2) {
-			t.Errorf("%s: slope along the gradient %v, want its squared norm %v", what, got, norm2)
-		}
+		got := (loss(at(up)) - loss(at(down))) / (2 * h)
+		assert.Truef(t, cmdtest.Near(got, norm2, 2e-2),
+			"%s: slope along the gradient %v, want its squared norm %v", what, got, norm2)
 	}
 	for _, cfg := range []prompt.Config{
 		{Method: "dpt", Dim: dim, Length: 5, Bottleneck: 3}, {Method: "pt", Dim: dim, Length: 5},
 		{Method: "respt", Dim: dim, Length: 5, Bottleneck: 8}, {Method: "svd", Dim: dim, Length: 5, Bottleneck: 5},
 	} {
 		params, err := cfg.Init(prompt.Initializer{Seed: 1, Std: 0.7})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		p := cmdtest.PromptFromParams(t, cfg, params)
 		out := filepath.Join(dir, cfg.Method+".safetensors")
 		loss(p, "--grad", out)
@@ -141,13 +136,11 @@ func TestScoreGradient(t *testing.T) {
 				all = append(all, grad["d"+part.Name].Data...)
 			}
 		}
-		if len(grad) != len(want) {
-			t.Errorf("%s: %d tensors, want %d", cfg.Method, len(grad), len(want))
-		}
+		assert.Len(t, grad, len(want), cfg.Method)
+
 		for _, w := range want {
-			if got := grad[w.Name]; !slices.Equal(got.Shape, w.Shape) {
-				t.Fatalf("%s: %s has shape %v, want %v", cfg.Method, w.Name, got.Shape, w.Shape)
-			}
+			got := grad[w.Name]
+			require.Equalf(t, w.Shape, got.Shape, "%s: %s", cfg.Method, w.Name)
 		}
 		slope(cfg.Method+", prompt", grad["prompt"].Data, p.Embeddings, func(rows []float32) adapter.File {
 			return adapter.File{Length: p.Length, Dim: p.Dim, Embeddings: rows}
@@ -163,20 +156,14 @@ func TestScoreGradient(t *testing.T) {
 func readTensors(t *testing.T, path string) map[string]adapter.Factor {
 	t.Helper()
 	f, err := checkpoint.Open(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer f.Close()
 	out := map[string]adapter.Factor{}
 	for _, name := range f.Names() {
 		tensor, err := f.Tensor(name)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		v, err := tensor.Float32()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		out[name] = adapter.Factor{Name: name, Shape: tensor.Shape, Data: slices.Clone(v)}
 	}
 	return out

@@ -12,6 +12,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/dataset"
@@ -23,9 +26,7 @@ import (
 func newTaskPrompt(t *testing.T, name string) adapter.File {
 	t.Helper()
 	task, err := dataset.Lookup(name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	p := cmdtest.NewPrompt(t)
 	p.Metadata = dataset.DescribeTasks([]dataset.Task{task}, dataset.DPT)
 	return p
@@ -47,9 +48,8 @@ func TestServeMatchesPredict(t *testing.T) {
 		ended <- cli.Run(ctx, cmdtest.Root(), args,
 			cli.IO{In: strings.NewReader(""), Out: io.Discard, Err: &log})
 	}()
-	if !log.Await("serving adapters") {
-		t.Fatalf("it does not serve: %s", log.String())
-	}
+	require.Truef(t, log.Await("serving adapters"), "it does not serve: %s", log.String())
+
 	url := regexp.MustCompile(`msg="serving adapters" address=(\S+)`).FindStringSubmatch(log.String())[1]
 	port := regexp.MustCompile(`msg="serving health.*" address=(\S+)`).FindStringSubmatch(log.String())[1]
 
@@ -66,36 +66,29 @@ func TestServeMatchesPredict(t *testing.T) {
 	} {
 		body := fmt.Sprintf(`{%s"adapter":%q,"inputs":[%s]}`, test.search, test.adapter, test.input)
 		res, err := http.Post(url+test.path, "application/json", strings.NewReader(body))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		var resp struct{ Outputs []json.RawMessage }
 		err = json.NewDecoder(res.Body).Decode(&resp)
 		_ = res.Body.Close()
-		if err != nil || len(resp.Outputs) != 1 {
-			t.Fatalf("%s: %s (%v)", test.path, res.Status, err)
-		}
+		require.NoError(t, err, test.path)
+		require.Len(t, resp.Outputs, 1, test.path)
+
 		file := filepath.Join(dir, strings.Replace(test.adapter, "named", "cb", 1)+".safetensors")
 		want := cmdtest.MustRun(t, strings.NewReader(test.input), append([]string{"predict", "--adapter", file,
 			"--max-target-length", "5"}, strings.Fields(test.flags)...)...)
-		if !bytes.Equal(append(resp.Outputs[0], '\n'), []byte(want)) {
-			t.Errorf("%s %s: served %s, predicted %s", test.path, test.adapter, resp.Outputs[0], want)
-		}
+		assert.Truef(t, bytes.Equal(append(resp.Outputs[0], '\n'), []byte(want)),
+			"%s %s: served %s, predicted %s", test.path, test.adapter, resp.Outputs[0], want)
 	}
 
 	res, err := http.Get(port + "/metrics")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	metrics, err := io.ReadAll(res.Body)
 	_ = res.Body.Close()
-	if err != nil || !strings.Contains(string(metrics), "dpt_serve_adapters 3\n") {
-		t.Errorf("metrics (%v) lack the 3 adapters:\n%.2000s", err, metrics)
-	}
+	require.NoError(t, err, "metrics")
+	assert.Contains(t, string(metrics), "dpt_serve_adapters 3\n", "metrics lack the 3 adapters")
+
 	stop()
-	if code := <-ended; code != 0 {
-		t.Errorf("exit code %d after shutdown: %s", code, log.String())
-	}
+	assert.Zero(t, <-ended, log.String())
 }
 
 func TestServeRequiresAdapters(t *testing.T) {
@@ -105,9 +98,8 @@ func TestServeRequiresAdapters(t *testing.T) {
 		{"serve --adapter-dir . --listen 0.0.0.0:0", "non-loopback address without TLS"},
 		{"serve --adapter a/b=x", `invalid adapter name "a/b"`},
 	} {
-		if code, _, errs := cmdtest.RunExact(t, nil, strings.Fields(test.args)...); code != cli.ExitUsage ||
-			!strings.Contains(errs, test.want) {
-			t.Errorf("dpt %s: exit %d, %s, want %q", test.args, code, errs, test.want)
-		}
+		code, _, errs := cmdtest.RunExact(t, nil, strings.Fields(test.args)...)
+		assert.Equalf(t, cli.ExitUsage, code, "dpt %s, %s", test.args, errs)
+		assert.Containsf(t, errs, test.want, "dpt %s", test.args)
 	}
 }

@@ -8,6 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 )
@@ -17,34 +20,30 @@ func TestTokenize(t *testing.T) {
 	in := `"ab"` + "\n" + `""` + "\r\n" + ` "é\u00e9" ` + "\n\"" + long + "\"\n" + `"last, without a newline"`
 	out := cmdtest.MustRun(t, strings.NewReader(in), "tokenize", "--tokenizer", "byte")
 	rows := cmdtest.JSONLines[[]int32](t, out)
-	if len(rows) != 5 {
-		t.Fatalf("%d rows, want 5", len(rows))
-	}
+	require.Len(t, rows, 5)
+
 	// ByT5: a byte's id is its value plus 3.
 	for i, want := range []string{"ab", "", "éé", long, "last, without a newline"} {
 		got := make([]byte, len(rows[i]))
 		for j, id := range rows[i] {
 			got[j] = byte(id - 3)
 		}
-		if string(got) != want {
-			t.Errorf("row %d is %.40q, want %.40q", i, got, want)
-		}
+		assert.Equalf(t, want, string(got), "row %d", i)
 	}
 	stdin := strings.NewReader("\"a\"\n\"\"\n")
-	if out := cmdtest.MustRun(t, stdin, "tokenize", "--tokenizer", "byte", "--eos"); out != "[100,1]\n[1]\n" {
-		t.Errorf("with --eos: %q, want [100,1] and [1]", out)
-	}
-	if out := cmdtest.MustRun(t, strings.NewReader(`""`), "tokenize", "--tokenizer", "byte"); out != "[]\n" {
-		t.Errorf("empty string: %q, want []", out)
-	}
+	out = cmdtest.MustRun(t, stdin, "tokenize", "--tokenizer", "byte", "--eos")
+	assert.Equal(t, "[100,1]\n[1]\n", out, "with --eos")
+
+	out = cmdtest.MustRun(t, strings.NewReader(`""`), "tokenize", "--tokenizer", "byte")
+	assert.Equal(t, "[]\n", out, "empty string")
 }
 
 // Output for the lines before an invalid one is flushed.
 func TestTokenizeFlushesOnError(t *testing.T) {
 	code, out, errs := cmdtest.Run(t, strings.NewReader("\"a\"\nx\n\"b\"\n"), "tokenize", "--tokenizer", "byte")
-	if code != 1 || out != "[100]\n" || !strings.Contains(errs, "line 2") {
-		t.Errorf("exit %d, stdout %q, stderr %q", code, out, errs)
-	}
+	assert.Equalf(t, 1, code, "stdout %q, stderr %q", out, errs)
+	assert.Equal(t, "[100]\n", out)
+	assert.Contains(t, errs, "line 2")
 }
 
 // Input is processed as a stream, and an interrupt ends a blocked read.
@@ -60,21 +59,17 @@ func TestTokenizeStreams(t *testing.T) {
 	}()
 	predictions := bufio.NewReader(outReader)
 	for range 3 {
-		if _, err := io.WriteString(in, "\"a\"\n"); err != nil {
-			t.Fatal(err)
-		}
-		if line, err := predictions.ReadString('\n'); err != nil || line != "[100]\n" {
-			t.Fatalf("answer %q, %v", line, err)
-		}
+		_, err := io.WriteString(in, "\"a\"\n")
+		require.NoError(t, err)
+		line, err := predictions.ReadString('\n')
+		require.NoError(t, err)
+		require.Equal(t, "[100]\n", line)
 	}
 	cancel(&cli.Interrupted{Signal: stopSignal{}})
 	want := "dpt tokenize: standard input: after line 3: stopped by signal: stop\n"
-	if got := <-code; got != cli.ExitFailed || errs.String() != want {
-		t.Errorf("exit %d, stderr %q", got, errs.String())
-	}
-	if err := errors.Join(in.Close(), out.Close()); err != nil {
-		t.Error(err)
-	}
+	assert.Equal(t, cli.ExitFailed, <-code)
+	assert.Equal(t, want, errs.String())
+	assert.NoError(t, errors.Join(in.Close(), out.Close()))
 }
 
 type stopSignal struct{}
@@ -94,12 +89,13 @@ func FuzzLines(f *testing.F) {
 		}
 		for i, w := range want {
 			got, err := in.next()
-			if err != nil || string(got) != strings.TrimRight(w, "\r\n") || in.number != i+1 {
-				t.Fatalf("line %d is %q (number %d, %v), want %q", i+1, got, in.number, err, w)
-			}
+			require.NoError(t, err)
+			require.Equal(t, strings.TrimRight(w, "\r\n"), string(got))
+			require.Equal(t, i+1, in.number)
+
 			var value string
-			if err := in.unmarshal(got, &value, "a text"); err != nil && !strings.Contains(err.Error(), "test: line ") {
-				t.Fatalf("error %q does not name its line", err)
+			if err := in.unmarshal(got, &value, "a text"); err != nil {
+				require.ErrorContainsf(t, err, "test: line ", "error %q does not name its line", err)
 			}
 		}
 		if _, err := in.next(); err != io.EOF {

@@ -14,6 +14,9 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/dataset"
@@ -43,9 +46,7 @@ func serveOnce(t *testing.T, args []string, row string) string {
 	drained.Go(func() { _, _ = io.Copy(io.Discard, logs) })
 	t.Cleanup(drained.Wait)
 	res, err := http.Post(url+"v1/classify", "application/json", strings.NewReader(`{"inputs":[`+row+`]}`))
-	if err != nil {
-		t.Fatalf("%v: %s", err, last)
-	}
+	require.NoError(t, err, last)
 	defer res.Body.Close()
 	body, _ := io.ReadAll(res.Body)
 	return string(body)
@@ -57,19 +58,16 @@ func trainAndFollow(t *testing.T, flags, row string, suggestions int) (log, pred
 	t.Helper()
 	code, summary, log := cmdtest.RunExact(t, nil, strings.Fields("train --out run "+flags+tinyJob)...)
 	_, next, _ := strings.Cut(summary, "Next:\n")
-	if code != 0 || strings.Count(next, "\n") != suggestions {
-		t.Fatalf("got exit code %d, want 0 and %d suggestions:\n%s%s", code, suggestions, log, summary)
-	}
-	if strings.Contains(log, "task="+dataset.Custom) {
-		t.Errorf("the log has a task name that the user did not choose:\n%s", log)
-	}
+	require.Zerof(t, code, "%s%s", log, summary)
+	require.Equalf(t, suggestions, strings.Count(next, "\n"), "%s%s", log, summary)
+	assert.NotContains(t, log, "task="+dataset.Custom, "the log has a task name that the user did not choose")
+
 	for line := range strings.Lines(next) {
 		args := strings.Fields(line)[1:]
 		switch args[0] {
 		case "serve":
-			if got := serveOnce(t, args, row); !strings.Contains(got, strings.TrimSpace(prediction)) {
-				t.Errorf("serve returned %s, want %s", got, prediction)
-			}
+			assert.Containsf(t, serveOnce(t, args, row), strings.TrimSpace(prediction), "want %s", prediction)
+
 			continue
 		case "predict":
 			args[2] = fillIn(t, args[2], row)
@@ -77,18 +75,16 @@ func trainAndFollow(t *testing.T, flags, row string, suggestions int) (log, pred
 			args = append(args, strings.Fields("--eval-every -1"+tinyJob)...)
 		}
 		code, out, stderr := cmdtest.RunExact(t, nil, args...)
-		if code != 0 || out == "" {
-			t.Fatalf("%s: exit code %d: %s", line, code, stderr)
-		}
+		require.Zerof(t, code, "%s: %s", line, stderr)
+		require.NotEmptyf(t, out, "%s: %s", line, stderr)
+
 		switch args[0] {
 		case "predict":
 			prediction = out
 		case "eval":
 			e := cmdtest.JSONLines[struct{ Accuracy, Loss float64 }](t, out)[0]
 			want := fmt.Sprintf(`best.* %.2f .* %.4f`, e.Accuracy, e.Loss)
-			if !regexp.MustCompile(want).MatchString(summary) {
-				t.Errorf("eval printed %s, want the validation scores:\n%s", out, summary)
-			}
+			assert.Regexpf(t, want, summary, "eval printed %s, want the validation scores", out)
 		}
 	}
 	return log, prediction
@@ -97,17 +93,15 @@ func trainAndFollow(t *testing.T, flags, row string, suggestions int) (log, pred
 // fillIn returns the value of a suggested command's placeholder for a row.
 func fillIn(t *testing.T, placeholder, row string) string {
 	var fields map[string]any
-	if err := json.Unmarshal([]byte(row), &fields); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal([]byte(row), &fields))
 	for _, text := range fields {
 		if placeholder == "TEXT" && len(fields) == 1 {
 			return fmt.Sprint(text)
 		}
 	}
-	if placeholder != "FILE" || len(fields) == 1 {
-		t.Fatalf("got the placeholder %s for the row %s", placeholder, row)
-	}
+	require.Equalf(t, "FILE", placeholder, "for the row %s", row)
+	require.NotEqualf(t, 1, len(fields), "for the row %s", row)
+
 	path := filepath.Join(t.TempDir(), "new.jsonl")
 	testutil.WriteFile(t, path, []byte(row))
 	return path
@@ -141,13 +135,11 @@ func TestOwnDataWorkflow(t *testing.T) {
 			}
 			log, want := trainAndFollow(t, "--data train.csv --text-column story --text-column ask --label-column y "+
 				"--model "+cmdtest.ModelDir+" --method "+method, `{"story":"`+story+`","ask":"who"}`, 3)
-			if !strings.Contains(log, "examples are truncated") {
-				t.Errorf("got no truncation warning in\n%s", log)
-			}
+			assert.Contains(t, log, "examples are truncated", "got no truncation warning in")
+
 			_, other, _ := cmdtest.RunExact(t, nil, "predict", "run", "--story", story, "--ask", "why")
-			if other == want || other == "" {
-				t.Errorf("got %q for another question, want a different prediction", other)
-			}
+			assert.NotEqual(t, want, other)
+			assert.NotEmpty(t, other)
 
 			// The same result loads from a hub.
 			files := map[string][]byte{}
@@ -159,19 +151,16 @@ func TestOwnDataWorkflow(t *testing.T) {
 			t.Setenv("HF_HUB_CACHE", t.TempDir())
 			t.Setenv("HF_HUB_OFFLINE", "")
 			_, got, log := cmdtest.RunExact(t, nil, "predict", "o/n", "--story", story, "--ask", "who")
-			if got != want {
-				t.Errorf("got %q from the hub, want %q: %s", got, want, log)
-			}
+			assert.Equal(t, want, got, log)
+
 			if method == "ft" {
-				if _, _, log := cmdtest.Run(t, nil, "predict", "run"); !strings.Contains(log, "another model") {
-					t.Errorf("got %q with the original model, want a mismatch", log)
-				}
+				_, _, log := cmdtest.Run(t, nil, "predict", "run")
+				assert.Contains(t, log, "another model")
+
 				return
 			}
 			for _, want := range []string{"story: {story} ask: {ask}", "gloomy", "accuracy", "def predict("} {
-				if !strings.Contains(string(files["README.md"]), want) {
-					t.Errorf("the model card lacks %q", want)
-				}
+				assert.Contains(t, string(files["README.md"]), want, "the model card lacks")
 			}
 		})
 	}

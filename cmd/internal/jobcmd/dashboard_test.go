@@ -11,6 +11,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/coordtest"
 	"github.com/dptune/dpt/internal/testutil"
@@ -28,28 +31,20 @@ func openDashboard(t *testing.T, args ...string) string {
 	}()
 	t.Cleanup(func() {
 		stop()
-		if code := <-ended; code != cli.ExitDone {
-			t.Errorf("exit code %d", code)
-		}
+		assert.Equal(t, cli.ExitDone, <-ended)
 	})
 	line, err := bufio.NewReader(out).ReadString('\n')
-	if err != nil {
-		t.Fatalf("no address: %v", err)
-	}
+	require.NoError(t, err, "no address")
 	return strings.TrimSpace(line)
 }
 
 func getPage(t *testing.T, c *http.Client, url string) (int, string) {
 	t.Helper()
 	r, err := c.Get(url)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer r.Body.Close()
 	text, err := io.ReadAll(r.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return r.StatusCode, string(text)
 }
 
@@ -60,14 +55,11 @@ func TestDashboard(t *testing.T) {
 	printed := openDashboard(t, "--coord", "127.0.0.1:1,"+addr)
 	address, _, _ := strings.Cut(printed, "?")
 	jar, err := cookiejar.New(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	get := func(c *http.Client, url string) (int, string) { return getPage(t, c, url) }
 	for _, url := range []string{address, address + "?key=other", address + "events"} {
-		if code, _ := get(http.DefaultClient, url); code != http.StatusForbidden {
-			t.Errorf("%s without the key: %d, want %d", url, code, http.StatusForbidden)
-		}
+		code, _ := get(http.DefaultClient, url)
+		assert.Equalf(t, http.StatusForbidden, code, "%s without the key", url)
 	}
 	user := &http.Client{Jar: jar}
 	const found = `<th scope="row">a</th>`
@@ -78,29 +70,24 @@ func TestDashboard(t *testing.T) {
 		}
 		return code != http.StatusServiceUnavailable
 	})
-	if code != http.StatusOK || !strings.Contains(text, found) {
-		t.Errorf("the page is %d %s, want one with replica a", code, text)
-	}
+	assert.Equal(t, http.StatusOK, code, text)
+	assert.Contains(t, text, found)
+
 	other := openDashboard(t, "--coord", addr)
 	for _, url := range []string{other, address, printed} {
-		if code, _ := get(user, url); code == http.StatusForbidden {
-			t.Errorf("%s is forbidden once another dashboard is open", url)
-		}
+		code, _ := get(user, url)
+		assert.NotEqualf(t, http.StatusForbidden, code, "%s is forbidden once another dashboard is open", url)
 	}
 }
 
 // Completed runs can be viewed and compared without a coordinator.
 func TestDashboardOffline(t *testing.T) {
 	runs := filepath.Dir(writeRun(t, "one", 0.3, "abcd"))
-	if err := os.Rename(writeRun(t, "two", 0.1, "ab"), filepath.Join(runs, "two")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Rename(writeRun(t, "two", 0.1, "ab"), filepath.Join(runs, "two")))
 	printed := openDashboard(t, "--out", runs)
 	address, _, _ := strings.Cut(printed, "?")
 	jar, err := cookiejar.New(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	user := &http.Client{Jar: jar}
 	getPage(t, user, printed)
 	for path, want := range map[string]string{
@@ -113,22 +100,18 @@ func TestDashboardOffline(t *testing.T) {
 		"steps?job=..%2Fone": "found no run",
 	} {
 		_, text := getPage(t, user, address+path)
-		if !strings.Contains(text, want) || strings.Contains(text, "dpt submit") {
-			t.Errorf("%s has no %s, or a queue:\n%s", path, want, text)
-		}
+		assert.Containsf(t, text, want, "%s, or a queue", path)
+		assert.NotContainsf(t, text, "dpt submit", "%s, or a queue", path)
 	}
 
 	// The event stream delivers the history and stays open.
 	r, err := user.Get(address + "events?job=one")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer r.Body.Close()
 	events, line := bufio.NewReader(r.Body), ""
 	for err == nil && !strings.Contains(line, `"steps"`) {
 		line, err = events.ReadString('\n')
 	}
-	if err != nil || !strings.Contains(line, `"step":[1,2,3,4]`) {
-		t.Errorf("an event %q, %v, want one with 4 steps", line, err)
-	}
+	require.NoError(t, err)
+	assert.Contains(t, line, `"step":[1,2,3,4]`)
 }

@@ -6,9 +6,11 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -30,30 +32,20 @@ func TestStatusOffline(t *testing.T) {
 		[]byte(`{"step":0,"score":5,"metrics":{"accuracy":5}}
 {"step":2,"score":70,"metrics":{"accuracy":70}}
 `))
-	if err := os.Rename(killed, filepath.Join(runs, "two")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Rename(killed, filepath.Join(runs, "two")))
 
 	grid, err := sweep.Preset("custom", []string{""})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	grid.Tasks, grid.Settings = []string{"cb"}, job.DefaultSettings()
 	table := filepath.Join(t.TempDir(), "table")
-	if err := sweep.WriteGrid(table, grid); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, sweep.WriteGrid(table, grid))
 	results, err := sweep.Open(table)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	err = results.Add(sweep.Result{
 		Run: grid.Runs()[1], Steps: 9, Budget: 9, BestStep: 6, Metrics: dataset.Metrics{{Name: "f1", Value: 81.25}},
 		Evaluations: []sweep.Evaluation{{Step: 6, Score: 81.25}},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	results.Close()
 
 	for _, test := range []struct {
@@ -74,12 +66,10 @@ func TestStatusOffline(t *testing.T) {
 	} {
 		out := cmdtest.MustRun(t, nil, append([]string{"status", "--out"}, strings.Fields(test.args)...)...)
 		for _, want := range test.want {
-			if !regexp.MustCompile("(?m)" + want).MatchString(out) {
-				t.Errorf("%s: missing %s in\n%s", test.args, want, out)
-			}
+			assert.Regexpf(t, "(?m)"+want, out, "%s: missing %s in", test.args, want)
 		}
-		if test.not != "" && strings.Contains(out, test.not) {
-			t.Errorf("%s: found %q in\n%s", test.args, test.not, out)
+		if test.not != "" {
+			assert.NotContains(t, out, test.not, test.args)
 		}
 	}
 	var line struct {
@@ -87,22 +77,21 @@ func TestStatusOffline(t *testing.T) {
 		Status string
 	}
 	asJSON := cmdtest.MustRun(t, nil, "status", "--json", "--out", table, "2")
-	if err := json.Unmarshal([]byte(asJSON), &line); err != nil {
-		t.Fatal(err)
-	}
-	if line.Run != 2 || line.Status != "finished" {
-		t.Errorf("as JSON it is %+v", line)
-	}
-	if out := cmdtest.MustRun(t, nil, "describe", "--out", table, "2"); !strings.Contains(out, "f1 81.2") {
-		t.Errorf("unexpected output of describe:\n%s", out)
-	}
-	if out := cmdtest.MustRun(t, nil, "logs", "--out", runs, "two"); !strings.Contains(out, "step 2, epoch") ||
-		!strings.Contains(out, "evaluation after step 2: accuracy 70.0") || !strings.Contains(out, "two is stopped") {
-		t.Errorf("logs of a run that was killed:\n%s", out)
-	}
-	if out := cmdtest.MustRun(t, nil, "wait", "--out", runs, "one"); !strings.HasPrefix(out, "one is finished") {
-		t.Errorf("wait for a finished run: %s", out)
-	}
+	require.NoError(t, json.Unmarshal([]byte(asJSON), &line))
+	assert.Equal(t, 2, line.Run)
+	assert.Equal(t, "finished", line.Status)
+
+	out := cmdtest.MustRun(t, nil, "describe", "--out", table, "2")
+	assert.Contains(t, out, "f1 81.2", "unexpected output of describe")
+
+	out = cmdtest.MustRun(t, nil, "logs", "--out", runs, "two")
+	assert.Contains(t, out, "step 2, epoch", "logs of a run that was killed")
+	assert.Contains(t, out, "evaluation after step 2: accuracy 70.0", "logs of a run that was killed")
+	assert.Contains(t, out, "two is stopped", "logs of a run that was killed")
+
+	out = cmdtest.MustRun(t, nil, "wait", "--out", runs, "one")
+	assert.Truef(t, strings.HasPrefix(out, "one is finished"), "wait for a finished run: %s", out)
+
 	for args, want := range map[string]string{
 		"wait --out " + runs + " two":              "no coordinator is running",
 		"status --out " + table + " 4":             `no job has the name or id "4"`,
@@ -111,9 +100,9 @@ func TestStatusOffline(t *testing.T) {
 		"logs --out " + table:                      "no coordinator is running",
 		"status --out " + filepath.Join(runs, "x"): "does not exist",
 	} {
-		if code, _, errs := cmdtest.Run(t, nil, strings.Fields(args)...); code == 0 || !strings.Contains(errs, want) {
-			t.Errorf("dpt %s: exit %d, %s, want %s", args, code, errs, want)
-		}
+		code, _, errs := cmdtest.Run(t, nil, strings.Fields(args)...)
+		assert.NotZerof(t, code, "dpt %s, %s", args, errs)
+		assert.Containsf(t, errs, want, "dpt %s", args)
 	}
 }
 
@@ -123,21 +112,15 @@ func TestStatusOfLocalRun(t *testing.T) {
 	cmdtest.Await(t, "waiting for 1 worker", "status", "--coord", work)
 	dir := filepath.Join(t.TempDir(), "cb")
 	withdraw, err := outputs.Announce(dir, []string{work})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer withdraw()
 	for _, command := range []string{"status", "describe"} {
 		out := cmdtest.Await(t, "", command, "--out", dir)
 		for _, want := range []string{dir, "running", "start one with dpt-worker --coord " + work} {
-			if !strings.Contains(out, want) {
-				t.Errorf("dpt %s: missing %q in\n%s", command, want, out)
-			}
+			assert.Containsf(t, out, want, "dpt %s", command)
 		}
 	}
-	if out := cmdtest.Await(t, "", "logs", "--out", dir); !strings.Contains(out, "is running") {
-		t.Errorf("unexpected output of logs:\n%s", out)
-	}
+	assert.Contains(t, cmdtest.Await(t, "", "logs", "--out", dir), "is running", "unexpected output of logs")
 }
 
 // Names and reasons come from untrusted workers.
@@ -159,12 +142,10 @@ func TestTerminalEscapesAreSanitized(t *testing.T) {
 		},
 	} {
 		var b strings.Builder
-		if err := write(&b); err != nil {
-			t.Fatal(err)
-		}
-		if !strings.Contains(b.String(), "evil") || strings.ContainsAny(b.String(), "\x1b\a\u202e") {
-			t.Errorf("dpt %s prints %q, want the name without control characters", name, b.String())
-		}
+		require.NoError(t, write(&b))
+		assert.Containsf(t, b.String(), "evil", "dpt %s", name)
+		assert.Falsef(t, strings.ContainsAny(b.String(), "\x1b\a\u202e"),
+			"dpt %s prints %q, want the name without control characters", name, b.String())
 	}
 }
 
@@ -176,12 +157,8 @@ func writeRun(t *testing.T, name string, lr float64, states string) string {
 		Settings: job.Spec{Task: "cb", OptimizerConfig: job.OptimizerConfig{LR: lr}, EvalSplit: "val", Steps: 8},
 		Status:   "finished", Step: int64(len(states)), AdapterStep: 2, BestScore: 100 * lr,
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Mkdir(dir, 0o700); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, os.Mkdir(dir, 0o700))
 	testutil.WriteFile(t, filepath.Join(dir, "job.json"), data)
 	var lines strings.Builder
 	for i, state := range states {

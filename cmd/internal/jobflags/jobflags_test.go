@@ -6,6 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/job"
 )
@@ -25,9 +28,9 @@ func TestDependentDefaults(t *testing.T) {
 		s, cmd := job.DefaultSettings(), cli.NewCommand("dpt submit", "", "")
 		f := Bind(cmd, &s)
 		err := errors.Join(cmd.Parse(strings.Fields(test.args)), f.Check(t.Context(), nil, io.Discard))
-		if err != nil || s.LR != test.lr || s.MicroBatch != test.microBatch {
-			t.Errorf("got lr %g, micro-batch %d, %v; want %+v", s.LR, s.MicroBatch, err, test)
-		}
+		require.NoError(t, err)
+		assert.Equal(t, test.lr, s.LR)
+		assert.Equal(t, test.microBatch, s.MicroBatch)
 	}
 }
 
@@ -35,8 +38,7 @@ func TestSecondAnswerColumnIsRejected(t *testing.T) {
 	for _, flag := range []string{"--label-column", "--target-column"} {
 		cmd := cli.NewCommand("dpt submit", "", "")
 		Bind(cmd, new(job.DefaultSettings()))
-		if err := cmd.Parse([]string{flag, "a", flag, "b"}); err == nil || !strings.Contains(err.Error(), "already") {
-			t.Errorf("%s: got %v, want an error", flag, err)
-		}
+		err := cmd.Parse([]string{flag, "a", flag, "b"})
+		assert.ErrorContains(t, err, "already", flag)
 	}
 }

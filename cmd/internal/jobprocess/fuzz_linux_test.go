@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
@@ -90,15 +91,12 @@ func startQueue(f *testing.F) coordpb.JobsClient {
 	var listeners [2]net.Listener
 	for i := range listeners {
 		var err error
-		if listeners[i], err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
-			f.Fatal(err)
-		}
+		listeners[i], err = net.Listen("tcp", "127.0.0.1:0")
+		require.NoError(f, err)
 	}
 	addr, out, logger := listeners[0].Addr().String(), f.TempDir(), slog.New(slog.DiscardHandler)
 	conn, err := grpc.NewClient("passthrough:///"+addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	f.Cleanup(func() { conn.Close(); stop(); running.Wait() })
@@ -152,9 +150,9 @@ func FuzzQueue(f *testing.F) {
 			return status.Code(err) != codes.Unavailable
 		})
 		if err != nil {
-			if status.Code(err) != codes.InvalidArgument || strings.Contains(err.Error(), marker) {
-				t.Fatalf("submit: got %v, want an invalid argument that does not quote the data", err)
-			}
+			require.Equal(t, codes.InvalidArgument, status.Code(err), "submit")
+			require.NotContains(t, err.Error(), marker, "submit, want an invalid argument that does not quote the data")
+
 			t.Log(err)
 			return
 		}
@@ -168,13 +166,15 @@ func FuzzQueue(f *testing.F) {
 		}).Stop()
 		testutil.Eventually(t, "the job ends", func() bool {
 			list, err := jobs.List(t.Context(), &coordpb.ListJobs{Evaluations: true, Names: []string{name}})
-			if err != nil || len(list.Jobs) != 1 || strings.Contains(list.String(), marker) {
-				t.Fatalf("got %v (%v), want one job that does not quote the data", list, err)
-			}
+			require.NoError(t, err)
+			require.Len(t, list.Jobs, 1)
+			require.NotContains(t, list.String(), marker, "want one job that does not quote the data")
+
 			j := list.Jobs[0]
-			if len(input) == 0 && j.Status == "failed" {
-				t.Fatalf("a valid job has failed: %s", j.Reason)
+			if len(input) == 0 {
+				require.NotEqualf(t, "failed", j.Status, "a valid job has failed: %s", j.Reason)
 			}
+
 			if j.Status == "failed" {
 				t.Log(j.Reason)
 			}

@@ -9,6 +9,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/internal/testutil"
@@ -27,9 +30,7 @@ func load(t *testing.T, rows []byte, limit int64, change func(*job.Settings)) (*
 	testutil.WriteFile(t, filepath.Join(s.Data, "train.jsonl"), rows)
 	change(&s)
 	request, err := s.Request()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	logger := slog.New(slog.DiscardHandler)
 	c := &job.Cache{Logger: logger, StartProcess: Starter(limit, logger)}
 	return c.Load(t.Context(), "id", "name", request)
@@ -37,26 +38,23 @@ func load(t *testing.T, rows []byte, limit int64, change func(*job.Settings)) (*
 
 func TestMemoryLimit(t *testing.T) {
 	row := []byte(`{"source":"` + strings.Repeat("a", 1000) + `","target":"b"}` + "\n")
-	if _, err := load(t, row, math.MaxInt64, func(*job.Settings) {}); err != nil {
-		t.Error(err)
-	}
-	_, err := load(t, bytes.Repeat(row, 100_000), 16<<20, func(*job.Settings) {})
-	if err == nil || !strings.Contains(err.Error(), "more than 16 MiB") || job.IsUnavailable(err) {
-		t.Errorf("got %v, want a permanent error that names the limit", err)
-	}
+	_, err := load(t, row, math.MaxInt64, func(*job.Settings) {})
+	assert.NoError(t, err)
+
+	_, err = load(t, bytes.Repeat(row, 100_000), 16<<20, func(*job.Settings) {})
+	require.ErrorContains(t, err, "more than 16 MiB")
+	assert.Falsef(t, job.IsUnavailable(err), "got %v, want a permanent error that names the limit", err)
 }
 
 func TestCrashIsLogged(t *testing.T) {
 	var log bytes.Buffer
 	t.Setenv("GOMEMLIMIT", "secret") // The runtime reports this as a fatal error.
 	conn, err := Starter(math.MaxInt64, slog.New(slog.NewTextHandler(&log, nil)))()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	_, _ = io.ReadAll(conn)
-	if err := conn.Close(); strings.Contains(err.Error(), "secret") || !strings.Contains(log.String(), "secret") {
-		t.Errorf("got the error %q and the log %q, want the cause only in the log", err, &log)
-	}
+	err = conn.Close()
+	assert.NotContains(t, err.Error(), "secret")
+	assert.Contains(t, log.String(), "secret")
 }
 
 // A small file can describe a batch that the coordinator could not hold.
@@ -65,10 +63,8 @@ func TestLargeBatchStaysInTheProcess(t *testing.T) {
 	j, err := load(t, bytes.Repeat(row, 200), math.MaxInt64, func(s *job.Settings) {
 		s.BatchSize, s.MaxSourceLength = 200, 1<<16
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := j.Plan(t.Context(), 1); err == nil || !strings.Contains(redact.Message(err), "lower --batch-size") {
-		t.Errorf("got %v, want a batch that is too large", err)
-	}
+	require.NoError(t, err)
+	_, err = j.Plan(t.Context(), 1)
+	require.Error(t, err)
+	assert.Contains(t, redact.Message(err), "lower --batch-size", "want a batch that is too large")
 }

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/internal/testutil"
 )
@@ -40,11 +42,8 @@ func TestReportRecoversAfterTokenRotation(t *testing.T) {
 	for _, want := range []string{
 		`"progressPercentage":25`, `"estimatedRemainingSeconds":2`, `"loss","value":"0.5"`, `"eval_f1","value":"80"`,
 	} {
-		if !strings.Contains(received.String(), want) {
-			t.Errorf("report %s lacks %s", &received, want)
-		}
+		assert.Contains(t, received.String(), want)
 	}
-	if r.failing || strings.Count(log.String(), "level=WARN") != 1 {
-		t.Errorf("want one warning and a recovery, got:\n%s", &log)
-	}
+	assert.False(t, r.failing)
+	assert.Equal(t, 1, strings.Count(log.String(), "level=WARN"))
 }

@@ -7,6 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/internal/testutil"
@@ -26,9 +29,8 @@ func TestOutputIsDiscardedAfterInterrupt(t *testing.T) {
 	cancel()
 	var stderr testutil.Output
 	err := Runner(interrupted, 1, &Devices{gpus: 1}, &flags.TLS{}, cli.DefaultLog(), &stderr)(t.Context(), 0, "host:7")
-	if err == nil || stderr.String() != "" {
-		t.Errorf("got %v and the output %q, want the crash loop and no output", err, stderr.String())
-	}
+	assert.Error(t, err)
+	assert.Empty(t, stderr.String(), "want the crash loop and no output")
 }
 
 func TestCrashLoopIsReported(t *testing.T) {
@@ -36,10 +38,7 @@ func TestCrashLoopIsReported(t *testing.T) {
 	devices := &Devices{gpus: 2, dtype: "bf16", engine: "cuda"}
 	err := Runner(t.Context(), 2, devices, &flags.TLS{}, cli.DefaultLog(), &stderr)(t.Context(), 1, "host:7")
 	const want = "--coord host:7 --quiet --log-format text --id local-1 --dtype bf16 --engine cuda --gpu 1"
-	if err == nil || !strings.HasSuffix(err.Error(), want) {
-		t.Errorf("got %v, want the worker's last line %q", err, want)
-	}
-	if starts := strings.Count(stderr.String(), want); starts < maxQuickExits {
-		t.Errorf("got %d starts, want at least %d", starts, maxQuickExits)
-	}
+	require.Error(t, err)
+	assert.Truef(t, strings.HasSuffix(err.Error(), want), "got %v, want the worker's last line %q", err, want)
+	assert.GreaterOrEqual(t, strings.Count(stderr.String(), want), maxQuickExits)
 }

@@ -11,6 +11,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/fsm"
@@ -47,59 +49,48 @@ func TestConventions(t *testing.T) {
 	c, w := filled()
 	r.MustRegister(c, w)
 	problems, err := testutil.GatherAndLint(r)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, p := range problems {
 		t.Errorf("%s: %s", p.Metric, p.Text)
 	}
 	families, err := r.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	want := []string{"dpt_build_info"}
 	for _, f := range families {
 		want = append(want, f.GetName())
 	}
 	slices.Sort(want)
 	page, err := os.ReadFile("../../../docs/reference/metrics.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var got []string
 	for _, m := range regexp.MustCompile("(?m)^\\| `(dpt_[a-z_]+)").FindAllStringSubmatch(string(page), -1) {
 		got = append(got, m[1])
 	}
 	slices.Sort(got)
-	if !slices.Equal(got, want) {
-		t.Errorf("docs/reference/metrics.md lists\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
-	}
+	assert.Equalf(t, want, got,
+		"docs/reference/metrics.md lists\n%s\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 
 	// The Grafana dashboard and the alerts use only these metrics.
 	for _, name := range []string{"dpt.json", "alerts.yaml"} {
 		text, err := os.ReadFile(filepath.Join("../../../deploy/components/monitoring", name))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		asked := regexp.MustCompile(`\bdpt_[a-z_]+`).FindAllString(string(text), -1)
-		if len(asked) == 0 {
-			t.Errorf("%s queries no metrics", name)
-		}
+		assert.NotEmptyf(t, asked, "%s queries no metrics", name)
+
 		for _, metric := range asked {
 			family := regexp.MustCompile("_(bucket|sum|count)$").ReplaceAllString(metric, "")
-			if !slices.Contains(want, family) {
-				t.Errorf("%s queries %s, want a metric of docs/reference/metrics.md", name, metric)
-			}
+			assert.Containsf(t, want, family, "%s queries %s, want a metric of docs/reference/metrics.md", name, metric)
 		}
 	}
 }
 
 // Collectors start out not ready.
 func TestReady(t *testing.T) {
-	if c, w := NewCoordinator(), NewWorker(); c.Ready() == nil || w.Ready() == nil {
-		t.Error("ready from the start")
-	}
-	if c, w := filled(); c.Ready() != nil || w.Ready() != nil {
-		t.Errorf("%v, %v; want both ready", c.Ready(), w.Ready())
-	}
+	c, w := NewCoordinator(), NewWorker()
+	assert.Error(t, c.Ready(), "ready from the start")
+	assert.Error(t, w.Ready(), "ready from the start")
+
+	c, w = filled()
+	require.NoError(t, c.Ready())
+	assert.NoError(t, w.Ready())
 }

@@ -3,9 +3,11 @@ package modelcmd
 import (
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/internal/testutil"
@@ -24,13 +26,11 @@ func TestModelsByName(t *testing.T) {
 		files[name] = testutil.ReadFile(t, dir, name)
 	}
 	all := []string{"config.json", "model.safetensors", "tokenizer_config.json"}
-	if names := listDir(t, dir); !slices.Equal(names, all) {
-		t.Fatalf("exported %v, want %v", names, all)
-	}
+	require.Equal(t, all, listDir(t, dir))
+
 	code, _, errs := cmdtest.Run(t, nil, "model", "export", "--out", dir)
-	if code != 1 || len(listDir(t, filepath.Dir(dir))) != 1 {
-		t.Errorf("into a directory with files: exit %d, stderr %q, want 1 and nothing left", code, errs)
-	}
+	assert.Equalf(t, 1, code, "into a directory with files, stderr %q", errs)
+	assert.Lenf(t, listDir(t, filepath.Dir(dir)), 1, "into a directory with files, stderr %q", errs)
 
 	h := hubtest.New(t, files)
 	home := t.TempDir()
@@ -38,21 +38,20 @@ func TestModelsByName(t *testing.T) {
 	t.Setenv("HF_ENDPOINT", h.URL)
 	const question = `"Gus knows that Jane sang."`
 	want := cmdtest.MustRun(t, strings.NewReader(question), "predict", "--model", dir)
-	if got := cmdtest.MustRun(t, strings.NewReader(question), "predict", "--model", "o/n"); got != want {
-		t.Errorf("hub model: got %q, want the exported model's %q", got, want)
-	}
+	assert.Equal(t, want, cmdtest.MustRun(t, strings.NewReader(question), "predict", "--model", "o/n"), "hub model")
+
 	batches := cmdtest.MustRun(t, nil, "data", "batches", "--task", "cb", "--model", dir)
-	if got := cmdtest.MustRun(t, nil, "data", "batches", "--task", "cb", "--model", "o/n"); got != batches {
-		t.Error("the hub model's batches differ from the exported model's")
-	}
+	assert.Equal(t, batches, cmdtest.MustRun(t, nil, "data", "batches", "--task", "cb", "--model", "o/n"),
+		"the hub model's batches differ from the exported model's")
+
 	snapshot := filepath.Join(home, "hub", "models--o--n", "snapshots", hubtest.Commit1)
-	if got := cmdtest.MustRun(t, nil, "model", "get", "o/n"); got != snapshot+"\n" {
-		t.Errorf("model get prints %q, want %s", got, snapshot)
-	}
-	if got := cmdtest.MustRun(t, nil, "model", "list"); !strings.HasPrefix(got, "o/n@"+hubtest.Commit1+"\t") ||
-		!strings.HasSuffix(got, "\t"+snapshot+"\n") {
-		t.Errorf("model list prints %q, want o/n in %s", got, snapshot)
-	}
+	assert.Equalf(t, snapshot+"\n", cmdtest.MustRun(t, nil, "model", "get", "o/n"),
+		"model get prints, want %s", snapshot)
+
+	actual := cmdtest.MustRun(t, nil, "model", "list")
+	assert.Truef(t, strings.HasPrefix(actual, "o/n@"+hubtest.Commit1+"\t"), "model list prints %q", actual)
+	assert.Truef(t, strings.HasSuffix(actual, "\t"+snapshot+"\n"),
+		"model list prints %q, want o/n in %s", actual, snapshot)
 
 	for _, args := range [][]string{
 		{"data", "preview", "--task", "cb", "--examples", "0"},
@@ -64,28 +63,22 @@ func TestModelsByName(t *testing.T) {
 	// The cache works offline, including through the repository's cache directory.
 	t.Setenv("HF_HUB_OFFLINE", "1")
 	for _, model := range []string{"o/n", snapshot, filepath.Dir(filepath.Dir(snapshot))} {
-		if got := cmdtest.MustRun(t, strings.NewReader(question), "predict", "--model", model); got != want {
-			t.Errorf("offline %s: got %q, want %q", model, got, want)
-		}
+		got := cmdtest.MustRun(t, strings.NewReader(question), "predict", "--model", model)
+		assert.Equalf(t, want, got, "offline %s", model)
 	}
 	code, _, errs = cmdtest.Run(t, strings.NewReader(question), "predict", "--model", "o/other")
-	if code != 1 || !strings.Contains(errs, "o/other is not in the cache") {
-		t.Errorf("offline with an uncached model: exit %d, stderr %q", code, errs)
-	}
+	assert.Equalf(t, 1, code, "offline with an uncached model, stderr %q", errs)
+	assert.Contains(t, errs, "o/other is not in the cache", "offline with an uncached model")
+
 	m, err := checkpoint.OpenModel(snapshot)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer m.Close()
 	embedded, err := tiny.Open()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	got, err := model.Digest(m)
-	if original, err2 := model.Digest(embedded); err != nil || err2 != nil || got != original {
-		t.Errorf("digest %x (%v, %v), want %x", got, err, err2, original)
-	}
-	if err := os.RemoveAll(home); err != nil {
-		t.Error(err)
-	}
+	original, err2 := model.Digest(embedded)
+	require.NoError(t, err)
+	require.NoError(t, err2)
+	assert.Equal(t, original, got)
+	assert.NoError(t, os.RemoveAll(home))
 }

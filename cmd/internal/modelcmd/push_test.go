@@ -6,6 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/internal/testutil"
@@ -26,21 +29,17 @@ func TestPush(t *testing.T) {
 	t.Setenv("HF_HUB_OFFLINE", "")
 	t.Setenv("NO_PROXY", "*")
 	out := cmdtest.MustRun(t, nil, "push", run, "o/n", "--private")
-	if want := h.URL + "/o/n/commit/" + hubtest.Commit2 + "\n"; out != want {
-		t.Errorf("printed %q, want %q", out, want)
-	}
+	assert.Equal(t, h.URL+"/o/n/commit/"+hubtest.Commit2+"\n", out)
+
 	entries, err := os.ReadDir(filepath.Join(run, "adapter"))
-	if err != nil || len(entries) < 3 {
-		t.Fatalf("the adapter has %v, %v", entries, err)
-	}
+	require.NoError(t, err)
+	require.GreaterOrEqual(t, len(entries), 3)
+
 	for _, e := range entries {
-		if want := testutil.ReadFile(t, run, "adapter", e.Name()); string(h.Files[e.Name()]) != string(want) {
-			t.Errorf("the hub has %d bytes of %s, want %d", len(h.Files[e.Name()]), e.Name(), len(want))
-		}
+		want := testutil.ReadFile(t, run, "adapter", e.Name())
+		assert.Equalf(t, string(want), string(h.Files[e.Name()]), "bytes of %s", e.Name())
 	}
-	if len(h.Files) != len(entries) {
-		t.Errorf("the hub has %d files, want %d", len(h.Files), len(entries))
-	}
+	assert.Len(t, h.Files, len(entries))
 
 	t.Setenv("HF_TOKEN", "another")
 	for args, want := range map[string]string{
@@ -50,8 +49,7 @@ func TestPush(t *testing.T) {
 		"push " + run + " not/a/name/of": "invalid hub name",
 	} {
 		code, _, errs := cmdtest.Run(t, nil, strings.Fields(args)...)
-		if code == cli.ExitDone || !strings.Contains(errs, want) {
-			t.Errorf("dpt %s: exit %d, %s, want %s", args, code, errs, want)
-		}
+		assert.NotEqualf(t, cli.ExitDone, code, "dpt %s, %s", args, errs)
+		assert.Containsf(t, errs, want, "dpt %s", args)
 	}
 }

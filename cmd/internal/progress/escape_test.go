@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/dptune/dpt/cmd/internal/cli"
 )
 
@@ -13,7 +15,5 @@ func TestBarEscapesOnlyForeignText(t *testing.T) {
 	b := NewBar(cli.Escaped(&screen))
 	b.Draw(0, 0, "step\a")
 	fmt.Fprintln(b.Above(), "\x1b]0;title")
-	if want := "step\ufffd" + clearLine + `\u001b]0;title` + "\nstep\ufffd"; screen.String() != want {
-		t.Errorf("got %q, want %q", screen.String(), want)
-	}
+	assert.Equal(t, "step\ufffd"+clearLine+`\u001b]0;title`+"\nstep\ufffd", screen.String())
 }

@@ -6,6 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/internal/testutil"
 )
@@ -23,9 +26,8 @@ func TestOneLineOnATerminal(t *testing.T) {
 			},
 			"command": func(w *testutil.Terminal) (func(string), func(), func()) {
 				line, _, logger := WithLogger(w.File, cli.DefaultLog())
-				if line == nil {
-					t.Fatal("no line on a terminal")
-				}
+				require.NotNil(t, line, "no line on a terminal")
+
 				return func(s string) { logger.Info(s) }, func() {
 					line.Draw(30, 100, "step 123456 of 400000", strings.Repeat("a long text ", 4), "more")
 				}, line.Stop
@@ -41,19 +43,18 @@ func TestOneLineOnATerminal(t *testing.T) {
 			again()
 			for _, when := range []string{"while it runs", "at the end"} {
 				lines := w.Lines()
-				if len(lines) != 5 {
-					t.Fatalf("%s, %d columns, %s: want 4 lines of the log and one more, found\n%s",
-						name, columns, when, strings.Join(lines, "\n"))
-				}
+				require.Lenf(t, lines, 5,
+					"%s, %d columns, %s: want 4 lines of the log and one more, found\n%s", name, columns, when,
+					strings.Join(lines, "\n"))
+
 				for i, line := range lines[:4] {
-					if !strings.Contains(line, fmt.Sprint("log ", i)) {
-						t.Errorf("%s, %d columns: line %d is %q", name, columns, i, line)
-					}
+					assert.Containsf(t, line, fmt.Sprint("log ", i), "%s, %d columns: line %d", name, columns, i)
 				}
 				last := lines[4]
-				if !strings.HasPrefix(last, " 30% |") || !strings.Contains(last, "step 123456 of 400000") {
-					t.Errorf("%s, %d columns: the last line is %q", name, columns, last)
-				}
+				assert.Truef(t, strings.HasPrefix(last, " 30% |"),
+					"%s, %d columns: the last line is %q", name, columns, last)
+				assert.Containsf(t, last, "step 123456 of 400000", "%s, %d columns", name, columns)
+
 				stop()
 			}
 		}
@@ -68,7 +69,7 @@ func TestLineAfterResize(t *testing.T) {
 	l.Draw(1, 2, strings.Repeat("x", 40))
 	w.Wrap(30)
 	l.Draw(1, 2, "short")
-	if lines := w.Lines(); len(lines) != 1 || !strings.Contains(lines[0], "short") {
-		t.Errorf("found %q, want one line", lines)
-	}
+	lines := w.Lines()
+	require.Len(t, lines, 1)
+	assert.Contains(t, lines[0], "short")
 }

@@ -11,6 +11,8 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/format"
@@ -43,13 +45,11 @@ func TestBarStartsWithThePlan(t *testing.T) {
 		"Training lora (7 parameters) on embedded: 30 steps of 8 examples, 1.5 epochs, learning rate 0.001.\n",
 		"Estimated time: 1h02m.\n",
 	} {
-		if strings.Count(out.String(), want) != 1 {
-			t.Errorf("got %q, want %q once", &out, want)
-		}
+		assert.Equalf(t, 1, strings.Count(out.String(), want), "got %q, want %q once", &out, want)
 	}
-	if done, total, _ := b.parts(); done != u.Job.Step || total != u.Job.TotalSteps {
-		t.Errorf("an evaluation moves the bar to %d of %d", done, total)
-	}
+	done, total, _ := b.parts()
+	assert.Equal(t, u.Job.Step, done)
+	assert.Equal(t, u.Job.TotalSteps, total)
 }
 
 // A line wider than the terminal would leave residue on every redraw.
@@ -84,9 +84,7 @@ func TestBarFitsAnyWidth(t *testing.T) {
 			"1 worker"},
 	} {
 		line := " 30% |" + strings.Repeat("█", want.full) + strings.Repeat(" ", want.free) + "|" + want.text
-		if got := composed(width); got != line {
-			t.Errorf("on %d columns\n%q, want\n%q", width, got, line)
-		}
+		assert.Equalf(t, line, composed(width), "on %d columns", width)
 	}
 }
 
@@ -97,17 +95,16 @@ func TestBarExplainsWaits(t *testing.T) {
 		var out bytes.Buffer
 		b := NewBar(&out)
 		b.Show(&coordpb.JobUpdate{Job: &coordpb.Job{Id: "1"}, Cluster: &coordpb.Cluster{Waiting: awaited}})
-		if strings.Contains(out.String(), awaited+"\n") {
-			t.Errorf("logged before the interval elapsed: %q", &out)
-		}
+		assert.NotContains(t, out.String(), awaited+"\n", "logged before the interval elapsed")
+
 		for range 10 {
 			time.Sleep(time.Second)
 			b.Show(&coordpb.JobUpdate{})
 		}
 		b.Stop()
-		if n := strings.Count(out.String(), awaited+"\n"); n != 2 { // The second match is the bar itself.
-			t.Errorf("logged %d times, want once during the transfer and once at the end: %q", n, &out)
-		}
+		// The second match is the bar itself.
+		n := strings.Count(out.String(), awaited+"\n")
+		assert.Equalf(t, 2, n, "want once during the transfer and once at the end: %q", &out)
 	})
 }
 
@@ -118,9 +115,7 @@ func TestLinesOfAJob(t *testing.T) {
 	for _, want := range []string{
 		"msg=job", "task=cb", "steps=400000", "msg=evaluation", "msg=step step=123456", "left=1h2m3s",
 	} {
-		if !strings.Contains(out.String(), want) {
-			t.Errorf("the log has no %s:\n%s", want, &out)
-		}
+		assert.Contains(t, out.String(), want, "the log has no")
 	}
 }
 
@@ -130,9 +125,7 @@ func TestLinesBetweenCommits(t *testing.T) {
 	u.Job.Step, u.Job.Computed, u.Steps = 0, &coordpb.JobStep{Step: 7, Loss: 1.5}, nil
 	l.Show(u)
 	for _, want := range []string{"msg=step step=7", "loss=1.5", "committed=0"} {
-		if !strings.Contains(out.String(), want) {
-			t.Errorf("the log has no %s:\n%s", want, &out)
-		}
+		assert.Contains(t, out.String(), want, "the log has no")
 	}
 }
 
@@ -145,9 +138,9 @@ func TestLinesOfALongEvaluation(t *testing.T) {
 			l.Show(&coordpb.JobUpdate{Cluster: &coordpb.Cluster{Evaluation: e}})
 			time.Sleep(evaluationInterval / 2)
 		}
-		if log := out.String(); strings.Count(log, "\n") != 1 || !strings.Contains(log, "step=7 examples=2 of=4") {
-			t.Errorf("got %q, want one line after two examples", log)
-		}
+		log := out.String()
+		assert.Equal(t, 1, strings.Count(log, "\n"))
+		assert.Contains(t, log, "step=7 examples=2 of=4", "want one line after two examples")
 	})
 }
 
@@ -155,8 +148,6 @@ func TestDuration(t *testing.T) {
 	for seconds, want := range map[float64]string{
 		0.04: "0.0s", 9.94: "9.9s", 59: "59s", 61: "1m01s", 3723: "1h02m", 1e6: "11d13h", 1e300: "years",
 	} {
-		if got := format.Duration(seconds); got != want {
-			t.Errorf("%v seconds are %q, want %q", seconds, got, want)
-		}
+		assert.Equalf(t, want, format.Duration(seconds), "%v", seconds)
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
@@ -17,9 +19,9 @@ func TestResumedJobSkipsOldEvaluations(t *testing.T) {
 	}
 	update(25, &coordpb.JobEvaluation{Step: 0}, &coordpb.JobEvaluation{Step: 20})
 	update(41, &coordpb.JobEvaluation{Step: 40})
-	if got := log.String(); strings.Count(got, "msg=evaluation") != 2 || strings.Contains(got, "evaluation step=0") {
-		t.Errorf("got the log\n%swant only the evaluations of steps 20 and 40", got)
-	}
+	got := log.String()
+	assert.Equal(t, 2, strings.Count(got, "msg=evaluation"), "got the log")
+	assert.NotContains(t, got, "evaluation step=0", "got the log")
 }
 
 func TestPreviousEvaluationsAreNotLogged(t *testing.T) {
@@ -31,8 +33,6 @@ func TestPreviousEvaluationsAreNotLogged(t *testing.T) {
 		j := &coordpb.Job{Id: id, Status: "running", Step: 20, TotalSteps: 60, Spec: []byte(`{"steps":60}`)}
 		lines.Show(&coordpb.JobUpdate{Job: j, Evaluations: old})
 		lines.Show(&coordpb.JobUpdate{Evaluations: []*coordpb.JobEvaluation{{Step: 40}}})
-		if got := strings.Count(log.String(), "msg=evaluation"); got != want {
-			t.Errorf("job %s: got %d evaluations, want %d", id, got, want)
-		}
+		assert.Equalf(t, want, strings.Count(log.String(), "msg=evaluation"), "job %s", id)
 	}
 }

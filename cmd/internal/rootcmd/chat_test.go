@@ -4,9 +4,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/dataset/tokenizer"
@@ -27,18 +29,15 @@ func writeConversations(t *testing.T) string {
 
 func TestConversationLossCoversOnlyTheReplies(t *testing.T) {
 	tok, err := tokenizer.Open(chatModel)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	out := cmdtest.MustRun(t, nil, "data", "batches", "--model", chatModel, "--data", writeConversations(t))
 	target := cmdtest.JSONLines[struct{ Target []int32 }](t, out)[0].Target
 	want := tok.Encode("yes<|im_end|>")
 	for _, id := range tok.Encode("\n<|im_start|>user\nwhy<|im_end|>\n<|im_start|>assistant\n<think>") {
 		want = append(want, ^id)
 	}
-	if want = append(want, tok.Encode("so<|im_end|>")...); !slices.Equal(target, want) {
-		t.Errorf("got the target %v, want %v", target, want)
-	}
+	want = append(want, tok.Encode("so<|im_end|>")...)
+	assert.Equal(t, want, target)
 }
 
 func TestConversationsTrainAndExport(t *testing.T) {
@@ -50,21 +49,20 @@ func TestConversationsTrainAndExport(t *testing.T) {
 	task := cmdtest.WriteFile(t, dir, "task.toml", "name = 'chat'\nmessages = 'messages'")
 	loss := func(args ...string) float64 {
 		_, out, errs := cmdtest.RunExact(t, nil, append(args, "--data", data, "--max-target-length", "1")...)
-		if out == "" {
-			t.Fatal(errs)
-		}
+		require.NotEmpty(t, out, errs)
+
 		return cmdtest.JSONLines[struct{ Loss float64 }](t, out)[0].Loss
 	}
 	want, base := loss("eval", run), loss("eval", "--model", chatModel, "--task", task)
 	got := loss("eval", "--model", merged, "--task", task)
-	if !cmdtest.Near(got, want, 1e-4) || cmdtest.Near(base, want, 0.01) {
-		t.Errorf("got a loss of %v, want the adapter's %v and not the base model's %v", got, want, base)
-	}
+	assert.Truef(t, cmdtest.Near(got, want, 1e-4), "got a loss of %v, want the adapter's %v", got, want)
+	assert.Falsef(t, cmdtest.Near(base, want, 0.01), "want the adapter's %v and not the base model's %v", want, base)
 
 	cmdtest.MustRun(t, nil, "export", run, "--out", gguf)
-	if file, err := os.ReadFile(gguf); err != nil || !strings.HasPrefix(string(file), "GGUF") {
-		t.Errorf("--out FILE.gguf did not select the format (%v)", err)
-	}
+	file, err := os.ReadFile(gguf)
+	require.NoError(t, err, "--out FILE.gguf did not select the format")
+	assert.True(t, strings.HasPrefix(string(file), "GGUF"), "--out FILE.gguf did not select the format")
+
 	prompt, args := decoderJob(t, "--method", "dpt")
 	cmdtest.MustRun(t, nil, args...)
 	for want, args := range map[string][]string{
@@ -72,9 +70,9 @@ func TestConversationsTrainAndExport(t *testing.T) {
 		"--method lora":      {"export", prompt, "--format", "merged"},
 		"decoder-only model": {"train", "--model", cmdtest.ModelDir, "--data", data, "--out", filepath.Join(dir, "t5")},
 	} {
-		if code, _, errs := cmdtest.RunExact(t, nil, args...); code == 0 || !strings.Contains(errs, want) {
-			t.Errorf("%q: got exit status %d and %q, want an error with %q", args, code, errs, want)
-		}
+		code, _, errs := cmdtest.RunExact(t, nil, args...)
+		assert.NotZerof(t, code, "%q: %q", args, errs)
+		assert.Containsf(t, errs, want, "%q", args)
 	}
 }
 
@@ -90,7 +88,6 @@ func TestMergedT5EqualsItsAdapter(t *testing.T) {
 		return cmdtest.JSONLines[struct{ Loss float64 }](t, out)[0].Loss
 	}
 	got, want, base := loss("--model", merged), loss(run), loss()
-	if !cmdtest.Near(got, want, 1e-4) || cmdtest.Near(base, want, 0.01) {
-		t.Errorf("got a loss of %v, want the adapter's %v and not the base model's %v", got, want, base)
-	}
+	assert.Truef(t, cmdtest.Near(got, want, 1e-4), "got a loss of %v, want the adapter's %v", got, want)
+	assert.Falsef(t, cmdtest.Near(base, want, 0.01), "want the adapter's %v and not the base model's %v", want, base)
 }

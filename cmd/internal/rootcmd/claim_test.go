@@ -5,6 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/coordinator/outputs"
 )
@@ -13,9 +16,7 @@ import (
 func TestOccupiedOutputDirectory(t *testing.T) {
 	busy, finished := t.TempDir(), t.TempDir()
 	release, err := outputs.Claim(busy)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer release()
 	for _, c := range []struct{ args, out, want string }{
 		{"train --overwrite", busy, "in use by another process"},
@@ -24,11 +25,11 @@ func TestOccupiedOutputDirectory(t *testing.T) {
 	} {
 		cmdtest.WriteFile(t, c.out, "job.json", `{"job_id":"first"}`)
 		code, _, stderr := cmdtest.Run(t, nil, append(strings.Fields(c.args), "--steps", "1", "--out", c.out)...)
-		if code == 0 || !strings.Contains(stderr, c.want) {
-			t.Errorf("%s: exit code %d and %q, want an error with %q", c.args, code, stderr, c.want)
-		}
-		if entries, err := os.ReadDir(c.out); err != nil || len(entries) != 1 {
-			t.Errorf("%s: the directory holds %v (error %v), want only job.json", c.args, entries, err)
-		}
+		assert.NotZerof(t, code, "%s: %q", c.args, stderr)
+		assert.Contains(t, stderr, c.want, c.args)
+
+		entries, err := os.ReadDir(c.out)
+		require.NoError(t, err, c.args)
+		assert.Len(t, entries, 1, c.args)
 	}
 }

@@ -1,11 +1,13 @@
 package rootcmd
 
 import (
-	"bytes"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 )
@@ -31,19 +33,18 @@ func TestDecoderTrainsAndPredicts(t *testing.T) {
 		var outputs [2]string
 		for i, path := range []string{run, filepath.Join(run, "adapter")} {
 			_, out, errs := cmdtest.RunExact(t, strings.NewReader(`{"text": "o ok"}`), "predict", path)
-			if outputs[i] = out; !strings.Contains(out, `"yes":`) || out != outputs[0] {
-				t.Errorf("%s: got %s, want probabilities equal to %s", path, out+errs, outputs[0])
-			}
+			outputs[i] = out
+			require.Containsf(t, out, `"yes":`, "%s: got %s", path, out+errs)
+			assert.Equalf(t, outputs[0], out, "%s: got %s", path, out+errs)
 		}
 		out := filepath.Join(t.TempDir(), "out")
 		cmdtest.MustRun(t, nil, "export", "--adapter", run, "--out", out)
-		if _, err := os.Stat(filepath.Join(out, "adapter_config.json")); err != nil {
-			t.Errorf("%s: PEFT cannot load the export: %v", method, err)
-		}
+		_, err := os.Stat(filepath.Join(out, "adapter_config.json"))
+		assert.NoErrorf(t, err, "%s: PEFT cannot load the export", method)
+
 		card, err := os.ReadFile(filepath.Join(out, "README.md"))
-		if err != nil || !bytes.Contains(card, []byte("apply_chat_template")) {
-			t.Errorf("the model card does not apply the chat template (%v)", err)
-		}
+		require.NoError(t, err, "the model card does not apply the chat template")
+		assert.Contains(t, string(card), "apply_chat_template", "the model card does not apply the chat template")
 	}
 }
 
@@ -54,9 +55,9 @@ func TestDecoderRejectsUnsupportedJobs(t *testing.T) {
 		"--max-source-length 8": "chat template",
 	} {
 		_, args := decoderJob(t, strings.Fields(flags)...)
-		if code, _, errs := cmdtest.Run(t, nil, args...); code == 0 || !strings.Contains(errs, want) {
-			t.Errorf("%s: got exit status %d and %q, want an error with %q", flags, code, errs, want)
-		}
+		code, _, errs := cmdtest.Run(t, nil, args...)
+		assert.NotZerof(t, code, "%s: %q", flags, errs)
+		assert.Contains(t, errs, want, flags)
 	}
 }
 
@@ -67,12 +68,9 @@ func TestDecoderResultDoesNotDependOnTheWorkers(t *testing.T) {
 			run, args := decoderJob(t, "--method", method, "--micro-batch", "3", "--workers", workers)
 			cmdtest.MustRun(t, nil, args...)
 			var err error
-			if files[i], err = os.ReadFile(filepath.Join(run, "final.safetensors")); err != nil {
-				t.Fatal(err)
-			}
+			files[i], err = os.ReadFile(filepath.Join(run, "final.safetensors"))
+			require.NoError(t, err)
 		}
-		if !bytes.Equal(files[0], files[1]) {
-			t.Errorf("%s: the adapters of 1 and 3 workers differ", method)
-		}
+		assert.Equalf(t, files[1], files[0], "%s: the adapters of 1 and 3 workers differ", method)
 	}
 }

@@ -2,9 +2,11 @@ package rootcmd
 
 import (
 	"path/filepath"
-	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/coordinator/job"
@@ -25,9 +27,8 @@ func TestInitReadsTheAdaptersSettings(t *testing.T) {
 	config := func(args ...string) (run string, spec job.Spec) {
 		run, code, log := train(args...)
 		f, err := outputs.ReadJobFile(run)
-		if code != 0 || err != nil {
-			t.Fatal(args, log, err)
-		}
+		require.Zerof(t, code, "%v, %v", args, log)
+		require.NoErrorf(t, err, "%v, %v", args, log)
 		return run, f.Settings
 	}
 	for _, flags := range []string{
@@ -43,11 +44,14 @@ func TestInitReadsTheAdaptersSettings(t *testing.T) {
 			if want.Method == "dpt" && want.PromptLayers == "" && init != run { // PEFT stores only the embeddings.
 				want.Method, want.Bottleneck = "pt", 0
 			}
-			if got.Model != want.Model || got.Method != want.Method || got.PromptLength != want.PromptLength ||
-				got.Bottleneck != want.Bottleneck || !reflect.DeepEqual(got.LoRA, want.LoRA) ||
-				(got.Head == nil) != (want.Head == nil) || got.PromptLayers != want.PromptLayers {
-				t.Errorf("%s: got %+v from %s, want %+v", flags, got.AdapterConfig, init, want.AdapterConfig)
-			}
+			assert.Equalf(t, want.Model, got.Model, "%s: from %s", flags, init)
+			assert.Equalf(t, want.Method, got.Method, "%s: from %s", flags, init)
+			assert.Equalf(t, want.PromptLength, got.PromptLength, "%s: from %s", flags, init)
+			assert.Equalf(t, want.Bottleneck, got.Bottleneck, "%s: from %s", flags, init)
+			assert.Equalf(t, want.LoRA, got.LoRA, "%s: from %s", flags, init)
+			assert.Equalf(t, want.Head == nil, got.Head == nil,
+				"%s: got %+v from %s, want %+v", flags, got.AdapterConfig, init, want.AdapterConfig)
+			assert.Equalf(t, want.PromptLayers, got.PromptLayers, "%s: from %s", flags, init)
 		}
 		other := modeltest.DirWithVocabulary(t, 512)
 		_, _, log := train("--init", run, "--model", other)

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/internal/testutil"
@@ -26,18 +28,16 @@ func TestReference(t *testing.T) {
 		for _, path := range commandPaths(program.Cobra()) {
 			fmt.Fprintf(&text, "\n## %s\n\n```text\n", path)
 			args := append(strings.Fields(path)[1:], "--help-all")
-			if code := cli.Run(t.Context(), programs()[i], args, cli.IO{Out: &text, Err: &text}); code != 0 {
-				t.Fatalf("%s --help: exit code %d", path, code)
-			}
+			code := cli.Run(t.Context(), programs()[i], args, cli.IO{Out: &text, Err: &text})
+			require.Zerof(t, code, "%s --help", path)
+
 			text.WriteString("```\n")
 		}
 	}
 	if *update {
 		testutil.WriteFile(t, page, []byte(text.String()))
 	}
-	if string(testutil.ReadFile(t, page)) != text.String() {
-		t.Errorf("%s is out of date; run make docs", page)
-	}
+	assert.Equalf(t, text.String(), string(testutil.ReadFile(t, page)), "%s is out of date; run make docs", page)
 }
 
 func commandPaths(c *cobra.Command) []string {
@@ -58,9 +58,9 @@ func TestDocumentedFlagsExist(t *testing.T) {
 		roots[program.Name] = program.Cobra()
 	}
 	pages, err := filepath.Glob("../../../docs/*/*.md")
-	if err != nil || len(pages) == 0 {
-		t.Fatalf("got pages %q (%v)", pages, err)
-	}
+	require.NoError(t, err)
+	require.NotEmpty(t, pages)
+
 	command := regexp.MustCompile(`(?m)^    (?:bin/)?(dpt|dpt-coord|dpt-worker) ([^|&;#\n]*)`)
 	for _, page := range append(pages, "../../../README.md", "../../../deploy/README.md") {
 		text := strings.ReplaceAll(string(testutil.ReadFile(t, page)), "\\\n", "")

@@ -2,9 +2,11 @@ package rootcmd_test
 
 import (
 	"io"
-	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
@@ -24,9 +26,9 @@ func TestResumeRunDirectory(t *testing.T) {
 		t.Helper()
 		var log testutil.Output
 		std := cli.IO{Out: io.Discard, Err: &log}
-		if code := cli.Run(t.Context(), rootcmd.New(), strings.Fields(command), std); code != want {
-			t.Fatalf("%s: got exit code %d, want %d:\n%s", command, code, want, log.String())
-		}
+		code := cli.Run(t.Context(), rootcmd.New(), strings.Fields(command), std)
+		require.Equalf(t, want, code, "%s:\n%s", command, log.String())
+
 		return log.String()
 	}
 	run(cli.ExitDone, "train --task pairs --data . --out run --state-dir log --steps 1 --batch-size 1 "+
@@ -35,12 +37,13 @@ func TestResumeRunDirectory(t *testing.T) {
 	run(cli.ExitPermanent, "resume .") // It has finished.
 	run(cli.ExitPermanent, "resume ./missing")
 	log := run(cli.ExitDone, "resume --steps 2 .")
-	if f, err := outputs.ReadJobFile("."); err != nil || !f.Finished || f.Step != 2 {
-		t.Errorf("got %+v, %v; want 2 finished steps", f, err)
-	}
-	if !strings.Contains(log, "resuming job") || regexp.MustCompile(`evaluation"? +step=1`).MatchString(log) {
-		t.Errorf("got the log\n%swant a resumed job without the old evaluation", log)
-	}
+	f, err := outputs.ReadJobFile(".")
+	require.NoError(t, err)
+	assert.Truef(t, f.Finished, "got %+v", f)
+	assert.Equal(t, int64(2), f.Step)
+	assert.Contains(t, log, "resuming job", "got the log")
+	assert.NotRegexp(t, `evaluation"? +step=1`, log, "got the log")
+
 	run(cli.ExitDone, "resume --steps 2 .") // A retry loop repeats the command.
 	run(cli.ExitPermanent, "resume --steps 1 .")
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/model/modeltest"
@@ -55,11 +57,11 @@ func TestUsageErrors(t *testing.T) {
 		{"export --merge " + file, "use --format merged"},
 	} {
 		code, out, errs := cmdtest.Run(t, nil, strings.Fields(test.args)...)
-		if code != cli.ExitUsage || out != "" || strings.Count(errs, "\n") != 1 || !strings.Contains(errs, test.want) ||
-			!strings.Contains(errs, "--help)") {
-			t.Errorf("dpt %s: exit %d, stdout %q, stderr %q; want exit 2 and one line with %q",
-				test.args, code, out, errs, test.want)
-		}
+		assert.Equalf(t, cli.ExitUsage, code, "dpt %s, stdout %q, stderr %q", test.args, out, errs)
+		assert.Emptyf(t, out, "dpt %s", test.args)
+		assert.Equalf(t, 1, strings.Count(errs, "\n"), "dpt %s", test.args)
+		assert.Containsf(t, errs, test.want, "dpt %s", test.args)
+		assert.Containsf(t, errs, "--help)", "dpt %s", test.args)
 	}
 }
 
@@ -106,41 +108,37 @@ func TestFailures(t *testing.T) {
 		{"no such GPU", "", []string{"predict", "--gpu", "99"}, "gpu"},
 	} {
 		code, _, errs := cmdtest.Run(t, strings.NewReader(test.stdin), test.args...)
-		if code != cli.ExitFailed || strings.Count(errs, "\n") != 1 || !strings.Contains(errs, test.want) ||
-			!strings.HasPrefix(errs, "dpt "+test.args[0]+": ") {
-			t.Errorf("%s: exit %d, stderr %q; want exit 1 and one line with %q", test.name, code, errs, test.want)
-		}
+		assert.Equalf(t, cli.ExitFailed, code, "%s, stderr %q", test.name, errs)
+		assert.Equal(t, 1, strings.Count(errs, "\n"), test.name)
+		assert.Contains(t, errs, test.want, test.name)
+		assert.Truef(t, strings.HasPrefix(errs, "dpt "+test.args[0]+": "), "%s, stderr %q", test.name, errs)
 	}
 	code, _, errs := cmdtest.Run(t, nil, "eval", "--adapter", cmdtest.WritePrompt(t, dir, "notask.safetensors", noTask))
-	if code != cli.ExitUsage || !strings.Contains(errs, "does not record its task") {
-		t.Errorf("eval with a prompt of no task: exit %d, stderr %q", code, errs)
-	}
+	assert.Equalf(t, cli.ExitUsage, code, "eval with a prompt of no task, stderr %q", errs)
+	assert.Contains(t, errs, "does not record its task", "eval with a prompt of no task")
 }
 
 func TestHelp(t *testing.T) {
 	overview := cmdtest.MustRun(t, nil, "--help-all")
 	for _, s := range New().Cobra().Commands() {
-		if !strings.Contains(overview, s.Short) {
-			t.Errorf("dpt --help-all lacks %s", s.Name())
-		}
+		assert.Containsf(t, overview, s.Short, "dpt --help-all lacks %s", s.Name())
+
 		help := cmdtest.MustRun(t, nil, s.Name(), "--help")
-		if again := cmdtest.MustRun(t, nil, "help", s.Name()); again != help {
-			t.Errorf("dpt help %s differs from dpt %s --help", s.Name(), s.Name())
-		}
-		if !strings.HasPrefix(help, "Usage: dpt "+s.Name()) ||
-			!strings.Contains(help, "\nExample:\n") && !strings.Contains(help, "\nExamples:\n") {
-			t.Errorf("help of %s lacks usage or example:\n%s", s.Name(), help)
-		}
+		again := cmdtest.MustRun(t, nil, "help", s.Name())
+		assert.Equalf(t, help, again, "dpt help %s differs from dpt %s --help", s.Name(), s.Name())
+		assert.Truef(t, strings.HasPrefix(help, "Usage: dpt "+s.Name()),
+			"help of %s lacks usage or example:\n%s", s.Name(), help)
+		assert.False(t, !strings.Contains(help, "\nExample:\n") && !strings.Contains(help, "\nExamples:\n"), help)
+
 		for line := range strings.Lines(help) {
-			if !strings.HasPrefix(line, "    ") && len(line) > 101 {
-				t.Errorf("help of %s: line wider than 100 columns: %s", s.Name(), line)
+			if !strings.HasPrefix(line, "    ") {
+				assert.LessOrEqualf(t, len(line), 101, "help of %s: line wider than 100 columns", s.Name())
 			}
 		}
 	}
 	for _, args := range [][]string{{"version"}, {"--version"}, {"score", "--version"}} {
-		if out := cmdtest.MustRun(t, nil, args...); !strings.HasPrefix(out, "dpt ") ||
-			!strings.Contains(out, "engines: ") {
-			t.Errorf("dpt %v: %q", args, out)
-		}
+		out := cmdtest.MustRun(t, nil, args...)
+		assert.Truef(t, strings.HasPrefix(out, "dpt "), "dpt %v: %q", args, out)
+		assert.Containsf(t, out, "engines: ", "dpt %v", args)
 	}
 }

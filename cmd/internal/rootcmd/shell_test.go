@@ -6,6 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 )
@@ -21,27 +24,23 @@ func TestManAndCompletion(t *testing.T) {
 		"dpt-worker.1":     "coordinator",
 	} {
 		page, err := os.ReadFile(filepath.Join(dir, name))
-		if err != nil || !strings.Contains(string(page), want) {
-			t.Errorf("%s: %v, %d bytes, want %q in it", name, err, len(page), want)
-		}
+		require.NoError(t, err, name)
+		assert.Contains(t, string(page), want, name)
 	}
 	script := cmdtest.MustRun(t, nil, "completion", "bash")
 	for _, p := range programs() {
 		one := cmdtest.MustRun(t, nil, "completion", "bash", "--program", p.Name)
-		if !strings.Contains(script, one) || !strings.Contains(one, "__start_"+p.Name+" "+p.Name) {
-			t.Errorf("completion bash: found nothing for %s", p.Name)
-		}
+		assert.Contains(t, script, one, "completion bash")
+		assert.Contains(t, one, "__start_"+p.Name+" "+p.Name, "completion bash")
 	}
 	for _, shell := range []string{"zsh", "fish"} {
-		if !strings.Contains(cmdtest.MustRun(t, nil, "completion", shell), "__complete") {
-			t.Errorf("the %s script does not call dpt", shell)
-		}
+		assert.Containsf(t, cmdtest.MustRun(t, nil, "completion", shell), "__complete",
+			"the %s script does not call dpt", shell)
 	}
-	if out := cmdtest.MustRun(t, nil, "__complete", "train", "--meth"); !strings.HasPrefix(out, "--method\t") {
-		t.Errorf("completing dpt train --meth: %q", out)
-	}
+	out := cmdtest.MustRun(t, nil, "__complete", "train", "--meth")
+	assert.Truef(t, strings.HasPrefix(out, "--method\t"), "completing dpt train --meth: %q", out)
+
 	code, _, errs := cmdtest.Run(t, nil, "completion", "tcsh")
-	if code != cli.ExitUsage || !strings.Contains(errs, "bash, zsh, fish") {
-		t.Errorf("completion tcsh: exit %d, %s", code, errs)
-	}
+	assert.Equalf(t, cli.ExitUsage, code, "completion tcsh, %s", errs)
+	assert.Contains(t, errs, "bash, zsh, fish", "completion tcsh")
 }

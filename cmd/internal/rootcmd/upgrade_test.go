@@ -2,7 +2,6 @@ package rootcmd_test
 
 import (
 	"archive/zip"
-	"errors"
 	"io/fs"
 	"maps"
 	"os"
@@ -10,6 +9,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/coordinator/outputs"
@@ -30,14 +32,10 @@ import (
 // after dpt resume --steps 5.
 func TestRunsOfVersion010(t *testing.T) {
 	archive, err := zip.OpenReader("testdata/runs-0.1.0.zip")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer archive.Close()
 	dir := t.TempDir()
-	if err := os.CopyFS(dir, archive); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.CopyFS(dir, archive))
 	// The tolerance allows for engines of another numerics class.
 	near := func(a, b float64) bool { return cmdtest.Near(a, b, 1e-4) }
 	for _, name := range []string{"dpt", "lora"} {
@@ -45,9 +43,8 @@ func TestRunsOfVersion010(t *testing.T) {
 			dpt := func(args ...string) string {
 				t.Helper()
 				code, out, errs := cmdtest.RunExact(t, nil, args...)
-				if code != 0 {
-					t.Fatalf("dpt %s: exit %d: %s", strings.Join(args, " "), code, errs)
-				}
+				require.Zerof(t, code, "dpt %s: %s", strings.Join(args, " "), errs)
+
 				return out
 			}
 			run, exported := filepath.Join(dir, name), filepath.Join(dir, name+"-exported")
@@ -61,9 +58,9 @@ func TestRunsOfVersion010(t *testing.T) {
 			} {
 				input := []string{"--premise", "Jane sang.", "--hypothesis", "Gus sang."}
 				got := cmdtest.JSONLines[prediction](t, dpt(slices.Concat([]string{"predict"}, source, input)...))[0]
-				if len(got.Probabilities) != 3 || !maps.EqualFunc(got.Probabilities, want.Probabilities, near) {
-					t.Errorf("predict %v: got %v, want %v", source, got, want)
-				}
+				assert.Lenf(t, got.Probabilities, 3, "predict %v", source)
+				assert.Truef(t, maps.EqualFunc(got.Probabilities, want.Probabilities, near),
+					"predict %v: got %v, want %v", source, got, want)
 			}
 
 			dpt("resume", "--steps", "5", "--allow-mixed-numerics", run)
@@ -74,15 +71,15 @@ func TestRunsOfVersion010(t *testing.T) {
 				return list
 			}
 			gotLosses, wantLosses := losses(filepath.Join(run, "metrics.jsonl")), losses(run+".extended.jsonl")
-			if len(gotLosses) != 5 || !slices.EqualFunc(gotLosses, wantLosses, near) {
-				t.Errorf("got the losses %v, want %v", gotLosses, wantLosses)
-			}
-			if _, err := adapter.Read(filepath.Join(run, "adapter.safetensors")); err != nil {
-				t.Error(err)
-			}
-			if _, err := os.Stat(legacy); !errors.Is(err, fs.ErrNotExist) {
-				t.Errorf("the outdated %s remains: %v", legacy, err)
-			}
+			assert.Len(t, gotLosses, 5)
+			assert.Truef(t, slices.EqualFunc(gotLosses, wantLosses, near),
+				"got the losses %v, want %v", gotLosses, wantLosses)
+
+			_, err := adapter.Read(filepath.Join(run, "adapter.safetensors"))
+			assert.NoError(t, err)
+
+			_, err = os.Stat(legacy)
+			assert.ErrorIsf(t, err, fs.ErrNotExist, "the outdated %s remains", legacy)
 		})
 	}
 }

@@ -1,9 +1,10 @@
 package rootcmd
 
 import (
-	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/internal/testutil"
@@ -21,8 +22,7 @@ func TestOutputOnATerminal(t *testing.T) {
 		var errs strings.Builder
 		w := testutil.NewTerminal(t, 200)
 		cli.Run(t.Context(), New(), strings.Fields(args), cli.IO{In: strings.NewReader(""), Out: w.File, Err: &errs})
-		if out := strings.Join(w.Lines(), "\n") + "\n"; !regexp.MustCompile(want).MatchString(out) {
-			t.Errorf("%s on a terminal: got %q and %q, want %s", args, out, &errs, want)
-		}
+		out := strings.Join(w.Lines(), "\n") + "\n"
+		assert.Regexpf(t, want, out, "%s on a terminal: %q", args, &errs)
 	}
 }

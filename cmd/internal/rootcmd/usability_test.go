@@ -7,6 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/internal/testutil"
@@ -20,9 +23,9 @@ func TestHelpFitsOnAScreen(t *testing.T) {
 			var help strings.Builder
 			cli.Run(t.Context(), programs()[i], append(strings.Fields(path)[1:], "-h"), cli.IO{Out: &help, Err: &help})
 			flags, lines := len(flag.FindAllString(help.String(), -1)), strings.Count(help.String(), "\n")
-			if flags > 20 || lines > 50 || !strings.HasPrefix(help.String(), "Usage: ") {
-				t.Errorf("%s -h has %d flags in %d lines, want at most 20 in 50:\n%s", path, flags, lines, &help)
-			}
+			assert.LessOrEqual(t, flags, 20, path)
+			assert.LessOrEqual(t, lines, 50, path)
+			assert.Truef(t, strings.HasPrefix(help.String(), "Usage: "), "%s:\n%s", path, &help)
 		}
 	}
 }
@@ -40,17 +43,13 @@ func TestHelpShowsNoDefaultThatARecipeReplaces(t *testing.T) {
 			}
 		}
 	}
-	if checked == 0 {
-		t.Error("found no recipes")
-	}
+	assert.NotZero(t, checked, "found no recipes")
 }
 
 // classifier trains a cross-validated head in a new working directory, which also has some files.
 func classifier(t *testing.T) (model string) {
 	model, err := filepath.Abs(encoders + "bert")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Chdir(t.TempDir())
 	var rows string
 	for i := range 30 {
@@ -72,16 +71,15 @@ func TestObviousInputs(t *testing.T) {
 	model := classifier(t)
 	run := func(stdin, args string) string {
 		code, out, errs := cmdtest.RunExact(t, strings.NewReader(stdin), strings.Fields(args)...)
-		if code != 0 {
-			t.Errorf("dpt %s: %s", args, errs)
-		}
+		assert.Zerof(t, code, "dpt %s: %s", args, errs)
+
 		return out
 	}
 	want := run(`{"text": "a cold"}`+"\n"+`"5"`, "predict runs/a")
 	for _, args := range []string{"", "--format text", "new.csv", "new.txt", "--data new.csv", "notes --format text"} {
-		if got := run("a cold\n5\n", "predict runs/a "+args); got != want || strings.Count(got, "\n") != 2 {
-			t.Errorf("predict %s: got %q, want %q", args, got, want)
-		}
+		got := run("a cold\n5\n", "predict runs/a "+args)
+		assert.Equalf(t, want, got, "predict %s", args)
+		assert.Equalf(t, 2, strings.Count(got, "\n"), "predict %s", args)
 	}
 	for _, pair := range [][2]string{
 		{"predict runs/a other.csv --text-column query", "predict runs/a train.csv"},
@@ -90,9 +88,9 @@ func TestObviousInputs(t *testing.T) {
 		{"status runs/a", "status --out runs/a"},
 	} {
 		got, _, _ := strings.Cut(run("", pair[0]), "seen_in_training")
-		if want := run("", pair[1]); len(got) < 20 || !strings.HasPrefix(want, strings.TrimRight(got, "}\n")) {
-			t.Errorf("%s: got %q, want %q", pair[0], got, want)
-		}
+		want := run("", pair[1])
+		assert.GreaterOrEqual(t, len(got), 20)
+		assert.Truef(t, strings.HasPrefix(want, strings.TrimRight(got, "}\n")), "got %q, want %q", got, want)
 	}
 	run("", "sweep --preset custom --methods head --seeds 1 --steps 2 --batch-size 4 --nodes 1 --out grid --models "+
 		model+" --data train.csv --text-column text --label-column label")
@@ -112,10 +110,10 @@ func TestResumeIsSuggestedOnlyIfItWorks(t *testing.T) {
 	} {
 		code, _, errs := cmdtest.RunExact(t, nil, strings.Fields(c.args)...)
 		resumed, _, _ := cmdtest.RunExact(t, nil, strings.Fields(c.args+" --resume")...)
-		if code == 0 || strings.Contains(errs, "--resume") != c.want || (resumed == 0) != c.want {
-			t.Errorf("dpt %s: got status %d and %q, and status %d with --resume; want resumable to be %t",
-				c.args, code, errs, resumed, c.want)
-		}
+		assert.NotZerof(t, code, "dpt %s: %q", c.args, errs)
+		assert.Equalf(t, c.want, strings.Contains(errs, "--resume"), "dpt %s", c.args)
+		assert.Equalf(t, c.want, resumed == 0,
+			"dpt %s, and status %d with --resume; want resumable to be %t", c.args, resumed, c.want)
 	}
 }
 
@@ -165,15 +163,15 @@ func TestMistakesHaveRemedies(t *testing.T) {
 		{"merge runs/a", "", "dpt export RUN --format merged"},
 	} {
 		code, out, errs := cmdtest.RunExact(t, strings.NewReader(c.stdin), strings.Fields(c.args)...)
-		if code == 0 || out != "" || !strings.Contains(errs, c.want) {
-			t.Errorf("dpt %s: got status %d, %q and %q, want an error with %q", c.args, code, out, errs, c.want)
-		}
+		assert.NotZerof(t, code, "dpt %s, %q and %q", c.args, out, errs)
+		assert.Emptyf(t, out, "dpt %s", c.args)
+		assert.Containsf(t, errs, c.want, "dpt %s", c.args)
 	}
 	// An unset shell variable is the usual source of an empty argument.
 	code, out, errs := cmdtest.RunExact(t, strings.NewReader(""), "predict", "runs/a", "")
-	if code == 0 || out != "" || !strings.Contains(errs, "TEXT is empty") {
-		t.Errorf("an empty TEXT: got status %d, %q and %q, want an error", code, out, errs)
-	}
+	assert.NotZerof(t, code, "an empty TEXT, %q and %q", out, errs)
+	assert.Empty(t, out, "an empty TEXT")
+	assert.Contains(t, errs, "TEXT is empty", "an empty TEXT")
 }
 
 func TestHubModelsThatCannotBeTrained(t *testing.T) {
@@ -182,8 +180,8 @@ func TestHubModelsThatCannotBeTrained(t *testing.T) {
 	for model, want := range map[string]string{"o/n": `model_type is "gpt2", want one of`, "n": "add the owner"} {
 		code, _, errs := cmdtest.RunExact(t, nil,
 			"train", "--model", model, "--data", "train.csv", "--text-column", "text", "--label-column", "label")
-		if code == 0 || !strings.Contains(errs, want) || strings.Contains(errs, "recipe") {
-			t.Errorf("--model %s: got status %d and %q, want only an error with %q", model, code, errs, want)
-		}
+		assert.NotZerof(t, code, "--model %s: %q", model, errs)
+		assert.Containsf(t, errs, want, "--model %s", model)
+		assert.NotContainsf(t, errs, "recipe", "--model %s", model)
 	}
 }

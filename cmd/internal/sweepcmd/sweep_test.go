@@ -6,10 +6,12 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
@@ -40,24 +42,19 @@ func TestSweepOfTheEmbeddedModel(t *testing.T) {
 	} {
 		cmd, s := cli.NewCommand("dpt sweep", "", ""), job.DefaultSettings()
 		shared := jobflags.BindShared(cmd, &s)
-		if err := cmd.Parse(c.args); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, cmd.Parse(c.args))
 		c.flags.preset = "table1"
 		if c.flags.models == nil {
 			embeddedSettings(cmd, &s)
 		}
-		if err := shared.Check(t.Context(), nil, io.Discard); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, shared.Check(t.Context(), nil, io.Discard))
 		g, err := c.flags.grid(cmd, s)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got := g.Settings; got.Steps != c.steps || got.EvalEvery != c.every || got.MaxTargetLength != c.target {
-			t.Errorf("%s: %d steps, an evaluation every %d, targets of %d; want %d, %d, %d",
-				c.name, got.Steps, got.EvalEvery, got.MaxTargetLength, c.steps, c.every, c.target)
-		}
+		require.NoError(t, err)
+		got := g.Settings
+		assert.Equal(t, c.steps, got.Steps, c.name)
+		assert.Equal(t, c.every, got.EvalEvery, c.name)
+		assert.Equal(t, c.target, got.MaxTargetLength, c.name)
+
 		has := func(want sweep.Variant) {
 			for _, p := range g.Variants {
 				if p.Method == want.Method && p.Length == want.Length && (want.Method != "ft" || p.LR == want.LR) {
@@ -76,8 +73,9 @@ func TestAmbiguousRatesAreRejected(t *testing.T) {
 	for rates, want := range map[string]bool{"pt=1,3": true, "3,pt=1": false, "pt=1,pt=3": false} {
 		f := sweepFlags{preset: "table1", lrs: strings.Split(rates, ",")}
 		_, err := f.grid(cli.NewCommand("dpt sweep", "", ""), job.DefaultSettings())
-		if (err != nil) != want || want && !strings.Contains(err.Error(), "write pt=3,") {
-			t.Errorf("--lrs %s: got %v, want an error: %t", rates, err, want)
+		require.Equalf(t, want, err != nil, "--lrs %s: got %v: %t", rates, err, want)
+		if want {
+			assert.ErrorContainsf(t, err, "write pt=3,", "--lrs %s", rates)
 		}
 	}
 }
@@ -90,9 +88,7 @@ func TestSweepAppliesTheRecipeToEachRun(t *testing.T) {
 		lr                float64
 	}
 	task := filepath.Join(t.TempDir(), "rewrite.toml")
-	if err := os.WriteFile(task, []byte("name = 'rewrite'\nsource = '{a}'\nanswer = 'b'\n"), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(task, []byte("name = 'rewrite'\nsource = '{a}'\nanswer = 'b'\n"), 0o644))
 	for _, c := range []struct {
 		task, method, family, args string
 		want                       resolved
@@ -106,22 +102,15 @@ func TestSweepAppliesTheRecipeToEachRun(t *testing.T) {
 	} {
 		cmd, s := cli.NewCommand("dpt sweep", "", ""), job.DefaultSettings()
 		shared := jobflags.BindShared(cmd, &s)
-		if err := cmd.Parse(append(strings.Fields(c.args), "--data", filepath.Dir(task))); err != nil {
-			t.Fatal(err)
-		}
-		if err := shared.Check(t.Context(), nil, io.Discard); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, cmd.Parse(append(strings.Fields(c.args), "--data", filepath.Dir(task))))
+		require.NoError(t, shared.Check(t.Context(), nil, io.Discard))
 		f := sweepFlags{preset: "custom", models: []string{"m"}, tasks: []string{c.task}, methods: []string{c.method}}
 		g, err := f.grid(cmd, s)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		g.Families = map[string]string{"m": c.family}
 		r := g.RunSettings(g.Runs()[0])
-		if got := (resolved{r.PromptLayers, r.Optimizer, r.PromptLength, r.MicroBatch, r.LR}); got != c.want {
-			t.Errorf("%s on %s, %s %s: got %+v, want %+v", c.method, c.task, c.family, c.args, got, c.want)
-		}
+		got := (resolved{r.PromptLayers, r.Optimizer, r.PromptLength, r.MicroBatch, r.LR})
+		assert.Equalf(t, c.want, got, "%s on %s, %s %s", c.method, c.task, c.family, c.args)
 	}
 }
 
@@ -132,23 +121,21 @@ func TestSweepChecksSplits(t *testing.T) {
 	cmdtest.WriteFile(t, dir, "train.csv", "a,b\n1,2\n")
 	f := sweepFlags{preset: "custom", tasks: []string{description}}
 	g, err := f.grid(cli.NewCommand("dpt sweep", "", ""), job.DefaultSettings())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if len(g.Tasks) != 1 || g.Tasks[0] != "own" || len(g.Settings.TaskConfigs) != 1 || g.Settings.Data != dir {
-		t.Errorf("tasks %v, settings %+v", g.Tasks, g.Settings)
-	}
-	if err := checkSplits(g); err == nil || !strings.Contains(err.Error(), "task own has no val split in "+dir) {
-		t.Errorf("error is %v, want one that names the val split", err)
-	}
+	require.NoError(t, err)
+	require.Len(t, g.Tasks, 1)
+	assert.Equal(t, "own", g.Tasks[0])
+	assert.Len(t, g.Settings.TaskConfigs, 1)
+	assert.Equal(t, dir, g.Settings.Data)
+
+	err = checkSplits(g)
+	assert.ErrorContains(t, err, "task own has no val split in "+dir, "want one that names the val split")
+
 	cmdtest.WriteFile(t, dir, "validation.csv", "a,b\n1,2\n")
-	if err := checkSplits(g); err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, checkSplits(g))
+
 	g.Settings.Template = "t5"
-	if err := checkSplits(g); err == nil || !strings.Contains(err.Error(), `no template "t5"`) {
-		t.Errorf("error is %v, want one about the template", err)
-	}
+	err = checkSplits(g)
+	assert.ErrorContains(t, err, `no template "t5"`, "want one about the template")
 }
 
 func TestProgressLogReportsNewRunsAndLongOnes(t *testing.T) {
@@ -160,7 +147,5 @@ func TestProgressLogReportsNewRunsAndLongOnes(t *testing.T) {
 		log.show(sweep.Progress{Run: run, Job: j}, time.Unix(20*int64(step), 0))
 	}
 	got := regexp.MustCompile(`run=.*`).FindAllString(text.String(), -1)
-	if want := []string{"run=a step=0 of=9", "run=a step=2 of=9", "run=b step=3 of=9"}; !slices.Equal(got, want) {
-		t.Errorf("got %q, want %q", got, want)
-	}
+	assert.Equal(t, []string{"run=a step=0 of=9", "run=a step=2 of=9", "run=b step=3 of=9"}, got)
 }

@@ -3,8 +3,10 @@ package traincmd
 import (
 	"os"
 	"path/filepath"
-	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator"
@@ -16,9 +18,9 @@ func TestDefaultRoots(t *testing.T) {
 	dir := t.TempDir()
 	for cwd, want := range map[string][]string{dir: {dir}, "/": {}} {
 		t.Chdir(cwd)
-		if got := defaultRoots(true); got == nil || !slices.Equal(got, want) {
-			t.Errorf("in %s: got %#v, want %q", cwd, got, want)
-		}
+		got := defaultRoots(true)
+		assert.NotNilf(t, got, "in %s", cwd)
+		assert.Equalf(t, want, got, "in %s", cwd)
 	}
 }
 
@@ -27,18 +29,13 @@ func TestQueueRecordsNoJobFlags(t *testing.T) {
 		s, log := job.DefaultSettings(), cli.DefaultLog()
 		cfg, o := defaults()
 		cmd, jobFlags := newCommand(&s, &cfg, &o, &log)
-		if err := cmd.Parse([]string{arg}); err != nil {
-			t.Fatal(err)
-		}
-		if err := o.check(cmd, jobFlags, &s, &cfg); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := o.recordCommand(cmd, &cfg); err != nil {
-			t.Fatal(err)
-		}
-		if _, got := cfg.Flags["recipe"]; got != want || cfg.Flags["nodes"] == "" {
-			t.Errorf("%s: got the flags %v, want nodes, and recipe: %v", arg, cfg.Flags, want)
-		}
+		require.NoError(t, cmd.Parse([]string{arg}))
+		require.NoError(t, o.check(cmd, jobFlags, &s, &cfg))
+		_, err := o.recordCommand(cmd, &cfg)
+		require.NoError(t, err)
+		_, got := cfg.Flags["recipe"]
+		assert.Equal(t, want, got, arg)
+		assert.NotEmpty(t, cfg.Flags["nodes"], arg)
 	}
 }
 
@@ -47,12 +44,10 @@ func TestPreviousJobsOfAQueue(t *testing.T) {
 	for name, file := range map[string]string{
 		"done": `{"job_id":"done","finished":true}`, "killed": `{"job_id":"killed","status":"running"}`, "bad": "{",
 	} {
-		if err := os.Mkdir(filepath.Join(out, name), 0o755); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.Mkdir(filepath.Join(out, name), 0o755))
 		testutil.WriteFile(t, filepath.Join(out, name, "job.json"), []byte(file))
 	}
-	if got := previousJobs(&coordinator.Config{Queue: true, Out: out}); len(got) != 1 || got[0].Id != "killed" {
-		t.Errorf("got %v, want only the unfinished job", got)
-	}
+	got := previousJobs(&coordinator.Config{Queue: true, Out: out})
+	require.Len(t, got, 1)
+	assert.Equal(t, "killed", got[0].Id)
 }

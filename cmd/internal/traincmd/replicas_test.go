@@ -8,6 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/job"
@@ -18,13 +21,11 @@ func TestListenForReplicas(t *testing.T) {
 	var log testutil.Output
 	logger := slog.New(slog.NewTextHandler(&log, nil))
 	l, err := listenForReplicas(t.Context(), "127.0.0.1:0", logger)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer l.Close()
-	if _, err := listenForReplicas(t.Context(), l.Addr().String(), logger); err == nil || log.String() != "" {
-		t.Errorf("a port in use: %v, log %s; want an error at once", err, &log)
-	}
+	_, err = listenForReplicas(t.Context(), l.Addr().String(), logger)
+	assert.Error(t, err, "a port in use")
+	assert.Empty(t, log.String(), "a port in use")
 
 	// This name fails to resolve without a DNS query.
 	ctx, stop := context.WithCancelCause(t.Context())
@@ -33,9 +34,7 @@ func TestListenForReplicas(t *testing.T) {
 	if _, err := listenForReplicas(ctx, "a..b:0", logger); err != why {
 		t.Errorf("unresolvable name: got %v, want retries until canceled", err)
 	}
-	if !strings.Contains(log.String(), "lookup a..b: no such host") {
-		t.Errorf("the log omits the name: %s", &log)
-	}
+	assert.Contains(t, log.String(), "lookup a..b: no such host", "the log omits the name")
 }
 
 func TestPeersByDNS(t *testing.T) {
@@ -69,15 +68,14 @@ func TestPeersByDNS(t *testing.T) {
 			err = o.findPeers(cmd, pod)
 		}
 		if test.refused != "" {
-			if err == nil || !strings.Contains(err.Error(), test.refused) {
-				t.Errorf("%s: %v, want an error with %q", test.args, err, test.refused)
-			}
+			assert.ErrorContains(t, err, test.refused, test.args)
+
 			continue
 		}
-		if got := strings.Join(o.peers, ","); err != nil || o.id != test.id || o.raftListen != test.listen ||
-			got != test.peers {
-			t.Errorf("%s: id %s, listening on %s, peers %s, %v; want %s, %s, %s",
-				test.args, o.id, o.raftListen, got, err, test.id, test.listen, test.peers)
-		}
+		got := strings.Join(o.peers, ",")
+		require.NoError(t, err, test.args)
+		assert.Equal(t, test.id, o.id, test.args)
+		assert.Equal(t, test.listen, o.raftListen, test.args)
+		assert.Equal(t, test.peers, got, test.args)
 	}
 }

@@ -8,6 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/job"
@@ -27,36 +30,26 @@ func TestSummary(t *testing.T) {
 		Majority: dataset.Metrics{{Name: "accuracy", Value: 50}},
 	}
 	var text, js bytes.Buffer
-	if err := summarize(&text, job.DefaultSettings(), res, 90*time.Second, false); err != nil {
-		t.Fatal(err)
-	}
-	if want := "majority class 50.00 initial (step 0) 25.00 2.0000 best (step 20) 87.50 1.0000 " +
-		"final (step 40) 75.00 1.5000 Time:"; !strings.Contains(oneLine(text.String()), want) {
-		t.Errorf("the summary is\n%swant %q in it", text.String(), want)
-	}
-	if err := summarize(&js, job.DefaultSettings(), res, 90*time.Second, true); err != nil {
-		t.Fatal(err)
-	}
-	want := `"eval_before":{"accuracy":25},"eval_after":{"accuracy":87.5},"eval_majority":{"accuracy":50}`
-	if !strings.Contains(js.String(), want) {
-		t.Errorf("as JSON it is %s, want %s in it", js.String(), want)
-	}
+	require.NoError(t, summarize(&text, job.DefaultSettings(), res, 90*time.Second, false))
+	want := "majority class 50.00 initial (step 0) 25.00 2.0000 best (step 20) 87.50 1.0000 " +
+		"final (step 40) 75.00 1.5000 Time:"
+	assert.Containsf(t, oneLine(text.String()), want, "the summary is\n%s", text.String())
+	require.NoError(t, summarize(&js, job.DefaultSettings(), res, 90*time.Second, true))
+	want = `"eval_before":{"accuracy":25},"eval_after":{"accuracy":87.5},"eval_majority":{"accuracy":50}`
+	assert.Contains(t, js.String(), want)
+
 	// Without an evaluation at step 0, no score is presented as the initial one.
 	res.Majority, res.Evaluations = nil, res.Evaluations[1:]
 	res.Untuned = &fsm.Evaluation{Loss: 3, Metrics: json.RawMessage(`{"accuracy":90}`)}
 	res.Spec = job.Spec{Template: "paper", UntunedTemplate: "t5"}
 	text.Reset()
-	if err := summarize(&text, job.DefaultSettings(), res, 90*time.Second, false); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, summarize(&text, job.DefaultSettings(), res, 90*time.Second, false))
 	for _, want := range []string{
 		"Mean training loss: 0.0000. Scores",
 		"accuracy loss untuned model (template t5) 90.00 3.0000 best (step 20) 87.50",
 		"Warning: the best accuracy does not beat the untuned model",
 	} {
-		if !strings.Contains(oneLine(text.String()), want) {
-			t.Errorf("the summary is\n%swant %q in it", text.String(), want)
-		}
+		assert.Containsf(t, oneLine(text.String()), want, "the summary is\n%s", text.String())
 	}
 	// A sampled baseline is compared with the same examples, and not with the whole split's 87.5.
 	best := slices.IndexFunc(res.Evaluations, func(e fsm.Evaluation) bool { return e.Step == res.AdapterStep })
@@ -70,10 +63,10 @@ func TestSummary(t *testing.T) {
 		text.Reset()
 		err := writeScores(&text, res)
 		rows := "best (step 20), sample of 4 " + c.trained + " best (step 20) 87.50"
-		if got := oneLine(text.String()); err != nil || !strings.Contains(got, rows) ||
-			strings.Contains(got, "Warning") != c.warns {
-			t.Errorf("%+v: got %v and\n%s", c, err, text.String())
-		}
+		got := oneLine(text.String())
+		require.NoErrorf(t, err, "%+v\n%s", c, text.String())
+		assert.Containsf(t, got, rows, "%+v\n%s", c, text.String())
+		assert.Equalf(t, c.warns, strings.Contains(got, "Warning"), "%+v\n%s", c, text.String())
 	}
 }
 
@@ -86,9 +79,8 @@ func TestNoGainAdviceFitsTheMethod(t *testing.T) {
 		var spec job.Spec
 		var b strings.Builder
 		spec.Method = method
-		if warnIfNoGain(&b, metrics, []scoreRow{{metrics: metrics}}, spec); !strings.Contains(b.String(), want) {
-			t.Errorf("%s: got %q, want %q in it", method, &b, want)
-		}
+		warnIfNoGain(&b, metrics, []scoreRow{{metrics: metrics}}, spec)
+		assert.Contains(t, b.String(), want, method)
 	}
 }
 
@@ -98,9 +90,9 @@ func TestNoGainAdviceForAFittedHeadOmitsGradientFlags(t *testing.T) {
 	var b strings.Builder
 	spec.Steps, spec.Head = 1, &adapter.HeadConfig{Fit: &adapter.FitConfig{Examples: 10}}
 	warnIfNoGain(&b, metrics, []scoreRow{{metrics: metrics}}, spec)
-	if got := b.String(); !strings.Contains(got, "--method lora") || strings.Contains(got, "--lr") {
-		t.Errorf("got %q, want --method lora and no --lr", got)
-	}
+	got := b.String()
+	assert.Contains(t, got, "--method lora")
+	assert.NotContains(t, got, "--lr", "want --method lora and no --lr")
 }
 
 func TestNoGainAdviceFitsTheClasses(t *testing.T) {
@@ -122,9 +114,8 @@ func TestNoGainAdviceFitsTheClasses(t *testing.T) {
 		var b strings.Builder
 		spec.Head = &adapter.HeadConfig{Fit: &adapter.FitConfig{Examples: 10}, ClassWeights: c.weights}
 		warnIfNoGain(&b, c.best, []scoreRow{{name: majorityRow, metrics: c.majority}}, spec)
-		if !strings.Contains(b.String(), c.want) || (b.Len() == 0) != (c.want == "") {
-			t.Errorf("%v against %v: got %q, want %q", c.best, c.majority, &b, c.want)
-		}
+		assert.Containsf(t, b.String(), c.want, "%v against %v", c.best, c.majority)
+		assert.Equalf(t, c.want == "", b.Len() == 0, "%v against %v: got %q, want %q", c.best, c.majority, &b, c.want)
 	}
 }
 
@@ -135,8 +126,7 @@ func TestGainWithoutExactMatches(t *testing.T) {
 	for f1, want := range map[float64]string{40: "", 10: "Warning: the best f1 does not beat the untuned model."} {
 		var text strings.Builder
 		warnIfNoGain(&text, scores(f1), []scoreRow{{name: "untuned model", metrics: scores(14)}}, job.Spec{})
-		if got, _, _ := strings.Cut(text.String(), "\n"); got != want {
-			t.Errorf("F1 %v: got %q, want %q", f1, got, want)
-		}
+		got, _, _ := strings.Cut(text.String(), "\n")
+		assert.Equalf(t, want, got, "F1 %v", f1)
 	}
 }

@@ -9,6 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/internal/dial"
 	"github.com/dptune/dpt/internal/testutil"
 )
@@ -49,12 +52,11 @@ func TestFindAddr(t *testing.T) {
 			var log testutil.Output
 			o := resolver(&log, resolvesAfter(test.failures))
 			got, err := o.findAddr(t.Context(), test.listening, test.coord)
-			if err != nil || got != test.want {
-				t.Errorf("address %s, %v; want %s", got, err, test.want)
-			}
-			if n := strings.Count(log.String(), says); n != test.warnings {
-				t.Errorf("%d warnings with %q, want %d: %s", n, says, test.warnings, &log)
-			}
+			require.NoError(t, err)
+			assert.Equal(t, test.want, got)
+
+			n := strings.Count(log.String(), says)
+			assert.Equalf(t, test.warnings, n, "%d warnings with %q: %s", n, says, &log)
 		})
 	}
 }
@@ -76,11 +78,9 @@ func TestFindAddrStops(t *testing.T) {
 func TestAwaitName(t *testing.T) {
 	var log testutil.Output
 	o := resolver(&log, resolvesAfter(1))
-	if err := o.awaitName(t.Context(), "w.test:1"); err != nil {
-		t.Error(err)
-	}
+	assert.NoError(t, o.awaitName(t.Context(), "w.test:1"))
+
 	const says = "cannot resolve w.test: no such host"
-	if n := strings.Count(log.String(), says); n != 1 {
-		t.Errorf("%d warnings with %q, want one: %s", n, says, &log)
-	}
+	n := strings.Count(log.String(), says)
+	assert.Equalf(t, 1, n, "%d warnings with %q: %s", n, says, &log)
 }

@@ -3,9 +3,11 @@ package assign
 import (
 	"math"
 	"math/rand/v2"
-	"reflect"
 	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // assign solves a problem that has only costs and speeds.
@@ -65,15 +67,13 @@ func TestAssign(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			got, err := assign(c.costs, c.speeds)
-			if err != nil || !reflect.DeepEqual(got, c.want) {
-				t.Errorf("assign(%v, %v) = %v, %v; want %v", c.costs, c.speeds, got, err, c.want)
-			}
+			require.NoError(t, err)
+			assert.Equal(t, c.want, got)
 		})
 	}
 	for _, speeds := range [][]float64{nil, {1, 0}, {-1}} {
-		if _, err := assign([]int{1}, speeds); err == nil {
-			t.Errorf("speeds %v are accepted", speeds)
-		}
+		_, err := assign([]int{1}, speeds)
+		assert.Errorf(t, err, "speeds %v are accepted", speeds)
 	}
 }
 
@@ -96,27 +96,21 @@ func TestAssignIsCompleteAndBalanced(t *testing.T) {
 			slowest = max(slowest, 1/speeds[i])
 		}
 		shards, err := assign(costs, speeds)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		seen := make([]bool, len(costs))
 		for rank, shard := range shards {
 			load := 0
 			for _, i := range shard {
-				if seen[i] {
-					t.Fatalf("micro-batch %d is assigned twice", i)
-				}
+				require.Falsef(t, seen[i], "micro-batch %d is assigned twice", i)
+
 				seen[i] = true
 				load += costs[i]
 			}
-			if end, bound := float64(load)/speeds[rank], float64(total)/sum+float64(longest)*slowest; end > bound+1e-9 {
-				t.Errorf("rank %d ends at %v, bound %v", rank, end, bound)
-			}
+			end, bound := float64(load)/speeds[rank], float64(total)/sum+float64(longest)*slowest
+			assert.LessOrEqualf(t, end, bound+1e-9, "rank %d, bound %v", rank, bound)
 		}
 		for i, ok := range seen {
-			if !ok {
-				t.Fatalf("micro-batch %d is not assigned", i)
-			}
+			require.Truef(t, ok, "micro-batch %d is not assigned", i)
 		}
 	}
 }
@@ -135,9 +129,8 @@ func TestPigeonholeBound(t *testing.T) {
 		slices.SortFunc(tasks, d.searchOrder)
 		return d.pigeonholeBound(tasks)
 	}
-	if got := bound([]int{100, 100, 100}, []float64{1.25, 1, 1.5}); got != 100 {
-		t.Errorf("got a bound of %v, want the slowest rank's 100", got)
-	}
+	assert.Equal(t, 100.0, bound([]int{100, 100, 100}, []float64{1.25, 1, 1.5}), "want the slowest rank's 100")
+
 	r := rand.New(rand.NewPCG(5, 6))
 	for range 1000 {
 		costs, speeds := make([]int, 1+r.IntN(6)), make([]float64, 1+r.IntN(5))
@@ -147,9 +140,8 @@ func TestPigeonholeBound(t *testing.T) {
 		for i := range speeds {
 			speeds[i] = 0.1 + r.Float64()
 		}
-		if got, best := bound(costs, speeds), bestEnd(costs, speeds); got > best*(1+1e-12) {
-			t.Fatalf("costs %v, speeds %v: got a bound of %v, want at most %v", costs, speeds, got, best)
-		}
+		got, best := bound(costs, speeds), bestEnd(costs, speeds)
+		require.LessOrEqualf(t, got, best*(1+1e-12), "costs %v, speeds %v, want at most %v", costs, speeds, best)
 	}
 }
 
@@ -167,19 +159,13 @@ func TestAssignIsNearOptimal(t *testing.T) {
 			speeds[i] = 1 / float64(1+r.IntN(3))
 		}
 		shards, err := assign(costs, speeds)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		got, want := lastEnd(costs, speeds, shards), bestEnd(costs, speeds)
 		ours, best = ours+got, best+want
-		if got > want*1.1 {
-			t.Errorf("costs %v, speeds %v: %v ends at %v, the optimal assignment at %v",
-				costs, speeds, shards, got, want)
-		}
+		assert.LessOrEqualf(t, got, want*1.1,
+			"costs %v, speeds %v: %v, the optimal assignment at %v", costs, speeds, shards, want)
 	}
-	if ours > 1.01*best {
-		t.Errorf("total makespan %v, optimum %v", ours, best)
-	}
+	assert.LessOrEqualf(t, ours, 1.01*best, "total makespan, optimum %v", best)
 }
 
 func TestAssignRespectsConstraints(t *testing.T) {
@@ -212,21 +198,19 @@ func TestAssignRespectsConstraints(t *testing.T) {
 			d.Excluded = func(micro, rank int) bool { return micro == no && rank < 2 }
 		}
 		shards, audits, err := d.Assign()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		owner, second := map[int]int{}, map[int]int{}
 		for rank := range n {
 			for _, i := range shards[rank] {
-				if _, again := owner[i]; again {
-					t.Fatalf("micro-batch %d is summed twice", i)
-				}
+				_, again := owner[i]
+				require.Falsef(t, again, "micro-batch %d is summed twice", i)
+
 				owner[i] = rank
 			}
 			for _, i := range audits[rank] {
-				if _, again := second[i]; again {
-					t.Fatalf("micro-batch %d is audited twice", i)
-				}
+				_, again := second[i]
+				require.Falsef(t, again, "micro-batch %d is audited twice", i)
+
 				second[i] = rank
 			}
 		}
@@ -266,22 +250,25 @@ func TestAssignCountsWorkInProgress(t *testing.T) {
 	} {
 		w := Work{Costs: c.costs, Speeds: []float64{1, 1}, InProgress: c.inProgress}
 		shards, _, err := w.Assign()
-		if err != nil || c.want != nil && !reflect.DeepEqual(shards, c.want) || len(shards[0]) != len(shards[1]) {
-			t.Errorf("%v with %v begun is assigned as %v, %v; want %v", c.costs, c.inProgress, shards, err, c.want)
+		require.NoError(t, err)
+		if c.want != nil {
+			assert.Equal(t, c.want, shards)
 		}
+		assert.Len(t, shards[0], len(shards[1]))
 	}
 }
 
 func TestIdleRankIsMeasured(t *testing.T) {
 	d := Work{Costs: []int{5, 3}, Speeds: []float64{10, 10, 0.1}, Measured: map[int]bool{2: true}}
 	shards, audits, err := d.Assign()
-	if want := [][]int{nil, nil, {1}}; err != nil || len(shards[2]) > 0 || !reflect.DeepEqual(audits, want) {
-		t.Errorf("shards %v, audits %v, %v; want the slow rank to audit the shorter one", shards, audits, err)
-	}
+	want := [][]int{nil, nil, {1}}
+	require.NoError(t, err)
+	assert.Empty(t, shards[2])
+	assert.Equal(t, want, audits, "want the slow rank to audit the shorter one")
+
 	impossible := Work{Costs: []int{1}, Speeds: []float64{1}, Excluded: func(int, int) bool { return true }}
-	if _, _, err := impossible.Assign(); err == nil {
-		t.Error("a micro-batch that is excluded from all ranks is assigned")
-	}
+	_, _, err = impossible.Assign()
+	assert.Error(t, err, "a micro-batch that is excluded from all ranks is assigned")
 }
 
 func BenchmarkDealToAThousandRanks(b *testing.B) {

@@ -7,6 +7,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/jobtest"
@@ -23,9 +26,8 @@ func TestSampled(t *testing.T) {
 		for step := ids.Step(1); step <= steps; step++ {
 			for i := range micros {
 				a := Sampled(42, step, i, fraction)
-				if a != Sampled(42, step, i, fraction) {
-					t.Fatal("the second call returned a different result")
-				}
+				require.Equal(t, Sampled(42, step, i, fraction), a, "the second call returned a different result")
+
 				if a {
 					n++
 				}
@@ -35,11 +37,10 @@ func TestSampled(t *testing.T) {
 			}
 		}
 		mean, spread := fraction*steps*micros, math.Sqrt(fraction*(1-fraction)*steps*micros)
-		if math.Abs(float64(n)-mean) > 4*spread {
-			t.Errorf("share %v: %d of %d micro-batches, want about %v", fraction, n, steps*micros, mean)
-		}
-		if fraction > 0 && fraction < 1 && differ == 0 {
-			t.Errorf("share %v: another seed audits the same micro-batches", fraction)
+		assert.InDeltaf(t, mean, float64(n), 4*spread, "share %v: of %d", fraction, steps*micros)
+
+		if fraction > 0 && fraction < 1 {
+			assert.NotZerof(t, differ, "share %v: another seed audits the same micro-batches", fraction)
 		}
 	}
 }
@@ -71,9 +72,9 @@ func TestVerdict(t *testing.T) {
 				d.Add(w, claim)
 				d.Add(w, claim) // The call is idempotent.
 			}
-			if winner, decided := d.Verdict(); decided != k.decided || winner != k.winner {
-				t.Errorf("%v, %v; want %v, %v", winner, decided, k.winner, k.decided)
-			}
+			winner, decided := d.Verdict()
+			assert.Equal(t, k.decided, decided)
+			assert.Equal(t, k.winner, winner)
 		})
 	}
 }
@@ -82,9 +83,7 @@ func TestVerdict(t *testing.T) {
 func TestOutputsAreChecked(t *testing.T) {
 	j := jobtest.Load(t, func(*job.Settings) {})
 	set, err := j.Handle().Examples(t.Context(), job.FullSet)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	examples := set.Examples
 	vocabulary := int32(j.Vocabulary)
 	winner := func() []*coordpb.Output {
@@ -93,12 +92,9 @@ func TestOutputsAreChecked(t *testing.T) {
 			{LossTokens: int64(len(examples[1].Target))},
 		}
 	}
-	if err := CheckOutputs(set, 0, 2, j.Vocabulary, winner()); err != nil {
-		t.Error(err)
-	}
-	if err := CheckOutputs(set, 0, 2, j.Vocabulary, winner()[:1]); err == nil {
-		t.Error("too few outputs were accepted")
-	}
+	assert.NoError(t, CheckOutputs(set, 0, 2, j.Vocabulary, winner()))
+	assert.Error(t, CheckOutputs(set, 0, 2, j.Vocabulary, winner()[:1]), "too few outputs were accepted")
+
 	for i, spoil := range []func(o *coordpb.Output){
 		func(o *coordpb.Output) { o.LossSum = math.NaN() },
 		func(o *coordpb.Output) { o.LossSum = math.Inf(-1) },
@@ -124,18 +120,16 @@ func TestDisputes(t *testing.T) {
 	both := []*tracker.Worker{a, b}
 	d := open.Open(3, 1, 2)
 	d.Add(a, Claim{Fails: true})
-	if open.Open(3, 1, 2) != d || open.Find(3, 0) != nil {
-		t.Error("disputes are not keyed by step and micro-batch")
-	}
-	if got := open.WithoutFailing(both); !slices.Equal(got, both[1:]) {
-		t.Errorf("WithoutFailing = %v, want only b", got)
-	}
-	if open.Exhausted(3, both) != nil || open.Exhausted(3, both[:1]) != d {
-		t.Error("a dispute must be exhausted exactly when all members have voted")
-	}
-	if open.Close(open.Open(4, 0, 3)); len(open) != 0 {
-		t.Errorf("got %v, want closed and committed disputes removed", open)
-	}
+	assert.Same(t, d, open.Open(3, 1, 2), "disputes are not keyed by step and micro-batch")
+	assert.Nil(t, open.Find(3, 0), "disputes are not keyed by step and micro-batch")
+
+	got := open.WithoutFailing(both)
+	assert.Truef(t, slices.Equal(got, both[1:]), "WithoutFailing = %v, want only b", got)
+	require.Nil(t, open.Exhausted(3, both), "a dispute must be exhausted exactly when all members have voted")
+	assert.Same(t, d, open.Exhausted(3, both[:1]), "a dispute must be exhausted exactly when all members have voted")
+
+	open.Close(open.Open(4, 0, 3))
+	assert.Empty(t, open, "want closed and committed disputes removed")
 }
 
 func TestClaimsAcrossNumerics(t *testing.T) {
@@ -144,13 +138,15 @@ func TestClaimsAcrossNumerics(t *testing.T) {
 	var digests, failure Claims
 	digests.Add(worker("a", "cpu"), one)
 	digests.Add(worker("b", "gpu"), two)
-	if !digests.Unanimous() || digests.CanVote(worker("c", "gpu")) || !digests.CanVote(worker("d", "cpu")) {
-		t.Errorf("got %s, want digests compared only within a class", &digests)
-	}
+	assert.Truef(t, digests.Unanimous(), "got %s", &digests)
+	assert.Falsef(t, digests.CanVote(worker("c", "gpu")), "got %s", &digests)
+	assert.Truef(t, digests.CanVote(worker("d", "cpu")), "got %s, want digests compared only within a class", &digests)
+
 	failure.Add(worker("a", "cpu"), Claim{Fails: true})
 	failure.Add(worker("b", "gpu"), one)
 	failure.Add(worker("c", "cpu"), two)
-	if winner, ok := failure.Verdict(); !ok || winner.Fails || failure.ByWorker["c"] != failure.ByWorker["b"] {
-		t.Errorf("got %s, want the failure refuted by both classes", &failure)
-	}
+	winner, ok := failure.Verdict()
+	assert.True(t, ok)
+	assert.False(t, winner.Fails)
+	assert.Equal(t, failure.ByWorker["b"], failure.ByWorker["c"], "want the failure refuted by both classes")
 }

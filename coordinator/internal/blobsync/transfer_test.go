@@ -9,10 +9,11 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
@@ -45,23 +46,17 @@ func newTestReplica(t *testing.T) *testReplica {
 	t.Helper()
 	n := replicatest.OpenLeader(t, t.TempDir())
 	t.Cleanup(func() {
-		if err := n.Close(); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, n.Close())
 	})
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	r := &testReplica{
 		node: n,
 		dir:  filepath.Join(t.TempDir(), "state", "blobs"),
 		addr: listener.Addr().String(),
 	}
 	store, err := blobs.Open(r.dir, slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	r.sync = New(Options{
 		Node:        n,
 		Blobs:       store,
@@ -78,9 +73,7 @@ func newTestReplica(t *testing.T) *testReplica {
 	served := make(chan error, 1)
 	go func() { served <- srv.Serve(listener) }()
 	conn, err := dial(r.addr)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { conn.Close(); srv.Stop(); <-served })
 	r.client = coordpb.NewBlobsClient(conn)
 	replicatest.Commit(t, n, replicatest.Start(10)...)
@@ -139,8 +132,9 @@ func (r *testReplica) requireRunning(t *testing.T) {
 // holdsNothing fails the test unless the blob directory is empty.
 func (r *testReplica) holdsNothing(t *testing.T) {
 	t.Helper()
-	if entries, err := os.ReadDir(r.dir); err != nil || len(entries) > 0 {
-		t.Errorf("%v are left (%v), want nothing", entries, err)
+	entries, err := os.ReadDir(r.dir)
+	if assert.NoError(t, err) {
+		assert.Empty(t, entries)
 	}
 }
 
@@ -150,9 +144,7 @@ func (r *testReplica) endsWith(t *testing.T, wants ...string) {
 	select {
 	case err := <-r.node.Broken():
 		for _, want := range wants {
-			if !strings.Contains(err.Error(), want) {
-				t.Errorf("the replica ends with %v, want an error with %q", err, want)
-			}
+			assert.ErrorContains(t, err, want, "the replica ends")
 		}
 	default:
 		t.Errorf("the replica is still running, want an error containing %q", wants)
@@ -164,9 +156,7 @@ func (r *testReplica) put(t *testing.T, step int64, data []byte) ids.Blob {
 	t.Helper()
 	b := blobOf(data)
 	r.sync.ExpectUpload(Upload{"w", 1, ids.Step(step)}, b.Size)
-	if err := r.store(headOf(step, b), data); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, r.store(headOf(step, b), data))
 	return b
 }
 
@@ -202,9 +192,8 @@ func (r *testReplica) waitUntilBusy(u Upload, want bool) {
 // refused fails the test unless err has the code and contains the text.
 func refused(t *testing.T, what string, err error, code codes.Code, want string) {
 	t.Helper()
-	if status.Code(err) != code || !strings.Contains(err.Error(), want) {
-		t.Errorf("%s: error %v, want %v with %q", what, err, code, want)
-	}
+	assert.Equal(t, code, status.Code(err), what)
+	assert.ErrorContains(t, err, want, what)
 }
 
 // stateOf is a state of size bytes for a step.
@@ -266,17 +255,12 @@ func TestStoreRefuses(t *testing.T) {
 		"big pieces": {[][]byte{make([]byte, coordpb.MaxChunkSize+1)}, "of 1048577 bytes, want at most 1048576"},
 	} {
 		refused(t, name, r.store(headOf(1, b), c.chunks...), codes.InvalidArgument, c.want)
-		if r.sync.Has(b) {
-			t.Fatalf("%s: the blob is here", name)
-		}
+		require.Falsef(t, r.sync.Has(b), "%s: the blob is here", name)
 	}
 	r.holdsNothing(t)
-	if !r.sync.LastTransfer("x").IsZero() {
-		t.Error("a chunk of a refused upload counts as a transfer")
-	}
-	if err := r.store(headOf(1, b), halves...); err != nil {
-		t.Errorf("the right state after all that: error %v", err)
-	}
+	assert.True(t, r.sync.LastTransfer("x").IsZero(), "a chunk of a refused upload counts as a transfer")
+	assert.NoError(t, r.store(headOf(1, b), halves...), "the right state after all that")
+
 	r.requireRunning(t)
 }
 
@@ -292,33 +276,26 @@ func TestStore(t *testing.T) {
 	// Start a second stream while the first is still open.
 	ctx, breakOff := context.WithCancel(context.Background())
 	stream, err := r.client.Store(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := stream.Send(&coordpb.StoreBlob{Body: &coordpb.StoreBlob_Head{Head: headOf(1, b)}}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, stream.Send(&coordpb.StoreBlob{Body: &coordpb.StoreBlob_Head{Head: headOf(1, b)}}))
 	r.waitUntilBusy(u, true)
 	refused(t, "two at once", r.store(headOf(1, b), halves...), codes.Aborted, "already being uploaded")
 	breakOff()
 	r.waitUntilBusy(u, false)
 	r.holdsNothing(t)
 
-	if err := r.store(headOf(1, b), halves...); err != nil {
-		t.Fatal(err)
-	}
-	if err := r.store(headOf(1, b), halves[0]); err != nil {
-		t.Errorf("a blob that is here already: error %v", err)
-	}
+	require.NoError(t, r.store(headOf(1, b), halves...))
+	assert.NoError(t, r.store(headOf(1, b), halves[0]), "a blob that is here already")
+
 	other := stateOf(9, len(data))
 	err = r.store(headOf(1, blobOf(other)), other)
 	refused(t, "another state after the same step", err, codes.InvalidArgument, "want "+b.Digest.Short()+" as before")
-	if got, err := r.fetch(b.Digest); err != nil || !bytes.Equal(got, data) {
-		t.Errorf("fetched %d bytes (%v), want the %d that were stored", len(got), err, len(data))
-	}
-	if r.sync.LastTransfer("w").IsZero() || !r.sync.LastTransfer("x").IsZero() {
-		t.Error("want a transfer for w, which sent chunks, and none for x")
-	}
+	got, err := r.fetch(b.Digest)
+	require.NoError(t, err)
+	assert.Equal(t, data, got)
+	assert.False(t, r.sync.LastTransfer("w").IsZero(), "which sent chunks")
+	assert.True(t, r.sync.LastTransfer("x").IsZero(), "which sent chunks")
+
 	r.requireRunning(t)
 }
 
@@ -331,13 +308,11 @@ func TestSweep(t *testing.T) {
 	}
 	left := func(when string, want ...ids.Blob) {
 		t.Helper()
-		if err := r.sync.sweep(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, r.sync.sweep())
 		entries, err := os.ReadDir(r.dir)
-		if err != nil || len(entries) != len(want) {
-			t.Fatalf("%s %d blobs are left (%v), want %d", when, len(entries), err, len(want))
-		}
+		require.NoError(t, err, when)
+		require.Len(t, entries, len(want), when)
+
 		for _, b := range want {
 			if !r.sync.Has(b) {
 				t.Errorf("%s the state with digest %s is gone", when, b.Digest.Short())
@@ -363,18 +338,14 @@ func TestFetchDiscardsCorruptBlob(t *testing.T) {
 	data := stateOf(1, 1000)
 	b := r.put(t, 1, data)
 	r.commit(t, 1, b)
-	if _, err := r.fetch(ids.Sum([]byte("other"))); status.Code(err) != codes.NotFound {
-		t.Errorf("a blob that is not here: error %v, want %v", err, codes.NotFound)
-	}
+	_, err := r.fetch(ids.Sum([]byte("other")))
+	assert.Equalf(t, codes.NotFound, status.Code(err), "a blob that is not here: error %v", err)
+
 	data[500] ^= 1
-	if err := os.WriteFile(filepath.Join(r.dir, b.Digest.String()), data, 0o644); err != nil {
-		t.Fatal(err)
-	}
-	_, err := r.fetch(b.Digest)
+	require.NoError(t, os.WriteFile(filepath.Join(r.dir, b.Digest.String()), data, 0o644))
+	_, err = r.fetch(b.Digest)
 	refused(t, "a corrupt blob", err, codes.Unavailable, "want "+b.Digest.Short())
-	if r.sync.Has(b) {
-		t.Error("the corrupt blob is still here")
-	}
+	assert.False(t, r.sync.Has(b), "the corrupt blob is still here")
 
 	// Until the job is loaded, the blob might be its initial state.
 	r.sync.round(t.Context())
@@ -392,12 +363,9 @@ func TestStoreOnAFullDisk(t *testing.T) {
 	data := stateOf(1, 100)
 	b := blobOf(data)
 	r.sync.ExpectUpload(Upload{"w", 1, 1}, b.Size)
-	if err := os.MkdirAll(filepath.Dir(r.dir), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(r.dir, nil, 0o644); err != nil { // where the directory should be
-		t.Fatal(err)
-	}
+	require.NoError(t, os.MkdirAll(filepath.Dir(r.dir), 0o755))
+	// where the directory should be
+	require.NoError(t, os.WriteFile(r.dir, nil, 0o644))
 	refused(t, "a full disk", r.store(headOf(1, b), data), codes.Unavailable, r.dir)
 	r.endsWith(t, r.dir)
 }
@@ -406,9 +374,8 @@ func TestStoreOnAFullDisk(t *testing.T) {
 func TestFetchFromAReplica(t *testing.T) {
 	from, to := newTestReplica(t), newTestReplica(t)
 	b := from.put(t, 1, stateOf(1, 3*coordpb.ChunkSize/2))
-	if err := to.sync.fetch(t.Context(), from.addr, b); !errors.Is(err, errUnwanted) {
-		t.Errorf("unreferenced blob: error %v, want %v", err, errUnwanted)
-	}
+	assert.ErrorIs(t, to.sync.fetch(t.Context(), from.addr, b), errUnwanted, "unreferenced blob")
+
 	replicatest.Commit(t, to.node, &fsmpb.Entry{Body: &fsmpb.Entry_StateOffered{StateOffered: &fsmpb.StateOffered{
 		Generation: 1,
 		Step:       1,
@@ -419,12 +386,10 @@ func TestFetchFromAReplica(t *testing.T) {
 	short.Size -= 7
 	err := to.sync.fetch(t.Context(), from.addr, short)
 	for _, want := range []string{"want 393209", from.addr} {
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("a blob that is longer than it should be: error %v, want one with %q", err, want)
-		}
+		assert.ErrorContains(t, err, want, "a blob that is longer than it should be")
 	}
-	if err := to.sync.fetch(t.Context(), from.addr, b); err != nil || !to.sync.Has(b) {
-		t.Errorf("error %v, want the blob", err)
-	}
+	require.NoError(t, to.sync.fetch(t.Context(), from.addr, b))
+	assert.True(t, to.sync.Has(b))
+
 	to.requireRunning(t)
 }

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/model/modeltest"
 )
@@ -30,13 +32,9 @@ func Settings() job.Settings {
 func RTE(t testing.TB, lines ...string) string {
 	t.Helper()
 	dir := t.TempDir()
-	if err := os.MkdirAll(filepath.Join(dir, "RTE"), 0o755); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.MkdirAll(filepath.Join(dir, "RTE"), 0o755))
 	data := strings.Join(lines, "\n") + "\n"
-	if err := os.WriteFile(filepath.Join(dir, "RTE", "train.jsonl"), []byte(data), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "RTE", "train.jsonl"), []byte(data), 0o644))
 	return dir
 }
 
@@ -44,9 +42,7 @@ func RTE(t testing.TB, lines ...string) string {
 func Load(t testing.TB, change func(s *job.Settings)) *job.Job {
 	t.Helper()
 	j, err := TryLoad(change)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return j
 }
 

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/internal/replicatest"
 	"github.com/dptune/dpt/coordinator/replica"
@@ -98,9 +100,7 @@ func benchNodes(b *testing.B, replicas, stateSize int) *replica.Node {
 	var listeners []net.Listener
 	for i := range replicas {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			b.Fatal(err)
-		}
+		require.NoError(b, err)
 		listeners = append(listeners, l)
 		peers = append(peers, replica.Peer{ID: fmt.Sprint(i), Addr: l.Addr().String()})
 	}
@@ -108,9 +108,7 @@ func benchNodes(b *testing.B, replicas, stateSize int) *replica.Node {
 	for i, p := range peers {
 		rep := &replica.Replication{ID: p.ID, Peers: peers, Listener: listeners[i]}
 		n, err := replica.Open(b.TempDir(), replica.Storage{}, rep, stateSize, slog.New(slog.DiscardHandler))
-		if err != nil {
-			b.Fatal(err)
-		}
+		require.NoError(b, err)
 		done := make(chan struct{})
 		go func() {
 			for {

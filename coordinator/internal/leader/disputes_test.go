@@ -9,6 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
@@ -34,14 +37,12 @@ func TestMinorityIsEvicted(t *testing.T) {
 				}
 				f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Report{Report: r}})
 			}
-			if len(f.ended) != 1 || !strings.Contains(f.ended[0].Error(), "worker "+faulty.ID+" (") ||
-				!strings.Contains(f.ended[0].Error(), "2 of 3 workers") {
-				t.Errorf("sessions ended with %v, want %s to be disconnected", f.ended, faulty)
-			}
-			if f.leader.committedStep() != 0 || f.leader.inFlight != 0 || f.leader.failed != nil {
-				t.Errorf("step %d is committed, %d proposals, failed: %v",
-					f.leader.committedStep(), f.leader.inFlight, f.leader.failed)
-			}
+			require.Len(t, f.ended, 1)
+			require.ErrorContains(t, f.ended[0], "worker "+faulty.ID+" (")
+			assert.ErrorContains(t, f.ended[0], "2 of 3 workers")
+			assert.Zero(t, f.leader.committedStep(), "failed")
+			assert.Zero(t, f.leader.inFlight, "failed")
+			assert.NoError(t, f.leader.failed)
 		})
 	}
 }
@@ -70,18 +71,16 @@ func TestUnassignedClaimsAreRejected(t *testing.T) {
 	others := f.leader.run.gen.steps[f.step].assigned[1][0]
 	claim(w, f.step, others, uint64(generation))
 	claim(w, f.step, math.MaxInt32-1, uint64(generation))
-	if f.leader.run.gen == nil || f.leader.run.gen.number != generation || len(f.leader.run.disputes) > 0 ||
-		f.leader.failed != nil || f.leader.run.failing {
-		t.Errorf("unassigned claims have ended generation %d, or opened dispute %v", generation, f.leader.run.disputes)
-	}
+	require.NotNil(t, f.leader.run.gen)
+	assert.Equal(t, generation, f.leader.run.gen.number)
+	assert.Empty(t, f.leader.run.disputes)
+	require.NoError(t, f.leader.failed)
+	assert.False(t, f.leader.run.failing)
+
 	for _, err := range f.ended {
-		if !strings.Contains(err.Error(), "which it was not asked for") {
-			t.Error(err)
-		}
+		assert.ErrorContains(t, err, "which it was not asked for")
 	}
-	if len(f.ended) != 6 {
-		t.Errorf("%d claims ended their sessions, want 6", len(f.ended))
-	}
+	assert.Lenf(t, f.ended, 6, "%d claims ended their sessions", len(f.ended))
 }
 
 // A worker with two incorrect micro-batches is evicted even if they are detected in different
@@ -121,9 +120,8 @@ func TestTwoDisputesAtOnce(t *testing.T) {
 		f.leader.run.notBefore = time.Time{}
 		f.leader.react(Event{tick: true})
 	}
-	if len(f.ended) != 1 || !strings.Contains(f.ended[0].Error(), "worker "+faulty.ID+" (") {
-		t.Fatalf("sessions ended with %v, want %s to be disconnected", f.ended, faulty)
-	}
+	require.Len(t, f.ended, 1)
+	require.ErrorContains(t, f.ended[0], "worker "+faulty.ID+" (")
 
 	// The remaining workers repeat the step.
 	f.leader.run.notBefore = time.Time{}
@@ -133,9 +131,8 @@ func TestTwoDisputesAtOnce(t *testing.T) {
 		if w == faulty {
 			continue
 		}
-		if p := f.nextPlan(w); ids.Step(p.Step) != f.step {
-			t.Errorf("%s gets the plan of step %d, want step %d", w, p.Step, f.step)
-		}
+		p := f.nextPlan(w)
+		assert.Equalf(t, f.step, ids.Step(p.Step), "%s gets the plan of step %d", w, p.Step)
 	}
 }
 
@@ -159,12 +156,10 @@ func TestWorkersTextIsBounded(t *testing.T) {
 		Engine:   long,
 		Numerics: long,
 	}}})
-	if len(f.ended) != 1 || len(f.ended[0].Error()) > 1000 {
-		t.Errorf("a name of 2 MiB ended %d sessions, want one and a short reason", len(f.ended))
-	}
+	require.Len(t, f.ended, 1)
+	assert.LessOrEqual(t, len(f.ended[0].Error()), 1000)
+
 	m := &coordpb.Failure{Generation: uint64(f.leader.run.gen.number), Step: int64(f.step), Error: long}
 	f.send(f.sessions[1], &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Failure{Failure: m}})
-	if len(m.Error) > 5000 {
-		t.Errorf("an error of %d bytes is kept, want a part of it", len(m.Error))
-	}
+	assert.LessOrEqual(t, len(m.Error), 5000)
 }

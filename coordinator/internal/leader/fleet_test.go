@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dptune/dpt/coordinator/blobs"
@@ -92,9 +94,7 @@ func fleetNode(t testing.TB, j *job.Handle) *replica.Node {
 	t.Helper()
 	n := replicatest.OpenLeader(t, t.TempDir())
 	t.Cleanup(func() {
-		if err := n.Close(); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, n.Close())
 	})
 	commitFleetJob(t, j, n)
 	return n
@@ -103,9 +103,7 @@ func fleetNode(t testing.TB, j *job.Handle) *replica.Node {
 func commitFleetJob(t testing.TB, j *job.Handle, n *replica.Node) {
 	t.Helper()
 	started, err := entry.JobStarted(j.ID, j, job.InlineState)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	replicatest.Commit(t, n, entry.JobQueued(j.ID, j.ID, []byte("{}")), started)
 }
 
@@ -165,9 +163,7 @@ func fleetLeader(t testing.TB, j *job.Handle, n *replica.Node, workers int) *Lea
 		Logger:           slog.New(slog.DiscardHandler),
 	}
 	store, err := blobs.Open(t.TempDir(), cfg.Logger)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	cfg.Blobs = blobsync.New(blobsync.Options{
 		Node:      n,
 		Blobs:     store,
@@ -268,9 +264,9 @@ func (f *fleet) react() {
 // check fails the test if the Leader or a session has ended.
 func (f *fleet) check() {
 	f.t.Helper()
-	if f.leader.failed != nil || f.leader.deposed != nil || len(f.ended) > 0 {
-		f.t.Fatalf("the leader stopped: %v, %v, or sessions: %v", f.leader.failed, f.leader.deposed, f.ended)
-	}
+	require.NoError(f.t, f.leader.failed, "the leader stopped")
+	require.NoError(f.t, f.leader.deposed, "the leader stopped")
+	require.Empty(f.t, f.ended, "the leader stopped")
 }
 
 // runStep completes one step on every worker and waits for the commit. It returns the CPU time
@@ -282,9 +278,9 @@ func (f *fleet) runStep() (encoding time.Duration) {
 	for _, w := range f.sessions {
 		m := <-w.Outbox
 		p := m.GetPlan()
-		if p == nil || ids.Step(p.Step) != f.step {
-			f.t.Fatalf("message %v, want the plan of step %d", m, f.step)
-		}
+		require.NotNilf(f.t, p, "message %v", m)
+		require.Equalf(f.t, f.step, ids.Step(p.Step), "message %v", m)
+
 		plans = append(plans, m)
 		for _, mb := range p.Shard {
 			done = append(done, int(mb.Index))
@@ -293,17 +289,16 @@ func (f *fleet) runStep() (encoding time.Duration) {
 		f.sendReport(w, p)
 	}
 	slices.Sort(done)
-	if n := len(f.leader.run.plans[f.step].Micro); len(slices.Compact(done)) != n {
-		f.t.Fatalf("step %d: %d different micro-batches were assigned, want %d", f.step, len(done), n)
-	}
+	n := len(f.leader.run.plans[f.step].Micro)
+	require.Lenf(f.t, slices.Compact(done), n, "step %d: %d different micro-batches were assigned", f.step, len(done))
+
 	f.react()
 	f.step++
 
 	began := processTime(f.t)
 	for _, m := range plans {
-		if _, err := proto.Marshal(m); err != nil {
-			f.t.Fatal(err)
-		}
+		_, err := proto.Marshal(m)
+		require.NoError(f.t, err)
 	}
 	return processTime(f.t) - began
 }
@@ -311,9 +306,7 @@ func (f *fleet) runStep() (encoding time.Duration) {
 func processTime(t testing.TB) time.Duration {
 	t.Helper()
 	var u syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, syscall.Getrusage(syscall.RUSAGE_SELF, &u))
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
@@ -324,21 +317,17 @@ func TestFleetSteps(t *testing.T) {
 	for range steps {
 		f.runStep()
 	}
-	if got := f.leader.committedStep(); got != steps {
-		t.Errorf("%d steps are committed, want %d", got, steps)
-	}
+	assert.Equal(t, ids.Step(steps), f.leader.committedStep())
+
 	for i, w := range f.sessions {
-		if rank := f.leader.run.gen.rank(w); rank != i || f.leader.workers.Ready()[i] != w {
-			t.Errorf("worker %d has rank %d, which does not match its position among the ready workers", i, rank)
-		}
+		require.Equal(t, i, f.leader.run.gen.rank(w), "which does not match its position among the ready workers")
+		assert.Same(t, w, f.leader.workers.Ready()[i], "which does not match its position among the ready workers")
 	}
 	gone := f.sessions[17]
 	f.leader.react(Event{Worker: gone, Left: errors.New("it is gone")})
-	if f.leader.run.gen != nil || slices.Contains(f.leader.workers.Ready(), gone) ||
-		len(f.leader.workers.Ready()) != workers-1 {
-		t.Errorf("%d workers are ready after one has left, and the generation is %v",
-			len(f.leader.workers.Ready()), f.leader.run.gen)
-	}
+	require.Nil(t, f.leader.run.gen)
+	assert.False(t, slices.Contains(f.leader.workers.Ready(), gone))
+	assert.Len(t, f.leader.workers.Ready(), workers-1)
 }
 
 func namesOf(list []*tracker.Worker) (names []string) {

@@ -4,6 +4,8 @@ import (
 	"math"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
@@ -17,9 +19,7 @@ import (
 func FuzzWorkerMessage(f *testing.F) {
 	for _, m := range seedMessages() {
 		b, err := proto.Marshal(m)
-		if err != nil {
-			f.Fatal(err)
-		}
+		require.NoError(f, err)
 		f.Add(b)
 	}
 	const workers = 3
@@ -55,13 +55,14 @@ func FuzzWorkerMessage(f *testing.F) {
 		}
 
 		for rank, w := range fleet.sessions {
-			if w != hostile && !fleet.leader.workers.Has(w) {
-				t.Errorf("the session of well-behaved worker %d ended after %v: %v", rank, m, fleet.ended)
+			if w != hostile {
+				assert.Truef(t, fleet.leader.workers.Has(w),
+					"the session of well-behaved worker %d ended after %v: %v", rank, m, fleet.ended)
 			}
 		}
-		if fleet.leader.failed != nil || fleet.leader.deposed != nil || fleet.leader.run.failing {
-			t.Errorf("%v ended the job: %v, %v", m, fleet.leader.failed, fleet.leader.deposed)
-		}
+		require.NoErrorf(t, fleet.leader.failed, "%v ended the job", m)
+		require.NoErrorf(t, fleet.leader.deposed, "%v ended the job", m)
+		assert.Falsef(t, fleet.leader.run.failing, "%v ended the job", m)
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -19,13 +20,14 @@ func TestLargePlansAreSplit(t *testing.T) {
 	list := planMessages(&coordpb.Plan{Step: 1, Shard: all[:8], Audit: all[8:]}, 1<<30)
 	for i, m := range list {
 		p, last := m.GetPlan(), i == len(list)-1
-		if proto.Size(m) > coordpb.MaxMessage || p.Continued == last || last && p.Step != 1 {
-			t.Errorf("message %d of %d has %d bytes, step %d and continued=%v",
-				i, len(list), proto.Size(m), p.Step, p.Continued)
+		assert.LessOrEqualf(t, proto.Size(m), coordpb.MaxMessage, "message %d of %d", i, len(list))
+		assert.NotEqualf(t, last, p.Continued, "message %d of %d", i, len(list))
+		if last {
+			assert.Equalf(t, int64(1), p.Step, "message %d of %d", i, len(list))
 		}
+
 		shard, audit = append(shard, p.Shard...), append(audit, p.Audit...)
 	}
-	if !slices.Equal(shard, all[:8]) || !slices.Equal(audit, all[8:]) {
-		t.Errorf("got %d and %d micro-batches, want 8 and 4 in their order", len(shard), len(audit))
-	}
+	assert.Truef(t, slices.Equal(shard, all[:8]), "%d", len(shard))
+	assert.Truef(t, slices.Equal(audit, all[8:]), "%d", len(audit))
 }

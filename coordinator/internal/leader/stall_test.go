@@ -2,9 +2,11 @@ package leader
 
 import (
 	"errors"
-	"math"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
@@ -18,18 +20,16 @@ func TestStallDiagnosis(t *testing.T) {
 	}
 	g := f.leader.run.gen
 	now := time.Now()
-	if f.leader.run.gen.checkStall(now); f.leader.run.gen.steps[1].stall != nil {
-		t.Fatal("the workers were polled before the timeout")
-	}
+	f.leader.run.gen.checkStall(now)
+	require.Nil(t, f.leader.run.gen.steps[1].stall, "the workers were polled before the timeout")
+
 	f.leader.run.gen.checkStall(now.Add(f.leader.run.gen.reduceTimeout() + time.Minute))
 	for i, w := range f.sessions {
 		m := <-w.Outbox
 		for ; m.GetPlan() != nil; m = <-w.Outbox {
 			continue
 		}
-		if m.GetStallQuery().GetStep() != 1 {
-			t.Fatalf("message %v, want a stall query for worker %d", m, i)
-		}
+		require.Equalf(t, int64(1), m.GetStallQuery().GetStep(), "message %v, want a stall query for worker %d", m, i)
 	}
 	// The second one sends nothing: the third waits for it, the first for the third.
 	answer := func(voters, peer, hops int) {
@@ -42,16 +42,18 @@ func TestStallDiagnosis(t *testing.T) {
 	answer(0, 2, 2)
 	answer(2, 1, 1)
 	answer(3, 0, 3)
-	if f.leader.run.gen.checkStall(now); f.leader.run.gen == nil {
-		t.Fatal("the generation ended before the last worker responded")
-	}
+	f.leader.run.gen.checkStall(now)
+	require.NotNil(t, f.leader.run.gen, "the generation ended before the last worker responded")
+
 	answer(1, -1, 0)
-	if f.leader.run.gen.checkStall(now); f.leader.run.gen != nil || len(f.leader.run.failures) != 1 {
-		t.Fatalf("generation %v continues, with the failure reports %v", f.leader.run.gen, f.leader.run.failures)
-	}
-	if k := f.leader.run.failures[0]; k.Reporter != f.sessions[2] || k.Peer != f.sessions[1] {
-		t.Errorf("%v complains about %v, want the third about the second", k.Reporter, k.Peer)
-	}
+	f.leader.run.gen.checkStall(now)
+	require.Nil(t, f.leader.run.gen)
+	require.Len(t, f.leader.run.failures, 1)
+
+	k := f.leader.run.failures[0]
+	assert.Same(t, f.sessions[2], k.Reporter)
+	assert.Same(t, f.sessions[1], k.Peer)
+
 	// Readmit worker 1 so that it is the newer of the two.
 	f.leader.workers.Reject(f.sessions[1], "")
 	f.leader.workers.Admit(f.sessions[1])
@@ -60,9 +62,7 @@ func TestStallDiagnosis(t *testing.T) {
 	f.leader.run.recordFailure(f.sessions[0], g, &coordpb.Failure{PeerId: f.sessions[3].ID, Propagated: true})
 	f.leader.workers.QuarantineSuspects(f.leader.run.failures, false)
 	for i, w := range f.sessions {
-		if quarantined := w.State(now) != tracker.Ready; quarantined != (i == 1) {
-			t.Errorf("worker %d is quarantined: %v", i, quarantined)
-		}
+		assert.Equalf(t, i == 1, w.State(now) != tracker.Ready, "worker %d is quarantined", i)
 	}
 }
 
@@ -78,9 +78,10 @@ func TestLateReportTriggersStallQuery(t *testing.T) {
 	}
 	late, now := f.sessions[2], time.Now().Add(time.Minute)
 	f.leader.run.gen.checkStragglers(now)
-	if f.leader.run.gen.checkStall(now); isSuspended(late) || f.leader.run.gen.steps[1].stall == nil {
-		t.Fatal("the worker was suspended or not polled")
-	}
+	f.leader.run.gen.checkStall(now)
+	require.False(t, isSuspended(late), "the worker was suspended or not polled")
+	require.NotNil(t, f.leader.run.gen.steps[1].stall, "the worker was suspended or not polled")
+
 	for _, c := range []struct {
 		answers bool
 		at      time.Time
@@ -90,9 +91,8 @@ func TestLateReportTriggersStallQuery(t *testing.T) {
 			a := &coordpb.StallReport{Generation: uint64(f.leader.run.gen.number), Step: 1}
 			f.send(late, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_StallReport{StallReport: a}})
 		}
-		if f.leader.run.gen.checkStragglers(c.at); isSuspended(late) != c.want {
-			t.Errorf("responded: %v; suspended: %v", c.answers, isSuspended(late))
-		}
+		f.leader.run.gen.checkStragglers(c.at)
+		assert.Equalf(t, c.want, isSuspended(late), "responded: %v; suspended", c.answers)
 	}
 }
 
@@ -127,9 +127,8 @@ func TestClaimsAboutSpeed(t *testing.T) {
 			}
 			w := f.sessions[0]
 			f.leader.run.gen.measureSpeed(w, r, 0, &coordpb.Report{GradientCost: c.cost, GradientNs: c.ns})
-			if got := w.Speed * 3600; math.Abs(got/c.want-1) > 0.1 {
-				t.Errorf("it counts as %v rows an hour, want %v", got, c.want)
-			}
+			got := w.Speed * 3600
+			assert.InDeltaf(t, 1, got/c.want, 0.1, "it counts as %v rows an hour, want %v", got, c.want)
 		})
 	}
 }
@@ -147,8 +146,6 @@ func TestReduceTimeoutGrowsOnlyAfterTimeouts(t *testing.T) {
 			g.checkStall(time.Now().Add(2 * before))
 		}
 		f.leader.run.endGeneration(errors.New("failure"))
-		if got := g.reduceTimeout(); got != before+growth {
-			t.Errorf("timed out %v: got %v, want %v", timedOut, got, before+growth)
-		}
+		assert.Equalf(t, before+growth, g.reduceTimeout(), "timed out %v", timedOut)
 	}
 }

@@ -6,6 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 )
@@ -38,10 +41,11 @@ func TestStragglerSuspension(t *testing.T) {
 			now := time.Now().Add(time.Minute)
 			f.leader.run.gen.checkStall(now)
 			f.leader.run.gen.checkStragglers(now.Add(2 * tracker.ProbeTimeout))
-			if f.leader.run.gen != nil == c.want || isSuspended(slow) != c.want || isSuspended(fast) {
-				t.Errorf("generation %v, the slow worker is suspended: %v, the fast one: %v; want %v and false",
-					f.leader.run.gen, isSuspended(slow), isSuspended(fast), c.want)
-			}
+			require.NotEqualf(t, c.want, f.leader.run.gen != nil,
+				"generation %v, the slow worker is suspended, the fast one; want %v and false", f.leader.run.gen,
+				c.want)
+			assert.Equal(t, c.want, isSuspended(slow), "the slow worker is suspended, the fast one")
+			assert.False(t, isSuspended(fast), "the slow worker is suspended, the fast one")
 		})
 	}
 }
@@ -81,14 +85,13 @@ func TestInProgressWorkIsNotReassigned(t *testing.T) {
 		}
 		for _, mb := range (<-w.Outbox).GetPlan().Shard {
 			assigned++
-			if by := started[mb.Index]; by != nil && by != w {
-				t.Errorf("%s gets micro-batch %d, which %s has begun", w, mb.Index, by)
+			if by := started[mb.Index]; by != nil {
+				assert.Samef(t, w, by, "gets micro-batch %d", mb.Index)
 			}
 		}
 	}
-	if len(started) != 3 || assigned != 4 {
-		t.Errorf("%d micro-batches were begun and %d are assigned again, want 3 and 4", len(started), assigned)
-	}
+	assert.Len(t, started, 3)
+	assert.Equal(t, 4, assigned)
 }
 
 // A new leader accepts a bounded number of cache entries, and only for steps that can be in flight.
@@ -115,9 +118,7 @@ func TestCachedContributions(t *testing.T) {
 			for _, step := range f.leader.run.holders {
 				got += len(step)
 			}
-			if got != c.want {
-				t.Errorf("the leader considers %d micro-batches cached, want %d", got, c.want)
-			}
+			assert.Equalf(t, c.want, got, "the leader considers %d micro-batches cached", got)
 		})
 	}
 }

@@ -11,6 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/entry"
@@ -44,31 +47,30 @@ func TestUnreachableWorkerIsQuarantined(t *testing.T) {
 	}
 	bad := newcomer(2)
 	for _, w := range f.sessions[:2] {
-		if m := (<-w.Outbox).GetProbe(); m.GetMember().GetAddr() != bad.Addr {
-			t.Fatalf("%s received %v, want a probe of %s", w, m, bad.Addr)
-		}
-		if f.leader.run.gen.regroup || bad.State(time.Now()) != tracker.Probing {
-			t.Error("the worker was admitted or quarantined before all probes finished")
-		}
+		m := (<-w.Outbox).GetProbe()
+		require.Equalf(t, bad.Addr, m.GetMember().GetAddr(), "%s received %v", w, m)
+		assert.False(t, f.leader.run.gen.regroup, "the worker was admitted or quarantined before all probes finished")
+		assert.Equal(t, tracker.Probing, bad.State(time.Now()),
+			"the worker was admitted or quarantined before all probes finished")
+
 		answer(w, bad, "connection refused")
 	}
-	if f.leader.run.gen.regroup || bad.State(time.Now()) != tracker.Unreachable {
-		t.Errorf("an unreachable worker is eligible: %+v", bad.State(time.Now()))
-	}
-	if m := <-bad.Outbox; m.GetWelcome() == nil {
-		t.Errorf("first message %v, want a welcome", m)
-	}
-	if m := <-bad.Outbox; m.GetNotice() == nil {
-		t.Errorf("the worker received %v, want a notice", m)
-	}
+	assert.False(t, f.leader.run.gen.regroup, "an unreachable worker is eligible")
+	assert.Equal(t, tracker.Unreachable, bad.State(time.Now()), "an unreachable worker is eligible")
+
+	m := <-bad.Outbox
+	assert.NotNilf(t, m.GetWelcome(), "first message %v", m)
+
+	m = <-bad.Outbox
+	assert.NotNilf(t, m.GetNotice(), "the worker received %v", m)
 
 	good := newcomer(3)
 	answer(f.sessions[0], good, "connection refused")
 	answer(bad, good, "") // Unreachable workers also act as probers.
-	if !f.leader.run.gen.regroup || !slices.Contains(f.leader.run.available(), good) ||
-		slices.Contains(f.leader.run.available(), bad) {
-		t.Errorf("one worker reaches the new one; available are %v", namesOf(f.leader.run.available()))
-	}
+	assert.True(t, f.leader.run.gen.regroup, "one worker reaches the new one")
+	assert.True(t, slices.Contains(f.leader.run.available(), good), "one worker reaches the new one")
+	assert.False(t, slices.Contains(f.leader.run.available(), bad), "one worker reaches the new one")
+
 	f.check()
 }
 
@@ -82,14 +84,13 @@ func TestReportsComeInOrder(t *testing.T) {
 		if w != f.sessions[1] {
 			f.sendReport(w, first)
 		}
-		if ids.Step(second.Step) != f.step+1 {
-			t.Fatalf("plan of step %d, want %d", second.Step, f.step+1)
-		}
+		require.Equal(t, f.step+1, ids.Step(second.Step), "plan of step")
+
 		f.sendReport(w, second)
 	}
-	if len(f.ended) != 1 || f.leader.failed != nil || f.leader.inFlight != 0 {
-		t.Errorf("sessions ended: %v; failed: %v; %d proposals", f.ended, f.leader.failed, f.leader.inFlight)
-	}
+	assert.Len(t, f.ended, 1, "sessions ended; failed")
+	require.NoError(t, f.leader.failed, "sessions ended")
+	assert.Zero(t, f.leader.inFlight, "sessions ended; failed")
 }
 
 // A worker with different numerics does not block the others, even if it connects first.
@@ -102,27 +103,21 @@ func TestFirstGenerationFixesNumerics(t *testing.T) {
 	newer := f.sessions[1]
 	<-newer.Outbox
 	text := (<-newer.Outbox).GetNotice().GetText()
-	if !strings.Contains(text, `"right"`) || !strings.Contains(text, `worker-00000 with "other"`) {
-		t.Errorf("the second worker received %q, want both numerics classes", text)
-	}
-	if f.leader.run.forming {
-		t.Fatal("a generation is formed of workers with different numerics")
-	}
+	assert.Contains(t, text, `"right"`)
+	assert.Contains(t, text, `worker-00000 with "other"`)
+	require.False(t, f.leader.run.forming, "a generation is formed of workers with different numerics")
 
 	f.connect(2, f.ready("right"))
 	f.connect(3, f.ready("late")) // The generation is not yet committed.
 	f.leader.react(Event{proposal: <-f.proposal})
-	if f.leader.run.gen == nil || !slices.Equal(f.leader.run.gen.ranks, f.sessions[1:3]) {
-		t.Errorf("the generation is %+v, want workers 1 and 2", f.leader.run.gen)
-	}
+	require.NotNil(t, f.leader.run.gen)
+	assert.Truef(t, slices.Equal(f.leader.run.gen.ranks, f.sessions[1:3]), "the generation is %+v", f.leader.run.gen)
+
 	f.connect(4, f.ready("other")) // after it has begun
-	if len(f.ended) != 3 {
-		t.Fatalf("ended sessions: %v, want those of workers 0, 3 and 4", f.ended)
-	}
+	require.Len(t, f.ended, 3, "ended sessions, want those of workers 0")
+
 	for i, want := range []string{`"other", the job with "right"`, `"late", the job`, `"other", the job`} {
-		if !strings.Contains(f.ended[i].Error(), want) {
-			t.Errorf("a session ended with %v, want %s", f.ended[i], want)
-		}
+		assert.ErrorContains(t, f.ended[i], want, "a session ended")
 	}
 	if got := f.leader.workers.Ready(); !slices.Equal(got, f.sessions[1:3]) {
 		t.Errorf("ready are %v, want workers 1 and 2", namesOf(got))
@@ -139,19 +134,18 @@ func TestIncompatibleWorkersBlockQueuedJob(t *testing.T) {
 	now := time.Now()
 	id := f.leader.run.jobID
 	f.leader.blockIfIncompatible(now)
-	if f.leader.run.job == nil {
-		t.Fatal("the job was blocked immediately")
-	}
+	require.NotNil(t, f.leader.run.job, "the job was blocked immediately")
+
 	waiting := f.leader.waitReason()
 	f.leader.blockIfIncompatible(now.Add(tieBreakTimeout))
-	if f.leader.run.job != nil || f.leader.inFlight > 0 || f.leader.node.Status().Over {
-		t.Error("the job has ended or still holds the workers")
-	}
+	require.Nil(t, f.leader.run.job, "the job has ended or still holds the workers")
+	assert.LessOrEqual(t, f.leader.inFlight, 0, "the job has ended or still holds the workers")
+	assert.False(t, f.leader.node.Status().Over, "the job has ended or still holds the workers")
+
 	blocked, _ := f.leader.statusCache.Blocked.Load(id)
 	for _, want := range []string{`"one"`, `"another"`, "worker-00001", "--allow-mixed-numerics"} {
-		if !strings.Contains(waiting, want) || !strings.Contains(fmt.Sprint(blocked), want) {
-			t.Errorf("got the statuses %q and %q, want %s in both", waiting, blocked, want)
-		}
+		assert.Contains(t, waiting, want)
+		assert.Contains(t, fmt.Sprint(blocked), want)
 	}
 }
 
@@ -166,10 +160,8 @@ func TestMissingWorkersWarning(t *testing.T) {
 		c.warnIfWaiting(now.Add(after))
 	}
 	const want = "waiting for workers; start one with dpt-worker --coord trainer:7070"
-	if got := strings.Count(log.String(), want); got != 2 {
-		t.Errorf("the log has %d occurrences of %q, want one after %v and one %v later:\n%s",
-			got, want, workersWait, workersInterval, &log)
-	}
+	assert.Equalf(t, 2, strings.Count(log.String(), want),
+		"occurrences of %q, want one after %v and one %v later:\n%s", want, workersWait, workersInterval, &log)
 }
 
 // The status must not ask for more workers while enough of them are loading the model.
@@ -178,9 +170,8 @@ func TestWaitingForLoadingWorkers(t *testing.T) {
 	f := emptyFleet(t, j, fleetNode(t, j), 2)
 	for i, want := range []string{"waiting for 2 workers; start one", "waiting for 2 workers to load the model"} {
 		f.connect(i, &coordpb.Ready{JobId: "another job", Engine: "e", Numerics: "n"})
-		if got := f.leader.waitReason(); !strings.HasPrefix(got, want) {
-			t.Errorf("with %d loading workers, got %q, want %q", i+1, got, want)
-		}
+		got := f.leader.waitReason()
+		assert.Truef(t, strings.HasPrefix(got, want), "with %d loading workers, got %q, want %q", i+1, got, want)
 	}
 }
 
@@ -191,12 +182,9 @@ func TestUnreadableOutputsBlockJob(t *testing.T) {
 	replicatest.Commit(t, n, entry.JobQueued(j.ID, "name", []byte("{}")))
 	l := fleetLeader(t, nil, n, 1)
 	l.life, l.cfg.Queue, l.cfg.Out, l.cfg.Jobs = t.Context(), true, t.TempDir(), new(job.Cache)
-	if err := os.MkdirAll(filepath.Join(l.cfg.Out, "name", "job.json"), 0o700); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.MkdirAll(filepath.Join(l.cfg.Out, "name", "job.json"), 0o700))
 	q, _ := l.nextJob()
 	l.onLoaded(q.ID, j, nil)
-	if l.blocked[j.ID].reason == nil || l.inFlight > 0 {
-		t.Errorf("got the reason %v and %d proposals, want a blocked job", l.blocked[j.ID].reason, l.inFlight)
-	}
+	require.Error(t, l.blocked[j.ID].reason)
+	assert.LessOrEqual(t, l.inFlight, 0)
 }

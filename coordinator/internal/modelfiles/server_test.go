@@ -7,10 +7,11 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -57,19 +58,16 @@ func serve(t *testing.T) (*Server, *job.Handle) {
 func TestFilesArriveFromAnyOffset(t *testing.T) {
 	s, j := serve(t)
 	list, err := s.Describe(t.Context(), &coordpb.DescribeModel{Digest: j.ModelDigest[:]})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	weights := 0
 	for _, f := range list.Files {
 		want, err := os.ReadFile(filepath.Join(j.ModelPath, f.Name))
-		if err != nil || f.Size != int64(len(want)) {
-			t.Fatalf("%s has %d bytes in the list, want %d (%v)", f.Name, f.Size, len(want), err)
-		}
+		require.NoError(t, err, f.Name)
+		require.Equal(t, int64(len(want)), f.Size, f.Name)
+
 		if len(f.Content) > 0 {
-			if !bytes.Equal(f.Content, want) {
-				t.Errorf("%s has different content", f.Name)
-			}
+			assert.Equalf(t, want, f.Content, "%s has different content", f.Name)
+
 			continue
 		}
 		weights++
@@ -80,22 +78,16 @@ func TestFilesArriveFromAnyOffset(t *testing.T) {
 			for m := range r.pieces {
 				got = append(got, m.Data...)
 			}
-			if err := <-ended; err != nil || !bytes.Equal(got, want[offset:]) {
-				t.Errorf("%s from %d: %d bytes (%v), want the last %d",
-					f.Name, offset, len(got), err, len(want[offset:]))
-			}
+			require.NoErrorf(t, <-ended, "%s from %d", f.Name, offset)
+			assert.Equalf(t, want[offset:], got, "%s from %d", f.Name, offset)
 		}
 	}
-	if weights != 1 {
-		t.Errorf("%d files of weights, want 1", weights)
-	}
+	assert.Equal(t, 1, weights)
 }
 
 func TestOtherFilesAreRefused(t *testing.T) {
 	s, j := serve(t)
-	if err := os.WriteFile(filepath.Join(j.ModelPath, "secret"), []byte("secret"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(filepath.Join(j.ModelPath, "secret"), []byte("secret"), 0o600))
 	for _, c := range []struct {
 		digest []byte
 		name   string
@@ -109,9 +101,8 @@ func TestOtherFilesAreRefused(t *testing.T) {
 		{[]byte("short"), "model.safetensors", 0, codes.InvalidArgument},
 	} {
 		_, ended := fetch(t.Context(), s, &coordpb.FetchModel{Digest: c.digest, Name: c.name, Offset: c.offset})
-		if err := <-ended; status.Code(err) != c.want {
-			t.Errorf("%q from %d of model %x: %v, want %v", c.name, c.offset, c.digest, err, c.want)
-		}
+		err := <-ended
+		assert.Equalf(t, c.want, status.Code(err), "%q from %d of model %x: %v", c.name, c.offset, c.digest, err)
 	}
 }
 
@@ -128,14 +119,13 @@ func TestWorkersWaitForTheirTurn(t *testing.T) {
 		return <-r.pieces
 	}
 	for i := range Streams {
-		if m := begin(); len(m.Data) == 0 {
-			t.Fatalf("worker %d waits (%d ahead), want bytes", i, m.Ahead)
-		}
+		m := begin()
+		require.NotEmptyf(t, m.Data, "worker %d waits (%d ahead)", i, m.Ahead)
 	}
 	for i := range 2 {
-		if m := begin(); m.Ahead != int32(i+1) || len(m.Data) > 0 {
-			t.Errorf("a worker gets %d bytes with %d ahead, want to wait with %d", len(m.Data), m.Ahead, i+1)
-		}
+		m := begin()
+		assert.Equal(t, int32(i+1), m.Ahead)
+		assert.Empty(t, m.Data)
 	}
 	// Finishing the first download starts the next queued one.
 	for range streams[0].pieces {
@@ -148,8 +138,8 @@ func TestWorkersWaitForTheirTurn(t *testing.T) {
 	gone := errors.New("gone")
 	cancel(gone)
 	for i, ended := range ends {
-		if err := <-ended; i > 0 && !errors.Is(err, gone) {
-			t.Errorf("worker %d: %v, want %v", i, err, gone)
+		if err := <-ended; i > 0 {
+			assert.ErrorIsf(t, err, gone, "worker %d", i)
 		}
 	}
 
@@ -172,9 +162,7 @@ func TestWorkersWaitForTheirTurn(t *testing.T) {
 func TestSentenceEncoderIsServedWithItsModules(t *testing.T) {
 	dir := os.DirFS("../../../model/parity/testdata/encoders/bert")
 	list, err := describe(model{FS: dir, parsed: map[string][]byte{"tokenizer.json": make([]byte, maxSmall)}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var names []string
 	for _, f := range list.Files {
 		names = append(names, f.Name)
@@ -183,7 +171,5 @@ func TestSentenceEncoderIsServedWithItsModules(t *testing.T) {
 		"config.json", "modules.json", "sentence_bert_config.json", "config_sentence_transformers.json",
 		"1_Pooling/config.json", "2_Dense/config.json", "2_Dense/model.safetensors", "model.safetensors",
 	}
-	if !slices.Equal(names, want) {
-		t.Errorf("got files %q, want %q", names, want)
-	}
+	assert.Equal(t, want, names)
 }

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/replica"
@@ -16,9 +18,7 @@ import (
 func OpenLeader(t testing.TB, dir string) *replica.Node {
 	t.Helper()
 	n, err := replica.Open(dir, replica.Storage{}, nil, 0, slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	AwaitLeadership(t, n)
 	return n
 }
@@ -30,9 +30,7 @@ func AwaitLeadership(t testing.TB, n *replica.Node) {
 		select {
 		case lead := <-n.Leadership():
 			if lead {
-				if err := n.Barrier(); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, n.Barrier())
 				return
 			}
 		case <-time.After(time.Minute):
@@ -45,9 +43,7 @@ func AwaitLeadership(t testing.TB, n *replica.Node) {
 func Commit(t testing.TB, n *replica.Node, entries ...*fsmpb.Entry) {
 	t.Helper()
 	for _, e := range entries {
-		if err := n.Propose(e).Wait(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, n.Propose(e).Wait())
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -60,14 +61,12 @@ func TestUnfinishedMessagesCostLittle(t *testing.T) {
 			synctest.Wait()
 			each := (memoryInUse() - before) / clients
 			t.Logf("frames of %d bytes: a pending connection costs %d bytes", frame, each)
-			if each > limit {
-				t.Errorf("frames of %d bytes: a pending connection costs %d bytes, want at most %d", frame, each, limit)
-			}
+			assert.LessOrEqualf(t, each, int64(limit),
+				"frames of %d bytes: a pending connection costs %d bytes", frame, each)
+
 			srv.Stop()
 			sending.Wait()
-			if err := <-served; err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, <-served)
 		})
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/stretchr/testify/assert"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -20,9 +21,8 @@ func TestTunnelTickets(t *testing.T) {
 			own = make(tunnelEnd, 1)
 			own <- first
 			other, err := s.pair(t.Context(), own)
-			if status.Code(err) != want {
-				t.Errorf("%v: got %v, want %v", first, err, want)
-			}
+			assert.Equalf(t, want, status.Code(err), "%v: got %v", first, err)
+
 			return own, other
 		}
 		var caller, callerPeer tunnelEnd
@@ -30,9 +30,10 @@ func TestTunnelTickets(t *testing.T) {
 		accept := &coordpb.TunnelFrame{Ticket: <-tickets}
 		open(&coordpb.TunnelFrame{Ticket: "guess"}, codes.NotFound)
 		target, targetPeer := open(accept, codes.OK)
-		if synctest.Wait(); callerPeer != target || targetPeer != caller {
-			t.Error("the ends are not connected to each other")
-		}
+		synctest.Wait()
+		assert.True(t, callerPeer == target, "the ends are not connected to each other")
+		assert.True(t, targetPeer == caller, "the ends are not connected to each other")
+
 		open(accept, codes.NotFound)
 
 		go func() { accept.Ticket = <-tickets }()
@@ -43,8 +44,6 @@ func TestTunnelTickets(t *testing.T) {
 		open(&coordpb.TunnelFrame{WorkerId: "elsewhere:22"}, codes.NotFound)
 		stop()
 		open(&coordpb.TunnelFrame{WorkerId: "w"}, codes.NotFound)
-		if len(s.pending)+len(s.targets) != 0 {
-			t.Errorf("leaked %v and %v", s.pending, s.targets)
-		}
+		assert.Zerof(t, len(s.pending)+len(s.targets), "leaked %v and %v", s.pending, s.targets)
 	})
 }

@@ -6,6 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -36,13 +38,12 @@ func (w slowWatcher) Send(*coordpb.JobUpdate) error {
 func TestStalledWatcherIsDisconnected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, end := context.WithCancel(t.Context())
-		if err := sendWithTimeout(slowWatcher{ctx: ctx, took: sendTimeout - 1}, nil); err != nil {
-			t.Errorf("a slow watcher was disconnected: %v", err)
-		}
-		err := sendWithTimeout(slowWatcher{ctx: ctx, took: time.Hour}, nil)
-		if status.Code(err) != codes.ResourceExhausted {
-			t.Errorf("stalled watcher: got %v, want a disconnect", err)
-		}
+		err := sendWithTimeout(slowWatcher{ctx: ctx, took: sendTimeout - 1}, nil)
+		assert.NoError(t, err, "a slow watcher was disconnected")
+
+		err = sendWithTimeout(slowWatcher{ctx: ctx, took: time.Hour}, nil)
+		assert.Equalf(t, codes.ResourceExhausted, status.Code(err), "stalled watcher: got %v", err)
+
 		end()
 	})
 }
@@ -57,9 +58,7 @@ func TestSecondsLeftIgnoresTheHeadFit(t *testing.T) {
 			if err == nil {
 				_, err = m.Apply(data)
 			}
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 		}
 		apply(entry.JobQueued("id", "name", []byte(`{}`)))
 		apply(&fsmpb.Entry{Body: &fsmpb.Entry_JobStarted{JobStarted: &fsmpb.JobStarted{
@@ -73,9 +72,7 @@ func TestSecondsLeftIgnoresTheHeadFit(t *testing.T) {
 				Generation: 1, Step: int64(i + 1), Tokens: 1, Workers: 1, Seconds: seconds,
 				BatchDigest: digest[:], State: state, StateDigest: digest[:],
 			}}})
-			if got := secondsLeft(m, nil); got != want[i] {
-				t.Errorf("spec %s, step %d: got %v s, want %v", spec, i+1, got, want[i])
-			}
+			assert.Equalf(t, want[i], secondsLeft(m, nil), "spec %s, step %d", spec, i+1)
 		}
 	}
 }

@@ -3,6 +3,9 @@ package statuscache
 import (
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
@@ -12,15 +15,13 @@ func TestCacheKeepsEventsInOrder(t *testing.T) {
 		c.AddEvent(&coordpb.ClusterEvent{Step: int64(i)})
 	}
 	_, all := c.Read(0)
-	if len(all) != maxEvents || all[0].Step != 10 {
-		t.Fatalf("%d events from step %d, want the last %d", len(all), all[0].Step, maxEvents)
-	}
+	require.Len(t, all, maxEvents)
+	require.Equal(t, int64(10), all[0].Step)
+
 	for i, e := range all[1:] {
-		if e.Time <= all[i].Time {
-			t.Fatalf("event %d at %d after one at %d, want it later", i+1, e.Time, all[i].Time)
-		}
+		require.Greaterf(t, e.Time, all[i].Time, "event %d", i+1)
 	}
-	if _, rest := c.Read(all[maxEvents-3].Time); len(rest) != 2 || rest[1] != all[maxEvents-1] {
-		t.Errorf("%d events after the third last, want 2", len(rest))
-	}
+	_, rest := c.Read(all[maxEvents-3].Time)
+	require.Len(t, rest, 2)
+	assert.Same(t, all[maxEvents-1], rest[1])
 }

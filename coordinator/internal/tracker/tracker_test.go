@@ -3,11 +3,12 @@ package tracker
 import (
 	"fmt"
 	"log/slog"
-	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
@@ -42,8 +43,10 @@ func TestConflict(t *testing.T) {
 		{"id of one and address of another", testWorker("a", "h1", "h2:1"), nil, "the worker id a of"},
 	} {
 		same, err := tr.Conflict(c.w)
-		if same != c.same || (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s: session %v, error %v; want %v and %q", c.name, same, err, c.same, c.want)
+		assert.Same(t, c.same, same, c.name)
+		require.Equalf(t, c.want == "", err == nil, "%s, error %v; %q", c.name, err, c.want)
+		if err != nil {
+			assert.ErrorContains(t, err, c.want, c.name)
 		}
 	}
 }
@@ -54,17 +57,15 @@ func TestSharedAddress(t *testing.T) {
 	a, b, c := testWorker("a", "h", "ip:1"), testWorker("b", "other", "ip:1"), testWorker("c", "h", "ip:1")
 	c.Origin = "192.0.2.1"
 	for i, w := range []*Worker{a, b, c} {
-		if _, err := tr.Conflict(w); err != nil {
-			t.Fatal(err)
-		}
+		_, err := tr.Conflict(w)
+		require.NoError(t, err)
 		if tr.Add(w); tr.Member(a).Relayed != (i > 0) {
 			t.Errorf("with %d workers at the address, got %v", i+1, tr.Member(a))
 		}
 	}
 	tr.Remove(b)
-	if tr.Remove(c); tr.Member(a).Relayed {
-		t.Error("a worker is relayed after the others have left")
-	}
+	tr.Remove(c)
+	assert.False(t, tr.Member(a).Relayed, "a worker is relayed after the others have left")
 }
 
 func TestReadyIsSorted(t *testing.T) {
@@ -75,21 +76,24 @@ func TestReadyIsSorted(t *testing.T) {
 		tr.Add(workers[id])
 		tr.Admit(workers[id])
 	}
-	if got := namesOf(tr.ready); !slices.Equal(got, []string{"a", "b", "c", "d"}) {
-		t.Errorf("ready are %v, want a to d", got)
-	}
+	assert.Equal(t, []string{"a", "b", "c", "d"}, namesOf(tr.ready))
+
 	tr.Remove(workers["b"])
 	tr.Remove(workers["b"]) // The call is idempotent.
 	again := testWorker("a", "h", "h:a")
 	tr.Remove(again) // This is not the current session of a.
-	if got := namesOf(tr.ready); !slices.Equal(got, []string{"a", "c", "d"}) || !tr.Has(workers["a"]) || tr.Has(again) {
-		t.Errorf("ready are %v, want a, c and d", got)
-	}
+	assert.Equal(t, []string{"a", "c", "d"}, namesOf(tr.ready), "c and d")
+	assert.True(t, tr.Has(workers["a"]), "c and d")
+	assert.False(t, tr.Has(again), "c and d")
+
 	workers["a"].Numerics, workers["a"].Speed = "x", 5
 	tr.Reset()
-	if a := workers["a"]; len(tr.ready) > 0 || a.IsReady() || a.Numerics != "" || a.Speed != 0 || !tr.Has(a) {
-		t.Errorf("after the job %d are ready and a is %+v, want it connected and unknown", len(tr.ready), a)
-	}
+	a := workers["a"]
+	assert.Empty(t, tr.ready)
+	assert.Falsef(t, a.IsReady(), "are ready and a is %+v", a)
+	assert.Empty(t, a.Numerics)
+	assert.Zero(t, a.Speed)
+	assert.Truef(t, tr.Has(a), "are ready and a is %+v", a)
 }
 
 func TestAvailableFallsBackToQuarantined(t *testing.T) {
@@ -116,9 +120,7 @@ func TestAvailableFallsBackToQuarantined(t *testing.T) {
 		{3, []string{"a", "c", "d"}},
 		{9, []string{"a", "c", "d"}},
 	} {
-		if got := namesOf(available(tr.ready, now, c.required)); !slices.Equal(got, c.want) {
-			t.Errorf("with at least %d wanted, available are %v, want %v", c.required, got, c.want)
-		}
+		assert.Equalf(t, c.want, namesOf(available(tr.ready, now, c.required)), "with at least %d wanted", c.required)
 	}
 }
 
@@ -129,9 +131,7 @@ func TestSilent(t *testing.T) {
 		w.Touch(time.Unix(heard, 0))
 		tr.Add(w)
 	}
-	if got := namesOf(tr.Silent(time.Unix(25, 0))); !slices.Equal(got, []string{"a", "c"}) {
-		t.Errorf("silent are %v, want a and c", got)
-	}
+	assert.Equal(t, []string{"a", "c"}, namesOf(tr.Silent(time.Unix(25, 0))))
 }
 
 func TestThroughputDampsOutliers(t *testing.T) {
@@ -139,29 +139,26 @@ func TestThroughputDampsOutliers(t *testing.T) {
 	for range 5 {
 		p.Measure(300, time.Second)
 	}
-	if p.Speed != 300 {
-		t.Fatalf("speed %v, want 300", p.Speed)
-	}
+	require.Equal(t, 300.0, p.Speed)
+
 	p.Measure(100, time.Second)
-	if p.Speed < 200 {
-		t.Errorf("after one slow step the speed is %v, want it to move by less than half", p.Speed)
-	}
+	assert.GreaterOrEqualf(t, p.Speed, 200.0,
+		"after one slow step the speed is %v, want it to move by less than half", p.Speed)
+
 	p.Measure(100, time.Second)
-	if p.Speed != 100 {
-		t.Errorf("after two slow steps the speed is %v, want 100", p.Speed)
-	}
+	assert.Equalf(t, 100.0, p.Speed, "after two slow steps the speed is %v", p.Speed)
+
 	p.Measure(300, time.Second)
 	p.Measure(300, time.Second)
-	if p.Speed != 300 {
-		t.Errorf("after two fast steps the speed is %v, want 300", p.Speed)
-	}
+	assert.Equalf(t, 300.0, p.Speed, "after two fast steps the speed is %v", p.Speed)
+
 	p.Provisional = true
-	if p.Measure(50, time.Second); p.Speed != 50 || p.Provisional {
-		t.Errorf("after a measurement in place of a rough one the speed is %v, want 50", p.Speed)
-	}
-	if p.Measure(0, 0); !(p.Speed > 0) {
-		t.Errorf("speed %v, want a positive one", p.Speed)
-	}
+	p.Measure(50, time.Second)
+	assert.Equal(t, 50.0, p.Speed)
+	assert.False(t, p.Provisional)
+
+	p.Measure(0, 0)
+	assert.Positive(t, p.Speed)
 }
 
 // Workers from a crash-looping host are quarantined, regardless of their IDs.
@@ -176,16 +173,14 @@ func TestCrashLoopQuarantine(t *testing.T) {
 		tr.RecordExit(w)
 		tr.Remove(w)
 	}
-	if want := []bool{false, false, true, true}; !slices.Equal(quarantined, want) {
-		t.Errorf("the first workers are quarantined: %v, want %v", quarantined, want)
-	}
+	assert.Equal(t, []bool{false, false, true, true}, quarantined, "the first workers are quarantined")
+
 	other := testWorker("other", "h", "10.0.0.2:1")
-	if tr.Admit(other); !other.quarantinedUntil.IsZero() {
-		t.Error("a worker of another machine is quarantined")
-	}
-	if backoff(1) != minQuarantine || backoff(2) != 2*minQuarantine || backoff(1000) != maxQuarantine {
-		t.Errorf("backoffs of %v, %v and %v", backoff(1), backoff(2), backoff(1000))
-	}
+	tr.Admit(other)
+	assert.True(t, other.quarantinedUntil.IsZero(), "a worker of another machine is quarantined")
+	assert.Equal(t, minQuarantine, backoff(1))
+	assert.Equal(t, 2*minQuarantine, backoff(2))
+	assert.Equal(t, maxQuarantine, backoff(1000))
 }
 
 // Only the worker that repeatedly breaks the group is quarantined.
@@ -231,9 +226,7 @@ func TestQuarantineSuspects(t *testing.T) {
 				tr.QuarantineSuspects(reports, false)
 			}
 			for i, w := range ranks {
-				if quarantined := w.quarantinedUntil.After(start); quarantined != (i == c.want) {
-					t.Errorf("worker %d is quarantined: %v", i, quarantined)
-				}
+				assert.Equalf(t, i == c.want, w.quarantinedUntil.After(start), "worker %d is quarantined", i)
 			}
 		})
 	}
@@ -262,9 +255,7 @@ func TestStateTransitions(t *testing.T) {
 			{tr.Reset, Loading},
 		} {
 			step.do()
-			if got := w.State(time.Now()); got != step.want {
-				t.Fatalf("transition %d: got %v, want %v", i, got, step.want)
-			}
+			require.Equalf(t, step.want, w.State(time.Now()), "transition %d", i)
 		}
 	})
 }

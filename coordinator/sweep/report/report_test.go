@@ -11,6 +11,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/dataset"
@@ -20,13 +23,9 @@ import (
 // scores follow a formula that tests can reproduce.
 func writeResults(t *testing.T, dir string, g sweep.Grid, skip func(sweep.Run) bool) {
 	t.Helper()
-	if err := sweep.WriteGrid(dir, g); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, sweep.WriteGrid(dir, g))
 	out, err := sweep.Open(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, r := range g.Runs() {
 		if skip != nil && skip(r) {
 			continue
@@ -47,43 +46,32 @@ func writeResults(t *testing.T, dir string, g sweep.Grid, skip func(sweep.Run) b
 				x.Evaluations = append(x.Evaluations, sweep.Evaluation{Step: step, Probe: probe})
 			}
 		}
-		if err := out.Add(x); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, out.Add(x))
 	}
-	if err := out.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, out.Close())
 }
 
 func preset(t *testing.T, name string) sweep.Grid {
 	t.Helper()
 	g, err := sweep.Preset(name, []string{"models/t5-base"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return g
 }
 
 // render writes the report of dir and returns its text.
 func render(t *testing.T, dir string) string {
 	t.Helper()
-	if _, err := Write(dir); err != nil {
-		t.Fatal(err)
-	}
+	_, err := Write(dir)
+	require.NoError(t, err)
 	text, err := os.ReadFile(filepath.Join(dir, "report.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return string(text)
 }
 
 func open(t *testing.T, path string) *os.File {
 	t.Helper()
 	f, err := os.Open(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { f.Close() })
 	return f
 }
@@ -109,12 +97,11 @@ func TestWriteEveryPreset(t *testing.T) {
 			writeResults(t, dir, preset(t, name), nil)
 			text := render(t, dir)
 			fig := figures[name]
-			if !strings.Contains(text, fig+".svg") {
-				t.Errorf("report without %s.svg:\n%s", fig, text)
-			}
-			if _, err := png.Decode(open(t, filepath.Join(dir, fig+".png"))); err != nil {
-				t.Errorf("%s.png: %v", fig, err)
-			}
+			assert.Containsf(t, text, fig+".svg", "report without %s.svg", fig)
+
+			_, err := png.Decode(open(t, filepath.Join(dir, fig+".png")))
+			assert.NoErrorf(t, err, "%s.png", fig)
+
 			for d := xml.NewDecoder(open(t, filepath.Join(dir, fig+".svg"))); ; {
 				if _, err := d.Token(); errors.Is(err, io.EOF) {
 					break
@@ -148,9 +135,7 @@ func TestCustomFigures(t *testing.T) {
 	} {
 		g := preset(t, "custom")
 		g.Tasks = []string{"cb", "rte"}
-		if err := g.RestrictMethods([]string{"dpt", "pt"}); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, g.RestrictMethods([]string{"dpt", "pt"}))
 		c.vary(&g)
 		dir := t.TempDir()
 		if keep := os.Getenv("REPORT_DIR"); keep != "" {
@@ -159,13 +144,11 @@ func TestCustomFigures(t *testing.T) {
 		writeResults(t, dir, g, nil)
 		text := render(t, dir)
 		ranges := strings.Contains(text, "bars show the minimum")
-		if !strings.Contains(text, c.caption) || ranges != (c.name != "several") {
-			t.Errorf("%s: missing caption %q in\n%s", c.name, c.caption, text)
-		}
+		assert.Contains(t, text, c.caption, c.name)
+		assert.Equal(t, c.name != "several", ranges, c.name)
+
 		page, err := os.ReadFile(filepath.Join(dir, "report.html"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, text := range append(c.want, "Prompt Tuning", "DPT") {
 			if n := strings.Count(string(page), ">"+text+"</text>"); n == 0 {
 				t.Errorf("%s: the plot lacks %q", c.name, text)
@@ -196,18 +179,12 @@ func TestTables(t *testing.T) {
 		"| Residual PT, c = 10 |", "| Residual PT, c = 100 |",
 		"## Standard deviation", "| DPT | 2.00 | 2.00 |",
 	} {
-		if !strings.Contains(text, want) {
-			t.Errorf("report lacks %q:\n%s", want, text)
-		}
+		assert.Contains(t, text, want, "report lacks")
 	}
 	table, err := os.ReadFile(filepath.Join(dir, "tables.csv"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	want := "models/t5-base,pt,100,,0,,11240,cb,accuracy,2,57,1.4142135623730951,56,58\n"
-	if !strings.Contains(string(table), want) {
-		t.Errorf("tables.csv lacks %q:\n%s", want, table)
-	}
+	assert.Contains(t, string(table), want, "tables.csv lacks")
 }
 
 // The report lists the training settings.
@@ -217,13 +194,9 @@ func TestSettings(t *testing.T) {
 	g.Tasks = []string{"cb"}
 	g.VaryLearningRates([]sweep.Rate{{LR: 0.1}, {LR: 0.5}})
 	dir := t.TempDir()
-	if err := sweep.WriteGrid(dir, g); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, sweep.WriteGrid(dir, g))
 	out, err := sweep.Open(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, r := range g.Runs() {
 		score := 100*r.LR + float64(r.Seed)
 		x := sweep.Result{
@@ -243,13 +216,9 @@ func TestSettings(t *testing.T) {
 				BatchSize:       16,
 			},
 		}
-		if err := out.Add(x); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, out.Add(x))
 	}
-	if err := out.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, out.Close())
 	text := render(t, dir)
 	for _, want := range []string{
 		"6 of 6 runs are finished. In 3 runs, training did not improve",
@@ -259,22 +228,19 @@ func TestSettings(t *testing.T) {
 		"| learning rate | DPT 0.1; DPT 0.5 |",
 		"| batch size | 16 |",
 	} {
-		if !strings.Contains(text, want) {
-			t.Errorf("report lacks %q:\n%s", want, text)
-		}
+		assert.Contains(t, text, want, "report lacks")
 	}
 
 }
 
 func TestWriteWithoutResults(t *testing.T) {
 	dir := t.TempDir()
-	if _, err := Write(dir); err == nil || !strings.Contains(err.Error(), "found no sweep.json") {
-		t.Errorf("empty directory: error %v, want one that names sweep.json", err)
-	}
+	_, err := Write(dir)
+	assert.ErrorContains(t, err, "found no sweep.json", "empty directory, want one that names sweep.json")
+
 	writeResults(t, dir, preset(t, "custom"), func(sweep.Run) bool { return true })
-	if _, err := Write(dir); err == nil || !strings.Contains(err.Error(), "no finished run") {
-		t.Errorf("no results: error %v, want one with %q", err, "no finished run")
-	}
+	_, err = Write(dir)
+	assert.ErrorContains(t, err, "no finished run", "no results")
 }
 
 func TestCountText(t *testing.T) {
@@ -290,8 +256,6 @@ func TestCountText(t *testing.T) {
 		{222903552, "222.9M"},
 		{737668096, "737.7M"},
 	} {
-		if got := countText(c.n); got != c.want {
-			t.Errorf("countText(%d) = %s, want %s", c.n, got, c.want)
-		}
+		assert.Equalf(t, c.want, countText(c.n), "countText(%d)", c.n)
 	}
 }

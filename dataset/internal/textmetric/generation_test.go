@@ -1,8 +1,9 @@
 package textmetric
 
 import (
-	"math"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 )
 
 // The expected values come from rouge_score 0.1.2.
@@ -22,8 +23,6 @@ func TestRougeLsum(t *testing.T) {
 		{"c b d\nb b b\nb b a d d c", "b\nb\n", 0.2857142857142857},
 		{"b c d d c d\na c a a\na d c d", "b a\nd\nd c b c", 0.5714285714285714},
 	} {
-		if got := RougeLsum(c.answer, c.prediction); math.Abs(got-c.want) > 1e-12 {
-			t.Errorf("%q, %q: got %v, want %v", c.answer, c.prediction, got, c.want)
-		}
+		assert.InDeltaf(t, c.want, RougeLsum(c.answer, c.prediction), 1e-12, "%q, %q", c.answer, c.prediction)
 	}
 }

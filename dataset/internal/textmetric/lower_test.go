@@ -1,6 +1,10 @@
 package textmetric
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+)
 
 // TestPythonLower compares against Python's str.lower.
 func TestPythonLower(t *testing.T) {
@@ -19,8 +23,6 @@ func TestPythonLower(t *testing.T) {
 		"\u0130Σ":     "i\u0307ς",
 		"\u0130stanb": "i\u0307stanb",
 	} {
-		if got := Lower(s); got != want {
-			t.Errorf("%q becomes %q, want %q", s, got, want)
-		}
+		assert.Equalf(t, want, Lower(s), "%q", s)
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/dptune/dpt/allreduce"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/worker"
@@ -38,9 +40,9 @@ func TestAllReduceAlgorithmsAgree(t *testing.T) {
 		return total
 	}
 	ring, direct := traffic(allreduce.AlgorithmRing), traffic(allreduce.AlgorithmDirect)
-	if doubling := traffic(allreduce.AlgorithmDoubling); ring == doubling || direct == doubling {
-		t.Errorf("sent %d, %d and %d bytes, want different traffic with doubling", ring, direct, doubling)
-	}
+	doubling := traffic(allreduce.AlgorithmDoubling)
+	assert.NotEqual(t, doubling, ring)
+	assert.NotEqual(t, doubling, direct)
 }
 
 // Workers that accept no connections take part through the coordinator, with the same result.
@@ -58,9 +60,7 @@ func TestOutboundOnlyWorkers(t *testing.T) {
 		c.finish()
 		c.mustEqual(prompt, job)
 		for i, o := range observers {
-			if o.sent.Load() == 0 {
-				t.Errorf("with %d outbound-only workers, worker %d sent nothing", hidden, i)
-			}
+			assert.NotZerof(t, o.sent.Load(), "with %d outbound-only workers, worker %d sent nothing", hidden, i)
 		}
 	}
 }

@@ -1,13 +1,14 @@
 package cluster
 
 import (
-	"errors"
 	"fmt"
 	"math"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -71,9 +72,9 @@ func TestAuditDetectsWrongGradient(t *testing.T) {
 			}
 			mustFail(t, "the bad worker", <-bad, "worker bad (", "this machine computes differently", "micro-batch ")
 			text := <-notices // on a slow machine it may leave and join between the two
-			if _, after, _ := strings.Cut(text, " disputed"); !strings.Contains(after, " evicted") {
-				t.Errorf("the watcher received %q for the bad worker, want a dispute and an eviction", text)
-			}
+			_, after, _ := strings.Cut(text, " disputed")
+			assert.Containsf(t, after, " evicted",
+				"the watcher received %q for the bad worker, want a dispute and an eviction", text)
 		})
 	}
 }
@@ -130,10 +131,10 @@ func TestFalseEvaluationIsDetected(t *testing.T) {
 			}))
 			k.finish()
 			k.mustEqual(prompt, job)
-			if got := readJob(t, k.out); got.AdapterStep != job.AdapterStep || got.BestScore != job.BestScore {
-				t.Errorf("the best prompt is that of step %d with %v, undisturbed %d with %v",
-					got.AdapterStep, got.BestScore, job.AdapterStep, job.BestScore)
-			}
+			got := readJob(t, k.out)
+			assert.Equal(t, job.AdapterStep, got.AdapterStep)
+			assert.Equal(t, job.BestScore, got.BestScore)
+
 			mustFail(t, "the bad worker", <-bad, "worker bad (", c.want)
 		})
 	}
@@ -158,9 +159,8 @@ func TestAuditTieStopsJob(t *testing.T) {
 	mustFail(t, "the coordinator", o.err,
 		"worker good (", "worker bad (", "no other worker is available to break the tie", "micro-batch ")
 	var failed *coordinator.FailedError
-	if errors.As(o.err, &failed) {
-		t.Error("the job failed permanently, although its data may be valid")
-	}
+	assert.NotErrorAs(t, o.err, &failed, "the job failed permanently, although its data may be valid")
+
 	for name, ended := range map[string]<-chan error{"good": good, "bad": bad} {
 		mustFail(t, name, <-ended, "no other worker is available to break the tie")
 	}
@@ -208,9 +208,7 @@ func TestWorkersWithoutWork(t *testing.T) {
 			warnings++
 		}
 	}
-	if warnings != 1 {
-		t.Errorf("got %d warnings about idle workers, want 1", warnings)
-	}
+	assert.Equalf(t, 1, warnings, "got %d warnings about idle workers", warnings)
 }
 
 // A worker that hangs but still sends heartbeats is suspended. The others take over without
@@ -256,13 +254,12 @@ func TestStuckWorkerIsSuspended(t *testing.T) {
 	times := map[call]int{}
 	for x := range seen {
 		// In other steps, an idle worker may duplicate work to measure its speed.
-		if times[x]++; times[x] > 1 && x.prompt == inFlight {
-			t.Errorf("an example of the step in flight is computed twice")
+		times[x]++
+		if times[x] > 1 {
+			assert.NotEqual(t, inFlight, x.prompt, "an example of the step in flight is computed twice")
 		}
 	}
-	if len(times) == 0 {
-		t.Error("the other workers computed nothing")
-	}
+	assert.NotEmpty(t, times, "the other workers computed nothing")
 }
 
 // bytesOf encodes token ids, which have 16 bits here.

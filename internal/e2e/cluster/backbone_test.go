@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"bytes"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -15,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -82,23 +83,19 @@ func TestWorkersGetTheModelFromTheCoordinator(t *testing.T) {
 	entry, err := spoiled.Open(t.Context(), digest, func(dir string, _ func(int64) error) error {
 		return errors.Join(os.CopyFS(dir, os.DirFS(tinyModel)), spoil(dir))
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	entry.Close()
 	c.startWorker("corrupt", elsewhere(tinyModel, corrupt))
 
-	if got := c.finish(); got.StateDigest != want.StateDigest {
-		t.Errorf("state %s, want %s as with the model at hand", got.StateDigest, want.StateDigest)
-	}
+	got := c.finish()
+	assert.Equal(t, want.StateDigest, got.StateDigest)
+
 	for _, dir := range []string{shared, own, corrupt} {
 		for _, name := range []string{"config.json", "model.safetensors", "tokenizer_config.json"} {
 			got, err := os.ReadFile(filepath.Join(dir, digest, name))
 			original, err2 := os.ReadFile(filepath.Join(tinyModel, name))
-			if err := errors.Join(err, err2); err != nil || !bytes.Equal(got, original) {
-				t.Errorf("%s has %d bytes in the cache (%v), want the coordinator's %d",
-					name, len(got), err, len(original))
-			}
+			require.NoError(t, errors.Join(err, err2), name)
+			assert.Equal(t, original, got, name)
 		}
 	}
 }
@@ -106,14 +103,10 @@ func TestWorkersGetTheModelFromTheCoordinator(t *testing.T) {
 func digestOf(t *testing.T, dir string) string {
 	t.Helper()
 	m, err := checkpoint.OpenModel(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer m.Close()
 	digest, err := model.Digest(m)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return hex.EncodeToString(digest[:])
 }
 
@@ -134,9 +127,7 @@ func TestModelDownloadFailures(t *testing.T) {
 	s.Model = modeltest.Dir(t)
 	c := startCoordinator(t, s, 1, t.TempDir(), "")
 	openSession(t, c.addr) // the coordinator has loaded the model
-	if err := spoil(s.Model); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, spoil(s.Model))
 	small := t.TempDir()
 	for want, change := range map[string]func(*worker.Config){
 		"model files have changed since the job started": elsewhere(s.Model, t.TempDir()),
@@ -147,9 +138,8 @@ func TestModelDownloadFailures(t *testing.T) {
 	} {
 		// The IDs differ, because the leader may not have noticed yet that the previous worker exited.
 		_, ended := c.startWorker(strings.Fields(want)[0], change)
-		if err := endOf(t, ended); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("the worker ends with %v, want %q", err, want)
-		}
+		err := endOf(t, ended)
+		assert.ErrorContains(t, err, want, "the worker ends")
 	}
 }
 
@@ -166,12 +156,13 @@ func TestEngineErrorKeepsCachedModel(t *testing.T) {
 			return nil, failure
 		}
 	})
-	if err := endOf(t, ended); err == nil || !strings.HasSuffix(redact.Message(err), failure.Error()) {
-		t.Errorf("got %v, want the unredacted error %q", err, failure)
-	}
-	if _, err := os.Stat(filepath.Join(cache, digestOf(t, tinyModel), "model.safetensors")); err != nil {
-		t.Error(err)
-	}
+	err := endOf(t, ended)
+	require.Error(t, err)
+	assert.Truef(t, strings.HasSuffix(redact.Message(err), failure.Error()),
+		"got %v, want the unredacted error %q", err, failure)
+
+	_, err = os.Stat(filepath.Join(cache, digestOf(t, tinyModel), "model.safetensors"))
+	assert.NoError(t, err)
 }
 
 // faultyServer is a coordinator that serves different files than it advertises.
@@ -241,9 +232,9 @@ func TestMaliciousModelServer(t *testing.T) {
 		go srv.Serve(listener)
 		c := &cluster{t: t, addr: listener.Addr().String()}
 		_, ended := c.startWorker("w", elsewhere("/elsewhere", t.TempDir()))
-		if err := endOf(t, ended); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("the worker ends with %v, want %q", err, want)
-		}
+		err := endOf(t, ended)
+		assert.ErrorContains(t, err, want, "the worker ends")
+
 		srv.Stop()
 	}
 }
@@ -264,9 +255,7 @@ func TestJobEndsDuringModelDownload(t *testing.T) {
 	c := startCoordinator(t, settings(), 1, t.TempDir(), "")
 	cache := t.TempDir()
 	other, err := download.Lock(t.Context(), filepath.Join(cache, digestOf(t, tinyModel)+".lock"), false, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer other.Close()
 	waiting := make(chan string, 4096)
 	_, ended := c.startWorker("late", func(cfg *worker.Config) {
@@ -280,7 +269,5 @@ func TestJobEndsDuringModelDownload(t *testing.T) {
 	}
 	c.startWorker("a", nil)
 	c.finish()
-	if err := endOf(t, ended); err != nil {
-		t.Errorf("the worker ends with %v, want no error", err)
-	}
+	assert.NoError(t, endOf(t, ended), "the worker ends")
 }

@@ -1,9 +1,7 @@
 package cluster
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -11,6 +9,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -28,9 +29,10 @@ func statesAsBlobs(cfg *coordinator.Config) { cfg.Storage.Inline = 1 }
 func blobsOf(t *testing.T, out string) (names []string) {
 	t.Helper()
 	entries, err := os.ReadDir(filepath.Join(out, "state", "blobs"))
-	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		t.Fatal(err)
+	if err != nil {
+		require.ErrorIs(t, err, os.ErrNotExist)
 	}
+
 	for _, e := range entries {
 		names = append(names, e.Name())
 	}
@@ -56,23 +58,22 @@ func TestLargeStatesPreserveResult(t *testing.T) {
 	c.stop()
 	o := <-c.result
 	var stopped *coordinator.StoppedError
-	if !errors.As(o.err, &stopped) || stopped.Step < 8 {
-		t.Fatalf("stopped coordinator returns %v, want a StoppedError at step 8 or later", o.err)
-	}
+	require.ErrorAs(t, o.err, &stopped)
+	require.GreaterOrEqual(t, stopped.Step, ids.Step(8), "want a StoppedError at step 8 or later")
+
 	torn := filepath.Join(out, "state", "blobs", strings.Repeat("0", 64)+".7.tmp")
-	if err := os.WriteFile(torn, []byte("torn"), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(torn, []byte("torn"), 0o644))
 	next := startCoordinatorWith(t, s, 2, out, c.addr, statesAsBlobs)
 	next.finish()
 	next.mustEqual(prompt, job)
-	if job.AdapterStep == job.Step {
-		t.Error("the best state is the last: the test does not show whether it is kept")
-	}
+	assert.NotEqual(t, job.Step, job.AdapterStep,
+		"the best state is the last: the test does not show whether it is kept")
+
 	got := readJob(t, out)
-	if names := blobsOf(t, out); len(names) != 2 || names[0] != got.StateDigest && names[1] != got.StateDigest {
-		t.Errorf("files %v are left, want the last state, %s, and the best one", names, got.StateDigest)
-	}
+	names := blobsOf(t, out)
+	require.Len(t, names, 2)
+	assert.Falsef(t, names[0] != got.StateDigest && names[1] != got.StateDigest,
+		"files %v are left, %s", names, got.StateDigest)
 
 	t.Run("a corrupt blob is named", func(t *testing.T) {
 		half := t.TempDir()
@@ -85,37 +86,27 @@ func TestLargeStatesPreserveResult(t *testing.T) {
 			path := filepath.Join(half, "state", "blobs", name)
 			data := readFile(t, path)
 			data[len(data)/2] ^= 1
-			if err := os.WriteFile(path, data, 0o644); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, os.WriteFile(path, data, 0o644))
 		}
 		again := startCoordinatorWith(t, s, 1, half, c.addr, statesAsBlobs)
 		o := <-again.result
-		if !contains(o.err, "is missing or corrupt in "+filepath.Join(half, "state", "blobs")) {
-			t.Errorf("error %v, want one that says where a trainer state is missing", o.err)
-		}
+		assert.Truef(t, contains(o.err, "is missing or corrupt in "+filepath.Join(half, "state", "blobs")),
+			"error %v, want one that says where a trainer state is missing", o.err)
 	})
 	t.Run("a disk that cannot store blobs", func(t *testing.T) {
 		full := t.TempDir()
-		if err := os.MkdirAll(filepath.Join(full, "state"), 0o755); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.MkdirAll(filepath.Join(full, "state"), 0o755))
 		c := startCoordinatorWith(t, s, 1, full, "", statesAsBlobs)
 		c.startWorker("a", nil)
 		c.awaitStep(2)
 		c.stop()
 		<-c.result
 		dir := filepath.Join(full, "state", "blobs")
-		if err := os.RemoveAll(dir); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(dir, nil, 0o644); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.RemoveAll(dir))
+		require.NoError(t, os.WriteFile(dir, nil, 0o644))
 		again := startCoordinatorWith(t, s, 1, full, c.addr, statesAsBlobs)
-		if o := <-again.result; !contains(o.err, dir) {
-			t.Errorf("error %v, want one that names %s", o.err, dir)
-		}
+		o := <-again.result
+		assert.Truef(t, contains(o.err, dir), "error %v, want one that names %s", o.err, dir)
 	})
 }
 
@@ -139,9 +130,7 @@ func TestLargeStatesSurviveLeaders(t *testing.T) {
 		last = id
 		next := c.leads(id)
 		c.awaitStep(next, at+2)
-		if err := os.RemoveAll(filepath.Join(c.members[id].out, "state", "blobs")); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.RemoveAll(filepath.Join(c.members[id].out, "state", "blobs")))
 		c.start(id) // It restarts without its trainer states.
 	}
 	c.finish(prompt, job, "a", "b", "c")
@@ -170,36 +159,29 @@ func TestQueueOfLargeStates(t *testing.T) {
 		time.Sleep(10 * time.Millisecond)
 	}
 	c.stop()
-	if o := <-c.result; o.err != nil {
-		t.Fatalf("stopped: %v", o.err)
-	}
+	o := <-c.result
+	require.NoError(t, o.err, "stopped")
 	next := start(c.addr)
 	before := next.await("endless", "running").Step
 	for next.await("endless", "running").Step < before+2 {
 		time.Sleep(10 * time.Millisecond)
 	}
-	if _, err := next.jobs().Cancel(context.Background(), &coordpb.CancelJob{Job: "endless"}); err != nil {
-		t.Fatal(err)
-	}
+	_, err := next.jobs().Cancel(context.Background(), &coordpb.CancelJob{Job: "endless"})
+	require.NoError(t, err)
 	for _, name := range []string{"first", "last"} {
-		if got := next.await(name, "finished"); got.StateDigest != alone.StateDigest {
-			t.Errorf("%s ended with state %s, alone with %s", name, got.StateDigest, alone.StateDigest)
-		}
+		got := next.await(name, "finished")
+		assert.Equal(t, alone.StateDigest, got.StateDigest, name)
+
 		path := filepath.Join(out, name, "adapter.safetensors")
 		awaitRecorded(t, filepath.Join(out, name))
-		if !bytes.Equal(readFile(t, path), prompt) {
-			t.Errorf("%s has another prompt than alone", name)
-		}
+		assert.Equalf(t, prompt, readFile(t, path), "%s has another prompt than alone", name)
 	}
 	kept := next.await("endless", "cancelled")
-	if _, err := next.jobs().Resume(t.Context(), &coordpb.ResumeJob{Job: "endless"}); err != nil {
-		t.Fatal(err)
-	}
+	_, err = next.jobs().Resume(t.Context(), &coordpb.ResumeJob{Job: "endless"})
+	require.NoError(t, err)
 	testutil.Eventually(t, "another step", func() bool { return next.await("endless", "running").Step > kept.Step })
-	kept, err := next.jobs().Cancel(t.Context(), &coordpb.CancelJob{Job: "endless"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	kept, err = next.jobs().Cancel(t.Context(), &coordpb.CancelJob{Job: "endless"})
+	require.NoError(t, err)
 	// An upload that was in flight is retained until the next generation starts.
 	next.submit("after", settings())
 	next.await("after", "finished")

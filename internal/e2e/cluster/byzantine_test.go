@@ -11,6 +11,9 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
@@ -49,9 +52,7 @@ func resultFiles(t *testing.T, dir string) map[string]string {
 		files[name] = string(data)
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return files
 }
 
@@ -103,9 +104,7 @@ func TestByzantineWorkerIsEvicted(t *testing.T) {
 	for _, name := range []string{
 		"adapter.safetensors", "final.safetensors", "metrics.jsonl", "eval.jsonl", "job.json",
 	} {
-		if want[name] == "" {
-			t.Fatalf("the reference run leaves no %s", name)
-		}
+		require.NotEmptyf(t, want[name], "the reference run leaves no %s", name)
 	}
 
 	// sending alters reports of steps after the first.
@@ -185,14 +184,11 @@ func TestByzantineWorkerIsEvicted(t *testing.T) {
 			mustFail(t, "the faulty worker", <-ended, "worker faulty (", l.named)
 			got := resultFiles(t, c.out)
 			for name := range want {
-				if got[name] != want[name] {
-					t.Errorf("%s differs from the reference run's", name)
-				}
+				assert.Equalf(t, want[name], got[name], "%s differs from the reference run's", name)
 			}
 			for name := range got {
-				if _, there := want[name]; !there {
-					t.Errorf("%s is missing from the reference run", name)
-				}
+				_, there := want[name]
+				assert.Truef(t, there, "%s is missing from the reference run", name)
 			}
 		})
 	}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -16,6 +15,9 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordtest"
@@ -107,9 +109,7 @@ func (h *logTee) WithGroup(name string) slog.Handler {
 func listen(t *testing.T, addr string) net.Listener {
 	t.Helper()
 	l, err := net.Listen("tcp", addr)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return l
 }
 
@@ -198,9 +198,7 @@ func (c *cluster) finish() *coordinator.Result {
 	c.t.Helper()
 	select {
 	case o := <-c.result:
-		if o.err != nil {
-			c.t.Fatalf("coordinator: %v", o.err)
-		}
+		require.NoError(c.t, o.err, "coordinator")
 		return o.res
 	case <-time.After(2 * time.Minute):
 		c.t.Fatal("the job does not end")
@@ -259,9 +257,7 @@ func contains(err error, texts ...string) bool {
 func readFile(t *testing.T, parts ...string) []byte {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join(parts...))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return b
 }
 
@@ -271,17 +267,13 @@ func reference(t *testing.T, s job.Settings) (prompt []byte, job outputs.JobFile
 	c := startCoordinator(t, s, 1, t.TempDir(), "")
 	_, ended := c.startWorker("alone", nil)
 	c.finish()
-	if err := <-ended; err != nil {
-		t.Fatalf("worker: %v", err)
-	}
+	require.NoError(t, <-ended, "worker")
 	return readFile(t, c.out, "adapter.safetensors"), readJob(t, c.out)
 }
 
 func readJob(t *testing.T, out string) (f outputs.JobFile) {
 	t.Helper()
-	if err := json.Unmarshal(readFile(t, out, "job.json"), &f); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal(readFile(t, out, "job.json"), &f))
 	return f
 }
 
@@ -289,47 +281,35 @@ func readJob(t *testing.T, out string) (f outputs.JobFile) {
 func (c *cluster) mustEqual(prompt []byte, job outputs.JobFile) {
 	c.t.Helper()
 	got, err := coordtest.ReadOutputs(c.out)
-	if err != nil {
-		c.t.Fatalf("outputs: %v", err)
-	}
-	if !bytes.Equal(prompt, got.Adapter) {
-		c.t.Error("adapter.safetensors differs from the reference run's")
-	}
-	if got.Job.HistoryDigest != job.HistoryDigest || got.Job.StateDigest != job.StateDigest {
-		c.t.Errorf("history %s, state %s, want %s, %s",
-			got.Job.HistoryDigest, got.Job.StateDigest, job.HistoryDigest, job.StateDigest)
-	}
-	if got.Job.StoppedEarly != job.StoppedEarly || got.Job.Step != job.Step {
-		c.t.Errorf("the job ended at step %d (stopped early: %q), want step %d (%q)",
-			got.Job.Step, got.Job.StoppedEarly, job.Step, job.StoppedEarly)
-	}
+	require.NoError(c.t, err, "outputs")
+	assert.Equal(c.t, prompt, got.Adapter, "adapter.safetensors differs from the reference run's")
+	assert.Equal(c.t, job.HistoryDigest, got.Job.HistoryDigest)
+	assert.Equal(c.t, job.StateDigest, got.Job.StateDigest)
+	assert.Equal(c.t, job.StoppedEarly, got.Job.StoppedEarly)
+	assert.Equal(c.t, job.Step, got.Job.Step)
 }
 
 func TestResultIsIndependentOfWorldSize(t *testing.T) {
 	s := settings()
 	s.EvalEvery = 0
 	prompt, job := reference(t, s)
-	if job.AdapterStep == 0 && job.BestScore == 0 && job.Settings.EvalExamples == 0 {
-		t.Error("nothing was evaluated")
+	if job.AdapterStep == 0 && job.BestScore == 0 {
+		assert.NotZero(t, job.Settings.EvalExamples, "nothing was evaluated")
 	}
+
 	for _, n := range []int{2, 4} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			c := startCoordinator(t, s, n, t.TempDir(), "")
 			ended := c.startWorkers(n, nil)
 			res := c.finish()
 			for i, e := range ended {
-				if err := <-e; err != nil {
-					t.Errorf("worker %d: %v", i, err)
-				}
+				assert.NoErrorf(t, <-e, "worker %d", i)
 			}
 			c.mustEqual(prompt, job)
-			if want := 2 + 1; len(res.Evaluations) != want {
-				t.Errorf("%d evaluations, want %d: before, and after each epoch", len(res.Evaluations), want)
-			}
+			assert.Len(t, res.Evaluations, 2+1, "before")
+
 			for _, name := range []string{"adapter/adapter_model.safetensors", "final.safetensors"} {
-				if len(readFile(t, c.out, name)) == 0 {
-					t.Errorf("%s is empty", name)
-				}
+				assert.NotEmptyf(t, readFile(t, c.out, name), "%s is empty", name)
 			}
 		})
 	}
@@ -380,9 +360,7 @@ func TestMicroBatchesOfAShardShareCalls(t *testing.T) {
 		c.startWorkers(n, counting(false))
 		c.finish()
 		c.mustEqual(prompt, job)
-		if largest.Load() < 2 {
-			t.Errorf("%d workers: no call has several of five micro-batches", n)
-		}
+		assert.GreaterOrEqualf(t, largest.Load(), int64(2), "%d workers: no call has several of five micro-batches", n)
 	}
 }
 
@@ -395,9 +373,8 @@ func TestWorkerLossPreservesResult(t *testing.T) {
 	c.startWorker("stays", nil)
 	c.awaitStep(3)
 	stop()
-	if err := <-lost; !errors.Is(err, context.Canceled) {
-		t.Errorf("stopped worker ended with %v", err)
-	}
+	assert.ErrorIs(t, <-lost, context.Canceled, "stopped worker ended")
+
 	c.awaitStep(6)
 	c.startWorker("late", nil) // joins while the job runs
 	c.finish()
@@ -417,15 +394,13 @@ func TestCoordinatorRestartResumes(t *testing.T) {
 	c.stop()
 	o := <-c.result
 	var stopped *coordinator.StoppedError
-	if !errors.As(o.err, &stopped) || stopped.Step < 4 {
-		t.Fatalf("stopped coordinator returns %v, want a StoppedError at step 4 or later", o.err)
-	}
+	require.ErrorAs(t, o.err, &stopped)
+	require.GreaterOrEqual(t, stopped.Step, ids.Step(4), "want a StoppedError at step 4 or later")
+
 	// A killed process may leave a torn line, and may have lost lines that the log holds.
 	lines := readFile(t, out, "metrics.jsonl")
 	lines = append(lines[:bytes.IndexByte(lines, '\n')+1], `{"step":2,"ep`...)
-	if err := os.WriteFile(filepath.Join(out, "metrics.jsonl"), lines, 0o644); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(filepath.Join(out, "metrics.jsonl"), lines, 0o644))
 	next := startCoordinator(t, s, 2, out, c.addr) // The workers reconnect automatically.
 	next.finish()
 	next.t = t
@@ -433,9 +408,9 @@ func TestCoordinatorRestartResumes(t *testing.T) {
 
 	t.Run("a finished job is not run again", func(t *testing.T) {
 		c := startCoordinator(t, s, 2, out, "")
-		if res := c.finish(); !res.AlreadyDone {
-			t.Error("the finished job ran again")
-		}
+		res := c.finish()
+		assert.True(t, res.AlreadyDone, "the finished job ran again")
+
 		c.mustEqual(prompt, job)
 	})
 	t.Run("other settings are refused by name", func(t *testing.T) {
@@ -443,9 +418,7 @@ func TestCoordinatorRestartResumes(t *testing.T) {
 		other.LR = 0.1
 		c := startCoordinator(t, other, 2, out, "")
 		o := <-c.result
-		if !contains(o.err, "lr is 0.3, want 0.1") {
-			t.Errorf("error %v, want one that names lr", o.err)
-		}
+		assert.Truef(t, contains(o.err, "lr is 0.3, want 0.1"), "error %v, want one that names lr", o.err)
 	})
 }
 
@@ -457,17 +430,18 @@ func TestIncompatibleWorkersAreRejected(t *testing.T) {
 	other := otherModel(t)
 	_, refused := c.startWorker("mismatched", func(w *worker.Config) { w.Model = other })
 	err := <-refused
-	if !contains(err, "mismatched", other) || strings.Count(err.Error(), "digest") != 2 {
-		t.Errorf("worker with another model: %v; want an error that names both models and digests", err)
-	}
+	assert.Truef(t, contains(err, "mismatched", other), "worker with another model: %v", err)
+	assert.Equal(t, 2, strings.Count(err.Error(), "digest"),
+		"worker with another model; want an error that names both models and digests")
+
 	_, twice := c.startWorker("a", nil)
-	if err := <-twice; !contains(err, "worker id a") {
-		t.Errorf("worker with a duplicate id: %v", err)
-	}
+	err = <-twice
+	assert.Truef(t, contains(err, "worker id a"), "worker with a duplicate id: %v", err)
+
 	_, same := c.startWorker("b", func(w *worker.Config) { w.Advertise = addr })
-	if err := <-same; !contains(err, "all-reduce address "+addr) {
-		t.Errorf("worker with a duplicate all-reduce address: %v", err)
-	}
+	err = <-same
+	assert.Truef(t, contains(err, "all-reduce address "+addr), "worker with a duplicate all-reduce address: %v", err)
+
 	select {
 	case err := <-ended:
 		t.Errorf("the good worker ended with %v", err)
@@ -482,9 +456,7 @@ func otherModel(t *testing.T) string {
 	path := filepath.Join(dir, "model.safetensors")
 	data := readFile(t, path)
 	data[len(data)-1] ^= 1
-	if err := os.WriteFile(path, data, 0o644); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(path, data, 0o644))
 	return dir
 }
 
@@ -497,9 +469,7 @@ func TestWorkerWaitsForItsCoordinator(t *testing.T) {
 	time.Sleep(300 * time.Millisecond) // lets it fail at least once; the test does not depend on it
 	c := startCoordinator(t, settings(), 1, t.TempDir(), addr)
 	c.finish()
-	if err := <-ended; err != nil {
-		t.Errorf("worker: %v", err)
-	}
+	assert.NoError(t, <-ended, "worker")
 }
 
 // awaitFile waits until a file exists.

@@ -3,6 +3,8 @@ package cluster
 import (
 	"net"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // Idle connections beyond the pending limit affect neither new nor existing workers.
@@ -14,9 +16,7 @@ func TestIdleConnectionsDoNotBlockWorkers(t *testing.T) {
 	c.awaitLog("worker joined")
 	for range 400 {
 		conn, err := net.Dial("tcp", c.addr)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer conn.Close()
 	}
 	c.awaitLog("pending connection limit reached; closed connections with no handshake")

@@ -3,12 +3,14 @@ package cluster
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/ids"
@@ -24,17 +26,13 @@ func earlyStopSettings(t *testing.T) job.Settings {
 	t.Helper()
 	s := settings()
 	s.Data, s.Shots, s.Epochs, s.EvalEvery, s.Warmup, s.Patience = t.TempDir(), 0, 12, 2, 0, 4
-	if err := os.Mkdir(filepath.Join(s.Data, "RTE"), 0o755); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Mkdir(filepath.Join(s.Data, "RTE"), 0o755))
 	for split, label := range map[string]string{"train": "entailment", "val": "not_entailment"} {
 		var b bytes.Buffer
 		for i := range 12 {
 			fmt.Fprintf(&b, "{\"premise\":\"it is %d\",\"hypothesis\":\"so\",\"label\":%q,\"idx\":%d}\n", i, label, i)
 		}
-		if err := os.WriteFile(filepath.Join(s.Data, "RTE", split+".jsonl"), b.Bytes(), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(filepath.Join(s.Data, "RTE", split+".jsonl"), b.Bytes(), 0o644))
 	}
 	return s
 }
@@ -44,12 +42,11 @@ func TestEarlyStop(t *testing.T) {
 	testutil.Extended(t)
 	s := earlyStopSettings(t)
 	prompt, job := reference(t, s)
-	if job.Status != "finished" || job.StoppedEarly == "" || job.Step >= job.Settings.Steps ||
-		job.Step != job.AdapterStep+2*int64(s.Patience) {
-		t.Fatalf("job ended %s at step %d of %d with the best prompt of step %d (%s), "+
-			"want it stopped four evaluations after the best",
-			job.Status, job.Step, job.Settings.Steps, job.AdapterStep, job.StoppedEarly)
-	}
+	require.Equal(t, "finished", job.Status)
+	require.NotEmpty(t, job.StoppedEarly)
+	require.Less(t, job.Step, job.Settings.Steps)
+	require.Equal(t, job.AdapterStep+2*int64(s.Patience), job.Step, "want it stopped four evaluations after the best")
+
 	t.Run("the schedule is that of all steps", func(t *testing.T) {
 		whole := s
 		whole.Patience, whole.EvalEvery = 0, 18
@@ -58,13 +55,9 @@ func TestEarlyStop(t *testing.T) {
 		c.finish()
 		var l outputs.StepLine
 		lines := bytes.Split(readFile(t, c.out, "metrics.jsonl"), []byte("\n"))
-		if err := json.Unmarshal(lines[job.Step-1], &l); err != nil {
-			t.Fatal(err)
-		}
-		if l.Step != job.Step || l.StateDigest != job.StateDigest {
-			t.Errorf("step %d has state %s without early stopping, and %s with it",
-				l.Step, l.StateDigest, job.StateDigest)
-		}
+		require.NoError(t, json.Unmarshal(lines[job.Step-1], &l))
+		assert.Equal(t, job.Step, l.Step)
+		assert.Equal(t, job.StateDigest, l.StateDigest)
 	})
 	t.Run("restart", func(t *testing.T) {
 		out := t.TempDir()
@@ -74,23 +67,23 @@ func TestEarlyStop(t *testing.T) {
 		c.awaitStep(ids.Step(job.AdapterStep + 3)) // Some evaluations have already failed to improve.
 		c.stop()
 		var stopped *coordinator.StoppedError
-		if o := <-c.result; !errors.As(o.err, &stopped) {
-			t.Fatalf("stopped coordinator returns %v, want a StoppedError", o.err)
-		}
+		o := <-c.result
+		require.ErrorAs(t, o.err, &stopped, "stopped coordinator")
+
 		next := startCoordinator(t, s, 2, out, c.addr)
 		res := next.finish()
 		next.mustEqual(prompt, job)
 		evals := bytes.Split(bytes.TrimSpace(readFile(t, out, "eval.jsonl")), []byte("\n"))
-		if last := evals[len(evals)-1]; !bytes.Contains(last, []byte(`"without_improvement":4`)) {
-			t.Errorf("last evaluation is %s, want four evaluations without improvement", last)
-		}
-		if !strings.Contains(res.StoppedEarly, "4 evaluations in a row without an improvement") {
-			t.Errorf("stopped early because %q", res.StoppedEarly)
-		}
+		last := evals[len(evals)-1]
+		assert.Contains(t, string(last), `"without_improvement":4`,
+			"last evaluation, want four evaluations without improvement")
+		assert.Contains(t, res.StoppedEarly, "4 evaluations in a row without an improvement", "stopped early because")
+
 		again := startCoordinator(t, s, 2, out, "")
-		if res := again.finish(); !res.AlreadyDone || res.StoppedEarly == "" {
-			t.Errorf("rerun of the ended job: got %+v, want it already done and stopped early", res)
-		}
+		res = again.finish()
+		assert.Truef(t, res.AlreadyDone, "rerun of the ended job: got %+v", res)
+		assert.NotEmpty(t, res.StoppedEarly, "rerun of the ended job, want it already done and stopped early")
+
 		again.mustEqual(prompt, job)
 	})
 	t.Run("another leader", func(t *testing.T) {
@@ -110,12 +103,13 @@ func TestEarlyStop(t *testing.T) {
 		c.submit("early", s)
 		c.submit("whole", settings())
 		j := c.await("early", "finished")
-		if j.Step != job.Step || j.TotalSteps != job.Settings.Steps || j.StateDigest != job.StateDigest ||
-			!strings.HasPrefix(j.Reason, "stopped early at step") {
-			t.Errorf("job ended at step %d of %d because %q, want step %d", j.Step, j.TotalSteps, j.Reason, job.Step)
-		}
-		if j := c.await("whole", "finished"); j.Step != j.TotalSteps || j.Reason != "" {
-			t.Errorf("the next job ended at step %d of %d because %q", j.Step, j.TotalSteps, j.Reason)
-		}
+		assert.Equal(t, job.Step, j.Step)
+		assert.Equal(t, job.Settings.Steps, j.TotalSteps)
+		assert.Equal(t, job.StateDigest, j.StateDigest)
+		assert.Truef(t, strings.HasPrefix(j.Reason, "stopped early at step"), "because %q", j.Reason)
+
+		j = c.await("whole", "finished")
+		assert.Equal(t, j.TotalSteps, j.Step)
+		assert.Empty(t, j.Reason)
 	})
 }

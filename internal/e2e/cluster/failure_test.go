@@ -5,10 +5,13 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
@@ -60,9 +63,7 @@ func alteringResults(alter alteration) func(*worker.Config) {
 func failingExample(t *testing.T, s job.Settings) (id string, change func(*worker.Config)) {
 	t.Helper()
 	loaded, err := job.Load(s, testLogger(t, "job", nil))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	bad := loaded.Plan(2).Micro[1].Examples[0]
 	return bad.Id, alteringResults(func(_ []float32, pairs []model.Pair, res *model.Result, _ []float32) {
 		if slices.ContainsFunc(pairs, func(p model.Pair) bool { return slices.Equal(p.Source, bad.Source) }) {
@@ -75,9 +76,7 @@ func failingExample(t *testing.T, s job.Settings) (id string, change func(*worke
 func mustFail(t *testing.T, who string, err error, texts ...string) {
 	t.Helper()
 	for _, text := range texts {
-		if !contains(err, text) {
-			t.Errorf("%s ended with %v, want %q in it", who, err, text)
-		}
+		assert.Truef(t, contains(err, text), "%s ended with %v, want %q in it", who, err, text)
 	}
 }
 
@@ -90,21 +89,22 @@ func TestFailedJobStaysFailed(t *testing.T) {
 	ended := c.startWorkers(2, poison)
 	o := <-c.result
 	var failed *coordinator.FailedError
-	if !errors.As(o.err, &failed) || failed.Step != 2 || failed.Committed > 1 {
-		t.Fatalf("coordinator ends with %v, want a FailedError at step 2", o.err)
-	}
+	require.ErrorAs(t, o.err, &failed)
+	require.Equal(t, ids.Step(2), failed.Step)
+	require.LessOrEqual(t, failed.Committed, ids.Step(1))
+
 	mustFail(t, "the coordinator", o.err, "example "+id, "the same data would fail again", "state directory")
 	for i, e := range ended {
 		mustFail(t, fmt.Sprint("worker ", i), <-e, "the job failed at step 2: ", "example "+id)
 	}
-	if f := readJob(t, c.out); f.Finished || !strings.Contains(f.Failure, "example "+id) {
-		t.Errorf("job.json: finished %v, failure %q", f.Finished, f.Failure)
-	}
+	f := readJob(t, c.out)
+	assert.Falsef(t, f.Finished, "job.json: finished %v", f.Finished)
+	assert.Contains(t, f.Failure, "example "+id, "job.json")
+
 	t.Run("a restart says so at once", func(t *testing.T) {
 		again := startCoordinator(t, s, 2, c.out, "")
-		if got := (<-again.result).err; got == nil || got.Error() != o.err.Error() {
-			t.Errorf("restarted it ends with\n%v, want\n%v", got, o.err)
-		}
+		got := (<-again.result).err
+		assert.EqualError(t, got, o.err.Error(), "restarted it ends with")
 	})
 	t.Run("corrected data is another job", func(t *testing.T) {
 		other := s
@@ -125,15 +125,14 @@ func TestFailedJobEndsAllReplicas(t *testing.T) {
 	for _, replica := range []string{"a", "b", "c"} {
 		o := c.ended(replica)
 		var failed *coordinator.FailedError
-		if !errors.As(o.err, &failed) || failed.Step != 2 || !strings.Contains(failed.Reason, "example "+id) {
-			t.Fatalf("replica %s ends with %v, want a FailedError at step 2", replica, o.err)
-		}
+		require.ErrorAsf(t, o.err, &failed, "replica %s", replica)
+		require.Equalf(t, ids.Step(2), failed.Step, "replica %s", replica)
+		require.Containsf(t, failed.Reason, "example "+id, "replica %s", replica)
+
 		if text == "" {
 			text = failed.Reason
 		}
-		if failed.Reason != text {
-			t.Errorf("replica %s reports %q, another %q", replica, failed.Reason, text)
-		}
+		assert.Equalf(t, text, failed.Reason, "replica %s", replica)
 	}
 	for i, e := range ended {
 		mustFail(t, fmt.Sprint("worker ", i), <-e, "the job failed at step 2: "+text)
@@ -164,11 +163,9 @@ func TestDeviceFailureDoesNotFailJob(t *testing.T) {
 	_, ended := c.startWorker("gpu", withBackbone(func(b worker.Backbone) worker.Backbone {
 		return &failingDevice{b, []error{model.ErrOutOfMemory, failure}}
 	}))
-	if err := <-ended; !errors.Is(err, failure) {
-		t.Fatalf("the worker ended with %v, want %v", err, failure)
-	}
+	require.ErrorIs(t, <-ended, failure, "the worker ended")
+
 	c.startWorker("replacement", nil)
-	if got := c.finish(); got.Steps != 1 {
-		t.Errorf("got %d steps, want 1", got.Steps)
-	}
+	got := c.finish()
+	assert.Equal(t, ids.Step(1), got.Steps)
 }

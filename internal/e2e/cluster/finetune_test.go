@@ -1,12 +1,14 @@
 package cluster
 
 import (
-	"bytes"
 	"encoding/json"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
@@ -24,50 +26,40 @@ func TestFineTuning(t *testing.T) {
 	s.Method, s.Bottleneck, s.LR, s.EvalEvery, s.Epochs = adapter.MethodFull, 0, 2e-3, 0, 2
 	one, two := train(t, s, 1), train(t, s, 2)
 	for _, name := range []string{"final/model.safetensors", "model/model.safetensors", "final/tokenizer_config.json"} {
-		if !bytes.Equal(readFile(t, one, name), readFile(t, two, name)) {
-			t.Errorf("one and two workers end with different bytes of %s", name)
-		}
+		assert.Equalf(t, readFile(t, two, name), readFile(t, one, name),
+			"one and two workers end with different bytes of %s", name)
 	}
 	m, err := checkpoint.OpenModel(filepath.Join(one, "final"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer m.Close()
 	cfg, err := t5.ParseConfig(m.Config())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	weights, err := cfg.ReadAll(m)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	first, err := job.Load(s, testLogger(t, "job", nil))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, p := range cfg.Layout(m) {
-		if at := p.Offset; slices.Equal(weights[at:at+p.Size()], first.Initial.Params[at:at+p.Size()]) {
-			t.Errorf("%s is as it was before training", p.Name)
-		}
+		at := p.Offset
+		assert.Falsef(t, slices.Equal(weights[at:at+p.Size()], first.Initial.Params[at:at+p.Size()]),
+			"%s is as it was before training", p.Name)
 	}
-	if s := readJob(t, one).Settings; s.Parameters != len(weights) || s.Method != "ft" ||
-		s.PromptLength != 0 || s.InitFrom != "model" {
-		t.Errorf("job.json has settings %+v", s)
-	}
+	otherS := readJob(t, one).Settings
+	assert.Equal(t, len(weights), otherS.Parameters)
+	assert.Equal(t, "ft", otherS.Method)
+	assert.Zero(t, otherS.PromptLength)
+	assert.Equal(t, "model", otherS.InitFrom)
+
 	var losses []float64
 	for line := range strings.Lines(string(readFile(t, one, "eval.jsonl"))) {
 		var e outputs.EvalLine
-		if err := json.Unmarshal([]byte(line), &e); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, json.Unmarshal([]byte(line), &e))
 		losses = append(losses, e.Loss)
 	}
-	if len(losses) != s.Epochs+1 || losses[s.Epochs] > 0.7*losses[0] {
-		t.Errorf("evaluation losses %v, want %d, the last much below the first", losses, s.Epochs+1)
-	}
+	require.Len(t, losses, s.Epochs+1, "the last much below the first")
+	assert.LessOrEqual(t, losses[s.Epochs], 0.7*losses[0], "the last much below the first")
+
 	s.Model = filepath.Join(one, "final")
 	next, err := job.Load(s, testLogger(t, "job", nil))
-	if err != nil || !slices.Equal(next.Initial.Params, weights) {
-		t.Errorf("the next job does not start from the model (%v)", err)
-	}
+	require.NoError(t, err, "the next job does not start from the model")
+	assert.Equal(t, weights, next.Initial.Params, "the next job does not start from the model")
 }

@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
@@ -32,9 +34,7 @@ func TestFitEncodesOnceAndSurvivesALostWorker(t *testing.T) {
 	alone.startWorkers(1, withBackbone(func(b worker.Backbone) worker.Backbone { return encodingCounter{b, &encoded} }))
 	alone.finish()
 	file := readJob(t, alone.out)
-	if encoded.Load() != int64(s.Shots) {
-		t.Errorf("encoded %d examples, want %d", encoded.Load(), s.Shots)
-	}
+	assert.Equal(t, int64(s.Shots), encoded.Load())
 
 	// The worker stops when only it has its features.
 	c := startCoordinator(t, s, 3, t.TempDir(), "")

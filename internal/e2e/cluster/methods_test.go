@@ -8,6 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/testutil"
@@ -31,46 +34,39 @@ func TestMethodsTrain(t *testing.T) {
 				s.Bottleneck = 6
 			}
 			one, two := train(t, s, 1), train(t, s, 2)
-			if !bytes.Equal(readFile(t, one, "final.safetensors"), readFile(t, two, "final.safetensors")) {
-				t.Error("one and two workers end with different bytes")
-			}
+			assert.Equal(t, readFile(t, two, "final.safetensors"), readFile(t, one, "final.safetensors"),
+				"one and two workers end with different bytes")
+
 			own, err := job.Load(s, testLogger(t, "job", nil))
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			p, err := adapter.Read(filepath.Join(one, "final.safetensors"))
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			cfg, params, ok := p.Prompt()
-			if !ok || cfg != own.Spec.Prompt() || len(params) != own.Spec.Parameters {
-				t.Fatalf("the file holds %+v (%v), want %+v", cfg, ok, own.Spec.Prompt())
-			}
+			require.Truef(t, ok, "(%v)", ok)
+			require.Equal(t, own.Spec.Prompt(), cfg)
+			require.Len(t, params, own.Spec.Parameters)
+
 			for _, part := range cfg.Tensors() {
 				moved := false
 				for i := part.Offset; i < part.Offset+part.Size(); i++ {
 					moved = moved || params[i] != own.Initial.Params[i]
 				}
-				if !moved {
-					t.Errorf("%s is as it was before training", part.Name)
-				}
+				assert.Truef(t, moved, "%s is as it was before training", part.Name)
 			}
 			adapter, err := adapter.Read(filepath.Join(one, "adapter"))
-			if err != nil || adapter.Length != s.PromptLength {
-				t.Errorf("adapter: %v", err)
-			}
-			if s := readJob(t, one).Settings; s.Parameters != len(params) || s.Method != method {
-				t.Errorf("job.json has %d parameters of %s, want %d of %s", s.Parameters, s.Method, len(params), method)
-			}
+			require.NoError(t, err, "adapter")
+			assert.Equal(t, s.PromptLength, adapter.Length, "adapter")
+
+			otherS := readJob(t, one).Settings
+			assert.Equal(t, len(params), otherS.Parameters)
+			assert.Equal(t, method, otherS.Method)
+
 			lines := strings.Split(strings.TrimSpace(string(readFile(t, one, "eval.jsonl"))), "\n")
-			if len(lines) != 3 {
-				t.Errorf("%d evaluations, want 3", len(lines))
-			}
+			assert.Len(t, lines, 3)
+
 			for _, line := range lines {
 				var e struct{ Probe *prompt.Probe }
-				if err := json.Unmarshal([]byte(line), &e); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, json.Unmarshal([]byte(line), &e))
 				if (e.Probe != nil) != (method == "svd") {
 					t.Errorf("evaluation %s, want a probe with svd alone", line)
 				} else if e.Probe != nil && e.Probe.Positive+e.Probe.Negative != 5 {
@@ -79,9 +75,9 @@ func TestMethodsTrain(t *testing.T) {
 			}
 			s.Init, s.Steps = filepath.Join(one, "final.safetensors"), 1
 			next, err := job.Load(s, testLogger(t, "job", nil))
-			if err != nil || fmt.Sprint(next.Initial.Params) != fmt.Sprint(params) {
-				t.Errorf("the next job does not start from the file (%v)", err)
-			}
+			require.NoError(t, err, "the next job does not start from the file")
+			assert.Equal(t, fmt.Sprint(params), fmt.Sprint(next.Initial.Params),
+				"the next job does not start from the file")
 		})
 	}
 }
@@ -102,19 +98,14 @@ func TestMixtureTrains(t *testing.T) {
 		for _, line := range lines {
 			var e outputs.EvalLine
 			var metrics map[string]float64
-			if err := json.Unmarshal([]byte(line), &e); err != nil {
-				t.Fatal(err)
-			}
-			if err := json.Unmarshal(e.Metrics, &metrics); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, json.Unmarshal([]byte(line), &e))
+			require.NoError(t, json.Unmarshal(e.Metrics, &metrics))
 			want := (metrics["copa.accuracy"] + (metrics["cb.accuracy"]+metrics["cb.f1_macro"])/2) / 2
-			if len(metrics) != 3 || e.Score < want-1e-9 || e.Score > want+1e-9 {
-				t.Errorf("evaluation %s, want three metrics and the score %v", line, want)
-			}
+			assert.Lenf(t, metrics, 3, "evaluation %s", line)
+			assert.GreaterOrEqualf(t, e.Score, want-1e-9, "evaluation %s", line)
+			assert.LessOrEqualf(t, e.Score, want+1e-9, "evaluation %s", line)
 		}
-		if len(lines) != 3 || readJob(t, out).Settings.Task != "copa,cb" {
-			t.Errorf("%d evaluations, want 3", len(lines))
-		}
+		assert.Len(t, lines, 3)
+		assert.Equal(t, "copa,cb", readJob(t, out).Settings.Task)
 	}
 }

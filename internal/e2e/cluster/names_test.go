@@ -3,9 +3,11 @@ package cluster
 import (
 	"context"
 	"net"
-	"strings"
 	"sync/atomic"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/worker"
 )
@@ -23,9 +25,7 @@ func (n names) lookup(_ context.Context, host string) ([]string, error) {
 func portOf(t *testing.T, addr string) string {
 	t.Helper()
 	_, port, err := net.SplitHostPort(addr)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return port
 }
 
@@ -41,9 +41,7 @@ func TestNamesOfSeveralAddresses(t *testing.T) {
 	})
 	c.finish()
 	for _, e := range ended {
-		if err := <-e; err != nil {
-			t.Errorf("worker: %v", err)
-		}
+		assert.NoError(t, <-e, "worker")
 	}
 }
 
@@ -65,9 +63,7 @@ func TestNameThatResolvesLater(t *testing.T) {
 	c.awaitLog("no coordinator available; retrying")
 	exists.Store(true)
 	c.finish()
-	if err := <-ended; err != nil {
-		t.Errorf("worker: %v", err)
-	}
+	assert.NoError(t, <-ended, "worker")
 }
 
 // With unresponsive replicas, the worker logs a warning before its first round of attempts ends.
@@ -88,11 +84,10 @@ func TestEarlyWarningForUnresponsiveReplicas(t *testing.T) {
 			attempts++
 		}
 	}
-	if attempts < 1 || attempts > 2 {
-		t.Errorf("the worker warned after %d of 4 attempts, want 1 or 2", attempts)
-	}
+	assert.GreaterOrEqual(t, attempts, 1)
+	assert.LessOrEqual(t, attempts, 2)
+
 	stop()
-	if err := <-ended; err == nil || !strings.Contains(err.Error(), "context canceled") {
-		t.Errorf("worker: got %v, want a cancellation", err)
-	}
+	err := <-ended
+	assert.ErrorContains(t, err, "context canceled", "worker")
 }

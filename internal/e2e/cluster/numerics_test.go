@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -21,27 +23,27 @@ func TestWorkerOfOtherNumericsIsRefused(t *testing.T) {
 	c.awaitLog("worker joined")
 
 	stream, welcome := openSession(t, c.addr)
-	if err := stream.Send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Ready{Ready: &coordpb.Ready{
+	err := stream.Send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Ready{Ready: &coordpb.Ready{
 		JobId:       welcome.GetWelcome().GetJobId(),
 		ModelDigest: welcome.GetWelcome().GetModelDigest(),
 		Engine:      "abacus",
 		Numerics:    "abacus/decimal",
-	}}}); err != nil {
-		t.Fatal(err)
-	}
+	}}})
+	require.NoError(t, err)
 	m, err := stream.Recv()
 	for err == nil && m.GetNotice() == nil {
 		m, err = stream.Recv()
 	}
-	if err != nil || !contains(errors.New(m.GetNotice().GetText()), `"abacus/decimal"`, `worker first with "`) {
-		t.Errorf("the worker received %v, %v; want both numerics classes named", m, err)
-	}
+	require.NoError(t, err)
+	assert.Truef(t, contains(errors.New(m.GetNotice().GetText()), `"abacus/decimal"`, `worker first with "`),
+		"the worker received %v; want both numerics classes named", m)
+
 	c.startWorker("second", nil)
 	for err == nil {
 		_, err = stream.Recv()
 	}
-	if status.Code(err) != codes.FailedPrecondition || !contains(err, `"abacus/decimal"`, `the job with "`) {
-		t.Errorf("refused with %v, want both numerics named", err)
-	}
+	assert.Equal(t, codes.FailedPrecondition, status.Code(err))
+	assert.Truef(t, contains(err, `"abacus/decimal"`, `the job with "`), "refused with %v", err)
+
 	c.finish()
 }

@@ -7,11 +7,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
@@ -38,9 +40,7 @@ func startQueue(t *testing.T, nodes int, out, addr string) *cluster {
 func dial(t *testing.T, addr string) *grpc.ClientConn {
 	t.Helper()
 	conn, err := grpc.NewClient("passthrough:///"+addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return conn
 }
 
@@ -56,17 +56,14 @@ func (c *cluster) jobs() coordpb.JobsClient {
 func (c *cluster) submit(name string, s job.Settings) {
 	c.t.Helper()
 	request, err := s.Request()
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	jobs := c.jobs()
 	for range 2 { // Retry, as a client would after a lost response.
-		if err := retryWhileUnavailable(func() error {
+		err := retryWhileUnavailable(func() error {
 			_, err := jobs.Submit(context.Background(), &coordpb.SubmitJob{Name: name, Settings: request})
 			return err
-		}); err != nil {
-			c.t.Fatal(err)
-		}
+		})
+		require.NoError(c.t, err)
 	}
 }
 
@@ -74,17 +71,14 @@ func (c *cluster) submit(name string, s job.Settings) {
 func (c *cluster) refused(name string, s job.Settings) error {
 	c.t.Helper()
 	request, err := s.Request()
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, err)
 	jobs := c.jobs()
 	err = retryWhileUnavailable(func() error {
 		_, err := jobs.Submit(context.Background(), &coordpb.SubmitJob{Name: name, Settings: request})
 		return err
 	})
-	if status.Code(err) != codes.InvalidArgument {
-		c.t.Errorf("submit %s: %v, want %v", name, err, codes.InvalidArgument)
-	}
+	assert.Equalf(c.t, codes.InvalidArgument, status.Code(err), "submit %s: %v", name, err)
+
 	return err
 }
 
@@ -105,12 +99,11 @@ func (c *cluster) await(name, want string) *coordpb.Job {
 	jobs := c.jobs()
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
 		var list *coordpb.JobList
-		if err := retryWhileUnavailable(func() (err error) {
+		err := retryWhileUnavailable(func() (err error) {
 			list, err = jobs.List(context.Background(), &coordpb.ListJobs{Evaluations: true, Names: []string{name}})
 			return err
-		}); err != nil {
-			c.t.Fatal(err)
-		}
+		})
+		require.NoError(c.t, err)
 		if len(list.Jobs) == 1 && list.Jobs[0].Status == want {
 			return list.Jobs[0]
 		}
@@ -137,88 +130,79 @@ func TestQueue(t *testing.T) {
 	missing.Data = filepath.Join(out, "nowhere")
 	other.Seed, other.EvalEvery, other.EvalFirst = 7, 0, true
 	c.submit("first", settings())
-	if err := c.refused("missing", missing); !contains(err, missing.Data+`" does not exist`) {
-		t.Errorf("a job without data: %v, want it refused and the directory named", err)
-	}
+	err := c.refused("missing", missing)
+	assert.Truef(t, contains(err, missing.Data+`" does not exist`),
+		"a job without data: %v, want it refused and the directory named", err)
+
 	missing.Data, missing.Model = "", filepath.Join(out, "no-model")
-	if err := c.refused("missing", missing); !contains(err, "model "+missing.Model+": no such file") {
-		t.Errorf("a job without a model: %v, want it refused and the directory named", err)
-	}
+	err = c.refused("missing", missing)
+	assert.Truef(t, contains(err, "model "+missing.Model+": no such file"),
+		"a job without a model: %v, want it refused and the directory named", err)
+
 	c.submit("long", long)
 	c.submit("waits", settings())
 	c.submit("other", other)
 
 	first := c.await("first", "finished")
-	if steps := int64(want.Steps); first.StateDigest != want.StateDigest.String() ||
-		first.Step != steps || first.TotalSteps != steps {
-		t.Errorf("first ended at step %d with state %s, alone at %d with %s",
-			first.Step, first.StateDigest, want.Steps, want.StateDigest)
-	}
+	steps := int64(want.Steps)
+	assert.Equal(t, want.StateDigest.String(), first.StateDigest)
+	assert.Equal(t, steps, first.Step)
+	assert.Equal(t, steps, first.TotalSteps)
+
 	c.await("long", "running")
 	jobs := c.jobs()
-	if _, err := jobs.Cancel(context.Background(), &coordpb.CancelJob{Job: "waits"}); err != nil {
-		t.Error(err)
-	}
+	_, err = jobs.Cancel(context.Background(), &coordpb.CancelJob{Job: "waits"})
+	assert.NoError(t, err)
+
 	// Stop the coordinator in the middle of a job and start it again, with the same workers.
 	step := c.await("long", "running").Step
 	testutil.Eventually(t, "three steps", func() bool { return c.await("long", "running").Step >= step+3 })
 	c.stop()
-	if o := <-c.result; o.err != nil {
-		t.Fatalf("stopped: %v", o.err)
-	}
+	o := <-c.result
+	require.NoError(t, o.err, "stopped")
 	c2 := startQueue(t, 2, out, c.addr)
 	before := c2.await("long", "running").Step
-	if before < 3 {
-		t.Errorf("job continues at step %d, want at least 3", before)
-	}
+	assert.GreaterOrEqual(t, before, int64(3), "job continues at step")
+
 	testutil.Eventually(t, "three more steps", func() bool { return c2.await("long", "running").Step >= before+3 })
-	if _, err := c2.jobs().Cancel(context.Background(), &coordpb.CancelJob{Job: "long"}); err != nil {
-		t.Error(err)
-	}
+	_, err = c2.jobs().Cancel(context.Background(), &coordpb.CancelJob{Job: "long"})
+	assert.NoError(t, err)
+
 	c2.await("long", "cancelled")
 	c2.await("waits", "cancelled")
-	if j := c2.await("other", "finished"); len(j.Evaluations) != 3 || j.Best == nil ||
-		!strings.Contains(string(j.Best.Metrics), "accuracy") {
-		t.Errorf("job %v, want 3 evaluations and the best", j)
-	}
-	_, err := c2.jobs().Cancel(context.Background(), &coordpb.CancelJob{Job: "other"})
-	if status.Code(err) != codes.FailedPrecondition || !contains(err, "finished") {
-		t.Errorf("cancel a finished job: %v", err)
-	}
+	j := c2.await("other", "finished")
+	assert.Len(t, j.Evaluations, 3)
+	require.NotNil(t, j.Best)
+	assert.Contains(t, string(j.Best.Metrics), "accuracy")
+
+	_, err = c2.jobs().Cancel(context.Background(), &coordpb.CancelJob{Job: "other"})
+	assert.Equal(t, codes.FailedPrecondition, status.Code(err), "cancel a finished job")
+	assert.Truef(t, contains(err, "finished"), "cancel a finished job: %v", err)
+
 	_, err = c2.jobs().Cancel(context.Background(), &coordpb.CancelJob{Job: "unknown"})
-	if status.Code(err) != codes.NotFound {
-		t.Errorf("cancel an unknown job: %v", err)
-	}
+	assert.Equalf(t, codes.NotFound, status.Code(err), "cancel an unknown job: %v", err)
+
 	c2.stop()
-	if o := <-c2.result; o.err != nil {
-		t.Fatalf("stopped: %v", o.err)
-	}
+	o = <-c2.result
+	require.NoError(t, o.err, "stopped")
 	for _, file := range []string{"adapter.safetensors", "final.safetensors"} {
 		a, err := os.ReadFile(filepath.Join(alone.out, file))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		b, err := os.ReadFile(filepath.Join(out, "first", file))
-		if err != nil || !bytes.Equal(a, b) {
-			t.Errorf("%s differs: %d bytes from the queue, %d from a single job (%v)", file, len(b), len(a), err)
-		}
+		require.NoErrorf(t, err, "%s differs", file)
+		assert.Equalf(t, b, a, "%s differs", file)
 	}
-	if f := readJob(t, filepath.Join(out, "long")); f.Status != "cancelled" {
-		t.Errorf("job.json of a cancelled job: %+v", f)
-	}
+	f := readJob(t, filepath.Join(out, "long"))
+	assert.Equalf(t, "cancelled", f.Status, "job.json of a cancelled job: %+v", f)
 }
 
 func TestSubmitRefuses(t *testing.T) {
 	good, err := settings().Request()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	other := settings()
 	other.Seed++
 	changed, err := other.Request()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	c := startQueue(t, 1, t.TempDir(), "")
 	c.submit("taken", settings())
 	jobs := c.jobs()
@@ -236,17 +220,16 @@ func TestSubmitRefuses(t *testing.T) {
 		"a name that is used": {"taken", changed, codes.AlreadyExists, "other settings"},
 	} {
 		_, err := jobs.Submit(context.Background(), &coordpb.SubmitJob{Name: r.job, Settings: r.settings})
-		if status.Code(err) != r.code || !contains(err, r.want) {
-			t.Errorf("%s: %v, want code %v and %q", name, err, r.code, r.want)
-		}
+		assert.Equal(t, r.code, status.Code(err), name)
+		assert.Truef(t, contains(err, r.want), "%s: %v, %q", name, err, r.want)
 	}
 	single := startCoordinator(t, settings(), 1, t.TempDir(), "")
-	if err := retryWhileUnavailable(func() error {
+	err = retryWhileUnavailable(func() error {
 		_, err := single.jobs().Submit(context.Background(), &coordpb.SubmitJob{Name: "x", Settings: good})
 		return err
-	}); status.Code(err) != codes.FailedPrecondition || !contains(err, "queue mode") {
-		t.Errorf("submitted to a coordinator of one job: %v", err)
-	}
+	})
+	assert.Equal(t, codes.FailedPrecondition, status.Code(err), "submitted to a coordinator of one job")
+	assert.Truef(t, contains(err, "queue mode"), "submitted to a coordinator of one job: %v", err)
 }
 
 // A missing model or unusable files fail only the affected job, even after a restart. Finished jobs
@@ -256,31 +239,24 @@ func TestQueuedJobFailsAlone(t *testing.T) {
 	copyOfData := func(name string) job.Settings {
 		s := settings()
 		s.Data = filepath.Join(dir, name)
-		if err := os.CopyFS(s.Data, os.DirFS(smallData)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.CopyFS(s.Data, os.DirFS(smallData)))
 		return s
 	}
 	pipe, done, long := copyOfData("pipe"), copyOfData("done"), copyOfData("long")
 	long.Epochs = 10000
 	file := filepath.Join(pipe.Data, "RTE", "train.jsonl")
-	if err := errors.Join(os.Remove(file), syscall.Mkfifo(file, 0o600)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(os.Remove(file), syscall.Mkfifo(file, 0o600)))
 	theirs := filepath.Join(out, "theirs", "job.json")
-	if err := errors.Join(
+	err := errors.Join(
 		os.WriteFile(filepath.Join(out, "blocked"), nil, 0o600),
 		os.Mkdir(filepath.Dir(theirs), 0o700),
 		os.WriteFile(theirs, []byte(`{"job_id":"another"}`), 0o600),
-	); err != nil {
-		t.Fatal(err)
-	}
+	)
+	require.NoError(t, err)
 
 	absent := settings()
 	absent.Model = filepath.Join(dir, "model")
-	if err := os.CopyFS(absent.Model, os.DirFS(tinyModel)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.CopyFS(absent.Model, os.DirFS(tinyModel)))
 
 	c := startQueue(t, 1, out, "")
 	c.startWorker("a", func(cfg *worker.Config) {
@@ -292,15 +268,15 @@ func TestQueuedJobFailsAlone(t *testing.T) {
 		}
 	})
 	request, err := settings().Request()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := retryWhileUnavailable(func() error {
+	require.NoError(t, err)
+	err = retryWhileUnavailable(func() error {
 		_, err := c.jobs().Submit(t.Context(), &coordpb.SubmitJob{Name: "State", Settings: request})
 		return err
-	}); status.Code(err) != codes.InvalidArgument || !contains(err, "reserved for the state directory") {
-		t.Errorf("a job with the name of the log's directory: %v", err)
-	}
+	})
+	assert.Equal(t, codes.InvalidArgument, status.Code(err), "a job with the name of the log's directory")
+	assert.Truef(t, contains(err, "reserved for the state directory"),
+		"a job with the name of the log's directory: %v", err)
+
 	c.submit("absent", absent)
 	c.submit("pipe", pipe)
 	c.submit("theirs", settings())
@@ -309,22 +285,21 @@ func TestQueuedJobFailsAlone(t *testing.T) {
 	c.submit("long", long)
 	c.await("pipe", "failed") // It has overtaken the blocked job.
 	list, err := c.jobs().List(t.Context(), &coordpb.ListJobs{Names: []string{"absent"}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if j := list.Jobs[0]; !strings.Contains(j.Reason, "blocked: 1 of 1 workers are incompatible") ||
-		!strings.Contains(j.Reason, "model "+absent.Model+": file does not exist") {
-		t.Errorf("a job whose model no worker has is waiting because %q", j.Reason)
-	}
-	if _, err := c.jobs().Cancel(t.Context(), &coordpb.CancelJob{Job: "absent"}); err != nil {
-		t.Fatal(err)
-	}
-	if j := c.await("pipe", "failed"); !strings.Contains(j.Reason, "train.jsonl: it is a named pipe") {
-		t.Errorf("a job whose data is a named pipe failed because %q", j.Reason)
-	}
-	if j := c.await("theirs", "failed"); !strings.Contains(j.Reason, "holds another job's outputs") {
-		t.Errorf("a job with the name of another one's outputs failed because %q", j.Reason)
-	}
+	require.NoError(t, err)
+	j := list.Jobs[0]
+	assert.Contains(t, j.Reason, "blocked: 1 of 1 workers are incompatible")
+	assert.Contains(t, j.Reason, "model "+absent.Model+": file does not exist")
+
+	_, err = c.jobs().Cancel(t.Context(), &coordpb.CancelJob{Job: "absent"})
+	require.NoError(t, err)
+	j = c.await("pipe", "failed")
+	assert.Containsf(t, j.Reason, "train.jsonl: it is a named pipe",
+		"a job whose data is a named pipe failed because %q", j.Reason)
+
+	j = c.await("theirs", "failed")
+	assert.Containsf(t, j.Reason, "holds another job's outputs",
+		"a job with the name of another one's outputs failed because %q", j.Reason)
+
 	c.await("blocked", "finished")
 	c.await("done", "finished")
 	// Outputs are written in job order.
@@ -333,36 +308,29 @@ func TestQueuedJobFailsAlone(t *testing.T) {
 		_, err := os.Stat(filepath.Join(out, "long", "metrics.jsonl"))
 		return err == nil
 	})
-	if _, err := os.Stat(filepath.Join(out, "done", "adapter")); err != nil {
-		t.Error(err)
-	}
+	_, err = os.Stat(filepath.Join(out, "done", "adapter"))
+	assert.NoError(t, err)
 
 	c.stop()
-	if o := <-c.result; o.err != nil {
-		t.Fatalf("stopped: %v", o.err)
-	}
+	o := <-c.result
+	require.NoError(t, o.err, "stopped")
 	for _, gone := range []string{done.Data, long.Data, filepath.Join(out, "done")} {
-		if err := os.RemoveAll(gone); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.RemoveAll(gone))
 	}
 	again := startQueue(t, 1, out, c.addr)
 	again.submit("next", settings())
 	again.await("next", "finished")
-	if j := again.await("long", "queued"); !strings.Contains(j.Reason, "blocked: job long: ") {
-		t.Errorf("a job whose data has vanished is waiting because %q", j.Reason)
-	}
-	if err := os.Rename(copyOfData("restored").Data, long.Data); err != nil {
-		t.Fatal(err)
-	}
+	j = again.await("long", "queued")
+	assert.Containsf(t, j.Reason, "blocked: job long: ",
+		"a job whose data has vanished is waiting because %q", j.Reason)
+	require.NoError(t, os.Rename(copyOfData("restored").Data, long.Data))
 	again.await("long", "running")
-	if _, err := os.Stat(filepath.Join(out, "done")); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("outputs that were moved away were recreated: %v", err)
-	}
+	_, err = os.Stat(filepath.Join(out, "done"))
+	assert.ErrorIs(t, err, os.ErrNotExist, "outputs that were moved away were recreated")
+
 	again.stop()
-	if o := <-again.result; o.err != nil {
-		t.Fatalf("stopped: %v", o.err)
-	}
+	o = <-again.result
+	require.NoError(t, o.err, "stopped")
 }
 
 // A queued job and a standalone job reach the same state when they are extended.
@@ -381,19 +349,18 @@ func TestExtend(t *testing.T) {
 	c.await("short", "finished")
 	for _, steps := range []int64{0, 2, 4} {
 		_, err := c.jobs().Resume(t.Context(), &coordpb.ResumeJob{Job: "short", Steps: steps})
-		if (err == nil) != (steps == 4) {
-			t.Fatalf("extend to %d steps: %v", steps, err)
-		}
+		require.Equalf(t, steps == 4, err == nil, "extend to %d steps: %v", steps, err)
 	}
-	if j := c.await("short", "finished"); j.Step != 4 || j.StateDigest != want.StateDigest.String() {
-		t.Errorf("got state %s at step %d, want %s at step 4", j.StateDigest, j.Step, want.StateDigest)
-	}
+	j := c.await("short", "finished")
+	assert.Equal(t, int64(4), j.Step)
+	assert.Equal(t, want.StateDigest.String(), j.StateDigest)
+
 	c.stop()
 	<-c.result
 
 	restarted := startCoordinatorWith(t, s, 1, out, "", func(c *coordinator.Config) { c.Overwrite = true })
 	restarted.startWorker("a", nil)
-	if got := restarted.finish(); got.Steps != 2 || got.AlreadyDone {
-		t.Errorf("overwrite: got %+v, want a new run", got)
-	}
+	got := restarted.finish()
+	assert.Equal(t, ids.Step(2), got.Steps, "overwrite")
+	assert.Falsef(t, got.AlreadyDone, "overwrite: got %+v", got)
 }

@@ -1,14 +1,14 @@
 package cluster
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -32,15 +32,11 @@ func TestReplicasAllHoldTheResult(t *testing.T) {
 	for _, file := range []string{"eval.jsonl", "final.safetensors", "job.json", "metrics.jsonl"} {
 		a := readFile(t, c.members["a"].out, file)
 		for _, id := range []string{"b", "c"} {
-			if !bytes.Equal(a, readFile(t, c.members[id].out, file)) {
-				t.Errorf("%s of replicas a and %s differ", file, id)
-			}
+			assert.Equalf(t, readFile(t, c.members[id].out, file), a, "%s of replicas a and %s differ", file, id)
 		}
 	}
 	t.Run("a replica that starts after the end has it too", func(t *testing.T) {
-		if err := os.RemoveAll(filepath.Join(c.members["b"].out, "adapter.safetensors")); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.RemoveAll(filepath.Join(c.members["b"].out, "adapter.safetensors")))
 		c.t = t
 		c.start("b", "a")
 		awaitFile(t, filepath.Join(c.members["b"].out, "adapter.safetensors"))
@@ -116,9 +112,10 @@ func TestCleanStopHandsOver(t *testing.T) {
 	c.awaitStep(id, 5)
 	c.members[id].stop()
 	var stopped *coordinator.StoppedError
-	if o := c.ended(id); !errors.As(o.err, &stopped) || stopped.Step < 5 {
-		t.Fatalf("stopped leader returns %v, want a StoppedError at step 5 or later", o.err)
-	}
+	o := c.ended(id)
+	require.ErrorAs(t, o.err, &stopped)
+	require.GreaterOrEqual(t, stopped.Step, ids.Step(5), "want a StoppedError at step 5 or later")
+
 	next := c.leads(id)
 	c.awaitStep(next, 15)
 	c.start(id)
@@ -159,9 +156,10 @@ func TestMinorityMakesNoProgress(t *testing.T) {
 	before, _ := status()
 	testutil.Eventually(t, "the leader to step down", func() bool { _, hasLeader := status(); return !hasLeader })
 	// The next step and the one in the commit window may have been replicated before the partition.
-	if after, _ := status(); after > before+2 {
-		t.Errorf("leader %s advanced from step %d to %d without a majority", now, before, after)
-	}
+	after, _ := status()
+	assert.LessOrEqualf(t, after, before+2,
+		"leader %s advanced from step %d to %d without a majority", now, before, after)
+
 	for id := range c.members {
 		c.raftNetwork.setCut(id, false)
 	}
@@ -222,9 +220,8 @@ func TestMembershipChanges(t *testing.T) {
 		return r.Add(ctx, &coordpb.AddReplica{Replica: &coordpb.Replica{Id: "d", Addr: d.raftAddr}})
 	}
 	list := c.askLeader(add)
-	if len(list.Replicas) != 4 {
-		t.Errorf("replicas after the addition: %v, want 4", list.Replicas)
-	}
+	assert.Len(t, list.Replicas, 4, "replicas after the addition")
+
 	c.awaitStep("d", 10)
 	gone := c.leads("") // the leader itself is removed
 	list = c.askLeader(func(ctx context.Context, r coordpb.ReplicasClient) (*coordpb.ReplicaList, error) {
@@ -234,15 +231,15 @@ func TestMembershipChanges(t *testing.T) {
 		}
 		return list, err
 	})
-	if len(list.Replicas) != 3 {
-		t.Errorf("replicas after the removal: %v, want 3", list.Replicas)
-	}
+	assert.Len(t, list.Replicas, 3, "replicas after the removal")
+
 	if list.Leader != gone { // It was deposed first and may never learn of its removal.
 		c.members[gone].stop()
 	}
-	if o := c.ended(gone); list.Leader == gone && !contains(o.err, "was removed") {
-		t.Errorf("removed replica ended with %v", o.err)
+	if o := c.ended(gone); list.Leader == gone {
+		assert.Truef(t, contains(o.err, "was removed"), "removed replica ended with %v", o.err)
 	}
+
 	left := []string{"d"}
 	for _, id := range []string{"a", "b", "c"} {
 		if id != gone {
@@ -263,9 +260,9 @@ func TestReplicaWithOtherSettingsIsRefused(t *testing.T) {
 	c.settings.LR, c.settings.Seed = 0.1, 7
 	c.start("c")
 	o := c.ended("c")
-	if !contains(o.err, "lr is 0.3, want 0.1", "seed is 42, want 7") {
-		t.Errorf("replica with other settings ended with %v, want an error that names lr and seed", o.err)
-	}
+	assert.Truef(t, contains(o.err, "lr is 0.3, want 0.1", "seed is 42, want 7"),
+		"replica with other settings ended with %v, want an error that names lr and seed", o.err)
+
 	c.settings = s
 	c.start("c")
 	c.finish(prompt, job, "a", "b", "c")

@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
@@ -277,9 +279,8 @@ func (c *replicaSet) startWorkers(n int, change func(*worker.Config)) (ended []<
 func (c *replicaSet) finish(prompt []byte, job outputs.JobFile, ids ...string) {
 	c.t.Helper()
 	for _, id := range ids {
-		if o := c.ended(id); o.err != nil {
-			c.t.Fatalf("replica %s: %v", id, o.err)
-		}
+		o := c.ended(id)
+		require.NoErrorf(c.t, o.err, "replica %s", id)
 		as := &cluster{t: c.t, out: c.members[id].out}
 		as.mustEqual(prompt, job)
 	}
@@ -302,9 +303,8 @@ var longOnce struct {
 func longReference(t *testing.T) ([]byte, outputs.JobFile) {
 	t.Helper()
 	longOnce.Do(func() { longOnce.prompt, longOnce.job = reference(t, longJob()) })
-	if longOnce.prompt == nil {
-		t.Fatal("the reference run has failed")
-	}
+	require.NotNil(t, longOnce.prompt, "the reference run has failed")
+
 	return longOnce.prompt, longOnce.job
 }
 

@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -60,9 +62,7 @@ func decodeLines[T any](t *testing.T, parts ...string) (list []T) {
 	t.Helper()
 	for line := range bytes.Lines(readFile(t, parts...)) {
 		var v T
-		if err := json.Unmarshal(line, &v); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, json.Unmarshal(line, &v))
 		list = append(list, v)
 	}
 	return list
@@ -99,15 +99,12 @@ func TestWatchMatchesOutputFiles(t *testing.T) {
 			}
 		}
 	})
-	if err != nil {
-		t.Fatalf("the stream ended with %v, want the end of the job", err)
-	}
+	require.NoError(t, err, "the stream ended, want the end of the job")
 
 	// The stream ends after the output files are written.
 	steps := decodeLines[outputs.StepLine](t, c.out, "metrics.jsonl")
-	if len(all.Steps) != len(steps) {
-		t.Fatalf("received %d steps, metrics.jsonl has %d", len(all.Steps), len(steps))
-	}
+	require.Len(t, all.Steps, len(steps), "metrics.jsonl")
+
 	for i, l := range steps {
 		got := all.Steps[i]
 		streamed := outputs.StepLine{
@@ -116,39 +113,36 @@ func TestWatchMatchesOutputFiles(t *testing.T) {
 			Workers: int(got.Workers), StateDigest: l.StateDigest,
 		}
 		l.Examples = nil
-		if a, b := mustJSON(t, streamed), mustJSON(t, l); a != b {
-			t.Errorf("got %s\nwant %s", a, b)
-		}
+		assert.Equal(t, mustJSON(t, l), mustJSON(t, streamed))
 	}
 	evaluations := decodeLines[outputs.EvalLine](t, c.out, "eval.jsonl")
-	if len(all.Evaluations) != len(evaluations) || len(evaluations) < 2 {
-		t.Fatalf("received %d evaluations, eval.jsonl has %d, want at least 2", len(all.Evaluations), len(evaluations))
-	}
+	require.Len(t, all.Evaluations, len(evaluations))
+	require.GreaterOrEqual(t, len(evaluations), 2)
+
 	for i, l := range evaluations {
-		if e := all.Evaluations[i]; e.Step != l.Step || e.Loss != l.Loss || e.Score != l.Score ||
-			string(e.Metrics) != string(l.Metrics) || e.Examples != l.Examples || e.Seconds != l.Seconds {
-			t.Errorf("got evaluation %v, want %+v", e, l)
-		}
+		e := all.Evaluations[i]
+		assert.Equal(t, l.Step, e.Step)
+		assert.Equal(t, l.Loss, e.Loss)
+		assert.Equal(t, l.Score, e.Score)
+		assert.Equal(t, string(l.Metrics), string(e.Metrics))
+		assert.Equal(t, l.Examples, e.Examples)
+		assert.Equal(t, l.Seconds, e.Seconds)
 	}
 	file := outputs.JobFile{}
-	if err := json.Unmarshal(readFile(t, c.out, "job.json"), &file); err != nil {
-		t.Fatal(err)
-	}
-	if j := all.Job; j.Status != file.Status || j.Step != file.Step || j.StateDigest != file.StateDigest ||
-		j.Best.Score != file.BestScore || j.Best.Step != file.AdapterStep {
-		t.Errorf("got job %v, want %+v", j, file)
-	}
+	require.NoError(t, json.Unmarshal(readFile(t, c.out, "job.json"), &file))
+	j := all.Job
+	assert.Equal(t, file.Status, j.Status)
+	assert.Equal(t, file.Step, j.Step)
+	assert.Equal(t, file.StateDigest, j.StateDigest)
+	assert.Equal(t, file.BestScore, j.Best.Score)
+	assert.Equal(t, file.AdapterStep, j.Best.Step)
+
 	readFile(t, c.out, "adapter.safetensors")
 
-	if want := "waiting for 2 workers; start one with dpt-worker --coord " + c.addr; waiting != want {
-		t.Errorf("got status %q, want %q", waiting, want)
-	}
-	if !json.Valid([]byte(spec)) {
-		t.Errorf("got settings %q, want one JSON object", spec)
-	}
-	if working == "" {
-		t.Error("no update has an active worker with its speed")
-	}
+	assert.Equal(t, "waiting for 2 workers; start one with dpt-worker --coord "+c.addr, waiting)
+	assert.Truef(t, json.Valid([]byte(spec)), "got settings %q, want one JSON object", spec)
+	assert.NotEmpty(t, working, "no update has an active worker with its speed")
+
 	// Under heavy load, a worker may disconnect and rejoin.
 	connected, started := 0, false
 	for _, e := range all.Events {
@@ -173,9 +167,7 @@ func TestWatchMatchesOutputFiles(t *testing.T) {
 func mustJSON(t *testing.T, v any) string {
 	t.Helper()
 	data, err := json.Marshal(v)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return string(data)
 }
 
@@ -187,9 +179,9 @@ func TestWatchersOfAQueue(t *testing.T) {
 	c.submit("first", settings())
 	c.submit("long", long)
 	c.submit("waits", settings())
-	if _, err := c.watch(&coordpb.WatchJob{Job: "other"}, nil); status.Code(err) != codes.NotFound {
-		t.Errorf("watch an unknown job: %v, want %v", err, codes.NotFound)
-	}
+	_, err := c.watch(&coordpb.WatchJob{Job: "other"}, nil)
+	assert.Equalf(t, codes.NotFound, status.Code(err), "watch an unknown job: %v", err)
+
 	jobs := c.jobs()
 
 	// Each concurrent watcher sees the whole job.
@@ -202,15 +194,16 @@ func TestWatchersOfAQueue(t *testing.T) {
 			look := sync.OnceFunc(looking.Done)
 			all, err := c.watch(&coordpb.WatchJob{Job: "first"}, func(*coordpb.JobUpdate) { look() })
 			look()
-			if err != nil || all.Job.GetStatus() != "finished" || len(all.Steps) != int(all.Job.TotalSteps) {
-				t.Errorf("a watcher received %d steps and %v, %v; want the whole job", len(all.Steps), all.Job, err)
+			if assert.NoError(t, err) {
+				assert.Equal(t, "finished", all.Job.GetStatus())
+				assert.Len(t, all.Steps, int(all.Job.TotalSteps))
 			}
 		})
 	}
 	looking.Wait()
-	if used := memoryInUse(); used > before+most {
-		t.Errorf("%d watchers take %d bytes, want at most %d", watchers, used-before, most)
-	}
+	used := memoryInUse()
+	assert.LessOrEqualf(t, used, before+most, "%d watchers take %d bytes, want at most %d", watchers, used-before, most)
+
 	c.startWorker("a", nil)
 	watching.Wait()
 	c.checkFiles("first")
@@ -219,35 +212,39 @@ func TestWatchersOfAQueue(t *testing.T) {
 	all, err := c.watch(&coordpb.WatchJob{Job: "long", AfterStep: 5, IntervalMs: 50}, func(u *coordpb.JobUpdate) {
 		if u.Job.GetStatus() == "running" && u.Job.Step > 20 && !cancelled {
 			cancelled = true
-			if _, err := c.readJobFile("long", "job.json", 0); status.Code(err) != codes.Aborted {
-				t.Errorf("a file of a job that runs: %v, want %v", err, codes.Aborted)
-			}
+			_, err := c.readJobFile("long", "job.json", 0)
+			assert.Equalf(t, codes.Aborted, status.Code(err), "a file of a job that runs: %v", err)
+
 			for _, name := range []string{"waits", "long"} {
 				// The second watch starts after the job has ended.
 				_, _ = jobs.Cancel(context.Background(), &coordpb.CancelJob{Job: name})
 			}
 		}
 	})
-	if err != nil || all.Job.GetStatus() != "cancelled" || all.Steps[0].Step != 6 {
-		t.Errorf("watch a job that is cancelled: %v, %v, steps from %v", err, all.Job, all.Steps[0])
-	}
+	require.NoError(t, err, "watch a job that is cancelled")
+	assert.Equal(t, "cancelled", all.Job.GetStatus(), "watch a job that is cancelled")
+	assert.Equal(t, int64(6), all.Steps[0].Step, "watch a job that is cancelled")
+
 	all, err = c.watch(&coordpb.WatchJob{Job: "waits"}, nil)
-	if err != nil || all.Job.GetStatus() != "cancelled" || len(all.Steps) > 0 {
-		t.Errorf("watch a job that never ran: %v, %v", err, all)
-	}
+	require.NoError(t, err, "watch a job that never ran")
+	assert.Equal(t, "cancelled", all.Job.GetStatus(), "watch a job that never ran")
+	assert.Empty(t, all.Steps, "watch a job that never ran")
 
 	part, err := jobs.Steps(context.Background(), &coordpb.ListSteps{Job: "long", After: 2, Through: 12, Points: 5})
 	n := len(part.GetSteps())
-	if err != nil || n < 3 || n > 5 || part.Steps[0].Step != 3 || part.Steps[n-1].Step != 12 {
-		t.Errorf("steps 3 to 12 on 5 points: %v, %v", part, err)
-	}
-	if entries, err := filepath.Glob(filepath.Join(c.out, "waits")); err != nil || len(entries) > 0 {
-		t.Errorf("a job that never ran has %v, %v", entries, err)
-	}
+	require.NoError(t, err, "steps 3 to 12 on 5 points")
+	require.GreaterOrEqual(t, n, 3, "steps 3 to 12 on 5 points")
+	require.LessOrEqual(t, n, 5, "steps 3 to 12 on 5 points")
+	assert.Equal(t, int64(3), part.Steps[0].Step, "steps 3 to 12 on 5 points")
+	assert.Equal(t, int64(12), part.Steps[n-1].Step, "steps 3 to 12 on 5 points")
+
+	entries, err := filepath.Glob(filepath.Join(c.out, "waits"))
+	require.NoError(t, err)
+	assert.Empty(t, entries)
+
 	c.stop()
-	if o := <-c.result; o.err != nil {
-		t.Error(o.err)
-	}
+	o := <-c.result
+	assert.NoError(t, o.err)
 }
 
 // checkFiles downloads the files of an ended job and compares them with the coordinator's.
@@ -263,27 +260,25 @@ func (c *cluster) checkFiles(name string) {
 		}
 		seen[f.Path] = true
 		want := readFile(c.t, dir, filepath.FromSlash(f.Path))
-		if sum := sha256.Sum256(want); f.Size != int64(len(want)) || !bytes.Equal(f.Sha256, sum[:]) {
-			c.t.Errorf("%s has %d bytes with digest %x, want %d with %x", f.Path, f.Size, f.Sha256, len(want), sum)
+		sum := sha256.Sum256(want)
+		if assert.Equal(c.t, int64(len(want)), f.Size, f.Path) {
+			assert.Equal(c.t, sum[:], f.Sha256, f.Path)
 		}
+
 		offset := f.Size / 2
 		got, err := c.readJobFile(name, f.Path, offset)
-		if err != nil || !bytes.Equal(got, want[offset:]) {
-			c.t.Errorf("%s from byte %d on: %d bytes, %v; want %d", f.Path, offset, len(got), err, f.Size-offset)
+		if assert.NoErrorf(c.t, err, "from byte %d", offset) {
+			assert.Equalf(c.t, want[offset:], got, "from byte %d", offset)
 		}
 	}
-	if !errors.Is(err, io.EOF) {
-		c.t.Errorf("the list of files ended with %v", err)
-	}
+	assert.ErrorIs(c.t, err, io.EOF, "the list of files ended")
+
 	for _, want := range []string{"adapter.safetensors", "adapter/adapter_config.json", "metrics.jsonl", "job.json"} {
-		if !seen[want] {
-			c.t.Errorf("found files %v, want %s among them", seen, want)
-		}
+		assert.Truef(c.t, seen[want], "found files %v, want %s among them", seen, want)
 	}
 	for _, path := range []string{"other", "../first/job.json", "/etc/passwd", "adapter", ""} {
-		if _, err := c.readJobFile(name, path, 0); status.Code(err) != codes.NotFound {
-			c.t.Errorf("read %q: %v, want %v", path, err, codes.NotFound)
-		}
+		_, err := c.readJobFile(name, path, 0)
+		assert.Equalf(c.t, codes.NotFound, status.Code(err), "read %q: %v", path, err)
 	}
 }
 
@@ -333,16 +328,17 @@ func TestEveryReplicaShowsTheJob(t *testing.T) {
 							job = u.Job
 						}
 						for _, l := range u.Steps {
-							if step++; l.Step != step {
-								t.Errorf("replica %s shows step %d, want %d", id, l.Step, step)
-							}
+							step++
+							assert.Equalf(t, step, l.Step, "replica %s shows step %d", id, l.Step)
 						}
 					}
 					return err
 				})
 				// A follower may exit before the leader's stream is complete.
-				if job == nil || step < 1 || !errors.Is(err, io.EOF) && status.Code(err) != codes.Canceled {
-					t.Errorf("replica %s shows %d steps of job %v, and then %v", id, step, job, err)
+				assert.NotNilf(t, job, "replica %s", id)
+				assert.GreaterOrEqualf(t, step, int64(1), "replica %s", id)
+				if !errors.Is(err, io.EOF) {
+					assert.Equalf(t, codes.Canceled, status.Code(err), "replica %s", id)
 				}
 			})
 		}
@@ -350,9 +346,8 @@ func TestEveryReplicaShowsTheJob(t *testing.T) {
 	c.start("a", "b", "c")
 	c.startWorkers(2, nil)
 	for _, id := range []string{"a", "b", "c"} {
-		if o := c.ended(id); o.err != nil {
-			t.Errorf("replica %s: %v", id, o.err)
-		}
+		o := c.ended(id)
+		assert.NoErrorf(t, o.err, "replica %s", id)
 	}
 }
 
@@ -383,7 +378,8 @@ func TestProgressBetweenCommits(t *testing.T) {
 			t.Errorf("got %v, want no committed step, and the loss and the estimate of step 3", j)
 		}
 	})
-	if err != nil || all.Job.Progress() != 80 || all.Job.Computed != nil || all.Steps[79].Generation != 1 {
-		t.Errorf("got %v, %v; want 80 steps committed by the first generation", all.Job, err)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, int64(80), all.Job.Progress())
+	require.Nil(t, all.Job.Computed)
+	assert.Equal(t, uint64(1), all.Steps[79].Generation, "want 80 steps committed by the first generation")
 }

@@ -5,6 +5,9 @@ import (
 	"io"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
@@ -16,7 +19,7 @@ func openSession(t *testing.T, addr string) (
 	t.Helper()
 	conn := dial(t, addr)
 	t.Cleanup(func() { conn.Close() })
-	if err := retryWhileUnavailable(func() (err error) {
+	err := retryWhileUnavailable(func() (err error) {
 		stream, err = coordpb.NewCoordinatorClient(conn).Session(context.Background())
 		if err != nil {
 			return err
@@ -33,9 +36,8 @@ func openSession(t *testing.T, addr string) (
 		}
 		first, err = stream.Recv()
 		return err
-	}); err != nil {
-		t.Fatal(err)
-	}
+	})
+	require.NoError(t, err)
 	return stream, first
 }
 
@@ -43,12 +45,13 @@ func openSession(t *testing.T, addr string) (
 func TestFirstResponseHasHeartbeatSettings(t *testing.T) {
 	job := startCoordinator(t, settings(), 1, t.TempDir(), "")
 	_, m := openSession(t, job.addr)
-	if w := m.GetWelcome(); w.GetHeartbeatIntervalMs() != 1000 || w.GetHeartbeatTimeoutMs() != 5000 {
-		t.Errorf("first answer %v, want a welcome with heartbeats of 1000 and 5000 ms", m)
-	}
+	w := m.GetWelcome()
+	assert.Equalf(t, int64(1000), w.GetHeartbeatIntervalMs(), "first answer %v", m)
+	assert.Equalf(t, int64(5000), w.GetHeartbeatTimeoutMs(), "first answer %v", m)
+
 	queue := startQueue(t, 1, t.TempDir(), "")
 	_, m = openSession(t, queue.addr)
-	if i := m.GetIdle(); i.GetHeartbeatIntervalMs() != 1000 || i.GetHeartbeatTimeoutMs() != 5000 {
-		t.Errorf("first answer %v, want an idle with heartbeats of 1000 and 5000 ms", m)
-	}
+	i := m.GetIdle()
+	assert.Equalf(t, int64(1000), i.GetHeartbeatIntervalMs(), "first answer %v", m)
+	assert.Equalf(t, int64(5000), i.GetHeartbeatTimeoutMs(), "first answer %v", m)
 }

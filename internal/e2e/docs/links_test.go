@@ -11,6 +11,9 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 var rootDir = flag.String("root", "../../..", "check the documents in `dir`, such as an unpacked release")
@@ -55,9 +58,9 @@ func TestBrokenLinksAreFound(t *testing.T) {
 		"dir/b.md": {Data: []byte(`[x](../a.md#the-fast-recipe) [x](a.md) [x](../a.md#slow) <img src="c.png">`)},
 	}
 	got, err := brokenLinks(root, "dir/b.md")
-	if want := []string{"a.md", "../a.md#slow", "c.png"}; err != nil || !slices.Equal(got, want) {
-		t.Errorf("got %q (%v), want %q", got, err, want)
-	}
+	want := []string{"a.md", "../a.md#slow", "c.png"}
+	require.NoError(t, err)
+	assert.Equal(t, want, got)
 }
 
 func TestLinks(t *testing.T) {
@@ -72,12 +75,9 @@ func TestLinks(t *testing.T) {
 			return nil
 		}
 		broken, err := brokenLinks(root, name)
-		if len(broken) > 0 {
-			t.Errorf("%s has broken links: %q", name, broken)
-		}
+		assert.Emptyf(t, broken, "%s has broken links", name)
+
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 }

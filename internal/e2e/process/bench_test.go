@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
@@ -55,16 +57,11 @@ func runRouter(t *testing.T) {
 			namespaces = append(namespaces, filepath.Join(thread, "ns", "net"))
 			done <- err
 		}
-		if err := <-done; err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, <-done)
 	}
-	if err := json.NewEncoder(os.Stdout).Encode(namespaces); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := io.Copy(io.Discard, os.Stdin); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.NewEncoder(os.Stdout).Encode(namespaces))
+	_, err := io.Copy(io.Discard, os.Stdin)
+	require.NoError(t, err)
 }
 
 // runDelayedWorker runs a worker with mutual TLS and a delayedBackbone.
@@ -72,13 +69,9 @@ func runDelayedWorker(t *testing.T) {
 	stem := filepath.Join(*benchCerts, *benchHost)
 	files := auth.Files{Cert: stem + ".pem", Key: stem + "-key.pem", CA: filepath.Join(*benchCerts, "ca.pem")}
 	secure, err := auth.Open(auth.Config{Files: files, Logger: slog.Default()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	listener, err := net.Listen("tcp", net.JoinHostPort(*benchHost, "0"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	err = worker.Run(t.Context(), worker.Config{
 		Coordinators: strings.Split(*benchCoord, ","),
 		Listener:     listener,
@@ -94,9 +87,7 @@ func runDelayedWorker(t *testing.T) {
 			return delayedBackbone{b, *benchDelay}, err
 		},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 }
 
 // delayedBackbone replaces T5's forward and backward passes with a fixed delay per micro-batch.

@@ -16,6 +16,9 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // chaosWindow is the coordinators' --commit-window.
@@ -103,10 +106,9 @@ func (w *watch) Write(p []byte) (int, error) {
 			}
 		case "generation joined":
 			c.redone[line.Generation] = max(c.redone[line.Generation], line.Redone)
-			if line.Redone > chaosWindow+1 {
-				c.t.Errorf("%s does %d steps again in generation %d, want at most the window's %d and one in flight",
-					w.name, line.Redone, line.Generation, chaosWindow)
-			}
+			assert.LessOrEqualf(c.t, line.Redone, chaosWindow+1,
+				"%s does %d steps again in generation %d, want at most the window's %d and one in flight", w.name,
+				line.Redone, line.Generation, chaosWindow)
 		}
 	}
 }
@@ -120,9 +122,7 @@ func (c *chaos) start(v *victim) {
 		killWithParent(v.cmd)
 		start = func() error { return v.host.start(v.cmd) }
 	}
-	if err := start(); err != nil {
-		c.t.Fatal(err)
-	}
+	require.NoError(c.t, start())
 	v.gone, v.stopped = make(chan struct{}), false
 	go func(cmd *exec.Cmd, gone chan struct{}) { _ = cmd.Wait(); close(gone) }(v.cmd, v.gone)
 }

@@ -14,6 +14,9 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -50,9 +53,7 @@ func TestChaos(t *testing.T) {
 		c.kinds = slices.Concat(c.signals(), c.partitions())
 	}
 	only, err := regexp.Compile(*chaosOnly)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	c.kinds = slices.DeleteFunc(c.kinds, func(e event) bool { return !only.MatchString(e.name) })
 	if len(c.kinds) == 0 {
 		t.Fatalf("-chaos.only %s matches no kind of event", *chaosOnly)
@@ -160,17 +161,15 @@ func (c *chaos) checkOutputs(id string) {
 	if code := v.cmd.ProcessState.ExitCode(); code != 0 {
 		c.fatal("coordinator %s ended with exit code %d", id, code)
 	}
-	if !bytes.Equal(c.reference, testutil.ReadFile(c.t, c.dir, id, "adapter.safetensors")) {
-		c.t.Errorf("adapter.safetensors of replica %s differs from the reference run's", id)
-	}
+	assert.Equalf(c.t, testutil.ReadFile(c.t, c.dir, id, "adapter.safetensors"), c.reference,
+		"adapter.safetensors of replica %s differs from the reference run's", id)
+
 	got := stepDigests(c.t, filepath.Join(c.dir, id))
-	if len(got) != c.steps {
-		c.t.Errorf("replica %s has %d steps in metrics.jsonl, want %d", id, len(got), c.steps)
-	}
+	assert.Lenf(c.t, got, c.steps, "replica %s has %d steps in metrics.jsonl", id, len(got))
+
 	for step, d := range got {
-		if d != c.digests[step] {
-			c.t.Fatalf("replica %s: state after step %d is %s, the reference run's %s", id, step, d, c.digests[step])
-		}
+		require.Equalf(c.t, c.digests[step], d,
+			"replica %s: state after step %d is %s, the reference run's", id, step, d)
 	}
 }
 
@@ -190,9 +189,7 @@ func stepLines(t *testing.T, out string) (lines []stepLine) {
 	t.Helper()
 	for line := range bytes.Lines(testutil.ReadFile(t, out, "metrics.jsonl")) {
 		var l stepLine
-		if err := json.Unmarshal(line, &l); err != nil {
-			t.Fatalf("%s: %v", out, err)
-		}
+		require.NoError(t, json.Unmarshal(line, &l), out)
 		lines = append(lines, l)
 	}
 	return lines
@@ -203,9 +200,8 @@ func stepDigests(t *testing.T, out string) map[int64]string {
 	t.Helper()
 	m := map[int64]string{}
 	for _, l := range stepLines(t, out) {
-		if m[l.Step] != "" {
-			t.Fatalf("%s: step %d twice", out, l.Step)
-		}
+		require.Emptyf(t, m[l.Step], "%s: step %d twice", out, l.Step)
+
 		m[l.Step] = l.Digest
 	}
 	return m

@@ -3,10 +3,10 @@
 package process
 
 import (
-	"bytes"
 	"path/filepath"
-	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/engine/cuda/emulated"
@@ -24,13 +24,9 @@ func TestGPUJob(t *testing.T) {
 		p := start(t, "dpt-coord", smallJob(out, "--local", "--gpus", gpus, "--dtype", "bf16", "--steps", "5")...)
 		p.mustEnd(0)
 		prompts = append(prompts, testutil.ReadFile(t, out, "adapter.safetensors"))
-		if log := p.stderr.String(); !strings.Contains(log, "cuda/bf16/Emulated GPU") {
-			t.Errorf("the log does not name the GPU:\n%s", log)
-		}
+		assert.Contains(t, p.stderr.String(), "cuda/bf16/Emulated GPU", "the log does not name the GPU")
 	}
-	if !bytes.Equal(prompts[0], prompts[1]) {
-		t.Error("the prompt of two GPUs differs from that of one")
-	}
+	assert.Equal(t, prompts[1], prompts[0], "the prompt of two GPUs differs from that of one")
 }
 
 // Without a driver, the programs use the CPU, and a worker that asks for a GPU names what is
@@ -41,14 +37,11 @@ func TestGPUWithoutDriver(t *testing.T) {
 	cpu := start(t, "dpt-worker", "--coord", workerAddrOf(t, coord))
 	cpu.mustEnd(0)
 	coord.mustEnd(0)
-	if want := "(auto: no NVIDIA driver)"; !strings.Contains(cpu.stderr.String(), want) {
-		t.Errorf("got %q, want %q", cpu.stderr.String(), want)
-	}
+	assert.Contains(t, cpu.stderr.String(), "(auto: no NVIDIA driver)")
+
 	w := start(t, "dpt-worker", "--gpu", "0")
 	w.mustEnd(1)
-	if want := "found no NVIDIA driver"; !strings.Contains(w.stderr.String(), want) {
-		t.Errorf("got %q, want %q", w.stderr.String(), want)
-	}
+	assert.Contains(t, w.stderr.String(), "found no NVIDIA driver")
 }
 
 // A worker with an invalid GPU index lists the available GPUs and exits.
@@ -56,9 +49,7 @@ func TestGPUMissing(t *testing.T) {
 	emulated.Use(t, emulated.Setting{Name: emulated.Devices, Value: "2"})
 	w := start(t, "dpt-worker", "--gpu", "3")
 	w.mustEnd(1)
-	if want := "GPU 3: this machine has 2 GPUs"; !strings.Contains(w.stderr.String(), want) {
-		t.Errorf("got %q, want %q", w.stderr.String(), want)
-	}
+	assert.Contains(t, w.stderr.String(), "GPU 3: this machine has 2 GPUs")
 }
 
 // An unusable GPU is reported at startup, before the worker waits for a coordinator.
@@ -66,9 +57,7 @@ func TestGPUUnsupportedDType(t *testing.T) {
 	emulated.Use(t, emulated.Setting{Name: emulated.Capability, Value: "75"})
 	w := start(t, "dpt-worker", "--gpu", "0", "--dtype", "bf16")
 	w.mustEnd(1)
-	if want := "use dtype f32"; !strings.Contains(w.stderr.String(), want) {
-		t.Errorf("got %q, want %q", w.stderr.String(), want)
-	}
+	assert.Contains(t, w.stderr.String(), "use dtype f32")
 }
 
 // A faulty kernel fails the job with the name of its op, and the model's files are not blamed.
@@ -76,8 +65,7 @@ func TestGPUFaultyKernel(t *testing.T) {
 	emulated.Use(t, emulated.Setting{Name: emulated.DisabledKernel, Value: "attention_keys_f32_64"})
 	p := start(t, "dpt-coord", smallJob(filepath.Join(t.TempDir(), "run"), "--local", "--gpus", "1")...)
 	p.mustEnd(1)
-	if log := p.stderr.String(); !strings.Contains(log, "AttentionBackward differs from the CPU") ||
-		strings.Contains(log, "downloading") {
-		t.Errorf("want the failed op and no download in the log:\n%s", log)
-	}
+	log := p.stderr.String()
+	assert.Contains(t, log, "AttentionBackward differs from the CPU")
+	assert.NotContains(t, log, "downloading", "want the failed op and no download in the log")
 }

@@ -16,6 +16,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/dataset/mini"
 	"github.com/dptune/dpt/internal/testutil"
@@ -29,16 +32,12 @@ import (
 func TestTrainFromHub(t *testing.T) {
 	t.Parallel()
 	weights, err := checkpoint.Open(filepath.Join(tinyModel, "model.safetensors"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer weights.Close()
 	var tensors []checkpoint.Tensor
 	for _, name := range weights.Names() {
 		tensor, err := weights.Tensor(name)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		tensors = append(tensors, tensor)
 	}
 	half := len(tensors) / 2
@@ -60,12 +59,10 @@ func TestTrainFromHub(t *testing.T) {
 		startIn(t, env, "dpt", args...).mustEnd(0)
 		// The adapter records the name of its base model. Everything else must be identical.
 		a, err := adapter.Read(filepath.Join(out, "adapter.safetensors"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got, _, _ := strings.Cut(a.Metadata["base_model"], "@"); got != model {
-			t.Errorf("got base model %q, want %q", got, model)
-		}
+		require.NoError(t, err)
+		got, _, _ := strings.Cut(a.Metadata["base_model"], "@")
+		assert.Equal(t, model, got)
+
 		delete(a.Metadata, "base_model")
 		return fmt.Appendf(nil, "%v", a)
 	}
@@ -90,25 +87,22 @@ func TestTrainFromHub(t *testing.T) {
 				panic(http.ErrAbortHandler)
 			}
 			env := []string{"HF_HOME=" + t.TempDir(), "HF_ENDPOINT=" + h.URL}
-			if !bytes.Equal(train(t, "o/n", form, env...), want) {
-				t.Error("training by hub name and by directory produced different prompts")
-			}
+			assert.Equal(t, want, train(t, "o/n", form, env...),
+				"training by hub name and by directory produced different prompts")
+
 			all, n := h.Since(0)
 			resumed := slices.DeleteFunc(slices.Clone(all), func(r string) bool {
 				return strings.Contains(r, "/resolve/") || !strings.Contains(r, " bytes=")
 			})
-			if len(cut) == 0 || len(resumed) != len(cut) {
-				t.Errorf("%d downloads were interrupted, and %q resumed them", len(cut), resumed)
-			}
+			assert.NotEmpty(t, cut)
+			assert.Len(t, resumed, len(cut))
 
 			again := train(t, "o/n", form+"-offline", append(env, "HF_HUB_OFFLINE=1")...)
-			if !bytes.Equal(again, want) {
-				t.Error("offline, the cached model produced a different prompt")
-			}
+			assert.Equal(t, want, again, "offline, the cached model produced a different prompt")
+
 			train(t, "o/n", form+"-again", env...)
-			if more, _ := h.Since(n); len(more) > 0 {
-				t.Errorf("later runs requested %q, want no requests", more)
-			}
+			more, _ := h.Since(n)
+			assert.Empty(t, more, "later runs requested, want no requests")
 		})
 	}
 }
@@ -121,9 +115,7 @@ func TestSweepFromHub(t *testing.T) {
 		files[name] = testutil.ReadFile(t, tinyModel, name)
 	}
 	data, out := filepath.Join(t.TempDir(), "data"), t.TempDir()
-	if err := os.CopyFS(data, testutil.HeadSplits(mini.FS(), 4, 1, 1)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.CopyFS(data, testutil.HeadSplits(mini.FS(), 4, 1, 1)))
 	p := startIn(t, []string{"HF_HOME=" + t.TempDir(), "HF_ENDPOINT=" + hubtest.New(t, files).URL}, "dpt",
 		"sweep", "--preset", "custom", "--models", "o/n", "--data", data, "--tasks", "cb", "--seeds", "1",
 		"--prompt-lengths", "3", "--bottlenecks", "2", "--steps", "1", "--max-source-length", "24",
@@ -131,25 +123,19 @@ func TestSweepFromHub(t *testing.T) {
 	p.mustEnd(0)
 	results, err := sweep.Read(out)
 	want := regexp.MustCompile(`^n_[0-9a-f]{7}-cb-dpt-c3-b2-seed1$`)
-	if err != nil || len(results) != 1 || !want.MatchString(results[0].Key) {
-		t.Errorf("got results %+v, %v, want one with a key like %s", results, err, want)
-	}
-	if log := p.stderr.String(); strings.Contains(log, "no coordinator available") {
-		t.Errorf("the sweep printed %q", log)
-	}
+	require.NoError(t, err)
+	require.Len(t, results, 1)
+	assert.Regexp(t, want, results[0].Key)
+	assert.NotContains(t, p.stderr.String(), "no coordinator available", "the sweep printed")
 }
 
 // safetensors encodes tensors in the safetensors format.
 func safetensors(t *testing.T, tensors []checkpoint.Tensor) []byte {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "file")
-	if err := checkpoint.Write(path, tensors, map[string]string{"format": "pt"}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, checkpoint.Write(path, tensors, map[string]string{"format": "pt"}))
 	data, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return data
 }
 
@@ -162,9 +148,7 @@ func shardIndex(t *testing.T, shards ...[]checkpoint.Tensor) []byte {
 		}
 	}
 	index, err := json.Marshal(map[string]any{"weight_map": files})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return index
 }
 
@@ -201,12 +185,8 @@ func torchSave(t *testing.T, tensors []checkpoint.Tensor) []byte {
 		if err == nil {
 			_, err = io.Copy(part, parts[name])
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 	}
-	if err := w.Close(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, w.Close())
 	return file.Bytes()
 }

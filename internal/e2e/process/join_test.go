@@ -1,7 +1,6 @@
 package process
 
 import (
-	"bytes"
 	"fmt"
 	"net"
 	"os"
@@ -9,6 +8,9 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/internal/testutil"
 )
@@ -18,9 +20,9 @@ var joinCommand = regexp.MustCompile(`(?m)^ *dpt-worker --coord (\S+) --token (\
 // awaitJoinCommand returns the addresses and the token in the command that a coordinator prints.
 func awaitJoinCommand(t *testing.T, coord *process) (addrs, token string) {
 	t.Helper()
-	if !coord.stderr.Await("To add a worker") {
-		t.Fatalf("the coordinator printed no worker command:\n%s", coord.stderr.String())
-	}
+	require.Truef(t, coord.stderr.Await("To add a worker"),
+		"the coordinator printed no worker command:\n%s", coord.stderr.String())
+
 	m := joinCommand.FindStringSubmatch(coord.stderr.String())
 	return m[1], m[2]
 }
@@ -56,22 +58,20 @@ func TestJoinSurvivesFailover(t *testing.T) {
 	revoked := strings.TrimSpace(dpt("token", "create", "--token-only"))
 	dpt("token", "revoke", revoked)
 	first := startIn(t, append(remote, "DPT_TOKEN="+token), "dpt-worker", "--coord", all, "--log-level", "debug")
-	if !first.stderr.Await("received a worker certificate") {
-		t.Fatalf("the worker did not join:\n%s", first.stderr.String())
-	}
+	require.Truef(t, first.stderr.Await("received a worker certificate"),
+		"the worker did not join:\n%s", first.stderr.String())
+
 	status := dpt("status")
 
 	leader := int(regexp.MustCompile(`(?m)^(\d)\t\S+\tleader`).FindStringSubmatch(dpt("coord", "list"))[1][0] - '0')
 	killed := replicas[leader]
-	if err := killed.Process.Kill(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, killed.Process.Kill())
 	killed.wait()
 	rejected := startIn(t, remote, "dpt-worker", "--coord", all, "--token", revoked)
 	rejected.mustEnd(3)
-	if got := rejected.stderr.String(); !strings.Contains(got, "was revoked") {
-		t.Errorf("a worker with a revoked token printed %q", got)
-	}
+	got := rejected.stderr.String()
+	assert.Containsf(t, got, "was revoked", "a worker with a revoked token printed %q", got)
+
 	replicas[leader] = replica(leader)
 	awaitJoinCommand(t, replicas[leader])
 	file := filepath.Join(t.TempDir(), "token")
@@ -80,25 +80,22 @@ func TestJoinSurvivesFailover(t *testing.T) {
 	for _, p := range append(replicas, first, second, alone) {
 		p.mustEnd(0)
 	}
-	if !bytes.Equal(testutil.ReadFile(t, dir, "0/adapter.safetensors"),
-		testutil.ReadFile(t, dir, "alone/adapter.safetensors")) {
-		t.Error("the adapter differs from that of a local run")
-	}
+	assert.Equal(t, testutil.ReadFile(t, dir, "alone/adapter.safetensors"),
+		testutil.ReadFile(t, dir, "0/adapter.safetensors"), "the adapter differs from that of a local run")
 
 	secret, seen := strings.Split(token, ".")[2], 0
 	for _, p := range append(replicas, killed, first, second) {
 		seen += strings.Count(p.stdout.String()+p.stderr.String(), secret)
 	}
-	if seen != 1 || strings.Contains(status, secret) {
-		t.Errorf("the processes printed the token %d times, want once; the status is:\n%s", seen, status)
-	}
+	assert.Equal(t, 1, seen)
+	assert.NotContains(t, status, secret)
+
 	err := filepath.WalkDir(dir, func(path string, d os.DirEntry, err error) error {
-		if err == nil && !d.IsDir() && bytes.Contains(testutil.ReadFile(t, path), []byte(secret)) {
-			t.Errorf("%s contains the token", path)
+		if err == nil && !d.IsDir() {
+			assert.NotContainsf(t, string(testutil.ReadFile(t, path)), secret, "%s contains the token", path)
 		}
+
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 }

@@ -6,6 +6,9 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/mini"
 	"github.com/dptune/dpt/internal/testutil"
@@ -21,9 +24,7 @@ func TestPromptLearns(t *testing.T) {
 	const want = 98
 	dir := t.TempDir()
 	data, out := filepath.Join(dir, "data"), filepath.Join(dir, "out")
-	if err := os.CopyFS(data, testutil.HeadSplits(mini.FS(), 512, 96, 1)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.CopyFS(data, testutil.HeadSplits(mini.FS(), 512, 96, 1)))
 	job := start(t, "dpt", "train", "--nodes", "2", "--data", data, "--task", "cb", "--out", out,
 		"--prompt-length", "20", "--steps", "40", "--batch-size", "4", "--micro-batch", "2", "--max-target-length", "8",
 		"--eval-every", "40", "--seed", "1", "--log-format", "json")
@@ -34,30 +35,19 @@ func TestPromptLearns(t *testing.T) {
 		EvalAfter    json.RawMessage `json:"eval_after"`
 		EvalMajority dataset.Metrics `json:"eval_majority"`
 	}
-	if err := json.Unmarshal([]byte(job.stdout.String()), &sum); err != nil {
-		t.Fatalf("the summary: %v: %s", err, job.stdout.String())
-	}
+	require.NoErrorf(t, json.Unmarshal([]byte(job.stdout.String()), &sum), "the summary: %s", job.stdout.String())
 	accuracy := func(raw json.RawMessage) float64 {
 		var m dataset.Metrics
-		if err := json.Unmarshal(raw, &m); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, json.Unmarshal(raw, &m))
 		v, ok := m.Get("accuracy")
-		if !ok {
-			t.Fatalf("an evaluation has metrics %s, want accuracy", raw)
-		}
+		require.Truef(t, ok, "an evaluation has metrics %s, want accuracy", raw)
+
 		return v
 	}
 	before, after := accuracy(sum.EvalBefore), accuracy(sum.EvalAfter)
 	t.Logf("accuracy %.2f before, %.2f after %d steps; a constant answer: %v",
 		before, after, sum.Steps, sum.EvalMajority)
-	if majority := sum.EvalMajority.Primary(); majority > 40 {
-		t.Errorf("a constant answer scores %.2f, want about 33: the labels are not balanced", majority)
-	}
-	if before > want-10 {
-		t.Errorf("accuracy %.2f before training, want at most %d: nothing is left to learn", before, want-10)
-	}
-	if after < want {
-		t.Errorf("accuracy %.2f after %d steps, want at least %d", after, sum.Steps, want)
-	}
+	assert.LessOrEqual(t, sum.EvalMajority.Primary(), 40.0, "a constant answer scores: the labels are not balanced")
+	assert.LessOrEqualf(t, before, float64(want-10), "accuracy %.2f before training: nothing is left to learn", before)
+	assert.GreaterOrEqualf(t, after, float64(want), "accuracy %.2f after %d steps", after, sum.Steps)
 }

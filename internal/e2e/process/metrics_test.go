@@ -12,6 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/outputs/tensorboard"
 	"github.com/dptune/dpt/internal/testutil"
@@ -21,9 +24,8 @@ import (
 func httpAddrOf(t *testing.T, p *process) string {
 	t.Helper()
 	line := regexp.MustCompile(`address=(http://\S+)`)
-	if !p.stderr.Await("serving health, readiness and metrics") {
-		t.Fatalf("no HTTP port: %s", p.stderr.String())
-	}
+	require.Truef(t, p.stderr.Await("serving health, readiness and metrics"), "no HTTP port: %s", p.stderr.String())
+
 	return line.FindStringSubmatch(p.stderr.String())[1]
 }
 
@@ -31,20 +33,15 @@ func httpAddrOf(t *testing.T, p *process) string {
 func scrape(t *testing.T, addr string) map[string]float64 {
 	t.Helper()
 	r, err := http.Get(addr + "/metrics")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer r.Body.Close()
 	text, err := io.ReadAll(r.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	samples := map[string]float64{}
 	for line := range strings.Lines(string(text)) {
 		if i := strings.LastIndexByte(strings.TrimSpace(line), ' '); i > 0 && line[0] != '#' {
-			if samples[line[:i]], err = strconv.ParseFloat(strings.TrimSpace(line[i:]), 64); err != nil {
-				t.Fatal(err)
-			}
+			samples[line[:i]], err = strconv.ParseFloat(strings.TrimSpace(line[i:]), 64)
+			require.NoError(t, err)
 		}
 	}
 	return samples
@@ -55,9 +52,7 @@ func allLines[T any](t *testing.T, path ...string) (list []T) {
 	t.Helper()
 	for line := range bytes.Lines(testutil.ReadFile(t, path...)) {
 		var v T
-		if err := json.Unmarshal(line, &v); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, json.Unmarshal(line, &v))
 		list = append(list, v)
 	}
 	return list
@@ -68,39 +63,35 @@ func expectOnDashboard(t *testing.T, addr, job string, page map[string]float64, 
 	t.Helper()
 	fetch := func(path string) string {
 		r, err := http.Get(addr + path)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		defer r.Body.Close()
 		text, err := io.ReadAll(r.Body)
-		if err != nil || r.StatusCode != http.StatusOK {
-			t.Fatalf("%s: %s, %v: %s", path, r.Status, err, text)
-		}
+		require.NoErrorf(t, err, "%s: %s", path, text)
+		require.Equalf(t, http.StatusOK, r.StatusCode, "%s: %s: %s", path, r.Status, text)
+
 		return string(text)
 	}
 	text := fetch("/?job=" + job)
 	for id, want := range page {
 		_, after, _ := strings.Cut(text, `id="`+id+`" value="`)
 		value, _, _ := strings.Cut(after, `"`)
-		if got, err := strconv.ParseFloat(value, 64); err != nil || got != want {
-			t.Errorf("the dashboard's %s is %q, want %v", id, value, want)
-		}
+		got, err := strconv.ParseFloat(value, 64)
+		require.NoErrorf(t, err, "the dashboard's %s is %q", id, value)
+		assert.Equalf(t, want, got, "the dashboard's %s is %q", id, value)
 	}
 	var charts struct {
 		Step                   []int64
 		Loss, LR, Norm, Tokens []float64
 	}
-	if err := json.Unmarshal([]byte(fetch("/steps?job="+job)), &charts); err != nil {
-		t.Fatal(err)
-	}
-	if len(charts.Step) != len(steps) {
-		t.Fatalf("the dashboard draws %d steps, want %d", len(charts.Step), len(steps))
-	}
+	require.NoError(t, json.Unmarshal([]byte(fetch("/steps?job="+job)), &charts))
+	require.Lenf(t, charts.Step, len(steps), "the dashboard draws %d steps", len(charts.Step))
+
 	for i, l := range steps {
-		if charts.Step[i] != l.Step || charts.Loss[i] != l.Loss || charts.LR[i] != l.LR ||
-			charts.Norm[i] != l.GradNorm || charts.Tokens[i] != l.TokensPerSec {
-			t.Errorf("the dashboard's values for step %d differ from metrics.jsonl", l.Step)
-		}
+		assert.Equal(t, l.Step, charts.Step[i])
+		assert.Equal(t, l.Loss, charts.Loss[i])
+		assert.Equal(t, l.LR, charts.LR[i])
+		assert.Equal(t, l.GradNorm, charts.Norm[i])
+		assert.Equal(t, l.TokensPerSec, charts.Tokens[i])
 	}
 }
 
@@ -117,9 +108,7 @@ func expectInTensorBoard(t *testing.T, out string, steps []outputs.StepLine, eva
 			got[point{s.Tag, step}] = float32(s.Value)
 		}
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, l := range steps {
 		want[point{"train/loss", l.Step}] = float32(l.Loss)
 		want[point{"train/learning_rate", l.Step}] = float32(l.LR)
@@ -131,17 +120,15 @@ func expectInTensorBoard(t *testing.T, out string, steps []outputs.StepLine, eva
 		want[point{"eval/loss", l.Step}] = float32(l.Loss)
 		want[point{"eval/score", l.Step}] = float32(l.Score)
 		var metrics map[string]float32
-		if err := json.Unmarshal(l.Metrics, &metrics); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, json.Unmarshal(l.Metrics, &metrics))
 		for name, v := range metrics {
 			want[point{"eval/" + name, l.Step}] = v
 		}
 	}
 	for p, v := range want {
-		if found, there := got[p]; !there || found != v {
-			t.Errorf("TensorBoard has %s of step %d as %v (%v), want %v", p.tag, p.step, found, there, v)
-		}
+		found, there := got[p]
+		assert.Truef(t, there, "TensorBoard has %s of step %d (%v)", p.tag, p.step, there)
+		assert.Equalf(t, v, found, "TensorBoard has %s of step %d", p.tag, p.step)
 	}
 }
 
@@ -162,9 +149,8 @@ func TestMetrics(t *testing.T) {
 	for ; samples[finished] == 0; samples = scrape(t, coord) {
 		time.Sleep(20 * time.Millisecond)
 	}
-	if !c.stderr.Await(`msg="job finished"`) {
-		t.Fatalf("the job did not exit: %s", c.stderr.String())
-	}
+	require.Truef(t, c.stderr.Await(`msg="job finished"`), "the job did not exit: %s", c.stderr.String())
+
 	lines := allLines[outputs.StepLine](t, out, "run", "metrics.jsonl")
 	evals := allLines[outputs.EvalLine](t, out, "run", "eval.jsonl")
 	step, eval := lines[len(lines)-1], evals[len(evals)-1]
@@ -185,9 +171,9 @@ func TestMetrics(t *testing.T) {
 		"dpt_step_duration_seconds_count":         7,
 		"dpt_commit_duration_seconds_count":       7,
 	} {
-		if got, there := samples[name]; !there || got != want {
-			t.Errorf("%s: %v (%v), want %v", name, got, there, want)
-		}
+		got, there := samples[name]
+		assert.Truef(t, there, "%s (%v)", name, there)
+		assert.Equal(t, want, got, name)
 	}
 	expectOnDashboard(t, coord, "run", map[string]float64{
 		"step":        7,
@@ -199,18 +185,13 @@ func TestMetrics(t *testing.T) {
 	}, lines)
 	expectInTensorBoard(t, filepath.Join(out, "run"), lines, evals)
 	samples = scrape(t, w)
-	if samples["dpt_worker_step"] != 7 || samples["dpt_worker_step_duration_seconds_count"] != 7 {
-		t.Errorf("the worker's last step is %v of %v, want 7 of 7",
-			samples["dpt_worker_step"], samples["dpt_worker_step_duration_seconds_count"])
-	}
+	assert.Equal(t, 7.0, samples["dpt_worker_step"])
+	assert.Equal(t, 7.0, samples["dpt_worker_step_duration_seconds_count"])
+
 	for _, addr := range []string{coord, w} {
 		r, err := http.Get(addr + "/readyz")
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		r.Body.Close()
-		if r.StatusCode != http.StatusOK {
-			t.Errorf("%s is not ready: %s", addr, r.Status)
-		}
+		assert.Equalf(t, http.StatusOK, r.StatusCode, "%s is not ready: %s", addr, r.Status)
 	}
 }

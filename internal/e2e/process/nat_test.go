@@ -1,13 +1,15 @@
 package process
 
 import (
-	"bytes"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/internal/testutil"
 )
@@ -51,9 +53,7 @@ func TestJoinBehindNAT(t *testing.T) {
 	}
 	dir := t.TempDir()
 	for path, mode := range map[string]os.FileMode{filepath.Dir(dir): 0o755, dir: 0o777, programs: 0o755} {
-		if err := os.Chmod(path, mode); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.Chmod(path, mode))
 	}
 	// Each host has its own home directory, so the workers cannot use the coordinator's files.
 	on := func(host string, args ...string) *process {
@@ -76,23 +76,17 @@ func TestJoinBehindNAT(t *testing.T) {
 	worker := []string{"dpt-worker", "--coord", addr, "--token", token, "--threads", "1"}
 	public, private := on("public", worker...), on("private", worker...)
 	awaitLines(t, filepath.Join(dir, "cluster", "metrics.jsonl"), 5)
-	if err := private.Process.Kill(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, private.Process.Kill())
 	private.wait()
 	status := on("coord", "dpt", "status")
 	status.mustEnd(0)
-	if !strings.Contains(status.stdout.String(), "running") {
-		t.Fatalf("the job is not running after the kill:\n%s", status.stdout.String())
-	}
+	require.Contains(t, status.stdout.String(), "running", "the job is not running after the kill")
+
 	for _, p := range []*process{on("private", worker...), public, coord} {
 		p.mustEnd(0)
 	}
-	if n := strings.Count(coord.stderr.String(), "remote=10.88.2.2:"); n != 2 {
-		t.Errorf("%d workers joined from the gateway's address, want 2:\n%s", n, coord.stderr.String())
-	}
-	if !bytes.Equal(testutil.ReadFile(t, dir, "cluster/adapter.safetensors"),
-		testutil.ReadFile(t, dir, "alone/adapter.safetensors")) {
-		t.Error("the adapter differs from that of a local run")
-	}
+	n := strings.Count(coord.stderr.String(), "remote=10.88.2.2:")
+	assert.Equalf(t, 2, n, "%d workers joined from the gateway's address:\n%s", n, coord.stderr.String())
+	assert.Equal(t, testutil.ReadFile(t, dir, "alone/adapter.safetensors"),
+		testutil.ReadFile(t, dir, "cluster/adapter.safetensors"), "the adapter differs from that of a local run")
 }

@@ -3,7 +3,6 @@ package process
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
 	"flag"
 	"fmt"
 	"log/slog"
@@ -17,6 +16,9 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/replica"
@@ -92,9 +94,7 @@ func startIn(t *testing.T, env []string, program string, args ...string) *proces
 	p := &process{Cmd: exec.Command(program, args...), t: t, done: make(chan error, 1)}
 	p.Stdout, p.Stderr = &p.stdout, &p.stderr
 	p.Env = append(os.Environ(), env...)
-	if err := p.Start(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, p.Start())
 	go func() { p.done <- p.Wait() }()
 	t.Cleanup(func() { _ = p.Process.Kill() })
 	return p
@@ -106,9 +106,10 @@ func (p *process) wait() int {
 	select {
 	case err := <-p.done:
 		var exit *exec.ExitError
-		if err != nil && !errors.As(err, &exit) {
-			p.t.Fatal(err)
+		if err != nil {
+			require.ErrorAs(p.t, err, &exit)
 		}
+
 		return p.ProcessState.ExitCode()
 	case <-time.After(10 * time.Minute): // This only detects a hang, so it must allow for a busy machine.
 		p.t.Fatalf("%s did not exit", p.Path)
@@ -118,9 +119,7 @@ func (p *process) wait() int {
 
 func (p *process) mustEnd(code int) {
 	p.t.Helper()
-	if got := p.wait(); got != code {
-		p.t.Fatalf("exit code %d, want %d\nstdout: %s\nstderr: %s", got, code, p.stdout.String(), p.stderr.String())
-	}
+	require.Equalf(p.t, code, p.wait(), "stdout: %s\nstderr: %s", p.stdout.String(), p.stderr.String())
 }
 
 // countLines counts the lines of a file; 0 while it does not exist.
@@ -144,14 +143,11 @@ func TestMultiCallExecutable(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"dpt", "dpt-coord", "dpt-worker"} {
 		path := filepath.Join(dir, name)
-		if err := os.Symlink(filepath.Join(programs, "dpt"), path); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.Symlink(filepath.Join(programs, "dpt"), path))
 		p := start(t, path, "--version")
 		p.mustEnd(0)
-		if got, want := p.stdout.String(), name+" v0-test\ncommit 0123abc\n"; !strings.HasPrefix(got, want) {
-			t.Errorf("%s --version prints %q, want %q first", name, got, want)
-		}
+		got, want := p.stdout.String(), name+" v0-test\ncommit 0123abc\n"
+		assert.Truef(t, strings.HasPrefix(got, want), "%s --version prints %q, want %q first", name, got, want)
 	}
 	// Both local and external workers work with the multi-call executable.
 	alone, joined := filepath.Join(dir, "alone"), filepath.Join(dir, "joined")
@@ -160,10 +156,8 @@ func TestMultiCallExecutable(t *testing.T) {
 		"--listen", "127.0.0.1:0")...)
 	start(t, filepath.Join(dir, "dpt-worker"), "--coord", workerAddrOf(t, coord)).mustEnd(0)
 	coord.mustEnd(0)
-	if !bytes.Equal(testutil.ReadFile(t, alone, "adapter.safetensors"),
-		testutil.ReadFile(t, joined, "adapter.safetensors")) {
-		t.Error("the prompts of two runs differ")
-	}
+	assert.Equal(t, testutil.ReadFile(t, joined, "adapter.safetensors"),
+		testutil.ReadFile(t, alone, "adapter.safetensors"), "the prompts of two runs differ")
 }
 
 func TestResumeIsBitwiseIdentical(t *testing.T) {
@@ -172,32 +166,28 @@ func TestResumeIsBitwiseIdentical(t *testing.T) {
 	whole, cut := filepath.Join(dir, "whole"), filepath.Join(dir, "cut")
 	reference := start(t, "dpt-coord", smallJob(whole, "--steps", "60", "--local", "--nodes", "1")...)
 	reference.mustEnd(0)
-	if out := reference.stdout.String(); !strings.Contains(out, "training loss") ||
-		!strings.Contains(out, filepath.Join(whole, "adapter.safetensors")) {
-		t.Errorf("the summary lacks the loss or the prompt's path:\n%s", out)
-	}
+	out := reference.stdout.String()
+	assert.Contains(t, out, "training loss", "the summary lacks the loss or the prompt's path")
+	assert.Contains(t, out, filepath.Join(whole, "adapter.safetensors"),
+		"the summary lacks the loss or the prompt's path")
 
 	args := smallJob(cut, "--steps", "60", "--local", "--nodes", "2")
 	for i, signal := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGKILL} {
 		p := start(t, "dpt-coord", args...)
 		awaitLines(t, filepath.Join(cut, "metrics.jsonl"), 10*(i+1))
-		if err := p.Process.Signal(signal); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, p.Process.Signal(signal))
 		code := p.wait()
 		if signal == syscall.SIGKILL {
 			continue
 		}
-		if code != 1 || !strings.Contains(p.stderr.String(), "to resume, run: dpt-coord ") {
-			t.Errorf("%v: exit code %d, want 1 and instructions to resume:\n%s", signal, code, p.stderr.String())
-		}
+		assert.Equalf(t, 1, code, "%v", signal)
+		assert.Containsf(t, p.stderr.String(), "to resume, run: dpt-coord ", "%v", signal)
+
 		checkStopped(t, cut)
 	}
 	start(t, "dpt-coord", args...).mustEnd(0)
-	if !bytes.Equal(testutil.ReadFile(t, whole, "adapter.safetensors"),
-		testutil.ReadFile(t, cut, "adapter.safetensors")) {
-		t.Error("adapter.safetensors of the interrupted run differs")
-	}
+	assert.Equal(t, testutil.ReadFile(t, cut, "adapter.safetensors"),
+		testutil.ReadFile(t, whole, "adapter.safetensors"), "adapter.safetensors of the interrupted run differs")
 }
 
 // checkStopped verifies that an interrupted job's last prompt was written, matches the raft log and
@@ -205,25 +195,19 @@ func TestResumeIsBitwiseIdentical(t *testing.T) {
 func checkStopped(t *testing.T, out string) {
 	t.Helper()
 	var job outputs.JobFile
-	if err := json.Unmarshal(testutil.ReadFile(t, out, "job.json"), &job); err != nil {
-		t.Fatal(err)
-	}
-	if job.Status != outputs.Stopped || job.Finished || job.AdapterStep != job.Step {
-		t.Errorf("job.json of a stopped job: %s at step %d with the prompt of step %d, want %s and the last step's",
-			job.Status, job.Step, job.AdapterStep, outputs.Stopped)
-	}
+	require.NoError(t, json.Unmarshal(testutil.ReadFile(t, out, "job.json"), &job))
+	assert.Equal(t, outputs.Stopped, job.Status, "job.json of a stopped job")
+	assert.False(t, job.Finished, "job.json of a stopped job")
+	assert.Equal(t, job.Step, job.AdapterStep, "job.json of a stopped job")
+
 	log, err := replica.OpenStopped(filepath.Join(out, "state"), slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer log.Close()
 	written, err := adapter.Read(filepath.Join(out, "adapter.safetensors"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got, want := written.Metadata["step"], fmt.Sprint(log.Machine.Step()); got != want {
-		t.Errorf("a stopped job wrote the adapter of step %s, want the log's last step, %s", got, want)
-	}
+	require.NoError(t, err)
+	got, want := written.Metadata["step"], fmt.Sprint(log.Machine.Step())
+	assert.Equalf(t, want, got, "a stopped job wrote the adapter of step %s, want the log's last step", got)
+
 	start(t, "dpt", "predict", "--model", tinyModel, "--adapter", filepath.Join(out, "adapter")).mustEnd(0)
 }
 
@@ -234,18 +218,16 @@ func TestEverythingEmbedded(t *testing.T) {
 	start(t, "dpt-coord", "--local", "--nodes", "2", "--shots", "4", "--batch-size", "4", "--steps", "2",
 		"--prompt-length", "4", "--bottleneck", "2", "--max-source-length", "48", "--eval-every", "-1",
 		"--out", out).mustEnd(0)
-	if lines := bytes.Count(testutil.ReadFile(t, out, "metrics.jsonl"), []byte("\n")); lines != 2 {
-		t.Errorf("%d lines of metrics, want one for each of 2 steps", lines)
-	}
+	lines := bytes.Count(testutil.ReadFile(t, out, "metrics.jsonl"), []byte("\n"))
+	assert.Equal(t, 2, lines, "want one for each of 2 steps")
+
 	eval := start(t, "dpt", "eval", "--adapter", filepath.Join(out, "adapter.safetensors"), "--limit", "2",
 		"--max-target-length", "2")
 	eval.mustEnd(0)
 	printed, warned := eval.stdout.String(), eval.stderr.String()
-	if strings.Count(warned, "\n") != 1 || !strings.Contains(warned, "inputs were truncated") ||
-		!strings.Contains(printed, `"task":"rte","split":"val"`) {
-		t.Errorf("dpt eval of the prompt prints %s and warns %q, want a report and only a truncation warning",
-			printed, warned)
-	}
+	assert.Equal(t, 1, strings.Count(warned, "\n"))
+	assert.Contains(t, warned, "inputs were truncated")
+	assert.Contains(t, printed, `"task":"rte","split":"val"`, "want a report and only a truncation warning")
 }
 
 func TestWorkerCrashesDoNotChangeResults(t *testing.T) {
@@ -261,20 +243,16 @@ func TestWorkerCrashesDoNotChangeResults(t *testing.T) {
 	first, second := start(t, "dpt-worker", "--coord", addr, "--cpu"), start(t, "dpt-worker", "--coord", addr)
 	metrics := filepath.Join(hurt, "metrics.jsonl")
 	awaitLines(t, metrics, 5)
-	if err := first.Process.Kill(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, first.Process.Kill())
 	third := start(t, "dpt-worker", "--coord", addr)
 	awaitLines(t, metrics, 15)
-	if err := third.Process.Signal(syscall.SIGSTOP); err != nil { // The connection stays open.
-		t.Fatal(err)
-	}
+	// The connection stays open.
+	require.NoError(t, third.Process.Signal(syscall.SIGSTOP))
 	coord.mustEnd(0)
 	second.mustEnd(0)
-	if !bytes.Equal(testutil.ReadFile(t, whole, "adapter.safetensors"),
-		testutil.ReadFile(t, hurt, "adapter.safetensors")) {
-		t.Error("adapter.safetensors of the run with killed workers differs")
-	}
+	assert.Equal(t, testutil.ReadFile(t, hurt, "adapter.safetensors"),
+		testutil.ReadFile(t, whole, "adapter.safetensors"),
+		"adapter.safetensors of the run with killed workers differs")
 }
 
 // workersPort finds the address for workers in a coordinator's log, in either format.
@@ -359,14 +337,14 @@ func TestUsageErrors(t *testing.T) {
 			p := start(t, c.program, args...)
 			p.mustEnd(c.code)
 			lines := strings.Split(strings.TrimSpace(p.stderr.String()), "\n")
-			if last := lines[len(lines)-1]; !strings.Contains(last, c.says) {
-				t.Errorf("got %q, want substring %q", last, c.says)
-			}
+			assert.Contains(t, lines[len(lines)-1], c.says)
+
 			if c.code == 2 && len(lines) != 1 {
 				t.Errorf("%d lines on standard error, want one:\n%s", len(lines), p.stderr.String())
 			}
-			if c.code == 0 && (p.stdout.String() == "" || p.stderr.String() != "") {
-				t.Errorf("stdout %q, stderr %q, want all on stdout", p.stdout.String(), p.stderr.String())
+			if c.code == 0 {
+				assert.NotEmpty(t, p.stdout.String())
+				assert.Empty(t, p.stderr.String())
 			}
 		})
 	}

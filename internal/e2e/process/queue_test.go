@@ -12,6 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/dataset/mini"
 	"github.com/dptune/dpt/internal/testutil"
@@ -23,9 +26,7 @@ func TestSweepSurvivesKills(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	data := filepath.Join(dir, "data")
-	if err := os.CopyFS(data, testutil.HeadSplits(mini.FS(), 64, 1, 1)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.CopyFS(data, testutil.HeadSplits(mini.FS(), 64, 1, 1)))
 	args := func(out string) []string {
 		return []string{
 			"sweep", "--preset", "custom", "--data", data, "--models", tinyModel,
@@ -50,57 +51,47 @@ func TestSweepSurvivesKills(t *testing.T) {
 			case <-time.After(5 * time.Millisecond):
 			}
 		}
-		if err := p.Process.Signal(signal); err != nil {
-			t.Fatal(err)
-		}
-		if err := <-p.done; err == nil {
-			t.Errorf("the sweep ended well after %v", signal)
-		}
+		require.NoError(t, p.Process.Signal(signal))
+		assert.Errorf(t, <-p.done, "the sweep ended well after %v", signal)
+
 		log := p.stderr.String()
-		if signal == syscall.SIGTERM && (!stopped.MatchString(log) || !strings.Contains(log, " left=")) {
-			t.Errorf("the interrupted sweep printed %q", log)
+		if signal == syscall.SIGTERM {
+			assert.Regexp(t, stopped, log)
+			assert.Contains(t, log, " left=")
 		}
 	}
 	p := start(t, "dpt", args(out)...)
-	if err := <-p.done; err != nil {
-		t.Fatalf("%v: %s", err, p.stderr.String())
-	}
-	if err := <-calm.done; err != nil {
-		t.Fatalf("reference: %v: %s", err, calm.stderr.String())
-	}
-	if want := filepath.Join(out, "report.html"); strings.TrimSpace(p.stdout.String()) != want {
-		t.Errorf("printed %q, want %q", p.stdout.String(), want)
-	}
+	require.NoError(t, <-p.done, p.stderr.String())
+	require.NoErrorf(t, <-calm.done, "reference: %s", calm.stderr.String())
+	assert.Equalf(t, filepath.Join(out, "report.html"), strings.TrimSpace(p.stdout.String()),
+		"printed %q", p.stdout.String())
+
 	want, err := sweep.Read(filepath.Dir(strings.TrimSpace(calm.stdout.String())))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	got, err := sweep.Read(out)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if len(got) != 8 || len(want) != 8 {
-		t.Fatalf("%d results after kills and %d without, want 8 each", len(got), len(want))
-	}
+	require.NoError(t, err)
+	require.Len(t, got, 8)
+	require.Len(t, want, 8)
+
 	for i, r := range got {
-		if r.Key != want[i].Key || r.StateDigest != want[i].StateDigest || r.Score != want[i].Score || r.Steps != 12 ||
-			len(r.Evaluations) != 3 {
-			t.Errorf("run %d: %+v, reference %+v", i, r, want[i])
-		}
+		assert.Equalf(t, want[i].Key, r.Key, "run %d", i)
+		assert.Equalf(t, want[i].StateDigest, r.StateDigest, "run %d", i)
+		assert.Equalf(t, want[i].Score, r.Score, "run %d", i)
+		assert.Equalf(t, int64(12), r.Steps, "run %d", i)
+		assert.Lenf(t, r.Evaluations, 3, "run %d", i)
 	}
 	text, err := os.ReadFile(filepath.Join(out, "report.md"))
-	if err != nil || !strings.Contains(string(text), "8 of 8 runs are finished") {
-		t.Errorf("report (%v): %s", err, text)
-	}
+	require.NoError(t, err, "report")
+	assert.Contains(t, string(text), "8 of 8 runs are finished", "report")
+
 	// Rerunning a finished sweep does nothing.
 	again := start(t, "dpt", args(out)...)
-	if err := <-again.done; err != nil || countLines(results) != 8 {
-		t.Errorf("the finished sweep again: %v, %d results: %s", err, countLines(results), again.stderr.String())
-	}
+	require.NoErrorf(t, <-again.done, "the finished sweep again: %s", again.stderr.String())
+	assert.Equalf(t, 8, countLines(results), "the finished sweep again: %s", again.stderr.String())
+
 	other := start(t, "dpt", append(args(out), "--seeds", "3")...)
-	if err := <-other.done; err == nil || !strings.Contains(other.stderr.String(), "holds a different sweep") {
-		t.Errorf("another sweep in the same directory: %v: %s", err, other.stderr.String())
-	}
+	assert.Error(t, <-other.done, "another sweep in the same directory")
+	assert.Contains(t, other.stderr.String(), "holds a different sweep", "another sweep in the same directory")
 }
 
 // recorded reports whether a directory has all outputs of a finished job.
@@ -124,50 +115,47 @@ func TestQueue(t *testing.T) {
 	job = job[:len(job)-2] // Drop --out.
 	// The first job blocks the other two until it is canceled.
 	for _, j := range []struct{ name, steps string }{{"long", "1000000"}, {"unwanted", "1000000"}, {"short", "3"}} {
-		if text, err := dpt(append([]string{"submit", "--name", j.name, "--steps", j.steps}, job...)...); err != nil {
-			t.Fatalf("submit %s: %v: %s", j.name, err, text)
-		}
+		text, err := dpt(append([]string{"submit", "--name", j.name, "--steps", j.steps}, job...)...)
+		require.NoErrorf(t, err, "submit %s: %s", j.name, text)
 	}
-	if text, err := dpt("next", "short"); err != nil || text != "short is next\n" {
-		t.Errorf("next short: %v: %s", err, text)
-	}
+	text, err := dpt("next", "short")
+	require.NoError(t, err, "next short")
+	assert.Equal(t, "short is next\n", text, "next short")
+
 	for _, name := range []string{"unwanted", "long"} {
-		if text, err := dpt("cancel", name); err != nil || text != name+" is cancelled\n" {
-			t.Errorf("cancel %s: %v: %s", name, err, text)
-		}
+		text, err := dpt("cancel", name)
+		require.NoErrorf(t, err, "cancel %s", name)
+		assert.Equalf(t, name+" is cancelled\n", text, "cancel %s", name)
 	}
 	fetched := t.TempDir()
-	if text, err := dpt("wait", "--fetch", fetched, "short"); err != nil ||
-		!strings.Contains(text, "short is finished: step 3 of 3 in ") {
-		t.Errorf("wait: %v: %s", err, text)
-	}
-	if !bytes.Equal(testutil.ReadFile(t, fetched, "adapter.safetensors"),
-		testutil.ReadFile(t, out, "short", "adapter.safetensors")) {
-		t.Error("the prompt that was fetched differs from the coordinator's")
-	}
+	text, err = dpt("wait", "--fetch", fetched, "short")
+	require.NoError(t, err, "wait")
+	assert.Contains(t, text, "short is finished: step 3 of 3 in ", "wait")
+	assert.Equal(t, testutil.ReadFile(t, out, "short", "adapter.safetensors"),
+		testutil.ReadFile(t, fetched, "adapter.safetensors"),
+		"the prompt that was fetched differs from the coordinator's")
+
 	archive := start(t, "dpt", "fetch", "--coord", addr, "--out", "-", "short")
-	if err := <-archive.done; err != nil {
-		t.Errorf("fetch an archive: %v: %s", err, archive.stderr.String())
-	}
+	assert.NoErrorf(t, <-archive.done, "fetch an archive: %s", archive.stderr.String())
+
 	unpacked := t.TempDir()
 	tar := exec.Command("tar", "x", "-C", unpacked)
 	tar.Stdin = strings.NewReader(archive.stdout.String())
-	if text, err := tar.CombinedOutput(); err != nil {
-		t.Fatalf("tar: %v: %s", err, text)
-	}
-	if !bytes.Equal(testutil.ReadFile(t, unpacked, "short", "adapter.safetensors"),
-		testutil.ReadFile(t, out, "short", "adapter.safetensors")) {
-		t.Error("the prompt in the archive differs from the coordinator's")
-	}
+	combinedOutput, err := tar.CombinedOutput()
+	require.NoErrorf(t, err, "tar: %s", combinedOutput)
+	assert.Equal(t, testutil.ReadFile(t, out, "short", "adapter.safetensors"),
+		testutil.ReadFile(t, unpacked, "short", "adapter.safetensors"),
+		"the prompt in the archive differs from the coordinator's")
 
 	finished := regexp.MustCompile(`(?m)^short +finished +3/3 `)
 	cancelled := regexp.MustCompile(`(?m)^(long|unwanted) +cancelled `)
 	ready := regexp.MustCompile(`(?m)^(1 worker (ready|connected)|0 workers ready)`)
 	status, err := dpt("status")
-	if err != nil || !finished.MatchString(status) || len(cancelled.FindAllString(status, -1)) != 2 ||
-		!ready.MatchString(status) {
-		t.Errorf("status: %v:\n%s", err, status)
-	}
+	require.NoError(t, err)
+	assert.Regexp(t, finished, status)
+	assert.Len(t, cancelled.FindAllString(status, -1), 2)
+	assert.Regexp(t, ready, status)
+
 	for _, c := range []struct {
 		args []string
 		code int
@@ -189,18 +177,13 @@ func TestQueue(t *testing.T) {
 		if errors.As(err, &exit) {
 			code = exit.ExitCode()
 		}
-		if code != c.code || !strings.Contains(text, c.want) {
-			t.Errorf("dpt %v: exit code %d, want %d and %q:\n%s", c.args, code, c.code, c.want, text)
-		}
+		assert.Equalf(t, c.code, code, "dpt %v:\n%s", c.args, text)
+		assert.Containsf(t, text, c.want, "dpt %v", c.args)
 	}
-	if err := c.Process.Signal(syscall.SIGTERM); err != nil {
-		t.Fatal(err)
-	}
-	if err := <-c.done; err != nil {
-		t.Errorf("stopped: %v: %s", err, c.stderr.String())
-	}
+	require.NoError(t, c.Process.Signal(syscall.SIGTERM))
+	assert.NoErrorf(t, <-c.done, "stopped: %s", c.stderr.String())
+
 	p := start(t, "dpt-coord", "--serve", "--task", "rte")
-	if err := <-p.done; err == nil || !strings.Contains(p.stderr.String(), "--queue does not accept --task") {
-		t.Errorf("--serve with a job's flag: %v: %s", err, p.stderr.String())
-	}
+	assert.Error(t, <-p.done, "--serve with a job's flag")
+	assert.Contains(t, p.stderr.String(), "--queue does not accept --task", "--serve with a job's flag")
 }

@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"github.com/parquet-go/parquet-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/internal/testutil"
 )
@@ -20,9 +22,8 @@ import (
 func readme(t *testing.T, heading string) (first string, commands []string) {
 	t.Helper()
 	_, section, found := strings.Cut(string(testutil.ReadFile(t, "../../..", "README.md")), "\n## "+heading+"\n")
-	if !found {
-		t.Fatalf("README.md has no section %q", heading)
-	}
+	require.Truef(t, found, "README.md has no section %q", heading)
+
 	section, _, _ = strings.Cut(section, "\n## ")
 	if m := regexp.MustCompile("`(sh [^`]*)`").FindStringSubmatch(section); m != nil {
 		first = m[1]
@@ -43,18 +44,14 @@ func commandsIn(text string) (commands []string) {
 func TestReadmeCustomData(t *testing.T) {
 	t.Parallel()
 	data, commands := readme(t, "Tasks with several fields")
-	if data == "" || len(commands) != 4 {
-		t.Fatalf("README.md makes data by %q and has the commands %q, want four", data, commands)
-	}
+	require.NotEmpty(t, data)
+	require.Len(t, commands, 4)
+
 	dir := t.TempDir()
 	docs, err := filepath.Abs("../../../docs")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for name, to := range map[string]string{"bin": programs, "docs": docs} {
-		if err := os.Symlink(to, filepath.Join(dir, name)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.Symlink(to, filepath.Join(dir, name)))
 	}
 	shell := func(command string) *process {
 		return start(t, "/bin/sh", "-c", `cd "$0" && export DPT_MODEL="$1" DPT_LISTEN=127.0.0.1:0 && `+
@@ -62,9 +59,8 @@ func TestReadmeCustomData(t *testing.T) {
 	}
 	shell(data).mustEnd(0)
 	train := strings.Replace(commands[0], "--steps 40", "--steps 2", 1)
-	if train == commands[0] {
-		t.Fatalf("README.md trains by %q, want --steps 40 in it", train)
-	}
+	require.NotEqualf(t, commands[0], train, "README.md trains by %q", train)
+
 	shell(train).mustEnd(0)
 
 	// Repeat with the other formats.
@@ -72,9 +68,8 @@ func TestReadmeCustomData(t *testing.T) {
 	for _, format := range []string{"jsonl", "parquet"} {
 		convertComments(t, filepath.Join(dir, "comments"), filepath.Join(dir, format), format)
 		shell(strings.NewReplacer("comments/", format+"/", "runs/comments", "runs/"+format).Replace(train)).mustEnd(0)
-		if !bytes.Equal(testutil.ReadFile(t, dir, "runs/"+format+"/adapter.safetensors"), want) {
-			t.Errorf("%s and CSV with the same rows produced different prompts", format)
-		}
+		assert.Equalf(t, want, testutil.ReadFile(t, dir, "runs/"+format+"/adapter.safetensors"),
+			"%s and CSV with the same rows produced different prompts", format)
 	}
 
 	eval := shell(commands[1])
@@ -85,9 +80,8 @@ func TestReadmeCustomData(t *testing.T) {
 	predict := shell(commands[2])
 	predict.mustEnd(0)
 	answer := predict.stdout.String()
-	if !strings.HasPrefix(answer, `{"label":"`) || !strings.Contains(answer, `"neutral":`) {
-		t.Errorf("%s prints %s", commands[2], answer)
-	}
+	assert.Truef(t, strings.HasPrefix(answer, `{"label":"`), "prints %s", answer)
+	assert.Contains(t, answer, `"neutral":`)
 
 	serve := shell(commands[3])
 	if !serve.stderr.Await("serving adapters") {
@@ -96,15 +90,12 @@ func TestReadmeCustomData(t *testing.T) {
 	url := regexp.MustCompile(`address=(\S+)`).FindStringSubmatch(serve.stderr.String())[1]
 	res, err := http.Post(url+"v1/classify", "application/json", strings.NewReader(
 		`{"adapter":"comments","inputs":[{"comment":"Eli hopes that Ada ran.","about":"Ada ran"}]}`))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer res.Body.Close()
 	var served struct{ Outputs []json.RawMessage }
-	if err := json.NewDecoder(res.Body).Decode(&served); err != nil || len(served.Outputs) != 1 ||
-		string(served.Outputs[0])+"\n" != answer {
-		t.Errorf("served %s (%v), predicted %s", served.Outputs, err, answer)
-	}
+	require.NoError(t, json.NewDecoder(res.Body).Decode(&served))
+	require.Len(t, served.Outputs, 1)
+	assert.Equal(t, answer, string(served.Outputs[0])+"\n")
 }
 
 // comment is a row of the example's table.
@@ -117,15 +108,11 @@ type comment struct {
 // convertComments writes the example's task in another format.
 func convertComments(t *testing.T, from, to, format string) {
 	t.Helper()
-	if err := os.Mkdir(to, 0o700); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Mkdir(to, 0o700))
 	testutil.WriteFile(t, filepath.Join(to, "comments.toml"), testutil.ReadFile(t, from, "comments.toml"))
 	for _, split := range []string{"train", "val", "test"} {
 		table, err := csv.NewReader(bytes.NewReader(testutil.ReadFile(t, from, split+".csv"))).ReadAll()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		var rows []comment
 		var b bytes.Buffer
 		for _, r := range table[1:] {
@@ -137,9 +124,7 @@ func convertComments(t *testing.T, from, to, format string) {
 		for i := 0; format == "jsonl" && err == nil && i < len(rows); i++ {
 			err = json.NewEncoder(&b).Encode(rows[i])
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		testutil.WriteFile(t, filepath.Join(to, split+"."+format), b.Bytes())
 	}
 }

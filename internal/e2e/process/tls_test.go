@@ -1,11 +1,13 @@
 package process
 
 import (
-	"bytes"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/internal/certs"
 	"github.com/dptune/dpt/internal/testutil"
@@ -19,9 +21,8 @@ func tlsFlags(t *testing.T, host string) []string {
 		Dir: dir, Leaves: [][]string{{host}}, CAFor: 1000 * time.Hour, LeafFor: 1000 * time.Hour,
 		Now: time.Now(), CAName: "CA of " + host,
 	}
-	if _, err := certs.Make(request); err != nil {
-		t.Fatal(err)
-	}
+	_, err := certs.Make(request)
+	require.NoError(t, err)
 	cert, key := certs.LeafFiles(host)
 	return []string{
 		"--tls-cert", filepath.Join(dir, cert),
@@ -41,9 +42,7 @@ func TestTLS(t *testing.T) {
 	start(t, "dpt-coord", smallJob(secure, append(ours,
 		"--steps", "8", "--local", "--nodes", "2", "--listen", "0.0.0.0:0")...)...).mustEnd(0)
 	want, got := testutil.ReadFile(t, plain, "adapter.safetensors"), testutil.ReadFile(t, secure, "adapter.safetensors")
-	if !bytes.Equal(want, got) {
-		t.Error("adapter.safetensors differs under TLS")
-	}
+	assert.Equal(t, want, got, "adapter.safetensors differs under TLS")
 
 	coord := start(t, "dpt-coord", smallJob(filepath.Join(dir, "third"), append(ours,
 		"--steps", "8", "--listen", "127.0.0.1:0", "--log-format", "json")...)...)
@@ -57,16 +56,16 @@ func TestTLS(t *testing.T) {
 	} {
 		w := start(t, "dpt-worker", append(refused.args, "--coord", addr, "--quiet")...)
 		w.mustEnd(3)
-		if got := w.stderr.String(); !strings.HasPrefix(got, "dpt-worker: coordinator "+addr) ||
-			!strings.Contains(got, refused.says) || strings.Count(got, "\n") != 1 {
-			t.Errorf("%s: the worker printed %q, want one line with %q", name, got, refused.says)
-		}
+		got := w.stderr.String()
+		assert.Truef(t, strings.HasPrefix(got, "dpt-worker: coordinator "+addr), "%s: the worker printed %q", name, got)
+		assert.Contains(t, got, refused.says, name)
+		assert.Equal(t, 1, strings.Count(got, "\n"), name)
 	}
 	// Commands on the coordinator's machine find its credentials.
 	start(t, "dpt", "status", "--out", filepath.Join(dir, "third")).mustEnd(0)
 	start(t, "dpt-worker", append(ours, "--coord", addr, "--quiet")...).mustEnd(0)
 	coord.mustEnd(0)
-	if got := coord.stderr.String(); strings.Count(got, `"msg":"connection refused","port_for":"workers"`) != 2 {
-		t.Errorf("the coordinator does not log two refusals:\n%s", got)
-	}
+	actual := coord.stderr.String()
+	assert.Equalf(t, 2, strings.Count(actual, `"msg":"connection refused","port_for":"workers"`),
+		"the coordinator does not log two refusals:\n%s", actual)
 }

@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"github.com/parquet-go/parquet-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/hub/hubtest"
@@ -33,9 +35,7 @@ func banking77Hub(t *testing.T) *hubtest.Hub {
 	for _, split := range []string{"train", "test"} {
 		data := testutil.ReadFile(t, testutil.DataPath(t, "banking77", split+".csv"))
 		table, err := csv.NewReader(bytes.NewReader(data)).ReadAll()
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		var rows []row
 		for _, r := range table[1:] {
 			if len(labels) < 4 && !slices.Contains(labels, r[1]) {
@@ -46,9 +46,7 @@ func banking77Hub(t *testing.T) *hubtest.Hub {
 			}
 		}
 		var file bytes.Buffer
-		if err := parquet.Write(&file, rows); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, parquet.Write(&file, rows))
 		files["data/"+split+"-00000-of-00001.parquet"] = file.Bytes()
 	}
 	hub := hubtest.New(t, files)
@@ -68,13 +66,11 @@ func TestTutorial(t *testing.T) {
 	const script = "docs/examples/banking77.sh"
 	read := func(file string) []string { return commandsIn(string(testutil.ReadFile(t, "../../..", file))) }
 	commands := read("docs/tutorial.md")
-	if len(commands) != 5 || !slices.Equal(commands[:3], read(script)) {
-		t.Fatalf("got commands %q, want those of %s, predict and serve", commands, script)
-	}
+	require.Len(t, commands, 5, "predict and serve")
+	require.Equal(t, read(script), commands[:3], "predict and serve")
+
 	hub, dir := banking77Hub(t), t.TempDir()
-	if err := os.Symlink(programs, filepath.Join(dir, "bin")); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Symlink(programs, filepath.Join(dir, "bin")))
 	shell := func(command string, env ...string) *process {
 		return startIn(t, slices.Concat(realHub, env), "/bin/sh", "-c", `cd "$0" && exec `+command, dir)
 	}
@@ -84,15 +80,13 @@ func TestTutorial(t *testing.T) {
 	eval := shell(commands[2])
 	eval.mustEnd(0)
 	var scores struct{ Accuracy float64 }
-	if err := json.Unmarshal([]byte(eval.stdout.String()), &scores); err != nil || scores.Accuracy < 90 {
-		t.Errorf("got %s (%v), want an accuracy of at least 90", eval.stdout.String(), err)
-	}
+	require.NoErrorf(t, json.Unmarshal([]byte(eval.stdout.String()), &scores), "got %s", eval.stdout.String())
+	assert.GreaterOrEqualf(t, scores.Accuracy, 90.0, "got %s", eval.stdout.String())
+
 	predict := shell(commands[3])
 	predict.mustEnd(0)
-	if got := predict.stdout.String(); !strings.Contains(got, `"label":"card_arrival"`) {
-		t.Errorf("got %s, want the label card_arrival", got)
-	}
-	if serve := shell(commands[4], "DPT_LISTEN=127.0.0.1:0"); !serve.stderr.Await("address=") {
-		t.Errorf("the server did not start: %s", serve.stderr.String())
-	}
+	assert.Contains(t, predict.stdout.String(), `"label":"card_arrival"`, "want the label card_arrival")
+
+	serve := shell(commands[4], "DPT_LISTEN=127.0.0.1:0")
+	assert.Truef(t, serve.stderr.Await("address="), "the server did not start: %s", serve.stderr.String())
 }

@@ -11,6 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/internal/testutil"
 )
@@ -24,27 +27,21 @@ func otherBuild(t *testing.T, version string, protocol int) string {
 		"-ldflags", "-s -w -X github.com/dptune/dpt/cmd/internal/cli.version=" + version}
 	if protocol != coordpb.ProtocolVersion {
 		file, err := filepath.Abs("../../../coordinator/coordpb/doc.go")
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		here := fmt.Appendf(nil, "const ProtocolVersion = %d", coordpb.ProtocolVersion)
 		source := testutil.ReadFile(t, file)
-		if bytes.Count(source, here) != 1 {
-			t.Fatalf("%s: want %q in it once", file, here)
-		}
+		require.Equalf(t, 1, bytes.Count(source, here), "%s: want %q in it once", file, here)
+
 		other, overlay := filepath.Join(dir, "doc.go"), filepath.Join(dir, "overlay.json")
 		testutil.WriteFile(t, other,
 			bytes.Replace(source, here, fmt.Appendf(nil, "const ProtocolVersion = %d", protocol), 1))
 		list, err := json.Marshal(map[string]map[string]string{"Replace": {file: other}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		testutil.WriteFile(t, overlay, list)
 		args = append(args, "-overlay", overlay)
 	}
-	if out, err := exec.Command("go", append(args, "../../../cmd/dpt-coord")...).CombinedOutput(); err != nil {
-		t.Fatalf("go %s: %v\n%s", strings.Join(args, " "), err, out)
-	}
+	out, err := exec.Command("go", append(args, "../../../cmd/dpt-coord")...).CombinedOutput()
+	require.NoErrorf(t, err, "go %s\n%s", strings.Join(args, " "), out)
 	return path
 }
 
@@ -87,9 +84,8 @@ func TestRollingUpgrade(t *testing.T) {
 			c.signal(v, syscall.SIGKILL)
 		}
 	}()
-	if !c.awaitHealthy() {
-		t.Fatal("the job ended before the upgrade")
-	}
+	require.True(t, c.awaitHealthy(), "the job ended before the upgrade")
+
 	stop := func(v *victim) {
 		c.signal(v, syscall.SIGTERM)
 		select {
@@ -109,9 +105,9 @@ func TestRollingUpgrade(t *testing.T) {
 	<-mismatched.gone
 	want := fmt.Sprintf("worker mismatched (version %s ", foreign)
 	speaks := fmt.Sprintf(") speaks protocol %d, this coordinator (version ", theirs)
-	if code := mismatched.cmd.ProcessState.ExitCode(); code != 3 {
-		t.Errorf("the worker of another protocol ended with exit code %d, want 3", code)
-	}
+	code := mismatched.cmd.ProcessState.ExitCode()
+	assert.Equalf(t, 3, code, "the worker of another protocol ended with exit code %d", code)
+
 	c.awaitLog("mismatched", want, speaks, fmt.Sprintf(") speaks %d", ours))
 	c.awaitLog(c.leads().name, "worker refused", want, speaks, fmt.Sprintf(") speaks %d", ours))
 
@@ -129,9 +125,8 @@ func TestRollingUpgrade(t *testing.T) {
 
 	t.Log("the newer build, one after another")
 	for i, v := range c.workers {
-		if !c.awaitHealthy() {
-			t.Fatal("the job ended before the upgrade")
-		}
+		require.True(t, c.awaitHealthy(), "the job ended before the upgrade")
+
 		hurt := []*victim{v}
 		if i < len(chaosIDs) {
 			hurt = append(hurt, c.coords[chaosIDs[i]])
@@ -153,9 +148,8 @@ func TestRollingUpgrade(t *testing.T) {
 		var job struct {
 			Version string `json:"version"`
 		}
-		if err := json.Unmarshal(testutil.ReadFile(t, c.dir, id, "job.json"), &job); err != nil ||
-			!strings.HasPrefix(job.Version, newer+" ") {
-			t.Errorf("replica %s: job.json was written by version %q (%v), want %s", id, job.Version, err, newer)
-		}
+		require.NoErrorf(t, json.Unmarshal(testutil.ReadFile(t, c.dir, id, "job.json"), &job), "replica %s", id)
+		assert.Truef(t, strings.HasPrefix(job.Version, newer+" "),
+			"replica %s: job.json was written by version %q, want %s", id, job.Version, newer)
 	}
 }

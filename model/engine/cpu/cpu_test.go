@@ -9,6 +9,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/portable"
@@ -91,9 +94,7 @@ func TestLongAttention(t *testing.T) {
 		e.AttentionBackward(res[0], res[1], res[2], in[3], res[3], lse, in[0], in[1], in[2], seg, b, 1)
 		for i, x := range []engine.Tensor{res[0], res[1], res[2], res[3], lse} {
 			out[i] = make([]float64, x.Rows()*x.Cols())
-			if err := e.Download(out[i], x); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, e.Download(out[i], x))
 		}
 		return out
 	}
@@ -173,17 +174,22 @@ func TestFunctions(t *testing.T) {
 		nan, inf := float32(math.NaN()), float32(math.Inf(1))
 		odd, res := []float32{nan, -inf, -1000, 0}, make([]float32, 4)
 		e.exp(res, odd)
-		if res[0] == res[0] || res[1] > 2e-38 || res[2] > 2e-38 || res[3] != 1 {
-			t.Errorf("%s: exp of %v is %v", e.kernelsName(), odd, res)
-		}
+		assert.NotEqualf(t, res[0], res[0], "exp of %v", odd)
+		assert.LessOrEqualf(t, res[1], float32(2e-38), "exp of %v", odd)
+		assert.LessOrEqualf(t, res[2], float32(2e-38), "exp of %v", odd)
+		assert.Equalf(t, float32(1), res[3], "exp of %v", odd)
+
 		e.log(res[:3], []float32{nan, inf, 1})
-		if res[0] == res[0] || res[1] != inf || res[2] != 0 {
-			t.Errorf("%s: log of NaN, Inf, 1 is %v", e.kernelsName(), res[:3])
-		}
+		assert.NotEqual(t, res[0], res[0], "log of NaN, Inf")
+		assert.Equal(t, inf, res[1], "log of NaN, Inf")
+		assert.Zero(t, res[2], "log of NaN, Inf")
+
 		e.sigmoid(res, []float32{nan, -inf, inf, 0})
-		if res[0] == res[0] || res[1] != 0 || res[2] != 1 || res[3] != 0.5 {
-			t.Errorf("%s: sigmoid of NaN, -Inf, Inf, 0 is %v", e.kernelsName(), res)
-		}
+		assert.NotEqual(t, res[0], res[0], "sigmoid of NaN, -Inf, Inf")
+		assert.Zero(t, res[1], "sigmoid of NaN, -Inf, Inf")
+		assert.Equal(t, float32(1), res[2], "sigmoid of NaN, -Inf, Inf")
+		assert.Equal(t, float32(0.5), res[3], "sigmoid of NaN, -Inf, Inf")
+
 		e.Close()
 	}
 }
@@ -230,12 +236,8 @@ func TestLargeWeight(t *testing.T) {
 		e.LinearForward(yt, x, w)
 		e.LinearBackward(dxt, dyt, w, false)
 		y, dx = make([]float64, rows*out), make([]float64, rows*in)
-		if err := e.Download(y, yt); err != nil {
-			t.Fatal(err)
-		}
-		if err := e.Download(dx, dxt); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, e.Download(y, yt))
+		require.NoError(t, e.Download(dx, dxt))
 		return y, dx
 	}
 	y, dx := run(e)
@@ -278,12 +280,12 @@ func TestSteadyState(t *testing.T) {
 	step()
 	step()
 	blocks, bytes := e.Memory()
-	if n := testing.AllocsPerRun(5, step); n > 0 {
-		t.Errorf("a step allocates %v times", n)
-	}
-	if gotBlocks, gotBytes := e.Memory(); gotBlocks != blocks || gotBytes != bytes {
-		t.Errorf("a step allocates %d more blocks and %d more bytes", gotBlocks-blocks, gotBytes-bytes)
-	}
+	n := testing.AllocsPerRun(5, step)
+	assert.LessOrEqualf(t, n, 0.0, "a step allocates %v times", n)
+
+	gotBlocks, gotBytes := e.Memory()
+	assert.Equal(t, blocks, gotBlocks)
+	assert.Equal(t, bytes, gotBytes)
 }
 
 // Numerics must be equal if and only if results are, and float32 must have one class with FMA.
@@ -297,27 +299,25 @@ func TestNumerics(t *testing.T) {
 			result += fmt.Sprintln(must(a.compute(e)))
 		}
 		class := e.Numerics()
-		if other, ok := results[class]; ok && other != result {
-			t.Errorf("results differ within the class %s", class)
+		if other, ok := results[class]; ok {
+			assert.Equalf(t, result, other, "results differ within the class %s", class)
 		}
-		if other, ok := classes[result]; ok && other != class {
-			t.Errorf("classes %s and %s have identical results", class, other)
+
+		if other, ok := classes[result]; ok {
+			assert.Equalf(t, class, other, "classes %s and %s have identical results", class, other)
 		}
+
 		results[class], classes[result] = result, class
 		if e.fused() && !opt.BF16 {
 			fused[class] = true
 		}
 	})
-	if len(fused) > 1 {
-		t.Errorf("got the float32 classes %v, want one", fused)
-	}
+	assert.LessOrEqual(t, len(fused), 1)
 }
 
 func TestSelfTest(t *testing.T) {
 	eachMode(t, func(t *testing.T, opt Options) {
-		if err := selfTest(opt); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, selfTest(opt))
 	})
 }
 
@@ -333,11 +333,11 @@ func TestSelfTestDetectsFault(t *testing.T) {
 	opt := Options{backend: func(e *executor) backend { return overwriting{newNative(e)} }}
 	e := open(opt)
 	defer e.Close()
-	if err := checkKnownAnswers(e); err == nil || !strings.HasPrefix(err.Error(), "matmul") {
-		t.Errorf("got %v, want an error that names the matmul", err)
-	}
+	err := checkKnownAnswers(e)
+	require.Error(t, err)
+	assert.Truef(t, strings.HasPrefix(err.Error(), "matmul"), "got %v", err)
+
 	opt.BF16 = true
-	if _, err := New(opt); err == nil || !strings.Contains(err.Error(), "integer matmul") {
-		t.Errorf("got %v, want an error that names the integer matmul", err)
-	}
+	_, err = New(opt)
+	assert.ErrorContains(t, err, "integer matmul", "want an error that names the integer matmul")
 }

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/dptune/dpt/internal/gauss"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/bert"
@@ -38,9 +40,7 @@ func TestTrainingDigest(t *testing.T) {
 				h.Write(digest[:])
 			}
 		}
-		if got := fmt.Sprintf("%x", h.Sum(nil)); got != trainingDigest {
-			t.Errorf("got digest %s, want %s", got, trainingDigest)
-		}
+		assert.Equal(t, trainingDigest, fmt.Sprintf("%x", h.Sum(nil)))
 	})
 }
 
@@ -183,9 +183,7 @@ func TestTrainingDigestOfEncoders(t *testing.T) {
 		}
 		losses := make([]float64, len(pairs))
 		grad := r.gradient(w, pairs, losses)
-		if got := fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, losses, grad))); got != encoderDigest {
-			t.Errorf("got digest %s, want %s", got, encoderDigest)
-		}
+		assert.Equal(t, encoderDigest, fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, losses, grad))))
 	})
 }
 
@@ -224,9 +222,10 @@ func TestTrainingDigestOfDecoders(t *testing.T) {
 	eachMode(t, func(t *testing.T, opt Options) {
 		e := open(opt)
 		exact, grads := !opt.BF16 && e.fused(), gradients(e)
-		if got := fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, grads))); exact && got != decoderDigest {
-			t.Errorf("got digest %s, want %s", got, decoderDigest)
+		if got := fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, grads))); exact {
+			assert.Equal(t, decoderDigest, got)
 		}
+
 		for i, grad := range grads {
 			for j, want := range reference[i] {
 				grad[j] -= want

@@ -3,13 +3,14 @@
 package cpu
 
 import (
-	"bytes"
 	"errors"
 	"math"
 	"math/rand/v2"
-	"slices"
 	"testing"
 	"unsafe"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/engine"
@@ -53,21 +54,19 @@ func TestPanels(t *testing.T) {
 			w := normal(rand.New(rand.NewPCG(3, 4)), out*in)
 			l := must(e.pack(w, out, in))
 			want := panelsOf(e, w, in, out, 1, in)
-			if got := unsafe.Slice((*byte)(l.forward[0].memory), len(want)); !bytes.Equal(got, want) {
-				t.Errorf("%d×%d: packed weights differ", out, in)
-			}
+			got := unsafe.Slice((*byte)(l.forward[0].memory), len(want))
+			assert.Equalf(t, want, got, "%d×%d: packed weights differ", out, in)
+
 			want = panelsOf(e, w, out, in, in, 1)
 			size := e.panelBytes(l.backward[0])
 			m := e.memory.alloc(size)
-			got := unsafe.Slice((*byte)(m), size)
+			got = unsafe.Slice((*byte)(m), size)
 			for i := range e.panels(in) {
 				for j := range got {
 					got[j] = 0xff
 				}
 				e.transpose(l.backward[0], i, m)
-				if !bytes.Equal(got, want[i*size:(i+1)*size]) {
-					t.Errorf("%d×%d: transposed panel %d differs", out, in, i)
-				}
+				assert.Equalf(t, want[i*size:(i+1)*size], got, "%d×%d: transposed panel %d differs", out, in, i)
 			}
 			owner.Close()
 		}
@@ -104,9 +103,7 @@ func TestPanelRows(t *testing.T) {
 				e.LinearBackward(dxt, dyt, l, true)
 				y, dx = make([]float64, n*s[0]), make([]float64, n*s[1])
 				for _, err := range []error{e.Download(y, yt), e.Download(dx, dxt)} {
-					if err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, err)
 				}
 				return y, dx
 			}
@@ -115,12 +112,8 @@ func TestPanelRows(t *testing.T) {
 				{1, 0, rows}, {3, 1, rows - 1}, {2, 100, 1}, {2, 200, 5}, {2, 17, 150},
 			} {
 				gotY, gotDX := run(c.threads, c.first, c.n)
-				if !slices.Equal(gotY, y[c.first*s[0]:(c.first+c.n)*s[0]]) {
-					t.Errorf("%v, %+v: forward results differ", s, c)
-				}
-				if !slices.Equal(gotDX, dx[c.first*s[1]:(c.first+c.n)*s[1]]) {
-					t.Errorf("%v, %+v: backward results differ", s, c)
-				}
+				assert.Equalf(t, y[c.first*s[0]:(c.first+c.n)*s[0]], gotY, "%v, %+v: forward results differ", s, c)
+				assert.Equalf(t, dx[c.first*s[1]:(c.first+c.n)*s[1]], gotDX, "%v, %+v: backward results differ", s, c)
 			}
 		}
 	})
@@ -155,15 +148,13 @@ func TestBF16Storage(t *testing.T) {
 			}
 			narrow := must(e.NewLinear(engine.LinearSpec{In: in, Weights: [][]float32{exact}}))
 			wide := must(e.NewLinear(engine.LinearSpec{In: in, Weights: [][]float32{inexact}}))
-			if narrow.(*linear).forward[0].dt != bf16 || wide.(*linear).forward[0].dt != f32 {
-				t.Fatalf("%v: want bfloat16 storage for exact values only", s)
-			}
+			require.Equalf(t, bf16, narrow.(*linear).forward[0].dt, "%v", s)
+			require.Equalf(t, f32, wide.(*linear).forward[0].dt, "%v: want bfloat16 storage for exact values only", s)
+
 			for i, values := range [][]float32{exact, inexact} {
 				e.backend.(*native).cacheRoom = i * transposeCacheBytes
 				must(0, errors.Join(e.SetLinear(narrow, values), e.SetLinear(wide, values)))
-				if !slices.Equal(run(narrow), run(wide)) {
-					t.Errorf("%v: the results of update %d depend on the storage", s, i)
-				}
+				assert.Equalf(t, run(wide), run(narrow), "%v: the results of update %d depend on the storage", s, i)
 			}
 		}
 	})
@@ -194,19 +185,15 @@ func TestSparseRows(t *testing.T) {
 				e.Upload(yt, make([]float32, rows*out))
 				e.multiply(product{x: *mat(xt), y: *mat(yt), w: w.(*linear).forward, accumulate: accumulate})
 				y := make([]float64, rows*out)
-				if err := e.Download(y, yt); err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, e.Download(y, yt))
 				return y
 			}
 			got, added, beside := multiply(some, false), multiply(some, true), multiply(mixed, false)
-			if !slices.Equal(added, got) {
-				t.Errorf("%d deep: accumulating into zeros changes the results", in)
-			}
+			assert.Equalf(t, added, got, "%d deep: accumulating into zeros changes the results", in)
+
 			for i := 0; i < rows; i += 1 + i%4 {
-				if !slices.Equal(beside[i*out:(i+1)*out], got[i*out:(i+1)*out]) {
-					t.Errorf("%d deep: row %d depends on its neighbors", in, i)
-				}
+				assert.Equalf(t, beside[i*out:(i+1)*out], got[i*out:(i+1)*out],
+					"%d deep: row %d depends on its neighbors", in, i)
 			}
 			for i, v := range got {
 				var want, size float64
@@ -253,9 +240,7 @@ func TestMaskedRows(t *testing.T) {
 			}
 		}
 		for i := range rows {
-			if !slices.Equal(run(e, i, 1), got[i*in:][:in]) {
-				t.Errorf("row %d depends on its neighbors", i)
-			}
+			assert.Equalf(t, run(e, i, 1), got[i*in:][:in], "row %d depends on its neighbors", i)
 		}
 	})
 }

@@ -9,6 +9,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda/emulated"
 	"github.com/dptune/dpt/model/engine/portable"
@@ -48,9 +51,7 @@ func (c *headsCase) run(t *testing.T, e engine.Trainer) [][]float64 {
 	t.Helper()
 	ws, inner := e.NewWorkspace(), c.heads*c.d
 	bias, err := e.NewBias(c.heads, c.lo, c.hi, c.bias)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	qkv, dqkv := ws.Tensor(engine.Narrow, c.rows, 3*inner), ws.Tensor(engine.Narrow, c.rows, 3*inner)
 	out, dout := ws.Tensor(engine.Narrow, c.rows, inner), ws.Tensor(engine.Narrow, c.rows, inner)
 	lse, dbias := ws.Tensor(engine.Wide, c.rows, c.heads), ws.Tensor(engine.Wide, c.heads, c.hi-c.lo+1)
@@ -65,9 +66,7 @@ func (c *headsCase) run(t *testing.T, e engine.Trainer) [][]float64 {
 	var all [][]float64
 	for _, x := range []engine.Tensor{out, lse, dqkv, dbias} {
 		values := make([]float64, x.Rows()*x.Cols())
-		if err := e.Download(values, x); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, e.Download(values, x))
 		all = append(all, values)
 	}
 	return all
@@ -81,9 +80,7 @@ func checkClose(t *testing.T, what string, got, want []float64, tol float64) {
 		squares += w * w
 		errors += (got[i] - w) * (got[i] - w)
 	}
-	if e := math.Sqrt(errors / squares); !(e <= tol) {
-		t.Errorf("%s: got a relative error of %.2g, want at most %g", what, e, tol)
-	}
+	assert.LessOrEqual(t, math.Sqrt(errors/squares), tol, what)
 }
 
 // TestAttentionWidths tests real models' shapes and every head size against float64.
@@ -122,9 +119,7 @@ func TestAttentionDecoding(t *testing.T) {
 			all, inner := c.run(t, e), 2*d
 			ws := e.NewWorkspace()
 			bias, err := e.NewBias(c.heads, c.lo, c.hi, c.bias)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			qkv := ws.Tensor(engine.Narrow, c.rows, 3*inner)
 			e.Upload(qkv, c.qkv)
 			for _, span := range []engine.Span{
@@ -143,9 +138,7 @@ func TestAttentionDecoding(t *testing.T) {
 				e.AttentionForward(out, lse, q, k, v, seg, bias, c.heads)
 				for i, x := range []engine.Tensor{out, lse} {
 					got, cols := make([]float64, x.Rows()*x.Cols()), x.Cols()
-					if err := e.Download(got, x); err != nil {
-						t.Fatal(err)
-					}
+					require.NoError(t, e.Download(got, x))
 					if !slices.Equal(got, all[i][span.Start*cols:(span.Start+span.Len)*cols]) {
 						t.Errorf("head size %d, queries %+v: %s differs from the full sequence's", d, span,
 							[]string{"out", "lse"}[i])
@@ -178,9 +171,7 @@ func TestAttentionSchedules(t *testing.T) {
 			emulated.Use(t, emulated.Setting{Name: emulated.Seed, Value: fmt.Sprint(seed)})
 			for i, bf16 := range []bool{false, true} {
 				e, err := open(Options{BF16: bf16})
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				defer e.Close()
 				got := c.run(t, e)
 				if seed == 0 {

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda/emulated"
 )
@@ -25,9 +27,7 @@ func BenchmarkLinear(b *testing.B) {
 	for _, s := range [][2]int{{3072, 1024}, {1024, 1024}, {5632, 1024}, {1024, 2816}} {
 		out, in := s[0]/smaller, s[1]/smaller
 		w, err := e.NewLinear(engine.LinearSpec{In: in, Weights: [][]float32{normal(r, out*in)}})
-		if err != nil {
-			b.Fatal(err)
-		}
+		require.NoError(b, err)
 		x, y := ws.Tensor(engine.Narrow, rows[0], in), ws.Tensor(engine.Narrow, rows[0], out)
 		e.Upload(x, normal(r, rows[0]*in))
 		e.Upload(y, normal(r, rows[0]*out))
@@ -38,9 +38,7 @@ func BenchmarkLinear(b *testing.B) {
 			if err == nil && found.extensible {
 				err = e.planner.extend(found, rows[0])
 			}
-			if err != nil {
-				b.Fatal(err)
-			}
+			require.NoError(b, err)
 			for _, n := range rows {
 				for _, m := range []*matmulPlan{found, {shape: found.shape, native: true}} {
 					from, to := mat(x).span(0, n), mat(y).span(0, n)
@@ -72,13 +70,9 @@ func (m *matmulPlan) text() string {
 func benchPlan(b *testing.B, e *Engine, m *matmulPlan, y, x, w matrix) {
 	multiply := func(n int) {
 		for range n {
-			if err := e.planner.run(m, y, x, w, false); err != nil {
-				b.Fatal(err)
-			}
+			require.NoError(b, e.planner.run(m, y, x, w, false))
 		}
-		if err := e.dev.Synchronize(); err != nil {
-			b.Fatal(err)
-		}
+		require.NoError(b, e.dev.Synchronize())
 	}
 	multiply(1)
 	// b.Loop would stop the timer before the GPU finishes.

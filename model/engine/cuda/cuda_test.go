@@ -10,6 +10,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda/emulated"
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
@@ -38,13 +41,9 @@ func mustOpen(t testing.TB, opt Options) *Engine {
 	t.Helper()
 	emulated.Use(t)
 	e, err := open(opt)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() {
-		if err := e.Close(); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, e.Close())
 	})
 	return e
 }
@@ -72,9 +71,7 @@ func TestConformance(t *testing.T) {
 		t.Run(dtype, func(t *testing.T) {
 			enginetest.Run(t, func(int) engine.Engine {
 				e, err := New(Options{BF16: dtype == "bf16"})
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				return e
 			}, tolerances[dtype])
 		})
@@ -89,9 +86,8 @@ func TestTuring(t *testing.T) {
 	t.Setenv("DPT_TEST_DTYPES", "f32")
 	t.Run("attention", TestAttentionWidths)
 	t.Run("decoding", TestAttentionDecoding)
-	if _, err := New(Options{BF16: true}); err == nil || !strings.Contains(err.Error(), "use dtype f32") {
-		t.Errorf("got %v for bf16, want advice to use f32", err)
-	}
+	_, err := New(Options{BF16: true})
+	assert.ErrorContains(t, err, "use dtype f32", "want advice to use f32")
 }
 
 func TestSelfTestFallsBackToNativeMatmuls(t *testing.T) {
@@ -102,7 +98,6 @@ func TestSelfTestFallsBackToNativeMatmuls(t *testing.T) {
 		_, err := e.NewLinear(engine.LinearSpec{In: 8, Weights: [][]float32{make([]float32, 64)}})
 		return err
 	}})
-	if !strings.HasSuffix(e.Numerics(), "/native") || len(e.planner.plans) > 0 {
-		t.Errorf("got %s with %d plans, want a new engine with native matmuls", e.Numerics(), len(e.planner.plans))
-	}
+	assert.True(t, strings.HasSuffix(e.Numerics(), "/native"))
+	assert.Empty(t, e.planner.plans, "want a new engine with native matmuls")
 }

@@ -8,6 +8,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/model/engine"
 )
 
@@ -29,9 +32,7 @@ func newMatmuls(
 ) matmuls {
 	t.Helper()
 	w, err := e.NewLinear(engine.LinearSpec{In: in, Weights: [][]float32{values(r, in), values(r, (out-1)*in)}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return matmuls{out, in, w, values(r, rows*in), values(r, rows*out), values(r, rows*in)}
 }
 
@@ -81,9 +82,7 @@ func TestLinear(t *testing.T) {
 			p.checkRows(t, e, rows)
 
 			weights := integers(r, s[0]*s[1])
-			if err := e.SetLinear(p.w, weights[:3*s[1]], weights[3*s[1]:]); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, e.SetLinear(p.w, weights[:3*s[1]], weights[3*s[1]:]))
 			p.x, p.dy, p.dx = integers(r, rows*s[1]), integers(r, rows*s[0]), integers(r, rows*s[1])
 			y, dx := make([]float32, rows*s[0]), make([]float32, rows*s[1])
 			for i := range rows {
@@ -106,9 +105,7 @@ func TestLinear(t *testing.T) {
 				}
 			}
 			for i, got := range p.run(t, e, 0, rows, 0) {
-				if !slices.Equal(got, want[i]) {
-					t.Errorf("%v: result %d is wrong", s, i)
-				}
+				assert.Equalf(t, want[i], got, "%v: result %d is wrong", s, i)
 			}
 		}
 	})
@@ -135,9 +132,7 @@ func TestMatmulDoesNotAllocate(t *testing.T) {
 		r, ws := rand.New(rand.NewPCG(1, 2)), e.NewWorkspace()
 		p := newMatmuls(t, e, r, rows, out, in, normal)
 		heads, err := e.NewHeads(4, in, normal(r, out*in))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		x, dx := ws.Tensor(engine.Wide, rows, in), ws.Tensor(engine.Narrow, rows, in)
 		y, dw := ws.View(ws.Tensor(engine.Narrow, rows, out+1), 0, rows, 1, out), ws.Tensor(engine.Wide, out, in)
 		expanded := ws.Tensor(engine.Narrow, 4*rows, in)
@@ -150,14 +145,9 @@ func TestMatmulDoesNotAllocate(t *testing.T) {
 		}
 		step()
 		held := len(e.held)
-		if n := testing.AllocsPerRun(5, step); n > 0 {
-			t.Errorf("matmuls allocate %v times", n)
-		}
-		if len(e.held) != held {
-			t.Errorf("matmuls made %d device allocations", len(e.held)-held)
-		}
-		if err := e.dev.Synchronize(); err != nil {
-			t.Error(err)
-		}
+		n := testing.AllocsPerRun(5, step)
+		assert.LessOrEqualf(t, n, 0.0, "matmuls allocate %v times", n)
+		assert.Lenf(t, e.held, held, "matmuls made %d device allocations", len(e.held)-held)
+		assert.NoError(t, e.dev.Synchronize())
 	})
 }

@@ -4,8 +4,9 @@ package cuda
 
 import (
 	"math/rand/v2"
-	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
 
 	"github.com/dptune/dpt/model/engine"
 )
@@ -82,9 +83,7 @@ func TestMatmul(t *testing.T) {
 					args.accumulate = 1
 				}
 				e.multiply(args, 1)
-				if !slices.Equal(download(t, e, c.tensor), want) {
-					t.Errorf("%v: matmul %d is wrong", s, i)
-				}
+				assert.Equalf(t, want, download(t, e, c.tensor), "%v: matmul %d is wrong", s, i)
 			}
 		}
 	})

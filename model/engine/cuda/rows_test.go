@@ -9,15 +9,16 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/model/engine"
 )
 
 func download(t *testing.T, e *Engine, x engine.Tensor) []float32 {
 	t.Helper()
 	out := make([]float32, x.Rows()*x.Cols())
-	if err := e.DownloadFloat32(out, x); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, e.DownloadFloat32(out, x))
 	return out
 }
 
@@ -26,9 +27,7 @@ func TestLayouts(t *testing.T) {
 	eachType(t, func(t *testing.T, e *Engine) {
 		const n, cols = 5, 1104 // Rows span several warps, and each half consists of full chunks.
 		normWeight, err := e.NewNormWeight(normal(rand.New(rand.NewPCG(1, 1)), cols))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		run := func(shift int) (out [][]float32) {
 			r, ws := rand.New(rand.NewPCG(1, 2)), e.NewWorkspace()
 			tensor := func(p engine.Precision, rows, cols int) engine.Tensor {
@@ -66,9 +65,7 @@ func TestLayouts(t *testing.T) {
 		}
 		want := run(0)
 		for i, got := range run(3) {
-			if !slices.Equal(got, want[i]) {
-				t.Errorf("result %d differs for unaligned rows", i)
-			}
+			assert.Equalf(t, want[i], got, "result %d differs for unaligned rows", i)
 		}
 	})
 }
@@ -103,12 +100,8 @@ func TestLargeVocabulary(t *testing.T) {
 	x := ws.Tensor(engine.Wide, len(want), cols)
 	e.Upload(x, data)
 	got := make([]int32, len(want))
-	if err := e.Argmax(got, x); err != nil {
-		t.Fatal(err)
-	}
-	if !slices.Equal(got, want) {
-		t.Errorf("argmax is %v, want %v", got, want)
-	}
+	require.NoError(t, e.Argmax(got, x))
+	assert.Equal(t, want, got)
 
 	const rows = 4 // These rows are finite.
 	x = ws.View(x, 0, rows, 0, cols)
@@ -122,13 +115,12 @@ func TestLargeVocabulary(t *testing.T) {
 			sum += math.Exp(float64(v))
 		}
 		want := math.Log(sum)
-		if got := float64(lses[i]); !(math.Abs(got-want) < 2e-6) {
-			t.Errorf("row %d: got log-sum-exp %v, want %v", i, got, want)
-		}
+		got := float64(lses[i])
+		assert.Lessf(t, math.Abs(got-want), 2e-6, "row %d: got log-sum-exp %v, want %v", i, got, want)
+
 		want -= float64(data[i*cols+int(target)])
-		if got := float64(losses[i]); !(math.Abs(got-want) < 2e-6) {
-			t.Errorf("row %d: loss is %v, want %v", i, got, want)
-		}
+		got = float64(losses[i])
+		assert.Lessf(t, math.Abs(got-want), 2e-6, "row %d: loss is %v, want %v", i, got, want)
 	}
 }
 
@@ -156,30 +148,26 @@ func TestEmbedBackwardOrder(t *testing.T) {
 			}
 		}
 	}
-	if !slices.Equal(download(t, e, sum), want) {
-		t.Error("the result differs from a sequential sum")
-	}
+	assert.Equal(t, want, download(t, e, sum), "the result differs from a sequential sum")
 }
 
 // A norm weight that is too wide for a thread block is rejected at load time.
 func TestNormWeightTooLong(t *testing.T) {
 	e := mustOpen(t, Options{})
 	want := fmt.Sprintf("norm weight: %d elements, want at most %d for a norm on a GPU", maxNormCols+1, maxNormCols)
-	if _, err := e.NewNormWeight(make([]float32, maxNormCols+1)); err == nil || err.Error() != want {
-		t.Errorf("got %v, want %s", err, want)
-	}
+	_, err := e.NewNormWeight(make([]float32, maxNormCols+1))
+	assert.EqualError(t, err, want)
+
 	longest, err := e.NewNormWeight(slices.Repeat([]float32{2}, maxNormCols))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	ws := e.NewWorkspace()
 	x, y := ws.Tensor(engine.Wide, 1, maxNormCols), ws.Tensor(engine.Wide, 1, maxNormCols)
 	r := ws.Tensor(engine.Wide, 1, 1)
 	e.Upload(x, slices.Repeat([]float32{0.5}, maxNormCols))
 	e.NormForward(y, r, x, longest, 0)
-	if got := download(t, e, y); got[0] != 2 || got[maxNormCols-1] != 2 {
-		t.Errorf("got %v and %v for a constant row, want 2", got[0], got[maxNormCols-1])
-	}
+	got := download(t, e, y)
+	assert.Equal(t, float32(2), got[0])
+	assert.Equal(t, float32(2), got[maxNormCols-1])
 }
 
 // TestSteadyState checks that repeated ops allocate no host or device memory.
@@ -188,13 +176,9 @@ func TestSteadyState(t *testing.T) {
 		const n, cols = 20, 70
 		r, ws := rand.New(rand.NewPCG(1, 2)), e.NewWorkspace()
 		normWeight, err := e.NewNormWeight(normal(r, cols))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		table, err := e.NewTable(9, cols, normal(r, 9*cols))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		data, ids, best := normal(r, 3*cols), make([]int32, n), make([]int32, n)
 		for i := range ids {
 			ids[i] = int32(i%12 - 3)
@@ -216,19 +200,14 @@ func TestSteadyState(t *testing.T) {
 			e.NormBackward(dx, dy, x, r, normWeight)
 			e.NormWeightGradient(ws.View(prompt, 0, 1, 0, cols), dy, x, r)
 			e.EmbedBackward(prompt, dx, index)
-			if err := e.Argmax(best, x); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, e.Argmax(best, x))
 			clear(best)
 		}
 		step()
 		step()
 		held := len(e.held)
-		if n := testing.AllocsPerRun(5, step); n > 0 {
-			t.Errorf("a step allocates %v times", n)
-		}
-		if len(e.held) != held {
-			t.Errorf("a step made %d device allocations", len(e.held)-held)
-		}
+		allocsPerRun := testing.AllocsPerRun(5, step)
+		assert.LessOrEqualf(t, allocsPerRun, 0.0, "a step allocates %v times", allocsPerRun)
+		assert.Lenf(t, e.held, held, "a step made %d device allocations", len(e.held)-held)
 	})
 }

@@ -3,13 +3,14 @@
 package cuda
 
 import (
-	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda/emulated"
@@ -40,12 +41,10 @@ func TestPlans(t *testing.T) {
 				p := newMatmuls(t, e, rand.New(rand.NewPCG(1, 2)), rows, 64, 264, normal)
 				p.checkRows(t, e, rows)
 				for _, m := range e.planner.plans {
-					if m.minRows != c.want.minRows || m.maxRows != c.want.maxRows || m.native != c.want.native ||
-						m.smallRows != c.want.smallRows {
-						t.Errorf("%+v: got %d to %d rows per launch, native %v, another algorithm up to %d rows, "+
-							"want %d to %d, %v, %d", m.shape, m.minRows, m.maxRows, m.native, m.smallRows,
-							c.want.minRows, c.want.maxRows, c.want.native, c.want.smallRows)
-					}
+					assert.Equalf(t, c.want.minRows, m.minRows, "%+v", m.shape)
+					assert.Equalf(t, c.want.maxRows, m.maxRows, "%+v", m.shape)
+					assert.Equalf(t, c.want.native, m.native, "%+v", m.shape)
+					assert.Equalf(t, c.want.smallRows, m.smallRows, "%+v", m.shape)
 				}
 				if other, ok := seen[e.Numerics()]; ok {
 					t.Errorf("got numerics %q, the same as in case %s", e.Numerics(), other)
@@ -62,17 +61,13 @@ func TestWithoutCublasLt(t *testing.T) {
 	t.Setenv("DPT_LIBCUBLASLT", "none")
 	for _, dtype := range emulated.DTypes() {
 		e, err := open(Options{BF16: dtype == "bf16"})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		p := newMatmuls(t, e, rand.New(rand.NewPCG(1, 2)), 300, 64, 264, normal)
 		p.checkRows(t, e, 300)
 		if !strings.HasSuffix(e.Numerics(), "/native") {
 			t.Errorf("got numerics %q, want the suffix /native", e.Numerics())
 		}
-		if err := e.Close(); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, e.Close())
 	}
 }
 
@@ -80,9 +75,8 @@ func TestWithoutCublasLt(t *testing.T) {
 func TestMissingCublasLt(t *testing.T) {
 	emulated.Use(t)
 	t.Setenv("DPT_LIBCUBLASLT", "/nowhere/libcublasLt.so.13")
-	if _, err := open(Options{}); err == nil || !strings.Contains(err.Error(), "DPT_LIBCUBLASLT: /nowhere") {
-		t.Errorf("got %v, want an error about the missing library", err)
-	}
+	_, err := open(Options{})
+	assert.ErrorContains(t, err, "DPT_LIBCUBLASLT: /nowhere", "want an error about the missing library")
 }
 
 // The emulated library is for CUDA 13, so a driver for CUDA 12 does not find it.
@@ -93,16 +87,12 @@ func TestUninstalledCublasLt(t *testing.T) {
 	}
 	var log strings.Builder
 	e, err := open(Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer e.Close()
 	if e.planner.lt != nil {
 		t.Skip("cuBLASLt is installed system-wide")
 	}
-	if !strings.Contains(log.String(), "install nvidia-cublas-cu12") {
-		t.Errorf("got the log %q, want installation advice", &log)
-	}
+	assert.Contains(t, log.String(), "install nvidia-cublas-cu12", "want installation advice")
 }
 
 // An algorithm that returns zeros is batch invariant, so only the integer matmul detects it.
@@ -117,13 +107,12 @@ func TestIncorrectAlgorithmsAreAvoided(t *testing.T) {
 				}
 				native := mustOpen(t, Options{BF16: e.bf16})
 				native.FreezeNumerics()
-				if !reflect.DeepEqual(run(e), run(native)) || !e.planner.warned {
-					t.Errorf("results are wrong or no warning was logged (warned: %v)", e.planner.warned)
-				}
+				assert.Equal(t, run(native), run(e), "results are wrong or no warning was logged")
+				assert.Truef(t, e.planner.warned,
+					"results are wrong or no warning was logged (warned: %v)", e.planner.warned)
+
 				for s, m := range e.planner.plans {
-					if want := fault == "zero backward" && !s.transposed; m.native != want {
-						t.Errorf("%v: got native %v, want %v", s, m.native, want)
-					}
+					assert.Equalf(t, fault == "zero backward" && !s.transposed, m.native, "%v", s)
 				}
 			})
 		})
@@ -146,9 +135,8 @@ func TestTrialErrors(t *testing.T) {
 			e := mustOpen(t, Options{})
 			e.planner.frozen = c.frozen
 			_, err := e.NewLinear(engine.LinearSpec{In: 8, Weights: [][]float32{make([]float32, 8*72)}})
-			if !errors.Is(err, c.want) || !strings.Contains(err.Error(), "LinearForward from 8 to 72") {
-				t.Errorf("got %v, want %v and the op", err, c.want)
-			}
+			require.ErrorIs(t, err, c.want)
+			assert.ErrorContains(t, err, "LinearForward from 8 to 72")
 		})
 	}
 }
@@ -169,13 +157,11 @@ func TestLargeBatches(t *testing.T) {
 		if i == 0 {
 			want, numerics = got, before
 		}
-		if !reflect.DeepEqual(got, want) || e.Numerics() != numerics {
-			t.Errorf("fault %q: results or numerics differ: got %s, want %s", fault, e.Numerics(), numerics)
-		}
+		assert.Equalf(t, want, got, "fault %q: results or numerics differ", fault)
+		assert.Equalf(t, numerics, e.Numerics(), "fault %q: results or numerics differ", fault)
+
 		for s, m := range e.planner.plans {
-			if (m.maxRows >= rows) != (fault == "") {
-				t.Errorf("fault %q: %v launches up to %d rows", fault, s, m.maxRows)
-			}
+			assert.Equalf(t, fault == "", m.maxRows >= rows, "fault %q: %v launches up to %d rows", fault, s, m.maxRows)
 		}
 	}
 }

@@ -5,6 +5,9 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/model/engine"
 )
 
@@ -307,9 +310,8 @@ func TestGradients(t *testing.T) {
 					down := loss()
 					e.set(x, i, j, v)
 					want, got := (up-down)/(2*h), e.at(grads[n], i, j)
-					if math.Abs(got-want) > 1e-7*max(1, math.Abs(want)) {
-						t.Fatalf("input %d, element (%d,%d): gradient %.9g, finite difference %.9g", n, i, j, got, want)
-					}
+					require.InDeltaf(t, want, got, 1e-7*max(1, math.Abs(want)),
+						"input %d, element (%d,%d), finite difference", n, i, j)
 				}
 			}
 		})
@@ -322,17 +324,15 @@ func TestExp32(t *testing.T) {
 		want := float32(math.Exp(float64(x)))
 		got := exp32(x)
 		if want < 1.2e-38 {
-			if got > 1.3e-38 {
-				t.Fatalf("exp(%v) = %v, want about 0", x, got)
-			}
+			require.LessOrEqualf(t, got, float32(1.3e-38), "exp(%v)", x)
+
 			continue
 		}
 		if got == want {
 			continue
 		}
-		if d := math.Abs(float64(got)-float64(want)) / float64(want); !(d <= 2.5e-7) {
-			t.Fatalf("exp(%v) = %v, want %v", x, got, want)
-		}
+		d := math.Abs(float64(got)-float64(want)) / float64(want)
+		require.LessOrEqualf(t, d, 2.5e-7, "exp(%v) = %v, want %v", x, got, want)
 	}
 	for _, x := range []float64{math.Inf(-1), math.Inf(1), math.NaN(), 0} {
 		got, want := float64(exp32(float32(x))), math.Exp(x)
@@ -366,7 +366,6 @@ func TestOpsDoNotAllocate(t *testing.T) {
 	}
 	step()
 	step()
-	if n := testing.AllocsPerRun(10, step); n > 0 {
-		t.Errorf("a step allocates %v times, want 0", n)
-	}
+	n := testing.AllocsPerRun(10, step)
+	assert.LessOrEqualf(t, n, 0.0, "a step allocates %v times", n)
 }

@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/dptune/dpt/model/engine"
 )
 
@@ -104,9 +106,7 @@ func (c attentionCase) run(t *testing.T, e engine.Engine, at placement) [][]floa
 	dv := ws.View(dkv, 0, c.nk, inner, inner)
 
 	seg := ws.Segments(c.spec)
-	if seg.Len() != len(c.spec.Q) {
-		t.Errorf("Segments.Len is %d, want %d", seg.Len(), len(c.spec.Q))
-	}
+	assert.Equal(t, len(c.spec.Q), seg.Len(), "Segments.Len")
 
 	e.AttentionForward(out, lse, q, k, v, seg, bias, c.heads)
 	if !c.forwardOnly {

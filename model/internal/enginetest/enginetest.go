@@ -10,6 +10,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/portable"
 )
@@ -42,9 +45,7 @@ func (s *suite) engine(t *testing.T, threads int) engine.Engine {
 	t.Helper()
 	e := s.open(threads)
 	t.Cleanup(func() {
-		if err := e.Close(); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, e.Close())
 	})
 	return e
 }
@@ -77,9 +78,7 @@ func randomIDs(r *rand.Rand, n, limit int) []int32 {
 func download(t *testing.T, e engine.Engine, x engine.Tensor) []float64 {
 	t.Helper()
 	out := make([]float64, x.Rows()*x.Cols())
-	if err := e.Download(out, x); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, e.Download(out, x))
 	return out
 }
 
@@ -149,9 +148,9 @@ func (s *suite) compare(t *testing.T, what string, got, want []float64) {
 // checkIdentical checks that got and want are bitwise identical.
 func checkIdentical(t *testing.T, what string, got, want []float64) {
 	t.Helper()
-	if !slices.EqualFunc(got, want, func(a, b float64) bool { return math.Float64bits(a) == math.Float64bits(b) }) {
-		t.Errorf("%s: not bitwise identical", what)
-	}
+	assert.Truef(t,
+		slices.EqualFunc(got, want, func(a, b float64) bool { return math.Float64bits(a) == math.Float64bits(b) }),
+		"%s: not bitwise identical", what)
 }
 
 func must[T any](v T, err error) T {

@@ -5,6 +5,9 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/model/engine"
 )
 
@@ -28,9 +31,7 @@ func (s *suite) move(t *testing.T) {
 		}
 
 		index := ws.Index(ids)
-		if index.Len() != n {
-			t.Errorf("Index.Len is %d, want %d", index.Len(), n)
-		}
+		assert.Equal(t, n, index.Len(), "Index.Len")
 
 		x := ws.Tensor(engine.Wide, n, d)
 		e.EmbedForward(x, table, prompt, index)
@@ -92,9 +93,7 @@ func (s *suite) argmax(t *testing.T) {
 	}
 
 	got := make([]int32, len(rows))
-	if err := e.Argmax(got, upload(e, ws, engine.Wide, data, len(rows), 4)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, e.Argmax(got, upload(e, ws, engine.Wide, data, len(rows), 4)))
 
 	for i := range want {
 		if got[i] != want[i] {
@@ -118,17 +117,19 @@ func (s *suite) workspace(t *testing.T) {
 		ws.Release(inner)
 		other := ws.Tensor(engine.Wide, 500, 1000)
 		e.Zero(other)
-		if got := download(t, e, big); got[0] == 0 || got[len(got)-1] == 0 {
-			t.Error("a later allocation overwrote a tensor")
-		}
+		got := download(t, e, big)
+		assert.NotZero(t, got[0], "a later allocation overwrote a tensor")
+		assert.NotZero(t, got[len(got)-1], "a later allocation overwrote a tensor")
 
 		ws.Release(mark)
 		more := upload(e, ws, engine.Wide, random(r, 400*1000), 400, 1000)
 		e.Zero(ws.View(more, 1, 2, 1, 998))
-		got := download(t, e, more)
-		if got[1000] == 0 || got[1001] != 0 || got[2998] != 0 || got[2999] == 0 || got[3000] == 0 {
-			t.Error("zeroing a view did not zero exactly its elements")
-		}
+		got = download(t, e, more)
+		assert.NotZero(t, got[1000], "zeroing a view did not zero exactly its elements")
+		assert.Zero(t, got[1001], "zeroing a view did not zero exactly its elements")
+		assert.Zero(t, got[2998], "zeroing a view did not zero exactly its elements")
+		assert.NotZero(t, got[2999], "zeroing a view did not zero exactly its elements")
+		assert.NotZero(t, got[3000], "zeroing a view did not zero exactly its elements")
 
 		for i, v := range download(t, e, kept) {
 			if v != float64(a[i]) {

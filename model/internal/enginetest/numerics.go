@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/portable"
 )
@@ -22,27 +24,24 @@ func (s *suite) numerics(t *testing.T) {
 	_, afterMany := runRowOps(t, many)
 
 	name, dtype := cutNumerics(after)
-	if short, _, _ := strings.Cut(one.Name(), "/"); name == "" || name != short {
-		t.Errorf("numerics %q of engine %q, want the engine's name before the first slash", after, one.Name())
-	}
-	if !slices.Contains([]string{"f32", "f64", "bf16"}, dtype) {
-		t.Errorf("numerics %q, want f32, f64 or bf16 after the engine's name", after)
-	}
-	if afterMany != after {
-		t.Errorf("numerics %q with 3 threads, %q with 1", afterMany, after)
-	}
+	short, _, _ := strings.Cut(one.Name(), "/")
+	assert.NotEmptyf(t, name, "numerics %q of engine %q", after, one.Name())
+	assert.Equalf(t, short, name,
+		"numerics %q of engine %q, want the engine's name before the first slash", after, one.Name())
+	assert.Containsf(t, []string{"f32", "f64", "bf16"}, dtype,
+		"numerics %q, f64 or bf16 after the engine's name", after)
+	assert.Equal(t, after, afterMany)
 
-	if again := one.Numerics(); again != after {
-		t.Errorf("numerics %q in a second call, %q in the first", again, after)
-	}
+	otherAgain := one.Numerics()
+	assert.Equalf(t, after, otherAgain, "numerics %q in a second call", otherAgain)
+
 	again, _ := runRowOps(t, one)
 	for i := range first {
 		checkIdentical(t, "a result of equal numerics", again[i], first[i])
 	}
 
-	if got := one.Numerics(); got != after {
-		t.Errorf("numerics %q after the same ops on the same weights again, %q before", got, after)
-	}
+	got := one.Numerics()
+	assert.Equalf(t, after, got, "numerics %q after the same ops on the same weights again", got)
 }
 
 // Wrapper checks that a wrapping engine reports the inner engine's Numerics if and only if its
@@ -56,14 +55,13 @@ func Wrapper(t *testing.T, wrap func(engine.Trainer) engine.Engine) {
 	want, innerNumerics := runRowOps(t, inner)
 	got, numerics := runRowOps(t, wrapped)
 	same := slices.EqualFunc(got, want, func(a, b []float64) bool { return slices.Equal(a, b) })
-	if same != (numerics == innerNumerics) {
-		t.Errorf("identical results: %v, but numerics %q wraps %q", same, numerics, innerNumerics)
-	}
+	assert.Equalf(t, numerics == innerNumerics, same,
+		"identical results, but numerics %q wraps %q", numerics, innerNumerics)
 
 	name, dtype := cutNumerics(numerics)
-	if innerName, innerDType := cutNumerics(innerNumerics); name != innerName || dtype != innerDType {
-		t.Errorf("numerics %q around %q, want its name and dtype", numerics, innerNumerics)
-	}
+	innerName, innerDType := cutNumerics(innerNumerics)
+	assert.Equalf(t, innerName, name, "numerics %q around %q", numerics, innerNumerics)
+	assert.Equalf(t, innerDType, dtype, "numerics %q around %q", numerics, innerNumerics)
 }
 
 // runRowOps runs every row op on fixed operands and returns the results and the engine's Numerics

@@ -6,6 +6,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/model/engine"
 )
 
@@ -37,20 +40,19 @@ func (s *suite) training(t *testing.T) {
 		first := newWeights(t, one, 1)
 		second := newWeights(t, one, 2)
 		want := newWeights(t, ref, 2)
-		if got := first.results(t, one); slices.Equal(got, second.results(t, one)) {
-			t.Fatal("different weights give equal results")
-		}
+		got := first.results(t, one)
+		require.False(t, slices.Equal(got, second.results(t, one)), "different weights give equal results")
 
 		first.set(t, one, 2)
 		checkIdentical(t, "results of replaced weights", first.results(t, one), second.results(t, one))
 		s.compare(t, "results of replaced weights", first.results(t, one), want.results(t, ref))
-		if err := one.SetLinear(first.linear, make([]float32, 7)); err == nil {
-			t.Error("SetLinear accepted too few values")
-		}
-		if one.SetTable(first.table, make([]float32, 7)) == nil || one.SetNormWeight(first.normWeight, nil) == nil ||
-			one.SetBias(first.bias, make([]float32, 1)) == nil {
-			t.Error("a table, norm weight or bias accepted too few values")
-		}
+		assert.Error(t, one.SetLinear(first.linear, make([]float32, 7)), "SetLinear accepted too few values")
+		require.Error(t, one.SetTable(first.table, make([]float32, 7)),
+			"a table, norm weight or bias accepted too few values")
+		require.Error(t, one.SetNormWeight(first.normWeight, nil),
+			"a table, norm weight or bias accepted too few values")
+		assert.Error(t, one.SetBias(first.bias, make([]float32, 1)),
+			"a table, norm weight or bias accepted too few values")
 	})
 }
 
@@ -72,9 +74,7 @@ func weightGradients(r *rand.Rand, n int) []weightGradient {
 	download32 := func(t *testing.T, e engine.Trainer, x engine.Tensor) []float64 {
 		single := make([]float32, x.Rows()*x.Cols())
 		all := download(t, e, x)
-		if err := e.DownloadFloat32(single, x); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, e.DownloadFloat32(single, x))
 		for i, v := range all {
 			if single[i] != float32(v) {
 				t.Fatalf("DownloadFloat32: element %d is %v, Download gives %v", i, single[i], v)
@@ -186,9 +186,7 @@ func (w weights) set(t *testing.T, e engine.Trainer, seed uint64) {
 		e.SetNormWeight(w.normWeight, normWeight),
 		e.SetBias(w.bias, bias),
 	} {
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 	}
 }
 

@@ -5,6 +5,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/internal/gauss"
 )
 
@@ -15,29 +18,26 @@ func TestSVD(t *testing.T) {
 		data := make([]float32, m*n)
 		gauss.New(6, "matrix").Fill(data, 2)
 		left, values, right := SVD(data, m, n)
-		if !slices.IsSortedFunc(values, func(a, b float64) int { return int(math.Copysign(1, b-a)) }) ||
-			Rank(values, m, n) != min(m, n) {
-			t.Errorf("%d×%d: values %v", m, n, values)
-		}
+		assert.Truef(t, slices.IsSortedFunc(values, func(a, b float64) int { return int(math.Copysign(1, b-a)) }),
+			"%d×%d: values %v", m, n, values)
+		assert.Equalf(t, min(m, n), Rank(values, m, n), "%d×%d", m, n)
+
 		for i := range m {
 			for j := range n {
 				var sum float64
 				for k := range m {
 					sum += values[k] * left[k][i] * right[k][j]
 				}
-				if math.Abs(sum-float64(data[i*n+j])) > 1e-12 {
-					t.Fatalf("%d×%d: number %d, %d is %v, want %v", m, n, i, j, sum, data[i*n+j])
-				}
+				require.InDeltaf(t, float64(data[i*n+j]), sum, 1e-12, "%d×%d: number %d, %d", m, n, i, j)
 			}
 			for k := range i {
-				if d := Dot(left[i], left[k]); math.Abs(d) > 1e-12 {
-					t.Errorf("%d×%d: left vectors %d and %d have product %v", m, n, i, k, d)
-				}
+				d := Dot(left[i], left[k])
+				assert.LessOrEqualf(t, math.Abs(d), 1e-12,
+					"%d×%d: left vectors %d and %d have product %v", m, n, i, k, d)
 			}
 		}
 	}
 	_, values, _ := SVD([]float32{3, 0, 4, 5}, 2, 2)
-	if math.Abs(values[0]-math.Sqrt(45)) > 1e-12 || math.Abs(values[1]-math.Sqrt(5)) > 1e-12 {
-		t.Errorf("singular values %v, want √45 and √5", values)
-	}
+	assert.InDelta(t, math.Sqrt(45), values[0], 1e-12)
+	assert.InDelta(t, math.Sqrt(5), values[1], 1e-12)
 }

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -14,12 +16,9 @@ func TestTokenFileFailsClosed(t *testing.T) {
 	tokens := &Tokens{path: path}
 	for _, content := range []string{"", "# " + token, "short"} {
 		testutil.WriteFile(t, path, []byte(token))
-		if !tokens.has(token, logger) {
-			t.Error("a listed token is rejected")
-		}
+		assert.True(t, tokens.has(token, logger), "a listed token is rejected")
+
 		testutil.WriteFile(t, path, []byte(content))
-		if tokens.has(token, logger) {
-			t.Errorf("a revoked token is accepted with the file %q", content)
-		}
+		assert.Falsef(t, tokens.has(token, logger), "a revoked token is accepted with the file %q", content)
 	}
 }

@@ -15,6 +15,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/adapter"
@@ -121,9 +124,7 @@ func (g *generator) adapter(t *testing.T, dir string) {
 		metadata[key] = mostly(g, "8", "1", "-1", "300", "99999999999")
 	}
 	tensors := slices.Collect(maps.Values(g.tensors))
-	if err := checkpoint.Write(filepath.Join(dir, "adapter_model.safetensors"), tensors, metadata); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, checkpoint.Write(filepath.Join(dir, "adapter_model.safetensors"), tensors, metadata))
 	if oneOf(g, false, true) {
 		testutil.WriteFile(t, filepath.Join(dir, "adapter_config.json"), []byte(toJSON(config)))
 	}
@@ -162,15 +163,11 @@ func toJSON(v any) string {
 func FuzzAdapters(f *testing.F) {
 	s := serve(f, func(o *Options) {
 		p, err := pipeline.Open(f.Context(), pipeline.Config{Model: modelDir})
-		if err != nil {
-			f.Fatal(err)
-		}
+		require.NoError(f, err)
 		defer p.Close()
 		o.Preprocessor, o.MaxBody = p.Preprocessor(), 1<<20 // The adapters select the lengths.
 	})
-	if err := s.Library.Set("other", "test", newAdapter(f, 1, "cb")); err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, s.Library.Set("other", "test", newAdapter(f, 1, "cb")))
 	handler := s.handler()
 	send := func(r *http.Request) *httptest.ResponseRecorder {
 		w := httptest.NewRecorder()
@@ -194,9 +191,8 @@ func FuzzAdapters(f *testing.F) {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		err := NewFiles(s.Library, map[string]string{"fuzz": dir}, "", s.Logger).Load()
-		if strings.Contains(fmt.Sprint(err), "runtime error") {
-			t.Fatal(err)
-		}
+		require.NotContainsf(t, fmt.Sprint(err), "runtime error", "%v", err)
+
 		for i := 0; err == nil && i < 3; i++ {
 			r := g.request()
 			// Weights that overflow are the only cause of a server error.
@@ -205,12 +201,9 @@ func FuzzAdapters(f *testing.F) {
 				t.Errorf("%s: got %d %.300s", r.URL, w.Code, w.Body)
 			}
 		}
-		if runtime.ReadMemStats(&after); after.TotalAlloc-before.TotalAlloc > 1<<30 {
-			t.Errorf("allocated %d bytes, want at most 1 GiB", after.TotalAlloc-before.TotalAlloc)
-		}
-		if got := other(); got != want {
-			t.Errorf("another adapter responds with %s, want %s", got, want)
-		}
+		runtime.ReadMemStats(&after)
+		assert.LessOrEqual(t, after.TotalAlloc-before.TotalAlloc, uint64(1<<30))
+		assert.Equal(t, want, other(), "another adapter responds")
 	})
 }
 

@@ -8,6 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -24,9 +27,7 @@ func TestClientOptions(t *testing.T) {
 		Honored, Refused map[string]any
 		Inert            map[string]any // These identify the caller, or request what the server does anyway.
 	}
-	if err := json.Unmarshal(testutil.ReadFile(t, clientOptions), &methods); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, json.Unmarshal(testutil.ReadFile(t, clientOptions), &methods))
 	varying := regexp.MustCompile(`"(id|created)":("[^"]*"|\d{10})`)
 	for method, m := range methods {
 		send := func(name string, value any) (int, string) {
@@ -44,26 +45,24 @@ func TestClientOptions(t *testing.T) {
 			return code, varying.ReplaceAllString(text, "")
 		}
 		code, usual := send("", nil)
-		if code != 200 {
-			t.Fatalf("%s: %d %s", method, code, usual)
-		}
+		require.Equalf(t, 200, code, "%s: %s", method, usual)
+
 		for name, value := range m.Honored {
-			if code, text := send(name, value); code != 200 || text == usual {
-				t.Errorf("%s: %s gives %d %s, want another response", method, name, code, text)
-			}
+			code, text := send(name, value)
+			assert.Equalf(t, 200, code, "%s: %s %s", method, name, text)
+			assert.NotEqualf(t, usual, text, "%s: %s", method, name)
 		}
 		for name, value := range m.Inert {
-			if _, text := send(name, value); text != usual {
-				t.Errorf("%s: %s gives %s, want %s", method, name, text, usual)
-			}
+			_, text := send(name, value)
+			assert.Equalf(t, usual, text, "%s: %s", method, name)
 		}
 		for name, value := range m.Refused {
-			if code, text := send(name, value); code != 400 || !strings.Contains(text, name) {
-				t.Errorf("%s: %s gives %d %s, want an error that names it", method, name, code, text)
-			}
-			if _, text := send(name, nil); text != usual {
-				t.Errorf("%s: a null %s gives %s, want %s", method, name, text, usual)
-			}
+			code, text := send(name, value)
+			assert.Equalf(t, 400, code, "%s: %s %s", method, name, text)
+			assert.Contains(t, text, name, method)
+
+			_, text = send(name, nil)
+			assert.Equalf(t, usual, text, "%s: a null %s", method, name)
 		}
 	}
 }
@@ -89,9 +88,9 @@ func TestOptionsWithoutEffectAreRejected(t *testing.T) {
 		{"models/notes", `"inputs":"` + strings.Repeat("a", 99) + `","parameters":{"truncation":"do_not_truncate"}`,
 			"truncation"},
 	} {
-		if code, text := f.send("POST", c.path, "{"+c.body+"}"); code != 400 || !strings.Contains(text, c.name) {
-			t.Errorf("%s {%s}: got %d %s, want an error that names %s", c.path, c.body, code, text, c.name)
-		}
+		code, text := f.send("POST", c.path, "{"+c.body+"}")
+		assert.Equalf(t, 400, code, "%s {%s}: %s, want an error that names %s", c.path, c.body, text, c.name)
+		assert.Containsf(t, text, c.name, "%s {%s}", c.path, c.body)
 	}
 }
 
@@ -100,9 +99,8 @@ func TestZeroIsASeed(t *testing.T) {
 	for seed, same := range map[string]bool{"0": true, "null": false} {
 		body := `{"model":"notes","prompt":["a","a"],"temperature":100,"seed":` + seed + "}"
 		choices := post[completionResponse](f, "v1/completions", body)[0].Choices
-		if a, b := *choices[0].Text, *choices[1].Text; (a == b) != same {
-			t.Errorf("seed %s gives %q and %q", seed, a, b)
-		}
+		a, b := *choices[0].Text, *choices[1].Text
+		assert.Equalf(t, same, a == b, "seed %s gives %q and %q", seed, a, b)
 	}
 }
 
@@ -110,11 +108,13 @@ func TestZeroIsASeed(t *testing.T) {
 func TestGeneratedTextHasEveryClientsFields(t *testing.T) {
 	const body = `{"inputs":"a","parameters":{"do_sample":true,"seed":0,"max_new_tokens":3}}`
 	got := post[[]map[string]any](serveTexts(t), "models/notes", body)[0][0]
-	if text := got["generated_text"]; text == nil || got["summary_text"] != text || got["translation_text"] != text {
-		t.Errorf("got %v, want the same text under three names", got)
-	}
+	text := got["generated_text"]
+	assert.NotNil(t, text)
+	assert.Truef(t, got["summary_text"] == text, "got %v", got)
+	assert.Truef(t, got["translation_text"] == text, "got %v, want the same text under three names", got)
+
 	details := got["details"].(map[string]any)
-	if len(details["tokens"].([]any)) != 3 || details["seed"] != 0.0 || details["input_length"] != 9.0 {
-		t.Errorf("got details %v, want 3 tokens, seed 0 and 9 input tokens", details)
-	}
+	assert.Len(t, details["tokens"].([]any), 3, "seed 0 and 9 input tokens")
+	assert.Equal(t, 0.0, details["seed"], "seed 0 and 9 input tokens")
+	assert.Equal(t, 9.0, details["input_length"], "seed 0 and 9 input tokens")
 }

@@ -11,10 +11,12 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
@@ -38,21 +40,15 @@ func newAdapter(t testing.TB, seed uint64, tasks ...string) adapter.File {
 	t.Helper()
 	c := prompt.Config{Method: "dpt", Dim: modeltest.DModel, Length: 5, Bottleneck: 3}
 	params, err := c.Init(prompt.Initializer{Seed: seed, Std: 0.7})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var list []dataset.Task
 	for _, name := range tasks {
 		task, err := dataset.Lookup(name)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		list = append(list, task)
 	}
 	p, err := adapter.PromptFile(c, params, dataset.DescribeTasks(list, dataset.DPT))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return p
 }
 
@@ -67,17 +63,11 @@ func serve(t testing.TB, change func(*Options)) *fixture { return serveModel(t, 
 func serveModel(t testing.TB, modelDir string, change func(*Options)) *fixture {
 	t.Helper()
 	b, err := model.Open(modelDir, model.Options{Threads: 1, MaxMemory: 16 << 20})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	tok, err := tokenizer.Open(modelDir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	logger := slog.New(slog.DiscardHandler)
 	o := Options{
 		Library:      NewLibrary(b, logger),
@@ -92,13 +82,10 @@ func serveModel(t testing.TB, modelDir string, change func(*Options)) *fixture {
 		change(&o)
 	}
 	s, err := Serve(l, o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() {
-		if err := s.Stop(time.Minute); err != nil {
-			t.Error(err)
-		}
+		assert.NoError(t, s.Stop(time.Minute))
+
 		o.Batcher.Close()
 		_ = b.Close()
 	})
@@ -109,33 +96,23 @@ func serveModel(t testing.TB, modelDir string, change func(*Options)) *fixture {
 func (f *fixture) send(method, path, body string, header ...string) (int, string) {
 	f.t.Helper()
 	r, err := http.NewRequestWithContext(f.t.Context(), method, f.URL()+path, strings.NewReader(body))
-	if err != nil {
-		f.t.Fatal(err)
-	}
+	require.NoError(f.t, err)
 	for i := 0; i < len(header); i += 2 {
 		r.Header.Set(header[i], header[i+1])
 	}
 	res, err := http.DefaultClient.Do(r)
-	if err != nil {
-		f.t.Fatal(err)
-	}
+	require.NoError(f.t, err)
 	defer res.Body.Close()
 	text, err := io.ReadAll(res.Body)
-	if err != nil {
-		f.t.Fatal(err)
-	}
+	require.NoError(f.t, err)
 	return res.StatusCode, string(text)
 }
 
 func (f *fixture) mustAsk(path, body string, into any) {
 	f.t.Helper()
 	code, text := f.send("POST", path, body)
-	if code != http.StatusOK {
-		f.t.Fatalf("%s: %d %s", path, code, text)
-	}
-	if err := json.Unmarshal([]byte(text), into); err != nil {
-		f.t.Fatalf("%s: %v: %s", path, err, text)
-	}
+	require.Equalf(f.t, http.StatusOK, code, "%s: %s", path, text)
+	require.NoErrorf(f.t, json.Unmarshal([]byte(text), into), "%s: %s", path, text)
 }
 
 const cbRow = `{"premise":"It rains.","hypothesis":"It is wet."}`
@@ -146,9 +123,7 @@ func TestEndpoints(t *testing.T) {
 	for name, p := range map[string]adapter.File{
 		"one": file, "two": newAdapter(t, 2, "cb", "rte"), "free": newAdapter(t, 3),
 	} {
-		if err := f.Library.Set(name, "test", p); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, f.Library.Set(name, "test", p))
 	}
 
 	// Label probabilities must follow from the losses of the label texts.
@@ -161,9 +136,8 @@ func TestEndpoints(t *testing.T) {
 	}
 	f.mustAsk("v1/classify", `{"adapter":"one","inputs":[`+cbRow+`],"show_source":true}`, &classified)
 	source := "premise: It rains. hypothesis: It is wet."
-	if !slices.Equal(classified.Sources, []string{source}) {
-		t.Errorf("sources %q, want %q", classified.Sources, source)
-	}
+	assert.Equalf(t, []string{source}, classified.Sources, "want %q", source)
+
 	var scored struct {
 		Scores [][]struct {
 			Loss   float64
@@ -173,9 +147,8 @@ func TestEndpoints(t *testing.T) {
 	f.mustAsk("v1/score", fmt.Sprintf(`{"adapter":"one","inputs":[%q],"targets":["0","1","2"]}`, source), &scored)
 	least := 0
 	for i, s := range scored.Scores[0] {
-		if s.Tokens != 2 {
-			t.Errorf("target %d has %d tokens, want a byte and </s>", i, s.Tokens)
-		}
+		assert.Equalf(t, 2, s.Tokens, "target %d, want a byte and </s>", i)
+
 		if s.Loss < scored.Scores[0][least].Loss {
 			least = i
 		}
@@ -184,24 +157,21 @@ func TestEndpoints(t *testing.T) {
 	for _, p := range classified.Outputs[0].Probabilities {
 		sum += p
 	}
-	if classified.Outputs[0].Label != names[least] || len(classified.Outputs[0].Probabilities) != 3 ||
-		sum < 0.999999 || sum > 1.000001 {
-		t.Errorf("classified %+v, losses %+v", classified.Outputs[0], scored.Scores[0])
-	}
+	assert.Equal(t, names[least], classified.Outputs[0].Label)
+	assert.Len(t, classified.Outputs[0].Probabilities, 3)
+	assert.GreaterOrEqual(t, sum, 0.999999)
+	assert.LessOrEqual(t, sum, 1.000001)
 
 	// Greedy outputs, in both interfaces.
 	tok := f.Preprocessor.Tokenizer
 	pairs := []model.Pair{{Source: append(tok.Encode("abc"), tok.EOSID())}}
 	ids, _, err := f.backbone.Evaluate(file.Weights(), pairs, 3)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	want := tok.Decode(ids[0])
 	var generated struct{ Outputs []string }
 	f.mustAsk("v1/generate", `{"adapter":"one","inputs":["abc",{"source":"abc"}],"max_new_tokens":3}`, &generated)
-	if !slices.Equal(generated.Outputs, []string{want, want}) {
-		t.Errorf("generated %q, want %q twice", generated.Outputs, want)
-	}
+	assert.Equalf(t, []string{want, want}, generated.Outputs, "want %q twice", want)
+
 	var completed struct {
 		Model   string
 		Choices []struct {
@@ -213,35 +183,34 @@ func TestEndpoints(t *testing.T) {
 		}
 	}
 	f.mustAsk("v1/completions", `{"model":"one","prompt":"abc","max_tokens":3,"temperature":0,"user":"me"}`, &completed)
-	if completed.Model != "one" || completed.Choices[0].Text != want || completed.Usage.Prompt != 4 {
-		t.Errorf("completed %+v, want %q", completed, want)
-	}
+	assert.Equal(t, "one", completed.Model)
+	assert.Equal(t, want, completed.Choices[0].Text)
+	assert.Equal(t, 4, completed.Usage.Prompt)
 
 	_, stream := f.send("POST", "v1/chat/completions",
 		`{"model":"one","messages":[{"role":"user","content":"abc"}],"stream":true}`)
-	if !strings.Contains(stream, `"delta":{"role":"assistant"`) || !strings.HasSuffix(stream, "data: [DONE]\n\n") {
-		t.Errorf("got %q, want a chat event stream", stream)
-	}
-	if got, stopped := cutAtStop("abcd", []string{"", "c", "bc"}); got != "a" || !stopped {
-		t.Errorf("got %q, %v; want the text before the earliest stop sequence", got, stopped)
-	}
+	assert.Contains(t, stream, `"delta":{"role":"assistant"`)
+	assert.Truef(t, strings.HasSuffix(stream, "data: [DONE]\n\n"), "got %q", stream)
+
+	got, stopped := cutAtStop("abcd", []string{"", "c", "bc"})
+	assert.Equal(t, "a", got)
+	assert.Truef(t, stopped, "%v; want the text before the earliest stop sequence", stopped)
 
 	// List the adapters.
 	code, text := f.send("GET", "v1/models", "")
-	if code != 200 || strings.Count(text, `"id"`) != 3 || !strings.Contains(text, `"fields":["premise","hypothesis"]`) {
-		t.Errorf("models: %d %s", code, text)
-	}
-	if code, text := f.send("GET", "", ""); code != 200 || !strings.Contains(text, "page.js") {
-		t.Errorf("page: %d %s", code, text)
-	}
+	assert.Equalf(t, 200, code, "models: %s", text)
+	assert.Equal(t, 3, strings.Count(text, `"id"`), "models")
+	assert.Contains(t, text, `"fields":["premise","hypothesis"]`, "models")
+
+	code, text = f.send("GET", "", "")
+	assert.Equalf(t, 200, code, "page: %s", text)
+	assert.Contains(t, text, "page.js", "page")
 }
 
 func TestBadRequests(t *testing.T) {
 	f := serve(t, nil)
 	for name, p := range map[string]adapter.File{"cb": newAdapter(t, 1, "cb", "rte"), "free": newAdapter(t, 3)} {
-		if err := f.Library.Set(name, "test", p); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, f.Library.Set(name, "test", p))
 	}
 	for _, test := range []struct {
 		path, body string
@@ -276,29 +245,23 @@ func TestBadRequests(t *testing.T) {
 		{"v1/models", `{}`, 405, "/openapi.yaml lists"},
 	} {
 		code, text := f.send("POST", test.path, test.body)
-		if code != test.code || !strings.Contains(text, test.want) {
-			t.Errorf("%s %.50q: %d %s, want %d and %q", test.path, test.body, code, text, test.code, test.want)
-		}
+		assert.Equalf(t, test.code, code, "%s %.50q: %s", test.path, test.body, text)
+		assert.Containsf(t, text, test.want, "%s %.50q", test.path, test.body)
 	}
 	code, _ := f.send("POST", "v1/generate", `{"adapter":"cb","inputs":["a"]}`, "Origin", "http://evil.example")
-	if code != http.StatusForbidden {
-		t.Errorf("a request of another website: %d, want 403", code)
-	}
+	assert.Equal(t, http.StatusForbidden, code, "a request of another website")
 }
 
 func TestTokens(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "tokens")
 	testutil.WriteFile(t, path, []byte("# one a line\nsecret-of-the-tests\n"))
 	tokens, err := ReadTokens(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	f := serve(t, func(o *Options) { o.Tokens = tokens })
 	check := func(token string, want int) {
 		t.Helper()
-		if code, text := f.send("GET", "v1/models", "", "Authorization", token); code != want {
-			t.Errorf("with %q: %d %s, want %d", token, code, text, want)
-		}
+		code, text := f.send("GET", "v1/models", "", "Authorization", token)
+		assert.Equalf(t, want, code, "with %q: %s", token, text)
 	}
 	check("", 401)
 	check("Bearer secret-of-the-test", 401)
@@ -308,9 +271,8 @@ func TestTokens(t *testing.T) {
 	check("Bearer another-secret-of-the-tests", 200)
 	testutil.WriteFile(t, path, []byte("short\n"))
 	check("Bearer another-secret-of-the-tests", 401)
-	if _, err := ReadTokens(path); err == nil || !strings.Contains(err.Error(), "line 1 has 5 characters") {
-		t.Errorf("a short token: %v", err)
-	}
+	_, err = ReadTokens(path)
+	assert.ErrorContains(t, err, "line 1 has 5 characters", "a short token")
 }
 
 // TestFiles checks that adapters follow their files and that an invalid file is ignored.
@@ -319,62 +281,45 @@ func TestFiles(t *testing.T) {
 	dir := t.TempDir()
 	write := func(name string, p adapter.File) {
 		t.Helper()
-		if err := os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := adapter.Write(filepath.Join(dir, name), p); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755))
+		require.NoError(t, adapter.Write(filepath.Join(dir, name), p))
 	}
 	first, second := newAdapter(t, 1, "cb"), newAdapter(t, 2, "cb")
 	write("a.safetensors", first)
 	write("run/"+adapter.LegacyFileName, first)
 	testutil.WriteFile(t, filepath.Join(dir, "notes.txt"), []byte("no adapter"))
 	testutil.WriteFile(t, filepath.Join(dir, "bad.safetensors"), []byte("no adapter"))
-	if err := adapter.ExportPEFT(filepath.Join(dir, "adapter"), first, "", adapter.Base{Dim: first.Dim}); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, adapter.ExportPEFT(filepath.Join(dir, "adapter"), first, "", adapter.Base{Dim: first.Dim}))
 	named := map[string]string{"b": filepath.Join(dir, "a.safetensors")}
 	files := NewFiles(f.Library, named, dir, f.Logger)
-	if err := files.Load(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, files.Load())
 	expect := func(want ...string) {
 		t.Helper()
 		var names []string
 		for _, p := range f.Library.List() {
 			names = append(names, p.Name)
 		}
-		if !slices.Equal(names, want) {
-			t.Errorf("served are %q, want %q", names, want)
-		}
+		assert.Equal(t, want, names)
 	}
 	expect("a", "adapter", "b", "run")
 
 	before := f.Library.Get("run")
-	if err := files.Poll(); err != nil || f.Library.Get("run") != before {
-		t.Errorf("a file that has not changed is read again (%v)", err)
-	}
+	require.NoError(t, files.Poll(), "a file that has not changed is read again")
+	assert.Same(t, before, f.Library.Get("run"), "a file that has not changed is read again")
+
 	write("run/adapter.safetensors", second)
-	if err := files.Poll(); err != nil || f.Library.Get("run") == before {
-		t.Errorf("a new adapter is not served (%v)", err)
-	}
+	require.NoError(t, files.Poll(), "a new adapter is not served")
+	assert.NotSame(t, before, f.Library.Get("run"), "a new adapter is not served")
+
 	testutil.WriteFile(t, filepath.Join(dir, "run", "adapter.safetensors"), bytes.Repeat([]byte("?"), 99))
 	before = f.Library.Get("run")
-	if err := files.Poll(); err != nil || f.Library.Get("run") != before {
-		t.Errorf("a file that is no adapter changes what is served (%v)", err)
-	}
-	if err := os.Remove(filepath.Join(dir, "a.safetensors")); err != nil {
-		t.Fatal(err)
-	}
-	if err := files.Poll(); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, files.Poll(), "a file that is no adapter changes what is served")
+	assert.Same(t, before, f.Library.Get("run"), "a file that is no adapter changes what is served")
+	require.NoError(t, os.Remove(filepath.Join(dir, "a.safetensors")))
+	require.NoError(t, files.Poll())
 	expect("adapter", "b", "run") // Explicitly named adapters are kept.
 	bad := map[string]string{"x": filepath.Join(dir, "bad.safetensors")}
-	if err := NewFiles(f.Library, bad, "", f.Logger).Load(); err == nil {
-		t.Error("a named adapter that cannot be read is no error")
-	}
+	assert.Error(t, NewFiles(f.Library, bad, "", f.Logger).Load(), "a named adapter that cannot be read is no error")
 }
 
 func TestAdapterFilesAreOneUnit(t *testing.T) {
@@ -383,18 +328,15 @@ func TestAdapterFilesAreOneUnit(t *testing.T) {
 	weights := func(rows int) {
 		const dim = modeltest.DModel
 		tensor := checkpoint.F32("prompt_embeddings", []int{rows, dim}, make([]float32, rows*dim))
-		if err := checkpoint.Write(filepath.Join(dir, "a", "adapter_model.safetensors"),
-			[]checkpoint.Tensor{tensor}, nil); err != nil {
-			t.Fatal(err)
-		}
+		err := checkpoint.Write(filepath.Join(dir, "a", "adapter_model.safetensors"),
+			[]checkpoint.Tensor{tensor}, nil)
+		require.NoError(t, err)
 	}
 	config := func(tokens int) {
 		testutil.WriteFile(t, filepath.Join(dir, "a", "adapter_config.json"),
 			fmt.Appendf(nil, `{"peft_type": "PROMPT_TUNING", "num_virtual_tokens": %d}`, tokens))
 	}
-	if err := os.Mkdir(filepath.Join(dir, "a"), 0o755); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.Mkdir(filepath.Join(dir, "a"), 0o755))
 	for i, step := range []struct {
 		write       func(int)
 		value, want int
@@ -410,28 +352,24 @@ func TestAdapterFilesAreOneUnit(t *testing.T) {
 		if p := f.Library.Get("a"); p != nil {
 			got = p.Length()
 		}
-		if got != step.want || err != nil {
-			t.Errorf("scan %d: got %d virtual tokens and %v, want %d", i, got, err, step.want)
-		}
+		assert.Equalf(t, step.want, got, "scan %d", i)
+		assert.NoErrorf(t, err, "scan %d", i)
 	}
 }
 
 func TestHandlerPanicIsAnError(t *testing.T) {
 	w := httptest.NewRecorder()
 	h := serve(t, nil).endpoint("POST /{$}", func(http.ResponseWriter, *http.Request) error { panic("bug") })
-	if h.ServeHTTP(w, httptest.NewRequest("POST", "/", nil)); w.Code != 500 || !json.Valid(w.Body.Bytes()) {
-		t.Errorf("got %d %s, want 500 and JSON", w.Code, w.Body)
-	}
+	h.ServeHTTP(w, httptest.NewRequest("POST", "/", nil))
+	assert.Equal(t, 500, w.Code)
+	assert.Truef(t, json.Valid(w.Body.Bytes()), "%s", w.Body)
 }
 
 func TestAdapterLengthsAreCapped(t *testing.T) {
 	p, err := pipeline.Open(t.Context(), pipeline.Config{Model: modelDir})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer p.Close()
 	pre := p.Preprocessor().ForAdapter(map[string]string{"max_source_length": "99999999", "max_target_length": "9999"})
-	if pre.MaxSource != pipeline.MaxAdapterLength || pre.MaxTarget != pipeline.MaxAdapterLength {
-		t.Errorf("got lengths %d and %d, want %d", pre.MaxSource, pre.MaxTarget, pipeline.MaxAdapterLength)
-	}
+	assert.Equal(t, pipeline.MaxAdapterLength, pre.MaxSource)
+	assert.Equal(t, pipeline.MaxAdapterLength, pre.MaxTarget)
 }

@@ -15,6 +15,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/model/adapter"
 )
 
@@ -29,26 +32,20 @@ func TestStress(t *testing.T) {
 	wanted := map[string]bool{}
 	body := `{"adapter":"p","inputs":[` + cbRow + `]}`
 	for _, p := range versions {
-		if err := f.Library.Set("p", "test", p); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, f.Library.Set("p", "test", p))
 		code, text := f.send("POST", "v1/classify", body)
-		if code != http.StatusOK {
-			t.Fatalf("%d %s", code, text)
-		}
+		require.Equal(t, http.StatusOK, code, text)
+
 		wanted[text] = true
 	}
-	if len(wanted) != 2 {
-		t.Fatal("both adapters give one answer: this test cannot tell them apart")
-	}
+	require.Len(t, wanted, 2, "both adapters give one answer: this test cannot tell them apart")
 
 	swapping, stop := context.WithCancel(t.Context())
 	var swapper, clients sync.WaitGroup
 	swapper.Go(func() {
 		for i := 0; swapping.Err() == nil; i++ {
-			if err := f.Library.Set("p", "test", versions[i%2]); err != nil {
-				t.Error(err)
-			}
+			assert.NoError(t, f.Library.Set("p", "test", versions[i%2]))
+
 			runtime.Gosched()
 		}
 	})
@@ -60,9 +57,10 @@ func TestStress(t *testing.T) {
 			for n := 0; n < 3 || time.Now().Before(end); n++ {
 				switch i % 4 {
 				case 0, 1:
-					if code, text := f.send("POST", "v1/classify", body); code != http.StatusOK || !wanted[text] {
-						t.Errorf("%d %s, want the answer of one of the adapters", code, text)
-					}
+					code, text := f.send("POST", "v1/classify", body)
+					assert.Equal(t, http.StatusOK, code, text)
+					assert.True(t, wanted[text], text)
+
 					proper.Add(1)
 				case 2:
 					disconnect(t, f, body, time.Duration(r.IntN(5))*time.Millisecond)
@@ -78,9 +76,9 @@ func TestStress(t *testing.T) {
 	clients.Wait()
 	stop()
 	swapper.Wait()
-	if code, text := f.send("POST", "v1/classify", body); code != http.StatusOK || !wanted[text] {
-		t.Errorf("afterwards: %d %s", code, text)
-	}
+	code, text := f.send("POST", "v1/classify", body)
+	assert.Equalf(t, http.StatusOK, code, "afterwards: %s", text)
+	assert.Truef(t, wanted[text], "afterwards: %s", text)
 }
 
 // watchMemory checks that the memory in use grows no more after the first tenth of the time.
@@ -108,10 +106,10 @@ func disconnect(t *testing.T, f *fixture, body string, after time.Duration) {
 	ctx, leave := context.WithTimeout(t.Context(), after)
 	defer leave()
 	r, err := http.NewRequestWithContext(ctx, "POST", f.URL()+"v1/classify", strings.NewReader(body))
-	if err != nil {
-		t.Error(err)
+	if !assert.NoError(t, err) {
 		return
 	}
+
 	if res, err := http.DefaultClient.Do(r); err == nil {
 		_ = res.Body.Close()
 	}
@@ -120,10 +118,10 @@ func disconnect(t *testing.T, f *fixture, body string, after time.Duration) {
 // sendGarbage sends a malformed, unterminated or oversized request.
 func sendGarbage(t *testing.T, f *fixture, r *rand.Rand) {
 	c, err := net.Dial("tcp", f.Addr())
-	if err != nil {
-		t.Error(err)
+	if !assert.NoError(t, err) {
 		return
 	}
+
 	defer c.Close()
 	switch r.IntN(3) {
 	case 0:
@@ -140,7 +138,7 @@ func sendGarbage(t *testing.T, f *fixture, r *rand.Rand) {
 	fmt.Fprint(c, "POST /v1/classify HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9999\r\n\r\n",
 		strings.Repeat("[", 9999))
 	answer, _ := io.ReadAll(io.LimitReader(c, 64))
-	if len(answer) > 0 && !strings.HasPrefix(string(answer), "HTTP/1.1 4") {
-		t.Errorf("to garbage it answers %q", answer)
+	if len(answer) > 0 {
+		assert.Truef(t, strings.HasPrefix(string(answer), "HTTP/1.1 4"), "to garbage it answers %q", answer)
 	}
 }

@@ -21,6 +21,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // Libraries holds the paths of the emulated libraries.
@@ -75,9 +77,7 @@ func Use(t testing.TB, settings ...Setting) {
 	}
 
 	l, err := Build()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 
 	t.Setenv("DPT_LIBCUDA", l.CUDA)
 	t.Setenv("DPT_LIBCUBLASLT", l.CublasLt)

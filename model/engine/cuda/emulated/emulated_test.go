@@ -8,10 +8,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/internal/testutil"
 )
@@ -60,18 +62,14 @@ func newProbe(t *testing.T, check bool) probe {
 		t.Skip("no C++ compiler is installed")
 	}
 	program, err := buildProbe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	which := 0
 	if check {
 		which = 1
 		t.Setenv(Check, "1")
 	}
 	l, err := faulty[which]()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return probe{program, l.CUDA}
 }
 
@@ -86,9 +84,10 @@ func (p probe) run(t *testing.T, input []float32, args ...any) ([]float32, strin
 	var in, out, failure bytes.Buffer
 	binary.Write(&in, binary.LittleEndian, input)
 	c.Stdin, c.Stdout, c.Stderr = &in, &out, &failure
-	if err := c.Run(); err != nil && failure.Len() == 0 {
-		t.Fatalf("probe %v: %v", args, err)
+	if err := c.Run(); err != nil {
+		require.NotZerof(t, failure.Len(), "probe %v: %v", args, err)
 	}
+
 	y := make([]float32, out.Len()/4)
 	binary.Read(&out, binary.LittleEndian, y)
 	return y, strings.TrimSpace(failure.String())
@@ -103,9 +102,9 @@ func TestNeighbors(t *testing.T) {
 		p := newProbe(t, check)
 		for seed := range 20 {
 			t.Setenv(Seed, fmt.Sprint(seed))
-			if got, failure := p.run(t, nil, "neighbors", 1, 64, 0, 64); failure != "" || !slices.Equal(got, want) {
-				t.Errorf("check %v, seed %d: got %v %s, want %v", check, seed, got, failure, want)
-			}
+			got, failure := p.run(t, nil, "neighbors", 1, 64, 0, 64)
+			assert.Emptyf(t, failure, "check %v, seed %d", check, seed)
+			assert.Equalf(t, want, got, "check %v, seed %d", check, seed)
 		}
 	}
 }
@@ -117,14 +116,11 @@ func TestScheduleExposesMissingBarrier(t *testing.T) {
 	for seed := range 5 {
 		t.Setenv(Seed, fmt.Sprint(seed))
 		y, failure := p.run(t, nil, "missing_barrier", 1, 64, 0, 64)
-		if failure != "" {
-			t.Fatal(failure)
-		}
+		require.Empty(t, failure)
+
 		results[fmt.Sprint(y)] = true
 	}
-	if len(results) < 2 {
-		t.Errorf("all thread schedules produced %v", results)
-	}
+	assert.GreaterOrEqualf(t, len(results), 2, "all thread schedules produced %v", results)
 }
 
 func TestKernelFaults(t *testing.T) {
@@ -152,11 +148,11 @@ func TestKernelFaults(t *testing.T) {
 				blocks = 2
 			}
 			_, failure := newProbe(t, test.check).run(t, nil, test.kernel, blocks, 64, 0, 64)
-			if !strings.Contains(failure, test.want) || (failure == "") != (test.want == "") {
-				t.Errorf("got %q, want %q", failure, test.want)
-			}
-			if failure != "" && !strings.Contains(failure, "kernel "+test.kernel) {
-				t.Errorf("the message does not name the kernel: %s", failure)
+			assert.Contains(t, failure, test.want)
+			assert.Equalf(t, test.want == "", failure == "", "got %q, want %q", failure, test.want)
+
+			if failure != "" {
+				assert.Contains(t, failure, "kernel "+test.kernel, "the message does not name the kernel")
 			}
 		})
 	}
@@ -184,9 +180,8 @@ func TestAPIErrors(t *testing.T) {
 				t.Setenv(test.variable, test.value)
 			}
 			_, failure := p.run(t, nil, test.act)
-			if !strings.Contains(failure, test.want) || (failure == "") != (test.want == "") {
-				t.Errorf("got %q, want %q", failure, test.want)
-			}
+			assert.Contains(t, failure, test.want)
+			assert.Equalf(t, test.want == "", failure == "", "got %q, want %q", failure, test.want)
 		})
 	}
 }
@@ -194,16 +189,14 @@ func TestAPIErrors(t *testing.T) {
 // A copy from pinned memory is deferred as long as possible.
 func TestAsynchronousCopy(t *testing.T) {
 	got, failure := newProbe(t, false).run(t, nil, "source reused early")
-	if failure != "" || !slices.Equal(got, []float32{2}) {
-		t.Errorf("got %v %s, want the source's final value", got, failure)
-	}
+	assert.Empty(t, failure)
+	assert.Equal(t, []float32{2}, got)
 }
 
 func TestSharedMemoryStartsUndefined(t *testing.T) {
 	got, failure := newProbe(t, false).run(t, nil, "undefined_shared", 1, 64, 256, 64)
-	if failure != "" || !math.IsNaN(float64(got[0])) {
-		t.Errorf("got %v %s, want NaN", got, failure)
-	}
+	assert.Empty(t, failure)
+	assert.Truef(t, math.IsNaN(float64(got[0])), "%v", got)
 }
 
 func TestWarps(t *testing.T) {
@@ -213,26 +206,22 @@ func TestWarps(t *testing.T) {
 		x[i] = float32(math.Sin(float64(i)))
 	}
 	got, failure := p.run(t, x, "trees", 1, 64, 0, 64)
-	if failure != "" || slices.Contains(got, 0) {
-		t.Errorf("warp_sum and warp_max differ from shuffles: %v %s", got, failure)
-	}
+	assert.Empty(t, failure, "warp_sum and warp_max differ from shuffles")
+	assert.NotContains(t, got, float32(0), "warp_sum and warp_max differ from shuffles")
 
 	for i := range x {
 		x[i] = float32(i*7%11) - 5
 	}
 	got, failure = p.run(t, x, "tile", 1, 32, 0, 128)
-	if failure != "" {
-		t.Fatal(failure)
-	}
+	require.Empty(t, failure)
+
 	for i := range 16 {
 		for j := range 8 {
 			var want float32
 			for k := range 16 {
 				want += x[i*16+k] * x[256+k*8+j]
 			}
-			if got[i*8+j] != want {
-				t.Errorf("mma16816: element %d,%d: got %v, want %v", i, j, got[i*8+j], want)
-			}
+			assert.Equalf(t, want, got[i*8+j], "mma16816: element %d,%d", i, j)
 		}
 	}
 }

@@ -3,6 +3,9 @@ package emulated
 import (
 	"math"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // distance returns the error in float32 ULP.
@@ -27,9 +30,8 @@ func TestFunctions(t *testing.T) {
 		x = append(x, float32(v))
 	}
 	y, failure := newProbe(t, false).run(t, x, "functions", (len(x)+63)/64, 64, 0, len(x)*4)
-	if failure != "" {
-		t.Fatal(failure)
-	}
+	require.Empty(t, failure)
+
 	for f, function := range []struct {
 		name   string
 		want   func(float64) float64
@@ -54,9 +56,6 @@ func TestFunctions(t *testing.T) {
 			}
 		}
 		t.Logf("%s: maximum error of %.3f ULP at %v", function.name, worst, at)
-		if !(worst <= function.most) {
-			t.Errorf("%s(%v): got an error of %.3f ULP, want at most %v",
-				function.name, at, worst, function.most)
-		}
+		assert.LessOrEqualf(t, worst, function.most, "%s(%v)", function.name, at)
 	}
 }

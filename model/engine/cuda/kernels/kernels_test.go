@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"regexp"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestImagesMatchSources(t *testing.T) {
-	if got, want := Digest(), SourcesDigest(); got != want {
-		t.Fatalf("the images are stale (source digest %.12s, want %.12s); run make kernels", got, want)
-	}
+	got, want := Digest(), SourcesDigest()
+	require.Equalf(t, want, got, "the images are stale (source digest %.12s; run make kernels)", got)
 }
 
 // Each image must record the current sources' digest and define exactly the kernels that its
@@ -19,18 +21,14 @@ func TestImageContents(t *testing.T) {
 	declaration := regexp.MustCompile(`(?m)^(BF16_)?KERNEL\((\w+)`)
 	for _, file := range Files() {
 		text, err := Sources.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, m := range declaration.FindAllStringSubmatch(string(text), -1) {
 			needsBF16[m[2]] = m[1] != ""
 		}
 	}
 	for _, a := range append(Architectures(), [2]int{99, 0}) { // The last one selects PTX.
 		image, err := Image(a[0], a[1])
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for name, bf16 := range needsBF16 {
 			got := bytes.Contains(image, []byte(".text."+name+"\x00")) ||
 				bytes.Contains(image, []byte(".entry "+name+"("))
@@ -44,9 +42,7 @@ func TestImageContents(t *testing.T) {
 func TestImage(t *testing.T) {
 	for _, a := range Architectures() {
 		image, err := Image(a[0], a[1])
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		if !bytes.HasPrefix(image, []byte("\x7fELF")) {
 			t.Fatalf("compute capability %d.%d: the image is not a cubin", a[0], a[1])
 		}
@@ -60,17 +56,12 @@ func TestImage(t *testing.T) {
 		}
 	}
 	older, err := Image(10, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if image, err := Image(10, 3); err != nil || !bytes.Equal(image, older) {
-		t.Errorf("compute capability 10.3 does not use the cubin for 10.0 (%v)", err)
-	}
-	image, err := Image(13, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !bytes.Contains(image, []byte(".target sm_80")) {
-		t.Errorf("compute capability 13.0 does not use the PTX image")
-	}
+	require.NoError(t, err)
+	image, err := Image(10, 3)
+	require.NoError(t, err, "compute capability 10.3 does not use the cubin for 10.0")
+	assert.Equal(t, older, image, "compute capability 10.3 does not use the cubin for 10.0")
+
+	image, err = Image(13, 0)
+	require.NoError(t, err)
+	assert.Contains(t, string(image), ".target sm_80", "compute capability 13.0 does not use the PTX image")
 }

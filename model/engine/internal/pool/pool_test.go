@@ -5,6 +5,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/dptune/dpt/internal/panics"
 )
 
@@ -30,16 +32,13 @@ func TestRun(t *testing.T) {
 			c := &count{runs: make([]atomic.Int32, parts), workers: workers}
 			p.Run(parts, c)
 			for i := range c.runs {
-				if n := c.runs[i].Load(); n != 1 {
-					t.Errorf("%d workers, %d parts: part %d ran %d times", workers, parts, i, n)
-				}
+				n := c.runs[i].Load()
+				assert.Equalf(t, int32(1), n, "%d workers, %d parts: part %d ran %d times", workers, parts, i, n)
 			}
-			if c.bad.Load() != 0 {
-				t.Errorf("%d workers: a worker's number is out of range", workers)
-			}
-			if n := testing.AllocsPerRun(10, func() { p.Run(parts, c) }); n != 0 {
-				t.Errorf("%d workers, %d parts: %v allocations", workers, parts, n)
-			}
+			assert.Zerof(t, c.bad.Load(), "%d workers: a worker's number is out of range", workers)
+
+			n := testing.AllocsPerRun(10, func() { p.Run(parts, c) })
+			assert.Zerof(t, n, "%d workers, %d parts", workers, parts)
 		}
 		p.Close()
 	}
@@ -60,8 +59,6 @@ func TestPanicReachesTheCaller(t *testing.T) {
 			}))
 			return nil
 		})
-		if (err != nil) != fail {
-			t.Errorf("got %v, want an error: %v", err, fail)
-		}
+		assert.Equalf(t, fail, err != nil, "got %v, want an error: %v", err, fail)
 	}
 }

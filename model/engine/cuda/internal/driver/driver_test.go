@@ -8,12 +8,14 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"unsafe"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda/emulated"
@@ -25,17 +27,13 @@ func open(t *testing.T, settings ...emulated.Setting) *Device {
 	t.Helper()
 	emulated.Use(t, settings...)
 	d, err := Open(0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { d.Close() })
 	image, err := kernels.Image(d.Info().Major, d.Info().Minor)
 	if err == nil {
 		err = d.Load(image)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return d
 }
 
@@ -56,9 +54,7 @@ func launchCopy(d *Device, dst, src Pointer, n int) {
 func alloc(t *testing.T, d *Device, n int) Pointer {
 	t.Helper()
 	p, err := d.Alloc(4 * n)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return p
 }
 
@@ -80,18 +76,18 @@ func count32(n, from int) []float32 {
 func TestInfo(t *testing.T) {
 	d := open(t)
 	info := d.Info()
-	if info.Name == "" || info.Major < 7 || info.Multiprocessors < 1 || info.Driver < 12000 {
-		t.Errorf("got %+v", info)
-	}
-	if !regexp.MustCompile(`^GPU-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`).MatchString(info.UUID) {
-		t.Errorf("UUID %q", info.UUID)
-	}
-	if !regexp.MustCompile(`^[0-9a-f]{4}:[0-9a-f]{2}:[0-9a-f]{2}\.0$`).MatchString(info.PCI) {
-		t.Errorf("PCI address %q", info.PCI)
-	}
-	if free, total, err := d.Free(); err != nil || free <= 0 || free > total || total > info.Memory {
-		t.Errorf("got %d of %d bytes free on a GPU with %d: %v", free, total, info.Memory, err)
-	}
+	assert.NotEmpty(t, info.Name)
+	assert.GreaterOrEqual(t, info.Major, 7)
+	assert.GreaterOrEqual(t, info.Multiprocessors, 1)
+	assert.GreaterOrEqual(t, info.Driver, 12000)
+	assert.Regexp(t, `^GPU-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`, info.UUID)
+	assert.Regexp(t, `^[0-9a-f]{4}:[0-9a-f]{2}:[0-9a-f]{2}\.0$`, info.PCI, "PCI address")
+
+	free, total, err := d.Free()
+	require.NoError(t, err)
+	assert.Positive(t, free)
+	assert.LessOrEqual(t, free, total)
+	assert.LessOrEqual(t, total, info.Memory)
 }
 
 // The uploads wrap around the ring buffer three times and straddle its segments. The source is
@@ -109,12 +105,8 @@ func TestUploadReusesSource(t *testing.T) {
 	}
 	for i := range pieces {
 		got, err := download(d, p+Pointer(4*i*piece), piece)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !slices.Equal(got, count32(piece, i)) {
-			t.Fatalf("upload %d was corrupted", i)
-		}
+		require.NoError(t, err)
+		require.Equalf(t, count32(piece, i), got, "upload %d was corrupted", i)
 	}
 }
 
@@ -123,9 +115,9 @@ func TestLargeUpload(t *testing.T) {
 	want := count32(ringBytes/4+12_345, 7)
 	p := alloc(t, d, len(want))
 	upload(d, p, want)
-	if got, err := download(d, p, len(want)); err != nil || !slices.Equal(got, want) {
-		t.Fatalf("the upload was corrupted: %v", err)
-	}
+	got, err := download(d, p, len(want))
+	require.NoError(t, err, "the upload was corrupted")
+	require.Equal(t, want, got, "the upload was corrupted")
 }
 
 // Operations execute in call order.
@@ -141,12 +133,13 @@ func TestOrder(t *testing.T) {
 	launchCopy(d, b+4, a, 1)    // b = 5, 0, 3, …
 	want := count32(n, 1)
 	want[0], want[1] = 5, 0
-	if got, err := download(d, b, n); err != nil || !slices.Equal(got, want) {
-		t.Errorf("got %v… (%v), want %v…", got[:4], err, want[:4])
-	}
-	if got, err := download(d, a, n); err != nil || slices.Max(got) != 0 {
-		t.Errorf("fill left %v (%v)", slices.Max(got), err)
-	}
+	got, err := download(d, b, n)
+	require.NoError(t, err)
+	assert.Equal(t, want, got)
+
+	got, err = download(d, a, n)
+	require.NoError(t, err)
+	assert.Zero(t, slices.Max(got))
 }
 
 // Goroutines may migrate between threads and use the GPU concurrently.
@@ -157,21 +150,23 @@ func TestGoroutines(t *testing.T) {
 		group.Go(func() {
 			for i := range 20 {
 				p, err := d.Alloc(4000)
-				if err != nil {
-					t.Error(err)
+				if !assert.NoError(t, err) {
 					return
 				}
+
 				q, err := d.Alloc(4000)
-				if err != nil {
-					t.Error(err)
+				if !assert.NoError(t, err) {
 					return
 				}
+
 				want := count32(1000, 100*g+i)
 				upload(d, p, want)
 				launchCopy(d, q, p, 1000)
-				if got, err := download(d, q, 1000); err != nil || !slices.Equal(got, want) {
-					t.Errorf("the data was corrupted: %v", err)
+				got, err := download(d, q, 1000)
+				if assert.NoError(t, err, "the data was corrupted") {
+					assert.Equal(t, want, got, "the data was corrupted")
 				}
+
 				d.Release(p)
 				d.Release(q)
 			}
@@ -184,9 +179,8 @@ func TestOutOfMemory(t *testing.T) {
 	d := open(t, emulated.Setting{Name: emulated.Memory, Value: "1000000"})
 	p := alloc(t, d, 100_000)
 	_, err := d.Alloc(700_000)
-	if !errors.Is(err, ErrOutOfMemory) || !strings.Contains(err.Error(), "want 0.7 MiB, found 0.6 MiB free") {
-		t.Fatalf("got %v", err)
-	}
+	require.ErrorIs(t, err, ErrOutOfMemory)
+	require.ErrorContains(t, err, "want 0.7 MiB, found 0.6 MiB free")
 
 	// After a failed allocation, ops are no-ops until the next synchronization.
 	upload(d, p, []float32{1})
@@ -195,18 +189,17 @@ func TestOutOfMemory(t *testing.T) {
 	upload(d, p, []float32{2})
 	d.Fill(p, 0, 4)
 	launchCopy(d, p, p+4, 1)
-	if _, got := download(d, p, 1); !errors.Is(got, err) {
-		t.Errorf("download: got %v, want the first failure", got)
-	}
+	_, got := download(d, p, 1)
+	assert.ErrorIs(t, got, err, "download, want the first failure")
 
 	// The error is cleared once it is reported.
-	if got, err := download(d, p, 1); err != nil || got[0] != 1 {
-		t.Errorf("got %v (%v), want 1", got, err)
-	}
+	actual, err := download(d, p, 1)
+	require.NoError(t, err)
+	assert.Equal(t, float32(1), actual[0])
+
 	d.Release(p)
-	if _, err := d.Alloc(700_000); err != nil {
-		t.Errorf("after a release: %v", err)
-	}
+	_, err = d.Alloc(700_000)
+	assert.NoError(t, err, "after a release")
 }
 
 // A rejected launch does not affect later ones.
@@ -224,13 +217,14 @@ func TestRejectedLaunch(t *testing.T) {
 		},
 	} {
 		launch()
-		if err := d.Synchronize(); err == nil || !regexp.MustCompile(want).MatchString(err.Error()) {
-			t.Errorf("got %v, want %s", err, want)
-		}
+		err := d.Synchronize()
+		require.Error(t, err)
+		assert.Regexp(t, want, err.Error())
+
 		upload(d, p, []float32{3})
-		if got, err := download(d, p, 1); err != nil || got[0] != 3 {
-			t.Errorf("after %s: got %v (%v), want 3", want, got, err)
-		}
+		got, err := download(d, p, 1)
+		require.NoErrorf(t, err, "after %s", want)
+		assert.Equalf(t, float32(3), got[0], "after %s", want)
 	}
 }
 
@@ -241,9 +235,9 @@ func TestSharedMemory(t *testing.T) {
 	upload(d, p, []float32{1, 2})
 	a := copyArgs{matrix{p, 1, 1, 1, 0}, matrix{p + 4, 1, 1, 1, 0}}
 	d.Launch("copy", Grid{}, 32, 60<<10, unsafe.Pointer(&a), unsafe.Sizeof(a))
-	if got, err := download(d, p, 1); err != nil || got[0] != 2 {
-		t.Errorf("got %v (%v), want 2", got, err)
-	}
+	got, err := download(d, p, 1)
+	require.NoError(t, err)
+	assert.Equal(t, float32(2), got[0])
 }
 
 // An invalid memory access causes a sticky error until the GPU is reopened.
@@ -253,12 +247,10 @@ func TestStickyError(t *testing.T) {
 	launchCopy(d, p, 64, 1)
 	for range 2 {
 		_, err := download(d, p, 1)
-		if err == nil || !strings.Contains(err.Error(), "CUDA error 700") || !strings.Contains(err.Error(), `"copy"`) {
-			t.Errorf("download: got %v, want an illegal access in kernel copy", err)
-		}
-		if !errors.As(err, new(*engine.DeviceError)) {
-			t.Errorf("got %v, want a DeviceError", err)
-		}
+		require.ErrorContains(t, err, "CUDA error 700", "download")
+		assert.ErrorContains(t, err, `"copy"`, "download, want an illegal access in kernel copy")
+		assert.ErrorAs(t, err, new(*engine.DeviceError))
+
 		if again := d.Synchronize(); again != err {
 			t.Errorf("synchronize: got %v, want %v", again, err)
 		}
@@ -267,9 +259,9 @@ func TestStickyError(t *testing.T) {
 	d = open(t)
 	p = alloc(t, d, 8)
 	upload(d, p, []float32{3})
-	if got, err := download(d, p, 1); err != nil || got[0] != 3 {
-		t.Errorf("after reopening: got %v (%v), want 3", got, err)
-	}
+	got, err := download(d, p, 1)
+	require.NoError(t, err, "after reopening")
+	assert.Equal(t, float32(3), got[0], "after reopening")
 }
 
 func TestClose(t *testing.T) {
@@ -277,31 +269,23 @@ func TestClose(t *testing.T) {
 	const size = 64 << 20 // far larger than the context's own, variable, usage
 	alloc(t, d, size/4)
 	free, _, err := d.Free()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	other, err := Open(0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer other.Close()
 	for range 2 {
-		if err := d.Close(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, d.Close())
 	}
-	if after, _, err := other.Free(); err != nil || after < free+size/2 {
-		t.Errorf("%d bytes free after Close, %d before: %v", after, free, err)
-	}
+	after, _, err := other.Free()
+	require.NoError(t, err)
+	assert.GreaterOrEqual(t, after, free+size/2)
 }
 
 func TestOpenErrors(t *testing.T) {
 	t.Setenv("CUDA_VISIBLE_DEVICES", "") // restored after the test
 	os.Unsetenv("CUDA_VISIBLE_DEVICES")
 	empty := filepath.Join(t.TempDir(), "libcuda.so.1")
-	if err := os.WriteFile(empty, nil, 0o666); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, os.WriteFile(empty, nil, 0o666))
 	for _, c := range []struct {
 		gpu         int
 		name, value string
@@ -327,22 +311,21 @@ func TestOpenErrors(t *testing.T) {
 			if err == nil {
 				d.Close()
 			}
-			if err == nil || !regexp.MustCompile(c.want).MatchString(err.Error()) {
-				t.Errorf("got %v, want %s", err, c.want)
-			}
+			require.Error(t, err)
+			assert.Regexp(t, c.want, err.Error())
 		})
 	}
 }
 
 func TestCount(t *testing.T) {
 	emulated.Use(t, emulated.Setting{Name: emulated.Devices, Value: "5"})
-	if n, err := Count(); n != 5 || err != nil {
-		t.Errorf("got %d (%v), want 5", n, err)
-	}
+	n, err := Count()
+	assert.Equal(t, 5, n)
+	assert.NoError(t, err)
+
 	t.Setenv("DPT_LIBCUDA", "/nowhere/libcuda.so.1")
-	if _, err := Count(); err == nil {
-		t.Error("Count succeeded without a driver")
-	}
+	_, err = Count()
+	assert.Error(t, err, "Count succeeded without a driver")
 }
 
 // fakeLt builds a library that overrides the emulated cuBLASLt's version. If broken is set, it
@@ -355,9 +338,8 @@ func fakeLt(t *testing.T, version int, broken bool) string {
 		c.Args = append(c.Args, "-x", "none", "-Wl,--no-as-needed,-rpath,"+filepath.Dir(lt), lt)
 	}
 	c.Stdin = strings.NewReader(fmt.Sprintf("long cublasLtGetVersion(void) { return %d; }", version))
-	if out, err := c.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
+	out, err := c.CombinedOutput()
+	require.NoErrorf(t, err, "%s", out)
 	return name
 }
 
@@ -365,16 +347,12 @@ func TestNewestWorkingLt(t *testing.T) {
 	d := open(t, emulated.Setting{Name: emulated.Capability, Value: "120"})
 	old := fakeLt(t, 120103, false)
 	lt, err := d.newestLt("/nowhere", old, fakeLt(t, 120800, false), fakeLt(t, 130100, true), fakeLt(t, 120902, false))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer lt.Close()
-	if lt.Version() != "12.9.2" {
-		t.Errorf("got version %s, want 12.9.2", lt.Version())
-	}
-	if _, err := d.newestLt(old); err == nil || !strings.Contains(err.Error(), "12.1.3, want 12.8 or later") {
-		t.Errorf("got %v, want an error about the version", err)
-	}
+	assert.Equal(t, "12.9.2", lt.Version())
+
+	_, err = d.newestLt(old)
+	assert.ErrorContains(t, err, "12.1.3, want 12.8 or later", "want an error about the version")
 }
 
 // The library is found in site-packages, in a toolkit and in a conda environment.
@@ -384,9 +362,7 @@ func TestCublasLtNames(t *testing.T) {
 	t.Setenv("CUDA_HOME", toolkit)
 	touch := func(name ...string) string {
 		file := filepath.Join(name...)
-		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o777), os.WriteFile(file, nil, 0o666)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, errors.Join(os.MkdirAll(filepath.Dir(file), 0o777), os.WriteFile(file, nil, 0o666)))
 		return file
 	}
 	packages := filepath.Join(python, "lib", "python3.12", "site-packages", "nvidia")
@@ -397,13 +373,13 @@ func TestCublasLtNames(t *testing.T) {
 	t.Setenv("CONDA_PREFIX", t.TempDir())
 	conda := touch(os.Getenv("CONDA_PREFIX"), "lib", "libcublasLt.so.12")
 	names := cublasLtNames(13000)
-	if names[0] != "libcublasLt.so.13" || !inOrder(names, recent, "libcublasLt.so.12", installed, old, conda) {
-		t.Errorf("driver for CUDA 13: %q", names)
-	}
-	if names := cublasLtNames(12000); names[0] != "libcublasLt.so.12" || !inOrder(names, installed, old) ||
-		slices.Contains(names, recent) {
-		t.Errorf("driver for CUDA 12: %q", names)
-	}
+	assert.Equal(t, "libcublasLt.so.13", names[0], "driver for CUDA 13")
+	assert.Truef(t, inOrder(names, recent, "libcublasLt.so.12", installed, old, conda), "driver for CUDA 13: %q", names)
+
+	names = cublasLtNames(12000)
+	assert.Equal(t, "libcublasLt.so.12", names[0], "driver for CUDA 12")
+	assert.Truef(t, inOrder(names, installed, old), "driver for CUDA 12: %q", names)
+	assert.NotContains(t, names, recent, "driver for CUDA 12")
 }
 
 // inOrder reports whether names is a subsequence of all.

@@ -9,6 +9,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -54,15 +57,13 @@ LT_FUNCTIONS(FUNCTION)
 func TestDeclarations(t *testing.T) {
 	testutil.Extended(t)
 	dirs := strings.Fields(os.Getenv("DPT_TEST_CUDA_INCLUDE"))
-	if len(dirs) == 0 {
-		t.Fatal("DPT_TEST_CUDA_INCLUDE is not set; run make gpu-test, which downloads NVIDIA's headers")
-	}
+	require.NotEmpty(t, dirs, "DPT_TEST_CUDA_INCLUDE is not set; run make gpu-test, which downloads NVIDIA's headers")
+
 	for _, dir := range dirs {
 		c := exec.Command("g++", "-std=c++17", "-fsyntax-only", "-x", "c++", "-I.",
 			"-isystem", dir, "-isystem", filepath.Join(dir, "cccl"), "-include", filepath.Join(dir, "cublasLt.h"), "-")
 		c.Stdin = strings.NewReader(cublasltCheck)
-		if out, err := c.CombinedOutput(); err != nil {
-			t.Errorf("%s: %v\n%s", dir, err, out)
-		}
+		out, err := c.CombinedOutput()
+		assert.NoErrorf(t, err, "%s\n%s", dir, out)
 	}
 }

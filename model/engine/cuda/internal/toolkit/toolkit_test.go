@@ -5,6 +5,9 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // With only the stub library, cuInit succeeds and all other functions report a missing driver.
@@ -14,11 +17,9 @@ func TestLibrary(t *testing.T) {
 	}
 	t.Setenv("CC", "gcc")
 	dir := t.TempDir()
-	if err := library(dir); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, library(dir))
 	source, program := filepath.Join(dir, "main.c"), filepath.Join(dir, "main")
-	if err := os.WriteFile(source, []byte(`
+	err := os.WriteFile(source, []byte(`
 int cuInit(unsigned), cuCtxSynchronize(void), cuDeviceGetCount(int *);
 extern const char cuda_names[];
 int main(void) {
@@ -27,27 +28,18 @@ int main(void) {
 	if (cuInit(0) != 0) return 2;
 	if (cuCtxSynchronize() != 34 || cuDeviceGetCount(&n) != 34) return 3;
 	return 0;
-}`), 0o666); err != nil {
-		t.Fatal(err)
-	}
-	if err := command("gcc", "-o", program, source, "-L"+dir, "-lcuda"); err != nil {
-		t.Fatal(err)
-	}
-	if err := command(program); err != nil {
-		t.Error(err)
-	}
+}`), 0o666)
+	require.NoError(t, err)
+	require.NoError(t, command("gcc", "-o", program, source, "-L"+dir, "-lcuda"))
+	assert.NoError(t, command(program))
 
 	// A second call reuses the library.
 	before, err := os.Stat(filepath.Join(dir, "libcuda.a"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := library(dir); err != nil {
-		t.Fatal(err)
-	}
-	if after, err := os.Stat(filepath.Join(dir, "libcuda.a")); err != nil || !after.ModTime().Equal(before.ModTime()) {
-		t.Errorf("the library was rebuilt: %v", err)
-	}
+	require.NoError(t, err)
+	require.NoError(t, library(dir))
+	after, err := os.Stat(filepath.Join(dir, "libcuda.a"))
+	require.NoError(t, err, "the library was rebuilt")
+	assert.True(t, after.ModTime().Equal(before.ModTime()), "the library was rebuilt")
 }
 
 func TestUsableHeader(t *testing.T) {
@@ -58,14 +50,8 @@ func TestUsableHeader(t *testing.T) {
 		"#define CUDA_VERSION 11080\n": false,
 		"#define CUDA_VERSION 13000\n": false,
 	} {
-		if err := os.WriteFile(name, []byte("/* NVIDIA */\n"+text+"typedef int CUdevice;\n"), 0o666); err != nil {
-			t.Fatal(err)
-		}
-		if got := usable(name); got != want {
-			t.Errorf("%q: usable %v, want %v", text, got, want)
-		}
+		require.NoError(t, os.WriteFile(name, []byte("/* NVIDIA */\n"+text+"typedef int CUdevice;\n"), 0o666))
+		assert.Equalf(t, want, usable(name), "%q", text)
 	}
-	if usable(filepath.Join(t.TempDir(), "cuda.h")) {
-		t.Error("a missing header is usable")
-	}
+	assert.False(t, usable(filepath.Join(t.TempDir(), "cuda.h")), "a missing header is usable")
 }
