@@ -86,6 +86,10 @@ test: ## Run the unit and integration tests of every package, offline.
 	$(gotest) ./...
 	cd internal/e2e/importer && $(gotest) ./...
 
+.PHONY: test-data
+test-data: ## Download the public data sets of the tests to bin/test-data.
+	.ci/download-data bin/test-data <.ci/data.txt
+
 # A suite fails if a prerequisite is missing. Name it in SKIP to leave it out.
 SUITES := test lint extended race sim-test cross-test gpu-test manifests browser-test k8s-test
 
