@@ -215,7 +215,7 @@ chaos: ## Kill and pause real processes for CHAOS, compare the results and time 
 
 .PHONY: parity
 parity: build ## Compare with Transformers, PyTorch and PEFT. Needs internal/scripts/requirements.txt.
-	$(PYTHON) internal/scripts/run.py $(PARITY_FLAGS)
+	$(PYTHON) internal/scripts/parity/run.py $(PARITY_FLAGS)
 
 .PHONY: check-kernels
 check-kernels: cuda ## Test the CUDA engine on an emulated GPU that checks every memory access.
@@ -232,7 +232,7 @@ gpu-check-files: cuda ## Bundle gpu-check in bin/gpu-check for a machine without
 	  $(GO) test -c -tags gpu -o bin/gpu-check/model.test ./model
 	mkdir -p bin/gpu-check/model/parity
 	cp -r model/parity/testdata bin/gpu-check/model/parity/
-	cp internal/scripts/gpu_check.py bin/gpu-check/
+	cp internal/scripts/parity/gpu_check.py bin/gpu-check/
 
 .PHONY: gpu-check
 gpu-check: gpu-check-files ## Check conformance, memory safety and speed on a real GPU.

@@ -141,7 +141,7 @@ func cpuTime() time.Duration {
 }
 
 // BenchmarkAllReduceProcesses runs one process per member, over loopback. The cpu-ms metric is the
-// total CPU time per step. internal/scripts/bench_allreduce.py measures other libraries.
+// total CPU time per step. internal/scripts/bench/allreduce.py measures other libraries.
 func BenchmarkAllReduceProcesses(b *testing.B) {
 	ctx := context.Background()
 	node := newTestNode(b, nil)

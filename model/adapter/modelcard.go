@@ -16,7 +16,7 @@ import (
 const adapterCard = "README.md"
 
 // snippet is the template of Python code that defines predict(**fields).
-// internal/scripts/check_clients.py compares it with dpt predict.
+// internal/scripts/parity/check_clients.py compares it with dpt predict.
 //
 //go:embed modelcard.py.tmpl
 var snippet string

@@ -169,7 +169,8 @@ func labeledConfig(data []byte, labels []string, head *adapter.Head) ([]byte, er
 //go:embed card.md.tmpl
 var cardTemplate string
 
-// card returns a model card. internal/scripts/check_export.py compares its code with dpt predict.
+// card returns a model card. internal/scripts/parity/check_export.py compares its code with dpt
+// predict.
 func card(task dataset.Task, name dataset.Template, tok tokenizer.Tokenizer) ([]byte, error) {
 	source := cmp.Or(task.Config().Templates[name].Source, task.Config().Source)
 	data := map[string]any{"Task": task.Name(), "MultiLabel": task.MultiLabel(), "First": strconv.Quote(source)}

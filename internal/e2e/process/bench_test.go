@@ -32,7 +32,7 @@ var (
 	benchCerts = flag.String("bench.certs", "", "set the directory of the certificates")
 )
 
-// TestBenchmarkHelper is a helper process of internal/scripts/bench_cluster.py.
+// TestBenchmarkHelper is a helper process of internal/scripts/bench/cluster.py.
 func TestBenchmarkHelper(t *testing.T) {
 	switch *benchRole {
 	case "router":

@@ -15,7 +15,7 @@ import (
 )
 
 // clientOptions lists the parameters of openai 3.76 and huggingface_hub 2.8, with values that
-// request something. internal/scripts/check_clients.py checks that none is missing.
+// request something. internal/scripts/parity/check_clients.py checks that none is missing.
 const clientOptions = "testdata/client_options.json"
 
 // Every option of the clients changes the response, or is rejected by name.
