@@ -16,6 +16,8 @@ import (
 	certmanagerv1 "github.com/cert-manager/cert-manager/pkg/apis/certmanager/v1"
 	trainerv1alpha1 "github.com/kubeflow/trainer/v2/pkg/apis/trainer/v1alpha1"
 	monitoringv1 "github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring/v1"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -78,9 +80,9 @@ func kustomizations(t *testing.T) (dirs []string) {
 		}
 		return err
 	})
-	if err != nil || len(dirs) == 0 {
-		t.Fatalf("found %d kustomizations: %v", len(dirs), err)
-	}
+	require.NoError(t, err)
+	require.NotEmpty(t, dirs)
+
 	return dirs
 }
 
@@ -88,27 +90,24 @@ func kustomizations(t *testing.T) (dirs []string) {
 func render(t *testing.T, dir string) (objects []metav1.Object) {
 	t.Helper()
 	resources, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(filesys.MakeFsOnDisk(), dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, r := range resources.Resources() {
 		kind := r.GetApiVersion() + " " + r.GetKind()
 		text, err := r.MarshalJSON()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if newObject[kind] == nil {
-			t.Errorf("%s %s: want the type of the kind in newObject", kind, r.GetName())
+		require.NoError(t, err)
+		if !assert.NotNilf(t, newObject[kind], "%s %s: want the type of the kind in newObject", kind, r.GetName()) {
 			continue
 		}
+
 		o := newObject[kind]()
 		strict, err := json.UnmarshalStrict(text, o)
-		if err != nil || len(strict) > 0 {
-			t.Errorf("%s %s: %v %v", kind, r.GetName(), err, strict)
+		require.NoErrorf(t, err, "%s %s", kind, r.GetName())
+		assert.Emptyf(t, strict, "%s %s", kind, r.GetName())
+
+		if _, global := o.(*corev1.Namespace); o.GetNamespace() == "" {
+			assert.Truef(t, global, "%s %s has no namespace", kind, r.GetName())
 		}
-		if _, global := o.(*corev1.Namespace); o.GetNamespace() == "" && !global {
-			t.Errorf("%s %s has no namespace", kind, r.GetName())
-		}
+
 		objects = append(objects, o)
 	}
 	return objects
@@ -148,9 +147,7 @@ func jobsOf(o metav1.Object) (jobs []*jobsetv1alpha2.ReplicatedJob) {
 
 func TestManifests(t *testing.T) {
 	evaluator, err := policy.NewEvaluator(policy.DefaultChecks(), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	restricted := podsecurity.LevelVersion{Level: podsecurity.LevelRestricted, Version: podsecurity.LatestVersion()}
 	services := servicesOf(render(t, "../base"))
 	for _, dir := range kustomizations(t) {
@@ -165,9 +162,8 @@ func TestManifests(t *testing.T) {
 				}
 				for _, pods := range podsOf(o) {
 					for _, r := range evaluator.EvaluatePod(restricted, &pods.ObjectMeta, &pods.Spec) {
-						if !r.Allowed {
-							t.Errorf("%s is not restricted: %s: %s", o.GetName(), r.ForbiddenReason, r.ForbiddenDetail)
-						}
+						assert.Truef(t, r.Allowed,
+							"%s is not restricted: %s: %s", o.GetName(), r.ForbiddenReason, r.ForbiddenDetail)
 					}
 					for _, c := range slices.Concat(pods.Spec.InitContainers, pods.Spec.Containers) {
 						checkContainer(t, o, &c, services)
@@ -227,10 +223,10 @@ func checkSelector(t *testing.T, o metav1.Object, objects []metav1.Object) {
 		return
 	}
 	s, err := metav1.LabelSelectorAsSelector(selector)
-	if err != nil {
-		t.Errorf("%s: %v", o.GetName(), err)
+	if !assert.NoError(t, err, o.GetName()) {
 		return
 	}
+
 	found := false
 	for _, other := range objects {
 		for _, pods := range podsOf(other) {
@@ -239,17 +235,14 @@ func checkSelector(t *testing.T, o metav1.Object, objects []metav1.Object) {
 			}
 			found = true
 			for _, p := range ports {
-				if !slices.ContainsFunc(pods.Spec.Containers[0].Ports, func(c corev1.ContainerPort) bool {
+				assert.Truef(t, slices.ContainsFunc(pods.Spec.Containers[0].Ports, func(c corev1.ContainerPort) bool {
 					return p.String() == c.Name || p.String() == strconv.Itoa(int(c.ContainerPort))
-				}) {
-					t.Errorf("%s: missing port %s in %s", o.GetName(), &p, other.GetName())
-				}
+				}),
+					"%s: missing port %s in %s", o.GetName(), &p, other.GetName())
 			}
 		}
 	}
-	if !found {
-		t.Errorf("%s selects no pods with %s", o.GetName(), s)
-	}
+	assert.Truef(t, found, "%s selects no pods with %s", o.GetName(), s)
 }
 
 // checkTrainJob checks that the runtime's node program accepts the TrainJob's arguments.
@@ -279,9 +272,8 @@ func checkContainer(t *testing.T, o metav1.Object, c *corev1.Container, services
 	if c.Image == shellImage {
 		return
 	}
-	if !slices.Contains(images, c.Image) {
-		t.Errorf("%s: image %s, want one of %v", o.GetName(), c.Image, images)
-	}
+	assert.Contains(t, images, c.Image, o.GetName())
+
 	help, err := runProgram(t, slices.Concat(c.Command, c.Args, []string{"--help-all"})...)
 	if err != nil {
 		t.Errorf("%s: %v %v: %v: %s", o.GetName(), c.Command, c.Args, err, help)
@@ -297,30 +289,27 @@ func checkContainer(t *testing.T, o metav1.Object, c *corev1.Container, services
 		flag, value, _ := strings.Cut(arg, "=")
 		switch flag {
 		case "--listen", "--http":
-			if !slices.ContainsFunc(c.Ports, func(p corev1.ContainerPort) bool {
+			assert.Truef(t, slices.ContainsFunc(c.Ports, func(p corev1.ContainerPort) bool {
 				return strings.HasSuffix(value, fmt.Sprintf(":%d", p.ContainerPort))
-			}) {
-				t.Errorf("%s: found %s and the ports %v, want them to agree", o.GetName(), arg, c.Ports)
-			}
+			}),
+				"%s: found %s and the ports %v, want them to agree", o.GetName(), arg, c.Ports)
 		case "--coord":
 			host, port, _ := net.SplitHostPort(value)
-			if !slices.ContainsFunc(services, func(s *corev1.Service) bool {
+			assert.Truef(t, slices.ContainsFunc(services, func(s *corev1.Service) bool {
 				return s.Name == host && slices.ContainsFunc(s.Spec.Ports, func(p corev1.ServicePort) bool {
 					return strconv.Itoa(int(p.Port)) == port
 				})
-			}) {
-				t.Errorf("%s: found %s and no service with this name and port", o.GetName(), arg)
-			}
+			}),
+				"%s: found %s and no service with this name and port", o.GetName(), arg)
 		case "--shard":
 			job, ok := o.(*batchv1.Job)
-			if !ok || job.Spec.CompletionMode == nil || *job.Spec.CompletionMode != batchv1.IndexedCompletion {
-				t.Errorf("%s: found %s, want an Indexed Job", o.GetName(), arg)
-			} else if want := fmt.Sprintf("$(JOB_COMPLETION_INDEX)/%d", *job.Spec.Completions); value != want {
-				t.Errorf("%s: got shard %s, want %s", o.GetName(), value, want)
-			}
+			require.Truef(t, ok, "%s: found %s, want a Job", o.GetName(), arg)
+			require.Equal(t, new(batchv1.IndexedCompletion), job.Spec.CompletionMode, o.GetName())
+			assert.Equal(t, fmt.Sprintf("$(JOB_COMPLETION_INDEX)/%d", *job.Spec.Completions), value, o.GetName())
 		case "--replicas":
-			if s, ok := o.(*appsv1.StatefulSet); ok && strconv.Itoa(int(*s.Spec.Replicas)) != value {
-				t.Errorf("%s: found %s and %d pods, want them to agree", o.GetName(), arg, *s.Spec.Replicas)
+			if s, ok := o.(*appsv1.StatefulSet); ok {
+				assert.Equalf(t, value, strconv.Itoa(int(*s.Spec.Replicas)),
+					"%s: found %s and %d pods, want them to agree", o.GetName(), arg, *s.Spec.Replicas)
 			}
 		}
 	}
@@ -330,30 +319,28 @@ func checkContainer(t *testing.T, o metav1.Object, c *corev1.Container, services
 // workers' coordinator address matches a service.
 func TestCompose(t *testing.T) {
 	text, err := os.ReadFile("../docker-compose.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var file struct {
 		Services map[string]struct {
 			Image   string
 			Command []string
 		}
 	}
-	if err := yaml.Unmarshal(text, &file); err != nil || len(file.Services) == 0 {
-		t.Fatalf("%d services: %v", len(file.Services), err)
-	}
+	require.NoError(t, yaml.Unmarshal(text, &file))
+	require.NotEmpty(t, file.Services)
+
 	for name, s := range file.Services {
-		if !slices.Contains(images, s.Image) {
-			t.Errorf("%s: image %s, want one of %v", name, s.Image, images)
-		}
-		if out, err := runProgram(t, slices.Concat(s.Command, []string{"--help"})...); err != nil {
-			t.Errorf("%s: %v: %v: %s", name, s.Command, err, out)
-		}
+		assert.Contains(t, images, s.Image, name)
+
+		out, err := runProgram(t, slices.Concat(s.Command, []string{"--help"})...)
+		assert.NoErrorf(t, err, "%s: %v: %s", name, s.Command, out)
+
 		for _, arg := range s.Command {
 			addr, ok := strings.CutPrefix(arg, "--coord=")
 			host, port, _ := strings.Cut(addr, ":")
-			if ok && !slices.Contains(file.Services[host].Command, "--listen=0.0.0.0:"+port) {
-				t.Errorf("%s: found %s, want a service that listens there", name, arg)
+			if ok {
+				assert.Containsf(t, file.Services[host].Command, "--listen=0.0.0.0:"+port,
+					"%s: found %s, want a service that listens there", name, arg)
 			}
 		}
 	}
@@ -389,9 +376,7 @@ func TestMain(m *testing.M) {
 func runProgram(t *testing.T, command ...string) (string, error) {
 	t.Helper()
 	dir, err := programs()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	out, err := exec.Command(filepath.Join(dir, command[0]), command[1:]...).CombinedOutput()
 	return string(out), err
 }

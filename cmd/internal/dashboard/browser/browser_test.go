@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/chromedp/chromedp"
+	"github.com/stretchr/testify/assert"
 )
 
 const (
@@ -56,16 +57,12 @@ func TestDashboard(t *testing.T) {
 		t.Error(problem)
 	}
 	b.await(hostileText)
-	if eval[bool](b, "!!"+hostileElement) {
-		t.Error("the hostile name has become an element")
-	}
+	assert.False(t, eval[bool](b, "!!"+hostileElement), "the hostile name has become an element")
 
 	// The checks detect injected faults.
 	expect := func(fault, want string, problems []string) {
 		t.Helper()
-		if text := strings.Join(problems, "\n"); !strings.Contains(text, want) {
-			t.Errorf("%s: the test finds %q, want a problem with %q", fault, text, want)
-		}
+		assert.Containsf(t, strings.Join(problems, "\n"), want, "%s: the test finds", fault)
 	}
 	broken.await(shows("first", "finished"))
 	expect("a lost event", "the chart loss draws", first.problems(broken))
@@ -112,9 +109,7 @@ func TestDashboard(t *testing.T) {
 	c.replicas[leader].kill()
 	b.await(fmt.Sprintf("%s > %v", step, at+12))
 	b.await(`document.querySelector('#replicas .pill.failed')`)
-	if !eval[bool](b, "window.sameDocument === true") {
-		t.Error("the page was loaded again")
-	}
+	assert.True(t, eval[bool](b, "window.sameDocument === true"), "the page was loaded again")
 
 	// The page's button cancels a job.
 	const row = `[...document.querySelectorAll('#jobs tr')].find((r) => r.textContent.includes(%q))`

@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // record holds a job's output files.
@@ -43,14 +45,10 @@ func recordOf(t *testing.T, dir string) (r record) {
 func readLines[T any](t *testing.T, path string, to *[]T) {
 	t.Helper()
 	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for line := range bytes.Lines(text) {
 		var v T
-		if err := json.Unmarshal(line, &v); err != nil {
-			t.Fatalf("%s: %v", path, err)
-		}
+		require.NoError(t, json.Unmarshal(line, &v), path)
 		*to = append(*to, v)
 	}
 }

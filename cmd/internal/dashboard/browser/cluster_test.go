@@ -17,6 +17,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 )
 
 var bin = flag.String("bin", "../../../../bin", "directory of the programs")
@@ -50,9 +52,7 @@ func start(t *testing.T, program string, args ...string) *process {
 	t.Helper()
 	p := &process{exec.Command(filepath.Join(*bin, program), args...), &logBuffer{}}
 	p.Stderr = p.log
-	if err := p.Start(); err != nil {
-		t.Fatalf("%v; run make browser-test, which builds the programs", err)
-	}
+	require.NoError(t, p.Start(), "run make browser-test, which builds the programs")
 	t.Cleanup(func() {
 		p.kill()
 		if t.Failed() {
@@ -152,9 +152,7 @@ func (c *cluster) submit(t *testing.T, name string, flags ...string) {
 		if failed, ok := errors.AsType[*exec.ExitError](err); ok && failed.ExitCode() == 1 {
 			return false // Retry during an election.
 		}
-		if err != nil {
-			t.Fatalf("dpt %s: %v: %s", strings.Join(args, " "), err, out)
-		}
+		require.NoErrorf(t, err, "dpt %s: %s", strings.Join(args, " "), out)
 		return true
 	})
 }
@@ -187,8 +185,6 @@ const hangTimeout = 25 * time.Minute
 func await(t *testing.T, what string, done func() bool) {
 	t.Helper()
 	for end := time.Now().Add(hangTimeout); !done(); time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("waited %v for %s", hangTimeout, what)
-		}
+		require.Falsef(t, time.Now().After(end), "waited %v for %s", hangTimeout, what)
 	}
 }

@@ -17,6 +17,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 )
 
 var costPairs = flag.Int("cost", 0, "measure what watching costs, in `N` pairs of ten seconds")
@@ -112,9 +114,7 @@ func watch(page string, dashboards int, scrape time.Duration) (stop func()) {
 func cpuSeconds(t *testing.T, p *process) float64 {
 	t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.Process.Pid))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	_, after, _ := strings.Cut(string(text), ") ")
 	fields := strings.Fields(after)
 	user, _ := strconv.ParseFloat(fields[11], 64)
@@ -126,9 +126,7 @@ func cpuSeconds(t *testing.T, p *process) float64 {
 func residentMiB(t *testing.T, p *process) float64 {
 	t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.Process.Pid))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	_, after, _ := strings.Cut(string(text), "VmRSS:")
 	kib, _ := strconv.ParseFloat(strings.Fields(after)[0], 64)
 	return kib / 1024

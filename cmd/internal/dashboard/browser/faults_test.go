@@ -10,6 +10,8 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // fault corrupts a line of a response, to prove that the page checks can fail.
@@ -19,9 +21,7 @@ type fault func(line []byte) []byte
 func (f fault) inject(t *testing.T, page string) string {
 	t.Helper()
 	to, err := url.Parse(page)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	server := httptest.NewServer(&httputil.ReverseProxy{
 		FlushInterval: -1,
 		Rewrite:       func(r *httputil.ProxyRequest) { r.SetURL(to) },

@@ -16,6 +16,7 @@ import (
 
 	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/chromedp"
+	"github.com/stretchr/testify/require"
 )
 
 var screens = flag.String("screens", "", "write pictures of the page to this directory")
@@ -52,9 +53,7 @@ func (b *tab) screen(name, theme string, width, height int64) {
 	b.do(chromedp.EmulateViewport(width, height))
 	b.settle()
 	png, err := chromedp.Run(b.ctx, chromedp.CaptureScreenshot())
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	require.NoError(b.t, err)
 	writeScreen(b.t, name, png)
 }
 
@@ -62,9 +61,7 @@ func (b *tab) screen(name, theme string, width, height int64) {
 func writeScreen(t *testing.T, name string, data []byte) {
 	t.Helper()
 	full, err := png.Decode(bytes.NewReader(data))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	count := map[color.RGBA]int{}
 	for y := range full.Bounds().Dy() {
 		for x := range full.Bounds().Dx() {
@@ -79,10 +76,6 @@ func writeScreen(t *testing.T, name string, data []byte) {
 	small := image.NewPaletted(full.Bounds(), palette)
 	draw.Draw(small, small.Bounds(), full, image.Point{}, draw.Src)
 	var text bytes.Buffer
-	if err := (&png.Encoder{CompressionLevel: png.BestCompression}).Encode(&text, small); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(filepath.Join(*screens, name+".png"), text.Bytes(), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, (&png.Encoder{CompressionLevel: png.BestCompression}).Encode(&text, small))
+	require.NoError(t, os.WriteFile(filepath.Join(*screens, name+".png"), text.Bytes(), 0o644))
 }

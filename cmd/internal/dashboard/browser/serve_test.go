@@ -5,10 +5,11 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/chromedp/chromedp"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func TestServePage(t *testing.T) {
@@ -22,15 +23,12 @@ func TestServePage(t *testing.T) {
 			labels = ["arrival", "fee", "limit", "pin", "refund", "stolen", "transfer"]`,
 		"train.csv": "text,label\nWhere is my card?,arrival\nWhy was I charged?,fee\nIt is gone.,stolen\n",
 	} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
 	run := filepath.Join(t.TempDir(), "intents")
-	if err := start(t, "dpt", "train", "--task", dir+"/task.toml", "--out", run, "--steps", "1",
-		"--prompt-length", "2", "--max-source-length", "24").Wait(); err != nil {
-		t.Fatal(err)
-	}
+	err := start(t, "dpt", "train", "--task", dir+"/task.toml", "--out", run, "--steps", "1",
+		"--prompt-length", "2", "--max-source-length", "24").Wait()
+	require.NoError(t, err)
 	serve := func(flags ...string) (url string) {
 		p := start(t, "dpt", append([]string{"serve", run, "--listen", "127.0.0.1:0"}, flags...)...)
 		await(t, "the server", func() bool {
@@ -51,13 +49,14 @@ func TestServePage(t *testing.T) {
 		b.await("document.querySelector('progress')")
 		bars := eval[[]float64](b, `[...document.querySelectorAll('progress')]
 			.filter((e) => e.clientWidth > 100 && e.clientHeight > 4).map((e) => e.value).reverse()`)
-		if len(bars) != 5 || !slices.IsSorted(bars) || bars[4] < 1.0/7 {
-			t.Errorf("got visible bars %v from the bottom, want the top five in order", bars)
+		if assert.Len(t, bars, 5) {
+			assert.Truef(t, slices.IsSorted(bars), "got visible bars %v from the bottom", bars)
+			assert.GreaterOrEqual(t, bars[4], 1.0/7)
 		}
-		if text := eval[string](b, "document.body.innerText"); !strings.Contains(text, "truncated") ||
-			strings.Contains(text, "token") {
-			t.Errorf("got %q, want a truncation warning and no request for a token", text)
-		}
+
+		text := eval[string](b, "document.body.innerText")
+		assert.Contains(t, text, "truncated")
+		assert.NotContains(t, text, "token", "want a truncation warning and no request for a token")
 	}
 	predict()
 	b.mustBeQuiet()

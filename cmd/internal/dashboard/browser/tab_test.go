@@ -14,6 +14,7 @@ import (
 	"github.com/chromedp/cdproto/page"
 	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
+	"github.com/stretchr/testify/require"
 )
 
 // tab is a page in a browser.
@@ -51,9 +52,8 @@ func open(t *testing.T, url string) *tab {
 			break
 		}
 	}
-	if path == "" {
-		t.Fatal("Chromium is not on PATH; install it")
-	}
+	require.NotEmpty(t, path, "Chromium is not on PATH; install it")
+
 	options := append(chromedp.DefaultExecAllocatorOptions[:],
 		chromedp.ExecPath(path),
 		chromedp.WSURLReadTimeout(hangTimeout),
@@ -68,9 +68,7 @@ func open(t *testing.T, url string) *tab {
 	t.Cleanup(cancel)
 	b := &tab{t: t, ctx: ctx}
 	b.do(chromedp.EmulateViewport(1280, 900))
-	if err := chromedp.Listen(ctx, b.listen); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, chromedp.Listen(ctx, b.listen))
 	call(b, log.Enable, cdp.Empty{})
 	call(b, page.AddScriptToEvaluateOnNewDocument, page.AddScriptToEvaluateOnNewDocumentParams{Source: keepCharts})
 	b.do(chromedp.Navigate(url))
@@ -79,16 +77,13 @@ func open(t *testing.T, url string) *tab {
 
 func (b *tab) do(actions ...chromedp.Action[chromedp.Void]) {
 	b.t.Helper()
-	if err := chromedp.Do(b.ctx, actions...); err != nil {
-		b.t.Fatal(err)
-	}
+	require.NoError(b.t, chromedp.Do(b.ctx, actions...))
 }
 
 func call[P, R any](b *tab, command cdp.Command[P, R], p P) {
 	b.t.Helper()
-	if _, err := chromedp.Call(b.ctx, command, p); err != nil {
-		b.t.Fatal(err)
-	}
+	_, err := chromedp.Call(b.ctx, command, p)
+	require.NoError(b.t, err)
 }
 
 // listen collects page errors and accepts confirmation dialogs. Any other dialog indicates script
@@ -136,9 +131,7 @@ func (b *tab) mustBeQuiet() {
 func eval[T any](b *tab, expression string) T {
 	b.t.Helper()
 	v, err := chromedp.Run(b.ctx, chromedp.Evaluate[T](expression, chromedp.EvalAwaitPromise))
-	if err != nil {
-		b.t.Fatalf("%s: %v", expression, err)
-	}
+	require.NoError(b.t, err, expression)
 	return v
 }
 
