@@ -286,3 +286,17 @@ func BenchmarkDealToAThousandRanks(b *testing.B) {
 		}
 	}
 }
+
+// An audit counts as load while the shards are balanced. If it were placed afterward, one rank would
+// get the four short micro-batches and the audit, and finish at 8.
+func TestAuditsAreBalanced(t *testing.T) {
+	w := Work{Costs: []int{4, 1, 1, 1, 1}, Speeds: []float64{1, 1}, Audited: map[int]bool{0: true}}
+	shards, audits, err := w.Assign()
+	require.NoError(t, err)
+	require.Equal(t, []int{0}, slices.Concat(audits...))
+
+	for rank := range shards {
+		shards[rank] = append(shards[rank], audits[rank]...)
+	}
+	assert.Equal(t, 6.0, lastEnd(w.Costs, w.Speeds, shards))
+}

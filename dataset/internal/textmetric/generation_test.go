@@ -26,3 +26,16 @@ func TestRougeLsum(t *testing.T) {
 		assert.InDeltaf(t, c.want, RougeLsum(c.answer, c.prediction), 1e-12, "%q, %q", c.answer, c.prediction)
 	}
 }
+
+// Without a common n-gram, precision and recall are both 0, and the score must not be NaN.
+func TestRougeWithoutOverlap(t *testing.T) {
+	for name, score := range map[string]func(answer, prediction string) float64{
+		"rouge1": RougeN(1), "rouge2": RougeN(2), "rougeL": RougeL, "rougeLsum": RougeLsum,
+	} {
+		t.Run(name, func(t *testing.T) {
+			assert.Zero(t, score("a b", "c d"), "different words")
+			assert.Zero(t, score("a b", ""), "empty prediction")
+			assert.Zero(t, score("", "a b"), "empty answer")
+		})
+	}
+}
