@@ -119,11 +119,9 @@ func TestHubRows(t *testing.T) {
 				for i, q := range questions {
 					row, err := ParseRow([]byte(q))
 					require.NoError(t, err)
-					if e, err := task.Example(tmpl, row); err != nil || e.Source != want.Eval[i].Source {
-						t.Errorf("%s %s: source of %s is %q (%v), want %q",
-							name, tmpl, q, e.Source, err, want.Eval[i].Source)
-						break
-					}
+					e, err := task.Example(tmpl, row)
+					require.NoErrorf(t, err, "%s %s: %s", name, tmpl, q)
+					require.Equalf(t, want.Eval[i].Source, e.Source, "%s %s: %s", name, tmpl, q)
 				}
 			}
 		}

@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"fmt"
 	"math"
 	"testing"
 	"time"
@@ -38,13 +39,16 @@ func TestHeartbeatsOf(t *testing.T) {
 			"welcome": func() (time.Duration, time.Duration, error) { return heartbeatsOf(welcome, nil) },
 			"idle":    func() (time.Duration, time.Duration, error) { return heartbeatsOf(nil, idle) },
 		} {
+			what := fmt.Sprintf("%s of %d and %d ms", name, tt.intervalMs, tt.timeoutMs)
 			interval, timeout, err := get()
 			if tt.want != "" {
-				assert.ErrorContainsf(t, err, tt.want, "%s of %d and %d ms", name, tt.intervalMs, tt.timeoutMs)
-			} else if err != nil || interval != tt.interval || timeout != tt.timeout {
-				t.Errorf("%s of %d and %d ms: %v and %v (%v), want %v and %v",
-					name, tt.intervalMs, tt.timeoutMs, interval, timeout, err, tt.interval, tt.timeout)
+				assert.ErrorContains(t, err, tt.want, what)
+				continue
 			}
+
+			assert.NoError(t, err, what)
+			assert.Equal(t, tt.interval, interval, what)
+			assert.Equal(t, tt.timeout, timeout, what)
 		}
 	}
 }

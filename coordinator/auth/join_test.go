@@ -150,9 +150,9 @@ func TestRevocationEvictsWorkers(t *testing.T) {
 	_, err := j.admin.Revoke(t.Context(), &coordpb.RevokeToken{Id: id})
 	require.NoError(t, err)
 	want := "join token " + id + " was revoked"
-	asTypeErr, ok := errors.AsType[*worker.PermanentError](await(t, ended, "the eviction"))
+	permanent, ok := errors.AsType[*worker.PermanentError](await(t, ended, "the eviction"))
 	require.True(t, ok)
-	assert.Contains(t, asTypeErr.Error(), want)
+	assert.Contains(t, permanent.Error(), want)
 
 	wantRejection(t, "renewal", member.Enroll(t.Context()), want)
 	_, err = j.joinAt(j.addr, token)

@@ -114,9 +114,7 @@ func TestStartFromText(t *testing.T) {
 	rows, err := prompt.Embeddings(j.Spec.Prompt(), j.Initial.Params)
 	require.NoError(t, err)
 	for i, v := range rows {
-		if d := v - want[i]; d > 1e-5 || d < -1e-5 {
-			t.Fatalf("dpt: number %d is %v, want %v", i, v, want[i])
-		}
+		require.InDeltaf(t, want[i], v, 1e-5, "dpt: element %d", i)
 	}
 }
 

@@ -123,12 +123,14 @@ func TestProcessRevealsNoContents(t *testing.T) {
 			d.Columns = []string{"line"}
 			s.Task, s.TaskConfigs, s.Data, s.Shots = "t", []dataset.TaskConfig{d}, data, 0
 		}))
-		if want == "" && err == nil {
+		if want == "" {
+			require.NoError(t, err, content)
 			id := must(j.Plan(t.Context(), 1)).Micro[0].Examples[0].Id
-			assert.Equal(t, "train.csv:1", id, "workers know the example, want its location")
-		} else if err == nil || want == "" || !strings.Contains(redact.Message(err), want) ||
-			strings.Contains(redact.Message(err), "hunter2") {
-			t.Errorf("%q: got %v, want %q for a remote client", content, err, want)
+			assert.Equal(t, "train.csv:1", id, "workers must know the example by its location")
+		} else {
+			require.Error(t, err, content)
+			assert.Contains(t, redact.Message(err), want, content)
+			assert.NotContains(t, redact.Message(err), "hunter2", content)
 		}
 	}
 }

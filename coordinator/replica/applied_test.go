@@ -51,10 +51,11 @@ func TestAcknowledgeApplied(t *testing.T) {
 		data, responses := strings.NewReader("state"), make(chan raft.RPCResponse, 1)
 		m := &raft.InstallSnapshotRequest{Term: c.term, LastLogIndex: c.last}
 		got := acknowledgeApplied(raft.RPC{Command: m, Reader: data, RespChan: responses}, term, applied)
-		if got != c.want || (data.Len() == 0) != c.want {
-			t.Errorf("%s: acknowledged %v with %d bytes unread, want %v", c.name, got, data.Len(), c.want)
-		} else if got && !(<-responses).Response.(*raft.InstallSnapshotResponse).Success {
-			t.Errorf("%s: a failure was reported to the leader", c.name)
+		require.Equal(t, c.want, got, c.name)
+		assert.Equalf(t, c.want, data.Len() == 0, "%s: %d bytes are unread", c.name, data.Len())
+		if got {
+			response := (<-responses).Response.(*raft.InstallSnapshotResponse)
+			assert.Truef(t, response.Success, "%s: a failure was reported to the leader", c.name)
 		}
 	}
 }

@@ -51,11 +51,10 @@ func TestMemoryEstimates(t *testing.T) {
 						sum += estimate(p)
 					}
 					peak := eng.PeakElems()
-					if share := float64(peak) / float64(sum); share > 1 || share < minimum {
-						t.Errorf("%s retains %d elements, estimated %d", what, peak, sum)
-					} else {
-						t.Logf("%s retains %.2f of the estimate", what, share)
-					}
+					share := float64(peak) / float64(sum)
+					t.Logf("%s retains %d elements, %.2f of the estimate", what, peak, share)
+					assert.LessOrEqual(t, share, 1.0, what)
+					assert.GreaterOrEqual(t, share, minimum, what)
 				}
 				training := func(p Pair) int { return m.net.Elems(c, p, nn.Mode{Train: true}) }
 				check("LossGrad", 0.85, training, func() error {

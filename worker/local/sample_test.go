@@ -29,9 +29,9 @@ func TestBestStateIsReportedOnTheWholeSplit(t *testing.T) {
 
 	for _, e := range res.Evaluations {
 		best := e.Step == res.AdapterStep
-		if (e.Sample != nil) != best || e.Examples != map[bool]int64{true: 12, false: 6}[best] {
-			t.Errorf("step %d: got %d examples and the sample %v", e.Step, e.Examples, e.Sample)
-		} else if best {
+		require.Equalf(t, best, e.Sample != nil, "step %d: only the best evaluation has a sample", e.Step)
+		assert.Equalf(t, map[bool]int64{true: 12, false: 6}[best], e.Examples, "step %d", e.Step)
+		if best {
 			// The sample's own evaluation selected this state, and must agree with the whole split's.
 			var onSample dataset.Metrics
 			require.NoError(t, json.Unmarshal(e.BaselineSampleMetrics, &onSample))

@@ -1,7 +1,6 @@
 package flags
 
 import (
-	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -53,23 +52,20 @@ func TestTLS(t *testing.T) {
 		if err == nil {
 			err = f.Check(cmd, Address{Flag: "listen", Addr: listen})
 		}
-		var usage *cli.UsageError
-		switch {
-		case test.want == "" && err != nil:
-			t.Errorf("%s: %v", test.args, err)
-		case test.want != "" && (!errors.As(err, &usage) || !strings.HasPrefix(usage.Message, test.want)):
-			t.Errorf("%s: %v, want a usage error %q", test.args, err, test.want)
-		case test.want == "":
-			for _, a := range f.Args() {
-				if !slices.Contains(args, a) {
-					t.Errorf("%s: the child's flags are %v", test.args, f.Args())
-				}
-			}
-			secure := slices.DeleteFunc(slices.Clone(args), func(a string) bool {
-				return a == "--listen" || strings.Contains(a, ":")
-			})
-			assert.Lenf(t, f.Args(), len(secure), "%s: the child's flags", test.args)
+		if test.want != "" {
+			var usage *cli.UsageError
+			require.ErrorAs(t, err, &usage, test.args)
+			assert.Truef(t, strings.HasPrefix(usage.Message, test.want),
+				"%s: got %v, want the prefix %q", test.args, err, test.want)
+			continue
 		}
+
+		assert.NoError(t, err, test.args)
+		assert.Subset(t, args, f.Args(), test.args)
+		secure := slices.DeleteFunc(slices.Clone(args), func(a string) bool {
+			return a == "--listen" || strings.Contains(a, ":")
+		})
+		assert.Lenf(t, f.Args(), len(secure), "%s: the child's flags", test.args)
 	}
 }
 

@@ -43,11 +43,11 @@ func TestFineTuning(t *testing.T) {
 		assert.Falsef(t, slices.Equal(weights[at:at+p.Size()], first.Initial.Params[at:at+p.Size()]),
 			"%s is as it was before training", p.Name)
 	}
-	otherS := readJob(t, one).Settings
-	assert.Equal(t, len(weights), otherS.Parameters)
-	assert.Equal(t, "ft", otherS.Method)
-	assert.Zero(t, otherS.PromptLength)
-	assert.Equal(t, "model", otherS.InitFrom)
+	recorded := readJob(t, one).Settings
+	assert.Equal(t, len(weights), recorded.Parameters)
+	assert.Equal(t, "ft", recorded.Method)
+	assert.Zero(t, recorded.PromptLength)
+	assert.Equal(t, "model", recorded.InitFrom)
 
 	var losses []float64
 	for line := range strings.Lines(string(readFile(t, one, "eval.jsonl"))) {

@@ -57,9 +57,9 @@ func TestMethodsTrain(t *testing.T) {
 			require.NoError(t, err, "adapter")
 			assert.Equal(t, s.PromptLength, adapter.Length, "adapter")
 
-			otherS := readJob(t, one).Settings
-			assert.Equal(t, len(params), otherS.Parameters)
-			assert.Equal(t, method, otherS.Method)
+			recorded := readJob(t, one).Settings
+			assert.Equal(t, len(params), recorded.Parameters)
+			assert.Equal(t, method, recorded.Method)
 
 			lines := strings.Split(strings.TrimSpace(string(readFile(t, one, "eval.jsonl"))), "\n")
 			assert.Len(t, lines, 3)

@@ -372,11 +372,15 @@ func TestProgressBetweenCommits(t *testing.T) {
 		}
 		defer markSeen()
 		list, err := c.jobs().List(t.Context(), &coordpb.ListJobs{})
-		if err != nil {
-			t.Error(err)
-		} else if j := list.Jobs[0]; j.Step != 0 || j.Last.GetStep() != 3 || j.Last.Loss <= 0 || j.SecondsLeft <= 0 {
-			t.Errorf("got %v, want no committed step, and the loss and the estimate of step 3", j)
+		if !assert.NoError(t, err) {
+			return
 		}
+
+		j := list.Jobs[0]
+		assert.Zero(t, j.Step, "no step is committed yet")
+		assert.Equal(t, int64(3), j.Last.GetStep())
+		assert.Positive(t, j.Last.GetLoss())
+		assert.Positive(t, j.SecondsLeft)
 	})
 	require.NoError(t, err)
 	assert.Equal(t, int64(80), all.Job.Progress())

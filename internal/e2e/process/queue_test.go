@@ -141,8 +141,8 @@ func TestQueue(t *testing.T) {
 	unpacked := t.TempDir()
 	tar := exec.Command("tar", "x", "-C", unpacked)
 	tar.Stdin = strings.NewReader(archive.stdout.String())
-	combinedOutput, err := tar.CombinedOutput()
-	require.NoErrorf(t, err, "tar: %s", combinedOutput)
+	tarOutput, err := tar.CombinedOutput()
+	require.NoErrorf(t, err, "tar: %s", tarOutput)
 	assert.Equal(t, testutil.ReadFile(t, out, "short", "adapter.safetensors"),
 		testutil.ReadFile(t, unpacked, "short", "adapter.safetensors"),
 		"the prompt in the archive differs from the coordinator's")

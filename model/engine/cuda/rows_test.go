@@ -206,8 +206,7 @@ func TestSteadyState(t *testing.T) {
 		step()
 		step()
 		held := len(e.held)
-		allocsPerRun := testing.AllocsPerRun(5, step)
-		assert.LessOrEqualf(t, allocsPerRun, 0.0, "a step allocates %v times", allocsPerRun)
+		assert.Zero(t, testing.AllocsPerRun(5, step), "a step allocates memory")
 		assert.Lenf(t, e.held, held, "a step made %d device allocations", len(e.held)-held)
 	})
 }

@@ -32,8 +32,7 @@ func (s *suite) numerics(t *testing.T) {
 		"numerics %q, f64 or bf16 after the engine's name", after)
 	assert.Equal(t, after, afterMany)
 
-	otherAgain := one.Numerics()
-	assert.Equalf(t, after, otherAgain, "numerics %q in a second call", otherAgain)
+	assert.Equal(t, after, one.Numerics(), "the numerics changed in a second call")
 
 	again, _ := runRowOps(t, one)
 	for i := range first {

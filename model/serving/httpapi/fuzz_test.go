@@ -196,9 +196,10 @@ func FuzzAdapters(f *testing.F) {
 		for i := 0; err == nil && i < 3; i++ {
 			r := g.request()
 			// Weights that overflow are the only cause of a server error.
-			if w := send(r); strings.Contains(w.Body.String(), "internal error") ||
-				w.Code >= 500 && !overflow.MatchString(w.Body.String()) {
-				t.Errorf("%s: got %d %.300s", r.URL, w.Code, w.Body)
+			w := send(r)
+			assert.NotContains(t, w.Body.String(), "internal error", r.URL)
+			if w.Code >= 500 {
+				assert.Regexp(t, overflow, w.Body.String(), r.URL)
 			}
 		}
 		runtime.ReadMemStats(&after)
