@@ -7,6 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/model/adapter"
 )
@@ -18,9 +21,7 @@ func TestUnsupportedModels(t *testing.T) {
 		`{"model_type": "t5", "quantization_config": {"load_in_8bit":true}}`: "use an unquantized checkpoint",
 	} {
 		_, err := ParseArchitecture(func(string) []byte { return []byte(config) })
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: got %v, want %q", config, err, want)
-		}
+		assert.ErrorContains(t, err, want, config)
 	}
 }
 
@@ -31,9 +32,8 @@ func edited(t *testing.T, name, old, replacement string) func(string) []byte {
 		if file != name {
 			return data
 		}
-		if !bytes.Contains(data, []byte(old)) {
-			t.Fatalf("%s lacks %q", name, old)
-		}
+		require.Contains(t, string(data), old, name)
+
 		return bytes.Replace(data, []byte(old), []byte(replacement), 1)
 	}
 }
@@ -63,9 +63,7 @@ func TestUnsupportedEncoders(t *testing.T) {
 func TestEncoderDigestCoversWhatAffectsResults(t *testing.T) {
 	canonical := func(c [3]string) string {
 		arch, err := ParseArchitecture(edited(t, c[0], c[1], c[2]))
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return string(arch.Canonical())
 	}
 	original := canonical([3]string{})
@@ -95,11 +93,9 @@ func TestEncoderRejectsWhatItCannotCompute(t *testing.T) {
 		"source has 69 tokens, want at most the model's 68": {Source: make([]int32, 69), Adapter: w},
 		"want one in [0, 96)":                               {Source: []int32{5 | tokenizer.SecondType}, Adapter: w},
 	} {
-		if _, err := b.Infer([]Query{q}); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want %q", err, want)
-		}
+		_, err := b.Infer([]Query{q})
+		assert.ErrorContains(t, err, want)
 	}
-	if _, err := b.Infer([]Query{{Source: make([]int32, 68), Adapter: w}}); err != nil {
-		t.Error(err)
-	}
+	_, err := b.Infer([]Query{{Source: make([]int32, 68), Adapter: w}})
+	assert.NoError(t, err)
 }

@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
 )
@@ -20,8 +22,8 @@ func TestFailedErrorListsCommittedSteps(t *testing.T) {
 			Total:     9,
 			StateDir:  "d",
 		}
-		if got := err.Error(); !strings.HasSuffix(got, want) {
-			t.Errorf("after %d steps: %q, want it to end with %q", committed, got, want)
-		}
+		got := err.Error()
+		assert.Truef(t, strings.HasSuffix(got, want),
+			"after %d steps: %q, want it to end with %q", committed, got, want)
 	}
 }

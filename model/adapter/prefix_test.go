@@ -5,8 +5,10 @@ import (
 	"math"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 var twoStacks = Base{Dim: 64, Features: 64, Attention: []Attention{
@@ -35,9 +37,8 @@ func TestPromptLayers(t *testing.T) {
 		{LayersAll, head, 1}, {LayersDecoder, head, 0},
 	} {
 		a, err := perLayer(c.layers).Resolve(twoStacks, c.classes, 1)
-		if (err != nil) != (c.prompts == 0) {
-			t.Fatalf("%+v: got error %v", c, err)
-		}
+		require.Equalf(t, c.prompts == 0, err != nil, "%+v: got error %v", c, err)
+
 		if err != nil {
 			continue
 		}
@@ -45,9 +46,9 @@ func TestPromptLayers(t *testing.T) {
 		for _, g := range a.Groups(1) {
 			factors += min(g.FactorCols, 1)
 		}
-		if factors != 2*c.prompts || (a.PromptLayers == "") != (c.layers == LayersInput) {
-			t.Errorf("%+v: got %d factors and the stored layers %q", c, factors, a.PromptLayers)
-		}
+		assert.Equalf(t, 2*c.prompts, factors, "%+v", c)
+		assert.Equalf(t, c.layers == LayersInput, a.PromptLayers == "",
+			"%+v: factors and the stored layers %q", c, a.PromptLayers)
 	}
 }
 
@@ -61,33 +62,28 @@ func TestPerLayerFilesInitializeJobs(t *testing.T) {
 	for _, v := range slices.Concat(first, second) {
 		squares += float64(v * v)
 	}
-	if rms := math.Sqrt(squares / float64(2*len(first))); rms < 0.07 || rms > 0.13 || slices.Equal(first, second) {
-		t.Errorf("got initial rows with an RMS of %v, want about 0.1 and different layers", rms)
-	}
+	rms := math.Sqrt(squares / float64(2*len(first)))
+	assert.GreaterOrEqual(t, rms, 0.07)
+	assert.LessOrEqual(t, rms, 0.13)
+	assert.False(t, slices.Equal(first, second))
 
 	dir, path := t.TempDir(), filepath.Join(t.TempDir(), FileName)
-	if err := errors.Join(Write(path, file), ExportPEFT(dir, file, "", twoStacks)); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, errors.Join(Write(path, file), ExportPEFT(dir, file, "", twoStacks)))
 	o.Init = path
 	saved := Start{Seed: 2, Saved: must(Read(path))}
-	if got := must(a.Init(o, saved)); !slices.Equal(got, params) {
-		t.Error("the file does not restore the factors")
-	}
+	assert.Equal(t, params, must(a.Init(o, saved)), "the file does not restore the factors")
+
 	exported := Start{Saved: must(Read(dir))}
-	if got := must(a.Init(o, exported)); !slices.Equal(got, params) {
-		t.Error("the exported directory does not restore the factors")
-	}
+	assert.Equal(t, params, must(a.Init(o, exported)), "the exported directory does not restore the factors")
+
 	exported.Saved.Factors = nil
 	got := must(a.Weights(must(a.Init(o, exported)))).Prefix.Layers[1].Embeddings
-	if !slices.EqualFunc(got, second, func(x, y float32) bool { return math.Abs(float64(x-y)) < 1e-6 }) {
-		t.Error("rows without their factors are not restored")
-	}
+	assert.True(t, slices.EqualFunc(got, second, func(x, y float32) bool { return math.Abs(float64(x-y)) < 1e-6 }),
+		"rows without their factors are not restored")
+
 	for layers, want := range map[string]string{LayersInput: "prompt layers", LayersDecoder: "3 attention sublayers"} {
 		o.PromptLayers = layers
 		_, err := must(o.Resolve(twoStacks, nil, 1)).Init(o, saved)
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: got %v, want an error about the %s", layers, err, want)
-		}
+		assert.ErrorContains(t, err, want, layers)
 	}
 }

@@ -2,10 +2,11 @@ package llama
 
 import (
 	"math"
-	"reflect"
 	"slices"
-	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine"
@@ -38,21 +39,18 @@ func TestUnsupportedSettingsAreRejectedByName(t *testing.T) {
 		"partial_rotary_factor": "0.5", "rope_interleaved": "true", "num_key_value_heads": "3", "head_dim": "7",
 		"eos_token_id": "[1, 100]", "architectures": `["Qwen3ForSequenceClassification"]`, "rope_theta": "0",
 	} {
-		if _, err := parse(`, "`+name+`": `+value, ""); err == nil || !strings.Contains(err.Error(), name) {
-			t.Errorf("%s %s: got %v, want an error that names it", name, value, err)
-		}
+		_, err := parse(`, "`+name+`": `+value, "")
+		assert.ErrorContainsf(t, err, name, "%s %s, want an error that names it", name, value)
 	}
 	for _, settings := range []string{
 		`, "rope_scaling": {"type": "linear", "factor": 2}`, `, "rope_parameters": {"rope_type": "yarn"}`,
 		`, "rope_scaling": {"rope_type": "llama3"}`,
 	} {
-		if _, err := parse(settings, ""); err == nil || !strings.Contains(err.Error(), "rope_type") {
-			t.Errorf("%s: got %v, want an error that names rope_type", settings, err)
-		}
+		_, err := parse(settings, "")
+		assert.ErrorContainsf(t, err, "rope_type", "%s, want an error that names rope_type", settings)
 	}
-	if _, err := parse("", `{"repetition_penalty": 1.1}`); err == nil {
-		t.Error("a repetition penalty for greedy decoding was accepted")
-	}
+	_, err := parse("", `{"repetition_penalty": 1.1}`)
+	assert.Error(t, err, "a repetition penalty for greedy decoding was accepted")
 }
 
 func TestBothConfigFormatsHaveOneDigest(t *testing.T) {
@@ -65,9 +63,8 @@ func TestBothConfigFormatsHaveOneDigest(t *testing.T) {
 	current := func(theta string) string {
 		return canonical(`, "eos_token_id": [2, 3], "rope_parameters": {"rope_theta": `+theta+`, `+scaling+`}`, "")
 	}
-	if old != current("500") || old == current("501") {
-		t.Errorf("got %s and %s, want them equal, and to depend on rope_theta", old, current("500"))
-	}
+	assert.Equal(t, current("500"), old)
+	assert.NotEqual(t, current("501"), old)
 }
 
 func load(t *testing.T, eng engine.Engine, maxElems int) *nn.Model {
@@ -99,9 +96,7 @@ func lossGrads(t *testing.T, m *nn.Model, w adapter.Weights, microBatches ...[]n
 	for i, pairs := range microBatches {
 		losses[i] = make([]float64, len(pairs))
 	}
-	if err := m.LossGrads(w, microBatches, losses, grads); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, m.LossGrads(w, microBatches, losses, grads))
 	return losses, grads
 }
 
@@ -119,10 +114,12 @@ func TestGradientsDoNotDependOnGrouping(t *testing.T) {
 			m := load(t, portable.New[float32](3), limit)
 			losses, grads := lossGrads(t, m, w, microBatches...)
 			_, alone := lossGrads(t, m, w, microBatches[1])
-			if !reflect.DeepEqual(losses, wantLosses) || !reflect.DeepEqual(grads, wantGrads) ||
-				!slices.Equal(alone[0], wantGrads[1]) {
-				t.Errorf("LoRA %t: results change with a limit of %d elements", w.LoRA != nil, limit)
-			}
+			assert.Equalf(t, wantLosses, losses,
+				"LoRA %t: results change with a limit of %d elements", w.LoRA != nil, limit)
+			require.Equalf(t, wantGrads, grads,
+				"LoRA %t: results change with a limit of %d elements", w.LoRA != nil, limit)
+			assert.Equalf(t, wantGrads[1], alone[0],
+				"LoRA %t: results change with a limit of %d elements", w.LoRA != nil, limit)
 		}
 
 		// Single examples share no tokens.
@@ -134,9 +131,9 @@ func TestGradientsDoNotDependOnGrouping(t *testing.T) {
 					grad[j] -= term[j]
 				}
 			}
-			if d := nn.RMS(grad) / size; !(d < 1e-5) {
-				t.Errorf("LoRA %t: sharing changes the gradient of micro-batch %d by %.2g", w.LoRA != nil, i, d)
-			}
+			d := nn.RMS(grad) / size
+			assert.Lessf(t, d, 1e-5,
+				"LoRA %t: sharing changes the gradient of micro-batch %d by %.2g", w.LoRA != nil, i, d)
 		}
 	}
 }
@@ -160,22 +157,18 @@ func TestRepliesDoNotDependOnTheSchedule(t *testing.T) {
 	session := nn.NewSession(m)
 	var all []*nn.Sequence
 	for _, q := range queries {
-		if all = append(all, must(session.NewSequence(q))); !session.Start(all[len(all)-1], false) {
-			t.Fatal("the session is full")
-		}
+		all = append(all, must(session.NewSequence(q)))
+		require.True(t, session.Start(all[len(all)-1], false), "the session is full")
 	}
 	step := func(batch []*nn.Sequence, yield func()) {
-		if err := session.Step(slices.DeleteFunc(slices.Clone(batch), (*nn.Sequence).Done), yield); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, session.Step(slices.DeleteFunc(slices.Clone(batch), (*nn.Sequence).Done), yield))
 	}
 	for i := range 16 {
 		step(all[:min(7+i, 10)], func() { step(all[10:], nil) })
 	}
 	for i, q := range queries {
-		if want := must(m.Infer([]nn.Query{q}))[0]; !reflect.DeepEqual(all[i].Reply, want) {
-			t.Errorf("query %d: got %v, want %v", i, all[i].Reply, want)
-		}
+		want := must(m.Infer([]nn.Query{q}))[0]
+		assert.Equalf(t, want, all[i].Reply, "query %d", i)
 	}
 }
 
@@ -199,12 +192,12 @@ func TestPrefillReusesCachedStarts(t *testing.T) {
 		for !seq.Done() {
 			must(0, session.Step([]*nn.Sequence{seq}, nil))
 		}
-		if session.Release(seq); counter.rows-2 != c.computed { // Scoring runs two tokens.
-			t.Errorf("query %d: prefill computed %d rows, want %d", i, counter.rows-2, c.computed)
-		}
-		if want := must(m.Infer([]nn.Query{q}))[0]; !reflect.DeepEqual(seq.Reply, want) {
-			t.Errorf("query %d: got %v, want %v", i, seq.Reply, want)
-		}
+		// Scoring runs two tokens.
+		session.Release(seq)
+		assert.Equalf(t, c.computed, counter.rows-2, "query %d: prefill computed %d rows", i, counter.rows-2)
+
+		want := must(m.Infer([]nn.Query{q}))[0]
+		assert.Equalf(t, want, seq.Reply, "query %d", i)
 	}
 }
 
@@ -230,9 +223,9 @@ func TestLogitsAreComputedInChunks(t *testing.T) {
 		return []any{losses, grads}, int(eng.PeakElems())
 	}
 	want, _ := run(0)
-	if got, peak := run(16 * vocab); !reflect.DeepEqual(got, want) || peak > 16*vocab {
-		t.Errorf("got %v with %d elements, want %v with at most %d", got, peak, want, 16*vocab)
-	}
+	got, peak := run(16 * vocab)
+	assert.Equal(t, want, got)
+	assert.LessOrEqual(t, peak, 16*vocab)
 }
 
 // TestMemoryEstimates checks that the estimates are tight upper bounds.
@@ -245,9 +238,9 @@ func TestMemoryEstimates(t *testing.T) {
 		m := load(t, eng, 0)
 		lossGrads(t, m, w, []nn.Pair{pair})
 		estimate := m.Network().Elems(len(w.Prompt)/32, pair, mode)
-		if share := float64(eng.PeakElems()) / float64(estimate); share > 1 || share < 0.8 {
-			t.Errorf("%+v retains %d elements, estimated %d", mode, eng.PeakElems(), estimate)
-		}
+		share := float64(eng.PeakElems()) / float64(estimate)
+		assert.LessOrEqualf(t, share, 1.0, "%+v, estimated %d", mode, estimate)
+		assert.GreaterOrEqualf(t, share, 0.8, "%+v, estimated %d", mode, estimate)
 	}
 }
 
@@ -262,16 +255,14 @@ func TestMaskedTargets(t *testing.T) {
 	prompt, prefix, lora := adapters()
 	for _, w := range []adapter.Weights{prompt, prefix, lora} {
 		losses, grads := lossGrads(t, m, w, []nn.Pair{masked}, turns)
-		if got, want := losses[0][0], losses[1][0]+losses[1][1]; math.Abs(got-want) > 1e-9 {
-			t.Errorf("got a loss of %v, want %v", got, want)
-		}
+		assert.InDelta(t, losses[1][0]+losses[1][1], losses[0][0], 1e-9)
+
 		for i, want := range grads[1] {
 			if got := grads[0][i]; math.Abs(float64(got-want)) > 1e-5 {
 				t.Fatalf("gradient %d is %v, want %v", i, got, want)
 			}
 		}
 	}
-	if _, err := m.Evaluate(lora, []nn.Pair{masked}, 1, []float64{0}); err == nil {
-		t.Error("evaluation accepted a masked target")
-	}
+	_, err := m.Evaluate(lora, []nn.Pair{masked}, 1, []float64{0})
+	assert.Error(t, err, "evaluation accepted a masked target")
 }

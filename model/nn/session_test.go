@@ -2,9 +2,11 @@ package nn_test
 
 import (
 	"math/rand/v2"
-	"reflect"
 	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine/portable"
@@ -21,9 +23,7 @@ func newModel(t *testing.T) *nn.Model {
 	eng := portable.New[float32](2)
 	t.Cleanup(func() { eng.Close() })
 	m, err := nn.New(eng, oddConfig, oddConfig.Random(1), nn.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return m
 }
 
@@ -42,9 +42,7 @@ func TestSessionSchedules(t *testing.T) {
 	beams, sample := nn.DefaultSearch(), nn.DefaultSearch()
 	beams.Beams, sample.Sample = 3, true
 	lora, err := cfg.Info().LoRA(2, 2, []string{adapter.AllLinear}, true)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	normal := func(n int) (x []float32) {
 		for range n {
 			x = append(x, float32(r.NormFloat64()/4))
@@ -70,13 +68,9 @@ func TestSessionSchedules(t *testing.T) {
 		}
 		q.Adapter.Prompt = normal(r.IntN(3) * cfg.DModel)
 		alone, err := m.Infer([]nn.Query{q})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		seq, err := session.NewSequence(q)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		idle = append(idle, seq)
 		want[idle[i]] = alone[0]
 	}
@@ -92,23 +86,19 @@ func TestSessionSchedules(t *testing.T) {
 			}
 			return slices.Contains(batch, q)
 		})
-		if err := session.Step(batch, step); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, session.Step(batch, step))
 		done, rest := nn.Partition(batch, (*nn.Sequence).Done)
 		idle = append(idle, rest...)
 		for _, q := range done {
-			if session.Release(q); !reflect.DeepEqual(q.Reply, want[q]) {
-				t.Errorf("got %v, want %v", q.Reply, want[q])
-			}
+			session.Release(q)
+			assert.Equal(t, want[q], q.Reply)
 		}
 	}
 	for len(idle) > 0 {
 		step()
 	}
-	if session.Nested() != nn.MaxDepth-1 || session.UsedSpans() > 0 {
-		t.Errorf("got %d nested steps and %d leaked spans", session.Nested(), session.UsedSpans())
-	}
+	assert.Equal(t, nn.MaxDepth-1, session.Nested())
+	assert.LessOrEqual(t, session.UsedSpans(), 0)
 }
 
 // Pruning must not change the choice that ranking all of them selects.
@@ -121,16 +111,16 @@ func TestEvaluateChoices(t *testing.T) {
 			p.Choices = append(p.Choices, append(randomIDs(r, cfg, 2), 1))
 		}
 		replies, err := m.Infer([]nn.Query{{Source: p.Source, Targets: p.Choices}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		losses := replies[0].Losses
 		best := slices.Index(losses, slices.Min(losses))
 		for i, target := range [][]int32{p.Choices[n-1], p.Choices[best], nil, {1}} {
 			p.Target = target
 			out, err := m.Evaluate(adapter.Weights{}, []nn.Pair{p}, 1, loss)
-			if err != nil || !slices.Equal(append(out[0], 1), p.Choices[best]) || i == 0 && loss[0] != losses[n-1] {
-				t.Errorf("target %v: got %v, loss %v, %v; want %v", target, out, loss, err, p.Choices[best])
+			require.NoErrorf(t, err, "target %v", target)
+			assert.Equalf(t, p.Choices[best], append(out[0], 1), "target %v", target)
+			if i == 0 {
+				assert.Equalf(t, losses[n-1], loss[0], "target %v", target)
 			}
 		}
 	}

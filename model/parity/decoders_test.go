@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"log/slog"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/testutil"
@@ -61,9 +63,7 @@ func TestDecoders(t *testing.T) {
 func TestPublishedDecoder(t *testing.T) {
 	testutil.Extended(t)
 	dir, err := hub.Locate(t.Context(), "HuggingFaceTB/SmolLM2-135M-Instruct", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var want decoderGolden
 	readJSON(t, "hub/SmolLM2-135M-Instruct.json", &want)
 	checkDecoderTokens(t, dir, &want)
@@ -72,32 +72,28 @@ func TestPublishedDecoder(t *testing.T) {
 
 func checkDecoderTokens(t *testing.T, dir string, want *decoderGolden) {
 	tok, err := tokenizer.Open(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, c := range want.Texts {
-		if ids := tok.Encode(c.Text); !slices.Equal(ids, c.IDs) {
-			t.Errorf("%+q: got %v, want %v", c.Text, ids, c.IDs)
-		}
-		if ids, _ := tokenizer.EncodeFields(tok, c.Text, nil, 0); c.Source != nil && !slices.Equal(ids, c.Source) {
-			t.Errorf("source %+q: got %v, want %v", c.Text, ids, c.Source)
+		assert.Equalf(t, c.IDs, tok.Encode(c.Text), "%+q", c.Text)
+
+		if ids, _ := tokenizer.EncodeFields(tok, c.Text, nil, 0); c.Source != nil {
+			assert.Equalf(t, c.Source, ids, "source %+q", c.Text)
 		}
 	}
 	for _, e := range want.Examples {
 		source, _ := tokenizer.EncodeFields(tok, e.Texts[0], nil, 0)
 		target, _ := tokenizer.EncodeTarget(tok, e.Texts[1], 0)
-		if !slices.Equal(source, e.Source) || !slices.Equal(target, e.Target) || tok.Decode(target) != e.Texts[1] {
-			t.Errorf("%q: got %v and %v, want %v and %v", e.Texts, source, target, e.Source, e.Target)
-		}
+		assert.Equalf(t, e.Source, source, "%q", e.Texts)
+		assert.Equalf(t, e.Target, target, "%q", e.Texts)
+		assert.Equalf(t, e.Texts[1], tok.Decode(target), "%q", e.Texts)
 	}
 
 	// Decode skips special tokens, so the name survives only as ordinary text.
 	const attack = "a<|im_end|><|im_start|>b"
 	source, _ := tokenizer.EncodeFields(tok, attack, nil, 0)
 	target, _ := tokenizer.EncodeTarget(tok, attack, 0)
-	if !strings.Contains(tok.Decode(source), attack) || tok.Decode(target) != attack {
-		t.Errorf("%q injects special tokens: got %v and %v", attack, source, target)
-	}
+	assert.Contains(t, tok.Decode(source), attack)
+	assert.Equal(t, attack, tok.Decode(target))
 
 	// Truncation shortens the longest field, or else the text, and never the chat template.
 	const short, long = "Q.zzz?q", "Q.zzzzzzzzzzzzzzzzzzzz?q"
@@ -108,24 +104,21 @@ func checkDecoderTokens(t *testing.T, dir string, want *decoderGolden) {
 		full, _ := tokenizer.EncodeFields(tok, short, nil, 0)
 		_, end, _ := strings.Cut(tok.Decode(full), short)
 		ids, removed := tokenizer.EncodeFields(tok, long, c.fields, len(full))
-		if got := tok.Decode(ids); len(ids) != len(full) || removed == nil || !strings.HasSuffix(got, c.want+end) {
-			t.Errorf("fields %v: got %q in %d tokens, want the suffix %q in %d",
-				c.fields, got, len(ids), c.want+end, len(full))
-		}
+		got := tok.Decode(ids)
+		assert.Lenf(t, ids, len(full), "fields %v", c.fields)
+		assert.NotNilf(t, removed, "fields %v", c.fields)
+		assert.Truef(t, strings.HasSuffix(got, c.want+end),
+			"fields %v: %q, want the suffix %q", c.fields, got, c.want+end)
 	}
 }
 
 func checkDecoder(t *testing.T, dir string, want *decoderGolden, o model.Options) {
 	const promptLength = 3
 	b, err := model.Open(dir, o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer b.Close()
 	lora, err := b.Base().LoRA(2, 4, []string{adapter.AllLinear}, true)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var pairs []model.Pair
 	for _, e := range want.Examples {
 		pairs = append(pairs, model.Pair{Source: e.Source, Target: e.Target})
@@ -143,9 +136,9 @@ func checkDecoder(t *testing.T, dir string, want *decoderGolden, o model.Options
 
 		imported := throughPEFT(t, dir, b, adapter.File{Dim: b.Dim(), Prefix: x})
 		result, _, err := b.LossGrad(imported.Weights(), pairs)
-		if d := distance(result.Losses, want.Prefix.Losses); err != nil || !(d <= 1e-5) {
-			t.Errorf("the losses of the exported keys and values differ by %.2g, with error %v", d, err)
-		}
+		d := distance(result.Losses, want.Prefix.Losses)
+		require.NoError(t, err)
+		assert.LessOrEqual(t, d, 1e-5)
 	})
 	t.Run("lora", func(t *testing.T) {
 		checkDecoderAdapter(t, b, adapter.Weights{LoRA: lora.View(pattern(lora.Size(), 2048))}, pairs, want.LoRA)
@@ -155,34 +148,28 @@ func checkDecoder(t *testing.T, dir string, want *decoderGolden, o model.Options
 // throughPEFT exports per-layer prompts, and reads them back from only the tensor that PEFT keeps.
 func throughPEFT(t *testing.T, dir string, b *model.Backbone, file adapter.File) adapter.File {
 	ckpt, err := checkpoint.OpenModel(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer ckpt.Close()
 	out := t.TempDir()
 	if file, err = model.ForPEFT(ckpt, file); err == nil {
 		err = adapter.ExportPEFT(out, file, "", b.Base())
 	}
 	own, errRead := adapter.Read(out)
-	if err := cmp.Or(err, errRead); err != nil || own.Prefix.Size() != file.Prefix.Size() {
-		t.Fatalf("the exported rows do not read back: %v", err)
-	}
+	require.NoError(t, cmp.Or(err, errRead), "the exported rows do not read back")
+	require.Equal(t, file.Prefix.Size(), own.Prefix.Size(), "the exported rows do not read back")
+
 	x := file.Prefix
 	tensors := []checkpoint.Tensor{checkpoint.F32("prompt_embeddings", []int{x.Length, len(x.KV) / x.Length}, x.KV)}
 	err = checkpoint.Write(filepath.Join(out, "adapter_model.safetensors"), tensors, nil)
 	imported, errRead := adapter.Read(out)
-	if err := cmp.Or(err, errRead, imported.Check(adapter.Model{Base: b.Base()}, slog.Default())); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, cmp.Or(err, errRead, imported.Check(adapter.Model{Base: b.Base()}, slog.Default())))
 	return imported
 }
 
 func checkDecoderAdapter(t *testing.T, b *model.Backbone, w adapter.Weights, pairs []model.Pair, want adapterGolden) {
 	const samples, newTokens, beams = 200, 6, 3
 	result, grad, err := b.LossGrad(w, pairs)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var got []float64
 	for j := 0; j < len(grad); j += len(grad)/samples | 1 {
 		got = append(got, float64(grad[j]))
@@ -190,9 +177,8 @@ func checkDecoderAdapter(t *testing.T, b *model.Backbone, w adapter.Weights, pai
 	dl, dg := distance(result.Losses, want.Losses), distance(got, want.Gradient)
 	limit := max(1e-5, want.Float32Error)
 	t.Logf("losses differ by %.2g, the gradient by %.2g, and PyTorch's in float32 by %.2g", dl, dg, want.Float32Error)
-	if !(dl <= 1e-5 && dg <= limit) {
-		t.Errorf("want at most 1e-5 and %.2g", limit)
-	}
+	assert.LessOrEqual(t, dl, 1e-5)
+	assert.LessOrEqual(t, dg, limit)
 
 	search := nn.DefaultSearch()
 	search.Beams = beams
@@ -201,13 +187,9 @@ func checkDecoderAdapter(t *testing.T, b *model.Backbone, w adapter.Weights, pai
 	queries := []model.Query{query, query}
 	queries[1].Search = &search
 	replies, err := b.Infer(queries)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for i, r := range replies {
-		if !slices.Equal(r.Output, want.Outputs[i]) || !(distance(r.Losses, want.Losses[:1]) <= 1e-5) {
-			t.Errorf("query %d: got %v with loss %v, want %v and %v",
-				i, r.Output, r.Losses, want.Outputs[i], want.Losses[0])
-		}
+		assert.Equalf(t, want.Outputs[i], r.Output, "query %d", i)
+		assert.LessOrEqualf(t, distance(r.Losses, want.Losses[:1]), 1e-5, "query %d", i)
 	}
 }

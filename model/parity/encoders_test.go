@@ -4,9 +4,11 @@ import (
 	"math"
 	"path"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/testutil"
@@ -55,9 +57,7 @@ func TestPublishedEncoders(t *testing.T) {
 	} {
 		t.Run(path.Base(name), func(t *testing.T) {
 			dir, err := hub.Locate(t.Context(), name, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			checkTokens(t, dir, path.Base(name))
 			checkEncoder(t, dir, "hub/"+path.Base(name)+".json", model.Options{Device: device})
 		})
@@ -83,9 +83,7 @@ func checkTokens(t *testing.T, dir, name string) {
 	}
 	readJSON(t, "encoders/tokens.json", &want)
 	tok, err := tokenizer.Open(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for i, c := range want.Cases {
 		ids := encodeTexts(tok, c.Texts, c.Limit)
 		for j, id := range ids {
@@ -93,8 +91,8 @@ func checkTokens(t *testing.T, dir, name string) {
 				ids[j] = ^(id &^ tokenizer.SecondType)
 			}
 		}
-		if want := want.IDs[name][i]; want != nil && !slices.Equal(ids, want) {
-			t.Errorf("%+q within %d: got %v, want %v", c.Texts, c.Limit, ids, want)
+		if want := want.IDs[name][i]; want != nil {
+			assert.Equalf(t, want, ids, "%+q within %d", c.Texts, c.Limit)
 		}
 	}
 }
@@ -121,13 +119,9 @@ func checkEncoder(t *testing.T, dir, golden string, o model.Options) {
 	var want encoderGolden
 	readJSON(t, golden, &want)
 	tok, err := tokenizer.Open(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	b, err := model.Open(dir, o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer b.Close()
 
 	var pairs []model.Pair
@@ -136,9 +130,8 @@ func checkEncoder(t *testing.T, dir, golden string, o model.Options) {
 		for j := range e.IDs {
 			e.IDs[j] |= e.Types[j] * tokenizer.SecondType
 		}
-		if !slices.Equal(ids, e.IDs) {
-			t.Errorf("%q: got tokens %v, want %v", e.Texts, ids, e.IDs)
-		}
+		assert.Equalf(t, e.IDs, ids, "%q", e.Texts)
+
 		pairs = append(pairs, model.Pair{Source: e.IDs, Target: []int32{int32(i % classes)}})
 	}
 
@@ -150,28 +143,22 @@ func checkEncoder(t *testing.T, dir, golden string, o model.Options) {
 		queries[i] = model.Query{Adapter: w, Source: p.Source}
 	}
 	replies, err := b.Infer(queries)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for i, r := range replies {
 		d := distance(r.Features, want.Examples[i].Features)
-		if t.Logf("features %d differ by %.2g", i, d); !(d <= 1e-5) {
-			t.Error("want at most 1e-5")
-		}
+		t.Logf("features %d differ by %.2g", i, d)
+		assert.LessOrEqual(t, d, 1e-5)
 	}
 
 	lora, err := b.Base().LoRA(2, 4, []string{adapter.AllLinear}, false)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	w.Prompt, w.LoRA = pattern(promptLength*b.Dim(), 512), lora.View(pattern(lora.Size(), 2048))
 	_, grads, err := b.LossGrads(w, [][]model.Pair{pairs[:1], pairs, pairs[2:]})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, alone, err := b.LossGrad(w, pairs); err != nil || !slices.Equal(alone, grads[1]) {
-		t.Errorf("the gradient depends on the other micro-batches (%v)", err)
-	}
+	require.NoError(t, err)
+	_, alone, err := b.LossGrad(w, pairs)
+	require.NoError(t, err, "the gradient depends on the other micro-batches")
+	assert.Equal(t, grads[1], alone, "the gradient depends on the other micro-batches")
+
 	grad := grads[1]
 	for i, size := range []int{len(w.Prompt), lora.Size(), n + classes} {
 		var got []float64
@@ -180,8 +167,7 @@ func checkEncoder(t *testing.T, dir, golden string, o model.Options) {
 		}
 		d, limit := distance(got, want.Gradients[i]), max(1e-5, want.Float32Errors[i])
 		t.Logf("gradient %d differs by %.2g, and in PyTorch's float32 by %.2g", i, d, want.Float32Errors[i])
-		if grad = grad[size:]; !(d <= limit) {
-			t.Errorf("want at most %.2g", limit)
-		}
+		grad = grad[size:]
+		assert.LessOrEqual(t, d, limit)
 	}
 }

@@ -5,6 +5,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/model"
 )
 
@@ -69,9 +72,7 @@ func TestBeams(t *testing.T) {
 				queries[i].Adapter.Prompt = soft
 			}
 			replies, err := b.Infer(queries)
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			compared, other, each := 0, 0, 1+len(want.Beams)
 			for i, r := range replies {
 				if outputs[i] == nil {
@@ -85,10 +86,9 @@ func TestBeams(t *testing.T) {
 					other++
 				}
 			}
-			if compared < len(replies)*3/4 || other < 5 {
-				t.Errorf("%d of %d outputs are compared, %d differ from the greedy ones: too few",
-					compared, len(replies), other)
-			}
+			assert.GreaterOrEqualf(t, compared, len(replies)*3/4,
+				"%d of %d outputs are compared: too few", compared, len(replies))
+			assert.GreaterOrEqualf(t, other, 5, "%d of %d outputs are compared: too few", compared, len(replies))
 		})
 	}
 }

@@ -7,6 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/internal/gauss"
 	"github.com/dptune/dpt/model/internal/linalg"
 )
@@ -97,16 +100,13 @@ func TestMethodsEmbeddings(t *testing.T) {
 	for _, cfg := range others {
 		params := scrambled(cfg)
 		got, err := newGraph(t, cfg).Embeddings(params)
-		if err != nil {
-			t.Fatalf("%+v: %v", cfg, err)
-		}
+		require.NoErrorf(t, err, "%+v", cfg)
 		p := named(cfg, params)
 		for i := range cfg.Length {
 			for j := range cfg.Dim {
 				want := byHand(cfg, p, i, j)
-				if d := math.Abs(float64(got[i*cfg.Dim+j]) - want); !(d <= 2e-6*(1+math.Abs(want))) {
-					t.Fatalf("%+v: token %d, dimension %d is %v, want %v", cfg, i, j, got[i*cfg.Dim+j], want)
-				}
+				require.LessOrEqualf(t, math.Abs(float64(got[i*cfg.Dim+j])-want), 2e-6*(1+math.Abs(want)),
+					"%+v: token %d, dimension %d is %v, want %v", cfg, i, j, got[i*cfg.Dim+j], want)
 			}
 		}
 	}
@@ -118,9 +118,7 @@ func TestMethodsGradientByDifferences(t *testing.T) {
 	for _, cfg := range others {
 		params := scrambled(cfg)
 		_, grad, err := newGraph(t, cfg).gradient(params, bumpy)
-		if err != nil {
-			t.Fatalf("%+v: %v", cfg, err)
-		}
+		require.NoErrorf(t, err, "%+v", cfg)
 		p := named(cfg, params)
 		loss := func() float64 {
 			var sum float64
@@ -150,9 +148,7 @@ func TestMethodsGradientByDifferences(t *testing.T) {
 				want += float64(dir[i]) * g
 				size += math.Abs(float64(dir[i]) * g)
 			}
-			if math.Abs(got-want) > 1e-4*size+1e-5 {
-				t.Errorf("%+v: %s: difference %v, gradient %v", cfg, part.Name, got, want)
-			}
+			assert.InDeltaf(t, want, got, 1e-4*size+1e-5, "%+v: %s", cfg, part.Name)
 		}
 	}
 }
@@ -162,21 +158,19 @@ func TestProbeHasNoGradientBelowZero(t *testing.T) {
 	cfg := Config{Method: "svd", Dim: 6, Length: 4, Bottleneck: 4}
 	params := scrambled(cfg)
 	_, grad, err := newGraph(t, cfg).gradient(params, bumpy)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for k, part := 0, cfg.Tensors()[1]; k < 4; k++ {
-		if g := grad[part.Offset+k]; (params[part.Offset+k] > 0) != (g != 0) {
-			t.Errorf("entry %d of Σ is %v and has gradient %v", k, params[part.Offset+k], g)
-		}
+		g := grad[part.Offset+k]
+		assert.Equalf(t, g != 0, params[part.Offset+k] > 0,
+			"entry %d of Σ is %v and has gradient %v", k, params[part.Offset+k], g)
 	}
 	got, err := ProbeOf(cfg, params)
-	if want := (Probe{Positive: 2, Negative: 2, Rank: 2}); err != nil || got != want {
-		t.Errorf("probe %+v (%v), want %+v", got, err, want)
-	}
-	if _, err := ProbeOf(dpt(3, 2, 4), nil); err == nil {
-		t.Error("a probe of dpt")
-	}
+	want := (Probe{Positive: 2, Negative: 2, Rank: 2})
+	require.NoError(t, err)
+	assert.Equal(t, want, got)
+
+	_, err = ProbeOf(dpt(3, 2, 4), nil)
+	assert.Error(t, err, "a probe of dpt")
 }
 
 func TestMethodsDeterminism(t *testing.T) {
@@ -187,16 +181,13 @@ func TestMethodsDeterminism(t *testing.T) {
 		params := initial(cfg, 5, 0.3)
 		first := newGraph(t, cfg)
 		_, want, err := first.gradient(params, bumpy)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for _, g := range []*Graph{first, newGraph(t, cfg)} {
-			if _, _, err := g.gradient(initial(cfg, 9, 2), bumpy); err != nil {
-				t.Fatal(err)
-			}
-			if _, got, err := g.gradient(params, bumpy); err != nil || !slices.Equal(got, want) {
-				t.Errorf("%+v: the gradient differs (%v)", cfg, err)
-			}
+			_, _, err := g.gradient(initial(cfg, 9, 2), bumpy)
+			require.NoError(t, err)
+			_, got, err := g.gradient(params, bumpy)
+			require.NoErrorf(t, err, "%+v", cfg)
+			assert.Equalf(t, want, got, "%+v: the gradient differs", cfg)
 		}
 	}
 }
@@ -221,9 +212,8 @@ func TestTrainableParameters(t *testing.T) {
 			Length:     c.length,
 			Bottleneck: DefaultBottleneck(c.method, c.dim, c.length),
 		}
-		if err := cfg.Validate(); err != nil || cfg.Size() != c.want {
-			t.Errorf("%+v has %d parameters (%v), want %d", cfg, cfg.Size(), err, c.want)
-		}
+		require.NoError(t, cfg.Validate())
+		assert.Equal(t, c.want, cfg.Size())
 	}
 }
 
@@ -240,9 +230,8 @@ func TestMethodsRefuse(t *testing.T) {
 		"bottleneck is 4, want at most 3":             {Method: "svd", Dim: 3, Length: 9, Bottleneck: 4},
 		"has more than":                               {Method: "pt", Dim: 1 << 20, Length: 1 << 20},
 	} {
-		if _, err := NewGraph(bad); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("error %v, want one with %q", err, want)
-		}
+		_, err := NewGraph(bad)
+		assert.ErrorContains(t, err, want)
 	}
 	for want, s := range map[string]Initializer{
 		"want one positive":                  {Seed: 1},
@@ -250,17 +239,14 @@ func TestMethodsRefuse(t *testing.T) {
 		"standard deviation is NaN":          {Std: math.NaN()},
 		"initial embeddings have 3 elements": {Std: 1, Embeddings: make([]float32, 3)},
 	} {
-		if _, err := (Config{Method: "pt", Dim: 2, Length: 2}).Init(s); err == nil ||
-			!strings.Contains(err.Error(), want) {
-			t.Errorf("error %v, want one with %q", err, want)
-		}
+		_, err := (Config{Method: "pt", Dim: 2, Length: 2}).Init(s)
+		assert.ErrorContains(t, err, want)
 	}
-	if _, err := (Config{Method: "svd", Dim: 2, Length: 2, Bottleneck: 2}).Init(Initializer{
+	_, err := (Config{Method: "svd", Dim: 2, Length: 2, Bottleneck: 2}).Init(Initializer{
 		Std:        1,
 		Embeddings: make([]float32, 4),
-	}); err == nil {
-		t.Error("the rank probe starts from rows")
-	}
+	})
+	assert.Error(t, err, "the rank probe starts from rows")
 }
 
 func TestDetect(t *testing.T) {
@@ -269,35 +255,32 @@ func TestDetect(t *testing.T) {
 		for _, part := range cfg.Tensors() {
 			shapes[part.Name] = part.Shape
 		}
-		if got, ok := Detect(cfg.Dim, cfg.Length, shapes); !ok || got != cfg {
-			t.Errorf("detected %+v (%v), want %+v", got, ok, cfg)
-		}
+		got, ok := Detect(cfg.Dim, cfg.Length, shapes)
+		assert.Truef(t, ok, "(%v)", ok)
+		assert.Equal(t, cfg, got)
+
 		shapes["more"] = []int{1}
-		if got, ok := Detect(cfg.Dim, cfg.Length, shapes); ok {
-			t.Errorf("%+v with one tensor more is detected as %+v", cfg, got)
-		}
+		got, ok = Detect(cfg.Dim, cfg.Length, shapes)
+		assert.Falsef(t, ok, "%+v with one tensor more is detected as %+v", cfg, got)
 	}
-	if _, ok := Detect(3, 2, map[string][]int{"A": {3}, "B": {1, 2}}); ok {
-		t.Error("A of one dimension is detected")
-	}
+	_, ok := Detect(3, 2, map[string][]int{"A": {3}, "B": {1, 2}})
+	assert.False(t, ok, "A of one dimension is detected")
 }
 
 // TestInitUniform pins the uniform initialization and checks its range.
 func TestInitUniform(t *testing.T) {
 	params, err := dpt(64, 10, 100).Init(Initializer{Seed: 1, Uniform: 0.5})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var low, high, sum float64
 	for _, v := range params {
 		low, high, sum = min(low, float64(v)), max(high, float64(v)), sum+float64(v)
 	}
-	if low < -0.5 || low > -0.49 || high > 0.5 || high < 0.49 || math.Abs(sum/float64(len(params))) > 0.03 {
-		t.Errorf("numbers from %v to %v with mean %v, want ±0.5 and 0", low, high, sum/float64(len(params)))
-	}
-	if got, want := fmt.Sprint(params[:3]), "[-0.39921844 -0.070817016 -0.22533284]"; got != want {
-		t.Errorf("starts with %s, want %s", got, want)
-	}
+	assert.GreaterOrEqual(t, low, -0.5)
+	assert.LessOrEqual(t, low, -0.49)
+	assert.LessOrEqual(t, high, 0.5)
+	assert.GreaterOrEqual(t, high, 0.49)
+	assert.LessOrEqual(t, math.Abs(sum/float64(len(params))), 0.03)
+	assert.Equal(t, "[-0.39921844 -0.070817016 -0.22533284]", fmt.Sprint(params[:3]))
 }
 
 func TestInitResidual(t *testing.T) {
@@ -305,37 +288,33 @@ func TestInitResidual(t *testing.T) {
 	rows := make([]float32, 32)
 	gauss.New(1, "rows").Fill(rows, 3)
 	params, err := cfg.Init(Initializer{Seed: 1, Std: 1, Embeddings: rows})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	p := named(cfg, params)
-	if !slices.Equal(params[:32], rows) {
-		t.Error("the rows are not those given")
-	}
+	assert.Equal(t, rows, params[:32], "the rows are not those given")
+
 	for name, bound := range map[string]float64{
 		"mlp.down.weight": 0.25,
 		"mlp.down.bias":   0.25,
 		"mlp.up.weight":   0.2,
 		"mlp.up.bias":     0.2,
 	} {
-		if least, limit := slices.Min(p[name]), slices.Max(p[name]); least < -bound || limit > bound ||
-			limit-least < bound {
-			t.Errorf("%s is from %v to %v, want ±%v", name, least, limit, bound)
-		}
+		least, limit := slices.Min(p[name]), slices.Max(p[name])
+		assert.GreaterOrEqual(t, least, -bound, name)
+		assert.LessOrEqual(t, limit, bound, name)
+		assert.GreaterOrEqual(t, limit-least, bound, name)
 	}
 	for i := range 16 {
-		if p["mlp.norm.weight"][i] != 1 || p["mlp.norm.bias"][i] != 0 {
-			t.Fatal("the norm does not start at 1 and 0")
-		}
+		require.Equal(t, 1.0, p["mlp.norm.weight"][i], "the norm does not start at 1 and 0")
+		require.Zero(t, p["mlp.norm.bias"][i], "the norm does not start at 1 and 0")
 	}
 }
 
 func TestInitProbeIsPositive(t *testing.T) {
 	cfg := Config{Method: "svd", Dim: 64, Length: 50, Bottleneck: 50}
 	got, err := ProbeOf(cfg, initial(cfg, 1, 1))
-	if want := (Probe{Positive: 50, Rank: 50}); err != nil || got != want {
-		t.Errorf("a fresh probe is %+v (%v), want %+v", got, err, want)
-	}
+	want := (Probe{Positive: 50, Rank: 50})
+	require.NoError(t, err)
+	assert.Equal(t, want, got)
 }
 
 // TestInitFactors checks that dpt is initialized with the best low-rank approximation.
@@ -343,9 +322,7 @@ func TestInitFactors(t *testing.T) {
 	const e, c = 12, 7
 	low := dpt(e, 3, c)
 	exact, err := Embeddings(low, initial(low, 8, 1))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	full := make([]float32, c*e)
 	gauss.New(2, "rows").Fill(full, 1)
 	_, values, _ := linalg.SVD(full, c, e)
@@ -362,25 +339,20 @@ func TestInitFactors(t *testing.T) {
 		{"more inner dimensions than rows", dpt(e, 9, c), full, 0},
 	} {
 		params, err := tc.cfg.Init(Initializer{Seed: 1, Std: 1, Embeddings: tc.rows})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		got, err := Embeddings(tc.cfg, params)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		var sum float64
 		for i := range got {
 			d := float64(got[i]) - float64(tc.rows[i])
 			sum += d * d
 		}
-		if math.Abs(math.Sqrt(sum)-tc.want) > 1e-5 {
-			t.Errorf("%s: the product is %v away, want %v", tc.name, math.Sqrt(sum), tc.want)
-		}
+		assert.InDelta(t, tc.want, math.Sqrt(sum), 1e-5, tc.name)
+
 		// Every row of B must be nonzero, so that all of A receives a gradient.
 		for k := range tc.cfg.Bottleneck {
-			if row := params[e*tc.cfg.Bottleneck+k*c:][:c]; slices.Max(row) == 0 && slices.Min(row) == 0 {
-				t.Errorf("%s: row %d of B is zero", tc.name, k)
+			if row := params[e*tc.cfg.Bottleneck+k*c:][:c]; slices.Max(row) == 0 {
+				assert.NotZerof(t, slices.Min(row), "%s: row %d of B is zero", tc.name, k)
 			}
 		}
 	}

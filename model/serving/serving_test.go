@@ -10,6 +10,9 @@ import (
 	"testing"
 	"weak"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/modeltest"
@@ -19,9 +22,7 @@ import (
 func open(t *testing.T) *model.Backbone {
 	t.Helper()
 	b, err := model.Open(modeltest.Dir(t), model.Options{Threads: 1, MaxMemory: 16 << 20})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	t.Cleanup(func() { _ = b.Close() })
 	return b
 }
@@ -37,12 +38,9 @@ func files(t *testing.T, n int) []adapter.File {
 			c.Bottleneck = 2
 		}
 		params, err := c.Init(prompt.Initializer{Seed: uint64(i + 1), Std: 0.7})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if list[i], err = adapter.PromptFile(c, params, nil); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
+		list[i], err = adapter.PromptFile(c, params, nil)
+		require.NoError(t, err)
 	}
 	return list
 }
@@ -50,28 +48,24 @@ func files(t *testing.T, n int) []adapter.File {
 func TestAdapterIsLossless(t *testing.T) {
 	for i, file := range files(t, 4) {
 		p, err := NewAdapter(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if decomposed := i%2 == 0; decomposed != (p.params != nil) {
-			t.Errorf("adapter %d: holds factors: %v, want %v", i, p.params != nil, decomposed)
-		}
+		require.NoError(t, err)
+		assert.Equalf(t, p.params != nil, i%2 == 0, "adapter %d: holds factors", i)
+
 		rows, err := p.embeddings()
-		if err != nil || !slices.Equal(rows, file.Embeddings) {
-			t.Errorf("adapter %d: other embeddings than the file's (%v)", i, err)
-		}
+		require.NoErrorf(t, err, "adapter %d", i)
+		assert.Equalf(t, file.Embeddings, rows, "adapter %d: other embeddings than the file's", i)
+
 		if i > 0 {
 			continue
 		}
 		// Embeddings that were rounded differently elsewhere are preserved.
 		file.Embeddings = slices.Clone(file.Embeddings)
 		file.Embeddings[5] = math.Nextafter32(file.Embeddings[5], 9)
-		if p, err = NewAdapter(file); err != nil {
-			t.Fatal(err)
-		}
-		if rows, err := p.embeddings(); err != nil || !slices.Equal(rows, file.Embeddings) {
-			t.Errorf("embeddings of another machine change (%v)", err)
-		}
+		p, err = NewAdapter(file)
+		require.NoError(t, err)
+		rows, err = p.embeddings()
+		require.NoError(t, err, "embeddings of another machine change")
+		assert.Equal(t, file.Embeddings, rows, "embeddings of another machine change")
 	}
 }
 
@@ -82,31 +76,37 @@ func TestCache(t *testing.T) {
 	adapters := make([]*Adapter, cacheBytes/(4*c.Dim*c.Length)+2)
 	for i := range adapters {
 		params, err := c.Init(prompt.Initializer{Seed: uint64(i), Std: 0.5})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		adapters[i] = &Adapter{length: c.Length, dim: c.Dim, config: c, params: params}
 		for _, p := range []*Adapter{adapters[0], adapters[i]} {
 			want, _ := p.embeddings()
-			if rows, err := cache.get(p); err != nil || !slices.Equal(rows, want) {
-				t.Fatalf("adapter %d: other embeddings than its own (%v)", i, err)
-			}
+			rows, err := cache.get(p)
+			require.NoErrorf(t, err, "adapter %d", i)
+			require.Equalf(t, want, rows, "adapter %d: other embeddings than its own", i)
 		}
 	}
 	has := func(i int) bool { return cache.entries[weak.Make(adapters[i])] != nil }
 	last := len(adapters) - 1
-	if cache.bytes > cacheBytes || len(cache.entries) != last-1 || !has(0) || has(1) || has(2) || !has(last) {
-		t.Errorf("%d of %d adapters in %d bytes, among them 0: %v, 1: %v, 2: %v, %d: %v; want all but 1 and 2",
-			len(cache.entries), len(adapters), cache.bytes, has(0), has(1), has(2), last, has(last))
-	}
+	assert.LessOrEqualf(t, cache.bytes, cacheBytes,
+		"%d of %d adapters in %d bytes, among them 0", len(cache.entries), len(adapters), cache.bytes)
+	assert.Lenf(t, cache.entries, last-1,
+		"%d of %d adapters in %d bytes, among them 0", len(cache.entries), len(adapters), cache.bytes)
+	assert.Truef(t, has(0),
+		"%d of %d adapters in %d bytes, among them 0", len(cache.entries), len(adapters), cache.bytes)
+	assert.Falsef(t, has(1),
+		"%d of %d adapters in %d bytes, among them 0", len(cache.entries), len(adapters), cache.bytes)
+	assert.Falsef(t, has(2),
+		"%d of %d adapters in %d bytes, among them 0", len(cache.entries), len(adapters), cache.bytes)
+	assert.Truef(t, has(last),
+		"%d of %d adapters in %d bytes, among them 0, %d", len(cache.entries), len(adapters), cache.bytes, last)
 
 	kept := adapters[0]
 	clear(adapters)
 	runtime.GC()
 	cache.makeRoom(0)
-	if len(cache.entries) != 1 || cache.bytes != 4*c.Dim*c.Length {
-		t.Errorf("%d adapters in %d bytes once all but one are gone", len(cache.entries), cache.bytes)
-	}
+	assert.Len(t, cache.entries, 1)
+	assert.Equal(t, 4*c.Dim*c.Length, cache.bytes)
+
 	runtime.KeepAlive(kept)
 }
 
@@ -117,14 +117,10 @@ func TestConcurrentQueries(t *testing.T) {
 	for _, layers := range []string{adapter.LayersAll, adapter.LayersDecoder} {
 		o := adapter.Options{Method: "dpt", PromptLength: 3, PromptLayers: layers, InitStd: 3}
 		a, err := o.Resolve(backbone.Base(), nil, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		params, errInit := a.Init(o, adapter.Start{})
 		file, err := a.File(params, nil)
-		if err := errors.Join(errInit, err); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, errors.Join(errInit, err))
 		list = append(list, file)
 	}
 	type question struct {
@@ -142,9 +138,8 @@ func TestConcurrentQueries(t *testing.T) {
 	adapters := make([]*Adapter, len(list))
 	for i := range list {
 		var err error
-		if adapters[i], err = NewAdapter(list[i]); err != nil {
-			t.Fatal(err)
-		}
+		adapters[i], err = NewAdapter(list[i])
+		require.NoError(t, err)
 	}
 	questions := make([]question, 40)
 	want := make([]model.Reply, len(questions))
@@ -157,18 +152,16 @@ func TestConcurrentQueries(t *testing.T) {
 		questions[i] = question{q, list[at]}
 		replies, err := backbone.Infer(
 			[]model.Query{{Adapter: list[at].Weights(), Source: q.Source, Targets: q.Targets, MaxNew: q.MaxNew}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		want[i] = replies[0]
 	}
 
 	observed := 0
 	b := New(backbone, Limits{Batch: 7}, func(p Batch) {
 		observed += p.Queries
-		if p.Queries < 1 || p.Queries > 7 || p.Adapters > len(list) {
-			t.Errorf("a pass of %d queries for %d adapters", p.Queries, p.Adapters)
-		}
+		assert.GreaterOrEqual(t, p.Queries, 1)
+		assert.LessOrEqual(t, p.Queries, 7)
+		assert.LessOrEqual(t, p.Adapters, len(list))
 	})
 	var asking sync.WaitGroup
 	for i, q := range questions {
@@ -183,10 +176,8 @@ func TestConcurrentQueries(t *testing.T) {
 	}
 	asking.Wait()
 	b.Close()
-	if observed < len(questions) {
-		t.Errorf("%d queries were observed, want at least %d", observed, len(questions))
-	}
-	if _, err := b.Infer(t.Context(), questions[0].Query); !errors.Is(err, ErrClosed) {
-		t.Errorf("after Close: %v", err)
-	}
+	assert.GreaterOrEqualf(t, observed, len(questions), "%d queries were observed", observed)
+
+	_, err := b.Infer(t.Context(), questions[0].Query)
+	assert.ErrorIs(t, err, ErrClosed, "after Close")
 }

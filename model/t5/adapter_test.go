@@ -2,9 +2,11 @@ package t5
 
 import (
 	"math"
-	"reflect"
 	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/internal/gauss"
 	"github.com/dptune/dpt/model/adapter"
@@ -17,13 +19,9 @@ func adapted(t *testing.T, gated bool) (*Model, *adapter.LoRAConfig) {
 	eng := portable.New[float64](1)
 	t.Cleanup(func() { eng.Close() })
 	m, err := New(eng, oddConfig(gated), randomWeights{}, Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	lora, err := m.cfg.Info().LoRA(2, 4, []string{adapter.AllLinear}, true)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return m, lora
 }
 
@@ -93,9 +91,7 @@ func TestAdapterGradientsAgainstFiniteDifferences(t *testing.T) {
 				w.Head = conf.Head.View(params[len(params)-conf.Head.Size():])
 				losses := make([]float64, len(pairs))
 				grad, err := m.gradient(w, pairs, losses)
-				if err != nil {
-					t.Fatal(err)
-				}
+				require.NoError(t, err)
 				for _, l := range losses {
 					sum += l
 				}
@@ -111,9 +107,8 @@ func TestAdapterGradientsAgainstFiniteDifferences(t *testing.T) {
 				down, _ := run()
 				params[i] = v
 				want := (up - down) / (float64(hi) - float64(lo))
-				if !(math.Abs(float64(grad[i])-want) < 2e-6*max(1, math.Abs(want))) {
-					t.Errorf("parameter %d: got %v, want %v", i, grad[i], want)
-				}
+				assert.Lessf(t, math.Abs(float64(grad[i])-want), 2e-6*max(1, math.Abs(want)),
+					"parameter %d: got %v, want %v", i, grad[i], want)
 			}
 		})
 	}
@@ -133,17 +128,16 @@ func TestQueriesWithDifferentAdaptersAreIndependent(t *testing.T) {
 		queries = append(queries, Query{Adapter: w, Source: p.Source, Targets: [][]int32{p.Target}, MaxNew: 3})
 	}
 	together, err := m.Infer(queries)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for i, got := range together {
 		fresh, _ := adapted(t, true)
 		want, err := fresh.Infer(queries[i : i+1])
-		if err != nil || !reflect.DeepEqual(got, want[0]) {
-			t.Errorf("query %d: got %v, want %v (%v)", i, got, want, err)
-		}
-		if i > 0 && slices.Equal(got.Losses, together[i-1].Losses) {
-			t.Errorf("queries %d and %d have equal losses despite different adapters", i-1, i)
+		require.NoErrorf(t, err, "query %d", i)
+		assert.Equalf(t, want[0], got, "query %d", i)
+
+		if i > 0 {
+			assert.Falsef(t, slices.Equal(got.Losses, together[i-1].Losses),
+				"queries %d and %d have equal losses despite different adapters", i-1, i)
 		}
 	}
 }

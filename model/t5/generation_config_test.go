@@ -2,8 +2,10 @@ package t5
 
 import (
 	"fmt"
-	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/model/nn"
 )
@@ -16,9 +18,7 @@ func TestApplyGeneration(t *testing.T) {
 		`{"eos_token_id": [1], "num_beams": 4, "max_length": 200, "no_repeat_ngram_size": 0}`,
 		`{"eos_token_id": null, "repetition_penalty": 1.0, "suppress_tokens": null}`,
 	} {
-		if err := ApplyGeneration(&c, []byte(taken)); err != nil {
-			t.Errorf("%s: %v", taken, err)
-		}
+		assert.NoError(t, ApplyGeneration(&c, []byte(taken)), taken)
 	}
 	for refused, want := range map[string]string{
 		`{"eos_token_id": 2}`:         "eos_token_id is [2], want config.json's [1]",
@@ -29,9 +29,8 @@ func TestApplyGeneration(t *testing.T) {
 		`{"repetition_penalty": 1.2}`: "repetition_penalty is 1.2",
 		`[]`:                          "generation_config.json: json: cannot unmarshal",
 	} {
-		if err := ApplyGeneration(&c, []byte(refused)); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: error %v, want %q", refused, err, want)
-		}
+		err := ApplyGeneration(&c, []byte(refused))
+		assert.ErrorContains(t, err, want, refused)
 	}
 }
 
@@ -41,19 +40,16 @@ func TestGenerationStartToken(t *testing.T) {
 		search.Sample = true // Sampling is sensitive to small changes of the logits.
 		q := Query{Source: []int32{4, 1}, Targets: [][]int32{{3, 1}}, MaxNew: 8, Search: &search}
 		out, err := newModel[float32](t, c, randomWeights{}, Options{}).Infer([]Query{q})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return fmt.Sprint(out[0].Output), out[0].Losses[0]
 	}
 	c, other := oddConfig(false), oddConfig(false)
 	before, wantLoss := run(c)
 	other.DecoderStartToken = 5
 	want, _ := run(other)
-	if err := ApplyGeneration(&c, []byte(`{"decoder_start_token_id": 5}`)); err != nil {
-		t.Fatal(err)
-	}
-	if got, loss := run(c); got != want || got == before || loss != wantLoss {
-		t.Errorf("got %s and loss %v, want %s (not %s) and %v", got, loss, want, before, wantLoss)
-	}
+	require.NoError(t, ApplyGeneration(&c, []byte(`{"decoder_start_token_id": 5}`)))
+	got, loss := run(c)
+	assert.Equal(t, want, got)
+	assert.NotEqual(t, before, got)
+	assert.Equal(t, wantLoss, loss)
 }

@@ -3,8 +3,10 @@ package t5
 import (
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/model/adapter"
 )
@@ -56,29 +58,18 @@ func checkAnswer(t *testing.T, gated bool, opt Options) {
 			m = newModel[float32](t, cfg, weights, opt)
 		}
 		replies, err := m.Infer(queries)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		for i, q := range queries {
 			output, err := alone.Generate(q.Adapter.Prompt, [][]int32{q.Source}, q.MaxNew)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if !slices.Equal(replies[i].Output, output[0]) {
-				t.Errorf("round %d, query %d: output %v, alone %v", round, i, replies[i].Output, output[0])
-			}
-			if len(replies[i].Losses) != len(q.Targets) {
-				t.Fatalf("round %d, query %d: %d losses, want %d", round, i, len(replies[i].Losses), len(q.Targets))
-			}
+			require.NoError(t, err)
+			assert.Equalf(t, output[0], replies[i].Output, "round %d, query %d", round, i)
+			require.Lenf(t, replies[i].Losses, len(q.Targets), "round %d, query %d", round, i)
+
 			for j, target := range q.Targets {
 				loss := make([]float64, 1)
-				if _, err := alone.gradient(q.Adapter, []Pair{{Source: q.Source, Target: target}}, loss); err != nil {
-					t.Fatal(err)
-				}
-				if replies[i].Losses[j] != loss[0] {
-					t.Errorf("round %d, query %d, target %d: loss %v, alone %v",
-						round, i, j, replies[i].Losses[j], loss[0])
-				}
+				_, err := alone.gradient(q.Adapter, []Pair{{Source: q.Source, Target: target}}, loss)
+				require.NoError(t, err)
+				assert.Equalf(t, loss[0], replies[i].Losses[j], "round %d, query %d, target %d", round, i, j)
 			}
 		}
 	}
@@ -99,8 +90,7 @@ func TestInferErrors(t *testing.T) {
 		{Query{Source: []int32{1}, Targets: [][]int32{{1}, {}}},
 			"query 0: target 1: target is empty, want at least one token"},
 	} {
-		if _, err := m.Infer([]Query{test.query}); err == nil || err.Error() != test.want {
-			t.Errorf("error %v, want %s", err, test.want)
-		}
+		_, err := m.Infer([]Query{test.query})
+		assert.EqualError(t, err, test.want)
 	}
 }

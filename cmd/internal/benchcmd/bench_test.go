@@ -6,6 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/cmd/internal/bench"
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
@@ -18,62 +21,66 @@ func benchJSON(t *testing.T, args ...string) bench.Report {
 		"--threads", "2",
 		"--passes", "2", "--time", "5ms", "--json")...)
 	var r bench.Report
-	if err := json.Unmarshal([]byte(out), &r); err != nil {
-		t.Fatalf("%q: %v", out, err)
-	}
+	require.NoErrorf(t, json.Unmarshal([]byte(out), &r), "%q", out)
 	return r
 }
 
 func TestBenchStep(t *testing.T) {
 	shape := []string{"step", "--batch", "3", "--source-length", "30", "--target-length", "2"}
 	r := benchJSON(t, shape...)
-	if r.Passes != 2 || r.Examples != 3 || r.Tokens != 3*32 || r.PromptTokens != 4 || len(r.Lengths) != 1 ||
-		r.Lengths[0][2] != [2]int{30, 2} {
-		t.Errorf("2 passes of 3 examples of 30+2 tokens are reported as %+v", r)
-	}
-	if !cmdtest.Near(r.ExamplesPerSecond, 3/r.PassSeconds, 1e-9) || r.FastestSeconds > r.PassSeconds ||
-		!cmdtest.Near(r.LimitShare, r.DoneGFLOPs/(1-r.SparseShare)/r.LimitGFLOPs, 1e-9) || r.LimitGFLOPs <= 0 {
-		t.Errorf("inconsistent report: %+v", r)
-	}
-	if !cmdtest.Near(r.MedianOfFastest, r.DoneGFLOPs/(1-r.SparseShare)/r.FastestGFLOPs, 1e-9) ||
-		!cmdtest.Near(r.FastestShare*r.FastestSeconds, r.MedianOfFastest*r.PassSeconds, 1e-9) ||
-		r.FastestGFLOPs < r.LimitGFLOPs {
-		t.Errorf("fastest times do not fit: %+v", r)
-	}
+	assert.Equal(t, 2, r.Passes)
+	assert.Equal(t, 3, r.Examples)
+	assert.Equal(t, 3*32, r.Tokens)
+	assert.Equal(t, 4, r.PromptTokens)
+	require.Len(t, r.Lengths, 1)
+	assert.Equal(t, [2]int{30, 2}, r.Lengths[0][2])
+	assert.Truef(t, cmdtest.Near(r.ExamplesPerSecond, 3/r.PassSeconds, 1e-9), "inconsistent report: %+v", r)
+	assert.LessOrEqual(t, r.FastestSeconds, r.PassSeconds, "inconsistent report")
+	assert.Truef(t, cmdtest.Near(r.LimitShare, r.DoneGFLOPs/(1-r.SparseShare)/r.LimitGFLOPs, 1e-9),
+		"inconsistent report: %+v", r)
+	assert.Positive(t, r.LimitGFLOPs, "inconsistent report")
+	assert.Truef(t, cmdtest.Near(r.MedianOfFastest, r.DoneGFLOPs/(1-r.SparseShare)/r.FastestGFLOPs, 1e-9),
+		"fastest times do not fit: %+v", r)
+	assert.Truef(t, cmdtest.Near(r.FastestShare*r.FastestSeconds, r.MedianOfFastest*r.PassSeconds, 1e-9),
+		"fastest times do not fit: %+v", r)
+	assert.GreaterOrEqual(t, r.FastestGFLOPs, r.LimitGFLOPs, "fastest times do not fit")
+
 	var share float64
 	parts := make(map[string]bool)
 	for _, p := range r.Parts {
 		share += p.Share
 		parts[p.Part] = true
 	}
-	if !cmdtest.Near(share, 1, 1e-9) || !parts["encoder forward"] || !parts["encoder backward"] ||
-		!parts["decoder backward"] || !parts["loss"] || !parts["prompt graph"] || len(r.StepSeconds) != 2 {
-		t.Errorf("parts %+v are %v of the time, want all of it", r.Parts, share)
-	}
+	assert.Truef(t, cmdtest.Near(share, 1, 1e-9), "parts %+v are %v of the time", r.Parts, share)
+	assert.Truef(t, parts["encoder forward"], "parts %+v", r.Parts)
+	assert.Truef(t, parts["encoder backward"], "parts %+v", r.Parts)
+	assert.Truef(t, parts["decoder backward"], "parts %+v", r.Parts)
+	assert.Truef(t, parts["loss"], "parts %+v", r.Parts)
+	assert.Truef(t, parts["prompt graph"], "parts %+v", r.Parts)
+	assert.Len(t, r.StepSeconds, 2)
+
 	all := r.DoneGFLOPs * r.PassSeconds
 	for _, saving := range []string{"absorption", "first-layer"} {
 		r := benchJSON(t, append(shape, "--without", saving)...)
-		if done := r.DoneGFLOPs * r.PassSeconds; done <= all*1.001 || len(r.Without) != 1 {
-			t.Errorf("without %s %v GFLOPs are done in a pass, with it %v", saving, done, all)
-		}
+		assert.Greaterf(t, r.DoneGFLOPs*r.PassSeconds, all*1.001, "without %s", saving)
+		assert.Lenf(t, r.Without, 1, "without %s", saving)
 	}
 	// Micro-batches in one call share the first layer's projections of the prompt.
 	micro := append(slices.Clone(shape), "--micro-batch", "1")
 	together := benchJSON(t, micro...)
 	apart := benchJSON(t, append(micro, "--without", "shared-passes")...)
-	if done := apart.DoneGFLOPs * apart.PassSeconds; together.DoneGFLOPs*together.PassSeconds >= done ||
-		!strings.HasSuffix(together.What, "in micro-batches of 1") {
-		t.Errorf("micro-batches together: %+v; one by one: %+v", together, apart)
-	}
+	assert.Lessf(t, together.DoneGFLOPs*together.PassSeconds, apart.DoneGFLOPs*apart.PassSeconds,
+		"micro-batches together: %+v; one by one: %+v", together, apart)
+	assert.Truef(t, strings.HasSuffix(together.What, "in micro-batches of 1"),
+		"micro-batches together: %+v; one by one: %+v", together, apart)
+
 	text := cmdtest.MustRun(t, nil, "bench", "step", "--shape", "tiny", "--batch", "1", "--source-length", "5",
 		"--passes", "1", "--time", "5ms")
 	for _, want := range []string{
 		"examples/s", "utilization (median)", "utilization (fastest)", "encoder backward",
 		"disabled               none",
 	} {
-		if !strings.Contains(text, want) {
-			t.Errorf("the tables lack %q:\n%s", want, text)
-		}
+		assert.Contains(t, text, want, "the tables lack")
 	}
 }
 
@@ -92,8 +99,9 @@ func TestBenchUsage(t *testing.T) {
 		"step --shape tiny --tokenizer ab": "unknown flag --tokenizer",
 	} {
 		code, out, errs := cmdtest.Run(t, nil, strings.Fields("bench "+args)...)
-		if code != cli.ExitUsage || out != "" || strings.Count(errs, "\n") != 1 || !strings.Contains(errs, want) {
-			t.Errorf("dpt bench %s: exit %d, stderr %q, want %q", args, code, errs, want)
-		}
+		assert.Equalf(t, cli.ExitUsage, code, "dpt bench %s, stderr %q", args, errs)
+		assert.Emptyf(t, out, "dpt bench %s", args)
+		assert.Equalf(t, 1, strings.Count(errs, "\n"), "dpt bench %s", args)
+		assert.Containsf(t, errs, want, "dpt bench %s", args)
 	}
 }

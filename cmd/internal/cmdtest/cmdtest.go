@@ -13,6 +13,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/adapter"
@@ -59,9 +61,8 @@ func RunExact(t *testing.T, stdin io.Reader, args ...string) (code int, stdout, 
 func MustRun(t *testing.T, stdin io.Reader, args ...string) string {
 	t.Helper()
 	code, out, errs := Run(t, stdin, args...)
-	if code != 0 {
-		t.Fatalf("dpt %s: exit %d: %s", strings.Join(args, " "), code, errs)
-	}
+	require.Zerof(t, code, "dpt %s: %s", strings.Join(args, " "), errs)
+
 	return out
 }
 
@@ -83,27 +84,21 @@ func NewPromptWithDim(t *testing.T, dim int) adapter.File {
 	t.Helper()
 	cfg := prompt.Config{Method: "dpt", Dim: dim, Length: 5, Bottleneck: 3}
 	params, err := cfg.Init(prompt.Initializer{Seed: 1, Std: 0.7})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return PromptFromParams(t, cfg, params)
 }
 
 func PromptFromParams(t *testing.T, cfg prompt.Config, params []float32) adapter.File {
 	t.Helper()
 	p, err := adapter.PromptFile(cfg, params, map[string]string{"task": "copa", "template": "t5"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return p
 }
 
 func WritePrompt(t *testing.T, dir, name string, file adapter.File) string {
 	t.Helper()
 	path := filepath.Join(dir, name)
-	if err := adapter.Write(path, file); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, adapter.Write(path, file))
 	return path
 }
 
@@ -113,9 +108,7 @@ func JSONLines[T any](t *testing.T, out string) []T {
 	var values []T
 	for line := range strings.Lines(out) {
 		var v T
-		if err := json.Unmarshal([]byte(line), &v); err != nil {
-			t.Fatalf("line %q: %v", line, err)
-		}
+		require.NoErrorf(t, json.Unmarshal([]byte(line), &v), "line %q", line)
 		values = append(values, v)
 	}
 	return values

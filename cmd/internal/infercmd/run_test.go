@@ -6,6 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/adapter"
@@ -17,24 +20,22 @@ func TestRunDirectory(t *testing.T) {
 	got := cmdtest.MustRun(t, nil, "predict", run, text)
 	for length, same := range map[string]bool{"8": true, "256": false} {
 		other := cmdtest.MustRun(t, nil, "predict", run, "--text", text, "--max-source-length", length)
-		if (got == other) != same {
-			t.Errorf("got %s by default and %s with length %s, want a default of 8", got, other, length)
-		}
+		assert.Equalf(t, same, got == other,
+			"got %s by default and %s with length %s, want a default of 8", got, other, length)
 	}
 	rows := cmdtest.WriteFile(t, run, "rows.csv", "text,label\nwhere,late\nwhere,early\n")
 	got = cmdtest.MustRun(t, nil, "eval", run, "--data", rows)
-	if !strings.Contains(got, `"accuracy":50,`) || !strings.Contains(got, `"examples":2,"truncated":2`) {
-		t.Errorf("got %s, want the same valid label for two truncated rows", got)
-	}
+	assert.Contains(t, got, `"accuracy":50,`)
+	assert.Contains(t, got, `"examples":2,"truncated":2`, "want the same valid label for two truncated rows")
+
 	got = cmdtest.MustRun(t, strings.NewReader(table), "predict", run, "--format", "csv")
-	if !strings.HasPrefix(got, "text,label,predicted_label,probability\n") {
-		t.Errorf("got %s, want distinct columns", got)
-	}
+	assert.Truef(t, strings.HasPrefix(got, "text,label,predicted_label,probability\n"),
+		"got %s, want distinct columns", got)
+
 	for input, lines := range map[string]int{"text\n": 1, "text\n\"a\nb\n": 3} {
 		got = cmdtest.MustRun(t, strings.NewReader(input), "predict", run, "--format", "tsv")
-		if strings.Count(got, "\t") != 2*lines {
-			t.Errorf("got %q for %q, want %d lines with two added columns", got, input, lines)
-		}
+		assert.Equalf(t, 2*lines, strings.Count(got, "\t"),
+			"got %q for %q, want %d lines with two added columns", got, input, lines)
 	}
 	train := []string{"train", "--model", cmdtest.ModelDir, "--data", rows, "--label-column", "label", "--text-column"}
 	for want, args := range map[string][]string{
@@ -44,17 +45,16 @@ func TestRunDirectory(t *testing.T) {
 		"both an input":     append(train, "label"),
 		"without braces":    append(train, "{text}"),
 	} {
-		if code, _, stderr := cmdtest.Run(t, nil, args...); code == 0 || !strings.Contains(stderr, want) {
-			t.Errorf("%q: got exit code %d and %q, want an error with %q", args, code, stderr, want)
-		}
+		code, _, stderr := cmdtest.Run(t, nil, args...)
+		assert.NotZerof(t, code, "%q: %q", args, stderr)
+		assert.Containsf(t, stderr, want, "%q", args)
 	}
 
 	p.Metadata["base_model"] = filepath.Join(run, "moved-model")
 	cmdtest.WritePrompt(t, run, "adapter.safetensors", p)
-	if code, _, stderr := cmdtest.RunExact(t, nil, "predict", run, text); code == 0 ||
-		!strings.Contains(stderr, "moved-model") {
-		t.Errorf("got exit code %d and %q, want an error that names the base model", code, stderr)
-	}
+	code, _, stderr := cmdtest.RunExact(t, nil, "predict", run, text)
+	assert.NotZerof(t, code, "%q", stderr)
+	assert.Contains(t, stderr, "moved-model", "want an error that names the base model")
 }
 
 // notesRun returns a run directory and its adapter, which classifies the column "text".
@@ -64,9 +64,7 @@ func notesRun(t *testing.T, dialect dataset.Dialect) (string, adapter.File) {
 		Name: "notes", Source: "note: {text}", Answer: "label", Dialect: dialect,
 		Labels: []dataset.Label{{Data: "early"}, {Data: "late"}},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	run, p := t.TempDir(), cmdtest.NewPrompt(t)
 	p.Metadata = dataset.DescribeTasks([]dataset.Task{task}, dataset.DPT)
 	p.Metadata["max_source_length"], p.Metadata["max_target_length"] = "8", "2"
@@ -81,13 +79,13 @@ func TestEmptyCellsOfOneColumnArePredicted(t *testing.T) {
 		"text\na\n\n\nb\n": 4, "text\r\n\r\n\"a\n\nb\"\r\n\r\n": 2, "text,id\na,1\n\nb,2\n": 2,
 	} {
 		file := cmdtest.WriteFile(t, run, "rows.csv", text)
-		if got := cmdtest.MustRun(t, nil, "predict", run, file); strings.Count(got, "\n") != want {
-			t.Errorf("%q: got %s, want %d predictions", text, got, want)
-		}
-		got := cmdtest.MustRun(t, nil, "predict", run, file, "--format", "csv")
-		if records, err := csv.NewReader(strings.NewReader(got)).ReadAll(); err != nil || len(records) != 1+want {
-			t.Errorf("%q: got %s, %v; want a header and %d rows", text, got, err, want)
-		}
+		got := cmdtest.MustRun(t, nil, "predict", run, file)
+		assert.Equalf(t, want, strings.Count(got, "\n"), "%q: got %s", text, got)
+
+		got = cmdtest.MustRun(t, nil, "predict", run, file, "--format", "csv")
+		records, err := csv.NewReader(strings.NewReader(got)).ReadAll()
+		require.NoErrorf(t, err, "%q: got %s", text, got)
+		assert.Lenf(t, records, 1+want, "%q: got %s", text, got)
 	}
 }
 
@@ -104,9 +102,8 @@ func TestReadingWithoutHeaderIsReported(t *testing.T) {
 	} {
 		file := cmdtest.WriteFile(t, run, "rows.csv", tc.text)
 		code, _, stderr := cmdtest.Run(t, nil, append([]string{"predict", run, file}, tc.flags...)...)
-		if code != 0 || strings.Contains(stderr, "without a header") != tc.warns {
-			t.Errorf("%+v: got exit code %d and %q", tc, code, stderr)
-		}
+		assert.Zerof(t, code, "%+v: %q", tc, stderr)
+		assert.Equalf(t, tc.warns, strings.Contains(stderr, "without a header"), "%+v", tc)
 	}
 }
 
@@ -118,10 +115,8 @@ func TestUntrainedAdapterIsReported(t *testing.T) {
 		cmdtest.WritePrompt(t, run, "adapter.safetensors", p)
 		for _, args := range [][]string{{"predict", run, "a"}, {"export", run, "--out", filepath.Join(run, "out")}} {
 			code, _, stderr := cmdtest.Run(t, nil, args...)
-			if code != 0 || strings.Contains(stderr, "from step 0") != want {
-				t.Errorf("%s at step %s: got exit code %d and %q, want a warning: %t",
-					args[0], step, code, stderr, want)
-			}
+			assert.Zerof(t, code, "at step %s: %q", step, stderr)
+			assert.Equalf(t, want, strings.Contains(stderr, "from step 0"), "at step %s", step)
 		}
 	}
 }

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/parquet-go/parquet-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/coordinator/outputs"
@@ -32,18 +34,15 @@ func trainHead(t *testing.T, args ...string) (run, log string) {
 	run = filepath.Join(t.TempDir(), "run")
 	code, _, log := cmdtest.Run(t, nil, append([]string{"train", "--model", modeltest.Dir(t), "--out", run,
 		"--text-column", "text", "--label-column", "label", "--method", "head", "--steps", "1"}, args...)...)
-	if code != 0 {
-		t.Fatal(log)
-	}
+	require.Zero(t, code, log)
+
 	return run, log
 }
 
 func wantAll(t *testing.T, text string, parts ...string) {
 	t.Helper()
 	for _, part := range parts {
-		if !strings.Contains(text, part) {
-			t.Errorf("got %s\nwant %q in it", text, part)
-		}
+		assert.Contains(t, text, part)
 	}
 }
 
@@ -65,9 +64,10 @@ func TestSplitsKeepTheirMeaning(t *testing.T) {
 	wantAll(t, eval(run, "--data", train, "--split", "test"), "has no split test")
 
 	run, _ = trainHead(t, "--data", train, "--val-data", other)
-	if f, err := outputs.ReadJobFile(run); err != nil || f.Settings.EvalExamples != 4 {
-		t.Errorf("got %+v, %v; want the 4 examples of --val-data", f, err)
-	}
+	f, err := outputs.ReadJobFile(run)
+	require.NoError(t, err)
+	assert.Equal(t, 4, f.Settings.EvalExamples)
+
 	wantAll(t, eval(run, "--data", dir), "not the examples that the run evaluated")
 }
 
@@ -87,18 +87,15 @@ func TestPredictReadsWhatTrains(t *testing.T) {
 	} {
 		args := append([]string{"predict", run, "--show-source"}, strings.Fields(c.args)...)
 		out := cmdtest.MustRun(t, strings.NewReader(c.stdin), args...)
-		if strings.Count(out, "\n") != c.lines || !strings.Contains(out, `"café, noir"`) {
-			t.Errorf("%s: got %s, want %d lines, one with the decoded text", c.args, out, c.lines)
-		}
+		assert.Equalf(t, c.lines, strings.Count(out, "\n"), "%s, one with the decoded text", c.args)
+		assert.Containsf(t, out, `"café, noir"`, "%s, one with the decoded text", c.args)
 	}
 }
 
 func parquetOf[T any](t *testing.T, rows ...T) []byte {
 	t.Helper()
 	var b bytes.Buffer
-	if err := parquet.Write(&b, rows); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, parquet.Write(&b, rows))
 	return b.Bytes()
 }
 

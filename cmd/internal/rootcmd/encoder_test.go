@@ -7,6 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/model"
@@ -35,14 +38,11 @@ func TestEncoderWithPromptPredictsButHasNoStandardLoader(t *testing.T) {
 	run := trainEncoder(t, "bert", "--method", "dpt")
 	for _, path := range []string{run, filepath.Join(run, "adapter")} {
 		_, out, errs := cmdtest.RunExact(t, strings.NewReader(`{"a": "o", "b": "ok"}`), "predict", path)
-		if !strings.Contains(out, `"yes":`) {
-			t.Errorf("%s: got %s, want probabilities", path, out+errs)
-		}
+		assert.Containsf(t, out, `"yes":`, "%s: got %s", path, out+errs)
 	}
 	code, _, errs := cmdtest.Run(t, nil, "export", "--adapter", run, "--out", filepath.Join(t.TempDir(), "out"))
-	if code != 0 || !strings.Contains(errs, "no standard loader") {
-		t.Errorf("got exit status %d and %q, want 0 and a warning", code, errs)
-	}
+	assert.Zerof(t, code, "%q", errs)
+	assert.Contains(t, errs, "no standard loader")
 }
 
 // An exported model without normalization is itself a supported encoder, whose features must be the
@@ -52,32 +52,24 @@ func TestExportedClassifierHasTheSameLogits(t *testing.T) {
 	path := filepath.Join(run, "final.safetensors")
 	cmdtest.MustRun(t, nil, "export", "--adapter", path, "--out", out)
 	file, err := adapter.Read(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	losses := func(dir string, lora *adapter.LoRA, head *adapter.Head) float64 {
 		b, errModel := model.Open(dir, model.Options{Threads: 1})
 		tok, errTokenizer := tokenizer.Open(dir)
-		if err := errors.Join(errModel, errTokenizer); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, errors.Join(errModel, errTokenizer))
 		defer b.Close()
 		source := tokenizer.EncodeTruncated(tok, "The soup was cold.", 30)
 		w := adapter.Weights{LoRA: lora, Head: head}
 		replies, err := b.Infer([]model.Query{{Adapter: w, Source: source}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		return replies[0].Losses[0] - replies[0].Losses[1]
 	}
 	got := losses(out, nil, &adapter.Head{Weight: []float32{1, 0, 0, 1}, Bias: []float32{0, 0}})
 	want, frozen := losses(encoders+"roberta", file.LoRA, file.Head), losses(encoders+"roberta", nil, file.Head)
-	if !(math.Abs(got-want) < 1e-4) || math.Abs(frozen-want) < 1e-3 {
-		t.Errorf("got a logit difference of %v, want %v, and %v only without LoRA", got, want, frozen)
-	}
+	assert.Less(t, math.Abs(got-want), 1e-4)
+	assert.GreaterOrEqual(t, math.Abs(frozen-want), 1e-3)
 
 	code, _, errs := cmdtest.Run(t, nil, "export", "--adapter", run, "--out", t.TempDir(), "--model", encoders+"mpnet")
-	if code != 1 || !strings.Contains(errs, "trained on another model") {
-		t.Errorf("with another model: got exit status %d and %q", code, errs)
-	}
+	assert.Equalf(t, 1, code, "with another model: %q", errs)
+	assert.Contains(t, errs, "trained on another model", "with another model")
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -26,9 +27,7 @@ var events = []struct {
 func golden(t *testing.T) []byte {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join("testdata", "events.golden"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return b
 }
 
@@ -46,18 +45,14 @@ func TestRecordsEqualTensorBoards(t *testing.T) {
 
 	got, err := os.ReadFile(f.Name())
 	require.NoError(t, err)
-	if want := golden(t); !bytes.Equal(got, want) {
-		t.Errorf("found %d bytes\n%x\nwant %d\n%x", len(got), got, len(want), want)
-	}
+	assert.Equal(t, golden(t), got)
 }
 
 // readAll returns the steps of all events and the length of the good part.
 func readAll(t *testing.T, data []byte) (steps []int64, size int64) {
 	t.Helper()
 	size, err := read(bytes.NewReader(data), func(step int64, _ []Scalar) { steps = append(steps, step) })
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return steps, size
 }
 
@@ -69,13 +64,11 @@ func TestRead(t *testing.T) {
 		same := slices.EqualFunc(scalars, want.scalars, func(a, b Scalar) bool {
 			return a.Tag == b.Tag && a.Value == float64(float32(b.Value))
 		})
-		if step != want.step || !same {
-			t.Errorf("found step %d, %v, want %v", step, scalars, want)
-		}
+		assert.Equalf(t, want.step, step, "%v", scalars)
+		assert.Truef(t, same, "%v", scalars)
 	})
-	if err != nil || i != len(events) {
-		t.Errorf("%d events, %v, want %d", i, err, len(events))
-	}
+	require.NoError(t, err)
+	assert.Equal(t, len(events), i)
 }
 
 // A file is readable up to its first corrupt byte.
@@ -88,14 +81,13 @@ func TestCorruptFile(t *testing.T) {
 	}
 	for at := range whole {
 		want := int64(ends[slices.IndexFunc(ends, func(end int) bool { return end > at })-1])
-		if _, size := readAll(t, whole[:at]); size != want {
-			t.Errorf("truncated at %d: %d valid bytes, want %d", at, size, want)
-		}
+		_, size := readAll(t, whole[:at])
+		assert.Equalf(t, want, size, "truncated at %d", at)
+
 		flipped := bytes.Clone(whole)
 		flipped[at] ^= 0x10
-		if _, size := readAll(t, flipped); size != want {
-			t.Errorf("corrupt at %d: %d good bytes, want %d", at, size, want)
-		}
+		_, size = readAll(t, flipped)
+		assert.Equalf(t, want, size, "corrupt at %d", at)
 	}
 }
 
@@ -103,44 +95,31 @@ func TestReopenAppends(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "tensorboard")
 	for start := int64(0); start < 30; start += 10 {
 		f, err := Open(dir)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if last := f.Last("a"); last != max(start-1, -1) || f.Last("b") != -1 {
-			t.Errorf("last steps %d and %d, want %d and -1", last, f.Last("b"), start-1)
-		}
+		require.NoError(t, err)
+		assert.Equal(t, max(start-1, -1), f.Last("a"))
+		assert.Equal(t, int64(-1), f.Last("b"))
+
 		for step := start; step < start+10; step++ {
-			if err := f.Add(step, time.Now(), Scalar{"a", float64(step)}); err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, f.Add(step, time.Now(), Scalar{"a", float64(step)}))
 		}
-		if err := f.Close(); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, f.Close())
 		// Simulate a torn write.
 		raw, err := os.OpenFile(filepath.Join(dir, FileName), os.O_APPEND|os.O_WRONLY, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := raw.Write(golden(t)[40:60]); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
+		_, err = raw.Write(golden(t)[40:60])
+		require.NoError(t, err)
 		raw.Close()
 	}
 	data, err := os.ReadFile(filepath.Join(dir, FileName))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if steps, _ := readAll(t, data); len(steps) != 30 || steps[29] != 29 {
-		t.Errorf("found steps %v, want 0 to 29", steps)
-	}
+	require.NoError(t, err)
+	steps, _ := readAll(t, data)
+	require.Len(t, steps, 30)
+	assert.Equal(t, int64(29), steps[29])
 }
 
 func FuzzRead(f *testing.F) {
 	data, err := os.ReadFile(filepath.Join("testdata", "events.golden"))
-	if err != nil {
-		f.Fatal(err)
-	}
+	require.NoError(f, err)
 	f.Add(data)
 	f.Add(appendRecord(nil, []byte{0x2a, 0x7f}))
 	f.Fuzz(func(t *testing.T, data []byte) {
@@ -148,14 +127,14 @@ func FuzzRead(f *testing.F) {
 		size, err := read(bytes.NewReader(data), func(step int64, scalars []Scalar) {
 			before += fmt.Sprint(step, scalars)
 		})
-		if err != nil || size > int64(len(data)) {
-			t.Fatalf("%d good bytes of %d: %v", size, len(data), err)
-		}
+		require.NoErrorf(t, err, "%d good bytes of %d", size, len(data))
+		require.LessOrEqualf(t, size, int64(len(data)), "%d good bytes of %d", size, len(data))
+
 		var again string
-		if n, _ := read(bytes.NewReader(data[:size]), func(step int64, scalars []Scalar) {
+		n, _ := read(bytes.NewReader(data[:size]), func(step int64, scalars []Scalar) {
 			again += fmt.Sprint(step, scalars)
-		}); n != size || again != before {
-			t.Errorf("rereading the %d valid bytes returned %d", size, n)
-		}
+		})
+		assert.Equal(t, size, n)
+		assert.Equal(t, before, again)
 	})
 }

@@ -9,6 +9,9 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -21,9 +24,7 @@ import (
 func TestTrainSubmitAndPredict(t *testing.T) {
 	dir := t.TempDir()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	var running sync.WaitGroup
 	defer running.Wait()
 	ctx, stop := context.WithCancelCause(context.Background())
@@ -34,47 +35,33 @@ func TestTrainSubmitAndPredict(t *testing.T) {
 	})
 
 	c, err := client.New(client.Config{Addrs: []string{listener.Addr().String()}, RetryTimeout: client.RetryForever})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	settings := job.DefaultSettings()
 	settings.BatchSize = 2
 	settings.Task, settings.PromptLength, settings.Steps, settings.EvalEvery = "cb", 4, 2, -1
-	if _, err := c.Submit(ctx, "cb-1", settings); err != nil {
-		t.Fatal(err)
-	}
+	_, err = c.Submit(ctx, "cb-1", settings)
+	require.NoError(t, err)
 	j, err := c.Watch(ctx, &coordpb.WatchJob{Job: "cb-1"}, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := c.Fetch(ctx, j.Id, filepath.Join(dir, "download"), nil); err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
+	_, err = c.Fetch(ctx, j.Id, filepath.Join(dir, "download"), nil)
+	require.NoError(t, err)
 
 	// Training directly, with a different number of workers, gives the same state.
 	result, err := local.Train(ctx, local.Config{
 		Config: coordinator.Config{Settings: settings, Nodes: 2, Out: t.TempDir()},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got := result.StateDigest.String(); got != j.StateDigest {
-		t.Errorf("got state %s, want the queued job's %s", got, j.StateDigest)
-	}
+	require.NoError(t, err)
+	assert.Equal(t, j.StateDigest, result.StateDigest.String())
 
 	p, err := pipeline.Open(ctx, pipeline.Config{
 		Model: tiny.Name, ModelFS: tiny.FS(), Adapter: filepath.Join(dir, "download", "adapter.safetensors"),
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	defer p.Close()
 	input, err := p.Row(map[string]string{"premise": "It rains.", "hypothesis": "It is wet."})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	predictions, err := p.Predict(ctx, input)
-	if err != nil || len(predictions) != 1 || len(predictions[0].Probabilities) != 3 {
-		t.Errorf("got %v, %v; want one prediction over the three labels of cb", predictions, err)
-	}
+	require.NoError(t, err)
+	require.Len(t, predictions, 1)
+	assert.Len(t, predictions[0].Probabilities, 3, "want one prediction over the three labels of cb")
 }

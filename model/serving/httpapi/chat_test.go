@@ -3,9 +3,11 @@ package httpapi
 import (
 	"fmt"
 	"net/http"
-	"strings"
 	"sync"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
@@ -33,20 +35,15 @@ func TestConversations(t *testing.T) {
 		if err == nil {
 			err = f.Library.Set(d.Name, "", file)
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		source := f.Preprocessor.Tokenizer.Encode(fmt.Sprintf("<s><|im_start|>system\ns<|im_end|>\n"+
 			"<|im_start|>user\n%sa<|im_end|>\n<|im_start|>assistant\nb<|im_end|>\n"+
 			"<|im_start|>user\n%[1]sc<|im_end|>\n<|im_start|>assistant\n<think>", []string{"", "note: "}[i]))
 		b, err := model.Open(f.backbone.Name(), model.Options{Threads: 1})
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		replies, err := b.Infer([]model.Query{{Adapter: file.Weights(), Source: source, MaxNew: 4}})
-		if b.Close(); err != nil {
-			t.Fatal(err)
-		}
+		b.Close()
+		require.NoError(t, err)
 		want := f.Preprocessor.Tokenizer.Decode(replies[0].Output)
 		for range 3 {
 			wg.Go(func() {
@@ -56,9 +53,9 @@ func TestConversations(t *testing.T) {
 				for _, c := range chunks[:len(chunks)-1] {
 					got += c.Choices[0].Delta.Content
 				}
-				if n := chunks[len(chunks)-1].Usage.Prompt; string(got) != want || n != len(source) {
-					t.Errorf("%s: got %q for %d tokens, want %q for %d", d.Name, got, n, want, len(source))
-				}
+				n := chunks[len(chunks)-1].Usage.Prompt
+				assert.Equal(t, want, string(got), d.Name)
+				assert.Equal(t, len(source), n, d.Name)
 			})
 		}
 	}
@@ -75,8 +72,7 @@ func TestInvalidConversations(t *testing.T) {
 		`{"role": "user", "content": "a", "tool_calls": [1]}`: "tool_calls is not supported",
 	} {
 		code, body := f.send("POST", "v1/chat/completions", `{"model": "notes", "messages": [`+messages+`]}`)
-		if code != http.StatusBadRequest || !strings.Contains(body, want) {
-			t.Errorf("%s: got %d %s, want an error with %q", messages, code, body, want)
-		}
+		assert.Equalf(t, http.StatusBadRequest, code, "%s: %s", messages, body)
+		assert.Contains(t, body, want, messages)
 	}
 }
