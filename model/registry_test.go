@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -54,9 +53,7 @@ func TestUnsupportedEncoders(t *testing.T) {
 		{"config_sentence_transformers.json", `: "query"`, `: "other"`, `default_prompt_name is "other"`},
 	} {
 		_, err := ParseArchitecture(edited(t, c[0], c[1], c[2]))
-		if err == nil || !strings.Contains(err.Error(), c[3]) {
-			t.Errorf("%s with %s: got %v, want %q", c[0], c[2], err, c[3])
-		}
+		assert.ErrorContainsf(t, err, c[3], "%s with %s", c[0], c[2])
 	}
 }
 

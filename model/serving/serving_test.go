@@ -10,6 +10,8 @@ import (
 	"testing"
 	"weak"
 
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -167,10 +169,9 @@ func TestConcurrentQueries(t *testing.T) {
 	for i, q := range questions {
 		asking.Go(func() {
 			got, err := b.Infer(t.Context(), q.Query)
-			if err != nil {
-				t.Errorf("query %d: %v", i, err)
-			} else if !slices.Equal(got[0].Output, want[i].Output) || !slices.Equal(got[0].Losses, want[i].Losses) {
-				t.Errorf("query %d: %v, alone %v", i, got[0], want[i])
+			if assert.NoErrorf(t, err, "query %d", i) {
+				assert.Emptyf(t, cmp.Diff(want[i].Output, got[0].Output, cmpopts.EquateEmpty()), "query %d", i)
+				assert.Emptyf(t, cmp.Diff(want[i].Losses, got[0].Losses, cmpopts.EquateEmpty()), "query %d", i)
 			}
 		})
 	}

@@ -105,7 +105,7 @@ func (r *training) all() (digests [][32]byte) {
 			conf.Bottleneck = 3
 		}
 		if method == prompt.DPT {
-			start.Rows = r.weights[:5*d] // This exercises the truncated SVD.
+			start.Embeddings = r.weights[:5*d] // This exercises the truncated SVD.
 		}
 		graph := must(prompt.NewGraph(conf))
 		train(must(conf.Init(start)), func(params []float32) []float32 {
