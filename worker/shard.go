@@ -11,9 +11,9 @@ import (
 	"github.com/dptune/dpt/model"
 )
 
-// maxCallTokens limits the tokens in one model call, to bound memory. Below the limit, a call covers
-// the whole shard, because batching is faster. A generation change does not waste the call: it runs
-// to completion, and the coordinator assigns the same micro-batches again.
+// maxCallTokens limits the tokens in one model call, to bound memory. Below the limit, a call
+// covers the whole shard, because batching is faster. A generation change does not waste the call:
+// it runs to completion, and the coordinator assigns the same micro-batches again.
 const maxCallTokens = 1 << 15
 
 // shardWork measures the computation in one step, excluding cache hits.
