@@ -250,7 +250,8 @@ func (h *holdout) next(o rows.Object) bool {
 
 // InputKey identifies an input regardless of its case and spacing.
 func InputKey(text string) [16]byte {
-	sum := sha256.Sum256([]byte(strings.Join(strings.Fields(strings.ToLower(text)), " ")))
+	words := strings.Fields(strings.ToLower(text))
+	sum := sha256.Sum256([]byte(strings.Join(words, " ")))
 	return [16]byte(sum[:])
 }
 

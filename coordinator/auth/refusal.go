@@ -142,7 +142,8 @@ func (d *refusalLog) warn(message string, attrs ...any) {
 	if d.lastRefill.IsZero() {
 		d.tokens = refusalBurst
 	} else {
-		d.tokens = min(refusalBurst, d.tokens+max(0, float64(now.Sub(d.lastRefill))/float64(refusalEvery)))
+		refill := float64(now.Sub(d.lastRefill)) / float64(refusalEvery)
+		d.tokens = min(refusalBurst, d.tokens+max(0, refill))
 	}
 
 	d.lastRefill = now

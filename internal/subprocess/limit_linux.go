@@ -33,7 +33,8 @@ func LimitRemaining(bytes, seconds int64) error {
 		return err
 	}
 
-	return lower(syscall.RLIMIT_CPU, uint64((used.Utime.Nano()+used.Stime.Nano())/1e9+seconds))
+	usedSeconds := (used.Utime.Nano() + used.Stime.Nano()) / 1e9
+	return lower(syscall.RLIMIT_CPU, uint64(usedSeconds+seconds))
 }
 
 // lower also sets the hard limit, because Go ignores the signal of a soft limit on CPU time.

@@ -120,7 +120,8 @@ func (f *File) Write(path string) error {
 	}
 
 	return fsutil.WriteAtomic(path, func(w io.Writer) error {
-		_, err := w.Write(append(header, make([]byte, padding(uint64(len(header))))...))
+		zeros := make([]byte, padding(uint64(len(header))))
+		_, err := w.Write(append(header, zeros...))
 		for i := 0; err == nil && i < len(f.Tensors); i++ {
 			err = f.Tensors[i].WriteData(w)
 			if err == nil {

@@ -9,7 +9,8 @@ import (
 // Sample returns n random integers in [0, population), without replacement unless n exceeds
 // population. It is deterministic across platforms. population must be positive.
 func Sample(population, n int, seed uint64) []int {
-	rng := rand.NewChaCha8(sha256.Sum256(binary.LittleEndian.AppendUint64([]byte("dpt sample 1"), seed)))
+	key := binary.LittleEndian.AppendUint64([]byte("dpt sample 1"), seed)
+	rng := rand.NewChaCha8(sha256.Sum256(key))
 	below := func(n uint64) int {
 		// Use rejection sampling to avoid modulo bias.
 		limit := -(-n % n) // 2^64 rounded down to a multiple of n; 0 is 2^64 itself

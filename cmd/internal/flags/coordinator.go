@@ -67,7 +67,8 @@ func (f *Coordinator) Check(cmd *cli.Command) (err error) {
 // Client returns a client for cfg with the addresses and credentials of the flags, which must
 // already be checked.
 func (f *Coordinator) Client(cfg client.Config) (*client.Client, error) {
-	secure, err := f.Security.Open(cli.WarningsOnly(cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))))
+	logger := cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	secure, err := f.Security.Open(cli.WarningsOnly(logger))
 	if err != nil {
 		return nil, err
 	}

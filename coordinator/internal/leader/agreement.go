@@ -44,7 +44,8 @@ func (g *generation) outcomesAgree(t ids.Step, reports *stepReports) bool {
 		voters = append(voters, w.ID)
 	}
 
-	if fail := func() { g.run.fail("%w", reason) }; !g.run.awaitTieBreaker(voters, reason, fail) {
+	fail := func() { g.run.fail("%w", reason) }
+	if !g.run.awaitTieBreaker(voters, reason, fail) {
 		fail()
 	}
 	return false

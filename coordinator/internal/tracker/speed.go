@@ -96,5 +96,8 @@ func (l Workload) Clamp(cost, ns int64) (int64, time.Duration) {
 	for _, c := range l.Costs {
 		total += int64(c)
 	}
-	return min(max(cost, int64(slices.Min(l.Costs))), total), min(max(time.Duration(ns), 0), time.Since(l.Sent))
+	leastCost := int64(slices.Min(l.Costs))
+	boundedCost := min(max(cost, leastCost), total)
+	boundedTime := min(max(time.Duration(ns), 0), time.Since(l.Sent))
+	return boundedCost, boundedTime
 }

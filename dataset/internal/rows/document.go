@@ -97,7 +97,8 @@ func HasTable(f fs.File, name string, opt Options) bool {
 		return false
 	}
 
-	return slices.ContainsFunc(tablesIn(parse(WithoutNaN(data)), opt.Keys), func(table json.RawMessage) bool {
+	tables := tablesIn(parse(WithoutNaN(data)), opt.Keys)
+	return slices.ContainsFunc(tables, func(table json.RawMessage) bool {
 		return len(bytes.TrimSpace(table[1:len(table)-1])) > 0
 	})
 }

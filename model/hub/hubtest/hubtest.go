@@ -106,7 +106,8 @@ func (h *Hub) serve(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	w.Header().Set("Etag", fmt.Sprintf(`"%x"`, sha1.Sum(append(fmt.Appendf(nil, "blob %d\x00", len(data)), data...))))
+	blob := fmt.Appendf(nil, "blob %d\x00%s", len(data), data)
+	w.Header().Set("Etag", fmt.Sprintf(`"%x"`, sha1.Sum(blob)))
 	http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(data))
 }
 
