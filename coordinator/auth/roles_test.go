@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/stretchr/testify/assert"
 )
 
@@ -32,7 +34,8 @@ func TestPolicyCheck(t *testing.T) {
 			cert.URIs = append(cert.URIs, &url.URL{Scheme: scheme, Opaque: role})
 		}
 		got := slices.DeleteFunc(slices.Clone(AllRoles), func(r Role) bool { return test.policy.Check(cert, r) != nil })
-		assert.Equalf(t, test.want, got, "URIs %q with policy %v", test.uris, test.policy)
+		assert.Emptyf(t, cmp.Diff(test.want, got, cmpopts.EquateEmpty()),
+			"URIs %q with policy %v", test.uris, test.policy)
 		assert.Errorf(t, test.policy.Check(cert), "URIs %q: authorized for an RPC that allows no role", test.uris)
 	}
 }

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
@@ -67,7 +69,7 @@ func TestStepsReadsPartsOfMetrics(t *testing.T) {
 		}
 		want := between(c.after, c.through)
 		if len(want) <= c.limit {
-			assert.Equalf(t, want, got, "%+v", c)
+			assert.Emptyf(t, cmp.Diff(want, got, cmpopts.EquateEmpty()), "%+v", c)
 
 			continue
 		}

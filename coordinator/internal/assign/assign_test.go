@@ -287,8 +287,8 @@ func BenchmarkDealToAThousandRanks(b *testing.B) {
 	}
 }
 
-// An audit counts as load while the shards are balanced. If it were placed afterward, one rank would
-// get the four short micro-batches and the audit, and finish at 8.
+// An audit counts as load while the shards are balanced. If it were placed afterward, one rank
+// would get the four short micro-batches and the audit, and finish at 8.
 func TestAuditsAreBalanced(t *testing.T) {
 	w := Work{Costs: []int{4, 1, 1, 1, 1}, Speeds: []float64{1, 1}, Audited: map[int]bool{0: true}}
 	shards, audits, err := w.Assign()

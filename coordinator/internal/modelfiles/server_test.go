@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
@@ -79,7 +81,7 @@ func TestFilesArriveFromAnyOffset(t *testing.T) {
 				got = append(got, m.Data...)
 			}
 			require.NoErrorf(t, <-ended, "%s from %d", f.Name, offset)
-			assert.Equalf(t, want[offset:], got, "%s from %d", f.Name, offset)
+			assert.Emptyf(t, cmp.Diff(want[offset:], got, cmpopts.EquateEmpty()), "%s from %d", f.Name, offset)
 		}
 	}
 	assert.Equal(t, 1, weights)
