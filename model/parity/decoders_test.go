@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	gocmp "github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -74,10 +76,10 @@ func checkDecoderTokens(t *testing.T, dir string, want *decoderGolden) {
 	tok, err := tokenizer.Open(dir)
 	require.NoError(t, err)
 	for _, c := range want.Texts {
-		assert.Equalf(t, c.IDs, tok.Encode(c.Text), "%+q", c.Text)
+		assert.Emptyf(t, gocmp.Diff(c.IDs, tok.Encode(c.Text), cmpopts.EquateEmpty()), "%+q", c.Text)
 
 		if ids, _ := tokenizer.EncodeFields(tok, c.Text, nil, 0); c.Source != nil {
-			assert.Equalf(t, c.Source, ids, "source %+q", c.Text)
+			assert.Emptyf(t, gocmp.Diff(c.Source, ids, cmpopts.EquateEmpty()), "source %+q", c.Text)
 		}
 	}
 	for _, e := range want.Examples {
@@ -189,7 +191,7 @@ func checkDecoderAdapter(t *testing.T, b *model.Backbone, w adapter.Weights, pai
 	replies, err := b.Infer(queries)
 	require.NoError(t, err)
 	for i, r := range replies {
-		assert.Equalf(t, want.Outputs[i], r.Output, "query %d", i)
+		assert.Emptyf(t, gocmp.Diff(want.Outputs[i], r.Output, cmpopts.EquateEmpty()), "query %d", i)
 		assert.LessOrEqualf(t, distance(r.Losses, want.Losses[:1]), 1e-5, "query %d", i)
 	}
 }

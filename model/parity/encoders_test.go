@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -92,7 +94,7 @@ func checkTokens(t *testing.T, dir, name string) {
 			}
 		}
 		if want := want.IDs[name][i]; want != nil {
-			assert.Equalf(t, want, ids, "%+q within %d", c.Texts, c.Limit)
+			assert.Emptyf(t, cmp.Diff(want, ids, cmpopts.EquateEmpty()), "%+q within %d", c.Texts, c.Limit)
 		}
 	}
 }

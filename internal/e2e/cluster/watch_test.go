@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/codes"
@@ -268,7 +270,7 @@ func (c *cluster) checkFiles(name string) {
 		offset := f.Size / 2
 		got, err := c.readJobFile(name, f.Path, offset)
 		if assert.NoErrorf(c.t, err, "from byte %d", offset) {
-			assert.Equalf(c.t, want[offset:], got, "from byte %d", offset)
+			assert.Emptyf(c.t, cmp.Diff(want[offset:], got, cmpopts.EquateEmpty()), "from byte %d", offset)
 		}
 	}
 	assert.ErrorIs(c.t, err, io.EOF, "the list of files ended")
