@@ -62,11 +62,13 @@ func (a *Accumulator) mergeFrom(b *Accumulator) error {
 	if len(a.words) != len(b.words) {
 		return fmt.Errorf("merge accumulators: %d elements into %d", len(b.words), len(a.words))
 	}
+
 	for i, x := range b.words {
 		if _, o := a.words[i].plus(x); o>>63 != 0 {
 			return &OverflowError{Index: i}
 		}
 	}
+
 	for i, x := range b.words {
 		a.words[i], _ = a.words[i].plus(x)
 	}
@@ -79,9 +81,11 @@ func TestAddRoundsOnceToTheUnit(t *testing.T) {
 	for _, v := range interesting {
 		values = append(values, float32(v))
 	}
+
 	for len(values) < cap(values) {
 		values = append(values, randomFloat32(rng))
 	}
+
 	a := NewAccumulator(len(values))
 	require.NoError(t, a.Add(0, values, Limit(1)))
 	for i, v := range values {
@@ -92,6 +96,7 @@ func TestAddRoundsOnceToTheUnit(t *testing.T) {
 			t.Errorf("float32 %v: got %v after a round trip", v, a.Float64(i))
 		}
 	}
+
 	for _, v := range append(interesting, 0x1.fffffffffffffp29, 0x1.fffffffffffffp-45, 0x1.fffffffffffffp-44, 1.0/3) {
 		a.Reset()
 		require.NoError(t, a.AddFloat64(0, v, Limit(1)))
@@ -109,6 +114,7 @@ func TestSumsAreExactInAnyOrder(t *testing.T) {
 	for i := range want {
 		want[i] = new(big.Int)
 	}
+
 	for c := range all {
 		for i := range elements {
 			v := randomFloat32(rng)
@@ -116,12 +122,14 @@ func TestSumsAreExactInAnyOrder(t *testing.T) {
 			want[i].Add(want[i], bigUnits(float64(v)))
 		}
 	}
+
 	for range 10 {
 		// Split the values randomly across accumulators and merge them in random order.
 		parts := make([]*Accumulator, 1+rng.IntN(5))
 		for i := range parts {
 			parts[i] = NewAccumulator(elements)
 		}
+
 		for _, c := range rng.Perm(contributions) {
 			cut := rng.IntN(elements + 1)
 			p := parts[rng.IntN(len(parts))]
@@ -131,10 +139,12 @@ func TestSumsAreExactInAnyOrder(t *testing.T) {
 			)
 			require.NoError(t, err)
 		}
+
 		sum := NewAccumulator(elements)
 		for _, i := range rng.Perm(len(parts)) {
 			require.NoError(t, sum.mergeFrom(parts[i]))
 		}
+
 		for i := range want {
 			got := bigOf(sum.words[i])
 			require.Zerof(t, got.Cmp(want[i]), "number %d: got %v units, want %v", i, got, want[i])
@@ -171,14 +181,16 @@ func TestLimitKeepsSumsInRange(t *testing.T) {
 		for i := range c {
 			require.NoErrorf(t, a.Add(0, []float32{largest, -largest}, Limit(c)), "contribution %d of %d", i, c)
 		}
-		got, want := a.Float64(0), float64(c)*float64(largest)
+		got := a.Float64(0)
+		want := float64(c) * float64(largest)
 		assert.Equalf(t, want, got, "%d times %v", c, largest)
 		assert.Equalf(t, -want, a.Float64(1), "%d times %v", c, largest)
 	}
 }
 
 func TestRefusedContributionChangesNothing(t *testing.T) {
-	inf, nan := float32(math.Inf(1)), float32(math.NaN())
+	inf := float32(math.Inf(1))
+	nan := float32(math.NaN())
 	tests := []struct {
 		name   string
 		offset int
@@ -197,16 +209,20 @@ func TestRefusedContributionChangesNothing(t *testing.T) {
 		{"limit NaN", 0, []float32{0}, math.NaN(), -1},
 		{"limit above the range", 0, []float32{0}, 1<<31 + 1, -1},
 	}
+
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			a, before := NewAccumulator(4), NewAccumulator(4)
+			a := NewAccumulator(4)
+			before := NewAccumulator(4)
 			for _, x := range []*Accumulator{a, before} {
 				require.NoError(t, x.Add(0, []float32{1, -2, 3, -4}, 8))
 			}
+
 			err := a.Add(tt.offset, tt.values, tt.limit)
 			r, isRange := errors.AsType[*RangeError](err)
 			assert.Error(t, err)
 			assert.Equal(t, tt.index >= 0, isRange)
+
 			if isRange {
 				assert.Equal(t, tt.index, r.Index)
 				assert.Equal(t, tt.limit, r.Limit)
@@ -223,10 +239,12 @@ func TestRefusedContributionChangesNothing(t *testing.T) {
 
 func TestOverflowChangesNothing(t *testing.T) {
 	const almost = 1<<31 - 256
-	a, before := NewAccumulator(4), NewAccumulator(4)
+	a := NewAccumulator(4)
+	before := NewAccumulator(4)
 	for _, x := range []*Accumulator{a, before} {
 		require.NoError(t, x.Add(0, []float32{5, almost, -almost, almost}, 1<<31))
 	}
+
 	check := func(err error, index int) {
 		t.Helper()
 		o, ok := errors.AsType[*OverflowError](err)
@@ -235,6 +253,7 @@ func TestOverflowChangesNothing(t *testing.T) {
 		}
 		assert.True(t, a.Equal(before), "the accumulator has changed")
 	}
+
 	check(a.Add(0, []float32{1, -1, -512, 512}, 1<<30), 2)
 	check(a.AddFloat64(1, 512, 1<<30), 1)
 	check(a.AddInt(3, 256), 3)
@@ -253,9 +272,11 @@ func TestInt(t *testing.T) {
 		assert.Equalf(t, want, got, "after adding %d", v)
 		assert.Equalf(t, float64(want), a.Float64(0), "after adding %d", v)
 	}
+
 	for _, v := range []int64{1 << 31, -1 << 31, math.MinInt64, math.MaxInt64} {
 		assert.ErrorAsf(t, a.AddInt(0, v), new(*RangeError), "AddInt of %d is no *RangeError", v)
 	}
+
 	for _, v := range []float64{0.5, 0x1p-96, -0x1p-96, 0x1p-32, 1.25} {
 		a.Reset()
 		require.NoError(t, a.AddFloat64(0, v, 2))
@@ -274,13 +295,15 @@ func TestSmallestNumber(t *testing.T) {
 }
 
 func TestAccumulatorsOfDifferentLengths(t *testing.T) {
-	a, b := NewAccumulator(3), NewAccumulator(2)
+	a := NewAccumulator(3)
+	b := NewAccumulator(2)
 	assert.False(t, a.Equal(b), "accumulators of different lengths are equal, or merge")
 	assert.Error(t, a.mergeFrom(b), "accumulators of different lengths are equal, or merge")
 }
 
 func TestAddDoesNotAllocate(t *testing.T) {
-	a, values := NewAccumulator(1000), make([]float32, 1000)
+	a := NewAccumulator(1000)
+	values := make([]float32, 1000)
 	for i := range values {
 		values[i] = float32(i) - 500.25
 	}
@@ -296,6 +319,7 @@ func FuzzAccumulatorFloat(f *testing.F) {
 	for _, v := range interesting {
 		f.Add(v, 1.0)
 	}
+
 	f.Add(0x1.fffffffffffffp30, -0x1.fffffffffffffp30)
 	f.Fuzz(func(t *testing.T, x, y float64) {
 		a := NewAccumulator(1)
@@ -308,12 +332,14 @@ func FuzzAccumulatorFloat(f *testing.F) {
 				sum.Add(sum, bigUnits(v))
 			}
 			if v32 := float32(v); float64(v32) == v && err == nil {
-				b, c := NewAccumulator(1), NewAccumulator(1)
+				b := NewAccumulator(1)
+				c := NewAccumulator(1)
 				err := errors.Join(b.Add(0, []float32{v32}, 1<<29), c.AddFloat64(0, v, 1<<29))
 				require.NoErrorf(t, err, "%v", v)
 				require.Truef(t, b.Equal(c), "%v: float32 gives %v", v, b.words)
 			}
 		}
+
 		got := bigOf(a.words[0])
 		require.Zerof(t, got.Cmp(sum), "%v + %v twice: got %v units, want %v", x, y, got, sum)
 
@@ -335,10 +361,12 @@ func FuzzWordFloat64(f *testing.F) {
 func BenchmarkAdd(b *testing.B) {
 	const n = 11240
 	rng := rand.New(rand.NewPCG(5, 6))
-	a, values := NewAccumulator(n), make([]float32, n)
+	a := NewAccumulator(n)
+	values := make([]float32, n)
 	for i := range values {
 		values[i] = float32(rng.NormFloat64() * 1e-3)
 	}
+
 	b.SetBytes(4 * n)
 	for b.Loop() {
 		a.Reset()
@@ -358,6 +386,7 @@ func TestQuotientsRoundToNearestEven(t *testing.T) {
 		random := word{rng.Uint64(), rng.Uint64()}.shiftedRight(shift)
 		a.words = append(a.words, tie, above, tie.minus(word{lo: 1}), word{}.minus(tie), word{}.minus(above), random)
 	}
+
 	got := make([]float32, len(a.words))
 	a.Quotients(got, 3)
 	for i, w := range a.words {

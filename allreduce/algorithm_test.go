@@ -30,8 +30,10 @@ func TestAlgorithms(t *testing.T) {
 		{AlgorithmDoubling, 4, large, large / 2, ring},
 	} {
 		c := newCluster(t, test.size, func(c *Config) {
-			c.maxDirect, c.MaxMessageBytes = 4, headerSize+maxPacked(test.fits)
+			c.maxDirect = 4
+			c.MaxMessageBytes = headerSize + maxPacked(test.fits)
 		})
+
 		accs, sums := randomAccumulators(rand.New(rand.NewPCG(1, 2)), test.size, test.length)
 		c.each(func(rank int) error {
 			r, err := c.nodes[rank].Join(ctx, testJob, 1, Rank(rank), c.members, test.algorithm)
@@ -47,8 +49,10 @@ func TestAlgorithms(t *testing.T) {
 
 			return r.AllReduce(ctx, 1, accs[rank])
 		})
+
 		checkSums(t, accs, sums)
 	}
+
 	c := newCluster(t, 1, nil)
 	_, err := c.nodes[0].Join(ctx, testJob, 1, 0, c.members, "tree")
 	assert.Error(t, err, "an unknown algorithm was accepted")

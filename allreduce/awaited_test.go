@@ -14,7 +14,8 @@ import (
 func TestAwaitedMember(t *testing.T) {
 	forEachSchedule(t, func(t *testing.T, config func(*Config)) {
 		quickly := func(c *Config) {
-			if c.linger = time.Millisecond; config != nil {
+			c.linger = time.Millisecond
+			if config != nil {
 				config(c)
 			}
 		}
@@ -45,6 +46,7 @@ func awaitedMember(t *testing.T, c *cluster, silent int, joins bool) {
 			return r.AllReduce(ctx, 5, NewAccumulator(40))
 		})
 	}()
+
 	eventually(t, "the silent member is found", func() bool {
 		var who []string
 		least := -1
@@ -56,13 +58,16 @@ func awaitedMember(t *testing.T, c *cluster, silent int, joins bool) {
 			if peer == nil {
 				return false
 			}
+
 			if least < 0 || hops < least {
-				who, least = nil, hops
+				who = nil
+				least = hops
 			}
 			if hops == least {
 				who = append(who, peer.ID)
 			}
 		}
+
 		for _, id := range who {
 			if id != c.members[silent].ID {
 				return false
@@ -70,6 +75,7 @@ func awaitedMember(t *testing.T, c *cluster, silent int, joins bool) {
 		}
 		return true
 	})
+
 	peer, _ := c.nodes[0].Awaited(testJob, 2)
 	assert.Nil(t, peer, "of another generation")
 

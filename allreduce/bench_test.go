@@ -39,12 +39,14 @@ func benchGradient(seed uint64) *Accumulator {
 			panic(err)
 		}
 	}
+
 	if err := errors.Join(
 		acc.AddFloat64(benchLength-2, 37.125, Limit(1024)),
 		acc.AddInt(benchLength-1, 4096),
 	); err != nil {
 		panic(err)
 	}
+
 	return acc
 }
 
@@ -62,13 +64,18 @@ func BenchmarkAllReduce(b *testing.B) {
 	ctx := context.Background()
 	c := newCluster(b, benchSize, nil)
 	groups := c.join(ctx, 1)
-	inputs, accs := make([]*Accumulator, benchSize), make([]*Accumulator, benchSize)
+
+	inputs := make([]*Accumulator, benchSize)
+	accs := make([]*Accumulator, benchSize)
 	for i := range accs {
-		inputs[i], accs[i] = benchGradient(uint64(i)), NewAccumulator(benchLength)
+		inputs[i] = benchGradient(uint64(i))
+		accs[i] = NewAccumulator(benchLength)
 	}
+
 	var times []time.Duration
 	step := Step(0)
 	b.ReportAllocs()
+
 	for b.Loop() {
 		step++
 		for i := range accs {
@@ -78,6 +85,7 @@ func BenchmarkAllReduce(b *testing.B) {
 		c.each(func(i int) error { return groups[i].AllReduce(ctx, step, accs[i]) })
 		times = append(times, time.Since(begin))
 	}
+
 	reportTimes(b, times)
 }
 
@@ -101,26 +109,32 @@ func benchMember() error {
 	if _, err := fmt.Sscan(os.Getenv(benchRank), &rank); err != nil {
 		return err
 	}
+
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err
 	}
+
 	node, err := NewNode(Config{Listener: lis})
 	if err != nil {
 		return err
 	}
 	defer node.Close()
+
 	fmt.Println(node.Addr())
 	var members []Member
 	if err := json.NewDecoder(os.Stdin).Decode(&members); err != nil {
 		return err
 	}
+
 	ctx := context.Background()
 	group, err := node.Join(ctx, testJob, 1, rank, members, AlgorithmAuto)
 	if err != nil {
 		return err
 	}
-	input, acc := benchGradient(uint64(rank)), NewAccumulator(benchLength)
+
+	input := benchGradient(uint64(rank))
+	acc := NewAccumulator(benchLength)
 	began := cpuTime()
 	for step := Step(0); ; step++ {
 		acc.copyFrom(input)
@@ -148,6 +162,7 @@ func BenchmarkAllReduceProcesses(b *testing.B) {
 	members := []Member{{ID: "0", Addr: node.Addr()}}
 	var inputs []*json.Encoder
 	var outputs []*bufio.Scanner
+
 	for rank := 1; rank < benchSize; rank++ {
 		cmd := exec.Command(os.Args[0])
 		cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%d", benchRank, rank))
@@ -156,6 +171,7 @@ func BenchmarkAllReduceProcesses(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
+
 		stdout, err := cmd.StdoutPipe()
 		if err != nil {
 			b.Fatal(err)
@@ -170,21 +186,28 @@ func BenchmarkAllReduceProcesses(b *testing.B) {
 				b.Errorf("a member's process: %v", err)
 			}
 		})
+
 		lines := bufio.NewScanner(stdout)
 		if !lines.Scan() {
 			b.Fatalf("a member's process printed no address: %v", lines.Err())
 		}
+
 		members = append(members, Member{ID: fmt.Sprint(rank), Addr: lines.Text()})
-		inputs, outputs = append(inputs, json.NewEncoder(stdin)), append(outputs, lines)
+		inputs = append(inputs, json.NewEncoder(stdin))
+		outputs = append(outputs, lines)
 	}
+
 	for _, in := range inputs {
 		require.NoError(b, in.Encode(members))
 	}
+
 	group, err := node.Join(ctx, testJob, 1, 0, members, AlgorithmAuto)
 	require.NoError(b, err)
-	input, acc := benchGradient(0), NewAccumulator(benchLength)
+	input := benchGradient(0)
+	acc := NewAccumulator(benchLength)
 	var times []time.Duration
 	began := cpuTime()
+
 	for step := Step(0); b.Loop(); step++ {
 		acc.copyFrom(input)
 		begin := time.Now()
@@ -193,6 +216,7 @@ func BenchmarkAllReduceProcesses(b *testing.B) {
 		}
 		times = append(times, time.Since(begin))
 	}
+
 	cpu := cpuTime() - began
 	node.Close()
 	for _, lines := range outputs {
@@ -205,6 +229,7 @@ func BenchmarkAllReduceProcesses(b *testing.B) {
 		}
 		cpu += theirs
 	}
+
 	reportTimes(b, times)
 	b.ReportMetric(cpu.Seconds()*1e3/float64(len(times)), "cpu-ms")
 }

@@ -23,10 +23,12 @@ func TestDepartureIsTyped(t *testing.T) {
 		left := cause == context.Canceled
 		for i, r := range groups[1:] {
 			<-r.life.Done()
-			if err := r.firstError(nil); left {
+			err := r.firstError(nil)
+			if left {
 				assert.ErrorIsf(t, err, ErrLeft, "rank %d", i+1)
 			}
 		}
+
 		abort := groups[0].abortFor(groups[0].firstError(nil))
 		got := abortOf(abort.status())
 		assert.Equalf(t, abort, got, "cause %#v", cause)

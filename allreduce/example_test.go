@@ -44,6 +44,7 @@ func Example() {
 				log.Fatal(err)
 			}
 			defer group.Close()
+
 			sum := allreduce.NewAccumulator(len(gradient))
 			if err := sum.Add(0, gradient, allreduce.Limit(len(gradients))); err != nil {
 				log.Fatal(err)
@@ -54,6 +55,7 @@ func Example() {
 			sums[rank] = sum
 		})
 	}
+
 	wg.Wait()
 
 	for rank, sum := range sums {

@@ -107,6 +107,7 @@ func memberDiesMidStep(t *testing.T, config func(*Config), hops [3]int) {
 	rng := rand.New(rand.NewPCG(21, 22))
 	const size, dead = 4, 2
 	c := newCluster(t, size, config)
+
 	for round := range 4 {
 		var w connTracker
 		c.nodes[dead] = newTestNode(t, func(c *Config) {
@@ -115,8 +116,10 @@ func memberDiesMidStep(t *testing.T, config func(*Config), hops [3]int) {
 				config(c)
 			}
 		})
+
 		c.members[dead].Addr = c.nodes[dead].Addr()
 		groups := c.join(ctx, Generation(2*round))
+
 		// The victim skips the step, which blocks the others. Each round completes one more step
 		// first.
 		for step := range round {
@@ -124,6 +127,7 @@ func memberDiesMidStep(t *testing.T, config func(*Config), hops [3]int) {
 			c.each(func(i int) error { return groups[i].AllReduce(ctx, Step(step), accs[i]) })
 			checkSums(t, accs, sums)
 		}
+
 		accs, _ := randomAccumulators(rng, size, 10)
 		errs := parallel(size, func(i int) error {
 			if i != dead {
@@ -135,11 +139,13 @@ func memberDiesMidStep(t *testing.T, config func(*Config), hops [3]int) {
 			w.cut()
 			return nil
 		})
+
 		named := 0
 		for i, err := range errs {
 			if i == dead {
 				continue
 			}
+
 			peer := peerErrorOf(t, err)
 			switch {
 			case peer.Aborted && strings.Contains(peer.Err.Error(), "rank 2 (w2 at "):
@@ -148,6 +154,7 @@ func memberDiesMidStep(t *testing.T, config func(*Config), hops [3]int) {
 			default:
 				t.Errorf("rank %d does not blame rank %d: %v", i, dead, err)
 			}
+
 			assert.Equalf(t, Generation(2*round), peer.Generation, "rank %d: wrong place in %v", i, err)
 			assert.Equalf(t, Step(100), peer.Step, "rank %d: wrong place in %v", i, err)
 			assert.Equalf(t, Reduce, peer.Phase, "rank %d: wrong place in %v", i, err)
@@ -155,6 +162,7 @@ func memberDiesMidStep(t *testing.T, config func(*Config), hops [3]int) {
 
 			groups[i].Close()
 		}
+
 		assert.NotZerof(t, named, "no member saw rank %d itself fail: %v", dead, errs)
 
 		// The three survivors form a new group.
@@ -174,9 +182,11 @@ func TestContextEndsTheWait(t *testing.T) {
 	noLeaks(t)
 	ctx := testContext(t)
 	c := newCluster(t, 3, ringOnly)
+
 	groups := c.join(ctx, 4)
 	gaveUp := errors.New("gave up")
 	waitCtx, cancel := context.WithCancelCause(ctx)
+
 	// Rank 1 skips the step, so rank 2 waits for it and rank 0 waits for rank 2.
 	errs := parallel(3, func(i int) error {
 		switch i {
@@ -189,6 +199,7 @@ func TestContextEndsTheWait(t *testing.T) {
 		}
 		return groups[0].AllReduce(ctx, 9, NewAccumulator(5))
 	})
+
 	peer := peerErrorOf(t, errs[2])
 	want := PeerError{
 		Generation: 4,
@@ -253,6 +264,7 @@ func TestStreamWaitsForItsGeneration(t *testing.T) {
 	ctx := testContext(t)
 	c := newCluster(t, 2, nil)
 	c.join(ctx, 1)
+
 	early := make(chan error)
 	go func() {
 		group, err := c.nodes[0].Join(ctx, testJob, 2, 0, c.members, AlgorithmAuto)
@@ -261,11 +273,13 @@ func TestStreamWaitsForItsGeneration(t *testing.T) {
 		}
 		early <- err
 	}()
+
 	eventually(t, "a stream of generation 2 waits", func() bool {
 		c.nodes[1].mu.Lock()
 		defer c.nodes[1].mu.Unlock()
 		return len(c.nodes[1].pending) == 1
 	})
+
 	group, err := c.nodes[1].Join(ctx, testJob, 2, 1, c.members, AlgorithmAuto)
 	require.NoError(t, err)
 	assert.NoError(t, errors.Join(group.AllReduce(ctx, 1, NewAccumulator(3)), <-early))
@@ -287,6 +301,7 @@ func TestJoinWaitsForAMemberThatStartsLater(t *testing.T) {
 		_, err := first.Join(short, testJob, 1, 0, members, AlgorithmAuto)
 		failed <- err
 	}()
+
 	time.Sleep(10 * time.Millisecond) // This allows a retry or two. The outcome does not depend on it.
 	cancel()
 	err = <-failed
@@ -302,12 +317,15 @@ func TestJoinWaitsForAMemberThatStartsLater(t *testing.T) {
 		_, err := first.Join(ctx, testJob, 2, 0, members, AlgorithmAuto)
 		joined <- err
 	}()
+
 	second := newTestNode(t, func(c *Config) {
 		c.Listener.Close()
-		if c.Listener, err = net.Listen("tcp", addr); err != nil {
+		c.Listener, err = net.Listen("tcp", addr)
+		if err != nil {
 			t.Skipf("the port was taken by another process: %v", err)
 		}
 	})
+
 	_, joinErr := second.Join(ctx, testJob, 2, 1, members, AlgorithmAuto)
 	assert.NoError(t, joinErr)
 	assert.NoError(t, <-joined)
@@ -348,9 +366,11 @@ func TestMembersThatDisagree(t *testing.T) {
 		_, err := c.nodes[i].Join(ctx, testJob, 1, Rank(i), members, AlgorithmAuto)
 		return err
 	})
+
 	for i, err := range errs {
 		assert.ErrorContainsf(t, err, "different member lists", "rank %d, want a membership mismatch", i)
 	}
+
 	ids := []Member{{ID: "a"}, {ID: "b"}}
 	for _, tt := range []struct {
 		name    string
@@ -375,6 +395,7 @@ func TestWrongUseEndsTheGroup(t *testing.T) {
 	noLeaks(t)
 	ctx := testContext(t)
 	c := newCluster(t, 2, func(config *Config) { config.MaxMessageBytes = headerSize + maxPacked(10) })
+
 	tests := []struct {
 		name string
 		act  func(groups []*Group, i int) error
@@ -442,6 +463,7 @@ func TestWrongUseEndsTheGroup(t *testing.T) {
 			return err
 		}, "closed"},
 	}
+
 	for g, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			groups := c.join(ctx, Generation(g))
@@ -450,6 +472,7 @@ func TestWrongUseEndsTheGroup(t *testing.T) {
 			assert.ErrorContains(t, err, tt.want)
 		})
 	}
+
 	// One member alone has no peer to fail, but the same rules hold.
 	group, err := c.nodes[0].Join(ctx, testJob, 100, 0, c.members[:1], AlgorithmAuto)
 	require.NoError(t, err)
@@ -462,21 +485,25 @@ func TestNodeCloseWakesEveryone(t *testing.T) {
 	ctx := testContext(t)
 	c := newCluster(t, 3, nil)
 	groups := c.join(ctx, 1)
-	reduced, joined := make(chan error), make(chan error)
+	reduced := make(chan error)
+	joined := make(chan error)
 	go func() { reduced <- groups[0].AllReduce(ctx, 1, NewAccumulator(4)) }()
 	go func() {
 		_, err := c.nodes[0].Join(ctx, "another job", 1, 0, c.members, AlgorithmAuto)
 		joined <- err
 	}()
+
 	eventually(t, "both wait", func() bool {
 		c.nodes[2].mu.Lock()
 		defer c.nodes[2].mu.Unlock()
 		return groups[0].awaiting(2) && len(c.nodes[2].pending) == 1
 	})
+
 	c.nodes[0].Close()
 	for _, done := range []chan error{reduced, joined} {
 		assert.ErrorIs(t, <-done, ErrClosed)
 	}
+
 	_, err := c.nodes[0].Join(ctx, testJob, 2, 0, c.members, AlgorithmAuto)
 	assert.ErrorIs(t, err, ErrClosed)
 

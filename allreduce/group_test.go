@@ -63,7 +63,10 @@ func newCluster(t testing.TB, n int, change func(*Config)) *cluster {
 func ringOnly(c *Config) { c.maxShort = -1 }
 
 // ringInRounds forces the ring algorithm with ten elements per message.
-func ringInRounds(c *Config) { c.maxShort, c.MaxMessageBytes = -1, headerSize+maxPacked(10) }
+func ringInRounds(c *Config) {
+	c.maxShort = -1
+	c.MaxMessageBytes = headerSize + maxPacked(10)
+}
 
 // doublingOnly forces recursive doubling.
 func doublingOnly(c *Config) { c.maxDirect = -1 }
@@ -110,10 +113,12 @@ func parallel(n int, f func(i int) error) []error {
 
 // randomAccumulators returns one accumulator per rank and their exact sums.
 func randomAccumulators(rng *rand.Rand, ranks, length int) ([]*Accumulator, []*big.Int) {
-	accs, sums := make([]*Accumulator, ranks), make([]*big.Int, length)
+	accs := make([]*Accumulator, ranks)
+	sums := make([]*big.Int, length)
 	for i := range sums {
 		sums[i] = new(big.Int)
 	}
+
 	for r := range accs {
 		accs[r] = NewAccumulator(length)
 		for i := range sums {
@@ -123,6 +128,7 @@ func randomAccumulators(rng *rand.Rand, ranks, length int) ([]*Accumulator, []*b
 			sums[i].Add(sums[i], bigOf(accs[r].words[i]))
 		}
 	}
+
 	return accs, sums
 }
 
@@ -191,11 +197,13 @@ func bitsAreIndependentOfSplitAndOrder(t *testing.T, config func(*Config)) {
 	rng := rand.New(rand.NewPCG(9, 10))
 	const microBatches, length = 12, 57
 	gradients := make([][]float32, microBatches)
+
 	for m := range gradients {
 		for range length {
 			gradients[m] = append(gradients[m], randomFloat32(rng))
 		}
 	}
+
 	var want *Accumulator
 	for generation, size := range []int{1, 2, 3, 5} {
 		c := newCluster(t, size, config)
@@ -204,9 +212,11 @@ func bitsAreIndependentOfSplitAndOrder(t *testing.T, config func(*Config)) {
 		for r := range accs {
 			accs[r] = NewAccumulator(length)
 		}
+
 		for _, m := range rng.Perm(microBatches) {
 			require.NoError(t, accs[rng.IntN(size)].Add(0, gradients[m], Limit(microBatches)))
 		}
+
 		c.each(func(i int) error { return groups[i].AllReduce(ctx, 0, accs[i]) })
 		for r, acc := range accs {
 			if want == nil {
@@ -228,11 +238,13 @@ func membersRunAtTheirOwnPace(t *testing.T, config func(*Config)) {
 	rng := rand.New(rand.NewPCG(11, 12))
 	c := newCluster(t, size, config)
 	groups := c.join(ctx, 1)
+
 	var accs [steps][]*Accumulator
 	var sums [steps][]*big.Int
 	for s := range steps {
 		accs[s], sums[s] = randomAccumulators(rng, size, length)
 	}
+
 	c.each(func(i int) error {
 		rng := rand.New(rand.NewPCG(13, uint64(i)))
 		for s := range steps {
@@ -244,9 +256,11 @@ func membersRunAtTheirOwnPace(t *testing.T, config func(*Config)) {
 				return err
 			}
 		}
+
 		// A member may leave immediately after its last step without failing the other members.
 		return groups[i].Close()
 	})
+
 	for s := range steps {
 		checkSums(t, accs[s], sums[s])
 	}
@@ -284,6 +298,7 @@ func TestChunksLargerThanEveryWindow(t *testing.T) {
 			grpc.StaticConnWindowSize(64 << 10),
 		}
 	})
+
 	groups := c.join(ctx, 1)
 	for step := range 2 {
 		accs := make([]*Accumulator, size)
@@ -293,6 +308,7 @@ func TestChunksLargerThanEveryWindow(t *testing.T) {
 				accs[i].words[j] = word{lo: uint64(j), hi: uint64(i)}
 			}
 		}
+
 		c.each(func(i int) error { return groups[i].AllReduce(ctx, Step(step), accs[i]) })
 		for j := range length {
 			want := word{lo: size * uint64(j), hi: size * (size - 1) / 2}

@@ -41,6 +41,7 @@ func (p *fakePeer) pass(stream grpc.ServerStream) error {
 		<-stream.Context().Done()
 		return nil
 	}
+
 	for in := new(inbound); ; {
 		if err := stream.RecvMsg(in); err != nil {
 			return nil
@@ -63,6 +64,7 @@ func newFakePeer(t testing.TB, victim *Node) *fakePeer {
 	}()
 	t.Cleanup(func() { server.Stop(); <-served })
 	p.conn = dialNode(t, victim)
+
 	return p
 }
 
@@ -120,6 +122,7 @@ func hostileMessagesEndTheirStreamOnly(t *testing.T, config func(*Config), await
 	ctx := testContext(t)
 	victim := newTestNode(t, func(c *Config) { config(c); c.MaxMessageBytes = 4096 })
 	p := newFakePeer(t, victim)
+
 	const length = 6 // A chunk has 3 elements in the ring and 6 with doubling.
 	good := func(generation Generation) header {
 		return header{
@@ -134,6 +137,7 @@ func hostileMessagesEndTheirStreamOnly(t *testing.T, config func(*Config), await
 			count:      awaited.count,
 		}
 	}
+
 	changed := func(change func(h *header)) func(Generation) []byte {
 		return func(g Generation) []byte {
 			h := good(g)
@@ -141,6 +145,7 @@ func hostileMessagesEndTheirStreamOnly(t *testing.T, config func(*Config), await
 			return sealed(h, zeros(h.count))
 		}
 	}
+
 	tests := []struct {
 		name string
 		data func(Generation) []byte
@@ -179,6 +184,7 @@ func hostileMessagesEndTheirStreamOnly(t *testing.T, config func(*Config), await
 			return sealed(good(g), elements(slices.Repeat([]word{{hi: 1<<63 - 1}}, awaited.count)...))
 		}, "overflows the range"},
 	}
+
 	for i, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			generation := Generation(2 * i)
@@ -207,7 +213,8 @@ func hostileMessagesEndTheirStreamOnly(t *testing.T, config func(*Config), await
 			sendBytes(t, stream, sealed(good(generation+1), zeros(awaited.count)))
 			if awaited.count < length {
 				h := good(generation + 1)
-				h.kind, h.chunk = kindGather, 0
+				h.kind = kindGather
+				h.chunk = 0
 				sendBytes(t, stream, sealed(h, zeros(h.count)))
 			}
 			assert.NoError(t, group.AllReduce(ctx, 7, NewAccumulator(length)), "the next generation")
@@ -221,6 +228,7 @@ func TestStaleMessagesAreDropped(t *testing.T) {
 	victim := newTestNode(t, ringOnly)
 	p := newFakePeer(t, victim)
 	group, stream := p.meet(ctx, victim, 5)
+
 	message := func(change func(h *header), value byte) []byte {
 		h := header{
 			kind:       kindReduce,
@@ -232,10 +240,16 @@ func TestStaleMessagesAreDropped(t *testing.T) {
 			chunk:      1,
 			count:      1,
 		}
+
 		change(&h)
 		return sealed(h, elements(slices.Repeat([]word{{hi: uint64(value) << 32}}, h.count)...))
 	}
-	gather := func(h *header) { h.kind, h.chunk = kindGather, 0 }
+
+	gather := func(h *header) {
+		h.kind = kindGather
+		h.chunk = 0
+	}
+
 	older := func(h *header) { h.generation-- }
 	before := func(h *header) { h.step-- }
 	sendBytes(t, stream, message(older, 99))
@@ -243,11 +257,13 @@ func TestStaleMessagesAreDropped(t *testing.T) {
 	sendBytes(t, stream, message(func(h *header) {}, 10))
 	sendBytes(t, stream, message(older, 99))
 	sendBytes(t, stream, message(gather, 20))
+
 	// Send one step early, followed by stale messages from the previous step.
 	sendBytes(t, stream, message(gather, 99))
 	sendBytes(t, stream, message(func(h *header) { h.step = 9 }, 30))
 	sendBytes(t, stream, message(before, 99))
 	sendBytes(t, stream, message(func(h *header) { gather(h); h.step = 9 }, 40))
+
 	for i, want := range [][2]int64{{20, 12}, {40, 32}} {
 		acc := NewAccumulator(2)
 		for j := range 2 {
@@ -267,6 +283,7 @@ func TestMessageTooMany(t *testing.T) {
 	noLeaks(t)
 	ctx := testContext(t)
 	c := newCluster(t, 4, doublingOnly)
+
 	groups := c.join(ctx, 1)
 	errs := parallel(2, func(i int) error {
 		if i == 1 {
@@ -282,11 +299,13 @@ func TestMessageTooMany(t *testing.T) {
 			}, zeros(1))
 			return groups[1].send(groups[1].outTo(0), &again)
 		}
+
 		go func() {
 			_ = groups[1].AllReduce(ctx, 3, NewAccumulator(1)) // This fails together with rank 0.
 		}()
 		return groups[0].AllReduce(ctx, 3, NewAccumulator(1))
 	})
+
 	peer := peerErrorOf(t, errs[0])
 	require.NoError(t, errs[1])
 	assert.Equal(t, Rank(1), peer.Rank)
@@ -299,11 +318,13 @@ func TestStreamsThatAreRefused(t *testing.T) {
 	victim := newTestNode(t, func(c *Config) { c.pendingTimeout = time.Millisecond })
 	p := newFakePeer(t, victim)
 	group, _ := p.meet(ctx, victim, 5)
+
 	with := func(change func(h *hello)) []string {
 		h := p.hello(5)
 		change(&h)
 		return []string{helloKey, string(h.append(nil))}
 	}
+
 	tests := []struct {
 		name string
 		md   []string
@@ -324,11 +345,13 @@ func TestStreamsThatAreRefused(t *testing.T) {
 			"2 members at the receiver and 3 at the sender"},
 		{"other members", with(func(h *hello) { h.members[0]++ }), codes.FailedPrecondition, "different member lists"},
 	}
+
 	for _, tt := range tests {
 		err := endOf(open(ctx, t, p.conn, tt.md...))
 		assert.Equal(t, tt.code, status.Code(err), tt.name)
 		assert.ErrorContains(t, err, tt.want, tt.name)
 	}
+
 	group.mu.Lock()
 	err := group.err
 	group.mu.Unlock()
@@ -340,11 +363,13 @@ func TestPendingStreamsAreBounded(t *testing.T) {
 	ctx := testContext(t)
 	victim := newTestNode(t, func(c *Config) { c.maxPending = 2 })
 	p := newFakePeer(t, victim)
+
 	pending := func() int {
 		victim.mu.Lock()
 		defer victim.mu.Unlock()
 		return len(victim.pending)
 	}
+
 	streamCtx, cancel := context.WithCancel(ctx)
 	ends := make(chan error, 2)
 	for i := range 2 {
@@ -353,6 +378,7 @@ func TestPendingStreamsAreBounded(t *testing.T) {
 		go func() { ends <- endOf(s) }()
 		eventually(t, "the stream waits", func() bool { return pending() == i+1 })
 	}
+
 	newcomer := open(streamCtx, t, dialNode(t, victim), helloKey, string(p.hello(2).append(nil)))
 	err := <-ends
 	assert.Equalf(t, codes.ResourceExhausted, status.Code(err), "got %v, want a pending stream to be evicted", err)
@@ -375,6 +401,7 @@ func TestPeerThatReadsNothing(t *testing.T) {
 	victim := newTestNode(t, nil)
 	p := newFakePeer(t, victim)
 	p.deaf.Store(true)
+
 	group, stream := p.meet(ctx, victim, 1)
 	sendBytes(t, stream, sealed(header{
 		kind:       kindReduce,
@@ -386,19 +413,23 @@ func TestPeerThatReadsNothing(t *testing.T) {
 		chunk:      1,
 		count:      length / 2,
 	}, zeros(length/2)))
+
 	gaveUp := errors.New("gave up")
 	waitCtx, cancel := context.WithCancelCause(ctx)
 	done := make(chan error)
-	acc, rng := NewAccumulator(length), rand.New(rand.NewPCG(25, 26))
+	acc := NewAccumulator(length)
+	rng := rand.New(rand.NewPCG(25, 26))
 	for i := range acc.words {
 		acc.words[i] = word{lo: rng.Uint64(), hi: rng.Uint64() >> 2} // These values are incompressible.
 	}
+
 	go func() { done <- group.AllReduce(waitCtx, 1, acc) }()
 	eventually(t, "the second chunk is being sent", func() bool {
 		group.mu.Lock()
 		defer group.mu.Unlock()
 		return group.op.sending != nil && group.op.next == 1
 	})
+
 	cancel(gaveUp)
 	err := <-done
 	peer := peerErrorOf(t, err)

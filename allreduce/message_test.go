@@ -63,6 +63,7 @@ func TestGarbledMessages(t *testing.T) {
 	resealed := func(i int, v byte) []byte {
 		return changed(func(b []byte) []byte { b[i] = v; seal(b); return b })
 	}
+
 	tests := []struct {
 		name string
 		data []byte
@@ -94,6 +95,7 @@ func TestGarbledMessages(t *testing.T) {
 		{"long reason", sealed(header{kind: kindAbort, count: maxReason + 1}, make([]byte, maxReason+1)),
 			"at most 512"},
 	}
+
 	for _, tt := range tests {
 		_, err := decodeMessage(tt.data)
 		assert.ErrorContains(t, err, tt.want, tt.name)
@@ -118,6 +120,7 @@ func TestHello(t *testing.T) {
 		change(&c)
 		return c.append(nil)
 	}
+
 	for name, data := range map[string][]byte{
 		"empty":         nil,
 		"cut":           data[:helloSize],
@@ -125,13 +128,17 @@ func TestHello(t *testing.T) {
 		"long job":      bad(func(h *hello) { h.job = strings.Repeat("x", maxJob+1) }),
 		"rank too high": bad(func(h *hello) { h.from = 4 }),
 		"rank negative": bad(func(h *hello) { h.from = -1 }),
-		"size 1":        bad(func(h *hello) { h.size, h.from = 1, 0 }),
-		"huge size":     bad(func(h *hello) { h.size = maxMembers + 1 }),
-		"version":       append([]byte{wireVersion + 1}, data[1:]...),
+		"size 1": bad(func(h *hello) {
+			h.size = 1
+			h.from = 0
+		}),
+		"huge size": bad(func(h *hello) { h.size = maxMembers + 1 }),
+		"version":   append([]byte{wireVersion + 1}, data[1:]...),
 	} {
 		got, err := decodeHello(data)
 		assert.Errorf(t, err, "%s: decoded as %+v", name, got)
 	}
+
 	_, err = helloOf(context.Background())
 	assert.Error(t, err, "a request without metadata has a hello")
 
@@ -149,12 +156,14 @@ func FuzzDecodeMessage(f *testing.F) {
 	twoBlocks := append(elements(make([]word, blockSize)...), elements(
 		word{lo: 3 << 20}, word{hi: 1 << 62}, word{}, word{}, word{}, word{}, word{}, word{hi: 1 << 63})...)
 	f.Add(sealed(header{kind: kindReduce, count: blockSize + 8}, twoBlocks))
+
 	f.Fuzz(func(t *testing.T, data []byte) {
 		// The checksum rejects most mutations, so recompute it and decode again.
 		resealed := bytes.Clone(data)
 		if len(resealed) >= headerSize {
 			seal(resealed)
 		}
+
 		for _, b := range [][]byte{data, resealed} {
 			m, err := decodeMessage(b)
 			if err != nil {

@@ -17,6 +17,7 @@ func TestJoinEndsAtARefusal(t *testing.T) {
 	require.NoError(t, err)
 	unused := lis.Addr().String()
 	lis.Close()
+
 	refused := errors.New("it wants a certificate")
 	var attempts atomic.Int32
 	node := newTestNode(t, func(c *Config) {
@@ -29,6 +30,7 @@ func TestJoinEndsAtARefusal(t *testing.T) {
 			return refused
 		}
 	})
+
 	members := []Member{{ID: "a", Addr: node.Addr()}, {ID: "b", Addr: unused}}
 	_, err = node.Join(context.Background(), testJob, 1, 0, members, AlgorithmAuto)
 	peer := peerErrorOf(t, err)

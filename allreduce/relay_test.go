@@ -33,6 +33,7 @@ func TestRelay(t *testing.T) {
 			return nil, errors.New("no such peer")
 		}
 	})
+
 	for generation := range Generation(2) {
 		groups := c.join(ctx, generation)
 		accs, sums := randomAccumulators(rand.New(rand.NewPCG(1, 2)), 3, 100)
@@ -41,6 +42,7 @@ func TestRelay(t *testing.T) {
 		got := dialed.Load()
 		assert.Equalf(t, int32(6), got, "generation %d: %d direct attempts so far, want one per link", generation, got)
 	}
+
 	const want = "no route; through the relay: no such peer"
 	err := c.nodes[0].Reach(ctx, Member{ID: "gone", Addr: "gone:1"})
 	assert.ErrorContains(t, err, want)

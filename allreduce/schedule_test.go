@@ -78,10 +78,13 @@ func playSchedule(t *testing.T, name string, size int, plan func(Rank, int) sche
 		index, chunk int
 		set          uint64
 	}
+
 	plans := make([]schedule, size)
 	have := make([][]uint64, size) // have[rank][chunk] is the set of ranks summed in it
-	at, sent := make([]int, size), make([]bool, size)
+	at := make([]int, size)
+	sent := make([]bool, size)
 	mail := map[[2]Rank][]message{}
+
 	for r := range size {
 		plans[r] = plan(Rank(r), size)
 		have[r] = make([]uint64, plans[r].chunks)
@@ -89,17 +92,20 @@ func playSchedule(t *testing.T, name string, size int, plan func(Rank, int) sche
 			have[r][c] = 1 << r
 		}
 	}
+
 	for moved := true; moved; {
 		moved = false
 		for r := range size {
 			if at[r] == len(plans[r].hops) {
 				continue
 			}
+
 			h := plans[r].hops[at[r]]
 			if h.to != noRank && !sent[r] {
 				link := [2]Rank{Rank(r), h.to}
 				mail[link] = append(mail[link], message{h.phase, h.index, h.send, have[r][h.send]})
 			}
+
 			sent[r] = true
 			if h.from != noRank {
 				link := [2]Rank{h.from, Rank(r)}
@@ -120,10 +126,13 @@ func playSchedule(t *testing.T, name string, size int, plan func(Rank, int) sche
 					have[r][h.receive] |= m.set
 				}
 			}
+
 			at[r]++
-			sent[r], moved = false, true
+			sent[r] = false
+			moved = true
 		}
 	}
+
 	for r := range size {
 		assert.Equalf(t, len(plans[r].hops), at[r],
 			"%s, size %d: rank %d waits in hop %d for ever", name, size, r, at[r])
@@ -133,6 +142,7 @@ func playSchedule(t *testing.T, name string, size int, plan func(Rank, int) sche
 				"%s, size %d: chunk %d of rank %d sums the ranks %b", name, size, c, r, have[r][c])
 		}
 	}
+
 	for link, left := range mail {
 		if len(left) > 0 {
 			t.Errorf("%s, size %d: %d messages from rank %d to %d are never received",

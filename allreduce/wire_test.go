@@ -24,6 +24,7 @@ func TestPackedNumbersAreExact(t *testing.T) {
 					a.words[i] = word{}
 				}
 			}
+
 			data := a.appendSpan([]byte("x"), 0, a.length())[1:]
 			require.NoErrorf(t, checkPacked(data, a.length()), "bits %d to %d", bottom, top)
 			require.LessOrEqualf(t, len(data), maxPacked(a.length()), "bits %d to %d", bottom, top)
@@ -76,8 +77,11 @@ func TestAddSpanNamesTheOverflow(t *testing.T) {
 	for i := range a.words {
 		a.words[i] = word{hi: uint64(i) << 56}
 	}
+
 	b := NewAccumulator(100)
-	b.words[67].hi, b.words[68].hi = 1<<62, 1<<62 // 67·2^56 + 2^62 is 2^63 or more
+	// 67·2^56 + 2^62 is 2^63 or more
+	b.words[67].hi = 1 << 62
+	b.words[68].hi = 1 << 62
 	err := b.addSpan(0, 100, elements(a.words...))
 	overflow, ok := err.(*OverflowError)
 	require.Truef(t, ok, "got %v", err)
@@ -93,6 +97,7 @@ func BenchmarkPack(b *testing.B) {
 		}
 		b.ReportMetric(float64(len(data))/float64(acc.length()), "B/number")
 	})
+
 	sum := NewAccumulator(acc.length())
 	b.Run("add", func(b *testing.B) {
 		for i := 0; b.Loop(); i++ {

@@ -18,9 +18,12 @@ func TestMain(m *testing.M) { os.Exit(jobtest.Main(m)) }
 
 func TestInvalidConfig(t *testing.T) {
 	for want, change := range map[string]func(*coordinator.Config){
-		"Config.Listener":   func(c *coordinator.Config) { *c = coordinator.Config{} },
-		"Config.Out":        func(c *coordinator.Config) { c.Out = "" },
-		"minimum of 3":      func(c *coordinator.Config) { c.Nodes, c.MinNodes = 2, 3 },
+		"Config.Listener": func(c *coordinator.Config) { *c = coordinator.Config{} },
+		"Config.Out":      func(c *coordinator.Config) { c.Out = "" },
+		"minimum of 3": func(c *coordinator.Config) {
+			c.Nodes = 2
+			c.MinNodes = 3
+		},
 		"heartbeat timeout": func(c *coordinator.Config) { c.HeartbeatTimeout = -1 },
 		"all-reduce":        func(c *coordinator.Config) { c.AllReduce = "tree" },
 		"commit window":     func(c *coordinator.Config) { c.CommitWindow = -1 },
@@ -40,7 +43,12 @@ func TestInvalidConfig(t *testing.T) {
 // A job runs with only the required fields set, and its state directory stays tied to it.
 func TestStandaloneJobWithDefaults(t *testing.T) {
 	s := jobtest.Settings()
-	s.Steps, s.EvalEvery, s.BatchSize, s.MicroBatch, s.PromptLength, s.Bottleneck = 2, -1, 2, 1, 4, 2
+	s.Steps = 2
+	s.EvalEvery = -1
+	s.BatchSize = 2
+	s.MicroBatch = 1
+	s.PromptLength = 4
+	s.Bottleneck = 2
 	cfg := coordinator.Config{Settings: s, Listener: testutil.Listen(t), Out: t.TempDir()}
 	workerCfg := worker.Config{Coordinators: []string{cfg.Listener.Addr().String()}, Listener: testutil.Listen(t)}
 	workerErr := make(chan error, 1)

@@ -20,14 +20,18 @@ func TestBlockedEventLoopIsReported(t *testing.T) {
 	defer running.Wait()
 	defer stop()
 
-	opened, blocked, resume := make(chan func() ReplicaState, 1), make(chan struct{}), make(chan struct{})
+	opened := make(chan func() ReplicaState, 1)
+	blocked := make(chan struct{})
+	resume := make(chan struct{})
 	block := sync.OnceFunc(func() { close(blocked); <-resume })
 	unblock := sync.OnceFunc(func() { close(resume) })
 	defer unblock()
+
 	cfg := Config{Settings: jobtest.Settings(), Listener: testutil.Listen(t), Out: t.TempDir(), Observer: Observer{
 		Opened:            func(state func() ReplicaState) { opened <- state },
 		GenerationStarted: func(ids.Generation, int, ids.Step) { block() }, // This runs on the event loop.
 	}}
+
 	w := worker.Config{Coordinators: []string{cfg.Listener.Addr().String()}, Listener: testutil.Listen(t)}
 	running.Go(func() { _, _ = Run(ctx, cfg) })
 	running.Go(func() { _ = worker.Run(ctx, w) })

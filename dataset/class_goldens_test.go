@@ -29,30 +29,36 @@ func TestClassGoldens(t *testing.T) {
 			Report                       map[string][]float64
 		}
 		require.NoError(t, json.Unmarshal(line, &g))
+
 		d := TaskConfig{Name: "t", Source: "{x}", Answer: "y", MultiLabel: g.Multi}
 		d.Metrics = slices.Sorted(maps.Keys(g.Scores))
 		for _, class := range g.Classes {
 			d.Labels = append(d.Labels, Label{Data: class})
 		}
+
 		data := []byte("x,y\n")
 		for i, label := range g.Labels {
 			data = fmt.Appendf(data, "%d,%q\n", i, label)
 		}
+
 		s := must(Load(fstest.MapFS{"test.csv": {Data: data}}, must(NewTask(d)), "test", ""))
 		for _, m := range must(s.Score(g.Predictions)) {
 			covered[m.Name] = true
 			assert.Truef(t, near(m.Value, g.Scores[m.Name]), "%s is %v for %s", m.Name, m.Value, line)
 		}
+
 		classes := s.Report(g.Predictions).Classes
 		for _, c := range classes {
 			got := []float64{c.Precision, c.Recall, c.F1, float64(c.Support)}
 			assert.Truef(t, slices.EqualFunc(got, g.Report[c.Label], near),
 				"class %s has %v for %s", c.Label, got, line)
 		}
+
 		if !g.Multi {
 			assert.Lenf(t, classes, len(g.Report), "classes for %s", line)
 		}
 	}
+
 	for name, variants := range metricTable {
 		if variants[0].needs != freeText {
 			assert.Truef(t, covered[name], "metric %s has no goldens", name)

@@ -50,12 +50,14 @@ func TestCustomLabelTask(t *testing.T) {
 		{ID: "0", Source: "review: Not bad shop: Ann's", Target: "fair", Label: 1},
 		{ID: "1", Source: "review: 12.5 shop: True", Target: "good", Label: 2},
 	}
+
 	for i, e := range s.Train {
 		assert.Equal(t, want[i].ID, e.ID)
 		assert.Equal(t, want[i].Source, e.Source)
 		assert.Equal(t, want[i].Target, e.Target)
 		assert.Equal(t, want[i].Label, e.Label)
 	}
+
 	m, err := s.Score([]string{" fair", "bad"})
 	require.NoError(t, err)
 	assert.Equal(t, "accuracy 50.00, f1_macro 33.33", m.String())
@@ -73,12 +75,14 @@ answer = "answers.text"
 [templates.t5]
 source = "ask: {question}"
 `)
+
 	fsys := fstest.MapFS{"qa/val.jsonl": {Data: []byte(
 		`{"key": "a", "question": "Who?", "answers": {"text": ["Ann", "Ann B."]}}` + "\n" +
 			`{"key": "a#2", "question": "Why?", "answers": {"text": ["because"]}}` + "\n" +
 			`{"key": "a", "question": "How?", "answers": {"text": ["so"]}}`)}}
 	s, err := Load(fsys, task, "val", "")
 	require.NoError(t, err)
+
 	e := s.Eval[0]
 	assert.Equal(t, "{ Who? }", e.Source)
 	assert.Equal(t, "Ann", e.Target)
@@ -165,7 +169,8 @@ func TestAdapterDescribesItsTasks(t *testing.T) {
 
 	for key, value := range map[string]string{"task": "squad", "tasks": "{", "template": "x"} {
 		m := DescribeTasks([]Task{mine}, DPT)
-		if m[key] = value; key == "task" {
+		m[key] = value
+		if key == "task" {
 			delete(m, "tasks")
 		}
 		_, _, err := DescribedTasks(m)
@@ -191,6 +196,7 @@ func FuzzParseTaskConfig(f *testing.F) {
 		require.NoError(f, err)
 		f.Add(data)
 	}
+
 	f.Fuzz(func(t *testing.T, data []byte) {
 		d, err := ParseTaskConfig(data)
 		if err != nil {
@@ -198,10 +204,12 @@ func FuzzParseTaskConfig(f *testing.F) {
 
 			return
 		}
+
 		task, err := NewTask(d)
 		if err != nil {
 			return
 		}
+
 		back, _, err := DescribedTasks(DescribeTasks([]Task{task}, DPT))
 		require.NoErrorf(t, err, "round trip of %s", data)
 		assert.Equalf(t, task.Config().Digest(), back[0].Config().Digest(), "round trip of %s", data)

@@ -29,6 +29,7 @@ func TestConversationsInEveryFormat(t *testing.T) {
 		{Role: "system", Content: "s"}, {Role: "user", Content: "q"},
 		{Role: "assistant", Content: "a"}, {Role: "user", Content: "q"},
 	}
+
 	for name, text := range map[string]string{
 		"train.jsonl": strings.Repeat(`{"turns": `+list+"}\n", 2),
 		"train.csv":   "id,turns\n" + strings.Repeat(`1,"`+strings.ReplaceAll(list, `"`, `""`)+"\"\n", 2),

@@ -13,14 +13,17 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	task, err := dataset.Lookup("rte")
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	train, err := dataset.Load(fsys, task, "train", dataset.T5)
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	fmt.Println(train.Train[0].Source)
 	fmt.Println("->", train.Train[0].Target)
 
@@ -28,10 +31,12 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	predictions := make([]string, len(val.Eval))
 	for i := range predictions {
 		predictions[i] = "entailment"
 	}
+
 	metrics, err := val.Score(predictions)
 	if err != nil {
 		log.Fatal(err)

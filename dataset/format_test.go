@@ -114,6 +114,7 @@ func TestFormats(t *testing.T) {
 	tabs := "text\tprice\tnew\tstars\n" +
 		"\"Fine, \"\"really\"\"\nfine\"\t1.0\tTrue\t2\n" +
 		"Größe passt nicht <b>\t2.5\tFalse\t0\n so-so \t1e-07\tTrue\t1\n"
+
 	for name, files := range map[string]map[string][]byte{
 		"CSV":               {"train.csv": []byte(reviewsCSV)},
 		"CSV with a mark":   {"Train.CSV": []byte("\ufeff" + strings.ReplaceAll(reviewsCSV, "\n", "\r\n"))},
@@ -134,6 +135,7 @@ func TestFormats(t *testing.T) {
 		for name, data := range files {
 			fsys[name] = &fstest.MapFile{Data: data}
 		}
+
 		task := task
 		if name == "a file of its own" {
 			task = elsewhere
@@ -286,6 +288,7 @@ func fuzzFile(f *testing.F, name string, seeds ...[]byte) {
 		f.Add(s)
 		f.Add(s[:len(s)/2])
 	}
+
 	f.Fuzz(func(t *testing.T, data []byte) {
 		s, err := Load(fstest.MapFS{name: {Data: data}}, task, "test", "")
 		if err != nil {

@@ -21,14 +21,17 @@ func fuzzTask(f *testing.F, name string) {
 	for _, cut := range []int{1, len(good) / 2, len(good) - 1} {
 		f.Add([]byte(good[:cut]), "train", true)
 	}
+
 	for _, junk := range []string{"null", "[]", "{}", `{"idx":null}`, "\xff", "\ufeff{}", strings.Repeat("[", 1000)} {
 		f.Add([]byte(junk), "test", true)
 	}
+
 	f.Fuzz(func(t *testing.T, data []byte, split string, t5 bool) {
 		split, err := resolveSplit(split)
 		if err != nil {
 			split = splitTest
 		}
+
 		tmpl := DPT
 		if t5 {
 			tmpl = T5
@@ -40,6 +43,7 @@ func fuzzTask(f *testing.F, name string) {
 
 			return
 		}
+
 		assert.NoError(t, checkInvariants(s))
 	})
 }
@@ -58,18 +62,22 @@ func checkInvariants(s *Split) error {
 			}
 		}
 	}
+
 	if len(s.Eval) == 0 || !s.Labeled && len(s.Train) > 0 {
 		return fmt.Errorf("split has %d examples to train on and %d to evaluate, labeled %v",
 			len(s.Train), len(s.Eval), s.Labeled)
 	}
+
 	var targets []string
 	for _, e := range s.Eval {
 		targets = append(targets, e.Target)
 	}
+
 	m, err := s.Score(targets)
 	if s.Labeled != (err == nil) {
 		return fmt.Errorf("scoring a split that is labeled %v gives %v", s.Labeled, err)
 	}
+
 	for _, one := range m {
 		if !(one.Value >= 0 && one.Value <= 100) {
 			return fmt.Errorf("metrics are %v, want percentages", m)

@@ -66,17 +66,20 @@ func TestScoreGoldens(t *testing.T) {
 		}
 		covered[g.Task] += len(g.Predictions)
 	}
+
 	for _, name := range Tasks() {
 		assert.GreaterOrEqualf(t, covered[name], 300, "goldens hold %d predictions of %s", covered[name], name)
 	}
 }
 
 func TestSquadGoldens(t *testing.T) {
-	squadF1, squadExact := bestReference(textmetric.TokenF1), bestReference(textmetric.ExactMatch)
+	squadF1 := bestReference(textmetric.TokenF1)
+	squadExact := bestReference(textmetric.ExactMatch)
 	g := readGoldens(t)
 	for _, w := range g.Words {
 		assert.Equalf(t, w.Words, textmetric.Normalize(w.Text), "words of %q", w.Text)
 	}
+
 	for _, p := range g.Squad {
 		s := &Split{Eval: []Example{{Answers: []string{p.Target}}}}
 		got := []float64{squadF1(s, []string{p.Prediction}), squadExact(s, []string{p.Prediction})}

@@ -35,15 +35,18 @@ func hubRows(task Task, line fields) []fields {
 				})
 			}
 		}
+
 		return rows
 	case "record":
 		var rows []fields
 		passage := line["passage"].(fields)
 		var entities []string
 		for _, e := range passage["entities"].([]any) {
-			from, to := int(e.(fields)["start"].(float64)), int(e.(fields)["end"].(float64))
+			from := int(e.(fields)["start"].(float64))
+			to := int(e.(fields)["end"].(float64))
 			entities = append(entities, string([]rune(passage["text"].(string))[from:to+1]))
 		}
+
 		slices.Reverse(entities)
 		for _, q := range line["qas"].([]any) {
 			q := q.(fields)
@@ -58,6 +61,7 @@ func hubRows(task Task, line fields) []fields {
 				"idx": fields{"passage": line["idx"], "query": q["idx"]},
 			})
 		}
+
 		return rows
 	case "wsc":
 		for name, v := range line["target"].(fields) {
@@ -65,6 +69,7 @@ func hubRows(task Task, line fields) []fields {
 		}
 		delete(line, "target")
 	}
+
 	switch label := line["label"].(type) {
 	case nil:
 		line["label"] = -1
@@ -76,6 +81,7 @@ func hubRows(task Task, line fields) []fields {
 	case string:
 		line["label"] = slices.IndexFunc(task.Config().Labels, func(l Label) bool { return l.Data == label })
 	}
+
 	return []fields{line}
 }
 
@@ -105,6 +111,7 @@ func TestHubRows(t *testing.T) {
 					questions = append(questions, string(text))
 				}
 			}
+
 			for _, tmpl := range []Template{DPT, T5} {
 				want, err := Load(data, task, split, tmpl)
 				require.NoError(t, err)

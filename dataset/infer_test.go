@@ -85,17 +85,22 @@ func TestHoldoutIsStratifiedAndDisjoint(t *testing.T) {
 	for i := range 301 {
 		data = fmt.Appendf(data, "%d,%d\n", i, i/100)
 	}
+
 	fsys := fstest.MapFS{"train.csv": {Data: data}}
 	task := inferTask(t, fsys, "", io.Discard)
-	train, val := must(Load(fsys, task, "train", "")), must(Load(fsys, task, "val", ""))
-	seen, held := map[string]bool{}, [4]int{}
+	train := must(Load(fsys, task, "train", ""))
+	val := must(Load(fsys, task, "val", ""))
+	seen := map[string]bool{}
+	held := [4]int{}
 	for _, e := range train.Eval {
 		seen[e.Source] = true
 	}
+
 	for _, e := range val.Eval {
 		seen[e.Source] = true
 		held[e.Label]++
 	}
+
 	assert.Len(t, seen, 301)
 	assert.Equal(t, 301, len(train.Eval)+len(val.Eval))
 	assert.GreaterOrEqual(t, min(held[0], held[1], held[2]), 9)
@@ -166,6 +171,7 @@ func TestInferLabels(t *testing.T) {
 		for i, value := range strings.Split(c.values, " & ") {
 			data = fmt.Appendf(data, `{"t": "row %d", "l": %s}`+"\n", i, value)
 		}
+
 		fsys := fstest.MapFS{"train.jsonl": {Data: data}, "val.jsonl": {Data: data}}
 		var log strings.Builder
 		d, err := infer(fsys, "", &log)
@@ -179,10 +185,12 @@ func TestInferLabels(t *testing.T) {
 				got = "multi " + got
 			}
 		}
+
 		if got != c.want {
 			assert.Errorf(t, err, "%.60s", c.values)
 			assert.Containsf(t, got, c.want, "%.60s", c.values)
 		}
+
 		assert.Equalf(t, c.warns != "", strings.Contains(log.String(), "WARN"), "%.60s", c.values)
 		assert.Containsf(t, log.String(), c.warns, "%.60s", c.values)
 	}
@@ -193,9 +201,11 @@ func TestHoldoutKeepsEqualInputsTogether(t *testing.T) {
 	for i := range 100 {
 		data = fmt.Appendf(data, "row %d,a\nRow  %d,b\nrow %d,a\n", i, i, i)
 	}
+
 	fsys := fstest.MapFS{"train.csv": {Data: data}}
 	task := inferTask(t, fsys, "", io.Discard)
-	train, val := must(LoadTraining(fsys, task, "")), must(Load(fsys, task, "val", ""))
+	train := must(LoadTraining(fsys, task, ""))
+	val := must(Load(fsys, task, "val", ""))
 	n := len(val.Eval)
 	assert.Zero(t, val.Overlap(train))
 	assert.Equal(t, 300, n+train.Len())
@@ -243,11 +253,14 @@ func TestValidationSplitIsFound(t *testing.T) {
 
 			continue
 		}
+
 		tasks := []Task{task}
-		if d := task.Config(); c.file != "" {
+		d := task.Config()
+		if c.file != "" {
 			d.Files = nil // Adapters do not record file names.
 			tasks = append(tasks, must(must(NewTask(d)).InFile(fsys, c.file, "val")))
 		}
+
 		for _, task := range tasks {
 			s, err := Load(fsys, task, "val", "")
 			require.NoErrorf(t, err, "%v", c.files)
@@ -297,7 +310,8 @@ func TestOpenTable(t *testing.T) {
 func TestQuestionableRowsAreReported(t *testing.T) {
 	fsys := fstest.MapFS{"all.csv": {Data: []byte("t,l,split\na,y,train\n ,n,train\nb,n,holdout\n")}}
 	var text strings.Builder
-	task, log := inferTask(t, fsys, "all.csv", &text), slog.New(slog.NewTextHandler(&text, nil))
+	task := inferTask(t, fsys, "all.csv", &text)
+	log := slog.New(slog.NewTextHandler(&text, nil))
 	must(LoadTraining(fsys, task, "")).Describe(log)
 	must(Load(fsys, task, "train", "")).Warn(0, log)
 	got := text.String()

@@ -15,10 +15,12 @@ func TestTaskConfigsAreBounded(t *testing.T) {
 		}
 		return list
 	}
+
 	wide := ""
 	for i := range maxPlaceholders + 1 {
 		wide += fmt.Sprintf("{f%d}", i)
 	}
+
 	for _, c := range []struct {
 		source string
 		labels []Label

@@ -84,6 +84,7 @@ func TestMalformedLines(t *testing.T) {
 			t.Errorf("%s with %q is accepted, want an error", c.task, c.edit[1])
 			continue
 		}
+
 		place := lookup(t, c.task).Dir() + "/train.jsonl:3: "
 		for _, part := range []string{place, c.want, c.found} {
 			if !strings.Contains(err.Error(), part) {
@@ -130,6 +131,7 @@ func TestUnlabeledTestSplit(t *testing.T) {
 		s = mustLoadLines(t, c.task, "test", T5, lineOf[c.task])
 		assert.Truef(t, s.Labeled, "%s: labels of a test split are ignored, want them used", c.task)
 	}
+
 	empty := strings.Replace(lineOf["record"], `"answers": [`, `"answers": [], "x": [`, 1)
 	s := mustLoadLines(t, "record", "test", DPT, empty)
 	assert.Falsef(t, s.Labeled, "split is %+v", s)
@@ -170,6 +172,7 @@ func TestEmptySplit(t *testing.T) {
 		assert.ErrorContainsf(t, err, "MultiRC/val.jsonl has no examples",
 			"%s, want an error about missing examples", name)
 	}
+
 	untrue := strings.Replace(lineOf["wsc"], "true", "false", 1)
 	_, err := loadLines(t, "wsc", "train", DPT, untrue)
 	assert.ErrorContains(t, err, "nothing to train on", "want an error about an empty training set")
@@ -217,6 +220,7 @@ func TestDirectories(t *testing.T) {
 		assert.Falsef(t, hasSplit(fsys, task, "dev"),
 			"directory %s: HasSplit does not distinguish train from validation", dir)
 	}
+
 	// A regular file named after the task is not its directory.
 	assert.False(t, hasSplit(fstest.MapFS{"boolq": data, "BoolQ.zip": data}, task, "train"),
 		"a file counts as a directory")
@@ -266,6 +270,7 @@ func TestDigest(t *testing.T) {
 
 		seen[s.Digest] = name
 	}
+
 	base := mustLoadLines(t, "rte", "train", DPT, lineOf["rte"], lineOf["rte"])
 	add("base", base)
 	add("T5", mustLoadLines(t, "rte", "train", T5, lineOf["rte"], lineOf["rte"]))
@@ -320,11 +325,13 @@ func scoresItself(t *testing.T, s *Split) {
 		targets = append(targets, e.Target)
 		truths += max(e.Label, 0)
 	}
+
 	m, err := s.Score(targets)
 	if err != nil {
 		t.Errorf("%s: %v", s.Task, err)
 		return
 	}
+
 	want := 100.0
 	if s.Task.Name() == "wsc" {
 		want = percent(truths, len(s.Eval))

@@ -26,16 +26,19 @@ func TestPublishedDataSets(t *testing.T) {
 		if c.columns != "" {
 			d.Columns = strings.Split(c.columns, ",")
 		}
+
 		d, err := InferConfig(fsys, d, Inference{Classify: c.dir != "disfl-qa"})
 		require.NoError(t, err, c.dir)
 		var sizes []int
 		for _, split := range []string{"train", "val", "test"} {
 			s, err := Load(fsys, must(NewTask(d)), split, "")
 			require.NoError(t, err, c.dir)
-			if sizes = append(sizes, len(s.Eval)); split == "val" && d.Holdout {
+			sizes = append(sizes, len(s.Eval))
+			if split == "val" && d.Holdout {
 				sizes = []int{sizes[0] + sizes[1]}
 			}
 		}
+
 		got := fmt.Sprintf("%d classes", len(d.Labels))
 		if d.MultiLabel {
 			got += ", multi-label"

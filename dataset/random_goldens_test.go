@@ -23,6 +23,7 @@ func TestRandomGoldens(t *testing.T) {
 		Predictions []int
 	}
 	require.NoError(t, json.Unmarshal(data, &goldens))
+
 	covered := map[string]bool{}
 	for _, g := range goldens {
 		task := lookup(t, g.Task)
@@ -36,6 +37,7 @@ func TestRandomGoldens(t *testing.T) {
 				all = append(all, e)
 			}
 		}
+
 		var texts []string
 		invalid := 0
 		for i, p := range g.Predictions {
@@ -45,6 +47,7 @@ func TestRandomGoldens(t *testing.T) {
 				invalid++
 			}
 		}
+
 		assert.Lenf(t, texts, 1000, "%s %s", g.Task, g.Template)
 		assert.GreaterOrEqualf(t, invalid, 100, "%s %s", g.Task, g.Template)
 
@@ -61,6 +64,7 @@ func TestRandomGoldens(t *testing.T) {
 		}
 		covered[g.Task+" "+string(g.Template)] = true
 	}
+
 	for _, name := range Tasks() {
 		for _, tmpl := range []Template{DPT, T5} {
 			assert.Truef(t, covered[name+" "+string(tmpl)], "no predictions of %s %s", name, tmpl)

@@ -11,7 +11,8 @@ func TestHeadingsInPaperOrder(t *testing.T) {
 	var headings, titles []string
 	for _, name := range PaperOrder() {
 		task := lookup(t, name)
-		headings, titles = append(headings, task.Heading()), append(titles, task.Title())
+		headings = append(headings, task.Heading())
+		titles = append(titles, task.Title())
 	}
 	want := []string{
 		"WSC Acc.", "WiC Acc.", "BoolQ Acc.", "CB Acc.", "COPA Acc.", "MultiRC F1", "ReCoRD F1", "RTE Acc.",

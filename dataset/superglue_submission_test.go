@@ -39,6 +39,7 @@ func TestSubmission(t *testing.T) {
 		_, _, err = s.Submission(nil)
 		assert.Errorf(t, err, "%s: no predictions are accepted", task)
 	}
+
 	own := newTask(t, reviews)
 	s, err := Load(fstest.MapFS{"test.csv": {Data: []byte(reviewsCSV)}}, own, "test", "")
 	require.NoError(t, err)

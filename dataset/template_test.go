@@ -114,7 +114,8 @@ func TestMultiRCGroupsByQuestion(t *testing.T) {
 	s := mustLoadLines(t, "multirc", "val", DPT, lineOf["multirc"], lineOf["multirc"])
 	var groups, ids []string
 	for _, e := range s.Eval {
-		groups, ids = append(groups, e.Group), append(ids, e.ID)
+		groups = append(groups, e.Group)
+		ids = append(ids, e.ID)
 	}
 	assert.Equal(t, []string{"2/4", "2/4", "2/4#2", "2/4#2"}, groups)
 	assert.Equal(t, []string{"2/4/5", "2/4/6", "2/4#2/5", "2/4#2/6"}, ids)

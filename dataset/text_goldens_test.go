@@ -31,6 +31,7 @@ func TestTextGoldens(t *testing.T) {
 		}
 	}
 	require.NoError(t, json.Unmarshal(data, &g))
+
 	join := func(words []int) string {
 		var b strings.Builder
 		for _, i := range words {
@@ -38,6 +39,7 @@ func TestTextGoldens(t *testing.T) {
 		}
 		return b.String()
 	}
+
 	var examples []Example
 	var predictions []string
 	for _, e := range g.Examples {
@@ -51,6 +53,7 @@ func TestTextGoldens(t *testing.T) {
 		}
 		examples, predictions = append(examples, Example{Answers: texts}), append(predictions, join(prediction))
 	}
+
 	compareScores(t, "", examples, predictions, g.Scores)
 	for i, want := range g.Bleu {
 		if got := bleu(&Split{Eval: examples[i : i+1]}, predictions[i:i+1]); math.Abs(got-want) > 1e-7 {
@@ -61,7 +64,8 @@ func TestTextGoldens(t *testing.T) {
 	// Score the classes, and then again with the last two labels merged.
 	var classes, two []Example
 	for _, l := range g.Classes.Labels {
-		classes, two = append(classes, Example{Label: int(l - '0')}), append(two, Example{Label: min(int(l-'0'), 1)})
+		classes = append(classes, Example{Label: int(l - '0')})
+		two = append(two, Example{Label: min(int(l-'0'), 1)})
 	}
 	compareScores(t, `labels = ["0", "1", "2"]`, classes, strings.Split(g.Classes.Predictions, ""), g.Classes.Scores)
 	compareScores(t, `labels = ["0", "1"]`, two, strings.Split(g.Classes.TwoPredictions, ""), g.Classes.TwoScores)
@@ -76,6 +80,7 @@ name = "goldens"
 source = "{a}"
 answer = "b"
 metrics = ["`+strings.Join(names, `", "`)+"\"]\n"+labels)
+
 	s := &Split{Task: task, Name: "test", Template: DPT, Labeled: true, Eval: examples}
 	got, err := s.Score(predictions)
 	require.NoErrorf(t, err, "want 1000 with %v", names)

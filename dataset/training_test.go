@@ -34,6 +34,7 @@ func TestTraining(t *testing.T) {
 			}
 		}
 	}
+
 	task := lookup(t, "wsc")
 	untrue := strings.Replace(lineOf["wsc"], "true", "false", 1)
 	for text, want := range map[string]string{"\n": "has no examples", untrue: "has nothing to train on"} {
@@ -54,6 +55,7 @@ func (f recordFS) Open(name string) (fs.File, error) {
 	if err != nil || name != "ReCoRD/train.jsonl" {
 		return file, err
 	}
+
 	r, w := io.Pipe()
 	go func() {
 		// Sample from 4,096 words, favoring short ones.
@@ -66,6 +68,7 @@ func (f recordFS) Open(name string) (fs.File, error) {
 			for text.Len() < 1300 {
 				fmt.Fprintf(&text, " %xth", word())
 			}
+
 			var queries []string
 			for q := range 1 + (i*7/13)%2 {
 				answers := `{"start": 0, "end": 2, "text": "Ann"}`
@@ -75,14 +78,17 @@ func (f recordFS) Open(name string) (fs.File, error) {
 				queries = append(queries, fmt.Sprintf(`{"idx": %d, "query": "Who is %x of @placeholder in %x and %x", `+
 					`"answers": [%s]}`, q, word(), word(), word(), answers))
 			}
+
 			if _, err := fmt.Fprintf(w, `{"idx": %d, "passage": {"text": %q, "entities": [{"start": 0, "end": 2}, `+
 				`{"start": 4, "end": 6}, {"start": 8, "end": 10}]}, "qas": [%s]}`+"\n",
 				i, text.String(), strings.Join(queries, ", ")); err != nil {
 				return
 			}
 		}
+
 		w.Close()
 	}()
+
 	return pipeFile{file, r}, nil
 }
 
@@ -103,14 +109,17 @@ func BenchmarkTraining(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
+
 		runtime.GC()
 		var m runtime.MemStats
 		runtime.ReadMemStats(&m)
 		start := time.Now()
+
 		const reads = 1000
 		for i := range reads {
 			train.At(i * 7919 % train.Len())
 		}
+
 		b.ReportMetric(float64(train.Len()), "examples")
 		b.ReportMetric(float64(m.HeapAlloc)/1e6, "MB-kept")
 		b.ReportMetric(float64(m.Sys)/1e6, "MB-most")
@@ -134,11 +143,13 @@ func TestKShot(t *testing.T) {
 		}
 		return ids
 	}
+
 	all := ids(s)
 	var places []int
 	for _, id := range ids(few) {
 		places = append(places, slices.Index(all, id))
 	}
+
 	assert.Truef(t, slices.IsSorted(places), "places are %v", places)
 	assert.GreaterOrEqual(t, places[0], 0)
 	assert.Len(t, slices.Compact(slices.Clone(places)), 8, "want 8 different ones in the order of the file")

@@ -49,9 +49,11 @@ func TestGradientAccuracy(t *testing.T) {
 		case "cpu":
 			bound = 1.1e-6
 		}
+
 		b, err := newBackbone("random", cfg, weights, Options{Engine: name})
 		require.NoError(t, err)
 		defer b.Close()
+
 		_, got, err := b.LossGrad(soft(prompt), pairs)
 		require.NoError(t, err)
 		var diff, norm float64
@@ -59,6 +61,7 @@ func TestGradientAccuracy(t *testing.T) {
 			diff += math.Pow(float64(got[i])-w, 2)
 			norm += w * w
 		}
+
 		off := math.Sqrt(diff / norm)
 		assert.LessOrEqualf(t, off, bound, "%s: the gradient is %.1e off float64", name, off)
 	}

@@ -22,9 +22,11 @@ func checkLoRA(t *testing.T, opt Options, rank int) {
 		b, err := Open(goldenDir, opt)
 		require.NoError(t, err)
 		defer b.Close()
+
 		conf, err := b.Base().LoRA(rank, 6, []string{adapter.AllLinear}, true)
 		require.NoError(t, err)
-		params, numerics := make([]float32, conf.Size()), b.Numerics()
+		params := make([]float32, conf.Size())
+		numerics := b.Numerics()
 		gauss.New(1, "lora").Fill(params, 0.02)
 		_, before, errBefore := b.Evaluate(soft(nil), pairs, 0)
 		_, grad, err := b.LossGrad(adapter.Weights{LoRA: conf.View(params)}, pairs)
@@ -45,14 +47,18 @@ func checkLoRA(t *testing.T, opt Options, rank int) {
 
 		return append(grad, withHead...)
 	}
+
 	opt.Threads = 1
-	got, want := gradient(opt), gradient(Options{Device: CPU, Engine: "portable"})
-	opt.Threads, opt.MaxMemory = 3, 1
+	got := gradient(opt)
+	want := gradient(Options{Device: CPU, Engine: "portable"})
+	opt.Threads = 3
+	opt.MaxMemory = 1
 	assert.Equal(t, gradient(opt), got, "the gradient depends on the threads or the memory limit")
 
 	var off, norm float64
 	for i, v := range want {
-		off, norm = math.Hypot(off, float64(got[i]-v)), math.Hypot(norm, float64(v))
+		off = math.Hypot(off, float64(got[i]-v))
+		norm = math.Hypot(norm, float64(v))
 	}
 	limit := 1e-4
 	if opt.DType == "bf16" {

@@ -25,6 +25,7 @@ func TestBF16AtT5Base(t *testing.T) {
 		}
 		return x
 	}
+
 	pairs := []Pair{{Source: ids(120), Target: ids(4)}, {Source: ids(37), Target: ids(2)}}
 	var prompt []float32
 	var losses []float64
@@ -38,17 +39,21 @@ func TestBF16AtT5Base(t *testing.T) {
 				prompt[i] = float32(r.NormFloat64())
 			}
 		}
+
 		res, grad, err := b.LossGrad(soft(prompt), pairs)
 		require.NoError(t, err)
-		losses, grads = append(losses, res.Loss), append(grads, grad)
+		losses = append(losses, res.Loss)
+		grads = append(grads, grad)
 		assert.NoError(t, b.Close())
 	}
+
 	var dot, n0, n1 float64
 	for i, g := range grads[0] {
 		dot += float64(g) * float64(grads[1][i])
 		n0 += float64(g) * float64(g)
 		n1 += float64(grads[1][i]) * float64(grads[1][i])
 	}
+
 	cosine := dot / math.Sqrt(n0*n1)
 	t.Logf("loss %v in float32, %v in bfloat16; gradient of norm %.4g and %.4g, cosine %.5f",
 		losses[0], losses[1], math.Sqrt(n0), math.Sqrt(n1), cosine)

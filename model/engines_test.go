@@ -22,6 +22,7 @@ func TestEngines(t *testing.T) {
 
 		b.Close()
 	}
+
 	b := open(t, goldenDir, 1)
 	want := Engines()[0]
 	assert.Truef(t, strings.HasPrefix(b.EngineName(), want), "want %s and why", want)

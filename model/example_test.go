@@ -18,10 +18,12 @@ func Example() {
 		log.Fatal(err)
 	}
 	defer backbone.Close()
+
 	tok, err := tokenizer.OpenFS(tiny.FS(), tiny.Name)
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	encode := func(text string) []int32 { return append(tok.Encode(text), tok.EOSID()) }
 	pair := model.Pair{
 		Source: encode("other verb: Zack was given a cup by Ray."),
@@ -41,13 +43,16 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	for i, g := range gradient {
 		prompt[i] -= 0.1 * g
 	}
+
 	_, after, err := backbone.Evaluate(adapter.Weights{Prompt: prompt}, []model.Pair{pair}, 0)
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	fmt.Println("target tokens:", before.Tokens)
 	fmt.Println("lower loss:", after.Loss < before.Loss)
 

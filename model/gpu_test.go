@@ -37,6 +37,7 @@ func TestGPUMemory(t *testing.T) {
 
 		return res, grad
 	}
+
 	var want, got Result
 	var wantGrad, gotGrad []float32
 	t.Run("enough", func(t *testing.T) { want, wantGrad = compute(t, 1024) })
@@ -103,6 +104,7 @@ func TestGPUNearCPU(t *testing.T) {
 		require.NoError(t, err)
 		return res.Loss, grad
 	}
+
 	wantLoss, want := gradient(Options{Device: CPU})
 	for _, c := range []struct {
 		dtype           string
@@ -111,6 +113,7 @@ func TestGPUNearCPU(t *testing.T) {
 		if !slices.Contains(emulated.DTypes(), c.dtype) {
 			continue
 		}
+
 		loss, got := gradient(Options{Device: GPU(0), DType: c.dtype})
 		var dot, n0, n1 float64
 		for i := range want {
@@ -118,6 +121,7 @@ func TestGPUNearCPU(t *testing.T) {
 			n0 += float64(got[i]) * float64(got[i])
 			n1 += float64(want[i]) * float64(want[i])
 		}
+
 		off := 1 - dot/math.Sqrt(n0*n1)
 		t.Logf("%s: loss %v, CPU %v; 1 − cosine %.2g", c.dtype, loss, wantLoss, off)
 		assert.LessOrEqual(t, math.Abs(loss-wantLoss), c.loss*wantLoss, c.dtype)
@@ -149,6 +153,7 @@ func TestGPUSelfTestDetectsFaults(t *testing.T) {
 			assert.ErrorContains(t, err, " "+c.op)
 		})
 	}
+
 	emulated.Use(t, emulated.Setting{Name: emulated.DisabledKernel, Value: "norm_backward"})
 	name := openWith(t, goldenDir, Options{}).EngineName()
 	assert.Falsef(t, strings.HasPrefix(name, "cuda"), "got engine %q", name)

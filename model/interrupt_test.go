@@ -17,11 +17,15 @@ func TestInterruptedCalls(t *testing.T) {
 		if o.Check() != nil {
 			continue
 		}
+
 		t.Run(name, func(t *testing.T) {
-			asked, end := 0, -1
+			asked := 0
+			end := -1
 			o.Interrupted = func() bool { asked++; return asked == end }
+
 			b := openWith(t, goldenDir, o)
-			pairs, prompt := randomPairs(4, b.VocabSize()), randomPrompt(9, b.Dim())
+			pairs := randomPairs(4, b.VocabSize())
+			prompt := randomPrompt(9, b.Dim())
 			calls := map[string]func() ([]float32, error){
 				"LossGrads": func() ([]float32, error) {
 					_, grads, err := b.LossGrads(soft(prompt), [][]Pair{pairs[:2], pairs[2:]})
@@ -39,8 +43,10 @@ func TestInterruptedCalls(t *testing.T) {
 					return all, err
 				},
 			}
+
 			for what, call := range calls {
-				asked, end = 0, -1
+				asked = 0
+				end = -1
 				want, err := call()
 				require.NoError(t, err)
 				layers := asked
@@ -48,12 +54,14 @@ func TestInterruptedCalls(t *testing.T) {
 				assert.GreaterOrEqualf(t, layers, least, "%s checked for interruption %d times", what, layers)
 
 				for n := 1; n <= layers; n++ {
-					asked, end = 0, n
+					asked = 0
+					end = n
 					_, err := call()
 					assert.ErrorIsf(t, err, ErrInterrupted, "%s interrupted before layer %d", what, n)
 					assert.Equalf(t, n, asked, "%s interrupted before layer %d", what, n)
 
-					asked, end = 0, -1
+					asked = 0
+					end = -1
 					got, err := call()
 					require.NoErrorf(t, err, "%s after an interruption before layer %d differs", what, n)
 					assert.Equalf(t, want, got, "%s after an interruption before layer %d differs", what, n)

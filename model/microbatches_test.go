@@ -38,19 +38,25 @@ func TestMicroBatchesTogether(t *testing.T) {
 
 func checkMicroBatches(t *testing.T, dir string, o Options) {
 	alone := openWith(t, dir, o)
-	pairs, prompt := randomPairs(20, alone.VocabSize()), randomPrompt(9, alone.Dim())
+	pairs := randomPairs(20, alone.VocabSize())
+	prompt := randomPrompt(9, alone.Dim())
+
 	var microBatches [][]Pair
 	for rest, n := pairs, 1; len(rest) > 0; n = n%4 + 1 {
 		n = min(n, len(rest))
-		microBatches, rest = append(microBatches, rest[:n]), rest[n:]
+		microBatches = append(microBatches, rest[:n])
+		rest = rest[n:]
 	}
+
 	var want []Result
 	var wantGrads [][]float32
 	for _, pairs := range microBatches {
 		res, grad, err := alone.LossGrad(soft(prompt), pairs)
 		require.NoError(t, err)
-		want, wantGrads = append(want, res), append(wantGrads, grad)
+		want = append(want, res)
+		wantGrads = append(wantGrads, grad)
 	}
+
 	for _, bytes := range []int64{0, 1, 600_000, 2_000_000} {
 		o.MaxMemory = bytes
 		b := openWith(t, dir, o)
@@ -70,7 +76,8 @@ func checkMicroBatches(t *testing.T, dir string, o Options) {
 // TestLossGradsNamesTheMicroBatch: errors name micro-batch and pair.
 func TestLossGradsNamesTheMicroBatch(t *testing.T) {
 	b := open(t, poisonedModel(t), 1)
-	good, prompt := Pair{Source: []int32{5, 1}, Target: []int32{7, 1}}, randomPrompt(2, b.Dim())
+	good := Pair{Source: []int32{5, 1}, Target: []int32{7, 1}}
+	prompt := randomPrompt(2, b.Dim())
 	for _, c := range []struct {
 		bad  Pair
 		want string
@@ -88,6 +95,7 @@ func TestLossGradsNamesTheMicroBatch(t *testing.T) {
 		require.Error(t, err, "LossGrad")
 		assert.NotContains(t, err.Error(), "micro-batch", "LossGrad")
 	}
+
 	prompt[3] = float32(math.Inf(1))
 	_, _, err := b.LossGrads(soft(prompt), [][]Pair{{good}})
 	require.Error(t, err, "LossGrads of an infinite prompt")

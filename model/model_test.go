@@ -47,6 +47,7 @@ func randomPairs(n, vocab int) []Pair {
 		}
 		return out
 	}
+
 	pairs := make([]Pair, n)
 	for i := range pairs {
 		pairs[i] = Pair{Source: ids(1 + i*7%90), Target: ids(1 + i*5%11)}
@@ -80,6 +81,7 @@ func checkNeighbours(t *testing.T, one, three *Backbone) {
 	for i, p := range pairs {
 		sources[i].Source = p.Source
 	}
+
 	res1, grad1, err := one.LossGrad(soft(prompt), pairs)
 	require.NoError(t, err)
 	res3, grad3, err := three.LossGrad(soft(prompt), pairs)
@@ -106,6 +108,7 @@ func checkNeighbours(t *testing.T, one, three *Backbone) {
 		require.NoError(t, err)
 		assert.Equalf(t, gen[i], g[0], "source %d", i)
 	}
+
 	// Reversing the batch changes every pair's position.
 	reversed := slices.Clone(pairs)
 	slices.Reverse(reversed)
@@ -129,11 +132,13 @@ func checkNeighbours(t *testing.T, one, three *Backbone) {
 func TestMemoryLimitInvariance(t *testing.T) {
 	for _, dir := range goldenDirs {
 		whole := open(t, dir, 2)
-		pairs, prompt := randomPairs(20, whole.VocabSize()), randomPrompt(9, whole.Dim())
+		pairs := randomPairs(20, whole.VocabSize())
+		prompt := randomPrompt(9, whole.Dim())
 		want, wantGrad, err := whole.LossGrad(soft(prompt), pairs)
 		require.NoError(t, err)
 		outputs, _, err := whole.Evaluate(soft(prompt), pairs, 40)
 		require.NoError(t, err)
+
 		logits, err := whole.Logits(soft(prompt), pairs)
 		require.NoError(t, err)
 		for _, bytes := range []int64{1, 600_000, 2_000_000} {
@@ -156,6 +161,7 @@ func TestMemoryLimitInvariance(t *testing.T) {
 				"%s: a limit of %d bytes changes the logits", dir, bytes)
 		}
 	}
+
 	_, err := Open(goldenDir, Options{MaxMemory: -1})
 	assert.ErrorContains(t, err, "-1 bytes", "-1 bytes")
 }
@@ -163,19 +169,25 @@ func TestMemoryLimitInvariance(t *testing.T) {
 // TestEvaluate: scoring and generating together equals doing each alone.
 func TestEvaluate(t *testing.T) {
 	b := open(t, goldenDir, 2)
-	pairs, prompt := randomPairs(12, b.VocabSize()), randomPrompt(5, b.Dim())
+	pairs := randomPairs(12, b.VocabSize())
+	prompt := randomPrompt(5, b.Dim())
 	sources := make([]Pair, len(pairs))
 	for i, p := range pairs {
 		sources[i].Source = p.Source
 	}
+
 	_, scored, err := b.Evaluate(soft(prompt), pairs, 0)
 	require.NoError(t, err)
 	generated, _, err := b.Evaluate(soft(prompt), sources, 40)
 	require.NoError(t, err)
 	want := Result{Losses: slices.Clone(scored.Losses), Counts: slices.Clone(scored.Counts)}
+
 	for _, i := range []int{0, 5, 6, 11} {
-		pairs[i].Target, want.Losses[i], want.Counts[i] = nil, 0, 0
+		pairs[i].Target = nil
+		want.Losses[i] = 0
+		want.Counts[i] = 0
 	}
+
 	want.sum()
 	out, got, err := b.Evaluate(soft(prompt), pairs, 40)
 	require.NoError(t, err)
@@ -206,6 +218,7 @@ func TestBadInput(t *testing.T) {
 	nan := float32(math.NaN())
 	bad := randomPrompt(2, b.Dim())
 	bad[40] = nan
+
 	for _, c := range []struct {
 		name   string
 		prompt []float32
@@ -228,6 +241,7 @@ func TestBadInput(t *testing.T) {
 			assert.ErrorContains(t, err, c.want, "Logits")
 		})
 	}
+
 	_, _, err := b.Evaluate(soft(nil), []Pair{good}, -1)
 	assert.Error(t, err, "Evaluate of -1 tokens: no error")
 
@@ -331,9 +345,11 @@ func TestEmbeddedModel(t *testing.T) {
 	for _, g := range grad {
 		norm += float64(g) * float64(g)
 	}
+
 	for i := range prompt {
 		prompt[i] -= grad[i] * float32(0.01/math.Sqrt(norm))
 	}
+
 	_, after, err := b.Evaluate(soft(prompt), pairs, 0)
 	require.NoError(t, err)
 	assert.Lessf(t, after.Loss, before.Loss, "loss %v after a step down the gradient", after.Loss)

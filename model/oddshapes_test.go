@@ -43,6 +43,7 @@ func writeRandom(t *testing.T, cfg t5.Config) string {
 			std = 1
 		}
 		gauss.New(1, p.Name).Fill(values, std)
+
 		if strings.HasSuffix(p.Name, "norm.weight") {
 			for i := range values {
 				values[i] = 1
@@ -50,6 +51,7 @@ func writeRandom(t *testing.T, cfg t5.Config) string {
 		}
 		tensors = append(tensors, checkpoint.F32(p.Name, p.Shape, values))
 	}
+
 	dir := t.TempDir()
 	require.NoError(t, checkpoint.WriteModel(dir, encoded, tensors, nil))
 	return dir
@@ -76,6 +78,7 @@ func TestOddShapes(t *testing.T) {
 			GatedSiLU:        i%3 == 2,
 			EOSTokenIDs:      []int32{1},
 		})
+
 		reference := openWith(t, dir, Options{Engine: "portable", Threads: 1})
 		for _, name := range Engines() {
 			t.Run(fmt.Sprintf("%s/%+v", name, s), func(t *testing.T) {
@@ -92,16 +95,19 @@ func checkOddShape(t *testing.T, b, reference *Backbone, maxNew int) {
 	require.NoError(t, err)
 	want, wantGrad, err := reference.LossGrad(soft(prompt), pairs)
 	require.NoError(t, err)
+
 	for i, l := range want.Losses {
 		if math.Abs(res.Losses[i]-l) > 1e-4*max(1, l) {
 			t.Errorf("pair %d: loss %v, want %v", i, res.Losses[i], l)
 		}
 	}
+
 	var diff, norm float64
 	for i, g := range wantGrad {
 		diff += math.Pow(float64(grad[i]-g), 2)
 		norm += math.Pow(float64(g), 2)
 	}
+
 	assert.LessOrEqualf(t, math.Sqrt(diff), 1e-3*math.Sqrt(norm)+1e-6,
 		"the gradient differs by %v of %v", math.Sqrt(diff), math.Sqrt(norm))
 
@@ -109,6 +115,7 @@ func checkOddShape(t *testing.T, b, reference *Backbone, maxNew int) {
 	for i, p := range pairs {
 		sources[i].Source = p.Source
 	}
+
 	out, _, err := b.Evaluate(soft(prompt), sources, maxNew)
 	require.NoError(t, err)
 	for i, ids := range out {
@@ -118,6 +125,7 @@ func checkOddShape(t *testing.T, b, reference *Backbone, maxNew int) {
 		}
 		logits, err := b.Logits(soft(prompt), []Pair{{Source: sources[i].Source, Target: target}})
 		require.NoError(t, err)
+
 		for j, id := range target {
 			row := logits[0][j*b.VocabSize() : (j+1)*b.VocabSize()]
 			best := slices.Max(row)

@@ -26,11 +26,13 @@ func TestOptimizations(t *testing.T) {
 		require.NoError(t, err)
 		return res, grad
 	}
+
 	want, wantGrad := run(Options{})
 	cases := map[string]Options{
 		"absorption":  {DisableAbsorption: true},
 		"first layer": {DisableFirstLayer: true},
 	}
+
 	for name, o := range cases {
 		got, grad := run(o)
 		var diff, norm float64
@@ -53,17 +55,25 @@ func TestSteadyStateStep(t *testing.T) {
 		if o.Check() != nil {
 			continue // this build's engines lack it
 		}
+
 		b, err := Open(tinyModel, o)
 		require.NoError(t, err)
 		defer b.Close()
-		pairs, prompt := randomPairs(12, b.VocabSize()), randomPrompt(20, b.Dim())
-		microBatches, losses, grads := [][]Pair{pairs}, [][]float64{make([]float64, len(pairs))}, make([][]float32, 1)
+
+		pairs := randomPairs(12, b.VocabSize())
+		prompt := randomPrompt(20, b.Dim())
+		microBatches := [][]Pair{pairs}
+		losses := [][]float64{make([]float64, len(pairs))}
+		grads := make([][]float32, 1)
+
 		step := func() {
 			require.NoError(t, b.net.LossGrads(soft(prompt), microBatches, losses, grads))
 		}
+
 		for range 3 {
 			step()
 		}
+
 		held := func() [2]int {
 			h, ok := b.eng.(holder)
 			if !ok {
@@ -72,6 +82,7 @@ func TestSteadyStateStep(t *testing.T) {
 			blocks, bytes := h.Memory()
 			return [2]int{blocks, bytes}
 		}
+
 		before := held()
 		if _, ok := b.eng.(holder); ok {
 			assert.NotZero(t, before[1], "the engine reports no memory in use")

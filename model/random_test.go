@@ -17,6 +17,7 @@ func TestOpenRandom(t *testing.T) {
 	b, err := OpenRandom("t5-small", 1, Options{Device: CPU, Threads: 2})
 	require.NoError(t, err)
 	defer b.Close()
+
 	pairs := []Pair{{Source: []int32{5, 9, 1}, Target: []int32{7, 1}}}
 	res, grad, err := b.LossGrad(soft(randomPrompt(3, b.Dim())), pairs)
 	require.NoError(t, err)
@@ -24,6 +25,7 @@ func TestOpenRandom(t *testing.T) {
 	for _, g := range grad {
 		norm += float64(g) * float64(g)
 	}
+
 	guess := math.Log(float64(b.VocabSize()))
 	assert.Less(t, math.Abs(res.Loss/2-guess), 3.0)
 	assert.NotZero(t, norm)

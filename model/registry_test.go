@@ -63,6 +63,7 @@ func TestEncoderDigestCoversWhatAffectsResults(t *testing.T) {
 		require.NoError(t, err)
 		return string(arch.Canonical())
 	}
+
 	original := canonical([3]string{})
 	for c, same := range map[[3]string]bool{
 		{"config.json", `"hidden_dropout_prob": 0.1`, `"hidden_dropout_prob": 0.2`}:          true,
@@ -93,6 +94,7 @@ func TestEncoderRejectsWhatItCannotCompute(t *testing.T) {
 		_, err := b.Infer([]Query{q})
 		assert.ErrorContains(t, err, want)
 	}
+
 	_, err := b.Infer([]Query{{Source: make([]int32, 68), Adapter: w}})
 	assert.NoError(t, err)
 }

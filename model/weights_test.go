@@ -35,6 +35,7 @@ func TestWeights(t *testing.T) {
 		assert.GreaterOrEqualf(t, d, -1e-5, "%s: loss %v, want %v", what, got, want)
 		assert.LessOrEqualf(t, d, 1e-5, "%s: loss %v, want %v", what, got, want)
 	}
+
 	res, grad, err := b.WeightsLossGrad(own, pairs, nil)
 	require.NoError(t, err)
 	used := slices.Repeat([]float32{7}, len(own))

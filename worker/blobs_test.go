@@ -42,7 +42,8 @@ func (d *fakeBlobs) Fetch(ctx context.Context, _ *coordpb.FetchBlob, _ ...grpc.C
 func (d *fakeBlobs) Store(ctx context.Context, _ ...grpc.CallOption) (
 	grpc.ClientStreamingClient[coordpb.StoreBlob, coordpb.StoredBlob], error,
 ) {
-	d.head, d.stored = nil, nil
+	d.head = nil
+	d.stored = nil
 	return &fakeStore{blobs: d}, nil
 }
 
@@ -118,8 +119,10 @@ func TestFetchOnlyWhatIsMissing(t *testing.T) {
 	var chunks [][]byte
 	for rest := data; len(rest) > 0; {
 		k := min(len(rest), 1<<18)
-		chunks, rest = append(chunks, rest[:k]), rest[k:]
+		chunks = append(chunks, rest[:k])
+		rest = rest[k:]
 	}
+
 	d := &fakeBlobs{fetch: chunks}
 	tr := newTestTrainer(n)
 	for i, want := range []bool{true, false, false} {
@@ -127,6 +130,7 @@ func TestFetchOnlyWhatIsMissing(t *testing.T) {
 		require.NoErrorf(t, err, "time %d", i)
 		require.Equalf(t, want, fetched, "time %d", i)
 	}
+
 	first := &tr.state.Params[0]
 	tr.digest = ids.Digest{} // a step has begun to change it
 	fetched, err := tr.fetchState(t.Context(), d, b, 5)
@@ -145,7 +149,8 @@ func TestFetchOnlyWhatIsMissing(t *testing.T) {
 func TestFetchRefuses(t *testing.T) {
 	data, b := stateAfter(5, 4)
 	_, other := stateAfter(6, 4)
-	gone, missing := status.Error(codes.Unavailable, "gone"), status.Error(codes.NotFound, "no blob")
+	gone := status.Error(codes.Unavailable, "gone")
+	missing := status.Error(codes.NotFound, "no blob")
 	for name, c := range map[string]struct {
 		chunks  [][]byte
 		failure error
@@ -184,6 +189,7 @@ func TestStoreSendsTheState(t *testing.T) {
 	chunks := slices.Collect(slices.Chunk(data, 1<<20))
 	_, err := tr.fetchState(t.Context(), &fakeBlobs{fetch: chunks}, b, 5)
 	require.NoError(t, err)
+
 	d := new(fakeBlobs)
 	require.NoError(t, tr.storeState(t.Context(), d, 3))
 	assert.Equal(t, data, d.stored)
@@ -215,6 +221,7 @@ func FuzzFetch(f *testing.F) {
 	f.Add(append([]byte{30}, good...))
 	f.Add(append([]byte{7}, good[:40]...))
 	f.Add([]byte{})
+
 	f.Fuzz(func(t *testing.T, data []byte) {
 		d := new(fakeBlobs)
 		for len(data) > 0 {
@@ -224,8 +231,10 @@ func FuzzFetch(f *testing.F) {
 			}
 			data = data[width:]
 			k = min(k, uint64(len(data)))
-			d.fetch, data = append(d.fetch, data[:k]), data[k:]
+			d.fetch = append(d.fetch, data[:k])
+			data = data[k:]
 		}
+
 		tr := newTestTrainer(n)
 		_, err := tr.fetchState(t.Context(), d, b, 5)
 		assert.Equalf(t, bytes.Equal(bytes.Join(d.fetch, nil), good), err == nil, "%x: error %v", d.fetch, err)

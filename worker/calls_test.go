@@ -42,6 +42,7 @@ func (o *recordingTrainable) lossGrads(_ []float32, microBatches [][]model.Pair,
 		}
 		list = append(list, c)
 	}
+
 	return list, nil
 }
 
@@ -77,12 +78,16 @@ func TestCallsTakeSeveralMicroBatches(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				o := &recordingTrainable{shares: c.shares}
 				tr := newTestTrainer(1)
-				tr.trainable, tr.acc, tr.grad = o, allreduce.NewAccumulator(3), make([]float32, 1)
+				tr.trainable = o
+				tr.acc = allreduce.NewAccumulator(3)
+				tr.grad = make([]float32, 1)
+
 				p := planOf(c.tokens...)
 				for _, i := range c.cached {
 					_, err := tr.compute(newGradientStep(tr, p), 1, p.Shard[i:i+1])
 					require.NoError(t, err)
 				}
+
 				o.calls = nil
 				done := -1
 				io := stepIO{progress: func(_ int64, n, _ int) error { done = n; return nil }}
@@ -133,7 +138,10 @@ func TestProgressPrecedesLongCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := &recordingTrainable{shares: true}
 		tr := newTestTrainer(1)
-		tr.trainable, tr.acc, tr.grad = o, allreduce.NewAccumulator(3), make([]float32, 1)
+		tr.trainable = o
+		tr.acc = allreduce.NewAccumulator(3)
+		tr.grad = make([]float32, 1)
+
 		for _, c := range []struct {
 			pairs int
 			want  [][2]int // done and begun

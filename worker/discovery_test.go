@@ -17,12 +17,14 @@ func TestDiscoveryOrder(t *testing.T) {
 	to := func(addr string) error {
 		return coordpb.RedirectTo(&coordpb.Redirect{WorkerAddr: addr}, "go to %s", addr)
 	}
+
 	no := errors.New("refused")
 	silent := fmt.Errorf("%w: stopped", errUnresponsive)
 	type round struct {
 		answers []error // The result of each attempt; nil ends the round.
 		asked   []string
 	}
+
 	for name, rounds := range map[string][]round{
 		"all in turn":           {{[]error{no, no, no}, []string{a, b, c}}, {[]error{no, no, no}, []string{a, b, c}}},
 		"a hint first":          {{[]error{to(c), nil}, []string{a, c}}},
@@ -51,6 +53,7 @@ func TestDiscoveryOrder(t *testing.T) {
 						break
 					}
 				}
+
 				assert.Equalf(t, r.asked, asked, "round %d", i)
 			}
 		})

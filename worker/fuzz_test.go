@@ -45,6 +45,7 @@ func (s *scriptedStream) Recv() (*coordpb.CoordinatorMessage, error) {
 		s.finished = m.GetFinish() != nil
 		return m, nil
 	}
+
 	if g := s.session.gen; g != nil && len(g.members) == 1 {
 		// An invalid plan ends the generation once it has processed all earlier messages.
 		last := &coordpb.CoordinatorMessage_Plan{Plan: &coordpb.Plan{Step: math.MinInt64}}
@@ -54,6 +55,7 @@ func (s *scriptedStream) Recv() (*coordpb.CoordinatorMessage, error) {
 		case <-g.done:
 		}
 	}
+
 	return nil, errScriptOver
 }
 
@@ -74,10 +76,12 @@ func FuzzCoordinatorMessages(f *testing.F) {
 	require.NoError(f, err)
 	f.Cleanup(func() { backbone.Close() })
 	digest := backbone.Digest()
+
 	adapterJSON := func(method string, dim, length, bottleneck int) []byte {
 		return fmt.Appendf(nil, `{"method":%q,"d_model":%d,"prompt_length":%d,"bottleneck":%d}`,
 			method, dim, length, bottleneck)
 	}
+
 	dim := backbone.Dim()
 	spec := func() *coordpb.TrainSpec {
 		return &coordpb.TrainSpec{
@@ -86,11 +90,13 @@ func FuzzCoordinatorMessages(f *testing.F) {
 			TotalSteps: 10,
 		}
 	}
+
 	state, err := optim.NewState(make([]float32, (backbone.Dim()+2)*1)).MarshalBinary()
 	require.NoError(f, err)
 	example := func(source ...int32) *coordpb.Example {
 		return &coordpb.Example{Id: "x", Source: source, Target: []int32{5, 1}}
 	}
+
 	welcome := func(change func(*coordpb.Welcome)) *coordpb.CoordinatorMessage {
 		w := &coordpb.Welcome{
 			JobId:               "job",
@@ -100,11 +106,13 @@ func FuzzCoordinatorMessages(f *testing.F) {
 			HeartbeatIntervalMs: 1000,
 			StepTimeoutMs:       1000,
 		}
+
 		if change != nil {
 			change(w)
 		}
 		return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Welcome{Welcome: w}}
 	}
+
 	generation := func(change func(*coordpb.StartGeneration)) *coordpb.CoordinatorMessage {
 		g := &coordpb.StartGeneration{
 			Generation: 1,
@@ -116,6 +124,7 @@ func FuzzCoordinatorMessages(f *testing.F) {
 		}
 		return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_StartGeneration{StartGeneration: g}}
 	}
+
 	plan := func(change func(*coordpb.Plan)) *coordpb.CoordinatorMessage {
 		p := &coordpb.Plan{
 			Generation:   1,
@@ -129,18 +138,22 @@ func FuzzCoordinatorMessages(f *testing.F) {
 		}
 		return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Plan{Plan: p}}
 	}
+
 	evaluate := func(e *coordpb.Evaluate) *coordpb.CoordinatorMessage {
 		e.Generation = 1
 		return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Evaluate{Evaluate: e}}
 	}
+
 	suspend := &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Suspend{
 		Suspend: &coordpb.Suspend{Generation: 1},
 	}}
+
 	idle := func(ms int64) *coordpb.CoordinatorMessage {
 		return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Idle{
 			Idle: &coordpb.Idle{HeartbeatIntervalMs: ms},
 		}}
 	}
+
 	finish := &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Finish{Finish: &coordpb.Finish{}}}
 	good := []*coordpb.CoordinatorMessage{welcome(nil), generation(nil), plan(nil)}
 
@@ -153,12 +166,14 @@ func FuzzCoordinatorMessages(f *testing.F) {
 		}
 		f.Add(data)
 	}
+
 	many := func(n int, m *coordpb.CoordinatorMessage) (list []*coordpb.CoordinatorMessage) {
 		for range n {
 			list = append(list, m)
 		}
 		return list
 	}
+
 	add(0)
 	add(0, &coordpb.CoordinatorMessage{})
 	add(0, finish)
@@ -184,22 +199,42 @@ func FuzzCoordinatorMessages(f *testing.F) {
 	add(1, generation(func(g *coordpb.StartGeneration) {
 		g.Members = append(g.Members, &coordpb.Member{Id: "b"})
 	}), good[2])
+
 	add(1, generation(func(g *coordpb.StartGeneration) { g.ResumeStep = math.MaxInt64 }), good[2])
 	add(1, generation(func(g *coordpb.StartGeneration) { g.State = g.State[:20] }), good[2])
 	add(1, generation(func(g *coordpb.StartGeneration) { g.State = make([]byte, len(g.State)) }), good[2])
+
 	asBlob := generation(func(g *coordpb.StartGeneration) {
 		d := ids.Sum(state)
-		g.State, g.StateSize, g.StateDigest = nil, int64(len(state)), d[:]
+		g.State = nil
+		g.StateSize = int64(len(state))
+		g.StateDigest = d[:]
 	})
-	storing := plan(func(p *coordpb.Plan) { p.AttachState, p.StoreState = false, true })
+
+	storing := plan(func(p *coordpb.Plan) {
+		p.AttachState = false
+		p.StoreState = true
+	})
+
 	add(1, asBlob, storing)
 	add(2, storing)
-	add(1, generation(func(g *coordpb.StartGeneration) { g.State, g.StateSize = nil, int64(len(state)) }), good[2])
 	add(1, generation(func(g *coordpb.StartGeneration) {
-		g.State, g.StateSize, g.StateDigest = nil, int64(len(state)), make([]byte, 32)
+		g.State = nil
+		g.StateSize = int64(len(state))
 	}), good[2])
+
+	add(1, generation(func(g *coordpb.StartGeneration) {
+		g.State = nil
+		g.StateSize = int64(len(state))
+		g.StateDigest = make([]byte, 32)
+	}), good[2])
+
 	add(1, generation(func(g *coordpb.StartGeneration) { g.StateSize = math.MinInt64 }), good[2])
-	add(1, generation(func(g *coordpb.StartGeneration) { g.State, g.StateSize = nil, math.MaxInt64 }), good[2])
+	add(1, generation(func(g *coordpb.StartGeneration) {
+		g.State = nil
+		g.StateSize = math.MaxInt64
+	}), good[2])
+
 	add(2, good[1], good[2], good[2])
 	add(2, many(2*maxUnfinished, good[1])...)
 	add(2, many(2*maxUnfinished, suspend)...)
@@ -213,7 +248,11 @@ func FuzzCoordinatorMessages(f *testing.F) {
 	add(2, plan(func(p *coordpb.Plan) { p.Shard[0].Examples[0] = example(-1) }))
 	add(2, plan(func(p *coordpb.Plan) { p.Shard[0].Examples[0] = example(math.MaxInt32, 1) }))
 	add(2, plan(func(p *coordpb.Plan) { p.Shard[0].Index = math.MaxInt32; p.Compare = []int32{math.MaxInt32, -1} }))
-	add(2, plan(func(p *coordpb.Plan) { p.Audit, p.Committed = p.Shard, math.MaxInt64 }))
+	add(2, plan(func(p *coordpb.Plan) {
+		p.Audit = p.Shard
+		p.Committed = math.MaxInt64
+	}))
+
 	add(2, evaluate(&coordpb.Evaluate{MaxNewTokens: math.MaxInt32, Examples: []*coordpb.Example{example(4, 1)}}))
 	add(2, evaluate(&coordpb.Evaluate{MaxNewTokens: -1, Examples: []*coordpb.Example{example(4, 1)}}))
 	add(2, evaluate(&coordpb.Evaluate{
@@ -221,6 +260,7 @@ func FuzzCoordinatorMessages(f *testing.F) {
 		Chunk:        -1,
 		Examples:     []*coordpb.Example{{Source: []int32{4, 1}}},
 	}))
+
 	add(2, evaluate(&coordpb.Evaluate{MaxNewTokens: 2}))
 	add(3, suspend, generation(func(g *coordpb.StartGeneration) { g.Generation = 2 }))
 
@@ -230,6 +270,7 @@ func FuzzCoordinatorMessages(f *testing.F) {
 	node, err := allreduce.NewNode(allreduce.Config{Listener: listener, Logger: logger})
 	require.NoError(f, err)
 	f.Cleanup(func() { node.Close() })
+
 	f.Fuzz(func(t *testing.T, data []byte) {
 		s := &scriptedStream{}
 		size := len(data)
@@ -237,11 +278,13 @@ func FuzzCoordinatorMessages(f *testing.F) {
 			s.lines = append(s.lines, good[:int(data[0])%(len(good)+1)]...)
 			data = data[1:]
 		}
+
 		for len(data) > 0 {
 			n, k := binary.Uvarint(data)
 			if k <= 0 || n > uint64(len(data)-k) {
 				break
 			}
+
 			m := new(coordpb.CoordinatorMessage)
 			if proto.Unmarshal(data[k:k+int(n)], m) != nil {
 				break // gRPC ends the stream
@@ -252,20 +295,25 @@ func FuzzCoordinatorMessages(f *testing.F) {
 			if e := m.GetEvaluate(); e != nil && e.MaxNewTokens > 8 && e.MaxNewTokens <= maxNewTokens {
 				e.MaxNewTokens = 8 // The requested number would take too long.
 			}
+
 			s.lines = append(s.lines, m)
 			data = data[k+int(n):]
 		}
+
 		w := &worker{
 			Config:   Config{ID: "w", Logger: logger, Version: "v"},
 			hostname: "host",
 			node:     node,
 			backbone: backbone,
 		}
+
 		ctx, cancel := context.WithCancelCause(t.Context())
 		defer cancel(nil)
+
 		relayed := newTunnels(w, dial.Target{})
 		relayed.close()
 		w.tunnels.Store(relayed)
+
 		s.session = &session{
 			worker: w,
 			addr:   "coordinator:1",
@@ -273,6 +321,7 @@ func FuzzCoordinatorMessages(f *testing.F) {
 			blobs:  &fakeBlobs{fetch: [][]byte{state}},
 			abort:  cancel,
 		}
+
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		err := s.session.run(ctx, time.NewTimer(time.Hour))

@@ -23,7 +23,8 @@ import (
 // Each kind of call is attempted with each role, and with a certificate that has none.
 func TestRoles(t *testing.T) {
 	var log auth.LogBuffer
-	ca, c := auth.NewCA(t, "ca"), auth.NewClock()
+	ca := auth.NewCA(t, "ca")
+	c := auth.NewClock()
 	holder := func(granted ...auth.Role) *auth.Transport {
 		name := "holder" + strings.ReplaceAll(auth.JoinRoles(granted), ", ", "-")
 		var roles []string
@@ -34,6 +35,7 @@ func TestRoles(t *testing.T) {
 		require.NoError(t, err)
 		return auth.MustOpen(t, auth.WriteFiles(t, leaf, ca), c, &log)
 	}
+
 	server := holder(auth.Replica)
 	r := coordinate(t, quickJob(t), server, 1, log.Logger())
 	raft := testutil.Listen(t)
@@ -41,6 +43,7 @@ func TestRoles(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
+
 	calls := map[string]func(*auth.Transport, *grpc.ClientConn) error{
 		"add a replica": func(_ *auth.Transport, conn *grpc.ClientConn) error {
 			_, err := coordpb.NewReplicasClient(conn).Add(ctx, &coordpb.AddReplica{})
@@ -66,12 +69,14 @@ func TestRoles(t *testing.T) {
 				return status.Error(codes.PermissionDenied, err.Error())
 			}
 			defer conn.Close()
-			if _, err = io.WriteString(conn, "x"); err == nil {
+			_, err = io.WriteString(conn, "x")
+			if err == nil {
 				_, err = io.ReadFull(conn, make([]byte, 1))
 			}
 			return err
 		},
 	}
+
 	for _, test := range []struct {
 		granted []auth.Role
 		does    string
@@ -93,6 +98,7 @@ func TestRoles(t *testing.T) {
 					auth.JoinRoles(test.granted), what, fmt.Sprint(err), test.does)
 			}
 		}
+
 		conn.Close()
 	}
 }

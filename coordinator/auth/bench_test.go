@@ -56,9 +56,12 @@ func BenchmarkAllReduce(b *testing.B) {
 				})
 				require.NoError(b, err)
 				defer node.Close()
-				nodes, list = append(nodes, node), append(list, allreduce.Member{ID: fmt.Sprint(i), Addr: node.Addr()})
+				nodes = append(nodes, node)
+				list = append(list, allreduce.Member{ID: fmt.Sprint(i), Addr: node.Addr()})
 			}
-			groups, accs := make([]*allreduce.Group, members), make([]*allreduce.Accumulator, members)
+
+			groups := make([]*allreduce.Group, members)
+			accs := make([]*allreduce.Accumulator, members)
 			each := func(do func(i int) error) {
 				var wg sync.WaitGroup
 				for i := range members {
@@ -68,21 +71,25 @@ func BenchmarkAllReduce(b *testing.B) {
 				}
 				wg.Wait()
 			}
+
 			each(func(i int) (err error) {
 				accs[i] = allreduce.NewAccumulator(length)
 				rank := allreduce.Rank(i)
 				groups[i], err = nodes[i].Join(b.Context(), "bench", 1, rank, list, allreduce.AlgorithmAuto)
 				return err
 			})
+
 			if b.Failed() {
 				return
 			}
+
 			var times []time.Duration
 			for step := allreduce.Step(1); b.Loop(); step++ {
 				began := time.Now()
 				each(func(i int) error { return groups[i].AllReduce(b.Context(), step, accs[i]) })
 				times = append(times, time.Since(began))
 			}
+
 			slices.Sort(times)
 			b.ReportMetric(times[len(times)/2].Seconds()*1e3, "p50-ms")
 			b.ReportMetric(times[len(times)*99/100].Seconds()*1e3, "p99-ms")

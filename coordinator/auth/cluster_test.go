@@ -28,8 +28,17 @@ func quickJob(t *testing.T) job.Settings {
 	t.Helper()
 	s := job.DefaultSettings()
 	s.Model = modeltest.Dir(t)
-	s.Task, s.PromptLength, s.Bottleneck, s.Shots, s.Epochs, s.BatchSize, s.MicroBatch = "rte", 4, 2, 12, 4, 4, 1
-	s.MaxSourceLength, s.MaxTargetLength, s.EvalEvery = 32, 4, -1
+	s.Task = "rte"
+	s.PromptLength = 4
+	s.Bottleneck = 2
+	s.Shots = 12
+	s.Epochs = 4
+	s.BatchSize = 4
+	s.MicroBatch = 1
+	s.MaxSourceLength = 32
+	s.MaxTargetLength = 4
+	s.EvalEvery = -1
+
 	return s
 }
 
@@ -51,6 +60,7 @@ func coordinate(t *testing.T, settings job.Settings, conf *auth.Transport, nodes
 		steps: make(chan ids.Step, 1024), ended: make(chan error, 1),
 	}
 	ctx, stop := context.WithCancel(context.Background())
+
 	r.wg.Go(func() {
 		_, err := coordinator.Run(ctx, coordinator.Config{
 			Settings: settings, Nodes: nodes, MinNodes: 1, Listener: l, Out: r.out, CommitWindow: 1,
@@ -60,6 +70,7 @@ func coordinate(t *testing.T, settings job.Settings, conf *auth.Transport, nodes
 		})
 		r.ended <- err
 	})
+
 	t.Cleanup(func() { stop(); r.wg.Wait() })
 	return r
 }
@@ -111,10 +122,12 @@ func TestTLSDoesNotChangeResults(t *testing.T) {
 	want := plain.prompt()
 	require.NoError(t, await(t, ended, "the worker"))
 
-	ca, other := auth.NewCA(t, "ca"), auth.NewCA(t, "other")
+	ca := auth.NewCA(t, "ca")
+	other := auth.NewCA(t, "other")
 	c := auth.NewClock()
 	cf := auth.WriteFiles(t, auth.NewLeaf(t, ca, "coordinator", auth.Start), ca)
 	conf := auth.MustOpen(t, cf, c, &log)
+
 	r := coordinate(t, settings, conf, 3, log.Logger())
 	var workers []<-chan error
 	var first context.CancelFunc
@@ -133,11 +146,14 @@ func TestTLSDoesNotChangeResults(t *testing.T) {
 			workers = append(workers, ended)
 		}
 	}
+
 	for await(t, r.steps, "a step") < 3 {
 	}
+
 	// Rotate the coordinator's certificate and replace a worker during the job.
 	cf.Replace(t, auth.NewLeaf(t, ca, "coordinator-2", auth.Start), ca)
 	first()
+
 	// The job may finish before the new worker joins.
 	r.work(auth.MustOpen(t, auth.WriteFiles(t, auth.NewLeaf(t, ca, "d", auth.Start), ca), c, &log), "d", log.Logger())
 	assert.Equal(t, want, r.prompt(), "adapter.safetensors differs from that of a run without TLS")
@@ -166,6 +182,7 @@ func (r *run) refuses(conf *auth.Transport, log *auth.LogBuffer, want string) <-
 		}
 		assert.NotEqual(r.t, before, refusals(), "the coordinator does not log the refusal")
 	}()
+
 	return done
 }
 
@@ -178,12 +195,14 @@ func TestPeerRejectionIsReported(t *testing.T) {
 	r.work(conf, "a", log.Logger())
 	ctx, stop := context.WithCancel(context.Background())
 	t.Cleanup(stop)
+
 	r.wg.Go(func() {
 		// This worker uses TLS for its session but not for its all-reduce port.
 		cfg := r.workerConfig(conf, "b", log.Logger())
 		cfg.Credentials.AllReduceServer = auth.Plain(log.Logger()).ServerCredentials("the all-reduce")
 		_ = worker.Run(ctx, cfg)
 	})
+
 	logged := func() bool {
 		for line := range strings.Lines(log.String()) {
 			if strings.Contains(line, `msg="generation ended"`) && strings.Contains(line, "does not speak TLS") {
@@ -192,6 +211,7 @@ func TestPeerRejectionIsReported(t *testing.T) {
 		}
 		return false
 	}
+
 	testutil.Eventually(t, "the reason in the coordinator's log", logged)
 	assert.Truef(t, log.Await(`msg="connection refused" to="the all-reduce peer"`),
 		"the worker does not log it: %s", &log)
@@ -201,8 +221,10 @@ func TestPeerRejectionIsReported(t *testing.T) {
 // address.
 func TestClusterByName(t *testing.T) {
 	var log auth.LogBuffer
-	ca, c := auth.NewCA(t, "ca"), auth.NewClock()
+	ca := auth.NewCA(t, "ca")
+	c := auth.NewClock()
 	conf := auth.MustOpen(t, auth.WriteFiles(t, auth.NewLeaf(t, ca, "trainer.test", auth.Start), ca), c, &log)
+
 	r := coordinate(t, quickJob(t), conf, 3, log.Logger())
 	_, port, _ := net.SplitHostPort(r.addr)
 	work := func(id, host string, names map[auth.Role]string) <-chan error {
@@ -217,6 +239,7 @@ func TestClusterByName(t *testing.T) {
 		ctx, stop := context.WithCancel(context.Background())
 		t.Cleanup(stop)
 		r.wg.Go(func() { ended <- worker.Run(ctx, cfg) })
+
 		return ended
 	}
 

@@ -21,9 +21,12 @@ import (
 )
 
 func TestInvalidFiles(t *testing.T) {
-	ca, other := newCA(t, "ours"), newCA(t, "theirs")
-	leaf, second := newLeaf(t, ca, "a", start), newLeaf(t, ca, "b", start)
+	ca := newCA(t, "ours")
+	other := newCA(t, "theirs")
+	leaf := newLeaf(t, ca, "a", start)
+	second := newLeaf(t, ca, "b", start)
 	garbled := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: []byte("no DER")})
+
 	for _, test := range []struct {
 		name   string
 		change func(t *testing.T, f Files)
@@ -117,12 +120,14 @@ func shortCA(t *testing.T, f Files, usages []x509.ExtKeyUsage) {
 	if usages == nil || len(usages) > 0 {
 		template.DNSNames = []string{"a"}
 	}
+
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	require.NoError(t, err)
 	der, err := x509.CreateCertificate(rand.Reader, template, ca.Cert, &key.PublicKey, ca.Key)
 	require.NoError(t, err)
 	keyDER, err := x509.MarshalECPrivateKey(key)
 	require.NoError(t, err)
+
 	f.Replace(t, &certs.KeyPair{
 		CertPEM: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
 		KeyPEM:  pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: keyDER}),
@@ -138,6 +143,7 @@ func FuzzLoad(f *testing.F) {
 	f.Add(ca.CertPEM, leaf.CertPEM, leaf.KeyPEM)
 	f.Add([]byte("-----BEGIN CERTIFICATE-----\nAA==\n-----END CERTIFICATE-----\n"), []byte{}, []byte("x"))
 	dir := f.TempDir()
+
 	paths := Files{Cert: filepath.Join(dir, "cert"), Key: filepath.Join(dir, "key"), CA: filepath.Join(dir, "ca")}
 	f.Fuzz(func(t *testing.T, cert, key, ca []byte) {
 		for path, data := range map[string][]byte{paths.Cert: cert, paths.Key: key, paths.CA: ca} {

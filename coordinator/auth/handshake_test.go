@@ -41,13 +41,18 @@ func (s side) open(t *testing.T, r *LogBuffer) *Transport {
 }
 
 func TestHandshakeRejections(t *testing.T) {
-	ours, theirs := newCA(t, "ours"), newCA(t, "theirs")
-	a, b, foreign := newLeaf(t, ours, "a", start), newLeaf(t, ours, "b", start), newLeaf(t, theirs, "foreign", start)
+	ours := newCA(t, "ours")
+	theirs := newCA(t, "theirs")
+	a := newLeaf(t, ours, "a", start)
+	b := newLeaf(t, ours, "b", start)
+	foreign := newLeaf(t, theirs, "foreign", start)
+
 	// After 22 hours, one certificate has an hour left and the other has expired.
 	fresh := side{leaf: newLeaf(t, ours, "fresh", start.Add(-time.Hour)), cas: []*certs.KeyPair{ours},
 		after: 22 * time.Hour}
 	old := side{leaf: newLeaf(t, ours, "old", start.Add(-3*time.Hour)), cas: []*certs.KeyPair{ours},
 		after: 22 * time.Hour}
+
 	for _, test := range []struct {
 		name                     string
 		server, client           side
@@ -101,6 +106,7 @@ func checkMeeting(t *testing.T, server, client side, serverReason, clientSays st
 
 		return
 	}
+
 	var typed *RefusedError
 	if assert.ErrorAs(t, m.client, &typed) {
 		if assert.ErrorContains(t, m.client, clientSays) {
@@ -115,9 +121,11 @@ func checkMeeting(t *testing.T, server, client side, serverReason, clientSays st
 		`level=WARN msg="connection refused" to="the coordinator" remote=127.0.0.1:`) {
 		t.Errorf("the client's log omits the rejection: %s", &clientLog)
 	}
+
 	if server.plain {
 		return
 	}
+
 	assert.Truef(t,
 		serverLog.Await(`level=WARN msg="connection refused" port_for=workers remote=127.0.0.1:`, serverReason),
 		"the server logs %s, want %q", &serverLog, serverReason)
@@ -137,9 +145,12 @@ func TestHostsAreVerified(t *testing.T) {
 		if host == "" {
 			continue
 		}
+
 		client, server := net.Pipe()
 		addr := net.JoinHostPort(host, "7070")
-		creds, served := conf.ClientCredentials("peer", false), make(chan error, 1)
+		creds := conf.ClientCredentials("peer", false)
+
+		served := make(chan error, 1)
 		go func() {
 			conn, _, err := conf.ServerCredentials("workers").ServerHandshake(server)
 			if err == nil {
@@ -147,6 +158,7 @@ func TestHostsAreVerified(t *testing.T) {
 			}
 			served <- err
 		}()
+
 		_, _, err = creds.ClientHandshake(t.Context(), addr, client)
 		refused := creds.Refusal(addr)
 		assert.Equalf(t, lastValid, err == nil, "dialed as %q: %v, refusal %v: %v", host, err, refused, lastValid)
@@ -175,6 +187,7 @@ func TestNetworkErrorsAreNotRejections(t *testing.T) {
 	ca := newCA(t, "ca")
 	var log LogBuffer
 	conf := open(t, files(t, newLeaf(t, ca, "a", start), ca), newClock(), &log)
+
 	l := testutil.Listen(t)
 	hungUp := make(chan struct{})
 	go func() {
@@ -183,6 +196,7 @@ func TestNetworkErrorsAreNotRejections(t *testing.T) {
 			raw.Close()
 		}
 	}()
+
 	raw, err := net.Dial("tcp", l.Addr().String())
 	require.NoError(t, err)
 	creds := conf.ClientCredentials("peer", true)

@@ -45,11 +45,13 @@ type joinable struct {
 
 func startJoinable(t *testing.T) *joinable {
 	t.Helper()
-	clock, l := auth.NewClock(), testutil.Listen(t)
+	clock := auth.NewClock()
+	l := testutil.Listen(t)
 	j := &joinable{run: &run{t: t, addr: l.Addr().String()}, clock: clock}
 	var err error
 	j.ca, err = auth.OpenAuthority(t.TempDir(), clock.Now)
 	require.NoError(t, err)
+
 	secure := auth.MustOpen(t, j.ca.Files, clock, &j.log)
 	cfg := coordinator.Config{
 		Queue: true, Listener: l, Out: t.TempDir(), Logger: j.log.Logger(),
@@ -58,6 +60,7 @@ func startJoinable(t *testing.T) *joinable {
 	j.wg.Go(func() { _, _ = coordinator.Run(t.Context(), cfg) })
 	t.Cleanup(j.wg.Wait)
 	j.admin = coordpb.NewTokensClient(j.dial(secure.ForPeer(auth.Replica).ClientCredentials("", false)))
+
 	return j
 }
 
@@ -107,7 +110,8 @@ func wantRejection(t *testing.T, what string, err error, want string) {
 
 func TestTokenLifecycle(t *testing.T) {
 	j := startJoinable(t)
-	token, other := j.create(time.Hour), j.create(1000*time.Hour)
+	token := j.create(time.Hour)
+	other := j.create(1000 * time.Hour)
 	fields := strings.Split(token, ".")
 	id, secret := fields[1], fields[2]
 	member := j.mustJoin(token)
@@ -143,7 +147,8 @@ func TestTokenLifecycle(t *testing.T) {
 func TestRevocationEvictsWorkers(t *testing.T) {
 	j := startJoinable(t)
 	token := j.create(time.Hour)
-	id, member := strings.Split(token, ".")[1], j.mustJoin(token)
+	id := strings.Split(token, ".")[1]
+	member := j.mustJoin(token)
 	_, ended := j.work(member.ForPeer(auth.Replica), "w", j.log.Logger())
 	require.Truef(t, j.log.Await("joined the coordinator"), "the worker did not join: %s", &j.log)
 
@@ -169,12 +174,14 @@ func TestJoinWaitsForCoordinator(t *testing.T) {
 	connect := func(creds credentials.TransportCredentials) (grpc.ClientConnInterface, error) {
 		return client.New(client.Config{Addrs: addrs, Credentials: creds, RetryTimeout: time.Nanosecond})
 	}
+
 	var log testutil.Output
 	cfg := auth.JoinConfig{
 		Addrs: addrs, Connect: connect, Token: token, Logger: slog.New(slog.NewTextHandler(&log, nil)),
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+
 	done := make(chan error, 1)
 	go func() {
 		_, err := auth.Join(ctx, cfg)
@@ -189,7 +196,8 @@ func TestJoinWaitsForCoordinator(t *testing.T) {
 
 // Neither another CA's coordinator nor a worker of the same CA receives a token or a session.
 func TestImpostorCoordinator(t *testing.T) {
-	j, foreign := startJoinable(t), startJoinable(t)
+	j := startJoinable(t)
+	foreign := startJoinable(t)
 	token := j.create(time.Hour)
 	member := j.mustJoin(token)
 	_, err := j.joinAt(foreign.addr, token)
@@ -207,6 +215,7 @@ func TestImpostorCoordinator(t *testing.T) {
 		t.Cleanup(func() { server.Stop(); serving.Wait() })
 		return l.Addr().String()
 	}
+
 	_, err = j.joinAt(serve(foreign.mustJoin(foreign.create(time.Hour)).Transport), token)
 	wantRejection(t, "the pinned CA appended to another chain", err, "unknown authority")
 
@@ -230,6 +239,7 @@ func TestTokenGrantsOnlyWorkerRole(t *testing.T) {
 		DNSNames: []string{"localhost"}, URIs: []*url.URL{{Scheme: certs.RoleScheme, Opaque: "replica"}},
 	}, key)
 	require.NoError(t, err)
+
 	anonymous := j.withoutCertificate()
 	res, err := coordpb.NewTokensClient(anonymous).Join(t.Context(), &coordpb.JoinRequest{Token: token, Csr: csr})
 	require.NoError(t, err)
@@ -261,11 +271,13 @@ func TestJoinsAreRateLimited(t *testing.T) {
 		_, err := coordpb.NewTokensClient(j.withoutCertificate()).Join(ctx, &coordpb.JoinRequest{Token: "guess"})
 		return status.Code(err)
 	}
+
 	for i := range 65 {
 		got := attempt(t.Context())
 		require.Equalf(t, i == 64, got == codes.ResourceExhausted,
 			"attempt %d: got %v, want only the 65th to be limited", i+1, got)
 	}
+
 	j.clock.Advance(time.Second)
 	j.mustJoin(token)
 }

@@ -29,8 +29,10 @@ func TestReloadsCertificates(t *testing.T) {
 	ca := newCA(t, "ca")
 	c := newClock()
 	var log LogBuffer
-	sf, cf := files(t, newLeaf(t, ca, "server-1", start), ca), files(t, newLeaf(t, ca, "client-1", start), ca)
-	server, client := open(t, sf, c, &log), open(t, cf, c, &log)
+	sf := files(t, newLeaf(t, ca, "server-1", start), ca)
+	cf := files(t, newLeaf(t, ca, "client-1", start), ca)
+	server := open(t, sf, c, &log)
+	client := open(t, cf, c, &log)
 	kept := client.Client("127.0.0.1", "test") // An existing configuration must also reload.
 	mustConnect(t, server, client, "server-1", "client-1")
 	assert.NotContains(t, log.String(), "read again", "files that did not change were read again")
@@ -76,11 +78,14 @@ func (v *secretVolume) Replace(t *testing.T, leaf, ca *certs.KeyPair) {
 	must := func(err error) {
 		require.NoError(t, err)
 	}
-	data, next := filepath.Join(v.dir, "..data"), filepath.Join(v.dir, "..data_tmp")
+
+	data := filepath.Join(v.dir, "..data")
+	next := filepath.Join(v.dir, "..data_tmp")
 	before, _ := os.Readlink(data)
 	v.version++
 	folder := fmt.Sprintf("..version_%d", v.version)
 	must(os.Mkdir(filepath.Join(v.dir, folder), 0o755))
+
 	for name, text := range map[string][]byte{
 		certs.SecretCert: leaf.CertPEM, certs.SecretKey: leaf.KeyPEM, certs.SecretCA: ca.CertPEM,
 	} {
@@ -89,6 +94,7 @@ func (v *secretVolume) Replace(t *testing.T, leaf, ca *certs.KeyPair) {
 			must(os.Symlink(filepath.Join("..data", name), filepath.Join(v.dir, name)))
 		}
 	}
+
 	must(os.Symlink(folder, next))
 	must(os.Rename(next, data))
 	if before != "" {
@@ -97,7 +103,8 @@ func (v *secretVolume) Replace(t *testing.T, leaf, ca *certs.KeyPair) {
 }
 
 func TestReloadsSecretVolume(t *testing.T) {
-	before, after := newCA(t, "before"), newCA(t, "after")
+	before := newCA(t, "before")
+	after := newCA(t, "after")
 	var log LogBuffer
 	volume := &secretVolume{dir: t.TempDir()}
 	volume.Replace(t, newLeaf(t, before, "a-1", start), before)
@@ -117,9 +124,10 @@ func TestReplacesExpiredCertificate(t *testing.T) {
 	ca := newCA(t, "ca")
 	c := newClock()
 	var log LogBuffer
-	sf, cf := files(t, newLeaf(t, ca, "server", start.Add(-time.Hour)), ca),
-		files(t, newLeaf(t, ca, "client", start), ca)
-	server, client := open(t, sf, c, &log), open(t, cf, c, &log)
+	sf := files(t, newLeaf(t, ca, "server", start.Add(-time.Hour)), ca)
+	cf := files(t, newLeaf(t, ca, "client", start), ca)
+	server := open(t, sf, c, &log)
+	client := open(t, cf, c, &log)
 	mustConnect(t, server, client, "server", "client")
 	c.advance(23*time.Hour + 30*time.Minute)
 	m, _ := connect(t, server, client)
@@ -130,8 +138,10 @@ func TestReplacesExpiredCertificate(t *testing.T) {
 }
 
 func TestBrokenFilesLeaveTheOldCertificate(t *testing.T) {
-	ca, other := newCA(t, "ca"), newCA(t, "other")
+	ca := newCA(t, "ca")
+	other := newCA(t, "other")
 	clock := newClock()
+
 	var log LogBuffer
 	lastValid := newLeaf(t, ca, "a", start)
 	f := files(t, lastValid, ca)
@@ -158,6 +168,7 @@ func TestBrokenFilesLeaveTheOldCertificate(t *testing.T) {
 		assert.Contains(t, got, c.want)
 		assert.Contains(t, got, "keeping the previous certificate")
 	}
+
 	log.Reset()
 	f.Replace(t, newLeaf(t, ca, "d", start), ca)
 	mustConnect(t, conf, conf, "d", "d")
@@ -170,16 +181,21 @@ func TestBrokenFilesLeaveTheOldCertificate(t *testing.T) {
 }
 
 func TestCARotation(t *testing.T) {
-	before, after := newCA(t, "before"), newCA(t, "after")
+	before := newCA(t, "before")
+	after := newCA(t, "after")
 	c := newClock()
 	var log LogBuffer
-	af, bf := files(t, newLeaf(t, before, "a-1", start), before), files(t, newLeaf(t, before, "b-1", start), before)
-	a, b := open(t, af, c, &log), open(t, bf, c, &log)
+	af := files(t, newLeaf(t, before, "a-1", start), before)
+	bf := files(t, newLeaf(t, before, "b-1", start), before)
+
+	a := open(t, af, c, &log)
+	b := open(t, bf, c, &log)
 	both := func(aName, bName string) {
 		t.Helper()
 		mustConnect(t, a, b, aName, bName)
 		mustConnect(t, b, a, bName, aName)
 	}
+
 	both("a-1", "b-1")
 	// Trust both CAs, rotate each certificate, and then remove the old CA.
 	trust := append(append([]byte{}, before.CertPEM...), after.CertPEM...)
@@ -206,6 +222,7 @@ func TestConcurrentReload(t *testing.T) {
 	ca := newCA(t, "ca")
 	var log LogBuffer
 	f := files(t, newLeaf(t, ca, "a", start), ca)
+
 	conf := open(t, f, newClock(), &log)
 	var wg sync.WaitGroup
 	for range 4 {
@@ -216,6 +233,7 @@ func TestConcurrentReload(t *testing.T) {
 			}
 		})
 	}
+
 	for range 20 {
 		f.Replace(t, newLeaf(t, ca, "a", start), ca)
 	}

@@ -46,6 +46,7 @@ func TestRenewal(t *testing.T) {
 		connect := func(credentials.TransportCredentials) (grpc.ClientConnInterface, error) { return coordinator, nil }
 		m, err := Join(t.Context(), JoinConfig{Addrs: []string{"a:1"}, Token: ca.NewToken(), Connect: connect})
 		require.NoError(t, err)
+
 		ended := make(chan error, 1)
 		go func() { ended <- m.Renew(t.Context()) }()
 		for _, test := range []struct {
@@ -65,6 +66,7 @@ func TestRenewal(t *testing.T) {
 			newKey := pinOf(m.Leaf()) != pinOf(before)
 			assert.Equalf(t, test.renewed, newKey, "after %v with code %v: new key", test.wait, test.code)
 		}
+
 		coordinator.code.Store(uint32(codes.PermissionDenied))
 		assert.ErrorAs(t, <-ended, new(*JoinError), "a rejected renewal does not end with a JoinError")
 	})

@@ -30,11 +30,13 @@ func echo(t *testing.T, l net.Listener) {
 			})
 		}
 	})
+
 	t.Cleanup(func() { l.Close(); wg.Wait() })
 }
 
 func TestStreams(t *testing.T) {
-	ours, theirs := newCA(t, "ours"), newCA(t, "theirs")
+	ours := newCA(t, "ours")
+	theirs := newCA(t, "theirs")
 	var log, clientLog LogBuffer
 	server := open(t, files(t, newLeaf(t, ours, "a", start), ours), newClock(), &log)
 	client := open(t, files(t, newLeaf(t, ours, "b", start), ours), newClock(), &clientLog)
@@ -74,6 +76,7 @@ func TestStreams(t *testing.T) {
 	client.dialer.Lookup = func(context.Context, string) ([]string, error) {
 		return []string{"::1", "127.0.0.1"}, nil
 	}
+
 	_, port, _ := net.SplitHostPort(addr)
 	if conn, err := client.Dial(t.Context(), "a:"+port, "dpt-test"); err != nil {
 		t.Errorf("a name of two addresses: %v", err)
@@ -128,18 +131,22 @@ func TestRaftTransport(t *testing.T) {
 				return conf.Dial(t.Context(), string(a), "dpt-raft")
 			}}
 	}
+
 	transport := func() *raft.NetworkTransport {
 		n := raft.NewNetworkTransport(layer(), 2, time.Minute, io.Discard)
 		t.Cleanup(func() { n.Close() })
 		return n
 	}
-	a, b := transport(), transport()
+
+	a := transport()
+	b := transport()
 	answered := make(chan struct{})
 	go func() {
 		defer close(answered)
 		rpc := <-b.Consumer()
 		rpc.Respond(&raft.RequestVoteResponse{Term: rpc.Command.(*raft.RequestVoteRequest).Term, Granted: true}, nil)
 	}()
+
 	var resp raft.RequestVoteResponse
 	require.NoError(t, a.RequestVote("b", b.LocalAddr(), &raft.RequestVoteRequest{Term: 7}, &resp), "vote")
 	assert.Equal(t, uint64(7), resp.Term, "vote")

@@ -111,24 +111,32 @@ func connect(t testing.TB, server, client *Transport) (m handshakeResult, refuse
 			return
 		}
 		defer raw.Close()
+
 		conn, info, err := server.ServerCredentials("workers").ServerHandshake(raw)
-		if m.server = err; err != nil {
+		m.server = err
+		if err != nil {
 			return
 		}
 		defer conn.Close()
+
 		m.serverSaw = peerOf(info)
-		if _, m.server = conn.Write([]byte(settingsFrame)); m.server == nil {
+		_, m.server = conn.Write([]byte(settingsFrame))
+		if m.server == nil {
 			_, m.server = conn.Read(make([]byte, 1))
 		}
 	}()
+
 	raw, err := net.Dial("tcp", l.Addr().String())
 	require.NoError(t, err)
 	defer raw.Close()
+
 	creds := client.ClientCredentials("the coordinator", true)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+
 	conn, info, err := creds.ClientHandshake(ctx, l.Addr().String(), raw)
-	if m.client = err; err == nil {
+	m.client = err
+	if err == nil {
 		m.clientSaw = peerOf(info)
 		_, m.client = conn.Write([]byte("PRI * HTTP/2.0\r\n"))
 		got := make([]byte, len(settingsFrame))
@@ -137,6 +145,7 @@ func connect(t testing.TB, server, client *Transport) (m handshakeResult, refuse
 		}
 		conn.Close()
 	}
+
 	<-done
 	return m, creds.Refusal(l.Addr().String())
 }

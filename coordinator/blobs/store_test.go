@@ -31,6 +31,7 @@ func put(s *Store, b ids.Blob, data []byte) error {
 	if err != nil {
 		return err
 	}
+
 	for len(data) > 0 {
 		n := min(len(data), 3)
 		if _, err := w.Write(data[:n]); err != nil {
@@ -38,6 +39,7 @@ func put(s *Store, b ids.Blob, data []byte) error {
 		}
 		data = data[n:]
 	}
+
 	return w.Commit()
 }
 
@@ -83,6 +85,7 @@ func TestPersistence(t *testing.T) {
 			assert.Equal(t, data, got)
 		}
 	}
+
 	_, err := get(s, ids.Sum([]byte("other")))
 	assert.ErrorIs(t, err, ErrMissing, "a blob that the store does not have")
 
@@ -111,6 +114,7 @@ func TestWrongBytesLeaveNothing(t *testing.T) {
 	require.NoError(t, put(s, blobOf(old), old))
 	data := []byte("what was announced")
 	b := blobOf(data)
+
 	for _, c := range []struct {
 		name string
 		data []byte
@@ -129,6 +133,7 @@ func TestWrongBytesLeaveNothing(t *testing.T) {
 		assert.False(t, s.Has(b.Digest), c.name)
 		assert.Len(t, files(t, dir), 1, c.name)
 	}
+
 	got, err := get(s, ids.Sum(old))
 	require.NoError(t, err)
 	assert.Equal(t, old, got)
@@ -168,8 +173,10 @@ func TestFullDisk(t *testing.T) {
 	disk := &full{directory: directory{path: dir}, room: 1 << 20}
 	s, err := OpenOn(disk, dir, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
-	old, data := []byte("the old one"), []byte("the new one")
+	old := []byte("the old one")
+	data := []byte("the new one")
 	require.NoError(t, put(s, blobOf(old), old))
+
 	disk.room = 5
 	err = put(s, blobOf(data), data)
 	require.ErrorIs(t, err, syscall.ENOSPC, "the bytes written and why")
@@ -179,7 +186,8 @@ func TestFullDisk(t *testing.T) {
 	assert.True(t, s.Has(ids.Sum(old)))
 	assert.Len(t, files(t, dir), 1)
 
-	disk.room, disk.syncErr = 1<<20, syscall.EIO
+	disk.room = 1 << 20
+	disk.syncErr = syscall.EIO
 	err = put(s, blobOf(data), data)
 	assert.ErrorIs(t, err, syscall.EIO, "a blob that could not be made durable")
 	assert.False(t, s.Has(ids.Sum(data)), "a blob that could not be made durable")
@@ -192,8 +200,10 @@ func TestFullDisk(t *testing.T) {
 
 // Reads detect corruption, and reopening the store sets the corrupt blob aside.
 func TestCorruption(t *testing.T) {
-	good, bad := []byte("good"), []byte("to be corrupt")
-	flipped, torn := bytes.Replace(bad, []byte("p"), []byte("n"), 1), bad[:5]
+	good := []byte("good")
+	bad := []byte("to be corrupt")
+	flipped := bytes.Replace(bad, []byte("p"), []byte("n"), 1)
+	torn := bad[:5]
 	for _, c := range []struct {
 		name   string
 		data   []byte // This replaces the content of the bad blob.
@@ -209,11 +219,13 @@ func TestCorruption(t *testing.T) {
 			for _, data := range [][]byte{good, bad} {
 				require.NoError(t, put(s, blobOf(data), data))
 			}
+
 			d := ids.Sum(bad)
 			partial := d.String() + ".3.tmp"
 			for name, data := range map[string][]byte{d.String(): c.data, partial: {'x'}, "stray": {'x'}} {
 				require.NoError(t, os.WriteFile(filepath.Join(dir, name), data, 0o644))
 			}
+
 			_, err := get(s, d)
 			require.ErrorIs(t, err, ErrCorrupt)
 			require.ErrorContains(t, err, c.read)

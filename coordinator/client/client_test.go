@@ -27,11 +27,13 @@ func TestResolvesNames(t *testing.T) {
 		}
 		return []string{"::1", "127.0.0.1"}, nil
 	}
+
 	ask := func(host string, retry time.Duration) (*coordpb.ReplicaList, error) {
 		c := newClient(t, Config{Addrs: []string{host + ":" + port}, Lookup: lookup, RetryTimeout: retry})
 		replica := &coordpb.Replica{Id: "a", Addr: raft}
 		return coordpb.NewReplicasClient(c).Add(t.Context(), &coordpb.AddReplica{Replica: replica})
 	}
+
 	list, err := ask("trainer.test", RetryForever)
 	require.NoError(t, err)
 	assert.Len(t, list.Replicas, 1)
@@ -53,6 +55,7 @@ func TestRelaysThroughFollower(t *testing.T) {
 			return dial.Dialer{}.Dial(ctx, addr)
 		}
 	})
+
 	c := newClient(t, Config{Addrs: []string{leader}, RetryTimeout: RetryForever})
 	add := &coordpb.AddReplica{Replica: &coordpb.Replica{Id: "b", Addr: raft}}
 	_, err := coordpb.NewReplicasClient(c).Add(t.Context(), add)

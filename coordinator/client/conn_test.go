@@ -22,13 +22,16 @@ func TestLingering(t *testing.T) {
 			return
 		}
 		defer c.Close()
+
 		if _, err := c.Write([]byte("ab")); err != nil {
 			ended <- err
 			return
 		}
+
 		_, err = c.Read(make([]byte, 1))
 		ended <- err
 	}()
+
 	c, err := lingering(dial.Dialer{}.Dial)(t.Context(), l.Addr().String())
 	require.NoError(t, err)
 	_, err = io.ReadFull(c, make([]byte, 1))

@@ -29,10 +29,13 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	var running sync.WaitGroup
 	defer running.Wait()
+
 	ctx, stop := context.WithCancelCause(context.Background())
 	defer stop(nil)
+
 	running.Go(func() {
 		_, err := local.Train(ctx, local.Config{Config: coordinator.Config{Queue: true, Listener: listener, Out: dir}})
 		stop(err)
@@ -42,12 +45,17 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	settings := job.DefaultSettings()
 	settings.BatchSize = 2
-	settings.Task, settings.PromptLength, settings.Steps, settings.EvalEvery = "cb", 4, 2, -1
+	settings.Task = "cb"
+	settings.PromptLength = 4
+	settings.Steps = 2
+	settings.EvalEvery = -1
 	if _, err := c.Submit(ctx, "cb-1", settings); err != nil {
 		log.Fatal(err)
 	}
+
 	j, err := c.Watch(ctx, &coordpb.WatchJob{Job: "cb-1"}, nil)
 	if err != nil {
 		log.Fatal(err)

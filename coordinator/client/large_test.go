@@ -23,6 +23,7 @@ func TestLargeRequest(t *testing.T) {
 	for i := range names {
 		names[i] = fmt.Sprintf("%0100d", i)
 	}
+
 	last := names[len(names)-1]
 	_, err = c.Submit(t.Context(), last, job.DefaultSettings())
 	require.NoError(t, err)

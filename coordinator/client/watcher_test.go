@@ -48,7 +48,8 @@ func (c *brokenStreams) Watch(
 ) (grpc.ServerStreamingClient[coordpb.JobUpdate], error) {
 	c.cursors = append(c.cursors, m.AfterStep)
 	s := &brokenStream{rest: c.streams[0], end: errors.New("the leader is gone")}
-	if c.streams = c.streams[1:]; len(c.streams) == 0 {
+	c.streams = c.streams[1:]
+	if len(c.streams) == 0 {
 		s.end = io.EOF
 	}
 	return s, nil
@@ -56,10 +57,12 @@ func (c *brokenStreams) Watch(
 
 // Steps and evaluations are not duplicated after a leader change.
 func TestWatcherResumes(t *testing.T) {
-	first, ticker := running(), running()
+	first := running()
+	ticker := running()
 	ticker.Steps = []*coordpb.JobStep{{Step: 123_457}}
 	ticker.Evaluations = append(ticker.Evaluations, &coordpb.JobEvaluation{Step: 123_457})
 	jobs := &brokenStreams{streams: [][]*coordpb.JobUpdate{{first}, {ticker}}}
+
 	var steps, evaluations []int64
 	w := &Watcher{OnUpdate: func(u *coordpb.JobUpdate) {
 		for _, s := range u.Steps {

@@ -24,6 +24,7 @@ func TestBlobs(t *testing.T) {
 			t.Errorf("at step %d a replica keeps %v after a snapshot, want %v", m.Step(), got, want)
 		}
 	}
+
 	mustKeep()
 	mustApply(t, m, queued("x"), withBlob(started("x", 4)))
 	require.Nil(t, m.State())
@@ -74,11 +75,14 @@ func TestBlobRejections(t *testing.T) {
 	editOffer := func(e *fsmpb.Entry, change func(*fsmpb.StateOffered)) *fsmpb.Entry {
 		return edit(e, (*fsmpb.Entry).GetStateOffered, change)
 	}
+
 	editStep := func(e *fsmpb.Entry, change func(*fsmpb.StepCommitted)) *fsmpb.Entry {
 		return edit(e, (*fsmpb.Entry).GetStepCommitted, change)
 	}
+
 	running := []*fsmpb.Entry{queued("job"), withBlob(job(3, 2)), generation(1, 0, "a"), withBlob(step(1, 1))}
-	offered, failed := append(running[:4:4], offer(1, 2)), append(running[:4:4], failure(2, "why"))
+	offered := append(running[:4:4], offer(1, 2))
+	failed := append(running[:4:4], failure(2, "why"))
 	for _, c := range []struct {
 		name   string
 		before []*fsmpb.Entry
@@ -119,6 +123,7 @@ func TestRestoreRefusesBlobs(t *testing.T) {
 	m := New()
 	mustApply(t, m, queued("job"), withBlob(job(4, 2)), generation(1, 0, "a"), evaluation(0, 1),
 		withBlob(step(1, 1)), offer(1, 2))
+
 	for _, c := range []struct {
 		want   string // A substring of the expected error.
 		change func(*fsmpb.Snapshot)

@@ -48,9 +48,11 @@ func TestEarlyStop(t *testing.T) {
 		assert.Empty(t, n.StoppedEarly())
 		assert.False(t, n.Over(), "want exhausted patience in a running job")
 	}
+
 	mustReject(t, m, "a step when the patience is exhausted", step(1, 5), "step 5 after 2 evaluations in a row")
 	mustReject(t, m, "an end as if all steps were done", finish(), "finish at step 4 of 10")
 	mustApply(t, m, generation(2, 4, "v"), finishEarly())
+
 	for _, n := range []*Machine{m, restored(t, m)} {
 		assert.True(t, n.Finished())
 		assert.Equal(t, Finished, n.Status())
@@ -60,6 +62,7 @@ func TestEarlyStop(t *testing.T) {
 		want := "stopped early at step 4 of 10: 2 evaluations in a row without an improvement"
 		assert.Equal(t, want, n.StoppedEarly(), "ended because")
 	}
+
 	mustReject(t, m, "a second end", finishEarly(), "finished")
 }
 
@@ -85,9 +88,11 @@ func TestExtendAfterEarlyStop(t *testing.T) {
 	m := New()
 	mustApply(t, m, queued("job"), impatient(9, 1), generation(1, 0, "w"),
 		evaluation(0, 2), step(1, 1), evaluation(1, 1), finishEarly())
-	resume, start := &fsmpb.JobResumed{JobId: m.JobID(), Request: []byte("{}")}, impatient(20, 1)
+	resume := &fsmpb.JobResumed{JobId: m.JobID(), Request: []byte("{}")}
+	start := impatient(20, 1)
 	start.GetJobStarted().JobId = ResumedID(m.JobID())
 	mustApply(t, m, &fsmpb.Entry{Body: &fsmpb.Entry_JobResumed{JobResumed: resume}})
+
 	for _, n := range []*Machine{m, restored(t, m)} {
 		mustApply(t, n, start, generation(2, 1, "w"), step(2, 2), evaluation(2, 1))
 		assert.True(t, n.Exhausted())
@@ -102,6 +107,7 @@ func TestEarlyStopInAQueue(t *testing.T) {
 		queued("a"), queued("b"),
 		first, generation(1, 0, "w"), evaluation(0, 2), step(1, 1), evaluation(1, 1), finishEarly(),
 		started("b", 1))
+
 	for _, n := range []*Machine{m, restored(t, m)} {
 		assert.Zero(t, n.patience(), "job b has job a's patience")
 		assert.False(t, n.Exhausted(), "job b has job a's patience")

@@ -80,7 +80,8 @@ func offer(g uint64, t int64) *fsmpb.Entry {
 }
 
 func step(g uint64, t int64) *fsmpb.Entry {
-	state, batch := ids.Sum(stateAfter(t)), ids.Sum(fmt.Appendf(nil, "batch %d", t))
+	state := ids.Sum(stateAfter(t))
+	batch := ids.Sum(fmt.Appendf(nil, "batch %d", t))
 	return &fsmpb.Entry{Body: &fsmpb.Entry_StepCommitted{StepCommitted: &fsmpb.StepCommitted{
 		Generation:  g,
 		Step:        t,
@@ -107,9 +108,11 @@ func steps(last *fsmpb.Entry, earlier ...*fsmpb.Entry) *fsmpb.Entry {
 func withBlob(e *fsmpb.Entry) *fsmpb.Entry {
 	switch b := e.Body.(type) {
 	case *fsmpb.Entry_JobStarted:
-		b.JobStarted.StateSize, b.JobStarted.State = int64(len(b.JobStarted.State)), nil
+		b.JobStarted.StateSize = int64(len(b.JobStarted.State))
+		b.JobStarted.State = nil
 	case *fsmpb.Entry_StepCommitted:
-		b.StepCommitted.StateSize, b.StepCommitted.State = int64(len(b.StepCommitted.State)), nil
+		b.StepCommitted.StateSize = int64(len(b.StepCommitted.State))
+		b.StepCommitted.State = nil
 	}
 	return e
 }

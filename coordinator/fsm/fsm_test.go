@@ -59,12 +59,15 @@ func TestRejectionsChangeNothing(t *testing.T) {
 	editJob := func(e *fsmpb.Entry, change func(*fsmpb.JobStarted)) *fsmpb.Entry {
 		return edit(e, (*fsmpb.Entry).GetJobStarted, change)
 	}
+
 	editStep := func(e *fsmpb.Entry, change func(*fsmpb.StepCommitted)) *fsmpb.Entry {
 		return edit(e, (*fsmpb.Entry).GetStepCommitted, change)
 	}
+
 	withNumerics := func(e *fsmpb.Entry, numerics string) *fsmpb.Entry {
 		return edit(e, (*fsmpb.Entry).GetGenerationStarted, func(g *fsmpb.GenerationStarted) { g.Numerics = numerics })
 	}
+
 	running := []*fsmpb.Entry{queued("job"), job(3, 2), generation(1, 0, "a", "b"), step(1, 1)}
 	otherNumerics := append(running[:3:3], withNumerics(generation(2, 0, "a"), "x/f32"))
 	evaluated := append(running[:4:4], evaluation(1, 1))
@@ -133,6 +136,7 @@ func TestUnreadableEntriesAreNotRejected(t *testing.T) {
 	flipped[len(flipped)/2] ^= 4
 	newer := step(1, 2)
 	newer.GetStepCommitted().ProtoReflect().SetUnknown([]byte{0xf8, 0x07, 1}) // field 127, varint 1
+
 	for _, c := range []struct {
 		name string
 		data []byte
@@ -160,7 +164,8 @@ func TestUnreadableEntriesAreNotRejected(t *testing.T) {
 }
 
 func TestBatchedStepsMatchSingleSteps(t *testing.T) {
-	one, three := New(), New()
+	one := New()
+	three := New()
 	mustApply(t, one, queued("job"), job(4, 2), generation(1, 0, "a"), step(1, 1), step(1, 2), step(1, 3))
 	mustApply(t, three, queued("job"), job(4, 2), generation(1, 0, "a"), steps(step(1, 3), step(1, 1), step(1, 2)))
 	assert.Equal(t, snapshot(t, three), snapshot(t, one),
@@ -173,7 +178,9 @@ func TestReplicasAreRemembered(t *testing.T) {
 		coordinatorJoined("b", "h:1"),
 		queued("job"), job(1, 1), generation(1, 0, "a"), step(1, 1), finish(),
 		coordinatorJoined("b", "h:2"), coordinatorJoined("a", "h:3"))
-	a, b, c := m.WorkerAddr("a"), m.WorkerAddr("b"), m.WorkerAddr("c")
+	a := m.WorkerAddr("a")
+	b := m.WorkerAddr("b")
+	c := m.WorkerAddr("c")
 	assert.Equal(t, "h:3", a, "h:2 and none")
 	assert.Equal(t, "h:2", b, "h:2 and none")
 	assert.Empty(t, c, "h:2 and none")
@@ -199,6 +206,7 @@ func TestRecentIsBoundedAndRestored(t *testing.T) {
 	for s := int64(1); s <= total; s++ {
 		mustApply(t, m, step(1, s))
 	}
+
 	for _, n := range []*Machine{m, restored(t, m)} {
 		list := n.Recent()
 		require.Len(t, list, recentSteps)
@@ -233,7 +241,8 @@ func TestRestoreRefuses(t *testing.T) {
 }
 
 func TestHistoryTellsBatchesApart(t *testing.T) {
-	a, b := New(), New()
+	a := New()
+	b := New()
 	otherBatch := edit(step(1, 1), (*fsmpb.Entry).GetStepCommitted, func(s *fsmpb.StepCommitted) {
 		s.BatchDigest[0] ^= 1
 	})
@@ -303,11 +312,14 @@ func FuzzRestore(f *testing.F) {
 		_, err = m.Apply(data)
 		require.NoError(f, err)
 	}
+
 	good, err := m.Snapshot()
 	require.NoError(f, err)
 	f.Add(good[sealSize:])
+
 	f.Fuzz(func(t *testing.T, data []byte) {
-		a, b := New(), New()
+		a := New()
+		b := New()
 		if a.Restore(seal(data)) != nil {
 			return
 		}

@@ -66,6 +66,7 @@ func TestQueue(t *testing.T) {
 	mustReject(t, m, "a step of a cancelled job", step(2, 1), "the job is cancelled")
 	mustReject(t, m, "why a job that has run cannot start", cancelled("b", "no such file"), "no such job")
 	mustApply(t, m, cancelled("d", "no such file"), started("e", 1))
+
 	for _, n := range []*Machine{m, restored(t, m)} {
 		assert.Equal(t, ids.Generation(2), n.FirstGeneration(), "job e's generations begin after")
 
@@ -98,6 +99,7 @@ func TestArchiveRetention(t *testing.T) {
 		timed.GetStepCommitted().Seconds = 2
 		mustApply(t, m, queued(name), started(name, 1), generation(uint64(i+1), 0, "w"), timed, finish())
 	}
+
 	for _, n := range []*Machine{m, restored(t, m)} {
 		require.Len(t, n.Ended(), jobs)
 
@@ -111,8 +113,10 @@ func TestArchiveRetention(t *testing.T) {
 
 func TestBaselinesOutliveTheJob(t *testing.T) {
 	want := Baselines{Majority: []byte(`{"accuracy":40}`), Untuned: []byte(`{"accuracy":50}`)}
-	start, untuned := started("a", 1), evaluation(0, 50)
-	start.GetJobStarted().Majority, untuned.GetEvaluationCommitted().Untuned = want.Majority, true
+	start := started("a", 1)
+	untuned := evaluation(0, 50)
+	start.GetJobStarted().Majority = want.Majority
+	untuned.GetEvaluationCommitted().Untuned = true
 	m := New()
 	mustApply(t, m, queued("a"), start, generation(1, 0, "w"), untuned)
 	got := restored(t, m).Baselines()
@@ -176,18 +180,21 @@ func TestStartAfterUsersCall(t *testing.T) {
 
 func TestLargeSettingsShareABudget(t *testing.T) {
 	const fit = largeBudget / maxRequest
-	m, request := New(), make([]byte, maxRequest)
+	m := New()
+	request := make([]byte, maxRequest)
 	large := func(i int) *fsmpb.Entry {
 		e := queued(fmt.Sprint(i))
 		e.GetJobQueued().Request = request
 		return e
 	}
+
 	apply := func(e *fsmpb.Entry) error { // This skips mustApply's snapshots of the whole state.
 		if q := e.GetJobQueued(); q != nil {
 			return enqueueJob(m, q)
 		}
 		return cancelJob(m, e.GetJobCancelled())
 	}
+
 	err := errors.Join(apply(queued("small")), apply(cancelled("small", "")))
 	for i := range fit {
 		err = errors.Join(err, apply(large(i)))

@@ -35,11 +35,13 @@ func (s Settings) linearHead(tasks []dataset.Task) bool {
 	case s.Head != HeadAuto || !s.AllowsHead() || len(tasks) > 1 || task.Config().Rules != "" || task.Embedded():
 		return false
 	}
+
 	// Mean pooling captures the relation between two texts poorly, whereas label words can use what
 	// the decoder learned about entailment and paraphrases.
 	labels := task.Labels(dataset.Template(s.Template))
 	fields, _ := task.Fields(dataset.Template(s.Template)) // Loading the data reports a bad template.
 	notWord := func(label string) bool { return !labelWords.MatchString(label) }
+
 	return len(labels) > 0 && (len(fields) < 2 || len(labels) > fewLabels || slices.ContainsFunc(labels, notWord))
 }
 
@@ -59,6 +61,7 @@ func (s Settings) validateHead() error {
 		return cmp.Or(s.ValidateHead(false), setting.Require(!slices.ContainsFunc(tasks, dataset.Task.MultiLabel),
 			"head", HeadLM, "linear for a multi-label task"))
 	}
+
 	return cmp.Or(
 		s.ValidateHead(true),
 		setting.Require(len(tasks) == 1,
@@ -82,14 +85,17 @@ func (t *training) classCounts() *adapter.Classes {
 	if !t.linearHead {
 		return nil
 	}
+
 	task := t.parts[0].Task
 	c := &adapter.Classes{Examples: t.size(), MultiLabel: task.MultiLabel()}
 	c.Counts = make([]int, len(task.LabelNames()))
+
 	for i := range t.size() {
 		e, o := t.example(i)
 		for _, class := range o.Target(e).IDs {
 			c.Counts[class]++
 		}
 	}
+
 	return c
 }

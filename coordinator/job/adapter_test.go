@@ -14,13 +14,28 @@ import (
 
 func TestInvalidAdapterSettings(t *testing.T) {
 	for want, edit := range map[string]func(*job.Settings){
-		"lm with method ft":     func(s *job.Settings) { s.Head, s.Method = job.HeadLinear, adapter.MethodFull },
-		"lm for several tasks":  func(s *job.Settings) { s.Head, s.Task = job.HeadLinear, "cb,rte" },
-		"generates text":        func(s *job.Settings) { s.Method, s.Task = adapter.MethodHead, "record" },
-		"trains nothing else":   func(s *job.Settings) { s.Method, s.Head = adapter.MethodHead, job.HeadLM },
+		"lm with method ft": func(s *job.Settings) {
+			s.Head = job.HeadLinear
+			s.Method = adapter.MethodFull
+		},
+		"lm for several tasks": func(s *job.Settings) {
+			s.Head = job.HeadLinear
+			s.Task = "cb,rte"
+		},
+		"generates text": func(s *job.Settings) {
+			s.Method = adapter.MethodHead
+			s.Task = "record"
+		},
+		"trains nothing else": func(s *job.Settings) {
+			s.Method = adapter.MethodHead
+			s.Head = job.HeadLM
+		},
 		"without a linear head": func(s *job.Settings) { s.ClassWeights = "balanced" },
 		"the method is lora":    func(s *job.Settings) { s.LoRARank = 4 },
-		`module "q_proj"`:       func(s *job.Settings) { s.Method, s.LoRATargets = adapter.MethodLoRA, "q_proj" },
+		`module "q_proj"`: func(s *job.Settings) {
+			s.Method = adapter.MethodLoRA
+			s.LoRATargets = "q_proj"
+		},
 	} {
 		s := job.DefaultSettings()
 		edit(&s)
@@ -31,7 +46,10 @@ func TestInvalidAdapterSettings(t *testing.T) {
 
 func TestHeadIsFittedOnDistinctExamplesWithBalancedWeights(t *testing.T) {
 	s := job.DefaultSettings()
-	s.Task, s.Shots, s.Head, s.ClassWeights = "cb", 50, job.HeadLinear, "balanced"
+	s.Task = "cb"
+	s.Shots = 50
+	s.Head = job.HeadLinear
+	s.ClassWeights = "balanced"
 	j, err := job.Load(s, slog.Default())
 	require.NoError(t, err)
 	ids := slices.Compact(slices.Sorted(slices.Values(j.Plan(1).IDs)))

@@ -18,7 +18,8 @@ func (t *training) totalSteps(s Settings, stepsPerEpoch int64) int64 {
 // tokensPerStep estimates the prompt, source and target tokens of a batch from an evenly spaced
 // sample of the examples.
 func (t *training) tokensPerStep(s Settings) int64 {
-	tokens, n := 0, min(256, t.size())
+	tokens := 0
+	n := min(256, t.size())
 	for i := range n {
 		e, o := t.example(i * t.size() / n)
 		tokens += s.VirtualTokens() + len(o.Source(e).IDs)

@@ -99,13 +99,17 @@ func (c *Cache) Load(ctx context.Context, id, name string, request []byte) (_ *H
 	l := c.acquire(ctx, id, request, spec)
 	timeout := time.NewTimer(loadTimeout)
 	defer timeout.Stop()
+
 	select {
 	case <-l.done:
-		if err = l.err; err == nil && spec != nil && !injected.Enabled(injected.SkipFileComparison) {
-			if err = CheckResume(spec, l.job.Spec); err != nil {
+		err = l.err
+		if err == nil && spec != nil && !injected.Enabled(injected.SkipFileComparison) {
+			err = CheckResume(spec, l.job.Spec)
+			if err != nil {
 				c.evict(l) // The next attempt reads the files again.
 			}
 		}
+
 		if err == nil {
 			context.AfterFunc(ctx, func() { c.release(id, l) })
 			return l.job, nil
@@ -119,6 +123,7 @@ func (c *Cache) Load(ctx context.Context, id, name string, request []byte) (_ *H
 	case <-ctx.Done():
 		err = context.Cause(ctx)
 	}
+
 	c.release(id, l)
 	return nil, fmt.Errorf("job %s: %w", name, err)
 }
@@ -127,6 +132,7 @@ func (c *Cache) Load(ctx context.Context, id, name string, request []byte) (_ *H
 func (c *Cache) acquire(ctx context.Context, id string, request, spec []byte) *load {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	l := c.loads[id]
 	if c.latest != nil && c.latest.job.ID == id {
 		l = c.latest
@@ -139,6 +145,7 @@ func (c *Cache) acquire(ctx context.Context, id string, request, spec []byte) *l
 		c.loads[id] = l
 		go c.run(life, l, id, request, spec)
 	}
+
 	l.users++
 	return l
 }
@@ -147,7 +154,9 @@ func (c *Cache) acquire(ctx context.Context, id string, request, spec []byte) *l
 func (c *Cache) release(id string, l *load) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if l.users--; l.users > 0 {
+
+	l.users--
+	if l.users > 0 {
 		return
 	}
 	if c.loads[id] == l {
@@ -175,7 +184,8 @@ func (c *Cache) run(life context.Context, l *load, id string, request, spec []by
 	if c.loads[id] == l {
 		delete(c.loads, id)
 		if l.err == nil {
-			l.job.ID, c.latest = id, l
+			c.latest = l
+			l.job.ID = id
 		}
 	}
 	close(l.done)
@@ -190,22 +200,27 @@ func (c *Cache) read(ctx context.Context, request, spec []byte) (*Handle, error)
 	if err := s.CheckRoots(c.Roots); err != nil {
 		return nil, err
 	}
+
 	isHubModel := hub.IsName(s.Model)
 	if c.FindModel != nil {
-		if s.Model, err = c.FindModel(ctx, PinModel(s.Model, spec)); err != nil {
+		s.Model, err = c.FindModel(ctx, PinModel(s.Model, spec))
+		if err != nil {
 			if _, refused := errors.AsType[*hub.RefusedError](err); refused {
 				return nil, err
 			}
 			return nil, UnavailableError{err}
 		}
 	}
+
 	roots := c.Roots
 	if _, cached := hub.Origin(s.Model); cached && isHubModel && roots != nil {
 		// The files of a snapshot are links to the blobs of its repository.
 		roots = append(slices.Clip(roots), filepath.Dir(filepath.Dir(s.Model)))
 	}
+
 	if hub.IsDataURL(s.Data) {
-		if s.Data, err = hub.LocateData(ctx, s.Data, s.TaskNames(), c.Logger, nil); err != nil {
+		s.Data, err = hub.LocateData(ctx, s.Data, s.TaskNames(), c.Logger, nil)
+		if err != nil {
 			if _, refused := errors.AsType[*hub.RefusedError](err); refused {
 				return nil, err
 			}
@@ -217,9 +232,11 @@ func (c *Cache) read(ctx context.Context, request, spec []byte) (*Handle, error)
 	} else if c.FindData != nil {
 		s.Data = c.FindData(s.Data)
 	}
+
 	if c.StartProcess != nil {
 		return startProcess(ctx, c.StartProcess, LoadCall{mustMarshal(s), roots}, c.Logger)
 	}
+
 	j, err := loadFiles(roots, s, c.Logger)
 	if err != nil {
 		return nil, err
@@ -235,10 +252,13 @@ func loadFiles(roots fsutil.Roots, s Settings, logger *slog.Logger) (j *Job, err
 			logger.Error("panic while loading a job", "reason", p, "stack", string(debug.Stack()))
 		}
 	}()
+
 	// The job passed CheckFiles when it was submitted, so a failure means that files have vanished.
 	missing := s.CheckFiles(roots) != nil
-	if j, err = loadIn(roots, s, logger); err != nil && missing {
+	j, err = loadIn(roots, s, logger)
+	if err != nil && missing {
 		return nil, UnavailableError{err}
 	}
+
 	return j, err
 }

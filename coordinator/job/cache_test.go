@@ -30,6 +30,7 @@ func TestCacheLoadsAJobOnce(t *testing.T) {
 	if j := c.Loaded(); j != nil {
 		t.Fatalf("job %s was loaded before any request", j.ID)
 	}
+
 	load := func(id string, request []byte) *job.Handle {
 		t.Helper()
 		j, err := c.Load(t.Context(), id, "name", request)
@@ -39,6 +40,7 @@ func TestCacheLoadsAJobOnce(t *testing.T) {
 
 		return j
 	}
+
 	r := request(t, func(s *job.Settings) { s.Seed = 7 })
 	first := load("a", r)
 	assert.Equal(t, uint64(7), first.Spec.Seed)
@@ -61,6 +63,7 @@ func TestCacheErrorNamesTheJob(t *testing.T) {
 		assert.Truef(t, strings.HasPrefix(err.Error(), want), "error %v, want one that starts with %q", err, want)
 		assert.Samef(t, held, c.Loaded(), "%q evicted the previous job", want)
 	}
+
 	// A failed load is retried.
 	_, err = c.Load(t.Context(), "b", "repaired", request(t, func(*job.Settings) {}))
 	assert.NoError(t, err)

@@ -21,6 +21,7 @@ func (s Settings) CheckFiles(roots fsutil.Roots) error {
 			return err
 		}
 	}
+
 	for name, path := range map[string]string{
 		"tokenizer": s.Tokenizer, "validation data": s.ValData, "initial adapter": s.Init,
 	} {
@@ -30,6 +31,7 @@ func (s Settings) CheckFiles(roots fsutil.Roots) error {
 			}
 		}
 	}
+
 	tasks, err := ParseTasks(s.Task, s.TaskConfigs...)
 	if err != nil || hub.IsDataURL(s.Data) {
 		return err
@@ -37,10 +39,12 @@ func (s Settings) CheckFiles(roots fsutil.Roots) error {
 	if strings.EqualFold(filepath.Ext(s.Data), ".zip") {
 		return wantFile(roots, "data", s.Data, "")
 	}
+
 	data, err := dataset.OpenDirIn(roots, s.Data)
 	if err != nil {
 		return err
 	}
+
 	for _, task := range tasks {
 		if dataset.HasArchive(data, task) {
 			continue
@@ -54,6 +58,7 @@ func (s Settings) CheckFiles(roots fsutil.Roots) error {
 				s.Data, task.Name(), task.Dir())
 		}
 	}
+
 	return nil
 }
 
@@ -69,6 +74,7 @@ func wantFile(roots fsutil.Roots, what, path, file string) error {
 	case !info.IsDir():
 		return fmt.Errorf("%s %s is a file, want a directory with %s", what, path, file)
 	}
+
 	if _, err := roots.Stat(filepath.Join(path, file)); err != nil {
 		return fmt.Errorf("%s %s: %s: %w", what, path, file, fsutil.StripPath(err))
 	}

@@ -24,14 +24,20 @@ func TestCustomTask(t *testing.T) {
 		for i := 0; i < len(files); i += 2 {
 			require.NoError(t, os.WriteFile(filepath.Join(dir, files[i]), []byte(files[i+1]), 0o600))
 		}
+
 		return jobtest.TryLoad(func(s *job.Settings) {
-			s.Task, s.Data, s.TaskConfigs, s.BatchSize, s.MicroBatch = "own", dir, []dataset.TaskConfig{d}, 2, 1
+			s.Task = "own"
+			s.Data = dir
+			s.TaskConfigs = []dataset.TaskConfig{d}
+			s.BatchSize = 2
+			s.MicroBatch = 1
 			request, err := s.Request()
 			require.NoError(t, err)
 			*s, err = job.ParseRequest(request)
 			require.NoError(t, err)
 		})
 	}
+
 	csv, err := load(`"a", "b"`, "train.csv", "text,is\nx,a\ny,b\n", "val.csv", "text,is\nz,a\n")
 	require.NoError(t, err)
 	lines, err := load(`"a", "b"`, "train.jsonl", `{"text":"x","is":0}`+"\n"+`{"text":"y","is":1}`+"\n",

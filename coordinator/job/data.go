@@ -55,6 +55,7 @@ func ParseTasks(list string, configs ...dataset.TaskConfig) ([]dataset.Task, err
 		}
 		out = append(out, task)
 	}
+
 	return out, nil
 }
 
@@ -99,19 +100,27 @@ func (j *Job) loadData(s *Settings, logger *slog.Logger) (*training, error) {
 		if err := j.checkConversations(task, train.Len(), train.At); err != nil {
 			return nil, err
 		}
-		if train.Describe(logger); task.Config().Holdout {
+
+		train.Describe(logger)
+		if task.Config().Holdout {
 			logger.Warn("holding out a tenth of the training inputs for validation", dataset.TaskAttr(task.Name()))
 		}
-		t.parts, names = append(t.parts, train), append(names, task.Name())
+
+		t.parts = append(t.parts, train)
+		names = append(names, task.Name())
 		t.template = train.Template
 		t.objectives = append(t.objectives, j.objective(s, task, t.template, t.linearHead))
 		digests = append(digests, train.Digest)
 	}
-	t.name, t.digest = strings.Join(names, ","), digestOf(digests)
 
-	if j.Eval, err = j.loadEvalSet(t.template, t.linearHead, s, logger); err != nil {
+	t.name = strings.Join(names, ",")
+	t.digest = digestOf(digests)
+
+	j.Eval, err = j.loadEvalSet(t.template, t.linearHead, s, logger)
+	if err != nil {
 		return nil, err
 	}
+
 	for _, split := range j.Eval.Splits {
 		at := func(i int) dataset.Example { return split.Eval[i] }
 		if err := j.checkConversations(split.Task, len(split.Eval), at); err != nil {
@@ -122,11 +131,15 @@ func (j *Job) loadData(s *Settings, logger *slog.Logger) (*training, error) {
 			split.Warn(split.Overlap(train), logger)
 		}
 	}
-	if j.Majority, err = j.Eval.majority(); err != nil {
+
+	j.Majority, err = j.Eval.majority()
+	if err != nil {
 		return nil, err
 	}
+
 	if s.EvalUntuned && j.Eval.Len() > 0 {
-		if j.Untuned, err = j.loadUntuned(t, s, logger); err != nil {
+		j.Untuned, err = j.loadUntuned(t, s, logger)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -174,7 +187,8 @@ func (t *training) example(i int) (dataset.Example, objective.Objective) {
 // collide.
 func named(e dataset.Example, task dataset.Task, tasks int) dataset.Example {
 	if tasks > 1 {
-		e.ID, e.Location = task.Name()+":"+e.ID, task.Name()+":"+e.Location
+		e.ID = task.Name() + ":" + e.ID
+		e.Location = task.Name() + ":" + e.Location
 	}
 	return e
 }
@@ -196,10 +210,12 @@ func (t *training) sampler(s Settings) (batchSampler, error) {
 	if t.mixture == "" {
 		return sampler.New(t.size(), s.BatchSize, s.MicroBatch, s.Seed)
 	}
+
 	var sizes []int
 	for _, p := range t.parts {
 		sizes = append(sizes, p.Len())
 	}
+
 	share := sampler.Proportional(t.limit)
 	if t.mixture == mixEqual {
 		share = sampler.Equal

@@ -16,7 +16,11 @@ import (
 
 // TestMixtureTrainsOnAllTasks: an epoch of a mixture sees the examples of each task.
 func TestMixtureTrainsOnAllTasks(t *testing.T) {
-	j := jobtest.Load(t, func(s *job.Settings) { s.Task, s.Shots, s.BatchSize = "cb, RTE", 10, 5 })
+	j := jobtest.Load(t, func(s *job.Settings) {
+		s.Task = "cb, RTE"
+		s.Shots = 10
+		s.BatchSize = 5
+	})
 	spec := j.Spec
 	assert.Equal(t, "cb,rte", spec.Task)
 	assert.Equal(t, "proportional", spec.Mixture)
@@ -55,10 +59,12 @@ func TestMixtureIsEvaluatedOnAllTasks(t *testing.T) {
 	// Predict a constant for CB and the correct labels for RTE.
 	texts := make([]string, j.Eval.Len())
 	for i, e := range j.Eval.All() {
-		if texts[i] = "0"; i >= len(cb.Eval) {
+		texts[i] = "0"
+		if i >= len(cb.Eval) {
 			texts[i] = e.Target
 		}
 	}
+
 	metrics, score, err := j.Eval.Score(texts)
 	require.NoError(t, err)
 	want, err := cb.Score(texts[:len(cb.Eval)])
@@ -81,11 +87,18 @@ func TestMixtureSettings(t *testing.T) {
 	assert.NotEqual(t, two.Spec.TrainDigest, one.Spec.TrainDigest, "a single task is treated as a mixture")
 	assert.NotContains(t, one.Eval.All()[0].ID, ":", "a single task is treated as a mixture")
 
-	equal := jobtest.Load(t, func(s *job.Settings) { s.Task, s.Mixture = "cb,rte", "equal" })
+	equal := jobtest.Load(t, func(s *job.Settings) {
+		s.Task = "cb,rte"
+		s.Mixture = "equal"
+	})
 	assert.Equal(t, "equal", equal.Spec.Mixture)
 	assert.Zero(t, equal.Spec.MixtureLimit)
 
-	limited := jobtest.Load(t, func(s *job.Settings) { s.Task, s.MixtureLimit, s.BatchSize = "cb,rte", 8, 4 })
+	limited := jobtest.Load(t, func(s *job.Settings) {
+		s.Task = "cb,rte"
+		s.MixtureLimit = 8
+		s.BatchSize = 4
+	})
 	assert.Equal(t, int64(4), limited.Spec.StepsPerEpoch, "want 4 for 8 examples of each")
 }
 
@@ -98,10 +111,13 @@ func lookup(t *testing.T, name string) dataset.Task {
 
 func TestMixtureRefuses(t *testing.T) {
 	for want, change := range map[string]func(s *job.Settings){
-		`duplicate task rte in "rte,cb,RTE"`:      func(s *job.Settings) { s.Task = "rte,cb,RTE" },
-		`unknown task "squad"`:                    func(s *job.Settings) { s.Task = "rte,squad" },
-		"mixture: half, want one of proportional": func(s *job.Settings) { s.Task, s.Mixture = "rte,cb", "half" },
-		"mixture: equal, want several tasks":      func(s *job.Settings) { s.Mixture = "equal" },
+		`duplicate task rte in "rte,cb,RTE"`: func(s *job.Settings) { s.Task = "rte,cb,RTE" },
+		`unknown task "squad"`:               func(s *job.Settings) { s.Task = "rte,squad" },
+		"mixture: half, want one of proportional": func(s *job.Settings) {
+			s.Task = "rte,cb"
+			s.Mixture = "half"
+		},
+		"mixture: equal, want several tasks": func(s *job.Settings) { s.Mixture = "equal" },
 	} {
 		_, err := jobtest.TryLoad(change)
 		assert.ErrorContains(t, err, want)
@@ -112,13 +128,15 @@ func TestMixtureRefuses(t *testing.T) {
 func TestDefaultsDoNotTruncate(t *testing.T) {
 	for _, template := range []dataset.Template{dataset.DPT, dataset.T5} {
 		s := job.DefaultSettings()
-		s.Task, s.Template = strings.Join(dataset.Tasks(), ","), string(template)
+		s.Task = strings.Join(dataset.Tasks(), ",")
+		s.Template = string(template)
 		j, err := job.Load(s, slog.New(slog.DiscardHandler))
 		require.NoError(t, err)
 		fits := func(text, flag string, limit int) {
 			n := len(j.Tokenizer.Encode(text)) + 1
 			assert.LessOrEqualf(t, n, limit, "template %s, of --%s: %s", template, flag, text)
 		}
+
 		for _, examples := range [][]dataset.Example{j.TrainExamples(), j.Eval.All()} {
 			for _, e := range examples {
 				fits(e.Source, "max-source-length", s.MaxSourceLength)

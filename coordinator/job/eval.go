@@ -24,12 +24,14 @@ func (j *Job) loadEval(
 	if s.EvalEvery < 0 {
 		return nil, nil
 	}
+
 	name := cmp.Or(s.EvalSplit, "val")
 	where := fmt.Sprintf("split %s of %s in %s", name, task.Name(), cmp.Or(s.ValData, s.Data))
 	fsys, task, err := s.OpenSplit(j.Roots, task, name)
 	if err != nil {
 		return nil, err
 	}
+
 	if s.EvalSplit == "" && s.ValData == "" {
 		exists, err := dataset.HasSplit(fsys, task, "val")
 		if err != nil {
@@ -39,6 +41,7 @@ func (j *Job) loadEval(
 			return nil, nil
 		}
 	}
+
 	split, err := dataset.Load(fsys, task, name, tmpl)
 	if err != nil {
 		return nil, redact.Contents(where, err)
@@ -47,15 +50,18 @@ func (j *Job) loadEval(
 		return nil, fmt.Errorf("evaluation split %q of %s has no labels, want a labeled one such as val",
 			name, task.Name())
 	}
+
 	return split, nil
 }
 
 // EvalDue reports whether the state after the given step must be evaluated.
 func (j *Info) EvalDue(step ids.Step) bool {
-	t, every := int64(step), j.Spec.EvalEvery
+	t := int64(step)
+	every := j.Spec.EvalEvery
 	if every == 0 {
 		every = j.Spec.StepsPerEpoch
 	}
+
 	switch {
 	case every < 0:
 		return false
@@ -64,6 +70,7 @@ func (j *Info) EvalDue(step ids.Step) bool {
 	case j.Spec.StepKind(step) == coordpb.StepKind_STEP_KIND_FIT:
 		return true // The fitted head is the result unless later steps improve on it.
 	}
+
 	return t%every == 0 || t == j.Spec.Steps
 }
 
@@ -109,6 +116,7 @@ func (j *Job) loadEvalSet(tmpl dataset.Template, head bool, s *Settings, logger 
 		if err != nil {
 			return nil, err
 		}
+
 		if split != nil {
 			set.splitOf = append(set.splitOf, slices.Repeat([]int{len(set.Splits)}, len(split.Eval))...)
 			o := j.objective(s, task, tmpl, head)
@@ -119,6 +127,7 @@ func (j *Job) loadEvalSet(tmpl dataset.Template, head bool, s *Settings, logger 
 			}
 		}
 	}
+
 	set.tokens = make([]*coordpb.Example, len(set.examples))
 	return set, nil
 }
@@ -129,15 +138,20 @@ func (s *EvalSet) sample(n int) *EvalSet {
 	if n == 0 || 2*s.Len() <= 3*n*len(s.Splits) {
 		return s
 	}
-	sub, first := &EvalSet{job: s.job, objectives: s.objectives}, 0
+
+	sub := &EvalSet{job: s.job, objectives: s.objectives}
+	first := 0
 	for k, split := range s.Splits {
 		part, indices := split.Sample(n)
 		for _, i := range indices {
-			sub.examples, sub.splitOf = append(sub.examples, s.examples[first+i]), append(sub.splitOf, k)
+			sub.examples = append(sub.examples, s.examples[first+i])
+			sub.splitOf = append(sub.splitOf, k)
 			sub.origin = append(sub.origin, first+i)
 		}
-		sub.Splits, first = append(sub.Splits, part), first+len(split.Eval)
+		sub.Splits = append(sub.Splits, part)
+		first += len(split.Eval)
 	}
+
 	sub.tokens = make([]*coordpb.Example, len(sub.examples))
 	return sub
 }
@@ -145,21 +159,25 @@ func (s *EvalSet) sample(n int) *EvalSet {
 // loadUntuned returns the input of the untuned baseline, which has no head, or nil.
 func (j *Job) loadUntuned(t *training, s *Settings, logger *slog.Logger) (*EvalSet, error) {
 	// Published checkpoints know T5's format, so any other template would understate the baseline.
-	template, task := t.template, j.Tasks[0]
+	template := t.template
+	task := j.Tasks[0]
 	if allHaveTemplate(j.Tasks, dataset.T5) {
 		template = dataset.T5
 	}
+
 	if !t.linearHead {
 		if template == t.template {
 			return j.Eval, nil
 		}
 		return j.loadEvalSet(template, false, s, logger)
 	}
+
 	if len(task.LabelNames()) > fewLabels || task.MultiLabel() { // Ranking would cost more than training.
 		logger.Info("skipping the untuned baseline, which ranks only a few labels, one per row",
 			"labels", len(task.LabelNames()), "max_labels", fewLabels, "multi_label", task.MultiLabel())
 		return nil, nil
 	}
+
 	set, err := j.loadEvalSet(template, false, s, logger)
 	if err == nil && template != dataset.T5 {
 		set.instruct(task.Labels(template))
@@ -173,7 +191,8 @@ func (s *EvalSet) instruct(labels []string) {
 	prefix := "Is the following text " + strings.Join(labels, " or ") + "? "
 	for i := range s.examples {
 		e := &s.examples[i]
-		e.Source, e.Fields = prefix+e.Source, slices.Clone(e.Fields)
+		e.Source = prefix + e.Source
+		e.Fields = slices.Clone(e.Fields)
 		for k, f := range e.Fields {
 			e.Fields[k] = tokenizer.Span{Start: len(prefix) + f.Start, End: len(prefix) + f.End}
 		}
@@ -186,7 +205,8 @@ func (s *EvalSet) Len() int { return len(s.examples) }
 // example returns example i without its choices.
 func (s *EvalSet) example(i int) *coordpb.Example {
 	if s.tokens[i] == nil {
-		e, o := s.examples[i], s.Objective(i)
+		e := s.examples[i]
+		o := s.Objective(i)
 		s.tokens[i] = &coordpb.Example{Id: e.Location, Source: o.Source(e).IDs, Target: o.Target(e).IDs}
 	}
 	return s.tokens[i]
@@ -196,7 +216,8 @@ func (s *EvalSet) example(i int) *coordpb.Example {
 func (s *EvalSet) Examples(from, to int) []*coordpb.Example {
 	part := TokenizedSet{}
 	for i := from; i < to; i++ {
-		part.Examples, part.Tasks = append(part.Examples, s.example(i)), append(part.Tasks, int32(i-from))
+		part.Examples = append(part.Examples, s.example(i))
+		part.Tasks = append(part.Tasks, int32(i-from))
 		part.Limits = append(part.Limits, s.Objective(i).Limits())
 	}
 	return part.Chunk(0, to-from)
@@ -232,10 +253,12 @@ func (j *Job) baselineSampleMetrics(texts []string) ([]byte, error) {
 	if j.Untuned == nil || sample == j.Eval || !slices.Equal(sample.origin, j.Untuned.origin) {
 		return nil, nil
 	}
+
 	var selected []string
 	for _, i := range sample.origin {
 		selected = append(selected, texts[i])
 	}
+
 	metrics, _, err := sample.Score(selected)
 	if err != nil {
 		return nil, err

@@ -16,11 +16,18 @@ func TestJobWithoutValidationSplitTrainsWithoutEvaluation(t *testing.T) {
 	for _, step := range []ids.Step{0, 1, ids.Step(j.Spec.Steps)} {
 		assert.Falsef(t, j.EvalDue(step), "evaluation is due at step %d without a split to evaluate", step)
 	}
-	_, err := jobtest.TryLoad(func(s *job.Settings) { s.Data, s.Patience = data, 2 })
+	_, err := jobtest.TryLoad(func(s *job.Settings) {
+		s.Data = data
+		s.Patience = 2
+	})
 	want := "patience: 2, want 0, as the data has no split to evaluate"
 	assert.ErrorContains(t, err, want, "patience without evaluations")
 
-	j = jobtest.Load(t, func(s *job.Settings) { s.Data, s.Patience, s.EvalSplit = data, 2, "train" })
+	j = jobtest.Load(t, func(s *job.Settings) {
+		s.Data = data
+		s.Patience = 2
+		s.EvalSplit = "train"
+	})
 	assert.True(t, j.EvalDue(0), "--eval-split train")
 	assert.Truef(t, j.EvalDue(ids.Step(j.Spec.Steps)), "--eval-split train: spec %+v", j.Spec)
 	assert.Equal(t, 1, j.Spec.EvalExamples, "--eval-split train")

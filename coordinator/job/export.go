@@ -35,6 +35,7 @@ func (j *Job) export(e Export) error {
 	if j.Spec.FineTunes() {
 		return j.exportModel(e, metadata)
 	}
+
 	if j.Model.DecoderOnly {
 		metadata["task_type"] = adapter.CausalLM
 	}
@@ -45,23 +46,28 @@ func (j *Job) export(e Export) error {
 	if e.Final {
 		return adapter.Write(filepath.Join(e.Dir, "final.safetensors"), file)
 	}
+
 	if err := adapter.Write(filepath.Join(e.Dir, adapter.FileName), file); err != nil {
 		return err
 	}
+
 	// A resumed run of version 0.1.0 must not keep an outdated adapter under the former name.
 	if err := os.Remove(filepath.Join(e.Dir, adapter.LegacyFileName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	if file.NeedsKV() {
 		m, err := openCheckpoint(j.Roots, j.ModelPath)
 		if err != nil {
 			return err
 		}
 		defer m.Close()
-		if file, err = model.ForPEFT(m, file); err != nil {
+		file, err = model.ForPEFT(m, file)
+		if err != nil {
 			return err
 		}
 	}
+
 	return adapter.ExportPEFT(filepath.Join(e.Dir, "adapter"), file, hub.NameOf(j.Spec.Model), j.Model.Base, e.Facts...)
 }
 
@@ -72,6 +78,7 @@ func (j *Job) exportModel(e Export, metadata map[string]string) error {
 	for _, p := range j.Layout {
 		tensors = append(tensors, checkpoint.F32(p.Name, p.Shape, e.Params[p.Offset:p.Offset+p.Size()]))
 	}
+
 	dir := filepath.Join(e.Dir, "model")
 	if e.Final {
 		dir = filepath.Join(e.Dir, "final")
@@ -79,15 +86,18 @@ func (j *Job) exportModel(e Export, metadata map[string]string) error {
 	if err := checkpoint.WriteModel(dir, j.ModelConfig, tensors, j.ExportedFiles); err != nil {
 		return err
 	}
+
 	m, err := checkpoint.OpenModel(dir)
 	if err != nil {
 		return err
 	}
 	defer m.Close()
+
 	digest, err := model.Digest(m)
 	if err != nil {
 		return err
 	}
+
 	metadata["model_digest"] = fmt.Sprintf("%x", digest)
 	return adapter.WriteFineTuned(dir, j.Spec.Dim, metadata)
 }
@@ -98,6 +108,7 @@ func metadataOf(spec Spec, step ids.Step) (map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	metadata := dataset.DescribeTasks(tasks, dataset.Template(spec.Template))
 	metadata["truncation"] = "longest field"
 	if tasks[0].TruncatesEnd(dataset.Template(spec.Template)) {
@@ -109,6 +120,7 @@ func metadataOf(spec Spec, step ids.Step) (map[string]string, error) {
 	if spec.Model != "" {
 		metadata["base_model"] = hub.NameOf(spec.Model)
 	}
+
 	metadata["max_source_length"] = fmt.Sprint(spec.MaxSourceLength)
 	metadata["max_target_length"] = fmt.Sprint(spec.MaxTargetLength)
 	metadata["step"] = fmt.Sprint(step)

@@ -26,8 +26,12 @@ func TestFewShotDrawsAreTheSameForAllMethods(t *testing.T) {
 			var first *job.Job
 			for _, method := range []string{"dpt", "pt", "respt"} {
 				j := jobtest.Load(t, func(s *job.Settings) {
-					s.Task, s.Method, s.Shots, s.Seed = task, method, draw.shots, draw.seed
+					s.Task = task
+					s.Method = method
+					s.Shots = draw.shots
+					s.Seed = draw.seed
 				})
+
 				spec := j.Spec
 				if first == nil {
 					first = j
@@ -36,6 +40,7 @@ func TestFewShotDrawsAreTheSameForAllMethods(t *testing.T) {
 
 					seen[spec.TrainDigest] = draw.name
 				}
+
 				assert.Equalf(t, first.Spec.TrainDigest, spec.TrainDigest, "%s, %s: %s", task, draw.name, method)
 				assert.Equalf(t, first.Spec.EvalDigest, spec.EvalDigest, "%s, %s: %s", task, draw.name, method)
 

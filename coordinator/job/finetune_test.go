@@ -31,12 +31,14 @@ func writeModel(t *testing.T, dir string, vocabulary int) {
 		ScaleOutput:      true,
 		EOSTokenIDs:      []int32{1},
 	}
+
 	config, err := cfg.JSON(true, "float32")
 	require.NoError(t, err)
 	var tensors []checkpoint.Tensor
 	for _, p := range cfg.Parameters(true) {
 		tensors = append(tensors, checkpoint.F32(p.Name, p.Shape, make([]float32, p.Size())))
 	}
+
 	files := map[string][]byte{
 		"tokenizer_config.json": []byte(`{"tokenizer_class": "ByT5Tokenizer", "extra_ids": 125}`),
 	}
@@ -46,11 +48,14 @@ func writeModel(t *testing.T, dir string, vocabulary int) {
 // TestFineTuningCommitsRarely: a large state is committed as often as its size allows.
 func TestFineTuningCommitsRarely(t *testing.T) {
 	s := job.DefaultSettings()
-	s.Model, s.Method, s.Steps = t.TempDir(), adapter.MethodFull, 10
+	s.Model = t.TempDir()
+	s.Method = adapter.MethodFull
+	s.Steps = 10
 	s.Data = "../../dataset/testdata/tasks"
 	writeModel(t, s.Model, 40000)
 	j, err := job.Load(s, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
+
 	// 5.1 million parameters make a 61.8 MB state, committed every 8 steps as a blob or every 30
 	// inline.
 	for _, c := range []struct {
@@ -66,8 +71,10 @@ func TestFineTuningCommitsRarely(t *testing.T) {
 		assert.Equalf(t, c.want, got,
 			"requested interval %d, %d bytes inline: commits every %d steps", c.every, c.inline, got)
 	}
+
 	prompts := j.Spec
-	prompts.Method, prompts.PromptLength = "respt", 10
+	prompts.Method = "respt"
+	prompts.PromptLength = 10
 	got := prompts.CommitInterval(1, 64<<20)
 	assert.Equalf(t, int64(1), got, "a prompt's state is committed every %d steps", got)
 }

@@ -21,45 +21,55 @@ const fitBatchExamples, fitBatchTokens = 256, 8192
 // fitBatches tokenizes all training examples and divides them into micro-batches, of which batch i
 // belongs to fold i mod folds. Folds are stratified by class, and equal inputs share a fold.
 func (t *training) fitBatches(seed uint64) (batches [][]encoded, folds int) {
-	type row struct {
+	type keyed struct {
 		encoded
 		key uint64 // key is a seeded hash of the input.
 	}
-	rows, foldOf, classes := make([]row, t.size()), map[uint64]int{}, map[int32]bool{}
+	examples := make([]keyed, t.size())
+	foldOf := map[uint64]int{}
+
+	classes := map[int32]bool{}
 	var buffer []byte
 	tokens := 0
-	for i := range rows {
+	for i := range examples {
 		e := encode(t.example(i))
 		buffer = binary.LittleEndian.AppendUint64(buffer[:0], seed)
 		for _, id := range e.Source {
 			buffer = binary.LittleEndian.AppendUint32(buffer, uint32(id))
 		}
 		digest := ids.Sum(buffer)
-		rows[i], tokens = row{e, binary.LittleEndian.Uint64(digest[:])}, tokens+len(e.Source)
+		examples[i] = keyed{e, binary.LittleEndian.Uint64(digest[:])}
+		tokens += len(e.Source)
 		for _, class := range e.Target {
 			classes[class] = true
 		}
 	}
-	slices.SortStableFunc(rows, func(a, b row) int {
+
+	slices.SortStableFunc(examples, func(a, b keyed) int {
 		return cmp.Or(slices.Compare(a.Target, b.Target), cmp.Compare(a.key, b.key))
 	})
-	for _, r := range rows {
+
+	for _, r := range examples {
 		if _, seen := foldOf[r.key]; !seen {
 			foldOf[r.key] = len(foldOf)
 		}
 	}
-	if folds = min(adapter.MaxFolds, len(foldOf)); len(foldOf) < 2*len(classes) {
+
+	folds = min(adapter.MaxFolds, len(foldOf))
+	if len(foldOf) < 2*len(classes) {
 		folds = 1 // Most held-out examples would belong to classes without training examples.
 	}
-	perFold := max((len(rows)-1)/fitBatchExamples, (tokens-1)/fitBatchTokens)/folds + 1
+	perFold := max((len(examples)-1)/fitBatchExamples, (tokens-1)/fitBatchTokens)/folds + 1
 	batches = make([][]encoded, folds*perFold)
+
 	sizes := make([]int, folds)
-	for _, r := range rows {
+	for _, r := range examples {
 		fold := foldOf[r.key] % folds
 		i := sizes[fold]%perFold*folds + fold
 		batches[i] = append(batches[i], r.encoded)
 		sizes[fold]++
 	}
+
 	return batches, folds
 }
 
@@ -76,11 +86,13 @@ func (j *Info) CrossValidated(s adapter.FitScores) (metrics dataset.Metrics, sco
 		overall = "f1_micro"
 	}
 	known := map[string]float64{overall: s.MicroF1, "f1_macro": s.MacroF1}
+
 	for _, name := range j.MetricNames {
 		if value, ok := known[name]; ok {
 			metrics = append(metrics, dataset.Metric{Name: name, Value: value})
 		}
 	}
+
 	if metrics == nil {
 		metrics = dataset.Metrics{{Name: overall, Value: s.MicroF1}}
 	}

@@ -16,15 +16,20 @@ func FuzzParseRequest(f *testing.F) {
 	good, err := s.Request()
 	require.NoError(f, err)
 	f.Add(good)
-	s.Patience, s.Shots, s.Task, s.Mixture = 3, 16, "rte,cb", "equal"
+	s.Patience = 3
+	s.Shots = 16
+	s.Task = "rte,cb"
+	s.Mixture = "equal"
 	good, err = s.Request()
 	require.NoError(f, err)
+
 	f.Add(good)
 	f.Add(bytes.Replace(good, []byte(`"LR":0.3`), []byte(`"LR":-1`), 1))
 	f.Add(append(bytes.Clone(good), "{}"...))
 	f.Add([]byte(`{"PromptLength":1e99}`))
 	f.Add([]byte(`{"Sudo":1}`))
 	f.Add([]byte(`null`))
+
 	f.Fuzz(func(t *testing.T, data []byte) {
 		s, err := job.ParseRequest(data)
 		if err != nil {

@@ -42,21 +42,27 @@ func (h *Handle) Plan(ctx context.Context, t ids.Step) (*StepPlan, error) {
 	h.mu.Lock()
 	p := h.plans[t]
 	h.mu.Unlock()
+
 	if p != nil {
 		return p, nil
 	}
+
 	reply, err := h.server.call(ctx, &Call{Plan: t})
 	if err != nil {
 		return nil, fmt.Errorf("prepare the batch of step %d: %w", t, err)
 	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	if h.plans == nil {
 		h.plans = map[ids.Step]*StepPlan{}
 	}
 	if h.plans[t] == nil {
-		h.plans[t], h.tokens = reply.Plan, h.tokens+reply.Plan.Tokens
+		h.plans[t] = reply.Plan
+		h.tokens += reply.Plan.Tokens
 	}
+
 	for len(h.plans) > keptPlans || h.tokens > keptTokens && len(h.plans) > 1 {
 		oldest := slices.Min(slices.Collect(maps.Keys(h.plans)))
 		h.tokens -= h.plans[oldest].Tokens
@@ -138,6 +144,7 @@ func (h *Handle) WriteInitial(ctx context.Context, w io.Writer) error {
 	if s, local := h.server.(*Service); local {
 		return s.job.Initial.Write(w)
 	}
+
 	for offset := int64(0); offset < h.InitialBlob.Size; {
 		reply, err := h.server.call(ctx, &Call{InitialFrom: offset})
 		if err != nil {
@@ -148,5 +155,6 @@ func (h *Handle) WriteInitial(ctx context.Context, w io.Writer) error {
 		}
 		offset += int64(len(reply.Initial))
 	}
+
 	return nil
 }

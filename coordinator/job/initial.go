@@ -31,22 +31,27 @@ func (l *loader) initialize() error {
 	if err := checkMemory(2 * 3 * 4 * int64(l.Adapter.Size())); err != nil {
 		return fmt.Errorf("a trainer state of %d parameters: %w", l.Adapter.Size(), err)
 	}
+
 	params, err := l.initialParameters()
 	if err != nil {
 		return err
 	}
+
 	l.Initial = optim.NewState(params)
 	l.InitialBlob = ids.Blob{Digest: l.Initial.Digest(), Size: int64(l.Spec.StateSize())}
 	if l.Spec.StateSize() <= InlineState {
-		if l.InitialInline, err = l.Initial.MarshalBinary(); err != nil {
+		l.InitialInline, err = l.Initial.MarshalBinary()
+		if err != nil {
 			return err
 		}
 	}
+
 	l.Spec.InitDigest = l.InitialBlob.Digest.String()
 	var nonce [4]byte
 	if _, err := rand.Read(nonce[:]); err != nil {
 		return fmt.Errorf("generate job ID: %w", err)
 	}
+
 	spec := ids.Sum(l.Spec.Canonical())
 	l.ID = hex.EncodeToString(spec[:4]) + "-" + hex.EncodeToString(nonce[:])
 	return nil
@@ -59,7 +64,8 @@ func (l *loader) initialParameters() (params []float32, err error) {
 		return l.Adapter.Init(s.Options, start)
 	}
 	start.Saved = l.saved
-	if params, err = l.Adapter.Init(s.Options, start); err != nil {
+	params, err = l.Adapter.Init(s.Options, start)
+	if err != nil {
 		err = fmt.Errorf("initial adapter %s: %w", s.Init, err)
 	}
 	return params, redact.Contents("initial adapter "+s.Init, err)
@@ -78,11 +84,14 @@ func (l *loader) savedAdapter() (adapter.File, error) {
 	if err != nil {
 		return saved, err
 	}
+
 	tasks, _, err := dataset.DescribedTasks(saved.Metadata)
 	base := adapter.Model{Base: l.Model.Base, Name: tiny.NameOf(l.settings.Model), Digest: l.ModelDigest}
-	if err = cmp.Or(err, saved.Check(base, l.logger.With("adapter", l.settings.Init))); err != nil {
+	err = cmp.Or(err, saved.Check(base, l.logger.With("adapter", l.settings.Init)))
+	if err != nil {
 		return saved, fmt.Errorf("initial adapter %s: %w", l.settings.Init, err)
 	}
+
 	if len(tasks) != 1 || !slices.Equal(tasks[0].LabelNames(), l.Tasks[0].LabelNames()) {
 		saved.Head = nil
 	}
@@ -115,7 +124,7 @@ func (l *loader) initialEmbeddings(from string) ([]float32, error) {
 
 // initTokens returns the tokens whose mean embedding initializes each prompt vector.
 func (j *Job) initTokens(s Settings, from string) ([][]int32, error) {
-	rows := make([][]int32, 0, s.PromptLength)
+	perVector := make([][]int32, 0, s.PromptLength)
 	switch from {
 	case prompt.InitText:
 		tokens := j.Tokenizer.Encode(s.InitText)
@@ -123,28 +132,30 @@ func (j *Job) initTokens(s Settings, from string) ([][]int32, error) {
 			return nil, fmt.Errorf("initialization text %q has no tokens, want at least one", s.InitText)
 		}
 		for i := range s.PromptLength { // Repeat or truncate the text to the prompt length.
-			rows = append(rows, tokens[i%len(tokens):][:1])
+			perVector = append(perVector, tokens[i%len(tokens):][:1])
 		}
-		return rows, nil
+		return perVector, nil
 	case prompt.InitLabels:
 		labels, err := j.labels()
 		if err != nil {
 			return nil, err
 		}
+
 		for _, label := range labels {
 			tokens := j.Tokenizer.Encode(label)
 			if len(tokens) == 0 {
 				return nil, fmt.Errorf("label %q of %s has no tokens, want at least one", label, j.Spec.Task)
 			}
-			if len(rows) < s.PromptLength {
-				rows = append(rows, tokens)
+			if len(perVector) < s.PromptLength {
+				perVector = append(perVector, tokens)
 			}
 		}
 	}
-	for _, id := range prompt.Sample(min(commonTokens, j.Tokenizer.VocabSize()), s.PromptLength-len(rows), s.Seed) {
-		rows = append(rows, []int32{int32(id)})
+
+	for _, id := range prompt.Sample(min(commonTokens, j.Tokenizer.VocabSize()), s.PromptLength-len(perVector), s.Seed) {
+		perVector = append(perVector, []int32{int32(id)})
 	}
-	return rows, nil
+	return perVector, nil
 }
 
 // labels returns the distinct label targets of the job's tasks.
@@ -157,6 +168,7 @@ func (j *Job) labels() ([]string, error) {
 			}
 		}
 	}
+
 	if len(labels) == 0 {
 		return nil, fmt.Errorf("cannot initialize from labels: %s has no labels; use vocabulary, gaussian, "+
 			"uniform or a text", dataset.TaskPhrase(j.Spec.Task))
@@ -166,15 +178,15 @@ func (j *Job) labels() ([]string, error) {
 
 // meanEmbeddings returns the mean embedding of each token list, with shape [conf.Length, conf.Dim].
 func meanEmbeddings(table []float32, conf prompt.Config, tokens [][]int32) []float32 {
-	rows := make([]float32, conf.Length*conf.Dim)
+	vectors := make([]float32, conf.Length*conf.Dim)
 	for i, ids := range tokens {
 		for k := range conf.Dim {
 			var sum float64
 			for _, id := range ids {
 				sum += float64(table[int(id)*conf.Dim+k])
 			}
-			rows[i*conf.Dim+k] = float32(sum / float64(len(ids)))
+			vectors[i*conf.Dim+k] = float32(sum / float64(len(ids)))
 		}
 	}
-	return rows
+	return vectors
 }

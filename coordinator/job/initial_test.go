@@ -74,7 +74,11 @@ func TestStartFromVocabulary(t *testing.T) {
 	row := embeddingOf(t)
 	drawn := map[uint64][]int{}
 	for _, seed := range []uint64{1, 2} {
-		got := params(t, func(s *job.Settings) { s.Method, s.PromptLength, s.Seed = "pt", 40, seed })
+		got := params(t, func(s *job.Settings) {
+			s.Method = "pt"
+			s.PromptLength = 40
+			s.Seed = seed
+		})
 		for i := range 40 {
 			id := -1
 			for k := range modeltest.VocabSize {
@@ -88,10 +92,14 @@ func TestStartFromVocabulary(t *testing.T) {
 			drawn[seed] = append(drawn[seed], id)
 		}
 	}
+
 	assert.False(t, slices.Equal(drawn[1], drawn[2]), "two seeds sample the same tokens")
 
 	// More rows than tokens: with replacement.
-	j := load(t, func(s *job.Settings) { s.Method, s.PromptLength = "pt", 500 })
+	j := load(t, func(s *job.Settings) {
+		s.Method = "pt"
+		s.PromptLength = 500
+	})
 	assert.Equal(t, 500*dim, j.Spec.Parameters)
 }
 
@@ -100,13 +108,21 @@ func TestStartFromText(t *testing.T) {
 	abc := slices.Concat(row('a'+3), row('b'+3), row('c'+3))
 	want := slices.Concat(abc, abc, row('a'+3))
 	for _, method := range []string{"pt", "respt"} {
-		j := load(t, func(s *job.Settings) { s.Method, s.InitText = method, "abc" })
+		j := load(t, func(s *job.Settings) {
+			s.Method = method
+			s.InitText = "abc"
+		})
 		assert.Equalf(t, "text", j.Spec.InitFrom,
 			"%s: the prompt does not start from the text's tokens, again and again", method)
 		assert.Equalf(t, want, j.Initial.Params[:7*dim],
 			"%s: the prompt does not start from the text's tokens, again and again", method)
 	}
-	short := params(t, func(s *job.Settings) { s.Method, s.InitText, s.PromptLength = "pt", "abc", 2 })
+
+	short := params(t, func(s *job.Settings) {
+		s.Method = "pt"
+		s.InitText = "abc"
+		s.PromptLength = 2
+	})
 	assert.Equal(t, want[:2*dim], short, "a text longer than the prompt is not truncated")
 
 	// Three different rows have rank 3, so that a bottleneck of 10 holds them.
@@ -120,17 +136,27 @@ func TestStartFromText(t *testing.T) {
 
 func TestStartFromLabels(t *testing.T) {
 	row := embeddingOf(t)
-	got := params(t, func(s *job.Settings) { s.Method, s.InitFrom = "pt", "labels" })
+	got := params(t, func(s *job.Settings) {
+		s.Method = "pt"
+		s.InitFrom = "labels"
+	})
 	assert.Equal(t, slices.Concat(row('0'+3), row('1'+3)), got[:2*dim], "the first rows are not the labels 0 and 1")
 
-	sampled := params(t, func(s *job.Settings) { s.Method, s.PromptLength = "pt", 5 })
+	sampled := params(t, func(s *job.Settings) {
+		s.Method = "pt"
+		s.PromptLength = 5
+	})
 	assert.Equal(t, sampled, got[2*dim:], "the other rows are not drawn from the vocabulary")
 
 	// Labels of several tokens are the mean of them: "choice1" and "choice2" differ in one of
 	// seven.
 	words := params(t, func(s *job.Settings) {
-		s.Method, s.InitFrom, s.Task, s.Template = "pt", "labels", "copa", "t5"
+		s.Method = "pt"
+		s.InitFrom = "labels"
+		s.Task = "copa"
+		s.Template = "t5"
 	})
+
 	for k := range dim {
 		want := (float64(row('2' + 3)[k]) - float64(row('1' + 3)[k])) / 7
 		d := float64(words[dim+k]-words[k]) - want
@@ -146,18 +172,29 @@ func TestStartFromFile(t *testing.T) {
 	dir := t.TempDir()
 	files := map[string]string{}
 	for _, method := range []string{"dpt", "pt", "respt", "svd"} {
-		j := load(t, func(s *job.Settings) { s.Method, s.Seed = method, 9 })
+		j := load(t, func(s *job.Settings) {
+			s.Method = method
+			s.Seed = 9
+		})
+
 		p, err := adapter.PromptFile(j.Spec.Prompt(), j.Initial.Params, nil)
 		require.NoError(t, err)
 		files[method] = filepath.Join(dir, method)
 		require.NoError(t, adapter.Write(files[method], p))
-		again := params(t, func(s *job.Settings) { s.Method, s.Init = method, files[method] })
+		again := params(t, func(s *job.Settings) {
+			s.Method = method
+			s.Init = files[method]
+		})
 		assert.Equalf(t, j.Initial.Params, again, "%s does not continue its own file", method)
 	}
+
 	p, err := adapter.Read(files["dpt"])
 	require.NoError(t, err)
 	for _, method := range []string{"pt", "respt"} {
-		got := params(t, func(s *job.Settings) { s.Method, s.Init = method, files["dpt"] })
+		got := params(t, func(s *job.Settings) {
+			s.Method = method
+			s.Init = files["dpt"]
+		})
 		assert.Equalf(t, p.Embeddings, got[:7*dim], "%s does not start from dpt's prompt", method)
 		if method == "pt" {
 			assert.LessOrEqualf(t, len(got), 7*dim, "%s does not start from dpt's prompt", method)
@@ -173,6 +210,7 @@ func TestStartRefuses(t *testing.T) {
 	p, err := adapter.PromptFile(cfg, initial, nil)
 	require.NoError(t, err)
 	require.NoError(t, adapter.Write(file, p))
+
 	for _, c := range []struct {
 		change func(s *job.Settings)
 		want   string
@@ -182,7 +220,10 @@ func TestStartRefuses(t *testing.T) {
 			"method: prefix, want one of " + strings.Join(adapter.MethodNames(), ", "),
 		},
 		{
-			func(s *job.Settings) { s.Method, s.Bottleneck = "pt", 4 },
+			func(s *job.Settings) {
+				s.Method = "pt"
+				s.Bottleneck = 4
+			},
 			"bottleneck: 4, want it omitted with method pt",
 		},
 		{
@@ -190,23 +231,39 @@ func TestStartRefuses(t *testing.T) {
 			"init-from: x, want one of gaussian, uniform",
 		},
 		{
-			func(s *job.Settings) { s.InitFrom, s.InitText = "uniform", "a" },
+			func(s *job.Settings) {
+				s.InitFrom = "uniform"
+				s.InitText = "a"
+			},
 			"init-from: uniform, want it omitted when init or init-text is set",
 		},
 		{
-			func(s *job.Settings) { s.Init, s.InitText = "f", "a" },
+			func(s *job.Settings) {
+				s.Init = "f"
+				s.InitText = "a"
+			},
 			"init-text: a, want it omitted when init is set",
 		},
 		{
-			func(s *job.Settings) { s.Method, s.InitText = "svd", "a" },
+			func(s *job.Settings) {
+				s.Method = "svd"
+				s.InitText = "a"
+			},
 			"init-text: a, want gaussian or uniform",
 		},
 		{
-			func(s *job.Settings) { s.Method, s.InitFrom = "svd", "labels" },
+			func(s *job.Settings) {
+				s.Method = "svd"
+				s.InitFrom = "labels"
+			},
 			"init-from: labels, want gaussian or uniform",
 		},
 		{
-			func(s *job.Settings) { s.Method, s.InitFrom, s.Task = "pt", "labels", "record" },
+			func(s *job.Settings) {
+				s.Method = "pt"
+				s.InitFrom = "labels"
+				s.Task = "record"
+			},
 			"task record has no labels",
 		},
 		{
@@ -214,11 +271,17 @@ func TestStartRefuses(t *testing.T) {
 			"prompt of method dpt has bottleneck 3, want 10",
 		},
 		{
-			func(s *job.Settings) { s.Method, s.Init = "svd", file },
+			func(s *job.Settings) {
+				s.Method = "svd"
+				s.Init = file
+			},
 			"method svd supports only random initialization",
 		},
 		{
-			func(s *job.Settings) { s.Method, s.Bottleneck = "svd", 90 },
+			func(s *job.Settings) {
+				s.Method = "svd"
+				s.Bottleneck = 90
+			},
 			"bottleneck is 90, want at most 64, the diagonal length of a 64 by 100",
 		},
 	} {

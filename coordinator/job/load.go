@@ -39,12 +39,14 @@ func loadIn(roots fsutil.Roots, s Settings, logger *slog.Logger) (*Job, error) {
 	if err := s.Validate(); err != nil {
 		return nil, err
 	}
-	s.PromptLength = s.PromptRows()
+
+	s.PromptLength = s.PromptVectors()
 	m, err := openCheckpoint(roots, s.Model)
 	if err != nil {
 		return nil, redact.Contents("model "+s.Model, err)
 	}
 	defer m.Close()
+
 	l := &loader{Job: &Job{Info: Info{Roots: roots}}, settings: s, logger: logger, model: m}
 	for _, stage := range []func() error{
 		l.checkModel,
@@ -64,6 +66,7 @@ func loadIn(roots fsutil.Roots, s Settings, logger *slog.Logger) (*Job, error) {
 			return nil, err
 		}
 	}
+
 	return l.Job, nil
 }
 
@@ -74,11 +77,14 @@ func (l *loader) modelError(err error) error {
 
 // checkModel validates the model's tensors against its config and sets the job's model fields.
 func (l *loader) checkModel() (err error) {
-	if l.arch, err = model.Inspect(l.model); err != nil {
+	l.arch, err = model.Inspect(l.model)
+	if err != nil {
 		return l.modelError(fmt.Errorf("model %s: %w", tiny.NameOf(l.settings.Model), err))
 	}
-	l.ModelConfig, l.Model = l.model.Config(), model.Describe(l.arch, l.model)
-	if l.ModelDigest, err = model.Digest(l.model); err == nil && l.settings.Model != "" {
+	l.ModelConfig = l.model.Config()
+	l.Model = model.Describe(l.arch, l.model)
+	l.ModelDigest, err = model.Digest(l.model)
+	if err == nil && l.settings.Model != "" {
 		l.ModelPath, err = filepath.Abs(l.settings.Model)
 	}
 	return l.modelError(err)
@@ -90,6 +96,7 @@ func (l *loader) requireHead() error {
 	if l.Model.Generates {
 		return nil
 	}
+
 	tasks, err := ParseTasks(s.Task, s.TaskConfigs...)
 	if err != nil {
 		return err
@@ -97,14 +104,18 @@ func (l *loader) requireHead() error {
 	if !s.AllowsHead() || s.Head == HeadLM || !oneClassification(tasks) {
 		return s.errEncoder()
 	}
-	s.Head, s.EvalUntuned = HeadLinear, false // An encoder alone predicts nothing.
+
+	// An encoder alone predicts nothing.
+	s.Head = HeadLinear
+	s.EvalUntuned = false
 	return s.validateHead()
 }
 
 // loadTokenizer opens the tokenizer and checks that its vocabulary fits the model's.
 func (l *loader) loadTokenizer() (err error) {
 	s := l.settings
-	if l.Tokenizer, err = openTokenizer(l.Roots, s); err != nil {
+	l.Tokenizer, err = openTokenizer(l.Roots, s)
+	if err != nil {
 		return redact.Contents("tokenizer "+cmp.Or(s.Tokenizer, tiny.NameOf(s.Model)), err)
 	}
 	if have, room := l.Tokenizer.VocabSize(), l.Model.VocabSize; have > room {
@@ -117,7 +128,8 @@ func (l *loader) loadTokenizer() (err error) {
 // checkDecoderOnly rejects what a decoder-only model does not support, and tokenizers of the wrong
 // kind.
 func (l *loader) checkDecoderOnly() error {
-	s, tok := &l.settings, l.Tokenizer
+	s := &l.settings
+	tok := l.Tokenizer
 	switch {
 	case tokenizer.DecoderOnly(tok) != l.Model.DecoderOnly:
 		return fmt.Errorf("the tokenizer is not one for %s models; use the model's own tokenizer", l.Model.ModelType)
@@ -130,12 +142,14 @@ func (l *loader) checkDecoderOnly() error {
 		return fmt.Errorf("the tokenizer's eos_token has id %d, but the model stops at %v; "+
 			"add it to eos_token_id in generation_config.json", tok.EOSID(), l.Model.EOS)
 	}
+
 	if shortest := len(tokenizer.EncodeTruncated(tok, "a", 1)); s.MaxSourceLength < shortest {
 		return &SettingError{
 			Name: "max-source-length", Found: fmt.Sprint(s.MaxSourceLength),
 			Want: fmt.Sprintf("at least %d, because it includes the chat template", shortest),
 		}
 	}
+
 	s.Head = HeadLM
 	return s.validateHead()
 }
@@ -151,7 +165,8 @@ func (l *loader) limitLength() error {
 
 // lengthLimit returns the longest source that the model accepts, or 0 if there is no limit.
 func (j *Job) lengthLimit() int {
-	a, b := j.Model.MaxLength, tokenizer.MaxLength(j.Tokenizer)
+	a := j.Model.MaxLength
+	b := tokenizer.MaxLength(j.Tokenizer)
 	return cmp.Or(min(a, b), a, b)
 }
 
@@ -162,9 +177,11 @@ func (l *loader) loadExamples() (err error) {
 			return err
 		}
 	}
-	if l.train, err = l.loadData(&l.settings, l.logger); err != nil {
+	l.train, err = l.loadData(&l.settings, l.logger)
+	if err != nil {
 		return err
 	}
+
 	if err := l.checkTokens(l.settings, l.train, l.logger); err != nil {
 		return err
 	}
@@ -177,7 +194,8 @@ func (l *loader) resolveAdapter() (err error) {
 	classes := l.train.classCounts()
 	if classes != nil {
 		classes.Folds = l.planner.folds
-		if classes.FeatureScale, err = l.arch.FeatureScale(l.model); err != nil {
+		classes.FeatureScale, err = l.arch.FeatureScale(l.model)
+		if err != nil {
 			return l.modelError(err)
 		}
 	}
@@ -195,10 +213,14 @@ func openTokenizer(roots fsutil.Roots, s Settings) (tokenizer.Tokenizer, error) 
 
 // resolveSpec sets the part of the spec that does not depend on evaluation or initialization.
 func (l *loader) resolveSpec() error {
-	s, train, stepsPerEpoch := l.settings, l.train, l.planner.sampler.StepsPerEpoch()
+	s := l.settings
+	train := l.train
+	stepsPerEpoch := l.planner.sampler.StepsPerEpoch()
 	total := train.totalSteps(s, stepsPerEpoch)
 	s.LR = s.PeakLR(s.LR)
-	l.Vocabulary, l.MetricNames = l.Model.VocabSize, l.Tasks[0].Metrics()
+	l.Vocabulary = l.Model.VocabSize
+	l.MetricNames = l.Tasks[0].Metrics()
+
 	l.Spec = Spec{
 		AdapterConfig:   l.Adapter.Config,
 		OptimizerConfig: s.OptimizerConfig.Canonical(),
@@ -230,6 +252,7 @@ func (l *loader) resolveSpec() error {
 		Patience:        s.Patience,
 		MetricForBest:   s.MetricForBest,
 	}
+
 	return nil
 }
 
@@ -241,6 +264,7 @@ func (l *loader) specifyEvaluation() error {
 	if j.Untuned != nil {
 		j.Spec.UntunedTemplate = string(j.Untuned.Splits[0].Template)
 	}
+
 	if len(j.Eval.Splits) > 0 {
 		j.Spec.EvalSplit = j.Eval.Splits[0].Name
 		j.Spec.EvalExamples = j.Eval.Len()
@@ -252,6 +276,7 @@ func (l *loader) specifyEvaluation() error {
 		l.scheduleEvaluations()
 		return nil
 	}
+
 	if s.Patience > 0 {
 		return &SettingError{
 			Name:  "patience",
@@ -259,7 +284,9 @@ func (l *loader) specifyEvaluation() error {
 			Want:  "0, as the data has no split to evaluate",
 		}
 	}
-	j.Spec.EvalEvery, j.Spec.EvalFirst = -1, false
+
+	j.Spec.EvalEvery = -1
+	j.Spec.EvalFirst = false
 	if l.crossValidates() {
 		j.Spec.EvalSplit = CrossValidation
 		if c := l.train.classCounts(); !c.MultiLabel {
@@ -269,12 +296,14 @@ func (l *loader) specifyEvaluation() error {
 	} else if s.EvalEvery >= 0 {
 		l.logger.Warn("no validation split; evaluation is disabled and the final adapter is saved")
 	}
+
 	return nil
 }
 
 // scheduleEvaluations applies Settings.EvalSample and Settings.EvalCount.
 func (l *loader) scheduleEvaluations() {
-	s, spec := l.settings, &l.Spec
+	s := l.settings
+	spec := &l.Spec
 	sample := l.Eval.sample(s.EvalSample)
 	if sample != l.Eval {
 		spec.EvalSample = s.EvalSample
@@ -282,6 +311,7 @@ func (l *loader) scheduleEvaluations() {
 	if l.Untuned != nil {
 		l.Untuned = l.Untuned.sample(s.EvalSample)
 	}
+
 	if s.EvalEvery == 0 && s.EvalCount > 0 {
 		budget := spec.Steps * int64(s.BatchSize) / int64(l.Eval.Len())
 		if s.EvalSample > 0 {
@@ -290,9 +320,11 @@ func (l *loader) scheduleEvaluations() {
 		n := max(1, min(s.EvalCount, budget))
 		spec.EvalEvery = (spec.Steps + n - 1) / n
 	}
+
 	// With only one evaluation, there is no state to choose.
 	if spec.EvalFirst || cmp.Or(spec.EvalEvery, spec.StepsPerEpoch) < spec.Steps || l.EvalDue(1) && spec.Steps > 1 {
-		l.Periodic, l.Sampled = sample, sample != l.Eval
+		l.Periodic = sample
+		l.Sampled = sample != l.Eval
 	}
 }
 
@@ -310,6 +342,7 @@ func (l *loader) affordableEvaluations(sample *EvalSet) int64 {
 	if sample != l.Eval {
 		examples -= float64(l.Eval.Len())
 	}
+
 	return int64(examples) / int64(sample.Len())
 }
 

@@ -39,6 +39,7 @@ func TestLoadRefuses(t *testing.T) {
 	misshapen := adapter.File{Length: 2, Dim: 3, Embeddings: make([]float32, 6)}
 	require.NoError(t, adapter.Write(init, misshapen))
 	half := func(b []byte) []byte { return b[:len(b)/2] }
+
 	for name, c := range map[string]struct {
 		change func(s *job.Settings)
 		wants  []string

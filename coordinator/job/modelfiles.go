@@ -22,6 +22,7 @@ func tokenizerFiles(dir fs.FS) (map[string][]byte, error) {
 			return nil, err
 		}
 	}
+
 	files := map[string][]byte{}
 	for range 2 { // spiece.model takes precedence, so tokenizer.json needs a pass without it.
 		if _, err := tokenizer.OpenFS(from, "model"); err == nil {
@@ -30,6 +31,7 @@ func tokenizerFiles(dir fs.FS) (map[string][]byte, error) {
 		clear(from.read)
 		delete(from.all, "spiece.model")
 	}
+
 	return files, nil
 }
 
@@ -52,13 +54,16 @@ func (j *Job) readExportedFiles() (err error) {
 	if j.ModelPath == "" && !j.Spec.FineTunes() {
 		return nil // Workers have the embedded model.
 	}
+
 	var dir fs.FS = tiny.FS()
 	if j.ModelPath != "" {
 		dir = j.Roots.DirFS(j.ModelPath)
 	}
-	if j.ExportedFiles, err = tokenizerFiles(dir); err != nil {
+	j.ExportedFiles, err = tokenizerFiles(dir)
+	if err != nil {
 		return err
 	}
+
 	const name = "generation_config.json"
 	if data, err := fs.ReadFile(dir, name); err == nil && json.Valid(data) {
 		j.ExportedFiles[name] = data

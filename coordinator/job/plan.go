@@ -54,15 +54,18 @@ func Plans(s Settings, logger *slog.Logger) (func(step ids.Step) *StepPlan, erro
 	if err := s.Validate(); err != nil {
 		return nil, err
 	}
+
 	tok, err := openTokenizer(nil, s)
 	if err != nil {
 		return nil, err
 	}
+
 	s.EvalEvery = -1 // Skip the evaluation split.
 	train, err := (&Job{Tokenizer: tok}).loadData(&s, logger)
 	if err != nil {
 		return nil, err
 	}
+
 	p, err := newPlanner(s, train)
 	if err != nil {
 		return nil, err
@@ -95,18 +98,22 @@ func (p *planner) plan(t ids.Step, limit int) (*StepPlan, error) {
 		}
 		return p.fit, nil
 	}
-	limit, tokens := min(limit, maxBatchTokens), 0
+
+	limit = min(limit, maxBatchTokens)
+	tokens := 0
 	epoch, groups := p.sampler.Step(int64(t) - 1)
 	batches := make([][]encoded, len(groups))
 	for i, group := range groups {
 		for _, at := range group {
 			e := encode(p.example(at))
-			if tokens += len(e.Source) + len(e.Target); limit > 0 && tokens > limit {
+			tokens += len(e.Source) + len(e.Target)
+			if limit > 0 && tokens > limit {
 				return nil, errTooLarge("the batch", limit, "lower --batch-size or --max-source-length")
 			}
 			batches[i] = append(batches[i], e)
 		}
 	}
+
 	return p.assemble(t, epoch, batches), nil
 }
 
@@ -117,15 +124,18 @@ func (p *planner) assemble(t ids.Step, epoch int64, batches [][]encoded) *StepPl
 	var digested []byte // This buffers the input of h.
 	word := func(v int) { digested = binary.LittleEndian.AppendUint32(digested, uint32(v)) }
 	word(int(t))
+
 	for i, group := range batches {
 		mb := &coordpb.MicroBatch{Index: int32(i)}
 		cost := 0
 		word(len(group))
+
 		for _, x := range group {
-			mb.Examples, plan.IDs = append(mb.Examples, x.Example), append(plan.IDs, x.id)
-			rows := len(x.Source) + len(x.Target)
-			plan.Tokens += rows
-			cost += rows + p.promptLength
+			mb.Examples = append(mb.Examples, x.Example)
+			plan.IDs = append(plan.IDs, x.id)
+			length := len(x.Source) + len(x.Target)
+			plan.Tokens += length
+			cost += length + p.promptLength
 
 			// Length prefixes make the encoding unambiguous.
 			word(len(x.id))
@@ -137,11 +147,13 @@ func (p *planner) assemble(t ids.Step, epoch int64, batches [][]encoded) *StepPl
 				}
 			}
 		}
+
 		h.Write(digested)
 		digested = digested[:0]
 		plan.Micro = append(plan.Micro, mb)
 		plan.Costs = append(plan.Costs, cost)
 	}
+
 	h.Write(digested)
 	plan.Digest = ids.Digest(h.Sum(nil))
 	return plan

@@ -31,7 +31,8 @@ func testPlanner(t *testing.T, n, batch, micro int, seed uint64) *planner {
 
 func TestPlanIsPureAndCoversEachEpochOnce(t *testing.T) {
 	const n, batch, micro = 11, 4, 3
-	a, b := testPlanner(t, n, batch, micro, 7), testPlanner(t, n, batch, micro, 7)
+	a := testPlanner(t, n, batch, micro, 7)
+	b := testPlanner(t, n, batch, micro, 7)
 	for epoch := range int64(3) {
 		seen := map[string]int{}
 		for i := range int64(3) {
@@ -52,17 +53,20 @@ func TestPlanIsPureAndCoversEachEpochOnce(t *testing.T) {
 				assert.LessOrEqual(t, len(mb.Examples), micro)
 				assert.Equal(t, cost, p.Costs[m])
 			}
+
 			// Plans do not depend on the planner instance or the order of requests.
 			(&Job{planner: b}).Plan(1)
 			q := (&Job{planner: b}).Plan(step)
 			assert.Equalf(t, p.Digest, q.Digest, "step %d: two planners of one seed differ", step)
 			assert.Equalf(t, p.IDs, q.IDs, "step %d: two planners of one seed differ", step)
 		}
+
 		for id, times := range seen {
 			assert.Equalf(t, 1, times, "epoch %d: example %s occurs %d times", epoch, id, times)
 		}
 		assert.Lenf(t, seen, n, "epoch %d", epoch)
 	}
+
 	assert.NotEqual(t, (&Job{planner: a}).Plan(1).Digest,
 		(&Job{planner: testPlanner(t, n, batch, micro, 8)}).Plan(1).Digest, "another seed gives the same batch")
 }

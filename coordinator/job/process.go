@@ -40,13 +40,15 @@ func (s *Service) Do(c *Call, r *Reply) error {
 		err = s.do(c, r)
 	} else {
 		var settings Settings
-		if err = settings.UnmarshalJSON(c.Load.Settings); err == nil {
+		err = settings.UnmarshalJSON(c.Load.Settings)
+		if err == nil {
 			s.job, err = loadFiles(c.Load.Roots, settings, slog.New(recordingHandler{records: &r.Logs}))
 		}
 		if err == nil {
 			r.Info = &s.job.Info
 		}
 	}
+
 	if err != nil {
 		r.Failure = &Failure{Text: err.Error(), Public: redact.Message(err), Environmental: IsEnvironmental(err)}
 		r.Failure.Unavailable = IsUnavailable(err)
@@ -144,10 +146,13 @@ func startProcess(
 		}
 		logger.Log(life, r.Level, r.Message, args...)
 	}
+
 	if err != nil {
 		return nil, err
 	}
-	p.conn, p.spec = conn, reply.Info.Spec
+
+	p.conn = conn
+	p.spec = reply.Info.Spec
 	return &Handle{Info: reply.Info, server: p}, nil
 }
 
@@ -168,8 +173,10 @@ func (p *process) connect(ctx context.Context) (*connection, *Reply, error) {
 
 // call sends one request. The reply is never nil.
 func (c *connection) call(ctx context.Context, call *Call) (*Reply, error) {
-	reply, done := new(Reply), make(chan error, 1)
+	reply := new(Reply)
+	done := make(chan error, 1)
 	go func() { done <- c.Call("Service.Do", call, reply) }() // Even sending blocks if the process is stopped.
+
 	select {
 	case <-ctx.Done():
 		return new(Reply), context.Cause(ctx)
@@ -188,13 +195,16 @@ func (c *connection) call(ctx context.Context, call *Call) (*Reply, error) {
 func (p *process) call(ctx context.Context, call *Call) (reply *Reply, err error) {
 	var conn *connection
 	for range 2 {
-		if conn, err = p.replace(ctx, conn); err != nil {
+		conn, err = p.replace(ctx, conn)
+		if err != nil {
 			return nil, err
 		}
-		if reply, err = conn.call(ctx, call); !errors.Is(err, errCrashed) {
+		reply, err = conn.call(ctx, call)
+		if !errors.Is(err, errCrashed) {
 			break
 		}
 	}
+
 	return reply, err
 }
 
@@ -206,19 +216,24 @@ func (p *process) replace(ctx context.Context, crashed *connection) (*connection
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
+
 	if p.conn != crashed && p.conn != nil {
 		return p.conn, nil
 	}
+
 	p.conn = nil
 	if err := context.Cause(p.life); err != nil {
 		return nil, err
 	}
+
 	conn, reply, err := p.connect(ctx)
 	if err == nil {
-		if err = CheckResume(p.spec.Canonical(), reply.Info.Spec); err != nil {
+		err = CheckResume(p.spec.Canonical(), reply.Info.Spec)
+		if err != nil {
 			_ = conn.Close()
 		}
 	}
+
 	if err != nil {
 		return nil, UnavailableError{err} // The files were valid before.
 	}

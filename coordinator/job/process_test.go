@@ -45,7 +45,11 @@ func must[T any](v T, err error) T {
 
 func TestProcessGivesTheSameResults(t *testing.T) {
 	ctx := t.Context()
-	r := request(t, func(s *job.Settings) { s.Task, s.EvalEvery = "cb", 0 })
+	r := request(t, func(s *job.Settings) {
+		s.Task = "cb"
+		s.EvalEvery = 0
+	})
+
 	c, _ := pipeProcesses(io.Discard)
 	var results [2][]any
 	for i, c := range []*job.Cache{c, {Logger: c.Logger}} {
@@ -56,6 +60,7 @@ func TestProcessGivesTheSameResults(t *testing.T) {
 			scoring.Outputs = append(scoring.Outputs,
 				&coordpb.Output{Tokens: e.Target[:len(e.Target)-1], LossSum: 3, LossTokens: 2})
 		}
+
 		var initial bytes.Buffer
 		export := job.Export{Dir: t.TempDir(), Params: make([]float32, j.Spec.Parameters)}
 		require.NoError(t, errors.Join(j.WriteInitial(ctx, &initial), j.Export(ctx, export)))
@@ -69,6 +74,7 @@ func TestProcessGivesTheSameResults(t *testing.T) {
 			testutil.ReadFile(t, export.Dir, "adapter.safetensors"),
 		}
 	}
+
 	assert.Equal(t, results[1], results[0], "the results differ")
 }
 
@@ -77,10 +83,14 @@ func TestProcessLifetime(t *testing.T) {
 	file := filepath.Join(data, "train.jsonl")
 	testutil.WriteFile(t, file, []byte(`{"source":"a","target":"b"}`))
 	var log bytes.Buffer
+
 	c, started := pipeProcesses(&log)
 	ctx, release := context.WithCancel(t.Context())
 	j := must(c.Load(ctx, "id", "name", request(t, func(s *job.Settings) {
-		s.Task, s.Data, s.Shots, s.EvalEvery = "pairs", data, 0, 0
+		s.Task = "pairs"
+		s.Data = data
+		s.Shots = 0
+		s.EvalEvery = 0
 	})))
 	assert.Contains(t, log.String(), "no validation split", "the log lacks the process's warning")
 
@@ -121,8 +131,12 @@ func TestProcessRevealsNoContents(t *testing.T) {
 		j, err := c.Load(t.Context(), "id", "name", request(t, func(s *job.Settings) {
 			d := dataset.TaskConfig{Name: "t", Source: "{line}", Answer: "line", ID: "line"}
 			d.Columns = []string{"line"}
-			s.Task, s.TaskConfigs, s.Data, s.Shots = "t", []dataset.TaskConfig{d}, data, 0
+			s.Task = "t"
+			s.TaskConfigs = []dataset.TaskConfig{d}
+			s.Data = data
+			s.Shots = 0
 		}))
+
 		if want == "" {
 			require.NoError(t, err, content)
 			id := must(j.Plan(t.Context(), 1)).Micro[0].Examples[0].Id
@@ -140,12 +154,18 @@ func TestReportRevealsNoUnseenLabel(t *testing.T) {
 	data := t.TempDir()
 	testutil.WriteFile(t, filepath.Join(data, "train.csv"), []byte("x,y\n1,a\n2,b\n"))
 	testutil.WriteFile(t, filepath.Join(data, "val.csv"), []byte("x,y\n3,a\n4,hunter2\n"))
+
 	c, _ := pipeProcesses(io.Discard)
 	j := must(c.Load(t.Context(), "id", "name", request(t, func(s *job.Settings) {
 		d := dataset.TaskConfig{Name: "t", Source: "{x}", Answer: "y"}
 		d.Labels = []dataset.Label{{Data: "a"}, {Data: "b"}}
-		s.Task, s.TaskConfigs, s.Data, s.Shots, s.EvalEvery = "t", []dataset.TaskConfig{d}, data, 0, 1
+		s.Task = "t"
+		s.TaskConfigs = []dataset.TaskConfig{d}
+		s.Data = data
+		s.Shots = 0
+		s.EvalEvery = 1
 	})))
+
 	for _, samples := range []bool{false, true} {
 		scores := must(j.Score(t.Context(), job.Scoring{
 			Set: job.FullSet, Outputs: []*coordpb.Output{{LossTokens: 1}, {LossTokens: 1}}, Samples: samples,

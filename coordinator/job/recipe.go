@@ -94,6 +94,7 @@ func (s *Settings) ApplyRecipe(explicit func(name string) bool) error {
 	if explicit == nil {
 		explicit = func(string) bool { return false }
 	}
+
 	tasks, err := ParseTasks(s.Task, s.TaskConfigs...)
 	if err != nil {
 		return err
@@ -103,59 +104,72 @@ func (s *Settings) ApplyRecipe(explicit func(name string) bool) error {
 			s.Family = FamilyOf(arch.Info())
 		}
 	}
+
 	s.Recipe = cmp.Or(s.Recipe, s.defaultRecipe(tasks))
 	if !slices.Contains(Recipes, s.Recipe) {
 		return &SettingError{Name: "recipe", Found: s.Recipe, Want: "one of " + strings.Join(Recipes, ", ")}
 	}
+
 	var base, r recipe
 	for name, into := range map[string]*recipe{"base": &base, s.Recipe: &r} {
 		if _, err := toml.DecodeFS(recipeFiles, "recipes/"+name+".toml", into); err != nil {
 			return fmt.Errorf("recipe %s: %w", name, err)
 		}
 	}
+
 	family := r.Family[s.Family]
 	if method, ok := family["all"]["method"].(string); ok && !explicit("method") &&
 		!slices.ContainsFunc(promptSettings, explicit) {
 		s.Method = method
 	}
+
 	values := map[string]any{}
 	for _, table := range []map[string]any{base.Defaults, base.Method[s.Method], r.Defaults, r.Method[s.Method]} {
 		maps.Copy(values, table)
 	}
+
 	if !allHaveTemplate(tasks, dataset.Paper) {
 		maps.Copy(values, r.Custom)
 	}
+
 	maps.Copy(values, family["all"])
 	if head, ok := values["head"].(string); ok && !explicit("head") {
 		s.Head = head
 	}
+
 	if s.linearHead(tasks) {
 		maps.Copy(values, r.Linear["all"])
 		maps.Copy(values, r.Linear[s.Method])
 	} else if !allHaveTemplate(tasks, dataset.Paper) {
 		maps.Copy(values, r.Generation[s.Method])
 	}
+
 	if slices.ContainsFunc(tasks, dataset.Task.Conversational) {
 		maps.Copy(values, r.Conversation)
 	}
+
 	maps.Copy(values, family["all"])
 	maps.Copy(values, family[s.Method])
 	delete(values, "method")
 	maps.DeleteFunc(values, func(name string, _ any) bool {
 		return explicit(name) || slices.ContainsFunc(supersededBy[name], explicit)
 	})
+
 	if name, ok := values["template"].(string); ok && !allHaveTemplate(tasks, dataset.Template(name)) {
 		delete(values, "template")
 	}
 	if err := s.set(values); err != nil {
 		return fmt.Errorf("recipe %s: %w", s.Recipe, err)
 	}
+
 	variant := s.Method
 	if s.PerLayer() {
-		if variant = "per-layer"; !explicit("init-from") {
+		variant = "per-layer"
+		if !explicit("init-from") {
 			s.InitFrom = "" // Per-layer prompts have only one initialization.
 		}
 	}
+
 	optimizer := cmp.Or(s.Optimizer, optim.AdamW)
 	lr := base.Rates[optimizer][variant]
 	if s.Family == FamilyDecoder {
@@ -167,6 +181,7 @@ func (s *Settings) ApplyRecipe(explicit func(name string) bool) error {
 	if !explicit("micro-batch") {
 		s.MicroBatch = min(s.MicroBatch, s.BatchSize)
 	}
+
 	return nil
 }
 
@@ -180,11 +195,13 @@ func (s Settings) UnusedSettings(explicit func(name string) bool) map[string]str
 			}
 		}
 	}
+
 	add(s.OnlyFitsHead(), "the head is fitted without gradient steps; add --epochs, or choose --method lora or dpt",
 		stepSettings...)
 	add(s.Initialization() == prompt.InitUniform, "the initialization is uniform; add --init-from gaussian", "init-std")
-	add(s.PromptRows() == 0, "method "+s.Method+" has no prompt; omit the flag", "prompt-length", "init-std")
+	add(s.PromptVectors() == 0, "method "+s.Method+" has no prompt; omit the flag", "prompt-length", "init-std")
 	add(s.Steps > 0, "--steps overrides it; pass only one of them", "epochs")
+
 	return unused
 }
 

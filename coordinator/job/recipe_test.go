@@ -23,7 +23,8 @@ func TestEveryRecipeIsValid(t *testing.T) {
 	for _, recipe := range job.Recipes {
 		for _, method := range adapter.MethodNames() {
 			s := job.DefaultSettings()
-			s.Recipe, s.Method = recipe, method
+			s.Recipe = recipe
+			s.Method = method
 			if err := s.ApplyRecipe(nil); err != nil {
 				t.Errorf("%s, %s: %v", recipe, method, err)
 			} else if err := s.Validate(); err != nil {
@@ -44,7 +45,9 @@ func TestRecipeSelection(t *testing.T) {
 		{"t5", "pairs", "init-from", "fast dpt "},
 	} {
 		s := job.DefaultSettings()
-		s.Model, s.Task, s.Data = c.model, c.task, "data"
+		s.Task = c.task
+		s.Data = "data"
+		s.Model = c.model
 		err := s.ApplyRecipe(func(name string) bool { return name == c.explicit })
 		got := s.Recipe + " " + s.Template + " " + s.InitFrom
 		require.NoErrorf(t, err, "%+v", c)
@@ -64,7 +67,8 @@ func TestRecipeEvaluation(t *testing.T) {
 		"fast":  {[]string{"False", "True"}, 512, false},
 	} {
 		s := job.DefaultSettings()
-		s.Recipe, s.Task = recipe, "boolq"
+		s.Recipe = recipe
+		s.Task = "boolq"
 		require.NoError(t, s.ApplyRecipe(nil))
 		assert.Equal(t, want.maxSource, s.MaxSourceLength, recipe)
 
@@ -74,6 +78,7 @@ func TestRecipeEvaluation(t *testing.T) {
 			require.NoError(t, err)
 			return j, j.Eval.Examples(0, 1)[0]
 		}
+
 		j, whole := example(256)
 		var labels []string
 		for _, c := range whole.Choices {
@@ -92,9 +97,12 @@ func TestRecipeEvaluation(t *testing.T) {
 
 func TestPaperRecipe(t *testing.T) {
 	s := job.DefaultSettings()
-	s.Recipe, s.Task = "paper", "cb"
+	s.Recipe = "paper"
+	s.Task = "cb"
 	require.NoError(t, s.ApplyRecipe(nil))
-	s.StepLimit, s.EvalCount = 40, 4
+	s.StepLimit = 40
+	s.EvalCount = 4
+
 	for metric, want := range map[string]string{s.MetricForBest: "accuracy", "f1_macro": "f1_macro"} {
 		s.MetricForBest = metric
 		j, err := job.Load(s, slog.New(slog.DiscardHandler))
@@ -105,14 +113,17 @@ func TestPaperRecipe(t *testing.T) {
 			got := j.Tokenizer.Decode(set.Examples(0, 1)[0].Source)
 			assert.Truef(t, strings.HasPrefix(got, prefix), "got source %q, want the prefix %q", got, prefix)
 		}
+
 		metrics, score, err := j.Eval.Score(slices.Repeat([]string{"0"}, j.Eval.Len()))
 		v, _ := metrics.Get(want)
 		require.NoErrorf(t, err, "%s: from %v, want %s", metric, metrics, want)
 		assert.Equalf(t, v, score, "%s: from %v, want %s", metric, metrics, want)
+
 		// 640 training examples allow only two evaluations of 256.
 		assert.Equal(t, int64(40), j.Spec.Steps)
 		assert.Equal(t, int64(20), j.Spec.EvalEvery)
 	}
+
 	s.MetricForBest = "bleu"
 	_, err := job.Load(s, slog.New(slog.DiscardHandler))
 	assert.ErrorContains(t, err, "f1_macro", "want an error that lists the task's metrics")
@@ -132,11 +143,17 @@ func TestBudget(t *testing.T) {
 		{50, 40, 1600, 50},
 	} {
 		s := job.DefaultSettings()
-		s.PromptLength, s.MaxSourceLength, s.MaxTargetLength, s.EvalEvery = 5, 4, 1, -1
-		s.Task, s.Data = "pairs", t.TempDir()
+		s.PromptLength = 5
+		s.MaxSourceLength = 4
+		s.MaxTargetLength = 1
+		s.EvalEvery = -1
+		s.Task = "pairs"
+		s.Data = t.TempDir()
 		row := `{"source": "one two three four five", "target": "six"}` + "\n"
 		testutil.WriteFile(t, filepath.Join(s.Data, "train.jsonl"), []byte(strings.Repeat(row, 16)))
-		s.Steps, s.StepLimit, s.TokenLimit = c.steps, c.stepLimit, c.tokenLimit
+		s.Steps = c.steps
+		s.StepLimit = c.stepLimit
+		s.TokenLimit = c.tokenLimit
 		j, err := job.Load(s, slog.New(slog.DiscardHandler))
 		require.NoError(t, err)
 		assert.Equalf(t, c.want, j.Spec.Steps, "%+v", c)
@@ -152,9 +169,12 @@ func TestEncoderRecipe(t *testing.T) {
 		"lr":            "head only [lr]",
 	} {
 		s := job.DefaultSettings()
-		s.Model, s.Data, s.Family = "model", "data", job.FamilyEncoder
+		s.Data = "data"
+		s.Family = job.FamilyEncoder
+		s.Model = "model"
 		isExplicit := func(name string) bool { return name == explicit }
 		require.NoError(t, s.ApplyRecipe(isExplicit))
+
 		got := s.Method
 		if s.OnlyFitsHead() {
 			got += " only"
@@ -162,6 +182,7 @@ func TestEncoderRecipe(t *testing.T) {
 		if unused := s.UnusedSettings(isExplicit); len(unused) > 0 {
 			got += fmt.Sprint(" ", slices.Sorted(maps.Keys(unused)))
 		}
+
 		assert.Equalf(t, want, got, "with %q", explicit)
 		assert.Equalf(t, job.HeadLinear, s.Head, "with %q", explicit)
 	}
@@ -171,7 +192,11 @@ func TestEncoderRecipe(t *testing.T) {
 func TestEncoderCannotGenerate(t *testing.T) {
 	for _, head := range []string{job.HeadLinear, job.HeadLM} {
 		s := job.DefaultSettings()
-		s.Model, s.Data, s.Family, s.Task, s.Head = "model", "data", job.FamilyEncoder, "record", head
+		s.Data = "data"
+		s.Family = job.FamilyEncoder
+		s.Task = "record"
+		s.Head = head
+		s.Model = "model"
 		require.NoError(t, s.ApplyRecipe(func(name string) bool { return name == "head" }))
 		err := s.Validate()
 		assert.ErrorContainsf(t, err, "choose a model that generates text",
@@ -189,7 +214,9 @@ func TestGenerationRecipe(t *testing.T) {
 		{"cb", "dpt", "", "  0.3 vocabulary"},
 	} {
 		s := job.DefaultSettings()
-		s.Recipe, s.Task, s.Method = "fast", c.task, c.method
+		s.Recipe = "fast"
+		s.Task = c.task
+		s.Method = c.method
 		err := errors.Join(s.ApplyRecipe(func(name string) bool { return name == c.explicit }), s.Validate())
 		got := fmt.Sprintf("%s %s %v %s", s.PromptLayers, s.Optimizer, s.LR, s.InitFrom)
 		require.NoErrorf(t, err, "%+v", c)
@@ -205,7 +232,10 @@ func TestDecoderRecipe(t *testing.T) {
 		{"lora", "", "  0.003"},
 	} {
 		s := job.DefaultSettings()
-		s.Recipe, s.Task, s.Method, s.Family = "fast", "pairs", c.method, job.FamilyDecoder
+		s.Recipe = "fast"
+		s.Task = "pairs"
+		s.Method = c.method
+		s.Family = job.FamilyDecoder
 		explicit := func(name string) bool { return slices.Contains(strings.Fields(c.explicit), name) }
 		err := errors.Join(s.ApplyRecipe(explicit), s.Validate())
 		got := fmt.Sprintf("%s %s %v", s.PromptLayers, s.Optimizer, s.LR)
@@ -227,7 +257,9 @@ func TestUnusedSettings(t *testing.T) {
 		{"ft", "", 0, []string{"init-std", "prompt-length"}},
 	} {
 		s := job.DefaultSettings()
-		s.Method, s.InitFrom, s.Steps = c.method, c.from, c.steps
+		s.Method = c.method
+		s.InitFrom = c.from
+		s.Steps = c.steps
 		assert.Equalf(t, c.want, slices.Sorted(maps.Keys(s.UnusedSettings(explicit))), "%+v", c)
 	}
 }

@@ -23,6 +23,7 @@ func TestErrorsAreRedacted(t *testing.T) {
 		"string": `"hunter2"`,
 		"object": `{"hunter2": "hunter2", "model_type": "hunter2", "d_model": "hunter2", "premise": "hunter2"}`,
 	}
+
 	const unusable = " is invalid; see the log of the process that read it for details"
 	for name, secret := range secrets {
 		for _, file := range []string{

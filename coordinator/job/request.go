@@ -18,6 +18,7 @@ func (s Settings) Request() ([]byte, error) {
 	if err := s.Validate(); err != nil {
 		return nil, err
 	}
+
 	data, err := json.Marshal(s)
 	if err != nil {
 		return nil, fmt.Errorf("settings: %w", err)
@@ -26,6 +27,7 @@ func (s Settings) Request() ([]byte, error) {
 		return nil, fmt.Errorf("settings of %d bytes, want at most %d; shorten the paths, the initialization text "+
 			"or the task config", len(data), coordpb.MaxSettings)
 	}
+
 	return data, nil
 }
 
@@ -73,7 +75,9 @@ func (s *Settings) Extend(spec Spec, finished bool, steps int64, epochs int) err
 	case total != 0 && total <= spec.Steps:
 		return fmt.Errorf("got a total of %d steps, want more than its %d", total, spec.Steps)
 	case total != 0:
-		s.Steps, s.Epochs, s.StepLimit = steps, cmp.Or(epochs, s.Epochs), 0
+		s.Steps = steps
+		s.Epochs = cmp.Or(epochs, s.Epochs)
+		s.StepLimit = 0
 	}
 	return nil
 }

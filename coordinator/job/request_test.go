@@ -36,10 +36,15 @@ func TestRequestHoldsThousandsOfLabels(t *testing.T) {
 	for i := range 10_000 {
 		d.Labels = append(d.Labels, dataset.Label{Data: fmt.Sprint("a_rather_long_product_category_", i)})
 	}
+
 	task, err := dataset.NewTask(d)
 	require.NoError(t, err)
 	s := job.DefaultSettings()
-	s.Model, s.Data, s.Task, s.TaskConfigs = "model", "data", d.Name, []dataset.TaskConfig{task.Config()}
+	s.Model = "model"
+	s.Data = "data"
+	s.Task = d.Name
+	s.TaskConfigs = []dataset.TaskConfig{task.Config()}
+
 	request, err := s.Request()
 	if err == nil {
 		s, err = job.ParseRequest(request)

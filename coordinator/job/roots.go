@@ -21,6 +21,7 @@ func (s Settings) CheckRoots(roots []string) error {
 	if roots == nil {
 		return nil
 	}
+
 	c := rootChecker{roots: roots, seen: map[string]bool{}}
 	paths := []string{s.Tokenizer, s.ValData, s.Init}
 	if !hub.IsDataURL(s.Data) {
@@ -29,6 +30,7 @@ func (s Settings) CheckRoots(roots []string) error {
 	if !hub.IsName(s.Model) {
 		paths = append(paths, s.Model)
 	}
+
 	for _, path := range paths {
 		if path == "" {
 			continue
@@ -41,6 +43,7 @@ func (s Settings) CheckRoots(roots []string) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -54,10 +57,12 @@ func (c rootChecker) check(path string) error {
 	if !ok {
 		return fmt.Errorf("%s leads outside the coordinator's data roots %q; move it or add a root", path, c.roots)
 	}
+
 	target := filepath.Join(root, rel)
 	if c.seen[target] {
 		return nil
 	}
+
 	c.seen[target] = true
 	return filepath.WalkDir(target, func(at string, e fs.DirEntry, err error) error {
 		switch {

@@ -27,11 +27,13 @@ import (
 )
 
 func TestCheckRoots(t *testing.T) {
-	root, outside := t.TempDir(), t.TempDir()
+	root := t.TempDir()
+	outside := t.TempDir()
 	for link, to := range map[string]string{"good/loop": ".", "bad/x": outside, "indirect/x": "../bad"} {
 		link = filepath.Join(root, link)
 		require.NoError(t, errors.Join(os.Mkdir(filepath.Dir(link), 0o700), os.Symlink(to, link)))
 	}
+
 	for suffix, allowed := range map[string]bool{
 		"/good": true, "/missing": true,
 		"/bad": false, "/bad/x/missing": false, "/indirect": false, "/bad/x/../y": false, "-sibling": false,
@@ -59,11 +61,17 @@ func TestTokenizerFilesAreParsed(t *testing.T) {
 // filesIn writes the model, tokenizer, data and initial adapter of a valid job to dir.
 func filesIn(t *testing.T, dir string) Settings {
 	s := DefaultSettings()
-	s.Task, s.Method, s.PromptLength, s.EvalEvery = "pairs", "pt", 1, -1
-	s.Model, s.Tokenizer, s.Data = dir+"/model", dir+"/tokenizer", dir
+	s.Task = "pairs"
+	s.Method = "pt"
+	s.PromptLength = 1
+	s.EvalEvery = -1
+	s.Model = dir + "/model"
+	s.Tokenizer = dir + "/tokenizer"
+	s.Data = dir
 	model := os.DirFS(modeltest.Dir(t))
 	testutil.WriteFile(t, dir+"/train.jsonl", []byte(`{"source":"a","target":"b"}`))
 	require.NoError(t, errors.Join(os.CopyFS(s.Model, model), os.CopyFS(s.Tokenizer, model)))
+
 	j, err := Load(s, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	s.Init = dir + "/init.safetensors"
@@ -85,7 +93,8 @@ func TestLoadIsConfined(t *testing.T) {
 		"model", "model/config.json", "model/model.safetensors", "tokenizer", "train.jsonl", "init.safetensors",
 	} {
 		root := t.TempDir()
-		s, path := filesIn(t, root), filepath.Join(root, name)
+		s := filesIn(t, root)
+		path := filepath.Join(root, name)
 		for _, to := range []string{root, t.TempDir()} {
 			c := &Cache{Roots: []string{root}, FindData: func(data string) string {
 				target, err := filepath.EvalSymlinks(path)
@@ -103,13 +112,17 @@ func TestLoadIsConfined(t *testing.T) {
 // A started job keeps its revision in the hub cache, which is outside the roots. It is unavailable
 // while its data is different or invalid, and loads again once that is restored.
 func TestStartedJobWaitsForItsFiles(t *testing.T) {
-	root, repo, commit := t.TempDir(), t.TempDir()+"/models--org--t5", strings.Repeat("a", 40)
-	s, snapshot := filesIn(t, root), repo+"/snapshots/"+commit
+	root := t.TempDir()
+	repo := t.TempDir() + "/models--org--t5"
+	commit := strings.Repeat("a", 40)
+	s := filesIn(t, root)
+	snapshot := repo + "/snapshots/" + commit
 	weights := snapshot + "/model.safetensors"
 	err := errors.Join(
 		os.CopyFS(snapshot, os.DirFS(s.Model)), os.Rename(weights, repo+"/blob"), os.Symlink("../../blob", weights),
 	)
 	require.NoError(t, err)
+
 	s.Model = snapshot
 	started, err := loadThrough(t, new(Cache), s)
 	require.NoError(t, err)
@@ -118,12 +131,14 @@ func TestStartedJobWaitsForItsFiles(t *testing.T) {
 	c.FindModel = func(_ context.Context, name string) (string, error) {
 		return repo + "/snapshots/" + strings.TrimPrefix(name, "org/t5@"), nil
 	}
+
 	original := testutil.ReadFile(t, root, "train.jsonl")
 	for _, data := range []string{`{"source":"a","target":"c"}`, `{"sour`} {
 		testutil.WriteFile(t, root+"/train.jsonl", []byte(data))
 		_, err := loadThrough(t, c, s)
 		assert.Truef(t, IsUnavailable(err), "%s: got %v, want an unavailable job", data, err)
 	}
+
 	testutil.WriteFile(t, root+"/train.jsonl", original)
 	testutil.WriteFile(t, root+"/ȺȺȺȺȺȺȺȺ", nil) // This unrelated name is longer in lower case.
 	_, err = loadThrough(t, c, s)
@@ -138,6 +153,7 @@ func TestQueueDownloadsData(t *testing.T) {
 	}
 	var data bytes.Buffer
 	require.NoError(t, parquet.Write(&data, []pair{{"a", "b"}, {"c", "d"}, {"e", "f"}}))
+
 	t.Setenv("HF_ENDPOINT", hubtest.New(t, map[string][]byte{"train-00000-of-00001.parquet": data.Bytes()}).URL)
 	t.Setenv("HF_HUB_CACHE", t.TempDir())
 	t.Setenv("HF_HUB_OFFLINE", "")
@@ -145,6 +161,7 @@ func TestQueueDownloadsData(t *testing.T) {
 	s := filesIn(t, root)
 	s.Data = hub.DataPrefix + "o/n"
 	require.NoError(t, errors.Join(s.MakeAbsolute(), s.CheckFiles([]string{root})))
+
 	j, err := loadThrough(t, &Cache{Roots: []string{root}}, s)
 	require.NoError(t, err)
 	assert.Equal(t, 3, j.Spec.TrainExamples)
@@ -173,13 +190,18 @@ func TestNewJobWaitsForItsEnvironment(t *testing.T) {
 			testutil.WriteFile(t, s.Model+"/model.safetensors.index.json", index)
 			return remove(s.Model, "model.safetensors")
 		},
-		"evaluation split": func(_ *Cache, s *Settings) error { s.EvalSplit, s.EvalEvery = "val", 0; return nil },
+		"evaluation split": func(_ *Cache, s *Settings) error {
+			s.EvalSplit = "val"
+			s.EvalEvery = 0
+			return nil
+		},
 		"process": func(c *Cache, _ *Settings) error {
 			c.StartProcess = func() (io.ReadWriteCloser, error) { return nil, syscall.EMFILE }
 			return nil
 		},
 	} {
-		c, s := new(Cache), filesIn(t, t.TempDir())
+		c := new(Cache)
+		s := filesIn(t, t.TempDir())
 		require.NoError(t, breakIt(c, &s))
 		_, err := loadThrough(t, c, s)
 		assert.Truef(t, IsUnavailable(err), "%s: got %v, want an unavailable job", name, err)

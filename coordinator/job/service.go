@@ -47,10 +47,12 @@ type Service struct {
 
 // call runs a request in this process. A computation that ctx abandons runs to its end.
 func (s *Service) call(ctx context.Context, c *Call) (*Reply, error) {
-	reply, done := new(Reply), make(chan error, 1)
+	reply := new(Reply)
+	done := make(chan error, 1)
 	if c.Export != nil { // It must not write files after the caller has given up the directory.
 		return reply, s.do(c, reply)
 	}
+
 	go func() { done <- s.do(c, reply) }()
 	select {
 	case err := <-done:
@@ -72,6 +74,7 @@ func (s *Service) do(c *Call, r *Reply) (err error) {
 		}
 		err = redact.Contents("the job's data", err)
 	}()
+
 	switch {
 	case c.Plan > 0:
 		r.Plan, err = s.job.plan(c.Plan, s.maxTokens)
@@ -79,8 +82,10 @@ func (s *Service) do(c *Call, r *Reply) (err error) {
 	case c.Export != nil:
 		return s.job.export(*c.Export)
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	switch {
 	case c.Examples != "":
 		r.Examples, err = s.job.set(c.Examples).tokenized(s.maxTokens)
@@ -91,10 +96,12 @@ func (s *Service) do(c *Call, r *Reply) (err error) {
 			s.initial, err = s.job.Initial.MarshalBinary()
 		}
 		rest := s.initial[c.InitialFrom:]
-		if r.Initial = rest[:min(len(rest), initialChunk)]; len(rest) <= initialChunk {
+		r.Initial = rest[:min(len(rest), initialChunk)]
+		if len(rest) <= initialChunk {
 			s.initial = nil
 		}
 	}
+
 	return err
 }
 
@@ -112,49 +119,62 @@ func errTooLarge(what string, limit int, remedy string) error {
 
 // tokenized returns all examples, unless they have more than limit tokens and limit is not 0.
 func (s *EvalSet) tokenized(limit int) (*TokenizedSet, error) {
-	set, tokens := &TokenizedSet{Examples: s.tokens}, 0
+	set := &TokenizedSet{Examples: s.tokens}
+	tokens := 0
 	for _, o := range s.objectives {
 		set.Limits = append(set.Limits, o.Limits())
 	}
+
 	for i, task := range s.splitOf {
 		e := s.example(i)
-		if tokens += exampleTokens + len(e.Source) + len(e.Target); limit > 0 && tokens > limit {
+		tokens += exampleTokens + len(e.Source) + len(e.Target)
+		if limit > 0 && tokens > limit {
 			return nil, errTooLarge("the split", limit, "use a smaller one, or give the coordinator more memory")
 		}
 		set.Tasks = append(set.Tasks, int32(task))
 	}
+
 	return set, nil
 }
 
 func (j *Job) score(s Scoring) (*Scores, error) {
-	set, scores := j.set(s.Set), new(Scores)
+	set := j.set(s.Set)
+	scores := new(Scores)
 	texts := make([]string, len(s.Outputs))
 	var tokens int64
 	for i, o := range s.Outputs {
 		texts[i] = set.Objective(i).Decode(o.Tokens)
 		if set.HasLoss(i) {
-			scores.Loss, tokens = scores.Loss+o.LossSum, tokens+o.LossTokens
+			scores.Loss += o.LossSum
+			tokens += o.LossTokens
 		}
 	}
+
 	scores.Loss /= float64(max(tokens, 1))
 	metrics, score, err := set.Score(texts)
 	if err != nil {
 		return nil, err
 	}
+
 	scores.Score = score
-	if scores.Metrics, err = json.Marshal(metrics); err != nil || s.Set == UntunedSet {
+	scores.Metrics, err = json.Marshal(metrics)
+	if err != nil || s.Set == UntunedSet {
 		return scores, err
 	}
+
 	if set == j.Eval {
-		if scores.BaselineSampleMetrics, err = j.baselineSampleMetrics(texts); err != nil {
+		scores.BaselineSampleMetrics, err = j.baselineSampleMetrics(texts)
+		if err != nil {
 			return nil, err
 		}
 	}
+
 	scores.Report = set.Report(texts, s.Samples)
 	if s.Params != nil {
 		probe, errProbe := j.Adapter.Probe(s.Params)
 		scores.Probe, err = json.Marshal(probe)
 		err = errors.Join(errProbe, err)
 	}
+
 	return scores, err
 }

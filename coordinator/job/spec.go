@@ -97,22 +97,30 @@ func DiffSpec(stored []byte, want Spec) (string, error) {
 	if err := strictjson.Unmarshal(upgradeSpec(stored), &have); err != nil {
 		return "", fmt.Errorf("stored job settings: %w", err)
 	}
+
 	have.Model = want.Model
 	var diffs []string
-	h, w := reflect.ValueOf(have), reflect.ValueOf(want)
+	h := reflect.ValueOf(have)
+	w := reflect.ValueOf(want)
 	for _, field := range reflect.VisibleFields(h.Type()) {
-		a, b := h.FieldByIndex(field.Index).Interface(), w.FieldByIndex(field.Index).Interface()
+		a := h.FieldByIndex(field.Index).Interface()
+		b := w.FieldByIndex(field.Index).Interface()
 		if field.Type.Kind() == reflect.Pointer {
-			a, b = string(mustMarshal(a)), string(mustMarshal(b))
+			a = string(mustMarshal(a))
+			b = string(mustMarshal(b))
 		}
+
 		if !field.Anonymous && !reflect.DeepEqual(a, b) {
 			name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 			if strings.HasSuffix(name, "_digest") || name == "task_descriptions" {
-				a, b = fmt.Sprintf("%.12v", a), fmt.Sprintf("%.12v", b)
+				a = fmt.Sprintf("%.12v", a)
+				b = fmt.Sprintf("%.12v", b)
 			}
 			if field.Type.Kind() == reflect.String {
-				a, b = cmp.Or(fmt.Sprint(a), "the default"), cmp.Or(fmt.Sprint(b), "the default")
+				a = cmp.Or(fmt.Sprint(a), "the default")
+				b = cmp.Or(fmt.Sprint(b), "the default")
 			}
+
 			at := len(diffs)
 			if name == "method" { // Many other differences follow from this one.
 				at = 0
@@ -120,6 +128,7 @@ func DiffSpec(stored []byte, want Spec) (string, error) {
 			diffs = slices.Insert(diffs, at, fmt.Sprintf("%s is %v, want %v", name, a, b))
 		}
 	}
+
 	const shown = 6
 	if len(diffs) > shown+1 {
 		diffs = append(diffs[:shown], fmt.Sprintf("and %d more differences", len(diffs)-shown))
@@ -131,9 +140,13 @@ func DiffSpec(stored []byte, want Spec) (string, error) {
 func CheckResume(stored []byte, want Spec) error {
 	var have Spec
 	if json.Unmarshal(stored, &have) == nil && want.Steps > have.Steps {
-		want.Steps, want.Epochs = have.Steps, have.Epochs
-		want.WarmupSteps, want.EvalEvery = have.WarmupSteps, have.EvalEvery // Both can depend on Steps.
+		want.Steps = have.Steps
+		want.Epochs = have.Epochs
+		// Both can depend on Steps.
+		want.WarmupSteps = have.WarmupSteps
+		want.EvalEvery = have.EvalEvery
 	}
+
 	diff, err := DiffSpec(stored, want)
 	if diff != "" {
 		return fmt.Errorf("the job differs from its committed state: %s; restore its files and settings", diff)

@@ -27,6 +27,7 @@ func (s Settings) OpenSplit(roots fsutil.Roots, task dataset.Task, split string)
 		fsys, err := dataset.OpenDirIn(roots, s.ValData)
 		return fsys, task.InDirectory(), err
 	}
+
 	fsys, err := dataset.OpenDirIn(roots, filepath.Dir(s.ValData))
 	if err == nil {
 		task, _ = task.WholeFile(fsys, filepath.Base(s.ValData), "val")

@@ -26,7 +26,8 @@ func (s Spec) NeedsBlobs(inline int) bool { return s.StateSize() > inline }
 // CommitInterval returns the number of steps between commits: every, increased if necessary to
 // limit the bytes written per step. inline is as for NeedsBlobs.
 func (s Spec) CommitInterval(every int64, inline int) int64 {
-	state, perStep := int64(s.StateSize()), int64(statePerStep)
+	state := int64(s.StateSize())
+	perStep := int64(statePerStep)
 	switch {
 	case s.NeedsBlobs(inline):
 		perStep = blobPerStep

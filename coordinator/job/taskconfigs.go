@@ -22,9 +22,11 @@ func describe(tasks []dataset.Task) TaskConfigs {
 			list = append(list, d)
 		}
 	}
+
 	if list == nil {
 		return ""
 	}
+
 	data, err := json.Marshal(list)
 	if err != nil {
 		panic(fmt.Sprintf("job: marshal task configs: %v", err))
@@ -54,14 +56,17 @@ func (d *TaskConfigs) UnmarshalJSON(data []byte) error {
 	if err := json.Unmarshal(data, &list); err != nil {
 		return err
 	}
+
 	*d = ""
 	if list == nil {
 		return nil
 	}
+
 	var compact bytes.Buffer
 	if err := json.Compact(&compact, data); err != nil {
 		return err
 	}
+
 	*d = TaskConfigs(compact.String())
 	return nil
 }

@@ -18,6 +18,7 @@ func (j *Job) checkTokens(s Settings, t *training, logger *slog.Logger) error {
 			return err
 		}
 	}
+
 	if s.Data == "" {
 		return nil
 	}
@@ -25,9 +26,11 @@ func (j *Job) checkTokens(s Settings, t *training, logger *slog.Logger) error {
 		logger.Warn("no model specified; training the embedded toy model, which is only useful for tests; " +
 			"choose a pretrained model, such as google/flan-t5-small")
 	}
+
 	for _, part := range t.parts {
 		j.checkExamples(s, part.Task, part.Len(), part.At, logger.With("split", "train"))
 	}
+
 	for _, split := range j.Eval.Splits {
 		at := func(i int) dataset.Example { return split.Eval[i] }
 		j.checkExamples(s, split.Task, len(split.Eval), at, logger.With("split", split.Name))
@@ -52,13 +55,16 @@ const checkedExamples = 20000
 func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int) dataset.Example, log *slog.Logger) {
 	var unknown, sources, targets int
 	var references strings.Builder
-	tok, n := j.Tokenizer, min(checkedExamples, size)
+	tok := j.Tokenizer
+	n := min(checkedExamples, size)
+
 	// Sources are not truncated, which would tokenize them several times.
 	enc := objective.Encoder{Tokenizer: tok, MaxTarget: s.MaxTargetLength}
 	o := objective.New(s.Objective(task), enc, task, dataset.Template(cmp.Or(s.Template, string(dataset.DPT))))
 	for i := range n {
 		e := at(i * size / n)
-		source, target := o.Source(e), o.Target(e)
+		source := o.Source(e)
+		target := o.Target(e)
 		references.WriteString(target.Text)
 		if source.Unknown || target.Unknown {
 			unknown++
@@ -70,11 +76,13 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 			targets++
 		}
 	}
+
 	log = log.With(dataset.TaskAttr(task.Name()), "checked", n)
 	if unknown > 0 {
 		log.Warn("examples contain unknown tokens; if the text that they replace matters, "+
 			"use a model whose tokenizer covers it, such as a multilingual or byte-level one", "examples", unknown)
 	}
+
 	if sources > 0 && s.MaxSourceLength == j.lengthLimit() {
 		log.Warn("examples are truncated to the model's maximum length, even if --max-source-length is larger; "+
 			"use a model for longer texts, such as intfloat/e5-small-v2 for 512 tokens, or a T5 for more",
@@ -83,6 +91,7 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 		log.Warn("examples are truncated; increase --max-source-length or --max-target-length",
 			"sources", sources, "targets", targets)
 	}
+
 	if names := task.UnsuitableMetrics(references.String()); names != nil {
 		log.Warn("metrics do not support the script of the targets; use em", "metrics", strings.Join(names, ","))
 	}

@@ -26,11 +26,16 @@ func TestDataChecks(t *testing.T) {
 		{"a", "longer", false, "sources=0 targets=1"},
 		{"开", "关", false, "metrics do not support the script"},
 	} {
-		s, config := DefaultSettings(), dataset.TaskConfig{Name: "t", Source: "{x}", Answer: "y"}
+		s := DefaultSettings()
+		config := dataset.TaskConfig{Name: "t", Source: "{x}", Answer: "y"}
 		if c.labels {
 			config.Labels = []dataset.Label{{Data: c.a}, {Data: c.b}}
 		}
-		s.Data, s.Task, s.TaskConfigs, s.MaxTargetLength = t.TempDir(), "t", []dataset.TaskConfig{config}, 4
+
+		s.Data = t.TempDir()
+		s.Task = "t"
+		s.TaskConfigs = []dataset.TaskConfig{config}
+		s.MaxTargetLength = 4
 		testutil.WriteFile(t, filepath.Join(s.Data, "train.csv"), fmt.Appendf(nil, "x,y\n1,%s\n2,%s\n", c.a, c.b))
 		var log strings.Builder
 		_, err := Load(s, slog.New(slog.NewTextHandler(&log, nil)))

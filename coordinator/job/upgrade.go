@@ -19,13 +19,16 @@ func upgradeRequest(data []byte) []byte {
 	if json.Unmarshal(data, &request) != nil || request["WeightDecay"] == nil {
 		return data
 	}
+
 	renamed := map[string]string{"LR": "lr", "WeightDecay": "weight_decay", "MaxGradNorm": "max_grad_norm"}
 	for old, name := range renamed {
 		request[name] = request[old]
 		delete(request, old)
 	}
+
 	adam := optim.NewAdamW(0, 0)
-	request["adam_beta1"], request["adam_beta2"] = mustMarshal(adam.Beta1), mustMarshal(adam.Beta2)
+	request["adam_beta1"] = mustMarshal(adam.Beta1)
+	request["adam_beta2"] = mustMarshal(adam.Beta2)
 	request["adam_epsilon"] = mustMarshal(adam.Epsilon)
 	return mustMarshal(request)
 }
@@ -37,6 +40,7 @@ func upgradeSpec(data []byte) []byte {
 	if json.Unmarshal(data, &spec) != nil {
 		return data
 	}
+
 	for name, keys := range map[string][]string{
 		"lora": {"d_model", "inner_dim", "d_ff", "num_layers", "num_decoder_layers"},
 		"head": {"fit_examples"},
@@ -47,5 +51,6 @@ func upgradeSpec(data []byte) []byte {
 			spec[name] = mustMarshal(part)
 		}
 	}
+
 	return mustMarshal(spec)
 }

@@ -35,6 +35,7 @@ func Event(e *coordpb.ClusterEvent) string {
 	case "resumed":
 		text = worker + " resumed"
 	}
+
 	if e.Reason != "" {
 		text += ": " + e.Reason
 	}
@@ -136,5 +137,6 @@ func Cluster(c *coordpb.Cluster) string {
 	if waiting := c.GetWaiting(); waiting != "" {
 		text += "; " + waiting
 	}
+
 	return text
 }

@@ -18,12 +18,14 @@ func TestAnnounce(t *testing.T) {
 			assert.Equal(t, want, found, when)
 		}
 	}
+
 	check("without a directory")
 	withdraw, err := Announce(dir, []string{"127.0.0.1:1"})
 	require.NoError(t, err)
 	check("while a coordinator runs", "127.0.0.1:1")
 	withdrawNext, err := Announce(dir, []string{"127.0.0.1:2", "127.0.0.1:3"})
 	require.NoError(t, err)
+
 	withdraw()
 	check("after the next has begun", "127.0.0.1:2", "127.0.0.1:3")
 	left, err := os.ReadFile(filepath.Join(dir, announcementName))

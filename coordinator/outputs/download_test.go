@@ -20,6 +20,7 @@ func TestOnlyOutputsAreListedAndOpened(t *testing.T) {
 		path := filepath.Join(dir, filepath.FromSlash(name))
 		require.NoError(t, errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, nil, 0o600)))
 	}
+
 	if err := os.Symlink("../secret", filepath.Join(dir, "adapter", "link")); err != nil {
 		t.Skip("no symbolic links here:", err)
 	}

@@ -42,6 +42,7 @@ func TestStepsReadsPartsOfMetrics(t *testing.T) {
 		text.Write(append(line, '\n'))
 		all = append(all, step)
 	}
+
 	text.WriteString(`{"step":5001,"lo`) // half written
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "metrics.jsonl"), []byte(text.String()), 0o600))
 	between := func(after, through int64) (list []int64) {
@@ -52,6 +53,7 @@ func TestStepsReadsPartsOfMetrics(t *testing.T) {
 		}
 		return list
 	}
+
 	for _, c := range []struct {
 		after, through int64
 		limit          int
@@ -67,12 +69,14 @@ func TestStepsReadsPartsOfMetrics(t *testing.T) {
 			got[i] = l.Step
 			assert.Equalf(t, 1/float64(l.Step), l.Loss, "%+v: of step %d", c, l.Step)
 		}
+
 		want := between(c.after, c.through)
 		if len(want) <= c.limit {
 			assert.Emptyf(t, cmp.Diff(want, got, cmpopts.EquateEmpty()), "%+v", c)
 
 			continue
 		}
+
 		require.LessOrEqualf(t, len(got), max(2, c.limit), "%+v", c)
 		require.GreaterOrEqualf(t, len(got), c.limit*3/4, "%+v", c)
 		assert.Equalf(t, want[0], got[0], "%+v", c)

@@ -13,7 +13,8 @@ import (
 
 // Steps that job.json accounts for are not read, so a corrupt one among them goes unnoticed.
 func TestReadJobReadsOnlyTheTail(t *testing.T) {
-	dir, lines := t.TempDir(), []byte("corrupt\n")
+	dir := t.TempDir()
+	lines := []byte("corrupt\n")
 	for step := 2; step <= 1000; step++ {
 		lines = fmt.Appendf(lines, `{"step":%d,"seconds":2}`+"\n", step)
 	}

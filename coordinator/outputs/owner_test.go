@@ -29,11 +29,13 @@ func TestOutputDirectoryBelongsToOneJob(t *testing.T) {
 		".adapter.safetensors1234567890123456789":        "half written",
 		"adapter/.adapter_config.json123456789012345678": "half written",
 	}
+
 	for name, text := range files {
 		path := filepath.Join(o.Dir, filepath.FromSlash(name))
 		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
 		require.NoError(t, os.WriteFile(path, []byte(text), 0o644))
 	}
+
 	// expect checks which files are present and unchanged.
 	expect := func(when string, is func(name string) bool) {
 		t.Helper()

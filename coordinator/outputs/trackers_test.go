@@ -41,11 +41,13 @@ func TestTrackersFollowTheLog(t *testing.T) {
 	j := jobtest.Load(t, func(s *job.Settings) { s.Steps = 8 })
 	dir := t.TempDir()
 	loss := func(s ids.Step) float64 { return 10 / float64(s) }
+
 	evaluations := []fsm.Evaluation{
 		{Step: 0, Score: 1.5, Loss: 3, Metrics: json.RawMessage(`{"accuracy":1.5}`)},
 		{Step: 2, Score: 75.5, Loss: 1, Metrics: json.RawMessage(`{"accuracy":75.5}`)},
 		{Step: 4, Score: 50, Loss: 2, Metrics: json.RawMessage(`{"accuracy":50}`)},
 	}
+
 	for _, run := range []struct {
 		committed   ids.Step // when the process starts
 		to          ids.Step // The last step that it writes.
@@ -57,6 +59,7 @@ func TestTrackersFollowTheLog(t *testing.T) {
 			r := fsm.StepRecord{Step: s, LossSum: loss(s), Tokens: 1, Seconds: 1, Workers: 3, LearningRate: 0.25}
 			require.NoError(t, w.writeStep(r, j.Plan(s)))
 		}
+
 		require.NoError(t, w.writeEvaluations(evaluations[:run.evaluations]))
 		require.NoError(t, w.trackers.writeState())
 		require.NoError(t, w.close())
@@ -66,10 +69,12 @@ func TestTrackersFollowTheLog(t *testing.T) {
 				t.Errorf("from %d to %d: loss of step %d: %v, want %v", run.committed, run.to, s, got, loss(s))
 			}
 		}
+
 		accuracy := map[int64]float64{}
 		for _, e := range evaluations[:run.evaluations] {
 			accuracy[int64(e.Step)] = e.Score
 		}
+
 		assert.Lenf(t, values["train/loss"], int(run.to), "from %d to %d", run.committed, run.to)
 		assert.Equalf(t, accuracy, values["eval/accuracy"], "from %d to %d", run.committed, run.to)
 	}

@@ -22,6 +22,7 @@ func TestMetricsFileFollowsTheLog(t *testing.T) {
 	for s := ids.Step(1); s <= 5; s++ {
 		recs = append(recs, fsm.StepRecord{Step: s, LossSum: float64(s), Tokens: 1, Seconds: 1, Workers: 1})
 	}
+
 	steps := func(dir string) string {
 		b, err := os.ReadFile(filepath.Join(dir, "metrics.jsonl"))
 		require.NoError(t, err)
@@ -33,6 +34,7 @@ func TestMetricsFileFollowsTheLog(t *testing.T) {
 		}
 		return strings.Join(list, " ")
 	}
+
 	line := func(step string) string { return `{"step":` + step + `,"loss":1}` + "\n" }
 	for name, c := range map[string]struct {
 		file      string   // This is the content left by an earlier process.

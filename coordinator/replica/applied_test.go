@@ -48,7 +48,8 @@ func TestAcknowledgeApplied(t *testing.T) {
 		{"newer", 3, 7, false},
 		{"of a deposed leader", 2, 5, false},
 	} {
-		data, responses := strings.NewReader("state"), make(chan raft.RPCResponse, 1)
+		data := strings.NewReader("state")
+		responses := make(chan raft.RPCResponse, 1)
 		m := &raft.InstallSnapshotRequest{Term: c.term, LastLogIndex: c.last}
 		got := acknowledgeApplied(raft.RPC{Command: m, Reader: data, RespChan: responses}, term, applied)
 		require.Equal(t, c.want, got, c.name)

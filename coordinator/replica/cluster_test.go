@@ -66,6 +66,7 @@ func (s *replicaSet) tryStart(peers ...string) (*replica.Node, error) {
 		id, _, _ := strings.Cut(addr, ":")
 		rep.Peers = append(rep.Peers, replica.Peer{ID: id, Addr: addr})
 	}
+
 	rep.ID = rep.Peers[0].ID
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(s.t, err)
@@ -75,12 +76,14 @@ func (s *replicaSet) tryStart(peers ...string) (*replica.Node, error) {
 	s.mu.Lock()
 	s.listeners[peers[0]] = l.Addr().String()
 	s.mu.Unlock()
+
 	rep.Listener = l
 	n, err := replica.Open(s.dirs[rep.ID], replica.Storage{}, rep, 0, slog.New(slog.DiscardHandler))
 	if err != nil {
 		l.Close()
 		return nil, err
 	}
+
 	s.open[rep.ID] = n
 	return n, nil
 }
@@ -88,7 +91,9 @@ func (s *replicaSet) tryStart(peers ...string) (*replica.Node, error) {
 // startThree starts a, b and c at their addresses with a suffix, each with the same peers.
 func (s *replicaSet) startThree(suffix string) {
 	s.t.Helper()
-	a, b, c := "a:"+suffix, "b:"+suffix, "c:"+suffix
+	a := "a:" + suffix
+	b := "b:" + suffix
+	c := "c:" + suffix
 	s.start(a, b, c)
 	s.start(b, c, a)
 	s.start(c, a, b)
@@ -158,12 +163,14 @@ func (s *replicaSet) mustHave(step int64) {
 				voters++
 			}
 		}
+
 		same := true
 		for _, n := range s.open {
 			same = same && slices.Equal(n.Configuration(), leader.Configuration())
 		}
 		return err == nil && voters == len(s.open) && same
 	})
+
 	for id, n := range s.open {
 		eventually(s.t, fmt.Sprintf("%s has step %d", id, step), func() bool { return int64(n.Status().Step) >= step })
 		assert.Equalf(s.t, step, int64(n.Status().Step), "replica %s", id)

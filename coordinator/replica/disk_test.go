@@ -73,6 +73,7 @@ func TestFlippedBitInTheLog(t *testing.T) {
 			refused++
 			continue
 		}
+
 		replicatest.AwaitLeadership(t, n)
 		n.View(func(m *fsm.Machine) {
 			assert.Equalf(t, ids.Step(10), m.Step(), "byte %d flipped", at)
@@ -80,6 +81,7 @@ func TestFlippedBitInTheLog(t *testing.T) {
 		})
 		require.NoError(t, n.Stop())
 	}
+
 	assert.NotZero(t, refused, "no flipped byte was found")
 
 	t.Logf("%d of some 60 flipped bytes refused; the others were in free pages", refused)
@@ -122,6 +124,7 @@ func TestLogTruncatedAnywhere(t *testing.T) {
 	require.NoError(t, err)
 	refused := 0
 	const cuts = 60
+
 	for i := range cuts {
 		dir := t.TempDir()
 		path := filepath.Join(dir, logFile)
@@ -135,10 +138,12 @@ func TestLogTruncatedAnywhere(t *testing.T) {
 			refused++
 			continue
 		}
+
 		replicatest.AwaitLeadership(t, n)
 		assert.Equalf(t, ids.Step(10), n.Status().Step, "log truncated to %d of %d bytes", size, len(whole))
 		require.NoError(t, n.Close())
 	}
+
 	assert.NotZero(t, refused, "no truncation was detected")
 
 	t.Logf("%d of %d cuts refused", refused, cuts)
@@ -179,6 +184,7 @@ func TestCorruptSnapshot(t *testing.T) {
 func TestUnreadableCommittedEntryStopsTheReplica(t *testing.T) {
 	n := replicatest.OpenLeader(t, t.TempDir())
 	defer n.Stop()
+
 	replicatest.Commit(t, n, replicatest.Start(10)...)
 	require.NoError(t, n.ApplyRaw([]byte("what a newer version might write")))
 	select {
@@ -187,6 +193,7 @@ func TestUnreadableCommittedEntryStopsTheReplica(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Fatal("the replica is still running")
 	}
+
 	err := n.Propose(replicatest.Steps(1, 1, 4)[0]).Wait()
 	assert.Error(t, err, "a step was applied after an entry that could not be")
 

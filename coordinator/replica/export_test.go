@@ -35,9 +35,12 @@ func (n *Node) LogPath() string { return n.log.path }
 // HandshakeAs performs a peer's handshake. Without the cluster ID, it is only a probe.
 func (n *Node) HandshakeAs(c net.Conn, id string, knowsCluster bool) error {
 	h := n.joiner.hello(n.id)
-	h.From, h.Addr, h.Incarnation = id, "nowhere:1", ""
+	h.From = id
+	h.Incarnation = ""
+	h.Addr = "nowhere:1"
 	if !knowsCluster {
-		h.Cluster, h.InitialMembers = "guessed", nil
+		h.Cluster = "guessed"
+		h.InitialMembers = nil
 	}
 	_, err := handshake(c, h, time.Now().Add(time.Minute))
 	return err

@@ -35,11 +35,13 @@ func FuzzParseSnapshot(f *testing.F) {
 		sum := sha256.Sum256(content)
 		return append(bytes.Clone(content), sum[:]...)
 	}
+
 	head := []byte(snapshotMagic)
 	f.Add(append(binary.LittleEndian.AppendUint32(bytes.Clone(head), 2), "{}machine"...))
 	f.Add(append(binary.LittleEndian.AppendUint32(bytes.Clone(head), 1<<31), "{}"...))
 	f.Add(append(binary.LittleEndian.AppendUint32(bytes.Clone(head), 13), `{"Index":1e9}`...))
 	f.Add([]byte{})
+
 	f.Fuzz(func(t *testing.T, data []byte) {
 		for _, file := range [][]byte{data, seal(data)} { // Try the input as is and with a valid digest.
 			meta, body, err := parseSnapshot(file)

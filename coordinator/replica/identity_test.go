@@ -71,12 +71,14 @@ func TestOtherAddresses(t *testing.T) {
 	s.mu.Lock()
 	clear(s.listeners)
 	s.mu.Unlock()
+
 	s.startThree("2")
 	s.mustHave(5)
 	s.stop("b")
 	s.mu.Lock()
 	delete(s.listeners, "b:2")
 	s.mu.Unlock()
+
 	s.start("b:3", "a:2", "c:2")
 	s.mustHave(5)
 	s.commit(6)
@@ -104,7 +106,8 @@ func TestOneBecomesThree(t *testing.T) {
 // A replica from another cluster is rejected and exits with an error that names both clusters.
 func TestLogOfAnotherCluster(t *testing.T) {
 	t.Parallel()
-	s, other := newReplicaSet(t), newReplicaSet(t)
+	s := newReplicaSet(t)
+	other := newReplicaSet(t)
 	s.startThree("1")
 	s.commit(5)
 	s.mustHave(5)
@@ -114,6 +117,7 @@ func TestLogOfAnotherCluster(t *testing.T) {
 	other.stop("c")
 	s.stop("c")
 	s.dirs["c"] = other.dirs["c"]
+
 	c := s.start("c:1", "a:1", "b:1")
 	select {
 	case err := <-c.Broken():
@@ -123,6 +127,7 @@ func TestLogOfAnotherCluster(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Error("a replica with another cluster's log is still running")
 	}
+
 	s.stop("c")
 	s.mustHave(5)
 }

@@ -21,6 +21,7 @@ func TestConfirmLeadership(t *testing.T) {
 		leader = s.leader()
 		return leader.ConfirmLeadership(t.Context()) == nil
 	})
+
 	for id := range s.open {
 		if id != leader.ID() {
 			s.stop(id)

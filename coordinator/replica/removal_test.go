@@ -27,6 +27,7 @@ func openThree(t *testing.T) []*replica.Node {
 		listeners = append(listeners, l)
 		peers = append(peers, replica.Peer{ID: fmt.Sprint(i), Addr: l.Addr().String()})
 	}
+
 	var nodes []*replica.Node
 	for i, p := range peers {
 		rep := &replica.Replication{ID: p.ID, Peers: peers, Listener: listeners[i]}
@@ -37,6 +38,7 @@ func openThree(t *testing.T) []*replica.Node {
 		})
 		nodes = append(nodes, n)
 	}
+
 	return nodes
 }
 
@@ -78,6 +80,7 @@ func removeLeader(t *testing.T) bool {
 		answers = append(answers, c)
 		go func() { c <- wait() }()
 	}
+
 	leader.View(func(*fsm.Machine) {
 		for _, e := range append(replicatest.Start(10), replicatest.Steps(1, 4, 8)...) {
 			helloResponse(leader.Propose(e).Wait)
@@ -91,6 +94,7 @@ func removeLeader(t *testing.T) bool {
 		})
 		eventually(t, "the removed replica does not lead", func() bool { return !leader.IsLeader() })
 	})
+
 	for i, c := range answers {
 		select {
 		case err := <-c:
@@ -117,5 +121,6 @@ func removeLeader(t *testing.T) bool {
 		}
 		return false
 	})
+
 	return true
 }

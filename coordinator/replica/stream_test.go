@@ -27,6 +27,7 @@ func TestInvalidHandshake(t *testing.T) {
 	n, err := replica.Open(t.TempDir(), replica.Storage{}, rep, 0, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	defer n.Stop()
+
 	replicatest.AwaitLeadership(t, n)
 	for name, say := range map[string]struct{ sent, helloResponse string }{
 		"web":     {"GET / HTTP/1.1\r\n\r\n", ""},
@@ -46,6 +47,7 @@ func TestInvalidHandshake(t *testing.T) {
 
 		c.Close()
 	}
+
 	replicatest.Commit(t, n, replicatest.Start(10)...)
 }
 
@@ -72,6 +74,7 @@ func TestAbsurdTerm(t *testing.T) {
 	n := s.start("a:1")
 	s.commit(3)
 	term := n.Term()
+
 	for _, c := range []struct {
 		knowsCluster bool
 		want         string
@@ -83,6 +86,7 @@ func TestAbsurdTerm(t *testing.T) {
 		heartbeat := &raft.AppendEntriesRequest{RPCHeader: header, Term: math.MaxUint64}
 		vote := &raft.RequestVoteRequest{RPCHeader: header, Term: math.MaxUint64, LeadershipTransfer: true}
 		at := raft.ServerAddress(s.listeners["a:1"])
+
 		errs := []error{
 			hostile.AppendEntries("a", at, heartbeat, new(raft.AppendEntriesResponse)),
 			hostile.RequestVote("a", at, vote, new(raft.RequestVoteResponse)),
@@ -92,6 +96,7 @@ func TestAbsurdTerm(t *testing.T) {
 		}
 		assert.NoError(t, hostile.Close())
 	}
+
 	s.commit(4)
 	assert.Equal(t, term, n.Term())
 }

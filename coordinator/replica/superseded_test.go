@@ -45,14 +45,19 @@ func TestSnapshotSupersedesEntries(t *testing.T) {
 		{"the log has a gap", []uint64{1, 2, 0, 0, 3}, 5},
 	} {
 		for _, crashed := range []bool{false, true} { // The crash occurs between the snapshot and the removal.
-			logs, store := logOf(t, c.terms...), raft.NewInmemSnapshotStore()
+			logs := logOf(t, c.terms...)
+			store := raft.NewInmemSnapshotStore()
 			s, err := newSupersedingSnapshots(store, logs, nil)
 			require.NoError(t, err)
 			if !crashed {
 				err = storeSnapshot(s)
-			} else if err = storeSnapshot(store); err == nil {
-				_, err = newSupersedingSnapshots(store, logs, nil)
+			} else {
+				err = storeSnapshot(store)
+				if err == nil {
+					_, err = newSupersedingSnapshots(store, logs, nil)
+				}
 			}
+
 			first, _ := logs.FirstIndex()
 			require.NoErrorf(t, err, "%s, crashed %v", c.name, crashed)
 			assert.Equalf(t, c.first, first, "%s, crashed %v", c.name, crashed)

@@ -20,12 +20,14 @@ func FuzzParse(f *testing.F) {
 		require.NoError(f, err)
 		good = append(append(good, line...), '\n')
 	}
+
 	f.Add(good)
 	f.Add(good[:len(good)-9])
 	f.Add(append(good, good...))
 	f.Add([]byte("{}\n"))
 	f.Add([]byte("\n"))
 	f.Add([]byte(`{"task":"rte","method":"dpt","seed":1,"key":"embedded-rte-dpt-seed1","metrics":{"a":1e999}}` + "\n"))
+
 	f.Fuzz(func(t *testing.T, data []byte) {
 		list, size, err := parse("results.jsonl", data)
 		if err != nil {

@@ -49,6 +49,7 @@ func (r Run) Key() string {
 	if r.LR > 0 {
 		parts = append(parts, "lr"+strconv.FormatFloat(r.LR, 'f', -1, 64))
 	}
+
 	parts = append(parts, fmt.Sprintf("seed%d", r.Seed))
 	return strings.Join(parts, "-")
 }
@@ -89,6 +90,7 @@ func ModelKey(model string) string {
 	if name == "" {
 		return tiny.Name
 	}
+
 	return strings.Map(func(r rune) rune {
 		switch {
 		case r >= 'a' && r <= 'z', r >= 'A' && r <= 'Z', r >= '0' && r <= '9', r == '.', r == '_':
@@ -140,6 +142,7 @@ func (g Grid) Runs() []Run {
 			}
 		}
 	}
+
 	return runs
 }
 
@@ -152,9 +155,16 @@ func (g Grid) Total() int { return len(g.ShardRuns()) }
 // RunSettings returns the job settings for a run.
 func (g Grid) RunSettings(run Run) job.Settings {
 	s := g.Settings
-	s.Model, s.Task, s.Method, s.Shots, s.Seed = run.Model, run.Task, run.Method, run.Shots, run.Seed
-	s.PromptLength, s.Bottleneck = cmp.Or(run.PromptLength, s.PromptLength), run.Bottleneck
-	s.Family, s.InitFrom = g.Families[run.Model], ""
+	s.Task = run.Task
+	s.Method = run.Method
+	s.Shots = run.Shots
+	s.Seed = run.Seed
+	s.Model = run.Model
+	s.PromptLength = cmp.Or(run.PromptLength, s.PromptLength)
+	s.Bottleneck = run.Bottleneck
+	s.Family = g.Families[run.Model]
+	s.InitFrom = ""
+
 	explicit := func(name string) bool {
 		switch {
 		case name == "method", name == "prompt-length" && run.PromptLength > 0:
@@ -167,6 +177,7 @@ func (g Grid) RunSettings(run Run) job.Settings {
 	if !explicit("recipe") {
 		s.Recipe = ""
 	}
+
 	_ = s.ApplyRecipe(explicit) // An invalid task is reported when the job is submitted.
 	s.LR = cmp.Or(run.LR, s.LR)
 	s.EvalUntuned = false // The baseline would be the same in every run, and is not part of a Result.
@@ -175,7 +186,10 @@ func (g Grid) RunSettings(run Run) job.Settings {
 
 // run returns r with p's hyperparameters.
 func (p Variant) run(r Run) Run {
-	r.Method, r.PromptLength, r.Bottleneck, r.LR = p.Method, p.Length, p.Bottleneck, p.LR
+	r.Method = p.Method
+	r.PromptLength = p.Length
+	r.Bottleneck = p.Bottleneck
+	r.LR = p.LR
 	return r
 }
 
@@ -187,6 +201,7 @@ func (g Grid) Validate() error {
 			" want at least one of each",
 			g.Preset, len(g.Models), len(g.Tasks), len(g.Variants), len(g.Shots), len(g.Seeds))
 	}
+
 	seen := map[string]Run{}
 	for _, r := range runs {
 		if other, ok := seen[r.Key()]; ok {
@@ -195,6 +210,7 @@ func (g Grid) Validate() error {
 		}
 		seen[r.Key()] = r
 	}
+
 	if s := g.Shard; s != (Shard{}) && !s.valid() {
 		return fmt.Errorf("got shard %d of %d, want an index from 0 to the count minus 1", s.Index, s.Count)
 	}
@@ -222,7 +238,7 @@ func variantsByName() map[string]Variant {
 	named := map[string]Variant{"respt-10": shortRespt}
 	for _, m := range adapter.Methods() {
 		o := adapter.Options{Method: m.Name, PromptLength: paperLength}
-		named[m.Name] = Variant{Method: m.Name, Length: o.PromptRows()}
+		named[m.Name] = Variant{Method: m.Name, Length: o.PromptVectors()}
 	}
 	named[prompt.DPT] = dpt
 	return named
@@ -237,6 +253,7 @@ func Preset(name string, models []string) (Grid, error) {
 		Preset: name, Models: models, Tasks: dataset.PaperOrder(), Shots: []int{0}, Seeds: []uint64{1, 2, 3},
 	}
 	fourTasks := []string{"wic", "cb", "rte", "copa"}
+
 	// everyMethod adds pt, respt and dpt with a prompt length and a bottleneck of dpt.
 	everyMethod := func(length, bottleneck int) {
 		g.Variants = append(g.Variants,
@@ -248,9 +265,11 @@ func Preset(name string, models []string) (Grid, error) {
 	case "table1": // See Tables 1, 3 and 4.
 		g.Variants = []Variant{ft, pt, shortRespt, respt, dpt}
 	case "fewshot": // See section 5.2 and Figure 4.
-		g.Shots, g.Variants = []int{8, 16, 32}, []Variant{pt, respt, dpt}
+		g.Shots = []int{8, 16, 32}
+		g.Variants = []Variant{pt, respt, dpt}
 	case "bottleneck": // See section 6.1 and Figures 5 and 10.
-		g.Tasks, g.Variants = fourTasks, []Variant{pt, respt}
+		g.Tasks = fourTasks
+		g.Variants = []Variant{pt, respt}
 		for _, b := range []int{4, 6, 8, 10, 12, 14} {
 			g.Variants = append(g.Variants, Variant{Method: prompt.DPT, Length: paperLength, Bottleneck: b})
 		}
@@ -270,12 +289,15 @@ func Preset(name string, models []string) (Grid, error) {
 			g.Variants = append(g.Variants, Variant{Method: prompt.DPT, Length: paperLength, Bottleneck: b})
 		}
 	case "rank": // See sections 2 and A.2 and Figures 3 and 9.
-		g.Tasks, g.Variants, g.Seeds = []string{"cb", "rte", "wic"}, []Variant{probe}, []uint64{1}
+		g.Tasks = []string{"cb", "rte", "wic"}
+		g.Variants = []Variant{probe}
+		g.Seeds = []uint64{1}
 	case "custom":
 		g.Variants = []Variant{dpt}
 	default:
 		return Grid{}, fmt.Errorf("preset %q, want one of %s", name, strings.Join(Presets, ", "))
 	}
+
 	return g, nil
 }
 
@@ -299,16 +321,19 @@ func (g *Grid) RestrictMethods(methods []string) error {
 		if !ok {
 			return fmt.Errorf("method %q, want one of %s", name, strings.Join(Methods(), ", "))
 		}
+
 		n := len(kept)
 		for _, p := range g.Variants {
 			if p.Method == want.Method && (g.Preset != "table1" || p.Length == want.Length) {
 				kept = append(kept, p)
 			}
 		}
+
 		if len(kept) == n {
 			kept = append(kept, want)
 		}
 	}
+
 	g.Variants = kept
 	return nil
 }
@@ -358,6 +383,7 @@ func (g *Grid) VaryLearningRates(rates []Rate) {
 	for _, r := range rates {
 		byMethod[r.Method] = append(byMethod[r.Method], r.LR)
 	}
+
 	var all []Variant
 	for _, p := range g.Variants {
 		list, own := byMethod[p.Method]
@@ -372,6 +398,7 @@ func (g *Grid) VaryLearningRates(rates []Rate) {
 			all = append(all, p)
 		}
 	}
+
 	g.Variants = all
 }
 
@@ -390,5 +417,6 @@ func (g *Grid) vary(values []int, set func(*Variant, int) bool) {
 			}
 		}
 	}
+
 	g.Variants = all
 }

@@ -50,15 +50,18 @@ func (q *fakeQueue) List(_ context.Context, names []string) (list []*coordpb.Job
 // end makes a job finish with one evaluation, or fail.
 func (q *fakeQueue) end(j *coordpb.Job) error {
 	if j.Name == q.fails {
-		j.Status, j.Reason = "failed", "no such data"
+		j.Status = "failed"
+		j.Reason = "no such data"
 		return nil
 	}
+
 	s := q.settings[j.Name]
 	config := job.AdapterConfig{Method: s.Method}
 	spec, err := json.Marshal(job.Spec{Task: s.Task, AdapterConfig: config, Parameters: s.PromptLength})
 	if err != nil {
 		return err
 	}
+
 	e := &coordpb.JobEvaluation{
 		Step:    5,
 		Score:   60,
@@ -66,11 +69,18 @@ func (q *fakeQueue) end(j *coordpb.Job) error {
 		Metrics: []byte(`{"accuracy":60}`),
 		Probe:   []byte(`{"positive":1,"negative":2,"rank":3}`),
 	}
+
 	if q.score != nil {
 		e.Score = q.score(s)
 	}
-	j.Status, j.Spec, j.Step, j.TotalSteps = "finished", spec, 10, int64(s.Epochs)
-	j.Best, j.Evaluations = e, []*coordpb.JobEvaluation{e}
+
+	j.Status = "finished"
+	j.Spec = spec
+	j.Step = 10
+	j.TotalSteps = int64(s.Epochs)
+	j.Best = e
+	j.Evaluations = []*coordpb.JobEvaluation{e}
+
 	return nil
 }
 

@@ -19,6 +19,7 @@ func TestRunner(t *testing.T) {
 	dir := t.TempDir()
 	bad := g.Runs()[7]
 	q := &fakeQueue{fails: "x." + bad.Key()}
+
 	// Another sweep's jobs are in the queue too.
 	require.NoError(t, q.Submit(context.Background(), "other", job.Settings{}))
 	want := "1 of 36 runs have no result; the first: " + bad.Key() + " is failed: no such data"

@@ -21,12 +21,14 @@ func contestGrid() Grid {
 		Shots:    []int{0},
 		Seeds:    []uint64{1, 2},
 	}
+
 	g.Settings = job.DefaultSettings()
 	g.Settings.Epochs = 20
 	rates := []Rate{{"pt", 0.3}}
 	for i := range 9 {
 		rates = append(rates, Rate{"dpt", float64(i+1) / 10})
 	}
+
 	g.VaryLearningRates(rates)
 	return g
 }
@@ -54,10 +56,12 @@ func runShard(t *testing.T, g Grid, s Shard, root string) int {
 func TestShardsMerge(t *testing.T) {
 	t.Parallel()
 	g := contestGrid()
-	whole, sharded := t.TempDir(), t.TempDir()
+	whole := t.TempDir()
+	sharded := t.TempDir()
 	runShard(t, g, Shard{}, whole)
 	wantGrid, want, err := Load(whole)
 	require.NoError(t, err)
+
 	// The second pass repeats all runs.
 	for _, count := range []int{3, 5} {
 		jobs := 0
@@ -76,7 +80,8 @@ func TestShardsMerge(t *testing.T) {
 
 func TestMissingAndMismatchedShards(t *testing.T) {
 	t.Parallel()
-	g, dir := contestGrid(), t.TempDir()
+	g := contestGrid()
+	dir := t.TempDir()
 	jobs := runShard(t, g, Shard{1, 2}, dir)
 	got, results, err := Load(dir)
 	require.NoError(t, err)

@@ -24,6 +24,7 @@ func TestPresets(t *testing.T) {
 		"rank":       3,
 		"custom":     8 * 3,
 	}
+
 	for _, name := range Presets {
 		g, err := Preset(name, []string{""})
 		require.NoError(t, err)
@@ -35,6 +36,7 @@ func TestPresets(t *testing.T) {
 			assert.NoErrorf(t, err, "preset %s", name)
 		}
 	}
+
 	_, err := Preset("table2", nil)
 	assert.ErrorContains(t, err, "want one of table1", "unknown preset")
 }
@@ -75,6 +77,7 @@ func TestKeys(t *testing.T) {
 		assert.Truef(t, strings.HasPrefix(n.Method, c.run.Method), "%+v", n)
 		assert.Equal(t, fmt.Sprint(c.run.Seed), n.Seed)
 	}
+
 	for name, want := range map[string]string{
 		"t5-cb-dpt-c100-b10-k16-lr0.3-seed1": "dpt c100 b10 k16 lr0.3", "lr-0.3": "", "my-dpt-run": "",
 	} {
@@ -82,6 +85,7 @@ func TestKeys(t *testing.T) {
 		assert.Equalf(t, want, n.Method, "the job %s", name)
 		assert.Equalf(t, want != "", is, "the job %s", name)
 	}
+
 	g := Grid{
 		Preset:   "custom",
 		Models:   []string{"a/t5", "b/t5"},
@@ -90,6 +94,7 @@ func TestKeys(t *testing.T) {
 		Shots:    []int{0},
 		Seeds:    []uint64{1},
 	}
+
 	err := g.Validate()
 	assert.ErrorContains(t, err, "both called t5-rte", "two models of one name")
 }
@@ -103,12 +108,14 @@ func TestVaryLearningRates(t *testing.T) {
 		Shots:    []int{0},
 		Seeds:    []uint64{1},
 	}
+
 	g.Settings.LR = 0.3
 	g.VaryLearningRates([]Rate{{"", 0.1}, {"pt", 0.5}, {"", 0.03}, {"ft", 1e-5}})
 	var got []string
 	for _, r := range g.Runs() {
 		got = append(got, fmt.Sprint(r.Key(), " ", g.RunSettings(r).LR))
 	}
+
 	want := []string{
 		"embedded-rte-ft-lr0.00001-seed1 1e-05",
 		"embedded-rte-pt-c100-lr0.5-seed1 0.5",
@@ -148,6 +155,7 @@ func TestResultsAfterAKill(t *testing.T) {
 	for seed := range uint64(3) {
 		require.NoError(t, out.Add(resultWith(seed)))
 	}
+
 	err = out.Add(resultWith(2))
 	assert.ErrorContains(t, err, "has a result already", "the same run twice")
 	require.NoError(t, out.Close())
@@ -158,6 +166,7 @@ func TestResultsAfterAKill(t *testing.T) {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, File), whole[:cut], 0o644))
 		out, err := Open(dir)
 		require.NoErrorf(t, err, "truncated at %d", cut)
+
 		kept := strings.Count(string(whole[:cut]), "\n")
 		for seed := range uint64(3) {
 			got := out.Has(resultWith(seed).Run)
@@ -167,6 +176,7 @@ func TestResultsAfterAKill(t *testing.T) {
 				require.NoError(t, out.Add(resultWith(seed)))
 			}
 		}
+
 		out.Close()
 		again, err := os.ReadFile(filepath.Join(dir, File))
 		require.NoErrorf(t, err, "truncated at %d and appended", cut)
@@ -202,6 +212,7 @@ func TestReadRefuses(t *testing.T) {
 		_, err = Open(dir)
 		assert.Errorf(t, err, "%s: opened for more results", c.name)
 	}
+
 	_, err := Read(t.TempDir())
 	assert.ErrorContains(t, err, "found no results.jsonl", "no file")
 }
@@ -239,6 +250,7 @@ func TestVaryPrompts(t *testing.T) {
 	require.NoError(t, err)
 	g.VaryLengths([]int{5, 7})
 	g.VaryBottlenecks([]int{2, 3})
+
 	want := []Variant{
 		ft,
 		{Method: "pt", Length: 5}, {Method: "pt", Length: 7},

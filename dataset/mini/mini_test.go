@@ -60,6 +60,7 @@ func TestSizesLabelsAndLengths(t *testing.T) {
 		if name == "record" {
 			longest = 220
 		}
+
 		for split, want := range sizes {
 			for _, tmpl := range []dataset.Template{dataset.DPT, dataset.T5} {
 				s, err := dataset.Load(mini.FS(), task, split, tmpl)
@@ -96,10 +97,14 @@ func checkBalance(t *testing.T, s *dataset.Split) {
 	for _, e := range s.Eval {
 		count[e.Label]++
 	}
-	least, most := len(s.Eval), 0
+
+	least := len(s.Eval)
+	most := 0
 	for _, n := range count {
-		least, most = min(least, n), max(most, n)
+		least = min(least, n)
+		most = max(most, n)
 	}
+
 	if s.Task.Name() != "record" {
 		assert.LessOrEqual(t, most-least, 1)
 		assert.GreaterOrEqual(t, len(count), 2)
@@ -140,6 +145,7 @@ func TestOffsets(t *testing.T) {
 					At2   int    `json:"span2_index"`
 				}
 			}
+
 			decode(t, raw, &l)
 			words := bytes.Fields([]byte(l.Text))
 			for span, at := range map[string]int{l.Target.Span1: l.Target.At1, l.Target.Span2: l.Target.At2} {
@@ -147,6 +153,7 @@ func TestOffsets(t *testing.T) {
 				assert.Equalf(t, span, string(bytes.Join(words[at:at+n], []byte(" "))), "words at %d of %q", at, l.Text)
 			}
 		}
+
 		for raw := range bytes.Lines(all["WiC/"+split+".jsonl"]) {
 			var l struct {
 				Word, Sentence1, Sentence2 string
@@ -159,6 +166,7 @@ func TestOffsets(t *testing.T) {
 				}
 			}
 		}
+
 		for raw := range bytes.Lines(all["ReCoRD/"+split+".jsonl"]) {
 			var l struct {
 				Passage struct {
@@ -173,6 +181,7 @@ func TestOffsets(t *testing.T) {
 					}
 				}
 			}
+
 			decode(t, raw, &l)
 			assert.GreaterOrEqualf(t, bytes.Count([]byte(l.Passage.Text), []byte("\n@highlight\n")), 2,
 				"passage %q has fewer than two bullets", l.Passage.Text)

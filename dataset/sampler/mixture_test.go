@@ -23,6 +23,7 @@ func count(t *testing.T, m *Mixture, epochs int64, examples int) []int {
 			}
 		}
 	}
+
 	return seen
 }
 
@@ -42,6 +43,7 @@ func TestMixtureShares(t *testing.T) {
 		const epochs = 12
 		seen := count(t, m, epochs, 49)
 		base := 0
+
 		for i, n := range sizes {
 			part := seen[base : base+n]
 			base += n
@@ -66,7 +68,10 @@ func TestMixtureIsPure(t *testing.T) {
 		require.NoError(t, err)
 		return m
 	}
-	a, b, other := make2(1), make2(1), make2(2)
+
+	a := make2(1)
+	b := make2(1)
+	other := make2(2)
 	differ := 0
 	for step := int64(20); step >= 0; step-- {
 		_, x := a.Step(step)
@@ -84,6 +89,7 @@ func TestMixtureIsPure(t *testing.T) {
 			}
 		}
 	}
+
 	assert.GreaterOrEqualf(t, differ, 15, "two seeds give the same batch in %d of 21 steps", 21-differ)
 
 	_, got := a.Step(0)

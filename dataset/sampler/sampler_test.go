@@ -34,12 +34,14 @@ func TestSamplerVisitsAllOncePerEpoch(t *testing.T) {
 					size += len(group)
 					order = append(order, group...)
 				}
+
 				last := i == s.StepsPerEpoch()-1
 				assert.LessOrEqualf(t, size, c.batch, "%v: step %d", c, i)
 				if size < c.batch {
 					assert.Truef(t, last, "%v: step %d", c, i)
 				}
 			}
+
 			orders = append(orders, slices.Clone(order))
 			slices.Sort(order)
 			for i, j := range order {
@@ -47,6 +49,7 @@ func TestSamplerVisitsAllOncePerEpoch(t *testing.T) {
 				require.Lenf(t, order, c.examples, "%v: epoch %d", c, epoch)
 			}
 		}
+
 		if c.examples > 9 {
 			assert.Falsef(t, slices.Equal(orders[0], orders[1]), "%v: two epochs have one order %v", c, orders)
 			assert.Falsef(t, slices.Equal(orders[1], orders[2]), "%v: two epochs have one order %v", c, orders)
@@ -60,11 +63,13 @@ func TestSamplerIsPure(t *testing.T) {
 	for step := range int64(20) {
 		_, first[step] = a.Step(step)
 	}
+
 	b, _ := New(10, 3, 2, 9)
 	for _, step := range []int64{19, 0, 7, 7, 12, 3, 19} {
 		_, got := b.Step(step)
 		assert.Emptyf(t, cmp.Diff(first[step], got, cmpopts.EquateEmpty()), "step %d is %v after others", step, got)
 	}
+
 	c, _ := New(10, 3, 2, 10)
 	_, got := c.Step(0)
 	assert.Falsef(t, slices.EqualFunc(got, first[0], slices.Equal), "two seeds produce the same first batch: %v", got)

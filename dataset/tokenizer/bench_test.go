@@ -30,9 +30,11 @@ func benchmarkEncode(b *testing.B, tok Tokenizer, texts []string) {
 		tokens += len(tok.Encode(s))
 		size += len(s)
 	}
+
 	b.SetBytes(int64(size))
 	b.ReportAllocs()
 	b.ResetTimer()
+
 	for range b.N {
 		for _, s := range texts {
 			tok.Encode(s)
@@ -46,9 +48,11 @@ func BenchmarkEncode(b *testing.B) {
 		tok := openFile(b, testutil.DataPath(b, "t5-tokenizer", "spiece.model"))
 		benchmarkEncode(b, tok, realTexts(b))
 	})
+
 	b.Run("byt5", func(b *testing.B) {
 		benchmarkEncode(b, NewByteLevel(125), realTexts(b))
 	})
+
 	for _, n := range []int{1_000, 10_000, 100_000, 1_000_000} {
 		// Throughput must not decrease with length.
 		b.Run(fmt.Sprintf("one letter %d", n), func(b *testing.B) {
@@ -66,6 +70,7 @@ func BenchmarkOpen(b *testing.B) {
 		if name == "tokenizer.json" {
 			open = openJSON
 		}
+
 		b.Run(name, func(b *testing.B) {
 			b.SetBytes(int64(len(data)))
 			for range b.N {

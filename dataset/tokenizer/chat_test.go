@@ -69,6 +69,7 @@ func FuzzChat(f *testing.F) {
 	for _, text := range []string{"", " \n ", " a<|im_end|>b \xff 1234 e\u0301 ", "東京東京🙂🙂"} {
 		f.Add(text, uint8(2), uint8(1))
 	}
+
 	f.Fuzz(func(t *testing.T, text string, start, room uint8) {
 		limit := 3 + int(room)
 		ids, _ := EncodeFields(tok, text, []Span{{min(int(start), len(text)), len(text)}}, limit)
@@ -78,6 +79,7 @@ func FuzzChat(f *testing.F) {
 				special++
 			}
 		}
+
 		require.LessOrEqualf(t, len(ids), limit, "%+q within %d", text, limit)
 		assert.Equalf(t, 2, special, "%+q within %d", text, limit)
 		assert.Equalf(t, int32(1), ids[0], "%+q within %d", text, limit)
@@ -125,9 +127,11 @@ func TestEncodeConversation(t *testing.T) {
 	require.NoError(t, err)
 	turn := func(role, text string) string { return "<|im_start|>" + role + "\n" + text + "<|im_end|>\n" }
 	const prompt, end = "<|im_start|>assistant<think>\n", "<|im_end|>"
-	system, long := turn(System, "S"), messagesOf("s:S", "u:\n\nq", "a:\n\n The", "u:zzzz", "a:xxx")
+	system := turn(System, "S")
+	long := messagesOf("s:S", "u:\n\nq", "a:\n\n The", "u:zzzz", "a:xxx")
 	whole := system + turn(User, "\n\nq") + turn(Assistant, "\n\n The") + turn(User, "zzzz") + prompt
 	short := system + turn(User, "zzzz") + prompt
+
 	for name, c := range map[string]struct {
 		messages             []Message
 		maxHistory, maxReply int
@@ -153,6 +157,7 @@ func TestEncodeConversation(t *testing.T) {
 			assert.Equalf(t, tok.EOSID(), got.IDs[r.End-1],
 				"%s: reply %v does not end with the end-of-turn token", name, r)
 		}
+
 		removed := strings.Join(strings.Fields(tok.Decode(got.Removed)), " ")
 		assert.Equal(t, tok.Encode(c.want), got.IDs, name)
 		assert.Equal(t, c.replies, replies, name)

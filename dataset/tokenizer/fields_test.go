@@ -32,6 +32,7 @@ func TestEncodeFields(t *testing.T) {
 			assert.Lenf(t, removed, excess, "%T", tok)
 		}
 	}
+
 	tok := NewByteLevel(0)
 	ids, _ := EncodeFields(tok, text, []Span{{1, 9}, {12, 15}}, 10)
 	assert.Equal(t, ":aa : bb:", tok.Decode(ids), "want fields of equal length")
@@ -68,16 +69,19 @@ func TestManyFieldsTakeLinearTime(t *testing.T) {
 	const n = 200
 	for _, inner := range []Tokenizer{NewByteLevel(0), letters(t, "always")} {
 		for _, gap := range []string{" :", ":"} {
-			text, fields := "", []Span(nil)
+			text := ""
+			fields := []Span(nil)
 			for range n {
 				text += gap + "aaaaab"
 				fields = append(fields, Span{len(text) - 6, len(text)})
 			}
+
 			// Half of the fields lose two tokens and the others one. Without spaces, the end is lost.
 			want := strings.Repeat(gap+"aaaa", n/2) + strings.Repeat(gap+"aaaaa", n/2)
 			if gap == ":" {
 				want = text[:len(want)]
 			}
+
 			tok := &countingTokenizer{Tokenizer: inner}
 			ids, _ := EncodeFields(tok, text, fields, len(inner.Encode(want))+1)
 			assert.Equalf(t, inner.Encode(want), ids[:len(ids)-1], "%T, gap %q", inner, gap)

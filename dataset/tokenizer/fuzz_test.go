@@ -18,6 +18,7 @@ func FuzzParseModel(f *testing.F) {
 	for _, name := range []string{"small", "symbols", "bytes"} {
 		f.Add(read(f, "testdata/"+name+".model"))
 	}
+
 	f.Add([]byte{})
 	f.Add([]byte("\x0a\x02\x0a\x00"))
 	f.Fuzz(func(t *testing.T, data []byte) {
@@ -39,6 +40,7 @@ func FuzzParseJSON(f *testing.F) {
 	f.Add(read(f, encoders+"bpe/tokenizer.json"), []byte(`{}`))
 	f.Add(read(f, encoders+"xlm-roberta/tokenizer.json"), []byte(`{}`))
 	f.Add([]byte(`{}`), []byte(`{"added_tokens_decoder":{"0":{"content":"<pad>"}}}`))
+
 	f.Fuzz(func(t *testing.T, data, configData []byte) {
 		cfg, err := parseConfig(configData)
 		if err != nil {
@@ -62,13 +64,16 @@ func FuzzEncode(f *testing.F) {
 	for _, s := range probes {
 		f.Add(s)
 	}
+
 	var toks []Tokenizer
 	for _, name := range []string{"small.model", "small.tokenizer.json", "symbols.model", "bytes.model"} {
 		toks = append(toks, openFile(f, "testdata/"+name))
 	}
+
 	for _, name := range []string{"mpnet", "xlm-roberta", "bpe"} {
 		toks = append(toks, openFile(f, encoders+name+"/tokenizer.json"))
 	}
+
 	f.Fuzz(func(t *testing.T, text string) {
 		for _, tok := range toks {
 			checkInvariants(t, tok, text)

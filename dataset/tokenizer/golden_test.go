@@ -122,7 +122,8 @@ func TestGoldens(t *testing.T) {
 // TestFormatsAgree checks that a SentencePiece model and its tokenizer.json conversion are
 // equivalent.
 func TestFormatsAgree(t *testing.T) {
-	a, b := openFile(t, "testdata/small.model"), openFile(t, "testdata/small.tokenizer.json")
+	a := openFile(t, "testdata/small.model")
+	b := openFile(t, "testdata/small.tokenizer.json")
 	assert.Equal(t, b.Digest(), a.Digest(), "digests differ")
 	assert.Equal(t, 700, a.VocabSize())
 	assert.Equal(t, 700, b.VocabSize())
@@ -150,6 +151,7 @@ func TestT5(t *testing.T) {
 			digests = append(digests, tok.Digest())
 		})
 	}
+
 	if len(digests) == 2 {
 		assert.Equal(t, digests[1], digests[0], "digests differ")
 	}
@@ -163,6 +165,7 @@ func TestT5RealText(t *testing.T) {
 	var want map[string]string
 	readGoldens(t, "t5-real.json", &want)
 	delete(want, "model")
+
 	for name, sums := range want {
 		var got []string
 		for _, s := range realStrings(t, filepath.Join(root, filepath.FromSlash(name))) {
@@ -193,6 +196,7 @@ func realStrings(t testing.TB, path string) (all []string) {
 		slices.Sort(found)
 		all = append(append(all, string(line)), found...)
 	}
+
 	return all
 }
 
@@ -220,6 +224,7 @@ func TestNormalizedTokens(t *testing.T) {
 	}
 	var file map[string]json.RawMessage
 	var tokens []json.RawMessage
+
 	for _, err := range []error{
 		json.Unmarshal(read(t, "testdata/added.json"), &want),
 		json.Unmarshal(read(t, "testdata/small.tokenizer.json"), &file),
@@ -227,6 +232,7 @@ func TestNormalizedTokens(t *testing.T) {
 	} {
 		require.NoError(t, err)
 	}
+
 	check := func(goldens []golden) {
 		data, err := json.Marshal(file)
 		require.NoError(t, err)
@@ -241,6 +247,7 @@ func TestNormalizedTokens(t *testing.T) {
 			}
 		}
 	}
+
 	var err error
 	file["added_tokens"], err = json.Marshal(append(tokens, want.Added...))
 	require.NoError(t, err)

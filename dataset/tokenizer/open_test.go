@@ -74,10 +74,12 @@ func TestOpenErrors(t *testing.T) {
 
 		return fstest.MapFS{"tokenizer.json": file(strings.Replace(tinyJSON, old, new, 1))}
 	}
+
 	model := func(s string) fstest.MapFS { return fstest.MapFS{"spiece.model": file(s)} }
 	config := func(s string) fstest.MapFS {
 		return fstest.MapFS{"spiece.model": file(modelOf()), "tokenizer_config.json": file(s)}
 	}
+
 	byt5 := func(s string) fstest.MapFS { return fstest.MapFS{"tokenizer_config.json": file(s)} }
 	small := string(read(t, "testdata/small.model"))
 	const strip = `{"type": "Strip", "strip_right": true}`
@@ -184,6 +186,7 @@ func TestCharsmapBounds(t *testing.T) {
 				refused++
 				continue
 			}
+
 			for _, p := range probes {
 				for j := range len(p) {
 					m.longest(p[j:])
@@ -191,6 +194,7 @@ func TestCharsmapBounds(t *testing.T) {
 			}
 		}
 	}
+
 	assert.NotZero(t, refused, "no corruption was detected")
 }
 
@@ -249,6 +253,7 @@ func TestAddedTokens(t *testing.T) {
 		"4": map[string]any{"content": "<new>", "lstrip": true, "rstrip": true},
 		"5": map[string]any{"content": "ab", "single_word": true},
 	}
+
 	data, err := json.Marshal(cfg)
 	require.NoError(t, err)
 	for _, c := range []struct {
@@ -272,7 +277,8 @@ func TestAddedTokens(t *testing.T) {
 		}
 		assert.Equalf(t, c.want, tok.Encode(c.in), "%s: Encode(%q)", c.name, c.in)
 
-		if got := tok.Decode(c.want); c.text != "" {
+		got := tok.Decode(c.want)
+		if c.text != "" {
 			assert.Equalf(t, c.text, got, "%s: Decode(%v)", c.name, c.want)
 		}
 	}

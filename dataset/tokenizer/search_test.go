@@ -61,9 +61,11 @@ func TestSearch(t *testing.T) {
 				1, message(1, "<unk>", 3, uint64(unknown)),
 				3, bare,
 			}
+
 			for _, p := range c.pieces {
 				fields = append(fields, 1, p)
 			}
+
 			tok, err := openModel(message(fields...), &config{})
 			require.NoError(t, err)
 			assert.Equalf(t, c.want, tok.Encode(c.in), "Encode(%.40q)", c.in)

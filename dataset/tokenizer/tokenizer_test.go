@@ -18,6 +18,7 @@ func TestConcurrent(t *testing.T) {
 	for _, s := range texts {
 		want = append(want, tok.Encode(s))
 	}
+
 	var wg sync.WaitGroup
 	for g := range 4 {
 		wg.Go(func() {
@@ -31,6 +32,7 @@ func TestConcurrent(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 }
 
@@ -65,9 +67,11 @@ func TestDigestsDiffer(t *testing.T) {
 
 		seen[tok.Digest()] = name
 	}
+
 	for _, name := range []string{"small.model", "symbols.model", "bytes.model"} {
 		add(name, openFile(t, "testdata/"+name))
 	}
+
 	add("125 sentinels", NewByteLevel(125))
 	add("124 sentinels", NewByteLevel(124))
 	for name, change := range map[string]func(*spec){
@@ -104,6 +108,7 @@ func TestTrie(t *testing.T) {
 		add(string([]byte{'x', byte(a), 'y'}))
 		add(string([]byte{byte(a), byte(a * 7), byte(a * 13), byte(a)}))
 	}
+
 	add(strings.Repeat("long", 200))
 	want := slices.Clone(keys)
 	tr, err := newTrie(keys)
@@ -112,18 +117,22 @@ func TestTrie(t *testing.T) {
 	for _, k := range want {
 		texts = append(texts, k.text, k.text+"z", k.text[:len(k.text)-1])
 	}
+
 	for _, s := range texts {
 		var id, n int
 		for _, k := range want {
 			if strings.HasPrefix(s, k.text) && len(k.text) > n {
-				id, n = int(k.id), len(k.text)
+				id = int(k.id)
+				n = len(k.text)
 			}
 		}
+
 		gotID, gotN := tr.longest(s)
 		assert.Equalf(t, n, gotN, "longest(%q)", s)
 		if n > 0 {
 			assert.Equalf(t, id, int(gotID), "longest(%q)", s)
 		}
 	}
+
 	assert.Equalf(t, 800, tr.maxLen, "longest key %d bytes", tr.maxLen)
 }

@@ -70,6 +70,7 @@ func kustomizations(t *testing.T) (dirs []string) {
 		if err != nil || d.Name() != "kustomization.yaml" {
 			return err
 		}
+
 		text, err := os.ReadFile(path)
 		var k struct{ Kind string }
 		if err == nil {
@@ -78,6 +79,7 @@ func kustomizations(t *testing.T) (dirs []string) {
 		if k.Kind == "Kustomization" {
 			dirs = append(dirs, filepath.Dir(path))
 		}
+
 		return err
 	})
 	require.NoError(t, err)
@@ -104,12 +106,14 @@ func render(t *testing.T, dir string) (objects []metav1.Object) {
 		require.NoErrorf(t, err, "%s %s", kind, r.GetName())
 		assert.Emptyf(t, strict, "%s %s", kind, r.GetName())
 
-		if _, global := o.(*corev1.Namespace); o.GetNamespace() == "" {
+		_, global := o.(*corev1.Namespace)
+		if o.GetNamespace() == "" {
 			assert.Truef(t, global, "%s %s has no namespace", kind, r.GetName())
 		}
 
 		objects = append(objects, o)
 	}
+
 	return objects
 }
 
@@ -160,6 +164,7 @@ func TestManifests(t *testing.T) {
 				if o, ok := o.(*trainerv1alpha1.TrainJob); ok {
 					checkTrainJob(t, o, render(t, filepath.Join(dir, "runtime")))
 				}
+
 				for _, pods := range podsOf(o) {
 					for _, r := range evaluator.EvaluatePod(restricted, &pods.ObjectMeta, &pods.Spec) {
 						assert.Truef(t, r.Allowed,
@@ -180,10 +185,12 @@ func servicesOf(objects []metav1.Object) (services []*corev1.Service) {
 		if s, ok := o.(*corev1.Service); ok {
 			services = append(services, s)
 		}
+
 		set := o.GetName()
 		if _, ok := o.(*trainerv1alpha1.TrainingRuntime); ok {
 			set = "$(RUN)" // Pods receive the TrainJob's name in this variable.
 		}
+
 		for _, job := range jobsOf(o) {
 			s := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: set + "-" + job.Name + "-0-0." + set}}
 			for _, p := range job.Template.Spec.Template.Spec.Containers[0].Ports {
@@ -222,6 +229,7 @@ func checkSelector(t *testing.T, o metav1.Object, objects []metav1.Object) {
 	default:
 		return
 	}
+
 	s, err := metav1.LabelSelectorAsSelector(selector)
 	if !assert.NoError(t, err, o.GetName()) {
 		return
@@ -242,6 +250,7 @@ func checkSelector(t *testing.T, o metav1.Object, objects []metav1.Object) {
 			}
 		}
 	}
+
 	assert.Truef(t, found, "%s selects no pods with %s", o.GetName(), s)
 }
 
@@ -278,6 +287,7 @@ func checkContainer(t *testing.T, o metav1.Object, c *corev1.Container, services
 	if err != nil {
 		t.Errorf("%s: %v %v: %v: %s", o.GetName(), c.Command, c.Args, err, help)
 	}
+
 	for _, env := range c.Env {
 		name, isFlag := strings.CutPrefix(env.Name, "DPT_")
 		flag := "--" + strings.ToLower(strings.ReplaceAll(name, "_", "-"))
@@ -285,6 +295,7 @@ func checkContainer(t *testing.T, o metav1.Object, c *corev1.Container, services
 			t.Errorf("%s: found %s in the environment, and no flag %s of %v", o.GetName(), env.Name, flag, c.Command)
 		}
 	}
+
 	for _, arg := range c.Args {
 		flag, value, _ := strings.Cut(arg, "=")
 		switch flag {
@@ -352,11 +363,13 @@ var programs = sync.OnceValues(func() (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	build := exec.Command("go", "build", "-o", filepath.Join(dir, "dpt"), "./cmd/dpt")
 	build.Dir = "../.."
 	if out, err := build.CombinedOutput(); err != nil {
 		return dir, fmt.Errorf("%w: %s", err, out)
 	}
+
 	for _, name := range []string{"dpt-coord", "dpt-worker"} {
 		if err := os.Symlink("dpt", filepath.Join(dir, name)); err != nil {
 			return dir, err

@@ -25,6 +25,7 @@ func TestTrainJobProgress(t *testing.T) {
 	var mu sync.Mutex
 	var last *trainerv1alpha1.TrainerStatus
 	failed := false // The final report fails once and must be retried.
+
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(r.Body)
 		var request trainerv1alpha1.UpdateTrainJobStatusRequest
@@ -35,6 +36,7 @@ func TestTrainJobProgress(t *testing.T) {
 				assert.NotNilf(t, request.TrainerStatus, "%s", body)
 			}
 		}
+
 		assert.Equal(t, http.MethodPost, r.Method)
 		assert.Equal(t, "/status", r.URL.Path)
 		assert.Equal(t, "Bearer secret", r.Header.Get("Authorization"))
@@ -49,12 +51,14 @@ func TestTrainJobProgress(t *testing.T) {
 		}
 		last = request.TrainerStatus
 	}))
+
 	defer server.Close()
 	files := t.TempDir()
 	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
 	for name, text := range map[string]string{"ca.crt": string(ca), "token": "secret\n"} {
 		require.NoError(t, os.WriteFile(filepath.Join(files, name), []byte(text), 0o600))
 	}
+
 	coord := exec.Command(filepath.Join(dir, "dpt-coord"), "--local", "--task", "cb", "--prompt-length", "4",
 		"--steps", "3", "--batch-size", "4", "--eval-every", "3", "--max-target-length", "4", "--out", t.TempDir())
 	coord.Env = append(os.Environ(), "KUBEFLOW_TRAINER_SERVER_URL="+server.URL+"/status",

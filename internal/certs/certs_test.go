@@ -49,6 +49,7 @@ func TestMadeCertificatesVerify(t *testing.T) {
 		assert.Equal(t, want, info.Mode().Perm(), f.Path)
 		assert.Falsef(t, f.Kept, "%s; kept %v", f.Path, f.Kept)
 	}
+
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(testutil.ReadFile(t, dir, CAFile))
 	for _, test := range []struct {
@@ -73,6 +74,7 @@ func TestMadeCertificatesVerify(t *testing.T) {
 					"%s as %s, usage %v: %v, want accepted: %v", test.file, host, use, err, want)
 			}
 		}
+
 		for at, want := range map[time.Duration]bool{
 			-Skew - time.Second: false, -Skew: true, 10 * time.Hour: true, 10*time.Hour + time.Second: false,
 		} {
@@ -85,8 +87,9 @@ func TestMadeCertificatesVerify(t *testing.T) {
 func TestAuthorityIsKept(t *testing.T) {
 	dir := t.TempDir()
 	mustMake(t, request(dir, []string{"a"}))
-	ca, key, a := testutil.ReadFile(t, dir, CAFile), testutil.ReadFile(t, dir, CAKeyFile),
-		testutil.ReadFile(t, dir, "a.pem")
+	ca := testutil.ReadFile(t, dir, CAFile)
+	key := testutil.ReadFile(t, dir, CAKeyFile)
+	a := testutil.ReadFile(t, dir, "a.pem")
 
 	r := request(dir, []string{"a"}, []string{"b"})
 	_, err := Make(r)
@@ -95,7 +98,8 @@ func TestAuthorityIsKept(t *testing.T) {
 	_, err = os.Stat(filepath.Join(dir, "b.pem"))
 	assert.Error(t, err, "a refused request has written a file")
 
-	r.Force, r.LeafFor = true, 1000*time.Hour
+	r.Force = true
+	r.LeafFor = 1000 * time.Hour
 	files := mustMake(t, r)
 	assert.True(t, files[0].Kept, "the CA was not kept")
 	assert.Equal(t, ca, testutil.ReadFile(t, dir, CAFile), "the CA was not kept")

@@ -65,11 +65,13 @@ func TestEviction(t *testing.T) {
 		trusted, admitted := visit(t, l, "[2001:db8::1]:1")
 		Admit(admitted.RemoteAddr())
 		alone, _ := visit(t, l, "192.0.2.1:1")
+
 		var crowd []net.Conn // These addresses share a prefix.
 		for _, addr := range []string{"[2001:db8::1]:2", "[2001:db8::2]:1", "[2001:db8::3%eth0]:1"} {
 			c, _ := visit(t, l, addr)
 			crowd = append(crowd, c)
 		}
+
 		for i := range 20 {
 			c, _ := visit(t, l, "[2001:db8::4]:1")
 			require.Truef(t, isOpen(c), "attempt %d: new, pending and admitted connections open", i)
@@ -85,6 +87,7 @@ func TestEviction(t *testing.T) {
 			}
 			require.Equalf(t, 3, open, "visit %d", i)
 		}
+
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		assert.False(t, isOpen(alone))
@@ -109,6 +112,7 @@ func TestAllowance(t *testing.T) {
 			}
 			client.Close()
 		}()
+
 		var got []byte
 		done := make(chan error)
 		go func() {
@@ -122,6 +126,7 @@ func TestAllowance(t *testing.T) {
 				}
 			}
 		}()
+
 		synctest.Wait()
 		assert.NotEmpty(t, got)
 		assert.LessOrEqual(t, len(got), handshakeBytes)

@@ -19,6 +19,7 @@ func TestRateLimiter(t *testing.T) {
 		}
 		return n
 	}
+
 	for _, test := range []struct {
 		after time.Duration
 		want  int
@@ -26,6 +27,7 @@ func TestRateLimiter(t *testing.T) {
 		now = now.Add(test.after)
 		assert.Equalf(t, test.want, allowed(net.IPv4(10, 0, 0, 1)), "%v later", test.after)
 	}
+
 	// Any one host may share the exhausted bucket, so try several.
 	others := 0
 	for i := range byte(8) {

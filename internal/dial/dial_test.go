@@ -112,6 +112,7 @@ func TestTargets(t *testing.T) {
 		require.NoErrorf(t, err, "targets of %s", addr)
 		assert.Equalf(t, want, got, "targets of %s", addr)
 	}
+
 	for want, target := range map[string]Target{
 		"peer.test:7 (10.0.0.1:7)": {"peer.test:7", "10.0.0.1:7"},
 		"10.0.0.1:7":               {"10.0.0.1:7", "10.0.0.1:7"},
@@ -189,6 +190,7 @@ func TestNothingElseDials(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		here := filepath.ToSlash(path)
 		if entry.IsDir() && (strings.HasPrefix(entry.Name(), ".git") || strings.HasSuffix(here, "internal/dial")) {
 			return fs.SkipDir
@@ -196,16 +198,19 @@ func TestNothingElseDials(t *testing.T) {
 		if entry.IsDir() || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 			return nil
 		}
+
 		text, err := os.ReadFile(path)
 		if err != nil {
 			return err
 		}
+
 		for _, call := range []string{
 			"grpc.NewClient(", "grpc.Dial(", "grpc.DialContext(", "net.Dial", "tls.Dial", "http.Get(",
 			"http.DefaultClient", "http.Client{",
 		} {
 			assert.NotContainsf(t, string(text), call, "%s, want the connection made by internal/dial", here)
 		}
+
 		return nil
 	})
 	require.NoError(t, err)

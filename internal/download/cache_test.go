@@ -51,17 +51,21 @@ func TestCacheStaysWithinItsBound(t *testing.T) {
 		require.NoError(t, err)
 		return e
 	}
+
 	expect := func(names ...string) {
 		t.Helper()
 		assert.Equal(t, names, c.entries(t))
 	}
+
 	// Set the times explicitly so that the order does not depend on the clock's resolution.
 	used := func(name string, ago time.Duration) {
 		t.Helper()
 		then := time.Now().Add(-ago)
 		require.NoError(t, os.Chtimes(filepath.Join(c.Dir, name+lockSuffix), then, then))
 	}
-	a, b := open("a", 40), open("b", 40)
+
+	a := open("a", 40)
+	b := open("b", 40)
 	a.Close()
 	b.Close()
 	used("a", time.Hour)
@@ -99,12 +103,14 @@ func TestCacheFills(t *testing.T) {
 
 		return filler(10)(dir, makeRoom)
 	}
+
 	for want := range 2 {
 		one, err := c.Open(t.Context(), "a", fill)
 		require.NoError(t, err)
 		two, err := c.Open(t.Context(), "a", fill)
 		require.NoError(t, err)
 		assert.Equal(t, want+1, fills)
+
 		// Both discard the entry. The second must not remove the refilled one.
 		require.NoError(t, one.Discard(t.Context()))
 		three, err := c.Open(t.Context(), "a", filler(10))
@@ -140,6 +146,7 @@ func TestCacheIsShared(t *testing.T) {
 			})
 			assert.NoError(t, err)
 		}
+
 		concurrently(len(entries), open)
 		require.Equal(t, int32(1), fills.Load())
 		require.False(t, t.Failed())
@@ -168,6 +175,7 @@ func TestCacheEvictsConcurrently(t *testing.T) {
 		old, err := c.Open(t.Context(), "old", filler(100))
 		require.NoError(t, err)
 		old.Close()
+
 		concurrently(4, func(i int) {
 			e, err := c.Open(t.Context(), strconv.Itoa(i), filler(10))
 			if !assert.NoError(t, err) {
@@ -188,6 +196,7 @@ func TestCacheRefillsDeletedEntryInUse(t *testing.T) {
 	require.NoError(t, err)
 	defer first.Close()
 	require.NoError(t, os.RemoveAll(first.Dir))
+
 	// With a canceled context, Open fails if it has to wait.
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

@@ -86,6 +86,7 @@ func TestFetch(t *testing.T) {
 				there = n
 			}
 			require.NoError(t, Fetch(t.Context(), path, file, g.open, o))
+
 			want(t, path, data)
 			assert.Equal(t, file.Size, there, "the last progress")
 
@@ -131,6 +132,7 @@ func TestRefused(t *testing.T) {
 	data := content(1000)
 	other := bytes.Clone(data)
 	other[500]++
+
 	gone := errors.New("it is gone")
 	for name, c := range map[string]struct {
 		from Source
@@ -167,6 +169,7 @@ func TestSilence(t *testing.T) {
 	data := content(1000)
 	g := &flakySource{data: data}
 	o := Options{Pause: time.Nanosecond, Silence: 10 * time.Millisecond}
+
 	from := func(ctx context.Context, offset int64) (io.ReadCloser, error) {
 		if g.calls.Load() == 0 {
 			g.calls.Add(1)
@@ -175,6 +178,7 @@ func TestSilence(t *testing.T) {
 		}
 		return g.open(ctx, offset)
 	}
+
 	path := filepath.Join(t.TempDir(), "file")
 	require.NoError(t, Fetch(t.Context(), path, fileOf(data), from, o))
 	assert.Equal(t, int32(2), g.calls.Load())
@@ -201,6 +205,7 @@ func TestOneFetchesForAll(t *testing.T) {
 			assert.NoError(t, Fetch(t.Context(), path, fileOf(data), g.open, fast))
 		})
 	}
+
 	wg.Wait()
 	if n := g.calls.Load(); n != 1 {
 		assert.Negativef(t, freeSpace(t.TempDir()), "%d transfers", n)

@@ -19,15 +19,19 @@ import (
 func TestOnlyAStoppedHolderLosesItsLock(t *testing.T) {
 	for _, holder := range []string{"renews", "writes", "stopped"} {
 		synctest.Test(t, func(t *testing.T) {
-			path, partial := filepath.Join(t.TempDir(), "lock"), filepath.Join(t.TempDir(), "partial")
+			path := filepath.Join(t.TempDir(), "lock")
+			partial := filepath.Join(t.TempDir(), "partial")
 			first, err := Lock(t.Context(), path, false, nil)
 			require.NoError(t, err)
 			defer first.Close()
+
 			if holder != "renews" {
 				first.stop()
 			}
+
 			ctx, cancel := context.WithTimeout(t.Context(), 3*lockLease)
 			defer cancel()
+
 			done := make(chan error)
 			go func() {
 				second, err := Lock(ctx, path, false, nil, partial)
@@ -36,11 +40,13 @@ func TestOnlyAStoppedHolderLosesItsLock(t *testing.T) {
 				}
 				done <- err
 			}()
+
 			for n := 0; holder == "writes" && ctx.Err() == nil; n++ {
 				assert.NoError(t, os.WriteFile(partial, make([]byte, n), 0o666))
 
 				time.Sleep(lockLease / 2)
 			}
+
 			err = <-done
 			lost := holder == "stopped"
 			assert.NotEqualf(t, lost, first.Held(), "holder %s", holder)
@@ -53,12 +59,15 @@ func TestFormerHolderPublishesNothing(t *testing.T) {
 	c := &Cache{Dir: t.TempDir(), Max: 100, Logger: slog.New(slog.DiscardHandler)}
 	fills, reads := 0, 0
 	e, err := c.Open(t.Context(), "model", func(dir string, _ func(int64) error) error {
-		if fills++; fills == 1 {
+		fills++
+		if fills == 1 {
 			return os.Remove(filepath.Join(c.Dir, "model"+lockSuffix))
 		}
+
 		path := filepath.Join(dir, "file")
 		return Fetch(t.Context(), path, File{Size: 4}, func(_ context.Context, at int64) (_ io.ReadCloser, err error) {
-			if reads++; reads == 1 { // Another process takes over and writes one byte.
+			reads++
+			if reads == 1 { // Another process takes over and writes one byte.
 				err = errors.Join(os.Remove(path+incomplete), os.WriteFile(path+incomplete, []byte("d"), 0o666))
 			}
 			return io.NopCloser(strings.NewReader("data"[at:])), err

@@ -30,6 +30,7 @@ func TestOnlyRegularFilesAreOpened(t *testing.T) {
 	} {
 		require.NoError(t, err)
 	}
+
 	for name, want := range map[string]string{
 		"file":    "",
 		"link":    "",
@@ -53,6 +54,7 @@ func TestOnlyRegularFilesAreOpened(t *testing.T) {
 			}
 		}
 	}
+
 	entries, err := fs.ReadDir(DirFS(dir), ".")
 	require.NoError(t, err)
 	assert.Len(t, entries, 5)
@@ -63,11 +65,13 @@ func TestFilesThatDoNotFit(t *testing.T) {
 	if sysmem.Available() == math.MaxInt64 {
 		t.Skip("the free memory is not known here")
 	}
+
 	path := filepath.Join(t.TempDir(), "sparse")
 	require.NoError(t, os.WriteFile(path, nil, 0o600))
 	if err := os.Truncate(path, 1<<43); err != nil {
 		t.Skip("no sparse files here:", err)
 	}
+
 	for _, read := range []func() ([]byte, error){
 		func() ([]byte, error) { return ReadFile(path) },
 		func() ([]byte, error) { return fs.ReadFile(DirFS(filepath.Dir(path)), "sparse") },

@@ -11,7 +11,8 @@ import (
 )
 
 func TestSymlinkSwap(t *testing.T) {
-	root, outside := t.TempDir(), t.TempDir()
+	root := t.TempDir()
+	outside := t.TempDir()
 	err := errors.Join(
 		os.Mkdir(root+"/data", 0o700), os.WriteFile(root+"/data/file", nil, 0o600),
 		os.Symlink(root+"/data/file", root+"/link"), os.WriteFile(outside+"/file", nil, 0o600),

@@ -42,6 +42,7 @@ func TestDistribution(t *testing.T) {
 			tails++
 		}
 	}
+
 	for _, c := range []struct {
 		name             string
 		got, want, sigma float64
@@ -62,9 +63,12 @@ func TestStreamsDiffer(t *testing.T) {
 	for _, other := range []*Source{New(2, "A"), New(1, "B"), New(256, "A")} {
 		assert.NotEqual(t, first, other.next(), "two streams start with the same values")
 	}
-	a, b := make([]float32, 5), make([]float32, 5)
+
+	a := make([]float32, 5)
+	b := make([]float32, 5)
 	New(1, "A").Fill(a, 1)
 	New(1, "A").Fill(b, 0.5)
+
 	for i := range a {
 		if b[i] != a[i]/2 {
 			t.Errorf("number %d is %v at half the deviation, want %v", i, b[i], a[i]/2)
@@ -74,7 +78,8 @@ func TestStreamsDiffer(t *testing.T) {
 
 func TestExp(t *testing.T) {
 	for x := -45.0; x <= 0; x += 0.0625 {
-		got, want := Exp(x), math.Exp(x)
+		got := Exp(x)
+		want := math.Exp(x)
 		assert.InDeltaf(t, 1, got/want, 1e-14, "Exp(%v): got %v, want %v", x, got, want)
 	}
 }

@@ -21,5 +21,6 @@ func TestMessageOmitsContents(t *testing.T) {
 	} {
 		assert.Equal(t, want, Message(err))
 	}
+
 	assert.NoError(t, Contents("a.csv", nil), "wrapping nil returned")
 }

@@ -91,7 +91,8 @@ func (b Byzantine) install(cfg *worker.Config, h *host, r *rand.Rand, over <-cha
 	case StalledReduce:
 		mark := cfg.Mark
 		cfg.Mark = func(point string) {
-			if mark(point); point == worker.BeforeReduce && now() {
+			mark(point)
+			if point == worker.BeforeReduce && now() {
 				pause()
 			}
 		}
@@ -105,12 +106,15 @@ func (b Byzantine) install(cfg *worker.Config, h *host, r *rand.Rand, over <-cha
 				}
 			}}, err
 		}
+
 		cfg.Send = func(m *coordpb.WorkerMessage) bool {
 			if p := m.GetReport(); p != nil {
-				p.GradientNs, p.GradientCost = math.MaxInt64, 1
+				p.GradientNs = math.MaxInt64
+				p.GradientCost = 1
 			}
 			if p := m.GetSuspended(); p != nil {
-				p.GradientNs, p.GradientCost = math.MaxInt64, 1
+				p.GradientNs = math.MaxInt64
+				p.GradientCost = 1
 			}
 			return true
 		}
@@ -155,7 +159,8 @@ func (b *corruptingBackbone) Evaluate(w adapter.Weights, pairs []model.Pair, max
 ) {
 	outputs, res, err := b.Backbone.Evaluate(w, pairs, maxNew)
 	if err == nil && b.kind == WrongEvaluation && b.now() {
-		outputs[0], res.Losses[0] = pairs[0].Target, 0
+		outputs[0] = pairs[0].Target
+		res.Losses[0] = 0
 	}
 	return outputs, res, err
 }
@@ -182,13 +187,16 @@ func mutate(m protoreflect.Message, r *rand.Rand) {
 			set = append(set, f)
 		}
 	}
+
 	if len(set) == 0 {
 		return
 	}
+
 	f := set[r.IntN(len(set))]
 	if f.IsList() {
 		if list := m.Mutable(f).List(); list.Len() > 0 {
-			switch i := r.IntN(list.Len()); {
+			i := r.IntN(list.Len())
+			switch {
 			case r.IntN(3) == 0:
 				list.Truncate(i)
 			case f.Message() != nil:
@@ -197,6 +205,7 @@ func mutate(m protoreflect.Message, r *rand.Rand) {
 		}
 		return
 	}
+
 	whole := []int64{0, 1, -1, math.MaxInt32, math.MinInt32, math.MaxInt64, math.MinInt64, r.Int64N(20)}
 	number := pick(r, whole)
 	switch f.Kind() {
@@ -216,7 +225,8 @@ func mutate(m protoreflect.Message, r *rand.Rand) {
 		m.Set(f, protoreflect.ValueOfString(pick(r, []string{"", "w1", byzantineHost, string(make([]byte, 9999))})))
 	case protoreflect.BytesKind:
 		b := append([]byte{0}, m.Get(f).Bytes()...)
-		if b[len(b)-1]++; r.IntN(2) == 0 {
+		b[len(b)-1]++
+		if r.IntN(2) == 0 {
 			b = b[1:]
 		}
 		m.Set(f, protoreflect.ValueOfBytes(b))

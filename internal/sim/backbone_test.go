@@ -40,6 +40,7 @@ func target(p model.Pair) func(i int) float64 {
 			h.Write(binary.LittleEndian.AppendUint32(nil, uint32(id)))
 		}
 	}
+
 	key := h.Sum64()
 	return func(i int) float64 {
 		x := (key + uint64(i)) * 0x9e3779b97f4a7c15
@@ -51,15 +52,18 @@ func target(p model.Pair) func(i int) float64 {
 
 // LossGrads returns the losses and the gradient of each micro-batch.
 func (b *backbone) LossGrads(w adapter.Weights, microBatches [][]model.Pair) ([]model.Result, [][]float32, error) {
-	results, grads := make([]model.Result, len(microBatches)), make([][]float32, len(microBatches))
+	results := make([]model.Result, len(microBatches))
+	grads := make([][]float32, len(microBatches))
 	for i, pairs := range microBatches {
-		if results[i], grads[i] = b.lossGrad(w.Prompt, pairs); b.interrupted() {
+		results[i], grads[i] = b.lossGrad(w.Prompt, pairs)
+		if b.interrupted() {
 			return nil, nil, model.ErrInterrupted
 		}
 		if h := w.Head; h != nil {
 			grads[i] = slices.Concat(grads[i], h.Weight, h.Bias) // The head decays.
 		}
 	}
+
 	return results, grads, nil
 }
 
@@ -74,6 +78,7 @@ func (b *backbone) lossGrad(prompt []float32, pairs []model.Pair) (model.Result,
 			}
 		}
 	}
+
 	res := model.Result{Losses: make([]float64, len(pairs)), Counts: make([]int, len(pairs))}
 	grad := make([]float32, len(prompt))
 	for k, p := range pairs {
@@ -86,10 +91,12 @@ func (b *backbone) lossGrad(prompt []float32, pairs []model.Pair) (model.Result,
 			res.Losses[k] += d * d / 2
 			grad[i] += float32(d)
 		}
+
 		res.Counts[k] = len(p.Target)
 		res.Loss += res.Losses[k]
 		res.Tokens += res.Counts[k]
 	}
+
 	return res, grad
 }
 
@@ -102,6 +109,7 @@ func (b *backbone) Evaluate(
 	if b.interrupted() {
 		return nil, model.Result{}, model.ErrInterrupted
 	}
+
 	out := make([][]int32, len(pairs))
 	for k, p := range pairs {
 		if w.Head != nil {
@@ -110,6 +118,7 @@ func (b *backbone) Evaluate(
 			out[k] = p.Target[:min(len(p.Target)-1, maxNew)]
 		}
 	}
+
 	return out, res, nil
 }
 
@@ -128,7 +137,8 @@ func (b *backbone) Classify(w adapter.Weights, pairs []model.Pair) ([]model.Repl
 
 // features returns the start of a pair's target vector.
 func (b *backbone) features(p model.Pair) []float64 {
-	x, at := make([]float64, b.dim), target(p)
+	x := make([]float64, b.dim)
+	at := target(p)
 	for i := range x {
 		x[i] = at(i)
 	}

@@ -16,14 +16,17 @@ import (
 func (d *disk) flipBit(r *rand.Rand, files bool) (what string, undo func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	flip := func(data []byte) []byte {
 		data = bytes.Clone(data)
 		data[r.IntN(len(data))] ^= 1 << r.IntN(8)
 		return data
 	}
+
 	locked := func(f func()) func() {
 		return func() { d.mu.Lock(); defer d.mu.Unlock(); f() }
 	}
+
 	kind := r.IntN(10)
 	if files && len(d.files) > 0 && r.IntN(3) == 0 {
 		name := pick(r, slices.Sorted(maps.Keys(d.files)))
@@ -31,6 +34,7 @@ func (d *disk) flipBit(r *rand.Rand, files bool) (what string, undo func()) {
 		d.files[name] = flip(good)
 		return "file " + name, locked(func() { d.files[name] = good }) // Blobs are immutable.
 	}
+
 	switch {
 	case kind == 0 && len(d.stable) > 0:
 		key := pick(r, slices.Sorted(maps.Keys(d.stable)))
@@ -44,7 +48,8 @@ func (d *disk) flipBit(r *rand.Rand, files bool) (what string, undo func()) {
 		})
 	case kind <= 3 && len(d.snapshots) > 0:
 		i := r.IntN(len(d.snapshots))
-		good, id := d.snapshots[i].data, d.snapshots[i].meta.ID
+		good := d.snapshots[i].data
+		id := d.snapshots[i].meta.ID
 		d.snapshots[i].data = flip(good)
 		return "snapshot " + id, locked(func() {
 			for i := range d.snapshots {
@@ -74,6 +79,7 @@ func (d *disk) flipBit(r *rand.Rand, files bool) (what string, undo func()) {
 		default:
 			bad.Data = flip(bad.Data)
 		}
+
 		d.logs[index] = &bad
 		return what, locked(func() {
 			if d.logs[index] == &bad {
@@ -81,5 +87,6 @@ func (d *disk) flipBit(r *rand.Rand, files bool) (what string, undo func()) {
 			}
 		})
 	}
+
 	return "", nil
 }

@@ -15,6 +15,7 @@ func TestByzantineWorkers(t *testing.T) {
 	if !testutil.IsExtended() || raceEnabled {
 		seeds = 2
 	}
+
 	refs := references(t)
 	for _, kind := range badKinds {
 		t.Run(string(kind), func(t *testing.T) {
@@ -29,11 +30,13 @@ func TestByzantineWorkers(t *testing.T) {
 					Evaluate:     true,
 					Byzantine:    kind,
 				}
+
 				rep := runPlan(t, plan, Options{References: refs})
 				slowest = max(slowest, rep.Took)
 				for _, v := range rep.Violations {
 					t.Errorf("seed %d: %s", seed, v)
 				}
+
 				if t.Failed() {
 					for _, line := range rep.Trace {
 						fmt.Println(line)
@@ -41,6 +44,7 @@ func TestByzantineWorkers(t *testing.T) {
 					return
 				}
 			}
+
 			t.Logf("the slowest of %d runs took %v", seeds, slowest)
 		})
 	}

@@ -64,11 +64,15 @@ func (w *world) violationLocked(format string, args ...any) {
 func (w *world) checkStart(p *process, spec job.Spec, step ids.Step) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if p.dead || w.shuttingDown {
 		return
 	}
-	p.ledger, p.lastKnown = w.ledgerOf(spec.Canonical()), step
+
+	p.ledger = w.ledgerOf(spec.Canonical())
+	p.lastKnown = step
 	w.recordLocked("%v resumes after step %d", p, step)
+
 	// A follower may lag, but the only replica has every committed step.
 	if known := p.ledger.lastKnown; w.plan.Replicas == 1 && step < known {
 		w.violationLocked("%v reports step %d after a restart, but step %d is committed", p, step, known)
@@ -79,9 +83,11 @@ func (w *world) checkStart(p *process, spec job.Spec, step ids.Step) {
 func (w *world) checkGeneration(p *process, g ids.Generation, workers int, after ids.Step) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if p.dead || w.shuttingDown {
 		return
 	}
+
 	w.leader = p.name
 	w.recordLocked("%v starts generation %d of %d workers after step %d", p, g, workers, after)
 	if g <= w.lastGeneration {
@@ -114,7 +120,10 @@ func (w *world) checkResume(p *process, g ids.Generation, after ids.Step) {
 			w.report.MaxRedone = max(w.report.MaxRedone, int(redone))
 		}
 	}
-	w.lastPlanner, p.generationStart, p.plansSent = p, after, 0
+
+	w.lastPlanner = p
+	p.generationStart = after
+	p.plansSent = 0
 }
 
 // checkCommit is called when a coordinator reports a committed step.
@@ -131,6 +140,7 @@ func (w *world) checkCommit(p *process, r fsm.StepRecord) {
 	if r.Step != p.lastKnown+1 {
 		w.violationLocked("%v reports step %d after step %d", p, r.Step, p.lastKnown)
 	}
+
 	p.lastKnown = r.Step
 	l := p.ledger
 	first, seen := l.steps[r.Step]
@@ -141,17 +151,20 @@ func (w *world) checkCommit(p *process, r fsm.StepRecord) {
 		w.violationLocked("%v: step %d has state %s of generation %d, it was committed with %s of generation %d",
 			p, r.Step, r.StateDigest.Short(), r.Generation, first.StateDigest.Short(), first.Generation)
 	}
+
 	l.lastKnown = max(l.lastKnown, r.Step)
 
 	// They must match the reference run.
 	if l.want == nil {
 		return
 	}
+
 	i := int(r.Step - l.want.Steps[0].Step) // The reference of an extension starts after the original job.
 	if i < 0 || i >= len(l.want.Steps) {
 		w.violationLocked("%v: the reference run has no step %d", p, r.Step)
 		return
 	}
+
 	want := l.want.Steps[i]
 	matches := r.StateDigest == want.StateDigest && r.LossSum == want.LossSum
 	if l.mixed { // checkOutputs verifies that the steps before mixing are exact.
@@ -169,11 +182,13 @@ func (w *world) checkCommit(p *process, r fsm.StepRecord) {
 func (w *world) checkEnd(winner *process) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	for _, f := range w.plan.Flaws {
 		if f.Kind != Blocking {
 			w.history.blockable = append(w.history.blockable, f.Job)
 		}
 	}
+
 	w.history.blockable = append(w.history.blockable, w.Blockable...)
 	if !w.history.linearizable() {
 		w.violationLocked("the client history is not linearizable")
@@ -181,7 +196,9 @@ func (w *world) checkEnd(winner *process) {
 	if winner != nil && len(w.ledgers) != 1 {
 		w.violationLocked("%v has finished, and %d jobs were reported, want one", winner, len(w.ledgers))
 	}
-	w.report.Processes, w.report.Calls = len(w.processes), len(w.history.calls)
+
+	w.report.Processes = len(w.processes)
+	w.report.Calls = len(w.history.calls)
 	for key, l := range w.ledgers {
 		if winner != nil {
 			if err := l.checkOutputs(winner.out, winner.result.StateDigest.String()); err != nil {
@@ -205,6 +222,7 @@ func (l *ledger) checkOutputs(dir, state string) error {
 	if o.Job.StateDigest != state {
 		return fmt.Errorf("job.json has state %s, want %s", o.Job.StateDigest, state)
 	}
+
 	l.got = &Reference{History: o.Job.HistoryDigest, Adapter: ids.Sum(o.Adapter).String()}
 	for _, line := range o.Steps {
 		r, ok := l.steps[ids.Step(line.Step)]
@@ -224,6 +242,7 @@ func (l *ledger) checkOutputs(dir, state string) error {
 	if l.mixed && o.Job.Numerics == otherNumerics {
 		return nil // There is no reference run for this class.
 	}
+
 	if from := ids.Step(o.Job.MixedFrom); l.mixed && from > 0 {
 		for _, want := range l.want.Steps {
 			if got, ok := l.steps[want.Step]; ok && want.Step < from && got.StateDigest != want.StateDigest {
@@ -232,6 +251,7 @@ func (l *ledger) checkOutputs(dir, state string) error {
 		}
 		return nil
 	}
+
 	switch last := l.want.Steps[len(l.want.Steps)-1].StateDigest.String(); {
 	case l.got.History != l.want.History:
 		return fmt.Errorf("history %s, the reference run has %s", l.got.History, l.want.History)
@@ -240,5 +260,6 @@ func (l *ledger) checkOutputs(dir, state string) error {
 	case state != last:
 		return fmt.Errorf("final state %s, the reference run has %s", state, last)
 	}
+
 	return nil
 }

@@ -73,6 +73,7 @@ var testProgram = sync.OnceValues(func() (path string, replays bool) {
 	if replaysExactly || raceEnabled || !testutil.IsExtended() && os.Getenv("SIM_BUG") == "" {
 		return self, replaysExactly
 	}
+
 	built := filepath.Join(scratchDir(), "simulation.test")
 	cmd := exec.Command("go", "run", "github.com/dptune/dpt/internal/sim/replay", "-o", built)
 	if out, err := cmd.CombinedOutput(); err != nil {
@@ -139,6 +140,7 @@ func writeData(dir string, train int) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		panic(err)
 	}
+
 	for _, name := range []string{"train.jsonl", "val.jsonl"} {
 		data, err := fs.ReadFile(files, "RTE/"+name)
 		if err == nil {
@@ -156,6 +158,7 @@ func runPlan(t *testing.T, plan Plan, options Options) (rep *Report) {
 	if options.Scratch == "" {
 		options.Scratch = scratchDir()
 	}
+
 	options.Data = dataDir()
 	cryptotest.SetGlobalRandom(t, plan.Seed) // Job IDs come from crypto/rand.
 	synctest.Test(t, func(t *testing.T) {
@@ -163,6 +166,7 @@ func runPlan(t *testing.T, plan Plan, options Options) (rep *Report) {
 		rep, err = Run(plan, options)
 		require.NoError(t, err)
 	})
+
 	return rep
 }
 
@@ -175,6 +179,7 @@ func references(t *testing.T) References {
 	if madeReferences != nil {
 		return madeReferences
 	}
+
 	refs := References{}
 	plans := ReferenceQueuePlans()
 	for _, evaluate := range []bool{false, true} {
@@ -182,6 +187,7 @@ func references(t *testing.T) References {
 		withHead.Head = true
 		plans = append(plans, ReferencePlan(evaluate), withHead)
 	}
+
 	for _, plan := range plans {
 		rep := runPlan(t, plan, Options{})
 		require.Empty(t, rep.Violations, "reference run")
@@ -189,6 +195,7 @@ func references(t *testing.T) References {
 
 		maps.Copy(refs, rep.References)
 	}
+
 	madeReferences = refs
 	return refs
 }
@@ -212,6 +219,7 @@ func TestChild(t *testing.T) {
 	if os.Getenv(childSpan) == "" {
 		t.Skip("runs seeds for other tests")
 	}
+
 	_, err := fmt.Sscanf(os.Getenv(childSpan), "%d:%d:%d", &s.from, &s.to, &s.stride)
 	require.NoError(t, err)
 	var refs References
@@ -219,11 +227,13 @@ func TestChild(t *testing.T) {
 	if err == nil {
 		err = json.Unmarshal(data, &refs)
 	}
+
 	require.NoError(t, err)
 	for seed := s.from; seed < s.to; seed += s.stride {
 		fmt.Printf("\n@start %d\n", seed)
 		plan := PlanOf(seed)
 		seedRuntime(seed)
+
 		rep := runPlan(t, plan, Options{References: refs, Scratch: ".", Log: os.Getenv(logVariable) == "1"})
 		line, err := json.Marshal(outcome{
 			Seed:       seed,
@@ -277,6 +287,7 @@ func (g *childRunner) run(ctx context.Context, s seedRange, tell func(outcome) (
 		return err
 	}
 	defer os.RemoveAll(dir)
+
 	if err := os.WriteFile(filepath.Join(dir, referencesFile), g.references, 0o644); err != nil {
 		return err
 	}
@@ -289,15 +300,18 @@ func (g *childRunner) run(ctx context.Context, s seedRange, tell func(outcome) (
 		logVariable + "=" + cmp.Or(os.Getenv(logVariable), "0"),
 		"GOMAXPROCS=1",
 	}
+
 	if replays {
 		cmd.Env = append(cmd.Env, childRuntime+"=1", "GOGC=off")
 	}
+
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		return err
 	}
+
 	if err := cmd.Start(); err != nil {
 		return err
 	}
@@ -309,23 +323,29 @@ func (g *childRunner) run(ctx context.Context, s seedRange, tell func(outcome) (
 	// Read the outcomes. The lines after a seed's start belong to a crash's output.
 	lines := bufio.NewScanner(out)
 	lines.Buffer(nil, 16<<20)
-	current, rest := "none", []string(nil)
+
+	current := "none"
+	rest := []string(nil)
 	for lines.Scan() {
 		text := lines.Text()
 		if seed, ok := strings.CutPrefix(text, "@start "); ok {
-			current, rest = seed, nil
+			current = seed
+			rest = nil
 			watchdog.Reset(seedTimeout)
 			continue
 		}
+
 		data, ok := strings.CutPrefix(text, "@seed ")
 		if !ok {
 			rest = append(rest, text)
 			continue
 		}
+
 		var o outcome
 		if err := json.Unmarshal([]byte(data), &o); err != nil {
 			return err
 		}
+
 		if !tell(o) {
 			_ = cmd.Process.Kill()
 			_ = cmd.Wait()
@@ -338,10 +358,12 @@ func (g *childRunner) run(ctx context.Context, s seedRange, tell func(outcome) (
 		if ctx.Err() != nil {
 			return nil // another child has stopped the test
 		}
+
 		seed, unknown := strconv.ParseUint(current, 10, 64)
 		if unknown != nil {
 			return fmt.Errorf("before the first seed: %w\n%s\n%s", err, strings.Join(rest, "\n"), head(stderr.String()))
 		}
+
 		tell(outcome{
 			Seed:       seed,
 			Violations: []string{fmt.Sprintf("the program that runs it ended: %v", err)},
@@ -349,6 +371,7 @@ func (g *childRunner) run(ctx context.Context, s seedRange, tell func(outcome) (
 		})
 		return nil
 	}
+
 	return lines.Err()
 }
 
@@ -379,6 +402,7 @@ func (g *childRunner) runSeeds(t *testing.T, from, n uint64, tell func(outcome) 
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
+
 	children := uint64(min(runtime.NumCPU(), int(n)))
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -405,5 +429,6 @@ func (g *childRunner) runSeeds(t *testing.T, from, n uint64, tell func(outcome) 
 			}
 		})
 	}
+
 	wg.Wait()
 }

@@ -49,6 +49,7 @@ func (c *client) tryReplicas(first int, request func(context.Context, *grpc.Clie
 			}
 		}
 	}
+
 	return false
 }
 
@@ -61,11 +62,13 @@ func (c *client) connect(replica string) *grpc.ClientConn {
 		}
 		conn.Close()
 	}
+
 	conn, err := dial.Client(addressOf(replica, workerPort).String(), c.host.dial,
 		grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		panic(err) // The options are the same each time.
 	}
+
 	c.conns[replica] = conn
 	return conn
 }

@@ -62,7 +62,8 @@ func (p *pipe) arrival(now time.Time) time.Time {
 // endWith schedules the pipe to fail with err. Only the first call has an effect.
 func (p *pipe) endWith(err error, at time.Time) {
 	if p.err == nil {
-		p.err, p.errAt = err, at
+		p.err = err
+		p.errAt = at
 	}
 	p.wake()
 }
@@ -85,7 +86,8 @@ func (c *conn) Read(b []byte) (int, error) {
 			// Nothing is delivered while the link is blocked.
 		case len(p.chunks) > 0 && !p.chunks[0].at.After(now):
 			n := copy(b, p.chunks[0].data)
-			if p.chunks[0].data = p.chunks[0].data[n:]; len(p.chunks[0].data) == 0 {
+			p.chunks[0].data = p.chunks[0].data[n:]
+			if len(p.chunks[0].data) == 0 {
 				p.chunks = p.chunks[1:]
 			}
 			p.net.mu.Unlock()
@@ -99,8 +101,10 @@ func (c *conn) Read(b []byte) (int, error) {
 		case p.err != nil:
 			next = p.errAt
 		}
+
 		deadline := p.deadline
 		p.net.mu.Unlock()
+
 		if !deadline.IsZero() {
 			if !deadline.After(now) {
 				return 0, os.ErrDeadlineExceeded
@@ -109,10 +113,12 @@ func (c *conn) Read(b []byte) (int, error) {
 				next = deadline
 			}
 		}
+
 		if next.IsZero() {
 			<-p.changed
 			continue
 		}
+
 		timer := time.NewTimer(next.Sub(now))
 		select {
 		case <-p.changed:
@@ -127,13 +133,16 @@ func (c *conn) Write(b []byte) (int, error) {
 	n := c.host.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if c.closed {
 		return 0, net.ErrClosed
 	}
+
 	p := c.peer.in
 	if c.host.down || c.peer.host.down || c.peer.closed || p.err != nil {
 		return len(b), nil // The data is lost, and Read reports the failure.
 	}
+
 	p.chunks = append(p.chunks, chunk{at: p.arrival(time.Now()), data: slices.Clone(b)})
 	p.wake()
 	return len(b), nil
@@ -144,14 +153,17 @@ func (c *conn) Close() error {
 	n := c.host.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if c.closed {
 		return net.ErrClosed
 	}
+
 	c.closed = true
 	c.in.wake()
 	if !c.host.down {
 		c.peer.in.endWith(io.EOF, c.peer.in.arrival(time.Now()))
 	}
+
 	n.dropClosedLocked()
 	return nil
 }

@@ -130,10 +130,12 @@ func (m *mount) StoreLogs(logs []*raft.Log) error {
 	// Then the process sees it, and the disk has it unless a crash came in between.
 	m.disk.mu.Lock()
 	defer m.disk.mu.Unlock()
+
 	if m.writeErr != nil && !m.crashed {
 		m.tearLocked()
 		return m.writeErr
 	}
+
 	for _, l := range logs {
 		c := cloneLog(l)
 		m.view.logs[l.Index] = c
@@ -141,13 +143,15 @@ func (m *mount) StoreLogs(logs []*raft.Log) error {
 			m.disk.logs[l.Index] = c
 		}
 	}
+
 	m.pending = nil
 	return nil
 }
 
 func cloneLog(l *raft.Log) *raft.Log {
 	c := *l
-	c.Data, c.Extensions = bytes.Clone(l.Data), bytes.Clone(l.Extensions)
+	c.Data = bytes.Clone(l.Data)
+	c.Extensions = bytes.Clone(l.Extensions)
 	return &c
 }
 
@@ -298,13 +302,16 @@ func (s *sink) Close() error {
 	s.snap.meta.Size = int64(len(s.snap.data))
 	s.disk.mu.Lock()
 	defer s.disk.mu.Unlock()
+
 	if s.writeErr != nil && !s.crashed {
 		return s.writeErr
 	}
+
 	add := func(to *disk) {
 		to.snapshots = append(slices.Clone(to.snapshots), s.snap)
 		to.snapshots = to.snapshots[max(0, len(to.snapshots)-keptSnapshots):]
 	}
+
 	add(s.view)
 	if !s.crashed {
 		add(s.disk)

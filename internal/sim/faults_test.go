@@ -14,18 +14,23 @@ func (w *world) inject(f Fault) {
 	// Resolve "leader" to the replica that leads now.
 	w.mu.Lock()
 	if f.Host == Leader {
-		if f.Host = w.leader; f.Host == "" {
+		f.Host = w.leader
+		if f.Host == "" {
 			f.Host = "c1"
 		}
 	}
+
 	if f.Other == Leader {
-		if f.Other = w.leader; f.Other == "" {
+		f.Other = w.leader
+		if f.Other == "" {
 			f.Other = "c1"
 		}
 	}
+
 	if f.Other == f.Host {
 		f.Other = ""
 	}
+
 	p := w.current[f.Host]
 	w.recordLocked("fault: %v", f)
 	w.mu.Unlock()
@@ -67,6 +72,7 @@ func (w *world) inject(f Fault) {
 	if p == nil || p.dead {
 		return
 	}
+
 	switch f.Kind {
 	case Crash, PowerLoss:
 		p.crash(f.Kind == PowerLoss, string(f.Kind))
@@ -75,10 +81,13 @@ func (w *world) inject(f Fault) {
 		w.mu.Lock()
 		delete(w.disks, f.Host)
 		delete(w.flippedBits, f.Host)
+
 		// Before bootstrap there is no cluster to join, so the replacement bootstraps it too.
 		joins := f.Kind == Replace && slices.ContainsFunc(slices.Collect(maps.Values(w.disks)), (*disk).hasLog)
-		p.diskLost, w.joins[f.Host] = true, joins
+		p.diskLost = true
+		w.joins[f.Host] = joins
 		w.mu.Unlock()
+
 		if joins {
 			w.replace(p, f)
 			return // replace starts the new process.
@@ -99,10 +108,12 @@ func (w *world) inject(f Fault) {
 		files := !slices.ContainsFunc(w.plan.Faults, loses)
 		w.mu.Lock()
 		what, undo := w.disk(f.Host).flipBit(p.rand("bit flip"), files)
+
 		// Likewise, spare a blob whose other copy is already corrupt.
 		lastCopy := strings.HasPrefix(what, "file ") && cmp.Or(w.corrupted[what], f.Host) != f.Host
 		if undo != nil && w.flippedBits[f.Host] == nil && !lastCopy {
-			w.flippedBits[f.Host], w.corrupted[what] = undo, f.Host
+			w.flippedBits[f.Host] = undo
+			w.corrupted[what] = f.Host
 			w.recordLocked("%v: a bit of %s flips", p, what)
 		} else if undo != nil {
 			undo()
@@ -115,6 +126,7 @@ func (w *world) inject(f Fault) {
 		p.mount.failWrites(map[Kind]error{DiskError: errSync, DiskFull: errFull}[f.Kind])
 		return // handleEnd restarts the process after it exits.
 	}
+
 	repair(func() { w.restart(f.Host) })
 }
 
@@ -128,7 +140,8 @@ func (w *world) passCrashPoint(p *process, point string) {
 		}
 		for i, f := range w.armedCrashes[p.name] {
 			if f.Point == point {
-				if f.Count--; f.Count == 0 {
+				f.Count--
+				if f.Count == 0 {
 					hit = f
 					w.armedCrashes[p.name] = slices.Delete(w.armedCrashes[p.name], i, i+1)
 					w.report.Crashed[point]++
@@ -137,6 +150,7 @@ func (w *world) passCrashPoint(p *process, point string) {
 			}
 		}
 	}
+
 	w.mu.Unlock()
 	if hit != nil {
 		p.crash(false, point)

@@ -16,16 +16,21 @@ func TestHistory(t *testing.T) {
 		call  Call
 		reply reply
 	}
+
 	do := func(m Method, job string, code codes.Code) answered {
 		return answered{Call{Method: m, Job: job}, reply{code: code}}
 	}
+
 	list := func(jobs ...entry) answered { return answered{Call{Method: List}, reply{jobs: jobs}} }
 	a := func(s fsm.Status, step int64) entry { return entry{name: "a", status: s, step: step} }
 	b := func(s fsm.Status) entry { return entry{name: "b", status: s} }
-	submitA, submitB := do(Submit, "a", codes.OK), do(Submit, "b", codes.OK)
+	submitA := do(Submit, "a", codes.OK)
+	submitB := do(Submit, "b", codes.OK)
 	lostA := answered{submitA.call, reply{lost: true}}
 	rivalA := answered{call: Call{Method: Submit, Job: "a", Conflicting: true}}
-	nextB, overtaken := do(Prioritize, "b", codes.OK), list(b(fsm.Running), a(fsm.Waiting, 0))
+	nextB := do(Prioritize, "b", codes.OK)
+	overtaken := list(b(fsm.Running), a(fsm.Waiting, 0))
+
 	for _, c := range []struct {
 		name  string
 		want  bool

@@ -33,7 +33,8 @@ func TestInjectedBugs(t *testing.T) {
 		t.Run(bug, func(t *testing.T) {
 			found := false
 			newChildRunner(t, bug).runSeeds(t, 1, 1000, func(o outcome) bool {
-				if found = found || len(o.Violations) > 0; found {
+				found = found || len(o.Violations) > 0
+				if found {
 					t.Logf("found by seed %d (again: %s): %s", o.Seed, replayCommand(o.Seed, bug), o.Violations[0])
 				}
 				return !found

@@ -69,6 +69,7 @@ func (p *process) findData(job string) (dir string) {
 		if f.Host != p.name || f.Job != job || w.now() < f.At || f.For > 0 && w.now() >= f.At+f.For {
 			continue
 		}
+
 		w.record("%v finds the files of job %s %s", p, job, f.Kind)
 		switch {
 		case f.Kind == Missing:
@@ -81,6 +82,7 @@ func (p *process) findData(job string) (dir string) {
 			<-w.over
 		}
 	}
+
 	return w.Data
 }
 

@@ -17,17 +17,20 @@ func TestGroupOf64(t *testing.T) {
 	if raceEnabled {
 		workers = 19 // under the detector a run takes ten times as long
 	}
+
 	plan := Plan{Seed: 64, Replicas: 3, Workers: workers, CommitEvery: 1, CommitWindow: 1, Faults: []Fault{
 		{At: 750 * ms, For: 300 * ms, Kind: Disconnect, Host: "w1", Other: "w10"},
 		{At: 1150 * ms, For: 400 * ms, Kind: Crash, Host: "w17"},
 		{At: 1500 * ms, For: 700 * ms, Kind: Crash, Host: Leader}, // It restarts before the job can end.
 		{At: 2850 * ms, For: 2000 * ms, Kind: Hang, Host: "w5"},
 	}}
+
 	rep := runPlan(t, plan, Options{References: references(t)})
 	trace := strings.Join(rep.Trace, "\n")
 	for _, v := range rep.Violations {
 		t.Error(v)
 	}
+
 	if t.Failed() {
 		t.Log(trace)
 	}

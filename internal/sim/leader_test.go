@@ -33,6 +33,7 @@ func TestWorkOutlivesTheLeader(t *testing.T) {
 				return time.Second
 			},
 		})
+
 		trace := strings.Join(rep.Trace, "\n")
 		require.Empty(t, rep.Violations, trace)
 		require.Len(t, rep.References, 1, trace)
@@ -58,10 +59,12 @@ func TestLeaderWithoutBlobs(t *testing.T) {
 			{At: 7001 * ms, For: 10 * ms, Kind: Crash, Host: "c2"},
 			{At: 7001 * ms, For: 10 * ms, Kind: Crash, Host: "c3"},
 		}
+
 		rep := runPlan(t, plan, Options{
 			References:  references(t),
 			ComputeTime: func(string, []model.Pair) time.Duration { return time.Second },
 		})
+
 		trace := strings.Join(rep.Trace, "\n")
 		require.Emptyf(t, rep.Violations, "seed %d took %v\n%s", seed, rep.Took, trace)
 		require.LessOrEqualf(t, rep.Took, outage, "seed %d took %v\n%s", seed, rep.Took, trace)
@@ -70,6 +73,7 @@ func TestLeaderWithoutBlobs(t *testing.T) {
 			return
 		}
 	}
+
 	t.Error("the replica that lost its blobs was never elected")
 }
 
@@ -81,17 +85,21 @@ func TestMajoritySuffices(t *testing.T) {
 	if testutil.IsExtended() && !raceEnabled {
 		plans = 100
 	}
+
 	// A bootstrap needs all replicas, and a replica that lost data does not count toward a majority.
 	needsAll := func(f Fault) bool {
 		return f.At < time.Second || slices.Contains([]Kind{BitFlip, LostDisk, LostBlobs, Replace}, f.Kind)
 	}
+
 	for seed := uint64(1); plans > 0; seed++ {
 		plan := PlanOf(seed)
 		if plan.Replicas == 1 || plan.usesQueue() {
 			continue
 		}
+
 		plans--
-		plan.Faults, plan.FailingWrite = slices.DeleteFunc(plan.Faults, needsAll), nil
+		plan.Faults = slices.DeleteFunc(plan.Faults, needsAll)
+		plan.FailingWrite = nil
 		at := between(seededRand(seed, "outage"), time.Second, faultWindow)
 		plan.Faults = append(plan.Faults, Fault{At: at, For: outage, Kind: Hang, Host: Leader})
 		rep := mustPass(t, plan)
@@ -106,22 +114,27 @@ func TestMembershipNeedsConfirmedLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(Plan{Replicas: 3, Workers: 1}, options, t.TempDir())
 		defer w.shutDown()
+
 		for _, name := range w.plan.coordinators() {
 			w.start(name)
 		}
+
 		admin := w.newClient(adminHost)
 		defer admin.close()
+
 		var list *coordpb.ReplicaList
 		members := func(ctx context.Context, conn *grpc.ClientConn) bool {
 			list, _ = coordpb.NewReplicasClient(conn).Members(ctx, &coordpb.ListReplicas{})
 			return list != nil
 		}
+
 		admin.tryReplicas(0, members)
 		for name, p := range w.current {
 			if name != list.Leader {
 				p.crash(true, "power loss")
 			}
 		}
+
 		assert.Falsef(t, members(t.Context(), admin.connect(list.Leader)),
 			"got %v from a leader without a quorum", list)
 	})

@@ -64,6 +64,7 @@ func (h *history) linearizable() bool {
 			return next
 		},
 	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return len(h.calls) == 0 || porcupine.CheckOperations(model.ToModel(), withoutRepeats(h.calls))
@@ -128,6 +129,7 @@ func (q queue) futures(blockable []string) []queue {
 			all = append(all, next)
 		}
 	}
+
 	for k := 0; k < len(all); k++ {
 		q := all[k]
 		first := slices.IndexFunc(q, func(e entry) bool { return !isOver(e.status) })
@@ -137,6 +139,7 @@ func (q queue) futures(blockable []string) []queue {
 			add(overtaken.move(i+1, fsm.Running))
 			add(q.move(i+1, fsm.Failed))
 		}
+
 		switch {
 		case first < 0:
 		case q[first].status == fsm.Running:
@@ -149,6 +152,7 @@ func (q queue) futures(blockable []string) []queue {
 			}
 		}
 	}
+
 	return all
 }
 
@@ -174,6 +178,7 @@ func (q queue) apply(c Call, r reply) (after queue, possible bool) {
 	default:
 		code = codes.FailedPrecondition
 	}
+
 	return q, r.lost || r.code == code
 }
 
@@ -187,7 +192,8 @@ func (q queue) show(seen queue) (after queue, possible bool) {
 	}
 	after = slices.Clone(q)
 	for i, s := range seen {
-		after[i].id, after[i].step = s.id, s.step
+		after[i].id = s.id
+		after[i].step = s.step
 	}
 	return after, true
 }

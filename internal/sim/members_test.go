@@ -23,6 +23,7 @@ func (w *world) replace(lost *process, f Fault) {
 		}) {
 			return
 		}
+
 		w.record("%s is removed", f.Host)
 		w.crashes <- crashEvent{lost, &f}
 		if w.callLeader(func(ctx context.Context, r coordpb.ReplicasClient) error {

@@ -51,6 +51,7 @@ func (n *network) linkLocked(from, to string) *link {
 		}
 		n.links[[2]string{from, to}] = l
 	}
+
 	return l
 }
 
@@ -64,6 +65,7 @@ func (l *link) latency(r *rand.Rand) time.Duration {
 func (n *network) changeLinks(a, b string, oneWay bool, change func(*link)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	for _, l := range n.links {
 		there := l.from == a && l.from != l.to && (b == "" || l.to == b)
 		back := l.to == a && l.from != l.to && (b == "" || l.from == b)
@@ -71,6 +73,7 @@ func (n *network) changeLinks(a, b string, oneWay bool, change func(*link)) {
 			change(l)
 		}
 	}
+
 	for _, c := range n.conns {
 		c.in.wake()
 	}
@@ -94,7 +97,8 @@ func (n *network) disconnect(a, b string) {
 	defer n.mu.Unlock()
 	for _, c := range n.conns {
 		if c.host.name == a && c.peer.host.name == b || c.host.name == b && c.peer.host.name == a {
-			c.in.chunks, c.in.immediate = nil, true
+			c.in.chunks = nil
+			c.in.immediate = true
 			c.in.endWith(errReset, time.Now())
 		}
 	}
@@ -120,6 +124,7 @@ var errReset = &net.OpError{Op: "read", Net: "sim", Err: os.NewSyscallError("rea
 func (h *host) takeDown(silently bool) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
+
 	h.down = true
 	now := time.Now()
 	for addr, l := range h.net.listeners {
@@ -127,11 +132,13 @@ func (h *host) takeDown(silently bool) {
 			delete(h.net.listeners, addr)
 		}
 	}
+
 	for _, c := range h.net.conns {
 		if c.host != h {
 			continue
 		}
-		c.in.chunks, c.in.immediate = nil, true
+		c.in.chunks = nil
+		c.in.immediate = true
 		c.in.endWith(errReset, now)
 		if silently {
 			c.peer.in.chunks = nil
@@ -239,11 +246,13 @@ func (h *host) dial(ctx context.Context, addr string) (net.Conn, error) {
 	// Wait for a round trip with both directions unblocked.
 	n := h.net
 	n.mu.Lock()
-	there, back := n.linkLocked(h.name, name), n.linkLocked(name, h.name)
+	there := n.linkLocked(h.name, name)
+	back := n.linkLocked(name, h.name)
 	there.dialed++
 	r := seededRand(n.seed, "conn", h.name, name, fmt.Sprint(there.dialed))
 	wait := there.latency(r) + back.latency(r)
 	n.mu.Unlock()
+
 	for {
 		timer := time.NewTimer(wait)
 		select {
@@ -252,6 +261,7 @@ func (h *host) dial(ctx context.Context, addr string) (net.Conn, error) {
 			timer.Stop()
 			return nil, context.Cause(ctx)
 		}
+
 		n.mu.Lock()
 		if h.down {
 			n.mu.Unlock()
@@ -263,34 +273,40 @@ func (h *host) dial(ctx context.Context, addr string) (net.Conn, error) {
 		n.mu.Unlock()
 		wait = dialPoll
 	}
+
 	defer n.mu.Unlock()
 
 	// Connect both ends.
 	dialError := func(err error) error {
 		return &net.OpError{Op: "dial", Net: "sim", Addr: address(addr), Err: err}
 	}
+
 	l := n.listeners[addr]
 	if l == nil {
 		return nil, dialError(os.NewSyscallError("connect", syscall.ECONNREFUSED))
 	}
+
 	a := &conn{
 		host:   h,
 		local:  address(h.name),
 		remote: address(addr),
 		in:     newPipe(n, back, seededRand(r.Uint64(), "back")),
 	}
+
 	b := &conn{
 		host:   l.host,
 		local:  address(addr),
 		remote: address(h.name),
 		in:     newPipe(n, there, seededRand(r.Uint64(), "there")),
 	}
+
 	a.peer, b.peer = b, a
 	select {
 	case l.queue <- b:
 	default:
 		return nil, dialError(errors.New("backlog is full"))
 	}
+
 	n.conns = append(n.conns, a, b)
 	return a, nil
 }

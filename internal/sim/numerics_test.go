@@ -11,9 +11,12 @@ import (
 func TestMixedNumerics(t *testing.T) {
 	for _, kind := range []Byzantine{WrongGradient, WrongEvaluation, FalseFailure} {
 		plan := ReferencePlan(true)
-		plan.Workers, plan.Byzantine, plan.OtherNumerics = 5, kind, []string{"w4", "w5"}
+		plan.Workers = 5
+		plan.Byzantine = kind
+		plan.OtherNumerics = []string{"w4", "w5"}
 		mustPass(t, plan)
 	}
+
 	takeover := ReferencePlan(true)
 	takeover.OtherNumerics = []string{"w2"}
 	takeover.Faults = []Fault{

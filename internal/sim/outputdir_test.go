@@ -26,6 +26,7 @@ func (p *process) keepOutputs() {
 	if p.isWorker() {
 		return
 	}
+
 	err := filepath.WalkDir(p.out, func(path string, d fs.DirEntry, err error) error {
 		var data []byte
 		if err == nil && !d.IsDir() {
@@ -36,6 +37,7 @@ func (p *process) keepOutputs() {
 		} else if err != nil || d.IsDir() {
 			return err
 		}
+
 		_, synced := p.synced.Load(filepath.Dir(path))
 		if saysFinished(path, data) {
 			if _, err := os.Stat(filepath.Join(filepath.Dir(path), "final.safetensors")); err != nil || !synced {
@@ -45,6 +47,7 @@ func (p *process) keepOutputs() {
 		if p.powerLost && d.Name() == "metrics.jsonl" && !synced {
 			data = data[:p.rand("metrics").IntN(len(data)+1)]
 		}
+
 		p.left = append(p.left, savedFile{strings.TrimPrefix(path, p.out), data})
 		return nil
 	})

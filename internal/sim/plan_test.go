@@ -152,13 +152,16 @@ func PlanOf(seed uint64) Plan {
 		}
 		if f.Kind == Join {
 			joined++
-			f.Host, f.For = fmt.Sprintf("w%d", p.Workers+joined), 0
+			f.Host = fmt.Sprintf("w%d", p.Workers+joined)
+			f.For = 0
 		}
 		p.Faults = append(p.Faults, f)
 	}
+
 	if r.IntN(8) == 0 {
 		// Kill all processes at once and restart them one by one.
-		at, kind := between(r, 500*time.Millisecond, faultWindow), pick(r, []Kind{Crash, PowerLoss})
+		at := between(r, 500*time.Millisecond, faultWindow)
+		kind := pick(r, []Kind{Crash, PowerLoss})
 		for _, name := range append(p.coordinators(), p.workers()...) {
 			p.Faults = append(p.Faults, Fault{
 				At:   at,
@@ -177,11 +180,13 @@ func PlanOf(seed uint64) Plan {
 			Interval:  between(r, 20*time.Millisecond, 400*time.Millisecond),
 		}
 	}
+
 	p.Large = seededRand(seed, "large").IntN(3) == 0
 	if r := seededRand(seed, "bad"); p.Workers >= 3 && r.IntN(3) == 0 {
 		p.Byzantine = pick(r, badKinds)
 		p.Evaluate = p.Evaluate || p.Byzantine == WrongEvaluation
 	}
+
 	if r := seededRand(seed, "lost disk"); p.Replicas > 1 && r.IntN(2) == 0 {
 		f := Fault{
 			At:   between(r, 500*time.Millisecond, faultWindow),
@@ -194,19 +199,23 @@ func PlanOf(seed uint64) Plan {
 		}
 		p.Faults = append(p.Faults, f)
 	}
+
 	p.SlowTakeover = pick(seededRand(seed, "takeover"), []time.Duration{0, 0, 500 * time.Millisecond})
 	if r := seededRand(seed, "failing write"); r.IntN(8) == 0 {
 		p.FailingWrite = map[string]int{pick(r, p.coordinators()): 1 + r.IntN(1+r.IntN(firstWrites))}
 	}
+
 	// Faults can leave a Byzantine worker alone in its class, where no audit could detect it.
 	if r := seededRand(seed, "numerics"); p.Byzantine == "" && r.IntN(8) == 0 {
 		p.OtherNumerics = pick(r, [][]string{{"w2"}, {"w2", "w3"}, {"w3", "w4", "w5"}})
 	}
+
 	p.Head = p.Byzantine == "" && !p.usesQueue() && seededRand(seed, "head").IntN(8) == 0
 	p.AllReduce = pick(seededRand(seed, "all-reduce"), []string{"", "", "direct", "doubling", "ring"})
 	if r := seededRand(seed, "NAT"); r.IntN(4) == 0 {
 		p.OutboundOnly = pick(r, [][]string{{"w1"}, {"w2"}, {"w2", "w3"}, p.workers()})
 	}
+
 	sort.SliceStable(p.Faults, func(i, j int) bool { return p.Faults[i].At < p.Faults[j].At })
 	return p
 }
@@ -231,7 +240,8 @@ func (p *Plan) fault(r *rand.Rand) Fault {
 	switch f.Kind {
 	case CrashAtPoint:
 		f.Count = 1 + r.IntN(3)
-		if points := worker.Marks(); host == w {
+		points := worker.Marks()
+		if host == w {
 			f.Point = pick(r, points)
 		} else {
 			f.Point = pick(r, coordinator.Marks())
@@ -240,16 +250,20 @@ func (p *Plan) fault(r *rand.Rand) Fault {
 			f.Count = 1 // A process reaches this point only once.
 		}
 	case SlowCompute:
-		f.Host, f.Count = w, 2+r.IntN(6)
+		f.Host = w
+		f.Count = 2 + r.IntN(6)
 	case SlowLink:
 		f.Count = 2 + r.IntN(100)
 		f.Other = p.otherHost(r, host)
 	case Disconnect:
 		f.Other = p.otherHost(r, host)
 	case OneWayPartition:
-		f.Host, f.Other = w, c // The worker can receive but not send.
+		// The worker can receive but not send.
+		f.Host = w
+		f.Other = c
 		if r.IntN(2) == 0 {
-			f.Host, f.Other = c, w
+			f.Host = c
+			f.Other = w
 		}
 	case Partition:
 		if r.IntN(2) == 0 {
@@ -258,6 +272,7 @@ func (p *Plan) fault(r *rand.Rand) Fault {
 	case DiskError, DiskFull, BitFlip:
 		f.Host = c
 	}
+
 	return f
 }
 
@@ -290,6 +305,7 @@ func (p *Plan) hosts() []string {
 	for i := range p.Users {
 		names = append(names, userHost(i))
 	}
+
 	for _, f := range p.Faults {
 		if f.Kind == Join {
 			names = append(names, f.Host)
@@ -318,13 +334,25 @@ func (p *Plan) end() (at time.Duration) {
 // settings returns the job's settings: nine steps of four examples, in three epochs.
 func (p *Plan) settings() job.Settings {
 	s := job.DefaultSettings()
-	s.PromptLength, s.Bottleneck, s.Shots, s.Epochs, s.BatchSize, s.MicroBatch = 2, 1, 11, 3, 4, 1
-	s.MaxSourceLength, s.MaxTargetLength, s.EvalEvery = 24, 4, -1
+	s.PromptLength = 2
+	s.Bottleneck = 1
+	s.Shots = 11
+	s.Epochs = 3
+	s.BatchSize = 4
+	s.MicroBatch = 1
+	s.MaxSourceLength = 24
+	s.MaxTargetLength = 4
+	s.EvalEvery = -1
 	if p.Head {
 		s.Head = job.HeadLinear
 	}
+
 	if p.Evaluate {
-		s.EvalEvery, s.EvalFirst, s.EvalUntuned, s.EvalSample = 4, false, true, 20
+		s.EvalEvery = 4
+		s.EvalFirst = false
+		s.EvalUntuned = true
+		s.EvalSample = 20
 	}
+
 	return s
 }

@@ -71,6 +71,7 @@ func (p *process) isWorker() bool { return p.name[0] == 'w' }
 func (w *world) start(name string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	old := w.current[name]
 	p := &process{
 		world:       w,
@@ -81,17 +82,21 @@ func (w *world) start(name string) {
 		lastKnown:   -1,
 		slowdown:    w.slowdown(name),
 	}
+
 	if old != nil {
 		p.incarnation = old.incarnation + 1
 		if old.powerLost {
 			old.host.revive()
 		}
 	}
+
 	w.current[name] = p
 	w.processes = append(w.processes, p)
 	w.recordLocked("%v starts", p)
 	ctx, cancel := context.WithCancelCause(context.Background())
-	p.cancel, p.over = cancel, ctx.Done()
+	p.cancel = cancel
+	p.over = ctx.Done()
+
 	var run func()
 	if p.isWorker() {
 		cfg := p.workerConfig()
@@ -105,6 +110,7 @@ func (w *world) start(name string) {
 		}
 		run = func() { p.result, p.err = coordinator.Run(ctx, cfg) }
 	}
+
 	go func() {
 		run()
 		cancel(nil)
@@ -164,6 +170,7 @@ func (p *process) workerConfig() worker.Config {
 					return time.Duration(p.slowdown.Load()) * t
 				},
 			}
+
 			if slices.Contains(p.world.plan.OtherNumerics, p.name) {
 				b.numerics = otherNumerics
 			}
@@ -172,12 +179,15 @@ func (p *process) workerConfig() worker.Config {
 					return time.Duration(p.slowdown.Load()) * computeTime(p.name, pairs)
 				}
 			}
+
 			return b, nil
 		},
 	}
+
 	if p.name == byzantineHost {
 		p.world.plan.Byzantine.install(&cfg, p.host, p.rand("bad"), p.over)
 	}
+
 	for _, c := range p.world.plan.coordinators() {
 		cfg.Coordinators = append(cfg.Coordinators, addressOf(c, workerPort).String())
 	}
@@ -194,14 +204,17 @@ func (p *process) coordinatorConfig(old *process) (cfg coordinator.Config, err e
 	if err := os.Mkdir(p.out, 0o755); err != nil {
 		return cfg, err
 	}
+
 	if old != nil && !old.diskLost {
 		if err := p.restoreOutputs(old); err != nil {
 			return cfg, err
 		}
 	}
 	if n := w.plan.FailingWrite[p.name]; n > 0 && old == nil {
-		p.mount.failIn, p.diskFailing = n, true
+		p.mount.failIn = n
+		p.diskFailing = true
 	}
+
 	cfg = coordinator.Config{
 		Settings:         w.settings(),
 		Queue:            w.plan.usesQueue(),
@@ -230,20 +243,27 @@ func (p *process) coordinatorConfig(old *process) (cfg coordinator.Config, err e
 			Blobs: blobDisk{p.mount},
 		},
 	}
+
 	if w.plan.Byzantine != "" {
 		// Detecting the Byzantine worker requires audits and a second worker.
-		cfg.Audit, cfg.MinNodes = 1, 2
+		cfg.Audit = 1
+		cfg.MinNodes = 2
 		cfg.StepTimeout = byzantinePause // Recovery must not rely on this timeout.
 	}
+
 	if len(w.plan.OtherNumerics) > 0 {
-		cfg.AllowMixedNumerics, cfg.Audit = true, 1 // Audits must not evict a worker for its class.
+		// Audits must not evict a worker for its class.
+		cfg.AllowMixedNumerics = true
+		cfg.Audit = 1
 	}
+
 	if w.plan.usesQueue() && p.rand("isolation").IntN(2) == 0 {
 		cfg.StartJobProcess = p.jobProcesses()
 	}
 	if w.plan.Large {
 		cfg.Storage.Inline = 1
 	}
+
 	if w.plan.Replicas > 1 {
 		cfg.Replication = &replica.Replication{ID: p.name, Listener: p.host.listen(raftPort), Dial: p.dial}
 		for _, c := range w.plan.coordinators() {
@@ -254,6 +274,7 @@ func (p *process) coordinatorConfig(old *process) (cfg coordinator.Config, err e
 		}
 		cfg.Replication.Join = w.joins[p.name]
 	}
+
 	return cfg, nil
 }
 
@@ -266,10 +287,13 @@ func (p *process) crash(powerLost bool, why string) {
 		w.mu.Unlock()
 		return
 	}
-	p.dead, p.powerLost = true, powerLost
+
+	p.dead = true
+	p.powerLost = powerLost
 	p.keepOutputs()
 	w.recordLocked("%v crashes: %s", p, why)
 	w.mu.Unlock()
+
 	p.host.takeDown(powerLost)
 	if p.mount != nil {
 		p.mount.crash()

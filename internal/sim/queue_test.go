@@ -21,13 +21,16 @@ func TestCallsAsJobStarts(t *testing.T) {
 	submit := func(name string, after time.Duration) []Call {
 		return []Call{{After: after, Method: Submit, Job: name}}
 	}
+
 	for at := 1960 * ms; at <= 2020*ms; at += 20 * ms {
 		for _, others := range [][][]Call{
 			{{{After: at, Method: Cancel, Job: "b"}, {Method: Submit, Job: "c", After: time.Second}}},
 			{submit("c", 1500*ms), {{After: at, Method: Prioritize, Job: "c"}, {Method: Prioritize, Job: "b"}}},
 		} {
 			plan := ReferencePlan(false)
-			plan.Seed, plan.SlowSync, plan.Flaws = uint64(at), 100*ms, []Flaw{loads}
+			plan.Seed = uint64(at)
+			plan.SlowSync = 100 * ms
+			plan.Flaws = []Flaw{loads}
 			plan.Users = append(others, submit("b", time.Second))
 			rep := mustPass(t, plan)
 			if slices.ContainsFunc(rep.Trace, func(line string) bool { return strings.Contains(line, "has failed") }) {
@@ -43,7 +46,8 @@ func TestFlawOnOneReplica(t *testing.T) {
 	for _, kind := range []FlawKind{Missing, Different, Blocking} {
 		for _, host := range []string{"c1", "c2"} {
 			plan := ReferenceQueuePlans()[0]
-			plan.Replicas, plan.Flaws = 3, []Flaw{{Kind: kind, Host: host, Job: "b"}}
+			plan.Replicas = 3
+			plan.Flaws = []Flaw{{Kind: kind, Host: host, Job: "b"}}
 			plan.Users[0] = append(plan.Users[0], Call{After: 15 * time.Second, Method: List})
 			rep := mustPass(t, plan)
 			assert.GreaterOrEqualf(t, len(rep.References), 2, "files %s on %s, want the two others", kind, host)
@@ -76,6 +80,7 @@ func TestRepeatedlyFailingGenerations(t *testing.T) {
 		for i := range time.Duration(kills) {
 			plan.Faults = append(plan.Faults, Fault{At: (i + 1) * interval, For: time.Second, Kind: Crash, Host: "w1"})
 		}
+
 		var start time.Time
 		rep := runPlan(t, plan, Options{
 			References: references(t),
@@ -91,6 +96,7 @@ func TestRepeatedlyFailingGenerations(t *testing.T) {
 				return time.Millisecond
 			},
 		})
+
 		trace := strings.Join(rep.Trace, "\n")
 		require.Empty(t, rep.Violations, trace)
 		require.Len(t, rep.References, max(1, len(slices.Concat(users...))), trace)

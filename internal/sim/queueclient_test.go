@@ -64,13 +64,17 @@ func userHost(i int) string { return fmt.Sprintf("w%d", 95+i) }
 func (p *Plan) addUsers(r *rand.Rand) {
 	p.Users = make([][]Call, 2)
 	add := func(c Call, within time.Duration) {
-		c.After, c.Replica, c.Relayed = between(r, 0, within), r.IntN(p.Replicas), r.IntN(3) == 0
+		c.After = between(r, 0, within)
+		c.Replica = r.IntN(p.Replicas)
+		c.Relayed = r.IntN(3) == 0
 		user := r.IntN(len(p.Users))
 		p.Users[user] = append(p.Users[user], c)
 	}
+
 	for _, name := range jobNames {
 		add(Call{Method: Submit, Job: name, Conflicting: r.IntN(8) == 0}, faultWindow/5)
 	}
+
 	for range 4 + r.IntN(12) {
 		c := Call{Method: pick(r, []Method{List, List, List, List, Submit, Cancel, Prioritize, Prioritize})}
 		if c.Method != List {
@@ -102,7 +106,9 @@ func ReferenceQueuePlans() (plans []Plan) {
 // is the job name, which process.findData resolves.
 func settingsOf(c Call) job.Settings {
 	s := (&Plan{Evaluate: c.Job == jobNames[0]}).settings()
-	s.Data, s.Epochs, s.Seed = c.Job, 1, uint64(2*slices.Index(jobNames, c.Job))
+	s.Data = c.Job
+	s.Epochs = 1
+	s.Seed = uint64(2 * slices.Index(jobNames, c.Job))
 	if c.Conflicting {
 		s.Seed++
 	}
@@ -125,17 +131,20 @@ func (w *world) useQueue() {
 			}
 		})
 	}
+
 	users.Wait()
 	w.sleep(w.plan.end() - w.now())
 
 	// A job whose storage hangs or is missing forever must still be cancelable.
 	u := w.newClient(adminHost)
 	defer u.close()
+
 	for _, f := range w.plan.Flaws {
 		if f.Kind != Different && f.For == 0 {
 			w.call(u, Call{Method: Cancel, Job: f.Job})
 		}
 	}
+
 	jobs := w.call(u, Call{Method: List})
 	for slices.ContainsFunc(jobs, func(j *coordpb.Job) bool { return !isOver(fsm.Status(j.Status)) }) {
 		for _, j := range jobs { // The files that a job started with may never return.
@@ -146,9 +155,11 @@ func (w *world) useQueue() {
 		w.sleep(queuePoll)
 		jobs = w.call(u, Call{Method: List})
 	}
+
 	for _, j := range jobs {
 		w.checkEnded(j)
 	}
+
 	for _, j := range jobs {
 		switch {
 		case w.plan.hasFlaw("", j.Name):
@@ -158,6 +169,7 @@ func (w *world) useQueue() {
 			w.resume(u, j, 2)
 		}
 	}
+
 	close(w.drained)
 }
 
@@ -168,12 +180,14 @@ func (w *world) resume(u *client, j *coordpb.Job, epochs int32) {
 		_, err := coordpb.NewJobsClient(conn).Resume(ctx, &coordpb.ResumeJob{Job: j.Id, Epochs: epochs})
 		return err == nil || status.Code(err) == codes.NotFound // The response to an earlier call was lost.
 	})
+
 	for w.sleep(queuePoll) {
 		var list *coordpb.JobList
 		u.tryReplicas(0, func(ctx context.Context, conn *grpc.ClientConn) bool {
 			list, _ = coordpb.NewJobsClient(conn).List(ctx, &coordpb.ListJobs{Names: []string{fsm.ResumedID(j.Id)}})
 			return list != nil
 		})
+
 		for _, now := range list.GetJobs() {
 			if now.Step < j.Step {
 				w.violation("job %s is at step %d after resuming from step %d", j.Name, now.Step, j.Step)
@@ -211,6 +225,7 @@ func (w *world) call(u *client, c Call) (jobs []*coordpb.Job) {
 			w.history.add(c, began, r)
 			w.record("%s: %v: %v %v", u.host.name, c, code, r.jobs)
 		}
+
 		return true
 	})
 	return jobs
@@ -226,10 +241,12 @@ func (c Call) send(ctx context.Context, to coordpb.JobsClient, o grpc.CallOption
 	if c.Relayed {
 		ctx = coordpb.Relayed(ctx)
 	}
+
 	switch c.Method {
 	case Submit:
 		m := &coordpb.SubmitJob{Name: c.Job}
-		if m.Settings, err = settingsOf(c).Request(); err == nil {
+		m.Settings, err = settingsOf(c).Request()
+		if err == nil {
 			_, err = to.Submit(ctx, m, o)
 		}
 	case Cancel:
@@ -240,6 +257,7 @@ func (c Call) send(ctx context.Context, to coordpb.JobsClient, o grpc.CallOption
 		list, err := to.List(ctx, &coordpb.ListJobs{}, o)
 		return list.GetJobs(), err
 	}
+
 	return nil, err
 }
 
@@ -266,7 +284,8 @@ func (w *world) awaitOutputs(replica string, j *coordpb.Job) {
 	w.record("waiting for the outputs of job %s at %s", j.Name, replica)
 	for more := true; more; more = w.sleep(queuePoll) {
 		w.mu.Lock()
-		p, l := w.current[replica], w.ledgerOf(j.Spec)
+		p := w.current[replica]
+		l := w.ledgerOf(j.Spec)
 		dir := filepath.Join(p.out, j.Name)
 		written, err := outputs.IsRecorded(dir, j.Id)
 		if written && !p.dead {
@@ -275,8 +294,10 @@ func (w *world) awaitOutputs(replica string, j *coordpb.Job) {
 		if err != nil {
 			w.violationLocked("%v: job %s: %v", p, j.Name, err)
 		}
+
 		done := err != nil || written && !p.dead
 		w.mu.Unlock()
+
 		if done {
 			return
 		}

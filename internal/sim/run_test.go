@@ -61,14 +61,18 @@ func Run(plan Plan, options Options) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	dir = filepath.Clean(dir)
 	defer os.RemoveAll(dir)
+
 	width, digest, err := embedded()
 	if err != nil {
 		return nil, err
 	}
+
 	w := newWorld(plan, options, dir)
-	w.dim, w.model = width, digest
+	w.dim = width
+	w.model = digest
 	w.runScript()
 	return w.report, nil
 }

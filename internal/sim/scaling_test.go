@@ -32,9 +32,11 @@ func TestScalingCurves(t *testing.T) {
 	if *scalingFile == "" {
 		t.Skip("pass -scaling FILE to generate the curves")
 	}
+
 	f, err := os.Create(*scalingFile)
 	require.NoError(t, err)
 	defer f.Close()
+
 	for _, compute := range []time.Duration{75 * time.Millisecond, time.Second} {
 		for _, rtt := range []time.Duration{200 * time.Microsecond, 80 * time.Millisecond} {
 			for workers := 1; workers <= 16; workers *= 2 {
@@ -54,12 +56,18 @@ func simulatedStepSeconds(t *testing.T, workers int, compute, rtt time.Duration)
 	t.Helper()
 	const skipped, measured = 4, 8
 	plan := Plan{Seed: 1, Replicas: 3, Workers: workers, CommitEvery: 1, CommitWindow: 1}
+
 	options := Options{
 		Settings: func(s *job.Settings) {
-			s.Task, s.Data, s.BatchSize, s.Shots, s.Epochs = "boolq", "", workers, workers, skipped+measured
+			s.Task = "boolq"
+			s.Data = ""
+			s.BatchSize = workers
+			s.Shots = workers
+			s.Epochs = skipped + measured
 		},
 		ComputeTime: func(string, []model.Pair) time.Duration { return compute },
 	}
+
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(plan, options, t.TempDir())
 		var err error
@@ -67,9 +75,14 @@ func simulatedStepSeconds(t *testing.T, workers int, compute, rtt time.Duration)
 		require.NoError(t, err)
 		hosts := append(plan.coordinators(), plan.workers()...)
 		w.net.createLinks(hosts)
+
 		for _, host := range hosts {
-			w.net.changeLinks(host, "", true, func(l *link) { l.base, l.jitter = rtt/2, time.Microsecond })
+			w.net.changeLinks(host, "", true, func(l *link) {
+				l.base = rtt / 2
+				l.jitter = time.Microsecond
+			})
 		}
+
 		w.runScript()
 		require.Empty(t, w.report.Violations)
 		require.Len(t, w.report.References, 1)
@@ -78,5 +91,6 @@ func simulatedStepSeconds(t *testing.T, workers int, compute, rtt time.Duration)
 			mean = seconds(result.Steps[skipped:]) / measured
 		}
 	})
+
 	return mean
 }

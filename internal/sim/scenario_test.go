@@ -19,15 +19,18 @@ func TestScenarios(t *testing.T) {
 	if !testutil.IsExtended() || raceEnabled {
 		seeds = 2
 	}
+
 	cluster := func(replicas, workers int, faults ...[]Fault) Plan {
 		return Plan{Replicas: replicas, Workers: workers, Faults: slices.Concat(faults...)}
 	}
+
 	at := func(begin, length time.Duration, kind Kind, hosts ...string) (faults []Fault) {
 		for _, h := range hosts {
 			faults = append(faults, Fault{At: begin, For: length, Kind: kind, Host: h})
 		}
 		return faults
 	}
+
 	const ms = time.Millisecond
 	slow := []Fault{{For: 12 * time.Second, Kind: SlowCompute, Host: "w1", Count: 5}} // a job of ten seconds
 	for name, plan := range map[string]Plan{
@@ -81,7 +84,10 @@ func TestScenarios(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			for seed := range seeds {
-				plan.Seed, plan.CommitEvery, plan.CommitWindow, plan.Large = seed, 1, 1, seed%2 == 1
+				plan.Seed = seed
+				plan.CommitEvery = 1
+				plan.CommitWindow = 1
+				plan.Large = seed%2 == 1
 				mustPass(t, plan)
 			}
 		})
@@ -95,9 +101,11 @@ func TestFailingFirstWrites(t *testing.T) {
 		alone := ReferencePlan(false)
 		alone.FailingWrite = map[string]int{"c1": write}
 		mustPass(t, alone)
+
 		for _, host := range []string{"c1", "c2"} { // The first replica starts an election immediately.
 			three := alone
-			three.Replicas, three.FailingWrite = 3, map[string]int{host: write}
+			three.Replicas = 3
+			three.FailingWrite = map[string]int{host: write}
 			three.Faults = []Fault{{At: 2 * time.Second, For: time.Minute, Kind: Crash, Host: "c3"}}
 			rep := mustPass(t, three)
 			assert.LessOrEqualf(t, rep.Took, time.Minute,

@@ -24,28 +24,39 @@ func TestSimulation(t *testing.T) {
 	if !testutil.IsExtended() || raceEnabled {
 		usual = 36
 	}
-	from, n, bug := envNumber(t, "SIM_FROM", 1), envNumber(t, "SIM_SEEDS", usual), os.Getenv("SIM_BUG")
+
+	from := envNumber(t, "SIM_FROM", 1)
+	n := envNumber(t, "SIM_SEEDS", usual)
+	bug := os.Getenv("SIM_BUG")
 	g := newChildRunner(t, bug)
 	began := time.Now()
 	lastReport := began
 	var seeds, failed, commits, calls, processes, redone, most int
 	var took float64
 	crashed := map[string]int{}
+
 	g.runSeeds(t, from, n, func(o outcome) bool {
-		seeds, calls = seeds+1, calls+o.Calls
-		commits, processes, took = commits+o.Commits, processes+o.Processes, took+o.Took
-		redone, most = redone+o.Redone, max(most, o.MaxRedone)
+		seeds++
+		calls += o.Calls
+		commits += o.Commits
+		processes += o.Processes
+		took += o.Took
+		redone += o.Redone
+		most = max(most, o.MaxRedone)
 		for point, k := range o.Crashed {
 			crashed[point] += k
 		}
+
 		if n == 1 && len(o.Violations) == 0 {
 			t.Logf("seed %d:\n%s", o.Seed, strings.Join(o.Trace, "\n"))
 		}
+
 		if len(o.Violations) > 0 {
 			failed++
 			t.Errorf("seed %d (again: %s): %s\n%s", o.Seed, replayCommand(o.Seed, bug),
 				strings.Join(o.Violations, "\n"), strings.Join(o.Trace, "\n"))
 		}
+
 		if now := time.Now(); now.Sub(lastReport) >= progressEvery {
 			lastReport = now
 			t.Logf("%d of %d seeds, %.1f a second, %d failed",
@@ -72,24 +83,30 @@ func TestReplay(t *testing.T) {
 	if raceEnabled {
 		t.Skip("the race detector randomizes scheduling")
 	}
+
 	g := newChildRunner(t, "")
 	n := envNumber(t, "SIM_REPLAYS", 10)
 	first := map[uint64]outcome{}
 	g.runSeeds(t, 1, n, func(o outcome) bool { first[o.Seed] = o; return true })
+
 	differ := 0
 	g.runSeeds(t, 1, n, func(o outcome) bool {
-		a, b := first[o.Seed].Trace, o.Trace
+		a := first[o.Seed].Trace
+		b := o.Trace
 		if o.Digest == first[o.Seed].Digest {
 			return true
 		}
+
 		differ++
 		i := 0
 		for i < min(len(a), len(b)) && a[i] == b[i] {
 			i++
 		}
+
 		t.Errorf("seed %d run differently after %d of %d events: %q and then %q",
 			o.Seed, i, len(a), a[i:min(i+1, len(a))], b[i:min(i+1, len(b))])
 		return true
 	})
+
 	t.Logf("%d of %d seeds replay identically", int(n)-differ, n)
 }

@@ -42,15 +42,21 @@ func (s workload) runPlan(t *testing.T) (job.Settings, []fsm.StepRecord) {
 	t.Helper()
 	plan := Plan{Seed: 1, Replicas: 1, Workers: len(s.slowBy), CommitEvery: 1, CommitWindow: 1, Faults: s.faults}
 	change := func(set *job.Settings) {
-		set.BatchSize, set.MicroBatch, set.Shots, set.Epochs = s.batch, s.micro, 2*s.batch, s.epochs
-		set.MaxSourceLength, set.Data = 256, ""
+		set.BatchSize = s.batch
+		set.MicroBatch = s.micro
+		set.Shots = 2 * s.batch
+		set.Epochs = s.epochs
+		set.MaxSourceLength = 256
+		set.Data = ""
 	}
+
 	for i, f := range s.slowBy {
 		if f > 1 {
 			host := fmt.Sprintf("w%d", i+1)
 			plan.Faults = append(plan.Faults, Fault{For: time.Hour, Kind: SlowCompute, Host: host, Count: f})
 		}
 	}
+
 	settings := plan.settings()
 	change(&settings)
 	rep := runPlan(t, plan, Options{Settings: change, ComputeTime: func(_ string, pairs []model.Pair) time.Duration {
@@ -75,10 +81,12 @@ func (s workload) ideals(
 	require.NoError(t, err)
 	var speeds []float64
 	var sum float64
+
 	for _, f := range s.slowBy {
 		speeds = append(speeds, 1/float64(f))
 		sum += 1 / float64(f)
 	}
+
 	for _, r := range steps {
 		costs := slices.Clone(job.Plan(r.Step).Costs)
 		total := 0
@@ -88,6 +96,7 @@ func (s workload) ideals(
 		divisible += float64(total) / sum * rowTime.Seconds()
 		whole += best(costs, speeds) * rowTime.Seconds()
 	}
+
 	return divisible, whole
 }
 
@@ -98,26 +107,32 @@ func best(costs []int, speeds []float64) float64 {
 	for _, c := range costs {
 		total += float64(c)
 	}
+
 	for _, v := range speeds {
 		sum += v
 	}
-	least, tried := math.Inf(1), 0
+
+	least := math.Inf(1)
+	tried := 0
 	loads := make([]float64, len(speeds))
 	var search func(i int, end float64)
 	search = func(i int, end float64) {
-		if tried++; end >= least || tried > 1<<20 || least <= total/sum*1.01 {
+		tried++
+		if end >= least || tried > 1<<20 || least <= total/sum*1.01 {
 			return
 		}
 		if i == len(costs) {
 			least = end
 			return
 		}
+
 		for r := range loads {
 			loads[r] += float64(costs[i])
 			search(i+1, max(end, loads[r]/speeds[r]))
 			loads[r] -= float64(costs[i])
 		}
 	}
+
 	search(0, 0)
 	return least
 }
@@ -164,6 +179,7 @@ func TestThroughputAfterASpeedChanges(t *testing.T) {
 	if raceEnabled {
 		t.Skip("long jobs without faults: other tests play the same code under the race detector")
 	}
+
 	s := workload{
 		batch:  16,
 		micro:  1,
@@ -171,12 +187,15 @@ func TestThroughputAfterASpeedChanges(t *testing.T) {
 		slowBy: []int{1, 1, 1, 1},
 		faults: []Fault{{At: 6 * time.Second, For: 8 * time.Second, Kind: SlowCompute, Host: "w4", Count: 3}},
 	}
+
 	settings, steps := s.runPlan(t)
 	var at float64
 	var before, during, after []fsm.StepRecord
 	slow := workload{slowBy: []int{1, 1, 1, 3}}
+
 	for _, r := range steps[warmUp:] {
-		switch at += r.Seconds; {
+		at += r.Seconds
+		switch {
 		case at < 4:
 			before = append(before, r)
 		case at > 8 && at < 11:
@@ -185,6 +204,7 @@ func TestThroughputAfterASpeedChanges(t *testing.T) {
 			after = append(after, r)
 		}
 	}
+
 	for name, c := range map[string]struct {
 		shape workload
 		steps []fsm.StepRecord

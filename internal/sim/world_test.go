@@ -89,6 +89,7 @@ func newWorld(plan Plan, options Options, dir string) *world {
 		drained:      make(chan struct{}),
 		over:         make(chan struct{}),
 	}
+
 	w.net.createLinks(plan.hosts())
 	return w
 }
@@ -99,15 +100,19 @@ func (w *world) runScript() {
 	for _, name := range append(w.plan.coordinators(), w.plan.workers()...) {
 		w.start(name)
 	}
+
 	if w.plan.Byzantine != "" {
 		w.start(byzantineHost)
 	}
+
 	for _, f := range w.plan.Faults {
 		w.schedule(f.At, func() { w.inject(f) })
 	}
+
 	if w.plan.usesQueue() {
 		w.helpers.Go(w.useQueue)
 	}
+
 	winner := w.runScheduler()
 	w.report.Took = w.now()
 	w.shutDown()
@@ -123,9 +128,11 @@ func (w *world) runScheduler() (winner *process) {
 		if len(w.tasks) > 0 {
 			wait = min(wait, w.tasks[0].at)
 		}
+
 		select {
 		case p := <-w.ended:
-			if winner = w.handleEnd(p); winner != nil {
+			winner = w.handleEnd(p)
+			if winner != nil {
 				return winner
 			}
 		case <-w.drained:
@@ -134,10 +141,12 @@ func (w *world) runScheduler() (winner *process) {
 			w.schedule(w.now()+c.fault.For, func() { w.restart(c.process.name) })
 		case <-time.After(wait - w.now()):
 		}
+
 		for len(w.tasks) > 0 && w.tasks[0].at <= w.now() {
 			heap.Pop(&w.tasks).(*task).do()
 		}
 	}
+
 	w.violation("the work has not ended %v after the last repair", finishTimeout)
 	return nil
 }
@@ -158,9 +167,11 @@ func (w *world) shutDown() {
 	w.shuttingDown = true
 	processes := slices.Clone(w.processes)
 	w.mu.Unlock()
+
 	for _, p := range processes {
 		p.cancel(errCrash)
 	}
+
 	for _, p := range processes {
 		p.host.takeDown(false)
 		select {
@@ -171,6 +182,7 @@ func (w *world) shutDown() {
 				w.plan.Seed, p, finishTimeout, strings.Join(w.report.Trace, "\n")))
 		}
 	}
+
 	close(w.over)
 	w.helpers.Wait() // Simulated time stops once this goroutine returns.
 }
@@ -180,17 +192,21 @@ func (w *world) shutDown() {
 func (w *world) handleEnd(p *process) (winner *process) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if p.dead {
 		return nil
 	}
+
 	p.dead = true
 	if p.err != nil || w.plan.usesQueue() { // Otherwise it has no successor.
 		p.keepOutputs()
 	}
+
 	p.host.takeDown(false)
 	if p.mount != nil {
 		p.mount.crash()
 	}
+
 	switch {
 	case p.err == nil && !w.plan.usesQueue():
 		w.recordLocked("%v has finished", p)
@@ -217,6 +233,7 @@ func (w *world) handleEnd(p *process) (winner *process) {
 	default:
 		w.violationLocked("%v exited unexpectedly: %v", p, p.err)
 	}
+
 	w.schedule(w.now()+time.Second, func() { w.restart(p.name) })
 	return nil
 }

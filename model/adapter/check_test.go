@@ -20,6 +20,7 @@ func TestAdapterIsCheckedAgainstItsConfigAndModel(t *testing.T) {
 		Dim: 2, Heads: 2, TaskType: "SEQ_2_SEQ_LM", DefaultTargets: []string{"v"},
 		Encoder: []Module{{Name: q0, Out: 2, In: 2}, {Name: v0, Out: 2, In: 2}, {Name: q1, Out: 2, In: 2}},
 	}}
+
 	lora := func(names ...string) File {
 		l := &LoRA{Rank: 1, Alpha: 1}
 		for _, name := range names {
@@ -27,9 +28,11 @@ func TestAdapterIsCheckedAgainstItsConfigAndModel(t *testing.T) {
 		}
 		return File{Dim: 2, LoRA: l}
 	}
+
 	soft := File{Dim: 2, Length: 2, Embeddings: []float32{1, 2, 3, 4}}
 	other := soft
 	other.Metadata = map[string]string{"model_digest": "ff"}
+
 	for _, c := range []struct {
 		file   File
 		config string // config overrides the keys of the exported adapter_config.json.
@@ -78,6 +81,7 @@ func TestAdapterIsCheckedAgainstItsConfigAndModel(t *testing.T) {
 		if err != nil {
 			got.WriteString(err.Error())
 		}
+
 		assert.Containsf(t, got.String(), c.want, "with {%s}", c.config)
 		if c.want == "" {
 			assert.LessOrEqualf(t, got.Len(), 0, "with {%s}", c.config)

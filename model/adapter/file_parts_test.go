@@ -15,16 +15,19 @@ func TestAdapterPartsRoundTrip(t *testing.T) {
 	}}
 	head := &Head{Weight: []float32{1, 2, 3, 4}, Bias: []float32{5, 6}, MultiLabel: true}
 	head.Thresholds = []float32{0.15, 0.5}
+
 	for _, want := range []File{
 		{Dim: 2, LoRA: lora}, {Dim: 2, Head: head}, {Dim: 2, LoRA: lora, Head: head},
 		{Dim: 2, Length: 1, Embeddings: []float32{7, 8}, Head: head},
 	} {
-		dir, file := t.TempDir(), filepath.Join(t.TempDir(), "adapter.safetensors")
+		dir := t.TempDir()
+		file := filepath.Join(t.TempDir(), "adapter.safetensors")
 		err := errors.Join(Write(file, want), ExportPEFT(dir, want, "", Base{Dim: 2}))
 		require.NoError(t, err)
 		for _, path := range []string{file, dir} {
 			got, err := Read(path)
-			got.Metadata, got.config = nil, nil
+			got.Metadata = nil
+			got.config = nil
 			require.NoErrorf(t, err, "in %s", path)
 			assert.Equalf(t, want, got, "in %s", path)
 		}

@@ -48,7 +48,8 @@ func TestPromptRoundTrip(t *testing.T) {
 
 func TestReadPromptForms(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "p.safetensors")
-	a, b := f32("A", []int{2, 1}, []float32{2, 3}), f32("B", []int{1, 3}, []float32{1, 10, 100})
+	a := f32("A", []int{2, 1}, []float32{2, 3})
+	b := f32("B", []int{1, 3}, []float32{1, 10, 100})
 	rows := []float32{2, 3, 20, 30, 200, 300}
 	for _, c := range []struct {
 		name    string
@@ -84,6 +85,7 @@ func TestReadPromptForms(t *testing.T) {
 
 				return
 			}
+
 			require.NoError(t, err)
 			assert.Equal(t, 3, p.Length)
 			assert.Equal(t, 2, p.Dim)
@@ -118,6 +120,7 @@ func TestWritePromptRefuses(t *testing.T) {
 		err := Write(path, p)
 		assert.ErrorContains(t, err, want)
 	}
+
 	_, err := os.Stat(path)
 	assert.Error(t, err, "a file was written")
 }
@@ -129,11 +132,13 @@ func TestExportPEFT(t *testing.T) {
 	err := ExportPEFT(dir, p, "google-t5/t5-small@"+commit,
 		Base{Dim: 2, Layers: 6, Heads: 8, TaskType: "SEQ_2_SEQ_LM"}, Fact{"data", "3 | 4"})
 	require.NoError(t, err)
+
 	data, err := os.ReadFile(filepath.Join(dir, "adapter_config.json"))
 	require.NoError(t, err)
 	var got map[string]any
 	require.NoError(t, json.Unmarshal(data, &got))
 	maps.DeleteFunc(got, func(_ string, v any) bool { return v == nil })
+
 	want := map[string]any{
 		"base_model_name_or_path":    "google-t5/t5-small",
 		"inference_mode":             true,
@@ -196,6 +201,7 @@ func TestImportPEFT(t *testing.T) {
 			tensors := tensorList{f32("prompt_embeddings", []int{6, 2}, rows)}
 			require.NoError(t, checkpoint.Write(filepath.Join(dir, "adapter_model.safetensors"), tensors, nil))
 			testutil.WriteFile(t, filepath.Join(dir, "adapter_config.json"), []byte(c.config))
+
 			for _, path := range []string{dir, filepath.Join(dir, "adapter_model.safetensors")} {
 				p, err := Read(path)
 				if c.err != "" {
@@ -232,6 +238,7 @@ func TestTorchAdapter(t *testing.T) {
 		assert.Equal(t, 3, p.Length, path)
 		assert.Equal(t, 8, p.Dim, path)
 	}
+
 	lora := filepath.Join(torchDir, "lora")
 	for _, path := range []string{lora, filepath.Join(lora, "adapter_model.bin")} {
 		p, err := Read(path)
@@ -240,6 +247,7 @@ func TestTorchAdapter(t *testing.T) {
 		assert.Equal(t, 2, p.LoRA.Rank, path)
 		assert.Equal(t, 8.0, p.LoRA.Alpha, path)
 	}
+
 	_, err := Read(t.TempDir())
 	assert.ErrorContains(t, err, "found neither adapter_model.safetensors nor adapter_model.bin", "an empty directory")
 

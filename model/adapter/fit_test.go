@@ -16,7 +16,8 @@ func fitBatches(rows int, draw func(r *rand.Rand) (x []float32, target []int32))
 		b := FitBatch{Index: i}
 		for range rows {
 			x, target := draw(r)
-			b.Features, b.Targets = append(b.Features, x...), append(b.Targets, target)
+			b.Features = append(b.Features, x...)
+			b.Targets = append(b.Targets, target)
 		}
 		batches = append(batches, b)
 	}
@@ -25,7 +26,9 @@ func fitBatches(rows int, draw func(r *rand.Rand) (x []float32, target []int32))
 
 func fit(t *testing.T, c HeadConfig, batches []FitBatch) (*Head, FitResult) {
 	t.Helper()
-	c.FeatureScale, c.Fit = 1, &FitConfig{Examples: len(batches) * len(batches[0].Targets), Folds: MaxFolds}
+	c.FeatureScale = 1
+	c.Fit = &FitConfig{Examples: len(batches) * len(batches[0].Targets), Folds: MaxFolds}
+
 	params := make([]float32, c.Size())
 	res, err := c.FitTo(params, func(size int, term func(FitBatch) []float32) ([]float64, error) {
 		sums := make([]float64, size)
@@ -36,6 +39,7 @@ func fit(t *testing.T, c HeadConfig, batches []FitBatch) (*Head, FitResult) {
 		}
 		return sums, nil
 	})
+
 	head := c.View(params)
 	require.NoError(t, err)
 	require.Truef(t, res.Converged, "got %+v", res)
@@ -48,14 +52,16 @@ func fit(t *testing.T, c HeadConfig, batches []FitBatch) (*Head, FitResult) {
 // examples, and the third feature is constant.
 func TestFitRecoversTheLogOdds(t *testing.T) {
 	batches := fitBatches(2000, func(r *rand.Rand) ([]float32, []int32) {
-		class, shared := int32(r.IntN(4)/3), 50+3*r.NormFloat64()
+		class := int32(r.IntN(4) / 3)
+		shared := 50 + 3*r.NormFloat64()
 		return []float32{float32(shared), float32(shared + r.NormFloat64() + float64(2*class-1)), 7}, []int32{class}
 	})
 	for weight, weights := range map[float64][]float64{1: nil, 3: {1, 3, 1}} {
 		head, res := fit(t, HeadConfig{Classes: 3, Dim: 3, ClassWeights: weights}, batches)
 		for _, gap := range []float64{-1, 0, 1} {
 			losses := head.Losses([]float64{50, 50 + gap, 7})
-			got, want := losses[0]-losses[1], 2*gap+math.Log(weight/3)
+			got := losses[0] - losses[1]
+			want := 2*gap + math.Log(weight/3)
 			assert.InDeltaf(t, want, got, 0.1, "weight %v, gap %v", weight, gap)
 			assert.GreaterOrEqualf(t, losses[2], 5.0, "weight %v, gap %v", weight, gap)
 		}
@@ -83,7 +89,8 @@ func TestFitRegularizesNoise(t *testing.T) {
 // half would never predict it. Class 1 follows x₁ exactly.
 func TestFitChoosesThresholds(t *testing.T) {
 	batches := fitBatches(200, func(r *rand.Rand) (x []float32, target []int32) {
-		if x = []float32{float32(r.IntN(2)), float32(r.IntN(2))}; x[0] == 1 && r.Float64() < 0.3 {
+		x = []float32{float32(r.IntN(2)), float32(r.IntN(2))}
+		if x[0] == 1 && r.Float64() < 0.3 {
 			target = append(target, 0)
 		}
 		if x[1] == 1 {
@@ -91,6 +98,7 @@ func TestFitChoosesThresholds(t *testing.T) {
 		}
 		return x, target
 	})
+
 	head, res := fit(t, HeadConfig{Classes: 2, Dim: 2, MultiLabel: true}, batches)
 	for x, want := range map[[2]float64][]int32{{0, 0}: nil, {1, 0}: {0}, {0, 1}: {1}, {1, 1}: {0, 1}} {
 		got := head.Predict(head.Losses(x[:]))

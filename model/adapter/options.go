@@ -92,11 +92,11 @@ func (o Options) VirtualTokens() int {
 	if o.PerLayer() {
 		return 0
 	}
-	return o.PromptRows()
+	return o.PromptVectors()
 }
 
-// PromptRows returns the length of each prompt, or 0 if the method has none.
-func (o Options) PromptRows() int {
+// PromptVectors returns the length of each prompt, or 0 if the method has none.
+func (o Options) PromptVectors() int {
 	if o.promptMethod() == nil {
 		return 0
 	}
@@ -231,7 +231,7 @@ func (o Options) PeakLR(lr float64) float64 {
 // Resolve returns the adapter that valid options select for a model. classes is nil without a
 // linear head, and lr is the optimizer's peak learning rate.
 func (o Options) Resolve(base Base, classes *Classes, lr float64) (*Adapter, error) {
-	c := Config{Method: o.Method, Dim: base.Dim, PromptLength: o.PromptRows()}
+	c := Config{Method: o.Method, Dim: base.Dim, PromptLength: o.PromptVectors()}
 	c.Bottleneck = cmp.Or(o.Bottleneck, prompt.DefaultBottleneck(o.Method, c.Dim, c.PromptLength))
 	if o.PerLayer() {
 		c.PromptLayers = o.PromptLayers

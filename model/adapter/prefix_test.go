@@ -57,17 +57,21 @@ func TestPerLayerFilesInitializeJobs(t *testing.T) {
 	a := must(o.Resolve(twoStacks, nil, 1))
 	params := must(a.Init(o, Start{Seed: 1}))
 	file := must(a.File(params, nil))
-	first, second := file.Prefix.Layers[0].Embeddings, file.Prefix.Layers[1].Embeddings
+
+	first := file.Prefix.Layers[0].Embeddings
+	second := file.Prefix.Layers[1].Embeddings
 	var squares float64
 	for _, v := range slices.Concat(first, second) {
 		squares += float64(v * v)
 	}
+
 	rms := math.Sqrt(squares / float64(2*len(first)))
 	assert.GreaterOrEqual(t, rms, 0.07)
 	assert.LessOrEqual(t, rms, 0.13)
 	assert.False(t, slices.Equal(first, second))
 
-	dir, path := t.TempDir(), filepath.Join(t.TempDir(), FileName)
+	dir := t.TempDir()
+	path := filepath.Join(t.TempDir(), FileName)
 	require.NoError(t, errors.Join(Write(path, file), ExportPEFT(dir, file, "", twoStacks)))
 	o.Init = path
 	saved := Start{Seed: 2, Saved: must(Read(path))}

@@ -20,10 +20,12 @@ func TestMemoryEstimates(t *testing.T) {
 	}
 	lora, err := cfg.Info().LoRA(1, 1, []string{adapter.AllLinear}, false)
 	require.NoError(t, err)
+
 	pair := nn.Pair{Source: make([]int32, 300), Target: []int32{0}}
 	for _, mode := range []nn.Mode{{}, {Train: true}, {Train: true, LoRA: true}} {
 		eng := meter.New(portable.New[float32](1))
 		defer eng.Close()
+
 		m, err := nn.New(eng, cfg, Random(1), nn.Options{})
 		require.NoError(t, err)
 		w := adapter.Weights{Head: &adapter.Head{Weight: make([]float32, cfg.Dim), Bias: []float32{0}}}
@@ -33,6 +35,7 @@ func TestMemoryEstimates(t *testing.T) {
 		if mode.LoRA {
 			w.LoRA = lora.View(lora.Init(1))
 		}
+
 		require.NoError(t, m.LossGrads(w, [][]nn.Pair{{pair}}, [][]float64{{0}}, make([][]float32, 1)))
 		estimate := m.Network().Elems(len(w.Prompt)/cfg.Dim, pair, mode)
 		share := float64(eng.PeakElems()) / float64(estimate)

@@ -25,6 +25,7 @@ func TestDiskFull(t *testing.T) {
 			Write(filepath.Join(dir, "w"), []Tensor{F32("a", []int{1 << 20}, make([]float32, 1<<20))}, nil))
 		return
 	}
+
 	dir := t.TempDir()
 	path := filepath.Join(dir, "w")
 	require.NoError(t, fsutil.WriteFileAtomic(path, []byte("old")))

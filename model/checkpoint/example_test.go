@@ -27,10 +27,12 @@ func ExampleWrite() {
 		log.Fatal(err)
 	}
 	defer file.Close()
+
 	tensor, err := file.Tensor("weights")
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	numbers, err := tensor.Float32()
 	if err != nil {
 		log.Fatal(err)
@@ -57,10 +59,12 @@ func ExampleOpenModel() {
 		log.Fatal(err)
 	}
 	defer model.Close()
+
 	weights, err := model.Float32("encoder.final_layer_norm.weight", 4)
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	fmt.Println(model.Names(), weights)
 	_, err = model.Float32("encoder.final_layer_norm.weight", 8)
 	fmt.Println("of another shape:", err != nil)

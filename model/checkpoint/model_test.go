@@ -158,10 +158,12 @@ func TestOpenModelRefuses(t *testing.T) {
 		files[name] = []byte(data)
 		return files
 	}
+
 	without := func(files map[string][]byte, name string) map[string][]byte {
 		delete(files, name)
 		return files
 	}
+
 	for _, c := range []struct {
 		name  string
 		files map[string][]byte
@@ -225,6 +227,7 @@ func TestOpenModelRefuses(t *testing.T) {
 			assert.ErrorContains(t, err, c.want, "in memory")
 		})
 	}
+
 	missing := filepath.Join(t.TempDir(), "none")
 	_, err := OpenModel(missing)
 	assert.EqualError(t, err, "open model "+missing+
@@ -240,6 +243,7 @@ func FuzzIndex(f *testing.F) {
 	f.Add([]byte(index))
 	f.Add([]byte(`{"weight_map":{"a":"../x"}}`))
 	f.Add([]byte(`{"weight_map":{"a":"b"}}{}`))
+
 	f.Fuzz(func(t *testing.T, data []byte) {
 		m, err := parseIndex(data)
 		if err != nil {

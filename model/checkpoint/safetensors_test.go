@@ -40,6 +40,7 @@ func TestParseRefuses(t *testing.T) {
 	one := `{"a":{"dtype":"F32","shape":[2],"data_offsets":[0,8]}}`
 	long := raw(one, 8)
 	binary.LittleEndian.PutUint64(long, maxHeader+1)
+
 	for _, c := range []struct {
 		name string
 		data []byte
@@ -134,12 +135,14 @@ func TestWriteRoundTrip(t *testing.T) {
 	for i := range big {
 		big[i] = float32(i) / 7
 	}
+
 	tensors := []Tensor{
 		F32("z", []int{3, mapMinFloats}, big),
 		{Name: "h", DType: "BF16", Shape: []int{3}, Data: []byte{0, 0x3f, 0x80, 0x3f, 0, 0xc0}},
 		F32(`quo"te <&> é`, []int{}, []float32{1.5}),
 		{Name: "i", DType: "I64", Shape: []int{1}, Data: make([]byte, 8)},
 	}
+
 	meta := map[string]string{"format": "pt", "b": "2", "a": "<1>"}
 	require.NoError(t, Write(path, tensors, meta))
 	got, err := os.ReadFile(path)
@@ -159,9 +162,11 @@ func TestWriteRoundTrip(t *testing.T) {
 	if !strings.HasPrefix(string(got[8:]), header) {
 		t.Errorf("header %s", got[8:8+n])
 	}
+
 	f, err := Open(path)
 	require.NoError(t, err)
 	defer f.Close()
+
 	for _, w := range tensors {
 		g, err := f.Tensor(w.Name)
 		require.NoErrorf(t, err, "tensor %s differs", w.Name)
@@ -169,6 +174,7 @@ func TestWriteRoundTrip(t *testing.T) {
 		assert.Equalf(t, w.Shape, g.Shape, "tensor %s differs", w.Name)
 		assert.Equalf(t, w.Data, g.Data, "tensor %s differs", w.Name)
 	}
+
 	z, _ := f.Tensor("z")
 	v, err := z.Float32()
 	require.NoError(t, err, "z differs")
@@ -195,6 +201,7 @@ func TestWriteRefuses(t *testing.T) {
 		err := Write(path, tensors, nil)
 		assert.ErrorContains(t, err, want)
 	}
+
 	left, _ := os.ReadDir(filepath.Dir(path))
 	assert.Empty(t, left, "left behind")
 }
@@ -204,7 +211,8 @@ func TestHalf(t *testing.T) {
 	for i := range 1 << 16 {
 		h := uint16(i)
 		got := float64(halfToFloat32(h))
-		exp, frac := int(h>>10&31), float64(h&1023)
+		exp := int(h >> 10 & 31)
+		frac := float64(h & 1023)
 		want := math.Ldexp(1024+frac, exp-25)
 		switch {
 		case exp == 0:
@@ -214,6 +222,7 @@ func TestHalf(t *testing.T) {
 		case exp == 31:
 			want = math.NaN()
 		}
+
 		if h>>15 == 1 {
 			want = -want
 		}
@@ -256,11 +265,13 @@ func FuzzParse(f *testing.F) {
 	f.Add(raw(`{"a":{"dtype":"F4","shape":[2],"data_offsets":[0,1]}}`, 1))
 	f.Add(raw(`{"a":{"dtype":"F32","shape":[4294967296,4294967296],"data_offsets":[0,0]}}`, 0))
 	f.Add([]byte{})
+
 	f.Fuzz(func(t *testing.T, data []byte) {
 		file, err := Parse("fuzz", data)
 		if err != nil {
 			return
 		}
+
 		var tensors []Tensor
 		for _, name := range file.Names() {
 			ten, err := file.Tensor(name)
@@ -272,6 +283,7 @@ func FuzzParse(f *testing.F) {
 
 			tensors = append(tensors, ten)
 		}
+
 		// Accepted input must round-trip.
 		out, err := encode(tensors, file.Metadata())
 		require.NoError(t, err)

@@ -21,6 +21,7 @@ func TestBF16(t *testing.T) {
 		require.NoError(t, err)
 		assert.Equalf(t, c.want, got[0], "%v", c.in)
 	}
+
 	got, err := BF16("x", []int{1}, []float32{float32(math.NaN())}).Float32()
 	require.NoError(t, err)
 	assert.NotEqual(t, got[0], got[0])
@@ -34,14 +35,17 @@ func TestWriteModel(t *testing.T) {
 	for range 2 { // The second write overwrites the first.
 		require.NoError(t, WriteModel(dir, []byte(`{"model_type":"t5"}`), tensors, tokenizer))
 	}
+
 	m, err := OpenModel(dir)
 	require.NoError(t, err)
 	defer m.Close()
+
 	for name, shape := range map[string][]int{"w": {2, 3}, "v": {6}} {
 		got, err := m.Float32(name, shape...)
 		require.NoError(t, err, name)
 		assert.Equal(t, data, got, name)
 	}
+
 	extra, err := os.ReadFile(filepath.Join(dir, "tokenizer_config.json"))
 	require.NoError(t, err)
 	assert.Equal(t, "{}", string(extra))

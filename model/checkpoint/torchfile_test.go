@@ -22,6 +22,7 @@ func TestTorchFile(t *testing.T) {
 	want, err := Open(filepath.Join(torchDir, "state.safetensors"))
 	require.NoError(t, err)
 	defer want.Close()
+
 	for _, name := range []string{"state.bin", "protocol4.bin", "legacy.bin"} {
 		got, err := Open(filepath.Join(torchDir, name))
 		require.NoError(t, err)
@@ -47,15 +48,18 @@ func TestTorchModel(t *testing.T) {
 		require.NoError(t, err)
 		return data
 	}
+
 	config := []byte(tinyConfig)
 	want, err := OpenModelFS(toFS(map[string][]byte{
 		"config.json": config, "model.safetensors": read("state.safetensors"),
 	}), "memory")
 	sum := digest(t, want, err)
+
 	index := `{"weight_map": {`
 	for _, name := range append(want.Names(), "lm_head.weight") {
 		index += `"` + name + `": "pytorch_model-00001-of-00001.bin", `
 	}
+
 	index = strings.TrimSuffix(index, ", ") + "}}"
 	for form, files := range map[string]map[string][]byte{
 		"one file": {"pytorch_model.bin": read("state.bin")},
@@ -91,6 +95,7 @@ func TestTorchFileRefuses(t *testing.T) {
 		return "\x80\x02}X\x01\x00\x00\x00actorch._utils\n_rebuild_tensor_v2\n((" + storage + numel + "tQ" +
 			offset + size + "\x85" + stride + "\x85\x89)tRs."
 	}
+
 	good := tensor("K\x02", "K\x00", "K\x02", "K\x01")
 	eight := strings.Repeat("\x00", 8)
 	for _, c := range []struct {
@@ -135,6 +140,7 @@ func TestLegacyFile(t *testing.T) {
 		_, err := parseWeights("cut.bin", data[:n])
 		require.Errorf(t, err, "the first %d of %d bytes: no error", n, len(data))
 	}
+
 	for _, c := range []struct{ from, to, want string }{
 		{"\x80\x02M\xe9\x03.", "\x80\x02M\xea\x03.", "has the protocol version 1002, want 1001"},
 		{"little_endianq\x02\x88", "little_endianq\x02\x89", "big-endian files are not supported"},
@@ -162,6 +168,7 @@ func archive(t testing.TB, pickle, data string, method uint16) []byte {
 		}
 		require.NoError(t, err)
 	}
+
 	require.NoError(t, w.Close())
 	return b.Bytes()
 }

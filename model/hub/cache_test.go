@@ -16,8 +16,10 @@ import (
 )
 
 func TestCorruptFileIsNotCached(t *testing.T) {
-	c, r := &Client{Cache: t.TempDir(), Offline: true}, Repo{Kind: Models, Name: "org/t5"}
-	dir, blob := c.snapshot(r, "commit"), fmt.Sprintf("%s/%x", c.Cache, sha256.Sum256([]byte("good")))
+	c := &Client{Cache: t.TempDir(), Offline: true}
+	r := Repo{Kind: Models, Name: "org/t5"}
+	dir := c.snapshot(r, "commit")
+	blob := fmt.Sprintf("%s/%x", c.Cache, sha256.Sum256([]byte("good")))
 	require.NoError(t, errors.Join(os.MkdirAll(dir, 0o700), os.Symlink(blob, dir+"/file")))
 	for _, content := range []string{"good", "evil"} {
 		testutil.WriteFile(t, blob, []byte(content))
@@ -34,6 +36,7 @@ func TestLoadRepairsCorruptFiles(t *testing.T) {
 	load := func() (string, error) { return c.Model(t.Context(), Repo{Kind: Models, Name: "o/n"}, false) }
 	dir, err := load()
 	require.NoError(t, err)
+
 	for name, want := range files {
 		path := dir + "/" + name
 		c.Offline = true

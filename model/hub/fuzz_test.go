@@ -26,6 +26,7 @@ func FuzzResponses(f *testing.F) {
 	for _, to := range []string{"/moved", "http://hub.test/", "https://hub.test:8443/", "https://cdn.hub.test/"} {
 		f.Add(to, list)
 	}
+
 	home := regexp.MustCompile(`(?i)^https://hub\.test(:|:443)?$`)
 	f.Fuzz(func(t *testing.T, location, body string) {
 		c := &Client{Endpoint: "https://hub.test", Token: "secret", Pause: 1, Logger: slog.New(slog.DiscardHandler)}
@@ -38,6 +39,7 @@ func FuzzResponses(f *testing.F) {
 			}
 			return &http.Response{StatusCode: 200, Body: io.NopCloser(strings.NewReader(body))}
 		})}
+
 		_, files, _ := c.Files(t.Context(), Repo{Kind: Models, Name: "org/t5"})
 		for _, name := range files {
 			assert.Truef(t, filepath.IsLocal(name), "file %q is outside the repository", name)
@@ -50,6 +52,7 @@ func FuzzModelDownload(f *testing.F) {
 	for _, shard := range []string{"a.safetensors", "../../../../x", "/x"} {
 		f.Add(`{"weight_map":{"a":"`+shard+`"}}`, "", "")
 	}
+
 	f.Add("{}", "../../../x", "2")
 	f.Add("{}", "", "-1")
 	list := `{"sha":"` + strings.Repeat("a", 40) + `","siblings":[{"rfilename":"model.safetensors.index.json"}]}`
@@ -66,6 +69,7 @@ func FuzzModelDownload(f *testing.F) {
 				"Content-Length": {cmp.Or(size, fmt.Sprint(len(body)))},
 			}}
 		})}
+
 		_, _ = c.Model(t.Context(), Repo{Kind: Models, Name: "org/t5"}, false)
 		entries, _ := os.ReadDir(dir)
 		for _, e := range entries {

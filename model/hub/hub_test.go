@@ -66,13 +66,18 @@ func TestModel(t *testing.T) {
 			files := maps.Clone(other)
 			maps.Copy(files, want)
 			if name == "safetensors" {
-				files["pytorch_model.bin"], files["tf_model.h5"] = weights(3), weights(4) // must not be downloaded
+				// must not be downloaded
+				files["pytorch_model.bin"] = weights(3)
+				files["tf_model.h5"] = weights(4)
 			}
+
 			h := hubtest.New(t, files)
 			c := clientOf(t, h)
-			c.Token, h.Token = "secret", "secret"
+			c.Token = "secret"
+			h.Token = "secret"
 			r, err := Parse(Models, "o/n")
 			require.NoError(t, err)
+
 			dir, err := c.Model(t.Context(), r, false)
 			require.NoError(t, err)
 			entries, err := os.ReadDir(dir)
@@ -102,7 +107,8 @@ func TestModel(t *testing.T) {
 			assert.Empty(t, asked, "the second call requested, want no requests")
 
 			h.Mu.Lock()
-			h.Commit, h.Files["config.json"] = hubtest.Commit2, []byte(config+" ")
+			h.Commit = hubtest.Commit2
+			h.Files["config.json"] = []byte(config + " ")
 			h.Mu.Unlock()
 			newer, err := c.Model(t.Context(), r, true)
 			require.NoError(t, err, "the newest")
@@ -112,7 +118,8 @@ func TestModel(t *testing.T) {
 			asked = slices.DeleteFunc(asked, func(s string) bool { return !strings.HasPrefix(s, "GET /o") })
 			assert.Lenf(t, asked, 1, "%q were downloaded again, want only config.json", asked)
 
-			c.Offline, c.Endpoint = true, "http://127.0.0.1:1"
+			c.Offline = true
+			c.Endpoint = "http://127.0.0.1:1"
 			for revision, want := range map[string]string{"": newer, hubtest.Commit1: dir} {
 				r.Revision = revision
 				got, err := c.Model(t.Context(), r, true)
@@ -130,16 +137,19 @@ func TestFaults(t *testing.T) {
 		"spiece.model":      []byte("x"),
 		"model.safetensors": weights(1),
 	}
+
 	r := Repo{Kind: Models, Name: "o/n"}
 	times := func(n int, f http.HandlerFunc) hubtest.Fault {
 		return func(w http.ResponseWriter, r *http.Request) bool {
-			if n--; n < 0 {
+			n--
+			if n < 0 {
 				return false
 			}
 			f(w, r)
 			return true
 		}
 	}
+
 	response := func(code int, header ...string) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) {
 			for i := 0; i < len(header); i += 2 {
@@ -148,11 +158,13 @@ func TestFaults(t *testing.T) {
 			w.WriteHeader(code)
 		}
 	}
+
 	onStore := func(f hubtest.Fault) hubtest.Fault {
 		return func(w http.ResponseWriter, r *http.Request) bool {
 			return strings.Count(r.URL.Path, "/") == 1 && f(w, r)
 		}
 	}
+
 	for name, c := range map[string]struct {
 		fault hubtest.Fault
 		token string // required by the hub
@@ -199,7 +211,9 @@ func TestFaults(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := hubtest.New(t, files)
-			h.Fault, h.Token = c.fault, c.token
+			h.Fault = c.fault
+			h.Token = c.token
+
 			client := clientOf(t, h)
 			dir, err := client.Model(t.Context(), r, false)
 			if c.want != "" {
@@ -211,6 +225,7 @@ func TestFaults(t *testing.T) {
 
 				return
 			}
+
 			require.NoError(t, err)
 			got, err := os.ReadFile(filepath.Join(dir, "model.safetensors"))
 			require.NoError(t, err)
@@ -238,6 +253,7 @@ func TestData(t *testing.T) {
 		"cb/validation-00000-of-00001.parquet":             []byte("small"),
 		"rte/test-00000-of-00001.parquet":                  weights(3),
 	}
+
 	h := hubtest.New(t, files)
 	c := clientOf(t, h)
 	r := Repo{Kind: Datasets, Name: "o/n"}
@@ -252,6 +268,7 @@ func TestData(t *testing.T) {
 		require.NoError(t, err, name)
 		assert.Equal(t, want, got, name)
 	}
+
 	_, before := h.Since(0)
 	assert.NoError(t, c.Data(t.Context(), r, dir, []string{"cb"}))
 
@@ -312,6 +329,7 @@ func TestFromEnvironment(t *testing.T) {
 		"TRANSFORMERS_OFFLINE HF_HUB_CACHE HUGGINGFACE_HUB_CACHE HF_HOME XDG_CACHE_HOME") {
 		t.Setenv(name, "")
 	}
+
 	t.Setenv("HF_HOME", home)
 	require.NoError(t, os.WriteFile(filepath.Join(home, "token"), []byte("abc\n"), 0o600))
 	c, err := FromEnvironment(slog.New(slog.DiscardHandler))
@@ -346,7 +364,9 @@ func TestFromEnvironment(t *testing.T) {
 // A process that waited for another one's download must not replace the link, even briefly.
 func TestLinkKeepsValidLink(t *testing.T) {
 	dir := t.TempDir()
-	blob, path := filepath.Join(dir, "blob"), filepath.Join(dir, "config.json")
+	blob := filepath.Join(dir, "blob")
+	path := filepath.Join(dir, "config.json")
+
 	// The second name keeps the link's inode from being reused.
 	first := filepath.Join(dir, "first")
 	err := errors.Join(os.WriteFile(blob, nil, 0o600), link(blob, path),

@@ -24,14 +24,17 @@ func TestPush(t *testing.T) {
 		"README.md": "# card\n", "adapter_config.json": "{}", "adapter_model.safetensors": strings.Repeat("x", 5000),
 		"more/empty.txt": "",
 	}
+
 	for name, text := range files {
 		path := filepath.Join(dir, name)
 		err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(text), 0o600))
 		require.NoError(t, err)
 	}
+
 	require.NoError(t, os.WriteFile(filepath.Join(dir, ".secret"), []byte("no"), 0o600))
 	h := hubtest.New(t, nil)
 	h.Token = "mine"
+
 	broken := map[string]bool{}
 	h.Fault = func(w http.ResponseWriter, r *http.Request) bool { // each request fails once
 		if broken[r.URL.Path] {
@@ -41,6 +44,7 @@ func TestPush(t *testing.T) {
 		http.Error(w, "", http.StatusServiceUnavailable)
 		return true
 	}
+
 	c := clientOf(t, h)
 	repo := Repo{Kind: Models, Name: "o/n"}
 	_, err := c.Push(t.Context(), repo, dir, "first", false)

@@ -42,6 +42,7 @@ func TestUnsupportedSettingsAreRejectedByName(t *testing.T) {
 		_, err := parse(`, "`+name+`": `+value, "")
 		assert.ErrorContainsf(t, err, name, "%s %s, want an error that names it", name, value)
 	}
+
 	for _, settings := range []string{
 		`, "rope_scaling": {"type": "linear", "factor": 2}`, `, "rope_parameters": {"rope_type": "yarn"}`,
 		`, "rope_scaling": {"rope_type": "llama3"}`,
@@ -49,6 +50,7 @@ func TestUnsupportedSettingsAreRejectedByName(t *testing.T) {
 		_, err := parse(settings, "")
 		assert.ErrorContainsf(t, err, "rope_type", "%s, want an error that names rope_type", settings)
 	}
+
 	_, err := parse("", `{"repetition_penalty": 1.1}`)
 	assert.Error(t, err, "a repetition penalty for greedy decoding was accepted")
 }
@@ -92,7 +94,8 @@ func ids(n int) (all []int32) {
 }
 
 func lossGrads(t *testing.T, m *nn.Model, w adapter.Weights, microBatches ...[]nn.Pair) ([][]float64, [][]float32) {
-	losses, grads := make([][]float64, len(microBatches)), make([][]float32, len(microBatches))
+	losses := make([][]float64, len(microBatches))
+	grads := make([][]float32, len(microBatches))
 	for i, pairs := range microBatches {
 		losses[i] = make([]float64, len(pairs))
 	}
@@ -106,6 +109,7 @@ func TestGradientsDoNotDependOnGrouping(t *testing.T) {
 		shared := ids([]int{6, 6, 2, 0, 6}[i/4])
 		pairs = append(pairs, nn.Pair{Source: append(shared, ids(n)...), Target: ids(1 + i%4)})
 	}
+
 	microBatches := slices.Collect(slices.Chunk(pairs, 4))
 	prompt, prefix, lora := adapters()
 	for _, w := range []adapter.Weights{prompt, prefix, lora} {
@@ -141,18 +145,24 @@ func TestGradientsDoNotDependOnGrouping(t *testing.T) {
 // Sequences with different adapters join a session at different steps, and preempt each other.
 func TestRepliesDoNotDependOnTheSchedule(t *testing.T) {
 	prompt, prefix, lora := adapters()
-	prompts, search := [][]float32{nil, prompt.Prompt, prompt.Prompt[32:]}, nn.DefaultSearch()
+	prompts := [][]float32{nil, prompt.Prompt, prompt.Prompt[32:]}
+	search := nn.DefaultSearch()
 	search.Beams = 3
+
 	var queries []nn.Query
 	for i, p := range []int{2, 0, 1, 2, 0, 1, 2, 0, 0, 0, 1, 0} {
-		targets, source := [][]int32{ids(1), ids(4)}, append(ids(20)[:i%4*3], ids(1+i%3*i)...)
+		targets := [][]int32{ids(1), ids(4)}
+		source := append(ids(20)[:i%4*3], ids(1+i%3*i)...)
 		w := adapter.Weights{Prompt: prompts[p]}
 		queries = append(queries, nn.Query{Adapter: w, Source: source, Targets: targets, MaxNew: 5})
 	}
-	queries[2].Search, queries[4].Adapter.LoRA = &search, lora.LoRA
+
+	queries[4].Adapter.LoRA = lora.LoRA
+	queries[2].Search = &search
 	for _, i := range []int{1, 7, 9} {
 		queries[i].Adapter.Prefix = prefix.Prefix
 	}
+
 	m := load(t, portable.New[float32](1), 1<<22)
 	session := nn.NewSession(m)
 	var all []*nn.Sequence
@@ -160,12 +170,15 @@ func TestRepliesDoNotDependOnTheSchedule(t *testing.T) {
 		all = append(all, must(session.NewSequence(q)))
 		require.True(t, session.Start(all[len(all)-1], false), "the session is full")
 	}
+
 	step := func(batch []*nn.Sequence, yield func()) {
 		require.NoError(t, session.Step(slices.DeleteFunc(slices.Clone(batch), (*nn.Sequence).Done), yield))
 	}
+
 	for i := range 16 {
 		step(all[:min(7+i, 10)], func() { step(all[10:], nil) })
 	}
+
 	for i, q := range queries {
 		want := must(m.Infer([]nn.Query{q}))[0]
 		assert.Equalf(t, want, all[i].Reply, "query %d", i)
@@ -215,13 +228,15 @@ func (e *embedCounter) EmbedForward(dst engine.Tensor, table engine.Table, promp
 func TestLogitsAreComputedInChunks(t *testing.T) {
 	const vocab = 1 << 13
 	arch := must(parse(`, "vocab_size": 8192, "hidden_size": 2, "intermediate_size": 2`, ""))
-	w, pairs := adapter.Weights{Prompt: []float32{1, 2}}, []nn.Pair{{Source: ids(2), Target: ids(29)}}
+	w := adapter.Weights{Prompt: []float32{1, 2}}
+	pairs := []nn.Pair{{Source: ids(2), Target: ids(29)}}
 	run := func(limit int) (results []any, peak int) {
 		eng := meter.New(portable.New[float32](1))
 		defer eng.Close()
 		losses, grads := lossGrads(t, must(nn.New(eng, arch, Random(1), nn.Options{MaxElems: limit})), w, pairs)
 		return []any{losses, grads}, int(eng.PeakElems())
 	}
+
 	want, _ := run(0)
 	got, peak := run(16 * vocab)
 	assert.Equal(t, want, got)
@@ -233,6 +248,7 @@ func TestMemoryEstimates(t *testing.T) {
 	pair := nn.Pair{Source: ids(300), Target: ids(40)}
 	prompt, _, lora := adapters()
 	prompt.Prompt = prompt.Prompt[:32]
+
 	for mode, w := range map[nn.Mode]adapter.Weights{{}: {}, {Train: true}: prompt, {Train: true, LoRA: true}: lora} {
 		eng := meter.New(portable.New[float32](1))
 		m := load(t, eng, 0)
@@ -246,11 +262,13 @@ func TestMemoryEstimates(t *testing.T) {
 
 // TestMaskedTargets compares a conversation of two turns with the two turns as separate examples.
 func TestMaskedTargets(t *testing.T) {
-	m, all := load(t, portable.New[float64](1), 0), ids(12)
+	m := load(t, portable.New[float64](1), 0)
+	all := ids(12)
 	masked := nn.Pair{Source: all[:3], Target: slices.Clone(all[3:])}
 	for i := 2; i < 6; i++ {
 		masked.Target[i] = ^masked.Target[i]
 	}
+
 	turns := []nn.Pair{{Source: all[:3], Target: all[3:5]}, {Source: all[:9], Target: all[9:]}}
 	prompt, prefix, lora := adapters()
 	for _, w := range []adapter.Weights{prompt, prefix, lora} {
@@ -263,6 +281,7 @@ func TestMaskedTargets(t *testing.T) {
 			}
 		}
 	}
+
 	_, err := m.Evaluate(lora, []nn.Pair{masked}, 1, []float64{0})
 	assert.Error(t, err, "evaluation accepted a masked target")
 }

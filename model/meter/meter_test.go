@@ -62,6 +62,7 @@ func TestMeasures(t *testing.T) {
 		e.Time = 0
 		got = append(got, e)
 	}
+
 	want := []meter.Entry{
 		{Part: "", Kind: meter.Other, Calls: 1},
 		{Part: "one", Kind: meter.Linear, Calls: 2, FLOPs: 2 * 2 * 10 * 8 * 6},
@@ -104,10 +105,13 @@ func (m masker) LinearBackwardMasked(dx, dy engine.Tensor, w engine.Linear, _ en
 func TestSparseMatmuls(t *testing.T) {
 	m := meter.New(masker{portable.New[float32](1)})
 	defer m.Close()
+
 	w, err := m.NewLinear(engine.LinearSpec{In: 4, Weights: [][]float32{make([]float32, 16)}})
 	require.NoError(t, err)
 	ws := m.NewWorkspace()
-	x, y, positive := ws.Tensor(engine.Wide, 1, 4), ws.Tensor(engine.Wide, 1, 4), ws.Mask(1, 4)
+	x := ws.Tensor(engine.Wide, 1, 4)
+	y := ws.Tensor(engine.Wide, 1, 4)
+	positive := ws.Mask(1, 4)
 	m.Zero(y)
 	m.LinearForward(x, y, w)
 	m.ReLUForward(x, x, positive)

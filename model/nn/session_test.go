@@ -36,19 +36,24 @@ func randomIDs(r *rand.Rand, cfg t5.Config, longest int) (ids []int32) {
 
 // Sequences that join, leave, reuse cache rows and preempt each other must match running alone.
 func TestSessionSchedules(t *testing.T) {
-	cfg, r := oddConfig, rand.New(rand.NewPCG(1, 2))
+	cfg := oddConfig
+	r := rand.New(rand.NewPCG(1, 2))
 	m := newModel(t)
 	session := nn.NewSmallSession(m, 60, 200)
-	beams, sample := nn.DefaultSearch(), nn.DefaultSearch()
-	beams.Beams, sample.Sample = 3, true
+	beams := nn.DefaultSearch()
+	sample := nn.DefaultSearch()
+	beams.Beams = 3
+	sample.Sample = true
 	lora, err := cfg.Info().LoRA(2, 2, []string{adapter.AllLinear}, true)
 	require.NoError(t, err)
+
 	normal := func(n int) (x []float32) {
 		for range n {
 			x = append(x, float32(r.NormFloat64()/4))
 		}
 		return x
 	}
+
 	var idle []*nn.Sequence
 	want := map[*nn.Sequence]nn.Reply{}
 	for i := range 24 {
@@ -56,6 +61,7 @@ func TestSessionSchedules(t *testing.T) {
 		for range r.IntN(2) * 30 {
 			q.Targets = append(q.Targets, randomIDs(r, cfg, 1+i%8))
 		}
+
 		if i%4 == 0 {
 			q.Adapter.LoRA = lora.View(normal(lora.Size()))
 		} else if i%2 == 1 {
@@ -66,6 +72,7 @@ func TestSessionSchedules(t *testing.T) {
 				q.Adapter.Prefix.Layers = append(q.Adapter.Prefix.Layers, layer)
 			}
 		}
+
 		q.Adapter.Prompt = normal(r.IntN(3) * cfg.DModel)
 		alone, err := m.Infer([]nn.Query{q})
 		require.NoError(t, err)
@@ -74,11 +81,13 @@ func TestSessionSchedules(t *testing.T) {
 		idle = append(idle, seq)
 		want[idle[i]] = alone[0]
 	}
+
 	var step func()
 	step = func() {
 		if session.Depth() == nn.MaxDepth || r.IntN(4) > 0 {
 			return
 		}
+
 		var batch []*nn.Sequence
 		idle = slices.DeleteFunc(idle, func(q *nn.Sequence) bool {
 			if r.IntN(2) == 0 && (q.Started() || session.Start(q, false)) {
@@ -87,6 +96,7 @@ func TestSessionSchedules(t *testing.T) {
 			return slices.Contains(batch, q)
 		})
 		require.NoError(t, session.Step(batch, step))
+
 		done, rest := nn.Partition(batch, (*nn.Sequence).Done)
 		idle = append(idle, rest...)
 		for _, q := range done {
@@ -94,6 +104,7 @@ func TestSessionSchedules(t *testing.T) {
 			assert.Equal(t, want[q], q.Reply)
 		}
 	}
+
 	for len(idle) > 0 {
 		step()
 	}
@@ -103,13 +114,16 @@ func TestSessionSchedules(t *testing.T) {
 
 // Pruning must not change the choice that ranking all of them selects.
 func TestEvaluateChoices(t *testing.T) {
-	cfg, r := oddConfig, rand.New(rand.NewPCG(1, 2))
+	cfg := oddConfig
+	r := rand.New(rand.NewPCG(1, 2))
 	m := newModel(t)
 	for n := 2; n < 40; n++ {
-		p, loss := nn.Pair{Source: randomIDs(r, cfg, 9)}, []float64{0}
+		p := nn.Pair{Source: randomIDs(r, cfg, 9)}
+		loss := []float64{0}
 		for range n {
 			p.Choices = append(p.Choices, append(randomIDs(r, cfg, 2), 1))
 		}
+
 		replies, err := m.Infer([]nn.Query{{Source: p.Source, Targets: p.Choices}})
 		require.NoError(t, err)
 		losses := replies[0].Losses

@@ -69,6 +69,7 @@ func TestObjectives(t *testing.T) {
 			c.terms, nil, true, c.e.Target) + c.prediction
 		assert.Equal(t, want, got, name)
 	}
+
 	_, err := newObjective(t, true, false, "a", "b").ParseTarget("c")
 	assert.Error(t, err, "a classifier accepted a target that is not a label")
 }

@@ -37,7 +37,8 @@ func TestMuonMatchesReference(t *testing.T) {
 	for _, shape := range [][2]int{{64, 10}, {10, 100}, {10, 10}, {1, 5}, {5, 1}} {
 		rows, cols := shape[0], shape[1]
 		s := NewState(normal("params", rows*cols))
-		want, momentum := dense(rows, cols, s.Params), mat.NewDense(rows, cols, nil)
+		want := dense(rows, cols, s.Params)
+		momentum := mat.NewDense(rows, cols, nil)
 		for step := range 20 {
 			grad := normal(fmt.Sprint("grad", step), rows*cols)
 			var nesterov, u, v, polar mat.Dense
@@ -56,6 +57,7 @@ func TestMuonMatchesReference(t *testing.T) {
 			_, err := newMuon(lr).Update(s, grad, 1, Group{rows * cols, lr, cols})
 			require.NoError(t, err)
 		}
+
 		if got := dense(rows, cols, s.Params); !mat.EqualApprox(got, want, 1e-4) {
 			t.Errorf("%d×%d: got\n%v\nwant\n%v", rows, cols, mat.Formatted(got), mat.Formatted(want))
 		}
@@ -65,14 +67,17 @@ func TestMuonMatchesReference(t *testing.T) {
 // LoRA's A has a zero gradient while B is zero, and one example gives a gradient of low rank.
 func TestMuonDoesNotAmplifyNoise(t *testing.T) {
 	const rows, cols = 4, 50
-	x, y := normal("x", rows), normal("y", cols)
+	x := normal("x", rows)
+	y := normal("y", cols)
 	for rank, scale := range []float32{0, 1e-20} {
-		s, grad := NewState(make([]float32, rows*cols)), make([]float32, rows*cols)
+		s := NewState(make([]float32, rows*cols))
+		grad := make([]float32, rows*cols)
 		for i := range grad {
 			grad[i] = scale * x[i/cols] * y[i%cols]
 		}
 		_, err := newMuon(1).Update(s, grad, 1, Group{rows * cols, 1, cols})
-		got, want := GlobalNorm(s.Params), 0.25*math.Sqrt(float64(rank*cols))
+		got := GlobalNorm(s.Params)
+		want := 0.25 * math.Sqrt(float64(rank*cols))
 		require.NoErrorf(t, err, "rank %d", rank)
 		assert.InDeltaf(t, want, got, 1e-3, "rank %d", rank)
 	}

@@ -84,6 +84,7 @@ func TestAdamWGoldens(t *testing.T) {
 					}
 				}
 			}
+
 			assert.Equalf(t, int64(len(c.Steps)), s.Step, "want %d", len(c.Steps))
 
 			t.Logf("largest relative difference %.2g", worst)
@@ -197,6 +198,7 @@ func TestUpdateDeterminism(t *testing.T) {
 		_, err := a.Update(s, g, Linear{Warmup: 100, Total: 1000}.Factor(int64(i)))
 		require.NoError(t, err)
 	}
+
 	d := s.Digest()
 	const want = "83157bc658538990179b82a1c927754609e8b1e0a4050afc6de9d8f7feaad708"
 	assert.Equal(t, want, hex.EncodeToString(d[:]))
@@ -223,6 +225,7 @@ func TestStateEncoding(t *testing.T) {
 		copy(d[at:], b)
 		return d
 	}
+
 	for want, bad := range map[string][]byte{
 		"0 bytes, want at least the header's 28":  nil,
 		`starts with "XPTSTATE", want "DPTSTATE"`: change(0, 'X'),
@@ -241,6 +244,7 @@ func TestStateEncoding(t *testing.T) {
 		assert.ErrorContains(t, err, want)
 		assert.Equal(t, s.Digest(), back.Digest(), "a failed decoding changed the state")
 	}
+
 	_, err = (&State{Params: []float32{1}}).MarshalBinary()
 	assert.Error(t, err, "encoded a state without moments")
 }
@@ -271,6 +275,7 @@ func BenchmarkUpdate(b *testing.B) {
 	for i := range g {
 		g[i] = float32(i%13) - 6
 	}
+
 	a := NewAdamW(0.3, 1e-5)
 	b.SetBytes(int64(4 * len(g)))
 	for b.Loop() {

@@ -28,7 +28,9 @@ func numbered(n int) *State {
 	s := NewState(make([]float32, n))
 	s.Step = int64(n)
 	for i := range n {
-		s.Params[i], s.M[i], s.V[i] = float32(i)+0.25, -float32(i)-0.5, float32(i)+0.75
+		s.Params[i] = float32(i) + 0.25
+		s.M[i] = -float32(i) - 0.5
+		s.V[i] = float32(i) + 0.75
 	}
 	return s
 }
@@ -71,6 +73,7 @@ func TestStateStreamingErrors(t *testing.T) {
 		copy(d[at:], b)
 		return d
 	}
+
 	for want, bad := range map[string][]byte{
 		"truncated: want 28 bytes, got 0":           nil,
 		`starts with "XPTSTATE"`:                    change(0, 'X'),
@@ -88,6 +91,7 @@ func TestStateStreamingErrors(t *testing.T) {
 		_, err = ReadParams(bytes.NewReader(bad), 3)
 		assert.ErrorContains(t, err, want, "parameters alone")
 	}
+
 	readFull := errors.New("no space left")
 	assert.ErrorIs(t, s.Write(failing{readFull}), readFull)
 	assert.ErrorIs(t, s.Read(iotest.ErrReader(readFull)), readFull)

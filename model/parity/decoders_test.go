@@ -50,10 +50,12 @@ func TestDecoders(t *testing.T) {
 		var want decoderGolden
 		readJSON(t, "decoders/"+kind+".json", &want)
 		t.Run(kind+"/tokens", func(t *testing.T) { checkDecoderTokens(t, dir, &want) })
+
 		engines := []string{"auto", "portable"}
 		if device != model.CPU {
 			engines = engines[:1]
 		}
+
 		for _, engine := range engines {
 			t.Run(kind+"/"+engine, func(t *testing.T) {
 				checkDecoder(t, dir, &want, model.Options{Device: device, Engine: engine})
@@ -78,10 +80,12 @@ func checkDecoderTokens(t *testing.T, dir string, want *decoderGolden) {
 	for _, c := range want.Texts {
 		assert.Emptyf(t, gocmp.Diff(c.IDs, tok.Encode(c.Text), cmpopts.EquateEmpty()), "%+q", c.Text)
 
-		if ids, _ := tokenizer.EncodeFields(tok, c.Text, nil, 0); c.Source != nil {
+		ids, _ := tokenizer.EncodeFields(tok, c.Text, nil, 0)
+		if c.Source != nil {
 			assert.Emptyf(t, gocmp.Diff(c.Source, ids, cmpopts.EquateEmpty()), "source %+q", c.Text)
 		}
 	}
+
 	for _, e := range want.Examples {
 		source, _ := tokenizer.EncodeFields(tok, e.Texts[0], nil, 0)
 		target, _ := tokenizer.EncodeTarget(tok, e.Texts[1], 0)
@@ -119,18 +123,23 @@ func checkDecoder(t *testing.T, dir string, want *decoderGolden, o model.Options
 	b, err := model.Open(dir, o)
 	require.NoError(t, err)
 	defer b.Close()
+
 	lora, err := b.Base().LoRA(2, 4, []string{adapter.AllLinear}, true)
 	require.NoError(t, err)
 	var pairs []model.Pair
 	for _, e := range want.Examples {
 		pairs = append(pairs, model.Pair{Source: e.Source, Target: e.Target})
 	}
+
 	t.Run("prompt", func(t *testing.T) {
 		checkDecoderAdapter(t, b, adapter.Weights{Prompt: pattern(promptLength*b.Dim(), 512)}, pairs, want.Prompt)
 	})
+
 	t.Run("prefix", func(t *testing.T) {
-		size, layers := promptLength*b.Dim(), b.Base().Attention
-		x, rows := &adapter.Prefix{Length: promptLength}, pattern(len(layers)*size, 256)
+		size := promptLength * b.Dim()
+		layers := b.Base().Attention
+		x := &adapter.Prefix{Length: promptLength}
+		rows := pattern(len(layers)*size, 256)
 		for i, a := range layers {
 			x.Layers = append(x.Layers, adapter.LayerPrompt{Name: a.Name, Embeddings: rows[i*size:][:size]})
 		}
@@ -142,6 +151,7 @@ func checkDecoder(t *testing.T, dir string, want *decoderGolden, o model.Options
 		require.NoError(t, err)
 		assert.LessOrEqual(t, d, 1e-5)
 	})
+
 	t.Run("lora", func(t *testing.T) {
 		checkDecoderAdapter(t, b, adapter.Weights{LoRA: lora.View(pattern(lora.Size(), 2048))}, pairs, want.LoRA)
 	})
@@ -153,7 +163,8 @@ func throughPEFT(t *testing.T, dir string, b *model.Backbone, file adapter.File)
 	require.NoError(t, err)
 	defer ckpt.Close()
 	out := t.TempDir()
-	if file, err = model.ForPEFT(ckpt, file); err == nil {
+	file, err = model.ForPEFT(ckpt, file)
+	if err == nil {
 		err = adapter.ExportPEFT(out, file, "", b.Base())
 	}
 	own, errRead := adapter.Read(out)
@@ -176,7 +187,9 @@ func checkDecoderAdapter(t *testing.T, b *model.Backbone, w adapter.Weights, pai
 	for j := 0; j < len(grad); j += len(grad)/samples | 1 {
 		got = append(got, float64(grad[j]))
 	}
-	dl, dg := distance(result.Losses, want.Losses), distance(got, want.Gradient)
+
+	dl := distance(result.Losses, want.Losses)
+	dg := distance(got, want.Gradient)
 	limit := max(1e-5, want.Float32Error)
 	t.Logf("losses differ by %.2g, the gradient by %.2g, and PyTorch's in float32 by %.2g", dl, dg, want.Float32Error)
 	assert.LessOrEqual(t, dl, 1e-5)
@@ -190,6 +203,7 @@ func checkDecoderAdapter(t *testing.T, b *model.Backbone, w adapter.Weights, pai
 	queries[1].Search = &search
 	replies, err := b.Infer(queries)
 	require.NoError(t, err)
+
 	for i, r := range replies {
 		assert.Emptyf(t, gocmp.Diff(want.Outputs[i], r.Output, cmpopts.EquateEmpty()), "query %d", i)
 		assert.LessOrEqualf(t, distance(r.Losses, want.Losses[:1]), 1e-5, "query %d", i)

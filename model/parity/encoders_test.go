@@ -83,6 +83,7 @@ func checkTokens(t *testing.T, dir, name string) {
 		}
 		IDs map[string][][]int32 // A negative ID has token type 1.
 	}
+
 	readJSON(t, "encoders/tokens.json", &want)
 	tok, err := tokenizer.Open(dir)
 	require.NoError(t, err)
@@ -111,7 +112,8 @@ func pattern(n int, scale float32) []float32 {
 func distance(got, want []float64) float64 {
 	var off, norm float64
 	for i, v := range want {
-		off, norm = math.Hypot(off, got[i]-v), math.Hypot(norm, v)
+		off = math.Hypot(off, got[i]-v)
+		norm = math.Hypot(norm, v)
 	}
 	return off / norm
 }
@@ -144,6 +146,7 @@ func checkEncoder(t *testing.T, dir, golden string, o model.Options) {
 	for i, p := range pairs {
 		queries[i] = model.Query{Adapter: w, Source: p.Source}
 	}
+
 	replies, err := b.Infer(queries)
 	require.NoError(t, err)
 	for i, r := range replies {
@@ -154,7 +157,8 @@ func checkEncoder(t *testing.T, dir, golden string, o model.Options) {
 
 	lora, err := b.Base().LoRA(2, 4, []string{adapter.AllLinear}, false)
 	require.NoError(t, err)
-	w.Prompt, w.LoRA = pattern(promptLength*b.Dim(), 512), lora.View(pattern(lora.Size(), 2048))
+	w.Prompt = pattern(promptLength*b.Dim(), 512)
+	w.LoRA = lora.View(pattern(lora.Size(), 2048))
 	_, grads, err := b.LossGrads(w, [][]model.Pair{pairs[:1], pairs, pairs[2:]})
 	require.NoError(t, err)
 	_, alone, err := b.LossGrad(w, pairs)
@@ -167,7 +171,8 @@ func checkEncoder(t *testing.T, dir, golden string, o model.Options) {
 		for j := 0; j < size; j += size/samples | 1 {
 			got = append(got, float64(grad[j]))
 		}
-		d, limit := distance(got, want.Gradients[i]), max(1e-5, want.Float32Errors[i])
+		d := distance(got, want.Gradients[i])
+		limit := max(1e-5, want.Float32Errors[i])
 		t.Logf("gradient %d differs by %.2g, and in PyTorch's float32 by %.2g", i, d, want.Float32Errors[i])
 		grad = grad[size:]
 		assert.LessOrEqual(t, d, limit)

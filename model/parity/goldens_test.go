@@ -50,6 +50,7 @@ func tensors(t *testing.T, path string) (get func(name string, shape ...int) []f
 		values, err := tensor.Float32()
 		require.NoError(t, err)
 		size := 1
+
 		for i, n := range shape {
 			size *= n
 			require.Lenf(t, tensor.Shape, len(shape), "%s: tensor %s", path, name)
@@ -78,6 +79,7 @@ func farthest(got, want []float32) float64 {
 	if len(got) != len(want) {
 		return math.Inf(1)
 	}
+
 	var worst float64
 	for i := range got {
 		d := math.Abs(float64(got[i]) - float64(want[i]))
@@ -86,6 +88,7 @@ func farthest(got, want []float32) float64 {
 		}
 		worst = max(worst, d)
 	}
+
 	return worst
 }
 

@@ -22,6 +22,7 @@ func TestGPU(t *testing.T) {
 	emulated.Use(t)
 	device = model.GPU(0)
 	defer func() { device = model.CPU }()
+
 	t.Run("forward", TestForward)
 	t.Run("gradient", TestGradient)
 	t.Run("per-layer prompts", TestPerLayerPrompts)
@@ -45,6 +46,7 @@ func TestGPUCheckFailsOnHang(t *testing.T) {
 	} {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o777))
 	}
+
 	out, err := exec.Command("python3", filepath.Join(dir, "gpu_check.py"), "--timeout", "1").CombinedOutput()
 	assert.Error(t, err)
 	assert.Truef(t, regexp.MustCompile(`(?s)FAILED \(timed out\).*FAILED after`).Match(out),

@@ -47,11 +47,14 @@ func checkPublished(t *testing.T, want hubGolden) {
 	})
 	require.NoError(t, err)
 	defer p.Close()
-	b, pre := p.Backbone(), p.Preprocessor()
+
+	b := p.Backbone()
+	pre := p.Preprocessor()
 	prompt := adapter.File{Length: want.PromptLength, Dim: b.Dim()}
 	for i := range prompt.Length * prompt.Dim {
 		prompt.Embeddings = append(prompt.Embeddings, float32(i*37%101-50)/8)
 	}
+
 	require.NoError(t, p.SetAdapter("golden", prompt))
 	var pairs []model.Pair
 	var inputs []*pipeline.Input
@@ -60,8 +63,10 @@ func checkPublished(t *testing.T, want hubGolden) {
 		require.Equalf(t, e.SourceIDs, pair.Source, "%q", e.Source)
 		require.Equalf(t, e.TargetIDs, pair.Target, "%q", e.Source)
 
-		pairs, inputs = append(pairs, pair), append(inputs, p.Text(e.Source))
+		pairs = append(pairs, pair)
+		inputs = append(inputs, p.Text(e.Source))
 	}
+
 	result, grad, err := b.LossGrad(adapter.Weights{Prompt: prompt.Embeddings}, pairs)
 	require.NoError(t, err)
 	within(t, "gradient", relativeNorm(grad, want.Gradient), gradientBound)
@@ -69,6 +74,7 @@ func checkPublished(t *testing.T, want hubGolden) {
 	require.NoError(t, err)
 	predictions, err := p.Predict(t.Context(), inputs...)
 	require.NoError(t, err)
+
 	for i, e := range want.Examples {
 		// Adding 1 makes the tolerance absolute for losses near zero.
 		within(t, "loss", relative(1+result.Losses[i], 1+e.Loss), lossBound)

@@ -23,10 +23,13 @@ func TestPerLayerPrompts(t *testing.T) {
 				var expected map[string]outcome
 				readJSON(t, name+"/batch.json", &in)
 				readJSON(t, name+"/layers.json", &expected)
-				b, golden, want := backbone(t, name), tensors(t, name+"/layers.safetensors"), expected[layers]
+				b := backbone(t, name)
+				golden := tensors(t, name+"/layers.safetensors")
+				want := expected[layers]
 				o := adapter.Options{Method: "dpt", PromptLength: length, Bottleneck: bottleneck, PromptLayers: layers}
 				a, err := o.Resolve(b.Base(), nil, 0)
 				require.NoError(t, err)
+
 				var params []float32
 				for _, l := range b.Base().Attention {
 					if l.Decoder || layers == adapter.LayersAll {
@@ -34,6 +37,7 @@ func TestPerLayerPrompts(t *testing.T) {
 						params = append(params, golden(l.Name+".B", bottleneck, length)...)
 					}
 				}
+
 				w, err := a.Weights(params)
 				require.NoError(t, err)
 				res, grad, err := b.LossGrad(w, in.pairs())
@@ -41,6 +45,7 @@ func TestPerLayerPrompts(t *testing.T) {
 				for i := range grad {
 					grad[i] /= float32(res.Tokens)
 				}
+
 				grads, err := a.Backward(params, [][]float32{grad})
 				require.NoError(t, err)
 				within(t, "loss", relative(res.Loss/float64(res.Tokens), want.Loss), lossBound)
@@ -57,13 +62,15 @@ func TestPerLayerPrompts(t *testing.T) {
 
 // TestPerLayerPromptsInEncoder covers a post-norm encoder with scaled scores, biases and a head.
 func TestPerLayerPromptsInEncoder(t *testing.T) {
-	b, golden := backbone(t, "encoders/roberta"), tensors(t, "encoders/roberta-layers.safetensors")
+	b := backbone(t, "encoders/roberta")
+	golden := tensors(t, "encoders/roberta-layers.safetensors")
 	o := adapter.Options{Method: "dpt", PromptLength: 5, Bottleneck: 2, PromptLayers: adapter.LayersAll}
 	a, err := o.Resolve(b.Base(), &adapter.Classes{Counts: []int{1, 1}, FeatureScale: 1}, 0)
 	require.NoError(t, err)
 	params := golden("params", a.Size())
 	w, err := a.Weights(params)
 	require.NoError(t, err)
+
 	_, grads, err := b.LossGrads(w, [][]model.Pair{{
 		{Source: []int32{0, 9, 17, 40, 5, 2}, Target: []int32{0}}, {Source: []int32{0, 33, 2}, Target: []int32{1}},
 	}})
@@ -71,6 +78,7 @@ func TestPerLayerPromptsInEncoder(t *testing.T) {
 		grads, err = a.Backward(params, grads)
 	}
 	require.NoError(t, err)
+
 	factors := a.Size() - a.Head.Size()
 	within(t, "gradient", relativeNorm(grads[0][:factors], golden("grad", a.Size())[:factors]), 1e-5)
 }

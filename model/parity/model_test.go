@@ -158,14 +158,17 @@ func meanLoss(
 	if err != nil {
 		return 0, nil, err
 	}
+
 	result, grad, err := b.LossGrad(adapter.Weights{Prompt: soft}, pairs)
 	if err != nil {
 		return 0, nil, err
 	}
+
 	mean := make([]float32, len(grad))
 	for i, g := range grad {
 		mean[i] = g / float32(result.Tokens)
 	}
+
 	if dP != nil {
 		*dP = mean
 	}

@@ -46,6 +46,7 @@ func TestBeams(t *testing.T) {
 			readJSON(t, name+"/expected.json", &expected)
 			var want searches
 			readJSON(t, name+"/search.json", &want)
+
 			var queries []model.Query
 			var outputs [][]int32
 			for i, p := range in.Pairs {
@@ -57,23 +58,30 @@ func TestBeams(t *testing.T) {
 					if p := beams.Search.LengthPenalty; p != nil {
 						s.LengthPenalty = *p
 					}
+
 					switch stop := beams.Search.EarlyStopping.(type) {
 					case bool:
 						s.EarlyStopping = map[bool]string{false: "false", true: "true"}[stop]
 					case string:
 						s.EarlyStopping = stop
 					}
+
 					queries = append(queries, model.Query{Source: p.Source, MaxNew: want.MaxNewTokens, Search: &s})
 					outputs = append(outputs, beams.Outputs[i])
 				}
 			}
+
 			soft := tensors(t, name+"/prompt.safetensors")("prompt", length, b.Dim())
 			for i := range queries {
 				queries[i].Adapter.Prompt = soft
 			}
+
 			replies, err := b.Infer(queries)
 			require.NoError(t, err)
-			compared, other, each := 0, 0, 1+len(want.Beams)
+			compared := 0
+			other := 0
+			each := 1 + len(want.Beams)
+
 			for i, r := range replies {
 				if outputs[i] == nil {
 					continue
@@ -86,6 +94,7 @@ func TestBeams(t *testing.T) {
 					other++
 				}
 			}
+
 			assert.GreaterOrEqualf(t, compared, len(replies)*3/4,
 				"%d of %d outputs are compared: too few", compared, len(replies))
 			assert.GreaterOrEqualf(t, other, 5, "%d of %d outputs are compared: too few", compared, len(replies))
@@ -99,12 +108,16 @@ func TestSamplingDistribution(t *testing.T) {
 	readJSON(t, "v10/search.json", &want)
 	for _, draw := range want.Draws {
 		s := model.DefaultSearch()
-		s.Temperature, s.TopK, s.TopP = draw.Search.Temperature, draw.Search.TopK, draw.Search.TopP
+		s.Temperature = draw.Search.Temperature
+		s.TopK = draw.Search.TopK
+		s.TopP = draw.Search.TopP
+
 		ids, probabilities := s.Distribution(want.Logits)
 		got := make([]float64, len(want.Logits))
 		for i, id := range ids {
 			got[id] = probabilities[i]
 		}
+
 		for i := range got {
 			if cmp.Compare(got[i], 0) != cmp.Compare(draw.Probabilities[i], 0) {
 				t.Errorf("%+v: token %d has probability %v, want %v", draw.Search, i, got[i], draw.Probabilities[i])

@@ -94,6 +94,7 @@ func follow(t *testing.T, name string, want trajectory, pairs []model.Pair) {
 	for _, part := range cfg.Tensors() {
 		initial[part.Name] = given(part.Name+".initial", part.Shape...)
 	}
+
 	state := optim.NewState(parameters(t, cfg, initial))
 	graph, err := prompt.NewGraph(cfg)
 	require.NoError(t, err)
@@ -107,6 +108,7 @@ func follow(t *testing.T, name string, want trajectory, pairs []model.Pair) {
 		for j, index := range step.Examples {
 			chosen[j] = pairs[index]
 		}
+
 		loss, grad, err := meanLoss(b, graph, state.Params, chosen, nil)
 		require.NoErrorf(t, err, "step %d", i+1)
 		if i == 0 && want.Method != "dpt" { // TestGradient checks those of dpt
@@ -116,6 +118,7 @@ func follow(t *testing.T, name string, want trajectory, pairs []model.Pair) {
 						given(part.Name+".gradient", part.Shape...)), gradientBound)
 			}
 		}
+
 		norm := optim.ClipGlobalNorm(grad, want.MaxNorm)
 		factor := schedule.Factor(int64(i))
 		d := factor*adam.LR - step.LR
@@ -130,6 +133,7 @@ func follow(t *testing.T, name string, want trajectory, pairs []model.Pair) {
 			within(t, "loss of the last step", relative(loss, step.Loss), trajectoryBound)
 		}
 	}
+
 	within(t, "loss of any step", worstLoss, trajectoryBound)
 	within(t, "gradient norm of any step", worstNorm, 10*trajectoryBound)
 	for _, part := range cfg.Tensors() {

@@ -32,16 +32,19 @@ func checkVariant(t *testing.T, dir, engine string) {
 		Losses []float64
 		Greedy [][]int32
 	}
+
 	readJSON(t, filepath.Join(dir, "expected.json"), &want)
 	b, err := model.Open(filepath.Join("testdata", dir), model.Options{Engine: engine})
 	require.NoError(t, err)
 	defer b.Close()
+
 	tokens := 0
 	var sources []model.Pair
 	for _, p := range want.Pairs {
 		tokens += len(p.Target)
 		sources = append(sources, model.Pair{Source: p.Source})
 	}
+
 	get := tensors(t, filepath.Join(dir, "expected.safetensors"))
 	prompt := get("prompt", 3, b.Dim())
 
@@ -53,9 +56,11 @@ func checkVariant(t *testing.T, dir, engine string) {
 	for i, l := range want.Losses {
 		within(t, "loss", relative(res.Losses[i], l), lossBound)
 	}
+
 	for i := range grad {
 		grad[i] /= float32(tokens)
 	}
+
 	within(t, "dP", relativeNorm(grad, get("dP", 3, b.Dim())), gradientBound)
 	out, _, err := b.Evaluate(adapter.Weights{Prompt: prompt}, sources, want.Max)
 	require.NoError(t, err)

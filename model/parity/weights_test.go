@@ -22,6 +22,7 @@ func trainer(t *testing.T, name string) (nn.Trainer, []float32, []nn.Parameter, 
 	m, err := checkpoint.OpenModel(filepath.Join("testdata", name))
 	require.NoError(t, err)
 	defer m.Close()
+
 	cfg, err := t5.ParseConfig(m.Config())
 	require.NoError(t, err)
 	weights, err := cfg.ReadAll(m)
@@ -31,6 +32,7 @@ func trainer(t *testing.T, name string) (nn.Trainer, []float32, []nn.Parameter, 
 	t.Cleanup(func() {
 		assert.NoError(t, eng.Close())
 	})
+
 	tr, err := cfg.NewTrainer(eng, cfg.Layout(m), weights)
 	require.NoError(t, err)
 	var batch struct {
@@ -39,6 +41,7 @@ func trainer(t *testing.T, name string) (nn.Trainer, []float32, []nn.Parameter, 
 	data, err := os.ReadFile(filepath.Join("testdata", name, "batch.json"))
 	require.NoError(t, err)
 	require.NoError(t, json.Unmarshal(data, &batch))
+
 	var pairs []nn.Pair
 	for _, p := range batch.Pairs {
 		pairs = append(pairs, nn.Pair{Source: p.Source, Target: p.Target})
@@ -53,9 +56,12 @@ func step(t *testing.T, tr nn.Trainer, pairs []nn.Pair, grad []float32) float64 
 	require.NoError(t, tr.LossGrad(pairs, losses, grad))
 	var loss float64
 	tokens := 0
+
 	for i, p := range pairs {
-		loss, tokens = loss+losses[i], tokens+len(p.Target)
+		loss += losses[i]
+		tokens += len(p.Target)
 	}
+
 	for i := range grad {
 		grad[i] /= float32(tokens)
 	}
@@ -91,9 +97,11 @@ func TestFineTuning(t *testing.T) {
 					Norm float64 `json:"grad_norm"`
 				}
 			}
+
 			readJSON(t, filepath.Join(name, "weights.json"), &want)
 			tr, weights, _, pairs := trainer(t, name)
-			s, grad := optim.NewState(weights), make([]float32, len(weights))
+			s := optim.NewState(weights)
+			grad := make([]float32, len(weights))
 			for _, w := range want.Steps {
 				loss := step(t, tr, pairs, grad)
 				norm := optim.ClipGlobalNorm(grad, want.MaxNorm)

@@ -19,10 +19,12 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	schema, err := pipeline.NewSchema(task, dataset.DPT)
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	p, err := pipeline.Open(ctx, pipeline.Config{Model: tiny.Name, ModelFS: tiny.FS(), Schema: schema})
 	if err != nil {
 		log.Fatal(err)
@@ -33,10 +35,12 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	predictions, err := p.Predict(ctx, input)
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	total := 0.0
 	for _, probability := range predictions[0].Probabilities {
 		total += probability.Value

@@ -122,6 +122,7 @@ func FuzzParseInput(f *testing.F) {
 	for _, seed := range []string{`"a"`, `{"source":"a"}`, `{"premise":"a","hypothesis":"b","idx":1}`, `null`, `{`} {
 		f.Add([]byte(seed))
 	}
+
 	schema, err := SchemaFromMetadata(map[string]string{dataset.TaskKey: "cb"}, "")
 	require.NoError(f, err)
 	pre := Preprocessor{Encoder: objective.Encoder{Tokenizer: tokenizer.NewByteLevel(0), MaxSource: 8}}

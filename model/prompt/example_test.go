@@ -16,27 +16,33 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	graph, err := prompt.NewGraph(cfg)
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	for range 200 {
 		rows, err := graph.Embeddings(params)
 		if err != nil {
 			log.Fatal(err)
 		}
+
 		upstream := make([]float32, len(rows)) // This is the gradient of the squared distance from 1.
 		for i, v := range rows {
 			upstream[i] = 2 * (v - 1)
 		}
+
 		gradient, err := graph.Backward(params, upstream)
 		if err != nil {
 			log.Fatal(err)
 		}
+
 		for i, g := range gradient {
 			params[i] -= 0.05 * g
 		}
 	}
+
 	rows, err := graph.Embeddings(params)
 	if err != nil {
 		log.Fatal(err)

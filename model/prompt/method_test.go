@@ -11,7 +11,8 @@ import (
 
 // TestRegistry: every method is described in full, and no two share a name or a title.
 func TestRegistry(t *testing.T) {
-	names, titles := map[string]bool{}, map[string]bool{}
+	names := map[string]bool{}
+	titles := map[string]bool{}
 	for _, m := range Methods() {
 		assert.NotEmpty(t, m.Name, "with a unique name and title")
 		assert.Falsef(t, names[m.Name], "method %q, with a unique name and title", m.Name)
@@ -19,7 +20,8 @@ func TestRegistry(t *testing.T) {
 		assert.Falsef(t, titles[m.Title], "method %q: title %q, with a unique name and title", m.Name, m.Title)
 		assert.NotEmptyf(t, m.Summary, "method %q, with a unique name and title", m.Name)
 
-		names[m.Name], titles[m.Title] = true, true
+		names[m.Name] = true
+		titles[m.Title] = true
 		got, err := Lookup(m.Name)
 		require.NoErrorf(t, err, "method %s", m.Name)
 		assert.Equalf(t, m.Title, got.Title, "method %s", m.Name)
@@ -39,6 +41,7 @@ func TestRegistry(t *testing.T) {
 		_, err = ProbeOf(cfg, initial(cfg, 1, 1))
 		assert.Equalf(t, err == nil, cfg.Probed(), "method %s, error %v", m.Name, err)
 	}
+
 	sorted := slices.Sorted(maps.Keys(names))
 	assert.Equal(t, sorted, Names())
 }

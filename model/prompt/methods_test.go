@@ -40,7 +40,9 @@ func named(cfg Config, params []float32) map[string][]float64 {
 
 // byHand computes element j of virtual token i from the papers' definitions.
 func byHand(cfg Config, p map[string][]float64, i, j int) float64 {
-	e, c, b := cfg.Dim, cfg.Length, cfg.Bottleneck
+	e := cfg.Dim
+	c := cfg.Length
+	b := cfg.Bottleneck
 	switch cfg.Method {
 	case "pt":
 		return p["prompt"][i*e+j]
@@ -51,6 +53,7 @@ func byHand(cfg Config, p map[string][]float64, i, j int) float64 {
 		}
 		return sum
 	}
+
 	x := p["embeddings"][i*e : (i+1)*e]
 	hidden := make([]float64, b)
 	for k := range b {
@@ -60,6 +63,7 @@ func byHand(cfg Config, p map[string][]float64, i, j int) float64 {
 		}
 		hidden[k] = max(0, hidden[k])
 	}
+
 	y := make([]float64, e)
 	var mean, variance float64
 	for l := range e {
@@ -69,6 +73,7 @@ func byHand(cfg Config, p map[string][]float64, i, j int) float64 {
 		}
 		mean += y[l] / float64(e)
 	}
+
 	for l := range e {
 		variance += (y[l] - mean) * (y[l] - mean) / float64(e)
 	}
@@ -83,6 +88,7 @@ func scrambled(cfg Config) []float32 {
 	for i := range params {
 		params[i] += noise[i]
 	}
+
 	if cfg.Method == "svd" {
 		sigma := cfg.Tensors()[1]
 		for i := range sigma.Size() {
@@ -93,6 +99,7 @@ func scrambled(cfg Config) []float32 {
 			}
 		}
 	}
+
 	return params
 }
 
@@ -119,6 +126,7 @@ func TestMethodsGradientByDifferences(t *testing.T) {
 		params := scrambled(cfg)
 		_, grad, err := newGraph(t, cfg).gradient(params, bumpy)
 		require.NoErrorf(t, err, "%+v", cfg)
+
 		p := named(cfg, params)
 		loss := func() float64 {
 			var sum float64
@@ -128,6 +136,7 @@ func TestMethodsGradientByDifferences(t *testing.T) {
 			}
 			return sum
 		}
+
 		for _, part := range cfg.Tensors() {
 			dir := make([]float32, part.Size())
 			gauss.New(4, part.Name).Fill(dir, 1)
@@ -141,6 +150,7 @@ func TestMethodsGradientByDifferences(t *testing.T) {
 				p[part.Name] = kept
 				return v
 			}
+
 			got := (at(h) - at(-h)) / (2 * h)
 			var want, size float64
 			for i := range dir {
@@ -164,6 +174,7 @@ func TestProbeHasNoGradientBelowZero(t *testing.T) {
 		assert.Equalf(t, g != 0, params[part.Offset+k] > 0,
 			"entry %d of Σ is %v and has gradient %v", k, params[part.Offset+k], g)
 	}
+
 	got, err := ProbeOf(cfg, params)
 	want := (Probe{Positive: 2, Negative: 2, Rank: 2})
 	require.NoError(t, err)
@@ -233,6 +244,7 @@ func TestMethodsRefuse(t *testing.T) {
 		_, err := NewGraph(bad)
 		assert.ErrorContains(t, err, want)
 	}
+
 	for want, s := range map[string]Initializer{
 		"want one positive":                  {Seed: 1},
 		"uniform range is ±0.5, want one":    {Std: 1, Uniform: 0.5},
@@ -242,6 +254,7 @@ func TestMethodsRefuse(t *testing.T) {
 		_, err := (Config{Method: "pt", Dim: 2, Length: 2}).Init(s)
 		assert.ErrorContains(t, err, want)
 	}
+
 	_, err := (Config{Method: "svd", Dim: 2, Length: 2, Bottleneck: 2}).Init(Initializer{
 		Std:        1,
 		Embeddings: make([]float32, 4),
@@ -263,6 +276,7 @@ func TestDetect(t *testing.T) {
 		got, ok = Detect(cfg.Dim, cfg.Length, shapes)
 		assert.Falsef(t, ok, "%+v with one tensor more is detected as %+v", cfg, got)
 	}
+
 	_, ok := Detect(3, 2, map[string][]int{"A": {3}, "B": {1, 2}})
 	assert.False(t, ok, "A of one dimension is detected")
 }
@@ -273,8 +287,11 @@ func TestInitUniform(t *testing.T) {
 	require.NoError(t, err)
 	var low, high, sum float64
 	for _, v := range params {
-		low, high, sum = min(low, float64(v)), max(high, float64(v)), sum+float64(v)
+		low = min(low, float64(v))
+		high = max(high, float64(v))
+		sum += float64(v)
 	}
+
 	assert.GreaterOrEqual(t, low, -0.5)
 	assert.LessOrEqual(t, low, -0.49)
 	assert.LessOrEqual(t, high, 0.5)
@@ -298,11 +315,13 @@ func TestInitResidual(t *testing.T) {
 		"mlp.up.weight":   0.2,
 		"mlp.up.bias":     0.2,
 	} {
-		least, limit := slices.Min(p[name]), slices.Max(p[name])
+		least := slices.Min(p[name])
+		limit := slices.Max(p[name])
 		assert.GreaterOrEqual(t, least, -bound, name)
 		assert.LessOrEqual(t, limit, bound, name)
 		assert.GreaterOrEqual(t, limit-least, bound, name)
 	}
+
 	for i := range 16 {
 		require.Equal(t, 1.0, p["mlp.norm.weight"][i], "the norm does not start at 1 and 0")
 		require.Zero(t, p["mlp.norm.bias"][i], "the norm does not start at 1 and 0")
@@ -325,6 +344,7 @@ func TestInitFactors(t *testing.T) {
 	require.NoError(t, err)
 	full := make([]float32, c*e)
 	gauss.New(2, "rows").Fill(full, 1)
+
 	_, values, _ := linalg.SVD(full, c, e)
 	for _, tc := range []struct {
 		name string

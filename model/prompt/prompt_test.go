@@ -24,7 +24,8 @@ var sizes = []Config{
 
 // bumpy is the nonlinear loss Σ w·sin(x) + x²/2, with a different w per element.
 func bumpy(x []float32) (float64, []float32, error) {
-	loss, grad := 0.0, make([]float32, len(x))
+	loss := 0.0
+	grad := make([]float32, len(x))
 	for i, v := range x {
 		w := 1 + float64(i%11)/3
 		loss += w*math.Sin(float64(v)) + float64(v)*float64(v)/2
@@ -55,7 +56,9 @@ func TestEmbeddings(t *testing.T) {
 		params := initial(cfg, 1, 1)
 		got, err := newGraph(t, cfg).Embeddings(params)
 		require.NoErrorf(t, err, "%+v", cfg)
-		a, b := params[:cfg.Dim*cfg.Bottleneck], params[cfg.Dim*cfg.Bottleneck:]
+
+		a := params[:cfg.Dim*cfg.Bottleneck]
+		b := params[cfg.Dim*cfg.Bottleneck:]
 		for i := range cfg.Length {
 			for j := range cfg.Dim {
 				var want float64
@@ -72,18 +75,23 @@ func TestEmbeddings(t *testing.T) {
 // transpose of what the loss returns, and that the loss sees the embeddings.
 func TestGradientByHand(t *testing.T) {
 	for _, cfg := range sizes {
-		e, b, c := cfg.Dim, cfg.Bottleneck, cfg.Length
+		e := cfg.Dim
+		b := cfg.Bottleneck
+		c := cfg.Length
 		g := newGraph(t, cfg)
 		params := initial(cfg, 2, 0.5)
 		rows, err := g.Embeddings(params)
 		require.NoError(t, err)
+
 		var seen, dP []float32
 		value, grad, err := g.gradient(params, func(x []float32) (float64, []float32, error) {
 			loss, grad, err := bumpy(x)
-			seen, dP = slices.Clone(x), grad
+			seen = slices.Clone(x)
+			dP = grad
 			return loss, grad, err
 		})
 		require.NoErrorf(t, err, "%+v", cfg)
+
 		want, _, _ := bumpy(rows)
 		assert.Equalf(t, want, value, "%+v", cfg)
 		assert.Equalf(t, rows, seen, "%+v", cfg)
@@ -100,6 +108,7 @@ func TestGradientByHand(t *testing.T) {
 					want += float64(A[k*b+(i-e*b)/c]) * float64(dP[(i-e*b)%c*e+k])
 				}
 			}
+
 			if grad[i] != float32(want) {
 				t.Fatalf("%+v: gradient of parameter %d is %v, want %v", cfg, i, grad[i], float32(want))
 			}
@@ -128,6 +137,7 @@ func TestGradientByDifferences(t *testing.T) {
 				require.NoError(t, err)
 				return v
 			}
+
 			got := (at(h) - at(-h)) / (2 * h)
 			var want float64
 			for i := range dir {
@@ -146,6 +156,7 @@ func TestDeterminism(t *testing.T) {
 	_, want, err := newGraph(t, cfg).gradient(params, bumpy)
 	require.NoError(t, err)
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
+
 	for _, procs := range []int{1, 3, 8} {
 		runtime.GOMAXPROCS(procs)
 		var wg sync.WaitGroup
@@ -167,6 +178,7 @@ func TestDeterminism(t *testing.T) {
 				}
 			})
 		}
+
 		wg.Wait()
 	}
 }
@@ -221,12 +233,14 @@ func TestNoGrowth(t *testing.T) {
 			_, err = g.Embeddings(params)
 			require.NoError(t, err)
 		}
+
 		runtime.GC()
 		runtime.GC()
 		var m runtime.MemStats
 		runtime.ReadMemStats(&m)
 		return m.HeapAlloc, m.HeapObjects
 	}
+
 	heap, objects := run(200)
 	before := runtime.NumGoroutine()
 	heap2, objects2 := run(4000)
@@ -278,7 +292,8 @@ func TestBackwardReuse(t *testing.T) {
 		cfg := Config{Method: m.Name, Dim: 8, Length: 3, Bottleneck: DefaultBottleneck(m.Name, 8, 3)}
 		g := newGraph(t, cfg)
 		for seed := range uint64(3) {
-			params, upstream := initial(cfg, seed, 1), initial(Config{Method: PT, Dim: 8, Length: 3}, seed, 1)
+			params := initial(cfg, seed, 1)
+			upstream := initial(Config{Method: PT, Dim: 8, Length: 3}, seed, 1)
 			got, err := g.Backward(params, upstream)
 			require.NoError(t, err)
 			want, err := newGraph(t, cfg).Backward(params, upstream)
@@ -292,12 +307,14 @@ func TestBackwardReuse(t *testing.T) {
 func TestMatmul(t *testing.T) {
 	for _, s := range [][3]int{{1, 1, 1}, {3, 4, 5}, {5, 11, 2}, {11, 40, 37}} {
 		op := matmulOp{s[0], s[1], s[2], new(buffer)}
-		a, b := make([]float32, op.m*op.k), make([]float32, op.k*op.n)
+		a := make([]float32, op.m*op.k)
+		b := make([]float32, op.k*op.n)
 		for _, x := range [][]float32{a, b} {
 			for i := range x {
 				x[i] = float32(math.Sin(float64(i + len(x))))
 			}
 		}
+
 		for i, got := range op.multiply(a, b) {
 			var want float64
 			for l := range op.k {
@@ -312,12 +329,15 @@ func TestMatmul(t *testing.T) {
 
 func TestBackwardAllEqualsBackward(t *testing.T) {
 	cfg := dpt(24, 3, 5)
-	g, params := newGraph(t, cfg), initial(cfg, 1, 1)
+	g := newGraph(t, cfg)
+	params := initial(cfg, 1, 1)
+
 	upstreams := make([][]float32, 2*maxParallelBackward+1)
 	for i := range upstreams {
 		upstreams[i] = make([]float32, cfg.Dim*cfg.Length)
 		upstreams[i][7*i] = 1
 	}
+
 	got, err := g.BackwardAll(params, upstreams)
 	require.NoError(t, err)
 	for i, upstream := range upstreams {
@@ -325,6 +345,7 @@ func TestBackwardAllEqualsBackward(t *testing.T) {
 		require.NoErrorf(t, err, "gradient %d", i)
 		assert.Equalf(t, want, got[i], "gradient %d", i)
 	}
+
 	upstreams[3] = nil
 	_, err = g.BackwardAll(params, upstreams)
 	assert.Error(t, err, "a gradient of the wrong size was accepted")
@@ -340,6 +361,7 @@ func BenchmarkGradient(b *testing.B) {
 			for i := range grads {
 				grads[i] = slices.Repeat([]float32{float32(i)}, cfg.Dim*cfg.Length)
 			}
+
 			b.ReportAllocs()
 			for b.Loop() {
 				if _, err := g.Embeddings(params); err != nil {

@@ -30,6 +30,7 @@ func benchAdapters(b *testing.B, n, dim int) []*Adapter {
 		list[i], err = NewAdapter(file)
 		require.NoError(b, err)
 	}
+
 	return list
 }
 
@@ -39,10 +40,12 @@ func BenchmarkMixedPass(b *testing.B) {
 	backbone, err := model.OpenRandom(*benchShape, 1, model.Options{})
 	require.NoError(b, err)
 	defer backbone.Close()
+
 	const queries = 64
 	adapters := benchAdapters(b, queries, backbone.Dim())
 	batcher := New(backbone, Limits{}, nil)
 	defer batcher.Close()
+
 	pass := func(different int) time.Duration {
 		batch := make([]Query, queries)
 		for i := range batch {
@@ -53,15 +56,19 @@ func BenchmarkMixedPass(b *testing.B) {
 			labels := [][]int32{{10, 1}, {11, 1}, {12, 1}}
 			batch[i] = Query{Adapter: adapters[i%different], Source: source, Targets: labels}
 		}
+
 		began := time.Now()
 		_, err := batcher.Infer(b.Context(), batch...)
 		require.NoError(b, err)
 		return time.Since(began)
 	}
-	one, mixed := time.Duration(math.MaxInt64), time.Duration(math.MaxInt64)
+
+	one := time.Duration(math.MaxInt64)
+	mixed := time.Duration(math.MaxInt64)
 	for b.Loop() {
 		one, mixed = min(one, pass(1)), min(mixed, pass(queries))
 	}
+
 	b.ReportMetric(one.Seconds(), "s/one-adapter")
 	b.ReportMetric(mixed.Seconds(), "s/64-adapters")
 	b.ReportMetric(mixed.Seconds()/one.Seconds(), "mixed/one")

@@ -96,15 +96,18 @@ func TestCacheIsShared(t *testing.T) {
 				break
 			}
 		}
+
 		reserving := func(tokens, used int) Query {
 			q := generation(tokens)
 			q.Stop = func(output []int32) bool { return len(output) == used }
 			return q
 		}
+
 		var many []Query
 		for i := range 60 {
 			many = append(many, reserving(largest/4, 1+i%3))
 		}
+
 		s.submit(t.Context(), many...)
 		done := s.submit(t.Context(), reserving(largest, 1))
 		got := s.until(done)
@@ -117,7 +120,9 @@ func TestCacheIsShared(t *testing.T) {
 func TestLimits(t *testing.T) {
 	withStepper(t, Limits{Waiting: 3}, func(t *testing.T, s stepper) {
 		good := generation(1)
-		running, queued := s.submit(t.Context(), good), s.submit(t.Context(), good, good)
+		running := s.submit(t.Context(), good)
+		queued := s.submit(t.Context(), good, good)
+
 		for name, c := range map[string]struct {
 			queries []Query
 			want    error
@@ -131,6 +136,7 @@ func TestLimits(t *testing.T) {
 			_, err := s.Infer(t.Context(), c.queries...)
 			assert.ErrorIs(t, err, c.want, name)
 		}
+
 		_, err := s.Infer(t.Context(), Query{Source: []int32{modeltest.VocabSize}})
 		assert.Error(t, err, "an invalid token was accepted")
 
@@ -147,6 +153,7 @@ func TestMemoryLimit(t *testing.T) {
 	backbone, err := model.Open(modeltest.Dir(t), model.Options{Threads: 1, MaxMemory: limit, Wrap: wrap})
 	require.NoError(t, err)
 	defer backbone.Close()
+
 	b := New(backbone, Limits{}, nil)
 	replies, err := b.Infer(t.Context(), Query{Source: []int32{5, 1}, Targets: slices.Repeat([][]int32{{5, 1}}, 2000)})
 	b.Close()
@@ -160,7 +167,8 @@ func TestPanicFailsOneRequest(t *testing.T) {
 		// The head lacks a threshold, which NewAdapter would reject.
 		head := &adapter.Head{Weight: make([]float32, 2*modeltest.DModel), Bias: []float32{0, 0}, MultiLabel: true}
 		head.Thresholds = []float32{0.5}
-		broken, stop := generation(0), generation(3)
+		broken := generation(0)
+		stop := generation(3)
 		broken.Adapter = &Adapter{weights: adapter.Weights{Head: head}}
 		stop.Stop = func([]int32) bool { panic("bug") }
 
@@ -171,10 +179,12 @@ func TestPanicFailsOneRequest(t *testing.T) {
 				replies[i], err = s.Infer(t.Context(), generation(6), generation(4))
 				assert.NoError(t, err)
 			}()
-			if synctest.Wait(); i == 0 {
+			synctest.Wait()
+			if i == 0 {
 				s.drain()
 			}
 		}
+
 		failing := []chan error{s.submit(t.Context(), broken), s.submit(t.Context(), stop)}
 		sizes := s.drain()
 		assert.Equalf(t, 4, sizes[1], "got steps of %v queries, want all 4 in the second", sizes)

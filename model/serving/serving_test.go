@@ -44,6 +44,7 @@ func files(t *testing.T, n int) []adapter.File {
 		list[i], err = adapter.PromptFile(c, params, nil)
 		require.NoError(t, err)
 	}
+
 	return list
 }
 
@@ -87,6 +88,7 @@ func TestCache(t *testing.T) {
 			require.Equalf(t, want, rows, "adapter %d: other embeddings than its own", i)
 		}
 	}
+
 	has := func(i int) bool { return cache.entries[weak.Make(adapters[i])] != nil }
 	last := len(adapters) - 1
 	assert.LessOrEqualf(t, cache.bytes, cacheBytes,
@@ -125,10 +127,12 @@ func TestConcurrentQueries(t *testing.T) {
 		require.NoError(t, errors.Join(errInit, err))
 		list = append(list, file)
 	}
+
 	type question struct {
 		Query
 		file adapter.File
 	}
+
 	r := rand.New(rand.NewPCG(1, 2))
 	ids := func(n int) []int32 {
 		x := make([]int32, n)
@@ -137,12 +141,14 @@ func TestConcurrentQueries(t *testing.T) {
 		}
 		return append(x, 1)
 	}
+
 	adapters := make([]*Adapter, len(list))
 	for i := range list {
 		var err error
 		adapters[i], err = NewAdapter(list[i])
 		require.NoError(t, err)
 	}
+
 	questions := make([]question, 40)
 	want := make([]model.Reply, len(questions))
 	for i := range questions {
@@ -165,6 +171,7 @@ func TestConcurrentQueries(t *testing.T) {
 		assert.LessOrEqual(t, p.Queries, 7)
 		assert.LessOrEqual(t, p.Adapters, len(list))
 	})
+
 	var asking sync.WaitGroup
 	for i, q := range questions {
 		asking.Go(func() {
@@ -175,6 +182,7 @@ func TestConcurrentQueries(t *testing.T) {
 			}
 		})
 	}
+
 	asking.Wait()
 	b.Close()
 	assert.GreaterOrEqualf(t, observed, len(questions), "%d queries were observed", observed)

@@ -58,11 +58,13 @@ func TestAdapterGradientsAgainstFiniteDifferences(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			m, lora := adapted(t, c.gated)
-			pairs, d := oddPairs(), m.cfg.DModel
+			pairs := oddPairs()
+			d := m.cfg.DModel
 			var conf adapter.Config
 			if c.lora {
 				conf.LoRA = lora
 			}
+
 			if c.head {
 				if c.lora {
 					conf.LoRA, _ = m.cfg.Info().LoRA(lora.Rank, lora.Alpha, lora.Targets, false)
@@ -70,16 +72,19 @@ func TestAdapterGradientsAgainstFiniteDifferences(t *testing.T) {
 				conf.Head = &adapter.HeadConfig{Classes: 3, Dim: d, MultiLabel: c.multi}
 				conf.Head.ClassWeights = []float64{2, 1, 0.5}
 				for i := range pairs {
-					if pairs[i].Target = []int32{int32(i % 3)}; c.multi {
+					pairs[i].Target = []int32{int32(i % 3)}
+					if c.multi {
 						pairs[i].Target = []int32{0, 2}[:i%3]
 					}
 				}
 			}
+
 			var prefix *adapter.Prefix
 			if c.prefix {
 				prefix = randomPrefix(m.cfg, 2, false)
 			}
 			params := randomParams(1, c.rows*d+prefix.Size()+conf.LoRA.Size()+conf.Head.Size())
+
 			run := func() (sum float64, grad []float32) {
 				w := adapter.Weights{Prompt: params[:c.rows*d], LoRA: conf.LoRA.View(params[c.rows*d:])}
 				if c.prefix { // Models cache a prefix by address.
@@ -88,6 +93,7 @@ func TestAdapterGradientsAgainstFiniteDifferences(t *testing.T) {
 						w.Prefix.Layers[i].Embeddings = params[(c.rows+2*i)*d:][:2*d]
 					}
 				}
+
 				w.Head = conf.Head.View(params[len(params)-conf.Head.Size():])
 				losses := make([]float64, len(pairs))
 				grad, err := m.gradient(w, pairs, losses)
@@ -95,12 +101,15 @@ func TestAdapterGradientsAgainstFiniteDifferences(t *testing.T) {
 				for _, l := range losses {
 					sum += l
 				}
+
 				return sum, grad
 			}
+
 			_, grad := run()
 			for i := len(params) - 1; i >= 0; i -= 1 + len(params)/100 {
 				v := params[i]
-				hi, lo := v+1e-6, v-1e-6
+				hi := v + 1e-6
+				lo := v - 1e-6
 				params[i] = hi
 				up, _ := run()
 				params[i] = lo
@@ -116,17 +125,23 @@ func TestAdapterGradientsAgainstFiniteDifferences(t *testing.T) {
 
 func TestQueriesWithDifferentAdaptersAreIndependent(t *testing.T) {
 	m, lora := adapted(t, true)
-	a, b := lora.View(randomParams(1, lora.Size())), lora.View(randomParams(2, lora.Size()))
+	a := lora.View(randomParams(1, lora.Size()))
+	b := lora.View(randomParams(2, lora.Size()))
 	conf := &adapter.HeadConfig{Classes: 3, Dim: m.cfg.DModel}
-	head, p := conf.View(randomParams(3, conf.Size())), oddPairs()[0]
-	all, decoder := randomPrefix(m.cfg, 2, false), randomPrefix(m.cfg, 3, true)
+
+	head := conf.View(randomParams(3, conf.Size()))
+	p := oddPairs()[0]
+	all := randomPrefix(m.cfg, 2, false)
+	decoder := randomPrefix(m.cfg, 3, true)
 	var queries []Query
+
 	for _, w := range []adapter.Weights{
 		{LoRA: a}, {}, {LoRA: b}, {LoRA: a, Head: head}, {Head: head},
 		{Prefix: all}, {Prefix: decoder}, {}, {Prefix: all, Head: head},
 	} {
 		queries = append(queries, Query{Adapter: w, Source: p.Source, Targets: [][]int32{p.Target}, MaxNew: 3})
 	}
+
 	together, err := m.Infer(queries)
 	require.NoError(t, err)
 	for i, got := range together {

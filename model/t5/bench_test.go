@@ -29,14 +29,19 @@ func (w randomWeights) Float32(name string, shape ...int) ([]float32, error) {
 	for _, s := range shape {
 		n *= s
 	}
+
 	data := make([]float32, n)
-	scale, shift := 1/math.Sqrt(float64(shape[len(shape)-1])), 0.0
+	scale := 1 / math.Sqrt(float64(shape[len(shape)-1]))
+	shift := 0.0
 	switch {
 	case len(shape) == 1:
-		scale, shift = 0.1, 1 // norm weight
+		// norm weight
+		scale = 0.1
+		shift = 1
 	case name == "shared.weight":
 		scale = 1
 	}
+
 	for i := range data {
 		data[i] = float32(shift + scale*r.NormFloat64())
 	}
@@ -64,32 +69,41 @@ func BenchmarkT5SmallLossGrad(b *testing.B) {
 		require.NoError(b, err)
 		name := "relu"
 		if gated {
-			cfg.GatedGELU, cfg.DFF, name = true, 1024, "gated"
+			cfg.GatedGELU = true
+			cfg.DFF = 1024
+			name = "gated"
 		}
+
 		for threads := 1; threads <= runtime.GOMAXPROCS(0); threads *= 2 {
 			b.Run(fmt.Sprintf("%s/%s/threads=%d", name, variant, threads), func(b *testing.B) {
 				eng := portable.New[float32](threads)
 				defer eng.Close()
+
 				m, err := New(eng, cfg, randomWeights{}, opt)
 				if err != nil {
 					b.Fatal(err)
 				}
+
 				pairs := benchPairs(4, cfg.VocabSize)
 				prompt := make([]float32, 100*cfg.DModel)
 				for i := range prompt {
 					prompt[i] = float32(math.Sin(float64(i)))
 				}
-				losses, grad := make([]float64, len(pairs)), make([]float64, len(prompt))
+
+				losses := make([]float64, len(pairs))
+				grad := make([]float64, len(prompt))
 				tokens := 0
 				for _, p := range pairs {
 					tokens += len(p.Source) + len(p.Target)
 				}
+
 				b.ReportAllocs()
 				for b.Loop() {
 					if err := m.LossGrad(prompt, pairs, losses, grad); err != nil {
 						b.Fatal(err)
 					}
 				}
+
 				b.ReportMetric(cfg.StepFLOPs(100, pairs)*float64(b.N)/b.Elapsed().Seconds()/1e9, "GFLOP/s")
 				b.ReportMetric(float64(tokens*b.N)/b.Elapsed().Seconds(), "tokens/s")
 			})

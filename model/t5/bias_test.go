@@ -27,7 +27,8 @@ func TestBuckets(t *testing.T) {
 		runs := g.Runs
 		for d := g.Lo; d <= g.Hi; d++ {
 			if len(runs) > 0 && runs[0][0] == d {
-				want, runs = runs[0][1], runs[1:]
+				want = runs[0][1]
+				runs = runs[1:]
 			}
 			assert.Equalf(t, want, buckets.Of(d),
 				"%d buckets to distance %d, bidirectional %v: distance %d", g.Buckets, g.MaxDistance, g.Bidirectional,

@@ -22,6 +22,7 @@ func with(fields map[string]any) []byte {
 	if err := json.Unmarshal([]byte(v10Config), &m); err != nil {
 		panic(err)
 	}
+
 	for k, v := range fields {
 		if v == nil {
 			delete(m, k)
@@ -29,6 +30,7 @@ func with(fields map[string]any) []byte {
 			m[k] = v
 		}
 	}
+
 	data, err := json.Marshal(m)
 	if err != nil {
 		panic(err)
@@ -53,12 +55,14 @@ func TestParseConfig(t *testing.T) {
 		ScaleOutput:      true,
 		EOSTokenIDs:      []int32{1},
 	}
+
 	changed := func(change func(*Config)) Config {
 		c := small
 		c.EOSTokenIDs = []int32{1}
 		change(&c)
 		return c
 	}
+
 	for _, c := range []struct {
 		name   string
 		fields f
@@ -66,7 +70,11 @@ func TestParseConfig(t *testing.T) {
 	}{
 		{"v1.0", nil, small},
 		{"v1.1 as published", f{"feed_forward_proj": "gated-gelu", "tie_word_embeddings": false, "d_ff": 1024},
-			changed(func(c *Config) { c.GatedGELU, c.ScaleOutput, c.DFF = true, false, 1024 })},
+			changed(func(c *Config) {
+				c.GatedGELU = true
+				c.ScaleOutput = false
+				c.DFF = 1024
+			})},
 		{"v1.1 as Transformers 5 writes it",
 			f{
 				"feed_forward_proj":     "gated-gelu",
@@ -75,14 +83,27 @@ func TestParseConfig(t *testing.T) {
 				"is_gated_act":          true,
 				"dense_act_fn":          "gelu_new",
 			},
-			changed(func(c *Config) { c.GatedGELU, c.ScaleOutput = true, false })},
+			changed(func(c *Config) {
+				c.GatedGELU = true
+				c.ScaleOutput = false
+			})},
 		{"mT5", f{"model_type": "mt5", "tie_word_embeddings": true},
-			changed(func(c *Config) { c.ModelType, c.GatedGELU, c.ScaleOutput = "mt5", true, false })},
+			changed(func(c *Config) {
+				c.ModelType = "mt5"
+				c.GatedGELU = true
+				c.ScaleOutput = false
+			})},
 		{"UMT5", f{"model_type": "umt5", "tie_word_embeddings": false}, changed(func(c *Config) {
-			c.ModelType, c.GatedGELU, c.LayerBiases, c.ScaleOutput = "umt5", true, true, false
+			c.ModelType = "umt5"
+			c.GatedGELU = true
+			c.LayerBiases = true
+			c.ScaleOutput = false
 		})},
 		{"UL2", f{"feed_forward_proj": "gated-silu", "tie_word_embeddings": false},
-			changed(func(c *Config) { c.GatedSiLU, c.ScaleOutput = true, false })},
+			changed(func(c *Config) {
+				c.GatedSiLU = true
+				c.ScaleOutput = false
+			})},
 		{"UL2 as Transformers 5 writes it",
 			f{"feed_forward_proj": "gated-silu", "dense_act_fn": "silu", "is_gated_act": true},
 			changed(func(c *Config) { c.GatedSiLU = true })},
@@ -92,14 +113,21 @@ func TestParseConfig(t *testing.T) {
 		{"null decoder layers", f{"num_decoder_layers": json.RawMessage("null")}, small},
 		{"several ends", f{"eos_token_id": []int{1, 7}}, changed(func(c *Config) { c.EOSTokenIDs = []int32{1, 7} })},
 		{"start from pad", f{"decoder_start_token_id": nil, "pad_token_id": 3},
-			changed(func(c *Config) { c.PadTokenID, c.DecoderStartToken = 3, 3 })},
+			changed(func(c *Config) {
+				c.PadTokenID = 3
+				c.DecoderStartToken = 3
+			})},
 		{"distance", f{"relative_attention_max_distance": 64, "relative_attention_num_buckets": 16},
-			changed(func(c *Config) { c.RelativeDistance, c.RelativeBuckets = 64, 16 })},
+			changed(func(c *Config) {
+				c.RelativeDistance = 64
+				c.RelativeBuckets = 16
+			})},
 	} {
 		got, err := ParseConfig(with(c.fields))
 		require.NoError(t, err, c.name)
 		assert.Equal(t, c.want, got, c.name)
 	}
+
 	for _, c := range []struct {
 		fields f
 		want   string
@@ -133,11 +161,13 @@ func FuzzParseConfig(f *testing.F) {
 	f.Add([]byte(v10Config))
 	f.Add(with(map[string]any{"feed_forward_proj": "gated-gelu", "eos_token_id": []int{1, 2}}))
 	f.Add([]byte("{}"))
+
 	for _, v := range []string{"v10", "v11"} {
 		data, err := os.ReadFile(filepath.Join("..", "parity", "testdata", v, "config.json"))
 		require.NoError(f, err)
 		f.Add(data)
 	}
+
 	f.Fuzz(func(t *testing.T, data []byte) {
 		c, err := ParseConfig(data)
 		if err == nil {
@@ -151,7 +181,8 @@ func TestConfigJSON(t *testing.T) {
 		for _, eos := range [][]int32{{1}, {1, 5}} {
 			c := oddConfig(gated)
 			c.EOSTokenIDs = eos
-			c.GatedGELU, c.GatedSiLU = gated && len(eos) == 1, gated && len(eos) > 1
+			c.GatedGELU = gated && len(eos) == 1
+			c.GatedSiLU = gated && len(eos) > 1
 			data, err := c.JSON(!gated, "float32")
 			require.NoError(t, err)
 			got, err := ParseConfig(data)

@@ -13,6 +13,7 @@ func TestCanonicalConfig(t *testing.T) {
 		require.NoError(t, err)
 		return string(data)
 	}
+
 	want := canonical(`{"model_type": "t5", "d_model": 2, "num_layers": 1, "vocab_size": 3}`)
 	for _, same := range []string{
 		`{"vocab_size": 3.0, "num_layers":1,"d_model":2,"model_type":"t5"}`,
@@ -24,6 +25,7 @@ func TestCanonicalConfig(t *testing.T) {
 	} {
 		assert.Equalf(t, want, canonical(same), "the digest differs for %s", same)
 	}
+
 	for _, other := range []string{
 		`{"model_type": "t5", "d_model": 2, "num_layers": 2, "vocab_size": 3}`,
 		`{"model_type": "mt5", "d_model": 2, "num_layers": 1, "vocab_size": 3}`,

@@ -20,6 +20,7 @@ func TestApplyGeneration(t *testing.T) {
 	} {
 		assert.NoError(t, ApplyGeneration(&c, []byte(taken)), taken)
 	}
+
 	for refused, want := range map[string]string{
 		`{"eos_token_id": 2}`:         "eos_token_id is [2], want config.json's [1]",
 		`{"eos_token_id": [2, 1]}`:    "eos_token_id is [1 2], want config.json's [1]",
@@ -43,11 +44,14 @@ func TestGenerationStartToken(t *testing.T) {
 		require.NoError(t, err)
 		return fmt.Sprint(out[0].Output), out[0].Losses[0]
 	}
-	c, other := oddConfig(false), oddConfig(false)
+
+	c := oddConfig(false)
+	other := oddConfig(false)
 	before, wantLoss := run(c)
 	other.DecoderStartToken = 5
 	want, _ := run(other)
 	require.NoError(t, ApplyGeneration(&c, []byte(`{"decoder_start_token_id": 5}`)))
+
 	got, loss := run(c)
 	assert.Equal(t, want, got)
 	assert.NotEqual(t, before, got)

@@ -25,6 +25,7 @@ func checkAnswer(t *testing.T, gated bool, opt Options) {
 	cfg := oddConfig(gated)
 	weights := randomWeights{lmHead: gated}
 	alone := newModel[float32](t, cfg, weights, opt)
+
 	r := rand.New(rand.NewPCG(3, 4))
 	ids := func(n int) []int32 {
 		x := make([]int32, n)
@@ -33,6 +34,7 @@ func checkAnswer(t *testing.T, gated bool, opt Options) {
 		}
 		return x
 	}
+
 	for round := range 12 {
 		prompts := make([][]float32, 1+r.IntN(4))
 		for i := range prompts {
@@ -41,6 +43,7 @@ func checkAnswer(t *testing.T, gated bool, opt Options) {
 				prompts[i][j] = float32(r.NormFloat64())
 			}
 		}
+
 		queries := make([]Query, r.IntN(9))
 		for i := range queries {
 			w := adapter.Weights{Prompt: prompts[r.IntN(len(prompts))]}
@@ -51,12 +54,14 @@ func checkAnswer(t *testing.T, gated bool, opt Options) {
 			}
 			queries[i] = q
 		}
+
 		m := alone
 		if round%3 > 0 && opt.MaxElems == 0 {
 			opt := opt
 			opt.MaxElems = 1 + r.IntN(200_000)
 			m = newModel[float32](t, cfg, weights, opt)
 		}
+
 		replies, err := m.Infer(queries)
 		require.NoError(t, err)
 		for i, q := range queries {

@@ -38,6 +38,7 @@ func checkMicroBatches[F portable.Float](t *testing.T, gated bool, opt Options) 
 		if round%2 == 1 {
 			w.Head = &adapter.Head{Weight: randomParams(2, 3*cfg.DModel), Bias: randomParams(3, 3)}
 		}
+
 		if round >= 12 {
 			w.Prefix = randomPrefix(cfg, 3, round == 12)
 			w.Prompt = w.Prompt[:min(len(w.Prompt), round/14*cfg.DModel)]
@@ -46,14 +47,20 @@ func checkMicroBatches[F portable.Float](t *testing.T, gated bool, opt Options) 
 			require.NoError(t, err)
 			w.LoRA = lora.View(randomParams(4, lora.Size()))
 		}
+
 		microBatches := randomMicroBatches(r, cfg.VocabSize, w.Head != nil)
-		n, elems := len(microBatches), 0
-		losses, wantLosses := make([][]float64, n), make([][]float64, n)
-		grads, want := make([][]float32, n), make([][]float32, n)
+		n := len(microBatches)
+		elems := 0
+		losses := make([][]float64, n)
+		wantLosses := make([][]float64, n)
+		grads := make([][]float32, n)
+		want := make([][]float32, n)
 		m.SetMaxElems(0)
+
 		for i, pairs := range microBatches {
 			var err error
-			losses[i], wantLosses[i] = make([]float64, len(pairs)), make([]float64, len(pairs))
+			losses[i] = make([]float64, len(pairs))
+			wantLosses[i] = make([]float64, len(pairs))
 			want[i], err = m.gradient(w, pairs, wantLosses[i])
 			require.NoError(t, err)
 			for _, p := range pairs {
@@ -80,6 +87,7 @@ func randomMicroBatches(r *rand.Rand, vocab int, classes bool) [][]Pair {
 		}
 		return x
 	}
+
 	microBatches := make([][]Pair, 1+r.IntN(6))
 	for i := range microBatches {
 		for range r.IntN(4) {
@@ -90,6 +98,7 @@ func randomMicroBatches(r *rand.Rand, vocab int, classes bool) [][]Pair {
 			microBatches[i] = append(microBatches[i], p)
 		}
 	}
+
 	return microBatches
 }
 

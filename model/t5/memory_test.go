@@ -35,12 +35,17 @@ func TestMemoryEstimates(t *testing.T) {
 					GatedGELU:        gated,
 					ScaleOutput:      !gated,
 				}
+
 				var m *Model
-				pairs, prompt := benchPairs(3, cfg.VocabSize), make([]float32, c*cfg.DModel)
-				losses, grad := make([]float64, len(pairs)), make([]float64, len(prompt))
+				pairs := benchPairs(3, cfg.VocabSize)
+				prompt := make([]float32, c*cfg.DModel)
+				losses := make([]float64, len(pairs))
+				grad := make([]float64, len(prompt))
+
 				check := func(what string, minimum float64, estimate func(p Pair) int, call func() error) {
 					eng := meter.New(portable.New[float32](2))
 					defer eng.Close()
+
 					var err error
 					m, err = New(eng, cfg, randomWeights{lmHead: gated}, opt)
 					require.NoError(t, err)
@@ -50,20 +55,24 @@ func TestMemoryEstimates(t *testing.T) {
 					for _, p := range pairs {
 						sum += estimate(p)
 					}
+
 					peak := eng.PeakElems()
 					share := float64(peak) / float64(sum)
 					t.Logf("%s retains %d elements, %.2f of the estimate", what, peak, share)
 					assert.LessOrEqual(t, share, 1.0, what)
 					assert.GreaterOrEqual(t, share, minimum, what)
 				}
+
 				training := func(p Pair) int { return m.net.Elems(c, p, nn.Mode{Train: true}) }
 				check("LossGrad", 0.85, training, func() error {
 					return m.LossGrad(prompt, pairs, losses, grad)
 				})
+
 				check("Logits", 0.4, func(p Pair) int { return m.net.Elems(c, p, nn.Mode{}) }, func() error {
 					_, err := m.Logits(adapter.Weights{Prompt: prompt}, pairs)
 					return err
 				})
+
 				check("Evaluate", 0.4, func(p Pair) int {
 					q := Query{Source: p.Source, Targets: [][]int32{p.Target}, MaxNew: maxNew}
 					s := m.net.PlanSequence(c, q)
@@ -87,12 +96,14 @@ func TestShapes(t *testing.T) {
 		"t5-v1_1-small": 60_490_496 + 32128*512,
 		"t5-v1_1-xl":    2_849_757_184,
 	}
+
 	for _, name := range Shapes() {
 		c, err := Shape(name)
 		require.NoError(t, err)
 		assert.NoError(t, c.Validate(), name)
 
-		attention, ff := 4*c.DModel*c.inner(), 2*c.DModel*c.DFF
+		attention := 4 * c.DModel * c.inner()
+		ff := 2 * c.DModel * c.DFF
 		n := c.VocabSize*c.DModel + c.NumLayers*(attention+ff) + c.NumDecoderLayers*(2*attention+ff)
 		if c.GatedGELU {
 			n += c.VocabSize*c.DModel + (c.NumLayers+c.NumDecoderLayers)*c.DModel*c.DFF
@@ -102,6 +113,7 @@ func TestShapes(t *testing.T) {
 			assert.GreaterOrEqual(t, n, want-want/200, name)
 		}
 	}
+
 	_, err := Shape("t5-v1_1-3b")
 	assert.Error(t, err, "t5-v1_1-3b: no error")
 }

@@ -56,6 +56,7 @@ func openGolden(t *testing.T, version string) golden {
 	for _, p := range batch.Pairs {
 		g.pairs = append(g.pairs, Pair{Source: p.Source, Target: p.Target})
 	}
+
 	g.maxNew = batch.Max
 	readJSON(t, filepath.Join(g.dir, "expected.json"), &g.want)
 	p, err := adapter.Read(filepath.Join(g.dir, "prompt.safetensors"))
@@ -64,6 +65,7 @@ func openGolden(t *testing.T, version string) golden {
 	g.tensors, err = checkpoint.Open(filepath.Join(g.dir, "expected.safetensors"))
 	require.NoError(t, err)
 	t.Cleanup(func() { g.tensors.Close() })
+
 	return g
 }
 
@@ -133,7 +135,8 @@ func TestParityWithTransformers(t *testing.T) {
 func testParity(t *testing.T, g golden, m *Model, sources [][]int32, name string) {
 	for _, run := range []string{"prompt", "plain"} {
 		t.Run(name+"/"+run, func(t *testing.T) {
-			prompt, want := g.prompt, g.want[run]
+			prompt := g.prompt
+			want := g.want[run]
 			if run == "plain" {
 				prompt = nil
 			}
@@ -149,6 +152,7 @@ func testParity(t *testing.T, g golden, m *Model, sources [][]int32, name string
 			} else {
 				t.Logf("logits differ by %.2g", d)
 			}
+
 			losses := make([]float64, len(g.pairs))
 			grad := make([]float64, len(prompt))
 			require.NoError(t, m.LossGrad(prompt, g.pairs, losses, grad))
@@ -162,20 +166,24 @@ func testParity(t *testing.T, g golden, m *Model, sources [][]int32, name string
 				for _, n := range want.Tokens {
 					tokens += n
 				}
+
 				for i := range grad {
 					grad[i] /= float64(tokens)
 				}
+
 				if d := relDiff(grad, g.tensor(t, "dP")); !(d <= 1e-4) {
 					t.Errorf("dP differs by %.2g relative, want at most 1e-4", d)
 				} else {
 					t.Logf("dP differs by %.2g relative", d)
 				}
 			}
+
 			out, err := m.Generate(prompt, sources, g.maxNew)
 			require.NoError(t, err)
 			for i := range out {
 				assert.Equalf(t, want.Greedy[i], out[i], "source %d: greedy output", i)
 			}
+
 			evaluated := make([]float64, len(g.pairs))
 			outputs, err := m.Evaluate(adapter.Weights{Prompt: prompt}, g.pairs, g.maxNew, evaluated)
 			require.NoError(t, err)

@@ -77,8 +77,10 @@ func checkGradient(t *testing.T, m *Model) {
 	for i := range prompt {
 		prompt[i] = float32(math.Round(r.NormFloat64()/step) * step)
 	}
+
 	pairs := oddPairs()
-	losses, grad := make([]float64, len(pairs)), make([]float64, len(prompt))
+	losses := make([]float64, len(pairs))
+	grad := make([]float64, len(prompt))
 	require.NoError(t, m.LossGrad(prompt, pairs, losses, grad))
 	loss := func() float64 {
 		require.NoError(t, m.Score(prompt, pairs, losses))
@@ -88,6 +90,7 @@ func checkGradient(t *testing.T, m *Model) {
 		}
 		return sum
 	}
+
 	for i, p := range prompt {
 		prompt[i] = p + step
 		up := loss()
@@ -108,25 +111,29 @@ func TestFloat64Parity(t *testing.T) {
 	for _, version := range []string{"v10", "v11"} {
 		g := openGolden(t, version)
 		m := load[float64](t, g.dir, 1, Options{})
-		losses, grad := make([]float64, len(g.pairs)), make([]float64, len(g.prompt))
+		losses := make([]float64, len(g.pairs))
+		grad := make([]float64, len(g.prompt))
 		require.NoError(t, m.LossGrad(g.prompt, g.pairs, losses, grad))
 		for i, want := range g.want["float64"].Losses {
 			if math.Abs(losses[i]-want) > 1e-11*want {
 				t.Errorf("%s: pair %d: loss %.15g, want %.15g", version, i, losses[i], want)
 			}
 		}
+
 		dp, err := g.tensors.Tensor("dP64")
 		require.NoError(t, err)
 		tokens := 0
 		for _, p := range g.pairs {
 			tokens += len(p.Target)
 		}
+
 		var diff, norm float64
 		for i := range grad {
 			want := math.Float64frombits(binary.LittleEndian.Uint64(dp.Data[8*i:])) * float64(tokens)
 			diff += (grad[i] - want) * (grad[i] - want)
 			norm += want * want
 		}
+
 		// dP64 was taken at A·B in float64, this at the product rounded to float32.
 		d := math.Sqrt(diff / norm)
 		assert.LessOrEqualf(t, d, 1e-6, "%s: dP differs by %.2g relative", version, d)
@@ -146,10 +153,12 @@ func TestGenerateFollowsLogits(t *testing.T) {
 		for i := range prompt {
 			prompt[i] = float32(math.Cos(float64(i)))
 		}
+
 		var sources [][]int32
 		for _, p := range oddPairs() {
 			sources = append(sources, p.Source)
 		}
+
 		const maxNew = 25 // beyond the trained distance
 		out, err := m.Generate(prompt, sources, maxNew)
 		require.NoError(t, err)
@@ -160,6 +169,7 @@ func TestGenerateFollowsLogits(t *testing.T) {
 			}
 			logits, err := m.Logits(adapter.Weights{Prompt: prompt}, []Pair{{Source: sources[i], Target: target}})
 			require.NoError(t, err)
+
 			for j, id := range target {
 				row := logits[0][j*cfg.VocabSize : (j+1)*cfg.VocabSize]
 				best := slices.Max(row)
@@ -167,6 +177,7 @@ func TestGenerateFollowsLogits(t *testing.T) {
 					"gated=%v source %d, token %d: chose %d, the best is %v", gated, i, j, id, best)
 			}
 		}
+
 		none, err := m.Generate(prompt, sources, 0)
 		require.NoError(t, err, "Generate of 0 tokens")
 		require.Len(t, none, len(sources), "Generate of 0 tokens")
@@ -192,6 +203,7 @@ func (w missingWeights) Float32(name string, shape ...int) ([]float32, error) {
 func TestNewNamesTheTensor(t *testing.T) {
 	eng := portable.New[float32](1)
 	defer eng.Close()
+
 	for _, name := range []string{
 		"shared.weight", "encoder.block.1.layer.0.SelfAttention.k.weight",
 		"decoder.block.2.layer.1.EncDecAttention.o.weight",
@@ -222,7 +234,8 @@ func (w onlyEmbedTokens) Float32(name string, shape ...int) ([]float32, error) {
 func TestEmbeddingAlias(t *testing.T) {
 	cfg := oddConfig(false)
 	pairs := oddPairs()
-	losses, want := make([]float64, len(pairs)), make([]float64, len(pairs))
+	losses := make([]float64, len(pairs))
+	want := make([]float64, len(pairs))
 	require.NoError(t, newModel[float32](t, cfg, randomWeights{}, Options{}).Score(nil, pairs, want))
 	require.NoError(t, newModel[float32](t, cfg, onlyEmbedTokens{}, Options{}).Score(nil, pairs, losses))
 	assert.Equal(t, want, losses)

@@ -33,15 +33,19 @@ func TestWeightGradientsAgainstFiniteDifferences(t *testing.T) {
 		t.Run(fmt.Sprintf("gated=%v/silu=%v/tied=%v/umt5=%v", c.gated, c.silu, c.tied, c.umt5), func(t *testing.T) {
 			cfg := oddConfig(c.gated)
 			cfg.LayerBiases = c.umt5
-			cfg.GatedGELU, cfg.GatedSiLU = c.gated && !c.silu, c.silu
+			cfg.GatedGELU = c.gated && !c.silu
+			cfg.GatedSiLU = c.silu
 			w := randomWeights{lmHead: !c.tied}
+
 			tr, all := newTrainer[float64](t, 1, cfg, w)
 			const step = 1.0 / (1 << 14)
 			for i, v := range all {
 				all[i] = float32(math.Round(float64(v)/step) * step)
 			}
+
 			pairs := oddPairs()
-			losses, grad := make([]float64, len(pairs)), make([]float32, len(all))
+			losses := make([]float64, len(pairs))
+			grad := make([]float32, len(all))
 			require.NoError(t, tr.Set(all))
 			require.NoError(t, tr.LossGrad(pairs, losses, grad))
 			loss := func() float64 {
@@ -53,6 +57,7 @@ func TestWeightGradientsAgainstFiniteDifferences(t *testing.T) {
 				}
 				return sum
 			}
+
 			for _, p := range cfg.Parameters(c.tied) {
 				for at := 0; at < p.Size(); at += 1 + p.Size()/7 {
 					i := p.Offset + at
@@ -78,8 +83,10 @@ func TestTrainerDeterminism(t *testing.T) {
 	pairs := oddPairs()
 	tr, all := newTrainer[float32](t, 1, cfg, w)
 	many, _ := newTrainer[float32](t, 3, cfg, w)
-	losses, want := make([]float64, len(pairs)), make([]float64, len(pairs))
-	first, grad := make([]float32, len(all)), make([]float32, len(all))
+	losses := make([]float64, len(pairs))
+	want := make([]float64, len(pairs))
+	first := make([]float32, len(all))
+	grad := make([]float32, len(all))
 	require.NoError(t, tr.LossGrad(pairs, losses, first))
 	require.NoError(t, (&Model{Model: tr.Model()}).Score(nil, pairs, want))
 	assert.Equal(t, want, losses)

@@ -33,6 +33,7 @@ func TestProvenance(t *testing.T) {
 		}
 	}
 	require.NoError(t, json.Unmarshal(testutil.ReadFile(t, "provenance.json"), &p))
+
 	total := 0
 	for name, want := range p.Model.Files {
 		data, err := fs.ReadFile(FS(), name)
@@ -43,6 +44,7 @@ func TestProvenance(t *testing.T) {
 
 		total += len(data)
 	}
+
 	entries, _ := fs.ReadDir(FS(), ".")
 	assert.Len(t, entries, len(p.Model.Files))
 	assert.LessOrEqual(t, total, maxBytes)
@@ -63,6 +65,7 @@ func TestShape(t *testing.T) {
 	require.NoError(t, nn.Check(got, m))
 	params := got.Layout(m)
 	last := params[len(params)-1]
+
 	want := t5.Config{ModelType: "t5",
 		VocabSize:        384,
 		DModel:           192,
@@ -76,6 +79,7 @@ func TestShape(t *testing.T) {
 		LayerNormEpsilon: 1e-6,
 		GatedGELU:        true,
 		EOSTokenIDs:      []int32{1}}
+
 	n := last.Offset + last.Size()
 	assert.Equal(t, want, got)
 	assert.Equal(t, 2_878_848, n)

@@ -30,7 +30,12 @@ import (
 func topicSettings(t *testing.T, method, head string, multiLabel bool) job.Settings {
 	t.Helper()
 	s := job.DefaultSettings()
-	s.Data, s.Task, s.Recipe, s.Method, s.Head = t.TempDir(), "topic", "fast", method, head
+	s.Data = t.TempDir()
+	s.Task = "topic"
+	s.Recipe = "fast"
+	s.Method = method
+	s.Head = head
+
 	task := dataset.TaskConfig{Name: s.Task, Source: "{text}", Answer: "label", MultiLabel: multiLabel}
 	var rows [2][]byte
 	for class, words := range []string{
@@ -43,6 +48,7 @@ func topicSettings(t *testing.T, method, head string, multiLabel bool) job.Setti
 			rows[i/8] = fmt.Appendf(rows[i/8], `{"text": %q, "label": %d}`+"\n", word, class)
 		}
 	}
+
 	testutil.WriteFile(t, filepath.Join(s.Data, "train.jsonl"), rows[0])
 	testutil.WriteFile(t, filepath.Join(s.Data, "val.jsonl"), rows[1])
 	s.TaskConfigs = []dataset.TaskConfig{task}
@@ -60,11 +66,16 @@ func TestAdaptersDoNotDependOnWorkersOrRestarts(t *testing.T) {
 			if s.Method == adapter.MethodLoRA {
 				testutil.Extended(t)
 			}
-			s.BatchSize, s.MicroBatch, s.Steps = 6, 2, 6
+
+			s.BatchSize = 6
+			s.MicroBatch = 2
+			s.Steps = 6
 			s.MaxTargetLength = 2
+
 			train := func(out string, workers int, interrupt bool) *coordinator.Result {
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
+
 				res, err := Train(ctx, Config{
 					Config: coordinator.Config{
 						Settings: s, Out: out, Nodes: workers, Logger: slog.New(slog.DiscardHandler),
@@ -81,7 +92,9 @@ func TestAdaptersDoNotDependOnWorkersOrRestarts(t *testing.T) {
 
 				return res
 			}
-			one, several := t.TempDir(), t.TempDir()
+
+			one := t.TempDir()
+			several := t.TempDir()
 			res := train(one, 1, false)
 			train(several, 3, true)
 			train(several, 2, false)
@@ -96,9 +109,15 @@ func TestAdaptersDoNotDependOnWorkersOrRestarts(t *testing.T) {
 func TestPerLayerMuonDoesNotDependOnWorkersOrFailures(t *testing.T) {
 	for _, head := range []string{job.HeadLM, job.HeadLinear} {
 		s := topicSettings(t, "dpt", head, false)
-		s.PromptLayers, s.InitFrom, s.Optimizer = adapter.LayersAll, "", optim.Muon
-		s.BatchSize, s.MicroBatch, s.Steps, s.MaxTargetLength = 6, 2, 6, 2
-		one, three := t.TempDir(), t.TempDir()
+		s.PromptLayers = adapter.LayersAll
+		s.InitFrom = ""
+		s.Optimizer = optim.Muon
+		s.BatchSize = 6
+		s.MicroBatch = 2
+		s.Steps = 6
+		s.MaxTargetLength = 2
+		one := t.TempDir()
+		three := t.TempDir()
 		res, err := Train(t.Context(), Config{Config: coordinator.Config{Settings: s, Out: one}})
 		require.NoError(t, err)
 
@@ -108,10 +127,12 @@ func TestPerLayerMuonDoesNotDependOnWorkersOrFailures(t *testing.T) {
 		cfg.RunWorker = func(ctx context.Context, i int, addr string) error {
 			ctx, kill := context.WithCancel(ctx)
 			defer kill()
+
 			listener, err := net.Listen("tcp", "127.0.0.1:0")
 			if err != nil {
 				return err
 			}
+
 			steps := 0
 			err = worker.Run(ctx, worker.Config{
 				Coordinators: []string{addr}, ID: fmt.Sprint(i), Listener: listener,
@@ -120,17 +141,20 @@ func TestPerLayerMuonDoesNotDependOnWorkersOrFailures(t *testing.T) {
 					if point != worker.BeforeReduce {
 						return
 					}
-					if steps++; steps == 3 && killed.CompareAndSwap(false, true) {
+					steps++
+					if steps == 3 && killed.CompareAndSwap(false, true) {
 						listener.Close()
 						kill()
 					}
 				},
 			})
+
 			if ctx.Err() != nil {
 				return nil
 			}
 			return err
 		}
+
 		_, err = Train(t.Context(), cfg)
 		require.NoError(t, err, head)
 		require.True(t, killed.Load(), head)
@@ -172,7 +196,8 @@ func TestPublishedCheckpointLearns(t *testing.T) {
 		s.Model = "google/flan-t5-small"
 		res, err := Train(t.Context(), Config{Config: coordinator.Config{Settings: s, Out: t.TempDir()}})
 		require.NoError(t, err)
-		first, last := res.Evaluations[0], res.Evaluations[len(res.Evaluations)-1]
+		first := res.Evaluations[0]
+		last := res.Evaluations[len(res.Evaluations)-1]
 		assert.GreaterOrEqual(t, last.Score, 80.0, method)
 		assert.Less(t, last.Loss, first.Loss, method)
 	}

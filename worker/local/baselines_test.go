@@ -20,8 +20,15 @@ import (
 func TestBaselines(t *testing.T) {
 	train := func(method, template string) (res *coordinator.Result, last *coordpb.Job) {
 		s := job.DefaultSettings()
-		s.Task, s.Method, s.Template, s.Steps, s.BatchSize, s.PromptLength = "cb", method, template, 1, 2, 2
-		s.MaxSourceLength, s.EvalFirst, s.EvalUntuned = 32, true, true
+		s.Task = "cb"
+		s.Method = method
+		s.Template = template
+		s.Steps = 1
+		s.BatchSize = 2
+		s.PromptLength = 2
+		s.MaxSourceLength = 32
+		s.EvalFirst = true
+		s.EvalUntuned = true
 		res, err := Train(t.Context(), Config{
 			Config:   coordinator.Config{Settings: s, Out: t.TempDir()},
 			OnUpdate: func(u *coordpb.JobUpdate) { last = cmp.Or(u.Job, last) },
@@ -29,9 +36,11 @@ func TestBaselines(t *testing.T) {
 		require.NoError(t, err)
 		return res, last
 	}
+
 	lora, _ := train("lora", "t5")
 	prompt, reported := train("dpt", "paper")
-	got, want := prompt.Untuned, lora.Evaluations[0]
+	got := prompt.Untuned
+	want := lora.Evaluations[0]
 	assert.InDelta(t, want.Loss, got.Loss, 1e-5*want.Loss, "untuned model")
 	assert.Equal(t, want.Metrics, got.Metrics, "untuned model")
 

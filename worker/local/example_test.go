@@ -22,7 +22,11 @@ func ExampleTrain() {
 
 	settings := job.DefaultSettings()
 	settings.BatchSize = 2
-	settings.Task, settings.PromptLength, settings.Steps, settings.EvalEvery = "cb", 4, 2, -1
+	settings.Task = "cb"
+	settings.PromptLength = 4
+	settings.Steps = 2
+	settings.EvalEvery = -1
+
 	result, err := local.Train(context.Background(), local.Config{
 		Config: coordinator.Config{Settings: settings, Out: dir},
 		OnUpdate: func(u *coordpb.JobUpdate) {

@@ -56,11 +56,14 @@ func Train(ctx context.Context, cfg Config) (*coordinator.Result, error) {
 	// Workers outlive ctx, so that the coordinator does not treat a shutdown as a worker failure.
 	var running sync.WaitGroup
 	defer running.Wait()
+
 	workerCtx, stopWorkers := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopWorkers()
+
 	addr := dial.LocalAddr(cfg.Listener.Addr())
 	// Workers start once the job has loaded. Until then, their connections would time out.
 	next := cfg.Jobs
+
 	startWorkers := sync.OnceFunc(func() {
 		for i := range cfg.Nodes {
 			running.Go(func() {
@@ -70,11 +73,13 @@ func Train(ctx context.Context, cfg Config) (*coordinator.Result, error) {
 			})
 		}
 	})
+
 	cfg.Jobs = func(jobs coordpb.JobsClient) {
 		// A short standalone job could end before the watcher connects, so its workers wait for that.
 		if cfg.OnUpdate == nil || cfg.Queue || cfg.Replication != nil {
 			startWorkers()
 		}
+
 		if cfg.OnUpdate != nil {
 			w := &client.Watcher{OnUpdate: func(u *coordpb.JobUpdate) {
 				if u.Job != nil {
@@ -84,6 +89,7 @@ func Train(ctx context.Context, cfg Config) (*coordinator.Result, error) {
 			}}
 			running.Go(func() { w.Follow(context.WithoutCancel(ctx), jobs) })
 		}
+
 		if next != nil {
 			next(jobs)
 		}
@@ -105,16 +111,19 @@ func (cfg *Config) prepare(ctx context.Context) (err error) {
 	case cfg.Credentials != nil && cfg.RunWorker == nil:
 		return errors.New("in-process workers do not use TLS; set Config.RunWorker or remove Config.Credentials")
 	}
+
 	cfg.Nodes = cmp.Or(cfg.Nodes, 1)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	if !cfg.Queue {
 		if err := cfg.Settings.Validate(); err != nil {
 			return fmt.Errorf("invalid settings: %w", err)
 		}
-		if cfg.Settings.Model, err = hub.Locate(ctx, cfg.Settings.Model, cfg.Logger); err != nil {
+		cfg.Settings.Model, err = hub.Locate(ctx, cfg.Settings.Model, cfg.Logger)
+		if err != nil {
 			return err
 		}
 	}
+
 	if cfg.RunWorker == nil {
 		cfg.Engine.Threads = cmp.Or(cfg.Engine.Threads, max(1, runtime.GOMAXPROCS(0)/cfg.Nodes))
 		cfg.RunWorker = cfg.runInProcess
@@ -122,6 +131,7 @@ func (cfg *Config) prepare(ctx context.Context) (err error) {
 	if cfg.Listener == nil {
 		cfg.Listener, err = net.Listen("tcp", "127.0.0.1:0")
 	}
+
 	return err
 }
 

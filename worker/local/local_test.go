@@ -53,10 +53,16 @@ func TestWorkerFailureEndsTraining(t *testing.T) {
 }
 
 func TestRestartKeepsModelRevision(t *testing.T) {
-	commit, s := strings.Repeat("a", 40), job.DefaultSettings()
-	s.Task, s.Steps, s.BatchSize, s.PromptLength, s.EvalEvery = "cb", 1, 2, 2, -1
+	commit := strings.Repeat("a", 40)
+	s := job.DefaultSettings()
+	s.Task = "cb"
+	s.Steps = 1
+	s.BatchSize = 2
+	s.PromptLength = 2
+	s.EvalEvery = -1
 	s.Model = filepath.Join(t.TempDir(), "models--org--t5", "snapshots", commit)
 	require.NoError(t, os.CopyFS(s.Model, tiny.FS()))
+
 	cfg := coordinator.Config{Settings: s, Out: t.TempDir(), Flags: map[string]string{"model": "org/t5@dev"}}
 	_, err := Train(t.Context(), Config{Config: cfg})
 	require.NoError(t, err)

@@ -18,7 +18,10 @@ import (
 // Training at this rate ruins the fitted head, so the workers must return to an earlier state.
 func TestBestStateIsReportedOnTheWholeSplit(t *testing.T) {
 	s := topicSettings(t, "dpt", job.HeadAuto, false)
-	s.EvalSample, s.EvalEvery, s.Steps, s.HeadLR = 6, 2, 4, 100
+	s.EvalSample = 6
+	s.EvalEvery = 2
+	s.Steps = 4
+	s.HeadLR = 100
 	out := t.TempDir()
 	res, err := Train(t.Context(), Config{Config: coordinator.Config{
 		Settings: s, Out: out, Nodes: 2, Logger: slog.New(slog.DiscardHandler),
@@ -31,6 +34,7 @@ func TestBestStateIsReportedOnTheWholeSplit(t *testing.T) {
 		best := e.Step == res.AdapterStep
 		require.Equalf(t, best, e.Sample != nil, "step %d: only the best evaluation has a sample", e.Step)
 		assert.Equalf(t, map[bool]int64{true: 12, false: 6}[best], e.Examples, "step %d", e.Step)
+
 		if best {
 			// The sample's own evaluation selected this state, and must agree with the whole split's.
 			var onSample dataset.Metrics

@@ -33,21 +33,31 @@ func TestUpgrade(t *testing.T) {
 		t.Helper()
 		require.NoError(t, err)
 	}
+
 	s := job.DefaultSettings()
-	s.Task, s.Steps, s.BatchSize, s.PromptLength, s.Bottleneck, s.EvalEvery = "cb", 2, 2, 2, 1, -1
+	s.Task = "cb"
+	s.Steps = 2
+	s.BatchSize = 2
+	s.PromptLength = 2
+	s.Bottleneck = 1
+	s.EvalEvery = -1
+
 	train := func(out string) (*coordinator.Result, error) {
 		return Train(t.Context(), Config{Config: coordinator.Config{Settings: s, Out: out}})
 	}
+
 	if *updateFixture {
 		must(os.RemoveAll(fixture))
 		_, err := train(fixture)
 		must(err)
 		must(os.RemoveAll(fixture + "/tensorboard")) // Its file names contain the host name.
 	}
+
 	for _, name := range []string{"prompt.safetensors", "adapter"} {
 		_, err := adapter.Read(filepath.Join(fixture, name))
 		must(err)
 	}
+
 	out := t.TempDir()
 	must(os.CopyFS(out, os.DirFS(fixture)))
 	res, err := train(out)
@@ -72,6 +82,7 @@ func TestUpgradeUnfinishedJob(t *testing.T) {
 	if *updateFixture {
 		writeUnfinishedFixture(t, fixture)
 	}
+
 	out := t.TempDir()
 	copyErr := os.CopyFS(out, os.DirFS(fixture))
 	f, readErr := outputs.ReadJobFile(out)
@@ -79,6 +90,7 @@ func TestUpgradeUnfinishedJob(t *testing.T) {
 	var want []float64
 	err := json.Unmarshal(testutil.ReadFile(t, out, "losses.json"), &want)
 	require.NoError(t, errors.Join(copyErr, readErr, adapterErr, err))
+
 	got := trainLosses(t, coordinator.Config{Settings: *f.Request, Out: out, AllowMixedNumerics: true})
 	near := func(a, b float64) bool { return math.Abs(a-b) <= 1e-3*b }
 	require.NotZero(t, f.Step)
@@ -98,18 +110,28 @@ func trainLosses(t *testing.T, cfg coordinator.Config) (losses []float64) {
 
 func writeUnfinishedFixture(t *testing.T, dir string) {
 	s := job.DefaultSettings()
-	s.Task, s.Steps, s.Shots, s.BatchSize, s.PromptLength, s.Bottleneck = "cb", 8, 6, 2, 2, 1
-	s.MaxSourceLength, s.EvalEvery, s.EvalFirst = 24, 8, true
+	s.Task = "cb"
+	s.Steps = 8
+	s.Shots = 6
+	s.BatchSize = 2
+	s.PromptLength = 2
+	s.Bottleneck = 1
+	s.MaxSourceLength = 24
+	s.EvalEvery = 8
+	s.EvalFirst = true
 	losses, err := json.Marshal(trainLosses(t, coordinator.Config{Settings: s, Out: t.TempDir()}))
 	require.NoError(t, errors.Join(err, os.RemoveAll(dir)))
+
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
+
 	cfg := coordinator.Config{Settings: s, Request: &s, Out: dir}
 	cfg.Observer.Step = func(r fsm.StepRecord, _ float64) {
 		if r.Step == 2 {
 			stop()
 		}
 	}
+
 	_, err = Train(ctx, Config{Config: cfg})
 	require.ErrorIs(t, err, context.Canceled, "want an interrupted job")
 

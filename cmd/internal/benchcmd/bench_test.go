@@ -51,6 +51,7 @@ func TestBenchStep(t *testing.T) {
 		share += p.Share
 		parts[p.Part] = true
 	}
+
 	assert.Truef(t, cmdtest.Near(share, 1, 1e-9), "parts %+v are %v of the time", r.Parts, share)
 	assert.Truef(t, parts["encoder forward"], "parts %+v", r.Parts)
 	assert.Truef(t, parts["encoder backward"], "parts %+v", r.Parts)
@@ -65,6 +66,7 @@ func TestBenchStep(t *testing.T) {
 		assert.Greaterf(t, r.DoneGFLOPs*r.PassSeconds, all*1.001, "without %s", saving)
 		assert.Lenf(t, r.Without, 1, "without %s", saving)
 	}
+
 	// Micro-batches in one call share the first layer's projections of the prompt.
 	micro := append(slices.Clone(shape), "--micro-batch", "1")
 	together := benchJSON(t, micro...)

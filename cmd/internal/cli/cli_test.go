@@ -75,6 +75,7 @@ func (s *settings) command() *Command {
 	g.Bool(&s.local, "local", "start the workers too")
 	s.logging.Bind(c.Group("Output"))
 	c.Hint("gradient-accumulation-steps", "want --steps, which is not the same")
+
 	return c
 }
 
@@ -88,6 +89,7 @@ func TestParse(t *testing.T) {
 		"--template t5 --local --listen :0 --peers b:2,c:3 --peers d:4 --wait 5m --prompt p " +
 		"--model " + dir + " --data " + file))
 	require.NoError(t, err)
+
 	want := settings{
 		nodes: 2, steps: 9e9, seed: 1<<64 - 1, lr: 1e-3, warmup: 1, tmpl: "t5", local: true, listen: ":0",
 		peers: []string{"b:2", "c:3", "d:4"}, wait: 5 * time.Minute, prompt: "p", model: dir, data: file,
@@ -118,6 +120,7 @@ func TestUsageErrors(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "f")
 	testutil.WriteFile(t, file, nil)
+
 	for _, test := range []struct{ args, want string }{
 		{"", "--prompt is missing, want --prompt FILE (prompt FILE)"},
 		{"--prompt p --bogus", "unknown flag --bogus"},
@@ -180,6 +183,7 @@ func TestHelp(t *testing.T) {
 			assert.LessOrEqualf(t, utf8.RuneCountInString(strings.TrimRight(line, "\n")), width, "columns in %q", line)
 		}
 	}
+
 	help := s.command().Help(100, true)
 	at := -1
 	for _, part := range []string{
@@ -205,11 +209,17 @@ func TestFlagPrecedence(t *testing.T) {
 		t.Helper()
 		require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
 	}
+
 	var n, m, k, l int
 	var texts []string
 	var on bool
 	parse := func(args ...string) error {
-		n, m, k, l, texts, on = 0, 0, 0, 0, []string{"default"}, false
+		n = 0
+		m = 0
+		k = 0
+		l = 0
+		texts = []string{"default"}
+		on = false
 		c := NewCommand("dpt sub", "", "")
 		g := c.Group("Flags")
 		g.Int(&n, "first-flag", "")
@@ -218,8 +228,10 @@ func TestFlagPrecedence(t *testing.T) {
 		g.Int(&l, "fourth", "", AtLeast(0)).Required()
 		g.Strings(&texts, "texts", "")
 		g.Bool(&on, "switch", "")
+
 		return c.Parse(args)
 	}
+
 	write(`first_flag = 1
 second = 1
 third = 1
@@ -233,6 +245,7 @@ third = 2
 [other]
 unknown = 2
 `)
+
 	t.Setenv("DPT_FIRST_FLAG", "3")
 	t.Setenv("DPT_SECOND", "3")
 	t.Setenv("DPT_THIRD", "")
@@ -258,6 +271,7 @@ unknown = 2
 		require.Errorf(t, err, "file %q", text)
 		assert.Containsf(t, strings.ReplaceAll(err.Error(), file, "FILE"), want, "file %q", text)
 	}
+
 	t.Setenv("DPT_FOURTH", "x")
 	err := parse()
 	assert.ErrorContains(t, err, "DPT_FOURTH: --fourth x: want an integer", "a bad variable")
@@ -271,12 +285,14 @@ func TestRunExitCodes(t *testing.T) {
 		c.Run = func(context.Context, IO) error { return err }
 		return c
 	}
+
 	args := map[*Command][]string{}
 	parse := func(a ...string) *Command {
 		c := newSettings().command()
 		args[c] = a
 		return c
 	}
+
 	for _, test := range []struct {
 		name     string
 		ctx      context.Context
@@ -336,6 +352,7 @@ func TestSecondSignalExits(t *testing.T) {
 		}
 		select {} // Simulate a hung shutdown.
 	}
+
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestSecondSignalExits$")
 	cmd.Env = append(os.Environ(), role+"=1")
 	out, err := cmd.CombinedOutput()
@@ -377,7 +394,8 @@ func TestBuildVersion(t *testing.T) {
 	assert.Equal(t, "abc (modified)", commit)
 
 	t.Cleanup(func() { version, revision = "", "" })
-	version, revision = "v2", "def"
+	version = "v2"
+	revision = "def"
 	assert.Equal(t, "v2 def", Version(), "stamped by the linker, want v2 def")
 
 	got := Version()

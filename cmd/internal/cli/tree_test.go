@@ -13,7 +13,10 @@ import (
 // testTree returns a root with a leaf command and a nested parent.
 func testTree() *Command {
 	leaf := func(name, short string) *Command {
-		method, dir, file, length := "dpt", "", "", 100
+		method := "dpt"
+		dir := ""
+		file := ""
+		length := 100
 		c := NewCommand(name, "[flags]", "Runs one thing: "+name+". And [more].")
 		g := c.Group("Job")
 		g.Choice(&method, "method", "`NAME` of the method", "dpt", "pt")
@@ -25,9 +28,12 @@ func testTree() *Command {
 			_, err := fmt.Fprintln(std.Out, name, method)
 			return err
 		}
+
 		return c
 	}
-	root, coord := NewParent("prog", "Do things."), NewParent("prog coord", "Manage replicas.")
+
+	root := NewParent("prog", "Do things.")
+	coord := NewParent("prog coord", "Manage replicas.")
 	coord.Add("Commands", leaf("prog coord add", "one more"))
 	root.Add("Commands", leaf("prog train", "a prompt"), coord)
 	return root

@@ -43,6 +43,7 @@ func TestCertsForSecrets(t *testing.T) {
 	dir := t.TempDir()
 	hosts := []string{"certs", "--out", dir, "--secrets", "dpt-coord", "*.dpt-worker"}
 	cmdtest.MustRun(t, nil, hosts...)
+
 	for folder, files := range map[string]string{"dpt-coord": "dpt-coord", "_.dpt-worker": "_.dpt-worker"} {
 		entries, err := os.ReadDir(filepath.Join(dir, folder))
 		require.NoError(t, err)
@@ -53,6 +54,7 @@ func TestCertsForSecrets(t *testing.T) {
 		}
 		assert.Lenf(t, entries, len(same), "%s, want the files of a Secret alone", folder)
 	}
+
 	code, _, errs := cmdtest.Run(t, nil, hosts...)
 	assert.Equalf(t, 1, code, "again, stderr %q", errs)
 	assert.Contains(t, errs, "use --force", "again")

@@ -17,7 +17,8 @@ func TestCoordAddAndRemove(t *testing.T) {
 	workA, raftA := coordtest.Start(t, "a", false)
 	workB, raftB := coordtest.Start(t, "b", true)
 	alone := "a\t" + raftA + "\tleader\n"
-	learns, votes := alone+"b\t"+raftB+"\tlearner", alone+"b\t"+raftB+"\tvoter\n"
+	learns := alone + "b\t" + raftB + "\tlearner"
+	votes := alone + "b\t" + raftB + "\tvoter\n"
 	got := cmdtest.Await(t, "", "coord", "add", "--coord", workA, "--id", "b", "--addr", raftB)
 	assert.Truef(t, strings.HasPrefix(got, learns), "after the addition:\n%s, want\n%s", got, learns)
 

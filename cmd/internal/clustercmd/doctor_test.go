@@ -31,9 +31,11 @@ func TestDoctorFindings(t *testing.T) {
 			PeerCertificates: []*x509.Certificate{{NotAfter: now.Add(certificateEnds)}},
 		}}}
 	}
+
 	list := func(ahead time.Duration) *coordpb.JobList {
 		return &coordpb.JobList{Leader: "a", Version: "v1", Time: now.Add(ahead).UnixNano()}
 	}
+
 	const year = 365 * 24 * time.Hour
 	for _, c := range []struct {
 		finding

@@ -140,6 +140,7 @@ func TestUntrustedTextIsEscaped(t *testing.T) {
 		Spec: []byte(`{"task":` + string(encode(hostile)) + `,"</table>":"</td>"}`),
 		Best: &coordpb.JobEvaluation{},
 	}
+
 	worker := &coordpb.Worker{
 		Id: hostile, Host: hostile, Engine: hostile, State: hostile, Reason: hostile, Version: hostile,
 	}
@@ -156,16 +157,19 @@ func TestUntrustedTextIsEscaped(t *testing.T) {
 			Evaluations: []*coordpb.JobEvaluation{{Split: hostile, Metrics: job.Spec}},
 		}}}},
 	}
+
 	s.streams = append(s.streams, s.streams[0])
 	addr := serve(t, s)
 	r, text := get(t, addr+"/?with="+url.QueryEscape(hostile))
 	for _, want := range []string{"default-src 'none'", "script-src 'self'", "frame-ancestors 'none'"} {
 		assert.Contains(t, r.Header.Get("Content-Security-Policy"), want, "the page's policy")
 	}
+
 	var m message
 	for m = range messages(t, addr+"/events?job="+url.QueryEscape(hostile)) {
 		break
 	}
+
 	for _, html := range m.Parts {
 		text += html
 	}
@@ -196,11 +200,13 @@ func messages(t *testing.T, url string) func(func(message) bool) {
 	return func(yield func(message) bool) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
+
 		r, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 		require.NoError(t, err)
 		answer, err := http.DefaultClient.Do(r)
 		require.NoError(t, err)
 		defer answer.Body.Close()
+
 		lines := bufio.NewReader(answer.Body)
 		for {
 			line, err := lines.ReadBytes('\n')
@@ -240,6 +246,7 @@ func TestEventsFollowTheLeader(t *testing.T) {
 			{updates: []*coordpb.JobUpdate{{Job: &coordpb.Job{Id: "2"}, Steps: stepsOf(1, 2, 3, 4, 5)}}},
 		},
 	}
+
 	var steps []int64
 	var troubles []string
 	for m := range messages(t, serve(t, s)+"/events") {
@@ -262,6 +269,7 @@ func TestEventsFollowTheLeader(t *testing.T) {
 			break
 		}
 	}
+
 	assert.Equal(t, []int64{1, 2, 3, 4, 1, 2, 3, 4, 5}, steps)
 	assert.Equal(t, []string{"replica a stops", "replica a stops"}, troubles, "the page shows")
 
@@ -294,6 +302,7 @@ func TestEndpoints(t *testing.T) {
 		assert.Equalf(t, c.code, r.StatusCode, "%s: %s %.200q, %q", c.path, r.Status, text, c.says)
 		assert.Contains(t, text, c.says, c.path)
 	}
+
 	m := s.steps
 	assert.Equal(t, "a", m.Job)
 	assert.Equal(t, int64(2), m.After)
@@ -327,6 +336,7 @@ func TestForms(t *testing.T) {
 		assert.Equalf(t, f.code, r.StatusCode, "%s %v: %s, %q", f.path, f.form, r.Status, f.says)
 		assert.Containsf(t, string(text), f.says, "%s %v", f.path, f.form)
 	}
+
 	assert.Equal(t, "7", s.cancelled)
 	assert.Equal(t, "8", s.next)
 
@@ -348,21 +358,27 @@ func FuzzHandlers(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, path, form string, post bool) {
 		synctest.Test(t, func(t *testing.T) {
-			s, mux := &service{list: &coordpb.JobList{}}, http.NewServeMux()
+			s := &service{list: &coordpb.JobList{}}
+			mux := http.NewServeMux()
 			var d Dashboard
 			d.Watch(s)
 			d.Register(mux.Handle)
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second) // This ends an event stream.
 			defer cancel()
-			r, w := httptest.NewRequestWithContext(ctx, "GET", "/", strings.NewReader(form)), httptest.NewRecorder()
-			r.URL.Path, r.URL.RawQuery = path, form
+
+			r := httptest.NewRequestWithContext(ctx, "GET", "/", strings.NewReader(form))
+			w := httptest.NewRecorder()
+			r.URL.Path = path
+			r.URL.RawQuery = form
 			r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 			if post {
 				r.Method = "POST"
 			}
+
 			mux.ServeHTTP(w, r)
 			html := strings.Contains(w.Header().Get("Content-Type"), "html")
 			assert.NotEqual(t, 500, w.Code)
+
 			if html {
 				assert.NotContains(t, w.Body.String(), "<fuzz")
 			}

@@ -17,11 +17,13 @@ func TestLanes(t *testing.T) {
 	at := func(second int64, kind, worker string) *coordpb.ClusterEvent {
 		return &coordpb.ClusterEvent{Time: second * int64(time.Second), Kind: kind, Worker: worker}
 	}
+
 	started := func(second int64, generation uint64) *coordpb.ClusterEvent {
 		return &coordpb.ClusterEvent{
 			Time: second * int64(time.Second), Kind: "started", Generation: generation, Workers: 2,
 		}
 	}
+
 	v := &view{
 		Job: &coordpb.Job{Status: "finished"},
 		Events: []*coordpb.ClusterEvent{
@@ -31,6 +33,7 @@ func TestLanes(t *testing.T) {
 		},
 		Cluster: &coordpb.Cluster{Workers: []*coordpb.Worker{{Id: "b", Rank: 0}, {Id: "a", Rank: -1}}},
 	}
+
 	var text strings.Builder
 	l := v.Lanes()
 	write := func(bars []bar) {
@@ -38,6 +41,7 @@ func TestLanes(t *testing.T) {
 			fmt.Fprintf(&text, " %s %.0f+%.0f", b.Kind, b.At, b.Width)
 		}
 	}
+
 	write(l.Generations)
 	for _, w := range l.Workers {
 		fmt.Fprintf(&text, "\n%s:", w.ID)
@@ -46,6 +50,7 @@ func TestLanes(t *testing.T) {
 			fmt.Fprintf(&text, " %s@%.0f", m.Kind, m.At)
 		}
 	}
+
 	want := ` odd 20+20 even 50+50
 b: suspended 60+20 connected 10+90 joined@10 suspended@60 resumed@80
 a: connected 0+40 connected 100+0 joined@0 left@40 joined@100
@@ -72,12 +77,14 @@ func TestFormats(t *testing.T) {
 	} {
 		assert.Equalf(t, want, number(v), "number(%v)", v)
 	}
+
 	for d, want := range map[time.Duration]string{
 		300 * time.Millisecond: "0.3 s", 42 * time.Second: "42 s", 5 * time.Minute: "5 min",
 		62 * time.Second: "1 min 2 s", 25 * time.Hour: "1 d 1 h", 90 * time.Minute: "1 h 30 min",
 	} {
 		assert.Equalf(t, want, duration(d), "duration(%d)", d)
 	}
+
 	got := metricsText([]byte(`{"accuracy":98.828125,"f1_macro":50}`))
 	assert.Equal(t, "accuracy 98.83, f1 macro 50.00", got, "found metrics")
 }

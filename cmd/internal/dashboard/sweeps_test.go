@@ -21,7 +21,8 @@ func run(name string, accuracy float64) *coordpb.Job {
 	j := &coordpb.Job{Id: "id-" + name, Name: name, Status: "queued"}
 	if accuracy > 0 {
 		metrics := fmt.Appendf(nil, `{"accuracy":%v,"f1":0}`, accuracy)
-		j.Status, j.Best = "finished", &coordpb.JobEvaluation{Score: accuracy / 2, Metrics: metrics}
+		j.Status = "finished"
+		j.Best = &coordpb.JobEvaluation{Score: accuracy / 2, Metrics: metrics}
 	}
 	return j
 }
@@ -40,6 +41,7 @@ func TestSweepsOfAQueue(t *testing.T) {
 	failed := run("s.t5-cb-dpt-c20-b10-seed2", 0)
 	failed.Status = "failed"
 	var s sweeps
+
 	list := &coordpb.JobList{Jobs: []*coordpb.Job{
 		run("s.t5-cb-dpt-c20-b10-seed1", 80),
 		failed,
@@ -49,6 +51,7 @@ func TestSweepsOfAQueue(t *testing.T) {
 		run("s.t6-cb-pt-c20-seed1", 70),
 		run("later.t5-cb-pt-c20-seed1", 60),
 	}}
+
 	html := string(s.get(list))
 	const want = "Sweep later.t5 1 of 1 run finished Method cb pt c20 60.00 % 1 " +
 		"Sweep s.t5 2 of 3 runs finished Method cb wic dpt c20 b10 85.00 % 1 2 pt c20 3 " +
@@ -62,9 +65,11 @@ func TestSweepsOfAQueue(t *testing.T) {
 	} {
 		assert.Contains(t, html, want)
 	}
+
 	for range 10 {
 		s.get(&coordpb.JobList{})
 	}
+
 	assert.Equal(t, html, string(s.get(list)), "the same list was rendered differently")
 	assert.LessOrEqual(t, len(s.cache), 4, "the same list was rendered differently")
 	assert.Empty(t, (&sweeps{}).get(&coordpb.JobList{Jobs: []*coordpb.Job{run("a", 1)}}))
@@ -75,8 +80,10 @@ func TestSweepOfADirectory(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "mine")
 	grid, err := sweep.Preset("custom", []string{""})
 	require.NoError(t, err)
-	grid.Settings, grid.Tasks = job.DefaultSettings(), []string{"cb", "rte"}
+	grid.Settings = job.DefaultSettings()
+	grid.Tasks = []string{"cb", "rte"}
 	require.NoError(t, sweep.WriteGrid(dir, grid))
+
 	results, err := sweep.Open(dir)
 	require.NoError(t, err)
 	results.Close()

@@ -34,6 +34,7 @@ func TestDataPreview(t *testing.T) {
 	out := cmdtest.MustRun(t, nil, "data", "preview", "--task", reviewsFiles(t), "--tokenizer", "byte",
 		"--examples", "1",
 		"--max-source-length", "14")
+
 	const want = `example 0
   source  review: a long text
   tokens  117 "r", 104 "e", 121 "v", 108 "i", 104 "e", 122 "w", 61 ":", 35 " ", 100 "a", 35 " ", 111 "l", 114 "o", ` +
@@ -61,10 +62,13 @@ reviews test: not found
 
 // The preview shows what training would use, which depends on the default recipe.
 func TestDataPreviewFollowsRecipe(t *testing.T) {
-	model, reviews, rte := modeltest.Dir(t), reviewsFiles(t), t.TempDir()
+	model := modeltest.Dir(t)
+	reviews := reviewsFiles(t)
+	rte := t.TempDir()
 	dir := filepath.Dir(reviews)
 	cmdtest.WriteFile(t, dir, "train.csv", "text,rating\n"+strings.Repeat("x", 600)+",good\n")
 	cmdtest.WriteFile(t, rte, "train.jsonl", `{"idx":0,"premise":"p","hypothesis":"h","label":"entailment"}`)
+
 	for want, flags := range map[string][]string{
 		"truncated to 512":          {"--task", reviews},
 		"truncated to 300":          {"--task", reviews, "--max-source-length", "300"},
@@ -112,6 +116,7 @@ func TestDataConvert(t *testing.T) {
 			}
 		}
 	}
+
 	dir := t.TempDir()
 	cmdtest.WriteFile(t, dir, "val.jsonl", `{"source": "a", "target": ["b", "c"]}`)
 	code, _, errs := cmdtest.Run(t, nil, "data", "convert", "--task", "pairs", "--data", dir, "--out",
@@ -132,6 +137,7 @@ func TestDataBatches(t *testing.T) {
 		require.Equal(t, int32(1), l.Source[len(l.Source)-1])
 		assert.Equal(t, int32(1), l.Target[len(l.Target)-1], "want ids that end in </s>")
 	}
+
 	require.Len(t, lines, 4)
 	assert.Len(t, seen, 4)
 	assert.Equal(t, int64(2), lines[3].Step)

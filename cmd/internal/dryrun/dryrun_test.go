@@ -21,11 +21,18 @@ func TestMain(m *testing.M) { modeltest.Main(m, &tinyModel) }
 
 func TestRun(t *testing.T) {
 	s := job.DefaultSettings()
-	s.Model, s.Task, s.BatchSize, s.MicroBatch = tinyModel, "cb", 4, 2
-	s.PromptLength, s.MaxTargetLength = 5, 4
-	s.Steps, s.EvalEvery, s.EvalFirst = 50, 20, true
+	s.Task = "cb"
+	s.BatchSize = 4
+	s.MicroBatch = 2
+	s.Model = tinyModel
+	s.PromptLength = 5
+	s.MaxTargetLength = 4
+	s.Steps = 50
+	s.EvalEvery = 20
+	s.EvalFirst = true
 	e, err := Run(t.Context(), s, model.Options{Device: model.CPU}, 0, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
+
 	// Evaluations are due at steps 0, 20, 40 and 50.
 	assert.Equal(t, int64(50), e.Steps)
 	assert.Equal(t, int64(4), e.Evaluations)
@@ -38,7 +45,8 @@ func TestRun(t *testing.T) {
 		assert.Contains(t, out.String(), want)
 	}
 
-	s.EvalEvery, s.EvalFirst = -1, false
+	s.EvalEvery = -1
+	s.EvalFirst = false
 	e, err = Run(t.Context(), s, model.Options{Device: model.CPU}, 0, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	assert.Zero(t, e.Evaluations, "without evaluation")

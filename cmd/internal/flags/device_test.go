@@ -19,6 +19,7 @@ func TestDeviceOptions(t *testing.T) {
 		require.NoError(t, cmd.Parse(strings.Fields(args)))
 		return f.Options(cmd)
 	}
+
 	o, err := parse("--cpu --threads 3 --max-memory 2")
 	require.NoError(t, err)
 	assert.Equal(t, model.CPU, o.Device)

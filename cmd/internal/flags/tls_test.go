@@ -48,10 +48,12 @@ func TestTLS(t *testing.T) {
 		g.String(&listen, "listen", "")
 		f.Bind(g)
 		args := strings.Fields(test.args)
+
 		err := cmd.Parse(args)
 		if err == nil {
 			err = f.Check(cmd, Address{Flag: "listen", Addr: listen})
 		}
+
 		if test.want != "" {
 			var usage *cli.UsageError
 			require.ErrorAs(t, err, &usage, test.args)

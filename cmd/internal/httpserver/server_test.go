@@ -33,6 +33,7 @@ func open(t *testing.T, addr string, cfg Config) *Server {
 	t.Cleanup(func() {
 		assert.NoError(t, p.Close())
 	})
+
 	p.Handle("/page", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, "page")
 	}))
@@ -47,11 +48,13 @@ func send(t *testing.T, c *http.Client, method, url string, change func(*http.Re
 	if change != nil {
 		change(r)
 	}
+
 	resp, err := c.Do(r)
 	if err != nil {
 		return 0, err.Error()
 	}
 	defer resp.Body.Close()
+
 	text, err := io.ReadAll(resp.Body)
 	require.NoError(t, err)
 	return resp.StatusCode, string(text)
@@ -66,9 +69,11 @@ func TestReadiness(t *testing.T) {
 		assert.Equal(t, status, got, path)
 		assert.Contains(t, body, text, path)
 	}
+
 	expect("/healthz", 200, "ok")
 	expect("/readyz", 503, "starting")
-	loaded, joined := errors.New("loading"), error(nil)
+	loaded := errors.New("loading")
+	joined := error(nil)
 	p.AddCheck("model", func() error { return loaded })
 	p.AddCheck("worker", func() error { return joined })
 	expect("/readyz", 503, "model: loading\nworker: ok\n")
@@ -101,9 +106,11 @@ func TestCSRFAndDNSRebinding(t *testing.T) {
 		got, text := send(t, c, ca.method, "http://"+p.Addr()+"/page", ca.change)
 		assert.Equalf(t, ca.status, got, "%s: %q", name, text)
 	}
+
 	r, err := c.Get("http://" + p.Addr() + "/debug/pprof/symbol")
 	require.NoError(t, err)
 	r.Body.Close()
+
 	for header, want := range map[string]string{
 		"Content-Security-Policy": "frame-ancestors 'none'",
 		"X-Frame-Options":         "DENY",
@@ -120,6 +127,7 @@ func TestAccess(t *testing.T) {
 	require.NoError(t, err)
 	dir := t.TempDir()
 	testutil.WriteFile(t, filepath.Join(dir, "ca.pem"), ca.CertPEM)
+
 	issue := func(name string, may ...string) tls.Certificate {
 		leaf, err := certs.Issue(ca, []string{name, remote}, may, certs.ValidFor(time.Now(), time.Hour))
 		require.NoError(t, err)
@@ -129,14 +137,18 @@ func TestAccess(t *testing.T) {
 		require.NoError(t, err)
 		return pair
 	}
+
 	issue("127.0.0.1", "replica")
-	user, worker := issue("user", "user"), issue("worker", "worker")
+	user := issue("user", "user")
+	worker := issue("worker", "worker")
+
 	secure, err := auth.Open(auth.Config{Files: auth.Files{
 		Cert: filepath.Join(dir, "127.0.0.1.pem"),
 		Key:  filepath.Join(dir, "127.0.0.1-key.pem"),
 		CA:   filepath.Join(dir, "ca.pem"),
 	}})
 	require.NoError(t, err)
+
 	withTLS := Config{TLS: secure}
 	client := func(list ...tls.Certificate) *http.Client {
 		return &http.Client{Transport: &http.Transport{
@@ -145,6 +157,7 @@ func TestAccess(t *testing.T) {
 			TLSClientConfig: &tls.Config{InsecureSkipVerify: true, Certificates: list},
 		}}
 	}
+
 	for _, c := range []struct {
 		name                   string
 		cfg                    Config
@@ -200,9 +213,11 @@ func TestClose(t *testing.T) {
 		<-r.Context().Done()
 		ended <- r.Context().Err()
 	}))
+
 	resp, err := http.Get("http://" + p.Addr() + "/stream")
 	require.NoError(t, err)
 	defer resp.Body.Close()
+
 	pending, err := net.Dial("tcp", p.Addr())
 	require.NoError(t, err)
 	defer pending.Close()
@@ -237,9 +252,11 @@ func FuzzProbeAccess(f *testing.F) {
 	require.NoError(f, err)
 	p := Start(l, Config{Insecure: true, PlainProbes: true})
 	defer p.Close()
+
 	p.Handle("/", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) }))
 	f.Add("POST /jobs/cancel HTTP/1.1\r\nHost: localhost\r\nX-Forwarded-For: 127.0.0.1\r\n\r\n")
 	f.Add("GET /metrics/%2e%2e/ HTTP/1.1\r\nHost: [::1]\r\n\r\n")
+
 	f.Fuzz(func(t *testing.T, raw string) {
 		r, err := http.ReadRequest(bufio.NewReader(strings.NewReader(raw)))
 		if err != nil {

@@ -26,12 +26,14 @@ func TestEval(t *testing.T) {
 			"--predictions", predictions)
 		var report map[string]any
 		require.NoErrorf(t, json.Unmarshal([]byte(out), &report), "%s: %q", name, out)
+
 		for _, metric := range task.Metrics() {
 			v, ok := report[metric].(float64)
 			assert.Truef(t, ok, "%s: %s is %v: %s", name, metric, report[metric], out)
 			assert.GreaterOrEqualf(t, v, 0.0, "%s: %s is %v: %s", name, metric, report[metric], out)
 			assert.LessOrEqualf(t, v, 100.0, "%s: %s is %v: %s", name, metric, report[metric], out)
 		}
+
 		loss, ok := report["loss"].(float64)
 		assert.Truef(t, ok, "%s: loss %v", name, report["loss"])
 		assert.Positivef(t, loss, "%s: loss %v", name, report["loss"])
@@ -102,6 +104,7 @@ source = "review: {text}"
 answer = "rating"
 labels = [{data = "good", target = "copy"}, "bad"]
 `)
+
 	cmdtest.WriteFile(t, dir, "val.csv", "text,rating\nfine,good\nbroken,bad\n")
 	cmdtest.WriteFile(t, dir, "test.csv", "text\nfine\n")
 	predictions := filepath.Join(dir, "answers.jsonl")

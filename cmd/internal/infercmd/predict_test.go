@@ -16,6 +16,7 @@ func TestPredictKeepsOrder(t *testing.T) {
 	dir := t.TempDir()
 	p := cmdtest.WritePrompt(t, dir, "adapter.safetensors", cmdtest.NewPrompt(t))
 	args := []string{"predict", "--adapter", p, "--max-target-length", "6"}
+
 	n := 2*maxBatchSize + 5
 	var in strings.Builder
 	showSource := make([]string, n)
@@ -28,6 +29,7 @@ func TestPredictKeepsOrder(t *testing.T) {
 		}
 		in.Write(append(line, '\n'))
 	}
+
 	outputs := cmdtest.JSONLines[string](t, cmdtest.MustRun(t, strings.NewReader(in.String()), args...))
 	require.Len(t, outputs, n)
 
@@ -41,6 +43,7 @@ func TestPredictKeepsOrder(t *testing.T) {
 
 		differ = differ || outputs[i] != outputs[0]
 	}
+
 	assert.True(t, differ, "all outputs are equal: this test cannot see their order")
 	assert.Empty(t, cmdtest.MustRun(t, nil, "predict"), "no input")
 }
@@ -56,10 +59,12 @@ func TestPredictRows(t *testing.T) {
 		Probabilities map[string]float64
 	}
 	require.NoError(t, json.Unmarshal([]byte(byFlags), &got), byFlags)
+
 	for label, p := range got.Probabilities {
 		assert.LessOrEqualf(t, p, got.Probabilities[got.Label],
 			"the answer is %s, and %s is more probable: %s", got.Label, label, byFlags)
 	}
+
 	row := `{"hypothesis":"It is wet.","premise":"It rains.","idx":7}`
 	assert.Equal(t, byFlags, cmdtest.MustRun(t, strings.NewReader(row), "predict", "--adapter", p), "by flags")
 

@@ -23,6 +23,7 @@ func TestRunDirectory(t *testing.T) {
 		assert.Equalf(t, same, got == other,
 			"got %s by default and %s with length %s, want a default of 8", got, other, length)
 	}
+
 	rows := cmdtest.WriteFile(t, run, "rows.csv", "text,label\nwhere,late\nwhere,early\n")
 	got = cmdtest.MustRun(t, nil, "eval", run, "--data", rows)
 	assert.Contains(t, got, `"accuracy":50,`)
@@ -37,6 +38,7 @@ func TestRunDirectory(t *testing.T) {
 		assert.Equalf(t, 2*lines, strings.Count(got, "\t"),
 			"got %q for %q, want %d lines with two added columns", got, input, lines)
 	}
+
 	train := []string{"train", "--model", cmdtest.ModelDir, "--data", rows, "--label-column", "label", "--text-column"}
 	for want, args := range map[string][]string{
 		"--data is missing": {"eval", run},
@@ -65,10 +67,14 @@ func notesRun(t *testing.T, dialect dataset.Dialect) (string, adapter.File) {
 		Labels: []dataset.Label{{Data: "early"}, {Data: "late"}},
 	})
 	require.NoError(t, err)
-	run, p := t.TempDir(), cmdtest.NewPrompt(t)
+
+	run := t.TempDir()
+	p := cmdtest.NewPrompt(t)
 	p.Metadata = dataset.DescribeTasks([]dataset.Task{task}, dataset.DPT)
-	p.Metadata["max_source_length"], p.Metadata["max_target_length"] = "8", "2"
+	p.Metadata["max_source_length"] = "8"
+	p.Metadata["max_target_length"] = "2"
 	cmdtest.WritePrompt(t, run, "adapter.safetensors", p)
+
 	return run, p
 }
 
@@ -110,7 +116,8 @@ func TestReadingWithoutHeaderIsReported(t *testing.T) {
 // A run that was interrupted before its first step leaves its initial adapter.
 func TestUntrainedAdapterIsReported(t *testing.T) {
 	for step, want := range map[string]bool{"0": true, "1": false} {
-		run, p := t.TempDir(), cmdtest.NewPrompt(t)
+		run := t.TempDir()
+		p := cmdtest.NewPrompt(t)
 		p.Metadata = map[string]string{"step": step, "max_target_length": "2"}
 		cmdtest.WritePrompt(t, run, "adapter.safetensors", p)
 		for _, args := range [][]string{{"predict", run, "a"}, {"export", run, "--out", filepath.Join(run, "out")}} {

@@ -33,6 +33,7 @@ func TestScore(t *testing.T) {
 	text := manyPairs(n)
 	data := cmdtest.WriteFile(t, dir, "pairs.jsonl", text)
 	p := cmdtest.WritePrompt(t, dir, "adapter.safetensors", cmdtest.NewPrompt(t))
+
 	for _, with := range [][]string{nil, {"--adapter", p}} {
 		scores := cmdtest.JSONLines[score](t, cmdtest.MustRun(t, nil, append([]string{"score", "--data", data},
 			with...)...))
@@ -47,6 +48,7 @@ func TestScore(t *testing.T) {
 			sum += s.Loss * float64(s.Tokens)
 			tokens += s.Tokens
 		}
+
 		last := scores[n]
 		assert.Equal(t, tokens, last.Tokens)
 		assert.Truef(t, cmdtest.Near(last.Loss, sum/float64(tokens), 1e-12),
@@ -94,12 +96,14 @@ func TestScoreGradient(t *testing.T) {
 	dir := t.TempDir()
 	data := cmdtest.WriteFile(t, dir, "pairs.jsonl", manyPairs(maxBatchSize+1))
 	const dim = modeltest.DModel
+
 	loss := func(p adapter.File, more ...string) float64 {
 		path := cmdtest.WritePrompt(t, dir, "p.safetensors", p)
 		out := cmdtest.MustRun(t, nil, append([]string{"score", "--data", data, "--adapter", path}, more...)...)
 		scores := cmdtest.JSONLines[score](t, out)
 		return scores[len(scores)-1].Loss
 	}
+
 	// slope checks that the directional derivative along the gradient equals its squared norm.
 	slope := func(what string, grad, from []float32, at func(params []float32) adapter.File) {
 		t.Helper()
@@ -107,17 +111,21 @@ func TestScoreGradient(t *testing.T) {
 		for _, v := range grad {
 			norm2 += float64(v) * float64(v)
 		}
+
 		// This step changes the loss by about 2e-2, which is well above rounding noise but still
 		// linear.
 		h := 1e-2 / norm2
-		up, down := make([]float32, len(grad)), make([]float32, len(grad))
+		up := make([]float32, len(grad))
+		down := make([]float32, len(grad))
 		for i, v := range grad {
 			up[i], down[i] = from[i]+float32(h*float64(v)), from[i]-float32(h*float64(v))
 		}
+
 		got := (loss(at(up)) - loss(at(down))) / (2 * h)
 		assert.Truef(t, cmdtest.Near(got, norm2, 2e-2),
 			"%s: slope along the gradient %v, want its squared norm %v", what, got, norm2)
 	}
+
 	for _, cfg := range []prompt.Config{
 		{Method: "dpt", Dim: dim, Length: 5, Bottleneck: 3}, {Method: "pt", Dim: dim, Length: 5},
 		{Method: "respt", Dim: dim, Length: 5, Bottleneck: 8}, {Method: "svd", Dim: dim, Length: 5, Bottleneck: 5},
@@ -127,6 +135,7 @@ func TestScoreGradient(t *testing.T) {
 		p := cmdtest.PromptFromParams(t, cfg, params)
 		out := filepath.Join(dir, cfg.Method+".safetensors")
 		loss(p, "--grad", out)
+
 		grad := readTensors(t, out)
 		want := []adapter.Factor{{Name: "prompt", Shape: []int{p.Length, p.Dim}}}
 		var all []float32
@@ -136,6 +145,7 @@ func TestScoreGradient(t *testing.T) {
 				all = append(all, grad["d"+part.Name].Data...)
 			}
 		}
+
 		assert.Len(t, grad, len(want), cfg.Method)
 
 		for _, w := range want {
@@ -158,6 +168,7 @@ func readTensors(t *testing.T, path string) map[string]adapter.Factor {
 	f, err := checkpoint.Open(path)
 	require.NoError(t, err)
 	defer f.Close()
+
 	out := map[string]adapter.Factor{}
 	for _, name := range f.Names() {
 		tensor, err := f.Tensor(name)
@@ -166,5 +177,6 @@ func readTensors(t *testing.T, path string) map[string]adapter.Factor {
 		require.NoError(t, err)
 		out[name] = adapter.Factor{Name: name, Shape: tensor.Shape, Data: slices.Clone(v)}
 	}
+
 	return out
 }

@@ -19,7 +19,9 @@ import (
 func TestScoreWeightGrad(t *testing.T) {
 	dir := t.TempDir()
 	line := `{"source": "premise: a", "target": "1"}` + "\n" + `{"source": "b", "target": "no"}` + "\n"
-	once, twice := cmdtest.WriteFile(t, dir, "once", line), cmdtest.WriteFile(t, dir, "twice", line+line)
+	once := cmdtest.WriteFile(t, dir, "once", line)
+	twice := cmdtest.WriteFile(t, dir, "twice", line+line)
+
 	read := func(data string) *checkpoint.File {
 		out := filepath.Join(dir, filepath.Base(data)+".safetensors")
 		cmdtest.MustRun(t, nil, "score", "--data", data, "--weight-grad", out)
@@ -28,7 +30,9 @@ func TestScoreWeightGrad(t *testing.T) {
 		t.Cleanup(func() { f.Close() })
 		return f
 	}
-	a, b := read(once), read(twice)
+
+	a := read(once)
+	b := read(twice)
 	cfg, err := t5.ParseConfig(testutil.ReadFile(t, cmdtest.ModelDir, "config.json"))
 	require.NoError(t, err)
 	params := cfg.Parameters(true)
@@ -43,14 +47,17 @@ func TestScoreWeightGrad(t *testing.T) {
 			require.NoError(t, err, p.Name)
 			require.Len(t, values[i], p.Size(), p.Name)
 		}
+
 		var norm, diff float64
 		for i, v := range values[0] {
 			norm += float64(v) * float64(v)
 			diff += math.Pow(float64(v-values[1][i]), 2)
 		}
+
 		assert.NotZero(t, norm, p.Name)
 		assert.LessOrEqual(t, diff, 1e-10*norm, p.Name)
 	}
+
 	for _, bad := range [][]string{
 		{"--adapter", cmdtest.WritePrompt(t, dir, "p.safetensors", cmdtest.NewPrompt(t))},
 		{"--logits", filepath.Join(dir, "x")},

@@ -57,6 +57,7 @@ func TestTokenizeStreams(t *testing.T) {
 		code <- cli.Run(ctx, cmdtest.Root(), []string{"tokenize", "--tokenizer", "byte"},
 			cli.IO{In: inReader, Out: out, Err: &errs})
 	}()
+
 	predictions := bufio.NewReader(outReader)
 	for range 3 {
 		_, err := io.WriteString(in, "\"a\"\n")
@@ -65,6 +66,7 @@ func TestTokenizeStreams(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, "[100]\n", line)
 	}
+
 	cancel(&cli.Interrupted{Signal: stopSignal{}})
 	want := "dpt tokenize: standard input: after line 3: stopped by signal: stop\n"
 	assert.Equal(t, cli.ExitFailed, <-code)
@@ -87,6 +89,7 @@ func FuzzLines(f *testing.F) {
 		if text == "" {
 			want = nil
 		}
+
 		for i, w := range want {
 			got, err := in.next()
 			require.NoError(t, err)
@@ -98,6 +101,7 @@ func FuzzLines(f *testing.F) {
 				require.ErrorContainsf(t, err, "test: line ", "error %q does not name its line", err)
 			}
 		}
+
 		if _, err := in.next(); err != io.EOF {
 			t.Fatalf("after the last line: %v, want EOF", err)
 		}

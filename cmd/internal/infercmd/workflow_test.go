@@ -31,17 +31,20 @@ func serveOnce(t *testing.T, args []string, row string) string {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+
 	logs, w := io.Pipe()
 	go func() {
 		defer w.Close()
 		args := append(args, "--listen", "127.0.0.1:0", "--max-memory", "32")
 		cli.Run(ctx, cmdtest.Root(), args, cli.IO{In: strings.NewReader(""), Out: io.Discard, Err: w})
 	}()
+
 	url, last := "", ""
 	for lines := bufio.NewScanner(logs); url == "" && lines.Scan(); {
 		last = lines.Text()
 		url = regexp.MustCompile(`http://127\S+`).FindString(last)
 	}
+
 	var drained sync.WaitGroup
 	drained.Go(func() { _, _ = io.Copy(io.Discard, logs) })
 	t.Cleanup(drained.Wait)
@@ -49,6 +52,7 @@ func serveOnce(t *testing.T, args []string, row string) string {
 	require.NoError(t, err, last)
 	defer res.Body.Close()
 	body, _ := io.ReadAll(res.Body)
+
 	return string(body)
 }
 
@@ -74,6 +78,7 @@ func trainAndFollow(t *testing.T, flags, row string, suggestions int) (log, pred
 		case "train":
 			args = append(args, strings.Fields("--eval-every -1"+tinyJob)...)
 		}
+
 		code, out, stderr := cmdtest.RunExact(t, nil, args...)
 		require.Zerof(t, code, "%s: %s", line, stderr)
 		require.NotEmptyf(t, out, "%s: %s", line, stderr)
@@ -83,10 +88,11 @@ func trainAndFollow(t *testing.T, flags, row string, suggestions int) (log, pred
 			prediction = out
 		case "eval":
 			e := cmdtest.JSONLines[struct{ Accuracy, Loss float64 }](t, out)[0]
-			want := fmt.Sprintf(`best.* %.2f .* %.4f`, e.Accuracy, e.Loss)
+			want := fmt.Sprintf(`(best|fitted head).* %.2f .* %.4f`, e.Accuracy, e.Loss)
 			assert.Regexpf(t, want, summary, "eval printed %s, want the validation scores", out)
 		}
 	}
+
 	return log, prediction
 }
 

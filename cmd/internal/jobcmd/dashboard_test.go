@@ -33,6 +33,7 @@ func openDashboard(t *testing.T, args ...string) string {
 		stop()
 		assert.Equal(t, cli.ExitDone, <-ended)
 	})
+
 	line, err := bufio.NewReader(out).ReadString('\n')
 	require.NoError(t, err, "no address")
 	return strings.TrimSpace(line)
@@ -57,10 +58,12 @@ func TestDashboard(t *testing.T) {
 	jar, err := cookiejar.New(nil)
 	require.NoError(t, err)
 	get := func(c *http.Client, url string) (int, string) { return getPage(t, c, url) }
+
 	for _, url := range []string{address, address + "?key=other", address + "events"} {
 		code, _ := get(http.DefaultClient, url)
 		assert.Equalf(t, http.StatusForbidden, code, "%s without the key", url)
 	}
+
 	user := &http.Client{Jar: jar}
 	const found = `<th scope="row">a</th>`
 	code, text := get(user, printed)
@@ -88,6 +91,7 @@ func TestDashboardOffline(t *testing.T) {
 	address, _, _ := strings.Cut(printed, "?")
 	jar, err := cookiejar.New(nil)
 	require.NoError(t, err)
+
 	user := &http.Client{Jar: jar}
 	getPage(t, user, printed)
 	for path, want := range map[string]string{
@@ -108,7 +112,8 @@ func TestDashboardOffline(t *testing.T) {
 	r, err := user.Get(address + "events?job=one")
 	require.NoError(t, err)
 	defer r.Body.Close()
-	events, line := bufio.NewReader(r.Body), ""
+	events := bufio.NewReader(r.Body)
+	line := ""
 	for err == nil && !strings.Contains(line, `"steps"`) {
 		line, err = events.ReadString('\n')
 	}

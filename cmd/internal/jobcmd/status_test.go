@@ -36,9 +36,11 @@ func TestStatusOffline(t *testing.T) {
 
 	grid, err := sweep.Preset("custom", []string{""})
 	require.NoError(t, err)
-	grid.Tasks, grid.Settings = []string{"cb"}, job.DefaultSettings()
+	grid.Tasks = []string{"cb"}
+	grid.Settings = job.DefaultSettings()
 	table := filepath.Join(t.TempDir(), "table")
 	require.NoError(t, sweep.WriteGrid(table, grid))
+
 	results, err := sweep.Open(table)
 	require.NoError(t, err)
 	err = results.Add(sweep.Result{
@@ -72,6 +74,7 @@ func TestStatusOffline(t *testing.T) {
 			assert.NotContains(t, out, test.not, test.args)
 		}
 	}
+
 	var line struct {
 		Run    int
 		Status string
@@ -114,12 +117,14 @@ func TestStatusOfLocalRun(t *testing.T) {
 	withdraw, err := outputs.Announce(dir, []string{work})
 	require.NoError(t, err)
 	defer withdraw()
+
 	for _, command := range []string{"status", "describe"} {
 		out := cmdtest.Await(t, "", command, "--out", dir)
 		for _, want := range []string{dir, "running", "start one with dpt-worker --coord " + work} {
 			assert.Containsf(t, out, want, "dpt %s", command)
 		}
 	}
+
 	assert.Contains(t, cmdtest.Await(t, "", "logs", "--out", dir), "is running", "unexpected output of logs")
 }
 
@@ -132,6 +137,7 @@ func TestTerminalEscapesAreSanitized(t *testing.T) {
 	}}}
 	s := &rundir.Status{Jobs: []*coordpb.Job{j}, Cluster: cluster, Summary: evil}
 	event := &coordpb.ClusterEvent{Kind: "joined", Worker: evil, Host: evil, Reason: evil}
+
 	for name, write := range map[string]func(w io.Writer) error{
 		"status":   func(w io.Writer) error { return writeJobs(w, s) },
 		"describe": func(w io.Writer) error { return writeJob(w, j, s) },
@@ -159,11 +165,13 @@ func writeRun(t *testing.T, name string, lr float64, states string) string {
 	})
 	require.NoError(t, err)
 	require.NoError(t, os.Mkdir(dir, 0o700))
+
 	testutil.WriteFile(t, filepath.Join(dir, "job.json"), data)
 	var lines strings.Builder
 	for i, state := range states {
 		fmt.Fprintf(&lines, `{"step":%d,"loss":%g,"seconds":0.5,"state_digest":"%c"}`+"\n", i+1, lr, state)
 	}
+
 	testutil.WriteFile(t, filepath.Join(dir, "metrics.jsonl"), []byte(lines.String()))
 	return dir
 }

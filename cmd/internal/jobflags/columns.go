@@ -32,7 +32,8 @@ type columnFlags struct {
 }
 
 func (f *Flags) bindColumns() {
-	c, g := &f.columns, f.group("Columns (instead of a task)")
+	c := &f.columns
+	g := f.group("Columns (instead of a task)")
 	g.Strings(&c.text, "text-column", "read the input from column `NAME`; may be repeated")
 	g.String(&c.label, "label-column", "predict the labels in column `NAME`", oneColumn(&c.label))
 	g.String(&c.target, "target-column", "generate the text in column `NAME`", oneColumn(&c.target))
@@ -101,9 +102,12 @@ func (f *Flags) ColumnTask(ctx context.Context, model string, log *slog.Logger, 
 // checkColumns validates the column flags, and selects the conversations of a file if there are no
 // others.
 func (f *Flags) checkColumns() error {
-	c, s := &f.columns, f.settings
+	c := &f.columns
+	s := f.settings
 	c.dialect = c.reading.Apply(f.cmd, dataset.Dialect{})
-	answer, isFile := c.label+c.target, dataset.IsDataFile(s.Data)
+
+	answer := c.label + c.target
+	isFile := dataset.IsDataFile(s.Data)
 	switch {
 	case f.cmd.Changed("task") || f.cmd.Changed("tasks"):
 		return f.cmd.Usagef("--task cannot be combined with column flags; set the columns in the task config")
@@ -122,6 +126,7 @@ func (f *Flags) checkColumns() error {
 		if file == "" {
 			return f.cmd.Usagef(remedy)
 		}
+
 		names, err := dataset.Columns(file, c.dialect)
 		if err != nil {
 			return f.explain(err, file)
@@ -131,6 +136,7 @@ func (f *Flags) checkColumns() error {
 		}
 		c.messages = messagesColumn
 	}
+
 	switch {
 	case s.Model == "" && c.messages != "":
 		return f.cmd.Usagef("--model is missing; pass a chat model, such as HuggingFaceTB/SmolLM2-135M-Instruct")
@@ -141,6 +147,7 @@ func (f *Flags) checkColumns() error {
 	case strings.ContainsAny(strings.Join(c.text, "")+c.messages, "{}"):
 		return f.cmd.Usagef("an input column needs a name without braces; rename the column")
 	}
+
 	return nil
 }
 
@@ -149,17 +156,22 @@ func (f *Flags) inferTask(ctx context.Context, log *slog.Logger, w io.Writer) er
 	if err := f.checkColumns(); err != nil {
 		return err
 	}
+
 	c, s := f.columns, f.settings
 	d := dataset.TaskConfig{
 		Name: dataset.Custom, Answer: c.label + c.target, Messages: c.messages, Dialect: c.dialect,
 	}
+
 	var parts []string
 	for _, name := range c.text {
 		parts = append(parts, name+": {"+name+"}")
 	}
-	if d.Source = strings.Join(parts, " "); len(parts) == 1 {
+
+	d.Source = strings.Join(parts, " ")
+	if len(parts) == 1 {
 		d.Source = "{" + c.text[0] + "}"
 	}
+
 	file := ""
 	if dataset.IsDataFile(s.Data) {
 		s.Data, file = filepath.Dir(s.Data), filepath.Base(s.Data)
@@ -168,28 +180,34 @@ func (f *Flags) inferTask(ctx context.Context, log *slog.Logger, w io.Writer) er
 	if err != nil {
 		return err
 	}
+
 	fsys, err := dataset.OpenDir(dir)
 	if err != nil {
 		return err
 	}
+
 	d, err = dataset.InferConfig(fsys, d, dataset.Inference{
 		File: file, Classify: c.label != "", HasVal: s.ValData != "", Logger: log,
 	})
 	if err != nil {
 		return f.explain(err, trainingFile(filepath.Join(dir, file)))
 	}
-	s.Task, s.TaskConfigs = d.Name, []dataset.TaskConfig{d}
+
+	s.Task = d.Name
+	s.TaskConfigs = []dataset.TaskConfig{d}
 	if s.Model == "" {
 		s.Model, err = chooseEncoder(fsys, d, log)
 	}
 	if err != nil || !d.Holdout {
 		return err
 	}
+
 	d.Holdout = false
 	task, err := dataset.NewTask(d)
 	if err != nil {
 		return err
 	}
+
 	found, err := dataset.HasSplit(fsys, task, "val")
 	f.columns.needsHoldout = found || err != nil
 	return nil

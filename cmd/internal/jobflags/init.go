@@ -22,12 +22,15 @@ func (f *Flags) readInit(ctx context.Context, w io.Writer) (saved *adapter.File,
 	if s.Init == "" {
 		return nil, nil, nil
 	}
-	if s.Init, err = models.FindRun(ctx, s.Init, w); err != nil {
+
+	s.Init, err = models.FindRun(ctx, s.Init, w)
+	if err != nil {
 		return nil, nil, fmt.Errorf("--init: %w", err)
 	}
 	if _, err := os.Stat(s.Init); err != nil {
 		return nil, nil, nil
 	}
+
 	file, err := adapter.Read(s.Init)
 	if err != nil {
 		return nil, nil, fmt.Errorf("--init: %w", err)
@@ -35,6 +38,7 @@ func (f *Flags) readInit(ctx context.Context, w io.Writer) (saved *adapter.File,
 	if file.FineTuned {
 		return nil, nil, f.cmd.Usagef("--init %s is a fine-tuned model, not an adapter; pass it as --model", s.Init)
 	}
+
 	if s.Model == "" {
 		base, err := adapter.BaseModel(s.Init)
 		if err != nil {
@@ -42,6 +46,7 @@ func (f *Flags) readInit(ctx context.Context, w io.Writer) (saved *adapter.File,
 		}
 		s.Model = hub.NameOf(base)
 	}
+
 	return &file, s.Inherit(file, f.cmd.Changed), nil
 }
 
@@ -53,24 +58,30 @@ func (f *Flags) inheritTask(saved *adapter.File) (names []string) {
 	if saved == nil || err != nil { // Validation reports an invalid task.
 		return nil
 	}
+
 	trained, template, _ := dataset.DescribedTasks(saved.Metadata) // Loading reports invalid metadata.
 	lacks := func(t dataset.Task) bool { return !slices.Contains(t.Templates(), template) }
 	if trained != nil && trained[0].Embedded() == tasks[0].Embedded() && !f.cmd.Changed("template") &&
 		!slices.ContainsFunc(tasks, lacks) {
-		s.Template, names = string(template), append(names, "template")
+		s.Template = string(template)
+		names = append(names, "template")
 	}
+
 	// The adapted layers depend on the head, whereas an input prompt transfers to either kind.
 	sameLabels := trained != nil && slices.Equal(trained[0].LabelNames(), tasks[0].LabelNames())
 	if !f.cmd.Changed("head") && (sameLabels || saved.Length == 0) && !s.NeedsHead() && len(tasks) == 1 {
 		switch linear := saved.Head != nil; {
 		case linear && tasks[0].LabelNames() != nil:
-			s.Head, names = job.HeadLinear, append(names, "head")
+			s.Head = job.HeadLinear
+			names = append(names, "head")
 		case linear || tasks[0].MultiLabel(): // The task needs the other kind.
 		case trained != nil:
-			s.Head, names = job.HeadLM, append(names, "head")
+			s.Head = job.HeadLM
+			names = append(names, "head")
 		default: // The model decides; see job.Settings.Head.
 			names = append(names, "head")
 		}
 	}
+
 	return names
 }

@@ -179,6 +179,7 @@ func (f *Flags) Check(ctx context.Context, log *slog.Logger, w io.Writer) error 
 		return f.cmd.Usagef("--data %s has an unknown format; save a spreadsheet as CSV, or use the extension .csv, "+
 			".tsv, .txt, .json, .jsonl or .parquet", data)
 	}
+
 	saved, inherited, err := f.readInit(ctx, w)
 	if err != nil {
 		return err
@@ -189,6 +190,7 @@ func (f *Flags) Check(ctx context.Context, log *slog.Logger, w io.Writer) error 
 	if err := f.readTasks(ctx, log, w); err != nil {
 		return err
 	}
+
 	inherited = append(inherited, f.inheritTask(saved)...)
 	explicit := func(name string) bool { return f.cmd.Changed(name) || slices.Contains(inherited, name) }
 	s := f.settings
@@ -196,6 +198,7 @@ func (f *Flags) Check(ctx context.Context, log *slog.Logger, w io.Writer) error 
 	if err != nil {
 		return err
 	}
+
 	s.Family = cmp.Or(family, s.Family)
 	err = s.ApplyRecipe(explicit)
 	if _, isSetting := errors.AsType[*job.SettingError](err); err != nil && !isSetting {
@@ -204,10 +207,12 @@ func (f *Flags) Check(ctx context.Context, log *slog.Logger, w io.Writer) error 
 	if f.hasTask && f.hasColumns() && !f.columns.needsHoldout && s.OnlyFitsHead() && s.EvalSplit == "" {
 		s.TaskConfigs[0].Holdout = false // The fit cross-validates, so it can use all rows.
 	}
+
 	err = cmp.Or(err, s.Validate())
 	if bad, ok := errors.AsType[*job.SettingError](err); ok {
 		return f.cmd.Usagef("--%s", bad) // Settings have the same names as their flags.
 	}
+
 	unused := s.UnusedSettings(f.cmd.Changed)
 	for _, name := range slices.Sorted(maps.Keys(unused)) {
 		log.Warn("a flag has no effect, because "+unused[name], "flag", "--"+name)
@@ -242,7 +247,8 @@ func (f *Flags) Names() (names []string) {
 // Absolute prepares settings for a remote coordinator: it makes paths absolute and pins the
 // revision of a Hub model.
 func Absolute(ctx context.Context, s *job.Settings, logger *slog.Logger) (err error) {
-	if s.Model, err = models.Pin(ctx, s.Model, logger); err != nil {
+	s.Model, err = models.Pin(ctx, s.Model, logger)
+	if err != nil {
 		return err
 	}
 	return s.MakeAbsolute()

@@ -25,7 +25,8 @@ func TestDependentDefaults(t *testing.T) {
 		{"--batch-size 1", 0.3, 1},
 		{"--micro-batch 8", 0.3, 8},
 	} {
-		s, cmd := job.DefaultSettings(), cli.NewCommand("dpt submit", "", "")
+		s := job.DefaultSettings()
+		cmd := cli.NewCommand("dpt submit", "", "")
 		f := Bind(cmd, &s)
 		err := errors.Join(cmd.Parse(strings.Fields(test.args)), f.Check(t.Context(), nil, io.Discard))
 		require.NoError(t, err)

@@ -31,15 +31,20 @@ func chooseEncoder(fsys fs.FS, d dataset.TaskConfig, log *slog.Logger) (string, 
 	if err != nil {
 		return "", err
 	}
+
 	train, err := dataset.LoadTraining(fsys, task, dataset.DPT)
 	if err != nil {
 		return "", err
 	}
-	name, reason := englishEncoder, "the text is English"
+
+	name := englishEncoder
+	reason := "the text is English"
 	if share := train.ForeignShare(); share > maxForeignShare {
-		name, reason = multilingualEncoder, fmt.Sprintf("%.0f%% of the text does not read as English", 100*share)
+		name = multilingualEncoder
+		reason = fmt.Sprintf("%.0f%% of the text does not read as English", 100*share)
 	}
 	log.Info("selected a sentence encoder; pass --model to use another", "model", name, "reason", reason)
+
 	return name, nil
 }
 
@@ -50,14 +55,18 @@ func FindFamily(ctx context.Context, model string, log *slog.Logger, w io.Writer
 	if !hub.IsName(model) {
 		return "", nil
 	}
+
 	arch, err := models.Architecture(ctx, model, log, w)
 	if _, unsupported := errors.AsType[hub.ConfigError](err); unsupported {
 		return "", cli.Permanent(fmt.Errorf("model %s: %w", model, err))
 	}
-	if _, refused := errors.AsType[*hub.RefusedError](err); err == nil {
+
+	_, refused := errors.AsType[*hub.RefusedError](err)
+	if err == nil {
 		family = job.FamilyOf(arch.Info())
 	} else if !refused && ctx.Err() == nil { // Loading the model reports a refusal with its remedy.
 		log.Warn("cannot read the model's config; using the recipe for T5", "model", model, "reason", err)
 	}
+
 	return family, context.Cause(ctx)
 }

@@ -41,11 +41,14 @@ func ReadTasks(list string) (t Tasks, err error) {
 			t.TaskConfigs = append(t.TaskConfigs, d)
 			name = d.Name
 		}
+
 		names = append(names, name)
 	}
+
 	if files < len(names) {
 		t.Dir = ""
 	}
+
 	t.Names = strings.Join(names, ",")
 	_, err = t.List()
 	return t, err
@@ -59,6 +62,7 @@ func (f *Flags) readTasks(ctx context.Context, log *slog.Logger, w io.Writer) er
 	if !f.hasTask {
 		return nil
 	}
+
 	isFile := dataset.IsDataFile(f.settings.Data) && cli.ExistingDir(f.settings.Data) != nil
 	if f.hasColumns() || !f.cmd.Changed("task") && (isFile || lacksDefaultTask(f.settings.Data)) {
 		return f.inferTask(ctx, log, w)
@@ -67,20 +71,25 @@ func (f *Flags) readTasks(ctx context.Context, log *slog.Logger, w io.Writer) er
 		return f.cmd.Usagef("--data %s is a file, but --task finds its splits in a directory; pass the directory, or "+
 			"replace --task with --text-column and --label-column or --target-column", f.settings.Data)
 	}
+
 	t, err := ReadTasks(f.settings.Task)
 	if err != nil {
 		return f.cmd.Usagef("--task: %s", err)
 	}
+
 	tasks, err := t.List()
 	if err != nil {
 		return f.cmd.Usagef("--task: %s", err)
 	}
+
 	for _, task := range tasks {
 		if _, err := task.Fields(dataset.Template(f.settings.Template)); err != nil {
 			return f.cmd.Usagef("--template %s: %s", f.settings.Template, err)
 		}
 	}
-	f.settings.Task, f.settings.TaskConfigs = t.Names, t.TaskConfigs
+
+	f.settings.Task = t.Names
+	f.settings.TaskConfigs = t.TaskConfigs
 	if t.Dir != "" && f.settings.Data == "" {
 		f.settings.Data = t.Dir
 	}

@@ -38,7 +38,8 @@ func choose[T any](c *choices, options ...T) T {
 		return options[0]
 	}
 	i := int((*c)[0]) % (2 * len(options))
-	if *c = (*c)[1:]; i >= len(options) {
+	*c = (*c)[1:]
+	if i >= len(options) {
 		return options[0] // Half of the values are valid, so that jobs get past their first check.
 	}
 	return options[i]
@@ -53,15 +54,26 @@ func (c *choices) job(t *testing.T, dir string) job.Settings {
 	for i := range choose(c, 2, 0, 3, 2000) {
 		d.Labels = append(d.Labels, dataset.Label{Data: fmt.Sprint("class", i)})
 	}
-	d.MultiLabel, d.Holdout = choose(c, false, true), choose(c, false, true)
-	d.SplitColumn, d.Quoting = choose(c, "", "", "", "x"), choose(c, "", "none")
-	s.Task, s.TaskConfigs, s.Data = "t", []dataset.TaskConfig{d}, dir
-	s.Method, s.Head = choose(c, "dpt", "pt", "lora", "head"), choose(c, "auto", "lm", "linear")
-	s.Steps, s.Shots = choose[int64](c, 2, 1), choose(c, 0, 1, 1<<30)
-	s.BatchSize, s.MicroBatch = choose(c, 2, 1, 16), choose(c, 1, 2)
-	s.PromptLength, s.Bottleneck = choose(c, 2, 1, 1<<24), choose(c, 2, 1, 1<<24)
-	s.MaxSourceLength, s.MaxTargetLength = choose(c, 16, 1, 64), choose(c, 8, 1, 2)
-	s.LR, s.EvalEvery = choose(c, 0.1, 1e-30, 1, 10, 1e3, 1e30), choose[int64](c, 0, -1, 1)
+
+	d.MultiLabel = choose(c, false, true)
+	d.Holdout = choose(c, false, true)
+	d.SplitColumn = choose(c, "", "", "", "x")
+	d.Quoting = choose(c, "", "none")
+	s.Task = "t"
+	s.TaskConfigs = []dataset.TaskConfig{d}
+	s.Data = dir
+	s.Method = choose(c, "dpt", "pt", "lora", "head")
+	s.Head = choose(c, "auto", "lm", "linear")
+	s.Steps = choose[int64](c, 2, 1)
+	s.Shots = choose(c, 0, 1, 1<<30)
+	s.BatchSize = choose(c, 2, 1, 16)
+	s.MicroBatch = choose(c, 1, 2)
+	s.PromptLength = choose(c, 2, 1, 1<<24)
+	s.Bottleneck = choose(c, 2, 1, 1<<24)
+	s.MaxSourceLength = choose(c, 16, 1, 64)
+	s.MaxTargetLength = choose(c, 8, 1, 2)
+	s.LR = choose(c, 0.1, 1e-30, 1, 10, 1e3, 1e30)
+	s.EvalEvery = choose[int64](c, 0, -1, 1)
 
 	format := choose(c, "csv", "jsonl")
 	for _, split := range []string{"train", "val"} {
@@ -69,6 +81,7 @@ func (c *choices) job(t *testing.T, dir string) job.Settings {
 		if format == "csv" {
 			file.WriteString(choose(c, "x,y\n", "x,y\n", "x,y\n", marker+",y\n", "x,y,"+marker+"\n"))
 		}
+
 		for i := range choose(c, 4, 1, 0, 24) {
 			x := strings.Repeat(marker+choose(c, " ", "\x1b[2J", "</s>", "\u200b"), choose(c, 1, 0, 50, 20_000))
 			y := choose(c, fmt.Sprint("class", i%2), "class0,class1", marker, "", "-1")
@@ -80,8 +93,10 @@ func (c *choices) job(t *testing.T, dir string) job.Settings {
 			}
 			file.WriteString(choose(c, "\n", "\r\n", "\n", "\n", ","+marker+"\n", `"`+marker, "\xff"+marker+"\n"))
 		}
+
 		testutil.WriteFile(t, filepath.Join(dir, split+"."+format), []byte(file.String()))
 	}
+
 	return s
 }
 
@@ -94,19 +109,25 @@ func startQueue(f *testing.F) coordpb.JobsClient {
 		listeners[i], err = net.Listen("tcp", "127.0.0.1:0")
 		require.NoError(f, err)
 	}
-	addr, out, logger := listeners[0].Addr().String(), f.TempDir(), slog.New(slog.DiscardHandler)
+
+	addr := listeners[0].Addr().String()
+	out := f.TempDir()
+	logger := slog.New(slog.DiscardHandler)
 	conn, err := grpc.NewClient("passthrough:///"+addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	require.NoError(f, err)
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	f.Cleanup(func() { conn.Close(); stop(); running.Wait() })
+
 	run := func(name string, run func() error) {
 		running.Go(func() {
-			if err := run(); ctx.Err() == nil {
+			err := run()
+			if ctx.Err() == nil {
 				panic(fmt.Sprint("the ", name, " has stopped: ", err))
 			}
 		})
 	}
+
 	run("coordinator", func() error {
 		_, err := coordinator.Run(ctx, coordinator.Config{
 			Queue: true, Nodes: 1, Listener: listeners[0], Out: out, Logger: logger,
@@ -114,18 +135,21 @@ func startQueue(f *testing.F) coordpb.JobsClient {
 		})
 		return err
 	})
+
 	run("worker", func() error {
 		return worker.Run(ctx, worker.Config{
 			Coordinators: []string{addr}, ID: "w", Listener: listeners[1], Logger: logger,
 			Options: model.Options{Threads: 1},
 		})
 	})
+
 	// Like the real client, make a small call first, because a connection's first request is limited.
 	jobs := coordpb.NewJobsClient(conn)
 	testutil.Eventually(f, "a leader responds", func() bool {
 		_, err := jobs.List(ctx, &coordpb.ListJobs{})
 		return err == nil
 	})
+
 	return jobs
 }
 
@@ -136,19 +160,23 @@ func FuzzQueue(f *testing.F) {
 	f.Add([]byte{1, 0, 3}, true)
 	f.Add([]byte{1, 0, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 3}, false)
 	f.Add([]byte{1, 0, 0, 1}, false)
-	jobs, submitted := startQueue(f), 0
+
+	jobs := startQueue(f)
+	submitted := 0
 	f.Fuzz(func(t *testing.T, input []byte, cancel bool) {
 		c := choices(input)
 		request, err := c.job(t, t.TempDir()).Request()
 		if err != nil {
 			return
 		}
+
 		submitted++
 		name := fmt.Sprint("job", submitted)
 		testutil.Eventually(t, "a leader responds", func() bool {
 			_, err = jobs.Submit(t.Context(), &coordpb.SubmitJob{Name: name, Settings: request})
 			return status.Code(err) != codes.Unavailable
 		})
+
 		if err != nil {
 			require.Equal(t, codes.InvalidArgument, status.Code(err), "submit")
 			require.NotContains(t, err.Error(), marker, "submit, want an invalid argument that does not quote the data")
@@ -156,6 +184,7 @@ func FuzzQueue(f *testing.F) {
 			t.Log(err)
 			return
 		}
+
 		// The fuzzer aborts after ten seconds, so a long job is canceled, which must also end it.
 		patience := 3 * time.Second
 		if cancel {
@@ -164,6 +193,7 @@ func FuzzQueue(f *testing.F) {
 		defer time.AfterFunc(patience, func() {
 			_, _ = jobs.Cancel(t.Context(), &coordpb.CancelJob{Job: name}) // It may have ended already.
 		}).Stop()
+
 		testutil.Eventually(t, "the job ends", func() bool {
 			list, err := jobs.List(t.Context(), &coordpb.ListJobs{Evaluations: true, Names: []string{name}})
 			require.NoError(t, err)

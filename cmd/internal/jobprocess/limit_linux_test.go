@@ -26,11 +26,15 @@ func TestMain(m *testing.M) {
 func load(t *testing.T, rows []byte, limit int64, change func(*job.Settings)) (*job.Handle, error) {
 	t.Helper()
 	s := job.DefaultSettings()
-	s.Task, s.Data, s.PromptLength, s.BatchSize = "pairs", t.TempDir(), 2, 2
+	s.Task = "pairs"
+	s.Data = t.TempDir()
+	s.PromptLength = 2
+	s.BatchSize = 2
 	testutil.WriteFile(t, filepath.Join(s.Data, "train.jsonl"), rows)
 	change(&s)
 	request, err := s.Request()
 	require.NoError(t, err)
+
 	logger := slog.New(slog.DiscardHandler)
 	c := &job.Cache{Logger: logger, StartProcess: Starter(limit, logger)}
 	return c.Load(t.Context(), "id", "name", request)
@@ -61,7 +65,8 @@ func TestCrashIsLogged(t *testing.T) {
 func TestLargeBatchStaysInTheProcess(t *testing.T) {
 	row := []byte(`{"source":"` + strings.Repeat("a", 60_000) + `","target":"b"}` + "\n")
 	j, err := load(t, bytes.Repeat(row, 200), math.MaxInt64, func(s *job.Settings) {
-		s.BatchSize, s.MaxSourceLength = 200, 1<<16
+		s.BatchSize = 200
+		s.MaxSourceLength = 1 << 16
 	})
 	require.NoError(t, err)
 	_, err = j.Plan(t.Context(), 1)

@@ -26,7 +26,9 @@ func TestReportRecoversAfterTokenRotation(t *testing.T) {
 		_, _ = io.Copy(&received, r.Body)
 	}))
 	defer server.Close()
-	ca, token := filepath.Join(t.TempDir(), "ca"), filepath.Join(t.TempDir(), "token")
+
+	ca := filepath.Join(t.TempDir(), "ca")
+	token := filepath.Join(t.TempDir(), "token")
 	testutil.WriteFile(t, ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
 	testutil.WriteFile(t, token, []byte("old"))
 	t.Setenv(serverVariable, server.URL)

@@ -34,12 +34,14 @@ func filled() (*Coordinator, *Worker) {
 			Best:       &fsm.Best{Step: 3, Score: 99.6},
 		}
 	})
+
 	o.JobStarted(job.Spec{}, 0)
 	o.Step(fsm.StepRecord{Step: 7, Seconds: .5}, 1234.5)
 	o.Committed(time.Millisecond)
 	w := NewWorker()
 	w.Joined(true)
 	w.Step(worker.StepStats{Step: 7, Generation: 2, Sent: 10, Received: 20})
+
 	return c, w
 }
 
@@ -53,12 +55,14 @@ func TestConventions(t *testing.T) {
 	for _, p := range problems {
 		t.Errorf("%s: %s", p.Metric, p.Text)
 	}
+
 	families, err := r.Gather()
 	require.NoError(t, err)
 	want := []string{"dpt_build_info"}
 	for _, f := range families {
 		want = append(want, f.GetName())
 	}
+
 	slices.Sort(want)
 	page, err := os.ReadFile("../../../docs/reference/metrics.md")
 	require.NoError(t, err)
@@ -66,6 +70,7 @@ func TestConventions(t *testing.T) {
 	for _, m := range regexp.MustCompile("(?m)^\\| `(dpt_[a-z_]+)").FindAllStringSubmatch(string(page), -1) {
 		got = append(got, m[1])
 	}
+
 	slices.Sort(got)
 	assert.Equalf(t, want, got,
 		"docs/reference/metrics.md lists\n%s\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
@@ -86,7 +91,8 @@ func TestConventions(t *testing.T) {
 
 // Collectors start out not ready.
 func TestReady(t *testing.T) {
-	c, w := NewCoordinator(), NewWorker()
+	c := NewCoordinator()
+	w := NewWorker()
 	assert.Error(t, c.Ready(), "ready from the start")
 	assert.Error(t, w.Ready(), "ready from the start")
 

@@ -40,6 +40,7 @@ func TestOneLineOnATerminal(t *testing.T) {
 				again()
 				above(fmt.Sprint("log ", i))
 			}
+
 			again()
 			for _, when := range []string{"while it runs", "at the end"} {
 				lines := w.Lines()

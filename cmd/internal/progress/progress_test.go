@@ -33,7 +33,8 @@ func running() *coordpb.JobUpdate {
 
 func TestBarStartsWithThePlan(t *testing.T) {
 	var out strings.Builder
-	b, u := NewBar(&out), running()
+	b := NewBar(&out)
+	u := running()
 	u.Job.Spec, _ = json.Marshal(job.Spec{
 		AdapterConfig: job.AdapterConfig{Method: "lora"}, OptimizerConfig: job.OptimizerConfig{LR: 0.001},
 		Parameters: 7, Steps: 30, StepsPerEpoch: 20, BatchSize: 8,
@@ -41,12 +42,14 @@ func TestBarStartsWithThePlan(t *testing.T) {
 	b.Show(u)
 	u.Cluster.Evaluation = &coordpb.EvaluationProgress{Examples: 10}
 	b.Show(u)
+
 	for _, want := range []string{
 		"Training lora (7 parameters) on embedded: 30 steps of 8 examples, 1.5 epochs, learning rate 0.001.\n",
 		"Estimated time: 1h02m.\n",
 	} {
 		assert.Equalf(t, 1, strings.Count(out.String(), want), "got %q, want %q once", &out, want)
 	}
+
 	done, total, _ := b.parts()
 	assert.Equal(t, u.Job.Step, done)
 	assert.Equal(t, u.Job.TotalSteps, total)
@@ -59,11 +62,13 @@ func TestBarFitsAnyWidth(t *testing.T) {
 		done, total, parts := b.parts()
 		return compose(width, done, total, parts)
 	}
+
 	states := map[string]*coordpb.JobUpdate{"running": running()}
 	states["evaluating"] = running()
 	states["evaluating"].Cluster.Evaluation = &coordpb.EvaluationProgress{Step: 123_456, Done: 8, Examples: 10_000}
 	states["waiting"] = running()
 	states["waiting"].Cluster.Waiting = "waiting for 12 workers; start one with dpt-worker --coord 10.0.0.1:7070"
+
 	for name, u := range states {
 		b.apply(u, time.Now())
 		for width := 1; width < 250; width++ {
@@ -72,6 +77,7 @@ func TestBarFitsAnyWidth(t *testing.T) {
 			}
 		}
 	}
+
 	b.apply(running(), time.Now())
 	for width, want := range map[int]struct {
 		full, free int
@@ -121,8 +127,11 @@ func TestLinesOfAJob(t *testing.T) {
 
 func TestLinesBetweenCommits(t *testing.T) {
 	var out bytes.Buffer
-	l, u := &Lines{Logger: slog.New(slog.NewTextHandler(&out, nil))}, running()
-	u.Job.Step, u.Job.Computed, u.Steps = 0, &coordpb.JobStep{Step: 7, Loss: 1.5}, nil
+	l := &Lines{Logger: slog.New(slog.NewTextHandler(&out, nil))}
+	u := running()
+	u.Job.Step = 0
+	u.Job.Computed = &coordpb.JobStep{Step: 7, Loss: 1.5}
+	u.Steps = nil
 	l.Show(u)
 	for _, want := range []string{"msg=step step=7", "loss=1.5", "committed=0"} {
 		assert.Contains(t, out.String(), want, "the log has no")

@@ -41,19 +41,25 @@ func TestConversationLossCoversOnlyTheReplies(t *testing.T) {
 }
 
 func TestConversationsTrainAndExport(t *testing.T) {
-	data, dir := writeConversations(t), t.TempDir()
-	run, merged, gguf := filepath.Join(dir, "run"), filepath.Join(dir, "merged"), filepath.Join(dir, "m.gguf")
+	data := writeConversations(t)
+	dir := t.TempDir()
+	run := filepath.Join(dir, "run")
+	merged := filepath.Join(dir, "merged")
+	gguf := filepath.Join(dir, "m.gguf")
 	cmdtest.MustRun(t, nil, "train", "--model", chatModel, "--data", data, "--method", "lora", "--out", run,
 		"--steps", "4", "--lr", "0.05", "--threads", "1", "--max-target-length", "8")
 	cmdtest.MustRun(t, nil, "export", run, "--format", "merged", "--out", merged)
 	task := cmdtest.WriteFile(t, dir, "task.toml", "name = 'chat'\nmessages = 'messages'")
+
 	loss := func(args ...string) float64 {
 		_, out, errs := cmdtest.RunExact(t, nil, append(args, "--data", data, "--max-target-length", "1")...)
 		require.NotEmpty(t, out, errs)
 
 		return cmdtest.JSONLines[struct{ Loss float64 }](t, out)[0].Loss
 	}
-	want, base := loss("eval", run), loss("eval", "--model", chatModel, "--task", task)
+
+	want := loss("eval", run)
+	base := loss("eval", "--model", chatModel, "--task", task)
 	got := loss("eval", "--model", merged, "--task", task)
 	assert.Truef(t, cmdtest.Near(got, want, 1e-4), "got a loss of %v, want the adapter's %v", got, want)
 	assert.Falsef(t, cmdtest.Near(base, want, 0.01), "want the adapter's %v and not the base model's %v", want, base)
@@ -78,7 +84,8 @@ func TestConversationsTrainAndExport(t *testing.T) {
 
 func TestMergedT5EqualsItsAdapter(t *testing.T) {
 	dir := t.TempDir()
-	run, merged := filepath.Join(dir, "run"), filepath.Join(dir, "merged")
+	run := filepath.Join(dir, "run")
+	merged := filepath.Join(dir, "merged")
 	pairs := cmdtest.WriteFile(t, dir, "train.jsonl", strings.Repeat(`{"source": "a b", "target": "c"}`+"\n", 2))
 	cmdtest.MustRun(t, nil, "train", "--model", cmdtest.ModelDir, "--task", "pairs", "--data", dir, "--method", "lora",
 		"--target-modules", "all-linear", "--steps", "3", "--batch-size", "2", "--threads", "1", "--out", run)
@@ -87,7 +94,10 @@ func TestMergedT5EqualsItsAdapter(t *testing.T) {
 		out := cmdtest.MustRun(t, nil, append([]string{"score", "--data", pairs}, args...)...)
 		return cmdtest.JSONLines[struct{ Loss float64 }](t, out)[0].Loss
 	}
-	got, want, base := loss("--model", merged), loss(run), loss()
+
+	got := loss("--model", merged)
+	want := loss(run)
+	base := loss()
 	assert.Truef(t, cmdtest.Near(got, want, 1e-4), "got a loss of %v, want the adapter's %v", got, want)
 	assert.Falsef(t, cmdtest.Near(base, want, 0.01), "want the adapter's %v and not the base model's %v", want, base)
 }

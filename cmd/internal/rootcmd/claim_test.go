@@ -14,10 +14,12 @@ import (
 
 // A command that is rejected for its output directory leaves the directory unchanged.
 func TestOccupiedOutputDirectory(t *testing.T) {
-	busy, finished := t.TempDir(), t.TempDir()
+	busy := t.TempDir()
+	finished := t.TempDir()
 	release, err := outputs.Claim(busy)
 	require.NoError(t, err)
 	defer release()
+
 	for _, c := range []struct{ args, out, want string }{
 		{"train --overwrite", busy, "in use by another process"},
 		{"sweep --preset custom --tasks cb", busy, "in use by another process"},

@@ -55,6 +55,7 @@ func TestSplitsKeepTheirMeaning(t *testing.T) {
 		_, out, log := cmdtest.Run(t, nil, append([]string{"eval"}, args...)...)
 		return out + log
 	}
+
 	run, log := trainHead(t, "--data", train)
 	wantAll(t, log, "examples=21 classes=2 smallest_class=tool smallest_class_size=10", "rows=1", "labels=bird",
 		"examples=2 of=7")
@@ -116,11 +117,13 @@ func TestDataFromTheHub(t *testing.T) {
 		Text  string `parquet:"text"`
 		Label int    `parquet:"label"`
 	}
+
 	serveData(t, map[string][]byte{
 		"data/train-00000-of-00001.parquet":      parquetOf(t, row{"a", 0}, row{"b", 1}, row{"c", 1}),
 		"data/validation-00000-of-00001.parquet": parquetOf(t, row{"d", 0}, row{"e", 1}),
 		"extra/train-00000-of-00001.parquet":     parquetOf(t, row{"f", 0}),
 	})
+
 	run, log := trainHead(t, "--data", "o/n")
 	wantAll(t, log, "examples=3 classes=2")
 	t.Setenv("HF_HUB_OFFLINE", "1")
@@ -134,11 +137,13 @@ func TestRealModelNeedsRealData(t *testing.T) {
 		Index      int    `parquet:"idx"`
 		Label      int    `parquet:"label"`
 	}
+
 	serveData(t, map[string][]byte{
 		"cb/train-00000-of-00001.parquet":      parquetOf(t, row{"a", "b", 0, 0}, row{"c", "d", 1, 2}),
 		"cb/validation-00000-of-00001.parquet": parquetOf(t, row{"e", "f", 0, 1}),
 		"rte/train-00000-of-00001.parquet":     []byte("not needed"),
 	})
+
 	model := modeltest.DirWithVocabulary(t, 4096)
 	train := []string{"train", "--steps", "1", "--prompt-length", "2", "--out", t.TempDir()}
 	for _, command := range [][]string{train, {"eval"}} {

@@ -14,7 +14,8 @@ import (
 
 // decoderJob returns the arguments that train a decoder-only model to rank two labels.
 func decoderJob(t *testing.T, flags ...string) (run string, args []string) {
-	dir, rows := t.TempDir(), "text,label\n"
+	dir := t.TempDir()
+	rows := "text,label\n"
 	for i := range 30 {
 		rows += strings.Repeat("o", 1+i) + []string{" cold,no\n", " ok,yes\n"}[i%2]
 	}
@@ -37,6 +38,7 @@ func TestDecoderTrainsAndPredicts(t *testing.T) {
 			require.Containsf(t, out, `"yes":`, "%s: got %s", path, out+errs)
 			assert.Equalf(t, outputs[0], out, "%s: got %s", path, out+errs)
 		}
+
 		out := filepath.Join(t.TempDir(), "out")
 		cmdtest.MustRun(t, nil, "export", "--adapter", run, "--out", out)
 		_, err := os.Stat(filepath.Join(out, "adapter_config.json"))

@@ -20,16 +20,19 @@ const encoders = "../../../model/parity/testdata/encoders/"
 
 // trainEncoder trains a classifier of text pairs and returns its run directory.
 func trainEncoder(t *testing.T, kind string, flags ...string) (run string) {
-	dir, rows := t.TempDir(), "a,b,label\n"
+	dir := t.TempDir()
+	rows := "a,b,label\n"
 	for i := range 30 {
 		rows += strings.Repeat("o", 1+i) + []string{",cold,no\n", ",ok,yes\n"}[i%2]
 	}
+
 	cmdtest.WriteFile(t, dir, "train.csv", rows)
 	run = filepath.Join(dir, "run")
 	cmdtest.MustRun(t, nil, append([]string{
 		"train", "--model", encoders + kind, "--data", filepath.Join(dir, "train.csv"), "--threads", "1",
 		"--text-column", "a", "--text-column", "b", "--label-column", "label", "--steps", "4", "--out", run,
 	}, flags...)...)
+
 	return run
 }
 
@@ -48,11 +51,13 @@ func TestEncoderWithPromptPredictsButHasNoStandardLoader(t *testing.T) {
 // An exported model without normalization is itself a supported encoder, whose features must be the
 // adapter's logits.
 func TestExportedClassifierHasTheSameLogits(t *testing.T) {
-	run, out := trainEncoder(t, "roberta", "--method", "lora"), filepath.Join(t.TempDir(), "out")
+	run := trainEncoder(t, "roberta", "--method", "lora")
+	out := filepath.Join(t.TempDir(), "out")
 	path := filepath.Join(run, "final.safetensors")
 	cmdtest.MustRun(t, nil, "export", "--adapter", path, "--out", out)
 	file, err := adapter.Read(path)
 	require.NoError(t, err)
+
 	losses := func(dir string, lora *adapter.LoRA, head *adapter.Head) float64 {
 		b, errModel := model.Open(dir, model.Options{Threads: 1})
 		tok, errTokenizer := tokenizer.Open(dir)
@@ -64,8 +69,10 @@ func TestExportedClassifierHasTheSameLogits(t *testing.T) {
 		require.NoError(t, err)
 		return replies[0].Losses[0] - replies[0].Losses[1]
 	}
+
 	got := losses(out, nil, &adapter.Head{Weight: []float32{1, 0, 0, 1}, Bias: []float32{0, 0}})
-	want, frozen := losses(encoders+"roberta", file.LoRA, file.Head), losses(encoders+"roberta", nil, file.Head)
+	want := losses(encoders+"roberta", file.LoRA, file.Head)
+	frozen := losses(encoders+"roberta", nil, file.Head)
 	assert.Less(t, math.Abs(got-want), 1e-4)
 	assert.GreaterOrEqual(t, math.Abs(frozen-want), 1e-3)
 

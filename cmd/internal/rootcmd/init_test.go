@@ -24,6 +24,7 @@ func TestInitReadsTheAdaptersSettings(t *testing.T) {
 			"--text-column", "text", "--label-column", "label"}, args...)...)
 		return run, code, log
 	}
+
 	config := func(args ...string) (run string, spec job.Spec) {
 		run, code, log := train(args...)
 		f, err := outputs.ReadJobFile(run)
@@ -31,6 +32,7 @@ func TestInitReadsTheAdaptersSettings(t *testing.T) {
 		require.NoErrorf(t, err, "%v, %v", args, log)
 		return run, f.Settings
 	}
+
 	for _, flags := range []string{
 		"--method dpt --prompt-length 3 --bottleneck 2 --head lm",
 		"--prompt-layers input --prompt-length 3 --bottleneck 2 --head lm",
@@ -42,8 +44,10 @@ func TestInitReadsTheAdaptersSettings(t *testing.T) {
 		for _, init := range []string{run, filepath.Join(run, "adapter")} {
 			_, got := config("--init", init)
 			if want.Method == "dpt" && want.PromptLayers == "" && init != run { // PEFT stores only the embeddings.
-				want.Method, want.Bottleneck = "pt", 0
+				want.Method = "pt"
+				want.Bottleneck = 0
 			}
+
 			assert.Equalf(t, want.Model, got.Model, "%s: from %s", flags, init)
 			assert.Equalf(t, want.Method, got.Method, "%s: from %s", flags, init)
 			assert.Equalf(t, want.PromptLength, got.PromptLength, "%s: from %s", flags, init)
@@ -53,9 +57,11 @@ func TestInitReadsTheAdaptersSettings(t *testing.T) {
 				"%s: got %+v from %s, want %+v", flags, got.AdapterConfig, init, want.AdapterConfig)
 			assert.Equalf(t, want.PromptLayers, got.PromptLayers, "%s: from %s", flags, init)
 		}
+
 		other := modeltest.DirWithVocabulary(t, 512)
 		_, _, log := train("--init", run, "--model", other)
 		wantAll(t, log, "trained on another model")
+
 		if want.PromptLayers != "" { // PEFT cannot express these.
 			_, _, log = train("--init", run, "--method", "lora")
 			wantAll(t, log, "does not fit method lora; omit the method")
@@ -63,6 +69,7 @@ func TestInitReadsTheAdaptersSettings(t *testing.T) {
 			wantAll(t, log, "cannot be merged into the weights; train with --method lora")
 			continue
 		}
+
 		_, _, log = cmdtest.Run(t, nil, "export", "--adapter", filepath.Join(run, "adapter"), "--model", other,
 			"--out", t.TempDir())
 		wantAll(t, log, "trained on another model")

@@ -22,6 +22,7 @@ func TestResumeRunDirectory(t *testing.T) {
 	for _, name := range []string{"train.jsonl", "val.jsonl"} {
 		cmdtest.WriteFile(t, dir, name, `{"source":"a","target":"b"}`)
 	}
+
 	run := func(want int, command string) string {
 		t.Helper()
 		var log testutil.Output
@@ -31,6 +32,7 @@ func TestResumeRunDirectory(t *testing.T) {
 
 		return log.String()
 	}
+
 	run(cli.ExitDone, "train --task pairs --data . --out run --state-dir log --steps 1 --batch-size 1 "+
 		"--prompt-length 2 --max-target-length 2 --eval-every 1")
 	t.Chdir("run")

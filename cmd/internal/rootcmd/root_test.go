@@ -74,6 +74,7 @@ func TestFailures(t *testing.T) {
 	fits := cmdtest.WritePrompt(t, dir, "fits.safetensors", cmdtest.NewPrompt(t))
 	noTask := cmdtest.NewPrompt(t)
 	noTask.Metadata = nil
+
 	pairs := cmdtest.WriteFile(t, dir, "pairs.jsonl", good)
 	for _, test := range []struct {
 		name  string
@@ -113,6 +114,7 @@ func TestFailures(t *testing.T) {
 		assert.Contains(t, errs, test.want, test.name)
 		assert.Truef(t, strings.HasPrefix(errs, "dpt "+test.args[0]+": "), "%s, stderr %q", test.name, errs)
 	}
+
 	code, _, errs := cmdtest.Run(t, nil, "eval", "--adapter", cmdtest.WritePrompt(t, dir, "notask.safetensors", noTask))
 	assert.Equalf(t, cli.ExitUsage, code, "eval with a prompt of no task, stderr %q", errs)
 	assert.Contains(t, errs, "does not record its task", "eval with a prompt of no task")
@@ -136,6 +138,7 @@ func TestHelp(t *testing.T) {
 			}
 		}
 	}
+
 	for _, args := range [][]string{{"version"}, {"--version"}, {"score", "--version"}} {
 		out := cmdtest.MustRun(t, nil, args...)
 		assert.Truef(t, strings.HasPrefix(out, "dpt "), "dpt %v: %q", args, out)

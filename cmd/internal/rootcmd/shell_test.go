@@ -27,16 +27,19 @@ func TestManAndCompletion(t *testing.T) {
 		require.NoError(t, err, name)
 		assert.Contains(t, string(page), want, name)
 	}
+
 	script := cmdtest.MustRun(t, nil, "completion", "bash")
 	for _, p := range programs() {
 		one := cmdtest.MustRun(t, nil, "completion", "bash", "--program", p.Name)
 		assert.Contains(t, script, one, "completion bash")
 		assert.Contains(t, one, "__start_"+p.Name+" "+p.Name, "completion bash")
 	}
+
 	for _, shell := range []string{"zsh", "fish"} {
 		assert.Containsf(t, cmdtest.MustRun(t, nil, "completion", shell), "__complete",
 			"the %s script does not call dpt", shell)
 	}
+
 	out := cmdtest.MustRun(t, nil, "__complete", "train", "--meth")
 	assert.Truef(t, strings.HasPrefix(out, "--method\t"), "completing dpt train --meth: %q", out)
 

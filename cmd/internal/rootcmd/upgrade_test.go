@@ -34,8 +34,10 @@ func TestRunsOfVersion010(t *testing.T) {
 	archive, err := zip.OpenReader("testdata/runs-0.1.0.zip")
 	require.NoError(t, err)
 	defer archive.Close()
+
 	dir := t.TempDir()
 	require.NoError(t, os.CopyFS(dir, archive))
+
 	// The tolerance allows for engines of another numerics class.
 	near := func(a, b float64) bool { return cmdtest.Near(a, b, 1e-4) }
 	for _, name := range []string{"dpt", "lora"} {
@@ -47,7 +49,8 @@ func TestRunsOfVersion010(t *testing.T) {
 
 				return out
 			}
-			run, exported := filepath.Join(dir, name), filepath.Join(dir, name+"-exported")
+			run := filepath.Join(dir, name)
+			exported := filepath.Join(dir, name+"-exported")
 			legacy := filepath.Join(run, "prompt.safetensors")
 			dpt("export", "--prompt", legacy, "--out", exported)
 
@@ -70,7 +73,9 @@ func TestRunsOfVersion010(t *testing.T) {
 				}
 				return list
 			}
-			gotLosses, wantLosses := losses(filepath.Join(run, "metrics.jsonl")), losses(run+".extended.jsonl")
+
+			gotLosses := losses(filepath.Join(run, "metrics.jsonl"))
+			wantLosses := losses(run + ".extended.jsonl")
 			assert.Len(t, gotLosses, 5)
 			assert.Truef(t, slices.EqualFunc(gotLosses, wantLosses, near),
 				"got the losses %v, want %v", gotLosses, wantLosses)

@@ -22,7 +22,8 @@ func TestHelpFitsOnAScreen(t *testing.T) {
 		for _, path := range commandPaths(program.Cobra()) {
 			var help strings.Builder
 			cli.Run(t.Context(), programs()[i], append(strings.Fields(path)[1:], "-h"), cli.IO{Out: &help, Err: &help})
-			flags, lines := len(flag.FindAllString(help.String(), -1)), strings.Count(help.String(), "\n")
+			flags := len(flag.FindAllString(help.String(), -1))
+			lines := strings.Count(help.String(), "\n")
 			assert.LessOrEqual(t, flags, 20, path)
 			assert.LessOrEqual(t, lines, 50, path)
 			assert.Truef(t, strings.HasPrefix(help.String(), "Usage: "), "%s:\n%s", path, &help)
@@ -38,11 +39,13 @@ func TestHelpShowsNoDefaultThatARecipeReplaces(t *testing.T) {
 	for _, file := range files {
 		for _, key := range regexp.MustCompile(`(?m)^([a-z-]+) =`).FindAllSubmatch(testutil.ReadFile(t, file), -1) {
 			entry := regexp.MustCompile(`\|` + string(key[1]) + ` [^(]*(\([^|]*)?`).FindString(help)
-			if checked++; entry != "" && !strings.Contains(entry, "default: from the recipe") {
+			checked++
+			if entry != "" && !strings.Contains(entry, "default: from the recipe") {
 				t.Errorf("%s sets %s, whose help is %q", file, key[1], entry)
 			}
 		}
 	}
+
 	assert.NotZero(t, checked, "found no recipes")
 }
 
@@ -55,6 +58,7 @@ func classifier(t *testing.T) (model string) {
 	for i := range 30 {
 		rows += strings.Repeat("o", 1+i) + []string{" cold,no\n", " ok,yes\n"}[i%2]
 	}
+
 	for name, text := range map[string]string{
 		"train.csv": "text,label\n" + rows, "other.csv": "query,intent\n" + rows, "new.csv": "text\na cold\n5\n",
 		"new.txt": "a cold\n5\n", "notes": "a cold\n5\n", "book.xlsx": "PK",
@@ -62,6 +66,7 @@ func classifier(t *testing.T) (model string) {
 	} {
 		cmdtest.WriteFile(t, ".", name, text)
 	}
+
 	cmdtest.MustRun(t, nil, "train", "--model", model, "--data", "train.csv", "--text-column", "text",
 		"--label-column", "label", "--threads", "1", "--out", "runs/a")
 	return model
@@ -75,12 +80,14 @@ func TestObviousInputs(t *testing.T) {
 
 		return out
 	}
+
 	want := run(`{"text": "a cold"}`+"\n"+`"5"`, "predict runs/a")
 	for _, args := range []string{"", "--format text", "new.csv", "new.txt", "--data new.csv", "notes --format text"} {
 		got := run("a cold\n5\n", "predict runs/a "+args)
 		assert.Equalf(t, want, got, "predict %s", args)
 		assert.Equalf(t, 2, strings.Count(got, "\n"), "predict %s", args)
 	}
+
 	for _, pair := range [][2]string{
 		{"predict runs/a other.csv --text-column query", "predict runs/a train.csv"},
 		{"eval runs/a --data other.csv --text-column query --label-column intent", "eval runs/a --data train.csv"},
@@ -92,6 +99,7 @@ func TestObviousInputs(t *testing.T) {
 		assert.GreaterOrEqual(t, len(got), 20)
 		assert.Truef(t, strings.HasPrefix(want, strings.TrimRight(got, "}\n")), "got %q, want %q", got, want)
 	}
+
 	run("", "sweep --preset custom --methods head --seeds 1 --steps 2 --batch-size 4 --nodes 1 --out grid --models "+
 		model+" --data train.csv --text-column text --label-column label")
 }
@@ -100,6 +108,7 @@ func TestResumeIsSuggestedOnlyIfItWorks(t *testing.T) {
 	head := "train --threads 1 --data train.csv --text-column text --label-column label --model " + classifier(t)
 	steps := head + " --out runs/b --steps "
 	cmdtest.MustRun(t, nil, strings.Fields(steps+"2")...)
+
 	for _, c := range []struct {
 		args string
 		want bool
@@ -167,6 +176,7 @@ func TestMistakesHaveRemedies(t *testing.T) {
 		assert.Emptyf(t, out, "dpt %s", c.args)
 		assert.Containsf(t, errs, c.want, "dpt %s", c.args)
 	}
+
 	// An unset shell variable is the usual source of an empty argument.
 	code, out, errs := cmdtest.RunExact(t, strings.NewReader(""), "predict", "runs/a", "")
 	assert.NotZerof(t, code, "an empty TEXT, %q and %q", out, errs)

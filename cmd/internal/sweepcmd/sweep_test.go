@@ -40,13 +40,15 @@ func TestSweepOfTheEmbeddedModel(t *testing.T) {
 			[]string{"--epochs", "2", "--lr", "0.1"}, 0, paper.EvalEvery, embeddedTarget, 20, 10, 0},
 		{"own model", sweepFlags{models: []string{"m"}}, nil, 0, paper.EvalEvery, paper.MaxTargetLength, 100, 10, 0},
 	} {
-		cmd, s := cli.NewCommand("dpt sweep", "", ""), job.DefaultSettings()
+		cmd := cli.NewCommand("dpt sweep", "", "")
+		s := job.DefaultSettings()
 		shared := jobflags.BindShared(cmd, &s)
 		require.NoError(t, cmd.Parse(c.args))
 		c.flags.preset = "table1"
 		if c.flags.models == nil {
 			embeddedSettings(cmd, &s)
 		}
+
 		require.NoError(t, shared.Check(t.Context(), nil, io.Discard))
 		g, err := c.flags.grid(cmd, s)
 		require.NoError(t, err)
@@ -87,6 +89,7 @@ func TestSweepAppliesTheRecipeToEachRun(t *testing.T) {
 		length, micro     int
 		lr                float64
 	}
+
 	task := filepath.Join(t.TempDir(), "rewrite.toml")
 	require.NoError(t, os.WriteFile(task, []byte("name = 'rewrite'\nsource = '{a}'\nanswer = 'b'\n"), 0o644))
 	for _, c := range []struct {
@@ -100,13 +103,15 @@ func TestSweepAppliesTheRecipeToEachRun(t *testing.T) {
 		{"rte", "ft", job.FamilyEncoderDecoder, "", resolved{"", "", 100, 8, 1e-4}},
 		{"rte", "ft", job.FamilyEncoderDecoder, "--lr 0.3", resolved{"", "", 100, 8, 0.3}},
 	} {
-		cmd, s := cli.NewCommand("dpt sweep", "", ""), job.DefaultSettings()
+		cmd := cli.NewCommand("dpt sweep", "", "")
+		s := job.DefaultSettings()
 		shared := jobflags.BindShared(cmd, &s)
 		require.NoError(t, cmd.Parse(append(strings.Fields(c.args), "--data", filepath.Dir(task))))
 		require.NoError(t, shared.Check(t.Context(), nil, io.Discard))
 		f := sweepFlags{preset: "custom", models: []string{"m"}, tasks: []string{c.task}, methods: []string{c.method}}
 		g, err := f.grid(cmd, s)
 		require.NoError(t, err)
+
 		g.Families = map[string]string{"m": c.family}
 		r := g.RunSettings(g.Runs()[0])
 		got := (resolved{r.PromptLayers, r.Optimizer, r.PromptLength, r.MicroBatch, r.LR})

@@ -26,7 +26,8 @@ func TestDefaultRoots(t *testing.T) {
 
 func TestQueueRecordsNoJobFlags(t *testing.T) {
 	for arg, want := range map[string]bool{"--queue": false, "--local": true} {
-		s, log := job.DefaultSettings(), cli.DefaultLog()
+		s := job.DefaultSettings()
+		log := cli.DefaultLog()
 		cfg, o := defaults()
 		cmd, jobFlags := newCommand(&s, &cfg, &o, &log)
 		require.NoError(t, cmd.Parse([]string{arg}))

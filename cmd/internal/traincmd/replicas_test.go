@@ -62,16 +62,19 @@ func TestPeersByDNS(t *testing.T) {
 			o   = options{replicas: defaultReplicas}
 			log = cli.DefaultLog()
 		)
+
 		cmd, _ := newCommand(&s, &cfg, &o, &log)
 		err := cmd.Parse(strings.Fields(test.args))
 		if err == nil {
 			err = o.findPeers(cmd, pod)
 		}
+
 		if test.refused != "" {
 			assert.ErrorContains(t, err, test.refused, test.args)
 
 			continue
 		}
+
 		got := strings.Join(o.peers, ",")
 		require.NoError(t, err, test.args)
 		assert.Equal(t, test.id, o.id, test.args)

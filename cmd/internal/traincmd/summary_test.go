@@ -29,21 +29,25 @@ func TestSummary(t *testing.T) {
 		},
 		Majority: dataset.Metrics{{Name: "accuracy", Value: 50}},
 	}
+
 	var text, js bytes.Buffer
 	require.NoError(t, summarize(&text, job.DefaultSettings(), res, 90*time.Second, false))
 	want := "majority class 50.00 initial (step 0) 25.00 2.0000 best (step 20) 87.50 1.0000 " +
 		"final (step 40) 75.00 1.5000 Time:"
 	assert.Containsf(t, oneLine(text.String()), want, "the summary is\n%s", text.String())
 	require.NoError(t, summarize(&js, job.DefaultSettings(), res, 90*time.Second, true))
+
 	want = `"eval_before":{"accuracy":25},"eval_after":{"accuracy":87.5},"eval_majority":{"accuracy":50}`
 	assert.Contains(t, js.String(), want)
 
 	// Without an evaluation at step 0, no score is presented as the initial one.
-	res.Majority, res.Evaluations = nil, res.Evaluations[1:]
+	res.Majority = nil
+	res.Evaluations = res.Evaluations[1:]
 	res.Untuned = &fsm.Evaluation{Loss: 3, Metrics: json.RawMessage(`{"accuracy":90}`)}
 	res.Spec = job.Spec{Template: "paper", UntunedTemplate: "t5"}
 	text.Reset()
 	require.NoError(t, summarize(&text, job.DefaultSettings(), res, 90*time.Second, false))
+
 	for _, want := range []string{
 		"Mean training loss: 0.0000. Scores",
 		"accuracy loss untuned model (template t5) 90.00 3.0000 best (step 20) 87.50",
@@ -51,9 +55,13 @@ func TestSummary(t *testing.T) {
 	} {
 		assert.Containsf(t, oneLine(text.String()), want, "the summary is\n%s", text.String())
 	}
+
 	// A sampled baseline is compared with the same examples, and not with the whole split's 87.5.
 	best := slices.IndexFunc(res.Evaluations, func(e fsm.Evaluation) bool { return e.Step == res.AdapterStep })
-	res.Spec.EvalExamples, res.Untuned.Examples, res.Evaluations[best].Examples = 8, 4, 8
+	res.Spec.EvalExamples = 8
+	res.Untuned.Examples = 4
+	res.Evaluations[best].Examples = 8
+
 	for _, c := range []struct {
 		untuned, trained string
 		warns            bool
@@ -88,7 +96,8 @@ func TestNoGainAdviceForAFittedHeadOmitsGradientFlags(t *testing.T) {
 	metrics := dataset.Metrics{{Name: "accuracy", Value: 50}}
 	var spec job.Spec
 	var b strings.Builder
-	spec.Steps, spec.Head = 1, &adapter.HeadConfig{Fit: &adapter.FitConfig{Examples: 10}}
+	spec.Steps = 1
+	spec.Head = &adapter.HeadConfig{Fit: &adapter.FitConfig{Examples: 10}}
 	warnIfNoGain(&b, metrics, []scoreRow{{metrics: metrics}}, spec)
 	got := b.String()
 	assert.Contains(t, got, "--method lora")

@@ -19,7 +19,8 @@ import (
 // resolvesAfter returns a resolver that succeeds after a number of failures.
 func resolvesAfter(failures int) dial.Lookup {
 	return func(_ context.Context, host string) ([]string, error) {
-		if failures--; failures >= 0 {
+		failures--
+		if failures >= 0 {
 			return nil, &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}
 		}
 		return []string{"127.0.0.1"}, nil

@@ -29,12 +29,14 @@ func bestEnd(costs []int, speeds []float64) float64 {
 			lowerBound = end
 			return
 		}
+
 		for r := range loads {
 			loads[r] += float64(costs[i])
 			try(i+1, max(end, loads[r]/speeds[r]))
 			loads[r] -= float64(costs[i])
 		}
 	}
+
 	try(0, 0)
 	return lowerBound
 }
@@ -88,6 +90,7 @@ func TestAssignIsCompleteAndBalanced(t *testing.T) {
 			total += costs[i]
 			longest = max(longest, costs[i])
 		}
+
 		speeds := make([]float64, 1+r.IntN(6))
 		var sum, slowest float64
 		for i := range speeds {
@@ -95,6 +98,7 @@ func TestAssignIsCompleteAndBalanced(t *testing.T) {
 			sum += speeds[i]
 			slowest = max(slowest, 1/speeds[i])
 		}
+
 		shards, err := assign(costs, speeds)
 		require.NoError(t, err)
 		seen := make([]bool, len(costs))
@@ -106,9 +110,11 @@ func TestAssignIsCompleteAndBalanced(t *testing.T) {
 				seen[i] = true
 				load += costs[i]
 			}
-			end, bound := float64(load)/speeds[rank], float64(total)/sum+float64(longest)*slowest
+			end := float64(load) / speeds[rank]
+			bound := float64(total)/sum + float64(longest)*slowest
 			assert.LessOrEqualf(t, end, bound+1e-9, "rank %d, bound %v", rank, bound)
 		}
+
 		for i, ok := range seen {
 			require.Truef(t, ok, "micro-batch %d is not assigned", i)
 		}
@@ -133,14 +139,16 @@ func TestPigeonholeBound(t *testing.T) {
 
 	r := rand.New(rand.NewPCG(5, 6))
 	for range 1000 {
-		costs, speeds := make([]int, 1+r.IntN(6)), make([]float64, 1+r.IntN(5))
+		costs := make([]int, 1+r.IntN(6))
+		speeds := make([]float64, 1+r.IntN(5))
 		for i := range costs {
 			costs[i] = 1 + r.IntN(100)
 		}
 		for i := range speeds {
 			speeds[i] = 0.1 + r.Float64()
 		}
-		got, best := bound(costs, speeds), bestEnd(costs, speeds)
+		got := bound(costs, speeds)
+		best := bestEnd(costs, speeds)
 		require.LessOrEqualf(t, got, best*(1+1e-12), "costs %v, speeds %v, want at most %v", costs, speeds, best)
 	}
 }
@@ -154,17 +162,22 @@ func TestAssignIsNearOptimal(t *testing.T) {
 		for i := range costs {
 			costs[i] = 100 + r.IntN(400)
 		}
+
 		speeds := make([]float64, 2+r.IntN(3))
 		for i := range speeds {
 			speeds[i] = 1 / float64(1+r.IntN(3))
 		}
+
 		shards, err := assign(costs, speeds)
 		require.NoError(t, err)
-		got, want := lastEnd(costs, speeds, shards), bestEnd(costs, speeds)
-		ours, best = ours+got, best+want
+		got := lastEnd(costs, speeds, shards)
+		want := bestEnd(costs, speeds)
+		ours += got
+		best += want
 		assert.LessOrEqualf(t, got, want*1.1,
 			"costs %v, speeds %v: %v, the optimal assignment at %v", costs, speeds, shards, want)
 	}
+
 	assert.LessOrEqualf(t, ours, 1.01*best, "total makespan, optimum %v", best)
 }
 
@@ -180,9 +193,12 @@ func TestAssignRespectsConstraints(t *testing.T) {
 			Audited:    map[int]bool{},
 			Measured:   map[int]bool{},
 		}
+
 		for i := range d.Speeds {
-			d.Speeds[i], d.Measured[i] = 0.2+r.Float64(), r.IntN(4) == 0
+			d.Speeds[i] = 0.2 + r.Float64()
+			d.Measured[i] = r.IntN(4) == 0
 		}
+
 		for i := range d.Costs {
 			d.Costs[i] = 1 + r.IntN(100)
 			if r.IntN(3) == 0 {
@@ -192,14 +208,17 @@ func TestAssignRespectsConstraints(t *testing.T) {
 			}
 			d.Audited[i] = r.IntN(2) == 0
 		}
+
 		no := -1 // one micro-batch that two ranks must not have
 		if n > 2 && len(d.Costs) > 0 {
 			no = r.IntN(len(d.Costs))
 			d.Excluded = func(micro, rank int) bool { return micro == no && rank < 2 }
 		}
+
 		shards, audits, err := d.Assign()
 		require.NoError(t, err)
-		owner, second := map[int]int{}, map[int]int{}
+		owner := map[int]int{}
+		second := map[int]int{}
 		for rank := range n {
 			for _, i := range shards[rank] {
 				_, again := owner[i]
@@ -214,6 +233,7 @@ func TestAssignRespectsConstraints(t *testing.T) {
 				second[i] = rank
 			}
 		}
+
 		for i := range d.Costs {
 			rank, ok := owner[i]
 			h, held := d.Cached[i]
@@ -273,13 +293,16 @@ func TestIdleRankIsMeasured(t *testing.T) {
 
 func BenchmarkDealToAThousandRanks(b *testing.B) {
 	r := rand.New(rand.NewPCG(1, 1))
-	costs, speeds := make([]int, 2000), make([]float64, 1000)
+	costs := make([]int, 2000)
+	speeds := make([]float64, 1000)
 	for i := range costs {
 		costs[i] = 100 + r.IntN(500)
 	}
+
 	for i := range speeds {
 		speeds[i] = 1 / (1 + r.Float64())
 	}
+
 	for b.Loop() {
 		if _, err := assign(costs, speeds); err != nil {
 			b.Fatal(err)

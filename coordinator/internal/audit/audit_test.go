@@ -36,7 +36,9 @@ func TestSampled(t *testing.T) {
 				}
 			}
 		}
-		mean, spread := fraction*steps*micros, math.Sqrt(fraction*(1-fraction)*steps*micros)
+
+		mean := fraction * steps * micros
+		spread := math.Sqrt(fraction * (1 - fraction) * steps * micros)
 		assert.InDeltaf(t, mean, float64(n), 4*spread, "share %v: of %d", fraction, steps*micros)
 
 		if fraction > 0 && fraction < 1 {
@@ -46,7 +48,9 @@ func TestSampled(t *testing.T) {
 }
 
 func TestVerdict(t *testing.T) {
-	a, b, c := Claim{Digest: ids.Digest{1}}, Claim{Digest: ids.Digest{2}}, Claim{Digest: ids.Digest{3}}
+	a := Claim{Digest: ids.Digest{1}}
+	b := Claim{Digest: ids.Digest{2}}
+	c := Claim{Digest: ids.Digest{3}}
 	Fails := Claim{Fails: true}
 	for name, k := range map[string]struct {
 		Claims  []Claim
@@ -86,6 +90,7 @@ func TestOutputsAreChecked(t *testing.T) {
 	require.NoError(t, err)
 	examples := set.Examples
 	vocabulary := int32(j.Vocabulary)
+
 	winner := func() []*coordpb.Output {
 		return []*coordpb.Output{
 			{Tokens: []int32{0, vocabulary - 1}, LossSum: 2, LossTokens: int64(len(examples[0].Target))},
@@ -116,7 +121,8 @@ func TestOutputsAreChecked(t *testing.T) {
 
 func TestDisputes(t *testing.T) {
 	var open Disputes
-	a, b := &tracker.Worker{ID: "a"}, &tracker.Worker{ID: "b"}
+	a := &tracker.Worker{ID: "a"}
+	b := &tracker.Worker{ID: "b"}
 	both := []*tracker.Worker{a, b}
 	d := open.Open(3, 1, 2)
 	d.Add(a, Claim{Fails: true})
@@ -134,7 +140,8 @@ func TestDisputes(t *testing.T) {
 
 func TestClaimsAcrossNumerics(t *testing.T) {
 	worker := func(id, class string) *tracker.Worker { return &tracker.Worker{ID: id, Numerics: class} }
-	one, two := Claim{Digest: ids.Digest{1}}, Claim{Digest: ids.Digest{2}}
+	one := Claim{Digest: ids.Digest{1}}
+	two := Claim{Digest: ids.Digest{2}}
 	var digests, failure Claims
 	digests.Add(worker("a", "cpu"), one)
 	digests.Add(worker("b", "gpu"), two)

@@ -48,6 +48,7 @@ func newTestReplica(t *testing.T) *testReplica {
 	t.Cleanup(func() {
 		assert.NoError(t, n.Close())
 	})
+
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	r := &testReplica{
@@ -55,6 +56,7 @@ func newTestReplica(t *testing.T) *testReplica {
 		dir:  filepath.Join(t.TempDir(), "state", "blobs"),
 		addr: listener.Addr().String(),
 	}
+
 	store, err := blobs.Open(r.dir, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	r.sync = New(Options{
@@ -68,6 +70,7 @@ func newTestReplica(t *testing.T) *testReplica {
 		IdleTimeout: time.Minute,
 		Logger:      slog.New(slog.DiscardHandler),
 	})
+
 	srv := grpc.NewServer()
 	coordpb.RegisterBlobsServer(srv, r.sync)
 	served := make(chan error, 1)
@@ -77,6 +80,7 @@ func newTestReplica(t *testing.T) *testReplica {
 	t.Cleanup(func() { conn.Close(); srv.Stop(); <-served })
 	r.client = coordpb.NewBlobsClient(conn)
 	replicatest.Commit(t, n, replicatest.Start(10)...)
+
 	return r
 }
 
@@ -89,11 +93,13 @@ func (r *testReplica) store(head *coordpb.BlobHeader, chunks ...[]byte) error {
 	if head != nil {
 		err = stream.Send(&coordpb.StoreBlob{Body: &coordpb.StoreBlob_Head{Head: head}})
 	}
+
 	for _, p := range chunks {
 		if err == nil {
 			err = stream.Send(&coordpb.StoreBlob{Body: &coordpb.StoreBlob_Data{Data: p}})
 		}
 	}
+
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
@@ -107,6 +113,7 @@ func (r *testReplica) fetch(digest ids.Digest) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var data []byte
 	for {
 		m, err := stream.Recv()
@@ -212,6 +219,7 @@ func TestStoreRefuses(t *testing.T) {
 	data := stateOf(1, 3*coordpb.ChunkSize/2)
 	b := blobOf(data)
 	r.sync.ExpectUpload(Upload{"w", 1, 1}, b.Size)
+
 	halves := [][]byte{data[:coordpb.ChunkSize], data[coordpb.ChunkSize:]}
 	for name, c := range map[string]struct {
 		change func(h *coordpb.BlobHeader)
@@ -243,6 +251,7 @@ func TestStoreRefuses(t *testing.T) {
 		c.change(h)
 		refused(t, name, r.store(h, halves...), c.code, c.want)
 	}
+
 	refused(t, "without a head", r.store(nil, halves...), codes.InvalidArgument, "want a head")
 
 	for name, c := range map[string]struct {
@@ -257,6 +266,7 @@ func TestStoreRefuses(t *testing.T) {
 		refused(t, name, r.store(headOf(1, b), c.chunks...), codes.InvalidArgument, c.want)
 		require.Falsef(t, r.sync.Has(b), "%s: the blob is here", name)
 	}
+
 	r.holdsNothing(t)
 	assert.True(t, r.sync.LastTransfer("x").IsZero(), "a chunk of a refused upload counts as a transfer")
 	assert.NoError(t, r.store(headOf(1, b), halves...), "the right state after all that")
@@ -306,6 +316,7 @@ func TestSweep(t *testing.T) {
 		t.Helper()
 		return r.put(t, step, stateOf(step, 100))
 	}
+
 	left := func(when string, want ...ids.Blob) {
 		t.Helper()
 		require.NoError(t, r.sync.sweep())
@@ -319,11 +330,13 @@ func TestSweep(t *testing.T) {
 			}
 		}
 	}
+
 	one := put(1)
 	left("stored,", one)
 	r.commit(t, 1, one)
 	left("committed,", one)
-	two, three := put(2), put(3)
+	two := put(2)
+	three := put(3)
 	left("with two more stored,", one, two, three)
 	r.commit(t, 2, two)
 	left("with the next committed,", two, three)
@@ -372,7 +385,8 @@ func TestStoreOnAFullDisk(t *testing.T) {
 
 // A replica verifies the blobs that it downloads from another.
 func TestFetchFromAReplica(t *testing.T) {
-	from, to := newTestReplica(t), newTestReplica(t)
+	from := newTestReplica(t)
+	to := newTestReplica(t)
 	b := from.put(t, 1, stateOf(1, 3*coordpb.ChunkSize/2))
 	assert.ErrorIs(t, to.sync.fetch(t.Context(), from.addr, b), errUnwanted, "unreferenced blob")
 
@@ -382,12 +396,14 @@ func TestFetchFromAReplica(t *testing.T) {
 		Digest:     b.Digest[:],
 		Size:       b.Size,
 	}}})
+
 	short := b
 	short.Size -= 7
 	err := to.sync.fetch(t.Context(), from.addr, short)
 	for _, want := range []string{"want 393209", from.addr} {
 		assert.ErrorContains(t, err, want, "a blob that is longer than it should be")
 	}
+
 	require.NoError(t, to.sync.fetch(t.Context(), from.addr, b))
 	assert.True(t, to.sync.Has(b))
 

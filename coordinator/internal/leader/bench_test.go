@@ -48,6 +48,7 @@ func BenchmarkStepsWithCommit(b *testing.B) {
 	f := startFleet(b, j, lead, 4)
 	var slept time.Duration
 	began := time.Now()
+
 	for b.Loop() {
 		plans := f.nextPlans()
 		before := time.Now()
@@ -59,6 +60,7 @@ func BenchmarkStepsWithCommit(b *testing.B) {
 		}
 		f.check()
 	}
+
 	rest := time.Since(began) - slept
 	f.stop()
 	b.ReportMetric(100*rest.Seconds()/slept.Seconds(), "overhead-%")
@@ -78,6 +80,7 @@ func (f *fleet) nextPlans() []*coordpb.Plan {
 			}
 		}
 	}
+
 	return plans
 }
 
@@ -96,6 +99,7 @@ func benchNodes(b *testing.B, replicas, stateSize int) *replica.Node {
 		b.Cleanup(func() { _ = n.Close() })
 		return n
 	}
+
 	var peers []replica.Peer
 	var listeners []net.Listener
 	for i := range replicas {
@@ -104,6 +108,7 @@ func benchNodes(b *testing.B, replicas, stateSize int) *replica.Node {
 		listeners = append(listeners, l)
 		peers = append(peers, replica.Peer{ID: fmt.Sprint(i), Addr: l.Addr().String()})
 	}
+
 	leads := make(chan *replica.Node, replicas)
 	for i, p := range peers {
 		rep := &replica.Replication{ID: p.ID, Peers: peers, Listener: listeners[i]}
@@ -122,8 +127,10 @@ func benchNodes(b *testing.B, replicas, stateSize int) *replica.Node {
 				}
 			}
 		}()
+
 		b.Cleanup(func() { _ = n.Close(); close(done) })
 	}
+
 	return <-leads
 }
 
@@ -150,6 +157,7 @@ func benchWorkers(b *testing.B, workers int) {
 	for b.Loop() {
 		wire += f.runStep()
 	}
+
 	cpu := processTime(b) - began - wire
 	var after runtime.MemStats
 	runtime.GC()

@@ -37,6 +37,7 @@ func TestMinorityIsEvicted(t *testing.T) {
 				}
 				f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Report{Report: r}})
 			}
+
 			require.Len(t, f.ended, 1)
 			require.ErrorContains(t, f.ended[0], "worker "+faulty.ID+" (")
 			assert.ErrorContains(t, f.ended[0], "2 of 3 workers")
@@ -60,12 +61,14 @@ func TestUnassignedClaimsAreRejected(t *testing.T) {
 			MicroBatch: int32(micro) + 1,
 		}}})
 	}
+
 	generation := f.leader.run.gen.number
 	for i := workers; i < workers+2; i++ { // This worker connects but never becomes ready.
 		f.connect(i, &coordpb.Ready{JobId: "another job", Engine: "e", Numerics: "n"})
 		claim(f.sessions[i], f.step+100, 0, 1<<40)
 		claim(f.sessions[i], f.step, 0, uint64(generation))
 	}
+
 	// A member may report only on its own shard.
 	w := f.sessions[0]
 	others := f.leader.run.gen.steps[f.step].assigned[1][0]
@@ -89,10 +92,12 @@ func TestTwoDisputesAtOnce(t *testing.T) {
 	const workers = 4
 	j := fleetJob(t, workers)
 	f := emptyFleet(t, j, fleetNode(t, j), workers)
-	f.leader.cfg.Audit, f.leader.cfg.MinNodes = 1, 2
+	f.leader.cfg.Audit = 1
+	f.leader.cfg.MinNodes = 2
 	for i := range workers {
 		f.connect(i, f.ready("n"))
 	}
+
 	faulty := f.sessions[workers-1]
 	for round := range 8 {
 		f.react() // the generation is in the log
@@ -104,6 +109,7 @@ func TestTwoDisputesAtOnce(t *testing.T) {
 				Step:       p.Step,
 				Done:       int32(len(pending)),
 			}}})
+
 			r := f.report(p)
 			for _, mb := range pending {
 				// The worker corrupts one micro-batch in the first round, and more in later rounds.
@@ -112,14 +118,17 @@ func TestTwoDisputesAtOnce(t *testing.T) {
 				claimed := &coordpb.Contribution{MicroBatch: mb.Index, Digest: digest[:]}
 				r.Contributions = append(r.Contributions, claimed)
 			}
+
 			f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Report{Report: r}})
 		}
+
 		if len(f.ended) > 0 {
 			break
 		}
 		f.leader.run.notBefore = time.Time{}
 		f.leader.react(Event{tick: true})
 	}
+
 	require.Len(t, f.ended, 1)
 	require.ErrorContains(t, f.ended[0], "worker "+faulty.ID+" (")
 

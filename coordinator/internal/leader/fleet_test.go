@@ -79,12 +79,17 @@ func fleetJob(t testing.TB, workers int) *job.Handle {
 		premise := strings.Repeat("words ", 1+rng.IntN(24)) // about 100 tokens with the template
 		lines[i] = fmt.Sprintf(`{"premise":%q,"hypothesis":"words","label":"entailment","idx":%d}`, premise, i)
 	}
+
 	data := jobtest.RTE(t, lines...)
 	j := jobtest.Load(t, func(s *job.Settings) {
-		s.Data, s.Seed = data, 1
-		s.BatchSize, s.MicroBatch = workers, 1
-		s.Steps, s.EvalEvery = 1<<40, -1
+		s.Data = data
+		s.Seed = 1
+		s.BatchSize = workers
+		s.MicroBatch = 1
+		s.Steps = 1 << 40
+		s.EvalEvery = -1
 	})
+
 	j.InitialInline, _ = optim.NewState(make([]float32, t5LargeParams)).MarshalBinary()
 	return j.Handle()
 }
@@ -114,6 +119,7 @@ func startFleet(t testing.TB, j *job.Handle, n *replica.Node, workers int) *flee
 	for i := range workers {
 		f.connect(i, f.ready("n"))
 	}
+
 	f.react() // the generation is in the log
 	for _, w := range f.sessions {
 		if m := <-w.Outbox; m.GetWelcome() == nil {
@@ -123,6 +129,7 @@ func startFleet(t testing.TB, j *job.Handle, n *replica.Node, workers int) *flee
 			t.Fatalf("second message %T, want a generation", m.Body)
 		}
 	}
+
 	return f
 }
 
@@ -134,6 +141,7 @@ func emptyFleet(t testing.TB, j *job.Handle, n *replica.Node, workers int) *flee
 		proposal: make(chan *proposal, 16),
 		stopped:  make(chan struct{}),
 	}
+
 	go f.waitForLog()
 	t.Cleanup(f.stop)
 	n.View(func(m *fsm.Machine) { f.state, f.step = m.State(), m.Step()+1 })
@@ -162,6 +170,7 @@ func fleetLeader(t testing.TB, j *job.Handle, n *replica.Node, workers int) *Lea
 		Version:          "v",
 		Logger:           slog.New(slog.DiscardHandler),
 	}
+
 	store, err := blobs.Open(t.TempDir(), cfg.Logger)
 	require.NoError(t, err)
 	cfg.Blobs = blobsync.New(blobsync.Options{
@@ -170,6 +179,7 @@ func fleetLeader(t testing.TB, j *job.Handle, n *replica.Node, workers int) *Lea
 		LoadedJob: func() *job.Handle { return j },
 		Logger:    cfg.Logger,
 	})
+
 	l := New(cfg, j)
 	l.background = func(work func() func()) { work()() }
 	return l
@@ -183,12 +193,14 @@ func (f *fleet) connect(i int, ready *coordpb.Ready) {
 		Host:     fmt.Sprintf("host-%d", i),
 		Version:  "v",
 	}, func(err error) { f.ended = append(f.ended, fmt.Errorf("the session of worker %d: %w", i, err)) })
+
 	f.sessions = append(f.sessions, w)
 	f.leader.react(Event{Worker: w, Hello: &coordpb.Hello{WorkerId: w.ID}})
 	f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Ready{Ready: ready}})
 	if f.manualProbes {
 		return
 	}
+
 	// Remove the probes from the outboxes and report success.
 	var probers []*tracker.Worker
 	for _, o := range f.sessions {
@@ -200,6 +212,7 @@ func (f *fleet) connect(i int, ready *coordpb.Ready) {
 			}
 		}
 	}
+
 	for _, o := range probers {
 		result := &coordpb.ProbeResult{WorkerId: w.ID}
 		f.send(o, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_ProbeResult{ProbeResult: result}})
@@ -243,11 +256,13 @@ func (f *fleet) report(p *coordpb.Plan) *coordpb.Report {
 		Tokens:      10,
 		GradientNs:  1e8,
 	}
+
 	for _, mb := range p.Shard {
 		for _, e := range mb.Examples {
 			r.GradientCost += int64(100 + len(e.Source) + len(e.Target))
 		}
 	}
+
 	if p.AttachState {
 		r.State = f.state
 	}
@@ -288,6 +303,7 @@ func (f *fleet) runStep() (encoding time.Duration) {
 		w.Touch(time.Now())
 		f.sendReport(w, p)
 	}
+
 	slices.Sort(done)
 	n := len(f.leader.run.plans[f.step].Micro)
 	require.Lenf(f.t, slices.Compact(done), n, "step %d: %d different micro-batches were assigned", f.step, len(done))

@@ -22,6 +22,7 @@ func FuzzWorkerMessage(f *testing.F) {
 		require.NoError(f, err)
 		f.Add(b)
 	}
+
 	const workers = 3
 	j := fleetJob(f, workers)
 	n := fleetNode(f, j)
@@ -30,8 +31,10 @@ func FuzzWorkerMessage(f *testing.F) {
 		if proto.Unmarshal(data, m) != nil {
 			return // gRPC ends the stream
 		}
+
 		fleet := startFleet(t, j, n, workers)
 		defer fleet.stop()
+
 		// The rank that attaches the state has the most to send.
 		hostile := fleet.sessions[fleet.leader.run.gen.attachingRank(fleet.step)]
 		plans := make([]*coordpb.Plan, workers)
@@ -45,11 +48,13 @@ func FuzzWorkerMessage(f *testing.F) {
 		if m.GetReport() != nil && fleet.leader.workers.Has(hostile) {
 			fleet.send(hostile, m)
 		}
+
 		for rank, w := range fleet.sessions {
 			if w != hostile && fleet.leader.workers.Has(w) {
 				fleet.sendReport(w, plans[rank])
 			}
 		}
+
 		for fleet.leader.inFlight > 0 {
 			fleet.leader.react(Event{proposal: <-fleet.proposal})
 		}
@@ -82,6 +87,7 @@ func seedMessages() []*coordpb.WorkerMessage {
 		change(r)
 		return &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Report{Report: r}}
 	}
+
 	failure := func(microBatch int32) *coordpb.WorkerMessage {
 		return &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Failure{Failure: &coordpb.Failure{
 			Generation: 1,
@@ -91,6 +97,7 @@ func seedMessages() []*coordpb.WorkerMessage {
 			MicroBatch: microBatch,
 		}}}
 	}
+
 	progress := func(done int32) *coordpb.WorkerMessage {
 		return &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Progress{Progress: &coordpb.Progress{
 			Generation: 1,
@@ -98,21 +105,30 @@ func seedMessages() []*coordpb.WorkerMessage {
 			Done:       done,
 		}}}
 	}
+
 	return []*coordpb.WorkerMessage{
 		{},
 		{Body: &coordpb.WorkerMessage_Hello{Hello: &coordpb.Hello{WorkerId: "worker-00000"}}},
 		{Body: &coordpb.WorkerMessage_Ready{Ready: &coordpb.Ready{ModelDigest: digest, Numerics: "x"}}},
-		report(func(r *coordpb.Report) { r.StateDigest, r.Tokens, r.State = digest, 1, []byte("state") }),
 		report(func(r *coordpb.Report) {
-			r.StateDigest, r.Tokens, r.State = nil, -1, nil
-			r.GradientCost, r.GradientNs = math.MaxInt64, math.MinInt64
+			r.StateDigest = digest
+			r.Tokens = 1
+			r.State = []byte("state")
+		}),
+		report(func(r *coordpb.Report) {
+			r.StateDigest = nil
+			r.Tokens = -1
+			r.State = nil
+			r.GradientCost = math.MaxInt64
+			r.GradientNs = math.MinInt64
 		}),
 		report(func(r *coordpb.Report) { r.LossSum = nan }),
 		report(func(r *coordpb.Report) { r.GradNorm = nan }),
 		report(func(r *coordpb.Report) { r.LearningRate = math.Inf(1) }),
 		report(func(r *coordpb.Report) { r.Tokens = 0 }),
 		report(func(r *coordpb.Report) {
-			r.Tokens, r.State = 1, nil
+			r.Tokens = 1
+			r.State = nil
 			r.Contributions = []*coordpb.Contribution{{MicroBatch: -1}, {MicroBatch: 1 << 30, Digest: digest}}
 		}),
 		{Body: &coordpb.WorkerMessage_Evaluation{Evaluation: &coordpb.EvaluationReport{Generation: 1, Step: 1}}},
@@ -139,6 +155,7 @@ func (f *fleet) makeCurrent(m *coordpb.WorkerMessage) {
 			r.State = f.state
 		}
 	}
+
 	m.ProtoReflect().Range(func(_ protoreflect.FieldDescriptor, body protoreflect.Value) bool {
 		fields := body.Message().Descriptor().Fields()
 		if g := fields.ByName("generation"); g != nil && body.Message().Get(g).Uint() == 1 {

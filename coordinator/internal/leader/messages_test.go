@@ -16,18 +16,22 @@ func TestLargePlansAreSplit(t *testing.T) {
 	for i := range 12 {
 		all = append(all, &coordpb.MicroBatch{Index: int32(i), Examples: []*coordpb.Example{example}})
 	}
+
 	var shard, audit []*coordpb.MicroBatch
 	list := planMessages(&coordpb.Plan{Step: 1, Shard: all[:8], Audit: all[8:]}, 1<<30)
 	for i, m := range list {
-		p, last := m.GetPlan(), i == len(list)-1
+		p := m.GetPlan()
+		last := i == len(list)-1
 		assert.LessOrEqualf(t, proto.Size(m), coordpb.MaxMessage, "message %d of %d", i, len(list))
 		assert.NotEqualf(t, last, p.Continued, "message %d of %d", i, len(list))
 		if last {
 			assert.Equalf(t, int64(1), p.Step, "message %d of %d", i, len(list))
 		}
 
-		shard, audit = append(shard, p.Shard...), append(audit, p.Audit...)
+		shard = append(shard, p.Shard...)
+		audit = append(audit, p.Audit...)
 	}
+
 	assert.Truef(t, slices.Equal(shard, all[:8]), "%d", len(shard))
 	assert.Truef(t, slices.Equal(audit, all[8:]), "%d", len(audit))
 }

@@ -31,6 +31,7 @@ func TestStallDiagnosis(t *testing.T) {
 		}
 		require.Equalf(t, int64(1), m.GetStallQuery().GetStep(), "message %v, want a stall query for worker %d", m, i)
 	}
+
 	// The second one sends nothing: the third waits for it, the first for the third.
 	answer := func(voters, peer, hops int) {
 		a := &coordpb.StallReport{Generation: uint64(g.number), Step: 1, Hops: int32(hops), Text: "it has sent nothing"}
@@ -39,6 +40,7 @@ func TestStallDiagnosis(t *testing.T) {
 		}
 		f.send(f.sessions[voters], &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_StallReport{StallReport: a}})
 	}
+
 	answer(0, 2, 2)
 	answer(2, 1, 1)
 	answer(3, 0, 3)
@@ -70,13 +72,16 @@ func TestStallDiagnosis(t *testing.T) {
 func TestLateReportTriggersStallQuery(t *testing.T) {
 	f := newFleet(t, 3)
 	for i, w := range f.sessions {
-		if p := (<-w.Outbox).GetPlan(); i < 2 {
+		p := (<-w.Outbox).GetPlan()
+		if i < 2 {
 			f.sendReport(w, p)
 		} else {
 			f.send(w, progress(p))
 		}
 	}
-	late, now := f.sessions[2], time.Now().Add(time.Minute)
+
+	late := f.sessions[2]
+	now := time.Now().Add(time.Minute)
 	f.leader.run.gen.checkStragglers(now)
 	f.leader.run.gen.checkStall(now)
 	require.False(t, isSuspended(late), "the worker was suspended or not polled")
@@ -125,6 +130,7 @@ func TestClaimsAboutSpeed(t *testing.T) {
 				cost:       []int{100},
 				computedAt: []time.Time{sent.Add(c.ago)},
 			}
+
 			w := f.sessions[0]
 			f.leader.run.gen.measureSpeed(w, r, 0, &coordpb.Report{GradientCost: c.cost, GradientNs: c.ns})
 			got := w.Speed * 3600
@@ -142,7 +148,8 @@ func TestReduceTimeoutGrowsOnlyAfterTimeouts(t *testing.T) {
 		before := g.reduceTimeout()
 		if timedOut {
 			_, reports := g.oldestStep()
-			reports.computed, reports.waitingSince = []bool{true, true}, time.Now()
+			reports.computed = []bool{true, true}
+			reports.waitingSince = time.Now()
 			g.checkStall(time.Now().Add(2 * before))
 		}
 		f.leader.run.endGeneration(errors.New("failure"))

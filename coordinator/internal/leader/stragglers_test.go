@@ -30,6 +30,7 @@ func TestStragglerSuspension(t *testing.T) {
 			if c.spareWorkers {
 				f.connect(2, f.ready("n"))
 			}
+
 			fast, slow := f.sessions[0], f.sessions[1]
 			p := (<-fast.Outbox).GetPlan()
 			if c.reported {
@@ -38,6 +39,7 @@ func TestStragglerSuspension(t *testing.T) {
 			} else {
 				f.send(fast, progress(p))
 			}
+
 			now := time.Now().Add(time.Minute)
 			f.leader.run.gen.checkStall(now)
 			f.leader.run.gen.checkStragglers(now.Add(2 * tracker.ProbeTimeout))
@@ -73,11 +75,13 @@ func TestInProgressWorkIsNotReassigned(t *testing.T) {
 			InProgress: int32(len(p.Shard)),
 		}}})
 	}
+
 	f.leader.cfg.MinNodes = 1
 	f.leader.react(Event{Worker: f.sessions[0], Left: errors.New("it is lost")})
 	f.leader.run.notBefore = time.Time{}
 	f.leader.react(Event{tick: true})
 	f.react() // the next generation is in the log
+
 	assigned := 0
 	for _, w := range f.sessions[1:] {
 		for m := <-w.Outbox; m.GetStartGeneration() == nil; m = <-w.Outbox {
@@ -90,6 +94,7 @@ func TestInProgressWorkIsNotReassigned(t *testing.T) {
 			}
 		}
 	}
+
 	assert.Len(t, started, 3)
 	assert.Equal(t, 4, assigned)
 }
@@ -101,6 +106,7 @@ func TestCachedContributions(t *testing.T) {
 	held := func(step int64, micro int32) *coordpb.CachedContribution {
 		return &coordpb.CachedContribution{Step: step, MicroBatch: micro}
 	}
+
 	for name, c := range map[string]struct {
 		list list
 		want int // The number of accepted entries.

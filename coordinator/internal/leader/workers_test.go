@@ -30,6 +30,7 @@ func TestUnreachableWorkerIsQuarantined(t *testing.T) {
 			<-w.Outbox
 		}
 	}
+
 	f.manualProbes = true
 	newcomer := func(i int) *tracker.Worker {
 		f.connect(i, &coordpb.Ready{
@@ -40,11 +41,13 @@ func TestUnreachableWorkerIsQuarantined(t *testing.T) {
 		})
 		return f.sessions[i]
 	}
+
 	answer := func(by, about *tracker.Worker, reason string) {
 		f.send(by, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_ProbeResult{
 			ProbeResult: &coordpb.ProbeResult{WorkerId: about.ID, Error: reason},
 		}})
 	}
+
 	bad := newcomer(2)
 	for _, w := range f.sessions[:2] {
 		m := (<-w.Outbox).GetProbe()
@@ -55,6 +58,7 @@ func TestUnreachableWorkerIsQuarantined(t *testing.T) {
 
 		answer(w, bad, "connection refused")
 	}
+
 	assert.False(t, f.leader.run.gen.regroup, "an unreachable worker is eligible")
 	assert.Equal(t, tracker.Unreachable, bad.State(time.Now()), "an unreachable worker is eligible")
 
@@ -88,6 +92,7 @@ func TestReportsComeInOrder(t *testing.T) {
 
 		f.sendReport(w, second)
 	}
+
 	assert.Len(t, f.ended, 1, "sessions ended; failed")
 	require.NoError(t, f.leader.failed, "sessions ended")
 	assert.Zero(t, f.leader.inFlight, "sessions ended; failed")
@@ -155,10 +160,12 @@ func TestMissingWorkersWarning(t *testing.T) {
 	c.cfg.WorkerArgs = "trainer:7070"
 	var log bytes.Buffer
 	c.logger = slog.New(slog.NewTextHandler(&log, nil))
+
 	now := time.Now()
 	for _, after := range []time.Duration{0, workersWait, workersWait + time.Second, workersWait + workersInterval} {
 		c.warnIfWaiting(now.Add(after))
 	}
+
 	const want = "waiting for workers; start one with dpt-worker --coord trainer:7070"
 	assert.Equalf(t, 2, strings.Count(log.String(), want),
 		"occurrences of %q, want one after %v and one %v later:\n%s", want, workersWait, workersInterval, &log)
@@ -177,12 +184,18 @@ func TestWaitingForLoadingWorkers(t *testing.T) {
 
 // An unreadable output directory blocks a queued job instead of failing it.
 func TestUnreadableOutputsBlockJob(t *testing.T) {
-	j, n := fleetJob(t, 1), replicatest.OpenLeader(t, t.TempDir())
+	j := fleetJob(t, 1)
+	n := replicatest.OpenLeader(t, t.TempDir())
 	defer n.Close()
+
 	replicatest.Commit(t, n, entry.JobQueued(j.ID, "name", []byte("{}")))
 	l := fleetLeader(t, nil, n, 1)
-	l.life, l.cfg.Queue, l.cfg.Out, l.cfg.Jobs = t.Context(), true, t.TempDir(), new(job.Cache)
+	l.life = t.Context()
+	l.cfg.Queue = true
+	l.cfg.Out = t.TempDir()
+	l.cfg.Jobs = new(job.Cache)
 	require.NoError(t, os.MkdirAll(filepath.Join(l.cfg.Out, "name", "job.json"), 0o700))
+
 	q, _ := l.nextJob()
 	l.onLoaded(q.ID, j, nil)
 	require.Error(t, l.blocked[j.ID].reason)

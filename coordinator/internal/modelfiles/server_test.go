@@ -72,6 +72,7 @@ func TestFilesArriveFromAnyOffset(t *testing.T) {
 
 			continue
 		}
+
 		weights++
 		for _, offset := range []int64{0, 1, f.Size - 1, f.Size} {
 			ask := &coordpb.FetchModel{Digest: j.ModelDigest[:], Name: f.Name, Offset: offset}
@@ -84,6 +85,7 @@ func TestFilesArriveFromAnyOffset(t *testing.T) {
 			assert.Emptyf(t, cmp.Diff(want[offset:], got, cmpopts.EquateEmpty()), "%s from %d", f.Name, offset)
 		}
 	}
+
 	assert.Equal(t, 1, weights)
 }
 
@@ -115,32 +117,40 @@ func TestWorkersWaitForTheirTurn(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	var streams []*reader
 	var ends []<-chan error
+
 	begin := func() *coordpb.ModelChunk {
 		r, ended := fetch(ctx, s, ask)
-		streams, ends = append(streams, r), append(ends, ended)
+		streams = append(streams, r)
+		ends = append(ends, ended)
 		return <-r.pieces
 	}
+
 	for i := range Streams {
 		m := begin()
 		require.NotEmptyf(t, m.Data, "worker %d waits (%d ahead)", i, m.Ahead)
 	}
+
 	for i := range 2 {
 		m := begin()
 		assert.Equal(t, int32(i+1), m.Ahead)
 		assert.Empty(t, m.Data)
 	}
+
 	// Finishing the first download starts the next queued one.
 	for range streams[0].pieces {
 	}
+
 	for m := range streams[Streams].pieces {
 		if len(m.Data) > 0 {
 			break
 		}
 	}
+
 	gone := errors.New("gone")
 	cancel(gone)
 	for i, ended := range ends {
-		if err := <-ended; i > 0 {
+		err := <-ended
+		if i > 0 {
 			assert.ErrorIsf(t, err, gone, "worker %d", i)
 		}
 	}
@@ -151,6 +161,7 @@ func TestWorkersWaitForTheirTurn(t *testing.T) {
 	for range Streams {
 		begin()
 	}
+
 	r, _ := fetch(ctx, s, ask)
 	for m := range r.pieces {
 		if len(m.Data) > 0 {
@@ -169,6 +180,7 @@ func TestSentenceEncoderIsServedWithItsModules(t *testing.T) {
 	for _, f := range list.Files {
 		names = append(names, f.Name)
 	}
+
 	want := []string{
 		"config.json", "modules.json", "sentence_bert_config.json", "config_sentence_transformers.json",
 		"1_Pooling/config.json", "2_Dense/config.json", "2_Dense/model.safetensors", "model.safetensors",

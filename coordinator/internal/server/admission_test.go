@@ -29,6 +29,7 @@ func TestUnfinishedMessagesCostLittle(t *testing.T) {
 		// The budget is 64 KiB per client, plus the client's own end and race detector overhead.
 		limit = 96 << 10
 	)
+
 	methods := []string{
 		coordpb.Coordinator_Session_FullMethodName, // Client streaming.
 		coordpb.Blobs_Store_FullMethodName,
@@ -36,6 +37,7 @@ func TestUnfinishedMessagesCostLittle(t *testing.T) {
 		coordpb.Models_Fetch_FullMethodName,
 		coordpb.Jobs_Submit_FullMethodName, // Unary.
 	}
+
 	for _, frame := range []int{1, 1025, 16384} {
 		synctest.Test(t, func(t *testing.T) {
 			p := New(Options{
@@ -45,6 +47,7 @@ func TestUnfinishedMessagesCostLittle(t *testing.T) {
 				HeartbeatTimeout: time.Minute,
 				Logger:           slog.New(slog.DiscardHandler),
 			})
+
 			p.SetLeader(new(leader.Leader), time.Minute)
 			srv := p.grpc
 			l := &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}
@@ -58,6 +61,7 @@ func TestUnfinishedMessagesCostLittle(t *testing.T) {
 				l.conns <- remote
 				sending.Go(func() { sendUnfinished(local, methods[i%len(methods)], calls, message, frame) })
 			}
+
 			synctest.Wait()
 			each := (memoryInUse() - before) / clients
 			t.Logf("frames of %d bytes: a pending connection costs %d bytes", frame, each)
@@ -120,10 +124,12 @@ func sendUnfinished(c net.Conn, method string, calls, message, frame int) {
 	var mu sync.Mutex
 	changed := sync.NewCond(&mu)
 	broken := false
+
 	windows := make([]int, calls+1) // The connection's window, then each call's.
 	for i := range windows {
 		windows[i] = http2Window
 	}
+
 	go func() {
 		var err error
 		for err == nil {
@@ -133,10 +139,12 @@ func sendUnfinished(c net.Conn, method string, calls, message, frame int) {
 			if err == nil {
 				_, err = io.ReadFull(c, payload)
 			}
+
 			mu.Lock()
 			if err == nil && head[3] == http2WindowUpdate {
 				windows[(binary.BigEndian.Uint32(head[5:])+1)/2] += int(binary.BigEndian.Uint32(payload))
 			}
+
 			broken = err != nil
 			changed.Broadcast()
 			mu.Unlock()
@@ -153,6 +161,7 @@ func sendUnfinished(c net.Conn, method string, calls, message, frame int) {
 			}
 		}
 	}
+
 	data := func(call int, payload []byte) {
 		mu.Lock()
 		for min(windows[0], windows[call]) < len(payload) && !broken {
@@ -175,11 +184,13 @@ func sendUnfinished(c net.Conn, method string, calls, message, frame int) {
 		headers = append(append(headers, 0, byte(len(h[0]))), h[0]...)
 		headers = append(append(headers, byte(len(h[1]))), h[1]...)
 	}
+
 	_, failed = io.WriteString(c, http2Preface)
 	write(http2Settings, 0, 0, nil)
 	for call := 1; call <= calls; call++ {
 		write(http2Headers, http2EndHeaders, 2*call-1, headers)
 	}
+
 	for call := 1; call <= calls; call++ {
 		data(call, binary.BigEndian.AppendUint32([]byte{0}, uint32(message)))
 		for left := message - 1; left > 0 && failed == nil; left -= frame {

@@ -21,9 +21,11 @@ func TestEveryMethodRequiresRole(t *testing.T) {
 		for _, m := range Server.Methods {
 			names = append(names, m.MethodName)
 		}
+
 		for _, s := range Server.Streams {
 			names = append(names, s.StreamName)
 		}
+
 		for _, name := range names {
 			method := "/" + Server.ServiceName + "/" + name
 			if len(requiredRoles[method]) == 0 && method != joinMethod {

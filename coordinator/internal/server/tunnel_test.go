@@ -17,6 +17,7 @@ func TestTunnelTickets(t *testing.T) {
 		s := &sessions{targets: map[string][]chan string{}, pending: map[string]pendingTunnel{}}
 		tickets := make(chan string)
 		stop := s.listen("w", tickets)
+
 		open := func(first *coordpb.TunnelFrame, want codes.Code) (own, other tunnelEnd) {
 			own = make(tunnelEnd, 1)
 			own <- first
@@ -25,6 +26,7 @@ func TestTunnelTickets(t *testing.T) {
 
 			return own, other
 		}
+
 		var caller, callerPeer tunnelEnd
 		go func() { caller, callerPeer = open(&coordpb.TunnelFrame{WorkerId: "w"}, codes.OK) }()
 		accept := &coordpb.TunnelFrame{Ticket: <-tickets}

@@ -60,6 +60,7 @@ func TestSecondsLeftIgnoresTheHeadFit(t *testing.T) {
 			}
 			require.NoError(t, err)
 		}
+
 		apply(entry.JobQueued("id", "name", []byte(`{}`)))
 		apply(&fsmpb.Entry{Body: &fsmpb.Entry_JobStarted{JobStarted: &fsmpb.JobStarted{
 			JobId: "id", Spec: []byte(spec), TotalSteps: 10, StepsPerEpoch: 10, State: state, StateDigest: digest[:],
@@ -67,6 +68,7 @@ func TestSecondsLeftIgnoresTheHeadFit(t *testing.T) {
 		apply(&fsmpb.Entry{Body: &fsmpb.Entry_GenerationStarted{GenerationStarted: &fsmpb.GenerationStarted{
 			Generation: 1, Members: []*fsmpb.Member{{Id: "w"}},
 		}}})
+
 		for i, seconds := range []float64{100, 2} {
 			apply(&fsmpb.Entry{Body: &fsmpb.Entry_StepCommitted{StepCommitted: &fsmpb.StepCommitted{
 				Generation: 1, Step: int64(i + 1), Tokens: 1, Workers: 1, Seconds: seconds,

@@ -26,9 +26,11 @@ func namesOf(list []*Worker) (names []string) {
 
 func TestConflict(t *testing.T) {
 	tr := New(slog.New(slog.DiscardHandler))
-	a, b := testWorker("a", "h1", "h1:1"), testWorker("b", "h2", "h2:1")
+	a := testWorker("a", "h1", "h1:1")
+	b := testWorker("b", "h2", "h2:1")
 	tr.Add(a)
 	tr.Add(b)
+
 	for _, c := range []struct {
 		name string
 		w    *Worker
@@ -54,15 +56,20 @@ func TestConflict(t *testing.T) {
 // Machines on different private networks may have the same address, and even the same name.
 func TestSharedAddress(t *testing.T) {
 	tr := New(slog.New(slog.DiscardHandler))
-	a, b, c := testWorker("a", "h", "ip:1"), testWorker("b", "other", "ip:1"), testWorker("c", "h", "ip:1")
+	a := testWorker("a", "h", "ip:1")
+	b := testWorker("b", "other", "ip:1")
+	c := testWorker("c", "h", "ip:1")
 	c.Origin = "192.0.2.1"
+
 	for i, w := range []*Worker{a, b, c} {
 		_, err := tr.Conflict(w)
 		require.NoError(t, err)
-		if tr.Add(w); tr.Member(a).Relayed != (i > 0) {
+		tr.Add(w)
+		if tr.Member(a).Relayed != (i > 0) {
 			t.Errorf("with %d workers at the address, got %v", i+1, tr.Member(a))
 		}
 	}
+
 	tr.Remove(b)
 	tr.Remove(c)
 	assert.False(t, tr.Member(a).Relayed, "a worker is relayed after the others have left")
@@ -86,7 +93,8 @@ func TestReadyIsSorted(t *testing.T) {
 	assert.True(t, tr.Has(workers["a"]), "c and d")
 	assert.False(t, tr.Has(again), "c and d")
 
-	workers["a"].Numerics, workers["a"].Speed = "x", 5
+	workers["a"].Numerics = "x"
+	workers["a"].Speed = 5
 	tr.Reset()
 	a := workers["a"]
 	assert.Empty(t, tr.ready)
@@ -111,6 +119,7 @@ func TestAvailableFallsBackToQuarantined(t *testing.T) {
 		w.state = Ready
 		change(w)
 	}
+
 	for _, c := range []struct {
 		required int
 		want     []string
@@ -201,7 +210,8 @@ func TestQuarantineSuspects(t *testing.T) {
 		"one that has left explains it": {[][]failure{{{1, 4}, {4, 1}}}, -1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			tr, start := New(slog.New(slog.DiscardHandler)), time.Now()
+			tr := New(slog.New(slog.DiscardHandler))
+			start := time.Now()
 			var ranks []*Worker
 			for i := range 5 {
 				w := testWorker(fmt.Sprint(i), "h", fmt.Sprint("h:", i))
@@ -210,11 +220,13 @@ func TestQuarantineSuspects(t *testing.T) {
 				w.readyAt = start.Add(time.Duration(i))
 				ranks = append(ranks, w)
 			}
+
 			tr.Remove(ranks[4])
 			for _, group := range c.groups {
 				for _, w := range ranks {
 					w.quarantinedUntil = time.Time{}
 				}
+
 				var reports []FailureReport
 				for _, k := range group {
 					report := FailureReport{Reporter: ranks[k.Reporter], Reason: "failed"}
@@ -223,8 +235,10 @@ func TestQuarantineSuspects(t *testing.T) {
 					}
 					reports = append(reports, report)
 				}
+
 				tr.QuarantineSuspects(reports, false)
 			}
+
 			for i, w := range ranks {
 				assert.Equalf(t, i == c.want, w.quarantinedUntil.After(start), "worker %d is quarantined", i)
 			}
@@ -235,9 +249,11 @@ func TestQuarantineSuspects(t *testing.T) {
 func TestStateTransitions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := New(slog.New(slog.DiscardHandler))
-		peer, w := testWorker("a", "h", "h:1"), testWorker("b", "h", "h:2")
+		peer := testWorker("a", "h", "h:1")
+		w := testWorker("b", "h", "h:2")
 		tr.Add(peer)
 		tr.Admit(peer)
+
 		wait := func() { time.Sleep(maxQuarantine); tr.Tick(time.Now()) }
 		for i, step := range []struct {
 			do   func()

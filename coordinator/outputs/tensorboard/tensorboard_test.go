@@ -79,6 +79,7 @@ func TestCorruptFile(t *testing.T) {
 		i += 16 + int(whole[i])
 		ends = append(ends, i)
 	}
+
 	for at := range whole {
 		want := int64(ends[slices.IndexFunc(ends, func(end int) bool { return end > at })-1])
 		_, size := readAll(t, whole[:at])
@@ -110,6 +111,7 @@ func TestReopenAppends(t *testing.T) {
 		require.NoError(t, err)
 		raw.Close()
 	}
+
 	data, err := os.ReadFile(filepath.Join(dir, FileName))
 	require.NoError(t, err)
 	steps, _ := readAll(t, data)
@@ -122,6 +124,7 @@ func FuzzRead(f *testing.F) {
 	require.NoError(f, err)
 	f.Add(data)
 	f.Add(appendRecord(nil, []byte{0x2a, 0x7f}))
+
 	f.Fuzz(func(t *testing.T, data []byte) {
 		var before string
 		size, err := read(bytes.NewReader(data), func(step int64, scalars []Scalar) {

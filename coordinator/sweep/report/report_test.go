@@ -30,6 +30,7 @@ func writeResults(t *testing.T, dir string, g sweep.Grid, skip func(sweep.Run) b
 		if skip != nil && skip(r) {
 			continue
 		}
+
 		score := 50 + float64(r.PromptLength%7) + float64(r.Bottleneck%11) + float64(r.Shots)/4 +
 			2*float64(r.Seed) + float64(len(r.Method))
 		x := sweep.Result{
@@ -39,6 +40,7 @@ func writeResults(t *testing.T, dir string, g sweep.Grid, skip func(sweep.Run) b
 			Score:      score,
 			Steps:      100,
 		}
+
 		if r.Method == "svd" {
 			for step := int64(0); step <= 100; step += 10 {
 				n := int(step) / 5
@@ -46,8 +48,10 @@ func writeResults(t *testing.T, dir string, g sweep.Grid, skip func(sweep.Run) b
 				x.Evaluations = append(x.Evaluations, sweep.Evaluation{Step: step, Probe: probe})
 			}
 		}
+
 		require.NoError(t, out.Add(x))
 	}
+
 	require.NoError(t, out.Close())
 }
 
@@ -137,6 +141,7 @@ func TestCustomFigures(t *testing.T) {
 		g.Tasks = []string{"cb", "rte"}
 		require.NoError(t, g.RestrictMethods([]string{"dpt", "pt"}))
 		c.vary(&g)
+
 		dir := t.TempDir()
 		if keep := os.Getenv("REPORT_DIR"); keep != "" {
 			dir = filepath.Join(keep, "custom-"+c.name)
@@ -166,6 +171,7 @@ func TestTables(t *testing.T) {
 	writeResults(t, dir, g, func(r sweep.Run) bool {
 		return r.Method == "pt" && (r.Task == "rte" || r.Task == "cb" && r.Seed == 3)
 	})
+
 	text := render(t, dir)
 	for _, want := range []string{
 		fmt.Sprintf("%d of %d runs are finished", len(g.Runs())-4, len(g.Runs())),
@@ -181,6 +187,7 @@ func TestTables(t *testing.T) {
 	} {
 		assert.Contains(t, text, want, "report lacks")
 	}
+
 	table, err := os.ReadFile(filepath.Join(dir, "tables.csv"))
 	require.NoError(t, err)
 	want := "models/t5-base,pt,100,,0,,11240,cb,accuracy,2,57,1.4142135623730951,56,58\n"
@@ -195,6 +202,7 @@ func TestSettings(t *testing.T) {
 	g.VaryLearningRates([]sweep.Rate{{LR: 0.1}, {LR: 0.5}})
 	dir := t.TempDir()
 	require.NoError(t, sweep.WriteGrid(dir, g))
+
 	out, err := sweep.Open(dir)
 	require.NoError(t, err)
 	for _, r := range g.Runs() {
@@ -218,6 +226,7 @@ func TestSettings(t *testing.T) {
 		}
 		require.NoError(t, out.Add(x))
 	}
+
 	require.NoError(t, out.Close())
 	text := render(t, dir)
 	for _, want := range []string{

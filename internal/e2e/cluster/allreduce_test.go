@@ -28,10 +28,13 @@ func TestAllReduceAlgorithmsAgree(t *testing.T) {
 		c := startCoordinatorWith(t, settings(), 4, t.TempDir(), "", func(cfg *coordinator.Config) {
 			cfg.AllReduce = string(algorithm)
 		})
+
 		c.startWorkers(4, func(cfg *worker.Config) {
 			o := new(trafficObserver)
-			cfg.Observer, observers = o, append(observers, o)
+			cfg.Observer = o
+			observers = append(observers, o)
 		})
+
 		c.finish()
 		c.mustEqual(prompt, job)
 		for _, o := range observers {
@@ -39,7 +42,9 @@ func TestAllReduceAlgorithmsAgree(t *testing.T) {
 		}
 		return total
 	}
-	ring, direct := traffic(allreduce.AlgorithmRing), traffic(allreduce.AlgorithmDirect)
+
+	ring := traffic(allreduce.AlgorithmRing)
+	direct := traffic(allreduce.AlgorithmDirect)
 	doubling := traffic(allreduce.AlgorithmDoubling)
 	assert.NotEqual(t, doubling, ring)
 	assert.NotEqual(t, doubling, direct)
@@ -53,10 +58,13 @@ func TestOutboundOnlyWorkers(t *testing.T) {
 		var observers []*trafficObserver
 		c.startWorkers(3, func(cfg *worker.Config) {
 			o := new(trafficObserver)
-			if cfg.Observer, observers = o, append(observers, o); len(observers) <= hidden {
+			cfg.Observer = o
+			observers = append(observers, o)
+			if len(observers) <= hidden {
 				cfg.Advertise = fmt.Sprintf("127.0.0.%d:1", len(observers)) // Nothing listens there.
 			}
 		})
+
 		c.finish()
 		c.mustEqual(prompt, job)
 		for i, o := range observers {
@@ -70,6 +78,7 @@ func TestWorkersWithTheSameAddress(t *testing.T) {
 	if l, err := net.Listen("tcp", "127.0.0.2:0"); err != nil || l.Close() != nil {
 		t.Skip("the loopback interface has only one address")
 	}
+
 	prompt, job := reference(t, settings())
 	c := startCoordinatorWith(t, settings(), 3, t.TempDir(), "", func(cfg *coordinator.Config) { cfg.MinNodes = 3 })
 	var addrs []string
@@ -79,6 +88,7 @@ func TestWorkersWithTheSameAddress(t *testing.T) {
 		cfg.Advertise = addrs[0]
 		cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) { return nat.DialContext(ctx, "tcp", addr) }
 	})
+
 	c.finish()
 	c.mustEqual(prompt, job)
 }

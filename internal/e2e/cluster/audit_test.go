@@ -50,6 +50,7 @@ func TestAuditDetectsWrongGradient(t *testing.T) {
 			if c.share < 1 {
 				s.Epochs = 8
 			}
+
 			k := startCoordinatorWith(t, s, c.good+1, t.TempDir(), "", withAudit(c.share))
 			notices := make(chan string, 1)
 			go func() {
@@ -62,14 +63,17 @@ func TestAuditDetectsWrongGradient(t *testing.T) {
 				}
 				notices <- text
 			}()
+
 			for i := range c.good {
 				k.startWorker([]string{"x", "y", "z"}[i], nil)
 			}
+
 			_, bad := k.startWorker("bad", alteringResults(c.alter))
 			k.finish()
 			if c.share == 1 { // Otherwise, unaudited results may have been committed.
 				k.mustEqual(prompt, job)
 			}
+
 			mustFail(t, "the bad worker", <-bad, "worker bad (", "this machine computes differently", "micro-batch ")
 			text := <-notices // on a slow machine it may leave and join between the two
 			_, after, _ := strings.Cut(text, " disputed")
@@ -100,7 +104,10 @@ func (b *lyingEvaluation) Evaluate(w adapter.Weights, pairs []model.Pair, maxNew
 func TestFalseEvaluationIsDetected(t *testing.T) {
 	testutil.Extended(t)
 	s := settings()
-	s.EvalEvery, s.EvalFirst, s.Epochs = 2, true, 1
+	s.EvalEvery = 2
+	s.EvalFirst = true
+	s.Epochs = 1
+
 	prompt, job := reference(t, s)
 	for name, c := range map[string]struct {
 		audit float64
@@ -108,7 +115,8 @@ func TestFalseEvaluationIsDetected(t *testing.T) {
 		want  string // A substring of the expected error.
 	}{
 		"audited": {1, func(outputs [][]int32, res *model.Result) {
-			outputs[len(outputs)-1], res.Losses[0] = []int32{7}, res.Losses[0]/2
+			res.Losses[0] = res.Losses[0] / 2
+			outputs[len(outputs)-1] = []int32{7}
 		}, "evaluation chunk "},
 		"not audited": {0, func(_ [][]int32, res *model.Result) { res.Losses[0] = math.NaN() }, "want a finite"},
 	} {
@@ -121,6 +129,7 @@ func TestFalseEvaluationIsDetected(t *testing.T) {
 			honest := withBackbone(func(b worker.Backbone) worker.Backbone {
 				return &lyingEvaluation{b, func([][]int32, *model.Result) { <-lied }}
 			})
+
 			k.startWorker("x", honest)
 			k.startWorker("y", honest)
 			_, bad := k.startWorker("bad", withBackbone(func(b worker.Backbone) worker.Backbone {
@@ -129,6 +138,7 @@ func TestFalseEvaluationIsDetected(t *testing.T) {
 					tellLie()
 				}}
 			}))
+
 			k.finish()
 			k.mustEqual(prompt, job)
 			got := readJob(t, k.out)
@@ -202,6 +212,7 @@ func TestWorkersWithoutWork(t *testing.T) {
 	c.startWorkers(5, nil)
 	c.finish()
 	c.mustEqual(prompt, job)
+
 	warnings := 0
 	for len(c.logged) > 0 {
 		if m := <-c.logged; strings.Contains(m, "some are idle") && strings.Contains(m, "raise the batch size to 10") {
@@ -219,29 +230,35 @@ func TestStuckWorkerIsSuspended(t *testing.T) {
 	s.Epochs = 10
 	prompt, job := reference(t, s)
 	var stuck atomic.Bool
-	hangs, release := make(chan struct{}), make(chan struct{})
+	hangs := make(chan struct{})
+	release := make(chan struct{})
 	type call struct {
 		prompt float32
 		source string
 	}
+
 	seen := make(chan call, 4096)
 	note := alteringResults(func(prompt []float32, pairs []model.Pair, _ *model.Result, _ []float32) {
 		for _, p := range pairs {
 			seen <- call{prompt[0], string(bytesOf(p.Source))}
 		}
 	})
+
 	calls := 0
 	c := startCoordinator(t, s, 3, t.TempDir(), "")
 	c.startWorker("x", note)
 	c.startWorker("y", note)
+
 	var inFlight float32 // identifies the prompt of the step in which the worker hangs
 	c.startWorker("stuck", alteringResults(func(prompt []float32, _ []model.Pair, _ *model.Result, _ []float32) {
-		if calls++; calls == 8 && stuck.CompareAndSwap(false, true) {
+		calls++
+		if calls == 8 && stuck.CompareAndSwap(false, true) {
 			inFlight = prompt[0]
 			close(hangs)
 			<-release
 		}
 	}))
+
 	<-hangs
 	c.awaitLog("straggler suspended")
 	c.awaitStep(15)
@@ -251,6 +268,7 @@ func TestStuckWorkerIsSuspended(t *testing.T) {
 	c.finish()
 	c.mustEqual(prompt, job)
 	close(seen)
+
 	times := map[call]int{}
 	for x := range seen {
 		// In other steps, an idle worker may duplicate work to measure its speed.
@@ -259,6 +277,7 @@ func TestStuckWorkerIsSuspended(t *testing.T) {
 			assert.NotEqual(t, inFlight, x.prompt, "an example of the step in flight is computed twice")
 		}
 	}
+
 	assert.NotEmpty(t, times, "the other workers computed nothing")
 }
 
@@ -287,7 +306,9 @@ func (b *blockingEvaluation) Evaluate(
 func TestWorkerStuckInEvaluationIsSuspended(t *testing.T) {
 	testutil.Extended(t)
 	s := settings()
-	s.EvalEvery, s.EvalFirst, s.Epochs = 100, true, 1
+	s.EvalEvery = 100
+	s.EvalFirst = true
+	s.Epochs = 1
 	prompt, job := reference(t, s)
 	release := make(chan struct{})
 	c := startCoordinator(t, s, 2, t.TempDir(), "")
@@ -295,6 +316,7 @@ func TestWorkerStuckInEvaluationIsSuspended(t *testing.T) {
 	c.startWorker("stuck", withBackbone(func(b worker.Backbone) worker.Backbone {
 		return &blockingEvaluation{b, release}
 	}))
+
 	c.awaitLog("evaluation chunk is late; also assigning it to another worker")
 	c.awaitLog("straggler suspended")
 	c.awaitStep(2)

@@ -63,9 +63,12 @@ func TestWorkersGetTheModelFromTheCoordinator(t *testing.T) {
 	want := alone.finish()
 
 	c := startCoordinator(t, settings(), 4, t.TempDir(), "")
-	shared, own, corrupt := t.TempDir(), t.TempDir(), t.TempDir()
+	shared := t.TempDir()
+	own := t.TempDir()
+	corrupt := t.TempDir()
 	c.startWorker("a", elsewhere(tinyModel, shared))
 	c.startWorker("b", elsewhere(tinyModel, shared))
+
 	c.startWorker("cut", func(cfg *worker.Config) {
 		elsewhere(tinyModel, own)(cfg)
 		var left atomic.Int64
@@ -78,12 +81,14 @@ func TestWorkersGetTheModelFromTheCoordinator(t *testing.T) {
 			return cutConn{conn, &left}, nil
 		}
 	})
+
 	digest := digestOf(t, tinyModel)
 	spoiled := &download.Cache{Dir: corrupt, Max: 1 << 30, Logger: slog.New(slog.DiscardHandler)}
 	entry, err := spoiled.Open(t.Context(), digest, func(dir string, _ func(int64) error) error {
 		return errors.Join(os.CopyFS(dir, os.DirFS(tinyModel)), spoil(dir))
 	})
 	require.NoError(t, err)
+
 	entry.Close()
 	c.startWorker("corrupt", elsewhere(tinyModel, corrupt))
 
@@ -129,6 +134,7 @@ func TestModelDownloadFailures(t *testing.T) {
 	openSession(t, c.addr) // the coordinator has loaded the model
 	require.NoError(t, spoil(s.Model))
 	small := t.TempDir()
+
 	for want, change := range map[string]func(*worker.Config){
 		"model files have changed since the job started": elsewhere(s.Model, t.TempDir()),
 		"exceeds the capacity of 1000 bytes": func(c *worker.Config) {
@@ -145,7 +151,8 @@ func TestModelDownloadFailures(t *testing.T) {
 
 // An engine error is reported as such, and the downloaded model stays in the cache.
 func TestEngineErrorKeepsCachedModel(t *testing.T) {
-	c, cache := startCoordinator(t, settings(), 1, t.TempDir(), ""), t.TempDir()
+	c := startCoordinator(t, settings(), 1, t.TempDir(), "")
+	cache := t.TempDir()
 	failure := &model.EngineError{Engine: "cuda", Err: errors.New("out of GPU memory")}
 	_, ended := c.startWorker("w", func(cfg *worker.Config) {
 		elsewhere(tinyModel, cache)(cfg)
@@ -156,6 +163,7 @@ func TestEngineErrorKeepsCachedModel(t *testing.T) {
 			return nil, failure
 		}
 	})
+
 	err := endOf(t, ended)
 	require.Error(t, err)
 	assert.Truef(t, strings.HasSuffix(redact.Message(err), failure.Error()),
@@ -178,6 +186,7 @@ func (l *faultyServer) Session(stream coordpb.Coordinator_SessionServer) error {
 	if _, err := stream.Recv(); err != nil {
 		return err
 	}
+
 	if err := stream.Send(&coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Welcome{
 		Welcome: &coordpb.Welcome{
 			JobId:               "job",
@@ -189,6 +198,7 @@ func (l *faultyServer) Session(stream coordpb.Coordinator_SessionServer) error {
 	}}); err != nil {
 		return err
 	}
+
 	<-stream.Context().Done()
 	return nil
 }
@@ -257,16 +267,19 @@ func TestJobEndsDuringModelDownload(t *testing.T) {
 	other, err := download.Lock(t.Context(), filepath.Join(cache, digestOf(t, tinyModel)+".lock"), false, nil)
 	require.NoError(t, err)
 	defer other.Close()
+
 	waiting := make(chan string, 4096)
 	_, ended := c.startWorker("late", func(cfg *worker.Config) {
 		cfg.Logger = testLogger(t, "late", waiting)
 		elsewhere(tinyModel, cache)(cfg)
 	})
+
 	for m := range waiting {
 		if strings.HasPrefix(m, "waiting for another process") {
 			break
 		}
 	}
+
 	c.startWorker("a", nil)
 	c.finish()
 	assert.NoError(t, endOf(t, ended), "the worker ends")

@@ -43,7 +43,11 @@ func blobsOf(t *testing.T, out string) (names []string) {
 func TestLargeStatesPreserveResult(t *testing.T) {
 	testutil.Extended(t)
 	s := settings()
-	s.Epochs, s.EvalEvery, s.LR = 5, 4, 1 // With this rate, the best step is not the last.
+
+	// With this rate, the best step is not the last.
+	s.Epochs = 5
+	s.EvalEvery = 4
+	s.LR = 1
 	prompt, job := reference(t, s)
 	out := t.TempDir()
 	c := startCoordinatorWith(t, s, 2, out, "", statesAsBlobs)
@@ -82,17 +86,20 @@ func TestLargeStatesPreserveResult(t *testing.T) {
 		c.awaitStep(5)
 		c.stop()
 		<-c.result
+
 		for _, name := range blobsOf(t, half) {
 			path := filepath.Join(half, "state", "blobs", name)
 			data := readFile(t, path)
 			data[len(data)/2] ^= 1
 			require.NoError(t, os.WriteFile(path, data, 0o644))
 		}
+
 		again := startCoordinatorWith(t, s, 1, half, c.addr, statesAsBlobs)
 		o := <-again.result
 		assert.Truef(t, contains(o.err, "is missing or corrupt in "+filepath.Join(half, "state", "blobs")),
 			"error %v, want one that says where a trainer state is missing", o.err)
 	})
+
 	t.Run("a disk that cannot store blobs", func(t *testing.T) {
 		full := t.TempDir()
 		require.NoError(t, os.MkdirAll(filepath.Join(full, "state"), 0o755))
@@ -104,6 +111,7 @@ func TestLargeStatesPreserveResult(t *testing.T) {
 		dir := filepath.Join(full, "state", "blobs")
 		require.NoError(t, os.RemoveAll(dir))
 		require.NoError(t, os.WriteFile(dir, nil, 0o644))
+
 		again := startCoordinatorWith(t, s, 1, full, c.addr, statesAsBlobs)
 		o := <-again.result
 		assert.Truef(t, contains(o.err, dir), "error %v, want one that names %s", o.err, dir)
@@ -119,6 +127,7 @@ func TestLargeStatesSurviveLeaders(t *testing.T) {
 	c.change = statesAsBlobs
 	c.startWorkers(3, nil)
 	c.start("a", "b", "c")
+
 	rng := rand.New(rand.NewPCG(3, 4))
 	at := ids.Step(0)
 	last := ""
@@ -133,6 +142,7 @@ func TestLargeStatesSurviveLeaders(t *testing.T) {
 		require.NoError(t, os.RemoveAll(filepath.Join(c.members[id].out, "state", "blobs")))
 		c.start(id) // It restarts without its trainer states.
 	}
+
 	c.finish(prompt, job, "a", "b", "c")
 }
 
@@ -147,6 +157,7 @@ func TestQueueOfLargeStates(t *testing.T) {
 			statesAsBlobs(c)
 		})
 	}
+
 	c := start("")
 	c.startWorker("a", nil)
 	endless := settings()
@@ -158,6 +169,7 @@ func TestQueueOfLargeStates(t *testing.T) {
 	for c.await("endless", "running").Step < 3 {
 		time.Sleep(10 * time.Millisecond)
 	}
+
 	c.stop()
 	o := <-c.result
 	require.NoError(t, o.err, "stopped")
@@ -166,6 +178,7 @@ func TestQueueOfLargeStates(t *testing.T) {
 	for next.await("endless", "running").Step < before+2 {
 		time.Sleep(10 * time.Millisecond)
 	}
+
 	_, err := next.jobs().Cancel(context.Background(), &coordpb.CancelJob{Job: "endless"})
 	require.NoError(t, err)
 	for _, name := range []string{"first", "last"} {
@@ -176,12 +189,14 @@ func TestQueueOfLargeStates(t *testing.T) {
 		awaitRecorded(t, filepath.Join(out, name))
 		assert.Equalf(t, prompt, readFile(t, path), "%s has another prompt than alone", name)
 	}
+
 	kept := next.await("endless", "cancelled")
 	_, err = next.jobs().Resume(t.Context(), &coordpb.ResumeJob{Job: "endless"})
 	require.NoError(t, err)
 	testutil.Eventually(t, "another step", func() bool { return next.await("endless", "running").Step > kept.Step })
 	kept, err = next.jobs().Cancel(t.Context(), &coordpb.CancelJob{Job: "endless"})
 	require.NoError(t, err)
+
 	// An upload that was in flight is retained until the next generation starts.
 	next.submit("after", settings())
 	next.await("after", "finished")

@@ -38,17 +38,21 @@ func resultFiles(t *testing.T, dir string) map[string]string {
 			}
 			return err
 		}
+
 		data, err := os.ReadFile(path)
 		if err != nil {
 			return err
 		}
+
 		name := strings.TrimPrefix(path, dir+"/")
 		switch filepath.Ext(name) {
 		case ".json", ".jsonl":
-			if data, err = withoutVolatile(data); err != nil {
+			data, err = withoutVolatile(data)
+			if err != nil {
 				return err
 			}
 		}
+
 		files[name] = string(data)
 		return nil
 	})
@@ -72,6 +76,7 @@ func withoutVolatile(data []byte) (rest []byte, err error) {
 		}
 		rest = append(append(rest, line...), '\n')
 	}
+
 	return rest, nil
 }
 
@@ -96,10 +101,12 @@ func dropHow(value any) {
 func TestByzantineWorkerIsEvicted(t *testing.T) {
 	testutil.Extended(t)
 	s := settings()
-	s.EvalEvery, s.EvalFirst = 2, true
+	s.EvalEvery = 2
+	s.EvalFirst = true
 	alone := startCoordinator(t, s, 1, t.TempDir(), "")
 	alone.startWorker("alone", nil)
 	alone.finish()
+
 	want := resultFiles(t, alone.out)
 	for _, name := range []string{
 		"adapter.safetensors", "final.safetensors", "metrics.jsonl", "eval.jsonl", "job.json",
@@ -118,10 +125,12 @@ func TestByzantineWorkerIsEvicted(t *testing.T) {
 			}
 		}
 	}
+
 	type lie struct {
 		faulty, others func(*worker.Config)
 		named          string // A substring of the expected error.
 	}
+
 	lies := map[string]lie{
 		"gradients": {
 			faulty: alteringResults(func(_ []float32, _ []model.Pair, _ *model.Result, grad []float32) {
@@ -165,7 +174,8 @@ func TestByzantineWorkerIsEvicted(t *testing.T) {
 	lies["evaluations"] = lie{
 		faulty: withBackbone(func(b worker.Backbone) worker.Backbone {
 			return &lyingEvaluation{b, func(outputs [][]int32, res *model.Result) {
-				outputs[0], res.Losses[0] = []int32{7}, res.Losses[0]/2
+				res.Losses[0] = res.Losses[0] / 2
+				outputs[0] = []int32{7}
 				tell()
 			}}
 		}),
@@ -182,10 +192,12 @@ func TestByzantineWorkerIsEvicted(t *testing.T) {
 			_, ended := c.startWorker("faulty", l.faulty)
 			c.finish()
 			mustFail(t, "the faulty worker", <-ended, "worker faulty (", l.named)
+
 			got := resultFiles(t, c.out)
 			for name := range want {
 				assert.Equalf(t, want[name], got[name], "%s differs from the reference run's", name)
 			}
+
 			for name := range got {
 				_, there := want[name]
 				assert.Truef(t, there, "%s is missing from the reference run", name)

@@ -38,10 +38,19 @@ import (
 // prompt.
 func settings() job.Settings {
 	s := job.DefaultSettings()
-	s.Model, s.Data, s.Task = tinyModel, smallData, "rte"
-	s.PromptLength, s.Bottleneck = 5, 2
-	s.Shots, s.Epochs, s.BatchSize, s.MicroBatch = 12, 2, 4, 1
-	s.MaxSourceLength, s.MaxTargetLength, s.EvalEvery = 20, 3, -1
+	s.Data = smallData
+	s.Task = "rte"
+	s.Model = tinyModel
+	s.PromptLength = 5
+	s.Bottleneck = 2
+	s.Shots = 12
+	s.Epochs = 2
+	s.BatchSize = 4
+	s.MicroBatch = 1
+	s.MaxSourceLength = 20
+	s.MaxTargetLength = 3
+	s.EvalEvery = -1
+
 	return s
 }
 
@@ -130,6 +139,7 @@ func startCoordinatorWith(
 	}
 	l := listen(t, addr)
 	ctx, stop := context.WithCancel(context.Background())
+
 	c := &cluster{
 		t:      t,
 		out:    out,
@@ -139,6 +149,7 @@ func startCoordinatorWith(
 		steps:  make(chan ids.Step, 4096),
 		logged: make(chan string, 4096),
 	}
+
 	cfg := coordinator.Config{
 		Settings:         s,
 		Nodes:            nodes,
@@ -153,12 +164,14 @@ func startCoordinatorWith(
 		Logger:           testLogger(t, "coordinator", c.logged),
 		Observer:         coordinator.Observer{Step: stepWatcher{steps: c.steps}.Step},
 	}
+
 	change(&cfg)
 	c.wg.Go(func() {
 		res, err := coordinator.Run(ctx, cfg)
 		c.result <- outcome{res, err}
 	})
 	t.Cleanup(func() { stop(); c.wg.Wait() })
+
 	return c
 }
 
@@ -174,9 +187,11 @@ func (c *cluster) startWorker(id string, change func(*worker.Config)) (stop cont
 		Version:      "test",
 		Logger:       testLogger(c.t, id, nil),
 	}
+
 	if change != nil {
 		change(&cfg)
 	}
+
 	out := make(chan error, 1)
 	c.wg.Go(func() { out <- worker.Run(ctx, cfg) })
 	c.t.Cleanup(cancel)
@@ -332,28 +347,37 @@ func (b *callCounter) LossGrads(w adapter.Weights, microBatches [][]model.Pair) 
 	if !b.single {
 		return b.Backbone.LossGrads(w, microBatches)
 	}
+
 	for i := range microBatches {
 		res, grad, err := b.Backbone.LossGrads(w, microBatches[i:i+1])
 		if err != nil {
 			return nil, nil, err
 		}
-		results, grads = append(results, res...), append(grads, grad...)
+		results = append(results, res...)
+		grads = append(grads, grad...)
 	}
+
 	return results, grads, nil
 }
 
 // Batching micro-batches in one call gives bitwise identical results for any shard size.
 func TestMicroBatchesOfAShardShareCalls(t *testing.T) {
 	s := settings()
-	s.Shots, s.BatchSize, s.MicroBatch = 27, 9, 2 // five micro-batches, the last of one example
+	// five micro-batches, the last of one example
+	s.Shots = 27
+	s.BatchSize = 9
+	s.MicroBatch = 2
 	var largest atomic.Int64
 	counting := func(single bool) func(*worker.Config) {
 		return withBackbone(func(b worker.Backbone) worker.Backbone { return &callCounter{b, single, &largest} })
 	}
+
 	c := startCoordinator(t, s, 1, t.TempDir(), "")
 	c.startWorker("single", counting(true))
 	c.finish()
-	prompt, job := readFile(t, c.out, "adapter.safetensors"), readJob(t, c.out)
+
+	prompt := readFile(t, c.out, "adapter.safetensors")
+	job := readJob(t, c.out)
 	for _, n := range []int{1, 2, 3} {
 		largest.Store(0)
 		c := startCoordinatorWith(t, s, n, t.TempDir(), "", withAudit(0.3))
@@ -413,6 +437,7 @@ func TestCoordinatorRestartResumes(t *testing.T) {
 
 		c.mustEqual(prompt, job)
 	})
+
 	t.Run("other settings are refused by name", func(t *testing.T) {
 		other := s
 		other.LR = 0.1

@@ -14,11 +14,13 @@ func TestIdleConnectionsDoNotBlockWorkers(t *testing.T) {
 	c := startCoordinator(t, s, 2, t.TempDir(), "")
 	c.startWorker("a", nil)
 	c.awaitLog("worker joined")
+
 	for range 400 {
 		conn, err := net.Dial("tcp", c.addr)
 		require.NoError(t, err)
 		defer conn.Close()
 	}
+
 	c.awaitLog("pending connection limit reached; closed connections with no handshake")
 	c.startWorker("b", nil)
 	c.finish()

@@ -25,8 +25,14 @@ import (
 func earlyStopSettings(t *testing.T) job.Settings {
 	t.Helper()
 	s := settings()
-	s.Data, s.Shots, s.Epochs, s.EvalEvery, s.Warmup, s.Patience = t.TempDir(), 0, 12, 2, 0, 4
+	s.Data = t.TempDir()
+	s.Shots = 0
+	s.Epochs = 12
+	s.EvalEvery = 2
+	s.Warmup = 0
+	s.Patience = 4
 	require.NoError(t, os.Mkdir(filepath.Join(s.Data, "RTE"), 0o755))
+
 	for split, label := range map[string]string{"train": "entailment", "val": "not_entailment"} {
 		var b bytes.Buffer
 		for i := range 12 {
@@ -34,6 +40,7 @@ func earlyStopSettings(t *testing.T) job.Settings {
 		}
 		require.NoError(t, os.WriteFile(filepath.Join(s.Data, "RTE", split+".jsonl"), b.Bytes(), 0o644))
 	}
+
 	return s
 }
 
@@ -49,7 +56,8 @@ func TestEarlyStop(t *testing.T) {
 
 	t.Run("the schedule is that of all steps", func(t *testing.T) {
 		whole := s
-		whole.Patience, whole.EvalEvery = 0, 18
+		whole.Patience = 0
+		whole.EvalEvery = 18
 		c := startCoordinator(t, whole, 1, t.TempDir(), "")
 		c.startWorker("a", nil)
 		c.finish()
@@ -59,6 +67,7 @@ func TestEarlyStop(t *testing.T) {
 		assert.Equal(t, job.Step, l.Step)
 		assert.Equal(t, job.StateDigest, l.StateDigest)
 	})
+
 	t.Run("restart", func(t *testing.T) {
 		out := t.TempDir()
 		c := startCoordinator(t, s, 2, out, "")
@@ -86,6 +95,7 @@ func TestEarlyStop(t *testing.T) {
 
 		again.mustEqual(prompt, job)
 	})
+
 	t.Run("another leader", func(t *testing.T) {
 		c := newReplicaSet(t, s, "a", "b", "c")
 		c.startWorkers(2, nil)
@@ -97,6 +107,7 @@ func TestEarlyStop(t *testing.T) {
 		c.start(id)
 		c.finish(prompt, job, "a", "b", "c")
 	})
+
 	t.Run("queue", func(t *testing.T) {
 		c := startQueue(t, 1, t.TempDir(), "")
 		c.startWorker("a", nil)

@@ -106,6 +106,7 @@ func TestFailedJobStaysFailed(t *testing.T) {
 		got := (<-again.result).err
 		assert.EqualError(t, got, o.err.Error(), "restarted it ends with")
 	})
+
 	t.Run("corrected data is another job", func(t *testing.T) {
 		other := s
 		other.Shots = 11
@@ -121,6 +122,7 @@ func TestFailedJobEndsAllReplicas(t *testing.T) {
 	c := newReplicaSet(t, s, "a", "b", "c")
 	ended := c.startWorkers(3, poison)
 	c.start("a", "b", "c")
+
 	var text string
 	for _, replica := range []string{"a", "b", "c"} {
 		o := c.ended(replica)
@@ -134,6 +136,7 @@ func TestFailedJobEndsAllReplicas(t *testing.T) {
 		}
 		assert.Equalf(t, text, failed.Reason, "replica %s", replica)
 	}
+
 	for i, e := range ended {
 		mustFail(t, fmt.Sprint("worker ", i), <-e, "the job failed at step 2: "+text)
 	}
@@ -157,7 +160,9 @@ func (b *failingDevice) LossGrads(adapter.Weights, [][]model.Pair) ([]model.Resu
 // the data, so another worker finishes the job.
 func TestDeviceFailureDoesNotFailJob(t *testing.T) {
 	s := settings()
-	s.Steps, s.EvalEvery, s.MicroBatch = 1, -1, s.BatchSize
+	s.Steps = 1
+	s.EvalEvery = -1
+	s.MicroBatch = s.BatchSize
 	c := startCoordinator(t, s, 1, t.TempDir(), "")
 	failure := &engine.DeviceError{Err: errors.New("CUDA error 719")}
 	_, ended := c.startWorker("gpu", withBackbone(func(b worker.Backbone) worker.Backbone {

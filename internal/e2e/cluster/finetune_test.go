@@ -23,26 +23,36 @@ import (
 func TestFineTuning(t *testing.T) {
 	testutil.Extended(t)
 	s := settings()
-	s.Method, s.Bottleneck, s.LR, s.EvalEvery, s.Epochs = adapter.MethodFull, 0, 2e-3, 0, 2
-	one, two := train(t, s, 1), train(t, s, 2)
+	s.Method = adapter.MethodFull
+	s.Bottleneck = 0
+	s.LR = 2e-3
+	s.EvalEvery = 0
+	s.Epochs = 2
+
+	one := train(t, s, 1)
+	two := train(t, s, 2)
 	for _, name := range []string{"final/model.safetensors", "model/model.safetensors", "final/tokenizer_config.json"} {
 		assert.Equalf(t, readFile(t, two, name), readFile(t, one, name),
 			"one and two workers end with different bytes of %s", name)
 	}
+
 	m, err := checkpoint.OpenModel(filepath.Join(one, "final"))
 	require.NoError(t, err)
 	defer m.Close()
+
 	cfg, err := t5.ParseConfig(m.Config())
 	require.NoError(t, err)
 	weights, err := cfg.ReadAll(m)
 	require.NoError(t, err)
 	first, err := job.Load(s, testLogger(t, "job", nil))
 	require.NoError(t, err)
+
 	for _, p := range cfg.Layout(m) {
 		at := p.Offset
 		assert.Falsef(t, slices.Equal(weights[at:at+p.Size()], first.Initial.Params[at:at+p.Size()]),
 			"%s is as it was before training", p.Name)
 	}
+
 	recorded := readJob(t, one).Settings
 	assert.Equal(t, len(weights), recorded.Parameters)
 	assert.Equal(t, "ft", recorded.Method)

@@ -27,8 +27,14 @@ func (b encodingCounter) Classify(w adapter.Weights, pairs []model.Pair) ([]mode
 
 func TestFitEncodesOnceAndSurvivesALostWorker(t *testing.T) {
 	s := settings()
-	s.Method, s.Bottleneck, s.EvalEvery, s.Data = adapter.MethodHead, 0, 0, ""
-	s.Shots, s.BatchSize, s.Epochs, s.Head = 40, 40, 1, job.HeadLinear
+	s.Method = adapter.MethodHead
+	s.Bottleneck = 0
+	s.EvalEvery = 0
+	s.Data = ""
+	s.Shots = 40
+	s.BatchSize = 40
+	s.Epochs = 1
+	s.Head = job.HeadLinear
 	var encoded atomic.Int64
 	alone := startCoordinator(t, s, 1, t.TempDir(), "")
 	alone.startWorkers(1, withBackbone(func(b worker.Backbone) worker.Backbone { return encodingCounter{b, &encoded} }))
@@ -39,6 +45,7 @@ func TestFitEncodesOnceAndSurvivesALostWorker(t *testing.T) {
 	// The worker stops when only it has its features.
 	c := startCoordinator(t, s, 3, t.TempDir(), "")
 	stop := make(chan context.CancelFunc, 1)
+
 	lose := sync.OnceFunc(func() { (<-stop)() })
 	cancel, _ := c.startWorker("lost", func(cfg *worker.Config) {
 		cfg.Mark = func(point string) {
@@ -47,6 +54,7 @@ func TestFitEncodesOnceAndSurvivesALostWorker(t *testing.T) {
 			}
 		}
 	})
+
 	stop <- cancel
 	c.startWorkers(2, nil)
 	c.finish()

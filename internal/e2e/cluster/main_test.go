@@ -27,6 +27,7 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, "write the data for tests:", err)
 		os.Exit(1)
 	}
+
 	smallData = dir
 	code := modeltest.Main(m, &tinyModel)
 	os.RemoveAll(dir)

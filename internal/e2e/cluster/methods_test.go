@@ -28,12 +28,16 @@ func TestMethodsTrain(t *testing.T) {
 	for _, method := range prompt.Names() {
 		t.Run(method, func(t *testing.T) {
 			s := settings()
-			s.Method, s.EvalEvery, s.Data = method, 0, smallTasks
+			s.Method = method
+			s.EvalEvery = 0
+			s.Data = smallTasks
 			s.Bottleneck = 0
 			if method == "respt" {
 				s.Bottleneck = 6
 			}
-			one, two := train(t, s, 1), train(t, s, 2)
+
+			one := train(t, s, 1)
+			two := train(t, s, 2)
 			assert.Equal(t, readFile(t, two, "final.safetensors"), readFile(t, one, "final.safetensors"),
 				"one and two workers end with different bytes")
 
@@ -73,7 +77,9 @@ func TestMethodsTrain(t *testing.T) {
 					t.Errorf("probe %+v, want 5 entries", *e.Probe)
 				}
 			}
-			s.Init, s.Steps = filepath.Join(one, "final.safetensors"), 1
+
+			s.Init = filepath.Join(one, "final.safetensors")
+			s.Steps = 1
 			next, err := job.Load(s, testLogger(t, "job", nil))
 			require.NoError(t, err, "the next job does not start from the file")
 			assert.Equal(t, fmt.Sprint(params), fmt.Sprint(next.Initial.Params),
@@ -85,15 +91,21 @@ func TestMethodsTrain(t *testing.T) {
 // A prompt for two tasks: one and two workers write the same bytes, and both tasks are evaluated.
 func TestMixtureTrains(t *testing.T) {
 	s := settings()
-	s.Task, s.Shots, s.EvalEvery, s.Data = "copa,cb", 6, 0, smallTasks
+	s.Task = "copa,cb"
+	s.Shots = 6
+	s.EvalEvery = 0
+	s.Data = smallTasks
+
 	var first []byte
 	for _, workers := range []int{1, 2} {
 		out := train(t, s, workers)
-		if got := readFile(t, out, "adapter.safetensors"); first == nil {
+		got := readFile(t, out, "adapter.safetensors")
+		if first == nil {
 			first = got
 		} else if !bytes.Equal(first, got) {
 			t.Error("one and two workers end with different bytes")
 		}
+
 		lines := strings.Split(strings.TrimSpace(string(readFile(t, out, "eval.jsonl"))), "\n")
 		for _, line := range lines {
 			var e outputs.EvalLine
@@ -105,6 +117,7 @@ func TestMixtureTrains(t *testing.T) {
 			assert.GreaterOrEqualf(t, e.Score, want-1e-9, "evaluation %s", line)
 			assert.LessOrEqualf(t, e.Score, want+1e-9, "evaluation %s", line)
 		}
+
 		assert.Len(t, lines, 3)
 		assert.Equal(t, "copa,cb", readJob(t, out).Settings.Task)
 	}

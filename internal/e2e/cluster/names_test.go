@@ -60,6 +60,7 @@ func TestNameThatResolvesLater(t *testing.T) {
 			return hosts.lookup(ctx, host)
 		}
 	})
+
 	c.awaitLog("no coordinator available; retrying")
 	exists.Store(true)
 	c.finish()
@@ -73,17 +74,20 @@ func TestEarlyWarningForUnresponsiveReplicas(t *testing.T) {
 		t.Cleanup(func() { l.Close() })
 		return l.Addr().String()
 	}
+
 	c := &cluster{t: t, logged: make(chan string, 64)}
 	stop, ended := c.startWorker("w0", func(cfg *worker.Config) {
 		cfg.Logger = testLogger(t, "w0", c.logged)
 		cfg.Coordinators = []string{silent(), silent(), silent(), silent()}
 	})
+
 	attempts := 0
 	for m := <-c.logged; m != "no coordinator available; retrying"; m = <-c.logged {
 		if m == "replica did not accept the worker" {
 			attempts++
 		}
 	}
+
 	assert.GreaterOrEqual(t, attempts, 1)
 	assert.LessOrEqual(t, attempts, 2)
 

@@ -30,10 +30,12 @@ func TestWorkerOfOtherNumericsIsRefused(t *testing.T) {
 		Numerics:    "abacus/decimal",
 	}}})
 	require.NoError(t, err)
+
 	m, err := stream.Recv()
 	for err == nil && m.GetNotice() == nil {
 		m, err = stream.Recv()
 	}
+
 	require.NoError(t, err)
 	assert.Truef(t, contains(errors.New(m.GetNotice().GetText()), `"abacus/decimal"`, `worker first with "`),
 		"the worker received %v; want both numerics classes named", m)

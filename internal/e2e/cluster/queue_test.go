@@ -104,6 +104,7 @@ func (c *cluster) await(name, want string) *coordpb.Job {
 			return err
 		})
 		require.NoError(c.t, err)
+
 		if len(list.Jobs) == 1 && list.Jobs[0].Status == want {
 			return list.Jobs[0]
 		}
@@ -125,16 +126,21 @@ func TestQueue(t *testing.T) {
 	c := startQueue(t, 2, out, "")
 	c.startWorker("a", nil)
 	c.startWorker("b", nil)
-	long, missing, other := settings(), settings(), settings()
+	long := settings()
+	missing := settings()
+	other := settings()
 	long.Epochs = 10000
 	missing.Data = filepath.Join(out, "nowhere")
-	other.Seed, other.EvalEvery, other.EvalFirst = 7, 0, true
+	other.Seed = 7
+	other.EvalEvery = 0
+	other.EvalFirst = true
 	c.submit("first", settings())
 	err := c.refused("missing", missing)
 	assert.Truef(t, contains(err, missing.Data+`" does not exist`),
 		"a job without data: %v, want it refused and the directory named", err)
 
-	missing.Data, missing.Model = "", filepath.Join(out, "no-model")
+	missing.Data = ""
+	missing.Model = filepath.Join(out, "no-model")
 	err = c.refused("missing", missing)
 	assert.Truef(t, contains(err, "model "+missing.Model+": no such file"),
 		"a job without a model: %v, want it refused and the directory named", err)
@@ -192,6 +198,7 @@ func TestQueue(t *testing.T) {
 		require.NoErrorf(t, err, "%s differs", file)
 		assert.Equalf(t, b, a, "%s differs", file)
 	}
+
 	f := readJob(t, filepath.Join(out, "long"))
 	assert.Equalf(t, "cancelled", f.Status, "job.json of a cancelled job: %+v", f)
 }
@@ -203,6 +210,7 @@ func TestSubmitRefuses(t *testing.T) {
 	other.Seed++
 	changed, err := other.Request()
 	require.NoError(t, err)
+
 	c := startQueue(t, 1, t.TempDir(), "")
 	c.submit("taken", settings())
 	jobs := c.jobs()
@@ -223,6 +231,7 @@ func TestSubmitRefuses(t *testing.T) {
 		assert.Equal(t, r.code, status.Code(err), name)
 		assert.Truef(t, contains(err, r.want), "%s: %v, %q", name, err, r.want)
 	}
+
 	single := startCoordinator(t, settings(), 1, t.TempDir(), "")
 	err = retryWhileUnavailable(func() error {
 		_, err := single.jobs().Submit(context.Background(), &coordpb.SubmitJob{Name: "x", Settings: good})
@@ -235,17 +244,22 @@ func TestSubmitRefuses(t *testing.T) {
 // A missing model or unusable files fail only the affected job, even after a restart. Finished jobs
 // need neither their data nor their outputs again.
 func TestQueuedJobFailsAlone(t *testing.T) {
-	out, dir := t.TempDir(), t.TempDir()
+	out := t.TempDir()
+	dir := t.TempDir()
 	copyOfData := func(name string) job.Settings {
 		s := settings()
 		s.Data = filepath.Join(dir, name)
 		require.NoError(t, os.CopyFS(s.Data, os.DirFS(smallData)))
 		return s
 	}
-	pipe, done, long := copyOfData("pipe"), copyOfData("done"), copyOfData("long")
+
+	pipe := copyOfData("pipe")
+	done := copyOfData("done")
+	long := copyOfData("long")
 	long.Epochs = 10000
 	file := filepath.Join(pipe.Data, "RTE", "train.jsonl")
 	require.NoError(t, errors.Join(os.Remove(file), syscall.Mkfifo(file, 0o600)))
+
 	theirs := filepath.Join(out, "theirs", "job.json")
 	err := errors.Join(
 		os.WriteFile(filepath.Join(out, "blocked"), nil, 0o600),
@@ -267,6 +281,7 @@ func TestQueuedJobFailsAlone(t *testing.T) {
 			return model.Load(tiny.Opener(path), options)
 		}
 	})
+
 	request, err := settings().Request()
 	require.NoError(t, err)
 	err = retryWhileUnavailable(func() error {
@@ -286,6 +301,7 @@ func TestQueuedJobFailsAlone(t *testing.T) {
 	c.await("pipe", "failed") // It has overtaken the blocked job.
 	list, err := c.jobs().List(t.Context(), &coordpb.ListJobs{Names: []string{"absent"}})
 	require.NoError(t, err)
+
 	j := list.Jobs[0]
 	assert.Contains(t, j.Reason, "blocked: 1 of 1 workers are incompatible")
 	assert.Contains(t, j.Reason, "model "+absent.Model+": file does not exist")
@@ -317,6 +333,7 @@ func TestQueuedJobFailsAlone(t *testing.T) {
 	for _, gone := range []string{done.Data, long.Data, filepath.Join(out, "done")} {
 		require.NoError(t, os.RemoveAll(gone))
 	}
+
 	again := startQueue(t, 1, out, c.addr)
 	again.submit("next", settings())
 	again.await("next", "finished")
@@ -324,6 +341,7 @@ func TestQueuedJobFailsAlone(t *testing.T) {
 	assert.Containsf(t, j.Reason, "blocked: job long: ",
 		"a job whose data has vanished is waiting because %q", j.Reason)
 	require.NoError(t, os.Rename(copyOfData("restored").Data, long.Data))
+
 	again.await("long", "running")
 	_, err = os.Stat(filepath.Join(out, "done"))
 	assert.ErrorIs(t, err, os.ErrNotExist, "outputs that were moved away were recreated")
@@ -335,22 +353,26 @@ func TestQueuedJobFailsAlone(t *testing.T) {
 
 // A queued job and a standalone job reach the same state when they are extended.
 func TestExtend(t *testing.T) {
-	s, out := settings(), t.TempDir()
+	s := settings()
+	out := t.TempDir()
 	var want *coordinator.Result
 	for _, s.Steps = range []int64{2, 4} {
 		alone := startCoordinatorWith(t, s, 1, out, "", func(c *coordinator.Config) { c.Resume = true })
 		alone.startWorker("a", nil)
 		want = alone.finish()
 	}
+
 	c := startQueue(t, 1, t.TempDir(), "")
 	c.startWorker("a", nil)
 	s.Steps = 2
 	c.submit("short", s)
 	c.await("short", "finished")
+
 	for _, steps := range []int64{0, 2, 4} {
 		_, err := c.jobs().Resume(t.Context(), &coordpb.ResumeJob{Job: "short", Steps: steps})
 		require.Equalf(t, steps == 4, err == nil, "extend to %d steps: %v", steps, err)
 	}
+
 	j := c.await("short", "finished")
 	assert.Equal(t, int64(4), j.Step)
 	assert.Equal(t, want.StateDigest.String(), j.StateDigest)

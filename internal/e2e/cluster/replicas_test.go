@@ -29,12 +29,14 @@ func TestReplicasAllHoldTheResult(t *testing.T) {
 	c.startWorkers(4, nil)
 	c.start("a", "b", "c")
 	c.finish(prompt, job, "a", "b", "c")
+
 	for _, file := range []string{"eval.jsonl", "final.safetensors", "job.json", "metrics.jsonl"} {
 		a := readFile(t, c.members["a"].out, file)
 		for _, id := range []string{"b", "c"} {
 			assert.Equalf(t, readFile(t, c.members[id].out, file), a, "%s of replicas a and %s differ", file, id)
 		}
 	}
+
 	t.Run("a replica that starts after the end has it too", func(t *testing.T) {
 		require.NoError(t, os.RemoveAll(filepath.Join(c.members["b"].out, "adapter.safetensors")))
 		c.t = t
@@ -51,6 +53,7 @@ func TestFailoverPreservesResult(t *testing.T) {
 	c := newReplicaSet(t, s, "a", "b", "c")
 	c.startWorkers(4, nil)
 	c.start("a", "b", "c")
+
 	rng := rand.New(rand.NewPCG(1, 2))
 	at := ids.Step(0)
 	last := ""
@@ -64,6 +67,7 @@ func TestFailoverPreservesResult(t *testing.T) {
 		c.awaitStep(next, at+2) // The majority continues.
 		c.start(id)             // It restarts with its previous state directory.
 	}
+
 	c.finish(prompt, job, "a", "b", "c")
 }
 
@@ -71,15 +75,26 @@ func TestDecoderSurvivesTheLossOfAWorkerAndTheLeader(t *testing.T) {
 	for name, change := range map[string]func(*job.Settings){
 		"input prompt":      func(*job.Settings) {},
 		"per-layer prompts": func(s *job.Settings) { s.PromptLayers = adapter.LayersAll },
-		"LoRA":              func(s *job.Settings) { s.Method, s.Bottleneck = adapter.MethodLoRA, 0 },
+		"LoRA": func(s *job.Settings) {
+			s.Method = adapter.MethodLoRA
+			s.Bottleneck = 0
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if name != "LoRA" {
 				testutil.Extended(t)
 			}
+
 			s := settings()
-			s.Model, s.LR, s.MaxSourceLength = "../../../model/parity/testdata/decoders/qwen3", 0.01, 72
-			s.Shots, s.Epochs, s.BatchSize, s.MicroBatch = 16, 16, 16, 4 // Four examples share a start.
+			s.LR = 0.01
+			s.MaxSourceLength = 72
+			s.Model = "../../../model/parity/testdata/decoders/qwen3"
+
+			// Four examples share a start.
+			s.Shots = 16
+			s.Epochs = 16
+			s.BatchSize = 16
+			s.MicroBatch = 4
 			change(&s)
 			prompt, job := reference(t, s)
 			c := newReplicaSet(t, s, "a", "b", "c")
@@ -146,15 +161,19 @@ func TestMinorityMakesNoProgress(t *testing.T) {
 	for id := range c.members {
 		c.raftNetwork.setCut(id, true) // no replica has a majority
 	}
+
 	status := func() (step ids.Step, hasLeader bool) {
 		for _, m := range c.members {
 			state := (*m.state.Load())()
-			step, hasLeader = max(step, state.Step), hasLeader || state.Leader != ""
+			step = max(step, state.Step)
+			hasLeader = hasLeader || state.Leader != ""
 		}
 		return step, hasLeader
 	}
+
 	before, _ := status()
 	testutil.Eventually(t, "the leader to step down", func() bool { _, hasLeader := status(); return !hasLeader })
+
 	// The next step and the one in the commit window may have been replicated before the partition.
 	after, _ := status()
 	assert.LessOrEqualf(t, after, before+2,
@@ -174,16 +193,20 @@ func TestAllReplicasRestart(t *testing.T) {
 	c.startWorkers(2, nil)
 	c.start("a", "b", "c")
 	c.awaitStep(c.leads(""), 12)
+
 	for _, id := range []string{"a", "b", "c"} {
 		c.raftNetwork.setCut(id, true)
 		c.workerNetwork.setCut(id, true)
 	}
+
 	for _, id := range []string{"a", "b", "c"} {
 		c.kill(id)
 	}
+
 	c.mu.Lock()
 	c.leader = ""
 	c.mu.Unlock()
+
 	c.start("a", "b", "c")
 	c.awaitStep(c.leads(""), 13)
 	c.finish(prompt, job, "a", "b", "c")
@@ -219,6 +242,7 @@ func TestMembershipChanges(t *testing.T) {
 	add := func(ctx context.Context, r coordpb.ReplicasClient) (*coordpb.ReplicaList, error) {
 		return r.Add(ctx, &coordpb.AddReplica{Replica: &coordpb.Replica{Id: "d", Addr: d.raftAddr}})
 	}
+
 	list := c.askLeader(add)
 	assert.Len(t, list.Replicas, 4, "replicas after the addition")
 
@@ -236,7 +260,8 @@ func TestMembershipChanges(t *testing.T) {
 	if list.Leader != gone { // It was deposed first and may never learn of its removal.
 		c.members[gone].stop()
 	}
-	if o := c.ended(gone); list.Leader == gone {
+	o := c.ended(gone)
+	if list.Leader == gone {
 		assert.Truef(t, contains(o.err, "was removed"), "removed replica ended with %v", o.err)
 	}
 
@@ -257,7 +282,8 @@ func TestReplicaWithOtherSettingsIsRefused(t *testing.T) {
 	c.start("a", "b", "c")
 	c.awaitStep(c.leads(""), 3)
 	c.kill("c")
-	c.settings.LR, c.settings.Seed = 0.1, 7
+	c.settings.LR = 0.1
+	c.settings.Seed = 7
 	c.start("c")
 	o := c.ended("c")
 	assert.Truef(t, contains(o.err, "lr is 0.3, want 0.1", "seed is 42, want 7"),

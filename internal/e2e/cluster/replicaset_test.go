@@ -76,6 +76,7 @@ func newReplicaSet(t *testing.T, s job.Settings, ids ...string) *replicaSet {
 		dir:           t.TempDir(),
 		members:       map[string]*member{},
 	}
+
 	for _, id := range ids {
 		c.reserve(id)
 		c.peers = append(c.peers, replica.Peer{ID: id, Addr: c.members[id].raftAddr})
@@ -88,6 +89,7 @@ func newReplicaSet(t *testing.T, s job.Settings, ids ...string) *replicaSet {
 		}
 		c.wg.Wait()
 	})
+
 	return c
 }
 
@@ -166,6 +168,7 @@ func (c *replicaSet) leads(not string) string {
 		}
 		time.Sleep(25 * time.Millisecond)
 	}
+
 	c.t.Fatal("no leader was elected")
 	return ""
 }
@@ -178,11 +181,15 @@ func (c *replicaSet) start(replicas ...string) {
 		c.raftNetwork.setCut(id, false)
 		c.workerNetwork.setCut(id, false)
 		ctx, stop := context.WithCancel(context.Background())
-		s.stop, s.result, s.steps = stop, make(chan outcome, 1), make(chan ids.Step, 1<<16)
+		s.stop = stop
+		s.result = make(chan outcome, 1)
+		s.steps = make(chan ids.Step, 1<<16)
+
 		peers := c.peers
 		if s.join {
 			peers = []replica.Peer{{ID: id, Addr: s.raftAddr}}
 		}
+
 		cfg := coordinator.Config{
 			Settings:         c.settings,
 			Nodes:            2,
@@ -208,9 +215,11 @@ func (c *replicaSet) start(replicas ...string) {
 				ElectionTimeout: electionTimeout,
 			},
 		}
+
 		if c.change != nil {
 			c.change(&cfg)
 		}
+
 		result := s.result
 		c.wg.Go(func() {
 			res, err := coordinator.Run(ctx, cfg)
@@ -264,6 +273,7 @@ func (c *replicaSet) startWorkers(n int, change func(*worker.Config)) (ended []<
 	for _, id := range slices.Sorted(maps.Keys(c.members)) {
 		addrs = append(addrs, c.members[id].workerAddr)
 	}
+
 	as := &cluster{t: c.t}
 	c.t.Cleanup(as.wg.Wait)
 	return as.startWorkers(n, func(w *worker.Config) {
@@ -289,7 +299,8 @@ func (c *replicaSet) finish(prompt []byte, job outputs.JobFile, ids ...string) {
 // longJob returns a job of seventy-two steps.
 func longJob() job.Settings {
 	s := settings()
-	s.Epochs, s.EvalEvery = 24, 40
+	s.Epochs = 24
+	s.EvalEvery = 40
 	return s
 }
 
@@ -328,6 +339,7 @@ func (c *replicaSet) askLeader(
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
+
 	c.t.Fatalf("no replica answers: %v", last)
 	return nil
 }

@@ -33,11 +33,13 @@ func (c *cluster) watch(m *coordpb.WatchJob, seen func(*coordpb.JobUpdate)) (all
 	var stream coordpb.Jobs_WatchClient
 	var u *coordpb.JobUpdate
 	err = retryWhileUnavailable(func() (err error) {
-		if stream, err = c.jobs().Watch(context.Background(), m); err == nil {
+		stream, err = c.jobs().Watch(context.Background(), m)
+		if err == nil {
 			u, err = stream.Recv()
 		}
 		return err
 	})
+
 	all = &coordpb.JobUpdate{}
 	for ; err == nil; u, err = stream.Recv() {
 		if u.Job != nil {
@@ -46,6 +48,7 @@ func (c *cluster) watch(m *coordpb.WatchJob, seen func(*coordpb.JobUpdate)) (all
 		if u.Cluster != nil {
 			all.Cluster = u.Cluster
 		}
+
 		all.Steps = append(all.Steps, u.Steps...)
 		all.Evaluations = append(all.Evaluations, u.Evaluations...)
 		all.Events = append(all.Events, u.Events...)
@@ -53,6 +56,7 @@ func (c *cluster) watch(m *coordpb.WatchJob, seen func(*coordpb.JobUpdate)) (all
 			seen(u)
 		}
 	}
+
 	if errors.Is(err, io.EOF) {
 		err = nil
 	}
@@ -73,13 +77,16 @@ func decodeLines[T any](t *testing.T, parts ...string) (list []T) {
 // A watcher that follows a whole job receives exactly what the output files contain.
 func TestWatchMatchesOutputFiles(t *testing.T) {
 	s := settings()
-	s.Epochs, s.EvalEvery, s.EvalFirst = 4, 6, true
+	s.Epochs = 4
+	s.EvalEvery = 6
+	s.EvalFirst = true
 	c := startCoordinator(t, s, 2, t.TempDir(), "")
 	var waiting, working, spec string
 
 	// Delay the workers until the watcher has seen them, or the job might end between two updates.
 	seen, markSeen := context.WithCancel(t.Context())
 	defer markSeen()
+
 	dawdle := func(point string) {
 		if point == worker.BeforeReduce {
 			select {
@@ -88,6 +95,7 @@ func TestWatchMatchesOutputFiles(t *testing.T) {
 			}
 		}
 	}
+
 	all, err := c.watch(&coordpb.WatchJob{IntervalMs: 50}, func(u *coordpb.JobUpdate) {
 		if text := u.Cluster.GetWaiting(); text != "" && waiting == "" {
 			waiting = text
@@ -117,6 +125,7 @@ func TestWatchMatchesOutputFiles(t *testing.T) {
 		l.Examples = nil
 		assert.Equal(t, mustJSON(t, l), mustJSON(t, streamed))
 	}
+
 	evaluations := decodeLines[outputs.EvalLine](t, c.out, "eval.jsonl")
 	require.Len(t, all.Evaluations, len(evaluations))
 	require.GreaterOrEqual(t, len(evaluations), 2)
@@ -130,6 +139,7 @@ func TestWatchMatchesOutputFiles(t *testing.T) {
 		assert.Equal(t, l.Examples, e.Examples)
 		assert.Equal(t, l.Seconds, e.Seconds)
 	}
+
 	file := outputs.JobFile{}
 	require.NoError(t, json.Unmarshal(readFile(t, c.out, "job.json"), &file))
 	j := all.Job
@@ -146,7 +156,8 @@ func TestWatchMatchesOutputFiles(t *testing.T) {
 	assert.NotEmpty(t, working, "no update has an active worker with its speed")
 
 	// Under heavy load, a worker may disconnect and rejoin.
-	connected, started := 0, false
+	connected := 0
+	started := false
 	for _, e := range all.Events {
 		switch e.Kind {
 		case "joined":
@@ -160,6 +171,7 @@ func TestWatchMatchesOutputFiles(t *testing.T) {
 			started = true
 		}
 	}
+
 	if !started {
 		t.Errorf("got events %v, want the start of a generation", all.Events)
 	}
@@ -191,6 +203,7 @@ func TestWatchersOfAQueue(t *testing.T) {
 	before := memoryInUse()
 	var looking, watching sync.WaitGroup
 	looking.Add(watchers)
+
 	for range watchers {
 		watching.Go(func() {
 			look := sync.OnceFunc(looking.Done)
@@ -202,6 +215,7 @@ func TestWatchersOfAQueue(t *testing.T) {
 			}
 		})
 	}
+
 	looking.Wait()
 	used := memoryInUse()
 	assert.LessOrEqualf(t, used, before+most, "%d watchers take %d bytes, want at most %d", watchers, used-before, most)
@@ -252,12 +266,15 @@ func TestWatchersOfAQueue(t *testing.T) {
 // checkFiles downloads the files of an ended job and compares them with the coordinator's.
 func (c *cluster) checkFiles(name string) {
 	c.t.Helper()
-	jobs, dir := c.jobs(), filepath.Join(c.out, name)
+	jobs := c.jobs()
+	dir := filepath.Join(c.out, name)
 	stream, err := jobs.Files(context.Background(), &coordpb.ListFiles{Job: name})
 	seen := map[string]bool{}
+
 	for err == nil {
 		var f *coordpb.JobFile
-		if f, err = stream.Recv(); err != nil {
+		f, err = stream.Recv()
+		if err != nil {
 			break
 		}
 		seen[f.Path] = true
@@ -273,6 +290,7 @@ func (c *cluster) checkFiles(name string) {
 			assert.Emptyf(c.t, cmp.Diff(want[offset:], got, cmpopts.EquateEmpty()), "from byte %d", offset)
 		}
 	}
+
 	assert.ErrorIs(c.t, err, io.EOF, "the list of files ended")
 
 	for _, want := range []string{"adapter.safetensors", "adapter/adapter_config.json", "metrics.jsonl", "job.json"} {
@@ -289,10 +307,12 @@ func (c *cluster) readJobFile(job, path string, offset int64) (data []byte, err 
 	stream, err := c.jobs().ReadFile(context.Background(), m)
 	for err == nil {
 		var piece *coordpb.FileChunk
-		if piece, err = stream.Recv(); err == nil {
+		piece, err = stream.Recv()
+		if err == nil {
 			data = append(data, piece.Data...)
 		}
 	}
+
 	if errors.Is(err, io.EOF) {
 		err = nil
 	}
@@ -313,6 +333,7 @@ func TestEveryReplicaShowsTheJob(t *testing.T) {
 	c := newReplicaSet(t, s, "a", "b", "c")
 	var watching sync.WaitGroup
 	t.Cleanup(watching.Wait)
+
 	c.change = func(cfg *coordinator.Config) {
 		id := cfg.Replication.ID
 		cfg.Jobs = func(jobs coordpb.JobsClient) {
@@ -323,28 +344,33 @@ func TestEveryReplicaShowsTheJob(t *testing.T) {
 					stream, err := jobs.Watch(context.Background(), &coordpb.WatchJob{AfterStep: step})
 					for err == nil {
 						var u *coordpb.JobUpdate
-						if u, err = stream.Recv(); err != nil {
+						u, err = stream.Recv()
+						if err != nil {
 							break
 						}
 						if u.Job != nil {
 							job = u.Job
 						}
+
 						for _, l := range u.Steps {
 							step++
 							assert.Equalf(t, step, l.Step, "replica %s shows step %d", id, l.Step)
 						}
 					}
+
 					return err
 				})
 				// A follower may exit before the leader's stream is complete.
 				assert.NotNilf(t, job, "replica %s", id)
 				assert.GreaterOrEqualf(t, step, int64(1), "replica %s", id)
+
 				if !errors.Is(err, io.EOF) {
 					assert.Equalf(t, codes.Canceled, status.Code(err), "replica %s", id)
 				}
 			})
 		}
 	}
+
 	c.start("a", "b", "c")
 	c.startWorkers(2, nil)
 	for _, id := range []string{"a", "b", "c"} {
@@ -356,10 +382,14 @@ func TestEveryReplicaShowsTheJob(t *testing.T) {
 // Progress includes the steps that await a commit. Their plans must not overflow any queue.
 func TestProgressBetweenCommits(t *testing.T) {
 	s := settings()
-	s.Steps, s.EvalEvery, s.BatchSize, s.MicroBatch = 80, -1, 1, 1
+	s.Steps = 80
+	s.EvalEvery = -1
+	s.BatchSize = 1
+	s.MicroBatch = 1
 	c := startCoordinatorWith(t, s, 1, t.TempDir(), "", func(cfg *coordinator.Config) { cfg.CommitEvery = 80 })
 	seen, markSeen := context.WithCancel(t.Context())
 	defer markSeen()
+
 	var steps atomic.Int32
 	c.startWorkers(1, func(cfg *worker.Config) {
 		cfg.Mark = func(point string) {
@@ -368,6 +398,7 @@ func TestProgressBetweenCommits(t *testing.T) {
 			}
 		}
 	})
+
 	all, err := c.watch(&coordpb.WatchJob{IntervalMs: 50}, func(u *coordpb.JobUpdate) {
 		if u.Job.Progress() != 3 || seen.Err() != nil {
 			return

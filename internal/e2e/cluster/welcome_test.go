@@ -19,11 +19,13 @@ func openSession(t *testing.T, addr string) (
 	t.Helper()
 	conn := dial(t, addr)
 	t.Cleanup(func() { conn.Close() })
+
 	err := retryWhileUnavailable(func() (err error) {
 		stream, err = coordpb.NewCoordinatorClient(conn).Session(context.Background())
 		if err != nil {
 			return err
 		}
+
 		err = stream.Send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Hello{Hello: &coordpb.Hello{
 			Protocol: coordpb.ProtocolVersion,
 			Version:  "test",
@@ -34,6 +36,7 @@ func openSession(t *testing.T, addr string) (
 		if err != nil && err != io.EOF { // After io.EOF, Recv returns the cause.
 			return err
 		}
+
 		first, err = stream.Recv()
 		return err
 	})

@@ -41,6 +41,7 @@ func brokenLinks(root fs.FS, page string) (broken []string, err error) {
 			broken = append(broken, m[1])
 		}
 	}
+
 	return broken, err
 }
 

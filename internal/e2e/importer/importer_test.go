@@ -38,9 +38,13 @@ func TestTrainSubmitAndPredict(t *testing.T) {
 	require.NoError(t, err)
 	settings := job.DefaultSettings()
 	settings.BatchSize = 2
-	settings.Task, settings.PromptLength, settings.Steps, settings.EvalEvery = "cb", 4, 2, -1
+	settings.Task = "cb"
+	settings.PromptLength = 4
+	settings.Steps = 2
+	settings.EvalEvery = -1
 	_, err = c.Submit(ctx, "cb-1", settings)
 	require.NoError(t, err)
+
 	j, err := c.Watch(ctx, &coordpb.WatchJob{Job: "cb-1"}, nil)
 	require.NoError(t, err)
 	_, err = c.Fetch(ctx, j.Id, filepath.Join(dir, "download"), nil)

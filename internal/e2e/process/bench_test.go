@@ -59,6 +59,7 @@ func runRouter(t *testing.T) {
 		}
 		require.NoError(t, <-done)
 	}
+
 	require.NoError(t, json.NewEncoder(os.Stdout).Encode(namespaces))
 	_, err := io.Copy(io.Discard, os.Stdin)
 	require.NoError(t, err)
@@ -72,6 +73,7 @@ func runDelayedWorker(t *testing.T) {
 	require.NoError(t, err)
 	listener, err := net.Listen("tcp", net.JoinHostPort(*benchHost, "0"))
 	require.NoError(t, err)
+
 	err = worker.Run(t.Context(), worker.Config{
 		Coordinators: strings.Split(*benchCoord, ","),
 		Listener:     listener,
@@ -102,7 +104,8 @@ func (b delayedBackbone) LossGrads(w adapter.Weights, microBatches [][]model.Pai
 	[]model.Result, [][]float32, error,
 ) {
 	done := time.After(time.Duration(len(microBatches)) * b.delay)
-	results, grads := make([]model.Result, len(microBatches)), make([][]float32, len(microBatches))
+	results := make([]model.Result, len(microBatches))
+	grads := make([][]float32, len(microBatches))
 	for i, pairs := range microBatches {
 		var hash uint8
 		for _, p := range pairs {
@@ -111,12 +114,17 @@ func (b delayedBackbone) LossGrads(w adapter.Weights, microBatches [][]model.Pai
 				hash = 31*hash + uint8(token)
 			}
 		}
-		grad, target := make([]float32, len(w.Prompt)), float32(hash)/256
+
+		grad := make([]float32, len(w.Prompt))
+		target := float32(hash) / 256
 		for k, v := range w.Prompt {
 			grad[k] = v - target
 		}
-		results[i].Loss, grads[i] = 1, grad
+
+		results[i].Loss = 1
+		grads[i] = grad
 	}
+
 	<-done
 	return results, grads, nil
 }

@@ -76,25 +76,30 @@ func (w *watch) Write(p []byte) (int, error) {
 	c := w.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	log := append(c.logs[w.name], p...)
 	c.logs[w.name] = log[max(0, len(log)-keepLog):]
 	w.part = append(w.part, p...)
+
 	for {
 		end := bytes.IndexByte(w.part, '\n')
 		if end < 0 {
 			return len(p), nil
 		}
+
 		var line struct {
 			Message    string `json:"msg"`
 			Generation int64  `json:"generation"`
 			After      int64  `json:"after_step"`
 			Redone     int    `json:"redone"`
 		}
+
 		err := json.Unmarshal(w.part[:end], &line)
 		w.part = w.part[end+1:]
 		if err != nil {
 			continue
 		}
+
 		switch line.Message {
 		case "this replica leads":
 			c.leader = w.name
@@ -117,13 +122,16 @@ func (c *chaos) start(v *victim) {
 	c.t.Helper()
 	v.cmd = exec.Command(v.program, v.args...)
 	v.cmd.Stderr = &watch{c: c, name: v.name}
+
 	start := v.cmd.Start
 	if v.host != nil {
 		killWithParent(v.cmd)
 		start = func() error { return v.host.start(v.cmd) }
 	}
 	require.NoError(c.t, start())
-	v.gone, v.stopped = make(chan struct{}), false
+
+	v.gone = make(chan struct{})
+	v.stopped = false
 	go func(cmd *exec.Cmd, gone chan struct{}) { _ = cmd.Wait(); close(gone) }(v.cmd, v.gone)
 }
 
@@ -148,10 +156,15 @@ func (v *victim) hasEnded() bool {
 // cluster starts three coordinators and the workers in a new directory.
 func (c *chaos) cluster() {
 	c.t.Helper()
-	c.coords, c.workers = map[string]*victim{}, nil
+	c.coords = map[string]*victim{}
+	c.workers = nil
 	c.mu.Lock()
-	c.leader, c.logs, c.known, c.redone = "", map[string][]byte{}, committed{}, map[int64]int{}
+	c.leader = ""
+	c.logs = map[string][]byte{}
+	c.known = committed{}
+	c.redone = map[int64]int{}
 	c.mu.Unlock()
+
 	var peers, addrs, more []string
 	listen := map[string]string{}
 	hosts := make([]*host, len(chaosIDs)+chaosWorkers)
@@ -159,13 +172,18 @@ func (c *chaos) cluster() {
 		raft := ""
 		if c.net != nil {
 			copy(hosts, c.net.hosts)
-			raft, listen[id], more = hosts[i].addr(7071), hosts[i].addr(7070), []string{"--insecure"}
+			raft = hosts[i].addr(7071)
+			listen[id] = hosts[i].addr(7070)
+			more = []string{"--insecure"}
 		} else {
-			raft, listen[id] = freeAddr(c.t), freeAddr(c.t)
+			raft = freeAddr(c.t)
+			listen[id] = freeAddr(c.t)
 		}
+
 		peers = append(peers, id+"="+raft)
 		addrs = append(addrs, listen[id])
 	}
+
 	for i, id := range chaosIDs {
 		args := append(chaosJob(filepath.Join(c.dir, id), c.steps),
 			"--nodes", fmt.Sprint(chaosWorkers), "--id", id, "--peers", strings.Join(peers, ","),
@@ -176,6 +194,7 @@ func (c *chaos) cluster() {
 			args: slices.Concat(args, more, c.flags), host: hosts[i],
 		}
 	}
+
 	for i := range chaosWorkers {
 		args := []string{
 			"--coord", strings.Join(addrs, ","), "--threads", "1", "--log-format", "json", "--log-level", "debug",
@@ -185,6 +204,7 @@ func (c *chaos) cluster() {
 			args: append(args, more...), host: hosts[len(chaosIDs)+i],
 		})
 	}
+
 	for _, v := range c.all() {
 		c.start(v)
 	}
@@ -225,10 +245,12 @@ func (c *chaos) lastCommittedAt(id string) (last committed) {
 		return committed{}
 	}
 	defer f.Close()
+
 	info, err := f.Stat()
 	if err != nil {
 		return committed{}
 	}
+
 	tail := make([]byte, min(info.Size(), 2048))
 	if n, err := f.ReadAt(tail, info.Size()-int64(len(tail))); err != nil {
 		tail = tail[:n]
@@ -237,6 +259,7 @@ func (c *chaos) lastCommittedAt(id string) (last committed) {
 	if end < 0 {
 		return committed{}
 	}
+
 	line := tail[bytes.LastIndexByte(tail[:end], '\n')+1 : end]
 	if json.Unmarshal(line, &last) != nil {
 		return committed{}

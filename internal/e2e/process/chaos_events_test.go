@@ -39,10 +39,14 @@ func (c *chaos) partitions() []event {
 	links := func(to, from bool, l link) func(*victim) {
 		return func(v *victim) { c.net.set(v.host, to, from, l) }
 	}
+
 	whole := links(true, true, link{})
 	cut := link{cut: true}
-	alone, dropInbound, dropOutbound := links(true, true, cut), links(true, false, cut), links(false, true, cut)
+	alone := links(true, true, cut)
+	dropInbound := links(true, false, cut)
+	dropOutbound := links(false, true, cut)
 	slow := links(true, true, link{delay: slowLink})
+
 	return []event{
 		{"worker isolated", c.worker, alone, whole, true, 1},
 		{"worker inbound loss", c.worker, dropInbound, whole, true, 1},
@@ -62,10 +66,12 @@ func (c *chaos) calm(e event) {
 	if !c.awaitHealthy() {
 		return
 	}
+
 	v := e.victim()
 	was := c.lastCommitted()
 	began := time.Now()
 	e.inject(v)
+
 	if c.await("recovery from "+e.name+" of "+v.name, func() bool {
 		now := c.lastCommitted()
 		return now.Step >= was.Step+e.steps && (!e.newGeneration || now.Generation > was.Generation)
@@ -73,6 +79,7 @@ func (c *chaos) calm(e event) {
 		c.times[e.name] = append(c.times[e.name], time.Since(began))
 		c.did[e.name]++
 	}
+
 	e.heal(v)
 }
 
@@ -124,13 +131,16 @@ func (c *chaos) storm(until time.Time) {
 		if now.After(until) && len(faults) == 0 {
 			return
 		}
+
 		time.Sleep(time.Duration(50+c.rng.IntN(300)) * time.Millisecond)
 		if now.After(until) {
 			continue
 		}
+
 		hurt := func(v *victim) bool {
 			return slices.ContainsFunc(faults, func(w activeFault) bool { return w.v == v })
 		}
+
 		coordHurt := slices.ContainsFunc(faults, func(w activeFault) bool { return c.coords[w.v.name] != nil })
 		if c.rng.IntN(40) == 0 && !coordHurt {
 			for _, id := range chaosIDs {
@@ -141,11 +151,13 @@ func (c *chaos) storm(until time.Time) {
 			c.did["storm: all coordinators SIGKILL"]++
 			continue
 		}
+
 		e := c.kinds[c.rng.IntN(len(c.kinds))]
 		v := e.victim()
 		if v == nil || hurt(v) || v.hasEnded() || (c.coords[v.name] != nil && coordHurt) {
 			continue
 		}
+
 		e.inject(v)
 		c.did["storm: "+e.name]++
 		pause := time.Duration(100+c.rng.IntN(2000)) * time.Millisecond

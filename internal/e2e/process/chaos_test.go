@@ -48,16 +48,19 @@ func TestChaos(t *testing.T) {
 		steps = 250 // End the job soon after the storm.
 	}
 	c := newChaos(t, steps)
+
 	if *chaosNet {
 		c.net = newNetwork(t, len(chaosIDs)+chaosWorkers)
 		c.kinds = slices.Concat(c.signals(), c.partitions())
 	}
+
 	only, err := regexp.Compile(*chaosOnly)
 	require.NoError(t, err)
 	c.kinds = slices.DeleteFunc(c.kinds, func(e event) bool { return !only.MatchString(e.name) })
 	if len(c.kinds) == 0 {
 		t.Fatalf("-chaos.only %s matches no kind of event", *chaosOnly)
 	}
+
 	until := time.Now().Add(*chaosFor)
 	c.rounds(func() bool {
 		if *chaosEvents > 0 {
@@ -88,6 +91,7 @@ func newChaos(t *testing.T, steps int) *chaos {
 	start(t, "dpt-coord", append(chaosJob(filepath.Join(dir, "whole"), steps), "--local")...).mustEnd(0)
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
+
 	c := &chaos{
 		t: t, rng: rand.New(rand.NewPCG(seed, 0)), dir: dir, steps: steps,
 		reference: testutil.ReadFile(t, dir, "whole", "adapter.safetensors"),
@@ -95,6 +99,7 @@ func newChaos(t *testing.T, steps int) *chaos {
 		did:       map[string]int{},
 		times:     map[string][]time.Duration{},
 	}
+
 	c.kinds = c.signals()
 	return c
 }
@@ -103,7 +108,8 @@ func newChaos(t *testing.T, steps int) *chaos {
 // in isolation before a storm.
 func (c *chaos) rounds(enough func() bool, storm func()) {
 	c.t.Helper()
-	dir, rounds := c.dir, 0
+	dir := c.dir
+	rounds := 0
 	var pace []time.Duration
 	for !enough() && !c.t.Failed() {
 		rounds++
@@ -111,6 +117,7 @@ func (c *chaos) rounds(enough func() bool, storm func()) {
 		c.round(enough, storm)
 		pace = append(pace, c.pace()...)
 	}
+
 	slices.Sort(pace)
 	step := quantile(pace, 0.5)
 	bits := "all bitwise identical to the reference"
@@ -130,20 +137,25 @@ func (c *chaos) round(enough func() bool, storm func()) {
 			c.signal(v, syscall.SIGKILL)
 		}
 	}()
+
 	c.awaitHealthy()
 	stormy := storm != nil && !*chaosCalm && *chaosEvents == 0
 	for i := 0; !enough() && !c.finished() && (!stormy || i < len(c.kinds)); i++ {
 		c.calm(c.rarest())
 	}
+
 	if stormy {
 		storm()
 	}
+
 	c.healAll()
 	for _, id := range chaosIDs {
 		c.checkOutputs(id)
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for _, n := range c.redone {
 		c.again = append(c.again, n)
 	}
@@ -158,6 +170,7 @@ func (c *chaos) checkOutputs(id string) {
 	case <-time.After(2 * time.Minute):
 		c.fatal("coordinator %s did not exit after the job", id)
 	}
+
 	if code := v.cmd.ProcessState.ExitCode(); code != 0 {
 		c.fatal("coordinator %s ended with exit code %d", id, code)
 	}
@@ -236,6 +249,7 @@ func (c *chaos) table() string {
 	for name := range c.did {
 		names = append(names, name)
 	}
+
 	slices.Sort(names)
 	for _, name := range names {
 		times := c.times[name]
@@ -247,12 +261,14 @@ func (c *chaos) table() string {
 		at := func(q float64) time.Duration { return quantile(times, q).Round(time.Millisecond) }
 		fmt.Fprintf(w, "%s\t%d\t%v\t%v\t%v\n", name, c.did[name], at(0.5), at(0.95), at(1))
 	}
+
 	w.Flush()
 	var sum, most int
 	for _, n := range c.again {
 		sum += n
 		most = max(most, n)
 	}
+
 	fmt.Fprintf(&b, "generations that lost a committed step: %d; steps begun and done again, the one in flight and "+
 		"the window's %d included: %d in %d generations, at most %d in one\n",
 		c.lost, chaosWindow, sum, len(c.again), most)
@@ -274,7 +290,9 @@ func (c *chaos) verdict(step time.Duration) string {
 		if len(times) == 0 {
 			continue
 		}
-		holds, few := "holds", ""
+
+		holds := "holds"
+		few := ""
 		if quantile(times, 0.95) > want.most+step {
 			holds = "DOES NOT HOLD"
 		}
@@ -283,5 +301,6 @@ func (c *chaos) verdict(step time.Duration) string {
 		}
 		fmt.Fprintf(&b, "%s: p95 at most %v and a step %s%s\n", want.name, want.most, holds, few)
 	}
+
 	return b.String()
 }

@@ -34,12 +34,14 @@ func TestTrainFromHub(t *testing.T) {
 	weights, err := checkpoint.Open(filepath.Join(tinyModel, "model.safetensors"))
 	require.NoError(t, err)
 	defer weights.Close()
+
 	var tensors []checkpoint.Tensor
 	for _, name := range weights.Names() {
 		tensor, err := weights.Tensor(name)
 		require.NoError(t, err)
 		tensors = append(tensors, tensor)
 	}
+
 	half := len(tensors) / 2
 	forms := map[string]map[string][]byte{
 		"safetensors": {"model.safetensors": safetensors(t, tensors)},
@@ -66,6 +68,7 @@ func TestTrainFromHub(t *testing.T) {
 		delete(a.Metadata, "base_model")
 		return fmt.Appendf(nil, "%v", a)
 	}
+
 	want := train(t, tinyModel, "directory")
 
 	for form, files := range forms {
@@ -73,6 +76,7 @@ func TestTrainFromHub(t *testing.T) {
 			for _, name := range []string{"config.json", "tokenizer_config.json"} {
 				files[name] = testutil.ReadFile(t, tinyModel, name)
 			}
+
 			h := hubtest.New(t, files)
 			cut := map[string]bool{}
 			h.Fault = func(w http.ResponseWriter, r *http.Request) bool {
@@ -86,6 +90,7 @@ func TestTrainFromHub(t *testing.T) {
 				_ = http.NewResponseController(w).Flush()
 				panic(http.ErrAbortHandler)
 			}
+
 			env := []string{"HF_HOME=" + t.TempDir(), "HF_ENDPOINT=" + h.URL}
 			assert.Equal(t, want, train(t, "o/n", form, env...),
 				"training by hub name and by directory produced different prompts")
@@ -114,7 +119,9 @@ func TestSweepFromHub(t *testing.T) {
 	for _, name := range []string{"config.json", "tokenizer_config.json", "model.safetensors"} {
 		files[name] = testutil.ReadFile(t, tinyModel, name)
 	}
-	data, out := filepath.Join(t.TempDir(), "data"), t.TempDir()
+
+	data := filepath.Join(t.TempDir(), "data")
+	out := t.TempDir()
 	require.NoError(t, os.CopyFS(data, testutil.HeadSplits(mini.FS(), 4, 1, 1)))
 	p := startIn(t, []string{"HF_HOME=" + t.TempDir(), "HF_ENDPOINT=" + hubtest.New(t, files).URL}, "dpt",
 		"sweep", "--preset", "custom", "--models", "o/n", "--data", data, "--tasks", "cb", "--seeds", "1",
@@ -159,22 +166,30 @@ func torchSave(t *testing.T, tensors []checkpoint.Tensor) []byte {
 	text := func(s string) string {
 		return "X" + string(binary.LittleEndian.AppendUint32(nil, uint32(len(s)))) + s
 	}
+
 	number := func(n int) string { return "J" + string(binary.LittleEndian.AppendUint32(nil, uint32(n))) }
 	total := 0
 	for _, tensor := range tensors {
 		total += len(tensor.Data) / 4
 	}
+
 	pickle.WriteString("\x80\x02}(")
 	for _, tensor := range tensors {
-		shape, strides, stride := "", "", 1
+		shape := ""
+		strides := ""
+		stride := 1
 		for _, n := range slices.Backward(tensor.Shape) {
-			shape, strides, stride = number(n)+shape, number(stride)+strides, stride*n
+			shape = number(n) + shape
+			strides = number(stride) + strides
+			stride = stride * n
 		}
+
 		pickle.WriteString(text(tensor.Name) + "ctorch._utils\n_rebuild_tensor_v2\n((" +
 			text("storage") + "ctorch\nFloatStorage\n" + text("0") + text("cpu") + number(total) + "tQ" +
 			number(storage.Len()/4) + "(" + shape + "t(" + strides + "t\x89)tR")
 		storage.Write(tensor.Data)
 	}
+
 	pickle.WriteString("u.")
 
 	var file bytes.Buffer
@@ -187,6 +202,7 @@ func torchSave(t *testing.T, tensors []checkpoint.Tensor) []byte {
 		}
 		require.NoError(t, err)
 	}
+
 	require.NoError(t, w.Close())
 	return file.Bytes()
 }

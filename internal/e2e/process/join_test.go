@@ -32,15 +32,21 @@ func TestJoinSurvivesFailover(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	alone := start(t, "dpt-coord", smallJob(filepath.Join(dir, "alone"), "--steps", "8", "--local")...)
+
 	// The workers' directory is empty, as on another machine.
-	local, remote := []string{"DPT_TLS_DIR=" + filepath.Join(dir, "tls")}, []string{"DPT_TLS_DIR=" + t.TempDir()}
+	local := []string{"DPT_TLS_DIR=" + filepath.Join(dir, "tls")}
+	remote := []string{"DPT_TLS_DIR=" + t.TempDir()}
+
 	var peers, addrs []string
 	for i := range 3 {
-		raft, work := testutil.Listen(t), testutil.Listen(t)
-		peers, addrs = append(peers, fmt.Sprintf("%d=%s", i, raft.Addr())), append(addrs, work.Addr().String())
+		raft := testutil.Listen(t)
+		work := testutil.Listen(t)
+		peers = append(peers, fmt.Sprintf("%d=%s", i, raft.Addr()))
+		addrs = append(addrs, work.Addr().String())
 		raft.Close()
 		work.Close()
 	}
+
 	all := strings.Join(addrs, ",")
 	replica := func(i int) *process {
 		_, port, _ := net.SplitHostPort(addrs[i])
@@ -48,12 +54,14 @@ func TestJoinSurvivesFailover(t *testing.T) {
 			"--nodes", "2", "--id", fmt.Sprint(i), "--peers", strings.Join(peers, ","), "--listen", ":"+port,
 			"--log-level", "debug")...)
 	}
+
 	replicas := []*process{replica(0), replica(1), replica(2)}
 	dpt := func(args ...string) string {
 		p := startIn(t, local, "dpt", append(args, "--coord", all)...)
 		p.mustEnd(0)
 		return p.stdout.String()
 	}
+
 	_, token := awaitJoinCommand(t, replicas[0])
 	revoked := strings.TrimSpace(dpt("token", "create", "--token-only"))
 	dpt("token", "revoke", revoked)
@@ -83,7 +91,8 @@ func TestJoinSurvivesFailover(t *testing.T) {
 	assert.Equal(t, testutil.ReadFile(t, dir, "alone/adapter.safetensors"),
 		testutil.ReadFile(t, dir, "0/adapter.safetensors"), "the adapter differs from that of a local run")
 
-	secret, seen := strings.Split(token, ".")[2], 0
+	secret := strings.Split(token, ".")[2]
+	seen := 0
 	for _, p := range append(replicas, killed, first, second) {
 		seen += strings.Count(p.stdout.String()+p.stderr.String(), secret)
 	}

@@ -23,12 +23,15 @@ func TestPromptLearns(t *testing.T) {
 	t.Parallel()
 	const want = 98
 	dir := t.TempDir()
-	data, out := filepath.Join(dir, "data"), filepath.Join(dir, "out")
+	data := filepath.Join(dir, "data")
+	out := filepath.Join(dir, "out")
 	require.NoError(t, os.CopyFS(data, testutil.HeadSplits(mini.FS(), 512, 96, 1)))
+
 	job := start(t, "dpt", "train", "--nodes", "2", "--data", data, "--task", "cb", "--out", out,
 		"--prompt-length", "20", "--steps", "40", "--batch-size", "4", "--micro-batch", "2", "--max-target-length", "8",
 		"--eval-every", "40", "--seed", "1", "--log-format", "json")
 	job.mustEnd(0)
+
 	var sum struct {
 		Steps        int64           `json:"steps"`
 		EvalBefore   json.RawMessage `json:"eval_before"`
@@ -36,6 +39,7 @@ func TestPromptLearns(t *testing.T) {
 		EvalMajority dataset.Metrics `json:"eval_majority"`
 	}
 	require.NoErrorf(t, json.Unmarshal([]byte(job.stdout.String()), &sum), "the summary: %s", job.stdout.String())
+
 	accuracy := func(raw json.RawMessage) float64 {
 		var m dataset.Metrics
 		require.NoError(t, json.Unmarshal(raw, &m))
@@ -44,7 +48,9 @@ func TestPromptLearns(t *testing.T) {
 
 		return v
 	}
-	before, after := accuracy(sum.EvalBefore), accuracy(sum.EvalAfter)
+
+	before := accuracy(sum.EvalBefore)
+	after := accuracy(sum.EvalAfter)
 	t.Logf("accuracy %.2f before, %.2f after %d steps; a constant answer: %v",
 		before, after, sum.Steps, sum.EvalMajority)
 	assert.LessOrEqual(t, sum.EvalMajority.Primary(), 40.0, "a constant answer scores: the labels are not balanced")

@@ -35,6 +35,7 @@ func scrape(t *testing.T, addr string) map[string]float64 {
 	r, err := http.Get(addr + "/metrics")
 	require.NoError(t, err)
 	defer r.Body.Close()
+
 	text, err := io.ReadAll(r.Body)
 	require.NoError(t, err)
 	samples := map[string]float64{}
@@ -44,6 +45,7 @@ func scrape(t *testing.T, addr string) map[string]float64 {
 			require.NoError(t, err)
 		}
 	}
+
 	return samples
 }
 
@@ -71,6 +73,7 @@ func expectOnDashboard(t *testing.T, addr, job string, page map[string]float64, 
 
 		return string(text)
 	}
+
 	text := fetch("/?job=" + job)
 	for id, want := range page {
 		_, after, _ := strings.Cut(text, `id="`+id+`" value="`)
@@ -79,6 +82,7 @@ func expectOnDashboard(t *testing.T, addr, job string, page map[string]float64, 
 		require.NoErrorf(t, err, "the dashboard's %s is %q", id, value)
 		assert.Equalf(t, want, got, "the dashboard's %s is %q", id, value)
 	}
+
 	var charts struct {
 		Step                   []int64
 		Loss, LR, Norm, Tokens []float64
@@ -102,13 +106,16 @@ func expectInTensorBoard(t *testing.T, out string, steps []outputs.StepLine, eva
 		tag  string
 		step int64
 	}
-	got, want := map[point]float32{}, map[point]float32{}
+	got := map[point]float32{}
+	want := map[point]float32{}
+
 	err := tensorboard.Read(filepath.Join(out, "tensorboard"), func(step int64, scalars []tensorboard.Scalar) {
 		for _, s := range scalars {
 			got[point{s.Tag, step}] = float32(s.Value)
 		}
 	})
 	require.NoError(t, err)
+
 	for _, l := range steps {
 		want[point{"train/loss", l.Step}] = float32(l.Loss)
 		want[point{"train/learning_rate", l.Step}] = float32(l.LR)
@@ -116,6 +123,7 @@ func expectInTensorBoard(t *testing.T, out string, steps []outputs.StepLine, eva
 		want[point{"train/tokens_per_s", l.Step}] = float32(l.TokensPerSec)
 		want[point{"train/workers", l.Step}] = float32(l.Workers)
 	}
+
 	for _, l := range evals {
 		want[point{"eval/loss", l.Step}] = float32(l.Loss)
 		want[point{"eval/score", l.Step}] = float32(l.Score)
@@ -125,6 +133,7 @@ func expectInTensorBoard(t *testing.T, out string, steps []outputs.StepLine, eva
 			want[point{"eval/" + name, l.Step}] = v
 		}
 	}
+
 	for p, v := range want {
 		found, there := got[p]
 		assert.Truef(t, there, "TensorBoard has %s of step %d (%v)", p.tag, p.step, there)
@@ -137,7 +146,8 @@ func TestMetrics(t *testing.T) {
 	t.Parallel()
 	out := t.TempDir()
 	c := start(t, "dpt-coord", "--serve", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--out", out)
-	coord, addr := httpAddrOf(t, c), workerAddrOf(t, c)
+	coord := httpAddrOf(t, c)
+	addr := workerAddrOf(t, c)
 	w := httpAddrOf(t, start(t, "dpt-worker", "--coord", addr, "--http", "127.0.0.1:0"))
 	job := smallJob("")
 	job = job[:len(job)-4] // Drop --eval-every and --out.
@@ -153,8 +163,10 @@ func TestMetrics(t *testing.T) {
 
 	lines := allLines[outputs.StepLine](t, out, "run", "metrics.jsonl")
 	evals := allLines[outputs.EvalLine](t, out, "run", "eval.jsonl")
-	step, eval := lines[len(lines)-1], evals[len(evals)-1]
+	step := lines[len(lines)-1]
+	eval := evals[len(evals)-1]
 	samples = scrape(t, coord)
+
 	for name, want := range map[string]float64{
 		finished:                                  1,
 		"dpt_job_step":                            7,
@@ -175,6 +187,7 @@ func TestMetrics(t *testing.T) {
 		assert.Truef(t, there, "%s (%v)", name, there)
 		assert.Equal(t, want, got, name)
 	}
+
 	expectOnDashboard(t, coord, "run", map[string]float64{
 		"step":        7,
 		"last-loss":   step.Loss,
@@ -183,6 +196,7 @@ func TestMetrics(t *testing.T) {
 		"last-tokens": step.TokensPerSec,
 		"best-score":  samples["dpt_job_best_score"],
 	}, lines)
+
 	expectInTensorBoard(t, filepath.Join(out, "run"), lines, evals)
 	samples = scrape(t, w)
 	assert.Equal(t, 7.0, samples["dpt_worker_step"])

@@ -48,13 +48,16 @@ func TestJoinBehindNAT(t *testing.T) {
 			_ = exec.Command("ip", "netns", "delete", prefix+host).Run()
 		}
 	})
+
 	if out, err := exec.Command("sh", "-c", natScript, prefix).CombinedOutput(); err != nil {
 		t.Skipf("cannot create the network: %v: %s; run as root on Linux with iproute2 and nftables", err, out)
 	}
+
 	dir := t.TempDir()
 	for path, mode := range map[string]os.FileMode{filepath.Dir(dir): 0o755, dir: 0o777, programs: 0o755} {
 		require.NoError(t, os.Chmod(path, mode))
 	}
+
 	// Each host has its own home directory, so the workers cannot use the coordinator's files.
 	on := func(host string, args ...string) *process {
 		return start(t, "/usr/bin/env", append([]string{
@@ -62,19 +65,22 @@ func TestJoinBehindNAT(t *testing.T) {
 			"env", "-i", "-C", dir, "HOME=" + filepath.Join(dir, host), "PATH=" + programs,
 		}, args...)...)
 	}
+
 	job := func(out string, more ...string) []string {
 		return append([]string{
 			"dpt-coord", "--task", "cb", "--prompt-length", "4", "--bottleneck", "2", "--batch-size", "4",
 			"--micro-batch", "2", "--max-source-length", "32", "--steps", "200", "--eval-every", "-1", "--out", out,
 		}, more...)
 	}
+
 	on("coord", job("alone", "--local", "--threads", "1")...).mustEnd(0)
 
 	// With --min-nodes 2, no step is committed without the worker behind NAT.
 	coord := on("coord", job("cluster", "--nodes", "2", "--min-nodes", "2", "--listen", ":7070")...)
 	addr, token := awaitJoinCommand(t, coord)
 	worker := []string{"dpt-worker", "--coord", addr, "--token", token, "--threads", "1"}
-	public, private := on("public", worker...), on("private", worker...)
+	public := on("public", worker...)
+	private := on("private", worker...)
 	awaitLines(t, filepath.Join(dir, "cluster", "metrics.jsonl"), 5)
 	require.NoError(t, private.Process.Kill())
 	private.wait()

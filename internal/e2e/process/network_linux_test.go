@@ -19,7 +19,9 @@ func openHost(ip net.IP) (*os.File, chan<- func(), error) {
 		device *os.File
 		err    error
 	}
-	result, run := make(chan made), make(chan func())
+
+	result := make(chan made)
+	run := make(chan func())
 	go func() {
 		// The thread stays locked, so that it exits with this goroutine.
 		runtime.LockOSThread()
@@ -32,6 +34,7 @@ func openHost(ip net.IP) (*os.File, chan<- func(), error) {
 			f()
 		}
 	}()
+
 	m := <-result
 	return m.device, run, m.err
 }
@@ -41,6 +44,7 @@ func openNamespace(ip net.IP) (device *os.File, err error) {
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 		return nil, fmt.Errorf("unshare: %w", err)
 	}
+
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, fmt.Errorf("open /dev/net/tun: %w", err)
@@ -50,20 +54,24 @@ func openNamespace(ip net.IP) (device *os.File, err error) {
 			unix.Close(fd)
 		}
 	}()
+
 	const name = "dpt0"
 	tun, err := unix.NewIfreq(name)
 	if err != nil {
 		return nil, err
 	}
+
 	tun.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI)
 	if err := unix.IoctlIfreq(fd, unix.TUNSETIFF, tun); err != nil {
 		return nil, fmt.Errorf("make a TUN device: %w", err)
 	}
+
 	s, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, fmt.Errorf("socket: %w", err)
 	}
 	defer unix.Close(s)
+
 	up := func(r *unix.Ifreq) { r.SetUint16(unix.IFF_UP | unix.IFF_RUNNING) }
 	for _, set := range []struct {
 		device  string
@@ -85,6 +93,7 @@ func openNamespace(ip net.IP) (device *os.File, err error) {
 			return nil, fmt.Errorf("set up device %s, request %#x: %w", set.device, set.request, err)
 		}
 	}
+
 	return os.NewFile(uintptr(fd), name), nil
 }
 

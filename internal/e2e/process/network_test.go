@@ -59,12 +59,14 @@ func newNetwork(t *testing.T, n int) *network {
 	for i := range n {
 		h := &host{net: nw, ip: []byte{10, 77, 0, byte(i + 1)}, out: map[*host]chan frame{}}
 		var err error
-		if h.device, h.run, err = openHost(h.ip); err != nil {
+		h.device, h.run, err = openHost(h.ip)
+		if err != nil {
 			nw.close()
 			t.Skipf("cannot create network namespaces: %v; run as root on Linux with /dev/net/tun", err)
 		}
 		nw.hosts = append(nw.hosts, h)
 	}
+
 	var working sync.WaitGroup
 	for _, h := range nw.hosts {
 		for _, to := range nw.hosts {
@@ -74,6 +76,7 @@ func newNetwork(t *testing.T, n int) *network {
 		}
 		working.Go(h.read)
 	}
+
 	t.Cleanup(func() { nw.close(); working.Wait() })
 	return nw
 }
@@ -92,6 +95,7 @@ func (h *host) read() {
 			close(lane)
 		}
 	}()
+
 	packet := make([]byte, packetSize)
 	for {
 		n, err := h.device.Read(packet)
@@ -101,17 +105,21 @@ func (h *host) read() {
 		if n < 20 || packet[0]>>4 != 4 {
 			continue // Ignore non-IPv4 packets.
 		}
+
 		last := int(binary.BigEndian.Uint32(packet[16:20]) - binary.BigEndian.Uint32([]byte{10, 77, 0, 1}))
 		if last < 0 || last >= len(h.net.hosts) {
 			continue
 		}
+
 		to := h.net.hosts[last]
 		h.net.mu.Lock()
 		l := h.net.links[[2]*host{h, to}]
 		h.net.mu.Unlock()
+
 		if l.cut || rand.Float64() < l.loss || l.noInbound && isSYN(packet[:n]) {
 			continue
 		}
+
 		select {
 		case h.out[to] <- frame{time.Now().Add(l.delay), append([]byte(nil), packet[:n]...)}:
 		default:
@@ -147,6 +155,7 @@ func (h *host) addr(port int) string { return fmt.Sprintf("%v:%d", h.ip, port) }
 func (n *network) set(h *host, to, from bool, l link) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	for _, other := range n.hosts {
 		if other == h {
 			continue

@@ -35,22 +35,27 @@ var (
 )
 
 func TestMain(m *testing.M) {
-	if flag.Parse(); *benchRole != "" {
+	flag.Parse()
+	if *benchRole != "" {
 		os.Exit(m.Run()) // The benchmark's helper processes need no programs.
 	}
+
 	dir, err := os.MkdirTemp("", "dpt-programs")
 	if err != nil {
 		panic(err)
 	}
+
 	const cli = "github.com/dptune/dpt/cmd/internal/cli"
 	build := exec.Command("go", "build", "-tags", buildTags,
 		"-ldflags", "-s -w -X "+cli+".version=v0-test -X "+cli+".revision=0123abc",
 		"-o", dir+string(filepath.Separator),
 		"../../../cmd/dpt-coord", "../../../cmd/dpt-worker", "../../../cmd/dpt")
+
 	out, err := build.CombinedOutput()
 	if err != nil {
 		panic("go build: " + err.Error() + "\n" + string(out))
 	}
+
 	programs = dir
 	// Use an empty fake Hub instead of the internet.
 	hub := httptest.NewServer(http.NotFoundHandler())
@@ -92,9 +97,11 @@ func startIn(t *testing.T, env []string, program string, args ...string) *proces
 		program = filepath.Join(programs, program)
 	}
 	p := &process{Cmd: exec.Command(program, args...), t: t, done: make(chan error, 1)}
-	p.Stdout, p.Stderr = &p.stdout, &p.stderr
+	p.Stdout = &p.stdout
+	p.Stderr = &p.stderr
 	p.Env = append(os.Environ(), env...)
 	require.NoError(t, p.Start())
+
 	go func() { p.done <- p.Wait() }()
 	t.Cleanup(func() { _ = p.Process.Kill() })
 	return p
@@ -114,6 +121,7 @@ func (p *process) wait() int {
 	case <-time.After(10 * time.Minute): // This only detects a hang, so it must allow for a busy machine.
 		p.t.Fatalf("%s did not exit", p.Path)
 	}
+
 	return -1
 }
 
@@ -146,11 +154,14 @@ func TestMultiCallExecutable(t *testing.T) {
 		require.NoError(t, os.Symlink(filepath.Join(programs, "dpt"), path))
 		p := start(t, path, "--version")
 		p.mustEnd(0)
-		got, want := p.stdout.String(), name+" v0-test\ncommit 0123abc\n"
+		got := p.stdout.String()
+		want := name + " v0-test\ncommit 0123abc\n"
 		assert.Truef(t, strings.HasPrefix(got, want), "%s --version prints %q, want %q first", name, got, want)
 	}
+
 	// Both local and external workers work with the multi-call executable.
-	alone, joined := filepath.Join(dir, "alone"), filepath.Join(dir, "joined")
+	alone := filepath.Join(dir, "alone")
+	joined := filepath.Join(dir, "joined")
 	start(t, filepath.Join(dir, "dpt-coord"), smallJob(alone, "--steps", "4", "--local")...).mustEnd(0)
 	coord := start(t, filepath.Join(dir, "dpt-coord"), smallJob(joined, "--steps", "4", "--log-format", "json",
 		"--listen", "127.0.0.1:0")...)
@@ -163,7 +174,8 @@ func TestMultiCallExecutable(t *testing.T) {
 func TestResumeIsBitwiseIdentical(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	whole, cut := filepath.Join(dir, "whole"), filepath.Join(dir, "cut")
+	whole := filepath.Join(dir, "whole")
+	cut := filepath.Join(dir, "cut")
 	reference := start(t, "dpt-coord", smallJob(whole, "--steps", "60", "--local", "--nodes", "1")...)
 	reference.mustEnd(0)
 	out := reference.stdout.String()
@@ -185,6 +197,7 @@ func TestResumeIsBitwiseIdentical(t *testing.T) {
 
 		checkStopped(t, cut)
 	}
+
 	start(t, "dpt-coord", args...).mustEnd(0)
 	assert.Equal(t, testutil.ReadFile(t, cut, "adapter.safetensors"),
 		testutil.ReadFile(t, whole, "adapter.safetensors"), "adapter.safetensors of the interrupted run differs")
@@ -205,7 +218,8 @@ func checkStopped(t *testing.T, out string) {
 	defer log.Close()
 	written, err := adapter.Read(filepath.Join(out, "adapter.safetensors"))
 	require.NoError(t, err)
-	got, want := written.Metadata["step"], fmt.Sprint(log.Machine.Step())
+	got := written.Metadata["step"]
+	want := fmt.Sprint(log.Machine.Step())
 	assert.Equalf(t, want, got, "a stopped job wrote the adapter of step %s, want the log's last step", got)
 
 	start(t, "dpt", "predict", "--model", tinyModel, "--adapter", filepath.Join(out, "adapter")).mustEnd(0)
@@ -224,7 +238,8 @@ func TestEverythingEmbedded(t *testing.T) {
 	eval := start(t, "dpt", "eval", "--adapter", filepath.Join(out, "adapter.safetensors"), "--limit", "2",
 		"--max-target-length", "2")
 	eval.mustEnd(0)
-	printed, warned := eval.stdout.String(), eval.stderr.String()
+	printed := eval.stdout.String()
+	warned := eval.stderr.String()
 	assert.Equal(t, 1, strings.Count(warned, "\n"))
 	assert.Contains(t, warned, "inputs were truncated")
 	assert.Contains(t, printed, `"task":"rte","split":"val"`, "want a report and only a truncation warning")
@@ -234,16 +249,19 @@ func TestWorkerCrashesDoNotChangeResults(t *testing.T) {
 	testutil.Extended(t)
 	t.Parallel()
 	dir := t.TempDir()
-	whole, hurt := filepath.Join(dir, "whole"), filepath.Join(dir, "hurt")
+	whole := filepath.Join(dir, "whole")
+	hurt := filepath.Join(dir, "hurt")
 	start(t, "dpt-coord", smallJob(whole, "--steps", "60", "--local", "--nodes", "1")...).mustEnd(0)
 
 	coord := start(t, "dpt-coord", smallJob(hurt, "--steps", "60", "--nodes", "2", "--listen", "127.0.0.1:0",
 		"--log-format", "json", "--heartbeat-timeout", "1s")...)
 	addr := workerAddrOf(t, coord)
-	first, second := start(t, "dpt-worker", "--coord", addr, "--cpu"), start(t, "dpt-worker", "--coord", addr)
+	first := start(t, "dpt-worker", "--coord", addr, "--cpu")
+	second := start(t, "dpt-worker", "--coord", addr)
 	metrics := filepath.Join(hurt, "metrics.jsonl")
 	awaitLines(t, metrics, 5)
 	require.NoError(t, first.Process.Kill())
+
 	third := start(t, "dpt-worker", "--coord", addr)
 	awaitLines(t, metrics, 15)
 	// The connection stays open.

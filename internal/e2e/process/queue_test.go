@@ -36,9 +36,11 @@ func TestSweepSurvivesKills(t *testing.T) {
 			"--max-source-length", "24", "--max-target-length", "2", "--out", out,
 		}
 	}
+
 	stopped := regexp.MustCompile(`stopped by signal: terminated; [3-8] of 8 runs are finished; ` +
 		`to resume, run: dpt sweep --preset custom`)
 	calm := start(t, "dpt", args(filepath.Join(dir, "calm"))...)
+
 	out := filepath.Join(dir, "sweep")
 	results := filepath.Join(out, sweep.File)
 	for i, signal := range []syscall.Signal{syscall.SIGKILL, syscall.SIGTERM} {
@@ -60,6 +62,7 @@ func TestSweepSurvivesKills(t *testing.T) {
 			assert.Contains(t, log, " left=")
 		}
 	}
+
 	p := start(t, "dpt", args(out)...)
 	require.NoError(t, <-p.done, p.stderr.String())
 	require.NoErrorf(t, <-calm.done, "reference: %s", calm.stderr.String())
@@ -105,19 +108,23 @@ func TestQueue(t *testing.T) {
 	t.Parallel()
 	out := t.TempDir()
 	c := start(t, "dpt-coord", "--queue", "--local", "--workers", "1", "--listen", "127.0.0.1:0", "--out", out)
+
 	addr := workerAddrOf(t, c)
 	dpt := func(args ...string) (string, error) {
 		p := start(t, "dpt", append(args[:1:1], append([]string{"--coord", addr}, args[1:]...)...)...)
 		err := <-p.done
 		return p.stdout.String() + p.stderr.String(), err
 	}
+
 	job := smallJob("")
 	job = job[:len(job)-2] // Drop --out.
+
 	// The first job blocks the other two until it is canceled.
 	for _, j := range []struct{ name, steps string }{{"long", "1000000"}, {"unwanted", "1000000"}, {"short", "3"}} {
 		text, err := dpt(append([]string{"submit", "--name", j.name, "--steps", j.steps}, job...)...)
 		require.NoErrorf(t, err, "submit %s: %s", j.name, text)
 	}
+
 	text, err := dpt("next", "short")
 	require.NoError(t, err, "next short")
 	assert.Equal(t, "short is next\n", text, "next short")
@@ -127,6 +134,7 @@ func TestQueue(t *testing.T) {
 		require.NoErrorf(t, err, "cancel %s", name)
 		assert.Equalf(t, name+" is cancelled\n", text, "cancel %s", name)
 	}
+
 	fetched := t.TempDir()
 	text, err = dpt("wait", "--fetch", fetched, "short")
 	require.NoError(t, err, "wait")
@@ -180,6 +188,7 @@ func TestQueue(t *testing.T) {
 		assert.Equalf(t, c.code, code, "dpt %v:\n%s", c.args, text)
 		assert.Containsf(t, text, c.want, "dpt %v", c.args)
 	}
+
 	require.NoError(t, c.Process.Signal(syscall.SIGTERM))
 	assert.NoErrorf(t, <-c.done, "stopped: %s", c.stderr.String())
 

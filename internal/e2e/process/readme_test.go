@@ -53,10 +53,12 @@ func TestReadmeCustomData(t *testing.T) {
 	for name, to := range map[string]string{"bin": programs, "docs": docs} {
 		require.NoError(t, os.Symlink(to, filepath.Join(dir, name)))
 	}
+
 	shell := func(command string) *process {
 		return start(t, "/bin/sh", "-c", `cd "$0" && export DPT_MODEL="$1" DPT_LISTEN=127.0.0.1:0 && `+
 			`case "$2" in bin/*) eval "exec $2";; *) eval "$2";; esac`, dir, tinyModel, command)
 	}
+
 	shell(data).mustEnd(0)
 	train := strings.Replace(commands[0], "--steps 40", "--steps 2", 1)
 	require.NotEqualf(t, commands[0], train, "README.md trains by %q", train)
@@ -87,11 +89,13 @@ func TestReadmeCustomData(t *testing.T) {
 	if !serve.stderr.Await("serving adapters") {
 		t.Fatalf("%s does not serve: %s", commands[3], serve.stderr.String())
 	}
+
 	url := regexp.MustCompile(`address=(\S+)`).FindStringSubmatch(serve.stderr.String())[1]
 	res, err := http.Post(url+"v1/classify", "application/json", strings.NewReader(
 		`{"adapter":"comments","inputs":[{"comment":"Eli hopes that Ada ran.","about":"Ada ran"}]}`))
 	require.NoError(t, err)
 	defer res.Body.Close()
+
 	var served struct{ Outputs []json.RawMessage }
 	require.NoError(t, json.NewDecoder(res.Body).Decode(&served))
 	require.Len(t, served.Outputs, 1)
@@ -110,6 +114,7 @@ func convertComments(t *testing.T, from, to, format string) {
 	t.Helper()
 	require.NoError(t, os.Mkdir(to, 0o700))
 	testutil.WriteFile(t, filepath.Join(to, "comments.toml"), testutil.ReadFile(t, from, "comments.toml"))
+
 	for _, split := range []string{"train", "val", "test"} {
 		table, err := csv.NewReader(bytes.NewReader(testutil.ReadFile(t, from, split+".csv"))).ReadAll()
 		require.NoError(t, err)
@@ -118,9 +123,11 @@ func convertComments(t *testing.T, from, to, format string) {
 		for _, r := range table[1:] {
 			rows = append(rows, comment{r[0], r[1], r[2]})
 		}
+
 		if format == "parquet" {
 			err = parquet.Write(&b, rows)
 		}
+
 		for i := 0; format == "jsonl" && err == nil && i < len(rows); i++ {
 			err = json.NewEncoder(&b).Encode(rows[i])
 		}

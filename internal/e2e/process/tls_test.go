@@ -23,6 +23,7 @@ func tlsFlags(t *testing.T, host string) []string {
 	}
 	_, err := certs.Make(request)
 	require.NoError(t, err)
+
 	cert, key := certs.LeafFiles(host)
 	return []string{
 		"--tls-cert", filepath.Join(dir, cert),
@@ -33,15 +34,18 @@ func tlsFlags(t *testing.T, host string) []string {
 
 func TestTLS(t *testing.T) {
 	t.Parallel()
-	ours, theirs := tlsFlags(t, "ours.example"), tlsFlags(t, "theirs.example")
+	ours := tlsFlags(t, "ours.example")
+	theirs := tlsFlags(t, "theirs.example")
 	dir := t.TempDir()
-	plain, secure := filepath.Join(dir, "plain"), filepath.Join(dir, "secure")
+	plain := filepath.Join(dir, "plain")
+	secure := filepath.Join(dir, "secure")
 	start(t, "dpt-coord", smallJob(plain, "--steps", "8", "--local", "--nodes", "1")...).mustEnd(0)
 
 	// TLS permits a non-loopback address, and local workers inherit the certificate.
 	start(t, "dpt-coord", smallJob(secure, append(ours,
 		"--steps", "8", "--local", "--nodes", "2", "--listen", "0.0.0.0:0")...)...).mustEnd(0)
-	want, got := testutil.ReadFile(t, plain, "adapter.safetensors"), testutil.ReadFile(t, secure, "adapter.safetensors")
+	want := testutil.ReadFile(t, plain, "adapter.safetensors")
+	got := testutil.ReadFile(t, secure, "adapter.safetensors")
 	assert.Equal(t, want, got, "adapter.safetensors differs under TLS")
 
 	coord := start(t, "dpt-coord", smallJob(filepath.Join(dir, "third"), append(ours,
@@ -61,6 +65,7 @@ func TestTLS(t *testing.T) {
 		assert.Contains(t, got, refused.says, name)
 		assert.Equal(t, 1, strings.Count(got, "\n"), name)
 	}
+
 	// Commands on the coordinator's machine find its credentials.
 	start(t, "dpt", "status", "--out", filepath.Join(dir, "third")).mustEnd(0)
 	start(t, "dpt-worker", append(ours, "--coord", addr, "--quiet")...).mustEnd(0)

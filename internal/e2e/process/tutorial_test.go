@@ -30,6 +30,7 @@ func banking77Hub(t *testing.T) *hubtest.Hub {
 		Label     int    `parquet:"label"`
 		LabelText string `parquet:"label_text"`
 	}
+
 	var labels []string
 	files := map[string][]byte{}
 	for _, split := range []string{"train", "test"} {
@@ -45,13 +46,16 @@ func banking77Hub(t *testing.T) *hubtest.Hub {
 				rows = append(rows, row{r[0], label, r[1]})
 			}
 		}
+
 		var file bytes.Buffer
 		require.NoError(t, parquet.Write(&file, rows))
 		files["data/"+split+"-00000-of-00001.parquet"] = file.Bytes()
 	}
+
 	hub := hubtest.New(t, files)
 	hub.Mu.Lock()
 	defer hub.Mu.Unlock()
+
 	hub.Fault = func(_ http.ResponseWriter, r *http.Request) bool {
 		r.URL.Path = strings.Replace(r.URL.Path, "/mteb/banking77/", "/o/n/", 1)
 		return false
@@ -69,7 +73,8 @@ func TestTutorial(t *testing.T) {
 	require.Len(t, commands, 5, "predict and serve")
 	require.Equal(t, read(script), commands[:3], "predict and serve")
 
-	hub, dir := banking77Hub(t), t.TempDir()
+	hub := banking77Hub(t)
+	dir := t.TempDir()
 	require.NoError(t, os.Symlink(programs, filepath.Join(dir, "bin")))
 	shell := func(command string, env ...string) *process {
 		return startIn(t, slices.Concat(realHub, env), "/bin/sh", "-c", `cd "$0" && exec `+command, dir)

@@ -23,6 +23,7 @@ func otherBuild(t *testing.T, version string, protocol int) string {
 	t.Helper()
 	dir := t.TempDir()
 	path := filepath.Join(dir, "dpt-coord")
+
 	args := []string{"build", "-o", path,
 		"-ldflags", "-s -w -X github.com/dptune/dpt/cmd/internal/cli.version=" + version}
 	if protocol != coordpb.ProtocolVersion {
@@ -32,7 +33,8 @@ func otherBuild(t *testing.T, version string, protocol int) string {
 		source := testutil.ReadFile(t, file)
 		require.Equalf(t, 1, bytes.Count(source, here), "%s: want %q in it once", file, here)
 
-		other, overlay := filepath.Join(dir, "doc.go"), filepath.Join(dir, "overlay.json")
+		other := filepath.Join(dir, "doc.go")
+		overlay := filepath.Join(dir, "overlay.json")
 		testutil.WriteFile(t, other,
 			bytes.Replace(source, here, fmt.Appendf(nil, "const ProtocolVersion = %d", protocol), 1))
 		list, err := json.Marshal(map[string]map[string]string{"Replace": {file: other}})
@@ -40,6 +42,7 @@ func otherBuild(t *testing.T, version string, protocol int) string {
 		testutil.WriteFile(t, overlay, list)
 		args = append(args, "-overlay", overlay)
 	}
+
 	out, err := exec.Command("go", append(args, "../../../cmd/dpt-coord")...).CombinedOutput()
 	require.NoErrorf(t, err, "go %s\n%s", strings.Join(args, " "), out)
 	return path
@@ -62,6 +65,7 @@ func (c *chaos) awaitLog(name string, all ...string) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
+
 	c.t.Fatalf("the output of %s lacks %q:\n%s", name, all, log)
 }
 
@@ -72,9 +76,12 @@ func TestRollingUpgrade(t *testing.T) {
 	testutil.Extended(t)
 	t.Parallel()
 	const newer, foreign = "v99.1.0", "v99.2.0"
-	ours, theirs := coordpb.ProtocolVersion, coordpb.ProtocolVersion+1
-	next, other := otherBuild(t, newer, ours), otherBuild(t, foreign, theirs)
+	ours := coordpb.ProtocolVersion
+	theirs := coordpb.ProtocolVersion + 1
+	next := otherBuild(t, newer, ours)
+	other := otherBuild(t, foreign, theirs)
 	c := newChaos(t, 200)
+
 	// Requiring all four workers keeps the job from finishing during the upgrade.
 	c.flags = []string{"--min-nodes", fmt.Sprint(chaosWorkers)}
 	c.dir = filepath.Join(c.dir, "upgrade")
@@ -131,9 +138,11 @@ func TestRollingUpgrade(t *testing.T) {
 		if i < len(chaosIDs) {
 			hurt = append(hurt, c.coords[chaosIDs[i]])
 		}
+
 		for _, v := range hurt {
 			_ = v.cmd.Process.Signal(syscall.SIGTERM) // Interrupt it during a step.
 		}
+
 		for _, v := range hurt {
 			stop(v)
 			v.program = next
@@ -143,6 +152,7 @@ func TestRollingUpgrade(t *testing.T) {
 			c.start(v)
 		}
 	}
+
 	for _, id := range chaosIDs {
 		c.checkOutputs(id)
 		var job struct {

@@ -40,6 +40,7 @@ func bench(b *testing.B, name string, flops float64, op, plain func()) {
 			plain()
 			plains += time.Since(t)
 		}
+
 		b.ReportMetric(flops*float64(b.N)/ops.Seconds()/1e9, "GFLOP/s")
 		b.ReportMetric(flops*float64(b.N)/plains.Seconds()/1e9, "limit-GFLOP/s")
 		b.ReportMetric(100*plains.Seconds()/ops.Seconds(), "%limit")
@@ -48,13 +49,17 @@ func bench(b *testing.B, name string, flops float64, op, plain func()) {
 
 // plain returns a call that does about as many operations as flops in matmuls with cached operands.
 func plain(e *Engine, ws engine.Workspace, in, out int, flops float64) func() {
-	r, rows := rand.New(rand.NewPCG(1, 2)), maxRows*e.pool.Workers()
+	r := rand.New(rand.NewPCG(1, 2))
+	rows := maxRows * e.pool.Workers()
 	w := must(e.NewLinear(engine.LinearSpec{In: in, Weights: [][]float32{normal(r, in*out)}}))
-	x, y := ws.Tensor(engine.Narrow, rows, in), ws.Tensor(engine.Wide, rows, out)
+	x := ws.Tensor(engine.Narrow, rows, in)
+	y := ws.Tensor(engine.Wide, rows, out)
 	e.Upload(x, normal(r, rows*in))
+
 	return func() {
 		for left := int(flops / float64(2*in*out)); left > 0; left -= rows {
-			mark, n := ws.Mark(), min(left, rows)
+			mark := ws.Mark()
+			n := min(left, rows)
 			e.LinearForward(ws.View(y, 0, n, 0, out), ws.View(x, 0, n, 0, in), w)
 			ws.Release(mark)
 		}
@@ -76,7 +81,8 @@ func BenchmarkLinear(b *testing.B) {
 			ws := e.NewWorkspace()
 			r := rand.New(rand.NewPCG(1, 2))
 			w := must(e.NewLinear(engine.LinearSpec{In: s.in, Weights: [][]float32{normal(r, s.in*s.out)}}))
-			x, y := ws.Tensor(engine.Narrow, benchRows, s.in), ws.Tensor(engine.Narrow, benchRows, s.out)
+			x := ws.Tensor(engine.Narrow, benchRows, s.in)
+			y := ws.Tensor(engine.Narrow, benchRows, s.out)
 			dx := ws.Tensor(engine.Wide, benchRows, s.in)
 			e.Upload(x, normal(r, benchRows*s.in))
 			e.Upload(y, normal(r, benchRows*s.out))
@@ -86,10 +92,12 @@ func BenchmarkLinear(b *testing.B) {
 			bench(b, "backward/"+name, flops, func() {
 				e.LinearBackward(dx, y, w, false)
 			}, plain(e, ws, s.out, s.in, flops))
+
 			bench(b, "accumulate/"+name, flops, func() {
 				e.LinearBackward(dx, y, w, true)
 			}, plain(e, ws, s.out, s.in, flops))
 		}
+
 		e.Close()
 	}
 }
@@ -100,9 +108,11 @@ func BenchmarkReLUOutput(b *testing.B) {
 	e := open(Options{})
 	defer e.Close()
 	const in, out = 3072, 768
-	ws, r := e.NewWorkspace(), rand.New(rand.NewPCG(1, 2))
+	ws := e.NewWorkspace()
+	r := rand.New(rand.NewPCG(1, 2))
 	w := must(e.NewLinear(engine.LinearSpec{In: in, Weights: [][]float32{normal(r, in*out)}, SparseInput: true}))
-	x, y := ws.Tensor(engine.Narrow, benchRows, in), ws.Tensor(engine.Wide, benchRows, out)
+	x := ws.Tensor(engine.Narrow, benchRows, in)
+	y := ws.Tensor(engine.Wide, benchRows, out)
 	e.Upload(x, sparse(r, benchRows*in, 0.05))
 	flops := 2 * benchRows * float64(in) * float64(out)
 	bench(b, e.dtype(), flops, func() { e.LinearForward(y, x, w) }, plain(e, ws, in, out, flops))
@@ -126,28 +136,35 @@ func BenchmarkAttention(b *testing.B) {
 		e := open(Options{BF16: half})
 		ws := e.NewWorkspace()
 		r := rand.New(rand.NewPCG(1, 2))
-		qkv, dqkv := ws.Tensor(engine.Narrow, benchRows, 3*heads*d), ws.Tensor(engine.Narrow, benchRows, 3*heads*d)
-		out, dout := ws.Tensor(engine.Narrow, benchRows, heads*d), ws.Tensor(engine.Narrow, benchRows, heads*d)
+		qkv := ws.Tensor(engine.Narrow, benchRows, 3*heads*d)
+		dqkv := ws.Tensor(engine.Narrow, benchRows, 3*heads*d)
+		out := ws.Tensor(engine.Narrow, benchRows, heads*d)
+
+		dout := ws.Tensor(engine.Narrow, benchRows, heads*d)
 		for _, t := range []engine.Tensor{qkv, dout} {
 			e.Upload(t, normal(r, t.Rows()*t.Cols()))
 			e.Scale(t, 0.3)
 		}
+
 		var t, dt [3]engine.Tensor
 		for i := range t {
 			t[i] = ws.View(qkv, 0, benchRows, i*heads*d, heads*d)
 			dt[i] = ws.View(dqkv, 0, benchRows, i*heads*d, heads*d)
 		}
+
 		lse := ws.Tensor(engine.Wide, benchRows, heads)
 		bias := must(e.NewBias(heads, -128, 128, normal(r, heads*257)))
 		var spans []engine.Span
 		for i := range benchExamples {
 			spans = append(spans, engine.Span{Start: i * benchLength, Len: benchLength})
 		}
+
 		seg := ws.Segments(engine.SegmentSpec{Q: spans, KV: spans})
 		flops := 2 * benchExamples * float64(benchLength*benchLength*heads*d)
 		bench(b, "forward/"+e.dtype(), 2*flops, func() {
 			e.AttentionForward(out, lse, t[0], t[1], t[2], seg, bias, heads)
 		}, plain(e, ws, 768, 768, 2*flops))
+
 		bench(b, "backward/"+e.dtype(), 5*flops, func() {
 			e.AttentionBackward(dt[0], dt[1], dt[2], dout, out, lse, t[0], t[1], t[2], seg, bias, heads)
 		}, plain(e, ws, 768, 768, 5*flops))
@@ -164,16 +181,20 @@ func BenchmarkAbsorbed(b *testing.B) {
 		ws := e.NewWorkspace()
 		r := rand.New(rand.NewPCG(1, 2))
 		const n = benchExamples * targets
-		side, rows := ws.Tensor(engine.Narrow, n, heads*d), ws.Tensor(engine.Narrow, n*heads, in)
+		side := ws.Tensor(engine.Narrow, n, heads*d)
+		rows := ws.Tensor(engine.Narrow, n*heads, in)
 		dout := ws.Tensor(engine.Narrow, n*heads, in)
 		out := ws.Tensor(engine.Narrow, n*heads, in)
 		dq := ws.Tensor(engine.Narrow, n*heads, in)
-		kv, dkv := ws.Tensor(engine.Narrow, benchRows, in), ws.Tensor(engine.Wide, benchRows, in)
+		kv := ws.Tensor(engine.Narrow, benchRows, in)
+		dkv := ws.Tensor(engine.Wide, benchRows, in)
 		lse := ws.Tensor(engine.Wide, n*heads, 1)
+
 		for _, t := range []engine.Tensor{side, rows, dout, kv} {
 			e.Upload(t, normal(r, t.Rows()*t.Cols()))
 			e.Scale(t, 0.05)
 		}
+
 		e.Zero(dkv)
 		w := must(e.NewHeads(heads, in, normal(r, heads*d*in)))
 		var q, k []engine.Span
@@ -181,15 +202,18 @@ func BenchmarkAbsorbed(b *testing.B) {
 			q = append(q, engine.Span{Start: i * targets * heads, Len: targets * heads})
 			k = append(k, engine.Span{Start: i * benchLength, Len: benchLength})
 		}
+
 		seg := ws.Segments(engine.SegmentSpec{Q: q, KV: k})
 		flops := 2 * float64(n*heads*benchLength*in)
 		limit := func(flops float64) func() { return plain(e, ws, 768, 768, flops) }
 		bench(b, "shared-forward/"+e.dtype(), 2*flops, func() {
 			e.SharedAttentionForward(out, lse, rows, kv, seg)
 		}, limit(2*flops))
+
 		bench(b, "shared-backward/"+e.dtype(), 5*flops, func() {
 			e.SharedAttentionBackward(dq, dkv, dout, out, lse, rows, kv, seg)
 		}, limit(5*flops))
+
 		project := 2 * float64(n*heads*d*in)
 		bench(b, "expand/"+e.dtype(), project, func() { e.ExpandHeads(out, side, w) }, limit(project))
 		bench(b, "contract/"+e.dtype(), project, func() { e.ContractHeads(side, rows, w) }, limit(project))

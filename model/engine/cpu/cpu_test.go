@@ -71,35 +71,44 @@ func TestLongAttention(t *testing.T) {
 	for i := range data {
 		data[i] = normal(r, rows*d)
 	}
+
 	for i := range data[0] {
 		data[0][i] /= 8 // scores of size 1, as in a trained T5
 	}
+
 	bias := normal(r, 257)
 	run := func(e engine.Engine) (out [5][]float64) {
 		ws := e.NewWorkspace()
 		var in, res [4]engine.Tensor
 		for i := range in {
-			in[i], res[i] = ws.Tensor(engine.Narrow, rows, d), ws.Tensor(engine.Narrow, rows, d)
+			in[i] = ws.Tensor(engine.Narrow, rows, d)
+			res[i] = ws.Tensor(engine.Narrow, rows, d)
 			e.Upload(in[i], data[i])
 		}
+
 		lse := ws.Tensor(engine.Wide, rows, 1)
 		var spec engine.SegmentSpec
 		for at, i := 0, 0; i < len(lengths); i++ {
 			spec.Q = append(spec.Q, engine.Span{Start: at, Len: lengths[i]})
 			at += lengths[i]
 		}
+
 		spec.KV = spec.Q
-		seg, b := ws.Segments(spec), must(e.NewBias(1, -128, 128, bias))
+		seg := ws.Segments(spec)
+		b := must(e.NewBias(1, -128, 128, bias))
 		e.AttentionForward(res[3], lse, in[0], in[1], in[2], seg, b, 1)
 		e.AttentionBackward(res[0], res[1], res[2], in[3], res[3], lse, in[0], in[1], in[2], seg, b, 1)
+
 		for i, x := range []engine.Tensor{res[0], res[1], res[2], res[3], lse} {
 			out[i] = make([]float64, x.Rows()*x.Cols())
 			require.NoError(t, e.Download(out[i], x))
 		}
 		return out
 	}
+
 	ref := portable.New[float64](2)
 	defer ref.Close()
+
 	want := run(ref)
 	for _, b := range []bool{false, true} {
 		e := open(Options{BF16: b})
@@ -107,6 +116,7 @@ func TestLongAttention(t *testing.T) {
 		if b {
 			tol = float64(tolBF16)
 		}
+
 		for i, got := range run(e) {
 			scale := 1.0
 			for _, w := range want[i] {
@@ -120,6 +130,7 @@ func TestLongAttention(t *testing.T) {
 				}
 			}
 		}
+
 		e.Close()
 	}
 }
@@ -130,15 +141,18 @@ func TestFunctions(t *testing.T) {
 	for v := -87.0; v < 88; v += 0.0137 {
 		x = append(x, float32(v))
 	}
+
 	for v := 1e-30; v < 1; v *= 1.01 {
 		x = append(x, float32(v), float32(-v))
 	}
+
 	sigmoid := func(x float64) float64 {
 		if x < -46 {
 			return 0 // The kernels flush negligible results.
 		}
 		return 1 / (1 + math.Exp(-x))
 	}
+
 	y := make([]float32, len(x))
 	for i := range kernels.Tables() {
 		e := open(Options{Threads: 1, kernels: i})
@@ -149,21 +163,26 @@ func TestFunctions(t *testing.T) {
 			}
 			return worst
 		}
+
 		e.exp(y, x)
 		if w := worst(math.Exp); !(w <= 1.5e-7) {
 			t.Errorf("%s: exp is off by %.2g, want 1.5e-7 at most", e.kernelsName(), w)
 		}
+
 		e.sigmoid(y, x)
 		if w := worst(sigmoid); !(w <= 4e-7) {
 			t.Errorf("%s: sigmoid is off by %.2g, want 4e-7 at most", e.kernelsName(), w)
 		}
+
 		var positive []float32
 		for v := 1e-37; v < 1e38; v *= 1.0137 {
 			positive = append(positive, float32(v))
 		}
+
 		for v := -0.3; v < 0.3; v += 0.00137 {
 			positive = append(positive, float32(1+v))
 		}
+
 		logs := make([]float32, len(positive))
 		e.log(logs, positive)
 		for i, v := range positive {
@@ -171,8 +190,11 @@ func TestFunctions(t *testing.T) {
 				t.Errorf("%s: log of %v is %v, want %v", e.kernelsName(), v, logs[i], want)
 			}
 		}
-		nan, inf := float32(math.NaN()), float32(math.Inf(1))
-		odd, res := []float32{nan, -inf, -1000, 0}, make([]float32, 4)
+
+		nan := float32(math.NaN())
+		inf := float32(math.Inf(1))
+		odd := []float32{nan, -inf, -1000, 0}
+		res := make([]float32, 4)
 		e.exp(res, odd)
 		assert.NotEqualf(t, res[0], res[0], "exp of %v", odd)
 		assert.LessOrEqualf(t, res[1], float32(2e-38), "exp of %v", odd)
@@ -199,6 +221,7 @@ func TestAttentionScratch(t *testing.T) {
 	for i := range kernels.Tables() {
 		e := open(Options{Threads: 1, kernels: i})
 		defer e.Close()
+
 		for _, d := range []int{4, 16, 24, 64, 256} {
 			for _, backward := range []bool{false, true} {
 				for _, peak := range []struct{ queries, keys int }{{100, 3}, {100, 16}, {100, 40}, {1000, 500}} {
@@ -218,12 +241,17 @@ func TestAttentionScratch(t *testing.T) {
 // A weight too large to transpose at once must give the reference's results.
 func TestLargeWeight(t *testing.T) {
 	opt := Options{Threads: 2}
-	e, ref := open(opt), portable.New[float64](2)
+	e := open(opt)
+	ref := portable.New[float64](2)
 	defer e.Close()
 	defer ref.Close()
+
 	const rows, in, out = 19, 96, (1<<23)/96 + 300
 	r := rand.New(rand.NewPCG(1, 2))
-	weight, data, grad := normal(r, in*out), normal(r, rows*in), normal(r, rows*out)
+	weight := normal(r, in*out)
+	data := normal(r, rows*in)
+	grad := normal(r, rows*out)
+
 	run := func(e engine.Engine) (y, dx []float64) {
 		w := must(e.NewLinear(engine.LinearSpec{In: in, Weights: [][]float32{weight}}))
 		ws := e.NewWorkspace()
@@ -235,11 +263,13 @@ func TestLargeWeight(t *testing.T) {
 		e.Upload(dyt, grad)
 		e.LinearForward(yt, x, w)
 		e.LinearBackward(dxt, dyt, w, false)
-		y, dx = make([]float64, rows*out), make([]float64, rows*in)
+		y = make([]float64, rows*out)
+		dx = make([]float64, rows*in)
 		require.NoError(t, e.Download(y, yt))
 		require.NoError(t, e.Download(dx, dxt))
 		return y, dx
 	}
+
 	y, dx := run(e)
 	wantY, wantDX := run(ref)
 	for i := range y {
@@ -247,6 +277,7 @@ func TestLargeWeight(t *testing.T) {
 			t.Fatalf("forward: element %d is %g, want %g", i, y[i], wantY[i])
 		}
 	}
+
 	for i := range dx {
 		if !(math.Abs(dx[i]-wantDX[i]) <= 1e-5*1500) {
 			t.Fatalf("backward: element %d is %g, want %g", i, dx[i], wantDX[i])
@@ -258,17 +289,20 @@ func TestLargeWeight(t *testing.T) {
 func TestSteadyState(t *testing.T) {
 	e := open(Options{Threads: 2, BF16: true})
 	defer e.Close()
+
 	r := rand.New(rand.NewPCG(1, 2))
 	w := must(e.NewLinear(engine.LinearSpec{In: 64, Weights: [][]float32{normal(r, 64*192)}}))
 	ws := e.NewWorkspace()
 	data := normal(r, 300*64)
 	spans := []engine.Span{{Start: 0, Len: 101}, {Start: 101, Len: 199}}
+
 	step := func() {
 		ws.Reset()
 		x := ws.Tensor(engine.Narrow, 300, 64)
 		y := ws.Tensor(engine.Narrow, 300, 192)
 		dx := ws.Tensor(engine.Wide, 300, 64)
-		out, lse := ws.Tensor(engine.Narrow, 300, 64), ws.Tensor(engine.Wide, 300, 2)
+		out := ws.Tensor(engine.Narrow, 300, 64)
+		lse := ws.Tensor(engine.Wide, 300, 2)
 		e.Upload(x, data)
 		e.LinearForward(y, x, w)
 		seg := ws.Segments(engine.SegmentSpec{Q: spans, KV: spans})
@@ -277,6 +311,7 @@ func TestSteadyState(t *testing.T) {
 		e.LinearBackward(dx, y, w, false)
 		e.LinearBackward(dx, y, w, true)
 	}
+
 	step()
 	step()
 	blocks, bytes := e.Memory()
@@ -290,7 +325,9 @@ func TestSteadyState(t *testing.T) {
 
 // Numerics must be equal if and only if results are, and float32 must have one class with FMA.
 func TestNumerics(t *testing.T) {
-	results, classes, fused := map[string]string{}, map[string]string{}, map[string]bool{}
+	results := map[string]string{}
+	classes := map[string]string{}
+	fused := map[string]bool{}
 	eachMode(t, func(t *testing.T, opt Options) {
 		e := open(opt)
 		defer e.Close()
@@ -307,7 +344,8 @@ func TestNumerics(t *testing.T) {
 			assert.Equalf(t, class, other, "classes %s and %s have identical results", class, other)
 		}
 
-		results[class], classes[result] = result, class
+		results[class] = result
+		classes[result] = class
 		if e.fused() && !opt.BF16 {
 			fused[class] = true
 		}

@@ -31,9 +31,11 @@ func TestTrainingDigest(t *testing.T) {
 	eachMode(t, func(t *testing.T, opt Options) {
 		e := open(opt)
 		defer e.Close()
+
 		if opt.BF16 || !e.fused() {
 			t.Skip("this mode has its own numerics class")
 		}
+
 		h := sha256.New()
 		for _, gated := range []bool{false, true} {
 			for _, digest := range newTraining(e, gated).all() {
@@ -65,6 +67,7 @@ func newTraining(e *Engine, gated bool) *training {
 		{Source: slices.Repeat([]int32{6, 12, 71}, 7), Target: []int32{2, 1}},
 		{Source: []int32{5, 9, 1}, Target: []int32{0, 40, 74, 1}},
 	}
+
 	return r
 }
 
@@ -88,7 +91,8 @@ func (seededWeights) Float32(name string, shape ...int) ([]float32, error) {
 
 // all returns the digest of the final state of each method.
 func (r *training) all() (digests [][32]byte) {
-	losses, d := make([]float64, len(r.pairs)), r.cfg.DModel
+	losses := make([]float64, len(r.pairs))
+	d := r.cfg.DModel
 	train := func(params []float32, gradient func(params []float32) []float32) {
 		state := optim.NewState(params)
 		for step := range int64(2) {
@@ -100,13 +104,15 @@ func (r *training) all() (digests [][32]byte) {
 	}
 
 	for _, method := range []string{prompt.DPT, prompt.PT, prompt.ResPT, prompt.SVD} {
-		conf, start := prompt.Config{Method: method, Dim: d, Length: 5}, prompt.Initializer{Seed: 1, Std: 1}
+		conf := prompt.Config{Method: method, Dim: d, Length: 5}
+		start := prompt.Initializer{Seed: 1, Std: 1}
 		if method != prompt.PT {
 			conf.Bottleneck = 3
 		}
 		if method == prompt.DPT {
 			start.Embeddings = r.weights[:5*d] // This exercises the truncated SVD.
 		}
+
 		graph := must(prompt.NewGraph(conf))
 		train(must(conf.Init(start)), func(params []float32) []float32 {
 			w := adapter.Weights{Prompt: must(graph.Embeddings(params))}
@@ -122,8 +128,10 @@ func (r *training) all() (digests [][32]byte) {
 
 	// Train LoRA with the decoder, and with a head that starts from a logistic regression.
 	head := &adapter.HeadConfig{Classes: 3, Dim: d, FeatureScale: 0.9, ClassWeights: []float64{0.7, 1, 1.9}}
-	fitted, fitting := make([]float32, head.Size()), *head
+	fitted := make([]float32, head.Size())
+	fitting := *head
 	fitting.Fit = &adapter.FitConfig{Examples: 8, Folds: 2}
+
 	must(fitting.FitTo(fitted, func(size int, term func(adapter.FitBatch) []float32) ([]float64, error) {
 		sums := make([]float64, size)
 		for i := range 2 {
@@ -134,6 +142,7 @@ func (r *training) all() (digests [][32]byte) {
 		}
 		return sums, nil
 	}))
+
 	multiLabel := *head
 	multiLabel.MultiLabel = true
 	for _, head := range []*adapter.HeadConfig{nil, head, &multiLabel} {
@@ -147,6 +156,7 @@ func (r *training) all() (digests [][32]byte) {
 			return r.gradient(w, pairs, losses)
 		})
 	}
+
 	return digests
 }
 
@@ -164,9 +174,11 @@ func TestTrainingDigestOfEncoders(t *testing.T) {
 	eachMode(t, func(t *testing.T, opt Options) {
 		e := open(opt)
 		defer e.Close()
+
 		if opt.BF16 || !e.fused() {
 			t.Skip("this mode has its own numerics class")
 		}
+
 		arch := pooledEncoder{bert.Config{
 			ModelType: "mpnet", VocabSize: 75, Dim: 70, FF: 130, Layers: 2, Heads: 2, Positions: 40, Eps: 1e-5, Pad: 1,
 			Buckets: 32,
@@ -199,30 +211,37 @@ func TestTrainingDigestOfDecoders(t *testing.T) {
 			Type: "llama3", Theta: 500, Factor: 8, LowFactor: 1, HighFactor: 4, OriginalPositions: 64,
 		},
 	}
+
 	lora := must(arch.Info().LoRA(3, 5, []string{adapter.AllLinear}, true))
 	pairs := []nn.Pair{
 		{Source: slices.Repeat([]int32{6, 12, 71}, 7), Target: []int32{2, 1}},
 		{Source: []int32{6, 12, 5}, Target: []int32{0, 40, 74, 1}},
 	}
 	pairs = append(pairs, pairs...) // Four examples share their first two tokens.
+
 	prefix := &adapter.Prefix{Length: 2}
 	for _, a := range arch.Info().Attention {
 		prefix.Layers = append(prefix.Layers, adapter.LayerPrompt{Name: a.Name, Embeddings: seeded(a.Name, 2*70)})
 	}
+
 	gradients := func(e engine.Engine) [3][]float32 {
 		defer e.Close()
-		r, losses := &training{frozen: must(nn.New(e, arch, seededWeights{}, nn.Options{}))}, make([]float64, 4)
+		r := &training{frozen: must(nn.New(e, arch, seededWeights{}, nn.Options{}))}
+		losses := make([]float64, 4)
 		return [3][]float32{
 			r.gradient(adapter.Weights{Prompt: seeded("prompt", 3*70)}, pairs, losses),
 			r.gradient(adapter.Weights{Prefix: prefix}, pairs, losses),
 			r.gradient(adapter.Weights{LoRA: lora.View(seeded("lora", lora.Size()))}, pairs, losses),
 		}
 	}
+
 	reference := gradients(portable.New[float64](1))
 	eachMode(t, func(t *testing.T, opt Options) {
 		e := open(opt)
-		exact, grads := !opt.BF16 && e.fused(), gradients(e)
-		if got := fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, grads))); exact {
+		exact := !opt.BF16 && e.fused()
+		grads := gradients(e)
+		got := fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, grads)))
+		if exact {
 			assert.Equal(t, decoderDigest, got)
 		}
 

@@ -33,7 +33,8 @@ func (e *native) put(p unsafe.Pointer, i int, v float32) {
 
 // panelsOf is w packed in panels, element (i, j) of k×n being w[i*rs + j*cs].
 func panelsOf(e *native, w []float32, k, n, rs, cs int) []byte {
-	size, panelCols := paddedRow(k, e.operand)*e.panelCols(), e.panelCols()
+	size := paddedRow(k, e.operand) * e.panelCols()
+	panelCols := e.panelCols()
 	out := make([]byte, (n+panelCols-1)/panelCols*size)
 	for j := range n {
 		panel := unsafe.Pointer(&out[j/panelCols*size])
@@ -61,6 +62,7 @@ func TestPanels(t *testing.T) {
 			size := e.panelBytes(l.backward[0])
 			m := e.memory.alloc(size)
 			got = unsafe.Slice((*byte)(m), size)
+
 			for i := range e.panels(in) {
 				for j := range got {
 					got[j] = 0xff
@@ -68,6 +70,7 @@ func TestPanels(t *testing.T) {
 				e.transpose(l.backward[0], i, m)
 				assert.Equalf(t, want[i*size:(i+1)*size], got, "%d×%d: transposed panel %d differs", out, in, i)
 			}
+
 			owner.Close()
 		}
 	})
@@ -84,29 +87,40 @@ func TestPanelRows(t *testing.T) {
 			if s[0] > 1000 && (opt.kernels > 0 || opt.BF16) && !testutil.IsExtended() {
 				continue
 			}
+
 			r := rand.New(rand.NewPCG(1, 2))
-			w, x, dy := normal(r, s[0]*s[1]), normal(r, rows*s[1]), normal(r, rows*s[0])
+			w := normal(r, s[0]*s[1])
+			x := normal(r, rows*s[1])
+			dy := normal(r, rows*s[0])
 			run := func(threads, first, n int) (y, dx []float64) {
 				opt.Threads = threads
 				e := open(opt)
 				defer e.Close()
+
 				if first > 0 {
 					e.backend.(*native).cacheRoom = 0
 				}
-				l, ws := must(e.NewLinear(engine.LinearSpec{In: s[1], Weights: [][]float32{w}})), e.NewWorkspace()
-				xt, yt := ws.Tensor(engine.Narrow, n, s[1]), ws.Tensor(engine.Narrow, n, s[0])
-				dyt, dxt := ws.Tensor(engine.Wide, n, s[0]), ws.Tensor(engine.Wide, n, s[1])
+
+				l := must(e.NewLinear(engine.LinearSpec{In: s[1], Weights: [][]float32{w}}))
+				ws := e.NewWorkspace()
+				xt := ws.Tensor(engine.Narrow, n, s[1])
+				yt := ws.Tensor(engine.Narrow, n, s[0])
+				dyt := ws.Tensor(engine.Wide, n, s[0])
+				dxt := ws.Tensor(engine.Wide, n, s[1])
 				e.Upload(xt, x[first*s[1]:(first+n)*s[1]])
 				e.Upload(dyt, dy[first*s[0]:(first+n)*s[0]])
 				e.LinearForward(yt, xt, l)
 				e.LinearBackward(dxt, dyt, l, false)
 				e.LinearBackward(dxt, dyt, l, true)
-				y, dx = make([]float64, n*s[0]), make([]float64, n*s[1])
+				y = make([]float64, n*s[0])
+				dx = make([]float64, n*s[1])
 				for _, err := range []error{e.Download(y, yt), e.Download(dx, dxt)} {
 					require.NoError(t, err)
 				}
+
 				return y, dx
 			}
+
 			y, dx := run(2, 0, rows)
 			for _, c := range []struct{ threads, first, n int }{
 				{1, 0, rows}, {3, 1, rows - 1}, {2, 100, 1}, {2, 200, 5}, {2, 17, 150},
@@ -124,28 +138,40 @@ func TestBF16Storage(t *testing.T) {
 	eachMode(t, func(t *testing.T, opt Options) {
 		e := open(opt)
 		defer e.Close()
+
 		if e.backend.(*native).operand == bf16 {
 			t.Skip("this mode stores all weights in bfloat16")
 		}
+
 		for _, s := range [][3]int{{1, 1, 1}, {7, 33, 65}, {200, 131, 1101}, {20, 1100, 128}} {
-			n, out, in := s[0], s[1], s[2]
+			n := s[0]
+			out := s[1]
+			in := s[2]
 			r := rand.New(rand.NewPCG(1, 2))
-			inexact, exact, x := normal(r, out*in), normal(r, out*in), normal(r, n*in)
+			inexact := normal(r, out*in)
+			exact := normal(r, out*in)
+			x := normal(r, n*in)
 			for i, v := range exact {
 				exact[i] = math.Float32frombits(math.Float32bits(v) &^ 0xffff)
 			}
+
 			copy(x, sparse(r, n/2*in, 0.05))
 			run := func(w engine.Linear) []float32 {
-				ws, all := e.NewWorkspace(), make([]float32, n*(out+2*in))
-				results, positive := ws.Tensor(engine.Wide, n, out+2*in), ws.Mask(n, in)
-				xt, y := ws.Tensor(engine.Narrow, n, in), ws.View(results, 0, n, 0, out)
+				ws := e.NewWorkspace()
+				all := make([]float32, n*(out+2*in))
+				results := ws.Tensor(engine.Wide, n, out+2*in)
+				positive := ws.Mask(n, in)
+				xt := ws.Tensor(engine.Narrow, n, in)
+				y := ws.View(results, 0, n, 0, out)
 				e.Upload(xt, x)
 				e.ReLUForward(xt, xt, positive)
 				e.LinearForward(y, xt, w)
 				e.LinearBackward(ws.View(results, 0, n, out, in), y, w, false)
 				e.LinearBackwardMasked(ws.View(results, 0, n, out+in, in), y, w, positive)
+
 				return must(all, e.DownloadFloat32(all, results))
 			}
+
 			narrow := must(e.NewLinear(engine.LinearSpec{In: in, Weights: [][]float32{exact}}))
 			wide := must(e.NewLinear(engine.LinearSpec{In: in, Weights: [][]float32{inexact}}))
 			require.Equalf(t, bf16, narrow.(*linear).forward[0].dt, "%v", s)
@@ -169,18 +195,23 @@ func TestSparseRows(t *testing.T) {
 		if opt.BF16 {
 			tol = 1.0 / 128 // Both operands are rounded.
 		}
+
 		for _, in := range []int{1, 64, 130, 700, 10000, 17000} {
 			r := rand.New(rand.NewPCG(1, 2))
 			e := open(opt)
 			weights := normal(r, in*out)
 			w := must(e.NewLinear(engine.LinearSpec{In: in, Weights: [][]float32{weights}}))
-			some, mixed := sparse(r, rows*in, 0.05), normal(r, rows*in)
+
+			some := sparse(r, rows*in, 0.05)
+			mixed := normal(r, rows*in)
 			for i := 0; i < rows; i += 1 + i%4 {
 				copy(mixed[i*in:], some[i*in:(i+1)*in])
 			}
+
 			multiply := func(x []float32, accumulate bool) []float64 {
 				ws := e.NewWorkspace()
-				xt, yt := ws.Tensor(engine.Narrow, rows, in), ws.Tensor(engine.Wide, rows, out)
+				xt := ws.Tensor(engine.Narrow, rows, in)
+				yt := ws.Tensor(engine.Wide, rows, out)
 				e.Upload(xt, x)
 				e.Upload(yt, make([]float32, rows*out))
 				e.multiply(product{x: *mat(xt), y: *mat(yt), w: w.(*linear).forward, accumulate: accumulate})
@@ -188,23 +219,29 @@ func TestSparseRows(t *testing.T) {
 				require.NoError(t, e.Download(y, yt))
 				return y
 			}
-			got, added, beside := multiply(some, false), multiply(some, true), multiply(mixed, false)
+
+			got := multiply(some, false)
+			added := multiply(some, true)
+			beside := multiply(mixed, false)
 			assert.Equalf(t, added, got, "%d deep: accumulating into zeros changes the results", in)
 
 			for i := 0; i < rows; i += 1 + i%4 {
 				assert.Equalf(t, beside[i*out:(i+1)*out], got[i*out:(i+1)*out],
 					"%d deep: row %d depends on its neighbors", in, i)
 			}
+
 			for i, v := range got {
 				var want, size float64
 				for k, x := range some[i/out*in : (i/out+1)*in] {
 					term := float64(x) * float64(weights[i%out*in+k])
-					want, size = want+term, size+math.Abs(term)
+					want += term
+					size += math.Abs(term)
 				}
 				if math.Abs(v-want) > tol*size {
 					t.Fatalf("%d deep: element %d is %v, want %v", in, i, v, want)
 				}
 			}
+
 			e.Close()
 		}
 	})
@@ -215,16 +252,23 @@ func TestSparseRows(t *testing.T) {
 func TestMaskedRows(t *testing.T) {
 	const rows, in, out = 230, 700, 150
 	r := rand.New(rand.NewPCG(1, 2))
-	weights, values, grads := normal(r, in*out), sparse(r, rows*in, 0.15), normal(r, rows*out)
+	weights := normal(r, in*out)
+	values := sparse(r, rows*in, 0.15)
+	grads := normal(r, rows*out)
 	for _, i := range []int{0, 1, 5, 100, 191, 192, 229} {
 		copy(values[i*in:], normal(r, in))
 	}
+
 	eachMode(t, func(t *testing.T, opt Options) {
 		e := open(opt)
 		defer e.Close()
-		w, ws := must(e.NewLinear(engine.LinearSpec{In: in, Weights: [][]float32{weights}})), e.NewWorkspace()
+
+		w := must(e.NewLinear(engine.LinearSpec{In: in, Weights: [][]float32{weights}}))
+		ws := e.NewWorkspace()
 		run := func(e engine.Engine, first, n int) []float64 {
-			x, dy, positive := ws.Tensor(engine.Wide, n, in), ws.Tensor(engine.Wide, n, out), ws.Mask(n, in)
+			x := ws.Tensor(engine.Wide, n, in)
+			dy := ws.Tensor(engine.Wide, n, out)
+			positive := ws.Mask(n, in)
 			e.Upload(x, values[first*in:][:n*in])
 			e.Upload(dy, grads[first*out:][:n*out])
 			e.ReLUForward(x, x, positive)
@@ -233,12 +277,14 @@ func TestMaskedRows(t *testing.T) {
 			dx := make([]float64, n*in)
 			return must(dx, e.Download(dx, x))
 		}
+
 		got := run(e, 0, rows)
 		for i, want := range run(struct{ engine.Engine }{e}, 0, rows) { // The wrapper hides Masker.
 			if !(math.Abs(got[i]-want) < 1e-4) {
 				t.Fatalf("element %d is %v, want %v", i, got[i], want)
 			}
 		}
+
 		for i := range rows {
 			assert.Equalf(t, run(e, i, 1), got[i*in:][:in], "row %d depends on its neighbors", i)
 		}

@@ -35,9 +35,13 @@ func newHeadsCase(name string, heads, d int, causal bool, lengths ...int) *heads
 		c.spec.Q = append(c.spec.Q, engine.Span{Start: c.rows, Len: n})
 		c.rows += n
 	}
+
 	c.spec.KV = c.spec.Q
 	r := rand.New(rand.NewPCG(uint64(heads*d), uint64(c.rows)))
-	c.qkv, c.dout, c.bias = normal(r, c.rows*3*heads*d), normal(r, c.rows*heads*d), normal(r, heads*(c.hi-c.lo+1))
+	c.qkv = normal(r, c.rows*3*heads*d)
+	c.dout = normal(r, c.rows*heads*d)
+	c.bias = normal(r, heads*(c.hi-c.lo+1))
+
 	for i := range c.rows { // Scale the scores to unit variance, which is typical of trained models.
 		for j := range heads * d {
 			c.qkv[i*3*heads*d+j] /= float32(math.Sqrt(float64(d)))
@@ -49,26 +53,35 @@ func newHeadsCase(name string, heads, d int, causal bool, lengths ...int) *heads
 // run returns out, lse, d(qkv) and the gradient of the bias.
 func (c *headsCase) run(t *testing.T, e engine.Trainer) [][]float64 {
 	t.Helper()
-	ws, inner := e.NewWorkspace(), c.heads*c.d
+	ws := e.NewWorkspace()
+	inner := c.heads * c.d
 	bias, err := e.NewBias(c.heads, c.lo, c.hi, c.bias)
 	require.NoError(t, err)
-	qkv, dqkv := ws.Tensor(engine.Narrow, c.rows, 3*inner), ws.Tensor(engine.Narrow, c.rows, 3*inner)
-	out, dout := ws.Tensor(engine.Narrow, c.rows, inner), ws.Tensor(engine.Narrow, c.rows, inner)
-	lse, dbias := ws.Tensor(engine.Wide, c.rows, c.heads), ws.Tensor(engine.Wide, c.heads, c.hi-c.lo+1)
+	qkv := ws.Tensor(engine.Narrow, c.rows, 3*inner)
+	dqkv := ws.Tensor(engine.Narrow, c.rows, 3*inner)
+	out := ws.Tensor(engine.Narrow, c.rows, inner)
+	dout := ws.Tensor(engine.Narrow, c.rows, inner)
+	lse := ws.Tensor(engine.Wide, c.rows, c.heads)
+	dbias := ws.Tensor(engine.Wide, c.heads, c.hi-c.lo+1)
 	e.Upload(qkv, c.qkv)
 	e.Upload(dout, c.dout)
 	e.Zero(dbias)
 	group := func(x engine.Tensor, i int) engine.Tensor { return ws.View(x, 0, c.rows, i*inner, inner) }
-	q, k, v, seg := group(qkv, 0), group(qkv, 1), group(qkv, 2), ws.Segments(c.spec)
+	q := group(qkv, 0)
+	k := group(qkv, 1)
+	v := group(qkv, 2)
+	seg := ws.Segments(c.spec)
 	e.AttentionForward(out, lse, q, k, v, seg, bias, c.heads)
 	e.AttentionBackward(group(dqkv, 0), group(dqkv, 1), group(dqkv, 2), dout, out, lse, q, k, v, seg, bias, c.heads)
 	e.AttentionBiasGradient(dbias, dout, out, lse, q, k, v, seg, bias, c.heads)
+
 	var all [][]float64
 	for _, x := range []engine.Tensor{out, lse, dqkv, dbias} {
 		values := make([]float64, x.Rows()*x.Cols())
 		require.NoError(t, e.Download(values, x))
 		all = append(all, values)
 	}
+
 	return all
 }
 
@@ -93,12 +106,15 @@ func TestAttentionWidths(t *testing.T) {
 		newHeadsCase("causal and wide", 2, 128, true, 150),
 		newHeadsCase("wider than any fused kernel", 2, 200, true, 70, 9),
 	}
+
 	ref := portable.New[float64](2)
 	defer ref.Close()
+
 	want := map[string][][]float64{}
 	for _, c := range cases {
 		want[c.name] = c.run(t, ref)
 	}
+
 	eachType(t, func(t *testing.T, e *Engine) {
 		for _, c := range cases {
 			t.Run(c.name, func(t *testing.T) {
@@ -116,28 +132,35 @@ func TestAttentionDecoding(t *testing.T) {
 	eachType(t, func(t *testing.T, e *Engine) {
 		for _, d := range []int{7, 32, 64, 128, 144} {
 			c := newHeadsCase("", 2, d, true, 150)
-			all, inner := c.run(t, e), 2*d
+			all := c.run(t, e)
+			inner := 2 * d
 			ws := e.NewWorkspace()
 			bias, err := e.NewBias(c.heads, c.lo, c.hi, c.bias)
 			require.NoError(t, err)
+
 			qkv := ws.Tensor(engine.Narrow, c.rows, 3*inner)
 			e.Upload(qkv, c.qkv)
 			for _, span := range []engine.Span{
 				{Start: 0, Len: 1}, {Start: 70, Len: 1}, {Start: 149, Len: 1},
 				{Start: 61, Len: 16}, {Start: 5, Len: 70},
 			} {
-				out, lse := ws.Tensor(engine.Narrow, span.Len, inner), ws.Tensor(engine.Wide, span.Len, c.heads)
+				out := ws.Tensor(engine.Narrow, span.Len, inner)
+				lse := ws.Tensor(engine.Wide, span.Len, c.heads)
 				seg := ws.Segments(engine.SegmentSpec{
 					Q:      []engine.Span{{Len: span.Len}},
 					KV:     []engine.Span{{Len: span.Start + span.Len}},
 					Offset: []int{span.Start},
 					Causal: true,
 				})
+
 				q := ws.View(qkv, span.Start, span.Len, 0, inner)
-				k, v := ws.View(qkv, 0, c.rows, inner, inner), ws.View(qkv, 0, c.rows, 2*inner, inner)
+				k := ws.View(qkv, 0, c.rows, inner, inner)
+				v := ws.View(qkv, 0, c.rows, 2*inner, inner)
 				e.AttentionForward(out, lse, q, k, v, seg, bias, c.heads)
+
 				for i, x := range []engine.Tensor{out, lse} {
-					got, cols := make([]float64, x.Rows()*x.Cols()), x.Cols()
+					got := make([]float64, x.Rows()*x.Cols())
+					cols := x.Cols()
 					require.NoError(t, e.Download(got, x))
 					if !slices.Equal(got, all[i][span.Start*cols:(span.Start+span.Len)*cols]) {
 						t.Errorf("head size %d, queries %+v: %s differs from the full sequence's", d, span,
@@ -173,10 +196,12 @@ func TestAttentionSchedules(t *testing.T) {
 				e, err := open(Options{BF16: bf16})
 				require.NoError(t, err)
 				defer e.Close()
+
 				got := c.run(t, e)
 				if seed == 0 {
 					first[i] = got
 				}
+
 				for j, x := range got {
 					if !slices.Equal(x, first[i][j]) {
 						t.Errorf("%s: result %d depends on the thread schedule", e.dtype(), j)

@@ -18,19 +18,27 @@ import (
 // BenchmarkLinear measures T5-Large's matmuls at encoder and decoder batch sizes, with the selected
 // plan and with the native kernels.
 func BenchmarkLinear(b *testing.B) {
-	rows, smaller := []int{64, 8}, 16 // The emulator runs only a smoke test.
+	// The emulator runs only a smoke test.
+	rows := []int{64, 8}
+	smaller := 16
 	if os.Getenv("DPT_TEST_GPU") == "1" {
-		rows, smaller = []int{32 * 356, 32 * 4}, 1
+		rows = []int{32 * 356, 32 * 4}
+		smaller = 1
 	}
+
 	e := mustOpen(b, Options{BF16: slices.Contains(emulated.DTypes(), "bf16")})
-	ws, r := e.NewWorkspace(), rand.New(rand.NewPCG(1, 2))
+	ws := e.NewWorkspace()
+	r := rand.New(rand.NewPCG(1, 2))
 	for _, s := range [][2]int{{3072, 1024}, {1024, 1024}, {5632, 1024}, {1024, 2816}} {
-		out, in := s[0]/smaller, s[1]/smaller
+		out := s[0] / smaller
+		in := s[1] / smaller
 		w, err := e.NewLinear(engine.LinearSpec{In: in, Weights: [][]float32{normal(r, out*in)}})
 		require.NoError(b, err)
-		x, y := ws.Tensor(engine.Narrow, rows[0], in), ws.Tensor(engine.Narrow, rows[0], out)
+		x := ws.Tensor(engine.Narrow, rows[0], in)
+		y := ws.Tensor(engine.Narrow, rows[0], out)
 		e.Upload(x, normal(r, rows[0]*in))
 		e.Upload(y, normal(r, rows[0]*out))
+
 		wm := w.(*linear).w
 		for _, direction := range []string{"forward", "backward"} {
 			forward := direction == "forward"
@@ -39,9 +47,11 @@ func BenchmarkLinear(b *testing.B) {
 				err = e.planner.extend(found, rows[0])
 			}
 			require.NoError(b, err)
+
 			for _, n := range rows {
 				for _, m := range []*matmulPlan{found, {shape: found.shape, native: true}} {
-					from, to := mat(x).span(0, n), mat(y).span(0, n)
+					from := mat(x).span(0, n)
+					to := mat(y).span(0, n)
 					if !forward {
 						from, to = to, from
 					}
@@ -74,6 +84,7 @@ func benchPlan(b *testing.B, e *Engine, m *matmulPlan, y, x, w matrix) {
 		}
 		require.NoError(b, e.dev.Synchronize())
 	}
+
 	multiply(1)
 	// b.Loop would stop the timer before the GPU finishes.
 	b.ResetTimer()

@@ -47,13 +47,18 @@ func (p *matmuls) run(t *testing.T, e *Engine, first, n, shift int) [][]float32 
 		}
 		return x
 	}
-	x, dy := tensor(engine.Narrow, p.in, p.x), tensor(engine.Narrow, p.out, p.dy)
-	wide, narrow := tensor(engine.Wide, p.out, nil), tensor(engine.Narrow, p.out, nil)
-	dwide, dnarrow := tensor(engine.Wide, p.in, p.dx), tensor(engine.Narrow, p.in, nil)
+
+	x := tensor(engine.Narrow, p.in, p.x)
+	dy := tensor(engine.Narrow, p.out, p.dy)
+	wide := tensor(engine.Wide, p.out, nil)
+	narrow := tensor(engine.Narrow, p.out, nil)
+	dwide := tensor(engine.Wide, p.in, p.dx)
+	dnarrow := tensor(engine.Narrow, p.in, nil)
 	e.LinearForward(wide, x, p.w)
 	e.LinearForward(narrow, x, p.w)
 	e.LinearBackward(dwide, dy, p.w, true)
 	e.LinearBackward(dnarrow, tensor(engine.Wide, p.out, p.dy), p.w, false)
+
 	return [][]float32{download(t, e, wide), download(t, e, narrow), download(t, e, dwide), download(t, e, dnarrow)}
 }
 
@@ -83,8 +88,12 @@ func TestLinear(t *testing.T) {
 
 			weights := integers(r, s[0]*s[1])
 			require.NoError(t, e.SetLinear(p.w, weights[:3*s[1]], weights[3*s[1]:]))
-			p.x, p.dy, p.dx = integers(r, rows*s[1]), integers(r, rows*s[0]), integers(r, rows*s[1])
-			y, dx := make([]float32, rows*s[0]), make([]float32, rows*s[1])
+			p.x = integers(r, rows*s[1])
+			p.dy = integers(r, rows*s[0])
+			p.dx = integers(r, rows*s[1])
+
+			y := make([]float32, rows*s[0])
+			dx := make([]float32, rows*s[1])
 			for i := range rows {
 				for o := range s[0] {
 					for j := range s[1] {
@@ -93,10 +102,12 @@ func TestLinear(t *testing.T) {
 					}
 				}
 			}
+
 			want := [][]float32{y, slices.Clone(y), slices.Clone(dx), dx}
 			for i := range want[2] {
 				want[2][i] += p.dx[i]
 			}
+
 			if e.bf16 {
 				for _, narrow := range [][]float32{want[1], want[3]} {
 					for i := range narrow {
@@ -104,6 +115,7 @@ func TestLinear(t *testing.T) {
 					}
 				}
 			}
+
 			for i, got := range p.run(t, e, 0, rows, 0) {
 				assert.Equalf(t, want[i], got, "%v: result %d is wrong", s, i)
 			}
@@ -113,10 +125,13 @@ func TestLinear(t *testing.T) {
 
 // TestT5BatchInvariance uses T5-Large's shapes, or smaller ones on the emulator.
 func TestT5BatchInvariance(t *testing.T) {
-	shapes, rows := [][2]int{{96, 32}}, 700
+	shapes := [][2]int{{96, 32}}
+	rows := 700
 	if os.Getenv("DPT_TEST_GPU") == "1" {
-		shapes, rows = [][2]int{{3072, 1024}, {1024, 1024}, {5632, 1024}, {1024, 2816}}, 3000
+		shapes = [][2]int{{3072, 1024}, {1024, 1024}, {5632, 1024}, {1024, 2816}}
+		rows = 3000
 	}
+
 	eachType(t, func(t *testing.T, e *Engine) {
 		for _, s := range shapes {
 			p := newMatmuls(t, e, rand.New(rand.NewPCG(1, 2)), rows, s[0], s[1], normal)
@@ -129,13 +144,18 @@ func TestT5BatchInvariance(t *testing.T) {
 func TestMatmulDoesNotAllocate(t *testing.T) {
 	eachType(t, func(t *testing.T, e *Engine) {
 		const rows, out, in = 50, 64, 72
-		r, ws := rand.New(rand.NewPCG(1, 2)), e.NewWorkspace()
+		r := rand.New(rand.NewPCG(1, 2))
+		ws := e.NewWorkspace()
 		p := newMatmuls(t, e, r, rows, out, in, normal)
 		heads, err := e.NewHeads(4, in, normal(r, out*in))
 		require.NoError(t, err)
-		x, dx := ws.Tensor(engine.Wide, rows, in), ws.Tensor(engine.Narrow, rows, in)
-		y, dw := ws.View(ws.Tensor(engine.Narrow, rows, out+1), 0, rows, 1, out), ws.Tensor(engine.Wide, out, in)
+
+		x := ws.Tensor(engine.Wide, rows, in)
+		dx := ws.Tensor(engine.Narrow, rows, in)
+		y := ws.View(ws.Tensor(engine.Narrow, rows, out+1), 0, rows, 1, out)
+		dw := ws.Tensor(engine.Wide, out, in)
 		expanded := ws.Tensor(engine.Narrow, 4*rows, in)
+
 		step := func() {
 			e.LinearForward(y, x, p.w)
 			e.LinearBackward(dx, y, p.w, true)
@@ -143,6 +163,7 @@ func TestMatmulDoesNotAllocate(t *testing.T) {
 			e.ContractHeads(y, expanded, heads)
 			e.LinearWeightGradient(dw, y, x)
 		}
+
 		step()
 		held := len(e.held)
 		n := testing.AllocsPerRun(5, step)

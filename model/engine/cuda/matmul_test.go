@@ -52,11 +52,17 @@ func TestMatmul(t *testing.T) {
 		r := rand.New(rand.NewPCG(1, 2))
 		e.info.Multiprocessors = 1 // Use large tiles wherever possible.
 		for _, s := range [][3]int{{1, 1, 1}, {64, 64, 32}, {65, 70, 33}, {130, 9, 100}, {130, 200, 72}, {3, 5, 0}} {
-			rows, cols, depth := s[0], s[1], s[2]
+			rows := s[0]
+			cols := s[1]
+			depth := s[2]
 			for i := range 16 {
-				aTransposed, bTransposed, accumulate, shift := i&1 != 0, i&2 != 0, i&4 != 0, i&8/8*3
+				aTransposed := i&1 != 0
+				bTransposed := i&2 != 0
+				accumulate := i&4 != 0
+				shift := i & 8 / 8 * 3
 				ws := e.NewWorkspace()
 				p := engine.Precision(i / 4 % 2)
+
 				a := newOperand(e, ws, engine.Narrow, r, rows, depth, shift, aTransposed)
 				b := newOperand(e, ws, p, r, cols, depth, shift, bTransposed)
 				c := newOperand(e, ws, engine.Wide, r, rows, cols, shift, false)
@@ -69,6 +75,7 @@ func TestMatmul(t *testing.T) {
 						want[i] += a.at(i/cols, l) * b.at(i%cols, l)
 					}
 				}
+
 				args := matmul{
 					c:           mat(c.tensor),
 					a:           mat(a.tensor),
@@ -79,6 +86,7 @@ func TestMatmul(t *testing.T) {
 					aTransposed: a.transposed,
 					bTransposed: b.transposed,
 				}
+
 				if accumulate {
 					args.accumulate = 1
 				}

@@ -29,16 +29,22 @@ func TestLayouts(t *testing.T) {
 		normWeight, err := e.NewNormWeight(normal(rand.New(rand.NewPCG(1, 1)), cols))
 		require.NoError(t, err)
 		run := func(shift int) (out [][]float32) {
-			r, ws := rand.New(rand.NewPCG(1, 2)), e.NewWorkspace()
+			r := rand.New(rand.NewPCG(1, 2))
+			ws := e.NewWorkspace()
 			tensor := func(p engine.Precision, rows, cols int) engine.Tensor {
 				x := ws.View(ws.Tensor(p, rows+1, cols+8), 0, rows, shift, cols)
 				e.Upload(x, normal(r, rows*cols))
 				return x
 			}
+
 			for _, p := range []engine.Precision{engine.Wide, engine.Narrow} {
-				x, delta, dx, rs := tensor(engine.Wide, n, cols), tensor(p, n, cols), tensor(engine.Wide, n, cols),
-					tensor(engine.Wide, n, 1)
-				sum, y, dg := tensor(engine.Wide, n, cols), tensor(p, n, cols), tensor(engine.Wide, 1, cols)
+				x := tensor(engine.Wide, n, cols)
+				delta := tensor(p, n, cols)
+				dx := tensor(engine.Wide, n, cols)
+				rs := tensor(engine.Wide, n, 1)
+				sum := tensor(engine.Wide, n, cols)
+				y := tensor(p, n, cols)
+				dg := tensor(engine.Wide, 1, cols)
 				e.NormForward(y, rs, x, normWeight, 1e-6)
 				out = append(out, download(t, e, y), download(t, e, rs))
 				e.AddNormForward(sum, y, rs, x, delta, normWeight, 1e-6)
@@ -50,8 +56,10 @@ func TestLayouts(t *testing.T) {
 					out = append(out, download(t, e, x))
 				}
 
-				gated, dgated := tensor(p, n, cols), tensor(p, n, cols)
-				half, dy := tensor(p, n, cols/2), tensor(p, n, cols/2)
+				gated := tensor(p, n, cols)
+				dgated := tensor(p, n, cols)
+				half := tensor(p, n, cols/2)
+				dy := tensor(p, n, cols/2)
 				e.GatedGELUForward(half, gated)
 				out = append(out, download(t, e, half))
 				e.GatedGELUBackward(dgated, dy, gated)
@@ -61,8 +69,10 @@ func TestLayouts(t *testing.T) {
 				e.GatedSiLUBackward(dgated, dy, gated)
 				out = append(out, download(t, e, dgated))
 			}
+
 			return out
 		}
+
 		want := run(0)
 		for i, got := range run(3) {
 			assert.Equalf(t, want[i], got, "result %d differs for unaligned rows", i)
@@ -74,8 +84,11 @@ func TestLayouts(t *testing.T) {
 func TestLargeVocabulary(t *testing.T) {
 	e := mustOpen(t, Options{})
 	const cols = 2*partCols + 1000
-	ws, r := e.NewWorkspace(), rand.New(rand.NewPCG(1, 2))
-	inf, nan := float32(math.Inf(1)), float32(math.NaN())
+	ws := e.NewWorkspace()
+	r := rand.New(rand.NewPCG(1, 2))
+	inf := float32(math.Inf(1))
+	nan := float32(math.NaN())
+
 	row := func(at map[int]float32) []float32 {
 		x := normal(r, cols)
 		for i, v := range at {
@@ -83,6 +96,7 @@ func TestLargeVocabulary(t *testing.T) {
 		}
 		return x
 	}
+
 	var data []float32
 	want := []int32{0, partCols - 1, partCols, cols - 1, 17, -1, -1, 0}
 	for _, x := range [][]float32{
@@ -97,6 +111,7 @@ func TestLargeVocabulary(t *testing.T) {
 	} {
 		data = append(data, x...)
 	}
+
 	x := ws.Tensor(engine.Wide, len(want), cols)
 	e.Upload(x, data)
 	got := make([]int32, len(want))
@@ -105,10 +120,13 @@ func TestLargeVocabulary(t *testing.T) {
 
 	const rows = 4 // These rows are finite.
 	x = ws.View(x, 0, rows, 0, cols)
-	loss, lse := ws.Tensor(engine.Wide, rows, 1), ws.Tensor(engine.Wide, rows, 1)
+	loss := ws.Tensor(engine.Wide, rows, 1)
+	lse := ws.Tensor(engine.Wide, rows, 1)
 	targets := []int32{0, partCols + 5, 2*partCols + 1, cols - 1}
 	e.CrossEntropyForward(loss, lse, x, ws.Index(targets))
-	losses, lses := download(t, e, loss), download(t, e, lse)
+
+	losses := download(t, e, loss)
+	lses := download(t, e, lse)
 	for i, target := range targets {
 		sum := 0.0
 		for _, v := range data[i*cols : (i+1)*cols] {
@@ -128,7 +146,9 @@ func TestLargeVocabulary(t *testing.T) {
 func TestEmbedBackwardOrder(t *testing.T) {
 	e := mustOpen(t, Options{})
 	const n, prompt, cols = 300, 7, 9
-	r, ws := rand.New(rand.NewPCG(1, 2)), e.NewWorkspace()
+	r := rand.New(rand.NewPCG(1, 2))
+	ws := e.NewWorkspace()
+
 	ids := make([]int32, n)
 	for i := range ids {
 		ids[i] = int32(r.IntN(2*prompt) - prompt)
@@ -136,11 +156,15 @@ func TestEmbedBackwardOrder(t *testing.T) {
 			ids[i] = 0 // an unreferenced prompt row
 		}
 	}
-	x, want := normal(r, n*cols), normal(r, prompt*cols)
-	dx, sum := ws.Tensor(engine.Wide, n, cols), ws.Tensor(engine.Wide, prompt, cols)
+
+	x := normal(r, n*cols)
+	want := normal(r, prompt*cols)
+	dx := ws.Tensor(engine.Wide, n, cols)
+	sum := ws.Tensor(engine.Wide, prompt, cols)
 	e.Upload(dx, x)
 	e.Upload(sum, want)
 	e.EmbedBackward(sum, dx, ws.Index(ids))
+
 	for i, id := range ids {
 		for j := range cols {
 			if id < 0 {
@@ -148,6 +172,7 @@ func TestEmbedBackwardOrder(t *testing.T) {
 			}
 		}
 	}
+
 	assert.Equal(t, want, download(t, e, sum), "the result differs from a sequential sum")
 }
 
@@ -161,7 +186,8 @@ func TestNormWeightTooLong(t *testing.T) {
 	longest, err := e.NewNormWeight(slices.Repeat([]float32{2}, maxNormCols))
 	require.NoError(t, err)
 	ws := e.NewWorkspace()
-	x, y := ws.Tensor(engine.Wide, 1, maxNormCols), ws.Tensor(engine.Wide, 1, maxNormCols)
+	x := ws.Tensor(engine.Wide, 1, maxNormCols)
+	y := ws.Tensor(engine.Wide, 1, maxNormCols)
 	r := ws.Tensor(engine.Wide, 1, 1)
 	e.Upload(x, slices.Repeat([]float32{0.5}, maxNormCols))
 	e.NormForward(y, r, x, longest, 0)
@@ -174,21 +200,31 @@ func TestNormWeightTooLong(t *testing.T) {
 func TestSteadyState(t *testing.T) {
 	eachType(t, func(t *testing.T, e *Engine) {
 		const n, cols = 20, 70
-		r, ws := rand.New(rand.NewPCG(1, 2)), e.NewWorkspace()
+		r := rand.New(rand.NewPCG(1, 2))
+		ws := e.NewWorkspace()
 		normWeight, err := e.NewNormWeight(normal(r, cols))
 		require.NoError(t, err)
 		table, err := e.NewTable(9, cols, normal(r, 9*cols))
 		require.NoError(t, err)
-		data, ids, best := normal(r, 3*cols), make([]int32, n), make([]int32, n)
+
+		data := normal(r, 3*cols)
+		ids := make([]int32, n)
+		best := make([]int32, n)
 		for i := range ids {
 			ids[i] = int32(i%12 - 3)
 		}
+
 		step := func() {
 			ws.Reset()
-			prompt, index, positive := ws.Tensor(engine.Wide, 3, cols), ws.Index(ids), ws.Mask(n, cols)
-			x, dx := ws.Tensor(engine.Wide, n, cols), ws.Tensor(engine.Wide, n, cols)
-			y, dy := ws.Tensor(engine.Narrow, n, cols), ws.Tensor(engine.Narrow, n, cols)
-			r, loss := ws.Tensor(engine.Wide, n, 1), ws.Tensor(engine.Wide, n, 1)
+			prompt := ws.Tensor(engine.Wide, 3, cols)
+			index := ws.Index(ids)
+			positive := ws.Mask(n, cols)
+			x := ws.Tensor(engine.Wide, n, cols)
+			dx := ws.Tensor(engine.Wide, n, cols)
+			y := ws.Tensor(engine.Narrow, n, cols)
+			dy := ws.Tensor(engine.Narrow, n, cols)
+			r := ws.Tensor(engine.Wide, n, 1)
+			loss := ws.Tensor(engine.Wide, n, 1)
 			e.Upload(prompt, data)
 			e.EmbedForward(x, table, prompt, index)
 			e.NormForward(y, r, x, normWeight, 1e-6)
@@ -203,6 +239,7 @@ func TestSteadyState(t *testing.T) {
 			require.NoError(t, e.Argmax(best, x))
 			clear(best)
 		}
+
 		step()
 		step()
 		held := len(e.held)

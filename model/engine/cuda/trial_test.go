@@ -40,12 +40,14 @@ func TestPlans(t *testing.T) {
 				e := mustOpen(t, Options{BF16: bf16})
 				p := newMatmuls(t, e, rand.New(rand.NewPCG(1, 2)), rows, 64, 264, normal)
 				p.checkRows(t, e, rows)
+
 				for _, m := range e.planner.plans {
 					assert.Equalf(t, c.want.minRows, m.minRows, "%+v", m.shape)
 					assert.Equalf(t, c.want.maxRows, m.maxRows, "%+v", m.shape)
 					assert.Equalf(t, c.want.native, m.native, "%+v", m.shape)
 					assert.Equalf(t, c.want.smallRows, m.smallRows, "%+v", m.shape)
 				}
+
 				if other, ok := seen[e.Numerics()]; ok {
 					t.Errorf("got numerics %q, the same as in case %s", e.Numerics(), other)
 				}
@@ -85,10 +87,12 @@ func TestUninstalledCublasLt(t *testing.T) {
 	for _, name := range []string{"DPT_LIBCUBLASLT", "PATH", "HOME", "VIRTUAL_ENV", "CONDA_PREFIX", "CUDA_HOME"} {
 		t.Setenv(name, "")
 	}
+
 	var log strings.Builder
 	e, err := open(Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	require.NoError(t, err)
 	defer e.Close()
+
 	if e.planner.lt != nil {
 		t.Skip("cuBLASLt is installed system-wide")
 	}

@@ -25,9 +25,12 @@ func BenchmarkLinear(b *testing.B) {
 				Weights:     [][]float32{normal32(r, s.in*s.out)},
 				SparseInput: s.sparse,
 			}))
-			x, y := ws.Tensor(engine.Narrow, rows, s.in), ws.Tensor(engine.Narrow, rows, s.out)
+
+			x := ws.Tensor(engine.Narrow, rows, s.in)
+			y := ws.Tensor(engine.Narrow, rows, s.out)
 			e.Upload(x, normal32(r, rows*s.in))
 			e.Upload(y, normal32(r, rows*s.out))
+
 			run := func(name string, op func()) {
 				b.Run(fmt.Sprintf("%s/%dx%d/threads=%d", name, s.in, s.out, threads), func(b *testing.B) {
 					for b.Loop() {
@@ -37,6 +40,7 @@ func BenchmarkLinear(b *testing.B) {
 						"GFLOP/s")
 				})
 			}
+
 			run("forward", func() { e.LinearForward(y, x, w) })
 			run("backward", func() { e.LinearBackward(x, y, w, false) })
 			e.Close()
@@ -51,18 +55,22 @@ func BenchmarkAttention(b *testing.B) {
 		e := New[float32](threads)
 		ws := e.NewWorkspace()
 		r := rand.New(rand.NewPCG(1, 2))
-		rows, inner := n*examples, heads*d
+		rows := n * examples
+		inner := heads * d
 		var t [7]engine.Tensor
+
 		for i := range t {
 			t[i] = ws.Tensor(engine.Narrow, rows, inner)
 			e.Upload(t[i], normal32(r, rows*inner))
 		}
+
 		lse := ws.Tensor(engine.Wide, rows, heads)
 		bias := must(e.NewBias(heads, -128, 128, normal32(r, heads*257)))
 		var spans []engine.Span
 		for i := range examples {
 			spans = append(spans, engine.Span{Start: i * n, Len: n})
 		}
+
 		seg := ws.Segments(engine.SegmentSpec{Q: spans, KV: spans})
 		run := func(name string, matmul float64, op func()) {
 			b.Run(fmt.Sprintf("%s/threads=%d", name, threads), func(b *testing.B) {
@@ -72,6 +80,7 @@ func BenchmarkAttention(b *testing.B) {
 				b.ReportMetric(matmul*2*examples*n*n*float64(inner)*float64(b.N)/b.Elapsed().Seconds()/1e9, "GFLOP/s")
 			})
 		}
+
 		out := ws.Tensor(engine.Narrow, rows, inner)
 		run("forward", 2, func() { e.AttentionForward(out, lse, t[0], t[1], t[2], seg, bias, heads) })
 		run("backward", 5, func() {

@@ -59,7 +59,9 @@ func must[T any](v T, err error) T {
 func gradientCases() []gradientCase {
 	cases := []gradientCase{
 		{"Norm", func(e *Engine[float64], ws engine.Workspace, r *rand.Rand) differentiable {
-			x, y, rs := normal(e, ws, r, 5, 7), ws.Tensor(engine.Wide, 5, 7), ws.Tensor(engine.Wide, 5, 1)
+			x := normal(e, ws, r, 5, 7)
+			y := ws.Tensor(engine.Wide, 5, 7)
+			rs := ws.Tensor(engine.Wide, 5, 1)
 			g := must(e.NewNormWeight(normal32(r, 7)))
 			return differentiable{[]engine.Tensor{x}, func() engine.Tensor {
 				e.NormForward(y, rs, x, g, 1e-2)
@@ -73,10 +75,14 @@ func gradientCases() []gradientCase {
 		}},
 		{"AddNorm with residual", func(e *Engine[float64], ws engine.Workspace, r *rand.Rand) differentiable {
 			// The result concatenates norm(x+delta) and x+delta.
-			x, delta, rs := normal(e, ws, r, 5, 7), normal(e, ws, r, 5, 7), ws.Tensor(engine.Wide, 5, 1)
+			x := normal(e, ws, r, 5, 7)
+			delta := normal(e, ws, r, 5, 7)
+			rs := ws.Tensor(engine.Wide, 5, 1)
 			both := ws.Tensor(engine.Wide, 5, 14)
-			y, sum := ws.View(both, 0, 5, 0, 7), ws.View(both, 0, 5, 7, 7)
+			y := ws.View(both, 0, 5, 0, 7)
+			sum := ws.View(both, 0, 5, 7, 7)
 			g := must(e.NewNormWeight(normal32(r, 7)))
+
 			return differentiable{[]engine.Tensor{x, delta}, func() engine.Tensor {
 				e.AddNormForward(sum, y, rs, x, delta, g, 1e-6)
 				return both
@@ -87,7 +93,9 @@ func gradientCases() []gradientCase {
 			}}
 		}},
 		{"ReLU", func(e *Engine[float64], ws engine.Workspace, r *rand.Rand) differentiable {
-			x, y, positive := normal(e, ws, r, 4, 9), ws.Tensor(engine.Wide, 4, 9), ws.Mask(4, 9)
+			x := normal(e, ws, r, 4, 9)
+			y := ws.Tensor(engine.Wide, 4, 9)
+			positive := ws.Mask(4, 9)
 			return differentiable{[]engine.Tensor{x}, func() engine.Tensor {
 				e.ReLUForward(y, x, positive)
 				return y
@@ -97,7 +105,8 @@ func gradientCases() []gradientCase {
 			}}
 		}},
 		{"GatedGELU", func(e *Engine[float64], ws engine.Workspace, r *rand.Rand) differentiable {
-			x, y := normal(e, ws, r, 4, 10), ws.Tensor(engine.Wide, 4, 5)
+			x := normal(e, ws, r, 4, 10)
+			y := ws.Tensor(engine.Wide, 4, 5)
 			return differentiable{[]engine.Tensor{x}, func() engine.Tensor {
 				e.GatedGELUForward(y, x)
 				return y
@@ -108,7 +117,8 @@ func gradientCases() []gradientCase {
 			}}
 		}},
 		{"GatedSiLU", func(e *Engine[float64], ws engine.Workspace, r *rand.Rand) differentiable {
-			x, y := normal(e, ws, r, 4, 10), ws.Tensor(engine.Wide, 4, 5)
+			x := normal(e, ws, r, 4, 10)
+			y := ws.Tensor(engine.Wide, 4, 5)
 			return differentiable{[]engine.Tensor{x}, func() engine.Tensor {
 				e.GatedSiLUForward(y, x)
 				return y
@@ -119,7 +129,9 @@ func gradientCases() []gradientCase {
 			}}
 		}},
 		{"CrossEntropy", func(e *Engine[float64], ws engine.Workspace, r *rand.Rand) differentiable {
-			x, y, lse := normal(e, ws, r, 4, 6), ws.Tensor(engine.Wide, 4, 1), ws.Tensor(engine.Wide, 4, 1)
+			x := normal(e, ws, r, 4, 6)
+			y := ws.Tensor(engine.Wide, 4, 1)
+			lse := ws.Tensor(engine.Wide, 4, 1)
 			targets := ws.Index([]int32{0, 5, 2, 2})
 			return differentiable{[]engine.Tensor{x}, func() engine.Tensor {
 				e.CrossEntropyForward(y, lse, x, targets)
@@ -135,7 +147,8 @@ func gradientCases() []gradientCase {
 			}}
 		}},
 		{"Embed", func(e *Engine[float64], ws engine.Workspace, r *rand.Rand) differentiable {
-			prompt, y := normal(e, ws, r, 3, 4), ws.Tensor(engine.Wide, 9, 4)
+			prompt := normal(e, ws, r, 3, 4)
+			y := ws.Tensor(engine.Wide, 9, 4)
 			table := must(e.NewTable(5, 4, normal32(r, 20)))
 			ids := ws.Index([]int32{^0, ^1, ^2, 4, ^0, ^1, ^2, 0, 3})
 			return differentiable{[]engine.Tensor{prompt}, func() engine.Tensor {
@@ -149,15 +162,18 @@ func gradientCases() []gradientCase {
 			}}
 		}},
 	}
+
 	for _, sparse := range []bool{false, true} {
 		cases = append(cases, gradientCase{map[bool]string{false: "Linear", true: "Linear, sparse input"}[sparse],
 			func(e *Engine[float64], ws engine.Workspace, r *rand.Rand) differentiable {
-				x, y := normal(e, ws, r, 4, 5), ws.Tensor(engine.Wide, 4, 7)
+				x := normal(e, ws, r, 4, 5)
+				y := ws.Tensor(engine.Wide, 4, 7)
 				w := must(e.NewLinear(engine.LinearSpec{
 					In:          5,
 					Weights:     [][]float32{normal32(r, 15), normal32(r, 20)},
 					SparseInput: sparse,
 				}))
+
 				return differentiable{[]engine.Tensor{x}, func() engine.Tensor {
 					e.LinearForward(y, x, w)
 					return y
@@ -168,9 +184,12 @@ func gradientCases() []gradientCase {
 				}}
 			}})
 	}
+
 	cases = append(cases,
 		gradientCase{"ExpandHeads", func(e *Engine[float64], ws engine.Workspace, r *rand.Rand) differentiable {
-			x, y, w := normal(e, ws, r, 4, 6), ws.Tensor(engine.Wide, 12, 5), must(e.NewHeads(3, 5, normal32(r, 30)))
+			x := normal(e, ws, r, 4, 6)
+			y := ws.Tensor(engine.Wide, 12, 5)
+			w := must(e.NewHeads(3, 5, normal32(r, 30)))
 			return differentiable{[]engine.Tensor{x}, func() engine.Tensor {
 				e.ExpandHeads(y, x, w)
 				return y
@@ -180,7 +199,9 @@ func gradientCases() []gradientCase {
 				return []engine.Tensor{dx}
 			}}
 		}}, gradientCase{"ContractHeads", func(e *Engine[float64], ws engine.Workspace, r *rand.Rand) differentiable {
-			x, y, w := normal(e, ws, r, 12, 5), ws.Tensor(engine.Wide, 4, 6), must(e.NewHeads(3, 5, normal32(r, 30)))
+			x := normal(e, ws, r, 12, 5)
+			y := ws.Tensor(engine.Wide, 4, 6)
+			w := must(e.NewHeads(3, 5, normal32(r, 30)))
 			return differentiable{[]engine.Tensor{x}, func() engine.Tensor {
 				e.ContractHeads(y, x, w)
 				return y
@@ -190,22 +211,27 @@ func gradientCases() []gradientCase {
 				return []engine.Tensor{dx}
 			}}
 		}}, gradientCase{"SharedAttention", func(e *Engine[float64], ws engine.Workspace, r *rand.Rand) differentiable {
-			q, kv := normal(e, ws, r, 72, 5), normal(e, ws, r, 9, 5)
-			out, lse := ws.Tensor(engine.Wide, 72, 5), ws.Tensor(engine.Wide, 72, 1)
+			q := normal(e, ws, r, 72, 5)
+			kv := normal(e, ws, r, 9, 5)
+			out := ws.Tensor(engine.Wide, 72, 5)
+			lse := ws.Tensor(engine.Wide, 72, 1)
 			seg := ws.Segments(engine.SegmentSpec{
 				Q:  []engine.Span{{Start: 0, Len: 2}, {Start: 2, Len: 70}},
 				KV: []engine.Span{{Start: 1, Len: 4}, {Start: 5, Len: 4}},
 			})
+
 			return differentiable{[]engine.Tensor{q, kv}, func() engine.Tensor {
 				e.SharedAttentionForward(out, lse, q, kv, seg)
 				return out
 			}, func(dout engine.Tensor) []engine.Tensor {
-				dq, dkv := ws.Tensor(engine.Wide, 72, 5), ws.Tensor(engine.Wide, 9, 5)
+				dq := ws.Tensor(engine.Wide, 72, 5)
+				dkv := ws.Tensor(engine.Wide, 9, 5)
 				e.Zero(dkv)
 				e.SharedAttentionBackward(dq, dkv, dout, out, lse, q, kv, seg)
 				return []engine.Tensor{dq, dkv}
 			}}
 		}})
+
 	for _, a := range []struct {
 		name   string
 		spec   engine.SegmentSpec
@@ -245,26 +271,34 @@ func gradientCases() []gradientCase {
 		cases = append(cases,
 			gradientCase{a.name, func(e *Engine[float64], ws engine.Workspace, r *rand.Rand) differentiable {
 				const heads, d = 2, 3
-				q, kv := normal(e, ws, r, a.nq, heads*d), normal(e, ws, r, a.nk, 2*heads*d)
-				k, v := ws.View(kv, 0, a.nk, 0, heads*d), ws.View(kv, 0, a.nk, heads*d, heads*d)
-				out, lse := ws.Tensor(engine.Wide, a.nq, heads*d), ws.Tensor(engine.Wide, a.nq, heads)
+				q := normal(e, ws, r, a.nq, heads*d)
+				kv := normal(e, ws, r, a.nk, 2*heads*d)
+				k := ws.View(kv, 0, a.nk, 0, heads*d)
+				v := ws.View(kv, 0, a.nk, heads*d, heads*d)
+				out := ws.Tensor(engine.Wide, a.nq, heads*d)
+				lse := ws.Tensor(engine.Wide, a.nq, heads)
+
 				var b engine.Bias
 				if a.biased {
 					b = must(e.NewBias(heads, -3, 2, normal32(r, heads*6)))
 				}
+
 				seg := ws.Segments(a.spec)
 				return differentiable{[]engine.Tensor{q, k, v}, func() engine.Tensor {
 					e.AttentionForward(out, lse, q, k, v, seg, b, heads)
 					return out
 				}, func(dout engine.Tensor) []engine.Tensor {
-					dq, dkv := ws.Tensor(engine.Wide, a.nq, heads*d), ws.Tensor(engine.Wide, a.nk, 2*heads*d)
-					dk, dv := ws.View(dkv, 0, a.nk, 0, heads*d), ws.View(dkv, 0, a.nk, heads*d, heads*d)
+					dq := ws.Tensor(engine.Wide, a.nq, heads*d)
+					dkv := ws.Tensor(engine.Wide, a.nk, 2*heads*d)
+					dk := ws.View(dkv, 0, a.nk, 0, heads*d)
+					dv := ws.View(dkv, 0, a.nk, heads*d, heads*d)
 					e.Zero(dkv)
 					e.AttentionBackward(dq, dk, dv, dout, out, lse, q, k, v, seg, b, heads)
 					return []engine.Tensor{dq, dk, dv}
 				}}
 			}})
 	}
+
 	return cases
 }
 
@@ -274,11 +308,13 @@ func TestGradients(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			e := New[float64](1)
 			defer e.Close()
+
 			ws := e.NewWorkspace()
 			r := rand.New(rand.NewPCG(1, 2))
 			f := c.make(e, ws, r)
 			out := f.forward()
 			weights := normal(e, ws, r, out.Rows(), out.Cols())
+
 			// loss is the result's sum under random weights, so that every element counts
 			// differently.
 			loss := func() float64 {
@@ -291,12 +327,14 @@ func TestGradients(t *testing.T) {
 				}
 				return sum
 			}
+
 			dout := ws.Tensor(engine.Wide, out.Rows(), out.Cols())
 			for i := range out.Rows() {
 				for j := range out.Cols() {
 					e.set(dout, i, j, e.at(weights, i, j))
 				}
 			}
+
 			grads := f.backward(dout)
 			for n, x := range f.in {
 				stride := 1 + x.Rows()*x.Cols()/100
@@ -309,7 +347,8 @@ func TestGradients(t *testing.T) {
 					e.set(x, i, j, v-h)
 					down := loss()
 					e.set(x, i, j, v)
-					want, got := (up-down)/(2*h), e.at(grads[n], i, j)
+					want := (up - down) / (2 * h)
+					got := e.at(grads[n], i, j)
 					require.InDeltaf(t, want, got, 1e-7*max(1, math.Abs(want)),
 						"input %d, element (%d,%d), finite difference", n, i, j)
 				}
@@ -328,6 +367,7 @@ func TestExp32(t *testing.T) {
 
 			continue
 		}
+
 		if got == want {
 			continue
 		}
@@ -335,7 +375,8 @@ func TestExp32(t *testing.T) {
 		require.LessOrEqualf(t, d, 2.5e-7, "exp(%v) = %v, want %v", x, got, want)
 	}
 	for _, x := range []float64{math.Inf(-1), math.Inf(1), math.NaN(), 0} {
-		got, want := float64(exp32(float32(x))), math.Exp(x)
+		got := float64(exp32(float32(x)))
+		want := math.Exp(x)
 		if got != want && !(math.IsNaN(got) && math.IsNaN(want)) {
 			t.Errorf("exp(%v) = %v, want %v", x, got, want)
 		}
@@ -347,13 +388,16 @@ func TestExp32(t *testing.T) {
 func TestOpsDoNotAllocate(t *testing.T) {
 	e := New[float32](2)
 	defer e.Close()
+
 	w := must(e.NewLinear(engine.LinearSpec{In: 256, Weights: [][]float32{make([]float32, 256*256)}}))
 	g := must(e.NewNormWeight(make([]float32, 256)))
 	ws := e.NewWorkspace()
 	spans := []engine.Span{{Start: 0, Len: 100}, {Start: 100, Len: 28}}
 	step := func() {
 		ws.Reset()
-		x, y, r := ws.Tensor(engine.Wide, 128, 256), ws.Tensor(engine.Wide, 128, 256), ws.Tensor(engine.Wide, 128, 1)
+		x := ws.Tensor(engine.Wide, 128, 256)
+		y := ws.Tensor(engine.Wide, 128, 256)
+		r := ws.Tensor(engine.Wide, 128, 1)
 		e.Zero(x)
 		e.NormForward(y, r, x, g, 1e-6)
 		e.LinearForward(x, y, w)
@@ -364,6 +408,7 @@ func TestOpsDoNotAllocate(t *testing.T) {
 		out := ws.Tensor(engine.Wide, 128, 256)
 		e.AttentionForward(out, lse, x, y, x, seg, nil, 4)
 	}
+
 	step()
 	step()
 	n := testing.AllocsPerRun(10, step)

@@ -37,6 +37,7 @@ func TestSVD(t *testing.T) {
 			}
 		}
 	}
+
 	_, values, _ := SVD([]float32{3, 0, 4, 5}, 2, 2)
 	assert.InDelta(t, math.Sqrt(45), values[0], 1e-12)
 	assert.InDelta(t, math.Sqrt(5), values[1], 1e-12)

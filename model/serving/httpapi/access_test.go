@@ -12,7 +12,8 @@ import (
 
 func TestTokenFileFailsClosed(t *testing.T) {
 	const token = "0123456789abcdef"
-	path, logger := filepath.Join(t.TempDir(), "tokens"), slog.New(slog.DiscardHandler)
+	path := filepath.Join(t.TempDir(), "tokens")
+	logger := slog.New(slog.DiscardHandler)
 	tokens := &Tokens{path: path}
 	for _, content := range []string{"", "# " + token, "short"} {
 		testutil.WriteFile(t, path, []byte(token))

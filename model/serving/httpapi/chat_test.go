@@ -25,6 +25,7 @@ func TestConversations(t *testing.T) {
 	f := serveModel(t, "../../parity/testdata/decoders/qwen2", func(o *Options) { o.Preprocessor.MaxSource = 200 })
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	for i, d := range []dataset.TaskConfig{
 		{Name: "chat", Messages: "messages"}, {Name: "notes", Source: "note: {text}", Answer: "y"},
 	} {
@@ -35,12 +36,14 @@ func TestConversations(t *testing.T) {
 		if err == nil {
 			err = f.Library.Set(d.Name, "", file)
 		}
+
 		require.NoError(t, err)
 		source := f.Preprocessor.Tokenizer.Encode(fmt.Sprintf("<s><|im_start|>system\ns<|im_end|>\n"+
 			"<|im_start|>user\n%sa<|im_end|>\n<|im_start|>assistant\nb<|im_end|>\n"+
 			"<|im_start|>user\n%[1]sc<|im_end|>\n<|im_start|>assistant\n<think>", []string{"", "note: "}[i]))
 		b, err := model.Open(f.backbone.Name(), model.Options{Threads: 1})
 		require.NoError(t, err)
+
 		replies, err := b.Infer([]model.Query{{Adapter: file.Weights(), Source: source, MaxNew: 4}})
 		b.Close()
 		require.NoError(t, err)

@@ -35,7 +35,8 @@ type generator struct {
 
 func (g *generator) next() (b int) {
 	if len(g.choices) > 0 {
-		b, g.choices = int(g.choices[0]), g.choices[1:]
+		b = int(g.choices[0])
+		g.choices = g.choices[1:]
 	}
 	return b
 }
@@ -63,7 +64,8 @@ func (g *generator) tensor(name string, shape ...int) {
 		shape[i] = min(g.size(shape[i]), (1<<18)/max(n, 1))
 		n *= shape[i]
 	}
-	data, scale := make([]float32, n), mostly[float32](g, 0.1, 0, 1e30, float32(math.NaN()))
+	data := make([]float32, n)
+	scale := mostly[float32](g, 0.1, 0, 1e30, float32(math.NaN()))
 	for i := range data {
 		data[i] = scale * float32(i%7-3)
 	}
@@ -86,8 +88,11 @@ func (g *generator) task(name string, classes int, multiLabel bool) dataset.Task
 
 // adapter writes an adapter's files to dir.
 func (g *generator) adapter(t *testing.T, dir string) {
-	dim, classes, multiLabel := g.base.Dim, oneOf(g, 3, 2, 0), false
+	dim := g.base.Dim
+	classes := oneOf(g, 3, 2, 0)
+	multiLabel := false
 	metadata := map[string]string{"lora_alpha": mostly(g, "8", "0", "1e38", "NaN")}
+
 	config := map[string]any{"peft_type": "PROMPT_TUNING", "num_virtual_tokens": g.size(2)}
 	for range mostly(g, 1, 0, 2) {
 		switch kind := g.next() % 5; kind {
@@ -101,28 +106,34 @@ func (g *generator) adapter(t *testing.T, dir string) {
 				g.tensor(oneOf(g, g.base.Attention...).Name+".prompt", 4, dim)
 			}
 		case 4:
-			m, rank := oneOf(g, slices.Concat(g.base.Encoder, g.base.Decoder)...), g.size(2)
+			m := oneOf(g, slices.Concat(g.base.Encoder, g.base.Decoder)...)
+			rank := g.size(2)
 			g.tensor(m.Name+".lora_A.weight", rank, m.In)
 			g.tensor(m.Name+".lora_B.weight", m.Out, rank)
 			config = map[string]any{"peft_type": "LORA", "r": rank, "target_modules": mostly(g, ".*", "(", "q")}
 		}
 	}
+
 	if classes > 0 && oneOf(g, false, true) {
 		g.tensor("head.weight", classes, g.base.Features)
 		g.tensor("head.bias", classes)
-		if multiLabel = oneOf(g, false, true); multiLabel {
+		multiLabel = oneOf(g, false, true)
+		if multiLabel {
 			metadata["problem_type"] = "multi_label_classification"
 			metadata["thresholds"] = mostly(g, "null", "[0.5,0.5]", "[]", "[2]")
 		}
 	}
+
 	var tasks []dataset.TaskConfig
 	for i := range oneOf(g, 1, 2, 0) {
 		tasks = append(tasks, g.task(fmt.Sprint("task", i), classes, multiLabel))
 	}
+
 	metadata[dataset.TasksKey] = toJSON(tasks)
 	for _, key := range []string{"max_source_length", "max_target_length"} {
 		metadata[key] = mostly(g, "8", "1", "-1", "300", "99999999999")
 	}
+
 	tensors := slices.Collect(maps.Values(g.tensors))
 	require.NoError(t, checkpoint.Write(filepath.Join(dir, "adapter_model.safetensors"), tensors, metadata))
 	if oneOf(g, false, true) {
@@ -135,21 +146,25 @@ func (g *generator) request() *http.Request {
 	text := g.text()
 	row := map[string]any{"a": text, "b": "b", "c": mostly[any](g, "c", nil, 1, []string{"x"})}
 	input := oneOf[any](g, row, text, map[string]string{"source": text})
+
 	body := map[string]any{"adapter": "fuzz", "inputs": slices.Repeat([]any{input}, mostly(g, 1, 0, 5))}
 	path := oneOf(g, "/v1/classify", "/v1/generate", "/v1/score", "/v1/completions", "/models/fuzz")
 	switch path {
 	case "/v1/classify":
 		body["task"] = oneOf(g, "", "task1")
 	case "/v1/generate":
-		body["max_new_tokens"], body["num_beams"] = mostly(g, 2, 0, 9), g.size(1)
+		body["max_new_tokens"] = mostly(g, 2, 0, 9)
+		body["num_beams"] = g.size(1)
 	case "/v1/score":
 		body["targets"] = []string{g.text(), "b"}
 	case "/v1/completions":
 		body = map[string]any{"model": "fuzz", "prompt": oneOf(g, text, toJSON(row)), "max_tokens": 2}
-		body["stream"], body["stop"] = oneOf(g, false, true), g.text()
+		body["stream"] = oneOf(g, false, true)
+		body["stop"] = g.text()
 	default:
 		body = map[string]any{"inputs": text, "parameters": map[string]int{oneOf(g, "top_k", "max_new_tokens"): 2}}
 	}
+
 	return httptest.NewRequest("POST", path, strings.NewReader(toJSON(body)))
 }
 
@@ -165,25 +180,31 @@ func FuzzAdapters(f *testing.F) {
 		p, err := pipeline.Open(f.Context(), pipeline.Config{Model: modelDir})
 		require.NoError(f, err)
 		defer p.Close()
-		o.Preprocessor, o.MaxBody = p.Preprocessor(), 1<<20 // The adapters select the lengths.
+		// The adapters select the lengths.
+		o.Preprocessor = p.Preprocessor()
+		o.MaxBody = 1 << 20
 	})
 	require.NoError(f, s.Library.Set("other", "test", newAdapter(f, 1, "cb")))
+
 	handler := s.handler()
 	send := func(r *http.Request) *httptest.ResponseRecorder {
 		w := httptest.NewRecorder()
 		handler.ServeHTTP(w, r)
 		return w
 	}
+
 	other := func() string {
 		body := `{"adapter":"other","inputs":[` + cbRow + `]}`
 		return send(httptest.NewRequest("POST", "/v1/classify", strings.NewReader(body))).Body.String()
 	}
+
 	want := other()
 	for seed := range byte(40) {
 		choices := make([]byte, 128)
 		_, _ = rand.NewChaCha8([32]byte{seed}).Read(choices)
 		f.Add(choices)
 	}
+
 	f.Fuzz(func(t *testing.T, choices []byte) {
 		g := &generator{choices: choices, base: s.backbone.Base(), tensors: map[string]checkpoint.Tensor{}}
 		dir := t.TempDir()
@@ -202,6 +223,7 @@ func FuzzAdapters(f *testing.F) {
 				assert.Regexp(t, overflow, w.Body.String(), r.URL)
 			}
 		}
+
 		runtime.ReadMemStats(&after)
 		assert.LessOrEqual(t, after.TotalAlloc-before.TotalAlloc, uint64(1<<30))
 		assert.Equal(t, want, other(), "another adapter responds")

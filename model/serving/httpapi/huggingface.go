@@ -116,6 +116,7 @@ func (s *Server) infer(w http.ResponseWriter, r *http.Request) error {
 	}
 	asksForText := req.Stream != nil || params.MaxNewTokens != nil || params.Stop != nil ||
 		params.Details != nil || params.ReturnFullText != nil
+
 	classifies := served.schemas[0].Labels != nil && !asksForText
 	if !classifies {
 		// As in Text Generation Inference, a sampling parameter implies do_sample.

@@ -28,6 +28,7 @@ func TestClientOptions(t *testing.T) {
 		Inert            map[string]any // These identify the caller, or request what the server does anyway.
 	}
 	require.NoError(t, json.Unmarshal(testutil.ReadFile(t, clientOptions), &methods))
+
 	varying := regexp.MustCompile(`"(id|created)":("[^"]*"|\d{10})`)
 	for method, m := range methods {
 		send := func(name string, value any) (int, string) {
@@ -40,10 +41,12 @@ func TestClientOptions(t *testing.T) {
 			if name != "" {
 				into[name] = value
 			}
+
 			data, _ := json.Marshal(body)
 			code, text := f.send("POST", m.Path, string(data))
 			return code, varying.ReplaceAllString(text, "")
 		}
+
 		code, usual := send("", nil)
 		require.Equalf(t, 200, code, "%s: %s", method, usual)
 
@@ -52,10 +55,12 @@ func TestClientOptions(t *testing.T) {
 			assert.Equalf(t, 200, code, "%s: %s %s", method, name, text)
 			assert.NotEqualf(t, usual, text, "%s: %s", method, name)
 		}
+
 		for name, value := range m.Inert {
 			_, text := send(name, value)
 			assert.Equalf(t, usual, text, "%s: %s", method, name)
 		}
+
 		for name, value := range m.Refused {
 			code, text := send(name, value)
 			assert.Equalf(t, 400, code, "%s: %s %s", method, name, text)
@@ -99,7 +104,8 @@ func TestZeroIsASeed(t *testing.T) {
 	for seed, same := range map[string]bool{"0": true, "null": false} {
 		body := `{"model":"notes","prompt":["a","a"],"temperature":100,"seed":` + seed + "}"
 		choices := post[completionResponse](f, "v1/completions", body)[0].Choices
-		a, b := *choices[0].Text, *choices[1].Text
+		a := *choices[0].Text
+		b := *choices[1].Text
 		assert.Equalf(t, same, a == b, "seed %s gives %q and %q", seed, a, b)
 	}
 }

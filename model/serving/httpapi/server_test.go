@@ -42,11 +42,13 @@ func newAdapter(t testing.TB, seed uint64, tasks ...string) adapter.File {
 	params, err := c.Init(prompt.Initializer{Seed: seed, Std: 0.7})
 	require.NoError(t, err)
 	var list []dataset.Task
+
 	for _, name := range tasks {
 		task, err := dataset.Lookup(name)
 		require.NoError(t, err)
 		list = append(list, task)
 	}
+
 	p, err := adapter.PromptFile(c, params, dataset.DescribeTasks(list, dataset.DPT))
 	require.NoError(t, err)
 	return p
@@ -68,6 +70,7 @@ func serveModel(t testing.TB, modelDir string, change func(*Options)) *fixture {
 	require.NoError(t, err)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
+
 	logger := slog.New(slog.DiscardHandler)
 	o := Options{
 		Library:      NewLibrary(b, logger),
@@ -77,10 +80,12 @@ func serveModel(t testing.TB, modelDir string, change func(*Options)) *fixture {
 		Metrics:      NewMetrics(),
 		Logger:       logger,
 	}
+
 	o.Batcher = serving.New(b, serving.Limits{}, o.Metrics.Observe)
 	if change != nil {
 		change(&o)
 	}
+
 	s, err := Serve(l, o)
 	require.NoError(t, err)
 	t.Cleanup(func() {
@@ -89,6 +94,7 @@ func serveModel(t testing.TB, modelDir string, change func(*Options)) *fixture {
 		o.Batcher.Close()
 		_ = b.Close()
 	})
+
 	return &fixture{s, t, b}
 }
 
@@ -100,9 +106,11 @@ func (f *fixture) send(method, path, body string, header ...string) (int, string
 	for i := 0; i < len(header); i += 2 {
 		r.Header.Set(header[i], header[i+1])
 	}
+
 	res, err := http.DefaultClient.Do(r)
 	require.NoError(f.t, err)
 	defer res.Body.Close()
+
 	text, err := io.ReadAll(res.Body)
 	require.NoError(f.t, err)
 	return res.StatusCode, string(text)
@@ -144,6 +152,7 @@ func TestEndpoints(t *testing.T) {
 			Tokens int
 		}
 	}
+
 	f.mustAsk("v1/score", fmt.Sprintf(`{"adapter":"one","inputs":[%q],"targets":["0","1","2"]}`, source), &scored)
 	least := 0
 	for i, s := range scored.Scores[0] {
@@ -153,10 +162,13 @@ func TestEndpoints(t *testing.T) {
 			least = i
 		}
 	}
-	names, sum := []string{"entailment", "contradiction", "neutral"}, 0.0
+
+	names := []string{"entailment", "contradiction", "neutral"}
+	sum := 0.0
 	for _, p := range classified.Outputs[0].Probabilities {
 		sum += p
 	}
+
 	assert.Equal(t, names[least], classified.Outputs[0].Label)
 	assert.Len(t, classified.Outputs[0].Probabilities, 3)
 	assert.GreaterOrEqual(t, sum, 0.999999)
@@ -182,6 +194,7 @@ func TestEndpoints(t *testing.T) {
 			Prompt int `json:"prompt_tokens"`
 		}
 	}
+
 	f.mustAsk("v1/completions", `{"model":"one","prompt":"abc","max_tokens":3,"temperature":0,"user":"me"}`, &completed)
 	assert.Equal(t, "one", completed.Model)
 	assert.Equal(t, want, completed.Choices[0].Text)
@@ -212,6 +225,7 @@ func TestBadRequests(t *testing.T) {
 	for name, p := range map[string]adapter.File{"cb": newAdapter(t, 1, "cb", "rte"), "free": newAdapter(t, 3)} {
 		require.NoError(t, f.Library.Set(name, "test", p))
 	}
+
 	for _, test := range []struct {
 		path, body string
 		code       int
@@ -248,6 +262,7 @@ func TestBadRequests(t *testing.T) {
 		assert.Equalf(t, test.code, code, "%s %.50q: %s", test.path, test.body, text)
 		assert.Containsf(t, text, test.want, "%s %.50q", test.path, test.body)
 	}
+
 	code, _ := f.send("POST", "v1/generate", `{"adapter":"cb","inputs":["a"]}`, "Origin", "http://evil.example")
 	assert.Equal(t, http.StatusForbidden, code, "a request of another website")
 }
@@ -258,11 +273,13 @@ func TestTokens(t *testing.T) {
 	tokens, err := ReadTokens(path)
 	require.NoError(t, err)
 	f := serve(t, func(o *Options) { o.Tokens = tokens })
+
 	check := func(token string, want int) {
 		t.Helper()
 		code, text := f.send("GET", "v1/models", "", "Authorization", token)
 		assert.Equalf(t, want, code, "with %q: %s", token, text)
 	}
+
 	check("", 401)
 	check("Bearer secret-of-the-test", 401)
 	check("Bearer secret-of-the-tests", 200)
@@ -284,12 +301,15 @@ func TestFiles(t *testing.T) {
 		require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755))
 		require.NoError(t, adapter.Write(filepath.Join(dir, name), p))
 	}
-	first, second := newAdapter(t, 1, "cb"), newAdapter(t, 2, "cb")
+
+	first := newAdapter(t, 1, "cb")
+	second := newAdapter(t, 2, "cb")
 	write("a.safetensors", first)
 	write("run/"+adapter.LegacyFileName, first)
 	testutil.WriteFile(t, filepath.Join(dir, "notes.txt"), []byte("no adapter"))
 	testutil.WriteFile(t, filepath.Join(dir, "bad.safetensors"), []byte("no adapter"))
 	require.NoError(t, adapter.ExportPEFT(filepath.Join(dir, "adapter"), first, "", adapter.Base{Dim: first.Dim}))
+
 	named := map[string]string{"b": filepath.Join(dir, "a.safetensors")}
 	files := NewFiles(f.Library, named, dir, f.Logger)
 	require.NoError(t, files.Load())
@@ -301,6 +321,7 @@ func TestFiles(t *testing.T) {
 		}
 		assert.Equal(t, want, names)
 	}
+
 	expect("a", "adapter", "b", "run")
 
 	before := f.Library.Get("run")
@@ -323,8 +344,10 @@ func TestFiles(t *testing.T) {
 }
 
 func TestAdapterFilesAreOneUnit(t *testing.T) {
-	f, dir := serve(t, nil), t.TempDir()
+	f := serve(t, nil)
+	dir := t.TempDir()
 	files := NewFiles(f.Library, nil, dir, f.Logger)
+
 	weights := func(rows int) {
 		const dim = modeltest.DModel
 		tensor := checkpoint.F32("prompt_embeddings", []int{rows, dim}, make([]float32, rows*dim))
@@ -332,6 +355,7 @@ func TestAdapterFilesAreOneUnit(t *testing.T) {
 			[]checkpoint.Tensor{tensor}, nil)
 		require.NoError(t, err)
 	}
+
 	config := func(tokens int) {
 		testutil.WriteFile(t, filepath.Join(dir, "a", "adapter_config.json"),
 			fmt.Appendf(nil, `{"peft_type": "PROMPT_TUNING", "num_virtual_tokens": %d}`, tokens))
@@ -348,7 +372,8 @@ func TestAdapterFilesAreOneUnit(t *testing.T) {
 		if step.write != nil {
 			step.write(step.value)
 		}
-		err, got := files.Poll(), 0
+		err := files.Poll()
+		got := 0
 		if p := f.Library.Get("a"); p != nil {
 			got = p.Length()
 		}

@@ -38,6 +38,7 @@ func TestStress(t *testing.T) {
 
 		wanted[text] = true
 	}
+
 	require.Len(t, wanted, 2, "both adapters give one answer: this test cannot tell them apart")
 
 	swapping, stop := context.WithCancel(t.Context())
@@ -49,6 +50,7 @@ func TestStress(t *testing.T) {
 			runtime.Gosched()
 		}
 	})
+
 	var proper atomic.Int64
 	end := time.Now().Add(*stress)
 	for i := range 32 {
@@ -70,9 +72,11 @@ func TestStress(t *testing.T) {
 			}
 		})
 	}
+
 	if *stress > 0 {
 		watchMemory(t, &proper, end)
 	}
+
 	clients.Wait()
 	stop()
 	swapper.Wait()
@@ -93,6 +97,7 @@ func watchMemory(t *testing.T, proper *atomic.Int64, end time.Time) {
 		used := m.HeapInuse + m.StackInuse
 		t.Logf("%d proper answers, %d goroutines, %.1f MB in use, %.1f MB from the system",
 			proper.Load(), runtime.NumGoroutine(), float64(used)/1e6, float64(m.Sys)/1e6)
+
 		if i == 0 {
 			first = used
 		} else if used > first+bound {
@@ -135,6 +140,7 @@ func sendGarbage(t *testing.T, f *fixture, r *rand.Rand) {
 		fmt.Fprint(c, "POST /v1/classify HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100\r\n\r\n{")
 		return
 	}
+
 	fmt.Fprint(c, "POST /v1/classify HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9999\r\n\r\n",
 		strings.Repeat("[", 9999))
 	answer, _ := io.ReadAll(io.LimitReader(c, 64))

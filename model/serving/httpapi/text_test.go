@@ -53,7 +53,8 @@ func TestStreamAndStop(t *testing.T) {
 	stop, _ := json.Marshal(string(text[3:5]))
 	chunks := post[completionResponse](f, "v1/chat/completions",
 		fmt.Sprintf(`%s,"stop":%s,"stream":true,"stream_options":{"include_usage":true}}`, chat, stop))
-	got, n := "", len(chunks)-2
+	got := ""
+	n := len(chunks) - 2
 	for _, c := range chunks[:n+1] {
 		got += c.Choices[0].Delta.Role + string(c.Choices[0].Delta.Content)
 	}
@@ -114,7 +115,9 @@ func TestOpenAPIDescribesEveryRoute(t *testing.T) {
 // No request body may crash the server or cause an internal error.
 func FuzzHandlers(f *testing.F) {
 	s := serveTexts(f)
-	handler, routes := s.handler(), slices.Sorted(maps.Keys(s.routes()))
+	handler := s.handler()
+	routes := slices.Sorted(maps.Keys(s.routes()))
+
 	for _, seed := range []string{
 		`{"adapter":"cb","inputs":[` + cbRow + `],"targets":["a",""],"show_source":true}`,
 		`{"adapter":"notes","inputs":["a"],"num_beams":2,"length_penalty":1e308,"max_new_tokens":2}`,
@@ -124,6 +127,7 @@ func FuzzHandlers(f *testing.F) {
 	} {
 		f.Add(seed)
 	}
+
 	f.Fuzz(func(t *testing.T, body string) {
 		for _, route := range append(slices.Clone(routes), "POST /models/cb") {
 			method, path, _ := strings.Cut(strings.NewReplacer("{$}", "", "{name}", "notes").Replace(route), " ")

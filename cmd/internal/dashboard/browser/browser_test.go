@@ -43,6 +43,7 @@ func TestDashboard(t *testing.T) {
 			from = id
 		}
 	}
+
 	b := open(t, c.pages[from])
 	broken := open(t, fault(dropSteps).inject(t, c.pages[from]))
 	for _, tab := range []*tab{b, broken} {

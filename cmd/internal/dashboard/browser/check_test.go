@@ -59,6 +59,7 @@ func (r record) problems(b *tab) (list []string) {
 	bad := func(format string, args ...any) { list = append(list, fmt.Sprintf(format, args...)) }
 	last := r.steps[len(r.steps)-1]
 	best := r.evaluations[0]
+
 	seconds := 0.
 	drawn := map[string][][2]float64{} // drawn holds the expected (step, value) pairs.
 	for _, s := range r.steps {
@@ -67,6 +68,7 @@ func (r record) problems(b *tab) (list []string) {
 			drawn[chart] = append(drawn[chart], [2]float64{s.Step, v})
 		}
 	}
+
 	for _, e := range r.evaluations {
 		seconds += e.Seconds
 		drawn["score"] = append(drawn["score"], [2]float64{e.Step, e.Score})
@@ -74,6 +76,7 @@ func (r record) problems(b *tab) (list []string) {
 			best = e
 		}
 	}
+
 	for chart, want := range drawn {
 		got := eval[[][2]float64](b, fmt.Sprintf(`(([steps, values] = [[]]) =>
 			steps.flatMap((step, i) => values[i] == null ? [] : [[step, values[i]]]))(window.charts[%q]?.data)`, chart))
@@ -102,6 +105,7 @@ func (r record) problems(b *tab) (list []string) {
 			bad("%s is %q, want %v %s", name, text[name], want.value, want.unit)
 		}
 	}
+
 	took := eval[string](b, `[...document.querySelectorAll('.steps span')]
 		.find((e) => e.textContent.endsWith(' elapsed'))?.textContent ?? ''`)
 	if math.Abs(secondsOf(took)-seconds) > 1 {

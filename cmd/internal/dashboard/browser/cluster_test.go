@@ -60,6 +60,7 @@ func start(t *testing.T, program string, args ...string) *process {
 			t.Logf("%s %s:\n%s", program, strings.Join(args, " "), text[max(0, len(text)-4000):])
 		}
 	})
+
 	return p
 }
 
@@ -85,12 +86,14 @@ func startCluster(t *testing.T, workers ...string) *cluster {
 		pages:    map[string]string{},
 		outs:     map[string]string{},
 	}
+
 	ids := []string{"a", "b", "c"}
 	addrs := freeAddresses(t, 2*len(ids))
 	var peers []string
 	for i, id := range ids {
 		peers = append(peers, id+"="+addrs[i])
 	}
+
 	c.coord = strings.Join(addrs[len(ids):], ",")
 	for i, id := range ids {
 		c.outs[id] = t.TempDir()
@@ -98,9 +101,11 @@ func startCluster(t *testing.T, workers ...string) *cluster {
 			"--listen", addrs[len(ids)+i], "--http", "127.0.0.1:0", "--out", c.outs[id],
 			"--nodes", fmt.Sprint(len(workers)), "--election-timeout", "10s")
 	}
+
 	for id, p := range c.replicas {
 		c.pages[id] = pageOf(t, p)
 	}
+
 	for _, id := range workers {
 		c.workers[id] = c.startWorker(t, id)
 	}
@@ -140,6 +145,7 @@ func freeAddresses(t *testing.T, n int) (list []string) {
 		}
 		return len(list) == n
 	})
+
 	return list
 }
 
@@ -175,6 +181,7 @@ func (c *cluster) leader(t *testing.T) (leader string) {
 		}
 		return false
 	})
+
 	return leader
 }
 

@@ -29,11 +29,13 @@ func TestCost(t *testing.T) {
 	if *costPairs == 0 {
 		t.Skip("no -cost")
 	}
+
 	out := t.TempDir()
 	args := append(demo, "--steps", "1000000", "--eval-every", "-1", "--nodes", "4", "--local", "--out", out,
 		"--http", "127.0.0.1:0")
 	p := start(t, "dpt-coord", args...)
 	page := pageOf(t, p)
+
 	steps := func() int {
 		text, err := os.ReadFile(filepath.Join(out, "metrics.jsonl"))
 		if err != nil {
@@ -41,16 +43,20 @@ func TestCost(t *testing.T) {
 		}
 		return bytes.Count(text, []byte("\n"))
 	}
+
 	await(t, "the first steps", func() bool { return steps() > 50 })
 
 	// measure returns the step time and the coordinator's CPU time per second, both in
 	// milliseconds.
 	measure := func() (step, own float64) {
-		from, cpu, began := steps(), cpuSeconds(t, p), time.Now()
+		from := steps()
+		cpu := cpuSeconds(t, p)
+		began := time.Now()
 		time.Sleep(10 * time.Second)
 		seconds := time.Since(began).Seconds()
 		return seconds * 1000 / float64(steps()-from), (cpuSeconds(t, p) - cpu) * 1000 / seconds
 	}
+
 	var step, own [2][]float64 // Index 1 is with watchers.
 	var longer []float64
 	for range *costPairs {
@@ -65,6 +71,7 @@ func TestCost(t *testing.T) {
 		}
 		longer = append(longer, 100*(step[1][len(longer)]/step[0][len(longer)]-1))
 	}
+
 	mean, deviation := moments(longer)
 	fmt.Printf("a step takes %.2f ms, and %.2f %% longer with a dashboard and metrics each second "+
 		"(standard error %.2f %%, median %.2f %%, %d pairs)\n",
@@ -93,9 +100,11 @@ func watch(page string, dashboards int, scrape time.Duration) (stop func()) {
 			answer.Body.Close()
 		}
 	}
+
 	for range dashboards {
 		ended.Go(func() { get(""); get("events") })
 	}
+
 	if scrape > 0 {
 		ended.Go(func() {
 			for ctx.Err() == nil {
@@ -107,6 +116,7 @@ func watch(page string, dashboards int, scrape time.Duration) (stop func()) {
 			}
 		})
 	}
+
 	return func() { cancel(); ended.Wait() }
 }
 

@@ -35,6 +35,7 @@ func (f fault) inject(t *testing.T, page string) string {
 			return nil
 		},
 	})
+
 	t.Cleanup(func() {
 		server.CloseClientConnections()
 		server.Close()

@@ -26,6 +26,7 @@ func TestScreens(t *testing.T) {
 	if *screens == "" {
 		t.Skip("no -screens to write the pictures to")
 	}
+
 	c := startCluster(t, "red", "green", "blue")
 	page := c.pages[c.leader(t)]
 	c.submit(t, "lr-0.1", append(demo, "--lr", "0.1")...)
@@ -68,11 +69,13 @@ func writeScreen(t *testing.T, name string, data []byte) {
 			count[color.RGBAModel.Convert(full.At(x, y)).(color.RGBA)]++
 		}
 	}
+
 	colours := slices.SortedFunc(maps.Keys(count), func(a, b color.RGBA) int { return cmp.Compare(count[b], count[a]) })
 	var palette color.Palette
 	for _, c := range colours[:min(256, len(colours))] {
 		palette = append(palette, c)
 	}
+
 	small := image.NewPaletted(full.Bounds(), palette)
 	draw.Draw(small, small.Bounds(), full, image.Point{}, draw.Src)
 	var text bytes.Buffer

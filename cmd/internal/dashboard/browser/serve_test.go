@@ -25,6 +25,7 @@ func TestServePage(t *testing.T) {
 	} {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
+
 	run := filepath.Join(t.TempDir(), "intents")
 	err := start(t, "dpt", "train", "--task", dir+"/task.toml", "--out", run, "--steps", "1",
 		"--prompt-length", "2", "--max-source-length", "24").Wait()
@@ -37,12 +38,14 @@ func TestServePage(t *testing.T) {
 		})
 		return url
 	}
+
 	visible := func(id string) string { return "document.getElementById('" + id + "').checkVisibility()" }
 	b := open(t, serve())
 	submit := func(field, text string) {
 		eval[any](b,
 			"void Object.assign(document.querySelector('"+field+"'), {value: '"+text+"'}).form.requestSubmit()")
 	}
+
 	predict := func() {
 		b.await(visible("form"))
 		submit("textarea", "My card still has not arrived")
@@ -58,6 +61,7 @@ func TestServePage(t *testing.T) {
 		assert.Contains(t, text, "truncated")
 		assert.NotContains(t, text, "token", "want a truncation warning and no request for a token")
 	}
+
 	predict()
 	b.mustBeQuiet()
 	if *screens != "" {

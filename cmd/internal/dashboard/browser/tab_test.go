@@ -59,6 +59,7 @@ func open(t *testing.T, url string) *tab {
 		chromedp.WSURLReadTimeout(hangTimeout),
 		chromedp.Flag("disable-component-update", true),
 	)
+
 	if os.Geteuid() == 0 {
 		options = append(options, chromedp.NoSandbox) // The sandbox does not run as root.
 	}
@@ -69,6 +70,7 @@ func open(t *testing.T, url string) *tab {
 	b := &tab{t: t, ctx: ctx}
 	b.do(chromedp.EmulateViewport(1280, 900))
 	require.NoError(t, chromedp.Listen(ctx, b.listen))
+
 	call(b, log.Enable, cdp.Empty{})
 	call(b, page.AddScriptToEvaluateOnNewDocument, page.AddScriptToEvaluateOnNewDocumentParams{Source: keepCharts})
 	b.do(chromedp.Navigate(url))
@@ -108,6 +110,7 @@ func (b *tab) listen(event any) {
 			_, _ = chromedp.Call(b.ctx, page.HandleJavaScriptDialog, page.HandleJavaScriptDialogParams{Accept: true})
 		}()
 	}
+
 	if bad != "" {
 		b.mu.Lock()
 		b.errors = append(b.errors, bad)

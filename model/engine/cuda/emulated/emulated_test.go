@@ -61,6 +61,7 @@ func newProbe(t *testing.T, check bool) probe {
 	if !haveCompiler() {
 		t.Skip("no C++ compiler is installed")
 	}
+
 	program, err := buildProbe()
 	require.NoError(t, err)
 	which := 0
@@ -68,6 +69,7 @@ func newProbe(t *testing.T, check bool) probe {
 		which = 1
 		t.Setenv(Check, "1")
 	}
+
 	l, err := faulty[which]()
 	require.NoError(t, err)
 	return probe{program, l.CUDA}
@@ -80,10 +82,13 @@ func (p probe) run(t *testing.T, input []float32, args ...any) ([]float32, strin
 	for _, a := range args {
 		words = append(words, fmt.Sprint(a))
 	}
+
 	c := exec.Command(p.program, words...)
 	var in, out, failure bytes.Buffer
 	binary.Write(&in, binary.LittleEndian, input)
-	c.Stdin, c.Stdout, c.Stderr = &in, &out, &failure
+	c.Stdin = &in
+	c.Stdout = &out
+	c.Stderr = &failure
 	if err := c.Run(); err != nil {
 		require.NotZerof(t, failure.Len(), "probe %v: %v", args, err)
 	}
@@ -98,6 +103,7 @@ func TestNeighbors(t *testing.T) {
 	for i := range want {
 		want[i] = float32((i + 1) % 64)
 	}
+
 	for _, check := range []bool{false, true} {
 		p := newProbe(t, check)
 		for seed := range 20 {

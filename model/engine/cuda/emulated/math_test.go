@@ -46,7 +46,8 @@ func TestFunctions(t *testing.T) {
 		var worst float64
 		var at float32
 		for i, x := range x {
-			got, want := y[i*4+f], function.want(float64(x))
+			got := y[i*4+f]
+			want := function.want(float64(x))
 			if function.except != nil && function.except(x) {
 				if got != 0 {
 					t.Errorf("%s(%v): got %v, want 0", function.name, x, got)
@@ -55,6 +56,7 @@ func TestFunctions(t *testing.T) {
 				worst, at = d, x
 			}
 		}
+
 		t.Logf("%s: maximum error of %.3f ULP at %v", function.name, worst, at)
 		assert.LessOrEqualf(t, worst, function.most, "%s(%v)", function.name, at)
 	}

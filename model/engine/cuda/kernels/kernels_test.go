@@ -10,7 +10,8 @@ import (
 )
 
 func TestImagesMatchSources(t *testing.T) {
-	got, want := Digest(), SourcesDigest()
+	got := Digest()
+	want := SourcesDigest()
 	require.Equalf(t, want, got, "the images are stale (source digest %.12s; run make kernels)", got)
 }
 
@@ -26,6 +27,7 @@ func TestImageContents(t *testing.T) {
 			needsBF16[m[2]] = m[1] != ""
 		}
 	}
+
 	for _, a := range append(Architectures(), [2]int{99, 0}) { // The last one selects PTX.
 		image, err := Image(a[0], a[1])
 		require.NoError(t, err)
@@ -46,6 +48,7 @@ func TestImage(t *testing.T) {
 		if !bytes.HasPrefix(image, []byte("\x7fELF")) {
 			t.Fatalf("compute capability %d.%d: the image is not a cubin", a[0], a[1])
 		}
+
 		// The architecture is in the first or second byte of the ELF flags, depending on the ABI.
 		flags := image[48:]
 		if image[7] == 0x41 {
@@ -55,6 +58,7 @@ func TestImage(t *testing.T) {
 			t.Errorf("compute capability %d.%d: got a cubin for sm_%d", a[0], a[1], got)
 		}
 	}
+
 	older, err := Image(10, 0)
 	require.NoError(t, err)
 	image, err := Image(10, 3)

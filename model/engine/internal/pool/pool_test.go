@@ -40,6 +40,7 @@ func TestRun(t *testing.T) {
 			n := testing.AllocsPerRun(10, func() { p.Run(parts, c) })
 			assert.Zerof(t, n, "%d workers, %d parts", workers, parts)
 		}
+
 		p.Close()
 	}
 }
@@ -47,13 +48,15 @@ func TestRun(t *testing.T) {
 func TestPanicReachesTheCaller(t *testing.T) {
 	p := New(3)
 	defer p.Close()
+
 	for _, fail := range []bool{true, false} {
 		var started sync.WaitGroup
 		started.Add(3)
 		err := panics.Catch(func() error {
 			p.Run(3, Func(func(_, worker int) {
 				started.Done()
-				if started.Wait(); fail && worker > 0 {
+				started.Wait()
+				if fail && worker > 0 {
 					panic("bug")
 				}
 			}))

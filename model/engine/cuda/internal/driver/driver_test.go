@@ -98,11 +98,13 @@ func TestUploadReusesSource(t *testing.T) {
 	pieces := 3 * ringBytes / (4 * piece)
 	p := alloc(t, d, pieces*piece)
 	x := make([]float32, piece)
+
 	for i := range pieces {
 		copy(x, count32(piece, i))
 		upload(d, p+Pointer(4*i*piece), x)
 		clear(x)
 	}
+
 	for i := range pieces {
 		got, err := download(d, p+Pointer(4*i*piece), piece)
 		require.NoError(t, err)
@@ -124,7 +126,8 @@ func TestLargeUpload(t *testing.T) {
 func TestOrder(t *testing.T) {
 	d := open(t)
 	const n = 1000
-	a, b := alloc(t, d, n), alloc(t, d, n)
+	a := alloc(t, d, n)
+	b := alloc(t, d, n)
 	upload(d, a, count32(n, 1))
 	launchCopy(d, b, a, n)      // b = 1, 2, …
 	upload(d, a, count32(n, 5)) // a = 5, 6, …
@@ -132,7 +135,8 @@ func TestOrder(t *testing.T) {
 	d.Fill(a, 0, 4*n)           // a = 0
 	launchCopy(d, b+4, a, 1)    // b = 5, 0, 3, …
 	want := count32(n, 1)
-	want[0], want[1] = 5, 0
+	want[0] = 5
+	want[1] = 0
 	got, err := download(d, b, n)
 	require.NoError(t, err)
 	assert.Equal(t, want, got)
@@ -172,6 +176,7 @@ func TestGoroutines(t *testing.T) {
 			}
 		})
 	}
+
 	group.Wait()
 }
 
@@ -245,6 +250,7 @@ func TestStickyError(t *testing.T) {
 	d := open(t, emulated.Setting{Name: emulated.Devices, Value: "1"})
 	p := alloc(t, d, 8)
 	launchCopy(d, p, 64, 1)
+
 	for range 2 {
 		_, err := download(d, p, 1)
 		require.ErrorContains(t, err, "CUDA error 700", "download")
@@ -255,6 +261,7 @@ func TestStickyError(t *testing.T) {
 			t.Errorf("synchronize: got %v, want %v", again, err)
 		}
 	}
+
 	d.Close()
 	d = open(t)
 	p = alloc(t, d, 8)
@@ -273,9 +280,11 @@ func TestClose(t *testing.T) {
 	other, err := Open(0)
 	require.NoError(t, err)
 	defer other.Close()
+
 	for range 2 {
 		require.NoError(t, d.Close())
 	}
+
 	after, _, err := other.Free()
 	require.NoError(t, err)
 	assert.GreaterOrEqual(t, after, free+size/2)
@@ -334,7 +343,8 @@ func fakeLt(t *testing.T, version int, broken bool) string {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "fake.so")
 	c := exec.Command("g++", "-shared", "-fPIC", "-o", name, "-x", "c", "-")
-	if lt := os.Getenv("DPT_LIBCUBLASLT"); !broken {
+	lt := os.Getenv("DPT_LIBCUBLASLT")
+	if !broken {
 		c.Args = append(c.Args, "-x", "none", "-Wl,--no-as-needed,-rpath,"+filepath.Dir(lt), lt)
 	}
 	c.Stdin = strings.NewReader(fmt.Sprintf("long cublasLtGetVersion(void) { return %d; }", version))
@@ -357,14 +367,17 @@ func TestNewestWorkingLt(t *testing.T) {
 
 // The library is found in site-packages, in a toolkit and in a conda environment.
 func TestCublasLtNames(t *testing.T) {
-	python, toolkit := t.TempDir(), t.TempDir()
+	python := t.TempDir()
+	toolkit := t.TempDir()
 	t.Setenv("VIRTUAL_ENV", python)
 	t.Setenv("CUDA_HOME", toolkit)
+
 	touch := func(name ...string) string {
 		file := filepath.Join(name...)
 		require.NoError(t, errors.Join(os.MkdirAll(filepath.Dir(file), 0o777), os.WriteFile(file, nil, 0o666)))
 		return file
 	}
+
 	packages := filepath.Join(python, "lib", "python3.12", "site-packages", "nvidia")
 	old := touch(packages, "cublas", "lib", "libcublasLt.so.12")
 	recent := touch(packages, "cu13", "lib", "libcublasLt.so.13")

@@ -15,10 +15,13 @@ func TestLibrary(t *testing.T) {
 	if _, err := exec.LookPath("gcc"); err != nil {
 		t.Skip("gcc is not installed")
 	}
+
 	t.Setenv("CC", "gcc")
 	dir := t.TempDir()
 	require.NoError(t, library(dir))
-	source, program := filepath.Join(dir, "main.c"), filepath.Join(dir, "main")
+	source := filepath.Join(dir, "main.c")
+	program := filepath.Join(dir, "main")
+
 	err := os.WriteFile(source, []byte(`
 int cuInit(unsigned), cuCtxSynchronize(void), cuDeviceGetCount(int *);
 extern const char cuda_names[];

@@ -29,6 +29,7 @@ func TestUnpack(t *testing.T) {
 	f, err := os.Create(wheel)
 	require.NoError(t, err)
 	defer f.Close()
+
 	z := zip.NewWriter(f)
 	for _, name := range []string{"nvidia/include/cuda.h", "nvidia/include/other.hpp", "nvidia/cuda.h"} {
 		w, err := z.Create(name)
@@ -37,6 +38,7 @@ func TestUnpack(t *testing.T) {
 		}
 		require.NoError(t, err)
 	}
+
 	require.NoError(t, z.Close())
 	python(t, wheel)
 
