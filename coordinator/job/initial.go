@@ -152,7 +152,8 @@ func (j *Job) initTokens(s Settings, from string) ([][]int32, error) {
 		}
 	}
 
-	for _, id := range prompt.Sample(min(commonTokens, j.Tokenizer.VocabSize()), s.PromptLength-len(perVector), s.Seed) {
+	missing := s.PromptLength - len(perVector)
+	for _, id := range prompt.Sample(min(commonTokens, j.Tokenizer.VocabSize()), missing, s.Seed) {
 		perVector = append(perVector, []int32{int32(id)})
 	}
 	return perVector, nil
