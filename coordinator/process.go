@@ -85,6 +85,7 @@ const (
 type process struct {
 	cfg        *Config
 	jobs       outputs.JobLoader
+	queue      *job.Cache     // queue is jobs in queue mode, and otherwise nil.
 	standalone *standaloneJob // Nil in queue mode.
 	node       *replica.Node
 	blobs      *blobsync.Sync
@@ -98,7 +99,7 @@ func open(ctx context.Context, cfg *Config) (*process, error) {
 	p := &process{cfg: cfg}
 	stateSize := queuedStateSize
 	if cfg.Queue {
-		p.jobs = &job.Cache{
+		p.queue = &job.Cache{
 			Logger:        cfg.Logger,
 			Roots:         cfg.DataRoots,
 			StartProcess:  cfg.StartJobProcess,
@@ -106,6 +107,7 @@ func open(ctx context.Context, cfg *Config) (*process, error) {
 			FindModel:     cfg.FindModel,
 			FindData:      cfg.FindData,
 		}
+		p.jobs = p.queue
 	} else {
 		j, err := loadStandalone(ctx, cfg)
 		if err != nil {
@@ -156,7 +158,7 @@ func open(ctx context.Context, cfg *Config) (*process, error) {
 		LoadedJob: p.jobs.Loaded, Dial: cfg.dialReplica, ReservedName: reserved, DataRoots: cfg.DataRoots,
 		Queue: cfg.Queue, Out: cfg.Out, Version: cfg.Version, FindData: cfg.FindData,
 		Credentials: cfg.Credentials, Roles: cfg.Roles, HeartbeatTimeout: cfg.HeartbeatTimeout,
-		Authority: cfg.Authority, JoinAddrs: cfg.JoinAddrs,
+		Authority: cfg.Authority, JoinAddrs: cfg.JoinAddrs, InspectFiles: p.queue.Inspect,
 	})
 
 	if cfg.Observer.Opened != nil {

@@ -71,8 +71,13 @@ func ParseArchitecture(file func(name string) []byte) (nn.Architecture, error) {
 
 // ReadArchitecture is ParseArchitecture for the files in a directory.
 func ReadArchitecture(dir string) (nn.Architecture, error) {
+	return ReadArchitectureFS(fsutil.DirFS(dir))
+}
+
+// ReadArchitectureFS is ParseArchitecture for the files at the root of fsys.
+func ReadArchitectureFS(fsys fs.FS) (nn.Architecture, error) {
 	return ParseArchitecture(func(name string) []byte {
-		data, _ := fs.ReadFile(fsutil.DirFS(dir), name) // An unreadable file counts as absent.
+		data, _ := fs.ReadFile(fsys, name) // An unreadable file counts as absent.
 		return data
 	})
 }

@@ -26,7 +26,7 @@ import (
 // quickJob takes well under a second.
 func quickJob(t *testing.T) job.Settings {
 	t.Helper()
-	s := job.DefaultSettings()
+	s := job.PaperSettings()
 	s.Model = modeltest.Dir(t)
 	s.Task = "rte"
 	s.PromptLength = 4

@@ -12,7 +12,7 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/worker/local"
 )
 
@@ -45,14 +45,13 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
+	request := settings.Request{Task: "cb", PromptLength: 4, BatchSize: 2, Steps: 2, EvalEvery: new(int64(-1))}
+	resolved, err := settings.Load(ctx, request, nil)
+	if err != nil {
+		log.Fatal(err)
+	}
 
-	settings := job.DefaultSettings()
-	settings.BatchSize = 2
-	settings.Task = "cb"
-	settings.PromptLength = 4
-	settings.Steps = 2
-	settings.EvalEvery = -1
-	if _, err := c.Submit(ctx, "cb-1", settings); err != nil {
+	if _, err := c.Submit(ctx, "cb-1", resolved); err != nil {
 		log.Fatal(err)
 	}
 

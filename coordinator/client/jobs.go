@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -24,6 +25,22 @@ func (c *Client) Submit(ctx context.Context, name string, s job.Settings) (*coor
 		return nil, err
 	}
 	return coordpb.NewJobsClient(c).Submit(ctx, &coordpb.SubmitJob{Name: name, Settings: settings})
+}
+
+// Inspect describes a model or an adapter on the coordinator's machine. Use it as
+// settings.Loader.InspectRemote.
+func (c *Client) Inspect(ctx context.Context, files job.Files) (job.Description, error) {
+	request := &coordpb.InspectFiles{Model: files.Model, Adapter: files.Adapter}
+	reply, err := coordpb.NewJobsClient(c).Inspect(ctx, request)
+	if err != nil {
+		return job.Description{}, err
+	}
+
+	var description job.Description
+	if err := json.Unmarshal(reply.Description, &description); err != nil {
+		return job.Description{}, fmt.Errorf("decode the coordinator's description of the files: %w", err)
+	}
+	return description, nil
 }
 
 // NotFoundError reports that no job has the requested name or ID.

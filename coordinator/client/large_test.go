@@ -25,7 +25,7 @@ func TestLargeRequest(t *testing.T) {
 	}
 
 	last := names[len(names)-1]
-	_, err = c.Submit(t.Context(), last, job.DefaultSettings())
+	_, err = c.Submit(t.Context(), last, job.PaperSettings())
 	require.NoError(t, err)
 	list, err := coordpb.NewJobsClient(c).List(t.Context(), &coordpb.ListJobs{Names: names})
 	require.NoError(t, err)

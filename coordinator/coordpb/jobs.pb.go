@@ -75,6 +75,102 @@ func (x *SubmitJob) GetSettings() []byte {
 	return nil
 }
 
+type InspectFiles struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Model         string                 `protobuf:"bytes,1,opt,name=model,proto3" json:"model,omitempty"`     // A directory on the coordinator's machine, or a name on the hub.
+	Adapter       string                 `protobuf:"bytes,2,opt,name=adapter,proto3" json:"adapter,omitempty"` // A path on the coordinator's machine.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InspectFiles) Reset() {
+	*x = InspectFiles{}
+	mi := &file_jobs_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InspectFiles) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InspectFiles) ProtoMessage() {}
+
+func (x *InspectFiles) ProtoReflect() protoreflect.Message {
+	mi := &file_jobs_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InspectFiles.ProtoReflect.Descriptor instead.
+func (*InspectFiles) Descriptor() ([]byte, []int) {
+	return file_jobs_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *InspectFiles) GetModel() string {
+	if x != nil {
+		return x.Model
+	}
+	return ""
+}
+
+func (x *InspectFiles) GetAdapter() string {
+	if x != nil {
+		return x.Adapter
+	}
+	return ""
+}
+
+type FileDescription struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Description   []byte                 `protobuf:"bytes,1,opt,name=description,proto3" json:"description,omitempty"` // JSON
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FileDescription) Reset() {
+	*x = FileDescription{}
+	mi := &file_jobs_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FileDescription) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FileDescription) ProtoMessage() {}
+
+func (x *FileDescription) ProtoReflect() protoreflect.Message {
+	mi := &file_jobs_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FileDescription.ProtoReflect.Descriptor instead.
+func (*FileDescription) Descriptor() ([]byte, []int) {
+	return file_jobs_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *FileDescription) GetDescription() []byte {
+	if x != nil {
+		return x.Description
+	}
+	return nil
+}
+
 type ListJobs struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Evaluations   bool                   `protobuf:"varint,1,opt,name=evaluations,proto3" json:"evaluations,omitempty"` // Fill in Job.evaluations.
@@ -85,7 +181,7 @@ type ListJobs struct {
 
 func (x *ListJobs) Reset() {
 	*x = ListJobs{}
-	mi := &file_jobs_proto_msgTypes[1]
+	mi := &file_jobs_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -97,7 +193,7 @@ func (x *ListJobs) String() string {
 func (*ListJobs) ProtoMessage() {}
 
 func (x *ListJobs) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[1]
+	mi := &file_jobs_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -110,7 +206,7 @@ func (x *ListJobs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobs.ProtoReflect.Descriptor instead.
 func (*ListJobs) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{1}
+	return file_jobs_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ListJobs) GetEvaluations() bool {
@@ -136,7 +232,7 @@ type CancelJob struct {
 
 func (x *CancelJob) Reset() {
 	*x = CancelJob{}
-	mi := &file_jobs_proto_msgTypes[2]
+	mi := &file_jobs_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -148,7 +244,7 @@ func (x *CancelJob) String() string {
 func (*CancelJob) ProtoMessage() {}
 
 func (x *CancelJob) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[2]
+	mi := &file_jobs_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -161,7 +257,7 @@ func (x *CancelJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelJob.ProtoReflect.Descriptor instead.
 func (*CancelJob) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{2}
+	return file_jobs_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *CancelJob) GetJob() string {
@@ -180,7 +276,7 @@ type PrioritizeJob struct {
 
 func (x *PrioritizeJob) Reset() {
 	*x = PrioritizeJob{}
-	mi := &file_jobs_proto_msgTypes[3]
+	mi := &file_jobs_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -192,7 +288,7 @@ func (x *PrioritizeJob) String() string {
 func (*PrioritizeJob) ProtoMessage() {}
 
 func (x *PrioritizeJob) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[3]
+	mi := &file_jobs_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -205,7 +301,7 @@ func (x *PrioritizeJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrioritizeJob.ProtoReflect.Descriptor instead.
 func (*PrioritizeJob) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{3}
+	return file_jobs_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PrioritizeJob) GetJob() string {
@@ -229,7 +325,7 @@ type JobList struct {
 
 func (x *JobList) Reset() {
 	*x = JobList{}
-	mi := &file_jobs_proto_msgTypes[4]
+	mi := &file_jobs_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -241,7 +337,7 @@ func (x *JobList) String() string {
 func (*JobList) ProtoMessage() {}
 
 func (x *JobList) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[4]
+	mi := &file_jobs_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -254,7 +350,7 @@ func (x *JobList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobList.ProtoReflect.Descriptor instead.
 func (*JobList) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{4}
+	return file_jobs_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *JobList) GetJobs() []*Job {
@@ -328,7 +424,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_jobs_proto_msgTypes[5]
+	mi := &file_jobs_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -340,7 +436,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[5]
+	mi := &file_jobs_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -353,7 +449,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{5}
+	return file_jobs_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Job) GetId() string {
@@ -492,7 +588,7 @@ type JobEvaluation struct {
 
 func (x *JobEvaluation) Reset() {
 	*x = JobEvaluation{}
-	mi := &file_jobs_proto_msgTypes[6]
+	mi := &file_jobs_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -504,7 +600,7 @@ func (x *JobEvaluation) String() string {
 func (*JobEvaluation) ProtoMessage() {}
 
 func (x *JobEvaluation) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[6]
+	mi := &file_jobs_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -517,7 +613,7 @@ func (x *JobEvaluation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobEvaluation.ProtoReflect.Descriptor instead.
 func (*JobEvaluation) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{6}
+	return file_jobs_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *JobEvaluation) GetStep() int64 {
@@ -596,7 +692,7 @@ type WatchJob struct {
 
 func (x *WatchJob) Reset() {
 	*x = WatchJob{}
-	mi := &file_jobs_proto_msgTypes[7]
+	mi := &file_jobs_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -608,7 +704,7 @@ func (x *WatchJob) String() string {
 func (*WatchJob) ProtoMessage() {}
 
 func (x *WatchJob) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[7]
+	mi := &file_jobs_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -621,7 +717,7 @@ func (x *WatchJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchJob.ProtoReflect.Descriptor instead.
 func (*WatchJob) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{7}
+	return file_jobs_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *WatchJob) GetJob() string {
@@ -674,7 +770,7 @@ type JobUpdate struct {
 
 func (x *JobUpdate) Reset() {
 	*x = JobUpdate{}
-	mi := &file_jobs_proto_msgTypes[8]
+	mi := &file_jobs_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -686,7 +782,7 @@ func (x *JobUpdate) String() string {
 func (*JobUpdate) ProtoMessage() {}
 
 func (x *JobUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[8]
+	mi := &file_jobs_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -699,7 +795,7 @@ func (x *JobUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobUpdate.ProtoReflect.Descriptor instead.
 func (*JobUpdate) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{8}
+	return file_jobs_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *JobUpdate) GetJob() *Job {
@@ -755,7 +851,7 @@ type JobStep struct {
 
 func (x *JobStep) Reset() {
 	*x = JobStep{}
-	mi := &file_jobs_proto_msgTypes[9]
+	mi := &file_jobs_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -767,7 +863,7 @@ func (x *JobStep) String() string {
 func (*JobStep) ProtoMessage() {}
 
 func (x *JobStep) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[9]
+	mi := &file_jobs_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -780,7 +876,7 @@ func (x *JobStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobStep.ProtoReflect.Descriptor instead.
 func (*JobStep) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{9}
+	return file_jobs_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *JobStep) GetStep() int64 {
@@ -858,7 +954,7 @@ type ListSteps struct {
 
 func (x *ListSteps) Reset() {
 	*x = ListSteps{}
-	mi := &file_jobs_proto_msgTypes[10]
+	mi := &file_jobs_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -870,7 +966,7 @@ func (x *ListSteps) String() string {
 func (*ListSteps) ProtoMessage() {}
 
 func (x *ListSteps) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[10]
+	mi := &file_jobs_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -883,7 +979,7 @@ func (x *ListSteps) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSteps.ProtoReflect.Descriptor instead.
 func (*ListSteps) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{10}
+	return file_jobs_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListSteps) GetJob() string {
@@ -923,7 +1019,7 @@ type StepList struct {
 
 func (x *StepList) Reset() {
 	*x = StepList{}
-	mi := &file_jobs_proto_msgTypes[11]
+	mi := &file_jobs_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -935,7 +1031,7 @@ func (x *StepList) String() string {
 func (*StepList) ProtoMessage() {}
 
 func (x *StepList) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[11]
+	mi := &file_jobs_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -948,7 +1044,7 @@ func (x *StepList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepList.ProtoReflect.Descriptor instead.
 func (*StepList) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{11}
+	return file_jobs_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *StepList) GetSteps() []*JobStep {
@@ -967,7 +1063,7 @@ type ListFiles struct {
 
 func (x *ListFiles) Reset() {
 	*x = ListFiles{}
-	mi := &file_jobs_proto_msgTypes[12]
+	mi := &file_jobs_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -979,7 +1075,7 @@ func (x *ListFiles) String() string {
 func (*ListFiles) ProtoMessage() {}
 
 func (x *ListFiles) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[12]
+	mi := &file_jobs_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -992,7 +1088,7 @@ func (x *ListFiles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFiles.ProtoReflect.Descriptor instead.
 func (*ListFiles) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{12}
+	return file_jobs_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListFiles) GetJob() string {
@@ -1014,7 +1110,7 @@ type JobFile struct {
 
 func (x *JobFile) Reset() {
 	*x = JobFile{}
-	mi := &file_jobs_proto_msgTypes[13]
+	mi := &file_jobs_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1026,7 +1122,7 @@ func (x *JobFile) String() string {
 func (*JobFile) ProtoMessage() {}
 
 func (x *JobFile) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[13]
+	mi := &file_jobs_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1039,7 +1135,7 @@ func (x *JobFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFile.ProtoReflect.Descriptor instead.
 func (*JobFile) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{13}
+	return file_jobs_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *JobFile) GetPath() string {
@@ -1074,7 +1170,7 @@ type ReadJobFile struct {
 
 func (x *ReadJobFile) Reset() {
 	*x = ReadJobFile{}
-	mi := &file_jobs_proto_msgTypes[14]
+	mi := &file_jobs_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1086,7 +1182,7 @@ func (x *ReadJobFile) String() string {
 func (*ReadJobFile) ProtoMessage() {}
 
 func (x *ReadJobFile) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[14]
+	mi := &file_jobs_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1099,7 +1195,7 @@ func (x *ReadJobFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadJobFile.ProtoReflect.Descriptor instead.
 func (*ReadJobFile) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{14}
+	return file_jobs_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReadJobFile) GetJob() string {
@@ -1132,7 +1228,7 @@ type FileChunk struct {
 
 func (x *FileChunk) Reset() {
 	*x = FileChunk{}
-	mi := &file_jobs_proto_msgTypes[15]
+	mi := &file_jobs_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1144,7 +1240,7 @@ func (x *FileChunk) String() string {
 func (*FileChunk) ProtoMessage() {}
 
 func (x *FileChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[15]
+	mi := &file_jobs_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1157,7 +1253,7 @@ func (x *FileChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileChunk.ProtoReflect.Descriptor instead.
 func (*FileChunk) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{15}
+	return file_jobs_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *FileChunk) GetData() []byte {
@@ -1184,7 +1280,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_jobs_proto_msgTypes[16]
+	mi := &file_jobs_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1196,7 +1292,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[16]
+	mi := &file_jobs_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1209,7 +1305,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{16}
+	return file_jobs_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Cluster) GetGeneration() uint64 {
@@ -1272,7 +1368,7 @@ type FitProgress struct {
 
 func (x *FitProgress) Reset() {
 	*x = FitProgress{}
-	mi := &file_jobs_proto_msgTypes[17]
+	mi := &file_jobs_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1284,7 +1380,7 @@ func (x *FitProgress) String() string {
 func (*FitProgress) ProtoMessage() {}
 
 func (x *FitProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[17]
+	mi := &file_jobs_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1297,7 +1393,7 @@ func (x *FitProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FitProgress.ProtoReflect.Descriptor instead.
 func (*FitProgress) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{17}
+	return file_jobs_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *FitProgress) GetEncoded() int64 {
@@ -1332,7 +1428,7 @@ type EvaluationProgress struct {
 
 func (x *EvaluationProgress) Reset() {
 	*x = EvaluationProgress{}
-	mi := &file_jobs_proto_msgTypes[18]
+	mi := &file_jobs_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1344,7 +1440,7 @@ func (x *EvaluationProgress) String() string {
 func (*EvaluationProgress) ProtoMessage() {}
 
 func (x *EvaluationProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[18]
+	mi := &file_jobs_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1357,7 +1453,7 @@ func (x *EvaluationProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvaluationProgress.ProtoReflect.Descriptor instead.
 func (*EvaluationProgress) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{18}
+	return file_jobs_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *EvaluationProgress) GetStep() int64 {
@@ -1406,7 +1502,7 @@ type Worker struct {
 
 func (x *Worker) Reset() {
 	*x = Worker{}
-	mi := &file_jobs_proto_msgTypes[19]
+	mi := &file_jobs_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1418,7 +1514,7 @@ func (x *Worker) String() string {
 func (*Worker) ProtoMessage() {}
 
 func (x *Worker) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[19]
+	mi := &file_jobs_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1431,7 +1527,7 @@ func (x *Worker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Worker.ProtoReflect.Descriptor instead.
 func (*Worker) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{19}
+	return file_jobs_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Worker) GetId() string {
@@ -1545,7 +1641,7 @@ type ClusterEvent struct {
 
 func (x *ClusterEvent) Reset() {
 	*x = ClusterEvent{}
-	mi := &file_jobs_proto_msgTypes[20]
+	mi := &file_jobs_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1557,7 +1653,7 @@ func (x *ClusterEvent) String() string {
 func (*ClusterEvent) ProtoMessage() {}
 
 func (x *ClusterEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[20]
+	mi := &file_jobs_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1570,7 +1666,7 @@ func (x *ClusterEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterEvent.ProtoReflect.Descriptor instead.
 func (*ClusterEvent) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{20}
+	return file_jobs_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ClusterEvent) GetTime() int64 {
@@ -1647,7 +1743,7 @@ type ResumeJob struct {
 
 func (x *ResumeJob) Reset() {
 	*x = ResumeJob{}
-	mi := &file_jobs_proto_msgTypes[21]
+	mi := &file_jobs_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1659,7 +1755,7 @@ func (x *ResumeJob) String() string {
 func (*ResumeJob) ProtoMessage() {}
 
 func (x *ResumeJob) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[21]
+	mi := &file_jobs_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1672,7 +1768,7 @@ func (x *ResumeJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeJob.ProtoReflect.Descriptor instead.
 func (*ResumeJob) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{21}
+	return file_jobs_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ResumeJob) GetJob() string {
@@ -1704,7 +1800,12 @@ const file_jobs_proto_rawDesc = "" +
 	"jobs.proto\x12\fdpt.coord.v1\";\n" +
 	"\tSubmitJob\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
-	"\bsettings\x18\x02 \x01(\fR\bsettings\"B\n" +
+	"\bsettings\x18\x02 \x01(\fR\bsettings\">\n" +
+	"\fInspectFiles\x12\x14\n" +
+	"\x05model\x18\x01 \x01(\tR\x05model\x12\x18\n" +
+	"\aadapter\x18\x02 \x01(\tR\aadapter\"3\n" +
+	"\x0fFileDescription\x12 \n" +
+	"\vdescription\x18\x01 \x01(\fR\vdescription\"B\n" +
 	"\bListJobs\x12 \n" +
 	"\vevaluations\x18\x01 \x01(\bR\vevaluations\x12\x14\n" +
 	"\x05names\x18\x02 \x03(\tR\x05names\"\x1d\n" +
@@ -1845,9 +1946,10 @@ const file_jobs_proto_rawDesc = "" +
 	"\tResumeJob\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x14\n" +
 	"\x05steps\x18\x02 \x01(\x03R\x05steps\x12\x16\n" +
-	"\x06epochs\x18\x03 \x01(\x05R\x06epochs2\x90\x04\n" +
+	"\x06epochs\x18\x03 \x01(\x05R\x06epochs2\xd6\x04\n" +
 	"\x04Jobs\x124\n" +
-	"\x06Submit\x12\x17.dpt.coord.v1.SubmitJob\x1a\x11.dpt.coord.v1.Job\x125\n" +
+	"\x06Submit\x12\x17.dpt.coord.v1.SubmitJob\x1a\x11.dpt.coord.v1.Job\x12D\n" +
+	"\aInspect\x12\x1a.dpt.coord.v1.InspectFiles\x1a\x1d.dpt.coord.v1.FileDescription\x125\n" +
 	"\x04List\x12\x16.dpt.coord.v1.ListJobs\x1a\x15.dpt.coord.v1.JobList\x124\n" +
 	"\x06Cancel\x12\x17.dpt.coord.v1.CancelJob\x1a\x11.dpt.coord.v1.Job\x12<\n" +
 	"\n" +
@@ -1870,67 +1972,71 @@ func file_jobs_proto_rawDescGZIP() []byte {
 	return file_jobs_proto_rawDescData
 }
 
-var file_jobs_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_jobs_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_jobs_proto_goTypes = []any{
 	(*SubmitJob)(nil),          // 0: dpt.coord.v1.SubmitJob
-	(*ListJobs)(nil),           // 1: dpt.coord.v1.ListJobs
-	(*CancelJob)(nil),          // 2: dpt.coord.v1.CancelJob
-	(*PrioritizeJob)(nil),      // 3: dpt.coord.v1.PrioritizeJob
-	(*JobList)(nil),            // 4: dpt.coord.v1.JobList
-	(*Job)(nil),                // 5: dpt.coord.v1.Job
-	(*JobEvaluation)(nil),      // 6: dpt.coord.v1.JobEvaluation
-	(*WatchJob)(nil),           // 7: dpt.coord.v1.WatchJob
-	(*JobUpdate)(nil),          // 8: dpt.coord.v1.JobUpdate
-	(*JobStep)(nil),            // 9: dpt.coord.v1.JobStep
-	(*ListSteps)(nil),          // 10: dpt.coord.v1.ListSteps
-	(*StepList)(nil),           // 11: dpt.coord.v1.StepList
-	(*ListFiles)(nil),          // 12: dpt.coord.v1.ListFiles
-	(*JobFile)(nil),            // 13: dpt.coord.v1.JobFile
-	(*ReadJobFile)(nil),        // 14: dpt.coord.v1.ReadJobFile
-	(*FileChunk)(nil),          // 15: dpt.coord.v1.FileChunk
-	(*Cluster)(nil),            // 16: dpt.coord.v1.Cluster
-	(*FitProgress)(nil),        // 17: dpt.coord.v1.FitProgress
-	(*EvaluationProgress)(nil), // 18: dpt.coord.v1.EvaluationProgress
-	(*Worker)(nil),             // 19: dpt.coord.v1.Worker
-	(*ClusterEvent)(nil),       // 20: dpt.coord.v1.ClusterEvent
-	(*ResumeJob)(nil),          // 21: dpt.coord.v1.ResumeJob
+	(*InspectFiles)(nil),       // 1: dpt.coord.v1.InspectFiles
+	(*FileDescription)(nil),    // 2: dpt.coord.v1.FileDescription
+	(*ListJobs)(nil),           // 3: dpt.coord.v1.ListJobs
+	(*CancelJob)(nil),          // 4: dpt.coord.v1.CancelJob
+	(*PrioritizeJob)(nil),      // 5: dpt.coord.v1.PrioritizeJob
+	(*JobList)(nil),            // 6: dpt.coord.v1.JobList
+	(*Job)(nil),                // 7: dpt.coord.v1.Job
+	(*JobEvaluation)(nil),      // 8: dpt.coord.v1.JobEvaluation
+	(*WatchJob)(nil),           // 9: dpt.coord.v1.WatchJob
+	(*JobUpdate)(nil),          // 10: dpt.coord.v1.JobUpdate
+	(*JobStep)(nil),            // 11: dpt.coord.v1.JobStep
+	(*ListSteps)(nil),          // 12: dpt.coord.v1.ListSteps
+	(*StepList)(nil),           // 13: dpt.coord.v1.StepList
+	(*ListFiles)(nil),          // 14: dpt.coord.v1.ListFiles
+	(*JobFile)(nil),            // 15: dpt.coord.v1.JobFile
+	(*ReadJobFile)(nil),        // 16: dpt.coord.v1.ReadJobFile
+	(*FileChunk)(nil),          // 17: dpt.coord.v1.FileChunk
+	(*Cluster)(nil),            // 18: dpt.coord.v1.Cluster
+	(*FitProgress)(nil),        // 19: dpt.coord.v1.FitProgress
+	(*EvaluationProgress)(nil), // 20: dpt.coord.v1.EvaluationProgress
+	(*Worker)(nil),             // 21: dpt.coord.v1.Worker
+	(*ClusterEvent)(nil),       // 22: dpt.coord.v1.ClusterEvent
+	(*ResumeJob)(nil),          // 23: dpt.coord.v1.ResumeJob
 }
 var file_jobs_proto_depIdxs = []int32{
-	5,  // 0: dpt.coord.v1.JobList.jobs:type_name -> dpt.coord.v1.Job
-	16, // 1: dpt.coord.v1.JobList.cluster:type_name -> dpt.coord.v1.Cluster
-	6,  // 2: dpt.coord.v1.Job.evaluations:type_name -> dpt.coord.v1.JobEvaluation
-	6,  // 3: dpt.coord.v1.Job.best:type_name -> dpt.coord.v1.JobEvaluation
-	9,  // 4: dpt.coord.v1.Job.last:type_name -> dpt.coord.v1.JobStep
-	9,  // 5: dpt.coord.v1.Job.computed:type_name -> dpt.coord.v1.JobStep
-	5,  // 6: dpt.coord.v1.JobUpdate.job:type_name -> dpt.coord.v1.Job
-	9,  // 7: dpt.coord.v1.JobUpdate.steps:type_name -> dpt.coord.v1.JobStep
-	6,  // 8: dpt.coord.v1.JobUpdate.evaluations:type_name -> dpt.coord.v1.JobEvaluation
-	16, // 9: dpt.coord.v1.JobUpdate.cluster:type_name -> dpt.coord.v1.Cluster
-	20, // 10: dpt.coord.v1.JobUpdate.events:type_name -> dpt.coord.v1.ClusterEvent
-	9,  // 11: dpt.coord.v1.StepList.steps:type_name -> dpt.coord.v1.JobStep
-	19, // 12: dpt.coord.v1.Cluster.workers:type_name -> dpt.coord.v1.Worker
-	18, // 13: dpt.coord.v1.Cluster.evaluation:type_name -> dpt.coord.v1.EvaluationProgress
-	17, // 14: dpt.coord.v1.Cluster.fit:type_name -> dpt.coord.v1.FitProgress
+	7,  // 0: dpt.coord.v1.JobList.jobs:type_name -> dpt.coord.v1.Job
+	18, // 1: dpt.coord.v1.JobList.cluster:type_name -> dpt.coord.v1.Cluster
+	8,  // 2: dpt.coord.v1.Job.evaluations:type_name -> dpt.coord.v1.JobEvaluation
+	8,  // 3: dpt.coord.v1.Job.best:type_name -> dpt.coord.v1.JobEvaluation
+	11, // 4: dpt.coord.v1.Job.last:type_name -> dpt.coord.v1.JobStep
+	11, // 5: dpt.coord.v1.Job.computed:type_name -> dpt.coord.v1.JobStep
+	7,  // 6: dpt.coord.v1.JobUpdate.job:type_name -> dpt.coord.v1.Job
+	11, // 7: dpt.coord.v1.JobUpdate.steps:type_name -> dpt.coord.v1.JobStep
+	8,  // 8: dpt.coord.v1.JobUpdate.evaluations:type_name -> dpt.coord.v1.JobEvaluation
+	18, // 9: dpt.coord.v1.JobUpdate.cluster:type_name -> dpt.coord.v1.Cluster
+	22, // 10: dpt.coord.v1.JobUpdate.events:type_name -> dpt.coord.v1.ClusterEvent
+	11, // 11: dpt.coord.v1.StepList.steps:type_name -> dpt.coord.v1.JobStep
+	21, // 12: dpt.coord.v1.Cluster.workers:type_name -> dpt.coord.v1.Worker
+	20, // 13: dpt.coord.v1.Cluster.evaluation:type_name -> dpt.coord.v1.EvaluationProgress
+	19, // 14: dpt.coord.v1.Cluster.fit:type_name -> dpt.coord.v1.FitProgress
 	0,  // 15: dpt.coord.v1.Jobs.Submit:input_type -> dpt.coord.v1.SubmitJob
-	1,  // 16: dpt.coord.v1.Jobs.List:input_type -> dpt.coord.v1.ListJobs
-	2,  // 17: dpt.coord.v1.Jobs.Cancel:input_type -> dpt.coord.v1.CancelJob
-	3,  // 18: dpt.coord.v1.Jobs.Prioritize:input_type -> dpt.coord.v1.PrioritizeJob
-	21, // 19: dpt.coord.v1.Jobs.Resume:input_type -> dpt.coord.v1.ResumeJob
-	7,  // 20: dpt.coord.v1.Jobs.Watch:input_type -> dpt.coord.v1.WatchJob
-	10, // 21: dpt.coord.v1.Jobs.Steps:input_type -> dpt.coord.v1.ListSteps
-	12, // 22: dpt.coord.v1.Jobs.Files:input_type -> dpt.coord.v1.ListFiles
-	14, // 23: dpt.coord.v1.Jobs.ReadFile:input_type -> dpt.coord.v1.ReadJobFile
-	5,  // 24: dpt.coord.v1.Jobs.Submit:output_type -> dpt.coord.v1.Job
-	4,  // 25: dpt.coord.v1.Jobs.List:output_type -> dpt.coord.v1.JobList
-	5,  // 26: dpt.coord.v1.Jobs.Cancel:output_type -> dpt.coord.v1.Job
-	5,  // 27: dpt.coord.v1.Jobs.Prioritize:output_type -> dpt.coord.v1.Job
-	5,  // 28: dpt.coord.v1.Jobs.Resume:output_type -> dpt.coord.v1.Job
-	8,  // 29: dpt.coord.v1.Jobs.Watch:output_type -> dpt.coord.v1.JobUpdate
-	11, // 30: dpt.coord.v1.Jobs.Steps:output_type -> dpt.coord.v1.StepList
-	13, // 31: dpt.coord.v1.Jobs.Files:output_type -> dpt.coord.v1.JobFile
-	15, // 32: dpt.coord.v1.Jobs.ReadFile:output_type -> dpt.coord.v1.FileChunk
-	24, // [24:33] is the sub-list for method output_type
-	15, // [15:24] is the sub-list for method input_type
+	1,  // 16: dpt.coord.v1.Jobs.Inspect:input_type -> dpt.coord.v1.InspectFiles
+	3,  // 17: dpt.coord.v1.Jobs.List:input_type -> dpt.coord.v1.ListJobs
+	4,  // 18: dpt.coord.v1.Jobs.Cancel:input_type -> dpt.coord.v1.CancelJob
+	5,  // 19: dpt.coord.v1.Jobs.Prioritize:input_type -> dpt.coord.v1.PrioritizeJob
+	23, // 20: dpt.coord.v1.Jobs.Resume:input_type -> dpt.coord.v1.ResumeJob
+	9,  // 21: dpt.coord.v1.Jobs.Watch:input_type -> dpt.coord.v1.WatchJob
+	12, // 22: dpt.coord.v1.Jobs.Steps:input_type -> dpt.coord.v1.ListSteps
+	14, // 23: dpt.coord.v1.Jobs.Files:input_type -> dpt.coord.v1.ListFiles
+	16, // 24: dpt.coord.v1.Jobs.ReadFile:input_type -> dpt.coord.v1.ReadJobFile
+	7,  // 25: dpt.coord.v1.Jobs.Submit:output_type -> dpt.coord.v1.Job
+	2,  // 26: dpt.coord.v1.Jobs.Inspect:output_type -> dpt.coord.v1.FileDescription
+	6,  // 27: dpt.coord.v1.Jobs.List:output_type -> dpt.coord.v1.JobList
+	7,  // 28: dpt.coord.v1.Jobs.Cancel:output_type -> dpt.coord.v1.Job
+	7,  // 29: dpt.coord.v1.Jobs.Prioritize:output_type -> dpt.coord.v1.Job
+	7,  // 30: dpt.coord.v1.Jobs.Resume:output_type -> dpt.coord.v1.Job
+	10, // 31: dpt.coord.v1.Jobs.Watch:output_type -> dpt.coord.v1.JobUpdate
+	13, // 32: dpt.coord.v1.Jobs.Steps:output_type -> dpt.coord.v1.StepList
+	15, // 33: dpt.coord.v1.Jobs.Files:output_type -> dpt.coord.v1.JobFile
+	17, // 34: dpt.coord.v1.Jobs.ReadFile:output_type -> dpt.coord.v1.FileChunk
+	25, // [25:35] is the sub-list for method output_type
+	15, // [15:25] is the sub-list for method input_type
 	15, // [15:15] is the sub-list for extension type_name
 	15, // [15:15] is the sub-list for extension extendee
 	0,  // [0:15] is the sub-list for field type_name
@@ -1947,7 +2053,7 @@ func file_jobs_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_jobs_proto_rawDesc), len(file_jobs_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   22,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

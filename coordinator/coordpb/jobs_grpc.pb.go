@@ -22,6 +22,7 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	Jobs_Submit_FullMethodName     = "/dpt.coord.v1.Jobs/Submit"
+	Jobs_Inspect_FullMethodName    = "/dpt.coord.v1.Jobs/Inspect"
 	Jobs_List_FullMethodName       = "/dpt.coord.v1.Jobs/List"
 	Jobs_Cancel_FullMethodName     = "/dpt.coord.v1.Jobs/Cancel"
 	Jobs_Prioritize_FullMethodName = "/dpt.coord.v1.Jobs/Prioritize"
@@ -42,6 +43,9 @@ type JobsClient interface {
 	// Submit appends a job to the queue and returns once it is committed. If a job with the same name
 	// and settings exists, it is returned instead.
 	Submit(ctx context.Context, in *SubmitJob, opts ...grpc.CallOption) (*Job, error)
+	// Inspect describes a model or an adapter that the client cannot read, because the defaults of a
+	// job depend on them.
+	Inspect(ctx context.Context, in *InspectFiles, opts ...grpc.CallOption) (*FileDescription, error)
 	// List returns the ended jobs (oldest first), the running job and the queued jobs.
 	List(ctx context.Context, in *ListJobs, opts ...grpc.CallOption) (*JobList, error)
 	// Cancel cancels a queued or running job and returns its new state.
@@ -78,6 +82,16 @@ func (c *jobsClient) Submit(ctx context.Context, in *SubmitJob, opts ...grpc.Cal
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(Job)
 	err := c.cc.Invoke(ctx, Jobs_Submit_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *jobsClient) Inspect(ctx context.Context, in *InspectFiles, opts ...grpc.CallOption) (*FileDescription, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FileDescription)
+	err := c.cc.Invoke(ctx, Jobs_Inspect_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -201,6 +215,9 @@ type JobsServer interface {
 	// Submit appends a job to the queue and returns once it is committed. If a job with the same name
 	// and settings exists, it is returned instead.
 	Submit(context.Context, *SubmitJob) (*Job, error)
+	// Inspect describes a model or an adapter that the client cannot read, because the defaults of a
+	// job depend on them.
+	Inspect(context.Context, *InspectFiles) (*FileDescription, error)
 	// List returns the ended jobs (oldest first), the running job and the queued jobs.
 	List(context.Context, *ListJobs) (*JobList, error)
 	// Cancel cancels a queued or running job and returns its new state.
@@ -235,6 +252,9 @@ type UnimplementedJobsServer struct{}
 
 func (UnimplementedJobsServer) Submit(context.Context, *SubmitJob) (*Job, error) {
 	return nil, status.Error(codes.Unimplemented, "method Submit not implemented")
+}
+func (UnimplementedJobsServer) Inspect(context.Context, *InspectFiles) (*FileDescription, error) {
+	return nil, status.Error(codes.Unimplemented, "method Inspect not implemented")
 }
 func (UnimplementedJobsServer) List(context.Context, *ListJobs) (*JobList, error) {
 	return nil, status.Error(codes.Unimplemented, "method List not implemented")
@@ -295,6 +315,24 @@ func _Jobs_Submit_Handler(srv interface{}, ctx context.Context, dec func(interfa
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(JobsServer).Submit(ctx, req.(*SubmitJob))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Jobs_Inspect_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(InspectFiles)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(JobsServer).Inspect(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Jobs_Inspect_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(JobsServer).Inspect(ctx, req.(*InspectFiles))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -432,6 +470,10 @@ var Jobs_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Submit",
 			Handler:    _Jobs_Submit_Handler,
+		},
+		{
+			MethodName: "Inspect",
+			Handler:    _Jobs_Inspect_Handler,
 		},
 		{
 			MethodName: "List",

@@ -20,7 +20,7 @@ func Start(t *testing.T, id string, join bool, options ...func(*coordinator.Conf
 	workers := testutil.Listen(t)
 	replicas := testutil.Listen(t)
 	raft = replicas.Addr().String()
-	s := job.DefaultSettings()
+	s := job.PaperSettings()
 	s.PromptLength = 4
 	s.Bottleneck = 2
 

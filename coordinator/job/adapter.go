@@ -24,8 +24,8 @@ var Heads = []string{HeadAuto, HeadLinear, HeadLM}
 // fewLabels is the largest number of classes for which ranking label texts is cheap.
 const fewLabels = 5
 
-// linearHead reports whether the settings select a linear head for the tasks.
-func (s Settings) linearHead(tasks []dataset.Task) bool {
+// LinearHead reports whether the settings select a linear head for the tasks.
+func (s Settings) LinearHead(tasks []dataset.Task) bool {
 	task := tasks[0]
 	switch {
 	case s.Head == HeadLinear || s.Head == HeadLM:
@@ -54,10 +54,7 @@ func (s Settings) validateHead() error {
 	if err := setting.OneOf("head", s.Head, Heads); err != nil || unknown != nil {
 		return err
 	}
-	if s.Family == FamilyEncoder && !oneClassification(tasks) { // No head can help.
-		return s.errEncoder()
-	}
-	if !s.linearHead(tasks) {
+	if !s.LinearHead(tasks) {
 		return cmp.Or(s.ValidateHead(false), setting.Require(!slices.ContainsFunc(tasks, dataset.Task.MultiLabel),
 			"head", HeadLM, "linear for a multi-label task"))
 	}
@@ -70,14 +67,53 @@ func (s Settings) validateHead() error {
 			"head", HeadLinear, "lm, because "+dataset.TaskPhrase(tasks[0].Name())+" generates text"))
 }
 
-func oneClassification(tasks []dataset.Task) bool {
-	return len(tasks) == 1 && tasks[0].LabelNames() != nil
+// FamilyError reports that a kind of model does not support a job's method or task.
+type FamilyError struct{ model, limitation string }
+
+func (e FamilyError) Error() string { return fmt.Sprintf("model %s is %s", e.model, e.limitation) }
+
+// Permanent returns true, because the same job would fail again.
+func (e FamilyError) Permanent() bool { return true }
+
+// CheckFamily returns a [FamilyError] if a model of the given family cannot train the job. Unknown
+// tasks are reported when loading.
+func (s Settings) CheckFamily(family Family) error {
+	tasks, err := ParseTasks(s.Task, s.TaskConfigs...)
+	if err != nil {
+		return nil
+	}
+	oneClassification := len(tasks) == 1 && tasks[0].LabelNames() != nil
+
+	switch {
+	case family == Encoder && (!oneClassification || !s.AllowsHead() || s.Head == HeadLM):
+		return FamilyError{s.Model, "an encoder, which only trains an adapter with a linear head on one " +
+			"classification task; for anything else, choose a model that generates text, such as google/flan-t5-small"}
+	case family == Decoder && (s.FineTunes() || s.NeedsHead() || s.Head == HeadLinear):
+		return FamilyError{s.Model, "decoder-only, and supports neither full fine-tuning nor a linear head; " +
+			"choose method dpt or lora, which can rank labels"}
+	}
+	return nil
 }
 
-// errEncoder returns the error for a job that needs a model that generates text.
-func (s Settings) errEncoder() error {
-	return fmt.Errorf("model %s is an encoder, which only trains an adapter with a linear head on one classification "+
-		"task; for anything else, choose a model that generates text, such as google/flan-t5-small", s.Model)
+// constrainedBy returns the settings within what a model of the given family can do. maxLength is the
+// longest source that it accepts, or 0 if there is no limit; checkTokens reports the examples that
+// this truncates. Resolved settings already have the right head, but those of older jobs may not.
+func (s Settings) constrainedBy(family Family, maxLength int) (Settings, error) {
+	if err := s.CheckFamily(family); err != nil {
+		return s, err
+	}
+
+	switch family {
+	case Encoder:
+		s.Head = HeadLinear
+		s.EvalUntuned = false
+	case Decoder:
+		s.Head = HeadLM
+	}
+	if maxLength > 0 {
+		s.MaxSourceLength = min(s.MaxSourceLength, maxLength)
+	}
+	return s, s.validateHead()
 }
 
 // classCounts describes the labels to a linear head. It returns nil if there is no head.

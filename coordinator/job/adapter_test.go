@@ -37,7 +37,7 @@ func TestInvalidAdapterSettings(t *testing.T) {
 			s.LoRATargets = "q_proj"
 		},
 	} {
-		s := job.DefaultSettings()
+		s := job.PaperSettings()
 		edit(&s)
 		_, err := job.Load(s, slog.Default())
 		assert.ErrorContains(t, err, want)
@@ -45,7 +45,7 @@ func TestInvalidAdapterSettings(t *testing.T) {
 }
 
 func TestHeadIsFittedOnDistinctExamplesWithBalancedWeights(t *testing.T) {
-	s := job.DefaultSettings()
+	s := job.PaperSettings()
 	s.Task = "cb"
 	s.Shots = 50
 	s.Head = job.HeadLinear

@@ -62,6 +62,9 @@ type Cache struct {
 	// keeps its model revision, and is unavailable while its files are invalid or differ.
 	CommittedSpec func(id string) []byte
 
+	// inspecting allows one inspection at a time, because each may start a process.
+	inspecting sync.Mutex
+
 	mu     sync.Mutex
 	latest *load            // latest is the cached job, or nil.
 	loads  map[string]*load // loads holds the loads in progress by job ID.
@@ -126,6 +129,24 @@ func (c *Cache) Load(ctx context.Context, id, name string, request []byte) (_ *H
 
 	c.release(id, l)
 	return nil, fmt.Errorf("job %s: %w", name, err)
+}
+
+// Inspect describes files for a client that cannot read them; see the function [Inspect]. It parses
+// them in a process of their own if jobs have one.
+func (c *Cache) Inspect(ctx context.Context, files Files) (Description, error) {
+	c.inspecting.Lock()
+	defer c.inspecting.Unlock()
+
+	paths := Settings{Model: files.Model}
+	paths.Init = files.Adapter
+	if err := paths.CheckRoots(c.Roots); err != nil {
+		return Description{}, err
+	}
+
+	if c.StartProcess == nil {
+		return Inspect(ctx, c.Roots, files, c.Logger)
+	}
+	return inspectInProcess(ctx, c.StartProcess, InspectCall{Files: files, Roots: c.Roots})
 }
 
 // acquire adds a user to the cached job, or to a concurrent or new load.

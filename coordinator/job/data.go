@@ -82,14 +82,14 @@ func lookupTask(name string, configs []dataset.TaskConfig) (dataset.Task, error)
 }
 
 // loadData returns the training data and stores the evaluation splits, if any, in j.
-func (j *Job) loadData(s *Settings, logger *slog.Logger) (*training, error) {
+func (j *Job) loadData(s Settings, logger *slog.Logger) (*training, error) {
 	tasks, err := ParseTasks(s.Task, s.TaskConfigs...)
 	if err != nil {
 		return nil, err
 	}
 	j.Tasks = tasks
 
-	t := &training{linearHead: s.linearHead(tasks)}
+	t := &training{linearHead: s.LinearHead(tasks)}
 	var digests []ids.Digest
 	var names []string
 	for _, task := range tasks {
@@ -155,7 +155,7 @@ func (j *Job) loadData(s *Settings, logger *slog.Logger) (*training, error) {
 }
 
 // objective returns the objective of a task for an adapter with or without a linear head.
-func (j *Job) objective(s *Settings, task dataset.Task, template dataset.Template, head bool) objective.Objective {
+func (j *Job) objective(s Settings, task dataset.Task, template dataset.Template, head bool) objective.Objective {
 	enc := objective.Encoder{Tokenizer: j.Tokenizer, MaxSource: s.MaxSourceLength, MaxTarget: s.MaxTargetLength}
 	return objective.New(objective.Select(task, head), enc, task, template)
 }
@@ -163,7 +163,7 @@ func (j *Job) objective(s *Settings, task dataset.Task, template dataset.Templat
 // Objective returns the kind of objective with which the settings train one of their tasks.
 func (s Settings) Objective(task dataset.Task) objective.Kind {
 	tasks, err := ParseTasks(s.Task, s.TaskConfigs...)
-	return objective.Select(task, err == nil && s.linearHead(tasks)) // Load reports an invalid task.
+	return objective.Select(task, err == nil && s.LinearHead(tasks)) // Load reports an invalid task.
 }
 
 // size is the number of examples of all tasks.

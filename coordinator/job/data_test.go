@@ -127,7 +127,7 @@ func TestMixtureRefuses(t *testing.T) {
 // The default lengths do not truncate the embedded data.
 func TestDefaultsDoNotTruncate(t *testing.T) {
 	for _, template := range []dataset.Template{dataset.DPT, dataset.T5} {
-		s := job.DefaultSettings()
+		s := job.PaperSettings()
 		s.Task = strings.Join(dataset.Tasks(), ",")
 		s.Template = string(template)
 		j, err := job.Load(s, slog.New(slog.DiscardHandler))

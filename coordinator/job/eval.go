@@ -19,7 +19,7 @@ import (
 // loadEval reads a task's evaluation split. It returns nil if evaluation is disabled or the data
 // has no validation split.
 func (j *Job) loadEval(
-	task dataset.Task, tmpl dataset.Template, s *Settings, logger *slog.Logger,
+	task dataset.Task, tmpl dataset.Template, s Settings, logger *slog.Logger,
 ) (*dataset.Split, error) {
 	if s.EvalEvery < 0 {
 		return nil, nil
@@ -76,8 +76,8 @@ func (j *Info) EvalDue(step ids.Step) bool {
 
 // These values of Settings.MetricForBest apply to every task.
 const (
-	metricMean  = "mean"  // The mean of a task's metrics is its SuperGLUE score.
-	metricFirst = "first" // The paper selects by a task's first metric.
+	MetricMean  = "mean"  // The mean of a task's metrics is its SuperGLUE score.
+	MetricFirst = "first" // The paper selects by a task's first metric.
 )
 
 // validateMetric checks that every task has the metric that selects the best state.
@@ -87,7 +87,7 @@ func (s Settings) validateMetric() error {
 	}
 	tasks, _ := ParseTasks(s.Task, s.TaskConfigs...) // Load reports an invalid task.
 	for _, task := range tasks {
-		if valid := append(task.Metrics(), metricFirst, metricMean); !slices.Contains(valid, s.MetricForBest) {
+		if valid := append(task.Metrics(), MetricFirst, MetricMean); !slices.Contains(valid, s.MetricForBest) {
 			want := fmt.Sprintf("one of %s for %s", strings.Join(valid, ", "), dataset.TaskPhrase(task.Name()))
 			return &SettingError{Name: "metric-for-best", Found: s.MetricForBest, Want: want}
 		}
@@ -109,7 +109,7 @@ type EvalSet struct {
 }
 
 // loadEvalSet reads the evaluation splits of the job's tasks. The set is empty without evaluation.
-func (j *Job) loadEvalSet(tmpl dataset.Template, head bool, s *Settings, logger *slog.Logger) (*EvalSet, error) {
+func (j *Job) loadEvalSet(tmpl dataset.Template, head bool, s Settings, logger *slog.Logger) (*EvalSet, error) {
 	set := &EvalSet{job: j}
 	for _, task := range j.Tasks {
 		split, err := j.loadEval(task, tmpl, s, logger)
@@ -157,7 +157,7 @@ func (s *EvalSet) sample(n int) *EvalSet {
 }
 
 // loadUntuned returns the input of the untuned baseline, which has no head, or nil.
-func (j *Job) loadUntuned(t *training, s *Settings, logger *slog.Logger) (*EvalSet, error) {
+func (j *Job) loadUntuned(t *training, s Settings, logger *slog.Logger) (*EvalSet, error) {
 	// Published checkpoints know T5's format, so any other template would understate the baseline.
 	template := t.template
 	task := j.Tasks[0]
@@ -297,7 +297,7 @@ func (s *EvalSet) majority() (all dataset.Metrics, err error) {
 
 func (s Spec) selectionScore(metrics dataset.Metrics) float64 {
 	name := s.MetricForBest
-	if name == metricFirst {
+	if name == MetricFirst {
 		return metrics[0].Value
 	}
 	if value, ok := metrics.Get(name); ok {
@@ -314,4 +314,8 @@ func (s *EvalSet) qualify(split *dataset.Split, metrics dataset.Metrics) dataset
 		}
 	}
 	return metrics
+}
+
+func allHaveTemplate(tasks []dataset.Task, name dataset.Template) bool {
+	return !slices.ContainsFunc(tasks, func(t dataset.Task) bool { return !slices.Contains(t.Templates(), name) })
 }

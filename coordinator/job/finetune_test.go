@@ -47,7 +47,7 @@ func writeModel(t *testing.T, dir string, vocabulary int) {
 
 // TestFineTuningCommitsRarely: a large state is committed as often as its size allows.
 func TestFineTuningCommitsRarely(t *testing.T) {
-	s := job.DefaultSettings()
+	s := job.PaperSettings()
 	s.Model = t.TempDir()
 	s.Method = adapter.MethodFull
 	s.Steps = 10
@@ -86,7 +86,7 @@ func TestFineTuningSettings(t *testing.T) {
 		"init-from":  func(s *job.Settings) { s.InitFrom = "gaussian" },
 		"bottleneck": func(s *job.Settings) { s.Bottleneck = 3 },
 	} {
-		s := job.DefaultSettings()
+		s := job.PaperSettings()
 		s.Method = adapter.MethodFull
 		require.NoError(t, s.Validate())
 		change(&s)

@@ -12,7 +12,7 @@ import (
 
 // FuzzParseRequest checks that accepted settings are valid and survive a round trip.
 func FuzzParseRequest(f *testing.F) {
-	s := job.DefaultSettings()
+	s := job.PaperSettings()
 	good, err := s.Request()
 	require.NoError(f, err)
 	f.Add(good)

@@ -40,7 +40,6 @@ func loadIn(roots fsutil.Roots, s Settings, logger *slog.Logger) (*Job, error) {
 		return nil, err
 	}
 
-	s.PromptLength = s.PromptVectors()
 	m, err := openCheckpoint(roots, s.Model)
 	if err != nil {
 		return nil, redact.Contents("model "+s.Model, err)
@@ -50,10 +49,9 @@ func loadIn(roots fsutil.Roots, s Settings, logger *slog.Logger) (*Job, error) {
 	l := &loader{Job: &Job{Info: Info{Roots: roots}}, settings: s, logger: logger, model: m}
 	for _, stage := range []func() error{
 		l.checkModel,
-		l.requireHead,
 		l.loadTokenizer,
-		l.limitLength,
-		l.checkDecoderOnly,
+		l.applyModelLimits,
+		l.checkTokenizer,
 		l.loadExamples,
 		l.readInitial,
 		l.resolveAdapter,
@@ -90,27 +88,6 @@ func (l *loader) checkModel() (err error) {
 	return l.modelError(err)
 }
 
-// requireHead selects a linear head for a model that cannot generate text.
-func (l *loader) requireHead() error {
-	s := &l.settings
-	if l.Model.Generates {
-		return nil
-	}
-
-	tasks, err := ParseTasks(s.Task, s.TaskConfigs...)
-	if err != nil {
-		return err
-	}
-	if !s.AllowsHead() || s.Head == HeadLM || !oneClassification(tasks) {
-		return s.errEncoder()
-	}
-
-	// An encoder alone predicts nothing.
-	s.Head = HeadLinear
-	s.EvalUntuned = false
-	return s.validateHead()
-}
-
 // loadTokenizer opens the tokenizer and checks that its vocabulary fits the model's.
 func (l *loader) loadTokenizer() (err error) {
 	s := l.settings
@@ -125,19 +102,15 @@ func (l *loader) loadTokenizer() (err error) {
 	return nil
 }
 
-// checkDecoderOnly rejects what a decoder-only model does not support, and tokenizers of the wrong
-// kind.
-func (l *loader) checkDecoderOnly() error {
-	s := &l.settings
+// checkTokenizer rejects a tokenizer of the wrong kind, and a length that its chat template exceeds.
+func (l *loader) checkTokenizer() error {
+	s := l.settings
 	tok := l.Tokenizer
 	switch {
 	case tokenizer.DecoderOnly(tok) != l.Model.DecoderOnly:
 		return fmt.Errorf("the tokenizer is not one for %s models; use the model's own tokenizer", l.Model.ModelType)
 	case !l.Model.DecoderOnly:
 		return nil
-	case !s.Suits(l.Model.Base) || s.Head == HeadLinear:
-		return fmt.Errorf("model %s is decoder-only, and supports neither full fine-tuning nor a linear head; "+
-			"choose method dpt or lora, which can rank labels", s.Model)
 	case !slices.Contains(l.Model.EOS, tok.EOSID()):
 		return fmt.Errorf("the tokenizer's eos_token has id %d, but the model stops at %v; "+
 			"add it to eos_token_id in generation_config.json", tok.EOSID(), l.Model.EOS)
@@ -150,17 +123,13 @@ func (l *loader) checkDecoderOnly() error {
 		}
 	}
 
-	s.Head = HeadLM
-	return s.validateHead()
+	return nil
 }
 
-// limitLength reduces the maximum source length to that of the model. checkTokens reports the
-// examples that this truncates.
-func (l *loader) limitLength() error {
-	if limit := l.lengthLimit(); limit > 0 {
-		l.settings.MaxSourceLength = min(l.settings.MaxSourceLength, limit)
-	}
-	return nil
+// applyModelLimits is the only stage that changes the settings.
+func (l *loader) applyModelLimits() (err error) {
+	l.settings, err = l.settings.constrainedBy(familyOf(l.Model), l.lengthLimit())
+	return err
 }
 
 // lengthLimit returns the longest source that the model accepts, or 0 if there is no limit.
@@ -177,7 +146,7 @@ func (l *loader) loadExamples() (err error) {
 			return err
 		}
 	}
-	l.train, err = l.loadData(&l.settings, l.logger)
+	l.train, err = l.loadData(l.settings, l.logger)
 	if err != nil {
 		return err
 	}
@@ -199,8 +168,8 @@ func (l *loader) resolveAdapter() (err error) {
 			return l.modelError(err)
 		}
 	}
-	l.settings.Options = l.settings.WithLoRAOf(l.saved.LoRA, l.Model.Base, classes == nil)
-	l.Adapter, err = l.settings.Resolve(l.Model.Base, classes, l.settings.LR)
+	options := l.settings.WithLoRAOf(l.saved.LoRA, l.Model.Base, classes == nil)
+	l.Adapter, err = options.Resolve(l.Model.Base, classes, l.settings.LR)
 	return err
 }
 
@@ -217,13 +186,14 @@ func (l *loader) resolveSpec() error {
 	train := l.train
 	stepsPerEpoch := l.planner.sampler.StepsPerEpoch()
 	total := train.totalSteps(s, stepsPerEpoch)
-	s.LR = s.PeakLR(s.LR)
+	optimizer := s.OptimizerConfig.Canonical()
+	optimizer.LR = s.PeakLR(s.LR)
 	l.Vocabulary = l.Model.VocabSize
 	l.MetricNames = l.Tasks[0].Metrics()
 
 	l.Spec = Spec{
 		AdapterConfig:   l.Adapter.Config,
-		OptimizerConfig: s.OptimizerConfig.Canonical(),
+		OptimizerConfig: optimizer,
 		Parameters:      l.Adapter.Size(),
 		Model:           l.ModelPath,
 		ModelDigest:     l.ModelDigest.String(),

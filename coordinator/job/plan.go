@@ -61,7 +61,7 @@ func Plans(s Settings, logger *slog.Logger) (func(step ids.Step) *StepPlan, erro
 	}
 
 	s.EvalEvery = -1 // Skip the evaluation split.
-	train, err := (&Job{Tokenizer: tok}).loadData(&s, logger)
+	train, err := (&Job{Tokenizer: tok}).loadData(s, logger)
 	if err != nil {
 		return nil, err
 	}

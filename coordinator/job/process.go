@@ -33,20 +33,25 @@ type LoadCall struct {
 	Roots    fsutil.Roots
 }
 
-// Do answers a call from another process. The first call must be the only Load.
+// InspectCall asks a process to run [Inspect]. It is exported only for package net/rpc.
+type InspectCall struct {
+	Files Files
+	Roots fsutil.Roots
+}
+
+// Do answers a call from another process. The first call must be the only Load or Inspect.
 func (s *Service) Do(c *Call, r *Reply) error {
+	logger := slog.New(recordingHandler{records: &r.Logs})
 	var err error
-	if c.Load == nil {
+	switch {
+	case c.Load != nil:
+		err = s.load(c.Load, r, logger)
+	case c.Inspect != nil:
+		r.Description = new(Description)
+		// The process is killed if the caller gives up.
+		*r.Description, err = Inspect(context.Background(), c.Inspect.Roots, c.Inspect.Files, logger)
+	default:
 		err = s.do(c, r)
-	} else {
-		var settings Settings
-		err = settings.UnmarshalJSON(c.Load.Settings)
-		if err == nil {
-			s.job, err = loadFiles(c.Load.Roots, settings, slog.New(recordingHandler{records: &r.Logs}))
-		}
-		if err == nil {
-			r.Info = &s.job.Info
-		}
 	}
 
 	if err != nil {
@@ -54,6 +59,20 @@ func (s *Service) Do(c *Call, r *Reply) error {
 		r.Failure.Unavailable = IsUnavailable(err)
 		r.Failure.Errno, _ = errors.AsType[syscall.Errno](err)
 	}
+	return nil
+}
+
+func (s *Service) load(c *LoadCall, r *Reply, logger *slog.Logger) (err error) {
+	var settings Settings
+	if err := settings.UnmarshalJSON(c.Settings); err != nil {
+		return err
+	}
+	s.job, err = loadFiles(c.Roots, settings, logger)
+	if err != nil {
+		return err
+	}
+
+	r.Info = &s.job.Info
 	return nil
 }
 
@@ -154,6 +173,24 @@ func startProcess(
 	p.conn = conn
 	p.spec = reply.Info.Spec
 	return &Handle{Info: reply.Info, server: p}, nil
+}
+
+// inspectInProcess runs [Inspect] in a new process.
+func inspectInProcess(
+	ctx context.Context, start func() (io.ReadWriteCloser, error), call InspectCall,
+) (Description, error) {
+	pipe, err := start()
+	if err != nil {
+		return Description{}, UnavailableError{fmt.Errorf("start the job's process: %w", err)}
+	}
+	conn := &connection{rpc.NewClient(pipe), pipe.Close}
+	defer conn.Close()
+
+	reply, err := conn.call(ctx, &Call{Inspect: &call})
+	if err != nil {
+		return Description{}, err
+	}
+	return *reply.Description, nil
 }
 
 // connect starts a process and loads the job. The reply is never nil.

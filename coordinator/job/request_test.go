@@ -39,7 +39,7 @@ func TestRequestHoldsThousandsOfLabels(t *testing.T) {
 
 	task, err := dataset.NewTask(d)
 	require.NoError(t, err)
-	s := job.DefaultSettings()
+	s := job.PaperSettings()
 	s.Model = "model"
 	s.Data = "data"
 	s.Task = d.Name

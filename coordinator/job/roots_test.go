@@ -60,7 +60,7 @@ func TestTokenizerFilesAreParsed(t *testing.T) {
 
 // filesIn writes the model, tokenizer, data and initial adapter of a valid job to dir.
 func filesIn(t *testing.T, dir string) Settings {
-	s := DefaultSettings()
+	s := PaperSettings()
 	s.Task = "pairs"
 	s.Method = "pt"
 	s.PromptLength = 1
@@ -213,7 +213,7 @@ func TestCheckFilesOpensNoArchive(t *testing.T) {
 	dir := t.TempDir()
 	testutil.WriteFile(t, dir+"/RTE.zip", []byte("not an archive"))
 	for _, data := range []string{dir, dir + "/RTE.zip"} {
-		s := DefaultSettings()
+		s := PaperSettings()
 		s.Data = data
 		assert.NoError(t, s.CheckFiles(nil))
 

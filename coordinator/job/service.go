@@ -16,6 +16,7 @@ import (
 // the initial state. It is exported only for package net/rpc.
 type Call struct {
 	Load        *LoadCall
+	Inspect     *InspectCall
 	Plan        ids.Step
 	Examples    SetName
 	Score       *Scoring
@@ -25,13 +26,14 @@ type Call struct {
 
 // Reply is the response to a [Call]. It is exported only for package net/rpc.
 type Reply struct {
-	Info     *Info
-	Logs     []LogRecord // Logs holds what loading has logged.
-	Plan     *StepPlan
-	Examples *TokenizedSet
-	Scores   *Scores
-	Initial  []byte
-	Failure  *Failure
+	Info        *Info
+	Description *Description
+	Logs        []LogRecord // Logs holds what loading has logged.
+	Plan        *StepPlan
+	Examples    *TokenizedSet
+	Scores      *Scores
+	Initial     []byte
+	Failure     *Failure
 }
 
 // Service does the work of a [Handle] on a loaded job. It is exported only for package net/rpc.

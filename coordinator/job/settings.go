@@ -12,8 +12,9 @@ import (
 	"github.com/dptune/dpt/model/prompt"
 )
 
-// Settings configure a training job. Start from DefaultSettings; a zero field selects a default
-// only where its comment says so.
+// Settings configure a training job completely. Package settings resolves them from a user's
+// choices, and nothing changes them afterward. A zero field selects a default only where its comment
+// says so.
 type Settings struct {
 	Model     string // Model is a Transformers model directory. Empty selects the embedded model.
 	Tokenizer string // Tokenizer is a file or directory. Empty selects the model's tokenizer.
@@ -42,42 +43,39 @@ type Settings struct {
 	Epochs int
 	Steps  int64 // Steps overrides Epochs if it is positive.
 	// BatchSize is the global batch size across all workers.
-	BatchSize int `toml:"batch-size"`
+	BatchSize int
 	// MicroBatch is the number of examples in a unit of work.
-	MicroBatch int     `toml:"micro-batch"`
+	MicroBatch int
 	Warmup     float64 // Warmup is a fraction of all steps, or a step count if greater than 1.
 
 	// MaxSourceLength is in tokens, including </s> but not the prompt.
-	MaxSourceLength int `toml:"max-source-length"`
-	MaxTargetLength int `toml:"max-target-length"` // MaxTargetLength is in tokens, including </s>.
+	MaxSourceLength int
+	MaxTargetLength int // MaxTargetLength is in tokens, including </s>.
 	Seed            uint64
 	EvalEvery       int64 // EvalEvery is in steps. Zero evaluates every epoch, and -1 never.
 	// EvalFirst also evaluates before the first step.
-	EvalFirst bool `toml:"eval-first"`
+	EvalFirst bool
 	// Patience stops the job after this many consecutive evaluations without improvement. Zero
 	// disables early stopping.
 	Patience int `json:",omitempty"`
 	// MetricForBest selects the best state: a metric's name, "first" or "mean" (the default).
-	MetricForBest string `json:",omitempty" toml:"metric-for-best"`
+	MetricForBest string `json:",omitempty"`
 	// EvalUntuned also evaluates the model without an adapter, as a baseline.
-	EvalUntuned bool `json:",omitempty" toml:"eval-untuned"`
+	EvalUntuned bool `json:",omitempty"`
 
-	// Recipe names the defaults that ApplyRecipe applies. It has no other effect.
+	// Recipe records the recipe from which the settings were resolved. It has no effect.
 	Recipe string `json:",omitempty"`
-	// Family selects the recipe's values for a kind of backbone; see FamilyOf. If it is empty and
-	// Model is a directory, ApplyRecipe reads the model's config.
-	Family string `json:"-" toml:"-"`
 	// StepLimit, if positive, caps the number of steps that Epochs implies.
-	StepLimit int64 `json:",omitempty" toml:"step-limit"`
+	StepLimit int64 `json:",omitempty"`
 	// TokenLimit, if positive, lowers a positive StepLimit so that training processes at most about
 	// this many tokens.
-	TokenLimit int64 `json:",omitempty" toml:"token-limit"`
+	TokenLimit int64 `json:",omitempty"`
 	// EvalCount, if positive and EvalEvery is zero, spaces up to this many evaluations evenly. There
 	// are fewer if evaluation would take more than about a fifth of the job's time.
-	EvalCount int64 `json:",omitempty" toml:"eval-count"`
+	EvalCount int64 `json:",omitempty"`
 	// EvalSample, if positive, chooses the best state and scores the untuned baseline on a fixed sample
 	// of about this many examples per task. The best state is then evaluated on the whole split.
-	EvalSample int `json:",omitempty" toml:"eval-sample"`
+	EvalSample int `json:",omitempty"`
 }
 
 // AdapterConfig and OptimizerConfig name the components' configs where they are embedded.
@@ -89,9 +87,9 @@ type (
 // maxLength is the limit that workers enforce on sequence lengths, in tokens.
 const maxLength = 1 << 16
 
-// DefaultSettings returns the hyperparameters of the paper (section 4.2). Call ApplyRecipe after
-// choosing the model, data, task and method to get the same defaults as the command line.
-func DefaultSettings() Settings {
+// PaperSettings returns the hyperparameters of the paper (section 4.2), for the embedded model and
+// data. They suit no other kind of model or task. Use package settings to configure any other job.
+func PaperSettings() Settings {
 	optimizer := optim.NewAdamW(0.3, 1e-5)
 	optimizer.MaxGradNorm = 1
 	return Settings{
@@ -108,6 +106,11 @@ func DefaultSettings() Settings {
 		Seed:            42,
 		EvalFirst:       true,
 	}
+}
+
+// OnlyFitsHead reports whether the job ends after it has fitted its head.
+func (s Settings) OnlyFitsHead() bool {
+	return s.FitHead && s.NeedsHead() && cmp.Or(s.Steps, s.StepLimit) == 1
 }
 
 // SettingError reports an invalid setting.

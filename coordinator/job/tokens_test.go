@@ -26,7 +26,7 @@ func TestDataChecks(t *testing.T) {
 		{"a", "longer", false, "sources=0 targets=1"},
 		{"开", "关", false, "metrics do not support the script"},
 	} {
-		s := DefaultSettings()
+		s := PaperSettings()
 		config := dataset.TaskConfig{Name: "t", Source: "{x}", Answer: "y"}
 		if c.labels {
 			config.Labels = []dataset.Label{{Data: c.a}, {Data: c.b}}

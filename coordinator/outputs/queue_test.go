@@ -14,7 +14,7 @@ import (
 
 // An I/O error on the output disk stops the replica, but one on a job's inputs does not.
 func TestInputErrorIsNotDiskError(t *testing.T) {
-	request, err := job.DefaultSettings().Request()
+	request, err := job.PaperSettings().Request()
 	require.NoError(t, err)
 	cache := job.Cache{
 		Logger:       slog.New(slog.DiscardHandler),

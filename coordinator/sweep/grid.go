@@ -15,14 +15,15 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/prompt"
 	"github.com/dptune/dpt/model/tiny"
 )
 
-// Run holds the settings that distinguish one run of a grid. Zero fields select the defaults of
-// job.Settings or Grid.Settings.
+// Run holds the settings that distinguish one run of a grid. Zero fields select the grid's
+// shared choices or the recipe's values.
 type Run struct {
 	Model        string  `json:"model"`
 	Task         string  `json:"task"`
@@ -117,15 +118,13 @@ type Grid struct {
 	Shots    []int     `json:"shots"`   // Zero shots selects the full training set.
 	Seeds    []uint64  `json:"seeds"`
 
-	Shard    Shard        `json:"shard,omitzero"` // Shard restricts ShardRuns and Total.
-	Settings job.Settings `json:"settings"`       // Each Run overrides its own fields of Settings.
+	Shard Shard `json:"shard,omitzero"` // Shard restricts ShardRuns and Total.
+	// Settings identifies the shared choices in the grid's file; see [Grid.Share]. No run uses it.
+	Settings job.Settings `json:"settings"`
 
-	// Explicit reports whether the user chose a setting, as for [job.Settings.ApplyRecipe]. Each run
-	// takes the others from the recipe for its own model, task and method. If Explicit is nil, the
-	// recipe supplies only the prompt initialization and a learning rate that has its default value.
-	Explicit func(name string) bool `json:"-"`
-	// Families holds the [job.Settings.Family] of the models that are not directories.
-	Families map[string]string `json:"-"`
+	// request holds the choices that all runs share. Each Run overrides its own fields.
+	request  settings.Request
+	families map[string]job.Family // families holds the family of each model.
 }
 
 // Runs lists the runs of all shards. Seeds vary fastest, so table cells complete one at a time.
@@ -152,36 +151,58 @@ func (g Grid) ShardRuns() []Run { return selectShard(g.Shard, g.Runs()) }
 // Total is the number of runs in the sweep or its shard.
 func (g Grid) Total() int { return len(g.ShardRuns()) }
 
-// RunSettings returns the job settings for a run.
-func (g Grid) RunSettings(run Run) job.Settings {
-	s := g.Settings
-	s.Task = run.Task
-	s.Method = run.Method
-	s.Shots = run.Shots
-	s.Seed = run.Seed
-	s.Model = run.Model
-	s.PromptLength = cmp.Or(run.PromptLength, s.PromptLength)
-	s.Bottleneck = run.Bottleneck
-	s.Family = g.Families[run.Model]
-	s.InitFrom = ""
+// Share sets the choices that all runs share, and the family of each of the grid's models. Each run
+// takes its other settings from the recipe for its own model, task and method.
+func (g *Grid) Share(request settings.Request, families map[string]job.Family) error {
+	g.request = request
+	g.families = families
 
-	explicit := func(name string) bool {
-		switch {
-		case name == "method", name == "prompt-length" && run.PromptLength > 0:
-			return true
-		case g.Explicit != nil:
-			return g.Explicit(name)
-		}
-		return name != "init-from" && (name != "lr" || g.Settings.LR != job.DefaultSettings().LR)
+	// Resolving the choices for one reference job, DPT on a T5, makes a resumed sweep notice a change of
+	// either a choice or the recipe.
+	reference := request
+	reference.Task = cmp.Or(g.Tasks...)
+	if cmp.Or(g.Models...) != "" && request.Data != "" {
+		reference.Recipe = cmp.Or(request.Recipe, settings.Paper)
 	}
-	if !explicit("recipe") {
-		s.Recipe = ""
+	resolved, err := settings.Resolve(reference, settings.Inputs{Family: job.EncoderDecoder})
+	if err != nil {
+		return err
 	}
 
-	_ = s.ApplyRecipe(explicit) // An invalid task is reported when the job is submitted.
-	s.LR = cmp.Or(run.LR, s.LR)
+	g.Settings = resolved.Settings
+	g.Settings.OptimizerConfig = resolved.Canonical()
+
+	// These vary by run.
+	g.Settings.Task = ""
+	g.Settings.Method = ""
+	g.Settings.Head = ""
+	g.Settings.Seed = 0
+	return g.Settings.MakeAbsolute()
+}
+
+// RunSettings returns the job settings for a run. Call [Grid.Share] first.
+func (g Grid) RunSettings(run Run) (job.Settings, error) {
+	request := g.request
+	request.Model = run.Model
+	request.Task = run.Task
+	request.Method = run.Method
+	request.PromptLength = run.PromptLength
+	request.Bottleneck = run.Bottleneck
+	request.Shots = run.Shots
+	request.Seed = &run.Seed
+	if run.LR != 0 {
+		request.LR = &run.LR
+	}
+
+	resolved, err := settings.Resolve(request, settings.Inputs{Family: g.families[run.Model]})
+	if err != nil {
+		return job.Settings{}, err
+	}
+
+	s := resolved.Settings
 	s.EvalUntuned = false // The baseline would be the same in every run, and is not part of a Result.
-	return s
+	err = s.MakeAbsolute()
+	return s, err
 }
 
 // run returns r with p's hyperparameters.
@@ -377,7 +398,7 @@ type Rate struct {
 	LR     float64
 }
 
-// VaryLearningRates sweeps the learning rate. A method without any rate uses that of g.Settings.
+// VaryLearningRates sweeps the learning rate. A method without any rate uses the shared one.
 func (g *Grid) VaryLearningRates(rates []Rate) {
 	byMethod := map[string][]float64{}
 	for _, r := range rates {

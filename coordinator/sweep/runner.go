@@ -206,7 +206,11 @@ func (r *Runner) submit(ctx context.Context, run Run) (string, error) {
 		}
 	}
 
-	return names[attempt], r.Jobs.Submit(ctx, names[attempt], r.Grid.RunSettings(run))
+	s, err := r.Grid.RunSettings(run)
+	if err != nil {
+		return "", err
+	}
+	return names[attempt], r.Jobs.Submit(ctx, names[attempt], s)
 }
 
 // resultOf reads a run's result out of its finished job.

@@ -8,14 +8,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/settings"
 )
 
 func TestRunner(t *testing.T) {
 	t.Parallel()
 	g, err := Preset("short", []string{""})
 	require.NoError(t, err)
-	g.Settings = job.DefaultSettings()
-	g.Settings.BatchSize = 8
+	share(t, &g, settings.Request{BatchSize: 8})
 	dir := t.TempDir()
 	bad := g.Runs()[7]
 	q := &fakeQueue{fails: "x." + bad.Key()}

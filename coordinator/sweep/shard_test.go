@@ -9,10 +9,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/settings"
 )
 
 // contestGrid has nine learning rates of dpt and one of pt on two tasks, with two seeds.
-func contestGrid() Grid {
+func contestGrid(t *testing.T) Grid {
 	g := Grid{
 		Preset:   "custom",
 		Models:   []string{""},
@@ -22,8 +23,7 @@ func contestGrid() Grid {
 		Seeds:    []uint64{1, 2},
 	}
 
-	g.Settings = job.DefaultSettings()
-	g.Settings.Epochs = 20
+	share(t, &g, settings.Request{Epochs: 20})
 	rates := []Rate{{"pt", 0.3}}
 	for i := range 9 {
 		rates = append(rates, Rate{"dpt", float64(i+1) / 10})
@@ -55,7 +55,7 @@ func runShard(t *testing.T, g Grid, s Shard, root string) int {
 // Shards run every job once and merge into the results of the unsharded sweep.
 func TestShardsMerge(t *testing.T) {
 	t.Parallel()
-	g := contestGrid()
+	g := contestGrid(t)
 	whole := t.TempDir()
 	sharded := t.TempDir()
 	runShard(t, g, Shard{}, whole)
@@ -80,7 +80,7 @@ func TestShardsMerge(t *testing.T) {
 
 func TestMissingAndMismatchedShards(t *testing.T) {
 	t.Parallel()
-	g := contestGrid()
+	g := contestGrid(t)
 	dir := t.TempDir()
 	jobs := runShard(t, g, Shard{1, 2}, dir)
 	got, results, err := Load(dir)
@@ -88,7 +88,7 @@ func TestMissingAndMismatchedShards(t *testing.T) {
 	assert.Len(t, results, jobs)
 	assert.Equal(t, g.Total(), got.Total())
 
-	g.Settings.Epochs++
+	share(t, &g, settings.Request{Epochs: 21})
 	runShard(t, g, Shard{0, 2}, dir)
 	_, _, err = Load(dir)
 	assert.ErrorContains(t, err, "different sweeps", "want one about different sweeps")

@@ -10,6 +10,9 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/settings"
+
 	"github.com/dptune/dpt/dataset"
 )
 
@@ -99,6 +102,16 @@ func TestKeys(t *testing.T) {
 	assert.ErrorContains(t, err, "both called t5-rte", "two models of one name")
 }
 
+// share sets the shared choices of a grid whose models are all T5s.
+func share(t *testing.T, g *Grid, request settings.Request) {
+	t.Helper()
+	families := map[string]job.Family{}
+	for _, model := range g.Models {
+		families[model] = job.EncoderDecoder
+	}
+	require.NoError(t, g.Share(request, families))
+}
+
 func TestVaryLearningRates(t *testing.T) {
 	g := Grid{
 		Preset:   "custom",
@@ -109,11 +122,17 @@ func TestVaryLearningRates(t *testing.T) {
 		Seeds:    []uint64{1},
 	}
 
-	g.Settings.LR = 0.3
+	share(t, &g, settings.Request{LR: new(0.3)})
+	learningRate := func(run Run) float64 {
+		s, err := g.RunSettings(run)
+		require.NoError(t, err)
+		return s.LR
+	}
+
 	g.VaryLearningRates([]Rate{{"", 0.1}, {"pt", 0.5}, {"", 0.03}, {"ft", 1e-5}})
 	var got []string
 	for _, r := range g.Runs() {
-		got = append(got, fmt.Sprint(r.Key(), " ", g.RunSettings(r).LR))
+		got = append(got, fmt.Sprint(r.Key(), " ", learningRate(r)))
 	}
 
 	want := []string{
@@ -127,7 +146,7 @@ func TestVaryLearningRates(t *testing.T) {
 
 	g.Variants = []Variant{pt, dpt}
 	g.VaryLearningRates([]Rate{{"pt", 0.5}})
-	assert.Equal(t, 0.3, g.RunSettings(g.Runs()[1]).LR, "dpt has the learning rate")
+	assert.Equal(t, 0.3, learningRate(g.Runs()[1]), "dpt has the shared learning rate")
 }
 
 // resultWith is a result of a run with the seed.

@@ -333,7 +333,7 @@ func (p *Plan) end() (at time.Duration) {
 
 // settings returns the job's settings: nine steps of four examples, in three epochs.
 func (p *Plan) settings() job.Settings {
-	s := job.DefaultSettings()
+	s := job.PaperSettings()
 	s.PromptLength = 2
 	s.Bottleneck = 1
 	s.Shots = 11

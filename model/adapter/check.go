@@ -218,52 +218,49 @@ func (file File) checkLoRA(base Base, logger *slog.Logger) error {
 	return nil
 }
 
-// Inherit sets the method and the sizes to those of a saved adapter, except for the options for
-// which explicit returns true. It returns the names of the options that the adapter determines.
-// Those of a LoRA remain zero, because they depend on the model; see [Options.WithLoRAOf].
-func (o *Options) Inherit(saved File, explicit func(name string) bool) (names []string) {
-	method := MethodHead
-	bottleneck := 0
-	layers := ""
-	if x := saved.Prefix; x != nil {
-		elsewhere := func(l LayerPrompt) bool { return !strings.HasPrefix(l.Name, "decoder.") }
-		layers = LayersDecoder
-		if slices.ContainsFunc(x.Layers, elsewhere) {
-			layers = LayersAll
+// Shape holds the options that determine the tensors of a saved adapter, apart from those of a LoRA,
+// which depend on the model; see [Options.WithLoRAOf]. Fields have the meanings documented in
+// [Options].
+type Shape struct {
+	Method       string
+	PromptLayers string
+	PromptLength int
+	Bottleneck   int
+}
+
+// HasInputPrompt reports whether the adapter prepends a prompt to the source.
+func (s Shape) HasInputPrompt() bool { return s.PromptLength > 0 && s.PromptLayers == "" }
+
+// Shape returns the options with which a job continues to train the adapter.
+func (file File) Shape() Shape {
+	shape := Shape{Method: MethodHead}
+	representative := file
+	if prefix := file.Prefix; prefix != nil {
+		shape.PromptLayers = LayersDecoder
+		outsideDecoder := func(l LayerPrompt) bool { return !strings.HasPrefix(l.Name, "decoder.") }
+		if slices.ContainsFunc(prefix.Layers, outsideDecoder) {
+			shape.PromptLayers = LayersAll
 		}
-		if x.Layers != nil {
-			saved = saved.Layer(x.Layers[0].Name)
+		if prefix.Layers != nil {
+			representative = file.Layer(prefix.Layers[0].Name)
 		}
 	}
 
-	if saved.LoRA != nil {
-		method = MethodLoRA
-		names = []string{"lora-r", "lora-alpha", "target-modules"}
-	} else if c, _, ok := saved.Prompt(); ok && saved.Length > 0 {
-		method, bottleneck = c.Method, c.Bottleneck
+	shape.PromptLength = representative.Length
+	config, _, hasPrompt := representative.Prompt()
+	switch {
+	case representative.LoRA != nil:
+		shape.Method = MethodLoRA
+	case hasPrompt && representative.Length > 0:
+		shape.Method = config.Method
+		shape.Bottleneck = config.Bottleneck
 	}
 
-	if layers != "" && method != prompt.DPT { // The file has the prompt vectors without their factors.
-		method = prompt.DPT
-		bottleneck = 0
+	if file.Prefix != nil && shape.Method != prompt.DPT { // The file has the prompts without their factors.
+		shape.Method = prompt.DPT
+		shape.Bottleneck = 0
 	}
-	if !explicit("method") {
-		o.Method = method
-	}
-	if !explicit("prompt-layers") && (layers == "" || o.Method == method) {
-		o.PromptLayers = layers
-		names = append(names, "prompt-layers")
-	}
-	if saved.Length > 0 && !explicit("prompt-length") {
-		o.PromptLength = saved.Length
-		names = append(names, "prompt-length")
-	}
-	if o.Method == method && !explicit("bottleneck") {
-		o.Bottleneck = bottleneck
-		names = append(names, "bottleneck")
-	}
-
-	return names
+	return shape
 }
 
 // WithLoRAOf returns o with the rank, alpha and targets of a saved LoRA, which may be nil, in place

@@ -2,12 +2,9 @@ package adapter
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"path/filepath"
-	"strings"
 
 	"github.com/dptune/dpt/internal/fsutil"
 )
@@ -53,27 +50,21 @@ func readFineTuned(roots fsutil.Roots, dir string) (File, error) {
 	return saved, saved.Validate()
 }
 
-// BaseModel returns the directory or hub name of the model that the adapter at path needs, or "" if
-// it does not record one. Adapters of other tools name it in adapter_config.json.
+// BaseModel returns the directory or hub name of the model that the adapter needs, or "" if it does
+// not record one. Adapters of other tools name it in adapter_config.json.
+func (file File) BaseModel() string {
+	recordsModel := file.Metadata["base_model"] != "" || file.Metadata["model_digest"] != ""
+	if recordsModel || file.config == nil || file.config.BaseModel == nil {
+		return file.Metadata["base_model"]
+	}
+	if revision := file.config.Revision; revision != nil && *revision != "" {
+		return *file.config.BaseModel + "@" + *revision
+	}
+	return *file.config.BaseModel
+}
+
+// BaseModel returns [File.BaseModel] of the adapter at path.
 func BaseModel(path string) (string, error) {
-	saved, err := Read(path)
-	dir, isPEFT := adapterDir(path)
-	if err != nil || saved.Metadata["base_model"] != "" || saved.Metadata["model_digest"] != "" || !isPEFT {
-		return saved.Metadata["base_model"], err
-	}
-
-	var config struct {
-		Name     string `json:"base_model_name_or_path"`
-		Revision string `json:"revision"`
-	}
-
-	data, err := fsutil.ReadFile(filepath.Join(dir, adapterConfig))
-	if errors.Is(err, fs.ErrNotExist) {
-		return "", nil
-	}
-
-	if err == nil {
-		err = json.Unmarshal(data, &config)
-	}
-	return strings.TrimSuffix(config.Name+"@"+config.Revision, "@"), err
+	file, err := Read(path)
+	return file.BaseModel(), err
 }

@@ -15,31 +15,31 @@ type Options struct {
 	Method string // Method is one of MethodNames.
 	// PromptLength is the number of virtual tokens, c in the paper. Methods without a prompt ignore
 	// it.
-	PromptLength int    `toml:"prompt-length"`
+	PromptLength int
 	Bottleneck   int    // Bottleneck is b in the paper. Zero selects the method's default.
 	Init         string // Init is the path of an adapter to initialize from.
 	InitText     string // InitText is a text whose token embeddings initialize the prompt.
 	// InitFrom is one of InitFroms. Empty selects the method's default.
-	InitFrom string  `toml:"init-from"`
+	InitFrom string
 	InitStd  float64 // InitStd is the standard deviation of Gaussian initialization.
 
 	// PromptLayers is one of PromptLayers. Empty selects LayersInput.
-	PromptLayers string `json:",omitempty" toml:"prompt-layers"`
+	PromptLayers string `json:",omitempty"`
 
 	// LoRARank and LoRAAlpha are PEFT's r and lora_alpha. They default to 8 and to the rank.
-	LoRARank  int     `json:",omitempty" toml:"lora-r"`
-	LoRAAlpha float64 `json:",omitempty" toml:"lora-alpha"`
+	LoRARank  int     `json:",omitempty"`
+	LoRAAlpha float64 `json:",omitempty"`
 	// LoRATargets is a comma-separated list of module names, or AllLinear. It defaults to
 	// Base.DefaultTargets.
-	LoRATargets string `json:",omitempty" toml:"target-modules"`
+	LoRATargets string `json:",omitempty"`
 
 	// FitHead makes step 1 fit a linear head to all training examples; see FitConfig.
 	FitHead bool `json:",omitempty"`
 	// HeadLR is the peak learning rate of a linear head. It defaults to 0.005, or to the job's rate
 	// for MethodHead.
-	HeadLR float64 `json:",omitempty" toml:"head-lr"`
+	HeadLR float64 `json:",omitempty"`
 	// ClassWeights is one of ClassWeightings. It defaults to "none".
-	ClassWeights string `json:",omitempty" toml:"class-weights"`
+	ClassWeights string `json:",omitempty"`
 }
 
 // InitFroms are the values of Options.InitFrom.
@@ -72,11 +72,6 @@ func (o Options) NeedsHead() bool { return o.Method == MethodHead }
 
 // AllowsHead reports whether the method can be combined with a linear head.
 func (o Options) AllowsHead() bool { return !o.FineTunes() }
-
-// Suits reports whether a model supports the method.
-func (o Options) Suits(base Base) bool {
-	return !(o.FineTunes() && base.Parameters == 0 || o.NeedsHead() && base.DecoderOnly)
-}
 
 // TransfersPrompt reports whether the method has a prompt that can start from a saved one.
 func (o Options) TransfersPrompt() bool {

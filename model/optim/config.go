@@ -25,12 +25,12 @@ type Config struct {
 	// Optimizer is one of Optimizers. Empty selects AdamW.
 	Optimizer   string  `json:"optimizer,omitempty"`
 	LR          float64 `json:"lr"` // LR is the peak learning rate.
-	WeightDecay float64 `json:"weight_decay" toml:"weight-decay"`
+	WeightDecay float64 `json:"weight_decay"`
 	Beta1       float64 `json:"adam_beta1"`
 	Beta2       float64 `json:"adam_beta2"`
 	Epsilon     float64 `json:"adam_epsilon"`
 	// MaxGradNorm clips the global gradient norm. Zero disables clipping.
-	MaxGradNorm float64 `json:"max_grad_norm" toml:"max-grad-norm"`
+	MaxGradNorm float64 `json:"max_grad_norm"`
 }
 
 // NewAdamW returns a config with PyTorch's betas (0.9, 0.999) and epsilon (1e-8), without clipping.

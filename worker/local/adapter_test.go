@@ -17,6 +17,7 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/adapter"
@@ -29,14 +30,8 @@ import (
 // topicSettings returns the fast recipe for a task whose validation words do not occur in training.
 func topicSettings(t *testing.T, method, head string, multiLabel bool) job.Settings {
 	t.Helper()
-	s := job.DefaultSettings()
-	s.Data = t.TempDir()
-	s.Task = "topic"
-	s.Recipe = "fast"
-	s.Method = method
-	s.Head = head
-
-	task := dataset.TaskConfig{Name: s.Task, Source: "{text}", Answer: "label", MultiLabel: multiLabel}
+	request := settings.Request{Data: t.TempDir(), Task: "topic", Recipe: settings.Fast, Method: method, Head: head}
+	task := dataset.TaskConfig{Name: request.Task, Source: "{text}", Answer: "label", MultiLabel: multiLabel}
 	var rows [2][]byte
 	for class, words := range []string{
 		"dog cat horse cow sheep tiger rabbit monkey elephant goat wolf deer",
@@ -49,10 +44,12 @@ func topicSettings(t *testing.T, method, head string, multiLabel bool) job.Setti
 		}
 	}
 
-	testutil.WriteFile(t, filepath.Join(s.Data, "train.jsonl"), rows[0])
-	testutil.WriteFile(t, filepath.Join(s.Data, "val.jsonl"), rows[1])
-	s.TaskConfigs = []dataset.TaskConfig{task}
-	require.NoError(t, s.ApplyRecipe(func(name string) bool { return name == "head" }))
+	testutil.WriteFile(t, filepath.Join(request.Data, "train.jsonl"), rows[0])
+	testutil.WriteFile(t, filepath.Join(request.Data, "val.jsonl"), rows[1])
+	request.TaskConfigs = []dataset.TaskConfig{task}
+
+	s, err := settings.Load(t.Context(), request, nil)
+	require.NoError(t, err)
 	return s
 }
 

@@ -19,7 +19,7 @@ import (
 // model unchanged, and checks that clients and the output directory report the same baselines.
 func TestBaselines(t *testing.T) {
 	train := func(method, template string) (res *coordinator.Result, last *coordpb.Job) {
-		s := job.DefaultSettings()
+		s := job.PaperSettings()
 		s.Task = "cb"
 		s.Method = method
 		s.Template = template

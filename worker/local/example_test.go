@@ -8,11 +8,11 @@ import (
 
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/worker/local"
 )
 
-// This example trains the embedded demo model. Set settings.Model and settings.Data for a real one.
+// This example trains the embedded demo model. Set request.Model and request.Data for a real one.
 func ExampleTrain() {
 	dir, err := os.MkdirTemp("", "example")
 	if err != nil {
@@ -20,15 +20,14 @@ func ExampleTrain() {
 	}
 	defer os.RemoveAll(dir)
 
-	settings := job.DefaultSettings()
-	settings.BatchSize = 2
-	settings.Task = "cb"
-	settings.PromptLength = 4
-	settings.Steps = 2
-	settings.EvalEvery = -1
+	request := settings.Request{Task: "cb", PromptLength: 4, BatchSize: 2, Steps: 2, EvalEvery: new(int64(-1))}
+	resolved, err := settings.Load(context.Background(), request, nil)
+	if err != nil {
+		log.Fatal(err)
+	}
 
 	result, err := local.Train(context.Background(), local.Config{
-		Config: coordinator.Config{Settings: settings, Out: dir},
+		Config: coordinator.Config{Settings: resolved, Out: dir},
 		OnUpdate: func(u *coordpb.JobUpdate) {
 			for _, s := range u.Steps {
 				fmt.Println("step", s.Step)

@@ -25,9 +25,9 @@ type WorkerFunc func(ctx context.Context, i int, addr string) error
 
 // Config configures [Train].
 type Config struct {
-	// Config configures the coordinator. Out is required, and so is Settings unless Queue is set.
-	// Settings.Model may name a model on the Hugging Face Hub. Nodes is the number of workers and
-	// defaults to 1. Listener defaults to a free loopback port.
+	// Config configures the coordinator. Out is required, and so is Settings unless Queue is set; get
+	// them from settings.Load. A model or a dataset on the Hugging Face Hub is downloaded. Nodes is the
+	// number of workers and defaults to 1. Listener defaults to a free loopback port.
 	coordinator.Config
 	// Engine configures the in-process workers. By default they share the CPU cores equally.
 	Engine model.Options
@@ -119,6 +119,10 @@ func (cfg *Config) prepare(ctx context.Context) (err error) {
 			return fmt.Errorf("invalid settings: %w", err)
 		}
 		cfg.Settings.Model, err = hub.Locate(ctx, cfg.Settings.Model, cfg.Logger)
+		if err != nil {
+			return err
+		}
+		cfg.Settings.Data, err = hub.LocateData(ctx, cfg.Settings.Data, cfg.Settings.TaskNames(), cfg.Logger, nil)
 		if err != nil {
 			return err
 		}

@@ -29,7 +29,7 @@ func TestIncompleteConfig(t *testing.T) {
 }
 
 func TestWorkersStartAfterTheJobLoads(t *testing.T) {
-	s := job.DefaultSettings()
+	s := job.PaperSettings()
 	s.Data = filepath.Join(t.TempDir(), "missing")
 	_, err := Train(t.Context(), Config{
 		Config: coordinator.Config{Settings: s, Out: t.TempDir()},
@@ -45,7 +45,7 @@ func TestWorkerFailureEndsTraining(t *testing.T) {
 	failure := errors.New("out of memory")
 	for _, queue := range []bool{false, true} {
 		_, err := Train(t.Context(), Config{
-			Config:    coordinator.Config{Settings: job.DefaultSettings(), Queue: queue, Out: t.TempDir()},
+			Config:    coordinator.Config{Settings: job.PaperSettings(), Queue: queue, Out: t.TempDir()},
 			RunWorker: func(context.Context, int, string) error { return failure },
 		})
 		assert.ErrorIsf(t, err, failure, "queue %v", queue)
@@ -54,7 +54,7 @@ func TestWorkerFailureEndsTraining(t *testing.T) {
 
 func TestRestartKeepsModelRevision(t *testing.T) {
 	commit := strings.Repeat("a", 40)
-	s := job.DefaultSettings()
+	s := job.PaperSettings()
 	s.Task = "cb"
 	s.Steps = 1
 	s.BatchSize = 2

@@ -34,7 +34,7 @@ func TestUpgrade(t *testing.T) {
 		require.NoError(t, err)
 	}
 
-	s := job.DefaultSettings()
+	s := job.PaperSettings()
 	s.Task = "cb"
 	s.Steps = 2
 	s.BatchSize = 2
@@ -109,7 +109,7 @@ func trainLosses(t *testing.T, cfg coordinator.Config) (losses []float64) {
 }
 
 func writeUnfinishedFixture(t *testing.T, dir string) {
-	s := job.DefaultSettings()
+	s := job.PaperSettings()
 	s.Task = "cb"
 	s.Steps = 8
 	s.Shots = 6

@@ -50,7 +50,7 @@ type benchFlags struct {
 // bindModel adds the flags that come before the lengths.
 func (f *benchFlags) bindModel(cmd *cli.Command) {
 	f.Shape = "t5-base"
-	f.Adapter = job.DefaultSettings().Options
+	f.Adapter = job.PaperSettings().Options
 	f.batch = 8
 	g := cmd.Group("Model")
 	shapes := append(model.Shapes(), embeddedShape)

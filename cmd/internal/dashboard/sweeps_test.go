@@ -80,7 +80,7 @@ func TestSweepOfADirectory(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "mine")
 	grid, err := sweep.Preset("custom", []string{""})
 	require.NoError(t, err)
-	grid.Settings = job.DefaultSettings()
+	grid.Settings = job.PaperSettings()
 	grid.Tasks = []string{"cb", "rte"}
 	require.NoError(t, sweep.WriteGrid(dir, grid))
 

@@ -13,7 +13,6 @@ import (
 
 func batchesCommand() *cli.Command {
 	first, count := int64(1), int64(1)
-	s := job.DefaultSettings()
 	log := cli.DefaultLog()
 	cmd := cli.NewCommand("dpt data batches", "--task TASK [--data DIR] [--count N] [job flags]",
 		"Print the batches that training would use with the same flags. Each JSON line holds one example's step, "+
@@ -29,19 +28,20 @@ func batchesCommand() *cli.Command {
 	g := cmd.Group("Steps")
 	g.Int64(&first, "first", "start at step `N`", cli.AtLeast(int64(1)))
 	g.Int64(&count, "count", "print `N` steps", cli.AtLeast(int64(1)))
-	flags := jobflags.Bind(cmd, &s)
+	flags := jobflags.Bind(cmd)
 	log.Bind(cmd.Group("Logging"))
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		logger := log.Logger(std.Err)
-		if err := flags.Check(ctx, logger, std.Err); err != nil {
+		resolved, err := flags.Resolve(ctx, logger, std.Err)
+		if err != nil {
 			return err
 		}
+		s := resolved.Settings
 		if err := jobflags.FindData(ctx, &s, logger, std.Err); err != nil {
 			return err
 		}
 
-		var err error
 		s.Model, err = models.Find(ctx, s.Model, logger, std.Err)
 		if err != nil {
 			return err

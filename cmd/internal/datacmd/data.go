@@ -32,7 +32,7 @@ type dataFlags struct {
 }
 
 func (f *dataFlags) bind(cmd *cli.Command) {
-	f.settings = job.DefaultSettings()
+	f.settings = job.PaperSettings()
 	s := &f.settings
 	s.Task = ""
 	g := cmd.Group("Data")

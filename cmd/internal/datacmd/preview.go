@@ -12,7 +12,6 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
 	"github.com/dptune/dpt/cmd/internal/models"
-	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/format"
@@ -28,7 +27,7 @@ type previewFlags struct {
 const measuredExamples = 10000
 
 func previewCommand() *cli.Command {
-	f := previewFlags{dataFlags: dataFlags{settings: job.DefaultSettings()}, show: 3}
+	f := previewFlags{show: 3}
 	s := &f.settings
 	cmd := cli.NewCommand("dpt data preview", "--task TASK [--data DIR] [--model MODEL] [job flags]",
 		"Show the first training examples as text and tokens. Then report each split's token lengths, truncation "+
@@ -42,12 +41,14 @@ func previewCommand() *cli.Command {
 	cmd.Examples = []cli.Example{{Command: "dpt data preview --task reviews/reviews.toml --model ./t5-base"}}
 	cmd.Group("Examples").Int(&f.show, "examples", "show the first `N` examples", cli.AtLeast(0))
 
-	flags := jobflags.Bind(cmd, s)
+	flags := jobflags.Bind(cmd)
 	cmd.Run = func(ctx context.Context, std cli.IO) (err error) {
 		logger := cli.DefaultLog().Logger(std.Err)
-		if err := flags.Check(ctx, logger, std.Err); err != nil {
+		resolved, err := flags.Resolve(ctx, logger, std.Err)
+		if err != nil {
 			return err
 		}
+		f.settings = resolved.Settings
 		if err := jobflags.FindData(ctx, s, logger, std.Err); err != nil {
 			return err
 		}

@@ -20,7 +20,7 @@ var tinyModel string
 func TestMain(m *testing.M) { modeltest.Main(m, &tinyModel) }
 
 func TestRun(t *testing.T) {
-	s := job.DefaultSettings()
+	s := job.PaperSettings()
 	s.Task = "cb"
 	s.BatchSize = 4
 	s.MicroBatch = 2

@@ -3,6 +3,7 @@ package flags
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 )
 
@@ -83,6 +85,18 @@ func (f *Coordinator) Connect(cmd *cli.Command) (*client.Client, error) {
 		return nil, err
 	}
 	return f.Client(client.Config{})
+}
+
+// Inspect returns a function that describes files on the coordinator's machine. It connects only when
+// it is called.
+func (f *Coordinator) Inspect(cmd *cli.Command) func(context.Context, job.Files) (job.Description, error) {
+	return func(ctx context.Context, files job.Files) (job.Description, error) {
+		c, err := f.Connect(cmd)
+		if err != nil {
+			return job.Description{}, err
+		}
+		return c.Inspect(ctx, files)
+	}
 }
 
 // JoinCommand returns the command that starts a worker with a new token.

@@ -37,7 +37,7 @@ func TestStatusOffline(t *testing.T) {
 	grid, err := sweep.Preset("custom", []string{""})
 	require.NoError(t, err)
 	grid.Tasks = []string{"cb"}
-	grid.Settings = job.DefaultSettings()
+	grid.Settings = job.PaperSettings()
 	table := filepath.Join(t.TempDir(), "table")
 	require.NoError(t, sweep.WriteGrid(table, grid))
 

@@ -8,7 +8,6 @@ import (
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
 	"github.com/dptune/dpt/coordinator/fsm"
-	"github.com/dptune/dpt/coordinator/job"
 )
 
 // Submit returns the "dpt submit" command.
@@ -17,7 +16,6 @@ func Submit() *cli.Command {
 	var name, fetch string
 	var wait bool
 	log := cli.DefaultLog()
-	s := job.DefaultSettings()
 	cmd := cli.NewCommand("dpt submit", "--coord ADDRESS --name NAME [job flags]",
 		"Submit a job to a coordinator that runs with --queue, and print the job's ID. Model and data paths must "+
 			"exist on the coordinator's machine. Resubmitting the same job has no effect.")
@@ -41,11 +39,14 @@ func Submit() *cli.Command {
 	bindFetch(g, &fetch)
 	log.Bind(cmd.Group("Logging"))
 
-	jobFlags := jobflags.Bind(cmd, &s)
+	jobFlags := jobflags.Bind(cmd)
+	jobFlags.InspectRemote = f.Inspect(cmd)
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		if err := jobFlags.Check(ctx, log.Logger(std.Err), std.Err); err != nil {
+		resolved, err := jobFlags.Resolve(ctx, log.Logger(std.Err), std.Err)
+		if err != nil {
 			return err
 		}
+		s := resolved.Settings
 
 		c, err := f.Connect(cmd)
 		if err != nil {

@@ -1,10 +1,7 @@
 package jobflags
 
 import (
-	"context"
 	"fmt"
-	"io"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,7 +9,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
-	"github.com/dptune/dpt/cmd/internal/models"
+	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/dataset"
 )
 
@@ -27,8 +24,6 @@ type columnFlags struct {
 	reading       flags.Dialect
 	dialect       dataset.Dialect // dialect is the result of reading.
 	flagNames     []string
-	// needsHoldout is set if an ignored validation file would take the place of the holdout.
-	needsHoldout bool
 }
 
 func (f *Flags) bindColumns() {
@@ -89,126 +84,66 @@ func (f *Flags) explain(err error, file string) error {
 	return flags.NameInError(err)
 }
 
-// ColumnTask defines the task of the column flags, for the flags of BindShared. It reports whether
-// any is set. model names one of the models that will train on the task.
-func (f *Flags) ColumnTask(ctx context.Context, model string, log *slog.Logger, w io.Writer) (bool, error) {
-	if !f.hasColumns() && !dataset.IsDataFile(f.settings.Data) {
-		return false, nil
-	}
-	f.settings.Model = model
-	return true, f.inferTask(ctx, log, w)
-}
-
-// checkColumns validates the column flags, and selects the conversations of a file if there are no
-// others.
-func (f *Flags) checkColumns() error {
+// checkColumns validates the column flags and returns the columns. Without any, it selects the
+// conversations of a file. hasModel tells whether another flag determines the model.
+func (f *Flags) checkColumns(data string, hasModel bool) (*settings.Columns, error) {
 	c := &f.columns
-	s := f.settings
 	c.dialect = c.reading.Apply(f.cmd, dataset.Dialect{})
 
 	answer := c.label + c.target
-	isFile := dataset.IsDataFile(s.Data)
 	switch {
 	case f.cmd.Changed("task") || f.cmd.Changed("tasks"):
-		return f.cmd.Usagef("--task cannot be combined with column flags; set the columns in the task config")
-	case s.Data == "":
-		return f.cmd.Usagef("--data is missing; pass the file that has these columns")
-	case isFile && cli.ExistingFile(s.Data) != nil:
-		return f.cmd.Usagef("--data %s: no such file; pass the path of the training file", s.Data)
+		return nil, f.cmd.Usagef("--task cannot be combined with column flags; set the columns in the task config")
+	case data == "":
+		return nil, f.cmd.Usagef("--data is missing; pass the file that has these columns")
+	case dataset.IsDataFile(data) && cli.ExistingFile(data) != nil:
+		return nil, f.cmd.Usagef("--data %s: no such file; pass the path of the training file", data)
 	case c.messages != "" && len(c.text)+len(answer) > 0:
-		return f.cmd.Usagef("--messages-column holds both the input and the answer; omit the other column flags")
+		return nil, f.cmd.Usagef("--messages-column holds both the input and the answer; omit the other column flags")
 	case c.label != "" && c.target != "":
-		return f.cmd.Usagef("pass --label-column to classify or --target-column to generate text, but not both")
+		return nil, f.cmd.Usagef("pass --label-column to classify or --target-column to generate text, but not both")
 	case c.messages == "" && (len(c.text) == 0 || answer == ""):
-		const remedy = "pass --text-column NAME, and --label-column NAME to classify or --target-column NAME to " +
-			"generate text"
-		file := trainingFile(s.Data)
-		if file == "" {
-			return f.cmd.Usagef(remedy)
+		if err := f.selectMessagesColumn(data); err != nil {
+			return nil, err
 		}
-
-		names, err := dataset.Columns(file, c.dialect)
-		if err != nil {
-			return f.explain(err, file)
-		}
-		if len(c.text)+len(answer) > 0 || !slices.Contains(names, messagesColumn) {
-			return f.cmd.Usagef("%s; %s", describeColumns(file, names), remedy)
-		}
-		c.messages = messagesColumn
 	}
 
 	switch {
-	case s.Model == "" && c.messages != "":
-		return f.cmd.Usagef("--model is missing; pass a chat model, such as HuggingFaceTB/SmolLM2-135M-Instruct")
-	case s.Model == "" && c.label == "":
-		return f.cmd.Usagef("--model is missing; pass a model that generates text, such as google/flan-t5-small")
+	case !hasModel && c.messages != "":
+		return nil, f.cmd.Usagef("--model is missing; pass a chat model, such as HuggingFaceTB/SmolLM2-135M-Instruct")
+	case !hasModel && c.label == "":
+		return nil, f.cmd.Usagef("--model is missing; pass a model that generates text, such as google/flan-t5-small")
 	case slices.Contains(c.text, answer):
-		return f.cmd.Usagef("column %q is both an input and the answer; choose different columns", answer)
+		return nil, f.cmd.Usagef("column %q is both an input and the answer; choose different columns", answer)
 	case strings.ContainsAny(strings.Join(c.text, "")+c.messages, "{}"):
-		return f.cmd.Usagef("an input column needs a name without braces; rename the column")
+		return nil, f.cmd.Usagef("an input column needs a name without braces; rename the column")
 	}
 
-	return nil
+	return &settings.Columns{
+		Text: c.text, Label: c.label, Target: c.target, Messages: c.messages, Dialect: c.dialect,
+	}, nil
 }
 
-// inferTask builds the task config from the column flags and the training data.
-func (f *Flags) inferTask(ctx context.Context, log *slog.Logger, w io.Writer) error {
-	if err := f.checkColumns(); err != nil {
-		return err
-	}
+// selectMessagesColumn completes the column flags if none names a column and the training file has
+// the usual column of conversations. Otherwise, it returns an error that lists the file's columns.
+func (f *Flags) selectMessagesColumn(data string) error {
+	const remedy = "pass --text-column NAME, and --label-column NAME to classify or --target-column NAME to " +
+		"generate text"
+	c := &f.columns
 
-	c, s := f.columns, f.settings
-	d := dataset.TaskConfig{
-		Name: dataset.Custom, Answer: c.label + c.target, Messages: c.messages, Dialect: c.dialect,
+	file := trainingFile(data)
+	if file == "" {
+		return f.cmd.Usagef(remedy)
 	}
-
-	var parts []string
-	for _, name := range c.text {
-		parts = append(parts, name+": {"+name+"}")
-	}
-
-	d.Source = strings.Join(parts, " ")
-	if len(parts) == 1 {
-		d.Source = "{" + c.text[0] + "}"
-	}
-
-	file := ""
-	if dataset.IsDataFile(s.Data) {
-		s.Data, file = filepath.Dir(s.Data), filepath.Base(s.Data)
-	}
-	dir, err := models.FindData(ctx, s.Data, []string{d.Name}, log, w)
+	names, err := dataset.Columns(file, c.dialect)
 	if err != nil {
-		return err
+		return f.explain(err, file)
 	}
 
-	fsys, err := dataset.OpenDir(dir)
-	if err != nil {
-		return err
+	namesColumn := len(c.text) > 0 || c.label != "" || c.target != ""
+	if namesColumn || !slices.Contains(names, messagesColumn) {
+		return f.cmd.Usagef("%s; %s", describeColumns(file, names), remedy)
 	}
-
-	d, err = dataset.InferConfig(fsys, d, dataset.Inference{
-		File: file, Classify: c.label != "", HasVal: s.ValData != "", Logger: log,
-	})
-	if err != nil {
-		return f.explain(err, trainingFile(filepath.Join(dir, file)))
-	}
-
-	s.Task = d.Name
-	s.TaskConfigs = []dataset.TaskConfig{d}
-	if s.Model == "" {
-		s.Model, err = chooseEncoder(fsys, d, log)
-	}
-	if err != nil || !d.Holdout {
-		return err
-	}
-
-	d.Holdout = false
-	task, err := dataset.NewTask(d)
-	if err != nil {
-		return err
-	}
-
-	found, err := dataset.HasSplit(fsys, task, "val")
-	f.columns.needsHoldout = found || err != nil
+	c.messages = messagesColumn
 	return nil
 }

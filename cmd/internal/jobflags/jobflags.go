@@ -2,18 +2,16 @@
 package jobflags
 
 import (
-	"cmp"
 	"context"
-	"errors"
+	"fmt"
 	"io"
 	"log/slog"
-	"maps"
-	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/optim"
@@ -22,18 +20,25 @@ import (
 // fromRecipe describes the default of a flag that a recipe can set.
 const fromRecipe = "from the recipe"
 
-// Flags holds the flags that are bound to a job's settings.
+// Flags holds the flags that are bound to a request for a job.
 type Flags struct {
-	cmd      *cli.Command
-	settings *job.Settings
-	groups   []*cli.Group
-	hasTask  bool
-	columns  columnFlags
+	// InspectRemote, if set, describes the files that are unavailable on this machine.
+	InspectRemote func(context.Context, job.Files) (job.Description, error)
+
+	cmd     *cli.Command
+	request settings.Request
+	groups  []*cli.Group
+	columns columnFlags
+	// optionals copy the flags whose zero value is a valid choice to the request, if they were set.
+	optionals []func()
 }
 
-// Bind binds all job flags to s, whose current values are the defaults.
-func Bind(cmd *cli.Command, s *job.Settings) *Flags {
-	f := &Flags{cmd: cmd, settings: s, hasTask: true}
+// Bind binds all job flags.
+func Bind(cmd *cli.Command) *Flags {
+	f := &Flags{cmd: cmd}
+	s := &f.request
+	defaults := job.PaperSettings()
+
 	g := f.group("Job")
 	g.String(&s.Model, "model", "adapt "+models.Usage+"; without one, SuperGLUE tasks use an embedded tiny T5").
 		DefaultText("a sentence encoder with --label-column").Alias("model-name-or-path")
@@ -49,7 +54,7 @@ func Bind(cmd *cli.Command, s *job.Settings) *Flags {
 		cli.AtLeast(1)).DefaultText("262144")
 	g.Int(&s.Shots, "shots", "train on `K` randomly sampled examples (the paper uses 8, 16 and 32); 0 uses all",
 		cli.AtLeast(0))
-	g.Uint64(&s.Seed, "seed", "seed the initialization and the data order")
+	g.Uint64(optional(f, "seed", &s.Seed, defaults.Seed), "seed", "seed the initialization and the data order")
 
 	f.bindColumns()
 
@@ -68,7 +73,8 @@ func Bind(cmd *cli.Command, s *job.Settings) *Flags {
 		"the paper's code (uniform), from embeddings of the 5,000 most frequent tokens (vocabulary), or from label "+
 		"embeddings followed by such tokens (labels)", adapter.InitFroms...).
 		DefaultText(fromRecipe + ", or " + initFromDefault())
-	g.Float(&s.InitStd, "init-std", "set the standard deviation of Gaussian initialization", cli.MoreThan(0.0))
+	g.Float(&s.InitStd, "init-std", "set the standard deviation of Gaussian initialization", cli.MoreThan(0.0)).
+		DefaultText(fmt.Sprint(defaults.InitStd))
 	g.String(&s.InitText, "init-text", "initialize from the token embeddings of `TEXT`, repeated to the prompt length",
 		cli.NotEmpty).DefaultText("--init-from")
 	g.String(&s.Init, "init", "initialize from `RUN`: a run directory or an adapter, whose model, method and sizes "+
@@ -95,8 +101,8 @@ func Bind(cmd *cli.Command, s *job.Settings) *Flags {
 }
 
 // BindShared binds only the data, training and evaluation flags, which a sweep's jobs share.
-func BindShared(cmd *cli.Command, s *job.Settings) *Flags {
-	f := &Flags{cmd: cmd, settings: s}
+func BindShared(cmd *cli.Command) *Flags {
+	f := &Flags{cmd: cmd}
 	f.bindData(f.group("Data"))
 	f.bindColumns()
 	f.bindTraining()
@@ -109,8 +115,20 @@ func (f *Flags) group(title string) *cli.Group {
 	return g
 }
 
+// optional returns the variable for the flag with the given name, which starts at the default that the
+// help shows. If the flag is set, choice points to the variable in the request.
+func optional[T any](f *Flags, name string, choice **T, shownDefault T) *T {
+	variable := new(shownDefault)
+	f.optionals = append(f.optionals, func() {
+		if f.cmd.Changed(name) {
+			*choice = variable
+		}
+	})
+	return variable
+}
+
 func (f *Flags) bindData(g *cli.Group) {
-	s := f.settings
+	s := &f.request
 	g.String(&s.Tokenizer, "tokenizer", "load the tokenizer from `FILE` or a directory").DefaultText("the model's")
 	g.String(&s.Data, "data", "train on `PATH`: a CSV, JSON or Parquet file, a directory, or a dataset on the hub; "+
 		"a directory holds the splits, or one subdirectory per task; without it, a task config uses its own "+
@@ -122,10 +140,12 @@ func (f *Flags) bindData(g *cli.Group) {
 }
 
 func (f *Flags) bindTraining() {
-	s := f.settings
+	s := &f.request
+	defaults := job.PaperSettings()
+
 	g := f.group("Training")
 	g.Choice(&s.Recipe, "recipe", "take the defaults from the authors' protocol (paper) or a "+
-		"small budget (fast); explicit flags take precedence", job.Recipes...).
+		"small budget (fast); explicit flags take precedence", settings.Recipes...).
 		DefaultText("demo for the embedded model or data, paper for T5 on SuperGLUE, otherwise fast")
 	g.Int(&s.Epochs, "epochs", "train for `N` epochs", cli.AtLeast(1)).Alias("num-train-epochs").
 		DefaultText(fromRecipe)
@@ -137,12 +157,14 @@ func (f *Flags) bindTraining() {
 		cli.AtLeast(1)).DefaultText(fromRecipe)
 	g.Choice(&s.Optimizer, "optimizer", "update with AdamW (adamw), or orthogonalize the momentum of the low-rank "+
 		"factors of DPT and LoRA (muon)", optim.Optimizers...).DefaultText(fromRecipe)
-	g.Float(&s.LR, "lr", "set the peak learning rate", cli.AtLeast(0.0)).
+	g.Float(optional(f, "lr", &s.LR, 0), "lr", "set the peak learning rate", cli.AtLeast(0.0)).
 		Alias("learning-rate").DefaultText(fromRecipe)
-	g.Float(&s.Warmup, "warmup", "warm up for this fraction of the steps, or this many steps if above 1; the rate "+
-		"then decays linearly to 0", cli.AtLeast(0.0)).Alias("warmup-ratio")
-	g.Float(&s.WeightDecay, "weight-decay", "set the decoupled weight decay", cli.AtLeast(0.0))
-	g.Float(&s.MaxGradNorm, "max-grad-norm", "clip the global gradient norm; 0 disables clipping", cli.AtLeast(0.0))
+	g.Float(optional(f, "warmup", &s.Warmup, defaults.Warmup), "warmup", "warm up for this fraction of the steps, "+
+		"or this many steps if above 1; the rate then decays linearly to 0", cli.AtLeast(0.0)).Alias("warmup-ratio")
+	g.Float(optional(f, "weight-decay", &s.WeightDecay, defaults.WeightDecay), "weight-decay",
+		"set the decoupled weight decay", cli.AtLeast(0.0))
+	g.Float(optional(f, "max-grad-norm", &s.MaxGradNorm, defaults.MaxGradNorm), "max-grad-norm",
+		"clip the global gradient norm; 0 disables clipping", cli.AtLeast(0.0))
 	g.Int(&s.MaxSourceLength, "max-source-length", "truncate sources to `N` tokens; </s> counts, but not the prompt",
 		cli.AtLeast(1)).DefaultText(fromRecipe)
 	g.Int(&s.MaxTargetLength, "max-target-length", "truncate targets and generated outputs to `N` tokens",
@@ -160,64 +182,17 @@ func (f *Flags) bindTraining() {
 	f.cmd.Hint("warmup-steps", "use --warmup with a step count above 1")
 
 	g = f.group("Evaluation")
-	g.Int64(&s.EvalEvery, "eval-every", "evaluate every `N` steps; 0 evaluates every epoch and -1 never",
+	g.Int64(optional(f, "eval-every", &s.EvalEvery, 0), "eval-every",
+		"evaluate every `N` steps; 0 evaluates every epoch and -1 never",
 		cli.AtLeast(int64(-1))).Alias("eval-steps").DefaultText(fromRecipe)
 	g.Choice(&s.EvalSplit, "eval-split", "evaluate and select the best adapter on `SPLIT`: val or train",
 		"val", "validation", "train").DefaultText("val, if present")
 	g.String(&s.MetricForBest, "metric-for-best", "select the best step by `METRIC`: a metric of the task, first "+
 		"(the task's first metric) or mean", cli.NotEmpty).DefaultText(fromRecipe).Alias("metric-for-best-model")
-	g.Bool(&s.EvalFirst, "eval-first", "also evaluate before the first step").DefaultText(fromRecipe)
+	g.Bool(optional(f, "eval-first", &s.EvalFirst, false), "eval-first", "also evaluate before the first step").
+		DefaultText(fromRecipe)
 	g.Int(&s.Patience, "patience", "stop after `N` consecutive evaluations without improvement; 0 disables early "+
 		"stopping; does not change the learning rate schedule", cli.AtLeast(0))
-}
-
-// Check applies dependent defaults and validates the parsed settings. The name of a dataset on the
-// hub becomes a URL for [FindData]. Warnings about the data go to log, and download progress to w.
-func (f *Flags) Check(ctx context.Context, log *slog.Logger, w io.Writer) error {
-	f.settings.Data = models.DataURL(f.settings.Data)
-	if data := f.settings.Data; cli.ExistingFile(data) == nil && !models.IsDataPath(data) {
-		return f.cmd.Usagef("--data %s has an unknown format; save a spreadsheet as CSV, or use the extension .csv, "+
-			".tsv, .txt, .json, .jsonl or .parquet", data)
-	}
-
-	saved, inherited, err := f.readInit(ctx, w)
-	if err != nil {
-		return err
-	}
-	if v := f.settings.ValData; v != "" && cli.Existing(v) != nil && cli.Existing(f.settings.Data) == nil {
-		return f.cmd.Usagef("--val-data %s: no such file or directory; correct the path, or omit the flag", v)
-	}
-	if err := f.readTasks(ctx, log, w); err != nil {
-		return err
-	}
-
-	inherited = append(inherited, f.inheritTask(saved)...)
-	explicit := func(name string) bool { return f.cmd.Changed(name) || slices.Contains(inherited, name) }
-	s := f.settings
-	family, err := FindFamily(ctx, s.Model, log, w)
-	if err != nil {
-		return err
-	}
-
-	s.Family = cmp.Or(family, s.Family)
-	err = s.ApplyRecipe(explicit)
-	if _, isSetting := errors.AsType[*job.SettingError](err); err != nil && !isSetting {
-		return f.cmd.Usagef("%s", err)
-	}
-	if f.hasTask && f.hasColumns() && !f.columns.needsHoldout && s.OnlyFitsHead() && s.EvalSplit == "" {
-		s.TaskConfigs[0].Holdout = false // The fit cross-validates, so it can use all rows.
-	}
-
-	err = cmp.Or(err, s.Validate())
-	if bad, ok := errors.AsType[*job.SettingError](err); ok {
-		return f.cmd.Usagef("--%s", bad) // Settings have the same names as their flags.
-	}
-
-	unused := s.UnusedSettings(f.cmd.Changed)
-	for _, name := range slices.Sorted(maps.Keys(unused)) {
-		log.Warn("a flag has no effect, because "+unused[name], "flag", "--"+name)
-	}
-	return err
 }
 
 // FindData replaces a hub dataset in s with its directory, downloading it if necessary.

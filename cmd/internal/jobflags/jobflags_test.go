@@ -1,8 +1,8 @@
 package jobflags
 
 import (
-	"errors"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 
@@ -10,7 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/coordinator/job"
 )
 
 func TestDependentDefaults(t *testing.T) {
@@ -25,21 +24,35 @@ func TestDependentDefaults(t *testing.T) {
 		{"--batch-size 1", 0.3, 1},
 		{"--micro-batch 8", 0.3, 8},
 	} {
-		s := job.DefaultSettings()
 		cmd := cli.NewCommand("dpt submit", "", "")
-		f := Bind(cmd, &s)
-		err := errors.Join(cmd.Parse(strings.Fields(test.args)), f.Check(t.Context(), nil, io.Discard))
-		require.NoError(t, err)
-		assert.Equal(t, test.lr, s.LR)
-		assert.Equal(t, test.microBatch, s.MicroBatch)
+		f := Bind(cmd)
+		require.NoError(t, cmd.Parse(strings.Fields(test.args)))
+
+		s, err := f.Resolve(t.Context(), nil, io.Discard)
+		require.NoError(t, err, test.args)
+		assert.Equal(t, test.lr, s.LR, test.args)
+		assert.Equal(t, test.microBatch, s.MicroBatch, test.args)
 	}
 }
 
 func TestSecondAnswerColumnIsRejected(t *testing.T) {
 	for _, flag := range []string{"--label-column", "--target-column"} {
 		cmd := cli.NewCommand("dpt submit", "", "")
-		Bind(cmd, new(job.DefaultSettings()))
+		Bind(cmd)
 		err := cmd.Parse([]string{flag, "a", flag, "b"})
 		assert.ErrorContains(t, err, "already", flag)
 	}
+}
+
+// A flag whose setting Resolve does not assign would be ignored silently.
+func TestEveryFlagIsResolved(t *testing.T) {
+	f := Bind(cli.NewCommand("dpt submit", "", ""))
+	s, err := f.Resolve(t.Context(), nil, io.Discard)
+	require.NoError(t, err)
+
+	resolved := slices.Clone(f.columns.flagNames)
+	for _, origin := range s.Origins {
+		resolved = append(resolved, origin.Name)
+	}
+	assert.Subset(t, resolved, f.Names())
 }

@@ -1,16 +1,15 @@
 package jobflags
 
 import (
-	"context"
+	"cmp"
 	"fmt"
-	"io"
-	"log/slog"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/dataset"
 )
 
@@ -57,42 +56,47 @@ func ReadTasks(list string) (t Tasks, err error) {
 // List returns the tasks, in their order.
 func (t Tasks) List() ([]dataset.Task, error) { return job.ParseTasks(t.Names, t.TaskConfigs...) }
 
-// readTasks loads task configs into the settings and verifies that they define the template.
-func (f *Flags) readTasks(ctx context.Context, log *slog.Logger, w io.Writer) error {
-	if !f.hasTask {
-		return nil
-	}
+// isDataFile reports whether data names a file of examples instead of a directory.
+func isDataFile(data string) bool { return dataset.IsDataFile(data) && cli.ExistingDir(data) != nil }
 
-	isFile := dataset.IsDataFile(f.settings.Data) && cli.ExistingDir(f.settings.Data) != nil
-	if f.hasColumns() || !f.cmd.Changed("task") && (isFile || lacksDefaultTask(f.settings.Data)) {
-		return f.inferTask(ctx, log, w)
+// definesTaskByColumns reports whether the task comes from the columns of the data instead of --task.
+func (f *Flags) definesTaskByColumns(data string) bool {
+	if f.hasColumns() {
+		return true
 	}
-	if isFile {
+	return !f.cmd.Changed("task") && (isDataFile(data) || lacksDefaultTask(data))
+}
+
+// readTasks replaces the task config files in the request with their contents, and verifies that they
+// define the template.
+func (f *Flags) readTasks(request *settings.Request) error {
+	if isDataFile(request.Data) {
 		return f.cmd.Usagef("--data %s is a file, but --task finds its splits in a directory; pass the directory, or "+
-			"replace --task with --text-column and --label-column or --target-column", f.settings.Data)
+			"replace --task with --text-column and --label-column or --target-column", request.Data)
 	}
 
-	t, err := ReadTasks(f.settings.Task)
+	list, err := ReadTasks(cmp.Or(request.Task, job.PaperSettings().Task))
 	if err != nil {
 		return f.cmd.Usagef("--task: %s", err)
 	}
 
-	tasks, err := t.List()
+	tasks, err := list.List()
 	if err != nil {
 		return f.cmd.Usagef("--task: %s", err)
 	}
 
+	template := cmp.Or(dataset.Template(request.Template), dataset.DPT)
 	for _, task := range tasks {
-		if _, err := task.Fields(dataset.Template(f.settings.Template)); err != nil {
-			return f.cmd.Usagef("--template %s: %s", f.settings.Template, err)
+		if _, err := task.Fields(template); err != nil {
+			return f.cmd.Usagef("--template %s: %s", template, err)
 		}
 	}
 
-	f.settings.Task = t.Names
-	f.settings.TaskConfigs = t.TaskConfigs
-	if t.Dir != "" && f.settings.Data == "" {
-		f.settings.Data = t.Dir
+	if request.Task != "" {
+		request.Task = list.Names
 	}
+	request.TaskConfigs = list.TaskConfigs
+	request.Data = cmp.Or(request.Data, list.Dir)
 	return nil
 }
 

@@ -47,7 +47,7 @@ func choose[T any](c *choices, options ...T) T {
 
 // job returns settings with a task config, and writes the data to dir.
 func (c *choices) job(t *testing.T, dir string) job.Settings {
-	s := job.DefaultSettings()
+	s := job.PaperSettings()
 	d := dataset.TaskConfig{Name: "t", Answer: "y", ID: choose(c, "", "x", "y")}
 	d.Source = choose(c, "{x} ", "{x}{y}", strings.Repeat("a ", 1000)+"{x}", "{x.0}")
 	d.Source = strings.Repeat(d.Source, choose(c, 1, 2, 4, 8, 9))

@@ -25,7 +25,7 @@ func TestMain(m *testing.M) {
 // load loads pairs with the given rows in a process that may use limit bytes.
 func load(t *testing.T, rows []byte, limit int64, change func(*job.Settings)) (*job.Handle, error) {
 	t.Helper()
-	s := job.DefaultSettings()
+	s := job.PaperSettings()
 	s.Task = "pairs"
 	s.Data = t.TempDir()
 	s.PromptLength = 2

@@ -18,7 +18,6 @@ import (
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub"
-	"github.com/dptune/dpt/model/nn"
 )
 
 // Usage is the help text for a model flag. Callers prefix it with a verb.
@@ -52,26 +51,22 @@ func Get(ctx context.Context, name string, newest bool, logger *slog.Logger, w i
 		return err
 	})
 
-	if _, refused := errors.AsType[*hub.RefusedError](err); refused {
-		if !strings.Contains(name, "@") {
-			err = fmt.Errorf("%w; no local directory has that name either", err)
-		}
-		if !strings.Contains(name, "/") {
-			err = fmt.Errorf("%w; add the owner, as in sentence-transformers/all-MiniLM-L6-v2", err)
-		}
-		return "", cli.Permanent(err)
-	}
-
-	return dir, err
+	return dir, Explain(name, err)
 }
 
-// Architecture returns the architecture of a hub model without downloading its weights.
-func Architecture(ctx context.Context, name string, log *slog.Logger, w io.Writer) (arch nn.Architecture, err error) {
-	err = withClient(hub.Models, name, log, w, func(client *hub.Client, r hub.Repo) (err error) {
-		arch, err = client.Architecture(ctx, r)
+// Explain adds the likely remedies to an error, which may be nil, if the hub refused the named model.
+func Explain(name string, err error) error {
+	if _, refused := errors.AsType[*hub.RefusedError](err); !refused {
 		return err
-	})
-	return arch, err
+	}
+
+	if !strings.Contains(name, "@") {
+		err = fmt.Errorf("%w; no local directory has that name either", err)
+	}
+	if !strings.Contains(name, "/") {
+		err = fmt.Errorf("%w; add the owner, as in sentence-transformers/all-MiniLM-L6-v2", err)
+	}
+	return cli.Permanent(err)
 }
 
 // Push uploads dir to a model repository and returns the commit URL. It reports progress to w.

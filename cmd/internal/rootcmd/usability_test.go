@@ -12,7 +12,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
-	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/coordinator/settings"
 )
 
 func TestHelpFitsOnAScreen(t *testing.T) {
@@ -34,19 +34,34 @@ func TestHelpFitsOnAScreen(t *testing.T) {
 func TestHelpShowsNoDefaultThatARecipeReplaces(t *testing.T) {
 	help := strings.Join(strings.Fields(strings.ReplaceAll(
 		cmdtest.MustRun(t, nil, "train", "--help-all"), "\n      --", "|")), " ")
-	files, _ := filepath.Glob("../../../coordinator/job/recipes/*.toml")
-	checked := 0
-	for _, file := range files {
-		for _, key := range regexp.MustCompile(`(?m)^([a-z-]+) =`).FindAllSubmatch(testutil.ReadFile(t, file), -1) {
-			entry := regexp.MustCompile(`\|` + string(key[1]) + ` [^(]*(\([^|]*)?`).FindString(help)
-			checked++
-			if entry != "" && !strings.Contains(entry, "default: from the recipe") {
-				t.Errorf("%s sets %s, whose help is %q", file, key[1], entry)
+
+	// A recipe sets the settings whose default differs between two jobs.
+	values := map[string]string{}
+	varies := map[string]bool{}
+	for _, c := range settingsCases(t) {
+		resolved, err := settings.Loader{}.Load(t.Context(), c.request)
+		if err != nil {
+			continue
+		}
+
+		for _, origin := range resolved.Origins {
+			if origin.Source == settings.FromUser || origin.Name == "task" || origin.Name == "recipe" {
+				continue
 			}
+			previous, seen := values[origin.Name]
+			varies[origin.Name] = varies[origin.Name] || seen && previous != origin.Value
+			values[origin.Name] = origin.Value
 		}
 	}
 
-	assert.NotZero(t, checked, "found no recipes")
+	require.True(t, varies["lr"], "found no recipes")
+
+	for name, setByRecipe := range varies {
+		entry := regexp.MustCompile(`\|` + name + ` [^(]*(\([^|]*)?`).FindString(help)
+		if setByRecipe && entry != "" {
+			assert.Contains(t, entry, "default: from the recipe", name)
+		}
+	}
 }
 
 // classifier trains a cross-validated head in a new working directory, which also has some files.
@@ -136,7 +151,8 @@ func TestMistakesHaveRemedies(t *testing.T) {
 		{train + "le.csv" + columns, "", "set --encoding to utf-16le"},
 		{train + "be.csv", "", "set --encoding to utf-16be"},
 		{train + "train.csv --out runs/a --steps 2 --method lora --lora-r 2 --head lm --head-lr 1" + columns, "",
-			"--head-lr: 1, want it omitted"},
+			"is an encoder, which only trains an adapter with a linear head"},
+		{"train --method lora --head lm --head-lr 1", "", "--head-lr: 1, want it omitted"},
 		{train + ".", "", `["label" "text"]; pass --text-column`},
 		{train + "nope.csv" + columns, "", "--data nope.csv: no such file"},
 		{train + "train.csv --task rte", "", "pass the directory"},

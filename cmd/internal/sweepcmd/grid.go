@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,6 +11,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/adapter"
@@ -61,31 +61,31 @@ func parseNumbers(texts []string) []int {
 	return list
 }
 
-// grid returns the preset's grid with the flags' overrides and the shared settings applied.
-func (f *sweepFlags) grid(cmd *cli.Command, s job.Settings) (sweep.Grid, error) {
-	backbones := f.models
-	if backbones == nil {
-		backbones = []string{""}
-	}
-	g, err := sweep.Preset(f.preset, backbones)
+// grid returns the preset's grid with the flags' overrides and the shared choices applied. families
+// holds the family of each model.
+func (f *sweepFlags) grid(
+	cmd *cli.Command, shared settings.Request, families map[string]job.Family,
+) (sweep.Grid, error) {
+	g, err := sweep.Preset(f.preset, f.backbones())
 	if err != nil {
 		return g, err
 	}
 
-	if f.columns {
-		g.Tasks = []string{s.Task}
+	if shared.Task != "" { // The column flags define the task.
+		g.Tasks = []string{shared.Task}
 	} else if f.tasks != nil {
-		if err := f.applyTasks(&g, &s); err != nil {
+		if err := f.applyTasks(&g, &shared); err != nil {
 			return g, err
 		}
 	}
 
-	// The recipe was applied before the tasks were known, so it may have chosen a template of
-	// SuperGLUE.
-	lacks := func(d dataset.TaskConfig) bool { return d.Templates[dataset.Template(s.Template)].Source == "" }
-	if !cmd.Changed("template") && slices.ContainsFunc(s.TaskConfigs, lacks) {
-		s.Template = string(dataset.DPT)
+	if f.models == nil {
+		shared = withEmbeddedBudget(shared)
 	}
+	if err := g.Share(shared, families); err != nil {
+		return g, err
+	}
+
 	if f.methods != nil {
 		if err := g.RestrictMethods(f.methods); err != nil {
 			return g, err
@@ -113,8 +113,7 @@ func (f *sweepFlags) grid(cmd *cli.Command, s job.Settings) (sweep.Grid, error) 
 	}
 
 	// The paper's sizes belong to its experiments. Other grids train what dpt train would.
-	fast := s.Recipe == "fast" || !cmd.Changed("recipe") && len(s.TaskConfigs) > 0
-	if f.preset == "custom" && f.models != nil && fast {
+	if f.preset == "custom" && f.models != nil && usesFastRecipe(g) {
 		g.UseRecipeSizes(f.lengths != nil, f.bottlenecks != nil)
 	}
 
@@ -144,14 +143,6 @@ func (f *sweepFlags) grid(cmd *cli.Command, s job.Settings) (sweep.Grid, error) 
 		}
 	}
 
-	// These vary by run.
-	s.Task = ""
-	s.Method = ""
-	s.Shots = 0
-	s.Seed = 0
-	s.Model = ""
-	g.Settings = s
-	g.Explicit = cmd.Changed
 	if err := g.Validate(); err != nil {
 		return g, cmd.Usagef("%s", err)
 	}
@@ -159,8 +150,34 @@ func (f *sweepFlags) grid(cmd *cli.Command, s job.Settings) (sweep.Grid, error) 
 	return g, nil
 }
 
-// applyTasks adds the tasks of --tasks to g and their configs to s.
-func (f *sweepFlags) applyTasks(g *sweep.Grid, s *job.Settings) error {
+// backbones returns the models of the sweep. The empty name is the embedded model.
+func (f *sweepFlags) backbones() []string {
+	if f.models == nil {
+		return []string{""}
+	}
+	return f.models
+}
+
+// usesFastRecipe reports whether any run of g has the fast recipe. checkRuns reports invalid runs.
+func usesFastRecipe(g sweep.Grid) bool {
+	return slices.ContainsFunc(g.Runs(), func(run sweep.Run) bool {
+		s, err := g.RunSettings(run)
+		return err == nil && s.Recipe == settings.Fast
+	})
+}
+
+// checkRuns verifies the settings of every run, so that a sweep fails early.
+func checkRuns(g sweep.Grid) error {
+	for _, run := range g.Runs() {
+		if _, err := g.RunSettings(run); err != nil {
+			return fmt.Errorf("run %s: %w", run.Key(), err)
+		}
+	}
+	return nil
+}
+
+// applyTasks adds the tasks of --tasks to g and their configs to the shared choices.
+func (f *sweepFlags) applyTasks(g *sweep.Grid, shared *settings.Request) error {
 	t, err := jobflags.ReadTasks(strings.Join(f.tasks, ","))
 	if err != nil {
 		return err
@@ -176,14 +193,8 @@ func (f *sweepFlags) applyTasks(g *sweep.Grid, s *job.Settings) error {
 		g.Tasks = append(g.Tasks, task.Name())
 	}
 
-	s.TaskConfigs = t.TaskConfigs
-	if s.Data == "" && t.Dir != "" {
-		s.Data, err = filepath.Abs(t.Dir)
-		if err != nil {
-			return fmt.Errorf("%s: %w", t.Dir, err)
-		}
-	}
-
+	shared.TaskConfigs = t.TaskConfigs
+	shared.Data = cmp.Or(shared.Data, t.Dir)
 	return nil
 }
 

@@ -22,11 +22,11 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/coordinator/sweep/report"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/model/hub"
-	"github.com/dptune/dpt/model/tiny"
 )
 
 const pollInterval = 500 * time.Millisecond
@@ -38,7 +38,6 @@ type sweepFlags struct {
 	seeds, shots, lengths, bottlenecks []string
 	lrs                                []string
 	nodes                              int
-	columns                            bool // columns is set if the column flags define the task.
 	devices                            localworkers.Devices
 	log                                cli.Log
 }
@@ -46,7 +45,6 @@ type sweepFlags struct {
 // Sweep returns the "dpt sweep" command.
 func Sweep() *cli.Command {
 	f := sweepFlags{preset: "table1", log: cli.DefaultLog(), nodes: max(1, runtime.NumCPU()/2)}
-	s := job.DefaultSettings()
 	cmd := cli.NewCommand("dpt sweep", "--preset NAME --out DIR [flags]",
 		"Run one of the paper's experiments or a custom grid. Jobs run sequentially on the same workers, which load "+
 			"the backbone once. Each completed run is appended to DIR/results.jsonl and updates the report. Rerun "+
@@ -96,11 +94,11 @@ func Sweep() *cli.Command {
 		"dpt report merges the shards", cli.NotEmpty).DefaultText("the whole grid")
 	f.devices.Bind(g)
 	f.Security.Bind(cmd.Group("Security"))
-	shared := jobflags.BindShared(cmd, &s)
+	shared := jobflags.BindShared(cmd)
 	f.log.Bind(cmd.Group("Logging"))
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		grid, err := f.prepare(ctx, cmd, shared, &s, f.log.Logger(std.Err))
+		grid, err := f.prepare(ctx, cmd, shared, f.log.Logger(std.Err))
 		if err != nil {
 			return err
 		}
@@ -112,24 +110,14 @@ func Sweep() *cli.Command {
 
 // prepare validates the flags and builds the grid.
 func (f *sweepFlags) prepare(
-	ctx context.Context, cmd *cli.Command, shared *jobflags.Flags, s *job.Settings, logger *slog.Logger,
+	ctx context.Context, cmd *cli.Command, shared *jobflags.Flags, logger *slog.Logger,
 ) (grid sweep.Grid, err error) {
-	if f.models == nil {
-		embeddedSettings(cmd, s)
-	} else if s.Data != "" {
-		s.Recipe = cmp.Or(s.Recipe, "paper")
-	}
-	if err := shared.Check(ctx, logger, io.Discard); err != nil {
-		return grid, err
-	}
-
-	f.columns, err = shared.ColumnTask(ctx, cmp.Or(cmp.Or(f.models...), tiny.Name), logger, io.Discard)
+	request, err := shared.Shared(ctx, logger, io.Discard)
 	if err != nil {
 		return grid, err
 	}
 
-	s.Model = ""
-	if s.EvalEvery < 0 {
+	if request.EvalEvery != nil && *request.EvalEvery < 0 {
 		return grid, cmd.Usagef("--eval-every -1: a sweep compares evaluations, want 0 or a number of steps")
 	}
 	if cmd.Changed("nodes") && len(f.Addrs) > 0 {
@@ -143,11 +131,6 @@ func (f *sweepFlags) prepare(
 		return grid, err
 	}
 
-	err = jobflags.Absolute(ctx, s, logger)
-	if err != nil {
-		return grid, err
-	}
-
 	for i, model := range f.models {
 		f.models[i], err = models.Pin(ctx, model, logger)
 		if err != nil {
@@ -155,17 +138,23 @@ func (f *sweepFlags) prepare(
 		}
 	}
 
-	grid, err = f.grid(cmd, *s)
-	if err != nil {
-		return grid, err
+	if len(f.Addrs) > 0 {
+		shared.InspectRemote = f.Inspect(cmd)
 	}
-
-	grid.Families = map[string]string{}
-	for _, model := range grid.Models {
-		grid.Families[model], err = jobflags.FindFamily(ctx, model, logger, io.Discard)
+	families := map[string]job.Family{}
+	for _, model := range f.backbones() {
+		families[model], err = shared.Family(ctx, model, logger)
 		if err != nil {
 			return grid, err
 		}
+	}
+
+	grid, err = f.grid(cmd, request, families)
+	if err == nil {
+		err = checkRuns(grid)
+	}
+	if err != nil {
+		return grid, shared.Explain(err)
 	}
 
 	// A remote coordinator's data may not exist on this machine.
@@ -324,14 +313,12 @@ var embeddedNote = fmt.Sprintf("On the embedded model, prompt lengths of 20 or m
 	"defaults are --steps %d, --eval-every %d, --max-target-length %d and --lrs ft=%g.",
 	embeddedSteps, embeddedEvalEvery, embeddedTarget, embeddedFineTuningLR)
 
-func embeddedSettings(cmd *cli.Command, s *job.Settings) {
-	if !cmd.Changed("steps") && !cmd.Changed("epochs") {
-		s.Steps = embeddedSteps
-		if !cmd.Changed("eval-every") {
-			s.EvalEvery = embeddedEvalEvery
-		}
+// withEmbeddedBudget returns the request with those defaults in place of the choices that it lacks.
+func withEmbeddedBudget(request settings.Request) settings.Request {
+	if request.Steps == 0 && request.Epochs == 0 {
+		request.Steps = embeddedSteps
+		request.EvalEvery = cmp.Or(request.EvalEvery, new(int64(embeddedEvalEvery)))
 	}
-	if !cmd.Changed("max-target-length") {
-		s.MaxTargetLength = embeddedTarget
-	}
+	request.MaxTargetLength = cmp.Or(request.MaxTargetLength, embeddedTarget)
+	return request
 }

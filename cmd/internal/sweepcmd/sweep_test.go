@@ -21,9 +21,21 @@ import (
 	"github.com/dptune/dpt/coordinator/sweep"
 )
 
+// gridOf returns the grid for the sweep's own flags and the shared job flags in args.
+func gridOf(t *testing.T, f sweepFlags, family job.Family, args ...string) (sweep.Grid, error) {
+	t.Helper()
+	cmd := cli.NewCommand("dpt sweep", "", "")
+	shared := jobflags.BindShared(cmd)
+	require.NoError(t, cmd.Parse(args))
+	request, err := shared.Shared(t.Context(), nil, io.Discard)
+	require.NoError(t, err)
+
+	return f.grid(cmd, request, map[string]job.Family{f.backbones()[0]: family})
+}
+
 // Without --models, presets are scaled down unless flags override them.
 func TestSweepOfTheEmbeddedModel(t *testing.T) {
-	paper := job.DefaultSettings()
+	paper := job.PaperSettings()
 	for _, c := range []struct {
 		name          string
 		flags         sweepFlags
@@ -40,17 +52,8 @@ func TestSweepOfTheEmbeddedModel(t *testing.T) {
 			[]string{"--epochs", "2", "--lr", "0.1"}, 0, paper.EvalEvery, embeddedTarget, 20, 10, 0},
 		{"own model", sweepFlags{models: []string{"m"}}, nil, 0, paper.EvalEvery, paper.MaxTargetLength, 100, 10, 0},
 	} {
-		cmd := cli.NewCommand("dpt sweep", "", "")
-		s := job.DefaultSettings()
-		shared := jobflags.BindShared(cmd, &s)
-		require.NoError(t, cmd.Parse(c.args))
 		c.flags.preset = "table1"
-		if c.flags.models == nil {
-			embeddedSettings(cmd, &s)
-		}
-
-		require.NoError(t, shared.Check(t.Context(), nil, io.Discard))
-		g, err := c.flags.grid(cmd, s)
+		g, err := gridOf(t, c.flags, job.EncoderDecoder, c.args...)
 		require.NoError(t, err)
 		got := g.Settings
 		assert.Equal(t, c.steps, got.Steps, c.name)
@@ -74,7 +77,7 @@ func TestSweepOfTheEmbeddedModel(t *testing.T) {
 func TestAmbiguousRatesAreRejected(t *testing.T) {
 	for rates, want := range map[string]bool{"pt=1,3": true, "3,pt=1": false, "pt=1,pt=3": false} {
 		f := sweepFlags{preset: "table1", lrs: strings.Split(rates, ",")}
-		_, err := f.grid(cli.NewCommand("dpt sweep", "", ""), job.DefaultSettings())
+		_, err := gridOf(t, f, job.EncoderDecoder)
 		require.Equalf(t, want, err != nil, "--lrs %s: got %v: %t", rates, err, want)
 		if want {
 			assert.ErrorContainsf(t, err, "write pt=3,", "--lrs %s", rates)
@@ -93,28 +96,25 @@ func TestSweepAppliesTheRecipeToEachRun(t *testing.T) {
 	task := filepath.Join(t.TempDir(), "rewrite.toml")
 	require.NoError(t, os.WriteFile(task, []byte("name = 'rewrite'\nsource = '{a}'\nanswer = 'b'\n"), 0o644))
 	for _, c := range []struct {
-		task, method, family, args string
-		want                       resolved
+		task, method string
+		family       job.Family
+		args         string
+		want         resolved
 	}{
-		{task, "dpt", job.FamilyEncoderDecoder, "", resolved{"all", "muon", 10, 2, 0.3}},
-		{task, "dpt", job.FamilyDecoder, "", resolved{"all", "muon", 10, 8, 0.1}},
-		{task, "pt", job.FamilyEncoderDecoder, "--micro-batch 4", resolved{"", "", 10, 4, 0.3}},
-		{"rte", "dpt", job.FamilyEncoderDecoder, "", resolved{"", "", 100, 2, 0.3}},
-		{"rte", "ft", job.FamilyEncoderDecoder, "", resolved{"", "", 100, 8, 1e-4}},
-		{"rte", "ft", job.FamilyEncoderDecoder, "--lr 0.3", resolved{"", "", 100, 8, 0.3}},
+		{task, "dpt", job.EncoderDecoder, "", resolved{"all", "muon", 10, 2, 0.3}},
+		{task, "dpt", job.Decoder, "", resolved{"all", "muon", 10, 8, 0.1}},
+		{task, "pt", job.EncoderDecoder, "--micro-batch 4", resolved{"", "adamw", 10, 4, 0.3}},
+		{"rte", "dpt", job.EncoderDecoder, "", resolved{"", "adamw", 100, 2, 0.3}},
+		{"rte", "ft", job.EncoderDecoder, "", resolved{"", "adamw", 100, 8, 1e-4}},
+		{"rte", "ft", job.EncoderDecoder, "--lr 0.3", resolved{"", "adamw", 100, 8, 0.3}},
 	} {
-		cmd := cli.NewCommand("dpt sweep", "", "")
-		s := job.DefaultSettings()
-		shared := jobflags.BindShared(cmd, &s)
-		require.NoError(t, cmd.Parse(append(strings.Fields(c.args), "--data", filepath.Dir(task))))
-		require.NoError(t, shared.Check(t.Context(), nil, io.Discard))
 		f := sweepFlags{preset: "custom", models: []string{"m"}, tasks: []string{c.task}, methods: []string{c.method}}
-		g, err := f.grid(cmd, s)
+		g, err := gridOf(t, f, c.family, append(strings.Fields(c.args), "--data", filepath.Dir(task))...)
+		require.NoError(t, err)
+		r, err := g.RunSettings(g.Runs()[0])
 		require.NoError(t, err)
 
-		g.Families = map[string]string{"m": c.family}
-		r := g.RunSettings(g.Runs()[0])
-		got := (resolved{r.PromptLayers, r.Optimizer, r.PromptLength, r.MicroBatch, r.LR})
+		got := resolved{r.PromptLayers, r.Optimizer, r.PromptLength, r.MicroBatch, r.LR}
 		assert.Equalf(t, c.want, got, "%s on %s, %s %s", c.method, c.task, c.family, c.args)
 	}
 }
@@ -125,7 +125,7 @@ func TestSweepChecksSplits(t *testing.T) {
 	description := cmdtest.WriteFile(t, dir, "own.toml", "name = \"own\"\nsource = \"{a}\"\nanswer = \"b\"\n")
 	cmdtest.WriteFile(t, dir, "train.csv", "a,b\n1,2\n")
 	f := sweepFlags{preset: "custom", tasks: []string{description}}
-	g, err := f.grid(cli.NewCommand("dpt sweep", "", ""), job.DefaultSettings())
+	g, err := gridOf(t, f, job.EncoderDecoder)
 	require.NoError(t, err)
 	require.Len(t, g.Tasks, 1)
 	assert.Equal(t, "own", g.Tasks[0])

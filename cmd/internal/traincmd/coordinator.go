@@ -34,6 +34,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/replica"
+	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/internal/dial"
 	"github.com/dptune/dpt/internal/sysmem"
 	"github.com/dptune/dpt/model"
@@ -59,15 +60,16 @@ type options struct {
 	local      bool
 	devices    localworkers.Devices
 	dryRun     bool
-	unused     []string         // unused names the flags that do not apply, which job.json omits.
-	resumed    *outputs.JobFile // resumed is the run that ResumeRun continues, or nil.
+	origins    []settings.Origin // origins holds the resolved values of the job flags.
+	unused     []string          // unused names the flags that do not apply, which job.json omits.
+	resumed    *outputs.JobFile  // resumed is the run that ResumeRun continues, or nil.
 }
 
 // Coordinator returns the dpt-coord command.
 func Coordinator() *cli.Command { return build(newCommand) }
 
 // binder creates a command and binds its flags to the arguments.
-type binder func(*job.Settings, *coordinator.Config, *options, *cli.Log) (*cli.Command, *jobflags.Flags)
+type binder func(*coordinator.Config, *options, *cli.Log) (*cli.Command, *jobflags.Flags)
 
 func defaults() (coordinator.Config, options) {
 	cfg := coordinator.Config{
@@ -78,31 +80,41 @@ func defaults() (coordinator.Config, options) {
 }
 
 func build(bind binder) *cli.Command {
-	s := job.DefaultSettings()
 	cfg, o := defaults()
 	log := cli.DefaultLog()
-	cmd, jobFlags := bind(&s, &cfg, &o, &log)
+	cmd, jobFlags := bind(&cfg, &o, &log)
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if name := jobFlags.FirstChanged(); cfg.Queue && name != "" {
 			return cmd.Usagef("--queue does not accept --%s; pass job settings to dpt submit or dpt sweep", name)
 		}
-		if err := jobFlags.Check(ctx, log.For(std.Err).Logger(std.Err), std.Err); err != nil {
+
+		resolved, err := jobFlags.Resolve(ctx, log.For(std.Err).Logger(std.Err), std.Err)
+		if err != nil {
 			return err
 		}
-		if err := o.check(cmd, jobFlags, &s, &cfg); err != nil {
+		o.origins = resolved.Origins
+		if err := o.check(cmd, jobFlags, resolved.Task, &cfg); err != nil {
 			return err
 		}
-		return o.run(ctx, cmd, s, cfg, log.For(std.Err), std)
+
+		if o.dryRun {
+			return o.estimate(ctx, resolved, cfg, log.For(std.Err), std)
+		}
+		return o.run(ctx, cmd, resolved.Settings, cfg, log.For(std.Err), std)
 	}
 
 	return cmd
 }
 
 // check validates the flags together and fills in the defaults that depend on other flags.
-func (o *options) check(cmd *cli.Command, jobFlags *jobflags.Flags, s *job.Settings, cfg *coordinator.Config) error {
+func (o *options) check(cmd *cli.Command, jobFlags *jobflags.Flags, task string, cfg *coordinator.Config) error {
+	if cfg.Queue && o.dryRun {
+		return cmd.Usagef("--dry-run and --queue are mutually exclusive")
+	}
 	if cfg.Queue {
 		o.unused = jobFlags.Names()
 	}
+
 	if err := o.devices.Check(cmd, &cfg.Nodes, o.local); err != nil {
 		return err
 	}
@@ -138,27 +150,50 @@ func (o *options) check(cmd *cli.Command, jobFlags *jobflags.Flags, s *job.Setti
 		cfg.Out = "runs"
 	}
 	if cfg.Out == "" {
-		cfg.Out = filepath.Join("runs", strings.ReplaceAll(strings.ToLower(s.Task), ",", "+"))
+		cfg.Out = filepath.Join("runs", strings.ReplaceAll(strings.ToLower(task), ",", "+"))
 	}
 
 	return nil
+}
+
+// download sets cfg.Settings to s with the directories of its data and model, which it downloads if
+// necessary. It reports progress to w.
+func download(ctx context.Context, s job.Settings, cfg *coordinator.Config, log cli.Log, w io.Writer) (err error) {
+	cfg.Settings = s
+	if err := jobflags.FindData(ctx, &cfg.Settings, log.Logger(w), w); err != nil {
+		return err
+	}
+	cfg.Settings.Model, err = models.Find(ctx, cfg.PinnedModel(), log.Logger(w), w)
+	return err
+}
+
+// estimate implements --dry-run.
+func (o *options) estimate(
+	ctx context.Context, resolved *settings.Resolved, cfg coordinator.Config, log cli.Log, std cli.IO,
+) error {
+	if _, err := fmt.Fprintln(std.Out, dryrun.FormatSettings(resolved)); err != nil {
+		return err
+	}
+	if err := download(ctx, resolved.Settings, &cfg, log, std.Err); err != nil {
+		return err
+	}
+
+	estimate, err := dryrun.Run(ctx, cfg.Settings, o.devices.Options(0), 10*time.Second, log.Logger(std.Err))
+	if err != nil {
+		return err
+	}
+	return estimate.Print(std.Out)
 }
 
 func (o *options) run(
 	ctx context.Context, cmd *cli.Command, s job.Settings, cfg coordinator.Config, log cli.Log, std cli.IO,
 ) error {
 	start := time.Now()
-	if err := jobflags.FindData(ctx, &s, log.Logger(std.Err), std.Err); err != nil {
+	if err := download(ctx, s, &cfg, log, std.Err); err != nil {
 		return err
 	}
+	s.Data = cfg.Settings.Data // The summary names the model as the user did, but needs the data's path.
 
-	cfg.Settings = s
-	model, err := models.Find(ctx, cfg.PinnedModel(), log.Logger(std.Err), std.Err)
-	if err != nil {
-		return err
-	}
-
-	cfg.Settings.Model = model
 	again, err := o.recordCommand(cmd, &cfg)
 	if err != nil {
 		return err
@@ -183,17 +218,6 @@ func (o *options) run(
 		if kubeflow.Enabled() {
 			watchers.Go(func() { kubeflow.Report(context.WithoutCancel(ctx), jobs, logger) })
 		}
-	}
-
-	if o.dryRun {
-		if cfg.Queue {
-			return cmd.Usagef("--dry-run and --queue are mutually exclusive")
-		}
-		e, err := dryrun.Run(ctx, cfg.Settings, o.devices.Options(0), 10*time.Second, cfg.Logger)
-		if err != nil {
-			return err
-		}
-		return e.Print(std.Out)
 	}
 
 	secure, err := o.openCredentials(&cfg)
@@ -360,7 +384,7 @@ func (o *options) openListeners(
 	return nil
 }
 
-func newCommand(s *job.Settings, cfg *coordinator.Config, o *options, log *cli.Log) (*cli.Command, *jobflags.Flags) {
+func newCommand(cfg *coordinator.Config, o *options, log *cli.Log) (*cli.Command, *jobflags.Flags) {
 	cmd := cli.NewCommand("dpt-coord", "[flags]",
 		"Coordinate distributed training on a frozen model: wait for workers, assign batches, commit each step to "+
 			"the raft log, evaluate, and write the adapter. The defaults depend on --recipe. "+
@@ -372,7 +396,7 @@ func newCommand(s *job.Settings, cfg *coordinator.Config, o *options, log *cli.L
 	}
 	cmd.Engines = model.Engines()
 
-	jobFlags := jobflags.Bind(cmd, s)
+	jobFlags := jobflags.Bind(cmd)
 
 	g := cmd.Group("Cluster")
 	g.Int(&cfg.Nodes, "nodes", "set the number of workers to wait for before training starts", cli.Between(1, 1<<12)).
@@ -447,7 +471,8 @@ func bindOutput(cmd *cli.Command, cfg *coordinator.Config, o *options, log *cli.
 		DefaultText("OUT/state").Alias("data-dir")
 	g.Bool(&cfg.Overwrite, "overwrite", "start over if --out holds a different or ended job")
 	g.Bool(&cfg.Resume, "resume", "continue the failed job in --out, or extend the job to more --steps or --epochs")
-	g.Bool(&o.dryRun, "dry-run", "estimate the time and memory instead of training; takes 20 seconds")
+	g.Bool(&o.dryRun, "dry-run", "show the source of each setting, and estimate the time and memory instead of "+
+		"training; takes 20 seconds")
 	g.Bool(&cfg.LogExamples, "log-examples", "write each step's example ids to metrics.jsonl")
 	log.Bind(g)
 }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator"
-	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -26,12 +25,11 @@ func TestDefaultRoots(t *testing.T) {
 
 func TestQueueRecordsNoJobFlags(t *testing.T) {
 	for arg, want := range map[string]bool{"--queue": false, "--local": true} {
-		s := job.DefaultSettings()
 		log := cli.DefaultLog()
 		cfg, o := defaults()
-		cmd, jobFlags := newCommand(&s, &cfg, &o, &log)
+		cmd, jobFlags := newCommand(&cfg, &o, &log)
 		require.NoError(t, cmd.Parse([]string{arg}))
-		require.NoError(t, o.check(cmd, jobFlags, &s, &cfg))
+		require.NoError(t, o.check(cmd, jobFlags, "rte", &cfg))
 		_, err := o.recordCommand(cmd, &cfg)
 		require.NoError(t, err)
 		_, got := cfg.Flags["recipe"]

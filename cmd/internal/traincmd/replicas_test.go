@@ -13,7 +13,6 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator"
-	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -57,13 +56,12 @@ func TestPeersByDNS(t *testing.T) {
 		{"--replicas 3", "", "", "", "--replicas requires --peers-dns"},
 	} {
 		var (
-			s   job.Settings
 			cfg coordinator.Config
 			o   = options{replicas: defaultReplicas}
 			log = cli.DefaultLog()
 		)
 
-		cmd, _ := newCommand(&s, &cfg, &o, &log)
+		cmd, _ := newCommand(&cfg, &o, &log)
 		err := cmd.Parse(strings.Fields(test.args))
 		if err == nil {
 			err = o.findPeers(cmd, pod)

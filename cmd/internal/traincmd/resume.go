@@ -10,7 +10,6 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator"
-	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/model/hub"
 )
@@ -61,7 +60,7 @@ func ResumeRun(ctx context.Context, dir string, r ResumeOptions, std cli.IO) err
 
 	cfg, o := defaults()
 	log := cli.DefaultLog()
-	cmd, _ := newTrainCommand(new(job.DefaultSettings()), &cfg, &o, &log)
+	cmd, _ := newTrainCommand(&cfg, &o, &log)
 	if err := cmd.Parse(args); err != nil {
 		return err
 	}
@@ -100,6 +99,11 @@ func (o *options) recordCommand(cmd *cli.Command, cfg *coordinator.Config) (agai
 	cfg.Version = cli.Version()
 	cfg.Flags = cmd.Values()
 	again = cmd.CommandLine()
+	for _, origin := range o.origins {
+		if cmd.Has(origin.Name) {
+			cfg.Flags[origin.Name] = origin.Value
+		}
+	}
 	for _, name := range o.unused {
 		delete(cfg.Flags, name)
 	}

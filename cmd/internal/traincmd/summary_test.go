@@ -31,11 +31,11 @@ func TestSummary(t *testing.T) {
 	}
 
 	var text, js bytes.Buffer
-	require.NoError(t, summarize(&text, job.DefaultSettings(), res, 90*time.Second, false))
+	require.NoError(t, summarize(&text, job.PaperSettings(), res, 90*time.Second, false))
 	want := "majority class 50.00 initial (step 0) 25.00 2.0000 best (step 20) 87.50 1.0000 " +
 		"final (step 40) 75.00 1.5000 Time:"
 	assert.Containsf(t, oneLine(text.String()), want, "the summary is\n%s", text.String())
-	require.NoError(t, summarize(&js, job.DefaultSettings(), res, 90*time.Second, true))
+	require.NoError(t, summarize(&js, job.PaperSettings(), res, 90*time.Second, true))
 
 	want = `"eval_before":{"accuracy":25},"eval_after":{"accuracy":87.5},"eval_majority":{"accuracy":50}`
 	assert.Contains(t, js.String(), want)
@@ -46,7 +46,7 @@ func TestSummary(t *testing.T) {
 	res.Untuned = &fsm.Evaluation{Loss: 3, Metrics: json.RawMessage(`{"accuracy":90}`)}
 	res.Spec = job.Spec{Template: "paper", UntunedTemplate: "t5"}
 	text.Reset()
-	require.NoError(t, summarize(&text, job.DefaultSettings(), res, 90*time.Second, false))
+	require.NoError(t, summarize(&text, job.PaperSettings(), res, 90*time.Second, false))
 
 	for _, want := range []string{
 		"Mean training loss: 0.0000. Scores",

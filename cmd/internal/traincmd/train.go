@@ -5,15 +5,12 @@ import (
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
 	"github.com/dptune/dpt/coordinator"
-	"github.com/dptune/dpt/coordinator/job"
 )
 
 // Train returns the "dpt train" command.
 func Train() *cli.Command { return build(newTrainCommand) }
 
-func newTrainCommand(
-	s *job.Settings, cfg *coordinator.Config, o *options, log *cli.Log,
-) (*cli.Command, *jobflags.Flags) {
+func newTrainCommand(cfg *coordinator.Config, o *options, log *cli.Log) (*cli.Command, *jobflags.Flags) {
 	cmd := cli.NewCommand("dpt train", "--data FILE [flags]",
 		"Train an adapter for a frozen model on this machine. A recipe chooses the defaults that suit the model and "+
 			"the data. Press Ctrl-C to stop, and rerun the command to resume.")
@@ -26,7 +23,7 @@ func newTrainCommand(
 	}
 	cmd.Hint("", "pass the training file with --data")
 	cmd.Hint("gpu", "pass the number of GPUs with --gpus")
-	jobFlags := jobflags.Bind(cmd, s)
+	jobFlags := jobflags.Bind(cmd)
 
 	o.local = true
 	g := cmd.Group("Workers")

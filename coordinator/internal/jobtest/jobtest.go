@@ -22,7 +22,7 @@ func Main(m *testing.M) int { return modeltest.Main(m, &Model) }
 
 // Settings returns the default settings with Model.
 func Settings() job.Settings {
-	s := job.DefaultSettings()
+	s := job.PaperSettings()
 	s.Model = Model
 	return s
 }

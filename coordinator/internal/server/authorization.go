@@ -25,6 +25,7 @@ var requiredRoles = map[string][]auth.Role{
 	coordpb.Replicas_Finished_FullMethodName:    {auth.Replica},
 	coordpb.Replicas_ReportBlobs_FullMethodName: {auth.Replica},
 	coordpb.Jobs_Submit_FullMethodName:          {auth.User},
+	coordpb.Jobs_Inspect_FullMethodName:         {auth.User},
 	coordpb.Jobs_List_FullMethodName:            {auth.User, auth.Replica},
 	coordpb.Jobs_Watch_FullMethodName:           {auth.User, auth.Replica},
 	coordpb.Jobs_Steps_FullMethodName:           {auth.User, auth.Replica},

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"math"
 	"regexp"
@@ -89,6 +90,25 @@ func (srv *Server) Submit(ctx context.Context, m *coordpb.SubmitJob) (*coordpb.J
 
 	srv.logger.Info("job queued", "job", m.Name, "id", existing.Id)
 	return existing, nil
+}
+
+// Inspect implements coordpb.JobsServer.
+func (srv *Server) Inspect(ctx context.Context, m *coordpb.InspectFiles) (*coordpb.FileDescription, error) {
+	if err := srv.requireLeader(ctx, true); err != nil {
+		return nil, err
+	}
+
+	description, err := srv.opts.InspectFiles(ctx, job.Files{Model: m.Model, Adapter: m.Adapter})
+	if err != nil {
+		srv.logger.Warn("cannot inspect the files of a job", "reason", err)
+		return nil, status.Error(codes.InvalidArgument, redact.Message(err))
+	}
+
+	encoded, err := json.Marshal(description)
+	if err != nil {
+		return nil, status.Errorf(codes.Internal, "encode the description: %v", err)
+	}
+	return &coordpb.FileDescription{Description: encoded}, nil
 }
 
 // checkFiles verifies that the job's model and data exist on this replica. It returns when ctx is

@@ -3,6 +3,7 @@
 package server
 
 import (
+	"context"
 	"log/slog"
 	"net"
 	"sync"
@@ -51,6 +52,8 @@ type Options struct {
 	Logger  *slog.Logger
 	// LoadedJob returns the job whose model files are served, or nil.
 	LoadedJob func() *job.Handle
+	// InspectFiles describes the files of a job that is about to be submitted. Only a queue calls it.
+	InspectFiles func(context.Context, job.Files) (job.Description, error)
 	// Dial connects to another replica.
 	Dial func(addr string) (*grpc.ClientConn, error)
 	// ReservedName is the subdirectory of Out that contains the state directory, if any.

@@ -37,7 +37,7 @@ import (
 // settings returns a job that takes about a second: a small random model, few examples, a short
 // prompt.
 func settings() job.Settings {
-	s := job.DefaultSettings()
+	s := job.PaperSettings()
 	s.Data = smallData
 	s.Task = "rte"
 	s.Model = tinyModel

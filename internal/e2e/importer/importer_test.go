@@ -15,7 +15,7 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/model/pipeline"
 	"github.com/dptune/dpt/model/tiny"
 	"github.com/dptune/dpt/worker/local"
@@ -36,13 +36,10 @@ func TestTrainSubmitAndPredict(t *testing.T) {
 
 	c, err := client.New(client.Config{Addrs: []string{listener.Addr().String()}, RetryTimeout: client.RetryForever})
 	require.NoError(t, err)
-	settings := job.DefaultSettings()
-	settings.BatchSize = 2
-	settings.Task = "cb"
-	settings.PromptLength = 4
-	settings.Steps = 2
-	settings.EvalEvery = -1
-	_, err = c.Submit(ctx, "cb-1", settings)
+	request := settings.Request{Task: "cb", PromptLength: 4, BatchSize: 2, Steps: 2, EvalEvery: new(int64(-1))}
+	resolved, err := settings.Load(ctx, request, nil)
+	require.NoError(t, err)
+	_, err = c.Submit(ctx, "cb-1", resolved)
 	require.NoError(t, err)
 
 	j, err := c.Watch(ctx, &coordpb.WatchJob{Job: "cb-1"}, nil)

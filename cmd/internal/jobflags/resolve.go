@@ -1,0 +1,135 @@
+package jobflags
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"slices"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/models"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/settings"
+	"github.com/dptune/dpt/dataset"
+)
+
+// Resolve returns the settings of the job that the flags of [Bind] describe. The name of a dataset on
+// the hub becomes a URL for [FindData]. Warnings go to log, and download progress to w.
+func (f *Flags) Resolve(ctx context.Context, log *slog.Logger, w io.Writer) (*settings.Resolved, error) {
+	request, err := f.sharedRequest()
+	if err != nil {
+		return nil, err
+	}
+	if request.Init != "" {
+		request.Init, err = models.FindRun(ctx, request.Init, w)
+		if err != nil {
+			return nil, fmt.Errorf("--init: %w", err)
+		}
+	}
+
+	if f.definesTaskByColumns(request.Data) {
+		request.Columns, err = f.checkColumns(request.Data, request.Model != "" || request.Init != "")
+	} else {
+		err = f.readTasks(&request)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	resolved, err := f.loader(log, w).Load(ctx, request)
+	if err != nil {
+		return nil, f.Explain(err)
+	}
+
+	unused := resolved.Unused()
+	for _, name := range slices.Sorted(maps.Keys(unused)) {
+		log.Warn("a flag has no effect, because "+unused[name], "flag", "--"+name)
+	}
+	return resolved, nil
+}
+
+// Shared returns the choices that the flags of [BindShared] make for all jobs of a sweep. If the
+// column flags define a task, the request has its config.
+func (f *Flags) Shared(ctx context.Context, log *slog.Logger, w io.Writer) (settings.Request, error) {
+	request, err := f.sharedRequest()
+	if err != nil || !f.hasColumns() && !dataset.IsDataFile(request.Data) {
+		return request, err
+	}
+
+	request.Columns, err = f.checkColumns(request.Data, true)
+	if err != nil {
+		return request, err
+	}
+	task, err := f.loader(log, w).ColumnTask(ctx, request)
+	if err != nil {
+		return request, f.Explain(err)
+	}
+
+	request.Columns = nil
+	request.Data = task.Data
+	request.Task = task.Config.Name
+	request.TaskConfigs = []dataset.TaskConfig{task.Config}
+	return request, nil
+}
+
+// Family returns the family of a model.
+func (f *Flags) Family(ctx context.Context, model string, log *slog.Logger) (job.Family, error) {
+	family, err := f.loader(log, io.Discard).Family(ctx, model)
+	return family, f.Explain(err)
+}
+
+// sharedRequest returns the request with the parsed flags, after checking the paths of its data.
+func (f *Flags) sharedRequest() (settings.Request, error) {
+	for _, copyToRequest := range f.optionals {
+		copyToRequest()
+	}
+	request := f.request
+	request.Data = models.DataURL(request.Data)
+
+	if cli.ExistingFile(request.Data) == nil && !models.IsDataPath(request.Data) {
+		return request, f.cmd.Usagef("--data %s has an unknown format; save a spreadsheet as CSV, or use the "+
+			"extension .csv, .tsv, .txt, .json, .jsonl or .parquet", request.Data)
+	}
+	dataIsLocal := cli.Existing(request.Data) == nil
+	if dataIsLocal && request.ValData != "" && cli.Existing(request.ValData) != nil {
+		return request, f.cmd.Usagef("--val-data %s: no such file or directory; correct the path, or omit the flag",
+			request.ValData)
+	}
+	return request, nil
+}
+
+func (f *Flags) loader(log *slog.Logger, w io.Writer) settings.Loader {
+	return settings.Loader{
+		Logger:        log,
+		InspectRemote: f.InspectRemote,
+		FindData: func(ctx context.Context, data string, tasks []string) (string, error) {
+			return models.FindData(ctx, data, tasks, log, w)
+		},
+	}
+}
+
+// Explain restates an error of package settings, which may be nil, in terms of the flags.
+func (f *Flags) Explain(err error) error {
+	if invalid, ok := errors.AsType[*settings.DataError](err); ok {
+		return f.explain(invalid.Err, trainingFile(invalid.Path))
+	}
+	if invalid, ok := errors.AsType[*job.SettingError](err); ok {
+		return f.cmd.Usagef("--%s", invalid) // Settings have the same names as their flags.
+	}
+
+	if unreadable, ok := errors.AsType[*settings.ModelError](err); ok {
+		err = models.Explain(unreadable.Model, err)
+		if !job.IsUnavailable(err) {
+			return cli.Permanent(err)
+		}
+	}
+
+	if errors.Is(err, fs.ErrNotExist) {
+		return cli.Permanent(err)
+	}
+	return err
+}

@@ -1,0 +1,186 @@
+package job
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"strings"
+
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/redact"
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/hub"
+	"github.com/dptune/dpt/model/nn"
+)
+
+// Family is a kind of backbone.
+type Family string
+
+// These are the values of Family.
+const (
+	EncoderDecoder Family = "encoder-decoder"
+	Encoder        Family = "encoder"
+	Decoder        Family = "decoder"
+)
+
+func familyOf(info nn.Info) Family {
+	switch {
+	case info.DecoderOnly:
+		return Decoder
+	case info.Generates:
+		return EncoderDecoder
+	}
+	return Encoder
+}
+
+// Files names the files for [Inspect] to describe.
+type Files struct {
+	Model   string // Model is a directory, a name on the hub, or empty for the embedded model.
+	Adapter string // Adapter is an adapter or a run directory. It may be empty.
+}
+
+// Description holds the properties of [Files] on which a job's defaults depend.
+type Description struct {
+	Family  Family
+	Adapter *SavedAdapter // Adapter is nil if Files.Adapter is empty.
+}
+
+// SavedAdapter describes the adapter from which a job starts.
+type SavedAdapter struct {
+	adapter.Shape
+	Path       string // Path is the adapter itself, even if it was named by its run directory.
+	Model      string // Model is the base model's directory or name on the hub, if that is recorded.
+	FineTuned  bool   // FineTuned is set for a whole model, which is not an adapter.
+	LinearHead bool
+	Task       *SavedTask // Task is nil for an adapter of another tool, which records none.
+}
+
+// SavedTask describes the first task on which an adapter was trained.
+type SavedTask struct {
+	Template string
+	BuiltIn  bool
+	// Labels is a digest, because a description may be sent to clients that cannot read the adapter.
+	Labels string
+}
+
+// HasLabelsOf reports whether both tasks have the same labels in the same order, or none.
+func (t *SavedTask) HasLabelsOf(task dataset.Task) bool { return t.Labels == labelsDigest(task) }
+
+func labelsDigest(task dataset.Task) string {
+	return ids.Sum([]byte(strings.Join(task.LabelNames(), "\x00"))).String()
+}
+
+// Inspect describes a model and an adapter without loading the model's weights. It reads only below
+// the roots, unless those are nil. If a path does not exist or the hub does not provide the model's
+// config, the error wraps an [UnavailableError].
+func Inspect(ctx context.Context, roots fsutil.Roots, files Files, logger *slog.Logger) (Description, error) {
+	family, err := inspectModel(ctx, roots, files.Model, logger)
+	if err != nil || files.Adapter == "" {
+		return Description{Family: family}, err
+	}
+
+	if _, err := roots.Stat(files.Adapter); err != nil {
+		err = fmt.Errorf("initial adapter %s: %w; pass the output directory of a run, or an adapter's file",
+			files.Adapter, fsutil.StripPath(err))
+		return Description{}, UnavailableError{err}
+	}
+	saved, err := inspectAdapter(roots, files.Adapter)
+	return Description{Family: family, Adapter: saved}, redact.Contents("initial adapter "+files.Adapter, err)
+}
+
+func inspectModel(ctx context.Context, roots fsutil.Roots, name string, logger *slog.Logger) (Family, error) {
+	var arch nn.Architecture
+	var err error
+	switch {
+	case name == "":
+		return EncoderDecoder, nil
+	case hub.IsName(name):
+		arch, err = hubArchitecture(ctx, name, logger)
+	default:
+		arch, err = localArchitecture(roots, name)
+	}
+
+	if err != nil {
+		return "", err
+	}
+	return familyOf(arch.Info()), nil
+}
+
+func hubArchitecture(ctx context.Context, name string, logger *slog.Logger) (nn.Architecture, error) {
+	repo, err := hub.Parse(hub.Models, name)
+	if err != nil {
+		return nil, err
+	}
+	client, err := hub.FromEnvironment(logger)
+	if err != nil {
+		return nil, err
+	}
+
+	arch, err := client.Architecture(ctx, repo)
+	if _, unsupported := errors.AsType[hub.ConfigError](err); unsupported {
+		return nil, fmt.Errorf("model %s: %w", name, err)
+	}
+	if err != nil {
+		return nil, UnavailableError{fmt.Errorf("read the config of model %s: %w", name, err)}
+	}
+	return arch, nil
+}
+
+func localArchitecture(roots fsutil.Roots, dir string) (nn.Architecture, error) {
+	if err := wantDirectory(roots, dir); err != nil {
+		return nil, err
+	}
+	dir, err := hub.InCache(dir)
+	if err != nil {
+		return nil, err
+	}
+
+	arch, err := model.ReadArchitectureFS(roots.DirFS(dir))
+	if err != nil {
+		return nil, redact.Contents("model "+dir, fmt.Errorf("model %s: %w", dir, err))
+	}
+	return arch, nil
+}
+
+func wantDirectory(roots fsutil.Roots, dir string) error {
+	const want = "want a directory with config.json and model.safetensors"
+	info, err := roots.Stat(dir)
+	if err != nil {
+		return UnavailableError{fmt.Errorf("open model %s: %w; %s", dir, fsutil.StripPath(err), want)}
+	}
+	if info.Mode().Type() != fs.ModeDir {
+		return fmt.Errorf("open model %s: is a file, %s", dir, want)
+	}
+	return nil
+}
+
+func inspectAdapter(roots fsutil.Roots, path string) (*SavedAdapter, error) {
+	if best := adapter.InRun(path); best != "" {
+		path = best
+	}
+	file, err := adapter.ReadIn(roots, path)
+	if err != nil {
+		return nil, err
+	}
+	tasks, template, err := dataset.DescribedTasks(file.Metadata)
+	if err != nil {
+		return nil, fmt.Errorf("initial adapter %s: %w", path, err)
+	}
+
+	saved := &SavedAdapter{
+		Shape:      file.Shape(),
+		Path:       path,
+		Model:      hub.NameOf(file.BaseModel()),
+		FineTuned:  file.FineTuned,
+		LinearHead: file.Head != nil,
+	}
+	if tasks != nil {
+		saved.Task = &SavedTask{Template: string(template), BuiltIn: tasks[0].Embedded(), Labels: labelsDigest(tasks[0])}
+	}
+	return saved, nil
+}

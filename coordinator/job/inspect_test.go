@@ -1,0 +1,45 @@
+package job_test
+
+import (
+	"io"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/redact"
+	"github.com/dptune/dpt/internal/testutil"
+)
+
+func TestInspectInAProcess(t *testing.T) {
+	root := t.TempDir()
+	for name, source := range map[string]string{"encoder": "encoders/bert", "decoder": "decoders/llama"} {
+		require.NoError(t, os.CopyFS(filepath.Join(root, name), os.DirFS("../../model/parity/testdata/"+source)))
+	}
+	require.NoError(t, os.Mkdir(filepath.Join(root, "other"), 0o755))
+	testutil.WriteFile(t, filepath.Join(root, "other", "config.json"), []byte(`{"model_type": "private"}`))
+
+	cache, processes := pipeProcesses(io.Discard)
+	cache.Roots = []string{root}
+	inspect := func(model string) (job.Description, error) {
+		return cache.Inspect(t.Context(), job.Files{Model: model})
+	}
+
+	for name, want := range map[string]job.Family{"encoder": job.Encoder, "decoder": job.Decoder} {
+		description, err := inspect(filepath.Join(root, name))
+		require.NoError(t, err)
+		assert.Equal(t, job.Description{Family: want}, description)
+		assert.Len(t, processes, 1, "the coordinator must not parse the config itself")
+		<-processes
+	}
+
+	_, err := inspect(filepath.Join(root, "other"))
+	require.ErrorContains(t, err, "private")
+	assert.NotContains(t, redact.Message(err), "private", "a client must not see the contents of a file")
+
+	_, err = inspect(t.TempDir())
+	assert.ErrorContains(t, err, "outside the coordinator's data roots")
+}

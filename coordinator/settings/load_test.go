@@ -1,0 +1,75 @@
+package settings_test
+
+import (
+	"context"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/settings"
+	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/hub/hubtest"
+)
+
+const encoderDir = "../../model/parity/testdata/encoders/bert"
+
+// serveEncoder starts a hub on which the model o/n is an encoder.
+func serveEncoder(t *testing.T) *hubtest.Hub {
+	files := map[string][]byte{}
+	for _, name := range []string{"config.json", "model.safetensors", "tokenizer.json"} {
+		files[name] = testutil.ReadFile(t, filepath.Join(encoderDir, name))
+	}
+	server := hubtest.New(t, files)
+	t.Setenv("HF_ENDPOINT", server.URL)
+	t.Setenv("HF_HUB_CACHE", t.TempDir())
+	return server
+}
+
+func TestHubNameResolvesLikeItsDirectory(t *testing.T) {
+	serveEncoder(t)
+	want, err := settings.Load(t.Context(), settings.Request{Model: encoderDir, Data: "data"}, nil)
+	require.NoError(t, err)
+	want.Model = "o/n"
+
+	got, err := settings.Load(t.Context(), settings.Request{Model: "o/n", Data: "data"}, nil)
+	require.NoError(t, err)
+	assert.Equal(t, want, got)
+	assert.Equal(t, "head", got.Method)
+}
+
+func TestUnreadableConfigIsAnError(t *testing.T) {
+	server := serveEncoder(t)
+	server.Fault = func(w http.ResponseWriter, _ *http.Request) bool {
+		w.WriteHeader(http.StatusForbidden)
+		return true
+	}
+	corrupt := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(corrupt, "config.json"), []byte("{"), 0o644))
+
+	for _, model := range []string{"o/n", corrupt, t.TempDir(), filepath.Join(corrupt, "missing")} {
+		_, err := settings.Load(t.Context(), settings.Request{Model: model, Data: "data"}, nil)
+		var unreadable *settings.ModelError
+		assert.ErrorAs(t, err, &unreadable, model)
+		assert.ErrorContains(t, err, model)
+	}
+}
+
+func TestFilesOfAnotherMachineAreInspectedThere(t *testing.T) {
+	elsewhere := filepath.Join(t.TempDir(), "missing")
+	_, err := settings.Load(t.Context(), settings.Request{Model: elsewhere}, nil)
+	require.ErrorIs(t, err, fs.ErrNotExist)
+
+	loader := settings.Loader{InspectRemote: func(_ context.Context, files job.Files) (job.Description, error) {
+		assert.Equal(t, job.Files{Model: elsewhere}, files)
+		return job.Description{Family: job.Encoder}, nil
+	}}
+	s, err := loader.Load(t.Context(), settings.Request{Model: elsewhere, Data: "data"})
+	require.NoError(t, err)
+	assert.Equal(t, "head", s.Method)
+}

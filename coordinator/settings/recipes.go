@@ -1,0 +1,286 @@
+package settings
+
+import (
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/optim"
+	"github.com/dptune/dpt/model/prompt"
+)
+
+// This file holds the defaults. A value that the user chose always takes precedence over them.
+// docs/results.md lists the experiments behind the values.
+
+// These are the values of Request.Recipe. A recipe is a named set of defaults.
+const (
+	// Paper is the protocol of the authors' code (XYaoooo/DPT, commit 7611fc3), without dropout.
+	Paper = "paper"
+	// Fast is a small budget for CPUs.
+	Fast = "fast"
+	// Demo suits the embedded model and the embedded data.
+	Demo = "demo"
+)
+
+// Recipes lists the values of Request.Recipe.
+var Recipes = []string{Paper, Fast, Demo}
+
+// defaultRecipe returns the recipe of a job for which the user chose none.
+func (r *resolver) defaultRecipe() candidate[string] {
+	switch {
+	case r.Model == "" || r.Data == "":
+		return because(Demo, "the model or the data is embedded")
+	case r.family == job.EncoderDecoder && r.isSuperGLUE():
+		return because(Paper, "a T5 trains on SuperGLUE")
+	}
+	return because(Fast, "the job is not a T5 on SuperGLUE")
+}
+
+// defaultLearningRate returns the peak learning rate of a job for which the user chose none. The
+// first case that applies decides.
+func (r *resolver) defaultLearningRate() candidate[float64] {
+	fast := r.Recipe == Fast
+	muon := r.Optimizer == optim.Muon
+	decoder := r.family == job.Decoder
+
+	switch {
+	case r.Method == adapter.MethodFull:
+		return because(1e-4, "full fine-tuning")
+	case r.Method == adapter.MethodHead:
+		return because(0.01, "a linear head alone")
+	case r.Method == adapter.MethodLoRA && fast && r.family == job.Encoder:
+		return because(3e-4, "recipe fast for LoRA on an encoder")
+	case r.Method == adapter.MethodLoRA:
+		return because(3e-3, "LoRA")
+	case r.Method != prompt.DPT:
+		return because(0.3, "the paper's rate for prompts")
+
+	// The remaining cases are DPT.
+	case r.Head == job.HeadLinear && fast:
+		return because(0.1, "recipe fast for DPT with a linear head")
+	case r.Head == job.HeadLinear:
+		return because(0.3, "the paper's rate for prompts")
+	case r.PerLayer() && decoder && muon:
+		return because(0.1, "per-layer DPT with Muon on a decoder-only model")
+	case r.PerLayer():
+		return because(0.3, "per-layer DPT")
+
+	// The remaining cases are DPT at the input. The embeddings of a decoder-only model are much
+	// smaller than T5's, so its prompt needs a lower rate.
+	case decoder && muon:
+		return because(0.03, "DPT at the input with Muon on a decoder-only model")
+	case decoder:
+		return because(0.01, "DPT at the input with AdamW on a decoder-only model")
+	case muon:
+		return because(10.0, "DPT at the input with Muon")
+	}
+
+	return because(0.3, "the paper's rate for prompts")
+}
+
+// defaultHeadLearningRate returns the peak learning rate of a linear head beside another adapter.
+// Where it does not apply, the adapter uses its own default; see adapter.Options.HeadLR.
+func (r *resolver) defaultHeadLearningRate() candidate[float64] {
+	// The fitted head has converged, and gradient steps do not regularize it, so it needs a low rate.
+	applies := r.Recipe == Fast && r.family == job.Encoder && r.HasFactors()
+	return when(applies, because(1e-4, "recipe fast for an encoder's fitted head"))
+}
+
+// defaultMicroBatch returns the number of examples in a unit of work.
+func (r *resolver) defaultMicroBatch() candidate[int] {
+	fast := r.Recipe == Fast
+
+	switch {
+	case fast && r.family == job.Encoder:
+		return because(16, "recipe fast for an encoder")
+	case fast && r.family == job.Decoder:
+		// The examples of a micro-batch share the prompt and their first tokens.
+		return because(8, "recipe fast for a decoder-only model")
+	case fast && r.Head == job.HeadLinear:
+		return because(8, "recipe fast for a linear head on a T5")
+	case r.Method == adapter.MethodLoRA:
+		return because(8, "LoRA")
+	case r.Method == adapter.MethodFull && r.Recipe != Demo:
+		// Each micro-batch adds a gradient of all weights to the exact sum.
+		return because(8, "full fine-tuning")
+	}
+
+	return because(2, FromDefault)
+}
+
+// defaultTemplate returns the recipe's template, which applies only if every task has it.
+func (r *resolver) defaultTemplate() dataset.Template {
+	switch r.Recipe {
+	case Paper:
+		return dataset.Paper
+	case Fast:
+		return dataset.T5
+	}
+	return dataset.DPT
+}
+
+// defaults holds the remaining values of a recipe for one kind of job. Fields have the meanings
+// documented in job.Settings.
+type defaults struct {
+	source string // source names the recipe and the kind of job.
+
+	promptLength int
+	dptInit      string // dptInit is the InitFrom of DPT at the input.
+	perLayerDPT  bool   // perLayerDPT gives DPT a prompt at every layer, which Muon trains.
+	loraTargets  string
+
+	batchSize       int
+	epochs          int
+	stepLimit       int64
+	tokenLimit      int64
+	maxSourceLength int
+	maxTargetLength int
+
+	evalFirst     bool
+	evalCount     int64
+	evalSample    int
+	metricForBest string
+}
+
+// recipeDefaults returns the values of the job's recipe.
+func (r *resolver) recipeDefaults() defaults {
+	switch r.Recipe {
+	case Paper:
+		return paperDefaults()
+	case Demo:
+		return demoDefaults()
+	}
+
+	var d defaults
+	switch {
+	case r.family == job.Encoder:
+		d = fastForEncoder(r.Method)
+	case r.family == job.Decoder:
+		d = fastForDecoder(r.isSuperGLUE())
+	case r.Head == job.HeadLinear:
+		d = fastForLinearHead(r.Method)
+	case r.isSuperGLUE():
+		d = fastForSuperGLUE()
+	default:
+		d = fastForGeneration()
+	}
+
+	if r.hasConversations() {
+		d.source += " on conversations"
+		d.maxSourceLength = 1024
+		d.maxTargetLength = 256
+	}
+	return d
+}
+
+func demoDefaults() defaults {
+	paper := job.PaperSettings()
+	return defaults{
+		source:          "recipe demo",
+		promptLength:    paper.PromptLength,
+		batchSize:       paper.BatchSize,
+		epochs:          paper.Epochs,
+		maxSourceLength: paper.MaxSourceLength,
+		maxTargetLength: paper.MaxTargetLength,
+		evalFirst:       true,
+	}
+}
+
+func paperDefaults() defaults {
+	d := demoDefaults()
+	d.source = "recipe paper"
+	d.dptInit = prompt.InitUniform
+	d.evalFirst = false
+	d.metricForBest = job.MetricFirst
+	return d
+}
+
+func fastForSuperGLUE() defaults {
+	return defaults{
+		source:          "recipe fast for SuperGLUE",
+		promptLength:    10,
+		dptInit:         prompt.InitVocabulary,
+		batchSize:       16,
+		epochs:          10,
+		stepLimit:       3500,
+		tokenLimit:      2_700_000,
+		maxSourceLength: 512,
+		maxTargetLength: 128,
+		evalCount:       10,
+		evalSample:      500,
+		metricForBest:   job.MetricFirst,
+	}
+}
+
+// fastForGeneration applies to a user's own task that generates text or ranks labels.
+func fastForGeneration() defaults {
+	return defaults{
+		source:          "recipe fast for generation",
+		promptLength:    10,
+		dptInit:         prompt.InitVocabulary,
+		perLayerDPT:     true,
+		batchSize:       16,
+		epochs:          4,
+		stepLimit:       300,
+		tokenLimit:      400_000,
+		maxSourceLength: 512,
+		maxTargetLength: 128,
+		evalCount:       4,
+		evalSample:      200,
+		metricForBest:   job.MetricFirst,
+	}
+}
+
+func fastForDecoder(isSuperGLUE bool) defaults {
+	d := fastForGeneration()
+	d.source = "recipe fast for a decoder-only model"
+	if isSuperGLUE {
+		d.evalCount = 10
+		d.evalSample = 500
+	}
+	return d
+}
+
+func fastForLinearHead(method string) defaults {
+	d := defaults{
+		source:          "recipe fast for a linear head on a T5",
+		promptLength:    4,
+		dptInit:         prompt.InitVocabulary,
+		batchSize:       16,
+		epochs:          5,
+		stepLimit:       2000,
+		tokenLimit:      750_000,
+		maxSourceLength: 512,
+		maxTargetLength: 128,
+		evalCount:       3,
+		evalSample:      1000,
+		metricForBest:   job.MetricMean,
+	}
+
+	switch method {
+	case adapter.MethodLoRA:
+		d.loraTargets = adapter.AllLinear
+		d.stepLimit = 1600
+	case adapter.MethodHead:
+		d.stepLimit = 1 // The job ends after the fit.
+	}
+	return d
+}
+
+func fastForEncoder(method string) defaults {
+	d := fastForLinearHead(method)
+	d.source = "recipe fast for an encoder"
+	d.batchSize = 32
+	d.epochs = 3
+	d.tokenLimit = 1_500_000
+	return d
+}
+
+// These encoders classify when no model is given.
+const (
+	englishEncoder      = "sentence-transformers/all-MiniLM-L6-v2"
+	multilingualEncoder = "sentence-transformers/paraphrase-multilingual-MiniLM-L12-v2"
+)
+
+// maxForeignShare is the highest dataset.Training.ForeignShare for the English encoder. It is low
+// because the multilingual encoder loses far less on English than the English one on anything else.
+const maxForeignShare = 0.15
