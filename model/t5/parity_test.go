@@ -181,7 +181,7 @@ func testParity(t *testing.T, g golden, m *Model, sources [][]int32, name string
 			out, err := m.Generate(prompt, sources, g.maxNew)
 			require.NoError(t, err)
 			for i := range out {
-				assert.Equalf(t, want.Greedy[i], out[i], "source %d: greedy output", i)
+				assert.Emptyf(t, cmp.Diff(want.Greedy[i], out[i], cmpopts.EquateEmpty()), "source %d: greedy output", i)
 			}
 
 			evaluated := make([]float64, len(g.pairs))
