@@ -138,7 +138,6 @@ func TestT5(t *testing.T) {
 	sum := sha256.Sum256(model)
 	require.Equal(t, g.Model, hex.EncodeToString(sum[:]), "spiece.model has SHA-256")
 
-	var digests [][32]byte
 	for _, name := range []string{"spiece.model", "tokenizer.json"} {
 		t.Run(name, func(t *testing.T) {
 			tok := openFile(t, filepath.Join(dir, name))
@@ -148,13 +147,26 @@ func TestT5(t *testing.T) {
 			assert.Equal(t, int32(2), tok.UnkID())
 
 			checkGoldens(t, tok, g)
-			digests = append(digests, tok.Digest())
 		})
 	}
 
-	if len(digests) == 2 {
-		assert.Equal(t, digests[1], digests[0], "digests differ")
+	// The sentinels of a SentencePiece model strip the white space around them, which some versions of
+	// tokenizer.json omit. Otherwise, the two files describe the same tokenizer.
+	var spec map[string]any
+	require.NoError(t, json.Unmarshal(testutil.ReadFile(t, dir, "tokenizer.json"), &spec))
+	for _, added := range spec["added_tokens"].([]any) {
+		token := added.(map[string]any)
+		if strings.HasPrefix(token["content"].(string), "<extra_id_") {
+			token["lstrip"] = true
+			token["rstrip"] = true
+		}
 	}
+
+	data, err := json.Marshal(spec)
+	require.NoError(t, err)
+	stripping := filepath.Join(t.TempDir(), "tokenizer.json")
+	testutil.WriteFile(t, stripping, data)
+	assert.Equal(t, openFile(t, filepath.Join(dir, "spiece.model")).Digest(), openFile(t, stripping).Digest())
 }
 
 // TestT5RealText compares every line and every string of the real data with
