@@ -9,6 +9,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
@@ -179,7 +181,7 @@ func TestUpdateRefuses(t *testing.T) {
 
 			if c.name != "diverged" {
 				assert.Equal(t, before.Step, c.s.Step, "the state changed")
-				assert.Equal(t, before.Params, c.s.Params, "the state changed")
+				assert.Empty(t, cmp.Diff(before.Params, c.s.Params, cmpopts.EquateEmpty()), "the state changed")
 			}
 		})
 	}

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -77,7 +79,8 @@ func TestForward(t *testing.T) {
 				outputs, _, err := b.Evaluate(adapter.Weights{Prompt: soft}, sources, in.MaxNewTokens)
 				require.NoError(t, err)
 				for i := range sources {
-					assert.Equalf(t, want.Greedy[i], outputs[i], "greedy output of source %d is %v", i, outputs[i])
+					assert.Emptyf(t, cmp.Diff(want.Greedy[i], outputs[i], cmpopts.EquateEmpty()),
+						"greedy output of source %d", i)
 				}
 			})
 		}
