@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -65,6 +67,6 @@ func checkVariant(t *testing.T, dir, engine string) {
 	out, _, err := b.Evaluate(adapter.Weights{Prompt: prompt}, sources, want.Max)
 	require.NoError(t, err)
 	for i := range out {
-		assert.Equalf(t, want.Greedy[i], out[i], "source %d: greedy output", i)
+		assert.Emptyf(t, cmp.Diff(want.Greedy[i], out[i], cmpopts.EquateEmpty()), "source %d: greedy output", i)
 	}
 }
