@@ -23,7 +23,8 @@
 // log2(n) hops of the whole vector. Large vectors use the ring algorithm: 2(n-1) hops of one chunk.
 // An [Algorithm] overrides the choice, which does not affect the result.
 //
-// A peer that accepts no connections is reached through [Config.Relay].
+// A peer is reached through [Config.Relay] if the direct path refuses connections, drops large
+// packets, or keeps breaking.
 //
 // A member keeps one unidirectional gRPC stream to each peer that it sends to. Messages carry the
 // job, generation, step, pass, phase, hop and a checksum. A lossless encoding shrinks typical

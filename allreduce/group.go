@@ -49,12 +49,13 @@ type Group struct {
 	finished chan struct{}           // finished is closed after teardown.
 	done     chan struct{}           // done signals that a step is complete.
 
-	mu       sync.Mutex  // mu guards the fields below.
-	err      error       // err is the reason the group ended, or nil.
-	graceful bool        // graceful is set if the group was closed between steps.
-	started  bool        // started reports whether last is valid.
-	last     operationID // last is the most recently started all-reduce.
-	op       operation
+	mu        sync.Mutex  // mu guards the fields below.
+	err       error       // err is the reason the group ended, or nil.
+	graceful  bool        // graceful is set if the group was closed between steps.
+	completed int         // completed counts the all-reduces that succeeded on this member.
+	started   bool        // started reports whether last is valid.
+	last      operationID // last is the most recently started all-reduce.
+	op        operation
 }
 
 // operation is the state of the all-reduce Group.last, guarded by Group.mu. It is advanced
@@ -127,7 +128,10 @@ func (g *Group) run() {
 
 	var closing sync.WaitGroup
 	for _, o := range g.outLinks {
-		closing.Go(func() { o.close(abort, g.node.config.linger) })
+		closing.Go(func() {
+			o.close(abort, g.node.config.linger)
+			g.recordOutcome(o)
+		})
 	}
 
 	closing.Wait()

@@ -29,14 +29,17 @@ type inLink struct {
 
 // outLink is an outgoing stream to a peer.
 type outLink struct {
-	rank    Rank
-	conn    *grpc.ClientConn
-	stream  grpc.ClientStream  // stream is set under Group.mu after the handshake.
-	cancel  context.CancelFunc // cancel is set with stream and ends it.
-	watched chan struct{}      // watched is closed when the stream ends.
-	mu      sync.Mutex         // mu serializes SendMsg and CloseSend.
+	rank     Rank
+	conn     *grpc.ClientConn
+	isDirect bool               // isDirect is set unless conn passes through the relay.
+	stream   grpc.ClientStream  // stream is set under Group.mu after the handshake.
+	cancel   context.CancelFunc // cancel is set with stream and ends it.
+	watched  chan struct{}      // watched is closed when the stream ends.
+	mu       sync.Mutex         // mu serializes SendMsg and CloseSend.
 
-	ended *PeerError // ended is the reason the stream ended. Group.mu guards it.
+	// broken is set if the stream ended without a status from the peer. watched guards it.
+	broken error
+	ended  *PeerError // ended is the reason the stream ended. Group.mu guards it.
 }
 
 // peerLinks returns an unconnected link for every rank that the schedules use.
@@ -177,6 +180,7 @@ func (g *Group) watch(o *outLink) {
 		peer.Aborted = true
 	default:
 		peer.Err = plainError(err)
+		o.broken = peer.Err // This includes the cancellation of a stream that the peer does not drain.
 	}
 
 	g.mu.Lock()

@@ -30,7 +30,7 @@ type Config struct {
 	ServerOptions []grpc.ServerOption
 	// Dial connects to a peer. The default tries each of its TCP addresses in turn.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
-	// Relay, if set, connects to a peer that Dial cannot reach, such as one behind NAT, by its ID. The
+	// Relay, if set, connects to a peer by its ID if the path of Dial does not work, as behind NAT. The
 	// peer must pass its end of the connection to [Node.Serve].
 	Relay func(ctx context.Context, id string) (net.Conn, error)
 	// DialOptions apply to peer connections, which are unencrypted unless credentials are given.
@@ -67,6 +67,7 @@ type Node struct {
 	served  chan struct{} // served is closed when server stops.
 	relayed chan net.Conn // relayed passes connections from Serve to server.
 	buffers bufferPool
+	paths   pathHistory
 
 	sent, received atomic.Uint64 // These count message bytes.
 
@@ -79,8 +80,6 @@ type Node struct {
 	live    map[*Group]struct{} // live holds the groups that still own resources.
 	pending map[*pendingStream]struct{}
 	refused connlimit.LogLimiter // refused limits logs about invalid handshakes.
-	// unreachable holds the addresses that are dialed through the relay.
-	unreachable map[string]failedDial
 }
 
 // membership is the latest generation of a job that this node joined.
@@ -128,8 +127,7 @@ func NewNode(config Config) (*Node, error) {
 		live:    make(map[*Group]struct{}),
 		pending: make(map[*pendingStream]struct{}),
 		relayed: make(chan net.Conn),
-
-		unreachable: make(map[string]failedDial),
+		paths:   pathHistory{entries: make(map[string]pathEntry)},
 	}
 
 	n.server = grpc.NewServer(serverOptions(config)...)

@@ -1,11 +1,15 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"net"
 	"time"
 
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -22,9 +26,11 @@ type Byzantine string
 
 // A Byzantine worker runs alongside the correct ones and is restarted whenever it is evicted.
 const (
-	// Unreachable advertises an address that accepts connections and closes them, so its peers
-	// cannot reach it and do not try the relay.
+	// Unreachable rejects every all-reduce connection, so neither the direct path nor the relay works.
 	Unreachable Byzantine = "unreachable"
+	// BlackHole advertises an address that accepts connections and never responds, so its peers must
+	// use the relay.
+	BlackHole Byzantine = "black hole"
 	// WrongGradient corrupts some gradients.
 	WrongGradient Byzantine = "wrong gradient"
 	// WrongEvaluation corrupts some outputs and losses.
@@ -43,6 +49,7 @@ const (
 
 var badKinds = []Byzantine{
 	Unreachable, WrongGradient, WrongEvaluation, Mutation, DroppedMessages, FalseFailure, StalledReduce, FakeSlowness,
+	BlackHole,
 }
 
 // byzantinePause is the length of a Byzantine worker's hang, which outlasts the run.
@@ -59,13 +66,15 @@ func (b Byzantine) install(cfg *worker.Config, h *host, r *rand.Rand, over <-cha
 	}
 	switch b {
 	case Unreachable:
+		cfg.Credentials.AllReduceServer = rejectingCredentials{insecure.NewCredentials()}
+	case BlackHole:
 		l := h.listen(allReducePort + 1)
 		cfg.Advertise = l.addr.String()
 		go func() {
 			for {
 				select {
 				case conn := <-l.queue:
-					conn.Close()
+					defer conn.Close()
 				case <-over:
 					return
 				}
@@ -231,4 +240,13 @@ func mutate(m protoreflect.Message, r *rand.Rand) {
 		}
 		m.Set(f, protoreflect.ValueOfBytes(b))
 	}
+}
+
+// rejectingCredentials fail the handshake of every incoming connection.
+type rejectingCredentials struct {
+	credentials.TransportCredentials
+}
+
+func (rejectingCredentials) ServerHandshake(net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	return nil, nil, errors.New("rejected")
 }
