@@ -142,8 +142,8 @@ func Record(ctx context.Context, o Options, cache JobLoader) error {
 	}
 }
 
-// replayGrace bounds a replica's wait for log replay, because a new leader may discard the log's
-// tail.
+// replayGrace bounds a replica's wait for log replay, because the log's tail is applied only once a
+// leader has committed it.
 const replayGrace = 3 * time.Second
 
 // awaitReplay waits for log replay, so that the recorder does not mistake an old step for the last.

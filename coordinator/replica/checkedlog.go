@@ -32,6 +32,8 @@ type checkedLog struct {
 	store   LogStore
 	fail    func(error) // fail stops the replica. It is idempotent and safe for concurrent use.
 	running atomic.Bool // running is set once raft's goroutines are the callers.
+	// truncated, if not nil, is called after the entries from an index on have been removed.
+	truncated func(from uint64)
 
 	mu     sync.Mutex
 	broken error // broken is the first fatal error. It is guarded by mu.
@@ -159,8 +161,20 @@ func (l *checkedLog) StoreLogs(logs []*raft.Log) error {
 
 // DeleteRange implements raft.LogStore.
 func (l *checkedLog) DeleteRange(min, max uint64) error {
+	last, err := l.LastIndex()
+	if err != nil {
+		return err
+	}
+
 	what := fmt.Sprintf("the removal of entries %d to %d", min, max)
-	return l.write(what, func() error { return l.store.DeleteRange(min, max) })
+	if err := l.write(what, func() error { return l.store.DeleteRange(min, max) }); err != nil {
+		return err
+	}
+
+	if max >= last && l.truncated != nil {
+		l.truncated(min)
+	}
+	return nil
 }
 
 // valueSum returns the checksum of a key and its value.

@@ -56,3 +56,10 @@ func (n *Node) Campaign() { n.transport.campaign() }
 
 // Inject delivers a message to raft and returns the response.
 func (n *Node) Inject(message any) any { return n.transport.inject(message) }
+
+// HaltRaft stops raft, leaves the log open, and returns the last index.
+func (n *Node) HaltRaft() uint64 {
+	_ = n.transport.Close()
+	_ = n.raft.Shutdown().Error()
+	return n.raft.LastIndex()
+}

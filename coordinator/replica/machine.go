@@ -111,7 +111,7 @@ func (n *Node) Changes() <-chan struct{} {
 func (n *Node) Wake() { n.machine.wake() }
 
 // Replayed reports whether the machine has applied everything that the log held when this process
-// started, or has restored a newer snapshot.
+// started, except for entries that a leader has since replaced, or has restored a newer snapshot.
 func (n *Node) Replayed() bool {
 	n.machine.mu.RLock()
 	defer n.machine.mu.RUnlock()
@@ -142,6 +142,16 @@ func (m *machine) replayTo(last uint64) {
 	m.mu.Lock()
 	m.replayed = last
 	m.restored = 0
+	m.mu.Unlock()
+	m.wake()
+}
+
+// discardFrom stops waiting for the replay of entries after index, which were never committed.
+// Every leader commits an entry at the start of its term, so the machine reaches index even if the
+// cluster is idle.
+func (m *machine) discardFrom(index uint64) {
+	m.mu.Lock()
+	m.replayed = min(m.replayed, index)
 	m.mu.Unlock()
 	m.wake()
 }

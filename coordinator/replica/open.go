@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strconv"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -129,6 +130,7 @@ func Open(
 		started:    make(chan struct{}),
 	}
 
+	n.log.truncated = n.machine.discardFrom
 	n.joiner = joiner{node: n, entering: make(chan struct{}, 1)}
 	n.membership.node, n.monitor.node = n, n
 	defer func() {
@@ -292,6 +294,9 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 	}
 
 	n.machine.join(r.GetConfiguration().Configuration())
+	if last <= snapshotIndex(r) {
+		last = 0 // The restored snapshot covers the log, so no entry will be replayed.
+	}
 	n.machine.replayTo(last)
 	n.log.running.Store(true)
 	close(n.started)
@@ -308,6 +313,13 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 	n.tasks.Go(func() { n.membership.manageMembers(ctx) })
 	n.tasks.Go(func() { n.monitor.watchLeader(ctx) })
 	return nil
+}
+
+// snapshotIndex returns the last index in raft's latest snapshot, or 0. Unlike raft's applied
+// index, it is never ahead of the state machine.
+func snapshotIndex(r *raft.Raft) uint64 {
+	index, _ := strconv.ParseUint(r.Stats()["last_snapshot_index"], 10, 64)
+	return index
 }
 
 // lastCommand returns the index of the last command entry, or 0.

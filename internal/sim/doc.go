@@ -16,6 +16,7 @@
 //     drops messages, blames its peers or is unreachable.
 //   - Clients of a job queue, in a sixth of the seeds. A job's files may be missing, different or
 //     blocking on one replica. Half of the replicas load jobs in processes that keep crashing.
+//     Once the queue has drained, replicas restart between idle periods.
 //
 // # Runs
 //
@@ -33,6 +34,7 @@
 //   - metrics.jsonl has each step once, and each example once per epoch.
 //   - Queue operations are linearizable, a job fails only because of its own files, and every
 //     replica with intact files writes its outputs.
+//   - Every replica of an idle queue becomes ready.
 //
 // # Replay
 //

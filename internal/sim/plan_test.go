@@ -37,6 +37,9 @@ type Plan struct {
 	// job.
 	Users [][]Call
 	Flaws []Flaw
+	// IdleRestarts are applied in turn once the queue has drained. Each At is the idle period before
+	// the restart.
+	IdleRestarts []Fault
 	// FailingWrite maps a replica to the one-based index of the log write that fails in its first
 	// process. The bootstrap writes are too close together for a timed fault to separate them.
 	FailingWrite map[string]int
@@ -141,6 +144,7 @@ func PlanOf(seed uint64) Plan {
 		p.SlowSync = pick(r, []time.Duration{0, 100 * time.Millisecond})
 		p.addUsers(r)
 		p.addFlaws(r)
+		p.addIdleRestarts(r)
 	}
 
 	// Add up to eight faults. Half closely follow another, to hit the recovery path.

@@ -28,6 +28,8 @@ import (
 // process is one incarnation of a coordinator or worker.
 type process struct {
 	synced sync.Map // The output directories whose metrics are on disk.
+	// state reports a replica's status once its log is open.
+	state atomic.Pointer[func() coordinator.ReplicaState]
 
 	// Set by world.start and constant from then on.
 	world       *world
@@ -307,7 +309,11 @@ type progressChecker struct {
 }
 
 func (c *progressChecker) observer() coordinator.Observer {
-	return coordinator.Observer{JobStarted: c.Start, Step: c.Step, GenerationStarted: c.Generation}
+	return coordinator.Observer{Opened: c.Opened, JobStarted: c.Start, Step: c.Step, GenerationStarted: c.Generation}
+}
+
+func (c *progressChecker) Opened(state func() coordinator.ReplicaState) {
+	c.process.state.Store(&state)
 }
 
 func (c *progressChecker) Start(spec job.Spec, step ids.Step) {

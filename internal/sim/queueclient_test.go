@@ -170,6 +170,7 @@ func (w *world) useQueue() {
 		}
 	}
 
+	w.idle()
 	close(w.drained)
 }
 
