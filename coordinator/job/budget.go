@@ -19,7 +19,7 @@ func (t *training) totalSteps(s Settings, stepsPerEpoch int64) int64 {
 // sample of the examples.
 func (t *training) tokensPerStep(s Settings) int64 {
 	tokens := 0
-	n := min(256, t.size())
+	n := min(sampledExamples, t.size())
 	for i := range n {
 		e, o := t.example(i * t.size() / n)
 		tokens += s.VirtualTokens() + len(o.Source(e).IDs)

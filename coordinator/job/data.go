@@ -11,6 +11,7 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/sampler"
+	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/model/objective"
 )
 
@@ -37,8 +38,9 @@ type training struct {
 	mixture  string // mixture is empty for a single task.
 	limit    int    // limit is set only for a proportional mixture.
 
-	linearHead bool
-	objectives []objective.Objective // objectives has one entry per task.
+	decoderOnly bool
+	linearHead  bool
+	objectives  []objective.Objective // objectives has one entry per task.
 }
 
 // ParseTasks resolves a comma-separated list such as "rte,cb". Each name refers to one of configs
@@ -89,7 +91,7 @@ func (j *Job) loadData(s Settings, logger *slog.Logger) (*training, error) {
 	}
 	j.Tasks = tasks
 
-	t := &training{linearHead: s.LinearHead(tasks)}
+	t := &training{decoderOnly: tokenizer.DecoderOnly(j.Tokenizer), linearHead: s.LinearHead(tasks)}
 	var digests []ids.Digest
 	var names []string
 	for _, task := range tasks {
@@ -206,9 +208,22 @@ func digestOf(splits []ids.Digest) ids.Digest {
 }
 
 // sampler returns the batch sampler for the settings.
-func (t *training) sampler(s Settings) (batchSampler, error) {
+func (t *training) sampler(s Settings, microBatch int) (sampler.Batches, error) {
+	random, err := t.randomSampler(s, microBatch)
+	if err != nil || !s.GroupByLength {
+		return random, err
+	}
+
+	length := func(i int) int {
+		e := encode(t.example(i))
+		return len(e.Source) + len(e.Target)
+	}
+	return sampler.GroupByLength(random, length, microBatch, s.Seed), nil
+}
+
+func (t *training) randomSampler(s Settings, microBatch int) (sampler.Batches, error) {
 	if t.mixture == "" {
-		return sampler.New(t.size(), s.BatchSize, s.MicroBatch, s.Seed)
+		return sampler.New(t.size(), s.BatchSize, microBatch, s.Seed)
 	}
 
 	var sizes []int
@@ -220,5 +235,5 @@ func (t *training) sampler(s Settings) (batchSampler, error) {
 	if t.mixture == mixEqual {
 		share = sampler.Equal
 	}
-	return sampler.NewMixture(sizes, share, s.BatchSize, s.MicroBatch, s.Seed)
+	return sampler.NewMixture(sizes, share, s.BatchSize, microBatch, s.Seed)
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/dataset/sampler"
 	"github.com/dptune/dpt/model/objective"
 )
 
@@ -15,7 +16,8 @@ import (
 // and the step, independent of the number of workers. It is not safe for concurrent use.
 type planner struct {
 	example      func(i int) (dataset.Example, objective.Objective)
-	sampler      batchSampler
+	sampler      sampler.Batches
+	microBatch   int
 	promptLength int
 
 	fit   *StepPlan // fit replaces step 1 if that fits a head.
@@ -23,11 +25,12 @@ type planner struct {
 }
 
 func newPlanner(s Settings, train *training) (*planner, error) {
-	sampler, err := train.sampler(s)
+	microBatch := train.microBatch(s)
+	batches, err := train.sampler(s, microBatch)
 	if err != nil {
 		return nil, err
 	}
-	p := &planner{example: train.example, sampler: sampler, promptLength: s.VirtualTokens()}
+	p := &planner{example: train.example, sampler: batches, microBatch: microBatch, promptLength: s.VirtualTokens()}
 	if s.FitHead && train.linearHead {
 		var batches [][]encoded
 		batches, p.folds = train.fitBatches(s.Seed)
@@ -71,13 +74,6 @@ func Plans(s Settings, logger *slog.Logger) (func(step ids.Step) *StepPlan, erro
 		return nil, err
 	}
 	return (&Job{planner: p}).Plan, nil
-}
-
-// batchSampler chooses the examples of each step: a sampler.Sampler, or the sampler.Mixture of
-// several tasks.
-type batchSampler interface {
-	StepsPerEpoch() int64
-	Step(t int64) (epoch int64, micro [][]int) // t and epoch count from 0.
 }
 
 // StepPlan is one step's global batch.

@@ -44,9 +44,12 @@ type Settings struct {
 	Steps  int64 // Steps overrides Epochs if it is positive.
 	// BatchSize is the global batch size across all workers.
 	BatchSize int
-	// MicroBatch is the number of examples in a unit of work.
+	// MicroBatch is the number of examples in a unit of work. Zero selects the smallest size that
+	// barely slows down a single worker, from the lengths of the examples.
 	MicroBatch int
-	Warmup     float64 // Warmup is a fraction of all steps, or a step count if greater than 1.
+	// GroupByLength puts examples of similar length in a batch; see sampler.LengthGrouped.
+	GroupByLength bool    `json:",omitempty"`
+	Warmup        float64 // Warmup is a fraction of all steps, or a step count if greater than 1.
 
 	// MaxSourceLength is in tokens, including </s> but not the prompt.
 	MaxSourceLength int
@@ -127,7 +130,7 @@ func (s Settings) Validate() error {
 		setting.Require(s.Epochs >= 1, "epochs", s.Epochs, "at least 1"),
 		setting.Require(s.Steps >= 0, "steps", s.Steps, "at least 0"),
 		setting.Between("batch-size", s.BatchSize, 1, 1<<16),
-		setting.Require(s.MicroBatch >= 1 && s.MicroBatch <= s.BatchSize,
+		setting.Require(s.MicroBatch >= 0 && s.MicroBatch <= s.BatchSize,
 			"micro-batch", s.MicroBatch, fmt.Sprintf("1 to the batch size, %d", s.BatchSize)),
 		setting.NotNegative("warmup", s.Warmup),
 		setting.Between("max-source-length", s.MaxSourceLength, 1, maxLength),

@@ -40,6 +40,7 @@ type Spec struct {
 	Steps           int64   `json:"steps"`
 	BatchSize       int     `json:"batch_size"`
 	MicroBatch      int     `json:"micro_batch"`
+	GroupByLength   bool    `json:"group_by_length,omitempty"`
 	WarmupSteps     int64   `json:"warmup_steps"`
 	MaxSourceLength int     `json:"max_source_length"`
 	MaxTargetLength int     `json:"max_target_length"`

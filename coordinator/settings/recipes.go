@@ -85,26 +85,17 @@ func (r *resolver) defaultHeadLearningRate() candidate[float64] {
 	return when(applies, because(1e-4, "recipe fast for an encoder's fitted head"))
 }
 
-// defaultMicroBatch returns the number of examples in a unit of work.
+// defaultMicroBatch returns the number of examples in a unit of work. Where it does not apply, the job
+// chooses the size from the lengths of its examples; see job.Settings.MicroBatch.
 func (r *resolver) defaultMicroBatch() candidate[int] {
-	fast := r.Recipe == Fast
-
+	// Each micro-batch adds a gradient of all weights to the exact sum.
 	switch {
-	case fast && r.family == job.Encoder:
-		return because(16, "recipe fast for an encoder")
-	case fast && r.family == job.Decoder:
-		// The examples of a micro-batch share the prompt and their first tokens.
-		return because(8, "recipe fast for a decoder-only model")
-	case fast && r.Head == job.HeadLinear:
-		return because(8, "recipe fast for a linear head on a T5")
-	case r.Method == adapter.MethodLoRA:
-		return because(8, "LoRA")
-	case r.Method == adapter.MethodFull && r.Recipe != Demo:
-		// Each micro-batch adds a gradient of all weights to the exact sum.
-		return because(8, "full fine-tuning")
+	case r.Method != adapter.MethodFull:
+		return candidate[int]{}
+	case r.Recipe == Demo:
+		return because(2, "recipe demo for full fine-tuning")
 	}
-
-	return because(2, FromDefault)
+	return because(8, "full fine-tuning")
 }
 
 // defaultTemplate returns the recipe's template, which applies only if every task has it.

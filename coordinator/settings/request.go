@@ -59,6 +59,7 @@ type Request struct {
 	Steps           int64
 	BatchSize       int
 	MicroBatch      int
+	GroupByLength   *bool
 	MaxSourceLength int
 	MaxTargetLength int
 

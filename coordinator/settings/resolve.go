@@ -241,6 +241,8 @@ func (r *resolver) resolveBudget() {
 		chosen(request.MicroBatch),
 		when(microBatch.value > r.BatchSize, because(r.BatchSize, "the batch size")),
 		microBatch)
+	r.GroupByLength = pick(r, "group-by-length",
+		chosenOptional(request.GroupByLength), because(r.Recipe == Fast, "recipe "+r.Recipe))
 
 	r.MaxSourceLength = pick(r, "max-source-length",
 		chosen(request.MaxSourceLength), because(recipe.maxSourceLength, recipe.source))

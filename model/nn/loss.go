@@ -110,15 +110,15 @@ func (m *Model) callEnd(w adapter.Weights, microBatches [][]Pair, lo int) int {
 // splitsMicroBatches reports whether a pass may end inside a micro-batch; see callEnd.
 func (m *Model) splitsMicroBatches(w adapter.Weights) bool { return w.LoRA == nil || m.pass.perExample }
 
-// minCommonPrefixExamples is the smallest micro-batch with a common prefix. Fewer examples often
+// MinCommonPrefixExamples is the smallest micro-batch with a common prefix. Fewer examples often
 // agree by chance, so that their common prefix would differ from that of the next micro-batch.
-const minCommonPrefixExamples = 4
+const MinCommonPrefixExamples = 4
 
 // commonPrefixOf returns the tokens that a decoder-only model computes once for a micro-batch, such
 // as those of a system message and an instruction. It depends on nothing else, because it affects
 // the rounding of gradients.
 func (m *Model) commonPrefixOf(pairs []Pair) []int32 {
-	if !m.info.DecoderOnly || len(pairs) < minCommonPrefixExamples {
+	if !m.info.DecoderOnly || len(pairs) < MinCommonPrefixExamples {
 		return nil
 	}
 	common := pairs[0].Source

@@ -128,7 +128,7 @@ func TestDataConvert(t *testing.T) {
 // Each example appears once per epoch.
 func TestDataBatches(t *testing.T) {
 	out := cmdtest.MustRun(t, nil, "data", "batches", "--task", reviewsFiles(t), "--batch-size", "3",
-		"--max-source-length", "9", "--count", "2")
+		"--micro-batch", "2", "--max-source-length", "9", "--count", "2")
 	seen := map[string]bool{}
 	lines := cmdtest.JSONLines[batchLine](t, out)
 	for _, l := range lines {

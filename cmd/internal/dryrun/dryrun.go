@@ -199,8 +199,8 @@ func (e *Estimate) Print(w io.Writer) error {
 	}
 	fmt.Fprintf(w, "Job:         %s%d examples; method %s trains %d parameters for model %s\n",
 		task, s.TrainExamples, s.Method, s.Parameters, tiny.NameOf(s.Model))
-	fmt.Fprintf(w, "Steps:       %d of %d examples, %s each: %s\n",
-		e.Steps, s.BatchSize, formatDuration(e.StepTime), formatDuration(e.Training()))
+	fmt.Fprintf(w, "Steps:       %d of %d examples in micro-batches of %d, %s each: %s\n",
+		e.Steps, s.BatchSize, s.MicroBatch, formatDuration(e.StepTime), formatDuration(e.Training()))
 
 	total := e.Training() + e.Evaluating()
 	if e.Evaluations > 0 {

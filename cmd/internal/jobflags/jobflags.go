@@ -154,7 +154,10 @@ func (f *Flags) bindTraining() {
 	g.Int(&s.BatchSize, "batch-size", "set the global batch size; it is shared by all workers", cli.Between(1, 1<<16)).
 		DefaultText(fromRecipe)
 	g.Int(&s.MicroBatch, "micro-batch", "assign work in units of `N` examples, at most --batch-size",
-		cli.AtLeast(1)).DefaultText(fromRecipe)
+		cli.AtLeast(1)).DefaultText(fromRecipe + ", or the fewest that do not slow down one worker")
+	g.Bool(optional(f, "group-by-length", &s.GroupByLength, false), "group-by-length",
+		"batch examples of similar length together, so that workers finish a step at the same time").
+		DefaultText(fromRecipe)
 	g.Choice(&s.Optimizer, "optimizer", "update with AdamW (adamw), or orthogonalize the momentum of the low-rank "+
 		"factors of DPT and LoRA (muon)", optim.Optimizers...).DefaultText(fromRecipe)
 	g.Float(optional(f, "lr", &s.LR, 0), "lr", "set the peak learning rate", cli.AtLeast(0.0)).

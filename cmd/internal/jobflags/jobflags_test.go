@@ -18,10 +18,10 @@ func TestDependentDefaults(t *testing.T) {
 		lr         float64
 		microBatch int
 	}{
-		{"", 0.3, 2},
+		{"", 0.3, 0},
 		{"--method ft", 1e-4, 2},
 		{"--method ft --lr 0.3", 0.3, 2},
-		{"--batch-size 1", 0.3, 1},
+		{"--method ft --batch-size 1", 1e-4, 1},
 		{"--micro-batch 8", 0.3, 8},
 	} {
 		cmd := cli.NewCommand("dpt submit", "", "")

@@ -126,7 +126,7 @@ func (c settingsCase) flags(sweep bool) (args []string) {
 }
 
 const goldenHeader = "family task method\trecipe\tmethod\thead\ttemplate\tprompt\tlayers\tinit\tlora\toptimizer\tlr\t" +
-	"batch\tepochs\tlimits\tlengths\tevaluation\tmetric\tuntuned"
+	"batch/micro/grouped\tepochs\tlimits\tlengths\tevaluation\tmetric\tuntuned"
 
 // goldenRow loads a job and returns the tab-separated values that determine its result.
 func goldenRow(s job.Settings) (string, error) {
@@ -155,7 +155,7 @@ func goldenRow(s job.Settings) (string, error) {
 		s.Recipe, spec.Method, head, spec.Template,
 		fmt.Sprintf("%dx%d", spec.PromptLength, spec.Bottleneck), spec.PromptLayers, spec.InitFrom, lora,
 		spec.Optimizer, fmt.Sprint(spec.LR),
-		fmt.Sprintf("%d/%d", spec.BatchSize, spec.MicroBatch), fmt.Sprint(spec.Epochs), limits,
+		fmt.Sprintf("%d/%d/%t", spec.BatchSize, spec.MicroBatch, spec.GroupByLength), fmt.Sprint(spec.Epochs), limits,
 		fmt.Sprintf("%d/%d", spec.MaxSourceLength, spec.MaxTargetLength),
 		fmt.Sprintf("%d/%d/%t", s.EvalCount, s.EvalSample, spec.EvalFirst), spec.MetricForBest, spec.UntunedTemplate,
 	}

@@ -101,10 +101,10 @@ func TestSweepAppliesTheRecipeToEachRun(t *testing.T) {
 		args         string
 		want         resolved
 	}{
-		{task, "dpt", job.EncoderDecoder, "", resolved{"all", "muon", 10, 2, 0.3}},
-		{task, "dpt", job.Decoder, "", resolved{"all", "muon", 10, 8, 0.1}},
+		{task, "dpt", job.EncoderDecoder, "", resolved{"all", "muon", 10, 0, 0.3}},
+		{task, "dpt", job.Decoder, "", resolved{"all", "muon", 10, 0, 0.1}},
 		{task, "pt", job.EncoderDecoder, "--micro-batch 4", resolved{"", "adamw", 10, 4, 0.3}},
-		{"rte", "dpt", job.EncoderDecoder, "", resolved{"", "adamw", 100, 2, 0.3}},
+		{"rte", "dpt", job.EncoderDecoder, "", resolved{"", "adamw", 100, 0, 0.3}},
 		{"rte", "ft", job.EncoderDecoder, "", resolved{"", "adamw", 100, 8, 1e-4}},
 		{"rte", "ft", job.EncoderDecoder, "--lr 0.3", resolved{"", "adamw", 100, 8, 0.3}},
 	} {

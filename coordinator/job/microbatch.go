@@ -1,0 +1,92 @@
+package job
+
+import (
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/nn"
+)
+
+// A job can use one worker per micro-batch, so small micro-batches are best for a cluster. But each
+// one has a fixed cost, which a single worker pays many times. This file chooses the size from the
+// examples and the adapter. It must never depend on the workers, because it affects the result.
+
+const (
+	// coarseMicroBatch is the largest size that is chosen.
+	coarseMicroBatch = 8
+	// maxSlowdown is how much longer a smaller size may make the step of a single worker.
+	maxSlowdown = 1.035
+	// sampledExamples is the number of examples from which lengths are estimated.
+	sampledExamples = 256
+)
+
+// stepCost estimates the work of a step in tokens.
+type stepCost struct {
+	batchSize int
+	// exampleTokens is the mean length of an example, including a prompt that it does not share.
+	exampleTokens float64
+	// fixedTokens is the cost of a micro-batch apart from its examples.
+	fixedTokens float64
+	// commonTokens is the length of the prefix that the examples of a micro-batch can share.
+	commonTokens float64
+}
+
+// of returns the cost of a step with micro-batches of the given size.
+func (c stepCost) of(size int) float64 {
+	microBatches := (c.batchSize + size - 1) / size
+	tokens := float64(c.batchSize)*c.exampleTokens + float64(microBatches)*c.fixedTokens
+	if size >= nn.MinCommonPrefixExamples {
+		tokens -= float64(c.batchSize-microBatches) * c.commonTokens
+	}
+	return tokens
+}
+
+// smallestMicroBatch returns the smallest power of two that costs little more than the coarsest size.
+func (c stepCost) smallestMicroBatch() int {
+	coarsest := min(coarseMicroBatch, c.batchSize)
+	for size := 1; size < coarsest; size *= 2 {
+		if c.of(size) <= maxSlowdown*c.of(coarsest) {
+			return size
+		}
+	}
+	return coarsest
+}
+
+// microBatch returns s.MicroBatch or, if that is zero, the size that suits the training examples.
+func (t *training) microBatch(s Settings) int {
+	if s.MicroBatch > 0 {
+		return s.MicroBatch
+	}
+
+	n := min(sampledExamples, t.size())
+	tokens := 0
+	var common []int32
+	for i := range n {
+		e := encode(t.example(i * t.size() / n))
+		tokens += len(e.Source) + len(e.Target)
+		if i == 0 {
+			common = e.Source
+		}
+		common = nn.CommonPrefix(common, e.Source)
+	}
+
+	cost := stepCost{batchSize: s.BatchSize, exampleTokens: float64(tokens) / float64(n), fixedTokens: gradientCost(s)}
+	if t.decoderOnly { // The prompt and the common prefix run once per micro-batch.
+		cost.fixedTokens += float64(s.VirtualTokens())
+		cost.commonTokens = float64(len(common))
+	} else {
+		cost.exampleTokens += float64(s.VirtualTokens())
+	}
+	return cost.smallestMicroBatch()
+}
+
+// gradientCost returns the time that a CPU needs to produce one more gradient of the adapter and to
+// add it to the exact sum, in tokens. It was measured on T5-Small and MiniLM, and is lower on larger
+// models.
+func gradientCost(s Settings) float64 {
+	switch {
+	case s.LoRATargets == adapter.AllLinear:
+		return 6
+	case s.Method == adapter.MethodLoRA || s.PerLayer():
+		return 3
+	}
+	return 1
+}
