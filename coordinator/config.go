@@ -57,6 +57,9 @@ type Config struct {
 	// Authority, if not nil, issues certificates to workers with a join token. Credentials must come
 	// from [auth.Transport.WithAuthority].
 	Authority *auth.Authority
+	// PresetToken, if not nil, is a join token that was generated in advance for Authority. It is
+	// stored when a worker joins through this replica, or earlier by a call of Tokens.Create.
+	PresetToken *auth.Token
 	// JoinAddrs lists the replicas' addresses for new workers. It defaults to this replica's.
 	JoinAddrs []string
 	// WorkerFlags follows those addresses in messages that suggest a worker command.
@@ -145,6 +148,8 @@ func (c *Config) setDefaults() error {
 		return errors.New("coordinator: Config.Listener is required")
 	case c.Replication != nil && c.Replication.Listener == nil:
 		return errors.New("coordinator: Config.Replication.Listener is required")
+	case c.PresetToken != nil && c.Authority == nil:
+		return errors.New("coordinator: Config.PresetToken requires Config.Authority")
 	case c.Out == "":
 		return errors.New("coordinator: Config.Out is required")
 	case c.MinNodes < 1 || c.Nodes < c.MinNodes:

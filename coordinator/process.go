@@ -158,7 +158,8 @@ func open(ctx context.Context, cfg *Config) (*process, error) {
 		LoadedJob: p.jobs.Loaded, Dial: cfg.dialReplica, ReservedName: reserved, DataRoots: cfg.DataRoots,
 		Queue: cfg.Queue, Out: cfg.Out, Version: cfg.Version, FindData: cfg.FindData,
 		Credentials: cfg.Credentials, Roles: cfg.Roles, HeartbeatTimeout: cfg.HeartbeatTimeout,
-		Authority: cfg.Authority, JoinAddrs: cfg.JoinAddrs, InspectFiles: p.queue.Inspect,
+		Authority: cfg.Authority, PresetToken: cfg.PresetToken, JoinAddrs: cfg.JoinAddrs,
+		InspectFiles: p.queue.Inspect,
 	})
 
 	if cfg.Observer.Opened != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/gofrs/flock"
 
 	"github.com/dptune/dpt/internal/certs"
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 const (
@@ -38,9 +39,54 @@ type Authority struct {
 	ca *certs.KeyPair
 }
 
+// coordinatorHosts and coordinatorRoles describe the coordinator's certificate.
+var (
+	coordinatorHosts = []string{coordinatorName, anyHost}
+	coordinatorRoles = []string{string(Replica), string(Worker), string(Admin)}
+)
+
 // OpenAuthority loads the CA and the coordinator's certificate in dir, and creates those that are
-// missing. All replicas need the same CA.
+// missing. Replicas that do not share dir need [Secret.OpenAuthority].
 func OpenAuthority(dir string, now func() time.Time) (*Authority, error) {
+	return openAuthority(dir, now, func(a *Authority) error {
+		files, err := certs.Make(certs.Request{
+			Dir: dir, Leaves: [][]string{coordinatorHosts}, Roles: coordinatorRoles, Force: true, Now: now(),
+			CAFor: authorityLifetime, LeafFor: authorityLifetime,
+		})
+		a.Created = err == nil && !files[0].Kept
+		return err
+	})
+}
+
+// OpenAuthority returns the CA that derives from the secret. It stores the CA and the coordinator's
+// certificate in a subdirectory of parent, where commands on the same machine read them.
+func (s *Secret) OpenAuthority(parent string, now func() time.Time) (*Authority, error) {
+	dir := filepath.Join(parent, "cluster-"+s.String())
+	return openAuthority(dir, now, func(a *Authority) error {
+		leaf, err := certs.Issue(s.ca, coordinatorHosts, coordinatorRoles, always)
+		if err != nil {
+			return err
+		}
+
+		for _, file := range []struct {
+			path string
+			data []byte
+		}{
+			{filepath.Join(dir, certs.CAKeyFile), s.ca.KeyPEM},
+			{a.Files.CA, s.ca.CertPEM},
+			{a.Files.Key, leaf.KeyPEM},
+			{a.Files.Cert, leaf.CertPEM}, // This file marks the directory as complete.
+		} {
+			if err := fsutil.WriteFileAtomicMode(file.path, file.data, 0o600); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// openAuthority loads the CA in dir. It first calls create if the coordinator has no certificate.
+func openAuthority(dir string, now func() time.Time, create func(*Authority) error) (*Authority, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
@@ -55,15 +101,8 @@ func OpenAuthority(dir string, now func() time.Time) (*Authority, error) {
 	}}
 	_, err := os.Stat(a.Files.Cert)
 	if errors.Is(err, fs.ErrNotExist) {
-		var files []certs.File
-		files, err = certs.Make(certs.Request{
-			Dir: dir, Leaves: [][]string{{coordinatorName, anyHost}}, Force: true, Now: now(),
-			Roles: []string{string(Replica), string(Worker), string(Admin)},
-			CAFor: authorityLifetime, LeafFor: authorityLifetime,
-		})
-		a.Created = err == nil && !files[0].Kept
+		err = create(a)
 	}
-
 	if err != nil {
 		return nil, err
 	}

@@ -7,7 +7,7 @@
 //
 // A coordinator with an [Authority] issues certificates itself. A worker calls [Join] with a
 // [Token], which also pins the CA. Addresses are not known in advance, so these certificates are
-// verified by role instead of by name.
+// verified by role instead of by name. Replicas derive the same Authority from a [Secret].
 //
 // The files are checked for changes before every handshake, so certificates and CAs can be rotated
 // without a restart. Invalid replacements are logged and ignored. Established connections are

@@ -45,16 +45,23 @@ type joinable struct {
 
 func startJoinable(t *testing.T) *joinable {
 	t.Helper()
+	return startJoinableWith(t, auth.OpenAuthority, nil)
+}
+
+func startJoinableWith(
+	t *testing.T, open func(string, func() time.Time) (*auth.Authority, error), preset *auth.Token,
+) *joinable {
+	t.Helper()
 	clock := auth.NewClock()
 	l := testutil.Listen(t)
 	j := &joinable{run: &run{t: t, addr: l.Addr().String()}, clock: clock}
 	var err error
-	j.ca, err = auth.OpenAuthority(t.TempDir(), clock.Now)
+	j.ca, err = open(t.TempDir(), clock.Now)
 	require.NoError(t, err)
 
 	secure := auth.MustOpen(t, j.ca.Files, clock, &j.log)
 	cfg := coordinator.Config{
-		Queue: true, Listener: l, Out: t.TempDir(), Logger: j.log.Logger(),
+		Queue: true, Listener: l, Out: t.TempDir(), Logger: j.log.Logger(), PresetToken: preset,
 		Authority: j.ca, Credentials: secure.WithAuthority(j.ca).ServerCredentials("workers"),
 	}
 	j.wg.Go(func() { _, _ = coordinator.Run(t.Context(), cfg) })
@@ -280,4 +287,37 @@ func TestJoinsAreRateLimited(t *testing.T) {
 
 	j.clock.Advance(time.Second)
 	j.mustJoin(token)
+}
+
+// A token that is generated in advance works in each run that is given it, until it is revoked.
+func TestPresetToken(t *testing.T) {
+	secret, err := auth.ParseSecret("5c1f0e7ab94d2386f7a0c3e19b5d8842")
+	require.NoError(t, err)
+	token := secret.NewToken()
+
+	first := startJoinableWith(t, secret.OpenAuthority, &token)
+	first.clock.Advance(1000 * 24 * time.Hour)
+	member := first.mustJoin(token.Reveal())
+	assert.Equal(t, token.ID, auth.TokenOf(member.Leaf()))
+	assert.Equal(t, []auth.Role{auth.Worker}, auth.RolesOf(member.Leaf()))
+	_, err = first.joinAt(first.addr, secret.NewToken().Reveal())
+	wantRejection(t, "another token of the same CA", err, "belongs to another run")
+
+	_, err = first.admin.Revoke(t.Context(), &coordpb.RevokeToken{Id: token.ID})
+	require.NoError(t, err)
+	_, err = first.admin.Create(t.Context(), &coordpb.CreateToken{Preset: token.Reveal()})
+	assert.ErrorContains(t, err, "was revoked", "a restarted replica stores the token again")
+	_, err = first.joinAt(first.addr, token.Reveal())
+	wantRejection(t, "after the revocation", err, "was revoked")
+
+	second := startJoinableWith(t, secret.OpenAuthority, nil)
+	_, err = second.joinAt(second.addr, token.Reveal())
+	wantRejection(t, "a run without the token", err, "belongs to another run")
+	_, err = second.admin.Create(t.Context(), &coordpb.CreateToken{Preset: token.Reveal()})
+	require.NoError(t, err)
+	second.mustJoin(token.Reveal())
+
+	foreign := startJoinable(t)
+	_, err = foreign.joinAt(foreign.addr, token.Reveal())
+	wantRejection(t, "a coordinator without the secret", err, "the token was not sent")
 }

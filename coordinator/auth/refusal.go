@@ -2,6 +2,7 @@ package auth
 
 import (
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -34,6 +35,12 @@ func (e *RefusedError) describe(subject string) string {
 }
 
 func (e *RefusedError) Unwrap() error { return e.Err }
+
+// IsUnknownCA reports whether err rejects a peer because no trusted CA signed its certificate.
+func IsUnknownCA(err error) bool {
+	_, unknown := errors.AsType[x509.UnknownAuthorityError](err)
+	return unknown
+}
 
 // peerName formats the dialed name with the remote address, because a name may have several.
 func peerName(addr string, raw net.Conn) string {

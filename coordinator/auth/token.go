@@ -15,6 +15,9 @@ import (
 // DefaultTokenTTL is how long new workers may join with a token, unless its creator chooses.
 const DefaultTokenTTL = 24 * time.Hour
 
+// minIrregularTokenDigits is like minIrregularDigits for the 26 digits of a token's secret.
+const minIrregularTokenDigits = 14
+
 // Token is a join token of the form dpt1.ID.SECRET.PIN. The secret has 130 random bits and
 // authenticates the worker. The pin is the SHA-256 of the CA's public key and authenticates the
 // coordinator, like kubeadm's --discovery-token-ca-cert-hash.
@@ -36,10 +39,25 @@ func ParseToken(text string) (Token, error) {
 }
 
 // NewToken returns a random token that pins this CA.
-func (a *Authority) NewToken() Token {
+func (a *Authority) NewToken() Token { return newToken(a.ca.Cert) }
+
+func newToken(ca *x509.Certificate) Token {
 	var id [4]byte
 	rand.Read(id[:])
-	return Token{ID: fmt.Sprintf("%x", id), secret: rand.Text(), pin: pinOf(a.ca.Cert)}
+	return Token{ID: fmt.Sprintf("%x", id), secret: rand.Text(), pin: pinOf(ca)}
+}
+
+// CheckToken returns an error unless a token that was generated in advance pins this CA and has a
+// secret that looks random.
+func (a *Authority) CheckToken(t Token) error {
+	const remedy = "run dpt token generate with the coordinator's secret, or on its machine if it has none"
+	switch {
+	case t.pin != pinOf(a.ca.Cert):
+		return fmt.Errorf("join token %s pins another CA; %s", t.ID, remedy)
+	case irregularDigits(t.secret) < minIrregularTokenDigits:
+		return fmt.Errorf("the secret of join token %s follows a pattern; %s", t.ID, remedy)
+	}
+	return nil
 }
 
 // Reveal returns the whole token, including its secret.

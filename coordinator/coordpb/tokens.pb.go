@@ -24,8 +24,11 @@ const (
 )
 
 type CreateToken struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	TtlSeconds    int64                  `protobuf:"varint,1,opt,name=ttl_seconds,json=ttlSeconds,proto3" json:"ttl_seconds,omitempty"` // How long new workers may join.
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	TtlSeconds int64                  `protobuf:"varint,1,opt,name=ttl_seconds,json=ttlSeconds,proto3" json:"ttl_seconds,omitempty"` // How long new workers may join.
+	// A token that was generated in advance, to store instead of a new one. It never expires. Storing
+	// it again has no effect, and fails if it was revoked.
+	Preset        string `protobuf:"bytes,2,opt,name=preset,proto3" json:"preset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -65,6 +68,13 @@ func (x *CreateToken) GetTtlSeconds() int64 {
 		return x.TtlSeconds
 	}
 	return 0
+}
+
+func (x *CreateToken) GetPreset() string {
+	if x != nil {
+		return x.Preset
+	}
+	return ""
 }
 
 type CreatedToken struct {
@@ -246,7 +256,7 @@ func (x *TokenList) GetTokens() []*TokenInfo {
 type TokenInfo struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Expires       int64                  `protobuf:"varint,2,opt,name=expires,proto3" json:"expires,omitempty"` // In Unix seconds.
+	Expires       int64                  `protobuf:"varint,2,opt,name=expires,proto3" json:"expires,omitempty"` // In Unix seconds, or 0 if the token never expires.
 	Status        string                 `protobuf:"bytes,3,opt,name=status,proto3" json:"status,omitempty"`    // valid, expired or revoked
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -411,10 +421,11 @@ var File_tokens_proto protoreflect.FileDescriptor
 
 const file_tokens_proto_rawDesc = "" +
 	"\n" +
-	"\ftokens.proto\x12\fdpt.coord.v1\".\n" +
+	"\ftokens.proto\x12\fdpt.coord.v1\"F\n" +
 	"\vCreateToken\x12\x1f\n" +
 	"\vttl_seconds\x18\x01 \x01(\x03R\n" +
-	"ttlSeconds\":\n" +
+	"ttlSeconds\x12\x16\n" +
+	"\x06preset\x18\x02 \x01(\tR\x06preset\":\n" +
 	"\fCreatedToken\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x14\n" +
 	"\x05addrs\x18\x02 \x03(\tR\x05addrs\"\f\n" +

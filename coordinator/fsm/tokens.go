@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"math"
 	"slices"
 
 	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
@@ -9,6 +10,9 @@ import (
 
 // maxTokens limits the number of stored join tokens.
 const maxTokens = 1024
+
+// Never is the expiry of a token that was generated in advance.
+const Never = math.MaxInt64
 
 // Token is the record of a join token. It does not contain the secret.
 type Token struct {
@@ -34,7 +38,8 @@ func (m *Machine) tokenIndex(id string) int {
 }
 
 // createToken stores a token. An expired one is evicted only at the limit, because the workers that
-// joined with it still renew their certificates.
+// joined with it still renew their certificates. A preset token is never evicted, because a replica
+// would store it again without its revocation.
 func createToken(m *Machine, e *fsmpb.TokenCreated) error {
 	digest, err := ids.DigestOf(e.Digest)
 	if err != nil || e.Id == "" || m.tokenIndex(e.Id) >= 0 {
@@ -43,7 +48,9 @@ func createToken(m *Machine, e *fsmpb.TokenCreated) error {
 
 	tokens := slices.Clone(m.tokens) // Readers may still hold the old list.
 	if len(tokens) == maxTokens {
-		i := slices.IndexFunc(tokens, func(t Token) bool { return t.Revoked || t.Expires <= e.Created })
+		i := slices.IndexFunc(tokens, func(t Token) bool {
+			return t.Expires != Never && (t.Revoked || t.Expires <= e.Created)
+		})
 		if i < 0 {
 			return reject("the limit of %d valid tokens is reached; revoke one", maxTokens)
 		}

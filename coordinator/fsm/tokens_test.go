@@ -42,3 +42,13 @@ func TestOnlyInvalidTokensAreEvicted(t *testing.T) {
 		assert.Equalf(t, want, found, "token %s is stored", id)
 	}
 }
+
+func TestRevokedPresetTokenIsKept(t *testing.T) {
+	m := New()
+	mustApply(t, m, tokenCreated("preset", 0, Never), tokenRevoked("preset"))
+	for i := range 2 * maxTokens {
+		mustApply(t, m, tokenCreated(fmt.Sprint(i), 10, 10))
+	}
+	token, _ := m.Token("preset")
+	assert.True(t, token.Revoked)
+}

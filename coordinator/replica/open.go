@@ -51,7 +51,8 @@ type Replication struct {
 	Join bool
 	// Listener accepts connections from peers. The replica closes it.
 	Listener net.Listener
-	// Dial connects to peers. The default is plain TCP.
+	// Dial connects to peers. The default is plain TCP. If its errors for a majority of the replicas
+	// wrap [ErrOtherCA] before there has been a leader, the replica stops.
 	Dial DialFunc
 	// WorkerAddr is the HOST:PORT advertised to workers. It defaults to the listen address.
 	WorkerAddr string

@@ -28,6 +28,8 @@ type peer struct {
 	// that.
 	admitted string
 	since    uint64
+	// otherCA is the last error that wraps ErrOtherCA, unless the peer has since been reached.
+	otherCA error
 }
 
 // newPeerBook returns a book with the configured addresses, which take precedence over those in the
@@ -69,6 +71,16 @@ func (b *peerBook) prefer(id raft.ServerID, addr string) {
 	}
 	p.addrs = slices.DeleteFunc(slices.Clone(p.addrs), func(a string) bool { return a == addr })
 	p.addrs = slices.Insert(p.addrs, 0, addr)
+}
+
+// setOtherCA sets a replica's otherCA, and reports whether it was nil.
+func (b *peerBook) setOtherCA(id raft.ServerID, err error) (wasNil bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	p := b.peer(id)
+	wasNil = p.otherCA == nil
+	p.otherCA = err
+	return wasNil
 }
 
 // answered records an append response.

@@ -26,6 +26,9 @@ const (
 // DialFunc connects to another replica's address.
 type DialFunc = dial.Func
 
+// ErrOtherCA reports that a peer's certificate is from a CA that this replica will never trust.
+var ErrOtherCA = errors.New("the replicas have different CAs")
+
 // raftStream implements raft.StreamLayer over the caller's listener and dialer, using replica IDs
 // as addresses. Close closes every connection so that no raft goroutine stays blocked on a peer.
 type raftStream struct {
@@ -138,10 +141,16 @@ func (s *raftStream) connectTo(
 ) (net.Conn, *helloResponse, error) {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
+
 	c, err := s.dial(ctx, addr)
+	if errors.Is(err, ErrOtherCA) && s.book.setOtherCA(id, err) {
+		s.logger.Warn("replica is not trusted", "id", string(id), "address", addr, "reason", err)
+	}
 	if err != nil {
 		return nil, nil, err
 	}
+
+	s.book.setOtherCA(id, nil)
 	a, err := handshake(c, s.hello(id), deadline)
 	if err != nil {
 		return nil, nil, errors.Join(err, c.Close())

@@ -30,7 +30,7 @@ type leaderMonitor struct {
 }
 
 // watchLeader periodically logs why there is no leader. It stops the replica if a majority belongs
-// to another cluster.
+// to another cluster or has another CA.
 func (lm *leaderMonitor) watchLeader(ctx context.Context) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
@@ -38,6 +38,8 @@ func (lm *leaderMonitor) watchLeader(ctx context.Context) {
 	next := time.Now().Add(silentWait)
 	counted := time.Now()
 	term := lm.node.Term()
+	hadLeader := false
+	trusted := time.Now() // This is the last time at which checkCA succeeded.
 	for {
 		select {
 		case <-ticker.C:
@@ -56,9 +58,18 @@ func (lm *leaderMonitor) watchLeader(ctx context.Context) {
 		}
 
 		if id, _ := lm.node.Leader(); id != "" {
+			hadLeader = true
 			lm.waiting.Store(nil)
 			next = time.Now().Add(silentWait)
 			continue
+		}
+
+		// The delay lets the peers reach this replica and report the mismatch too.
+		if err := lm.node.checkCA(); err == nil || hadLeader {
+			trusted = time.Now()
+		} else if time.Since(trusted) > silentWait {
+			lm.node.fail(err)
+			return
 		}
 
 		lm.node.forgetSilentLeader()
@@ -187,4 +198,21 @@ func (n *Node) checkCluster(others []probeResult, all int) error {
 	}
 
 	return nil
+}
+
+// checkCA returns an error if a majority of the configured replicas has another CA.
+func (n *Node) checkCA() error {
+	var untrusted []string
+	var reason error
+	for _, p := range n.peers {
+		if err := n.book.get(raft.ServerID(p.ID)).otherCA; err != nil {
+			untrusted = append(untrusted, p.ID)
+			reason = err
+		}
+	}
+
+	if len(untrusted) <= len(n.peers)/2 {
+		return nil
+	}
+	return fmt.Errorf("replica %s does not trust %s: %w", n.id, strings.Join(untrusted, " and "), reason)
 }

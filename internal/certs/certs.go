@@ -52,14 +52,22 @@ func ValidFor(now time.Time, length time.Duration) Validity {
 }
 
 // NewCA creates a self-signed CA that can sign only leaf certificates.
-func NewCA(name string, v Validity) (*KeyPair, error) {
-	return issue(&x509.Certificate{
+func NewCA(name string, v Validity) (*KeyPair, error) { return issue(newCA(name), nil, v) }
+
+// NewCAWithKey is like NewCA with an existing key. CAs with the same name and key are
+// interchangeable.
+func NewCAWithKey(name string, key *ecdsa.PrivateKey, v Validity) (*KeyPair, error) {
+	return sign(newCA(name), key, nil, v)
+}
+
+func newCA(name string) *x509.Certificate {
+	return &x509.Certificate{
 		Subject:               pkix.Name{CommonName: name},
 		IsCA:                  true,
 		BasicConstraintsValid: true,
 		MaxPathLenZero:        true,
 		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
-	}, nil, v)
+	}
 }
 
 // RoleScheme is the scheme of the subject alternative name URIs that carry roles, as in dpt:worker.
@@ -133,14 +141,18 @@ func SignRequest(ca *KeyPair, csr []byte, name, host string, uris []*url.URL, v 
 	return x509.CreateCertificate(rand.Reader, leaf, ca.Cert, request.PublicKey, ca.Key)
 }
 
-// issue generates a key and signs template with ca, or self-signs it if ca is nil.
+// issue is like sign with a new key.
 func issue(template *x509.Certificate, ca *KeyPair, v Validity) (*KeyPair, error) {
-	name := template.Subject.CommonName
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, fmt.Errorf("generate a key for %s: %w", name, err)
+		return nil, fmt.Errorf("generate a key for %s: %w", template.Subject.CommonName, err)
 	}
+	return sign(template, key, ca, v)
+}
 
+// sign certifies key with ca, or self-signs it if ca is nil.
+func sign(template *x509.Certificate, key *ecdsa.PrivateKey, ca *KeyPair, v Validity) (*KeyPair, error) {
+	name := template.Subject.CommonName
 	template.NotBefore = v.From
 	template.NotAfter = v.Until
 	parent, signer := template, key

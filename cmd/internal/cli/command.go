@@ -42,6 +42,7 @@ type Command struct {
 	parent     *Command
 	children   []*Command
 	rawArgs    []string
+	secrets    []string // secrets names the flags that Group.Secret has bound.
 	dynamicErr error
 	exclusive  [][2]string
 	set        *pflag.FlagSet
@@ -221,9 +222,22 @@ func (c *Command) Args() []string { return c.set.Args()[c.skipped:] }
 // Arg returns positional argument i, or "" if there is none.
 func (c *Command) Arg(i int) string { return c.set.Arg(c.skipped + i) }
 
-// CommandLine returns the invocation of the running command, quoted for a POSIX shell.
+// CommandLine returns the invocation of the running command, quoted for a POSIX shell. A
+// placeholder replaces each secret.
 func (c *Command) CommandLine() string {
-	return ShellJoin(append(strings.Fields(c.Name), c.rawArgs...))
+	args := slices.Clone(c.rawArgs)
+	for i, arg := range c.rawArgs {
+		flag, _, inline := strings.Cut(arg, "=")
+		name, isFlag := strings.CutPrefix(flag, "--")
+		switch {
+		case !isFlag || !slices.Contains(c.secrets, name):
+		case inline:
+			args[i] = flag + "=" + strings.ToUpper(name)
+		case i+1 < len(args):
+			args[i+1] = strings.ToUpper(name)
+		}
+	}
+	return ShellJoin(append(strings.Fields(c.Name), args...))
 }
 
 var shellSafe = regexp.MustCompile(`^[\w@%+=:,./-]+$`)

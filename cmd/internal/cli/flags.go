@@ -93,6 +93,14 @@ func (g *Group) String(dst *string, name, usage string, checks ...Check[string])
 		func(s string) (string, error) { return s, nil }, checks)
 }
 
+// Secret binds a string that [Command.Values] and [Command.CommandLine] omit. It has no checks,
+// because their errors would quote it.
+func (g *Group) Secret(dst *string, name, usage string) *Flag {
+	g.cmd.secrets = append(g.cmd.secrets, name)
+	return bind(g, dst, name, usage, "TEXT", func(string) string { return "" },
+		func(s string) (string, error) { return s, nil }, nil)
+}
+
 // Choice binds one of the given values, matched exactly.
 func (g *Group) Choice(dst *string, name, usage string, values ...string) *Flag {
 	return bind(g, dst, name, usage, strings.Join(values, "|"), func(v string) string { return v },

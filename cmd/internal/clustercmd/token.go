@@ -15,11 +15,11 @@ import (
 
 // Token returns the "dpt token" command.
 func Token() *cli.Command {
-	cmd := cli.NewParent("dpt token", "Manage the tokens with which workers join a running coordinator. On the "+
+	cmd := cli.NewParent("dpt token", "Manage the tokens with which workers join a coordinator. On the "+
 		"coordinator's machine, these commands need no TLS flags. Elsewhere, they need the admin role.")
 	cmd.Short = "Manage join tokens"
 	cmd.Examples = []cli.Example{{Command: "dpt token create --ttl 168h"}, {Command: "dpt token revoke 3f9a1c07"}}
-	cmd.Add("Commands", createTokenCommand(), listTokensCommand(), revokeTokenCommand())
+	cmd.Add("Commands", createTokenCommand(), generateTokenCommand(), listTokensCommand(), revokeTokenCommand())
 	return cmd
 }
 
@@ -45,6 +45,36 @@ func createTokenCommand() *cli.Command {
 		}
 		return flags.JoinCommand(t) + "\n", err
 	})
+}
+
+func generateTokenCommand() *cli.Command {
+	var secretFlags flags.Secret
+	cmd := cli.NewCommand("dpt token generate", "[--secret-file FILE]",
+		"Generate a join token without a running coordinator. Pass it to both dpt-coord and dpt-worker. It does "+
+			"not expire, and works in every run with the same secret. Without a secret, it works only for "+
+			"coordinators on this machine.")
+	cmd.Short = "Generate a token in advance"
+	cmd.Examples = []cli.Example{{Command: "dpt token generate --secret-file secret > token"}}
+	secretFlags.Bind(cmd, cmd.Group("Security"))
+
+	cmd.Run = func(_ context.Context, std cli.IO) error {
+		secret, err := secretFlags.Read(cmd)
+		if err != nil {
+			return err
+		}
+
+		var issuer interface{ NewToken() auth.Token } = secret
+		if secret == nil {
+			issuer, err = flags.OpenAuthority(nil)
+			if err != nil {
+				return err
+			}
+		}
+
+		_, err = fmt.Fprintln(std.Out, issuer.NewToken().Reveal())
+		return err
+	}
+	return cmd
 }
 
 func listTokensCommand() *cli.Command {
@@ -99,7 +129,11 @@ func tokenCommand(cmd *cli.Command, call func(context.Context, coordpb.TokensCli
 func formatTokens(list *coordpb.TokenList) string {
 	var b strings.Builder
 	for _, t := range list.GetTokens() {
-		fmt.Fprintf(&b, "%s\t%s\t%s\n", t.Id, t.Status, time.Unix(t.Expires, 0).UTC().Format(time.RFC3339))
+		expires := "never"
+		if t.Expires != 0 {
+			expires = time.Unix(t.Expires, 0).UTC().Format(time.RFC3339)
+		}
+		fmt.Fprintf(&b, "%s\t%s\t%s\n", t.Id, t.Status, expires)
 	}
 	return b.String()
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
@@ -35,33 +34,35 @@ func (f *TLS) unset() bool {
 // UseAuthority makes a coordinator use its own CA if no flag secures its connections and one of its
 // addresses is not a loopback address. Call it before Check.
 func (f *TLS) UseAuthority(addrs ...string) {
-	f.automatic = f.unset() && slices.ContainsFunc(addrs, func(a string) bool { return a != "" && !cli.Loopback(a) })
+	if f.unset() {
+		f.automatic = slices.ContainsFunc(addrs, func(a string) bool { return a != "" && !cli.Loopback(a) })
+	}
 }
 
-// OpenAuthority loads or creates the CA if UseAuthority selected it, and otherwise returns nil.
-// Call it before Open.
-func (f *TLS) OpenAuthority(log *slog.Logger, replicated bool) (ca *auth.Authority, err error) {
-	if !f.automatic {
-		return nil, nil
+// OpenAuthority returns the CA of a secret or, if that is nil, this user's own CA, which it creates
+// if necessary.
+func OpenAuthority(secret *auth.Secret) (ca *auth.Authority, err error) {
+	open := auth.OpenAuthority
+	if secret != nil {
+		open = secret.OpenAuthority
 	}
 
 	dir, err := tlsDir()
 	if err == nil {
-		ca, err = auth.OpenAuthority(dir, time.Now)
+		ca, err = open(dir, time.Now)
 	}
-
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, fmt.Errorf("open the CA for join tokens: %w; set DPT_TLS_DIR to a private, writable directory", err)
-	case ca.Created && replicated:
-		log.Warn("created a CA; copy its directory to the other replicas before you start them", "dir", dir)
-	case ca.Created:
-		log.Info("created a CA", "dir", dir)
 	}
-
-	f.files = ca.Files
 	return ca, nil
 }
+
+// Automatic reports whether the coordinator's own CA provides the certificate.
+func (f *TLS) Automatic() bool { return f.automatic }
+
+// UseCertificateOf selects the certificate that a CA has issued to its coordinator. Call it before
+// Open.
+func (f *TLS) UseCertificateOf(ca *auth.Authority) { f.files = ca.Files }
 
 // published describes the credentials of a running coordinator. It holds only paths and names.
 type published struct {
@@ -144,10 +145,11 @@ func (f *TLS) FindLocal(addrs []string) {
 	}
 }
 
-// UseToken records that a worker obtains its certificate with a join token. Call it before Check.
-func (f *TLS) UseToken(cmd *cli.Command) error {
-	if !f.unset() {
-		return cmd.Usagef("a join token cannot be combined with --insecure or the --tls flags")
+// RequireAuthority records that the coordinator's own CA provides the certificate, because of what,
+// such as "a join token". Call it before Check.
+func (f *TLS) RequireAuthority(cmd *cli.Command, what string) error {
+	if !f.unset() && !f.automatic {
+		return cmd.Usagef("%s cannot be combined with --insecure or the --tls flags", what)
 	}
 	f.automatic = true
 	return nil

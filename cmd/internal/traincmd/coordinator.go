@@ -46,23 +46,27 @@ const raftProtocol = "dpt-raft"
 
 // options holds the flags that belong to neither job.Settings nor coordinator.Config.
 type options struct {
-	listen     string
-	advertise  string
-	id         string
-	peers      []string
-	peersDNS   string
-	replicas   int
-	raftListen string
-	election   time.Duration
-	join       bool
-	security   flags.TLS
-	http       flags.HTTP
-	local      bool
-	devices    localworkers.Devices
-	dryRun     bool
-	origins    []settings.Origin // origins holds the resolved values of the job flags.
-	unused     []string          // unused names the flags that do not apply, which job.json omits.
-	resumed    *outputs.JobFile  // resumed is the run that ResumeRun continues, or nil.
+	listen        string
+	advertise     string
+	id            string
+	peers         []string
+	peersDNS      string
+	replicas      int
+	raftListen    string
+	election      time.Duration
+	join          bool
+	security      flags.TLS
+	secretFlags   flags.Secret
+	secret        *auth.Secret // secret is nil unless secretFlags sets it.
+	tokenFlags    flags.Token
+	loopbackNames []string // loopbackNames lists the listen addresses that bindRemotely replaced.
+	http          flags.HTTP
+	local         bool
+	devices       localworkers.Devices
+	dryRun        bool
+	origins       []settings.Origin // origins holds the resolved values of the job flags.
+	unused        []string          // unused names the flags that do not apply, which job.json omits.
+	resumed       *outputs.JobFile  // resumed is the run that ResumeRun continues, or nil.
 }
 
 // Coordinator returns the dpt-coord command.
@@ -129,6 +133,10 @@ func (o *options) check(cmd *cli.Command, jobFlags *jobflags.Flags, task string,
 		return err
 	}
 
+	if err := o.readSecrets(cmd, cfg); err != nil {
+		return err
+	}
+
 	addrs := []string{o.listen, o.advertise, o.raftListen}
 	for _, peer := range o.peers {
 		_, addr, _ := strings.Cut(peer, "=")
@@ -145,6 +153,7 @@ func (o *options) check(cmd *cli.Command, jobFlags *jobflags.Flags, task string,
 	if err := o.replication(cmd, cfg); err != nil {
 		return err
 	}
+	o.bindRemotely(cmd)
 
 	if cfg.Out == "" && cfg.Queue {
 		cfg.Out = "runs"
@@ -230,11 +239,17 @@ func (o *options) run(
 
 	if cfg.Authority != nil {
 		cfg.Tokens = func(tokens coordpb.TokensClient) {
-			watchers.Go(func() { printJoinCommand(joinCtx, tokens, log, logger, std.Err) })
+			watchers.Go(func() { announceToken(joinCtx, tokens, cfg.PresetToken, log, logger, std.Err) })
 		}
 	}
 	if len(cfg.DataRoots) == 0 {
 		cfg.DataRoots = defaultRoots(secure.Enabled() || !cli.Loopback(o.listen))
+	}
+	if cfg.Queue {
+		err := cmp.Or(o.secretFlags.CheckOutside(cmd, cfg.DataRoots), o.tokenFlags.CheckOutside(cmd, cfg.DataRoots))
+		if err != nil {
+			return err
+		}
 	}
 
 	port, err := o.http.Open("dpt-coord", secure, &o.security, cfg.Logger)
@@ -282,9 +297,10 @@ func (o *options) run(
 
 // openCredentials secures the coordinator's port.
 func (o *options) openCredentials(cfg *coordinator.Config) (secure *auth.Transport, err error) {
-	cfg.Authority, err = o.security.OpenAuthority(cfg.Logger, cfg.Replication != nil)
-	if err != nil {
-		return nil, err
+	if o.security.Automatic() {
+		if err := o.openAuthority(cfg); err != nil {
+			return nil, err
+		}
 	}
 
 	secure, err = o.security.Open(cfg.Logger)
@@ -343,6 +359,7 @@ func (o *options) serve(
 func (o *options) openListeners(
 	ctx context.Context, cmd *cli.Command, cfg *coordinator.Config, secure *auth.Transport,
 ) error {
+	o.warnOfLoopbackNames(cfg.Logger)
 	listener, err := cli.Listen("listen", o.listen)
 	if err != nil {
 		return err
@@ -359,7 +376,8 @@ func (o *options) openListeners(
 		r.WorkerAddr = o.workerAddr(listener.Addr())
 		r.Listener = secure.RequireRole(auth.Replica).Listen(r.Listener, "replicas", raftProtocol)
 		r.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
-			return secure.ForPeer(auth.Replica).Dial(ctx, addr, raftProtocol)
+			conn, err := secure.ForPeer(auth.Replica).Dial(ctx, addr, raftProtocol)
+			return conn, o.explainOtherCA(err)
 		}
 
 		r.Credentials = secure.ForPeer(auth.Replica).ClientCredentials("the other replicas", false)
@@ -376,7 +394,7 @@ func (o *options) openListeners(
 	cfg.JoinAddrs = o.joinAddrs(ctx, listener.Addr())
 	cfg.WorkerFlags = o.security.WorkerFlags()
 	attrs := []any{"address", addr, "nodes", cfg.Nodes}
-	if cfg.Authority == nil { // Otherwise printJoinCommand prints the complete command.
+	if cfg.Authority == nil { // Otherwise announceToken prints the complete command.
 		attrs = append(attrs, "join", "dpt-worker --coord "+strings.Join(cfg.JoinAddrs, ",")+cfg.WorkerFlags)
 	}
 	cfg.Logger.Log(ctx, level, "listening for workers", attrs...)
@@ -391,8 +409,8 @@ func newCommand(cfg *coordinator.Config, o *options, log *cli.Log) (*cli.Command
 			"Without --model and --data, an embedded tiny model and dataset are used.")
 	cmd.Short = "Coordinate distributed training"
 	cmd.Common = []string{
-		"nodes", "listen", "local", "gpus", "queue", "peers", "data", "text-column", "label-column",
-		"target-column", "task", "model", "method", "recipe", "epochs", "out", "http",
+		"nodes", "listen", "local", "gpus", "queue", "peers", "secret-file", "data", "text-column",
+		"label-column", "target-column", "task", "model", "method", "recipe", "epochs", "out", "http",
 	}
 	cmd.Engines = model.Engines()
 
@@ -410,7 +428,7 @@ func newCommand(cfg *coordinator.Config, o *options, log *cli.Log) (*cli.Command
 		Alias("serve")
 	g.String(&o.listen, "listen", "listen for workers and clients on `ADDRESS`; beyond loopback, print a worker "+
 		"command with a join token", cli.HostPort).
-		DefaultText("127.0.0.1:7070, or a free port with --local")
+		DefaultText("127.0.0.1:7070, :7070 with remote --peers, or a free port with --local")
 	g.String(&o.advertise, "advertise", "advertise `ADDRESS` to workers and clients", cli.HostPort).
 		DefaultText("--listen")
 	g.Choice(&cfg.AllReduce, "allreduce", "select the all-reduce algorithm; the results are identical",
@@ -427,6 +445,8 @@ func newCommand(cfg *coordinator.Config, o *options, log *cli.Log) (*cli.Command
 		cli.AtLeast(time.Second))
 
 	g = cmd.Group("Security")
+	o.secretFlags.Bind(cmd, g)
+	o.tokenFlags.Bind(cmd, g, "admit workers with the `TOKEN` from dpt token generate instead of printing a new one")
 	o.security.Bind(g)
 	g.Strings(&cfg.DataRoots, "data-root", "let submitted jobs read files only below `DIR,...`", cli.NotEmpty).
 		DefaultText("the working directory, or any directory on loopback without TLS")
@@ -456,8 +476,8 @@ func newCommand(cfg *coordinator.Config, o *options, log *cli.Log) (*cli.Command
 		{Text: "Train T5-Large on ReCoRD with remote workers:",
 			Command: "dpt-coord --nodes 4 --listen :7070 --model google-t5/t5-large --task record " +
 				"--data ./superglue --out runs/record"},
-		{Text: "Run a job queue:",
-			Command: "dpt-coord --queue --nodes 4 --local --listen 127.0.0.1:7070"},
+		{Text: "Run one of three replicas of a job queue, which share a secret:",
+			Command: "dpt-coord --queue --id a --peers a=h1:7071,b=h2:7071,c=h3:7071 --secret-file /etc/dpt/secret"},
 	}
 	return cmd, jobFlags
 }
@@ -498,7 +518,7 @@ func withRemedy(err error) error {
 func isPermanent(err error) bool {
 	_, failed := errors.AsType[*coordinator.FailedError](err)
 	_, unusable := errors.AsType[*coordinator.LoadError](err)
-	return failed || unusable
+	return failed || unusable || errors.Is(err, replica.ErrOtherCA)
 }
 
 // checkLocal verifies that the certificate suits local workers and the address that they dial.

@@ -6,15 +6,18 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/replica"
 	"github.com/dptune/dpt/internal/dial"
 )
 
@@ -52,12 +55,84 @@ func ownIP(ctx context.Context) string {
 	return "127.0.0.1"
 }
 
-// printJoinCommand creates a token once there is a leader, and prints the worker's command. This is
-// the only output that contains the token.
-func printJoinCommand(ctx context.Context, tokens coordpb.TokensClient, log cli.Log, logger *slog.Logger, w io.Writer) {
+// readSecrets reads the replicas' secret and the preset join token. Each selects the coordinator's
+// own CA.
+func (o *options) readSecrets(cmd *cli.Command, cfg *coordinator.Config) (err error) {
+	o.secret, err = o.secretFlags.Read(cmd)
+	if err != nil {
+		return err
+	}
+
+	cfg.PresetToken, err = o.tokenFlags.Read(cmd)
+	switch {
+	case err != nil:
+		return err
+	case o.secret != nil:
+		return o.security.RequireAuthority(cmd, "a secret")
+	case cfg.PresetToken != nil:
+		return o.security.RequireAuthority(cmd, "a join token")
+	}
+	return nil
+}
+
+// secretRemedy tells how to give all replicas the same CA.
+const secretRemedy = "start every replica with the same --secret-file or DPT_SECRET, made with openssl rand -hex 32"
+
+// openAuthority sets cfg.Authority to the coordinator's own CA.
+func (o *options) openAuthority(cfg *coordinator.Config) error {
+	ca, err := flags.OpenAuthority(o.secret)
+	if err != nil {
+		return err
+	}
+
+	switch dir := filepath.Dir(ca.Files.CA); {
+	case o.secret != nil:
+		cfg.Logger.Info("derived the CA from the secret", "dir", dir)
+	case ca.Created && cfg.Replication != nil:
+		cfg.Logger.Warn("created a CA that replicas on other machines do not trust", "dir", dir, "remedy", secretRemedy)
+	case ca.Created:
+		cfg.Logger.Info("created a CA", "dir", dir)
+	}
+
+	if cfg.PresetToken != nil {
+		if err := ca.CheckToken(*cfg.PresetToken); err != nil {
+			return cli.Permanent(err)
+		}
+	}
+
+	cfg.Authority = ca
+	o.security.UseCertificateOf(ca)
+	return nil
+}
+
+// explainOtherCA adds the remedy to a dial error if the peer has another secret, or none. It keeps
+// errors about the user's own certificates, which may be in rotation.
+func (o *options) explainOtherCA(err error) error {
+	switch {
+	case !o.security.Automatic() || !auth.IsUnknownCA(err):
+		return err
+	case o.secret == nil:
+		return fmt.Errorf("%w, and this one has no secret; %s", replica.ErrOtherCA, secretRemedy)
+	}
+	return fmt.Errorf("%w, so their secrets differ or one has none; %s", replica.ErrOtherCA, secretRemedy)
+}
+
+// announceToken waits for a leader, and has it store the preset token or, if that is nil, create
+// one. It then prints the worker's command, which is the only output that contains a new token.
+func announceToken(
+	ctx context.Context, tokens coordpb.TokensClient, preset *auth.Token, log cli.Log, logger *slog.Logger, w io.Writer,
+) {
+	request := &coordpb.CreateToken{TtlSeconds: int64(auth.DefaultTokenTTL.Seconds())}
+	if preset != nil {
+		request = &coordpb.CreateToken{Preset: preset.Reveal()}
+	}
+
 	for {
-		t, err := tokens.Create(ctx, &coordpb.CreateToken{TtlSeconds: int64(auth.DefaultTokenTTL.Seconds())})
+		t, err := tokens.Create(ctx, request)
 		switch {
+		case err == nil && preset != nil:
+			logger.Info("workers can join with the preset token", "token", preset.ID,
+				"coord", strings.Join(t.Addrs, ","))
 		case err == nil && log.JSON():
 			logger.Info("to add a worker, run the command on any machine", "command", flags.JoinCommand(t))
 		case err == nil:

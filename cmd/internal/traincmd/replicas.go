@@ -1,11 +1,13 @@
 package traincmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -30,6 +32,8 @@ const (
 	// These are the defaults for --peers-dns.
 	defaultReplicas = 3
 	raftPort        = "7071"
+	// workerPort is the default port for workers and clients.
+	workerPort = "7070"
 )
 
 // dnsName validates the domain of --peers-dns.
@@ -132,6 +136,52 @@ func (o *options) replication(cmd *cli.Command, cfg *coordinator.Config) error {
 
 	cfg.Replication = config
 	return nil
+}
+
+// bindRemotely adapts the listen addresses to peers on other machines. Debian maps a machine's own
+// name to 127.0.1.1, where they cannot reach it, so such a name selects all interfaces.
+func (o *options) bindRemotely(cmd *cli.Command) {
+	remote := slices.ContainsFunc(o.peers, func(v string) bool {
+		_, addr, _ := strings.Cut(v, "=")
+		return !cli.Loopback(addr)
+	})
+	if !remote {
+		return
+	}
+
+	if !cmd.Changed("listen") && o.security.Automatic() {
+		o.listen = ":" + workerPort
+	}
+	if isLoopbackName(o.listen) {
+		o.advertise = cmp.Or(o.advertise, o.listen)
+	}
+
+	for _, addr := range []*string{&o.listen, &o.raftListen} {
+		if isLoopbackName(*addr) {
+			o.loopbackNames = append(o.loopbackNames, *addr)
+			_, port, _ := net.SplitHostPort(*addr)
+			*addr = ":" + port
+		}
+	}
+}
+
+// isLoopbackName reports whether a HOST:PORT resolves to loopback without saying so.
+func isLoopbackName(addr string) bool {
+	host, _, _ := net.SplitHostPort(addr)
+	return net.ParseIP(host) == nil && !strings.Contains(host, "localhost") && cli.Loopback(addr)
+}
+
+// warnOfLoopbackNames reports the listen addresses whose names resolve to loopback.
+func (o *options) warnOfLoopbackNames(logger *slog.Logger) {
+	if len(o.loopbackNames) > 0 {
+		logger.Warn("this machine's name resolves to a loopback address, probably in /etc/hosts; listening on all "+
+			"interfaces instead", "addresses", strings.Join(o.loopbackNames, ","))
+	}
+	if isLoopbackName(o.listen) {
+		_, port, _ := net.SplitHostPort(o.listen)
+		logger.Warn("--listen resolves to a loopback address, probably in /etc/hosts, so other machines cannot connect",
+			"address", o.listen, "remedy", "pass --listen :"+port)
+	}
 }
 
 const (

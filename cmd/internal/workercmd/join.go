@@ -2,7 +2,6 @@ package workercmd
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"sync"
 	"time"
@@ -10,34 +9,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
-	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
-	"github.com/dptune/dpt/internal/fsutil"
 )
-
-// readToken returns the token in --token or --token-file, or nil. The flags do not validate it,
-// because their errors would quote it.
-func (f *workerFlags) readToken(cmd *cli.Command) (*auth.Token, error) {
-	text := f.tokenText
-	source := "--token"
-	if f.tokenFile != "" {
-		data, err := fsutil.ReadFile(f.tokenFile)
-		if err != nil {
-			return nil, fmt.Errorf("--token-file: %w", err)
-		}
-		text = string(data)
-		source = "--token-file " + f.tokenFile
-	} else if !cmd.Changed("token") {
-		return nil, nil
-	}
-
-	token, err := auth.ParseToken(text)
-	if err != nil {
-		return nil, cmd.Usagef("%s: %v", source, err)
-	}
-	return &token, f.security.UseToken(cmd)
-}
 
 // withCredentials calls run with the worker's transport. With a token, it first joins the cluster,
 // and then renews the certificate until run returns.

@@ -52,17 +52,17 @@ func MainIfSubprocess() {
 const name = "dpt-worker"
 
 type workerFlags struct {
-	coord                []string
-	listen, advertise    string
-	id                   string
-	modelDir, cacheDir   string
-	cacheGB              float64
-	tokenText, tokenFile string
-	token                *auth.Token // token is nil unless one of the two is set.
-	security             flags.TLS
-	monitor              flags.HTTP
-	engine               flags.Device
-	log                  cli.Log
+	coord              []string
+	listen, advertise  string
+	id                 string
+	modelDir, cacheDir string
+	cacheGB            float64
+	tokenFlags         flags.Token
+	token              *auth.Token // token is nil unless tokenFlags sets it.
+	security           flags.TLS
+	monitor            flags.HTTP
+	engine             flags.Device
+	log                cli.Log
 }
 
 func newCommand() *cli.Command {
@@ -78,10 +78,7 @@ func newCommand() *cli.Command {
 	g.Strings(&f.coord, "coord", "connect to the coordinator replicas at `ADDRESS,...`, or to a name that resolves "+
 		"to all of them",
 		cli.HostPort)
-	g.String(&f.tokenText, "token", "join with the `TOKEN` that dpt-coord or dpt token create printed; DPT_TOKEN "+
-		"hides it from the process list").DefaultText("none")
-	g.String(&f.tokenFile, "token-file", "read the join token from `FILE`", cli.NotEmpty).DefaultText("none")
-	cmd.Exclusive("token", "token-file")
+	f.tokenFlags.Bind(cmd, g, "join with the `TOKEN` that dpt-coord or dpt token printed")
 	g.String(&f.listen, "listen", "listen for all-reduce traffic on `ADDRESS`; port 0 picks a free port", cli.HostPort).
 		DefaultText("127.0.0.1:0, or all interfaces for a remote coordinator")
 	g.String(&f.advertise, "advertise", "advertise `ADDRESS` to the other workers", cli.HostPort).
@@ -123,7 +120,10 @@ func newCommand() *cli.Command {
 
 // check chooses the default listen address and validates the network flags.
 func (f *workerFlags) check(cmd *cli.Command) (err error) {
-	f.token, err = f.readToken(cmd)
+	f.token, err = f.tokenFlags.Read(cmd)
+	if err == nil && f.token != nil {
+		err = f.security.RequireAuthority(cmd, "a join token")
+	}
 	if err != nil {
 		return err
 	}

@@ -79,8 +79,8 @@ func CoordinatorJoined(id, workerAddr string) *fsmpb.Entry {
 }
 
 // TokenCreated stores a join token that expires ttl seconds after the Unix time now.
-func TokenCreated(id string, digest ids.Digest, now, ttl int64) *fsmpb.Entry {
-	e := &fsmpb.TokenCreated{Id: id, Digest: digest[:], Created: now, Expires: now + ttl}
+func TokenCreated(id string, digest ids.Digest, now, expires int64) *fsmpb.Entry {
+	e := &fsmpb.TokenCreated{Id: id, Digest: digest[:], Created: now, Expires: expires}
 	return &fsmpb.Entry{Body: &fsmpb.Entry_TokenCreated{TokenCreated: e}}
 }
 

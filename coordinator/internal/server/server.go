@@ -64,6 +64,7 @@ type Options struct {
 	Credentials      credentials.TransportCredentials
 	Roles            auth.Policy
 	Authority        *auth.Authority
+	PresetToken      *auth.Token
 	JoinAddrs        []string
 	HeartbeatTimeout time.Duration
 	FindData         func(string) string

@@ -53,18 +53,53 @@ func (s *tokenServer) Create(ctx context.Context, m *coordpb.CreateToken) (*coor
 	if err != nil {
 		return nil, err
 	}
+	if m.Preset != "" {
+		return s.createPreset(ca, m.Preset)
+	}
 	if longest := int64(maxTokenTTL.Seconds()); m.TtlSeconds < 1 || m.TtlSeconds > longest {
 		return nil, status.Errorf(codes.InvalidArgument, "got a TTL of %d seconds, want 1 to %d", m.TtlSeconds, longest)
 	}
 
 	token := ca.NewToken()
 	now := ca.Now().Unix()
-	if err := s.commit(entry.TokenCreated(token.ID, token.Digest(), now, m.TtlSeconds)); err != nil {
+	if err := s.commit(entry.TokenCreated(token.ID, token.Digest(), now, now+m.TtlSeconds)); err != nil {
 		return nil, err
 	}
 
 	s.srv.logger.Info("join token created", "token", token.ID, "expires", formatUnix(now+m.TtlSeconds))
 	return &coordpb.CreatedToken{Token: token.Reveal(), Addrs: s.srv.opts.JoinAddrs}, nil
+}
+
+// createPreset stores a token that was generated in advance.
+func (s *tokenServer) createPreset(ca *auth.Authority, text string) (*coordpb.CreatedToken, error) {
+	token, err := auth.ParseToken(text)
+	if err == nil {
+		err = ca.CheckToken(token)
+	}
+	if err != nil {
+		return nil, status.Error(codes.InvalidArgument, err.Error())
+	}
+
+	if err := s.storePreset(token, ca.Now()); err != nil {
+		return nil, err
+	}
+	if err := s.checkStored(token, ca.Now(), false); err != nil {
+		return nil, status.Error(codes.FailedPrecondition, err.Error())
+	}
+	return &coordpb.CreatedToken{Token: text, Addrs: s.srv.opts.JoinAddrs}, nil
+}
+
+// storePreset commits a token that never expires, unless one with its ID exists.
+func (s *tokenServer) storePreset(token auth.Token, now time.Time) error {
+	if _, found := s.srv.token(token.ID); found {
+		return nil
+	}
+
+	err := s.commit(entry.TokenCreated(token.ID, token.Digest(), now.Unix(), fsm.Never))
+	if _, found := s.srv.token(token.ID); found {
+		return nil // Another replica may have stored it first.
+	}
+	return err
 }
 
 // Revoke implements coordpb.TokensServer.
@@ -104,6 +139,9 @@ func (s *tokenServer) List(ctx context.Context, _ *coordpb.ListTokens) (*coordpb
 	list := new(coordpb.TokenList)
 	for _, t := range tokens {
 		info := &coordpb.TokenInfo{Id: t.ID, Expires: t.Expires, Status: "valid"}
+		if t.Expires == fsm.Never {
+			info.Expires = 0
+		}
 		if t.Revoked {
 			info.Status = "revoked"
 		} else if ca.Now().Unix() >= t.Expires {
@@ -125,6 +163,13 @@ func (s *tokenServer) Join(ctx context.Context, m *coordpb.JoinRequest) (*coordp
 	ca, err := s.authority(ctx)
 	if err != nil {
 		return nil, err
+	}
+
+	// A worker may arrive before this replica has called Create.
+	if preset := s.srv.opts.PresetToken; preset != nil {
+		if err := s.storePreset(*preset, ca.Now()); err != nil {
+			return nil, err
+		}
 	}
 
 	id, err := s.verify(ctx, m.Token, ca.Now())
@@ -156,26 +201,34 @@ func (s *tokenServer) verify(ctx context.Context, text string, now time.Time) (i
 		return "", err
 	}
 
+	cert, _ := clientCertificate(ctx)
+	renewal := cert != nil && auth.TokenOf(cert) == token.ID
+	return token.ID, s.checkStored(token, now, renewal)
+}
+
+// checkStored compares a token with its record. A renewal may use an expired token.
+func (s *tokenServer) checkStored(token auth.Token, now time.Time, renewal bool) error {
 	stored, found := s.srv.token(token.ID)
 	digest := token.Digest()
-	cert, _ := clientCertificate(ctx)
-
-	renewal := cert != nil && auth.TokenOf(cert) == token.ID
 	switch {
 	case !found || subtle.ConstantTimeCompare(digest[:], stored.Digest[:]) != 1:
-		return "", tokenError(token.ID, "is incorrect or belongs to another run")
+		return tokenError(token.ID, "is incorrect or belongs to another run")
 	case stored.Revoked:
-		return "", tokenError(token.ID, "was revoked")
+		return tokenError(token.ID, "was revoked")
 	case now.Unix() >= stored.Expires && !renewal:
-		return "", tokenError(token.ID, "expired at "+formatUnix(stored.Expires))
+		return tokenError(token.ID, fmt.Sprintf("expired at %s, and the coordinator's clock says %s",
+			formatUnix(stored.Expires), formatUnix(now.Unix())))
 	}
-
-	return token.ID, nil
+	return nil
 }
 
 // checkToken rejects a certificate that was issued for a revoked or unknown token.
 func (srv *Server) checkToken(id string) error {
 	current := srv.leading() != nil // Otherwise this replica may not have applied the token yet.
+	if preset := srv.opts.PresetToken; preset != nil && preset.ID == id {
+		current = false // A worker of an earlier run may arrive before the token is stored.
+	}
+
 	switch t, found := srv.token(id); {
 	case t.Revoked:
 		return status.Error(codes.PermissionDenied, tokenError(id, "was revoked").Error())

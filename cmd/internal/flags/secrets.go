@@ -1,0 +1,90 @@
+package flags
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/internal/fsutil"
+)
+
+// confidential holds a pair of flags, --NAME and --NAME-file, for a value that is never printed.
+type confidential struct{ name, text, file string }
+
+func (f *confidential) bind(cmd *cli.Command, g *cli.Group, name, what, usage string) {
+	f.name = name
+	g.Secret(&f.text, name, usage+"; DPT_"+strings.ToUpper(name)+" hides it from the process list").DefaultText("none")
+	g.String(&f.file, name+"-file", "read "+what+" from `FILE`", cli.NotEmpty).DefaultText("none")
+	cmd.Exclusive(name, name+"-file")
+}
+
+// read calls parse with the value, unless neither flag is set.
+func (f *confidential) read(cmd *cli.Command, parse func(text string) error) error {
+	text := f.text
+	source := "--" + f.name
+	if f.file != "" {
+		source += "-file"
+		data, err := fsutil.ReadFile(f.file)
+		if err != nil {
+			return fmt.Errorf("%s: %w", source, err)
+		}
+		text = string(data)
+		source += " " + f.file
+	} else if !cmd.Changed(f.name) {
+		return nil
+	}
+
+	if err := parse(text); err != nil {
+		return cmd.Usagef("%s: %v", source, err)
+	}
+	return nil
+}
+
+// CheckOutside rejects a file that submitted jobs could read as data, because it is below a root.
+func (f *confidential) CheckOutside(cmd *cli.Command, roots fsutil.Roots) error {
+	if f.file == "" {
+		return nil
+	}
+	if root, _, inside := roots.Locate(f.file); inside {
+		return cmd.Usagef("--%s-file %s: submitted jobs may read %s; move the file, or set --data-root",
+			f.name, f.file, root)
+	}
+	return nil
+}
+
+// Token holds --token and --token-file.
+type Token struct{ confidential }
+
+// Bind adds the flags to the group. usage describes --token.
+func (f *Token) Bind(cmd *cli.Command, g *cli.Group, usage string) {
+	f.bind(cmd, g, "token", "the join token", usage)
+}
+
+// Read returns the join token, or nil if there is none.
+func (f *Token) Read(cmd *cli.Command) (token *auth.Token, err error) {
+	err = f.read(cmd, func(text string) error {
+		parsed, err := auth.ParseToken(text)
+		token = &parsed
+		return err
+	})
+	return token, err
+}
+
+// Secret holds --secret and --secret-file.
+type Secret struct{ confidential }
+
+// Bind adds the flags to the group.
+func (f *Secret) Bind(cmd *cli.Command, g *cli.Group) {
+	f.bind(cmd, g, "secret", "the replicas' secret",
+		"derive the CA from the `SECRET` that all replicas share, made with openssl rand -hex 32")
+}
+
+// Read returns the secret, or nil if there is none.
+func (f *Secret) Read(cmd *cli.Command) (secret *auth.Secret, err error) {
+	err = f.read(cmd, func(text string) (err error) {
+		secret, err = auth.ParseSecret(text)
+		return err
+	})
+	return secret, err
+}
