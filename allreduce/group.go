@@ -10,15 +10,31 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/identity"
 )
 
 // Member identifies a member of a group.
 type Member struct {
 	ID   string
 	Addr string // Addr is the HOST:PORT of the member's node.
+	// Key is the SHA-256 of the public key in the member's TLS certificate, in hexadecimal. If it is
+	// set, streams from and to the member are used only if their other end has proven that key.
+	Key string
 	// Relayed makes peers use Config.Relay without trying Addr. Set it if Addr may lead to another
 	// node, as when two private networks use the same address.
 	Relayed bool
+}
+
+// isHeldBy reports whether the holder of key may act as m.
+func (m Member) isHeldBy(key string) bool { return m.Key == "" || m.Key == key }
+
+// checkReached returns a retryable gRPC error unless a connection to m has reached its key.
+func (m Member) checkReached(key string) error {
+	if m.isHeldBy(key) {
+		return nil
+	}
+	return status.Errorf(codes.Unavailable, "reached a node with key %s, want %s",
+		identity.Short(key), identity.Short(m.Key))
 }
 
 // Group is one rank's view of a generation, created by Node.Join. After AllReduce returns an error,

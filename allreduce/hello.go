@@ -7,6 +7,8 @@ import (
 	"fmt"
 
 	"google.golang.org/grpc/metadata"
+
+	"github.com/dptune/dpt/internal/identity"
 )
 
 const (
@@ -28,6 +30,8 @@ type hello struct {
 	size       int
 	members    [sha256.Size]byte // See membershipDigest.
 	job        string
+
+	key string // The key that the sender has proven. It is not part of the encoding.
 }
 
 func (h hello) append(b []byte) []byte {
@@ -69,7 +73,10 @@ func helloOf(ctx context.Context) (hello, error) {
 	if len(values) != 1 {
 		return hello{}, fmt.Errorf("%d values of %s in the request's metadata, want one", len(values), helloKey)
 	}
-	return decodeHello([]byte(values[0]))
+
+	h, err := decodeHello([]byte(values[0]))
+	h.key = identity.StreamKey(ctx)
+	return h, err
 }
 
 // membershipDigest hashes the member IDs in rank order. Addresses are excluded because they may

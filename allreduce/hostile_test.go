@@ -197,12 +197,11 @@ func hostileMessagesEndTheirStreamOnly(t *testing.T, config func(*Config), await
 			err := group.AllReduce(ctx, 7, acc)
 			assert.ErrorContains(t, err, tt.want)
 
-			if _, overflow := errors.AsType[*OverflowError](err); !overflow {
-				peer := peerErrorOf(t, err)
-				assert.Equal(t, Rank(1), peer.Rank)
-				assert.Equal(t, "fake", peer.ID)
-				assert.Equal(t, Receiving, peer.Action)
-			}
+			peer := peerErrorOf(t, err)
+			assert.Equal(t, Rank(1), peer.Rank)
+			assert.Equal(t, "fake", peer.ID)
+			assert.Equal(t, Receiving, peer.Action)
+
 			reason := strings.TrimPrefix(tt.want, "it aborted because of ")
 			err = endOf(stream)
 			assert.NotEqual(t, codes.OK, status.Code(err))

@@ -112,6 +112,9 @@ func (g *Group) claimLink(h hello) (*inLink, error) {
 	defer g.mu.Unlock()
 
 	switch {
+	case int(h.from) < len(g.members) && !g.members[h.from].isHeldBy(h.key):
+		return nil, status.Errorf(codes.PermissionDenied, "the sender's key is not that of rank %d in generation %d",
+			h.from, g.generation)
 	case g.err != nil:
 		return nil, g.abortFor(g.err).status()
 	case h.size != len(g.members):

@@ -281,10 +281,17 @@ func (n *Node) admit(ctx context.Context, h hello) (*Group, error) {
 	}
 }
 
-// evictPending rejects a random pending stream, so that a flood of streams cannot lock out a real
-// peer. n.mu must be held.
+// evictPending rejects a random pending stream of a key that has the most, so that a flood of
+// streams cannot lock out a real peer. n.mu must be held.
 func (n *Node) evictPending() {
-	waiting := slices.Collect(maps.Keys(n.pending))
+	byKey := map[string][]*pendingStream{}
+	for w := range n.pending {
+		byKey[w.hello.key] = append(byKey[w.hello.key], w)
+	}
+
+	waiting := slices.MaxFunc(slices.Collect(maps.Values(byKey)), func(a, b []*pendingStream) int {
+		return len(a) - len(b)
+	})
 	w := waiting[rand.IntN(len(waiting))]
 	delete(n.pending, w)
 	w.admission <- admission{err: status.Errorf(codes.ResourceExhausted,

@@ -12,9 +12,11 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	grpcpeer "google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
 	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/identity"
 )
 
 // This file chooses between the two paths to a peer: a direct connection and the relay. The relay is
@@ -82,14 +84,14 @@ func (n *Node) connect(ctx context.Context, peer Member) (_ *grpc.ClientConn, is
 		return conn, false, err
 	}
 
-	directErr := n.paths.failure(peer.Addr)
+	directErr := n.paths.failure(peer.pathID())
 	if directErr == nil {
 		return n.racePaths(ctx, peer)
 	}
 
 	conn, err := n.checkRelay(ctx, peer)
 	if err != nil && ctx.Err() == nil {
-		n.paths.forget(peer.Addr) // The peer may be down, and reachable when it returns.
+		n.paths.forget(peer.pathID()) // The peer may be down, and reachable when it returns.
 	}
 	if err != nil {
 		return nil, false, bothPathsFailed(directErr, err)
@@ -129,7 +131,7 @@ func (n *Node) racePaths(ctx context.Context, peer Member) (_ *grpc.ClientConn, 
 	if relay.err != nil {
 		return nil, false, bothPathsFailed(directErr, relay.err)
 	}
-	n.paths.fail(peer.Addr, directErr)
+	n.paths.fail(peer.pathID(), directErr)
 	n.logRelaying(peer, directErr)
 	return relay.take(), false, nil
 }
@@ -161,7 +163,8 @@ func (n *Node) checkRelay(ctx context.Context, peer Member) (*grpc.ClientConn, e
 	})
 }
 
-// checkPath connects to a peer with the given dialer, and verifies that full-sized packets reach it.
+// checkPath connects to a peer with the given dialer, and verifies its key and that full-sized
+// packets reach it.
 func (n *Node) checkPath(ctx context.Context, peer Member, connect dial.Func) (*grpc.ClientConn, error) {
 	conn, err := dial.Client(peer.Addr, connect, dialOptions(n.config)...)
 	if err != nil {
@@ -171,13 +174,17 @@ func (n *Node) checkPath(ctx context.Context, peer Member, connect dial.Func) (*
 	bounded, cancel := context.WithCancel(metadata.AppendToOutgoingContext(ctx, paddingKey, padding))
 	defer cancel()
 	overdue := time.AfterFunc(checkTimeout, cancel)
-	stream, err := conn.NewStream(bounded, &streamDesc, checkMethod)
+	var reached grpcpeer.Peer
+	stream, err := conn.NewStream(bounded, &streamDesc, checkMethod, grpc.Peer(&reached))
 	if err == nil {
 		err = stream.RecvMsg(new(inbound))
 	}
 	inTime := overdue.Stop()
 	if status.Code(err) == codes.Unimplemented {
-		return conn, nil
+		err = peer.checkReached(identity.PeerKey(&reached))
+		if err == nil {
+			return conn, nil
+		}
 	}
 
 	_ = conn.Close() // Close fails only if it is called twice.
@@ -264,15 +271,19 @@ func (g *Group) recordOutcome(o *outLink) {
 	carriedSum := completed > 1 || completed == 1 && o.broken == nil
 	peer := g.members[o.rank]
 	if carriedSum {
-		g.node.paths.forget(peer.Addr)
+		g.node.paths.forget(peer.pathID())
 	} else if o.broken != nil {
-		if err := g.node.paths.recordBreak(peer.Addr, o.broken); err != nil {
+		if err := g.node.paths.recordBreak(peer.pathID(), o.broken); err != nil {
 			g.node.logRelaying(peer, err)
 		}
 	}
 }
 
-// pathHistory holds the recent failures of direct paths by address. It is safe for concurrent use.
+// pathID names the direct path to m. It includes the key, so that a member which advertises
+// another's address does not divert that one's traffic to the relay.
+func (m Member) pathID() string { return identity.Qualify(m.Key, m.Addr) }
+
+// pathHistory holds the recent failures of direct paths by pathID. It is safe for concurrent use.
 type pathHistory struct {
 	mu      sync.Mutex
 	entries map[string]pathEntry

@@ -73,7 +73,7 @@ func newGeneration(s *session, t *trainer, m *coordpb.StartGeneration) *generati
 }
 
 func memberOf(m *coordpb.Member) allreduce.Member {
-	return allreduce.Member{ID: m.GetId(), Addr: m.GetAddr(), Relayed: m.GetRelayed()}
+	return allreduce.Member{ID: m.GetId(), Addr: m.GetAddr(), Key: m.GetKey(), Relayed: m.GetRelayed()}
 }
 
 // start runs the generation in the background. It first waits for the canceled previous generation

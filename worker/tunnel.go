@@ -72,7 +72,7 @@ func (w *worker) relay(ctx context.Context, id string) (net.Conn, error) {
 	if t == nil {
 		return nil, errNoSession
 	}
-	return t.open(ctx, &coordpb.TunnelFrame{WorkerId: id})
+	return t.open(ctx, &coordpb.TunnelFrame{WorkerId: id, CallerId: w.ID})
 }
 
 var errNoSession = errors.New("not connected to a coordinator")

@@ -12,6 +12,8 @@ import (
 
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/dptune/dpt/internal/identity"
 )
 
 // http2 is the ALPN name of gRPC's protocol.
@@ -128,6 +130,15 @@ func (cc *ClientCredentials) Refusal(addr string) error {
 		return r
 	}
 	return nil
+}
+
+// Key returns the SHA-256 of the current certificate's public key in hexadecimal, or "" if there is
+// no certificate.
+func (cc *ClientCredentials) Key() string {
+	if !cc.conf.Enabled() {
+		return ""
+	}
+	return identity.KeyOf(cc.conf.source.current().cert.Leaf)
 }
 
 // ClientHandshake implements credentials.TransportCredentials. It returns when the server has

@@ -95,7 +95,7 @@ func (m *Member) join(ctx context.Context) error {
 	}
 }
 
-// Renew replaces the key and certificate whenever half of their lifetime has passed, and retries
+// Renew replaces the certificate whenever half of its lifetime has passed, and retries
 // while the coordinator is unavailable. It returns the cause of ctx, or a *[JoinError] if the token
 // was revoked or both the token and the certificate have expired.
 func (m *Member) Renew(ctx context.Context) error {
@@ -121,9 +121,17 @@ func (m *Member) Renew(ctx context.Context) error {
 	}
 }
 
-// enroll makes one attempt to obtain a certificate for a new key.
+// key returns the key of the current certificate, which is the worker's identity, or a new one.
+func (m *Member) key() (*ecdsa.PrivateKey, error) {
+	if key, ok := m.source.current().cert.PrivateKey.(*ecdsa.PrivateKey); ok {
+		return key, nil
+	}
+	return ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+}
+
+// enroll makes one attempt to obtain a certificate.
 func (m *Member) enroll(ctx context.Context) error {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	key, err := m.key()
 	if err != nil {
 		return err
 	}

@@ -63,8 +63,9 @@ func TestRenewal(t *testing.T) {
 			coordinator.code.Store(uint32(test.code))
 			time.Sleep(test.wait)
 			synctest.Wait()
-			newKey := pinOf(m.Leaf()) != pinOf(before)
-			assert.Equalf(t, test.renewed, newKey, "after %v with code %v: new key", test.wait, test.code)
+			renewed := !m.Leaf().Equal(before)
+			assert.Equalf(t, test.renewed, renewed, "after %v with code %v: renewed", test.wait, test.code)
+			assert.Equal(t, pinOf(before), pinOf(m.Leaf()), "the key is the worker's identity")
 		}
 
 		coordinator.code.Store(uint32(codes.PermissionDenied))

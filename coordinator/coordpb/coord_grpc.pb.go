@@ -42,7 +42,8 @@ type CoordinatorClient interface {
 	Session(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[WorkerMessage, CoordinatorMessage], error)
 	// Tunnel relays the bytes of an all-reduce connection to a worker that accepts none. The caller's
 	// first frame names that worker, which receives a TunnelRequest and calls Tunnel with its ticket.
-	// Both then receive an empty frame, followed by each other's data.
+	// Both then receive an empty frame, followed by each other's data. A tunnel lasts only while both
+	// workers have a session, and share a generation or the caller was asked to test the other.
 	Tunnel(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[TunnelFrame, TunnelFrame], error)
 }
 
@@ -93,7 +94,8 @@ type CoordinatorServer interface {
 	Session(grpc.BidiStreamingServer[WorkerMessage, CoordinatorMessage]) error
 	// Tunnel relays the bytes of an all-reduce connection to a worker that accepts none. The caller's
 	// first frame names that worker, which receives a TunnelRequest and calls Tunnel with its ticket.
-	// Both then receive an empty frame, followed by each other's data.
+	// Both then receive an empty frame, followed by each other's data. A tunnel lasts only while both
+	// workers have a session, and share a generation or the caller was asked to test the other.
 	Tunnel(grpc.BidiStreamingServer[TunnelFrame, TunnelFrame]) error
 	mustEmbedUnimplementedCoordinatorServer()
 }

@@ -42,6 +42,18 @@ func AdmitCaller(ctx context.Context) {
 	}
 }
 
+// CloseCaller closes the connection of the RPC with the given context. It ignores connections that
+// a Listener did not accept.
+func CloseCaller(ctx context.Context) {
+	p, ok := peer.FromContext(ctx)
+	if !ok {
+		return
+	}
+	if a, ok := p.Addr.(*addr); ok {
+		_ = a.conn.Close() // It may be closed already.
+	}
+}
+
 // admitCall allows a pending connection one RPC at a time and renews its allowance for each. gRPC
 // calls it on the connection's reading goroutine.
 func admitCall(ctx context.Context, _ *tap.Info) (context.Context, error) {

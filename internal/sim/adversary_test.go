@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/identity/identitytest"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/worker"
@@ -45,11 +46,13 @@ const (
 	StalledReduce Byzantine = "stalled all-reduce"
 	// FakeSlowness exaggerates its compute time, and sometimes hangs while computing.
 	FakeSlowness Byzantine = "fake slowness"
+	// Impersonation claims the ID and the address of a correct worker. All hosts then have keys.
+	Impersonation Byzantine = "impersonation"
 )
 
 var badKinds = []Byzantine{
 	Unreachable, WrongGradient, WrongEvaluation, Mutation, DroppedMessages, FalseFailure, StalledReduce, FakeSlowness,
-	BlackHole,
+	BlackHole, Impersonation,
 }
 
 // byzantinePause is the length of a Byzantine worker's hang, which outlasts the run.
@@ -67,6 +70,9 @@ func (b Byzantine) install(cfg *worker.Config, h *host, r *rand.Rand, over <-cha
 	switch b {
 	case Unreachable:
 		cfg.Credentials.AllReduceServer = rejectingCredentials{insecure.NewCredentials()}
+	case Impersonation:
+		cfg.ID = "w1"
+		cfg.Advertise = addressOf("w1", allReducePort).String()
 	case BlackHole:
 		l := h.listen(allReducePort + 1)
 		cfg.Advertise = l.addr.String()
@@ -249,4 +255,13 @@ type rejectingCredentials struct {
 
 func (rejectingCredentials) ServerHandshake(net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	return nil, nil, errors.New("rejected")
+}
+
+// hostKeys are server credentials that give each client the key named after its host.
+type hostKeys struct {
+	credentials.TransportCredentials
+}
+
+func (hostKeys) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	return conn, identitytest.Info(conn.RemoteAddr().String()), nil
 }

@@ -15,12 +15,16 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/grpc/credentials/insecure"
+
 	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/replica"
+	"github.com/dptune/dpt/internal/identity/identitytest"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/worker"
 )
@@ -186,6 +190,10 @@ func (p *process) workerConfig() worker.Config {
 		},
 	}
 
+	if p.world.plan.Byzantine == Impersonation {
+		cfg.Credentials.AllReduceServer = identitytest.Credentials(p.name)
+		cfg.Credentials.AllReduceClient = identitytest.Credentials(p.name)
+	}
 	if p.name == byzantineHost {
 		p.world.plan.Byzantine.install(&cfg, p.host, p.rand("bad"), p.over)
 	}
@@ -251,6 +259,11 @@ func (p *process) coordinatorConfig(old *process) (cfg coordinator.Config, err e
 		cfg.Audit = 1
 		cfg.MinNodes = 2
 		cfg.StepTimeout = byzantinePause // Recovery must not rely on this timeout.
+	}
+
+	if w.plan.Byzantine == Impersonation {
+		cfg.Credentials = hostKeys{insecure.NewCredentials()}
+		cfg.Roles = auth.Policy{Roleless: auth.AllRoles}
 	}
 
 	if len(w.plan.OtherNumerics) > 0 {

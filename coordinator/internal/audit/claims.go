@@ -45,6 +45,7 @@ type Claims struct {
 	Workers  []string // Worker IDs in order of arrival.
 	ByWorker map[string]Claim
 	Names    map[string]string // Worker descriptions for error messages.
+	Keys     map[string]string // The key of the worker that made each claim.
 
 	first    *Claim // The first digest, if any.
 	numerics string // The class that computed it.
@@ -66,6 +67,7 @@ func (c *Claims) Add(w *tracker.Worker, what Claim) {
 	if c.ByWorker == nil {
 		c.ByWorker = map[string]Claim{}
 		c.Names = map[string]string{}
+		c.Keys = map[string]string{}
 	}
 	if _, ok := c.ByWorker[w.ID]; !ok {
 		c.Workers = append(c.Workers, w.ID)
@@ -73,6 +75,7 @@ func (c *Claims) Add(w *tracker.Worker, what Claim) {
 
 	c.ByWorker[w.ID] = what
 	c.Names[w.ID] = w.String()
+	c.Keys[w.ID] = w.Key
 }
 
 // CanVote reports whether w has made no claim yet and its result would be comparable.

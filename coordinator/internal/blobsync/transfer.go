@@ -14,6 +14,7 @@ import (
 	"github.com/dptune/dpt/coordinator/blobs"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/internal/identity"
 )
 
 // errUnwanted aborts the download of a blob that is no longer referenced.
@@ -121,6 +122,7 @@ func (s *Sync) Fetch(m *coordpb.FetchBlob, stream grpc.ServerStreamingServer[coo
 		return status.Errorf(codes.InvalidArgument, "blob for a worker id of %d bytes, want at most %d: %v",
 			len(m.WorkerId), coordpb.MaxNameLength, err)
 	}
+	worker := identity.Qualify(identity.StreamKey(stream.Context()), m.WorkerId)
 
 	var sent error
 	err = s.read(ids.Blob{Digest: digest}, func(r io.Reader) error {
@@ -132,7 +134,7 @@ func (s *Sync) Fetch(m *coordpb.FetchBlob, stream grpc.ServerStreamingServer[coo
 				if sent != nil {
 					return sent
 				}
-				s.recordTransfer(m.WorkerId)
+				s.recordTransfer(worker)
 			}
 
 			if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
@@ -174,7 +176,8 @@ func (s *Sync) Store(stream grpc.ClientStreamingServer[coordpb.StoreBlob, coordp
 	}
 
 	// Reject unexpected uploads before reading any data.
-	upload := Upload{Worker: h.WorkerId, Generation: ids.Generation(h.Generation), Step: ids.Step(h.Step)}
+	worker := identity.Qualify(identity.StreamKey(stream.Context()), h.WorkerId)
+	upload := Upload{Worker: worker, Generation: ids.Generation(h.Generation), Step: ids.Step(h.Step)}
 	b := ids.Blob{Digest: d, Size: h.Size}
 	if err := s.beginUpload(upload, b); err != nil {
 		return err

@@ -106,7 +106,7 @@ func (jr *jobRun) evictDissenters(what string, list *audit.Claims, winner audit.
 
 		jr.tie = nil
 		w := jr.workers.All()[id]
-		if w == nil {
+		if w == nil || w.Key != list.Keys[id] { // Another worker may have taken over the ID.
 			jr.logger.Error("disconnected worker had computed an incorrect result",
 				"worker", list.Names[id], "reason", what)
 			continue

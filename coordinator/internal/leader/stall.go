@@ -55,7 +55,7 @@ func (g *generation) checkStall(now time.Time) {
 
 	since := latest(reports.waitingSince, g.pausedAt)
 	for _, s := range g.ranks {
-		since = latest(since, g.blobs.LastTransfer(s.ID))
+		since = latest(since, g.blobs.LastTransfer(s.Identity()))
 	}
 
 	if now.Sub(since) <= g.reduceTimeout()+reports.kind.passTime() {

@@ -150,7 +150,7 @@ func (g *generation) sendPlan(t ids.Step) {
 
 		if rank == attach && g.run.statesAreBlobs() {
 			message.StoreState = true
-			upload := blobsync.Upload{Worker: w.ID, Generation: g.number, Step: t}
+			upload := blobsync.Upload{Worker: w.Identity(), Generation: g.number, Step: t}
 			g.blobs.ExpectUpload(upload, int64(g.run.job.Spec.StateSize()))
 		} else {
 			message.AttachState = rank == attach

@@ -151,7 +151,7 @@ func (g *generation) lateRanks(step ids.Step, reports *stepReports, now time.Tim
 // computingSince returns when a rank could start a step, excluding leader pauses and blob
 // transfers.
 func (g *generation) computingSince(reports *stepReports, rank int) time.Time {
-	return latest(reports.sent, g.free[rank], g.pausedAt, g.blobs.LastTransfer(g.ranks[rank].ID))
+	return latest(reports.sent, g.free[rank], g.pausedAt, g.blobs.LastTransfer(g.ranks[rank].Identity()))
 }
 
 func latest(list ...time.Time) time.Time { return slices.MaxFunc(list, time.Time.Compare) }

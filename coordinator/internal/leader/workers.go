@@ -31,6 +31,9 @@ func (l *Leader) onHello(w *tracker.Worker) {
 
 	l.workers.Add(w)
 	l.welcome(w)
+	if w.IsRenamed() {
+		w.Notify("a worker with another key has this worker's ID, so the cluster knows this one as %s", w.ID)
+	}
 }
 
 // welcome sends the current job to a worker, or Idle if there is none.

@@ -16,10 +16,11 @@ const (
 	maxPending = 256
 	// maxStreams limits the concurrent calls on one connection.
 	maxStreams = 16
-	// maxSessions limits the concurrent worker sessions.
-	maxSessions = 8192
-	// maxTunnels limits the ends of relayed all-reduce connections.
-	maxTunnels = 8192
+	// maxSessions limits the concurrent worker sessions. A worker needs one, but those that it has
+	// abandoned may linger.
+	maxSessions, maxSessionsPerKey = 8192, 8
+	// maxTunnels limits the relayed all-reduce connections. A worker needs one for each peer.
+	maxTunnels, maxTunnelsPerKey = 4096, 256
 )
 
 // limitPending bounds the resources that unauthenticated connections can consume.

@@ -97,31 +97,10 @@ func (srv *Server) authorizeStream(
 	if err != nil {
 		return err
 	}
-	if token != "" {
-		stream = revocableStream{stream, srv, token}
+	if token == "" {
+		return handle(server, stream)
 	}
-	return handle(server, stream)
-}
 
-// revocableStream fails at its first message after its caller's token is revoked.
-type revocableStream struct {
-	grpc.ServerStream
-	srv   *Server
-	token string
-}
-
-// RecvMsg implements grpc.ServerStream.
-func (s revocableStream) RecvMsg(m any) error {
-	if err := s.ServerStream.RecvMsg(m); err != nil {
-		return err
-	}
-	return s.srv.checkToken(s.token)
-}
-
-// SendMsg implements grpc.ServerStream.
-func (s revocableStream) SendMsg(m any) error {
-	if err := s.srv.checkToken(s.token); err != nil {
-		return err
-	}
-	return s.ServerStream.SendMsg(m)
+	check := func() error { return srv.checkToken(token) }
+	return serveRevocable(stream, check, func(s grpc.ServerStream) error { return handle(server, s) })
 }

@@ -85,8 +85,8 @@ type Server struct {
 	local        *inProcessConn // Nil unless Connect was called.
 	link         leaderLink
 	tokens       *tokenServer
-	openSessions atomic.Int32
-	openTunnels  atomic.Int32
+	sessionQuota *quota
+	tunnelQuota  *quota
 	watchers     atomic.Int32
 	stopping     chan struct{}
 
@@ -103,6 +103,8 @@ func New(o Options) *Server {
 		stopping: make(chan struct{}),
 		finished: map[string]bool{},
 	}
+	srv.sessionQuota = newQuota("sessions", maxSessions, maxSessionsPerKey)
+	srv.tunnelQuota = newQuota("relayed connections", maxTunnels, maxTunnelsPerKey)
 	srv.tokens = &tokenServer{srv: srv}
 	srv.grpc = srv.newGRPCServer()
 	return srv
@@ -140,7 +142,7 @@ func (srv *Server) SetLeader(l *leader.Leader, heartbeat time.Duration) {
 	if l != nil {
 		srv.sessions = &sessions{
 			leader: l, version: srv.opts.Version, beat: heartbeat, logger: srv.logger,
-			targets: map[string][]chan string{}, pending: map[string]pendingTunnel{},
+			directory: newDirectory(), pending: map[string]*tunnel{},
 		}
 	}
 }

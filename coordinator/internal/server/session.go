@@ -18,15 +18,16 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/leader"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/internal/connlimit"
+	"github.com/dptune/dpt/internal/identity"
 )
 
 // Session implements coordpb.CoordinatorServer.
 func (srv *Server) Session(stream coordpb.Coordinator_SessionServer) error {
-	defer srv.openSessions.Add(-1)
-	if n := srv.openSessions.Add(1); n > maxSessions {
-		return status.Errorf(codes.ResourceExhausted, "%d sessions are open at this coordinator, want at most %d",
-			n-1, maxSessions)
+	release, err := srv.sessionQuota.acquire(principalOf(stream.Context()))
+	if err != nil {
+		return err
 	}
+	defer release()
 
 	deadline := time.Now().Add(leaderWait)
 	poll := time.NewTicker(leaderPoll)
@@ -71,10 +72,11 @@ type sessions struct {
 	beat    time.Duration // The heartbeat interval.
 	logger  *slog.Logger
 
+	directory *directory
+
 	mu      sync.Mutex
-	refused connlimit.LogLimiter     // Limits warnings about protocol mismatches.
-	targets map[string][]chan string // The sessions that accept tunnels, by worker ID.
-	pending map[string]pendingTunnel // The requested tunnels, by ticket.
+	refused connlimit.LogLimiter // Limits warnings about protocol mismatches.
+	pending map[string]*tunnel   // The requested tunnels, by ticket.
 }
 
 // serve runs one worker session. It writes on the calling goroutine and reads on another.
@@ -89,6 +91,7 @@ func (s *sessions) serve(stream coordpb.Coordinator_SessionServer) error {
 
 	connlimit.AdmitCaller(ctx)
 	w := tracker.NewWorker(hello, end)
+	w.Key = identity.StreamKey(ctx)
 	if p, ok := peer.FromContext(ctx); ok {
 		w.Origin, _, _ = net.SplitHostPort(p.Addr.String()) // It stays empty for other networks.
 	}
@@ -101,7 +104,7 @@ func (s *sessions) serve(stream coordpb.Coordinator_SessionServer) error {
 	err = s.write(ctx, stream, w)
 	end(err)
 	if lost := s.leader.Post(context.WithoutCancel(ctx), leader.Event{Worker: w, Left: err}); lost != nil {
-		s.logger.Debug("session ended after the leadership term", "worker", w.ID, "reason", err)
+		s.logger.Debug("session ended after the leadership term", "worker", hello.WorkerId, "reason", err)
 	}
 
 	return err
@@ -194,10 +197,19 @@ func (s *sessions) write(ctx context.Context, stream coordpb.Coordinator_Session
 	beat := time.NewTicker(s.beat)
 	defer beat.Stop()
 
-	var tickets chan string // It is nil until the leader has welcomed the worker.
+	self := &endpoint{identity: w.Identity(), key: w.Key, life: ctx, tickets: make(chan string)}
+	defer s.directory.remove(self)
+
+	var current *generation // It is nil unless the worker is a member of one.
 	for {
 		select {
-		case ticket := <-tickets:
+		case <-current.expiry():
+			m := endGenerationMessage(current.number)
+			current = s.directory.observe(self, m)
+			if err := stream.Send(m); err != nil {
+				return err
+			}
+		case ticket := <-self.tickets:
 			request := &coordpb.CoordinatorMessage_TunnelRequest{TunnelRequest: &coordpb.TunnelRequest{Ticket: ticket}}
 			if err := stream.Send(&coordpb.CoordinatorMessage{Body: request}); err != nil {
 				return err
@@ -207,10 +219,11 @@ func (s *sessions) write(ctx context.Context, stream coordpb.Coordinator_Session
 				return err
 			}
 		case m := <-w.Outbox:
-			if tickets == nil {
-				tickets = make(chan string)
-				defer s.listen(w.ID, tickets)()
+			if self.id == "" {
+				self.id = w.ID // The leader has assigned it before it sends anything.
+				s.directory.add(self)
 			}
+			current = s.directory.observe(self, m)
 			if finished, err := deliver(stream, m); finished || err != nil {
 				return err
 			}
@@ -244,4 +257,9 @@ func deliver(stream coordpb.Coordinator_SessionServer, m *coordpb.CoordinatorMes
 func heartbeatMessage() *coordpb.CoordinatorMessage {
 	m := &coordpb.Heartbeat{}
 	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Heartbeat{Heartbeat: m}}
+}
+
+func endGenerationMessage(number uint64) *coordpb.CoordinatorMessage {
+	m := &coordpb.EndGeneration{Generation: number}
+	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_EndGeneration{EndGeneration: m}}
 }

@@ -3,7 +3,7 @@ package server
 import (
 	"context"
 	"crypto/rand"
-	"slices"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -11,50 +11,75 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/internal/connlimit"
+	"github.com/dptune/dpt/internal/identity"
 )
+
+// tunnelPoll is how often an open tunnel's permission is checked.
+const tunnelPoll = time.Second
 
 // tunnelEnd holds the frames that one worker sends into a tunnel. It is unbuffered, so a slow
 // reader slows down the sender, and it is closed when the worker's stream ends.
 type tunnelEnd chan *coordpb.TunnelFrame
 
-// pendingTunnel is a tunnel that its target has not accepted yet.
-type pendingTunnel struct {
-	caller   tunnelEnd
-	accepted chan tunnelEnd // The channel has capacity 1.
+// tunnel is a relayed connection from one session to another.
+type tunnel struct {
+	caller, target *endpoint
+	fromCaller     tunnelEnd
+	accepted       chan tunnelEnd // Delivers the target's frames. The channel has capacity 1.
+	closed         atomic.Bool    // The handler of either end has returned.
 }
 
 // Tunnel implements coordpb.CoordinatorServer. It never involves the leader's event loop.
 func (srv *Server) Tunnel(stream coordpb.Coordinator_TunnelServer) error {
-	defer srv.openTunnels.Add(-1)
-	if srv.openTunnels.Add(1) > maxTunnels {
-		return status.Errorf(codes.ResourceExhausted, "this coordinator already relays %d connections", maxTunnels/2)
+	ctx := stream.Context()
+	from := principalOf(ctx)
+	release, err := srv.tunnelQuota.acquire(from)
+	if err != nil {
+		return err
 	}
+	defer release()
 
 	s := srv.leading()
 	if s == nil {
 		return srv.redirect()
 	}
 
-	ctx := stream.Context()
 	own := make(tunnelEnd)
 	go own.fill(stream) // It exits when this handler returns and gRPC closes the stream.
-	other, err := s.pair(ctx, own)
+	t, other, err := s.pair(ctx, from.key, own)
 	if err != nil {
 		return err
 	}
-
-	for frame, open := new(coordpb.TunnelFrame), true; open; { // The empty frame announces the other end.
-		if err := stream.Send(frame); err != nil {
-			return err
-		}
-		select {
-		case frame, open = <-other:
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
+	if own != t.fromCaller {
+		release() // Only the caller is charged, so that it cannot use up the quota of its target.
 	}
 
-	return nil
+	forwarded := make(chan error, 1)
+	go func() { forwarded <- other.forward(stream) }() // It exits like fill.
+	return s.supervise(ctx, t, forwarded)
+}
+
+// supervise waits until one direction of a tunnel has been forwarded, or the tunnel must end.
+func (s *sessions) supervise(ctx context.Context, t *tunnel, forwarded <-chan error) error {
+	defer t.closed.Store(true)
+	poll := time.NewTicker(tunnelPoll)
+	defer poll.Stop()
+
+	// A tunnel ends at the second check that fails, so that its last frames can still arrive.
+	for ending := false; ; {
+		select {
+		case err := <-forwarded:
+			return err
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-poll.C:
+		}
+
+		if ending {
+			return status.Error(codes.Unavailable, "the tunnel's session or generation has ended")
+		}
+		ending = t.closed.Load() || !s.directory.allows(t.caller, t.target)
+	}
 }
 
 // fill receives frames until the stream ends or sends an oversized one.
@@ -73,83 +98,93 @@ func (e tunnelEnd) fill(stream coordpb.Coordinator_TunnelServer) {
 	}
 }
 
-// pair reads the first frame of own and returns the other end of its tunnel.
-func (s *sessions) pair(ctx context.Context, own tunnelEnd) (tunnelEnd, error) {
-	timeout := time.NewTimer(helloTimeout)
-	defer timeout.Stop()
+// forward sends an empty frame, which announces the other end, and then the frames of e.
+func (e tunnelEnd) forward(stream coordpb.Coordinator_TunnelServer) error {
+	for frame, open := new(coordpb.TunnelFrame), true; open; {
+		if err := stream.Send(frame); err != nil {
+			return err
+		}
+		select {
+		case frame, open = <-e:
+		case <-stream.Context().Done():
+			return context.Cause(stream.Context())
+		}
+	}
+	return nil
+}
+
+// pair reads the first frame of own, which the holder of key sends. It returns the tunnel that the
+// frame requests or accepts, and its other end.
+func (s *sessions) pair(ctx context.Context, key string, own tunnelEnd) (*tunnel, tunnelEnd, error) {
+	late := status.Errorf(codes.DeadlineExceeded, "the tunnel was not accepted within %v", helloTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, helloTimeout, late)
+	defer cancel()
+
+	var first *coordpb.TunnelFrame
+	select {
+	case first = <-own:
+	case <-ctx.Done():
+		return nil, nil, context.Cause(ctx)
+	}
+
+	if first.GetTicket() == "" {
+		return s.requestTunnel(ctx, identity.Qualify(key, first.GetCallerId()), first.GetWorkerId(), own)
+	}
+
+	t := s.takeTunnel(first.Ticket, key)
+	if t == nil {
+		return nil, nil, status.Error(codes.NotFound, "the tunnel is no longer requested")
+	}
+	connlimit.AdmitCaller(ctx)
+	t.accepted <- own
+	return t, t.fromCaller, nil
+}
+
+// requestTunnel sends a ticket to the target, and waits until it has accepted the tunnel.
+func (s *sessions) requestTunnel(
+	ctx context.Context, callerIdentity, targetID string, own tunnelEnd,
+) (*tunnel, tunnelEnd, error) {
+	caller, target := s.directory.find(callerIdentity, targetID)
+	switch {
+	case caller == nil:
+		return nil, nil, status.Error(codes.PermissionDenied, "the caller has no session with this key and ID")
+	case target == nil:
+		return nil, nil, status.Error(codes.NotFound, "no connected worker has this ID")
+	case !s.directory.allows(caller, target):
+		return nil, nil, status.Error(codes.PermissionDenied, "the two workers are not in one generation")
+	}
+	connlimit.AdmitCaller(ctx)
 
 	ticket := rand.Text()
-	pending := pendingTunnel{own, make(chan tunnelEnd, 1)}
-	defer s.takeTunnel(ticket)
+	t := &tunnel{caller: caller, target: target, fromCaller: own, accepted: make(chan tunnelEnd, 1)}
+	s.mu.Lock()
+	s.pending[ticket] = t
+	s.mu.Unlock()
+	defer s.takeTunnel(ticket, target.key)
 
-	// The channels are enabled in turn: the first frame, the request to the target, and its response.
-	first := own
-	target := chan<- string(nil)
-	for {
+	for tickets := target.tickets; ; {
 		select {
-		case frame := <-first:
-			first = nil
-			if frame.GetTicket() != "" {
-				requested, ok := s.takeTunnel(frame.Ticket)
-				if !ok {
-					return nil, status.Error(codes.NotFound, "the tunnel is no longer requested")
-				}
-				connlimit.AdmitCaller(ctx)
-				requested.accepted <- own
-				return requested.caller, nil
-			}
-
-			target = s.offerTunnel(frame.GetWorkerId(), ticket, pending)
-			if target == nil {
-				return nil, status.Error(codes.NotFound, "no connected worker has this ID")
-			}
-			connlimit.AdmitCaller(ctx)
-		case target <- ticket:
-			target = nil
-		case other := <-pending.accepted:
-			return other, nil
-		case <-timeout.C:
-			return nil, status.Errorf(codes.DeadlineExceeded, "the tunnel was not accepted within %v", helloTimeout)
+		case tickets <- ticket:
+			tickets = nil
+		case other := <-t.accepted:
+			return t, other, nil
 		case <-ctx.Done():
-			return nil, context.Cause(ctx)
+			t.closed.Store(true)
+			return nil, nil, context.Cause(ctx)
 		}
 	}
 }
 
-// offerTunnel records a pending tunnel and returns the ticket channel of the newest session with
-// the given worker ID, or nil.
-func (s *sessions) offerTunnel(id, ticket string, p pendingTunnel) chan<- string {
+// takeTunnel removes and returns a pending tunnel to the holder of key, or returns nil. A ticket is
+// therefore valid once.
+func (s *sessions) takeTunnel(ticket, key string) *tunnel {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	list := s.targets[id]
-	if len(list) == 0 {
+
+	t := s.pending[ticket]
+	if t == nil || t.target.key != key {
 		return nil
 	}
-	s.pending[ticket] = p
-	return list[len(list)-1]
-}
-
-// takeTunnel removes a pending tunnel, so that a ticket is valid once.
-func (s *sessions) takeTunnel(ticket string) (p pendingTunnel, ok bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	p, ok = s.pending[ticket]
 	delete(s.pending, ticket)
-	return p, ok
-}
-
-// listen delivers the tickets of the tunnels that are requested to a worker, until stop is
-// called. Two sessions share an ID only while a worker reconnects.
-func (s *sessions) listen(id string, tickets chan string) (stop func()) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.targets[id] = append(s.targets[id], tickets)
-	return func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.targets[id] = slices.DeleteFunc(s.targets[id], func(c chan string) bool { return c == tickets })
-		if len(s.targets[id]) == 0 {
-			delete(s.targets, id)
-		}
-	}
+	return t
 }

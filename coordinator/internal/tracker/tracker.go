@@ -19,7 +19,7 @@ type Tracker struct {
 
 	logger  *slog.Logger
 	workers map[string]*Worker      // Keyed by ID.
-	addrs   map[string]int          // The number of workers with each all-reduce address.
+	addrs   map[location]int        // The number of workers with each address and key.
 	ready   []*Worker               // The admitted workers, sorted by ID.
 	crashes map[string]crashHistory // Keyed by host.
 }
@@ -27,7 +27,7 @@ type Tracker struct {
 // New returns an empty tracker.
 func New(logger *slog.Logger) *Tracker {
 	return &Tracker{
-		logger: logger, workers: map[string]*Worker{}, addrs: map[string]int{}, crashes: map[string]crashHistory{},
+		logger: logger, workers: map[string]*Worker{}, addrs: map[location]int{}, crashes: map[string]crashHistory{},
 	}
 }
 
@@ -53,41 +53,22 @@ func (t *Tracker) IsReady(id string) bool { return t.workers[id] != nil && t.wor
 // Has reports whether w is the current session for its ID.
 func (t *Tracker) Has(w *Worker) bool { return t.workers[w.ID] == w }
 
-// Conflict returns the previous session if w is a reconnect, or an error if another worker has the
-// same ID, or the same all-reduce address on the same machine. Machines on different private
-// networks may have the same address; see [Tracker.Member].
-func (t *Tracker) Conflict(w *Worker) (same *Worker, err error) {
-	if o := t.workers[w.ID]; o != nil {
-		if o.Host == w.Host && o.Addr == w.Addr {
-			return o, nil
-		}
-		return nil, fmt.Errorf("the worker id %s of %s is taken by %s; every worker needs an id of its own", w.ID, w, o)
-	}
-
-	for _, o := range t.workers {
-		if o.Addr == w.Addr && o.Host == w.Host && o.Origin == w.Origin {
-			return nil, fmt.Errorf("the all-reduce address %s of worker %s is taken by %s; "+
-				"every worker needs an address of its own", w.Addr, w.ID, o)
-		}
-	}
-
-	return nil, nil
-}
-
-// Add registers a worker. The caller must first resolve any Conflict.
+// Add registers a worker, and renames it if its ID is in use. The caller must first resolve any
+// Conflict.
 func (t *Tracker) Add(w *Worker) {
+	t.assignID(w)
 	t.workers[w.ID] = w
-	t.addrs[w.Addr]++
-	if t.addrs[w.Addr] > 1 {
+	t.addrs[w.location()]++
+	if t.addrs[w.location()] > 1 {
 		t.logger.Info("workers share an address, so the leader relays their all-reduce traffic",
 			"worker", w.ID, "addr", w.Addr)
 	}
 }
 
-// Member tells peers how to reach w. An address that several workers have could lead to any of
-// them, so it is not dialed.
+// Member tells peers how to reach w. An address that several workers with one key have could lead
+// to any of them unnoticed, so it is not dialed.
 func (t *Tracker) Member(w *Worker) *coordpb.Member {
-	return &coordpb.Member{Id: w.ID, Addr: w.Addr, Relayed: t.addrs[w.Addr] > 1}
+	return &coordpb.Member{Id: w.ID, Addr: w.Addr, Key: w.Key, Relayed: t.addrs[w.location()] > 1}
 }
 
 // Remove unregisters w, unless a newer session has replaced it.
@@ -96,9 +77,9 @@ func (t *Tracker) Remove(w *Worker) {
 		return
 	}
 	delete(t.workers, w.ID)
-	t.addrs[w.Addr]--
-	if t.addrs[w.Addr] == 0 {
-		delete(t.addrs, w.Addr)
+	t.addrs[w.location()]--
+	if t.addrs[w.location()] == 0 {
+		delete(t.addrs, w.location())
 	}
 	t.removeReady(w)
 }

@@ -275,3 +275,31 @@ func TestStateTransitions(t *testing.T) {
 		}
 	})
 }
+
+// A worker that claims the ID, host and address of another affects it in no way, whichever is first.
+func TestClaimedID(t *testing.T) {
+	tr := New(slog.New(slog.DiscardHandler))
+	join := func(id, key string) (w, replaced *Worker) {
+		w = testWorker(id, "h", "h:1")
+		w.Key = key
+		replaced, err := tr.Conflict(w)
+		require.NoError(t, err)
+		if replaced != nil {
+			tr.Remove(replaced)
+		}
+		tr.Add(w)
+		return w, replaced
+	}
+
+	first, _ := join("a", "key1")
+	join("a~key2", "key3")
+	second, replaced := join("a", "key2")
+	assert.Nil(t, replaced)
+	assert.True(t, tr.Has(first))
+	assert.False(t, tr.Member(first).Relayed)
+	assert.Equal(t, "a~key2~2", second.ID)
+	assert.NotEqual(t, first.Identity(), second.Identity())
+
+	_, replaced = join("a", "key2")
+	assert.Same(t, second, replaced, "a reconnect")
+}

@@ -19,11 +19,14 @@ const outboxSize = 64
 // Worker is the leader's record of one worker session. The goroutines that serve the stream may use
 // the first group of fields, Touch and Heartbeat. Everything else belongs to the event loop.
 type Worker struct {
-	ID, Host, Version string
-	Addr              string // Addr is the worker's all-reduce address.
-	Origin            string // Origin is the IP address that its session comes from, after any NAT.
-	Outbox            chan *coordpb.CoordinatorMessage
-	End               context.CancelCauseFunc // End terminates the stream.
+	ID            string // ID is unique among the sessions. [Tracker.Add] may change it.
+	requestedID   string // requestedID is the ID that the worker chose.
+	Key           string // Key is the digest of its certificate's key, or empty without TLS.
+	Host, Version string
+	Addr          string // Addr is the worker's all-reduce address.
+	Origin        string // Origin is the IP address that its session comes from, after any NAT.
+	Outbox        chan *coordpb.CoordinatorMessage
+	End           context.CancelCauseFunc // End terminates the stream.
 
 	lastHeard atomic.Int64 // Unix time in nanoseconds.
 	memory    atomic.Int64 // Resident set size in bytes.
@@ -49,7 +52,7 @@ type Worker struct {
 // NewWorker returns a worker in state [Loading].
 func NewWorker(h *coordpb.Hello, end context.CancelCauseFunc) *Worker {
 	w := &Worker{
-		ID: h.WorkerId, Host: h.Host, Version: h.Version, Addr: h.Addr,
+		ID: h.WorkerId, requestedID: h.WorkerId, Host: h.Host, Version: h.Version, Addr: h.Addr,
 		Outbox:      make(chan *coordpb.CoordinatorMessage, outboxSize),
 		End:         end,
 		failedPeers: map[string]bool{},

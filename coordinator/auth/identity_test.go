@@ -1,0 +1,76 @@
+package auth_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/coordinator/coordpb"
+)
+
+func (j *joinable) connectAs(m *auth.Member) *grpc.ClientConn {
+	creds := m.ForPeer(auth.Replica).ClientCredentials("", false)
+	conn, err := grpc.NewClient(j.addr, grpc.WithTransportCredentials(creds))
+	require.NoError(j.t, err)
+	j.t.Cleanup(func() { conn.Close() })
+	return conn
+}
+
+// hello opens a session as worker w, and waits for the first response.
+func (j *joinable) hello(conn *grpc.ClientConn) coordpb.Coordinator_SessionClient {
+	ctx, cancel := context.WithCancel(context.Background())
+	j.t.Cleanup(cancel)
+	stream, err := coordpb.NewCoordinatorClient(conn).Session(ctx)
+	require.NoError(j.t, err)
+
+	m := &coordpb.Hello{Protocol: coordpb.ProtocolVersion, Version: "v", WorkerId: "w", Addr: "h:1", Host: "h"}
+	require.NoError(j.t, stream.Send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Hello{Hello: m}}))
+	_, err = stream.Recv()
+	require.NoError(j.t, err)
+	return stream
+}
+
+// A second worker with the same ID, host and address joins at once, and the first keeps its session.
+func TestClaimedIDEndsNoSession(t *testing.T) {
+	j := startJoinable(t)
+	token := j.create(time.Hour)
+	first := j.hello(j.connectAs(j.mustJoin(token)))
+	second := j.hello(j.connectAs(j.mustJoin(token)))
+
+	notice, err := second.Recv()
+	require.NoError(t, err)
+	assert.Contains(t, notice.GetNotice().GetText(), "knows this one as w~")
+
+	heartbeat, err := first.Recv()
+	require.NoError(t, err)
+	assert.NotNil(t, heartbeat.GetHeartbeat())
+}
+
+// Revocation ends streams that send nothing, whether their handlers wait for a message or not.
+func TestRevocationEndsIdleStreams(t *testing.T) {
+	j := startJoinable(t)
+	token := j.create(time.Hour)
+	conn := j.connectAs(j.mustJoin(token))
+	j.hello(conn)
+	tunnel, err := coordpb.NewCoordinatorClient(conn).Tunnel(t.Context())
+	require.NoError(t, err)
+	upload, err := coordpb.NewBlobsClient(conn).Store(t.Context())
+	require.NoError(t, err)
+
+	_, err = j.admin.Revoke(t.Context(), &coordpb.RevokeToken{Id: strings.Split(token, ".")[1]})
+	require.NoError(t, err)
+
+	_, err = tunnel.Recv()
+	assert.Equal(t, codes.PermissionDenied, status.Code(err), err)
+	ended := make(chan error, 1)
+	go func() { ended <- upload.RecvMsg(new(coordpb.StoredBlob)) }()
+	assert.Error(t, await(t, ended, "the end of the upload"))
+}
