@@ -12,6 +12,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/models"
+	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/dataset"
@@ -123,7 +124,8 @@ func (f *Flags) Explain(err error) error {
 
 	if unreadable, ok := errors.AsType[*settings.ModelError](err); ok {
 		err = models.Explain(unreadable.Model, err)
-		if !job.IsUnavailable(err) {
+		_, isRemote := errors.AsType[*client.Error](err) // Such an error knows whether it is permanent.
+		if !isRemote && !job.IsUnavailable(err) && !client.IsUnavailable(err) {
 			return cli.Permanent(err)
 		}
 	}

@@ -101,7 +101,11 @@ func (srv *Server) Inspect(ctx context.Context, m *coordpb.InspectFiles) (*coord
 	description, err := srv.opts.InspectFiles(ctx, job.Files{Model: m.Model, Adapter: m.Adapter})
 	if err != nil {
 		srv.logger.Warn("cannot inspect the files of a job", "reason", err)
-		return nil, status.Error(codes.InvalidArgument, redact.Message(err))
+		code := codes.InvalidArgument
+		if job.IsUnavailable(err) && !job.IsEnvironmental(err) {
+			code = codes.Aborted // The hub may recover, so the client's error must not be permanent.
+		}
+		return nil, status.Error(code, redact.Message(err))
 	}
 
 	encoded, err := json.Marshal(description)
