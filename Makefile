@@ -30,9 +30,18 @@ help: ## List the targets.
 
 # Building
 
+# CUDA is not empty if this machine has NVIDIA's driver or toolkit. "make build CUDA=" omits the engine.
+CUDA ?= $(or $(wildcard /proc/driver/nvidia),$(shell command -v nvidia-smi nvcc),$(wildcard /usr/local/cuda))
+
 .PHONY: build
-build: ## Build dpt, dpt-coord and dpt-worker in bin/.
+build: ## Build dpt, dpt-coord and dpt-worker in bin/, with the CUDA engine if a driver or toolkit is present.
+ifeq ($(CUDA),)
 	$(call build,)
+else
+	@if $(MAKE) --no-print-directory cuda; then $(MAKE) --no-print-directory gpu; else \
+	  echo 'warning: building without the CUDA engine; fix the error above and run "make gpu"' >&2; \
+	  $(MAKE) --no-print-directory build CUDA=; fi
+endif
 
 .PHONY: cuda
 cuda: ## Download cuda.h with pip and write the CUDA build environment to bin/cuda/env.
