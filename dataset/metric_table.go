@@ -148,14 +148,18 @@ func bestReference(score func(answer, prediction string) float64) func(*Split, [
 	return func(s *Split, predictions []string) float64 {
 		var sum float64
 		for i, p := range predictions {
-			var best float64
-			for _, a := range s.Eval[i].Answers {
-				best = max(best, score(a, p))
-			}
-			sum += best
+			sum += bestScore(score, s.Eval[i].Answers, p)
 		}
 		return 100 * sum / float64(len(predictions))
 	}
+}
+
+// bestScore returns the highest score of a prediction against any of the answers.
+func bestScore(score func(answer, prediction string) float64, answers []string, prediction string) (best float64) {
+	for _, answer := range answers {
+		best = max(best, score(answer, prediction))
+	}
+	return best
 }
 
 func bleu(s *Split, predictions []string) float64 {

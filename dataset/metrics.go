@@ -18,16 +18,21 @@ type Metric struct {
 // Metrics are a task's metrics in a fixed order.
 type Metrics []Metric
 
-// Primary returns the mean of the metrics, which is SuperGLUE's task score, or 0 if m is empty.
+// f1PerAnswer names a second version of ReCoRD's F1, which is reported only for comparison.
+const f1PerAnswer = "f1_per_answer"
+
+// Primary returns the mean of the task's own metrics, which is SuperGLUE's task score, or 0 if m is
+// empty.
 func (m Metrics) Primary() float64 {
-	if len(m) == 0 {
-		return 0
-	}
 	var sum float64
+	count := 0
 	for _, one := range m {
-		sum += one.Value
+		if one.Name != f1PerAnswer {
+			sum += one.Value
+			count++
+		}
 	}
-	return sum / float64(len(m))
+	return sum / float64(max(count, 1))
 }
 
 // Get returns the value of the named metric.

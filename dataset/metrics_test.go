@@ -3,6 +3,7 @@ package dataset
 import (
 	"encoding/json"
 	"math"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -62,5 +63,22 @@ func TestUnsuitableMetrics(t *testing.T) {
 		"The café is open.": nil, "Лампа горит.": {"rougeL"}, "灯亮着": {"bleu", "rougeL"},
 	} {
 		assert.Equal(t, want, task.UnsuitableMetrics(text), text)
+	}
+}
+
+func TestPaperTemplateAlsoWeighsQueriesByTheirAnswers(t *testing.T) {
+	eval := []Example{{Answers: []string{"Ada", "Ada Lovelace", "Lovelace"}}, {Answers: []string{"Gus"}}}
+	predictions := []string{"Ada", "Eli"}
+	perQuery := Metrics{{"f1", 50}, {"em", 50}}
+
+	for template, want := range map[Template]Metrics{
+		Paper: append(slices.Clone(perQuery), Metric{"f1_per_answer", 75}),
+		T5:    perQuery,
+	} {
+		split := Split{Task: must(Lookup("record")), Template: template, Labeled: true, Eval: eval}
+		got, err := split.Score(predictions)
+		require.NoError(t, err)
+		assert.Equal(t, want, got, template)
+		assert.Equal(t, 50.0, got.Primary(), "SuperGLUE's score counts each query once")
 	}
 }

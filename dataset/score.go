@@ -28,7 +28,23 @@ func (s *Split) Score(predictions []string) (Metrics, error) {
 	for i, one := range metrics {
 		m[i] = Metric{Name: one.name, Value: one.compute(s, predictions)}
 	}
+
+	if s.Template == Paper && s.Task.Name() == "record" {
+		m = append(m, Metric{Name: f1PerAnswer, Value: s.f1PerAnswer(predictions)})
+	}
 	return m, nil
+}
+
+// f1PerAnswer returns ReCoRD's F1 as the DPT reference implementation computes it. That evaluates a
+// query once for each of its answers, and so favors the queries that are easier to answer.
+func (s *Split) f1PerAnswer(predictions []string) float64 {
+	var sum float64
+	answers := 0
+	for i, e := range s.Eval {
+		sum += float64(float64(len(e.Answers)) * bestScore(textmetric.TokenF1, e.Answers, predictions[i]))
+		answers += len(e.Answers)
+	}
+	return 100 * sum / float64(answers)
 }
 
 // classesOf returns the class of each prediction, or -1 for an invalid one.

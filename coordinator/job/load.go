@@ -59,6 +59,7 @@ func loadIn(roots fsutil.Roots, s Settings, logger *slog.Logger) (*Job, error) {
 		l.specifyEvaluation,
 		l.readExportedFiles,
 		l.initialize,
+		l.logWorkload,
 	} {
 		if err := stage(); err != nil {
 			return nil, err

@@ -15,7 +15,7 @@ import (
 const (
 	// Paper is the protocol of the authors' code (XYaoooo/DPT, commit 7611fc3), without dropout.
 	Paper = "paper"
-	// Fast is a small budget for CPUs.
+	// Fast is a small budget, which suits CPUs except on ReCoRD.
 	Fast = "fast"
 	// Demo suits the embedded model and the embedded data.
 	Demo = "demo"
@@ -29,11 +29,16 @@ func (r *resolver) defaultRecipe() candidate[string] {
 	switch {
 	case r.Model == "" || r.Data == "":
 		return because(Demo, "the model or the data is embedded")
-	case r.family == job.EncoderDecoder && r.isSuperGLUE():
-		return because(Paper, "a T5 trains on SuperGLUE")
+	case r.family != job.EncoderDecoder || !r.isSuperGLUE():
+		return because(Fast, "the job is not a T5 on SuperGLUE")
+	case r.hasAnyTask(largeTasks...):
+		return because(Fast, "the paper's 100 epochs are too long for this task")
 	}
-	return because(Fast, "the job is not a T5 on SuperGLUE")
+	return because(Paper, "a T5 trains on a small SuperGLUE task")
 }
+
+// largeTasks are the built-in tasks whose 100 epochs take from 59,000 to over 630,000 steps.
+var largeTasks = []string{"boolq", "multirc", "record"}
 
 // defaultLearningRate returns the peak learning rate of a job for which the user chose none. The
 // first case that applies decides.
@@ -149,6 +154,8 @@ func (r *resolver) recipeDefaults() defaults {
 		d = fastForDecoder(r.isSuperGLUE())
 	case r.Head == job.HeadLinear:
 		d = fastForLinearHead(r.Method)
+	case r.isSuperGLUE() && r.hasAnyTask("record"):
+		d = fastForReCoRD()
 	case r.isSuperGLUE():
 		d = fastForSuperGLUE()
 	default:
@@ -200,6 +207,17 @@ func fastForSuperGLUE() defaults {
 		evalSample:      500,
 		metricForBest:   job.MetricFirst,
 	}
+}
+
+// fastForReCoRD is sized for GPUs: a little over two epochs, in batches that 32 workers can share.
+func fastForReCoRD() defaults {
+	d := fastForSuperGLUE()
+	d.source = "recipe fast for ReCoRD"
+	d.batchSize = 32
+	d.stepLimit = 10_000
+	d.tokenLimit = 0
+	d.maxTargetLength = 32 // An answer is the name of an entity.
+	return d
 }
 
 // fastForGeneration applies to a user's own task that generates text or ranks labels.

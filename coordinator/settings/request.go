@@ -17,7 +17,7 @@ type Request struct {
 	Model     string
 	Tokenizer string
 	// Recipe is one of Recipes. It defaults to Demo for the embedded model or data, to Paper for a T5
-	// on SuperGLUE, and otherwise to Fast.
+	// on a small SuperGLUE task, and otherwise to Fast.
 	Recipe string
 	Seed   *uint64
 

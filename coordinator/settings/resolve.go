@@ -289,6 +289,10 @@ func (r *resolver) allTasksHave(template dataset.Template) bool {
 
 func (r *resolver) isSuperGLUE() bool { return r.allTasksHave(dataset.Paper) }
 
+func (r *resolver) hasAnyTask(names ...string) bool {
+	return slices.ContainsFunc(r.tasks, func(task dataset.Task) bool { return slices.Contains(names, task.Name()) })
+}
+
 func (r *resolver) hasConversations() bool {
 	return slices.ContainsFunc(r.tasks, dataset.Task.Conversational)
 }

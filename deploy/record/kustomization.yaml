@@ -1,11 +1,11 @@
-# Train T5-Large on ReCoRD. An init container downloads the data to the coordinator's volume. See
-# README.md for the resource requirements.
+# Train T5-Large on ReCoRD, with one GPU per worker. See ../README.md for the resource requirements,
+# and cpu/ for a small variant without GPUs.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: dpt
 resources:
-  - ../overlays/single
-  - submit.yaml
+  - common
+components:
+  - ../components/gpu
 patches:
-  - path: coordinator.yaml
   - path: worker.yaml

@@ -146,7 +146,8 @@ func (f *Flags) bindTraining() {
 	g := f.group("Training")
 	g.Choice(&s.Recipe, "recipe", "take the defaults from the authors' protocol (paper) or a "+
 		"small budget (fast); explicit flags take precedence", settings.Recipes...).
-		DefaultText("demo for the embedded model or data, paper for T5 on SuperGLUE, otherwise fast")
+		DefaultText("demo for the embedded model or data, paper for T5 on SuperGLUE except BoolQ, MultiRC and " +
+			"ReCoRD, otherwise fast")
 	g.Int(&s.Epochs, "epochs", "train for `N` epochs", cli.AtLeast(1)).Alias("num-train-epochs").
 		DefaultText(fromRecipe)
 	g.Int64(&s.Steps, "steps", "train for `N` optimizer steps; 0 uses --epochs",

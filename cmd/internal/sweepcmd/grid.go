@@ -82,6 +82,9 @@ func (f *sweepFlags) grid(
 	if f.models == nil {
 		shared = withEmbeddedBudget(shared)
 	}
+	if f.reproducesPaper(shared, families) {
+		shared.Recipe = cmp.Or(shared.Recipe, settings.Paper)
+	}
 	if err := g.Share(shared, families); err != nil {
 		return g, err
 	}
@@ -156,6 +159,18 @@ func (f *sweepFlags) backbones() []string {
 		return []string{""}
 	}
 	return f.models
+}
+
+// reproducesPaper reports whether the sweep is one of the paper's experiments, with T5 on SuperGLUE.
+// Choosing such a preset selects the paper's recipe even for the large tasks.
+func (f *sweepFlags) reproducesPaper(shared settings.Request, families map[string]job.Family) bool {
+	for _, family := range families {
+		if family != job.EncoderDecoder {
+			return false
+		}
+	}
+	usesSuperGLUE := shared.Data != "" && shared.TaskConfigs == nil && !slices.Contains(f.tasks, dataset.Pairs)
+	return f.preset != "custom" && f.models != nil && usesSuperGLUE
 }
 
 // usesFastRecipe reports whether any run of g has the fast recipe. checkRuns reports invalid runs.

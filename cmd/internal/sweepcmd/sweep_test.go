@@ -154,3 +154,15 @@ func TestProgressLogReportsNewRunsAndLongOnes(t *testing.T) {
 	got := regexp.MustCompile(`run=.*`).FindAllString(text.String(), -1)
 	assert.Equal(t, []string{"run=a step=0 of=9", "run=a step=2 of=9", "run=b step=3 of=9"}, got)
 }
+
+func TestOnlyThePapersPresetsTrainLargeTasksFor100Epochs(t *testing.T) {
+	for preset, want := range map[string]string{"table1": "paper", "custom": "fast"} {
+		f := sweepFlags{preset: preset, models: []string{"m"}, tasks: []string{"record"}, methods: []string{"dpt"}}
+		g, err := gridOf(t, f, job.EncoderDecoder, "--data", t.TempDir())
+		require.NoError(t, err)
+
+		s, err := g.RunSettings(g.Runs()[0])
+		require.NoError(t, err)
+		assert.Equal(t, want, s.Recipe, preset)
+	}
+}

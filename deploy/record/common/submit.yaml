@@ -46,10 +46,6 @@ spec:
             - --task=record
             - --model=google-t5/t5-large
             - --data=/var/lib/dpt/superglue
-            - --steps=30000
-            - --batch-size=32
-            - --max-target-length=32
-            - --eval-every=2000
           resources:
             requests:
               cpu: 50m

@@ -66,8 +66,10 @@ def measure(data, train):
         status = [ROOT / "bin/dpt", "status", f"--coord={ADDRESS}"]
         while coordinator.poll() is None and subprocess.run(status, capture_output=True).returncode:
             time.sleep(1)
-        shipped = re.findall(r"- (--(?!coord|data|steps)\S+)", (ROOT / "deploy/record/submit.yaml").read_text())
-        submit = start("dpt", "submit", *shipped, "--steps=3", f"--coord={ADDRESS}", f"--data={work}")
+        manifest = (ROOT / "deploy/record/common/submit.yaml").read_text()
+        shipped = re.findall(r"- (--(?!coord|data)\S+)", manifest)
+        submit = start("dpt", "submit", *shipped, "--recipe=paper", "--batch-size=32", "--micro-batch=2",
+                       "--max-target-length=32", "--steps=3", f"--coord={ADDRESS}", f"--data={work}")
         processes = {"coordinator": coordinator}
         if train:
             processes |= {name: start_worker(name) for name in ("a", "b")}

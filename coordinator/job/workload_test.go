@@ -1,0 +1,26 @@
+package job_test
+
+import (
+	"log/slog"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/coordinator/job"
+)
+
+func TestOnlyALongJobLogsItsSize(t *testing.T) {
+	logOf := func(steps int64) string {
+		var log strings.Builder
+		s := job.PaperSettings()
+		s.Steps = steps
+		_, err := job.Load(s, slog.New(slog.NewTextHandler(&log, nil)))
+		require.NoError(t, err)
+		return log.String()
+	}
+
+	assert.NotContains(t, logOf(100), "long job")
+	assert.Regexp(t, `long job.* steps=100000000 epochs=\S+ one_cpu_core=.+ one_a100_bf16=.+`, logOf(100_000_000))
+}
