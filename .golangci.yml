@@ -82,7 +82,10 @@ linters:
         protocol:
           list-mode: lax
           files: ["${base-path}/worker/*.go", "!$test"]
-          allow: [github.com/dptune/dpt/coordinator/coordpb, github.com/dptune/dpt/coordinator/ids]
+          allow:
+            - github.com/dptune/dpt/coordinator/coordpb
+            - github.com/dptune/dpt/coordinator/endpoints
+            - github.com/dptune/dpt/coordinator/ids
           deny:
             - pkg: github.com/dptune/dpt/coordinator
               desc: a worker depends only on the coordinator's protocol

@@ -60,9 +60,10 @@ type Config struct {
 	// PresetToken, if not nil, is a join token that was generated in advance for Authority. It is
 	// stored when a worker joins through this replica, or earlier by a call of Tokens.Create.
 	PresetToken *auth.Token
-	// JoinAddrs lists the replicas' addresses for new workers. It defaults to this replica's.
-	JoinAddrs []string
-	// WorkerFlags follows those addresses in messages that suggest a worker command.
+	// JoinAddr is this replica's address in messages that suggest a worker command. It defaults to
+	// the advertised one.
+	JoinAddr string
+	// WorkerFlags follows that address.
 	WorkerFlags string
 
 	// Out is the output directory.
@@ -167,8 +168,11 @@ func (c *Config) setDefaults() error {
 		return fmt.Errorf("got all-reduce algorithm %q, want one of %q", c.AllReduce, AllReduceAlgorithms())
 	}
 
-	if c.JoinAddrs == nil {
-		c.JoinAddrs = []string{c.workerAddr()}
+	c.JoinAddr = cmp.Or(c.JoinAddr, c.workerAddr())
+	if c.Replication != nil {
+		replication := *c.Replication
+		replication.WorkerAddr = c.workerAddr()
+		c.Replication = &replication
 	}
 	return nil
 }

@@ -158,7 +158,7 @@ func open(ctx context.Context, cfg *Config) (*process, error) {
 		LoadedJob: p.jobs.Loaded, Dial: cfg.dialReplica, ReservedName: reserved, DataRoots: cfg.DataRoots,
 		Queue: cfg.Queue, Out: cfg.Out, Version: cfg.Version, FindData: cfg.FindData,
 		Credentials: cfg.Credentials, Roles: cfg.Roles, HeartbeatTimeout: cfg.HeartbeatTimeout,
-		Authority: cfg.Authority, PresetToken: cfg.PresetToken, JoinAddrs: cfg.JoinAddrs,
+		Authority: cfg.Authority, PresetToken: cfg.PresetToken, JoinAddr: cfg.JoinAddr,
 		InspectFiles: p.queue.Inspect,
 	})
 

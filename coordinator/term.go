@@ -3,7 +3,6 @@ package coordinator
 import (
 	"context"
 	"errors"
-	"strings"
 	"time"
 
 	"github.com/dptune/dpt/coordinator/fsm"
@@ -67,7 +66,7 @@ func (p *process) runTerm(ctx context.Context) error {
 	opts := &leader.Options{
 		Node: node, Blobs: p.blobs, Jobs: p.jobs, Status: &p.status, Logger: cfg.Logger,
 		Queue: cfg.Queue, Out: cfg.Out, Overwrite: cfg.Overwrite, Version: cfg.Version,
-		WorkerArgs: strings.Join(cfg.JoinAddrs, ",") + cfg.WorkerFlags, InlineLimit: cfg.Storage.inline(),
+		WorkerArgs: cfg.JoinAddr + cfg.WorkerFlags, InlineLimit: cfg.Storage.inline(),
 		Nodes: cfg.Nodes, MinNodes: cfg.MinNodes, Audit: cfg.Audit, AllowMixedNumerics: cfg.AllowMixedNumerics,
 		CommitEvery: cfg.CommitEvery, CommitWindow: cfg.CommitWindow, AllReduce: cfg.AllReduce,
 		HeartbeatTimeout: cfg.HeartbeatTimeout, StepTimeout: cfg.StepTimeout,

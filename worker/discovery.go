@@ -16,7 +16,8 @@ import (
 // redirect, then the rest in round-robin order, with unresponsive ones last. It is not safe for
 // concurrent use.
 type discovery struct {
-	addrs []string // Each host may resolve to several replicas.
+	// addrs returns the configured and learned addresses. Each may resolve to several replicas.
+	addrs func() []string
 	// targets resolves a host:port. It may be slow and is called concurrently.
 	targets func(ctx context.Context, addr string) ([]dial.Target, error)
 
@@ -100,9 +101,10 @@ func (d *discovery) recordAttempt(t dial.Target, err error) {
 
 // resolve looks up all names concurrently and returns one candidate per address, in order.
 func (d *discovery) resolve(ctx context.Context) []candidate {
-	found := make([][]candidate, len(d.addrs))
+	addrs := d.addrs()
+	found := make([][]candidate, len(addrs))
 	var wait sync.WaitGroup
-	for i, addr := range d.addrs {
+	for i, addr := range addrs {
 		wait.Go(func() {
 			targets, err := d.targets(ctx, addr)
 			if err != nil {
@@ -115,5 +117,14 @@ func (d *discovery) resolve(ctx context.Context) []candidate {
 	}
 
 	wait.Wait()
-	return slices.Concat(found...)
+
+	// A learned IP address that a configured name resolves to is the same replica. Keep the name,
+	// which TLS verifies.
+	var all []candidate
+	for _, c := range slices.Concat(found...) {
+		if !slices.ContainsFunc(all, func(earlier candidate) bool { return earlier.Addr == c.Name }) {
+			all = append(all, c)
+		}
+	}
+	return all
 }

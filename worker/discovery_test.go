@@ -39,7 +39,7 @@ func TestDiscoveryOrder(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := &discovery{addrs: []string{a, b, c}, targets: dial.Dialer{}.Targets}
+			f := &discovery{addrs: func() []string { return []string{a, b, c} }, targets: dial.Dialer{}.Targets}
 			for i, r := range rounds {
 				var asked []string
 				for replica := range f.candidates(t.Context()) {

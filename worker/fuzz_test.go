@@ -15,10 +15,12 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dptune/dpt/allreduce"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/endpoints"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/internal/dial"
 	"github.com/dptune/dpt/model"
@@ -36,6 +38,9 @@ type scriptedStream struct {
 }
 
 var errScriptOver = errors.New("the script is over")
+
+// Header returns no metadata.
+func (s *scriptedStream) Header() (metadata.MD, error) { return nil, nil }
 
 // Recv returns the next scripted message, and ends the stream once the requested work is done.
 func (s *scriptedStream) Recv() (*coordpb.CoordinatorMessage, error) {
@@ -301,7 +306,7 @@ func FuzzCoordinatorMessages(f *testing.F) {
 		}
 
 		w := &worker{
-			Config:   Config{ID: "w", Logger: logger, Version: "v"},
+			Config:   Config{ID: "w", Logger: logger, Version: "v", Endpoints: endpoints.New(nil, "")},
 			hostname: "host",
 			node:     node,
 			backbone: backbone,

@@ -121,12 +121,19 @@ func (f Files) checkLeaf(chain, cas []*x509.Certificate, roots *x509.CertPool, n
 	return nil
 }
 
+// ClockError reports that this machine's clock disagrees with that of a certificate's issuer. A
+// retry can succeed once the wrong one is corrected.
+type ClockError struct{ Err error }
+
+func (e *ClockError) Error() string { return e.Err.Error() }
+func (e *ClockError) Unwrap() error { return e.Err }
+
 // checkValidity verifies that now is within the certificate's validity period.
 func checkValidity(c *x509.Certificate, now time.Time) error {
 	switch {
 	case now.Before(c.NotBefore):
-		return fmt.Errorf("certificate %q is not valid before %s, and this machine's clock says %s",
-			nameOf(c), formatTime(c.NotBefore), formatTime(now))
+		return &ClockError{fmt.Errorf("certificate %q is not valid before %s, and this machine's clock says %s",
+			nameOf(c), formatTime(c.NotBefore), formatTime(now))}
 	case now.After(c.NotAfter):
 		return fmt.Errorf("certificate %q expired %s, and this machine's clock says %s",
 			nameOf(c), formatTime(c.NotAfter), formatTime(now))

@@ -29,6 +29,8 @@ const (
 	joinName = "join.dpt.invalid"
 	// joinRetry is the delay between attempts to join, and joinWarning that between their warnings.
 	joinRetry, joinWarning = 2 * time.Second, 30 * time.Second
+	// clockRetry replaces joinRetry while a clock is wrong, because each attempt issues a certificate.
+	clockRetry = 5 * time.Second
 	// renewalCheck is how often the certificate's age is checked. One long timer would be late
 	// after the machine has been suspended.
 	renewalCheck = time.Minute
@@ -60,8 +62,8 @@ type Member struct {
 }
 
 // Join exchanges a token for a worker certificate. It sends the token only to a coordinator of the
-// pinned CA, and retries while none is available. A rejection is a *[JoinError]. Call
-// [Member.Renew] to keep the certificate valid.
+// pinned CA, and retries while none is available or a clock is wrong. A rejection is a
+// *[JoinError]. Call [Member.Renew] to keep the certificate valid.
 func Join(ctx context.Context, cfg JoinConfig) (*Member, error) {
 	m := newMember(cfg, time.Now)
 	return m, m.join(ctx)
@@ -75,20 +77,30 @@ func newMember(cfg JoinConfig, now func() time.Time) *Member {
 
 func (m *Member) join(ctx context.Context) error {
 	var warned time.Time
+	var lastMessage string
 	for {
 		err := m.enroll(ctx)
 		if _, rejected := errors.AsType[*JoinError](err); err == nil || rejected {
 			return err
 		}
 
-		if ctx.Err() == nil && time.Since(warned) >= joinWarning {
+		message := "cannot join the cluster yet; retrying"
+		remedy := "start the coordinator, or correct its address"
+		delay := joinRetry
+		if _, wrongClock := errors.AsType[*ClockError](err); wrongClock {
+			message = "the clock of this machine or of the coordinator is wrong; retrying"
+			remedy = "synchronize the clocks, for example with NTP"
+			delay = clockRetry
+		}
+
+		if ctx.Err() == nil && (message != lastMessage || time.Since(warned) >= joinWarning) {
 			warned = time.Now()
-			m.log.Warn("cannot join the cluster yet; retrying", "reason", dial.Reason(err),
-				"remedy", "start the coordinator, or correct its address")
+			lastMessage = message
+			m.log.Warn(message, "reason", dial.Reason(err), "remedy", remedy)
 		}
 
 		select {
-		case <-time.After(joinRetry):
+		case <-time.After(delay):
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
@@ -107,7 +119,7 @@ func (m *Member) Renew(ctx context.Context) error {
 		}
 
 		leaf := m.source.current().cert.Leaf
-		if leaf.NotAfter.Sub(m.now()) > leaf.NotAfter.Sub(leaf.NotBefore)/2 {
+		if isFresh(leaf, m.now()) {
 			continue
 		}
 
@@ -119,6 +131,11 @@ func (m *Member) Renew(ctx context.Context) error {
 				"reason", dial.Reason(err), "expires", formatTime(leaf.NotAfter))
 		}
 	}
+}
+
+// isFresh reports whether now is in the first half of a certificate's validity period.
+func isFresh(c *x509.Certificate, now time.Time) bool {
+	return !now.Before(c.NotBefore) && c.NotAfter.Sub(now) > c.NotAfter.Sub(c.NotBefore)/2
 }
 
 // key returns the key of the current certificate, which is the worker's identity, or a new one.
@@ -162,8 +179,9 @@ func (m *Member) enroll(ctx context.Context) error {
 	if err := cmp.Or(leafErr, caErr); err != nil {
 		return &JoinError{fmt.Errorf("the coordinator issued an invalid certificate: %w", err)}
 	}
-	if err := checkValidity(leaf, m.now()); err != nil {
-		return &JoinError{fmt.Errorf("%w; synchronize it with the coordinator's", err)}
+	if now := m.now(); !isFresh(leaf, now) {
+		return &ClockError{fmt.Errorf("this machine's clock says %s, but the coordinator's says %s",
+			formatTime(now), formatTime(leaf.NotBefore.Add(certs.Skew)))}
 	}
 
 	issued := &material{
@@ -194,9 +212,14 @@ func (m *Member) request(ctx context.Context, cc *ClientCredentials, csr []byte)
 
 	var refusals []string
 	for _, addr := range m.cfg.Addrs {
-		if r := cc.Refusal(addr); r != nil {
-			refusals = append(refusals, "coordinator "+r.Error())
+		refused, ok := errors.AsType[*RefusedError](cc.Refusal(addr))
+		if !ok {
+			continue
 		}
+		if refused.WrongClock() {
+			return nil, &ClockError{fmt.Errorf("coordinator %w", refused)}
+		}
+		refusals = append(refusals, "coordinator "+refused.Error())
 	}
 
 	if len(refusals) == len(m.cfg.Addrs) {

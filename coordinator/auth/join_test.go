@@ -321,3 +321,57 @@ func TestPresetToken(t *testing.T) {
 	_, err = foreign.joinAt(foreign.addr, token.Reveal())
 	wantRejection(t, "a coordinator without the secret", err, "the token was not sent")
 }
+
+// A worker whose clock is wrong says so, and joins once the clock is corrected.
+func TestJoinWithWrongClock(t *testing.T) {
+	for _, offset := range []time.Duration{-100 * 24 * time.Hour, -time.Hour, 7 * time.Hour, 100 * 24 * time.Hour} {
+		t.Run(offset.String(), func(t *testing.T) {
+			t.Parallel()
+			j := startJoinable(t)
+			j.clock.Advance(2 * time.Hour) // The coordinator's certificate is now valid for a slow clock too.
+			token, err := auth.ParseToken(j.create(time.Hour))
+			require.NoError(t, err)
+
+			var log testutil.Output
+			clock := auth.NewClock()
+			clock.Advance(2*time.Hour + offset)
+			cfg := auth.JoinConfig{
+				Addrs: []string{j.addr}, Token: token, Logger: slog.New(slog.NewTextHandler(&log, nil)),
+				Connect: func(creds credentials.TransportCredentials) (grpc.ClientConnInterface, error) {
+					return client.New(client.Config{Addrs: []string{j.addr}, Credentials: creds, RetryTimeout: 1})
+				},
+			}
+
+			done := make(chan error, 1)
+			go func() {
+				_, err := auth.JoinAt(t.Context(), cfg, clock.Now)
+				done <- err
+			}()
+			assert.True(t, log.Await("the clock of this machine or of the coordinator is wrong"), log.String())
+
+			clock.Advance(-offset)
+			assert.NoError(t, await(t, done, "the join"))
+		})
+	}
+}
+
+// A worker with a certificate retries if its clock, or the coordinator's, fails the handshake.
+func TestSessionWithWrongClock(t *testing.T) {
+	for name, wrong := range map[string]int{"worker": 0, "coordinator": 1} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			j := startJoinable(t)
+			clock := auth.NewClock()
+			secure := auth.MustOpen(t, j.ca.Files, clock, new(auth.LogBuffer))
+			advance := []func(time.Duration){clock.Advance, j.clock.Advance}[wrong]
+			advance(-time.Hour)
+
+			var log auth.LogBuffer
+			j.work(secure.ForPeer(auth.Replica), "w", log.Logger())
+			require.True(t, log.Await("a clock is wrong"), log.String())
+
+			advance(time.Hour)
+			assert.True(t, log.Await("joined the coordinator"), log.String())
+		})
+	}
+}

@@ -36,6 +36,21 @@ func (e *RefusedError) describe(subject string) string {
 
 func (e *RefusedError) Unwrap() error { return e.Err }
 
+// WrongClock reports whether either side considers a certificate expired or not yet valid. A retry
+// can succeed once a clock is corrected or the certificate is renewed.
+func (e *RefusedError) WrongClock() bool { return isValidityError(e.Err) }
+
+// clockRemedy is the remedy for a certificate that is outside its validity period.
+const clockRemedy = "check the clocks of both machines"
+
+func isValidityError(err error) bool {
+	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok {
+		return invalid.Reason == x509.Expired
+	}
+	remote, ok := errors.AsType[*net.OpError](err)
+	return ok && remote.Op == "remote error" && remote.Err.Error() == "tls: expired certificate"
+}
+
 // IsUnknownCA reports whether err rejects a peer because no trusted CA signed its certificate.
 func IsUnknownCA(err error) bool {
 	_, unknown := errors.AsType[x509.UnknownAuthorityError](err)
@@ -55,6 +70,10 @@ func refusal(peer string, err error) *RefusedError {
 	}
 
 	refused := &RefusedError{Peer: peer, Err: err}
+	if isValidityError(err) {
+		refused.Remedy = clockRemedy
+	}
+
 	if bad, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		refused.Reason = "has an untrusted certificate"
 		if len(bad.UnverifiedCertificates) > 0 {

@@ -1,7 +1,8 @@
 // Package client submits, watches and downloads the jobs of a running coordinator.
 //
 // A [Client] sends every request to the current raft leader. It follows redirects, relays through a
-// follower if the leader's address is unreachable, and retries during elections.
+// follower if the leader's address is unreachable, and retries during elections. It learns the other
+// replicas' addresses from each response, so one address is enough.
 package client
 
 import (
@@ -12,7 +13,6 @@ import (
 	"log/slog"
 	"math"
 	"net"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -21,8 +21,10 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/endpoints"
 	"github.com/dptune/dpt/internal/dial"
 )
 
@@ -45,6 +47,8 @@ const RetryForever time.Duration = math.MaxInt64
 type Config struct {
 	// Addrs lists one or more replicas as HOST:PORT. A host may resolve to several replicas.
 	Addrs []string
+	// Endpoints, if not nil, replaces Addrs, so that learned addresses can be shared or cached.
+	Endpoints *endpoints.Set
 	// Credentials secure the connections; see package auth. If nil, connections are plaintext.
 	Credentials credentials.TransportCredentials
 	// Timeout limits one unary request to one replica. The default is 15 seconds.
@@ -70,11 +74,16 @@ type Client struct {
 
 // New returns a client for the replicas in cfg. It does not connect.
 func New(cfg Config) (*Client, error) {
-	if len(cfg.Addrs) == 0 {
+	if cfg.Endpoints == nil {
+		cfg.Endpoints = endpoints.New(cfg.Addrs, "")
+	}
+
+	addrs := cfg.Endpoints.Addrs()
+	if len(addrs) == 0 {
 		return nil, errors.New("no coordinator address; set Config.Addrs")
 	}
 
-	for _, addr := range cfg.Addrs {
+	for _, addr := range addrs {
 		if _, _, err := net.SplitHostPort(addr); err != nil {
 			return nil, fmt.Errorf("coordinator %w", err)
 		}
@@ -84,7 +93,6 @@ func New(cfg Config) (*Client, error) {
 		return nil, errors.New("timeouts must not be negative")
 	}
 
-	cfg.Addrs = slices.Clone(cfg.Addrs)
 	cfg.Timeout = cmp.Or(cfg.Timeout, defaultTimeout)
 	cfg.RetryTimeout = cmp.Or(cfg.RetryTimeout, defaultRetryTimeout)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
@@ -157,19 +165,32 @@ func (c *Client) tryReplicas(ctx context.Context, req request) (err error) {
 		c.lastRoute.CompareAndSwap(r, nil)
 	}
 
-	for _, addr := range c.cfg.Addrs {
-		targets, resolveErr := c.dialer.Targets(ctx, addr)
-		if resolveErr != nil {
-			err = &Error{Addr: addr, Err: resolveErr}
+	for _, addr := range c.cfg.Endpoints.Addrs() {
+		addrErr := c.tryAddr(ctx, addr, req)
+		if !IsUnavailable(addrErr) {
+			return addrErr
 		}
-		for _, t := range targets {
-			err = c.followRedirects(ctx, t, req)
-			if !IsUnavailable(err) {
-				return err
-			}
+		if c.cfg.Endpoints.Configured(addr) { // Report an address that the user knows.
+			err = addrErr
 		}
 	}
 
+	return err
+}
+
+// tryAddr tries each replica that addr resolves to.
+func (c *Client) tryAddr(ctx context.Context, addr string, req request) error {
+	targets, err := c.dialer.Targets(ctx, addr)
+	if err != nil {
+		return &Error{Addr: addr, Err: err}
+	}
+
+	for _, t := range targets {
+		err = c.followRedirects(ctx, t, req)
+		if !IsUnavailable(err) {
+			break
+		}
+	}
 	return err
 }
 
@@ -206,12 +227,14 @@ func (c *Client) followRedirects(ctx context.Context, first dial.Target, req req
 
 // send opens a connection along r and passes it to req.
 func (c *Client) send(ctx context.Context, r route, req request) error {
+	ctx = c.cfg.Endpoints.Context(ctx, r.name)
 	if r.relay {
 		ctx = coordpb.Relayed(ctx)
 	}
 
 	conn, err := dial.Client(r.name, lingering(r.connect), grpc.WithTransportCredentials(c.cfg.Credentials),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseBytes)),
+		grpc.WithUnaryInterceptor(c.learnEndpoints),
 		// Without keepalives, a stream from a host that lost power would block forever.
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: keepaliveInterval, Timeout: keepaliveInterval}))
 	if err == nil {
@@ -223,4 +246,15 @@ func (c *Client) send(ctx context.Context, r route, req request) error {
 	}
 	c.lastRoute.Store(&r)
 	return nil
+}
+
+// learnEndpoints is a [grpc.UnaryClientInterceptor] that records the addresses in a response.
+func (c *Client) learnEndpoints(
+	ctx context.Context, method string, args, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker,
+	opts ...grpc.CallOption,
+) error {
+	var header metadata.MD
+	err := invoke(ctx, method, args, reply, conn, append(opts, grpc.Header(&header))...)
+	c.cfg.Endpoints.LearnFromHeader(header)
+	return err
 }

@@ -94,6 +94,8 @@ func (s *serverStream) RecvMsg(m any) error {
 		}
 		if err == nil {
 			err = stream.RecvMsg(m)
+			header, _ := stream.Header()
+			s.client.cfg.Endpoints.LearnFromHeader(header)
 		}
 
 		if err != nil {

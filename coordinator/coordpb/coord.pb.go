@@ -335,6 +335,7 @@ type CoordinatorMessage struct {
 	//	*CoordinatorMessage_Notice
 	//	*CoordinatorMessage_StallQuery
 	//	*CoordinatorMessage_TunnelRequest
+	//	*CoordinatorMessage_Endpoints
 	//	*CoordinatorMessage_EndGeneration
 	Body          isCoordinatorMessage_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
@@ -486,6 +487,15 @@ func (x *CoordinatorMessage) GetTunnelRequest() *TunnelRequest {
 	return nil
 }
 
+func (x *CoordinatorMessage) GetEndpoints() *Endpoints {
+	if x != nil {
+		if x, ok := x.Body.(*CoordinatorMessage_Endpoints); ok {
+			return x.Endpoints
+		}
+	}
+	return nil
+}
+
 func (x *CoordinatorMessage) GetEndGeneration() *EndGeneration {
 	if x != nil {
 		if x, ok := x.Body.(*CoordinatorMessage_EndGeneration); ok {
@@ -547,6 +557,10 @@ type CoordinatorMessage_TunnelRequest struct {
 	TunnelRequest *TunnelRequest `protobuf:"bytes,12,opt,name=tunnel_request,json=tunnelRequest,proto3,oneof"`
 }
 
+type CoordinatorMessage_Endpoints struct {
+	Endpoints *Endpoints `protobuf:"bytes,13,opt,name=endpoints,proto3,oneof"`
+}
+
 type CoordinatorMessage_EndGeneration struct {
 	EndGeneration *EndGeneration `protobuf:"bytes,20,opt,name=end_generation,json=endGeneration,proto3,oneof"`
 }
@@ -574,6 +588,8 @@ func (*CoordinatorMessage_Notice) isCoordinatorMessage_Body() {}
 func (*CoordinatorMessage_StallQuery) isCoordinatorMessage_Body() {}
 
 func (*CoordinatorMessage_TunnelRequest) isCoordinatorMessage_Body() {}
+
+func (*CoordinatorMessage_Endpoints) isCoordinatorMessage_Body() {}
 
 func (*CoordinatorMessage_EndGeneration) isCoordinatorMessage_Body() {}
 
@@ -2792,6 +2808,68 @@ func (x *Redirect) GetWorkerAddr() string {
 	return ""
 }
 
+// Endpoints lists where workers and clients reach the replicas. It is in the header of every
+// response, and a session receives it again when it changes.
+type Endpoints struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`                          // The cluster's display name.
+	Addrs         []string               `protobuf:"bytes,2,rep,name=addrs,proto3" json:"addrs,omitempty"`                              // The advertised host:port of each replica; empty without replication.
+	FromLeader    bool                   `protobuf:"varint,3,opt,name=from_leader,json=fromLeader,proto3" json:"from_leader,omitempty"` // A follower's list may lack replicas.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Endpoints) Reset() {
+	*x = Endpoints{}
+	mi := &file_coord_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Endpoints) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Endpoints) ProtoMessage() {}
+
+func (x *Endpoints) ProtoReflect() protoreflect.Message {
+	mi := &file_coord_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Endpoints.ProtoReflect.Descriptor instead.
+func (*Endpoints) Descriptor() ([]byte, []int) {
+	return file_coord_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *Endpoints) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *Endpoints) GetAddrs() []string {
+	if x != nil {
+		return x.Addrs
+	}
+	return nil
+}
+
+func (x *Endpoints) GetFromLeader() bool {
+	if x != nil {
+		return x.FromLeader
+	}
+	return false
+}
+
 // Leave announces a graceful shutdown.
 type Leave struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2801,7 +2879,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_coord_proto_msgTypes[34]
+	mi := &file_coord_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2813,7 +2891,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[34]
+	mi := &file_coord_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2826,7 +2904,7 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{34}
+	return file_coord_proto_rawDescGZIP(), []int{35}
 }
 
 // Finish ends the session: the job has ended, and the worker exits with status 0.
@@ -2839,7 +2917,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_coord_proto_msgTypes[35]
+	mi := &file_coord_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2851,7 +2929,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[35]
+	mi := &file_coord_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2864,7 +2942,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{35}
+	return file_coord_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Finish) GetSteps() int64 {
@@ -2895,7 +2973,7 @@ const file_coord_proto_rawDesc = "" +
 	" \x01(\v2\x19.dpt.coord.v1.ProbeResultH\x00R\vprobeResult\x12@\n" +
 	"\fincompatible\x18\v \x01(\v2\x1a.dpt.coord.v1.IncompatibleH\x00R\fincompatible\x12>\n" +
 	"\fstall_report\x18\f \x01(\v2\x19.dpt.coord.v1.StallReportH\x00R\vstallReportB\x06\n" +
-	"\x04body\"\xe7\x05\n" +
+	"\x04body\"\xa0\x06\n" +
 	"\x12CoordinatorMessage\x121\n" +
 	"\awelcome\x18\x01 \x01(\v2\x15.dpt.coord.v1.WelcomeH\x00R\awelcome\x12J\n" +
 	"\x10start_generation\x18\x02 \x01(\v2\x1d.dpt.coord.v1.StartGenerationH\x00R\x0fstartGeneration\x12(\n" +
@@ -2910,7 +2988,8 @@ const file_coord_proto_rawDesc = "" +
 	" \x01(\v2\x14.dpt.coord.v1.NoticeH\x00R\x06notice\x12;\n" +
 	"\vstall_query\x18\v \x01(\v2\x18.dpt.coord.v1.StallQueryH\x00R\n" +
 	"stallQuery\x12D\n" +
-	"\x0etunnel_request\x18\f \x01(\v2\x1b.dpt.coord.v1.TunnelRequestH\x00R\rtunnelRequest\x12D\n" +
+	"\x0etunnel_request\x18\f \x01(\v2\x1b.dpt.coord.v1.TunnelRequestH\x00R\rtunnelRequest\x127\n" +
+	"\tendpoints\x18\r \x01(\v2\x17.dpt.coord.v1.EndpointsH\x00R\tendpoints\x12D\n" +
 	"\x0eend_generation\x18\x14 \x01(\v2\x1b.dpt.coord.v1.EndGenerationH\x00R\rendGenerationB\x06\n" +
 	"\x04body\"\x82\x01\n" +
 	"\x05Hello\x12\x1a\n" +
@@ -3118,7 +3197,12 @@ const file_coord_proto_rawDesc = "" +
 	"\bRedirect\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\tR\x06leader\x12\x1f\n" +
 	"\vworker_addr\x18\x02 \x01(\tR\n" +
-	"workerAddr\"\a\n" +
+	"workerAddr\"\\\n" +
+	"\tEndpoints\x12\x18\n" +
+	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
+	"\x05addrs\x18\x02 \x03(\tR\x05addrs\x12\x1f\n" +
+	"\vfrom_leader\x18\x03 \x01(\bR\n" +
+	"fromLeader\"\a\n" +
 	"\x05Leave\"\x1e\n" +
 	"\x06Finish\x12\x14\n" +
 	"\x05steps\x18\x01 \x01(\x03R\x05steps*5\n" +
@@ -3142,7 +3226,7 @@ func file_coord_proto_rawDescGZIP() []byte {
 }
 
 var file_coord_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_coord_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
+var file_coord_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_coord_proto_goTypes = []any{
 	(StepKind)(0),              // 0: dpt.coord.v1.StepKind
 	(*WorkerMessage)(nil),      // 1: dpt.coord.v1.WorkerMessage
@@ -3179,8 +3263,9 @@ var file_coord_proto_goTypes = []any{
 	(*Failure)(nil),            // 32: dpt.coord.v1.Failure
 	(*Heartbeat)(nil),          // 33: dpt.coord.v1.Heartbeat
 	(*Redirect)(nil),           // 34: dpt.coord.v1.Redirect
-	(*Leave)(nil),              // 35: dpt.coord.v1.Leave
-	(*Finish)(nil),             // 36: dpt.coord.v1.Finish
+	(*Endpoints)(nil),          // 35: dpt.coord.v1.Endpoints
+	(*Leave)(nil),              // 36: dpt.coord.v1.Leave
+	(*Finish)(nil),             // 37: dpt.coord.v1.Finish
 }
 var file_coord_proto_depIdxs = []int32{
 	3,  // 0: dpt.coord.v1.WorkerMessage.hello:type_name -> dpt.coord.v1.Hello
@@ -3189,7 +3274,7 @@ var file_coord_proto_depIdxs = []int32{
 	30, // 3: dpt.coord.v1.WorkerMessage.evaluation:type_name -> dpt.coord.v1.EvaluationReport
 	32, // 4: dpt.coord.v1.WorkerMessage.failure:type_name -> dpt.coord.v1.Failure
 	33, // 5: dpt.coord.v1.WorkerMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
-	35, // 6: dpt.coord.v1.WorkerMessage.leave:type_name -> dpt.coord.v1.Leave
+	36, // 6: dpt.coord.v1.WorkerMessage.leave:type_name -> dpt.coord.v1.Leave
 	24, // 7: dpt.coord.v1.WorkerMessage.progress:type_name -> dpt.coord.v1.Progress
 	28, // 8: dpt.coord.v1.WorkerMessage.suspended:type_name -> dpt.coord.v1.Suspended
 	11, // 9: dpt.coord.v1.WorkerMessage.probe_result:type_name -> dpt.coord.v1.ProbeResult
@@ -3199,7 +3284,7 @@ var file_coord_proto_depIdxs = []int32{
 	17, // 13: dpt.coord.v1.CoordinatorMessage.start_generation:type_name -> dpt.coord.v1.StartGeneration
 	21, // 14: dpt.coord.v1.CoordinatorMessage.plan:type_name -> dpt.coord.v1.Plan
 	29, // 15: dpt.coord.v1.CoordinatorMessage.evaluate:type_name -> dpt.coord.v1.Evaluate
-	36, // 16: dpt.coord.v1.CoordinatorMessage.finish:type_name -> dpt.coord.v1.Finish
+	37, // 16: dpt.coord.v1.CoordinatorMessage.finish:type_name -> dpt.coord.v1.Finish
 	33, // 17: dpt.coord.v1.CoordinatorMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
 	27, // 18: dpt.coord.v1.CoordinatorMessage.suspend:type_name -> dpt.coord.v1.Suspend
 	6,  // 19: dpt.coord.v1.CoordinatorMessage.idle:type_name -> dpt.coord.v1.Idle
@@ -3207,28 +3292,29 @@ var file_coord_proto_depIdxs = []int32{
 	14, // 21: dpt.coord.v1.CoordinatorMessage.notice:type_name -> dpt.coord.v1.Notice
 	25, // 22: dpt.coord.v1.CoordinatorMessage.stall_query:type_name -> dpt.coord.v1.StallQuery
 	12, // 23: dpt.coord.v1.CoordinatorMessage.tunnel_request:type_name -> dpt.coord.v1.TunnelRequest
-	16, // 24: dpt.coord.v1.CoordinatorMessage.end_generation:type_name -> dpt.coord.v1.EndGeneration
-	7,  // 25: dpt.coord.v1.Welcome.train:type_name -> dpt.coord.v1.TrainSpec
-	9,  // 26: dpt.coord.v1.Ready.cached:type_name -> dpt.coord.v1.CachedContribution
-	15, // 27: dpt.coord.v1.Probe.member:type_name -> dpt.coord.v1.Member
-	15, // 28: dpt.coord.v1.StartGeneration.members:type_name -> dpt.coord.v1.Member
-	19, // 29: dpt.coord.v1.Example.choices:type_name -> dpt.coord.v1.Choice
-	18, // 30: dpt.coord.v1.MicroBatch.examples:type_name -> dpt.coord.v1.Example
-	20, // 31: dpt.coord.v1.Plan.shard:type_name -> dpt.coord.v1.MicroBatch
-	20, // 32: dpt.coord.v1.Plan.audit:type_name -> dpt.coord.v1.MicroBatch
-	0,  // 33: dpt.coord.v1.Plan.kind:type_name -> dpt.coord.v1.StepKind
-	23, // 34: dpt.coord.v1.Report.contributions:type_name -> dpt.coord.v1.Contribution
-	18, // 35: dpt.coord.v1.Evaluate.examples:type_name -> dpt.coord.v1.Example
-	31, // 36: dpt.coord.v1.EvaluationReport.outputs:type_name -> dpt.coord.v1.Output
-	1,  // 37: dpt.coord.v1.Coordinator.Session:input_type -> dpt.coord.v1.WorkerMessage
-	13, // 38: dpt.coord.v1.Coordinator.Tunnel:input_type -> dpt.coord.v1.TunnelFrame
-	2,  // 39: dpt.coord.v1.Coordinator.Session:output_type -> dpt.coord.v1.CoordinatorMessage
-	13, // 40: dpt.coord.v1.Coordinator.Tunnel:output_type -> dpt.coord.v1.TunnelFrame
-	39, // [39:41] is the sub-list for method output_type
-	37, // [37:39] is the sub-list for method input_type
-	37, // [37:37] is the sub-list for extension type_name
-	37, // [37:37] is the sub-list for extension extendee
-	0,  // [0:37] is the sub-list for field type_name
+	35, // 24: dpt.coord.v1.CoordinatorMessage.endpoints:type_name -> dpt.coord.v1.Endpoints
+	16, // 25: dpt.coord.v1.CoordinatorMessage.end_generation:type_name -> dpt.coord.v1.EndGeneration
+	7,  // 26: dpt.coord.v1.Welcome.train:type_name -> dpt.coord.v1.TrainSpec
+	9,  // 27: dpt.coord.v1.Ready.cached:type_name -> dpt.coord.v1.CachedContribution
+	15, // 28: dpt.coord.v1.Probe.member:type_name -> dpt.coord.v1.Member
+	15, // 29: dpt.coord.v1.StartGeneration.members:type_name -> dpt.coord.v1.Member
+	19, // 30: dpt.coord.v1.Example.choices:type_name -> dpt.coord.v1.Choice
+	18, // 31: dpt.coord.v1.MicroBatch.examples:type_name -> dpt.coord.v1.Example
+	20, // 32: dpt.coord.v1.Plan.shard:type_name -> dpt.coord.v1.MicroBatch
+	20, // 33: dpt.coord.v1.Plan.audit:type_name -> dpt.coord.v1.MicroBatch
+	0,  // 34: dpt.coord.v1.Plan.kind:type_name -> dpt.coord.v1.StepKind
+	23, // 35: dpt.coord.v1.Report.contributions:type_name -> dpt.coord.v1.Contribution
+	18, // 36: dpt.coord.v1.Evaluate.examples:type_name -> dpt.coord.v1.Example
+	31, // 37: dpt.coord.v1.EvaluationReport.outputs:type_name -> dpt.coord.v1.Output
+	1,  // 38: dpt.coord.v1.Coordinator.Session:input_type -> dpt.coord.v1.WorkerMessage
+	13, // 39: dpt.coord.v1.Coordinator.Tunnel:input_type -> dpt.coord.v1.TunnelFrame
+	2,  // 40: dpt.coord.v1.Coordinator.Session:output_type -> dpt.coord.v1.CoordinatorMessage
+	13, // 41: dpt.coord.v1.Coordinator.Tunnel:output_type -> dpt.coord.v1.TunnelFrame
+	40, // [40:42] is the sub-list for method output_type
+	38, // [38:40] is the sub-list for method input_type
+	38, // [38:38] is the sub-list for extension type_name
+	38, // [38:38] is the sub-list for extension extendee
+	0,  // [0:38] is the sub-list for field type_name
 }
 
 func init() { file_coord_proto_init() }
@@ -3263,6 +3349,7 @@ func file_coord_proto_init() {
 		(*CoordinatorMessage_Notice)(nil),
 		(*CoordinatorMessage_StallQuery)(nil),
 		(*CoordinatorMessage_TunnelRequest)(nil),
+		(*CoordinatorMessage_Endpoints)(nil),
 		(*CoordinatorMessage_EndGeneration)(nil),
 	}
 	type x struct{}
@@ -3271,7 +3358,7 @@ func file_coord_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_coord_proto_rawDesc), len(file_coord_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   36,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -54,6 +54,7 @@ func (j *joiner) hello(to raft.ServerID) *hello {
 		Addr:           j.node.addr,
 		Incarnation:    i.Incarnation,
 		To:             string(to),
+		WorkerAddr:     j.node.workerAddr,
 		Cluster:        i.Cluster,
 		InitialMembers: i.InitialMembers,
 		Admitted:       p.admitted,
@@ -69,7 +70,7 @@ func (j *joiner) handleHello(h *hello) *helloResponse {
 	<-j.entering
 	i := j.identity()
 
-	response := &helloResponse{Replica: string(j.node.id)}
+	response := &helloResponse{Replica: string(j.node.id), WorkerAddr: j.node.workerAddr}
 	if h.To != response.Replica {
 		response.Refusal = fmt.Sprintf("this is replica %s, not %s", response.Replica, h.To)
 		return response
@@ -89,6 +90,10 @@ func (j *joiner) handleHello(h *hello) *helloResponse {
 			return response
 		}
 		i = j.identity()
+	}
+
+	if h.Cluster == "" || h.Cluster == i.Cluster {
+		j.node.book.advertise(raft.ServerID(h.From), h.WorkerAddr)
 	}
 
 	response.ClusterName = clusterName(i.Cluster)

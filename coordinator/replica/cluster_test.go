@@ -68,6 +68,7 @@ func (s *replicaSet) tryStart(peers ...string) (*replica.Node, error) {
 	}
 
 	rep.ID = rep.Peers[0].ID
+	rep.WorkerAddr = "public-" + peers[0]
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(s.t, err)
 	if s.dirs[rep.ID] == "" {

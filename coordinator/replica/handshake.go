@@ -29,6 +29,8 @@ type hello struct {
 	Addr        string `json:"addr"`
 	Incarnation string `json:"incarnation"`
 	To          string `json:"to"`
+	// WorkerAddr is the address that the sender advertises to workers and clients.
+	WorkerAddr string `json:"worker_addr,omitempty"`
 	// Cluster is the sender's cluster ID, or empty if it has none and is only probing.
 	Cluster        string          `json:"cluster,omitempty"`
 	InitialMembers []initialMember `json:"initial_members,omitempty"`
@@ -41,6 +43,8 @@ type hello struct {
 type helloResponse struct {
 	Replica string `json:"replica"`
 	Refusal string `json:"refusal,omitempty"`
+	// WorkerAddr is the address that the responder advertises to workers and clients.
+	WorkerAddr string `json:"worker_addr,omitempty"`
 	// ClusterName is the display name of the responder's cluster, if it has one.
 	ClusterName string `json:"cluster_name,omitempty"`
 	// Addr and Incarnation are set only by a replica that has no cluster.

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/dptune/dpt/coordinator/fsm"
 )
 
 const (
@@ -49,6 +51,30 @@ func (ms *Membership) Members() ([]Member, error) {
 		list = append(list, ms.member(s))
 	}
 	return list, nil
+}
+
+// WorkerAddrs returns the addresses that the members advertise to workers and clients, or nil
+// without replication. It omits members that have neither connected to this process nor been the
+// leader. On the leader, the result therefore includes a majority.
+func (ms *Membership) WorkerAddrs() (addrs []string) {
+	n := ms.node
+	if n.Alone() {
+		return nil
+	}
+
+	for _, s := range n.raft.GetConfiguration().Configuration().Servers {
+		addr := n.workerAddr
+		if s.ID != n.id {
+			addr = n.book.get(s.ID).workerAddr
+		}
+		if addr == "" {
+			n.View(func(m *fsm.Machine) { addr = m.WorkerAddr(string(s.ID)) })
+		}
+		if addr != "" {
+			addrs = append(addrs, addr)
+		}
+	}
+	return addrs
 }
 
 // member returns the status of one server.

@@ -29,15 +29,16 @@ type Node struct {
 	caughtUp   atomic.Uint64 // caughtUp is the last term in which Barrier succeeded.
 
 	// The remaining fields are used only with replication.
-	transport *transport    // transport is nil on a standalone replica.
-	fresh     time.Duration // fresh is how long the last contact with the leader stays valid.
-	addr      string        // addr is this replica's raft address.
-	peers     []Peer
-	book      *peerBook
-	stream    *raftStream
-	started   chan struct{} // started is closed once raft is running.
-	tasks     sync.WaitGroup
-	stopTasks context.CancelFunc
+	transport  *transport    // transport is nil on a standalone replica.
+	fresh      time.Duration // fresh is how long the last contact with the leader stays valid.
+	addr       string        // addr is this replica's raft address.
+	workerAddr string        // workerAddr is the address that this replica advertises.
+	peers      []Peer
+	book       *peerBook
+	stream     *raftStream
+	started    chan struct{} // started is closed once raft is running.
+	tasks      sync.WaitGroup
+	stopTasks  context.CancelFunc
 
 	joiner     joiner
 	membership Membership

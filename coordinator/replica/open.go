@@ -160,6 +160,7 @@ func Open(
 	if rep != nil {
 		n.id = raft.ServerID(rep.ID)
 		n.peers = rep.Peers
+		n.workerAddr = rep.WorkerAddr
 		n.addr, err = rep.addr()
 		if err != nil {
 			return nil, err

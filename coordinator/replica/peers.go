@@ -19,6 +19,8 @@ type peerBook struct {
 type peer struct {
 	// addrs lists candidate addresses, starting with the last one that worked.
 	addrs []string
+	// workerAddr is the address that it advertised in the last handshake.
+	workerAddr string
 	// contact is the time of the last append response, and lastLog the index that it reported.
 	contact time.Time
 	lastLog uint64
@@ -71,6 +73,13 @@ func (b *peerBook) prefer(id raft.ServerID, addr string) {
 	}
 	p.addrs = slices.DeleteFunc(slices.Clone(p.addrs), func(a string) bool { return a == addr })
 	p.addrs = slices.Insert(p.addrs, 0, addr)
+}
+
+// advertise records the address at which workers and clients reach a replica.
+func (b *peerBook) advertise(id raft.ServerID, workerAddr string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.peer(id).workerAddr = workerAddr
 }
 
 // setOtherCA sets a replica's otherCA, and reports whether it was nil.

@@ -127,6 +127,7 @@ func (s *raftStream) connect(ctx context.Context, id raft.ServerID) (net.Conn, *
 		c, a, err := s.connectTo(ctx, id, addr, deadline)
 		if err == nil {
 			s.book.prefer(id, addr)
+			s.book.advertise(id, a.WorkerAddr)
 			return c, a, nil
 		}
 		failed = errors.Join(failed, fmt.Errorf("%s: %w", addr, err))

@@ -108,6 +108,18 @@ func TestMajoritySuffices(t *testing.T) {
 	}
 }
 
+// Workers that were given only one replica's address finish the job without that replica.
+func TestOneAddressSuffices(t *testing.T) {
+	const outage = 10 * time.Minute
+	for seed, kind := range []Kind{Crash, PowerLoss, Hang, Stop} {
+		plan := Plan{Seed: uint64(seed), Replicas: 3, Workers: 3, CommitEvery: 1, OneAddress: true}
+		plan.Faults = []Fault{{At: time.Second, For: outage, Kind: kind, Host: "c1"}}
+		rep := mustPass(t, plan)
+		assert.Greater(t, rep.Took, time.Second, kind)
+		assert.Less(t, rep.Took, outage, kind)
+	}
+}
+
 // A leader that has just lost its followers still believes that it leads, but must not answer.
 func TestMembershipNeedsConfirmedLeader(t *testing.T) {
 	options := Options{Data: dataDir()}

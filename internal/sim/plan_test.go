@@ -31,6 +31,8 @@ type Plan struct {
 	AllReduce    string // The all-reduce algorithm, or "" for the default.
 	// OutboundOnly names the workers whose inbound connections time out, as behind NAT.
 	OutboundOnly []string
+	// OneAddress gives the workers only the address of c1.
+	OneAddress bool
 	// OtherNumerics names the workers of a second numerics class.
 	OtherNumerics []string
 	// Users holds one script per queue client. If it is empty, the coordinator runs a standalone

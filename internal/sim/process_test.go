@@ -201,6 +201,9 @@ func (p *process) workerConfig() worker.Config {
 	for _, c := range p.world.plan.coordinators() {
 		cfg.Coordinators = append(cfg.Coordinators, addressOf(c, workerPort).String())
 	}
+	if p.world.plan.OneAddress {
+		cfg.Coordinators = cfg.Coordinators[:1]
+	}
 	return cfg
 }
 

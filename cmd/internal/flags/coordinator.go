@@ -6,12 +6,15 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/endpoints"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 )
@@ -74,9 +77,19 @@ func (f *Coordinator) Client(cfg client.Config) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	cfg.Addrs = f.Addrs
+	cfg.Endpoints = Endpoints(f.Addrs)
 	cfg.Credentials = secure.ForPeer(auth.Replica).ClientCredentials("the coordinator", false)
 	return client.New(cfg)
+}
+
+// Endpoints returns the addresses of --coord, and the other replicas that earlier commands have
+// learned from them. Those are cached in the user's cache directory, if there is one.
+func Endpoints(addrs []string) *endpoints.Set {
+	dir, err := os.UserCacheDir()
+	if err != nil {
+		return endpoints.New(addrs, "")
+	}
+	return endpoints.New(addrs, filepath.Join(dir, "dpt", "replicas"))
 }
 
 // Connect checks the flags and returns a client with the default configuration.

@@ -26,15 +26,15 @@ func tlsDir() (string, error) {
 	return filepath.Join(dir, "dpt", "tls"), err
 }
 
-// unset reports whether no flag chooses how connections are secured.
-func (f *TLS) unset() bool {
+// Unset reports whether no flag chooses how connections are secured.
+func (f *TLS) Unset() bool {
 	return f.files == auth.Files{} && f.serverNames == nil && !f.insecure && !f.automatic
 }
 
 // UseAuthority makes a coordinator use its own CA if no flag secures its connections and one of its
 // addresses is not a loopback address. Call it before Check.
 func (f *TLS) UseAuthority(addrs ...string) {
-	if f.unset() {
+	if f.Unset() {
 		f.automatic = slices.ContainsFunc(addrs, func(a string) bool { return a != "" && !cli.Loopback(a) })
 	}
 }
@@ -129,7 +129,7 @@ func (f *TLS) Publish(addr string) (withdraw func(), err error) {
 func (f *TLS) FindLocal(addrs []string) {
 	for _, addr := range addrs {
 		path, err := publishedPath(addr)
-		if err != nil || !f.unset() {
+		if err != nil || !f.Unset() {
 			return
 		}
 
@@ -145,10 +145,32 @@ func (f *TLS) FindLocal(addrs []string) {
 	}
 }
 
+// AwaitLocal waits until a coordinator on this machine publishes other credentials than the current
+// ones, and returns them. It returns false if ctx is done first.
+func (f *TLS) AwaitLocal(ctx context.Context, addrs []string) (TLS, bool) {
+	for {
+		if found, changed := f.RefreshLocal(addrs); changed {
+			return found, true
+		}
+		select {
+		case <-time.After(time.Second):
+		case <-ctx.Done():
+			return *f, false
+		}
+	}
+}
+
+// RefreshLocal is like AwaitLocal, but does not wait.
+func (f *TLS) RefreshLocal(addrs []string) (_ TLS, changed bool) {
+	found := TLS{roleless: f.roleless}
+	found.FindLocal(addrs)
+	return found, !found.Unset() && found.files != f.files
+}
+
 // RequireAuthority records that the coordinator's own CA provides the certificate, because of what,
 // such as "a join token". Call it before Check.
 func (f *TLS) RequireAuthority(cmd *cli.Command, what string) error {
-	if !f.unset() && !f.automatic {
+	if !f.Unset() && !f.automatic {
 		return cmd.Usagef("%s cannot be combined with --insecure or the --tls flags", what)
 	}
 	f.automatic = true

@@ -1,11 +1,13 @@
 package flags
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/auth"
@@ -157,6 +159,29 @@ func (f *TLS) Open(log *slog.Logger) (*auth.Transport, error) {
 		cfg.Policy.Roleless = append(cfg.Policy.Roleless, auth.Role(r))
 	}
 	return auth.Open(cfg)
+}
+
+// OpenWhenValid is like Open, but waits while the certificate is not yet valid, as on a machine that
+// has booted with a wrong clock.
+func (f *TLS) OpenWhenValid(ctx context.Context, log *slog.Logger) (*auth.Transport, error) {
+	const warnEvery = 30 // This counts attempts, because the clock is about to jump.
+	for attempt := 0; ; attempt++ {
+		secure, err := f.Open(log)
+		if _, wrongClock := errors.AsType[*auth.ClockError](err); !wrongClock {
+			return secure, err
+		}
+
+		if attempt%warnEvery == 0 {
+			log.Warn("the clock of this machine or of the certificate's issuer is wrong; retrying", "reason", err,
+				"remedy", "correct the clock, or replace the certificate")
+		}
+
+		select {
+		case <-time.After(time.Second):
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
 }
 
 // Args returns the arguments that pass this configuration to a subprocess.

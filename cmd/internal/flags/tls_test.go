@@ -1,9 +1,12 @@
 package flags
 
 import (
+	"log/slog"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -82,4 +85,18 @@ func TestTLSOpen(t *testing.T) {
 	f.files = auth.Files{Cert: "nowhere", Key: "nowhere", CA: "nowhere"}
 	_, err = f.Open(nil)
 	assert.ErrorContains(t, err, "TLS certificate: open nowhere", "no files")
+}
+
+func TestOpenWaitsForTheClock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		issued := time.Now().Add(time.Hour)
+		ca, err := auth.OpenAuthority(t.TempDir(), func() time.Time { return issued })
+		require.NoError(t, err)
+
+		var log strings.Builder
+		f := TLS{files: ca.Files}
+		_, err = f.OpenWhenValid(t.Context(), slog.New(slog.NewTextHandler(&log, nil)))
+		require.NoError(t, err)
+		assert.Contains(t, log.String(), "the clock of this machine or of the certificate's issuer is wrong")
+	})
 }

@@ -229,7 +229,7 @@ func (o *options) run(
 		}
 	}
 
-	secure, err := o.openCredentials(&cfg)
+	secure, err := o.openCredentials(ctx, &cfg)
 	if err != nil {
 		return err
 	}
@@ -296,14 +296,14 @@ func (o *options) run(
 }
 
 // openCredentials secures the coordinator's port.
-func (o *options) openCredentials(cfg *coordinator.Config) (secure *auth.Transport, err error) {
+func (o *options) openCredentials(ctx context.Context, cfg *coordinator.Config) (secure *auth.Transport, err error) {
 	if o.security.Automatic() {
 		if err := o.openAuthority(cfg); err != nil {
 			return nil, err
 		}
 	}
 
-	secure, err = o.security.Open(cfg.Logger)
+	secure, err = o.security.OpenWhenValid(ctx, cfg.Logger)
 	if err != nil {
 		return nil, err
 	}
@@ -391,11 +391,11 @@ func (o *options) openListeners(
 		level = slog.LevelDebug // No external workers are expected.
 	}
 
-	cfg.JoinAddrs = o.joinAddrs(ctx, listener.Addr())
+	cfg.JoinAddr = o.joinAddr(ctx, listener.Addr())
 	cfg.WorkerFlags = o.security.WorkerFlags()
 	attrs := []any{"address", addr, "nodes", cfg.Nodes}
 	if cfg.Authority == nil { // Otherwise announceToken prints the complete command.
-		attrs = append(attrs, "join", "dpt-worker --coord "+strings.Join(cfg.JoinAddrs, ",")+cfg.WorkerFlags)
+		attrs = append(attrs, "join", "dpt-worker --coord "+cfg.JoinAddr+cfg.WorkerFlags)
 	}
 	cfg.Logger.Log(ctx, level, "listening for workers", attrs...)
 

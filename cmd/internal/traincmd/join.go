@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"net"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -21,24 +20,13 @@ import (
 	"github.com/dptune/dpt/internal/dial"
 )
 
-// joinAddrs returns the addresses that workers should dial. The other replicas are assumed to use
-// the same port as this one.
-func (o *options) joinAddrs(ctx context.Context, listening net.Addr) []string {
+// joinAddr returns the address at which workers should dial this replica.
+func (o *options) joinAddr(ctx context.Context, listening net.Addr) string {
 	host, port, _ := net.SplitHostPort(o.workerAddr(listening))
 	if net.ParseIP(host).IsUnspecified() {
 		host = ownIP(ctx)
 	}
-	addrs := []string{net.JoinHostPort(host, port)}
-
-	for _, v := range o.peers {
-		id, raft, _ := strings.Cut(v, "=")
-		host, _, _ := net.SplitHostPort(raft)
-		if addr := net.JoinHostPort(host, port); id != o.id && !slices.Contains(addrs, addr) {
-			addrs = append(addrs, addr)
-		}
-	}
-
-	return addrs
+	return net.JoinHostPort(host, port)
 }
 
 // ownIP returns this machine's address on its default route or else on any network.

@@ -4,17 +4,22 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/coordinator/client"
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/endpoints"
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -79,19 +84,24 @@ func TestSecretFileOutsideDataRoots(t *testing.T) {
 	}
 }
 
-// The replica with the wrong secret exits. The others name it, and proceed once it is corrected.
-func TestReplicasWithOtherSecrets(t *testing.T) {
-	t.Setenv("DPT_TLS_DIR", t.TempDir())
+// freePeers returns a value of --peers for the replicas a, b and c.
+func freePeers(t *testing.T) string {
 	var peers []string
 	for _, id := range []string{"a", "b", "c"} {
 		l := testutil.Listen(t)
+		defer l.Close()
 		peers = append(peers, id+"="+l.Addr().String())
-		l.Close()
 	}
+	return strings.Join(peers, ",")
+}
 
+// The replica with the wrong secret exits. The others name it, and proceed once it is corrected.
+func TestReplicasWithOtherSecrets(t *testing.T) {
+	t.Setenv("DPT_TLS_DIR", t.TempDir())
+	peers := freePeers(t)
 	dir := t.TempDir()
 	replica := func(ctx context.Context, id, secret string, stderr io.Writer) int {
-		return runCoordinator(ctx, stderr, "--queue", "--id", id, "--peers", strings.Join(peers, ","),
+		return runCoordinator(ctx, stderr, "--queue", "--id", id, "--peers", peers,
 			"--listen", "127.0.0.1:0", "--out", filepath.Join(dir, id), "--secret", secret)
 	}
 
@@ -110,4 +120,53 @@ func TestReplicasWithOtherSecrets(t *testing.T) {
 
 	running.Go(func() { replica(ctx, "c", testSecret, &others) })
 	assert.True(t, others.Await("To add a worker"), others.String())
+}
+
+// startQueue runs a queue without TLS until the test ends, and returns its port.
+func startQueue(t *testing.T, args ...string) (port string) {
+	l := testutil.Listen(t)
+	_, port, _ = net.SplitHostPort(l.Addr().String())
+	l.Close()
+
+	args = append(args, "--queue", "--insecure", "--out", t.TempDir(), "--listen", "127.0.0.1:"+port,
+		"--advertise", "localhost:"+port)
+	var running sync.WaitGroup
+	running.Go(func() { runCoordinator(t.Context(), io.Discard, args...) })
+	t.Cleanup(running.Wait)
+	return port
+}
+
+func listJobs(t *testing.T, set *endpoints.Set, retry time.Duration) error {
+	c, err := client.New(client.Config{Endpoints: set, RetryTimeout: retry})
+	require.NoError(t, err)
+	_, err = coordpb.NewJobsClient(c).List(t.Context(), &coordpb.ListJobs{})
+	return err
+}
+
+func TestClientLearnsAdvertisedAddresses(t *testing.T) {
+	var ports, want []string
+	peers := freePeers(t)
+	for _, id := range []string{"a", "b", "c"} {
+		port := startQueue(t, "--id", id, "--peers", peers)
+		ports = append(ports, port)
+		want = append(want, "localhost:"+port)
+	}
+
+	set := endpoints.New([]string{"127.0.0.1:" + ports[0]}, "")
+	testutil.Eventually(t, "three learned addresses", func() bool {
+		return listJobs(t, set, time.Minute) == nil && len(set.Addrs()) > 3
+	})
+	assert.ElementsMatch(t, want, set.Addrs()[1:])
+}
+
+func TestCachedAddressOfAnotherCluster(t *testing.T) {
+	addr := "127.0.0.1:" + startQueue(t)
+	require.NoError(t, listJobs(t, endpoints.New([]string{addr}, ""), time.Minute))
+
+	cache := t.TempDir()
+	lost := []string{"127.0.0.1:1"}
+	endpoints.New(lost, cache).Learn(&coordpb.Endpoints{Cluster: "earlier", Addrs: []string{addr}})
+	err := listJobs(t, endpoints.New(lost, cache), time.Nanosecond)
+	assert.True(t, client.IsUnavailable(err), "got %v", err)
+	assert.ErrorContains(t, err, lost[0])
 }

@@ -3,23 +3,99 @@ package workercmd
 import (
 	"context"
 	"log/slog"
+	"net"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
+	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
 )
 
+// findCredentials selects a join token, the TLS flags, or else the credentials of a coordinator on
+// this machine. If that is the only way to reach --coord, it waits for the coordinator to start.
+func (f *workerFlags) findCredentials(ctx context.Context, cmd *cli.Command, logger *slog.Logger) (err error) {
+	f.token, err = f.tokenFlags.Read(cmd)
+	if err != nil {
+		return err
+	}
+	if f.token != nil {
+		return f.security.RequireAuthority(cmd, "a join token")
+	}
+
+	f.local = f.security.Unset()
+	f.security.FindLocal(f.coord)
+	if !f.security.Unset() || !slices.ContainsFunc(f.coord, isOwnNetworkAddress) {
+		return nil
+	}
+
+	logger.Warn("waiting for a coordinator with TLS to start on this machine", "coordinator", strings.Join(f.coord, ","),
+		"remedy", "start it as this user, or pass --token, the --tls flags or --insecure")
+	f.security, _ = f.security.AwaitLocal(ctx, f.coord)
+	return context.Cause(ctx)
+}
+
+// isOwnNetworkAddress reports whether a HOST:PORT is an address of this machine other than
+// loopback.
+func isOwnNetworkAddress(addr string) bool {
+	host, _, _ := net.SplitHostPort(addr)
+	l, err := net.Listen("tcp", net.JoinHostPort(host, "0"))
+	if err != nil {
+		return false
+	}
+	defer l.Close()
+	return !l.Addr().(*net.TCPAddr).IP.IsLoopback()
+}
+
+// runFunc runs the worker until the job ends or ctx is done.
+type runFunc func(ctx context.Context, secure *auth.Transport) error
+
+// withLocalCredentials calls run again whenever a coordinator on this machine starts with other
+// credentials, so that their start order does not matter.
+func (f *workerFlags) withLocalCredentials(ctx context.Context, logger *slog.Logger, run runFunc) error {
+	for {
+		secure, err := f.security.OpenWhenValid(ctx, logger)
+		if err != nil {
+			return err
+		}
+
+		var watching sync.WaitGroup
+		runCtx, stop := context.WithCancel(ctx)
+		replaced := false
+		watching.Go(func() {
+			_, replaced = f.security.AwaitLocal(runCtx, f.coord)
+			stop()
+		})
+
+		err = run(runCtx, secure)
+		stop()
+		watching.Wait()
+
+		// The coordinator may have rejected the worker before the watcher noticed it.
+		found, changed := f.security.RefreshLocal(f.coord)
+		if err == nil || ctx.Err() != nil || !changed && !replaced {
+			return err
+		}
+		if changed {
+			logger.Info("a coordinator has started on this machine; using its certificate")
+			f.security = found
+		}
+	}
+}
+
 // withCredentials calls run with the worker's transport. With a token, it first joins the cluster,
 // and then renews the certificate until run returns.
-func (f *workerFlags) withCredentials(
-	ctx context.Context, logger *slog.Logger, run func(context.Context, *auth.Transport) error,
-) error {
+func (f *workerFlags) withCredentials(ctx context.Context, logger *slog.Logger, run runFunc) error {
+	if f.local {
+		return f.withLocalCredentials(ctx, logger, run)
+	}
 	if f.token == nil {
-		secure, err := f.security.Open(logger)
+		secure, err := f.security.OpenWhenValid(ctx, logger)
 		if err != nil {
 			return err
 		}
@@ -27,7 +103,7 @@ func (f *workerFlags) withCredentials(
 	}
 
 	connect := func(creds credentials.TransportCredentials) (grpc.ClientConnInterface, error) {
-		return client.New(client.Config{Addrs: f.coord, Credentials: creds, RetryTimeout: time.Nanosecond})
+		return client.New(client.Config{Endpoints: f.endpoints, Credentials: creds, RetryTimeout: time.Nanosecond})
 	}
 
 	member, err := auth.Join(ctx, auth.JoinConfig{Addrs: f.coord, Connect: connect, Token: *f.token, Logger: logger})

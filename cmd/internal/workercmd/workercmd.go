@@ -19,6 +19,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/localworkers"
 	"github.com/dptune/dpt/cmd/internal/metrics"
 	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/coordinator/endpoints"
 	"github.com/dptune/dpt/internal/download"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/worker"
@@ -53,6 +54,8 @@ const name = "dpt-worker"
 
 type workerFlags struct {
 	coord              []string
+	endpoints          *endpoints.Set // endpoints holds coord and the addresses learned from it.
+	local              bool           // local is set if the credentials are those of a coordinator on this machine.
 	listen, advertise  string
 	id                 string
 	modelDir, cacheDir string
@@ -75,9 +78,8 @@ func newCommand() *cli.Command {
 	cmd.Common = []string{"coord", "token", "gpu", "cpu", "dtype", "threads", "listen", "advertise"}
 	cmd.Engines = model.Engines()
 	g := cmd.Group("Cluster")
-	g.Strings(&f.coord, "coord", "connect to the coordinator replicas at `ADDRESS,...`, or to a name that resolves "+
-		"to all of them",
-		cli.HostPort)
+	g.Strings(&f.coord, "coord", "connect to any of the coordinator replicas at `ADDRESS,...`; the worker learns the "+
+		"others", cli.HostPort)
 	f.tokenFlags.Bind(cmd, g, "join with the `TOKEN` that dpt-coord or dpt token printed")
 	g.String(&f.listen, "listen", "listen for all-reduce traffic on `ADDRESS`; port 0 picks a free port", cli.HostPort).
 		DefaultText("127.0.0.1:0, or all interfaces for a remote coordinator")
@@ -106,10 +108,16 @@ func newCommand() *cli.Command {
 		if err != nil {
 			return err
 		}
+
+		logger := f.log.Logger(std.Err)
+		if err := f.findCredentials(ctx, cmd, logger); err != nil {
+			return err
+		}
 		if err := f.check(cmd); err != nil {
 			return err
 		}
-		logger := f.log.Logger(std.Err)
+
+		f.endpoints = flags.Endpoints(f.coord)
 		return f.withCredentials(ctx, logger, func(ctx context.Context, secure *auth.Transport) error {
 			return f.run(ctx, options, secure, logger)
 		})
@@ -119,16 +127,7 @@ func newCommand() *cli.Command {
 }
 
 // check chooses the default listen address and validates the network flags.
-func (f *workerFlags) check(cmd *cli.Command) (err error) {
-	f.token, err = f.tokenFlags.Read(cmd)
-	if err == nil && f.token != nil {
-		err = f.security.RequireAuthority(cmd, "a join token")
-	}
-	if err != nil {
-		return err
-	}
-
-	f.security.FindLocal(f.coord)
+func (f *workerFlags) check(cmd *cli.Command) error {
 	defaultListen := "127.0.0.1:0"
 	var addrs []flags.Address
 	for _, addr := range f.coord {
@@ -170,25 +169,26 @@ func (f *workerFlags) run(
 	defer listener.Close()
 
 	resolver := addressResolver{logger: logger}
-	if f.advertise == "" {
-		f.advertise, err = resolver.findAddr(ctx, listener.Addr(), f.coord)
+	advertise := f.advertise
+	if advertise == "" {
+		advertise, err = resolver.findAddr(ctx, listener.Addr(), f.endpoints.Addrs())
 		if err != nil {
 			return err
 		}
 	}
 
-	if host, _, err := net.SplitHostPort(f.advertise); err == nil {
+	if host, _, err := net.SplitHostPort(advertise); err == nil {
 		if err := secure.ForPeer(auth.Worker).CheckHost(host); err != nil {
 			return fmt.Errorf("%w; use --advertise to set a different address", err)
 		}
 	}
-	if err := resolver.awaitName(ctx, f.advertise); err != nil {
+	if err := resolver.awaitName(ctx, advertise); err != nil {
 		return err
 	}
 
 	err = worker.Run(ctx, worker.Config{
-		Coordinators: f.coord, ID: cmp.Or(f.id, newID()),
-		Listener: listener, Advertise: f.advertise, Model: f.modelDir,
+		Coordinators: f.coord, Endpoints: f.endpoints, ID: cmp.Or(f.id, newID()),
+		Listener: listener, Advertise: advertise, Model: f.modelDir,
 		Cache:   &download.Cache{Dir: f.cacheDir, Max: int64(f.cacheGB * 1e9), Logger: logger},
 		Options: options, Version: cli.Version(), Logger: logger, Observer: observer,
 		Credentials: worker.Credentials{

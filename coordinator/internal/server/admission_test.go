@@ -17,6 +17,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/internal/blobsync"
 	"github.com/dptune/dpt/coordinator/internal/leader"
+	"github.com/dptune/dpt/coordinator/internal/replicatest"
 )
 
 // 64 unauthenticated clients each send 16 MiB of incomplete messages. The server's memory is
@@ -38,9 +39,13 @@ func TestUnfinishedMessagesCostLittle(t *testing.T) {
 		coordpb.Jobs_Submit_FullMethodName, // Unary.
 	}
 
+	node := replicatest.OpenLeader(t, t.TempDir())
+	defer node.Close()
+
 	for _, frame := range []int{1, 1025, 16384} {
 		synctest.Test(t, func(t *testing.T) {
 			p := New(Options{
+				Node:             node,
 				Blobs:            new(blobsync.Sync),
 				Queue:            true,
 				Credentials:      insecure.NewCredentials(),

@@ -65,7 +65,7 @@ type Options struct {
 	Roles            auth.Policy
 	Authority        *auth.Authority
 	PresetToken      *auth.Token
-	JoinAddrs        []string
+	JoinAddr         string
 	HeartbeatTimeout time.Duration
 	FindData         func(string) string
 	DataRoots        []string
@@ -141,7 +141,7 @@ func (srv *Server) SetLeader(l *leader.Leader, heartbeat time.Duration) {
 	srv.sessions = nil
 	if l != nil {
 		srv.sessions = &sessions{
-			leader: l, version: srv.opts.Version, beat: heartbeat, logger: srv.logger,
+			leader: l, version: srv.opts.Version, beat: heartbeat, logger: srv.logger, endpoints: srv.endpoints,
 			directory: newDirectory(), pending: map[string]*tunnel{},
 		}
 	}
@@ -161,8 +161,10 @@ func (srv *Server) newGRPCServer() *grpc.Server {
 		grpc.MaxRecvMsgSize(coordpb.MaxMessage),
 		grpc.MaxSendMsgSize(coordpb.MaxMessage),
 		grpc.MaxConcurrentStreams(maxStreams),
-		grpc.ChainUnaryInterceptor(srv.authorizeUnary, admitUnary, srv.link.relayUnary),
-		grpc.ChainStreamInterceptor(srv.authorizeStream, admitStream, srv.link.relayStream),
+		grpc.ChainUnaryInterceptor(srv.checkClusterUnary, srv.authorizeUnary, srv.advertiseUnary,
+			admitUnary, srv.link.relayUnary),
+		grpc.ChainStreamInterceptor(srv.checkClusterStream, srv.authorizeStream, srv.advertiseStream,
+			admitStream, srv.link.relayStream),
 		grpc.KeepaliveParams(keepalive.ServerParameters{
 			MaxConnectionIdle: idleTimeout,
 			Time:              srv.opts.HeartbeatTimeout,

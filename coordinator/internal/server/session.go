@@ -71,6 +71,8 @@ type sessions struct {
 	version string
 	beat    time.Duration // The heartbeat interval.
 	logger  *slog.Logger
+	// endpoints returns the replicas' current addresses.
+	endpoints func() *coordpb.Endpoints
 
 	directory *directory
 
@@ -200,6 +202,7 @@ func (s *sessions) write(ctx context.Context, stream coordpb.Coordinator_Session
 	self := &endpoint{identity: w.Identity(), key: w.Key, life: ctx, tickets: make(chan string)}
 	defer s.directory.remove(self)
 
+	updates := endpointUpdates{current: s.endpoints}
 	var current *generation // It is nil unless the worker is a member of one.
 	for {
 		select {
@@ -216,6 +219,12 @@ func (s *sessions) write(ctx context.Context, stream coordpb.Coordinator_Session
 			}
 		case <-beat.C:
 			if err := stream.Send(heartbeatMessage()); err != nil {
+				return err
+			}
+			if self.id == "" {
+				continue // The first message must be the leader's.
+			}
+			if err := updates.send(stream); err != nil {
 				return err
 			}
 		case m := <-w.Outbox:

@@ -67,7 +67,7 @@ func (s *tokenServer) Create(ctx context.Context, m *coordpb.CreateToken) (*coor
 	}
 
 	s.srv.logger.Info("join token created", "token", token.ID, "expires", formatUnix(now+m.TtlSeconds))
-	return &coordpb.CreatedToken{Token: token.Reveal(), Addrs: s.srv.opts.JoinAddrs}, nil
+	return &coordpb.CreatedToken{Token: token.Reveal(), Addrs: s.srv.joinAddrs()}, nil
 }
 
 // createPreset stores a token that was generated in advance.
@@ -86,7 +86,7 @@ func (s *tokenServer) createPreset(ca *auth.Authority, text string) (*coordpb.Cr
 	if err := s.checkStored(token, ca.Now(), false); err != nil {
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
-	return &coordpb.CreatedToken{Token: text, Addrs: s.srv.opts.JoinAddrs}, nil
+	return &coordpb.CreatedToken{Token: text, Addrs: s.srv.joinAddrs()}, nil
 }
 
 // storePreset commits a token that never expires, unless one with its ID exists.

@@ -96,11 +96,18 @@ func startIn(t *testing.T, env []string, program string, args ...string) *proces
 	if !filepath.IsAbs(program) {
 		program = filepath.Join(programs, program)
 	}
-	p := &process{Cmd: exec.Command(program, args...), t: t, done: make(chan error, 1)}
+	cmd := exec.Command(program, args...)
+	cmd.Env = append(os.Environ(), env...)
+	return startWith(t, cmd, (*exec.Cmd).Start)
+}
+
+// startWith starts cmd by calling start, and captures its output.
+func startWith(t *testing.T, cmd *exec.Cmd, start func(*exec.Cmd) error) *process {
+	t.Helper()
+	p := &process{Cmd: cmd, t: t, done: make(chan error, 1)}
 	p.Stdout = &p.stdout
 	p.Stderr = &p.stderr
-	p.Env = append(os.Environ(), env...)
-	require.NoError(t, p.Start())
+	require.NoError(t, start(cmd))
 
 	go func() { p.done <- p.Wait() }()
 	t.Cleanup(func() { _ = p.Process.Kill() })

@@ -1,0 +1,32 @@
+package replica_test
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestLeaderKnowsAdvertisedAddresses(t *testing.T) {
+	s := newReplicaSet(t)
+	mustList := func(want ...string) {
+		t.Helper()
+		slices.Sort(want)
+		eventually(t, "the leader lists the addresses", func() bool {
+			return slices.Equal(want, slices.Sorted(slices.Values(s.leader().Membership().WorkerAddrs())))
+		})
+	}
+
+	s.startThree("1")
+	s.commit(1)
+	s.mustHave(1)
+	mustList("public-a:1", "public-b:1", "public-c:1")
+
+	id, peers := s.follower()
+	s.stop(id)
+	s.start(id+":2", peers[1], peers[2])
+	mustList("public-"+id+":2", "public-"+peers[1], "public-"+peers[2])
+
+	require.NoError(t, s.leader().Membership().Remove(t.Context(), id))
+	mustList("public-"+peers[1], "public-"+peers[2])
+}
