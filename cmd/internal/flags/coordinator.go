@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/endpoints"
@@ -24,6 +23,8 @@ type Coordinator struct {
 	Addrs    []string
 	Dir      string // Dir is a local output directory that is used instead of Addrs.
 	Security TLS
+
+	local bool // local is set if no flag secures the connections.
 }
 
 // BindAddrs adds only --coord.
@@ -61,6 +62,7 @@ func (f *Coordinator) Check(cmd *cli.Command) (err error) {
 		}
 	}
 
+	f.local = f.local || f.Security.Unset()
 	f.Security.FindLocal(f.Addrs)
 	addrs := make([]Address, len(f.Addrs))
 	for i, addr := range f.Addrs {
@@ -72,13 +74,17 @@ func (f *Coordinator) Check(cmd *cli.Command) (err error) {
 // Client returns a client for cfg with the addresses and credentials of the flags, which must
 // already be checked.
 func (f *Coordinator) Client(cfg client.Config) (*client.Client, error) {
-	logger := cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	secure, err := f.Security.Open(cli.WarningsOnly(logger))
+	logger := cli.WarningsOnly(cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)))
+	creds, err := f.Security.clientCredentials(logger)
 	if err != nil {
 		return nil, err
 	}
+	if f.local {
+		creds = &localCredentials{TransportCredentials: creds, security: f.Security, addrs: f.Addrs, logger: logger}
+	}
+
 	cfg.Endpoints = Endpoints(f.Addrs)
-	cfg.Credentials = secure.ForPeer(auth.Replica).ClientCredentials("the coordinator", false)
+	cfg.Credentials = creds
 	return client.New(cfg)
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/gofrs/flock"
+	"google.golang.org/grpc/credentials"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/auth"
@@ -166,6 +168,42 @@ func (f *TLS) RefreshLocal(addrs []string) (_ TLS, changed bool) {
 	found.FindLocal(addrs)
 	return found, !found.Unset() && found.files != f.files
 }
+
+// clientCredentials returns the credentials with which a command dials a coordinator.
+func (f *TLS) clientCredentials(logger *slog.Logger) (credentials.TransportCredentials, error) {
+	secure, err := f.Open(logger)
+	if err != nil {
+		return nil, err
+	}
+	return secure.ForPeer(auth.Replica).ClientCredentials("the coordinator", false), nil
+}
+
+// localCredentials prefers the credentials of a coordinator that has started on this machine since
+// the command did.
+type localCredentials struct {
+	credentials.TransportCredentials // These were opened from security.
+
+	security TLS
+	addrs    []string
+	logger   *slog.Logger
+}
+
+// ClientHandshake implements credentials.TransportCredentials.
+func (c *localCredentials) ClientHandshake(
+	ctx context.Context, authority string, raw net.Conn,
+) (_ net.Conn, _ credentials.AuthInfo, err error) {
+	creds := c.TransportCredentials
+	if found, changed := c.security.RefreshLocal(c.addrs); changed {
+		creds, err = found.clientCredentials(c.logger)
+		if err != nil {
+			return nil, nil, err
+		}
+	}
+	return creds.ClientHandshake(ctx, authority, raw)
+}
+
+// Clone implements credentials.TransportCredentials.
+func (c *localCredentials) Clone() credentials.TransportCredentials { return c }
 
 // RequireAuthority records that the coordinator's own CA provides the certificate, because of what,
 // such as "a join token". Call it before Check.

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -169,4 +170,25 @@ func TestCachedAddressOfAnotherCluster(t *testing.T) {
 	err := listJobs(t, endpoints.New(lost, cache), time.Nanosecond)
 	assert.True(t, client.IsUnavailable(err), "got %v", err)
 	assert.ErrorContains(t, err, lost[0])
+}
+
+// A command without TLS flags finds the certificate of a coordinator that starts later.
+func TestLocalClientStartsFirst(t *testing.T) {
+	t.Setenv("DPT_TLS_DIR", t.TempDir())
+	l := testutil.Listen(t)
+	addr := l.Addr().String()
+	l.Close()
+
+	f := flags.Coordinator{Addrs: []string{addr}}
+	require.NoError(t, f.Check(cli.NewCommand("dpt", "", "")))
+	c, err := f.Client(client.Config{RetryTimeout: time.Minute})
+	require.NoError(t, err)
+
+	args := []string{"--queue", "--listen", addr, "--secret", testSecret, "--out", t.TempDir()}
+	var running sync.WaitGroup
+	running.Go(func() { runCoordinator(t.Context(), io.Discard, args...) })
+	t.Cleanup(running.Wait)
+
+	_, err = coordpb.NewJobsClient(c).List(t.Context(), &coordpb.ListJobs{})
+	assert.NoError(t, err)
 }
