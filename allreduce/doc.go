@@ -16,6 +16,9 @@
 // more converts exactly. Because integer addition is associative, the result is bitwise identical
 // for any assignment of contributions to ranks and any summation order. [Limit] rules out overflow.
 //
+// A [Trace] records linear checksums of an all-reduce, with which the caller can verify the sum and
+// locate a wrong one.
+//
 // # Transport
 //
 // Small vectors, including prompt gradients, are latency-bound. Up to 32 members send each chunk

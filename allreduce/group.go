@@ -80,6 +80,7 @@ type operation struct {
 	running  bool
 	acc      *Accumulator
 	plan     *schedule
+	trace    *Trace   // trace is nil unless the operation is traced.
 	next     int      // next is the index of the current hop.
 	awaiting bool     // awaiting is set between a hop's send and its receive.
 	sending  *outLink // sending is the link blocked in SendMsg, if any.
@@ -87,6 +88,12 @@ type operation struct {
 
 // hop returns the current hop, or the last one once all are done.
 func (o *operation) hop() hop { return o.plan.hops[min(o.next, len(o.plan.hops)-1)] }
+
+// Rank returns this member's rank.
+func (g *Group) Rank() Rank { return g.rank }
+
+// Size returns the number of members.
+func (g *Group) Size() int { return len(g.members) }
 
 // fail ends the group with err. Only the first error is kept.
 func (g *Group) fail(err error) { g.endWith(err, false) }

@@ -96,10 +96,10 @@ func appendHeader(b []byte, h header) []byte {
 
 // seal writes the checksum into a message that is otherwise complete.
 func seal(b []byte) {
-	binary.LittleEndian.PutUint32(b[checksumOffset:], checksum(b))
+	binary.LittleEndian.PutUint32(b[checksumOffset:], messageCRC(b))
 }
 
-func checksum(b []byte) uint32 {
+func messageCRC(b []byte) uint32 {
 	return crc32.Update(crc32.Checksum(b[:checksumOffset], castagnoli), castagnoli, b[headerSize:])
 }
 
@@ -112,7 +112,7 @@ func decodeMessage(b []byte) (message, error) {
 		return message{}, fmt.Errorf("message begins with % x, want %q and version %d", b[:4], magic, wireVersion)
 	}
 
-	if got, want := binary.LittleEndian.Uint32(b[checksumOffset:]), checksum(b); got != want {
+	if got, want := binary.LittleEndian.Uint32(b[checksumOffset:]), messageCRC(b); got != want {
 		return message{}, fmt.Errorf("message has checksum %08x, want %08x", got, want)
 	}
 

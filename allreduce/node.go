@@ -30,8 +30,8 @@ type Config struct {
 	ServerOptions []grpc.ServerOption
 	// Dial connects to a peer. The default tries each of its TCP addresses in turn.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
-	// Relay, if set, connects to a peer by its ID if the path of Dial does not work, as behind NAT. The
-	// peer must pass its end of the connection to [Node.Serve].
+	// Relay, if set, connects to a peer by its ID if the path of Dial does not work, as behind NAT.
+	// The peer must pass its end of the connection to [Node.Serve].
 	Relay func(ctx context.Context, id string) (net.Conn, error)
 	// DialOptions apply to peer connections, which are unencrypted unless credentials are given.
 	DialOptions []grpc.DialOption
@@ -43,6 +43,9 @@ type Config struct {
 	MaxMessageBytes int
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger
+	// Corrupt simulates faulty hardware, and is otherwise nil. It is called with the phase of each
+	// outgoing chunk, and with 0 for this member's addend. If it returns true, one element is changed.
+	Corrupt func(Phase) bool
 
 	// Only tests change the remaining fields.
 

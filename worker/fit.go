@@ -21,11 +21,13 @@ import (
 // together, with one all-reduce per pass over the features. A retry encodes only the micro-batches
 // that were lost, and repeats the much cheaper passes.
 type fitStep struct {
+	*evidence
 	trainer *trainer
 	io      stepIO
 	plan    *coordpb.Plan
 
 	batches     []adapter.FitBatch // The features and targets of the shard.
+	audited     []adapter.FitBatch // Those of the audits, if there is evidence to collect.
 	uncollected int                // Bytes of features since the last garbage collection.
 
 	pass         int                            // The current pass, counted from 1.
@@ -53,7 +55,10 @@ func newFitStep(t *trainer, io stepIO, p *coordpb.Plan) (stepKind, error) {
 		return nil, fmt.Errorf("the features of %d examples: %w; add workers, or train on fewer examples",
 			examples, err)
 	}
-	return &fitStep{trainer: t, io: io, plan: p, accumulators: map[int]*allreduce.Accumulator{}}, nil
+
+	s := &fitStep{evidence: newEvidence(p), trainer: t, io: io, plan: p}
+	s.accumulators = map[int]*allreduce.Accumulator{}
+	return s, nil
 }
 
 // sharesCalls reports false, because the micro-batches of a fit are large enough on their own.
@@ -98,24 +103,42 @@ func (s *fitStep) compute(microBatches [][]model.Pair) ([]*contribution, error) 
 func (s *fitStep) check(*contribution) error { return nil }
 
 func (s *fitStep) add(mb *coordpb.MicroBatch, c *contribution) error {
-	if len(mb.Examples) == 0 {
-		return nil
+	s.batches = appendBatch(s.batches, mb, c)
+	return nil
+}
+
+func (s *fitStep) audit(mb *coordpb.MicroBatch, c *contribution) {
+	if s.evidence != nil {
+		s.audited = appendBatch(s.audited, mb, c)
 	}
+}
+
+// appendBatch appends a micro-batch with its features, unless it is empty.
+func appendBatch(list []adapter.FitBatch, mb *coordpb.MicroBatch, c *contribution) []adapter.FitBatch {
+	if len(mb.Examples) == 0 {
+		return list
+	}
+
 	b := adapter.FitBatch{Index: int(mb.Index), Features: c.features}
 	for _, e := range mb.Examples {
 		b.Targets = append(b.Targets, e.Target)
 	}
-	s.batches = append(s.batches, b)
-	return nil
+	return append(list, b)
 }
 
 // reduce solves the regression.
 func (s *fitStep) reduce(ctx context.Context, group *allreduce.Group) (err error) {
-	sum := func(size int, term func(adapter.FitBatch) []float32) ([]float64, error) {
-		return s.sum(ctx, group, size, term)
+	var sumErr error
+	sum := func(size int, term func(adapter.FitBatch) []float32) (sums []float64, _ error) {
+		sums, sumErr = s.sum(ctx, group, size, term)
+		return sums, sumErr
 	}
+
 	s.fitted = slices.Clone(s.headParams())
 	s.result, err = s.trainer.adapter.Head.FitTo(s.fitted, sum)
+	if err != nil && sumErr == nil {
+		return &dataError{err: fmt.Errorf("fit the head: %w", err)} // The solver depends only on the sums.
+	}
 	return err
 }
 
@@ -142,22 +165,25 @@ func (s *fitStep) sum(
 	acc := s.accumulators[size]
 	acc.Reset()
 
-	for _, b := range s.batches {
+	for i, b := range slices.Concat(s.batches, s.audited) {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
 		values := term(b)
-		for i := range values {
-			values[i] *= fitScale
+		for j := range values {
+			values[j] *= fitScale
+		}
+
+		s.addTerm(int32(b.Index), values, nil)
+		if i >= len(s.batches) {
+			continue
 		}
 		if err := acc.Add(0, values, allreduce.Limit(int(p.MicroBatches))); err != nil {
-			return nil, &dataError{fmt.Errorf("fit the head: %w", err), int32(b.Index + 1)}
+			return nil, s.termError(group, b, fmt.Errorf("fit the head: %w", err))
 		}
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, s.trainer.stepTimeout)
-	defer cancel()
-	if err := group.AllReducePass(ctx, allreduce.Step(p.Step), allreduce.Pass(s.pass), acc); err != nil {
+	if err := s.allReduce(ctx, group, acc); err != nil {
 		return nil, err
 	}
 
@@ -166,6 +192,33 @@ func (s *fitStep) sum(
 		sums[i] = acc.Float64(i) / fitScale
 	}
 	return sums, nil
+}
+
+// termError classifies the failure of a micro-batch's term. After the first pass, a term depends on
+// the sums that the peers have sent.
+func (s *fitStep) termError(group *allreduce.Group, b adapter.FitBatch, err error) error {
+	if s.pass > 1 && group.Size() > 1 {
+		return suspectError{err}
+	}
+	return &dataError{err: err, microBatch: int32(b.Index + 1)}
+}
+
+// allReduce sums the terms of the current pass over all workers.
+func (s *fitStep) allReduce(ctx context.Context, group *allreduce.Group, acc *allreduce.Accumulator) error {
+	ctx, cancel := context.WithTimeout(ctx, s.trainer.stepTimeout)
+	defer cancel()
+
+	step := allreduce.Step(s.plan.Step)
+	pass := allreduce.Pass(s.pass)
+	if s.evidence == nil {
+		return group.AllReducePass(ctx, step, pass, acc)
+	}
+
+	// A comparison follows each pass, so the two take the odd and the even numbers.
+	if err := group.AllReduceTraced(ctx, step, 2*pass-1, acc, s.trace); err != nil {
+		return err
+	}
+	return s.compareSums(ctx, group, step, 2*pass)
 }
 
 // update installs the fitted head. The other parameters and the optimizer's moments do not change.

@@ -303,7 +303,10 @@ func (g *generation) reportFailure(err error) {
 	case errors.As(err, &data):
 		f.Fatal = true
 		f.MicroBatch = data.microBatch
+		f.Report = data.report
 		f.Error += "; " + data.remedy(f.Step)
+	case errors.As(err, new(suspectError)):
+		// The leader quarantines this worker, and verifies the sums of the next attempt.
 	case errors.Is(err, model.ErrOutOfMemory):
 		// The worker remains useful for smaller micro-batches and other jobs.
 	default:

@@ -64,10 +64,10 @@ func (t *trainer) computeShard(
 		for i, c := range list {
 			mb := next[i]
 			audited := done+i >= len(p.Shard)
-			if !audited {
-				if err := kind.add(mb, c); err != nil {
-					return blameExample(kind, mb, err)
-				}
+			if audited {
+				kind.audit(mb, c)
+			} else if err := kind.add(mb, c); err != nil {
+				return blameExample(kind, mb, err)
 			}
 			if audited || slices.Contains(p.Compare, mb.Index) {
 				d := c.digest(mb.Index)
@@ -188,7 +188,7 @@ func blameExample(kind stepKind, mb *coordpb.MicroBatch, cause error) error {
 			err = kind.check(list[0])
 		}
 		if err != nil {
-			return &dataError{fmt.Errorf("example %s: %w", e.Id, err), mb.Index + 1}
+			return &dataError{err: fmt.Errorf("example %s: %w", e.Id, err), microBatch: mb.Index + 1}
 		}
 	}
 
@@ -196,5 +196,5 @@ func blameExample(kind stepKind, mb *coordpb.MicroBatch, cause error) error {
 	for i, e := range mb.Examples {
 		ids[i] = e.Id
 	}
-	return &dataError{fmt.Errorf("examples %v together: %w", ids, cause), mb.Index + 1}
+	return &dataError{err: fmt.Errorf("examples %v together: %w", ids, cause), microBatch: mb.Index + 1}
 }

@@ -2,6 +2,7 @@ package worker
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -31,10 +32,14 @@ type stepKind interface {
 	check(c *contribution) error
 	// add takes the contribution of a micro-batch in this worker's shard.
 	add(mb *coordpb.MicroBatch, c *contribution) error
+	// audit takes the contribution of a micro-batch in another worker's shard.
+	audit(mb *coordpb.MicroBatch, c *contribution)
 	// reduce combines the contributions of all workers. It does not change the trainer state.
 	reduce(ctx context.Context, group *allreduce.Group) error
 	// update advances the trainer state, identically on all workers, and reports the result.
 	update(r *coordpb.Report) error
+	// report adds the checksums that the plan asks for, if any, once reduce has returned.
+	report(r *coordpb.Report)
 }
 
 // kindOf returns the implementation of a plan.
@@ -71,7 +76,12 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 	}
 	t.mark(BeforeReduce)
 	times.reduced = time.Now()
-	if err := kind.reduce(ctx, group); err != nil {
+	err = kind.reduce(ctx, group)
+	kind.report(r)
+	if data, ok := errors.AsType[*dataError](err); ok && data.microBatch == 0 {
+		data.report = r
+	}
+	if err != nil {
 		return nil, err
 	}
 	t.mark(afterReduce)
@@ -79,7 +89,7 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 	times.updated = time.Now()
 	t.digest = ids.Digest{} // The state is invalid until the update completes.
 	if err := kind.update(r); err != nil {
-		return nil, &dataError{err: err}
+		return nil, &dataError{err: err, report: r}
 	}
 	t.injectBugs(kind, r)
 	t.mark(afterUpdate)

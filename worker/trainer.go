@@ -49,11 +49,16 @@ const maxNewTokens = 1 << 16
 // dataError is a failure that the same examples would cause on any worker.
 type dataError struct {
 	err        error
-	microBatch int32 // The one-based index of the failing micro-batch, or 0 if the update failed.
+	microBatch int32           // The one-based index of the failing micro-batch, or 0 if the update failed.
+	report     *coordpb.Report // What the step had computed when its update failed.
 }
 
 func (e *dataError) Error() string { return e.err.Error() }
 func (e *dataError) Unwrap() error { return e.err }
+
+// suspectError is a failure of a micro-batch that a wrong sum from a peer may have caused. It ends
+// only the generation.
+type suspectError struct{ error }
 
 // remedy returns the advice for a job that fails with e at a step.
 func (e *dataError) remedy(step int64) string {

@@ -38,7 +38,8 @@ func (j *joinable) hello(conn *grpc.ClientConn) coordpb.Coordinator_SessionClien
 	return stream
 }
 
-// A second worker with the same ID, host and address joins at once, and the first keeps its session.
+// A second worker with the same ID, host and address joins at once, and the first keeps its
+// session.
 func TestClaimedIDEndsNoSession(t *testing.T) {
 	j := startJoinable(t)
 	token := j.create(time.Hour)

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/dptune/dpt/allreduce"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/internal/identity/identitytest"
 	"github.com/dptune/dpt/model"
@@ -34,6 +35,10 @@ const (
 	BlackHole Byzantine = "black hole"
 	// WrongGradient corrupts some gradients.
 	WrongGradient Byzantine = "wrong gradient"
+	// WrongAddend reports the right gradients, but sometimes adds something else to the sum.
+	WrongAddend Byzantine = "wrong addend"
+	// WrongSum sometimes sends a wrong partial or final sum to one peer.
+	WrongSum Byzantine = "wrong sum"
 	// WrongEvaluation corrupts some outputs and losses.
 	WrongEvaluation Byzantine = "wrong evaluation"
 	// Mutation changes a field of some of its messages to any value.
@@ -52,7 +57,7 @@ const (
 
 var badKinds = []Byzantine{
 	Unreachable, WrongGradient, WrongEvaluation, Mutation, DroppedMessages, FalseFailure, StalledReduce, FakeSlowness,
-	BlackHole, Impersonation,
+	BlackHole, Impersonation, WrongAddend, WrongSum,
 }
 
 // byzantinePause is the length of a Byzantine worker's hang, which outlasts the run.
@@ -92,6 +97,10 @@ func (b Byzantine) install(cfg *worker.Config, h *host, r *rand.Rand, over <-cha
 			honest, err := open(dir, options)
 			return &corruptingBackbone{Backbone: honest, kind: b, now: now}, err
 		}
+	case WrongAddend:
+		cfg.Corrupt = func(phase allreduce.Phase) bool { return phase == 0 && now() }
+	case WrongSum:
+		cfg.Corrupt = func(phase allreduce.Phase) bool { return phase != 0 && now() && now() }
 	case Mutation:
 		cfg.Send = func(m *coordpb.WorkerMessage) bool {
 			if now() {

@@ -18,6 +18,7 @@ func TestInjectedBugs(t *testing.T) {
 		injected.AcceptStaleReport,
 		injected.AcceptReportOutOfOrder,
 		injected.SkipEvaluationAudit,
+		injected.SkipSumCheck,
 		injected.ServeStaleRead,
 		injected.SkipFileComparison,
 		injected.ExitOnInvalidJob,

@@ -217,6 +217,9 @@ func PlanOf(seed uint64) Plan {
 	}
 
 	p.Head = p.Byzantine == "" && !p.usesQueue() && seededRand(seed, "head").IntN(8) == 0
+	if p.Byzantine == WrongAddend || p.Byzantine == WrongSum {
+		p.Head = !p.usesQueue() && seededRand(seed, "head").IntN(3) == 0
+	}
 	p.AllReduce = pick(seededRand(seed, "all-reduce"), []string{"", "", "direct", "doubling", "ring"})
 	if r := seededRand(seed, "NAT"); r.IntN(4) == 0 {
 		p.OutboundOnly = pick(r, [][]string{{"w1"}, {"w2"}, {"w2", "w3"}, p.workers()})

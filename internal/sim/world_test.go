@@ -302,6 +302,8 @@ func (w *world) checkLog(p *process, level slog.Level, message, text string) {
 	if w.Log && !p.dead {
 		w.recordLocked("    %v %v %s", p, level, text)
 	}
+
+	// No correct worker may be evicted, whatever the Byzantine one does.
 	if message == "worker evicted" && !strings.Contains(text, "worker="+byzantineHost+" ") && !p.dead &&
 		!w.shuttingDown {
 		w.violationLocked("%v: %s", p, text)

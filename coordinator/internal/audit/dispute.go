@@ -15,12 +15,23 @@ type Dispute struct {
 	Claims
 	Step       ids.Step
 	MicroBatch int
-	Failure    string // The first error that a worker reported, if any.
-	Published  bool   // A cluster event has been emitted.
+	State      ids.Digest // The trainer state from which the claims were computed.
+	Failure    string     // The first error that a worker reported, if any.
+	Published  bool       // A cluster event has been emitted.
 }
 
 func (d *Dispute) String() string {
 	return fmt.Sprintf("micro-batch %d of step %d: %s", d.MicroBatch, d.Step, &d.Claims)
+}
+
+// AddFrom adds a claim that was computed from the given trainer state. It discards those from
+// another state, as when an uncommitted earlier step has been repeated with a different result.
+func (d *Dispute) AddFrom(state ids.Digest, w *tracker.Worker, what Claim) {
+	if state != d.State {
+		d.Claims = Claims{}
+		d.State = state
+	}
+	d.Add(w, what)
 }
 
 // Disputes lists the open disputes of a job, oldest first.

@@ -14,7 +14,10 @@ import (
 	"github.com/dptune/dpt/model/adapter"
 )
 
-// CheckReport rejects step reports that a correct worker could not produce for any input.
+// ErrImplausible marks a result that a correct worker can compute from wrong sums.
+var ErrImplausible = errors.New("implausible")
+
+// CheckReport rejects step reports that a correct worker could not produce from the right sums.
 func CheckReport(r *coordpb.Report) error {
 	if _, err := ids.DigestOf(r.StateDigest); err != nil {
 		return fmt.Errorf("a state %w", err)
@@ -49,7 +52,8 @@ func ParseFit(data []byte) (fit adapter.FitResult, err error) {
 		return fit, errors.New("a malformed result of the fit")
 	}
 	if s := fit.HeldOut; s != nil && (min(s.MicroF1, s.MacroF1) < 0 || max(s.MicroF1, s.MacroF1) > 100.001) {
-		return fit, fmt.Errorf("cross-validated scores of %v and %v, want percentages", s.MicroF1, s.MacroF1)
+		return fit, fmt.Errorf("%w cross-validated scores of %v and %v, want percentages",
+			ErrImplausible, s.MicroF1, s.MacroF1)
 	}
 	return fit, nil
 }

@@ -11,8 +11,9 @@ import (
 	"github.com/dptune/dpt/internal/injected"
 )
 
-// outcomesAgree reports whether all ranks report the same outcome for step t. A dissenting minority
-// is evicted. Without a majority, the job waits for a tie-breaker and then stops.
+// outcomesAgree reports whether all ranks report the same outcome for step t. They must be known to
+// have applied the same sums, because a dissenting minority is evicted. Without a majority, the job
+// waits for a tie-breaker and is then blocked.
 func (g *generation) outcomesAgree(t ids.Step, reports *stepReports) bool {
 	votes := map[stepOutcome]int{}
 	for rank := range reports.reports {
@@ -44,9 +45,9 @@ func (g *generation) outcomesAgree(t ids.Step, reports *stepReports) bool {
 		voters = append(voters, w.ID)
 	}
 
-	fail := func() { g.run.fail("%w", reason) }
-	if !g.run.awaitTieBreaker(voters, reason, fail) {
-		fail()
+	block := func() { g.run.block("%w", reason) }
+	if !g.run.awaitTieBreaker(voters, reason, block) {
+		block()
 	}
 	return false
 }
@@ -151,8 +152,9 @@ func (g *generation) contributionsAgree(t ids.Step, reports *stepReports) bool {
 		}
 
 		d := g.run.disputes.Open(t, micro, g.committedStep())
+		state := g.verifiedState()
 		for _, r := range digests[micro] {
-			d.Add(g.ranks[r.rank], audit.Claim{Digest: r.digest})
+			d.AddFrom(state, g.ranks[r.rank], audit.Claim{Digest: r.digest})
 		}
 		open = append(open, d)
 	}

@@ -32,7 +32,7 @@ func (jr *jobRun) onMicroBatchFailure(w *tracker.Worker, f *coordpb.Failure) {
 		return
 	}
 
-	// The report is valid in any generation, but only from a worker that was assigned the
+	// The report is valid after its generation, but only from a worker that was assigned the
 	// micro-batch.
 	if !slices.Contains(jr.assigned[step][w], micro) {
 		w.Close(codes.InvalidArgument, "%s claims that micro-batch %d of step %d cannot be computed, "+
@@ -40,8 +40,14 @@ func (jr *jobRun) onMicroBatchFailure(w *tracker.Worker, f *coordpb.Failure) {
 		return
 	}
 
+	state, verified := jr.stateBefore(f.Generation, step)
+	if !verified {
+		jr.discardEarlyFailure(w, f)
+		return
+	}
+
 	d := jr.disputes.Open(step, micro, jr.committedStep())
-	d.Add(w, audit.Claim{Fails: true})
+	d.AddFrom(state, w, audit.Claim{Fails: true})
 	if d.Failure == "" {
 		d.Failure = f.Error
 	}
@@ -81,7 +87,7 @@ func (jr *jobRun) resolveDispute(d *audit.Dispute) (proceed bool) {
 
 		jr.disputes.Close(d)
 		if len(d.Workers) > 1 || !d.ByWorker[d.Workers[0]].Fails {
-			jr.fail("%s; no other worker is available to break the tie", d)
+			jr.block("%s; no other worker is available to break the tie", d)
 			return false
 		}
 		winner = d.ByWorker[d.Workers[0]] // No second opinion is available.

@@ -30,12 +30,14 @@ func TestMinorityIsEvicted(t *testing.T) {
 			f := newFleet(t, 3)
 			f.leader.cfg.MinNodes = 2
 			faulty := f.sessions[f.leader.run.gen.attachingRank(f.step)] // its values would go into the log
-			for _, w := range f.sessions {
-				r := f.report((<-w.Outbox).GetPlan())
-				if w == faulty {
-					lie(r)
-				}
-				f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Report{Report: r}})
+
+			// The second attempt shows that all have applied the same sum.
+			for range 2 {
+				f.attemptStep(func(w *tracker.Worker, r *coordpb.Report) {
+					if w == faulty {
+						lie(r)
+					}
+				})
 			}
 
 			require.Len(t, f.ended, 1)
@@ -111,12 +113,11 @@ func TestTwoDisputesAtOnce(t *testing.T) {
 			}}})
 
 			r := f.report(p)
-			for _, mb := range pending {
+			for i, mb := range pending {
 				// The worker corrupts one micro-batch in the first round, and more in later rounds.
 				wrong := w == faulty && (round > 0 || mb == slices.MaxFunc(pending, compareIndexes))
 				digest := ids.Sum(fmt.Append(nil, mb.Index, wrong))
-				claimed := &coordpb.Contribution{MicroBatch: mb.Index, Digest: digest[:]}
-				r.Contributions = append(r.Contributions, claimed)
+				r.Contributions[i].Digest = digest[:]
 			}
 
 			f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Report{Report: r}})

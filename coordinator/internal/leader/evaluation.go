@@ -324,7 +324,7 @@ func (e *evaluation) resolveOpenChunks() {
 			if e.run.awaitTieBreaker(h.claims.Workers, errors.New(e.describeChunk(chunk)), e.resolveOpenChunks) {
 				return
 			}
-			e.run.fail("%s; no other worker is available to break the tie", e.describeChunk(chunk))
+			e.run.block("%s; no other worker is available to break the tie", e.describeChunk(chunk))
 			return
 		}
 

@@ -266,6 +266,7 @@ func (f *fleet) report(p *coordpb.Plan) *coordpb.Report {
 	if p.AttachState {
 		r.State = f.state
 	}
+	addSums(p, r)
 	return r
 }
 

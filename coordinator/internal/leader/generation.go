@@ -17,6 +17,7 @@ type generation struct {
 
 	number       ids.Generation
 	ranks        []*tracker.Worker
+	state        ids.Digest // The state after the last completed step, or zero before the first.
 	rankOf       map[*tracker.Worker]int
 	planned      ids.Step // The last step whose plan was sent.
 	steps        map[ids.Step]*stepReports

@@ -18,16 +18,17 @@ import (
 type jobRun struct {
 	*term
 
-	job      *job.Handle // Nil between jobs.
-	jobID    string
-	gen      *generation
-	eval     *evaluation // The evaluation in progress, if any.
-	disputes audit.Disputes
+	job          *job.Handle // Nil between jobs.
+	jobID        string
+	gen          *generation
+	eval         *evaluation // The evaluation in progress, if any.
+	disputes     audit.Disputes
+	verification verification
 
 	plans       map[ids.Step]*job.StepPlan        // The prepared batches.
 	planning    bool                              // A batch is being prepared.
 	sets        map[job.SetName]*job.TokenizedSet // The prepared evaluation sets, or nil for those in progress.
-	unavailable error                             // Set if the job cannot be reloaded after its process ended.
+	unavailable error                             // Why the job must be blocked, if it must.
 
 	// holders maps a step and a micro-batch to the worker that caches its contribution.
 	holders map[ids.Step]map[int]holder
@@ -216,10 +217,7 @@ func (jr *jobRun) onFailure(w *tracker.Worker, f *coordpb.Failure) {
 
 	rank := jr.gen.rank(w)
 	if reports := jr.gen.steps[ids.Step(f.Step)]; f.Fatal && reports != nil && reports.reports[rank] == nil {
-		// The update failed. The other ranks' reports will show whether the job or this worker is
-		// at fault.
-		reports.applyErrors[rank] = f.Error
-		jr.gen.addReport(ids.Step(f.Step), reports, rank, &coordpb.Report{})
+		jr.gen.onUpdateFailure(rank, ids.Step(f.Step), f.Report, f.Error)
 		return
 	}
 

@@ -1,6 +1,7 @@
 package leader
 
 import (
+	"errors"
 	"slices"
 	"time"
 
@@ -20,13 +21,14 @@ import (
 
 // stepReports tracks one step in flight. All slices except costs are indexed by rank.
 type stepReports struct {
-	kind     stepKind
-	sent     time.Time
-	costs    []int          // Tokens in each micro-batch.
-	shard    [][]int        // The micro-batches that enter the sum.
-	assigned [][]int        // The shard followed by the audits.
-	cost     []int          // Assigned tokens, excluding cached micro-batches.
-	digests  []map[int]bool // The micro-batches whose digests must be reported.
+	kind        stepKind
+	sent        time.Time
+	checksummed bool           // The plans have a checksum seed.
+	costs       []int          // Tokens in each micro-batch.
+	shard       [][]int        // The micro-batches that enter the sum.
+	assigned    [][]int        // The shard followed by the audits.
+	cost        []int          // Assigned tokens, excluding cached micro-batches.
+	digests     []map[int]bool // The micro-batches whose digests must be reported.
 
 	done         []int  // The number of assigned micro-batches computed.
 	computed     []bool // All assigned micro-batches are computed.
@@ -83,6 +85,9 @@ func (g *generation) plan(committed, total ids.Step) {
 		if blobs && t > next && g.run.isCommitStep(t) {
 			return // Only one blob is replicated at a time.
 		}
+		if t <= g.run.verification.lockstep && len(g.steps) > 0 {
+			return
+		}
 		if g.run.planOf(t) == nil {
 			return
 		}
@@ -137,6 +142,8 @@ func (g *generation) sendPlan(t ids.Step) {
 	n := len(g.ranks)
 	reports := newStepReports(g.run.kindOf(t), plan, n)
 	reports.shard = shards
+	seed := g.checksumSeed(t, len(work.Audited) > 0)
+	reports.checksummed = seed != nil
 
 	attach := g.attachingRank(t)
 	for rank, w := range g.ranks {
@@ -145,6 +152,7 @@ func (g *generation) sendPlan(t ids.Step) {
 			Step:         int64(t),
 			Kind:         g.run.job.Spec.StepKind(t),
 			MicroBatches: int32(len(plan.Micro)),
+			ChecksumSeed: seed,
 			Committed:    int64(g.committedStep()),
 		}
 
@@ -159,7 +167,7 @@ func (g *generation) sendPlan(t ids.Step) {
 		reports.digests[rank] = map[int]bool{}
 		for _, i := range shards[rank] {
 			message.Shard = append(message.Shard, plan.Micro[i])
-			if audited[i] || g.run.disputes.Find(t, i) != nil {
+			if audited[i] || reports.checksummed {
 				message.Compare = append(message.Compare, int32(i))
 				reports.digests[rank][i] = true
 			}
@@ -234,7 +242,10 @@ func (g *generation) onReport(w *tracker.Worker, r *coordpb.Report) {
 		w.Close(codes.InvalidArgument, "%s reports step %d before step %d", w, r.Step, t)
 		return
 	}
-	if err := audit.CheckReport(r); err != nil {
+	if err := audit.CheckReport(r); errors.Is(err, audit.ErrImplausible) {
+		g.onUpdateFailure(rank, ids.Step(r.Step), r, err.Error())
+		return
+	} else if err != nil {
 		w.Close(codes.InvalidArgument, "%s reports step %d with %v", w, r.Step, err)
 		return
 	}
@@ -261,7 +272,7 @@ func (g *generation) addReport(t ids.Step, reports *stepReports, rank int, r *co
 // completeStep verifies a fully reported step and either proposes it or buffers it for the next
 // commit. Ranks report in order, so steps complete in order.
 func (g *generation) completeStep(t ids.Step, reports *stepReports) {
-	if !g.outcomesAgree(t, reports) || !g.contributionsAgree(t, reports) {
+	if !g.isVerified(t, reports) {
 		return
 	}
 
@@ -290,6 +301,7 @@ func (g *generation) completeStep(t ids.Step, reports *stepReports) {
 	g.run.lastStep = now
 	g.recordComputed(e, p)
 	delete(g.steps, t)
+	g.state = ids.Digest(e.StateDigest)
 
 	if attach < 0 {
 		g.pending = append(g.pending, e)

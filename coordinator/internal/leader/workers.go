@@ -206,6 +206,9 @@ func (jr *jobRun) warnOfMixedNumerics(w *tracker.Worker) {
 // available returns the workers that are eligible for the next generation.
 func (jr *jobRun) available() []*tracker.Worker {
 	required := jr.requiredWorkers()
+	if jr.verification.always {
+		required = max(required, 2) // A quarantine must not leave the faulty worker alone.
+	}
 	if jr.tie != nil {
 		required = len(jr.workers.Ready()) // Even a quarantined worker can break a tie.
 	}

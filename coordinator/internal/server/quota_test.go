@@ -21,7 +21,7 @@ func TestQuota(t *testing.T) {
 	}
 
 	assert.Equal(t, 4, fill(func(int) principal { return principal{"key", "token"} }), "one key")
-	assert.Equal(t, 28, fill(func(i int) principal { return principal{fmt.Sprint(i), "token"} }), "more keys of its token")
+	assert.Equal(t, 28, fill(func(i int) principal { return principal{fmt.Sprint(i), "token"} }), "its token")
 	assert.Equal(t, 16, fill(func(int) principal { return principal{key: "shared"} }), "a shared certificate")
 	assert.Equal(t, 16, fill(func(int) principal { return principal{} }), "without TLS")
 

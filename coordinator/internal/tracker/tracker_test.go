@@ -276,7 +276,8 @@ func TestStateTransitions(t *testing.T) {
 	})
 }
 
-// A worker that claims the ID, host and address of another affects it in no way, whichever is first.
+// A worker that claims the ID, host and address of another affects it in no way, whichever is
+// first.
 func TestClaimedID(t *testing.T) {
 	tr := New(slog.New(slog.DiscardHandler))
 	join := func(id, key string) (w, replaced *Worker) {
