@@ -1,6 +1,11 @@
 package allreduce
 
-import "errors"
+import (
+	"errors"
+	"time"
+
+	"github.com/dptune/dpt/internal/connlimit"
+)
 
 // Awaited returns the peer on which this member is blocked while joining or reducing in the given
 // generation, or nil. hops is the position of the wait in the schedule and is comparable across
@@ -14,6 +19,29 @@ func (n *Node) Awaited(job string, generation Generation) (peer *PeerError, hops
 		return nil, 0
 	}
 	return m.group.awaited()
+}
+
+// LastTransfer returns when this member last received all-reduce data in bulk in the given
+// generation, even if only part of a message, or the zero time.
+func (n *Node) LastTransfer(job string, generation Generation) (last time.Time) {
+	n.mu.Lock()
+	m := n.jobs[job]
+	n.mu.Unlock()
+	if m.group == nil || m.generation != generation {
+		return last
+	}
+
+	for _, i := range m.group.inLinks {
+		select {
+		case <-i.attached:
+			at := connlimit.CallerMeter(i.stream.Context()).Last()
+			if at.After(last) {
+				last = at
+			}
+		default:
+		}
+	}
+	return last
 }
 
 func (g *Group) awaited() (peer *PeerError, hops int) {

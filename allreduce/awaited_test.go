@@ -39,7 +39,7 @@ func awaitedMember(t *testing.T, c *cluster, silent int, joins bool) {
 			if i == silent && !joins {
 				return nil
 			}
-			r, err := c.nodes[i].Join(ctx, testJob, 3, Rank(i), c.members, AlgorithmAuto)
+			r, err := c.nodes[i].Join(ctx, testJob, 3, Rank(i), c.members, AlgorithmDirect)
 			if err != nil || i == silent {
 				return err
 			}

@@ -128,7 +128,7 @@ func benchMember() error {
 	}
 
 	ctx := context.Background()
-	group, err := node.Join(ctx, testJob, 1, rank, members, AlgorithmAuto)
+	group, err := node.Join(ctx, testJob, 1, rank, members, AlgorithmDirect)
 	if err != nil {
 		return err
 	}
@@ -201,7 +201,7 @@ func BenchmarkAllReduceProcesses(b *testing.B) {
 		require.NoError(b, in.Encode(members))
 	}
 
-	group, err := node.Join(ctx, testJob, 1, 0, members, AlgorithmAuto)
+	group, err := node.Join(ctx, testJob, 1, 0, members, AlgorithmDirect)
 	require.NoError(b, err)
 	input := benchGradient(0)
 	acc := NewAccumulator(benchLength)

@@ -5,7 +5,7 @@
 // member's [Accumulator] with the sum over all members.
 //
 //	node, err := allreduce.NewNode(allreduce.Config{Listener: lis})
-//	group, err := node.Join(ctx, job, generation, rank, members, allreduce.AlgorithmAuto)
+//	group, err := node.Join(ctx, job, generation, rank, members, allreduce.AlgorithmRing)
 //	acc.Reset()
 //	err = acc.Add(0, gradient, allreduce.Limit(microBatches))
 //	err = group.AllReduce(ctx, step, acc)
@@ -21,10 +21,10 @@
 //
 // # Transport
 //
-// Small vectors, including prompt gradients, are latency-bound. Up to 32 members send each chunk
-// directly to the member that sums it, which takes two hops. More members use recursive doubling:
-// log2(n) hops of the whole vector. Large vectors use the ring algorithm: 2(n-1) hops of one chunk.
-// An [Algorithm] overrides the choice, which does not affect the result.
+// The ring algorithm takes 2(n-1) hops of one chunk, over one connection per member. The direct
+// algorithm sends each chunk to the member that sums it, which takes two hops and suits networks
+// with high latency. The caller chooses an [Algorithm], for example from the results of
+// [Node.Measure]. The choice does not affect the result.
 //
 // A peer is reached through [Config.Relay] if the direct path refuses connections, drops large
 // packets, or keeps breaking.

@@ -39,7 +39,7 @@ func Example() {
 	var wg sync.WaitGroup
 	for rank, gradient := range gradients {
 		wg.Go(func() {
-			group, err := nodes[rank].Join(ctx, "job", 1, allreduce.Rank(rank), members, allreduce.AlgorithmAuto)
+			group, err := nodes[rank].Join(ctx, "job", 1, allreduce.Rank(rank), members, allreduce.AlgorithmRing)
 			if err != nil {
 				log.Fatal(err)
 			}

@@ -96,7 +96,6 @@ func (g *Group) awaiting(i int) bool {
 func TestMemberDiesMidStep(t *testing.T) {
 	// In the ring the member before the dead one gets furthest: it lacks only the last chunk.
 	t.Run("ring", func(t *testing.T) { memberDiesMidStep(t, ringOnly, [3]int{1, 2, 0}) })
-	t.Run("doubling", func(t *testing.T) { memberDiesMidStep(t, doublingOnly, [3]int{1, 1, 0}) })
 	t.Run("direct", func(t *testing.T) { memberDiesMidStep(t, nil, [3]int{4, 5, 3}) })
 }
 
@@ -253,7 +252,7 @@ func TestLaterGenerationEndsTheGroup(t *testing.T) {
 	c.each(func(i int) error { return groups[i].AllReduce(ctx, 1, accs[i]) })
 	checkSums(t, accs, sums)
 	for _, g := range []Generation{0, 1, 2} {
-		_, err := c.nodes[0].Join(ctx, testJob, g, 0, c.members, AlgorithmAuto)
+		_, err := c.nodes[0].Join(ctx, testJob, g, 0, c.members, AlgorithmDirect)
 		assert.ErrorContainsf(t, err, "generation 2 was joined before", "joining generation %d after 2", g)
 	}
 }
@@ -267,7 +266,7 @@ func TestStreamWaitsForItsGeneration(t *testing.T) {
 
 	early := make(chan error)
 	go func() {
-		group, err := c.nodes[0].Join(ctx, testJob, 2, 0, c.members, AlgorithmAuto)
+		group, err := c.nodes[0].Join(ctx, testJob, 2, 0, c.members, AlgorithmDirect)
 		if err == nil {
 			err = group.AllReduce(ctx, 1, NewAccumulator(3))
 		}
@@ -280,7 +279,7 @@ func TestStreamWaitsForItsGeneration(t *testing.T) {
 		return len(c.nodes[1].pending) == 1
 	})
 
-	group, err := c.nodes[1].Join(ctx, testJob, 2, 1, c.members, AlgorithmAuto)
+	group, err := c.nodes[1].Join(ctx, testJob, 2, 1, c.members, AlgorithmDirect)
 	require.NoError(t, err)
 	assert.NoError(t, errors.Join(group.AllReduce(ctx, 1, NewAccumulator(3)), <-early))
 }
@@ -298,7 +297,7 @@ func TestJoinWaitsForAMemberThatStartsLater(t *testing.T) {
 	short, cancel := context.WithCancel(ctx)
 	failed := make(chan error)
 	go func() {
-		_, err := first.Join(short, testJob, 1, 0, members, AlgorithmAuto)
+		_, err := first.Join(short, testJob, 1, 0, members, AlgorithmDirect)
 		failed <- err
 	}()
 
@@ -314,7 +313,7 @@ func TestJoinWaitsForAMemberThatStartsLater(t *testing.T) {
 
 	joined := make(chan error)
 	go func() {
-		_, err := first.Join(ctx, testJob, 2, 0, members, AlgorithmAuto)
+		_, err := first.Join(ctx, testJob, 2, 0, members, AlgorithmDirect)
 		joined <- err
 	}()
 
@@ -326,7 +325,7 @@ func TestJoinWaitsForAMemberThatStartsLater(t *testing.T) {
 		}
 	})
 
-	_, joinErr := second.Join(ctx, testJob, 2, 1, members, AlgorithmAuto)
+	_, joinErr := second.Join(ctx, testJob, 2, 1, members, AlgorithmDirect)
 	assert.NoError(t, joinErr)
 	assert.NoError(t, <-joined)
 }
@@ -346,7 +345,7 @@ func TestAddressThatIsNotReached(t *testing.T) {
 	assert.ErrorContains(t, err, "refused", "closed port, want connection refused")
 
 	members := []Member{{ID: "a", Addr: a.Addr()}, {ID: "b", Addr: gone.Addr().String()}}
-	_, err = a.Join(ctx, testJob, 1, 0, members, AlgorithmAuto)
+	_, err = a.Join(ctx, testJob, 1, 0, members, AlgorithmDirect)
 	peer := peerErrorOf(t, err)
 	assert.Equal(t, "b", peer.ID)
 	assert.Equal(t, Joining, peer.Action)
@@ -363,7 +362,7 @@ func TestMembersThatDisagree(t *testing.T) {
 		if i == 1 {
 			members[0].ID = "other"
 		}
-		_, err := c.nodes[i].Join(ctx, testJob, 1, Rank(i), members, AlgorithmAuto)
+		_, err := c.nodes[i].Join(ctx, testJob, 1, Rank(i), members, AlgorithmDirect)
 		return err
 	})
 
@@ -386,7 +385,7 @@ func TestMembersThatDisagree(t *testing.T) {
 		{"id twice", "j", 0, []Member{{ID: "a"}, {ID: "a"}}},
 		{"no id", "j", 0, []Member{{ID: "a"}, {}}},
 	} {
-		_, err := c.nodes[0].Join(ctx, tt.job, 1, tt.rank, tt.members, AlgorithmAuto)
+		_, err := c.nodes[0].Join(ctx, tt.job, 1, tt.rank, tt.members, AlgorithmDirect)
 		assert.Errorf(t, err, "%s: joined", tt.name)
 	}
 }
@@ -394,7 +393,7 @@ func TestMembersThatDisagree(t *testing.T) {
 func TestWrongUseEndsTheGroup(t *testing.T) {
 	noLeaks(t)
 	ctx := testContext(t)
-	c := newCluster(t, 2, func(config *Config) { config.MaxMessageBytes = headerSize + maxPacked(10) })
+	c := newCluster(t, 2, ringInRounds)
 
 	tests := []struct {
 		name string
@@ -474,7 +473,7 @@ func TestWrongUseEndsTheGroup(t *testing.T) {
 	}
 
 	// One member alone has no peer to fail, but the same rules hold.
-	group, err := c.nodes[0].Join(ctx, testJob, 100, 0, c.members[:1], AlgorithmAuto)
+	group, err := c.nodes[0].Join(ctx, testJob, 100, 0, c.members[:1], AlgorithmDirect)
 	require.NoError(t, err)
 	assert.NoError(t, group.AllReduce(ctx, 1, NewAccumulator(100)))
 	assert.Error(t, group.AllReduce(ctx, 1, NewAccumulator(100)), "a step was summed twice")
@@ -489,7 +488,7 @@ func TestNodeCloseWakesEveryone(t *testing.T) {
 	joined := make(chan error)
 	go func() { reduced <- groups[0].AllReduce(ctx, 1, NewAccumulator(4)) }()
 	go func() {
-		_, err := c.nodes[0].Join(ctx, "another job", 1, 0, c.members, AlgorithmAuto)
+		_, err := c.nodes[0].Join(ctx, "another job", 1, 0, c.members, AlgorithmDirect)
 		joined <- err
 	}()
 
@@ -504,7 +503,7 @@ func TestNodeCloseWakesEveryone(t *testing.T) {
 		assert.ErrorIs(t, <-done, ErrClosed)
 	}
 
-	_, err := c.nodes[0].Join(ctx, testJob, 2, 0, c.members, AlgorithmAuto)
+	_, err := c.nodes[0].Join(ctx, testJob, 2, 0, c.members, AlgorithmDirect)
 	assert.ErrorIs(t, err, ErrClosed)
 
 	// The failure propagates to the other members.

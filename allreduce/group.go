@@ -51,8 +51,7 @@ type Group struct {
 	rank       Rank
 	members    []Member
 	ringPlan   schedule
-	shortPlan  schedule // shortPlan replaces ringPlan for up to shortLimit elements.
-	shortLimit int
+	directPlan schedule // directPlan replaces ringPlan if it has chunks that fit in a message.
 	inLinks    []*inLink
 	outLinks   []*outLink
 
@@ -71,6 +70,7 @@ type Group struct {
 	completed int         // completed counts the all-reduces that succeeded on this member.
 	started   bool        // started reports whether last is valid.
 	last      operationID // last is the most recently started all-reduce.
+	ran       Algorithm   // ran is the algorithm of last.
 	op        operation
 }
 

@@ -60,22 +60,18 @@ func newCluster(t testing.TB, n int, change func(*Config)) *cluster {
 }
 
 // ringOnly forces the ring algorithm.
-func ringOnly(c *Config) { c.maxShort = -1 }
+func ringOnly(c *Config) { c.ringOnly = true }
 
 // ringInRounds forces the ring algorithm with ten elements per message.
 func ringInRounds(c *Config) {
-	c.maxShort = -1
+	c.ringOnly = true
 	c.MaxMessageBytes = headerSize + maxPacked(10)
 }
-
-// doublingOnly forces recursive doubling.
-func doublingOnly(c *Config) { c.maxDirect = -1 }
 
 // forEachSchedule runs a test once with each schedule.
 func forEachSchedule(t *testing.T, test func(t *testing.T, config func(*Config))) {
 	t.Run("ring", func(t *testing.T) { test(t, ringOnly) })
 	t.Run("rounds", func(t *testing.T) { test(t, ringInRounds) })
-	t.Run("doubling", func(t *testing.T) { test(t, doublingOnly) })
 	t.Run("direct", func(t *testing.T) { test(t, nil) })
 }
 
@@ -87,7 +83,7 @@ func (c *cluster) join(ctx context.Context, generation Generation) []*Group {
 	groups := make([]*Group, len(c.nodes))
 	c.each(func(i int) error {
 		var err error
-		groups[i], err = c.nodes[i].Join(ctx, testJob, generation, Rank(i), c.members, AlgorithmAuto)
+		groups[i], err = c.nodes[i].Join(ctx, testJob, generation, Rank(i), c.members, AlgorithmDirect)
 		return err
 	})
 	return groups

@@ -92,7 +92,7 @@ func (p *fakePeer) hello(generation Generation) hello {
 func (p *fakePeer) meet(ctx context.Context, victim *Node, generation Generation) (*Group, grpc.ClientStream) {
 	p.t.Helper()
 	stream := open(ctx, p.t, p.conn, helloKey, string(p.hello(generation).append(nil)))
-	group, err := victim.Join(ctx, testJob, generation, 0, p.members, AlgorithmAuto)
+	group, err := victim.Join(ctx, testJob, generation, 0, p.members, AlgorithmDirect)
 	require.NoError(p.t, err)
 	return group, stream
 }
@@ -111,8 +111,8 @@ func TestHostileMessagesEndTheirStreamOnly(t *testing.T) {
 	t.Run("ring", func(t *testing.T) {
 		hostileMessagesEndTheirStreamOnly(t, ringOnly, header{chunk: 1, count: 3})
 	})
-	t.Run("doubling", func(t *testing.T) {
-		hostileMessagesEndTheirStreamOnly(t, func(*Config) {}, header{chunk: 0, count: 6})
+	t.Run("direct", func(t *testing.T) {
+		hostileMessagesEndTheirStreamOnly(t, func(*Config) {}, header{chunk: 0, count: 3})
 	})
 }
 
@@ -123,7 +123,7 @@ func hostileMessagesEndTheirStreamOnly(t *testing.T, config func(*Config), await
 	victim := newTestNode(t, func(c *Config) { config(c); c.MaxMessageBytes = 4096 })
 	p := newFakePeer(t, victim)
 
-	const length = 6 // A chunk has 3 elements in the ring and 6 with doubling.
+	const length = 6 // A chunk has 3 elements.
 	good := func(generation Generation) header {
 		return header{
 			kind:       kindReduce,
@@ -210,12 +210,10 @@ func hostileMessagesEndTheirStreamOnly(t *testing.T, config func(*Config), await
 			// The node remains usable.
 			group, stream = p.meet(ctx, victim, generation+1)
 			sendBytes(t, stream, sealed(good(generation+1), zeros(awaited.count)))
-			if awaited.count < length {
-				h := good(generation + 1)
-				h.kind = kindGather
-				h.chunk = 0
-				sendBytes(t, stream, sealed(h, zeros(h.count)))
-			}
+			h := good(generation + 1)
+			h.kind = kindGather
+			h.chunk = 1 - awaited.chunk
+			sendBytes(t, stream, sealed(h, zeros(h.count)))
 			assert.NoError(t, group.AllReduce(ctx, 7, NewAccumulator(length)), "the next generation")
 		})
 	}
@@ -281,34 +279,28 @@ func TestStaleMessagesAreDropped(t *testing.T) {
 func TestMessageTooMany(t *testing.T) {
 	noLeaks(t)
 	ctx := testContext(t)
-	c := newCluster(t, 4, doublingOnly)
-
+	c := newCluster(t, 3, nil)
 	groups := c.join(ctx, 1)
-	errs := parallel(2, func(i int) error {
-		if i == 1 {
-			eventually(t, "rank 0 awaits rank 2", func() bool { return groups[0].awaiting(1) })
-			again := sealed(header{
-				kind:       kindReduce,
-				job:        jobTag(testJob),
-				generation: 1,
-				step:       3,
-				from:       1,
-				length:     1,
-				count:      1,
-			}, zeros(1))
-			return groups[1].send(groups[1].outTo(0), &again)
-		}
 
-		go func() {
-			_ = groups[1].AllReduce(ctx, 3, NewAccumulator(1)) // This fails together with rank 0.
-		}()
-		return groups[0].AllReduce(ctx, 3, NewAccumulator(1))
-	})
+	// Rank 0 receives all that it needs from rank 2, and then waits for the sum from rank 1.
+	for _, h := range []header{
+		{from: 2, kind: kindReduce},
+		{from: 1, kind: kindReduce, hop: 1},
+		{from: 2, kind: kindGather, chunk: 2},
+		{from: 2, kind: kindGather, chunk: 2},
+	} {
+		h.job = jobTag(testJob)
+		h.generation = 1
+		h.step = 3
+		h.length = 3
+		h.count = 1
+		message := sealed(h, zeros(1))
+		require.NoError(t, groups[h.from].send(groups[h.from].outTo(0), &message))
+	}
 
-	peer := peerErrorOf(t, errs[0])
-	require.NoError(t, errs[1])
-	assert.Equal(t, Rank(1), peer.Rank)
-	assert.Contains(t, peer.Error(), "want nothing more from it", "want an excess message from rank 1")
+	peer := peerErrorOf(t, groups[0].AllReduce(ctx, 3, NewAccumulator(3)))
+	assert.Equal(t, Rank(2), peer.Rank)
+	assert.Contains(t, peer.Error(), "want nothing more from it", "want an excess message from rank 2")
 }
 
 func TestStreamsThatAreRefused(t *testing.T) {
@@ -397,7 +389,7 @@ func TestPeerThatReadsNothing(t *testing.T) {
 	noLeaks(t)
 	ctx := testContext(t)
 	const length = 400_000 // The 3.2 MB chunks exceed the flow control windows.
-	victim := newTestNode(t, nil)
+	victim := newTestNode(t, ringOnly)
 	p := newFakePeer(t, victim)
 	p.deaf.Store(true)
 

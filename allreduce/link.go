@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"slices"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -35,7 +34,9 @@ type outLink struct {
 	stream   grpc.ClientStream  // stream is set under Group.mu after the handshake.
 	cancel   context.CancelFunc // cancel is set with stream and ends it.
 	watched  chan struct{}      // watched is closed when the stream ends.
-	mu       sync.Mutex         // mu serializes SendMsg and CloseSend.
+	// sending is a lock that serializes SendMsg and CloseSend, which block on a slow link. It is a
+	// channel because the simulation's clock stops while a goroutine waits for a mutex.
+	sending chan struct{}
 
 	// broken is set if the stream ended without a status from the peer. watched guards it.
 	broken error
@@ -62,7 +63,7 @@ func peerLinks(plans ...schedule) (ins []*inLink, outs []*outLink) {
 	}
 
 	for _, rank := range ranks(to) {
-		outs = append(outs, &outLink{rank: rank, watched: make(chan struct{})})
+		outs = append(outs, &outLink{rank: rank, watched: make(chan struct{}), sending: make(chan struct{}, 1)})
 	}
 	return ins, outs
 }
@@ -209,9 +210,9 @@ func (g *Group) watch(o *outLink) {
 // and the first hop never blocks.
 func (g *Group) send(o *outLink, buffer *[]byte) error {
 	g.node.sent.Add(uint64(len(*buffer)))
-	o.mu.Lock()
+	o.sending <- struct{}{}
 	err := o.stream.SendMsg(&outbound{mem.NewBuffer(buffer, &g.node.buffers)})
-	o.mu.Unlock()
+	<-o.sending
 
 	if err == nil {
 		return nil
@@ -234,7 +235,7 @@ const sendGrace = 50 * time.Millisecond
 func (o *outLink) close(abort []byte, linger time.Duration) {
 	if o.stream != nil {
 		grace := time.AfterFunc(sendGrace, o.cancel)
-		o.mu.Lock()
+		o.sending <- struct{}{}
 		grace.Stop()
 		lingering := time.AfterFunc(linger, o.cancel)
 		if abort != nil {
@@ -242,7 +243,7 @@ func (o *outLink) close(abort []byte, linger time.Duration) {
 		}
 
 		_ = o.stream.CloseSend() // CloseSend always returns nil.
-		o.mu.Unlock()
+		<-o.sending
 
 		<-o.watched
 		lingering.Stop()

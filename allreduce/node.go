@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"math"
 	"math/rand/v2"
 	"net"
 	"slices"
@@ -49,9 +48,8 @@ type Config struct {
 
 	// Only tests change the remaining fields.
 
-	// maxDirect is the most members for which AlgorithmAuto is direct, and maxShort the longest vector
-	// for which any algorithm avoids the ring. Both must be equal on all members.
-	maxDirect, maxShort int
+	// ringOnly overrides the algorithm. It must be equal on all members.
+	ringOnly bool
 	// maxPending and pendingTimeout limit how many streams may wait for this node to join their
 	// generation, and for how long.
 	maxPending     int
@@ -73,6 +71,7 @@ type Node struct {
 	paths   pathHistory
 
 	sent, received atomic.Uint64 // These count message bytes.
+	measurements   atomic.Int32  // measurements counts the calls of serveMeasurement.
 
 	done     chan struct{}  // done is closed by Close.
 	handlers sync.WaitGroup // handlers counts active streams. Add is called under mu.
@@ -110,8 +109,6 @@ func NewNode(config Config) (*Node, error) {
 	}
 
 	setDefault(&config.MaxMessageBytes, 16<<20)
-	setDefault(&config.maxDirect, connlimit.MaxMesh)
-	setDefault(&config.maxShort, math.MaxInt)
 	setDefault(&config.maxPending, 64)
 	setDefault(&config.pendingTimeout, 30*time.Second)
 	setDefault(&config.reachTimeout, 5*time.Second)

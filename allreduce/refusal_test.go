@@ -32,7 +32,7 @@ func TestJoinEndsAtARefusal(t *testing.T) {
 	})
 
 	members := []Member{{ID: "a", Addr: node.Addr()}, {ID: "b", Addr: unused}}
-	_, err = node.Join(context.Background(), testJob, 1, 0, members, AlgorithmAuto)
+	_, err = node.Join(context.Background(), testJob, 1, 0, members, AlgorithmDirect)
 	peer := peerErrorOf(t, err)
 	assert.Equal(t, Rank(1), peer.Rank, "join")
 	assert.Equal(t, "b", peer.ID, "join")

@@ -2,7 +2,6 @@ package allreduce
 
 import (
 	"fmt"
-	"math/bits"
 	"slices"
 )
 
@@ -131,47 +130,6 @@ func directSchedule(rank Rank, size int) schedule {
 		s.hops = append(s.hops, receives...)
 	}
 
-	return s
-}
-
-// doublingSchedule returns recursive doubling, in which ranks that differ in one bit exchange their
-// partial sums. It needs log2(size) hops of the whole vector and as few connections, and so suits
-// small vectors and many members.
-//
-// If size is not a power of two, each excess rank first sends its vector to a lower rank and
-// receives the sum from it at the end.
-func doublingSchedule(rank Rank, size int) schedule {
-	s := schedule{chunks: 1}
-	if size == 1 {
-		return s
-	}
-
-	doublings := bits.Len(uint(size)) - 1
-	low := Rank(1) << doublings
-	first := 0 // This is the hop index of the first exchange.
-	folded := int(low) < size
-	if folded {
-		first = 1
-	}
-
-	switch partner := rank + low; {
-	case rank >= low:
-		s.hops = append(s.hops,
-			hop{phase: Reduce, to: rank - low, from: noRank},
-			hop{phase: Gather, to: noRank, from: rank - low})
-		return s
-	case int(partner) < size:
-		s.hops = append(s.hops, hop{phase: Reduce, to: noRank, from: partner})
-	}
-
-	for i := range doublings {
-		partner := rank ^ 1<<i
-		s.hops = append(s.hops, hop{phase: Reduce, index: first + i, to: partner, from: partner})
-	}
-
-	if partner := rank + low; int(partner) < size {
-		s.hops = append(s.hops, hop{phase: Gather, to: partner, from: noRank})
-	}
 	return s
 }
 

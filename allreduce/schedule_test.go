@@ -33,22 +33,6 @@ func TestSchedules(t *testing.T) {
 			{Gather, 0, 2, noRank, 1, 0}, {Gather, 1, 0, noRank, 1, 0},
 			{Gather, 0, noRank, 0, 0, 0}, {Gather, 1, noRank, 2, 0, 2},
 		}}},
-		{"doubling, alone", doublingSchedule(0, 1), schedule{chunks: 1}},
-		{"doubling of two", doublingSchedule(1, 2), schedule{1, []hop{
-			{Reduce, 0, 0, 0, 0, 0},
-		}}},
-		{"doubling of four", doublingSchedule(1, 4), schedule{1, []hop{
-			{Reduce, 0, 0, 0, 0, 0}, {Reduce, 1, 3, 3, 0, 0},
-		}}},
-		{"doubling of three, the folded rank", doublingSchedule(2, 3), schedule{1, []hop{
-			{Reduce, 0, 0, noRank, 0, 0}, {Gather, 0, noRank, 0, 0, 0},
-		}}},
-		{"doubling of three, its partner", doublingSchedule(0, 3), schedule{1, []hop{
-			{Reduce, 0, noRank, 2, 0, 0}, {Reduce, 1, 1, 1, 0, 0}, {Gather, 0, 2, noRank, 0, 0},
-		}}},
-		{"doubling of three, the other rank", doublingSchedule(1, 3), schedule{1, []hop{
-			{Reduce, 1, 0, 0, 0, 0},
-		}}},
 	}
 	for _, tt := range tests {
 		assert.Equal(t, tt.want, tt.got, tt.name)
@@ -63,7 +47,6 @@ func TestSchedulesReduce(t *testing.T) {
 	for name, plan := range map[string]func(Rank, int) schedule{
 		"ring":           rounds(1),
 		"ring in rounds": rounds(3),
-		"doubling":       doublingSchedule,
 		"direct":         directSchedule,
 	} {
 		for size := 1; size <= 33; size++ {

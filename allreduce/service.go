@@ -12,9 +12,9 @@ import (
 	"github.com/dptune/dpt/internal/connlimit"
 )
 
-// The gRPC service has one streaming method. The receiver sends response metadata to accept a
-// stream, and ends it with OK on a graceful close or Aborted on failure. The descriptor is
-// hand-written because protocol buffers would add an allocation and two copies per chunk.
+// The gRPC service has one streaming method for all-reduces. The receiver sends response metadata
+// to accept a stream, and ends it with OK on a graceful close or Aborted on failure. The descriptor
+// is hand-written because protocol buffers would add an allocation and two copies per chunk.
 const (
 	serviceName = "dpt.allreduce.Group"
 	methodName  = "Pass"
@@ -33,7 +33,7 @@ var streamDesc = grpc.StreamDesc{
 var serviceDesc = grpc.ServiceDesc{
 	ServiceName: serviceName,
 	HandlerType: (*groupServer)(nil),
-	Streams:     []grpc.StreamDesc{streamDesc},
+	Streams:     []grpc.StreamDesc{streamDesc, measureDesc},
 }
 
 // groupServer is implemented by *Node.
@@ -48,9 +48,10 @@ const (
 	// ioBuffer is large enough to send a prompt's chunk in one write.
 	ioBuffer = 128 << 10
 	// pingAfter and pingTimeout configure keepalives, which detect a dead host on an idle
-	// connection.
+	// connection. Only the receiver sends them, because a sender's would wait behind its data.
+	// The timeout is long because the response may have to share a slow link with other transfers.
 	pingAfter   = 10 * time.Second
-	pingTimeout = 5 * time.Second
+	pingTimeout = time.Minute
 	// connectionTimeout bounds the handshakes of a new connection.
 	connectionTimeout = 10 * time.Second
 	// maxPendingConns limits the connections that have not completed an all-reduce handshake.
@@ -79,12 +80,13 @@ func dialOptions(c Config) []grpc.DialOption {
 			grpc.MaxCallRecvMsgSize(0), // The receiver sends no messages.
 		),
 		grpc.WithWriteBufferSize(ioBuffer),
+		grpc.WithInitialWindowSize(window),
+		grpc.WithInitialConnWindowSize(window),
 		grpc.WithDisableRetry(),
 		grpc.WithDisableServiceConfig(),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: retryFirst, Multiplier: 2, MaxDelay: retryMax},
 			MinConnectTimeout: 5 * time.Second,
 		}),
-		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingAfter, Timeout: pingTimeout}),
 	}, c.DialOptions...)
 }

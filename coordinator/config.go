@@ -43,9 +43,11 @@ type Config struct {
 	DataRoots []string
 	// StartJobProcess, if not nil, isolates the data of queued jobs; see [job.Cache.StartProcess].
 	StartJobProcess func() (io.ReadWriteCloser, error)
-	// Nodes is the number of workers required to start training. It defaults to MinNodes.
+	// Nodes is the number of workers required to start training, including those that become spares.
+	// It defaults to MinNodes.
 	Nodes int
-	// MinNodes is the number of workers required to continue after a failure. It defaults to 1.
+	// MinNodes is the number of workers required to continue after a failure, and the size of the
+	// smallest group that the leader may choose. It defaults to 1.
 	MinNodes int
 	// Listener accepts connections from workers and clients. Run closes it.
 	Listener net.Listener
@@ -78,7 +80,7 @@ type Config struct {
 	// Replication configures the raft peers. If it is nil, this is the only replica.
 	Replication *replica.Replication
 
-	// CommitEvery is the number of steps per commit. It defaults to 1.
+	// CommitEvery is the number of steps per commit, which large states increase. It defaults to 1.
 	CommitEvery int64
 	// CommitWindow is the number of steps that workers may run ahead of the commit.
 	CommitWindow int
@@ -177,8 +179,9 @@ func (c *Config) setDefaults() error {
 	return nil
 }
 
-// AllReduceAlgorithms returns the values of Config.AllReduce, which package allreduce documents.
-func AllReduceAlgorithms() []string { return []string{"auto", "ring", "direct", "doubling"} }
+// AllReduceAlgorithms returns the values of Config.AllReduce. With "auto", the leader chooses the
+// ring unless the direct algorithm shortens a step by more than 5%.
+func AllReduceAlgorithms() []string { return []string{"auto", "ring", "direct"} }
 
 // HalfPlan is the crash point at which half of the workers have been sent a step's plan.
 const HalfPlan = leader.HalfPlan

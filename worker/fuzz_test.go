@@ -320,11 +320,13 @@ func FuzzCoordinatorMessages(f *testing.F) {
 		w.tunnels.Store(relayed)
 
 		s.session = &session{
-			worker: w,
-			addr:   "coordinator:1",
-			stream: s,
-			blobs:  &fakeBlobs{fetch: [][]byte{state}},
-			abort:  cancel,
+			sending:  make(chan struct{}, 1),
+			incoming: new(inbound),
+			worker:   w,
+			addr:     "coordinator:1",
+			stream:   s,
+			blobs:    &fakeBlobs{fetch: [][]byte{state}},
+			abort:    cancel,
 		}
 
 		var before, after runtime.MemStats

@@ -32,6 +32,7 @@ type generation struct {
 	rank      allreduce.Rank
 	members   []allreduce.Member
 	algorithm allreduce.Algorithm
+	spare     bool     // The worker joins no group.
 	resume    int64    // The committed step from which the generation resumes.
 	stateBlob ids.Blob // The initial state, if it is a blob.
 
@@ -54,6 +55,7 @@ func newGeneration(s *session, t *trainer, m *coordpb.StartGeneration) *generati
 		number:    allreduce.Generation(m.Generation),
 		rank:      allreduce.Rank(m.Rank),
 		algorithm: allreduce.Algorithm(m.AllReduce),
+		spare:     m.Spare,
 		resume:    m.ResumeStep,
 		state:     m.State,
 		queue:     make(chan *coordpb.CoordinatorMessage, queueSize),
@@ -113,10 +115,7 @@ func (g *generation) run(stopped context.Context) {
 	joined := make(chan struct{}) // Closed when Join has returned; group is constant from then on.
 	go func() {
 		defer close(joined)
-		joinCtx, cancel := context.WithTimeout(ctx, g.trainer.stepTimeout)
-		defer cancel()
-
-		formed, err := g.session.node.Join(joinCtx, g.trainer.jobID, g.number, g.rank, g.members, g.algorithm)
+		formed, err := g.joinGroup(ctx)
 		if err != nil {
 			fail(err)
 			return
@@ -287,7 +286,7 @@ func (g *generation) reportFailure(err error) {
 		return
 	}
 
-	if errors.Is(err, errTransfer) {
+	if errors.Is(err, errTransfer) && !g.spare {
 		g.session.Logger.Warn("generation failed", "generation", uint64(g.number), "reason", err)
 		g.session.abort(err)
 		return
@@ -309,6 +308,8 @@ func (g *generation) reportFailure(err error) {
 		// The leader quarantines this worker, and verifies the sums of the next attempt.
 	case errors.Is(err, model.ErrOutOfMemory):
 		// The worker remains useful for smaller micro-batches and other jobs.
+	case errors.Is(err, errTransfer):
+		// Training does not wait for a spare, so a later commit may have replaced its blob.
 	default:
 		// Neither a neighbor nor the data is at fault, so this worker is.
 		defer g.session.abort(&localError{err})

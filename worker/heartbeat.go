@@ -18,6 +18,9 @@ const (
 	maxSilence   = missedHeartbeats * maxHeartbeat
 	// missedHeartbeats is the default timeout, in intervals.
 	missedHeartbeats = 5
+	// receivingInterval is the heartbeat interval while a large message arrives. It is shorter than
+	// the time after which the leader may consider a worker late.
+	receivingInterval = 400 * time.Millisecond
 )
 
 // heartbeatsOf returns the validated heartbeat interval and timeout from a Welcome or Idle message.
@@ -52,21 +55,28 @@ func heartbeatsOf(
 func (s *session) sendHeartbeats(ctx context.Context, interval time.Duration) {
 	t := time.NewTicker(interval)
 	defer t.Stop()
+	poll := time.NewTicker(receivingInterval)
+	defer poll.Stop()
 
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-t.C:
-			if s.sendHeartbeat() != nil {
-				return // The reader reports stream errors.
+		case <-poll.C:
+			if !s.incoming.isReceiving() {
+				continue
 			}
+		}
+
+		if s.sendHeartbeat() != nil {
+			return // The reader reports stream errors.
 		}
 	}
 }
 
 // sendHeartbeat sends one heartbeat with the process's memory usage.
 func (s *session) sendHeartbeat() error {
-	beat := &coordpb.Heartbeat{Memory: sysmem.Resident(), Time: time.Now().UnixNano()}
+	beat := &coordpb.Heartbeat{Memory: sysmem.Resident(), Time: time.Now().UnixNano(), Receiving: s.incoming.isReceiving()}
 	return s.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Heartbeat{Heartbeat: beat}})
 }

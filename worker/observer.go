@@ -3,6 +3,7 @@ package worker
 import (
 	"time"
 
+	"github.com/dptune/dpt/allreduce"
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
@@ -19,9 +20,10 @@ type Observer interface {
 type StepStats struct {
 	Generation uint64
 	Step       int64
-	Gradient   time.Duration // Computing the shard and the audits.
-	AllReduce  time.Duration // Includes waiting for slower workers.
-	Whole      time.Duration // From the plan to the report.
+	Gradient   time.Duration       // Computing the shard and the audits.
+	AllReduce  time.Duration       // Includes waiting for slower workers.
+	Whole      time.Duration       // From the plan to the report.
+	Algorithm  allreduce.Algorithm // The algorithm that the all-reduce ran.
 	// Sent and Received count the bytes of the all-reduce's messages since the process started.
 	Sent, Received uint64
 }
@@ -35,7 +37,7 @@ func (w *worker) observeJoined(joined bool) {
 // stepTimes holds the start times of a step's phases.
 type stepTimes struct{ began, reduced, updated time.Time }
 
-func (w *worker) observeStep(p *coordpb.Plan, t stepTimes) {
+func (w *worker) observeStep(p *coordpb.Plan, t stepTimes, algorithm allreduce.Algorithm) {
 	if w.Observer == nil {
 		return
 	}
@@ -47,6 +49,7 @@ func (w *worker) observeStep(p *coordpb.Plan, t stepTimes) {
 		Gradient:   t.reduced.Sub(t.began),
 		AllReduce:  t.updated.Sub(t.reduced),
 		Whole:      time.Since(t.began),
+		Algorithm:  algorithm,
 		Sent:       sent,
 		Received:   received,
 	})

@@ -34,3 +34,30 @@ func (s *session) probe(ctx context.Context, m *coordpb.Probe) {
 		}
 	})
 }
+
+// measureLink measures the path to another worker and reports the result.
+func (s *session) measureLink(ctx context.Context, m *coordpb.MeasureLink) {
+	if s.probing.Add(1) > maxProbes {
+		s.probing.Add(-1)
+		return
+	}
+
+	s.probes.Go(func() {
+		defer s.probing.Add(-1)
+		link, err := s.node.Measure(ctx, memberOf(m.Peer))
+		response := &coordpb.LinkReport{
+			PeerId:      m.Peer.GetId(),
+			RoundTripNs: link.RoundTrip.Nanoseconds(),
+			Up:          link.Up,
+			Down:        link.Down,
+		}
+		if err != nil {
+			response.Error = err.Error()
+		}
+
+		if ctx.Err() == nil {
+			// The reader reports stream errors.
+			_ = s.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_LinkReport{LinkReport: response}})
+		}
+	})
+}

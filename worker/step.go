@@ -87,6 +87,7 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 	t.mark(afterReduce)
 
 	times.updated = time.Now()
+	r.ReduceNs = times.updated.Sub(times.reduced).Nanoseconds()
 	t.digest = ids.Digest{} // The state is invalid until the update completes.
 	if err := kind.update(r); err != nil {
 		return nil, &dataError{err: err, report: r}
@@ -106,6 +107,6 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 	if err != nil {
 		return nil, err
 	}
-	t.observe(p, times)
+	t.observe(p, times, group.Algorithm())
 	return r, nil
 }

@@ -23,7 +23,7 @@ type trainer struct {
 	jobID       string
 	workerID    string
 	mark        func(point string)
-	observe     func(*coordpb.Plan, stepTimes)
+	observe     func(*coordpb.Plan, stepTimes, allreduce.Algorithm)
 	backbone    Backbone
 	adapter     *adapter.Adapter
 	trainable   trainable
@@ -156,7 +156,12 @@ func (t *trainer) handle(
 	if len(chunks) > 0 {
 		return t.evaluate(chunks)
 	}
-	r, err := t.step(ctx, io, p)
+
+	run := t.step
+	if p.GetTrial() {
+		run = t.trial
+	}
+	r, err := run(ctx, io, p)
 	return []*coordpb.WorkerMessage{{Body: &coordpb.WorkerMessage_Report{Report: r}}}, err
 }
 

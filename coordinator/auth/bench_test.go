@@ -75,7 +75,7 @@ func BenchmarkAllReduce(b *testing.B) {
 			each(func(i int) (err error) {
 				accs[i] = allreduce.NewAccumulator(length)
 				rank := allreduce.Rank(i)
-				groups[i], err = nodes[i].Join(b.Context(), "bench", 1, rank, list, allreduce.AlgorithmAuto)
+				groups[i], err = nodes[i].Join(b.Context(), "bench", 1, rank, list, allreduce.AlgorithmDirect)
 				return err
 			})
 

@@ -93,6 +93,7 @@ type WorkerMessage struct {
 	//	*WorkerMessage_ProbeResult
 	//	*WorkerMessage_Incompatible
 	//	*WorkerMessage_StallReport
+	//	*WorkerMessage_LinkReport
 	Body          isWorkerMessage_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -243,6 +244,15 @@ func (x *WorkerMessage) GetStallReport() *StallReport {
 	return nil
 }
 
+func (x *WorkerMessage) GetLinkReport() *LinkReport {
+	if x != nil {
+		if x, ok := x.Body.(*WorkerMessage_LinkReport); ok {
+			return x.LinkReport
+		}
+	}
+	return nil
+}
+
 type isWorkerMessage_Body interface {
 	isWorkerMessage_Body()
 }
@@ -295,6 +305,10 @@ type WorkerMessage_StallReport struct {
 	StallReport *StallReport `protobuf:"bytes,12,opt,name=stall_report,json=stallReport,proto3,oneof"`
 }
 
+type WorkerMessage_LinkReport struct {
+	LinkReport *LinkReport `protobuf:"bytes,13,opt,name=link_report,json=linkReport,proto3,oneof"`
+}
+
 func (*WorkerMessage_Hello) isWorkerMessage_Body() {}
 
 func (*WorkerMessage_Ready) isWorkerMessage_Body() {}
@@ -319,6 +333,8 @@ func (*WorkerMessage_Incompatible) isWorkerMessage_Body() {}
 
 func (*WorkerMessage_StallReport) isWorkerMessage_Body() {}
 
+func (*WorkerMessage_LinkReport) isWorkerMessage_Body() {}
+
 type CoordinatorMessage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Body:
@@ -336,6 +352,7 @@ type CoordinatorMessage struct {
 	//	*CoordinatorMessage_StallQuery
 	//	*CoordinatorMessage_TunnelRequest
 	//	*CoordinatorMessage_Endpoints
+	//	*CoordinatorMessage_MeasureLink
 	//	*CoordinatorMessage_EndGeneration
 	Body          isCoordinatorMessage_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
@@ -496,6 +513,15 @@ func (x *CoordinatorMessage) GetEndpoints() *Endpoints {
 	return nil
 }
 
+func (x *CoordinatorMessage) GetMeasureLink() *MeasureLink {
+	if x != nil {
+		if x, ok := x.Body.(*CoordinatorMessage_MeasureLink); ok {
+			return x.MeasureLink
+		}
+	}
+	return nil
+}
+
 func (x *CoordinatorMessage) GetEndGeneration() *EndGeneration {
 	if x != nil {
 		if x, ok := x.Body.(*CoordinatorMessage_EndGeneration); ok {
@@ -561,6 +587,10 @@ type CoordinatorMessage_Endpoints struct {
 	Endpoints *Endpoints `protobuf:"bytes,13,opt,name=endpoints,proto3,oneof"`
 }
 
+type CoordinatorMessage_MeasureLink struct {
+	MeasureLink *MeasureLink `protobuf:"bytes,14,opt,name=measure_link,json=measureLink,proto3,oneof"`
+}
+
 type CoordinatorMessage_EndGeneration struct {
 	EndGeneration *EndGeneration `protobuf:"bytes,20,opt,name=end_generation,json=endGeneration,proto3,oneof"`
 }
@@ -590,6 +620,8 @@ func (*CoordinatorMessage_StallQuery) isCoordinatorMessage_Body() {}
 func (*CoordinatorMessage_TunnelRequest) isCoordinatorMessage_Body() {}
 
 func (*CoordinatorMessage_Endpoints) isCoordinatorMessage_Body() {}
+
+func (*CoordinatorMessage_MeasureLink) isCoordinatorMessage_Body() {}
 
 func (*CoordinatorMessage_EndGeneration) isCoordinatorMessage_Body() {}
 
@@ -1203,6 +1235,128 @@ func (x *ProbeResult) GetError() string {
 	return ""
 }
 
+// MeasureLink asks a worker to measure its all-reduce connection to a peer.
+type MeasureLink struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Peer          *Member                `protobuf:"bytes,1,opt,name=peer,proto3" json:"peer,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MeasureLink) Reset() {
+	*x = MeasureLink{}
+	mi := &file_coord_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MeasureLink) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MeasureLink) ProtoMessage() {}
+
+func (x *MeasureLink) ProtoReflect() protoreflect.Message {
+	mi := &file_coord_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MeasureLink.ProtoReflect.Descriptor instead.
+func (*MeasureLink) Descriptor() ([]byte, []int) {
+	return file_coord_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *MeasureLink) GetPeer() *Member {
+	if x != nil {
+		return x.Peer
+	}
+	return nil
+}
+
+// LinkReport is the response to MeasureLink.
+type LinkReport struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	PeerId        string                 `protobuf:"bytes,1,opt,name=peer_id,json=peerId,proto3" json:"peer_id,omitempty"`
+	Error         string                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"` // Empty on success.
+	RoundTripNs   int64                  `protobuf:"varint,3,opt,name=round_trip_ns,json=roundTripNs,proto3" json:"round_trip_ns,omitempty"`
+	Up            float64                `protobuf:"fixed64,4,opt,name=up,proto3" json:"up,omitempty"`     // Bytes per second to the peer.
+	Down          float64                `protobuf:"fixed64,5,opt,name=down,proto3" json:"down,omitempty"` // Bytes per second from the peer.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LinkReport) Reset() {
+	*x = LinkReport{}
+	mi := &file_coord_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LinkReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LinkReport) ProtoMessage() {}
+
+func (x *LinkReport) ProtoReflect() protoreflect.Message {
+	mi := &file_coord_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LinkReport.ProtoReflect.Descriptor instead.
+func (*LinkReport) Descriptor() ([]byte, []int) {
+	return file_coord_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *LinkReport) GetPeerId() string {
+	if x != nil {
+		return x.PeerId
+	}
+	return ""
+}
+
+func (x *LinkReport) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *LinkReport) GetRoundTripNs() int64 {
+	if x != nil {
+		return x.RoundTripNs
+	}
+	return 0
+}
+
+func (x *LinkReport) GetUp() float64 {
+	if x != nil {
+		return x.Up
+	}
+	return 0
+}
+
+func (x *LinkReport) GetDown() float64 {
+	if x != nil {
+		return x.Down
+	}
+	return 0
+}
+
 // TunnelRequest asks a worker to accept an all-reduce connection through the coordinator.
 type TunnelRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1213,7 +1367,7 @@ type TunnelRequest struct {
 
 func (x *TunnelRequest) Reset() {
 	*x = TunnelRequest{}
-	mi := &file_coord_proto_msgTypes[11]
+	mi := &file_coord_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1225,7 +1379,7 @@ func (x *TunnelRequest) String() string {
 func (*TunnelRequest) ProtoMessage() {}
 
 func (x *TunnelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[11]
+	mi := &file_coord_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1238,7 +1392,7 @@ func (x *TunnelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelRequest.ProtoReflect.Descriptor instead.
 func (*TunnelRequest) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{11}
+	return file_coord_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TunnelRequest) GetTicket() string {
@@ -1261,7 +1415,7 @@ type TunnelFrame struct {
 
 func (x *TunnelFrame) Reset() {
 	*x = TunnelFrame{}
-	mi := &file_coord_proto_msgTypes[12]
+	mi := &file_coord_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1273,7 +1427,7 @@ func (x *TunnelFrame) String() string {
 func (*TunnelFrame) ProtoMessage() {}
 
 func (x *TunnelFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[12]
+	mi := &file_coord_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1286,7 +1440,7 @@ func (x *TunnelFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelFrame.ProtoReflect.Descriptor instead.
 func (*TunnelFrame) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{12}
+	return file_coord_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *TunnelFrame) GetWorkerId() string {
@@ -1327,7 +1481,7 @@ type Notice struct {
 
 func (x *Notice) Reset() {
 	*x = Notice{}
-	mi := &file_coord_proto_msgTypes[13]
+	mi := &file_coord_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1339,7 +1493,7 @@ func (x *Notice) String() string {
 func (*Notice) ProtoMessage() {}
 
 func (x *Notice) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[13]
+	mi := &file_coord_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1352,7 +1506,7 @@ func (x *Notice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Notice.ProtoReflect.Descriptor instead.
 func (*Notice) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{13}
+	return file_coord_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Notice) GetText() string {
@@ -1374,7 +1528,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_coord_proto_msgTypes[14]
+	mi := &file_coord_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1386,7 +1540,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[14]
+	mi := &file_coord_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1399,7 +1553,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{14}
+	return file_coord_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Member) GetId() string {
@@ -1440,7 +1594,7 @@ type EndGeneration struct {
 
 func (x *EndGeneration) Reset() {
 	*x = EndGeneration{}
-	mi := &file_coord_proto_msgTypes[15]
+	mi := &file_coord_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1452,7 +1606,7 @@ func (x *EndGeneration) String() string {
 func (*EndGeneration) ProtoMessage() {}
 
 func (x *EndGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[15]
+	mi := &file_coord_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1465,7 +1619,7 @@ func (x *EndGeneration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndGeneration.ProtoReflect.Descriptor instead.
 func (*EndGeneration) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{15}
+	return file_coord_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *EndGeneration) GetGeneration() uint64 {
@@ -1477,22 +1631,25 @@ func (x *EndGeneration) GetGeneration() uint64 {
 
 // StartGeneration ends whatever the worker is doing and forms a new group.
 type StartGeneration struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Generation    uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
-	Rank          int32                  `protobuf:"varint,2,opt,name=rank,proto3" json:"rank,omitempty"`
-	Members       []*Member              `protobuf:"bytes,3,rep,name=members,proto3" json:"members,omitempty"`                            // By rank.
-	ResumeStep    int64                  `protobuf:"varint,4,opt,name=resume_step,json=resumeStep,proto3" json:"resume_step,omitempty"`   // Number of committed steps.
-	State         []byte                 `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`                                // The trainer state after resume_step steps; empty if it is a blob.
-	StateSize     int64                  `protobuf:"varint,6,opt,name=state_size,json=stateSize,proto3" json:"state_size,omitempty"`      // The size in bytes if the state is a blob, and otherwise 0.
-	StateDigest   []byte                 `protobuf:"bytes,7,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // The digest of that blob.
-	AllReduce     string                 `protobuf:"bytes,8,opt,name=all_reduce,json=allReduce,proto3" json:"all_reduce,omitempty"`       // An allreduce.Algorithm.
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Generation  uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
+	Rank        int32                  `protobuf:"varint,2,opt,name=rank,proto3" json:"rank,omitempty"`
+	Members     []*Member              `protobuf:"bytes,3,rep,name=members,proto3" json:"members,omitempty"`                            // By rank.
+	ResumeStep  int64                  `protobuf:"varint,4,opt,name=resume_step,json=resumeStep,proto3" json:"resume_step,omitempty"`   // Number of committed steps.
+	State       []byte                 `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`                                // The trainer state after resume_step steps; empty if it is a blob.
+	StateSize   int64                  `protobuf:"varint,6,opt,name=state_size,json=stateSize,proto3" json:"state_size,omitempty"`      // The size in bytes if the state is a blob, and otherwise 0.
+	StateDigest []byte                 `protobuf:"bytes,7,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // The digest of that blob.
+	AllReduce   string                 `protobuf:"bytes,8,opt,name=all_reduce,json=allReduce,proto3" json:"all_reduce,omitempty"`       // An allreduce.Algorithm.
+	// The worker only loads the state, for evaluations and trials, and joins no group. A spare may
+	// receive several states in one generation.
+	Spare         bool `protobuf:"varint,9,opt,name=spare,proto3" json:"spare,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StartGeneration) Reset() {
 	*x = StartGeneration{}
-	mi := &file_coord_proto_msgTypes[16]
+	mi := &file_coord_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1504,7 +1661,7 @@ func (x *StartGeneration) String() string {
 func (*StartGeneration) ProtoMessage() {}
 
 func (x *StartGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[16]
+	mi := &file_coord_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1517,7 +1674,7 @@ func (x *StartGeneration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartGeneration.ProtoReflect.Descriptor instead.
 func (*StartGeneration) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{16}
+	return file_coord_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *StartGeneration) GetGeneration() uint64 {
@@ -1576,6 +1733,13 @@ func (x *StartGeneration) GetAllReduce() string {
 	return ""
 }
 
+func (x *StartGeneration) GetSpare() bool {
+	if x != nil {
+		return x.Spare
+	}
+	return false
+}
+
 type Example struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1588,7 +1752,7 @@ type Example struct {
 
 func (x *Example) Reset() {
 	*x = Example{}
-	mi := &file_coord_proto_msgTypes[17]
+	mi := &file_coord_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1600,7 +1764,7 @@ func (x *Example) String() string {
 func (*Example) ProtoMessage() {}
 
 func (x *Example) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[17]
+	mi := &file_coord_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1613,7 +1777,7 @@ func (x *Example) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Example.ProtoReflect.Descriptor instead.
 func (*Example) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{17}
+	return file_coord_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Example) GetId() string {
@@ -1654,7 +1818,7 @@ type Choice struct {
 
 func (x *Choice) Reset() {
 	*x = Choice{}
-	mi := &file_coord_proto_msgTypes[18]
+	mi := &file_coord_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1666,7 +1830,7 @@ func (x *Choice) String() string {
 func (*Choice) ProtoMessage() {}
 
 func (x *Choice) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[18]
+	mi := &file_coord_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1679,7 +1843,7 @@ func (x *Choice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Choice.ProtoReflect.Descriptor instead.
 func (*Choice) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{18}
+	return file_coord_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Choice) GetTokens() []int32 {
@@ -1699,7 +1863,7 @@ type MicroBatch struct {
 
 func (x *MicroBatch) Reset() {
 	*x = MicroBatch{}
-	mi := &file_coord_proto_msgTypes[19]
+	mi := &file_coord_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1711,7 +1875,7 @@ func (x *MicroBatch) String() string {
 func (*MicroBatch) ProtoMessage() {}
 
 func (x *MicroBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[19]
+	mi := &file_coord_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1724,7 +1888,7 @@ func (x *MicroBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MicroBatch.ProtoReflect.Descriptor instead.
 func (*MicroBatch) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{19}
+	return file_coord_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *MicroBatch) GetIndex() int32 {
@@ -1758,13 +1922,14 @@ type Plan struct {
 	Kind      StepKind `protobuf:"varint,11,opt,name=kind,proto3,enum=dpt.coord.v1.StepKind" json:"kind,omitempty"`
 	// If set, the report has Sums, with checksums from these 32 bytes. compare then lists the shard.
 	ChecksumSeed  []byte `protobuf:"bytes,12,opt,name=checksum_seed,json=checksumSeed,proto3" json:"checksum_seed,omitempty"`
+	Trial         bool   `protobuf:"varint,13,opt,name=trial,proto3" json:"trial,omitempty"` // A spare computes the shard only to measure its speed.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Plan) Reset() {
 	*x = Plan{}
-	mi := &file_coord_proto_msgTypes[20]
+	mi := &file_coord_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1776,7 +1941,7 @@ func (x *Plan) String() string {
 func (*Plan) ProtoMessage() {}
 
 func (x *Plan) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[20]
+	mi := &file_coord_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1789,7 +1954,7 @@ func (x *Plan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Plan.ProtoReflect.Descriptor instead.
 func (*Plan) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{20}
+	return file_coord_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Plan) GetGeneration() uint64 {
@@ -1876,6 +2041,13 @@ func (x *Plan) GetChecksumSeed() []byte {
 	return nil
 }
 
+func (x *Plan) GetTrial() bool {
+	if x != nil {
+		return x.Trial
+	}
+	return false
+}
+
 // Report follows every update that a worker applies.
 type Report struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1892,13 +2064,15 @@ type Report struct {
 	Contributions []*Contribution        `protobuf:"bytes,11,rep,name=contributions,proto3" json:"contributions,omitempty"`                   // For Plan.compare and Plan.audit.
 	Fit           []byte                 `protobuf:"bytes,12,opt,name=fit,proto3" json:"fit,omitempty"`                                       // The adapter.FitResult as JSON. Set only by STEP_KIND_FIT.
 	Sums          *Sums                  `protobuf:"bytes,13,opt,name=sums,proto3" json:"sums,omitempty"`                                     // For Plan.checksum_seed.
+	Trial         bool                   `protobuf:"varint,14,opt,name=trial,proto3" json:"trial,omitempty"`                                  // Copied from Plan. Only the gradient's time and cost are set.
+	ReduceNs      int64                  `protobuf:"varint,15,opt,name=reduce_ns,json=reduceNs,proto3" json:"reduce_ns,omitempty"`            // This rank's time in the all-reduce, including the wait for others.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Report) Reset() {
 	*x = Report{}
-	mi := &file_coord_proto_msgTypes[21]
+	mi := &file_coord_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1910,7 +2084,7 @@ func (x *Report) String() string {
 func (*Report) ProtoMessage() {}
 
 func (x *Report) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[21]
+	mi := &file_coord_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1923,7 +2097,7 @@ func (x *Report) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Report.ProtoReflect.Descriptor instead.
 func (*Report) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{21}
+	return file_coord_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Report) GetGeneration() uint64 {
@@ -2017,6 +2191,20 @@ func (x *Report) GetSums() *Sums {
 	return nil
 }
 
+func (x *Report) GetTrial() bool {
+	if x != nil {
+		return x.Trial
+	}
+	return false
+}
+
+func (x *Report) GetReduceNs() int64 {
+	if x != nil {
+		return x.ReduceNs
+	}
+	return 0
+}
+
 // Contribution identifies what one micro-batch adds to the step's sums.
 type Contribution struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2029,7 +2217,7 @@ type Contribution struct {
 
 func (x *Contribution) Reset() {
 	*x = Contribution{}
-	mi := &file_coord_proto_msgTypes[22]
+	mi := &file_coord_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2041,7 +2229,7 @@ func (x *Contribution) String() string {
 func (*Contribution) ProtoMessage() {}
 
 func (x *Contribution) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[22]
+	mi := &file_coord_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2054,7 +2242,7 @@ func (x *Contribution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Contribution.ProtoReflect.Descriptor instead.
 func (*Contribution) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{22}
+	return file_coord_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Contribution) GetMicroBatch() int32 {
@@ -2094,7 +2282,7 @@ type Sums struct {
 
 func (x *Sums) Reset() {
 	*x = Sums{}
-	mi := &file_coord_proto_msgTypes[23]
+	mi := &file_coord_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2106,7 +2294,7 @@ func (x *Sums) String() string {
 func (*Sums) ProtoMessage() {}
 
 func (x *Sums) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[23]
+	mi := &file_coord_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2119,7 +2307,7 @@ func (x *Sums) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sums.ProtoReflect.Descriptor instead.
 func (*Sums) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{23}
+	return file_coord_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Sums) GetDigest() []byte {
@@ -2171,7 +2359,7 @@ type Flow struct {
 
 func (x *Flow) Reset() {
 	*x = Flow{}
-	mi := &file_coord_proto_msgTypes[24]
+	mi := &file_coord_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2183,7 +2371,7 @@ func (x *Flow) String() string {
 func (*Flow) ProtoMessage() {}
 
 func (x *Flow) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[24]
+	mi := &file_coord_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2196,7 +2384,7 @@ func (x *Flow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Flow.ProtoReflect.Descriptor instead.
 func (*Flow) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{24}
+	return file_coord_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Flow) GetPeer() int32 {
@@ -2251,7 +2439,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_coord_proto_msgTypes[25]
+	mi := &file_coord_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2263,7 +2451,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[25]
+	mi := &file_coord_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2276,7 +2464,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{25}
+	return file_coord_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Progress) GetGeneration() uint64 {
@@ -2325,7 +2513,7 @@ type StallQuery struct {
 
 func (x *StallQuery) Reset() {
 	*x = StallQuery{}
-	mi := &file_coord_proto_msgTypes[26]
+	mi := &file_coord_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2337,7 +2525,7 @@ func (x *StallQuery) String() string {
 func (*StallQuery) ProtoMessage() {}
 
 func (x *StallQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[26]
+	mi := &file_coord_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2350,7 +2538,7 @@ func (x *StallQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StallQuery.ProtoReflect.Descriptor instead.
 func (*StallQuery) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{26}
+	return file_coord_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *StallQuery) GetGeneration() uint64 {
@@ -2375,13 +2563,14 @@ type StallReport struct {
 	PeerId        string                 `protobuf:"bytes,3,opt,name=peer_id,json=peerId,proto3" json:"peer_id,omitempty"` // The neighbor that the worker is blocked on, if any.
 	Hops          int32                  `protobuf:"varint,4,opt,name=hops,proto3" json:"hops,omitempty"`                  // The position in the all-reduce. The earliest blocked hop is the root cause.
 	Text          string                 `protobuf:"bytes,5,opt,name=text,proto3" json:"text,omitempty"`                   // A description of the blocked operation.
+	Receiving     bool                   `protobuf:"varint,6,opt,name=receiving,proto3" json:"receiving,omitempty"`        // All-reduce data is still arriving.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StallReport) Reset() {
 	*x = StallReport{}
-	mi := &file_coord_proto_msgTypes[27]
+	mi := &file_coord_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2393,7 +2582,7 @@ func (x *StallReport) String() string {
 func (*StallReport) ProtoMessage() {}
 
 func (x *StallReport) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[27]
+	mi := &file_coord_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2406,7 +2595,7 @@ func (x *StallReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StallReport.ProtoReflect.Descriptor instead.
 func (*StallReport) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{27}
+	return file_coord_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *StallReport) GetGeneration() uint64 {
@@ -2444,6 +2633,13 @@ func (x *StallReport) GetText() string {
 	return ""
 }
 
+func (x *StallReport) GetReceiving() bool {
+	if x != nil {
+		return x.Receiving
+	}
+	return false
+}
+
 // Suspend removes a straggler from its generation. The worker abandons the step and sends
 // Suspended.
 type Suspend struct {
@@ -2455,7 +2651,7 @@ type Suspend struct {
 
 func (x *Suspend) Reset() {
 	*x = Suspend{}
-	mi := &file_coord_proto_msgTypes[28]
+	mi := &file_coord_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2467,7 +2663,7 @@ func (x *Suspend) String() string {
 func (*Suspend) ProtoMessage() {}
 
 func (x *Suspend) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[28]
+	mi := &file_coord_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2480,7 +2676,7 @@ func (x *Suspend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspend.ProtoReflect.Descriptor instead.
 func (*Suspend) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{28}
+	return file_coord_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Suspend) GetGeneration() uint64 {
@@ -2502,7 +2698,7 @@ type Suspended struct {
 
 func (x *Suspended) Reset() {
 	*x = Suspended{}
-	mi := &file_coord_proto_msgTypes[29]
+	mi := &file_coord_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2514,7 +2710,7 @@ func (x *Suspended) String() string {
 func (*Suspended) ProtoMessage() {}
 
 func (x *Suspended) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[29]
+	mi := &file_coord_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2527,7 +2723,7 @@ func (x *Suspended) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspended.ProtoReflect.Descriptor instead.
 func (*Suspended) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{29}
+	return file_coord_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Suspended) GetGeneration() uint64 {
@@ -2568,7 +2764,7 @@ type Evaluate struct {
 
 func (x *Evaluate) Reset() {
 	*x = Evaluate{}
-	mi := &file_coord_proto_msgTypes[30]
+	mi := &file_coord_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2580,7 +2776,7 @@ func (x *Evaluate) String() string {
 func (*Evaluate) ProtoMessage() {}
 
 func (x *Evaluate) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[30]
+	mi := &file_coord_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2593,7 +2789,7 @@ func (x *Evaluate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Evaluate.ProtoReflect.Descriptor instead.
 func (*Evaluate) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{30}
+	return file_coord_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Evaluate) GetGeneration() uint64 {
@@ -2659,7 +2855,7 @@ type EvaluationReport struct {
 
 func (x *EvaluationReport) Reset() {
 	*x = EvaluationReport{}
-	mi := &file_coord_proto_msgTypes[31]
+	mi := &file_coord_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2671,7 +2867,7 @@ func (x *EvaluationReport) String() string {
 func (*EvaluationReport) ProtoMessage() {}
 
 func (x *EvaluationReport) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[31]
+	mi := &file_coord_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2684,7 +2880,7 @@ func (x *EvaluationReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvaluationReport.ProtoReflect.Descriptor instead.
 func (*EvaluationReport) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{31}
+	return file_coord_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *EvaluationReport) GetGeneration() uint64 {
@@ -2740,7 +2936,7 @@ type Output struct {
 
 func (x *Output) Reset() {
 	*x = Output{}
-	mi := &file_coord_proto_msgTypes[32]
+	mi := &file_coord_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2752,7 +2948,7 @@ func (x *Output) String() string {
 func (*Output) ProtoMessage() {}
 
 func (x *Output) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[32]
+	mi := &file_coord_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2765,7 +2961,7 @@ func (x *Output) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Output.ProtoReflect.Descriptor instead.
 func (*Output) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{32}
+	return file_coord_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Output) GetTokens() []int32 {
@@ -2807,7 +3003,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_coord_proto_msgTypes[33]
+	mi := &file_coord_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2819,7 +3015,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[33]
+	mi := &file_coord_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2832,7 +3028,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{33}
+	return file_coord_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Failure) GetGeneration() uint64 {
@@ -2891,18 +3087,20 @@ func (x *Failure) GetReport() *Report {
 	return nil
 }
 
-// Heartbeat is sent in both directions every heartbeat_interval_ms.
+// Heartbeat is sent in both directions every heartbeat_interval_ms. While a large message is in
+// transit, its bytes count as heartbeats.
 type Heartbeat struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Memory        int64                  `protobuf:"varint,1,opt,name=memory,proto3" json:"memory,omitempty"` // The worker's resident memory in bytes, or 0 if unknown.
-	Time          int64                  `protobuf:"varint,2,opt,name=time,proto3" json:"time,omitempty"`     // The worker's clock in Unix nanoseconds, or 0 if unknown.
+	Memory        int64                  `protobuf:"varint,1,opt,name=memory,proto3" json:"memory,omitempty"`        // The worker's resident memory in bytes, or 0 if unknown.
+	Time          int64                  `protobuf:"varint,2,opt,name=time,proto3" json:"time,omitempty"`            // The worker's clock in Unix nanoseconds, or 0 if unknown.
+	Receiving     bool                   `protobuf:"varint,10,opt,name=receiving,proto3" json:"receiving,omitempty"` // The worker is in the middle of receiving a large message or a blob.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_coord_proto_msgTypes[34]
+	mi := &file_coord_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2914,7 +3112,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[34]
+	mi := &file_coord_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2927,7 +3125,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{34}
+	return file_coord_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Heartbeat) GetMemory() int64 {
@@ -2944,6 +3142,13 @@ func (x *Heartbeat) GetTime() int64 {
 	return 0
 }
 
+func (x *Heartbeat) GetReceiving() bool {
+	if x != nil {
+		return x.Receiving
+	}
+	return false
+}
+
 // Redirect identifies the leader.
 type Redirect struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2955,7 +3160,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_coord_proto_msgTypes[35]
+	mi := &file_coord_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2967,7 +3172,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[35]
+	mi := &file_coord_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2980,7 +3185,7 @@ func (x *Redirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redirect.ProtoReflect.Descriptor instead.
 func (*Redirect) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{35}
+	return file_coord_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Redirect) GetLeader() string {
@@ -3010,7 +3215,7 @@ type Endpoints struct {
 
 func (x *Endpoints) Reset() {
 	*x = Endpoints{}
-	mi := &file_coord_proto_msgTypes[36]
+	mi := &file_coord_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3022,7 +3227,7 @@ func (x *Endpoints) String() string {
 func (*Endpoints) ProtoMessage() {}
 
 func (x *Endpoints) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[36]
+	mi := &file_coord_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3035,7 +3240,7 @@ func (x *Endpoints) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoints.ProtoReflect.Descriptor instead.
 func (*Endpoints) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{36}
+	return file_coord_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Endpoints) GetCluster() string {
@@ -3068,7 +3273,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_coord_proto_msgTypes[37]
+	mi := &file_coord_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3080,7 +3285,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[37]
+	mi := &file_coord_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3093,7 +3298,7 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{37}
+	return file_coord_proto_rawDescGZIP(), []int{39}
 }
 
 // Finish ends the session: the job has ended, and the worker exits with status 0.
@@ -3106,7 +3311,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_coord_proto_msgTypes[38]
+	mi := &file_coord_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3118,7 +3323,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[38]
+	mi := &file_coord_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3131,7 +3336,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{38}
+	return file_coord_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Finish) GetSteps() int64 {
@@ -3145,7 +3350,7 @@ var File_coord_proto protoreflect.FileDescriptor
 
 const file_coord_proto_rawDesc = "" +
 	"\n" +
-	"\vcoord.proto\x12\fdpt.coord.v1\"\xad\x05\n" +
+	"\vcoord.proto\x12\fdpt.coord.v1\"\xea\x05\n" +
 	"\rWorkerMessage\x12+\n" +
 	"\x05hello\x18\x01 \x01(\v2\x13.dpt.coord.v1.HelloH\x00R\x05hello\x12+\n" +
 	"\x05ready\x18\x02 \x01(\v2\x13.dpt.coord.v1.ReadyH\x00R\x05ready\x12.\n" +
@@ -3161,8 +3366,10 @@ const file_coord_proto_rawDesc = "" +
 	"\fprobe_result\x18\n" +
 	" \x01(\v2\x19.dpt.coord.v1.ProbeResultH\x00R\vprobeResult\x12@\n" +
 	"\fincompatible\x18\v \x01(\v2\x1a.dpt.coord.v1.IncompatibleH\x00R\fincompatible\x12>\n" +
-	"\fstall_report\x18\f \x01(\v2\x19.dpt.coord.v1.StallReportH\x00R\vstallReportB\x06\n" +
-	"\x04body\"\xa0\x06\n" +
+	"\fstall_report\x18\f \x01(\v2\x19.dpt.coord.v1.StallReportH\x00R\vstallReport\x12;\n" +
+	"\vlink_report\x18\r \x01(\v2\x18.dpt.coord.v1.LinkReportH\x00R\n" +
+	"linkReportB\x06\n" +
+	"\x04body\"\xe0\x06\n" +
 	"\x12CoordinatorMessage\x121\n" +
 	"\awelcome\x18\x01 \x01(\v2\x15.dpt.coord.v1.WelcomeH\x00R\awelcome\x12J\n" +
 	"\x10start_generation\x18\x02 \x01(\v2\x1d.dpt.coord.v1.StartGenerationH\x00R\x0fstartGeneration\x12(\n" +
@@ -3178,7 +3385,8 @@ const file_coord_proto_rawDesc = "" +
 	"\vstall_query\x18\v \x01(\v2\x18.dpt.coord.v1.StallQueryH\x00R\n" +
 	"stallQuery\x12D\n" +
 	"\x0etunnel_request\x18\f \x01(\v2\x1b.dpt.coord.v1.TunnelRequestH\x00R\rtunnelRequest\x127\n" +
-	"\tendpoints\x18\r \x01(\v2\x17.dpt.coord.v1.EndpointsH\x00R\tendpoints\x12D\n" +
+	"\tendpoints\x18\r \x01(\v2\x17.dpt.coord.v1.EndpointsH\x00R\tendpoints\x12>\n" +
+	"\fmeasure_link\x18\x0e \x01(\v2\x19.dpt.coord.v1.MeasureLinkH\x00R\vmeasureLink\x12D\n" +
 	"\x0eend_generation\x18\x14 \x01(\v2\x1b.dpt.coord.v1.EndGenerationH\x00R\rendGenerationB\x06\n" +
 	"\x04body\"\x82\x01\n" +
 	"\x05Hello\x12\x1a\n" +
@@ -3228,7 +3436,16 @@ const file_coord_proto_rawDesc = "" +
 	"\x06member\x18\x02 \x01(\v2\x14.dpt.coord.v1.MemberR\x06memberJ\x04\b\x01\x10\x02\"@\n" +
 	"\vProbeResult\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x14\n" +
-	"\x05error\x18\x02 \x01(\tR\x05error\"'\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\"7\n" +
+	"\vMeasureLink\x12(\n" +
+	"\x04peer\x18\x01 \x01(\v2\x14.dpt.coord.v1.MemberR\x04peer\"\x83\x01\n" +
+	"\n" +
+	"LinkReport\x12\x17\n" +
+	"\apeer_id\x18\x01 \x01(\tR\x06peerId\x12\x14\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\x12\"\n" +
+	"\rround_trip_ns\x18\x03 \x01(\x03R\vroundTripNs\x12\x0e\n" +
+	"\x02up\x18\x04 \x01(\x01R\x02up\x12\x12\n" +
+	"\x04down\x18\x05 \x01(\x01R\x04down\"'\n" +
 	"\rTunnelRequest\x12\x16\n" +
 	"\x06ticket\x18\x01 \x01(\tR\x06ticket\"s\n" +
 	"\vTunnelFrame\x12\x1b\n" +
@@ -3246,7 +3463,7 @@ const file_coord_proto_rawDesc = "" +
 	"\rEndGeneration\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
-	"generation\"\x8d\x02\n" +
+	"generation\"\xa3\x02\n" +
 	"\x0fStartGeneration\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -3260,7 +3477,8 @@ const file_coord_proto_rawDesc = "" +
 	"state_size\x18\x06 \x01(\x03R\tstateSize\x12!\n" +
 	"\fstate_digest\x18\a \x01(\fR\vstateDigest\x12\x1d\n" +
 	"\n" +
-	"all_reduce\x18\b \x01(\tR\tallReduce\"y\n" +
+	"all_reduce\x18\b \x01(\tR\tallReduce\x12\x14\n" +
+	"\x05spare\x18\t \x01(\bR\x05spare\"y\n" +
 	"\aExample\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06source\x18\x02 \x03(\x05R\x06source\x12\x16\n" +
@@ -3271,7 +3489,7 @@ const file_coord_proto_rawDesc = "" +
 	"\n" +
 	"MicroBatch\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x05R\x05index\x121\n" +
-	"\bexamples\x18\x02 \x03(\v2\x15.dpt.coord.v1.ExampleR\bexamples\"\xaa\x03\n" +
+	"\bexamples\x18\x02 \x03(\v2\x15.dpt.coord.v1.ExampleR\bexamples\"\xc0\x03\n" +
 	"\x04Plan\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -3288,7 +3506,8 @@ const file_coord_proto_rawDesc = "" +
 	"\tcontinued\x18\n" +
 	" \x01(\bR\tcontinued\x12*\n" +
 	"\x04kind\x18\v \x01(\x0e2\x16.dpt.coord.v1.StepKindR\x04kind\x12#\n" +
-	"\rchecksum_seed\x18\f \x01(\fR\fchecksumSeed\"\xac\x03\n" +
+	"\rchecksum_seed\x18\f \x01(\fR\fchecksumSeed\x12\x14\n" +
+	"\x05trial\x18\r \x01(\bR\x05trial\"\xdf\x03\n" +
 	"\x06Report\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -3306,7 +3525,9 @@ const file_coord_proto_rawDesc = "" +
 	" \x01(\fR\x05state\x12@\n" +
 	"\rcontributions\x18\v \x03(\v2\x1a.dpt.coord.v1.ContributionR\rcontributions\x12\x10\n" +
 	"\x03fit\x18\f \x01(\fR\x03fit\x12&\n" +
-	"\x04sums\x18\r \x01(\v2\x12.dpt.coord.v1.SumsR\x04sums\"c\n" +
+	"\x04sums\x18\r \x01(\v2\x12.dpt.coord.v1.SumsR\x04sums\x12\x14\n" +
+	"\x05trial\x18\x0e \x01(\bR\x05trial\x12\x1b\n" +
+	"\treduce_ns\x18\x0f \x01(\x03R\breduceNs\"c\n" +
 	"\fContribution\x12\x1f\n" +
 	"\vmicro_batch\x18\x01 \x01(\x05R\n" +
 	"microBatch\x12\x16\n" +
@@ -3340,7 +3561,7 @@ const file_coord_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
 	"generation\x12\x12\n" +
-	"\x04step\x18\x02 \x01(\x03R\x04step\"\x82\x01\n" +
+	"\x04step\x18\x02 \x01(\x03R\x04step\"\xa0\x01\n" +
 	"\vStallReport\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -3348,7 +3569,8 @@ const file_coord_proto_rawDesc = "" +
 	"\x04step\x18\x02 \x01(\x03R\x04step\x12\x17\n" +
 	"\apeer_id\x18\x03 \x01(\tR\x06peerId\x12\x12\n" +
 	"\x04hops\x18\x04 \x01(\x05R\x04hops\x12\x12\n" +
-	"\x04text\x18\x05 \x01(\tR\x04text\")\n" +
+	"\x04text\x18\x05 \x01(\tR\x04text\x12\x1c\n" +
+	"\treceiving\x18\x06 \x01(\bR\treceiving\")\n" +
 	"\aSuspend\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -3397,10 +3619,12 @@ const file_coord_proto_rawDesc = "" +
 	"\n" +
 	"propagated\x18\a \x01(\bR\n" +
 	"propagated\x12,\n" +
-	"\x06report\x18\b \x01(\v2\x14.dpt.coord.v1.ReportR\x06report\"7\n" +
+	"\x06report\x18\b \x01(\v2\x14.dpt.coord.v1.ReportR\x06report\"U\n" +
 	"\tHeartbeat\x12\x16\n" +
 	"\x06memory\x18\x01 \x01(\x03R\x06memory\x12\x12\n" +
-	"\x04time\x18\x02 \x01(\x03R\x04time\"C\n" +
+	"\x04time\x18\x02 \x01(\x03R\x04time\x12\x1c\n" +
+	"\treceiving\x18\n" +
+	" \x01(\bR\treceiving\"C\n" +
 	"\bRedirect\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\tR\x06leader\x12\x1f\n" +
 	"\vworker_addr\x18\x02 \x01(\tR\n" +
@@ -3433,7 +3657,7 @@ func file_coord_proto_rawDescGZIP() []byte {
 }
 
 var file_coord_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_coord_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_coord_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
 var file_coord_proto_goTypes = []any{
 	(StepKind)(0),              // 0: dpt.coord.v1.StepKind
 	(*WorkerMessage)(nil),      // 1: dpt.coord.v1.WorkerMessage
@@ -3447,86 +3671,91 @@ var file_coord_proto_goTypes = []any{
 	(*CachedContribution)(nil), // 9: dpt.coord.v1.CachedContribution
 	(*Probe)(nil),              // 10: dpt.coord.v1.Probe
 	(*ProbeResult)(nil),        // 11: dpt.coord.v1.ProbeResult
-	(*TunnelRequest)(nil),      // 12: dpt.coord.v1.TunnelRequest
-	(*TunnelFrame)(nil),        // 13: dpt.coord.v1.TunnelFrame
-	(*Notice)(nil),             // 14: dpt.coord.v1.Notice
-	(*Member)(nil),             // 15: dpt.coord.v1.Member
-	(*EndGeneration)(nil),      // 16: dpt.coord.v1.EndGeneration
-	(*StartGeneration)(nil),    // 17: dpt.coord.v1.StartGeneration
-	(*Example)(nil),            // 18: dpt.coord.v1.Example
-	(*Choice)(nil),             // 19: dpt.coord.v1.Choice
-	(*MicroBatch)(nil),         // 20: dpt.coord.v1.MicroBatch
-	(*Plan)(nil),               // 21: dpt.coord.v1.Plan
-	(*Report)(nil),             // 22: dpt.coord.v1.Report
-	(*Contribution)(nil),       // 23: dpt.coord.v1.Contribution
-	(*Sums)(nil),               // 24: dpt.coord.v1.Sums
-	(*Flow)(nil),               // 25: dpt.coord.v1.Flow
-	(*Progress)(nil),           // 26: dpt.coord.v1.Progress
-	(*StallQuery)(nil),         // 27: dpt.coord.v1.StallQuery
-	(*StallReport)(nil),        // 28: dpt.coord.v1.StallReport
-	(*Suspend)(nil),            // 29: dpt.coord.v1.Suspend
-	(*Suspended)(nil),          // 30: dpt.coord.v1.Suspended
-	(*Evaluate)(nil),           // 31: dpt.coord.v1.Evaluate
-	(*EvaluationReport)(nil),   // 32: dpt.coord.v1.EvaluationReport
-	(*Output)(nil),             // 33: dpt.coord.v1.Output
-	(*Failure)(nil),            // 34: dpt.coord.v1.Failure
-	(*Heartbeat)(nil),          // 35: dpt.coord.v1.Heartbeat
-	(*Redirect)(nil),           // 36: dpt.coord.v1.Redirect
-	(*Endpoints)(nil),          // 37: dpt.coord.v1.Endpoints
-	(*Leave)(nil),              // 38: dpt.coord.v1.Leave
-	(*Finish)(nil),             // 39: dpt.coord.v1.Finish
+	(*MeasureLink)(nil),        // 12: dpt.coord.v1.MeasureLink
+	(*LinkReport)(nil),         // 13: dpt.coord.v1.LinkReport
+	(*TunnelRequest)(nil),      // 14: dpt.coord.v1.TunnelRequest
+	(*TunnelFrame)(nil),        // 15: dpt.coord.v1.TunnelFrame
+	(*Notice)(nil),             // 16: dpt.coord.v1.Notice
+	(*Member)(nil),             // 17: dpt.coord.v1.Member
+	(*EndGeneration)(nil),      // 18: dpt.coord.v1.EndGeneration
+	(*StartGeneration)(nil),    // 19: dpt.coord.v1.StartGeneration
+	(*Example)(nil),            // 20: dpt.coord.v1.Example
+	(*Choice)(nil),             // 21: dpt.coord.v1.Choice
+	(*MicroBatch)(nil),         // 22: dpt.coord.v1.MicroBatch
+	(*Plan)(nil),               // 23: dpt.coord.v1.Plan
+	(*Report)(nil),             // 24: dpt.coord.v1.Report
+	(*Contribution)(nil),       // 25: dpt.coord.v1.Contribution
+	(*Sums)(nil),               // 26: dpt.coord.v1.Sums
+	(*Flow)(nil),               // 27: dpt.coord.v1.Flow
+	(*Progress)(nil),           // 28: dpt.coord.v1.Progress
+	(*StallQuery)(nil),         // 29: dpt.coord.v1.StallQuery
+	(*StallReport)(nil),        // 30: dpt.coord.v1.StallReport
+	(*Suspend)(nil),            // 31: dpt.coord.v1.Suspend
+	(*Suspended)(nil),          // 32: dpt.coord.v1.Suspended
+	(*Evaluate)(nil),           // 33: dpt.coord.v1.Evaluate
+	(*EvaluationReport)(nil),   // 34: dpt.coord.v1.EvaluationReport
+	(*Output)(nil),             // 35: dpt.coord.v1.Output
+	(*Failure)(nil),            // 36: dpt.coord.v1.Failure
+	(*Heartbeat)(nil),          // 37: dpt.coord.v1.Heartbeat
+	(*Redirect)(nil),           // 38: dpt.coord.v1.Redirect
+	(*Endpoints)(nil),          // 39: dpt.coord.v1.Endpoints
+	(*Leave)(nil),              // 40: dpt.coord.v1.Leave
+	(*Finish)(nil),             // 41: dpt.coord.v1.Finish
 }
 var file_coord_proto_depIdxs = []int32{
 	3,  // 0: dpt.coord.v1.WorkerMessage.hello:type_name -> dpt.coord.v1.Hello
 	8,  // 1: dpt.coord.v1.WorkerMessage.ready:type_name -> dpt.coord.v1.Ready
-	22, // 2: dpt.coord.v1.WorkerMessage.report:type_name -> dpt.coord.v1.Report
-	32, // 3: dpt.coord.v1.WorkerMessage.evaluation:type_name -> dpt.coord.v1.EvaluationReport
-	34, // 4: dpt.coord.v1.WorkerMessage.failure:type_name -> dpt.coord.v1.Failure
-	35, // 5: dpt.coord.v1.WorkerMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
-	38, // 6: dpt.coord.v1.WorkerMessage.leave:type_name -> dpt.coord.v1.Leave
-	26, // 7: dpt.coord.v1.WorkerMessage.progress:type_name -> dpt.coord.v1.Progress
-	30, // 8: dpt.coord.v1.WorkerMessage.suspended:type_name -> dpt.coord.v1.Suspended
+	24, // 2: dpt.coord.v1.WorkerMessage.report:type_name -> dpt.coord.v1.Report
+	34, // 3: dpt.coord.v1.WorkerMessage.evaluation:type_name -> dpt.coord.v1.EvaluationReport
+	36, // 4: dpt.coord.v1.WorkerMessage.failure:type_name -> dpt.coord.v1.Failure
+	37, // 5: dpt.coord.v1.WorkerMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
+	40, // 6: dpt.coord.v1.WorkerMessage.leave:type_name -> dpt.coord.v1.Leave
+	28, // 7: dpt.coord.v1.WorkerMessage.progress:type_name -> dpt.coord.v1.Progress
+	32, // 8: dpt.coord.v1.WorkerMessage.suspended:type_name -> dpt.coord.v1.Suspended
 	11, // 9: dpt.coord.v1.WorkerMessage.probe_result:type_name -> dpt.coord.v1.ProbeResult
 	5,  // 10: dpt.coord.v1.WorkerMessage.incompatible:type_name -> dpt.coord.v1.Incompatible
-	28, // 11: dpt.coord.v1.WorkerMessage.stall_report:type_name -> dpt.coord.v1.StallReport
-	4,  // 12: dpt.coord.v1.CoordinatorMessage.welcome:type_name -> dpt.coord.v1.Welcome
-	17, // 13: dpt.coord.v1.CoordinatorMessage.start_generation:type_name -> dpt.coord.v1.StartGeneration
-	21, // 14: dpt.coord.v1.CoordinatorMessage.plan:type_name -> dpt.coord.v1.Plan
-	31, // 15: dpt.coord.v1.CoordinatorMessage.evaluate:type_name -> dpt.coord.v1.Evaluate
-	39, // 16: dpt.coord.v1.CoordinatorMessage.finish:type_name -> dpt.coord.v1.Finish
-	35, // 17: dpt.coord.v1.CoordinatorMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
-	29, // 18: dpt.coord.v1.CoordinatorMessage.suspend:type_name -> dpt.coord.v1.Suspend
-	6,  // 19: dpt.coord.v1.CoordinatorMessage.idle:type_name -> dpt.coord.v1.Idle
-	10, // 20: dpt.coord.v1.CoordinatorMessage.probe:type_name -> dpt.coord.v1.Probe
-	14, // 21: dpt.coord.v1.CoordinatorMessage.notice:type_name -> dpt.coord.v1.Notice
-	27, // 22: dpt.coord.v1.CoordinatorMessage.stall_query:type_name -> dpt.coord.v1.StallQuery
-	12, // 23: dpt.coord.v1.CoordinatorMessage.tunnel_request:type_name -> dpt.coord.v1.TunnelRequest
-	37, // 24: dpt.coord.v1.CoordinatorMessage.endpoints:type_name -> dpt.coord.v1.Endpoints
-	16, // 25: dpt.coord.v1.CoordinatorMessage.end_generation:type_name -> dpt.coord.v1.EndGeneration
-	7,  // 26: dpt.coord.v1.Welcome.train:type_name -> dpt.coord.v1.TrainSpec
-	9,  // 27: dpt.coord.v1.Ready.cached:type_name -> dpt.coord.v1.CachedContribution
-	15, // 28: dpt.coord.v1.Probe.member:type_name -> dpt.coord.v1.Member
-	15, // 29: dpt.coord.v1.StartGeneration.members:type_name -> dpt.coord.v1.Member
-	19, // 30: dpt.coord.v1.Example.choices:type_name -> dpt.coord.v1.Choice
-	18, // 31: dpt.coord.v1.MicroBatch.examples:type_name -> dpt.coord.v1.Example
-	20, // 32: dpt.coord.v1.Plan.shard:type_name -> dpt.coord.v1.MicroBatch
-	20, // 33: dpt.coord.v1.Plan.audit:type_name -> dpt.coord.v1.MicroBatch
-	0,  // 34: dpt.coord.v1.Plan.kind:type_name -> dpt.coord.v1.StepKind
-	23, // 35: dpt.coord.v1.Report.contributions:type_name -> dpt.coord.v1.Contribution
-	24, // 36: dpt.coord.v1.Report.sums:type_name -> dpt.coord.v1.Sums
-	25, // 37: dpt.coord.v1.Sums.flows:type_name -> dpt.coord.v1.Flow
-	18, // 38: dpt.coord.v1.Evaluate.examples:type_name -> dpt.coord.v1.Example
-	33, // 39: dpt.coord.v1.EvaluationReport.outputs:type_name -> dpt.coord.v1.Output
-	22, // 40: dpt.coord.v1.Failure.report:type_name -> dpt.coord.v1.Report
-	1,  // 41: dpt.coord.v1.Coordinator.Session:input_type -> dpt.coord.v1.WorkerMessage
-	13, // 42: dpt.coord.v1.Coordinator.Tunnel:input_type -> dpt.coord.v1.TunnelFrame
-	2,  // 43: dpt.coord.v1.Coordinator.Session:output_type -> dpt.coord.v1.CoordinatorMessage
-	13, // 44: dpt.coord.v1.Coordinator.Tunnel:output_type -> dpt.coord.v1.TunnelFrame
-	43, // [43:45] is the sub-list for method output_type
-	41, // [41:43] is the sub-list for method input_type
-	41, // [41:41] is the sub-list for extension type_name
-	41, // [41:41] is the sub-list for extension extendee
-	0,  // [0:41] is the sub-list for field type_name
+	30, // 11: dpt.coord.v1.WorkerMessage.stall_report:type_name -> dpt.coord.v1.StallReport
+	13, // 12: dpt.coord.v1.WorkerMessage.link_report:type_name -> dpt.coord.v1.LinkReport
+	4,  // 13: dpt.coord.v1.CoordinatorMessage.welcome:type_name -> dpt.coord.v1.Welcome
+	19, // 14: dpt.coord.v1.CoordinatorMessage.start_generation:type_name -> dpt.coord.v1.StartGeneration
+	23, // 15: dpt.coord.v1.CoordinatorMessage.plan:type_name -> dpt.coord.v1.Plan
+	33, // 16: dpt.coord.v1.CoordinatorMessage.evaluate:type_name -> dpt.coord.v1.Evaluate
+	41, // 17: dpt.coord.v1.CoordinatorMessage.finish:type_name -> dpt.coord.v1.Finish
+	37, // 18: dpt.coord.v1.CoordinatorMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
+	31, // 19: dpt.coord.v1.CoordinatorMessage.suspend:type_name -> dpt.coord.v1.Suspend
+	6,  // 20: dpt.coord.v1.CoordinatorMessage.idle:type_name -> dpt.coord.v1.Idle
+	10, // 21: dpt.coord.v1.CoordinatorMessage.probe:type_name -> dpt.coord.v1.Probe
+	16, // 22: dpt.coord.v1.CoordinatorMessage.notice:type_name -> dpt.coord.v1.Notice
+	29, // 23: dpt.coord.v1.CoordinatorMessage.stall_query:type_name -> dpt.coord.v1.StallQuery
+	14, // 24: dpt.coord.v1.CoordinatorMessage.tunnel_request:type_name -> dpt.coord.v1.TunnelRequest
+	39, // 25: dpt.coord.v1.CoordinatorMessage.endpoints:type_name -> dpt.coord.v1.Endpoints
+	12, // 26: dpt.coord.v1.CoordinatorMessage.measure_link:type_name -> dpt.coord.v1.MeasureLink
+	18, // 27: dpt.coord.v1.CoordinatorMessage.end_generation:type_name -> dpt.coord.v1.EndGeneration
+	7,  // 28: dpt.coord.v1.Welcome.train:type_name -> dpt.coord.v1.TrainSpec
+	9,  // 29: dpt.coord.v1.Ready.cached:type_name -> dpt.coord.v1.CachedContribution
+	17, // 30: dpt.coord.v1.Probe.member:type_name -> dpt.coord.v1.Member
+	17, // 31: dpt.coord.v1.MeasureLink.peer:type_name -> dpt.coord.v1.Member
+	17, // 32: dpt.coord.v1.StartGeneration.members:type_name -> dpt.coord.v1.Member
+	21, // 33: dpt.coord.v1.Example.choices:type_name -> dpt.coord.v1.Choice
+	20, // 34: dpt.coord.v1.MicroBatch.examples:type_name -> dpt.coord.v1.Example
+	22, // 35: dpt.coord.v1.Plan.shard:type_name -> dpt.coord.v1.MicroBatch
+	22, // 36: dpt.coord.v1.Plan.audit:type_name -> dpt.coord.v1.MicroBatch
+	0,  // 37: dpt.coord.v1.Plan.kind:type_name -> dpt.coord.v1.StepKind
+	25, // 38: dpt.coord.v1.Report.contributions:type_name -> dpt.coord.v1.Contribution
+	26, // 39: dpt.coord.v1.Report.sums:type_name -> dpt.coord.v1.Sums
+	27, // 40: dpt.coord.v1.Sums.flows:type_name -> dpt.coord.v1.Flow
+	20, // 41: dpt.coord.v1.Evaluate.examples:type_name -> dpt.coord.v1.Example
+	35, // 42: dpt.coord.v1.EvaluationReport.outputs:type_name -> dpt.coord.v1.Output
+	24, // 43: dpt.coord.v1.Failure.report:type_name -> dpt.coord.v1.Report
+	1,  // 44: dpt.coord.v1.Coordinator.Session:input_type -> dpt.coord.v1.WorkerMessage
+	15, // 45: dpt.coord.v1.Coordinator.Tunnel:input_type -> dpt.coord.v1.TunnelFrame
+	2,  // 46: dpt.coord.v1.Coordinator.Session:output_type -> dpt.coord.v1.CoordinatorMessage
+	15, // 47: dpt.coord.v1.Coordinator.Tunnel:output_type -> dpt.coord.v1.TunnelFrame
+	46, // [46:48] is the sub-list for method output_type
+	44, // [44:46] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_coord_proto_init() }
@@ -3547,6 +3776,7 @@ func file_coord_proto_init() {
 		(*WorkerMessage_ProbeResult)(nil),
 		(*WorkerMessage_Incompatible)(nil),
 		(*WorkerMessage_StallReport)(nil),
+		(*WorkerMessage_LinkReport)(nil),
 	}
 	file_coord_proto_msgTypes[1].OneofWrappers = []any{
 		(*CoordinatorMessage_Welcome)(nil),
@@ -3562,6 +3792,7 @@ func file_coord_proto_init() {
 		(*CoordinatorMessage_StallQuery)(nil),
 		(*CoordinatorMessage_TunnelRequest)(nil),
 		(*CoordinatorMessage_Endpoints)(nil),
+		(*CoordinatorMessage_MeasureLink)(nil),
 		(*CoordinatorMessage_EndGeneration)(nil),
 	}
 	type x struct{}
@@ -3570,7 +3801,7 @@ func file_coord_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_coord_proto_rawDesc), len(file_coord_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   39,
+			NumMessages:   41,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

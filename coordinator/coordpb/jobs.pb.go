@@ -1273,7 +1273,8 @@ type Cluster struct {
 	Waiting    string                 `protobuf:"bytes,5,opt,name=waiting,proto3" json:"waiting,omitempty"`        // What the job is waiting for, if anything.
 	// Set while an evaluation is in progress.
 	Evaluation    *EvaluationProgress `protobuf:"bytes,6,opt,name=evaluation,proto3" json:"evaluation,omitempty"`
-	Fit           *FitProgress        `protobuf:"bytes,9,opt,name=fit,proto3" json:"fit,omitempty"` // Set while the head is being fitted.
+	Fit           *FitProgress        `protobuf:"bytes,9,opt,name=fit,proto3" json:"fit,omitempty"`                // Set while the head is being fitted.
+	Bottleneck    string              `protobuf:"bytes,10,opt,name=bottleneck,proto3" json:"bottleneck,omitempty"` // How the time of recent steps divides, and what limits it.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1355,6 +1356,13 @@ func (x *Cluster) GetFit() *FitProgress {
 		return x.Fit
 	}
 	return nil
+}
+
+func (x *Cluster) GetBottleneck() string {
+	if x != nil {
+		return x.Bottleneck
+	}
+	return ""
 }
 
 type FitProgress struct {
@@ -1486,10 +1494,11 @@ type Worker struct {
 	Version string                 `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"`
 	Engine  string                 `protobuf:"bytes,5,opt,name=engine,proto3" json:"engine,omitempty"` // Includes the dtype and thread count; empty while loading.
 	Rank    int32                  `protobuf:"varint,6,opt,name=rank,proto3" json:"rank,omitempty"`    // The zero-based rank, or -1 outside the generation.
-	// One of working (in the generation), ready (waiting for the next one), loading, idle (no job),
-	// suspended (a straggler), quarantined (backing off after failures), unreachable or incompatible.
+	// One of working (in the generation), spare (not needed in it), ready (waiting for the next one),
+	// loading, idle (no job), suspended (a straggler), quarantined (backing off after failures),
+	// unreachable or incompatible.
 	State  string  `protobuf:"bytes,7,opt,name=state,proto3" json:"state,omitempty"`
-	Reason string  `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"` // Why the worker is unreachable or incompatible.
+	Reason string  `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"` // Why the worker is a spare, unreachable or incompatible.
 	Speed  float64 `protobuf:"fixed64,9,opt,name=speed,proto3" json:"speed,omitempty"` // Tokens per second, or 0 until measured.
 	Steps  int64   `protobuf:"varint,10,opt,name=steps,proto3" json:"steps,omitempty"` // The number of steps completed.
 	// The moving average of its delay behind the fastest worker.
@@ -1894,7 +1903,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x03R\x06offset\"\x1f\n" +
 	"\tFileChunk\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\fR\x04data\"\x94\x02\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"\xb4\x02\n" +
 	"\aCluster\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -1906,7 +1915,11 @@ const file_jobs_proto_rawDesc = "" +
 	"\n" +
 	"evaluation\x18\x06 \x01(\v2 .dpt.coord.v1.EvaluationProgressR\n" +
 	"evaluation\x12+\n" +
-	"\x03fit\x18\t \x01(\v2\x19.dpt.coord.v1.FitProgressR\x03fit\"W\n" +
+	"\x03fit\x18\t \x01(\v2\x19.dpt.coord.v1.FitProgressR\x03fit\x12\x1e\n" +
+	"\n" +
+	"bottleneck\x18\n" +
+	" \x01(\tR\n" +
+	"bottleneck\"W\n" +
 	"\vFitProgress\x12\x18\n" +
 	"\aencoded\x18\x01 \x01(\x03R\aencoded\x12\x1a\n" +
 	"\bexamples\x18\x02 \x01(\x03R\bexamples\x12\x12\n" +

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"net"
 	"time"
+
+	"github.com/dptune/dpt/internal/transfer"
 )
 
 const (
@@ -26,6 +28,7 @@ type Conn struct {
 	listener *Listener
 	from     string      // from is the origin of the remote address.
 	timer    *time.Timer // timer enforces the handshake timeout.
+	meter    transfer.Meter
 
 	admitted chan struct{} // admitted is closed by Admit.
 	closed   chan struct{} // closed is closed by Close.
@@ -115,13 +118,13 @@ func (c *Conn) Read(p []byte) (int, error) {
 			size = c.listener.options.ReadBuffer
 		}
 		if admitted && len(p) >= size {
-			return c.Conn.Read(p)
+			return c.read(p)
 		}
 
 		if len(c.buffer) < size {
 			c.buffer = make([]byte, size)
 		}
-		n, err := c.Conn.Read(c.buffer[:size])
+		n, err := c.read(c.buffer[:size])
 		c.next = 0
 		c.end = n
 		if err != nil && n == 0 {
@@ -138,6 +141,13 @@ func (c *Conn) Read(p []byte) (int, error) {
 	c.allowance -= n
 
 	return n, nil
+}
+
+// read reads from the underlying connection.
+func (c *Conn) read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	c.meter.Add(n)
+	return n, err
 }
 
 // isAdmitted reports whether the handshake has completed.

@@ -10,6 +10,8 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/tap"
+
+	"github.com/dptune/dpt/internal/transfer"
 )
 
 // maxHeaders bounds a call's headers, in bytes.
@@ -42,16 +44,32 @@ func AdmitCaller(ctx context.Context) {
 	}
 }
 
-// CloseCaller closes the connection of the RPC with the given context. It ignores connections that
-// a Listener did not accept.
+// CloseCaller closes the connection of the RPC with the given context, if a Listener accepted it.
 func CloseCaller(ctx context.Context) {
+	if c := callerConn(ctx); c != nil {
+		_ = c.Close() // It may be closed already.
+	}
+}
+
+// CallerMeter returns the meter of the connection of the RPC with the given context, or nil if no
+// Listener accepted it.
+func CallerMeter(ctx context.Context) *transfer.Meter {
+	if c := callerConn(ctx); c != nil {
+		return &c.meter
+	}
+	return nil
+}
+
+func callerConn(ctx context.Context) *Conn {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
-		return
+		return nil
 	}
-	if a, ok := p.Addr.(*addr); ok {
-		_ = a.conn.Close() // It may be closed already.
+	a, ok := p.Addr.(*addr)
+	if !ok {
+		return nil
 	}
+	return a.conn
 }
 
 // admitCall allows a pending connection one RPC at a time and renews its allowance for each. gRPC

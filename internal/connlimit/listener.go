@@ -15,7 +15,7 @@ import (
 
 // MaxMesh is the most workers that all connect to each other by default. It limits the direct
 // all-reduce, and sizes the listener that may have to relay all of those connections.
-const MaxMesh = 32
+const MaxMesh = 64
 
 // Options configure a Listener. All fields are required.
 type Options struct {

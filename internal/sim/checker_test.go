@@ -93,6 +93,13 @@ func (w *world) checkGeneration(p *process, g ids.Generation, workers int, after
 	if g <= w.lastGeneration {
 		w.violationLocked("%v starts generation %d after generation %d", p, g, w.lastGeneration)
 	}
+
+	// Only audits and the fit of a head have work for more workers than a batch has micro-batches.
+	needsAll := w.plan.Byzantine != "" || len(w.plan.OtherNumerics) > 0 || w.plan.Head || w.plan.usesQueue()
+	if most := w.settings().BatchSize; workers > most && !needsAll && w.Coordinator == nil {
+		w.violationLocked("%v starts generation %d of %d workers, want at most %d", p, g, workers, most)
+	}
+
 	if !w.plan.usesQueue() { // In queue mode, the callback does not identify the job.
 		w.checkResume(p, g, after)
 	}

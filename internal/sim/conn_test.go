@@ -30,6 +30,9 @@ type pipe struct {
 	immediate bool // err is local, so a partition does not delay it.
 	deadline  time.Time
 	changed   chan struct{} // Wakes the reader.
+
+	busyUntil         time.Time // When the last byte will have been sent, if bandwidth is limited.
+	limitedByReceiver bool
 }
 
 // chunk is the data of one write and when it arrives.
@@ -143,7 +146,7 @@ func (c *conn) Write(b []byte) (int, error) {
 		return len(b), nil // The data is lost, and Read reports the failure.
 	}
 
-	p.chunks = append(p.chunks, chunk{at: p.arrival(time.Now()), data: slices.Clone(b)})
+	p.enqueueLocked(slices.Clone(b))
 	p.wake()
 	return len(b), nil
 }

@@ -5,8 +5,8 @@
 // The coordinator, the workers, raft, gRPC and the all-reduce are the production code. The
 // following are simulated:
 //
-//   - The network. Connections behave like TCP, and links can be slowed, blocked or partitioned in
-//     either direction.
+//   - The network. Connections behave like TCP, and links can be slowed, limited in bandwidth,
+//     blocked or partitioned in either direction.
 //   - Disks. A crash loses unsynced data and may tear the last write. Disks can also fail, fill up,
 //     flip bits or be lost. A third of the seeds store all trainer states as blobs.
 //   - The clock. testing/synctest advances it whenever all goroutines are blocked.
@@ -29,6 +29,7 @@
 //   - Each committed step has the same state and batch digests as the reference run.
 //   - No step is skipped, and no restart loses a step that was reported as committed.
 //   - A failure repeats at most the commit interval plus the commit window.
+//   - Workers beyond the number of micro-batches are spares, unless audits need them.
 //   - No process exits unexpectedly, and only the Byzantine worker is evicted.
 //   - The final state, history digest and adapter file match the reference run.
 //   - metrics.jsonl has each step once, and each example once per epoch.

@@ -60,6 +60,11 @@ func (w *world) inject(f Fault) {
 		w.net.changeLinks(f.Host, f.Other, false, func(l *link) { l.slowdown *= f.Count })
 		repair(func() { w.net.changeLinks(f.Host, f.Other, false, func(l *link) { l.slowdown /= f.Count }) })
 		return
+	case NarrowLink:
+		rate := float64(f.Count) * mbit / 1000
+		w.net.limit(f.Host, bandwidth{up: rate, down: rate})
+		repair(func() { w.net.limit(f.Host, bandwidth{}) })
+		return
 	case Garbage:
 		w.sendGarbage(f)
 		return

@@ -18,10 +18,11 @@ import (
 type network struct {
 	seed uint64
 
-	mu        sync.Mutex // Also guards all hosts, links, conns and pipes.
-	listeners map[string]*listener
-	links     map[[2]string]*link // Keyed by source and destination.
-	conns     []*conn             // Both ends of every connection, in the order of dialing.
+	mu         sync.Mutex // Also guards all hosts, links, conns and pipes.
+	listeners  map[string]*listener
+	links      map[[2]string]*link  // Keyed by source and destination.
+	conns      []*conn              // Both ends of every connection, in the order of dialing.
+	bandwidths map[string]bandwidth // Keyed by host.
 }
 
 // link is one direction between two hosts.
@@ -35,7 +36,9 @@ type link struct {
 }
 
 func newNetwork(seed uint64) *network {
-	return &network{seed: seed, listeners: map[string]*listener{}, links: map[[2]string]*link{}}
+	return &network{
+		seed: seed, listeners: map[string]*listener{}, links: map[[2]string]*link{}, bandwidths: map[string]bandwidth{},
+	}
 }
 
 func (n *network) linkLocked(from, to string) *link {

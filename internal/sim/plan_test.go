@@ -66,6 +66,8 @@ const (
 	SlowCompute Kind = "slow compute"
 	// SlowLink slows the links between two hosts, both ways, by the factor Count.
 	SlowLink Kind = "slow link"
+	// NarrowLink limits the bandwidth of a host, both ways, to Count kbit/s.
+	NarrowLink Kind = "narrow link"
 	// Partition delays all traffic between a host and one or all others.
 	Partition Kind = "partition"
 	// OneWayPartition delays the traffic in one direction.
@@ -104,7 +106,7 @@ type Fault struct {
 	Other string // The other end of a link, or empty for all hosts.
 	Point string // The crash point for CrashAtPoint.
 	// Count is how often the process must pass the point from now on, for CrashAtPoint, and the
-	// factor for SlowCompute and SlowLink.
+	// factor for SlowCompute and SlowLink. It is the bandwidth for NarrowLink.
 	Count int
 }
 
@@ -220,13 +222,48 @@ func PlanOf(seed uint64) Plan {
 	if p.Byzantine == WrongAddend || p.Byzantine == WrongSum {
 		p.Head = !p.usesQueue() && seededRand(seed, "head").IntN(3) == 0
 	}
-	p.AllReduce = pick(seededRand(seed, "all-reduce"), []string{"", "", "direct", "doubling", "ring"})
+	p.AllReduce = pick(seededRand(seed, "all-reduce"), []string{"", "", "direct", "direct", "ring"})
 	if r := seededRand(seed, "NAT"); r.IntN(4) == 0 {
 		p.OutboundOnly = pick(r, [][]string{{"w1"}, {"w2"}, {"w2", "w3"}, p.workers()})
 	}
 
+	p.addSpares(seededRand(seed, "spares"))
+	p.addNarrowLink(seededRand(seed, "narrow link"))
 	sort.SliceStable(p.Faults, func(i, j int) bool { return p.Faults[i].At < p.Faults[j].At })
 	return p
+}
+
+// addSpares gives a third of the plans more workers than micro-batches, and a fault on one of them.
+func (p *Plan) addSpares(r *rand.Rand) {
+	if r.IntN(3) != 0 {
+		return
+	}
+
+	for i := range p.settings().BatchSize - p.Workers + 1 + r.IntN(2) {
+		host := fmt.Sprintf("w%d", 50+i)
+		p.Faults = append(p.Faults, Fault{At: between(r, 0, 500*time.Millisecond), Kind: Join, Host: host})
+	}
+	p.Faults = append(p.Faults, Fault{
+		At:   between(r, 500*time.Millisecond, faultWindow),
+		For:  between(r, 50*time.Millisecond, 4*time.Second),
+		Kind: pick(r, []Kind{Crash, PowerLoss, Stop, Hang}),
+		Host: "w50",
+	})
+}
+
+// addNarrowLink limits the bandwidth of a worker in a quarter of the plans.
+func (p *Plan) addNarrowLink(r *rand.Rand) {
+	if r.IntN(4) != 0 {
+		return
+	}
+
+	p.Faults = append(p.Faults, Fault{
+		At:    pick(r, []time.Duration{0, between(r, 0, faultWindow)}),
+		For:   between(r, time.Second, 10*time.Second),
+		Kind:  NarrowLink,
+		Host:  pick(r, p.workers()),
+		Count: pick(r, []int{100, 1000, 10_000}),
+	})
 }
 
 // ReferencePlan returns the plan of the job without faults, on one coordinator and one worker.

@@ -106,6 +106,9 @@ func (w *world) start(name string) {
 	var run func()
 	if p.isWorker() {
 		cfg := p.workerConfig()
+		if w.Worker != nil {
+			w.Worker(&cfg)
+		}
 		run = func() { p.err = worker.Run(ctx, cfg) }
 	} else {
 		cfg, err := p.coordinatorConfig(old)
@@ -113,6 +116,9 @@ func (w *world) start(name string) {
 			w.violationLocked("%v cannot be started: %v", p, err)
 			close(p.done)
 			return
+		}
+		if w.Coordinator != nil {
+			w.Coordinator(&cfg)
 		}
 		run = func() { p.result, p.err = coordinator.Run(ctx, cfg) }
 	}

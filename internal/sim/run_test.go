@@ -7,11 +7,13 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/t5"
 	"github.com/dptune/dpt/model/tiny"
+	"github.com/dptune/dpt/worker"
 )
 
 // Options configures [Run].
@@ -33,6 +35,12 @@ type Options struct {
 	Settings func(*job.Settings)
 	// ComputeTime, if not nil, overrides the random duration of a model call.
 	ComputeTime func(worker string, pairs []model.Pair) time.Duration
+	// Network, Coordinator and Worker change the links and the configurations, if they are not nil.
+	Network     func(*network)
+	Coordinator func(*coordinator.Config)
+	Worker      func(*worker.Config)
+	// FinishTimeout replaces finishTimeout, if it is longer.
+	FinishTimeout time.Duration
 }
 
 // Report describes what happened in a run.

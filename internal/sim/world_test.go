@@ -91,6 +91,9 @@ func newWorld(plan Plan, options Options, dir string) *world {
 	}
 
 	w.net.createLinks(plan.hosts())
+	if w.Network != nil {
+		w.Network(w.net)
+	}
 	return w
 }
 
@@ -122,7 +125,8 @@ func (w *world) runScript() {
 // runScheduler runs scheduled tasks until the queue is drained, the deadline passes or a
 // coordinator finishes the standalone job, in which case it returns that process.
 func (w *world) runScheduler() (winner *process) {
-	deadline := w.plan.end() + finishTimeout
+	timeout := max(finishTimeout, w.FinishTimeout)
+	deadline := w.plan.end() + timeout
 	for w.now() < deadline {
 		wait := deadline
 		if len(w.tasks) > 0 {
@@ -147,7 +151,7 @@ func (w *world) runScheduler() (winner *process) {
 		}
 	}
 
-	w.violation("the work has not ended %v after the last repair", finishTimeout)
+	w.violation("the work has not ended %v after the last repair", timeout)
 	return nil
 }
 

@@ -105,6 +105,9 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 	if runs {
 		row("Cluster", "%s", jobview.Cluster(s.Cluster))
 	}
+	if bottleneck := s.Cluster.GetBottleneck(); runs && bottleneck != "" {
+		row("Bottleneck", "%s", bottleneck)
+	}
 
 	if workers := s.Cluster.GetWorkers(); runs && len(workers) > 0 {
 		fmt.Fprintln(table)

@@ -419,7 +419,7 @@ func newCommand(cfg *coordinator.Config, o *options, log *cli.Log) (*cli.Command
 	g := cmd.Group("Cluster")
 	g.Int(&cfg.Nodes, "nodes", "set the number of workers to wait for before training starts", cli.Between(1, 1<<12)).
 		Alias("workers")
-	g.Int(&cfg.MinNodes, "min-nodes", "continue training as long as `N` workers remain", cli.AtLeast(1))
+	g.Int(&cfg.MinNodes, "min-nodes", "train with at least `N` workers, even if fewer would be faster", cli.AtLeast(1))
 	g.Bool(&o.local, "local", "also start the workers on this machine")
 	o.devices.Bind(g)
 	flags.BindMixedNumerics(g, &cfg.AllowMixedNumerics)

@@ -29,7 +29,7 @@ func TestMinorityIsEvicted(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f := newFleet(t, 3)
 			f.leader.cfg.MinNodes = 2
-			faulty := f.sessions[f.leader.run.gen.attachingRank(f.step)] // its values would go into the log
+			faulty := f.sessions[f.leader.run.gen.steps[f.step].uploader] // its values would go into the log
 
 			// The second attempt shows that all have applied the same sum.
 			for range 2 {

@@ -132,6 +132,53 @@ func (e *evaluation) requeue() {
 	}
 }
 
+// release takes back the chunks of a worker that has left or failed.
+func (e *evaluation) release(w *tracker.Worker) {
+	for i := range e.chunks {
+		h := &e.chunks[i]
+		at := h.holder(w)
+		if at < 0 {
+			continue
+		}
+
+		h.holders = slices.Delete(h.holders, at, at+1)
+		if !h.decided {
+			e.queue = append(e.queue, i)
+		}
+	}
+}
+
+// evaluators returns the members, and then the spares that would shorten the evaluation. It returns
+// all spares if a chunk needs the vote of another worker.
+func (e *evaluation) evaluators() []*tracker.Worker {
+	g := e.run.gen
+	spares := g.spareWorkers()
+	if len(spares) == 0 {
+		return g.ranks
+	}
+
+	var left time.Duration
+	if e.returned > 0 {
+		left = time.Since(e.started) / time.Duration(e.returned) * time.Duration(len(e.queue))
+	}
+
+	list := slices.Clone(g.ranks)
+	usualSpeed := medianSpeed(g.ranks)
+	for _, w := range spares {
+		if g.canEvaluate(w, e.step, usualSpeed, left) {
+			list = append(list, w)
+		}
+	}
+
+	for _, chunk := range e.queue {
+		h := &e.chunks[chunk]
+		if len(h.holders) == 0 && !slices.ContainsFunc(list, h.canAssignTo) {
+			return slices.Concat(g.ranks, spares)
+		}
+	}
+	return list
+}
+
 // bounds returns the half-open range of examples in a chunk.
 func (e *evaluation) bounds(chunk int) (from, to int) {
 	return chunk * evalChunkSize, min((chunk+1)*evalChunkSize, len(e.outputs))
@@ -140,7 +187,7 @@ func (e *evaluation) bounds(chunk int) (from, to int) {
 // done returns the approximate number of completed examples.
 func (e *evaluation) done() int { return len(e.outputs) - min(e.missing*evalChunkSize, len(e.outputs)) }
 
-// evaluate assigns chunks to the workers that have spare capacity.
+// evaluate assigns chunks to the workers that have unused capacity.
 func (e *evaluation) evaluate() {
 	held := map[*tracker.Worker]int{}
 	for i := range e.chunks {
@@ -149,8 +196,9 @@ func (e *evaluation) evaluate() {
 		}
 	}
 
+	evaluators := e.evaluators()
 	for round := range maxEvalAhead {
-		for _, w := range e.run.gen.ranks {
+		for _, w := range evaluators {
 			if held[w] > round || held[w] >= e.capacity(w) {
 				continue
 			}
@@ -165,7 +213,7 @@ func (e *evaluation) evaluate() {
 		}
 	}
 
-	e.reassignLateChunks(held)
+	e.reassignLateChunks(evaluators, held)
 	e.resolveOpenChunks()
 }
 
@@ -176,7 +224,7 @@ func (e *evaluation) capacity(w *tracker.Worker) int {
 }
 
 // reassignLateChunks speculatively gives overdue chunks to idle workers. The first result wins.
-func (e *evaluation) reassignLateChunks(held map[*tracker.Worker]int) {
+func (e *evaluation) reassignLateChunks(evaluators []*tracker.Worker, held map[*tracker.Worker]int) {
 	if e.returned == 0 {
 		return
 	}
@@ -188,7 +236,11 @@ func (e *evaluation) reassignLateChunks(held map[*tracker.Worker]int) {
 			continue
 		}
 
-		for _, w := range e.run.gen.ranks {
+		if s := e.run.spares[h.holders[0].Worker]; s != nil {
+			s.trialAt = 0 // A spare gets no more chunks until it has completed a trial.
+		}
+
+		for _, w := range evaluators {
 			if held[w] == 0 && h.canAssignTo(w) {
 				held[w]++
 				e.logger.Warn("evaluation chunk is late; also assigning it to another worker",
@@ -201,6 +253,10 @@ func (e *evaluation) reassignLateChunks(held map[*tracker.Worker]int) {
 }
 
 func (e *evaluation) sendChunk(w *tracker.Worker, chunk int) {
+	if e.run.gen.rank(w) < 0 {
+		e.run.gen.loadState(w)
+	}
+
 	h := &e.chunks[chunk]
 	h.holders = append(h.holders, chunkHolder{w, time.Now()})
 	from, to := e.bounds(chunk)

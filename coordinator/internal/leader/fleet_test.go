@@ -29,6 +29,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/replica"
+	"github.com/dptune/dpt/internal/steptime"
 	"github.com/dptune/dpt/model/optim"
 )
 
@@ -194,6 +195,11 @@ func (f *fleet) connect(i int, ready *coordpb.Ready) {
 		Version:  "v",
 	}, func(err error) { f.ended = append(f.ended, fmt.Errorf("the session of worker %d: %w", i, err)) })
 
+	for _, peer := range f.sessions[max(0, len(f.sessions)-3):] {
+		for range 2 {
+			w.AddLinkSample(peer, steptime.Link{Up: 1e12, Down: 1e12})
+		}
+	}
 	f.sessions = append(f.sessions, w)
 	f.leader.react(Event{Worker: w, Hello: &coordpb.Hello{WorkerId: w.ID}})
 	f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Ready{Ready: ready}})

@@ -8,6 +8,7 @@ import (
 	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
+	"github.com/dptune/dpt/internal/steptime"
 )
 
 // generation is a group with fixed membership, and the steps that it has in flight.
@@ -19,15 +20,28 @@ type generation struct {
 	ranks        []*tracker.Worker
 	state        ids.Digest // The state after the last completed step, or zero before the first.
 	rankOf       map[*tracker.Worker]int
+	peers        tracker.Peers // The set of ranks.
+	algorithm    steptime.Algorithm
 	planned      ids.Step // The last step whose plan was sent.
 	steps        map[ids.Step]*stepReports
+	commits      []ids.Step             // The planned steps that a commit will follow.
 	pending      []*fsmpb.StepCommitted // Completed steps that the next commit will include.
 	computed     []*coordpb.JobStep     // Recently completed steps, if commits are rare. Only for display.
 	offer        *fsmpb.StepCommitted   // A completed step whose blob is being replicated.
 	free         []time.Time            // When each rank last became idle.
 	madeProgress bool                   // At least one step was completed.
 	timedOut     bool                   // An all-reduce has exceeded reduceTimeout.
-	regroup      bool                   // A worker is waiting to join after the planned steps.
+
+	regroup       bool // Another group takes over after the next commit.
+	abandon       bool // It takes over at once.
+	regroupReason string
+
+	completed   int             // The number of gradient steps completed.
+	reduces     recentTimes     // The durations of their all-reduces.
+	remeasureAt int             // The value of timing.steps from which the members' links may be measured again.
+	anchor      *tracker.Worker // The member against which all others are measured, if any.
+	refreshedAt time.Time       // When the link of a spare was last refreshed.
+	refreshes   int
 }
 
 // rank returns the rank of w, or -1 if it is not a member.
@@ -42,7 +56,7 @@ func (jr *jobRun) isCurrent(number uint64) bool {
 	return jr.gen != nil && uint64(jr.gen.number) == number
 }
 
-// formGeneration proposes a generation of all available workers, if there are enough. It first
+// formGeneration proposes a generation of the workers that help, if enough are available. It first
 // waits for outstanding proposals, which belong to the previous generation.
 func (jr *jobRun) formGeneration() {
 	now := time.Now()
@@ -54,21 +68,23 @@ func (jr *jobRun) formGeneration() {
 		jr.failures = nil
 	}
 
-	members := jr.available()
+	available := jr.available()
 	_, _, blob := jr.workerState()
-	if len(members) < jr.requiredWorkers() || !jr.blobs.Has(blob) || jr.needsTieBreaker(members) {
+	if len(available) < jr.requiredWorkers() || !jr.blobs.Has(blob) || jr.needsTieBreaker(available) {
 		return
 	}
-	if len(members) < jr.expected && now.Before(jr.rejoinBy) {
+	if len(available) < jr.expected && now.Before(jr.rejoinBy) || jr.awaitsLinks(now, available) {
 		return
 	}
 
+	chosen := jr.chooseGroup(available)
 	jr.forming = true
-	jr.propose(&proposal{entry: generationStarted(jr.node.Status(), members), members: members})
+	jr.propose(&proposal{entry: generationStarted(jr.node.Status(), chosen.members), group: chosen})
 }
 
 // onGeneration starts a generation after its log entry is committed.
-func (jr *jobRun) onGeneration(e *fsmpb.GenerationStarted, members []*tracker.Worker) {
+func (jr *jobRun) onGeneration(e *fsmpb.GenerationStarted, chosen group) {
+	members := chosen.members
 	jr.forming = false
 	jr.rejectOtherNumerics()
 	for _, w := range members {
@@ -80,14 +96,17 @@ func (jr *jobRun) onGeneration(e *fsmpb.GenerationStarted, members []*tracker.Wo
 	resume := ids.Step(e.ResumeStep)
 	step, state, blob := jr.workerState()
 	jr.gen = &generation{
-		term:    jr.term,
-		run:     jr,
-		rankOf:  map[*tracker.Worker]int{},
-		number:  ids.Generation(e.Generation),
-		ranks:   members,
-		planned: step,
-		steps:   map[ids.Step]*stepReports{},
-		free:    make([]time.Time, len(members)),
+		term:        jr.term,
+		run:         jr,
+		rankOf:      map[*tracker.Worker]int{},
+		number:      ids.Generation(e.Generation),
+		ranks:       members,
+		peers:       tracker.PeersOf(members),
+		algorithm:   chosen.Algorithm,
+		refreshedAt: time.Now(),
+		planned:     step,
+		steps:       map[ids.Step]*stepReports{},
+		free:        make([]time.Time, len(members)),
 	}
 
 	jr.started = true
@@ -95,7 +114,7 @@ func (jr *jobRun) onGeneration(e *fsmpb.GenerationStarted, members []*tracker.Wo
 	jr.rejections = nil
 	status := jr.node.Status()
 
-	messages := jr.startGenerationMessages(members, step, state, blob)
+	messages := jr.gen.startMessages(step, state, blob)
 	for r, m := range messages {
 		w := members[r]
 		jr.gen.rankOf[w] = r
@@ -105,8 +124,11 @@ func (jr *jobRun) onGeneration(e *fsmpb.GenerationStarted, members []*tracker.Wo
 
 	jr.lastStep = time.Now()
 	jr.logger.Info("generation started",
-		"generation", jr.gen.number, "workers", len(members), "after_step", e.ResumeStep)
-	jr.warnIfIdle(len(members))
+		"generation", jr.gen.number, "workers", len(members), "after_step", e.ResumeStep,
+		"spares", len(jr.gen.spareWorkers()), "all_reduce", chosen.Algorithm,
+		"all_reduce_estimate", roundTime(chosen.AllReduce))
+	jr.recordMembers(jr.gen)
+	jr.warnIfIdle(len(jr.available()))
 	if e.Mixed {
 		jr.logger.Warn("numerics are mixed; the job is not bitwise reproducible", "from_step", status.MixedFrom)
 	}
@@ -147,18 +169,6 @@ func (jr *jobRun) describeFailures() error {
 func (jr *jobRun) regroupNow() {
 	if jr.failedGenerations <= fewFailedGenerations {
 		jr.notBefore = time.Now()
-	}
-}
-
-// rejoin schedules a new generation if an eligible worker is outside the current one.
-func (jr *jobRun) rejoin() {
-	if jr.gen == nil || jr.gen.regroup {
-		return
-	}
-	for _, w := range jr.available() {
-		if jr.gen.rank(w) < 0 {
-			jr.gen.regroup = true
-		}
 	}
 }
 

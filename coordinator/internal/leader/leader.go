@@ -3,7 +3,8 @@
 // A single goroutine owns all state, which is divided by lifetime:
 //
 //   - [Leader] lasts for a term. It dispatches events and starts queued jobs.
-//   - jobRun lasts for a job. It admits workers, forms generations and resolves disputes.
+//   - jobRun lasts for a job. It admits workers, chooses the members of generations, tends the
+//     spares and resolves disputes.
 //   - generation lasts for one group of workers. It plans steps, compares reports, proposes commits
 //     and detects stragglers.
 //   - evaluation lasts for one evaluation and survives generation changes.
@@ -255,7 +256,9 @@ func (l *Leader) onMessage(w *tracker.Worker, m *coordpb.WorkerMessage) {
 		b.Ready.ModelName = entry.TruncateReason(b.Ready.ModelName)
 		l.run.onReady(w, b.Ready)
 	case *coordpb.WorkerMessage_Report:
-		if l.run.isCurrent(b.Report.Generation) || l.run.gen != nil && injected.Enabled(injected.AcceptStaleReport) {
+		if b.Report.Trial {
+			l.run.endTrial(w, b.Report)
+		} else if l.run.isCurrent(b.Report.Generation) || l.run.gen != nil && injected.Enabled(injected.AcceptStaleReport) {
 			l.run.gen.onReport(w, b.Report)
 		}
 	case *coordpb.WorkerMessage_Evaluation:
@@ -284,7 +287,10 @@ func (l *Leader) onMessage(w *tracker.Worker, m *coordpb.WorkerMessage) {
 		}
 	case *coordpb.WorkerMessage_ProbeResult:
 		l.workers.RecordProbe(w, b.ProbeResult.WorkerId, entry.TruncateReason(b.ProbeResult.Error))
-		l.run.rejoin()
+		l.run.tendSpares()
+	case *coordpb.WorkerMessage_LinkReport:
+		l.workers.RecordLink(w, b.LinkReport)
+		l.run.tendSpares()
 	case *coordpb.WorkerMessage_Leave:
 		w.Close(codes.OK, "")
 		l.run.drop(w, errors.New("graceful shutdown"))
@@ -320,7 +326,7 @@ func (l *Leader) onTick() {
 		l.blockRun(l.run.unavailable)
 	}
 
-	l.run.rejoin()
+	l.run.tendSpares()
 	l.warnIfWaiting(now)
 	l.publishStatus(now)
 }
@@ -330,9 +336,9 @@ type proposal struct {
 	entry    *fsmpb.Entry
 	proposed time.Time
 	future   replica.Proposal
-	err      error             // Valid once it is applied.
-	members  []*tracker.Worker // For GenerationStarted, the workers in rank order.
-	job      *job.Handle       // For JobStarted, the loaded job.
+	err      error       // Valid once it is applied.
+	group    group       // For GenerationStarted, the workers in rank order.
+	job      *job.Handle // For JobStarted, the loaded job.
 }
 
 func (t *term) committedStep() ids.Step { return t.node.Status().Step }
@@ -374,7 +380,7 @@ func (l *Leader) onApplied(a *proposal) {
 		l.startRun(a.job)
 	case *fsmpb.Entry_GenerationStarted:
 		l.unblock(l.run.jobID)
-		l.run.onGeneration(b.GenerationStarted, a.members)
+		l.run.onGeneration(b.GenerationStarted, a.group)
 	case *fsmpb.Entry_StepCommitted:
 		l.run.failedGenerations = 0
 		l.run.reduceTimeouts = 0

@@ -54,35 +54,38 @@ func welcomeMessage(cfg *Options, jobID string, j *job.Handle) *coordpb.Coordina
 	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Welcome{Welcome: m}}
 }
 
-// startGenerationMessages returns one message per rank. Each carries the trainer state after step
-// resume, either inline or as a blob reference.
-func (jr *jobRun) startGenerationMessages(
-	ranks []*tracker.Worker, resume ids.Step, state []byte, blob ids.Blob,
-) []*coordpb.CoordinatorMessage {
-	members := make([]*coordpb.Member, len(ranks))
-	for r, w := range ranks {
-		members[r] = jr.workers.Member(w)
+// startMessages returns the StartGeneration message of each rank.
+func (g *generation) startMessages(resume ids.Step, state []byte, blob ids.Blob) []*coordpb.CoordinatorMessage {
+	members := make([]*coordpb.Member, len(g.ranks))
+	for r, w := range g.ranks {
+		members[r] = g.workers.Member(w)
 	}
 
-	list := make([]*coordpb.CoordinatorMessage, len(ranks))
-	for r := range ranks {
-		m := &coordpb.StartGeneration{
-			Generation: uint64(jr.gen.number),
-			Rank:       int32(r),
-			Members:    members,
-			ResumeStep: int64(resume),
-			State:      state,
-			AllReduce:  jr.cfg.AllReduce,
-		}
-
-		if blob.Size > 0 {
-			m.StateSize = blob.Size
-			m.StateDigest = blob.Digest[:]
-		}
-		list[r] = &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_StartGeneration{StartGeneration: m}}
+	list := make([]*coordpb.CoordinatorMessage, len(g.ranks))
+	for r := range g.ranks {
+		m := g.startMessage(resume, state, blob)
+		m.Rank = int32(r)
+		m.Members = members
+		m.AllReduce = string(g.algorithm)
+		list[r] = startGenerationMessage(m)
 	}
 
 	return list
+}
+
+// startMessage returns a StartGeneration without a group. It carries the trainer state after step
+// resume, either inline or as a blob reference.
+func (g *generation) startMessage(resume ids.Step, state []byte, blob ids.Blob) *coordpb.StartGeneration {
+	m := &coordpb.StartGeneration{Generation: uint64(g.number), ResumeStep: int64(resume), State: state}
+	if blob.Size > 0 {
+		m.StateSize = blob.Size
+		m.StateDigest = blob.Digest[:]
+	}
+	return m
+}
+
+func startGenerationMessage(m *coordpb.StartGeneration) *coordpb.CoordinatorMessage {
+	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_StartGeneration{StartGeneration: m}}
 }
 
 // planPart is the approximate size in bytes of each part of a large plan.

@@ -73,6 +73,9 @@ const (
 	maxReduceTimeout = time.Minute
 	// minBandwidth is the slowest assumed all-reduce rate, in bytes of trainer state per second.
 	minBandwidth = 1 << 20
+	// minTransferRate is the slowest transfer that extends deadlines until it ends, in bytes per
+	// second.
+	minTransferRate = 4 << 10
 )
 
 // HeartbeatInterval returns the time between heartbeats in either direction.

@@ -25,6 +25,11 @@ type jobRun struct {
 	disputes     audit.Disputes
 	verification verification
 
+	selection selection
+	spares    map[*tracker.Worker]*spare
+	timing    timing
+	uploads   tracker.Uploads // The latest uploads of the state by any worker.
+
 	plans       map[ids.Step]*job.StepPlan        // The prepared batches.
 	planning    bool                              // A batch is being prepared.
 	sets        map[job.SetName]*job.TokenizedSet // The prepared evaluation sets, or nil for those in progress.
@@ -64,6 +69,7 @@ func newRun(t *term, j *job.Handle) *jobRun {
 		sets:     map[job.SetName]*job.TokenizedSet{},
 		holders:  map[ids.Step]map[int]holder{},
 		assigned: map[ids.Step]map[*tracker.Worker][]int{},
+		spares:   map[*tracker.Worker]*spare{},
 		lastStep: time.Now(),
 	}
 
@@ -96,15 +102,15 @@ func (jr *jobRun) advance() {
 		return
 	}
 
-	// Workers join only at a committed step boundary.
+	// The group changes only at a committed step boundary.
 	step := status.Step
 	reason := ""
 	if full {
 		step = status.Best.Step
 	}
 
-	if g := jr.gen; g != nil && g.regroup && g.planned == step {
-		reason = "a worker is joining"
+	if g := jr.gen; g != nil && g.regroup && (g.planned == step || g.abandon) {
+		reason = g.regroupReason
 	} else if g != nil && full && g.planned != step {
 		reason = "the workers load the best state to evaluate the whole split"
 	}
@@ -189,20 +195,14 @@ func (jr *jobRun) requiredWorkers() int {
 	return jr.cfg.Nodes
 }
 
-// isCommitStep reports whether a commit follows step t.
-func (jr *jobRun) isCommitStep(t ids.Step) bool {
-	return int64(t)%jr.commitInterval() == 0 || int64(t) >= jr.job.Spec.Steps || jr.job.EvalDue(t)
-}
-
-func (jr *jobRun) commitInterval() int64 {
-	return jr.job.Spec.CommitInterval(jr.cfg.CommitEvery, jr.cfg.InlineLimit)
-}
-
 // statesAreBlobs reports whether the trainer state is too large to be sent inline.
 func (jr *jobRun) statesAreBlobs() bool { return jr.job.Spec.NeedsBlobs(jr.cfg.InlineLimit) }
 
 // onFailure handles a worker's failure report.
 func (jr *jobRun) onFailure(w *tracker.Worker, f *coordpb.Failure) {
+	if jr.onSpareFailure(w, f) {
+		return
+	}
 	if f.Fatal && f.MicroBatch > 0 {
 		jr.onMicroBatchFailure(w, f)
 		return

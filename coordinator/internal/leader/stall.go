@@ -53,9 +53,9 @@ func (g *generation) checkStall(now time.Time) {
 		return
 	}
 
-	since := latest(reports.waitingSince, g.pausedAt)
-	for _, s := range g.ranks {
-		since = latest(since, g.blobs.LastTransfer(s.Identity()))
+	since := latest(reports.waitingSince, reports.receivingAt, g.pausedAt)
+	for rank := range g.ranks {
+		since = latest(since, g.lastTransfer(reports, rank))
 	}
 
 	if now.Sub(since) <= g.reduceTimeout()+reports.kind.passTime() {
@@ -86,6 +86,14 @@ func (g *generation) onStallReport(w *tracker.Worker, m *coordpb.StallReport) {
 
 	reports := g.steps[ids.Step(m.Step)]
 	if reports == nil || reports.stall == nil || !reports.stall.pending[g.rank(w)] {
+		return
+	}
+
+	if now := time.Now(); m.Receiving && g.limitTransfer(reports, now).Equal(now) {
+		// The all-reduce is slow, but it is not stalled.
+		reports.receivingAt = now
+		reports.stall = nil
+		g.timedOut = false
 		return
 	}
 

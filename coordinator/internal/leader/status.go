@@ -59,6 +59,7 @@ func (l *Leader) publishStatus(now time.Time) {
 
 	if g := l.run.gen; g != nil {
 		cluster.Generation = uint64(g.number)
+		cluster.Bottleneck = g.describeBottleneck()
 		for t, reports := range g.steps {
 			reports.kind.describe(l.run.plans[t], reports, cluster)
 		}
@@ -76,6 +77,9 @@ func (l *Leader) publishStatus(now time.Time) {
 			info.State = "working"
 			info.Reason = ""
 			info.Rank = int32(l.run.gen.rank(w))
+		} else if l.run.gen != nil && w.State(now) == tracker.Ready {
+			info.State = "spare"
+			info.Reason = l.run.gen.whySpare(w)
 		} else if l.run.job == nil {
 			info.State = "idle"
 		}
@@ -91,7 +95,7 @@ func (l *Leader) publishStatus(now time.Time) {
 
 // recordComputed lets clients see a completed step before the next commit.
 func (g *generation) recordComputed(e *fsmpb.StepCommitted, p *job.StepPlan) {
-	if g.run.commitInterval() == 1 {
+	if g.run.commitInterval() == 1 && g.run.job.Spec.StateSize() <= smallState {
 		return
 	}
 	for len(g.computed) > 0 && g.computed[0].Step <= int64(g.committedStep()) {
@@ -146,7 +150,7 @@ func (jr *jobRun) warnIfIdle(workers int) {
 	if batch >= workers {
 		remedy = fmt.Sprintf("lower the micro-batch size to %d or %s", batch/workers, remedy)
 	}
-	jr.logger.Warn("more workers than micro-batches, so some are idle; "+remedy,
+	jr.logger.Warn("more workers than micro-batches, so some are spares; "+remedy,
 		"workers", workers, "micro_batches", microBatches)
 }
 

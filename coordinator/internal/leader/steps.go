@@ -24,6 +24,8 @@ type stepReports struct {
 	kind        stepKind
 	sent        time.Time
 	checksummed bool           // The plans have a checksum seed.
+	uploader    int            // The rank that uploads the state, or -1 if no commit follows the step.
+	tokens      int            // Tokens in the global batch.
 	costs       []int          // Tokens in each micro-batch.
 	shard       [][]int        // The micro-batches that enter the sum.
 	assigned    [][]int        // The shard followed by the audits.
@@ -40,14 +42,17 @@ type stepReports struct {
 	applyErrors []string          // Empty unless the update failed.
 	count       int
 	firstReport time.Time
-	stall       *stall // Nil unless the all-reduce has hung.
+	receivingAt time.Time // When a rank last reported that all-reduce data was still arriving.
+	stall       *stall    // Nil unless the all-reduce has hung.
 }
 
 func newStepReports(kind stepKind, p *job.StepPlan, ranks int) *stepReports {
 	return &stepReports{
 		kind:        kind,
 		sent:        time.Now(),
+		uploader:    -1,
 		costs:       p.Costs,
+		tokens:      p.Tokens,
 		assigned:    make([][]int, ranks),
 		cost:        make([]int, ranks),
 		digests:     make([]map[int]bool, ranks),
@@ -63,26 +68,25 @@ func newStepReports(kind stepKind, p *job.StepPlan, ranks int) *stepReports {
 const maxStepsAhead = 16
 
 // plan sends the plans up to the next commit and CommitWindow steps beyond it, so that commits
-// overlap with computation. It stops at a step that needs an evaluation, and at a commit if a
-// worker is waiting to join.
+// overlap with computation. It stops at a step that needs an evaluation, and at a commit if another
+// group is waiting to take over.
 func (g *generation) plan(committed, total ids.Step) {
-	next := committed + 1
-	for !g.run.isCommitStep(next) {
-		next++
-	}
-
-	blobs := g.run.statesAreBlobs()
-	for t := g.planned + 1; t <= total && t <= next+ids.Step(g.cfg.CommitWindow); t++ {
-		if len(g.steps) >= maxStepsAhead {
+	g.commits = slices.DeleteFunc(g.commits, func(t ids.Step) bool { return t <= committed })
+	for t := g.planned + 1; t <= total; t++ {
+		commitPending := len(g.commits) > 0
+		if commitPending && t > g.commits[0]+ids.Step(g.cfg.CommitWindow) {
+			break
+		}
+		if len(g.steps) >= maxStepsAhead || g.abandon {
 			return
 		}
-		if g.regroup && (t-1 == committed || g.run.isCommitStep(t-1)) {
+		if g.regroup && t-1 == g.lastCommit() {
 			return
 		}
 		if t-1 > committed && g.run.job.EvalDue(t-1) {
 			return
 		}
-		if blobs && t > next && g.run.isCommitStep(t) {
+		if commitPending && g.run.statesAreBlobs() && g.isCommitDue(t) {
 			return // Only one blob is replicated at a time.
 		}
 		if t <= g.run.verification.lockstep && len(g.steps) > 0 {
@@ -100,15 +104,6 @@ func (g *generation) plan(committed, total ids.Step) {
 	}
 
 	g.run.planOf(g.planned + 1)
-}
-
-// attachingRank returns the rank that uploads the state after step t, in round-robin order, or -1
-// if no commit follows the step.
-func (g *generation) attachingRank(t ids.Step) int {
-	if !g.run.isCommitStep(t) {
-		return -1
-	}
-	return int(int64(t)/g.run.commitInterval()) % len(g.ranks)
 }
 
 // sendPlan assigns the micro-batches of step t and sends each rank its plan.
@@ -145,7 +140,12 @@ func (g *generation) sendPlan(t ids.Step) {
 	seed := g.checksumSeed(t, len(work.Audited) > 0)
 	reports.checksummed = seed != nil
 
-	attach := g.attachingRank(t)
+	if g.isCommitDue(t) {
+		g.commits = append(g.commits, t)
+		reports.uploader = g.chooseUploader()
+	}
+
+	attach := reports.uploader
 	for rank, w := range g.ranks {
 		message := &coordpb.Plan{
 			Generation:   uint64(g.number),
@@ -252,6 +252,9 @@ func (g *generation) onReport(w *tracker.Worker, r *coordpb.Report) {
 
 	g.recordProgress(ids.Step(r.Step), reports, rank, len(reports.assigned[rank]), 0)
 	g.measureSpeed(w, reports, rank, r)
+	if rank == reports.uploader {
+		g.measureUpload(w, reports, r)
+	}
 	g.addReport(ids.Step(r.Step), reports, rank, r)
 }
 
@@ -278,7 +281,7 @@ func (g *generation) completeStep(t ids.Step, reports *stepReports) {
 
 	g.updateWorkerStats(reports)
 	g.run.lastReduce = max(0, reports.firstReport.Sub(reports.waitingSince))
-	attach := g.attachingRank(t)
+	attach := reports.uploader
 	first := reports.reports[max(0, attach)]
 	if attach >= 0 && !g.checkState(t, g.ranks[attach], first) {
 		return
@@ -302,6 +305,7 @@ func (g *generation) completeStep(t ids.Step, reports *stepReports) {
 	g.recordComputed(e, p)
 	delete(g.steps, t)
 	g.state = ids.Digest(e.StateDigest)
+	g.recordTiming(t, reports, e.Seconds)
 
 	if attach < 0 {
 		g.pending = append(g.pending, e)

@@ -8,6 +8,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
+	"github.com/dptune/dpt/internal/steptime"
 )
 
 // measureSpeed updates a worker's speed from its report, cross-checked against the leader's clock.
@@ -67,22 +68,28 @@ func (g *generation) anyMeasured() bool {
 	return false
 }
 
-// checkStragglers suspends overdue ranks once all others are waiting for them, and ends the
-// generation. The next generation reuses cached contributions and divides the missing ones.
+// checkStragglers suspends overdue ranks once all others are waiting for them or spares can replace
+// them, and ends the generation. The next generation reuses cached contributions and divides the
+// missing ones.
 //
 // Reassigning work within the generation would not help, because every member of a group must take
 // part in the all-reduce. Sums are exact, so the result does not change.
 func (g *generation) checkStragglers(now time.Time) {
-	if len(g.ranks) < 2 || len(g.steps) == 0 {
+	if len(g.steps) == 0 {
 		return
 	}
 
 	step, reports := g.oldestStep()
 	late, waiting, busy := g.lateRanks(step, reports, now)
-	if busy || len(late) == 0 || waiting == 0 {
+	if busy || len(late) == 0 {
 		return
 	}
-	if waiting+g.spareWorkers() < g.cfg.MinNodes && !reports.isReportLate(now) {
+
+	spares := len(g.spareWorkers())
+	if waiting == 0 && (spares < len(late) || !g.anyMeasured()) {
+		return // No other workers would do better.
+	}
+	if waiting+spares < g.cfg.MinNodes && !reports.isReportLate(now) {
 		return // Too few workers would remain, so keep waiting.
 	}
 
@@ -99,16 +106,6 @@ func (g *generation) checkStragglers(now time.Time) {
 
 	g.run.endGeneration(reason)
 	g.run.regroupNow()
-}
-
-// spareWorkers returns the number of available workers outside the generation.
-func (g *generation) spareWorkers() (n int) {
-	for _, w := range g.run.available() {
-		if g.rank(w) < 0 {
-			n++
-		}
-	}
-	return n
 }
 
 // lateRanks returns the overdue ranks with a reason for each, and the number of ranks waiting for
@@ -148,10 +145,28 @@ func (g *generation) lateRanks(step ids.Step, reports *stepReports, now time.Tim
 	return late, waiting, false
 }
 
-// computingSince returns when a rank could start a step, excluding leader pauses and blob
-// transfers.
+// computingSince returns when a rank could start a step, excluding leader pauses and transfers.
 func (g *generation) computingSince(reports *stepReports, rank int) time.Time {
-	return latest(reports.sent, g.free[rank], g.pausedAt, g.blobs.LastTransfer(g.ranks[rank].Identity()))
+	return latest(reports.sent, g.free[rank], g.pausedAt, g.lastTransfer(reports, rank))
+}
+
+// lastTransfer returns when a state, a blob or a plan was last in transit to or from a rank.
+func (g *generation) lastTransfer(reports *stepReports, rank int) time.Time {
+	w := g.ranks[rank]
+	return latest(g.blobs.LastTransfer(w.Identity()), g.limitTransfer(reports, w.LastTransfer()))
+}
+
+// limitTransfer caps the time of a transfer at when the data of a step would have arrived over the
+// slowest supported link, so that a worker cannot delay the step indefinitely.
+func (g *generation) limitTransfer(reports *stepReports, at time.Time) time.Time {
+	const bytesPerToken = 4
+	bytes := g.run.job.Spec.StateSize() + bytesPerToken*reports.tokens
+	start := latest(reports.sent, reports.waitingSince, g.run.lastStep)
+	limit := start.Add(steptime.TransferTime(float64(bytes), minTransferRate))
+	if at.After(limit) {
+		return limit
+	}
+	return at
 }
 
 func latest(list ...time.Time) time.Time { return slices.MaxFunc(list, time.Time.Compare) }

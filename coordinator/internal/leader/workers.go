@@ -75,7 +75,7 @@ func (jr *jobRun) onReady(w *tracker.Worker, r *coordpb.Ready) {
 	jr.logger.Info("worker joined", "worker", w.ID, "host", w.Host, "engine", w.Engine,
 		"ready", len(jr.workers.Ready()), "want", jr.cfg.Nodes)
 	jr.emit("joined", w, "")
-	jr.rejoin()
+	jr.tendSpares()
 }
 
 // reject excludes an incompatible worker from the job. In queue mode it stays connected for later
@@ -139,6 +139,11 @@ func (l *Leader) onLeft(w *tracker.Worker, reason error) {
 // drop removes a worker and ends its generation.
 func (jr *jobRun) drop(w *tracker.Worker, reason error) {
 	jr.workers.Remove(w)
+	delete(jr.spares, w)
+	if jr.eval != nil {
+		jr.eval.release(w)
+	}
+
 	if w.IsReady() {
 		jr.logger.Warn("worker left", "worker", w.ID, "host", w.Host, "reason", reason, "ready",
 			len(jr.workers.Ready()))

@@ -71,7 +71,7 @@ func TestUnreachableWorkerIsQuarantined(t *testing.T) {
 	good := newcomer(3)
 	answer(f.sessions[0], good, "connection refused")
 	answer(bad, good, "") // Unreachable workers also act as probers.
-	assert.True(t, f.leader.run.gen.regroup, "one worker reaches the new one")
+	assert.True(t, slices.Contains(f.leader.run.gen.spareWorkers(), good), "one worker reaches the new one")
 	assert.True(t, slices.Contains(f.leader.run.available(), good), "one worker reaches the new one")
 	assert.False(t, slices.Contains(f.leader.run.available(), bad), "one worker reaches the new one")
 

@@ -129,6 +129,8 @@ func (d *directory) observe(e *endpoint, m *coordpb.CoordinatorMessage) *generat
 		}
 	case *coordpb.CoordinatorMessage_Probe:
 		e.introduce(b.Probe.Member)
+	case *coordpb.CoordinatorMessage_MeasureLink:
+		e.introduce(b.MeasureLink.Peer)
 	}
 
 	return e.generation

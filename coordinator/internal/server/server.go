@@ -39,6 +39,9 @@ const (
 	handshakeTimeout = connectionTimeout + leaderWait + helloTimeout + 3*time.Second
 	// idleTimeout closes connections that have no active calls.
 	idleTimeout = 2 * time.Minute
+	// pingTimeout bounds the response to a keepalive. It is long because the ping waits behind the
+	// data that is queued for a slow peer, as in a tunnel. Sessions rely on heartbeats instead.
+	pingTimeout = time.Minute
 	// stopGrace is how long Stop lets workers and clients read their final messages.
 	stopGrace = 3 * time.Second
 )
@@ -168,7 +171,7 @@ func (srv *Server) newGRPCServer() *grpc.Server {
 		grpc.KeepaliveParams(keepalive.ServerParameters{
 			MaxConnectionIdle: idleTimeout,
 			Time:              srv.opts.HeartbeatTimeout,
-			Timeout:           srv.opts.HeartbeatTimeout,
+			Timeout:           max(srv.opts.HeartbeatTimeout, pingTimeout),
 		}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
 			MinTime:             time.Second,

@@ -94,6 +94,7 @@ func (s *sessions) serve(stream coordpb.Coordinator_SessionServer) error {
 	connlimit.AdmitCaller(ctx)
 	w := tracker.NewWorker(hello, end)
 	w.Key = identity.StreamKey(ctx)
+	w.Inbound = connlimit.CallerMeter(ctx)
 	if p, ok := peer.FromContext(ctx); ok {
 		w.Origin, _, _ = net.SplitHostPort(p.Addr.String()) // It stays empty for other networks.
 	}

@@ -17,6 +17,8 @@ const (
 	// An idle worker is measured again after firstMeasure steps. The interval doubles up to
 	// maxMeasure.
 	firstMeasure, maxMeasure = 32, 1024
+	// idleSteps is the number of steps without work after which a member counts as idle.
+	idleSteps = 4
 )
 
 // Throughput estimates a worker's speed.
@@ -24,9 +26,10 @@ type Throughput struct {
 	Speed       float64 // Tokens per second, or 0 before the first measurement.
 	Provisional bool    // The next measurement replaces Speed instead of being averaged in.
 
-	last         float64 // The most recent measurement.
-	unmeasured   int     // Steps since that measurement.
-	measureAfter int     // The value of unmeasured at which another is due.
+	last         float64    // The most recent measurement.
+	recent       [8]float64 // The latest measurements, newest first.
+	unmeasured   int        // Steps since that measurement.
+	measureAfter int        // The value of unmeasured at which another is due.
 }
 
 // Measure records that the worker processed cost tokens in the given time.
@@ -34,6 +37,11 @@ func (p *Throughput) Measure(cost int64, took time.Duration) {
 	v := max(minSpeed, float64(cost)/max(took.Seconds(), 1e-9))
 	before := p.last
 	p.last = v
+	if p.Provisional {
+		p.ForgetPeakSpeed()
+	}
+	copy(p.recent[1:], p.recent[:])
+	p.recent[0] = v
 
 	rose := func(v float64) bool { return v > p.Speed*speedJump }
 	fell := func(v float64) bool { return v*speedJump < p.Speed }
@@ -50,6 +58,21 @@ func (p *Throughput) Measure(cost int64, took time.Duration) {
 	p.unmeasured = 0
 }
 
+// PeakSpeed returns the best recent speed, which a busy machine disturbs less than Speed. It returns
+// Speed if those measurements are out of date.
+func (p *Throughput) PeakSpeed() float64 {
+	if p.Provisional {
+		return p.Speed
+	}
+	return max(p.Speed, slices.Max(p.recent[:]))
+}
+
+// ForgetPeakSpeed discards the measurements behind PeakSpeed.
+func (p *Throughput) ForgetPeakSpeed() { clear(p.recent[:]) }
+
+// IsIdle reports whether the worker has computed nothing in its last few steps.
+func (p *Throughput) IsIdle() bool { return p.unmeasured >= idleSteps }
+
 // Cap provisionally lowers the estimate to at most speed.
 func (p *Throughput) Cap(speed float64) {
 	speed = max(minSpeed, speed)
@@ -65,6 +88,9 @@ func (p *Throughput) ScheduleMeasurement(computed, hadShard bool) {
 	switch {
 	case !computed:
 		p.unmeasured++
+		if p.IsIdle() {
+			p.ForgetPeakSpeed()
+		}
 	case hadShard:
 		p.measureAfter = firstMeasure
 	default:
@@ -78,6 +104,23 @@ func (p *Throughput) MeasurementDue() bool { return p.unmeasured >= max(p.measur
 // RecordLag records how long after the fastest worker this one finished computing a step.
 func (w *Worker) RecordLag(lag time.Duration) {
 	w.lag += time.Duration(speedWeight * float64(lag-w.lag))
+}
+
+// Uploads estimates the time to upload the trainer state. The zero value has no measurement.
+type Uploads struct{ latest, previous time.Duration }
+
+// Add records the duration of an upload.
+func (u *Uploads) Add(took time.Duration) {
+	u.previous = u.latest
+	u.latest = max(took, 1)
+}
+
+// Time returns the shorter of the last two durations, or 0 if there is none.
+func (u *Uploads) Time() time.Duration {
+	if u.previous == 0 {
+		return u.latest
+	}
+	return min(u.latest, u.previous)
 }
 
 // Workload is the work assigned to one worker in one step.

@@ -1,5 +1,6 @@
-// Package tracker maintains the state, speed and health of the workers connected to a leader, and
-// decides which of them are eligible for the next generation. See [State] for the transitions.
+// Package tracker maintains the state, speed, links and health of the workers connected to a
+// leader, and decides which of them are eligible for the next generation. See [State] for the
+// transitions.
 package tracker
 
 import (
@@ -77,6 +78,7 @@ func (t *Tracker) Remove(w *Worker) {
 		return
 	}
 	delete(t.workers, w.ID)
+	w.unlink()
 	t.addrs[w.location()]--
 	if t.addrs[w.location()] == 0 {
 		delete(t.addrs, w.location())
@@ -114,6 +116,7 @@ func (t *Tracker) Reset() {
 		w.state = Loading
 		w.Numerics = ""
 		w.Throughput = Throughput{}
+		w.Uploads = Uploads{}
 	}
 }
 

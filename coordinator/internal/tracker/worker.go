@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/transfer"
 )
 
 // outboxSize limits the messages queued for one worker. The leader sends only a few per step, so a
@@ -27,13 +28,17 @@ type Worker struct {
 	Origin        string // Origin is the IP address that its session comes from, after any NAT.
 	Outbox        chan *coordpb.CoordinatorMessage
 	End           context.CancelCauseFunc // End terminates the stream.
+	Inbound       *transfer.Meter         // Inbound meters the session's connection. It may be nil.
 
 	lastHeard atomic.Int64 // Unix time in nanoseconds.
+	receiving atomic.Int64 // When it last reported a download in progress, in Unix nanoseconds.
 	memory    atomic.Int64 // Resident set size in bytes.
 	clockSkew atomic.Int64 // Nanoseconds that the worker's clock is ahead.
 
 	Engine, Numerics string
 	Throughput
+	Uploads Uploads
+	links
 
 	state     State    // Quarantined is never stored; it is derived from quarantinedUntil.
 	reason    string   // Why the worker is incompatible or unreachable.
@@ -67,6 +72,9 @@ func (w *Worker) Touch(now time.Time) { w.lastHeard.Store(now.UnixNano()) }
 // Heartbeat records the statistics in a heartbeat.
 func (w *Worker) Heartbeat(m *coordpb.Heartbeat) {
 	w.memory.Store(m.Memory)
+	if m.Receiving {
+		w.receiving.Store(time.Now().UnixNano())
+	}
 	if m.Time != 0 {
 		w.clockSkew.Store(m.Time - time.Now().UnixNano())
 	}
@@ -76,8 +84,22 @@ func (w *Worker) String() string {
 	return fmt.Sprintf("worker %s (%s, address %s)", w.ID, w.Host, w.Addr)
 }
 
-// LastHeard returns the arrival time of the worker's latest message.
-func (w *Worker) LastHeard() time.Time { return time.Unix(0, w.lastHeard.Load()) }
+// LastHeard returns the arrival time of the worker's latest message, or of part of a large one.
+func (w *Worker) LastHeard() time.Time {
+	return later(time.Unix(0, w.lastHeard.Load()), w.Inbound.Last())
+}
+
+// LastTransfer returns when a large message or a blob was last in transit to or from the worker.
+func (w *Worker) LastTransfer() time.Time {
+	return later(time.Unix(0, w.receiving.Load()), w.Inbound.Last())
+}
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}
 
 // Close ends the session with a gRPC status.
 func (w *Worker) Close(code codes.Code, format string, args ...any) {

@@ -14,21 +14,29 @@ import (
 	"github.com/dptune/dpt/worker"
 )
 
-// trafficObserver records the number of all-reduce bytes that a worker has sent.
-type trafficObserver struct{ sent atomic.Uint64 }
+// trafficObserver records the all-reduce bytes that a worker has sent, and the algorithm that ran.
+type trafficObserver struct {
+	sent      atomic.Uint64
+	algorithm atomic.Value
+}
 
-func (*trafficObserver) Joined(bool)               {}
-func (o *trafficObserver) Step(s worker.StepStats) { o.sent.Store(s.Sent) }
+func (*trafficObserver) Joined(bool) {}
 
-// The all-reduce algorithm changes the workers' traffic but not the result.
+func (o *trafficObserver) Step(s worker.StepStats) {
+	o.sent.Store(s.Sent)
+	o.algorithm.Store(s.Algorithm)
+}
+
+// The workers run the algorithm that the user has selected, and it does not change the result.
 func TestAllReduceAlgorithmsAgree(t *testing.T) {
 	prompt, job := reference(t, settings())
-	traffic := func(algorithm allreduce.Algorithm) (total uint64) {
-		var observers []*trafficObserver
+	for _, algorithm := range []allreduce.Algorithm{allreduce.AlgorithmRing, allreduce.AlgorithmDirect} {
 		c := startCoordinatorWith(t, settings(), 4, t.TempDir(), "", func(cfg *coordinator.Config) {
 			cfg.AllReduce = string(algorithm)
+			cfg.MinNodes = 4
 		})
 
+		var observers []*trafficObserver
 		c.startWorkers(4, func(cfg *worker.Config) {
 			o := new(trafficObserver)
 			cfg.Observer = o
@@ -38,16 +46,9 @@ func TestAllReduceAlgorithmsAgree(t *testing.T) {
 		c.finish()
 		c.mustEqual(prompt, job)
 		for _, o := range observers {
-			total += o.sent.Load()
+			assert.Equal(t, algorithm, o.algorithm.Load())
 		}
-		return total
 	}
-
-	ring := traffic(allreduce.AlgorithmRing)
-	direct := traffic(allreduce.AlgorithmDirect)
-	doubling := traffic(allreduce.AlgorithmDoubling)
-	assert.NotEqual(t, doubling, ring)
-	assert.NotEqual(t, doubling, direct)
 }
 
 // Workers that accept no connections take part through the coordinator, with the same result.

@@ -203,7 +203,7 @@ func TestUnconfirmedFailureEvictsWorker(t *testing.T) {
 		"worker bad (", "says that it cannot be computed", "this machine computes differently")
 }
 
-// With more workers than micro-batches, some compute nothing but the update.
+// With more workers than micro-batches, some are spares.
 func TestWorkersWithoutWork(t *testing.T) {
 	s := settings()
 	s.MicroBatch = 2
@@ -215,7 +215,7 @@ func TestWorkersWithoutWork(t *testing.T) {
 
 	warnings := 0
 	for len(c.logged) > 0 {
-		if m := <-c.logged; strings.Contains(m, "some are idle") && strings.Contains(m, "raise the batch size to 10") {
+		if m := <-c.logged; strings.Contains(m, "some are spares") && strings.Contains(m, "raise the batch size to 10") {
 			warnings++
 		}
 	}

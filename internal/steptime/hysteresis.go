@@ -1,0 +1,67 @@
+package steptime
+
+import "time"
+
+const (
+	// A group is replaced for speed only if that shortens a step by the fraction minGain and by twice
+	// the resolution. Both exceed the tolerances of Choose, so noise cannot reverse a change.
+	minGain = 0.04
+	// patience is the number of consecutive steps for which a change must be indicated.
+	patience = 4
+	// regroupTime is the approximate cost of a change, which the steps must have lost by then.
+	regroupTime = 250 * time.Millisecond
+	// urgentLoss is the lost time after which a group that could be twice as fast is replaced, however
+	// few steps it has taken.
+	urgentLoss = 5 * time.Second
+	// Each change doubles these three thresholds, up to maxBackoff times. Each run of calmSteps steps
+	// without a change halves them again.
+	maxBackoff, calmSteps = 7, 256
+)
+
+// IsFaster reports whether next shortens the step by enough to justify a change.
+func IsFaster(current, next Estimate) bool {
+	gain := current.Step() - next.Step()
+	return gain > max(2*resolution, time.Duration(minGain*float64(current.Step())))
+}
+
+// IsNoSlower reports whether next is as fast as current, within the accuracy of the estimates.
+func IsNoSlower(current, next Estimate) bool {
+	return within(next.Step(), current.Step(), groupTolerance)
+}
+
+// Hysteresis decides when to replace a group, so that noisy measurements cause few changes. The
+// zero value is ready to use.
+type Hysteresis struct {
+	steps   int           // Consecutive steps for which a change was indicated.
+	lost    time.Duration // The time that a change would have saved in those steps.
+	backoff int           // The number of recent changes.
+	calm    int           // Steps since backoff last changed.
+}
+
+// Step records a step of the current group, and reports whether to change to next now. preferred
+// means that next is desirable even if it is no faster, for example because it uses the ring.
+func (h *Hysteresis) Step(current, next Estimate, preferred bool) (change bool) {
+	h.calm++
+	if h.calm >= calmSteps {
+		h.calm = 0
+		h.backoff = max(0, h.backoff-1)
+	}
+
+	preferred = preferred && IsNoSlower(current, next)
+	if !preferred && !IsFaster(current, next) {
+		h.steps = 0
+		h.lost = 0
+		return false
+	}
+
+	h.steps++
+	h.lost += current.Step() - next.Step()
+	persistent := h.steps >= patience<<h.backoff && (preferred || h.lost >= regroupTime<<h.backoff)
+	urgent := current.Step() >= 2*next.Step() && h.lost >= urgentLoss<<h.backoff
+	if !persistent && !urgent {
+		return false
+	}
+
+	*h = Hysteresis{backoff: min(h.backoff+1, maxBackoff)}
+	return true
+}
