@@ -29,7 +29,7 @@ const (
 	joinName = "join.dpt.invalid"
 	// joinRetry is the delay between attempts to join, and joinWarning that between their warnings.
 	joinRetry, joinWarning = 2 * time.Second, 30 * time.Second
-	// clockRetry replaces joinRetry while a clock is wrong, because each attempt issues a certificate.
+	// clockRetry replaces joinRetry while a clock is wrong. Each attempt issues a certificate.
 	clockRetry = 5 * time.Second
 	// renewalCheck is how often the certificate's age is checked. One long timer would be late
 	// after the machine has been suspended.

@@ -47,12 +47,15 @@ func newToken(ca *x509.Certificate) Token {
 	return Token{ID: fmt.Sprintf("%x", id), secret: rand.Text(), pin: pinOf(ca)}
 }
 
+// IsPinnedBy reports whether a token was made for this CA.
+func (a *Authority) IsPinnedBy(t Token) bool { return t.pin == pinOf(a.ca.Cert) }
+
 // CheckToken returns an error unless a token that was generated in advance pins this CA and has a
 // secret that looks random.
 func (a *Authority) CheckToken(t Token) error {
 	const remedy = "run dpt token generate with the coordinator's secret, or on its machine if it has none"
 	switch {
-	case t.pin != pinOf(a.ca.Cert):
+	case !a.IsPinnedBy(t):
 		return fmt.Errorf("join token %s pins another CA; %s", t.ID, remedy)
 	case irregularDigits(t.secret) < minIrregularTokenDigits:
 		return fmt.Errorf("the secret of join token %s follows a pattern; %s", t.ID, remedy)

@@ -1,8 +1,8 @@
 // Package client submits, watches and downloads the jobs of a running coordinator.
 //
 // A [Client] sends every request to the current raft leader. It follows redirects, relays through a
-// follower if the leader's address is unreachable, and retries during elections. It learns the other
-// replicas' addresses from each response, so one address is enough.
+// follower if the leader's address is unreachable, and retries during elections. It learns the
+// other replicas' addresses from each response, so one address is enough.
 package client
 
 import (

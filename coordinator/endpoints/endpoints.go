@@ -51,14 +51,15 @@ type Set struct {
 
 	mu      sync.Mutex
 	learned *coordpb.Endpoints
-	cached  bool // cached is set until a replica has confirmed or replaced the list from the file.
+	// cached maps each address from the cache file to its cluster, until a replica advertises it.
+	cached map[string]string
 }
 
 // New returns a set with the given HOST:PORT addresses. If cacheDir is not empty, learned addresses
 // are stored there for later processes with the same configured ones. Failures of the cache are
 // ignored.
 func New(configured []string, cacheDir string) *Set {
-	s := &Set{configured: slices.Clone(configured), learned: new(coordpb.Endpoints)}
+	s := &Set{configured: slices.Clone(configured), learned: new(coordpb.Endpoints), cached: map[string]string{}}
 	if cacheDir == "" {
 		return s
 	}
@@ -69,7 +70,10 @@ func New(configured []string, cacheDir string) *Set {
 	list := new(coordpb.Endpoints)
 	if data, err := fsutil.ReadFile(s.path); err == nil && proto.Unmarshal(data, list) == nil && list.Cluster != "" {
 		s.learned = &coordpb.Endpoints{Cluster: list.Cluster, Addrs: usable(list.Addrs)}
-		s.cached = true
+	}
+
+	for _, addr := range s.learned.Addrs {
+		s.cached[addr] = s.learned.Cluster
 	}
 	return s
 }
@@ -89,10 +93,12 @@ func (s *Set) Addrs() []string {
 func (s *Set) Context(ctx context.Context, addr string) context.Context {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.cached || s.Configured(addr) || !slices.Contains(s.learned.Addrs, addr) {
+
+	cluster, cached := s.cached[addr]
+	if !cached || s.Configured(addr) {
 		return ctx
 	}
-	return metadata.AppendToOutgoingContext(ctx, clusterKey, s.learned.Cluster)
+	return metadata.AppendToOutgoingContext(ctx, clusterKey, cluster)
 }
 
 // LearnFromHeader calls [Set.Learn] with the list in a response header, if there is one.
@@ -109,13 +115,15 @@ func (s *Set) Learn(list *coordpb.Endpoints) {
 	defer s.mu.Unlock()
 
 	addrs := list.GetAddrs()
+	for _, addr := range addrs {
+		delete(s.cached, addr)
+	}
 	if !list.GetFromLeader() && list.GetCluster() == s.learned.Cluster {
 		addrs = slices.Concat(addrs, s.learned.Addrs)
 	}
 
 	old := s.learned
 	s.learned = &coordpb.Endpoints{Cluster: list.GetCluster(), Addrs: usable(addrs)}
-	s.cached = false
 	if s.path != "" && !proto.Equal(old, s.learned) {
 		_ = s.save()
 	}

@@ -47,6 +47,9 @@ func TestCache(t *testing.T) {
 	assert.Equal(t, "x", wanted(s, "b:1"), "a cached address")
 	assert.Empty(t, wanted(s, "a:1"), "a configured address")
 
+	s.Learn(&coordpb.Endpoints{Cluster: "x", Addrs: []string{"a:1"}})
+	assert.Equal(t, "x", wanted(s, "b:1"), "an address that a follower does not know")
+
 	s.Learn(list)
 	assert.Empty(t, wanted(s, "b:1"), "a confirmed address")
 

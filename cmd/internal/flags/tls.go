@@ -161,8 +161,8 @@ func (f *TLS) Open(log *slog.Logger) (*auth.Transport, error) {
 	return auth.Open(cfg)
 }
 
-// OpenWhenValid is like Open, but waits while the certificate is not yet valid, as on a machine that
-// has booted with a wrong clock.
+// OpenWhenValid is like Open, but waits while the certificate is not yet valid, as on a machine
+// that has booted with a wrong clock.
 func (f *TLS) OpenWhenValid(ctx context.Context, log *slog.Logger) (*auth.Transport, error) {
 	const warnEvery = 30 // This counts attempts, because the clock is about to jump.
 	for attempt := 0; ; attempt++ {

@@ -2,6 +2,7 @@ package traincmd
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
 	"io"
 	"net"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc/credentials"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
@@ -191,4 +193,34 @@ func TestLocalClientStartsFirst(t *testing.T) {
 
 	_, err = coordpb.NewJobsClient(c).List(t.Context(), &coordpb.ListJobs{})
 	assert.NoError(t, err)
+}
+
+// A token stays in the log when the secret changes. Its holder may ignore the pin, but cannot join.
+func TestNewSecretInvalidatesTokens(t *testing.T) {
+	t.Setenv("DPT_TLS_DIR", t.TempDir())
+	out := t.TempDir()
+	token := newTestToken(t)
+	join := func(args ...string) error {
+		l := testutil.Listen(t)
+		addr := l.Addr().String()
+		l.Close()
+
+		var running sync.WaitGroup
+		defer running.Wait()
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		args = append(args, "--queue", "--listen", addr, "--out", out)
+		running.Go(func() { runCoordinator(ctx, io.Discard, args...) })
+
+		creds := credentials.NewTLS(&tls.Config{ServerName: "join.dpt.invalid", InsecureSkipVerify: true})
+		c, err := client.New(client.Config{Addrs: []string{addr}, Credentials: creds, RetryTimeout: time.Minute})
+		require.NoError(t, err)
+		_, err = coordpb.NewTokensClient(c).Join(ctx, &coordpb.JoinRequest{Token: token})
+		return err
+	}
+
+	// A valid token gets as far as the missing certificate request.
+	assert.ErrorContains(t, join("--secret", testSecret, "--token", token), "certificate request")
+	assert.ErrorContains(t, join("--secret", testSecret), "certificate request")
+	assert.ErrorContains(t, join("--secret", testSecret+"0"), "pins another CA")
 }

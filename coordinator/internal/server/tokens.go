@@ -172,7 +172,7 @@ func (s *tokenServer) Join(ctx context.Context, m *coordpb.JoinRequest) (*coordp
 		}
 	}
 
-	id, err := s.verify(ctx, m.Token, ca.Now())
+	id, err := s.verify(ctx, m.Token, ca)
 	if err != nil {
 		s.mu.Lock()
 		rejected := s.rejected.Add()
@@ -195,15 +195,20 @@ func (s *tokenServer) Join(ctx context.Context, m *coordpb.JoinRequest) (*coordp
 
 // verify returns the ID of a token that entitles the caller to a certificate. It reveals a token's
 // status only to callers that know its secret.
-func (s *tokenServer) verify(ctx context.Context, text string, now time.Time) (id string, _ error) {
+func (s *tokenServer) verify(ctx context.Context, text string, ca *auth.Authority) (id string, _ error) {
 	token, err := auth.ParseToken(text)
 	if err != nil {
 		return "", err
 	}
 
+	// The log outlives a change of the secret or the CA, which must invalidate its tokens.
+	if !ca.IsPinnedBy(token) {
+		return "", tokenError(token.ID, "pins another CA")
+	}
+
 	cert, _ := clientCertificate(ctx)
 	renewal := cert != nil && auth.TokenOf(cert) == token.ID
-	return token.ID, s.checkStored(token, now, renewal)
+	return token.ID, s.checkStored(token, ca.Now(), renewal)
 }
 
 // checkStored compares a token with its record. A renewal may use an expired token.
