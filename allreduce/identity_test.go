@@ -98,3 +98,22 @@ func TestFloodEvictsItsOwnPendingStreams(t *testing.T) {
 	}
 	assert.Empty(t, member.admission)
 }
+
+func TestMeasurementsAreLimitedPerKey(t *testing.T) {
+	n := newTestNode(t, nil)
+	var release func()
+	var err error
+	for range maxMeasurementsPerKey {
+		release, err = n.admitMeasurement("flood")
+		require.NoError(t, err)
+	}
+
+	_, err = n.admitMeasurement("flood")
+	require.Error(t, err)
+	_, err = n.admitMeasurement("member")
+	require.NoError(t, err)
+
+	release()
+	_, err = n.admitMeasurement("flood")
+	assert.NoError(t, err)
+}

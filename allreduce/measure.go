@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"io"
 	"math"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -13,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dptune/dpt/internal/connlimit"
+	"github.com/dptune/dpt/internal/identity"
 )
 
 // A measurement is a series of exchanges on one stream. A request holds the size of its response,
@@ -31,8 +33,9 @@ const (
 	longTransfer = 50 * time.Millisecond
 	// measureTimeout bounds a measurement on both nodes.
 	measureTimeout = 15 * time.Second
-	// maxMeasurements limits the measurements that a node serves at once.
-	maxMeasurements = 2
+	// maxMeasurements limits the measurements that a node serves at once. Any node with a valid
+	// certificate can request one, so one key may have only a few.
+	maxMeasurements, maxMeasurementsPerKey = 32, 2
 )
 
 var measureDesc = grpc.StreamDesc{
@@ -126,10 +129,11 @@ func exchange(stream grpc.ClientStream, send, receive int) (time.Duration, error
 
 // serveMeasurement responds to the requests of a peer's Measure, and then closes the connection.
 func (n *Node) serveMeasurement(stream grpc.ServerStream) error {
-	defer n.measurements.Add(-1)
-	if n.measurements.Add(1) > maxMeasurements {
-		return status.Errorf(codes.ResourceExhausted, "%d measurements are in progress", maxMeasurements)
+	release, err := n.admitMeasurement(identity.StreamKey(stream.Context()))
+	if err != nil {
+		return err
 	}
+	defer release()
 
 	connlimit.AdmitCaller(stream.Context())
 	disconnect := func() { connlimit.CloseCaller(stream.Context()) }
@@ -155,4 +159,28 @@ func (n *Node) serveMeasurement(stream grpc.ServerStream) error {
 			return err
 		}
 	}
+}
+
+// admitMeasurement counts a measurement for the holder of key until release is called.
+func (n *Node) admitMeasurement(key string) (release func(), err error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+
+	own := 0
+	for _, other := range n.measurements {
+		if other == key {
+			own++
+		}
+	}
+	if own >= maxMeasurementsPerKey || len(n.measurements) >= maxMeasurements {
+		return nil, status.Errorf(codes.ResourceExhausted, "%d measurements are in progress", len(n.measurements))
+	}
+
+	n.measurements = append(n.measurements, key)
+	return func() {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		i := slices.Index(n.measurements, key)
+		n.measurements = slices.Delete(n.measurements, i, i+1)
+	}, nil
 }

@@ -71,7 +71,6 @@ type Node struct {
 	paths   pathHistory
 
 	sent, received atomic.Uint64 // These count message bytes.
-	measurements   atomic.Int32  // measurements counts the calls of serveMeasurement.
 
 	done     chan struct{}  // done is closed by Close.
 	handlers sync.WaitGroup // handlers counts active streams. Add is called under mu.
@@ -82,6 +81,8 @@ type Node struct {
 	live    map[*Group]struct{} // live holds the groups that still own resources.
 	pending map[*pendingStream]struct{}
 	refused connlimit.LogLimiter // refused limits logs about invalid handshakes.
+
+	measurements []string // measurements holds the caller's key for each one being served.
 }
 
 // membership is the latest generation of a job that this node joined.

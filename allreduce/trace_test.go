@@ -41,6 +41,14 @@ func TestTrace(t *testing.T) {
 	})
 }
 
+// BenchmarkChecksum measures one pass over the gradient of T5-Large's prompt.
+func BenchmarkChecksum(b *testing.B) {
+	acc := NewAccumulator(11_240)
+	for b.Loop() {
+		acc.Checksum(checksum.Key{}, 0)
+	}
+}
+
 // tracedSums runs two all-reduces, and returns each member's trace and the checksum of its addends.
 func tracedSums(t *testing.T, c *cluster) ([]*Trace, []checksum.Sum) {
 	ctx := testContext(t)

@@ -95,16 +95,18 @@ func (h *Hasher) Add(lo, hi uint64) {
 		h.seed()
 	}
 
-	var product Sum
-	var carry uint64
-	product[1], product[0] = bits.Mul64(r, lo)
-	top, middle := bits.Mul64(r, hi)
-	product[1], carry = bits.Add64(product[1], middle, 0)
+	// The product has the words p0 to p2, and the sign of the element. A negative element is 2^128
+	// less than its unsigned value.
+	p1, p0 := bits.Mul64(r, lo)
+	p2, middle := bits.Mul64(r, hi)
+	p1, carry := bits.Add64(p1, middle, 0)
+	p2, negative := bits.Sub64(p2+carry, r&uint64(int64(hi)>>63), 0)
 
-	// A negative element is 2^128 less than its unsigned value.
-	product[2], carry = bits.Sub64(top+carry, r&uint64(int64(hi)>>63), 0)
-	product[3] = -carry
-	h.sum = h.sum.Plus(product)
+	// This is Sum.Plus, whose copies would take most of the time.
+	h.sum[0], carry = bits.Add64(h.sum[0], p0, 0)
+	h.sum[1], carry = bits.Add64(h.sum[1], p1, carry)
+	h.sum[2], carry = bits.Add64(h.sum[2], p2, carry)
+	h.sum[3] += carry - negative
 }
 
 // Sum returns the checksum of the elements so far.
