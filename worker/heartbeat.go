@@ -77,6 +77,7 @@ func (s *session) sendHeartbeats(ctx context.Context, interval time.Duration) {
 
 // sendHeartbeat sends one heartbeat with the process's memory usage.
 func (s *session) sendHeartbeat() error {
-	beat := &coordpb.Heartbeat{Memory: sysmem.Resident(), Time: time.Now().UnixNano(), Receiving: s.incoming.isReceiving()}
+	beat := &coordpb.Heartbeat{Memory: sysmem.Resident(), Time: time.Now().UnixNano()}
+	beat.Receiving = s.incoming.isReceiving()
 	return s.send(&coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Heartbeat{Heartbeat: beat}})
 }

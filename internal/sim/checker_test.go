@@ -118,7 +118,7 @@ func (w *world) checkResume(p *process, g ids.Generation, after ids.Step) {
 	if q := w.lastPlanner; q != nil {
 		redone := q.generationStart + q.plansSent - after
 		most := ids.Step(w.plan.CommitEvery) + ids.Step(w.plan.CommitWindow)
-		if redone > most {
+		if redone > most && !w.SpacesCommits {
 			w.violationLocked(
 				"%v starts generation %d after step %d: %d steps of generation %d are repeated, want at most %d",
 				p, g, after, redone, w.lastGeneration, most)

@@ -39,6 +39,8 @@ type Options struct {
 	Network     func(*network)
 	Coordinator func(*coordinator.Config)
 	Worker      func(*worker.Config)
+	// SpacesCommits is set if the state is so large that slow uploads make commits less frequent.
+	SpacesCommits bool
 	// FinishTimeout replaces finishTimeout, if it is longer.
 	FinishTimeout time.Duration
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/worker"
 )
@@ -32,6 +33,7 @@ const smallPrompt, largePrompt = 40, 160
 
 // site describes a cluster with uniform links, and a job with one example per micro-batch.
 type site struct {
+	seed                  uint64
 	workers, batch, steps int
 	promptLength          int // It defaults to smallPrompt.
 	roundTrip             time.Duration
@@ -95,12 +97,13 @@ func (s site) run(t *testing.T) *siteRun {
 		evaluations: map[string]int{}, uploads: map[string]int{},
 	}
 	plan := Plan{
-		Seed: 1, Replicas: 1, Workers: s.workers, CommitEvery: 1, CommitWindow: 1,
+		Seed: s.seed, Replicas: 1, Workers: s.workers, CommitEvery: 1, CommitWindow: 1,
 		Large: s.blobs, Evaluate: s.evaluate, Faults: s.faults, OutboundOnly: s.outboundOnly,
 	}
 	report := runPlan(t, plan, Options{
 		Log:           true,
 		FinishTimeout: time.Hour,
+		SpacesCommits: s.promptLength == largePrompt,
 		Settings:      s.applySettings,
 		Network:       func(n *network) { s.applyLinks(n, plan) },
 		Coordinator: func(cfg *coordinator.Config) {
@@ -278,6 +281,42 @@ func TestSpareReplacesAFailedWorker(t *testing.T) {
 	}
 }
 
+// The jobs of PlanOf are too short for many changes of the group. These are long enough, and their
+// faults make the leader change members, algorithms and the spacing of commits.
+func TestChoicesNeverChangeTheResult(t *testing.T) {
+	seeds := uint64(3)
+	if testutil.IsExtended() {
+		seeds = 40
+	}
+	alone := site{workers: 1, batch: 3, steps: 50, promptLength: largePrompt}
+	want := alone.run(t).last().StateDigest
+
+	for seed := range seeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			r := seededRand(seed, "choices")
+			s := alone
+			s.seed = seed
+			s.workers = 3 + r.IntN(3)
+			s.blobs = r.IntN(3) == 0
+			s.roundTrip = pick(r, []time.Duration{0, 40 * time.Millisecond})
+			s.bandwidth = pick(r, []bandwidth{{}, {up: 10 * mbit, down: 100 * mbit}})
+			for range 6 {
+				f := Fault{At: between(r, 0, 20*time.Second), For: between(r, time.Second, 20*time.Second)}
+				f.Host = fmt.Sprintf("w%d", 1+r.IntN(s.workers))
+				f.Kind = pick(r, []Kind{NarrowLink, NarrowLink, SlowCompute, SlowLink, Crash, Hang})
+				f.Count = map[Kind]int{NarrowLink: 500, SlowCompute: 4, SlowLink: 20}[f.Kind]
+				s.faults = append(s.faults, f)
+			}
+			restart := Fault{At: between(r, 0, 30*time.Second), For: time.Second, Kind: Crash, Host: "c1"}
+			s.faults = append(s.faults, restart)
+
+			run := s.run(t)
+			t.Logf("%d generations, %d demotions", run.generations(), strings.Count(run.trace, "is now a spare"))
+			assert.Equal(t, want, run.last().StateDigest)
+		})
+	}
+}
+
 func TestSparesEvaluate(t *testing.T) {
 	for _, blobs := range []bool{false, true} {
 		run := site{workers: 2, batch: 1, steps: 8, evaluate: true, blobs: blobs}.run(t)
@@ -353,7 +392,8 @@ func TestUploads(t *testing.T) {
 	})
 
 	t.Run("a large state is uploaded less often", func(t *testing.T) {
-		run := site{workers: 1, batch: 1, steps: 200, promptLength: largePrompt, bandwidth: bandwidth{up: 3 * mbit}}.run(t)
+		s := site{workers: 1, batch: 1, steps: 200, promptLength: largePrompt, bandwidth: bandwidth{up: 3 * mbit}}
+		run := s.run(t)
 		assert.Less(t, run.stepTime(10), 1.07*exampleTime.Seconds())
 		assert.Greater(t, run.uploads["w1"], 3)
 	})

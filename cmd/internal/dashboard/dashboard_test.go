@@ -396,3 +396,16 @@ func TestHubModelIsShownByName(t *testing.T) {
 	spec := `{"method":"dpt","model":"/cache/models--o--little-t5/snapshots/` + commit + `"}`
 	assert.Equal(t, "o/little-t5@"+commit, settingsOf([]byte(spec))[1].Value)
 }
+
+func TestPageExplainsTheSpeed(t *testing.T) {
+	page := pageOf(t, &coordpb.JobUpdate{
+		Job: &coordpb.Job{Id: "1", Name: "a", Status: "running", TotalSteps: 9},
+		Cluster: &coordpb.Cluster{
+			Bottleneck: "the network",
+			Workers:    []*coordpb.Worker{{Id: "w", Rank: -1, State: "spare", Reason: "it is slow"}},
+		},
+	})
+
+	assert.Contains(t, page, "Bottleneck: the network.")
+	assert.Contains(t, page, "spare</span> it is slow")
+}

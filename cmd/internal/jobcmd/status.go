@@ -7,6 +7,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -14,6 +16,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/coordinator/client"
+	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/coordinator/rundir"
@@ -156,8 +159,41 @@ func writeJobs(w io.Writer, s *rundir.Status) error {
 	if err := table.Flush(); err != nil || s.Summary == "" {
 		return err
 	}
-	_, err := fmt.Fprintln(w, s.Summary)
+	lines := append([]string{s.Summary}, explainSpeed(s.Cluster)...)
+	_, err := fmt.Fprintln(w, strings.Join(lines, "\n"))
 	return err
+}
+
+// explainSpeed returns lines that say what limits the running job's steps, and why workers are
+// spares. Spares with the same reason share a line.
+func explainSpeed(c *coordpb.Cluster) (lines []string) {
+	if bottleneck := c.GetBottleneck(); bottleneck != "" {
+		lines = append(lines, "bottleneck: "+bottleneck)
+	}
+
+	byReason := map[string][]string{}
+	for id, reason := range sparesOf(c) {
+		byReason[reason] = append(byReason[reason], id)
+	}
+	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
+		name := "spare " + byReason[reason][0]
+		if n := len(byReason[reason]); n > 1 {
+			name = format.Count(n, "spare")
+		}
+		lines = append(lines, name+": "+reason)
+	}
+	return lines
+}
+
+// sparesOf maps the ID of each spare to the reason why it is one.
+func sparesOf(c *coordpb.Cluster) map[string]string {
+	spares := map[string]string{}
+	for _, w := range c.GetWorkers() {
+		if w.State == "spare" {
+			spares[w.Id] = w.Reason
+		}
+	}
+	return spares
 }
 
 // jobLine is the output format of dpt status --json.
@@ -180,6 +216,9 @@ type jobLine struct {
 	SecondsLeft  float64 `json:"seconds_left,omitempty"`
 	Workers      int32   `json:"workers,omitempty"`
 	Waiting      string  `json:"waiting,omitempty"`
+	Bottleneck   string  `json:"bottleneck,omitempty"`
+	// Spares maps worker IDs to the reason why they are spares.
+	Spares map[string]string `json:"spares,omitempty"`
 }
 
 type jobEvaluation struct {
@@ -215,6 +254,8 @@ func writeJobLines(w io.Writer, s *rundir.Status) error {
 		}
 		if j.Status == string(fsm.Running) {
 			line.Waiting = s.Cluster.GetWaiting()
+			line.Bottleneck = s.Cluster.GetBottleneck()
+			line.Spares = sparesOf(s.Cluster)
 		}
 
 		for _, e := range j.Evaluations {

@@ -175,3 +175,21 @@ func writeRun(t *testing.T, name string, lr float64, states string) string {
 	testutil.WriteFile(t, filepath.Join(dir, "metrics.jsonl"), []byte(lines.String()))
 	return dir
 }
+
+func TestStatusExplainsTheSpeed(t *testing.T) {
+	cluster := &coordpb.Cluster{Bottleneck: "the network", Workers: []*coordpb.Worker{
+		{Id: "a", State: "working"},
+		{Id: "b", State: "spare", Reason: "it is slow"},
+		{Id: "c", State: "spare", Reason: "no work is left"},
+		{Id: "d", State: "spare", Reason: "no work is left"},
+	}}
+	s := &rundir.Status{Jobs: []*coordpb.Job{{Name: "j", Status: "running"}}, Cluster: cluster, Summary: "4 workers"}
+
+	var table, lines strings.Builder
+	require.NoError(t, writeJobs(&table, s))
+	assert.Contains(t, table.String(),
+		"4 workers\nbottleneck: the network\nspare b: it is slow\n2 spares: no work is left\n")
+
+	require.NoError(t, writeJobLines(&lines, s))
+	assert.Contains(t, lines.String(), `"bottleneck":"the network","spares":{"b":"it is slow","c":`)
+}

@@ -256,9 +256,10 @@ func (l *Leader) onMessage(w *tracker.Worker, m *coordpb.WorkerMessage) {
 		b.Ready.ModelName = entry.TruncateReason(b.Ready.ModelName)
 		l.run.onReady(w, b.Ready)
 	case *coordpb.WorkerMessage_Report:
+		acceptStale := l.run.gen != nil && injected.Enabled(injected.AcceptStaleReport)
 		if b.Report.Trial {
 			l.run.endTrial(w, b.Report)
-		} else if l.run.isCurrent(b.Report.Generation) || l.run.gen != nil && injected.Enabled(injected.AcceptStaleReport) {
+		} else if l.run.isCurrent(b.Report.Generation) || acceptStale {
 			l.run.gen.onReport(w, b.Report)
 		}
 	case *coordpb.WorkerMessage_Evaluation:

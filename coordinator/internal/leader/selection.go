@@ -331,8 +331,8 @@ func (g *generation) calibrate(candidates []*tracker.Worker) (workers []steptime
 	return workers, true
 }
 
-// worstPairTime returns the time of an all-reduce between w and its worst measured peer. It tends to
-// be shortest at the largest site.
+// worstPairTime returns the time of an all-reduce between w and its worst measured peer. It tends
+// to be shortest at the largest site.
 func (g *generation) worstPairTime(w *tracker.Worker) time.Duration {
 	link, _ := w.WorstLink(g.peers)
 	return g.run.pairTime(link)
@@ -340,7 +340,8 @@ func (g *generation) worstPairTime(w *tracker.Worker) time.Duration {
 
 // pairTime returns the time of an all-reduce between two workers with the given link.
 func (jr *jobRun) pairTime(link steptime.Link) time.Duration {
-	return steptime.AllReduceTime(jr.job.Spec.Parameters, []steptime.Worker{{Link: link}, {Link: link}}, steptime.Direct)
+	pair := []steptime.Worker{{Link: link}, {Link: link}}
+	return steptime.AllReduceTime(jr.job.Spec.Parameters, pair, steptime.Direct)
 }
 
 // roundTime rounds a duration for display.

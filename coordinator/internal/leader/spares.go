@@ -2,6 +2,7 @@ package leader
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -201,6 +202,10 @@ func (g *generation) canEvaluate(w *tracker.Worker, step ids.Step, usualSpeed fl
 // whySpare explains why an available worker is outside the generation.
 func (g *generation) whySpare(w *tracker.Worker) string {
 	jr := g.run
+	if next := jr.selection.next; next != nil && slices.Contains(next.members, w) {
+		return "it joins after the next commit"
+	}
+
 	link, measured := w.Link(g.peers)
 	if !measured {
 		return "its link is being measured"

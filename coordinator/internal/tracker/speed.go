@@ -58,8 +58,8 @@ func (p *Throughput) Measure(cost int64, took time.Duration) {
 	p.unmeasured = 0
 }
 
-// PeakSpeed returns the best recent speed, which a busy machine disturbs less than Speed. It returns
-// Speed if those measurements are out of date.
+// PeakSpeed returns the best recent speed, which a busy machine disturbs less than Speed. It
+// returns Speed if those measurements are out of date.
 func (p *Throughput) PeakSpeed() float64 {
 	if p.Provisional {
 		return p.Speed

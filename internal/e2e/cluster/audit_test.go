@@ -215,7 +215,8 @@ func TestWorkersWithoutWork(t *testing.T) {
 
 	warnings := 0
 	for len(c.logged) > 0 {
-		if m := <-c.logged; strings.Contains(m, "some are spares") && strings.Contains(m, "raise the batch size to 10") {
+		m := <-c.logged
+		if strings.Contains(m, "some are spares") && strings.Contains(m, "raise the batch size to 10") {
 			warnings++
 		}
 	}
