@@ -26,7 +26,7 @@ const (
 	cachedLogs = 32
 	// maxAppendBytes bounds the entries of one append to a follower.
 	maxAppendBytes = 32 << 20
-	// ioTimeout bounds one exchange between replicas.
+	// ioTimeout bounds one exchange between replicas, unless it is still transferring data.
 	ioTimeout = 5 * time.Second
 	// DefaultElectionTimeout is the minimum election timeout. The randomized timeout is up to twice
 	// as long.

@@ -107,7 +107,7 @@ func (s *raftStream) Dial(id raft.ServerAddress, timeout time.Duration) (net.Con
 	if err != nil {
 		return nil, err
 	}
-	return s.register(&raftConn{Conn: c, stream: s})
+	return s.register(&raftConn{Conn: &progressConn{Conn: c}, stream: s})
 }
 
 // connect tries a replica's addresses until a handshake succeeds. The error lists each address's

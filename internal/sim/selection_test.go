@@ -39,6 +39,7 @@ type site struct {
 	roundTrip             time.Duration
 	bandwidth             bandwidth // The bandwidth of each worker.
 	blobs, evaluate       bool
+	replicas              int
 	minNodes              int
 	outboundOnly          []string
 	faults                []Fault
@@ -97,7 +98,7 @@ func (s site) run(t *testing.T) *siteRun {
 		evaluations: map[string]int{}, uploads: map[string]int{},
 	}
 	plan := Plan{
-		Seed: s.seed, Replicas: 1, Workers: s.workers, CommitEvery: 1, CommitWindow: 1,
+		Seed: s.seed, Replicas: max(1, s.replicas), Workers: s.workers, CommitEvery: 1, CommitWindow: 1,
 		Large: s.blobs, Evaluate: s.evaluate, Faults: s.faults, OutboundOnly: s.outboundOnly,
 	}
 	report := runPlan(t, plan, Options{
@@ -373,6 +374,17 @@ func TestTransferringWorkerIsAlive(t *testing.T) {
 		s.faults = []Fault{{At: 0, For: time.Hour, Kind: NarrowLink, Host: "c1", Count: 400}}
 		assert.Equal(t, 1, s.run(t).generations())
 	})
+}
+
+// Each log entry takes longer to replicate than raft's timeout for an exchange.
+func TestTransferringReplicaIsAlive(t *testing.T) {
+	s := site{replicas: 3, workers: 1, batch: 1, steps: 3, promptLength: largePrompt}
+	s.network = func(n *network) {
+		for _, host := range []string{"c1", "c2", "c3"} {
+			n.limit(host, bandwidth{up: 0.8 * mbit})
+		}
+	}
+	assert.Equal(t, 1, s.run(t).generations())
 }
 
 func TestUploads(t *testing.T) {
