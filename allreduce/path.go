@@ -19,15 +19,16 @@ import (
 	"github.com/dptune/dpt/internal/identity"
 )
 
-// This file chooses between the two paths to a peer: a direct connection and the relay. The relay is
-// used if the direct path fails a check before it is used, or if it passes and then keeps breaking.
+// This file chooses between the two paths to a peer: a direct connection and the relay. The relay
+// is used if the direct path fails a check before it is used, or if it passes and then keeps
+// breaking.
 
 const (
 	// directTimeout is how long a direct connection may take before the relay is tried. It allows for
 	// one lost packet, which TCP sends again after a second.
 	directTimeout = 2 * time.Second
-	// directGrace is the least time that a pending direct check gets after the relay has passed its own.
-	// If the peer is only slow or paused, both checks end together, and the direct path wins.
+	// directGrace is the least time that a pending direct check gets after the relay has passed its
+	// own. If the peer is only slow or paused, both checks end together, and the direct path wins.
 	directGrace = time.Second
 	// checkTimeout bounds the check of one path.
 	checkTimeout = 15 * time.Second

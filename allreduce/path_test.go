@@ -41,8 +41,8 @@ func newRelayedCluster(t *testing.T, size int, fault func(net.Conn) net.Conn) *r
 	return c
 }
 
-// sum joins a generation and returns each member's error of one all-reduce. It waits until the groups
-// have released their connections.
+// sum joins a generation and returns each member's error of one all-reduce. It waits until the
+// groups have released their connections.
 func (c *relayedCluster) sum(ctx context.Context, generation Generation) error {
 	groups := c.join(ctx, generation)
 	accs, sums := randomAccumulators(rand.New(rand.NewPCG(1, 2)), len(groups), 20_000)

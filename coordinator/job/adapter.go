@@ -27,12 +27,13 @@ const fewLabels = 5
 // LinearHead reports whether the settings select a linear head for the tasks.
 func (s Settings) LinearHead(tasks []dataset.Task) bool {
 	task := tasks[0]
+	isOneCustomTask := len(tasks) == 1 && !task.Embedded() && task.Config().Rules == ""
 	switch {
 	case s.Head == HeadLinear || s.Head == HeadLM:
 		return s.Head == HeadLinear
 	case s.NeedsHead() || task.MultiLabel():
 		return true
-	case s.Head != HeadAuto || !s.AllowsHead() || len(tasks) > 1 || task.Config().Rules != "" || task.Embedded():
+	case s.Head != HeadAuto || !s.AllowsHead() || !isOneCustomTask:
 		return false
 	}
 
@@ -41,8 +42,9 @@ func (s Settings) LinearHead(tasks []dataset.Task) bool {
 	labels := task.Labels(dataset.Template(s.Template))
 	fields, _ := task.Fields(dataset.Template(s.Template)) // Loading the data reports a bad template.
 	notWord := func(label string) bool { return !labelWords.MatchString(label) }
+	resemblesEntailment := len(fields) >= 2 && len(labels) <= fewLabels && !slices.ContainsFunc(labels, notWord)
 
-	return len(labels) > 0 && (len(fields) < 2 || len(labels) > fewLabels || slices.ContainsFunc(labels, notWord))
+	return len(labels) > 0 && !resemblesEntailment
 }
 
 var labelWords = regexp.MustCompile(`^[A-Za-z][A-Za-z _-]+$`)
@@ -95,9 +97,10 @@ func (s Settings) CheckFamily(family Family) error {
 	return nil
 }
 
-// constrainedBy returns the settings within what a model of the given family can do. maxLength is the
-// longest source that it accepts, or 0 if there is no limit; checkTokens reports the examples that
-// this truncates. Resolved settings already have the right head, but those of older jobs may not.
+// constrainedBy returns the settings within what a model of the given family can do. maxLength is
+// the longest source that it accepts, or 0 if there is no limit; checkTokens reports the examples
+// that this truncates. Resolved settings already have the right head, but those of older jobs may
+// not.
 func (s Settings) constrainedBy(family Family, maxLength int) (Settings, error) {
 	if err := s.CheckFamily(family); err != nil {
 		return s, err

@@ -180,7 +180,8 @@ func inspectAdapter(roots fsutil.Roots, path string) (*SavedAdapter, error) {
 		LinearHead: file.Head != nil,
 	}
 	if tasks != nil {
-		saved.Task = &SavedTask{Template: string(template), BuiltIn: tasks[0].Embedded(), Labels: labelsDigest(tasks[0])}
+		first := tasks[0]
+		saved.Task = &SavedTask{Template: string(template), BuiltIn: first.Embedded(), Labels: labelsDigest(first)}
 	}
 	return saved, nil
 }

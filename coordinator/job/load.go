@@ -103,7 +103,8 @@ func (l *loader) loadTokenizer() (err error) {
 	return nil
 }
 
-// checkTokenizer rejects a tokenizer of the wrong kind, and a length that its chat template exceeds.
+// checkTokenizer rejects a tokenizer of the wrong kind, and a length that its chat template
+// exceeds.
 func (l *loader) checkTokenizer() error {
 	s := l.settings
 	tok := l.Tokenizer
@@ -294,7 +295,9 @@ func (l *loader) scheduleEvaluations() {
 	}
 
 	// With only one evaluation, there is no state to choose.
-	if spec.EvalFirst || cmp.Or(spec.EvalEvery, spec.StepsPerEpoch) < spec.Steps || l.EvalDue(1) && spec.Steps > 1 {
+	interval := cmp.Or(spec.EvalEvery, spec.StepsPerEpoch)
+	evaluatesAfterFit := l.EvalDue(1) && spec.Steps > 1
+	if spec.EvalFirst || interval < spec.Steps || evaluatesAfterFit {
 		l.Periodic = sample
 		l.Sampled = sample != l.Eval
 	}

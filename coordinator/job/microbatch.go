@@ -39,7 +39,8 @@ func (c stepCost) of(size int) float64 {
 	return tokens
 }
 
-// smallestMicroBatch returns the smallest power of two that costs little more than the coarsest size.
+// smallestMicroBatch returns the smallest power of two that costs little more than the coarsest
+// size.
 func (c stepCost) smallestMicroBatch() int {
 	coarsest := min(coarseMicroBatch, c.batchSize)
 	for size := 1; size < coarsest; size *= 2 {
@@ -79,8 +80,8 @@ func (t *training) microBatch(s Settings) int {
 }
 
 // gradientCost returns the time that a CPU needs to produce one more gradient of the adapter and to
-// add it to the exact sum, in tokens. It was measured on T5-Small and MiniLM, and is lower on larger
-// models.
+// add it to the exact sum, in tokens. It was measured on T5-Small and MiniLM, and is lower on
+// larger models.
 func gradientCost(s Settings) float64 {
 	switch {
 	case s.LoRATargets == adapter.AllLinear:

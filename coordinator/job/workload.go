@@ -34,7 +34,8 @@ func (l *loader) logWorkload() error {
 	return nil
 }
 
-// trainingFLOP estimates the work of all gradient steps from an evenly spaced sample of the examples.
+// trainingFLOP estimates the work of all gradient steps from an evenly spaced sample of the
+// examples.
 func (l *loader) trainingFLOP() float64 {
 	pairs := make([]nn.Pair, min(sampledExamples, l.train.size()))
 	for i := range pairs {

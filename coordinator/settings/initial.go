@@ -23,7 +23,8 @@ func (r *resolver) inheritedMethod() candidate[string] {
 	return because(r.initial.Method, FromInitialAdapter)
 }
 
-// inheritedPromptLayers applies unless the job's method cannot have the adapter's per-layer prompts.
+// inheritedPromptLayers applies unless the job's method cannot have the adapter's per-layer
+// prompts.
 func (r *resolver) inheritedPromptLayers() candidate[string] {
 	if r.initial == nil {
 		return candidate[string]{}

@@ -40,8 +40,8 @@ type Loader struct {
 	// FindData returns the directory of a hub.DataURL, and any other path unchanged. It defaults to
 	// [hub.LocateData].
 	FindData func(ctx context.Context, data string, tasks []string) (dir string, err error)
-	// InspectRemote, if set, describes a model or an adapter that is unavailable on this machine. Set it
-	// to client.Client.Inspect for a job that is submitted to a queue.
+	// InspectRemote, if set, describes a model or an adapter that is unavailable on this machine. Set
+	// it to client.Client.Inspect for a job that is submitted to a queue.
 	InspectRemote func(ctx context.Context, files job.Files) (job.Description, error)
 }
 

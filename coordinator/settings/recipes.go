@@ -90,8 +90,8 @@ func (r *resolver) defaultHeadLearningRate() candidate[float64] {
 	return when(applies, because(1e-4, "recipe fast for an encoder's fitted head"))
 }
 
-// defaultMicroBatch returns the number of examples in a unit of work. Where it does not apply, the job
-// chooses the size from the lengths of its examples; see job.Settings.MicroBatch.
+// defaultMicroBatch returns the number of examples in a unit of work. Where it does not apply, the
+// job chooses the size from the lengths of its examples; see job.Settings.MicroBatch.
 func (r *resolver) defaultMicroBatch() candidate[int] {
 	// Each micro-batch adds a gradient of all weights to the exact sum.
 	switch {

@@ -160,8 +160,8 @@ func (r *resolver) resolveMethod() {
 		r.headForTask(choosesByTask || r.Recipe == Fast && !r.isSuperGLUE()))
 }
 
-// headForTask returns the head that the method and the task require. If auto is set, it also selects
-// a linear head for the tasks where that is better.
+// headForTask returns the head that the method and the task require. If auto is set, it also
+// selects a linear head for the tasks where that is better.
 func (r *resolver) headForTask(auto bool) candidate[string] {
 	trial := r.Settings
 	if auto {

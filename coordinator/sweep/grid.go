@@ -157,8 +157,8 @@ func (g *Grid) Share(request settings.Request, families map[string]job.Family) e
 	g.request = request
 	g.families = families
 
-	// Resolving the choices for one reference job, DPT on a T5, makes a resumed sweep notice a change of
-	// either a choice or the recipe.
+	// Resolving the choices for one reference job, DPT on a T5, makes a resumed sweep notice a change
+	// of either a choice or the recipe.
 	reference := request
 	reference.Task = cmp.Or(g.Tasks...)
 	if cmp.Or(g.Models...) != "" && request.Data != "" {

@@ -218,8 +218,8 @@ func (file File) checkLoRA(base Base, logger *slog.Logger) error {
 	return nil
 }
 
-// Shape holds the options that determine the tensors of a saved adapter, apart from those of a LoRA,
-// which depend on the model; see [Options.WithLoRAOf]. Fields have the meanings documented in
+// Shape holds the options that determine the tensors of a saved adapter, apart from those of a
+// LoRA, which depend on the model; see [Options.WithLoRAOf]. Fields have the meanings documented in
 // [Options].
 type Shape struct {
 	Method       string

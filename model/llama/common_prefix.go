@@ -10,10 +10,10 @@ import (
 // prompts, the input prompt and the tokens that start every source. Its forward pass runs once per
 // call, and its backward pass once per micro-batch.
 type commonPrefix struct {
-	trace // Its batch is nil if there are only per-layer prompts, which do not pass through layers.
-	length int // length counts prompt vectors and tokens.
-	keys  []engine.Tensor // [length, 2·kv] for each layer; nil if length is 0
-	grads []engine.Tensor // [micro-batches·length, 2·kv] for each layer
+	trace                  // Its batch is nil if there are only per-layer prompts, which do not pass through layers.
+	length int             // length counts prompt vectors and tokens.
+	keys   []engine.Tensor // [length, 2·kv] for each layer; nil if length is 0
+	grads  []engine.Tensor // [micro-batches·length, 2·kv] for each layer
 }
 
 // gradRows returns the rows of grads that belong to a micro-batch.

@@ -97,7 +97,9 @@ func Train(ctx context.Context, cfg Config) (*coordinator.Result, error) {
 
 	result, err := coordinator.Run(runCtx, cfg.Config)
 	_, stopped := errors.AsType[*coordinator.StoppedError](err)
-	if (stopped || cfg.Queue && err == nil) && ctx.Err() == nil && runCtx.Err() != nil {
+	queueStopped := cfg.Queue && err == nil
+	workerFailed := runCtx.Err() != nil && ctx.Err() == nil
+	if workerFailed && (stopped || queueStopped) {
 		return nil, context.Cause(runCtx)
 	}
 	return result, err

@@ -106,8 +106,8 @@ func (f *Coordinator) Connect(cmd *cli.Command) (*client.Client, error) {
 	return f.Client(client.Config{})
 }
 
-// Inspect returns a function that describes files on the coordinator's machine. It connects only when
-// it is called.
+// Inspect returns a function that describes files on the coordinator's machine. It connects only
+// when it is called.
 func (f *Coordinator) Inspect(cmd *cli.Command) func(context.Context, job.Files) (job.Description, error) {
 	return func(ctx context.Context, files job.Files) (job.Description, error) {
 		c, err := f.Connect(cmd)

@@ -115,8 +115,8 @@ func (f *Flags) group(title string) *cli.Group {
 	return g
 }
 
-// optional returns the variable for the flag with the given name, which starts at the default that the
-// help shows. If the flag is set, choice points to the variable in the request.
+// optional returns the variable for the flag with the given name, which starts at the default that
+// the help shows. If the flag is set, choice points to the variable in the request.
 func optional[T any](f *Flags, name string, choice **T, shownDefault T) *T {
 	variable := new(shownDefault)
 	f.optionals = append(f.optionals, func() {

@@ -18,8 +18,8 @@ import (
 	"github.com/dptune/dpt/dataset"
 )
 
-// Resolve returns the settings of the job that the flags of [Bind] describe. The name of a dataset on
-// the hub becomes a URL for [FindData]. Warnings go to log, and download progress to w.
+// Resolve returns the settings of the job that the flags of [Bind] describe. The name of a dataset
+// on the hub becomes a URL for [FindData]. Warnings go to log, and download progress to w.
 func (f *Flags) Resolve(ctx context.Context, log *slog.Logger, w io.Writer) (*settings.Resolved, error) {
 	request, err := f.sharedRequest()
 	if err != nil {

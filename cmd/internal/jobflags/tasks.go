@@ -59,7 +59,8 @@ func (t Tasks) List() ([]dataset.Task, error) { return job.ParseTasks(t.Names, t
 // isDataFile reports whether data names a file of examples instead of a directory.
 func isDataFile(data string) bool { return dataset.IsDataFile(data) && cli.ExistingDir(data) != nil }
 
-// definesTaskByColumns reports whether the task comes from the columns of the data instead of --task.
+// definesTaskByColumns reports whether the task comes from the columns of the data instead of
+// --task.
 func (f *Flags) definesTaskByColumns(data string) bool {
 	if f.hasColumns() {
 		return true
@@ -67,8 +68,8 @@ func (f *Flags) definesTaskByColumns(data string) bool {
 	return !f.cmd.Changed("task") && (isDataFile(data) || lacksDefaultTask(data))
 }
 
-// readTasks replaces the task config files in the request with their contents, and verifies that they
-// define the template.
+// readTasks replaces the task config files in the request with their contents, and verifies that
+// they define the template.
 func (f *Flags) readTasks(request *settings.Request) error {
 	if isDataFile(request.Data) {
 		return f.cmd.Usagef("--data %s is a file, but --task finds its splits in a directory; pass the directory, or "+

@@ -54,7 +54,8 @@ func Get(ctx context.Context, name string, newest bool, logger *slog.Logger, w i
 	return dir, Explain(name, err)
 }
 
-// Explain adds the likely remedies to an error, which may be nil, if the hub refused the named model.
+// Explain adds the likely remedies to an error, which may be nil, if the hub refused the named
+// model.
 func Explain(name string, err error) error {
 	if _, refused := errors.AsType[*hub.RefusedError](err); !refused {
 		return err

@@ -25,7 +25,8 @@ type settingsCase struct {
 	request settings.Request
 }
 
-// settingsCases returns the rows of the golden table. The empty method leaves the choice to the recipe.
+// settingsCases returns the rows of the golden table. The empty method leaves the choice to the
+// recipe.
 func settingsCases(t *testing.T) (cases []settingsCase) {
 	testdata, err := filepath.Abs("../../../model/parity/testdata")
 	require.NoError(t, err)

@@ -24,8 +24,8 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// TestGoldenSettings pins the default job of every family, task and method. After changing a default
-// on purpose, rerun it with -update and review the difference.
+// TestGoldenSettings pins the default job of every family, task and method. After changing a
+// default on purpose, rerun it with -update and review the difference.
 func TestGoldenSettings(t *testing.T) {
 	var got strings.Builder
 	table := tabwriter.NewWriter(&got, 0, 0, 1, ' ', 0)
@@ -50,8 +50,8 @@ func TestGoldenSettings(t *testing.T) {
 	assert.Equal(t, string(testutil.ReadFile(t, path)), got.String())
 }
 
-// TestEntryPointsResolveAlike checks that dpt train, dpt submit and dpt sweep train the job that the Go
-// API resolves, for every row of the golden table.
+// TestEntryPointsResolveAlike checks that dpt train, dpt submit and dpt sweep train the job that
+// the Go API resolves, for every row of the golden table.
 func TestEntryPointsResolveAlike(t *testing.T) {
 	queue := startRecordingQueue(t)
 	for _, c := range settingsCases(t) {
@@ -74,8 +74,8 @@ func TestEntryPointsResolveAlike(t *testing.T) {
 	}
 }
 
-// asSweepRun returns the settings of the same job in a sweep, which evaluates no untuned baseline and
-// spells out the paper's bottleneck.
+// asSweepRun returns the settings of the same job in a sweep, which evaluates no untuned baseline
+// and spells out the paper's bottleneck.
 func asSweepRun(s job.Settings) *job.Settings {
 	s.EvalUntuned = false
 	if s.Method == "dpt" && s.Recipe == settings.Paper {

@@ -161,8 +161,8 @@ func (f *sweepFlags) backbones() []string {
 	return f.models
 }
 
-// reproducesPaper reports whether the sweep is one of the paper's experiments, with T5 on SuperGLUE.
-// Choosing such a preset selects the paper's recipe even for the large tasks.
+// reproducesPaper reports whether the sweep is one of the paper's experiments, with T5 on
+// SuperGLUE. Choosing such a preset selects the paper's recipe even for the large tasks.
 func (f *sweepFlags) reproducesPaper(shared settings.Request, families map[string]job.Family) bool {
 	for _, family := range families {
 		if family != job.EncoderDecoder {

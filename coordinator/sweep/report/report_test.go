@@ -157,7 +157,7 @@ func TestCustomFigures(t *testing.T) {
 		for _, text := range append(c.want, "Prompt Tuning", "DPT") {
 			if n := strings.Count(string(page), ">"+text+"</text>"); n == 0 {
 				t.Errorf("%s: the plot lacks %q", c.name, text)
-			} else if strings.HasSuffix(text, "T") && n > 1 || text == "Prompt Tuning" && n > 1 {
+			} else if n > 1 && (strings.HasSuffix(text, "T") || text == "Prompt Tuning") {
 				t.Errorf("%s: found %d legends with %q, want one", c.name, n, text)
 			}
 		}
