@@ -40,6 +40,30 @@ func (r *resolver) defaultRecipe() candidate[string] {
 // largeTasks are the built-in tasks whose 100 epochs take from 59,000 to over 630,000 steps.
 var largeTasks = []string{"boolq", "multirc", "record"}
 
+// defaultMethod returns the method of a job for which the user chose none.
+func (r *resolver) defaultMethod() candidate[string] {
+	if r.Recipe == Fast && r.family == job.Encoder && !r.request.configuresPrompt() {
+		return because(adapter.MethodHead, "recipe fast for an encoder")
+	}
+	return because(prompt.DPT, FromDefault)
+}
+
+// defaultPromptLayers applies if DPT gets a prompt at every layer instead of only at the input.
+func (r *resolver) defaultPromptLayers() candidate[string] {
+	// Per-layer prompts are not token embeddings, and have only one initialization.
+	initializesEmbeddings := r.request.InitFrom != "" || r.request.InitText != ""
+	applies := r.Method == prompt.DPT && r.defaults.perLayerDPT && !initializesEmbeddings
+	return when(applies, because(adapter.LayersAll, r.defaults.source))
+}
+
+// defaultOptimizer returns the optimizer of a job for which the user chose none.
+func (r *resolver) defaultOptimizer() candidate[string] {
+	if r.Method == prompt.DPT && r.defaults.muonForDPT {
+		return because(optim.Muon, r.defaults.source)
+	}
+	return because(optim.AdamW, FromDefault)
+}
+
 // defaultLearningRate returns the peak learning rate of a job for which the user chose none. The
 // first case that applies decides.
 func (r *resolver) defaultLearningRate() candidate[float64] {
@@ -121,7 +145,8 @@ type defaults struct {
 
 	promptLength int
 	dptInit      string // dptInit is the InitFrom of DPT at the input.
-	perLayerDPT  bool   // perLayerDPT gives DPT a prompt at every layer, which Muon trains.
+	perLayerDPT  bool   // perLayerDPT gives DPT a prompt at every layer.
+	muonForDPT   bool   // muonForDPT trains DPT with Muon, whether or not it is per layer.
 	loraTargets  string
 
 	batchSize       int
@@ -227,6 +252,7 @@ func fastForGeneration() defaults {
 		promptLength:    10,
 		dptInit:         prompt.InitVocabulary,
 		perLayerDPT:     true,
+		muonForDPT:      true,
 		batchSize:       16,
 		epochs:          4,
 		stepLimit:       300,

@@ -10,7 +10,6 @@ import (
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/setting"
 	"github.com/dptune/dpt/model/adapter"
-	"github.com/dptune/dpt/model/optim"
 	"github.com/dptune/dpt/model/prompt"
 )
 
@@ -144,12 +143,7 @@ func (r *resolver) resolveRecipe() error {
 
 // resolveMethod resolves the method and the kind of head.
 func (r *resolver) resolveMethod() {
-	fitsHead := r.Recipe == Fast && r.family == job.Encoder && !r.request.configuresPrompt()
-	r.Method = pick(r, "method",
-		chosen(r.request.Method),
-		r.inheritedMethod(),
-		when(fitsHead, because(adapter.MethodHead, "recipe fast for an encoder")),
-		because(prompt.DPT, FromDefault))
+	r.Method = pick(r, "method", chosen(r.request.Method), r.inheritedMethod(), r.defaultMethod())
 
 	choosesByTask := r.request.Head == job.HeadAuto
 	r.Head = pick(r, "head",
@@ -183,12 +177,10 @@ func (r *resolver) resolveAdapter() {
 	r.InitText = pick(r, "init-text", chosen(request.InitText))
 	r.InitStd = pick(r, "init-std", chosen(request.InitStd), because(r.InitStd, FromDefault))
 
-	// Per-layer prompts are not token embeddings, and have only one initialization.
-	initializesEmbeddings := request.InitFrom != "" || request.InitText != ""
 	r.PromptLayers = pick(r, "prompt-layers",
 		chosen(request.PromptLayers),
 		r.inheritedPromptLayers(),
-		when(isDPT && recipe.perLayerDPT && !initializesEmbeddings, because(adapter.LayersAll, recipe.source)))
+		r.defaultPromptLayers())
 
 	choseInitialization := request.Init != "" || request.InitText != "" || request.InitStd != 0
 	r.InitFrom = pick(r, "init-from",
@@ -216,12 +208,8 @@ func (r *resolver) resolveAdapter() {
 // resolveOptimizer resolves the optimizer and its hyperparameters.
 func (r *resolver) resolveOptimizer() {
 	request := r.request
-	usesMuon := r.Method == prompt.DPT && r.defaults.perLayerDPT
 
-	r.Optimizer = pick(r, "optimizer",
-		chosen(request.Optimizer),
-		when(usesMuon, because(optim.Muon, r.defaults.source)),
-		because(optim.AdamW, FromDefault))
+	r.Optimizer = pick(r, "optimizer", chosen(request.Optimizer), r.defaultOptimizer())
 	r.LR = pick(r, "lr", chosenOptional(request.LR), r.defaultLearningRate())
 	r.HeadLR = pick(r, "head-lr", chosen(request.HeadLR), r.defaultHeadLearningRate())
 

@@ -264,3 +264,26 @@ func TestUnusedSettings(t *testing.T) {
 		assert.Equal(t, c.want, slices.Sorted(maps.Keys(unused)), "%+v", c)
 	}
 }
+
+func TestUnusedSettingsWithAnInitialAdapter(t *testing.T) {
+	for _, c := range []struct {
+		family  job.Family
+		method  string
+		request settings.Request
+		want    []string
+	}{
+		{job.EncoderDecoder, "dpt", settings.Request{InitStd: 2, MaxTargetLength: 5}, []string{"init-std"}},
+		{
+			job.Encoder, "head", settings.Request{Steps: 1, EvalEvery: new(int64(3)), MaxTargetLength: 5},
+			[]string{"eval-every", "init", "max-target-length"},
+		},
+	} {
+		initial := &job.SavedAdapter{Path: "run"}
+		initial.Method = c.method
+		c.request.Init = initial.Path
+
+		resolved, err := settings.Resolve(c.request, settings.Inputs{Family: c.family, Initial: initial})
+		require.NoError(t, err, c.method)
+		assert.Equal(t, c.want, slices.Sorted(maps.Keys(resolved.Unused())), c.method)
+	}
+}

@@ -1,6 +1,10 @@
 package settings
 
 import (
+	"slices"
+
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/prompt"
 )
 
@@ -42,6 +46,19 @@ func (r *Resolved) ineffective() map[string]string {
 			reasons[name] = "the head is fitted without gradient steps; add --epochs, or choose --method lora or dpt"
 		}
 	}
+	if r.OnlyFitsHead() && r.EvalEvery > 0 {
+		reasons["eval-every"] = "the head is evaluated once, after its fit; omit the flag"
+	}
+	if r.OnlyFitsHead() && r.Method == adapter.MethodHead {
+		reasons["init"] = "the fit replaces the initial head; pass its model as --model instead"
+	}
+	if r.Head == job.HeadLinear && !r.EvalUntuned {
+		reasons["max-target-length"] = "a linear head generates no text; omit the flag"
+	}
+
+	if r.copiesInitialPrompt() {
+		reasons["init-std"] = "the prompt is copied from the initial adapter; omit the flag"
+	}
 	if r.Initialization() == prompt.InitUniform {
 		reasons["init-std"] = "the initialization is uniform; add --init-from gaussian"
 	}
@@ -54,4 +71,12 @@ func (r *Resolved) ineffective() map[string]string {
 	}
 
 	return reasons
+}
+
+// copiesInitialPrompt reports whether the job has the parameterization of its initial adapter. Only
+// then does it inherit the bottleneck.
+func (r *Resolved) copiesInitialPrompt() bool {
+	return slices.ContainsFunc(r.Origins, func(origin Origin) bool {
+		return origin.Name == "bottleneck" && origin.Source == FromInitialAdapter
+	})
 }
