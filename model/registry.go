@@ -46,11 +46,11 @@ func ParseArchitecture(file func(name string) []byte) (nn.Architecture, error) {
 		Quantization json.RawMessage `json:"quantization_config"`
 	}
 	if file("config.json") == nil {
-		return nil, errors.New("config.json is missing")
+		return nil, errors.New("config.json is missing; use a directory that Transformers saved")
 	}
 
 	if err := json.Unmarshal(file("config.json"), &config); err != nil {
-		return nil, fmt.Errorf("parse config: %w", err)
+		return nil, fmt.Errorf("parse config: %w; repair config.json, or download the model again", err)
 	}
 
 	parse := families[config.ModelType]

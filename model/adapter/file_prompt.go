@@ -60,7 +60,8 @@ func (file File) Prompt() (c prompt.Config, params []float32, ok bool) {
 // parameters are used unchanged. Otherwise its embeddings are passed to Init.
 func initFromFile(c prompt.Config, file File, s prompt.Initializer) ([]float32, error) {
 	if file.Dim != c.Dim || file.Length != c.Length {
-		return nil, fmt.Errorf("prompt is [%d %d], want [%d %d] (prompt length, d_model)",
+		return nil, fmt.Errorf("prompt is [%d %d], want [%d %d] (prompt length, d_model); "+
+			"omit the length to use its own",
 			file.Length, file.Dim, c.Length, c.Dim)
 	}
 

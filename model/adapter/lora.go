@@ -182,7 +182,8 @@ func (c *LoRAConfig) Init(seed uint64) []float32 {
 func (c *LoRAConfig) Flatten(l *LoRA) (params []float32, err error) {
 	want := c.modules()
 	if l.Rank != c.Rank || l.Alpha != c.Alpha || len(l.Modules) != len(want) {
-		return nil, fmt.Errorf("LoRA has rank %d, alpha %v and %d modules, want %d, %v and %d",
+		return nil, fmt.Errorf("LoRA has rank %d, alpha %v and %d modules, want %d, %v and %d; "+
+			"omit the rank, alpha and target modules to use its own",
 			l.Rank, l.Alpha, len(l.Modules), c.Rank, c.Alpha, len(want))
 	}
 

@@ -41,6 +41,24 @@ func (f *columnFlags) dialect(cmd *cli.Command, task dataset.Task) (dataset.Dial
 	return dialect, nil
 }
 
+// checkFile returns a usage error if a reading flag does not apply to the format of a file.
+func (f *columnFlags) checkFile(cmd *cli.Command, path string) error {
+	format := dataset.FileFormat(path)
+	isTable := format == ".csv" || format == ".tsv" || format == ".txt"
+	if isTable || !dataset.IsDataFile(path) {
+		return nil
+	}
+
+	for _, name := range f.reading.Changed(cmd) {
+		// JSON is encoded text, and its rows may be arrays whose columns need names.
+		appliesToJSON := name == "encoding" || name == "columns"
+		if format == ".parquet" || !appliesToJSON {
+			return cmd.Usagef("--%s has no effect on a %s file; omit it", name, format)
+		}
+	}
+	return nil
+}
+
 // apply returns the task with the flags' columns and reading options.
 func (f *columnFlags) apply(cmd *cli.Command, task dataset.Task, template dataset.Template) (dataset.Task, error) {
 	task, err := f.rename(cmd, task, template)
@@ -83,7 +101,8 @@ func (f *columnFlags) rename(cmd *cli.Command, task dataset.Task, template datas
 func explainDataError(err error) error {
 	err = flags.NameInError(err)
 	if errors.Is(err, dataset.ErrMissing) {
-		return fmt.Errorf("%w; if the columns have other names than in training, pass --text-column", err)
+		return fmt.Errorf("%w; if the columns have other names than in training, pass --text-column; "+
+			"if the file has no header, pass --columns", err)
 	}
 	return err
 }

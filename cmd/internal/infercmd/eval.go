@@ -158,17 +158,24 @@ func (f *evalFlags) checkData(cmd *cli.Command, tasks []dataset.Task) error {
 		if err != nil {
 			return err
 		}
-		if f.data == "" && (!task.Embedded() && !f.usesRunData() || tasks[i] != task) {
+
+		hasDefaultData := task.Embedded() || f.usesRunData()
+		changedByFlags := tasks[i] != task
+		if f.data == "" && (!hasDefaultData || changedByFlags) {
 			return cmd.Usagef("--data is missing; pass the file or directory to evaluate")
 		}
 	}
 
-	if out, err := os.Stat(f.predictions); err == nil {
-		if in, err := os.Stat(f.data); err == nil && os.SameFile(in, out) {
-			return cmd.Usagef("--predictions would overwrite --data; choose another file")
-		}
+	in, errIn := os.Stat(f.data)
+	out, errOut := os.Stat(f.predictions)
+	if errIn == nil && errOut == nil && os.SameFile(in, out) {
+		return cmd.Usagef("--predictions would overwrite --data; choose another file")
 	}
-	return nil
+
+	if cmd.Changed("split") { // The split may be in another file, with another format.
+		return nil
+	}
+	return f.columns.checkFile(cmd, f.data)
 }
 
 // report writes the submission file, if requested, and prints the metrics of a labeled split.
@@ -208,9 +215,8 @@ func (f *evalFlags) writeSubmission(split *dataset.Split, texts []string, std cl
 	}
 
 	if invalid > 0 {
-		if _, err := fmt.Fprintf(std.Err, "%s: %d of %d predictions are not valid labels and were replaced with the "+
-			"first label\n",
-			split.Task.SubmissionFile(), invalid, len(texts)); err != nil {
+		const warning = "%s: %d of %d predictions are not valid labels and were replaced with the first label\n"
+		if _, err := fmt.Fprintf(std.Err, warning, split.Task.SubmissionFile(), invalid, len(texts)); err != nil {
 			return err
 		}
 	}
@@ -321,7 +327,9 @@ func reportLine(result pipeline.Evaluation, split evalSplit, report *dataset.Rep
 	}
 
 	// Merge the two objects, preserving key order.
-	return bytes.Join([][]byte{bytes.TrimSuffix(values, []byte("}")), append(about[1:], '\n')}, []byte(",")), nil
+	opening := bytes.TrimSuffix(values, []byte("}"))
+	closing := bytes.TrimPrefix(about, []byte("{"))
+	return fmt.Appendf(nil, "%s,%s\n", opening, closing), nil
 }
 
 // prediction is a line of --predictions.

@@ -142,6 +142,11 @@ func (f *predictFlags) run(ctx context.Context, cmd *cli.Command, schema *pipeli
 			return cmd.Usagef("--%s has no effect on this input; omit it, or pass a data file or --format csv", name)
 		}
 	}
+	if kind == fileOfRows {
+		if err := f.columns.checkFile(cmd, f.data); err != nil {
+			return err
+		}
+	}
 
 	pipe, err := f.open(ctx, pipeline.Config{Schema: schema, Generation: search}, std.Err)
 	if err != nil {

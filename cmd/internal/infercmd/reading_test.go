@@ -55,7 +55,11 @@ func TestReadingFlagsFixTheErrorsThatNameThem(t *testing.T) {
 
 func TestReadingFlagsAreNeverIgnored(t *testing.T) {
 	run, _ := notesRun(t, dataset.Dialect{})
+	jsonl := cmdtest.WriteFile(t, run, "notes.jsonl", `{"text":"a","label":"late"}`)
 	for want, args := range map[string][]string{
+		"--quoting has no effect on a .jsonl file": {"predict", run, jsonl, "--quoting=none"},
+		"--quote has no effect on a .jsonl file":   {"eval", run, "--data", jsonl, "--quote=#"},
+
 		"--encoding has no effect":  {"predict", run, "a text", "--encoding=latin1"},
 		"--delimiter has no effect": {"predict", run, "--delimiter=;"},
 		"--quote is":                {"predict", run, "--format=csv", "--quote=ab"},
