@@ -142,7 +142,8 @@ func (n *Node) serveMeasurement(stream grpc.ServerStream) error {
 	defer timeout.Stop()
 
 	var request inbound
-	for budget := 2 * maxPayload; ; {
+	budget := 2 * maxPayload
+	for {
 		if err := stream.RecvMsg(&request); err != nil {
 			return nil // The peer has finished, or reports the failure itself.
 		}

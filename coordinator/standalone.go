@@ -44,8 +44,11 @@ func (s *standaloneJob) submit(ctx context.Context, n *replica.Node, inline int)
 		id := s.newID
 		if len(queue) > 0 {
 			id = queue[0].ID
-		} else if err := n.Propose(entry.JobQueued(id, id, []byte(outputs.StandaloneRequest))).Wait(); err != nil {
-			return err
+		} else {
+			queued := entry.JobQueued(id, id, []byte(outputs.StandaloneRequest))
+			if err := n.Propose(queued).Wait(); err != nil {
+				return err
+			}
 		}
 
 		start, err := entry.JobStarted(id, s.job, inline)

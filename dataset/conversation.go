@@ -2,7 +2,6 @@ package dataset
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"maps"
@@ -16,15 +15,19 @@ import (
 
 // withMessages makes the field of a conversation both the source and the answer.
 func (d TaskConfig) withMessages() (TaskConfig, error) {
-	if d.Messages != "" {
-		source := "{" + d.Messages + "}"
-		if cmp.Or(d.Source, source) != source || cmp.Or(d.Answer, d.Messages) != d.Messages ||
-			len(d.Labels)+len(d.Templates) > 0 || d.Rules != "" {
-			return d, errors.New("messages cannot be combined with source, answer, labels, rules or templates")
-		}
-		d.Source = source
-		d.Answer = d.Messages
+	if d.Messages == "" {
+		return d, nil
 	}
+
+	source := "{" + d.Messages + "}"
+	hasOtherSource := d.Source != "" && d.Source != source
+	hasOtherAnswer := d.Answer != "" && d.Answer != d.Messages
+	if hasOtherSource || hasOtherAnswer || len(d.Labels) > 0 || len(d.Templates) > 0 || d.Rules != "" {
+		return d, errors.New("messages cannot be combined with source, answer, labels, rules or templates")
+	}
+
+	d.Source = source
+	d.Answer = d.Messages
 	return d, nil
 }
 
@@ -48,7 +51,8 @@ func parseConversation(b *builder, o rows.Object) {
 	field := b.spec.Messages
 	var text string
 	raw, _ := o.Find(field)
-	if b.inference && json.Unmarshal(raw, &text) == nil && text != "" && !listOfObjects.MatchString(text) {
+	isText := b.inference && json.Unmarshal(raw, &text) == nil
+	if isText && text != "" && !listOfObjects.MatchString(text) {
 		b.eval = append(b.eval, Conversation([]tokenizer.Message{{Role: tokenizer.User, Content: text}}))
 		return
 	}

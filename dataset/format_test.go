@@ -261,8 +261,8 @@ func TestUnreadableFiles(t *testing.T) {
 		require.ErrorContains(t, err, c.want, name)
 		assert.NotContains(t, err.Error(), "\n", name)
 
-		there, err := HasSplit(fsys, task, "val")
-		if !there {
+		found, err := HasSplit(fsys, task, "val")
+		if !found {
 			assert.Errorf(t, err, "%s: the split counts as missing", name)
 		}
 	}
@@ -317,7 +317,8 @@ func TestParquetColumns(t *testing.T) {
 		d, err := InferConfig(fsys, TaskConfig{Name: "x", Source: source, Answer: "l"}, Inference{Classify: true})
 		require.NoError(t, err)
 		got := ""
-		for _, e := range must(Load(fsys, must(NewTask(d)), "train", "")).Train {
+		split := must(Load(fsys, must(NewTask(d)), "train", ""))
+		for _, e := range split.Train {
 			got += e.Source + "=" + e.Target + ";"
 		}
 		assert.Equal(t, want, got, source)

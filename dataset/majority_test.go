@@ -27,13 +27,13 @@ func TestMajority(t *testing.T) {
 			}
 
 			count := map[int]int{}
-			limit := 0
+			largestClass := 0
 			for _, e := range s.Eval {
 				count[e.Label]++
-				limit = max(limit, count[e.Label])
+				largestClass = max(largestClass, count[e.Label])
 			}
 
-			want := 100 * float64(limit) / float64(len(s.Eval))
+			want := 100 * float64(largestClass) / float64(len(s.Eval))
 			if name == "multirc" { // Always predicting true has perfect recall.
 				want = 100 * 2 * float64(count[1]) / float64(count[1]+len(s.Eval))
 			}

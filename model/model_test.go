@@ -1,6 +1,7 @@
 package model
 
 import (
+	"encoding/binary"
 	"encoding/json"
 	"math"
 	"math/rand/v2"
@@ -291,13 +292,13 @@ func TestNotFiniteNamesThePair(t *testing.T) {
 // poison writes an infinity over one element of a float32 tensor in a safetensors file.
 func poison(t *testing.T, file []byte, name string, element int) {
 	t.Helper()
-	n := int(file[0]) | int(file[1])<<8 | int(file[2])<<16
+	headerSize := int(binary.LittleEndian.Uint64(file))
 	var header map[string]struct {
 		Offsets []int `json:"data_offsets"`
 	}
-	require.NoError(t, json.Unmarshal(file[8:8+n], &header))
-	at := 8 + n + header[name].Offsets[0] + 4*element
-	copy(file[at:], []byte{0, 0, 0x80, 0x7f})
+	require.NoError(t, json.Unmarshal(file[8:8+headerSize], &header))
+	at := 8 + headerSize + header[name].Offsets[0] + 4*element
+	binary.LittleEndian.PutUint32(file[at:], math.Float32bits(float32(math.Inf(1))))
 }
 
 func TestOpenErrors(t *testing.T) {

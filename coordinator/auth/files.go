@@ -145,7 +145,8 @@ func checkValidity(c *x509.Certificate, now time.Time) error {
 func certificates(data []byte) ([]*x509.Certificate, error) {
 	var list []*x509.Certificate
 	found := "no PEM data"
-	for rest := data; ; {
+	rest := data
+	for {
 		var block *pem.Block
 		block, rest = pem.Decode(rest)
 		if block == nil {
@@ -174,7 +175,8 @@ func certificates(data []byte) ([]*x509.Certificate, error) {
 func checkKey(data []byte) error {
 	const want = "want PEM with a PRIVATE KEY block"
 	found := "no PEM data"
-	for rest := data; ; {
+	rest := data
+	for {
 		var block *pem.Block
 		block, rest = pem.Decode(rest)
 		if block == nil {

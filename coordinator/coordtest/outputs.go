@@ -22,10 +22,10 @@ type Outputs struct {
 func ReadOutputs(dir string) (*Outputs, error) {
 	o := new(Outputs)
 	data, err := os.ReadFile(filepath.Join(dir, "job.json"))
-	if err == nil {
-		err = json.Unmarshal(data, &o.Job)
-	}
 	if err != nil {
+		return nil, err
+	}
+	if err := json.Unmarshal(data, &o.Job); err != nil {
 		return nil, err
 	}
 	if !o.Job.Finished {
@@ -60,7 +60,7 @@ func (o *Outputs) checkSteps() error {
 		example string
 	}
 
-	fitted := o.Job.Settings.FitExamples()
+	fitsHead := o.Job.Settings.FitExamples() > 0
 	seen := map[use]int64{} // The step that applied the example.
 	for i, l := range o.Steps {
 		if l.Step != int64(i+1) {
@@ -68,7 +68,7 @@ func (o *Outputs) checkSteps() error {
 		}
 		for _, id := range l.Examples {
 			u := use{int(l.Epoch), id}
-			if fitted > 0 && l.Step == 1 {
+			if fitsHead && l.Step == 1 {
 				u.epoch = 0 // The fit is a pass of its own, which replaces the first batch.
 			}
 			if before, again := seen[u]; again {
@@ -86,8 +86,9 @@ func (o *Outputs) checkSteps() error {
 		steps = o.Job.Step
 		examples = int(o.Job.Step) * s.BatchSize
 	}
-	if fitted > 0 {
-		examples += s.TrainExamples - min(s.BatchSize, s.TrainExamples)
+	if fitsHead {
+		firstBatch := min(s.BatchSize, s.TrainExamples)
+		examples += s.TrainExamples - firstBatch
 	}
 
 	if int64(len(o.Steps)) != steps {

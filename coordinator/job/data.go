@@ -165,7 +165,8 @@ func (j *Job) objective(s Settings, task dataset.Task, template dataset.Template
 // Objective returns the kind of objective with which the settings train one of their tasks.
 func (s Settings) Objective(task dataset.Task) objective.Kind {
 	tasks, err := ParseTasks(s.Task, s.TaskConfigs...)
-	return objective.Select(task, err == nil && s.LinearHead(tasks)) // Load reports an invalid task.
+	linearHead := err == nil && s.LinearHead(tasks) // Load reports an invalid task.
+	return objective.Select(task, linearHead)
 }
 
 // size is the number of examples of all tasks.
@@ -178,11 +179,14 @@ func (t *training) size() (n int) {
 
 // example returns example i of the concatenated tasks, and its objective.
 func (t *training) example(i int) (dataset.Example, objective.Objective) {
-	p := 0
-	for ; i >= t.parts[p].Len(); p++ {
-		i -= t.parts[p].Len()
+	task := 0
+	for i >= t.parts[task].Len() {
+		i -= t.parts[task].Len()
+		task++
 	}
-	return named(t.parts[p].At(i), t.parts[p].Task, len(t.parts)), t.objectives[p]
+
+	part := t.parts[task]
+	return named(part.At(i), part.Task, len(t.parts)), t.objectives[task]
 }
 
 // named prefixes an example's ID and location with its task in a multi-task job, where they

@@ -20,8 +20,11 @@ import (
 // the number of bytes that the process may use. The coordinator is sent at most a quarter of that
 // at a time.
 func Serve(conn io.ReadWriteCloser, memory int64) {
+	const bytesPerToken = 4
+	maxTokens := min(memory/4/bytesPerToken, 1<<28)
+
 	server := rpc.NewServer()
-	if err := server.Register(&Service{maxTokens: int(min(memory/16, 1<<28))}); err != nil {
+	if err := server.Register(&Service{maxTokens: int(maxTokens)}); err != nil {
 		panic(err) // Service has a valid method.
 	}
 	server.ServeConn(conn)
@@ -123,7 +126,8 @@ func (h recordingHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
 
 func (h recordingHandler) Handle(_ context.Context, r slog.Record) error {
 	record := LogRecord{Level: r.Level, Message: r.Message}
-	for _, a := range slices.AppendSeq(slices.Clone(h.attrs), r.Attrs) {
+	attrs := slices.Concat(h.attrs, slices.Collect(r.Attrs))
+	for _, a := range attrs {
 		record.Attrs = append(record.Attrs, [2]string{a.Key, a.Value.String()})
 	}
 	*h.records = append(*h.records, record)
@@ -264,16 +268,14 @@ func (p *process) replace(ctx context.Context, crashed *connection) (*connection
 	}
 
 	conn, reply, err := p.connect(ctx)
-	if err == nil {
-		err = CheckResume(p.spec.Canonical(), reply.Info.Spec)
-		if err != nil {
-			_ = conn.Close()
-		}
-	}
-
 	if err != nil {
 		return nil, UnavailableError{err} // The files were valid before.
 	}
+	if err := CheckResume(p.spec.Canonical(), reply.Info.Spec); err != nil {
+		_ = conn.Close()
+		return nil, UnavailableError{err}
+	}
+
 	p.conn = conn
 	return conn, nil
 }

@@ -66,7 +66,8 @@ func (s *Settings) MakeAbsolute() error {
 // Extend sets the total steps or epochs for resuming a job that ran with spec. If both are zero or
 // repeat the job's total, the length is unchanged, which is an error if the job has finished.
 func (s *Settings) Extend(spec Spec, finished bool, steps int64, epochs int) error {
-	switch total := cmp.Or(steps, int64(epochs)*spec.StepsPerEpoch); {
+	total := cmp.Or(steps, int64(epochs)*spec.StepsPerEpoch)
+	switch {
 	case steps != 0 && epochs != 0:
 		return errors.New("specify either steps or epochs")
 	case total == 0 && finished:

@@ -67,7 +67,8 @@ func (c rootChecker) check(path string) error {
 	return filepath.WalkDir(target, func(at string, e fs.DirEntry, err error) error {
 		switch {
 		case errors.Is(err, fs.ErrPermission):
-			if _, denied := os.Stat(at + "/."); denied != nil {
+			_, errEnter := os.Stat(at + "/.")
+			if errEnter != nil {
 				return nil // Nothing below it can be opened either, as in lost+found.
 			}
 		case errors.Is(err, fs.ErrNotExist):

@@ -196,7 +196,8 @@ func parseCA(certPEM, keyPEM []byte) (*KeyPair, error) {
 		return nil, fmt.Errorf("its key is a %T, want ECDSA", parsed)
 	}
 
-	for rest := certPEM; ; {
+	rest := certPEM
+	for {
 		block, rest = pem.Decode(rest)
 		if block == nil {
 			return nil, fmt.Errorf("no CA certificate matches the key")

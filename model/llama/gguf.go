@@ -63,13 +63,21 @@ func interleaved(t checkpoint.Tensor, headDim int) checkpoint.Tensor {
 	rows := t.Shape[0]
 	t.Compute = func() ([]float32, error) {
 		values, err := compute()
+		if err != nil {
+			return nil, err
+		}
+
 		out := make([]float32, 0, len(values))
 		width := len(values) / rows
 		for row := range rows {
-			i := row % headDim
-			out = append(out, values[(row-i+i/2+i%2*headDim/2)*width:][:width]...)
+			inHead := row % headDim
+			headStart := row - inHead
+			pair := inHead / 2
+			half := inHead % 2
+			source := headStart + half*headDim/2 + pair
+			out = append(out, values[source*width:][:width]...)
 		}
-		return out, err
+		return out, nil
 	}
 
 	return t

@@ -69,7 +69,8 @@ func (l *Isolated) run(p *matmul, times *[]time.Duration, budget time.Duration) 
 		_ = l.device.Synchronize()
 	}
 
-	for began, n := time.Now(), 0; n < 3 || time.Since(began) < budget; n++ {
+	began := time.Now()
+	for sample := 0; sample < 3 || time.Since(began) < budget; sample++ {
 		start := time.Now()
 		for range repeat {
 			if p.backward {
@@ -82,7 +83,7 @@ func (l *Isolated) run(p *matmul, times *[]time.Duration, budget time.Duration) 
 		if l.device != nil && l.device.Synchronize() != nil {
 			return // The main workload reports device errors.
 		}
-		if n > 0 {
+		if sample > 0 { // The first sample is the warm-up.
 			*times = append(*times, time.Since(start)/time.Duration(repeat))
 		}
 	}
@@ -94,22 +95,22 @@ const queued = 16
 // Limits returns the overall FLOP/s based on each matmul's median and fastest time, or 0 if nothing
 // ran.
 func (l *Isolated) Limits() (median, fastest float64) {
-	var flops, medians, best float64
+	var flops, medianSeconds, fastestSeconds float64
 	for i, p := range l.matmuls {
 		times := slices.Sorted(slices.Values(l.times[i]))
 		if len(times) == 0 {
 			return 0, 0
 		}
-		n := float64(p.count)
-		flops += n * p.flops()
-		medians += n * times[len(times)/2].Seconds()
-		best += n * times[0].Seconds()
+		calls := float64(p.count)
+		flops += calls * p.flops()
+		medianSeconds += calls * times[len(times)/2].Seconds()
+		fastestSeconds += calls * times[0].Seconds()
 	}
 
 	if flops == 0 {
 		return 0, 0
 	}
-	return flops / medians, flops / best
+	return flops / medianSeconds, flops / fastestSeconds
 }
 
 // fill sets t to small values, a third of them zero, to resemble ReLU activations.

@@ -37,7 +37,8 @@ func (l LBFGS) Minimize(x []float64) (converged bool, err error) {
 
 	var history []curvature
 	scale := 1.0
-	for calls := 1; ; {
+	calls := 1
+	for {
 		direction := l.direction(grad, history, scale)
 		slope := linalg.Dot(grad, direction)
 		// A short history underestimates the remaining decrease.

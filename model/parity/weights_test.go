@@ -77,8 +77,8 @@ func TestWeightGradients(t *testing.T) {
 			step(t, tr, pairs, grad)
 			want := tensors(t, filepath.Join(name, "weights.safetensors"))
 			for _, p := range params {
-				within(t, p.Name, relativeNorm(grad[p.Offset:p.Offset+p.Size()], want(p.Name, p.Shape...)),
-					gradientBound)
+				got := grad[p.Offset : p.Offset+p.Size()]
+				within(t, p.Name, relativeNorm(got, want(p.Name, p.Shape...)), gradientBound)
 			}
 		})
 	}

@@ -63,15 +63,16 @@ type Part struct {
 func newReport(b *Runner, batches [][]model.Pair, times []time.Duration) *Report {
 	slices.Sort(times)
 	median := (times[(len(times)-1)/2] + times[len(times)/2]).Seconds() / 2
-	c := b.adapter.VirtualTokens()
+	promptTokens := b.adapter.VirtualTokens()
 	r := &Report{
-		Model: b.Name(), Engine: b.EngineName(), Numerics: b.Numerics(), Passes: len(times), PromptTokens: c,
+		Model: b.Name(), Engine: b.EngineName(), Numerics: b.Numerics(),
+		Passes: len(times), PromptTokens: promptTokens,
 		PassSeconds: median, FastestSeconds: times[0].Seconds(), LoadSeconds: b.loaded.Seconds(),
 	}
-	var standard float64
 
+	var nominalFLOPs float64
 	for _, pairs := range batches {
-		standard += b.StepFLOPs(c, pairs)
+		nominalFLOPs += b.StepFLOPs(promptTokens, pairs)
 		lengths := make([][2]int, len(pairs))
 		for i, p := range pairs {
 			r.Examples++
@@ -81,11 +82,11 @@ func newReport(b *Runner, batches [][]model.Pair, times []time.Duration) *Report
 		r.Lengths = append(r.Lengths, lengths)
 	}
 
-	n := float64(len(times))
+	passes := float64(len(times))
 	r.ExamplesPerSecond = float64(r.Examples) / median
 	r.TokensPerSecond = float64(r.Tokens) / median
-	r.StandardGFLOPs = standard / median / 1e9
-	r.DoneGFLOPs = b.meter.FLOPs() / n / median / 1e9
+	r.StandardGFLOPs = nominalFLOPs / median / 1e9
+	r.DoneGFLOPs = b.meter.FLOPs() / passes / median / 1e9
 
 	var total time.Duration
 	for _, t := range times {
@@ -107,12 +108,12 @@ func (r *Report) setParts(entries []meter.Entry, times []time.Duration) {
 		total += t
 	}
 
-	n := float64(len(times))
+	passes := float64(len(times))
 	rest := total
 	for _, e := range entries {
 		p := Part{
 			Part: e.Part, Kind: string(e.Kind),
-			Seconds: e.Time.Seconds() / n, Share: e.Time.Seconds() / total.Seconds(),
+			Seconds: e.Time.Seconds() / passes, Share: e.Time.Seconds() / total.Seconds(),
 		}
 		if e.FLOPs > 0 {
 			p.GFLOPs = e.FLOPs / e.Time.Seconds() / 1e9
@@ -127,7 +128,7 @@ func (r *Report) setParts(entries []meter.Entry, times []time.Duration) {
 
 	r.Parts = append(r.Parts, Part{
 		Part: "between ops", Kind: "other",
-		Seconds: rest.Seconds() / n, Share: rest.Seconds() / total.Seconds(),
+		Seconds: rest.Seconds() / passes, Share: rest.Seconds() / total.Seconds(),
 	})
 }
 

@@ -117,9 +117,11 @@ func tokenCommand(cmd *cli.Command, call func(context.Context, coordpb.TokensCli
 			return err
 		}
 		text, err := call(ctx, coordpb.NewTokensClient(c))
-		if err == nil {
-			_, err = io.WriteString(std.Out, text)
+		if err != nil {
+			return err
 		}
+
+		_, err = io.WriteString(std.Out, text)
 		return err
 	}
 

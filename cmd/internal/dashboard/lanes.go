@@ -67,7 +67,8 @@ func (v *view) Lanes() lanes {
 	}
 	to = max(to, from+int64(time.Second))
 	place := func(t int64) float64 {
-		return float64(min(max(t, from), to)-from) / float64(to-from) * 100
+		clamped := min(max(t, from), to)
+		return float64(clamped-from) / float64(to-from) * 100
 	}
 	span := func(a, b int64) (at, width float64) { return place(a), max(place(b)-place(a), .2) }
 
@@ -76,7 +77,7 @@ func (v *view) Lanes() lanes {
 	began := map[string]int64{} // These hold the start of each worker's open bars.
 	suspended := map[string]int64{}
 
-	of := func(id, host string) *lane {
+	laneOf := func(id, host string) *lane {
 		w := byID[id]
 		if w == nil {
 			w = &lane{ID: id, Host: host}
@@ -87,8 +88,8 @@ func (v *view) Lanes() lanes {
 	}
 
 	closeBar := func(w *lane, open map[string]int64, kind string, t int64) {
-		since, is := open[w.ID]
-		if !is {
+		since, isOpen := open[w.ID]
+		if !isOpen {
 			return
 		}
 		delete(open, w.ID)
@@ -133,7 +134,7 @@ func (v *view) Lanes() lanes {
 			continue
 		}
 
-		w := of(e.Worker, e.Host)
+		w := laneOf(e.Worker, e.Host)
 		w.seen = e.Time
 		switch e.Kind {
 		case "joined":
@@ -154,10 +155,10 @@ func (v *view) Lanes() lanes {
 	}
 
 	endGeneration(to)
-	for _, now := range v.Cluster.GetWorkers() {
-		w := of(now.Id, now.Host)
+	for _, worker := range v.Cluster.GetWorkers() {
+		w := laneOf(worker.Id, worker.Host)
 		w.seen = to
-		w.Worker = now
+		w.Worker = worker
 		if _, known := began[w.ID]; !known {
 			began[w.ID] = from
 		}
@@ -194,16 +195,16 @@ func ticks(whole time.Duration) (list []tick) {
 		6 * time.Hour, 12 * time.Hour, 24 * time.Hour, 48 * time.Hour, 168 * time.Hour,
 	}
 
-	each := steps[len(steps)-1]
+	interval := steps[len(steps)-1]
 	for _, s := range slices.Backward(steps) {
 		if whole/s < 6 {
-			each = s
+			interval = s
 		}
 	}
 
-	for back := each; back < whole*95/100; back += each {
-		text := strings.Replace(duration(back), ".0", "", 1)
-		list = append(list, tick{100 - float64(back)/float64(whole)*100, "−" + text})
+	for age := interval; age < whole*95/100; age += interval {
+		text := strings.Replace(duration(age), ".0", "", 1)
+		list = append(list, tick{100 - float64(age)/float64(whole)*100, "−" + text})
 	}
 	return list
 }

@@ -60,7 +60,8 @@ func supervise(ctx context.Context, args []string, stderr io.Writer) error {
 		return fmt.Errorf("locate the executable: %w", err)
 	}
 
-	for quickExits := 0; ; {
+	quickExits := 0
+	for {
 		start := time.Now()
 		output := &lastLine{w: stderr}
 		cmd := exec.CommandContext(ctx, self, args...)

@@ -44,12 +44,12 @@ func Push() *cli.Command {
 			message = "Upload " + filepath.Base(filepath.Clean(cmd.Args()[0])) + " with dpt"
 		}
 
-		at, err := models.Push(ctx, cmd.Args()[1], dir, message, private, log.Logger(std.Err), std.Err)
+		commitURL, err := models.Push(ctx, cmd.Args()[1], dir, message, private, log.Logger(std.Err), std.Err)
 		if err != nil {
 			return err
 		}
 
-		_, err = fmt.Fprintln(std.Out, at)
+		_, err = fmt.Fprintln(std.Out, commitURL)
 		return err
 	}
 
@@ -59,17 +59,18 @@ func Push() *cli.Command {
 // adapterIn returns the directory to upload: dir itself, or the adapter or model inside a run
 // directory.
 func adapterIn(dir string) (string, error) {
-	for _, at := range []struct{ dir, file string }{
+	for _, candidate := range []struct{ dir, file string }{
 		{dir, "adapter_config.json"},
 		{dir, "config.json"},
 		{filepath.Join(dir, "adapter"), "adapter_config.json"},
 		{filepath.Join(dir, "adapter"), "adapter_model.safetensors"}, // A head alone has no PEFT config.
 		{filepath.Join(dir, "model"), "config.json"},
 	} {
-		_, err := os.Stat(filepath.Join(at.dir, at.file))
+		_, err := os.Stat(filepath.Join(candidate.dir, candidate.file))
 		if err == nil {
-			return at.dir, nil
-		} else if !errors.Is(err, fs.ErrNotExist) {
+			return candidate.dir, nil
+		}
+		if !errors.Is(err, fs.ErrNotExist) {
 			return "", err
 		}
 	}

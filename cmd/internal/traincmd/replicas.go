@@ -195,7 +195,8 @@ const (
 // listenForReplicas listens on addr, retrying for up to listenWait while its host does not resolve.
 func listenForReplicas(ctx context.Context, addr string, logger *slog.Logger) (net.Listener, error) {
 	warned := false
-	for deadline := time.Now().Add(listenWait); ; {
+	deadline := time.Now().Add(listenWait)
+	for {
 		lookup, cancel := context.WithTimeout(ctx, lookupTimeout)
 		l, err := new(net.ListenConfig).Listen(lookup, "tcp", addr)
 		cancel()

@@ -57,7 +57,8 @@ func (o *addressResolver) findAddr(ctx context.Context, listening net.Addr, coor
 // awaitName waits up to advertiseTimeout for the advertised host to resolve, so that peers
 // can connect. It fails only if ctx is done.
 func (o *addressResolver) awaitName(ctx context.Context, advertise string) error {
-	for deadline := time.Now().Add(advertiseTimeout); ; {
+	deadline := time.Now().Add(advertiseTimeout)
+	for {
 		_, err := o.dialer.Targets(ctx, advertise)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)

@@ -50,7 +50,8 @@ func (srv *Server) Tunnel(stream coordpb.Coordinator_TunnelServer) error {
 	if err != nil {
 		return err
 	}
-	if own != t.fromCaller {
+	isTarget := own != t.fromCaller
+	if isTarget {
 		release() // Only the caller is charged, so that it cannot use up the quota of its target.
 	}
 
@@ -66,7 +67,8 @@ func (s *sessions) supervise(ctx context.Context, t *tunnel, forwarded <-chan er
 	defer poll.Stop()
 
 	// A tunnel ends at the second check that fails, so that its last frames can still arrive.
-	for ending := false; ; {
+	ending := false
+	for {
 		select {
 		case err := <-forwarded:
 			return err
@@ -100,17 +102,21 @@ func (e tunnelEnd) fill(stream coordpb.Coordinator_TunnelServer) {
 
 // forward sends an empty frame, which announces the other end, and then the frames of e.
 func (e tunnelEnd) forward(stream coordpb.Coordinator_TunnelServer) error {
-	for frame, open := new(coordpb.TunnelFrame), true; open; {
+	frame := new(coordpb.TunnelFrame)
+	for {
 		if err := stream.Send(frame); err != nil {
 			return err
 		}
 		select {
-		case frame, open = <-e:
+		case next, open := <-e:
+			if !open {
+				return nil
+			}
+			frame = next
 		case <-stream.Context().Done():
 			return context.Cause(stream.Context())
 		}
 	}
-	return nil
 }
 
 // pair reads the first frame of own, which the holder of key sends. It returns the tunnel that the
@@ -162,10 +168,11 @@ func (s *sessions) requestTunnel(
 	s.mu.Unlock()
 	defer s.takeTunnel(ticket, target.key)
 
-	for tickets := target.tickets; ; {
+	tickets := target.tickets
+	for {
 		select {
 		case tickets <- ticket:
-			tickets = nil
+			tickets = nil // A nil channel disables this case, so the ticket is sent once.
 		case other := <-t.accepted:
 			return t, other, nil
 		case <-ctx.Done():

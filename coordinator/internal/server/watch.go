@@ -58,7 +58,8 @@ func (srv *Server) Watch(m *coordpb.WatchJob, stream coordpb.Jobs_WatchServer) e
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
 
-	for stopping := false; ; {
+	stopping := false
+	for {
 		u, over, err := w.next()
 		if err != nil {
 			return err

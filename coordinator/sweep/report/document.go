@@ -54,12 +54,17 @@ func (t *table) Best(g group, column int, cell string) bool {
 		return false
 	}
 	score, err := leadingNumber(cell)
+	if err != nil {
+		return false
+	}
+
 	for _, r := range g.Rows {
-		if other, none := leadingNumber(r[column]); none == nil && other > score {
+		other, err := leadingNumber(r[column])
+		if err == nil && other > score {
 			return false
 		}
 	}
-	return err == nil
+	return true
 }
 
 // leadingNumber is the number at the beginning of a cell: some have a remark after it.

@@ -136,9 +136,10 @@ func (t *Table) readHeader() error {
 // namedCells counts the cells of a full record that hold the name of their column.
 func (t *Table) namedCells(record []string) (n int) {
 	for i, name := range t.Columns {
-		_, notNumber := strconv.Atoi(name) // A numbered column may well hold its number.
+		_, err := strconv.Atoi(name)
+		isNumbered := err == nil // A numbered column may well hold its number.
 		cell := strings.TrimSpace(strings.TrimPrefix(record[i], "\ufeff"))
-		if name != "" && notNumber != nil && strings.EqualFold(cell, name) {
+		if name != "" && !isNumbered && strings.EqualFold(cell, name) {
 			n++
 		}
 	}
@@ -214,7 +215,8 @@ var ErrHeader = errors.New("the line repeats the header")
 // spans lines that could also be separate rows.
 func hasLiteralQuotes(s scanner) (literal bool, ambiguous error) {
 	s.strict = true
-	for columns := 0; ; {
+	columns := 0
+	for {
 		record, err := s.scan()
 		if errors.Is(err, io.EOF) {
 			return false, ambiguous

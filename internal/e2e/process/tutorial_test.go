@@ -70,8 +70,8 @@ func TestTutorial(t *testing.T) {
 	const script = "docs/examples/banking77.sh"
 	read := func(file string) []string { return commandsIn(string(testutil.ReadFile(t, "../../..", file))) }
 	commands := read("docs/tutorial.md")
-	require.Len(t, commands, 5, "predict and serve")
-	require.Equal(t, read(script), commands[:3], "predict and serve")
+	require.Len(t, commands, 5, "want the script's commands, then predict and serve")
+	require.Equal(t, read(script), commands[:3], "the tutorial must start with the script's commands")
 
 	hub := banking77Hub(t)
 	dir := t.TempDir()
