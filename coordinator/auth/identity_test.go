@@ -55,6 +55,25 @@ func TestClaimedIDEndsNoSession(t *testing.T) {
 	assert.NotNil(t, heartbeat.GetHeartbeat())
 }
 
+// The server counts a key's sessions, including those that have not sent a hello.
+func TestSessionsPerKeyAreLimited(t *testing.T) {
+	const limit = 8
+	j := startJoinable(t)
+	token := j.create(time.Hour)
+	conn := j.connectAs(j.mustJoin(token))
+	j.hello(conn)
+
+	ended := make(chan error, limit)
+	for range limit {
+		stream, err := coordpb.NewCoordinatorClient(conn).Session(t.Context())
+		require.NoError(t, err)
+		go func() { ended <- stream.RecvMsg(new(coordpb.CoordinatorMessage)) }()
+	}
+
+	assert.ErrorContains(t, await(t, ended, "the rejection"), "its limit of 8 sessions")
+	j.hello(j.connectAs(j.mustJoin(token))) // Another key of the same token is not affected.
+}
+
 // Revocation ends streams that send nothing, whether their handlers wait for a message or not.
 func TestRevocationEndsIdleStreams(t *testing.T) {
 	j := startJoinable(t)

@@ -151,6 +151,26 @@ func TestTokenLifecycle(t *testing.T) {
 	assert.NotContains(t, j.log.String()+list.String(), secret, "the log or the list contains the secret")
 }
 
+// A worker cannot use its certificate to admit other workers after its token has expired.
+func TestExpiredTokenAdmitsNoNewKey(t *testing.T) {
+	j := startJoinable(t)
+	token := j.create(time.Hour)
+	holder := coordpb.NewTokensClient(j.connectAs(j.mustJoin(token)))
+
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	require.NoError(t, err)
+	csr, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)
+	require.NoError(t, err)
+	request := &coordpb.JoinRequest{Token: token, Csr: csr}
+
+	_, err = holder.Join(t.Context(), request)
+	require.NoError(t, err, "before the token expires")
+
+	j.clock.Advance(time.Hour)
+	_, err = holder.Join(t.Context(), request)
+	assert.ErrorContains(t, err, "expired at")
+}
+
 func TestRevocationEvictsWorkers(t *testing.T) {
 	j := startJoinable(t)
 	token := j.create(time.Hour)

@@ -59,9 +59,21 @@ func weakSecret(problem string) error {
 		"openssl rand -hex 32", problem, minSecretDigits)
 }
 
-// irregularDigits counts the digits that neither continue a run such as 000 or 123 nor end a group
-// of three that occurred earlier.
+// irregularDigits counts the digits that do not continue a pattern. It also considers the even and
+// the odd positions separately, which reveals runs of bytes such as 001122 and 000102.
 func irregularDigits(digits string) int {
+	var halves [2][]byte
+	for i := range len(digits) {
+		halves[i%2] = append(halves[i%2], digits[i])
+	}
+
+	interleaved := irregularInSequence(string(halves[0])) + irregularInSequence(string(halves[1]))
+	return min(irregularInSequence(digits), interleaved)
+}
+
+// irregularInSequence counts the digits that neither continue a run such as 000 or 123 nor end a
+// group of three that occurred earlier.
+func irregularInSequence(digits string) int {
 	count := 2
 	for i := 2; i < len(digits); i++ {
 		run := digits[i]-digits[i-1] == digits[i-1]-digits[i-2]

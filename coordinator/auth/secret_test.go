@@ -35,6 +35,9 @@ func TestWeakSecretsAreRejected(t *testing.T) {
 		strings.Repeat("deadbeef", 8):                      "follows a pattern",
 		strings.Repeat("0123456789abcdef", 4):              "follows a pattern",
 		"0123456789abcdeffedcba9876543210":                 "follows a pattern",
+		"00112233445566778899aabbccddeeff":                 "follows a pattern",
+		"000102030405060708090a0b0c0d0e0f":                 "follows a pattern",
+		"0f1e2d3c4b5a69788796a5b4c3d2e1f0":                 "follows a pattern",
 		mustParseSecret(t, testSecret).NewToken().Reveal(): "is not hexadecimal",
 	} {
 		_, err := ParseSecret(text)

@@ -73,7 +73,12 @@ func handshake(c net.Conn, h *hello, deadline time.Time) (*helloResponse, error)
 	}
 
 	a := new(helloResponse)
-	if err := readFrame(c, a); err != nil {
+	err := readFrame(c, a)
+	if errors.Is(err, io.EOF) {
+		return nil, fmt.Errorf("read handshake response: %w; check that this is the peer's raft port, and that "+
+			"either all replicas or none use TLS", err)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("read handshake response: %w", err)
 	}
 	if a.Refusal != "" {

@@ -45,7 +45,8 @@ type Claims struct {
 	Workers  []string // Worker IDs in order of arrival.
 	ByWorker map[string]Claim
 	Names    map[string]string // Worker descriptions for error messages.
-	Keys     map[string]string // The key of the worker that made each claim.
+
+	identities map[string]string // The identity of the worker that made each claim.
 
 	first    *Claim // The first digest, if any.
 	numerics string // The class that computed it.
@@ -67,20 +68,44 @@ func (c *Claims) Add(w *tracker.Worker, what Claim) {
 	if c.ByWorker == nil {
 		c.ByWorker = map[string]Claim{}
 		c.Names = map[string]string{}
-		c.Keys = map[string]string{}
-	}
-	if _, ok := c.ByWorker[w.ID]; !ok {
-		c.Workers = append(c.Workers, w.ID)
+		c.identities = map[string]string{}
 	}
 
-	c.ByWorker[w.ID] = what
-	c.Names[w.ID] = w.String()
-	c.Keys[w.ID] = w.Key
+	id := c.idOf(w)
+	if _, ok := c.ByWorker[id]; !ok {
+		c.Workers = append(c.Workers, id)
+	}
+
+	c.ByWorker[id] = what
+	c.Names[id] = w.String()
+	c.identities[id] = w.Identity()
+}
+
+// idOf returns the ID under which the claim of w is recorded. A worker with a key may gain or lose
+// a suffix when it reconnects, which must not give it a second vote.
+func (c *Claims) idOf(w *tracker.Worker) string {
+	for _, id := range c.Workers {
+		if w.Key != "" && c.identities[id] == w.Identity() {
+			return id
+		}
+	}
+	return w.ID
+}
+
+// Author returns the connected worker that made the claim with the given ID, or nil. It may have
+// another ID by now, and another worker may have this one.
+func (c *Claims) Author(id string, connected map[string]*tracker.Worker) *tracker.Worker {
+	for _, w := range connected {
+		if w.Identity() == c.identities[id] {
+			return w
+		}
+	}
+	return nil
 }
 
 // CanVote reports whether w has made no claim yet and its result would be comparable.
 func (c *Claims) CanVote(w *tracker.Worker) bool {
-	_, voted := c.ByWorker[w.ID]
+	_, voted := c.ByWorker[c.idOf(w)]
 	return !voted && c.acceptsClass(w)
 }
 

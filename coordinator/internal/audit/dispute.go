@@ -77,6 +77,6 @@ func (ds Disputes) Exhausted(step ids.Step, members []*tracker.Worker) *Dispute 
 // group that included them.
 func (ds Disputes) WithoutFailing(list []*tracker.Worker) []*tracker.Worker {
 	return slices.DeleteFunc(slices.Clone(list), func(w *tracker.Worker) bool {
-		return slices.ContainsFunc(ds, func(d *Dispute) bool { return d.ByWorker[w.ID].Fails })
+		return slices.ContainsFunc(ds, func(d *Dispute) bool { return d.ByWorker[d.idOf(w)].Fails })
 	})
 }

@@ -102,3 +102,28 @@ func TestClaimsFromAnotherStateAreDiscarded(t *testing.T) {
 	d.AddFrom(ids.Digest{2}, &tracker.Worker{ID: "c"}, Claim{Digest: ids.Digest{2}})
 	assert.Equal(t, []string{"b", "c"}, d.Workers)
 }
+
+// A faulty worker that reconnects under another ID must not outvote a correct one by itself.
+func TestRenamedWorkerVotesOnce(t *testing.T) {
+	session := func(requestedID, id, key string) *tracker.Worker {
+		w := tracker.NewWorker(&coordpb.Hello{WorkerId: requestedID}, nil)
+		w.ID = id
+		w.Key = key
+		return w
+	}
+	wrong := Claim{Digest: ids.Digest{1}}
+
+	var c Claims
+	c.Add(session("w", "w", "faulty"), wrong)
+	c.Add(session("v", "v", "correct"), Claim{Digest: ids.Digest{2}})
+	renamed := session("w", "w~faulty", "faulty")
+	assert.False(t, c.CanVote(renamed))
+
+	c.Add(renamed, wrong)
+	_, decided := c.Verdict()
+	assert.False(t, decided)
+
+	connected := map[string]*tracker.Worker{"w": session("w", "w", "newcomer"), renamed.ID: renamed}
+	assert.Same(t, renamed, c.Author("w", connected))
+	assert.Nil(t, c.Author("v", connected))
+}

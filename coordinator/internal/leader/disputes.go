@@ -61,7 +61,7 @@ func (jr *jobRun) publishDispute(d *audit.Dispute) {
 	}
 	d.Published = true
 	for _, id := range d.Workers {
-		if w := jr.workers.All()[id]; w != nil {
+		if w := d.Author(id, jr.workers.All()); w != nil {
 			jr.emit("disputed", w, d.String())
 		}
 	}
@@ -111,8 +111,8 @@ func (jr *jobRun) evictDissenters(what string, list *audit.Claims, winner audit.
 		}
 
 		jr.tie = nil
-		w := jr.workers.All()[id]
-		if w == nil || w.Key != list.Keys[id] { // Another worker may have taken over the ID.
+		w := list.Author(id, jr.workers.All())
+		if w == nil {
 			jr.logger.Error("disconnected worker had computed an incorrect result",
 				"worker", list.Names[id], "reason", what)
 			continue

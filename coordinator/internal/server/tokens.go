@@ -1,8 +1,10 @@
 package server
 
 import (
+	"bytes"
 	"context"
 	"crypto/subtle"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"sync"
@@ -172,7 +174,7 @@ func (s *tokenServer) Join(ctx context.Context, m *coordpb.JoinRequest) (*coordp
 		}
 	}
 
-	id, err := s.verify(ctx, m.Token, ca)
+	id, err := s.verify(ctx, m, ca)
 	if err != nil {
 		s.mu.Lock()
 		rejected := s.rejected.Add()
@@ -195,8 +197,8 @@ func (s *tokenServer) Join(ctx context.Context, m *coordpb.JoinRequest) (*coordp
 
 // verify returns the ID of a token that entitles the caller to a certificate. It reveals a token's
 // status only to callers that know its secret.
-func (s *tokenServer) verify(ctx context.Context, text string, ca *auth.Authority) (id string, _ error) {
-	token, err := auth.ParseToken(text)
+func (s *tokenServer) verify(ctx context.Context, m *coordpb.JoinRequest, ca *auth.Authority) (id string, _ error) {
+	token, err := auth.ParseToken(m.Token)
 	if err != nil {
 		return "", err
 	}
@@ -207,8 +209,18 @@ func (s *tokenServer) verify(ctx context.Context, text string, ca *auth.Authorit
 	}
 
 	cert, _ := clientCertificate(ctx)
-	renewal := cert != nil && auth.TokenOf(cert) == token.ID
-	return token.ID, s.checkStored(token, ca.Now(), renewal)
+	return token.ID, s.checkStored(token, ca.Now(), isRenewal(cert, token.ID, m.Csr))
+}
+
+// isRenewal reports whether cert, which may be nil, was issued for the token and for the key in
+// csr. A request for another key would admit a new worker.
+func isRenewal(cert *x509.Certificate, tokenID string, csr []byte) bool {
+	if cert == nil || auth.TokenOf(cert) != tokenID {
+		return false
+	}
+
+	request, err := x509.ParseCertificateRequest(csr)
+	return err == nil && bytes.Equal(request.RawSubjectPublicKeyInfo, cert.RawSubjectPublicKeyInfo)
 }
 
 // checkStored compares a token with its record. A renewal may use an expired token.
