@@ -75,7 +75,8 @@ func (a *Accumulator) Add(offset int, values []float32, limit float64) error {
 	for i, v := range values {
 		x := fromFloat32(v)
 		dst[i] = dst[i].minus(x)
-		if _, o := dst[i].plus(x); o>>63 != 0 && index < 0 {
+		_, overflowBits := dst[i].plus(x)
+		if overflowBits>>63 != 0 && index < 0 {
 			index = offset + i
 		}
 	}
@@ -104,7 +105,7 @@ func addFloat32s(dst []word, values []float32) (overflow bool, largest float32) 
 		var o uint64
 		dst[i], o = dst[i].plus(x)
 		overflows = overflows | o
-		magnitude = max(magnitude, b<<1)
+		magnitude = max(magnitude, b<<1) // The shift drops the sign bit.
 	}
 
 	return overflows>>63 != 0, math.Float32frombits(magnitude >> 1)

@@ -84,5 +84,7 @@ func (g *Group) awaited() (peer *PeerError, hops int) {
 
 	// A large vector needs several rounds.
 	perPhase := max(1, len(g.members)-1)
-	return peer, 1 + (2*(h.index/perPhase)+int(h.phase-Reduce))*len(g.members) + h.index%perPhase
+	round := h.index / perPhase
+	phasesDone := 2*round + int(h.phase-Reduce)
+	return peer, 1 + phasesDone*len(g.members) + h.index%perPhase
 }

@@ -71,7 +71,10 @@ func fromExactFloat32(b uint32) (w word) {
 
 // needsRounding reports whether a normal float32 with the given bits is below exactExponent. Zero
 // and subnormals round to zero.
-func needsRounding(b uint32) bool { return b>>mantissa32&0xff-1 < exactExponent-1 }
+func needsRounding(b uint32) bool {
+	exponent := (b >> mantissa32) & 0xff
+	return exponent-1 < exactExponent-1 // An exponent of 0 wraps around.
+}
 
 // fromFloat32 returns v in units of 2^-96, rounded to nearest even, or zero unless |v| < 2^31.
 func fromFloat32(v float32) word {
@@ -134,7 +137,7 @@ func (w word) float64() float64 {
 	lo, carry := bits.Add64(w.lo^sign, sign&1, 0)
 
 	// The minimum value maps to its magnitude, 2^127.
-	hi := w.hi ^ sign + carry
+	hi := (w.hi ^ sign) + carry
 	exponent := 64 - fractionBits
 	if hi == 0 {
 		hi = lo

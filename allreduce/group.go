@@ -175,7 +175,9 @@ func (g *Group) abortMessage(err error) []byte {
 	if e.left {
 		h.hop = abortLeft
 	}
-	b := append(appendHeader(make([]byte, 0, headerSize+len(e.reason)), h), e.reason...)
+	b := make([]byte, 0, headerSize+len(e.reason))
+	b = appendHeader(b, h)
+	b = append(b, e.reason...)
 	seal(b)
 	return b
 }

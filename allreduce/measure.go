@@ -83,7 +83,8 @@ func (n *Node) Measure(ctx context.Context, peer Member) (Measurement, error) {
 		m.Down, err = bandwidth(m.RoundTrip, func(size int) (time.Duration, error) { return exchange(stream, 0, size) })
 	}
 
-	if deadline, _ := ctx.Deadline(); err != nil && time.Until(deadline) < time.Second {
+	deadline, _ := ctx.Deadline()
+	if err != nil && time.Until(deadline) < time.Second {
 		// The peer responds, but the link is too slow to be measured in time.
 		m.Down = minPayload / measureTimeout.Seconds()
 		m.Up = max(m.Up, m.Down)
@@ -96,8 +97,8 @@ func (n *Node) Measure(ctx context.Context, peer Member) (Measurement, error) {
 // fit in the burst allowance of a rate limiter, and a single one may be delayed by chance.
 func bandwidth(roundTrip time.Duration, transfer func(size int) (time.Duration, error)) (float64, error) {
 	var rate, previousRate float64
-	long := 0
-	for size := minPayload; size <= maxPayload && long < 2; size *= 2 {
+	longInARow := 0
+	for size := minPayload; size <= maxPayload && longInARow < 2; size *= 2 {
 		took, err := transfer(size)
 		if err != nil {
 			return 0, err
@@ -106,9 +107,9 @@ func bandwidth(roundTrip time.Duration, transfer func(size int) (time.Duration, 
 		took = max(took-roundTrip, 10*time.Microsecond)
 		previousRate = rate
 		rate = float64(size) / took.Seconds()
-		long++
+		longInARow++
 		if took < max(longTransfer, 2*roundTrip) {
-			long = 0
+			longInARow = 0
 		}
 	}
 	return max(rate, previousRate), nil

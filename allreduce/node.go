@@ -290,10 +290,9 @@ func (n *Node) evictPending() {
 		byKey[w.hello.key] = append(byKey[w.hello.key], w)
 	}
 
-	waiting := slices.MaxFunc(slices.Collect(maps.Values(byKey)), func(a, b []*pendingStream) int {
-		return len(a) - len(b)
-	})
-	w := waiting[rand.IntN(len(waiting))]
+	queues := slices.Collect(maps.Values(byKey))
+	longest := slices.MaxFunc(queues, func(a, b []*pendingStream) int { return len(a) - len(b) })
+	w := longest[rand.IntN(len(longest))]
 	delete(n.pending, w)
 	w.admission <- admission{err: status.Errorf(codes.ResourceExhausted,
 		"%d other streams wait for a generation to be joined", n.config.maxPending)}

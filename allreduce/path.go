@@ -269,7 +269,7 @@ func (g *Group) recordOutcome(o *outLink) {
 
 	// A member can complete an all-reduce whose last message it has only queued. That message was
 	// delivered if the member completed another one, or if the stream ended normally.
-	carriedSum := completed > 1 || completed == 1 && o.broken == nil
+	carriedSum := completed > 1 || (completed == 1 && o.broken == nil)
 	peer := g.members[o.rank]
 	if carriedSum {
 		g.node.paths.forget(peer.pathID())

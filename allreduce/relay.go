@@ -32,5 +32,9 @@ func (l *relayListener) Accept() (net.Conn, error) {
 	}
 }
 
-func (l *relayListener) Close() error   { l.end(); return nil }
+func (l *relayListener) Close() error {
+	l.end()
+	return nil
+}
+
 func (l *relayListener) Addr() net.Addr { return l.addr }

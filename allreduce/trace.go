@@ -149,5 +149,9 @@ func chainDigest(previous [sha256.Size]byte, acc *Accumulator) [sha256.Size]byte
 
 // corrupt adds 1 to an element if Config.Corrupt asks for it, and reports whether it did.
 func (n *Node) corrupt(phase Phase, acc *Accumulator, i int) bool {
-	return n.config.Corrupt != nil && i < acc.length() && n.config.Corrupt(phase) && acc.AddInt(i, 1) == nil
+	if n.config.Corrupt == nil || i >= acc.length() || !n.config.Corrupt(phase) {
+		return false
+	}
+	err := acc.AddInt(i, 1)
+	return err == nil
 }
