@@ -85,7 +85,8 @@ func (s *session) loadCached(ctx context.Context, want ids.Digest) error {
 		})
 		if errors.Is(err, errModelDownload) {
 			return err
-		} else if err != nil {
+		}
+		if err != nil {
 			return fmt.Errorf("%w (check the directory and size of the worker's model cache)", err)
 		}
 
@@ -224,11 +225,12 @@ type weightsReader struct {
 func (r *weightsReader) Read(b []byte) (int, error) {
 	if len(r.rest) == 0 {
 		m, err := r.stream.Recv()
-		if err == io.EOF {
+		switch {
+		case err == io.EOF:
 			return 0, err
-		} else if status.Code(err) == codes.NotFound { // The job has ended or the leader has changed.
+		case status.Code(err) == codes.NotFound: // The job has ended or the leader has changed.
 			return 0, &download.PermanentError{Err: fmt.Errorf("%w: %w", errModelDownload, plainError(err))}
-		} else if err != nil {
+		case err != nil:
 			return 0, fmt.Errorf("%w: %w", errModelDownload, plainError(err))
 		}
 

@@ -31,7 +31,8 @@ func (c *contribution) bytes() int { return 4 * (len(c.grad) + len(c.features)) 
 // digest hashes the contribution together with its micro-batch index.
 func (c *contribution) digest(index int32) ids.Digest {
 	h := sha256.New()
-	b := make([]byte, 0, min(20+c.bytes(), digestBufferSize))
+	const headerSize = 4 + 8 + 8 // The index, the token count and the loss.
+	b := make([]byte, 0, min(headerSize+c.bytes(), digestBufferSize))
 	b = binary.LittleEndian.AppendUint32(b, uint32(index))
 	b = binary.LittleEndian.AppendUint64(b, uint64(c.tokens))
 	b = binary.LittleEndian.AppendUint64(b, math.Float64bits(c.loss))
@@ -128,7 +129,9 @@ func (cache *contributionCache) put(k contributionKey, c *contribution) {
 	if cache.bytes+size > maxCacheBytes {
 		cache.dropThroughLocked(k.step - 1)
 	}
-	if _, cached := cache.entries[k]; cached || cache.bytes+size > maxCacheBytes && c.features == nil {
+	_, cached := cache.entries[k]
+	tooLarge := cache.bytes+size > maxCacheBytes && c.features == nil
+	if cached || tooLarge {
 		return
 	}
 

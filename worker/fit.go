@@ -51,7 +51,8 @@ func newFitStep(t *trainer, io stepIO, p *coordpb.Plan) (stepKind, error) {
 			examples += int64(len(mb.Examples))
 		}
 	}
-	if err := sysmem.Check(4 * examples * int64(t.adapter.Head.Dim)); err != nil {
+	featureBytes := 4 * examples * int64(t.adapter.Head.Dim)
+	if err := sysmem.Check(featureBytes); err != nil {
 		return nil, fmt.Errorf("the features of %d examples: %w; add workers, or train on fewer examples",
 			examples, err)
 	}

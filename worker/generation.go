@@ -246,12 +246,15 @@ func (g *generation) startSending() (flush func()) {
 	go func() {
 		defer close(g.sent)
 		for m := range g.outbox {
-			if g.session.send(m) != nil {
+			if err := g.session.send(m); err != nil {
 				return // The reader reports stream errors.
 			}
 		}
 	}()
-	return func() { close(g.outbox); <-g.sent }
+	return func() {
+		close(g.outbox)
+		<-g.sent
+	}
 }
 
 func (g *generation) send(m *coordpb.WorkerMessage) error {

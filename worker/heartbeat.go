@@ -34,10 +34,12 @@ func heartbeatsOf(
 		timeoutMs = idle.HeartbeatTimeoutMs
 	}
 
-	interval = defaultHeartbeat
 	if intervalMs > maxHeartbeat.Milliseconds() {
 		return 0, 0, fmt.Errorf("heartbeats every %d ms, want at most %d", intervalMs, maxHeartbeat.Milliseconds())
-	} else if intervalMs > 0 {
+	}
+
+	interval = defaultHeartbeat
+	if intervalMs > 0 {
 		interval = time.Duration(intervalMs) * time.Millisecond
 	}
 	if timeoutMs == 0 {
@@ -69,7 +71,7 @@ func (s *session) sendHeartbeats(ctx context.Context, interval time.Duration) {
 			}
 		}
 
-		if s.sendHeartbeat() != nil {
+		if err := s.sendHeartbeat(); err != nil {
 			return // The reader reports stream errors.
 		}
 	}

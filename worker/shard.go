@@ -41,7 +41,8 @@ func (t *trainer) computeShard(
 		}
 		next, tokens := t.nextCall(p.Step, work[done:], single)
 		long := float64(tokens) > t.speed*progressInterval.Seconds()
-		if long || done > 0 && time.Since(reported) >= progressInterval {
+		progressDue := done > 0 && time.Since(reported) >= progressInterval
+		if long || progressDue {
 			reported = time.Now()
 			if err := io.progress(p.Step, done, len(next)); err != nil {
 				return err

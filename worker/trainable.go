@@ -67,7 +67,8 @@ func newTrainable(b Backbone, config []byte) (*adapter.Adapter, trainable, error
 		return a, fullFineTuning{f}, nil
 	}
 
-	if n := optim.StateSize(a.Prompts() * a.PromptLength * (a.Dim + a.Bottleneck)); n > coordpb.MaxMessage {
+	promptElems := a.Prompts() * a.PromptLength * (a.Dim + a.Bottleneck)
+	if n := optim.StateSize(promptElems); n > coordpb.MaxMessage {
 		return nil, nil, fmt.Errorf("a prompt of %d tokens needs %d bytes, want at most %d",
 			a.PromptLength, n, coordpb.MaxMessage)
 	}

@@ -82,7 +82,7 @@ func newTrainer(owner *worker, w *coordpb.Welcome) (*trainer, error) {
 		return nil, fmt.Errorf("optimizer config: %w; run the coordinator's version of dpt", err)
 	}
 
-	a, what, err := newTrainable(b, spec.Adapter)
+	a, trained, err := newTrainable(b, spec.Adapter)
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +95,7 @@ func newTrainer(owner *worker, w *coordpb.Welcome) (*trainer, error) {
 		observe:       owner.observeStep,
 		backbone:      b,
 		adapter:       a,
-		trainable:     what,
+		trainable:     trained,
 		optimizer:     optimizer,
 		groups:        a.Groups(optimizer.LR),
 		schedule:      optim.Linear{Warmup: spec.WarmupSteps, Total: spec.TotalSteps},

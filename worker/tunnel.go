@@ -107,7 +107,10 @@ func (t *tunnels) open(ctx context.Context, first *coordpb.TunnelFrame) (net.Con
 	}
 
 	life, cancel := context.WithCancel(t.life)
-	release := func() { cancel(); client.Close() }
+	release := func() {
+		cancel()
+		client.Close()
+	}
 	stop := context.AfterFunc(ctx, cancel)
 
 	stream, err := coordpb.NewCoordinatorClient(client).Tunnel(life)
@@ -120,8 +123,14 @@ func (t *tunnels) open(ctx context.Context, first *coordpb.TunnelFrame) (net.Con
 	}
 
 	near, far := net.Pipe()
-	if err == nil && !t.start(func() { defer release(); carry(life, cancel, far, stream) }) {
-		err = errNoSession
+	if err == nil {
+		started := t.start(func() {
+			defer release()
+			carry(life, cancel, far, stream)
+		})
+		if !started {
+			err = errNoSession
+		}
 	}
 	if err != nil {
 		release()
@@ -133,7 +142,8 @@ func (t *tunnels) open(ctx context.Context, first *coordpb.TunnelFrame) (net.Con
 
 // carry copies bytes in both directions until either side ends. ctx and cancel are the stream's.
 func carry(ctx context.Context, cancel func(), conn net.Conn, stream coordpb.Coordinator_TunnelClient) {
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	stopWatching := context.AfterFunc(ctx, func() { conn.Close() })
+	defer stopWatching()
 	received := make(chan struct{})
 	go func() {
 		defer close(received)
@@ -150,12 +160,16 @@ func carry(ctx context.Context, cancel func(), conn net.Conn, stream coordpb.Coo
 	buffer := make([]byte, coordpb.MaxTunnelFrame)
 	for {
 		n, err := conn.Read(buffer)
-		if err != nil || stream.Send(&coordpb.TunnelFrame{Data: buffer[:n]}) != nil {
+		if err != nil {
+			break
+		}
+		if err := stream.Send(&coordpb.TunnelFrame{Data: buffer[:n]}); err != nil {
 			break
 		}
 	}
 
 	_ = stream.CloseSend() // CloseSend always returns nil.
-	defer time.AfterFunc(tunnelLinger, cancel).Stop()
+	linger := time.AfterFunc(tunnelLinger, cancel)
+	defer linger.Stop()
 	<-received
 }

@@ -63,7 +63,8 @@ func (e *evidence) compareSums(
 	ctx context.Context, group *allreduce.Group, step allreduce.Step, pass allreduce.Pass,
 ) error {
 	// Each member puts 52 bits of its digest into its own element, which holds them exactly.
-	own := float64(binary.LittleEndian.Uint64(e.trace.Digest[:])>>12) * 0x1p-32
+	digestBits := binary.LittleEndian.Uint64(e.trace.Digest[:]) >> (64 - 52)
+	own := float64(digestBits) * 0x1p-32
 	acc := allreduce.NewAccumulator(group.Size())
 	if err := acc.AddFloat64(int(group.Rank()), own, allreduce.Limit(1)); err != nil {
 		return err
