@@ -100,27 +100,28 @@ func (o Options) candidates() (_ []builtin, dtype string, _ error) {
 	}
 
 	var found []builtin
-	named := o.Engine == "" || o.Engine == auto
-	fits := false
+	anyEngine := o.Engine == "" || o.Engine == auto
+	engineExists := anyEngine
+	deviceFits := false
 	for _, b := range builtins() {
-		if o.Engine != "" && o.Engine != auto && b.name != o.Engine {
+		if !anyEngine && b.name != o.Engine {
 			continue
 		}
-		named = true
+		engineExists = true
 		if !o.Device.has(b) {
 			continue
 		}
-		fits = true
+		deviceFits = true
 		if slices.Contains(b.dtypes, dtype) {
 			found = append(found, b)
 		}
 	}
 
-	if !named {
+	if !engineExists {
 		return nil, "", fmt.Errorf("engine %q: this build has %s%s",
 			o.Engine, strings.Join(Engines(), ", "), withoutCPU)
 	}
-	if !fits {
+	if !deviceFits {
 		return nil, "", fmt.Errorf("engine %s on device %s is not supported; specify only one of them",
 			o.Engine, o.Device)
 	}

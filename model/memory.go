@@ -31,7 +31,10 @@ func (b *Backbone) boundMemory() error {
 func (b *Backbone) withinMemory(f func() error) error {
 	for {
 		err := f()
-		if !errors.Is(err, engine.ErrOutOfMemory) || !b.net.HalveMaxElems() {
+		if !errors.Is(err, engine.ErrOutOfMemory) {
+			return err
+		}
+		if halved := b.net.HalveMaxElems(); !halved {
 			return err
 		}
 	}

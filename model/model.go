@@ -160,16 +160,16 @@ func load(ckpt *checkpoint.Model, opt Options) (*Backbone, error) {
 	}
 
 	var digest [32]byte
-	var failed error
+	var digestErr error
 	var wg sync.WaitGroup
-	wg.Go(func() { digest, failed = ckpt.Digest(arch.Canonical()) })
+	wg.Go(func() { digest, digestErr = ckpt.Digest(arch.Canonical()) })
 	b, err := newBackbone(ckpt.Name(), arch, ckpt, opt)
 	wg.Wait()
 	if err != nil {
 		return nil, err
 	}
-	if failed != nil {
-		return nil, errors.Join(failed, b.Close())
+	if digestErr != nil {
+		return nil, errors.Join(digestErr, b.Close())
 	}
 
 	b.digest = digest

@@ -38,7 +38,8 @@ func (b Base) CheckParts(w Weights) error {
 	if w.Head == nil && !b.Generates {
 		return fmt.Errorf("a %s encoder cannot generate or score text; use an adapter with a linear head", b.ModelType)
 	}
-	if b.DecoderOnly && (w.Head != nil || len(w.Prompt) > 0 && w.LoRA != nil) {
+	promptAndLoRA := len(w.Prompt) > 0 && w.LoRA != nil
+	if b.DecoderOnly && (w.Head != nil || promptAndLoRA) {
 		return fmt.Errorf("a %s model takes either a prompt or LoRA, and no linear head", b.ModelType)
 	}
 	return nil
@@ -50,7 +51,7 @@ func checkTensor(name string, data []float32, size int) error {
 		return fmt.Errorf("tensor %s: %d elements, want %d and at least 1", name, len(data), size)
 	}
 	for i, v := range data {
-		if v-v != 0 {
+		if v-v != 0 { // The difference is NaN unless v is finite.
 			return numeric.Errorf("tensor %s: element %d is %v, want a finite value", name, i, v)
 		}
 	}
@@ -133,13 +134,18 @@ type Adapter struct {
 // New validates an untrusted config against a model. It allocates no parameters.
 func New(c Config, base Base) (*Adapter, error) {
 	method, err := LookupMethod(c.Method)
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
+	}
+
+	strayPrompt := method.Prompt == nil && c.PromptLength != 0
+	loraMismatch := (c.LoRA != nil) != (c.Method == MethodLoRA)
+	missingHead := c.Head == nil && c.Method == MethodHead
+	strayHead := c.Head != nil && c.FineTunes()
+	switch {
 	case c.Dim != base.Dim:
 		return nil, fmt.Errorf("the model has d_model %d, want the adapter's %d", base.Dim, c.Dim)
-	case method.Prompt == nil && c.PromptLength != 0, (c.LoRA != nil) != (c.Method == MethodLoRA),
-		c.Head == nil && c.Method == MethodHead, c.Head != nil && c.FineTunes():
+	case strayPrompt, loraMismatch, missingHead, strayHead:
 		return nil, fmt.Errorf("the parts of the adapter do not match its method %s", c.Method)
 	}
 
@@ -230,7 +236,8 @@ func (a *Adapter) views(params []float32) (w Weights, err error) {
 	if len(params) != a.size {
 		return w, fmt.Errorf("got %d parameters, want the adapter's %d", len(params), a.size)
 	}
-	return Weights{LoRA: a.LoRA.View(params[a.promptSize:]), Head: a.Head.View(params[a.size-a.Head.Size():])}, nil
+	headStart := a.size - a.Head.Size()
+	return Weights{LoRA: a.LoRA.View(params[a.promptSize:]), Head: a.Head.View(params[headStart:])}, nil
 }
 
 // Weights returns the tensors of params. The LoRA and the head share its memory.

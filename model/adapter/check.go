@@ -33,7 +33,7 @@ type moduleSet struct {
 // UnmarshalJSON implements json.Unmarshaler.
 func (s *moduleSet) UnmarshalJSON(data []byte) (err error) {
 	var pattern string
-	if json.Unmarshal(data, &s.names) == nil {
+	if err := json.Unmarshal(data, &s.names); err == nil {
 		return nil
 	}
 	if err := json.Unmarshal(data, &pattern); err != nil {

@@ -85,7 +85,8 @@ func (file File) Validate() error {
 		return fmt.Errorf("prompt of length %d and dimension %d, want both positive", file.Length, file.Dim)
 	}
 
-	for _, t := range append([]Factor{{tensorPrompt, []int{file.Length, file.Dim}, file.Embeddings}}, file.Factors...) {
+	embeddings := Factor{tensorPrompt, []int{file.Length, file.Dim}, file.Embeddings}
+	for _, t := range append([]Factor{embeddings}, file.Factors...) {
 		want := 1
 		for _, d := range t.Shape {
 			want *= d
@@ -168,7 +169,8 @@ func ReadIn(roots fsutil.Roots, path string) (File, error) {
 // readWeights reads an adapter's weights file. config may be nil.
 func readWeights(roots fsutil.Roots, path string, config *peftConfig) (file File, err error) {
 	// Overwriting a memory-mapped file truncates it, after which a read faults.
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	previous := debug.SetPanicOnFault(true)
+	defer debug.SetPanicOnFault(previous)
 	defer func() {
 		if e := recover(); e != nil {
 			err = fmt.Errorf("read %s: the file is corrupt or changed while it was read: %v", path, e)
@@ -205,7 +207,10 @@ func Files(path string) (files []string) {
 			files = append(files, filepath.Join(dir, name))
 		}
 	}
-	return slices.DeleteFunc(files, func(file string) bool { _, err := os.Stat(file); return err != nil })
+	return slices.DeleteFunc(files, func(file string) bool {
+		_, err := os.Stat(file)
+		return err != nil
+	})
 }
 
 // adapterDir returns the adapter directory if path is a directory or has the name of a PEFT weights
@@ -249,8 +254,11 @@ func readAdapter(f *checkpoint.File, config *peftConfig) (File, error) {
 
 	delete(file.Metadata, keyVersion)
 	names, err := file.readParts(f, config)
-	if err != nil || len(names) == 0 && len(f.Names()) > 0 {
+	if err != nil {
 		return file, err
+	}
+	if len(names) == 0 && len(f.Names()) > 0 {
+		return file, nil // readParts has read every tensor.
 	}
 
 	promptName := tensorPrompt

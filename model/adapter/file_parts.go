@@ -73,7 +73,8 @@ func (file File) Tensors(embeddings string) (tensors []Factor) {
 // Mergeable reports whether the adapter has only parts that become ordinary weights: LoRA factors
 // and a head.
 func (file File) Mergeable() bool {
-	return len(file.Tensors("")) == len(File{LoRA: file.LoRA, Head: file.Head}.Tensors(""))
+	mergeable := File{LoRA: file.LoRA, Head: file.Head}
+	return len(file.Tensors("")) == len(mergeable.Tensors(""))
 }
 
 // Loader is the software, other than this module, that can run an exported adapter.
@@ -165,7 +166,8 @@ func (file *File) readParts(f *checkpoint.File, config *peftConfig) (rest []stri
 	}
 
 	slices.SortFunc(file.Factors, func(a, b Factor) int { return strings.Compare(a.Name, b.Name) })
-	switch isLoRA := config != nil && config.PEFTType == peftLoRA; {
+	isLoRA := config != nil && config.PEFTType == peftLoRA
+	switch {
 	case isLoRA && len(rest) > 0:
 		err = fmt.Errorf("tensor %s is not supported in a LoRA adapter; merge the adapter with PEFT instead", rest[0])
 	case file.Prefix != nil && len(rest) > 0:

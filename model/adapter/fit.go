@@ -157,8 +157,9 @@ func (f *fitter) standardize() error {
 		for i := range ones {
 			ones[i] = float32(1 / f.FeatureScale)
 		}
-		kernels.Matmul(resize(&f.out, d), ones, b.Features, 1, len(ones), d)
-		return f.out
+		out := resize(&f.out, d)
+		kernels.Matmul(out, ones, b.Features, 1, len(ones), d)
+		return out
 	})
 	if err != nil {
 		return err
@@ -175,10 +176,13 @@ func (f *fitter) standardize() error {
 		z := f.standardized(b)
 		transposed := resize(&f.residuals, len(z))
 		for i, v := range z {
-			transposed[i%width*rows+i/width] = v
+			row := i / width
+			col := i % width
+			transposed[col*rows+row] = v
 		}
-		kernels.Matmul(resize(&f.out, width*width), transposed, z, width, rows, width)
-		return f.out
+		out := resize(&f.out, width*width)
+		kernels.Matmul(out, transposed, z, width, rows, width)
+		return out
 	})
 	if err != nil {
 		return err
@@ -238,15 +242,19 @@ func (f *fitter) forward(w []float64) func(b FitBatch, visit func(i int, logits 
 	transposed := make([]float32, len(w))
 	row := make([]float64, f.Classes)
 	for i, v := range w {
-		transposed[i%f.width*f.Classes+i/f.width] = float32(v)
+		class := i / f.width
+		feature := i % f.width
+		transposed[feature*f.Classes+class] = float32(v)
 	}
 
 	return func(b FitBatch, visit func(int, []float64)) {
 		rows := len(b.Targets)
-		kernels.Matmul(resize(&f.logits, rows*f.Classes), f.standardized(b), transposed, rows, f.width, f.Classes)
+		logits := resize(&f.logits, rows*f.Classes)
+		z := f.standardized(b)
+		kernels.Matmul(logits, z, transposed, rows, f.width, f.Classes)
 		for i := range rows {
 			for class := range row {
-				row[class] = float64(f.logits[i*f.Classes+class])
+				row[class] = float64(logits[i*f.Classes+class])
 			}
 			visit(i, row)
 		}

@@ -27,8 +27,10 @@ type candidate struct {
 // search returns the candidate with the lowest held-out loss. It moves from the default in the
 // direction in which the loss falls, and starts each solution from its neighbor's.
 func (f *fitter) search() (*candidate, error) {
-	folds := min(f.Fit.Folds, (enoughHeldOut*f.Fit.Folds+f.Fit.Examples-1)/f.Fit.Examples)
-	best, err := f.crossValidate(defaultC, slices.Repeat([][]float64{make([]float64, f.Classes*f.width)}, folds))
+	enoughFolds := (enoughHeldOut*f.Fit.Folds + f.Fit.Examples - 1) / f.Fit.Examples
+	folds := min(f.Fit.Folds, enoughFolds)
+	zeroModel := make([]float64, f.Classes*f.width)
+	best, err := f.crossValidate(defaultC, slices.Repeat([][]float64{zeroModel}, folds))
 	factor := 3.0
 	for i := 0; i < maxSearch && err == nil; i++ {
 		var next *candidate
@@ -184,7 +186,8 @@ func bestThreshold(score func(threshold int) float64) (best int) {
 	for distance := range bins / 2 {
 		for _, k := range []int{bins/2 - distance, bins/2 + distance} {
 			if s := score(k); s > top {
-				best, top = k, s
+				best = k
+				top = s
 			}
 		}
 	}

@@ -132,7 +132,8 @@ func crossEntropy(z []float64, target []int32, multiLabel bool, weights []float6
 	}
 
 	for c, v := range z {
-		sign, w := 1.0, 1.0
+		sign := 1.0
+		w := 1.0
 		if slices.Contains(target, int32(c)) {
 			sign = -1
 			w = classWeight(weights, c)
@@ -253,7 +254,8 @@ func (c *HeadConfig) CheckClasses(classes []int32) error {
 		return fmt.Errorf("%d classes, want 1", len(classes))
 	}
 	for i, class := range classes {
-		if class < 0 || int(class) >= c.Classes || i > 0 && class <= classes[i-1] {
+		unsorted := i > 0 && class <= classes[i-1]
+		if class < 0 || int(class) >= c.Classes || unsorted {
 			return fmt.Errorf("class %d, want ascending classes from 0 to %d", class, c.Classes-1)
 		}
 	}

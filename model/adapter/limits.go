@@ -65,7 +65,8 @@ func checkLimits(f *checkpoint.File) error {
 		}
 		if isLayer && layer != nil && !slices.Equal(shape, layer) {
 			return fmt.Errorf("tensor %s: shape %v, want %v as in the other layers", name, shape, layer)
-		} else if isLayer {
+		}
+		if isLayer {
 			layer = shape
 		}
 	}
@@ -75,8 +76,13 @@ func checkLimits(f *checkpoint.File) error {
 			total, f.DataSize())
 	}
 
-	if a, b := f.Shape(tensorA), f.Shape(tensorB); len(a) == 2 && len(b) == 2 && !f.Has(tensorPrompt) {
-		if b[1] > MaxPromptLength || a[0] > maxEmbeddings/b[1] || a[1] > maxMatmul/(a[0]*b[1]) {
+	a := f.Shape(tensorA)
+	b := f.Shape(tensorB)
+	if len(a) == 2 && len(b) == 2 && !f.Has(tensorPrompt) {
+		dim := a[0]
+		bottleneck := a[1]
+		length := b[1]
+		if length > MaxPromptLength || dim > maxEmbeddings/length || bottleneck > maxMatmul/(dim*length) {
 			return fmt.Errorf("tensors A %v and B %v are too large, want a prompt of at most %d virtual tokens, "+
 				"%d elements and %d multiplications", a, b, MaxPromptLength, maxEmbeddings, maxMatmul)
 		}

@@ -192,7 +192,8 @@ func (c *LoRAConfig) Flatten(l *LoRA) (params []float32, err error) {
 		if i < 0 || l.Modules[i].In != w.In || l.Modules[i].Out != w.Out {
 			return nil, fmt.Errorf("LoRA has no module %s of shape [%d %d]", w.Name, w.Out, w.In)
 		}
-		params = append(append(params, l.Modules[i].A...), l.Modules[i].B...)
+		params = append(params, l.Modules[i].A...)
+		params = append(params, l.Modules[i].B...)
 	}
 
 	return params, nil

@@ -101,7 +101,7 @@ func card(file File, model Base, baseModel string, revision *string, about []Fac
 	}
 
 	var tasks bytes.Buffer
-	if json.Indent(&tasks, []byte(file.Metadata["tasks"]), "", "  ") == nil {
+	if err := json.Indent(&tasks, []byte(file.Metadata["tasks"]), "", "  "); err == nil {
 		fmt.Fprintf(&b, "\n## Template and labels\n\nFormat inputs with `source`, or with the entry of `templates` "+
 			"named above.\n\n```json\n%s\n```\n", &tasks)
 	}

@@ -124,11 +124,12 @@ func (o Options) Validate() error {
 	lora := o.Method == MethodLoRA
 	other := "it omitted unless the method is " + MethodLoRA
 	names := MethodNames()
+	finiteStd := o.InitStd-o.InitStd == 0 // The difference is NaN otherwise.
 	return cmp.Or(
 		setting.Require(slices.Contains(names, o.Method), "method", o.Method, "one of "+strings.Join(names, ", ")),
 		setting.Require(o.Bottleneck >= 0 && o.Bottleneck <= 1<<20,
 			"bottleneck", o.Bottleneck, "0 (the method's default) to 1048576"),
-		setting.Require(o.InitStd > 0 && o.InitStd-o.InitStd == 0, "init-std", o.InitStd, "a positive number"),
+		setting.Require(o.InitStd > 0 && finiteStd, "init-std", o.InitStd, "a positive number"),
 		o.validateLayers(),
 		o.validatePrompt(),
 		setting.NotNegative("head-lr", o.HeadLR),
@@ -157,8 +158,8 @@ func (o Options) validateLayers() error {
 func (o Options) validatePrompt() error {
 	method := o.promptMethod()
 	omit := "it omitted with method " + o.Method
-	bottleneck := setting.Require(o.Bottleneck == 0 || method != nil && method.Bottleneck != nil,
-		"bottleneck", o.Bottleneck, omit)
+	hasBottleneck := method != nil && method.Bottleneck != nil
+	bottleneck := setting.Require(o.Bottleneck == 0 || hasBottleneck, "bottleneck", o.Bottleneck, omit)
 	if method == nil {
 		omit += ", which starts from the model's weights"
 		return cmp.Or(

@@ -147,7 +147,7 @@ const CausalLM = "CAUSAL_LM"
 
 // DecoderOnly reports whether the adapter is for a decoder-only model.
 func (file File) DecoderOnly() bool {
-	return file.Metadata["task_type"] == CausalLM || file.config != nil && file.config.TaskType == CausalLM
+	return file.Metadata["task_type"] == CausalLM || (file.config != nil && file.config.TaskType == CausalLM)
 }
 
 // known returns nil for a count of 0, which PEFT then infers from the model.

@@ -80,8 +80,11 @@ type Attention struct {
 
 // Size returns the number of elements in the vectors of x, which may be nil.
 func (x *Prefix) Size() (n int) {
-	for i := 0; x != nil && i < len(x.Layers); i++ {
-		n += len(x.Layers[i].Embeddings)
+	if x == nil {
+		return 0
+	}
+	for _, l := range x.Layers {
+		n += len(l.Embeddings)
 	}
 	return n
 }
@@ -145,7 +148,8 @@ func (b Base) CheckPrefix(x *Prefix, lora *LoRA) error {
 
 // prefixLayers returns the names of the sublayers that have a prompt.
 func (b Base) prefixLayers(c Config) (names []string, _ error) {
-	if c.Method != prompt.DPT || c.PromptLayers != LayersDecoder && c.PromptLayers != LayersAll {
+	knownLayers := c.PromptLayers == LayersDecoder || c.PromptLayers == LayersAll
+	if c.Method != prompt.DPT || !knownLayers {
 		return nil, fmt.Errorf("method %s does not support the prompt layers %q", c.Method, c.PromptLayers)
 	}
 	if b.Attention == nil {

@@ -68,7 +68,8 @@ func (m *network) Encode(in *nn.Input) engine.Tensor {
 		m.Tmp.Reset()
 		s.x = x
 		s.attention.QKV = m.Linear(ws, engine.Narrow, x, w.attention.QKV)
-		s.attended = m.addNorm(ws, x, m.SelfAttend(ws, &w.attention, &s.attention, segments), w.attentionNorm)
+		delta := m.SelfAttend(ws, &w.attention, &s.attention, segments)
+		s.attended = m.addNorm(ws, x, delta, w.attentionNorm)
 
 		m.Tmp.Reset()
 		x = s.attended.Y
@@ -78,7 +79,8 @@ func (m *network) Encode(in *nn.Input) engine.Tensor {
 			s.activated = m.InputSpace(ws, w.down).Tensor(engine.Narrow, x.Rows(), m.cfg.FF)
 		}
 		m.Engine.GELUForward(s.activated, s.hidden)
-		s.output = m.addNorm(ws, x, m.Output(s.activated, w.down), w.outputNorm)
+		delta = m.Output(s.activated, w.down)
+		s.output = m.addNorm(ws, x, delta, w.outputNorm)
 		x = s.output.Y
 	}
 
@@ -156,7 +158,8 @@ func (m *network) EncodeBackward(in *nn.Input, dx engine.Tensor) {
 
 // Elems implements nn.Network.
 func (m *network) Elems(c int, p nn.Pair, mode nn.Mode) int {
-	d, f := m.cfg.Dim, m.cfg.FF
+	d := m.cfg.Dim
+	f := m.cfg.FF
 	// In inference, only two layers are live at a time.
 	layer := 8*d + f + m.cfg.Heads + 2
 	layers := 2
@@ -166,5 +169,6 @@ func (m *network) Elems(c int, p nn.Pair, mode nn.Mode) int {
 			layer += f
 		}
 	}
-	return (c + len(p.Source)) * (layers*layer + 5*d + max(f, 4*d))
+	perRow := layers*layer + 5*d + max(f, 4*d)
+	return (c + len(p.Source)) * perRow
 }

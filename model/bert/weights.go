@@ -161,9 +161,13 @@ func (c Config) loadPositions(l *nn.Loader) engine.Table {
 		types = l.Tensor(typeEmbeddings, c.TokenTypes, c.Dim)
 	}
 	return nn.Load(l, positionEmbeddings, []int{c.Positions, c.Dim}, func(positions []float32) (engine.Table, error) {
-		sums := slices.Repeat(positions, min(max(c.TokenTypes, 1), 2))
-		for i := 0; types != nil && i < len(sums); i++ {
-			sums[i] += types[i/len(positions)*c.Dim+i%c.Dim]
+		usedTypes := min(max(c.TokenTypes, 1), 2)
+		sums := slices.Repeat(positions, usedTypes)
+		if types != nil {
+			for i := range sums {
+				tokenType := i / len(positions)
+				sums[i] += types[tokenType*c.Dim+i%c.Dim]
+			}
 		}
 		return l.Pass.Engine.NewTable(len(sums)/c.Dim, c.Dim, sums)
 	})

@@ -263,7 +263,8 @@ func (u *unpickler) integer(op byte) error {
 		return err
 	}
 
-	if signed := op == 'J' || op == 0x8a; signed && width > 0 {
+	signed := op == 'J' || op == 0x8a
+	if signed && width > 0 {
 		shift := 64 - 8*width
 		u.push(int64(v) << shift >> shift)
 		return nil
@@ -350,9 +351,9 @@ func (u *unpickler) global(op byte) error {
 		if err != nil {
 			return err
 		}
-		module, ok1 := pair[0].(string)
-		attribute, ok2 := pair[1].(string)
-		if !ok1 || !ok2 {
+		module, hasModule := pair[0].(string)
+		attribute, hasAttribute := pair[1].(string)
+		if !hasModule || !hasAttribute {
 			return errors.New("a global's name is not a string")
 		}
 		name = module + "." + attribute
@@ -387,11 +388,11 @@ func (u *unpickler) storage() error {
 		return fmt.Errorf("persistent id is %s, want a PyTorch storage", describe(v))
 	}
 
-	class, ok1 := id[1].(pickleGlobal)
-	key, ok2 := id[2].(string)
-	numel, ok3 := id[4].(int64)
-	dtype, ok4 := storageTypes[string(class)]
-	if !ok1 || !ok2 || !ok3 || !ok4 || numel < 0 {
+	class, hasClass := id[1].(pickleGlobal)
+	key, hasKey := id[2].(string)
+	numel, hasNumel := id[4].(int64)
+	dtype, hasDType := storageTypes[string(class)]
+	if !hasClass || !hasKey || !hasNumel || !hasDType || numel < 0 {
 		return errors.New("persistent id of a storage, want its type, key, location and number of elements")
 	}
 
@@ -412,9 +413,9 @@ func (u *unpickler) reduce() error {
 		return err
 	}
 
-	f, ok1 := pair[0].(pickleGlobal)
-	args, ok2 := pair[1].(pickleTuple)
-	if !ok1 || !ok2 {
+	f, isGlobal := pair[0].(pickleGlobal)
+	args, isTuple := pair[1].(pickleTuple)
+	if !isGlobal || !isTuple {
 		return fmt.Errorf("calls %s with %s, want a function and a tuple", describe(pair[0]), describe(pair[1]))
 	}
 
@@ -444,11 +445,12 @@ func (u *unpickler) reduce() error {
 
 // newPickleTensor builds a tensor from (storage, offset, shape, strides, …) and checks its bounds.
 func newPickleTensor(args pickleTuple) (*pickleTensor, error) {
-	s, ok1 := args[0].(pickleStorage)
-	offset, ok2 := args[1].(int64)
-	shape, ok3 := intTuple(args[2])
-	strides, ok4 := intTuple(args[3])
-	if !ok1 || !ok2 || !ok3 || !ok4 || offset < 0 || len(shape) != len(strides) {
+	s, hasStorage := args[0].(pickleStorage)
+	offset, hasOffset := args[1].(int64)
+	shape, hasShape := intTuple(args[2])
+	strides, hasStrides := intTuple(args[3])
+	complete := hasStorage && hasOffset && hasShape && hasStrides
+	if !complete || offset < 0 || len(shape) != len(strides) {
 		return nil, errors.New("invalid tensor arguments, want storage, offset, shape and strides")
 	}
 

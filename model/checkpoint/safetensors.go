@@ -192,7 +192,7 @@ func (f *File) parseHeader(header []byte) error {
 // decodeEntry reads {"dtype": D, "shape": [...], "data_offsets": [begin, end]}.
 func decodeEntry(dec *json.Decoder) (entry, error) {
 	var e entry
-	var dtype, shape, offsets bool
+	var hasDType, hasShape, hasOffsets bool
 	err := eachField(dec, func(key string) error {
 		switch key {
 		case "dtype":
@@ -205,14 +205,14 @@ func decodeEntry(dec *json.Decoder) (entry, error) {
 				return fmt.Errorf("dtype %v is not a string", tok)
 			}
 			e.dtype = DType(s)
-			dtype = true
+			hasDType = true
 		case "shape":
 			dims, err := decodeUints(dec)
 			if err != nil {
 				return fmt.Errorf("shape: %w", err)
 			}
 			e.shape = make([]int, len(dims))
-			shape = true
+			hasShape = true
 			for i, d := range dims {
 				e.shape[i] = int(d)
 			}
@@ -226,7 +226,7 @@ func decodeEntry(dec *json.Decoder) (entry, error) {
 			}
 			e.begin = o[0]
 			e.end = o[1]
-			offsets = true
+			hasOffsets = true
 		default:
 			var skip json.RawMessage
 			return dec.Decode(&skip)
@@ -236,7 +236,7 @@ func decodeEntry(dec *json.Decoder) (entry, error) {
 	if err != nil {
 		return entry{}, err
 	}
-	if !dtype || !shape || !offsets {
+	if !hasDType || !hasShape || !hasOffsets {
 		return entry{}, errors.New("want the fields dtype, shape and data_offsets")
 	}
 

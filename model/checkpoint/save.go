@@ -18,11 +18,11 @@ func BF16(name string, shape []int, data []float32) Tensor {
 	t := Tensor{Name: name, DType: BFloat16, Shape: shape, Data: make([]byte, 2*len(data))}
 	for i, v := range data {
 		u := math.Float32bits(v)
-		switch {
-		case v != v:
-			u = 0x7fc0 << 16
-		default:
-			u += 0x7fff + u>>16&1
+		if math.IsNaN(float64(v)) {
+			u = 0x7fc0 << 16 // Rounding could turn a NaN into an infinity.
+		} else {
+			lastKeptBit := (u >> 16) & 1
+			u += 0x7fff + lastKeptBit
 		}
 		binary.LittleEndian.PutUint16(t.Data[2*i:], uint16(u>>16))
 	}

@@ -24,8 +24,10 @@ import (
 // a stored tensor, or "" to omit it.
 func Merge(ckpt *checkpoint.Model, lora *adapter.LoRA, rename func(string) string) ([]checkpoint.Tensor, error) {
 	pending := map[string]adapter.Module{}
-	for i := 0; lora != nil && i < len(lora.Modules); i++ {
-		pending[lora.Modules[i].Name+".weight"] = lora.Modules[i]
+	if lora != nil {
+		for _, m := range lora.Modules {
+			pending[m.Name+".weight"] = m
+		}
 	}
 
 	var tensors []checkpoint.Tensor

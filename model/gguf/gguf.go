@@ -80,8 +80,9 @@ func (f *File) SetTokenizer(t tokenizer.Tokenizer, size int, stop []int32) error
 
 	// The format has room for two more stop tokens. llama.cpp also recognizes common ones by name.
 	others := slices.DeleteFunc(slices.Clone(stop), func(id int32) bool { return id == t.EOSID() })
-	for i, key := range []string{"tokenizer.ggml.eot_token_id", "tokenizer.ggml.eom_token_id"}[:min(2, len(others))] {
-		m[key] = uint32(others[i])
+	stopKeys := []string{"tokenizer.ggml.eot_token_id", "tokenizer.ggml.eom_token_id"}
+	for i := range min(len(stopKeys), len(others)) {
+		m[stopKeys[i]] = uint32(others[i])
 	}
 
 	if bpe.ChatTemplate != "" {
@@ -101,34 +102,42 @@ var le = binary.LittleEndian
 func (f *File) Write(path string) error {
 	const version, typeF32 = 3, 0
 	header := le.AppendUint32([]byte("GGUF"), version)
-	header = le.AppendUint64(le.AppendUint64(header, uint64(len(f.Tensors))), uint64(len(f.Metadata)))
+	header = le.AppendUint64(header, uint64(len(f.Tensors)))
+	header = le.AppendUint64(header, uint64(len(f.Metadata)))
 	for _, key := range slices.Sorted(maps.Keys(f.Metadata)) {
-		header = appendValue(appendString(header, key), f.Metadata[key])
+		header = appendString(header, key)
+		header = appendValue(header, f.Metadata[key])
 	}
 
 	var offset uint64
 	sizes := make([]uint64, len(f.Tensors))
 	for i, t := range f.Tensors {
-		header = le.AppendUint32(appendString(header, t.Name), uint32(len(t.Shape)))
+		header = appendString(header, t.Name)
+		header = le.AppendUint32(header, uint32(len(t.Shape)))
 		sizes[i] = 4
 		for _, n := range slices.Backward(t.Shape) { // The fastest dimension comes first.
 			header = le.AppendUint64(header, uint64(n))
 			sizes[i] = sizes[i] * uint64(n)
 		}
-		header = le.AppendUint64(le.AppendUint32(header, typeF32), offset)
+		header = le.AppendUint32(header, typeF32)
+		header = le.AppendUint64(header, offset)
 		offset += sizes[i] + padding(sizes[i])
 	}
 
 	return fsutil.WriteAtomic(path, func(w io.Writer) error {
 		zeros := make([]byte, padding(uint64(len(header))))
-		_, err := w.Write(append(header, zeros...))
-		for i := 0; err == nil && i < len(f.Tensors); i++ {
-			err = f.Tensors[i].WriteData(w)
-			if err == nil {
-				_, err = w.Write(make([]byte, padding(sizes[i])))
+		if _, err := w.Write(append(header, zeros...)); err != nil {
+			return err
+		}
+		for i, t := range f.Tensors {
+			if err := t.WriteData(w); err != nil {
+				return err
+			}
+			if _, err := w.Write(make([]byte, padding(sizes[i]))); err != nil {
+				return err
 			}
 		}
-		return err
+		return nil
 	})
 }
 
@@ -138,7 +147,9 @@ func appendString(b []byte, s string) []byte { return append(le.AppendUint64(b, 
 func appendValue(b []byte, value any) []byte {
 	const typeUint32, typeInt32, typeFloat32, typeBool, typeString, typeArray = 4, 5, 6, 7, 8, 9
 	array := func(kind uint32, n int) []byte {
-		return le.AppendUint64(le.AppendUint32(le.AppendUint32(b, typeArray), kind), uint64(n))
+		header := le.AppendUint32(b, typeArray)
+		header = le.AppendUint32(header, kind)
+		return le.AppendUint64(header, uint64(n))
 	}
 
 	switch v := value.(type) {

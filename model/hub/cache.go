@@ -47,10 +47,12 @@ func verify(path string) error {
 
 	blob, _ := os.Readlink(path)
 	sum, err := hex.DecodeString(filepath.Base(blob))
-	if err != nil || len(sum) != sha1.Size && len(sum) != sha256.Size {
+	isDigest := err == nil && (len(sum) == sha1.Size || len(sum) == sha256.Size)
+	if !isDigest {
 		return nil
 	}
-	if ok, err := (download.File{Size: info.Size(), Sum: sum}).Is(path); ok || err != nil {
+	want := download.File{Size: info.Size(), Sum: sum}
+	if ok, err := want.Is(path); ok || err != nil {
 		return err
 	}
 

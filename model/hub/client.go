@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/sha1"
+	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -304,7 +306,7 @@ func (c *Client) describe(ctx context.Context, r Repo, at string) (f remote, err
 	}
 
 	// The ETag is a SHA-256 for LFS files and a Git blob hash otherwise.
-	if sum, err := hex.DecodeString(f.etag); err == nil && (len(sum) == 32 || len(sum) == 20) {
+	if sum, err := hex.DecodeString(f.etag); err == nil && (len(sum) == sha256.Size || len(sum) == sha1.Size) {
 		f.Sum = sum
 		return f, nil
 	}

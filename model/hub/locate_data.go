@@ -24,7 +24,9 @@ const SuperGLUE = "aps/super_glue"
 // directory is taken to be a mistyped path.
 func DataURL(data string) string {
 	owner, _, hasOwner := strings.Cut(data, "/")
-	if _, err := os.Stat(owner); !IsName(data) || hasOwner && err == nil {
+	_, err := os.Stat(owner)
+	ownerIsLocal := hasOwner && err == nil
+	if !IsName(data) || ownerIsLocal {
 		return data
 	}
 	if data == "superglue" {
@@ -42,10 +44,11 @@ func (c *Client) CachedData(ctx context.Context, r Repo, tasks []string) (dir st
 	dir = filepath.Join(c.Cache, "dpt-data", r.folder(), url.PathEscape(r.revision()))
 	if !isDownloaded(dir, r, tasks) {
 		names, err := c.fetchData(ctx, r, dir, func(all []string) ([]string, error) {
+			lacksSubset := func(task string) bool { return !slices.Contains(all, task) }
 			switch {
 			case len(all) == 1:
 				return all, nil
-			case !slices.ContainsFunc(tasks, func(task string) bool { return !slices.Contains(all, task) }):
+			case !slices.ContainsFunc(tasks, lacksSubset):
 				return tasks, nil
 			case slices.Contains(all, defaultSubset):
 				return []string{defaultSubset}, nil

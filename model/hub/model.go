@@ -128,8 +128,10 @@ func (c *Client) unverified(r Repo, dir string, all bool) []string {
 	weights, others, _ := checkpoint.ModelFiles(fsutil.DirFS(dir))
 	return slices.DeleteFunc(slices.Concat(weights, others, tokenizer.Files()), func(name string) bool {
 		path := filepath.Join(dir, filepath.FromSlash(name))
-		_, err := os.Lstat(path)
-		return err != nil || !all && c.verifyIfChanged(r, path) == nil
+		if _, err := os.Lstat(path); err != nil {
+			return true
+		}
+		return !all && c.verifyIfChanged(r, path) == nil
 	})
 }
 
@@ -190,10 +192,11 @@ func missingFrom(dir string, wantTokenizer bool) error {
 		}
 	}
 
-	if wantTokenizer && !slices.ContainsFunc(tokenizer.Files(), func(name string) bool {
+	exists := func(name string) bool {
 		_, err := fs.Stat(fsys, name)
 		return err == nil
-	}) {
+	}
+	if wantTokenizer && !slices.ContainsFunc(tokenizer.Files(), exists) {
 		return errors.New("found no tokenizer")
 	}
 

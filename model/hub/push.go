@@ -55,12 +55,12 @@ func (c *Client) Push(ctx context.Context, r Repo, dir, message string, private 
 	}
 
 	// A token may be allowed to write to an existing repository but not to create one.
-	created := c.create(ctx, r, private)
-	if _, refused := errors.AsType[*RefusedError](created); created != nil && !refused {
-		return "", created
+	createErr := c.create(ctx, r, private)
+	if _, refused := errors.AsType[*RefusedError](createErr); createErr != nil && !refused {
+		return "", createErr
 	}
 	if err := c.fetchUploadModes(ctx, r, files); err != nil {
-		return "", cmp.Or(created, err)
+		return "", cmp.Or(createErr, err)
 	}
 	if err := c.store(ctx, r, files); err != nil {
 		return "", err
@@ -157,7 +157,9 @@ func (c *Client) fetchUploadModes(ctx context.Context, r Repo, files []*uploadFi
 
 	for _, a := range response.Files {
 		for _, f := range files {
-			f.lfs = f.lfs || f.path == a.Path && a.Mode == "lfs"
+			if f.path == a.Path && a.Mode == "lfs" {
+				f.lfs = true
+			}
 		}
 	}
 	return nil
@@ -346,8 +348,8 @@ func (c *Client) commit(ctx context.Context, r Repo, files []*uploadFile, messag
 
 // post sends JSON or raw bytes, and decodes the reply into response unless it is nil.
 func (c *Client) post(ctx context.Context, r Repo, at string, header http.Header, request, response any) error {
-	body, ready := request.([]byte)
-	if !ready {
+	body, isRaw := request.([]byte)
+	if !isRaw {
 		var err error
 		body, err = json.Marshal(request)
 		if err != nil {

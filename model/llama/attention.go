@@ -140,5 +140,6 @@ func (m *network) attentionBackward(
 		}
 		m.Engine.GatherRows(m.heads(dqkv, 0, normalized), m.heads(dprojected, 0, normalized), b.all)
 	}
-	m.NormBackward(dx, m.LinearBackward(engine.Wide, dqkv, s.norm.Y, w.qkv), s.norm, w.norm)
+	dy := m.LinearBackward(engine.Wide, dqkv, s.norm.Y, w.qkv)
+	m.NormBackward(dx, dy, s.norm, w.norm)
 }

@@ -40,7 +40,8 @@ func (m *network) add(b *batch, context engine.Span, parts ...[]int32) engine.Sp
 	keys := engine.Span{Start: context.Start, Len: context.Len + run.Len}
 	if !b.inPlace {
 		keys.Start = len(b.contextRows)
-		b.contextRows = append(nn.AppendRows(b.contextRows, context), make([]int32, run.Len)...)
+		b.contextRows = nn.AppendRows(b.contextRows, context)
+		b.contextRows = append(b.contextRows, make([]int32, run.Len)...)
 	}
 
 	for position := context.Len; position < keys.Len; position++ {

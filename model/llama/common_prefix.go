@@ -26,10 +26,12 @@ func (m *network) BeginPrompt(p *nn.Prompt) {
 	m.Part("prompt forward")
 	prefix := engine.Span{Len: p.Prefix.Len()}
 	s := commonPrefix{length: prefix.Len + p.Length + len(p.CommonPrefix)}
-	for layer := 0; p.Prefix != nil && layer < len(m.layers); layer++ {
-		m.Tmp.Reset()
-		keys, _ := m.prefixKeys(m.Call, layer, p.Prefix)
-		s.keys = append(s.keys, keys)
+	if p.Prefix != nil {
+		for layer := range m.layers {
+			m.Tmp.Reset()
+			keys, _ := m.prefixKeys(m.Call, layer, p.Prefix)
+			s.keys = append(s.keys, keys)
+		}
 	}
 
 	if s.length > prefix.Len {

@@ -48,8 +48,10 @@ func (c Config) PrefixKV(w nn.Weights, x *adapter.Prefix) ([]float32, error) {
 				kv[j] = float32(sum)
 			}
 
-			for h := 0; keyNorm != nil && h < c.KVHeads; h++ {
-				normalize(kv[h*c.HeadDim:][:c.HeadDim], keyNorm, c.Eps, 1)
+			if keyNorm != nil {
+				for h := range c.KVHeads {
+					normalize(kv[h*c.HeadDim:][:c.HeadDim], keyNorm, c.Eps, 1)
+				}
 			}
 		}
 	}

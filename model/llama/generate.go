@@ -44,7 +44,8 @@ func startOf(q *nn.Sequence) start {
 	if id.size > 0 {
 		id.prompt = weak.Make(&w.Prompt[0])
 	}
-	return start{id, slices.Clone(q.Query.Source[:len(q.Query.Source)-1]), nn.AppendRows(nil, past(q, 0))}
+	prefilled := q.Query.Source[:len(q.Query.Source)-1]
+	return start{adapter: id, tokens: slices.Clone(prefilled), rows: nn.AppendRows(nil, past(q, 0))}
 }
 
 // common returns the rows of the most positions that s has in common with any of the others.
@@ -53,7 +54,9 @@ func (s start) common(others []start) (rows []int32) {
 		if o.adapter != s.adapter {
 			continue
 		}
-		if n := len(s.rows) - len(s.tokens) + len(nn.CommonPrefix(s.tokens, o.tokens)); n > len(rows) {
+		promptRows := len(s.rows) - len(s.tokens)
+		n := promptRows + len(nn.CommonPrefix(s.tokens, o.tokens))
+		if n > len(rows) {
 			rows = o.rows[:n]
 		}
 	}
@@ -81,9 +84,10 @@ func (m *network) CacheElems(_, kvRows int) int { return kvRows * m.cfg.Layers *
 // PlanSequence implements nn.Generator.
 func (m *network) PlanSequence(c int, q nn.Query) nn.SequencePlan {
 	context := q.Adapter.Prefix.Len() + c + len(q.Source)
+	layerCopy := m.CacheElems(0, context) / m.cfg.Layers // This is one layer's copy of the context.
 	// step estimates a step that computes the logits of n tokens from copies of the context.
 	step := func(n, copies int) int {
-		return m.Elems(0, nn.Pair{Target: make([]int32, n)}, nn.Mode{}) + copies*m.CacheElems(0, context)/m.cfg.Layers
+		return m.Elems(0, nn.Pair{Target: make([]int32, n)}, nn.Mode{}) + copies*layerCopy
 	}
 
 	longest, total := 0, 0
@@ -92,8 +96,10 @@ func (m *network) PlanSequence(c int, q nn.Query) nn.SequencePlan {
 		total += len(t)
 	}
 
-	prefill := m.Elems(0, nn.Pair{Source: make([]int32, context)}, nn.Mode{}) + m.CacheElems(0, context)/m.cfg.Layers
-	score := step(max(longest, min(total, nn.ScoredTokens)), min(len(q.Targets), nn.ScoredTokens))
+	prefill := m.Elems(0, nn.Pair{Source: make([]int32, context)}, nn.Mode{}) + layerCopy
+	tokensPerStep := max(longest, min(total, nn.ScoredTokens))
+	targetsPerStep := min(len(q.Targets), nn.ScoredTokens)
+	score := step(tokensPerStep, targetsPerStep)
 
 	// Decoding keeps all logits, and Reorder copies the rows of one layer.
 	decode := q.Beams() * (step(1, 0) + m.CacheElems(0, context+q.MaxNew)/m.cfg.Layers)
@@ -132,7 +138,9 @@ func (c *cache) Prefill(in *nn.Input, sequences []*nn.Sequence) {
 		s := startOf(q)
 		source := s
 		known := q.Query.Adapter.Prefix.Len()
-		switch old, fresh := s.common(c.starts), s.common(sources); {
+		old := s.common(c.starts)
+		fresh := s.common(sources)
+		switch {
 		case len(fresh) > len(old):
 			computed.add(fresh, s.rows)
 			source.rows = slices.Concat(fresh, s.rows[len(fresh):])
@@ -146,7 +154,8 @@ func (c *cache) Prefill(in *nn.Input, sequences []*nn.Sequence) {
 
 		end := in.Spans[i].Start + in.Spans[i].Len - 1
 		if known < len(s.rows) {
-			c.add(b, engine.Span{Start: q.KVRows.Start, Len: known}, in.IDs[end-len(s.rows)+known:end])
+			missing := len(s.rows) - known
+			c.add(b, engine.Span{Start: q.KVRows.Start, Len: known}, in.IDs[end-missing:end])
 		}
 
 		starts = append(starts, s)
@@ -221,7 +230,11 @@ func (c *cache) Reorder(q *nn.Sequence, parents []int) {
 		}
 	}
 
-	for i := 0; copies.from != nil && i < len(c.kv); i++ {
+	if copies.from == nil {
+		return
+	}
+
+	for i := range c.kv {
 		c.Poll()
 		c.Tmp.Reset()
 		c.copyRows(c.kv[i], copies)

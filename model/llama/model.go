@@ -186,5 +186,6 @@ func (m *network) Elems(c int, p nn.Pair, mode nn.Mode) int {
 	tokens := len(p.Source) + len(p.Target)
 	labels := len(p.Labels())
 	logits := nn.LogitRows(labels, cfg.VocabSize)*cfg.VocabSize + labels*(2*d+3)
-	return tokens*(layers*layer+3*d+cfg.HeadDim+scratch) + c*6*cfg.kv() + logits
+	perToken := layers*layer + 3*d + cfg.HeadDim + scratch
+	return tokens*perToken + c*6*cfg.kv() + logits
 }

@@ -79,7 +79,8 @@ func (r *rotations) of(position int) []float32 {
 // sincos is like math.Sincos, but has the same result on all platforms. It sums the Taylor series.
 func sincos(x float64) (sin, cos float64) {
 	x = math.Remainder(x, 2*math.Pi)
-	for n, term := 0.0, 1.0; n < 32; n += 2 {
+	term := 1.0
+	for n := 0.0; n < 32; n += 2 {
 		cos += term
 		term = term * x / (n + 1)
 		sin += term

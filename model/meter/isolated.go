@@ -80,8 +80,10 @@ func (l *Isolated) run(p *matmul, times *[]time.Duration, budget time.Duration) 
 			}
 		}
 
-		if l.device != nil && l.device.Synchronize() != nil {
-			return // The main workload reports device errors.
+		if l.device != nil {
+			if err := l.device.Synchronize(); err != nil {
+				return // The main workload reports device errors.
+			}
 		}
 		if sample > 0 { // The first sample is the warm-up.
 			*times = append(*times, time.Since(start)/time.Duration(repeat))

@@ -79,20 +79,23 @@ func (m *Engine) LinearForward(y, x engine.Tensor, w engine.Linear) {
 	began := time.Now()
 	m.Engine.LinearForward(y, x, w)
 	kind := m.kindOf(x)
-	m.record(kind, m.linear(kind, x, y, w, false, false), began)
+	flops := m.linear(kind, x, y, w, false, false)
+	m.record(kind, flops, began)
 }
 
 func (m *Engine) LinearBackward(dx, dy engine.Tensor, w engine.Linear, accumulate bool) {
 	began := time.Now()
 	m.Engine.LinearBackward(dx, dy, w, accumulate)
 	kind := m.kindOf(dy)
-	m.record(kind, m.linear(kind, dx, dy, w, true, accumulate), began)
+	flops := m.linear(kind, dx, dy, w, true, accumulate)
+	m.record(kind, flops, began)
 }
 
 func (m *Engine) LinearBackwardMasked(dx, dy engine.Tensor, w engine.Linear, needed engine.Mask) {
 	began := time.Now()
 	engine.LinearBackwardMasked(m.Engine, dx, dy, w, needed)
-	m.record(m.sparse, m.linear(m.sparse, dx, dy, w, true, false), began)
+	flops := m.linear(m.sparse, dx, dy, w, true, false)
+	m.record(m.sparse, flops, began)
 }
 
 func (m *Engine) AttentionForward(out, lse, q, k, v engine.Tensor, seg engine.Segments, bias engine.Bias, heads int) {

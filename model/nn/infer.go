@@ -138,7 +138,11 @@ func (s *Sequence) rank(p Pair) (best func() []int32) {
 	s.Query.Targets = targets
 	s.more = func() (more [][]int32) {
 		for i, c := range p.Choices {
-			if _, ok := scored[i]; !ok && s.Losses[first[c[0]]] <= s.Losses[scored[known]]+rounding {
+			if _, isScored := scored[i]; isScored {
+				continue
+			}
+			firstTokenLoss := s.Losses[first[c[0]]]
+			if firstTokenLoss <= s.Losses[scored[known]]+rounding {
 				scored[i] = len(targets) + len(more)
 				more = append(more, c)
 			}
@@ -148,7 +152,8 @@ func (s *Sequence) rank(p Pair) (best func() []int32) {
 
 	return func() []int32 {
 		byLoss := func(a, b int) int { return cmp.Compare(s.Losses[scored[a]], s.Losses[scored[b]]) }
-		choice := p.Choices[slices.MinFunc(slices.Sorted(maps.Keys(scored)), byLoss)]
+		candidates := slices.Sorted(maps.Keys(scored))
+		choice := p.Choices[slices.MinFunc(candidates, byLoss)]
 		return slices.Clone(choice[:len(choice)-1])
 	}
 }
@@ -156,8 +161,9 @@ func (s *Sequence) rank(p Pair) (best func() []int32) {
 // complete runs sequences to the end, in passes that fit in Options.MaxElems.
 func (m *Model) complete(all []*Sequence) error {
 	defer m.cache.Reset()
-	for lo, hi := 0, 0; lo < len(all); lo = hi {
-		hi = m.plan.passEnd(lo, len(all), func(i int) int {
+	lo := 0
+	for lo < len(all) {
+		hi := m.plan.passEnd(lo, len(all), func(i int) int {
 			return all[i].stepElems + m.cacheElems(all[i].SourceRows.Len, all[i].KVRows.Len)
 		})
 
@@ -173,11 +179,13 @@ func (m *Model) complete(all []*Sequence) error {
 
 		m.cache.Reset()
 		session := newSession(m, m.cache, sourceRows, kvRows)
-		for ; len(batch) > 0; batch = slices.DeleteFunc(batch, (*Sequence).Done) {
+		for len(batch) > 0 {
 			if err := session.Step(batch, nil); err != nil {
 				return err
 			}
+			batch = slices.DeleteFunc(batch, (*Sequence).Done)
 		}
+		lo = hi
 	}
 
 	for i, q := range all {

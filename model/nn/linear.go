@@ -25,7 +25,7 @@ type lowRank struct {
 }
 
 // trainable reports whether the backward pass needs the layer's input.
-func (w *Linear) trainable() bool { return w.Grad != nil || len(w.lora) > 0 && len(w.lora[0].da) > 0 }
+func (w *Linear) trainable() bool { return w.Grad != nil || (len(w.lora) > 0 && len(w.lora[0].da) > 0) }
 
 // InputSpace returns the workspace in which to allocate the input of w: ws if the backward pass
 // needs that input, and scratch memory otherwise.
@@ -44,7 +44,9 @@ func (p *Pass) Linear(ws engine.Workspace, prec engine.Precision, x engine.Tenso
 		p.Engine.AddBias(y, w.Bias)
 	}
 	for _, r := range w.lora {
-		p.Engine.LinearBackward(p.Tmp.View(y, 0, y.Rows(), r.col, r.b.In()), p.down(x, r.a), r.b, true)
+		out := p.Tmp.View(y, 0, y.Rows(), r.col, r.b.In())
+		h := p.down(x, r.a)
+		p.Engine.LinearBackward(out, h, r.b, true)
 	}
 	return y
 }
@@ -94,12 +96,16 @@ func (p *Pass) trainableBackward(dx, dy, x engine.Tensor, w *Linear) {
 		}
 
 		h := p.down(x, r.a)
-		for lo, hi := 0, 0; lo < len(p.Examples); lo = hi {
-			i := p.MicroBatch[lo]
-			first := p.Examples[lo].Start
-			n := 0
-			for ; hi < len(p.Examples) && p.MicroBatch[hi] == i && (hi == lo || !p.perExample); hi++ {
-				n += p.Examples[hi].Len
+		next := 0
+		for next < len(p.Examples) {
+			// One op covers an example and, unless perExample is set, the rest of its micro-batch.
+			i := p.MicroBatch[next]
+			first := p.Examples[next].Start
+			n := p.Examples[next].Len
+			next++
+			for !p.perExample && next < len(p.Examples) && p.MicroBatch[next] == i {
+				n += p.Examples[next].Len
+				next++
 			}
 			p.Trainer.LinearWeightGradient(r.da[i], p.Rows(dh, first, n), p.Rows(x, first, n))
 			p.Trainer.LinearWeightGradient(r.db[i], p.Rows(h, first, n), p.Rows(dout, first, n))

@@ -101,7 +101,9 @@ func (s *loraState) attach(eng engine.Engine, l *adapter.LoRA, f adapter.Module)
 	if r.source != l {
 		r.source = nil
 		s.buffer = appendTransposed(s.buffer[:0], f.B, l.Rank, l.Scale())
-		if err := errors.Join(load(&r.a, f.In, f.A), load(&r.b, f.Out, s.buffer)); err != nil {
+		errA := load(&r.a, f.In, f.A)
+		errB := load(&r.b, f.Out, s.buffer)
+		if err := errors.Join(errA, errB); err != nil {
 			return err
 		}
 		r.source = l
@@ -134,8 +136,11 @@ func (p *Pass) endLoRAGradients() {
 
 // loraSize returns the number of parameters of l, which may be nil.
 func loraSize(l *adapter.LoRA) (n int) {
-	for i := 0; l != nil && i < len(l.Modules); i++ {
-		n += len(l.Modules[i].A) + len(l.Modules[i].B)
+	if l == nil {
+		return 0
+	}
+	for _, m := range l.Modules {
+		n += len(m.A) + len(m.B)
 	}
 	return n
 }
@@ -149,11 +154,13 @@ func (p *Pass) appendLoRAGradients(grad []float32, microBatch int) ([]float32, e
 		s.buffer = slices.Grow(s.buffer[:0], len(f.A)+len(f.B))
 		da := s.buffer[:len(f.A)]
 		db := s.buffer[len(f.A) : len(f.A)+len(f.B)]
-		err := errors.Join(eng.DownloadFloat32(da, r.da[microBatch]), eng.DownloadFloat32(db, r.db[microBatch]))
-		if err != nil {
+		errA := eng.DownloadFloat32(da, r.da[microBatch])
+		errB := eng.DownloadFloat32(db, r.db[microBatch])
+		if err := errors.Join(errA, errB); err != nil {
 			return nil, fmt.Errorf("gradient of %s: %w", f.Name, err)
 		}
-		grad = appendTransposed(append(grad, da...), db, f.Out, s.current.Scale())
+		grad = append(grad, da...)
+		grad = appendTransposed(grad, db, f.Out, s.current.Scale())
 	}
 
 	return grad, nil

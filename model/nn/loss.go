@@ -64,11 +64,13 @@ func (m *Model) LossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 		}
 	}
 
-	for lo, hi := 0, 0; lo < len(microBatches); lo = hi {
-		hi = m.callEnd(w, microBatches, lo)
+	lo := 0
+	for lo < len(microBatches) {
+		hi := m.callEnd(w, microBatches, lo)
 		if err := m.lossGrads(w, microBatches[lo:hi], losses[lo:hi], grads[lo:hi]); err != nil {
 			return err
 		}
+		lo = hi
 	}
 
 	m.pass.Part("")
@@ -92,7 +94,8 @@ func (m *Model) callEnd(w adapter.Weights, microBatches [][]Pair, lo int) int {
 		elems := 4*len(w.Prompt) + loraSize(w.LoRA) + 2*headSize(w.Head)
 		elems += (w.Prefix.Len() + len(w.Prompt)/m.info.Dim + len(common)) * m.info.PromptKV
 		elems += w.Prefix.Size() + 2*m.pass.prefixElems(w.Prefix)
-		hi = min(hi, lo+max(1, m.plan.limit/4/max(elems, 1)))
+		fitting := m.plan.limit / 4 / max(elems, 1)
+		hi = min(hi, lo+max(1, fitting))
 	}
 
 	if m.splitsMicroBatches(w) {
@@ -174,7 +177,8 @@ func (m *Model) lossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 		defer pass.endLoRAGradients()
 	}
 
-	work.head = slices.Grow(work.head[:0], n*headSize(w.Head))[:n*headSize(w.Head)]
+	headElems := n * headSize(w.Head)
+	work.head = slices.Grow(work.head[:0], headElems)[:headElems]
 	clear(work.head)
 
 	train := w.AdaptsBackbone() || pass.Trainer != nil
@@ -185,7 +189,9 @@ func (m *Model) lossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 
 	m.beginPrompt(prompt, w.Prefix)
 	m.arrange(w, microBatches)
-	for lo, hi := 0, len(work.pairs); lo < len(work.pairs); lo = hi {
+	lo := 0
+	for lo < len(work.pairs) {
+		hi := len(work.pairs)
 		if m.splitsMicroBatches(w) {
 			hi = m.plan.passEnd(lo, len(work.pairs), func(i int) int { return m.elems(w, work.pairs[i], train) })
 		}
@@ -204,6 +210,7 @@ func (m *Model) lossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 		if err != nil {
 			return err
 		}
+		lo = hi
 	}
 
 	if deferred, ok := m.network.(PromptAccumulator); ok && train {
@@ -235,7 +242,8 @@ func (m *Model) downloadGradients(w adapter.Weights, prompt *Prompt, grads [][]f
 		if err != nil {
 			return fmt.Errorf("gradient: %w", err)
 		}
-		for i, size := 0, x.Length*m.info.Dim; len(rest) > 0; i++ {
+		size := x.Length * m.info.Dim
+		for i := 0; len(rest) > 0; i++ { // Each layer has one block per micro-batch.
 			grads[i%n] = appendScaled(grads[i%n], rest[:size], 1)
 			rest = rest[size:]
 		}
@@ -430,10 +438,12 @@ func (m *Model) Logits(w adapter.Weights, pairs []Pair) (_ [][]float32, err erro
 	m.beginPrompt(prompt, w.Prefix)
 	m.arrange(w, [][]Pair{pairs})
 
-	for lo, hi := 0, 0; lo < len(pairs); lo = hi {
-		hi = m.plan.passEnd(lo, len(pairs), func(i int) int { return m.elems(w, work.pairs[i], false) })
+	lo := 0
+	for lo < len(pairs) {
+		hi := m.plan.passEnd(lo, len(pairs), func(i int) int { return m.elems(w, work.pairs[i], false) })
 		in := m.beginPass(prompt, work.pairs[lo:hi])
-		rest, err := m.pass.fetch(m.logits(m.generator.Forward(in, work.pairs[lo:hi])))
+		hidden := m.generator.Forward(in, work.pairs[lo:hi])
+		rest, err := m.pass.fetch(m.logits(hidden))
 		if err != nil {
 			return nil, err
 		}
@@ -442,6 +452,7 @@ func (m *Model) Logits(w adapter.Weights, pairs []Pair) (_ [][]float32, err erro
 			out[at.index] = appendScaled(make([]float32, 0, n), rest[:n], 1)
 			rest = rest[n:]
 		}
+		lo = hi
 	}
 
 	m.pass.Part("")

@@ -31,7 +31,7 @@ func (p Pair) Labels() []int32 {
 func (p Pair) UnmaskedTarget() []int32 {
 	ids := make([]int32, len(p.Target))
 	for i, id := range p.Target {
-		ids[i] = max(id, ^id)
+		ids[i] = max(id, ^id) // Exactly one of the two is not negative.
 	}
 	return ids
 }

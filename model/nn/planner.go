@@ -50,7 +50,8 @@ func (pl *planner) passEnd(lo, n int, size func(i int) int) int {
 	total := size(lo)
 	for ; hi < n; hi++ {
 		s := size(hi)
-		if 2*total+s > 2*even || total+s > limit {
+		mostlyBeyondEven := 2*total+s > 2*even
+		if mostlyBeyondEven || total+s > limit {
 			break
 		}
 		total += s

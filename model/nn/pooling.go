@@ -105,8 +105,12 @@ func (c *Pooling) backward(dhidden []float32, s pooled, dx []float64) {
 		dhidden[(s.rows.Start+row)*d+j] = float32(dx[j])
 	}
 
-	for row := s.rows.Start; c.Mode != Max && row < s.rows.Start+s.rows.Len; row++ {
-		appendScaled(dhidden[:row*d], dx, 1/float64(s.rows.Len))
+	if c.Mode == Max {
+		return
+	}
+
+	for row := s.rows.Start; row < s.rows.Start+s.rows.Len; row++ {
+		appendScaled(dhidden[:row*d], dx, 1/float64(s.rows.Len)) // Appending overwrites the row in place.
 	}
 }
 
@@ -128,7 +132,7 @@ func columnMaxima(values []float64, cols int) (maxima []float64, rows []int) {
 	maxima = slices.Clone(values[:cols])
 	rows = make([]int, cols)
 	for i, v := range values {
-		if v > maxima[i%cols] || v != v {
+		if v > maxima[i%cols] || math.IsNaN(v) {
 			maxima[i%cols] = v
 			rows[i%cols] = i / cols
 		}

@@ -118,7 +118,8 @@ func (p *Pass) loadPrefixes(all ...*adapter.Prefix) {
 		rows := AppendRows(nil, entry.Span)
 		for _, prompt := range x.Layers {
 			l := p.prefixLayers[prompt.Name]
-			projected := p.Linear(p.Tmp, engine.Narrow, p.normPrefix(l, prompt.Embeddings).Y, l.linear)
+			normed := p.normPrefix(l, prompt.Embeddings)
+			projected := p.Linear(p.Tmp, engine.Narrow, normed.Y, l.linear)
 			p.Engine.ScatterRows(cache.kv[l.index], l.keysAndValues(p.Tmp, projected), p.Tmp.Index(rows))
 			entry.has[l.index] = true
 		}
@@ -223,9 +224,12 @@ func (p *Pass) prefixBackward(dq, dout engine.Tensor, s *AttentionSaved, seg Seg
 	copies := p.Gather(p.Tmp, p.prefixes.kv[l.index], from)
 	dcopies := p.Tmp.Tensor(engine.Narrow, len(from), l.width)
 	term := p.Tmp.Tensor(engine.Narrow, dq.Rows(), dq.Cols())
-	p.Engine.AttentionBackward(term, Columns(p.Tmp, dcopies, 0, 2), Columns(p.Tmp, dcopies, 1, 2), dout,
-		s.Out, s.LogNorm, s.Q, Columns(p.Tmp, copies, 0, 2), Columns(p.Tmp, copies, 1, 2),
-		p.Tmp.Segments(spec), nil, s.LogNorm.Cols())
+	dk := Columns(p.Tmp, dcopies, 0, 2)
+	dv := Columns(p.Tmp, dcopies, 1, 2)
+	k := Columns(p.Tmp, copies, 0, 2)
+	v := Columns(p.Tmp, copies, 1, 2)
+	segments := p.Tmp.Segments(spec)
+	p.Engine.AttentionBackward(term, dk, dv, dout, s.Out, s.LogNorm, s.Q, k, v, segments, nil, s.LogNorm.Cols())
 	p.addRows(dq, term, AppendRows(nil, engine.Span{Len: dq.Rows()}))
 	p.addRows(l.keysAndValues(p.Tmp, l.grad), dcopies, to)
 }

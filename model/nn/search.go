@@ -191,7 +191,7 @@ func (s *searchState) extendBeams(cfg *Info, scores []float64) (parents []int) {
 			continue
 		}
 
-		if rank >= s.Beams || full && s.EarlyStopping == "true" {
+		if rank >= s.Beams || (full && s.EarlyStopping == "true") {
 			continue
 		}
 
@@ -202,7 +202,7 @@ func (s *searchState) extendBeams(cfg *Info, scores []float64) (parents []int) {
 		s.finish(hypothesis{ids, scores[at] / math.Pow(float64(length), s.LengthPenalty)})
 	}
 
-	s.done = len(s.running) == 0 || len(s.finished) == s.Beams && !s.canImprove(length)
+	s.done = len(s.running) == 0 || (len(s.finished) == s.Beams && !s.canImprove(length))
 	if s.done {
 		return nil
 	}

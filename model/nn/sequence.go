@@ -67,7 +67,7 @@ func (m *Model) newSequence(q Query) *Sequence {
 func (s *Sequence) Started() bool { return s.started }
 
 // Done reports whether the sequence has finished or failed.
-func (s *Sequence) Done() bool { return s.Err != nil || s.encoded && !s.scoring() && s.generated }
+func (s *Sequence) Done() bool { return s.Err != nil || (s.encoded && !s.scoring() && s.generated) }
 
 func (s *Sequence) scoring() bool { return len(s.Losses) < len(s.Query.Targets) }
 

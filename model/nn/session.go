@@ -88,7 +88,7 @@ func (s *Session) StepElems() int { return s.stepElems }
 // Start allocates a sequence's cache rows and reports whether there was room. An eighth of the rows
 // is a reserve, which is used instead of the others if reserve is set.
 func (s *Session) Start(seq *Sequence, reserve bool) bool {
-	if !s.sourceRows.allocate(&seq.SourceRows, reserve) {
+	if allocated := s.sourceRows.allocate(&seq.SourceRows, reserve); !allocated {
 		return false
 	}
 	seq.started = s.kvRows.allocate(&seq.KVRows, reserve)
@@ -166,7 +166,8 @@ func (s *Session) beginEncoding(batch []*Sequence) *Input {
 	p := &s.m.pass
 	p.begin()
 	p.Part("encoder forward")
-	in := p.layOut(s.uploadPrompts(batch), len(batch), func(i int) []int32 { return batch[i].Query.Source })
+	prompts := s.uploadPrompts(batch)
+	in := p.layOut(prompts, len(batch), func(i int) []int32 { return batch[i].Query.Source })
 	in.Prefixes = prefixesOf(batch)
 	return in
 }
@@ -335,13 +336,15 @@ func (a *rowAllocator) allocate(span *engine.Span, reserve bool) bool {
 
 	start := 0
 	end := a.shared
-	i := 0
 	if reserve {
-		start, end = a.shared, a.size
+		start = a.shared
+		end = a.size
 	}
 
-	for ; i < len(a.used) && a.used[i].Start < start+span.Len; i++ {
+	i := 0
+	for i < len(a.used) && a.used[i].Start < start+span.Len {
 		start = max(start, a.used[i].Start+a.used[i].Len)
+		i++
 	}
 
 	if start+span.Len > end {

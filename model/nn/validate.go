@@ -30,9 +30,10 @@ func (c *Info) checkPairs(head *adapter.Head, pairs []Pair, noTarget bool) error
 			err = cmp.Or(err, c.checkIDs("choice", choice))
 		}
 
+		endsWithLabel := len(p.Target) > 0 && p.Target[len(p.Target)-1] >= 0
 		if head != nil {
 			err = cmp.Or(err, head.CheckClasses(p.Target))
-		} else if n := len(p.Target); c.DecoderOnly && !noTarget && n > 0 && p.Target[n-1] >= 0 {
+		} else if c.DecoderOnly && !noTarget && endsWithLabel {
 			err = cmp.Or(err, c.checkIDs("target", p.UnmaskedTarget()))
 		} else if !noTarget || len(p.Target) > 0 {
 			err = cmp.Or(err, c.checkIDs("target", p.Target))

@@ -16,7 +16,8 @@ func (g generator) Training(e dataset.Example) (source, target []int32) {
 	}
 	c := tokenizer.EncodeConversation(g.Tokenizer, withReply(e), g.MaxSource, g.MaxTarget)
 	for i, reply := range c.Replies[1:] {
-		for j := c.Replies[i].End; j < reply.Start; j++ {
+		previous := c.Replies[i]
+		for j := previous.End; j < reply.Start; j++ { // Mask the tokens between two replies.
 			c.IDs[j] = ^c.IDs[j]
 		}
 	}

@@ -100,7 +100,7 @@ func (c Config) Update(s *State, grad []float32, factor float64, groups ...Group
 		}
 
 		for i, p := range part.Params {
-			if p-p != 0 {
+			if p-p != 0 { // The difference is NaN unless p is finite.
 				return norm, fmt.Errorf("optimizer: parameter %d became %v at step %d (learning rate %g): "+
 					"training diverged", from+i, p, s.Step, lr)
 			}

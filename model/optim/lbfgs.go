@@ -42,7 +42,7 @@ func (l LBFGS) Minimize(x []float64) (converged bool, err error) {
 		direction := l.direction(grad, history, scale)
 		slope := linalg.Dot(grad, direction)
 		// A short history underestimates the remaining decrease.
-		if !(slope > 0) || len(history) > 2 && slope <= float64(l.Tolerance*value) {
+		if !(slope > 0) || (len(history) > 2 && slope <= float64(l.Tolerance*value)) {
 			return true, nil
 		}
 
@@ -74,12 +74,14 @@ func (l LBFGS) Minimize(x []float64) (converged bool, err error) {
 		linalg.AddScaled(c.y, grad, -1)
 		c.sy = linalg.Dot(c.s, c.y)
 		if c.sy > 0 {
-			history = append(history[max(0, len(history)+1-lbfgsMemory):], c)
+			excess := max(0, len(history)+1-lbfgsMemory)
+			history = append(history[excess:], c)
 			scale = c.sy / linalg.Dot(c.y, l.Precondition(c.y))
 		}
 
 		copy(x, next)
-		value, grad = nextValue, nextGrad
+		value = nextValue
+		grad = nextGrad
 	}
 }
 

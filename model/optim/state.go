@@ -117,7 +117,7 @@ func decodeFloats(into []float32, data []byte, k, first int) error {
 	name := [...]string{"parameter", "first moment", "second moment"}[k]
 	for i := range into {
 		v := math.Float32frombits(binary.LittleEndian.Uint32(data[4*i:]))
-		if v-v != 0 {
+		if v-v != 0 { // The difference is NaN unless v is finite.
 			return fmt.Errorf("%s %d is %v, want a finite number", name, first+i, v)
 		}
 		if k == 2 && v < 0 {

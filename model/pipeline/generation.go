@@ -26,7 +26,7 @@ type EarlyStopping string
 // UnmarshalJSON reads a string, true or false.
 func (e *EarlyStopping) UnmarshalJSON(data []byte) error {
 	var stop bool
-	if json.Unmarshal(data, &stop) == nil {
+	if err := json.Unmarshal(data, &stop); err == nil {
 		*e = EarlyStopping(fmt.Sprint(stop))
 		return nil
 	}

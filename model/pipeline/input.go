@@ -163,7 +163,7 @@ func allTexts(object map[string]json.RawMessage) (map[string]string, bool) {
 	texts := map[string]string{}
 	for name, value := range object {
 		var text *string
-		if json.Unmarshal(value, &text) != nil || text == nil {
+		if err := json.Unmarshal(value, &text); err != nil || text == nil {
 			return nil, false
 		}
 		texts[name] = *text
@@ -240,8 +240,8 @@ func (in *Input) use(kind objective.Kind) {
 	p := in.pre
 	cache := in.pre.last != nil && kind == objective.Rank
 	if cache {
-		if c := p.last.Load(); c != nil && c.schema == in.schema && c.maxSource == p.MaxSource &&
-			c.maxTarget == p.MaxTarget {
+		c := p.last.Load()
+		if c != nil && c.schema == in.schema && c.maxSource == p.MaxSource && c.maxTarget == p.MaxTarget {
 			in.objective = c.objective
 			return
 		}

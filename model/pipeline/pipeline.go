@@ -126,14 +126,19 @@ func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 
 	interrupted := cfg.Options.Interrupted
 	cfg.Options.Interrupted = func() bool {
-		return p.canceled != nil && p.canceled() != nil || interrupted != nil && interrupted()
+		if p.canceled != nil && p.canceled() != nil {
+			return true
+		}
+		return interrupted != nil && interrupted()
 	}
 
 	p.backbone, err = cfg.openBackbone()
 	if err != nil {
 		return nil, err
 	}
-	if got, limit := p.pre.Tokenizer.VocabSize(), p.backbone.VocabSize(); got > limit {
+	got := p.pre.Tokenizer.VocabSize()
+	limit := p.backbone.VocabSize()
+	if got > limit {
 		err = fmt.Errorf("tokenizer: %d ids, want at most %d, the vocab_size of model %s", got, limit, cfg.Model)
 	} else if cfg.Adapter != "" {
 		err = p.SetAdapter(cfg.Adapter, file)
@@ -248,7 +253,9 @@ func (p *Pipeline) Chat(messages ...tokenizer.Message) (*Input, error) {
 // Predict returns one prediction per input, in order. A prediction does not depend on the other
 // inputs. Cancellation takes effect between layers.
 func (p *Pipeline) Predict(ctx context.Context, inputs ...*Input) ([]Prediction, error) {
-	defer p.interruptOn(ctx)()
+	stopPolling := p.interruptOn(ctx)
+	defer stopPolling()
+
 	truncated := 0
 	predictions := make([]Prediction, 0, len(inputs))
 	for batch := range slices.Chunk(inputs, BatchSize) {
@@ -311,7 +318,8 @@ func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evalua
 	if err != nil {
 		return e, err
 	}
-	defer p.interruptOn(ctx)()
+	stopPolling := p.interruptOn(ctx)
+	defer stopPolling()
 
 	tokens := 0
 	o := objective.New(kind, p.pre.Encoder, split.Task, split.Template)

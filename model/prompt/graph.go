@@ -148,7 +148,8 @@ func operandsOf(n *gorgonia.Node) (operands gorgonia.Nodes) {
 	if n.Op() == nil || n.Op().Arity() == 0 {
 		return nil
 	}
-	for from := n.Graph().From(n.ID()); from.Next(); {
+	from := n.Graph().From(n.ID())
+	for from.Next() {
 		operands = append(operands, from.Node().(*gorgonia.Node))
 	}
 	return operands
@@ -157,7 +158,8 @@ func operandsOf(n *gorgonia.Node) (operands gorgonia.Nodes) {
 // run computes the graph on the given flat parameters.
 func (p *program) run(params []float32) (err error) {
 	for _, in := range p.inputs {
-		params = params[copy(in, params):]
+		copied := copy(in, params)
+		params = params[copied:]
 	}
 
 	for _, n := range p.order {
@@ -230,7 +232,8 @@ func (g *Graph) runBackward(b *backwardProgram, params, upstream []float32) (gra
 		return nil, err
 	}
 
-	c, e := g.cfg.Length, g.cfg.Dim
+	c := g.cfg.Length
+	e := g.cfg.Dim
 	if len(upstream) != c*e {
 		return nil, fmt.Errorf("prompt: got a gradient of %d elements, want %d (%d×%d)", len(upstream), c*e, c, e)
 	}

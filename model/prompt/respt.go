@@ -70,7 +70,8 @@ func buildResidual(c Config, trained gorgonia.Nodes) (p *gorgonia.Node, err erro
 	downBias := trained[2]
 	up := trained[3]
 	upBias := trained[4]
-	normWeight, normBias := trained[5], trained[6]
+	normWeight := trained[5]
+	normBias := trained[6]
 	all := ones(1, c.Length)
 	mean := filled(1, c.Dim, 1/float32(c.Dim)) // mean·X is the mean of each column
 	spread := ones(c.Dim, 1)                   // spread·row repeats a row e times

@@ -15,7 +15,8 @@ func Sample(population, n int, seed uint64) []int {
 		// Use rejection sampling to avoid modulo bias.
 		limit := -(-n % n) // 2^64 rounded down to a multiple of n; 0 is 2^64 itself
 		for {
-			if v := rng.Uint64(); limit == 0 || v < limit {
+			v := rng.Uint64()
+			if limit == 0 || v < limit {
 				return int(v % n)
 			}
 		}

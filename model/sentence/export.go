@@ -103,8 +103,8 @@ func writeModules(dir string, info nn.Info, head *adapter.Head) ([]byte, error) 
 		m := module{i, strconv.Itoa(i), fmt.Sprintf("%d_%s", i, class), "sentence_transformers.models." + class}
 		modules = append(modules, m)
 		path = filepath.Join(dir, m.Path)
-		errs = append(errs,
-			os.MkdirAll(path, 0o777), fsutil.WriteFileAtomic(filepath.Join(path, "config.json"), encode(config)))
+		errs = append(errs, os.MkdirAll(path, 0o777))
+		errs = append(errs, fsutil.WriteFileAtomic(filepath.Join(path, "config.json"), encode(config)))
 		return path
 	}
 
@@ -113,7 +113,8 @@ func writeModules(dir string, info nn.Info, head *adapter.Head) ([]byte, error) 
 		if l.Tanh {
 			c.Activation = tanh
 		}
-		path := filepath.Join(add("Dense", c), "model.safetensors")
+		moduleDir := add("Dense", c)
+		path := filepath.Join(moduleDir, "model.safetensors")
 		errs = append(errs, checkpoint.Write(path, []checkpoint.Tensor{
 			checkpoint.F32("linear.weight", []int{c.Out, c.In}, l.Weight),
 			checkpoint.F32("linear.bias", []int{c.Out}, l.Bias),

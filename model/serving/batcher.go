@@ -101,7 +101,8 @@ func New(backbone *model.Backbone, limits Limits, observe func(Batch)) *Batcher 
 	b.changed = sync.NewCond(&b.mu)
 	go func() {
 		defer close(b.ended)
-		(&scheduler{batcher: b, session: b.session, observe: observe}).run()
+		s := &scheduler{batcher: b, session: b.session, observe: observe}
+		s.run()
 	}()
 	return b
 }
@@ -158,7 +159,8 @@ func (b *Batcher) Stream(
 		return nil, err
 	}
 
-	for open := true; open; {
+	open := true
+	for open {
 		var u update
 		select {
 		case <-ctx.Done():

@@ -52,7 +52,8 @@ func (s *scheduler) run() {
 // step runs one step of the heaviest class below the given one that has work, and reports whether
 // there was any.
 func (s *scheduler) step(below int) bool {
-	s.active = slices.DeleteFunc(append(s.active, s.batcher.dequeue(false)...), s.retire)
+	s.active = append(s.active, s.batcher.dequeue(false)...)
+	s.active = slices.DeleteFunc(s.active, s.retire)
 	for class := below - 1; class >= 0; class-- {
 		if batch := s.pick(class); len(batch) > 0 {
 			s.execute(class, batch)
@@ -65,7 +66,8 @@ func (s *scheduler) step(below int) bool {
 // retire ends a request and returns true if it has finished, failed or been canceled.
 func (s *scheduler) retire(r *request) bool {
 	r.err = cmp.Or(r.err, context.Cause(r.ctx))
-	if r.running || r.err == nil && len(r.pending) > 0 {
+	hasWork := r.err == nil && len(r.pending) > 0
+	if r.running || hasWork {
 		return false
 	}
 
@@ -84,8 +86,13 @@ func (s *scheduler) retire(r *request) bool {
 }
 
 func (r *request) class() (class int) {
-	for i, cost := 0, 0; i < len(r.pending) && class < len(classCosts)-1; i++ {
-		cost += r.pending[i].Cost()
+	heaviest := len(classCosts) - 1
+	cost := 0
+	for _, t := range r.pending {
+		if class >= heaviest {
+			break
+		}
+		cost += t.Cost()
 		class, _ = slices.BinarySearch(classCosts[:], cost)
 	}
 	return class
@@ -94,26 +101,28 @@ func (r *request) class() (class int) {
 // pick takes one query from each request of a class in turn, until the step is full.
 func (s *scheduler) pick(class int) (batch []*task) {
 	limit := s.batcher.limits.Batch
-	cost := max(minStepCost, limit*nn.DecoderCost)
-	elems := s.session.StepElems()
+	costLeft := max(minStepCost, limit*nn.DecoderCost)
+	elemsLeft := s.session.StepElems()
 	turn := slices.DeleteFunc(slices.Clone(s.active), func(r *request) bool { return r.running || r.class() != class })
 	for i := 0; len(turn) > 0; i++ {
 		var next []*request
 		for _, r := range turn {
 			t := r.pending[i]
-			if len(batch) == limit || cost <= 0 || t.StepElems() > elems {
+			if len(batch) == limit || costLeft <= 0 || t.StepElems() > elemsLeft {
 				return batch
 			}
 			if len(batch) > 0 && batch[0].request != r && (r.alone || batch[0].request.alone) {
 				continue
 			}
-			if !t.Started() && !s.start(t) {
-				continue
+			if !t.Started() {
+				if started := s.start(t); !started {
+					continue
+				}
 			}
 
 			batch = append(batch, t)
-			cost -= t.Cost()
-			elems -= t.StepElems()
+			costLeft -= t.Cost()
+			elemsLeft -= t.StepElems()
 			if i+1 < len(r.pending) {
 				next = append(next, r)
 			}
@@ -174,8 +183,10 @@ func (s *scheduler) execute(class int, batch []*task) {
 		runtime.Gosched() // The engine may occupy every CPU, which would delay the handlers.
 		paused := time.Now()
 		credit := min(s.credit[class]+time.Since(resumed), maxCredit)
-		for more := true; more && time.Since(paused) <= credit; {
-			more = s.step(class)
+		for time.Since(paused) <= credit {
+			if ran := s.step(class); !ran {
+				break
+			}
 		}
 
 		resumed = time.Now()
@@ -195,7 +206,8 @@ func (s *scheduler) execute(class int, batch []*task) {
 		if r := t.request; r.running {
 			r.running = false
 			r.since = time.Now()
-			s.active = append(slices.DeleteFunc(s.active, func(other *request) bool { return other == r }), r)
+			s.active = slices.DeleteFunc(s.active, func(other *request) bool { return other == r })
+			s.active = append(s.active, r)
 			if retry {
 				s.isolate(r)
 			}
@@ -239,13 +251,16 @@ func (s *scheduler) advance(t *task, err error) error {
 		if cap(r.updates) > 0 {
 			r.updates <- update{t.index, slices.Clip(t.Output)}
 		}
-		done = t.query.Stop != nil && t.query.Stop(t.Output) || done
+		if t.query.Stop != nil && t.query.Stop(t.Output) {
+			done = true
+		}
 	}
 
 	if done {
 		s.session.Release(t.Sequence)
 		r.pending = slices.DeleteFunc(r.pending, func(other *task) bool { return other == t })
-		if i := slices.IndexFunc(t.Losses, func(v float64) bool { return math.IsNaN(v) || math.IsInf(v, 0) }); i >= 0 {
+		notFinite := func(v float64) bool { return math.IsNaN(v) || math.IsInf(v, 0) }
+		if i := slices.IndexFunc(t.Losses, notFinite); i >= 0 {
 			err = fmt.Errorf("loss %d is %v, want a finite number", i, t.Losses[i])
 		}
 	}

@@ -47,7 +47,7 @@ func (c Config) Info() nn.Info {
 		if len(p.Shape) != 2 || name == "shared" || strings.HasSuffix(name, "relative_attention_bias") {
 			continue
 		}
-		m := (adapter.Module{Name: name, Out: p.Shape[0], In: p.Shape[1]})
+		m := adapter.Module{Name: name, Out: p.Shape[0], In: p.Shape[1]}
 		if strings.HasPrefix(name, "encoder.") {
 			base.Encoder = append(base.Encoder, m)
 		} else if !c.EncoderOnly {
@@ -67,9 +67,11 @@ func (c Config) Info() nn.Info {
 		attention("encoder", i, 0, "SelfAttention", "")
 	}
 
-	for i := 0; i < c.NumDecoderLayers && !c.EncoderOnly; i++ {
-		attention("decoder", i, 0, "SelfAttention", "")
-		attention("decoder", i, 1, "EncDecAttention", "encoder.final_layer_norm")
+	if !c.EncoderOnly {
+		for i := range c.NumDecoderLayers {
+			attention("decoder", i, 0, "SelfAttention", "")
+			attention("decoder", i, 1, "EncDecAttention", "encoder.final_layer_norm")
+		}
 	}
 	return nn.Info{Base: base, VocabSize: c.VocabSize, EOS: c.EOSTokenIDs}
 }
@@ -113,7 +115,7 @@ type seededWeights struct {
 }
 
 func (w seededWeights) Has(name string) bool {
-	return name == "shared.weight" || name == "lm_head.weight" && !w.cfg.ScaleOutput
+	return name == "shared.weight" || (name == "lm_head.weight" && !w.cfg.ScaleOutput)
 }
 
 // Float32 returns uniform samples with the standard deviation of T5PreTrainedModel._init_weights.
@@ -122,7 +124,8 @@ func (w seededWeights) Float32(name string, shape ...int) ([]float32, error) {
 	mean := 0.0
 	switch {
 	case len(shape) == 1: // norm weight
-		deviation, mean = 0, 1
+		deviation = 0
+		mean = 1
 	case name == "shared.weight":
 		deviation = 1
 	case strings.HasSuffix(name, "Attention.q.weight"):

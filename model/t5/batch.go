@@ -127,7 +127,7 @@ func (b *batchBuilder) crossInput(
 	enc engine.Tensor, targets, sources []engine.Span, prefixes []*adapter.Prefix, absorbed int,
 ) crossInput {
 	var in crossInput
-	d, heads := b.cfg.DModel, b.cfg.NumHeads
+	heads := b.cfg.NumHeads
 	rows := 0 // number of encoder rows in absorbed examples
 	if absorbed > 0 {
 		b.perHead = b.perHead[:0]
@@ -136,7 +136,7 @@ func (b *batchBuilder) crossInput(
 			rows = max(rows, sources[i].Start+sources[i].Len)
 			in.absorbed = t.Start + t.Len
 		}
-		in.memory = b.pass.Batch.View(enc, 0, rows, 0, d)
+		in.memory = b.pass.Batch.View(enc, 0, rows, 0, b.cfg.DModel)
 		in.memorySegments = b.pass.Batch.Segments(engine.SegmentSpec{Q: b.perHead, KV: sources[:absorbed]})
 	}
 

@@ -70,7 +70,8 @@ func (c *cache) Score(batch []*nn.Sequence) engine.Tensor {
 // Next puts the sequences that use absorption before those with a cross-attention KV cache.
 func (c *cache) Next(batch []*nn.Sequence) engine.Tensor {
 	absorbs := func(q *nn.Sequence) bool { return q.Position < c.planQuery(&q.Query).absorbSteps() }
-	copy(batch, slices.Concat(nn.Partition(batch, absorbs)))
+	absorbing, others := nn.Partition(batch, absorbs)
+	copy(batch, slices.Concat(absorbing, others))
 	c.project(batch)
 
 	var ids, rows []int32
@@ -139,7 +140,8 @@ func (c *cache) project(batch []*nn.Sequence) {
 	for i := range c.decoder {
 		c.Poll()
 		c.Tmp.Reset()
-		c.Engine.ScatterRows(c.kv[i], c.Linear(c.Tmp, engine.Narrow, enc, c.decoder[i].cross.kv), rows)
+		kv := c.Linear(c.Tmp, engine.Narrow, enc, c.decoder[i].cross.kv)
+		c.Engine.ScatterRows(c.kv[i], kv, rows)
 	}
 }
 
@@ -152,7 +154,11 @@ func (c *cache) Reorder(q *nn.Sequence, parents []int) {
 		}
 	}
 
-	for i := 0; from != nil && i < len(c.kv); i++ {
+	if from == nil {
+		return
+	}
+
+	for i := range c.kv {
 		c.Poll()
 		c.Tmp.Reset()
 		c.Engine.ScatterRows(c.kv[i], c.Gather(c.Tmp, c.kv[i], from), c.Tmp.Index(to))

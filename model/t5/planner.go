@@ -1,6 +1,10 @@
 package t5
 
-import "github.com/dptune/dpt/model/nn"
+import (
+	"math"
+
+	"github.com/dptune/dpt/model/nn"
+)
 
 // planner estimates activation memory and chooses the cross-attention algorithm for each example.
 type planner struct {
@@ -36,8 +40,9 @@ func (m *network) Elems(c int, p nn.Pair, mode nn.Mode) int {
 	cfg := &m.cfg
 	elems := m.plan(needsProjection(mode) && len(p.Target) > 0).pairElems(c, p, mode.Train)
 	if mode.Train && mode.LoRA { // The inputs of linear layers are saved too.
-		elems += (c+len(p.Source))*cfg.NumLayers*(2*cfg.DModel+cfg.DFF) +
-			len(p.Target)*cfg.NumDecoderLayers*(3*cfg.DModel+cfg.DFF)
+		perSourceRow := cfg.NumLayers * (2*cfg.DModel + cfg.DFF)
+		perTargetRow := cfg.NumDecoderLayers * (3*cfg.DModel + cfg.DFF)
+		elems += (c+len(p.Source))*perSourceRow + len(p.Target)*perTargetRow
 	}
 	return elems
 }
@@ -60,7 +65,8 @@ func (m *network) PlanSequence(c int, q nn.Query) nn.SequencePlan {
 		s.Group = absorbedGroup
 	}
 
-	scored := nn.Pair{Source: q.Source, Target: make([]int32, max(longest, min(total, nn.ScoredTokens)))}
+	tokensPerStep := max(longest, min(total, nn.ScoredTokens))
+	scored := nn.Pair{Source: q.Source, Target: make([]int32, tokensPerStep)}
 	s.StepElems = max(pl.pairElems(c, scored, false), pl.decodingElems(q))
 	return s
 }
@@ -92,8 +98,9 @@ func (pl planner) pairElems(c int, p nn.Pair, train bool) int {
 		encoderLayers, decoderLayers = 2, 2 // Only two layers are live at a time.
 	}
 
-	return source*(encoderLayers*encoder+decoderLayers*perSource+perSource+pl.scratchElems()) +
-		target*(decoderLayers*decoder+perTarget+pl.scratchElems()+cfg.VocabSize)
+	sourceRow := encoderLayers*encoder + decoderLayers*perSource + perSource + pl.scratchElems()
+	targetRow := decoderLayers*decoder + perTarget + pl.scratchElems() + cfg.VocabSize
+	return source*sourceRow + target*targetRow
 }
 
 // decodingElems estimates the activation elements of one decoding step of a query.
@@ -147,9 +154,10 @@ func (pl planner) absorbSteps() int {
 	if pl.noAbsorption {
 		return 0
 	}
-	e, d := pl.cfg.DModel, pl.cfg.DKV
-	if e <= d {
-		return int(^uint(0) >> 1)
+	dModel := pl.cfg.DModel
+	dHead := pl.cfg.DKV
+	if dModel <= dHead {
+		return math.MaxInt
 	}
-	return d * e / (e - d)
+	return dHead * dModel / (dModel - dHead)
 }

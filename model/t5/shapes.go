@@ -22,14 +22,14 @@ func Shape(name string) (Config, error) {
 		ScaleOutput: true, EOSTokenIDs: []int32{1},
 	}
 	size := strings.TrimPrefix(name, "t5-")
-	if v11 := strings.TrimPrefix(size, "v1_1-"); v11 != size {
-		size = v11
+	size, isV11 := strings.CutPrefix(size, "v1_1-")
+	if isV11 {
 		c.GatedGELU = true
 		c.ScaleOutput = false
 	}
 
 	switch {
-	case name == size:
+	case name == size: // A name without a prefix is rejected below.
 	case size == "small" && c.GatedGELU:
 		c.DModel = 512
 		c.DFF = 1024

@@ -110,7 +110,8 @@ func (h *Hub) servePush(w http.ResponseWriter, r *http.Request) bool {
 // commit applies a commit atomically.
 func (h *Hub) commit(body []byte) error {
 	files := map[string][]byte{}
-	for dec := json.NewDecoder(bytes.NewReader(body)); dec.More(); {
+	dec := json.NewDecoder(bytes.NewReader(body))
+	for dec.More() {
 		var l struct {
 			Key   string
 			Value struct {

@@ -123,7 +123,8 @@ func (c attentionCase) pieces(t *testing.T, e engine.Engine) [][]float64 {
 	c.forwardOnly = true
 
 	for i, q := range whole.Q {
-		for at, n := 0, 1; at < q.Len; at, n = at+n, 3*n {
+		at := 0
+		for n := 1; at < q.Len; n *= 3 {
 			piece := engine.Span{Start: q.Start + at, Len: min(n, q.Len-at)}
 			kv := whole.KV[i]
 			offset := whole.OffsetOf(i) + at
@@ -131,6 +132,7 @@ func (c attentionCase) pieces(t *testing.T, e engine.Engine) [][]float64 {
 			c.spec.Q = append(c.spec.Q, piece)
 			c.spec.KV = append(c.spec.KV, kv)
 			c.spec.Offset = append(c.spec.Offset, offset)
+			at += n
 		}
 	}
 

@@ -108,8 +108,9 @@ func (at placement) upload(
 	for i := range around {
 		around[i] = float32(math.NaN())
 	}
-	ws.Tensor(engine.Wide, 1, at.col)
-	x := ws.View(upload(e, ws, p, around, rows+at.row+1, cols+at.col+1), at.row, rows, at.col, cols)
+	ws.Tensor(engine.Wide, 1, at.col) // This shifts the address of the next tensor.
+	outer := upload(e, ws, p, around, rows+at.row+1, cols+at.col+1)
+	x := ws.View(outer, at.row, rows, at.col, cols)
 	e.Upload(x, data)
 	return x
 }

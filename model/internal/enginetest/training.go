@@ -158,7 +158,10 @@ func weightValues(seed uint64) (a, b, c, table, normWeight, bias []float32) {
 	a = random(r, weightsIn*30)
 	b = random(r, weightsIn*40)
 	c = random(r, weightsIn*weightsOut)
-	return a, b, c, random(r, weightsRows*weightsIn), random(r, weightsIn), random(r, 2*(weightsHi-weightsLo+1))
+	table = random(r, weightsRows*weightsIn)
+	normWeight = random(r, weightsIn)
+	bias = random(r, 2*(weightsHi-weightsLo+1))
+	return a, b, c, table, normWeight, bias
 }
 
 func newWeights(t *testing.T, e engine.Trainer, seed uint64) weights {
@@ -208,7 +211,8 @@ func (w weights) results(t *testing.T, e engine.Trainer) []float64 {
 		back := ws.Tensor(engine.Wide, n, weightsIn)
 		e.LinearForward(z, y, l)
 		e.LinearBackward(back, z, l, false)
-		all = append(append(all, download(t, e, z)...), download(t, e, back)...)
+		all = append(all, download(t, e, z)...)
+		all = append(all, download(t, e, back)...)
 	}
 
 	q := upload(e, ws, engine.Narrow, random(r, n*6), n, 6)

@@ -31,7 +31,7 @@ func decompose(rows [][]float64) (left [][]float64, values []float64, right [][]
 	}
 
 	for range maxSweeps {
-		if !sweep(rows, rotation) {
+		if rotated := sweep(rows, rotation); !rotated {
 			break
 		}
 	}

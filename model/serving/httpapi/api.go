@@ -57,7 +57,7 @@ func decodeJSON(r io.Reader, into any) error {
 	if err := d.Decode(into); err != nil {
 		return err
 	}
-	if _, more := d.Token(); more != io.EOF {
+	if _, err := d.Token(); err != io.EOF {
 		return errors.New("unexpected data after the JSON object")
 	}
 	return nil

@@ -140,22 +140,25 @@ func (f *Files) Poll() error {
 // isAdapter reports whether an entry of the adapter directory has an adapter's weights.
 func isAdapter(path string) bool {
 	return slices.ContainsFunc(adapter.Files(path), func(file string) bool {
-		return filepath.Ext(file) == ".safetensors" || file != path && filepath.Ext(file) == ".bin"
+		ext := filepath.Ext(file)
+		inDirectory := file != path
+		return ext == ".safetensors" || (inDirectory && ext == ".bin")
 	})
 }
 
 // changed reports whether an adapter's files are due to be loaded.
 func (f *Files) changed(name, path string) bool {
-	old, ok := f.seen[name]
-	now := versionOf(path)
-	last := f.changing[name]
+	loaded, seen := f.seen[name]
+	current := versionOf(path)
+	postponed := f.changing[name]
+	severalFiles := max(len(current), len(loaded)) > 1
 	delete(f.changing, name)
 
 	switch {
-	case ok && (len(now) == 0 || now.equal(old)): // Keep serving a named adapter that was deleted.
+	case seen && (len(current) == 0 || current.equal(loaded)): // Keep serving a named adapter that was deleted.
 		return false
-	case f.library.Get(name) != nil && max(len(now), len(old)) > 1 && !now.equal(last):
-		f.changing[name] = now
+	case f.library.Get(name) != nil && severalFiles && !current.equal(postponed):
+		f.changing[name] = current
 		return false
 	}
 

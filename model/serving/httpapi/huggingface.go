@@ -102,7 +102,7 @@ func (s *Server) infer(w http.ResponseWriter, r *http.Request) error {
 
 	texts, err := stringList("inputs", req.Inputs)
 	stream := req.Stream != nil && *req.Stream
-	if err != nil || len(texts) == 0 || stream && len(texts) > 1 {
+	if err != nil || len(texts) == 0 || (stream && len(texts) > 1) {
 		return badRequest("inputs must be a string or, without stream, a list of strings")
 	}
 
@@ -197,16 +197,21 @@ func (t *textRequest) details(i int, result textResult) *generationDetails {
 
 // inferLabels responds with the top_k labels of each input, most probable first.
 func (s *Server) inferLabels(w http.ResponseWriter, r *http.Request, t *textRequest, params parameters) error {
-	topK := *cmp.Or(params.TopK, new(0))
+	topK := 0
+	if params.TopK != nil {
+		topK = *params.TopK
+	}
+	params.TopK = nil // Here it counts labels, so rejectSet must not see it.
+
 	function := "softmax"
-	params.TopK = nil
 	if t.adapter.schemas[0].Task.MultiLabel() {
 		function = "sigmoid"
 	}
 
-	switch err := rejectSet(params.GenerationConfig, "on classification"); {
-	case err != nil:
+	if err := rejectSet(params.GenerationConfig, "on classification"); err != nil {
 		return err
+	}
+	switch {
 	case topK < 0:
 		return badRequest("top_k is %d, want 0 (all labels) or more", topK)
 	case cmp.Or(params.FunctionToApply, function) != function:

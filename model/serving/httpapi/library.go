@@ -88,12 +88,12 @@ func (l *Library) Set(name, from string, file adapter.File) error {
 		return err
 	}
 
-	small, err := serving.NewAdapter(file)
+	compact, err := serving.NewAdapter(file)
 	if err != nil {
 		return fmt.Errorf("adapter %s: %w", from, err)
 	}
 
-	served := &Adapter{Adapter: small, Name: name, Metadata: file.Metadata, From: from, Loaded: time.Now()}
+	served := &Adapter{Adapter: compact, Name: name, Metadata: file.Metadata, From: from, Loaded: time.Now()}
 	served.schemas = schemas
 
 	l.mu.Lock()

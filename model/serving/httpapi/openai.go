@@ -78,7 +78,7 @@ type usage struct {
 func (c *completion) request(chat bool) (t textRequest, err error) {
 	t.texts, err = stringList("prompt", c.Prompt)
 	switch {
-	case chat && c.Prompt != nil || !chat && c.Messages != nil:
+	case chat && c.Prompt != nil, !chat && c.Messages != nil:
 		return t, badRequest("send prompt to /v1/completions, and messages to /v1/chat/completions")
 	case c.StreamOptions != nil && !c.Stream:
 		return t, badRequest("stream_options requires stream")
@@ -154,11 +154,11 @@ func (s *Server) complete(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	p, err := s.find(c.Model)
+	served, err := s.find(c.Model)
 	if err != nil {
 		return err
 	}
-	if err := s.prepare(r.Context(), p, &textReq); err != nil {
+	if err := s.prepare(r.Context(), served, &textReq); err != nil {
 		return err
 	}
 
@@ -177,18 +177,18 @@ func (s *Server) complete(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	var read, written int
+	var inputTokens, outputTokens int
 	for i, result := range results {
 		reason := "stop"
 		if result.atLimit {
 			reason = "length"
 		}
 		out.add(i, result.unsent, &reason)
-		read += textReq.inputs[i].Tokens()
-		written += result.tokens
+		inputTokens += textReq.inputs[i].Tokens()
+		outputTokens += result.tokens
 	}
 
-	out.res.Usage = usage{read, written, read + written}
+	out.res.Usage = usage{Prompt: inputTokens, Completion: outputTokens, Total: inputTokens + outputTokens}
 	if !c.Stream {
 		writeJSON(w, http.StatusOK, out.res)
 		return nil

@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// unsupported maps the options of a client library that the server does not implement to the JSON
-// values, if any, that request nothing. Null always does.
+// unsupported maps each client option that the server does not implement to the JSON values that
+// have no effect and are therefore accepted. Null is always accepted.
 type unsupported map[string][]string
 
 // anyValue accepts an option that only identifies the caller or tunes a hosted service.
@@ -33,7 +33,7 @@ var huggingFaceOptions = unsupported{
 }
 
 // decode decodes a JSON object into a struct. It rejects, by name, every option that the struct
-// lacks, unless its value requests nothing.
+// lacks, unless its value has no effect.
 func (u unsupported) decode(options map[string]json.RawMessage, into any) error {
 	supported := map[string]json.RawMessage{}
 	for _, name := range slices.Sorted(maps.Keys(options)) {

@@ -102,7 +102,10 @@ func (s *Server) run(ctx context.Context, t *textRequest, emit func(i int, token
 	for i, in := range t.inputs {
 		queries[i] = in.Query(t.adapter.Adapter)
 		if len(t.stops) > 0 {
-			queries[i].Stop = func(output []int32) bool { _, stopped := decode(output); return stopped }
+			queries[i].Stop = func(output []int32) bool {
+				_, stopped := decode(output)
+				return stopped
+			}
 		}
 	}
 
@@ -124,7 +127,8 @@ func (s *Server) run(ctx context.Context, t *textRequest, emit func(i int, token
 		r.Prediction = t.inputs[i].Prediction(reply)
 		r.text, r.stopped = cutAtStop(r.Text+r.Label, t.stops)
 		r.unsent = r.text[min(len(r.text), len(sent[i])):]
-		r.tokens = cmp.Or(len(reply.Output), min(1, len(r.Probabilities)))
+		labelTokens := min(1, len(r.Probabilities))
+		r.tokens = cmp.Or(len(reply.Output), labelTokens)
 		r.output = reply.Output
 		if queries[i].Search != nil && queries[i].Search.Sample {
 			r.seed = &queries[i].Search.Seed
@@ -174,8 +178,13 @@ func sendEvent(w http.ResponseWriter, event any) {
 
 // stringList decodes a string, a list of strings, null or nothing.
 func stringList(name string, raw json.RawMessage) (list []string, err error) {
+	if len(raw) == 0 {
+		return nil, nil
+	}
+
 	var items []*string
-	if len(raw) == 0 || json.Unmarshal(raw, &items) == nil && !slices.Contains(items, nil) {
+	isList := json.Unmarshal(raw, &items) == nil
+	if isList && !slices.Contains(items, nil) {
 		for _, item := range items {
 			list = append(list, *item)
 		}
