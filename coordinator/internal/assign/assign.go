@@ -94,10 +94,10 @@ func (w Work) Assign() (shards, audits [][]int, err error) {
 	}
 
 	for _, i := range longestFirst {
-		if assigned.owner[i] >= 0 {
-			// The micro-batch stays with its current rank.
-		} else if err := assigned.place(task{micro: i}); err != nil {
-			return nil, nil, err
+		if assigned.owner[i] < 0 { // Otherwise the micro-batch stays with its current rank.
+			if err := assigned.place(task{micro: i}); err != nil {
+				return nil, nil, err
+			}
 		}
 		if w.Audited[i] && len(w.Speeds) > 1 {
 			if err := assigned.place(task{micro: i, audit: true}); err != nil {
@@ -107,6 +107,7 @@ func (w Work) Assign() (shards, audits [][]int, err error) {
 	}
 
 	for assigned.improve() {
+		// Each call applies one move or swap.
 	}
 	assigned.search()
 
@@ -196,7 +197,8 @@ func (d *assignment) place(p task) error {
 	pace := d.pace[:len(d.loads)]
 	for r, load := range d.loads {
 		if e := (load + cost) * pace[r]; e < end && d.allows(p, r) {
-			best, end = r, e
+			best = r
+			end = e
 		}
 	}
 
@@ -213,63 +215,65 @@ func (d *assignment) place(p task) error {
 // improve applies the move or swap that most reduces the makespan, and reports whether there was
 // one.
 func (d *assignment) improve() bool {
-	last := 0
-	end := d.end(0, 0)
+	slowest := 0
+	makespan := d.end(0, 0)
 	for r := range d.byRank {
-		if e := d.end(r, 0); e > end {
-			last, end = r, e
+		if e := d.end(r, 0); e > makespan {
+			slowest = r
+			makespan = e
 		}
 	}
 
-	// The best exchange so far moves task `at` of the slowest rank to rank `to`, in return for task
-	// `back`, or for none if that is -1.
-	best := end
-	to := -1
-	at := 0
-	back := -1
+	// The best exchange so far moves the slowest rank's task givenTask to targetRank, in return for
+	// takenTask, or for none if that is -1.
+	best := makespan
+	targetRank := -1
+	givenTask := 0
+	takenTask := -1
 
-	for i, p := range d.byRank[last] {
+	for i, p := range d.byRank[slowest] {
 		cost := d.Costs[p.micro]
 		for r := range d.byRank {
 			d.trials++
 			if d.trials > maxTrials {
 				return false
 			}
-			if r == last || !d.allows(p, r) {
+			if r == slowest || !d.allows(p, r) {
 				continue
 			}
 
-			if e := max(d.end(r, cost), d.end(last, -cost)); e < best {
+			if e := max(d.end(r, cost), d.end(slowest, -cost)); e < best {
 				best = e
-				to = r
-				at = i
-				back = -1
+				targetRank = r
+				givenTask = i
+				takenTask = -1
 			}
 
 			for j, q := range d.byRank[r] {
-				other := d.Costs[q.micro]
+				otherCost := d.Costs[q.micro]
 				d.trials++
-				e := max(d.end(r, cost-other), d.end(last, other-cost))
-				if e < best && q.micro != p.micro && d.allows(q, last) {
+				e := max(d.end(r, cost-otherCost), d.end(slowest, otherCost-cost))
+				if e < best && q.micro != p.micro && d.allows(q, slowest) {
 					best = e
-					to = r
-					at = i
-					back = j
+					targetRank = r
+					givenTask = i
+					takenTask = j
 				}
 			}
 		}
 	}
 
-	if to < 0 || best >= end*(1-1e-9) {
+	if targetRank < 0 || best >= makespan*(1-1e-9) {
 		return false
 	}
 
-	p := d.remove(last, at)
-	if back >= 0 {
-		d.add(d.remove(to, back), last)
+	p := d.remove(slowest, givenTask)
+	if takenTask >= 0 {
+		taken := d.remove(targetRank, takenTask)
+		d.add(taken, slowest)
 	}
 
-	d.add(p, to)
+	d.add(p, targetRank)
 	return true
 }
 

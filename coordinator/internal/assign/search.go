@@ -15,8 +15,8 @@ const maxSearched = 12
 // at equal speeds) and by 21 to 48% in the worst cases. It takes at most 0.3 ms.
 func (d *assignment) search() {
 	var tasks []task
-	for _, h := range d.byRank {
-		tasks = append(tasks, h...)
+	for _, ofRank := range d.byRank {
+		tasks = append(tasks, ofRank...)
 	}
 	if len(tasks) > maxSearched {
 		return
@@ -67,8 +67,9 @@ func (d *assignment) pigeonholeBound(tasks []task) (bound float64) {
 
 // searchOrder sorts the longest tasks first, and each audit after its micro-batch.
 func (d *assignment) searchOrder(a, b task) int {
-	if c := cmp.Or(d.Costs[b.micro]-d.Costs[a.micro], a.micro-b.micro); c != 0 || a.audit == b.audit {
-		return c
+	order := cmp.Or(d.Costs[b.micro]-d.Costs[a.micro], a.micro-b.micro)
+	if order != 0 || a.audit == b.audit {
+		return order
 	}
 	if b.audit {
 		return -1

@@ -21,7 +21,8 @@ func Sampled(seed uint64, step ids.Step, micro int, fraction float64) bool {
 	binary.LittleEndian.PutUint64(b[8:], uint64(step))
 	binary.LittleEndian.PutUint64(b[16:], uint64(micro))
 	h := sha256.Sum256(b[:])
-	return float64(binary.LittleEndian.Uint64(h[:])>>11)/(1<<53) < fraction
+	top53Bits := binary.LittleEndian.Uint64(h[:]) >> 11 // A float64 holds them exactly.
+	return float64(top53Bits)/(1<<53) < fraction
 }
 
 // Claim is a worker's result for a unit of work: a digest, or a failure.
@@ -53,16 +54,16 @@ type Claims struct {
 }
 
 // Add records a worker's claim, replacing its previous one. It ignores an incomparable digest.
-func (c *Claims) Add(w *tracker.Worker, what Claim) {
+func (c *Claims) Add(w *tracker.Worker, claim Claim) {
 	switch {
-	case what.Fails:
+	case claim.Fails:
 	case !c.acceptsClass(w):
 		return
 	case c.first == nil:
-		c.first = &what
+		c.first = &claim
 		c.numerics = w.Numerics
 	case w.Numerics != c.numerics:
-		what = *c.first // Both refute the failure.
+		claim = *c.first // Both refute the failure.
 	}
 
 	if c.ByWorker == nil {
@@ -76,7 +77,7 @@ func (c *Claims) Add(w *tracker.Worker, what Claim) {
 		c.Workers = append(c.Workers, id)
 	}
 
-	c.ByWorker[id] = what
+	c.ByWorker[id] = claim
 	c.Names[id] = w.String()
 	c.identities[id] = w.Identity()
 }
@@ -126,24 +127,24 @@ func (c *Claims) Unanimous() bool {
 // Verdict returns the claim with a strict plurality of at least two votes.
 func (c *Claims) Verdict() (winner Claim, decided bool) {
 	votes := map[Claim]int{}
-	for _, o := range c.ByWorker {
-		votes[o]++
+	for _, claim := range c.ByWorker {
+		votes[claim]++
 	}
 
-	for o, n := range votes {
-		if n < 2 {
+	for claim, count := range votes {
+		if count < 2 {
 			continue
 		}
 
 		decided = true
-		for other, m := range votes {
-			if other != o && m >= n {
+		for other, otherCount := range votes {
+			if other != claim && otherCount >= count {
 				decided = false
 			}
 		}
 
 		if decided {
-			return o, true
+			return claim, true
 		}
 	}
 

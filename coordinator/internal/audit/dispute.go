@@ -26,12 +26,12 @@ func (d *Dispute) String() string {
 
 // AddFrom adds a claim that was computed from the given trainer state. It discards those from
 // another state, as when an uncommitted earlier step has been repeated with a different result.
-func (d *Dispute) AddFrom(state ids.Digest, w *tracker.Worker, what Claim) {
+func (d *Dispute) AddFrom(state ids.Digest, w *tracker.Worker, claim Claim) {
 	if state != d.State {
 		d.Claims = Claims{}
 		d.State = state
 	}
-	d.Add(w, what)
+	d.Add(w, claim)
 }
 
 // Disputes lists the open disputes of a job, oldest first.

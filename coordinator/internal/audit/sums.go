@@ -99,7 +99,8 @@ func parseLedger(r SumReport, rank, ranks int) (l ledger, err error) {
 
 	for _, f := range sums.Flows {
 		peer := int(f.Peer)
-		if _, again := l.flows[peer]; again || peer < 0 || peer >= ranks || peer == rank {
+		_, duplicate := l.flows[peer]
+		if duplicate || peer < 0 || peer >= ranks || peer == rank {
 			return l, fmt.Errorf("unexpected checksums for rank %d", peer)
 		}
 		l.flows[peer] = flow{

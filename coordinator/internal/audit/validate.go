@@ -48,7 +48,9 @@ func ParseFit(data []byte) (fit adapter.FitResult, err error) {
 	if len(data) == 0 {
 		return fit, nil
 	}
-	if len(data) > 1024 || json.Unmarshal(data, &fit) != nil {
+
+	const maxBytes = 1024
+	if len(data) > maxBytes || json.Unmarshal(data, &fit) != nil {
 		return fit, errors.New("a malformed result of the fit")
 	}
 	if s := fit.HeldOut; s != nil && (min(s.MicroF1, s.MacroF1) < 0 || max(s.MicroF1, s.MacroF1) > 100.001) {
@@ -70,7 +72,8 @@ func CheckOutputs(set *job.TokenizedSet, from, to, vocabulary int, outputs []*co
 		limits := set.Limits[set.Tasks[from+i]]
 		terms := int64(limits.LossTerms(e.Target))
 		limit := float64(max(1, terms)) * math.MaxFloat32 // The bound keeps the total loss finite.
-		switch err := limits.CheckOutput(o.Tokens, vocabulary); {
+		err := limits.CheckOutput(o.Tokens, vocabulary)
+		switch {
 		case err != nil:
 			return err
 		case o.LossTokens != terms:

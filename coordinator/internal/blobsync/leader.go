@@ -90,7 +90,7 @@ func (s *Sync) HeldByQuorum(o fsm.Offer) (bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	holding, voters := 0, 0
+	var holding, voters int
 	for _, m := range members {
 		if !m.Voter {
 			continue

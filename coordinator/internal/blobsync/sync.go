@@ -215,11 +215,11 @@ func (s *Sync) sweep() error {
 		generation, _ = m.Generation()
 	})
 
-	for u, a := range s.uploads {
-		if u.Generation < generation || u.Step <= step {
-			delete(s.uploads, u)
+	for upload, state := range s.uploads {
+		if upload.Generation < generation || upload.Step <= step {
+			delete(s.uploads, upload)
 		} else {
-			wanted = append(wanted, a.blob)
+			wanted = append(wanted, state.blob)
 		}
 	}
 

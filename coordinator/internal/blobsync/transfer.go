@@ -124,15 +124,15 @@ func (s *Sync) Fetch(m *coordpb.FetchBlob, stream grpc.ServerStreamingServer[coo
 	}
 	worker := identity.Qualify(identity.StreamKey(stream.Context()), m.WorkerId)
 
-	var sent error
+	var sendErr error
 	err = s.read(ids.Blob{Digest: digest}, func(r io.Reader) error {
 		chunk := make([]byte, coordpb.ChunkSize)
 		for {
 			n, err := io.ReadFull(r, chunk)
 			if n > 0 {
-				sent = stream.Send(&coordpb.BlobChunk{Data: chunk[:n]})
-				if sent != nil {
-					return sent
+				sendErr = stream.Send(&coordpb.BlobChunk{Data: chunk[:n]})
+				if sendErr != nil {
+					return sendErr
 				}
 				s.recordTransfer(worker)
 			}
@@ -145,8 +145,8 @@ func (s *Sync) Fetch(m *coordpb.FetchBlob, stream grpc.ServerStreamingServer[coo
 		}
 	})
 	switch {
-	case sent != nil:
-		return sent
+	case sendErr != nil:
+		return sendErr
 	case errors.Is(err, blobs.ErrMissing):
 		return status.Errorf(codes.NotFound, "replica %s has no blob %s", s.opts.Node.ID(), digest.Short())
 	case err != nil:
@@ -220,34 +220,34 @@ func (s *Sync) beginUpload(u Upload, b ids.Blob) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	a := s.uploads[u]
+	state := s.uploads[u]
 	switch {
-	case a == nil:
+	case state == nil:
 		return status.Errorf(codes.Aborted,
 			"unexpected upload of the state after step %d of generation %d from worker %.*s",
 			u.Step, u.Generation, coordpb.MaxNameLength, u.Worker)
-	case b.Size != a.size:
+	case b.Size != state.size:
 		return status.Errorf(codes.InvalidArgument, "trainer state after step %d of %d bytes, want %d",
-			u.Step, b.Size, a.size)
-	case a.blob.Size > 0 && a.blob != b:
+			u.Step, b.Size, state.size)
+	case state.blob.Size > 0 && state.blob != b:
 		return status.Errorf(codes.InvalidArgument, "trainer state after step %d has digest %s, want %s as before",
-			u.Step, b.Digest.Short(), a.blob.Digest.Short())
+			u.Step, b.Digest.Short(), state.blob.Digest.Short())
 	}
 
-	if a.busy {
+	if state.busy {
 		return status.Errorf(codes.Aborted, "the state after step %d of generation %d is already being uploaded",
 			u.Step, u.Generation)
 	}
 
-	a.blob = b
-	a.busy = true
+	state.blob = b
+	state.busy = true
 	return nil
 }
 
 func (s *Sync) endUpload(u Upload) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if a := s.uploads[u]; a != nil {
-		a.busy = false
+	if state := s.uploads[u]; state != nil {
+		state.busy = false
 	}
 }

@@ -78,7 +78,7 @@ func CoordinatorJoined(id, workerAddr string) *fsmpb.Entry {
 	return &fsmpb.Entry{Body: &fsmpb.Entry_CoordinatorJoined{CoordinatorJoined: e}}
 }
 
-// TokenCreated stores a join token that expires ttl seconds after the Unix time now.
+// TokenCreated stores a join token with its creation and expiry as Unix times in seconds.
 func TokenCreated(id string, digest ids.Digest, now, expires int64) *fsmpb.Entry {
 	e := &fsmpb.TokenCreated{Id: id, Digest: digest[:], Created: now, Expires: expires}
 	return &fsmpb.Entry{Body: &fsmpb.Entry_TokenCreated{TokenCreated: e}}

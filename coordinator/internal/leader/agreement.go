@@ -21,7 +21,8 @@ func (g *generation) outcomesAgree(t ids.Step, reports *stepReports) bool {
 	}
 
 	_, fails := votes[stepOutcome{fails: true}]
-	if len(votes) == 1 && !fails || injected.Enabled(injected.SkipDigestComparison) {
+	unanimousSuccess := len(votes) == 1 && !fails
+	if unanimousSuccess || injected.Enabled(injected.SkipDigestComparison) {
 		return true
 	}
 
@@ -159,9 +160,13 @@ func (g *generation) contributionsAgree(t ids.Step, reports *stepReports) bool {
 		open = append(open, d)
 	}
 
+	// Resolve the disputes that have a verdict first.
 	for _, wantDecided := range []bool{true, false} {
 		for _, d := range open {
-			if _, decided := d.Verdict(); decided == wantDecided && !g.run.resolveDispute(d) {
+			if _, decided := d.Verdict(); decided != wantDecided {
+				continue
+			}
+			if proceed := g.run.resolveDispute(d); !proceed {
 				return false
 			}
 		}

@@ -84,7 +84,8 @@ func (g *generation) chooseUploader() int {
 // measureUpload records how long the report with the state took after the rank's all-reduce.
 func (g *generation) measureUpload(w *tracker.Worker, reports *stepReports, r *coordpb.Report) {
 	took := time.Since(reports.computedAt[reports.uploader])
-	took -= min(max(time.Duration(r.ReduceNs), 0), took)
+	allReduce := min(max(time.Duration(r.ReduceNs), 0), took)
+	took -= allReduce
 	w.Uploads.Add(took)
 	g.run.uploads.Add(took)
 }

@@ -81,7 +81,8 @@ func (jr *jobRun) resolveDispute(d *audit.Dispute) (proceed bool) {
 			return false
 		}
 
-		if jr.awaitTieBreaker(d.Workers, errors.New(d.String()), func() { jr.resolveDispute(d) }) {
+		retry := func() { jr.resolveDispute(d) }
+		if waiting := jr.awaitTieBreaker(d.Workers, errors.New(d.String()), retry); waiting {
 			return false
 		}
 
@@ -103,22 +104,24 @@ func (jr *jobRun) resolveDispute(d *audit.Dispute) (proceed bool) {
 
 // evictDissenters evicts the workers whose claim differs from winner. It reports whether the
 // current generation is unaffected.
-func (jr *jobRun) evictDissenters(what string, list *audit.Claims, winner audit.Claim) (proceed bool) {
+func (jr *jobRun) evictDissenters(what string, claims *audit.Claims, winner audit.Claim) (proceed bool) {
 	proceed = true
-	for _, id := range list.Workers {
-		if list.ByWorker[id] == winner {
+	for _, id := range claims.Workers {
+		if claims.ByWorker[id] == winner {
 			continue
 		}
 
 		jr.tie = nil
-		w := list.Author(id, jr.workers.All())
+		w := claims.Author(id, jr.workers.All())
 		if w == nil {
 			jr.logger.Error("disconnected worker had computed an incorrect result",
-				"worker", list.Names[id], "reason", what)
+				"worker", claims.Names[id], "reason", what)
 			continue
 		}
 
-		proceed = proceed && (jr.gen == nil || jr.gen.rank(w) < 0)
+		if jr.gen != nil && jr.gen.rank(w) >= 0 {
+			proceed = false
+		}
 		jr.evict(w, "%s: this machine computes differently from the others", what)
 	}
 
@@ -134,8 +137,8 @@ type tie struct {
 	resolve func() // Called if no other worker arrives.
 }
 
-// awaitTieBreaker ends the generation and delays the next one until a worker that is not in who is
-// available. It returns false once tieBreakTimeout has expired.
+// awaitTieBreaker ends the generation and delays the next one until a worker that is not in voters
+// is available. It returns false once tieBreakTimeout has expired.
 func (jr *jobRun) awaitTieBreaker(voters []string, reason error, resolve func()) bool {
 	t := jr.tie
 	if t == nil || t.after != jr.committedStep() {

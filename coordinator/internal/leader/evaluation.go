@@ -109,6 +109,7 @@ func newEvaluation(jr *jobRun, step ids.Step, untuned, full bool) *evaluation {
 
 	for i := range e.chunks {
 		e.chunks[i].wanted = 1
+		// Negative indexes keep the sampling of chunks independent of that of micro-batches.
 		if audit.Sampled(jr.job.Spec.Seed, step, -1-i, jr.cfg.Audit) {
 			e.chunks[i].wanted = 2
 		}
@@ -124,10 +125,13 @@ func (e *evaluation) requeue() {
 	for i := range e.chunks {
 		h := &e.chunks[i]
 		h.holders = nil
-		for range max(1, h.wanted-len(h.claims.Workers)) {
-			if !h.decided {
-				e.queue = append(e.queue, i)
-			}
+		if h.decided {
+			continue
+		}
+
+		missingResults := max(1, h.wanted-len(h.claims.Workers))
+		for range missingResults {
+			e.queue = append(e.queue, i)
 		}
 	}
 }
@@ -159,7 +163,8 @@ func (e *evaluation) evaluators() []*tracker.Worker {
 
 	var left time.Duration
 	if e.returned > 0 {
-		left = time.Since(e.started) / time.Duration(e.returned) * time.Duration(len(e.queue))
+		perChunk := time.Since(e.started) / time.Duration(e.returned)
+		left = perChunk * time.Duration(len(e.queue))
 	}
 
 	list := slices.Clone(g.ranks)
@@ -377,7 +382,8 @@ func (e *evaluation) resolveOpenChunks() {
 		}
 
 		if !h.claims.Unanimous() {
-			if e.run.awaitTieBreaker(h.claims.Workers, errors.New(e.describeChunk(chunk)), e.resolveOpenChunks) {
+			reason := errors.New(e.describeChunk(chunk))
+			if waiting := e.run.awaitTieBreaker(h.claims.Workers, reason, e.resolveOpenChunks); waiting {
 				return
 			}
 			e.run.block("%s; no other worker is available to break the tie", e.describeChunk(chunk))

@@ -73,7 +73,8 @@ func (jr *jobRun) formGeneration() {
 	if len(available) < jr.requiredWorkers() || !jr.blobs.Has(blob) || jr.needsTieBreaker(available) {
 		return
 	}
-	if len(available) < jr.expected && now.Before(jr.rejoinBy) || jr.awaitsLinks(now, available) {
+	awaitsRejoin := len(available) < jr.expected && now.Before(jr.rejoinBy)
+	if awaitsRejoin || jr.awaitsLinks(now, available) {
 		return
 	}
 
@@ -176,7 +177,8 @@ func (jr *jobRun) regroupNow() {
 func (g *generation) oldestStep() (t ids.Step, reports *stepReports) {
 	for u, r := range g.steps {
 		if reports == nil || u < t {
-			t, reports = u, r
+			t = u
+			reports = r
 		}
 	}
 	return t, reports

@@ -119,8 +119,9 @@ func New(o *Options, running *job.Handle) *Leader {
 	t.ctx = context.Background()
 	t.background = func(work func() func()) {
 		l.tasks.Go(func() {
+			then := work()
 			select {
-			case l.events <- Event{then: work()}:
+			case l.events <- Event{then: then}:
 			case <-l.life.Done():
 			}
 		})
@@ -154,23 +155,28 @@ func (l *Leader) Run(ctx context.Context) error {
 	started := time.Now()
 	l.statusCache.Ticked.Store(&started)
 	ctx, stop := context.WithCancelCause(ctx)
-	waiter := make(chan struct{})
+	waiterDone := make(chan struct{})
 	go func() {
-		defer close(waiter)
-		for a := range l.proposals {
-			a.err = a.future.Wait()
-			if l.cfg.OnCommit != nil && a.err == nil && a.entry.GetStepCommitted() != nil {
-				l.cfg.OnCommit(time.Since(a.proposed))
+		defer close(waiterDone)
+		for p := range l.proposals {
+			p.err = p.future.Wait()
+			if l.cfg.OnCommit != nil && p.err == nil && p.entry.GetStepCommitted() != nil {
+				l.cfg.OnCommit(time.Since(p.proposed))
 			}
-			a.future = replica.Proposal{}
+			p.future = replica.Proposal{}
 			select {
-			case l.events <- Event{proposal: a}:
+			case l.events <- Event{proposal: p}:
 			case <-ctx.Done():
 			}
 		}
 	}()
 
-	defer func() { stop(nil); close(l.proposals); <-waiter; l.tasks.Wait() }()
+	defer func() {
+		stop(nil)
+		close(l.proposals)
+		<-waiterDone
+		l.tasks.Wait()
+	}()
 	l.life = ctx
 	l.ctx = ctx
 	ticker := time.NewTicker(tickInterval)
@@ -220,8 +226,10 @@ func (l *Leader) react(e Event) {
 	l.handle(e)
 	l.cfg.Status.ReadyWorkers.Store(int32(len(l.workers.Ready())))
 	l.advanceQueue()
-	if l.run.job != nil && l.failed == nil && l.deposed == nil && !l.done && !l.run.failing &&
-		l.run.unavailable == nil {
+
+	leading := l.failed == nil && l.deposed == nil && !l.done
+	runnable := l.run.job != nil && !l.run.failing && l.run.unavailable == nil
+	if leading && runnable {
 		l.run.advance()
 	}
 }
@@ -345,13 +353,13 @@ type proposal struct {
 func (t *term) committedStep() ids.Step { return t.node.Status().Step }
 
 // propose submits an entry to raft. onApplied receives the outcomes in submission order.
-func (t *term) propose(a *proposal) {
+func (t *term) propose(p *proposal) {
 	t.inFlight++
 	t.cfg.mark(BeforePropose)
-	a.proposed = time.Now()
-	a.future = t.node.Propose(a.entry)
+	p.proposed = time.Now()
+	p.future = t.node.Propose(p.entry)
 	t.cfg.mark(AfterPropose)
-	t.proposals <- a
+	t.proposals <- p
 }
 
 // onApplied handles the outcome of a proposal.

@@ -115,7 +115,8 @@ func planMessages(m *coordpb.Plan, tokens int) (list []*coordpb.CoordinatorMessa
 
 // splitBySize divides micro-batches into at least one run of up to planPart bytes.
 func splitBySize(all []*coordpb.MicroBatch) (parts [][]*coordpb.MicroBatch) {
-	from, size := 0, 0
+	from := 0
+	size := 0
 	for i, mb := range all {
 		n := proto.Size(mb)
 		size += n

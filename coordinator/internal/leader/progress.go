@@ -43,12 +43,13 @@ func (g *generation) recordProgress(t ids.Step, reports *stepReports, rank, done
 		g.run.holders[t] = map[int]holder{}
 	}
 
-	for i, micro := range list[reports.done[rank] : done+started] {
-		h := holder{g.ranks[rank].ID, reports.done[rank]+i >= done}
-		if other := g.run.holders[t][micro]; h.started && other.id != "" && !other.started {
-			if g.workers.IsReady(other.id) {
-				continue // Another worker already has the result.
-			}
+	doneBefore := reports.done[rank]
+	for i, micro := range list[doneBefore : done+started] {
+		h := holder{id: g.ranks[rank].ID, started: doneBefore+i >= done}
+		other := g.run.holders[t][micro]
+		cachedByOther := other.id != "" && !other.started
+		if h.started && cachedByOther && g.workers.IsReady(other.id) {
+			continue // Another worker already has the result.
 		}
 		g.run.holders[t][micro] = h
 	}
@@ -109,9 +110,13 @@ func (g *generation) cachedContributions(t ids.Step, microBatches int) (held, st
 		if micro >= microBatches {
 			continue
 		}
-		if r, ok := ranks[h.id]; ok && h.started {
+		r, isMember := ranks[h.id]
+		if !isMember {
+			continue
+		}
+		if h.started {
 			started[micro] = r
-		} else if ok {
+		} else {
 			held[micro] = r
 		}
 	}

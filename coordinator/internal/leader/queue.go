@@ -93,10 +93,10 @@ func (l *Leader) nextJob() (q fsm.Queued, running bool) {
 // block schedules another attempt to load a job, and lets the others overtake it meanwhile.
 func (l *Leader) block(q fsm.Queued, reason error) {
 	l.endJob()
-	n := l.blocked[q.ID].attempts + 1
-	l.blocked[q.ID] = blockedJob{reason, n, time.Now().Add(job.RetryDelay(n))}
+	attempts := l.blocked[q.ID].attempts + 1
+	l.blocked[q.ID] = blockedJob{reason: reason, attempts: attempts, retryAt: time.Now().Add(job.RetryDelay(attempts))}
 	l.statusCache.Blocked.Store(q.ID, "blocked: "+entry.TruncateReason(redact.Message(reason)))
-	l.logger.Warn("job blocked; retrying", "job", q.Name, "after", job.RetryDelay(n), "reason", reason)
+	l.logger.Warn("job blocked; retrying", "job", q.Name, "after", job.RetryDelay(attempts), "reason", reason)
 }
 
 // blockRun blocks the running job and releases its workers. It does nothing for a standalone job,

@@ -94,7 +94,8 @@ func (jr *jobRun) advance() {
 	untunedDue := jr.job.Spec.UntunedTemplate != "" && status.Step == 0 && !status.HasUntuned
 	evalDue := untunedDue || jr.job.EvalDue(status.Step) && !status.Evaluated
 	full := jr.fullEvaluationDue(status)
-	if (status.Step == status.TotalSteps || status.Exhausted) && !evalDue && !full {
+	trained := status.Step == status.TotalSteps || status.Exhausted
+	if trained && !evalDue && !full {
 		if !jr.finishing && jr.inFlight == 0 {
 			jr.finishing = true
 			jr.propose(&proposal{entry: entry.JobFinished(status.Step < status.TotalSteps)})
@@ -104,11 +105,11 @@ func (jr *jobRun) advance() {
 
 	// The group changes only at a committed step boundary.
 	step := status.Step
-	reason := ""
 	if full {
 		step = status.Best.Step
 	}
 
+	reason := ""
 	if g := jr.gen; g != nil && g.regroup && (g.planned == step || g.abandon) {
 		reason = g.regroupReason
 	} else if g != nil && full && g.planned != step {
@@ -216,7 +217,8 @@ func (jr *jobRun) onFailure(w *tracker.Worker, f *coordpb.Failure) {
 	}
 
 	rank := jr.gen.rank(w)
-	if reports := jr.gen.steps[ids.Step(f.Step)]; f.Fatal && reports != nil && reports.reports[rank] == nil {
+	reports := jr.gen.steps[ids.Step(f.Step)]
+	if f.Fatal && reports != nil && reports.reports[rank] == nil {
 		jr.gen.onUpdateFailure(rank, ids.Step(f.Step), f.Report, f.Error)
 		return
 	}
@@ -231,14 +233,14 @@ func (jr *jobRun) recordFailure(w *tracker.Worker, g *generation, m *coordpb.Fai
 		return
 	}
 
-	k := tracker.FailureReport{Reporter: w, Reason: m.Error}
-	for _, o := range g.ranks {
-		if o.ID == m.PeerId {
-			k.Peer = o
+	report := tracker.FailureReport{Reporter: w, Reason: m.Error}
+	for _, member := range g.ranks {
+		if member.ID == m.PeerId {
+			report.Peer = member
 		}
 	}
 
 	if len(jr.failures) < 2*len(g.ranks) {
-		jr.failures = append(jr.failures, k)
+		jr.failures = append(jr.failures, report)
 	}
 }

@@ -126,8 +126,9 @@ func without(workers []*tracker.Worker, excluded tracker.Peers) []*tracker.Worke
 func (jr *jobRun) needsAllWorkers() bool {
 	committed := jr.committedStep()
 	isOpen := func(d *audit.Dispute) bool { return d.Step > committed }
-	return jr.job.Spec.StepKind(committed+1) == coordpb.StepKind_STEP_KIND_FIT ||
-		jr.tie != nil && jr.tie.after == committed || slices.ContainsFunc(jr.disputes, isOpen)
+	fitIsNext := jr.job.Spec.StepKind(committed+1) == coordpb.StepKind_STEP_KIND_FIT
+	tied := jr.tie != nil && jr.tie.after == committed
+	return fitIsNext || tied || slices.ContainsFunc(jr.disputes, isOpen)
 }
 
 // minGroupSize returns the size below which a group takes any worker. Audits and the comparison of
@@ -149,7 +150,8 @@ func (jr *jobRun) candidates(members, available []*tracker.Worker) []*tracker.Wo
 	list := slices.Clone(members)
 	for _, w := range without(available, peers) {
 		_, measured := w.Link(peers)
-		if measured && (replacing || !w.LinkPending(peers)) && (vacancy || w.Speed > 0) {
+		linkKnown := measured && (replacing || !w.LinkPending(peers))
+		if linkKnown && (vacancy || w.Speed > 0) {
 			list = append(list, w)
 		}
 	}
@@ -191,7 +193,8 @@ func (jr *jobRun) describeWorkers(workers []*tracker.Worker, peers tracker.Peers
 		list[i] = steptime.Worker{MicroBatch: assumedMicroBatch, Link: link}
 
 		speed := w.PeakSpeed()
-		if speed == 0 || speed < usualSpeed*sameSpeed && speed*sameSpeed > usualSpeed {
+		nearUsual := speed < usualSpeed*sameSpeed && speed*sameSpeed > usualSpeed
+		if speed == 0 || nearUsual {
 			speed = usualSpeed
 		}
 		if speed > 0 && jr.timing.steps > 0 {
@@ -239,7 +242,8 @@ func (g *generation) review(afterStep bool) {
 	}
 
 	candidates := jr.candidates(g.ranks, available)
-	if !afterStep && !slices.ContainsFunc(candidates, g.isNewcomer) || anyLinkPending(g.ranks) {
+	hasNews := afterStep || slices.ContainsFunc(candidates, g.isNewcomer)
+	if !hasNews || anyLinkPending(g.ranks) {
 		return
 	}
 	workers, ok := g.calibrate(candidates)
@@ -258,7 +262,11 @@ func (g *generation) review(afterStep bool) {
 	leaving := without(g.ranks, tracker.PeersOf(next.members))
 	dropsIdle := len(next.members) < len(g.ranks) && slices.ContainsFunc(leaving, (*tracker.Worker).IsIdle)
 	usesRing := len(leaving) == 0 && next.Algorithm == steptime.Ring && g.algorithm != steptime.Ring
-	if !afterStep || !jr.selection.hysteresis.Step(current, next.Estimate, grows || dropsIdle || usesRing) {
+	if !afterStep {
+		return
+	}
+	justified := jr.selection.hysteresis.Step(current, next.Estimate, grows || dropsIdle || usesRing)
+	if !justified {
 		return
 	}
 

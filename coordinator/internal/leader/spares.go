@@ -99,11 +99,13 @@ func (jr *jobRun) tendSpares() {
 func (g *generation) isTrialDue(w *tracker.Worker) bool {
 	jr := g.run
 	s := jr.spareOf(w)
-	if s.trial != nil || jr.timing.steps < s.trialAt || g.completed == 0 || len(g.steps) == 0 || g.regroup {
+	training := g.completed != 0 && len(g.steps) > 0 && !g.regroup
+	if s.trial != nil || jr.timing.steps < s.trialAt || !training {
 		return false
 	}
 	link, measured := w.Link(g.peers)
-	return measured && !w.LinkPending(g.peers) && !g.isTooSlow(link) && jr.plans[g.committedStep()+1] != nil
+	linkUsable := measured && !w.LinkPending(g.peers) && !g.isTooSlow(link)
+	return linkUsable && jr.plans[g.committedStep()+1] != nil
 }
 
 // isTooSlow reports whether an all-reduce over link alone would take longer than a step does now.
@@ -196,7 +198,9 @@ func (g *generation) canEvaluate(w *tracker.Worker, step ids.Step, usualSpeed fl
 
 	link, measured := w.Link(g.peers)
 	download := link.RoundTrip + steptime.TransferTime(float64(g.run.job.Spec.StateSize()), link.Down)
-	return s.loaded == stateID{g.number, step} || measured && download <= max(quickTransfer, left/2)
+	hasState := s.loaded == stateID{g.number, step}
+	downloadsInTime := measured && download <= max(quickTransfer, left/2)
+	return hasState || downloadsInTime
 }
 
 // whySpare explains why an available worker is outside the generation.

@@ -23,9 +23,9 @@ type stall struct {
 // reduceTimeout returns the time allowed for the all-reduce and the update. It grows with the state
 // size, the previous step's duration and the number of generations that it has ended.
 func (g *generation) reduceTimeout() time.Duration {
-	size := time.Duration(float64(g.run.job.Spec.StateSize()) / minBandwidth * float64(time.Second))
+	transfer := time.Duration(float64(g.run.job.Spec.StateSize()) / minBandwidth * float64(time.Second))
 	grace := min(reportGrace<<min(g.run.reduceTimeouts, 10), maxReduceTimeout)
-	return max(grace, stragglerFactor*g.run.lastReduce) + size
+	return max(grace, stragglerFactor*g.run.lastReduce) + transfer
 }
 
 // checkStall queries the ranks of a hung all-reduce, and then ends the generation and blames the
@@ -37,19 +37,21 @@ func (g *generation) checkStall(now time.Time) {
 
 	step, reports := g.oldestStep()
 	if s := reports.stall; s != nil {
-		over := now.Sub(s.since) > tracker.ProbeTimeout
+		expired := now.Sub(s.since) > tracker.ProbeTimeout
 		switch {
-		case s.first.Reporter != nil && (len(s.pending) == 0 || over):
+		case s.first.Reporter != nil && (len(s.pending) == 0 || expired):
 			g.run.failures = append(g.run.failures, s.first)
 			g.run.endGeneration(fmt.Errorf("all-reduce of step %d stalled: %s waits for %s: %s",
 				step, s.first.Reporter, s.first.Peer, s.first.Reason))
-		case over && reports.count == 0:
+		case expired && reports.count == 0:
 			reports.stall = nil // No rank was blocked when queried, so query again.
 		}
 		return
 	}
 
-	if slices.Contains(reports.computed, false) || reports.count > 0 && !reports.isReportLate(now) {
+	computing := slices.Contains(reports.computed, false)
+	reporting := reports.count > 0 && !reports.isReportLate(now)
+	if computing || reporting {
 		return
 	}
 
@@ -64,10 +66,10 @@ func (g *generation) checkStall(now time.Time) {
 
 	g.timedOut = true
 	reports.stall = &stall{since: now, pending: map[int]bool{}}
-	for r, s := range g.ranks {
-		if reports.reports[r] == nil {
-			reports.stall.pending[r] = true
-			s.Send(stallQueryMessage(g.number, step))
+	for rank, w := range g.ranks {
+		if reports.reports[rank] == nil {
+			reports.stall.pending[rank] = true
+			w.Send(stallQueryMessage(g.number, step))
 		}
 	}
 }
@@ -89,7 +91,9 @@ func (g *generation) onStallReport(w *tracker.Worker, m *coordpb.StallReport) {
 		return
 	}
 
-	if now := time.Now(); m.Receiving && g.limitTransfer(reports, now).Equal(now) {
+	now := time.Now()
+	receivingInTime := m.Receiving && g.limitTransfer(reports, now).Equal(now)
+	if receivingInTime {
 		// The all-reduce is slow, but it is not stalled.
 		reports.receivingAt = now
 		reports.stall = nil
@@ -100,7 +104,8 @@ func (g *generation) onStallReport(w *tracker.Worker, m *coordpb.StallReport) {
 	st := reports.stall
 	delete(st.pending, g.rank(w))
 	for _, o := range g.ranks {
-		if o.ID == m.PeerId && o != w && (st.first.Reporter == nil || int(m.Hops) < st.hops) {
+		earliest := st.first.Reporter == nil || int(m.Hops) < st.hops
+		if o.ID == m.PeerId && o != w && earliest {
 			st.first = tracker.FailureReport{Reporter: w, Peer: o, Reason: entry.TruncateReason(m.Text), Stalled: true}
 			st.hops = int(m.Hops)
 		}

@@ -145,7 +145,7 @@ func (g *generation) sendPlan(t ids.Step) {
 		reports.uploader = g.chooseUploader()
 	}
 
-	attach := reports.uploader
+	uploader := reports.uploader
 	for rank, w := range g.ranks {
 		message := &coordpb.Plan{
 			Generation:   uint64(g.number),
@@ -156,12 +156,12 @@ func (g *generation) sendPlan(t ids.Step) {
 			Committed:    int64(g.committedStep()),
 		}
 
-		if rank == attach && g.run.statesAreBlobs() {
+		if rank == uploader && g.run.statesAreBlobs() {
 			message.StoreState = true
 			upload := blobsync.Upload{Worker: w.Identity(), Generation: g.number, Step: t}
 			g.blobs.ExpectUpload(upload, int64(g.run.job.Spec.StateSize()))
 		} else {
-			message.AttachState = rank == attach
+			message.AttachState = rank == uploader
 		}
 
 		reports.digests[rank] = map[int]bool{}
@@ -171,7 +171,7 @@ func (g *generation) sendPlan(t ids.Step) {
 				message.Compare = append(message.Compare, int32(i))
 				reports.digests[rank][i] = true
 			}
-			if h, ok := work.Cached[i]; !ok || h != rank {
+			if cachedBy, ok := work.Cached[i]; !ok || cachedBy != rank {
 				reports.cost[rank] += plan.Costs[i]
 			}
 		}
@@ -237,9 +237,10 @@ func (g *generation) onReport(w *tracker.Worker, r *coordpb.Report) {
 		return
 	}
 
-	t, first := g.oldestStep()
-	if t < ids.Step(r.Step) && first.reports[rank] == nil && !injected.Enabled(injected.AcceptReportOutOfOrder) {
-		w.Close(codes.InvalidArgument, "%s reports step %d before step %d", w, r.Step, t)
+	oldest, oldestReports := g.oldestStep()
+	outOfOrder := oldest < ids.Step(r.Step) && oldestReports.reports[rank] == nil
+	if outOfOrder && !injected.Enabled(injected.AcceptReportOutOfOrder) {
+		w.Close(codes.InvalidArgument, "%s reports step %d before step %d", w, r.Step, oldest)
 		return
 	}
 	if err := audit.CheckReport(r); errors.Is(err, audit.ErrImplausible) {
@@ -281,9 +282,9 @@ func (g *generation) completeStep(t ids.Step, reports *stepReports) {
 
 	g.updateWorkerStats(reports)
 	g.run.lastReduce = max(0, reports.firstReport.Sub(reports.waitingSince))
-	attach := reports.uploader
-	first := reports.reports[max(0, attach)]
-	if attach >= 0 && !g.checkState(t, g.ranks[attach], first) {
+	uploader := reports.uploader
+	agreed := reports.reports[max(0, uploader)] // The reports agree, but only the uploader's has the state.
+	if uploader >= 0 && !g.checkState(t, g.ranks[uploader], agreed) {
 		return
 	}
 
@@ -293,21 +294,21 @@ func (g *generation) completeStep(t ids.Step, reports *stepReports) {
 		Generation:  uint64(g.number),
 		Step:        int64(t),
 		BatchDigest: p.Digest[:],
-		StateDigest: first.StateDigest,
-		LossSum:     first.LossSum,
-		Tokens:      first.Tokens,
+		StateDigest: agreed.StateDigest,
+		LossSum:     agreed.LossSum,
+		Tokens:      agreed.Tokens,
 		Seconds:     now.Sub(g.run.lastStep).Seconds(),
 		Workers:     int32(len(g.ranks)),
 	}
 
-	reports.kind.record(first, e)
+	reports.kind.record(agreed, e)
 	g.run.lastStep = now
 	g.recordComputed(e, p)
 	delete(g.steps, t)
 	g.state = ids.Digest(e.StateDigest)
 	g.recordTiming(t, reports, e.Seconds)
 
-	if attach < 0 {
+	if uploader < 0 {
 		g.pending = append(g.pending, e)
 		return
 	}
@@ -319,7 +320,7 @@ func (g *generation) completeStep(t ids.Step, reports *stepReports) {
 		return
 	}
 
-	e.State = first.State
+	e.State = agreed.State
 	g.propose(&proposal{entry: entry.StepCommitted(e)})
 }
 

@@ -16,9 +16,9 @@ import (
 // claiming to be fast.
 func (g *generation) measureSpeed(w *tracker.Worker, reports *stepReports, rank int, r *coordpb.Report) {
 	cost, took := reports.workload(rank).Clamp(r.GradientCost, r.GradientNs)
-	seen := reports.computedAt[rank].Sub(g.computingSince(reports, rank))
-	if seen > took+max(took, stragglerGrace) && reports.cost[rank] > 0 {
-		w.Measure(int64(reports.cost[rank]), seen)
+	observed := reports.computedAt[rank].Sub(g.computingSince(reports, rank))
+	if observed > took+max(took, stragglerGrace) && reports.cost[rank] > 0 {
+		w.Measure(int64(reports.cost[rank]), observed)
 		w.Provisional = true // The time may include work left over from the previous generation.
 	} else if cost > 0 {
 		w.Measure(cost, took)
@@ -198,10 +198,11 @@ func (g *generation) computeTimeout(w *tracker.Worker, reports *stepReports, ran
 // suspend removes a straggler from the generation until it responds.
 func (g *generation) suspend(w *tracker.Worker, reports *stepReports, rank int, now time.Time, reason error) {
 	w.Suspend(reports.workload(rank))
-	if list := reports.assigned[rank]; len(list) > 0 {
+	if assigned := reports.assigned[rank]; len(assigned) > 0 {
 		// Progress reports lag, so assume that one more micro-batch is done than was reported.
+		done := min(reports.done[rank]+1, len(assigned))
 		var cost int
-		for _, i := range list[:min(reports.done[rank]+1, len(list))] {
+		for _, i := range assigned[:done] {
 			cost += reports.costs[i]
 		}
 		w.Cap(float64(cost) / now.Sub(reports.sent).Seconds())

@@ -74,7 +74,8 @@ func (g *generation) recordTiming(t ids.Step, reports *stepReports, seconds floa
 	average(&timing.compute, compute.Seconds(), g.completed)
 	average(&timing.allReduce, allReduce.Seconds(), g.completed)
 
-	if timing.steps%(1+len(g.ranks)/64) == 0 { // A review of a large group takes milliseconds.
+	reviewInterval := 1 + len(g.ranks)/64 // A review of a large group takes milliseconds.
+	if timing.steps%reviewInterval == 0 {
 		g.review(true)
 	}
 }

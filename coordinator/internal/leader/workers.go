@@ -17,16 +17,16 @@ import (
 )
 
 func (l *Leader) onHello(w *tracker.Worker) {
-	same, err := l.workers.Conflict(w)
+	previous, err := l.workers.Conflict(w)
 	if err != nil {
 		w.Close(codes.FailedPrecondition, "%s", err)
 		return
 	}
 
-	if same != nil {
+	if previous != nil {
 		// The worker reconnected before its old stream timed out.
-		l.run.drop(same, errors.New("reconnected"))
-		same.Close(codes.Aborted, "worker %s reconnected", same.ID)
+		l.run.drop(previous, errors.New("reconnected"))
+		previous.Close(codes.Aborted, "worker %s reconnected", previous.ID)
 	}
 
 	l.workers.Add(w)
@@ -86,7 +86,8 @@ func (jr *jobRun) reject(w *tracker.Worker, format string, args ...any) {
 	jr.emit("refused", w, reason.Error())
 	jr.workers.Reject(w, reason.Error())
 	if !jr.cfg.Queue {
-		jr.rejections = append(jr.rejections[max(0, len(jr.rejections)+1-shownRejections):], reason.Error())
+		excess := max(0, len(jr.rejections)+1-shownRejections)
+		jr.rejections = append(jr.rejections[excess:], reason.Error())
 		w.Close(codes.FailedPrecondition, "%s", reason)
 		return
 	}
@@ -114,7 +115,8 @@ func (l *Leader) blockIfIncompatible(now time.Time) {
 	incompatible := jr.workers.Incompatible()
 	all := len(jr.workers.All())
 	need := jr.requiredWorkers()
-	if jr.job == nil || jr.gen != nil || len(incompatible) == 0 || all < need || all-len(incompatible) >= need {
+	tooFewCompatible := len(incompatible) > 0 && all >= need && all-len(incompatible) < need
+	if jr.job == nil || jr.gen != nil || !tooFewCompatible {
 		jr.incompatibleSince = time.Time{}
 		return
 	}

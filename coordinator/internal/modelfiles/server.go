@@ -196,8 +196,8 @@ func (s *Server) Fetch(m *coordpb.FetchModel, stream grpc.ServerStreamingServer[
 	turn, leave := s.slots.enter()
 	defer leave()
 
-	word := time.NewTicker(positionInterval)
-	defer word.Stop()
+	positionUpdates := time.NewTicker(positionInterval)
+	defer positionUpdates.Stop()
 
 	for waiting := true; waiting; {
 		select {
@@ -214,7 +214,7 @@ func (s *Server) Fetch(m *coordpb.FetchModel, stream grpc.ServerStreamingServer[
 		select {
 		case <-turn:
 			waiting = false
-		case <-word.C:
+		case <-positionUpdates.C:
 		case <-stream.Context().Done():
 			return context.Cause(stream.Context())
 		}

@@ -68,11 +68,11 @@ func (srv *Server) ReadFile(m *coordpb.ReadJobFile, stream grpc.ServerStreamingS
 		return status.Errorf(codes.InvalidArgument, "offset %d, want at least 0", m.Offset)
 	}
 
-	piece := make([]byte, coordpb.ChunkSize)
+	chunk := make([]byte, coordpb.ChunkSize)
 	for {
-		n, err := io.ReadFull(file, piece)
+		n, err := io.ReadFull(file, chunk)
 		if n > 0 {
-			if err := stream.Send(&coordpb.FileChunk{Data: piece[:n]}); err != nil {
+			if err := stream.Send(&coordpb.FileChunk{Data: chunk[:n]}); err != nil {
 				return err
 			}
 		}

@@ -30,10 +30,16 @@ var jobName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,199}$`)
 // requireLeader confirms leadership with a quorum, so that subsequent reads are linearizable. If
 // queue is set, it also requires queue mode.
 func (srv *Server) requireLeader(ctx context.Context, queue bool) error {
-	switch {
-	case !srv.node.IsLeader() || !injected.Enabled(injected.ServeStaleRead) && srv.node.ConfirmLeadership(ctx) != nil:
+	if !srv.node.IsLeader() {
 		return srv.redirect()
-	case queue && !srv.opts.Queue:
+	}
+	if !injected.Enabled(injected.ServeStaleRead) {
+		if err := srv.node.ConfirmLeadership(ctx); err != nil {
+			return srv.redirect()
+		}
+	}
+
+	if queue && !srv.opts.Queue {
 		return status.Error(codes.FailedPrecondition,
 			"this coordinator runs a single job; start one in queue mode to submit or manage jobs")
 	}
@@ -75,7 +81,8 @@ func (srv *Server) Submit(ctx context.Context, m *coordpb.SubmitJob) (*coordpb.J
 		return nil, status.Errorf(codes.Internal, "generate job ID: %v", err)
 	}
 
-	err = srv.node.Propose(entry.JobQueued(hex.EncodeToString(id[:]), m.Name, request)).Wait()
+	queued := entry.JobQueued(hex.EncodeToString(id[:]), m.Name, request)
+	err = srv.node.Propose(queued).Wait()
 	existing := srv.job(m.Name)
 	switch {
 	case errors.Is(err, fsm.ErrRejected) && existing != nil: // A concurrent call submitted it first.
@@ -152,13 +159,14 @@ func (srv *Server) checkFiles(ctx context.Context, name string, s job.Settings) 
 
 // resubmitted returns the existing job if its settings match, which makes Submit idempotent.
 func (srv *Server) resubmitted(existing *coordpb.Job, name string, request []byte) (*coordpb.Job, error) {
+	matches := func(q fsm.Queued) bool { return q.Name == name && string(q.Request) == string(request) }
 	same := false
 	srv.node.View(func(m *fsm.Machine) {
 		for _, q := range append(slices.Clone(m.Queue()), m.Request()) {
-			same = same || q.Name == name && string(q.Request) == string(request)
+			same = same || matches(q)
 		}
 		for _, e := range m.Ended() {
-			same = same || e.Name == name && string(e.Request) == string(request)
+			same = same || matches(e.Queued)
 		}
 	})
 

@@ -145,21 +145,22 @@ func (l *leaderLink) relayStream(
 
 // messagesOf returns an empty request and response for a full method name.
 func messagesOf(method string) (request, response proto.Message, err error) {
-	name := protoreflect.FullName(strings.ReplaceAll(strings.TrimPrefix(method, "/"), "/", "."))
+	dotted := strings.ReplaceAll(strings.TrimPrefix(method, "/"), "/", ".")
+	name := protoreflect.FullName(dotted)
 	found, err := protoregistry.GlobalFiles.FindDescriptorByName(name)
 	if err != nil {
 		return nil, nil, status.Error(codes.Unimplemented, fmt.Sprintf("relay %s: %v", method, err))
 	}
 
 	d := found.(protoreflect.MethodDescriptor)
-	var made [2]proto.Message
+	var messages [2]proto.Message
 	for i, ref := range []protoreflect.FullName{d.Input().FullName(), d.Output().FullName()} {
 		t, err := protoregistry.GlobalTypes.FindMessageByName(ref)
 		if err != nil {
 			return nil, nil, status.Error(codes.Unimplemented, fmt.Sprintf("relay %s: %v", method, err))
 		}
-		made[i] = t.New().Interface()
+		messages[i] = t.New().Interface()
 	}
 
-	return made[0], made[1], nil
+	return messages[0], messages[1], nil
 }

@@ -82,13 +82,16 @@ func (srv *Server) changeMembers(
 	}
 
 	if change != nil {
-		if err := change(); errors.Is(err, replica.ErrDeposed) {
+		err = change()
+		switch {
+		case errors.Is(err, replica.ErrDeposed):
 			return nil, srv.redirect()
-		} else if errors.Is(err, replica.ErrNoMajority) {
+		case errors.Is(err, replica.ErrNoMajority):
 			return nil, status.Error(codes.FailedPrecondition, err.Error())
-		} else if err != nil {
+		case err != nil:
 			return nil, status.Errorf(codes.Internal, "change the replicas: %v", err)
 		}
+
 		members, err = srv.node.Membership().Members()
 		if err != nil {
 			return nil, status.Error(codes.Unavailable, err.Error())

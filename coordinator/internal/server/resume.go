@@ -41,7 +41,8 @@ func (srv *Server) Resume(ctx context.Context, m *coordpb.ResumeJob) (*coordpb.J
 		return nil, status.Errorf(codes.FailedPrecondition, "cannot resume job %s: %v", j.Name, err)
 	}
 
-	switch err := srv.node.Propose(entry.JobResumed(j.Id, request)).Wait(); {
+	err = srv.node.Propose(entry.JobResumed(j.Id, request)).Wait()
+	switch {
 	case errors.Is(err, fsm.ErrRejected):
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	case err != nil:

@@ -106,7 +106,8 @@ func (s *sessions) serve(stream coordpb.Coordinator_SessionServer) error {
 	go s.read(ctx, stream, w)
 	err = s.write(ctx, stream, w)
 	end(err)
-	if lost := s.leader.Post(context.WithoutCancel(ctx), leader.Event{Worker: w, Left: err}); lost != nil {
+	left := leader.Event{Worker: w, Left: err}
+	if postErr := s.leader.Post(context.WithoutCancel(ctx), left); postErr != nil {
 		s.logger.Debug("session ended after the leadership term", "worker", hello.WorkerId, "reason", err)
 	}
 
@@ -189,7 +190,7 @@ func (s *sessions) read(ctx context.Context, stream coordpb.Coordinator_SessionS
 			w.Heartbeat(beat)
 			continue
 		}
-		if s.leader.Post(ctx, leader.Event{Worker: w, Message: m}) != nil {
+		if err := s.leader.Post(ctx, leader.Event{Worker: w, Message: m}); err != nil {
 			return
 		}
 	}
@@ -261,7 +262,8 @@ func (s *sessions) drain(stream coordpb.Coordinator_SessionServer, w *tracker.Wo
 
 // deliver sends a message and reports whether it was the session's last.
 func deliver(stream coordpb.Coordinator_SessionServer, m *coordpb.CoordinatorMessage) (finished bool, err error) {
-	return m.GetFinish() != nil, stream.Send(m)
+	finished = m.GetFinish() != nil
+	return finished, stream.Send(m)
 }
 
 func heartbeatMessage() *coordpb.CoordinatorMessage {

@@ -120,7 +120,8 @@ func (s *tokenServer) Revoke(ctx context.Context, m *coordpb.RevokeToken) (*coor
 }
 
 func (s *tokenServer) commit(e *fsmpb.Entry) error {
-	switch err := s.srv.node.Propose(e).Wait(); {
+	err := s.srv.node.Propose(e).Wait()
+	switch {
 	case errors.Is(err, replica.ErrDeposed):
 		return s.srv.redirect()
 	case err != nil:
@@ -158,8 +159,10 @@ func (s *tokenServer) List(ctx context.Context, _ *coordpb.ListTokens) (*coordpb
 // Join implements coordpb.TokensServer.
 func (s *tokenServer) Join(ctx context.Context, m *coordpb.JoinRequest) (*coordpb.JoinResponse, error) {
 	p, _ := peer.FromContext(ctx)
-	if ca := s.srv.opts.Authority; ca != nil && !s.joins.Allow(p.Addr, ca.Now(), joinBurst, joinInterval) {
-		return nil, status.Error(codes.ResourceExhausted, "too many attempts to join from this address")
+	if ca := s.srv.opts.Authority; ca != nil {
+		if allowed := s.joins.Allow(p.Addr, ca.Now(), joinBurst, joinInterval); !allowed {
+			return nil, status.Error(codes.ResourceExhausted, "too many attempts to join from this address")
+		}
 	}
 
 	ca, err := s.authority(ctx)
@@ -241,17 +244,18 @@ func (s *tokenServer) checkStored(token auth.Token, now time.Time, renewal bool)
 
 // checkToken rejects a certificate that was issued for a revoked or unknown token.
 func (srv *Server) checkToken(id string) error {
-	current := srv.leading() != nil // Otherwise this replica may not have applied the token yet.
+	upToDate := srv.leading() != nil // Otherwise this replica may not have applied the token yet.
 	if preset := srv.opts.PresetToken; preset != nil && preset.ID == id {
-		current = false // A worker of an earlier run may arrive before the token is stored.
+		upToDate = false // A worker of an earlier run may arrive before the token is stored.
 	}
 
-	switch t, found := srv.token(id); {
+	t, found := srv.token(id)
+	switch {
 	case t.Revoked:
 		return status.Error(codes.PermissionDenied, tokenError(id, "was revoked").Error())
 	case found:
 		return nil
-	case current:
+	case upToDate:
 		return status.Error(codes.PermissionDenied, tokenError(id, "belongs to another run").Error())
 	}
 	return srv.redirect()

@@ -33,9 +33,10 @@ const (
 // Watch implements coordpb.JobsServer.
 func (srv *Server) Watch(m *coordpb.WatchJob, stream coordpb.Jobs_WatchServer) error {
 	defer srv.watchers.Add(-1)
-	if n := srv.watchers.Add(1); n > maxWatchers {
+	watchers := srv.watchers.Add(1)
+	if watchers > maxWatchers {
 		return status.Errorf(codes.ResourceExhausted, "this coordinator already has %d watchers; the limit is %d",
-			n-1, maxWatchers)
+			watchers-1, maxWatchers)
 	}
 
 	interval := watchInterval
@@ -203,14 +204,14 @@ func (w *watcher) addJob(u *coordpb.JobUpdate, j *coordpb.Job) error {
 // outputsComplete reports whether a job has ended and this replica will write no more outputs for
 // it.
 func (srv *Server) outputsComplete(ref string) (settled bool) {
-	is := func(id, name string) bool { return id == ref || name == ref }
+	matches := func(id, name string) bool { return id == ref || name == ref }
 	srv.node.View(func(m *fsm.Machine) {
-		if m.Started() && is(m.JobID(), m.Request().Name) {
+		if m.Started() && matches(m.JobID(), m.Request().Name) {
 			settled = m.Over() && srv.opts.Settled.Has(m.JobID())
 			return
 		}
 		for _, e := range m.Ended() {
-			if is(e.ID, e.Name) {
+			if matches(e.ID, e.Name) {
 				settled = e.Archive() == nil || srv.opts.Settled.Has(e.ID)
 			}
 		}
@@ -296,19 +297,19 @@ func secondsLeft(m *fsm.Machine, uncommitted []*coordpb.JobStep) float64 {
 		return 0
 	}
 
-	var steps, evaluations float64
+	var stepSeconds, evalSeconds float64
 	for _, seconds := range recent {
-		steps += seconds
+		stepSeconds += seconds
 	}
 
 	for _, e := range m.Evaluations() {
 		if e.Step > 0 {
-			evaluations += e.Seconds
+			evalSeconds += e.Seconds
 		}
 	}
 
-	each := steps/float64(len(recent)) + evaluations/float64(done)
-	return each * float64(int64(m.TotalSteps())-done)
+	perStep := stepSeconds/float64(len(recent)) + evalSeconds/float64(done)
+	return perStep * float64(int64(m.TotalSteps())-done)
 }
 
 // fitsHead reports whether step 1 of an encoded spec fits a head.

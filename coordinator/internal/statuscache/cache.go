@@ -3,6 +3,7 @@
 package statuscache
 
 import (
+	"slices"
 	"sort"
 	"sync"
 	"sync/atomic"
@@ -70,7 +71,8 @@ func (c *Cache) AddEvent(e *coordpb.ClusterEvent) {
 	if n := len(c.events); n > 0 {
 		e.Time = max(e.Time, c.events[n-1].Time+1)
 	}
-	c.events = append(c.events[max(0, len(c.events)+1-maxEvents):len(c.events):len(c.events)], e)
+	excess := max(0, len(c.events)+1-maxEvents)
+	c.events = append(slices.Clip(c.events[excess:]), e)
 }
 
 // Read returns the cluster status and the events after a Unix time in nanoseconds.

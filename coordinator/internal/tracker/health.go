@@ -27,34 +27,34 @@ type FailureReport struct {
 // it blames the one that has failed with more peers, then the one with more strikes, then the newer
 // one. A first strike goes unpunished if the generation made progress and did not stall.
 func (t *Tracker) QuarantineSuspects(reports []FailureReport, madeProgress bool) {
-	for _, k := range reports {
-		if k.Peer != nil && k.Peer != k.Reporter {
-			k.Reporter.failedPeers[k.Peer.ID] = true
-			k.Peer.failedPeers[k.Reporter.ID] = true
+	for _, report := range reports {
+		if report.Peer != nil && report.Peer != report.Reporter {
+			report.Reporter.failedPeers[report.Peer.ID] = true
+			report.Peer.failedPeers[report.Reporter.ID] = true
 		}
 	}
 
-	why := map[*Worker]string{}
+	reasons := map[*Worker]string{}
 	stalled := false
-	for _, k := range reports {
-		stalled = stalled || k.Stalled
-		if !t.Has(k.Reporter) || k.Peer != nil && !t.Has(k.Peer) {
+	for _, report := range reports {
+		stalled = stalled || report.Stalled
+		if !t.Has(report.Reporter) || report.Peer != nil && !t.Has(report.Peer) {
 			continue // The disconnect explains the failure.
 		}
-		suspect := k.Reporter
-		if k.Peer != nil && k.Peer.isMoreSuspectThan(k.Reporter) {
-			suspect = k.Peer
+		suspect := report.Reporter
+		if report.Peer != nil && report.Peer.isMoreSuspectThan(report.Reporter) {
+			suspect = report.Peer
 		}
-		if suspect.state != Suspended && why[suspect] == "" {
-			why[suspect] = fmt.Sprintf("%s: %s", k.Reporter, k.Reason)
+		if suspect.state != Suspended && reasons[suspect] == "" {
+			reasons[suspect] = fmt.Sprintf("%s: %s", report.Reporter, report.Reason)
 		}
 	}
 
-	for w, text := range why {
+	for w, reason := range reasons {
 		w.quarantine(madeProgress && !stalled)
 		if w.QuarantineLeft() > 0 {
 			t.logger.Warn("worker quarantined after all-reduce failures", "worker", w.ID, "host", w.Host,
-				"duration", w.QuarantineLeft(), "reason", text)
+				"duration", w.QuarantineLeft(), "reason", reason)
 		}
 	}
 }
@@ -112,13 +112,13 @@ func (t *Tracker) RecordExit(w *Worker) {
 	if !w.IsReady() || w.steps >= recoverySteps || now.Sub(w.readyAt) > crashAge {
 		return
 	}
-	for machine, e := range t.crashes {
-		if now.Sub(e.last) > crashMemory {
+	for machine, history := range t.crashes {
+		if now.Sub(history.last) > crashMemory {
 			delete(t.crashes, machine)
 		}
 	}
-	e := t.crashes[w.machine()]
-	t.crashes[w.machine()] = crashHistory{e.count + 1, now}
+	history := t.crashes[w.machine()]
+	t.crashes[w.machine()] = crashHistory{history.count + 1, now}
 }
 
 // RecordStep credits the members of a generation with a completed step.

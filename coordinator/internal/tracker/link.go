@@ -129,7 +129,10 @@ func (t *Tracker) MeasureLinks(now time.Time, workers, group []*Worker) {
 		if m := w.measurement; m != nil && now.Sub(m.since) > linkTimeout {
 			m.fail(now)
 		}
-		if w.measurement != nil || now.Before(w.linkRetryAt) || !w.refreshLink && !w.lacksSamples(peers) {
+		if w.measurement != nil || now.Before(w.linkRetryAt) {
+			continue
+		}
+		if !w.refreshLink && !w.lacksSamples(peers) {
 			continue
 		}
 
