@@ -197,7 +197,7 @@ func commitStep(m *Machine, e *fsmpb.StepCommitted) error {
 	next := m.step
 	batches := make([]ids.Digest, 0, len(e.Earlier)+1)
 	states := make([]ids.Digest, 0, len(e.Earlier)+1)
-	all := append(e.Earlier[:len(e.Earlier):len(e.Earlier)], e)
+	all := append(slices.Clip(e.Earlier), e)
 
 	for i, s := range all {
 		next++

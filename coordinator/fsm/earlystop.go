@@ -29,7 +29,8 @@ func (m *Machine) patience() int { return int(m.job.GetPatience()) }
 
 // Exhausted reports whether the early-stopping criterion is met.
 func (m *Machine) Exhausted() bool {
-	return m.patience() > 0 && min(Stale(m.evaluations), len(m.evaluations)-m.patienceFrom) >= m.patience()
+	counted := len(m.evaluations) - m.patienceFrom
+	return m.patience() > 0 && min(Stale(m.evaluations), counted) >= m.patience()
 }
 
 func (m *Machine) patienceText() string {

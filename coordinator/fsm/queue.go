@@ -118,7 +118,7 @@ func enqueueJob(m *Machine, e *fsmpb.JobQueued) error {
 		return reject("job %q: the queue is full (%d bytes of large settings)", e.Name, largeBudget)
 	}
 
-	m.queue = append(m.queue[:len(m.queue):len(m.queue)], Queued{ID: e.JobId, Name: e.Name, Request: e.Request})
+	m.queue = append(slices.Clip(m.queue), Queued{ID: e.JobId, Name: e.Name, Request: e.Request})
 	return nil
 }
 
@@ -150,13 +150,13 @@ func cancelJob(m *Machine, e *fsmpb.JobCancelled) error {
 		}
 
 		if q.checkpoint != nil {
-			a := *q.checkpoint
-			a.cancelled = e.Reason == ""
-			if !a.cancelled {
-				a.failure = &Failure{Step: a.step, Reason: e.Reason}
+			checkpoint := *q.checkpoint
+			checkpoint.cancelled = e.Reason == ""
+			if !checkpoint.cancelled {
+				checkpoint.failure = &Failure{Step: checkpoint.step, Reason: e.Reason}
 			}
-			a.archiveJob()
-			ended = a.ended[0]
+			checkpoint.archiveJob()
+			ended = checkpoint.ended[0]
 		}
 
 		addEnded(m, ended)
@@ -182,7 +182,8 @@ func prioritizeJob(m *Machine, e *fsmpb.JobPrioritized) error {
 		return reject("prioritize job %s: no such job is queued", e.JobId)
 	}
 	first := m.queue[i]
-	m.queue = slices.Insert(slices.Delete(slices.Clone(m.queue), i, i+1), 0, first)
+	others := slices.Delete(slices.Clone(m.queue), i, i+1)
+	m.queue = slices.Insert(others, 0, first)
 	return nil
 }
 
@@ -217,24 +218,27 @@ func (m *Machine) archiveJob() {
 // addEnded appends an ended job and enforces keptEnded, largeBudget and keptArchives. Slices
 // returned by Ended remain valid.
 func addEnded(m *Machine, e *Ended) {
-	m.ended = append(m.ended[max(0, len(m.ended)+1-keptEnded):len(m.ended):len(m.ended)], e)
-	kept, large := 0, 0
+	excess := max(0, len(m.ended)+1-keptEnded)
+	m.ended = append(slices.Clip(m.ended[excess:]), e)
+
+	largeBytes := 0
 	for i, e := range slices.Backward(m.ended) {
 		if len(e.Request) <= smallRequest {
 			continue
 		}
-		large += len(e.Request) + len(e.Spec)
-		if large > largeBudget && e.archive == nil {
+		largeBytes += len(e.Request) + len(e.Spec)
+		if largeBytes > largeBudget && e.archive == nil {
 			m.ended = slices.Delete(slices.Clone(m.ended), i, i+1)
 		}
 	}
 
+	archives := 0
 	for i := len(m.ended) - 1; i >= 0; i-- {
 		if m.ended[i].archive == nil {
 			continue
 		}
-		kept++
-		if kept > keptArchives {
+		archives++
+		if archives > keptArchives {
 			bare := *m.ended[i]
 			bare.archive = nil
 			m.ended = slices.Clone(m.ended)
@@ -248,7 +252,8 @@ func addEnded(m *Machine, e *Ended) {
 // ahead of it must be blocked; a running one returns to the front of the queue. Generation numbers
 // keep increasing across jobs.
 func dequeueJob(m *Machine, e *fsmpb.JobStarted) (resumed bool, err error) {
-	i := slices.IndexFunc(m.queue, func(q Queued) bool { return q.ID == e.JobId || !slices.Contains(e.Blocked, q.ID) })
+	mayStart := func(q Queued) bool { return q.ID == e.JobId || !slices.Contains(e.Blocked, q.ID) }
+	i := slices.IndexFunc(m.queue, mayStart)
 	switch {
 	case m.Status() == Running && !slices.Contains(e.Blocked, m.JobID()):
 		return false, reject("job %s is already started", m.job.JobId)
@@ -337,7 +342,8 @@ func endedOf(p *fsmpb.JobEnded) (*Ended, error) {
 		Seconds:    p.Seconds,
 		Baselines:  Baselines{Majority: p.Majority, Untuned: p.Untuned},
 	}
-	if ended.ID == "" || ended.Status != Finished && ended.Status != Failed && ended.Status != Cancelled {
+	terminal := ended.Status == Finished || ended.Status == Failed || ended.Status == Cancelled
+	if ended.ID == "" || !terminal {
 		return nil, fmt.Errorf("ended job %q with status %q, want an id and finished, failed or cancelled",
 			ended.ID, ended.Status)
 	}

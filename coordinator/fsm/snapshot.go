@@ -208,7 +208,8 @@ func (m *Machine) Restore(data []byte) error {
 		restored.epochs = append(restored.epochs, EpochStat{LossSum: e.LossSum, Tokens: e.Tokens})
 	}
 
-	for _, r := range snapshot.Recent[max(0, len(snapshot.Recent)-recentSteps):] {
+	excess := max(0, len(snapshot.Recent)-recentSteps)
+	for _, r := range snapshot.Recent[excess:] {
 		addRecord(restored, recordOf(r))
 	}
 

@@ -18,7 +18,8 @@ func skipApplied(m *raft.AppendEntriesRequest, applied uint64) {
 	count := uint64(len(m.Entries))
 	m.LeaderCommitIndex = min(m.LeaderCommitIndex, m.PrevLogEntry+count)
 	if m.PrevLogEntry <= applied {
-		m.Entries = m.Entries[min(applied-m.PrevLogEntry, count):]
+		skipped := min(applied-m.PrevLogEntry, count)
+		m.Entries = m.Entries[skipped:]
 		// This disables the consistency check.
 		m.PrevLogEntry = 0
 		m.PrevLogTerm = 0

@@ -36,7 +36,8 @@ func checkBolt(path string, options *bbolt.Options) (err error) {
 	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	panickedOnFault := debug.SetPanicOnFault(true)
+	defer debug.SetPanicOnFault(panickedOnFault)
 	defer func() {
 		if r := recover(); r != nil {
 			err = fmt.Errorf("raft log %s: %w: %v", path, errCorrupt, r)
@@ -118,7 +119,8 @@ func checkHeaders(path string, pageSize int) error {
 		}
 		h := fnv.New64a()
 		h.Write(raw[:body])
-		if got, want := h.Sum64(), binary.NativeEndian.Uint64(raw[body:]); got != want {
+		want := binary.NativeEndian.Uint64(raw[body:])
+		if got := h.Sum64(); got != want {
 			return fmt.Errorf("raft log %s: %w: header %d has checksum %016x, want %016x",
 				path, errCorrupt, i, got, want)
 		}

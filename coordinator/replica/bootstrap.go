@@ -68,7 +68,7 @@ func (j *joiner) handleHello(h *hello) *helloResponse {
 	// Wait for a join in progress. Reporting an empty log now could bootstrap a second cluster.
 	j.entering <- struct{}{}
 	<-j.entering
-	i := j.identity()
+	self := j.identity()
 
 	response := &helloResponse{Replica: string(j.node.id), WorkerAddr: j.node.workerAddr}
 	if h.To != response.Replica {
@@ -76,12 +76,12 @@ func (j *joiner) handleHello(h *hello) *helloResponse {
 		return response
 	}
 
-	if i.Cluster == "" && h.Cluster != "" {
+	if self.Cluster == "" && h.Cluster != "" {
 		var err error
 		switch {
-		case isInitialMember(h.InitialMembers, i.Replica, i.Incarnation):
+		case isInitialMember(h.InitialMembers, self.Replica, self.Incarnation):
 			err = j.enter(identity{Cluster: h.Cluster, InitialMembers: h.InitialMembers})
-		case h.Admitted == i.Incarnation || injected.Enabled(injected.IgnoreLostDisk):
+		case h.Admitted == self.Incarnation || injected.Enabled(injected.IgnoreLostDisk):
 			err = j.enter(identity{Cluster: h.Cluster, Since: h.Since})
 		}
 
@@ -89,28 +89,29 @@ func (j *joiner) handleHello(h *hello) *helloResponse {
 			response.Refusal = err.Error()
 			return response
 		}
-		i = j.identity()
+		self = j.identity()
 	}
 
-	if h.Cluster == "" || h.Cluster == i.Cluster {
+	if h.Cluster == "" || h.Cluster == self.Cluster {
 		j.node.book.advertise(raft.ServerID(h.From), h.WorkerAddr)
 	}
 
-	response.ClusterName = clusterName(i.Cluster)
+	response.ClusterName = clusterName(self.Cluster)
 	switch {
-	case i.Cluster == "":
-		response.Incarnation = i.Incarnation
+	case self.Cluster == "":
+		response.Incarnation = self.Incarnation
 		response.Addr = j.node.addr
-		response.Refusal = fmt.Sprintf("replica %s has no log", i.Replica)
+		response.Refusal = fmt.Sprintf("replica %s has no log", self.Replica)
 	case h.Cluster == "":
-		response.Refusal = fmt.Sprintf("replica %s is part of cluster %s", i.Replica, response.ClusterName)
-		if isInitialMember(i.InitialMembers, h.From, h.Incarnation) {
-			response.Cluster = i.Cluster
-			response.InitialMembers = i.InitialMembers
+		response.Refusal = fmt.Sprintf("replica %s is part of cluster %s", self.Replica, response.ClusterName)
+		if isInitialMember(self.InitialMembers, h.From, h.Incarnation) {
+			response.Cluster = self.Cluster
+			response.InitialMembers = self.InitialMembers
 		}
-	case h.Cluster != i.Cluster:
+	case h.Cluster != self.Cluster:
 		response.Refusal = fmt.Sprintf("replica %s belongs to cluster %s, but replica %s belongs to cluster %s; "+
-			"give one of them a new state directory", i.Replica, response.ClusterName, h.From, clusterName(h.Cluster))
+			"give one of them a new state directory",
+			self.Replica, response.ClusterName, h.From, clusterName(h.Cluster))
 	default:
 		j.node.book.prefer(raft.ServerID(h.From), h.Addr)
 	}
@@ -143,7 +144,8 @@ func (j *joiner) enter(i identity) error {
 
 	// Write the first entry before publishing the identity, which lets peers' messages through.
 	if len(i.InitialMembers) > 0 {
-		if !j.node.transport.appendFirst(bootstrapEntry(i.InitialMembers)) {
+		durable := j.node.transport.appendFirst(bootstrapEntry(i.InitialMembers))
+		if !durable {
 			return cmp.Or(j.node.log.err(), raft.ErrRaftShutdown)
 		}
 	}
@@ -200,13 +202,13 @@ func completeBootstrap(log *checkedLog, initial []initialMember) error {
 func (n *Node) probe(ctx context.Context, id raft.ServerID) (*helloResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	c, a, err := n.stream.connect(ctx, id)
+	conn, response, err := n.stream.connect(ctx, id)
 	if refused, ok := errors.AsType[*refusedError](err); ok {
 		return &refused.helloResponse, err
 	} else if err != nil {
 		return nil, err
 	}
-	return a, c.Close()
+	return response, conn.Close()
 }
 
 // bootstrap probes the peers until this replica belongs to a cluster. It creates a new cluster once
@@ -227,12 +229,14 @@ func (j *joiner) bootstrap(ctx context.Context) {
 			if p.ID == i.Replica {
 				continue
 			}
-			switch a, _ := j.node.probe(ctx, raft.ServerID(p.ID)); {
-			case a == nil:
-			case a.isNew():
-				initial = append(initial, initialMember{ID: a.Replica, Addr: a.Addr, Incarnation: a.Incarnation})
-			case a.Cluster != "":
-				bootstrapped = a
+			response, _ := j.node.probe(ctx, raft.ServerID(p.ID))
+			switch {
+			case response == nil:
+			case response.isNew():
+				member := initialMember{ID: response.Replica, Addr: response.Addr, Incarnation: response.Incarnation}
+				initial = append(initial, member)
+			case response.Cluster != "":
+				bootstrapped = response
 			}
 		}
 

@@ -7,6 +7,7 @@ import (
 	"hash/crc32"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -70,7 +71,8 @@ func (l *checkedLog) err() error {
 
 // guard runs f and converts a panic or memory fault into an error.
 func (l *checkedLog) guard(f func() error) (err error) {
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	panickedOnFault := debug.SetPanicOnFault(true)
+	defer debug.SetPanicOnFault(panickedOnFault)
 	defer func() {
 		if r := recover(); r != nil {
 			err = fmt.Errorf("%w: %v", errCorrupt, r)
@@ -115,7 +117,11 @@ func (l *checkedLog) LastIndex() (index uint64, err error) {
 
 // endIndex returns the index of the first or the last entry, which f reads.
 func (l *checkedLog) endIndex(which string, f func() (uint64, error)) (index uint64, err error) {
-	if err := l.guard(func() error { index, err = f(); return err }); err != nil {
+	err = l.guard(func() (err error) {
+		index, err = f()
+		return err
+	})
+	if err != nil {
 		return 0, l.halt(fmt.Errorf("raft log %s: %s entry: %w", l.path, which, err))
 	}
 	return index, nil
@@ -134,10 +140,10 @@ func (l *checkedLog) GetLog(index uint64, entry *raft.Log) error {
 			l.path, index, errCorrupt, entry.Index))
 	}
 
-	want := entrySum(entry)
-	if string(want) != string(entry.Extensions) && !injected.Enabled(injected.SkipLogChecksum) {
+	sum := entrySum(entry)
+	if string(sum) != string(entry.Extensions) && !injected.Enabled(injected.SkipLogChecksum) {
 		return l.halt(fmt.Errorf("raft log %s: entry %d: %w: checksum is %x, want %x",
-			l.path, index, errCorrupt, want, entry.Extensions))
+			l.path, index, errCorrupt, sum, entry.Extensions))
 	}
 
 	entry.Extensions = nil
@@ -160,31 +166,32 @@ func (l *checkedLog) StoreLogs(logs []*raft.Log) error {
 }
 
 // DeleteRange implements raft.LogStore.
-func (l *checkedLog) DeleteRange(min, max uint64) error {
+func (l *checkedLog) DeleteRange(from, to uint64) error {
 	last, err := l.LastIndex()
 	if err != nil {
 		return err
 	}
 
-	what := fmt.Sprintf("the removal of entries %d to %d", min, max)
-	if err := l.write(what, func() error { return l.store.DeleteRange(min, max) }); err != nil {
+	what := fmt.Sprintf("the removal of entries %d to %d", from, to)
+	if err := l.write(what, func() error { return l.store.DeleteRange(from, to) }); err != nil {
 		return err
 	}
 
-	if max >= last && l.truncated != nil {
-		l.truncated(min)
+	if to >= last && l.truncated != nil {
+		l.truncated(from)
 	}
 	return nil
 }
 
 // valueSum returns the checksum of a key and its value.
 func valueSum(key, value []byte) []byte {
-	return binary.LittleEndian.AppendUint32(nil, crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, value))
+	sum := crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, value)
+	return binary.LittleEndian.AppendUint32(nil, sum)
 }
 
 // Set implements raft.StableStore.
 func (l *checkedLog) Set(key, value []byte) error {
-	sealed := append(append([]byte(nil), value...), valueSum(key, value)...)
+	sealed := slices.Concat(value, valueSum(key, value))
 	if err := l.write(string(key), func() error { return l.store.Set(key, sealed) }); err != nil {
 		return l.halt(err)
 	}
@@ -193,7 +200,10 @@ func (l *checkedLog) Set(key, value []byte) error {
 
 // Get implements raft.StableStore.
 func (l *checkedLog) Get(key []byte) (value []byte, err error) {
-	err = l.guard(func() error { value, err = l.store.Get(key); return err })
+	err = l.guard(func() (err error) {
+		value, err = l.store.Get(key)
+		return err
+	})
 	if errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return nil, err
 	} else if err != nil {

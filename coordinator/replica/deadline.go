@@ -32,8 +32,9 @@ func (c *progressConn) SetDeadline(t time.Time) error {
 // Write implements net.Conn.
 func (c *progressConn) Write(p []byte) (n int, err error) {
 	for n < len(p) && err == nil {
+		end := min(n+writeChunk, len(p))
 		var size int
-		size, err = c.Conn.Write(p[n:min(n+writeChunk, len(p))])
+		size, err = c.Conn.Write(p[n:end])
 		n += size
 		c.written += size
 		if err == nil && c.timeout > 0 && c.written >= writeChunk {

@@ -34,9 +34,11 @@ func checkFormat(dir string) (marked bool, err error) {
 
 // markFormat records the version of a new or compatible directory. It modifies no other directory.
 func markFormat(dir string, logger *slog.Logger) error {
-	if marked, err := checkFormat(dir); err != nil {
+	marked, err := checkFormat(dir)
+	if err != nil {
 		return fmt.Errorf("state directory %s: %w", dir, err)
-	} else if marked {
+	}
+	if marked {
 		return nil
 	}
 

@@ -72,8 +72,8 @@ func handshake(c net.Conn, h *hello, deadline time.Time) (*helloResponse, error)
 		return nil, fmt.Errorf("send handshake: %w", err)
 	}
 
-	a := new(helloResponse)
-	err := readFrame(c, a)
+	response := new(helloResponse)
+	err := readFrame(c, response)
 	if errors.Is(err, io.EOF) {
 		return nil, fmt.Errorf("read handshake response: %w; check that this is the peer's raft port, and that "+
 			"either all replicas or none use TLS", err)
@@ -81,11 +81,11 @@ func handshake(c net.Conn, h *hello, deadline time.Time) (*helloResponse, error)
 	if err != nil {
 		return nil, fmt.Errorf("read handshake response: %w", err)
 	}
-	if a.Refusal != "" {
-		return a, &refusedError{*a}
+	if response.Refusal != "" {
+		return response, &refusedError{*response}
 	}
 
-	return a, c.SetDeadline(time.Time{})
+	return response, c.SetDeadline(time.Time{})
 }
 
 // errOtherVersion rejects a peer with an incompatible protocol version.

@@ -105,7 +105,7 @@ func (n *Node) ConfirmLeadership(ctx context.Context) error {
 // isFollowedAfter reports whether a majority of voters has acknowledged an append with a sequence
 // number greater than number.
 func (n *Node) isFollowedAfter(number uint64) bool {
-	voters, following := 0, 0
+	var voters, following int
 	for _, s := range n.raft.GetConfiguration().Configuration().Servers {
 		if s.Suffrage != raft.Voter {
 			continue

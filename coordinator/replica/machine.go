@@ -194,9 +194,9 @@ func (m *machine) StoreConfiguration(index uint64, c raft.Configuration) {
 	if index <= m.since {
 		return
 	}
-	in := contains(c, m.self)
-	m.removed = m.member && !in
-	m.member = m.member || in
+	included := contains(c, m.self)
+	m.removed = m.member && !included
+	m.member = m.member || included
 }
 
 // admittedAfter sets the last entry before this replica was admitted.

@@ -105,7 +105,7 @@ var ErrNoMajority = errors.New("fewer than a majority of the remaining replicas 
 // reachable from the leader.
 func (ms *Membership) checkMajority(ctx context.Context, members []Member, without string) error {
 	voters := 0
-	silent := []string(nil)
+	var silent []string
 	for _, m := range members {
 		if !m.Voter || m.ID == without {
 			continue
@@ -160,7 +160,7 @@ func (ms *Membership) manageMembers(ctx context.Context) {
 	ticker := time.NewTicker(reviewInterval)
 	defer ticker.Stop()
 
-	var failed string // Repeated errors are logged once.
+	var lastFailure string // Repeated errors are logged once.
 	for {
 		select {
 		case <-ticker.C:
@@ -171,8 +171,10 @@ func (ms *Membership) manageMembers(ctx context.Context) {
 		if !ms.node.IsLeader() {
 			continue
 		}
-		if ms.node.caughtUp.Load() != ms.node.Term() && ms.node.Barrier() != nil {
-			continue // The configuration may be uncommitted.
+		if ms.node.caughtUp.Load() != ms.node.Term() {
+			if err := ms.node.Barrier(); err != nil {
+				continue // The configuration may be uncommitted.
+			}
 		}
 
 		err := ms.reviewMembers(ctx)
@@ -181,9 +183,9 @@ func (ms *Membership) manageMembers(ctx context.Context) {
 		}
 
 		if err == nil {
-			failed = ""
-		} else if failed != err.Error() {
-			failed = err.Error()
+			lastFailure = ""
+		} else if lastFailure != err.Error() {
+			lastFailure = err.Error()
 			ms.node.logger.Warn("membership change failed; retrying", "reason", err)
 		}
 	}
@@ -218,11 +220,11 @@ func (ms *Membership) reviewMembers(ctx context.Context) error {
 		if known[p.ID] {
 			continue
 		}
-		a, err := ms.admitNew(ctx, p.ID, members)
+		response, err := ms.admitNew(ctx, p.ID, members)
 		if err != nil {
 			return err
 		}
-		nonMembers = append(nonMembers, probeResult{id: raft.ServerID(p.ID), response: a})
+		nonMembers = append(nonMembers, probeResult{id: raft.ServerID(p.ID), response: response})
 	}
 
 	if err := ms.node.checkCluster(nonMembers, len(members)+len(nonMembers)); err != nil {

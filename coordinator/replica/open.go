@@ -133,7 +133,8 @@ func Open(
 
 	n.log.truncated = n.machine.discardFrom
 	n.joiner = joiner{node: n, entering: make(chan struct{}, 1)}
-	n.membership.node, n.monitor.node = n, n
+	n.membership.node = n
+	n.monitor.node = n
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, n.stop())
@@ -155,7 +156,8 @@ func Open(
 	// leave the futures of the removal and of unapplied proposals unresolved.
 	conf.ShutdownOnRemove = false
 	storage.Compact.apply(conf)
-	conf.MaxAppendEntries = max(1, min(64, maxAppendBytes/max(1, stateSize)))
+	entriesThatFit := maxAppendBytes / max(1, stateSize)
+	conf.MaxAppendEntries = max(1, min(64, entriesThatFit))
 
 	if rep != nil {
 		n.id = raft.ServerID(rep.ID)
@@ -184,24 +186,24 @@ func (n *Node) connect(conf *raft.Config, rep *Replication) raft.Transport {
 	if rep == nil {
 		// A standalone replica needs no network and can elect itself immediately.
 		_, alone := raft.NewInmemTransport(standaloneID)
-		t := 50 * time.Millisecond
-		conf.HeartbeatTimeout = t
-		conf.ElectionTimeout = t
-		conf.LeaderLeaseTimeout = t
+		timeout := 50 * time.Millisecond
+		conf.HeartbeatTimeout = timeout
+		conf.ElectionTimeout = timeout
+		conf.LeaderLeaseTimeout = timeout
 		conf.CommitTimeout = 5 * time.Millisecond
 		return alone
 	}
 
 	// No read relies on the lease, so it can equal the heartbeat timeout. A briefly starved leader
 	// then does not step down before an election would start.
-	t := rep.ElectionTimeout
-	if t == 0 {
-		t = DefaultElectionTimeout
+	timeout := rep.ElectionTimeout
+	if timeout == 0 {
+		timeout = DefaultElectionTimeout
 	}
-	conf.HeartbeatTimeout = t
-	conf.ElectionTimeout = t
-	conf.LeaderLeaseTimeout = t
-	n.fresh = t / 2 // raft sends heartbeats every t/10 to t/5.
+	conf.HeartbeatTimeout = timeout
+	conf.ElectionTimeout = timeout
+	conf.LeaderLeaseTimeout = timeout
+	n.fresh = timeout / 2 // raft sends heartbeats every timeout/10 to timeout/5.
 
 	// Pipelining is disabled because it can deadlock in raft 1.7: after a follower rejects an
 	// append, the response reader exits and the sender blocks forever, which stalls replication and

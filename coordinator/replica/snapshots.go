@@ -133,9 +133,9 @@ func (d *snapshotDir) read(id string) (*raft.SnapshotMeta, []byte, error) {
 
 // parseSnapshot checks a snapshot's file and returns its metadata and the encoded machine.
 func parseSnapshot(data []byte) (*raft.SnapshotMeta, []byte, error) {
-	head := len(snapshotMagic) + 4
-	if len(data) < head+sha256.Size {
-		return nil, nil, fmt.Errorf("%w: %d bytes, want at least %d", errCorrupt, len(data), head+sha256.Size)
+	headSize := len(snapshotMagic) + 4
+	if len(data) < headSize+sha256.Size {
+		return nil, nil, fmt.Errorf("%w: %d bytes, want at least %d", errCorrupt, len(data), headSize+sha256.Size)
 	}
 
 	content := data[:len(data)-sha256.Size]
@@ -147,16 +147,16 @@ func parseSnapshot(data []byte) (*raft.SnapshotMeta, []byte, error) {
 		return nil, nil, fmt.Errorf("starts with %q, want %q", content[:len(snapshotMagic)], snapshotMagic)
 	}
 
-	n := uint64(binary.LittleEndian.Uint32(content[len(snapshotMagic):]))
-	if n > uint64(len(content)-head) {
-		return nil, nil, fmt.Errorf("%w: %d bytes of metadata in a file of %d", errCorrupt, n, len(data))
+	metaSize := uint64(binary.LittleEndian.Uint32(content[len(snapshotMagic):]))
+	if metaSize > uint64(len(content)-headSize) {
+		return nil, nil, fmt.Errorf("%w: %d bytes of metadata in a file of %d", errCorrupt, metaSize, len(data))
 	}
 
 	meta := new(raft.SnapshotMeta)
-	if err := json.Unmarshal(content[head:head+int(n)], meta); err != nil {
+	if err := json.Unmarshal(content[headSize:headSize+int(metaSize)], meta); err != nil {
 		return nil, nil, fmt.Errorf("metadata: %w", err)
 	}
-	return meta, content[head+int(n):], nil
+	return meta, content[headSize+int(metaSize):], nil
 }
 
 // snapshotSink buffers a snapshot in memory until Close. It is not safe for concurrent use.
@@ -191,8 +191,9 @@ func (s *snapshotSink) Close() error {
 		return fmt.Errorf("snapshot metadata: %w", err)
 	}
 
-	data := append([]byte(snapshotMagic), binary.LittleEndian.AppendUint32(nil, uint32(len(meta)))...)
-	data = append(append(data, meta...), s.body.Bytes()...)
+	data := binary.LittleEndian.AppendUint32([]byte(snapshotMagic), uint32(len(meta)))
+	data = append(data, meta...)
+	data = append(data, s.body.Bytes()...)
 	sum := sha256.Sum256(data)
 	if err := fsutil.WriteFileAtomic(s.dir.path(s.meta.ID), append(data, sum[:]...)); err != nil {
 		return fmt.Errorf("snapshot: %w", err)
@@ -202,7 +203,10 @@ func (s *snapshotSink) Close() error {
 }
 
 // Cancel implements raft.SnapshotSink.
-func (s *snapshotSink) Cancel() error { s.done = true; return nil }
+func (s *snapshotSink) Cancel() error {
+	s.done = true
+	return nil
+}
 
 // reap removes all but the newest keptSnapshots valid snapshots.
 func (d *snapshotDir) reap() error {

@@ -31,7 +31,8 @@ func OpenStopped(dir string, logger *slog.Logger) (s *Stopped, err error) {
 			err = fmt.Errorf("state directory %s: %w", dir, err)
 		}
 	}()
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	panickedOnFault := debug.SetPanicOnFault(true)
+	defer debug.SetPanicOnFault(panickedOnFault)
 	defer func() {
 		if r := recover(); r != nil { // bbolt panics on some corrupt pages.
 			s = nil
@@ -82,7 +83,7 @@ func (s *Stopped) replay(snapshots *snapshotDir) error {
 		return err
 	}
 
-	at := uint64(0) // This is the last applied index.
+	restored := uint64(0) // This is the last index that the snapshot covers.
 	if len(list) > 0 {
 		_, data, err := snapshots.read(list[0].ID)
 		if err != nil {
@@ -94,16 +95,17 @@ func (s *Stopped) replay(snapshots *snapshotDir) error {
 		if s.Machine.Started() && s.Machine.Request().ID == "" {
 			return ErrFormat
 		}
-		at = list[0].Index
+		restored = list[0].Index
 	}
 
-	if last > at && first > at+1 {
-		return fmt.Errorf("%w: the log starts at entry %d, the last good snapshot ends at %d", errCorrupt, first, at)
+	if last > restored && first > restored+1 {
+		return fmt.Errorf("%w: the log starts at entry %d, the last good snapshot ends at %d",
+			errCorrupt, first, restored)
 	}
 
-	for at++; at <= last; at++ {
+	for index := restored + 1; index <= last; index++ {
 		var entry raft.Log
-		if err := s.log.GetLog(at, &entry); err != nil {
+		if err := s.log.GetLog(index, &entry); err != nil {
 			return err
 		}
 		if entry.Type != raft.LogCommand {
@@ -116,7 +118,7 @@ func (s *Stopped) replay(snapshots *snapshotDir) error {
 			return ErrFormat // Unversioned builds started a standalone job without queuing it.
 		}
 		if err != nil && !errors.Is(err, fsm.ErrRejected) {
-			return fmt.Errorf("entry %d: %w", at, err)
+			return fmt.Errorf("entry %d: %w", index, err)
 		}
 	}
 

@@ -123,12 +123,13 @@ func (s *raftStream) connect(ctx context.Context, id raft.ServerID) (net.Conn, *
 	for i, addr := range addrs {
 		// Divide the remaining time among the remaining addresses.
 		deadline, _ := ctx.Deadline()
-		deadline = time.Now().Add(time.Until(deadline) / time.Duration(len(addrs)-i))
-		c, a, err := s.connectTo(ctx, id, addr, deadline)
+		share := time.Until(deadline) / time.Duration(len(addrs)-i)
+		deadline = time.Now().Add(share)
+		c, response, err := s.connectTo(ctx, id, addr, deadline)
 		if err == nil {
 			s.book.prefer(id, addr)
-			s.book.advertise(id, a.WorkerAddr)
-			return c, a, nil
+			s.book.advertise(id, response.WorkerAddr)
+			return c, response, nil
 		}
 		failed = errors.Join(failed, fmt.Errorf("%s: %w", addr, err))
 	}
@@ -144,19 +145,21 @@ func (s *raftStream) connectTo(
 	defer cancel()
 
 	c, err := s.dial(ctx, addr)
-	if errors.Is(err, ErrOtherCA) && s.book.setOtherCA(id, err) {
-		s.logger.Warn("replica is not trusted", "id", string(id), "address", addr, "reason", err)
+	if errors.Is(err, ErrOtherCA) {
+		if firstTime := s.book.setOtherCA(id, err); firstTime {
+			s.logger.Warn("replica is not trusted", "id", string(id), "address", addr, "reason", err)
+		}
 	}
 	if err != nil {
 		return nil, nil, err
 	}
 
 	s.book.setOtherCA(id, nil)
-	a, err := handshake(c, s.hello(id), deadline)
+	response, err := handshake(c, s.hello(id), deadline)
 	if err != nil {
 		return nil, nil, errors.Join(err, c.Close())
 	}
-	return c, a, nil
+	return c, response, nil
 }
 
 // register tracks a connection for Close. If the stream is already closed, it closes the
@@ -239,21 +242,22 @@ func (c *raftConn) acceptHandshake() error {
 
 	h, err := readHello(c.Conn)
 	if errors.Is(err, errOtherVersion) {
-		_, werr := c.Conn.Write(frame(nil, &helloResponse{Replica: string(c.stream.id), Refusal: err.Error()}))
-		return errors.Join(err, werr)
+		refusal := &helloResponse{Replica: string(c.stream.id), Refusal: err.Error()}
+		_, writeErr := c.Conn.Write(frame(nil, refusal))
+		return errors.Join(err, writeErr)
 	} else if err != nil {
 		return err
 	}
 
-	a := c.stream.handleHello(h)
-	_, err = c.Conn.Write(frame(nil, a))
+	response := c.stream.handleHello(h)
+	_, err = c.Conn.Write(frame(nil, response))
 	switch {
 	case err != nil:
 		return fmt.Errorf("respond to replica %s: %w", h.From, err)
 	case h.Cluster == "":
 		return errProbe
-	case a.Refusal != "":
-		return fmt.Errorf("replica %s: %w", h.From, &refusedError{*a})
+	case response.Refusal != "":
+		return fmt.Errorf("replica %s: %w", h.From, &refusedError{*response})
 	}
 
 	return c.Conn.SetDeadline(time.Time{})

@@ -38,7 +38,8 @@ func (s *supersedingSnapshots) supersede(index, term uint64) error {
 	}
 
 	var entry raft.Log
-	switch err := s.logs.GetLog(index, &entry); {
+	err = s.logs.GetLog(index, &entry)
+	switch {
 	case err == nil && entry.Term == term:
 		return nil
 	case err != nil && !errors.Is(err, raft.ErrLogNotFound):

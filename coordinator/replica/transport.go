@@ -62,7 +62,10 @@ func (t *transport) forward() {
 		select {
 		case rpc := <-t.NetworkTransport.Consumer():
 			applied := t.node.raft.AppliedIndex()
-			if t.refuse(rpc) || acknowledgeApplied(rpc, t.term(), applied) {
+			if refused := t.refuse(rpc); refused {
+				continue
+			}
+			if handled := acknowledgeApplied(rpc, t.term(), applied); handled {
 				continue
 			}
 			if m, ok := rpc.Command.(*raft.AppendEntriesRequest); ok {

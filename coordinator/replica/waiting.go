@@ -35,8 +35,8 @@ func (lm *leaderMonitor) watchLeader(ctx context.Context) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
 
-	next := time.Now().Add(silentWait)
-	counted := time.Now()
+	nextReport := time.Now().Add(silentWait)
+	countedAt := time.Now()
 	term := lm.node.Term()
 	hadLeader := false
 	trusted := time.Now() // This is the last time at which checkCA succeeded.
@@ -47,20 +47,20 @@ func (lm *leaderMonitor) watchLeader(ctx context.Context) {
 			return
 		}
 
-		if time.Since(counted) > waitingInterval {
+		if time.Since(countedAt) > waitingInterval {
 			if elections := lm.node.Term() - term; elections > maxElections {
 				lm.node.logger.Warn("frequent leader elections; increase the election timeout if machines are "+
 					"overloaded or links are slow",
 					"elections", elections, "in", waitingInterval)
 			}
-			counted = time.Now()
+			countedAt = time.Now()
 			term = lm.node.Term()
 		}
 
 		if id, _ := lm.node.Leader(); id != "" {
 			hadLeader = true
 			lm.waiting.Store(nil)
-			next = time.Now().Add(silentWait)
+			nextReport = time.Now().Add(silentWait)
 			continue
 		}
 
@@ -73,11 +73,11 @@ func (lm *leaderMonitor) watchLeader(ctx context.Context) {
 		}
 
 		lm.node.forgetSilentLeader()
-		if time.Now().Before(next) {
+		if time.Now().Before(nextReport) {
 			continue
 		}
 
-		next = time.Now().Add(waitingInterval)
+		nextReport = time.Now().Add(waitingInterval)
 		others := lm.probePeers(ctx)
 		if ctx.Err() != nil {
 			return
@@ -160,14 +160,14 @@ func (lm *leaderMonitor) probePeers(ctx context.Context) []probeResult {
 // waitsFor describes the condition that this replica is waiting for.
 func (lm *leaderMonitor) waitsFor(others []probeResult) string {
 	members := lm.node.raft.GetConfiguration().Configuration()
-	switch i := lm.node.joiner.identity(); {
-	case i.Cluster != "" && len(members.Servers) > 0 && !contains(members, lm.node.id):
+	joined := lm.node.joiner.identity().Cluster != ""
+	hasCluster := func(o probeResult) bool { return o.response != nil && o.response.ClusterName != "" }
+	switch {
+	case joined && len(members.Servers) > 0 && !contains(members, lm.node.id):
 		return "this replica was removed; to add it again, delete its state directory and restart it in join mode"
-	case i.Cluster != "":
+	case joined:
 		return "waiting for a majority of the replicas to elect a leader"
-	case slices.ContainsFunc(others, func(o probeResult) bool {
-		return o.response != nil && o.response.ClusterName != ""
-	}):
+	case slices.ContainsFunc(others, hasCluster):
 		return "this replica has no log; waiting for the leader to admit it"
 	case len(lm.node.peers) == 1:
 		return fmt.Sprintf("waiting to be added; run dpt coord add with ID %s and address %s",
