@@ -52,13 +52,15 @@ var labelWords = regexp.MustCompile(`^[A-Za-z][A-Za-z _-]+$`)
 // validateHead checks the choice of head against the tasks. Unknown tasks are reported when
 // loading.
 func (s Settings) validateHead() error {
-	tasks, unknown := ParseTasks(s.Task, s.TaskConfigs...)
-	if err := setting.OneOf("head", s.Head, Heads); err != nil || unknown != nil {
+	tasks, parseErr := ParseTasks(s.Task, s.TaskConfigs...)
+	if err := setting.OneOf("head", s.Head, Heads); err != nil || parseErr != nil {
 		return err
 	}
 	if !s.LinearHead(tasks) {
-		return cmp.Or(s.ValidateHead(false), setting.Require(!slices.ContainsFunc(tasks, dataset.Task.MultiLabel),
-			"head", HeadLM, "linear for a multi-label task"))
+		multiLabel := slices.ContainsFunc(tasks, dataset.Task.MultiLabel)
+		return cmp.Or(
+			s.ValidateHead(false),
+			setting.Require(!multiLabel, "head", HeadLM, "linear for a multi-label task"))
 	}
 
 	return cmp.Or(

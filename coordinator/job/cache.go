@@ -236,7 +236,8 @@ func (c *Cache) read(ctx context.Context, request, spec []byte) (*Handle, error)
 	roots := c.Roots
 	if _, cached := hub.Origin(s.Model); cached && isHubModel && roots != nil {
 		// The files of a snapshot are links to the blobs of its repository.
-		roots = append(slices.Clip(roots), filepath.Dir(filepath.Dir(s.Model)))
+		repository := filepath.Dir(filepath.Dir(s.Model))
+		roots = append(slices.Clip(roots), repository)
 	}
 
 	if hub.IsDataURL(s.Data) {

@@ -87,7 +87,8 @@ func (s Settings) validateMetric() error {
 	}
 	tasks, _ := ParseTasks(s.Task, s.TaskConfigs...) // Load reports an invalid task.
 	for _, task := range tasks {
-		if valid := append(task.Metrics(), MetricFirst, MetricMean); !slices.Contains(valid, s.MetricForBest) {
+		valid := append(task.Metrics(), MetricFirst, MetricMean)
+		if !slices.Contains(valid, s.MetricForBest) {
 			want := fmt.Sprintf("one of %s for %s", strings.Join(valid, ", "), dataset.TaskPhrase(task.Name()))
 			return &SettingError{Name: "metric-for-best", Found: s.MetricForBest, Want: want}
 		}
@@ -118,12 +119,13 @@ func (j *Job) loadEvalSet(tmpl dataset.Template, head bool, s Settings, logger *
 		}
 
 		if split != nil {
-			set.splitOf = append(set.splitOf, slices.Repeat([]int{len(set.Splits)}, len(split.Eval))...)
+			splitIndex := len(set.Splits)
 			o := j.objective(s, task, tmpl, head)
 			set.objectives = append(set.objectives, o)
 			set.Splits = append(set.Splits, split)
 			for _, e := range split.Eval {
 				set.examples = append(set.examples, named(e, task, len(j.Tasks)))
+				set.splitOf = append(set.splitOf, splitIndex)
 			}
 		}
 	}
@@ -317,5 +319,6 @@ func (s *EvalSet) qualify(split *dataset.Split, metrics dataset.Metrics) dataset
 }
 
 func allHaveTemplate(tasks []dataset.Task, name dataset.Template) bool {
-	return !slices.ContainsFunc(tasks, func(t dataset.Task) bool { return !slices.Contains(t.Templates(), name) })
+	lacksTemplate := func(t dataset.Task) bool { return !slices.Contains(t.Templates(), name) }
+	return !slices.ContainsFunc(tasks, lacksTemplate)
 }

@@ -59,13 +59,15 @@ func (t *training) fitBatches(seed uint64) (batches [][]encoded, folds int) {
 	if len(foldOf) < 2*len(classes) {
 		folds = 1 // Most held-out examples would belong to classes without training examples.
 	}
-	perFold := max((len(examples)-1)/fitBatchExamples, (tokens-1)/fitBatchTokens)/folds + 1
+	fullBatches := max((len(examples)-1)/fitBatchExamples, (tokens-1)/fitBatchTokens)
+	perFold := fullBatches/folds + 1
 	batches = make([][]encoded, folds*perFold)
 
 	sizes := make([]int, folds)
 	for _, r := range examples {
 		fold := foldOf[r.key] % folds
-		i := sizes[fold]%perFold*folds + fold
+		batchInFold := sizes[fold] % perFold
+		i := batchInFold*folds + fold
 		batches[i] = append(batches[i], r.encoded)
 		sizes[fold]++
 	}

@@ -145,7 +145,8 @@ func (h *Handle) WriteInitial(ctx context.Context, w io.Writer) error {
 		return s.job.Initial.Write(w)
 	}
 
-	for offset := int64(0); offset < h.InitialBlob.Size; {
+	offset := int64(0)
+	for offset < h.InitialBlob.Size {
 		reply, err := h.server.call(ctx, &Call{InitialFrom: offset})
 		if err != nil {
 			return err

@@ -28,7 +28,8 @@ var checkMemory = sysmem.Check
 // initialize creates the initial trainer state and the job ID.
 func (l *loader) initialize() error {
 	// The parameters, both moments and an encoded copy of all three must fit in memory as float32.
-	if err := checkMemory(2 * 3 * 4 * int64(l.Adapter.Size())); err != nil {
+	const copies, vectors, bytesPerFloat = 2, 3, 4
+	if err := checkMemory(copies * vectors * bytesPerFloat * int64(l.Adapter.Size())); err != nil {
 		return fmt.Errorf("a trainer state of %d parameters: %w", l.Adapter.Size(), err)
 	}
 
@@ -132,7 +133,8 @@ func (j *Job) initTokens(s Settings, from string) ([][]int32, error) {
 			return nil, fmt.Errorf("initialization text %q has no tokens, want at least one", s.InitText)
 		}
 		for i := range s.PromptLength { // Repeat or truncate the text to the prompt length.
-			perVector = append(perVector, tokens[i%len(tokens):][:1])
+			at := i % len(tokens)
+			perVector = append(perVector, tokens[at:at+1])
 		}
 		return perVector, nil
 	case prompt.InitLabels:
@@ -153,7 +155,8 @@ func (j *Job) initTokens(s Settings, from string) ([][]int32, error) {
 	}
 
 	missing := s.PromptLength - len(perVector)
-	for _, id := range prompt.Sample(min(commonTokens, j.Tokenizer.VocabSize()), missing, s.Seed) {
+	candidates := min(commonTokens, j.Tokenizer.VocabSize())
+	for _, id := range prompt.Sample(candidates, missing, s.Seed) {
 		perVector = append(perVector, []int32{int32(id)})
 	}
 	return perVector, nil

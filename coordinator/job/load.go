@@ -96,9 +96,9 @@ func (l *loader) loadTokenizer() (err error) {
 	if err != nil {
 		return redact.Contents("tokenizer "+cmp.Or(s.Tokenizer, tiny.NameOf(s.Model)), err)
 	}
-	if have, room := l.Tokenizer.VocabSize(), l.Model.VocabSize; have > room {
+	if size := l.Tokenizer.VocabSize(); size > l.Model.VocabSize {
 		return fmt.Errorf("tokenizer has %d ids, model %s embeds %d; use the model's own tokenizer",
-			have, tiny.NameOf(s.Model), room)
+			size, tiny.NameOf(s.Model), l.Model.VocabSize)
 	}
 	return nil
 }
@@ -136,9 +136,9 @@ func (l *loader) applyModelLimits() (err error) {
 
 // lengthLimit returns the longest source that the model accepts, or 0 if there is no limit.
 func (j *Job) lengthLimit() int {
-	a := j.Model.MaxLength
-	b := tokenizer.MaxLength(j.Tokenizer)
-	return cmp.Or(min(a, b), a, b)
+	modelLimit := j.Model.MaxLength
+	tokenizerLimit := tokenizer.MaxLength(j.Tokenizer)
+	return cmp.Or(min(modelLimit, tokenizerLimit), modelLimit, tokenizerLimit) // A zero is not a limit.
 }
 
 // loadExamples reads and checks the splits, and prepares the batches.
@@ -232,7 +232,8 @@ func (l *loader) resolveSpec() error {
 // specifyEvaluation sets the evaluation fields of the spec. Without an evaluation split, it
 // disables evaluation.
 func (l *loader) specifyEvaluation() error {
-	j, s := l.Job, l.settings
+	j := l.Job
+	s := l.settings
 	j.Periodic = j.Eval
 	if j.Untuned != nil {
 		j.Spec.UntunedTemplate = string(j.Untuned.Splits[0].Template)
@@ -242,8 +243,8 @@ func (l *loader) specifyEvaluation() error {
 		j.Spec.EvalSplit = j.Eval.Splits[0].Name
 		j.Spec.EvalExamples = j.Eval.Len()
 		var digests []ids.Digest
-		for _, s := range j.Eval.Splits {
-			digests = append(digests, s.Digest)
+		for _, split := range j.Eval.Splits {
+			digests = append(digests, split.Digest)
 		}
 		j.Spec.EvalDigest = digestOf(digests).String()
 		l.scheduleEvaluations()

@@ -118,13 +118,13 @@ func (p *planner) assemble(t ids.Step, epoch int64, batches [][]encoded) *StepPl
 	plan := &StepPlan{Epoch: epoch + 1}
 	h := sha256.New()
 	var digested []byte // This buffers the input of h.
-	word := func(v int) { digested = binary.LittleEndian.AppendUint32(digested, uint32(v)) }
-	word(int(t))
+	digestUint32 := func(v int) { digested = binary.LittleEndian.AppendUint32(digested, uint32(v)) }
+	digestUint32(int(t))
 
 	for i, group := range batches {
 		mb := &coordpb.MicroBatch{Index: int32(i)}
 		cost := 0
-		word(len(group))
+		digestUint32(len(group))
 
 		for _, x := range group {
 			mb.Examples = append(mb.Examples, x.Example)
@@ -134,12 +134,12 @@ func (p *planner) assemble(t ids.Step, epoch int64, batches [][]encoded) *StepPl
 			cost += length + p.promptLength
 
 			// Length prefixes make the encoding unambiguous.
-			word(len(x.id))
+			digestUint32(len(x.id))
 			digested = append(digested, x.id...)
 			for _, tokens := range [][]int32{x.Source, x.Target} {
-				word(len(tokens))
+				digestUint32(len(tokens))
 				for _, id := range tokens {
-					word(int(id))
+					digestUint32(int(id))
 				}
 			}
 		}

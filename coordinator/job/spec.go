@@ -101,32 +101,32 @@ func DiffSpec(stored []byte, want Spec) (string, error) {
 
 	have.Model = want.Model
 	var diffs []string
-	h := reflect.ValueOf(have)
-	w := reflect.ValueOf(want)
-	for _, field := range reflect.VisibleFields(h.Type()) {
-		a := h.FieldByIndex(field.Index).Interface()
-		b := w.FieldByIndex(field.Index).Interface()
+	haveStruct := reflect.ValueOf(have)
+	wantStruct := reflect.ValueOf(want)
+	for _, field := range reflect.VisibleFields(haveStruct.Type()) {
+		haveValue := haveStruct.FieldByIndex(field.Index).Interface()
+		wantValue := wantStruct.FieldByIndex(field.Index).Interface()
 		if field.Type.Kind() == reflect.Pointer {
-			a = string(mustMarshal(a))
-			b = string(mustMarshal(b))
+			haveValue = string(mustMarshal(haveValue))
+			wantValue = string(mustMarshal(wantValue))
 		}
 
-		if !field.Anonymous && !reflect.DeepEqual(a, b) {
+		if !field.Anonymous && !reflect.DeepEqual(haveValue, wantValue) {
 			name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 			if strings.HasSuffix(name, "_digest") || name == "task_descriptions" {
-				a = fmt.Sprintf("%.12v", a)
-				b = fmt.Sprintf("%.12v", b)
+				haveValue = fmt.Sprintf("%.12v", haveValue)
+				wantValue = fmt.Sprintf("%.12v", wantValue)
 			}
 			if field.Type.Kind() == reflect.String {
-				a = cmp.Or(fmt.Sprint(a), "the default")
-				b = cmp.Or(fmt.Sprint(b), "the default")
+				haveValue = cmp.Or(fmt.Sprint(haveValue), "the default")
+				wantValue = cmp.Or(fmt.Sprint(wantValue), "the default")
 			}
 
 			at := len(diffs)
 			if name == "method" { // Many other differences follow from this one.
 				at = 0
 			}
-			diffs = slices.Insert(diffs, at, fmt.Sprintf("%s is %v, want %v", name, a, b))
+			diffs = slices.Insert(diffs, at, fmt.Sprintf("%s is %v, want %v", name, haveValue, wantValue))
 		}
 	}
 

@@ -19,7 +19,8 @@ import (
 // OpenSplit returns the file system and the task with which package dataset reads a split of the
 // job's data. Nil roots allow any path.
 func (s Settings) OpenSplit(roots fsutil.Roots, task dataset.Task, split string) (fs.FS, dataset.Task, error) {
-	if s.ValData == "" || split != "val" && split != "validation" {
+	isValidation := split == "val" || split == "validation"
+	if s.ValData == "" || !isValidation {
 		fsys, err := dataset.OpenDirIn(roots, s.Data)
 		return fsys, task, err
 	}

@@ -40,8 +40,13 @@ func (j *Job) checkTokens(s Settings, t *training, logger *slog.Logger) error {
 
 // checkConversations rejects the first of n examples that the chat template cannot encode.
 func (j *Job) checkConversations(task dataset.Task, n int, at func(int) dataset.Example) error {
-	for i := 0; task.Conversational() && i < n; i++ {
-		if err := (objective.Encoder{Tokenizer: j.Tokenizer}).Check(at(i)); err != nil {
+	if !task.Conversational() {
+		return nil
+	}
+
+	encoder := objective.Encoder{Tokenizer: j.Tokenizer}
+	for i := range n {
+		if err := encoder.Check(at(i)); err != nil {
 			return fmt.Errorf("%s: %w", at(i).Location, err)
 		}
 	}
@@ -53,14 +58,15 @@ const checkedExamples = 20000
 
 // checkExamples warns about unknown tokens, truncation and unsuitable metrics in a split.
 func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int) dataset.Example, log *slog.Logger) {
-	var unknown, sources, targets int
+	var unknown, longSources, longTargets int
 	var references strings.Builder
 	tok := j.Tokenizer
 	n := min(checkedExamples, size)
 
 	// Sources are not truncated, which would tokenize them several times.
 	enc := objective.Encoder{Tokenizer: tok, MaxTarget: s.MaxTargetLength}
-	o := objective.New(s.Objective(task), enc, task, dataset.Template(cmp.Or(s.Template, string(dataset.DPT))))
+	template := dataset.Template(cmp.Or(s.Template, string(dataset.DPT)))
+	o := objective.New(s.Objective(task), enc, task, template)
 	for i := range n {
 		e := at(i * size / n)
 		source := o.Source(e)
@@ -70,10 +76,10 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 			unknown++
 		}
 		if len(source.IDs) > s.MaxSourceLength {
-			sources++
+			longSources++
 		}
 		if target.Truncated() {
-			targets++
+			longTargets++
 		}
 	}
 
@@ -83,13 +89,13 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 			"use a model whose tokenizer covers it, such as a multilingual or byte-level one", "examples", unknown)
 	}
 
-	if sources > 0 && s.MaxSourceLength == j.lengthLimit() {
+	if longSources > 0 && s.MaxSourceLength == j.lengthLimit() {
 		log.Warn("examples are truncated to the model's maximum length, even if --max-source-length is larger; "+
 			"use a model for longer texts, such as intfloat/e5-small-v2 for 512 tokens, or a T5 for more",
-			"sources", sources, "tokens", s.MaxSourceLength)
-	} else if sources+targets > 0 {
+			"sources", longSources, "tokens", s.MaxSourceLength)
+	} else if longSources+longTargets > 0 {
 		log.Warn("examples are truncated; increase --max-source-length or --max-target-length",
-			"sources", sources, "targets", targets)
+			"sources", longSources, "targets", longTargets)
 	}
 
 	if names := task.UnsuitableMetrics(references.String()); names != nil {

@@ -46,7 +46,8 @@ func Announce(dir string, coord []string) (withdraw func(), err error) {
 
 	return func() {
 		ours, err := f.Stat()
-		if now, nowErr := os.Stat(path); err == nil && nowErr == nil && os.SameFile(ours, now) {
+		current, currentErr := os.Stat(path)
+		if err == nil && currentErr == nil && os.SameFile(ours, current) {
 			os.Remove(path)
 		}
 		held.Close()

@@ -81,5 +81,10 @@ type JobFile struct {
 // written last.
 func IsRecorded(dir, jobID string) (bool, error) {
 	f, err := ReadJobFile(dir)
-	return err == nil && f != nil && f.JobID == jobID && f.Status != string(fsm.Running) && f.Status != Stopped, err
+	if err != nil || f == nil {
+		return false, err
+	}
+
+	ended := f.Status != string(fsm.Running) && f.Status != Stopped
+	return f.JobID == jobID && ended, nil
 }

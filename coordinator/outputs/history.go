@@ -89,7 +89,8 @@ func (h *history) read(after, through int64, limit int) ([]StepLine, error) {
 	}
 
 	for i := int64(1); i < int64(limit)-1; i++ {
-		l, found, err := h.lineAfter(first.start + (end-first.start)*i/int64(limit-1))
+		offset := first.start + (end-first.start)*i/int64(limit-1)
+		l, found, err := h.lineAfter(offset)
 		if err != nil {
 			return nil, err
 		}
@@ -98,7 +99,8 @@ func (h *history) read(after, through int64, limit int) ([]StepLine, error) {
 		}
 	}
 
-	last, err := (&history{f: h.f, size: end}).last()
+	truncated := history{f: h.f, size: end}
+	last, err := truncated.last()
 	take(last)
 	return list, err
 }
@@ -152,7 +154,8 @@ func (h *history) search(after int64) (at historyLine, found bool, err error) {
 func (h *history) last() (at historyLine, err error) {
 	for back := int64(1 << 10); ; back *= 2 {
 		from := max(0, h.size-back)
-		for next := from; ; next = at.end {
+		next := from
+		for {
 			l, ok, err := h.lineAfter(next)
 			if err != nil {
 				return at, err
@@ -161,6 +164,7 @@ func (h *history) last() (at historyLine, err error) {
 				break
 			}
 			at = l
+			next = l.end
 		}
 
 		if at.Step > 0 || from == 0 {

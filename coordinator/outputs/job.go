@@ -104,8 +104,9 @@ func ReadJob(dir string) (*coordpb.Job, error) {
 		}
 
 		j.Evaluations = append(j.Evaluations, e)
-		if v := (fsm.Evaluation{Score: e.Score, Loss: e.Loss, Sample: l.Sample}); best.BeatenBy(v) {
-			best = &fsm.Best{Score: v.Selection().Score, Loss: v.Selection().Loss}
+		candidate := fsm.Evaluation{Score: e.Score, Loss: e.Loss, Sample: l.Sample}
+		if best.BeatenBy(candidate) {
+			best = &fsm.Best{Score: candidate.Selection().Score, Loss: candidate.Selection().Loss}
 			j.Best = e
 		}
 	}
@@ -123,7 +124,8 @@ func readEvaluations(dir string) (list []EvalLine, err error) {
 		return nil, err
 	}
 
-	for dec := json.NewDecoder(bytes.NewReader(data)); dec.More(); {
+	dec := json.NewDecoder(bytes.NewReader(data))
+	for dec.More() {
 		var l EvalLine
 		if err := dec.Decode(&l); err != nil {
 			return nil, redact.Contents(path, fmt.Errorf("%s: %w", path, err))

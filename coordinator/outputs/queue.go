@@ -46,7 +46,8 @@ func CheckMode(n *replica.Node, queue bool, stateDir string) error {
 		}
 	})
 
-	switch standalone := string(q.Request) == StandaloneRequest; {
+	standalone := string(q.Request) == StandaloneRequest
+	switch {
 	case standalone && queue:
 		return fmt.Errorf("state directory %s belongs to a standalone job; use another one for a queue", stateDir)
 	case found && !standalone && !queue:
@@ -102,14 +103,14 @@ func Record(ctx context.Context, o Options, cache JobLoader) error {
 			return err
 		}
 
-		own := o
-		own.Dir = filepath.Join(o.Dir, next.Name)
-		err = recordJob(ctx, own, next, done, cache, changes)
+		jobOptions := o
+		jobOptions.Dir = filepath.Join(o.Dir, next.Name)
+		err = recordJob(ctx, jobOptions, next, done, cache, changes)
 
 		var failed *FailedError
 		switch {
 		case err == nil:
-			o.Logger.Info("job finished", "job", next.Name, "out", own.Dir)
+			o.Logger.Info("job finished", "job", next.Name, "out", jobOptions.Dir)
 		case errors.As(err, &failed):
 			o.Logger.Error("job failed", "job", next.Name, "step", failed.Step, "reason", failed.Reason)
 		case errors.Is(err, errCancelled):
@@ -186,7 +187,8 @@ func recordJob(
 		return err
 	}
 
-	return (&recorder{opts: o, job: j, changes: changes}).run(ctx)
+	r := &recorder{opts: o, job: j, changes: changes}
+	return r.run(ctx)
 }
 
 // loadOrPostpone loads a job, unless it is canceled or postponed first. abandon must cancel ctx.
@@ -237,14 +239,23 @@ func loadOrPostpone(
 
 // loadWhileRunning loads a job, and retries as long as it is running and its files are unavailable.
 func loadWhileRunning(ctx context.Context, n *replica.Node, q fsm.Queued, cache JobLoader) (*job.Handle, error) {
-	running := func() bool { s := n.Status(); return s.JobID == q.ID && !s.Over }
-	cached := func() bool { j := cache.Loaded(); return j != nil && j.ID == q.ID }
+	running := func() bool {
+		s := n.Status()
+		return s.JobID == q.ID && !s.Over
+	}
+	cached := func() bool {
+		j := cache.Loaded()
+		return j != nil && j.ID == q.ID
+	}
+
 	for attempt := 1; ; attempt++ {
 		j, err := cache.Load(ctx, q.ID, q.Name, q.Request)
 		if !job.IsUnavailable(err) || !running() {
 			return j, err
 		}
-		for due := time.Now().Add(job.RetryDelay(attempt)); time.Now().Before(due) && running() && !cached(); {
+
+		retryAt := time.Now().Add(job.RetryDelay(attempt))
+		for time.Now().Before(retryAt) && running() && !cached() {
 			select {
 			case <-time.After(100 * time.Millisecond):
 			case <-ctx.Done():

@@ -77,7 +77,8 @@ func (r *recorded) add(id string, n *replica.Node) error {
 		}
 	})
 
-	r.ids = append(slices.DeleteFunc(r.ids, func(o string) bool { return !kept[o] }), id)
+	r.ids = slices.DeleteFunc(r.ids, func(o string) bool { return !kept[o] })
+	r.ids = append(r.ids, id)
 	data, err := json.Marshal(r.ids)
 	if err != nil {
 		return err

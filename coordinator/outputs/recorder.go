@@ -115,12 +115,13 @@ type recorder struct {
 // it failed, and the cause of ctx if it is canceled. On cancellation, it first writes all committed
 // results, including the best adapter so far.
 func (r *recorder) run(ctx context.Context) (err error) {
-	defer r.limitWork(ctx)()
+	stopLimit := r.limitWork(ctx)
+	defer stopLimit()
 	defer func() {
 		if r.writer != nil {
-			cerr := r.writer.close()
+			closeErr := r.writer.close()
 			if err == nil {
-				err = cerr
+				err = closeErr
 			}
 		}
 	}()
@@ -159,7 +160,12 @@ func (r *recorder) limitWork(ctx context.Context) (stop func()) {
 			}
 		}
 
-		for stopped := false; !stopped && ctx.Err() == nil && wait(workGrace/6); {
+		const pollInterval = workGrace / 6
+		stopped := false
+		for !stopped && ctx.Err() == nil {
+			if !wait(pollInterval) {
+				break
+			}
 			r.view(func(m *fsm.Machine) { stopped = m.Over() && !m.Finished() })
 		}
 
@@ -168,7 +174,10 @@ func (r *recorder) limitWork(ctx context.Context) (stop func()) {
 		}
 	})
 
-	return func() { cancel(nil); watching.Wait() }
+	return func() {
+		cancel(nil)
+		watching.Wait()
+	}
 }
 
 // stop flushes the committed results after ctx is canceled.
@@ -289,7 +298,8 @@ func (r *recorder) open(s jobState) (err error) {
 		p, err := r.job.Plan(r.work, rec.Step) // The leader reports an error.
 		return err == nil && p.Digest != rec.BatchDigest
 	}
-	if slices.ContainsFunc(s.recent[max(0, len(s.recent)-checkedSteps):], differs) {
+	lastSteps := s.recent[max(0, len(s.recent)-checkedSteps):]
+	if slices.ContainsFunc(lastSteps, differs) {
 		r.opts.Logger.Warn("this build prepares batches differently; for the result of an uninterrupted run, " +
 			"finish the job with the build that started it")
 	}
@@ -396,7 +406,7 @@ func (r *recorder) writeJobFile() (err error) {
 			err = r.writer.writeJobFile(m, &r.opts, r.stopping)
 		}
 	}
-	if !r.view(write) {
+	if found := r.view(write); !found {
 		return errCompacted
 	}
 	return err

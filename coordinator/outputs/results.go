@@ -46,12 +46,14 @@ func resultsOf(m *fsm.Machine) (best, last result) {
 // retried on the next call. Fine-tuned models are large and are written only at the end.
 func (r *recorder) refreshAdapter() error {
 	var best result
-	if !r.view(func(m *fsm.Machine) { best, _ = resultsOf(m) }) {
+	found := r.view(func(m *fsm.Machine) { best, _ = resultsOf(m) })
+	if !found {
 		return errCompacted
 	}
 
 	due := best.evaluation != nil || r.writer.adapterStep < 0 || r.stopping
-	if r.job.Spec.FineTunes() || !due || best.step == r.writer.adapterStep || !r.opts.Blobs.Has(best.blob) {
+	upToDate := best.step == r.writer.adapterStep
+	if r.job.Spec.FineTunes() || !due || upToDate || !r.opts.Blobs.Has(best.blob) {
 		return nil
 	}
 
@@ -71,7 +73,8 @@ func (r *recorder) refreshAdapter() error {
 func (r *recorder) writeResults(ctx context.Context) error {
 	for {
 		var best, last result
-		if !r.view(func(m *fsm.Machine) { best, last = resultsOf(m) }) {
+		found := r.view(func(m *fsm.Machine) { best, last = resultsOf(m) })
+		if !found {
 			return errCompacted
 		}
 

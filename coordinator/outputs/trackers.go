@@ -44,9 +44,8 @@ func openTrackers(dir string, spec job.Spec) (*trackers, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &trackers{
-		dir: dir, spec: spec, events: events, every: max(1, (spec.Steps+historyLength-1)/historyLength),
-	}, nil
+	stepsPerEntry := max(1, (spec.Steps+historyLength-1)/historyLength)
+	return &trackers{dir: dir, spec: spec, events: events, every: stepsPerEntry}, nil
 }
 
 func (t *trackers) close() error { return t.events.Close() }

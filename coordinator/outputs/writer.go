@@ -74,9 +74,11 @@ func openWriter(o *Options, j *job.Handle, jobID string, committed ids.Step) (_ 
 		return nil, err
 	}
 
-	if again, err := w.trackers.resetIfAhead(int64(w.last)); err != nil {
+	wasReset, err := w.trackers.resetIfAhead(int64(w.last))
+	if err != nil {
 		return nil, err
-	} else if again {
+	}
+	if wasReset {
 		if err := w.readLines(committed); err != nil {
 			return nil, err
 		}

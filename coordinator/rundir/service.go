@@ -90,8 +90,12 @@ func (f *fileJobs) find(ctx context.Context, name string) (*coordpb.Job, error) 
 		return nil, status.Errorf(codes.NotFound, "found no run %q in %s", name, f.Dir)
 	}
 
-	return (&Status{Jobs: list.Jobs}).Latest(), nil
+	found := Status{Jobs: list.Jobs}
+	return found.Latest(), nil
 }
+
+// defaultPoints limits the number of steps in a response, unless the request has a limit.
+const defaultPoints = 1000
 
 // Steps implements coordpb.JobsClient.
 func (f *fileJobs) Steps(ctx context.Context, m *coordpb.ListSteps, _ ...grpc.CallOption) (*coordpb.StepList, error) {
@@ -106,7 +110,7 @@ func (f *fileJobs) Steps(ctx context.Context, m *coordpb.ListSteps, _ ...grpc.Ca
 		through = j.Step
 	}
 	if points == 0 {
-		points = 1000
+		points = defaultPoints
 	}
 
 	return f.steps(j, m.After, through, points)
@@ -178,12 +182,13 @@ func (s *fileStream) next() (*coordpb.JobUpdate, error) {
 		s.evaluations = 0
 	}
 
-	list, err := s.files.steps(j, s.step, j.Step, 1000)
+	list, err := s.files.steps(j, s.step, j.Step, defaultPoints)
 	if err != nil {
 		return nil, err
 	}
 
-	u := &coordpb.JobUpdate{Steps: list.Steps, Evaluations: j.Evaluations[min(s.evaluations, len(j.Evaluations)):]}
+	sent := min(s.evaluations, len(j.Evaluations))
+	u := &coordpb.JobUpdate{Steps: list.Steps, Evaluations: j.Evaluations[sent:]}
 	s.step = j.Step
 	s.evaluations = len(j.Evaluations)
 	j.Evaluations = nil

@@ -146,12 +146,13 @@ func (r *resolver) resolveMethod() {
 	r.Method = pick(r, "method", chosen(r.request.Method), r.inheritedMethod(), r.defaultMethod())
 
 	choosesByTask := r.request.Head == job.HeadAuto
+	auto := choosesByTask || r.Recipe == Fast && !r.isSuperGLUE()
 	r.Head = pick(r, "head",
 		when(!choosesByTask, chosen(r.request.Head)),
 		when(r.family == job.Encoder, because(job.HeadLinear, "an encoder cannot generate text")),
 		when(r.family == job.Decoder, because(job.HeadLM, "a decoder-only model has no other head")),
 		when(!choosesByTask, r.inheritedHead()),
-		r.headForTask(choosesByTask || r.Recipe == Fast && !r.isSuperGLUE()))
+		r.headForTask(auto))
 }
 
 // headForTask returns the head that the method and the task require. If auto is set, it also

@@ -38,7 +38,8 @@ func WriteGrid(dir string, g Grid) error {
 			return err
 		}
 		// Encoding the grid again hides the differences between the formats of versions.
-		if current, err := json.MarshalIndent(have, "", "  "); err != nil || !bytes.Equal(current, data) {
+		current, err := json.MarshalIndent(have, "", "  ")
+		if err != nil || !bytes.Equal(current, data) {
 			return fmt.Errorf("%s: holds a different sweep; use the same settings as before or another directory", path)
 		}
 		return nil

@@ -68,7 +68,7 @@ var jobName = regexp.MustCompile(`^((.*)-([^-]+)-((?:` + strings.Join(adapter.Me
 	`)(?:-[cbk][0-9]+)*(?:-lr[0-9.]+)?)-seed([0-9]+))(?:\.[0-9]+)?$`)
 
 // ParseJobName parses the name of a job submitted by Runner and reports whether it is valid.
-func ParseJobName(name string) (n JobName, is bool) {
+func ParseJobName(name string) (n JobName, ok bool) {
 	m := jobName.FindStringSubmatch(name)
 	if m == nil {
 		return n, false
@@ -130,12 +130,12 @@ type Grid struct {
 // Runs lists the runs of all shards. Seeds vary fastest, so table cells complete one at a time.
 func (g Grid) Runs() []Run {
 	var runs []Run
-	for _, m := range g.Models {
-		for _, k := range g.Shots {
-			for _, t := range g.Tasks {
-				for _, p := range g.Variants {
-					for _, s := range g.Seeds {
-						runs = append(runs, p.run(Run{Model: m, Task: t, Shots: k, Seed: s}))
+	for _, model := range g.Models {
+		for _, shots := range g.Shots {
+			for _, task := range g.Tasks {
+				for _, variant := range g.Variants {
+					for _, seed := range g.Seeds {
+						runs = append(runs, variant.run(Run{Model: model, Task: task, Shots: shots, Seed: seed}))
 					}
 				}
 			}
@@ -343,14 +343,14 @@ func (g *Grid) RestrictMethods(methods []string) error {
 			return fmt.Errorf("method %q, want one of %s", name, strings.Join(Methods(), ", "))
 		}
 
-		n := len(kept)
+		keptBefore := len(kept)
 		for _, p := range g.Variants {
 			if p.Method == want.Method && (g.Preset != "table1" || p.Length == want.Length) {
 				kept = append(kept, p)
 			}
 		}
 
-		if len(kept) == n {
+		if len(kept) == keptBefore {
 			kept = append(kept, want)
 		}
 	}
@@ -389,7 +389,10 @@ func (g *Grid) UseRecipeSizes(lengths, bottlenecks bool) {
 
 // VaryBottlenecks sweeps the bottleneck of DPT.
 func (g *Grid) VaryBottlenecks(bottlenecks []int) {
-	g.vary(bottlenecks, func(p *Variant, b int) bool { p.Bottleneck = b; return p.Method == prompt.DPT })
+	g.vary(bottlenecks, func(p *Variant, b int) bool {
+		p.Bottleneck = b
+		return p.Method == prompt.DPT
+	})
 }
 
 // Rate is a learning rate to sweep.
@@ -427,14 +430,14 @@ func (g *Grid) VaryLearningRates(rates []Rate) {
 // value and returns false if it does not apply to the variant.
 func (g *Grid) vary(values []int, set func(*Variant, int) bool) {
 	var all []Variant
-	for _, p := range g.Variants {
+	for _, original := range g.Variants {
 		for _, v := range values {
-			q := p
-			if !set(&q, v) {
-				q = p
+			varied := original
+			if !set(&varied, v) {
+				varied = original
 			}
-			if !slices.Contains(all, q) {
-				all = append(all, q)
+			if !slices.Contains(all, varied) {
+				all = append(all, varied)
 			}
 		}
 	}

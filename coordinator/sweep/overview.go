@@ -33,7 +33,8 @@ func NewOverview(g Grid, results []Result, jobs []*coordpb.Job, prefix string) *
 	}
 	latest := map[string]*coordpb.Job{} // This holds the latest attempt of each run.
 	for _, j := range jobs {
-		latest[attempt.ReplaceAllString(strings.TrimPrefix(j.Name, prefix), "")] = j
+		key := attempt.ReplaceAllString(strings.TrimPrefix(j.Name, prefix), "")
+		latest[key] = j
 	}
 
 	o := &Overview{Total: g.Total()}
@@ -42,9 +43,9 @@ func NewOverview(g Grid, results []Result, jobs []*coordpb.Job, prefix string) *
 	for _, r := range g.ShardRuns() {
 		key := r.Key()
 		j := &coordpb.Job{Name: key, Status: string(fsm.Waiting)}
-		if x, done := byKey[key]; done {
-			j = x.job()
-			seconds += x.Seconds
+		if result, done := byKey[key]; done {
+			j = result.job()
+			seconds += result.Seconds
 		} else if have := latest[key]; have != nil {
 			j = proto.CloneOf(have)
 			j.Name = key

@@ -114,15 +114,15 @@ func (r *Results) Has(run Run) bool {
 
 // Add appends a result, whose Key it fills in, and makes it durable. After an error the result
 // counts as not added.
-func (r *Results) Add(x Result) error {
-	x.Key = x.Run.Key()
-	if r.Has(x.Run) {
-		return fmt.Errorf("%s: run %s has a result already", r.path, x.Key)
+func (r *Results) Add(result Result) error {
+	result.Key = result.Run.Key()
+	if r.Has(result.Run) {
+		return fmt.Errorf("%s: run %s has a result already", r.path, result.Key)
 	}
 
-	line, err := json.Marshal(x)
+	line, err := json.Marshal(result)
 	if err != nil {
-		return fmt.Errorf("%s: run %s: %w", r.path, x.Key, err)
+		return fmt.Errorf("%s: run %s: %w", r.path, result.Key, err)
 	}
 
 	line = append(line, '\n')
@@ -134,7 +134,7 @@ func (r *Results) Add(x Result) error {
 	}
 
 	r.size += int64(len(line))
-	r.byKey[x.Key] = x
+	r.byKey[result.Key] = result
 	return nil
 }
 

@@ -71,12 +71,13 @@ func (r *Runner) Run(ctx context.Context) error {
 	outstanding := map[string]Run{} // The key is the job name.
 	todo := slices.DeleteFunc(r.Grid.ShardRuns(), r.Results.Has)
 	for len(todo) > 0 || len(outstanding) > 0 {
-		for ; len(todo) > 0 && len(outstanding) < maxOutstanding; todo = todo[1:] {
+		for len(todo) > 0 && len(outstanding) < maxOutstanding {
 			name, err := r.submit(ctx, todo[0])
 			if err != nil {
 				return fmt.Errorf("run %s: %w", todo[0].Key(), err)
 			}
 			outstanding[name] = todo[0]
+			todo = todo[1:]
 		}
 
 		jobs, err := r.Jobs.List(ctx, slices.Sorted(maps.Keys(outstanding)))
@@ -87,7 +88,8 @@ func (r *Runner) Run(ctx context.Context) error {
 		ended := 0
 		for _, j := range jobs {
 			run, ours := outstanding[j.Name]
-			if status := fsm.Status(j.Status); !ours || status == fsm.Waiting || status == fsm.Running {
+			status := fsm.Status(j.Status)
+			if !ours || status == fsm.Waiting || status == fsm.Running {
 				continue
 			}
 			if err := r.endRun(progress, run, j); err != nil {
@@ -133,19 +135,19 @@ func (r *Runner) endRun(t *tally, run Run, j *coordpb.Job) error {
 		return nil
 	}
 
-	x, err := resultOf(run, j)
+	result, err := resultOf(run, j)
 	if err != nil {
 		return fmt.Errorf("run %s: %w", run.Key(), err)
 	}
-	if err := r.Results.Add(x); err != nil {
+	if err := r.Results.Add(result); err != nil {
 		return err
 	}
 
 	t.done++
 	r.Logger.Info("run finished",
 		"run", run.Key(),
-		"score", math.Round(100*x.Headline())/100,
-		"best_step", x.BestStep,
+		"score", math.Round(100*result.Headline())/100,
+		"best_step", result.BestStep,
 		"done", t.done,
 		"of", t.total,
 		"left", t.remaining())
@@ -223,7 +225,7 @@ func resultOf(run Run, j *coordpb.Job) (Result, error) {
 		return Result{}, fmt.Errorf("job %s has finished without an evaluation, want at least one", j.Id)
 	}
 
-	x := Result{
+	result := Result{
 		Run:         run,
 		Parameters:  int64(spec.Parameters),
 		Score:       j.Best.Score,
@@ -236,20 +238,20 @@ func resultOf(run Run, j *coordpb.Job) (Result, error) {
 		Settings:    &spec,
 	}
 
-	if err := json.Unmarshal(j.Best.Metrics, &x.Metrics); err != nil {
+	if err := json.Unmarshal(j.Best.Metrics, &result.Metrics); err != nil {
 		return Result{}, fmt.Errorf("metrics of job %s: %w", j.Id, err)
 	}
 
 	for _, e := range j.Evaluations {
-		p := Evaluation{Step: e.Step, Score: e.Score, Loss: e.Loss}
+		evaluation := Evaluation{Step: e.Step, Score: e.Score, Loss: e.Loss}
 		if len(e.Probe) > 0 {
-			p.Probe = new(Probe)
-			if err := json.Unmarshal(e.Probe, p.Probe); err != nil {
+			evaluation.Probe = new(Probe)
+			if err := json.Unmarshal(e.Probe, evaluation.Probe); err != nil {
 				return Result{}, fmt.Errorf("rank probe of job %s at step %d: %w", j.Id, e.Step, err)
 			}
 		}
-		x.Evaluations = append(x.Evaluations, p)
+		result.Evaluations = append(result.Evaluations, evaluation)
 	}
 
-	return x, nil
+	return result, nil
 }

@@ -25,7 +25,8 @@ func ParseShard(text string) (Shard, error) {
 	before, after, _ := strings.Cut(text, "/")
 	index, indexErr := strconv.Atoi(before)
 	count, countErr := strconv.Atoi(after)
-	if s := (Shard{index, count}); indexErr == nil && countErr == nil && s.valid() {
+	s := Shard{Index: index, Count: count}
+	if indexErr == nil && countErr == nil && s.valid() {
 		return s, nil
 	}
 	return Shard{}, fmt.Errorf("got shard %q, want I/N with I from 0 to N-1, such as 0/4", text)
@@ -103,9 +104,10 @@ func Load(dir string) (Grid, []Result, error) {
 		position[run.Key()] = i
 	}
 
-	return merged, slices.SortedFunc(maps.Values(byKey), func(a, b Result) int {
+	inGridOrder := func(a, b Result) int {
 		return cmp.Or(cmp.Compare(position[a.Key], position[b.Key]), cmp.Compare(a.Key, b.Key))
-	}), nil
+	}
+	return merged, slices.SortedFunc(maps.Values(byKey), inGridOrder), nil
 }
 
 // sweepDirs lists dir and its shards, omitting those without a results file. If none has one, it

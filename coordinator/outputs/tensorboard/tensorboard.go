@@ -170,7 +170,7 @@ const maxEvent = 1 << 20
 // read calls f for each event and returns the length of the valid prefix of the file.
 func read(file io.Reader, f func(step int64, scalars []Scalar)) (size int64, err error) {
 	r := bufio.NewReader(file)
-	var head [12]byte
+	var head [8 + crc32.Size]byte // The header holds the length and its checksum.
 	for {
 		event, err := readRecord(r, head[:])
 		if errors.Is(err, errCorrupt) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
@@ -185,7 +185,7 @@ func read(file io.Reader, f func(step int64, scalars []Scalar)) (size int64, err
 			return size, nil
 		}
 
-		size += int64(len(head) + len(event) + 4)
+		size += int64(len(head) + len(event) + crc32.Size)
 		if len(scalars) > 0 {
 			f(step, scalars)
 		}
@@ -204,7 +204,7 @@ func readRecord(r io.Reader, head []byte) (event []byte, err error) {
 		return nil, errCorrupt
 	}
 
-	event = make([]byte, n+4)
+	event = make([]byte, n+crc32.Size)
 	if _, err := io.ReadFull(r, event); err != nil {
 		return nil, err
 	}

@@ -248,7 +248,7 @@ func scoreTicks(low float64) (list []tick) {
 }
 
 // scaleAxes caps score axes at 100 and pads the others.
-func (p panel) scaleAxes(l *plot.Plot) {
+func (p panel) scaleAxes(chart *plot.Plot) {
 	low := math.Inf(1)
 	high := math.Inf(-1)
 	for _, s := range p.series {
@@ -260,33 +260,33 @@ func (p panel) scaleAxes(l *plot.Plot) {
 
 	switch {
 	case p.percent && p.names != nil: // Bars start at 0.
-		l.Y.Min = 0
-		l.Y.Max = 100
-		l.Y.Tick.Marker = marks(scoreTicks(0))
+		chart.Y.Min = 0
+		chart.Y.Max = 100
+		chart.Y.Tick.Marker = marks(scoreTicks(0))
 	case p.percent:
 		low = min(90, max(0, 10*math.Floor((low-1)/10)))
-		l.Y.Min = low
-		l.Y.Max = 100
-		l.Y.Tick.Marker = marks(scoreTicks(low))
+		chart.Y.Min = low
+		chart.Y.Max = 100
+		chart.Y.Tick.Marker = marks(scoreTicks(low))
 	default:
 		room := math.Max(high-low, 1)
-		l.Y.Min = low - 0.05*room
-		l.Y.Max = high + 0.05*room
+		chart.Y.Min = low - 0.05*room
+		chart.Y.Max = high + 0.05*room
 	}
 
-	if p.names == nil && l.X.Min == l.X.Max {
+	if p.names == nil && chart.X.Min == chart.X.Max {
 		if p.log {
-			l.X.Min = l.X.Min / 2
-			l.X.Max = l.X.Max * 2
+			chart.X.Min = chart.X.Min / 2
+			chart.X.Max = chart.X.Max * 2
 		} else {
-			l.X.Min--
-			l.X.Max++
+			chart.X.Min--
+			chart.X.Max++
 		}
 	}
 }
 
 // addLine plots the series with min-max error bars over seeds.
-func (s series) addLine(l *plot.Plot, key *legend) error {
+func (s series) addLine(chart *plot.Plot, key *legend) error {
 	xy := make(plotter.XYs, len(s.points))
 	bars := errorPoints{XYs: xy, YErrors: make(plotter.YErrors, len(s.points))}
 	spread := false
@@ -306,7 +306,7 @@ func (s series) addLine(l *plot.Plot, key *legend) error {
 	line.Width = vg.Points(1.5)
 	if s.dashed {
 		line.Dashes = []vg.Length{vg.Points(5), vg.Points(3)}
-		l.Add(line)
+		chart.Add(line)
 		key.add(s.name, line)
 		return nil
 	}
@@ -321,20 +321,20 @@ func (s series) addLine(l *plot.Plot, key *legend) error {
 		dots.Radius = vg.Points(1)
 	}
 
-	l.Add(line, dots)
+	chart.Add(line, dots)
 	key.add(s.name, line, dots)
 	if !spread {
 		return nil
 	}
 
-	e, err := plotter.NewYErrorBars(bars)
+	errorBars, err := plotter.NewYErrorBars(bars)
 	if err != nil {
 		return err
 	}
 
-	e.Color = line.Color
-	e.Width = vg.Points(0.75)
-	l.Add(e)
+	errorBars.Color = line.Color
+	errorBars.Width = vg.Points(0.75)
+	chart.Add(errorBars)
 	return nil
 }
 
@@ -345,7 +345,7 @@ type errorPoints struct {
 }
 
 // addBars adds the series as groups of bars over the named categories.
-func (p panel) addBars(l *plot.Plot, key *legend) error {
+func (p panel) addBars(chart *plot.Plot, key *legend) error {
 	room := 110.0
 	if len(p.names) > 4 {
 		room *= 2
@@ -366,16 +366,16 @@ func (p panel) addBars(l *plot.Plot, key *legend) error {
 		b.Color = palette[s.color%len(palette)]
 		b.LineStyle.Width = 0
 		b.Offset = width * vg.Length(float64(i)-float64(len(p.series)-1)/2)
-		l.Add(b)
+		chart.Add(b)
 		key.add(s.name, b)
 	}
 
-	l.NominalX(p.names...)
+	chart.NominalX(p.names...)
 	return nil
 }
 
 // addParallel draws a parallel coordinates plot.
-func (p panel) addParallel(l *plot.Plot, key *legend) error {
+func (p panel) addParallel(chart *plot.Plot, key *legend) error {
 	var names []string
 	labels := plotter.XYLabels{}
 	for i, a := range p.axes {
@@ -387,7 +387,7 @@ func (p panel) addParallel(l *plot.Plot, key *legend) error {
 		}
 
 		line.Color = color.Gray{120}
-		l.Add(line)
+		chart.Add(line)
 		for _, t := range a.ticks {
 			labels.XYs = append(labels.XYs, plotter.XY{X: x, Y: t.value})
 			labels.Labels = append(labels.Labels, t.label)
@@ -415,7 +415,7 @@ func (p panel) addParallel(l *plot.Plot, key *legend) error {
 			key.add(s.name, line)
 		}
 
-		l.Add(line)
+		chart.Add(line)
 	}
 
 	text, err := plotter.NewLabels(labels)
@@ -424,13 +424,13 @@ func (p panel) addParallel(l *plot.Plot, key *legend) error {
 	}
 
 	text.Offset = vg.Point{X: vg.Points(6), Y: vg.Points(-3)}
-	l.Add(onWhite{text})
-	l.NominalX(names...)
-	l.X.Min = -0.1
-	l.X.Max = float64(len(names)) - 0.6
-	l.Y.Min = -0.03
-	l.Y.Max = 1.03
-	l.HideY()
+	chart.Add(onWhite{text})
+	chart.NominalX(names...)
+	chart.X.Min = -0.1
+	chart.X.Max = float64(len(names)) - 0.6
+	chart.Y.Min = -0.03
+	chart.Y.Max = 1.03
+	chart.HideY()
 
 	return nil
 }
@@ -443,7 +443,8 @@ func (l onWhite) Plot(c draw.Canvas, p *plot.Plot) {
 	x, y := p.Transforms(&c)
 	c.SetColor(color.White)
 	for i, text := range l.Labels.Labels {
-		r := l.TextStyle[i].Rectangle(text).Add(vg.Point{X: x(l.XYs[i].X), Y: y(l.XYs[i].Y)}.Add(l.Offset))
+		position := vg.Point{X: x(l.XYs[i].X), Y: y(l.XYs[i].Y)}
+		r := l.TextStyle[i].Rectangle(text).Add(position.Add(l.Offset))
 		c.Fill(r.Path())
 	}
 	l.Labels.Plot(c, p)

@@ -24,9 +24,11 @@ func Write(dir string) (string, error) {
 	d := document{
 		Title: "Sweep " + g.Preset, Intro: fmt.Sprintf("%d of %d runs are finished.", len(results), g.Total()),
 	}
-	if n := len(slices.DeleteFunc(slices.Clone(results), func(r sweep.Result) bool { return r.BestStep > 0 })); n > 0 {
+	improved := func(r sweep.Result) bool { return r.BestStep > 0 }
+	unimproved := slices.DeleteFunc(slices.Clone(results), improved)
+	if len(unimproved) > 0 {
 		d.Intro += fmt.Sprintf(" In %s, training did not improve on the initial state, whose score is shown; try more "+
-			"steps or other learning rates.", format.Count(n, "run"))
+			"steps or other learning rates.", format.Count(len(unimproved), "run"))
 	}
 
 	if err := d.addScores(dir, g.Preset, newGrid(results)); err != nil {
