@@ -81,7 +81,8 @@ func (p *process) state() ReplicaState {
 	}
 
 	s.Leader, _ = n.Leader()
-	switch why := n.Waiting(); {
+	why := n.Waiting()
+	switch {
 	case s.Leader == "" && why != "":
 		s.Waiting = errors.New(why)
 	case s.Leader == "":

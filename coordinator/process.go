@@ -56,8 +56,8 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 		err = p.run(ctx)
 	}
 
-	if cerr := p.node.Close(); cerr != nil && err == nil {
-		err = fmt.Errorf("close the raft log in %s: %w", cfg.StateDir, cerr)
+	if closeErr := p.node.Close(); closeErr != nil && err == nil {
+		err = fmt.Errorf("close the raft log in %s: %w", cfg.StateDir, closeErr)
 	}
 	return p.result(ctx, err)
 }
@@ -197,7 +197,10 @@ type task struct {
 
 func start(f func() error) *task {
 	t := &task{done: make(chan struct{})}
-	go func() { defer close(t.done); t.err = f() }()
+	go func() {
+		defer close(t.done)
+		t.err = f()
+	}()
 	return t
 }
 
@@ -265,7 +268,8 @@ func (p *process) supervise(ctx context.Context, serving, recording *task) (err 
 				if endsProcess(current.err) {
 					return current.err
 				}
-				current, termOver = nil, nil
+				current = nil
+				termOver = nil
 			}
 
 			reported = false
@@ -280,7 +284,11 @@ func (p *process) supervise(ctx context.Context, serving, recording *task) (err 
 			}
 		case <-recorded:
 			recorded = nil
-			if p.cfg.Queue || recording.err != nil && !errors.As(recording.err, &failed) {
+			if p.cfg.Queue {
+				return recording.err
+			}
+			jobFailed := errors.As(recording.err, &failed)
+			if recording.err != nil && !jobFailed {
 				return recording.err
 			}
 			linger = time.After(lingerTimeout)
@@ -303,7 +311,9 @@ func (p *process) supervise(ctx context.Context, serving, recording *task) (err 
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
-		if recorded == nil && termOver == nil && (reported || p.noReplicaWaits()) {
+
+		finishedHere := recorded == nil && termOver == nil
+		if finishedHere && (reported || p.noReplicaWaits()) {
 			return outcome(failed)
 		}
 	}

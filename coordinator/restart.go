@@ -27,12 +27,15 @@ func (c *Config) PinnedModel() string {
 	if !hub.IsName(model) {
 		return model
 	}
-	if f, _ := outputs.ReadJobFile(c.Out); f != nil && strings.Contains(model, "@") &&
-		cmp.Or(f.Flags["model"], model) != model {
+
+	f, _ := outputs.ReadJobFile(c.Out)
+	flagChanged := f != nil && cmp.Or(f.Flags["model"], model) != model
+	if flagChanged && strings.Contains(model, "@") {
 		return model // The user has selected another revision.
 	}
 
-	log, err := replica.OpenStopped(cmp.Or(c.StateDir, filepath.Join(c.Out, "state")), slog.New(slog.DiscardHandler))
+	stateDir := cmp.Or(c.StateDir, filepath.Join(c.Out, "state"))
+	log, err := replica.OpenStopped(stateDir, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return model // Run reports an unreadable log.
 	}
@@ -77,8 +80,13 @@ func startOver(cfg *Config, j *job.Handle) error {
 	if string(m.Request().Request) != outputs.StandaloneRequest {
 		return nil
 	}
-	if diff, err := job.DiffSpec(m.Spec(), j.Spec); err != nil || diff == "" && !m.Over() {
+
+	diff, err := job.DiffSpec(m.Spec(), j.Spec)
+	if err != nil {
 		return err
+	}
+	if diff == "" && !m.Over() {
+		return nil
 	}
 
 	cfg.Logger.Info("discarding the previous job", "step", m.Step(), "state_dir", cfg.StateDir)
@@ -115,7 +123,8 @@ func (p *process) resume(ctx context.Context) error {
 
 	var entries []*fsmpb.Entry
 	if len(m.Queue()) == 0 { // Otherwise an interrupted attempt has queued the job already.
-		if int64(m.TotalSteps()) == j.Spec.Steps && (m.Finished() || !m.Over()) {
+		sameLength := int64(m.TotalSteps()) == j.Spec.Steps
+		if sameLength && (m.Finished() || !m.Over()) {
 			return nil
 		}
 		if !m.Over() {

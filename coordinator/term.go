@@ -20,7 +20,11 @@ type term struct {
 
 func (p *process) startTerm(ctx context.Context) *term {
 	ctx, stop := context.WithCancelCause(ctx)
-	return &term{stop: stop, task: start(func() error { defer stop(nil); return p.runTerm(ctx) })}
+	running := start(func() error {
+		defer stop(nil)
+		return p.runTerm(ctx)
+	})
+	return &term{stop: stop, task: running}
 }
 
 // ErrResumeInterrupted reports that a job must be run with Config.Resume again.

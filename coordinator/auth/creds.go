@@ -92,12 +92,22 @@ func rejectPlaintext(raw net.Conn) {
 	if raw.SetDeadline(time.Now().Add(time.Second)) != nil {
 		return
 	}
-	if _, err := raw.Write([]byte{tlsAlert, 3, 3, 0, 2, 2, 70}); err != nil {
+
+	// The record has version 3.3 and two bytes of content: fatal (2) and protocol_version (70).
+	alert := []byte{tlsAlert, 3, 3, 0, 2, 2, 70}
+	if _, err := raw.Write(alert); err != nil {
 		return
 	}
-	if half, ok := raw.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
-		_, _ = io.CopyN(io.Discard, raw, 1<<12)
+
+	half, ok := raw.(interface{ CloseWrite() error })
+	if !ok {
+		return
 	}
+	if err := half.CloseWrite(); err != nil {
+		return
+	}
+	const maxDrained = 4 << 10
+	_, _ = io.CopyN(io.Discard, raw, maxDrained)
 }
 
 // ClientCredentials are gRPC client credentials that record why handshakes were rejected.

@@ -93,7 +93,8 @@ func (m *Member) join(ctx context.Context) error {
 			delay = clockRetry
 		}
 
-		if ctx.Err() == nil && (message != lastMessage || time.Since(warned) >= joinWarning) {
+		warningDue := message != lastMessage || time.Since(warned) >= joinWarning
+		if ctx.Err() == nil && warningDue {
 			warned = time.Now()
 			lastMessage = message
 			m.log.Warn(message, "reason", dial.Reason(err), "remedy", remedy)
@@ -124,9 +125,11 @@ func (m *Member) Renew(ctx context.Context) error {
 		}
 
 		// Only the authenticated coordinator's verdict is final. Anyone can fail a handshake.
-		if err := m.enroll(ctx); status.Code(err) == codes.PermissionDenied {
+		err := m.enroll(ctx)
+		if status.Code(err) == codes.PermissionDenied {
 			return err
-		} else if err != nil && ctx.Err() == nil {
+		}
+		if err != nil && ctx.Err() == nil {
 			m.log.Warn("failed to renew the worker certificate; retrying",
 				"reason", dial.Reason(err), "expires", formatTime(leaf.NotAfter))
 		}
@@ -135,7 +138,8 @@ func (m *Member) Renew(ctx context.Context) error {
 
 // isFresh reports whether now is in the first half of a certificate's validity period.
 func isFresh(c *x509.Certificate, now time.Time) bool {
-	return !now.Before(c.NotBefore) && c.NotAfter.Sub(now) > c.NotAfter.Sub(c.NotBefore)/2
+	lifetime := c.NotAfter.Sub(c.NotBefore)
+	return !now.Before(c.NotBefore) && c.NotAfter.Sub(now) > lifetime/2
 }
 
 // key returns the key of the current certificate, which is the worker's identity, or a new one.
@@ -160,7 +164,8 @@ func (m *Member) enroll(ctx context.Context) error {
 
 	// The current certificate outlives the token, but an expired one would fail the handshake.
 	presented := new(material)
-	if held := m.source.current(); held.cert.Leaf != nil && m.now().Add(certs.Skew).Before(held.cert.Leaf.NotAfter) {
+	held := m.source.current()
+	if held.cert.Leaf != nil && m.now().Add(certs.Skew).Before(held.cert.Leaf.NotAfter) {
 		presented = held
 	}
 

@@ -50,7 +50,8 @@ func (s *source) current() *material {
 	}
 
 	now := s.now()
-	if !changed && !(s.invalid && now.Sub(s.lastAttempt) >= retryInvalid) {
+	retryDue := s.invalid && now.Sub(s.lastAttempt) >= retryInvalid
+	if !changed && !retryDue {
 		return s.lastValid
 	}
 

@@ -65,9 +65,11 @@ func (p Policy) Check(c *x509.Certificate, wanted ...Role) error {
 		found = "has no role"
 	}
 
-	if slices.ContainsFunc(wanted, func(r Role) bool {
-		return slices.Contains(has, r) || r == User && slices.Contains(has, Admin)
-	}) {
+	granted := func(r Role) bool {
+		impliedByAdmin := r == User && slices.Contains(has, Admin)
+		return slices.Contains(has, r) || impliedByAdmin
+	}
+	if slices.ContainsFunc(wanted, granted) {
 		return nil
 	}
 

@@ -274,8 +274,11 @@ func (c *Transport) verifyChain(chain []*x509.Certificate, host string) (err err
 	if _, err := chain[0].Verify(opts); err != nil {
 		return err
 	}
-	if err := c.checkPeerRole(chain[0]); err != nil || c.isPeerAnywhere(chain[0]) {
+	if err := c.checkPeerRole(chain[0]); err != nil {
 		return err
+	}
+	if c.isPeerAnywhere(chain[0]) {
+		return nil
 	}
 
 	return chain[0].VerifyHostname(host)

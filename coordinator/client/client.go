@@ -204,7 +204,8 @@ func (c *Client) followRedirects(ctx context.Context, first dial.Target, req req
 			return err
 		}
 		leader := coordpb.RedirectOf(err)
-		if leader == "" || leader == r.name || !redirected && leader == first.Addr {
+		namesItself := leader == r.name || !redirected && leader == first.Addr
+		if leader == "" || namesItself {
 			break
 		}
 		r = route{name: leader, label: leader, connect: c.dialer.Dial}
@@ -218,7 +219,8 @@ func (c *Client) followRedirects(ctx context.Context, first dial.Target, req req
 	// The leader's address may be routable only inside the cluster, so try relaying.
 	r = c.routeTo(first)
 	r.relay = true
-	if relayErr := c.send(ctx, r, req); relayErr == nil || coordpb.RedirectOf(relayErr) == "" {
+	relayErr := c.send(ctx, r, req)
+	if relayErr == nil || coordpb.RedirectOf(relayErr) == "" {
 		return relayErr
 	}
 

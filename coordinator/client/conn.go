@@ -137,9 +137,22 @@ func lingering(connect dial.Func) dial.Func {
 }
 
 func (c lingeringConn) Close() error {
-	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil &&
-		c.SetReadDeadline(time.Now().Add(lingerTimeout)) == nil {
-		_, _ = io.Copy(io.Discard, c.Conn)
-	}
+	c.drain()
 	return c.Conn.Close()
+}
+
+// drain closes the write side, and discards input until the peer closes its own or lingerTimeout
+// expires.
+func (c lingeringConn) drain() {
+	half, ok := c.Conn.(interface{ CloseWrite() error })
+	if !ok {
+		return
+	}
+	if err := half.CloseWrite(); err != nil {
+		return
+	}
+	if err := c.SetReadDeadline(time.Now().Add(lingerTimeout)); err != nil {
+		return
+	}
+	_, _ = io.Copy(io.Discard, c.Conn)
 }

@@ -71,7 +71,8 @@ func (c *Client) listFiles(ctx context.Context, name string) (files []*coordpb.J
 			return err
 		}
 
-		for files = nil; ; {
+		files = nil // A retry starts the list again.
+		for {
 			file, err := stream.Recv()
 			switch {
 			case errors.Is(err, io.EOF):

@@ -88,7 +88,8 @@ func (c *Client) Watch(
 	proto.Merge(&w.Request, req)
 	for {
 		connected = false
-		switch err := w.Watch(ctx, coordpb.NewJobsClient(c)); {
+		err := w.Watch(ctx, coordpb.NewJobsClient(c))
+		switch {
 		case err == nil:
 			return w.Job(), nil
 		case ctx.Err() != nil:

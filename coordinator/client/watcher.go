@@ -54,23 +54,28 @@ func (w *Watcher) watchStream(ctx context.Context, jobs coordpb.JobsClient) (aga
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		for err := error(nil); err == nil; {
-			var u *coordpb.JobUpdate
-			u, err = stream.Recv()
+		for {
+			u, err := stream.Recv()
 			select {
 			case updates <- received{u, err}:
 			case <-ctx.Done():
 				return
 			}
+			if err != nil {
+				return
+			}
 		}
 	}()
 
-	defer func() { cancel(); <-ended }()
+	defer func() {
+		cancel()
+		<-ended
+	}()
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
 
 	delivered := w.evaluations // Each new stream repeats all evaluations.
-	seen := false
+	sawJob := false
 	for {
 		var r received
 		select {
@@ -91,7 +96,7 @@ func (w *Watcher) watchStream(ctx context.Context, jobs coordpb.JobsClient) (aga
 
 		if u.Job != nil {
 			jobChanged := w.job != nil && u.Job.Id != w.job.Id
-			missing := jobChanged && !seen && w.Request.AfterStep > 0
+			skippedSteps := jobChanged && !sawJob && w.Request.AfterStep > 0
 			if jobChanged {
 				w.evaluations = 0
 				delivered = 0
@@ -99,8 +104,8 @@ func (w *Watcher) watchStream(ctx context.Context, jobs coordpb.JobsClient) (aga
 			}
 
 			w.job = u.Job
-			seen = true
-			if missing {
+			sawJob = true
+			if skippedSteps {
 				return true, nil
 			}
 		}

@@ -39,7 +39,13 @@ func Start(t *testing.T, id string, join bool, options ...func(*coordinator.Conf
 
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan struct{})
-	go func() { defer close(ended); _, _ = coordinator.Run(ctx, cfg) }()
-	t.Cleanup(func() { stop(); <-ended })
+	go func() {
+		defer close(ended)
+		_, _ = coordinator.Run(ctx, cfg)
+	}()
+	t.Cleanup(func() {
+		stop()
+		<-ended
+	})
 	return workers.Addr().String(), raft
 }

@@ -64,11 +64,16 @@ func New(configured []string, cacheDir string) *Set {
 		return s
 	}
 
-	key := sha256.Sum256([]byte(strings.Join(slices.Sorted(slices.Values(configured)), ",")))
+	sorted := slices.Sorted(slices.Values(configured))
+	key := sha256.Sum256([]byte(strings.Join(sorted, ",")))
 	s.path = filepath.Join(cacheDir, fmt.Sprintf("%x", key[:8]))
 
 	list := new(coordpb.Endpoints)
-	if data, err := fsutil.ReadFile(s.path); err == nil && proto.Unmarshal(data, list) == nil && list.Cluster != "" {
+	data, err := fsutil.ReadFile(s.path)
+	if err == nil {
+		err = proto.Unmarshal(data, list)
+	}
+	if err == nil && list.Cluster != "" {
 		s.learned = &coordpb.Endpoints{Cluster: list.Cluster, Addrs: usable(list.Addrs)}
 	}
 
@@ -85,7 +90,8 @@ func (s *Set) Configured(addr string) bool { return slices.Contains(s.configured
 func (s *Set) Addrs() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Concat(s.configured, slices.DeleteFunc(slices.Clone(s.learned.Addrs), s.Configured))
+	others := slices.DeleteFunc(slices.Clone(s.learned.Addrs), s.Configured)
+	return slices.Concat(s.configured, others)
 }
 
 // Context returns the context for a call to addr. A cached address may since belong to another
@@ -103,8 +109,13 @@ func (s *Set) Context(ctx context.Context, addr string) context.Context {
 
 // LearnFromHeader calls [Set.Learn] with the list in a response header, if there is one.
 func (s *Set) LearnFromHeader(header metadata.MD) {
+	values := header.Get(listKey)
+	if len(values) != 1 {
+		return
+	}
+
 	list := new(coordpb.Endpoints)
-	if values := header.Get(listKey); len(values) == 1 && proto.Unmarshal([]byte(values[0]), list) == nil {
+	if err := proto.Unmarshal([]byte(values[0]), list); err == nil {
 		s.Learn(list)
 	}
 }
@@ -149,7 +160,8 @@ func (s *Set) save() error {
 func usable(addrs []string) (list []string) {
 	for _, addr := range addrs {
 		_, _, err := net.SplitHostPort(addr)
-		if err == nil && len(addr) <= coordpb.MaxNameLength && len(list) < maxLearned && !slices.Contains(list, addr) {
+		wellFormed := err == nil && len(addr) <= coordpb.MaxNameLength
+		if wellFormed && len(list) < maxLearned && !slices.Contains(list, addr) {
 			list = append(list, addr)
 		}
 	}
