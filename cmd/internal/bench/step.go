@@ -76,19 +76,17 @@ func Open(cfg Config) (b *Runner, err error) {
 		classes = &adapter.Classes{Counts: make([]int, cfg.Classes), FeatureScale: 1}
 	}
 	b.adapter, err = cfg.Adapter.Resolve(b.Base(), classes, 0)
-	if err == nil {
-		// Zeros, with which LoRA and heads start, would make sparse matmuls unrealistically fast.
-		b.params = make([]float32, b.adapter.Size())
-		std := 0.02
-		if b.adapter.PromptLength > 0 {
-			std = 1
-		}
-		gauss.New(1, "bench").Fill(b.params, std)
-	}
-
 	if err != nil {
 		return nil, errors.Join(err, b.Close())
 	}
+
+	// Zeros, with which LoRA and heads start, would make sparse matmuls unrealistically fast.
+	b.params = make([]float32, b.adapter.Size())
+	std := 0.02
+	if b.adapter.PromptLength > 0 {
+		std = 1
+	}
+	gauss.New(1, "bench").Fill(b.params, std)
 	return b, nil
 }
 
@@ -200,7 +198,8 @@ func (b *Runner) Measure(ctx context.Context, batches [][]model.Pair) (*Report, 
 	report.StepSeconds = steps
 	report.setLimits(isolated.Limits())
 
-	if !b.meter.Wait(true) {
+	asynchronous := b.meter.Wait(true)
+	if !asynchronous {
 		report.setParts(b.entries(), times)
 		return report, nil
 	}

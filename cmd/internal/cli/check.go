@@ -86,9 +86,8 @@ func existing(path, want string, dirs, files bool) error {
 		return fmt.Errorf("does not exist, want %s", want)
 	case err != nil:
 		// The caller names the path, so only the reason is needed.
-		var at *fs.PathError
-		if errors.As(err, &at) {
-			err = at.Err
+		if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
+			err = pathErr.Err
 		}
 		return fmt.Errorf("%w, want %s", err, want)
 	case info.IsDir() && !dirs:

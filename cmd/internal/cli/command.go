@@ -69,8 +69,9 @@ func NewCommand(name, synopsis, about string) *Command {
 	c := &Command{
 		Name: name, Synopsis: synopsis, About: about, aliases: map[string]string{}, hints: map[string]string{},
 	}
+	lastWord := name[strings.LastIndexByte(name, ' ')+1:]
 	c.cobra = &cobra.Command{
-		Use:               name[strings.LastIndexByte(name, ' ')+1:] + " " + synopsis,
+		Use:               lastWord + " " + synopsis,
 		Args:              cobra.ArbitraryArgs,
 		RunE:              c.execute,
 		ValidArgsFunction: c.completeArgs,
@@ -318,10 +319,12 @@ func (c *Command) nearest(name string) string {
 // distance is at most two and less than half its length.
 func Nearest(typed string, names []string) string {
 	best := ""
-	at := 3
+	bestDistance := 3
 	for _, name := range names {
-		if d := levenshtein.ComputeDistance(typed, name); d < at && 2*d < len(name) {
-			best, at = name, d
+		distance := levenshtein.ComputeDistance(typed, name)
+		if distance < bestDistance && 2*distance < len(name) {
+			best = name
+			bestDistance = distance
 		}
 	}
 	return best
@@ -329,7 +332,9 @@ func Nearest(typed string, names []string) string {
 
 // quoteIfNeeded quotes a value that could be misread in a sentence.
 func quoteIfNeeded(value string) string {
-	if value == "" || strings.ContainsFunc(value, func(r rune) bool { return r <= ' ' || r == '"' || r == 0x7f }) {
+	const del = 0x7f
+	needsQuotes := func(r rune) bool { return r <= ' ' || r == '"' || r == del }
+	if value == "" || strings.ContainsFunc(value, needsQuotes) {
 		return fmt.Sprintf("%q", value)
 	}
 	return value

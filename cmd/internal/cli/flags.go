@@ -31,13 +31,22 @@ type Flag struct {
 }
 
 // Required makes it a usage error to omit the flag.
-func (f *Flag) Required() *Flag { f.required = true; return f }
+func (f *Flag) Required() *Flag {
+	f.required = true
+	return f
+}
 
 // DefaultText overrides how the help describes the default.
-func (f *Flag) DefaultText(text string) *Flag { f.defaultText = text; return f }
+func (f *Flag) DefaultText(text string) *Flag {
+	f.defaultText = text
+	return f
+}
 
 // Complete sets the values for shell completion.
-func (f *Flag) Complete(values ...string) *Flag { f.values = values; return f }
+func (f *Flag) Complete(values ...string) *Flag {
+	f.values = values
+	return f
+}
 
 // Alias adds an alternative name, which also works in the environment and in config files.
 func (f *Flag) Alias(name string) *Flag {
@@ -47,7 +56,10 @@ func (f *Flag) Alias(name string) *Flag {
 }
 
 // FormerName is like Alias, but the help does not mention the name.
-func (f *Flag) FormerName(name string) *Flag { f.cmd.aliases[name] = f.flag.Name; return f }
+func (f *Flag) FormerName(name string) *Flag {
+	f.cmd.aliases[name] = f.flag.Name
+	return f
+}
 
 // Int binds an integer.
 func (g *Group) Int(dst *int, name, usage string, checks ...Check[int]) *Flag {
@@ -169,7 +181,8 @@ func (g *Group) add(name string) *Flag {
 }
 
 func (f *Flag) complete(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
-	switch metavar, _ := pflag.UnquoteUsage(f.flag); {
+	metavar, _ := pflag.UnquoteUsage(f.flag)
+	switch {
 	case strings.HasPrefix(metavar, "DIR"):
 		return nil, cobra.ShellCompDirectiveFilterDirs
 	case strings.HasPrefix(metavar, "FILE"), metavar == "PATH":

@@ -104,7 +104,7 @@ func writeFlags(b *strings.Builder, groups []*Group, width int, text func(*Flag)
 
 // allGroups returns the command's groups followed by the built-in flags.
 func (c *Command) allGroups() []*Group {
-	return append(c.groups[:len(c.groups):len(c.groups)], &Group{title: "Help", flags: []*Flag{
+	return append(slices.Clip(c.groups), &Group{title: "Help", flags: []*Flag{
 		{flag: c.set.Lookup("config")}, {flag: c.set.Lookup("help")}, {flag: c.set.Lookup("help-all")},
 		{flag: c.set.Lookup("version")},
 	}})
@@ -205,21 +205,21 @@ func (f *Flag) withDefault(usage string) string {
 
 // writeWrapped writes word-wrapped text with a hanging indent. The cursor must be at column indent.
 func writeWrapped(b *strings.Builder, text string, indent, width int) {
-	at := indent
+	column := indent
 	for i, word := range strings.Fields(text) {
 		n := utf8.RuneCountInString(word)
 		if i > 0 {
-			if at+1+n > width {
+			if column+1+n > width {
 				b.WriteString("\n" + strings.Repeat(" ", indent))
-				at = indent
+				column = indent
 			} else {
 				b.WriteByte(' ')
-				at++
+				column++
 			}
 		}
 
 		b.WriteString(word)
-		at += n
+		column += n
 	}
 
 	b.WriteByte('\n')

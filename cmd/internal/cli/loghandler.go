@@ -15,7 +15,10 @@ import (
 
 // These are ECMA-48 SGR sequences.
 const (
-	styleFaint, styleYellow, styleRed, styleReset = "\x1b[2m", "\x1b[33m", "\x1b[31m", "\x1b[0m"
+	styleFaint  = "\x1b[2m"
+	styleYellow = "\x1b[33m"
+	styleRed    = "\x1b[31m"
+	styleReset  = "\x1b[0m"
 )
 
 // lineHandler writes human-readable records in the form "time message: reason key=value".
@@ -32,8 +35,9 @@ type lineHandler struct {
 func newLineHandler(w io.Writer, level slog.Level) *lineHandler {
 	w = Raw(w)
 	terminal, ok := w.(interface{ IsTerminal() bool })
-	color := IsTerminal(w) || ok && terminal.IsTerminal()
-	return &lineHandler{mu: new(sync.Mutex), w: w, level: level, color: color && os.Getenv("NO_COLOR") == ""}
+	onTerminal := IsTerminal(w) || (ok && terminal.IsTerminal())
+	color := onTerminal && os.Getenv("NO_COLOR") == ""
+	return &lineHandler{mu: new(sync.Mutex), w: w, level: level, color: color}
 }
 
 // Enabled implements slog.Handler.
@@ -44,20 +48,20 @@ func (h *lineHandler) WithGroup(name string) slog.Handler {
 	if name == "" {
 		return h
 	}
-	own := *h
-	own.prefix += name + "."
-	return &own
+	clone := *h
+	clone.prefix += name + "."
+	return &clone
 }
 
 // WithAttrs implements slog.Handler.
 func (h *lineHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	own := *h
+	clone := *h
 	var b strings.Builder
 	for _, a := range attrs {
 		h.writeAttr(&b, h.prefix, a)
 	}
-	own.attrs += b.String()
-	return &own
+	clone.attrs += b.String()
+	return &clone
 }
 
 // Handle implements slog.Handler.
@@ -144,9 +148,8 @@ func formatValue(v slog.Value) string {
 	}
 
 	text := fmt.Sprint(v.Any())
-	if text == "" || strings.ContainsFunc(text, func(r rune) bool {
-		return unicode.IsSpace(r) || r == '"' || r == '=' || !unicode.IsPrint(r)
-	}) {
+	needsQuotes := func(r rune) bool { return unicode.IsSpace(r) || r == '"' || r == '=' || !unicode.IsPrint(r) }
+	if text == "" || strings.ContainsFunc(text, needsQuotes) {
 		return strconv.Quote(text)
 	}
 

@@ -68,7 +68,10 @@ func (c *Command) warnOfMisspelledVariables(w io.Writer) {
 		variable, value, _ := strings.Cut(entry, "=")
 		rest, ok := strings.CutPrefix(variable, environmentPrefix)
 		name := strings.ToLower(strings.ReplaceAll(rest, "_", "-"))
-		if !ok || value == "" || c.Has(name) && variable == envName(name) {
+		if !ok || value == "" {
+			continue
+		}
+		if c.Has(name) && variable == envName(name) {
 			continue
 		}
 		if near := c.nearest(name); near != "" && !c.Changed(near) && !commandLineOnly(near) {
@@ -105,8 +108,12 @@ func (c *Command) readFile(path string) error {
 	}
 
 	maps.DeleteFunc(all, func(name string, value any) bool {
-		_, table := value.(map[string]any)
-		return table && (name == own || Nearest(name, []string{own}) == "")
+		if _, isTable := value.(map[string]any); !isTable {
+			return false
+		}
+		// A misspelling of this command's table is kept, so that readTable reports it.
+		misspelled := name != own && Nearest(name, []string{own}) != ""
+		return !misspelled
 	})
 	return c.readTable(path, all)
 }

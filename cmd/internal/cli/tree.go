@@ -18,7 +18,7 @@ func NewParent(name, about string) *Command {
 		switch {
 		case c.helpAll:
 			return pflag.ErrHelp
-		case c.version || len(args) > 0 && args[0] == "version":
+		case c.version, len(args) > 0 && args[0] == "version":
 			return c.printVersion()
 		case len(args) == 0:
 			return c.Usagef("no command given, want %s", orList(c.childNames()))

@@ -82,8 +82,9 @@ func Certs() *cli.Command {
 			if f.Kept {
 				verb = "kept"
 			}
-			if _, werr := fmt.Fprintf(std.Out, "%s %s: %s\n", verb, f.Path, f.What); werr != nil && err == nil {
-				err = werr
+			_, writeErr := fmt.Fprintf(std.Out, "%s %s: %s\n", verb, f.Path, f.What)
+			if err == nil {
+				err = writeErr
 			}
 		}
 

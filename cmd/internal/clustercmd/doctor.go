@@ -87,6 +87,7 @@ func Doctor() *cli.Command {
 			}
 		}
 
+		anyReplicaHealthy := slices.ContainsFunc(all[1:], func(f finding) bool { return f.remedy == "" })
 		sent := time.Now()
 		list, err := c.List(ctx, false)
 		if err == nil {
@@ -98,7 +99,7 @@ func Doctor() *cli.Command {
 			if waiting := list.Cluster.GetWaiting(); waiting != "" {
 				all = append(all, finding{"the job", "is blocked", waiting})
 			}
-		} else if slices.ContainsFunc(all[1:], func(f finding) bool { return f.remedy == "" }) {
+		} else if anyReplicaHealthy {
 			all = append(all, finding{"the coordinator", "has no reachable leader",
 				"make sure that a majority of replicas is running and can reach each other's --raft-listen"})
 		}

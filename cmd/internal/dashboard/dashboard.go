@@ -141,11 +141,12 @@ func (d *Dashboard) load(ctx context.Context, v *view) error {
 		}
 	}
 	u, err := client.CurrentState(ctx, jobs, &coordpb.WatchJob{Job: v.Selected})
-	if err == nil {
-		v.add(u)
+	if err != nil {
+		return err
 	}
 
-	return err
+	v.add(u)
+	return nil
 }
 
 // addReplicas adds the raft membership, if the coordinator is replicated.
@@ -181,10 +182,11 @@ func (d *Dashboard) serveSteps(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 
 	jobs, err := d.client()
-	var list *coordpb.StepList
-	if err == nil {
-		list, err = jobs.Steps(ctx, m)
+	if err != nil {
+		fail(w, err)
+		return
 	}
+	list, err := jobs.Steps(ctx, m)
 	if err != nil {
 		fail(w, err)
 		return

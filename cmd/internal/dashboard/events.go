@@ -181,7 +181,8 @@ func (d *Dashboard) follow(ctx context.Context, wanted string, to chan<- update)
 			send(update{err: err})
 		}
 
-		if err == nil && wanted != "" || status.Code(err) == codes.NotFound {
+		wantedJobEnded := err == nil && wanted != ""
+		if wantedJobEnded || status.Code(err) == codes.NotFound {
 			return
 		}
 

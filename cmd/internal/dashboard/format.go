@@ -62,7 +62,8 @@ func number(v float64) string {
 		return strconv.FormatFloat(v, 'e', 2, 64)
 	}
 
-	return strconv.FormatFloat(v, 'f', 3-int(math.Floor(math.Log10(size))), 64)
+	exponent := int(math.Floor(math.Log10(size)))
+	return strconv.FormatFloat(v, 'f', 3-exponent, 64)
 }
 
 // thousands puts a thin space between groups of three digits.
@@ -90,16 +91,21 @@ func duration(d time.Duration) string {
 	}
 
 	const day = 24 * time.Hour
-	for _, u := range []struct {
-		size, part time.Duration
-		name, rest string
-	}{{day, time.Hour, "d", "h"}, {time.Hour, time.Minute, "h", "min"}, {time.Minute, time.Second, "min", "s"}} {
-		if d < u.size {
+	units := []struct {
+		major, minor         time.Duration
+		majorName, minorName string
+	}{
+		{day, time.Hour, "d", "h"},
+		{time.Hour, time.Minute, "h", "min"},
+		{time.Minute, time.Second, "min", "s"},
+	}
+	for _, u := range units {
+		if d < u.major {
 			continue
 		}
-		text := fmt.Sprintf("%d %s", d/u.size, u.name)
-		if rest := d % u.size / u.part; rest > 0 {
-			text += fmt.Sprintf(" %d %s", rest, u.rest)
+		text := fmt.Sprintf("%d %s", d/u.major, u.majorName)
+		if rest := (d % u.major) / u.minor; rest > 0 {
+			text += fmt.Sprintf(" %d %s", rest, u.minorName)
 		}
 		return text
 	}

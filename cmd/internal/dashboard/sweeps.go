@@ -122,24 +122,29 @@ func (s *sweeps) get(list *coordpb.JobList) template.HTML {
 	var figures []string
 	if s.dir == "" {
 		tables = tablesOf(list.Jobs)
-	} else if o, err := s.overview(list.Jobs); err != nil {
-		return template.HTML(template.HTMLEscapeString(err.Error()))
 	} else {
+		o, err := s.overview(list.Jobs)
+		if err != nil {
+			return template.HTML(template.HTMLEscapeString(err.Error()))
+		}
 		tables = tablesOf(o.Runs)
 		figures = s.figures()
 	}
 
 	var text bytes.Buffer
-	if err := page.ExecuteTemplate(&text, "sweeps", struct {
+	data := struct {
 		Tables  []*sweepTable
 		Figures []string
-	}{tables, figures}); err != nil {
+	}{tables, figures}
+	if err := page.ExecuteTemplate(&text, "sweeps", data); err != nil {
 		return template.HTML(template.HTMLEscapeString(err.Error()))
 	}
 
-	m := renderedSweeps{list, template.HTML(text.String())}
-	s.cache = append(s.cache[max(0, len(s.cache)-3):], m)
-	return m.html
+	const olderVersions = 3
+	rendered := renderedSweeps{list, template.HTML(text.String())}
+	kept := s.cache[max(0, len(s.cache)-olderVersions):]
+	s.cache = append(kept, rendered)
+	return rendered.html
 }
 
 // overview returns the progress of the sweep in dir.
@@ -206,8 +211,8 @@ func tablesOf(jobs []*coordpb.Job) (tables []*sweepTable) {
 	numbers := map[string]int{} // numbers counts the runs per sweep.
 	var sweeps []string
 	for _, j := range jobs {
-		name, is := sweep.ParseJobName(j.Name)
-		if !is {
+		name, ok := sweep.ParseJobName(j.Name)
+		if !ok {
 			continue
 		}
 		if before := byKey[name.Key]; before != nil {
@@ -215,13 +220,13 @@ func tablesOf(jobs []*coordpb.Job) (tables []*sweepTable) {
 			continue
 		}
 
-		of := sweepOf(name.Table)
-		numbers[of]++
-		if numbers[of] == 1 {
-			sweeps = append(sweeps, of)
+		sweepName := sweepOf(name.Table)
+		numbers[sweepName]++
+		if numbers[sweepName] == 1 {
+			sweeps = append(sweeps, sweepName)
 		}
 
-		r := &run{name, sweepRun{Job: j, Number: numbers[of], Seed: name.Seed}}
+		r := &run{name, sweepRun{Job: j, Number: numbers[sweepName], Seed: name.Seed}}
 		byKey[name.Key] = r
 		runs = append(runs, r)
 	}
@@ -263,14 +268,14 @@ func tablesOf(jobs []*coordpb.Job) (tables []*sweepTable) {
 
 // sweepOf returns the sweep that a per-model table belongs to.
 func sweepOf(table string) string {
-	of, _, _ := strings.Cut(table, ".")
-	return of
+	name, _, _ := strings.Cut(table, ".")
+	return name
 }
 
 // findOrAppend returns the last matching element, appending a zero value if there is none.
-func findOrAppend[T any](list *[]*T, is func(*T) bool) *T {
+func findOrAppend[T any](list *[]*T, matches func(*T) bool) *T {
 	for _, v := range slices.Backward(*list) {
-		if is(v) {
+		if matches(v) {
 			return v
 		}
 	}

@@ -19,9 +19,10 @@ import (
 
 const (
 	// maxEvents limits the retained events. The other constants limit table rows.
-	maxEvents, shownEvents = 2048, 100
-	shownEvaluations       = 100
-	shownJobs              = 50
+	maxEvents        = 2048
+	shownEvents      = 100
+	shownEvaluations = 100
+	shownJobs        = 50
 )
 
 // view is the template data for one browser. It is not safe for concurrent use.
@@ -105,7 +106,8 @@ func (v *view) addOther(ctx context.Context, jobs coordpb.JobsClient) error {
 
 	before := v.Other
 	v.Other = list.Jobs[len(list.Jobs)-1]
-	if o := v.Other; before.GetId() == o.Id && before.Step == o.Step && len(before.Evaluations) == len(o.Evaluations) {
+	sameJob := before.GetId() == v.Other.Id
+	if sameJob && before.Step == v.Other.Step && len(before.Evaluations) == len(v.Other.Evaluations) {
 		return nil
 	}
 
@@ -173,7 +175,8 @@ func pointsOf(list []*coordpb.JobEvaluation, best *coordpb.JobEvaluation) []eval
 // Report returns the report of the best evaluation, or nil if it has none.
 func (v *view) Report() *dataset.Report {
 	var r dataset.Report
-	if json.Unmarshal(v.Job.GetBest().GetReport(), &r) != nil || len(r.Classes)+len(r.Samples) == 0 {
+	err := json.Unmarshal(v.Job.GetBest().GetReport(), &r)
+	if err != nil || len(r.Classes)+len(r.Samples) == 0 {
 		return nil
 	}
 	return &r
@@ -201,10 +204,11 @@ func (v *view) Title() string {
 // About summarizes the job's task, method and model.
 func (v *view) About() string {
 	var list []string
-	for _, name := range []string{"task", "method"} {
-		if s := v.setting(name); s != "" && (name != "task" || s != v.Title() && s != dataset.Custom) {
-			list = append(list, s)
-		}
+	if task := v.setting("task"); task != "" && task != v.Title() && task != dataset.Custom {
+		list = append(list, task)
+	}
+	if method := v.setting("method"); method != "" {
+		list = append(list, method)
 	}
 
 	if v.Job != nil && len(list) > 0 {
@@ -253,15 +257,17 @@ func (v *view) Left() time.Duration {
 // Queue reports whether the coordinator accepts submissions. Outside a queue, a job's name is its
 // ID.
 func (v *view) Queue() bool {
-	own := func(j *coordpb.Job) bool { return j.Name == j.Id }
-	return v.list != nil && !slices.ContainsFunc(v.list.Jobs, own)
+	isStandalone := func(j *coordpb.Job) bool { return j.Name == j.Id }
+	return v.list != nil && !slices.ContainsFunc(v.list.Jobs, isStandalone)
 }
 
 // Jobs returns up to shownJobs jobs, including both pending and completed ones.
 func (v *view) Jobs() []*coordpb.Job {
 	queue, completed := jobview.InOrder(v.list.GetJobs())
-	queue = queue[:min(len(queue), max(shownJobs/2, shownJobs-len(completed)))]
-	return slices.Concat(queue, completed[:min(len(completed), shownJobs-len(queue))])
+	queueLimit := max(shownJobs/2, shownJobs-len(completed))
+	queue = queue[:min(len(queue), queueLimit)]
+	completed = completed[:min(len(completed), shownJobs-len(queue))]
+	return slices.Concat(queue, completed)
 }
 
 // Next returns the ID of the first queued job, or "".

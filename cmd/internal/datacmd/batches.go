@@ -12,7 +12,8 @@ import (
 )
 
 func batchesCommand() *cli.Command {
-	first, count := int64(1), int64(1)
+	first := int64(1)
+	count := int64(1)
 	log := cli.DefaultLog()
 	cmd := cli.NewCommand("dpt data batches", "--task TASK [--data DIR] [--count N] [job flags]",
 		"Print the batches that training would use with the same flags. Each JSON line holds one example's step, "+

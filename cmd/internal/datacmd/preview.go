@@ -107,9 +107,11 @@ func (f *previewFlags) preview(
 			continue
 		}
 
-		for i := 0; task.Conversational() && i < split.Len(); i++ {
-			if err := enc.Check(split.At(i)); err != nil {
-				return fmt.Errorf("%s: %w", split.At(i).Location, err)
+		if task.Conversational() {
+			for i := range split.Len() {
+				if err := enc.Check(split.At(i)); err != nil {
+					return fmt.Errorf("%s: %w", split.At(i).Location, err)
+				}
 			}
 		}
 
@@ -255,8 +257,8 @@ func lengths(all []int, limit int) string {
 		}
 	}
 
-	at := func(share float64) int { return all[int(share*float64(len(all)-1))] }
-	text := fmt.Sprintf("median %d, 95%% up to %d, longest %d", at(0.5), at(0.95), all[len(all)-1])
+	quantile := func(share float64) int { return all[int(share*float64(len(all)-1))] }
+	text := fmt.Sprintf("median %d, 95%% up to %d, longest %d", quantile(0.5), quantile(0.95), all[len(all)-1])
 	if truncated > 0 {
 		text += fmt.Sprintf("; %.1f%% are truncated to %d", 100*float64(truncated)/float64(len(all)), limit)
 	}

@@ -73,9 +73,11 @@ func Run(
 		return nil, err
 	}
 
-	for step := ids.Step(0); step <= ids.Step(e.Steps) && j.Eval.Len() > 0; step++ {
-		if j.EvalDue(step) {
-			e.Evaluations++
+	if j.Eval.Len() > 0 {
+		for step := ids.Step(0); step <= ids.Step(e.Steps); step++ {
+			if j.EvalDue(step) {
+				e.Evaluations++
+			}
 		}
 	}
 
@@ -107,7 +109,7 @@ func measureSteps(
 ) (time.Duration, error) {
 	const sample = 64
 	n := min(sample, j.Spec.Steps)
-	var all, measured int
+	var totalCost, measuredCost int
 	var elapsed time.Duration
 	for i, at := range shuffled(int(n)) {
 		step := ids.Step(1 + int64(at)*j.Spec.Steps/n)
@@ -120,7 +122,7 @@ func measureSteps(
 			cost += c
 		}
 
-		all += cost
+		totalCost += cost
 		if i > 0 && elapsed >= measure {
 			continue
 		}
@@ -139,10 +141,10 @@ func measureSteps(
 		}
 
 		elapsed += time.Since(start)
-		measured += cost
+		measuredCost += cost
 	}
 
-	mean := float64(elapsed) / float64(measured) * float64(all) / float64(n)
+	mean := float64(elapsed) / float64(measuredCost) * float64(totalCost) / float64(n)
 	// Fitting a head needs only forward passes, which cost about half as much.
 	mean *= 1 + float64(j.Spec.FitExamples())/float64(2*j.Spec.BatchSize)/float64(j.Spec.Steps)
 	return time.Duration(mean), nil

@@ -99,14 +99,13 @@ func (f *TLS) Publish(addr string) (withdraw func(), err error) {
 
 	data, _ := json.Marshal(p) // Strings always encode.
 	path, err := publishedPath(addr)
-	if err == nil {
-		err = os.MkdirAll(filepath.Dir(path), 0o700)
-	}
-	if err == nil {
-		err = fsutil.WriteFileAtomicMode(path, data, 0o600)
-	}
-
 	if err != nil {
+		return withdraw, err
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return withdraw, err
+	}
+	if err := fsutil.WriteFileAtomicMode(path, data, 0o600); err != nil {
 		return withdraw, err
 	}
 
@@ -136,11 +135,15 @@ func (f *TLS) FindLocal(addrs []string) {
 		}
 
 		lock := flock.New(path, flock.SetFlag(os.O_RDONLY))
-		stale, _ := lock.TryRLock()
+		stale, _ := lock.TryRLock() // A running coordinator holds the lock.
 		lock.Close()
 
 		var p published
-		if data, err := os.ReadFile(path); !stale && err == nil && json.Unmarshal(data, &p) == nil {
+		data, err := os.ReadFile(path)
+		if stale || err != nil {
+			continue
+		}
+		if err := json.Unmarshal(data, &p); err == nil {
 			f.files = p.Files
 			f.serverNames = p.ServerNames
 		}

@@ -99,8 +99,12 @@ func (f *TLS) namesByRole() (map[auth.Role]string, error) {
 // be a loopback address.
 func (f *TLS) Check(cmd *cli.Command, addresses ...Address) error {
 	var given, missing []string
-	for _, file := range []struct{ flag, path string }{{"--tls-cert", f.files.Cert}, {"--tls-key", f.files.Key},
-		{"--tls-ca", f.files.CA}} {
+	files := []struct{ flag, path string }{
+		{"--tls-cert", f.files.Cert},
+		{"--tls-key", f.files.Key},
+		{"--tls-ca", f.files.CA},
+	}
+	for _, file := range files {
 		if file.path == "" {
 			missing = append(missing, file.flag)
 		} else {

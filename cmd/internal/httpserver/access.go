@@ -60,12 +60,12 @@ func fromLoopback(r *http.Request) bool {
 // RequireKey admits only browsers that have opened a URL with ?key=key, and stores the key in a
 // cookie. This stops other local users from acting with the owner's certificate.
 func RequireKey(key string, h http.Handler) http.Handler {
-	is := func(found string) bool { return subtle.ConstantTimeCompare([]byte(found), []byte(key)) == 1 }
+	isKey := func(found string) bool { return subtle.ConstantTimeCompare([]byte(found), []byte(key)) == 1 }
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		// Cookies are shared across ports, so include the port in the name.
 		_, port, _ := net.SplitHostPort(r.Host)
 		name := "dpt-dashboard-" + port
-		if r.Method == http.MethodGet && is(r.URL.Query().Get("key")) {
+		if r.Method == http.MethodGet && isKey(r.URL.Query().Get("key")) {
 			http.SetCookie(w, &http.Cookie{
 				Name: name, Value: key, Path: "/", HttpOnly: true, SameSite: http.SameSiteStrictMode,
 			})
@@ -73,7 +73,7 @@ func RequireKey(key string, h http.Handler) http.Handler {
 			return
 		}
 
-		if c, err := r.Cookie(name); err != nil || !is(c.Value) {
+		if c, err := r.Cookie(name); err != nil || !isKey(c.Value) {
 			http.Error(w, "missing or invalid key; open the URL that dpt dashboard printed",
 				http.StatusForbidden)
 			return

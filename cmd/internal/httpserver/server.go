@@ -110,7 +110,8 @@ func (p *Server) start() {
 	l := connlimit.Fair(p.listener, maxConnections, p.logger)
 	serve := func(l net.Listener) {
 		p.serving.Go(func() {
-			if err := p.server.Serve(l); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
+			err := p.server.Serve(l)
+			if !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
 				p.logger.Error("HTTP server stopped", "address", p.Addr(), "reason", err)
 			}
 		})
@@ -190,7 +191,6 @@ func (p *Server) Close() error {
 	return err
 }
 
-// serveReadiness writes one line per check.
 // SetLiveness makes /healthz fail while alive returns an error.
 func (p *Server) SetLiveness(alive func() error) {
 	p.mu.Lock()
@@ -211,6 +211,7 @@ func (p *Server) serveLiveness(w http.ResponseWriter, _ *http.Request) {
 	fmt.Fprintln(w, "ok")
 }
 
+// serveReadiness writes one line per check.
 func (p *Server) serveReadiness(w http.ResponseWriter, _ *http.Request) {
 	p.mu.Lock()
 	checks := p.checks

@@ -31,7 +31,10 @@ func split(l net.Listener, wg *sync.WaitGroup) (plain, secure net.Listener) {
 	secureBranch := branch{l, make(chan net.Conn), closed}
 	var pending sync.Map // pending holds connections that have sent no data.
 	wg.Go(func() {
-		defer pending.Range(func(conn, _ any) bool { _ = conn.(net.Conn).Close(); return true })
+		defer pending.Range(func(conn, _ any) bool {
+			_ = conn.(net.Conn).Close()
+			return true
+		})
 		defer close(closed)
 
 		for {
@@ -46,9 +49,9 @@ func split(l net.Listener, wg *sync.WaitGroup) (plain, secure net.Listener) {
 
 			pending.Store(conn, nil)
 			wg.Go(func() {
-				first := &peekedConn{Conn: conn, r: bufio.NewReaderSize(conn, 16)}
+				peeked := &peekedConn{Conn: conn, r: bufio.NewReaderSize(conn, 16)}
 				_ = conn.SetReadDeadline(time.Now().Add(httpguard.HeaderTimeout))
-				b, err := first.r.Peek(1)
+				b, err := peeked.r.Peek(1)
 				pending.Delete(conn)
 
 				if err != nil {
@@ -63,7 +66,7 @@ func split(l net.Listener, wg *sync.WaitGroup) (plain, secure net.Listener) {
 				}
 
 				select {
-				case to <- first:
+				case to <- peeked:
 				case <-closed:
 					conn.Close()
 				}

@@ -39,7 +39,7 @@ func (f *evalFlags) load(
 		names = append(names, task.Name())
 	}
 
-	dir, file := "", ""
+	var dir, file string
 	if dataset.IsDataFile(f.data) {
 		dir = filepath.Dir(f.data)
 		file = filepath.Base(f.data)
@@ -69,7 +69,8 @@ func (f *evalFlags) load(
 		}
 
 		title := "split " + split.Name
-		if split.Name == allRows || file != "" && !cmd.Changed("split") {
+		wholeFile := file != "" && !cmd.Changed("split")
+		if split.Name == allRows || wholeFile {
 			title = f.data
 		} else if task.Name() != dataset.Custom {
 			title += " of " + task.Name()
@@ -85,8 +86,9 @@ func (f *evalFlags) load(
 		}
 
 		if run != nil {
-			if s := run.Settings; s.Task == task.Name() && s.Template == string(split.Template) &&
-				s.EvalSplit == split.Name && s.EvalDigest != ids.Digest(split.Digest).String() {
+			s := run.Settings
+			sameSplit := s.Task == task.Name() && s.Template == string(split.Template) && s.EvalSplit == split.Name
+			if sameSplit && s.EvalDigest != ids.Digest(split.Digest).String() {
 				logger.Warn("these are not the examples that the run evaluated under this name", "split", split.Name)
 			}
 		}

@@ -215,7 +215,7 @@ const (
 
 // uses reports whether a flag of flags.Dialect affects this kind of input.
 func (k inputKind) uses(flag string) bool {
-	return k == fileOfRows || k == tableStream || k == lineStream && flag == "encoding"
+	return k == fileOfRows || k == tableStream || (k == lineStream && flag == "encoding")
 }
 
 // inputKind classifies the input. row is the result of resolveInput.
@@ -307,10 +307,12 @@ func (f *predictFlags) bindFields(cmd *cli.Command, args []string) (*pipeline.Sc
 	}
 
 	for _, arg := range args { // RUN is the first argument that names an adapter.
-		if path := models.LocalRun(arg); run == "" && models.CheckAdapter(path) == nil {
-			if _, err := adapter.Read(path); err == nil {
-				run = path
-			}
+		path := models.LocalRun(arg)
+		if run != "" || models.CheckAdapter(path) != nil {
+			continue
+		}
+		if _, err := adapter.Read(path); err == nil {
+			run = path
 		}
 	}
 
@@ -325,8 +327,8 @@ func (f *predictFlags) bindFields(cmd *cli.Command, args []string) (*pipeline.Sc
 		}
 		value := new(string)
 		f.fields[name] = value
-		cmd.Group("Fields of task "+schema.Task.Name()).String(value, name, "set this "+
-			"field to `TEXT`").DefaultText("none")
+		g := cmd.Group("Fields of task " + schema.Task.Name())
+		g.String(value, name, "set this field to `TEXT`").DefaultText("none")
 	}
 
 	return schema, nil
@@ -362,7 +364,7 @@ func loadSchema(run, task, template string) (*pipeline.Schema, error) {
 		return pipeline.SchemaFromMetadata(metadata, "")
 	}
 
-	tasks, own, err := dataset.DescribedTasks(metadata)
+	tasks, selectedTemplate, err := dataset.DescribedTasks(metadata)
 	if err != nil {
 		return nil, err
 	}
@@ -386,10 +388,10 @@ func loadSchema(run, task, template string) (*pipeline.Schema, error) {
 		return nil, errors.New("--template requires --task or an adapter that records its task")
 	}
 	if template != "" {
-		own = dataset.Template(template)
+		selectedTemplate = dataset.Template(template)
 	}
 
-	return pipeline.NewSchema(tasks[0], own)
+	return pipeline.NewSchema(tasks[0], selectedTemplate)
 }
 
 // givenFields returns the fields set by flags, or nil.

@@ -50,9 +50,11 @@ func (p *predictor) interact(ctx context.Context, std cli.IO) error {
 
 // about returns the session's banner.
 func (p *predictor) about() string {
-	if task := p.Schema().Task.Name(); task == dataset.Custom {
+	task := p.Schema().Task.Name()
+	switch {
+	case task == dataset.Custom:
 		return "Enter a row"
-	} else if task != "" {
+	case task != "":
 		return "Task " + task
 	}
 	return "No task is set, so the source is passed to the model unchanged"

@@ -48,7 +48,7 @@ func (p *predictor) predictTable(ctx context.Context, name string, r io.Reader) 
 		}
 	}
 
-	if err := out.Write(append(header[:len(header):len(header)], columns...)); err != nil {
+	if err := out.Write(slices.Concat(header, columns)); err != nil {
 		return err
 	}
 

@@ -178,7 +178,8 @@ func (s *scorer) run(ctx context.Context) error {
 // read returns the next batch, which is empty at the end of the input.
 func (s *scorer) read() ([]model.Pair, error) {
 	var pairs []model.Pair
-	for tokens := 0; len(pairs) < maxBatchSize && tokens < maxBatchTokens; {
+	tokens := 0
+	for len(pairs) < maxBatchSize && tokens < maxBatchTokens {
 		line, err := s.in.next()
 		if err == io.EOF {
 			break

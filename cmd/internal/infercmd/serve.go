@@ -109,9 +109,9 @@ func (f *serveFlags) check(ctx context.Context, cmd *cli.Command, stderr io.Writ
 	}
 
 	if f.adapter != "" { // RUN is served under its base name.
-		name := strings.Join(strings.FieldsFunc(models.RunName(cmd.Arg(0)), func(c rune) bool {
-			return c == '=' || httpapi.CheckName(string(c)) != nil
-		}), "-")
+		isInvalid := func(c rune) bool { return c == '=' || httpapi.CheckName(string(c)) != nil }
+		words := strings.FieldsFunc(models.RunName(cmd.Arg(0)), isInvalid)
+		name := strings.Join(words, "-")
 		if err := httpapi.CheckName(name); err != nil {
 			return cmd.Usagef("%s; pass --adapter NAME=PATH", err)
 		}
@@ -148,7 +148,8 @@ func (f *serveFlags) named(ctx context.Context, cmd *cli.Command, stderr io.Writ
 	if len(named) == 0 && f.adapterDir != "" {
 		entries, _ := os.ReadDir(f.adapterDir) // Loading the adapters reports errors.
 		for _, e := range entries {
-			if path := models.LocalRun(filepath.Join(f.adapterDir, e.Name())); filepath.Base(path) != "model" {
+			path := models.LocalRun(filepath.Join(f.adapterDir, e.Name()))
+			if filepath.Base(path) != "model" {
 				_ = f.defaultModel(path)
 			}
 		}
@@ -206,8 +207,8 @@ func Serve() *cli.Command {
 		defer func() { err = errors.Join(err, port.Close()) }()
 
 		var state atomic.Pointer[string] // the reason for not being ready, or nil
-		await := func(what string) { state.Store(&what) }
-		await("loading the model")
+		setNotReady := func(reason string) { state.Store(&reason) }
+		setNotReady("loading the model")
 
 		port.AddCheck("adapters", func() error {
 			if what := state.Load(); what != nil {
@@ -229,7 +230,8 @@ func Serve() *cli.Command {
 		defer pipe.Close()
 		// Loading adapters creates garbage of several times their size. Frequent collection is
 		// cheap compared with inference.
-		defer debug.SetGCPercent(debug.SetGCPercent(serveGCPercent))
+		previousGCPercent := debug.SetGCPercent(serveGCPercent)
+		defer debug.SetGCPercent(previousGCPercent)
 
 		library := httpapi.NewLibrary(pipe.Backbone(), logger)
 		files := httpapi.NewFiles(library, named, f.adapterDir, logger)
@@ -282,7 +284,7 @@ func Serve() *cli.Command {
 		case <-ctx.Done():
 		case err = <-server.Failed():
 		}
-		await("stopping")
+		setNotReady("stopping")
 		return errors.Join(err, server.Stop(f.stopGrace))
 	}
 

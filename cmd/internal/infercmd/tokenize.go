@@ -67,18 +67,20 @@ func tokenize(in *lineReader, tok tokenizer.Tokenizer, eos bool, w io.Writer) (e
 
 		encoded = append(encoded[:0], '[')
 		for _, id := range tok.Encode(text) {
-			encoded = append(strconv.AppendInt(encoded, int64(id), 10), ',')
+			encoded = strconv.AppendInt(encoded, int64(id), 10)
+			encoded = append(encoded, ',')
 		}
 
 		if eos {
-			encoded = append(strconv.AppendInt(encoded, int64(tok.EOSID()), 10), ',')
+			encoded = strconv.AppendInt(encoded, int64(tok.EOSID()), 10)
+			encoded = append(encoded, ',')
 		}
 		if len(encoded) > 1 {
-			encoded = encoded[:len(encoded)-1]
+			encoded = encoded[:len(encoded)-1] // Drop the trailing comma.
 		}
 
 		if _, err := out.Write(append(encoded, ']', '\n')); err != nil {
-			return nil // as above
+			return nil // The deferred Flush returns the error.
 		}
 	}
 }

@@ -74,16 +74,18 @@ func Dashboard() *cli.Command {
 
 // connectDashboard points page at the coordinator or, if none is running, at the files in --out.
 func connectDashboard(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, page *dashboard.Dashboard) error {
-	if _, err := os.Stat(filepath.Join(f.Dir, sweep.GridFile)); f.Dir != "" && err == nil {
-		page.WatchSweep(f.Dir)
-	}
 	if f.Dir != "" {
+		if _, err := os.Stat(filepath.Join(f.Dir, sweep.GridFile)); err == nil {
+			page.WatchSweep(f.Dir)
+		}
 		page.Name = models.RunName(f.Dir)
 	}
 
-	if offline, err := isOffline(f); err != nil {
+	offline, err := isOffline(f)
+	if err != nil {
 		return err
-	} else if offline {
+	}
+	if offline {
 		page.Watch(dirReader(cmd, f).JobsClient())
 		_, err := readDir(ctx, cmd, f) // Report an invalid directory at startup.
 		return err

@@ -72,7 +72,7 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 		row("Reason", "%s", strings.Join(strings.Fields(j.Reason), " "))
 	}
 
-	runs := j.Status == string(fsm.Running)
+	running := j.Status == string(fsm.Running)
 	if j.TotalSteps > 0 {
 		if j.OnlyFitsHead() {
 			row("Progress", "%s", jobview.Position(j, j.Progress()))
@@ -102,14 +102,14 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 	if baselines := jobview.Baselines(j); baselines != "" {
 		row("Baselines", "%s", baselines)
 	}
-	if runs {
+	if running {
 		row("Cluster", "%s", jobview.Cluster(s.Cluster))
 	}
-	if bottleneck := s.Cluster.GetBottleneck(); runs && bottleneck != "" {
+	if bottleneck := s.Cluster.GetBottleneck(); running && bottleneck != "" {
 		row("Bottleneck", "%s", bottleneck)
 	}
 
-	if workers := s.Cluster.GetWorkers(); runs && len(workers) > 0 {
+	if workers := s.Cluster.GetWorkers(); running && len(workers) > 0 {
 		fmt.Fprintln(table)
 		if err := errors.Join(table.Flush(), writeWorkers(w, workers)); err != nil {
 			return err

@@ -36,9 +36,11 @@ func Logs() *cli.Command {
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		printer := newLogPrinter(std.Out)
-		if offline, err := isOffline(&f); err != nil {
+		offline, err := isOffline(&f)
+		if err != nil {
 			return err
-		} else if offline {
+		}
+		if offline {
 			return printStopped(ctx, cmd, &f, tail, printer)
 		}
 
@@ -141,20 +143,24 @@ func (p *logPrinter) print(u *coordpb.JobUpdate) {
 		p.job = u.Job
 	}
 
-	evaluations, events := u.Evaluations, u.Events
-	until := func(step int64) {
-		for ; len(events) > 0 && events[0].Step < step; events = events[1:] {
-			p.line("%s %s", time.Unix(0, events[0].Time).Format(time.TimeOnly), jobview.Event(events[0]))
+	evaluations := u.Evaluations
+	events := u.Events
+	printBefore := func(step int64) {
+		for len(events) > 0 && events[0].Step < step {
+			e := events[0]
+			events = events[1:]
+			p.line("%s %s", time.Unix(0, e.Time).Format(time.TimeOnly), jobview.Event(e))
 		}
-		for ; len(evaluations) > 0 && evaluations[0].Step < step; evaluations = evaluations[1:] {
+		for len(evaluations) > 0 && evaluations[0].Step < step {
 			e := evaluations[0]
+			evaluations = evaluations[1:]
 			p.line("evaluation after %s: %s, loss %.4f (%s of %s, %s)", jobview.Step(p.job, e.Step), jobview.Score(e),
 				e.Loss, format.Count(e.Examples, "example"), e.Split, format.Duration(e.Seconds))
 		}
 	}
 
 	for _, s := range u.Steps {
-		until(s.Step)
+		printBefore(s.Step)
 		if p.job.IsFit(s.Step) {
 			p.line("fit of the head: loss %.4f, %.0f tokens/s, %s",
 				s.Loss, s.TokensPerSecond, format.Count(s.Workers, "worker"))
@@ -164,7 +170,8 @@ func (p *logPrinter) print(u *coordpb.JobUpdate) {
 			s.Step, s.Epoch, s.Loss, s.LearningRate, s.GradNorm, s.TokensPerSecond, format.Count(s.Workers, "worker"))
 	}
 
-	until(1 << 62)
+	const afterAllSteps = 1 << 62
+	printBefore(afterAllSteps)
 	if waiting := u.Cluster.GetWaiting(); u.Cluster != nil && waiting != p.waiting {
 		p.waiting = waiting
 		if waiting != "" {

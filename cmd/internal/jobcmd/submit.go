@@ -66,8 +66,11 @@ func Submit() *cli.Command {
 		}
 
 		_, err = fmt.Fprintln(std.Out, j.Id)
-		if err != nil || !wait && fetch == "" {
+		if err != nil {
 			return err
+		}
+		if !wait && fetch == "" {
+			return nil
 		}
 		return waitForJob(ctx, &f, j.Id, fetch, log, std)
 	}

@@ -34,9 +34,11 @@ func Wait() *cli.Command {
 	log.Bind(cmd.Group("Logging"))
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		if offline, err := isOffline(&f); err != nil {
+		offline, err := isOffline(&f)
+		if err != nil {
 			return err
-		} else if offline && fetch == "" {
+		}
+		if offline && fetch == "" {
 			return reportStopped(ctx, cmd, &f, std.Out)
 		}
 

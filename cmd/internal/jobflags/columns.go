@@ -74,9 +74,11 @@ func (f *Flags) explain(err error, file string) error {
 	c := f.columns
 	names, _ := dataset.Columns(file, c.dialect) // err covers a file that cannot be read.
 	kinds := append([]string{"label", "target", "messages"}, slices.Repeat([]string{"text"}, len(c.text))...)
-	for i, name := range append([]string{c.label, c.target, c.messages}, c.text...) {
+	requested := append([]string{c.label, c.target, c.messages}, c.text...)
+	for i, name := range requested {
 		outer, _, _ := strings.Cut(name, ".")
-		if name != "" && names != nil && !slices.Contains(names, name) && !slices.Contains(names, outer) {
+		found := slices.Contains(names, name) || slices.Contains(names, outer)
+		if name != "" && names != nil && !found {
 			return f.cmd.Usagef("--%s-column %s: %s; choose one, or set --columns if the file has no header, or "+
 				"--delimiter if it has another separator", kinds[i], name, describeColumns(file, names))
 		}
@@ -98,7 +100,7 @@ func (f *Flags) checkColumns(data string, hasModel bool) (*settings.Columns, err
 		return nil, f.cmd.Usagef("--data is missing; pass the file that has these columns")
 	case dataset.IsDataFile(data) && cli.ExistingFile(data) != nil:
 		return nil, f.cmd.Usagef("--data %s: no such file; pass the path of the training file", data)
-	case c.messages != "" && len(c.text)+len(answer) > 0:
+	case c.messages != "" && (len(c.text) > 0 || answer != ""):
 		return nil, f.cmd.Usagef("--messages-column holds both the input and the answer; omit the other column flags")
 	case c.label != "" && c.target != "":
 		return nil, f.cmd.Usagef("pass --label-column to classify or --target-column to generate text, but not both")

@@ -57,8 +57,11 @@ func (f *Flags) Resolve(ctx context.Context, log *slog.Logger, w io.Writer) (*se
 // column flags define a task, the request has its config.
 func (f *Flags) Shared(ctx context.Context, log *slog.Logger, w io.Writer) (settings.Request, error) {
 	request, err := f.sharedRequest()
-	if err != nil || !f.hasColumns() && !dataset.IsDataFile(request.Data) {
+	if err != nil {
 		return request, err
+	}
+	if !f.hasColumns() && !dataset.IsDataFile(request.Data) {
+		return request, nil
 	}
 
 	request.Columns, err = f.checkColumns(request.Data, true)

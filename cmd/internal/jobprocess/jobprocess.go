@@ -37,10 +37,10 @@ func MainIfSubprocess() {
 
 	signal.Ignore(os.Interrupt, syscall.SIGTERM) // The parent still needs it while it shuts down.
 	limit, err := strconv.ParseInt(os.Args[2], 10, 64)
-	if err == nil {
-		err = subprocess.LimitMemory(limit)
-	}
 	if err != nil {
+		panic(err)
+	}
+	if err := subprocess.LimitMemory(limit); err != nil {
 		panic(err)
 	}
 
@@ -73,7 +73,8 @@ type head []byte
 
 func (h *head) Write(p []byte) (int, error) {
 	const limit = 4 << 10
-	*h = append(*h, p[:min(len(p), limit-len(*h))]...)
+	room := limit - len(*h)
+	*h = append(*h, p[:min(len(p), room)]...)
 	return len(p), nil
 }
 
@@ -96,22 +97,21 @@ func Starter(limit int64, logger *slog.Logger) func() (io.ReadWriteCloser, error
 		cmd.Stderr = &stderr
 		stdin, errIn := cmd.StdinPipe()
 		stdout, errOut := cmd.StdoutPipe()
-		err = errors.Join(errIn, errOut)
-		if err == nil {
-			err = cmd.Start()
+		if err := errors.Join(errIn, errOut); err != nil {
+			return nil, err
 		}
-
-		if err != nil {
+		if err := cmd.Start(); err != nil {
 			return nil, err
 		}
 
-		return pipes{stdout, stdin, sync.OnceValue(func() error {
+		stop := sync.OnceValue(func() error {
 			_ = cmd.Process.Kill() // It may have ended already.
 			err := cmd.Wait()
 			if len(stderr) > 0 {
 				logger.Error("a job's process crashed", "reason", err, "stderr", string(stderr))
 			}
 			return fmt.Errorf("crashed or needed more than %d MiB (%v)", limit>>20, err)
-		})}, nil
+		})
+		return pipes{stdout, stdin, stop}, nil
 	}
 }

@@ -37,8 +37,8 @@ const Command = "worker"
 func Runner(
 	cmdCtx context.Context, n int, devices *Devices, security *flags.TLS, log cli.Log, stderr io.Writer,
 ) local.WorkerFunc {
-	if n := model.GPUs(); n > 0 && devices.gpus == 0 {
-		log.Logger(stderr).Info("workers are using the CPU; set --gpus to give each a GPU", "gpus", n)
+	if gpus := model.GPUs(); gpus > 0 && devices.gpus == 0 {
+		log.Logger(stderr).Info("workers are using the CPU; set --gpus to give each a GPU", "gpus", gpus)
 	}
 	return func(ctx context.Context, i int, addr string) error {
 		// The kernel kills a child when the thread that started it exits, so keep that thread.
@@ -48,8 +48,9 @@ func Runner(
 			Command, "--coord", addr, "--quiet", "--log-format", log.For(stderr).Format,
 			"--id", fmt.Sprint("local-", i),
 		}
-		return supervise(ctx, slices.Concat(args, security.Args(), devices.args(i, n)),
-			muted{cmdCtx, muted{ctx, stderr}})
+		args = slices.Concat(args, security.Args(), devices.args(i, n))
+		output := muted{cmdCtx, muted{ctx, stderr}} // Either context mutes it.
+		return supervise(ctx, args, output)
 	}
 }
 
@@ -100,7 +101,8 @@ type lastLine struct {
 
 func (l *lastLine) Write(p []byte) (int, error) {
 	if trimmed := bytes.TrimRight(p, "\n"); len(trimmed) > 0 {
-		l.last = append(l.last[:0], trimmed[bytes.LastIndexByte(trimmed, '\n')+1:]...)
+		start := bytes.LastIndexByte(trimmed, '\n') + 1
+		l.last = append(l.last[:0], trimmed[start:]...)
 	}
 	return l.w.Write(p)
 }

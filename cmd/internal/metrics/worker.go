@@ -92,7 +92,8 @@ func (w *Worker) Collect(to chan<- prometheus.Metric) {
 	w.gradients.Collect(to)
 	w.allReduces.Collect(to)
 	w.mu.Lock()
-	joined, last := w.joined, w.last
+	joined := w.joined
+	last := w.last
 	w.mu.Unlock()
 	w.gauges.send(to, "dpt_worker_joined", number(joined))
 	w.gauges.send(to, "dpt_worker_step", float64(last.Step))

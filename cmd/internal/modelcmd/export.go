@@ -90,7 +90,7 @@ func Export() *cli.Command {
 	return cmd
 }
 
-// notForPEFT explains why PEFT cannot load an exported head, by what can.
+// notForPEFT maps an adapter's loader to the warning that PEFT cannot load its head.
 var notForPEFT = map[adapter.Loader]string{
 	adapter.SentenceTransformers: "PEFT cannot run a linear head, so only its tensors and model card are written. " +
 		"Export with --format merged for sentence-transformers.",
@@ -150,7 +150,8 @@ func (f *exportFlags) resolve(cmd *cli.Command, path string, saved adapter.File)
 	}
 
 	merges := f.format != formatPEFT
-	switch ext := strings.ToLower(filepath.Ext(f.out)); {
+	ext := strings.ToLower(filepath.Ext(f.out))
+	switch {
 	case slices.Contains([]string{".onnx", ".pt", ".pth", ".bin", ".safetensors", ".zip"}, ext):
 		return cmd.Usagef("--out %s: there is no export to a %s file; pass the name of a directory, or FILE.gguf",
 			f.out, ext)
@@ -208,7 +209,8 @@ func (f *exportFlags) exportModel(saved adapter.File, logger *slog.Logger) error
 	if err != nil {
 		return err
 	}
-	if own := saved.Metadata["model_digest"]; own != "" && own != fmt.Sprintf("%x", digest) {
+	trainedOn := saved.Metadata["model_digest"]
+	if trainedOn != "" && trainedOn != fmt.Sprintf("%x", digest) {
 		return fmt.Errorf("adapter %s was trained on another model than %s; pass its model with --model",
 			f.adapter, hub.NameOf(m.Name()))
 	}
@@ -224,7 +226,9 @@ func (f *exportFlags) exportModel(saved adapter.File, logger *slog.Logger) error
 	tasks, name, _ := dataset.DescribedTasks(saved.Metadata) // The export does not depend on them.
 	for _, task := range tasks {
 		template := cmp.Or(task.Config().Templates[name].Source, task.Config().Source)
-		if fields, _ := task.Fields(name); len(fields) != 1 || template != "{"+fields[0]+"}" {
+		fields, _ := task.Fields(name)
+		verbatim := len(fields) == 1 && template == "{"+fields[0]+"}"
+		if !verbatim {
 			logger.Info("format the model's inputs as in training", dataset.TaskAttr(task.Name()), "template", template)
 		}
 	}

@@ -74,15 +74,15 @@ func Explain(name string, err error) error {
 func Push(
 	ctx context.Context, name, dir, message string, private bool, logger *slog.Logger, w io.Writer,
 ) (string, error) {
-	var at string
+	var commitURL string
 	err := withClient(hub.Models, name, logger, w, func(client *hub.Client, r hub.Repo) (err error) {
-		at, err = client.Push(ctx, r, dir, message, private)
+		commitURL, err = client.Push(ctx, r, dir, message, private)
 		return err
 	})
 	if _, refused := errors.AsType[*hub.RefusedError](err); refused {
 		return "", cli.Permanent(fmt.Errorf("%w; use a token with write access", err))
 	}
-	return at, err
+	return commitURL, err
 }
 
 // GetData downloads a dataset's Parquet files to dir. See [hub.Client.Data].

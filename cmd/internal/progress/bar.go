@@ -29,7 +29,8 @@ func NewBar(w io.Writer) *Bar { return &Bar{Line: &Line{w: cli.Raw(w)}} }
 // Show implements Display.
 func (b *Bar) Show(u *coordpb.JobUpdate) {
 	now := time.Now()
-	if b.apply(u, now) {
+	started := b.apply(u, now)
+	if started {
 		fmt.Fprintln(b.Above(), b.plan())
 	}
 	if b.firstEstimate() {
@@ -49,7 +50,8 @@ func (b *Bar) Show(u *coordpb.JobUpdate) {
 
 // parts returns the bar's position and its labels in order of importance.
 func (b *Bar) parts() (done, total int64, parts []string) {
-	j, c := b.job, b.cluster
+	j := b.job
+	c := b.cluster
 	if j == nil || j.TotalSteps == 0 {
 		waits := "waiting for the job to start"
 		if c.GetWaiting() != "" {
@@ -60,8 +62,8 @@ func (b *Bar) parts() (done, total int64, parts []string) {
 
 	done = j.Progress()
 	total = j.TotalSteps
-	at := jobview.Position(j, done)
-	loss, score := "", ""
+	position := jobview.Position(j, done)
+	var loss, score string
 	if b.step != nil {
 		loss = fmt.Sprintf("loss %.4f", b.step.Loss)
 	}
@@ -69,12 +71,13 @@ func (b *Bar) parts() (done, total int64, parts []string) {
 		score = jobview.Score(b.eval)
 	}
 
-	switch e := c.GetEvaluation(); {
+	e := c.GetEvaluation()
+	switch {
 	case j.Status != "running":
-		return done, total, []string{at, j.Status, loss, score}
+		return done, total, []string{position, j.Status, loss, score}
 	case c.GetWaiting() != "":
 		short, _, _ := strings.Cut(c.Waiting, ";")
-		return done, total, []string{at, short, loss, score}
+		return done, total, []string{position, short, loss, score}
 	case c.GetFit().GetPass() > 0:
 		return c.Fit.Encoded, c.Fit.Examples, []string{"fitting the head", fmt.Sprintf("pass %d", c.Fit.Pass)}
 	case c.GetFit() != nil:
@@ -89,7 +92,7 @@ func (b *Bar) parts() (done, total int64, parts []string) {
 		}
 	}
 
-	parts = []string{at, b.left(), loss, score}
+	parts = []string{position, b.left(), loss, score}
 	if b.step != nil {
 		parts = append(parts, fmt.Sprintf("%.0f tokens/s", b.step.TokensPerSecond),
 			format.Count(b.step.Workers, "worker"))

@@ -16,9 +16,12 @@ import (
 
 const (
 	// minBar and maxBar limit the bar's width in columns.
-	minBar, maxBar = 8, 40
+	minBar = 8
+	maxBar = 40
 	// These are ECMA-48 control sequences.
-	clearLine, lineUp, clearBelow = "\r\x1b[K", "\x1b[A", "\r\x1b[J"
+	clearLine  = "\r\x1b[K"
+	lineUp     = "\x1b[A"
+	clearBelow = "\r\x1b[J"
 )
 
 // Line is a progress bar that is redrawn in place. All other output to the terminal must go through
@@ -131,7 +134,10 @@ func (l *Line) width() int {
 // compose lays out the bar and as many parts as fit in width. On a narrow terminal, text has
 // priority.
 func compose(width int, done, total int64, parts []string) string {
-	const frame, narrow = len("100% ||  "), 40
+	const (
+		frame  = len("100% ||  ")
+		narrow = 40
+	)
 	room := width
 	if total > 0 && width >= narrow {
 		room -= frame + minBar

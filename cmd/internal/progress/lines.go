@@ -57,9 +57,12 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 	s := l.step
 	advanced := s != nil && (first || s.Step != before.GetStep())
 	due := now.Sub(l.lastLogged) >= lineInterval || s.GetStep() == l.job.GetTotalSteps()
-	if advanced && (l.firstEstimate() || due) {
-		l.lastLogged = now
-		l.logStep(s)
+	if advanced {
+		newEstimate := l.firstEstimate()
+		if newEstimate || due {
+			l.lastLogged = now
+			l.logStep(s)
+		}
 	}
 
 	if f := l.cluster.GetFit(); f != nil && now.Sub(l.lastLogged) >= lineInterval {

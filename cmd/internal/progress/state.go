@@ -79,10 +79,12 @@ func (s *state) plan() string {
 		format.Count(spec.BatchSize, "example"), float64(spec.Steps)/float64(max(1, spec.StepsPerEpoch)), spec.LR)
 }
 
-// firstEstimate reports whether the remaining time has just become known.
+// firstEstimate returns true once per job, at the first call at which the remaining time is known.
 func (s *state) firstEstimate() bool {
 	first := !s.estimated && s.job.GetSecondsLeft() > 0
-	s.estimated = s.estimated || first
+	if first {
+		s.estimated = true
+	}
 	return first
 }
 

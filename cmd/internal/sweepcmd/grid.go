@@ -35,17 +35,17 @@ func checkRate(text string) error {
 
 // parseRate reads X or METHOD=X.
 func parseRate(text string) (r sweep.Rate, err error) {
-	method, x, own := strings.Cut(text, "=")
-	if !own {
+	method, value, hasMethod := strings.Cut(text, "=")
+	if !hasMethod {
 		method = ""
-		x = text
+		value = text
 	}
 	r.Method = method
-	r.LR, err = strconv.ParseFloat(x, 64)
+	r.LR, err = strconv.ParseFloat(value, 64)
 	if err != nil || !(r.LR > 0) || r.LR > 1e6 {
 		return r, errors.New("want positive numbers, or METHOD=X")
 	}
-	if own && !slices.Contains(adapter.MethodNames(), method) {
+	if hasMethod && !slices.Contains(adapter.MethodNames(), method) {
 		return r, fmt.Errorf("want METHOD one of %s", strings.Join(adapter.MethodNames(), ", "))
 	}
 
@@ -133,8 +133,8 @@ func (f *sweepFlags) grid(
 		rates = append(rates, r)
 	}
 
-	tuning := func(r sweep.Rate) bool { return r.Method == "" || r.Method == adapter.MethodFull }
-	if f.models == nil && !cmd.Changed("lr") && !slices.ContainsFunc(rates, tuning) {
+	coversFineTuning := func(r sweep.Rate) bool { return r.Method == "" || r.Method == adapter.MethodFull }
+	if f.models == nil && !cmd.Changed("lr") && !slices.ContainsFunc(rates, coversFineTuning) {
 		rates = append(rates, sweep.Rate{Method: adapter.MethodFull, LR: embeddedFineTuningLR})
 	}
 	g.VaryLearningRates(rates)

@@ -158,8 +158,11 @@ func (f *sweepFlags) prepare(
 	}
 
 	// A remote coordinator's data may not exist on this machine.
-	_, missing := os.Stat(grid.Settings.Data)
-	if data := grid.Settings.Data; len(f.Addrs) == 0 && !hub.IsDataURL(data) || data != "" && missing == nil {
+	data := grid.Settings.Data
+	_, statErr := os.Stat(data)
+	mustBeLocal := len(f.Addrs) == 0 && !hub.IsDataURL(data)
+	existsLocally := data != "" && statErr == nil
+	if mustBeLocal || existsLocally {
 		if err := checkSplits(grid); err != nil {
 			return grid, err
 		}
@@ -294,7 +297,8 @@ type progressLog struct {
 
 func (l *progressLog) show(p sweep.Progress, now time.Time) {
 	const interval = 30 * time.Second
-	if p.Job == nil || p.Run == l.run && now.Sub(l.at) < interval {
+	loggedRecently := p.Run == l.run && now.Sub(l.at) < interval
+	if p.Job == nil || loggedRecently {
 		return
 	}
 	l.at = now
@@ -304,9 +308,10 @@ func (l *progressLog) show(p sweep.Progress, now time.Time) {
 
 // These defaults apply to the embedded model, on which the paper's 100 epochs would take hours.
 const (
-	embeddedSteps, embeddedEvalEvery = 50, 25
-	embeddedTarget                   = 8
-	embeddedFineTuningLR             = 1e-3 // Short runs need a higher learning rate.
+	embeddedSteps        = 50
+	embeddedEvalEvery    = 25
+	embeddedTarget       = 8
+	embeddedFineTuningLR = 1e-3 // Short runs need a higher learning rate.
 )
 
 var embeddedNote = fmt.Sprintf("On the embedded model, prompt lengths of 20 or more are divided by five, and the "+

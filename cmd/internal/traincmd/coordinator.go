@@ -203,7 +203,7 @@ func (o *options) run(
 	}
 	s.Data = cfg.Settings.Data // The summary names the model as the user did, but needs the data's path.
 
-	again, err := o.recordCommand(cmd, &cfg)
+	resumeCommand, err := o.recordCommand(cmd, &cfg)
 	if err != nil {
 		return err
 	}
@@ -277,12 +277,13 @@ func (o *options) run(
 	stopJoin()
 	watchers.Wait()
 
-	switch stopped, ok := errors.AsType[*coordinator.StoppedError](err); {
-	case ok && stopped.Total == 0:
+	stopped, wasStopped := errors.AsType[*coordinator.StoppedError](err)
+	switch {
+	case wasStopped && stopped.Total == 0:
 		return errors.New("stopped before the job started")
-	case ok:
+	case wasStopped:
 		return fmt.Errorf("stopped after committed step %d of %d; to resume, run: %s",
-			stopped.Step, stopped.Total, again)
+			stopped.Step, stopped.Total, resumeCommand)
 	case isPermanent(err):
 		if bad, ok := errors.AsType[*job.SettingError](err); ok {
 			return cmd.Usagef("--%s", bad) // Settings have the same names as their flags.
@@ -323,7 +324,8 @@ func (o *options) serve(
 	defer cfg.Listener.Close()
 	// A coordinator's heap is small, and each step copies the trainer state several times. Untouched
 	// memory, which is not resident, keeps the garbage collector from running every few steps.
-	defer runtime.KeepAlive(make([]byte, 32<<20))
+	ballast := make([]byte, 32<<20)
+	defer runtime.KeepAlive(ballast)
 
 	release, err := outputs.Claim(cfg.Out)
 	if err != nil {

@@ -73,7 +73,8 @@ func (o *options) openAuthority(cfg *coordinator.Config) error {
 		return err
 	}
 
-	switch dir := filepath.Dir(ca.Files.CA); {
+	dir := filepath.Dir(ca.Files.CA)
+	switch {
 	case o.secret != nil:
 		cfg.Logger.Info("derived the CA from the secret", "dir", dir)
 	case ca.Created && cfg.Replication != nil:

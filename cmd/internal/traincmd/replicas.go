@@ -71,13 +71,14 @@ func (o *options) findPeers(cmd *cli.Command, hostname func() (string, error)) e
 		port = p
 	}
 
-	at := strings.LastIndexByte(o.id, '-')
-	if n, err := strconv.Atoi(o.id[at+1:]); at < 1 || err != nil || n < 0 {
+	hyphen := strings.LastIndexByte(o.id, '-')
+	ordinal, err := strconv.Atoi(o.id[hyphen+1:])
+	if hyphen < 1 || err != nil || ordinal < 0 {
 		return cmd.Usagef("--id %s: want STEM-N with --peers-dns, as Kubernetes names pods", o.id)
 	}
 
 	for i := range o.replicas {
-		id := o.id[:at+1] + strconv.Itoa(i)
+		id := o.id[:hyphen+1] + strconv.Itoa(i)
 		o.peers = append(o.peers, id+"="+net.JoinHostPort(id+"."+o.peersDNS, port))
 	}
 	return nil
@@ -165,7 +166,8 @@ func (o *options) bindRemotely(cmd *cli.Command) {
 	}
 }
 
-// isLoopbackName reports whether a HOST:PORT resolves to loopback without saying so.
+// isLoopbackName reports whether the host of a HOST:PORT is a name other than localhost that
+// resolves to loopback.
 func isLoopbackName(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr)
 	return net.ParseIP(host) == nil && !strings.Contains(host, "localhost") && cli.Loopback(addr)

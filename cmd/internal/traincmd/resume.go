@@ -31,7 +31,8 @@ func ResumeRun(ctx context.Context, dir string, r ResumeOptions, std cli.IO) err
 	jobFile, err := readResumable(dir)
 	if err == nil {
 		// Like dpt train, a command that is repeated after its last step completes the outputs.
-		repeated := cmp.Or(r.Steps, int64(r.Epochs)*jobFile.Settings.StepsPerEpoch) == jobFile.Settings.Steps
+		requestedSteps := cmp.Or(r.Steps, int64(r.Epochs)*jobFile.Settings.StepsPerEpoch)
+		repeated := requestedSteps == jobFile.Settings.Steps
 		err = jobFile.Request.Extend(jobFile.Settings, jobFile.Finished && !repeated, r.Steps, r.Epochs)
 	}
 
@@ -95,10 +96,10 @@ func readResumable(dir string) (*outputs.JobFile, error) {
 
 // recordCommand sets the fields of cfg that job.json records for ResumeRun, which may be called in
 // another working directory. It returns the command that continues the run after an interruption.
-func (o *options) recordCommand(cmd *cli.Command, cfg *coordinator.Config) (again string, err error) {
+func (o *options) recordCommand(cmd *cli.Command, cfg *coordinator.Config) (resumeCommand string, err error) {
 	cfg.Version = cli.Version()
 	cfg.Flags = cmd.Values()
-	again = cmd.CommandLine()
+	resumeCommand = cmd.CommandLine()
 	for _, origin := range o.origins {
 		if cmd.Has(origin.Name) {
 			cfg.Flags[origin.Name] = origin.Value
@@ -110,15 +111,16 @@ func (o *options) recordCommand(cmd *cli.Command, cfg *coordinator.Config) (agai
 
 	if o.resumed != nil {
 		cfg.Flags = o.resumed.Flags
-		again = cli.ShellJoin([]string{"dpt", "resume", cfg.Out})
+		resumeCommand = cli.ShellJoin([]string{"dpt", "resume", cfg.Out})
 	}
 	if cfg.Queue || cfg.Replication != nil {
-		return again, nil
+		return resumeCommand, nil
 	}
 
 	if cfg.StateDir != "" {
 		cfg.Flags["state-dir"], err = filepath.Abs(cfg.StateDir)
 	}
 	cfg.Request = new(cfg.Settings)
-	return again, errors.Join(err, cfg.Request.MakeAbsolute())
+	err = errors.Join(err, cfg.Request.MakeAbsolute())
+	return resumeCommand, err
 }

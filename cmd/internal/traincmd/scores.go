@@ -155,7 +155,8 @@ func warnIfNoGain(w io.Writer, best dataset.Metrics, baselines []scoreRow, spec 
 	if spec.WeightsClasses() {
 		name = "f1_macro"
 	}
-	m := best[max(0, slices.IndexFunc(best, func(m dataset.Metric) bool { return m.Name == name }))]
+	index := slices.IndexFunc(best, func(m dataset.Metric) bool { return m.Name == name })
+	m := best[max(0, index)]
 	if m.Value == 0 { // Exact match can stay at zero while F1 improves.
 		m = best[len(best)-1]
 	}
@@ -179,8 +180,9 @@ func warnIfNoGain(w io.Writer, best dataset.Metrics, baselines []scoreRow, spec 
 		}
 
 		fmt.Fprintf(w, "Warning: the best %s does not beat the %s.\n", m.Name, b.name)
-		switch fits := spec.FitExamples() > 0; {
-		case fits && majority && share >= imbalancedShare && !spec.WeightsClasses():
+		fitsHead := spec.FitExamples() > 0
+		switch {
+		case fitsHead && majority && share >= imbalancedShare && !spec.WeightsClasses():
 			fmt.Fprintln(w, "The classes are imbalanced. Try --class-weights balanced, or add rare examples.")
 		case spec.OnlyFitsHead(): // The fit has converged, and has no learning rate.
 			fmt.Fprintln(w, "Add examples, or try --method lora or a larger --model with another --out.")

@@ -247,11 +247,13 @@ func splitFlags(s job.Settings, split string) []string {
 
 	data := s.Data
 	for _, d := range s.TaskConfigs {
-		file, train := d.Files[split], d.Files["train"]
+		file := d.Files[split]
+		train := d.Files["train"]
 		if d.Holdout {
 			file = train
 		}
-		if path := filepath.Join(s.Data, file); d.Name == s.Task && cli.ExistingFile(path) == nil {
+		path := filepath.Join(s.Data, file)
+		if d.Name == s.Task && cli.ExistingFile(path) == nil {
 			data = path
 			if file != train && dataset.SplitOfFile(filepath.Base(file)) != split {
 				return []string{"--data", data}

@@ -11,7 +11,8 @@ import (
 // ResetPeak returns free memory to the OS and resets the peak RSS, if the kernel permits it.
 func ResetPeak() {
 	debug.FreeOSMemory()
-	_ = os.WriteFile("/proc/self/clear_refs", []byte("5"), 0)
+	const resetPeakRSS = "5" // See proc_pid_clear_refs(5).
+	_ = os.WriteFile("/proc/self/clear_refs", []byte(resetPeakRSS), 0)
 }
 
 // PeakResident returns the peak RSS since ResetPeak in bytes, or 0 if it is unknown.

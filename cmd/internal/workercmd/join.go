@@ -78,7 +78,8 @@ func (f *workerFlags) withLocalCredentials(ctx context.Context, logger *slog.Log
 
 		// The coordinator may have rejected the worker before the watcher noticed it.
 		found, changed := f.security.RefreshLocal(f.coord)
-		if err == nil || ctx.Err() != nil || !changed && !replaced {
+		newCredentials := changed || replaced
+		if err == nil || ctx.Err() != nil || !newCredentials {
 			return err
 		}
 		if changed {

@@ -138,7 +138,8 @@ func (f *workerFlags) check(cmd *cli.Command) error {
 		defaultListen = ":0"
 	}
 	f.listen = cmp.Or(f.listen, defaultListen)
-	if err := f.security.Check(cmd, append(addrs, flags.Address{Flag: "listen", Addr: f.listen})...); err != nil {
+	addrs = append(addrs, flags.Address{Flag: "listen", Addr: f.listen})
+	if err := f.security.Check(cmd, addrs...); err != nil {
 		return err
 	}
 
