@@ -50,9 +50,8 @@ func (e Example) size() int64 { return int64(len(e.Source)) + 256 }
 
 // isEmpty reports whether all fields of the source are blank.
 func (e Example) isEmpty() bool {
-	return len(e.Fields) > 0 && !slices.ContainsFunc(e.Fields, func(f tokenizer.Span) bool {
-		return strings.TrimSpace(e.Source[f.Start:f.End]) != ""
-	})
+	hasText := func(f tokenizer.Span) bool { return strings.TrimSpace(e.Source[f.Start:f.End]) != "" }
+	return len(e.Fields) > 0 && !slices.ContainsFunc(e.Fields, hasText)
 }
 
 // warnEmpty warns about n examples without input text.

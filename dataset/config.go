@@ -142,8 +142,8 @@ func ParseTaskConfig(data []byte) (TaskConfig, error) {
 
 	meta, err := toml.Decode(string(data), &d)
 	if err != nil {
-		if at, ok := errors.AsType[toml.ParseError](err); ok {
-			return d, fmt.Errorf("line %d: %s", at.Position.Line, rows.OneLine(at.Message))
+		if parseErr, ok := errors.AsType[toml.ParseError](err); ok {
+			return d, fmt.Errorf("line %d: %s", parseErr.Position.Line, rows.OneLine(parseErr.Message))
 		}
 		return d, errors.New(rows.OneLine(err.Error()))
 	}

@@ -101,7 +101,7 @@ func (t Task) withFile(split, file string, edit func(*spec)) Task {
 	return Task{&s}
 }
 
-// WithColumns returns a task that reads each field in from from the column at the same index of to.
+// WithColumns returns a task that reads the field from[i] from the column to[i].
 // Unless answer is empty, it reads the answers from that column.
 func (t Task) WithColumns(from, to []string, answer string) (Task, error) {
 	d := t.Config()
@@ -140,11 +140,12 @@ func (t Task) InDirectory() Task { return t.withFile("", "", func(*spec) {}) }
 // reports the former.
 func (t Task) WholeFile(fsys fs.FS, file, split string) (_ Task, whole bool) {
 	whole = !holdsSplit(fsys, file, split, t.spec.Dialect)
-	return t.withFile(split, file, func(s *spec) {
+	task := t.withFile(split, file, func(s *spec) {
 		s.Holdout = false
 		s.SplitColumn = ""
 		s.allTables = whole
-	}), whole
+	})
+	return task, whole
 }
 
 // InFile returns a task that reads a split of the data set to which a file in the root of fsys
@@ -157,15 +158,17 @@ func (t Task) InFile(fsys fs.FS, file, split string) (Task, error) {
 	}
 
 	named, pattern := splitPattern(file)
-	plain := func(s *spec) { s.Holdout = false }
-	switch d := t.spec; {
-	case d.Holdout && split != splitTest && cmp.Or(named, splitTrain) == splitTrain:
+	noHoldout := func(s *spec) { s.Holdout = false }
+	mayBeTrainingFile := named == "" || named == splitTrain
+	usesHoldout := t.spec.Holdout && split != splitTest
+	usesSplitColumn := t.spec.SplitColumn != "" && t.spec.Files == nil
+	switch {
+	case usesHoldout && mayBeTrainingFile:
 		return t.withFile(splitTrain, file, func(*spec) {}), nil
-	case d.SplitColumn != "" && d.Files == nil && cmp.Or(named, splitTrain) == splitTrain,
-		named == split, holdsSplit(fsys, file, split, d.Dialect):
-		return t.withFile(split, file, plain), nil
+	case usesSplitColumn && mayBeTrainingFile, named == split, holdsSplit(fsys, file, split, t.spec.Dialect):
+		return t.withFile(split, file, noHoldout), nil
 	case split == splitTrain && named == "":
-		return t.withFile(split, file, plain), nil
+		return t.withFile(split, file, noHoldout), nil
 	}
 
 	entries, err := fs.ReadDir(fsys, ".")
@@ -173,7 +176,7 @@ func (t Task) InFile(fsys fs.FS, file, split string) (Task, error) {
 		return t, renamePath(err, displayPath(fsys, "."))
 	}
 
-	if named != "" && !(t.spec.Holdout && split != splitTest) && !shardName.MatchString(pattern) {
+	if named != "" && !usesHoldout && !shardName.MatchString(pattern) {
 		var found []string
 		for _, e := range entries {
 			if s, p := splitPattern(e.Name()); s == split && p == pattern && IsDataFile(e.Name()) {
@@ -183,15 +186,19 @@ func (t Task) InFile(fsys fs.FS, file, split string) (Task, error) {
 		sameFormat := func(name string) bool { return path.Ext(name) == path.Ext(file) }
 		i := slices.IndexFunc(found, sameFormat)
 		if found != nil {
-			return t.withFile(split, found[max(i, 0)], plain), nil
+			return t.withFile(split, found[max(i, 0)], noHoldout), nil
 		}
 	}
 
-	if named == "" || named == splitTrain {
-		beside := t.withFile(split, "", plain)
-		if names, err := filesOf(fsys, ".", beside, split); err == nil && len(names) == 1 {
-			return t.withFile(split, names[0], plain), nil
-		} else if !errors.Is(err, fs.ErrNotExist) && (err == nil || named != "") {
+	if mayBeTrainingFile {
+		beside := t.withFile(split, "", noHoldout)
+		names, err := filesOf(fsys, ".", beside, split)
+		switch {
+		case err == nil && len(names) == 1:
+			return t.withFile(split, names[0], noHoldout), nil
+		case err == nil:
+			return beside, nil
+		case named != "" && !errors.Is(err, fs.ErrNotExist):
 			return beside, err
 		}
 	}

@@ -124,7 +124,8 @@ func filesOf(fsys fs.FS, dir string, task Task, split string) ([]string, error) 
 		}
 
 		for key, names := range shards {
-			if n, err := strconv.Atoi(key[4:9]); err != nil || n != len(names) {
+			digits := key[len("-of-"):len("-of-00000")]
+			if n, err := strconv.Atoi(digits); err != nil || n != len(names) {
 				return nil, fmt.Errorf("%s: found %d of %d parts, want all", displayPath(fsys, names[0]), len(names), n)
 			}
 			slices.Sort(names)
@@ -254,8 +255,12 @@ func isSplitFile(e fs.DirEntry) bool {
 	if shard := shardName.FindStringSubmatch(stem); shard != nil {
 		stem = shard[1]
 	}
+	if !ok || e.IsDir() {
+		return false
+	}
+
 	for _, names := range splitNames {
-		if ok && !e.IsDir() && slices.ContainsFunc(names, func(n string) bool { return strings.EqualFold(n, stem) }) {
+		if slices.ContainsFunc(names, func(n string) bool { return strings.EqualFold(n, stem) }) {
 			return true
 		}
 	}

@@ -47,7 +47,7 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 	}
 
 	column := labelColumn{counts: map[string]int{}, log: log.With("column", d.Answer)}
-	targets, words := 0, 0
+	var targets, words int
 	strata := newHoldout(d, opt.Classify)
 	held := false
 	required := append([]string{d.Answer}, strata.fields...)
@@ -61,7 +61,9 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 			}
 		}
 
-		held = strata.next(o) || held
+		if isVal := strata.next(o); isVal {
+			held = true
+		}
 		if opt.Classify {
 			value, _ := labelText(o, d.Answer, nil)
 			if len(column.counts) == 0 {
@@ -115,7 +117,10 @@ func (d TaskConfig) scan(fsys fs.FS, extra []string, visit func(rows.Object)) ([
 
 	r := newSplitReader(task, splitTrain, DPT, nil)
 	r.extra = extra
-	r.keep = func(o rows.Object) bool { visit(o); return false }
+	r.keep = func(o rows.Object) bool {
+		visit(o)
+		return false
+	}
 
 	for _, name := range files.names {
 		if err := r.readFile(files.fsys, name, rows.MaxRow); err != nil {
@@ -133,9 +138,12 @@ func (d *TaskConfig) inferSplitColumn(fsys fs.FS, log *slog.Logger) error {
 			found[[2]string{column, splitIn(o, column)}] = true
 		}
 	})
+	if err != nil {
+		return err
+	}
 
 	for _, column := range splitColumns {
-		if err != nil || column == d.Answer {
+		if column == d.Answer {
 			continue
 		}
 
@@ -159,15 +167,18 @@ func (d *TaskConfig) inferSplitColumn(fsys fs.FS, log *slog.Logger) error {
 		}
 	}
 
-	return err
+	return nil
 }
 
 // findVal reports whether the data has a validation split, and records its file in d if the
 // default names would not find it.
 func (d *TaskConfig) findVal(fsys fs.FS, file string, log *slog.Logger) (bool, error) {
 	task, err := NewTask(*d)
-	if err != nil || d.Files[splitVal] != "" {
-		return err == nil, err
+	if err != nil {
+		return false, err
+	}
+	if d.Files[splitVal] != "" {
+		return true, nil
 	}
 	if file == "" {
 		return HasSplit(fsys, task, splitVal)
@@ -241,7 +252,11 @@ func (h *holdout) next(o rows.Object) bool {
 		}
 		n := h.counts[stratum]
 		h.counts[stratum]++
-		held = n > 0 && prng.New("dpt/dataset/holdout/v1/"+stratum, uint64(n/block)).Perm(block)[0] == n%block
+		if n > 0 {
+			random := prng.New("dpt/dataset/holdout/v1/"+stratum, uint64(n/block))
+			chosen := random.Perm(block)[0]
+			held = chosen == n%block
+		}
 		h.held[key] = held
 	}
 

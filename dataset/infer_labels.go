@@ -50,7 +50,10 @@ func (c *labelColumn) infer(d *TaskConfig) error {
 		if err != nil {
 			return fmt.Errorf("has %s, %w", rows.Clip(value), err)
 		}
-		if !ok || !d.MultiLabel && slices.Contains(missing, normalLabel(labels[0])) {
+		if !ok {
+			continue
+		}
+		if !d.MultiLabel && slices.Contains(missing, normalLabel(labels[0])) {
 			continue
 		}
 
@@ -68,7 +71,8 @@ func (c *labelColumn) infer(d *TaskConfig) error {
 			classes[labels[i]] += c.counts[value]
 		}
 
-		sets[fmt.Sprint(slices.Sorted(slices.Values(labels)))] = true
+		sorted := slices.Sorted(slices.Values(labels))
+		sets[fmt.Sprint(sorted)] = true
 	}
 
 	if !d.MultiLabel && !d.LabelVectors {
@@ -110,7 +114,7 @@ func (c *labelColumn) hasDecimalCommas() (found bool) {
 	halves := len(c.counts) > 2
 	for value := range c.counts {
 		whole, fraction, ok := strings.Cut(value, ",")
-		if value != "" && !isInteger(whole) || ok && !isInteger(fraction) {
+		if (value != "" && !isInteger(whole)) || (ok && !isInteger(fraction)) {
 			return false
 		}
 		leadingZero := len(fraction) > 1 && fraction[0] == '0'
@@ -168,7 +172,8 @@ func (c *labelColumn) inferEncoding(d *TaskConfig) {
 		if len(items) != length || length < 2 || !isVector(items) {
 			return
 		}
-		oneHot = oneHot && len(slices.DeleteFunc(items, func(v string) bool { return labelKey(v) == "0" })) == 1
+		ones := slices.DeleteFunc(items, func(v string) bool { return labelKey(v) == "0" })
+		oneHot = oneHot && len(ones) == 1
 	}
 
 	d.LabelVectors = true
@@ -198,7 +203,7 @@ func separates(values []string, separator string) (does, may bool) {
 		}
 	}
 
-	shared, alone := 0, 0
+	var shared, alone int
 	for part := range joined {
 		if uses[part] > 1 {
 			shared++
@@ -220,7 +225,8 @@ func separates(values []string, separator string) (does, may bool) {
 		does = may
 	}
 
-	return does || numbers && len(joined) > 0, may
+	joinsNumbers := numbers && len(joined) > 0
+	return does || joinsNumbers, may
 }
 
 // removeMissing removes the classes that more likely mark unlabeled rows, and warns about those
@@ -253,9 +259,12 @@ func (c *labelColumn) removeMissing(classes map[string]int) {
 			share = 50
 		}
 		rare := n < smallest && n*share < total
+		amongNegatives := label == "-1" && negative > 0
+		textAmongNumbers := isText(label) && texts == 0
+		unlikelyNumber := !isText(label) && (numbers == 0 || rare || label != "-1")
 		switch {
-		case n == 0 || numbers+texts < 2 || label == "-1" && negative > 0:
-		case isText(label) && texts == 0, !isText(label) && (numbers == 0 || rare || label != "-1"):
+		case n == 0 || numbers+texts < 2 || amongNegatives:
+		case textAmongNumbers || unlikelyNumber:
 			delete(classes, label) // Loading reports the skipped rows.
 		default:
 			c.warn("treating a label as a class although it often means unlabeled; if it does here, remove its "+
@@ -289,6 +298,7 @@ func (c *labelColumn) check(classes map[string]int, d *TaskConfig) error {
 			"label", first)
 	}
 
+	mostlySingletons := len(classes) > 3 && 2*singletons > len(classes)
 	switch {
 	case fractions > 0 && texts < fractions:
 		return fmt.Errorf("has continuous scores, with %d distinct values; regression is not supported, so bin them "+
@@ -298,7 +308,7 @@ func (c *labelColumn) check(classes map[string]int, d *TaskConfig) error {
 	case len(classes) == 1:
 		return errors.New("has only one distinct label, want at least 2; choose another column, or add examples " +
 			"of the other classes")
-	case len(classes) > maxInferredLabels || len(classes) > 3 && 2*singletons > len(classes):
+	case len(classes) > maxInferredLabels || mostlySingletons:
 		return setting.Errorf("has %d labels, of which %d occur once, so it probably holds texts or IDs; check "+
 			"whether %s and %s are swapped, pass it as %s or, %s", len(classes), singletons,
 			setting.Name("text-column"), setting.Name("label-column"), setting.Name("target-column"), remedy)
@@ -313,9 +323,9 @@ func (c *labelColumn) warnSimilar(labels []Label) {
 	for _, l := range labels {
 		key := l.Data
 		if isText(key) {
-			key = strings.Join(strings.FieldsFunc(strings.ToLower(key), func(r rune) bool {
-				return unicode.IsSpace(r) || r == '_'
-			}), "")
+			isSpacing := func(r rune) bool { return unicode.IsSpace(r) || r == '_' }
+			words := strings.FieldsFunc(strings.ToLower(key), isSpacing)
+			key = strings.Join(words, "")
 		}
 		if other, ok := seen[key]; ok {
 			c.warn("labels differ only in case or spacing and are separate classes; use one spelling if they "+

@@ -32,13 +32,17 @@ var (
 // to a column of integers that has a gap.
 func normalLabel(text string) string {
 	text = strings.TrimFunc(text, textmetric.IsSpace)
-	if whole, fraction, ok := strings.Cut(text, "."); ok && strings.Trim(fraction, "0") == "" && isInteger(whole) {
+	whole, fraction, ok := strings.Cut(text, ".")
+	if ok && strings.Trim(fraction, "0") == "" && isInteger(whole) {
 		return whole
 	}
 	return text
 }
 
-func isInteger(text string) bool { _, err := strconv.Atoi(text); return err == nil }
+func isInteger(text string) bool {
+	_, err := strconv.Atoi(text)
+	return err == nil
+}
 
 // labelKey is equal for spellings of the same value. As in Python, true is 1 and false is 0.
 func labelKey(text string) string {
@@ -143,8 +147,12 @@ func parseList(text string) (items []string, isList, certain bool) {
 	}
 
 	for _, m := range listItem.FindAllStringSubmatch(inner, -1) {
-		items = append(items, strings.ReplaceAll(m[1], `\'`, "'")+m[2]+m[3])
-		certain = certain || m[3] == ""
+		// Only one of the three groups has matched.
+		singleQuoted := strings.ReplaceAll(m[1], `\'`, "'")
+		doubleQuoted := m[2]
+		bare := m[3]
+		items = append(items, singleQuoted+doubleQuoted+bare)
+		certain = certain || bare == ""
 	}
 	return items, true, certain || strings.Contains(inner, ",")
 }
@@ -228,14 +236,17 @@ func (b *builder) addLabeled(o rows.Object, e Example) {
 
 	var classes []int32
 	for _, label := range labels {
-		switch class := b.spec.class(label, o.Loose || config.MultiLabel || raw[0] != '"'); {
+		mayBeIndex := o.Loose || config.MultiLabel || raw[0] != '"'
+		class := b.spec.class(label, mayBeIndex)
+		isWholeList := label == text && raw[0] == '['
+		switch {
 		case class == unlabeled && !config.MultiLabel:
 			labeled = false
 		case class >= 0 && slices.Contains(classes, int32(class)):
 			o.Fail("%w", invalid("want distinct labels; set label_vectors if it is a vector of zeros and ones"))
 		case class >= 0:
 			classes = append(classes, int32(class))
-		case b.split == splitTrain || class == unlabeled || label == text && raw[0] == '[':
+		case b.split == splitTrain || class == unlabeled || isWholeList:
 			o.Fail("%w", invalid("want "+wantLabel(config.Labels)))
 		default:
 			e.Unseen = append(e.Unseen, normalLabel(label))

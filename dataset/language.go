@@ -17,13 +17,18 @@ var englishWords = strings.Fields(`about after all and any are at be because bee
 // spaced sample. It counts passages of about a dozen words that have no common English word or
 // are mostly in another script. English keywords without sentences also count as foreign.
 func (t *Training) ForeignShare() float64 {
-	const sample, passageWords = 2000, 12
+	const (
+		sample       = 2000
+		passageWords = 12
+	)
+	isSeparator := func(r rune) bool { return !unicode.IsLetter(r) && r != '\'' }
+
 	var passages, foreign, words, letters, latin int
 	english := false
 	n := min(sample, t.Len())
 	for i := range n {
 		text := strings.ToLower(t.At(i * t.Len() / n).Source)
-		for word := range strings.FieldsFuncSeq(text, func(r rune) bool { return !unicode.IsLetter(r) && r != '\'' }) {
+		for word := range strings.FieldsFuncSeq(text, isSeparator) {
 			words++
 			english = english || slices.Contains(englishWords, word)
 			for _, r := range word {
@@ -35,7 +40,9 @@ func (t *Training) ForeignShare() float64 {
 		}
 
 		// Some scripts do not separate words, so a passage may also end by its number of letters.
-		if words < passageWords && letters-latin < 2*passageWords && (i < n-1 || passages > 0) {
+		complete := words >= passageWords || letters-latin >= 2*passageWords
+		onlyPassage := i == n-1 && passages == 0
+		if !complete && !onlyPassage {
 			continue
 		}
 

@@ -75,9 +75,9 @@ func lookupMetric(name string, s *spec) (metric, error) {
 	labels := len(s.TaskConfig.Labels)
 	for _, m := range variants {
 		fits := m.needs == anything ||
-			m.needs == classes && s.classifies() ||
-			m.needs == twoClasses && labels == 2 ||
-			m.needs == freeText && labels == 0
+			(m.needs == classes && s.classifies()) ||
+			(m.needs == twoClasses && labels == 2) ||
+			(m.needs == freeText && labels == 0)
 		if s.MultiLabel {
 			fits = m.needs == labelSets
 		}

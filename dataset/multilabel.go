@@ -72,7 +72,7 @@ func microF1(s *Split, predictions []string) float64 {
 	var hits, total int
 	for _, c := range s.classReports(predictions) {
 		hits += c.hits
-		total = total + c.predicted + c.Support
+		total += c.predicted + c.Support
 	}
 	return percent(2*hits, max(total, 1))
 }

@@ -87,7 +87,9 @@ func (s *Split) Warn(overlap int, log *slog.Logger) {
 // Unseen counts the examples with labels that the task lacks, and returns those labels, sorted.
 func (s *Split) Unseen() (examples int, labels []string) {
 	for _, e := range s.Eval {
-		examples += min(len(e.Unseen), 1)
+		if len(e.Unseen) > 0 {
+			examples++
+		}
 		labels = append(labels, e.Unseen...)
 	}
 	slices.Sort(labels)
@@ -156,7 +158,11 @@ func readSplit(fsys fs.FS, task Task, split string, tmpl Template, s *store) (r 
 	r = newSplitReader(task, split, tmpl, s)
 	if d := task.Config(); d.Holdout && split != splitTest {
 		held := newHoldout(d, len(d.Labels) > 0)
-		r.keep = func(o rows.Object) bool { return held.next(o) == (split == splitVal) }
+		wantVal := split == splitVal
+		r.keep = func(o rows.Object) bool {
+			isVal := held.next(o)
+			return isVal == wantVal
+		}
 	}
 
 	for _, name := range files.names {

@@ -85,6 +85,9 @@ func (b *builder) addMultiRCAnswer(o rows.Object, group string, idx int, questio
 }
 
 // lineBreak and bold strip MultiRC's HTML tags, as the T5 and DPT reference implementations do.
-var lineBreak, bold = strings.NewReplacer("<br>", " "), strings.NewReplacer("<b>", "", "</b>", "")
+var (
+	lineBreak = strings.NewReplacer("<br>", " ")
+	bold      = strings.NewReplacer("<b>", "", "</b>", "")
+)
 
 func removeMarkup(text string) string { return bold.Replace(lineBreak.Replace(text)) }

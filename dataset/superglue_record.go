@@ -117,7 +117,8 @@ func entityTexts(passage rows.Object, text string) []string {
 			e.Fail("field %q is %d, want at least %q, which is %d", e.Path("end"), end, "start", start)
 			return nil
 		}
-		entities = append(entities, string(runes[start:min(end, len(runes)-1)+1]))
+		last := min(end, len(runes)-1)
+		entities = append(entities, string(runes[start:last+1]))
 	}
 
 	return distinct(entities)

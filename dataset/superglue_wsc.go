@@ -155,7 +155,8 @@ func wordAt(text string, pronoun span) int {
 			distance := strings.Count(text[:at], " ") - pronoun.word
 			distance = max(distance, -distance)
 			if best < 0 || distance <= bestDistance {
-				best, bestDistance = at, distance
+				best = at
+				bestDistance = distance
 			}
 		}
 
@@ -183,15 +184,17 @@ var determiners = []string{
 // matches the noun, 0 if it does not, and -1 if it is empty. They match if the words of one are a
 // subset of the other's, ignoring case and determiners. A possessive matches only a possessive.
 func predictsReferent(prediction, noun string) int {
-	p := bareWords(prediction)
-	n := bareWords(noun)
-	if strings.Join(p, " ") == "" {
+	predicted := bareWords(prediction)
+	wanted := bareWords(noun)
+	if strings.Join(predicted, " ") == "" {
 		return -1
 	}
-	if strings.Contains(strings.Join(p, " "), "'") != strings.Contains(strings.Join(n, " "), "'") {
+
+	isPossessive := func(words []string) bool { return strings.Contains(strings.Join(words, " "), "'") }
+	if isPossessive(predicted) != isPossessive(wanted) {
 		return 0
 	}
-	if subset(p, n) || subset(n, p) {
+	if subset(predicted, wanted) || subset(wanted, predicted) {
 		return 1
 	}
 

@@ -185,12 +185,14 @@ func (s *store) add(e Example) {
 
 	s.open = binary.AppendUvarint(s.open, uint64(len(e.Fields)))
 	for _, f := range e.Fields {
-		s.open = binary.AppendUvarint(binary.AppendUvarint(s.open, uint64(f.Start)), uint64(f.End))
+		s.open = binary.AppendUvarint(s.open, uint64(f.Start))
+		s.open = binary.AppendUvarint(s.open, uint64(f.End))
 	}
 
 	s.open = binary.AppendUvarint(s.open, uint64(len(e.Messages)))
 	for _, m := range e.Messages {
-		s.open = appendText(appendText(s.open, m.Role), m.Content)
+		s.open = appendText(s.open, m.Role)
+		s.open = appendText(s.open, m.Content)
 	}
 
 	s.n++
@@ -265,11 +267,15 @@ func (r *storeReader) example() Example {
 	}
 
 	for range r.number() {
-		e.Fields = append(e.Fields, tokenizer.Span{Start: r.number(), End: r.number()})
+		start := r.number()
+		end := r.number()
+		e.Fields = append(e.Fields, tokenizer.Span{Start: start, End: end})
 	}
 
 	for range r.number() {
-		e.Messages = append(e.Messages, tokenizer.Message{Role: string(r.bytes()), Content: string(r.bytes())})
+		role := string(r.bytes())
+		content := string(r.bytes())
+		e.Messages = append(e.Messages, tokenizer.Message{Role: role, Content: content})
 	}
 	return e
 }
@@ -277,19 +283,22 @@ func (r *storeReader) example() Example {
 func (r *storeReader) skip() {
 	_, size := binary.Varint(*r)
 	*r = (*r)[size:]
-	for range 5 {
+	for range 5 { // Skip ID, Location, Source, Target and Group.
 		r.bytes()
 	}
 
-	for range r.number() {
+	answers := r.number()
+	for range answers {
 		r.bytes()
 	}
 
-	for range 2 * r.number() {
+	fields := r.number()
+	for range 2 * fields {
 		r.number()
 	}
 
-	for range 2 * r.number() {
+	messages := r.number()
+	for range 2 * messages {
 		r.bytes()
 	}
 }

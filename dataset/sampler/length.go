@@ -49,7 +49,8 @@ func (g *LengthGrouped) Step(t int64) (epoch int64, micro [][]int) {
 	stepsPerEpoch := g.StepsPerEpoch()
 	window := max(1, min(maxWindow, stepsPerEpoch/minWindowsPerEpoch))
 	epoch = t / stepsPerEpoch
-	first := t - t%stepsPerEpoch%window
+	stepInEpoch := t % stepsPerEpoch
+	first := t - stepInEpoch%window
 
 	if g.batches == nil || g.first != first {
 		end := min(first+window, (epoch+1)*stepsPerEpoch)

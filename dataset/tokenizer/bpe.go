@@ -61,7 +61,8 @@ var byteRunes = func() (runes [256]rune) {
 	next := rune(256)
 	for b := range rune(256) {
 		runes[b] = b
-		if b <= ' ' || 0x7f <= b && b <= 0xa0 || b == 0xad {
+		invisible := b <= ' ' || (0x7f <= b && b <= 0xa0) || b == 0xad
+		if invisible {
 			runes[b] = next
 			next++
 		}
@@ -79,14 +80,18 @@ func openBPE(data []byte) (Tokenizer, error) {
 		return nil, err
 	}
 
-	m, pre := file.Model, file.PreTokenizer
-	if file.Normalizer != nil || pre.Type != "ByteLevel" || !pre.UseRegex || m.Dropout != 0 ||
-		m.Prefix+m.Suffix != "" || m.IgnoreMerges {
+	m := file.Model
+	pre := file.PreTokenizer
+	onlyByteLevel := file.Normalizer == nil && pre.Type == "ByteLevel" && pre.UseRegex
+	hasOptions := m.Dropout != 0 || m.Prefix != "" || m.Suffix != "" || m.IgnoreMerges
+	if !onlyByteLevel || hasOptions {
 		return nil, errors.New("this form of BPE is not supported, want RoBERTa's, with only a ByteLevel pre_tokenizer")
 	}
 
 	t := &bpe{prefixSpace: pre.PrefixSpace}
-	return t, cmp.Or(t.init(m.Vocab, file.AddedTokens, unkPiece, validUTF8, file), t.setMerges(m, false))
+	vocabErr := t.init(m.Vocab, file.AddedTokens, unkPiece, validUTF8, file)
+	mergesErr := t.setMerges(m, false)
+	return t, cmp.Or(vocabErr, mergesErr)
 }
 
 // setMerges indexes the bytes and merges. If partial is set, the vocabulary may lack some bytes.
@@ -109,7 +114,10 @@ func (t *bpe) setMerges(m bpeModel, partial bool) (err error) {
 	}
 
 	for rank, pair := range m.Merges {
-		t.merges[[2]int32{find(pair[0]), find(pair[1])}] = merge{int32(rank), find(pair[0] + pair[1])}
+		left := find(pair[0])
+		right := find(pair[1])
+		merged := find(pair[0] + pair[1])
+		t.merges[[2]int32{left, right}] = merge{int32(rank), merged}
 	}
 	return err
 }

@@ -81,7 +81,8 @@ func newByteLevel(tokens []addedToken, cleanUp bool) (*byteLevel, error) {
 
 	t := &byteLevel{size: int(want), added: added, cleanUp: cleanUp, specials: s}
 	h := []byte("byte-level tokenizer 1")
-	for _, a := range append([]addedToken{{ID: int32(t.size), LStrip: cleanUp}}, tokens...) {
+	header := addedToken{ID: int32(t.size), LStrip: cleanUp} // The size and cleanUp are hashed like a token.
+	for _, a := range append([]addedToken{header}, tokens...) {
 		h = binary.LittleEndian.AppendUint32(h, uint32(a.ID))
 		h = fmt.Appendf(h, "%q %t %t %t\n", a.Content, a.LStrip, a.RStrip, a.SingleWord)
 	}
@@ -109,9 +110,10 @@ func (t *byteLevel) Encode(text string) []int32 {
 func (t *byteLevel) Decode(ids []int32) string {
 	out := make([]byte, 0, len(ids))
 	for _, id := range ids {
-		switch a, ok := t.added[id]; {
+		a, isAdded := t.added[id]
+		switch {
 		case a.Special || id < byteOffset:
-		case ok:
+		case isAdded:
 			out = append(out, a.Content...)
 		case id < firstExtra:
 			out = append(out, byte(id-byteOffset))

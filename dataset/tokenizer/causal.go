@@ -77,7 +77,9 @@ func openCausal(data []byte, post *postProcessor, cfg *config) (Tokenizer, error
 		t.normalize = func(text string) string { return norm.NFC.String(validUTF8(text)) }
 	}
 
-	if err := cmp.Or(t.index(m.Vocab, file.AddedTokens, t.normalize, file), t.setMerges(m, true)); err != nil {
+	vocabErr := t.index(m.Vocab, file.AddedTokens, t.normalize, file)
+	mergesErr := t.setMerges(m, true)
+	if err := cmp.Or(vocabErr, mergesErr); err != nil {
 		return nil, err
 	}
 
@@ -93,17 +95,19 @@ func openCausal(data []byte, post *postProcessor, cfg *config) (Tokenizer, error
 		return newSpecials(slices.DeleteFunc(slices.Clone(s.tokens), special), isSpace)
 	}
 
-	var errs [3]error
-	t.plainRaw, errs[0] = plain(t.raw)
-	t.plainNormal, errs[1] = plain(t.normal)
-	t.eos, errs[2] = t.find(string(cfg.EOS))
-	if errs[2] != nil {
-		errs[2] = fmt.Errorf("a decoder-only model needs one of its tokens as eos_token in %s, found %q",
-			configFile, cfg.EOS)
-	}
-
-	if err := cmp.Or(errs[:]...); err != nil {
+	var err error
+	t.plainRaw, err = plain(t.raw)
+	if err != nil {
 		return nil, err
+	}
+	t.plainNormal, err = plain(t.normal)
+	if err != nil {
+		return nil, err
+	}
+	t.eos, err = t.find(string(cfg.EOS))
+	if err != nil {
+		return nil, fmt.Errorf("a decoder-only model needs one of its tokens as eos_token in %s, found %q",
+			configFile, cfg.EOS)
 	}
 
 	t.pad = t.eos
@@ -126,9 +130,10 @@ func (t *causal) setPreTokenizer(p preTokenizer) error {
 	}
 	first, last := steps[0], steps[len(steps)-1]
 	useRegex := last.UseRegex == nil || *last.UseRegex
+	splitsDigits := first.Type == "Digits" && first.Digits
 	switch {
 	case last.Type != "ByteLevel" || last.PrefixSpace || len(steps) > 2:
-	case useRegex && (len(steps) == 1 || first.Type == "Digits" && first.Digits):
+	case useRegex && (len(steps) == 1 || splitsDigits):
 		t.wordLength = wordLength
 		t.digits = len(steps) == 2
 		t.splitter = "gpt2"
@@ -161,7 +166,9 @@ func matcher(pattern string) func(text string) int {
 	return func(text string) int {
 		match := re.FindStringSubmatchIndex(text) // Every character starts a match.
 		n := match[1]
-		if _, last := utf8.DecodeLastRuneInString(text[:n]); match[2] >= 0 && n < len(text) && n > last {
+		onlySpace := match[2] >= 0
+		_, last := utf8.DecodeLastRuneInString(text[:n])
+		if onlySpace && n < len(text) && n > last {
 			return n - last // The last space belongs to the next word.
 		}
 		return n
@@ -189,7 +196,8 @@ func (t *causal) appendWords(ids []int32, text string) []int32 {
 			}
 		}
 
-		for text = text[len(part):]; part != ""; {
+		text = text[len(part):]
+		for part != "" {
 			n := t.wordLength(part)
 			if id, ok := t.wholeWord(part[:n]); ok {
 				ids = append(ids, id)

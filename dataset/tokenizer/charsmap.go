@@ -25,7 +25,10 @@ type charsmap struct {
 const maxRuleLen = 256
 
 func parseCharsmap(data []byte) (*charsmap, error) {
-	const unitBytes, blockBytes = 4, 256 * 4
+	const (
+		unitBytes  = 4
+		blockBytes = 256 * unitBytes
+	)
 	if len(data) < unitBytes {
 		return nil, fmt.Errorf("precompiled_charsmap is %d bytes, want at least %d", len(data), unitBytes)
 	}
@@ -129,4 +132,8 @@ func isLeaf(u uint32) bool      { return u>>31 == 1 }
 func leafValue(u uint32) uint32 { return u &^ (1 << 31) }
 func hasLeaf(u uint32) bool     { return u>>8&1 == 1 }
 func label(u uint32) uint32     { return u & (1<<31 | 0xff) } // A leaf's label matches no byte.
-func offset(u uint32) uint32    { return u >> 10 << (u >> 9 & 1 << 3) }
+
+func offset(u uint32) uint32 {
+	scaled := (u >> 9) & 1
+	return (u >> 10) << (8 * scaled)
+}

@@ -55,7 +55,8 @@ func (c *chat) kept(m Message) Span {
 		return Span{0, len(m.Content)}
 	}
 	end := len(strings.TrimRightFunc(m.Content, isPythonSpace))
-	return Span{end - len(strings.TrimLeftFunc(m.Content[:end], isPythonSpace)), end}
+	start := end - len(strings.TrimLeftFunc(m.Content[:end], isPythonSpace))
+	return Span{start, end}
 }
 
 // tokenText is a token in tokenizer_config.json: a string, or an object with a content field.
@@ -63,7 +64,8 @@ type tokenText string
 
 func (t *tokenText) UnmarshalJSON(data []byte) error {
 	if data[0] == '{' {
-		return json.Unmarshal(data, &struct{ Content *string }{(*string)(t)})
+		object := struct{ Content *string }{(*string)(t)}
+		return json.Unmarshal(data, &object)
 	}
 	return json.Unmarshal(data, (*string)(t))
 }
@@ -114,7 +116,8 @@ func chatProbes() (all [][]Message) {
 		}
 	}
 
-	for _, roles := range append(sequences, []string{System, User, Assistant, User, Assistant, User, Assistant, User}) {
+	sequences = append(sequences, []string{System, User, Assistant, User, Assistant, User, Assistant, User})
+	for _, roles := range sequences {
 		var messages []Message
 		for i, role := range roles {
 			messages = append(messages, Message{role, fmt.Sprintf(" \ue000Message %d\ue001 ", i)})
@@ -143,7 +146,8 @@ func (t *causal) setChat(post *postProcessor, cfg *config) error {
 	}
 
 	conversations := chatProbes()
-	results, err := renderRequest{t.chat.source, string(cfg.BOS), string(cfg.EOS), conversations}.run()
+	request := renderRequest{t.chat.source, string(cfg.BOS), string(cfg.EOS), conversations}
+	results, err := request.run()
 	if err != nil {
 		return fmt.Errorf("chat template: %w", err)
 	}
@@ -168,7 +172,7 @@ func (t *causal) setChat(post *postProcessor, cfg *config) error {
 
 	for b, text := range texts {
 		// The first probe defines the separators of a single message, which always works.
-		if b.from == "" && b.to == User || b.to == "" {
+		if (b.from == "" && b.to == User) || b.to == "" {
 			t.chat.single = t.chat.single || varies[b]
 		} else if varies[b] {
 			continue
@@ -209,8 +213,12 @@ func (t *causal) separator(text string, first bool) (s separator) {
 		s.After, _, _ = t.raw.next(text, 0)
 		text = text[len(s.After):]
 	}
-	last := 0
-	for _, token, end := t.raw.next(text, 0); token != nil; _, token, end = t.raw.next(text, end) {
+	last := 0 // last is the end of the last added token.
+	for {
+		_, token, end := t.raw.next(text, last)
+		if token == nil {
+			break
+		}
 		last = end
 	}
 	s.IDs = t.Encode(text[:last])
@@ -264,12 +272,16 @@ func (t *causal) encodeFields(text string, fields []Span, limit int) (ids, remov
 	framed := head.Before + text[start:end] + tail.After
 	ids = plain.Encode(framed)
 
-	if excess := len(head.IDs) + len(ids) + len(prompt) - limit; limit > 0 && excess > 0 {
+	excess := len(head.IDs) + len(ids) + len(prompt) - limit
+	if limit > 0 && excess > 0 {
+		framedOffset := func(i int) int {
+			clamped := min(max(i, start), end)
+			return len(head.Before) + clamped - start
+		}
 		spans := func(fields ...Span) []Span {
-			at := func(i int) int { return len(head.Before) + min(max(i, start), end) - start }
 			moved := make([]Span, len(fields))
 			for i, s := range fields {
-				moved[i] = Span{at(s.Start), at(s.End)}
+				moved[i] = Span{framedOffset(s.Start), framedOffset(s.End)}
 			}
 			return tokenSpans(plain, framed, moved, ids)
 		}
@@ -277,7 +289,8 @@ func (t *causal) encodeFields(text string, fields []Span, limit int) (ids, remov
 		cuts := cutLongest(spans(fields...), excess)
 		if cuts == nil {
 			all := spans(Span{start, end})[0]
-			cuts = []Span{{min(max(all.End-excess, all.Start+1), all.End), all.End}}
+			cutStart := max(all.End-excess, all.Start+1)
+			cuts = []Span{{min(cutStart, all.End), all.End}}
 		}
 		ids, removed = remove(ids, cuts)
 	}

@@ -89,9 +89,12 @@ func (c *config) readAdded(fsys fs.FS) error {
 		c.external = file.AddedTokens
 		c.externalFile = jsonFile
 		n := normSpec{around: spacesAround{kept: true}}
-		if file.Normalizer != nil && file.PreTokenizer != nil &&
-			errors.Join(n.addNormalizer(*file.Normalizer), n.addPreTokenizer(*file.PreTokenizer)) == nil {
-			c.around = &n.around
+		if file.Normalizer != nil && file.PreTokenizer != nil {
+			normalizerErr := n.addNormalizer(*file.Normalizer)
+			preTokenizerErr := n.addPreTokenizer(*file.PreTokenizer)
+			if normalizerErr == nil && preTokenizerErr == nil {
+				c.around = &n.around
+			}
 		}
 	}
 
@@ -147,9 +150,8 @@ func (c *config) addNames(file string, lists ...json.RawMessage) {
 				text = t.Content
 			}
 
-			name := (tokenName{text, file})
 			if !c.isNamed(text) {
-				c.names = append(c.names, name)
+				c.names = append(c.names, tokenName{text, file})
 			}
 		}
 	}
@@ -257,8 +259,9 @@ func (c *config) byteLevel() (Tokenizer, error) {
 		}
 	}
 
+	reserved := [byteOffset]string{padPiece, eosPiece, unkPiece}
 	for i := range min(len(tokens), byteOffset) {
-		if want := [byteOffset]string{padPiece, eosPiece, unkPiece}[i]; tokens[i].Content != want {
+		if want := reserved[i]; tokens[i].Content != want {
 			return nil, fmt.Errorf("%s: special token %d is %q, want %q", configFile, i, tokens[i].Content, want)
 		}
 	}

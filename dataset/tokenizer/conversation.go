@@ -66,13 +66,17 @@ func CheckConversation(t Tokenizer, messages []Message) error {
 		return errors.New("the message to reply to must have the role user")
 	}
 
-	for i := 0; i <= len(messages) && len(messages) > 1; i++ {
+	if len(messages) == 1 {
+		return nil
+	}
+
+	for i := range len(messages) + 1 {
 		b := boundaryAt(messages, i)
 		s, ok := c.chat.separators[b]
 		switch {
 		case c.chat.source == "":
 			return errors.New("the model has no chat template; use its instruction-tuned variant")
-		case !ok || c.chat.single || i > 0 && len(s.IDs) == 0:
+		case !ok || c.chat.single || (i > 0 && len(s.IDs) == 0):
 			return fmt.Errorf("the model's chat template does not support the role %s after %s; change the order "+
 				"of the messages, or use another model", cmp.Or(b.to, Assistant), cmp.Or(b.from, "no message"))
 		case reply != nil && b.from == Assistant && (s.After != "" || s.IDs[0] != c.eos):
@@ -130,7 +134,8 @@ func EncodeConversation(t Tokenizer, messages []Message, maxHistory, maxReply in
 		ids = ids[:end]
 	}
 
-	out.IDs = append(append(out.IDs[:start], ids...), c.eos)
+	out.IDs = append(out.IDs[:start], ids...)
+	out.IDs = append(out.IDs, c.eos)
 	out.Replies = append(out.Replies, Span{start + content.Start, len(out.IDs)})
 	return out
 }
@@ -190,12 +195,15 @@ func (t *causal) truncate(messages []Message, contents []Span, ids []int32, limi
 		}
 	}
 
-	from := func(k int) (Conversation, []Span) {
+	encodeFrom := func(k int) (Conversation, []Span) {
 		return t.encodeMessages(slices.Concat(messages[:first], messages[starts[k]:]))
 	}
 
-	k := sort.Search(len(starts)-1, func(k int) bool { out, _ := from(k); return len(out.IDs) <= limit })
-	out, spans := from(k)
+	k := sort.Search(len(starts)-1, func(k int) bool {
+		out, _ := encodeFrom(k)
+		return len(out.IDs) <= limit
+	})
+	out, spans := encodeFrom(k)
 	_, out.Removed = remove(ids, contents[first:starts[k]])
 
 	if excess := len(out.IDs) - limit; excess > 0 { // No reply is left, so out.Replies is empty.

@@ -37,9 +37,15 @@ func MainIfSubprocess() {
 		return
 	}
 	debug.SetGCPercent(-1) // Most endless loops then reach the memory limit long before the time limit.
+	if err := subprocess.LimitRemaining(maxChatMemory, maxChatSeconds); err != nil {
+		os.Exit(1)
+	}
+
 	var r renderRequest
-	if subprocess.LimitRemaining(maxChatMemory, maxChatSeconds) != nil ||
-		json.NewDecoder(os.Stdin).Decode(&r) != nil || json.NewEncoder(os.Stdout).Encode(r.renderAll()) != nil {
+	if err := json.NewDecoder(os.Stdin).Decode(&r); err != nil {
+		os.Exit(1)
+	}
+	if err := json.NewEncoder(os.Stdout).Encode(r.renderAll()); err != nil {
 		os.Exit(1)
 	}
 	os.Exit(0)
@@ -89,9 +95,9 @@ func (r renderRequest) run() (results []rendered, _ error) {
 
 func (r renderRequest) renderAll() []rendered {
 	results := make([]rendered, len(r.Conversations))
-	template, invalid := compile(r.Template)
+	template, compileErr := compile(r.Template)
 	for i, messages := range r.Conversations {
-		err := invalid
+		err := compileErr
 		if err == nil {
 			results[i].Text, err = r.render(template, messages)
 		}

@@ -133,7 +133,7 @@ func (n *normSpec) addNormalizer(s step) error {
 	case "Strip": // Removing extra spaces covers this.
 		n.around.stripRight = true
 	case "Replace":
-		if s.Pattern.Regex != " {2,}" || s.Content != space && s.Content != " " {
+		if s.Pattern.Regex != " {2,}" || (s.Content != space && s.Content != " ") {
 			return fmt.Errorf("it replaces %q%q by %q, want only runs of spaces by one",
 				s.Pattern.Regex, s.Pattern.String, s.Content)
 		}

@@ -205,7 +205,7 @@ func openJSON(data []byte, cfg *config) (Tokenizer, error) {
 		}
 	case m.Merges != nil && cfg.encoder:
 		t, err = openBPE(data)
-	case m.Merges != nil || m.Type != "Unigram" && m.Type != "":
+	case m.Merges != nil || (m.Type != "Unigram" && m.Type != ""):
 		return nil, fmt.Errorf("%s has a model of type %q, want Unigram or, except for T5, WordPiece or BPE",
 			jsonFile, cmp.Or(m.Type, "BPE"))
 	default:

@@ -62,7 +62,8 @@ func parseModel(data []byte) (*spec, error) {
 // it among the unknown fields, so the default would silently replace it.
 func checkWireTypes(m proto.Message) error {
 	message := m.ProtoReflect()
-	for rest := message.GetUnknown(); len(rest) > 0; {
+	rest := message.GetUnknown()
+	for len(rest) > 0 {
 		number, wireType, size := protowire.ConsumeField(rest)
 		if size < 0 {
 			return protowire.ParseError(size)

@@ -114,7 +114,7 @@ func (t *sentencePiece) indexAddedTokens(s *spec, user *trie) error {
 			continue
 		}
 		form := t.norm.rewrite(a.Content)
-		if other, ok := first[form]; form == "" || ok && other != a.Content {
+		if other, ok := first[form]; form == "" || (ok && other != a.Content) {
 			continue
 		}
 		first[form] = a.Content
@@ -124,8 +124,11 @@ func (t *sentencePiece) indexAddedTokens(s *spec, user *trie) error {
 
 	var err error
 	t.specials, err = newSpecials(raw, isSpace)
-	if err != nil || len(normal) == 0 && !s.norm.around.firstOnly {
+	if err != nil {
 		return err
+	}
+	if len(normal) == 0 && !s.norm.around.firstOnly {
+		return nil
 	}
 
 	t.normalSpecials, err = newSpecials(normal, isSpace)

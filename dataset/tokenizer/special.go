@@ -109,7 +109,7 @@ func (s *specials) indexStart(text string) int {
 func isSpace(r rune) bool { return unicode.IsSpace(r) }
 
 // isPythonSpace is white space for the Python tokenizers: str.isspace.
-func isPythonSpace(r rune) bool { return unicode.IsSpace(r) || '\x1c' <= r && r <= '\x1f' }
+func isPythonSpace(r rune) bool { return unicode.IsSpace(r) || ('\x1c' <= r && r <= '\x1f') }
 
 // isWord is \w of Rust's regex crate.
 func isWord(r rune) bool {

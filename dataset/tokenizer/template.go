@@ -83,8 +83,10 @@ func (t *templated) encodeFields(text string, fields []Span, limit int) (ids, re
 	fields = shifted(fields, len(t.Prefix))
 	if len(fields) != 2 || t.pair.Parts == nil {
 		ids = t.Encode(text)
-		if excess := len(ids) + t.single.size() - limit; limit > 0 && excess > 0 {
-			ids, removed = remove(ids, cutsFor(tokenSpans(t, text, fields, ids), len(ids), excess))
+		excess := len(ids) + t.single.size() - limit
+		if limit > 0 && excess > 0 {
+			spans := tokenSpans(t, text, fields, ids)
+			ids, removed = remove(ids, cutsFor(spans, len(ids), excess))
 		}
 		return t.single.fill(ids), removed
 	}
@@ -95,22 +97,24 @@ func (t *templated) encodeFields(text string, fields []Span, limit int) (ids, re
 	first := t.Encode(text[:split])
 	second := t.Encode(text[resume:])
 
-	if excess := len(first) + len(second) + t.pair.size() - limit; limit > 0 && excess > 0 {
-		spans := slices.Concat(tokenSpans(t, text[:split], fields[:1], first),
-			shifted(tokenSpans(t, text[resume:], shifted(fields[1:], -resume), second), len(first)))
+	excess := len(first) + len(second) + t.pair.size() - limit
+	if limit > 0 && excess > 0 {
+		firstSpans := tokenSpans(t, text[:split], fields[:1], first)
+		secondSpans := tokenSpans(t, text[resume:], shifted(fields[1:], -resume), second)
+		spans := slices.Concat(firstSpans, shifted(secondSpans, len(first)))
 		if spans[0].End-spans[0].Start > spans[1].End-spans[1].Start {
 			slices.Reverse(spans) // As in Transformers, the longer text keeps an odd token.
 		}
 
 		cuts := cutsFor(spans, len(first)+len(second), excess)
-		n := len(first)
+		keptFirst := len(first)
 		slices.SortFunc(cuts, func(a, b Span) int { return a.Start - b.Start })
 		for _, cut := range cuts {
-			n -= max(0, min(cut.End, len(first))-cut.Start)
+			keptFirst -= max(0, min(cut.End, len(first))-cut.Start)
 		}
 
 		ids, removed = remove(slices.Concat(first, second), cuts)
-		first, second = ids[:n], ids[n:]
+		first, second = ids[:keptFirst], ids[keptFirst:]
 	}
 
 	return t.pair.fill(first, second), removed
@@ -188,7 +192,8 @@ func (p *postProcessor) parse(items []struct{ SpecialToken, Sequence *templateIt
 	t := template{Parts: [][]int32{nil}}
 	texts := ""
 	for _, item := range items {
-		switch it := cmp.Or(item.Sequence, item.SpecialToken); {
+		it := cmp.Or(item.Sequence, item.SpecialToken)
+		switch {
 		case it == nil || it.Type < 0 || it.Type > 1:
 			return t, errors.New("an item is not a text or special token of type 0 or 1")
 		case item.Sequence != nil:
@@ -196,8 +201,9 @@ func (p *postProcessor) parse(items []struct{ SpecialToken, Sequence *templateIt
 			t.Types = append(t.Types, it.Type*SecondType)
 			texts += it.ID
 		default:
+			last := len(t.Parts) - 1
 			for _, id := range p.Specials[it.ID].IDs {
-				t.Parts[len(t.Types)] = append(t.Parts[len(t.Types)], id|it.Type*SecondType)
+				t.Parts[last] = append(t.Parts[last], id|(it.Type*SecondType))
 			}
 		}
 	}
@@ -220,7 +226,8 @@ func withTemplates(t Tokenizer, p *postProcessor, cfg *config) (Tokenizer, error
 		return nil, fmt.Errorf("%s's post_processor: %w", jsonFile, err)
 	}
 
-	for _, id := range slices.Concat(append(single.Parts, pair.Parts...)...) {
+	parts := slices.Concat(single.Parts, pair.Parts)
+	for _, id := range slices.Concat(parts...) {
 		id &^= SecondType
 		if id < 0 || int(id) >= t.VocabSize() {
 			return nil, fmt.Errorf("%s's post_processor has the id %d, want 0 to %d", jsonFile, id, t.VocabSize()-1)

@@ -68,8 +68,10 @@ func EncodeFields(t Tokenizer, text string, fields []Span, limit int) (ids, remo
 	}
 
 	ids = t.Encode(text)
-	if excess := len(ids) + 1 - limit; limit > 0 && excess > 0 {
-		ids, removed = remove(ids, cutsFor(tokenSpans(t, text, fields, ids), len(ids), excess))
+	excess := len(ids) + 1 - limit
+	if limit > 0 && excess > 0 {
+		spans := tokenSpans(t, text, fields, ids)
+		ids, removed = remove(ids, cutsFor(spans, len(ids), excess))
 	}
 	if k, ok := t.(eosKeeper); ok && k.keepsEOS() && len(ids) > 0 && ids[len(ids)-1] == t.EOSID() {
 		return ids, removed

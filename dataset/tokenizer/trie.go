@@ -163,7 +163,8 @@ func (b *builder) grow() {
 		b.tail = int32(i)
 	}
 
-	for oldest := start - (window-1)*block; b.head >= 0 && int(b.head) < oldest; {
+	oldest := start - (window-1)*block
+	for b.head >= 0 && int(b.head) < oldest {
 		b.unlink(b.head)
 	}
 }

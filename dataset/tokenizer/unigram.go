@@ -150,7 +150,8 @@ func (u *unigram) search(text []byte, l *lattice) {
 			}
 
 			length := i + 1
-			if e, score := &ends[start+length], n.score+sofar; e.n == 0 || score > e.score {
+			score := n.score + sofar
+			if e := &ends[start+length]; e.n == 0 || score > e.score {
 				*e = best{score: score, id: n.id, n: int32(length)}
 			}
 			if length == width {
@@ -159,7 +160,8 @@ func (u *unigram) search(text []byte, l *lattice) {
 		}
 
 		if !whole {
-			if e, score := &ends[start+width], u.unkScore+sofar; e.n == 0 || score > e.score {
+			score := u.unkScore + sofar
+			if e := &ends[start+width]; e.n == 0 || score > e.score {
 				*e = best{score: score, id: u.unk, n: int32(width)}
 			}
 		}

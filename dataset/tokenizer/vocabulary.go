@@ -27,11 +27,11 @@ func (v *vocabulary) init(
 	if err := v.index(ids, added, normalize, spec); err != nil {
 		return err
 	}
-	var errs [3]error
-	v.unk, errs[0] = v.find(unknown)
-	v.pad, errs[1] = v.find("[PAD]", padPiece)
-	v.eos, errs[2] = v.find("[SEP]", eosPiece)
-	return cmp.Or(errs[:]...)
+	var unkErr, padErr, eosErr error
+	v.unk, unkErr = v.find(unknown)
+	v.pad, padErr = v.find("[PAD]", padPiece)
+	v.eos, eosErr = v.find("[SEP]", eosPiece)
+	return cmp.Or(unkErr, padErr, eosErr)
 }
 
 // index indexes the pieces and added tokens of a tokenizer.json. The digest covers spec, which must
@@ -77,10 +77,10 @@ func (v *vocabulary) index(ids map[string]int32, added []addedToken, normalize f
 		}
 	}
 
-	var errs [2]error
-	v.raw, errs[0] = newSpecials(raw, isSpace)
-	v.normal, errs[1] = newSpecials(normal, isSpace)
-	return cmp.Or(errs[:]...)
+	var rawErr, normalErr error
+	v.raw, rawErr = newSpecials(raw, isSpace)
+	v.normal, normalErr = newSpecials(normal, isSpace)
+	return cmp.Or(rawErr, normalErr)
 }
 
 // find returns the ID of an added token that is one of the pieces, or else that of the first piece.

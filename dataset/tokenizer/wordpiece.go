@@ -139,11 +139,14 @@ func decompose(text []rune) (out []rune) {
 		return int(norm.NFD.PropertiesString(string(r)).CCC())
 	}
 
-	for lo, hi := 0, 0; lo < len(out); lo = hi + 1 {
-		for hi = lo; hi < len(out) && class(out[hi]) != 0; {
+	// Sort each run of combining marks by combining class.
+	for lo := 0; lo < len(out); {
+		hi := lo
+		for hi < len(out) && class(out[hi]) != 0 {
 			hi++
 		}
 		slices.SortStableFunc(out[lo:hi], func(a, b rune) int { return class(a) - class(b) })
+		lo = hi + 1
 	}
 
 	return out
@@ -156,7 +159,7 @@ func lower(text string) string { return strings.ToLower(strings.ReplaceAll(text,
 func (t *wordPiece) appendWords(ids []int32, text string) []int32 {
 	start := 0
 	for i, r := range text {
-		punctuation := r < utf8.RuneSelf && unicode.IsSymbol(r) || in(r, unicode.P)
+		punctuation := (r < utf8.RuneSelf && unicode.IsSymbol(r)) || in(r, unicode.P)
 		if !punctuation && !unicode.IsSpace(r) {
 			continue
 		}

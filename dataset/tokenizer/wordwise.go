@@ -51,7 +51,7 @@ func (t *sentencePiece) appendWords(ids []int32, text string, first bool) []int3
 // of the shortest such rule, and otherwise each of its characters.
 func (m *charsmap) rewriteGraphemes(text string) string {
 	var out strings.Builder
-	rewrite := func(s string) bool {
+	tryRewrite := func(s string) bool {
 		for end := 1; end <= len(s); end++ {
 			if form, n := m.longest(s[:end]); n > 0 {
 				out.WriteString(form)
@@ -61,14 +61,16 @@ func (m *charsmap) rewriteGraphemes(text string) string {
 		return false
 	}
 
-	for state := -1; text != ""; {
+	const shortGrapheme = 6 // A short grapheme has fewer bytes than this.
+	state := -1
+	for text != "" {
 		var grapheme string
 		grapheme, text, _, state = uniseg.FirstGraphemeClusterInString(text, state)
-		if len(grapheme) < 6 && rewrite(grapheme) {
+		if len(grapheme) < shortGrapheme && tryRewrite(grapheme) {
 			continue
 		}
 		for _, r := range grapheme {
-			if !rewrite(string(r)) {
+			if !tryRewrite(string(r)) {
 				out.WriteRune(r)
 			}
 		}
@@ -89,20 +91,28 @@ func (u *unigram) appendWord(ids []int32, word string) []int32 {
 	}
 
 	units := u.pieces.units
-	for start, width := 0, 0; start < len(word); start += width {
-		_, width = utf8.DecodeRuneInString(word[start:])
+	for start := 0; start < len(word); {
+		_, width := utf8.DecodeRuneInString(word[start:])
 		whole := false // This is set if a piece matches exactly this character.
-		for i, cur := start, uint32(0); i < len(word) && units[units[cur].base^uint32(word[i])].check == cur; i++ {
-			cur = units[cur].base ^ uint32(word[i])
+		cur := uint32(0)
+		for i := start; i < len(word); i++ {
+			next := units[cur].base ^ uint32(word[i])
+			if units[next].check != cur {
+				break
+			}
+
+			cur = next
 			if units[cur].id >= 0 {
-				extend(start, i+1-start, units[cur].id, units[cur].score)
-				whole = whole || i+1-start == width
+				length := i + 1 - start
+				extend(start, length, units[cur].id, units[cur].score)
+				whole = whole || length == width
 			}
 		}
 
 		if !whole {
 			extend(start, width, u.unk, u.unkScore)
 		}
+		start += width
 	}
 
 	return u.backtrack(ids, []byte(word), &lattice{ends: ends})

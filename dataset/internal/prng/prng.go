@@ -40,7 +40,8 @@ func (s *Source) IntN(n int) int {
 	bound := uint64(n)
 	hi, lo := bits.Mul64(s.chacha.Uint64(), bound)
 	if lo < bound {
-		for reject := -bound % bound; lo < reject; {
+		threshold := -bound % bound // This is 2^64 mod bound.
+		for lo < threshold {
 			hi, lo = bits.Mul64(s.chacha.Uint64(), bound)
 		}
 	}

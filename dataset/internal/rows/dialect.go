@@ -123,7 +123,9 @@ func startsAsUTF8(r *bufio.Reader) bool {
 	_, _ = r.Peek(1) // A later read reports the error again.
 	head, _ := r.Peek(r.Buffered())
 	head = head[:bytes.LastIndexByte(head, '\n')+1]
-	return utf8.Valid(head) && utf8.RuneCount(head) < len(head) && !bytes.HasPrefix(head, []byte("\ufeff"))
+	hasMultibyte := utf8.RuneCount(head) < len(head)
+	hasBOM := bytes.HasPrefix(head, []byte("\ufeff"))
+	return utf8.Valid(head) && hasMultibyte && !hasBOM
 }
 
 // DecodeInput converts a stream of inputs to UTF-8. Unlike a training file, it may be in UTF-8
@@ -160,12 +162,13 @@ func (d *inputDecoder) Read(p []byte) (int, error) {
 			return 0, err
 		}
 
-		other := !utf8.Valid(line) || bytes.ContainsAny(line, "\x00\x1b") // UTF-16 has NUL, and ISO 2022 ESC.
+		// UTF-16 contains NUL bytes, and ISO 2022 contains ESC.
+		notUTF8 := !utf8.Valid(line) || bytes.ContainsAny(line, "\x00\x1b")
 		d.ascii = line
-		if other || utf8.RuneCount(line) < len(line) {
+		if notUTF8 || utf8.RuneCount(line) < len(line) {
 			d.ascii = nil
 			d.rest = io.MultiReader(bytes.NewReader(line), d.lines)
-			if other {
+			if notUTF8 {
 				d.rest = transform.NewReader(d.rest, d.decoder)
 			}
 		}

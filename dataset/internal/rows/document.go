@@ -31,8 +31,9 @@ func openJSON(f fs.File, r io.Reader, opt Options) (Reader, error) {
 	dec := json.NewDecoder(bytes.NewReader(data))
 	var doc json.RawMessage
 	err = dec.Decode(&doc)
-	if at, ok := errors.AsType[*json.SyntaxError](err); ok {
-		return nil, fmt.Errorf("line %d: %w", 1+bytes.Count(data[:at.Offset], []byte("\n")), err)
+	if syntaxErr, ok := errors.AsType[*json.SyntaxError](err); ok {
+		line := 1 + bytes.Count(data[:syntaxErr.Offset], []byte("\n"))
+		return nil, fmt.Errorf("line %d: %w", line, err)
 	}
 	if err != nil || len(bytes.TrimSpace(data[dec.InputOffset():])) > 0 {
 		return openJSONL(f, bytes.NewReader(data), opt)
@@ -43,15 +44,16 @@ func openJSON(f fs.File, r io.Reader, opt Options) (Reader, error) {
 	if o := parse(doc); !hasAny(o, opt.Fields) {
 		own := tablesIn(o, opt.Keys)
 		all := tablesIn(o, opt.Splits)
-		switch data := tablesIn(o, []string{"data"}); {
+		underData := tablesIn(o, []string{"data"})
+		switch {
 		case own != nil:
 			tables = own[:1]
 		case all != nil && opt.AllTables:
 			tables = all
 		case all != nil:
 			return nil, fmt.Errorf("the document has no split %s, but has others", opt.Keys[0])
-		case data != nil:
-			tables = data
+		case underData != nil:
+			tables = underData
 		}
 
 		if o.Has("columns") && opt.Columns == nil {
@@ -104,7 +106,10 @@ func HasTable(f fs.File, name string, opt Options) bool {
 }
 
 func hasAny(o Object, fields []string) bool {
-	return slices.ContainsFunc(fields, func(name string) bool { _, ok := o.Find(name); return ok })
+	return slices.ContainsFunc(fields, func(name string) bool {
+		_, ok := o.Find(name)
+		return ok
+	})
 }
 
 // tableRows returns the rows of an array, of an object keyed by row ID, or of an object keyed by
@@ -164,7 +169,8 @@ func transpose(names []string, columns []json.RawMessage) (rows []json.RawMessag
 // members returns the keys and values of an object in order. The keys of an array are its indices.
 func members(raw json.RawMessage) (keys []string, values []json.RawMessage, err error) {
 	dec := json.NewDecoder(bytes.NewReader(raw))
-	for _, err = dec.Token(); err == nil && dec.More(); {
+	_, err = dec.Token() // Skip the opening bracket or brace.
+	for err == nil && dec.More() {
 		var key json.Token = len(keys)
 		var value json.RawMessage
 		if raw[0] == '{' {

@@ -119,6 +119,7 @@ func decode(f fs.File, r io.Reader, name, encoding string) (_ fs.File, _ io.Read
 	text := bufio.NewReader(r)
 	if head, _ := text.Peek(4); len(head) == 4 && encoding == "" { // The parser reports a read error.
 		for i, order := range []string{"be", "le"} {
+			// An ASCII character has its zero byte at offset i.
 			if head[i] == 0 && head[i+2] == 0 && head[1-i] != 0 {
 				err := setting.Errorf("the text looks like UTF-16; set %s to utf-16%s", encodingOption, order)
 				return nil, nil, "", redact.Safe(err)

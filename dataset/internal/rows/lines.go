@@ -30,7 +30,8 @@ func openJSONL(_ fs.File, r io.Reader, opt Options) (Reader, error) {
 	lines.Buffer(nil, opt.MaxRow+len("\r\n"))
 	lines.Split(func(data []byte, atEOF bool) (int, []byte, error) {
 		end := bytes.IndexByte(data, '\r')
-		if end < 0 || end+1 == len(data) || data[end+1] == '\n' || bytes.IndexByte(data[:end], '\n') >= 0 {
+		loneCR := end >= 0 && end+1 < len(data) && data[end+1] != '\n'
+		if !loneCR || bytes.IndexByte(data[:end], '\n') >= 0 {
 			return bufio.ScanLines(data, atEOF)
 		}
 		return end + 1, data[:end], nil
@@ -39,7 +40,13 @@ func openJSONL(_ fs.File, r io.Reader, opt Options) (Reader, error) {
 }
 
 func (j *jsonRows) Next() (Object, error) {
-	for j.line++; j.lines.Scan() && j.lines.Err() == nil && len(j.lines.Bytes()) <= j.opt.MaxRow; j.line++ {
+	for {
+		j.line++
+		scanned := j.lines.Scan()
+		if !scanned || j.lines.Err() != nil || len(j.lines.Bytes()) > j.opt.MaxRow {
+			break
+		}
+
 		line := bytes.TrimSpace(j.lines.Bytes())
 		if len(line) == 0 {
 			continue
@@ -84,7 +91,8 @@ func (opt Options) parseRow(raw []byte) (Object, error) {
 	raw = WithoutNaN(raw)
 	var values []json.RawMessage
 	o := NewObject(map[string]json.RawMessage{}, false)
-	if raw[0] != '[' || json.Unmarshal(raw, &values) != nil {
+	isList := raw[0] == '[' && json.Unmarshal(raw, &values) == nil
+	if !isList {
 		o = parse(raw)
 	} else if opt.Columns != nil && len(values) != len(opt.Columns) {
 		return Object{}, fmt.Errorf("got %d values, want %d, one per column", len(values), len(opt.Columns))

@@ -116,7 +116,7 @@ func (o Object) Text(field string) string {
 // Int returns an integer field.
 func (o Object) Int(field string) int {
 	const want = "an integer"
-	raw, ok := o.get(field, want, func(c byte) bool { return IsNumber(c) || o.Loose && c == '"' })
+	raw, ok := o.get(field, want, func(c byte) bool { return IsNumber(c) || (o.Loose && c == '"') })
 	if !ok {
 		return 0
 	}
@@ -203,7 +203,8 @@ func (o Object) Find(field string) (json.RawMessage, bool) {
 	}
 
 	var items []json.RawMessage
-	if raw[0] != '[' || json.Unmarshal(raw, &items) != nil {
+	isList := raw[0] == '[' && json.Unmarshal(raw, &items) == nil
+	if !isList {
 		return Parse(raw).Find(inner)
 	}
 
@@ -276,7 +277,8 @@ func PlainText(raw json.RawMessage) (text string, ok bool) {
 func pythonFloat(f float64) string {
 	scientific := strconv.FormatFloat(f, 'e', -1, 64)
 	_, exponent, ok := strings.Cut(scientific, "e")
-	if n, err := strconv.Atoi(exponent); !ok || err != nil || n < -4 || n >= 16 {
+	n, err := strconv.Atoi(exponent)
+	if !ok || err != nil || n < -4 || n >= 16 {
 		return scientific // This also covers NaN and the infinities.
 	}
 	text := strconv.FormatFloat(f, 'f', -1, 64)
@@ -315,7 +317,7 @@ func (o Object) Values(field string) []string {
 }
 
 // IsNumber reports whether a JSON value that starts with c is a number.
-func IsNumber(c byte) bool { return c == '-' || '0' <= c && c <= '9' }
+func IsNumber(c byte) bool { return c == '-' || ('0' <= c && c <= '9') }
 
 // Describe summarizes a JSON value for an error message.
 func Describe(raw json.RawMessage) string {

@@ -75,7 +75,8 @@ func firstLine(r *bufio.Reader) []byte {
 		}
 		if end := bytes.IndexAny(head, "\r\n"); end >= 0 {
 			return head[:end]
-		} else if err != nil { // A later read reports the error again.
+		}
+		if err != nil { // A later read reports the error again.
 			return head
 		}
 	}
@@ -90,11 +91,12 @@ func (opt Options) delimiter(line []byte, format string) string {
 		usual = ","
 	}
 
+	nothingKnown := opt.AllColumns && opt.Fields == nil && opt.Columns == nil && opt.Delimiter == ""
 	for _, comma := range []string{cmp.Or(opt.Delimiter, usual), usual, "\t", ";", "|", ","} {
 		s := scanner{r: bytes.NewReader(line), comma: comma, quote: cmp.Or(opt.Quote, `"`)[0], maxRow: len(line)}
 		record, err := s.scan()
-		fits := len(record) == len(opt.Columns) && cmp.Or(opt.Delimiter, comma) == comma
-		if opt.AllColumns && opt.Fields == nil && opt.Columns == nil && opt.Delimiter == "" && format == ".csv" {
+		fits := len(record) == len(opt.Columns) && (opt.Delimiter == "" || opt.Delimiter == comma)
+		if nothingKnown && format == ".csv" {
 			fits = len(record) > 1
 		}
 		if err == nil && (fits || slices.ContainsFunc(record, opt.isField)) {
@@ -116,7 +118,8 @@ func (t *Table) readHeader() error {
 
 	t.Columns = record
 	lacks := func(name string) bool { return !slices.Contains(record, name) }
-	if names := t.opt.Columns; names != nil && (t.opt.Fields == nil || slices.ContainsFunc(t.opt.Fields, lacks)) {
+	namesAllFields := t.opt.Fields != nil && !slices.ContainsFunc(t.opt.Fields, lacks)
+	if names := t.opt.Columns; names != nil && !namesAllFields {
 		// One cell that repeats its column's name marks a header whose other columns are renamed.
 		t.Columns = names
 		if len(record) != len(names) || t.namedCells(record) == 0 {
@@ -253,7 +256,7 @@ type scanner struct {
 // next returns the next byte, with line endings converted to LF.
 func (s *scanner) next(quoted bool) (byte, error) {
 	c, err := s.r.ReadByte()
-	if err != nil || c != '\r' && c != '\n' {
+	if err != nil || (c != '\r' && c != '\n') {
 		return c, err
 	}
 
@@ -263,7 +266,7 @@ func (s *scanner) next(quoted bool) (byte, error) {
 		lf = err == nil && after == '\n'
 		if err == nil && !lf {
 			_ = s.r.UnreadByte() // It cannot fail after ReadByte.
-			if s.lf || quoted && !s.started {
+			if s.lf || (quoted && !s.started) {
 				return c, nil
 			}
 		}
@@ -287,9 +290,8 @@ func quotingError(problem string) error {
 func (s *scanner) scan() (record []string, _ error) {
 	var field []byte
 
-	// closed is the length of field at its closing quote.
 	quoted := false
-	closed := -1
+	closed := -1 // closed is the length of field at its closing quote.
 	for size := 0; size <= s.maxRow; size++ {
 		if size == 0 {
 			s.start = s.lines + 1
@@ -313,7 +315,7 @@ func (s *scanner) scan() (record []string, _ error) {
 		case last && size == 0 && err != nil:
 			return nil, io.EOF
 		case last && size == 0:
-			size--
+			size-- // Skip the empty line.
 		case isQuote && closed == len(field): // The quote is doubled.
 			quoted = true
 			field = append(field, c)

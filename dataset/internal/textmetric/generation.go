@@ -90,12 +90,13 @@ func commonSubsequence(a, b []string) (indices []int) {
 		lengths = append(lengths, row)
 	}
 
-	for i, j := len(a), len(b); i > 0 && j > 0; {
+	i, j := len(a), len(b)
+	for i > 0 && j > 0 {
 		switch {
 		case a[i-1] == b[j-1]:
-			j--
 			indices = append(indices, i-1)
 			i--
+			j--
 		case lengths[i][j-1] > lengths[i-1][j]:
 			j--
 		default:
@@ -120,7 +121,7 @@ const bleuOrder = 4
 // references holds the reference texts of each prediction. The result is a percentage.
 func BLEU(references [][]string, predictions []string) float64 {
 	var hits, total [bleuOrder]int
-	length, wantedLength := 0, 0
+	var length, wantedLength int
 	for i, p := range predictions {
 		words := bleuWords(p)
 		length += len(words)
@@ -128,9 +129,10 @@ func BLEU(references [][]string, predictions []string) float64 {
 		nearest := -1
 		for _, a := range references[i] {
 			answer := bleuWords(a)
-			off := distance(len(answer), len(words))
-			least := distance(nearest, len(words))
-			if nearest < 0 || off < least || off == least && len(answer) < nearest {
+			gap := distance(len(answer), len(words))
+			nearestGap := distance(nearest, len(words))
+			winsTie := gap == nearestGap && len(answer) < nearest
+			if nearest < 0 || gap < nearestGap || winsTie {
 				nearest = len(answer)
 			}
 
@@ -168,7 +170,8 @@ func bleuOf(hits, total [bleuOrder]int, length, wanted int) float64 {
 	}
 
 	var logs float64
-	for n, smoothing := 0, 1.0; n < bleuOrder; n++ {
+	smoothing := 1.0
+	for n := range bleuOrder {
 		if total[n] == 0 {
 			return 0
 		}

@@ -93,7 +93,7 @@ func IsWord(r rune) bool {
 // IsSpace reports whether Python's str.split treats the character as white space: Unicode's,
 // and the four ASCII separators.
 func IsSpace(r rune) bool {
-	return unicode.IsSpace(r) || 0x1c <= r && r <= 0x1f
+	return unicode.IsSpace(r) || (0x1c <= r && r <= 0x1f)
 }
 
 // Lower implements Python's str.lower, which differs from strings.ToLower in two cases:
@@ -123,9 +123,9 @@ func Lower(s string) string {
 // casedNext reports whether the nearest character that is not case-ignorable, searching from i in
 // the direction of step, is cased.
 func casedNext(runes []rune, i, step int) bool {
-	for i += step; i >= 0 && i < len(runes); i += step {
-		if !caseIgnorable(runes[i]) {
-			return cased(runes[i])
+	for j := i + step; j >= 0 && j < len(runes); j += step {
+		if !caseIgnorable(runes[j]) {
+			return cased(runes[j])
 		}
 	}
 	return false
