@@ -79,9 +79,12 @@ func Make(r Request) ([]File, error) {
 				return nil, fmt.Errorf("the file %s of %s conflicts with that of %s", name, hosts[0], owner)
 			}
 			owners[name] = hosts[0]
-			if _, err := os.Lstat(filepath.Join(r.Dir, name)); err == nil && !r.Force {
-				return nil, fmt.Errorf("%s: %w", filepath.Join(r.Dir, name), fs.ErrExist)
-			} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			path := filepath.Join(r.Dir, name)
+			_, err := os.Lstat(path)
+			if err == nil && !r.Force {
+				return nil, fmt.Errorf("%s: %w", path, fs.ErrExist)
+			}
+			if err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return nil, err
 			}
 		}
@@ -173,7 +176,9 @@ func LoadCA(dir string, now time.Time) (*KeyPair, error) {
 	keyPath := filepath.Join(dir, CAKeyFile)
 	cert, certErr := os.ReadFile(certPath)
 	key, keyErr := os.ReadFile(keyPath)
-	switch noCert, noKey := errors.Is(certErr, fs.ErrNotExist), errors.Is(keyErr, fs.ErrNotExist); {
+	noCert := errors.Is(certErr, fs.ErrNotExist)
+	noKey := errors.Is(keyErr, fs.ErrNotExist)
+	switch {
 	case noCert && !noKey:
 		return nil, fmt.Errorf("found the CA's key %s without its certificate %s, want both or neither",
 			keyPath, certPath)

@@ -100,7 +100,8 @@ func (h *Hasher) Add(lo, hi uint64) {
 	p1, p0 := bits.Mul64(r, lo)
 	p2, middle := bits.Mul64(r, hi)
 	p1, carry := bits.Add64(p1, middle, 0)
-	p2, negative := bits.Sub64(p2+carry, r&uint64(int64(hi)>>63), 0)
+	signMask := uint64(int64(hi) >> 63)
+	p2, negative := bits.Sub64(p2+carry, r&signMask, 0)
 
 	// This is Sum.Plus, whose copies would take most of the time.
 	h.sum[0], carry = bits.Add64(h.sum[0], p0, 0)

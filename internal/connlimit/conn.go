@@ -62,7 +62,8 @@ func Admit(remote net.Addr) {
 	l := a.conn.listener
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.forget(a.conn) {
+	wasPending := l.forget(a.conn)
+	if wasPending {
 		close(a.conn.admitted)
 	}
 }
@@ -90,9 +91,9 @@ func (c *Conn) CloseWrite() error {
 // expire closes a connection that is still pending after the handshake timeout.
 func (c *Conn) expire() {
 	c.listener.mu.Lock()
-	was := c.listener.forget(c)
+	wasPending := c.listener.forget(c)
 	c.listener.mu.Unlock()
-	if was {
+	if wasPending {
 		c.listener.options.Logger.Debug("connection closed after handshake timeout",
 			"from", c.Conn.RemoteAddr().String(), "waited", c.listener.options.HandshakeTimeout)
 		_ = c.Close()

@@ -140,18 +140,18 @@ func (l *Listener) victim() *Conn {
 }
 
 // forget removes c from the pending set and reports whether it was there. l.mu must be held.
-func (l *Listener) forget(c *Conn) (was bool) {
-	_, was = l.pending[c]
-	if was {
+func (l *Listener) forget(c *Conn) (wasPending bool) {
+	_, wasPending = l.pending[c]
+	if wasPending {
 		delete(l.pending, c)
 		c.timer.Stop()
 	}
-	return was
+	return wasPending
 }
 
 // originOf returns the key by which connections are grouped: the host, or the /64 prefix for IPv6.
 func originOf(a net.Addr) string {
-	at, err := netip.ParseAddrPort(a.String())
+	addrPort, err := netip.ParseAddrPort(a.String())
 	if err != nil {
 		if host, _, err := net.SplitHostPort(a.String()); err == nil {
 			return host
@@ -159,7 +159,7 @@ func originOf(a net.Addr) string {
 		return a.String()
 	}
 
-	ip := at.Addr().Unmap()
+	ip := addrPort.Addr().Unmap()
 	if ip.Is6() {
 		if network, err := ip.WithZone("").Prefix(64); err == nil {
 			return network.String()

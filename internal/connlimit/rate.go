@@ -22,7 +22,8 @@ type RateLimiter struct {
 func (r *RateLimiter) Allow(remote net.Addr, now time.Time, burst int, interval time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	full := &r.full[maphash.String(rateSeed, originOf(remote))%uint64(len(r.full))]
+	bucket := maphash.String(rateSeed, originOf(remote)) % uint64(len(r.full))
+	full := &r.full[bucket]
 	debt := max(0, full.Sub(now)) + interval
 	if debt > time.Duration(burst)*interval {
 		return false

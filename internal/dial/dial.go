@@ -97,7 +97,8 @@ func (d Dialer) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	for i, t := range targets {
 		timeout := addressTimeout
 		if deadline, ok := ctx.Deadline(); ok {
-			timeout = min(timeout, time.Until(deadline)/time.Duration(len(targets)-i))
+			targetsLeft := len(targets) - i
+			timeout = min(timeout, time.Until(deadline)/time.Duration(targetsLeft))
 		}
 		conn, err := connect(ctx, t.Addr, timeout)
 		if err == nil {

@@ -64,7 +64,8 @@ func (c *Cache) Open(ctx context.Context, name string,
 		err := c.fill(ctx, name, lock, fill)
 		if !lock.Held() {
 			return c.Open(ctx, name, fill)
-		} else if err != nil {
+		}
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -222,13 +223,15 @@ func (c *Cache) removeUnused(name string) (removed bool, err error) {
 	}
 	defer entryLock.Close()
 
-	if lock(entryLock, false) != nil || !isAt(entryLock, path+lockSuffix) {
+	busy := lock(entryLock, false) != nil
+	if busy || !isAt(entryLock, path+lockSuffix) {
 		return false, nil
 	}
 
 	if inUse, err := os.OpenFile(path+inUseSuffix, os.O_RDWR, 0); err == nil {
 		// No process can open the entry while entryLock is held, so a single probe suffices.
-		if busy, err := lock(inUse, false) != nil, inUse.Close(); busy || err != nil {
+		isOpen := lock(inUse, false) != nil
+		if err := inUse.Close(); isOpen || err != nil {
 			return false, err
 		}
 	} else if !errors.Is(err, fs.ErrNotExist) {

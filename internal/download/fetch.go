@@ -97,9 +97,11 @@ type transfer struct {
 
 func (t *transfer) run(ctx context.Context) error {
 	// The previous lock holder may have completed the download.
-	if complete, err := t.want.Is(t.path); err != nil {
+	complete, err := t.want.Is(t.path)
+	if err != nil {
 		return err
-	} else if complete {
+	}
+	if complete {
 		return t.drop()
 	}
 	if err := t.resume(); err != nil {
@@ -238,7 +240,8 @@ func (t *transfer) attempt(ctx context.Context) error {
 
 	r, err := t.from(ctx, t.written)
 	if err == nil {
-		err = errors.Join(t.copy(watchedReader{r, watch, silence}), r.Close())
+		err = t.copy(watchedReader{r, watch, silence})
+		err = errors.Join(err, r.Close())
 	}
 	if err != nil && context.Cause(ctx) != nil {
 		return context.Cause(ctx)

@@ -97,7 +97,9 @@ func Lock(ctx context.Context, path string, shared bool, waiting func(), partial
 func await(ctx context.Context, f *os.File, shared bool, waiting func(), partial []string) error {
 	watched := slices.Concat(partial, []string{f.Name()})
 	// Counting polls needs no synchronized clocks, and omits the time that this process is stopped.
-	for last, idle := "", time.Duration(0); ; idle += lockPoll {
+	var lastVersion string
+	var idle time.Duration
+	for {
 		if err := lock(f, shared); err != errLocked {
 			return err
 		}
@@ -106,8 +108,8 @@ func await(ctx context.Context, f *os.File, shared bool, waiting func(), partial
 		}
 
 		waiting()
-		if now := versionOf(watched); now != last {
-			last = now
+		if version := versionOf(watched); version != lastVersion {
+			lastVersion = version
 			idle = 0
 		} else if idle >= lockLease {
 			for _, path := range watched {
@@ -120,6 +122,7 @@ func await(ctx context.Context, f *os.File, shared bool, waiting func(), partial
 
 		select {
 		case <-time.After(lockPoll):
+			idle += lockPoll
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}

@@ -27,7 +27,9 @@ func Bytes(n int64) string {
 
 // Duration returns a number of seconds in at most two units, such as "4.2s" or "1h05m".
 func Duration(seconds float64) string {
-	switch d := time.Duration(seconds * float64(time.Second)); {
+	const day = 24 * time.Hour
+	d := time.Duration(seconds * float64(time.Second))
+	switch {
 	case seconds > math.MaxInt64/1e9:
 		return "years"
 	case d < 10*time.Second:
@@ -37,10 +39,10 @@ func Duration(seconds float64) string {
 	case d.Round(time.Second) < time.Hour:
 		d = d.Round(time.Second)
 		return fmt.Sprintf("%dm%02ds", d/time.Minute, d%time.Minute/time.Second)
-	case d < 48*time.Hour:
+	case d < 2*day:
 		d = d.Round(time.Minute)
 		return fmt.Sprintf("%dh%02dm", d/time.Hour, d%time.Hour/time.Minute)
 	default:
-		return fmt.Sprintf("%dd%02dh", d/(24*time.Hour), d%(24*time.Hour)/time.Hour)
+		return fmt.Sprintf("%dd%02dh", d/day, d%day/time.Hour)
 	}
 }

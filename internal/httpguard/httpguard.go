@@ -71,9 +71,14 @@ func trustedHost(hostport, listening string) bool {
 		host = h
 	}
 	host = strings.ToLower(strings.TrimSuffix(strings.Trim(host, "[]"), "."))
-	if host == "" || net.ParseIP(host) != nil || !strings.Contains(host, ".") || strings.HasSuffix(host, ".localhost") {
-		return host != ""
+	if host == "" {
+		return false
 	}
+	if net.ParseIP(host) != nil || !strings.Contains(host, ".") || strings.HasSuffix(host, ".localhost") {
+		return true
+	}
+
 	own, err := os.Hostname()
-	return strings.EqualFold(host, listening) || err == nil && strings.EqualFold(host, own)
+	isOwnName := err == nil && strings.EqualFold(host, own)
+	return strings.EqualFold(host, listening) || isOwnName
 }

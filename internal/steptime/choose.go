@@ -46,7 +46,8 @@ func Choose(job Job, workers []Worker) Choice {
 	bySpeed := func(a, b int) int { return cmp.Compare(workers[a].MicroBatch, workers[b].MicroBatch) }
 
 	var candidates []Choice
-	for required, optional := split(workers); ; optional = withoutDistant(workers, optional) {
+	required, optional := split(workers)
+	for {
 		for _, keys := range [][2]func(a, b int) int{{byLink, bySpeed}, {bySpeed, byLink}} {
 			order := slices.Clone(optional)
 			slices.SortStableFunc(order, func(a, b int) int { return cmp.Or(keys[0](a, b), keys[1](a, b)) })
@@ -55,6 +56,7 @@ func Choose(job Job, workers []Worker) Choice {
 		if len(optional) == 0 {
 			break
 		}
+		optional = withoutDistant(workers, optional)
 	}
 
 	fastest := slices.MinFunc(candidates, func(a, b Choice) int { return cmp.Compare(a.Step(), b.Step()) })
@@ -100,8 +102,8 @@ func prefixes(job Job, workers []Worker, required, optional []int) (list []Choic
 		return nil
 	}
 
-	// In a large cluster, sizes far below the largest are sampled to bound the cost.
-	for size := len(order); ; size = max(smallest, size-1-(len(order)-size)/16) {
+	size := len(order)
+	for {
 		counts, _ := divide(job.MicroBatches, pick(workers, order[:size]))
 		members := withoutIdle(order[:size], counts, len(required), smallest)
 		if len(members) <= max(smallest, job.MicroBatches) { // Required workers may be idle.
@@ -110,6 +112,10 @@ func prefixes(job Job, workers []Worker, required, optional []int) (list []Choic
 		if size == smallest {
 			return list
 		}
+
+		// In a large cluster, sizes far below the largest are sampled to bound the cost.
+		stride := 1 + (len(order)-size)/16
+		size = max(smallest, size-stride)
 	}
 }
 

@@ -15,7 +15,8 @@ const (
 	urgentLoss = 5 * time.Second
 	// Each change doubles these three thresholds, up to maxBackoff times. Each run of calmSteps steps
 	// without a change halves them again.
-	maxBackoff, calmSteps = 7, 256
+	maxBackoff = 7
+	calmSteps  = 256
 )
 
 // IsFaster reports whether next shortens the step by enough to justify a change.

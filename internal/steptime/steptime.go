@@ -153,7 +153,7 @@ type finishQueue []finish
 
 func (q finishQueue) Len() int { return len(q) }
 func (q finishQueue) Less(i, j int) bool {
-	return q[i].at < q[j].at || q[i].at == q[j].at && q[i].worker < q[j].worker
+	return q[i].at < q[j].at || (q[i].at == q[j].at && q[i].worker < q[j].worker)
 }
 func (q finishQueue) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
 func (q finishQueue) Push(any)      { panic("steptime: push to a finishQueue") }

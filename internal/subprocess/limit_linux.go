@@ -20,7 +20,7 @@ func LimitRemaining(bytes, seconds int64) error {
 		return err
 	}
 
-	var skip, pages int64
+	var skip, pages int64 // The sixth field counts the pages of data and stack.
 	if _, err := fmt.Sscan(string(statm), &skip, &skip, &skip, &skip, &skip, &pages); err != nil {
 		return err
 	}

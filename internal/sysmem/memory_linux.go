@@ -22,9 +22,9 @@ func limits() (list []int64) {
 		_, group, _ := strings.Cut(string(data), "0::")
 		group, _, _ = strings.Cut(group, "\n")
 		for _, dir := range []string{path.Join("/sys/fs/cgroup", group), "/sys/fs/cgroup"} {
-			limit, ok := numberIn(path.Join(dir, "memory.max"))
-			used, there := numberIn(path.Join(dir, "memory.current"))
-			if !ok || !there {
+			limit, hasLimit := numberIn(path.Join(dir, "memory.max"))
+			used, hasUsage := numberIn(path.Join(dir, "memory.current"))
+			if !hasLimit || !hasUsage {
 				continue
 			}
 			if stat, err := os.ReadFile(path.Join(dir, "memory.stat")); err == nil {

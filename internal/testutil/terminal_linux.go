@@ -89,7 +89,8 @@ func (s *Terminal) Read() {
 	_, err := s.WriteString(mark)
 	require.NoError(s.t, err)
 
-	for buf := make([]byte, 1<<12); !strings.HasSuffix(string(s.pending), mark); {
+	buf := make([]byte, 1<<12)
+	for !strings.HasSuffix(string(s.pending), mark) {
 		n, err := s.master.Read(buf)
 		require.NoError(s.t, err)
 		s.pending = append(s.pending, buf[:n]...)

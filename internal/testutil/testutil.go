@@ -91,8 +91,10 @@ func (o *Output) Await(texts ...string) bool {
 // names the condition, so it is far longer than any correct run needs.
 func Eventually(t testing.TB, what string, done func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(5 * time.Minute); !done(); time.Sleep(5 * time.Millisecond) {
+	deadline := time.Now().Add(5 * time.Minute)
+	for !done() {
 		require.Falsef(t, time.Now().After(deadline), "timed out waiting for %s", what)
+		time.Sleep(5 * time.Millisecond)
 	}
 }
 
