@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -129,6 +130,7 @@ func isNetworkError(err error) bool {
 
 	disconnects := []error{
 		io.EOF, io.ErrUnexpectedEOF, io.ErrClosedPipe, net.ErrClosed, syscall.ECONNRESET, syscall.EPIPE,
+		context.Canceled, // The caller stopped waiting, as for a coordinator that is still loading its job.
 	}
 	for _, target := range disconnects {
 		if errors.Is(err, target) {
