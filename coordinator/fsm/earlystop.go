@@ -10,18 +10,7 @@ import (
 // decision.
 
 // Stale returns the number of evaluations since the best one.
-func Stale(evaluations []Evaluation) int {
-	var best *Best
-	stale := 0
-	for _, e := range evaluations {
-		stale++
-		if best.BeatenBy(e) {
-			best = &Best{Step: e.Step, Score: e.Selection().Score, Loss: e.Selection().Loss}
-			stale = 0
-		}
-	}
-	return stale
-}
+func Stale(evaluations []Evaluation) int { return len(evaluations) - 1 - BestIndex(evaluations) }
 
 // patience returns the number of evaluations without improvement that stop the job, or 0 if early
 // stopping is disabled.

@@ -33,6 +33,12 @@ func TestStale(t *testing.T) {
 	assert.Zero(t, Stale([]Evaluation{{Score: 5, Loss: 1}, {Score: 5, Loss: 0.5}}), "an equal score with a lower loss")
 }
 
+func TestBestIndexComparesSamples(t *testing.T) {
+	reevaluated := Evaluation{Step: 1, Score: 60, Sample: &Selection{Score: 70}}
+	assert.Equal(t, 0, BestIndex([]Evaluation{reevaluated, {Step: 2, Score: 65}}))
+	assert.Equal(t, 1, BestIndex([]Evaluation{reevaluated, {Step: 2, Score: 75}}))
+}
+
 func TestEarlyStop(t *testing.T) {
 	m := New()
 	mustApply(t, m, queued("job"), impatient(10, 2), generation(1, 0, "w"), evaluation(0, 30), step(1, 1),

@@ -92,6 +92,19 @@ func (b *Best) BeatenBy(e Evaluation) bool {
 	return b == nil || s.Score > b.Score || s.Score == b.Score && s.Loss < b.Loss
 }
 
+// BestIndex returns the index of the evaluation whose state the job keeps, or -1 if there is none.
+func BestIndex(evaluations []Evaluation) int {
+	var best *Best
+	index := -1
+	for i, e := range evaluations {
+		if best.BeatenBy(e) {
+			best = &Best{Score: e.Selection().Score, Loss: e.Selection().Loss}
+			index = i
+		}
+	}
+	return index
+}
+
 // StepRecord holds the metrics of a committed step. See [fsmpb.StepCommitted] for the fields.
 type StepRecord struct {
 	Generation   ids.Generation

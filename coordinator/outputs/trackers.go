@@ -135,8 +135,7 @@ func metricsOf(e fsm.Evaluation) (metrics dataset.Metrics, err error) {
 func (t *trackers) writeState() error {
 	history := make([]logEntry, 0, len(t.history)+len(t.evaluations))
 	steps := t.history
-	var best *fsm.Evaluation
-	for i, e := range t.evaluations {
+	for _, e := range t.evaluations {
 		for len(steps) > 0 && steps[0]["step"].(int64) <= int64(e.Step) {
 			history = append(history, steps[0])
 			steps = steps[1:]
@@ -156,9 +155,6 @@ func (t *trackers) writeState() error {
 		}
 
 		history = append(history, entry)
-		if best == nil || e.Score > best.Score {
-			best = &t.evaluations[i]
-		}
 	}
 
 	history = append(history, steps...)
@@ -185,7 +181,8 @@ func (t *trackers) writeState() error {
 		"trial_params":          nil,
 	}
 
-	if best != nil {
+	if len(t.evaluations) > 0 {
+		best := t.evaluations[fsm.BestIndex(t.evaluations)]
 		state["best_global_step"] = int64(best.Step)
 		state["best_metric"] = best.Score
 	}

@@ -345,14 +345,13 @@ func (srv *Server) jobs(evaluations bool, wanted func(id, name string) bool) (li
 
 // addEvaluations sets the job's best evaluation and, if all is set, the full list.
 func addEvaluations(j *coordpb.Job, list []fsm.Evaluation, all bool) {
-	var best *fsm.Best
-	for _, e := range list {
+	best := fsm.BestIndex(list)
+	for i, e := range list {
 		p := protoEvaluation(&e)
 		if all {
 			j.Evaluations = append(j.Evaluations, p)
 		}
-		if best.BeatenBy(e) {
-			best = &fsm.Best{Step: e.Step, Score: e.Score, Loss: e.Loss}
+		if i == best {
 			j.Best = p
 		}
 	}
