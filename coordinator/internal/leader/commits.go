@@ -30,15 +30,15 @@ func (jr *jobRun) commitInterval() int64 {
 	return jr.job.Spec.CommitInterval(jr.cfg.CommitEvery, jr.cfg.InlineLimit)
 }
 
-// commitSpacing returns the number of steps between commits that the measured uploads call for.
+// commitSpacing returns the number of steps between commits that the measured transfers call for.
 func (jr *jobRun) commitSpacing() ids.Step {
 	step := jr.timing.compute + jr.timing.allReduce
 	if jr.job.Spec.StateSize() <= smallState || step == 0 {
 		return 1
 	}
 
-	// An inline state is uploaded while the steps of the commit window run.
-	wait := jr.uploads.Time().Seconds()
+	// An inline state is uploaded and replicated while the steps of the commit window run.
+	wait := (jr.uploads.Time() + jr.replications.Time()).Seconds()
 	if !jr.statesAreBlobs() {
 		wait -= float64(jr.cfg.CommitWindow) * step
 	}

@@ -393,6 +393,7 @@ func (l *Leader) onApplied(a *proposal) {
 	case *fsmpb.Entry_StepCommitted:
 		l.run.failedGenerations = 0
 		l.run.reduceTimeouts = 0
+		l.run.replications.Add(time.Since(a.proposed))
 		committed := func(t ids.Step) bool { return t <= ids.Step(b.StepCommitted.Step) }
 		maps.DeleteFunc(l.run.holders, func(t ids.Step, _ map[int]holder) bool { return committed(t) })
 		maps.DeleteFunc(l.run.assigned, func(t ids.Step, _ map[*tracker.Worker][]int) bool { return committed(t) })

@@ -28,7 +28,9 @@ type jobRun struct {
 	selection selection
 	spares    map[*tracker.Worker]*spare
 	timing    timing
-	uploads   tracker.Uploads // The latest uploads of the state by any worker.
+
+	uploads      tracker.Uploads // The latest uploads of the state by any worker.
+	replications tracker.Uploads // The latest transfers of the state from the leader to a quorum.
 
 	plans       map[ids.Step]*job.StepPlan        // The prepared batches.
 	planning    bool                              // A batch is being prepared.
