@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -253,18 +254,27 @@ func TestBottleneckBetweenSites(t *testing.T) {
 }
 
 func TestNoiseChangesNoGroup(t *testing.T) {
-	var mu sync.Mutex
-	random := seededRand(1, "noise")
-	s := site{workers: 5, batch: 4, steps: 150}
-	s.exampleTime = func(string) time.Duration {
-		mu.Lock()
-		defer mu.Unlock()
-		return between(random, exampleTime, 5*exampleTime/2)
-	}
+	for seed := range uint64(3) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			s := site{workers: 5, batch: 4, steps: 150}
 
-	run := s.run(t)
-	assert.LessOrEqual(t, run.generations(), 2)
-	assert.Equal(t, 4, run.last().Workers)
+			// Each worker has its own sequence, so that the order of goroutines does not affect it.
+			noise := map[string]*rand.Rand{}
+			for _, id := range (&Plan{Workers: s.workers}).workers() {
+				noise[id] = seededRand(seed, "noise of "+id)
+			}
+			var mu sync.Mutex
+			s.exampleTime = func(id string) time.Duration {
+				mu.Lock()
+				defer mu.Unlock()
+				return between(noise[id], exampleTime, 5*exampleTime/2)
+			}
+
+			run := s.run(t)
+			assert.LessOrEqual(t, run.generations(), 2)
+			assert.Equal(t, 4, run.last().Workers)
+		})
+	}
 }
 
 func TestSpareReplacesAFailedWorker(t *testing.T) {
@@ -405,6 +415,18 @@ func TestUploads(t *testing.T) {
 
 	t.Run("a large state is uploaded less often", func(t *testing.T) {
 		s := site{workers: 1, batch: 1, steps: 200, promptLength: largePrompt, bandwidth: bandwidth{up: 3 * mbit}}
+		run := s.run(t)
+		assert.Less(t, run.stepTime(10), 1.07*exampleTime.Seconds())
+		assert.Greater(t, run.uploads["w1"], 3)
+	})
+
+	t.Run("a large state is replicated less often", func(t *testing.T) {
+		s := site{replicas: 3, workers: 1, batch: 1, steps: 200, promptLength: largePrompt}
+		s.network = func(n *network) {
+			for _, replica := range []string{"c1", "c2", "c3"} {
+				n.limit(replica, bandwidth{up: 10 * mbit})
+			}
+		}
 		run := s.run(t)
 		assert.Less(t, run.stepTime(10), 1.07*exampleTime.Seconds())
 		assert.Greater(t, run.uploads["w1"], 3)

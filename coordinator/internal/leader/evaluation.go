@@ -168,9 +168,9 @@ func (e *evaluation) evaluators() []*tracker.Worker {
 	}
 
 	list := slices.Clone(g.ranks)
-	usualSpeed := medianSpeed(g.ranks)
+	medianSpeed := usualSpeedOf(g.ranks).peak
 	for _, w := range spares {
-		if g.canEvaluate(w, e.step, usualSpeed, left) {
+		if g.canEvaluate(w, e.step, medianSpeed, left) {
 			list = append(list, w)
 		}
 	}

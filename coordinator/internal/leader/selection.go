@@ -23,6 +23,9 @@ const (
 	// assumedMicroBatch is the time per micro-batch before any has been measured. It is long, so that
 	// only a very slow link excludes a worker.
 	assumedMicroBatch = time.Second
+	// assumedRoundTrip applies if a new leader has measured no link in time, which suggests a slow
+	// network. On one, the ring would take several times as long as the direct algorithm.
+	assumedRoundTrip = 40 * time.Millisecond
 	// Speeds within the factor sameSpeed of the median count as the median.
 	sameSpeed = 1.25
 	// remeasureSteps is the least number of steps between two measurements of a group's links.
@@ -182,7 +185,10 @@ func (jr *jobRun) describeWorkers(workers []*tracker.Worker, peers tracker.Peers
 		}
 	}
 	usualLink := median(links, func(a, b steptime.Link) int { return cmp.Compare(a.Up, b.Up) })
-	usualSpeed := medianSpeed(workers)
+	if len(links) == 0 && jr.started {
+		usualLink.RoundTrip = assumedRoundTrip
+	}
+	usual := usualSpeedOf(workers)
 
 	list := make([]steptime.Worker, len(workers))
 	for i, w := range workers {
@@ -193,9 +199,8 @@ func (jr *jobRun) describeWorkers(workers []*tracker.Worker, peers tracker.Peers
 		list[i] = steptime.Worker{MicroBatch: assumedMicroBatch, Link: link}
 
 		speed := w.PeakSpeed()
-		nearUsual := speed < usualSpeed*sameSpeed && speed*sameSpeed > usualSpeed
-		if speed == 0 || nearUsual {
-			speed = usualSpeed
+		if speed == 0 || usual.includes(speed) {
+			speed = usual.peak
 		}
 		if speed > 0 && jr.timing.steps > 0 {
 			seconds := jr.timing.tokens / float64(jr.microBatches()) / speed
@@ -205,15 +210,26 @@ func (jr *jobRun) describeWorkers(workers []*tracker.Worker, peers tracker.Peers
 	return list
 }
 
-// medianSpeed returns the median of the peak speeds that are known, or 0.
-func medianSpeed(workers []*tracker.Worker) float64 {
-	var speeds []float64
+// usualSpeed holds the medians of the workers' peak and mean speeds, which are 0 if none is known.
+type usualSpeed struct{ peak, mean float64 }
+
+func usualSpeedOf(workers []*tracker.Worker) usualSpeed {
+	var peaks, means []float64
 	for _, w := range workers {
 		if w.Speed > 0 {
-			speeds = append(speeds, w.PeakSpeed())
+			peaks = append(peaks, w.PeakSpeed())
+			means = append(means, w.Speed)
 		}
 	}
-	return median(speeds, cmp.Compare)
+	return usualSpeed{peak: median(peaks, cmp.Compare), mean: median(means, cmp.Compare)}
+}
+
+// includes reports whether a worker's peak speed is indistinguishable from the usual one. A worker
+// whose best step beats the others' mean may only have been unlucky, however noisy the machines
+// are.
+func (u usualSpeed) includes(peak float64) bool {
+	lowest := min(u.peak/sameSpeed, u.mean)
+	return lowest < peak && peak < u.peak*sameSpeed
 }
 
 // median sorts values and returns the middle one, or the zero value if there are none.

@@ -189,9 +189,9 @@ func (jr *jobRun) onSpareFailure(w *tracker.Worker, f *coordpb.Failure) bool {
 }
 
 // canEvaluate reports whether a spare would shorten an evaluation that has the given time left.
-func (g *generation) canEvaluate(w *tracker.Worker, step ids.Step, usualSpeed float64, left time.Duration) bool {
+func (g *generation) canEvaluate(w *tracker.Worker, step ids.Step, medianSpeed float64, left time.Duration) bool {
 	s := g.run.spareOf(w)
-	slow := w.Speed > 0 && w.PeakSpeed()*maxEvalSlowdown < usualSpeed
+	slow := w.Speed > 0 && w.PeakSpeed()*maxEvalSlowdown < medianSpeed
 	if slow || s.trial != nil || s.failedIn == g.number {
 		return false
 	}
@@ -219,11 +219,11 @@ func (g *generation) whySpare(w *tracker.Worker) string {
 	workers := jr.describeWorkers(append([]*tracker.Worker{w}, g.ranks...), g.peers)
 	current := steptime.Predict(job, workers[1:], steptime.Direct)
 	joined := steptime.Predict(job, workers, steptime.Direct)
-	usualSpeed := medianSpeed(g.ranks)
+	medianSpeed := usualSpeedOf(g.ranks).peak
 
 	switch {
-	case w.Speed > 0 && w.PeakSpeed()*sameSpeed*sameSpeed < usualSpeed:
-		return fmt.Sprintf("it computes %.1f times slower than the group", usualSpeed/w.PeakSpeed())
+	case w.Speed > 0 && w.PeakSpeed()*sameSpeed*sameSpeed < medianSpeed:
+		return fmt.Sprintf("it computes %.1f times slower than the group", medianSpeed/w.PeakSpeed())
 	case steptime.IsFaster(joined, current):
 		return fmt.Sprintf("its link (%v) would add %v to the all-reduce",
 			link, roundTime(joined.AllReduce-current.AllReduce))
