@@ -15,7 +15,7 @@ import (
 	"github.com/dptune/dpt/model"
 )
 
-var scalingFile = flag.String("scaling", "", "write the simulated scaling curves to this JSON Lines file")
+var projectionFile = flag.String("projection", "", "write the projection of ReCoRD to this JSON Lines file")
 
 // TestWeakScaling checks that the protocol adds little to a step beyond the hops of the all-reduce.
 // On the fake clock, only the model, network latency and log appends take time.
@@ -27,26 +27,34 @@ func TestWeakScaling(t *testing.T) {
 	assert.LessOrEqual(t, got, 1.02*want)
 }
 
-// TestScalingCurves generates the simulated curves in BENCHMARKS.md.
-func TestScalingCurves(t *testing.T) {
-	if *scalingFile == "" {
-		t.Skip("pass -scaling FILE to generate the curves")
+// TestReCoRDProjection generates the projection in BENCHMARKS.md: the default job on T5-Large, on
+// GPUs that share a 10 Gbit/s network. Only the time of a pass is assumed; the protocol is the real
+// one.
+func TestReCoRDProjection(t *testing.T) {
+	if *projectionFile == "" {
+		t.Skip("pass -projection FILE to generate the projection")
 	}
 
-	f, err := os.Create(*scalingFile)
+	// These fit estimates of 19, 38 and 120 ms for 2, 8 and 32 examples on an A100 in bfloat16.
+	const fixedTime, timePerExample = 12 * time.Millisecond, 3400 * time.Microsecond
+	const batch, warmup = 32, 10
+	const promptLength = 54 // This has as many parameters as the default prompt of T5-Large.
+
+	f, err := os.Create(*projectionFile)
 	require.NoError(t, err)
 	defer f.Close()
 
-	for _, compute := range []time.Duration{75 * time.Millisecond, time.Second} {
-		for _, rtt := range []time.Duration{200 * time.Microsecond, 80 * time.Millisecond} {
-			for workers := 1; workers <= 16; workers *= 2 {
-				err := json.NewEncoder(f).Encode(map[string]any{
-					"workers": workers, "compute_ms": compute.Milliseconds(), "rtt_ms": 1000 * rtt.Seconds(),
-					"step_ms": 1000 * simulatedStepSeconds(t, workers, compute, rtt),
-				})
-				require.NoError(t, err)
-			}
-		}
+	for _, gpus := range []int{1, 4, 8, 16, 32, 64} {
+		examplesPerGPU := time.Duration(max(1, batch/gpus))
+		run := site{
+			workers: gpus, batch: batch, steps: 2 * warmup, promptLength: promptLength,
+			bandwidth:   bandwidth{up: 10e9 / 8, down: 10e9 / 8},
+			exampleTime: func(string) time.Duration { return timePerExample + fixedTime/examplesPerGPU },
+		}.run(t)
+
+		require.NoError(t, json.NewEncoder(f).Encode(map[string]any{
+			"workers": gpus, "used_workers": run.last().Workers, "step_ms": 1000 * run.stepTime(warmup),
+		}))
 	}
 }
 

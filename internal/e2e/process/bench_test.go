@@ -1,13 +1,17 @@
 package process
 
 import (
+	"encoding/hex"
 	"encoding/json"
 	"flag"
+	"fmt"
 	"io"
 	"log/slog"
+	"math/rand/v2"
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -17,20 +21,30 @@ import (
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
-	"github.com/dptune/dpt/model/tiny"
+	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/worker"
 )
 
 var (
-	benchRole  = flag.String("bench.role", "", "run as the cluster benchmark's router or worker")
-	benchDelay = flag.Duration("bench.delay", 0, "set the router's one-way delay or the duration of a micro-batch")
-	benchHosts = flag.Int("bench.hosts", 0, "set the router's number of hosts")
-	benchLoss  = flag.Float64("bench.loss", 0, "set the share of packets that the router drops")
-	benchNAT   = flag.Int("bench.nat", 0, "drop inbound connections to this many of the last hosts")
-	benchHost  = flag.String("bench.host", "", "set the worker's IP address")
-	benchCoord = flag.String("bench.coord", "", "set the comma-separated addresses of the replicas")
-	benchCerts = flag.String("bench.certs", "", "set the directory of the certificates")
+	benchRole   = flag.String("bench.role", "", "run as the cluster benchmark's router, worker or digest")
+	benchHosts  = flag.String("bench.hosts", "", "set the router's hosts, as a JSON array of hostLink")
+	benchHost   = flag.String("bench.host", "", "set the worker's IP address")
+	benchCoord  = flag.String("bench.coord", "", "set the comma-separated addresses of the replicas")
+	benchCerts  = flag.String("bench.certs", "", "set the directory of the certificates")
+	benchModel  = flag.String("bench.model", "", "set the directory of the model whose digest is printed")
+	benchDigest = flag.String("bench.digest", "", "set the digest that the worker reports for its model")
+	benchPass   = flag.Duration("bench.pass", 0, "set the fixed duration of the worker's pass")
+	benchToken  = flag.Duration("bench.token", 0, "set the duration that each token adds to a pass")
+	benchMicro  = flag.Duration("bench.micro", 0, "set the duration that each micro-batch adds to a pass")
 )
+
+// hostLink describes how a host of the benchmark is connected to the router.
+type hostLink struct {
+	DelayMS  float64 `json:"delay_ms"`  // DelayMS is the one-way delay.
+	DownMbit float64 `json:"down_mbit"` // DownMbit is unlimited if it is zero.
+	Loss     float64 `json:"loss"`      // Loss is the share of inbound packets that are dropped.
+	NAT      bool    `json:"nat"`       // NAT drops inbound connections.
+}
 
 // TestBenchmarkHelper is a helper process of internal/scripts/bench/cluster.py.
 func TestBenchmarkHelper(t *testing.T) {
@@ -39,6 +53,8 @@ func TestBenchmarkHelper(t *testing.T) {
 		runRouter(t)
 	case "worker":
 		runDelayedWorker(t)
+	case "digest":
+		printModelDigest(t)
 	default:
 		t.Skip("only the cluster benchmark runs this helper")
 	}
@@ -47,10 +63,22 @@ func TestBenchmarkHelper(t *testing.T) {
 // runRouter prints the paths of the hosts' network namespaces as JSON, and routes packets between
 // them until standard input is closed.
 func runRouter(t *testing.T) {
-	nw := newNetwork(t, *benchHosts)
+	var links []hostLink
+	require.NoError(t, json.Unmarshal([]byte(*benchHosts), &links))
+	nw := newNetwork(t, len(links))
+
+	nw.mu.Lock()
+	for i, to := range nw.hosts {
+		to.downlink = 1e6 * links[i].DownMbit
+		for k, from := range nw.hosts {
+			delay := time.Duration((links[i].DelayMS + links[k].DelayMS) * float64(time.Millisecond))
+			nw.links[[2]*host{from, to}] = link{delay: delay, loss: links[i].Loss, noInbound: links[i].NAT}
+		}
+	}
+	nw.mu.Unlock()
+
 	var namespaces []string
-	for i, h := range nw.hosts {
-		nw.set(h, true, false, link{delay: *benchDelay, loss: *benchLoss, noInbound: i >= *benchHosts-*benchNAT})
+	for _, h := range nw.hosts {
 		done := make(chan error)
 		h.run <- func() {
 			thread, err := filepath.EvalSymlinks("/proc/thread-self")
@@ -84,47 +112,97 @@ func runDelayedWorker(t *testing.T) {
 			AllReduceServer: secure.RequireRole(auth.Worker).ServerCredentials("the all-reduce"),
 			AllReduceClient: secure.ForPeer(auth.Worker).ClientCredentials("the all-reduce peer", true),
 		},
-		Open: func(dir string, options model.Options) (worker.Backbone, error) {
-			b, err := model.Load(tiny.Opener(dir), options)
-			return delayedBackbone{b, *benchDelay}, err
-		},
+		Open: openDelayed,
 	})
 	require.NoError(t, err)
 }
 
-// delayedBackbone replaces T5's forward and backward passes with a fixed delay per micro-batch.
-type delayedBackbone struct {
-	worker.Backbone
-	delay time.Duration
+// printModelDigest prints the digest of a model, which a delayedBackbone does not read.
+func printModelDigest(t *testing.T) {
+	files, err := checkpoint.OpenModel(*benchModel)
+	require.NoError(t, err)
+	defer files.Close()
+
+	digest, err := model.Digest(files)
+	require.NoError(t, err)
+	fmt.Printf("%x\n", digest)
 }
 
-// LossGrads returns dense gradients that depend on the prompt and the examples, so that a lost or
+// delayedBackbone has the shapes of a model but none of its weights. A delay replaces its forward
+// and backward passes, so that many workers fit on one machine.
+type delayedBackbone struct {
+	worker.Backbone // The benchmark calls none of the methods that are left to this nil interface.
+
+	base   adapter.Base
+	digest [32]byte
+	noise  []float32 // noise supplies gradients, and is twice as long as one.
+}
+
+func openDelayed(dir string, _ model.Options) (worker.Backbone, error) {
+	arch, err := model.ReadArchitecture(dir)
+	if err != nil {
+		return nil, err
+	}
+	b := &delayedBackbone{base: arch.Info().Base}
+	_, err = hex.Decode(b.digest[:], []byte(*benchDigest))
+	return b, err
+}
+
+func (b *delayedBackbone) Base() adapter.Base { return b.base }
+func (b *delayedBackbone) Name() string       { return "delayed" }
+func (b *delayedBackbone) EngineName() string { return "delayed" }
+func (b *delayedBackbone) Numerics() string   { return "delayed" }
+func (b *delayedBackbone) Digest() [32]byte   { return b.digest }
+func (b *delayedBackbone) Close() error       { return nil }
+
+// LossGrads returns dense Gaussian gradients that depend on the examples, so that a lost or
 // repeated micro-batch changes the final state.
-func (b delayedBackbone) LossGrads(w adapter.Weights, microBatches [][]model.Pair) (
+func (b *delayedBackbone) LossGrads(w adapter.Weights, microBatches [][]model.Pair) (
 	[]model.Result, [][]float32, error,
 ) {
-	done := time.After(time.Duration(len(microBatches)) * b.delay)
+	done := time.Now().Add(*benchPass)
+	size := gradientSize(w)
+	if len(b.noise) != 2*size {
+		b.noise = gaussian(2 * size)
+	}
+
 	results := make([]model.Result, len(microBatches))
 	grads := make([][]float32, len(microBatches))
 	for i, pairs := range microBatches {
-		var hash uint8
-		for _, p := range pairs {
-			results[i].Tokens += len(p.Target)
-			for _, token := range p.Source {
-				hash = 31*hash + uint8(token)
+		done = done.Add(*benchMicro)
+		offset := 0
+		for _, pair := range pairs {
+			tokens := len(w.Prompt)/b.base.Dim + len(pair.Source) + len(pair.Target)
+			done = done.Add(time.Duration(tokens) * *benchToken)
+			results[i].Tokens += len(pair.Target)
+			for _, token := range pair.Source {
+				offset = (31*offset + int(token)) % size
 			}
 		}
-
-		grad := make([]float32, len(w.Prompt))
-		target := float32(hash) / 256
-		for k, v := range w.Prompt {
-			grad[k] = v - target
-		}
-
 		results[i].Loss = 1
-		grads[i] = grad
+		grads[i] = slices.Clone(b.noise[offset : offset+size])
 	}
 
-	<-done
+	time.Sleep(time.Until(done))
 	return results, grads, nil
+}
+
+// gradientSize returns the length of a backbone's gradient for a prompt or a LoRA.
+func gradientSize(w adapter.Weights) int {
+	size := len(w.Prompt)
+	if w.LoRA != nil {
+		for _, module := range w.LoRA.Modules {
+			size += len(module.A) + len(module.B)
+		}
+	}
+	return size
+}
+
+func gaussian(n int) []float32 {
+	random := rand.New(rand.NewPCG(1, 2))
+	values := make([]float32, n)
+	for i := range values {
+		values[i] = float32(1e-3 * random.NormFloat64())
+	}
+	return values
 }

@@ -28,6 +28,11 @@ type host struct {
 	device *os.File             // device transfers one IP packet per call.
 	run    chan<- func()        // run executes functions inside the namespace.
 	out    map[*host]chan frame // out is keyed by destination.
+
+	// downlink limits what the host receives, in bits per second, unless it is zero. It is busy until
+	// downlinkFree. network.mu guards both.
+	downlink     float64
+	downlinkFree time.Time
 }
 
 // link configures loss and delay in one direction. The zero value forwards immediately.
@@ -50,6 +55,8 @@ const (
 	packetSize = 9000
 	// maxInFlight is the queue length per link. Excess packets are dropped.
 	maxInFlight = 4096
+	// downlinkBuffer is the longest wait for a limited downlink. Later packets are dropped.
+	downlinkBuffer = 100 * time.Millisecond
 )
 
 // newNetwork makes n hosts, 10.77.0.1 and up. It skips the test where that is not possible.
@@ -114,17 +121,35 @@ func (h *host) read() {
 		to := h.net.hosts[last]
 		h.net.mu.Lock()
 		l := h.net.links[[2]*host{h, to}]
+		received, fits := to.reserveDownlink(n)
 		h.net.mu.Unlock()
 
-		if l.cut || rand.Float64() < l.loss || l.noInbound && isSYN(packet[:n]) {
+		if !fits || l.cut || rand.Float64() < l.loss || l.noInbound && isSYN(packet[:n]) {
 			continue
 		}
 
 		select {
-		case h.out[to] <- frame{time.Now().Add(l.delay), append([]byte(nil), packet[:n]...)}:
+		case h.out[to] <- frame{received.Add(l.delay), append([]byte(nil), packet[:n]...)}:
 		default:
 		}
 	}
+}
+
+// reserveDownlink returns when a packet of the given size has passed the host's downlink, and
+// whether it fits in the buffer. network.mu must be held.
+func (h *host) reserveDownlink(bytes int) (received time.Time, fits bool) {
+	now := time.Now()
+	if h.downlink == 0 {
+		return now, true
+	}
+
+	wait := max(0, h.downlinkFree.Sub(now))
+	if wait > downlinkBuffer {
+		return now, false
+	}
+	transfer := time.Duration(float64(8*bytes) / h.downlink * float64(time.Second))
+	h.downlinkFree = now.Add(wait + transfer)
+	return h.downlinkFree, true
 }
 
 // isSYN reports whether an IPv4 packet requests a TCP connection.

@@ -1,40 +1,217 @@
 """Runs the cluster benchmarks of BENCHMARKS.md and appends to their result files.
 
 Requires root, iproute2, internal/scripts/requirements.txt, and the programs and process.test in bin/.
+Run the calibration before the scaling benchmark, which uses it.
 """
 
 import argparse
-import concurrent.futures
+import collections
 import contextlib
-import ctypes
+import dataclasses
 import datetime
+import functools
 import itertools
 import json
-import multiprocessing
 import os
 import pathlib
+import re
 import signal
 import socket
-import statistics
 import subprocess
 import sys
 import tempfile
 import time
+import urllib.request
 
-ROOT = pathlib.Path(__file__).resolve().parents[3]
+from hosts import BIN, REPLICAS, ROOT, Cluster, Link, address
+
 RESULTS = ROOT / "docs/results/cluster"
-BIN = ROOT / "bin"
-HELPER = [BIN / "process.test", "-test.run=^TestBenchmarkHelper$"]
-REPLICAS = 3
-LAN_MS = 0.2  # The router adds no delay at this setting, because forwarding takes about as long.
-WARMUP = 4
+MODEL = "google-t5/t5-base"
+STEPS = 36
+
+# These are the links of the workers. The replicas have the same delay and 1 Gbit/s.
+LAN = Link(down_mbit=1000, up_mbit=1000)
+WAN = Link(delay_ms=10, down_mbit=100, up_mbit=10)
+NETWORKS = {
+    "lan": LAN,
+    "wan": WAN,
+    "wan-loss": dataclasses.replace(WAN, loss=0.01),
+    "wan-nat": dataclasses.replace(WAN, nat=True),
+}
+
+# An extra worker has its own link, and passes that take this many times as long.
+EXTRA_WORKERS = {
+    "slow": (LAN, 10),
+    "narrow": (Link(down_mbit=1, up_mbit=1), 1),
+    "far": (dataclasses.replace(LAN, delay_ms=150), 1),
+}
+
+# These are the shapes of the default adapters of MODEL, for DDP.
+DIM, PROMPT_LENGTH, RANK, LORA_PARAMETERS = 768, 10, 10, 884_736
 
 
-def address(host):
-    return f"10.77.0.{host + 1}"
+@functools.cache
+def model_dir(name):
+    return subprocess.check_output([BIN / "dpt", "model", "get", name], text=True).strip()
 
 
-def write_inputs(directory):
+def rte_job(args, method, model=MODEL):
+    """Returns the flags of the default job of the fast recipe on RTE."""
+    return [f"--model={model_dir(model)}", f"--data={args.superglue}", "--task=rte", "--recipe=fast",
+            f"--method={method}", "--eval-every=-1"]
+
+
+def read_lines(path):
+    return [json.loads(line) for line in path.read_text().splitlines()]
+
+
+def free_address():
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        return f"127.0.0.1:{server.getsockname()[1]}"
+
+
+def sent_bytes(http):
+    """Returns a worker's last step and the bytes that its all-reduces have sent, or None if it is down."""
+    try:
+        text = urllib.request.urlopen(f"http://{http}/metrics").read().decode()
+    except OSError:
+        return None
+    names = "dpt_worker_step", "dpt_worker_all_reduce_sent_bytes_total"
+    found = [re.search(rf"^{name} (\S+)$", text, re.MULTILINE) for name in names]
+    return [float(match[1]) for match in found] if all(found) else None
+
+
+def run_real_workers(job_flags, workers, steps):
+    """Trains with real single-threaded workers on loopback.
+
+    Returns the steps' records, the first worker's passes as (tokens, milliseconds), and its bytes per step.
+    """
+    with contextlib.ExitStack() as stack:
+        out = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        listen = free_address()
+        http = free_address()
+        coordinator = stack.enter_context(subprocess.Popen(
+            [BIN / "dpt-coord", *job_flags, f"--nodes={workers}", f"--min-nodes={workers}", f"--steps={steps}",
+             f"--listen={listen}", f"--out={out}/run", "--quiet"], stdout=subprocess.DEVNULL))
+        for rank in range(workers):
+            worker = stack.enter_context(subprocess.Popen(
+                [BIN / "dpt-worker", f"--coord={listen}", "--threads=1", "--log-level=debug", "--log-format=json",
+                 *([f"--http={http}"] if rank == 0 else [])], stderr=stack.enter_context(open(out / f"{rank}", "w"))))
+            stack.callback(worker.kill)
+
+        sent = {}  # The first sample of a step precedes the all-reduce of the next.
+        while coordinator.poll() is None:
+            time.sleep(0.1)
+            if sample := sent_bytes(http):
+                sent.setdefault(*sample)
+        if coordinator.returncode != 0:
+            raise SystemExit(f"the coordinator failed with status {coordinator.returncode}")
+
+        passes = [[line["tokens"], round(1000 * line["gradient_seconds"], 1)]
+                  for line in read_lines(out / "0") if line["msg"] == "step computed"]
+        parameters = json.loads((out / "run/job.json").read_text())["settings"]["trainable_parameters"]
+        last = max(sent)
+        return read_lines(out / "run/metrics.jsonl"), passes, {
+            "parameters": parameters, "sent_bytes": round(sent[last] / last)}
+
+
+def calibrate(args, method):
+    """Fits the time of a real pass to a fixed cost and a cost per token, minimizing the relative error."""
+    passes = []
+    for batch_size, steps in (1, 25), (4, 7), (16, 4):
+        _, measured, _ = run_real_workers([*rte_job(args, method), f"--batch-size={batch_size}"], 1, steps)
+        passes += measured[1:]  # The first pass allocates memory.
+
+    def weighted(term):
+        return sum(term(tokens, ms) / ms**2 for tokens, ms in passes)
+
+    total = weighted(lambda tokens, ms: 1)
+    mean_tokens = weighted(lambda tokens, ms: tokens) / total
+    mean_ms = weighted(lambda tokens, ms: ms) / total
+    covariance = weighted(lambda tokens, ms: (tokens - mean_tokens) * (ms - mean_ms))
+    token_ms = covariance / weighted(lambda tokens, ms: (tokens - mean_tokens) ** 2)
+    return {"method": method, "pass_ms": round(mean_ms - token_ms * mean_tokens, 1), "token_ms": round(token_ms, 3),
+            "passes": passes}
+
+
+def measure_real(args, method, workers):
+    records, _, _ = run_real_workers(rte_job(args, method), int(workers), 7)
+    return {"method": method, "workers": int(workers), "steps_ms": [round(1000 * r["seconds"], 1) for r in records]}
+
+
+def measure_traffic(args, method):
+    """Measures what one of two workers sends. T5-Small is used, so that full fine-tuning fits in memory."""
+    job = [*rte_job(args, method, "google-t5/t5-small"), "--recipe=paper", "--batch-size=2", "--micro-batch=1"]
+    _, _, traffic = run_real_workers(job, 2, 4)
+    return {"method": method} | traffic
+
+
+def import_ddp():
+    """Imports PyTorch, including the modules that it loads lazily, so that forked ranks share it."""
+    import ddp
+
+    ddp.torch.set_num_threads(1)
+    ddp.torch.optim.AdamW(ddp.Prompt().parameters()).step()
+    return ddp
+
+
+def ddp_delays(args, method, workers, calibration):
+    """Returns each rank's seconds per step on dpt's batches, with the examples balanced by length."""
+    output = subprocess.check_output([BIN / "dpt", "data", "batches", *rte_job(args, method), f"--count={STEPS + 1}"])
+    batches = collections.defaultdict(list)
+    for example in map(json.loads, output.splitlines()):
+        prompt = PROMPT_LENGTH if method == "dpt" else 0
+        batches[example["step"]].append(prompt + len(example["source"]) + len(example["target"]))
+
+    delays = [[] for _ in range(workers)]
+    for lengths in batches.values():
+        tokens = [0] * workers
+        for length in sorted(lengths, reverse=True):
+            tokens[tokens.index(min(tokens))] += length
+        for rank, count in enumerate(tokens):
+            delays[rank].append((calibration["pass_ms"] + count * calibration["token_ms"]) / 1000)
+    return delays
+
+
+def start_ddp(cluster, args, method, workers, calibration):
+    ddp = import_ddp()
+    adapters = {"dpt": lambda: ddp.Prompt(DIM, PROMPT_LENGTH, RANK), "lora": lambda: ddp.LoRA(LORA_PARAMETERS)}
+    (cluster.dir / "out0").mkdir()
+    for rank, delays in enumerate(ddp_delays(args, method, workers, calibration)):
+        cluster.fork(REPLICAS + rank, ddp.train, cluster.dir / "out0", delays, adapters[method], RANK=str(rank),
+                     WORLD_SIZE=str(workers), MASTER_ADDR=address(REPLICAS), MASTER_PORT="29500")
+
+
+def measure_scaling(args, method, network, workers, system, extra=""):
+    """Runs the default job with a calibrated delay in place of the model."""
+    calibration = [c for c in read_lines(args.out / "calibration.jsonl") if c["method"] == method][-1]
+    members = [(NETWORKS[network], 1)] * int(workers) + ([EXTRA_WORKERS[extra]] if extra else [])
+    replica = dataclasses.replace(LAN, delay_ms=NETWORKS[network].delay_ms)
+
+    with Cluster([replica] * REPLICAS + [link for link, _ in members]) as cluster:
+        if system == "ddp":
+            start_ddp(cluster, args, method, len(members), calibration)
+        else:
+            # The job is longer than the measurement, so that its last commit is not measured.
+            cluster.start_replicas([*rte_job(args, method), f"--steps={STEPS + 1}", f"--nodes={len(members)}",
+                                    f"--allreduce={system}"])
+            for rank, (_, slowdown) in enumerate(members):
+                cluster.start_worker(rank, model_dir(MODEL), slowdown * calibration["pass_ms"],
+                                     slowdown * calibration["token_ms"])
+        *_, records = cluster.follow(STEPS)
+        if args.log:
+            print((cluster.dir / "log").read_text(), file=sys.stderr)
+
+    first, last = records[0], records[-1]
+    return {
+        "system": system, "method": method, "network": network, "workers": int(workers), "extra": extra,
+        "digest": last["state_digest"][:16], "used_workers": [r["workers"] for r in records],
+        "cores": round((last["cpu"] - first["cpu"]) / max(last["time"] - first["time"], 0.1), 2),
+        "steps_ms": [round(1000 * r["seconds"]) for r in records],
+    }
+
+
+def write_placeholder(directory):
     """Writes a data set and a placeholder checkpoint that has T5-Large's hidden size."""
     import transformers
 
@@ -48,229 +225,83 @@ def write_inputs(directory):
     (directory / "CB/train.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
 
 
-class Cluster(contextlib.ExitStack):
-    """Owns one network namespace per replica and worker, and the processes that run in them."""
-
-    def __init__(self, workers, rtt_ms, args):
-        super().__init__()
-        self.workers, self.args = workers, args
-        self.dir = pathlib.Path(self.enter_context(tempfile.TemporaryDirectory()))
-        self.log = self.enter_context(open(self.dir / "log", "a"))
-        delay = rtt_ms / 2 if rtt_ms > LAN_MS else 0
-        router = self.enter_context(subprocess.Popen(
-            HELPER + ["-bench.role=router", f"-bench.hosts={REPLICAS + workers}", f"-bench.delay={delay}ms",
-                      f"-bench.loss={args.loss}", f"-bench.nat={workers if args.nat else 0}"],
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE))
-        self.namespaces = json.loads(router.stdout.readline())
-        for host in range(len(self.namespaces)):
-            with self.on(host):
-                subprocess.run(["ip", "-batch", "-"], check=True, text=True, input=(
-                    f"link set dpt0 mtu {args.mtu}\nroute replace 10.77.0.0/24 dev dpt0 congctl {args.tcp}\n"))
-
-    @contextlib.contextmanager
-    def on(self, host):
-        """Enters a host's network namespace, which new sockets and processes inherit."""
-        def enter(file):
-            if ctypes.CDLL(None, use_errno=True).setns(file.fileno(), 0) != 0:
-                raise OSError(ctypes.get_errno(), "setns")
-
-        with open("/proc/thread-self/ns/net") as home, open(self.namespaces[host]) as target:
-            enter(target)
-            try:
-                yield
-            finally:
-                enter(home)
-
-    def ping_ms(self):
-        """Returns the median round-trip time between two hosts."""
-        ends, times = [], []
-        for host in (0, 1):
-            with self.on(host):
-                ends.append(self.enter_context(socket.socket(type=socket.SOCK_DGRAM)))
-                ends[host].bind((address(host), 9))
-        for _ in range(5):
-            start = time.monotonic()
-            for host in (0, 1):
-                ends[1 - host].sendto(b"x", (address(host), 9))
-                ends[host].recv(1)
-            times.append(1000 * (time.monotonic() - start))
-        return round(statistics.median(times), 2)
-
-    def start(self, host, command):
-        with self.on(host):
-            process = self.enter_context(subprocess.Popen(command, stdout=self.log, stderr=self.log))
-        self.callback(process.kill)
-        return process
-
-    def fork(self, host, function, *args, **environment):
-        def run():
-            os.dup2(self.log.fileno(), 2)
-            os.environ.update(environment, GLOO_SOCKET_IFNAME="dpt0", OMP_NUM_THREADS="1")
-            function(*args)
-
-        process = multiprocessing.get_context("fork").Process(target=run)
-        with self.on(host):
-            process.start()
-        self.callback(process.join)
-        self.callback(process.terminate)
-
-    def start_replicas(self, steps, micro_batches, algorithm):
-        certs, inputs = self.dir / "certs", BIN / "cluster-benchmark"
-        if not inputs.exists():
-            write_inputs(inputs)
-        subprocess.run([BIN / "dpt", "certs", "--out", certs, "--role=replica,worker,user",
-                        *map(address, range(len(self.namespaces)))], check=True, capture_output=True)
-        peers = ",".join(f"c{i}={address(i)}:7071" for i in range(REPLICAS))
-        for i in range(REPLICAS):
-            self.start(i, [
-                BIN / "dpt-coord", f"--id=c{i}", f"--peers={peers}", f"--listen={address(i)}:7070",
-                f"--tls-cert={certs}/{address(i)}.pem", f"--tls-key={certs}/{address(i)}-key.pem",
-                f"--tls-ca={certs}/ca.pem", f"--out={self.dir}/out{i}", f"--nodes={self.workers}",
-                f"--model={inputs}/model", f"--data={inputs}", "--task=cb", "--recipe=paper", "--eval-every=-1",
-                f"--steps={steps}", f"--batch-size={2 * micro_batches}", "--micro-batch=2",
-                f"--allreduce={algorithm}"])
-
-    def start_worker(self, rank, delay_ms):
-        return self.start(REPLICAS + rank, HELPER + [
-            "-bench.role=worker", f"-bench.host={address(REPLICAS + rank)}", f"-bench.delay={delay_ms}ms",
-            f"-bench.certs={self.dir}/certs",
-            "-bench.coord=" + ",".join(f"{address(i)}:7070" for i in range(REPLICAS))])
-
-    def follow(self, steps, timeout=90):
-        """Yields the records of all steps so far at each poll, until there are enough."""
-        path, records, latest = self.dir / "out0/metrics.jsonl", [], time.monotonic()
-        while len(records) < steps:
-            time.sleep(0.05)
-            for line in path.read_text().split("\n")[len(records):-1] if path.exists() else []:
-                latest = time.monotonic()
-                records.append(json.loads(line) | {"time": latest, "cpu": busy_seconds()})
-            if time.monotonic() > latest + timeout:
-                raise SystemExit(f"no step for {timeout} s:\n" + (self.dir / "log").read_text()[-4000:])
-            yield records[:steps]
-
-
-def busy_seconds():
-    """Returns the CPU time that the whole machine has used."""
-    user, nice, system, _, _, irq, softirq = map(int, pathlib.Path("/proc/stat").read_text().split()[1:8])
-    return (user + nice + system + irq + softirq) / os.sysconf("SC_CLK_TCK")
-
-
-def import_ddp():
-    """Imports PyTorch, including the modules that it loads lazily, so that forked ranks share it."""
-    import ddp
-
-    ddp.torch.set_num_threads(1)
-    ddp.torch.optim.AdamW(ddp.Prompt().parameters()).step()
-    return ddp
-
-
-def measure_scaling(args, compute_ms, rtt_ms, workers, system):
-    steps = WARMUP + (6 if compute_ms >= 1000 or rtt_ms >= 80 else 30)
-    ddp = import_ddp() if system == "ddp" else None
-    with Cluster(workers, rtt_ms, args) as c:
-        ping = None if args.loss else c.ping_ms()
-        # The job is longer than the measurement, so that its shutdown is not measured.
-        if ddp:
-            (c.dir / "out0").mkdir()
-            for rank in range(workers):
-                c.fork(REPLICAS + rank, ddp.train, c.dir / "out0", 2 * steps, compute_ms / 1000, RANK=str(rank),
-                       WORLD_SIZE=str(workers), MASTER_ADDR=address(REPLICAS), MASTER_PORT="29500")
-        else:
-            c.start_replicas(2 * steps, workers, system)
-            for rank in range(workers):
-                c.start_worker(rank, compute_ms)
-        *_, records = c.follow(steps)
-    first, last = records[WARMUP - 1], records[-1]
-    return {
-        "system": system, "workers": workers, "compute_ms": compute_ms, "rtt_ms": rtt_ms, "ping_ms": ping,
-        "mtu": args.mtu, "tcp": args.tcp, "loss": args.loss, "nat": args.nat,
-        "min_workers": min(r["workers"] for r in records), "digest": last["state_digest"][:16],
-        "cpu_ms": round(1000 * (last["cpu"] - first["cpu"]) / (steps - WARMUP)),
-        "steps_ms": [round(1000 * r["seconds"], 1) for r in records[WARMUP:]],
-    }
-
-
 def measure_preemption(args, system, kills):
     """Trains with four workers and 1 s steps, and kills one worker per minute from second 30."""
-    steps, killed = WARMUP + 60 * args.minutes, []
-    with Cluster(4, LAN_MS, args) as c:
+    warmup = 4
+    steps = warmup + 60 * args.minutes
+    killed = []
+    inputs = BIN / "cluster-benchmark"
+
+    with Cluster([Link()] * (REPLICAS + 4)) as cluster:
+        def start_worker(rank):
+            return cluster.start_worker(rank, inputs / "model", micro_batch_ms=500)
+
         if system == "dpt":
-            c.start_replicas(steps, 8, "auto")
-            workers = [c.start_worker(rank, 500) for rank in range(4)]
+            if not inputs.exists():
+                write_placeholder(inputs)
+            cluster.start_replicas([
+                "--nodes=4", f"--model={inputs}/model", f"--data={inputs}", "--task=cb", "--recipe=paper",
+                "--eval-every=-1", f"--steps={steps}", "--micro-batch=2"])
+            workers = [start_worker(rank) for rank in range(4)]
         else:
-            (c.dir / "out0").mkdir()
+            (cluster.dir / "out0").mkdir()
             import_ddp()
             from torch.distributed import run
 
             fork = ["--start-method=fork", "--run-path"] if system == "torchrun-fork" else []
-            c.fork(REPLICAS, run.main, [
+            cluster.fork(REPLICAS, run.main, [
                 "--standalone", "--local-addr=127.0.0.1", "--nproc-per-node=4", "--max-restarts=100", *fork,
-                str(ROOT / "internal/scripts/bench/ddp.py"), str(c.dir / "out0"), str(steps), "1", "--checkpoint"])
-        for records in c.follow(steps):
-            if len(records) < WARMUP or len(killed) == kills:
+                str(ROOT / "internal/scripts/bench/ddp.py"), str(cluster.dir / "out0"), str(steps), "1",
+                "--checkpoint"])
+
+        for records in cluster.follow(steps):
+            if len(records) < warmup or len(killed) == int(kills):
                 continue
-            elapsed = time.monotonic() - records[WARMUP - 1]["time"]
+            elapsed = time.monotonic() - records[warmup - 1]["time"]
             if elapsed < 30 + 60 * len(killed):
                 continue
             killed.append(round(elapsed, 2))
             rank = 1 + len(killed) % 3
             if system == "dpt":
                 workers[rank].kill()
-                workers[rank] = c.start_worker(rank, 500)
+                workers[rank] = start_worker(rank)
             else:
-                os.kill(int((c.dir / f"out0/pid{rank}").read_text()), signal.SIGKILL)
+                os.kill(int((cluster.dir / f"out0/pid{rank}").read_text()), signal.SIGKILL)
+
     return {"system": system, "kills": killed, "digest": records[-1]["state_digest"][:16],
-            "times": [round(r["time"] - records[WARMUP - 1]["time"], 2) for r in records[WARMUP:]]}
+            "times": [round(r["time"] - records[warmup - 1]["time"], 2) for r in records[warmup:]]}
 
 
-def measure_speedup(superglue, workers, jobs):
-    """Trains T5-Small on WiC with the fast recipe and single-threaded local workers.
-
-    Concurrent jobs never communicate, so they show how much the cores slow each other down.
-    """
-    def train(_):
-        with tempfile.TemporaryDirectory() as out:
-            subprocess.run([BIN / "dpt", "train", "--model=google-t5/t5-small", "--recipe=fast", "--task=wic",
-                            f"--data={superglue}", f"--steps={WARMUP + 20}", "--eval-every=-1", "--threads=1",
-                            f"--nodes={workers}", f"--out={out}"], check=True, capture_output=True)
-            return [json.loads(line) for line in open(f"{out}/metrics.jsonl")]
-
-    with concurrent.futures.ThreadPoolExecutor(jobs) as pool:
-        runs = list(pool.map(train, range(jobs)))
-    return {"workers": workers, "jobs": jobs, "digest": runs[0][-1]["state_digest"][:16],
-            "steps_ms": [round(1000 * r["seconds"], 1) for records in runs for r in records[WARMUP:]]}
-
-
-def measurements(args):
-    for cell in args.cells:
-        for fields in itertools.product(*(field.split(",") for field in cell.split(":"))):
-            if args.benchmark == "scaling":
-                yield measure_scaling(args, int(fields[0]), float(fields[1]), int(fields[2]), fields[3])
-            elif args.benchmark == "speedup":
-                yield measure_speedup(fields[0], *map(int, fields[1].split("x")))
-            else:
-                yield measure_preemption(args, fields[0], int(fields[1]))
+# Each benchmark has a function and the format of its cells.
+BENCHMARKS = {
+    "calibration": (calibrate, "dpt|lora"),
+    "scaling": (measure_scaling, f"dpt|lora:{'|'.join(NETWORKS)}:WORKERS:auto|ring|direct|ddp"
+                                 f"[:{'|'.join(EXTRA_WORKERS)}]"),
+    "real": (measure_real, "dpt|lora:WORKERS"),
+    "traffic": (measure_traffic, "METHOD"),
+    "preemption": (measure_preemption, "dpt|torchrun|torchrun-fork:KILLS"),
+}
 
 
 def main():
+    formats = "; ".join(f"{cell} for {name}" for name, (_, cell) in BENCHMARKS.items())
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("benchmark", choices=["scaling", "speedup", "preemption"])
-    parser.add_argument("cells", nargs="+", help=(
-        "measure COMPUTE_MS:RTT_MS:WORKERS:auto|direct|doubling|ring|ddp for scaling, SUPERGLUE_DIR:WORKERSxJOBS "
-        "for speedup, or dpt|torchrun|torchrun-fork:KILLS for preemption; each field may be a comma-separated list"))
-    parser.add_argument("--mtu", type=int, default=1500, help="set the MTU, up to 9000")
-    parser.add_argument("--tcp", default="cubic", help="set the congestion control algorithm")
-    parser.add_argument("--loss", type=float, default=0, help="drop this share of the packets")
-    parser.add_argument("--nat", action="store_true", help="drop inbound connections to all workers")
+    parser.add_argument("benchmark", choices=BENCHMARKS)
+    parser.add_argument("cells", nargs="+", help=f"measure {formats}; each field may be a comma-separated list")
+    parser.add_argument("--superglue", default="superglue", help="read RTE from this directory")
     parser.add_argument("--minutes", type=int, default=3, help="set the length of a preemption run")
+    parser.add_argument("--log", action="store_true", help="print the log of each scaling run")
     parser.add_argument("--out", type=pathlib.Path, default=RESULTS, help="append the results in this directory")
     args = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    for result in measurements(args):
-        line = json.dumps({"date": str(datetime.date.today())} | result)
-        print(line, flush=True)
-        with open(args.out / f"{args.benchmark}.jsonl", "a") as f:
-            print(line, file=f)
+
+    measure, _ = BENCHMARKS[args.benchmark]
+    for cell in args.cells:
+        for fields in itertools.product(*(field.split(",") for field in cell.split(":"))):
+            line = json.dumps({"date": str(datetime.date.today())} | measure(args, *fields))
+            print(line, flush=True)
+            with open(args.out / f"{args.benchmark}.jsonl", "a") as results:
+                print(line, file=results)
 
 
 if __name__ == "__main__":

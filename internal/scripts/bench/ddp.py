@@ -1,5 +1,6 @@
-"""Trains T5-Large's decomposed prompt with PyTorch DDP over Gloo, with a delay in place of T5.
+"""Trains an adapter with PyTorch DDP over Gloo, with a delay in place of T5.
 
+As a program, it trains T5-Large's decomposed prompt with the same delay in every step.
 Usage: ddp.py DIR STEPS SECONDS [--checkpoint], with the environment that torchrun sets.
 """
 
@@ -15,17 +16,31 @@ import torch.distributed as dist
 
 
 class Prompt(torch.nn.Module):
-    def __init__(self):
+    def __init__(self, dim=1024, length=100, rank=10):
         super().__init__()
-        self.a = torch.nn.Parameter(torch.randn(1024, 10))
-        self.b = torch.nn.Parameter(torch.randn(10, 100))
+        self.a = torch.nn.Parameter(torch.randn(dim, rank))
+        self.b = torch.nn.Parameter(torch.randn(rank, length))
 
     def forward(self):
         return self.a @ self.b
 
 
-def train(out, steps, delay, checkpoint=False):
-    """Runs one rank. Rank 0 logs each step to out/metrics.jsonl and may save a checkpoint."""
+class LoRA(torch.nn.Module):
+    """Holds all factors in one tensor, which is the cheapest case for DDP."""
+
+    def __init__(self, parameters):
+        super().__init__()
+        self.factors = torch.nn.Parameter(torch.randn(parameters))
+
+    def forward(self):
+        return self.factors.view(-1)
+
+
+def train(out, delays, make_adapter=Prompt, checkpoint=False):
+    """Runs one rank, whose passes take the given seconds in each step.
+
+    Rank 0 logs each step to out/metrics.jsonl and may save a checkpoint.
+    """
     torch.set_num_threads(1)
     torch.manual_seed(1)
     # Isolate each attempt from the peer addresses that earlier ones left in torchrun's store.
@@ -33,7 +48,7 @@ def train(out, steps, delay, checkpoint=False):
     store = dist.PrefixStore(os.environ.get("TORCHELASTIC_RESTART_COUNT", "0"), store)
     dist.init_process_group("gloo", store=store, rank=rank, world_size=size)
     (out / f"pid{rank}").write_text(str(os.getpid()))
-    model = torch.nn.parallel.DistributedDataParallel(Prompt())
+    model = torch.nn.parallel.DistributedDataParallel(make_adapter())
     optimizer = torch.optim.AdamW(model.parameters(), lr=0.3, fused=True)
     done, saved = 0, out / "checkpoint.pt"
     if saved.exists():
@@ -41,9 +56,9 @@ def train(out, steps, delay, checkpoint=False):
         model.load_state_dict(weights)
         optimizer.load_state_dict(moments)
     previous = time.monotonic()
-    for step in range(done + 1, steps + 1):
+    for step in range(done + 1, len(delays) + 1):
         prompt = model()
-        deadline = time.monotonic() + delay
+        deadline = time.monotonic() + delays[step - 1]
         gradient = prompt.detach() - (31 * step + rank) % 256 / 256
         time.sleep(max(0, deadline - time.monotonic()))
         prompt.backward(gradient)
@@ -65,4 +80,4 @@ def train(out, steps, delay, checkpoint=False):
 
 
 if __name__ == "__main__":
-    train(pathlib.Path(sys.argv[1]), int(sys.argv[2]), float(sys.argv[3]), "--checkpoint" in sys.argv)
+    train(pathlib.Path(sys.argv[1]), [float(sys.argv[3])] * int(sys.argv[2]), checkpoint="--checkpoint" in sys.argv)

@@ -14,11 +14,17 @@ import sections
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 RESULTS = ROOT / "docs/results/cluster"
 
-SCALING = {
+SYSTEMS = {
     "auto": ("dpt", {"color": "#0072b2", "marker": "o"}),
     "ddp": ("PyTorch DDP, Gloo", {"color": "#d55e00", "marker": "^"}),
-    "simulation": ("dpt, simulated (no CPU cost)", {"color": "#777777", "linestyle": "--"}),
 }
+METHODS = {"dpt": "DPT", "pt": "Prompt tuning", "lora": "LoRA", "ft": "Full fine-tuning"}
+NETWORKS = {"lan": "LAN", "wan": "WAN", "wan-loss": "WAN, 1% loss", "wan-nat": "WAN, all behind NAT"}
+EXTRA_WORKERS = {"slow": "Ten times slower", "narrow": "1 Mbit/s", "far": "300 ms away"}
+WARMUP = 20  # These steps of a scaling run are not measured.
+
+Cell = collections.namedtuple("Cell", "method network workers system extra", defaults=[""])
+
 PREEMPTION = {
     "dpt": ("dpt", "#0072b2"),
     "torchrun-fork": ("torchrun, forked ranks", "#d55e00"),
@@ -34,59 +40,111 @@ def save(figure, name):
     figure.savefig(ROOT / f"docs/images/{name}.svg", metadata={"Date": None})
 
 
-def scaling():
-    runs = collections.defaultdict(list)
-    for r in read("scaling") + read("simulation"):
-        network = "NAT" if r.get("nat") else f"{r['loss']:.0%} loss" if r.get("loss") else ""
-        runs[r.get("system", "simulation"), r["compute_ms"], r["rtt_ms"], r["workers"], network].append(r)
-    times = {k: [r.get("step_ms") or statistics.mean(r["steps_ms"]) for r in rs] for k, rs in runs.items()}
+class Scaling:
+    """Holds the runs of the scaling benchmark by cell."""
 
-    def efficiency(key):
-        # One worker does no all-reduce, so it is the baseline for every network and algorithm.
-        baseline = key[0] if key[0] in SCALING else "auto", key[1], 1
-        alone = min(statistics.median(t) for (s, c, _, n, _), t in times.items() if (s, c, n) == baseline)
-        return 100 * alone / statistics.median(times[key])
+    def __init__(self):
+        self.runs = collections.defaultdict(list)
+        for run in read("scaling"):
+            self.runs[Cell(*(run[field] for field in Cell._fields))].append(run)
 
-    def cell(*key):
-        t = times.get(key)
-        if not t:
-            return "not run"
-        return f"{statistics.median(t):,.0f} ± {(max(t) - min(t)) / 2:.0f} ({efficiency(key):.0f}%)"
+    def times(self, cell):
+        return [statistics.mean(run["steps_ms"][WARMUP:]) for run in self.runs[cell]]
 
-    def cpu(*key):
-        return f"{statistics.median(r['cpu_ms'] for r in runs[key]):.0f}" if key in runs else "not run"
+    def step_ms(self, cell):
+        return statistics.median(self.times(cell))
 
-    settings = sorted(k[1:] for k in times if k[0] == "auto")
-    sections.write_table("wan", ["Workers", "Network", "dpt", "DDP"], [
-        [s[2], s[3], cell("auto", *s), cell("ddp", *s)] for s in settings if s[1] == 80])
-    sections.write_table("lan", ["Workers", "dpt", "DDP", "CPU ms, dpt", "CPU ms, DDP"], [
-        [s[2], cell("auto", *s), cell("ddp", *s), cpu("auto", *s), cpu("ddp", *s)] for s in settings if s[1] < 1])
-    sections.write_table("algorithms", ["Workers", "RTT, ms", "Direct", "Doubling"], [
-        [s[2], f"{s[1]:g}", cell("direct" if ("direct", *s) in times else "auto", *s), cell("doubling", *s)]
-        for s in sorted(k[1:] for k in times if k[0] == "doubling")])
-    steps = collections.defaultdict(list)
-    for r in read("speedup"):
-        steps[r["jobs"], r["workers"]].append(statistics.mean(r["steps_ms"]))
-    sections.write_table("speedup", ["Jobs", "Workers per job", "Step of each run, ms", "Relative throughput"], [
-        [jobs, workers, ", ".join(f"{x:.0f}" for x in sorted(t)),
-         f"{jobs * statistics.median(steps[1, 1]) / statistics.median(t):.2f}"]
-        for (jobs, workers), t in sorted(steps.items())])
+    def speedup(self, cell):
+        """Compares with one worker of the same system on the LAN."""
+        system = "ddp" if cell.system == "ddp" else "auto"
+        return self.step_ms(Cell(cell.method, "lan", 1, system)) / self.step_ms(cell)
 
-    figure, axes = plt.subplots(1, 2, figsize=(9, 3.7), sharey=True, layout="constrained")
-    panels = [(75, 0.2, "75 ms steps, LAN (limited by the two cores)"), (1000, 80, "1 s steps, 80 ms round trip")]
-    for ax, (compute, rtt, title) in zip(axes, panels):
-        for system, (label, style) in SCALING.items():
-            points = sorted((k[3], efficiency(k)) for k in times
-                            if k[:3] == (system, compute, rtt) and k[3] <= 16 and not k[4])
-            ax.plot(*zip(*points), label=label, **style)
-        ax.set_xscale("log", base=2)
-        ax.xaxis.set_major_formatter("{x:g}")
-        ax.set(title=title, xlabel="Workers", ylim=(0, 105))
-    axes[0].set_ylabel("Weak-scaling efficiency, %")
-    axes[0].legend(frameon=False, loc="lower left")
-    figure.supxlabel("A fixed delay replaces the T5 pass. All processes share two cores. Emulated network, MTU 1500.",
-                     fontsize=9)
+    def used_workers(self, cell):
+        counts = [count for run in self.runs[cell] for count in run["used_workers"][WARMUP:]]
+        return f"{min(counts)} to {max(counts)}" if min(counts) < max(counts) else min(counts)
+
+    def format_time(self, cell):
+        times = self.times(cell)
+        if len(times) == 1:
+            return f"{times[0]:,.0f}, one run"
+        return f"{statistics.median(times):,.0f} ± {(max(times) - min(times)) / 2:.0f}"
+
+    def format(self, cell):
+        return f"{self.format_time(cell)} ({self.speedup(cell):.1f}×)" if cell in self.runs else "not run"
+
+    def cells(self, **fields):
+        found = [cell for cell in self.runs if all(getattr(cell, name) == value for name, value in fields.items())]
+        return sorted(found, key=lambda cell: (cell.method, list(NETWORKS).index(cell.network), cell.workers))
+
+
+def write_scaling_tables(scaling):
+    sections.write_table("scaling", ["Method", "Network", "Workers", "dpt", "Workers in use", "DDP"], [
+        [METHODS[cell.method], NETWORKS[cell.network], cell.workers, scaling.format(cell),
+         scaling.used_workers(cell), scaling.format(cell._replace(system="ddp"))]
+        for cell in scaling.cells(system="auto", extra="") if cell.workers in (1, 4, 16)])
+
+    rows = []
+    for extra, label in EXTRA_WORKERS.items():
+        for cell in scaling.cells(system="auto", extra=extra):
+            without = cell._replace(extra="")
+            rows.append([label, scaling.format_time(without), scaling.format_time(cell),
+                         f"{scaling.step_ms(cell) / scaling.step_ms(without) - 1:+.1%}", scaling.used_workers(cell)])
+    sections.write_table("extra", ["Added worker", "Without it", "With it", "Change", "Workers in use"], rows)
+
+
+def plot_scaling(scaling):
+    panels = [("dpt", "lan", "DPT, 1 Gbit/s LAN"), ("dpt", "wan", "DPT, 40 ms and 100/10 Mbit/s"),
+              ("lora", "lan", "LoRA, 1 Gbit/s LAN")]
+    figure, axes = plt.subplots(1, len(panels), figsize=(10, 3.6), sharey=True, layout="constrained")
+    for ax, (method, network, title) in zip(axes, panels):
+        ax.plot([1, 16], [1, 16], color="#777777", linestyle=":", label="Linear")
+        for system, (label, style) in SYSTEMS.items():
+            cells = scaling.cells(method=method, network=network, system=system, extra="")
+            points = {1: 1} | {cell.workers: scaling.speedup(cell) for cell in cells if cell.workers in (4, 16)}
+            ax.plot(list(points), list(points.values()), label=label, **style)
+        ax.set(title=title, xlabel="Workers", xticks=[1, 4, 8, 12, 16], ylim=(0, 16.5))
+    axes[0].set_ylabel("Speedup over one worker")
+    axes[0].legend(frameon=False, loc="upper left")
+    figure.supxlabel("Batches of 16 RTE examples. A delay calibrated on T5-Base replaces the model. "
+                     "All processes share two cores.", fontsize=9)
     save(figure, "scaling")
+
+
+def write_calibration(scaling):
+    rows = []
+    for fit in read("calibration"):
+        errors = [abs((fit["pass_ms"] + tokens * fit["token_ms"]) / ms - 1) for tokens, ms in fit["passes"]]
+        rows.append([METHODS[fit["method"]], f"{fit['pass_ms']:.0f}", f"{fit['token_ms']:.2f}", len(errors),
+                     f"{statistics.median(errors):.0%}"])
+    sections.write_table("calibration", ["Method", "Per pass, ms", "Per token, ms", "Passes", "Median error"], rows)
+
+    rows = []
+    for real in read("real"):
+        steps = slice(1, len(real["steps_ms"]))  # The first step allocates memory.
+        runs = scaling.runs[Cell(real["method"], "lan", real["workers"], "auto")]
+        delayed = statistics.median(statistics.mean(run["steps_ms"][steps]) for run in runs)
+        measured = statistics.mean(real["steps_ms"][steps])
+        rows.append([METHODS[real["method"]], real["workers"], f"{measured:,.0f}", f"{delayed:,.0f}",
+                     f"{measured / delayed - 1:+.0%}"])
+    sections.write_table("real", ["Method", "Workers", "Real T5-Base, ms", "Delay, ms", "Difference"], rows)
+
+
+def format_bytes(count):
+    return f"{count / 1e6:,.1f} MB" if count >= 1e6 else f"{count / 1e3:.0f} KB"
+
+
+def write_traffic():
+    header = ["T5-Small", "Parameters", "Sent per step", "Time at 10 Mbit/s", "Trainer state"]
+    sections.write_table("traffic", header, [
+        [METHODS[run["method"]], f"{run['parameters']:,}", format_bytes(run["sent_bytes"]),
+         f"{8 * run['sent_bytes'] / 10e6:.2f} s", format_bytes(12 * run["parameters"])]
+        for run in read("traffic")])
+
+
+def write_projection():
+    rows = read("projection")
+    sections.write_table("projection", ["GPUs", "In use", "Step, ms", "10,000 steps, minutes"], [
+        [row["workers"], row["used_workers"], f"{row['step_ms']:.0f}", f"{row['step_ms'] / 6:.1f}"] for row in rows])
 
 
 def preemption():
@@ -119,5 +177,10 @@ plt.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "dpt", "axes.spines
                      "axes.spines.right": False, "axes.grid": True, "grid.alpha": 0.25, "axes.titlesize": 11})
 
 if __name__ == "__main__":
-    scaling()
+    results = Scaling()
+    write_scaling_tables(results)
+    plot_scaling(results)
+    write_calibration(results)
+    write_traffic()
+    write_projection()
     preemption()
