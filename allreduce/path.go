@@ -167,7 +167,7 @@ func (n *Node) checkRelay(ctx context.Context, peer Member) (*grpc.ClientConn, e
 // checkPath connects to a peer with the given dialer, and verifies its key and that full-sized
 // packets reach it.
 func (n *Node) checkPath(ctx context.Context, peer Member, connect dial.Func) (*grpc.ClientConn, error) {
-	conn, err := dial.Client(peer.Addr, connect, dialOptions(n.config)...)
+	conn, err := dial.Client(peer.Addr, withoutRetry(connect), dialOptions(n.config)...)
 	if err != nil {
 		return nil, err
 	}
@@ -196,6 +196,28 @@ func (n *Node) checkPath(ctx context.Context, peer Member, connect dial.Func) (*
 		return nil, status.Error(codes.Internal, "the peer sent an unexpected message")
 	}
 	return nil, err
+}
+
+// withoutRetry returns a dialer that repeats the error of its first attempt instead of dialing
+// again. gRPC would otherwise retry in the background until the failed check closes the client.
+func withoutRetry(connect dial.Func) dial.Func {
+	var mu sync.Mutex
+	var connected bool
+	var firstErr error
+	return func(ctx context.Context, addr string) (net.Conn, error) {
+		mu.Lock()
+		defer mu.Unlock()
+		if firstErr != nil {
+			return nil, firstErr
+		}
+
+		conn, err := connect(ctx, addr)
+		if !connected {
+			firstErr = err
+			connected = err == nil
+		}
+		return conn, err
+	}
 }
 
 // pathCheck is the check of a path that runs in the background.
