@@ -34,7 +34,8 @@ func (f *workerFlags) findCredentials(ctx context.Context, cmd *cli.Command, log
 		return nil
 	}
 
-	logger.Warn("waiting for a coordinator with TLS to start on this machine", "coordinator", strings.Join(f.coord, ","),
+	logger.Warn("waiting for a coordinator with TLS to start on this machine",
+		"coordinator", strings.Join(f.coord, ","),
 		"remedy", "start it as this user, or pass --token, the --tls flags or --insecure")
 	f.security, _ = f.security.AwaitLocal(ctx, f.coord)
 	return context.Cause(ctx)
