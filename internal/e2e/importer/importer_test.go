@@ -49,7 +49,7 @@ func TestTrainSubmitAndPredict(t *testing.T) {
 
 	// Training directly, with a different number of workers, gives the same state.
 	result, err := local.Train(ctx, local.Config{
-		Config: coordinator.Config{Settings: settings, Nodes: 2, Out: t.TempDir()},
+		Config: coordinator.Config{Settings: resolved, Nodes: 2, Out: t.TempDir()},
 	})
 	require.NoError(t, err)
 	assert.Equal(t, j.StateDigest, result.StateDigest.String())
