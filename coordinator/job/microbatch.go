@@ -57,19 +57,19 @@ func (t *training) microBatch(s Settings) int {
 		return s.MicroBatch
 	}
 
-	n := min(sampledExamples, t.size())
+	sample := t.sample()
 	tokens := 0
 	var common []int32
-	for i := range n {
-		e := encode(t.example(i * t.size() / n))
-		tokens += len(e.Source) + len(e.Target)
+	for i, pair := range sample {
+		tokens += len(pair.Source) + len(pair.Target)
 		if i == 0 {
-			common = e.Source
+			common = pair.Source
 		}
-		common = nn.CommonPrefix(common, e.Source)
+		common = nn.CommonPrefix(common, pair.Source)
 	}
 
-	cost := stepCost{batchSize: s.BatchSize, exampleTokens: float64(tokens) / float64(n), fixedTokens: gradientCost(s)}
+	meanTokens := float64(tokens) / float64(len(sample))
+	cost := stepCost{batchSize: s.BatchSize, exampleTokens: meanTokens, fixedTokens: gradientCost(s)}
 	if t.decoderOnly { // The prompt and the common prefix run once per micro-batch.
 		cost.fixedTokens += float64(s.VirtualTokens())
 		cost.commonTokens = float64(len(common))
@@ -77,6 +77,16 @@ func (t *training) microBatch(s Settings) int {
 		cost.exampleTokens += float64(s.VirtualTokens())
 	}
 	return cost.smallestMicroBatch()
+}
+
+// sample returns the tokens of evenly spaced training examples.
+func (t *training) sample() []nn.Pair {
+	pairs := make([]nn.Pair, min(sampledExamples, t.size()))
+	for i := range pairs {
+		e := encode(t.example(i * t.size() / len(pairs)))
+		pairs[i] = nn.Pair{Source: e.Source, Target: e.Target}
+	}
+	return pairs
 }
 
 // gradientCost returns the time that a CPU needs to produce one more gradient of the adapter and to

@@ -4,7 +4,6 @@ import (
 	"fmt"
 
 	"github.com/dptune/dpt/internal/format"
-	"github.com/dptune/dpt/model/nn"
 )
 
 // These are the nominal FLOP per second of one worker. They give only the order of magnitude.
@@ -37,12 +36,7 @@ func (l *loader) logWorkload() error {
 // trainingFLOP estimates the work of all gradient steps from an evenly spaced sample of the
 // examples.
 func (l *loader) trainingFLOP() float64 {
-	pairs := make([]nn.Pair, min(sampledExamples, l.train.size()))
-	for i := range pairs {
-		e := encode(l.train.example(i * l.train.size() / len(pairs)))
-		pairs[i] = nn.Pair{Source: e.Source, Target: e.Target}
-	}
-
+	pairs := l.train.sample()
 	perExample := l.arch.StepFLOPs(l.settings.VirtualTokens(), pairs) / float64(len(pairs))
 	return perExample * float64(l.Spec.BatchSize) * float64(l.Spec.Steps)
 }
