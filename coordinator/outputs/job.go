@@ -85,7 +85,7 @@ func ReadJob(dir string) (*coordpb.Job, error) {
 		return nil, err
 	}
 
-	var best *fsm.Best
+	var candidates []fsm.Evaluation
 	for _, l := range evaluations {
 		e := &coordpb.JobEvaluation{
 			Step:     l.Step,
@@ -104,13 +104,12 @@ func ReadJob(dir string) (*coordpb.Job, error) {
 		}
 
 		j.Evaluations = append(j.Evaluations, e)
-		candidate := fsm.Evaluation{Score: e.Score, Loss: e.Loss, Sample: l.Sample}
-		if best.BeatenBy(candidate) {
-			best = &fsm.Best{Score: candidate.Selection().Score, Loss: candidate.Selection().Loss}
-			j.Best = e
-		}
+		candidates = append(candidates, fsm.Evaluation{Score: l.Score, Loss: l.Loss, Sample: l.Sample})
 	}
 
+	if best := fsm.BestIndex(candidates); best >= 0 {
+		j.Best = j.Evaluations[best]
+	}
 	return j, nil
 }
 
