@@ -11,7 +11,7 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// Steps that job.json accounts for are not read, so a corrupt one among them goes unnoticed.
+// Steps that job.json accounts for are not read, so a corrupt one among them is undetected.
 func TestReadJobReadsOnlyTheTail(t *testing.T) {
 	dir := t.TempDir()
 	lines := []byte("corrupt\n")

@@ -2,8 +2,8 @@
 // product with pseudorandom 64-bit coefficients, computed exactly.
 //
 // The checksum of a sum of vectors is the sum of their checksums. An error that does not depend on
-// the key goes unnoticed with probability at most 2^-64. Whoever knows the key can construct an
-// error that goes unnoticed, so the checksum is not a MAC.
+// the key is undetected with probability at most 2^-64. Whoever knows the key can construct an
+// undetected error, so the checksum is not a MAC.
 package checksum
 
 import (

@@ -43,7 +43,7 @@ func TestMatchesBigIntegers(t *testing.T) {
 	assert.Equal(t, parts, parsed)
 }
 
-// No single bit goes unnoticed, as the high ones would if the checksum wrapped around.
+// No single bit is undetected, as the high ones would be if the checksum wrapped around.
 func TestEveryBitCounts(t *testing.T) {
 	seen := map[Sum]bool{{}: true}
 	for _, index := range []int{0, 1, blockSize} {

@@ -67,7 +67,7 @@ func (t *Tracker) Add(w *Worker) {
 }
 
 // Member tells peers how to reach w. An address that several workers with one key have could lead
-// to any of them unnoticed, so it is not dialed.
+// to any of them undetected, so it is not dialed.
 func (t *Tracker) Member(w *Worker) *coordpb.Member {
 	return &coordpb.Member{Id: w.ID, Addr: w.Addr, Key: w.Key, Relayed: t.addrs[w.location()] > 1}
 }
