@@ -89,20 +89,18 @@ func TestAddRoundsOnceToTheUnit(t *testing.T) {
 	a := NewAccumulator(len(values))
 	require.NoError(t, a.Add(0, values, Limit(1)))
 	for i, v := range values {
-		if got, want := bigOf(a.words[i]), bigUnits(float64(v)); got.Cmp(want) != 0 {
-			t.Errorf("float32 %v: got %v units, want %v", v, got, want)
-		}
-		if math.Abs(float64(v)) >= 0x1p-73 && a.Float64(i) != float64(v) {
-			t.Errorf("float32 %v: got %v after a round trip", v, a.Float64(i))
+		got, want := bigOf(a.words[i]), bigUnits(float64(v))
+		assert.Zerof(t, got.Cmp(want), "float32 %v: got %v units, want %v", v, got, want)
+		if math.Abs(float64(v)) >= 0x1p-73 {
+			assert.Equal(t, float64(v), a.Float64(i), "after a round trip")
 		}
 	}
 
 	for _, v := range append(interesting, 0x1.fffffffffffffp29, 0x1.fffffffffffffp-45, 0x1.fffffffffffffp-44, 1.0/3) {
 		a.Reset()
 		require.NoError(t, a.AddFloat64(0, v, Limit(1)))
-		if got, want := bigOf(a.words[0]), bigUnits(v); got.Cmp(want) != 0 {
-			t.Errorf("float64 %v: got %v units, want %v", v, got, want)
-		}
+		got, want := bigOf(a.words[0]), bigUnits(v)
+		assert.Zerof(t, got.Cmp(want), "float64 %v: got %v units, want %v", v, got, want)
 	}
 }
 
@@ -308,9 +306,7 @@ func TestAddDoesNotAllocate(t *testing.T) {
 		values[i] = float32(i) - 500.25
 	}
 	n := testing.AllocsPerRun(10, func() {
-		if err := a.Add(0, values, Limit(64)); err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, a.Add(0, values, Limit(64)))
 	})
 	assert.Zerof(t, n, "Add allocates %v times", n)
 }
@@ -370,9 +366,7 @@ func BenchmarkAdd(b *testing.B) {
 	b.SetBytes(4 * n)
 	for b.Loop() {
 		a.Reset()
-		if err := a.Add(0, values, Limit(64)); err != nil {
-			b.Fatal(err)
-		}
+		require.NoError(b, a.Add(0, values, Limit(64)))
 	}
 }
 

@@ -3,6 +3,7 @@ package allreduce
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
@@ -82,7 +83,7 @@ func awaitedMember(t *testing.T, c *cluster, silent int, joins bool) {
 	cancel()
 	for i, err := range <-ended {
 		if i != silent && err == nil {
-			t.Errorf("rank %d of %d has a sum without rank %d", i, size, silent)
+			assert.Fail(t, fmt.Sprintf("rank %d of %d has a sum without rank %d", i, size, silent))
 		} else if err != nil && !errors.Is(err, context.Canceled) {
 			peerErrorOf(t, err)
 		}

@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/stretchr/testify/require"
 )
 
@@ -168,29 +170,20 @@ func BenchmarkAllReduceProcesses(b *testing.B) {
 		cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%d", benchRank, rank))
 		cmd.Stderr = os.Stderr
 		stdin, err := cmd.StdinPipe()
-		if err != nil {
-			b.Fatal(err)
-		}
+		require.NoError(b, err)
 
 		stdout, err := cmd.StdoutPipe()
-		if err != nil {
-			b.Fatal(err)
-		}
-		if err := cmd.Start(); err != nil {
-			b.Fatal(err)
-		}
+		require.NoError(b, err)
+		require.NoError(b, cmd.Start())
 		// Close the node first, so that the members end and Wait returns.
 		b.Cleanup(func() {
 			node.Close()
-			if err := cmd.Wait(); err != nil {
-				b.Errorf("a member's process: %v", err)
-			}
+			err := cmd.Wait()
+			assert.NoErrorf(b, err, "a member's process: %v", err)
 		})
 
 		lines := bufio.NewScanner(stdout)
-		if !lines.Scan() {
-			b.Fatalf("a member's process printed no address: %v", lines.Err())
-		}
+		require.Truef(b, lines.Scan(), "a member's process printed no address: %v", lines.Err())
 
 		members = append(members, Member{ID: fmt.Sprint(rank), Addr: lines.Text()})
 		inputs = append(inputs, json.NewEncoder(stdin))
@@ -211,9 +204,7 @@ func BenchmarkAllReduceProcesses(b *testing.B) {
 	for step := Step(0); b.Loop(); step++ {
 		acc.copyFrom(input)
 		begin := time.Now()
-		if err := group.AllReduce(ctx, step, acc); err != nil {
-			b.Fatal(err)
-		}
+		require.NoError(b, group.AllReduce(ctx, step, acc))
 		times = append(times, time.Since(begin))
 	}
 
@@ -221,12 +212,9 @@ func BenchmarkAllReduceProcesses(b *testing.B) {
 	node.Close()
 	for _, lines := range outputs {
 		var theirs time.Duration
-		if !lines.Scan() {
-			b.Fatalf("a member's process printed no time: %v", lines.Err())
-		}
-		if _, err := fmt.Sscan(lines.Text(), (*int64)(&theirs)); err != nil {
-			b.Fatalf("a member's process printed %q: %v", lines.Text(), err)
-		}
+		require.Truef(b, lines.Scan(), "a member's process printed no time: %v", lines.Err())
+		_, err := fmt.Sscan(lines.Text(), (*int64)(&theirs))
+		require.NoErrorf(b, err, "a member's process printed %q: %v", lines.Text(), err)
 		cpu += theirs
 	}
 

@@ -3,6 +3,7 @@ package allreduce
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"net"
 	"slices"
@@ -151,7 +152,7 @@ func memberDiesMidStep(t *testing.T, config func(*Config), hops [3]int) {
 			case !peer.Aborted && peer.Rank == dead && peer.ID == "w2" && peer.Addr == c.members[dead].Addr:
 				named++
 			default:
-				t.Errorf("rank %d does not blame rank %d: %v", i, dead, err)
+				assert.Fail(t, fmt.Sprintf("rank %d does not blame rank %d: %v", i, dead, err))
 			}
 
 			assert.Equalf(t, Generation(2*round), peer.Generation, "rank %d: wrong place in %v", i, err)

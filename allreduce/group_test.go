@@ -155,8 +155,8 @@ func noLeaks(t testing.TB) {
 		for runtime.NumGoroutine() > before {
 			if time.Now().After(deadline) {
 				buf := make([]byte, 1<<20)
-				t.Fatalf("%d goroutines, %d before:\n%s",
-					runtime.NumGoroutine(), before, buf[:runtime.Stack(buf, true)])
+				require.FailNow(t, fmt.Sprintf("%d goroutines, %d before:\n%s",
+					runtime.NumGoroutine(), before, buf[:runtime.Stack(buf, true)]))
 			}
 			time.Sleep(time.Millisecond)
 		}
@@ -309,9 +309,8 @@ func TestChunksLargerThanEveryWindow(t *testing.T) {
 		for j := range length {
 			want := word{lo: size * uint64(j), hi: size * (size - 1) / 2}
 			for i := range accs {
-				if accs[i].words[j] != want {
-					t.Fatalf("rank %d, number %d: got %v, want %v", i, j, accs[i].words[j], want)
-				}
+				require.Equalf(t, want, accs[i].words[j],
+					"rank %d, number %d: got %v, want %v", i, j, accs[i].words[j], want)
 			}
 		}
 	}

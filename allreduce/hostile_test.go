@@ -99,8 +99,9 @@ func (p *fakePeer) meet(ctx context.Context, victim *Node, generation Generation
 
 func sendBytes(t testing.TB, stream grpc.ClientStream, b []byte) {
 	t.Helper()
-	if err := stream.SendMsg(&outbound{mem.SliceBuffer(b)}); err != nil && err != io.EOF {
-		t.Fatal(err)
+	err := stream.SendMsg(&outbound{mem.SliceBuffer(b)})
+	if err != io.EOF {
+		require.NoError(t, err)
 	}
 }
 

@@ -1,6 +1,7 @@
 package allreduce
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -104,7 +105,8 @@ func playSchedule(t *testing.T, name string, size int, plan func(Rank, int) sche
 				if h.phase == Gather {
 					have[r][h.receive] = m.set
 				} else if have[r][h.receive]&m.set != 0 {
-					t.Fatalf("%s, size %d, rank %d, hop %d: a rank is summed twice", name, size, r, at[r])
+					require.FailNow(t, fmt.Sprintf("%s, size %d, rank %d, hop %d: a rank is summed twice",
+						name, size, r, at[r]))
 				} else {
 					have[r][h.receive] |= m.set
 				}
@@ -127,10 +129,8 @@ func playSchedule(t *testing.T, name string, size int, plan func(Rank, int) sche
 	}
 
 	for link, left := range mail {
-		if len(left) > 0 {
-			t.Errorf("%s, size %d: %d messages from rank %d to %d are never received",
-				name, size, len(left), link[0], link[1])
-		}
+		assert.Emptyf(t, left,
+			"%s, size %d: %d messages from rank %d to %d are never received", name, size, len(left), link[0], link[1])
 	}
 }
 

@@ -34,9 +34,7 @@ func TestPackedNumbersAreExact(t *testing.T) {
 				b.words[i] = word{lo: 5, hi: 5}
 			}
 			b.setSpan(0, b.length(), data)
-			if !b.Equal(a) {
-				t.Fatalf("bits %d to %d: got %x, want %x", bottom, top, b.words, a.words)
-			}
+			require.Truef(t, b.Equal(a), "bits %d to %d: got %x, want %x", bottom, top, b.words, a.words)
 		}
 	}
 }
@@ -104,9 +102,7 @@ func BenchmarkPack(b *testing.B) {
 			if i%1000 == 0 {
 				sum.Reset()
 			}
-			if err := sum.addSpan(0, sum.length(), data); err != nil {
-				b.Fatal(err)
-			}
+			require.NoError(b, sum.addSpan(0, sum.length(), data))
 		}
 	})
 }

@@ -154,7 +154,7 @@ func TestFormats(t *testing.T) {
 			assert.Equalf(t, fmt.Sprint(want.Train), fmt.Sprint(got.Train),
 				"%s: examples are %+v, want %+v", name, got.Train, want.Train)
 		} else if got.Digest != want.Digest {
-			t.Errorf("%s: examples are %+v, want %+v", name, got.Train, want.Train)
+			assert.Fail(t, fmt.Sprintf("%s: examples are %+v, want %+v", name, got.Train, want.Train))
 		}
 	}
 }

@@ -2,6 +2,7 @@ package dataset
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -81,15 +82,14 @@ func TestMalformedLines(t *testing.T) {
 
 		_, err := loadLines(t, c.task, "train", DPT, good, "", bad)
 		if err == nil {
-			t.Errorf("%s with %q is accepted, want an error", c.task, c.edit[1])
+			assert.Fail(t, fmt.Sprintf("%s with %q is accepted, want an error", c.task, c.edit[1]))
 			continue
 		}
 
 		place := lookup(t, c.task).Dir() + "/train.jsonl:3: "
 		for _, part := range []string{place, c.want, c.found} {
-			if !strings.Contains(err.Error(), part) {
-				t.Errorf("%s with %q: error is\n%v, want %q in it", c.task, c.edit[1], err, part)
-			}
+			assert.Containsf(t, err.Error(), part,
+				"%s with %q: error is\n%v, want %q in it", c.task, c.edit[1], err, part)
 		}
 		assert.NotContains(t, err.Error(), "\n", "error has several lines")
 	}
@@ -328,7 +328,7 @@ func scoresItself(t *testing.T, s *Split) {
 
 	m, err := s.Score(targets)
 	if err != nil {
-		t.Errorf("%s: %v", s.Task, err)
+		assert.Fail(t, fmt.Sprintf("%s: %v", s.Task, err))
 		return
 	}
 
@@ -337,6 +337,6 @@ func scoresItself(t *testing.T, s *Split) {
 		want = percent(truths, len(s.Eval))
 	}
 	if s.Task.Name() != "cb" && m.Primary() != want { // CB's F1 is below 100 where a class is missing
-		t.Errorf("%s %s scores %v on its own targets, want %v", s.Task, s.Name, m, want)
+		assert.Fail(t, fmt.Sprintf("%s %s scores %v on its own targets, want %v", s.Task, s.Name, m, want))
 	}
 }

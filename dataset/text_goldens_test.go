@@ -3,7 +3,6 @@ package dataset
 import (
 	"encoding/json"
 	"maps"
-	"math"
 	"os"
 	"slices"
 	"strings"
@@ -56,9 +55,9 @@ func TestTextGoldens(t *testing.T) {
 
 	compareScores(t, "", examples, predictions, g.Scores)
 	for i, want := range g.Bleu {
-		if got := bleu(&Split{Eval: examples[i : i+1]}, predictions[i:i+1]); math.Abs(got-want) > 1e-7 {
-			t.Errorf("BLEU of %q for %q is %v, want %v", predictions[i], examples[i].Answers, got, want)
-		}
+		got := bleu(&Split{Eval: examples[i : i+1]}, predictions[i:i+1])
+		assert.InDeltaf(t, want, got, 1e-7,
+			"BLEU of %q for %q is %v, want %v", predictions[i], examples[i].Answers, got, want)
 	}
 
 	// Score the classes, and then again with the last two labels merged.

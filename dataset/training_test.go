@@ -106,9 +106,7 @@ func BenchmarkTraining(b *testing.B) {
 	require.NoError(b, err)
 	for b.Loop() {
 		train, err := LoadTraining(recordFS{fstest.MapFS{"ReCoRD/train.jsonl": {}}}, task, DPT)
-		if err != nil {
-			b.Fatal(err)
-		}
+		require.NoError(b, err)
 
 		runtime.GC()
 		var m runtime.MemStats

@@ -77,9 +77,8 @@ func TestGPUOrCPU(t *testing.T) {
 
 			continue
 		}
-		if !strings.HasPrefix(b.EngineName(), c.want) {
-			t.Errorf("%+v: engine %q, want %q", c.opt, b.EngineName(), c.want)
-		}
+		assert.Truef(t, strings.HasPrefix(b.EngineName(), c.want),
+			"%+v: engine %q, want %q", c.opt, b.EngineName(), c.want)
 		b.Close()
 	}
 

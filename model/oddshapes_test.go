@@ -97,9 +97,7 @@ func checkOddShape(t *testing.T, b, reference *Backbone, maxNew int) {
 	require.NoError(t, err)
 
 	for i, l := range want.Losses {
-		if math.Abs(res.Losses[i]-l) > 1e-4*max(1, l) {
-			t.Errorf("pair %d: loss %v, want %v", i, res.Losses[i], l)
-		}
+		assert.InDeltaf(t, l, res.Losses[i], 1e-4*max(1, l), "pair %d: loss %v, want %v", i, res.Losses[i], l)
 	}
 
 	var diff, norm float64

@@ -77,9 +77,8 @@ func TestEncoderDigestCoversWhatAffectsResults(t *testing.T) {
 		{"config_sentence_transformers.json", `"The "`, `"A "`}:                              false,
 		{"sentence_bert_config.json", "{", `{"do_lower_case": true,`}:                        false,
 	} {
-		if got := canonical(c) == original; got != same {
-			t.Errorf("%s with %s: equal digests is %v, want %v", c[0], c[2], got, same)
-		}
+		got := canonical(c) == original
+		assert.Equalf(t, same, got, "%s with %s: equal digests is %v, want %v", c[0], c[2], got, same)
 	}
 }
 

@@ -239,8 +239,7 @@ func FuzzFetch(f *testing.F) {
 		_, err := tr.fetchState(t.Context(), d, b, 5)
 		assert.Equalf(t, bytes.Equal(bytes.Join(d.fetch, nil), good), err == nil, "%x: error %v", d.fetch, err)
 
-		if (err == nil) != (tr.digest == b.Digest) {
-			t.Errorf("%x: error %v with a state of digest %v", d.fetch, err, tr.digest)
-		}
+		assert.Equalf(t, tr.digest == b.Digest, err == nil,
+			"%x: error %v with a state of digest %v", d.fetch, err, tr.digest)
 	})
 }

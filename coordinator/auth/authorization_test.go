@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -93,10 +95,10 @@ func TestRoles(t *testing.T) {
 		require.NoError(t, err)
 		for what, call := range calls {
 			err := call(conf, conn)
-			if allowed := status.Code(err) != codes.PermissionDenied; allowed != strings.Contains(test.does, what) {
-				t.Errorf("roles %q, action %s: got %v; want permission only to %s",
-					auth.JoinRoles(test.granted), what, fmt.Sprint(err), test.does)
-			}
+			allowed := status.Code(err) != codes.PermissionDenied
+			assert.Equalf(t, strings.Contains(test.does, what), allowed,
+				"roles %q, action %s: got %v; want permission only to %s",
+				auth.JoinRoles(test.granted), what, fmt.Sprint(err), test.does)
 		}
 
 		conn.Close()

@@ -31,9 +31,8 @@ func BenchmarkConnect(b *testing.B) {
 	for name, conf := range benchConfs(b) {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
-				if m, _ := connect(b, conf, conf); m.client != nil {
-					b.Fatal(m.client)
-				}
+				m, _ := connect(b, conf, conf)
+				require.NoError(b, m.client)
 			}
 		})
 	}

@@ -109,7 +109,7 @@ func await[T any](t *testing.T, from <-chan T, what string) (v T) {
 	select {
 	case v = <-from:
 	case <-time.After(2 * time.Minute):
-		t.Fatalf("waited for %s in vain", what)
+		require.FailNow(t, "timed out waiting for "+what)
 	}
 	return v
 }

@@ -117,9 +117,9 @@ func checkMeeting(t *testing.T, server, client side, serverReason, clientSays st
 
 	if client.plain {
 		assert.Contains(t, clientLog.String(), "requires TLS", "the client's log omits the rejection")
-	} else if !strings.Contains(clientLog.String(),
-		`level=WARN msg="connection refused" to="the coordinator" remote=127.0.0.1:`) {
-		t.Errorf("the client's log omits the rejection: %s", &clientLog)
+	} else {
+		assert.Contains(t, clientLog.String(),
+			`level=WARN msg="connection refused" to="the coordinator" remote=127.0.0.1:`)
 	}
 
 	if server.plain {
@@ -200,11 +200,9 @@ func TestNetworkErrorsAreNotRejections(t *testing.T) {
 	raw, err := net.Dial("tcp", l.Addr().String())
 	require.NoError(t, err)
 	creds := conf.ClientCredentials("peer", true)
-	if _, _, err := creds.ClientHandshake(t.Context(), l.Addr().String(), raw); err == nil {
-		t.Error("a handshake with a peer that hangs up succeeds")
-	} else if refused := creds.Refusal(l.Addr().String()); refused != nil {
-		t.Errorf("a peer that hangs up counts as a refusal: %v", refused)
-	}
+	_, _, err = creds.ClientHandshake(t.Context(), l.Addr().String(), raw)
+	assert.Error(t, err, "a handshake with a peer that hangs up succeeds")
+	assert.Nil(t, creds.Refusal(l.Addr().String()), "a peer that hangs up counts as a refusal")
 	<-hungUp
 
 	client, server := net.Pipe()

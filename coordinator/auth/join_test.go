@@ -234,7 +234,7 @@ func TestImpostorCoordinator(t *testing.T) {
 		l := testutil.Listen(t)
 		creds := secure.WithAuthority(j.ca).ServerCredentials("") // The CA's certificate is public.
 		server := grpc.NewServer(grpc.Creds(creds), grpc.UnknownServiceHandler(func(any, grpc.ServerStream) error {
-			t.Error("the impostor received a request")
+			assert.Fail(t, "the impostor received a request")
 			return nil
 		}))
 		var serving sync.WaitGroup

@@ -78,11 +78,10 @@ func TestStreams(t *testing.T) {
 	}
 
 	_, port, _ := net.SplitHostPort(addr)
-	if conn, err := client.Dial(t.Context(), "a:"+port, "dpt-test"); err != nil {
-		t.Errorf("a name of two addresses: %v", err)
-	} else {
-		conn.Close()
-	}
+	conn, err = client.Dial(t.Context(), "a:"+port, "dpt-test")
+	require.NoError(t, err, "a name of two addresses")
+	conn.Close()
+
 	_, err = client.Dial(t.Context(), "other:"+port, "dpt-test")
 	require.ErrorAs(t, err, &refused, "wrong name")
 	require.ErrorContains(t, err, "other:"+port+" (127.0.0.1:"+port+") has an "+
@@ -91,11 +90,9 @@ func TestStreams(t *testing.T) {
 	assert.ErrorContains(t, err, "not other", "wrong name")
 
 	client.serverNames = map[Role]string{Replica: "a"}
-	if conn, err := client.ForPeer(Replica).Dial(t.Context(), "other:"+port, "dpt-test"); err != nil {
-		t.Errorf("another name with --tls-server-name: %v", err)
-	} else {
-		conn.Close()
-	}
+	conn, err = client.ForPeer(Replica).Dial(t.Context(), "other:"+port, "dpt-test")
+	require.NoError(t, err, "another name with --tls-server-name")
+	conn.Close()
 
 	plain := Plain(clientLog.Logger())
 	open := testutil.Listen(t)
@@ -104,11 +101,10 @@ func TestStreams(t *testing.T) {
 	assert.Nil(t, plain.Client("a", "x"), "without TLS something is secured")
 
 	echo(t, open)
-	if conn, err := plain.Dial(t.Context(), open.Addr().String(), "dpt-test"); err != nil {
-		t.Errorf("without TLS: %v", err)
-	} else {
-		conn.Close()
-	}
+	conn, err = plain.Dial(t.Context(), open.Addr().String(), "dpt-test")
+	require.NoError(t, err, "without TLS")
+	conn.Close()
+
 }
 
 // raftStream adapts a Transport to raft.StreamLayer.

@@ -78,9 +78,7 @@ func TestWatcherResumes(t *testing.T) {
 	assert.Equal(t, []int64{120_000, 123_457}, evaluations)
 	assert.Equal(t, []int64{0, 123_456}, jobs.cursors, "requested the steps after, want only unseen steps")
 
-	if w.Job().GetName() != "cb-1" {
-		t.Errorf("the job is %v", w.Job())
-	}
+	assert.Equalf(t, "cb-1", w.Job().GetName(), "the job is %v", w.Job())
 }
 
 // silentJobs serves streams that block until they are canceled.

@@ -1,8 +1,10 @@
 package fsm
 
 import (
-	"slices"
 	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -17,12 +19,9 @@ func TestBlobs(t *testing.T) {
 	m := New()
 	mustKeep := func(want ...ids.Blob) {
 		t.Helper()
-		if got := m.Blobs(); !slices.Equal(got, want) {
-			t.Errorf("at step %d a replica keeps %v, want %v", m.Step(), got, want)
-		}
-		if got := restored(t, m).Blobs(); !slices.Equal(got, want) {
-			t.Errorf("at step %d a replica keeps %v after a snapshot, want %v", m.Step(), got, want)
-		}
+		assert.Emptyf(t, cmp.Diff(want, m.Blobs(), cmpopts.EquateEmpty()), "blobs at step %d", m.Step())
+		assert.Emptyf(t, cmp.Diff(want, restored(t, m).Blobs(), cmpopts.EquateEmpty()),
+			"blobs at step %d after a snapshot", m.Step())
 	}
 
 	mustKeep()

@@ -27,9 +27,7 @@ func request(t *testing.T, change func(s *job.Settings)) []byte {
 // requested.
 func TestCacheLoadsAJobOnce(t *testing.T) {
 	c := &job.Cache{Logger: slog.New(slog.DiscardHandler)}
-	if j := c.Loaded(); j != nil {
-		t.Fatalf("job %s was loaded before any request", j.ID)
-	}
+	require.Nil(t, c.Loaded(), "a job was loaded before any request")
 
 	load := func(id string, request []byte) *job.Handle {
 		t.Helper()

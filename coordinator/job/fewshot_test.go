@@ -44,10 +44,9 @@ func TestFewShotDrawsAreTheSameForAllMethods(t *testing.T) {
 				assert.Equalf(t, first.Spec.TrainDigest, spec.TrainDigest, "%s, %s: %s", task, draw.name, method)
 				assert.Equalf(t, first.Spec.EvalDigest, spec.EvalDigest, "%s, %s: %s", task, draw.name, method)
 
-				if a, b := j.Plan(2).Digest, first.Plan(2).Digest; a != b {
-					t.Errorf("%s, %s: step 2 of %s has batch %s, of dpt %s",
-						task, draw.name, method, a.Short(), b.Short())
-				}
+				a, b := j.Plan(2).Digest, first.Plan(2).Digest
+				assert.Equalf(t, b, a,
+					"%s, %s: step 2 of %s has batch %s, of dpt %s", task, draw.name, method, a.Short(), b.Short())
 			}
 		}
 	}

@@ -48,11 +48,17 @@ func TestTrackersFollowTheLog(t *testing.T) {
 		{Step: 4, Score: 50, Loss: 2, Metrics: json.RawMessage(`{"accuracy":50}`)},
 	}
 
+	// Each run is one process. The third starts behind the second, as after a truncated log.
 	for _, run := range []struct {
-		committed   ids.Step // when the process starts
+		committed   ids.Step // The last committed step when the process starts.
 		to          ids.Step // The last step that it writes.
 		evaluations int
-	}{{0, 3, 2}, {3, 5, 3}, {2, 4, 2}, {4, 6, 3}} {
+	}{
+		{committed: 0, to: 3, evaluations: 2},
+		{committed: 3, to: 5, evaluations: 3},
+		{committed: 2, to: 4, evaluations: 2},
+		{committed: 4, to: 6, evaluations: 3},
+	} {
 		w, err := openWriter(&Options{Dir: dir}, j.Handle(), "job", run.committed)
 		require.NoError(t, err)
 		for s := w.last + 1; s <= run.to; s++ {
@@ -65,9 +71,9 @@ func TestTrackersFollowTheLog(t *testing.T) {
 		require.NoError(t, w.close())
 		values := seen(t, dir)
 		for s := ids.Step(1); s <= run.to; s++ {
-			if got := values["train/loss"][int64(s)]; got != float64(float32(loss(s))) {
-				t.Errorf("from %d to %d: loss of step %d: %v, want %v", run.committed, run.to, s, got, loss(s))
-			}
+			got := values["train/loss"][int64(s)]
+			assert.Equalf(t, float64(float32(loss(s))), got,
+				"from %d to %d: loss of step %d: %v, want %v", run.committed, run.to, s, got, loss(s))
 		}
 
 		accuracy := map[int64]float64{}
@@ -92,11 +98,14 @@ func TestTrackersFollowTheLog(t *testing.T) {
 		} `json:"log_history"`
 	}
 	require.NoError(t, json.Unmarshal(data, &state))
-	assert.Equal(t, 75.5, state.Best, "trainer_state.json")
-	assert.Equal(t, int64(2), state.At, "trainer_state.json")
-	assert.Equal(t, int64(6), state.Step, "trainer_state.json")
-	require.Len(t, state.History, 6+3, "trainer_state.json")
-	require.NotNil(t, state.History[0].Accuracy, "trainer_state.json")
-	assert.Equal(t, loss(2), state.History[2].Loss, "trainer_state.json")
-	assert.Equal(t, int64(2), state.History[3].Step, "trainer_state.json")
+	assert.Equal(t, 75.5, state.Best)
+	assert.Equal(t, int64(2), state.At)
+	assert.Equal(t, int64(6), state.Step)
+
+	// The history begins with evaluation 0, step 1, step 2 and evaluation 2.
+	const steps = 6
+	require.Len(t, state.History, steps+len(evaluations))
+	assert.NotNil(t, state.History[0].Accuracy)
+	assert.Equal(t, loss(2), state.History[2].Loss)
+	assert.Equal(t, int64(2), state.History[3].Step)
 }

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"slices"
 	"strings"
 	"testing"
 
@@ -13,26 +12,31 @@ import (
 func TestSkipApplied(t *testing.T) {
 	const applied, committed = 4, 6
 	for _, c := range []struct {
-		name             string
-		previous, last   uint64
-		compared, commit uint64
-		entries          []uint64
+		name                     string
+		previous, last           uint64 // The request has the entries after previous, through last.
+		wantPrevious, wantCommit uint64
+		wantEntries              []uint64
 	}{
-		{"all is applied", 1, 3, 0, 3, nil},
-		{"some is applied", 2, 5, 0, 5, []uint64{5}},
-		{"it follows what is applied", 4, 7, 0, 6, []uint64{5, 6, 7}},
-		{"it follows an entry that may differ", 5, 6, 5, 6, []uint64{6}},
-		{"it is empty", 5, 5, 5, 5, nil},
+		{"all entries are applied", 1, 3, 0, 3, nil},
+		{"some entries are applied", 2, 5, 0, 5, []uint64{5}},
+		{"the previous entry is applied", 4, 7, 0, 6, []uint64{5, 6, 7}},
+		{"the previous entry may differ", 5, 6, 5, 6, []uint64{6}},
+		{"there are no entries", 5, 5, 5, 5, nil},
 	} {
 		m := &raft.AppendEntriesRequest{PrevLogEntry: c.previous, LeaderCommitIndex: committed}
 		for i := c.previous + 1; i <= c.last; i++ {
 			m.Entries = append(m.Entries, &raft.Log{Index: i})
 		}
+
 		skipApplied(m, applied)
-		same := slices.EqualFunc(m.Entries, c.entries, func(l *raft.Log, i uint64) bool { return l.Index == i })
-		require.True(t, same)
-		assert.Equal(t, c.compared, m.PrevLogEntry)
-		assert.Equal(t, c.commit, m.LeaderCommitIndex)
+
+		var entries []uint64
+		for _, entry := range m.Entries {
+			entries = append(entries, entry.Index)
+		}
+		assert.Equal(t, c.wantEntries, entries, c.name)
+		assert.Equal(t, c.wantPrevious, m.PrevLogEntry, c.name)
+		assert.Equal(t, c.wantCommit, m.LeaderCommitIndex, c.name)
 	}
 }
 
@@ -43,10 +47,10 @@ func TestAcknowledgeApplied(t *testing.T) {
 		term, last uint64
 		want       bool
 	}{
-		{"older", 3, 5, true},
-		{"as far, of a new leader", 4, 6, true},
-		{"newer", 3, 7, false},
-		{"of a deposed leader", 2, 5, false},
+		{"a snapshot before the applied entry", 3, 5, true},
+		{"a new leader's snapshot of the applied entry", 4, 6, true},
+		{"a snapshot after the applied entry", 3, 7, false},
+		{"a deposed leader's snapshot", 2, 5, false},
 	} {
 		data := strings.NewReader("state")
 		responses := make(chan raft.RPCResponse, 1)

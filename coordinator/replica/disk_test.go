@@ -191,7 +191,7 @@ func TestUnreadableCommittedEntryStopsTheReplica(t *testing.T) {
 	case err := <-n.Broken():
 		assert.ErrorContains(t, err, "cannot be applied here", "replica ends")
 	case <-time.After(time.Minute):
-		t.Fatal("the replica is still running")
+		require.FailNow(t, "the replica is still running")
 	}
 
 	err := n.Propose(replicatest.Steps(1, 1, 4)[0]).Wait()
@@ -217,7 +217,7 @@ func TestFailedWriteStopsTheReplica(t *testing.T) {
 			assert.ErrorContains(t, err, want, "replica ends")
 		}
 	case <-time.After(time.Minute):
-		t.Fatal("the replica is still running")
+		require.FailNow(t, "the replica is still running")
 	}
 	assert.Error(t, n.StoreLog(&raft.Log{Index: 99}), "a later write was accepted")
 }

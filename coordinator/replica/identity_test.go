@@ -125,7 +125,7 @@ func TestLogOfAnotherCluster(t *testing.T) {
 			assert.ErrorContains(t, err, want)
 		}
 	case <-time.After(time.Minute):
-		t.Error("a replica with another cluster's log is still running")
+		assert.Fail(t, "a replica with another cluster's log is still running")
 	}
 
 	s.stop("c")

@@ -103,7 +103,8 @@ func removeLeader(t *testing.T) bool {
 			}
 			assert.NoErrorf(t, err, "request %d of %d", i+1, len(answers))
 		case <-time.After(time.Minute):
-			t.Fatalf("request %d of %d has no answer; the last is the removal", i+1, len(answers))
+			require.FailNow(t, fmt.Sprintf("request %d of %d has no answer; the last is the removal",
+				i+1, len(answers)))
 		}
 	}
 

@@ -161,9 +161,7 @@ func TestOffsets(t *testing.T) {
 			}
 			decode(t, raw, &l)
 			for _, word := range []string{l.Sentence1[l.Start1:l.End1], l.Sentence2[l.Start2:l.End2]} {
-				if word != l.Word && word != l.Word+"s" && word != l.Word+"es" {
-					t.Errorf("span is %q in %s, want a form of %q", word, raw, l.Word)
-				}
+				assert.Containsf(t, []string{l.Word, l.Word + "s", l.Word + "es"}, word, "span in %s", raw)
 			}
 		}
 

@@ -9,9 +9,8 @@ import (
 
 func TestLn(t *testing.T) {
 	for x := 1e-300; x < 1e300; x *= 1.37 {
-		if got, want := Log(x), math.Log(x); math.Abs(got-want) > 4e-16*max(math.Abs(want), 0.5) {
-			t.Errorf("Log(%g) = %v, want %v", x, got, want)
-		}
+		got, want := Log(x), math.Log(x)
+		assert.InDeltaf(t, want, got, 4e-16*max(math.Abs(want), 0.5), "Log(%g) = %v, want %v", x, got, want)
 	}
 	assert.Zero(t, Log(1))
 }
@@ -70,9 +69,7 @@ func TestStreamsDiffer(t *testing.T) {
 	New(1, "A").Fill(b, 0.5)
 
 	for i := range a {
-		if b[i] != a[i]/2 {
-			t.Errorf("number %d is %v at half the deviation, want %v", i, b[i], a[i]/2)
-		}
+		assert.Equalf(t, a[i]/2, b[i], "number %d is %v at half the deviation, want %v", i, b[i], a[i]/2)
 	}
 }
 

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -34,7 +36,7 @@ func TestByzantineWorkers(t *testing.T) {
 				rep := runPlan(t, plan, Options{References: refs})
 				slowest = max(slowest, rep.Took)
 				for _, v := range rep.Violations {
-					t.Errorf("seed %d: %s", seed, v)
+					assert.Fail(t, fmt.Sprintf("seed %d: %s", seed, v))
 				}
 
 				if t.Failed() {

@@ -34,7 +34,7 @@ func TestGroupOf64(t *testing.T) {
 	})
 	trace := strings.Join(rep.Trace, "\n")
 	for _, v := range rep.Violations {
-		t.Error(v)
+		assert.Fail(t, v)
 	}
 
 	if t.Failed() {

@@ -74,7 +74,7 @@ func TestLeaderWithoutBlobs(t *testing.T) {
 		}
 	}
 
-	t.Error("the replica that lost its blobs was never elected")
+	assert.Fail(t, "the replica that lost its blobs was never elected")
 }
 
 // The faults of a seed are all repaired, which hides a job that depends on one replica. Here the

@@ -33,9 +33,7 @@ func TestCallsAsJobStarts(t *testing.T) {
 			plan.Flaws = []Flaw{loads}
 			plan.Users = append(others, submit("b", time.Second))
 			rep := mustPass(t, plan)
-			if slices.ContainsFunc(rep.Trace, func(line string) bool { return strings.Contains(line, "has failed") }) {
-				t.Errorf("a job has failed:\n%s", strings.Join(rep.Trace, "\n"))
-			}
+			assert.NotContains(t, strings.Join(rep.Trace, "\n"), "has failed")
 		}
 	}
 }

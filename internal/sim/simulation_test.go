@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -53,8 +54,9 @@ func TestSimulation(t *testing.T) {
 
 		if len(o.Violations) > 0 {
 			failed++
-			t.Errorf("seed %d (again: %s): %s\n%s", o.Seed, replayCommand(o.Seed, bug),
-				strings.Join(o.Violations, "\n"), strings.Join(o.Trace, "\n"))
+			assert.Fail(t, fmt.Sprintf("seed %d (again: %s): %s\n%s",
+				o.Seed, replayCommand(o.Seed, bug),
+				strings.Join(o.Violations, "\n"), strings.Join(o.Trace, "\n")))
 		}
 
 		if now := time.Now(); now.Sub(lastReport) >= progressEvery {
@@ -103,8 +105,8 @@ func TestReplay(t *testing.T) {
 			i++
 		}
 
-		t.Errorf("seed %d run differently after %d of %d events: %q and then %q",
-			o.Seed, i, len(a), a[i:min(i+1, len(a))], b[i:min(i+1, len(b))])
+		assert.Fail(t, fmt.Sprintf("seed %d run differently after %d of %d events: %q and then %q",
+			o.Seed, i, len(a), a[i:min(i+1, len(a))], b[i:min(i+1, len(b))]))
 		return true
 	})
 

@@ -125,8 +125,7 @@ func checkFile(t *testing.T, path string) {
 	}
 
 	for node := range ast.Preorder(file) {
-		if remedy := violation(node); remedy != "" {
-			t.Errorf("%s: %s", positions.Position(node.Pos()), remedy)
-		}
+		remedy := violation(node)
+		assert.Emptyf(t, remedy, "%s: %s", positions.Position(node.Pos()), remedy)
 	}
 }

@@ -108,9 +108,7 @@ func TestParseAccepts(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, []string{"a", "b"}, f.Names())
 
-	if f.Metadata()["k"] != "v" {
-		t.Errorf("metadata %v", f.Metadata())
-	}
+	assert.Equalf(t, "v", f.Metadata()["k"], "metadata %v", f.Metadata())
 	b, err := f.Tensor("b")
 	require.NoError(t, err)
 	assert.Equal(t, []int{0, 5}, b.Shape)
@@ -159,9 +157,7 @@ func TestWriteRoundTrip(t *testing.T) {
 		`"i":{"dtype":"I64","shape":[1],"data_offsets":[0,8]},` +
 		`"quo\"te <&> é":{"dtype":"F32","shape":[],"data_offsets":[8,12]},` +
 		`"z":{"dtype":"F32","shape":[3,20000],`
-	if !strings.HasPrefix(string(got[8:]), header) {
-		t.Errorf("header %s", got[8:8+n])
-	}
+	assert.Truef(t, strings.HasPrefix(string(got[8:]), header), "header %s", got[8:8+n])
 
 	f, err := Open(path)
 	require.NoError(t, err)
@@ -226,8 +222,10 @@ func TestHalf(t *testing.T) {
 		if h>>15 == 1 {
 			want = -want
 		}
-		if math.Float64bits(got) != math.Float64bits(want) && !(math.IsNaN(got) && math.IsNaN(want)) {
-			t.Fatalf("%#04x = %v, want %v", h, got, want)
+		if math.IsNaN(want) {
+			require.Truef(t, math.IsNaN(got), "%#04x = %v, want NaN", h, got)
+		} else {
+			require.Equalf(t, math.Float64bits(want), math.Float64bits(got), "%#04x = %v, want %v", h, got, want)
 		}
 	}
 }

@@ -276,9 +276,8 @@ func TestMaskedTargets(t *testing.T) {
 		assert.InDelta(t, losses[1][0]+losses[1][1], losses[0][0], 1e-9)
 
 		for i, want := range grads[1] {
-			if got := grads[0][i]; math.Abs(float64(got-want)) > 1e-5 {
-				t.Fatalf("gradient %d is %v, want %v", i, got, want)
-			}
+			got := grads[0][i]
+			require.LessOrEqualf(t, math.Abs(float64(got-want)), 1e-5, "gradient %d is %v, want %v", i, got, want)
 		}
 	}
 

@@ -58,9 +58,9 @@ func TestMuonMatchesReference(t *testing.T) {
 			require.NoError(t, err)
 		}
 
-		if got := dense(rows, cols, s.Params); !mat.EqualApprox(got, want, 1e-4) {
-			t.Errorf("%d×%d: got\n%v\nwant\n%v", rows, cols, mat.Formatted(got), mat.Formatted(want))
-		}
+		got := dense(rows, cols, s.Params)
+		assert.Truef(t, mat.EqualApprox(got, want, 1e-4),
+			"%d×%d: got\n%v\nwant\n%v", rows, cols, mat.Formatted(got), mat.Formatted(want))
 	}
 }
 

@@ -80,9 +80,8 @@ func TestAdamWGoldens(t *testing.T) {
 					for j := range p.want {
 						r := math.Abs(float64(p.got[j])-float64(p.want[j])) / max(math.Abs(float64(p.want[j])), usual)
 						worst = max(worst, r)
-						if r > 1e-6 {
-							t.Fatalf("step %d: %s[%d] = %v, want %v", i, p.name, j, p.got[j], p.want[j])
-						}
+						require.LessOrEqualf(t, r, 1e-6,
+							"step %d: %s[%d] = %v, want %v", i, p.name, j, p.got[j], p.want[j])
 					}
 				}
 			}
@@ -105,9 +104,8 @@ func TestLinearGoldens(t *testing.T) {
 	for _, c := range readGoldens(t).Schedules {
 		l := Linear{Warmup: c.Warmup, Total: c.Total}
 		for step, want := range c.Factors {
-			if got := l.Factor(int64(step)); got != want {
-				t.Errorf("%+v: factor at step %d is %v, want %v", l, step, got, want)
-			}
+			got := l.Factor(int64(step))
+			assert.Equalf(t, want, got, "%+v: factor at step %d is %v, want %v", l, step, got, want)
 		}
 	}
 }
@@ -281,8 +279,7 @@ func BenchmarkUpdate(b *testing.B) {
 	a := NewAdamW(0.3, 1e-5)
 	b.SetBytes(int64(4 * len(g)))
 	for b.Loop() {
-		if _, err := a.Update(s, g, 1); err != nil {
-			b.Fatal(err)
-		}
+		_, err := a.Update(s, g, 1)
+		require.NoError(b, err)
 	}
 }

@@ -87,9 +87,8 @@ func TestBeams(t *testing.T) {
 					continue
 				}
 				compared++
-				if !slices.Equal(r.Output, outputs[i]) {
-					t.Errorf("source %d, %+v: found %v, want %v", i/each, queries[i].Search, r.Output, outputs[i])
-				}
+				assert.Equalf(t, outputs[i], r.Output,
+					"source %d, %+v: found %v, want %v", i/each, queries[i].Search, r.Output, outputs[i])
 				if !slices.Equal(r.Output, outputs[i/each*each]) {
 					other++
 				}
@@ -119,9 +118,8 @@ func TestSamplingDistribution(t *testing.T) {
 		}
 
 		for i := range got {
-			if cmp.Compare(got[i], 0) != cmp.Compare(draw.Probabilities[i], 0) {
-				t.Errorf("%+v: token %d has probability %v, want %v", draw.Search, i, got[i], draw.Probabilities[i])
-			}
+			assert.Equalf(t, cmp.Compare(draw.Probabilities[i], 0), cmp.Compare(got[i], 0),
+				"%+v: token %d has probability %v, want %v", draw.Search, i, got[i], draw.Probabilities[i])
 		}
 		within(t, "probabilities", farthest(toFloat32(got), toFloat32(draw.Probabilities)), 1e-6)
 	}

@@ -109,9 +109,8 @@ func TestGradientByHand(t *testing.T) {
 				}
 			}
 
-			if grad[i] != float32(want) {
-				t.Fatalf("%+v: gradient of parameter %d is %v, want %v", cfg, i, grad[i], float32(want))
-			}
+			require.Equalf(t, float32(want), grad[i],
+				"%+v: gradient of parameter %d is %v, want %v", cfg, i, grad[i], float32(want))
 		}
 	}
 }
@@ -320,9 +319,7 @@ func TestMatmul(t *testing.T) {
 			for l := range op.k {
 				want += float64(a[i/op.n*op.k+l]) * float64(b[l*op.n+i%op.n])
 			}
-			if got != float32(want) {
-				t.Errorf("%v: element %d is %v, want %v", s, i, got, want)
-			}
+			assert.Equalf(t, float32(want), got, "%v: element %d is %v, want %v", s, i, got, want)
 		}
 	}
 }
@@ -364,12 +361,10 @@ func BenchmarkGradient(b *testing.B) {
 
 			b.ReportAllocs()
 			for b.Loop() {
-				if _, err := g.Embeddings(params); err != nil {
-					b.Fatal(err)
-				}
-				if _, err := g.BackwardAll(params, grads); err != nil {
-					b.Fatal(err)
-				}
+				_, err := g.Embeddings(params)
+				require.NoError(b, err)
+				_, err = g.BackwardAll(params, grads)
+				require.NoError(b, err)
 			}
 		})
 	}

@@ -80,9 +80,7 @@ func BenchmarkT5SmallLossGrad(b *testing.B) {
 				defer eng.Close()
 
 				m, err := New(eng, cfg, randomWeights{}, opt)
-				if err != nil {
-					b.Fatal(err)
-				}
+				require.NoError(b, err)
 
 				pairs := benchPairs(4, cfg.VocabSize)
 				prompt := make([]float32, 100*cfg.DModel)
@@ -99,9 +97,7 @@ func BenchmarkT5SmallLossGrad(b *testing.B) {
 
 				b.ReportAllocs()
 				for b.Loop() {
-					if err := m.LossGrad(prompt, pairs, losses, grad); err != nil {
-						b.Fatal(err)
-					}
+					require.NoError(b, m.LossGrad(prompt, pairs, losses, grad))
 				}
 
 				b.ReportMetric(cfg.StepFLOPs(100, pairs)*float64(b.N)/b.Elapsed().Seconds()/1e9, "GFLOP/s")

@@ -147,11 +147,9 @@ func testParity(t *testing.T, g golden, m *Model, sources [][]int32, name string
 
 			logits, err := m.Logits(adapter.Weights{Prompt: prompt}, g.pairs)
 			require.NoError(t, err)
-			if d := maxDiff(slices.Concat(logits...), g.tensor(t, run+".logits")); !(d <= 1e-4) {
-				t.Errorf("logits differ by %.2g, want at most 1e-4", d)
-			} else {
-				t.Logf("logits differ by %.2g", d)
-			}
+			d = maxDiff(slices.Concat(logits...), g.tensor(t, run+".logits"))
+			assert.LessOrEqual(t, d, 1e-4, "difference of the logits")
+			t.Logf("logits differ by %.2g", d)
 
 			losses := make([]float64, len(g.pairs))
 			grad := make([]float64, len(prompt))
@@ -171,11 +169,9 @@ func testParity(t *testing.T, g golden, m *Model, sources [][]int32, name string
 					grad[i] /= float64(tokens)
 				}
 
-				if d := relDiff(grad, g.tensor(t, "dP")); !(d <= 1e-4) {
-					t.Errorf("dP differs by %.2g relative, want at most 1e-4", d)
-				} else {
-					t.Logf("dP differs by %.2g relative", d)
-				}
+				d = relDiff(grad, g.tensor(t, "dP"))
+				assert.LessOrEqual(t, d, 1e-4, "relative difference of dP")
+				t.Logf("dP differs by %.2g relative", d)
 			}
 
 			out, err := m.Generate(prompt, sources, g.maxNew)
@@ -198,9 +194,8 @@ func checkLosses(t *testing.T, losses []float64, want goldenRun) {
 	var sum float64
 	tokens := 0
 	for i, l := range losses {
-		if math.Abs(l-want.Losses[i]) > 1e-5*want.Losses[i] {
-			t.Errorf("pair %d: loss %.8g, want %.8g within 1e-5 relative", i, l, want.Losses[i])
-		}
+		assert.InDeltaf(t, want.Losses[i], l, 1e-5*want.Losses[i],
+			"pair %d: loss %.8g, want %.8g within 1e-5 relative", i, l, want.Losses[i])
 		sum += l
 		tokens += want.Tokens[i]
 	}

@@ -99,9 +99,8 @@ func checkGradient(t *testing.T, m *Model) {
 		prompt[i] = p
 		want := (up - down) / (2 * step)
 		// The step's own error is of order step² = 4e-9.
-		if math.Abs(grad[i]-want) > 1e-6*max(1, math.Abs(want)) {
-			t.Errorf("dP[%d] is %.9g, finite difference %.9g", i, grad[i], want)
-		}
+		assert.InDeltaf(t, want, grad[i], 1e-6*max(1, math.Abs(want)),
+			"dP[%d] is %.9g, finite difference %.9g", i, grad[i], want)
 	}
 }
 
@@ -115,9 +114,8 @@ func TestFloat64Parity(t *testing.T) {
 		grad := make([]float64, len(g.prompt))
 		require.NoError(t, m.LossGrad(g.prompt, g.pairs, losses, grad))
 		for i, want := range g.want["float64"].Losses {
-			if math.Abs(losses[i]-want) > 1e-11*want {
-				t.Errorf("%s: pair %d: loss %.15g, want %.15g", version, i, losses[i], want)
-			}
+			assert.InDeltaf(t, want, losses[i], 1e-11*want,
+				"%s: pair %d: loss %.15g, want %.15g", version, i, losses[i], want)
 		}
 
 		dp, err := g.tensors.Tensor("dP64")

@@ -34,7 +34,7 @@ func TestWorkersStartAfterTheJobLoads(t *testing.T) {
 	_, err := Train(t.Context(), Config{
 		Config: coordinator.Config{Settings: s, Out: t.TempDir()},
 		RunWorker: func(context.Context, int, string) error {
-			t.Error("a worker started for a job that did not load")
+			assert.Fail(t, "a worker started for a job that did not load")
 			return nil
 		},
 	})

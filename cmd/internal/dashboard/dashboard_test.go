@@ -177,9 +177,7 @@ func TestUntrustedTextIsEscaped(t *testing.T) {
 	assert.GreaterOrEqualf(t, n, 20, "found the hostile text %d times, want it in all places", n)
 
 	for _, bad := range []string{"<img src=x", "<script>", "<table></td>", `"">`} {
-		if i := strings.Index(text, bad); i >= 0 {
-			t.Errorf("found %s on the page: %s", bad, text[max(0, i-100):i+100])
-		}
+		assert.NotContains(t, text, bad)
 	}
 }
 

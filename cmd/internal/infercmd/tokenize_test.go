@@ -102,9 +102,8 @@ func FuzzLines(f *testing.F) {
 			}
 		}
 
-		if _, err := in.next(); err != io.EOF {
-			t.Fatalf("after the last line: %v, want EOF", err)
-		}
+		_, err := in.next()
+		require.Samef(t, io.EOF, err, "after the last line: %v, want EOF", err)
 	})
 }
 

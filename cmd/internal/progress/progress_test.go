@@ -11,6 +11,8 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/stretchr/testify/assert"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -72,9 +74,8 @@ func TestBarFitsAnyWidth(t *testing.T) {
 	for name, u := range states {
 		b.apply(u, time.Now())
 		for width := 1; width < 250; width++ {
-			if n := utf8.RuneCountInString(composed(width)); n > width {
-				t.Fatalf("%s on %d columns: %d columns of %q", name, width, n, composed(width))
-			}
+			n := utf8.RuneCountInString(composed(width))
+			require.LessOrEqualf(t, n, width, "%s on %d columns: %d columns of %q", name, width, n, composed(width))
 		}
 	}
 

@@ -148,14 +148,11 @@ func TestRealModelNeedsRealData(t *testing.T) {
 	train := []string{"train", "--steps", "1", "--prompt-length", "2", "--out", t.TempDir()}
 	for _, command := range [][]string{train, {"eval"}} {
 		args := append(slices.Clone(command), "--model", model, "--task", "cb")
-		if code, _, log := cmdtest.Run(t, nil, args...); code == 0 {
-			t.Errorf("%v used the toy data", args)
-		} else {
-			wantAll(t, log, "dpt data get superglue")
-		}
+		code, _, log := cmdtest.Run(t, nil, args...)
+		assert.NotZerof(t, code, "%v used the toy data", args)
+		wantAll(t, log, "dpt data get superglue")
+
 		out := cmdtest.MustRun(t, nil, append(args, "--data", "superglue")...)
-		if !strings.Contains(out, "the 1 examples of split val") && !strings.Contains(out, `"examples":1}`) {
-			t.Errorf("%v: got %s, want the scores of the hub's one example", args, out)
-		}
+		assert.Regexpf(t, `the 1 examples of split val|"examples":1}`, out, "%v must score the hub's example", args)
 	}
 }

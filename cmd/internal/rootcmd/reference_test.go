@@ -70,7 +70,7 @@ func TestDocumentedFlagsExist(t *testing.T) {
 			args := strings.Fields(m[2])
 			c, _, err := roots[m[1]].Find(args)
 			if err != nil {
-				t.Errorf("%s: %s: %v", page, m[0], err)
+				assert.Fail(t, fmt.Sprintf("%s: %s: %v", page, m[0], err))
 				continue
 			}
 
@@ -78,8 +78,8 @@ func TestDocumentedFlagsExist(t *testing.T) {
 				name, isFlag := strings.CutPrefix(arg, "--")
 				// The flags of predict depend on the fields of the task.
 				name, _, _ = strings.Cut(name, "=")
-				if isFlag && c.Flag(name) == nil && c.Name() != "predict" {
-					t.Errorf("%s: %s: unknown flag %s", page, m[0], arg)
+				if isFlag && c.Name() != "predict" {
+					assert.NotNilf(t, c.Flag(name), "%s: %s: unknown flag %s", page, m[0], arg)
 				}
 			}
 		}

@@ -1,6 +1,7 @@
 package sweepcmd
 
 import (
+	"fmt"
 	"io"
 	"log/slog"
 	"os"
@@ -66,7 +67,7 @@ func TestSweepOfTheEmbeddedModel(t *testing.T) {
 					return
 				}
 			}
-			t.Errorf("%s: prompts %+v, want %+v among them", c.name, g.Variants, want)
+			assert.Fail(t, fmt.Sprintf("%s: prompts %+v, want %+v among them", c.name, g.Variants, want))
 		}
 		has(sweep.Variant{Method: "dpt", Length: c.length})
 		has(sweep.Variant{Method: "respt", Length: c.short})

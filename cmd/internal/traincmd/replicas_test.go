@@ -30,9 +30,8 @@ func TestListenForReplicas(t *testing.T) {
 	ctx, stop := context.WithCancelCause(t.Context())
 	why := errors.New("stopped")
 	time.AfterFunc(50*time.Millisecond, func() { stop(why) })
-	if _, err := listenForReplicas(ctx, "a..b:0", logger); err != why {
-		t.Errorf("unresolvable name: got %v, want retries until canceled", err)
-	}
+	_, err = listenForReplicas(ctx, "a..b:0", logger)
+	assert.Samef(t, why, err, "unresolvable name: got %v, want retries until canceled", err)
 	assert.Contains(t, log.String(), "lookup a..b: no such host", "the log omits the name")
 }
 

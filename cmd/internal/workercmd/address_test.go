@@ -68,12 +68,9 @@ func TestFindAddrStops(t *testing.T) {
 	time.AfterFunc(50*time.Millisecond, func() { stop(why) })
 	var log testutil.Output
 	o := resolver(&log, resolvesAfter(1000))
-	if _, err := o.findAddr(ctx, &net.TCPAddr{IP: net.IPv4zero, Port: 7}, []string{"trainer.test:1"}); err != why {
-		t.Errorf("error %v, want %v", err, why)
-	}
-	if err := o.awaitName(ctx, "w.test:1"); err != why {
-		t.Errorf("error %v, want %v", err, why)
-	}
+	_, err := o.findAddr(ctx, &net.TCPAddr{IP: net.IPv4zero, Port: 7}, []string{"trainer.test:1"})
+	assert.Same(t, why, err)
+	assert.Same(t, why, o.awaitName(ctx, "w.test:1"))
 }
 
 func TestAwaitName(t *testing.T) {

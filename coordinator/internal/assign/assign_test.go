@@ -1,6 +1,7 @@
 package assign
 
 import (
+	"fmt"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -241,17 +242,18 @@ func TestAssignRespectsConstraints(t *testing.T) {
 			a, audited := second[i]
 			switch {
 			case !ok:
-				t.Errorf("micro-batch %d is not assigned", i)
+				assert.Fail(t, fmt.Sprintf("micro-batch %d is not assigned", i))
 			case audited && a == rank:
-				t.Errorf("rank %d audits micro-batch %d of its own", a, i)
+				assert.Fail(t, fmt.Sprintf("rank %d audits micro-batch %d of its own", a, i))
 			case i == no && (rank < 2 || audited && a < 2):
-				t.Errorf("micro-batch %d goes to ranks %d and %d, which must not have it", i, rank, a)
+				assert.Fail(t, fmt.Sprintf("micro-batch %d goes to ranks %d and %d, which must not have it",
+					i, rank, a))
 			case held && i != no && h != rank:
-				t.Errorf("micro-batch %d goes to rank %d, rank %d holds it", i, rank, h)
+				assert.Fail(t, fmt.Sprintf("micro-batch %d goes to rank %d, rank %d holds it", i, rank, h))
 			case inProgress && i != no && b != rank:
-				t.Errorf("micro-batch %d goes to rank %d, rank %d computes it", i, rank, b)
+				assert.Fail(t, fmt.Sprintf("micro-batch %d goes to rank %d, rank %d computes it", i, rank, b))
 			case d.Audited[i] && !audited && n > 1 && i != no:
-				t.Errorf("micro-batch %d is not audited among %d ranks", i, n)
+				assert.Fail(t, fmt.Sprintf("micro-batch %d is not audited among %d ranks", i, n))
 			}
 		}
 	}
@@ -304,9 +306,8 @@ func BenchmarkDealToAThousandRanks(b *testing.B) {
 	}
 
 	for b.Loop() {
-		if _, err := assign(costs, speeds); err != nil {
-			b.Fatal(err)
-		}
+		_, err := assign(costs, speeds)
+		require.NoError(b, err)
 	}
 }
 

@@ -112,9 +112,8 @@ func TestOutputsAreChecked(t *testing.T) {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			outputs := winner()
 			spoil(outputs[0])
-			if err := CheckOutputs(set, 0, 2, j.Vocabulary, outputs); err == nil {
-				t.Errorf("%v was accepted", outputs[0])
-			}
+			err := CheckOutputs(set, 0, 2, j.Vocabulary, outputs)
+			assert.Errorf(t, err, "%v was accepted", outputs[0])
 		})
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
@@ -131,7 +132,7 @@ func (r *testReplica) requireRunning(t *testing.T) {
 	t.Helper()
 	select {
 	case err := <-r.node.Broken():
-		t.Fatalf("the replica ends: %v", err)
+		require.FailNow(t, fmt.Sprintf("the replica ends: %v", err))
 	default:
 	}
 }
@@ -154,7 +155,7 @@ func (r *testReplica) endsWith(t *testing.T, wants ...string) {
 			assert.ErrorContains(t, err, want, "the replica ends")
 		}
 	default:
-		t.Errorf("the replica is still running, want an error containing %q", wants)
+		assert.Fail(t, fmt.Sprintf("the replica is still running, want an error containing %q", wants))
 	}
 }
 
@@ -325,9 +326,7 @@ func TestSweep(t *testing.T) {
 		require.Len(t, entries, len(want), when)
 
 		for _, b := range want {
-			if !r.sync.Has(b) {
-				t.Errorf("%s the state with digest %s is gone", when, b.Digest.Short())
-			}
+			assert.Truef(t, r.sync.Has(b), "%s the state with digest %s is gone", when, b.Digest.Short())
 		}
 	}
 

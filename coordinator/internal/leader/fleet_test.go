@@ -123,12 +123,11 @@ func startFleet(t testing.TB, j *job.Handle, n *replica.Node, workers int) *flee
 
 	f.react() // the generation is in the log
 	for _, w := range f.sessions {
-		if m := <-w.Outbox; m.GetWelcome() == nil {
-			t.Fatalf("first message %T, want a welcome", m.Body)
-		}
-		if m := <-w.Outbox; m.GetStartGeneration() == nil {
-			t.Fatalf("second message %T, want a generation", m.Body)
-		}
+		first := <-w.Outbox
+		require.NotNilf(t, first.GetWelcome(), "first message %T, want a welcome", first.Body)
+
+		second := <-w.Outbox
+		require.NotNilf(t, second.GetStartGeneration(), "second message %T, want a generation", second.Body)
 	}
 
 	return f

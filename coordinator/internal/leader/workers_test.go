@@ -124,9 +124,8 @@ func TestFirstGenerationFixesNumerics(t *testing.T) {
 	for i, want := range []string{`"other", the job with "right"`, `"late", the job`, `"other", the job`} {
 		assert.ErrorContains(t, f.ended[i], want, "a session ended")
 	}
-	if got := f.leader.workers.Ready(); !slices.Equal(got, f.sessions[1:3]) {
-		t.Errorf("ready are %v, want workers 1 and 2", namesOf(got))
-	}
+	got := f.leader.workers.Ready()
+	assert.Truef(t, slices.Equal(f.sessions[1:3], got), "ready are %v, want workers 1 and 2", namesOf(got))
 }
 
 // A queued job without enough compatible workers releases them to other jobs, but does not fail.

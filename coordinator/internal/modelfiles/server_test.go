@@ -168,7 +168,7 @@ func TestWorkersWaitForTheirTurn(t *testing.T) {
 			return
 		}
 	}
-	t.Error("stalled downloads block another worker")
+	assert.Fail(t, "stalled downloads block another worker")
 }
 
 // A worker needs the modules of sentence-transformers to compute the same digest and features.

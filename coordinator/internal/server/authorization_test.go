@@ -3,6 +3,8 @@ package server
 import (
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"google.golang.org/grpc"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -28,8 +30,8 @@ func TestEveryMethodRequiresRole(t *testing.T) {
 
 		for _, name := range names {
 			method := "/" + Server.ServiceName + "/" + name
-			if len(requiredRoles[method]) == 0 && method != joinMethod {
-				t.Errorf("%s has no required role, so it cannot be called with TLS", method)
+			if method != joinMethod {
+				assert.NotEmptyf(t, requiredRoles[method], "%s cannot be called with TLS without a role", method)
 			}
 		}
 	}

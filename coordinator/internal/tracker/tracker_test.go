@@ -65,9 +65,7 @@ func TestSharedAddress(t *testing.T) {
 		_, err := tr.Conflict(w)
 		require.NoError(t, err)
 		tr.Add(w)
-		if tr.Member(a).Relayed != (i > 0) {
-			t.Errorf("with %d workers at the address, got %v", i+1, tr.Member(a))
-		}
+		assert.Equalf(t, i > 0, tr.Member(a).Relayed, "with %d workers at the address, got %v", i+1, tr.Member(a))
 	}
 
 	tr.Remove(b)

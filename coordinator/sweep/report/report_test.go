@@ -110,7 +110,7 @@ func TestWriteEveryPreset(t *testing.T) {
 				if _, err := d.Token(); errors.Is(err, io.EOF) {
 					break
 				} else if err != nil {
-					t.Fatalf("%s.svg: %v", fig, err)
+					require.FailNow(t, fmt.Sprintf("%s.svg: %v", fig, err))
 				}
 			}
 		})
@@ -156,9 +156,9 @@ func TestCustomFigures(t *testing.T) {
 		require.NoError(t, err)
 		for _, text := range append(c.want, "Prompt Tuning", "DPT") {
 			if n := strings.Count(string(page), ">"+text+"</text>"); n == 0 {
-				t.Errorf("%s: the plot lacks %q", c.name, text)
+				assert.Fail(t, fmt.Sprintf("%s: the plot lacks %q", c.name, text))
 			} else if n > 1 && (strings.HasSuffix(text, "T") || text == "Prompt Tuning") {
-				t.Errorf("%s: found %d legends with %q, want one", c.name, n, text)
+				assert.Fail(t, fmt.Sprintf("%s: found %d legends with %q, want one", c.name, n, text))
 			}
 		}
 	}

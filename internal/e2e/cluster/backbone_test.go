@@ -255,7 +255,7 @@ func endOf(t *testing.T, ended <-chan error) error {
 	case err := <-ended:
 		return err
 	case <-time.After(2 * time.Minute):
-		t.Fatal("the worker continues")
+		require.FailNow(t, "the worker continues")
 		return nil
 	}
 }

@@ -216,7 +216,7 @@ func (c *cluster) finish() *coordinator.Result {
 		require.NoError(c.t, o.err, "coordinator")
 		return o.res
 	case <-time.After(2 * time.Minute):
-		c.t.Fatal("the job does not end")
+		require.FailNow(c.t, "the job does not end")
 	}
 	return nil
 }
@@ -231,7 +231,7 @@ func (c *cluster) awaitStep(want ids.Step) {
 				return
 			}
 		case <-time.After(time.Minute):
-			c.t.Fatalf("step %d is not committed", want)
+			require.FailNow(c.t, fmt.Sprintf("step %d is not committed", want))
 		}
 	}
 }
@@ -246,7 +246,7 @@ func (c *cluster) awaitLog(message string) {
 				return
 			}
 		case <-time.After(time.Minute):
-			c.t.Fatalf("the coordinator does not log %q", message)
+			require.FailNow(c.t, fmt.Sprintf("the coordinator does not log %q", message))
 		}
 	}
 }
@@ -469,7 +469,7 @@ func TestIncompatibleWorkersAreRejected(t *testing.T) {
 
 	select {
 	case err := <-ended:
-		t.Errorf("the good worker ended with %v", err)
+		assert.Fail(t, fmt.Sprintf("the good worker ended with %v", err))
 	default:
 	}
 }
@@ -506,7 +506,7 @@ func awaitFile(t *testing.T, path string) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	t.Fatalf("timed out waiting for %s", path)
+	require.FailNow(t, fmt.Sprintf("timed out waiting for %s", path))
 }
 
 // awaitRecorded waits until a directory has all outputs of a finished job.
@@ -519,5 +519,5 @@ func awaitRecorded(t *testing.T, dir string) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	t.Fatalf("%s does not get the outputs of a finished job", dir)
+	require.FailNow(t, fmt.Sprintf("%s does not get the outputs of a finished job", dir))
 }

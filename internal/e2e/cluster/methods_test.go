@@ -71,10 +71,9 @@ func TestMethodsTrain(t *testing.T) {
 			for _, line := range lines {
 				var e struct{ Probe *prompt.Probe }
 				require.NoError(t, json.Unmarshal([]byte(line), &e))
-				if (e.Probe != nil) != (method == "svd") {
-					t.Errorf("evaluation %s, want a probe with svd alone", line)
-				} else if e.Probe != nil && e.Probe.Positive+e.Probe.Negative != 5 {
-					t.Errorf("probe %+v, want 5 entries", *e.Probe)
+				assert.Equalf(t, method == "svd", e.Probe != nil, "whether evaluation %s has a probe", line)
+				if e.Probe != nil {
+					assert.Equal(t, 5, e.Probe.Positive+e.Probe.Negative, "entries of the probe")
 				}
 			}
 
@@ -102,9 +101,8 @@ func TestMixtureTrains(t *testing.T) {
 		got := readFile(t, out, "adapter.safetensors")
 		if first == nil {
 			first = got
-		} else if !bytes.Equal(first, got) {
-			t.Error("one and two workers end with different bytes")
 		}
+		assert.True(t, bytes.Equal(first, got), "one and two workers end with different bytes")
 
 		lines := strings.Split(strings.TrimSpace(string(readFile(t, out, "eval.jsonl"))), "\n")
 		for _, line := range lines {

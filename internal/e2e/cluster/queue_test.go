@@ -108,9 +108,7 @@ func (c *cluster) await(name, want string) *coordpb.Job {
 		if len(list.Jobs) == 1 && list.Jobs[0].Status == want {
 			return list.Jobs[0]
 		}
-		if time.Now().After(deadline) {
-			c.t.Fatalf("job %s: %v, want it %s", name, list.Jobs, want)
-		}
+		require.Falsef(c.t, time.Now().After(deadline), "job %s: %v, want it %s", name, list.Jobs, want)
 	}
 }
 

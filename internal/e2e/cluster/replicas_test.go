@@ -151,9 +151,8 @@ func TestMinorityMakesNoProgress(t *testing.T) {
 	drain(c.members[old].steps)
 	next := c.leads(old)
 	c.awaitStep(next, 20) // The majority continues.
-	if steps := drain(c.members[old].steps); len(steps) > 3 {
-		t.Errorf("the partitioned leader advanced to step %d", steps[len(steps)-1])
-	}
+	steps := drain(c.members[old].steps)
+	assert.LessOrEqualf(t, len(steps), 3, "the partitioned leader committed steps %v", steps)
 	c.raftNetwork.setCut(old, false)
 	c.awaitStep(old, 25) // It catches up with the other replicas.
 

@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator"
@@ -116,7 +118,7 @@ func freeAddr(t *testing.T) string {
 			return l.Addr().String()
 		}
 	}
-	t.Fatal("no free port")
+	require.FailNow(t, "no free port")
 	return ""
 }
 
@@ -131,8 +133,8 @@ func noLeaks(t *testing.T) {
 			time.Sleep(50 * time.Millisecond)
 		}
 		buf := make([]byte, 1<<20)
-		t.Errorf("%d goroutines are left, want %d as before:\n%s",
-			runtime.NumGoroutine(), before, buf[:runtime.Stack(buf, true)])
+		assert.Fail(t, fmt.Sprintf("%d goroutines are left, want %d as before:\n%s",
+			runtime.NumGoroutine(), before, buf[:runtime.Stack(buf, true)]))
 	})
 }
 
@@ -169,7 +171,7 @@ func (c *replicaSet) leads(not string) string {
 		time.Sleep(25 * time.Millisecond)
 	}
 
-	c.t.Fatal("no leader was elected")
+	require.FailNow(c.t, "no leader was elected")
 	return ""
 }
 
@@ -244,7 +246,7 @@ func (c *replicaSet) ended(id string) outcome {
 	case o := <-c.members[id].result:
 		return o
 	case <-time.After(hangTimeout):
-		c.t.Fatalf("replica %s does not end", id)
+		require.FailNow(c.t, fmt.Sprintf("replica %s does not end", id))
 	}
 	return outcome{}
 }
@@ -260,7 +262,7 @@ func (c *replicaSet) awaitStep(id string, want ids.Step) {
 				return
 			}
 		case <-deadline:
-			c.t.Fatalf("replica %s does not see step %d", id, want)
+			require.FailNow(c.t, fmt.Sprintf("replica %s does not see step %d", id, want))
 		}
 	}
 }
@@ -340,7 +342,7 @@ func (c *replicaSet) askLeader(
 		time.Sleep(50 * time.Millisecond)
 	}
 
-	c.t.Fatalf("no replica answers: %v", last)
+	require.FailNow(c.t, fmt.Sprintf("no replica answers: %v", last))
 	return nil
 }
 

@@ -165,16 +165,14 @@ func TestWatchMatchesOutputFiles(t *testing.T) {
 		case "left":
 			connected--
 		case "started":
-			if !started && connected != 2 {
-				t.Errorf("the first generation started with %d workers, want 2: %v", connected, all.Events)
+			if !started {
+				assert.Equalf(t, 2, connected, "workers of the first generation in %v", all.Events)
 			}
 			started = true
 		}
 	}
 
-	if !started {
-		t.Errorf("got events %v, want the start of a generation", all.Events)
-	}
+	assert.Truef(t, started, "got events %v, want the start of a generation", all.Events)
 	c.finish()
 }
 

@@ -106,8 +106,9 @@ func (w *watch) Write(p []byte) (int, error) {
 		case "generation started":
 			if line.Generation > c.known.Generation && line.After < c.known.Step {
 				c.lost++
-				c.t.Errorf("generation %d starts after step %d, want %d or later, which generation %d has committed",
-					line.Generation, line.After, c.known.Step, c.known.Generation)
+				assert.Fail(c.t, fmt.Sprintf(
+					"generation %d starts after step %d, want %d or later, which generation %d has committed",
+					line.Generation, line.After, c.known.Step, c.known.Generation))
 			}
 		case "generation joined":
 			c.redone[line.Generation] = max(c.redone[line.Generation], line.Redone)
@@ -290,7 +291,7 @@ func (c *chaos) fatal(format string, args ...any) {
 	for name, log := range c.logs {
 		c.t.Logf("%s:\n%s", name, log[max(0, len(log)-4000):])
 	}
-	c.t.Fatalf(format, args...)
+	require.FailNow(c.t, fmt.Sprintf(format, args...))
 }
 
 func (c *chaos) finished() bool {
@@ -353,6 +354,6 @@ func freeAddr(t *testing.T) string {
 			return l.Addr().String()
 		}
 	}
-	t.Fatal("no free port")
+	require.FailNow(t, "no free port")
 	return ""
 }

@@ -57,9 +57,7 @@ func TestChaos(t *testing.T) {
 	only, err := regexp.Compile(*chaosOnly)
 	require.NoError(t, err)
 	c.kinds = slices.DeleteFunc(c.kinds, func(e event) bool { return !only.MatchString(e.name) })
-	if len(c.kinds) == 0 {
-		t.Fatalf("-chaos.only %s matches no kind of event", *chaosOnly)
-	}
+	require.NotEmptyf(t, c.kinds, "-chaos.only %s matches no kind of event", *chaosOnly)
 
 	until := time.Now().Add(*chaosFor)
 	c.rounds(func() bool {

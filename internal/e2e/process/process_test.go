@@ -126,7 +126,7 @@ func (p *process) wait() int {
 
 		return p.ProcessState.ExitCode()
 	case <-time.After(10 * time.Minute): // This only detects a hang, so it must allow for a busy machine.
-		p.t.Fatalf("%s did not exit", p.Path)
+		require.FailNow(p.t, fmt.Sprintf("%s did not exit", p.Path))
 	}
 
 	return -1
@@ -292,7 +292,7 @@ func workerAddrOf(t *testing.T, p *process) string {
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
-	t.Fatalf("the coordinator does not log its address:\n%s", p.stderr.String())
+	require.FailNow(t, fmt.Sprintf("the coordinator does not log its address:\n%s", p.stderr.String()))
 	return ""
 }
 
@@ -364,8 +364,8 @@ func TestUsageErrors(t *testing.T) {
 			lines := strings.Split(strings.TrimSpace(p.stderr.String()), "\n")
 			assert.Contains(t, lines[len(lines)-1], c.says)
 
-			if c.code == 2 && len(lines) != 1 {
-				t.Errorf("%d lines on standard error, want one:\n%s", len(lines), p.stderr.String())
+			if c.code == 2 {
+				assert.Len(t, lines, 1, "lines on standard error")
 			}
 			if c.code == 0 {
 				assert.NotEmpty(t, p.stdout.String())

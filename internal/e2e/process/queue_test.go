@@ -3,6 +3,7 @@ package process
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -49,7 +50,7 @@ func TestSweepSurvivesKills(t *testing.T) {
 		for countLines(results) < after {
 			select {
 			case err := <-p.done:
-				t.Fatalf("the sweep ended by itself: %v: %s", err, p.stderr.String())
+				require.FailNow(t, fmt.Sprintf("the sweep ended by itself: %v: %s", err, p.stderr.String()))
 			case <-time.After(5 * time.Millisecond):
 			}
 		}

@@ -76,9 +76,8 @@ func TestReadmeCustomData(t *testing.T) {
 
 	eval := shell(commands[1])
 	eval.mustEnd(0)
-	if out := eval.stdout.String(); !strings.Contains(out, `"task":"comments","split":"test"`) {
-		t.Errorf("%s prints %s", commands[1], out)
-	}
+	out := eval.stdout.String()
+	assert.Containsf(t, out, `"task":"comments","split":"test"`, "%s prints %s", commands[1], out)
 	predict := shell(commands[2])
 	predict.mustEnd(0)
 	answer := predict.stdout.String()
@@ -86,9 +85,8 @@ func TestReadmeCustomData(t *testing.T) {
 	assert.Contains(t, answer, `"neutral":`)
 
 	serve := shell(commands[3])
-	if !serve.stderr.Await("serving adapters") {
-		t.Fatalf("%s does not serve: %s", commands[3], serve.stderr.String())
-	}
+	require.Truef(t, serve.stderr.Await("serving adapters"),
+		"%s does not serve: %s", commands[3], serve.stderr.String())
 
 	url := regexp.MustCompile(`address=(\S+)`).FindStringSubmatch(serve.stderr.String())[1]
 	res, err := http.Post(url+"v1/classify", "application/json", strings.NewReader(

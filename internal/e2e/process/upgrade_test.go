@@ -66,7 +66,7 @@ func (c *chaos) awaitLog(name string, all ...string) {
 		time.Sleep(10 * time.Millisecond)
 	}
 
-	c.t.Fatalf("the output of %s lacks %q:\n%s", name, all, log)
+	require.FailNow(c.t, fmt.Sprintf("the output of %s lacks %q:\n%s", name, all, log))
 }
 
 // Processes are replaced one at a time by the same source built with another version string. This

@@ -124,8 +124,8 @@ func TestLongAttention(t *testing.T) {
 			}
 			for j, w := range want[i] {
 				if !(math.Abs(got[j]-w) <= tol*scale) {
-					t.Errorf("%s: result %d: element %d is %g, want %g within %g",
-						e.dtype(), i, j, got[j], w, tol*scale)
+					assert.Fail(t, fmt.Sprintf("%s: result %d: element %d is %g, want %g within %g",
+						e.dtype(), i, j, got[j], w, tol*scale))
 					break
 				}
 			}
@@ -165,14 +165,12 @@ func TestFunctions(t *testing.T) {
 		}
 
 		e.exp(y, x)
-		if w := worst(math.Exp); !(w <= 1.5e-7) {
-			t.Errorf("%s: exp is off by %.2g, want 1.5e-7 at most", e.kernelsName(), w)
-		}
+		w := worst(math.Exp)
+		assert.LessOrEqualf(t, w, 1.5e-7, "%s: exp is off by %.2g, want 1.5e-7 at most", e.kernelsName(), w)
 
 		e.sigmoid(y, x)
-		if w := worst(sigmoid); !(w <= 4e-7) {
-			t.Errorf("%s: sigmoid is off by %.2g, want 4e-7 at most", e.kernelsName(), w)
-		}
+		w = worst(sigmoid)
+		assert.LessOrEqualf(t, w, 4e-7, "%s: sigmoid is off by %.2g, want 4e-7 at most", e.kernelsName(), w)
 
 		var positive []float32
 		for v := 1e-37; v < 1e38; v *= 1.0137 {
@@ -186,9 +184,9 @@ func TestFunctions(t *testing.T) {
 		logs := make([]float32, len(positive))
 		e.log(logs, positive)
 		for i, v := range positive {
-			if want := math.Log(float64(v)); !(math.Abs(float64(logs[i])-want) <= 2e-7*max(1, math.Abs(want))) {
-				t.Errorf("%s: log of %v is %v, want %v", e.kernelsName(), v, logs[i], want)
-			}
+			want := math.Log(float64(v))
+			assert.InDeltaf(t, want, float64(logs[i]), 2e-7*max(1, math.Abs(want)),
+				"%s: log of %v is %v, want %v", e.kernelsName(), v, logs[i], want)
 		}
 
 		nan := float32(math.NaN())
@@ -227,10 +225,10 @@ func TestAttentionScratch(t *testing.T) {
 				for _, peak := range []struct{ queries, keys int }{{100, 3}, {100, 16}, {100, 40}, {1000, 500}} {
 					want := e.attentionScratch(d, backward, peak.queries, peak.keys)
 					for queries := 1; queries <= peak.queries; queries++ {
-						if got := e.attentionScratch(d, backward, queries, peak.keys); got > want {
-							t.Fatalf("%s: %d keys of %d columns, backward %v: %d queries take %d bytes, %d queries %d",
-								e.kernelsName(), peak.keys, d, backward, queries, got, peak.queries, want)
-						}
+						got := e.attentionScratch(d, backward, queries, peak.keys)
+						require.LessOrEqualf(t, got, want,
+							"%s: %d keys of %d columns, backward %v: %d queries take %d bytes, %d queries %d",
+							e.kernelsName(), peak.keys, d, backward, queries, got, peak.queries, want)
 					}
 				}
 			}
@@ -273,15 +271,11 @@ func TestLargeWeight(t *testing.T) {
 	y, dx := run(e)
 	wantY, wantDX := run(ref)
 	for i := range y {
-		if !(math.Abs(y[i]-wantY[i]) <= 1e-5*50) {
-			t.Fatalf("forward: element %d is %g, want %g", i, y[i], wantY[i])
-		}
+		require.InDeltaf(t, wantY[i], y[i], 1e-5*50, "forward: element %d is %g, want %g", i, y[i], wantY[i])
 	}
 
 	for i := range dx {
-		if !(math.Abs(dx[i]-wantDX[i]) <= 1e-5*1500) {
-			t.Fatalf("backward: element %d is %g, want %g", i, dx[i], wantDX[i])
-		}
+		require.InDeltaf(t, wantDX[i], dx[i], 1e-5*1500, "backward: element %d is %g, want %g", i, dx[i], wantDX[i])
 	}
 }
 

@@ -249,9 +249,12 @@ func TestTrainingDigestOfDecoders(t *testing.T) {
 			for j, want := range reference[i] {
 				grad[j] -= want
 			}
-			if d := nn.RMS(grad) / nn.RMS(reference[i]); !(d < 1e-4 || opt.BF16 && d < 0.05) {
-				t.Errorf("gradient %d differs from the portable engine's by %.2g", i, d)
+			d := nn.RMS(grad) / nn.RMS(reference[i])
+			tolerance := 1e-4
+			if opt.BF16 {
+				tolerance = 0.05
 			}
+			assert.Lessf(t, d, tolerance, "gradient %d differs from the portable engine's", i)
 		}
 	})
 }

@@ -237,9 +237,7 @@ func TestSparseRows(t *testing.T) {
 					want += term
 					size += math.Abs(term)
 				}
-				if math.Abs(v-want) > tol*size {
-					t.Fatalf("%d deep: element %d is %v, want %v", in, i, v, want)
-				}
+				require.InDeltaf(t, want, v, tol*size, "%d deep: element %d is %v, want %v", in, i, v, want)
 			}
 
 			e.Close()
@@ -280,9 +278,7 @@ func TestMaskedRows(t *testing.T) {
 
 		got := run(e, 0, rows)
 		for i, want := range run(struct{ engine.Engine }{e}, 0, rows) { // The wrapper hides Masker.
-			if !(math.Abs(got[i]-want) < 1e-4) {
-				t.Fatalf("element %d is %v, want %v", i, got[i], want)
-			}
+			require.Lessf(t, math.Abs(got[i]-want), 1e-4, "element %d is %v, want %v", i, got[i], want)
 		}
 
 		for i := range rows {

@@ -377,8 +377,10 @@ func TestExp32(t *testing.T) {
 	for _, x := range []float64{math.Inf(-1), math.Inf(1), math.NaN(), 0} {
 		got := float64(exp32(float32(x)))
 		want := math.Exp(x)
-		if got != want && !(math.IsNaN(got) && math.IsNaN(want)) {
-			t.Errorf("exp(%v) = %v, want %v", x, got, want)
+		if math.IsNaN(want) {
+			assert.Truef(t, math.IsNaN(got), "exp(%v) = %v, want NaN", x, got)
+		} else {
+			assert.Equalf(t, want, got, "exp(%v)", x)
 		}
 	}
 }

@@ -101,7 +101,8 @@ func watchMemory(t *testing.T, proper *atomic.Int64, end time.Time) {
 		if i == 0 {
 			first = used
 		} else if used > first+bound {
-			t.Errorf("%d bytes are in use, want at most %d more than the first %d", used, bound, first)
+			assert.Fail(t, fmt.Sprintf("%d bytes are in use, want at most %d more than the first %d",
+				used, bound, first))
 		}
 	}
 }

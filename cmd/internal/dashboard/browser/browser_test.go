@@ -55,7 +55,7 @@ func TestDashboard(t *testing.T) {
 	b.await(shows("first", "finished") + " && window.charts.loss?.data[0].at(-1) === 30")
 	first := recordOf(t, filepath.Join(c.outs[leader], "first"))
 	for _, problem := range first.problems(b) {
-		t.Error(problem)
+		assert.Fail(t, problem)
 	}
 	b.await(hostileText)
 	assert.False(t, eval[bool](b, "!!"+hostileElement), "the hostile name has become an element")

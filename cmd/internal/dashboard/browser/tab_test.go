@@ -9,6 +9,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/chromedp/cdproto/cdp"
 	"github.com/chromedp/cdproto/log"
 	"github.com/chromedp/cdproto/page"
@@ -124,9 +126,7 @@ func (b *tab) mustBeQuiet() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, text := range b.errors {
-		if !strings.Contains(text, "status of 400") && !strings.Contains(text, "status of 503") {
-			b.t.Errorf("the page had %s", text)
-		}
+		assert.Regexp(b.t, "status of (400|503)", text, "the page logged an error")
 	}
 }
 
