@@ -2,6 +2,7 @@ package allreduce
 
 import (
 	"math"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -10,6 +11,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/dptune/dpt/internal/connlimit"
+	"github.com/dptune/dpt/internal/panics"
 )
 
 // The gRPC service has one streaming method for all-reduces. The receiver sends response metadata
@@ -59,7 +61,8 @@ const (
 )
 
 func serverOptions(c Config) []grpc.ServerOption {
-	options := append(connlimit.ServerOptions(),
+	options := slices.Concat(connlimit.ServerOptions(), panics.ServerOptions(c.Logger))
+	options = append(options,
 		grpc.MaxRecvMsgSize(c.MaxMessageBytes),
 		grpc.InitialWindowSize(window),
 		grpc.InitialConnWindowSize(window),

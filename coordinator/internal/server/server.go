@@ -6,6 +6,7 @@ import (
 	"context"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -26,6 +27,7 @@ import (
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/replica"
 	"github.com/dptune/dpt/internal/connlimit"
+	"github.com/dptune/dpt/internal/panics"
 )
 
 const (
@@ -158,7 +160,8 @@ func (srv *Server) leading() *sessions {
 }
 
 func (srv *Server) newGRPCServer() *grpc.Server {
-	gs := grpc.NewServer(append(connlimit.ServerOptions(),
+	options := slices.Concat(connlimit.ServerOptions(), panics.ServerOptions(srv.logger))
+	gs := grpc.NewServer(append(options,
 		grpc.Creds(srv.opts.Credentials),
 		grpc.ConnectionTimeout(connectionTimeout),
 		grpc.MaxRecvMsgSize(coordpb.MaxMessage),
