@@ -14,7 +14,7 @@ func TestMessageOmitsContents(t *testing.T) {
 	const invalid = " is invalid; see the log of the process that read it for details"
 	for want, err := range map[string]error{
 		"no file involved":           errors.New("no file involved"),
-		"load: a.csv" + invalid:      fmt.Errorf("load: %w", Contents("a.csv", secret)),
+		"a.csv" + invalid:            fmt.Errorf("SECRET: %w", Contents("a.csv", secret)),
 		"a.csv:3" + invalid:          Contents("data", fmt.Errorf("SECRET: %w", Contents("a.csv:3", secret))),
 		"a.csv: too large":           Contents("a.csv", errors.Join(secret, SafeError("too large"))),
 		"a.csv: file does not exist": Contents("a.csv", errors.Join(secret, fs.ErrNotExist)),

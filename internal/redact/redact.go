@@ -4,7 +4,6 @@ package redact
 import (
 	"errors"
 	"io/fs"
-	"strings"
 	"syscall"
 )
 
@@ -30,18 +29,13 @@ func Contents(at string, err error) error {
 	return &ContentsError{at, err}
 }
 
-// Message returns the message of err with any ContentsError replaced by its location. Operating
-// system errors and SafeErrors are preserved.
+// Message returns the text of err for a remote client. If err wraps a [Redacted] error, that error's
+// second message stands for the whole chain, because any wrapper may quote the file too.
 func Message(err error) string {
-	c, ok := errors.AsType[Redacted](err)
-	if !ok {
-		return err.Error()
+	if redacted, ok := errors.AsType[Redacted](err); ok {
+		return redacted.Redacted()
 	}
-	before, after, found := strings.Cut(err.Error(), c.Error())
-	if !found {
-		return c.Redacted()
-	}
-	return before + c.Redacted() + after
+	return err.Error()
 }
 
 // Redacted is an error that has a second message for remote clients.
