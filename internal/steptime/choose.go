@@ -59,12 +59,12 @@ func Choose(job Job, workers []Worker) Choice {
 		optional = withoutDistant(workers, optional)
 	}
 
-	fastest := slices.MinFunc(candidates, func(a, b Choice) int { return cmp.Compare(a.Step(), b.Step()) })
+	fastest := slices.MinFunc(candidates, func(a, b Choice) int { return cmp.Compare(a.cost(), b.cost()) })
 	best := fastest
 	for _, c := range candidates {
 		larger := len(c.Workers) > len(best.Workers)
-		faster := len(c.Workers) == len(best.Workers) && c.Step() < best.Step()
-		if (larger || faster) && within(c.Step(), fastest.Step(), groupTolerance) {
+		faster := len(c.Workers) == len(best.Workers) && c.cost() < best.cost()
+		if (larger || faster) && within(c.cost(), fastest.cost(), groupTolerance) {
 			best = c
 		}
 	}

@@ -21,13 +21,13 @@ const (
 
 // IsFaster reports whether next shortens the step by enough to justify a change.
 func IsFaster(current, next Estimate) bool {
-	gain := current.Step() - next.Step()
-	return gain > max(2*resolution, time.Duration(minGain*float64(current.Step())))
+	gain := current.cost() - next.cost()
+	return gain > max(2*resolution, time.Duration(minGain*float64(current.cost())))
 }
 
 // IsNoSlower reports whether next is as fast as current, within the accuracy of the estimates.
 func IsNoSlower(current, next Estimate) bool {
-	return within(next.Step(), current.Step(), groupTolerance)
+	return within(next.cost(), current.cost(), groupTolerance)
 }
 
 // Hysteresis decides when to replace a group, so that noisy measurements cause few changes. The
@@ -56,7 +56,7 @@ func (h *Hysteresis) Step(current, next Estimate, preferred bool) (change bool) 
 	}
 
 	h.steps++
-	h.lost += current.Step() - next.Step()
+	h.lost += current.cost() - next.cost()
 	persistent := h.steps >= patience<<h.backoff && (preferred || h.lost >= regroupTime<<h.backoff)
 	urgent := current.Step() >= 2*next.Step() && h.lost >= urgentLoss<<h.backoff
 	if !persistent && !urgent {

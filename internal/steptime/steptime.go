@@ -27,6 +27,10 @@ const (
 	BytesPerParameter = 5
 	// messageTime is the CPU time to send one all-reduce message and receive another.
 	messageTime = 50 * time.Microsecond
+	// networkMargin is the fraction that is added to the time of an all-reduce when groups are
+	// compared. Links are described by their best measurements, and the gain from another worker is
+	// overestimated if micro-batches are unequal, so a close call would otherwise favor a slow link.
+	networkMargin = 0.2
 )
 
 // Job describes the work in a step.
@@ -66,6 +70,11 @@ type Estimate struct {
 
 // Step returns the duration of the whole step.
 func (e Estimate) Step() time.Duration { return e.Compute + e.AllReduce }
+
+// cost returns the duration by which groups are compared.
+func (e Estimate) cost() time.Duration {
+	return e.Step() + time.Duration(networkMargin*float64(e.AllReduce))
+}
 
 // Predict estimates a step of a group, which must not be empty, with the given algorithm.
 func Predict(job Job, group []Worker, algorithm Algorithm) Estimate {
