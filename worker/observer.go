@@ -35,7 +35,7 @@ func (w *worker) observeJoined(joined bool) {
 }
 
 // stepTimes holds the start times of a step's phases.
-type stepTimes struct{ began, reduced, updated time.Time }
+type stepTimes struct{ compute, reduce, update time.Time }
 
 func (w *worker) observeStep(p *coordpb.Plan, t stepTimes, algorithm allreduce.Algorithm) {
 	if w.Observer == nil {
@@ -46,9 +46,9 @@ func (w *worker) observeStep(p *coordpb.Plan, t stepTimes, algorithm allreduce.A
 	w.Observer.Step(StepStats{
 		Generation: p.Generation,
 		Step:       p.Step,
-		Gradient:   t.reduced.Sub(t.began),
-		AllReduce:  t.updated.Sub(t.reduced),
-		Whole:      time.Since(t.began),
+		Gradient:   t.reduce.Sub(t.compute),
+		AllReduce:  t.update.Sub(t.reduce),
+		Whole:      time.Since(t.compute),
 		Algorithm:  algorithm,
 		Sent:       sent,
 		Received:   received,

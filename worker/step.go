@@ -59,7 +59,7 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 		return nil, fmt.Errorf("plan of step %d, want one of step %d", p.Step, t.state.Step+1)
 	}
 	t.contributions.dropThrough(p.Committed)
-	times := stepTimes{began: time.Now()}
+	times := stepTimes{compute: time.Now()}
 	kind, err := t.kindOf(io, p)
 	if err != nil {
 		return nil, err
@@ -75,19 +75,19 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 		return nil, err
 	}
 	t.mark(BeforeReduce)
-	times.reduced = time.Now()
+	times.reduce = time.Now()
 	err = kind.reduce(ctx, group)
 	kind.report(r)
-	if data, ok := errors.AsType[*dataError](err); ok && data.microBatch == 0 {
-		data.report = r
+	if failure, ok := errors.AsType[*dataError](err); ok && !failure.inMicroBatch() {
+		failure.report = r // The leader needs the checksums to tell a wrong sum from bad data.
 	}
 	if err != nil {
 		return nil, err
 	}
 	t.mark(afterReduce)
 
-	times.updated = time.Now()
-	r.ReduceNs = times.updated.Sub(times.reduced).Nanoseconds()
+	times.update = time.Now()
+	r.ReduceNs = times.update.Sub(times.reduce).Nanoseconds()
 	t.digest = ids.Digest{} // The state is invalid until the update completes.
 	if err := kind.update(r); err != nil {
 		return nil, &dataError{err: err, report: r}

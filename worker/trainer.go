@@ -56,6 +56,9 @@ type dataError struct {
 func (e *dataError) Error() string { return e.err.Error() }
 func (e *dataError) Unwrap() error { return e.err }
 
+// inMicroBatch reports whether a micro-batch failed, rather than the all-reduce or the update.
+func (e *dataError) inMicroBatch() bool { return e.microBatch > 0 }
+
 // suspectError is a failure of a micro-batch that a wrong sum from a peer may have caused. It ends
 // only the generation.
 type suspectError struct{ error }

@@ -113,7 +113,9 @@ func PaperSettings() Settings {
 
 // OnlyFitsHead reports whether the job ends after it has fitted its head.
 func (s Settings) OnlyFitsHead() bool {
-	return s.FitHead && s.NeedsHead() && cmp.Or(s.Steps, s.StepLimit) == 1
+	fitsHead := s.FitHead && s.NeedsHead()
+	steps := cmp.Or(s.Steps, s.StepLimit) // The fit counts as the first step.
+	return fitsHead && steps == 1
 }
 
 // SettingError reports an invalid setting.
@@ -121,7 +123,8 @@ type SettingError = setting.Error
 
 // Validate checks ranges. It returns the first violation, a *SettingError.
 func (s Settings) Validate() error {
-	several := strings.Contains(s.Task, ",")
+	severalTasks := strings.Contains(s.Task, ",")
+	configuresMixture := s.Mixture != "" || s.MixtureLimit != 0
 	return cmp.Or(
 		s.Options.Validate(),
 		s.OptimizerConfig.Validate(),
@@ -144,7 +147,7 @@ func (s Settings) Validate() error {
 
 		setting.Require(s.Shots >= 0, "shots", s.Shots, "at least 0"),
 		setting.OneOf("mixture", s.Mixture, Mixtures),
-		setting.Require(several || s.Mixture == "" && s.MixtureLimit == 0,
+		setting.Require(severalTasks || !configuresMixture,
 			"mixture", s.Mixture, "several tasks, such as rte,cb"),
 		setting.Require(s.MixtureLimit >= 0, "mixture-limit", s.MixtureLimit, "at least 0"),
 		s.validateValData(),

@@ -90,7 +90,11 @@ func (f *columnFlags) rename(cmd *cli.Command, task dataset.Task, template datas
 		return task, cmd.Usagef("pass --text-column once for each input: %s", strings.Join(fields, ", "))
 	}
 
-	task, err = task.WithColumns(fields[:len(f.text)], f.text, f.answer)
+	if f.text == nil {
+		fields = nil // Only the answer's column is renamed.
+	}
+
+	task, err = task.WithColumns(fields, f.text, f.answer)
 	if err != nil {
 		return task, cmd.Usagef("%s", err)
 	}

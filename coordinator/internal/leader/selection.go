@@ -148,13 +148,21 @@ func (jr *jobRun) minGroupSize() int {
 func (jr *jobRun) candidates(members, available []*tracker.Worker) []*tracker.Worker {
 	peers := tracker.PeersOf(members)
 	vacancy := len(members) < jr.selection.size || jr.timing.steps == 0
-	replacing := len(members) < len(jr.selection.members) // There is no time for more measurements.
+	replacing := len(members) < len(jr.selection.members)
 
 	list := slices.Clone(members)
 	for _, w := range without(available, peers) {
 		_, measured := w.Link(peers)
-		linkKnown := measured && (replacing || !w.LinkPending(peers))
-		if linkKnown && (vacancy || w.Speed > 0) {
+		if !measured {
+			continue
+		}
+		// A link is measured twice, but the replacement of a failed member cannot wait for that.
+		if w.LinkPending(peers) && !replacing {
+			continue
+		}
+
+		hadTrial := w.Speed > 0
+		if hadTrial || vacancy {
 			list = append(list, w)
 		}
 	}
@@ -224,12 +232,12 @@ func usualSpeedOf(workers []*tracker.Worker) usualSpeed {
 	return usualSpeed{peak: median(peaks, cmp.Compare), mean: median(means, cmp.Compare)}
 }
 
-// includes reports whether a worker's peak speed is indistinguishable from the usual one. A worker
-// whose best step beats the others' mean may only have been unlucky, however noisy the machines
-// are.
+// includes reports whether a worker's peak speed is indistinguishable from the usual one. On noisy
+// machines, peaks are far above means, and a worker is slow only if its peak is below their mean.
 func (u usualSpeed) includes(peak float64) bool {
-	lowest := min(u.peak/sameSpeed, u.mean)
-	return lowest < peak && peak < u.peak*sameSpeed
+	slower := peak <= u.peak/sameSpeed && peak <= u.mean
+	faster := peak >= u.peak*sameSpeed
+	return !slower && !faster
 }
 
 // median sorts values and returns the middle one, or the zero value if there are none.
@@ -275,13 +283,10 @@ func (g *generation) review(afterStep bool) {
 		return
 	}
 
-	leaving := without(g.ranks, tracker.PeersOf(next.members))
-	dropsIdle := len(next.members) < len(g.ranks) && slices.ContainsFunc(leaving, (*tracker.Worker).IsIdle)
-	usesRing := len(leaving) == 0 && next.Algorithm == steptime.Ring && g.algorithm != steptime.Ring
 	if !afterStep {
 		return
 	}
-	justified := jr.selection.hysteresis.Step(current, next.Estimate, grows || dropsIdle || usesRing)
+	justified := jr.selection.hysteresis.Step(current, next.Estimate, g.prefers(next))
 	if !justified {
 		return
 	}
@@ -289,10 +294,22 @@ func (g *generation) review(afterStep bool) {
 	g.changeGroup(&next, fmt.Sprintf("a group of %d with the %s all-reduce should take %v per step instead of %v",
 		len(next.members), next.Algorithm, roundTime(next.Step()), roundTime(current.Step())))
 
-	// Repeating the uncommitted steps may take less time than finishing the planned ones.
-	inFlight := time.Duration(len(g.steps))
-	uncommitted := time.Duration(g.planned - g.committedStep())
-	g.abandon = inFlight*current.Step() > uncommitted*next.Step()+stragglerGrace
+	// The old group can finish the steps in flight, or the new one can start at once and repeat every
+	// step since the last commit.
+	timeToFinish := time.Duration(len(g.steps)) * current.Step()
+	timeToRepeat := time.Duration(g.planned-g.committedStep()) * next.Step()
+	g.abandon = timeToFinish > timeToRepeat+stragglerGrace
+}
+
+// prefers reports whether next is desirable even if it is no faster than this generation.
+func (g *generation) prefers(next group) bool {
+	leaving := without(g.ranks, tracker.PeersOf(next.members))
+	grows := len(next.members) > len(g.ranks)
+	shrinks := len(next.members) < len(g.ranks)
+
+	dropsIdleWorker := shrinks && slices.ContainsFunc(leaving, (*tracker.Worker).IsIdle)
+	switchesToRing := len(leaving) == 0 && next.Algorithm == steptime.Ring && g.algorithm != steptime.Ring
+	return grows || dropsIdleWorker || switchesToRing
 }
 
 // isNewcomer reports whether w is a spare that no review has removed from a group.
@@ -312,9 +329,6 @@ func (g *generation) changeGroup(next *group, reason string) {
 // again first.
 func (g *generation) calibrate(candidates []*tracker.Worker) (workers []steptime.Worker, ok bool) {
 	jr := g.run
-	predict := func() time.Duration {
-		return steptime.AllReduceTime(jr.job.Spec.Parameters, workers[:len(g.ranks)], g.algorithm)
-	}
 	workers = jr.describeWorkers(candidates, g.peers)
 	if len(g.ranks) < 2 || len(g.reduces) == 0 {
 		return workers, true
@@ -323,7 +337,8 @@ func (g *generation) calibrate(candidates []*tracker.Worker) (workers []steptime
 	// If the all-reduce is much slower than predicted, a link may have changed. If new measurements do
 	// not explain it either, the members may be at several sites, so they are measured against one.
 	observed := slices.Min(g.reduces)
-	if g.reduces.isFull() && observed > 2*predict()+50*time.Millisecond {
+	longestExplained := 2*g.predictAllReduce(workers) + 50*time.Millisecond
+	if g.reduces.isFull() && observed > longestExplained {
 		if jr.timing.steps >= g.remeasureAt {
 			g.remeasureAt = jr.timing.steps + remeasureSteps
 			g.anchor = nil
@@ -344,7 +359,8 @@ func (g *generation) calibrate(candidates []*tracker.Worker) (workers []steptime
 	}
 
 	// If it is faster, the measurements were disturbed, and must not cost a worker its place.
-	if factor := float64(max(observed, time.Microsecond)) / float64(predict()); factor < 1 {
+	factor := float64(max(observed, time.Microsecond)) / float64(g.predictAllReduce(workers))
+	if factor < 1 {
 		for i := range g.ranks {
 			link := &workers[i].Link
 			link.RoundTrip = time.Duration(factor * float64(link.RoundTrip))
@@ -353,6 +369,11 @@ func (g *generation) calibrate(candidates []*tracker.Worker) (workers []steptime
 		}
 	}
 	return workers, true
+}
+
+// predictAllReduce estimates the all-reduce of this generation, whose members come first in workers.
+func (g *generation) predictAllReduce(workers []steptime.Worker) time.Duration {
+	return steptime.AllReduceTime(g.run.job.Spec.Parameters, workers[:len(g.ranks)], g.algorithm)
 }
 
 // worstPairTime returns the time of an all-reduce between w and its worst measured peer. It tends

@@ -260,7 +260,7 @@ func (srv *Server) job(ref string) *coordpb.Job {
 	return found[len(found)-1]
 }
 
-// jobs lists the matching jobs in the order ended, running, queued.
+// jobs lists the matching jobs in the order ended, running, queued, optionally with evaluations.
 func (srv *Server) jobs(evaluations bool, wanted func(id, name string) bool) (list []*coordpb.Job) {
 	blocked := func(id string) string {
 		v, _ := srv.opts.Status.Blocked.Load(id)

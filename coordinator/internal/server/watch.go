@@ -129,17 +129,20 @@ func (w *watcher) next() (u *coordpb.JobUpdate, over bool, err error) {
 	}
 	settled := w.outputsComplete(id) // Check this first, so that the reads below are final.
 
-	found := w.jobs(true, func(o, name string) bool { return o == id || name == id })
+	const withEvaluations = true
+	found := w.jobs(withEvaluations, func(jobID, name string) bool { return jobID == id || name == id })
 	if len(found) == 0 && w.wanted != "" {
 		return nil, false, noSuchJob(w.wanted)
 	}
 
 	u = &coordpb.JobUpdate{}
 	if len(found) > 0 {
-		if err := w.addJob(u, found[len(found)-1]); err != nil {
+		newest := found[len(found)-1]
+		if err := w.addJob(u, newest); err != nil {
 			return nil, false, err
 		}
-		over = settled && (w.wanted != "" || !w.opts.Queue)
+		followsQueue := w.opts.Queue && w.wanted == ""
+		over = settled && !followsQueue
 	}
 
 	cluster, events := w.opts.Status.Read(w.event)
@@ -155,7 +158,9 @@ func (w *watcher) next() (u *coordpb.JobUpdate, over bool, err error) {
 		}
 	}
 
-	if settled && !over && w.node.Status().JobID != id {
+	// A watcher that follows the queue moves on once the next job has started.
+	nextJobStarted := w.node.Status().JobID != id
+	if settled && !over && nextJobStarted {
 		w.job = nil
 		w.step = 0
 		w.evaluations = 0
@@ -169,9 +174,12 @@ func (w *watcher) next() (u *coordpb.JobUpdate, over bool, err error) {
 
 // addJob adds the job's new steps, evaluations and status to u.
 func (w *watcher) addJob(u *coordpb.JobUpdate, j *coordpb.Job) error {
-	spec := j.Spec
-	u.Evaluations = j.Evaluations[min(w.evaluations, len(j.Evaluations)):]
+	sent := min(w.evaluations, len(j.Evaluations))
+	u.Evaluations = j.Evaluations[sent:]
 	w.evaluations = len(j.Evaluations)
+
+	// The status is compared and sent without its two large fields.
+	spec := j.Spec
 	j.Spec = nil
 	j.Evaluations = nil
 
@@ -190,11 +198,12 @@ func (w *watcher) addJob(u *coordpb.JobUpdate, j *coordpb.Job) error {
 		return nil
 	}
 
-	started := w.job.GetTotalSteps() > 0
+	// A job has a spec and a number of steps from its start on, and the spec is sent only once.
+	specSent := w.job.GetTotalSteps() > 0
 	w.job = j
 	u.Job = j
 
-	if !started && len(spec) > 0 {
+	if !specSent && len(spec) > 0 {
 		u.Job = proto.CloneOf(j)
 		u.Job.Spec = spec
 	}
@@ -212,7 +221,8 @@ func (srv *Server) outputsComplete(ref string) (settled bool) {
 		}
 		for _, e := range m.Ended() {
 			if matches(e.ID, e.Name) {
-				settled = e.Archive() == nil || srv.opts.Settled.Has(e.ID)
+				mayWrite := e.Archive() != nil // Outputs are written from the archive.
+				settled = !mayWrite || srv.opts.Settled.Has(e.ID)
 			}
 		}
 	})
@@ -224,7 +234,7 @@ func (srv *Server) outputsComplete(ref string) (settled bool) {
 func (srv *Server) steps(j *coordpb.Job, after, through int64, points int) ([]*coordpb.JobStep, error) {
 	dir := srv.outputDir(j)
 	if other, err := outputs.OtherOwner(dir, j.Id); err != nil || other != nil {
-		return nil, nil
+		return nil, nil // The directory is not known to be this job's, so it has none of its steps.
 	}
 
 	lines, err := outputs.Steps(dir, after, through, points)
