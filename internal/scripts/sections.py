@@ -1,4 +1,4 @@
-"""Updates the marker-delimited sections of BENCHMARKS.md and docs/results.md."""
+"""Updates the marker-delimited sections of BENCHMARKS.md, README.md and the results pages."""
 
 import pathlib
 
@@ -27,6 +27,17 @@ def write_table(name, header, rows, path=FILE):
     lines = ["| " + " | ".join(map(str, row)) + " |" for row in [header, *rows]]
     lines.insert(1, "|---" * len(header) + "|")
     write(name, "\n".join(lines), path)
+
+
+def write_result(name, header, rows):
+    """Replaces a table of results on every page that shows it."""
+    root = FILE.parent
+    pages = [root / "README.md", root / "docs/results.md", *(root / "docs/results").rglob("*.md")]
+    showing = [page for page in pages if f"<!-- begin {name} -->" in page.read_text()]
+    if not showing:
+        raise SystemExit(f"no page has the section {name}; add its markers to a page in docs/results")
+    for page in showing:
+        write_table(name, header, rows, page)
 
 
 def cpu():

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Reproduces the convergence results in docs/results.md.
+"""Reproduces the convergence results in docs/results.
 
 Usage: convergence.py DPT DATA WORK [TASK-VARIANT-RATE[-STEPS]...]
 
@@ -84,7 +84,7 @@ def report():
                                 color=f"C{color}", label=f"{label} {r['rate']:g}")
                         ends.append(curve[-1])
         header = ["Method", "Parameters", "Steps", "CPU seconds", "Validation loss by learning rate"]
-        sections.write_table("convergence-" + task, header, rows, custom.ROOT / "docs/results.md")
+        sections.write_result("convergence-" + task, header, rows)
         ax.set(title=title, xlabel="CPU seconds (prorated by step)", ylabel="training loss, mean of 20 steps",
                xlim=0, ylim=(0.8 * min(ends), 2.2 * max(ends)))
         ax.legend(fontsize="small")

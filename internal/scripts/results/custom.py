@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Reproduces the custom-task results in docs/results.md.
+"""Reproduces the custom-task results in docs/results.
 
 Usage: custom.py DPT DATA WORK [EXPERIMENT...]
 
@@ -286,7 +286,7 @@ def table_rows():
 
 
 def tables():
-    """Rewrites the marked tables of docs/results.md."""
+    """Rewrites the marked tables of docs/results."""
     rows = table_rows()
     for group, columns in TABLES.items():
         table = []
@@ -298,7 +298,7 @@ def tables():
                     *(f"{r[split][metric]:.1f}" if split in r else ""
                       for split, metric in map(str.split, columns))])
         header = ["System", "Flags", "Steps", "CPU minutes", *columns]
-        sections.write_table(group, header, table, ROOT / "docs" / "results.md")
+        sections.write_result(group, header, table)
 
 
 OTHERS = {

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Reproduces the results for decoder-only models in docs/results.md.
+"""Reproduces the results for decoder-only models in docs/results.
 
 Usage: decoders.py DPT DATA WORK [EXPERIMENT...]
 
@@ -115,7 +115,7 @@ def run(name):
 
 
 def report(results):
-    page, rates, scores = custom.ROOT / "docs/results.md", [], []
+    rates, scores = [], []
     for variant, (label, _) in convergence.VARIANTS.items():
         runs = [r for r in results.values() if r.get("variant") == variant and r["steps"] == STEPS]
         if runs:
@@ -131,8 +131,8 @@ def report(results):
             r, ours = results[name[5:]], results[name.rpartition(":")[2]]
             label = convergence.VARIANTS[ours["variant"]][0] + ("" if r is ours else ", in PEFT")
             scores.append([label, f"{ours['rate']:g}", r["steps"], f"{r['cpu_seconds']:.0f}", *cells])
-    sections.write_table("decoder-rates", ["Method", "Parameters", "Validation loss by learning rate"], rates, page)
-    sections.write_table("decoder-scores", ["Method", "Rate", "Steps", "CPU seconds", "EM", "F1"], scores, page)
+    sections.write_result("decoder-rates", ["Method", "Parameters", "Validation loss by learning rate"], rates)
+    sections.write_result("decoder-scores", ["Method", "Rate", "Steps", "CPU seconds", "EM", "F1"], scores)
 
 
 if __name__ == "__main__":

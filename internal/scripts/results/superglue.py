@@ -1,9 +1,9 @@
-"""Generates the SuperGLUE tables and figures of docs/results.md and README.md from result files.
+"""Generates the SuperGLUE tables and figures of docs/results and README.md from result files.
 
     superglue.py                           Update the tables and the figures. Needs matplotlib.
     superglue.py collect RUN OUT FLAGS...  Summarize a run directory. run_superglue.sh calls this.
 
-A result is named SYSTEM-TASK-SEED.json. docs/results.md lists the systems.
+A result is named SYSTEM-TASK-SEED.json. docs/results/superglue/README.md lists the systems.
 """
 
 import json
@@ -304,8 +304,8 @@ def plot():
 
 def render():
     for table in (scores, selection, methods, rates, few_shot, few_shot_search, wsc, base, runs, held_out):
-        sections.write_table(table.__name__, *table(), ROOT / "docs" / "results.md")
-    sections.write_table("superglue", *summary(), ROOT / "README.md")
+        sections.write_result(table.__name__, *table())
+    sections.write_result("superglue", *summary())
     plot()
 
 
