@@ -52,16 +52,12 @@ gpu: cuda ## Build the programs with the CUDA engine. No toolkit, driver or GPU 
 	. bin/cuda/env && $(call build,gpu)
 
 DEMO_OUT ?= runs/demo
-DEMO_FLAGS ?= --task cb --prompt-length 20 --steps 60 --eval-every 20 --max-target-length 8
 
 .PHONY: demo
-demo: build ## Train two prompts for the embedded model on four local workers (DEMO_FLAGS).
+demo: build ## Train on one worker, then on a cluster whose leader is killed, and compare the results.
 	@rm -rf '$(DEMO_OUT)'
-	bin/dpt-coord --nodes 4 --local --http 127.0.0.1:0 --out '$(DEMO_OUT)/dpt' --method dpt $(DEMO_FLAGS)
-	@echo
-	bin/dpt-coord --nodes 4 --local --http 127.0.0.1:0 --out '$(DEMO_OUT)/pt' --method pt $(DEMO_FLAGS)
-	@printf '\n%s\n  %s\n' 'To train a classifier on a published model and a public data set, run:' \
-	  'sh docs/examples/banking77.sh'
+	@$(GO) build -buildvcs=false -o bin/demo ./internal/demo
+	@bin/demo bin '$(DEMO_OUT)'
 
 PREFIX ?= /usr/local
 prefix = $(DESTDIR)$(PREFIX)
@@ -100,7 +96,7 @@ test-data: ## Download the public data sets of the tests to bin/test-data.
 	.ci/download-data bin/test-data <.ci/data.txt
 
 # A suite fails if a prerequisite is missing. Name it in SKIP to leave it out.
-SUITES := test lint extended race sim-test cross-test gpu-test manifests browser-test k8s-test
+SUITES := test demo lint extended race sim-test cross-test gpu-test manifests browser-test k8s-test
 
 .PHONY: test-all
 test-all: ## Run every test suite except those in SKIP.

@@ -24,7 +24,7 @@ const (
 	})()`
 )
 
-// demo holds the flags of make demo.
+// demo holds the flags of a short job on the embedded model.
 var demo = strings.Fields("--task cb --prompt-length 20 --steps 60 --eval-every 10 --max-target-length 8")
 
 // shows returns an expression that checks the displayed job and status.
