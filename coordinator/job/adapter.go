@@ -115,7 +115,8 @@ func (s Settings) constrainedBy(family Family, maxLength int) (Settings, error) 
 	case Decoder:
 		s.Head = HeadLM
 	}
-	if maxLength > 0 {
+	s.Windows = s.Windows && family == Encoder
+	if maxLength > 0 && !s.Windows {
 		s.MaxSourceLength = min(s.MaxSourceLength, maxLength)
 	}
 	return s, s.validateHead()

@@ -158,8 +158,17 @@ func (j *Job) loadData(s Settings, logger *slog.Logger) (*training, error) {
 
 // objective returns the objective of a task for an adapter with or without a linear head.
 func (j *Job) objective(s Settings, task dataset.Task, template dataset.Template, head bool) objective.Objective {
-	enc := objective.Encoder{Tokenizer: j.Tokenizer, MaxSource: s.MaxSourceLength, MaxTarget: s.MaxTargetLength}
-	return objective.New(objective.Select(task, head), enc, task, template)
+	return objective.New(objective.Select(task, head), s.Encoder(j.Tokenizer, j.lengthLimit()), task, template)
+}
+
+// Encoder returns the encoder of the job's examples. modelLimit is the longest source that the
+// model accepts, or 0 if there is no limit.
+func (s Settings) Encoder(tok tokenizer.Tokenizer, modelLimit int) objective.Encoder {
+	enc := objective.Encoder{Tokenizer: tok, MaxSource: s.MaxSourceLength, MaxTarget: s.MaxTargetLength}
+	if s.Windows && s.MaxSourceLength > modelLimit {
+		enc.Window = modelLimit
+	}
+	return enc
 }
 
 // Objective returns the kind of objective with which the settings train one of their tasks.

@@ -123,6 +123,9 @@ func metadataOf(spec Spec, step ids.Step) (map[string]string, error) {
 
 	metadata["max_source_length"] = fmt.Sprint(spec.MaxSourceLength)
 	metadata["max_target_length"] = fmt.Sprint(spec.MaxTargetLength)
+	if spec.WindowLength > 0 {
+		metadata[adapter.WindowLengthKey] = fmt.Sprint(spec.WindowLength)
+	}
 	metadata["step"] = fmt.Sprint(step)
 	metadata["seed"] = fmt.Sprint(spec.Seed)
 	return metadata, nil

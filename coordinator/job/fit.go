@@ -60,7 +60,7 @@ func (t *training) fitBatches(seed uint64) (batches [][]encoded, folds int) {
 		folds = 1 // Most held-out examples would belong to classes without training examples.
 	}
 	fullBatches := max((len(examples)-1)/fitBatchExamples, (tokens-1)/fitBatchTokens)
-	perFold := fullBatches/folds + 1
+	perFold := min(fullBatches/folds+1, len(examples)/folds) // A document may exceed fitBatchTokens.
 	batches = make([][]encoded, folds*perFold)
 
 	sizes := make([]int, folds)

@@ -219,6 +219,7 @@ func (l *loader) resolveSpec() error {
 		WarmupSteps:     optim.WarmupSteps(s.Warmup, total),
 		MaxSourceLength: s.MaxSourceLength,
 		MaxTargetLength: s.MaxTargetLength,
+		WindowLength:    s.Encoder(l.Tokenizer, l.lengthLimit()).Window,
 		Seed:            s.Seed,
 		EvalEvery:       s.EvalEvery,
 		EvalFirst:       s.EvalFirst,

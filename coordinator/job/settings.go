@@ -54,8 +54,12 @@ type Settings struct {
 	// MaxSourceLength is in tokens, including </s> but not the prompt.
 	MaxSourceLength int
 	MaxTargetLength int // MaxTargetLength is in tokens, including </s>.
-	Seed            uint64
-	EvalEvery       int64 // EvalEvery is in steps. Zero evaluates every epoch, and -1 never.
+	// Windows lets MaxSourceLength exceed the length that an encoder accepts, by splitting longer
+	// sources; see tokenizer.EncodeWindows. Otherwise the model's length caps MaxSourceLength.
+	Windows bool `json:",omitempty"`
+
+	Seed      uint64
+	EvalEvery int64 // EvalEvery is in steps. Zero evaluates every epoch, and -1 never.
 	// EvalFirst also evaluates before the first step.
 	EvalFirst bool
 	// Patience stops the job after this many consecutive evaluations without improvement. Zero

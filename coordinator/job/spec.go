@@ -44,6 +44,7 @@ type Spec struct {
 	WarmupSteps     int64   `json:"warmup_steps"`
 	MaxSourceLength int     `json:"max_source_length"`
 	MaxTargetLength int     `json:"max_target_length"`
+	WindowLength    int     `json:"window_length,omitempty"` // See objective.Encoder.Window.
 	Seed            uint64  `json:"seed"`
 	EvalEvery       int64   `json:"eval_every"`
 	EvalFirst       bool    `json:"eval_first"`

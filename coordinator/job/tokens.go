@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/model/objective"
 )
 
@@ -58,13 +60,15 @@ const checkedExamples = 20000
 
 // checkExamples warns about unknown tokens, truncation and unsuitable metrics in a split.
 func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int) dataset.Example, log *slog.Logger) {
-	var unknown, longSources, longTargets int
+	var unknown, windowed, longSources, longTargets int
 	var references strings.Builder
-	tok := j.Tokenizer
 	n := min(checkedExamples, size)
 
-	// Sources are not truncated, which would tokenize them several times.
-	enc := objective.Encoder{Tokenizer: tok, MaxTarget: s.MaxTargetLength}
+	enc := s.Encoder(j.Tokenizer, j.lengthLimit())
+	if enc.Window == 0 {
+		enc.MaxSource = 0 // Truncating a source would tokenize it several times.
+	}
+
 	template := dataset.Template(cmp.Or(s.Template, string(dataset.DPT)))
 	o := objective.New(s.Objective(task), enc, task, template)
 	for i := range n {
@@ -75,7 +79,10 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 		if source.Unknown || target.Unknown {
 			unknown++
 		}
-		if len(source.IDs) > s.MaxSourceLength {
+		if slices.Contains(source.IDs, tokenizer.WindowBreak) {
+			windowed++
+		}
+		if source.Truncated() || tokenizer.CountTokens(source.IDs) > s.MaxSourceLength {
 			longSources++
 		}
 		if target.Truncated() {
@@ -89,9 +96,13 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 			"use a model whose tokenizer covers it, such as a multilingual or byte-level one", "examples", unknown)
 	}
 
-	if longSources > 0 && s.MaxSourceLength == j.lengthLimit() {
+	if windowed > 0 {
+		log.Info("long examples are read in several windows", "sources", windowed, "window", enc.Window)
+	}
+
+	if longSources > 0 && !s.Windows && s.MaxSourceLength == j.lengthLimit() {
 		log.Warn("examples are truncated to the model's maximum length, even if --max-source-length is larger; "+
-			"use a model for longer texts, such as intfloat/e5-small-v2 for 512 tokens, or a T5 for more",
+			"use a model for longer texts",
 			"sources", longSources, "tokens", s.MaxSourceLength)
 	} else if longSources+longTargets > 0 {
 		log.Warn("examples are truncated; increase --max-source-length or --max-target-length",

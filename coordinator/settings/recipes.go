@@ -306,6 +306,7 @@ func fastForEncoder(method string) defaults {
 	d.source = "recipe fast for an encoder"
 	d.batchSize = 32
 	d.epochs = 3
+	d.maxSourceLength = 4096 // The encoder reads a long source in windows.
 	d.tokenLimit = 1_500_000
 	return d
 }

@@ -235,6 +235,7 @@ func (r *resolver) resolveBudget() {
 
 	r.MaxSourceLength = pick(r, "max-source-length",
 		chosen(request.MaxSourceLength), because(recipe.maxSourceLength, recipe.source))
+	r.Windows = r.family == job.Encoder
 	r.MaxTargetLength = pick(r, "max-target-length",
 		chosen(request.MaxTargetLength), because(recipe.maxTargetLength, recipe.source))
 

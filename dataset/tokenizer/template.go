@@ -91,9 +91,7 @@ func (t *templated) encodeFields(text string, fields []Span, limit int) (ids, re
 		return t.single.fill(ids), removed
 	}
 
-	split := fields[0].End
-	// White space that the template puts between the texts belongs to neither.
-	resume := fields[1].Start - len(strings.TrimLeftFunc(text[split:fields[1].Start], isSpace))
+	split, resume := pairBounds(text, fields)
 	first := t.Encode(text[:split])
 	second := t.Encode(text[resume:])
 
@@ -118,6 +116,13 @@ func (t *templated) encodeFields(text string, fields []Span, limit int) (ids, re
 	}
 
 	return t.pair.fill(first, second), removed
+}
+
+// pairBounds returns where the first text of a pair ends and where the second starts. White space
+// that the template puts between them belongs to neither.
+func pairBounds(text string, fields []Span) (split, resume int) {
+	split = fields[0].End
+	return split, fields[1].Start - len(strings.TrimLeftFunc(text[split:fields[1].Start], isSpace))
 }
 
 func shifted(spans []Span, by int) (out []Span) {

@@ -104,6 +104,16 @@ func (file File) Loader() Loader {
 	return PEFT
 }
 
+// WindowLengthKey is the metadata key of an adapter that reads long sources in windows.
+const WindowLengthKey = "window_length"
+
+// WindowLength returns the length in tokens above which an adapter with the given metadata splits a
+// source into windows. It returns 0 if the adapter truncates sources instead.
+func WindowLength(metadata map[string]string) int {
+	n, _ := strconv.Atoi(metadata[WindowLengthKey])
+	return max(n, 0)
+}
+
 // WarnIfUntrained logs a warning if the adapter is the initial state of its run.
 func (file File) WarnIfUntrained(log *slog.Logger, path string) {
 	if file.Metadata["step"] == "0" {

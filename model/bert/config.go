@@ -7,6 +7,7 @@ import (
 	"math"
 	"strings"
 
+	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/nn"
 )
@@ -154,9 +155,11 @@ func (c Config) Canonical() []byte {
 func (c Config) StepFLOPs(rows int, pairs []nn.Pair) (flops float64) {
 	d, f := float64(c.Dim), float64(c.FF)
 	for _, p := range pairs {
-		// A linear layer has one matmul per direction. Attention has two forward and four backward.
-		n := float64(rows + len(p.Source))
-		flops += 2 * float64(c.Layers) * (2*n*(4*d*d+2*d*f) + 6*n*n*d)
+		for _, window := range tokenizer.Windows(p.Source) {
+			// A linear layer has one matmul per direction. Attention has two forward and four backward.
+			n := float64(rows + len(window))
+			flops += 2 * float64(c.Layers) * (2*n*(4*d*d+2*d*f) + 6*n*n*d)
+		}
 	}
 	return flops
 }

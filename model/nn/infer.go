@@ -16,7 +16,7 @@ type Query struct {
 	// the source is classified, and Targets and MaxNew are ignored.
 	Adapter adapter.Weights
 
-	Source  []int32   // includes special tokens
+	Source  []int32   // includes special tokens; for a head, it may hold tokenizer.WindowBreak
 	Targets [][]int32 // sequences to score; each ends with the end-of-sequence token
 	MaxNew  int       // maximum number of tokens to generate
 	Search  *Search   // nil selects greedy decoding

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine"
 )
@@ -32,12 +33,18 @@ type gradientWork struct {
 	places     []place
 	pairs      []Pair
 	microBatch []int
-	head       []float64 // gradient of the head for each micro-batch
+	documents  map[place]*documentGradient // the pairs that run as one pair per window
+	head       []float64                   // gradient of the head for each micro-batch
 	dhidden    []float32
 }
 
-// place locates a pair in the arguments of a call.
-type place struct{ group, microBatch, index int }
+// place locates a pair in the arguments of a call, and a window in its source.
+type place struct{ group, microBatch, index, window int }
+
+// documentAt returns the document that a place is a window of, or nil.
+func (w *gradientWork) documentAt(at place) *documentGradient {
+	return w.documents[place{microBatch: at.microBatch, index: at.index}]
+}
 
 // LossGrads sets losses[i][j] to the loss of pair j of micro-batch i, and grads[i] to the gradient
 // of their sum: first for the prompt, then for each layer of the prefix, then for A and B of each
@@ -104,7 +111,9 @@ func (m *Model) callEnd(w adapter.Weights, microBatches [][]Pair, lo int) int {
 
 	return m.plan.passEnd(lo, hi, func(i int) (elems int) {
 		for _, p := range microBatches[i] {
-			elems += m.elems(w, p, true)
+			for _, window := range tokenizer.Windows(p.Source) {
+				elems += m.elems(w, Pair{Source: window, Target: p.Target}, true)
+			}
 		}
 		return elems
 	})
@@ -165,6 +174,16 @@ func (m *Model) lossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 	pass := &m.pass
 	work := &m.work
 	n := len(microBatches)
+	headElems := n * headSize(w.Head)
+	work.head = slices.Grow(work.head[:0], headElems)[:headElems]
+	clear(work.head)
+
+	var err error
+	work.documents, err = m.classifyDocuments(w, microBatches, losses)
+	if err != nil {
+		return err
+	}
+
 	prompt := m.uploadPrompt(w.Prompt)
 	if prompt.Length > 0 {
 		prompt.DX = pass.Zeros(pass.Call, n*prompt.Length, m.info.Dim)
@@ -176,10 +195,6 @@ func (m *Model) lossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 		pass.beginLoRAGradients(n)
 		defer pass.endLoRAGradients()
 	}
-
-	headElems := n * headSize(w.Head)
-	work.head = slices.Grow(work.head[:0], headElems)[:headElems]
-	clear(work.head)
 
 	train := w.AdaptsBackbone() || pass.Trainer != nil
 	prompt.CommonPrefix = m.commonPrefixOf(microBatches[0])
@@ -200,7 +215,6 @@ func (m *Model) lossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 			pass.train(in, work.microBatch[lo:hi])
 		}
 
-		var err error
 		if w.Head != nil {
 			err = m.headPass(w.Head, in, work.pairs[lo:hi], work.places[lo:hi], losses)
 		} else {
@@ -260,7 +274,8 @@ func (m *Model) downloadGradients(w adapter.Weights, prompt *Prompt, grads [][]f
 	return nil
 }
 
-// arrange puts the pairs in execution order.
+// arrange puts the pairs in execution order. It replaces a document with its windows, if there is
+// anything to backpropagate.
 func (m *Model) arrange(w adapter.Weights, microBatches [][]Pair) {
 	work := &m.work
 	work.places = work.places[:0]
@@ -273,13 +288,25 @@ func (m *Model) arrange(w adapter.Weights, microBatches [][]Pair) {
 			if w.Head == nil && w.Prefix == nil {
 				at.group = m.generator.Group(len(w.Prompt)/m.info.Dim, p)
 			}
-			work.places = append(work.places, at)
+
+			document := work.documents[at]
+			if document == nil {
+				work.places = append(work.places, at)
+			} else if w.AdaptsBackbone() {
+				for window := range document.source.pending {
+					work.places = append(work.places, place{microBatch: i, index: j, window: window})
+				}
+			}
 		}
 	}
 
 	slices.SortStableFunc(work.places, func(a, b place) int { return a.group - b.group })
 	for _, at := range work.places {
-		work.pairs = append(work.pairs, microBatches[at.microBatch][at.index])
+		pair := microBatches[at.microBatch][at.index]
+		if document := work.documentAt(at); document != nil {
+			pair.Source = document.source.pending[at.window]
+		}
+		work.pairs = append(work.pairs, pair)
 		work.microBatch = append(work.microBatch, at.microBatch)
 	}
 }
@@ -391,7 +418,6 @@ func (m *Model) headPass(head *adapter.Head, in *Input, pairs []Pair, places []p
 	p := &m.pass
 	work := &m.work
 	d := m.info.Dim
-	size := headSize(head)
 	hidden := m.network.Encode(in)
 	p.Part("loss")
 	work.dhidden = slices.Grow(work.dhidden[:0], hidden.Rows()*d)[:hidden.Rows()*d]
@@ -402,10 +428,15 @@ func (m *Model) headPass(head *adapter.Head, in *Input, pairs []Pair, places []p
 		if err != nil {
 			return err
 		}
-		loss, dfeatures := head.Backward(s.features, pairs[i].Target, work.head[at.microBatch*size:][:size])
+		if document := work.documentAt(at); document != nil {
+			m.info.Pooling.poolBackward(work.dhidden, s, document.daverage, document.source.share(pairs[i].Source))
+			continue
+		}
+
+		loss, dpooled := m.headBackward(head, s.values, pairs[i].Target, at.microBatch)
 		losses[at.microBatch][at.index] = loss
 		if in.Train {
-			m.info.Pooling.backward(work.dhidden, s, dfeatures)
+			m.info.Pooling.poolBackward(work.dhidden, s, dpooled, 1)
 		}
 	}
 
@@ -417,6 +448,15 @@ func (m *Model) headPass(head *adapter.Head, in *Input, pairs []Pair, places []p
 	}
 
 	return nil
+}
+
+// headBackward returns the loss of pooled hidden states and their gradient. It adds the gradient of
+// the head to that of a micro-batch.
+func (m *Model) headBackward(head *adapter.Head, pooled []float64, target []int32, microBatch int) (float64, []float64) {
+	size := headSize(head)
+	s := m.info.Pooling.project(pooled)
+	loss, dfeatures := head.Backward(s.features, target, m.work.head[microBatch*size:][:size])
+	return loss, m.info.Pooling.projectBackward(s, dfeatures)
 }
 
 // Logits returns each pair's logits, [target length × VocabSize] row-major, under teacher forcing.
@@ -435,6 +475,7 @@ func (m *Model) Logits(w adapter.Weights, pairs []Pair) (_ [][]float32, err erro
 	prompt := m.uploadPrompt(w.Prompt)
 	work := &m.work
 	out := make([][]float32, len(pairs))
+	work.documents = nil
 	m.beginPrompt(prompt, w.Prefix)
 	m.arrange(w, [][]Pair{pairs})
 

@@ -36,16 +36,21 @@ type Dense struct {
 	Tanh   bool
 }
 
-// pooled holds the features of a source and the intermediate results for their backward pass.
+// pooled holds the combined hidden states of a window, and what their backward pass needs.
 type pooled struct {
+	values []float64
+	rows   engine.Span // the rows that were combined
+	argmax []int       // row of each maximum, from rows.Start
+}
+
+// projected holds the features of a source and the intermediate results for their backward pass.
+type projected struct {
 	features []float64
-	rows     engine.Span // the rows that were combined
-	argmax   []int       // row of each maximum, from rows.Start
 	outputs  [][]float64 // result of each dense layer
 	norm     float64
 }
 
-// pool computes the features of a source, which is the last n rows of a span of hidden.
+// pool combines the hidden states of a window, which is the last n rows of a span of hidden.
 func (m *Model) pool(hidden engine.Tensor, span engine.Span, n int) (pooled, error) {
 	d := m.info.Dim
 	c := &m.info.Pooling
@@ -62,13 +67,16 @@ func (m *Model) pool(hidden engine.Tensor, span engine.Span, n int) (pooled, err
 		return s, fmt.Errorf("encoder output: %w", err)
 	}
 
-	var x []float64
 	if c.Mode == Max {
-		x, s.argmax = columnMaxima(values, d)
+		s.values, s.argmax = columnMaxima(values, d)
 	} else {
-		x = columnMeans(values, d)
+		s.values = columnMeans(values, d)
 	}
+	return s, nil
+}
 
+// project applies the dense layers and the normalization to pooled hidden states.
+func (c *Pooling) project(x []float64) (s projected) {
 	for _, layer := range c.Dense {
 		x = layer.forward(x)
 		s.outputs = append(s.outputs, x)
@@ -83,12 +91,12 @@ func (m *Model) pool(hidden engine.Tensor, span engine.Span, n int) (pooled, err
 	}
 
 	s.features = x
-	return s, nil
+	return s
 }
 
-// backward writes the gradient of the pooled rows to dhidden [rows, Dim], which must be zero there.
-// It modifies dx, the gradient of the features.
-func (c *Pooling) backward(dhidden []float32, s pooled, dx []float64) {
+// projectBackward returns the gradient of the input of project. It modifies dx, the gradient of the
+// features.
+func (c *Pooling) projectBackward(s projected, dx []float64) []float64 {
 	if c.Normalize {
 		along := dot(dx, s.features)
 		for j, y := range s.features {
@@ -99,10 +107,15 @@ func (c *Pooling) backward(dhidden []float32, s pooled, dx []float64) {
 	for i, layer := range slices.Backward(c.Dense) {
 		dx = layer.backward(dx, s.outputs[i])
 	}
+	return dx
+}
 
+// poolBackward writes the gradient of the pooled rows to dhidden [rows, Dim], which must be zero
+// there. The gradient of s.values is scale·dx.
+func (c *Pooling) poolBackward(dhidden []float32, s pooled, dx []float64, scale float64) {
 	d := len(dx)
 	for j, row := range s.argmax {
-		dhidden[(s.rows.Start+row)*d+j] = float32(dx[j])
+		dhidden[(s.rows.Start+row)*d+j] = float32(scale * dx[j])
 	}
 
 	if c.Mode == Max {
@@ -110,7 +123,7 @@ func (c *Pooling) backward(dhidden []float32, s pooled, dx []float64) {
 	}
 
 	for row := s.rows.Start; row < s.rows.Start+s.rows.Len; row++ {
-		appendScaled(dhidden[:row*d], dx, 1/float64(s.rows.Len)) // Appending overwrites the row in place.
+		appendScaled(dhidden[:row*d], dx, scale/float64(s.rows.Len)) // Appending overwrites the row in place.
 	}
 }
 

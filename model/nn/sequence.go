@@ -14,7 +14,8 @@ import (
 const ScoredTokens = 64
 
 // Sequence is the state of a query in a [Session]. Its first step encodes the source. The following
-// steps score a few targets each, and then generate one token each.
+// steps score a few targets each, and then generate one token each. With a head, each step encodes
+// one window of the source.
 type Sequence struct {
 	Reply       // Losses and Output only grow. Beam search sets Output in its last step.
 	Err   error // Err ends the sequence without affecting others.
@@ -28,7 +29,8 @@ type Sequence struct {
 	// more, if set, is called once after the targets are scored and returns additional ones.
 	more func() [][]int32
 
-	tokens, stepElems           int // tokens counts the prompt and the source.
+	windows                     windowedSource
+	promptLength, stepElems     int
 	started, encoded, generated bool
 	search                      *searchState // nil for greedy decoding
 }
@@ -36,11 +38,12 @@ type Sequence struct {
 // newSequence plans a valid query.
 func (m *Model) newSequence(q Query) *Sequence {
 	c := len(q.Adapter.Prompt) / m.info.Dim
+	windows := newWindowedSource(q.Source)
 	var plan SequencePlan
 	if q.Adapter.Head != nil {
 		q.Targets = nil
 		q.MaxNew = 0
-		plan.StepElems = m.network.Elems(c, Pair{Source: q.Source}, q.Mode())
+		plan.StepElems = m.network.Elems(c, Pair{Source: windows.longest()}, q.Mode())
 	} else {
 		plan = m.generator.PlanSequence(c, q)
 	}
@@ -48,7 +51,7 @@ func (m *Model) newSequence(q Query) *Sequence {
 	plan.StepElems += 2 * m.pass.prefixElems(q.Adapter.Prefix) // See loadPrefixes.
 	s := &Sequence{
 		Query: q, Group: plan.Group,
-		tokens: c + len(q.Source), stepElems: plan.StepElems, generated: q.MaxNew == 0,
+		windows: windows, promptLength: c, stepElems: plan.StepElems, generated: q.MaxNew == 0,
 	}
 	s.SourceRows.Len = plan.SourceRows
 	s.KVRows.Len = plan.KVRows
@@ -78,7 +81,7 @@ const DecoderCost = 4
 func (s *Sequence) Cost() int {
 	switch {
 	case !s.encoded:
-		return s.tokens
+		return s.promptLength + len(s.windows.pending[0])
 	case s.scoring():
 		tokens := 0
 		for _, t := range s.NextTargets() {

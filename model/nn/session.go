@@ -161,18 +161,18 @@ func (s *Session) Step(batch []*Sequence, yield func()) (err error) {
 // Interrupt ends the current step with [ErrInterrupted]. Only its yield function may call it.
 func (s *Session) Interrupt() { panic(ErrInterrupted) }
 
-// beginEncoding starts a pass over the sources of new sequences.
+// beginEncoding starts a pass over the next window of each sequence.
 func (s *Session) beginEncoding(batch []*Sequence) *Input {
 	p := &s.m.pass
 	p.begin()
 	p.Part("encoder forward")
 	prompts := s.uploadPrompts(batch)
-	in := p.layOut(prompts, len(batch), func(i int) []int32 { return batch[i].Query.Source })
+	in := p.layOut(prompts, len(batch), func(i int) []int32 { return batch[i].windows.pending[0] })
 	in.Prefixes = prefixesOf(batch)
 	return in
 }
 
-// classify runs the network and applies each sequence's head.
+// classify encodes the next window of each sequence, and applies its head after the last one.
 func (s *Session) classify(batch []*Sequence) error {
 	if len(batch) == 0 {
 		return nil
@@ -181,11 +181,16 @@ func (s *Session) classify(batch []*Sequence) error {
 	in := s.beginEncoding(batch)
 	hidden := s.m.network.Encode(in)
 	for i, q := range batch {
-		pooled, err := s.m.pool(hidden, in.Spans[i], len(q.Query.Source))
+		pooled, err := s.m.pool(hidden, in.Spans[i], len(q.windows.pending[0]))
 		if err != nil {
 			return err
 		}
-		features := pooled.features
+		q.windows.add(pooled.values)
+		if len(q.windows.pending) > 0 {
+			continue
+		}
+
+		features := s.m.info.Pooling.project(q.windows.average).features
 		head := q.Query.Adapter.Head
 		losses := head.Losses(features)
 		q.Reply = Reply{Output: head.Predict(losses), Losses: losses, Features: features}

@@ -3,6 +3,7 @@ package nn
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/model/adapter"
@@ -25,7 +26,7 @@ func (c *Info) checkPrompt(prompt []float32) error {
 // empty, but not masked.
 func (c *Info) checkPairs(head *adapter.Head, pairs []Pair, noTarget bool) error {
 	for i, p := range pairs {
-		err := c.checkSource(p.Source)
+		err := c.checkSource(head, p.Source)
 		for _, choice := range p.Choices {
 			err = cmp.Or(err, c.checkIDs("choice", choice))
 		}
@@ -53,7 +54,21 @@ func checkLosses(losses []float64, pairs []Pair) error {
 	return nil
 }
 
-func (c *Info) checkSource(ids []int32) error {
+// checkSource accepts several windows only for a head.
+func (c *Info) checkSource(head *adapter.Head, ids []int32) error {
+	if head == nil || !slices.Contains(ids, tokenizer.WindowBreak) {
+		return c.checkWindow(ids)
+	}
+
+	for i, window := range tokenizer.Windows(ids) {
+		if err := c.checkWindow(window); err != nil {
+			return fmt.Errorf("window %d: %w", i, err)
+		}
+	}
+	return nil
+}
+
+func (c *Info) checkWindow(ids []int32) error {
 	if c.MaxLength > 0 && len(ids) > c.MaxLength {
 		return fmt.Errorf("source has %d tokens, want at most the model's %d; truncate it", len(ids), c.MaxLength)
 	}
@@ -92,7 +107,7 @@ func (c *Info) checkQuery(q Query) error {
 	if q.MaxNew < 0 {
 		return fmt.Errorf("%d new tokens, want 0 or more", q.MaxNew)
 	}
-	if err := cmp.Or(c.checkSource(q.Source), c.checkAdapter(q.Adapter)); err != nil {
+	if err := cmp.Or(c.checkSource(q.Adapter.Head, q.Source), c.checkAdapter(q.Adapter)); err != nil {
 		return err
 	}
 

@@ -76,6 +76,9 @@ type Encoder struct {
 	Tokenizer tokenizer.Tokenizer
 	MaxSource int
 	MaxTarget int // MaxTarget also limits generation.
+	// Window, if positive, is the length above which a source is split into windows, which only a head
+	// accepts. MaxSource then limits their total; see [tokenizer.EncodeWindows].
+	Window int
 }
 
 // Tokens is an encoded source or target.
@@ -110,6 +113,10 @@ func (c Encoder) Source(e dataset.Example) Tokens {
 	if e.Messages != nil {
 		encoded := tokenizer.EncodeConversation(c.Tokenizer, e.Messages, c.MaxSource, 0)
 		return c.tokens(e.Source, encoded.IDs, encoded.Removed)
+	}
+	if c.Window > 0 {
+		ids, removed := tokenizer.EncodeWindows(c.Tokenizer, e.Source, e.Fields, c.Window, c.MaxSource)
+		return c.tokens(e.Source, ids, removed)
 	}
 	ids, removed := tokenizer.EncodeFields(c.Tokenizer, e.Source, e.Fields, c.MaxSource)
 	return c.tokens(e.Source, ids, removed)

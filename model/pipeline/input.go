@@ -14,6 +14,7 @@ import (
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/objective"
 	"github.com/dptune/dpt/model/serving"
 )
@@ -44,16 +45,17 @@ func (p *Preprocessor) SetGeneration(c GenerationConfig) (err error) {
 }
 
 // ForAdapter returns p with the lengths in an adapter's metadata, up to [MaxAdapterLength], unless
-// [Config] set them.
+// [Config] set them. It splits long sources into windows only if the adapter was trained that way.
 func (p Preprocessor) ForAdapter(metadata map[string]string) Preprocessor {
 	length := func(key string, fallback int) int {
 		if n, err := strconv.Atoi(metadata[key]); err == nil && n > 0 {
-			return min(n, MaxAdapterLength)
+			return min(n, lengthLimit(metadata, key))
 		}
 		return fallback
 	}
 
 	p.last = new(atomic.Pointer[cachedObjective])
+	p.Window = length(adapter.WindowLengthKey, 0)
 	if p.defaultSource {
 		p.MaxSource = length("max_source_length", DefaultMaxSourceLength)
 	}
@@ -62,6 +64,14 @@ func (p Preprocessor) ForAdapter(metadata map[string]string) Preprocessor {
 	}
 
 	return p
+}
+
+// lengthLimit returns the largest value that an adapter can select for a length in its metadata.
+func lengthLimit(metadata map[string]string, key string) int {
+	if key == "max_source_length" && adapter.WindowLength(metadata) > 0 {
+		return MaxWindowedLength
+	}
+	return MaxAdapterLength
 }
 
 // Input is a tokenized classification or generation request.
@@ -274,7 +284,7 @@ func (in *Input) Prediction(r model.Reply) Prediction {
 }
 
 // Tokens returns the source length after truncation, including </s>.
-func (in *Input) Tokens() int { return len(in.ids) }
+func (in *Input) Tokens() int { return tokenizer.CountTokens(in.ids) }
 
 // Query returns the input as a request for a [serving.Batcher]. The adapter may be nil.
 func (in *Input) Query(a *serving.Adapter) serving.Query {

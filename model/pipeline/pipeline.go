@@ -27,6 +27,8 @@ const (
 	// MaxAdapterLength caps the lengths that an adapter selects. Attention takes quadratic time, so
 	// only the caller may allow more.
 	MaxAdapterLength = 4096
+	// MaxWindowedLength caps the total length of a source's windows, which take linear time.
+	MaxWindowedLength = 1 << 16
 )
 
 // BatchSize is the number of inputs per call to the backbone. Results do not depend on it.
@@ -211,10 +213,16 @@ func CheckAdapter(b *model.Backbone, name string, file adapter.File, logger *slo
 		}
 	}
 
-	for _, key := range []string{"max_source_length", "max_target_length"} {
-		if n, _ := strconv.Atoi(file.Metadata[key]); n > MaxAdapterLength {
+	if adapter.WindowLength(file.Metadata) > 0 && file.Head == nil {
+		return nil, fmt.Errorf("adapter %s: it has a %s but no linear head; remove that entry from its metadata",
+			name, adapter.WindowLengthKey)
+	}
+
+	for _, key := range []string{"max_source_length", "max_target_length", adapter.WindowLengthKey} {
+		limit := lengthLimit(file.Metadata, key)
+		if n, _ := strconv.Atoi(file.Metadata[key]); n > limit {
 			logger.Warn("the adapter's length applies only up to a limit; set the maximum length to allow more",
-				key, n, "limit", MaxAdapterLength)
+				key, n, "limit", limit)
 		}
 	}
 

@@ -13,7 +13,9 @@ import (
 // Pair encodes raw texts for scoring, and reports whether either was truncated. If the adapter has
 // a head, the target must be a label. A maximum length of 0 disables truncation.
 func (p *Pipeline) Pair(source, target string, maxSource, maxTarget int) (_ model.Pair, truncated bool, _ error) {
-	enc := objective.Encoder{Tokenizer: p.pre.Tokenizer, MaxSource: maxSource, MaxTarget: maxTarget}
+	enc := p.pre.Encoder
+	enc.MaxSource = maxSource
+	enc.MaxTarget = maxTarget
 	o := objective.New(p.schema.kind.Text(), enc, p.schema.Task, p.schema.Template)
 	in := o.Source(dataset.Example{Source: source})
 	out, err := o.ParseTarget(target)

@@ -31,6 +31,8 @@ import (
 //
 // LoRA factors are merged into the weights, which are written in float32. The head becomes a final
 // Dense module. config.json gets the labels and, for a multi-label head, their thresholds.
+//
+// sentence-transformers has no module for windows, so the model truncates a source to one window.
 func Export(dir string, saved adapter.File, arch nn.Architecture, ckpt *checkpoint.Model, files fs.FS) error {
 	tasks, templateName, err := dataset.DescribedTasks(saved.Metadata)
 	if err != nil {
@@ -50,9 +52,10 @@ func Export(dir string, saved adapter.File, arch nn.Architecture, ckpt *checkpoi
 		return err
 	}
 
+	window := adapter.WindowLength(saved.Metadata)
 	encoder := map[string]any{"do_lower_case": settings.Lowercase}
 	if n, err := strconv.Atoi(saved.Metadata["max_source_length"]); err == nil {
-		encoder["max_seq_length"] = n
+		encoder["max_seq_length"] = cmp.Or(window, n)
 	}
 	extra := map[string][]byte{encoderFile: encode(encoder)}
 
@@ -61,7 +64,7 @@ func Export(dir string, saved adapter.File, arch nn.Architecture, ckpt *checkpoi
 		return err
 	}
 
-	extra["README.md"], err = card(tasks[0], templateName, tok)
+	extra["README.md"], err = card(tasks[0], templateName, tok, window)
 	if err != nil {
 		return err
 	}
@@ -171,10 +174,12 @@ func labeledConfig(data []byte, labels []string, head *adapter.Head) ([]byte, er
 var cardTemplate string
 
 // card returns a model card. internal/scripts/parity/check_export.py compares its code with dpt
-// predict.
-func card(task dataset.Task, name dataset.Template, tok tokenizer.Tokenizer) ([]byte, error) {
+// predict. window is the result of adapter.WindowLength.
+func card(task dataset.Task, name dataset.Template, tok tokenizer.Tokenizer, window int) ([]byte, error) {
 	source := cmp.Or(task.Config().Templates[name].Source, task.Config().Source)
-	data := map[string]any{"Task": task.Name(), "MultiLabel": task.MultiLabel(), "First": strconv.Quote(source)}
+	data := map[string]any{
+		"Task": task.Name(), "MultiLabel": task.MultiLabel(), "First": strconv.Quote(source), "Window": window,
+	}
 	fields, err := task.Fields(name)
 	if err != nil {
 		return nil, err

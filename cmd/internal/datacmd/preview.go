@@ -90,8 +90,7 @@ func (f *previewFlags) preview(
 	template := cmp.Or(dataset.Template(f.settings.Template), dataset.DPT)
 	enc := objective.Encoder{Tokenizer: tok}
 	whole := objective.New(kind, enc, task, template)
-	enc.MaxSource = f.settings.MaxSourceLength
-	enc.MaxTarget = f.settings.MaxTargetLength
+	enc = f.settings.Encoder(tok, tokenizer.MaxLength(tok))
 
 	truncated := objective.New(kind, enc, task, template)
 	for _, name := range splitNames {
@@ -163,8 +162,11 @@ func formatExample(e dataset.Example, o objective.Objective, tok tokenizer.Token
 		if t.Text != "" {
 			fmt.Fprintf(&b, "  tokens  %s\n", tokenList(tok, t.IDs))
 		}
+		if n := len(tokenizer.Windows(t.IDs)); n > 1 {
+			fmt.Fprintf(&b, "  windows %d\n", n)
+		}
 		if n := len(t.Removed); n > 0 {
-			fmt.Fprintf(&b, "  truncated %d of %d tokens: %s\n", n, n+len(t.IDs), tok.Decode(t.Removed))
+			fmt.Fprintf(&b, "  truncated %d of %d tokens: %s\n", n, n+tokenizer.CountTokens(t.IDs), tok.Decode(t.Removed))
 		}
 	}
 
@@ -177,6 +179,7 @@ func formatExample(e dataset.Example, o objective.Objective, tok tokenizer.Token
 // tokenList formats the first token IDs with their text.
 func tokenList(tok tokenizer.Tokenizer, ids []int32) string {
 	const limit = 12
+	ids = slices.Concat(tokenizer.Windows(ids)...)
 	var parts []string
 	for _, id := range ids[:min(limit, len(ids))] {
 		text := tok.Decode([]int32{id})

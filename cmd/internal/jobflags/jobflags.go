@@ -169,7 +169,8 @@ func (f *Flags) bindTraining() {
 		"set the decoupled weight decay", cli.AtLeast(0.0))
 	g.Float(optional(f, "max-grad-norm", &s.MaxGradNorm, defaults.MaxGradNorm), "max-grad-norm",
 		"clip the global gradient norm; 0 disables clipping", cli.AtLeast(0.0))
-	g.Int(&s.MaxSourceLength, "max-source-length", "truncate sources to `N` tokens; </s> counts, but not the prompt",
+	g.Int(&s.MaxSourceLength, "max-source-length", "truncate sources to `N` tokens; </s> counts, but not the prompt; "+
+		"an encoder reads a source beyond its own maximum length in windows",
 		cli.AtLeast(1)).DefaultText(fromRecipe)
 	g.Int(&s.MaxTargetLength, "max-target-length", "truncate targets and generated outputs to `N` tokens",
 		cli.AtLeast(1)).DefaultText(fromRecipe)

@@ -220,6 +220,10 @@ func (f *exportFlags) exportModel(saved adapter.File, logger *slog.Logger) error
 		return fmt.Errorf("the adapter does not fit --model: %w", err)
 	}
 	if saved.Loader() == adapter.SentenceTransformers && f.format == formatMerged {
+		if window := adapter.WindowLength(saved.Metadata); window > 0 {
+			logger.Warn("sentence-transformers truncates long inputs, which the adapter reads in several windows, so "+
+				"their predictions differ; use dpt predict or dpt serve for longer inputs", "max_tokens", window)
+		}
 		return f.writeDir(func(dir string) error { return sentence.Export(dir, saved, arch, m, files) })
 	}
 
