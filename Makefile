@@ -64,7 +64,8 @@ prefix = $(DESTDIR)$(PREFIX)
 
 .PHONY: install
 install: build ## Install the programs, manual pages and completions below PREFIX (/usr/local).
-	install -D bin/dpt '$(prefix)/bin/dpt'
+	mkdir -p '$(prefix)/bin'
+	install bin/dpt '$(prefix)/bin/dpt'
 	ln -sfn dpt '$(prefix)/bin/dpt-coord'
 	ln -sfn dpt '$(prefix)/bin/dpt-worker'
 	bin/dpt man --out '$(prefix)/share/man/man1'
@@ -76,9 +77,37 @@ install: build ## Install the programs, manual pages and completions below PREFI
 	  bin/dpt completion fish --program $$program >'$(prefix)/share/fish/vendor_completions.d'/$$program.fish; \
 	done
 
+# Releasing
+
+# IMAGE is the name of the CPU image, with its registry. The GPU image has the suffix -gpu.
+IMAGE ?= dpt
+DOCKER ?= docker
+# The version of a release defaults to the changelog's first heading.
+release_version = $(or $(VERSION),$(word 2,$(shell grep -m 1 '^.. ' CHANGELOG.md)))
+release_revision = $(or $(REVISION),$(shell git rev-parse HEAD))
+
 .PHONY: release
-release: ## Build archives, Debian packages, an SBOM and checksums in dist/ (VERSION).
-	VERSION='$(VERSION)' REVISION='$(REVISION)' deploy/release/release.sh
+release: ## Build archives, packages, manifests and an SBOM in dist/ (VERSION, IMAGE, MACOS_PROGRAM).
+	VERSION='$(release_version)' REVISION='$(release_revision)' IMAGE='$(IMAGE)' \
+	  MACOS_PROGRAM='$(MACOS_PROGRAM)' deploy/release/release.sh
+
+.PHONY: release-macos
+release-macos: ## Build bin/macos/dpt for the macOS archive. Run it on a Mac (VERSION).
+	CGO_ENABLED=1 GOOS=darwin GOARCH=arm64 $(GO) build -buildvcs=false -o bin/macos/dpt \
+	  -ldflags '-s -w -X $(cli).version=$(release_version) -X $(cli).revision=$(release_revision)' ./cmd/dpt
+
+build_image = $(DOCKER) build -f deploy/image/Dockerfile --target $(1) -t '$(2):$(release_version)' \
+  --build-arg VERSION='$(release_version)' --build-arg REVISION='$(release_revision)' .
+
+.PHONY: images
+images: ## Build the CPU and GPU images for this machine's architecture (VERSION, IMAGE).
+	$(call build_image,cpu,$(IMAGE))
+	$(call build_image,gpu,$(IMAGE)-gpu)
+
+.PHONY: push-images
+push-images: ## Push both images to their registry (VERSION, IMAGE).
+	$(DOCKER) push '$(IMAGE):$(release_version)'
+	$(DOCKER) push '$(IMAGE)-gpu:$(release_version)'
 
 .PHONY: clean
 clean: ## Remove build outputs and the demo's runs.
@@ -96,7 +125,7 @@ test-data: ## Download the public data sets of the tests to bin/test-data.
 	.ci/download-data bin/test-data <.ci/data.txt
 
 # A suite fails if a prerequisite is missing. Name it in SKIP to leave it out.
-SUITES := test demo lint extended race sim-test cross-test gpu-test manifests browser-test k8s-test
+SUITES := test demo lint extended race sim-test cross-test darwin-vet gpu-test manifests browser-test k8s-test
 
 .PHONY: test-all
 test-all: ## Run every test suite except those in SKIP.
@@ -142,6 +171,13 @@ sim-test: ## Run the long simulation, deterministic replay and the injected bugs
 .PHONY: cross-test
 cross-test: ## Check one training digest with GCC and Clang on amd64 and, under qemu-user, arm64.
 	GO='$(GO)' model/engine/cpu/cross-test.sh
+
+bin/zig/ziglang/zig:
+	$(PYTHON) -m pip install --quiet --no-deps --target bin/zig ziglang==0.15.2
+
+.PHONY: darwin-vet
+darwin-vet: bin/zig/ziglang/zig ## Vet all packages and tests for macOS on arm64. Needs pip.
+	ZIG='$(CURDIR)/$<' CC='$(CURDIR)/deploy/release/darwin-cc' CGO_ENABLED=1 GOOS=darwin GOARCH=arm64 $(GO) vet ./...
 
 # Outside the CUDA engine, tests that use the emulator have GPU in their names.
 gpu_packages = $(GO) list -tags gpu -test -f '{{.ImportPath}} {{.Deps}}' ./... | \

@@ -32,3 +32,14 @@ jobs:
           key: test-data-${{ hashFiles('.ci/data.txt') }}
       - run: make test-data
       - run: .ci/run
+
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: go.mod
+      - run: make demo
+      - run: make test

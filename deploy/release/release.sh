@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Build archives and Debian packages for amd64 and arm64, an SBOM and checksums in dist/. Run it
-# with "make release". It needs GCC for both architectures (Debian: crossbuild-essential-arm64)
-# and, like "make gpu", pip or a CUDA toolkit for cuda.h.
+# Build archives and Debian packages for amd64 and arm64, Kubernetes manifests, an SBOM and checksums
+# in dist/. "make release" runs it and sets its variables. It needs kubectl, GCC for both
+# architectures (Debian: crossbuild-essential-arm64) and, like "make gpu", pip or a CUDA toolkit for
+# cuda.h. If MACOS_PROGRAM names the output of "make release-macos", that gets an archive too.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
@@ -9,13 +10,10 @@ NFPM=github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 CYCLONEDX=github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0
 
 cli=github.com/dptune/dpt/cmd/internal/cli
-# The version defaults to the changelog's first heading.
-VERSION=${VERSION:-$(grep -m 1 -oP '^## \K\S+' CHANGELOG.md)}
 if [ "$VERSION" = Unreleased ]; then
   echo 'release: CHANGELOG.md starts with "Unreleased"; give that section a version, or set VERSION' >&2
   exit 1
 fi
-REVISION=${REVISION:-$(git rev-parse HEAD)}
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 # Debian's versions begin with a digit.
 DEB_VERSION=${VERSION#v}
@@ -23,8 +21,8 @@ DEB_VERSION=${VERSION#v}
 export VERSION DEB_VERSION SOURCE_DATE_EPOCH
 
 declare -A compilers=([amd64]=x86_64-linux-gnu-gcc [arm64]=aarch64-linux-gnu-gcc)
-for compiler in "${compilers[@]}"; do
-  command -v "$compiler" >/dev/null || { echo "release: $compiler is not on PATH; install it" >&2; exit 1; }
+for program in "${compilers[@]}" kubectl; do
+  command -v "$program" >/dev/null || { echo "release: $program is not on PATH; install it" >&2; exit 1; }
 done
 
 rm -rf dist
@@ -69,6 +67,23 @@ go list -tags gpu -deps -f '{{with .Module}}{{if not .Main}}{{.Path}} {{.Dir}}{{
     ((found)) || { echo "release: found no license of $module in $dir, want one to ship with it" >&2; exit 1; }
   done
 
+# archive NAME completes the directory dist/NAME, which has bin/dpt, and compresses it.
+archive() {
+  ln -s dpt "dist/$1/bin/dpt-coord"
+  ln -s dpt "dist/$1/bin/dpt-worker"
+  cp -r "$shared"/. "dist/$1"
+  go test -vet=off -count=1 ./internal/e2e/docs -run '^TestLinks$' -root "$PWD/dist/$1"
+  tar --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" \
+    -C dist -c "$1" | gzip -n >"dist/$1.tar.gz"
+}
+
+if [ -n "$MACOS_PROGRAM" ]; then
+  name=dpt_${VERSION}_darwin_arm64
+  install -D "$MACOS_PROGRAM" "dist/$name/bin/dpt"
+  archive "$name"
+  rm -r "dist/$name"
+fi
+
 go build -o dist/toolkit ./model/engine/cuda/internal/toolkit
 for arch in amd64 arm64; do
   name=dpt_${VERSION}_linux_$arch
@@ -88,18 +103,33 @@ for arch in amd64 arm64; do
     echo "release: $name links to the libraries above, want only glibc" >&2
     exit 1
   fi
-  ln -s dpt "dist/$name/bin/dpt-coord"
-  ln -s dpt "dist/$name/bin/dpt-worker"
-  cp -r "$shared"/. "dist/$name"
-  go test -vet=off -count=1 ./internal/e2e/docs -run '^TestLinks$' -root "$PWD/dist/$name"
-  tar --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" \
-    -C dist -c "$name" | gzip -n >"dist/$name.tar.gz"
+  archive "$name"
   ln -sfn "$name" dist/content
   glibc=$(readelf --version-info "dist/$name/bin/dpt" | grep -oP 'GLIBC_\K[0-9.]+' | sort -V | tail -n 1)
   ARCH=$arch GLIBC=$glibc go run "$NFPM" package --config deploy/release/nfpm.yaml --packager deb --target dist/
   rm -r dist/content "dist/$name"
 done
 rm -r "$shared" dist/toolkit
+
+# manifest FILE COMPONENTS renders a queue with one coordinator and the images of this release.
+manifest() {
+  mkdir dist/overlay
+  cat >dist/overlay/kustomization.yaml <<END
+namespace: dpt
+resources: [../../deploy/overlays/single]
+components: [$2]
+images:
+  - {name: dpt, newName: "$IMAGE", newTag: "$VERSION"}
+  - {name: dpt-gpu, newName: "$IMAGE-gpu", newTag: "$VERSION"}
+END
+  kubectl kustomize dist/overlay >"dist/$1"
+  rm -r dist/overlay
+}
+manifest dpt.yaml ''
+manifest dpt-gpu.yaml ../../deploy/components/gpu
+
+# The notes of the release are the changelog's first section.
+awk '/^## / { sections++; next } sections == 1' CHANGELOG.md >bin/release-notes.md
 
 # The SBOM tool takes the version from a Git tag, and cannot read a linked worktree.
 GOBIN=$PWD/bin/tools go install "$CYCLONEDX"
@@ -108,5 +138,5 @@ git -C dist/source tag "v${VERSION#v}"
 GOFLAGS="$(go env GOFLAGS) -tags=gpu" bin/tools/cyclonedx-gomod app -json -licenses -noserial -main cmd/dpt \
   -output "dist/dpt_$VERSION.cdx.json" dist/source
 rm -rf dist/source
-(cd dist && sha256sum -- *.tar.gz *.deb *.json >SHA256SUMS)
+(cd dist && sha256sum -- *.tar.gz *.deb *.json *.yaml >SHA256SUMS)
 ls -l dist
