@@ -18,13 +18,16 @@ import (
 // New returns the dpt command. A command can be run only once.
 func New() *cli.Command {
 	cmd := cli.NewParent("dpt",
-		"Train a text classifier, a text generator or a chat model from a CSV, JSON or Parquet file, and serve it. "+
-			"dpt adapts a frozen Hugging Face model with Decomposed Prompt Tuning (DPT), LoRA or a linear head, on "+
-			"one machine or on a fault-tolerant cluster.")
+		"Train Decomposed Prompt Tuning (DPT) on a frozen T5, data-parallel across CPU or GPU workers. Raft commits "+
+			"every step, so any process can be killed, and the result is bitwise identical. Run dpt-coord and "+
+			"dpt-worker for a cluster, or dpt train for one machine. dpt also trains LoRA adapters and classifiers "+
+			"on your own data, and serves them.")
 	cmd.Short = "Train, evaluate and serve adapters"
 	cmd.Notes = "Commands use the embedded tiny T5 unless --model is set, " +
 		"and the embedded dataset unless --data is set."
 	cmd.Examples = []cli.Example{
+		{Command: "dpt-coord --nodes 4 --listen :7070 --model google-t5/t5-base --data superglue --task record"},
+		{Command: "dpt-worker --coord 10.0.0.1:7070 --token TOKEN --gpu 0"},
 		{Command: "dpt train --data train.csv --text-column text --label-column category --out runs/support"},
 		{Command: `dpt predict runs/support "Where is my card?"`},
 	}
@@ -36,11 +39,11 @@ func New() *cli.Command {
 	cmd.Hint("chat", "use dpt predict RUN, or dpt serve RUN and an OpenAI client")
 	cmd.Engines = model.Engines()
 	cmd.Add("Training", traincmd.Train(), jobcmd.Resume(), sweepcmd.Sweep(), sweepcmd.Report())
-	cmd.Add("Inference", infercmd.Eval(), infercmd.Predict(), infercmd.Score(), infercmd.Serve())
-	cmd.Add("Models and data", modelcmd.Export(), modelcmd.Push(), modelcmd.New(), datacmd.New(), infercmd.Tokenize())
-	cmd.Add("Monitoring", jobcmd.Status(), jobcmd.Describe(), jobcmd.Logs(), jobcmd.Dashboard(), benchcmd.New())
 	cmd.Add("Clusters (see also dpt-coord and dpt-worker)", clustercmd.Token(), jobcmd.Submit(), jobcmd.Wait(),
 		jobcmd.Fetch(), jobcmd.Next(), jobcmd.Cancel(), clustercmd.Doctor(), clustercmd.Coord(), clustercmd.Certs())
+	cmd.Add("Monitoring", jobcmd.Status(), jobcmd.Describe(), jobcmd.Logs(), jobcmd.Dashboard(), benchcmd.New())
+	cmd.Add("Inference", infercmd.Eval(), infercmd.Predict(), infercmd.Score(), infercmd.Serve())
+	cmd.Add("Models and data", modelcmd.Export(), modelcmd.Push(), modelcmd.New(), datacmd.New(), infercmd.Tokenize())
 	cmd.Add("Shell integration", completionCommand(), manCommand())
 
 	return cmd

@@ -18,17 +18,14 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// readme returns a command between backticks and the indented commands of a section of README.md.
-func readme(t *testing.T, heading string) (first string, commands []string) {
+// sectionOf returns a second-level section of a page of the documentation.
+func sectionOf(t *testing.T, page, heading string) string {
 	t.Helper()
-	_, section, found := strings.Cut(string(testutil.ReadFile(t, "../../..", "README.md")), "\n## "+heading+"\n")
-	require.Truef(t, found, "README.md has no section %q", heading)
+	_, section, found := strings.Cut(string(testutil.ReadFile(t, "../../..", page)), "\n## "+heading+"\n")
+	require.Truef(t, found, "%s has no section %q", page, heading)
 
 	section, _, _ = strings.Cut(section, "\n## ")
-	if m := regexp.MustCompile("`(sh [^`]*)`").FindStringSubmatch(section); m != nil {
-		first = m[1]
-	}
-	return first, commandsIn(section)
+	return section
 }
 
 // commandsIn returns the commands in a document or script that start with "bin/".
@@ -39,13 +36,15 @@ func commandsIn(text string) (commands []string) {
 	return commands
 }
 
-// This runs the README's custom data commands with fewer steps and a smaller model. CSV, JSON Lines
-// and Parquet must give the same prompt.
-func TestReadmeCustomData(t *testing.T) {
+// This runs the guide's commands for a task config with fewer steps and a smaller model. CSV, JSON
+// Lines and Parquet must give the same prompt.
+func TestTaskConfigGuide(t *testing.T) {
 	t.Parallel()
-	data, commands := readme(t, "Tasks with several fields")
+	section := sectionOf(t, "docs/how-to/data.md", "Task configs")
+	data := regexp.MustCompile(`sh docs/examples/.*`).FindString(section)
 	require.NotEmpty(t, data)
-	require.Len(t, commands, 4)
+	commands := commandsIn(section)
+	require.GreaterOrEqual(t, len(commands), 5)
 
 	dir := t.TempDir()
 	docs, err := filepath.Abs("../../../docs")
@@ -60,8 +59,9 @@ func TestReadmeCustomData(t *testing.T) {
 	}
 
 	shell(data).mustEnd(0)
-	train := strings.Replace(commands[0], "--steps 40", "--steps 2", 1)
-	require.NotEqualf(t, commands[0], train, "README.md trains by %q", train)
+	shell(commands[0]).mustEnd(0)
+	train := strings.Replace(commands[1], "--steps 40", "--steps 2", 1)
+	require.NotEqualf(t, commands[1], train, "the guide trains by %q", train)
 
 	shell(train).mustEnd(0)
 
@@ -74,19 +74,19 @@ func TestReadmeCustomData(t *testing.T) {
 			"%s and CSV with the same rows produced different prompts", format)
 	}
 
-	eval := shell(commands[1])
+	eval := shell(commands[2])
 	eval.mustEnd(0)
 	out := eval.stdout.String()
-	assert.Containsf(t, out, `"task":"comments","split":"test"`, "%s prints %s", commands[1], out)
-	predict := shell(commands[2])
+	assert.Containsf(t, out, `"task":"comments","split":"test"`, "%s prints %s", commands[2], out)
+	predict := shell(commands[3])
 	predict.mustEnd(0)
 	answer := predict.stdout.String()
 	assert.Truef(t, strings.HasPrefix(answer, `{"label":"`), "prints %s", answer)
 	assert.Contains(t, answer, `"neutral":`)
 
-	serve := shell(commands[3])
+	serve := shell(commands[4])
 	require.Truef(t, serve.stderr.Await("serving adapters"),
-		"%s does not serve: %s", commands[3], serve.stderr.String())
+		"%s does not serve: %s", commands[4], serve.stderr.String())
 
 	url := regexp.MustCompile(`address=(\S+)`).FindStringSubmatch(serve.stderr.String())[1]
 	res, err := http.Post(url+"v1/classify", "application/json", strings.NewReader(
