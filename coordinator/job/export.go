@@ -25,6 +25,20 @@ type Export struct {
 	Facts  []adapter.Fact // Facts are listed in the best adapter's model card.
 }
 
+// logLoader tells which methods with a linear head run outside of dpt, while its user can still
+// choose another.
+func (l *loader) logLoader() error {
+	switch {
+	case l.Spec.Head == nil:
+	case l.settings.PromptVectors() > 0:
+		l.logger.Info("no standard loader can run a prompt with a linear head; " +
+			"to export the result for sentence-transformers, train with --method head or lora")
+	default:
+		l.logger.Info("dpt export converts the result of the methods head and lora for sentence-transformers")
+	}
+	return nil
+}
+
 // export writes final.safetensors, or adapter.safetensors and its PEFT directory. Full fine-tuning
 // writes the directory final or model instead.
 func (j *Job) export(e Export) error {

@@ -60,6 +60,7 @@ func loadIn(roots fsutil.Roots, s Settings, logger *slog.Logger) (*Job, error) {
 		l.readExportedFiles,
 		l.initialize,
 		l.logWorkload,
+		l.logLoader,
 	} {
 		if err := stage(); err != nil {
 			return nil, err

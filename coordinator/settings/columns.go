@@ -20,6 +20,13 @@ type ColumnTask struct {
 	ForeignShare float64
 	// NeedsHoldout is set if an ignored validation file would take the place of Config's holdout.
 	NeedsHoldout bool
+
+	// The remaining fields are measured only if they have to choose an encoder's method.
+	Examples  int  // Examples counts the training examples, without the holdout.
+	MeanBytes int  // MeanBytes is the mean length of their inputs.
+	Validates bool // Validates is set if there is a validation split or a holdout.
+
+	files fs.FS // files holds the splits. It is nil unless a Loader inferred the task.
 }
 
 // DataError reports that a task cannot be inferred from its training data.
@@ -60,6 +67,7 @@ func (l Loader) inferTask(ctx context.Context, request Request, measureLanguage 
 		return nil, err
 	}
 
+	task.files = fsys
 	classifies := request.Columns.Label != ""
 	task.Config, err = dataset.InferConfig(fsys, request.Columns.taskConfig(), dataset.Inference{
 		File: file, Classify: classifies, HasVal: request.ValData != "", Logger: l.logger(),
@@ -134,6 +142,31 @@ func foreignShare(fsys fs.FS, config dataset.TaskConfig) (float64, error) {
 		return 0, err
 	}
 	return train.ForeignShare(), nil
+}
+
+// measure sets the fields that choose an encoder's method.
+func (t *ColumnTask) measure(request Request) error {
+	task, err := dataset.NewTask(t.Config)
+	if err != nil {
+		return err
+	}
+	train, err := dataset.LoadTraining(t.files, task, dataset.DPT)
+	if err != nil {
+		return &DataError{Path: request.Data, Err: err}
+	}
+
+	const sampled = 2000
+	n := min(sampled, train.Len())
+	bytes := 0
+	for i := range n {
+		bytes += len(train.At(i * train.Len() / n).Source)
+	}
+	t.Examples = train.Len()
+	t.MeanBytes = bytes / max(n, 1)
+
+	found, _ := dataset.HasSplit(t.files, task, "val") // Loading the job reports an ambiguous split.
+	t.Validates = found || t.Config.Holdout || request.ValData != ""
+	return nil
 }
 
 // needsHoldout computes ColumnTask.NeedsHoldout.

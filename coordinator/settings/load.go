@@ -77,6 +77,13 @@ func (l Loader) Load(ctx context.Context, request Request) (*Resolved, error) {
 		return nil, err
 	}
 
+	choosesMethod := inputs.Family == job.Encoder && request.Method == "" && inputs.Initial == nil
+	if choosesMethod && inputs.Task != nil {
+		if err := inputs.Task.measure(request); err != nil {
+			return nil, err
+		}
+	}
+
 	return Resolve(request, inputs)
 }
 

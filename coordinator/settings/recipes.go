@@ -1,6 +1,8 @@
 package settings
 
 import (
+	"cmp"
+
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/adapter"
@@ -42,10 +44,41 @@ var largeTasks = []string{"boolq", "multirc", "record"}
 
 // defaultMethod returns the method of a job for which the user chose none.
 func (r *resolver) defaultMethod() candidate[string] {
-	if r.Recipe == Fast && r.family == job.Encoder && !r.request.configuresPrompt() {
+	if r.Recipe != Fast || r.family != job.Encoder || r.request.configuresPrompt() {
+		return because(prompt.DPT, FromDefault)
+	}
+
+	task := r.columnTask
+	if task == nil {
 		return because(adapter.MethodHead, "recipe fast for an encoder")
 	}
-	return because(prompt.DPT, FromDefault)
+
+	examples := min(task.Examples, cmp.Or(r.Shots, task.Examples))
+	neverEvaluates := r.request.EvalEvery != nil && *r.request.EvalEvery < 0
+	switch {
+	case examples < minExamplesForPrompt:
+		return because(adapter.MethodHead, "too few examples to validate a prompt")
+	case task.MeanBytes > maxBytesForPrompt:
+		return because(adapter.MethodHead, "a prompt is slow to train on long texts")
+	case !task.Validates || neverEvaluates:
+		return because(adapter.MethodHead, "a prompt needs validation")
+	}
+	return because(prompt.DPT, "recipe fast for an encoder and many short texts")
+}
+
+// An encoder's default continues from the fitted head with DPT only within these limits.
+const (
+	// minExamplesForPrompt leaves a holdout of about 200. A smaller one cannot tell which state is
+	// better, and its examples are worth more to the head.
+	minExamplesForPrompt = 1800
+	// maxBytesForPrompt is the mean length at which the token limit still allows about 70 steps.
+	maxBytesForPrompt = 400
+)
+
+// defaultsToShortDPT reports whether defaultMethod chose to continue from the fitted head.
+func (r *resolver) defaultsToShortDPT() bool {
+	choseDPT := r.request.Method != "" || r.initial != nil || r.request.configuresPrompt()
+	return r.family == job.Encoder && r.Method == prompt.DPT && !choseDPT
 }
 
 // defaultPromptLayers applies if DPT gets a prompt at every layer instead of only at the input.
@@ -58,7 +91,8 @@ func (r *resolver) defaultPromptLayers() candidate[string] {
 
 // defaultOptimizer returns the optimizer of a job for which the user chose none.
 func (r *resolver) defaultOptimizer() candidate[string] {
-	if r.Method == prompt.DPT && r.defaults.muonForDPT {
+	encoderInput := r.family == job.Encoder && !r.PerLayer() // Muon's rate has not been searched there.
+	if r.Method == prompt.DPT && r.defaults.muonForDPT && !encoderInput {
 		return because(optim.Muon, r.defaults.source)
 	}
 	return because(optim.AdamW, FromDefault)
@@ -146,7 +180,7 @@ type defaults struct {
 	promptLength int
 	dptInit      string // dptInit is the InitFrom of DPT at the input.
 	perLayerDPT  bool   // perLayerDPT gives DPT a prompt at every layer.
-	muonForDPT   bool   // muonForDPT trains DPT with Muon, whether or not it is per layer.
+	muonForDPT   bool   // muonForDPT trains DPT with Muon.
 	loraTargets  string
 
 	batchSize       int
@@ -159,6 +193,7 @@ type defaults struct {
 	evalFirst     bool
 	evalCount     int64
 	evalSample    int
+	patience      int
 	metricForBest string
 }
 
@@ -173,6 +208,8 @@ func (r *resolver) recipeDefaults() defaults {
 
 	var d defaults
 	switch {
+	case r.defaultsToShortDPT():
+		d = fastForShortDPT()
 	case r.family == job.Encoder:
 		d = fastForEncoder(r.Method)
 	case r.family == job.Decoder:
@@ -304,6 +341,8 @@ func fastForLinearHead(method string) defaults {
 func fastForEncoder(method string) defaults {
 	d := fastForLinearHead(method)
 	d.source = "recipe fast for an encoder"
+	d.perLayerDPT = true
+	d.muonForDPT = true
 	d.batchSize = 32
 	d.epochs = 3
 	d.maxSourceLength = 4096 // The encoder reads a long source in windows.
@@ -311,9 +350,20 @@ func fastForEncoder(method string) defaults {
 	return d
 }
 
+// fastForShortDPT follows the fit of an encoder's head with about two CPU minutes of DPT.
+func fastForShortDPT() defaults {
+	d := fastForEncoder(prompt.DPT)
+	d.source = "recipe fast for an encoder and many short texts"
+	d.batchSize = 16
+	d.tokenLimit = 100_000
+	d.evalCount = 4
+	d.patience = 2
+	return d
+}
+
 // These encoders classify when no model is given.
 const (
-	englishEncoder      = "sentence-transformers/all-MiniLM-L6-v2"
+	englishEncoder      = "intfloat/e5-small-v2"
 	multilingualEncoder = "sentence-transformers/paraphrase-multilingual-MiniLM-L12-v2"
 )
 

@@ -67,7 +67,7 @@ type Request struct {
 	EvalFirst     *bool
 	EvalSplit     string
 	MetricForBest string
-	Patience      int
+	Patience      *int
 }
 
 // Columns defines a task by the columns of a table. Set either Messages, or Text and one of Label

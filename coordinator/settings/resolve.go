@@ -239,7 +239,7 @@ func (r *resolver) resolveBudget() {
 	r.MaxTargetLength = pick(r, "max-target-length",
 		chosen(request.MaxTargetLength), because(recipe.maxTargetLength, recipe.source))
 
-	choseLength := request.Epochs != 0 || request.Steps != 0
+	choseLength := request.choosesLength()
 	r.Epochs = pick(r, "epochs", chosen(request.Epochs), because(recipe.epochs, recipe.source))
 	r.Steps = pick(r, "steps", chosen(request.Steps))
 	r.StepLimit = pick(r, "step-limit", when(!choseLength, because(recipe.stepLimit, recipe.source)))
@@ -263,7 +263,8 @@ func (r *resolver) resolveEvaluation() {
 	r.EvalSplit = pick(r, "eval-split", chosen(request.EvalSplit))
 	r.MetricForBest = pick(r, "metric-for-best",
 		chosen(request.MetricForBest), because(recipe.metricForBest, recipe.source))
-	r.Patience = pick(r, "patience", chosen(request.Patience))
+	r.Patience = pick(r, "patience", chosenOptional(request.Patience),
+		when(!choseInterval && !request.choosesLength(), because(recipe.patience, recipe.source)))
 
 	// The head's fit cross-validates, so a job that ends after it can train on all examples.
 	crossValidates := r.OnlyFitsHead() && r.EvalSplit == ""
@@ -286,6 +287,9 @@ func (r *resolver) hasAnyTask(names ...string) bool {
 func (r *resolver) hasConversations() bool {
 	return slices.ContainsFunc(r.tasks, dataset.Task.Conversational)
 }
+
+// choosesLength reports whether the user chose the length of the job.
+func (r Request) choosesLength() bool { return r.Epochs != 0 || r.Steps != 0 }
 
 // configuresPrompt reports whether the user chose a setting that only a prompt uses.
 func (r Request) configuresPrompt() bool {

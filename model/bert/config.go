@@ -156,7 +156,8 @@ func (c Config) StepFLOPs(rows int, pairs []nn.Pair) (flops float64) {
 	d, f := float64(c.Dim), float64(c.FF)
 	for _, p := range pairs {
 		for _, window := range tokenizer.Windows(p.Source) {
-			// A linear layer has one matmul per direction. Attention has two forward and four backward.
+			// A linear layer has one matmul per direction. Attention has two forward and four
+			// backward.
 			n := float64(rows + len(window))
 			flops += 2 * float64(c.Layers) * (2*n*(4*d*d+2*d*f) + 6*n*n*d)
 		}

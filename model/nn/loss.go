@@ -452,7 +452,9 @@ func (m *Model) headPass(head *adapter.Head, in *Input, pairs []Pair, places []p
 
 // headBackward returns the loss of pooled hidden states and their gradient. It adds the gradient of
 // the head to that of a micro-batch.
-func (m *Model) headBackward(head *adapter.Head, pooled []float64, target []int32, microBatch int) (float64, []float64) {
+func (m *Model) headBackward(head *adapter.Head, pooled []float64, target []int32, microBatch int) (
+	loss float64, dpooled []float64,
+) {
 	size := headSize(head)
 	s := m.info.Pooling.project(pooled)
 	loss, dfeatures := head.Backward(s.features, target, m.work.head[microBatch*size:][:size])

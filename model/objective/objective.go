@@ -76,8 +76,8 @@ type Encoder struct {
 	Tokenizer tokenizer.Tokenizer
 	MaxSource int
 	MaxTarget int // MaxTarget also limits generation.
-	// Window, if positive, is the length above which a source is split into windows, which only a head
-	// accepts. MaxSource then limits their total; see [tokenizer.EncodeWindows].
+	// Window, if positive, is the length above which a source is split into windows, which only a
+	// head accepts. MaxSource then limits their total; see [tokenizer.EncodeWindows].
 	Window int
 }
 

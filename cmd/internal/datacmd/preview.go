@@ -166,7 +166,8 @@ func formatExample(e dataset.Example, o objective.Objective, tok tokenizer.Token
 			fmt.Fprintf(&b, "  windows %d\n", n)
 		}
 		if n := len(t.Removed); n > 0 {
-			fmt.Fprintf(&b, "  truncated %d of %d tokens: %s\n", n, n+tokenizer.CountTokens(t.IDs), tok.Decode(t.Removed))
+			total := n + tokenizer.CountTokens(t.IDs)
+			fmt.Fprintf(&b, "  truncated %d of %d tokens: %s\n", n, total, tok.Decode(t.Removed))
 		}
 	}
 

@@ -196,8 +196,9 @@ func (f *Flags) bindTraining() {
 		"(the task's first metric) or mean", cli.NotEmpty).DefaultText(fromRecipe).Alias("metric-for-best-model")
 	g.Bool(optional(f, "eval-first", &s.EvalFirst, false), "eval-first", "also evaluate before the first step").
 		DefaultText(fromRecipe)
-	g.Int(&s.Patience, "patience", "stop after `N` consecutive evaluations without improvement; 0 disables early "+
-		"stopping; does not change the learning rate schedule", cli.AtLeast(0))
+	g.Int(optional(f, "patience", &s.Patience, 0), "patience", "stop after `N` consecutive evaluations without "+
+		"improvement; 0 disables early stopping; does not change the learning rate schedule", cli.AtLeast(0)).
+		DefaultText("from the recipe, or 0")
 }
 
 // FindData replaces a hub dataset in s with its directory, downloading it if necessary.

@@ -48,6 +48,20 @@ func TestEncoderWithPromptPredictsButHasNoStandardLoader(t *testing.T) {
 	assert.Contains(t, errs, "no standard loader")
 }
 
+func TestStartOfRunNamesTheExportableMethods(t *testing.T) {
+	dir := t.TempDir()
+	cmdtest.WriteFile(t, dir, "train.csv", "text,label\n"+strings.Repeat("cold,no\nok,yes\n", 4))
+	for method, want := range map[string]string{
+		"dpt":  "to export the result for sentence-transformers, train with --method head or lora",
+		"head": "dpt export converts the result of the methods head and lora",
+	} {
+		code, _, errs := cmdtest.Run(t, nil, "train", "--model", encoders+"bert", "--data", dir, "--text-column", "text",
+			"--label-column", "label", "--method", method, "--steps", "1", "--out", filepath.Join(t.TempDir(), "run"))
+		require.Zero(t, code, errs)
+		assert.Contains(t, errs, want)
+	}
+}
+
 // An exported model without normalization is itself a supported encoder, whose features must be the
 // adapter's logits.
 func TestExportedClassifierHasTheSameLogits(t *testing.T) {

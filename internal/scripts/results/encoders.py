@@ -31,18 +31,20 @@ ROOT = pathlib.Path(__file__).resolve().parents[3]
 RESULTS = ROOT / "docs/results/encoders"
 os.environ.update(OMP_NUM_THREADS="1", OPENBLAS_NUM_THREADS="1", TOKENIZERS_PARALLELISM="false")
 
-# These experiments use the default flags, and run the Python pipeline with the same encoder.
+MINILM = "--model sentence-transformers/all-MiniLM-L6-v2"
+# These experiments fit a head, and run the Python pipeline with the same encoder.
 COMPARISONS = ["banking77", "poem", "nusax", "goemotions", "goemotions-10k"]
 # These report the validation holdout of Banking77.
 SEARCH = {
     f"{method}-{lr}{suffix}": f"--method {method} --steps 300 --eval-every 300 --lr {lr}{head}"
+                              + " --prompt-layers input" * (method == "dpt")
     for method, rates in (("lora", ("1e-4", "3e-4", "1e-3", "3e-3")), ("dpt", ("0.01", "0.03", "0.1", "0.3")))
     for suffix, head in (("", " --head-lr 0.005"), ("-slow", " --head-lr 1e-4"))
     for lr in rates
 }
 # These also report Banking77's test split.
 MPNET = "--model sentence-transformers/all-mpnet-base-v2"
-LARGE = {"mpnet": MPNET, "mpnet-lora": f"{MPNET} --method lora --epochs 1 --eval-every -1"}
+LARGE = {"mpnet": f"{MPNET} --method head", "mpnet-lora": f"{MPNET} --method lora --epochs 1 --eval-every -1"}
 
 
 def read(name):
@@ -160,7 +162,7 @@ def million():
             print(json.dumps({"text": " ".join(rng.choices(words, k=2)), "label": label}), file=f)
     peaks = {}
     with concurrent.futures.ThreadPoolExecutor() as pool:
-        training = pool.submit(train, "million", root, f"--model {root / 'model'}")
+        training = pool.submit(train, "million", root, f"--model {root / 'model'} --method head")
         while not concurrent.futures.wait([training], timeout=0.2).done:
             for child in psutil.Process().children(recursive=True):
                 with contextlib.suppress(psutil.Error):
@@ -177,13 +179,14 @@ def train_and_test(name, root, flags=""):
 
 def compare(name):
     root = prepare(name)
-    out, ours = train_and_test(name, root)
+    flags = "--method head" if name == "nusax" else f"{MINILM} --method head"
+    out, ours = train_and_test(name, root, flags)
     folder = pathlib.Path(json.loads((out / "job.json").read_text())["settings"]["model"]).parents[1].name
     model = folder.removeprefix("models--").replace("--", "/")
     theirs = json.loads(run(sys.executable, __file__, "--peer", model, root)[0])
     ours["rounds"], theirs["rounds"] = [ours["cpu_seconds"]], [theirs["cpu_seconds"]]
     for _ in range(2 if name in COMPARISONS else 0):
-        ours["rounds"].append(train(name, root)[1]["cpu_seconds"])
+        ours["rounds"].append(train(name, root, flags)[1]["cpu_seconds"])
         theirs["rounds"].append(json.loads(run(sys.executable, __file__, "--peer", model, root)[0])["cpu_seconds"])
     for result in ours, theirs:
         result["cpu_seconds"] = statistics.median(result["rounds"])
@@ -200,7 +203,7 @@ def serving():
 
     from bench import inference
 
-    out, _ = train("serving", prepare("few-1"))
+    out, _ = train("serving", prepare("few-1"), MINILM)
     texts = [text for text, _ in read("banking77")[1]]
     random.Random(1).shuffle(texts)
     requests = [texts[i:i + 32] for i in range(0, 960, 32)]
@@ -239,7 +242,7 @@ def serving():
 
 def measure(name):
     if name in SEARCH:
-        return train(name, prepare("banking77"), SEARCH[name])[1]
+        return train(name, prepare("banking77"), f"{MINILM} {SEARCH[name]}")[1]
     if name in LARGE:
         return train_and_test(name, prepare("banking77"), LARGE[name])[1]
     if name.startswith("setfit-"):
@@ -258,7 +261,7 @@ def render():
         rows.append([name, f"{done[name]['rows']:,}", *cells, seconds])
     header = ["Data set", "Rows", "Accuracy or micro-F1", "Macro-F1", "CPU seconds by round"]
     sections.write_result("encoders", header, rows)
-    rows = [[f"`{r['flags'].replace(' --steps 300 --eval-every 300', '')}`",
+    rows = [[f"`{r['flags'].replace(' --steps 300 --eval-every 300', '').replace(MINILM + ' ', '')}`",
              *(f"{e['accuracy']:.1f}, {e['loss']:.3f}" for e in (r["validation"][0], r["validation"][-1])),
              f"{r['cpu_seconds'] / 60:.1f}"] for r in (done[name] for name in SEARCH if name in done)]
     sections.write_result("encoder-search", ["Flags", "Fitted head", "Last step", "CPU minutes"], rows)

@@ -1,0 +1,149 @@
+#!/usr/bin/env python3
+"""Reproduces docs/results/classification.md.
+
+Usage: classification.py DPT DATA WORK [EXPERIMENT...]
+
+DPT is the binary. DATA holds the published files of the data sets, and WORK receives the runs. Each
+experiment writes EXPERIMENT.json to docs/results/classification. The experiments are:
+
+    SET.default     dpt train without flags, scored on the test split
+    SET.tfidf       TF-IDF and a linear SVM, scored on the test split
+    SET.sklearn     the default encoder and logistic regression, scored on the test split
+    SET.ENCODER     a head on e5, minilm or multilingual, validated on a sample of the training split
+    SET.all-RATE    100 steps of per-layer DPT after the fit, validated on the same sample
+    SET.input-RATE  the same with a prompt at the input
+
+Every system runs on one thread. CPU times cover loading and training, and exclude the test split.
+"""
+
+import csv
+import json
+import pathlib
+import random
+import sys
+import time
+
+import encoders
+
+RESULTS = encoders.ROOT / "docs/results/classification"
+ENCODERS = {
+    "e5": "intfloat/e5-small-v2",
+    "minilm": "sentence-transformers/all-MiniLM-L6-v2",
+    "multilingual": "sentence-transformers/paraphrase-multilingual-MiniLM-L12-v2",
+}
+TITLES = {
+    "trec": "TREC questions", "sst2": "SST-2", "movie-reviews": "Long movie reviews", "banking77": "Banking77",
+    "poem": "Poem sentiment", "nusax": "NusaX, Indonesian",
+}
+PROMPTS = {"all": "--prompt-layers all --optimizer muon", "input": "--prompt-layers input --optimizer adamw"}
+# These are the sizes of the samples for selection. Where there are no validation examples, the head
+# is cross-validated.
+TRAINING = {"trec": 4452, "sst2": 2000, "banking77": 1500, "goemotions": 1500, "movie-reviews": 100}
+VALIDATION = {"trec": 1000, "sst2": 1000}
+
+
+def read(name):
+    """Returns the training and test examples of a data set, as lists of (text, label or labels)."""
+    if name not in ("trec", "sst2", "movie-reviews"):
+        return encoders.read(name)
+    return [list(csv.reader(open(encoders.DATA / name / f"{s}.csv", newline="")))[1:] for s in ("train", "test")]
+
+
+def write(experiment, **splits):
+    """Writes examples as JSON lines, and returns their directory."""
+    root = encoders.WORK / experiment
+    root.mkdir(parents=True, exist_ok=True)
+    for split, rows in splits.items():
+        (root / f"{split}.jsonl").write_text("".join(json.dumps({"text": x, "label": y}) + "\n" for x, y in rows))
+    return root
+
+
+def sample(name):
+    """Returns the splits on which settings are selected. They come from the training split."""
+    rows = read(name)[0]
+    if name in VALIDATION:
+        random.Random(0).shuffle(rows)
+        return dict(val=rows[:VALIDATION[name]], train=rows[VALIDATION[name]:][:TRAINING[name]])
+    return dict(train=random.Random(0).sample(rows, TRAINING[name]) if name in TRAINING else rows)
+
+
+def default(name, experiment):
+    train, test = read(name)
+    out, result = encoders.train_and_test(experiment, write(experiment, train=train, test=test))
+    spec = json.loads((out / "job.json").read_text())["settings"]
+    model = pathlib.Path(spec["model"]).parents[1].name.removeprefix("models--").replace("--", "/")
+    return {"model": model, "method": spec["method"], "steps": spec["steps"], "rows": len(train),
+            "test_rows": len(test), **result}
+
+
+def baseline(name, vectorize, classifier):
+    """Fits a classifier of scikit-learn. vectorize(texts) returns a function that computes features."""
+    from sklearn import metrics, multiclass, preprocessing
+
+    (texts, labels), (test, want) = (map(list, zip(*rows)) for rows in read(name))
+    if isinstance(labels[0], list):
+        binarizer = preprocessing.MultiLabelBinarizer().fit(labels)
+        labels, want = binarizer.transform(labels), binarizer.transform(want)
+        classifier = multiclass.OneVsRestClassifier(classifier)
+    start = time.process_time()
+    features = vectorize(texts)
+    classifier.fit(features(texts), labels)
+    seconds = round(time.process_time() - start, 1)
+    got = classifier.predict(features(test))
+    return {"cpu_seconds": seconds, "test": {
+        "accuracy": 100 * metrics.accuracy_score(want, got),
+        **{f"f1_{a}": 100 * metrics.f1_score(want, got, average=a, zero_division=0) for a in ("micro", "macro")}}}
+
+
+def tfidf(name):
+    from sklearn import feature_extraction, svm
+
+    vectorizer = feature_extraction.text.TfidfVectorizer(ngram_range=(1, 2), sublinear_tf=True)
+    return baseline(name, lambda texts: vectorizer.fit(texts).transform, svm.LinearSVC(random_state=0))
+
+
+def sklearn(name):
+    """Standardizes the embeddings and cross-validates C. sentence-transformers truncates long texts."""
+    from sentence_transformers import SentenceTransformer
+    from sklearn import linear_model, model_selection, pipeline, preprocessing
+
+    model = ENCODERS["multilingual" if name == "nusax" else "e5"]
+    search = model_selection.GridSearchCV(linear_model.LogisticRegression(max_iter=300),
+                                          {"C": [0.003, 0.01, 0.03, 0.1, 0.3]}, cv=3, scoring="neg_log_loss")
+    classifier = pipeline.make_pipeline(preprocessing.StandardScaler(), search)
+    return {"model": model, **baseline(name, lambda _: SentenceTransformer(model, device="cpu").encode, classifier)}
+
+
+def measure(experiment):
+    name, system = experiment.split(".", 1)
+    if system == "default":
+        return default(name, experiment)
+    if system in ("tfidf", "sklearn"):
+        return {"tfidf": tfidf, "sklearn": sklearn}[system](name)
+    if system in ENCODERS:
+        flags = f"--model {ENCODERS[system]} --method head"
+    else:
+        layers, rate = system.split("-")
+        flags = f"--model {ENCODERS['e5']} --method dpt {PROMPTS[layers]} --lr {rate} --batch-size 16"
+        flags += " --steps 101 --eval-every 101"
+    return encoders.train(experiment, write(experiment, **sample(name)), flags)[1]
+
+
+def render():
+    done = {p.stem: json.loads(p.read_text()) for p in RESULTS.glob("*.json")}
+    rows = []
+    for name, title in TITLES.items():
+        ours = done[f"{name}.default"]
+        scores = [f"{done[f'{name}.{system}']['test']['accuracy']:.1f}" for system in ("default", "tfidf")]
+        method = {"dpt": "head, then DPT", "head": "head"}[ours["method"]]
+        rows.append([title, f"{ours['rows']:,}", *scores, method, f"{ours['cpu_seconds'] / 60:.1f}"])
+    header = ["Data set", "Rows", "dpt", "TF-IDF", "Method", "CPU minutes"]
+    encoders.sections.write_result("classification", header, rows)
+
+
+if __name__ == "__main__":
+    encoders.DPT, encoders.DATA, encoders.WORK = sys.argv[1], *map(pathlib.Path, sys.argv[2:4])
+    RESULTS.mkdir(exist_ok=True)
+    for experiment in sys.argv[4:]:
+        (RESULTS / f"{experiment}.json").write_text(json.dumps(measure(experiment), indent=1) + "\n")
+    render()
