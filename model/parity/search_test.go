@@ -87,7 +87,7 @@ func TestBeams(t *testing.T) {
 					continue
 				}
 				compared++
-				assert.Equalf(t, outputs[i], r.Output,
+				assert.Truef(t, slices.Equal(outputs[i], r.Output),
 					"source %d, %+v: found %v, want %v", i/each, queries[i].Search, r.Output, outputs[i])
 				if !slices.Equal(r.Output, outputs[i/each*each]) {
 					other++
@@ -96,7 +96,7 @@ func TestBeams(t *testing.T) {
 
 			assert.GreaterOrEqualf(t, compared, len(replies)*3/4,
 				"%d of %d outputs are compared: too few", compared, len(replies))
-			assert.GreaterOrEqualf(t, other, 5, "%d of %d outputs are compared: too few", compared, len(replies))
+			assert.GreaterOrEqual(t, other, 5, "outputs that differ from greedy search")
 		})
 	}
 }
