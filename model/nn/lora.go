@@ -24,7 +24,10 @@ type loraState struct {
 	modules  map[string]*module // by name; the map is immutable
 	current  *adapter.LoRA
 	attached []*lowRank // aligned with current.Modules
-	buffer   []float32
+	// grads [micro-batches·rank, Σ(in+out)] holds the gradients of all factors side by side, so that
+	// one download fetches them.
+	grads  engine.Tensor
+	buffer []float32
 }
 
 // CheckLoRA checks that the model has every module of l, which may be nil, with the same shape.
@@ -117,11 +120,17 @@ func (s *loraState) attach(eng engine.Engine, l *adapter.LoRA, f adapter.Module)
 // beginLoRAGradients gives the attached factors zeroed gradient accumulators for each micro-batch.
 func (p *Pass) beginLoRAGradients(microBatches int) {
 	p.Trainer = p.Engine.(engine.Trainer) // attach has checked the type.
-	for _, r := range p.lora.attached {
-		for range microBatches {
-			r.da = append(r.da, p.Zeros(p.Call, r.a.Out(), r.a.In()))
-			r.db = append(r.db, p.Zeros(p.Call, r.b.Out(), r.b.In()))
+	s := &p.lora
+	rank := s.current.Rank
+	s.grads = p.Zeros(p.Call, microBatches*rank, loraSize(s.current)/rank)
+
+	col := 0
+	for _, r := range s.attached {
+		for i := range microBatches {
+			r.da = append(r.da, p.Call.View(s.grads, i*rank, rank, col, r.a.In()))
+			r.db = append(r.db, p.Call.View(s.grads, i*rank, rank, col+r.a.In(), r.b.In()))
 		}
+		col += r.a.In() + r.b.In()
 	}
 }
 
@@ -145,25 +154,37 @@ func loraSize(l *adapter.LoRA) (n int) {
 	return n
 }
 
-// appendLoRAGradients appends a micro-batch's gradients of A and B of each module to grad.
-func (p *Pass) appendLoRAGradients(grad []float32, microBatch int) ([]float32, error) {
+// appendLoRAGradients appends the gradients of A and B of each module to that of each micro-batch.
+func (p *Pass) appendLoRAGradients(grads [][]float32) error {
 	s := &p.lora
-	eng := p.Trainer
-	for i, r := range s.attached {
-		f := s.current.Modules[i]
-		s.buffer = slices.Grow(s.buffer[:0], len(f.A)+len(f.B))
-		da := s.buffer[:len(f.A)]
-		db := s.buffer[len(f.A) : len(f.A)+len(f.B)]
-		errA := eng.DownloadFloat32(da, r.da[microBatch])
-		errB := eng.DownloadFloat32(db, r.db[microBatch])
-		if err := errors.Join(errA, errB); err != nil {
-			return nil, fmt.Errorf("gradient of %s: %w", f.Name, err)
-		}
-		grad = append(grad, da...)
-		grad = appendTransposed(grad, db, f.Out, s.current.Scale())
+	rank := s.current.Rank
+	width := s.grads.Cols()
+	size := s.grads.Rows() * width
+	s.buffer = slices.Grow(s.buffer[:0], size)[:size]
+	if err := p.Trainer.DownloadFloat32(s.buffer, s.grads); err != nil {
+		return fmt.Errorf("LoRA gradient: %w", err)
 	}
 
-	return grad, nil
+	scale := s.current.Scale()
+	for i, grad := range grads {
+		rest := s.buffer[i*rank*width:] // It starts at the next factor's first element.
+		for _, f := range s.current.Modules {
+			for row := range rank {
+				grad = append(grad, rest[row*width:][:f.In]...)
+			}
+			rest = rest[f.In:]
+
+			for col := range f.Out { // The engine holds scale·Bᵀ.
+				for row := range rank {
+					grad = append(grad, scale*rest[row*width+col])
+				}
+			}
+			rest = rest[f.Out:]
+		}
+		grads[i] = grad
+	}
+
+	return nil
 }
 
 // appendTransposed appends scale·srcᵀ to dst, for a row-major src with the given column count.

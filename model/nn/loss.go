@@ -263,11 +263,13 @@ func (m *Model) downloadGradients(w adapter.Weights, prompt *Prompt, grads [][]f
 		}
 	}
 
-	for i, grad := range grads {
-		grad, err = m.pass.appendLoRAGradients(grad, i)
-		if err != nil {
+	if w.LoRA != nil {
+		if err := m.pass.appendLoRAGradients(grads); err != nil {
 			return err
 		}
+	}
+
+	for i, grad := range grads {
 		grads[i] = appendScaled(grad, m.work.head[i*h:(i+1)*h], 1)
 	}
 
@@ -423,11 +425,13 @@ func (m *Model) headPass(head *adapter.Head, in *Input, pairs []Pair, places []p
 	work.dhidden = slices.Grow(work.dhidden[:0], hidden.Rows()*d)[:hidden.Rows()*d]
 	clear(work.dhidden) // Prompt vectors are not pooled, so they stay zero.
 
+	windows, err := m.pool(hidden, in.Spans, func(i int) int { return len(pairs[i].Source) })
+	if err != nil {
+		return err
+	}
+
 	for i, at := range places {
-		s, err := m.pool(hidden, in.Spans[i], len(pairs[i].Source))
-		if err != nil {
-			return err
-		}
+		s := windows[i]
 		if document := work.documentAt(at); document != nil {
 			m.info.Pooling.poolBackward(work.dhidden, s, document.daverage, document.source.share(pairs[i].Source))
 			continue

@@ -50,29 +50,65 @@ type projected struct {
 	norm     float64
 }
 
-// pool combines the hidden states of a window, which is the last n rows of a span of hidden.
-func (m *Model) pool(hidden engine.Tensor, span engine.Span, n int) (pooled, error) {
+// pool combines the hidden states of each window, with one download for all of them. Window i is
+// the last length(i) rows of spans[i].
+func (m *Model) pool(hidden engine.Tensor, spans []engine.Span, length func(i int) int) ([]pooled, error) {
 	d := m.info.Dim
 	c := &m.info.Pooling
-	s := pooled{rows: engine.Span{Start: span.Start + span.Len - n, Len: n}}
+	windows := make([]pooled, len(spans))
+	for i, span := range spans {
+		windows[i].rows = c.pooledRows(span, length(i))
+	}
+
+	singleRows := c.Mode == FirstToken || c.Mode == LastToken
+	if singleRows {
+		hidden = m.pass.gatherFirstRows(hidden, windows)
+	}
+	states, err := m.pass.fetch(hidden)
+	if err != nil {
+		return nil, fmt.Errorf("encoder output: %w", err)
+	}
+
+	for i := range windows {
+		s := &windows[i]
+		first := s.rows.Start
+		if singleRows {
+			first = i
+		}
+
+		values := states[first*d:][:s.rows.Len*d]
+		if c.Mode == Max {
+			s.values, s.argmax = columnMaxima(values, d)
+		} else {
+			s.values = columnMeans(values, d)
+		}
+	}
+	return windows, nil
+}
+
+// pooledRows returns the rows to combine for a window that is the last n rows of span.
+func (c *Pooling) pooledRows(span engine.Span, n int) engine.Span {
+	end := span.Start + span.Len
 	switch c.Mode {
 	case FirstToken:
-		s.rows.Len = 1
+		return engine.Span{Start: end - n, Len: 1}
 	case LastToken:
-		s.rows = engine.Span{Start: s.rows.Start + n - 1, Len: 1}
+		return engine.Span{Start: end - 1, Len: 1}
+	default:
+		return engine.Span{Start: end - n, Len: n}
+	}
+}
+
+// gatherFirstRows copies the first pooled row of each window to scratch memory.
+func (p *Pass) gatherFirstRows(hidden engine.Tensor, windows []pooled) engine.Tensor {
+	rows := make([]int32, len(windows))
+	for i, s := range windows {
+		rows[i] = int32(s.rows.Start)
 	}
 
-	values, err := m.pass.fetch(m.pass.Batch.View(hidden, s.rows.Start, s.rows.Len, 0, d))
-	if err != nil {
-		return s, fmt.Errorf("encoder output: %w", err)
-	}
-
-	if c.Mode == Max {
-		s.values, s.argmax = columnMaxima(values, d)
-	} else {
-		s.values = columnMeans(values, d)
-	}
-	return s, nil
+	gathered := p.Tmp.Tensor(engine.Wide, len(rows), hidden.Cols())
+	p.Engine.GatherRows(gathered, hidden, p.Tmp.Index(rows))
+	return gathered
 }
 
 // project applies the dense layers and the normalization to pooled hidden states.

@@ -180,12 +180,13 @@ func (s *Session) classify(batch []*Sequence) error {
 
 	in := s.beginEncoding(batch)
 	hidden := s.m.network.Encode(in)
+	windows, err := s.m.pool(hidden, in.Spans, func(i int) int { return len(batch[i].windows.pending[0]) })
+	if err != nil {
+		return err
+	}
+
 	for i, q := range batch {
-		pooled, err := s.m.pool(hidden, in.Spans[i], len(q.windows.pending[0]))
-		if err != nil {
-			return err
-		}
-		q.windows.add(pooled.values)
+		q.windows.add(windows[i].values)
 		if len(q.windows.pending) > 0 {
 			continue
 		}
