@@ -12,25 +12,34 @@ import (
 )
 
 func gpuEngines() []builtin {
-	return []builtin{{name: "cuda", dtypes: []string{f32, bf16}, gpu: true, open: openCUDA}}
+	return []builtin{{name: cudaEngine, dtypes: []string{f32, bf16}, gpu: true, open: openCUDA}}
 }
 
 // openCUDA opens a GPU and, if the model is known, verifies the kernels that it will use.
 func openCUDA(o Options, dtype string) (engine.Engine, error) {
-	opt := cuda.Options{GPU: cuda.AnyGPU, BF16: dtype == bf16, Logger: cmp.Or(o.Logger, slog.Default())}
+	opt := cuda.Options{
+		GPU:           cuda.AnyGPU,
+		BF16:          dtype == bf16,
+		FallBackToF32: o.autoDType(),
+		Logger:        cmp.Or(o.Logger, slog.Default()),
+	}
 	if o.Device.kind == deviceGPU {
 		opt.GPU = o.Device.gpu
 	}
 
 	if o.architecture != nil {
-		tolerance := selftest.Float32
-		if opt.BF16 {
-			tolerance = selftest.BFloat16
-		}
-		opt.SelfTest = func(e engine.Trainer) error { return selftest.Run(e, o.architecture, tolerance) }
+		opt.SelfTest = func(e engine.Trainer) error { return selftest.Run(e, o.architecture, toleranceOf(e)) }
 	}
 
 	return cuda.New(opt)
+}
+
+// toleranceOf returns the self-test's tolerance for the dtype of e.
+func toleranceOf(e engine.Engine) selftest.Tolerance {
+	if _, dtype := splitNumerics(e.Numerics()); dtype == bf16 {
+		return selftest.BFloat16
+	}
+	return selftest.Float32
 }
 
 // GPUs returns the number of visible GPUs.

@@ -13,6 +13,9 @@ import (
 
 const auto = "auto"
 
+// cudaEngine is the name of the only engine on which bfloat16 is known to be faster.
+const cudaEngine = "cuda"
+
 // Data types of matmul operands.
 const (
 	f32  = "f32"
@@ -69,7 +72,7 @@ func IsDeviceError(err error) bool {
 // Check verifies that this build and machine support the options, without loading a model. If the
 // options require a GPU, it briefly opens that GPU.
 func (o Options) Check() error {
-	found, _, err := o.candidates()
+	found, err := o.candidates()
 	if err != nil || slices.ContainsFunc(found, func(b builtin) bool { return !b.gpu }) {
 		return err
 	}
@@ -81,22 +84,41 @@ func (o Options) Check() error {
 	return e.Close()
 }
 
-// candidates returns the matching engines, fastest first, and the dtype to use. "auto" never
-// selects bfloat16: a job's results must not depend on the hardware of its first worker, and
-// reduced precision must be the user's choice.
-func (o Options) candidates() (_ []builtin, dtype string, _ error) {
-	dtype = o.DType
-	if dtype == "" || dtype == auto {
-		dtype = f32
+func (o Options) autoDType() bool { return o.DType == "" || o.DType == auto }
+
+// dtypeOn returns the dtype to request from an engine. If the choice is automatic, a GPU without
+// bfloat16 uses float32 instead.
+func (o Options) dtypeOn(engineName string) string {
+	jobEngine, jobDType := splitNumerics(o.JobNumerics)
+	switch {
+	case !o.autoDType():
+		return o.DType
+	case jobEngine == engineName && slices.Contains(DTypes(), jobDType):
+		return jobDType
+	case engineName == cudaEngine:
+		return bf16
+	default:
+		return f32
 	}
-	if !slices.Contains(DTypes(), dtype) {
-		return nil, "", fmt.Errorf("dtype %q, want %s or one of %s", o.DType, auto, strings.Join(DTypes(), ", "))
+}
+
+// splitNumerics returns the engine and the dtype with which a numerics class starts.
+func splitNumerics(numerics string) (engineName, dtype string) {
+	engineName, rest, _ := strings.Cut(numerics, "/")
+	dtype, _, _ = strings.Cut(rest, "/")
+	return engineName, dtype
+}
+
+// candidates returns the matching engines, fastest first.
+func (o Options) candidates() ([]builtin, error) {
+	if !o.autoDType() && !slices.Contains(DTypes(), o.DType) {
+		return nil, fmt.Errorf("dtype %q, want %s or one of %s", o.DType, auto, strings.Join(DTypes(), ", "))
 	}
 	if o.Threads < 0 {
-		return nil, "", fmt.Errorf("%d threads, want 0 (one per CPU) or more", o.Threads)
+		return nil, fmt.Errorf("%d threads, want 0 (one per CPU) or more", o.Threads)
 	}
 	if o.Device.kind == deviceGPU && len(gpuEngines()) == 0 {
-		return nil, "", fmt.Errorf("%s: %w", o.Device, ErrNoCUDA)
+		return nil, fmt.Errorf("%s: %w", o.Device, ErrNoCUDA)
 	}
 
 	var found []builtin
@@ -112,17 +134,17 @@ func (o Options) candidates() (_ []builtin, dtype string, _ error) {
 			continue
 		}
 		deviceFits = true
-		if slices.Contains(b.dtypes, dtype) {
+		if slices.Contains(b.dtypes, o.dtypeOn(b.name)) {
 			found = append(found, b)
 		}
 	}
 
 	if !engineExists {
-		return nil, "", fmt.Errorf("engine %q: this build has %s%s",
+		return nil, fmt.Errorf("engine %q: this build has %s%s",
 			o.Engine, strings.Join(Engines(), ", "), withoutCPU)
 	}
 	if !deviceFits {
-		return nil, "", fmt.Errorf("engine %s on device %s is not supported; specify only one of them",
+		return nil, fmt.Errorf("engine %s on device %s is not supported; specify only one of them",
 			o.Engine, o.Device)
 	}
 
@@ -135,17 +157,17 @@ func (o Options) candidates() (_ []builtin, dtype string, _ error) {
 		if name == "" {
 			name = auto
 		}
-		return nil, "", fmt.Errorf("dtype %s with engine %s: this build has %s%s",
-			dtype, name, strings.Join(have, ", "), withoutCPU)
+		return nil, fmt.Errorf("dtype %s with engine %s: this build has %s%s",
+			o.DType, name, strings.Join(have, ", "), withoutCPU)
 	}
 
-	return found, dtype, nil
+	return found, nil
 }
 
 // newEngine opens the first candidate that works on this machine. If the engine was selected
 // automatically, why is a parenthesized explanation.
 func newEngine(o Options) (_ engine.Engine, why string, _ error) {
-	found, dtype, err := o.candidates()
+	found, err := o.candidates()
 	if err != nil {
 		return nil, "", err
 	}
@@ -153,7 +175,7 @@ func newEngine(o Options) (_ engine.Engine, why string, _ error) {
 	reason := "fastest available" + withoutCPU
 	var failed error
 	for _, b := range found {
-		e, err := b.open(o, dtype)
+		e, err := b.open(o, o.dtypeOn(b.name))
 		if err != nil {
 			failed = &EngineError{b.name, err}
 			reason = fmt.Sprintf("fallback after %v", failed)

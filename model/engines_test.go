@@ -61,3 +61,25 @@ func TestEngineErrors(t *testing.T) {
 		assert.ErrorContainsf(t, err, c.want, "%+v: Check", c.opt)
 	}
 }
+
+func TestAutoDTypeFollowsTheJob(t *testing.T) {
+	if !slices.Contains(Engines(), "cpu") {
+		t.Skip("this build has no engine with two dtypes")
+	}
+	const bf16Job = "cpu/bf16/0"
+
+	fresh := openWith(t, goldenDir, Options{Device: CPU})
+	assert.Regexp(t, "^cpu/f32/", fresh.Numerics())
+	assert.True(t, fresh.HasDTypeFor(fresh.Numerics()))
+	assert.True(t, fresh.HasDTypeFor("cuda/bf16/sm_80/0"), "another engine's class cannot be matched")
+	assert.False(t, fresh.HasDTypeFor(bf16Job))
+
+	resumed := openWith(t, goldenDir, Options{Device: CPU, JobNumerics: bf16Job})
+	assert.Regexp(t, "^cpu/bf16/", resumed.Numerics())
+	assert.True(t, resumed.HasDTypeFor(bf16Job))
+	assert.False(t, resumed.HasDTypeFor(""), "the next job uses the default again")
+
+	explicit := openWith(t, goldenDir, Options{Device: CPU, DType: f32, JobNumerics: bf16Job})
+	assert.Regexp(t, "^cpu/f32/", explicit.Numerics())
+	assert.True(t, explicit.HasDTypeFor(bf16Job))
+}

@@ -30,7 +30,7 @@ func TestGPUMemory(t *testing.T) {
 	compute := func(t *testing.T, memory int) (Result, []float32) {
 		emulated.Use(t, emulated.Setting{Name: emulated.Memory, Value: fmt.Sprint(memory << 20)})
 		// Lift the automatic limit so that the GPU runs out of memory.
-		b := openWith(t, goldenDir, Options{Device: GPU(0), MaxMemory: most})
+		b := openWith(t, goldenDir, Options{Device: GPU(0), DType: f32, MaxMemory: most})
 		res, grad, err := b.LossGrad(soft(randomPrompt(5, b.Dim())), randomPairs(24, b.VocabSize()))
 		require.NoError(t, err)
 		assert.Equalf(t, memory == gpuShort, b.net.MaxElems() < most/4, "%d MiB are too few", memory)
@@ -63,8 +63,8 @@ func TestGPUOrCPU(t *testing.T) {
 		opt  Options
 		want string // prefix of the engine name, or substring of the error
 	}{
-		{Options{}, "cuda/f32/Emulated GPU"},
-		{Options{Device: GPU(0)}, "cuda/f32/"},
+		{Options{}, "cuda/bf16/Emulated GPU"},
+		{Options{Device: GPU(0), DType: f32}, "cuda/f32/"},
 		{Options{Engine: "cuda", DType: bf16}, "cuda/bf16/"},
 		{Options{Engine: "portable"}, "portable/"},
 		{Options{Device: GPU(1)}, "GPU 1: this machine has 1 GPU"},
@@ -91,6 +91,29 @@ func TestGPUOrCPU(t *testing.T) {
 		assert.Falsef(t, strings.HasPrefix(name, "cuda"), "engine %q", name)
 		assert.Contains(t, name, "(auto: fallback after engine cuda: ")
 	})
+}
+
+func TestGPUAutoDType(t *testing.T) {
+	for _, c := range []struct {
+		name, capability, dtype, job string
+		want                         string
+	}{
+		{"A100", "80", auto, "", "cuda/bf16/"},
+		{"T4", "75", auto, "", "cuda/f32/"},
+		{"A100 resuming f32", "80", auto, "cuda/f32/sm_80/0", "cuda/f32/"},
+		{"A100 joining CPUs", "80", auto, "cpu/f32/0", "cuda/bf16/"},
+		{"T4 joining bf16", "75", auto, "cuda/bf16/sm_80/0", "cuda/f32/"},
+		{"explicit", "80", bf16, "cuda/f32/sm_80/0", "cuda/bf16/"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			emulated.Use(t, emulated.Setting{Name: emulated.Capability, Value: c.capability})
+			e, err := OpenEngine(Options{Device: GPU(0), DType: c.dtype, JobNumerics: c.job})
+			require.NoError(t, err)
+			defer e.Close()
+
+			assert.Regexp(t, "^"+c.want, e.Numerics())
+		})
+	}
 }
 
 // TestGPUNearCPU compares the direction of the GPU's bfloat16 gradient with the CPU's float32
@@ -133,7 +156,7 @@ func TestGPULoRA(t *testing.T) {
 	for _, dtype := range emulated.DTypes() {
 		t.Run(dtype, func(t *testing.T) { checkLoRA(t, Options{Device: GPU(0), DType: dtype}, 3) })
 	}
-	t.Run("aligned rank", func(t *testing.T) { checkLoRA(t, Options{Device: GPU(0)}, 8) })
+	t.Run("aligned rank", func(t *testing.T) { checkLoRA(t, Options{Device: GPU(0), DType: f32}, 8) })
 }
 
 // A disabled kernel fails the self-test with the name of its op.

@@ -32,8 +32,14 @@ type Pair = nn.Pair
 type Options struct {
 	Device  Device
 	Engine  string // one of Engines; "" or "auto" selects the fastest available
-	DType   string // matmul operand type, one of DTypes; "" or "auto" selects f32
 	Threads int    // CPU threads; 0 means one per CPU. Results do not depend on it.
+
+	// DType is the type of matmul operands, one of DTypes. "" or "auto" selects bf16 on a GPU with
+	// compute capability 8.0 or later, and f32 elsewhere.
+	DType string
+	// JobNumerics is the numerics class of the job to join, if it has one. An automatic DType follows
+	// it if it is of the same engine and the device supports its dtype.
+	JobNumerics string
 
 	// MaxMemory is the approximate limit on activation memory, in bytes. Zero selects
 	// DefaultMaxMemory on a CPU and most of the free memory on a GPU. Larger batches are split into
@@ -256,6 +262,16 @@ func (b *Backbone) Name() string { return b.name }
 
 // StepFLOPs returns the nominal FLOP count of LossGrad with a prompt of length c.
 func (b *Backbone) StepFLOPs(c int, pairs []Pair) float64 { return b.arch.StepFLOPs(c, pairs) }
+
+// HasDTypeFor reports whether loading the model again with this [Options.JobNumerics] would keep
+// its dtype.
+func (b *Backbone) HasDTypeFor(jobNumerics string) bool {
+	engineName, dtype := splitNumerics(b.numerics)
+	other := b.opt
+	other.JobNumerics = jobNumerics
+	want := other.dtypeOn(engineName)
+	return want == dtype || want == b.opt.dtypeOn(engineName)
+}
 
 // EngineName returns the engine's name and, if it was selected automatically, the reason.
 func (b *Backbone) EngineName() string { return b.eng.Name() + b.why }

@@ -35,6 +35,22 @@ const (
 	maxModelFiles = 10_000
 )
 
+// hasDTypeFor reports whether the backbone, if any, has the dtype for a job of a numerics class.
+func (w *worker) hasDTypeFor(numerics string) bool {
+	b, ok := w.backbone.(interface{ HasDTypeFor(jobNumerics string) bool })
+	return !ok || b.HasDTypeFor(numerics)
+}
+
+// followDType makes an automatic dtype follow a job's numerics class, which is empty for a new job.
+// It closes a backbone that has another dtype.
+func (w *worker) followDType(numerics string) error {
+	w.Options.JobNumerics = numerics
+	if w.hasDTypeFor(numerics) {
+		return nil
+	}
+	return w.closeBackbone()
+}
+
 // loadBackbone loads the job's model from Config.Model, from the coordinator's path, or by
 // downloading it. The digest of Config.Model is not checked here; the coordinator rejects a
 // mismatch. Transient errors wrap errModelDownload.

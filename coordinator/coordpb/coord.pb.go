@@ -715,8 +715,10 @@ type Welcome struct {
 	// Either side disconnects after this long without a message. The default is five intervals.
 	HeartbeatTimeoutMs int64 `protobuf:"varint,8,opt,name=heartbeat_timeout_ms,json=heartbeatTimeoutMs,proto3" json:"heartbeat_timeout_ms,omitempty"`
 	Queued             bool  `protobuf:"varint,9,opt,name=queued,proto3" json:"queued,omitempty"` // In queue mode, a worker that cannot run the job sends Incompatible.
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// The job's numerics class, once a generation has fixed it. An automatic dtype follows it.
+	Numerics      string `protobuf:"bytes,10,opt,name=numerics,proto3" json:"numerics,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Welcome) Reset() {
@@ -810,6 +812,13 @@ func (x *Welcome) GetQueued() bool {
 		return x.Queued
 	}
 	return false
+}
+
+func (x *Welcome) GetNumerics() string {
+	if x != nil {
+		return x.Numerics
+	}
+	return ""
 }
 
 // Incompatible declines a queued job. The worker stays connected for the next one.
@@ -3394,7 +3403,7 @@ const file_coord_proto_rawDesc = "" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x1b\n" +
 	"\tworker_id\x18\x03 \x01(\tR\bworkerId\x12\x12\n" +
 	"\x04addr\x18\x04 \x01(\tR\x04addr\x12\x12\n" +
-	"\x04host\x18\x05 \x01(\tR\x04host\"\xd1\x02\n" +
+	"\x04host\x18\x05 \x01(\tR\x04host\"\xed\x02\n" +
 	"\aWelcome\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\tR\x05jobId\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x1d\n" +
@@ -3405,7 +3414,9 @@ const file_coord_proto_rawDesc = "" +
 	"\x15heartbeat_interval_ms\x18\x06 \x01(\x03R\x13heartbeatIntervalMs\x12&\n" +
 	"\x0fstep_timeout_ms\x18\a \x01(\x03R\rstepTimeoutMs\x120\n" +
 	"\x14heartbeat_timeout_ms\x18\b \x01(\x03R\x12heartbeatTimeoutMs\x12\x16\n" +
-	"\x06queued\x18\t \x01(\bR\x06queued\";\n" +
+	"\x06queued\x18\t \x01(\bR\x06queued\x12\x1a\n" +
+	"\bnumerics\x18\n" +
+	" \x01(\tR\bnumerics\";\n" +
 	"\fIncompatible\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\tR\x05jobId\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\"l\n" +

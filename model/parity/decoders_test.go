@@ -58,7 +58,7 @@ func TestDecoders(t *testing.T) {
 
 		for _, engine := range engines {
 			t.Run(kind+"/"+engine, func(t *testing.T) {
-				checkDecoder(t, dir, &want, model.Options{Device: device, Engine: engine})
+				checkDecoder(t, dir, &want, model.Options{Device: device, DType: "f32", Engine: engine})
 			})
 		}
 	}

@@ -44,7 +44,7 @@ func TestEncoders(t *testing.T) {
 		}
 		for _, engine := range engines {
 			t.Run(kind+"/"+engine, func(t *testing.T) {
-				checkEncoder(t, dir, "encoders/"+kind+".json", model.Options{Device: device, Engine: engine})
+				checkEncoder(t, dir, "encoders/"+kind+".json", model.Options{Device: device, DType: "f32", Engine: engine})
 			})
 		}
 	}
@@ -61,7 +61,7 @@ func TestPublishedEncoders(t *testing.T) {
 			dir, err := hub.Locate(t.Context(), name, nil)
 			require.NoError(t, err)
 			checkTokens(t, dir, path.Base(name))
-			checkEncoder(t, dir, "hub/"+path.Base(name)+".json", model.Options{Device: device})
+			checkEncoder(t, dir, "hub/"+path.Base(name)+".json", model.Options{Device: device, DType: "f32"})
 		})
 	}
 }

@@ -65,7 +65,7 @@ func tensors(t *testing.T, path string) (get func(name string, shape ...int) []f
 // backbone opens a model of testdata.
 func backbone(t *testing.T, name string) *model.Backbone {
 	t.Helper()
-	b, err := model.Open(filepath.Join("testdata", name), model.Options{Device: device})
+	b, err := model.Open(filepath.Join("testdata", name), model.Options{Device: device, DType: "f32"})
 	require.NoError(t, err)
 	t.Cleanup(func() {
 		assert.NoError(t, b.Close())

@@ -43,7 +43,8 @@ func TestPublishedCheckpoints(t *testing.T) {
 
 func checkPublished(t *testing.T, want hubGolden) {
 	p, err := pipeline.Open(t.Context(), pipeline.Config{
-		Model: want.Model, MaxTargetLength: want.MaxNewTokens, Options: model.Options{Device: device},
+		Model: want.Model, MaxTargetLength: want.MaxNewTokens,
+		Options: model.Options{Device: device, DType: "f32"},
 	})
 	require.NoError(t, err)
 	defer p.Close()

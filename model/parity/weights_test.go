@@ -27,7 +27,7 @@ func trainer(t *testing.T, name string) (nn.Trainer, []float32, []nn.Parameter, 
 	require.NoError(t, err)
 	weights, err := cfg.ReadAll(m)
 	require.NoError(t, err)
-	eng, err := model.OpenEngine(model.Options{Device: device})
+	eng, err := model.OpenEngine(model.Options{Device: device, DType: "f32"})
 	require.NoError(t, err)
 	t.Cleanup(func() {
 		assert.NoError(t, eng.Close())

@@ -37,7 +37,7 @@ func newWindowedCase(t *testing.T, kind string, want windowGolden, maxMemory int
 	dir := filepath.Join("testdata", "encoders", kind)
 	tok, err := tokenizer.Open(dir)
 	require.NoError(t, err)
-	b, err := model.Open(dir, model.Options{Device: device, MaxMemory: maxMemory})
+	b, err := model.Open(dir, model.Options{Device: device, DType: "f32", MaxMemory: maxMemory})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = b.Close() })
 

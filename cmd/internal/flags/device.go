@@ -26,7 +26,8 @@ func (f *Device) Bind(g *cli.Group) {
 	g.Bool(&f.cpu, "cpu", "use the CPU")
 	g.String(&f.engine, "engine",
 		"use engine `NAME`: auto, cpu, portable, or cuda if built in")
-	g.String(&f.dtype, "dtype", "compute matmuls in `TYPE`: f32, bf16 or auto (f32)")
+	g.String(&f.dtype, "dtype", "compute matmuls in `TYPE`: f32, bf16 or auto, which is the running job's, or else "+
+		"bf16 on a GPU that supports it")
 	g.Int(&f.threads, "threads", "use `N` CPU threads, or one per core if 0; does not affect results", cli.AtLeast(0))
 	g.Int(&f.memory, "max-memory", "limit activation memory to about `MIB` MiB by splitting batches; 0 means 1024 "+
 		"on a CPU and most of the free memory on a GPU; does not affect results",

@@ -22,7 +22,8 @@ func (d *Devices) Bind(g *cli.Group) {
 	d.engine = "auto"
 	g.Int(&d.gpus, "gpus", "run one local worker on each of the first `N` GPUs; requires a release or make gpu",
 		cli.Between(0, 64)).DefaultText("the CPU")
-	g.String(&d.dtype, "dtype", "compute matmuls on local workers in `TYPE`: f32, bf16 or auto (f32)")
+	g.String(&d.dtype, "dtype", "compute matmuls on local workers in `TYPE`: f32, bf16 or auto, which is the "+
+		"running job's, or else bf16 on a GPU that supports it")
 	g.String(&d.engine, "engine", "run local workers on engine `NAME`: auto, cpu, portable, or cuda if built in")
 	g.Int(&d.threads, "threads", "use `N` CPU threads per local worker; does not affect results", cli.AtLeast(0)).
 		DefaultText("an equal share of the cores")

@@ -474,7 +474,7 @@ func newCommand(cfg *coordinator.Config, o *options, log *cli.Log) (*cli.Command
 
 	cmd.Examples = []cli.Example{
 		{Text: "Train the embedded model with four local workers:", Command: "dpt-coord --nodes 4 --local"},
-		{Text: "Train on eight local GPUs:", Command: "dpt-coord --local --gpus 8 --dtype bf16"},
+		{Text: "Train on eight local GPUs:", Command: "dpt-coord --local --gpus 8"},
 		{Text: "Train T5-Large on ReCoRD with remote workers:",
 			Command: "dpt-coord --nodes 4 --listen :7070 --model google-t5/t5-large --task record " +
 				"--data ./superglue --out runs/record"},

@@ -39,7 +39,7 @@ func idleMessage(cfg *Options) *coordpb.CoordinatorMessage {
 	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Idle{Idle: m}}
 }
 
-func welcomeMessage(cfg *Options, jobID string, j *job.Handle) *coordpb.CoordinatorMessage {
+func welcomeMessage(cfg *Options, jobID string, j *job.Handle, numerics string) *coordpb.CoordinatorMessage {
 	m := &coordpb.Welcome{
 		JobId:               jobID,
 		Version:             cfg.Version,
@@ -50,6 +50,7 @@ func welcomeMessage(cfg *Options, jobID string, j *job.Handle) *coordpb.Coordina
 		HeartbeatTimeoutMs:  cfg.HeartbeatTimeout.Milliseconds(),
 		StepTimeoutMs:       cfg.StepTimeout.Milliseconds(),
 		Queued:              cfg.Queue,
+		Numerics:            numerics,
 	}
 	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Welcome{Welcome: m}}
 }

@@ -42,7 +42,7 @@ func (l *Leader) welcome(w *tracker.Worker) {
 		w.Send(idleMessage(l.cfg))
 		return
 	}
-	w.Send(welcomeMessage(l.cfg, l.run.jobID, l.run.job))
+	w.Send(welcomeMessage(l.cfg, l.run.jobID, l.run.job, l.node.Status().Numerics))
 }
 
 // onReady admits a worker whose model and numerics match the job, and rejects any other.

@@ -1,7 +1,6 @@
-# Each worker uses one NVIDIA GPU in bfloat16. The nodes need the NVIDIA device plugin.
+# Each worker uses one NVIDIA GPU, in bfloat16 if possible. The nodes need the NVIDIA device plugin.
 # Depending on the cluster, also patch the workers as follows:
 #   - With several GPU types, select one with a nodeSelector such as nvidia.com/gpu.product.
-#   - On T4 nodes, append --dtype=f32 to the arguments.
 #   - With the mixed MIG strategy, replace nvidia.com/gpu with a name such as nvidia.com/mig-3g.40gb.
 #   - If NVIDIA's container runtime is not the default, set runtimeClassName: nvidia.
 apiVersion: kustomize.config.k8s.io/v1alpha1
@@ -17,9 +16,6 @@ patches:
       - op: add
         path: /spec/template/spec/containers/0/args/-
         value: --gpu=0
-      - op: add
-        path: /spec/template/spec/containers/0/args/-
-        value: --dtype=bf16
       - op: add
         path: /spec/template/spec/containers/0/resources/limits/nvidia.com~1gpu
         value: 1

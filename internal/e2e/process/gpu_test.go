@@ -21,7 +21,7 @@ func TestGPUJob(t *testing.T) {
 	var prompts [][]byte
 	for _, gpus := range []string{"1", "2"} {
 		out := filepath.Join(t.TempDir(), gpus)
-		p := start(t, "dpt-coord", smallJob(out, "--local", "--gpus", gpus, "--dtype", "bf16", "--steps", "5")...)
+		p := start(t, "dpt-coord", smallJob(out, "--local", "--gpus", gpus, "--steps", "5")...)
 		p.mustEnd(0)
 		prompts = append(prompts, testutil.ReadFile(t, out, "adapter.safetensors"))
 		assert.Contains(t, p.stderr.String(), "cuda/bf16/Emulated GPU", "the log does not name the GPU")
@@ -62,7 +62,7 @@ func TestGPUUnsupportedDType(t *testing.T) {
 
 // A faulty kernel fails the job with the name of its op, and the model's files are not blamed.
 func TestGPUFaultyKernel(t *testing.T) {
-	emulated.Use(t, emulated.Setting{Name: emulated.DisabledKernel, Value: "attention_keys_f32_64"})
+	emulated.Use(t, emulated.Setting{Name: emulated.DisabledKernel, Value: "attention_keys_bf16_32"})
 	p := start(t, "dpt-coord", smallJob(filepath.Join(t.TempDir(), "run"), "--local", "--gpus", "1")...)
 	p.mustEnd(1)
 	log := p.stderr.String()

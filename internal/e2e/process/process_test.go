@@ -210,6 +210,23 @@ func TestResumeIsBitwiseIdentical(t *testing.T) {
 		testutil.ReadFile(t, whole, "adapter.safetensors"), "adapter.safetensors of the interrupted run differs")
 }
 
+// Workers without --dtype continue a job in the dtype that it started with.
+func TestResumeFollowsTheDType(t *testing.T) {
+	t.Parallel()
+	out := t.TempDir()
+	args := smallJob(out, "--steps", "100000", "--local")
+	metrics := filepath.Join(out, "metrics.jsonl")
+
+	for _, flags := range [][]string{{"--dtype", "bf16"}, nil} {
+		done := countLines(metrics)
+		p := start(t, "dpt-coord", append(args, flags...)...)
+		awaitLines(t, metrics, done+10)
+		require.NoError(t, p.Process.Signal(syscall.SIGINT))
+		p.mustEnd(1)
+		assert.Containsf(t, p.stderr.String(), "cpu/bf16/", "flags %q", flags)
+	}
+}
+
 // checkStopped verifies that an interrupted job's last prompt was written, matches the raft log and
 // can be loaded.
 func checkStopped(t *testing.T, out string) {

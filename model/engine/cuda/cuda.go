@@ -19,6 +19,8 @@ var _ engine.Trainer = (*Engine)(nil)
 type Options struct {
 	GPU  int  // zero-based index among the visible GPUs, or AnyGPU
 	BF16 bool // store Narrow tensors and matmul weights in bfloat16
+	// FallBackToF32 ignores BF16 on a GPU that does not support it, instead of failing.
+	FallBackToF32 bool
 
 	// SelfTest, if set, verifies a temporary engine on the selected GPU and must not close it. If it
 	// fails, New retries without cuBLASLt and then returns its error.
@@ -54,6 +56,9 @@ func open(opt Options) (*Engine, error) {
 	}
 
 	opt.Logger = cmp.Or(opt.Logger, slog.New(slog.DiscardHandler))
+	if opt.FallBackToF32 && !supportsBF16(dev.Info()) {
+		opt.BF16 = false
+	}
 	if err := loadKernels(dev, opt); err != nil {
 		return nil, errors.Join(err, dev.Close())
 	}
@@ -81,9 +86,11 @@ func open(opt Options) (*Engine, error) {
 	return e, nil
 }
 
+func supportsBF16(info driver.Info) bool { return info.Major >= 8 }
+
 func loadKernels(dev *driver.Device, opt Options) error {
 	info := dev.Info()
-	switch hasBF16 := info.Major >= 8; {
+	switch hasBF16 := supportsBF16(info); {
 	case opt.BF16 && !hasBF16:
 		return fmt.Errorf("%s has compute capability %d.%d, want 8.0 or later for bf16; use dtype f32",
 			info.Name, info.Major, info.Minor)
