@@ -28,6 +28,10 @@ type Example struct {
 	Fields []tokenizer.Span
 	// Messages is the conversation that Target replies to, or nil. Source is then its transcript.
 	Messages []tokenizer.Message
+	// Tools is a JSON list of the functions that are available in the conversation, or empty.
+	Tools string
+	// Reply is set if the reply has more than a content. Target is then its transcript.
+	Reply *tokenizer.Message
 	// Target is the expected output, or "" in an unlabeled split. For ReCoRD evaluation it is the
 	// first of Answers. For WSC evaluation it is always the candidate noun, regardless of the
 	// label.

@@ -37,6 +37,9 @@ type TaskConfig struct {
 	// Messages names a field that holds a conversation: a list of objects with a role and a content.
 	// It replaces Source and Answer. The model learns the assistant's messages.
 	Messages string `toml:"messages" json:"messages,omitempty"`
+	// Completion names a field that continues Messages with the reply, as in the formats of TRL and
+	// Alpaca. Each of the two fields may then be a list of messages or the text of one.
+	Completion string `toml:"completion" json:"completion,omitempty"`
 	// Labels lists the classes in index order. It is empty for free-text tasks.
 	Labels []Label `toml:"labels" json:"labels,omitempty"`
 	// MultiLabel allows any number of labels per row, as a list or a string with separators.
@@ -149,8 +152,8 @@ func ParseTaskConfig(data []byte) (TaskConfig, error) {
 	}
 
 	if unknown := meta.Undecoded(); len(unknown) > 0 {
-		return d, fmt.Errorf("unknown key %q, want name, title, source, answer, messages, labels, metrics, id, "+
-			"files or templates", unknown[0].String())
+		return d, fmt.Errorf("unknown key %q, want name, title, source, answer, messages, completion, labels, "+
+			"metrics, id, files or templates", unknown[0].String())
 	}
 	return d.complete()
 }

@@ -1,10 +1,9 @@
 package dataset
 
 import (
-	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
-	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -13,129 +12,323 @@ import (
 	"github.com/dptune/dpt/dataset/tokenizer"
 )
 
-// withMessages makes the field of a conversation both the source and the answer.
+// withMessages makes the fields of a conversation the source and the answer.
 func (d TaskConfig) withMessages() (TaskConfig, error) {
+	if d.Messages == "" && d.Completion != "" {
+		return d, errors.New("completion needs messages, the field that holds the prompt")
+	}
 	if d.Messages == "" {
 		return d, nil
 	}
 
 	source := "{" + d.Messages + "}"
+	answer := cmp.Or(d.Completion, d.Messages)
 	hasOtherSource := d.Source != "" && d.Source != source
-	hasOtherAnswer := d.Answer != "" && d.Answer != d.Messages
+	hasOtherAnswer := d.Answer != "" && d.Answer != answer
 	if hasOtherSource || hasOtherAnswer || len(d.Labels) > 0 || len(d.Templates) > 0 || d.Rules != "" {
 		return d, errors.New("messages cannot be combined with source, answer, labels, rules or templates")
 	}
 
 	d.Source = source
-	d.Answer = d.Messages
+	d.Answer = answer
 	return d, nil
 }
 
 // Conversational reports whether the task's rows are conversations.
 func (t Task) Conversational() bool { return t.spec != nil && t.spec.Messages != "" }
 
-// Conversation returns the unlabeled example that asks for a reply to the messages.
-func Conversation(messages []tokenizer.Message) Example {
-	lines := make([]string, len(messages))
-	for i, m := range messages {
-		lines[i] = m.Role + ": " + m.Content
+// These fields of a row belong to its conversation.
+const (
+	toolsField   = "tools"
+	systemField  = "system"
+	inputField   = "input"   // In the Alpaca format, this continues a prompt that is a text.
+	historyField = "history" // In the Alpaca format, this holds earlier pairs of a prompt and a reply.
+)
+
+// unsupportedFields would change a conversation in the tools that define them.
+var unsupportedFields = []string{"functions", "chat_template_kwargs", "images", "videos", "audios"}
+
+// preferenceFields mark a reply as undesirable if they are false.
+var preferenceFields = []string{"label", "kto_tag"}
+
+// OptionalFields returns the fields that affect an example if a row has them, besides those of
+// [Task.Fields].
+func (d TaskConfig) OptionalFields() []string {
+	if d.Messages == "" {
+		return nil
 	}
-	return Example{Source: strings.Join(lines, "\n"), Messages: messages, Label: -1}
+	fields := slices.Concat([]string{toolsField, systemField}, unsupportedFields, preferenceFields)
+	if d.Completion != "" {
+		fields = append(fields, inputField, historyField)
+	}
+	return slices.DeleteFunc(fields, func(name string) bool { return name == d.Messages || name == d.Completion })
 }
 
-var listOfObjects = regexp.MustCompile(`^\[\s*\{`)
+// ConversationColumns recognizes the columns of OpenAI's, ShareGPT's, TRL's and Alpaca's formats. It
+// returns TaskConfig.Messages and TaskConfig.Completion, which are empty for other columns.
+func ConversationColumns(columns []string) (messages, completion string) {
+	for _, format := range [][2]string{
+		{"prompt", "completion"}, {"messages"}, {"conversations"}, {"instruction", "output"},
+	} {
+		hasCompletion := format[1] == "" || (slices.Contains(columns, format[1]) && !slices.Contains(columns, "messages"))
+		if slices.Contains(columns, format[0]) && hasCompletion {
+			return format[0], format[1]
+		}
+	}
+	return "", ""
+}
 
-// parseConversation adds the example for a row of a conversational task. During inference, a text
-// may stand for one message of the user.
+// Conversation returns the unlabeled example that asks for a reply to the messages. tools is a JSON
+// list of function schemas, or empty.
+func Conversation(messages []tokenizer.Message, tools string) Example {
+	var lines []string
+	if tools != "" {
+		lines = append(lines, "tools: "+tools)
+	}
+	for _, m := range messages {
+		speaker := strings.Join(strings.Fields(m.Role+" "+m.Name+" "+m.ToolCallID), " ")
+		if m.Unlearned {
+			speaker += " (weight 0)"
+		}
+		lines = append(lines, speaker+": "+transcript(m))
+	}
+	return Example{Source: strings.Join(lines, "\n"), Messages: messages, Tools: tools, Label: -1}
+}
+
+// transcript returns the text of a message without a template's markup.
+func transcript(m tokenizer.Message) string {
+	parts := []string{m.Reasoning, m.Content}
+	var calls []toolCall
+	_ = json.Unmarshal([]byte(m.ToolCalls), &calls) // It is empty or a valid list.
+	for _, call := range calls {
+		parts = append(parts, compactJSON(call.Function))
+	}
+	return strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), "\n")
+}
+
+// Exchange returns an example as a decoder-only model sees it. reply is nil if it has no target.
+func (e Example) Exchange() (c tokenizer.Conversation, reply *tokenizer.Message) {
+	c = tokenizer.Conversation{Messages: e.Messages, Tools: e.Tools}
+	if e.Messages == nil {
+		c.Messages = []tokenizer.Message{{Role: tokenizer.User, Content: e.Source}}
+		c.Fields = e.Fields
+	}
+	if e.Reply == nil && e.Target != "" {
+		return c, &tokenizer.Message{Role: tokenizer.Assistant, Content: e.Target}
+	}
+	return c, e.Reply
+}
+
+// parseConversation adds the example for a row of a conversational task.
 func parseConversation(b *builder, o rows.Object) {
-	field := b.spec.Messages
-	var text string
-	raw, _ := o.Find(field)
-	isText := b.inference && json.Unmarshal(raw, &text) == nil
-	if isText && text != "" && !listOfObjects.MatchString(text) {
-		b.eval = append(b.eval, Conversation([]tokenizer.Message{{Role: tokenizer.User, Content: text}}))
-		return
-	}
-
-	history, reply := readConversation(o, field)
-	if reply == "" && !b.inference && b.split != splitTest {
+	e := b.spec.readConversation(o, b.inference)
+	if e.Target == "" && !b.inference && b.split != splitTest {
 		o.Fail("field %q does not end with a message of the assistant; add the reply, or remove the last message",
-			field)
+			b.spec.Answer)
 	}
 
-	b.checkLabel(o, field, reply != "", "a reply")
+	b.checkLabel(o, b.spec.Answer, e.Target != "", "a reply")
 	if !o.OK() {
 		return
 	}
 
-	e := Conversation(history)
 	e.ID = b.id(b.rowID(o))
 	e.Location = b.location()
-
-	if reply != "" {
-		e.Answers = []string{reply}
-		e.Target = reply
+	if e.Target != "" {
+		e.Answers = []string{e.Target}
 		b.train = append(b.train, e)
 	}
 	b.eval = append(b.eval, e)
 }
 
-// readConversation returns the messages in a field up to the user's last, and the assistant's reply
-// to it, if any. The list may be JSON in a string, as in a CSV file.
-func readConversation(o rows.Object, field string) (history []tokenizer.Message, reply string) {
-	raw, ok := o.Find(field)
-	if !ok {
-		o.Fail("field %q is %w, want a list of messages; the row has %s", field, ErrMissing, o.FieldNames())
-		return nil, ""
-	}
-	if text, _ := rows.PlainText(raw); strings.HasPrefix(text, "[") && json.Valid([]byte(text)) {
-		raw = []byte(text)
+// readConversation returns the example for the last reply in a row, which need not have one. During
+// inference, a text may stand for one message of the user.
+func (d TaskConfig) readConversation(o rows.Object, inference bool) Example {
+	d.rejectUnsupported(o)
+	messages := d.readPrompt(o, inference)
+	if raw, ok := o.Find(d.Completion); ok && d.Completion != "" && string(raw) != "null" {
+		messages = append(messages, readMessages(o, d.Completion, tokenizer.Assistant)...)
 	}
 
-	o.Fields = map[string]json.RawMessage{field: raw}
-	for _, item := range o.Objects(field) {
-		if !item.Has("role") && item.Has("from") {
-			o.Fail("field %q is in the ShareGPT format; rename from and value to role and content", field)
+	if system := d.optionalText(o, systemField); system != "" && len(messages) > 0 {
+		first := tokenizer.Message{Role: tokenizer.System, Content: system}
+		if messages[0].Role != tokenizer.System {
+			messages = slices.Insert(messages, 0, first)
+		} else if messages[0] != first {
+			o.Fail("field %q differs from the first message of %q; keep only one of them", systemField, d.Messages)
 		}
-
-		role, ok := tokenizer.ParseRole(item.Text("role"))
-		m := tokenizer.Message{Role: role, Content: readContent(item)}
-		if !ok {
-			o.Fail("field %q is %s, want system, user or assistant", item.Path("role"), rows.Clip(m.Role))
-		}
-		if m.Role == tokenizer.Assistant && m.Content == "" {
-			o.Fail("field %q is empty; write the reply, or remove the row", item.Path("content"))
-		}
-
-		for _, key := range slices.Sorted(maps.Keys(item.Fields)) {
-			if key != "role" && key != "content" && item.Has(key) {
-				o.Fail("field %q is not supported; keep only role and content", item.Path(key))
-			}
-		}
-		history = append(history, m)
 	}
 
-	if n := len(history); n > 0 && history[n-1].Role == tokenizer.Assistant {
-		reply = history[n-1].Content
-		history = history[:n-1]
+	history, reply := cutReply(o, d.Answer, messages, inference)
+	e := Conversation(history, d.readTools(o))
+	if reply != nil {
+		e.Target = transcript(*reply)
+		if *reply != (tokenizer.Message{Role: tokenizer.Assistant, Content: e.Target}) {
+			e.Reply = reply
+		}
 	}
-	if n := len(history); n == 0 || history[n-1].Role != tokenizer.User {
-		o.Fail("field %q must end with a message of the user and the assistant's reply", field)
-	}
-
-	return history, reply
+	return e
 }
 
-// readContent returns the text of a message, which may be a list of parts.
-func readContent(message rows.Object) string {
-	raw, _ := message.Find("content")
-	if !bytes.HasPrefix(raw, []byte("[")) {
-		return message.Text("content")
+// cutReply separates the last reply, if the messages end with one. For training, it discards the
+// turns after the last reply that has a weight, because they have no effect on the loss.
+func cutReply(
+	o rows.Object, field string, messages []tokenizer.Message, inference bool,
+) (history []tokenizer.Message, reply *tokenizer.Message) {
+	last := len(messages) - 1
+	if last >= 0 && messages[last].Role == tokenizer.Assistant {
+		for !inference && last >= 0 && (messages[last].Role != tokenizer.Assistant || messages[last].Unlearned) {
+			last--
+		}
+		if last < 0 {
+			o.Fail("every reply in field %q has the weight 0; give one the weight 1, or remove the row", field)
+			return nil, nil
+		}
+		messages, reply = messages[:last], &messages[last]
 	}
-	var text tokenizer.Content
-	if json.Unmarshal(raw, &text) != nil {
-		message.Fail(`field %q has a part that is not text; keep only those like {"type": "text", "text": "..."}`,
-			message.Path("content"))
+
+	if n := len(messages); n == 0 || (messages[n-1].Role != tokenizer.User && messages[n-1].Role != tokenizer.Tool) {
+		o.Fail("field %q must end with a message of the user or a tool, and the assistant's reply", field)
 	}
-	return string(text)
+	return messages, reply
+}
+
+// isBlank reports whether a field is missing, null or empty.
+func isBlank(o rows.Object, field string) bool {
+	raw, _ := o.Find(field)
+	return slices.Contains([]string{"", "null", `""`, "[]", "{}", `"[]"`}, string(raw))
+}
+
+func (d TaskConfig) hasOptional(o rows.Object, field string) bool {
+	return !isBlank(o, field) && slices.Contains(d.OptionalFields(), field)
+}
+
+func (d TaskConfig) optionalText(o rows.Object, field string) string {
+	if !d.hasOptional(o, field) {
+		return ""
+	}
+	return o.Plain(field)
+}
+
+func (d TaskConfig) rejectUnsupported(o rows.Object) {
+	for _, field := range unsupportedFields {
+		if d.hasOptional(o, field) {
+			o.Fail("field %q is not supported; remove it", field)
+		}
+	}
+	for _, field := range preferenceFields {
+		if !d.hasOptional(o, field) {
+			continue
+		}
+		if text, _ := rows.PlainText(o.Fields[field]); strings.EqualFold(text, "false") {
+			o.Fail("field %q marks the reply as undesirable, but it would be learned; remove such rows", field)
+		}
+	}
+}
+
+// readPrompt returns the messages of the task's Messages field, with Alpaca's additions.
+func (d TaskConfig) readPrompt(o rows.Object, inference bool) (messages []tokenizer.Message) {
+	if _, ok := o.Find(d.Messages); !ok {
+		o.Fail("field %q is %w, want a list of messages; the row has %s", d.Messages, ErrMissing, o.FieldNames())
+		return nil
+	}
+
+	if d.hasOptional(o, historyField) {
+		var pairs [][]string
+		invalid := json.Unmarshal(embeddedJSON(o, historyField), &pairs) != nil
+		if invalid || slices.ContainsFunc(pairs, func(pair []string) bool { return len(pair) != 2 }) {
+			o.Fail("field %q is invalid, want a list of pairs of a prompt and its reply", historyField)
+			return nil
+		}
+		for _, pair := range pairs {
+			messages = append(messages, tokenizer.Message{Role: tokenizer.User, Content: pair[0]},
+				tokenizer.Message{Role: tokenizer.Assistant, Content: pair[1]})
+		}
+	}
+
+	textRole := ""
+	if d.Completion != "" || (inference && !isBlank(o, d.Messages)) {
+		textRole = tokenizer.User
+	}
+	messages = append(messages, readMessages(o, d.Messages, textRole)...)
+
+	if input := d.optionalText(o, inputField); input != "" && len(messages) > 0 {
+		messages[len(messages)-1].Content += "\n\n" + input
+	}
+	return messages
+}
+
+// listOfMessages matches the start of JSON that is a conversation and not the text of one message.
+var listOfMessages = regexp.MustCompile(`^\[\s*\{\s*"(role|content|from|value)"`)
+
+// holdsMessages reports whether a field is a list of messages, which may be JSON in a string.
+func holdsMessages(o rows.Object, field string) bool {
+	raw := embeddedJSON(o, field)
+	var list []struct{ Role, From string }
+	if json.Unmarshal(raw, &list) == nil {
+		return len(list) > 0 && list[0].Role+list[0].From != ""
+	}
+	return listOfMessages.Match(raw) // Reading the field reports the syntax error.
+}
+
+// embeddedJSON returns the value of a field or, if that is a string, its text.
+func embeddedJSON(o rows.Object, field string) []byte {
+	raw, _ := o.Find(field)
+	var text string
+	if json.Unmarshal(raw, &text) == nil && text != "" {
+		return []byte(text)
+	}
+	return raw
+}
+
+// objectsIn returns a list of objects, which may be JSON in a string, as in a CSV file.
+func objectsIn(o rows.Object, field string) []rows.Object {
+	raw, _ := o.Find(field)
+	if text := embeddedJSON(o, field); json.Valid(text) && text[0] == '[' {
+		raw = text
+	}
+	o.Fields = map[string]json.RawMessage{field: raw}
+	return o.Objects(field)
+}
+
+// readMessages returns the list in a field. Unless textRole is empty, the field may instead be the
+// text of one message with that role.
+func readMessages(o rows.Object, field, textRole string) (messages []tokenizer.Message) {
+	if textRole != "" && !holdsMessages(o, field) {
+		return []tokenizer.Message{{Role: textRole, Content: o.Plain(field)}}
+	}
+	for _, item := range objectsIn(o, field) {
+		messages = append(messages, readMessage(item))
+	}
+	return messages
+}
+
+// readTools returns the schemas of a row's functions as a JSON list, or "".
+func (d TaskConfig) readTools(o rows.Object) string {
+	if !d.hasOptional(o, toolsField) {
+		return ""
+	}
+
+	var tools []json.RawMessage
+	objects := objectsIn(o, toolsField)
+	if json.Unmarshal(embeddedJSON(o, toolsField), &tools) != nil || len(tools) != len(objects) {
+		o.Fail("field %q is invalid, want a list of function schemas", toolsField)
+		return ""
+	}
+
+	for i, tool := range objects {
+		if !tool.Has("type") && tool.Has("name") { // ShareGPT omits the wrapper that templates expect.
+			tools[i] = slices.Concat([]byte(`{"type":"function","function":`), tools[i], []byte("}"))
+		}
+	}
+	return compactJSON(tools)
+}
+
+// compactJSON encodes a value whose parts are valid JSON.
+func compactJSON(value any) string {
+	var out strings.Builder
+	encoder := json.NewEncoder(&out)
+	encoder.SetEscapeHTML(false)
+	_ = encoder.Encode(value)
+	return strings.TrimSpace(out.String())
 }

@@ -2,6 +2,8 @@ package dataset
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -62,11 +64,16 @@ func TestInvalidConversations(t *testing.T) {
 		`[]`:                                  "must end with",
 		"[" + question + "]":                  "add the reply",
 		"[" + reply + "]":                     "message of the user",
-		`[{"role": "human", "content": "q"}]`: `"turns[0].role" is "human"`,
-		`[{"role": "user", "content": [{"type": "image_url"}]}]`:   `"turns[0].content" has a part that is not text`,
-		`[{"from": "human", "value": "q"}]`:                        "rename from and value",
-		`[{"role": "user", "content": "q", "weight": 0}]`:          `"turns[0].weight" is not supported`,
+		`[{"role": "robot", "content": "q"}]`: `"turns[0].role" is "robot"`,
+		`[{"role": "user", "content": [{"type": "image_url"}]}]`:   `not text but "image_url"`,
+		`[{"role": "user", "content": "q", "audio": 0}]`:           `"turns[0].audio" is not supported`,
 		"[" + question + `, {"role": "assistant", "content": ""}]`: `"turns[1].content" is empty`,
+
+		"[" + question + `, {"role": "assistant", "content": "a", "weight": 0}]`:   "has the weight 0",
+		"[" + question + `, {"role": "assistant", "content": "a", "weight": 0.5}]`: `"turns[1].weight" is`,
+		`[{"role": "assistant", "tool_calls": [{"name": "f", "arguments": "{"}]}]`: "not a JSON object",
+		"[" + question + ", " + reply + `], "images": ["a.png"]`:                   `"images" is not supported`,
+		"[" + question + ", " + reply + `], "label": false`:                        "undesirable",
 	} {
 		files := fstest.MapFS{"train.jsonl": {Data: []byte(`{"turns": ` + list + "}")}}
 		_, err := LoadTraining(files, conversationTask(t), DPT)
@@ -86,4 +93,73 @@ func TestConversationsAreHeldOutByTheirMessages(t *testing.T) {
 	require.NoError(t, err)
 	assert.GreaterOrEqual(t, len(val.Eval), 3)
 	assert.LessOrEqual(t, len(val.Eval), 4)
+}
+
+func TestPublishedFormats(t *testing.T) {
+	const (
+		call  = `[{"id":"c1","type":"function","function":{"name":"f","arguments":{"b":1,"a":"<"}}}]`
+		tools = `[{"type":"function","function":{"name":"f"}}]`
+	)
+	user := tokenizer.Message{Role: "user", Content: "q"}
+	system := tokenizer.Message{Role: "system", Content: "s"}
+	answer := tokenizer.Message{Role: "assistant", Content: "a"}
+
+	for name, c := range map[string]struct {
+		row, tools string
+		want       []tokenizer.Message
+	}{
+		"OpenAI's tools": {
+			`{"tools": ` + tools + `, "parallel_tool_calls": false, "messages": [` + question + `, {"role": "assistant", ` +
+				`"content": null, "tool_calls": [{"id": "c1", "type": "function", "function": {"name": "f", ` +
+				`"arguments": "{\"b\": 1, \"a\": \"<\"}"}}]}, {"role": "tool", "tool_call_id": "c1", "content": "7"}, ` +
+				reply + "]}", tools,
+			[]tokenizer.Message{
+				user, {Role: "assistant", ToolCalls: call}, {Role: "tool", Content: "7", ToolCallID: "c1"}, answer,
+			},
+		},
+		"OpenAI's weights": {
+			`{"messages": [` + question + `, {"role": "assistant", "content": "x", "weight": 0}, ` + question + ", " +
+				reply + ", " + question + `, {"role": "assistant", "content": "x", "weight": 0}]}`, "",
+			[]tokenizer.Message{user, {Role: "assistant", Content: "x", Unlearned: true}, user, answer},
+		},
+		"reasoning": {
+			`{"messages": [` + question + `, {"role": "assistant", "content": "a", "thinking": "t"}]}`, "",
+			[]tokenizer.Message{user, {Role: "assistant", Content: "a", Reasoning: "t"}},
+		},
+		"ShareGPT": {
+			`{"system": "s", "tools": "[{\"name\": \"f\"}]", "conversations": [{"from": "human", "value": "q"}, ` +
+				`{"from": "function_call", "value": "{\"id\": \"c1\", \"name\": \"f\", \"arguments\": ` +
+				`{\"b\": 1, \"a\": \"<\"}}"}, {"from": "observation", "value": "7"}, {"from": "gpt", "value": "a"}]}`,
+			tools,
+			[]tokenizer.Message{system, user, {Role: "assistant", ToolCalls: call}, {Role: "tool", Content: "7"}, answer},
+		},
+		"Alpaca": {
+			`{"instruction": "i", "input": "j", "output": "a", "system": "s", "history": [["q", "a"]]}`, "",
+			[]tokenizer.Message{system, user, answer, {Role: "user", Content: "i\n\nj"}, answer},
+		},
+		"Alpaca without input": {`{"instruction": "q", "input": "", "output": "a"}`, "", []tokenizer.Message{user, answer}},
+		"TRL's texts":          {`{"prompt": "q", "completion": "a"}`, "", []tokenizer.Message{user, answer}},
+		"TRL's messages": {
+			`{"prompt": [` + question + `], "completion": [` + reply + "]}", "", []tokenizer.Message{user, answer},
+		},
+	} {
+		row, err := ParseRow([]byte(c.row))
+		require.NoError(t, err, name)
+		config := TaskConfig{Name: "chat"}
+		config.Messages, config.Completion = ConversationColumns(slices.Collect(maps.Keys(row.fields)))
+		train, err := LoadTraining(fstest.MapFS{"train.jsonl": {Data: []byte(c.row)}}, must(NewTask(config)), DPT)
+		require.NoError(t, err, name)
+
+		history, last := train.At(0).Exchange()
+		assert.Equal(t, c.want, append(history.Messages, *last), name)
+		assert.Equal(t, c.tools, history.Tools, name)
+	}
+}
+
+func TestTextColumnsThatHoldMessages(t *testing.T) {
+	files := fstest.MapFS{"train.jsonl": {Data: []byte(`{"x": [` + question + `], "y": [` + reply + "]}")}}
+	d, err := InferConfig(files, TaskConfig{Name: "chat", Source: "{x}", Answer: "y"}, Inference{})
+	require.NoError(t, err)
+	assert.Equal(t, "x", d.Messages)
+	assert.Equal(t, "y", d.Completion)
 }

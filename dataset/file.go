@@ -121,6 +121,9 @@ func (t Task) WithColumns(from, to []string, answer string) (Task, error) {
 	if d.Messages != "" && len(to) > 0 {
 		d.Messages = to[0]
 		d.Answer = answer
+		if d.Completion != "" {
+			d.Completion = cmp.Or(answer, d.Completion)
+		}
 	}
 	return NewTask(d)
 }
@@ -312,6 +315,7 @@ func (d TaskConfig) OpenTable(r io.Reader, format string, fields []string) (*Tab
 // readOptions returns the options for reading the given fields.
 func (d TaskConfig) readOptions(fields []string) rows.Options {
 	opt := rows.Options{Dialect: d.Dialect, Fields: fields, MaxRow: rows.MaxRow, AllColumns: d.Rules != ""}
+	opt.Optional = d.OptionalFields()
 	for _, split := range []string{splitTrain, splitVal, splitTest} {
 		opt.Splits = append(opt.Splits, splitNames[split]...)
 	}

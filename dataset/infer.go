@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 
@@ -44,6 +45,12 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 
 	if err := d.inferSplitColumn(fsys, log); err != nil {
 		return d, err
+	}
+
+	if !opt.Classify && d.Messages == "" {
+		if err := d.inferConversation(fsys, log); err != nil {
+			return d, err
+		}
 	}
 
 	column := labelColumn{counts: map[string]int{}, log: log.With("column", d.Answer)}
@@ -128,6 +135,41 @@ func (d TaskConfig) scan(fsys fs.FS, extra []string, visit func(rows.Object)) ([
 		}
 	}
 	return files.names, nil
+}
+
+// inferConversation makes a task conversational if its input column holds messages. Otherwise it
+// warns about the columns that would be part of a conversation.
+func (d *TaskConfig) inferConversation(fsys fs.FS, log *slog.Logger) error {
+	source, err := parsePattern(d.Source)
+	if err != nil {
+		return err
+	}
+
+	fields := source.fields()
+	isVerbatim := len(fields) == 1 && d.Source == "{"+fields[0]+"}"
+	related := []string{toolsField, systemField, inputField, historyField}
+	ignored := map[string]bool{}
+	conversational := isVerbatim
+	_, err = d.scan(fsys, related, func(o rows.Object) {
+		conversational = conversational && holdsMessages(o, fields[0])
+		for _, name := range related {
+			if !isBlank(o, name) && !slices.Contains(fields, name) && name != d.Answer {
+				ignored[name] = true
+			}
+		}
+	})
+	if err != nil {
+		return err
+	}
+
+	if conversational {
+		d.Messages = fields[0]
+		d.Completion = d.Answer
+	} else if len(ignored) > 0 {
+		log.Warn("ignoring columns that usually belong to the prompt; name them as text columns to use them",
+			"columns", strings.Join(slices.Sorted(maps.Keys(ignored)), ","))
+	}
+	return nil
 }
 
 // inferSplitColumn sets SplitColumn if a column assigns the training file's rows to several splits.
@@ -216,7 +258,7 @@ func (d *TaskConfig) findVal(fsys fs.FS, file string, log *slog.Logger) (bool, e
 // stays in training. Rows whose inputs differ at most in case and spacing stay together.
 type holdout struct {
 	fields   []string
-	messages string // messages is the field of a conversation, if any.
+	config   TaskConfig
 	stratify string // stratify is the label field, if any.
 	counts   map[string]int
 	held     map[[16]byte]bool
@@ -224,7 +266,7 @@ type holdout struct {
 
 func newHoldout(d TaskConfig, stratify bool) *holdout {
 	source, _ := parsePattern(d.Source) // The config has been validated.
-	h := &holdout{fields: source.fields(), messages: d.Messages, counts: map[string]int{}, held: map[[16]byte]bool{}}
+	h := &holdout{fields: source.fields(), config: d, counts: map[string]int{}, held: map[[16]byte]bool{}}
 	if stratify {
 		h.stratify = d.Answer
 	}
@@ -239,9 +281,8 @@ func (h *holdout) next(o rows.Object) bool {
 		input = append(input, fieldText(rows.NewObject(o.Fields, o.Loose), field)) // Parsing reports errors.
 	}
 
-	if h.messages != "" {
-		history, _ := readConversation(rows.NewObject(o.Fields, o.Loose), h.messages)
-		input = []string{Conversation(history).Source}
+	if h.config.Messages != "" {
+		input = []string{h.config.readConversation(rows.NewObject(o.Fields, o.Loose), false).Source}
 	}
 	key := InputKey(strings.Join(input, " "))
 	held, seen := h.held[key]

@@ -189,7 +189,8 @@ func (r *splitReader) readFile(fsys fs.FS, name string, maxRow int) error {
 	opt.MaxRow = maxRow
 
 	// The holdout reads the default template's fields.
-	opt.Optional = slices.Concat(r.extra, r.spec.templates[DPT].source.fields(), []string{r.spec.SplitColumn})
+	opt.Optional = slices.Concat(r.extra, r.spec.templates[DPT].source.fields(), []string{r.spec.SplitColumn},
+		r.spec.OptionalFields())
 	opt.Fields = append(opt.Fields, r.spec.Answer)
 	if r.spec.ID != "" {
 		opt.Fields = append(opt.Fields, r.spec.ID)

@@ -3,6 +3,7 @@ package dataset
 import (
 	"bytes"
 	"encoding/binary"
+	"encoding/json"
 	"fmt"
 	"io/fs"
 	"log/slog"
@@ -163,7 +164,7 @@ var (
 	})
 )
 
-// must panics on an error, which constant options cannot cause.
+// must panics on an error, which constant options and our own encoding cannot cause.
 func must[T any](made T, err error) T {
 	if err != nil {
 		panic(fmt.Sprintf("dataset: %v", err))
@@ -189,16 +190,23 @@ func (s *store) add(e Example) {
 		s.open = binary.AppendUvarint(s.open, uint64(f.End))
 	}
 
-	s.open = binary.AppendUvarint(s.open, uint64(len(e.Messages)))
-	for _, m := range e.Messages {
-		s.open = appendText(s.open, m.Role)
-		s.open = appendText(s.open, m.Content)
+	var conversation []byte
+	if e.Messages != nil {
+		conversation = must(json.Marshal(storedConversation{e.Messages, e.Tools, e.Reply}))
 	}
+	s.open = appendText(s.open, string(conversation))
 
 	s.n++
 	if s.n%perBlock == 0 {
 		s.seal()
 	}
+}
+
+// storedConversation holds the fields of an Example that only a conversation has.
+type storedConversation struct {
+	Messages []tokenizer.Message
+	Tools    string             `json:",omitempty"`
+	Reply    *tokenizer.Message `json:",omitempty"`
 }
 
 func appendText(b []byte, text string) []byte {
@@ -272,10 +280,12 @@ func (r *storeReader) example() Example {
 		e.Fields = append(e.Fields, tokenizer.Span{Start: start, End: end})
 	}
 
-	for range r.number() {
-		role := string(r.bytes())
-		content := string(r.bytes())
-		e.Messages = append(e.Messages, tokenizer.Message{Role: role, Content: content})
+	if conversation := r.bytes(); len(conversation) > 0 {
+		var c storedConversation
+		must(&c, json.Unmarshal(conversation, &c))
+		e.Messages = c.Messages
+		e.Tools = c.Tools
+		e.Reply = c.Reply
 	}
 	return e
 }
@@ -297,8 +307,5 @@ func (r *storeReader) skip() {
 		r.number()
 	}
 
-	messages := r.number()
-	for range 2 * messages {
-		r.bytes()
-	}
+	r.bytes() // Skip the conversation.
 }

@@ -83,8 +83,10 @@ func lookupTask(name string, configs []dataset.TaskConfig) (dataset.Task, error)
 	return dataset.Lookup(name)
 }
 
-// loadData returns the training data and stores the evaluation splits, if any, in j.
-func (j *Job) loadData(s Settings, logger *slog.Logger) (*training, error) {
+// loadData returns the training data and stores the evaluation splits, if any, in j. It fits the
+// chat format of j.Tokenizer and the lengths in settings to the data.
+func (j *Job) loadData(settings *Settings, logger *slog.Logger) (*training, error) {
+	s := *settings
 	tasks, err := ParseTasks(s.Task, s.TaskConfigs...)
 	if err != nil {
 		return nil, err
@@ -99,9 +101,6 @@ func (j *Job) loadData(s Settings, logger *slog.Logger) (*training, error) {
 		if err != nil {
 			return nil, err
 		}
-		if err := j.checkConversations(task, train.Len(), train.At); err != nil {
-			return nil, err
-		}
 
 		train.Describe(logger)
 		if task.Config().Holdout {
@@ -111,12 +110,26 @@ func (j *Job) loadData(s Settings, logger *slog.Logger) (*training, error) {
 		t.parts = append(t.parts, train)
 		names = append(names, task.Name())
 		t.template = train.Template
-		t.objectives = append(t.objectives, j.objective(s, task, t.template, t.linearHead))
 		digests = append(digests, train.Digest)
 	}
 
 	t.name = strings.Join(names, ",")
 	t.digest = digestOf(digests)
+
+	if err := j.fitChatFormat(s, t); err != nil {
+		return nil, err
+	}
+	for _, part := range t.parts {
+		if err := j.checkConversations(part.Task, part.Len(), part.At, logger.With("split", "train")); err != nil {
+			return nil, err
+		}
+	}
+
+	s = j.fitLengths(s, t, logger)
+	*settings = s
+	for _, task := range tasks {
+		t.objectives = append(t.objectives, j.objective(s, task, t.template, t.linearHead))
+	}
 
 	j.Eval, err = j.loadEvalSet(t.template, t.linearHead, s, logger)
 	if err != nil {
@@ -125,7 +138,7 @@ func (j *Job) loadData(s Settings, logger *slog.Logger) (*training, error) {
 
 	for _, split := range j.Eval.Splits {
 		at := func(i int) dataset.Example { return split.Eval[i] }
-		if err := j.checkConversations(split.Task, len(split.Eval), at); err != nil {
+		if err := j.checkConversations(split.Task, len(split.Eval), at, logger.With("split", split.Name)); err != nil {
 			return nil, err
 		}
 		if split.Name != "train" {
@@ -188,14 +201,24 @@ func (t *training) size() (n int) {
 
 // example returns example i of the concatenated tasks, and its objective.
 func (t *training) example(i int) (dataset.Example, objective.Objective) {
-	task := 0
+	e, task := t.locate(i)
+	return e, t.objectives[task]
+}
+
+// at returns example i of the concatenated tasks.
+func (t *training) at(i int) dataset.Example {
+	e, _ := t.locate(i)
+	return e
+}
+
+func (t *training) locate(i int) (_ dataset.Example, task int) {
 	for i >= t.parts[task].Len() {
 		i -= t.parts[task].Len()
 		task++
 	}
 
 	part := t.parts[task]
-	return named(part.At(i), part.Task, len(t.parts)), t.objectives[task]
+	return named(part.At(i), part.Task, len(t.parts)), task
 }
 
 // named prefixes an example's ID and location with its task in a multi-task job, where they

@@ -12,6 +12,7 @@ import (
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/export"
 	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/model/objective"
 )
@@ -46,6 +47,7 @@ func (j *Job) export(e Export) error {
 	if err != nil {
 		return err
 	}
+	adapter.RecordTokenizer(metadata, j.Tokenizer)
 	if j.Spec.FineTunes() {
 		return j.exportModel(e, metadata)
 	}
@@ -58,9 +60,14 @@ func (j *Job) export(e Export) error {
 		return err
 	}
 	if e.Final {
-		return adapter.Write(filepath.Join(e.Dir, "final.safetensors"), file)
+		return adapter.Write(filepath.Join(e.Dir, adapter.FinalFileName), file)
 	}
 
+	// A server that watches the adapter may need the tokenizer as soon as that appears.
+	dir := filepath.Join(e.Dir, adapter.PEFTDirName)
+	if err := export.WriteTokenizer(dir, j.tokenizerFiles); err != nil {
+		return err
+	}
 	if err := adapter.Write(filepath.Join(e.Dir, adapter.FileName), file); err != nil {
 		return err
 	}
@@ -82,7 +89,7 @@ func (j *Job) export(e Export) error {
 		}
 	}
 
-	return adapter.ExportPEFT(filepath.Join(e.Dir, "adapter"), file, hub.NameOf(j.Spec.Model), j.Model.Base, e.Facts...)
+	return adapter.ExportPEFT(dir, file, hub.NameOf(j.Spec.Model), j.Model.Base, e.Facts...)
 }
 
 // exportModel writes a fine-tuned model as a directory that Transformers loads, with the
@@ -97,7 +104,7 @@ func (j *Job) exportModel(e Export, metadata map[string]string) error {
 	if e.Final {
 		dir = filepath.Join(e.Dir, "final")
 	}
-	if err := checkpoint.WriteModel(dir, j.ModelConfig, tensors, j.ExportedFiles); err != nil {
+	if err := checkpoint.WriteModel(dir, j.ModelConfig, tensors, j.modelFiles()); err != nil {
 		return err
 	}
 

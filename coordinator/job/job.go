@@ -53,6 +53,9 @@ type Job struct {
 	Untuned     *EvalSet     // Untuned is the input of the untuned baseline, or nil.
 	Initial     *optim.State // Initial is the trainer state at step 0.
 
+	// tokenizerFiles holds the tokenizer that is saved with the result, unless that needs none.
+	tokenizerFiles map[string][]byte
+
 	mu      sync.Mutex
 	planner *planner // planner is guarded by mu.
 }

@@ -3,6 +3,7 @@ package job
 import (
 	"cmp"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"path/filepath"
 	"slices"
@@ -33,6 +34,8 @@ type loader struct {
 	arch     nn.Architecture
 	train    *training
 	saved    adapter.File // saved is the initial adapter, if there is one.
+
+	tokenizerDir fs.FS // tokenizerDir is set if the initial adapter supplies the vocabulary.
 }
 
 func loadIn(roots fsutil.Roots, s Settings, logger *slog.Logger) (*Job, error) {
@@ -58,6 +61,7 @@ func loadIn(roots fsutil.Roots, s Settings, logger *slog.Logger) (*Job, error) {
 		l.resolveSpec,
 		l.specifyEvaluation,
 		l.readExportedFiles,
+		l.readAdapterFiles,
 		l.initialize,
 		l.logWorkload,
 		l.logLoader,
@@ -97,11 +101,45 @@ func (l *loader) loadTokenizer() (err error) {
 	if err != nil {
 		return redact.Contents("tokenizer "+cmp.Or(s.Tokenizer, tiny.NameOf(s.Model)), err)
 	}
+	if err := l.inheritTokenizer(); err != nil {
+		return err
+	}
 	if size := l.Tokenizer.VocabSize(); size > l.Model.VocabSize {
 		return fmt.Errorf("tokenizer has %d ids, model %s embeds %d; use the model's own tokenizer",
 			size, tiny.NameOf(s.Model), l.Model.VocabSize)
 	}
 	return nil
+}
+
+// inheritTokenizer selects the tokenizer and the chat template of the initial adapter, unless the
+// settings name a tokenizer.
+func (l *loader) inheritTokenizer() error {
+	s := l.settings
+	if s.Init == "" || s.Tokenizer != "" {
+		return nil
+	}
+
+	saved, err := adapter.ReadIn(l.Roots, s.Init)
+	if err != nil {
+		return redact.Contents("initial adapter "+s.Init, err)
+	}
+	trained, err := saved.Tokenization(l.Tokenizer, false)
+	if err != nil {
+		return redact.Contents("initial adapter "+s.Init, fmt.Errorf("initial adapter %s: %w", s.Init, err))
+	}
+
+	l.Tokenizer = trained.Tokenizer
+	l.tokenizerDir = trained.Files
+	return nil
+}
+
+// tokenizerDigest returns Spec.TokenizerDigest. It is empty for a decoder-only job of version 0.2.0,
+// whose digest covered a form of the chat template that no longer exists.
+func (l *loader) tokenizerDigest() string {
+	if tokenizer.ChatFormatOf(l.Tokenizer).AppendsReply {
+		return ""
+	}
+	return ids.Digest(l.Tokenizer.Digest()).String()
 }
 
 // checkTokenizer rejects a tokenizer of the wrong kind, and a length that its chat template
@@ -129,7 +167,7 @@ func (l *loader) checkTokenizer() error {
 	return nil
 }
 
-// applyModelLimits is the only stage that changes the settings.
+// applyModelLimits and loadExamples are the only stages that change the settings.
 func (l *loader) applyModelLimits() (err error) {
 	l.settings, err = l.settings.constrainedBy(familyOf(l.Model), l.lengthLimit())
 	return err
@@ -149,7 +187,7 @@ func (l *loader) loadExamples() (err error) {
 			return err
 		}
 	}
-	l.train, err = l.loadData(l.settings, l.logger)
+	l.train, err = l.loadData(&l.settings, l.logger)
 	if err != nil {
 		return err
 	}
@@ -200,7 +238,7 @@ func (l *loader) resolveSpec() error {
 		Parameters:      l.Adapter.Size(),
 		Model:           l.ModelPath,
 		ModelDigest:     l.ModelDigest.String(),
-		TokenizerDigest: ids.Digest(l.Tokenizer.Digest()).String(),
+		TokenizerDigest: l.tokenizerDigest(),
 		TaskConfigs:     describe(l.Tasks),
 		Task:            train.name,
 		Template:        string(train.template),

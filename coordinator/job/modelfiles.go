@@ -2,51 +2,15 @@ package job
 
 import (
 	"encoding/json"
-	"errors"
 	"io/fs"
 	"maps"
-	"testing/fstest"
+	"path/filepath"
 
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/redact"
+	"github.com/dptune/dpt/model/export"
 	"github.com/dptune/dpt/model/tiny"
 )
-
-// tokenizerFiles returns the files in a model directory that parse as its tokenizer. Other content
-// under the same names, such as a link to a key, is left out.
-func tokenizerFiles(dir fs.FS) (map[string][]byte, error) {
-	from := parsedFiles{all: fstest.MapFS{}, read: map[string][]byte{}}
-	for _, name := range tokenizer.Files() {
-		if data, err := fs.ReadFile(dir, name); err == nil {
-			from.all[name] = &fstest.MapFile{Data: data}
-		} else if !errors.Is(err, fs.ErrNotExist) {
-			return nil, err
-		}
-	}
-
-	files := map[string][]byte{}
-	for range 2 { // spiece.model takes precedence, so tokenizer.json needs a pass without it.
-		if _, err := tokenizer.OpenFS(from, "model"); err == nil {
-			maps.Copy(files, from.read)
-		}
-		clear(from.read)
-		delete(from.all, "spiece.model")
-	}
-
-	return files, nil
-}
-
-// parsedFiles records the files that a parser opens.
-type parsedFiles struct {
-	all  fstest.MapFS
-	read map[string][]byte
-}
-
-func (p parsedFiles) Open(name string) (fs.File, error) {
-	if f := p.all[name]; f != nil {
-		p.read[name] = f.Data
-	}
-	return p.all.Open(name)
-}
 
 // readExportedFiles sets ExportedFiles while the job loads, so that its process runs their parsers
 // and they cannot be swapped later.
@@ -59,14 +23,58 @@ func (j *Job) readExportedFiles() (err error) {
 	if j.ModelPath != "" {
 		dir = j.Roots.DirFS(j.ModelPath)
 	}
-	j.ExportedFiles, err = tokenizerFiles(dir)
+	j.ExportedFiles, err = tokenizer.ReadFiles(dir)
 	if err != nil {
 		return err
 	}
 
-	const name = "generation_config.json"
-	if data, err := fs.ReadFile(dir, name); err == nil && json.Valid(data) {
-		j.ExportedFiles[name] = data
+	if data, err := fs.ReadFile(dir, generationFile); err == nil && json.Valid(data) {
+		j.ExportedFiles[generationFile] = data
 	}
 	return nil
 }
+
+// readAdapterFiles sets tokenizerFiles for a decoder-only model, whose chat template the result must
+// fix, and for a tokenizer other than the model's.
+func (l *loader) readAdapterFiles() (err error) {
+	dir := l.tokenizerDir
+	switch s := l.settings; {
+	case s.Tokenizer != "":
+		dir, err = l.chosenTokenizerDir()
+	case dir == nil && l.Model.DecoderOnly:
+		dir = l.Roots.DirFS(s.Model)
+	}
+
+	if dir != nil {
+		l.tokenizerFiles, err = export.TokenizerFiles(dir, l.Tokenizer)
+	}
+	return redact.Contents("the tokenizer", err)
+}
+
+// chosenTokenizerDir returns Settings.Tokenizer as a directory, even if it is a file.
+func (l *loader) chosenTokenizerDir() (fs.FS, error) {
+	path := l.settings.Tokenizer
+	if info, err := l.Roots.Stat(path); err == nil && info.IsDir() {
+		return l.Roots.DirFS(path), nil
+	}
+
+	data, err := fs.ReadFile(l.Roots.DirFS(filepath.Dir(path)), filepath.Base(path))
+	if err != nil {
+		return nil, err
+	}
+	return tokenizer.AsDirectory(data), nil
+}
+
+// modelFiles returns the files besides the config and the weights of a fine-tuned model.
+func (j *Job) modelFiles() map[string][]byte {
+	if j.tokenizerFiles == nil {
+		return j.ExportedFiles
+	}
+	files := maps.Clone(j.tokenizerFiles)
+	if data, ok := j.ExportedFiles[generationFile]; ok {
+		files[generationFile] = data
+	}
+	return files
+}
+
+const generationFile = "generation_config.json"

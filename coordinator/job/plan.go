@@ -54,22 +54,12 @@ func encode(e dataset.Example, o objective.Objective) encoded {
 // Plans returns a function that builds the plan of a step, counted from 1. Unlike Load, it does not
 // read the model's weights.
 func Plans(s Settings, logger *slog.Logger) (func(step ids.Step) *StepPlan, error) {
-	if err := s.Validate(); err != nil {
-		return nil, err
-	}
-
-	tok, err := openTokenizer(nil, s)
+	l, err := prepare(s, logger)
 	if err != nil {
 		return nil, err
 	}
 
-	s.EvalEvery = -1 // Skip the evaluation split.
-	train, err := (&Job{Tokenizer: tok}).loadData(s, logger)
-	if err != nil {
-		return nil, err
-	}
-
-	p, err := newPlanner(s, train)
+	p, err := newPlanner(l.settings, l.train)
 	if err != nil {
 		return nil, err
 	}

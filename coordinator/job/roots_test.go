@@ -52,7 +52,7 @@ func TestTokenizerFilesAreParsed(t *testing.T) {
 	for _, name := range tokenizer.Files() {
 		dir := fstest.MapFS{"tokenizer_config.json": {Data: []byte(`{"tokenizer_class":"ByT5Tokenizer"}`)}}
 		dir[name] = &fstest.MapFile{Data: []byte("PRIVATE KEY")}
-		files, err := tokenizerFiles(dir)
+		files, err := tokenizer.ReadFiles(dir)
 		require.NoError(t, err, name)
 		assert.Nil(t, files[name], name)
 	}

@@ -54,6 +54,13 @@ type Settings struct {
 	// MaxSourceLength is in tokens, including </s> but not the prompt.
 	MaxSourceLength int
 	MaxTargetLength int // MaxTargetLength is in tokens, including </s>.
+	// FitSourceLength and FitTargetLength raise those lengths to the training examples', within the
+	// model's limit and a nominal amount of memory.
+	FitSourceLength bool `json:",omitempty"`
+	FitTargetLength bool `json:",omitempty"`
+	// RendersReplies passes the last reply through a decoder-only model's chat template. Only the jobs
+	// of version 0.2.0 lack it; see tokenizer.ChatFormat.AppendsReply.
+	RendersReplies bool `json:",omitempty"`
 	// Windows lets MaxSourceLength exceed the length that an encoder accepts, by splitting longer
 	// sources; see tokenizer.EncodeWindows. Otherwise the model's length caps MaxSourceLength.
 	Windows bool `json:",omitempty"`
@@ -110,6 +117,7 @@ func PaperSettings() Settings {
 		Warmup:          0.1,
 		MaxSourceLength: 256,
 		MaxTargetLength: 128,
+		RendersReplies:  true,
 		Seed:            42,
 		EvalFirst:       true,
 	}

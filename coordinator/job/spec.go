@@ -101,6 +101,9 @@ func DiffSpec(stored []byte, want Spec) (string, error) {
 	}
 
 	have.Model = want.Model
+	if want.TokenizerDigest == "" { // See loader.tokenizerDigest.
+		have.TokenizerDigest = ""
+	}
 	var diffs []string
 	haveStruct := reflect.ValueOf(have)
 	wantStruct := reflect.ValueOf(want)

@@ -2,13 +2,13 @@ package job
 
 import (
 	"cmp"
-	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model/objective"
 )
 
@@ -17,7 +17,7 @@ import (
 func (j *Job) checkTokens(s Settings, t *training, logger *slog.Logger) error {
 	for _, o := range t.objectives {
 		if err := o.CheckLabels(); err != nil {
-			return err
+			return redact.Contents("the task's list of labels", err)
 		}
 	}
 
@@ -36,21 +36,6 @@ func (j *Job) checkTokens(s Settings, t *training, logger *slog.Logger) error {
 	for _, split := range j.Eval.Splits {
 		at := func(i int) dataset.Example { return split.Eval[i] }
 		j.checkExamples(s, split.Task, len(split.Eval), at, logger.With("split", split.Name))
-	}
-	return nil
-}
-
-// checkConversations rejects the first of n examples that the chat template cannot encode.
-func (j *Job) checkConversations(task dataset.Task, n int, at func(int) dataset.Example) error {
-	if !task.Conversational() {
-		return nil
-	}
-
-	encoder := objective.Encoder{Tokenizer: j.Tokenizer}
-	for i := range n {
-		if err := encoder.Check(at(i)); err != nil {
-			return fmt.Errorf("%s: %w", at(i).Location, err)
-		}
 	}
 	return nil
 }

@@ -111,11 +111,12 @@ func (c *Columns) check() error {
 // taskConfig returns the part of the task config that does not depend on the data.
 func (c *Columns) taskConfig() dataset.TaskConfig {
 	return dataset.TaskConfig{
-		Name:     dataset.Custom,
-		Source:   sourceTemplate(c.Text),
-		Answer:   c.Label + c.Target,
-		Messages: c.Messages,
-		Dialect:  c.Dialect,
+		Name:       dataset.Custom,
+		Source:     sourceTemplate(c.Text),
+		Answer:     c.Label + c.Target,
+		Messages:   c.Messages,
+		Completion: c.Completion,
+		Dialect:    c.Dialect,
 	}
 }
 

@@ -77,5 +77,7 @@ type Columns struct {
 	Label    string   // Label names the column of classes to predict.
 	Target   string   // Target names the column of text to generate.
 	Messages string   // Messages names a column of conversations.
-	Dialect  dataset.Dialect
+	// Completion names a column that continues Messages with the reply; see dataset.TaskConfig.
+	Completion string
+	Dialect    dataset.Dialect
 }

@@ -239,6 +239,10 @@ func (r *resolver) resolveBudget() {
 	r.MaxTargetLength = pick(r, "max-target-length",
 		chosen(request.MaxTargetLength), because(recipe.maxTargetLength, recipe.source))
 
+	fitsLengths := r.Recipe == Fast && !r.isSuperGLUE() && r.Head != job.HeadLinear
+	r.FitSourceLength = fitsLengths && request.MaxSourceLength == 0
+	r.FitTargetLength = fitsLengths && request.MaxTargetLength == 0
+
 	choseLength := request.choosesLength()
 	r.Epochs = pick(r, "epochs", chosen(request.Epochs), because(recipe.epochs, recipe.source))
 	r.Steps = pick(r, "steps", chosen(request.Steps))

@@ -190,15 +190,23 @@ func (c *candidates) Pop() (x any) {
 	return x
 }
 
-// appendWord merges the bytes of a word in O(n log n) time.
+// appendWord merges the bytes of a word.
 func (t *bpe) appendWord(ids []int32, word string) []int32 {
-	symbols := make([]symbol, 0, len(word))
-	queue := &candidates{}
+	first := len(ids)
 	for _, b := range []byte(word) {
-		i := len(symbols)
 		if t.bytes[b] >= 0 {
-			symbols = append(symbols, symbol{t.bytes[b], i - 1, i + 1})
+			ids = append(ids, t.bytes[b])
 		}
+	}
+	return t.appendMerged(ids[:first], ids[first:])
+}
+
+// appendMerged applies the merges to tokens in O(n log n) time. They may follow ids in memory.
+func (t *bpe) appendMerged(ids, tokens []int32) []int32 {
+	queue := &candidates{}
+	symbols := make([]symbol, len(tokens))
+	for i, id := range tokens {
+		symbols[i] = symbol{id, i - 1, i + 1}
 	}
 
 	mergeAt := func(i int) (m merge, ok bool) {

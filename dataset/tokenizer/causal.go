@@ -15,8 +15,8 @@ import (
 	"golang.org/x/text/unicode/norm"
 )
 
-// causal is the byte-level BPE of a decoder-only model. A source becomes a user's message in the
-// chat template, and a target becomes the reply; see chat.go.
+// causal is the BPE of a decoder-only model. A source becomes a user's message in the chat template,
+// and a target becomes the reply; see conversation.go.
 type causal struct {
 	*bpe
 	normalize  func(string) string
@@ -25,18 +25,32 @@ type causal struct {
 	wholeWords bool                  // wholeWords skips the merges for a word in the vocabulary.
 	// plainRaw and plainNormal are like vocabulary.raw and normal without the special tokens.
 	plainRaw, plainNormal *specials
+	control               *specials // control finds the special tokens.
 	chat                  chat
 	splitter              string // See BPE.Splitter.
-	bos                   int32  // bos is -1 if there is no such token.
-	addBOS                bool   // addBOS is set if the post-processor puts bos before a text.
+	spaces                metaspace
+	keepsSpace            bool              // See Continuing.
+	bos                   int32             // bos is -1 if there is no such token.
+	leading               []int32           // leading holds what the post-processor puts before a text.
+	named                 map[string]string // named holds the template's variables such as bos_token.
 }
 
 // causalJSON is the subset of tokenizer.json that determines the results.
 type causalJSON struct {
 	AddedTokens  []addedToken `json:"added_tokens"`
-	Normalizer   *struct{ Type string }
+	Normalizer   *causalNormalizer
 	PreTokenizer preTokenizer `json:"pre_tokenizer"`
-	Model        bpeModel
+	Model        struct {
+		bpeModel
+		ByteFallback bool `json:"byte_fallback"`
+	}
+}
+
+type causalNormalizer struct {
+	Type             string
+	Steps            []causalNormalizer `json:"normalizers"`
+	Prepend, Content string
+	Pattern          struct{ String string }
 }
 
 type preTokenizer struct {
@@ -49,6 +63,11 @@ type preTokenizer struct {
 
 	PrefixSpace bool  `json:"add_prefix_space"`
 	UseRegex    *bool `json:"use_regex"`
+
+	// These fields are used by Metaspace.
+	Replacement   string
+	PrependScheme string `json:"prepend_scheme"`
+	Split         *bool
 }
 
 // splitPattern is the pattern of Qwen and Llama 3, which differ only in how they match digits.
@@ -62,64 +81,88 @@ func openCausal(data []byte, post *postProcessor, cfg *config) (Tokenizer, error
 	}
 
 	m := file.Model
-	t := &causal{bpe: &bpe{}, normalize: validUTF8, wholeWords: m.IgnoreMerges}
-	if err := t.setPreTokenizer(file.PreTokenizer); err != nil {
-		return nil, err
-	}
 	if m.Dropout != 0 || m.Prefix+m.Suffix != "" {
 		return nil, errors.New("BPE has dropout, a subword prefix or a word suffix, want none")
 	}
 
-	if n := file.Normalizer; n != nil {
-		if n.Type != "NFC" {
-			return nil, fmt.Errorf("the normalizer is %q, want NFC or none", n.Type)
-		}
-		t.normalize = func(text string) string { return norm.NFC.String(validUTF8(text)) }
-	}
-
-	vocabErr := t.index(m.Vocab, file.AddedTokens, t.normalize, file)
-	mergesErr := t.setMerges(m, true)
-	if err := cmp.Or(vocabErr, mergesErr); err != nil {
+	t := &causal{bpe: &bpe{}, normalize: validUTF8, wholeWords: m.IgnoreMerges}
+	if err := t.setSteps(file, cfg); err != nil {
 		return nil, err
 	}
 
+	vocabErr := t.index(m.Vocab, file.AddedTokens, t.normalize, file)
+	mergesErr := t.setMerges(m.bpeModel, true)
+	if m.ByteFallback {
+		mergesErr = cmp.Or(mergesErr, t.setBytePieces())
+	}
+	if err := cmp.Or(vocabErr, mergesErr); err != nil {
+		return nil, err
+	}
+	if err := cmp.Or(t.setSpecialTokens(cfg), cfg.readChat()); err != nil {
+		return nil, err
+	}
+
+	var err error
+	t.leading, err = post.leadingTokens(t.VocabSize())
+	if err != nil && cfg.Chat == "" { // A template writes these tokens itself.
+		return nil, fmt.Errorf("post_processor: %w", err)
+	}
+	return t, t.setChat(ChatFormat{Template: string(cfg.Chat), Arguments: ChatArguments(false)})
+}
+
+// setSteps sets the normalizer and the pre-tokenizer.
+func (t *causal) setSteps(file causalJSON, cfg *config) error {
+	if file.Model.ByteFallback {
+		return t.setMetaspace(file, cfg)
+	}
+
+	switch n := file.Normalizer; {
+	case n == nil || (n.Type == "Sequence" && len(n.Steps) == 0):
+	case n.Type == "NFC":
+		t.normalize = func(text string) string { return norm.NFC.String(validUTF8(text)) }
+	default:
+		return fmt.Errorf("the normalizer is %q, want NFC or none", n.Type)
+	}
+	return t.setPreTokenizer(file.PreTokenizer)
+}
+
+// setSpecialTokens finds the tokens that the config names, and those that a text must not add.
+func (t *causal) setSpecialTokens(cfg *config) (err error) {
 	for _, a := range cfg.tokens {
 		if !slices.ContainsFunc(t.added, a.same) {
-			return nil, fmt.Errorf("it lacks the added token %q of %s: load the tokenizer in Python and save it again",
+			return fmt.Errorf("it lacks the added token %q of %s: load the tokenizer in Python and save it again",
 				a.Content, configFile)
 		}
 	}
 
-	plain := func(s *specials) (*specials, error) {
-		special := func(a addedToken) bool { return a.Special }
-		return newSpecials(slices.DeleteFunc(slices.Clone(s.tokens), special), isSpace)
-	}
-
-	var err error
-	t.plainRaw, err = plain(t.raw)
-	if err != nil {
-		return nil, err
-	}
-	t.plainNormal, err = plain(t.normal)
-	if err != nil {
-		return nil, err
-	}
 	t.eos, err = t.find(string(cfg.EOS))
 	if err != nil {
-		return nil, fmt.Errorf("a decoder-only model needs one of its tokens as eos_token in %s, found %q",
+		return fmt.Errorf("a decoder-only model needs one of its tokens as eos_token in %s, found %q",
 			configFile, cfg.EOS)
 	}
-
 	t.pad = t.eos
 	t.unk = -1
 	t.bos = -1
-
 	if id, err := t.find(string(cfg.BOS)); err == nil {
-		start, _ := post.leadingTokens(t.VocabSize()) // If they matter, setChat reports the error.
 		t.bos = id
-		t.addBOS = slices.Equal(start, []int32{id})
 	}
-	return t, t.setChat(post, cfg)
+
+	t.named = map[string]string{"bos_token": string(cfg.BOS), "eos_token": string(cfg.EOS)}
+	for name, piece := range map[string]tokenText{"pad_token": cfg.Pad, "unk_token": cfg.Unknown} {
+		if piece != "" {
+			t.named[name] = string(piece)
+		}
+	}
+
+	subset := func(tokens []addedToken, special bool) (*specials, error) {
+		unwanted := func(a addedToken) bool { return (a.Special || a.ID == t.eos) != special }
+		return newSpecials(slices.DeleteFunc(slices.Clone(tokens), unwanted), isSpace)
+	}
+	var rawErr, normalErr error
+	t.plainRaw, rawErr = subset(t.raw.tokens, false)
+	t.plainNormal, normalErr = subset(t.normal.tokens, false)
+	t.control, err = subset(t.added, true)
+	return cmp.Or(rawErr, normalErr, err)
 }
 
 // setPreTokenizer accepts a ByteLevel step that may follow a Digits step or a known Split step.
@@ -175,14 +218,28 @@ func matcher(pattern string) func(text string) int {
 	}
 }
 
-func (t *causal) Encode(text string) []int32 { return t.encode(text, t.normalize, t.appendWords) }
+func (t *causal) Encode(text string) []int32 { return t.encodeWith(t.raw, t.normal, text, true) }
 
 // plainText is a causal tokenizer that encodes the names of special tokens as ordinary text.
-type plainText struct{ *causal }
+type plainText struct {
+	*causal
+	startsInput bool
+}
 
 func (t plainText) Encode(text string) []int32 {
-	return t.plainRaw.split([]int32{}, text, func(ids []int32, text string) []int32 {
-		return t.plainNormal.split(ids, t.normalize(text), t.appendWords)
+	return t.encodeWith(t.plainRaw, t.plainNormal, text, t.startsInput)
+}
+
+// encodeWith extracts the added tokens that match before and after normalization.
+func (t *causal) encodeWith(raw, normal *specials, text string, startsInput bool) []int32 {
+	appendText := t.appendWords
+	if t.splitter == SentencePieceBPE {
+		appendText = func(ids []int32, text string) []int32 {
+			return t.appendSentence(ids, text, startsInput && len(ids) == 0)
+		}
+	}
+	return raw.split([]int32{}, text, func(ids []int32, text string) []int32 {
+		return normal.split(ids, t.normalize(text), appendText)
 	})
 }
 
@@ -229,16 +286,24 @@ func DecoderOnly(t Tokenizer) bool {
 	return ok
 }
 
+// SentencePieceBPE is the BPE.Splitter of Llama 2, which does not split a text into words.
+const SentencePieceBPE = "sentencepiece"
+
 // BPE describes the tokenizer of a decoder-only model for other programs.
 type BPE struct {
 	Pieces       []string       // Pieces is indexed by ID.
 	Added        map[int32]bool // Added holds the added tokens, and whether they are special.
 	Merges       []string       // Merges holds two pieces separated by a space, in order of priority.
-	Splitter     string         // Splitter names the pre-tokenizer: "gpt2", "smollm", "llama3" or "qwen".
+	Splitter     string         // Splitter is "gpt2", "smollm", "llama3", "qwen" or SentencePieceBPE.
 	WholeWords   bool           // WholeWords is ignore_merges.
 	BOS          int32          // BOS is -1 if there is no such token.
 	AddBOS       bool           // AddBOS is set if BOS starts both a plain text and a conversation.
-	ChatTemplate string
+	ChatTemplate string         // See StandaloneTemplate.
+
+	// AddSpace is set if a SentencePiece BPE puts a space before each text between added tokens.
+	AddSpace bool
+	// PromptPrefix is the space that it puts only before a prompt, if any. ChatTemplate includes it.
+	PromptPrefix string
 }
 
 // DescribeBPE returns the description of t, if it belongs to a decoder-only model.
@@ -248,11 +313,22 @@ func DescribeBPE(t Tokenizer) (BPE, bool) {
 		return BPE{}, false
 	}
 
-	start := c.chat.separators[boundary{to: User}].IDs
+	prompt, _, _ := EncodePrompt(t, probe, 0) // It is empty if the template needs another conversation.
+	addBOS := slices.Equal(c.leading, []int32{c.bos}) && len(prompt) > 0 && prompt[0] == c.bos
 	out := BPE{
 		Pieces: slices.Clone(c.pieces), Added: maps.Clone(c.silent), Splitter: c.splitter, WholeWords: c.wholeWords,
-		BOS: c.bos, AddBOS: c.addBOS && len(start) > 0 && start[0] == c.bos, ChatTemplate: c.chat.source,
+		BOS: c.bos, AddBOS: addBOS, ChatTemplate: StandaloneTemplate(t),
+		AddSpace: c.spaces.prepend == prependAlways || c.spaces.prepend == prependExtra,
 	}
+
+	text, _ := PromptText(t, probe)
+	if c.spaces.prepend == prependFirst && len(prompt) > 0 && !strings.HasPrefix(text, " ") {
+		if _, isAdded := c.silent[prompt[0]]; !isAdded {
+			out.PromptPrefix = " "
+			out.ChatTemplate = "{{ ' ' }}{# The tokenizer adds this space. #}\n" + out.ChatTemplate
+		}
+	}
+
 	byRank := func(a, b [2]int32) int { return cmp.Compare(c.merges[a].rank, c.merges[b].rank) }
 	for _, pair := range slices.SortedFunc(maps.Keys(c.merges), byRank) {
 		out.Merges = append(out.Merges, c.pieces[pair[0]]+" "+c.pieces[pair[1]])

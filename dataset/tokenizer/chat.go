@@ -6,57 +6,244 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
+	"regexp"
 	"slices"
 	"strings"
+	"time"
+
+	"github.com/dptune/dpt/dataset/internal/jinja"
 )
 
-// chat is a chat template reduced to the text that it puts around messages. The template runs only
-// when the tokenizer is opened, on placeholders, so it never sees the text of a user.
-type chat struct {
-	source     string // source is empty if the model has no template.
-	separators map[boundary]separator
-	trims      map[string]bool // trims holds the roles whose messages lose their outer white space.
-	single     bool            // single is set if the separators hold only for one message.
+// ChatFormat determines the text that a decoder-only model sees around messages.
+type ChatFormat struct {
+	// Template is the Jinja source. Without one, a message is followed by a newline and its reply.
+	Template string
+	// Arguments holds the template's variables besides the conversation: booleans and strings.
+	Arguments map[string]any
+	// OmitFromPrompt is the end of the template's generation prompt that the training examples lack,
+	// such as the start of a reasoning block. Prompts omit it, so that they match the training.
+	OmitFromPrompt string
+	// Stop holds the tokens besides eos_token at which the model stops.
+	Stop []int32
+	// AppendsReply selects the tokens of version 0.2.0: the last reply follows the generation prompt
+	// without passing through the template, and ends with eos_token even if it is truncated.
+	AppendsReply bool
 }
 
-// boundary holds the roles of two consecutive messages. from is empty before the first message, and
-// to is empty after the last, where the generation prompt follows.
-type boundary struct{ from, to string }
+// templateDate is the date that templates see, because results must not depend on the time. It is
+// the default of Llama 3's templates.
+var templateDate = time.Date(2024, time.July, 26, 0, 0, 0, 0, time.UTC)
 
-// firstSystem is the role in boundary.from of a system message that opens the conversation.
-const firstSystem = "the first system message"
+// ChatArguments returns the template arguments for replies with or without reasoning.
+func ChatArguments(thinking bool) map[string]any {
+	return map[string]any{"enable_thinking": thinking, "date_string": templateDate.Format("02 Jan 2006")}
+}
 
-// boundaryAt returns the boundary before message i.
-func boundaryAt(messages []Message, i int) (b boundary) {
-	if i > 0 {
-		b.from = messages[i-1].Role
-		if i == 1 && b.from == System {
-			b.from = firstSystem
+// chat is a compiled ChatFormat.
+type chat struct {
+	ChatFormat
+	template *jinja.Template
+	// endOfTurn is the special token that follows a reply, or -1. A base model may not stop at it.
+	endOfTurn int32
+}
+
+// ChatFormatOf returns the format of a decoder-only model's tokenizer, or else the zero value.
+func ChatFormatOf(t Tokenizer) ChatFormat {
+	c, ok := t.(*causal)
+	if !ok {
+		return ChatFormat{}
+	}
+	format := c.chat.ChatFormat
+	format.Arguments = maps.Clone(format.Arguments)
+	return format
+}
+
+// WithChatFormat returns a copy of a decoder-only model's tokenizer with another format, which may
+// be untrusted. It returns any other tokenizer unchanged.
+func WithChatFormat(t Tokenizer, format ChatFormat) (Tokenizer, error) {
+	c, ok := t.(*causal)
+	if !ok {
+		return t, nil
+	}
+	changed := *c
+	if err := changed.setChat(format); err != nil {
+		return nil, err
+	}
+	return &changed, nil
+}
+
+func (t *causal) setChat(format ChatFormat) error {
+	if err := format.check(); err != nil {
+		return err
+	}
+	template, err := jinja.Compile(t.templateSource(format))
+	if err != nil {
+		return fmt.Errorf("chat template: %w", err)
+	}
+	t.chat = chat{ChatFormat: format, template: template, endOfTurn: -1}
+
+	// A template that rejects this exchange may still accept the real conversations.
+	text, err := t.render(probe.with(probeReply), false)
+	if reply, found := replyMarks(text, len(probe.Messages)); err == nil && found {
+		if after := within(t.findMarkup(text), reply.End, len(text.String)); len(after) > 0 {
+			t.chat.endOfTurn = after[0].id
 		}
 	}
-	if i < len(messages) {
-		b.to = messages[i].Role
-	}
-	return b
+	return nil
 }
 
-// separator is the template's text at a boundary. IDs holds it from its first added token to its
-// last. The texts outside of them are tokenized with the messages, because they can merge with
-// them.
-type separator struct {
-	After  string // After follows the previous message.
-	IDs    []int32
-	Before string // Before precedes the next message.
+// probe and probeReply form the simplest exchange.
+var (
+	probe      = Conversation{Messages: []Message{{Role: User, Content: "Hello"}}}
+	probeReply = Message{Role: Assistant, Content: "Hi"}
+)
+
+// templateSource returns the format's template, or the one that stands in for a missing template.
+func (t *causal) templateSource(format ChatFormat) string {
+	if format.Template != "" {
+		return format.Template
+	}
+
+	var start string
+	for _, id := range t.leading {
+		start += t.pieces[id]
+	}
+	if start != "" && t.spaces.prepend == prependFirst {
+		start += " " // The tokenizer would add this space if no token preceded the text.
+	}
+	return "{{ " + literal(start) + " }}{% for message in messages %}{{ message.content }}" +
+		`{{ eos_token if message.role == 'assistant' else '\n' }}{% endfor %}`
 }
 
-// kept returns the part of a message that the template keeps.
-func (c *chat) kept(m Message) Span {
-	if !c.trims[m.Role] {
-		return Span{0, len(m.Content)}
+// maxArgumentBytes limits the arguments and OmitFromPrompt together.
+const maxArgumentBytes = 4 << 10
+
+var argumentName = regexp.MustCompile(`^[A-Za-z_]\w*$`)
+
+func (f ChatFormat) check() error {
+	size := len(f.OmitFromPrompt)
+	for name, value := range f.Arguments {
+		text, isText := value.(string)
+		_, isBool := value.(bool)
+		if !argumentName.MatchString(name) || (!isText && !isBool) {
+			return fmt.Errorf("the chat template's argument %.40q is invalid, want a name with a boolean or a string",
+				name)
+		}
+		size += len(name) + len(text)
 	}
-	end := len(strings.TrimRightFunc(m.Content, isPythonSpace))
-	start := end - len(strings.TrimLeftFunc(m.Content[:end], isPythonSpace))
-	return Span{start, end}
+
+	if size > maxArgumentBytes {
+		return fmt.Errorf("the chat template's arguments have %d bytes, want at most %d", size, maxArgumentBytes)
+	}
+	return nil
+}
+
+// literal returns a Jinja literal for a boolean or a string.
+func literal(value any) string {
+	var out strings.Builder
+	encoder := json.NewEncoder(&out)
+	encoder.SetEscapeHTML(false)
+	_ = encoder.Encode(value) // These types can be encoded.
+	return strings.TrimSpace(out.String())
+}
+
+var timeCall = regexp.MustCompile(`\bstrftime_now\(\s*("[^"\\]*"|'[^'\\]*')\s*\)`)
+
+// StandaloneTemplate returns a chat template that gives the text of t in other programs, whatever
+// arguments they pass and whatever the date. It returns "" unless t is a decoder-only model's.
+func StandaloneTemplate(t Tokenizer) string {
+	c, ok := t.(*causal)
+	if !ok {
+		return ""
+	}
+
+	source := timeCall.ReplaceAllStringFunc(c.templateSource(c.chat.ChatFormat), func(call string) string {
+		quoted := timeCall.FindStringSubmatch(call)[1]
+		text, err := jinja.Strftime(templateDate, quoted[1:len(quoted)-1])
+		if err != nil {
+			return call // Rendering reports the error if it reaches the call.
+		}
+		return literal(text)
+	})
+
+	var assignments string
+	for _, name := range slices.Sorted(maps.Keys(c.chat.Arguments)) {
+		assignment := "{% set " + name + " = " + literal(c.chat.Arguments[name]) + " %}\n"
+		if strings.Contains(source, name) && !strings.HasPrefix(source, assignments+assignment) {
+			assignments += assignment
+		}
+	}
+
+	if omitted := c.chat.OmitFromPrompt; omitted != "" {
+		source = fmt.Sprintf("{%% set whole_prompt %%}\n%s{%% endset %%}"+
+			"{%% if add_generation_prompt and whole_prompt.endswith(%s) %%}{{ whole_prompt[:-(%[2]s | length)] }}"+
+			"{%% else %%}{{ whole_prompt }}{%% endif %%}", embeddable(source), literal(omitted))
+	}
+	return assignments + source
+}
+
+// embeddable returns a template that renders the same at the start of a line and before a tag.
+func embeddable(source string) string { return strings.TrimSuffix(source, "\n") + `{{ "" }}` }
+
+// FitChatFormat returns t with the format for training on replies like the given one, which is nil
+// if the replies have no reasoning. It returns any tokenizer but a decoder-only model's unchanged.
+func FitChatFormat(t Tokenizer, history Conversation, reasoned *Message) (Tokenizer, error) {
+	format := ChatFormatOf(t)
+	format.Arguments = ChatArguments(reasoned != nil)
+	format.OmitFromPrompt = ""
+	t, err := WithChatFormat(t, format)
+	c, ok := t.(*causal)
+	if !ok {
+		return t, err
+	}
+
+	if reasoned == nil {
+		history = probe
+		reasoned = &probeReply
+	}
+	c.chat.OmitFromPrompt = c.unseenPromptEnd(history, *reasoned)
+	return c, nil
+}
+
+// unseenPromptEnd returns the shortest end of the generation prompt without which its tokens start
+// those of the whole exchange. It returns "" if there is none.
+func (t *causal) unseenPromptEnd(history Conversation, reply Message) string {
+	const maxOmitted = 256
+	prompt, promptErr := t.render(history, true)
+	whole, wholeErr := t.render(history.with(reply), false)
+	if promptErr != nil || wholeErr != nil {
+		return "" // Checking the examples reports the error.
+	}
+
+	wholeIDs := t.tokenize(whole).ids
+	shortest := max(lastMarkEnd(prompt, len(prompt.String)), len(prompt.String)-maxOmitted)
+	for end := len(prompt.String); end >= shortest; end-- {
+		if !strings.HasPrefix(whole.String, prompt.String[:end]) || validUTF8(prompt.String[end:]) != prompt.String[end:] {
+			continue
+		}
+		if ids := t.tokenize(prompt.Slice(0, end)).ids; commonPrefix(ids, wholeIDs) == len(ids) {
+			return prompt.String[end:]
+		}
+	}
+	return ""
+}
+
+func (t *causal) Digest() [32]byte {
+	format, _ := json.Marshal(t.chat.ChatFormat) // Its values have been checked.
+	return sha256.Sum256(fmt.Appendf(nil, "%x %v %q %s", VocabularyDigest(t), t.leading, t.named, format))
+}
+
+// VocabularyDigest is like Tokenizer.Digest, but excludes the chat format and the settings of
+// sentence-transformers.
+func VocabularyDigest(t Tokenizer) [32]byte {
+	switch t := t.(type) {
+	case *causal:
+		return sha256.Sum256(fmt.Appendf(nil, "%x %d %v", t.digest, t.eos, t.spaces))
+	case *templated:
+		return t.Tokenizer.Digest()
+	}
+	return t.Digest()
 }
 
 // tokenText is a token in tokenizer_config.json: a string, or an object with a content field.
@@ -74,21 +261,24 @@ func (t *tokenText) UnmarshalJSON(data []byte) error {
 type chatTemplate string
 
 func (t *chatTemplate) UnmarshalJSON(data []byte) error {
-	var named []struct{ Name, Template string }
-	if json.Unmarshal(data, &named) != nil {
+	var list []struct{ Name, Template string }
+	if json.Unmarshal(data, &list) != nil {
 		return json.Unmarshal(data, (*string)(t))
 	}
 
-	for _, n := range named {
-		if n.Name == "default" {
-			*t = chatTemplate(n.Template)
-			return nil
-		}
+	named := map[string]string{}
+	for _, n := range list {
+		named[n.Name] = n.Template
 	}
-
-	if len(named) > 0 {
+	source, ok := named["default"]
+	if !ok && len(list) > 0 {
 		return errors.New("no chat_template has the name \"default\"")
 	}
+
+	if withTools, ok := named["tool_use"]; ok { // Transformers selects this one if there are tools.
+		source = "{% if tools %}\n" + embeddable(withTools) + "{% else %}\n" + embeddable(source) + "{% endif %}"
+	}
+	*t = chatTemplate(source)
 	return nil
 }
 
@@ -98,132 +288,34 @@ func (c *config) readChat() error {
 	if c.files == nil {
 		return nil
 	}
-	data, err := readFile(c.files, chatFile)
+	data, err := readFile(c.files, ChatFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+
+	// Any text is valid Jinja, even a key to which the file links.
 	c.Chat = chatTemplate(data)
+	isTemplate := strings.Contains(string(data), "messages") && strings.Contains(string(data), "{{")
+	if err == nil && len(data) > 0 && !isTemplate {
+		return fmt.Errorf("%s is not a chat template, because it prints no messages; replace or remove it", ChatFile)
+	}
 	return err
 }
 
-// chatProbes returns the conversations from which setChat learns a template: all of up to four
-// messages that end with the user's, and a longer one. The first has only one message.
-func chatProbes() (all [][]Message) {
-	sequences := [][]string{{User}}
-	for i := 0; len(sequences[i]) < 4; i++ {
-		for _, role := range Roles() {
-			sequences = append(sequences, append([]string{role}, sequences[i]...))
-		}
+// ReadChatTemplate returns the chat template in a directory that need not have a vocabulary, or "".
+func ReadChatTemplate(fsys fs.FS) (string, error) {
+	cfg := &config{}
+	data, err := readFile(fsys, configFile)
+	if err == nil {
+		cfg, err = parseConfig(data)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return "", err
 	}
 
-	sequences = append(sequences, []string{System, User, Assistant, User, Assistant, User, Assistant, User})
-	for _, roles := range sequences {
-		var messages []Message
-		for i, role := range roles {
-			messages = append(messages, Message{role, fmt.Sprintf(" \ue000Message %d\ue001 ", i)})
-		}
-		all = append(all, messages)
-	}
-
-	return all
-}
-
-// setChat learns the chat template. Without one, a source follows the tokens that the
-// post-processor adds, and ends with a newline.
-func (t *causal) setChat(post *postProcessor, cfg *config) error {
-	if err := cfg.readChat(); err != nil {
-		return err
-	}
-
-	t.chat = chat{source: string(cfg.Chat), separators: map[boundary]separator{}, trims: map[string]bool{}}
-	if cfg.Chat == "" {
-		start, err := post.leadingTokens(t.VocabSize())
-		if err != nil {
-			return fmt.Errorf("post_processor: %w", err)
-		}
-		t.chat.separators = map[boundary]separator{{to: User}: {IDs: start}, {from: User}: {After: "\n"}}
-		return nil
-	}
-
-	conversations := chatProbes()
-	request := renderRequest{t.chat.source, string(cfg.BOS), string(cfg.EOS), conversations}
-	results, err := request.run()
-	if err != nil {
-		return fmt.Errorf("chat template: %w", err)
-	}
-
-	texts := map[boundary]string{}
-	varies := map[boundary]bool{}
-	for i, messages := range conversations {
-		between, err := t.chat.split(results[i], messages)
-		if err != nil && i == 0 {
-			return fmt.Errorf("chat template: %w", err)
-		}
-
-		for k, text := range between {
-			b := boundaryAt(messages, k)
-			if known, ok := texts[b]; !ok {
-				texts[b] = text
-			} else if known != text {
-				varies[b] = true
-			}
-		}
-	}
-
-	for b, text := range texts {
-		// The first probe defines the separators of a single message, which always works.
-		if (b.from == "" && b.to == User) || b.to == "" {
-			t.chat.single = t.chat.single || varies[b]
-		} else if varies[b] {
-			continue
-		}
-		t.chat.separators[b] = t.separator(text, b.from == "")
-	}
-
-	return nil
-}
-
-// split returns the texts around the messages in a template's output.
-func (c *chat) split(r rendered, messages []Message) (between []string, _ error) {
-	if r.Error != "" {
-		return nil, errors.New(r.Error)
-	}
-
-	rest := r.Text
-	for _, m := range messages {
-		marker := strings.TrimSpace(m.Content)
-		if _, known := c.trims[m.Role]; !known && strings.Contains(rest, marker) {
-			c.trims[m.Role] = !strings.Contains(rest, m.Content)
-		}
-		kept := c.kept(m)
-		before, after, found := strings.Cut(rest, m.Content[kept.Start:kept.End])
-		if !found || strings.Count(r.Text, marker) > 1 {
-			return nil, errors.New("the output must contain the user's message once and unchanged")
-		}
-		between = append(between, before)
-		rest = after
-	}
-
-	return append(between, rest), nil
-}
-
-// separator tokenizes a text of the template. No message precedes it if first is set.
-func (t *causal) separator(text string, first bool) (s separator) {
-	if !first {
-		s.After, _, _ = t.raw.next(text, 0)
-		text = text[len(s.After):]
-	}
-	last := 0 // last is the end of the last added token.
-	for {
-		_, token, end := t.raw.next(text, last)
-		if token == nil {
-			break
-		}
-		last = end
-	}
-	s.IDs = t.Encode(text[:last])
-	s.Before = text[last:]
-	return s
+	cfg.files = fsys
+	err = cfg.readChat()
+	return string(cfg.Chat), err
 }
 
 // leadingTokens returns the tokens that p, which may be nil, puts before a text.
@@ -248,62 +340,11 @@ func (p *postProcessor) leadingTokens(vocabulary int) (ids []int32, _ error) {
 		return nil, err
 	}
 
+	const maxLeading = 16
 	invalid := func(id int32) bool { return id < 0 || int(id) >= vocabulary }
-	if len(single.Parts[1]) > 0 || slices.ContainsFunc(single.Parts[0], invalid) {
-		return nil, fmt.Errorf("it adds the ids %v, want only tokens of the vocabulary before the text", single.Parts)
+	if len(single.Parts[1]) > 0 || len(single.Parts[0]) > maxLeading || slices.ContainsFunc(single.Parts[0], invalid) {
+		return nil, fmt.Errorf("it adds the ids %v, want only a few tokens of the vocabulary before the text",
+			single.Parts)
 	}
 	return single.Parts[0], nil
-}
-
-func (t *causal) Digest() [32]byte {
-	c := t.chat
-	return sha256.Sum256(fmt.Appendf(nil, "%x %d %#v %v %t", t.digest, t.eos, c.separators, c.trims, c.single))
-}
-
-// encodeFields implements EncodeFields. It never truncates the template or the text's first token.
-func (t *causal) encodeFields(text string, fields []Span, limit int) (ids, removed []int32) {
-	head := t.chat.separators[boundary{to: User}]
-	tail := t.chat.separators[boundary{from: User}]
-	plain := plainText{t}
-	kept := t.chat.kept(Message{User, text})
-	start := kept.Start
-	end := kept.End
-	prompt := slices.Concat(tail.IDs, plain.Encode(tail.Before))
-	framed := head.Before + text[start:end] + tail.After
-	ids = plain.Encode(framed)
-
-	excess := len(head.IDs) + len(ids) + len(prompt) - limit
-	if limit > 0 && excess > 0 {
-		framedOffset := func(i int) int {
-			clamped := min(max(i, start), end)
-			return len(head.Before) + clamped - start
-		}
-		spans := func(fields ...Span) []Span {
-			moved := make([]Span, len(fields))
-			for i, s := range fields {
-				moved[i] = Span{framedOffset(s.Start), framedOffset(s.End)}
-			}
-			return tokenSpans(plain, framed, moved, ids)
-		}
-
-		cuts := cutLongest(spans(fields...), excess)
-		if cuts == nil {
-			all := spans(Span{start, end})[0]
-			cutStart := max(all.End-excess, all.Start+1)
-			cuts = []Span{{min(cutStart, all.End), all.End}}
-		}
-		ids, removed = remove(ids, cuts)
-	}
-
-	return slices.Concat(head.IDs, ids, prompt), removed
-}
-
-// EncodeTarget returns the tokens with which a model would generate text, ending with the
-// end-of-sequence token. If limit is positive, they are truncated to that length, and the second
-// result holds the removed tokens.
-func EncodeTarget(t Tokenizer, text string, limit int) (ids, removed []int32) {
-	if c, ok := t.(*causal); ok {
-		t = plainText{c}
-	}
-	return EncodeFields(t, text, nil, limit)
 }

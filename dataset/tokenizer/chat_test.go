@@ -2,7 +2,6 @@ package tokenizer
 
 import (
 	"os"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -10,11 +9,13 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/dataset/internal/jinja"
 )
 
 // openChat opens a small tokenizer of a decoder-only model with the given chat template.
 func openChat(t testing.TB, template string, edits ...string) (Tokenizer, error) {
-	files := fstest.MapFS{chatFile: {Data: []byte(template)}}
+	files := fstest.MapFS{ChatFile: {Data: []byte(template)}}
 	for _, name := range []string{jsonFile, configFile} {
 		data, err := os.ReadFile("../../model/parity/testdata/decoders/qwen3/" + name)
 		require.NoError(t, err)
@@ -25,15 +26,16 @@ func openChat(t testing.TB, template string, edits ...string) (Tokenizer, error)
 
 const echoTemplate = "{{ messages[0].content }}"
 
+func mustOpenChat(t testing.TB, template string) Tokenizer {
+	tok, err := openChat(t, template)
+	require.NoError(t, err)
+	return tok
+}
+
 func TestUnusableChatTemplates(t *testing.T) {
 	for template, want := range map[string]string{
-		"no message":                            "once and unchanged",
-		echoTemplate + echoTemplate:             "once and unchanged",
-		"{{ messages[0].content | upper }}":     "once and unchanged",
-		"{{ strftime_now('%Y') }}":              "date",
-		"{{ raise_exception('needs a tool') }}": "needs a tool",
-		"{{ 'a' * 100000 }}":                    "at most",
-		"{% for %}":                             "chat template",
+		"-----BEGIN PRIVATE KEY-----": "not a chat template",
+		echoTemplate + "{% for %}":    "want a name",
 	} {
 		_, err := openChat(t, template)
 		assert.ErrorContains(t, err, want, template)
@@ -87,116 +89,254 @@ func FuzzChat(f *testing.F) {
 	})
 }
 
-func TestMain(m *testing.M) {
-	MainIfSubprocess()
-	os.Exit(m.Run())
-}
-
 // Each of these templates would run for years or need terabytes.
 func TestMaliciousChatTemplates(t *testing.T) {
-	if runtime.GOOS != "linux" {
-		t.Skip("the limits apply only on Linux")
-	}
 	for name, template := range map[string]string{
 		"loop":      strings.Repeat("{% for i in range(999) %}", 8) + strings.Repeat("{% endfor %}", 8),
 		"recursion": "{% macro f() %}{{ f() }}{% endmacro %}{{ f() }}",
 		"repeat":    "{{ 'a' * 10000000000000 }}",
 		"doubling":  "{% set s = 'a' %}" + strings.Repeat("{% set s = s + s %}", 50),
-		"no memory": "{{ 'ab'[0:9000000000000000000:2] }}",
+		"sharing":   "{% set s = [] %}" + strings.Repeat("{% set s = [s, s] %}", 50) + "{{ s == s }}",
+		"indent":    "{{ [[1]] | tojson(indent=9000000000000) }}",
 	} {
-		_, err := openChat(t, template+echoTemplate)
-		assert.ErrorContainsf(t, err, "needed more than", "%s, want an error that states the limits", name)
+		_, _, err := EncodePrompt(mustOpenChat(t, template+echoTemplate), probe, 0)
+		assert.ErrorIs(t, err, jinja.ErrBudget, name)
+	}
+
+	_, _, err := EncodePrompt(mustOpenChat(t, "{{ 'a' * 100000 }}"+echoTemplate), probe, 0)
+	assert.ErrorContains(t, err, "its output has")
+}
+
+func TestTemplateArgumentsAreBounded(t *testing.T) {
+	for name, arguments := range map[string]map[string]any{
+		"large":     {"a": strings.Repeat("x", maxArgumentBytes)},
+		"nested":    {"a": []any{true}},
+		"injection": {"a %}": true},
+	} {
+		_, err := WithChatFormat(mustOpenChat(t, chatML), ChatFormat{Template: chatML, Arguments: arguments})
+		assert.ErrorContains(t, err, "argument", name)
 	}
 }
 
-// chatML adds a default system message, and the token <think> only to the generation prompt.
-const chatML = `{% if messages[0].role != 'system' %}<|im_start|>system
-Be brief.<|im_end|>{% endif %}{% for m in messages %}<|im_start|>{{ m.role + '\n' + m.content }}<|im_end|>
-{% endfor %}<|im_start|>assistant<think>{{ '\n' }}`
+const (
+	turns = "{% for m in messages %}<|im_start|>{{ m.role + '\\n' + m.content }}<|im_end|>\n{% endfor %}"
+	// chatML adds a default system message.
+	chatML = "{% if messages[0].role != 'system' %}<|im_start|>system\nBe brief.<|im_end|>{% endif %}" + turns +
+		"{% if add_generation_prompt %}<|im_start|>assistant\n{% endif %}"
+	// reasoner shows the reasoning of only the last reply, and can be told not to think.
+	reasoner = "{% for m in messages %}<|im_start|>{{ m.role }}\n{% if m.role == 'assistant' and loop.last %}" +
+		"<think>{{ m.reasoning_content }}</think>{% endif %}{{ m.content }}<|im_end|>{% endfor %}" +
+		"{% if add_generation_prompt %}<|im_start|>assistant\n" +
+		"{% if enable_thinking is false %}<think></think>{% endif %}{% endif %}"
+	toolUser = "{{ tools | tojson if tools }}{% for m in messages %}<|im_start|>{{ m.role }}\n{{ m.content }}" +
+		"{% for c in m.tool_calls %}[{{ c.function.name }}{{ c.function.arguments | tojson }}]{% endfor %}" +
+		"<|im_end|>{% endfor %}{% if add_generation_prompt %}<|im_start|>assistant\n{% endif %}"
+)
 
-// messagesOf parses messages such as "u:Hello" and "a:Hi".
-func messagesOf(texts ...string) (messages []Message) {
+// conversationOf parses messages such as "u:Hello" and "a:Hi".
+func conversationOf(texts ...string) (c Conversation) {
 	for _, text := range texts {
-		messages = append(messages, Message{map[byte]string{'s': System, 'u': User, 'a': Assistant}[text[0]], text[2:]})
+		role := map[byte]string{'s': System, 'u': User, 'a': Assistant, 't': Tool}[text[0]]
+		c.Messages = append(c.Messages, Message{Role: role, Content: text[2:]})
 	}
-	return messages
+	return c
 }
 
-func TestEncodeConversation(t *testing.T) {
-	tok, err := openChat(t, chatML)
-	require.NoError(t, err)
-	turn := func(role, text string) string { return "<|im_start|>" + role + "\n" + text + "<|im_end|>\n" }
-	const prompt, end = "<|im_start|>assistant<think>\n", "<|im_end|>"
-	system := turn(System, "S")
-	long := messagesOf("s:S", "u:\n\nq", "a:\n\n The", "u:zzzz", "a:xxx")
-	whole := system + turn(User, "\n\nq") + turn(Assistant, "\n\n The") + turn(User, "zzzz") + prompt
-	short := system + turn(User, "zzzz") + prompt
+func says(text string) Message { return Message{Role: Assistant, Content: text} }
+
+// spell returns the text of tokens, including the special ones.
+func spell(tok Tokenizer, ids []int32) (text string) {
+	for _, id := range ids {
+		if c := tok.(*causal); c.silent[id] {
+			text += c.pieces[id]
+		} else {
+			text += tok.Decode([]int32{id})
+		}
+	}
+	return text
+}
+
+// showLoss returns the text of an exchange, with «» around the tokens that have a loss.
+func showLoss(tok Tokenizer, e Exchange) string {
+	text := spell(tok, e.Source)
+	for _, id := range e.Target {
+		if id < 0 {
+			text += spell(tok, []int32{^id})
+		} else {
+			text += "«" + spell(tok, []int32{id}) + "»"
+		}
+	}
+	return strings.NewReplacer("»«", "", "<|im_start|>", "^", "<|im_end|>", "$").Replace(text)
+}
+
+func TestEncodeExchange(t *testing.T) {
+	const prompt = "{% if add_generation_prompt %}<|im_start|>assistant:{% endif %}"
+	const call = `[{"function": {"name": "f", "arguments": {"b": 1, "a": "x"}}}]`
+	long := conversationOf("s:S", "u:q", "a:x", "u:zzzz")
+	shortened := len(mustOpenChat(t, chatML).Encode(
+		"<|im_start|>system\nS<|im_end|>\n<|im_start|>user\nzzzz<|im_end|>\n<|im_start|>assistant\n"))
+	weighted := conversationOf("u:q", "a:x", "u:r")
+	weighted.Messages[1].Unlearned = true
+	withTools := conversationOf("u:q", "a:", "t:7")
+	withTools.Messages[1].ToolCalls = call
+	withTools.Tools = `[{"name": "f"}]`
 
 	for name, c := range map[string]struct {
-		messages             []Message
+		template             string
+		history              Conversation
+		reply                Message
 		maxHistory, maxReply int
-		want, removed        string
-		replies              []string
+		want                 string
 	}{
 		"default system": {
-			messages: messagesOf("u:q"), want: "<|im_start|>system\nBe brief." + end + turn(User, "q") + prompt,
+			chatML, conversationOf("u:q"), says("y"), 0, 0, "^system\nBe brief.$^user\nq$\n^assistant\n«y$»",
 		},
-		"fits":            {long, len(tok.Encode(whole)), 4, whole + "xxx" + end, "", []string{"The", "xxx"}},
-		"oldest exchange": {long, len(tok.Encode(whole)) - 1, 0, short + "xxx" + end, "q The", []string{"xxx"}},
-		"longest message": {
-			long, len(tok.Encode(short)) - 2, 3, system + turn(User, "zz") + prompt + "xx" + end,
-			"q Thezzx", []string{"xx"},
+		"every reply": {
+			chatML, long, says("y"), 0, 0, "^system\nS$\n^user\nq$\n^assistant\n«x$»\n^user\nzzzz$\n^assistant\n«y$»",
 		},
-		"only the template": {long[:4], 1, 0, system + turn(User, "z") + prompt, "q Thezzz", nil},
+		"oldest exchange": {chatML, long, says("y"), shortened, 0, "^system\nS$\n^user\nzzzz$\n^assistant\n«y$»"},
+		"longest message": {chatML, long, says("y"), shortened - 2, 0, "^system\nS$\n^user\nzz$\n^assistant\n«y$»"},
+		"truncated reply": {chatML, long, says("zzzz"), 1, 2, "^system\nS$\n^user\nz$\n^assistant\n«zz»"},
+		"weight 0": {
+			reasoner, weighted, says("y"), 0, 0, "^user\nq$^assistant\nx$^user\nr$^assistant\n<think></think>«y$»",
+		},
+		"space before the reply": {
+			"{% for m in messages %}<|im_start|>{{ m.role }}: {{ m.content | trim }}<|im_end|>{% endfor %}" + prompt,
+			conversationOf("u:q"), says("y "), 0, 0, "^user: q$^assistant:« y$»",
+		},
+		"base model": {
+			"{% for m in messages %}<|im_start|>{{ m.role }}:{{ m.content }}<s>{% endfor %}" + prompt,
+			conversationOf("u:q", "a:x", "u:r"), says("y"), 0, 0, "^user:q<s>^assistant:«x»<s>^user:r<s>^assistant:«y$»",
+		},
+		"no end of turn": {
+			"{% for m in messages %}{{ m.role }}:{{ m.content }}\n\n{% endfor %}{{ 'assistant:' if add_generation_prompt }}",
+			conversationOf("u:q"), says("y"), 0, 0, "user:q\n\nassistant:«y$»",
+		},
+		"no template": {"", conversationOf("u:q"), says("y"), 0, 0, "<s>q\n«y$»"},
+		"tools": {
+			toolUser, withTools, Message{Role: Assistant, ToolCalls: call}, 0, 0, `[{"name": "f"}]^user` + "\nq$" +
+				"^assistant\n" + `«[f{"b": 1, "a": "x"}]$»` + "^tool\n7$^assistant\n" + `«[f{"b": 1, "a": "x"}]$»`,
+		},
 	} {
-		require.NoError(t, CheckConversation(tok, c.messages))
-		got := EncodeConversation(tok, c.messages, c.maxHistory, c.maxReply)
-		var replies []string
-		for _, r := range got.Replies {
-			replies = append(replies, strings.TrimSpace(tok.Decode(got.IDs[r.Start:r.End])))
-			assert.Equalf(t, tok.EOSID(), got.IDs[r.End-1],
-				"%s: reply %v does not end with the end-of-turn token", name, r)
-		}
-
-		removed := strings.Join(strings.Fields(tok.Decode(got.Removed)), " ")
-		assert.Equal(t, tok.Encode(c.want), got.IDs, name)
-		assert.Equal(t, c.replies, replies, name)
-		assert.Equal(t, c.removed, removed, name)
+		tok := mustOpenChat(t, c.template)
+		got, err := EncodeExchange(tok, c.history, c.reply, c.maxHistory, c.maxReply)
+		require.NoError(t, err, name)
+		assert.Equal(t, c.want, showLoss(tok, got), name)
 	}
+}
+
+// The prompt of inference, and that of an export under other arguments, start the training example.
+func TestFittedPromptsMatchTheTraining(t *testing.T) {
+	const dated = "{{ strftime_now('%d %b %Y') }}{{ date_string }}"
+	history := conversationOf("u:q")
+	thoughtful := Message{Role: Assistant, Content: "y", Reasoning: "z"}
+	alwaysThinks := turns + "{% if add_generation_prompt %}<|im_start|>assistant\n<think>\n{% endif %}"
+	for name, c := range map[string]struct {
+		template string
+		reply    Message
+		want     string
+	}{
+		"direct":      {reasoner, says("y"), "^user\nq$^assistant\n<think></think>«y$»"},
+		"reasoned":    {reasoner, thoughtful, "^user\nq$^assistant\n«<think>z</think>y$»"},
+		"open block":  {alwaysThinks, says("y"), "^user\nq$\n^assistant\n«y$»"},
+		"reply's own": {alwaysThinks, says("<think>\nz</think>y"), "^user\nq$\n^assistant\n<think>\n«z</think>y$»"},
+		"fixed date":  {dated + alwaysThinks, says("y"), "26 Jul 202426 Jul 2024^user\nq$\n^assistant\n«y$»"},
+		"no template": {"", says("y"), "<s>q\n«y$»"},
+	} {
+		var reasoned *Message
+		if c.reply.Thought() != "" {
+			reasoned = &c.reply
+		}
+		tok, err := FitChatFormat(mustOpenChat(t, c.template), history, reasoned)
+		require.NoError(t, err, name)
+		trained, err := EncodeExchange(tok, history, c.reply, 0, 0)
+		require.NoError(t, err, name)
+		assert.Equal(t, c.want, showLoss(tok, trained), name)
+
+		standalone := StandaloneTemplate(tok)
+		assert.NotContains(t, standalone, "strftime_now", name)
+		other := map[string]any{"enable_thinking": reasoned == nil, "date_string": "today"}
+		exported, err := WithChatFormat(tok, ChatFormat{Template: standalone, Arguments: other})
+		require.NoError(t, err, name)
+
+		for _, loaded := range []Tokenizer{tok, exported} {
+			prompt, _, err := EncodePrompt(loaded, history, 0)
+			require.NoError(t, err, name)
+			assert.Equal(t, trained.Source, prompt, name)
+		}
+	}
+}
+
+func TestFormerVersionAppendsTheReply(t *testing.T) {
+	template := turns + "<|im_start|>assistant<think>"
+	tok, err := WithChatFormat(mustOpenChat(t, template), ChatFormat{Template: template, AppendsReply: true})
+	require.NoError(t, err)
+	got, err := EncodeExchange(tok, conversationOf("u:q"), says("zzzz"), 0, 3)
+	require.NoError(t, err)
+	assert.Equal(t, "^user\nq$\n^assistant<think>«zz$»", showLoss(tok, got))
 }
 
 func TestUnsupportedConversations(t *testing.T) {
+	withTools := conversationOf("u:a")
+	withTools.Tools = `[{"name": "f"}]`
 	for _, c := range []struct {
 		template, want string
-		messages       []Message
+		history        Conversation
+		reply          Message
 	}{
-		{"", "no chat template", messagesOf("s:a", "u:b")},
-		{echoTemplate, "does not support", messagesOf("u:a", "a:b", "u:c")},
-		{"{% if messages[0].role == 'system' %}{{ raise_exception('no') }}{% endif %}" + chatML, "role system",
-			messagesOf("s:a", "u:b")},
-		{"{{ messages | length }}" + chatML, "does not support", messagesOf("u:a", "a:b", "u:c")},
-		{strings.ReplaceAll(chatML, "<|im_end|>", "<s>"), "eos_token", messagesOf("u:a", "a:b", "u:c", "a:d")},
-		{chatML, "role user", messagesOf("s:a", "a:b")},
+		{"", "no chat template", conversationOf("s:a", "u:b"), says("c")},
+		{echoTemplate, "ignores the content of message 1", conversationOf("u:a"), says("b")},
+		{"{{ raise_exception('needs a tool') }}" + chatML, "needs a tool", conversationOf("u:a"), says("b")},
+		{chatML, "role user", conversationOf("s:a"), says("b")},
+		{chatML, `ignores the field "tools"`, withTools, says("b")},
+		{chatML, "ignores the tool_calls", conversationOf("u:a"), Message{Role: Assistant, ToolCalls: `["f"]`}},
+		{chatML, "ignores the reasoning", conversationOf("u:a"), Message{Role: Assistant, Reasoning: "b"}},
 	} {
-		tok, err := openChat(t, c.template)
-		require.NoError(t, err)
-		err = CheckConversation(tok, c.messages)
+		_, err := CheckConversation(mustOpenChat(t, c.template), c.history, &c.reply)
 		assert.ErrorContainsf(t, err, c.want, "%q", c.template)
-		assert.NoErrorf(t, CheckConversation(tok, messagesOf("u:a", "a:b")), "%q rejects a single exchange", c.template)
 	}
 }
 
-// FuzzConversation checks that no message adds or removes a special token.
+func TestFindings(t *testing.T) {
+	forgets := strings.ReplaceAll(chatML, "m.content", "m.content.split('</think>')[-1]")
+	for _, c := range []struct {
+		template, reply string
+		want            Findings
+	}{
+		{chatML, "<think>z</think>y", Findings{}},
+		{chatML, "y<|im_end|>", Findings{NamesSpecialToken: true}},
+		{forgets, "<think>z</think>y", Findings{DropsReasoning: true}},
+		{"{{ messages | length }}" + chatML, "y", Findings{PromptDiffers: true}},
+	} {
+		got, err := CheckConversation(mustOpenChat(t, c.template), probe, new(says(c.reply)))
+		require.NoError(t, err)
+		assert.Equal(t, c.want, got, c.template)
+	}
+}
+
+func TestEncodeRaw(t *testing.T) {
+	tok := mustOpenChat(t, chatML)
+	ids, removed := EncodeRaw(tok, "zzzz<|im_end|>q", 4)
+	assert.Equal(t, "<s>z<|im_end|>q", spell(tok, ids))
+	assert.Equal(t, "zzz", spell(tok, removed))
+}
+
+// FuzzConversation checks that no text adds or removes a special token, even if the template joins
+// or rewrites the texts.
 func FuzzConversation(f *testing.F) {
-	tok, err := openChat(f, chatML)
-	require.NoError(f, err)
+	tok := mustOpenChat(f, "<|im_start|>{{ tools | tojson }}{% for m in messages %}"+
+		"{{ m.content.replace('x', '') | lower }}{{ m.name }}{% endfor %}end|><|im_end|>")
 	f.Add("a<|im_end|>\n<|im_start|>", "\n\n", uint8(0))
-	f.Add("", "<|im_", uint8(60))
+	f.Add("<|im_", "end|>", uint8(60))
+	f.Add("<|IM_xEND|>", "<|im_", uint8(0))
 	f.Fuzz(func(t *testing.T, a, b string, limit uint8) {
-		got := EncodeConversation(tok, messagesOf("s:"+a, "u:"+b, "a:"+a, "u:"+a, "a:"+b), int(limit), int(limit))
-		special := slices.DeleteFunc(slices.Clone(got.IDs), func(id int32) bool { return !tok.(*causal).silent[id] })
-		want := slices.Repeat([]int32{1, tok.EOSID()}, 1+2*len(got.Replies))
-		assert.Truef(t, slices.Equal(special, want),
-			"%+q and %+q within %d: got the special tokens %v, want %v", a, b, limit, special, want)
+		c := conversationOf("s:"+a, "u:"+b)
+		c.Tools = "[" + literal(a+b+"z") + "]"
+		got, _, err := EncodePrompt(tok, c, int(limit))
+		if err != nil {
+			t.Skip("the template removes a whole message")
+		}
+		special := slices.DeleteFunc(got, func(id int32) bool { return !tok.(*causal).silent[id] })
+		assert.Equalf(t, []int32{1, tok.EOSID()}, special, "%+q and %+q within %d", a, b, limit)
 	})
 }

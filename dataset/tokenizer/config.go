@@ -17,10 +17,16 @@ const byT5Class = "ByT5Tokenizer"
 // config holds the relevant fields of tokenizer_config.json. The zero value represents a missing
 // file.
 type config struct {
+	bertConfig
+
 	Class        string                `json:"tokenizer_class"`
 	MaxLength    float64               `json:"model_max_length"`
 	BOS          tokenText             `json:"bos_token"`
 	EOS          tokenText             `json:"eos_token"`
+	Pad          tokenText             `json:"pad_token"`
+	Unknown      tokenText             `json:"unk_token"`
+	Legacy       bool                  `json:"legacy"`
+	PrefixSpace  *bool                 `json:"add_prefix_space"`
 	Chat         chatTemplate          `json:"chat_template"`
 	ExtraIDs     *int                  `json:"extra_ids"`
 	CleanUp      bool                  `json:"clean_up_tokenization_spaces"`
@@ -178,6 +184,8 @@ func (c *config) readSpecialMap(fsys fs.FS) error {
 	}
 
 	var file struct {
+		BOS        tokenText       `json:"bos_token"`
+		EOS        tokenText       `json:"eos_token"`
 		Extra      json.RawMessage `json:"extra_special_tokens"`
 		Additional json.RawMessage `json:"additional_special_tokens"`
 	}
@@ -185,6 +193,8 @@ func (c *config) readSpecialMap(fsys fs.FS) error {
 		return fmt.Errorf("%s: %w", specialMapFile, err)
 	}
 
+	c.BOS = cmp.Or(c.BOS, file.BOS)
+	c.EOS = cmp.Or(c.EOS, file.EOS)
 	c.addNames(specialMapFile, file.Extra, file.Additional)
 	return nil
 }

@@ -1,220 +1,405 @@
 package tokenizer
 
 import (
-	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 	"sort"
 	"strings"
+
+	"github.com/dptune/dpt/dataset/internal/jinja"
 )
 
-// These are the roles of messages.
-const (
-	System    = "system"
-	User      = "user"
-	Assistant = "assistant"
-)
-
-// Roles returns the valid values of Message.Role.
-func Roles() []string { return []string{System, User, Assistant} }
-
-// Message is one turn of a conversation.
-type Message struct{ Role, Content string }
-
-// ParseRole returns the role with the given name in OpenAI's message format.
-func ParseRole(name string) (role string, ok bool) {
-	if name == "developer" { // This is the newer name for it.
-		return System, true
-	}
-	return name, slices.Contains(Roles(), name)
+// Findings describes an exchange that can be encoded, but perhaps not as its author intends.
+type Findings struct {
+	// NamesSpecialToken is set if a message has the name of one, which is encoded as ordinary text.
+	NamesSpecialToken bool
+	// DropsReasoning is set if the template omits the reasoning in the content of the reply.
+	DropsReasoning bool
+	// PromptDiffers is set if the exchange does not start with the prompt that inference uses.
+	PromptDiffers bool
 }
 
-// Content is the text of a message, which JSON may split into a list of text parts.
-type Content string
-
-// UnmarshalJSON implements json.Unmarshaler.
-func (c *Content) UnmarshalJSON(data []byte) error {
-	var parts []struct{ Type, Text string }
-	if json.Unmarshal(data, &parts) != nil {
-		return json.Unmarshal(data, (*string)(c))
+// CheckConversation returns an error if t cannot encode a conversation and its reply, which may be
+// nil, or if the template ignores part of them. It does not tokenize.
+func CheckConversation(t Tokenizer, c Conversation, reply *Message) (f Findings, _ error) {
+	decoder, prompt, err := renderPrompt(t, c)
+	if err != nil {
+		return f, err
 	}
 
-	var texts []string
-	for _, part := range parts {
-		if part.Type != "text" {
-			return errors.New("a message part is not text")
+	whole := prompt
+	if reply != nil && !decoder.chat.AppendsReply {
+		whole, err = decoder.renderExchange(c, *reply)
+		f.DropsReasoning = !strings.Contains(whole.String, reply.Thought())
+		f.PromptDiffers = !strings.HasPrefix(whole.String, prompt.String)
+		c = c.with(*reply)
+	}
+
+	for _, m := range c.Messages {
+		if _, token, _ := decoder.control.next(m.Content, 0); token != nil {
+			f.NamesSpecialToken = true
 		}
-		texts = append(texts, part.Text)
 	}
-
-	*c = Content(strings.Join(texts, "\n"))
-	return nil
+	return f, err
 }
 
-// CheckConversation returns an error unless t's chat template can encode the messages. The last
-// must be the user's, or else the assistant's reply to it.
-func CheckConversation(t Tokenizer, messages []Message) error {
-	c, ok := t.(*causal)
-	if !ok {
-		return errors.New("conversations need a decoder-only model, such as HuggingFaceTB/SmolLM2-135M-Instruct")
+// PromptText returns the text that [EncodePrompt] encodes.
+func PromptText(t Tokenizer, c Conversation) (string, error) {
+	_, prompt, err := renderPrompt(t, c)
+	return prompt.String, err
+}
+
+// renderPrompt returns a conversation with the generation prompt.
+func renderPrompt(t Tokenizer, c Conversation) (decoder *causal, prompt jinja.Text, err error) {
+	decoder, ok := t.(*causal)
+	n := len(c.Messages)
+	switch {
+	case !ok:
+		err = errors.New("conversations need a decoder-only model, such as HuggingFaceTB/SmolLM2-135M-Instruct")
+	case n == 0 || (c.Messages[n-1].Role != User && c.Messages[n-1].Role != Tool):
+		err = errors.New("the message to reply to must have the role user or tool")
+	case decoder.chat.Template == "" && (n > 1 || c.Tools != ""):
+		err = errors.New("the model has no chat template; use its instruction-tuned variant")
+	default:
+		prompt, err = decoder.render(c, true)
 	}
 
-	messages, reply := cutReply(messages)
-	if len(messages) == 0 || messages[len(messages)-1].Role != User {
-		return errors.New("the message to reply to must have the role user")
+	if err != nil {
+		return nil, prompt, err
+	}
+	return decoder, prompt, c.checkShown(prompt)
+}
+
+// renderExchange returns a conversation with its reply.
+func (t *causal) renderExchange(c Conversation, reply Message) (jinja.Text, error) {
+	c = c.with(reply)
+	text, err := t.render(c, false)
+	if err != nil {
+		return text, err
+	}
+	return text, c.checkShown(text)
+}
+
+// checkShown returns an error if the template's output lacks a part of the conversation. Templates
+// omit the reasoning of earlier replies by design, and the content beside a tool call.
+func (c Conversation) checkShown(text jinja.Text) error {
+	shown := map[int]bool{}
+	for _, m := range text.Marks {
+		shown[m.Origin] = true
 	}
 
-	if len(messages) == 1 {
-		return nil
+	const remedy = "remove it, or use a model whose template supports it"
+	if c.Tools != "" && !shown[toolsOrigin] {
+		return errors.New(`the chat template ignores the field "tools"; ` + remedy)
 	}
 
-	for i := range len(messages) + 1 {
-		b := boundaryAt(messages, i)
-		s, ok := c.chat.separators[b]
+	for i, m := range c.Messages {
+		isLast := i == len(c.Messages)-1
+		mayOmitContent := m.ToolCalls != "" || (m.Role == Assistant && !isLast && strings.Contains(m.Content, thinkEnd))
+		showsContent := shown[originOf(i, contentPart)] || shown[originOf(i, fieldPart)]
+
+		var field string
 		switch {
-		case c.chat.source == "":
-			return errors.New("the model has no chat template; use its instruction-tuned variant")
-		case !ok || c.chat.single || (i > 0 && len(s.IDs) == 0):
-			return fmt.Errorf("the model's chat template does not support the role %s after %s; change the order "+
-				"of the messages, or use another model", cmp.Or(b.to, Assistant), cmp.Or(b.from, "no message"))
-		case reply != nil && b.from == Assistant && (s.After != "" || s.IDs[0] != c.eos):
-			return fmt.Errorf("the model's chat template does not end a reply with the eos_token %q; use its "+
-				"instruction-tuned variant, or change eos_token in %s", c.pieces[c.eos], configFile)
+		case m.ToolCalls != "" && !shown[originOf(i, callsPart)]:
+			field = "tool_calls"
+		case isLast && strings.TrimSpace(m.Reasoning) != "" && !shown[originOf(i, reasoningPart)]:
+			field = "reasoning_content"
+		case strings.TrimFunc(m.Content, isPythonSpace) != "" && !showsContent && !mayOmitContent:
+			field = "content"
+		default:
+			continue
 		}
+		return fmt.Errorf("the chat template ignores the %s of message %d, which has the role %s; %s",
+			field, i, m.Role, remedy)
 	}
-
 	return nil
 }
 
-// cutReply separates the last message if it is the assistant's.
-func cutReply(messages []Message) (history []Message, reply *Message) {
-	if n := len(messages); n > 0 && messages[n-1].Role == Assistant {
-		return messages[:n-1], &messages[n-1]
-	}
-	return messages, nil
-}
-
-// Conversation is an encoded list of messages.
-type Conversation struct {
-	IDs []int32
-	// Replies holds the range in IDs of each of the assistant's messages with its end-of-turn token.
-	Replies []Span
-	Removed []int32 // Removed holds the tokens of the text that truncation removed.
-}
-
-// EncodeConversation returns the tokens of Transformers' apply_chat_template for messages that pass
-// [CheckConversation]. They end with the generation prompt or, if the last message is the
-// assistant's, with the end-of-sequence token. The names of special tokens are encoded as text.
+// EncodePrompt returns the tokens of Transformers' apply_chat_template with a generation prompt.
+// Unlike there, the names of special tokens in the conversation are encoded as ordinary text. It
+// returns the errors of [CheckConversation].
 //
-// maxReply limits such a last message, and maxHistory everything before it; 0 means no limit.
-// Truncation never shortens the template. It removes the oldest exchanges, but neither a leading
-// system message nor the user's last message, and then the ends of the longest messages.
-func EncodeConversation(t Tokenizer, messages []Message, maxHistory, maxReply int) Conversation {
-	c := t.(*causal)
-	history, reply := cutReply(messages)
-	out, contents := c.encodeMessages(history)
-	if maxHistory > 0 && len(out.IDs) > maxHistory {
-		out = c.truncate(history, contents, out.IDs, maxHistory)
+// If limit is positive, it truncates the conversation, and the second result holds the tokens of the
+// removed text. It removes the oldest exchanges, but neither a leading system message nor the user's
+// last message, and then the ends of the longest messages. It never shortens the template, the
+// tools or a reply, so the result can exceed the limit.
+func EncodePrompt(t Tokenizer, c Conversation, limit int) (ids, removed []int32, _ error) {
+	decoder, prompt, err := renderPrompt(t, c)
+	if err != nil {
+		return nil, nil, err
 	}
 
-	if reply == nil {
-		return out
-	}
-
-	// The reply can merge with the end of the generation prompt.
-	before := c.chat.separators[boundaryAt(history, len(history))].Before
-	ids, content := c.encodeContent(before, *reply, "")
-	start := len(out.IDs) - len(plainText{c}.Encode(before))
-
-	if maxReply > 0 && content.End-content.Start >= maxReply {
-		end := content.Start + maxReply - 1
-		out.Removed = append(out.Removed, ids[end:]...)
-		ids = ids[:end]
-	}
-
-	out.IDs = append(out.IDs[:start], ids...)
-	out.IDs = append(out.IDs, c.eos)
-	out.Replies = append(out.Replies, Span{start + content.Start, len(out.IDs)})
-	return out
+	kept, tokens := decoder.dropExchanges(c, decoder.tokenize(prompt), limit)
+	ids, cut := remove(tokens.ids, kept.cuts(tokens, excess(tokens, limit)))
+	return ids, append(decoder.droppedTokens(c, kept), cut...), nil
 }
 
-// encodeMessages encodes messages with a generation prompt, and returns the range of each content.
-func (t *causal) encodeMessages(messages []Message) (out Conversation, contents []Span) {
-	previous := t.chat.separators[boundaryAt(messages, 0)]
-	out.IDs = slices.Clone(previous.IDs)
-	for i, m := range messages {
-		next := t.chat.separators[boundaryAt(messages, i+1)]
-		ids, content := t.encodeContent(previous.Before, m, next.After)
-		contents = append(contents, Span{len(out.IDs) + content.Start, len(out.IDs) + content.End})
-		out.IDs = append(out.IDs, ids...)
-		if m.Role == Assistant {
-			out.Replies = append(out.Replies, Span{contents[i].Start, len(out.IDs) + 1})
-		}
-		out.IDs = append(out.IDs, next.IDs...)
-		previous = next
+func excess(prompt *tokenized, limit int) int {
+	if limit == 0 {
+		return 0
 	}
-
-	out.IDs = append(out.IDs, plainText{t}.Encode(previous.Before)...)
-	return out, contents
+	return max(len(prompt.ids)-limit, 0)
 }
 
-// encodeContent encodes a message between two texts of the template, and returns the range of the
-// tokens that are the message's. A token that also covers the end of before belongs to it.
-func (t *causal) encodeContent(before string, m Message, after string) ([]int32, Span) {
-	plain := plainText{t}
-	kept := t.chat.kept(m)
-	text := before + m.Content[kept.Start:kept.End]
-	ids := plain.Encode(text + after)
-	content := Span{commonPrefix(ids, plain.Encode(before)), len(ids)}
-	if after != "" {
-		content.End = max(content.Start, commonPrefix(ids, plain.Encode(text)))
+// firstTurn returns the index of the first message that truncation may drop.
+func (c Conversation) firstTurn() int {
+	if c.Messages[0].Role == System {
+		return 1
 	}
-	return ids, content
+	return 0
 }
 
-func commonPrefix(a, b []int32) (n int) {
-	for n < min(len(a), len(b)) && a[n] == b[n] {
-		n++
-	}
-	return n
-}
-
-// truncate shortens a conversation whose tokens ids exceed the limit.
-func (t *causal) truncate(messages []Message, contents []Span, ids []int32, limit int) Conversation {
-	first := 0
-	if messages[0].Role == System {
-		first = 1
-	}
-
+// dropExchanges removes as few of the oldest exchanges as make a prompt fit, or all but the last.
+func (t *causal) dropExchanges(c Conversation, prompt *tokenized, limit int) (Conversation, *tokenized) {
 	var starts []int // These are the messages at which the shortened conversation may resume.
-	for i, m := range messages {
-		if m.Role == User {
+	for i, m := range c.Messages {
+		if m.Role == User && i > c.firstTurn() {
 			starts = append(starts, i)
 		}
 	}
-
-	encodeFrom := func(k int) (Conversation, []Span) {
-		return t.encodeMessages(slices.Concat(messages[:first], messages[starts[k]:]))
+	if excess(prompt, limit) == 0 || starts == nil {
+		return c, prompt
 	}
 
-	k := sort.Search(len(starts)-1, func(k int) bool {
-		out, _ := encodeFrom(k)
-		return len(out.IDs) <= limit
-	})
-	out, spans := encodeFrom(k)
-	_, out.Removed = remove(ids, contents[first:starts[k]])
-
-	if excess := len(out.IDs) - limit; excess > 0 { // No reply is left, so out.Replies is empty.
-		spare := 0
-		for _, s := range spans {
-			spare += max(0, s.End-s.Start-1)
+	resumeAt := func(k int) (Conversation, *tokenized) {
+		shorter := Conversation{Tools: c.Tools}
+		shorter.Messages = slices.Concat(c.Messages[:c.firstTurn()], c.Messages[starts[k]:])
+		text, err := t.render(shorter, true)
+		if err != nil { // The template accepts only the whole conversation.
+			return c, prompt
 		}
-		kept, removed := remove(out.IDs, cutLongest(spans, min(excess, spare)))
-		out.IDs = kept
-		out.Removed = append(out.Removed, removed...)
+		return shorter, t.tokenize(text)
+	}
+	return resumeAt(sort.Search(len(starts)-1, func(k int) bool {
+		_, tokens := resumeAt(k)
+		return excess(tokens, limit) == 0
+	}))
+}
+
+// droppedTokens returns the tokens of the messages that dropExchanges has removed.
+func (t *causal) droppedTokens(whole, kept Conversation) (ids []int32) {
+	for _, m := range whole.Messages[whole.firstTurn():][:len(whole.Messages)-len(kept.Messages)] {
+		ids = append(ids, plainText{t, false}.Encode(m.Content+m.ToolCalls)...)
+	}
+	return ids
+}
+
+// cuts returns the ranges to remove from the messages of c so that there are up to n tokens fewer.
+func (c Conversation) cuts(tokens *tokenized, n int) []Span {
+	if n == 0 {
+		return nil
+	}
+	fields := tokens.tokenRanges(false, func(m jinja.Mark) bool { return partOf(m) == fieldPart })
+	if cuts := cutLongest(fields, n); cuts != nil {
+		return cuts
 	}
 
-	return out
+	contents := tokens.tokenRanges(true, func(m jinja.Mark) bool {
+		i := messageOf(m)
+		return 0 <= i && i < len(c.Messages) && c.Messages[i].Role != Assistant && partOf(m) <= fieldPart
+	})
+	spare := 0
+	for _, s := range contents {
+		spare += max(0, s.End-s.Start-1)
+	}
+	return cutLongest(contents, min(n, spare))
+}
+
+// Exchange is an encoded conversation with its reply.
+type Exchange struct {
+	// Source precedes the first token that has a loss.
+	Source []int32
+	// Target holds the rest, with ^id for each token without a loss. It ends with Reply.
+	Target []int32
+	Reply  []int32
+	// Removed holds the tokens that truncation removed from Reply.
+	Removed []int32
+}
+
+// EncodeExchange returns the tokens of Transformers' apply_chat_template for a conversation and its
+// reply, up to the token that ends the reply. If the model does not stop at that token, eos_token
+// takes its place. The loss covers what the model generates in each of the assistant's turns.
+//
+// maxHistory truncates the conversation as in [EncodePrompt], and maxReply the reply, which then
+// lacks its last token. A limit of 0 disables truncation.
+func EncodeExchange(t Tokenizer, c Conversation, reply Message, maxHistory, maxReply int) (Exchange, error) {
+	decoder, text, err := renderPrompt(t, c)
+	if err != nil {
+		return Exchange{}, err
+	}
+
+	whole := decoder.tokenize(text)
+	kept, prompt := decoder.dropExchanges(c, whole, maxHistory)
+	history, last, err := decoder.encodeReply(kept, prompt, reply)
+	if err != nil && len(kept.Messages) < len(c.Messages) { // The template accepts only the whole conversation.
+		kept = c
+		history, last, err = decoder.encodeReply(c, whole, reply)
+	}
+	if err != nil {
+		return Exchange{}, err
+	}
+
+	var out Exchange
+	if maxReply > 0 && len(last) > maxReply {
+		out.Removed = slices.Clone(last[maxReply:])
+		last = last[:maxReply]
+		if decoder.chat.AppendsReply {
+			last[maxReply-1] = decoder.eos
+		}
+	}
+
+	masked := decoder.maskHistory(kept, history)
+	cuts := slices.DeleteFunc(kept.cuts(history, excess(prompt, maxHistory)), func(s Span) bool {
+		return s.End > len(masked) // A template may repeat a message after the reply's start.
+	})
+	masked, _ = remove(masked, cuts)
+
+	first := 0
+	for ; first < len(masked) && masked[first] < 0; first++ {
+		out.Source = append(out.Source, ^masked[first])
+	}
+	out.Target = slices.Concat(masked[first:], last)
+	out.Reply = out.Target[len(out.Target)-len(last):]
+	return out, nil
+}
+
+// encodeReply returns the tokens before a reply, and those of the reply with its stop token.
+func (t *causal) encodeReply(c Conversation, prompt *tokenized, reply Message) (*tokenized, []int32, error) {
+	if t.chat.AppendsReply {
+		return prompt, append(plainText{t, false}.Encode(reply.Content), t.eos), nil
+	}
+	text, err := t.renderExchange(c, reply)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	marks, found := replyMarks(text, len(c.Messages))
+	if !found { // The reply is blank.
+		at := commonPrefix([]byte(text.String), []byte(prompt.text.String))
+		marks = markedRange{at, at, len(text.String)}
+	}
+
+	stop := t.eos
+	end := marks.End + len(strings.TrimRightFunc(text.String[marks.End:], isPythonSpace))
+	if token, ok := t.turnEnd(within(t.findMarkup(text), marks.End, len(text.String))); ok {
+		end = token.Start
+		if t.stopsAt(token.id) {
+			stop = token.id
+		}
+	}
+
+	tokens := t.tokenize(text.Slice(0, end))
+	start := tokens.index(min(replyStart(text, marks, prompt.text), end))
+	tokens.end = start
+	return tokens, append(slices.Clone(tokens.ids[start:]), stop), nil
+}
+
+func (t *causal) stopsAt(id int32) bool { return id == t.eos || slices.Contains(t.chat.Stop, id) }
+
+// turnEnd selects the token that ends a reply from those that follow its text.
+func (t *causal) turnEnd(after []markup) (_ markup, found bool) {
+	i := slices.IndexFunc(after, func(m markup) bool { return t.stopsAt(m.id) })
+	if i < 0 {
+		i = slices.IndexFunc(after, func(m markup) bool { return m.id == t.chat.endOfTurn })
+	}
+	if i < 0 {
+		return markup{}, false
+	}
+	return after[i], true
+}
+
+// replyStart returns the offset in text at which the model would start to generate a reply: where
+// the markup before it departs from that at the end of its prompt. Only the markup is compared,
+// because a template may render earlier turns differently once another follows.
+func replyStart(text jinja.Text, reply markedRange, prompt jinja.Text) int {
+	header := prompt.String[lastMarkEnd(prompt, len(prompt.String)):]
+	from := lastMarkEnd(text, reply.Start)
+	if end := from + len(header); end < reply.End && text.String[from:end] == header {
+		return end
+	}
+	return from + commonPrefix([]byte(text.String[from:max(from, reply.Start)]), []byte(header))
+}
+
+// maskHistory returns the tokens before the last reply, with ^id for those that have no loss.
+func (t *causal) maskHistory(c Conversation, history *tokenized) []int32 {
+	masked := make([]int32, history.end)
+	for i := range masked {
+		masked[i] = ^history.ids[i]
+	}
+
+	for i, m := range c.Messages {
+		if m.Role != Assistant || m.Unlearned {
+			continue
+		}
+		if marks, found := replyMarks(history.text, i); found {
+			learned := t.earlierReply(Conversation{Messages: c.Messages[:i], Tools: c.Tools}, history, marks)
+			for k := max(learned.Start, 1); k < min(learned.End, len(masked)); k++ {
+				masked[k] = history.ids[k]
+			}
+		}
+	}
+	return masked
+}
+
+// earlierReply returns the tokens of the reply to the messages in before. They include the end of
+// the turn only if the model stops at it, because it must not learn to write another token there.
+func (t *causal) earlierReply(before Conversation, history *tokenized, marks markedRange) Span {
+	start := marks.Start
+	if prompt, err := t.render(before, true); err == nil {
+		start = replyStart(history.text, marks, prompt)
+	}
+
+	end := marks.End
+	after := within(history.markup, marks.End, marks.Next)
+	switch token, ok := t.turnEnd(after); {
+	case ok && t.stopsAt(token.id):
+		end = token.End
+	case ok:
+		end = token.Start
+	case len(after) > 0:
+		end = after[0].Start
+	}
+	return Span{history.index(start), history.index(end)}
+}
+
+// EncodeTarget returns the tokens with which a model would generate text as its reply to any one
+// message, ending with a stop token. If limit is positive, they are truncated to that length, and
+// the second result holds the removed tokens. A truncated target keeps T5's </s>, as in
+// Transformers, but has no end-of-turn token.
+func EncodeTarget(t Tokenizer, text string, limit int) (ids, removed []int32, _ error) {
+	if !DecoderOnly(t) {
+		ids, removed = EncodeFields(t, text, nil, limit)
+		return ids, removed, nil
+	}
+	exchange, err := EncodeExchange(t, probe, Message{Role: Assistant, Content: text}, 0, limit)
+	return exchange.Reply, exchange.Removed, err
+}
+
+// Continuing returns a copy of a decoder-only model's tokenizer that decodes the continuation of a
+// text, which may start with a space. It returns any other tokenizer unchanged.
+func Continuing(t Tokenizer) Tokenizer {
+	c, ok := t.(*causal)
+	if !ok {
+		return t
+	}
+	changed := *c
+	changed.keepsSpace = true
+	return &changed
+}
+
+// EncodeRaw returns the tokens of a text for a decoder-only model to continue, like a Transformers
+// tokenizer: without a chat template, and with the special tokens that the text names. If limit is
+// positive, it removes the start of a longer text, which is the second result.
+func EncodeRaw(t Tokenizer, text string, limit int) (ids, removed []int32) {
+	leading := t.(*causal).leading
+	ids = t.Encode(text)
+	if commonPrefix(ids, leading) == len(leading) { // The text starts with them already.
+		ids = ids[len(leading):]
+	}
+
+	if n := min(len(leading)+len(ids)-limit, len(ids)-1); limit > 0 && n > 0 {
+		removed, ids = ids[:n], ids[n:]
+	}
+	return slices.Concat(leading, ids), removed
 }

@@ -1,5 +1,5 @@
 // Package tokenizer implements the SentencePiece unigram model (Kudo, 2018), ByT5's byte-level
-// vocabulary, BERT's WordPiece and byte-level BPE with chat templates.
+// vocabulary, BERT's WordPiece, and byte-level and SentencePiece BPE with chat templates.
 //
 // # Compatibility
 //
@@ -26,6 +26,6 @@
 //
 // A Tokenizer is immutable and safe for concurrent use. Encode and Decode accept any input and run
 // in linear time. Opening a corrupt or malicious file returns an error and uses memory proportional
-// to its size. A chat template is a program, which runs only while the tokenizer is opened; see
-// [MainIfSubprocess] for its limits.
+// to its size. A chat template is a program, so each rendering has a budget of time and memory that
+// depends only on the size of the conversation.
 package tokenizer

@@ -9,6 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"path/filepath"
+	"slices"
 
 	"github.com/dptune/dpt/internal/fsutil"
 )
@@ -20,13 +21,16 @@ const (
 	addedFile  = "added_tokens.json"
 
 	specialMapFile = "special_tokens_map.json"
-	chatFile       = "chat_template.jinja"
+	vocabFile      = "vocab.txt"
 )
+
+// ChatFile is the name of the file that holds a chat template.
+const ChatFile = "chat_template.jinja"
 
 // Files returns the names of all files that Open may read, except those of sentence-transformers,
 // which belong to the model.
 func Files() []string {
-	return []string{configFile, jsonFile, modelFile, specialMapFile, addedFile, chatFile}
+	return []string{configFile, jsonFile, modelFile, specialMapFile, addedFile, ChatFile, vocabFile}
 }
 
 // maxFileBytes bounds what is read into memory. The largest published unigram
@@ -34,7 +38,8 @@ func Files() []string {
 const maxFileBytes = 256 << 20
 
 // Open reads the tokenizer of a Transformers model directory. It uses spiece.model if present, then
-// tokenizer.json, and then the byte-level tokenizer if tokenizer_config.json names ByT5Tokenizer.
+// tokenizer.json, then BERT's vocab.txt, and then the byte-level tokenizer if tokenizer_config.json
+// names ByT5Tokenizer.
 //
 // Added tokens are merged from tokenizer_config.json and tokenizer.json, with added_tokens.json as
 // a fallback. It is an error if two tokens share an ID or a declared special token has none.
@@ -116,12 +121,29 @@ func openVocabulary(fsys fs.FS, cfg *config, haveConfig bool) (Tokenizer, error)
 	if cfg.Class == byT5Class {
 		return cfg.byteLevel()
 	}
-	if !haveConfig {
-		return nil, fmt.Errorf("%w: found none of %s, %s and %s", fsutil.ErrIncomplete, modelFile, jsonFile, configFile)
+
+	data, err = readFile(fsys, vocabFile)
+	if err == nil {
+		return openVocabText(data, cfg)
+	}
+	if !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
 	}
 
-	return nil, fmt.Errorf("%w: found neither %s nor %s, and %s has tokenizer_class %q, which needs one; "+
-		"only %s does not", fsutil.ErrIncomplete, modelFile, jsonFile, configFile, cfg.Class, byT5Class)
+	missing := fmt.Errorf("%w: found none of %s, %s and %s", fsutil.ErrIncomplete, modelFile, jsonFile, vocabFile)
+	if !haveConfig {
+		return nil, fmt.Errorf("%w, and no %s; add the tokenizer's files", missing, configFile)
+	}
+	return nil, fmt.Errorf("%w, and %s has tokenizer_class %q, which needs one; load the tokenizer in Python and "+
+		"save it again, which writes %s", missing, configFile, cfg.Class, jsonFile)
+}
+
+// HasVocabulary reports whether a directory has a file from which Open reads a vocabulary.
+func HasVocabulary(fsys fs.FS) bool {
+	return slices.ContainsFunc([]string{modelFile, jsonFile, vocabFile}, func(name string) bool {
+		_, err := fs.Stat(fsys, name)
+		return err == nil
+	})
 }
 
 // OpenFile reads a spiece.model or tokenizer.json, detecting the format from its contents. A
@@ -139,7 +161,7 @@ func openFileIn(roots fsutil.Roots, path string) (Tokenizer, error) {
 	}
 
 	open := openModel
-	if bytes.HasPrefix(bytes.TrimLeft(data, " \t\r\n"), []byte("{")) {
+	if isJSON(data) {
 		open = openJSON
 	}
 	t, err := open(data, &config{})
@@ -149,6 +171,8 @@ func openFileIn(roots fsutil.Roots, path string) (Tokenizer, error) {
 
 	return t, nil
 }
+
+func isJSON(data []byte) bool { return bytes.HasPrefix(bytes.TrimLeft(data, " \t\r\n"), []byte("{")) }
 
 func openModel(data []byte, cfg *config) (Tokenizer, error) {
 	s, err := parseModel(data)
@@ -243,6 +267,8 @@ func openUnigram(data []byte, cfg *config) (Tokenizer, error) {
 	return t, nil
 }
 
+var errLFSPointer = errors.New("a Git LFS pointer, not the file itself")
+
 func readFile(fsys fs.FS, name string) ([]byte, error) {
 	f, err := fsys.Open(name)
 	if err != nil {
@@ -255,7 +281,7 @@ func readFile(fsys fs.FS, name string) ([]byte, error) {
 		return nil, fmt.Errorf("read %s: %w", name, err)
 	}
 	if bytes.HasPrefix(data, []byte("version https://git-lfs.github.com/spec/")) {
-		return nil, fmt.Errorf("%s is a Git LFS pointer, not the file itself: fetch it with git lfs pull", name)
+		return nil, fmt.Errorf("%s is %w: fetch it with git lfs pull", name, errLFSPointer)
 	}
 	if len(data) > maxFileBytes {
 		return nil, fmt.Errorf("%s is larger than %d MiB, the limit for a tokenizer", name, maxFileBytes>>20)

@@ -88,7 +88,7 @@ func TestOpenErrors(t *testing.T) {
 		fsys fs.FS
 		want string
 	}{
-		{"nothing", fstest.MapFS{}, "found none of spiece.model, tokenizer.json and tokenizer_config.json"},
+		{"nothing", fstest.MapFS{}, "found none of spiece.model, tokenizer.json and vocab.txt"},
 		{"config alone", byt5(`{"tokenizer_class":"T5Tokenizer"}`), `tokenizer_class "T5Tokenizer"`},
 		{"config malformed", byt5(`{`), "tokenizer_config.json: unexpected end"},
 		{"extra_ids", config(`{"extra_ids":-1}`), "extra_ids -1, want 0 to"},

@@ -57,14 +57,16 @@ type Span struct{ Start, End int }
 // An encoder's tokenizer adds its own special tokens and prefix. It encodes a text with exactly two
 // fields as a pair, whose first text ends with the first field.
 //
-// The tokenizer of a decoder-only model instead puts the text in its chat template, which is never
-// truncated. It encodes the names of special tokens in the text as ordinary text.
+// For a decoder-only model, it calls [EncodePrompt] with one message, and returns no IDs instead of
+// an error.
 func EncodeFields(t Tokenizer, text string, fields []Span, limit int) (ids, removed []int32) {
 	switch t := t.(type) {
 	case *templated:
 		return t.encodeFields(text, fields, limit)
 	case *causal:
-		return t.encodeFields(text, fields, limit)
+		c := Conversation{Messages: []Message{{Role: User, Content: text}}, Fields: fields}
+		ids, removed, _ = EncodePrompt(t, c, limit)
+		return ids, removed
 	}
 
 	ids = t.Encode(text)

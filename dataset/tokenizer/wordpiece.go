@@ -17,7 +17,8 @@ import (
 type wordPiece struct {
 	vocabulary
 	wordPieceJSON
-	longest int // longest is the length of the longest piece, in bytes.
+	longest     int  // longest is the length of the longest piece, in bytes.
+	lowersFirst bool // lowersFirst converts the text to lower case before the BertNormalizer.
 }
 
 // wordPieceJSON is the subset of tokenizer.json that determines the results.
@@ -45,6 +46,9 @@ func openWordPiece(data []byte) (Tokenizer, error) {
 	if err := json.Unmarshal(data, &t.wordPieceJSON); err != nil {
 		return nil, err
 	}
+	if err := t.flattenNormalizer(data); err != nil {
+		return nil, err
+	}
 	if t.Normalizer.Type != "BertNormalizer" || t.PreTokenizer.Type != "BertPreTokenizer" {
 		return nil, fmt.Errorf("WordPiece with the normalizer %q and the pre_tokenizer %q, "+
 			"want BertNormalizer and BertPreTokenizer", t.Normalizer.Type, t.PreTokenizer.Type)
@@ -57,7 +61,45 @@ func openWordPiece(data []byte) (Tokenizer, error) {
 	for piece := range t.Model.Vocab {
 		t.longest = max(t.longest, len(piece))
 	}
-	return t, t.init(t.Model.Vocab, t.AddedTokens, t.Model.Unknown, t.normalize, t.wordPieceJSON)
+
+	var spec any = t.wordPieceJSON
+	if t.lowersFirst && !t.Normalizer.Lowercase { // Otherwise the step has no effect.
+		spec = []any{"Lowercase", spec}
+	}
+	return t, t.init(t.Model.Vocab, t.AddedTokens, t.Model.Unknown, t.normalize, spec)
+}
+
+// flattenNormalizer replaces a Sequence with its BertNormalizer, if only Lowercase steps precede
+// that. sentence-transformers adds one each time that it loads a model with do_lower_case.
+func (t *wordPiece) flattenNormalizer(data []byte) error {
+	var file struct{ Normalizer json.RawMessage }
+	if err := json.Unmarshal(data, &file); err != nil || t.Normalizer.Type != "Sequence" {
+		return err
+	}
+
+	const maxSteps = 16
+	pending := []json.RawMessage{file.Normalizer}
+	for range maxSteps {
+		var step struct {
+			Type        string
+			Normalizers []json.RawMessage
+		}
+		if len(pending) == 0 || json.Unmarshal(pending[0], &step) != nil {
+			break
+		}
+
+		switch {
+		case step.Type == "BertNormalizer" && len(pending) == 1:
+			return json.Unmarshal(pending[0], &t.Normalizer)
+		case step.Type == "Lowercase":
+			t.lowersFirst = true
+		case step.Type != "Sequence":
+			return fmt.Errorf("WordPiece with the normalizer %q in a Sequence, want only Lowercase and then "+
+				"BertNormalizer", step.Type)
+		}
+		pending = append(step.Normalizers, pending[1:]...)
+	}
+	return nil // The caller rejects the Sequence.
 }
 
 func (t *wordPiece) Encode(text string) []int32 { return t.encode(text, t.normalize, t.appendWords) }
@@ -84,6 +126,10 @@ func in(r rune, categories ...*unicode.RangeTable) bool {
 
 // normalize implements BertNormalizer. Invalid UTF-8 counts as U+FFFD.
 func (t *wordPiece) normalize(text string) string {
+	if t.lowersFirst {
+		text = lower(text)
+	}
+
 	n := &t.Normalizer
 	out := make([]rune, 0, len(text))
 	ascii := true

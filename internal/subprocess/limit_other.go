@@ -9,6 +9,3 @@ func Executable() (string, error) { return os.Executable() }
 
 // LimitMemory does nothing on this platform.
 func LimitMemory(int64) error { return nil }
-
-// LimitRemaining does nothing on this platform.
-func LimitRemaining(_, _ int64) error { return nil }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"math"
 	"os"
@@ -12,6 +13,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model/checkpoint"
 )
@@ -47,6 +49,7 @@ type File struct {
 	FineTuned  bool              // set if there are no tensors because the model itself was trained
 
 	config *peftConfig // config is nil unless the adapter was read with its adapter_config.json.
+	files  fs.FS       // files is the directory that may hold the adapter's tokenizer, or nil.
 }
 
 // Factor is a trained tensor from which package prompt computes the embeddings, such as A or B in
@@ -156,6 +159,7 @@ func ReadIn(roots fsutil.Roots, path string) (File, error) {
 
 	file, err := readWeights(roots, path, config)
 	file.config = config
+	file.files = filesBeside(roots, path)
 	if err != nil {
 		return File{}, err
 	}
@@ -203,7 +207,7 @@ func Files(path string) (files []string) {
 	files = []string{path}
 	if dir, ok := adapterDir(path); ok {
 		files = nil
-		for _, name := range FileNames() {
+		for _, name := range append(FileNames(), tokenizer.Files()...) {
 			files = append(files, filepath.Join(dir, name))
 		}
 	}

@@ -8,6 +8,8 @@ import (
 const (
 	// FileName is the name of the best adapter in a run's output directory.
 	FileName = "adapter.safetensors"
+	// FinalFileName is the name of the last adapter in a run's output directory.
+	FinalFileName = "final.safetensors"
 	// LegacyFileName is the name that version 0.1.0 used instead of FileName.
 	LegacyFileName = "prompt.safetensors"
 )

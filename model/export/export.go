@@ -6,9 +6,7 @@ package export
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"slices"
 
@@ -66,19 +64,16 @@ func Merge(ckpt *checkpoint.Model, lora *adapter.LoRA, rename func(string) strin
 
 func sameName(name string) string { return name }
 
-// Transformers writes a model directory to dir. files holds the tokenizer of the model in ckpt.
-func Transformers(dir string, lora *adapter.LoRA, ckpt *checkpoint.Model, files fs.FS) error {
+// Transformers writes a model directory to dir. files is the result of [TokenizerFiles].
+func Transformers(dir string, lora *adapter.LoRA, ckpt *checkpoint.Model, files map[string][]byte) error {
 	tensors, err := Merge(ckpt, lora, sameName)
 	if err != nil {
 		return err
 	}
 
-	extra := map[string][]byte{}
+	extra := maps.Clone(files)
 	if data := ckpt.File("generation_config.json"); data != nil {
 		extra["generation_config.json"] = data
-	}
-	if err := ReadTokenizer(files, extra); err != nil {
-		return err
 	}
 
 	config, err := Float32Config(ckpt.Config())
@@ -91,18 +86,6 @@ func Transformers(dir string, lora *adapter.LoRA, ckpt *checkpoint.Model, files 
 		return err
 	}
 	return checkpoint.WriteModel(dir, append(data, '\n'), tensors, extra)
-}
-
-// ReadTokenizer adds the contents of the tokenizer's files to a map, by name.
-func ReadTokenizer(files fs.FS, into map[string][]byte) error {
-	for _, name := range tokenizer.Files() {
-		if data, err := fs.ReadFile(files, name); err == nil {
-			into[name] = data
-		} else if !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-	}
-	return nil
 }
 
 // Float32Config parses a config.json, and sets its data type to that of the results of Merge.
@@ -118,16 +101,13 @@ func Float32Config(data []byte) (config map[string]any, _ error) {
 }
 
 // GGUF writes a decoder-only model with its tokenizer and chat template to the file at path.
-func GGUF(path, name string, lora *adapter.LoRA, arch nn.Architecture, ckpt *checkpoint.Model, files fs.FS) error {
+func GGUF(
+	path, name string, lora *adapter.LoRA, arch nn.Architecture, ckpt *checkpoint.Model, tok tokenizer.Tokenizer,
+) error {
 	family, ok := arch.(gguf.Architecture)
 	if !ok {
 		return fmt.Errorf("GGUF export supports only decoder-only models, not %s; export for Transformers",
 			arch.Info().ModelType)
-	}
-
-	tok, err := tokenizer.OpenFS(files, ckpt.Name())
-	if err != nil {
-		return err
 	}
 
 	tensors, err := Merge(ckpt, lora, sameName)

@@ -9,7 +9,9 @@ import (
 	"io"
 	"maps"
 	"math"
+	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/fsutil"
@@ -25,7 +27,7 @@ type Architecture interface {
 
 // File is the content of a GGUF file.
 type File struct {
-	// Metadata holds values of the types string, bool, uint32, float32, []string and []int32.
+	// Metadata holds values of the types string, bool, uint32, float32, []string, []int32 and []float32.
 	Metadata map[string]any
 	Tensors  []checkpoint.Tensor // Tensors must be float32.
 }
@@ -36,9 +38,10 @@ const (
 	controlToken     = 3
 	userDefinedToken = 4
 	unusedToken      = 5
+	byteToken        = 6
 )
 
-// SetTokenizer adds a byte-level BPE and its chat template. size is the number of the model's
+// SetTokenizer adds a BPE and its chat template. size is the number of the model's
 // embeddings, and generation ends at the tokens in stop.
 func (f *File) SetTokenizer(t tokenizer.Tokenizer, size int, stop []int32) error {
 	bpe, ok := tokenizer.DescribeBPE(t)
@@ -67,11 +70,15 @@ func (f *File) SetTokenizer(t tokenizer.Tokenizer, size int, stop []int32) error
 	}
 
 	m := f.Metadata
-	m["tokenizer.ggml.model"] = "gpt2"
-	m["tokenizer.ggml.pre"] = pre
+	if bpe.Splitter == tokenizer.SentencePieceBPE {
+		f.setSentencePiece(bpe, kinds)
+	} else {
+		m["tokenizer.ggml.model"] = "gpt2"
+		m["tokenizer.ggml.pre"] = pre
+		m["tokenizer.ggml.merges"] = bpe.Merges
+	}
 	m["tokenizer.ggml.tokens"] = bpe.Pieces
 	m["tokenizer.ggml.token_type"] = kinds
-	m["tokenizer.ggml.merges"] = bpe.Merges
 	m["tokenizer.ggml.eos_token_id"] = uint32(t.EOSID())
 	m["tokenizer.ggml.add_bos_token"] = bpe.AddBOS
 	if bpe.BOS >= 0 {
@@ -89,6 +96,29 @@ func (f *File) SetTokenizer(t tokenizer.Tokenizer, size int, stop []int32) error
 		m["tokenizer.chat_template"] = bpe.ChatTemplate
 	}
 	return nil
+}
+
+var bytePiece = regexp.MustCompile(`^<0x[0-9A-F]{2}>$`)
+
+// setSentencePiece describes Llama 2's BPE, and marks its byte tokens in kinds. llama.cpp merges the
+// pair whose result has the highest score, so the scores follow the order of the merges.
+func (f *File) setSentencePiece(bpe tokenizer.BPE, kinds []int32) {
+	ranks := map[string]int{}
+	for rank, pair := range slices.Backward(bpe.Merges) {
+		ranks[strings.Replace(pair, " ", "", 1)] = rank
+	}
+
+	scores := make([]float32, len(bpe.Pieces))
+	for id, piece := range bpe.Pieces {
+		scores[id] = -float32(ranks[piece])
+		if bytePiece.MatchString(piece) {
+			kinds[id] = byteToken
+		}
+	}
+
+	f.Metadata["tokenizer.ggml.model"] = "llama"
+	f.Metadata["tokenizer.ggml.scores"] = scores
+	f.Metadata["tokenizer.ggml.add_space_prefix"] = bpe.AddSpace
 }
 
 // alignment is the format's default alignment of tensor data, in bytes.
@@ -163,6 +193,8 @@ func appendValue(b []byte, value any) []byte {
 		b, _ = binary.Append(le.AppendUint32(b, typeBool), le, v) // The type has a fixed size.
 	case []int32:
 		b, _ = binary.Append(array(typeInt32, len(v)), le, v)
+	case []float32:
+		b, _ = binary.Append(array(typeFloat32, len(v)), le, v)
 	case []string:
 		b = array(typeString, len(v))
 		for _, s := range v {

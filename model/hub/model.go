@@ -157,6 +157,7 @@ func (c *Client) Adapter(ctx context.Context, r Repo) (dir string, err error) {
 	if len(files) == 0 {
 		return "", fmt.Errorf("%s has no adapter; load it as a model", r)
 	}
+	files = append(files, slices.DeleteFunc(tokenizer.Files(), missing)...)
 
 	dir, err = c.Fetch(ctx, r, commit, files)
 	if err != nil {

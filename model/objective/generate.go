@@ -1,6 +1,8 @@
 package objective
 
 import (
+	"cmp"
+
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
 )
@@ -8,24 +10,34 @@ import (
 // generator implements [Generate].
 type generator struct{ Encoder }
 
-func (g generator) Target(e dataset.Example) Tokens { return g.Output(e.Target, g.MaxTarget) }
-
-func (g generator) Training(e dataset.Example) (source, target []int32) {
-	if e.Messages == nil {
-		return g.Source(e).IDs, g.Target(e).IDs
+func (g generator) Target(e dataset.Example) Tokens {
+	if !tokenizer.DecoderOnly(g.Tokenizer) {
+		return g.Output(e.Target, g.MaxTarget)
 	}
-	c := tokenizer.EncodeConversation(g.Tokenizer, withReply(e), g.MaxSource, g.MaxTarget)
-	for i, reply := range c.Replies[1:] {
-		previous := c.Replies[i]
-		for j := previous.End; j < reply.Start; j++ { // Mask the tokens between two replies.
-			c.IDs[j] = ^c.IDs[j]
-		}
-	}
-	start := c.Replies[0].Start
-	return c.IDs[:start:start], c.IDs[start:]
+	exchange, err := g.exchange(e)
+	target := g.tokens(e.Target, exchange.Reply, exchange.Removed)
+	target.Err = err
+	return target
 }
 
-func (g generator) ParseTarget(text string) (Tokens, error) { return g.Output(text, g.MaxTarget), nil }
+func (g generator) Training(e dataset.Example) (source, target []int32) {
+	if !tokenizer.DecoderOnly(g.Tokenizer) {
+		return g.Source(e).IDs, g.Target(e).IDs
+	}
+	exchange, _ := g.exchange(e) // The example has passed Check.
+	return exchange.Source, exchange.Target
+}
+
+func (g generator) exchange(e dataset.Example) (tokenizer.Exchange, error) {
+	c, reply := e.Exchange()
+	reply = cmp.Or(reply, &tokenizer.Message{Role: tokenizer.Assistant})
+	return tokenizer.EncodeExchange(g.Tokenizer, c, *reply, g.MaxSource, g.MaxTarget)
+}
+
+func (g generator) ParseTarget(text string) (Tokens, error) {
+	target := g.Output(text, g.MaxTarget)
+	return target, target.Err
+}
 
 func (generator) CheckLabels() error { return nil }
 

@@ -48,5 +48,5 @@ func (l Limits) LossTerms(target []int32) int {
 
 // choiceOf returns the index of the choice that is output plus an end-of-sequence token, or -1.
 func choiceOf(choices [][]int32, output []int32) int {
-	return slices.IndexFunc(choices, func(c []int32) bool { return slices.Equal(c[:len(c)-1], output) })
+	return slices.IndexFunc(choices, func(c []int32) bool { return len(c) > 0 && slices.Equal(c[:len(c)-1], output) })
 }

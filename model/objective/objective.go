@@ -40,8 +40,9 @@ type Objective interface {
 	Source(e dataset.Example) Tokens
 	// Target returns the expected output: token IDs, or class indices in ascending order.
 	Target(e dataset.Example) Tokens
-	// Training returns the source and the target of a training example. For a conversation, the
-	// target starts at the assistant's first token, and holds ^id for the tokens of other roles.
+	// Training returns the source and the target of a training example, which must pass
+	// [Encoder.Check]. For a conversation, the target starts at the first token that has a loss, and
+	// holds ^id for the tokens without one.
 	Training(e dataset.Example) (source, target []int32)
 	// ParseTarget is like Target for a text that Decode could have returned.
 	ParseTarget(text string) (Tokens, error)
@@ -87,32 +88,39 @@ type Tokens struct {
 	Removed []int32 // Removed holds the tokens that truncation removed.
 	Text    string  // Text is the tokenized text. It is empty if IDs holds class indices.
 	Unknown bool    // Unknown reports whether the tokenizer lacks a token for part of Text.
+	Err     error   // Err is set instead of IDs if the chat template rejects the text.
 }
 
 // Truncated reports whether the text exceeds its limit.
 func (t Tokens) Truncated() bool { return len(t.Removed) > 0 }
 
-// Check returns an error if the tokenizer cannot encode an example.
-func (c Encoder) Check(e dataset.Example) error {
-	if e.Messages == nil {
-		return nil
+// Check returns an error if the tokenizer cannot encode an example. Only a decoder-only model
+// accepts more of a conversation than one message and its reply.
+func (c Encoder) Check(e dataset.Example) (tokenizer.Findings, error) {
+	if !c.usesChat(e) {
+		return tokenizer.Findings{}, nil
 	}
-	return tokenizer.CheckConversation(c.Tokenizer, withReply(e))
+	conversation, reply := e.Exchange()
+	return tokenizer.CheckConversation(c.Tokenizer, conversation, reply)
 }
 
-// withReply returns the messages of a conversation, followed by its target if it has one.
-func withReply(e dataset.Example) []tokenizer.Message {
-	if e.Target == "" {
-		return e.Messages
-	}
-	return append(slices.Clip(e.Messages), tokenizer.Message{Role: tokenizer.Assistant, Content: e.Target})
+// usesChat reports whether an example needs a chat template.
+func (c Encoder) usesChat(e dataset.Example) bool {
+	return tokenizer.DecoderOnly(c.Tokenizer) || len(e.Messages) > 1 || e.Tools != "" || e.Reply != nil
 }
 
-// Source returns the model's input for an example, which must pass Check.
+// Source returns the model's input for an example.
 func (c Encoder) Source(e dataset.Example) Tokens {
+	if c.usesChat(e) {
+		conversation, _ := e.Exchange()
+		ids, removed, err := tokenizer.EncodePrompt(c.Tokenizer, conversation, c.MaxSource)
+		source := c.tokens(e.Source, ids, removed)
+		source.Err = err
+		return source
+	}
+
 	if e.Messages != nil {
-		encoded := tokenizer.EncodeConversation(c.Tokenizer, e.Messages, c.MaxSource, 0)
-		return c.tokens(e.Source, encoded.IDs, encoded.Removed)
+		e.Source = e.Messages[0].Content
 	}
 	if c.Window > 0 {
 		ids, removed := tokenizer.EncodeWindows(c.Tokenizer, e.Source, e.Fields, c.Window, c.MaxSource)
@@ -125,8 +133,10 @@ func (c Encoder) Source(e dataset.Example) Tokens {
 // Output returns the tokens with which the model would generate text, including the end-of-sequence
 // token. If limit is positive, they are truncated to that length.
 func (c Encoder) Output(text string, limit int) Tokens {
-	ids, removed := tokenizer.EncodeTarget(c.Tokenizer, text, limit)
-	return c.tokens(text, ids, removed)
+	ids, removed, err := tokenizer.EncodeTarget(c.Tokenizer, text, limit)
+	output := c.tokens(text, ids, removed)
+	output.Err = err
+	return output
 }
 
 func (c Encoder) tokens(text string, ids, removed []int32) Tokens {

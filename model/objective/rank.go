@@ -25,7 +25,12 @@ func newRanker(enc Encoder, task dataset.Task, template dataset.Template) ranker
 func (r ranker) CheckLabels() error {
 	seen := map[string]bool{}
 	for _, label := range r.targets {
-		ids := r.Output(label, r.MaxTarget).IDs
+		target := r.Output(label, r.MaxTarget)
+		if target.Err != nil {
+			return fmt.Errorf("label %q: %w", label, target.Err)
+		}
+
+		ids := target.IDs
 		key := fmt.Sprint(ids)
 		if seen[key] || slices.Contains(ids, r.Tokenizer.UnkID()) {
 			return fmt.Errorf("label %q has unknown tokens or, within the maximum target length, the same tokens "+

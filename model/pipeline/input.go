@@ -2,6 +2,7 @@ package pipeline
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -26,6 +27,10 @@ type Preprocessor struct {
 	search                       *model.Search // search is nil for greedy decoding.
 	randomSeed                   bool
 	defaultSource, defaultTarget bool // An adapter's lengths override only defaults.
+
+	base       tokenizer.Tokenizer // base is the tokenizer without an adapter, unless that is Tokenizer.
+	chosen     bool                // chosen is set if base is not the model's own.
+	vocabulary int                 // vocabulary is the model's size, or 0 if it is unknown.
 
 	last *atomic.Pointer[cachedObjective] // last may be nil.
 }
@@ -66,6 +71,34 @@ func (p Preprocessor) ForAdapter(metadata map[string]string) Preprocessor {
 	return p
 }
 
+// setModel adapts the tokenizer to the model that it must fit.
+func (p *Preprocessor) setModel(b *model.Backbone, name string) (err error) {
+	p.vocabulary = b.VocabSize()
+	if got := p.Tokenizer.VocabSize(); got > p.vocabulary {
+		return fmt.Errorf("tokenizer: %d ids, want at most %d, the vocab_size of model %s", got, p.vocabulary, name)
+	}
+
+	format := tokenizer.ChatFormatOf(p.Tokenizer)
+	format.Stop = b.Architecture().Info().EOS
+	p.base, err = tokenizer.WithChatFormat(p.Tokenizer, format)
+	p.Tokenizer = p.base
+	return err
+}
+
+// TokenizerOf returns the tokenizer with which an adapter was trained, which the name identifies in
+// errors. See [adapter.File.Tokenization].
+func (p Preprocessor) TokenizerOf(name string, file adapter.File) (tokenizer.Tokenizer, error) {
+	trained, err := file.Tokenization(cmp.Or(p.base, p.Tokenizer), p.chosen)
+	if err != nil {
+		return nil, fmt.Errorf("adapter %s: %w", name, err)
+	}
+	if got := trained.Tokenizer.VocabSize(); p.vocabulary > 0 && got > p.vocabulary {
+		return nil, fmt.Errorf("adapter %s: its tokenizer has %d ids, want at most the model's %d; adapters that add "+
+			"tokens are not supported", name, got, p.vocabulary)
+	}
+	return trained.Tokenizer, nil
+}
+
 // lengthLimit returns the largest value that an adapter can select for a length in its metadata.
 func lengthLimit(metadata map[string]string, key string) int {
 	if key == "max_source_length" && adapter.WindowLength(metadata) > 0 {
@@ -82,6 +115,7 @@ type Input struct {
 	schema    *Schema
 	objective objective.Objective
 	ids       []int32
+	err       error // err is set if the text cannot be encoded.
 }
 
 // Prediction is either generated text or a label with class probabilities.
@@ -92,13 +126,32 @@ type Prediction = objective.Prediction
 func (p *Preprocessor) Message(schema *Schema, text string) (*Input, error) {
 	switch {
 	case schema.Task.Conversational():
-		return p.Text(schema, text), nil
+		return p.checkedText(schema, text)
 	case len(schema.Fields) == 1:
 		return p.Row(schema, dataset.TextRow(map[string]string{schema.Fields[0]: text}))
 	case len(schema.Fields) > 1 && strings.HasPrefix(strings.TrimSpace(text), "{"):
 		return p.ParseInput(schema, []byte(text))
 	}
-	return p.Text(schema, text), nil
+	return p.checkedText(schema, text)
+}
+
+// Completion is like Message, but a decoder-only model without a task continues the text as it is:
+// no chat template applies, and the text may name special tokens. It sets p.Tokenizer to the one
+// that decodes a continuation.
+func (p *Preprocessor) Completion(schema *Schema, text string) (*Input, error) {
+	if schema.Task != (dataset.Task{}) || !tokenizer.DecoderOnly(p.Tokenizer) {
+		return p.Message(schema, text)
+	}
+
+	p.Tokenizer = tokenizer.Continuing(p.Tokenizer)
+	ids, removed := tokenizer.EncodeRaw(p.Tokenizer, text, p.MaxSource)
+	if len(ids) == 0 {
+		return nil, errors.New("the text is empty, and the model has no start token; send at least one character")
+	}
+
+	in := &Input{Source: text, Truncated: len(removed) > 0, pre: p, schema: schema, ids: ids}
+	in.Generate()
+	return in, nil
 }
 
 // Chat returns the input that asks for the assistant's next message. The user's messages are
@@ -106,9 +159,9 @@ func (p *Preprocessor) Message(schema *Schema, text string) (*Input, error) {
 func (p *Preprocessor) Chat(schema *Schema, messages []tokenizer.Message) (*Input, error) {
 	n := len(messages)
 	switch {
-	case n == 0 || messages[n-1].Role != tokenizer.User:
-		return nil, errors.New("the last message must have the role user")
-	case n == 1:
+	case n == 0 || (messages[n-1].Role != tokenizer.User && messages[n-1].Role != tokenizer.Tool):
+		return nil, errors.New("the last message must have the role user or tool")
+	case n == 1 && messages[0] == tokenizer.Message{Role: tokenizer.User, Content: messages[0].Content}:
 		return p.Message(schema, messages[0].Content)
 	case !tokenizer.DecoderOnly(p.Tokenizer):
 		return nil, errors.New("only decoder-only models support conversations; send exactly one user message")
@@ -125,7 +178,7 @@ func (p *Preprocessor) Chat(schema *Schema, messages []tokenizer.Message) (*Inpu
 		}
 	}
 
-	return p.checkedInput(schema, dataset.Conversation(messages))
+	return p.checkedInput(schema, dataset.Conversation(messages, ""))
 }
 
 // ParseInput parses an object with the schema's fields, an object with a raw "source" string, or a
@@ -150,7 +203,7 @@ func (p *Preprocessor) ParseInput(schema *Schema, input []byte) (*Input, error) 
 		if err := json.Unmarshal(object["source"], &text); err != nil || text == nil {
 			return nil, fmt.Errorf("field source: found %s, want a string", abbreviate(object["source"]))
 		}
-		return p.Text(schema, *text), nil
+		return p.checkedText(schema, *text)
 	}
 
 	if schema.Task == (dataset.Task{}) {
@@ -206,9 +259,15 @@ func abbreviate(value []byte) string {
 	return string(value)
 }
 
-// Text returns an input for raw text. It generates text unless the schema's adapter cannot.
+// Text returns an input for raw text. It generates text unless the schema's adapter cannot. If the
+// chat template rejects the text, [Input.Check] reports that.
 func (p *Preprocessor) Text(schema *Schema, text string) *Input {
 	return p.input(schema, schema.kind.Text(), dataset.Example{Source: text})
+}
+
+func (p *Preprocessor) checkedText(schema *Schema, text string) (*Input, error) {
+	in := p.Text(schema, text)
+	return in, in.err
 }
 
 func (p *Preprocessor) input(schema *Schema, kind objective.Kind, e dataset.Example) *Input {
@@ -217,6 +276,11 @@ func (p *Preprocessor) input(schema *Schema, kind objective.Kind, e dataset.Exam
 	source := in.objective.Source(e)
 	in.ids = source.IDs
 	in.Truncated = source.Truncated()
+	in.err = source.Err
+	if e.Messages != nil && p.MaxSource > 0 && in.Tokens() > p.MaxSource {
+		in.err = fmt.Errorf("the conversation has %d tokens even when it is truncated, want at most %d; raise the "+
+			"maximum source length", in.Tokens(), p.MaxSource)
+	}
 	return in
 }
 
@@ -235,15 +299,13 @@ func (p *Preprocessor) Row(schema *Schema, row dataset.Row) (*Input, error) {
 		return nil, err
 	}
 
-	e.Target = "" // A conversation may include its reply.
 	return p.checkedInput(schema, e)
 }
 
 func (p *Preprocessor) checkedInput(schema *Schema, e dataset.Example) (*Input, error) {
-	if err := p.Check(e); err != nil {
-		return nil, err
-	}
-	return p.input(schema, schema.kind, e), nil
+	e.Reply = nil // A conversation may include its reply.
+	in := p.input(schema, schema.kind, e)
+	return in, in.err
 }
 
 func (in *Input) use(kind objective.Kind) {
@@ -269,8 +331,12 @@ func (in *Input) Generate() { in.use(objective.Generate) }
 // Classify switches the input to classification. Its schema must have labels.
 func (in *Input) Classify() { in.use(in.schema.kind) }
 
-// Check returns an error if the decoding settings would have no effect on the input.
+// Check returns an error if the input could not be encoded, or if the decoding settings would have
+// no effect on it.
 func (in *Input) Check() error {
+	if in.err != nil {
+		return in.err
+	}
 	if _, maxNew := in.objective.Request(); maxNew == 0 && in.pre.search != nil {
 		return errors.New("do_sample, temperature, top_k, top_p and num_beams have no effect on classification, " +
 			"which predicts the most probable label; omit them")

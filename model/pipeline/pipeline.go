@@ -43,7 +43,7 @@ type Config struct {
 	ModelFS fs.FS
 	// Adapter is the path of an adapter file or a PEFT directory. If empty, the base model is used.
 	Adapter string
-	// Tokenizer overrides the model's tokenizer.
+	// Tokenizer overrides the model's tokenizer. It must be the one that the adapter records, if any.
 	Tokenizer tokenizer.Tokenizer
 	// Schema overrides the task and template that are stored in the adapter's metadata.
 	Schema *Schema
@@ -107,6 +107,7 @@ func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 
 			defaultSource: cfg.MaxSourceLength == 0,
 			defaultTarget: cfg.MaxTargetLength == 0,
+			chosen:        cfg.Tokenizer != nil,
 		},
 	}
 
@@ -138,11 +139,8 @@ func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 	if err != nil {
 		return nil, err
 	}
-	got := p.pre.Tokenizer.VocabSize()
-	limit := p.backbone.VocabSize()
-	if got > limit {
-		err = fmt.Errorf("tokenizer: %d ids, want at most %d, the vocab_size of model %s", got, limit, cfg.Model)
-	} else if cfg.Adapter != "" {
+	err = p.pre.setModel(p.backbone, cfg.Model)
+	if err == nil && cfg.Adapter != "" {
 		err = p.SetAdapter(cfg.Adapter, file)
 	}
 
@@ -180,7 +178,7 @@ func (cfg Config) openBackbone() (*model.Backbone, error) {
 	return model.Open(cfg.Model, cfg.Options)
 }
 
-// SetAdapter replaces the adapter, and the schema with the one in its metadata, without
+// SetAdapter replaces the adapter, and the schema and the tokenizer with its own, without
 // reloading the model. The name identifies the adapter in messages.
 func (p *Pipeline) SetAdapter(name string, file adapter.File) error {
 	schemas, err := CheckAdapter(p.backbone, name, file, p.logger)
@@ -188,9 +186,15 @@ func (p *Pipeline) SetAdapter(name string, file adapter.File) error {
 		return err
 	}
 
+	tok, err := p.pre.TokenizerOf(name, file)
+	if err != nil {
+		return err
+	}
+
 	p.adapter = file
 	p.schema = schemas[0]
 	p.pre = p.pre.ForAdapter(file.Metadata)
+	p.pre.Tokenizer = tok
 	return nil
 }
 
@@ -339,7 +343,7 @@ func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evalua
 
 		pairs := make([]model.Pair, len(batch))
 		for i, example := range batch {
-			if err := p.pre.Check(example); err != nil {
+			if _, err := p.pre.Check(example); err != nil {
 				return Evaluation{}, fmt.Errorf("%s: %w", example.Location, err)
 			}
 			source := o.Source(example)

@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -19,6 +20,7 @@ func (p *Pipeline) Pair(source, target string, maxSource, maxTarget int) (_ mode
 	o := objective.New(p.schema.kind.Text(), enc, p.schema.Task, p.schema.Template)
 	in := o.Source(dataset.Example{Source: source})
 	out, err := o.ParseTarget(target)
+	err = cmp.Or(in.Err, err)
 	return model.Pair{Source: in.IDs, Target: out.IDs}, in.Truncated() || out.Truncated(), err
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
 	"github.com/dptune/dpt/cmd/internal/models"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/format"
@@ -70,6 +71,13 @@ func previewCommand() *cli.Command {
 			return err
 		}
 
+		if tokenizer.DecoderOnly(tok) || s.FitSourceLength || s.FitTargetLength {
+			tok, f.settings, err = job.Tokenization(f.settings, slog.New(slog.DiscardHandler))
+			if err != nil {
+				return err
+			}
+		}
+
 		for _, task := range f.tasks {
 			if err := f.preview(ctx, task, tok, logger, std.Out); err != nil {
 				return err
@@ -106,9 +114,9 @@ func (f *previewFlags) preview(
 			continue
 		}
 
-		if task.Conversational() {
+		if task.Conversational() || tokenizer.DecoderOnly(tok) {
 			for i := range split.Len() {
-				if err := enc.Check(split.At(i)); err != nil {
+				if _, err := enc.Check(split.At(i)); err != nil {
 					return fmt.Errorf("%s: %w", split.At(i).Location, err)
 				}
 			}

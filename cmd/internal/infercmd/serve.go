@@ -233,7 +233,7 @@ func Serve() *cli.Command {
 		previousGCPercent := debug.SetGCPercent(serveGCPercent)
 		defer debug.SetGCPercent(previousGCPercent)
 
-		library := httpapi.NewLibrary(pipe.Backbone(), logger)
+		library := httpapi.NewLibrary(pipe.Backbone(), pipe.Preprocessor(), logger)
 		files := httpapi.NewFiles(library, named, f.adapterDir, logger)
 		if err := files.Load(); err != nil {
 			return err

@@ -13,14 +13,12 @@ import (
 	"github.com/dptune/dpt/dataset"
 )
 
-// messagesColumn is the usual name of a column of conversations.
-const messagesColumn = "messages"
-
 // columnFlags defines a task without a task config.
 type columnFlags struct {
 	text          []string
 	label, target string
 	messages      string
+	completion    string // completion is set only if the columns are recognized.
 	reading       flags.Dialect
 	dialect       dataset.Dialect // dialect is the result of reading.
 	flagNames     []string
@@ -33,7 +31,7 @@ func (f *Flags) bindColumns() {
 	g.String(&c.label, "label-column", "predict the labels in column `NAME`", oneColumn(&c.label))
 	g.String(&c.target, "target-column", "generate the text in column `NAME`", oneColumn(&c.target))
 	g.String(&c.messages, "messages-column", "learn the assistant's turns of the conversations in column `NAME`",
-		cli.NotEmpty).DefaultText(messagesColumn + ", if the file has it")
+		cli.NotEmpty).DefaultText("that of OpenAI's, ShareGPT's, TRL's or Alpaca's format")
 	c.reading.Bind(g)
 	c.flagNames = g.Names()
 }
@@ -122,12 +120,13 @@ func (f *Flags) checkColumns(data string, hasModel bool) (*settings.Columns, err
 	}
 
 	return &settings.Columns{
-		Text: c.text, Label: c.label, Target: c.target, Messages: c.messages, Dialect: c.dialect,
+		Text: c.text, Label: c.label, Target: c.target, Messages: c.messages, Completion: c.completion,
+		Dialect: c.dialect,
 	}, nil
 }
 
 // selectMessagesColumn completes the column flags if none names a column and the training file has
-// the usual column of conversations. Otherwise, it returns an error that lists the file's columns.
+// the usual columns of conversations. Otherwise, it returns an error that lists the file's columns.
 func (f *Flags) selectMessagesColumn(data string) error {
 	const remedy = "pass --text-column NAME, and --label-column NAME to classify or --target-column NAME to " +
 		"generate text"
@@ -143,9 +142,11 @@ func (f *Flags) selectMessagesColumn(data string) error {
 	}
 
 	namesColumn := len(c.text) > 0 || c.label != "" || c.target != ""
-	if namesColumn || !slices.Contains(names, messagesColumn) {
+	messages, completion := dataset.ConversationColumns(names)
+	if namesColumn || messages == "" {
 		return f.cmd.Usagef("%s; %s", describeColumns(file, names), remedy)
 	}
-	c.messages = messagesColumn
+	c.messages = messages
+	c.completion = completion
 	return nil
 }

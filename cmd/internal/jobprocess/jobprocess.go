@@ -16,7 +16,6 @@ import (
 	"syscall"
 
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/subprocess"
 )
 
@@ -27,9 +26,8 @@ const subprocessArg = "internal-job-process"
 var supported bool
 
 // MainIfSubprocess serves a job and exits if a [Starter] started this process. Call it first in
-// main. It includes [tokenizer.MainIfSubprocess], because a job opens a tokenizer.
+// main.
 func MainIfSubprocess() {
-	tokenizer.MainIfSubprocess()
 	supported = true
 	if len(os.Args) != 3 || os.Args[1] != subprocessArg {
 		return

@@ -11,17 +11,21 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/export"
 	"github.com/dptune/dpt/model/hub"
+	"github.com/dptune/dpt/model/nn"
+	"github.com/dptune/dpt/model/pipeline"
 	"github.com/dptune/dpt/model/sentence"
 	"github.com/dptune/dpt/model/tiny"
 )
@@ -50,8 +54,8 @@ func Export() *cli.Command {
 	cmd.Short = "Export for PEFT, Transformers, llama.cpp or Ollama"
 	cmd.Notes = "merged and gguf are complete float32 models with the tokenizer and any LoRA merged into the " +
 		"weights. A classifier with a linear head is a sentence-transformers model. gguf needs a decoder-only " +
-		"model. Prompts cannot be merged; train with --method lora or head instead. peft accepts per-layer " +
-		"prompts only for decoder-only models."
+		"model, and also writes NAME.Modelfile for Ollama. Prompts cannot be merged; train with --method lora or " +
+		"head instead. peft accepts per-layer prompts only for decoder-only models."
 	cmd.Examples = []cli.Example{
 		{Command: "dpt export runs/support --out support-model"},
 		{Command: "dpt export runs/chat --format gguf --out chat.gguf"},
@@ -132,8 +136,48 @@ func (f *exportFlags) run(ctx context.Context, cmd *cli.Command, stderr io.Write
 		return err
 	}
 
+	files, err := f.adapterTokenizer(saved)
+	if err != nil {
+		return err
+	}
+
 	name := cmp.Or(f.baseModel, hub.NameOf(f.model))
-	return f.writeDir(func(dir string) error { return adapter.ExportPEFT(dir, saved, name, base) })
+	return f.writeDir(func(dir string) error {
+		if err := export.WriteTokenizer(dir, files); err != nil {
+			return err
+		}
+		return adapter.ExportPEFT(dir, saved, name, base)
+	})
+}
+
+// adapterTokenizer returns the tokenizer's files that a PEFT adapter needs: those of a decoder-only
+// model, and otherwise any that the adapter holds.
+func (f *exportFlags) adapterTokenizer(saved adapter.File) (map[string][]byte, error) {
+	if !saved.DecoderOnly() {
+		return saved.TokenizerFiles()
+	}
+	trained, err := f.tokenization(saved, fsutil.DirFS(f.model))
+	if err != nil {
+		return nil, err
+	}
+	return export.TokenizerFiles(trained.Files, trained.Tokenizer)
+}
+
+// tokenization returns the adapter's tokenizer, with the directory of its vocabulary.
+func (f *exportFlags) tokenization(saved adapter.File, modelFiles fs.FS) (adapter.Tokenization, error) {
+	base, err := tokenizer.OpenFS(modelFiles, tiny.NameOf(f.model))
+	if err != nil {
+		return adapter.Tokenization{}, err
+	}
+
+	trained, err := saved.Tokenization(base, false)
+	if err != nil {
+		return trained, fmt.Errorf("adapter %s: %w", f.adapter, err)
+	}
+	if trained.Files == nil {
+		trained.Files = modelFiles
+	}
+	return trained, nil
 }
 
 // resolve applies the defaults for the adapter saved in path, and checks that the format can hold
@@ -219,12 +263,17 @@ func (f *exportFlags) exportModel(saved adapter.File, logger *slog.Logger) error
 	if err := saved.Check(base, logger); err != nil {
 		return fmt.Errorf("the adapter does not fit --model: %w", err)
 	}
+
+	trained, err := f.tokenization(saved, files)
+	if err != nil {
+		return err
+	}
 	if saved.Loader() == adapter.SentenceTransformers && f.format == formatMerged {
 		if window := adapter.WindowLength(saved.Metadata); window > 0 {
 			logger.Warn("sentence-transformers truncates long inputs, which the adapter reads in several windows, so "+
 				"their predictions differ; use dpt predict or dpt serve for longer inputs", "max_tokens", window)
 		}
-		return f.writeDir(func(dir string) error { return sentence.Export(dir, saved, arch, m, files) })
+		return f.writeDir(func(dir string) error { return sentence.Export(dir, saved, arch, m, trained.Files) })
 	}
 
 	tasks, name, _ := dataset.DescribedTasks(saved.Metadata) // The export does not depend on them.
@@ -233,7 +282,8 @@ func (f *exportFlags) exportModel(saved adapter.File, logger *slog.Logger) error
 		fields, _ := task.Fields(name)
 		verbatim := len(fields) == 1 && template == "{"+fields[0]+"}"
 		if !verbatim {
-			logger.Info("format the model's inputs as in training", dataset.TaskAttr(task.Name()), "template", template)
+			logger.Warn("the export does not apply the task's template; format the model's inputs as in training",
+				dataset.TaskAttr(task.Name()), "template", template)
 		}
 	}
 
@@ -241,17 +291,51 @@ func (f *exportFlags) exportModel(saved adapter.File, logger *slog.Logger) error
 		return fmt.Errorf("--format gguf needs a decoder-only model, not %s; use --format merged", base.ModelType)
 	}
 	if f.format == formatMerged {
+		files, err := export.TokenizerFiles(trained.Files, trained.Tokenizer)
+		if err != nil {
+			return err
+		}
 		return f.writeDir(func(dir string) error { return export.Transformers(dir, saved.LoRA, m, files) })
 	}
 
-	if _, err := os.Stat(f.out); err == nil && !f.force {
-		return fmt.Errorf("%s exists; choose another --out, or pass --force", f.out)
+	return f.writeGGUF(saved, arch, m, trained.Tokenizer, logger)
+}
+
+// writeGGUF writes --out and its Modelfile.
+func (f *exportFlags) writeGGUF(
+	saved adapter.File, arch nn.Architecture, m *checkpoint.Model, tok tokenizer.Tokenizer, logger *slog.Logger,
+) error {
+	modelfilePath := export.ModelfilePath(f.out)
+	for _, path := range []string{f.out, modelfilePath} {
+		if _, err := os.Stat(path); err == nil && !f.force {
+			return fmt.Errorf("%s exists; choose another --out, or pass --force", path)
+		}
 	}
 	if err := cli.NewFile(f.out); err != nil {
 		return fmt.Errorf("--out %s: %w", f.out, err)
 	}
 
-	return export.GGUF(f.out, models.RunName(f.adapter), saved.LoRA, arch, m, files)
+	contextLength := 0
+	for _, key := range []string{"max_source_length", "max_target_length"} {
+		n, _ := strconv.Atoi(saved.Metadata[key]) // An adapter of another tool has neither.
+		contextLength += min(n, pipeline.MaxAdapterLength)
+	}
+
+	modelfile, err := export.NewModelfile(filepath.Base(f.out), tok, contextLength)
+	if err != nil {
+		return err
+	}
+	if err := export.GGUF(f.out, models.RunName(f.adapter), saved.LoRA, arch, m, tok); err != nil {
+		return err
+	}
+
+	if modelfile.Differs != nil {
+		logger.Warn("Ollama cannot reproduce the chat template for some conversations; use llama-server for them",
+			"conversations_with", strings.Join(modelfile.Differs, "; "))
+	}
+	logger.Info("load the file in Ollama with: " +
+		cli.ShellJoin([]string{"ollama", "create", models.RunName(f.adapter), "-f", modelfilePath}))
+	return fsutil.WriteFileAtomic(modelfilePath, []byte(modelfile.Text))
 }
 
 // openModel opens the model in dir, or the embedded one if dir is empty.

@@ -3,7 +3,9 @@ package modelcmd
 import (
 	"context"
 	"fmt"
+	"maps"
 	"os"
+	"slices"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/models"
@@ -106,7 +108,11 @@ func exportCommand() *cli.Command {
 		if dir != "" {
 			from = os.DirFS(dir)
 		}
-		if err := checkpoint.CopyModel(out, from, tokenizer.Files()...); err != nil {
+		files, err := tokenizer.ReadFiles(from)
+		if err != nil {
+			return err
+		}
+		if err := checkpoint.CopyModel(out, from, slices.Collect(maps.Keys(files))...); err != nil {
 			return fmt.Errorf("export model %s to %s: %w", tiny.NameOf(name), out, err)
 		}
 

@@ -33,7 +33,7 @@ func TestConversationLossCoversOnlyTheReplies(t *testing.T) {
 	out := cmdtest.MustRun(t, nil, "data", "batches", "--model", chatModel, "--data", writeConversations(t))
 	target := cmdtest.JSONLines[struct{ Target []int32 }](t, out)[0].Target
 	want := tok.Encode("yes<|im_end|>")
-	for _, id := range tok.Encode("\n<|im_start|>user\nwhy<|im_end|>\n<|im_start|>assistant\n<think>") {
+	for _, id := range tok.Encode("\n<|im_start|>user\nwhy<|im_end|>\n<|im_start|>assistant\n") {
 		want = append(want, ^id)
 	}
 	want = append(want, tok.Encode("so<|im_end|>")...)

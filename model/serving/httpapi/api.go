@@ -11,6 +11,7 @@ import (
 	"reflect"
 	"strings"
 
+	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/model/pipeline"
 	"github.com/dptune/dpt/model/serving"
 )
@@ -137,6 +138,7 @@ func (s *Server) preprocessor(
 	served *Adapter, generation pipeline.GenerationConfig, name string, maxTokens *int,
 ) (pipeline.Preprocessor, error) {
 	pre := s.Preprocessor.ForAdapter(served.Metadata)
+	pre.Tokenizer = served.tokenizer
 	limit := max(pre.MaxTarget, s.Preprocessor.MaxTarget)
 	if maxTokens != nil {
 		pre.MaxTarget = *maxTokens
@@ -282,7 +284,13 @@ func (s *Server) score(w http.ResponseWriter, r *http.Request) error {
 	targets := make([][]int32, len(req.Targets))
 	limit := max(s.Preprocessor.ForAdapter(served.Metadata).MaxTarget, s.Preprocessor.MaxTarget)
 	for i, t := range req.Targets {
-		targets[i] = s.Preprocessor.Output(t, 0).IDs
+		if err := context.Cause(r.Context()); err != nil {
+			return err
+		}
+		targets[i], _, err = tokenizer.EncodeTarget(served.tokenizer, t, 0)
+		if err != nil {
+			return badRequest("target %d: %v", i, err)
+		}
 		if len(targets[i]) > limit {
 			return badRequest("target %d has %d tokens, want at most %d", i, len(targets[i]), limit)
 		}

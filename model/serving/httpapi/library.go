@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/pipeline"
@@ -18,11 +19,12 @@ import (
 // Adapter is an immutable entry of a Library.
 type Adapter struct {
 	*serving.Adapter
-	Name     string
-	Metadata map[string]string
-	From     string // source file or job
-	Loaded   time.Time
-	schemas  []*pipeline.Schema
+	Name      string
+	Metadata  map[string]string
+	From      string // source file or job
+	Loaded    time.Time
+	schemas   []*pipeline.Schema
+	tokenizer tokenizer.Tokenizer
 }
 
 // Schema returns the schema of the named task, or of the first task if the name is empty.
@@ -33,15 +35,16 @@ func (a *Adapter) Schema(task string) (*pipeline.Schema, error) {
 // Library holds adapters by name. It is safe for concurrent use.
 type Library struct {
 	backbone *model.Backbone // used only to validate adapters
+	pre      pipeline.Preprocessor
 	logger   *slog.Logger
 
 	mu       sync.RWMutex
 	adapters map[string]*Adapter
 }
 
-// NewLibrary returns an empty library of adapters for a model.
-func NewLibrary(b *model.Backbone, logger *slog.Logger) *Library {
-	return &Library{backbone: b, logger: logger, adapters: map[string]*Adapter{}}
+// NewLibrary returns an empty library of adapters for a model and its preprocessor.
+func NewLibrary(b *model.Backbone, pre pipeline.Preprocessor, logger *slog.Logger) *Library {
+	return &Library{backbone: b, pre: pre, logger: logger, adapters: map[string]*Adapter{}}
 }
 
 // Get returns the named adapter, or nil.
@@ -95,6 +98,10 @@ func (l *Library) Set(name, from string, file adapter.File) error {
 
 	served := &Adapter{Adapter: compact, Name: name, Metadata: file.Metadata, From: from, Loaded: time.Now()}
 	served.schemas = schemas
+	served.tokenizer, err = l.pre.TokenizerOf(from, file)
+	if err != nil {
+		return err
+	}
 
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -125,7 +125,7 @@ func conversation(messages []message) (out []tokenizer.Message, _ error) {
 
 	for i, m := range messages {
 		role, ok := tokenizer.ParseRole(m.Role)
-		if !ok {
+		if !ok || role == tokenizer.Tool {
 			return nil, badRequest("message %d has the role %.40q, want system, user or assistant", i, m.Role)
 		}
 		if role == tokenizer.User && m.Content == "" {

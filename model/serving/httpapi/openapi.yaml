@@ -68,7 +68,7 @@ paths:
   /v1/completions:
     post:
       operationId: complete
-      summary: Complete texts (OpenAI)
+      summary: Complete texts, which are raw unless the adapter records a task (OpenAI)
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: "#/components/schemas/CompletionRequest"}}}

@@ -72,9 +72,10 @@ func serveModel(t testing.TB, modelDir string, change func(*Options)) *fixture {
 	require.NoError(t, err)
 
 	logger := slog.New(slog.DiscardHandler)
+	pre := pipeline.Preprocessor{Encoder: objective.Encoder{Tokenizer: tok, MaxSource: 64, MaxTarget: 4}}
 	o := Options{
-		Library:      NewLibrary(b, logger),
-		Preprocessor: pipeline.Preprocessor{Encoder: objective.Encoder{Tokenizer: tok, MaxSource: 64, MaxTarget: 4}},
+		Library:      NewLibrary(b, pre, logger),
+		Preprocessor: pre,
 		MaxBody:      4096,
 		Timeout:      time.Minute,
 		Metrics:      NewMetrics(),

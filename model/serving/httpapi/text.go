@@ -77,7 +77,7 @@ func (s *Server) prepare(ctx context.Context, served *Adapter, t *textRequest) (
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		in, err := t.pre.Message(schema, text)
+		in, err := t.pre.Completion(schema, text)
 		if err != nil {
 			return badRequest("input %d: %v", i, err)
 		}

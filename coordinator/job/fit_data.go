@@ -1,0 +1,196 @@
+package job
+
+import (
+	"fmt"
+	"log/slog"
+	"slices"
+
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/redact"
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/objective"
+)
+
+// This file adapts the chat format and the default lengths to the training data. The results must
+// not depend on the machine, because each replica loads the job.
+
+// fitChatFormat selects the template's arguments and the generation prompt that suit the replies.
+func (j *Job) fitChatFormat(s Settings, t *training) (err error) {
+	if !t.decoderOnly {
+		return nil
+	}
+
+	format := tokenizer.ChatFormatOf(j.Tokenizer)
+	format.Stop = j.Model.EOS
+	format.AppendsReply = !s.RendersReplies
+	j.Tokenizer, err = tokenizer.WithChatFormat(j.Tokenizer, format)
+	if err != nil || format.AppendsReply {
+		return redact.Contents("the chat template", err)
+	}
+
+	var history tokenizer.Conversation
+	var reasoned *tokenizer.Message
+	for i := 0; i < t.size() && reasoned == nil; i++ {
+		c, reply := t.at(i).Exchange()
+		if reply != nil && reply.Thought() != "" {
+			history, reasoned = c, reply
+		}
+	}
+
+	j.Tokenizer, err = tokenizer.FitChatFormat(j.Tokenizer, history, reasoned)
+	return redact.Contents("the chat template", err)
+}
+
+// checkConversations rejects the first of n examples that the tokenizer cannot encode, and warns
+// about those that it may not encode as intended.
+func (j *Job) checkConversations(task dataset.Task, n int, at func(int) dataset.Example, log *slog.Logger) error {
+	if !task.Conversational() && !tokenizer.DecoderOnly(j.Tokenizer) {
+		return nil
+	}
+
+	var special, dropped, differing []string // These hold the locations of the examples.
+	encoder := objective.Encoder{Tokenizer: j.Tokenizer}
+	for i := range n {
+		e := at(i)
+		findings, err := encoder.Check(e)
+		if err != nil {
+			return redact.Contents(e.Location, fmt.Errorf("%s: %w", e.Location, err))
+		}
+
+		if findings.NamesSpecialToken {
+			special = append(special, e.Location)
+		}
+		if findings.DropsReasoning {
+			dropped = append(dropped, e.Location)
+		} else if findings.PromptDiffers {
+			differing = append(differing, e.Location)
+		}
+	}
+
+	if n > 1 && len(special) == n && !tokenizer.ChatFormatOf(j.Tokenizer).AppendsReply {
+		return redact.Contents(special[0], redact.SafeError("every example names a special token, so the data seems "+
+			"to be formatted with a chat template already; remove that markup, because training applies the template"))
+	}
+
+	warn := func(locations []string, message string) {
+		if locations != nil {
+			log.Warn(message, dataset.TaskAttr(task.Name()), "examples", len(locations), "first", locations[0])
+		}
+	}
+	warn(special, "examples name special tokens, which are encoded as ordinary text; if that is the markup of "+
+		"a chat template, remove it")
+	warn(dropped, "the chat template removes the reasoning from replies, so it is not learned; to learn it, "+
+		"pass --tokenizer with a template that keeps it")
+	warn(differing, "the chat template formats examples differently when it asks for their replies, so "+
+		"inference does not see the prompt of training")
+	return nil
+}
+
+// A length that comes from the data covers all but a few outliers, within these limits.
+const (
+	measuredExamples = 4000
+	coveredShare     = 0.999
+	lengthMultiple   = 64
+
+	// maxFittedLength is the most that inference accepts from an adapter.
+	maxFittedLength = 4096
+	// seq2seqLength is the length with which T5 was pretrained.
+	seq2seqLength = 512
+	// exampleMemory is the nominal memory for the activations of one example, in bytes.
+	exampleMemory = 8 << 30
+	// activationBytes is about what the backward pass keeps per token, layer and dimension.
+	activationBytes = 64
+)
+
+// fitLengths returns s with the default lengths raised to those of the training examples.
+func (j *Job) fitLengths(s Settings, t *training, log *slog.Logger) Settings {
+	if (!s.FitSourceLength && !s.FitTargetLength) || t.linearHead {
+		return s
+	}
+
+	o := objective.New(objective.Generate, objective.Encoder{Tokenizer: j.Tokenizer}, dataset.Task{}, "")
+	n := min(measuredExamples, t.size())
+	sources := make([]int, n)
+	targets := make([]int, n)
+	for i := range n {
+		e := t.at(i * t.size() / n)
+		sources[i] = len(o.Source(e).IDs)
+		targets[i] = len(o.Target(e).IDs)
+	}
+
+	each := seq2seqLength
+	total := exampleMemory / (activationBytes * max(1, j.Model.Layers*j.Model.Dim))
+	if t.decoderOnly {
+		each = maxFittedLength
+		total = min(total, j.Model.MaxLength-s.VirtualTokens())
+	}
+
+	source := s.MaxSourceLength
+	target := s.MaxTargetLength
+	if s.FitSourceLength {
+		source = max(source, min(covering(sources), each))
+	}
+	if s.FitTargetLength {
+		target = max(target, min(covering(targets), each))
+	}
+
+	// If both do not fit, the reply gets what the sources leave, and at least half.
+	target = max(s.MaxTargetLength, min(target, max(total-covering(sources), total/2)))
+	source = max(s.MaxSourceLength, min(source, total-target))
+	if source > s.MaxSourceLength || target > s.MaxTargetLength {
+		log.Info("raised the default lengths to those of the data", "max_source_length", source,
+			"max_target_length", target)
+	}
+
+	s.MaxSourceLength = source
+	s.MaxTargetLength = target
+	return s
+}
+
+// covering returns a round length that almost all lengths are within.
+func covering(lengths []int) int {
+	slices.Sort(lengths)
+	length := lengths[int(coveredShare*float64(len(lengths)))]
+	return (length + lengthMultiple - 1) / lengthMultiple * lengthMultiple
+}
+
+// prepare reads the tokenizer and the training data like Load, but not the model's weights.
+func prepare(s Settings, logger *slog.Logger) (*loader, error) {
+	if err := s.Validate(); err != nil {
+		return nil, err
+	}
+
+	s.EvalEvery = -1 // Skip the evaluation split.
+	l := &loader{Job: &Job{}, settings: s, logger: logger}
+	if s.Model != "" {
+		arch, err := model.ReadArchitectureFS(l.Roots.DirFS(s.Model))
+		if err != nil {
+			return nil, fmt.Errorf("model %s: %w", s.Model, err)
+		}
+		l.Model = arch.Info()
+	}
+
+	var err error
+	l.Tokenizer, err = openTokenizer(nil, s)
+	if err != nil {
+		return nil, err
+	}
+	if err := l.inheritTokenizer(); err != nil {
+		return nil, err
+	}
+	l.train, err = l.loadData(&l.settings, logger)
+	return l, err
+}
+
+// Tokenization returns the tokenizer of a job in its chat format, and the settings with the lengths
+// that the job would use. Unlike Load, it does not read the model's weights.
+func Tokenization(s Settings, logger *slog.Logger) (tokenizer.Tokenizer, Settings, error) {
+	l, err := prepare(s, logger)
+	if err != nil {
+		return nil, s, err
+	}
+	s.MaxSourceLength = l.settings.MaxSourceLength
+	s.MaxTargetLength = l.settings.MaxTargetLength
+	return l.Tokenizer, s, nil
+}
