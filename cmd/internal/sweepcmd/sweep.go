@@ -44,7 +44,7 @@ type sweepFlags struct {
 
 // Sweep returns the "dpt sweep" command.
 func Sweep() *cli.Command {
-	f := sweepFlags{preset: "table1", log: cli.DefaultLog(), nodes: max(1, runtime.NumCPU()/2)}
+	f := sweepFlags{preset: "table1", log: cli.DefaultLog(), nodes: max(1, runtime.GOMAXPROCS(0)/2)}
 	cmd := cli.NewCommand("dpt sweep", "--preset NAME --out DIR [flags]",
 		"Run one of the paper's experiments or a custom grid. Jobs run sequentially on the same workers, which load "+
 			"the backbone once. Each completed run is appended to DIR/results.jsonl and updates the report. Rerun "+
