@@ -1,23 +1,21 @@
-# A queue on one machine: a coordinator and two workers.
+# A queue on one machine: a coordinator, and a worker that uses all cores.
 #
-#     docker compose -f deploy/docker-compose.yaml up --scale worker=2
+#     docker compose -f deploy/docker-compose.yaml up
 #     bin/dpt submit --name cb-1 --task cb --steps 60 --eval-every 20 --max-target-length 8
 #     bin/dpt status        # or http://localhost:9090
 name: dpt
 services:
   coordinator:
-    image: dpt:cpu
+    image: dpt:dev
     build:
       context: ..
       dockerfile: deploy/image/Dockerfile
       target: cpu
+    entrypoint: [dpt-coord]
     command:
-      - dpt-coord
       - --insecure
       - --serve
       - --listen=0.0.0.0:7070
-      - --nodes=2
-      - --min-nodes=1
       - --out=/var/lib/dpt/runs
       - --data-dir=/var/lib/dpt/state
       - --data-root=/var/lib/dpt/data
@@ -33,9 +31,12 @@ services:
     tmpfs: [/tmp]
     restart: unless-stopped
   worker:
-    image: dpt:cpu
+    image: dpt:dev
+    # The coordinator's service builds the image.
+    pull_policy: never
+    depends_on: [coordinator]
+    entrypoint: [dpt-worker]
     command:
-      - dpt-worker
       - --insecure
       - --coord=coordinator:7070
     read_only: true

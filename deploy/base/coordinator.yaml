@@ -59,7 +59,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: coordinator
-          image: dpt:cpu
+          image: dpt:dev
           command: [dpt-coord]
           env:
             # Keep this entry first: the tls-secret component replaces it by index.
@@ -68,11 +68,10 @@ spec:
             # This is the cache for models downloaded from the Hugging Face Hub.
             - name: HF_HOME
               value: /var/lib/dpt/hub
+          # Without --nodes, a job starts with one worker, and the others join it.
           args:
             - --serve
             - --listen=0.0.0.0:7070
-            - --nodes=2
-            - --min-nodes=1
             - --out=/var/lib/dpt/runs
             - --data-dir=/var/lib/dpt/state
             - --http=0.0.0.0:9090

@@ -1,6 +1,7 @@
-# Workers are stateless and can be scaled while a job runs.
+# Workers are stateless and can be scaled while a job runs. Unlike a StatefulSet, a Deployment replaces
+# the pods of an unreachable node. Workers advertise their addresses, so they need no Service.
 apiVersion: apps/v1
-kind: StatefulSet
+kind: Deployment
 metadata:
   name: dpt-worker
   labels:
@@ -8,10 +9,12 @@ metadata:
     app.kubernetes.io/instance: queue
     app.kubernetes.io/component: worker
 spec:
-  # Workers advertise their addresses to the coordinator, so they need no Service.
-  serviceName: ""
   replicas: 2
-  podManagementPolicy: Parallel
+  strategy:
+    rollingUpdate:
+      # An update must not wait for a free GPU.
+      maxSurge: 0
+      maxUnavailable: 25%
   selector:
     matchLabels:
       app.kubernetes.io/name: dpt
@@ -34,7 +37,16 @@ spec:
         fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
-      tolerations: []
+      # Leave a failed node after 10 s instead of the default of 5 minutes.
+      tolerations:
+        - key: node.kubernetes.io/unreachable
+          operator: Exists
+          effect: NoExecute
+          tolerationSeconds: 10
+        - key: node.kubernetes.io/not-ready
+          operator: Exists
+          effect: NoExecute
+          tolerationSeconds: 10
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -46,7 +58,7 @@ spec:
               app.kubernetes.io/component: worker
       containers:
         - name: worker
-          image: dpt:cpu
+          image: dpt:dev
           command: [dpt-worker]
           args:
             - --coord=dpt-coord:7070
@@ -63,6 +75,11 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            # Use one thread per requested CPU, rounded up, instead of all cores of the node.
+            - name: DPT_THREADS
+              valueFrom:
+                resourceFieldRef:
+                  resource: requests.cpu
           ports:
             - name: allreduce
               containerPort: 7072
@@ -83,7 +100,7 @@ spec:
             timeoutSeconds: 2
           resources:
             requests:
-              cpu: 250m
+              cpu: "1"
               memory: 512Mi
             limits:
               memory: 4Gi

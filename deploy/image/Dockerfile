@@ -1,13 +1,12 @@
 # syntax=docker/dockerfile:1
 #
-#     docker buildx build -f deploy/image/Dockerfile --platform linux/amd64,linux/arm64 -t dpt:cpu .
+#     docker buildx build -f deploy/image/Dockerfile --platform linux/amd64,linux/arm64 -t dpt:dev .
+#     docker build -f deploy/image/Dockerfile --target gpu -t dpt-gpu:dev .
+#     docker run --rm --user "$(id -u)" --volume "$PWD:/work" dpt:dev train --task cb --steps 60
 #
 # The targets are cpu, the default, and gpu for NVIDIA GPUs. The images contain only the program
 # and its libraries, without a shell or package manager.
 FROM golang:1.26-bookworm AS source
-RUN apt-get update && \
-    apt-get install --yes --no-install-recommends python3-pip && \
-    rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
@@ -18,19 +17,31 @@ ENV VERSION=$VERSION REVISION=$REVISION
 
 FROM source AS cpu-files
 RUN deploy/image/rootfs cpu /image
+
 FROM source AS gpu-files
+RUN apt-get update && apt-get install --yes --no-install-recommends python3-pip
 RUN deploy/image/rootfs gpu /image
 
-FROM scratch AS gpu
-COPY --from=gpu-files /image /
-ENV PATH=/usr/local/bin LD_LIBRARY_PATH=/usr/local/lib:/usr/local/nvidia/lib64:/usr/lib64 \
-    CUDA_MODULE_LOADING=LAZY \
-    NVIDIA_VISIBLE_DEVICES=all NVIDIA_DRIVER_CAPABILITIES=compute,utility
-USER 65532:65532
-CMD ["dpt", "help"]
-
-FROM scratch AS cpu
-COPY --from=cpu-files /image /
+FROM scratch AS runtime
+ARG VERSION=""
+ARG REVISION=""
+LABEL org.opencontainers.image.title="dpt" \
+      org.opencontainers.image.description="Fault-tolerant distributed prompt tuning" \
+      org.opencontainers.image.licenses="Apache-2.0" \
+      org.opencontainers.image.version="$VERSION" \
+      org.opencontainers.image.revision="$REVISION"
 ENV PATH=/usr/local/bin
 USER 65532:65532
-CMD ["dpt", "help"]
+ENTRYPOINT ["dpt"]
+CMD ["help"]
+
+FROM runtime AS gpu
+COPY --from=gpu-files /image /
+WORKDIR /work
+ENV LD_LIBRARY_PATH=/usr/local/lib:/usr/local/nvidia/lib64:/usr/lib64 \
+    CUDA_MODULE_LOADING=LAZY \
+    NVIDIA_VISIBLE_DEVICES=all NVIDIA_DRIVER_CAPABILITIES=compute,utility
+
+FROM runtime AS cpu
+COPY --from=cpu-files /image /
+WORKDIR /work

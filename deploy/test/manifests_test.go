@@ -31,12 +31,13 @@ import (
 	jobsetv1alpha2 "sigs.k8s.io/jobset/api/jobset/v1alpha2"
 	"sigs.k8s.io/json"
 	"sigs.k8s.io/kustomize/api/krusty"
+	"sigs.k8s.io/kustomize/api/resmap"
 	"sigs.k8s.io/kustomize/kyaml/filesys"
 	"sigs.k8s.io/yaml"
 )
 
 // images lists the images that deploy/image builds.
-var images = []string{"dpt:cpu", "dpt:gpu"}
+var images = []string{"dpt:dev", "dpt-gpu:dev"}
 
 // shellImage has the tar that kubectl cp needs.
 const shellImage = "docker.io/library/busybox:1.37"
@@ -49,6 +50,7 @@ var newObject = map[string]func() metav1.Object{
 	"v1 PersistentVolumeClaim":                func() metav1.Object { return new(corev1.PersistentVolumeClaim) },
 	"v1 Pod":                                  func() metav1.Object { return new(corev1.Pod) },
 	"apps/v1 StatefulSet":                     func() metav1.Object { return new(appsv1.StatefulSet) },
+	"apps/v1 Deployment":                      func() metav1.Object { return new(appsv1.Deployment) },
 	"batch/v1 Job":                            func() metav1.Object { return new(batchv1.Job) },
 	"policy/v1 PodDisruptionBudget":           func() metav1.Object { return new(policyv1.PodDisruptionBudget) },
 	"networking.k8s.io/v1 NetworkPolicy":      func() metav1.Object { return new(networkingv1.NetworkPolicy) },
@@ -88,10 +90,14 @@ func kustomizations(t *testing.T) (dirs []string) {
 	return dirs
 }
 
+func kustomize(dir string) (resmap.ResMap, error) {
+	return krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(filesys.MakeFsOnDisk(), dir)
+}
+
 // render builds a kustomization as kubectl apply -k does. Unknown fields are errors.
 func render(t *testing.T, dir string) (objects []metav1.Object) {
 	t.Helper()
-	resources, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(filesys.MakeFsOnDisk(), dir)
+	resources, err := kustomize(dir)
 	require.NoError(t, err)
 	for _, r := range resources.Resources() {
 		kind := r.GetApiVersion() + " " + r.GetKind()
@@ -123,6 +129,8 @@ func podsOf(o metav1.Object) (pods []*corev1.PodTemplateSpec) {
 	case *corev1.Pod:
 		pods = append(pods, &corev1.PodTemplateSpec{ObjectMeta: o.ObjectMeta, Spec: o.Spec})
 	case *appsv1.StatefulSet:
+		pods = append(pods, &o.Spec.Template)
+	case *appsv1.Deployment:
 		pods = append(pods, &o.Spec.Template)
 	case *batchv1.Job:
 		pods = append(pods, &o.Spec.Template)
@@ -333,8 +341,9 @@ func TestCompose(t *testing.T) {
 	require.NoError(t, err)
 	var file struct {
 		Services map[string]struct {
-			Image   string
-			Command []string
+			Image      string
+			Entrypoint []string
+			Command    []string
 		}
 	}
 	require.NoError(t, yaml.Unmarshal(text, &file))
@@ -343,7 +352,7 @@ func TestCompose(t *testing.T) {
 	for name, s := range file.Services {
 		assert.Contains(t, images, s.Image, name)
 
-		out, err := runProgram(t, slices.Concat(s.Command, []string{"--help"})...)
+		out, err := runProgram(t, slices.Concat(s.Entrypoint, s.Command, []string{"--help"})...)
 		assert.NoErrorf(t, err, "%s: %v: %s", name, s.Command, out)
 
 		for _, arg := range s.Command {

@@ -12,8 +12,8 @@ import (
 // workerOf returns the container of the workers in a kustomization.
 func workerOf(t *testing.T, dir string) corev1.Container {
 	for _, object := range render(t, dir) {
-		if set, ok := object.(*appsv1.StatefulSet); ok && set.Name == "dpt-worker" {
-			return set.Spec.Template.Spec.Containers[0]
+		if workers, ok := object.(*appsv1.Deployment); ok && workers.Name == "dpt-worker" {
+			return workers.Spec.Template.Spec.Containers[0]
 		}
 	}
 	require.Failf(t, "no workers", "in %s", dir)
@@ -24,7 +24,7 @@ func TestReCoRDRequestsGPUs(t *testing.T) {
 	const gpu = corev1.ResourceName("nvidia.com/gpu")
 
 	worker := workerOf(t, "../record")
-	assert.Equal(t, "dpt:gpu", worker.Image)
+	assert.Equal(t, "dpt-gpu:dev", worker.Image)
 	assert.Contains(t, worker.Args, "--gpu=0")
 	assert.Contains(t, worker.Resources.Limits, gpu)
 

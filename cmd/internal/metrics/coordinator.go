@@ -50,7 +50,7 @@ func NewCoordinator() *Coordinator {
 	g.add("dpt_workers", "Workers in the latest generation.")
 	g.add("dpt_workers_ready", "Workers that have loaded the model (leader only).")
 	g.add("dpt_jobs", "Known jobs by status.", "status")
-	g.add("dpt_job_info", "1; the labels describe the current job.", "job", "task", "method", "model")
+	g.add("dpt_job_info", "1; the labels describe the current job.", "job_name", "task", "method", "model")
 	g.add("dpt_job_step", "Committed steps of the current job.")
 	g.add("dpt_job_steps", "Total steps of the current job.")
 	g.add("dpt_job_loss", "Mean token loss of the last committed step, before its update.")

@@ -62,6 +62,12 @@ func TestConventions(t *testing.T) {
 	want := []string{"dpt_build_info"}
 	for _, f := range families {
 		want = append(want, f.GetName())
+
+		// Prometheus renames a label that collides with one of the scrape target's.
+		targetLabels := []string{"job", "instance", "namespace", "pod", "container", "endpoint"}
+		for _, label := range f.GetMetric()[0].GetLabel() {
+			assert.NotContains(t, targetLabels, label.GetName(), f.GetName())
+		}
 	}
 
 	slices.Sort(want)

@@ -1,9 +1,10 @@
-# Kueue admits jobs/oneshot through the LocalQueue dpt, with fewer workers if the quota is short.
+# Kueue admits Jobs, JobSets and TrainJobs through the LocalQueue dpt. jobs/oneshot starts with fewer
+# workers if the quota is short.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:
   - target:
-      kind: Job
+      kind: Job|JobSet|TrainJob
       labelSelector: app.kubernetes.io/name=dpt
     patch: |
       - op: add
@@ -20,3 +21,10 @@ patches:
         path: /metadata/annotations
         value:
           kueue.x-k8s.io/job-min-parallelism: "1"
+  - target:
+      kind: Job
+      labelSelector: app.kubernetes.io/name=dpt,app.kubernetes.io/component=coordinator
+    patch: |
+      - op: add
+        path: /spec/template/spec/containers/0/args/-
+        value: --nodes=1

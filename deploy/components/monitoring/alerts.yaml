@@ -16,12 +16,18 @@ spec:
             summary: The coordinator has no leader, so all jobs are paused.
             description: A majority of the replicas must be connected. Check their logs for unreachable peers.
         - alert: DptReplicaNotReady
-          expr: dpt_replica_ready == 0
+          # A dead replica has no metrics. Either its scrape fails, or its pod is gone and only the
+          # leader still lists it.
+          expr: >-
+            max by (namespace, pod) (dpt_replica_ready) == 0
+            or max by (namespace, pod) (up{pod=~"dpt-coord-[0-9]+"}) == 0
+            or max by (namespace, pod) (label_replace(dpt_replica_lag_entries, "pod", "$1", "replica", "(.+)"))
+            unless on (namespace, pod) dpt_replica_ready
           for: 5m
           labels:
             severity: warning
           annotations:
-            summary: Replica {{ $labels.pod }} has no leader or is lagging.
+            summary: Replica {{ $labels.pod }} is down, has no leader or is lagging.
             description: Another replica failure may lose the quorum.
         - alert: DptNoWorkers
           expr: >-

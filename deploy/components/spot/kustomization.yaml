@@ -1,25 +1,46 @@
-# Allow workers, but not the coordinator, on spot nodes. A preemption repeats only the current step.
+# Allow workers and the shards of a sweep, but not the coordinator, on spot nodes. A preemption repeats
+# only the current step.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
+components:
+  - ../internal/reject-trainjob
 patches:
   - target:
-      kind: StatefulSet|Job
-      labelSelector: app.kubernetes.io/name=dpt,app.kubernetes.io/component=worker
+      kind: Deployment|Job
+      labelSelector: app.kubernetes.io/name=dpt,app.kubernetes.io/component in (worker,sweep)
     patch: |
       - op: replace
         path: /spec/template/spec/terminationGracePeriodSeconds
         value: 15
       - op: add
         path: /spec/template/spec/tolerations/-
-        value:
-          key: cloud.google.com/gke-spot
-          operator: Equal
-          value: "true"
-          effect: NoSchedule
+        value: {key: cloud.google.com/gke-spot, operator: Equal, value: "true", effect: NoSchedule}
       - op: add
         path: /spec/template/spec/tolerations/-
-        value:
-          key: kubernetes.azure.com/scalesetpriority
-          operator: Equal
-          value: spot
-          effect: NoSchedule
+        value: {key: kubernetes.azure.com/scalesetpriority, operator: Equal, value: spot, effect: NoSchedule}
+  - target:
+      kind: JobSet
+      labelSelector: app.kubernetes.io/name=dpt
+    patch: |
+      - op: replace
+        path: /spec/replicatedJobs/1/template/spec/template/spec/terminationGracePeriodSeconds
+        value: 15
+      - op: add
+        path: /spec/replicatedJobs/1/template/spec/template/spec/tolerations/-
+        value: {key: cloud.google.com/gke-spot, operator: Equal, value: "true", effect: NoSchedule}
+      - op: add
+        path: /spec/replicatedJobs/1/template/spec/template/spec/tolerations/-
+        value: {key: kubernetes.azure.com/scalesetpriority, operator: Equal, value: spot, effect: NoSchedule}
+  - target:
+      kind: TrainingRuntime
+      labelSelector: app.kubernetes.io/name=dpt
+    patch: |
+      - op: replace
+        path: /spec/template/spec/replicatedJobs/1/template/spec/template/spec/terminationGracePeriodSeconds
+        value: 15
+      - op: add
+        path: /spec/template/spec/replicatedJobs/1/template/spec/template/spec/tolerations/-
+        value: {key: cloud.google.com/gke-spot, operator: Equal, value: "true", effect: NoSchedule}
+      - op: add
+        path: /spec/template/spec/replicatedJobs/1/template/spec/template/spec/tolerations/-
+        value: {key: kubernetes.azure.com/scalesetpriority, operator: Equal, value: spot, effect: NoSchedule}

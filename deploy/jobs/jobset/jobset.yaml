@@ -2,10 +2,13 @@ apiVersion: jobset.x-k8s.io/v1alpha2
 kind: JobSet
 metadata:
   name: dpt-set
+  labels:
+    app.kubernetes.io/name: dpt
 spec:
   successPolicy:
     operator: All
     targetReplicatedJobs: [coordinator]
+  # The components patch these jobs by index, so keep their order.
   replicatedJobs:
     - name: coordinator
       template:
@@ -43,10 +46,13 @@ spec:
                   type: RuntimeDefault
               containers:
                 - name: coordinator
-                  image: dpt:cpu
+                  image: dpt:dev
                   command: [dpt-coord]
+                  env:
+                    # Keep this entry first: the tls-secret component replaces it by index.
+                    - name: DPT_INSECURE
+                      value: "true"
                   args:
-                    - --insecure
                     - --listen=0.0.0.0:7070
                     - --nodes=2
                     - --min-nodes=1
@@ -122,10 +128,18 @@ spec:
               tolerations: []
               containers:
                 - name: worker
-                  image: dpt:cpu
+                  image: dpt:dev
                   command: [dpt-worker]
+                  env:
+                    # Keep this entry first: the tls-secret component replaces it by index.
+                    - name: DPT_INSECURE
+                      value: "true"
+                    # Use one thread per requested CPU, rounded up, instead of all cores of the node.
+                    - name: DPT_THREADS
+                      valueFrom:
+                        resourceFieldRef:
+                          resource: requests.cpu
                   args:
-                    - --insecure
                     - --coord=dpt-set-coordinator-0-0.dpt-set:7070
                     - --listen=0.0.0.0:7072
                     - --http=0.0.0.0:9090
@@ -138,7 +152,7 @@ spec:
                       containerPort: 9090
                   resources:
                     requests:
-                      cpu: 250m
+                      cpu: "1"
                       memory: 512Mi
                     limits:
                       memory: 4Gi

@@ -65,7 +65,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: coordinator
-          image: dpt:cpu
+          image: dpt:dev
           command: [dpt-coord]
           env:
             # Keep this entry first: the tls-secret component replaces it by index.

@@ -40,12 +40,17 @@ spec:
       tolerations: []
       containers:
         - name: worker
-          image: dpt:cpu
+          image: dpt:dev
           command: [dpt-worker]
           env:
             # Keep this entry first: the tls-secret component replaces it by index.
             - name: DPT_INSECURE
               value: "true"
+            # Use one thread per requested CPU, rounded up, instead of all cores of the node.
+            - name: DPT_THREADS
+              valueFrom:
+                resourceFieldRef:
+                  resource: requests.cpu
           args:
             - --coord=dpt-run:7070
             - --listen=0.0.0.0:7072
@@ -59,7 +64,7 @@ spec:
               containerPort: 9090
           resources:
             requests:
-              cpu: 250m
+              cpu: "1"
               memory: 512Mi
             limits:
               memory: 4Gi

@@ -30,6 +30,7 @@ spec:
       restartPolicy: Never
       automountServiceAccountToken: false
       enableServiceLinks: false
+      terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -38,13 +39,19 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
+      tolerations: []
       containers:
         - name: sweep
-          image: dpt:cpu
+          image: dpt:dev
           command: [dpt, sweep]
           env:
             - name: HOME # Downloaded models are cached below this directory.
               value: /tmp
+            # Use one thread per requested CPU, rounded up, instead of all cores of the node.
+            - name: DPT_THREADS
+              valueFrom:
+                resourceFieldRef:
+                  resource: requests.cpu
           args:
             - --shard=$(JOB_COMPLETION_INDEX)/2
             - --out=/run/dpt/out
@@ -56,7 +63,7 @@ spec:
             - --steps=4
           resources:
             requests:
-              cpu: 250m
+              cpu: "1"
               memory: 512Mi
             limits:
               memory: 4Gi

@@ -4,6 +4,8 @@ apiVersion: trainer.kubeflow.org/v1alpha1
 kind: TrainJob
 metadata:
   name: cb-1
+  labels:
+    app.kubernetes.io/name: dpt
 spec:
   runtimeRef:
     kind: TrainingRuntime

@@ -1,4 +1,5 @@
-# The cluster test deploys three replicas with TLS and two workers.
+# The cluster test deploys three replicas with TLS and two workers. The CPU limit leaves a small
+# machine enough time for Kubernetes.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: dpt
@@ -9,7 +10,7 @@ components:
   - ../../components/tls-secret
 patches:
   - target:
-      kind: StatefulSet
+      kind: Deployment
     patch: |
       - op: replace
         path: /spec/template/spec/containers/0/resources
@@ -18,4 +19,5 @@ patches:
             cpu: 50m
             memory: 64Mi
           limits:
+            cpu: 200m
             memory: 1Gi

@@ -7,7 +7,7 @@ spec:
     spec:
       initContainers:
         - name: data
-          image: dpt:cpu
+          image: dpt:dev
           command: [dpt, data, get]
           args:
             - superglue

@@ -33,7 +33,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: submit
-          image: dpt:cpu
+          image: dpt:dev
           command: [dpt, submit]
           env:
             # Keep this entry first: the tls-secret component replaces it by index.

@@ -19,7 +19,7 @@ patches:
         path: /spec/template/spec/containers/0/args/-
         value: --steps=300
   - target:
-      kind: StatefulSet
+      kind: Deployment
       name: dpt-worker
     patch: |
       - op: replace

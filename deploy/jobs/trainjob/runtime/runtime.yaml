@@ -2,6 +2,8 @@ apiVersion: trainer.kubeflow.org/v1alpha1
 kind: TrainingRuntime
 metadata:
   name: dpt
+  labels:
+    app.kubernetes.io/name: dpt
 spec:
   mlPolicy:
     numNodes: 1 # This counts coordinators.
@@ -10,6 +12,7 @@ spec:
       successPolicy:
         operator: All
         targetReplicatedJobs: [node]
+      # The components patch these jobs by index, so keep their order.
       replicatedJobs:
         # The Trainer passes the TrainJob's arguments to the job named "node".
         - name: node
@@ -51,10 +54,9 @@ spec:
                       type: RuntimeDefault
                   containers:
                     - name: node
-                      image: dpt:cpu
+                      image: dpt:dev
                       command:
                         - dpt-coord
-                        - --insecure
                         - --listen=0.0.0.0:7070
                         - --nodes=2
                         - --min-nodes=1
@@ -63,6 +65,9 @@ spec:
                         - --http-plain
                         - --log-format=json
                       env:
+                        # Keep this entry first: the tls-secret component replaces it by index.
+                        - name: DPT_INSECURE
+                          value: "true"
                         - name: RUN
                           valueFrom:
                             fieldRef:
@@ -130,16 +135,23 @@ spec:
                   tolerations: []
                   containers:
                     - name: worker
-                      image: dpt:cpu
+                      image: dpt:dev
                       command: [dpt-worker]
                       args:
-                        - --insecure
                         - --coord=$(RUN)-node-0-0.$(RUN):7070
                         - --listen=0.0.0.0:7072
                         - --http=0.0.0.0:9090
                         - --http-plain
                         - --log-format=json
                       env:
+                        # Keep this entry first: the tls-secret component replaces it by index.
+                        - name: DPT_INSECURE
+                          value: "true"
+                        # Use one thread per requested CPU, rounded up, instead of all cores of the node.
+                        - name: DPT_THREADS
+                          valueFrom:
+                            resourceFieldRef:
+                              resource: requests.cpu
                         - name: RUN
                           valueFrom:
                             fieldRef:
@@ -151,7 +163,7 @@ spec:
                           containerPort: 9090
                       resources:
                         requests:
-                          cpu: 250m
+                          cpu: "1"
                           memory: 512Mi
                         limits:
                           memory: 4Gi
