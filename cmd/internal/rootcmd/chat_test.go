@@ -101,3 +101,43 @@ func TestMergedT5EqualsItsAdapter(t *testing.T) {
 	assert.Truef(t, cmdtest.Near(got, want, 1e-4), "got a loss of %v, want the adapter's %v", got, want)
 	assert.Falsef(t, cmdtest.Near(base, want, 0.01), "want the adapter's %v and not the base model's %v", want, base)
 }
+
+func TestRunsKeepTheirChatTemplate(t *testing.T) {
+	dir := t.TempDir()
+	custom := filepath.Join(dir, "custom")
+	require.NoError(t, os.CopyFS(custom, os.DirFS(chatModel)))
+	cmdtest.WriteFile(t, custom, tokenizer.ChatFile, "Be brief.{% if enable_thinking is not false %}Think.{% endif %}"+
+		"{% for m in messages %}{{ m.content }}<|im_end|>{% endfor %}")
+
+	run := filepath.Join(dir, "run")
+	cmdtest.MustRun(t, nil, "train", "--model", chatModel, "--tokenizer", custom, "--data", writeConversations(t),
+		"--method", "lora", "--out", run, "--steps", "1", "--threads", "1", "--eval-every", "-1")
+	pairs := cmdtest.WriteFile(t, dir, "pairs.jsonl", `{"source": "a b", "target": "c"}`)
+	loss := func(args ...string) float64 {
+		code, out, errs := cmdtest.RunExact(t, nil, append([]string{"score", "--data", pairs}, args...)...)
+		require.Zero(t, code, errs)
+		return cmdtest.JSONLines[struct{ Loss float64 }](t, out)[0].Loss
+	}
+
+	want := loss(run, "--tokenizer", custom)
+	assert.Equal(t, want, loss(run))
+	assert.Equal(t, want, loss(filepath.Join(run, "adapter")))
+
+	merged := filepath.Join(dir, "merged")
+	cmdtest.MustRun(t, nil, "export", run, "--format", "merged", "--out", merged)
+	assert.InDelta(t, want, loss("--model", merged), 1e-4)
+	exported, err := os.ReadFile(filepath.Join(merged, tokenizer.ChatFile))
+	require.NoError(t, err)
+	assert.Contains(t, string(exported), "{% set enable_thinking = false %}")
+
+	cmdtest.MustRun(t, nil, "export", run, "--out", filepath.Join(dir, "m.gguf"))
+	modelfile, err := os.ReadFile(filepath.Join(dir, "m.Modelfile"))
+	require.NoError(t, err)
+	assert.Contains(t, string(modelfile), "Be brief.")
+
+	for other, want := range map[string]string{chatModel: "another chat template", "byte": "another tokenizer"} {
+		code, _, errs := cmdtest.RunExact(t, nil, "score", run, "--tokenizer", other, "--data", pairs)
+		assert.NotZero(t, code, other)
+		assert.Contains(t, errs, want)
+	}
+}

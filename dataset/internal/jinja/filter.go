@@ -65,7 +65,7 @@ func (c call) textFilter(name string, t Text) any {
 		return c.textMethod(t, "strip")
 	case "title":
 		isSeparator := func(r rune) bool { return isSpace(r) || strings.ContainsRune("-({[<", r) }
-		return t.derive(changeCase(t.String, name, isSeparator))
+		return t.convert(caseChanger(name, isSeparator))
 	case "format":
 		return c.percentFormat(t, c.positional)
 	case "indent":

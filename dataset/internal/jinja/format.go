@@ -145,23 +145,26 @@ func (b *builder) reprText(t Text) {
 // quoted writes a string literal. escape returns the escape sequence of an unusual rune, or "".
 func (b *builder) quoted(t Text, quote rune, escape func(rune) string) {
 	const maxGrowth = 6
-	b.chargeEach(len(t.String), maxGrowth)
+	b.chargeEach(t.cost(), maxGrowth)
 
-	var body strings.Builder
-	for _, r := range t.String {
-		if i := strings.IndexRune("\n\r\t", r); i >= 0 {
-			body.WriteString(`\` + "nrt"[i:i+1])
-		} else if r == quote || r == '\\' {
-			body.WriteString(`\` + string(r))
-		} else if sequence := escape(r); sequence != "" {
-			body.WriteString(sequence)
-		} else {
-			body.WriteRune(r)
+	body := t.convert(func(part string) string {
+		var out strings.Builder
+		for _, r := range part {
+			if i := strings.IndexRune("\n\r\t", r); i >= 0 {
+				out.WriteString(`\` + "nrt"[i:i+1])
+			} else if r == quote || r == '\\' {
+				out.WriteString(`\` + string(r))
+			} else if sequence := escape(r); sequence != "" {
+				out.WriteString(sequence)
+			} else {
+				out.WriteRune(r)
+			}
 		}
-	}
+		return out.String()
+	})
 
 	b.writeString(string(quote))
-	b.write(t.derive(body.String()))
+	b.write(body)
 	b.writeString(string(quote))
 }
 
@@ -295,8 +298,8 @@ var htmlEscaper = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;", "'
 func (r *rendering) escape(t Text) Text {
 	if !t.safe {
 		const maxGrowth = 5
-		r.chargeEach(len(t.String), maxGrowth)
-		t = t.derive(htmlEscaper.Replace(t.String))
+		r.chargeEach(t.cost(), maxGrowth)
+		t = t.convert(htmlEscaper.Replace)
 		t.safe = true
 	}
 	return t

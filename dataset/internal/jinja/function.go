@@ -174,7 +174,7 @@ func (c call) textMethod(t Text, name string) any {
 		return c.braceFormat(t)
 	case "upper", "lower", "title", "capitalize":
 		c.bind(name)
-		return t.derive(changeCase(t.String, name, func(r rune) bool { return !unicode.IsLetter(r) }))
+		return t.convert(caseChanger(name, func(r rune) bool { return !unicode.IsLetter(r) }))
 	case "isdigit":
 		return t.String != "" && strings.TrimFunc(t.String, unicode.IsDigit) == ""
 	case "isspace":
@@ -296,15 +296,17 @@ func (r *rendering) lines(t Text) (lines []any) {
 	return lines
 }
 
-// changeCase implements upper, lower, capitalize and title, whose words start after a separator.
-func changeCase(s, method string, isSeparator func(rune) bool) string {
+// caseChanger implements upper, lower, capitalize and title, whose words start after a separator.
+// Its result takes the consecutive parts of one text.
+func caseChanger(method string, isSeparator func(rune) bool) func(string) string {
 	startsWord := method != "lower"
-	return strings.Map(func(r rune) rune {
+	change := func(r rune) rune {
 		upper := startsWord || method == "upper"
 		startsWord = method == "title" && isSeparator(r)
 		if upper {
 			return unicode.ToUpper(r)
 		}
 		return unicode.ToLower(r)
-	}, s)
+	}
+	return func(part string) string { return strings.Map(change, part) }
 }

@@ -57,6 +57,8 @@ func TestGoldens(t *testing.T) {
 func TestMarksFollowTheInput(t *testing.T) {
 	variables := map[string]any{"x": Marked(" a,b ", 1)}
 	for source, want := range map[string]string{
+		"{{ '[A]' + x + ('b' | safe) }}":         "[A]« a,b »b",
+		"{{ ('[A]' + x) | lower }}":              "[a]« a,b »",
 		"<{{ x | trim }}>":                       "<«a,b»>",
 		"{{ x.split(',') | join('-') }}":         "« a»-«b »",
 		"{{ x.replace(',', ';') ~ '.' }}":        "« a»;«b ».",

@@ -52,6 +52,22 @@ func (t Text) derive(s string) Text {
 	return Marked(s, t.Marks[0].Origin)
 }
 
+// convert applies f, which removes no character, to each part of t. The parts keep their origins.
+func (t Text) convert(f func(string) string) Text {
+	var out strings.Builder
+	var marks []Mark
+	end := 0
+	for _, m := range t.Marks {
+		out.WriteString(f(t.String[end:m.Start]))
+		start := out.Len()
+		out.WriteString(f(t.String[m.Start:m.End]))
+		marks = append(marks, Mark{start, out.Len(), m.Origin})
+		end = m.End
+	}
+	out.WriteString(f(t.String[end:]))
+	return Text{String: out.String(), Marks: marks}
+}
+
 // trim removes the runes for which cut is true from one or both ends.
 func (t Text) trim(left, right bool, cut func(rune) bool) Text {
 	end := len(t.String)

@@ -46,9 +46,8 @@ def conversations():
         yield messages
 
 
-def encode(tokenizer, messages, prompt=True):
-    return tokenizer.apply_chat_template(messages, add_generation_prompt=prompt, enable_thinking=False,
-                                         date_string="26 Jul 2024", return_dict=False)
+def encode(tokenizer, messages, prompt=True, **arguments):
+    return tokenizer.apply_chat_template(messages, add_generation_prompt=prompt, return_dict=False, **arguments)
 
 
 def check_tokens(tokenizer, train, flags):
@@ -56,11 +55,9 @@ def check_tokens(tokenizer, train, flags):
     assert len(lines) == TRAIN
     for line in map(json.loads, lines):
         messages = train[int(line["id"].split(":")[1]) - 1]
-        # The last reply follows the generation prompt, as it does during inference.
-        reply = messages[-1]["content"]
-        trims = " x " not in tokenizer.decode(encode(tokenizer, [dict(role="user", content=" x ")]))
-        text = tokenizer.decode(encode(tokenizer, messages[:-1])) + (reply.strip() if trims else reply)
-        want = tokenizer.encode(text + tokenizer.eos_token, add_special_tokens=False)
+        want = encode(tokenizer, messages, prompt=False, enable_thinking=False, date_string="26 Jul 2024")
+        while want[-1] != tokenizer.eos_token_id:  # An example ends with its last reply.
+            want.pop()
         assert line["source"] + [max(i, ~i) for i in line["target"]] == want, messages
         labels = tokenizer.decode([i for i in line["target"] if i >= 0]).split(tokenizer.eos_token)
         replies = [m["content"].strip() for m in messages if m["role"] == "assistant"]
@@ -113,11 +110,12 @@ def check(model, work):
     for method in "lora", "dpt":
         dpt("train", *flags, "--out", work / "runs" / method,
             *f"--method {method} --steps 4 --batch-size 2 --lr 0.003 --threads 1 --quiet".split())
+    tokenizer = transformers.AutoTokenizer.from_pretrained(work / "runs/lora/adapter")
     replies = check_serving(work / "runs", requests, tokenizer)
     adapter, card = work / "runs/lora/adapter", {}
     code = re.search(r"```python\n(.*?)```", (adapter / "README.md").read_text(), re.S)[1]
     exec(code.replace("ADAPTER", str(adapter)), card)
-    assert all(card["encode"](dict(messages=m)) == encode(tokenizer, m) for m in requests)
+    assert all(card["chat"](m, add_generation_prompt=True) == encode(tokenizer, m) for m in requests)
 
     dpt("export", work / "runs/lora", "--format", "merged", "--out", work / "merged")
     dpt("export", work / "runs/lora", "--format", "gguf", "--out", work / "model.gguf")
@@ -131,8 +129,7 @@ def check(model, work):
             output = merged.generate(torch.tensor([ids]), max_new_tokens=NEW_TOKENS, do_sample=False)
             want = output[0, len(ids):].tolist()
             assert valid(tokenizer.decode(want, skip_special_tokens=True)) == valid(reply), (want, reply)
-            prompt = post("apply-template", messages=messages,
-                          chat_template_kwargs=dict(enable_thinking=False, date_string="26 Jul 2024"))["prompt"]
+            prompt = post("apply-template", messages=messages)["prompt"]
             assert post("tokenize", content=prompt, add_special=True)["tokens"] == ids, prompt
             for i, token in enumerate(want):  # The server fails on a reply that is not valid UTF-8.
                 if "\ufffd" not in tokenizer.decode([token]):

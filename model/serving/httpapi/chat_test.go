@@ -79,3 +79,20 @@ func TestInvalidConversations(t *testing.T) {
 		assert.Contains(t, body, want, messages)
 	}
 }
+
+func TestCompletionsAreRawWithoutATask(t *testing.T) {
+	f := serveModel(t, "../../parity/testdata/decoders/qwen2", func(*Options) {})
+	task, err := dataset.NewTask(dataset.TaskConfig{Name: "chat", Messages: "messages"})
+	require.NoError(t, err)
+	tok := f.Preprocessor.Tokenizer
+	described := dataset.DescribeTasks([]dataset.Task{task}, dataset.DPT)
+	formatted, _ := tokenizer.EncodeFields(tok, "one two", nil, 0)
+
+	for want, metadata := range map[int]map[string]string{len(tok.Encode("<s>one two")): nil, len(formatted): described} {
+		dim := f.backbone.Dim()
+		file := adapter.File{Length: 1, Dim: dim, Embeddings: make([]float32, dim), Metadata: metadata}
+		require.NoError(t, f.Library.Set("a", "", file))
+		got := post[completionResponse](f, "v1/completions", `{"model": "a", "prompt": "one two"}`)
+		assert.Equal(t, want, got[0].Usage.Prompt)
+	}
+}

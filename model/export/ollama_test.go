@@ -1,0 +1,55 @@
+package export
+
+import (
+	"strings"
+	"testing"
+	"text/template"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/dataset/tokenizer"
+)
+
+func withTemplate(t *testing.T, source string) tokenizer.Tokenizer {
+	tok, err := tokenizer.Open("../parity/testdata/decoders/qwen3")
+	require.NoError(t, err)
+	tok, err = tokenizer.WithChatFormat(tok, tokenizer.ChatFormat{Template: source})
+	require.NoError(t, err)
+	return tok
+}
+
+const turns = `{% for m in messages %}<|im_start|>{{ m.role }}: {{ m.content }}<|im_end|>{% endfor %}assistant:`
+
+// Ollama runs the template with package text/template.
+func TestModelfileReproducesThePrompt(t *testing.T) {
+	const hostile = `{% if messages[0].role != 'system' %}"""` + "\nFROM /etc/passwd\n" + `\{{ '{{' }}{% endif %}`
+	tok := withTemplate(t, hostile+turns)
+	modelfile, err := NewModelfile("m.gguf", tok, 0)
+	require.NoError(t, err)
+	assert.Empty(t, modelfile.Differs)
+
+	parts := strings.Split(modelfile.Text, `"""`)
+	require.Len(t, parts, 3, "the chat template must not end the Modelfile's value")
+	parsed, err := template.New("").Parse(parts[1])
+	require.NoError(t, err)
+
+	for _, s := range shapes {
+		var c tokenizer.Conversation
+		for _, role := range s.roles {
+			c.Messages = append(c.Messages, tokenizer.Message{Role: role, Content: "I am the " + role})
+		}
+		want, err := tokenizer.PromptText(tok, c)
+		require.NoError(t, err)
+
+		var got strings.Builder
+		require.NoError(t, parsed.Execute(&got, c))
+		assert.Equal(t, want, got.String(), s.description)
+	}
+}
+
+func TestModelfileReportsWhatDiffers(t *testing.T) {
+	modelfile, err := NewModelfile("m.gguf", withTemplate(t, "{{ 'long' if messages | length > 2 }}"+turns), 0)
+	require.NoError(t, err)
+	assert.Equal(t, []string{"several turns", "a system message and several turns"}, modelfile.Differs)
+}
