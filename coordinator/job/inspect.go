@@ -60,10 +60,15 @@ type SavedAdapter struct {
 	Task       *SavedTask // Task is nil for an adapter of another tool, which records none.
 }
 
+// QueryPrefix precedes each input of the E5 encoders.
+const QueryPrefix = "query: "
+
 // SavedTask describes the first task on which an adapter was trained.
 type SavedTask struct {
 	Template string
 	BuiltIn  bool
+	// HasQueryPrefix is set if the task's inputs start with QueryPrefix.
+	HasQueryPrefix bool
 	// Labels is a digest, because a description may be sent to clients that cannot read the adapter.
 	Labels string
 }
@@ -181,7 +186,12 @@ func inspectAdapter(roots fsutil.Roots, path string) (*SavedAdapter, error) {
 	}
 	if tasks != nil {
 		first := tasks[0]
-		saved.Task = &SavedTask{Template: string(template), BuiltIn: first.Embedded(), Labels: labelsDigest(first)}
+		saved.Task = &SavedTask{
+			Template:       string(template),
+			BuiltIn:        first.Embedded(),
+			HasQueryPrefix: strings.HasPrefix(first.Config().Source, QueryPrefix),
+			Labels:         labelsDigest(first),
+		}
 	}
 	return saved, nil
 }

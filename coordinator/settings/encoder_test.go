@@ -11,6 +11,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/settings"
+	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/optim"
@@ -69,6 +70,51 @@ func TestEncoderOnlyFitsHead(t *testing.T) {
 		assert.True(t, s.OnlyFitsHead(), name)
 		assert.False(t, s.TaskConfigs[0].Holdout, name)
 		assert.Zero(t, s.Patience, name)
+	}
+}
+
+func TestEncoderOnlyFitsHeadForManySmallClasses(t *testing.T) {
+	for classes, want := range map[int]string{10: "dpt", 11: "head"} {
+		task := &settings.ColumnTask{Data: "data", Examples: 2000, MeanBytes: 50, Validates: true}
+		task.Config = dataset.TaskConfig{Name: dataset.Custom, Source: "{text}", Answer: "label"}
+		for i := range classes {
+			task.Config.Labels = append(task.Config.Labels, dataset.Label{Data: fmt.Sprint(i)})
+		}
+
+		request := settings.Request{Columns: &settings.Columns{Text: []string{"text"}, Label: "label"}}
+		s, err := settings.Resolve(request, settings.Inputs{Family: job.Encoder, Task: task})
+		require.NoError(t, err)
+		assert.Equal(t, want, s.Method, "%d classes", classes)
+	}
+}
+
+func TestInputPrefix(t *testing.T) {
+	const snapshot = "cache/models--intfloat--e5-base-v2/snapshots/0123456789012345678901234567890123456789"
+	for name, c := range map[string]struct {
+		model   string
+		initial *job.SavedTask
+		want    string
+	}{
+		"the default encoder": {want: "query: {text}"},
+		"a revision":          {model: "intfloat/multilingual-e5-large@main", want: "query: {text}"},
+		"a cached snapshot":   {model: snapshot, want: "query: {text}"},
+		"another encoder":     {model: "sentence-transformers/all-MiniLM-L6-v2", want: "{text}"},
+		"an instruction E5":   {model: "intfloat/multilingual-e5-large-instruct", want: "{text}"},
+		"an adapter with it":  {model: "copy", initial: &job.SavedTask{HasQueryPrefix: true}, want: "query: {text}"},
+		"an adapter without":  {initial: &job.SavedTask{}, want: "{text}"},
+	} {
+		request := settings.Request{Model: c.model, Columns: &settings.Columns{Text: []string{"text"}, Label: "label"}}
+		config := dataset.TaskConfig{Name: dataset.Custom, Source: "{text}", Answer: "label"}
+		config.Labels = []dataset.Label{{Data: "a"}, {Data: "b"}}
+		inputs := settings.Inputs{Family: job.Encoder, Task: &settings.ColumnTask{Data: "data", Config: config}}
+		if c.initial != nil {
+			request.Init = "run"
+			inputs.Initial = &job.SavedAdapter{Path: "run", Shape: adapter.Shape{Method: "head"}, Task: c.initial}
+		}
+
+		s, err := settings.Resolve(request, inputs)
+		require.NoError(t, err, name)
+		assert.Equal(t, c.want, s.TaskConfigs[0].Source, name)
 	}
 }
 

@@ -2,10 +2,12 @@ package settings
 
 import (
 	"cmp"
+	"regexp"
 
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/model/optim"
 	"github.com/dptune/dpt/model/prompt"
 )
@@ -58,6 +60,8 @@ func (r *resolver) defaultMethod() candidate[string] {
 	switch {
 	case examples < minExamplesForPrompt:
 		return because(adapter.MethodHead, "too few examples to validate a prompt")
+	case examples < minExamplesPerClass*len(task.Config.Labels):
+		return because(adapter.MethodHead, "too few examples per class to spare a holdout")
 	case task.MeanBytes > maxBytesForPrompt:
 		return because(adapter.MethodHead, "a prompt is slow to train on long texts")
 	case !task.Validates || neverEvaluates:
@@ -71,6 +75,9 @@ const (
 	// minExamplesForPrompt leaves a holdout of about 200. A smaller one cannot tell which state is
 	// better, and its examples are worth more to the head.
 	minExamplesForPrompt = 1800
+	// minExamplesPerClass is the mean below which the examples of a holdout add more to the head than
+	// a prompt does.
+	minExamplesPerClass = 200
 	// maxBytesForPrompt is the mean length at which the token limit still allows about 70 steps.
 	maxBytesForPrompt = 400
 )
@@ -366,6 +373,18 @@ const (
 	englishEncoder      = "intfloat/e5-small-v2"
 	multilingualEncoder = "sentence-transformers/paraphrase-multilingual-MiniLM-L12-v2"
 )
+
+// e5Names matches the encoders that were trained with job.QueryPrefix before every text, with an
+// optional revision. Their model cards recommend it for classification, but no file records it.
+var e5Names = regexp.MustCompile(`^intfloat/(multilingual-)?e5-(small|base|large)(-v2)?(@.*)?$`)
+
+// defaultInputPrefix returns the text before each input of a task that the columns define.
+func (r *resolver) defaultInputPrefix() candidate[string] {
+	if r.initial != nil && r.initial.Task != nil {
+		return when(r.initial.Task.HasQueryPrefix, because(job.QueryPrefix, FromInitialAdapter))
+	}
+	return when(e5Names.MatchString(hub.NameOf(r.Model)), because(job.QueryPrefix, "E5 was trained with it"))
+}
 
 // maxForeignShare is the highest dataset.Training.ForeignShare for the English encoder. It is low
 // because the multilingual encoder loses far less on English than the English one on anything else.

@@ -109,6 +109,9 @@ func (r *resolver) resolveTask() (err error) {
 		r.Data = pick(r, "data", chosen(task.Data))
 		r.Task = pick(r, "task", because(task.Config.Name, "the chosen columns"))
 		r.TaskConfigs = []dataset.TaskConfig{task.Config}
+		if prefix := r.defaultInputPrefix(); prefix.value != "" && task.Config.Source != "" {
+			r.TaskConfigs[0].Source = pick(r, "input-prefix", prefix) + task.Config.Source
+		}
 	} else {
 		r.Data = pick(r, "data", chosen(request.Data))
 		r.Task = pick(r, "task", chosen(request.Task), because(r.Task, FromDefault))

@@ -8,6 +8,10 @@ import (
 // WindowBreak separates the windows in the IDs that [EncodeWindows] returns. It is not a token.
 const WindowBreak = 1 << 29
 
+// ShortWindow is the length of the windows of a split text. Sentence encoders are trained on short
+// passages, so these give better features than windows of 512 tokens, and attention costs less.
+const ShortWindow = 256
+
 // Windows splits IDs at each [WindowBreak]. The results share the memory of ids.
 func Windows(ids []int32) (windows [][]int32) {
 	for {
@@ -32,7 +36,7 @@ func CountTokens(ids []int32) (n int) {
 
 // EncodeWindows is like [EncodeFields] for an encoder that accepts at most window tokens at a time.
 // It splits a longer text into as few windows of about equal length as possible, and separates them
-// with [WindowBreak].
+// with [WindowBreak]. If the text has one field, they have at most [ShortWindow] tokens.
 //
 // Each window is a complete input: it repeats the special tokens, the prefix, the template and any
 // field that takes at most an equal share of the remaining room. The other fields are divided among
@@ -54,6 +58,10 @@ func EncodeWindows(t Tokenizer, text string, fields []Span, window, limit int) (
 	}
 
 	doc := document{ids: whole, fields: locateFields()}
+	if len(doc.fields) == 1 && doc.fixedTokens() <= ShortWindow/2 {
+		window = min(window, ShortWindow)
+	}
+
 	count, sizes := doc.plan(window, limit)
 	if sizes == nil {
 		return EncodeFields(t, text, fields, single)
@@ -106,6 +114,15 @@ type document struct {
 	fields []Span // fields holds ascending, disjoint ranges of ids.
 }
 
+// fixedTokens returns the number of tokens outside the fields.
+func (d document) fixedTokens() int {
+	n := len(d.ids)
+	for _, f := range d.fields {
+		n -= f.End - f.Start
+	}
+	return n
+}
+
 // repeated is the size of a field that each window holds in full.
 const repeated = -1
 
@@ -129,10 +146,7 @@ func (d document) plan(window, limit int) (count int, sizes []int) {
 // fieldSizes divides the fields among count windows of the given length. complete reports whether
 // that needs no truncation. sizes is nil if a window has no room for one token of each field.
 func (d document) fieldSizes(count, length int) (sizes []int, complete bool) {
-	room := length - len(d.ids)
-	for _, f := range d.fields {
-		room += f.End - f.Start
-	}
+	room := length - d.fixedTokens()
 	share := room / len(d.fields)
 	if share < 1 {
 		return nil, false

@@ -96,7 +96,29 @@ func TestWindowsOfAHugeTextAreBounded(t *testing.T) {
 	text := strings.Repeat("word ", 200_000)
 	ids, removed := EncodeWindows(tok, text, nil, window, limit)
 	assert.Equal(t, limit, CountTokens(ids))
-	assert.Len(t, Windows(ids), limit/window)
-	assert.Equal(t, len(text)-limit/window*(window-2), len(removed))
+	assert.Len(t, Windows(ids), limit/ShortWindow)
+	assert.Equal(t, len(text)-limit/ShortWindow*(ShortWindow-2), len(removed))
 	assert.LessOrEqual(t, counter.bytes, 2*len(text), "the text was encoded too often")
+}
+
+func TestOnlyASplitTextHasShortWindows(t *testing.T) {
+	const window = 512
+	for name, c := range map[string]struct {
+		length int
+		fields []Span
+		want   []int
+	}{
+		"a text that fits": {length: 510, want: []int{512}},
+		"a longer text":    {length: 600, want: []int{202, 202, 202}},
+		"a long template":  {length: 600, fields: []Span{{200, 600}}, want: []int{402, 402}},
+		"a pair":           {length: 800, fields: []Span{{0, 200}, {200, 800}}, want: []int{503, 503}},
+	} {
+		ids, _ := EncodeWindows(byteEncoder(""), strings.Repeat("a", c.length), c.fields, window, 0)
+
+		var lengths []int
+		for _, w := range Windows(ids) {
+			lengths = append(lengths, len(w))
+		}
+		assert.Equal(t, c.want, lengths, name)
+	}
 }

@@ -36,7 +36,7 @@ var metadataFacts = []Fact{
 	{"method", "method"},
 	{"step", "trained steps"},
 	{"max_source_length", "maximum source tokens"},
-	{WindowLengthKey, "maximum tokens per window"},
+	{WindowLengthKey, "maximum tokens without windows"},
 	{"max_target_length", "maximum target tokens"},
 	{"truncation", "truncation"},
 	{"decoding", "decoding"},

@@ -111,7 +111,13 @@ def sklearn(name):
     search = model_selection.GridSearchCV(linear_model.LogisticRegression(max_iter=300),
                                           {"C": [0.003, 0.01, 0.03, 0.1, 0.3]}, cv=3, scoring="neg_log_loss")
     classifier = pipeline.make_pipeline(preprocessing.StandardScaler(), search)
-    return {"model": model, **baseline(name, lambda _: SentenceTransformer(model, device="cpu").encode, classifier)}
+    prompt = "query: " if model == ENCODERS["e5"] else None
+
+    def load(_):
+        encoder = SentenceTransformer(model, device="cpu")
+        return lambda texts: encoder.encode(texts, prompt=prompt)
+
+    return {"model": model, **baseline(name, load, classifier)}
 
 
 def measure(experiment):
