@@ -259,7 +259,7 @@ parity: build ## Compare with Transformers, PyTorch and PEFT. Needs internal/scr
 	$(PYTHON) internal/scripts/parity/run.py $(PARITY_FLAGS)
 
 .PHONY: check-kernels
-check-kernels: cuda ## Test the CUDA engine on an emulated GPU that checks every memory access.
+check-kernels: cuda ## Test the CUDA engine on an emulated GPU that detects races in every launch.
 	. bin/cuda/env && DPT_TEST_ALL=1 DPT_EMULATED_CHECK=1 $(gotest) -count=1 -tags 'gpu' ./model/engine/cuda
 
 .PHONY: gpu-check-files
@@ -292,5 +292,5 @@ proto: ## Regenerate the protobuf and gRPC code. Needs protoc.
 	PATH='$(CURDIR)/bin/tools':"$$PATH" $(GO) generate ./coordinator/... ./dataset/tokenizer/...
 
 .PHONY: kernels
-kernels: ## Download NVIDIA's compiler and rebuild the embedded CUDA kernels.
+kernels: ## Download NVRTC and ptxas, and rebuild the embedded CUDA kernels.
 	PYTHON='$(PYTHON)' $(GO) run ./model/engine/cuda/internal/compile

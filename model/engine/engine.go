@@ -246,7 +246,8 @@ type Engine interface {
 	ScatterRows(dst, src Tensor, rows Index)
 
 	// NormForward: y [n,e] = x·r ∘ g with r [n,1] = 1/sqrt(mean(x²)+eps), T5's RMS norm.
-	// Backward needs x and r.
+	// Backward needs x and r. In both, r may have one column per head, in which case each of the
+	// heads of x [n, heads·e] is normalized separately.
 	NormForward(y, r, x Tensor, g NormWeight, eps float64)
 	// AddNormForward: sum [n,e] = x + delta, then NormForward(y, r, sum, g, eps). sum may be x
 	// itself.
@@ -279,11 +280,15 @@ type Engine interface {
 
 	// AttentionForward: within each segment and head h (the h-th of `heads` equal column groups),
 	// out = softmax(q·kᵀ + bias)·v, scores not scaled, as in T5. q, out [nq, heads·d], k, v
-	// [nk, heads·d], bias may be nil. lse [nq, heads] becomes the log of the softmax denominators.
-	// Backward needs q, k, v, out and lse.
+	// [nk, heads·d/group], bias may be nil. lse [nq, heads] becomes the log of the softmax
+	// denominators. Backward needs q, k, v, out and lse.
+	//
+	// The width of k determines group, the number of query heads per key head: head h attends to head
+	// h/group of k and v (grouped-query attention; Ainslie et al., 2023).
 	AttentionForward(out, lse, q, k, v Tensor, seg Segments, bias Bias, heads int)
-	// AttentionBackward: dq, dk, dv from dout [nq, heads·d]. Rows of dk and dv outside every
-	// segment are left alone.
+	// AttentionBackward: dq, dk, dv from dout [nq, heads·d]. dk and dv are stacks of group
+	// matrices with the shape of k, which the caller sums: matrix h%group holds the term of query head
+	// h. Their rows outside every segment are left alone.
 	AttentionBackward(dq, dk, dv, dout, out, lse, q, k, v Tensor, seg Segments, bias Bias, heads int)
 	// MergeAttention combines the results of AttentionForward for the same queries and two sets of
 	// keys: out [n, heads·d] and lse [n, heads] become those of attention over both sets. Given the
@@ -336,6 +341,19 @@ type Engine interface {
 	// Argmax waits for logits [n,v] and writes the column of each row's first maximum to dst [n];
 	// -1 for a row that holds a NaN.
 	Argmax(dst []int32, logits Tensor) error
+}
+
+// QueryGroup returns the number of query heads per key head in attention. It panics unless the
+// widths of q and k describe whole groups.
+func QueryGroup(q, k Tensor, heads int) int {
+	if q.Cols() == k.Cols() {
+		return 1
+	}
+	if k.Cols() == 0 || q.Cols()%k.Cols() != 0 || q.Cols() == 0 || heads%(q.Cols()/k.Cols()) != 0 {
+		panic(fmt.Sprintf("engine: attention: %d key columns for %d heads in %d query columns",
+			k.Cols(), heads, q.Cols()))
+	}
+	return q.Cols() / k.Cols()
 }
 
 // Masker is an Engine that can skip the gradients that a ReLU discards.

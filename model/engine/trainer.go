@@ -15,7 +15,7 @@ type Trainer interface {
 	// [n,1] and the gradient dy [n,e] of its result.
 	NormWeightGradient(dg, dy, x, r Tensor)
 	// AttentionBiasGradient: dbias [heads, hi-lo+1] += the gradient of bias, whose distances are lo
-	// to hi, for the operands of AttentionBackward.
+	// to hi, for the operands of AttentionBackward. Heads must not be grouped.
 	AttentionBiasGradient(dbias, dout, out, lse, q, k, v Tensor, seg Segments, bias Bias, heads int)
 
 	// SetLinear replaces a weight's values, concatenated as in LinearSpec. A weight from

@@ -2,13 +2,13 @@ package llama
 
 import (
 	"math"
+	"slices"
 
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/nn"
 )
 
-// attention is a grouped-query attention sublayer (Ainslie et al., 2023). It calls the engine once
-// per query head, so the heads of a group share their keys and values without copies.
+// attention is a grouped-query attention sublayer (Ainslie et al., 2023). Each op covers all heads.
 type attention struct {
 	norm         nn.RMSNorm
 	qkv, o       *nn.Linear
@@ -18,10 +18,11 @@ type attention struct {
 // attentionSaved holds the activations for the backward pass.
 type attentionSaved struct {
 	norm nn.NormSaved
-	// With QK normalization, projected is its input, and r [n, heads + KV heads] its statistics.
-	projected, r engine.Tensor
-	qkv          engine.Tensor // [n, inner + 2·kv]: after rotation and scaling
-	out, lse     engine.Tensor // [n, inner] and [n, heads]
+	// With QK normalization, projected is its input, and qr [n, heads] and kr [n, KV heads] are its
+	// statistics.
+	projected, qr, kr engine.Tensor
+	qkv               engine.Tensor // [n, inner + 2·kv]: after rotation and scaling
+	out, lse          engine.Tensor // [n, inner] and [n, heads]
 }
 
 // heads returns a view of n heads of t that is valid until the sublayer ends.
@@ -29,27 +30,22 @@ func (m *network) heads(t engine.Tensor, first, n int) engine.Tensor {
 	return m.Tmp.View(t, 0, t.Rows(), first*m.cfg.HeadDim, n*m.cfg.HeadDim)
 }
 
-func (m *network) column(t engine.Tensor, i int) engine.Tensor {
-	return m.Tmp.View(t, 0, t.Rows(), i, 1)
-}
-
 // keysAndValues returns the columns of a QKV tensor that follow the queries.
 func (m *network) keysAndValues(qkv engine.Tensor) engine.Tensor {
 	return m.heads(qkv, m.cfg.Heads, 2*m.cfg.KVHeads)
 }
 
-// forHead returns the keys and the values that a query head uses, from a tensor [n, 2·kv].
-func (m *network) forHead(keys engine.Tensor, head int) (k, v engine.Tensor) {
-	group := head / (m.cfg.Heads / m.cfg.KVHeads)
-	return m.heads(keys, group, 1), m.heads(keys, m.cfg.KVHeads+group, 1)
+// split returns the keys and the values of a tensor [n, 2·kv].
+func (m *network) split(keys engine.Tensor) (k, v engine.Tensor) {
+	return m.heads(keys, 0, m.cfg.KVHeads), m.heads(keys, m.cfg.KVHeads, m.cfg.KVHeads)
 }
 
-// headNorm returns the norm of the i-th head of the queries and keys.
-func (m *network) headNorm(w *attention, i int) nn.RMSNorm {
-	if i < m.cfg.Heads {
-		return w.qNorm
-	}
-	return w.kNorm
+// queries returns the queries of a QKV tensor.
+func (m *network) queries(qkv engine.Tensor) engine.Tensor { return m.heads(qkv, 0, m.cfg.Heads) }
+
+// ownKeys returns the keys of a QKV tensor.
+func (m *network) ownKeys(qkv engine.Tensor) engine.Tensor {
+	return m.heads(qkv, m.cfg.Heads, m.cfg.KVHeads)
 }
 
 // rotate applies RoPE to the queries and keys, and scales the queries. With inverse, it is the
@@ -57,7 +53,7 @@ func (m *network) headNorm(w *attention, i int) nn.RMSNorm {
 func (m *network) rotate(qkv engine.Tensor, b *batch, inverse bool) {
 	c := &m.cfg
 	m.Engine.Rotate(m.heads(qkv, 0, c.Heads+c.KVHeads), b.rotations, inverse)
-	m.Engine.Scale(m.heads(qkv, 0, c.Heads), 1/math.Sqrt(float64(c.HeadDim)))
+	m.Engine.Scale(m.queries(qkv), 1/math.Sqrt(float64(c.HeadDim)))
 }
 
 // attentionForward computes x + o(attention(rope(qkv(norm(x))))).
@@ -70,13 +66,12 @@ func (m *network) attentionForward(ws engine.Workspace, layer int, b *batch, x n
 
 	if c.normalizesQK() {
 		s.projected = m.Linear(ws, engine.Wide, s.norm.Y, w.qkv)
-		s.r = ws.Tensor(engine.Wide, n, c.Heads+c.KVHeads)
+		s.qr = ws.Tensor(engine.Wide, n, c.Heads)
+		s.kr = ws.Tensor(engine.Wide, n, c.KVHeads)
 		s.qkv = ws.Tensor(engine.Narrow, n, s.projected.Cols())
 		m.Engine.GatherRows(s.qkv, s.projected, b.all)
-		for i := range c.Heads + c.KVHeads {
-			g := m.headNorm(w, i)
-			m.Engine.NormForward(m.heads(s.qkv, i, 1), m.column(s.r, i), m.heads(s.projected, i, 1), g.Weight, g.Eps)
-		}
+		m.Engine.NormForward(m.queries(s.qkv), s.qr, m.queries(s.projected), w.qNorm.Weight, w.qNorm.Eps)
+		m.Engine.NormForward(m.ownKeys(s.qkv), s.kr, m.ownKeys(s.projected), w.kNorm.Weight, w.kNorm.Eps)
 	} else {
 		s.qkv = m.Linear(ws, engine.Narrow, s.norm.Y, w.qkv)
 	}
@@ -90,11 +85,8 @@ func (m *network) attentionForward(ws engine.Workspace, layer int, b *batch, x n
 
 	s.out = ws.Tensor(engine.Narrow, n, c.inner())
 	s.lse = ws.Tensor(engine.Wide, n, c.Heads)
-	for h := range c.Heads {
-		k, v := m.forHead(keys, h)
-		m.Engine.AttentionForward(m.heads(s.out, h, 1), m.column(s.lse, h), m.heads(s.qkv, h, 1), k, v,
-			b.segments, nil, 1)
-	}
+	k, v := m.split(keys)
+	m.Engine.AttentionForward(s.out, s.lse, m.queries(s.qkv), k, v, b.segments, nil, c.Heads)
 
 	return nn.Stream{X: s.norm.X, Delta: m.Output(s.out, w.o)}, s
 }
@@ -112,20 +104,18 @@ func (m *network) attentionBackward(
 	dout := m.LinearBackward(engine.Narrow, dx, s.out, w.o)
 	keys := m.keys(b, layer, m.keysAndValues(s.qkv))
 	dqkv := m.Tmp.Tensor(engine.Narrow, n, s.qkv.Cols())
-	dkeys := m.Zeros(m.Tmp, keys.Rows(), keys.Cols())
-	term := m.Tmp.Tensor(engine.Narrow, keys.Rows(), keys.Cols())
-	rows := m.Tmp.Index(complemented(engine.Span{Len: keys.Rows()}))
-	groupSize := c.Heads / c.KVHeads
 
-	for member := range groupSize { // One query head of each group fills all columns of term.
-		for h := member; h < c.Heads; h += groupSize {
-			k, v := m.forHead(keys, h)
-			dk, dv := m.forHead(term, h)
-			m.Engine.AttentionBackward(m.heads(dqkv, h, 1), dk, dv, m.heads(dout, h, 1),
-				m.heads(s.out, h, 1), m.column(s.lse, h), m.heads(s.qkv, h, 1), k, v, b.segments, nil, 1)
-		}
-		m.Engine.EmbedBackward(dkeys, term, rows)
-	}
+	// Each query head of a group contributes one term to the gradient of its keys and values.
+	groupSize := c.Heads / c.KVHeads
+	terms := m.Tmp.Tensor(engine.Narrow, groupSize*keys.Rows(), keys.Cols())
+	k, v := m.split(keys)
+	dk, dv := m.split(terms)
+	m.Engine.AttentionBackward(m.queries(dqkv), dk, dv, dout, s.out, s.lse, m.queries(s.qkv), k, v,
+		b.segments, nil, c.Heads)
+
+	dkeys := m.Zeros(m.Tmp, keys.Rows(), keys.Cols())
+	rows := slices.Repeat(complemented(engine.Span{Len: keys.Rows()}), groupSize)
+	m.Engine.EmbedBackward(dkeys, terms, m.Tmp.Index(rows))
 
 	visit(layer, dkeys)
 	m.Engine.GatherRows(m.keysAndValues(dqkv), dkeys, b.ownIndex)
@@ -134,10 +124,8 @@ func (m *network) attentionBackward(
 	if c.normalizesQK() {
 		normalized := c.Heads + c.KVHeads
 		dprojected := m.Zeros(m.Tmp, n, dqkv.Cols())
-		for i := range normalized {
-			m.Engine.NormBackward(m.heads(dprojected, i, 1), m.heads(dqkv, i, 1), m.heads(s.projected, i, 1),
-				m.column(s.r, i), m.headNorm(w, i).Weight)
-		}
+		m.Engine.NormBackward(m.queries(dprojected), m.queries(dqkv), m.queries(s.projected), s.qr, w.qNorm.Weight)
+		m.Engine.NormBackward(m.ownKeys(dprojected), m.ownKeys(dqkv), m.ownKeys(s.projected), s.kr, w.kNorm.Weight)
 		m.Engine.GatherRows(m.heads(dqkv, 0, normalized), m.heads(dprojected, 0, normalized), b.all)
 	}
 	dy := m.LinearBackward(engine.Wide, dqkv, s.norm.Y, w.qkv)

@@ -95,10 +95,10 @@ func (m *network) prefixKeys(ws engine.Workspace, layer int, x *adapter.Prefix) 
 	if !m.cfg.normalizesQK() || x.Layers == nil {
 		return keys, nil
 	}
-	r = m.Tmp.Tensor(engine.Wide, x.Length, m.cfg.KVHeads)
-	for h := range m.cfg.KVHeads {
-		m.Engine.NormForward(m.heads(keys, h, 1), m.column(r, h), m.heads(projected, h, 1), w.kNorm.Weight, w.kNorm.Eps)
-	}
+
+	heads := m.cfg.KVHeads
+	r = m.Tmp.Tensor(engine.Wide, x.Length, heads)
+	m.Engine.NormForward(m.heads(keys, 0, heads), r, m.heads(projected, 0, heads), w.kNorm.Weight, w.kNorm.Eps)
 	return keys, r
 }
 
@@ -110,10 +110,8 @@ func (m *network) prefixBackward(layer int, x *adapter.Prefix, microBatch int, d
 		_, r := m.prefixKeys(m.Tmp, layer, x)
 		projected := m.PrefixKeys(x, w.qkv)
 		dprojected := m.Zeros(m.Tmp, x.Length, dkeys.Cols())
-		for h := range heads {
-			m.Engine.NormBackward(m.heads(dprojected, h, 1), m.heads(dkeys, h, 1), m.heads(projected, h, 1),
-				m.column(r, h), w.kNorm.Weight)
-		}
+		m.Engine.NormBackward(m.heads(dprojected, 0, heads), m.heads(dkeys, 0, heads), m.heads(projected, 0, heads),
+			r, w.kNorm.Weight)
 		all := m.Tmp.Index(nn.AppendRows(nil, engine.Span{Len: x.Length}))
 		m.Engine.GatherRows(m.heads(dprojected, heads, heads), m.heads(dkeys, heads, heads), all)
 		dkeys = dprojected

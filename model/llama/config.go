@@ -242,8 +242,8 @@ func (c Config) StepFLOPs(rows int, pairs []nn.Pair) float64 {
 // Miniature implements nn.Architecture. It keeps the head size and the width.
 func (c Config) Miniature() (nn.Architecture, nn.Weights) {
 	c.Layers = 2
-	c.Heads = 2
-	c.KVHeads = 1
+	c.Heads = 4 // Two groups of two heads expose a wrong mapping of query heads to key heads.
+	c.KVHeads = 2
 	c.FF = 128
 	c.VocabSize = 256
 	c.Positions = 160

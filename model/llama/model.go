@@ -182,10 +182,11 @@ func (m *network) Elems(c int, p nn.Pair, mode nn.Mode) int {
 		}
 	}
 
-	scratch := d + max(3*cfg.FF, cfg.inner()+2*qkv+6*cfg.kv())
+	perKey := 4*cfg.kv() + 2*cfg.inner() // the keys and values, their gradient and its terms
+	scratch := d + max(3*cfg.FF, cfg.inner()+2*qkv+perKey)
 	tokens := len(p.Source) + len(p.Target)
 	labels := len(p.Labels())
 	logits := nn.LogitRows(labels, cfg.VocabSize)*cfg.VocabSize + labels*(2*d+3)
 	perToken := layers*layer + 3*d + cfg.HeadDim + scratch
-	return tokens*perToken + c*6*cfg.kv() + logits
+	return tokens*perToken + c*perKey + logits
 }

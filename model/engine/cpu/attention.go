@@ -53,10 +53,11 @@ func (e *attentionOps) AttentionBackward(
 	dom := mat(dout)
 	qm := mat(q)
 	km := mat(k)
+	group := engine.QueryGroup(q, k, heads)
 	check("AttentionBackward", "dout", dom, qm.rows, qm.cols)
 	check("AttentionBackward", "dq", dqm, qm.rows, qm.cols)
-	check("AttentionBackward", "dk", dkm, km.rows, km.cols)
-	check("AttentionBackward", "dv", dvm, km.rows, km.cols)
+	check("AttentionBackward", "dk", dkm, group*km.rows, km.cols)
+	check("AttentionBackward", "dv", dvm, group*km.rows, km.cols)
 	if dom.dt != qm.dt {
 		panic("cpu: AttentionBackward: dout and q are of different precision")
 	}
@@ -127,9 +128,10 @@ func (e *attentionOps) attention(
 	vm := mat(v)
 	s := seg.(*segments)
 	d := qm.cols / heads
+	group := engine.QueryGroup(q, k, heads)
 	check(op, "q", qm, qm.rows, d*heads)
-	check(op, "k", km, km.rows, qm.cols)
-	check(op, "v", vm, km.rows, qm.cols)
+	check(op, "k", km, km.rows, qm.cols/group)
+	check(op, "v", vm, km.rows, km.cols)
 	check(op, "out", om, qm.rows, qm.cols)
 	checkWide(op, "lse", lm, qm.rows, heads)
 	if km.dt != qm.dt || vm.dt != qm.dt {
@@ -147,6 +149,8 @@ func (e *attentionOps) attention(
 	args.v = vm.mat()
 	args.heads = C.long(heads)
 	args.d = C.long(d)
+	args.group = C.long(group)
+	args.key_rows = C.long(km.rows)
 	args.segments = s.p
 	if s.causal {
 		args.causal = 1

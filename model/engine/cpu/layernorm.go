@@ -19,7 +19,7 @@ func (e *rowOps) LayerNormForward(
 	xm := mat(x)
 	dm := mat(delta)
 	gm := g.(*normWeight)
-	checkNorm("LayerNormForward", ym, rm, xm, gm)
+	checkNorm("LayerNormForward", ym, rm, xm, gm, 1)
 	checkWide("LayerNormForward", "c", cm, xm.rows, xm.cols)
 	check("LayerNormForward", "delta", dm, xm.rows, xm.cols)
 	e.each(xm.rows, 5*xm.cols, C.dpt_rows{
@@ -35,7 +35,7 @@ func (e *rowOps) LayerNormBackward(ds, dy, c, r engine.Tensor, g engine.NormWeig
 	cm := mat(c)
 	rm := mat(r)
 	gm := g.(*normWeight)
-	checkNorm("LayerNormBackward", dsm, rm, cm, gm)
+	checkNorm("LayerNormBackward", dsm, rm, cm, gm, 1)
 	check("LayerNormBackward", "dy", dym, cm.rows, cm.cols)
 	e.each(cm.rows, 5*cm.cols, C.dpt_rows{
 		op: C.DPT_LAYER_NORM_BACKWARD, cols: C.long(gm.n), y: dsm.mat(), x2: dym.mat(), x: cm.mat(), r: rm.mat(),

@@ -60,10 +60,11 @@ func (e *rowOps) NormForward(y, r, x engine.Tensor, g engine.NormWeight, eps flo
 	rm := mat(r)
 	xm := mat(x)
 	gm := g.(*normWeight)
-	checkNorm("NormForward", ym, rm, xm, gm)
+	checkNorm("NormForward", ym, rm, xm, gm, rm.cols)
 
 	e.each(xm.rows, 2*xm.cols, C.dpt_rows{
 		op:     C.DPT_NORM,
+		heads:  C.long(rm.cols),
 		cols:   C.long(gm.n),
 		y:      ym.mat(),
 		r:      rm.mat(),
@@ -81,7 +82,7 @@ func (e *rowOps) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.Norm
 	xm := mat(x)
 	dm := mat(delta)
 	gm := g.(*normWeight)
-	checkNorm("AddNormForward", ym, rm, xm, gm)
+	checkNorm("AddNormForward", ym, rm, xm, gm, 1)
 	check("AddNormForward", "sum", sm, xm.rows, xm.cols)
 	check("AddNormForward", "delta", dm, xm.rows, xm.cols)
 
@@ -98,10 +99,10 @@ func (e *rowOps) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.Norm
 	})
 }
 
-func checkNorm(op string, y, r, x *tensor, g *normWeight) {
-	check(op, "x", x, x.rows, g.n)
+func checkNorm(op string, y, r, x *tensor, g *normWeight, heads int) {
+	check(op, "x", x, x.rows, heads*g.n)
 	check(op, "y", y, x.rows, x.cols)
-	checkWide(op, "r", r, x.rows, 1)
+	checkWide(op, "r", r, x.rows, heads)
 }
 
 // NormBackward implements engine.Engine.
@@ -111,11 +112,12 @@ func (e *rowOps) NormBackward(dx, dy, x, r engine.Tensor, g engine.NormWeight) {
 	xm := mat(x)
 	rm := mat(r)
 	gm := g.(*normWeight)
-	checkNorm("NormBackward", dxm, rm, xm, gm)
+	checkNorm("NormBackward", dxm, rm, xm, gm, rm.cols)
 	check("NormBackward", "dy", dym, xm.rows, xm.cols)
 
 	e.each(xm.rows, 4*xm.cols, C.dpt_rows{
 		op:     C.DPT_NORM_BACKWARD,
+		heads:  C.long(rm.cols),
 		cols:   C.long(gm.n),
 		y:      dxm.mat(),
 		x2:     dym.mat(),

@@ -4,28 +4,35 @@ package cuda
 
 import (
 	"fmt"
-	"unsafe"
 
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
 )
 
 // attentionOps implements fused and unfused attention.
-type attentionOps struct{ *executor }
+type attentionOps struct {
+	*executor
+	scoreBytes int // maxScoreBytes, except in tests
+}
 
 // attention holds the operands that forward and backward share. out and q are [nq, heads·d], k and
-// v [nk, heads·d], lse is [nq, heads].
+// v [nk, heads·d/group], lse is [nq, heads].
 type attention struct {
 	out, lse, q, k, v matrix
 	seg               *segments
 	bias              *bias // or nil
 	heads             int
+	group             int // query heads per key head
 }
+
+// headLayout is the struct Heads of kernels/attention.cuh.
+type headLayout struct{ dim, group, first int32 }
 
 // attentionSpec is the struct AttentionSpec of kernels/attention.cuh.
 type attentionSpec struct {
 	segments, bias        driver.Pointer
 	lo, hi, causal, tiles int32
+	heads                 headLayout
 }
 
 type attentionForwardArgs struct {
@@ -45,7 +52,8 @@ type attentionKeysArgs struct {
 
 // newAttention checks the operands against each other.
 func newAttention(op string, out, lse, q, k, v engine.Tensor, seg engine.Segments, b engine.Bias, heads int) attention {
-	a := attention{mat(out), mat(lse), mat(q), mat(k), mat(v), seg.(*segments), nil, heads}
+	group := engine.QueryGroup(q, k, heads)
+	a := attention{mat(out), mat(lse), mat(q), mat(k), mat(v), seg.(*segments), nil, heads, group}
 	if b != nil {
 		a.bias = b.(*bias)
 		if a.bias.heads != heads {
@@ -55,8 +63,7 @@ func newAttention(op string, out, lse, q, k, v engine.Tensor, seg engine.Segment
 
 	rows, cols := int(a.q.rows), int(a.q.cols)
 	a.q.check(op, rows, cols/heads*heads)
-	a.k.check(op, int(a.k.rows), cols)
-	a.v.check(op, int(a.k.rows), cols)
+	a.v.check(op, k.Rows(), k.Cols())
 	a.out.check(op, rows, cols)
 	a.lse.check(op, rows, heads)
 	if a.lse.bf16 == 1 {
@@ -73,6 +80,7 @@ func newAttention(op string, out, lse, q, k, v engine.Tensor, seg engine.Segment
 // spec returns the kernel arguments, given the longest segment and the rows per thread block.
 func (a *attention) spec(longest, rows int) attentionSpec {
 	s := attentionSpec{segments: a.seg.p, tiles: int32(blocks(longest, rows))}
+	s.heads = headLayout{dim: a.q.cols / int32(a.heads), group: int32(a.group)}
 	if a.bias != nil {
 		s.lo = int32(a.bias.lo)
 		s.hi = int32(a.bias.hi)
@@ -147,9 +155,7 @@ func (e *attentionOps) AttentionForward(
 
 	f := a.fused()
 	if f == nil {
-		for h := range heads {
-			e.wideForward(a.head(h))
-		}
+		e.wideForward(a)
 		return
 	}
 
@@ -175,18 +181,20 @@ func (e *attentionOps) AttentionBackward(
 	a := newAttention(op, out, lse, q, k, v, seg, b, heads)
 	g := attentionGradients{mat(dq), mat(dk), mat(dv), mat(dout)}
 	g.dq.check(op, q.Rows(), q.Cols())
-	g.dk.check(op, k.Rows(), q.Cols())
-	g.dv.check(op, k.Rows(), q.Cols())
+	g.dk.check(op, a.group*k.Rows(), k.Cols())
+	g.dv.check(op, a.group*k.Rows(), k.Cols())
 	g.dout.check(op, q.Rows(), q.Cols())
 	if a.seg.Len() == 0 || a.q.cols == 0 {
 		return
 	}
 
+	// The kernels take the first matrix of each stack.
+	g.dk = g.dk.span(0, k.Rows())
+	g.dv = g.dv.span(0, k.Rows())
+
 	f := a.fused(g.dq, g.dk, g.dv, g.dout)
 	if f == nil {
-		for h := range heads {
-			e.wideBackward(a.head(h), g.head(h, heads))
-		}
+		e.wideBackward(a, g)
 		return
 	}
 
@@ -219,37 +227,3 @@ func (e *attentionOps) MergeAttention(out, lse, otherOut, otherLSE engine.Tensor
 
 // attentionGradients holds the gradients of attention's inputs and output.
 type attentionGradients struct{ dq, dk, dv, dout matrix }
-
-// head returns a view of head h.
-func (a attention) head(h int) attention {
-	one := attention{
-		out:   a.out.part(h, a.heads),
-		lse:   a.lse.part(h, a.heads),
-		q:     a.q.part(h, a.heads),
-		k:     a.k.part(h, a.heads),
-		v:     a.v.part(h, a.heads),
-		seg:   a.seg,
-		heads: 1,
-	}
-
-	if a.bias != nil {
-		b := *a.bias
-		b.heads = 1
-		b.p += driver.Pointer(h * (b.hi - b.lo + 1) * int(unsafe.Sizeof(float32(0))))
-		one.bias = &b
-	}
-
-	return one
-}
-
-func (g attentionGradients) head(h, heads int) attentionGradients {
-	return attentionGradients{g.dq.part(h, heads), g.dk.part(h, heads), g.dv.part(h, heads), g.dout.part(h, heads)}
-}
-
-// part is the i-th of n equal groups of columns.
-func (m matrix) part(i, n int) matrix {
-	cols := int(m.cols) / n
-	m.p = m.at(0, i*cols)
-	m.cols = int32(cols)
-	return m
-}

@@ -185,6 +185,19 @@ func TestAttentionNaN(t *testing.T) {
 	})
 }
 
+// Unfused attention gives the same results if its scratch memory holds only some of the heads.
+func TestWideHeadsInBatches(t *testing.T) {
+	c := newHeadsCase("", 3, 136, true, 20, 5)
+	eachType(t, func(t *testing.T, e *Engine) {
+		want := c.run(t, e)
+		const twoHeads = 2 * 25 * (64*8 + 4)
+		for _, bytes := range []int{twoHeads, 1} {
+			e.scoreBytes = bytes
+			assert.Equalf(t, want, c.run(t, e), "%d bytes", bytes)
+		}
+	})
+}
+
 // TestAttentionSchedules permutes the thread schedule to detect missing barriers.
 func TestAttentionSchedules(t *testing.T) {
 	c := newHeadsCase("", 2, 64, true, 90, 20)

@@ -122,7 +122,7 @@ func compose(dev *driver.Device, lt *driver.Lt, opt Options) *Engine {
 		executor:     exec,
 		weightStore:  weightStore{exec},
 		linearOps:    linearOps{exec, matmuls},
-		attentionOps: attentionOps{exec},
+		attentionOps: attentionOps{exec, maxScoreBytes},
 		rowOps:       rowOps{executor: exec},
 		moveOps:      moveOps{executor: exec},
 		gradientOps:  gradientOps{exec},

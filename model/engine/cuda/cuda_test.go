@@ -66,6 +66,7 @@ func normal(r *rand.Rand, n int) []float32 {
 
 func TestConformance(t *testing.T) {
 	emulated.Use(t)
+	t.Setenv(emulated.Check, "1")
 	tolerances := map[string]enginetest.Tolerance{"f32": tolF32, "bf16": tolBF16}
 	for _, dtype := range emulated.DTypes() {
 		t.Run(dtype, func(t *testing.T) {
@@ -78,12 +79,12 @@ func TestConformance(t *testing.T) {
 	}
 }
 
-// sm_75 has 64 KiB of shared memory, synchronous copies and no bfloat16. The first two affect
-// only attention.
+// sm_75 has its own PTX, with 64 KiB of shared memory, synchronous copies and no bfloat16.
 func TestTuring(t *testing.T) {
 	emulated.Use(t, emulated.Setting{Name: emulated.Capability, Value: "75"},
 		emulated.Setting{Name: emulated.Seed, Value: "3"})
 	t.Setenv("DPT_TEST_DTYPES", "f32")
+	t.Run("conformance", TestConformance)
 	t.Run("attention", TestAttentionWidths)
 	t.Run("decoding", TestAttentionDecoding)
 	_, err := New(Options{BF16: true})

@@ -10,78 +10,115 @@ import (
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
 )
 
+// A token ID is either a row of the embedding table or, if it is negative, the complement ^row of a
+// row of the prompt.
+
 // EmbedForward implements engine.Engine.
 func (e *moveOps) EmbedForward(dst engine.Tensor, t engine.Table, prompt engine.Tensor, ids engine.Index) {
-	x := ids.(*index)
-	a := gatherArgs{mat(dst), t.(*table).w, optional(prompt), x.p}
-	a.dst.check("EmbedForward", x.Len(), t.Cols())
+	const op = "EmbedForward"
+	tokens := ids.(*index)
+	args := gatherArgs{dst: mat(dst), src: t.(*table).w, prompt: optional(prompt), rows: tokens.p}
+	promptRows := int(args.prompt.rows)
+
+	args.dst.check(op, tokens.Len(), t.Cols())
 	if prompt != nil {
-		a.prompt.check("EmbedForward", prompt.Rows(), t.Cols())
+		args.prompt.check(op, promptRows, t.Cols())
 	}
-	x.check("EmbedForward", dst.Rows(), -int(a.prompt.rows), t.Rows())
-	chunked(e.executor, "gather", a.dst.rows, a.dst.cols, a)
+	tokens.check(op, dst.Rows(), -promptRows, t.Rows())
+
+	chunked(e.executor, "gather", args.dst.rows, args.dst.cols, args)
 }
 
+// sumGroupsArgs is the struct SumGroups of kernels/move.cu.
 type sumGroupsArgs struct {
 	sum, x        matrix
 	groups, order driver.Pointer
 	count         int32
 }
 
-// EmbedBackward implements engine.Engine.
+// EmbedBackward implements engine.Engine. Many tokens can refer to the same prompt row. To add their
+// gradients in a fixed order and without atomics, each thread sums one whole [tokenGroup].
 func (e *moveOps) EmbedBackward(dprompt, dx engine.Tensor, ids engine.Index) {
-	x := ids.(*index)
-	a := sumGroupsArgs{mat(dprompt), mat(dx), x.group, x.order, int32(x.groups)}
-	a.x.check("EmbedBackward", x.Len(), dprompt.Cols())
-	x.check("EmbedBackward", dx.Rows(), -dprompt.Rows(), math.MaxInt)
-	chunked(e.executor, "sum_groups", a.count, a.sum.cols, a)
+	const op = "EmbedBackward"
+	tokens := ids.(*index)
+	args := sumGroupsArgs{
+		sum:    mat(dprompt),
+		x:      mat(dx),
+		groups: tokens.groups,
+		order:  tokens.order,
+		count:  int32(tokens.groupCount),
+	}
+
+	args.x.check(op, tokens.Len(), dprompt.Cols())
+	tokens.check(op, dx.Rows(), -dprompt.Rows(), math.MaxInt) // The kernel skips the table's rows.
+
+	chunked(e.executor, "sum_groups", args.count, args.sum.cols, args)
 }
 
-// grouping groups the rows of an index by the prompt row that they reference.
-type grouping struct {
-	rows  int     // number of rows with negative IDs
-	count int     // number of groups
-	next  []int32 // counting sort state per prompt row
+// tokenGroup is the set of tokens that refer to one prompt row: those at the positions
+// order[from:end] of a [tokenGrouping]. It is the struct Group of kernels/move.cu.
+type tokenGroup struct{ promptRow, from, end int32 }
+
+// tokenGrouping groups the tokens of an index by their prompt row. For the IDs {^1, 7, ^0, ^1}:
+//
+//	order  = {2, 0, 3}
+//	groups = {{promptRow: 0, from: 0, end: 1}, {promptRow: 1, from: 1, end: 3}}
+type tokenGrouping struct {
+	order  []int32      // positions of the prompt's tokens, sorted by prompt row and then by position
+	groups []tokenGroup // one for each prompt row that occurs
+
+	counts []int32 // number of tokens of each prompt row
+	next   []int32 // next free element of order for each prompt row
 }
 
-// appendTo appends the rows with negative ids, group after group and in order within each, and then
-// the groups.
-func (g *grouping) appendTo(dst, ids []int32) []int32 {
-	g.rows = 0
-	g.count = 0
-	last := int32(-1)
-	for _, id := range ids {
-		last = max(last, ^id)
+// build groups ids with a counting sort. It reuses the buffers of the previous call.
+func (g *tokenGrouping) build(ids []int32) {
+	g.countTokens(ids)
+
+	// Reserve a range of order for each prompt row.
+	g.groups = g.groups[:0]
+	g.next = g.next[:0]
+	var total int32
+	for promptRow, count := range g.counts {
+		g.next = append(g.next, total)
+		if count > 0 {
+			g.groups = append(g.groups, tokenGroup{promptRow: int32(promptRow), from: total, end: total + count})
+		}
+		total += count
 	}
 
-	g.next = slices.Grow(g.next[:0], int(last+1))[:last+1]
-	clear(g.next)
-	for _, id := range ids {
+	// Fill the ranges.
+	g.order = slices.Grow(g.order[:0], int(total))[:total]
+	for position, id := range ids {
 		if id < 0 {
-			g.next[^id]++
-			g.rows++
+			promptRow := ^id
+			g.order[g.next[promptRow]] = int32(position)
+			g.next[promptRow]++
 		}
 	}
+}
 
-	start := len(dst)
-	dst = slices.Grow(dst, g.rows)[:start+g.rows]
-	from := int32(0)
-	for to, n := range g.next {
-		if n > 0 {
-			dst = append(dst, int32(to), from, from+n)
-			g.next[to] = from
-			from += n
-			g.count++
+// countTokens sets counts, up to the last prompt row that occurs in ids.
+func (g *tokenGrouping) countTokens(ids []int32) {
+	g.counts = g.counts[:0]
+	for _, id := range ids {
+		if id >= 0 {
+			continue
 		}
-	}
 
-	order := dst[start : start+g.rows]
-	for i, id := range ids {
-		if id < 0 {
-			order[g.next[^id]] = int32(i)
-			g.next[^id]++
+		promptRow := int(^id)
+		for len(g.counts) <= promptRow {
+			g.counts = append(g.counts, 0)
 		}
+		g.counts[promptRow]++
 	}
+}
 
+// appendTo appends order and then groups, as the kernel reads them.
+func (g *tokenGrouping) appendTo(dst []int32) []int32 {
+	dst = append(dst, g.order...)
+	for _, group := range g.groups {
+		dst = append(dst, group.promptRow, group.from, group.end)
+	}
 	return dst
 }

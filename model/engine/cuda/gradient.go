@@ -86,6 +86,7 @@ func (e *gradientOps) AttentionBiasGradient(
 	span := a.bias.hi - a.bias.lo + 1
 	sum.check(op, heads, span)
 	dom.check(op, q.Rows(), q.Cols())
+	a.k.check(op, k.Rows(), q.Cols())
 	if a.seg.Len() == 0 || a.q.cols == 0 {
 		return
 	}

@@ -23,7 +23,7 @@ func (e *rowOps) LayerNormForward(
 	y, c, r, x, delta engine.Tensor, g engine.NormWeight, b engine.Table, eps float64,
 ) {
 	a := layerNormArgs{mat(y), mat(c), mat(r), mat(x), mat(delta), g.(*normWeight).w, b.(*table).w, float32(eps)}
-	checkNorm("LayerNormForward", a.y, a.r, a.x, g)
+	checkNorm("LayerNormForward", a.y, a.r, a.x, g, 1)
 	a.c.check("LayerNormForward", x.Rows(), x.Cols())
 	a.delta.check("LayerNormForward", x.Rows(), x.Cols())
 	a.bias.check("LayerNormForward", 1, x.Cols())
@@ -35,7 +35,7 @@ func (e *rowOps) LayerNormForward(
 // LayerNormBackward implements engine.Engine.
 func (e *rowOps) LayerNormBackward(ds, dy, c, r engine.Tensor, g engine.NormWeight) {
 	a := normBackwardArgs{mat(ds), mat(dy), mat(c), mat(r), g.(*normWeight).w}
-	checkNorm("LayerNormBackward", a.dx, a.r, a.x, g)
+	checkNorm("LayerNormBackward", a.dx, a.r, a.x, g, 1)
 	a.dy.check("LayerNormBackward", c.Rows(), c.Cols())
 	if a.x.rows > 0 {
 		launch(e.executor, "layer_norm_backward", driver.Grid{X: int(a.x.rows)}, heldThreads(g.Len()), a)

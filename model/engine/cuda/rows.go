@@ -39,9 +39,9 @@ type normArgs struct {
 // NormForward implements engine.Engine.
 func (e *rowOps) NormForward(y, r, x engine.Tensor, g engine.NormWeight, eps float64) {
 	a := normArgs{mat(y), mat(r), mat(x), g.(*normWeight).w, float32(eps)}
-	checkNorm("NormForward", a.y, a.r, a.x, g)
+	checkNorm("NormForward", a.y, a.r, a.x, g, r.Cols())
 	if a.x.rows > 0 {
-		launch(e.executor, "norm_forward", driver.Grid{X: int(a.x.rows)}, heldThreads(g.Len()), a)
+		launch(e.executor, "norm_forward", driver.Grid{X: x.Rows(), Y: r.Cols()}, heldThreads(g.Len()), a)
 	}
 }
 
@@ -53,7 +53,7 @@ type addNormArgs struct {
 // AddNormForward implements engine.Engine.
 func (e *rowOps) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.NormWeight, eps float64) {
 	a := addNormArgs{mat(sum), mat(y), mat(r), mat(x), mat(delta), g.(*normWeight).w, float32(eps)}
-	checkNorm("AddNormForward", a.y, a.r, a.x, g)
+	checkNorm("AddNormForward", a.y, a.r, a.x, g, 1)
 	a.sum.check("AddNormForward", x.Rows(), x.Cols())
 	a.delta.check("AddNormForward", x.Rows(), x.Cols())
 	if a.x.rows > 0 {
@@ -61,10 +61,10 @@ func (e *rowOps) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.Norm
 	}
 }
 
-func checkNorm(op string, y, r, x matrix, g engine.NormWeight) {
-	x.check(op, int(x.rows), g.Len())
+func checkNorm(op string, y, r, x matrix, g engine.NormWeight, heads int) {
+	x.check(op, int(x.rows), heads*g.Len())
 	y.check(op, int(x.rows), int(x.cols))
-	r.check(op, int(x.rows), 1)
+	r.check(op, int(x.rows), heads)
 }
 
 type normBackwardArgs struct{ dx, dy, x, r, normWeight matrix }
@@ -72,10 +72,10 @@ type normBackwardArgs struct{ dx, dy, x, r, normWeight matrix }
 // NormBackward implements engine.Engine.
 func (e *rowOps) NormBackward(dx, dy, x, r engine.Tensor, g engine.NormWeight) {
 	a := normBackwardArgs{mat(dx), mat(dy), mat(x), mat(r), g.(*normWeight).w}
-	checkNorm("NormBackward", a.dx, a.r, a.x, g)
+	checkNorm("NormBackward", a.dx, a.r, a.x, g, r.Cols())
 	a.dy.check("NormBackward", x.Rows(), x.Cols())
 	if a.x.rows > 0 {
-		launch(e.executor, "norm_backward", driver.Grid{X: int(a.x.rows)}, heldThreads(g.Len()), a)
+		launch(e.executor, "norm_backward", driver.Grid{X: x.Rows(), Y: r.Cols()}, heldThreads(g.Len()), a)
 	}
 }
 

@@ -3,6 +3,8 @@
 package cuda
 
 import (
+	"iter"
+
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
 )
@@ -10,22 +12,22 @@ import (
 // This file implements unfused attention for any head size. See kernels/shared.cu.
 
 type sharedScoresArgs struct {
-	scores, gradients, q, k, dout, v matrix
-	lse, sums                        driver.Pointer
-	lseStep                          int64
-	spec                             attentionSpec
+	scores, gradients, q, k, dout, v, lse, sums matrix
+	spec                                        attentionSpec
 }
 
 type sharedRowsArgs struct {
-	x, y, lse      matrix
-	sums, segments driver.Pointer
-	tiles          int32
+	x, y, lse, sums matrix
+	segments        driver.Pointer
+	tiles           int32
+	heads           headLayout
 }
 
 type sharedMatmulArgs struct {
 	y, p, x, p2, x2   matrix
 	segments          driver.Pointer
 	tiles, accumulate int32
+	heads             headLayout
 }
 
 // typed returns the variant of a kernel for operands of these types, and the size of its elements.
@@ -78,77 +80,100 @@ func notCausal(seg engine.Segments) engine.Segments {
 	return seg
 }
 
-// scores allocates one [queries, keys] matrix per element size, padded to whole tiles, and one
-// float32 per row.
-func (e *attentionOps) scores(a attention, sizes ...int) ([]matrix, driver.Pointer) {
-	rows := a.seg.qEnd
-	cols := blocks(a.seg.kMax, 64) * 64
-	n := (4*rows + 15) &^ 15
-	for _, size := range sizes {
-		n += rows * cols * size
-	}
+// maxScoreBytes limits the scratch memory of unfused attention, unless a single head needs more.
+const maxScoreBytes = 256 << 20
 
-	p := e.temporary(n)
-	all := make([]matrix, len(sizes))
-	for i, size := range sizes {
-		all[i] = dense(p, rows, cols)
-		if size == 2 {
-			all[i].bf16 = 1
-		}
-		p += driver.Pointer(rows * cols * size)
-	}
-
-	return all, p
+// headBatch is a range of heads that each kernel covers in one launch. Its matrices are the first
+// of stacks that have one matrix per head.
+type headBatch struct {
+	seg    *segments
+	spec   attentionSpec // for tiles of 64 queries
+	count  int
+	scores [2]matrix // [queries, keys], padded to whole tiles
+	sums   matrix    // [queries, 1]
 }
 
-// wideForward computes one head.
+// headBatches returns as few batches as fit in maxScoreBytes, given the element sizes of the two
+// score matrices. The batches share their scratch memory.
+func (e *attentionOps) headBatches(a attention, sizes [2]int) iter.Seq[headBatch] {
+	return func(yield func(headBatch) bool) {
+		rows := a.seg.qEnd
+		cols := blocks(a.seg.kMax, 64) * 64
+		bytesPerHead := rows * (cols*(sizes[0]+sizes[1]) + 4)
+		capacity := min(a.heads, max(1, e.scoreBytes/bytesPerHead))
+
+		b := headBatch{seg: a.seg, spec: a.spec(a.seg.qMax, 64)}
+		p := e.temporary(capacity * bytesPerHead)
+		for i, size := range sizes {
+			b.scores[i] = dense(p, rows, cols)
+			if size == 2 {
+				b.scores[i].bf16 = 1
+			}
+			p += driver.Pointer(capacity * rows * cols * size)
+		}
+		b.sums = dense(p, rows, 1)
+
+		for first := 0; first < a.heads; first += capacity {
+			b.spec.heads.first = int32(first)
+			b.count = min(capacity, a.heads-first)
+			if !yield(b) {
+				return
+			}
+		}
+	}
+}
+
+// scoresGrid has a block for each tile of the scores.
+func (b *headBatch) scoresGrid() driver.Grid {
+	return driver.Grid{X: b.seg.Len() * int(b.spec.tiles), Y: blocks(b.seg.kMax, 64), Z: b.count}
+}
+
+// wideForward computes attention with the unfused kernels.
 func (e *attentionOps) wideForward(a attention) {
 	kernel, size := typed("shared_scores_", a.out, a.q, a.k, a.v)
-	m, _ := e.scores(a, 4, size)
-	scores, p := m[0], m[1]
-	s := a.spec(a.seg.qMax, 64)
-	grid := driver.Grid{X: a.seg.Len() * int(s.tiles), Y: blocks(a.seg.kMax, 64)}
-	launchShared(e.executor, kernel, grid, 128, pipelineBytes(size),
-		sharedScoresArgs{scores: scores, q: a.q, k: a.k, spec: s})
-	e.eachRow("shared_softmax", a.seg, sharedRowsArgs{x: scores, y: p, lse: a.lse})
-	e.sharedMatmul("shared_queries_", size, a.seg, a.seg.qMax, sharedMatmulArgs{y: a.out, p: p, x: a.v})
+	for b := range e.headBatches(a, [2]int{4, size}) {
+		scores, p := b.scores[0], b.scores[1]
+		launchShared(e.executor, kernel, b.scoresGrid(), 128, pipelineBytes(size),
+			sharedScoresArgs{scores: scores, q: a.q, k: a.k, spec: b.spec})
+		e.eachRow("shared_softmax", b, sharedRowsArgs{x: scores, y: p, lse: a.lse})
+		e.sharedMatmul("shared_queries_", size, b, a.seg.qMax, sharedMatmulArgs{y: a.out, p: p, x: a.v})
+	}
 }
 
-// wideBackward computes one head. If g.dv is empty, the key and value gradients are both added to
-// g.dk.
+// wideBackward is the backward pass of wideForward. If g.dv is empty, the key and value gradients
+// are both added to g.dk.
 func (e *attentionOps) wideBackward(a attention, g attentionGradients) {
 	// dk and dv may have another type.
 	kernel, size := typed("shared_gradients_", a.out, a.q, a.k, a.v, g.dq, g.dout)
-	m, sums := e.scores(a, size, size)
-	p, ds := m[0], m[1]
-	e.eachRow("shared_sums", a.seg, sharedRowsArgs{x: g.dout, y: a.out, sums: sums})
-	s := a.spec(a.seg.qMax, 64)
-	grid := driver.Grid{X: a.seg.Len() * int(s.tiles), Y: blocks(a.seg.kMax, 64)}
-	launchShared(e.executor, kernel, grid, 128, pipelineBytes(size), sharedScoresArgs{
-		p, ds, a.q, a.k, g.dout, a.v, a.lse.p, sums, int64(a.lse.ld), s,
-	})
-	e.sharedMatmul("shared_queries_", size, a.seg, a.seg.qMax, sharedMatmulArgs{y: g.dq, p: ds, x: a.k})
+	for b := range e.headBatches(a, [2]int{size, size}) {
+		p, ds := b.scores[0], b.scores[1]
+		e.eachRow("shared_sums", b, sharedRowsArgs{x: g.dout, y: a.out, sums: b.sums})
+		launchShared(e.executor, kernel, b.scoresGrid(), 128, pipelineBytes(size),
+			sharedScoresArgs{p, ds, a.q, a.k, g.dout, a.v, a.lse, b.sums, b.spec})
+		e.sharedMatmul("shared_queries_", size, b, a.seg.qMax, sharedMatmulArgs{y: g.dq, p: ds, x: a.k})
 
-	if g.dv.cols == 0 {
-		e.sharedMatmul("shared_keys_", size, a.seg, a.seg.kMax,
-			sharedMatmulArgs{y: g.dk, p: ds, x: a.q, p2: p, x2: g.dout, accumulate: 1})
-		return
+		if g.dv.cols == 0 {
+			e.sharedMatmul("shared_keys_", size, b, a.seg.kMax,
+				sharedMatmulArgs{y: g.dk, p: ds, x: a.q, p2: p, x2: g.dout, accumulate: 1})
+			continue
+		}
+
+		e.sharedMatmul("shared_keys_", size, b, a.seg.kMax, sharedMatmulArgs{y: g.dk, p: ds, x: a.q})
+		e.sharedMatmul("shared_keys_", size, b, a.seg.kMax, sharedMatmulArgs{y: g.dv, p: p, x: g.dout})
 	}
-
-	e.sharedMatmul("shared_keys_", size, a.seg, a.seg.kMax, sharedMatmulArgs{y: g.dk, p: ds, x: a.q})
-	e.sharedMatmul("shared_keys_", size, a.seg, a.seg.kMax, sharedMatmulArgs{y: g.dv, p: p, x: g.dout})
 }
 
 // eachRow launches a kernel with a warp for each query row of the segments.
-func (e *attentionOps) eachRow(kernel string, s *segments, args sharedRowsArgs) {
-	tiles := blocks(s.qMax, rowsOfBlock)
-	args.segments = s.p
+func (e *attentionOps) eachRow(kernel string, b headBatch, args sharedRowsArgs) {
+	tiles := blocks(b.seg.qMax, rowsOfBlock)
+	args.segments = b.seg.p
 	args.tiles = int32(tiles)
-	launch(e.executor, kernel, driver.Grid{X: s.Len() * tiles}, rowThreads, args)
+	args.heads = b.spec.heads
+	launch(e.executor, kernel, driver.Grid{X: b.seg.Len() * tiles, Z: b.count}, rowThreads, args)
 }
 
 // sharedMatmul launches a matmul whose output spans have at most `longest` rows.
-func (e *attentionOps) sharedMatmul(kernel string, size int, s *segments, longest int, args sharedMatmulArgs) {
+func (e *attentionOps) sharedMatmul(kernel string, size int, b headBatch, longest int, args sharedMatmulArgs) {
 	tiles := blocks(longest, 64)
 	shared := pipelineBytes(size)
 	if size == 4 {
@@ -159,8 +184,9 @@ func (e *attentionOps) sharedMatmul(kernel string, size int, s *segments, longes
 		kernel += "bf16"
 	}
 
-	args.segments = s.p
+	args.segments = b.seg.p
 	args.tiles = int32(tiles)
-	grid := driver.Grid{X: s.Len() * tiles, Y: blocks(int(args.y.cols), 64)}
+	args.heads = b.spec.heads
+	grid := driver.Grid{X: b.seg.Len() * tiles, Y: blocks(int(args.heads.dim), 64), Z: b.count}
 	launchShared(e.executor, kernel, grid, 128, shared, args)
 }

@@ -80,14 +80,14 @@ func (m *mask) check(op string, rows, cols int) {
 	}
 }
 
-// index is an int32 vector with host and device copies. Negative values reference prompt rows, and
-// equal ones form a group.
+// index is an int32 vector with host and device copies.
 type index struct {
-	ids    []int32
-	p      driver.Pointer
-	groups int            // number of groups
-	group  driver.Pointer // array of struct Group; see kernels/move.cu
-	order  driver.Pointer // rows with negative ids, group after group
+	ids []int32
+	p   driver.Pointer
+
+	// These fields hold the device copy of the IDs' tokenGrouping, for EmbedBackward.
+	order, groups driver.Pointer
+	groupCount    int
 }
 
 func (x *index) Len() int { return len(x.ids) }

@@ -34,8 +34,10 @@ type workspace struct {
 	indexes stack.Stack[index]
 	segs    stack.Stack[segments]
 	marks   []mark
-	groups  grouping
-	upload  []int32
+
+	// Index reuses these host buffers.
+	grouping tokenGrouping
+	upload   []int32
 }
 
 type mark struct{ chunk, used, live, tensors, masks, indexes, segs int }
@@ -118,7 +120,10 @@ func (w *workspace) Mask(rows, cols int) engine.Mask {
 
 func (w *workspace) Index(ids []int32) engine.Index {
 	x := w.indexes.Next()
-	w.upload = w.groups.appendTo(append(w.upload[:0], ids...), ids)
+	w.grouping.build(ids)
+
+	// One upload holds the IDs and their grouping.
+	w.upload = w.grouping.appendTo(append(w.upload[:0], ids...))
 	p := w.take(4 * len(w.upload))
 	if len(w.upload) > 0 {
 		w.e.dev.Upload(p, unsafe.Pointer(&w.upload[0]), 4*len(w.upload))
@@ -126,11 +131,11 @@ func (w *workspace) Index(ids []int32) engine.Index {
 
 	order := p + driver.Pointer(4*len(ids))
 	*x = index{
-		ids:    append(x.ids[:0], ids...),
-		p:      p,
-		order:  order,
-		group:  order + driver.Pointer(4*w.groups.rows),
-		groups: w.groups.count,
+		ids:        append(x.ids[:0], ids...),
+		p:          p,
+		order:      order,
+		groups:     order + driver.Pointer(4*len(w.grouping.order)),
+		groupCount: len(w.grouping.groups),
 	}
 
 	return x

@@ -24,6 +24,7 @@ type attentionTask[F Float] struct {
 	seg        *segments
 	bias       *bias[F]
 	heads, d   int
+	group      int // query heads per key head
 	q, k, v    matrix[F]
 	out, lse   matrix[F]
 	dout       matrix[F]
@@ -35,6 +36,7 @@ func (e *attentionOps[F]) AttentionForward(
 	out, lse, q, k, v engine.Tensor, seg engine.Segments, b engine.Bias, heads int,
 ) {
 	t := attentionTask[F]{q: *mat[F](q), k: *mat[F](k), v: *mat[F](v), out: *mat[F](out), lse: *mat[F](lse)}
+	t.group = engine.QueryGroup(q, k, heads)
 	e.attention("AttentionForward", t, seg, b, heads)
 }
 
@@ -46,14 +48,14 @@ func (e *attentionOps[F]) AttentionBackward(
 	heads int,
 ) {
 	t := attentionTask[F]{
-		backward: true,
-		q:        *mat[F](q), k: *mat[F](k), v: *mat[F](v), out: *mat[F](out), lse: *mat[F](lse),
+		backward: true, group: engine.QueryGroup(q, k, heads),
+		q: *mat[F](q), k: *mat[F](k), v: *mat[F](v), out: *mat[F](out), lse: *mat[F](lse),
 		dout: *mat[F](dout), dq: *mat[F](dq), dk: *mat[F](dk), dv: *mat[F](dv),
 	}
 	check("AttentionBackward", "dout", &t.dout, t.q.rows, t.q.cols)
 	check("AttentionBackward", "dq", &t.dq, t.q.rows, t.q.cols)
-	check("AttentionBackward", "dk", &t.dk, t.k.rows, t.k.cols)
-	check("AttentionBackward", "dv", &t.dv, t.v.rows, t.v.cols)
+	check("AttentionBackward", "dk", &t.dk, t.group*t.k.rows, t.k.cols)
+	check("AttentionBackward", "dv", &t.dv, t.group*t.v.rows, t.v.cols)
 	e.attention("AttentionBackward", t, seg, b, heads)
 }
 
@@ -94,7 +96,7 @@ func (e *attentionOps[F]) SharedAttentionForward(out, lse, q, kv engine.Tensor, 
 // SharedAttentionBackward implements engine.Engine.
 func (e *attentionOps[F]) SharedAttentionBackward(dq, dkv, dout, out, lse, q, kv engine.Tensor, seg engine.Segments) {
 	t := attentionTask[F]{
-		backward: true, accumulate: true,
+		backward: true, accumulate: true, group: 1,
 		q: *mat[F](q), k: *mat[F](kv), v: *mat[F](kv), out: *mat[F](out), lse: *mat[F](lse),
 		dout: *mat[F](dout), dq: *mat[F](dq), dk: *mat[F](dkv), dv: *mat[F](dkv),
 	}
@@ -125,8 +127,8 @@ func (e *attentionOps[F]) attention(op string, t attentionTask[F], seg engine.Se
 	}
 
 	check(op, "q", &t.q, t.q.rows, t.d*heads)
-	check(op, "k", &t.k, t.k.rows, t.q.cols)
-	check(op, "v", &t.v, t.k.rows, t.q.cols)
+	check(op, "k", &t.k, t.k.rows, t.q.cols/t.group)
+	check(op, "v", &t.v, t.k.rows, t.k.cols)
 	check(op, "out", &t.out, t.q.rows, t.q.cols)
 	check(op, "lse", &t.lse, t.q.rows, heads)
 
@@ -148,8 +150,8 @@ func (t *attentionTask[F]) Do(part, worker int) {
 
 	if t.backward && !t.accumulate {
 		for j := range kv.Len {
-			clear(t.head(&t.dk, kv.Start+j, h))
-			clear(t.head(&t.dv, kv.Start+j, h))
+			clear(t.keyGradient(&t.dk, kv.Start+j, h)[:t.d])
+			clear(t.keyGradient(&t.dv, kv.Start+j, h)[:t.d])
 		}
 	}
 
@@ -181,6 +183,14 @@ func (t *attentionTask[F]) head(m *matrix[F], i, h int) []F {
 // from returns the data of m starting at head h of row i.
 func (t *attentionTask[F]) from(m *matrix[F], i, h int) []F { return m.data[i*m.ld+h*t.d:] }
 
+// keys returns the data of k or v, starting at the part of row i that query head h attends to.
+func (t *attentionTask[F]) keys(m *matrix[F], i, h int) []F { return t.from(m, i, h/t.group) }
+
+// keyGradient returns the data of dk or dv, starting at query head h's term for key i.
+func (t *attentionTask[F]) keyGradient(m *matrix[F], i, h int) []F {
+	return t.keys(m, h%t.group*t.k.rows+i, h)
+}
+
 // visible returns the number of unmasked keys for query r of block b.
 func (t *attentionTask[F]) visible(b queryBlock, r int) int {
 	if t.seg.spec.Causal {
@@ -193,12 +203,12 @@ func (t *attentionTask[F]) visible(b queryBlock, r int) int {
 // pack is scratch space for the keys.
 func (t *attentionTask[F]) matmul(b queryBlock, s []F, ld int, x, y *matrix[F], pack []F) {
 	clear(s)
-	keys := t.from(y, b.kv.Start, b.head)
+	keys := t.keys(y, b.kv.Start, b.head)
 	keysLD := y.ld
 	if !isAligned(keys) {
 		keysLD = padded(t.d)
 		for j := range b.kv.Len {
-			copy(pack[j*keysLD:], t.head(y, b.kv.Start+j, b.head))
+			copy(pack[j*keysLD:], t.keys(y, b.kv.Start+j, b.head)[:t.d])
 		}
 		keys = pack
 	}
@@ -229,7 +239,7 @@ func (t *attentionTask[F]) blockForward(b queryBlock, worker int) {
 		clear(t.head(&t.out, b.first+r, b.head))
 	}
 
-	gemm(blas.NoTrans, blas.NoTrans, b.rows, t.d, b.kv.Len, s, ld, t.from(&t.v, b.kv.Start, b.head), t.v.ld,
+	gemm(blas.NoTrans, blas.NoTrans, b.rows, t.d, b.kv.Len, s, ld, t.keys(&t.v, b.kv.Start, b.head), t.v.ld,
 		t.from(&t.out, b.first, b.head), t.out.ld)
 }
 
@@ -268,10 +278,10 @@ func (t *attentionTask[F]) blockBackward(b queryBlock, worker int) {
 		clear(t.head(&t.dq, b.first+r, b.head))
 	}
 
-	gemm(blas.NoTrans, blas.NoTrans, b.rows, t.d, b.kv.Len, ds, ld, t.from(&t.k, b.kv.Start, b.head), t.k.ld,
+	gemm(blas.NoTrans, blas.NoTrans, b.rows, t.d, b.kv.Len, ds, ld, t.keys(&t.k, b.kv.Start, b.head), t.k.ld,
 		t.from(&t.dq, b.first, b.head), t.dq.ld)
 	gemm(blas.Trans, blas.NoTrans, b.kv.Len, t.d, b.rows, ds, ld, t.from(&t.q, b.first, b.head), t.q.ld,
-		t.from(&t.dk, b.kv.Start, b.head), t.dk.ld)
+		t.keyGradient(&t.dk, b.kv.Start, b.head), t.dk.ld)
 	gemm(blas.Trans, blas.NoTrans, b.kv.Len, t.d, b.rows, p, ld, t.from(&t.dout, b.first, b.head), t.dout.ld,
-		t.from(&t.dv, b.kv.Start, b.head), t.dv.ld)
+		t.keyGradient(&t.dv, b.kv.Start, b.head), t.dv.ld)
 }

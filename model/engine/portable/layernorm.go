@@ -16,7 +16,7 @@ func (e *rowOps[F]) LayerNormForward(
 		op: opLayerNorm, y: *mat[F](y), y2: *mat[F](c), r: *mat[F](r), x: *mat[F](x), x2: *mat[F](delta),
 		normWeight: g.(*normWeight[F]).w, bias: biasRow[F]("LayerNormForward", b, x.Cols()), eps: eps,
 	}
-	t.checkNorm("LayerNormForward")
+	t.checkNorm("LayerNormForward", 1)
 	check("LayerNormForward", "c", &t.y2, t.x.rows, t.x.cols)
 	check("LayerNormForward", "delta", &t.x2, t.x.rows, t.x.cols)
 	e.each(t.x.rows, 5*t.x.cols, t)
@@ -28,7 +28,7 @@ func (e *rowOps[F]) LayerNormBackward(ds, dy, c, r engine.Tensor, g engine.NormW
 		op: opLayerNormBackward, y: *mat[F](ds), x2: *mat[F](dy), x: *mat[F](c), r: *mat[F](r),
 		normWeight: g.(*normWeight[F]).w,
 	}
-	t.checkNorm("LayerNormBackward")
+	t.checkNorm("LayerNormBackward", 1)
 	check("LayerNormBackward", "dy", &t.x2, t.x.rows, t.x.cols)
 	e.each(t.x.rows, 5*t.x.cols, t)
 }
@@ -71,7 +71,7 @@ func (t *rowsTask[F]) layerNorm(i int) {
 	for j := range c {
 		c[j] -= F(sum / float64(len(c)))
 	}
-	t.norm(i, c)
+	t.norm(i, 0, c)
 	t.addBias(i)
 }
 

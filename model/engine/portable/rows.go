@@ -68,11 +68,15 @@ func (t *rowsTask[F]) Do(part, _ int) {
 	for i := part * blockRows; i < min(t.rows, (part+1)*blockRows); i++ {
 		switch t.op {
 		case opNorm:
-			t.norm(i, t.x.row(i))
+			for head := range t.r.cols {
+				t.norm(i, head, t.normHead(t.x.row(i), head))
+			}
 		case opAddNorm:
 			t.addNorm(i)
 		case opNormBackward:
-			t.normBackward(i)
+			for head := range t.r.cols {
+				t.normBackward(i, head)
+			}
 		case opLayerNorm:
 			t.layerNorm(i)
 		case opLayerNormBackward:
@@ -124,7 +128,7 @@ func (e *rowOps[F]) NormForward(y, r, x engine.Tensor, g engine.NormWeight, eps 
 	t := rowsTask[F]{
 		op: opNorm, y: *mat[F](y), r: *mat[F](r), x: *mat[F](x), normWeight: g.(*normWeight[F]).w, eps: eps,
 	}
-	t.checkNorm("NormForward")
+	t.checkNorm("NormForward", r.Cols())
 	e.each(t.x.rows, 2*t.x.cols, t)
 }
 
@@ -141,16 +145,21 @@ func (e *rowOps[F]) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.N
 		eps:        eps,
 	}
 
-	t.checkNorm("AddNormForward")
+	t.checkNorm("AddNormForward", 1)
 	check("AddNormForward", "sum", &t.y2, t.x.rows, t.x.cols)
 	check("AddNormForward", "delta", &t.x2, t.x.rows, t.x.cols)
 	e.each(t.x.rows, 3*t.x.cols, t)
 }
 
-func (t *rowsTask[F]) checkNorm(op string) {
-	check(op, "x", &t.x, t.x.rows, len(t.normWeight))
+func (t *rowsTask[F]) checkNorm(op string, heads int) {
+	check(op, "x", &t.x, t.x.rows, heads*len(t.normWeight))
 	check(op, "y", &t.y, t.x.rows, t.x.cols)
-	check(op, "r", &t.r, t.x.rows, 1)
+	check(op, "r", &t.r, t.x.rows, heads)
+}
+
+// normHead returns the part of a row that is normalized together.
+func (t *rowsTask[F]) normHead(row []F, head int) []F {
+	return row[head*len(t.normWeight):][:len(t.normWeight)]
 }
 
 func (t *rowsTask[F]) addNorm(i int) {
@@ -159,17 +168,17 @@ func (t *rowsTask[F]) addNorm(i int) {
 	for j, d := range t.x2.row(i) {
 		sum[j] = x[j] + d
 	}
-	t.norm(i, sum)
+	t.norm(i, 0, sum)
 }
 
-func (t *rowsTask[F]) norm(i int, x []F) {
+func (t *rowsTask[F]) norm(i, head int, x []F) {
 	var sum float64
 	for _, v := range x {
 		sum += float64(v) * float64(v)
 	}
 	r := F(1 / math.Sqrt(sum/float64(len(x))+t.eps))
-	t.r.data[i*t.r.ld] = r
-	y := t.y.row(i)
+	t.r.row(i)[head] = r
+	y := t.normHead(t.y.row(i), head)
 	for j, v := range x {
 		y[j] = v * r * t.normWeight[j]
 	}
@@ -185,17 +194,17 @@ func (e *rowOps[F]) NormBackward(dx, dy, x, r engine.Tensor, g engine.NormWeight
 		r:          *mat[F](r),
 		normWeight: g.(*normWeight[F]).w,
 	}
-	t.checkNorm("NormBackward")
+	t.checkNorm("NormBackward", r.Cols())
 	check("NormBackward", "dy", &t.x2, t.x.rows, t.x.cols)
 	e.each(t.x.rows, 4*t.x.cols, t)
 }
 
 // normBackward: y = r·x∘g, so dx = r·(g∘dy) − x·r³·mean(x∘g∘dy).
-func (t *rowsTask[F]) normBackward(i int) {
-	x := t.x.row(i)
-	dy := t.x2.row(i)
-	dx := t.y.row(i)
-	r := t.r.data[i*t.r.ld]
+func (t *rowsTask[F]) normBackward(i, head int) {
+	x := t.normHead(t.x.row(i), head)
+	dy := t.normHead(t.x2.row(i), head)
+	dx := t.normHead(t.y.row(i), head)
+	r := t.r.row(i)[head]
 
 	var dot float64
 	for j, v := range x {

@@ -88,7 +88,8 @@ func (e *gradientOps[F]) AttentionBiasGradient(
 	heads int,
 ) {
 	t := biasGradientTask[F]{dbias: *mat[F](dbias), attentionTask: attentionTask[F]{
-		e: e.executor, seg: seg.(*segments), bias: b.(*bias[F]), heads: heads,
+		group: 1,
+		e:     e.executor, seg: seg.(*segments), bias: b.(*bias[F]), heads: heads,
 		q: *mat[F](q), k: *mat[F](k), v: *mat[F](v), out: *mat[F](out), lse: *mat[F](lse), dout: *mat[F](dout),
 	}}
 	t.d = t.q.cols / heads

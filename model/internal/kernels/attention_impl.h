@@ -294,6 +294,7 @@ static void attention(const dpt_attn *a, long part, void *scratch) {
 	long h = part % a->heads, d = a->d, col = h * d;
 	const long *seg = a->segments + 5 * (part / a->heads);
 	long q0 = seg[0], nq = seg[1], k0 = seg[2], nk = seg[3], offset = seg[4];
+	long key_col = h / a->group * d, dk0 = h % a->group * a->key_rows + k0;
 	const int paired = PAIRED(a), backward = a->backward;
 	attn_memory x = {0};
 	attn_layout(&x, scratch, a, nq, nk);
@@ -324,11 +325,11 @@ static void attention(const dpt_attn *a, long part, void *scratch) {
 		for (long j = 0; j < b.np; j += NR) {
 			long w = least(NR, keys - j), n = least(w, b.np - j), place = x.once ? 0 : j * depth;
 			if (j >= packed) {
-				pack_columns(x.kt + place, w, &a->k, k0 + j, nk - j, col, depth, paired);
-				if (backward && !a->shared) pack_columns(x.vt + place, w, &a->v, k0 + j, nk - j, col, depth, paired);
+				pack_columns(x.kt + place, w, &a->k, k0 + j, nk - j, key_col, depth, paired);
+				if (backward && !a->shared) pack_columns(x.vt + place, w, &a->v, k0 + j, nk - j, key_col, depth, paired);
 				packed = j + w;
-				prefetch(&a->k, k0 + least(nk, packed), k0 + least(nk, packed + NR), col, d);
-				if (!a->shared) prefetch(&a->v, k0 + least(nk, packed), k0 + least(nk, packed + NR), col, d);
+				prefetch(&a->k, k0 + least(nk, packed), k0 + least(nk, packed + NR), key_col, d);
+				if (!a->shared) prefetch(&a->v, k0 + least(nk, packed), k0 + least(nk, packed + NR), key_col, d);
 			}
 			multiply(paired, b.rows, n, depth, x.q, depth, 1, x.kt + place, w, x.s + j, ld, 0);
 			if (backward) multiply(paired, b.rows, n, depth, x.dout, depth, 1, x.vt + place, w, x.ds + j, ld, 0);
@@ -349,7 +350,7 @@ static void attention(const dpt_attn *a, long part, void *scratch) {
 		for (long j = 0; j < cols; j += NR) {
 			long w = least(NR, cols - j);
 			uint32_t *panel = x.kp + (x.once ? 0 : j * steps);
-			if (i == 0) pack_panel(panel, w, backward ? &a->k : &a->v, k0, nk, col + j, d - j, paired);
+			if (i == 0) pack_panel(panel, w, backward ? &a->k : &a->v, k0, nk, key_col + j, d - j, paired);
 			multiply(paired, b.rows, w, paired ? (b.n + 1) / 2 : b.n, left, paired ? ld / 2 : ld, 1, panel, w, x.o + j, cols, 0);
 		}
 		for (long r = 0; r < b.rows; r++) {
@@ -358,8 +359,8 @@ static void attention(const dpt_attn *a, long part, void *scratch) {
 		}
 		if (!backward) continue;
 
-		prefetch(&a->dk, k0 + nk * i / nq, k0 + nk * (i + b.rows) / nq, col, d);
-		if (!a->shared) prefetch(&a->dv, k0 + nk * i / nq, k0 + nk * (i + b.rows) / nq, col, d);
+		prefetch(&a->dk, dk0 + nk * i / nq, dk0 + nk * (i + b.rows) / nq, key_col, d);
+		if (!a->shared) prefetch(&a->dv, dk0 + nk * i / nq, dk0 + nk * (i + b.rows) / nq, key_col, d);
 		const void *pt = paired ? (void *)x.st : x.s, *dst = paired ? (void *)x.dst : x.ds;
 		for (long j = 0; j < cols; j += NR) {
 			long w = least(NR, cols - j), qsteps = paired ? (b.rows + 1) / 2 : b.rows;
@@ -371,12 +372,12 @@ static void attention(const dpt_attn *a, long part, void *scratch) {
 	}
 	if (!backward) return;
 	for (long i = 0; i < nk; i++) {
-		row y = at(&a->dk, k0 + i, col);
+		row y = at(&a->dk, dk0 + i, key_col);
 		if (a->shared) {
 			store_sums(y, x.dk + i * cols, d, 1);
 			continue;
 		}
 		copy(y, (row){x.dk + i * cols, DPT_F32}, d);
-		copy(at(&a->dv, k0 + i, col), (row){x.dv + i * cols, DPT_F32}, d);
+		copy(at(&a->dv, dk0 + i, key_col), (row){x.dv + i * cols, DPT_F32}, d);
 	}
 }

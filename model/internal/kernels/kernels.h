@@ -84,6 +84,7 @@ typedef struct {
 typedef struct {
 	dpt_mat q, k, v, out, lse, dout, dq, dk, dv;
 	long heads, d;
+	long group, key_rows; // query heads per key head; dk and dv stack that many matrices of key_rows
 	const float *bias;
 	long lo, hi;
 	const long *segments; // per segment: first query, queries, first key, keys, offset

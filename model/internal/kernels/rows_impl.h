@@ -1,6 +1,7 @@
 // Row-wise ops; part of kernels_impl.h.
 
-INLINE void norm_row(const dpt_rows *a, long i, row x) {
+// norm_row normalizes x, which is head h of row i. A head has a->cols columns.
+INLINE void norm_row(const dpt_rows *a, long i, long h, row x) {
 	long n = a->cols;
 	row_sum squares = {0};
 	EACH(n) {
@@ -8,8 +9,8 @@ INLINE void norm_row(const dpt_rows *a, long i, row x) {
 		sum_madd(&squares, v, v);
 	}
 	float r = (float)(1 / sqrt_double((double)sum_total(squares) / n + a->eps));
-	((float *)a->r.p)[i * a->r.ld] = r;
-	row y = at(&a->y, i, 0);
+	((float *)a->r.p)[i * a->r.ld + h] = r;
+	row y = at(&a->y, i, h * n);
 	EACH(n) store(y, j, m, load(x, j, m) * r * loadf(a->weight, j, m));
 }
 
@@ -17,14 +18,14 @@ INLINE void norm_row(const dpt_rows *a, long i, row x) {
 INLINE void add_norm(const dpt_rows *a, long i) {
 	row x = at(&a->x, i, 0), delta = at(&a->x2, i, 0), sum = at(&a->y2, i, 0);
 	EACH(a->cols) store(sum, j, m, load(x, j, m) + load(delta, j, m));
-	norm_row(a, i, sum);
+	norm_row(a, i, 0, sum);
 }
 
 // y += r·(g∘x2) − x·r³·mean(x∘g∘x2), where x2 is the gradient of the norm's result.
-INLINE void norm_backward(const dpt_rows *a, long i) {
+INLINE void norm_backward(const dpt_rows *a, long i, long h) {
 	long n = a->cols;
-	row x = at(&a->x, i, 0), dy = at(&a->x2, i, 0), dx = at(&a->y, i, 0);
-	float r = ((float *)a->r.p)[i * a->r.ld];
+	row x = at(&a->x, i, h * n), dy = at(&a->x2, i, h * n), dx = at(&a->y, i, h * n);
+	float r = ((float *)a->r.p)[i * a->r.ld + h];
 	row_sum dot = {0};
 	EACH(n) sum_madd(&dot, load(x, j, m), loadf(a->weight, j, m) * load(dy, j, m));
 	float c = (float)((double)sum_total(dot) / n * r * r * r);
@@ -298,9 +299,13 @@ INLINE void each_row(const dpt_rows *a, long from, long to) {
 			EACH(a->cols) store(y, j, m, load(y, j, m) * s);
 			break;
 		}
-		case DPT_NORM: norm_row(a, i, at(&a->x, i, 0)); break;
+		case DPT_NORM:
+			for (long h = 0; h < a->heads; h++) norm_row(a, i, h, at(&a->x, i, h * a->cols));
+			break;
 		case DPT_ADD_NORM: add_norm(a, i); break;
-		case DPT_NORM_BACKWARD: norm_backward(a, i); break;
+		case DPT_NORM_BACKWARD:
+			for (long h = 0; h < a->heads; h++) norm_backward(a, i, h);
+			break;
 		case DPT_LAYER_NORM: layer_norm(a, i); break;
 		case DPT_LAYER_NORM_BACKWARD: layer_norm_backward(a, i); break;
 		case DPT_ADD_BIAS: add_bias(a, i); break;

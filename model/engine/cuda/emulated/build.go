@@ -21,10 +21,11 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/dptune/dpt/model/engine/cuda/emulated/ptx"
 	"github.com/dptune/dpt/model/engine/cuda/kernels"
 )
 
-//go:embed block cuda cublaslt
+//go:embed cuda cublaslt
 var sources embed.FS
 
 // flags apply to all files. They assume an amd64 processor from 2013 or later.
@@ -32,15 +33,8 @@ var flags = []string{
 	"-std=c++17", "-O3", "-fPIC", "-fvisibility=hidden", "-fno-math-errno", "-fno-trapping-math", "-pthread",
 }
 
-// kernelFlags make the kernels round like a GPU.
-var kernelFlags = []string{"-ffp-contract=off", "-Wno-unknown-pragmas", "-include", "cuda/language.h", "-Ikernels"}
-
-// checkFlags enable the instrumentation for cuda/check.cc.
-var checkFlags = []string{
-	"-DEMULATED_CHECK", "-O1", "-g1", "-fsanitize=thread",
-	"-fsanitize=bounds,alignment,object-size,shift,integer-divide-by-zero,signed-integer-overflow",
-	"-fno-sanitize-recover",
-}
+// driverFlags make the translated kernels round and wrap around like a GPU.
+var driverFlags = []string{"-ffp-contract=off", "-fno-strict-aliasing", "-fwrapv", "-Wno-psabi"}
 
 func compiler() []string { return strings.Fields(cmp.Or(os.Getenv("CXX"), "g++")) }
 
@@ -50,26 +44,32 @@ func haveCompiler() bool {
 }
 
 // Build compiles both libraries unless they are cached. It is safe to call from several processes.
-func Build() (Libraries, error) {
-	if os.Getenv(Check) == "1" {
-		return checked()
+func Build() (Libraries, error) { return shipped() }
+
+// shipped builds the emulator with the PTX that the engine's cubins are assembled from.
+var shipped = sync.OnceValues(func() (Libraries, error) {
+	ampere, errAmpere := kernels.Read(kernels.PTX)
+	turing, errTuring := kernels.Read(kernels.TuringPTX)
+	if err := cmp.Or(errAmpere, errTuring); err != nil {
+		return Libraries{}, err
 	}
-	return plain()
-}
+	return build(ampere, turing)
+})
 
-var (
-	plain   = sync.OnceValues(func() (Libraries, error) { return build(false) })
-	checked = sync.OnceValues(func() (Libraries, error) { return build(true) })
-)
+// build returns an emulator that has the kernels of the PTX modules.
+func build(modules ...[]byte) (Libraries, error) {
+	translated, err := ptx.Translate(modules...)
+	if err != nil {
+		return Libraries{}, fmt.Errorf("translate the kernels: %w", err)
+	}
 
-// build adds the extra kernels to those of the engine.
-func build(check bool, extra ...string) (Libraries, error) {
-	b, err := newBuilder(check)
+	b, err := newBuilder()
 	if err != nil {
 		return Libraries{}, fmt.Errorf("build the emulated GPU: %w", err)
 	}
 	defer b.close()
-	l, err := b.build(extra)
+
+	l, err := b.build(translated)
 	if err != nil {
 		return Libraries{}, fmt.Errorf("build the emulated GPU: %w", err)
 	}
@@ -79,11 +79,10 @@ func build(check bool, extra ...string) (Libraries, error) {
 // builder compiles in a temporary directory and caches outputs by a digest of their inputs.
 type builder struct {
 	cache, work string
-	kernelFlags []string
 	common      []byte // the compiler, its flags, and all headers
 }
 
-func newBuilder(check bool) (*builder, error) {
+func newBuilder() (*builder, error) {
 	if runtime.GOOS != "linux" {
 		return nil, fmt.Errorf("only Linux is supported, got %s", runtime.GOOS)
 	}
@@ -93,10 +92,7 @@ func newBuilder(check bool) (*builder, error) {
 		return nil, err
 	}
 
-	b := &builder{cache: filepath.Join(cache, "dpt", "emulated"), kernelFlags: kernelFlags}
-	if check {
-		b.kernelFlags = append(slices.Clone(kernelFlags), checkFlags...)
-	}
+	b := &builder{cache: filepath.Join(cache, "dpt", "emulated")}
 	if err := os.MkdirAll(b.cache, 0o777); err != nil {
 		return nil, err
 	}
@@ -113,7 +109,7 @@ func newBuilder(check bool) (*builder, error) {
 	b.clean()
 	b.work, err = os.MkdirTemp(b.cache, "work")
 	if err == nil {
-		err = errors.Join(b.unpack(sources, "."), b.unpack(kernels.Sources, "kernels"))
+		err = b.unpack()
 	}
 
 	if err != nil {
@@ -135,33 +131,36 @@ func (b *builder) clean() {
 	}
 }
 
-// unpack copies tree into a subdirectory of the work directory.
-func (b *builder) unpack(tree fs.FS, dir string) error {
-	return fs.WalkDir(tree, ".", func(name string, entry fs.DirEntry, err error) error {
-		to := filepath.Join(b.work, dir, name)
+// unpack copies the sources into the work directory.
+func (b *builder) unpack() error {
+	return fs.WalkDir(sources, ".", func(name string, entry fs.DirEntry, err error) error {
+		to := filepath.Join(b.work, name)
 		if err != nil || entry.IsDir() {
 			return errors.Join(err, os.MkdirAll(to, 0o777))
 		}
-		text, err := fs.ReadFile(tree, name)
-		if strings.HasSuffix(name, "h") { // .h and .cuh
+		text, err := fs.ReadFile(sources, name)
+		if strings.HasSuffix(name, ".h") {
 			b.common = append(b.common, text...)
 		}
 		return errors.Join(err, os.WriteFile(to, text, 0o666))
 	})
 }
 
-func (b *builder) build(extra []string) (l Libraries, err error) {
-	// libcuda depends on libemulated for thread state, and libcublasLt depends on libcuda for the
-	// stream.
-	block, err := b.library("libemulated.so", b.files("block/*.cc"))
+// build compiles both libraries, given the C++ source of the kernels.
+func (b *builder) build(translated []byte) (l Libraries, err error) {
+	kernelFile := filepath.Join(b.work, "kernels.cc")
+	if err := os.WriteFile(kernelFile, translated, 0o666); err != nil {
+		return l, err
+	}
+
+	// The kernels come first, because they take longest to compile.
+	l.CUDA, err = b.library("libcuda.so.1", append([]string{kernelFile}, b.files("cuda/*.cc")...), driverFlags)
 	if err != nil {
 		return l, err
 	}
-	l.CUDA, err = b.library("libcuda.so.1", slices.Concat(b.files("cuda/*.cc"), b.files("kernels/*.cu"), extra), block)
-	if err != nil {
-		return l, err
-	}
-	l.CublasLt, err = b.library("libcublasLt.so.13", b.files("cublaslt/*.cc"), l.CUDA)
+
+	// libcublasLt depends on libcuda for the stream.
+	l.CublasLt, err = b.library("libcublasLt.so.13", b.files("cublaslt/*.cc"), nil, l.CUDA)
 	return l, err
 }
 
@@ -174,8 +173,8 @@ func (b *builder) files(pattern string) []string {
 }
 
 // library links files into a shared library that references its dependencies by path.
-func (b *builder) library(name string, files []string, others ...string) (string, error) {
-	objects, err := b.objects(files)
+func (b *builder) library(name string, files, extraFlags []string, others ...string) (string, error) {
+	objects, err := b.objects(files, extraFlags)
 	if err != nil {
 		return "", err
 	}
@@ -189,7 +188,7 @@ func (b *builder) library(name string, files []string, others ...string) (string
 }
 
 // objects compiles the files, several at a time.
-func (b *builder) objects(files []string) ([]string, error) {
+func (b *builder) objects(files, extraFlags []string) ([]string, error) {
 	objects := make([]string, len(files))
 	var group errgroup.Group
 	group.SetLimit(runtime.GOMAXPROCS(0))
@@ -201,13 +200,9 @@ func (b *builder) objects(files []string) ([]string, error) {
 				return err
 			}
 
-			args := slices.Clone(flags)
-			if filepath.Ext(file) == ".cu" {
-				args = append(args, b.kernelFlags...)
-			}
-
+			args := slices.Concat(flags, extraFlags)
 			objects[i], err = b.make(filepath.Base(file)+".o", fmt.Append(text, args), func(to string) error {
-				return b.run(append(args, "-x", "c++", "-c", file, "-o", to))
+				return b.run(append(args, "-c", file, "-o", to))
 			})
 			return err
 		})

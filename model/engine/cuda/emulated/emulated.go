@@ -1,24 +1,24 @@
 // Package emulated builds CPU implementations of libcuda.so.1 and libcublasLt for testing the CUDA
 // engine without a GPU.
 //
-// It compiles the real kernel sources with g++ and runs a block's threads as fibers, so barriers,
-// shuffles and tensor core instructions keep their semantics. Stream work runs as late as the API
-// allows, and new memory is filled with NaN. The emulator detects:
+// It runs the PTX that the shipped cubins are assembled from, which package ptx translates to C++.
+// A compute capability of 7.5 selects the T4's variant. Stream work runs as late as the API allows,
+// and new memory is filled with NaN. The emulator detects:
 //
-//   - deadlocks and invalid warp masks;
-//   - accesses to freed memory or beyond an allocation's last page;
+//   - accesses that are misaligned, or outside an allocation or a shared variable;
+//   - deadlocks, invalid warp masks and division by zero;
 //   - kernel arguments of the wrong size;
-//   - a wrong or missing context.
+//   - a wrong or missing context;
+//   - with DPT_EMULATED_CHECK=1, data races in shared and global memory.
 //
-// DPT_EMULATED_CHECK=1 instruments every memory access, at a large slowdown, and reports the source
-// lines of data races and of misaligned or out-of-bounds accesses.
-//
-// It does not model performance, tensor core rounding or cuBLASLt's heuristics.
+// Errors name the line in the PTX. The emulator does not run ptxas's output, and does not model
+// performance, the exact rounding of tensor cores or cuBLASLt's heuristics.
 package emulated
 
 import (
 	"cmp"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -42,10 +42,12 @@ const (
 	Driver     = "DPT_EMULATED_DRIVER"     // version of the driver's API: 13000 for 13.0
 	Init       = "DPT_EMULATED_INIT"       // result of cuInit: 0
 	Exclusive  = "DPT_EMULATED_EXCLUSIVE"  // 1 simulates another process holding the GPU exclusively
-	Seed       = "DPT_EMULATED_SEED"       // seeds the thread schedule; 0 runs threads in index order
+	Seed       = "DPT_EMULATED_SEED"       // seeds the order of blocks and warps; 0 is index order
 	Threads    = "DPT_EMULATED_THREADS"    // host threads: one per CPU
-	Check      = "DPT_EMULATED_CHECK"      // 1 checks every memory access
+	Check      = "DPT_EMULATED_CHECK"      // 1 detects data races
 	Unstable   = "DPT_EMULATED_UNSTABLE"   // n makes the first n cuBLASLt algorithms depend on the batch
+	// Coarse, if 1, rounds tensor core sums toward zero and adds the largest documented error to ex2.
+	Coarse = "DPT_EMULATED_COARSE"
 	// Instability selects what unstable algorithms depend on: 0, whether there are over 100 rows;
 	// 1, the exact row count; 2, the row's position.
 	Instability = "DPT_EMULATED_INSTABILITY"
@@ -84,4 +86,32 @@ func Use(t testing.TB, settings ...Setting) {
 	for _, s := range settings {
 		t.Setenv(s.Name, s.Value)
 	}
+}
+
+// Counts describes the driver calls of some work.
+type Counts struct {
+	Synchronizations int            // waits of the host for the GPU
+	Launches         map[string]int // by kernel, without cuBLASLt's matmuls
+}
+
+// Count runs work on the emulated GPU and counts its driver calls. It skips the test on a real GPU.
+func Count(t testing.TB, work func()) Counts {
+	t.Helper()
+	const variable = "DPT_EMULATED_TRACE"
+	file := filepath.Join(t.TempDir(), "trace")
+	Use(t, Setting{variable, file})
+	work()
+	t.Setenv(variable, "")
+
+	trace, err := os.ReadFile(file)
+	require.NoError(t, err, "the work did not use the GPU")
+	counts := Counts{Launches: map[string]int{}}
+	for event := range strings.FieldsSeq(string(trace)) {
+		if event == "synchronize" {
+			counts.Synchronizations++
+		} else {
+			counts.Launches[event]++
+		}
+	}
+	return counts
 }

@@ -2,6 +2,7 @@ package emulated
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
 	"math"
@@ -16,9 +17,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/engine/cuda/kernels"
 )
 
-// probe runs testdata/probe.cc on an emulator that includes the faulty kernels.
+// probe runs testdata/probe.cc on an emulator that has the kernels of testdata/faulty.cu.
 type probe struct{ program, cuda string }
 
 var (
@@ -34,15 +36,30 @@ var (
 		}
 		return program, nil
 	})
-	faulty = [2]func() (Libraries, error){
-		sync.OnceValues(func() (Libraries, error) { return build(false, faultyKernels()) }),
-		sync.OnceValues(func() (Libraries, error) { return build(true, faultyKernels()) }),
-	}
+	faulty = sync.OnceValues(func() (Libraries, error) {
+		module, err := faultyPTX()
+		if err != nil {
+			return Libraries{}, err
+		}
+		return build(module)
+	})
 )
 
-func faultyKernels() string {
-	name, _ := filepath.Abs("testdata/faulty.cu")
-	return name
+func faultyPTX() ([]byte, error) {
+	compressed, err := os.ReadFile("testdata/faulty.ptx.gz")
+	if err != nil {
+		return nil, err
+	}
+	return kernels.Decompress(compressed)
+}
+
+func TestFaultyKernelsMatchSources(t *testing.T) {
+	module, err := faultyPTX()
+	require.NoError(t, err)
+
+	source := fmt.Sprintf("%x", sha256.Sum256(testutil.ReadFile(t, "testdata/faulty.cu")))
+	assert.True(t, bytes.Contains(module, []byte(source)), "faulty.cu has changed; run make kernels")
+	assert.True(t, bytes.Contains(module, []byte(kernels.SourcesDigest())), "a header has changed; run make kernels")
 }
 
 func TestMain(m *testing.M) {
@@ -64,13 +81,11 @@ func newProbe(t *testing.T, check bool) probe {
 
 	program, err := buildProbe()
 	require.NoError(t, err)
-	which := 0
 	if check {
-		which = 1
 		t.Setenv(Check, "1")
 	}
 
-	l, err := faulty[which]()
+	l, err := faulty()
 	require.NoError(t, err)
 	return probe{program, l.CUDA}
 }
@@ -115,7 +130,7 @@ func TestNeighbors(t *testing.T) {
 	}
 }
 
-// Permuting the thread schedule exposes a missing barrier without instrumentation.
+// Permuting the thread schedule exposes a missing barrier without the race detector.
 func TestScheduleExposesMissingBarrier(t *testing.T) {
 	p := newProbe(t, false)
 	results := map[string]bool{}
@@ -135,18 +150,23 @@ func TestKernelFaults(t *testing.T) {
 		check  bool
 		want   string
 	}{
-		{"barrier_in_a_branch", false, "hangs: 48 threads wait at __syncthreads, 16 in warp functions, 0 have exited"},
-		{"lane_not_in_mask", false, "calls a warp function without being in its mask"},
-		{"lane_that_ended", false, "waits for a lane that has exited"},
+		{"barrier_in_a_branch", false, "warp 1 of block 0 hangs"},
+		{"lane_not_in_mask", false, "calls a warp function with a mask that omits some callers"},
+		{"lane_that_ended", false, "some lanes do not reach this instruction"},
 		{"beyond_the_end", false, "past the end of an allocation of 256 bytes"},
-		{"misaligned", false, "misaligned"},
+		{"just_beyond_the_end", false, "0 bytes past the end of an allocation of 256 bytes"},
+		{"shared_beyond_the_end", false, "thread 32 of block 0 accesses memory outside a shared variable"},
+		{"misaligned", false, "accesses a misaligned address"},
+		{"copy_not_awaited", false, "exits without waiting for its copies"},
+		{"divides_by_zero", false, "thread 0 of block 0 divides by zero"},
 
 		{"lanes", true, ""},
+		{"adjacent_bytes", true, ""},
 		{"missing_barrier", true, "with no barrier between"},
-		{"blocks_race", true, "with no barrier between"},
-		{"just_beyond_the_end", true, "0 bytes past the end of an allocation of 256 bytes"},
-		{"shared_beyond_the_end", true, "uses an index beyond the array's end"},
-		{"misaligned", true, "misaligned"},
+		{"missing_warp_barrier", true, "reads shared memory that thread 1 of block 0 wrote"},
+		{"overwrites_early", true, "that several warps of block 0 read"},
+		{"overlapping_bytes", true, "that thread 0 of block 0 wrote"},
+		{"blocks_race", true, "that thread 0 of block 0 wrote"},
 	} {
 		t.Run(fmt.Sprint(test.kernel, test.check), func(t *testing.T) {
 			blocks := 1

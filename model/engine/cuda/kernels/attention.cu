@@ -27,7 +27,7 @@ static __device__ inline void attention_forward(const AttentionForward &a) {
 	if (first >= s.nq) return;
 	int position = s.offset + first, end = a.spec.causal ? min(s.nk, position + min(s.nq - first, ROWS)) : s.nk;
 	int warp = threadIdx.x / 32, g = threadIdx.x % 32 / 4, t = threadIdx.x % 4, own = warp * 16 * M;
-	Matrix k = head_of(a.k), v = head_of(a.v);
+	Matrix k = key_head(a.k, a.spec.heads, blockIdx.y), v = key_head(a.v, a.spec.heads, blockIdx.y);
 	scratch += warp * 16 * pitch<T>(KEYS);
 	// This is the bias of the lane's first element. Its other elements are at constant offsets.
 	const float *near = bias + ROWS - 1 - own - g + 2 * t;

@@ -2,6 +2,13 @@
 #pragma once
 #include "tile.cuh"
 
+// Heads describes the heads of an attention call.
+struct Heads {
+	int dim;   // columns per head
+	int group; // query heads per key head
+	int first; // the head of blockIdx.z = 0 in shared.cu
+};
+
 // AttentionSpec describes an attention call. bias is [heads, hi−lo+1] or null. Each segment is
 // split into `tiles` tiles, and a block processes tile blockIdx.x % tiles of segment blockIdx.x /
 // tiles for head blockIdx.y.
@@ -9,15 +16,32 @@ struct AttentionSpec {
 	const Segment *segments;
 	const float *bias;
 	int lo, hi, causal, tiles;
+	Heads heads;
 };
 
 // MASKED is the score of a masked key. It is finite so that subtraction does not produce NaN.
 #define MASKED (-1e30f)
 
-// head_of returns the columns of m that belong to this block's head.
-static __device__ inline Matrix head_of(const Matrix &m) {
-	int d = m.cols / gridDim.y;
-	return columns(m, blockIdx.y * d, d);
+// query_head returns the columns of a head in m, which has the shape of the queries.
+static __device__ inline Matrix query_head(const Matrix &m, const Heads &heads, int head) {
+	return columns(m, head * heads.dim, heads.dim);
+}
+
+// key_head returns the columns of the keys or values m that a query head attends to.
+static __device__ inline Matrix key_head(const Matrix &m, const Heads &heads, int head) {
+	return query_head(m, heads, head / heads.group);
+}
+
+// stacked returns matrix i of a stack of matrices, given the first.
+static __device__ inline Matrix stacked(const Matrix &first, int i) {
+	int64_t bytes = (int64_t)first.rows * first.ld * (first.bf16 ? 2 : 4);
+	return {(char *)first.p + i * bytes, first.rows, first.cols, first.ld, first.bf16};
+}
+
+// key_gradient returns the destination of a query head's term of dk or dv. Each member of a group
+// has its own matrix in the stack that starts with m.
+static __device__ inline Matrix key_gradient(const Matrix &m, const Heads &heads, int head) {
+	return key_head(stacked(m, head % heads.group), heads, head);
 }
 
 // load_bias starts copying a head's biases for N distances from `first`, with the causal mask

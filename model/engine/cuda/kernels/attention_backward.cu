@@ -25,7 +25,8 @@ template <class T, int D, int KEYS> static __device__ inline void attention_quer
 	int valid = min(s.nq - first, ROWS), position = s.offset + first;
 	int end = a.spec.causal ? min(s.nk, position + valid) : s.nk;
 	int warp = threadIdx.x / 32, g = threadIdx.x % 32 / 4, t = threadIdx.x % 4, own = warp * 16;
-	Matrix k = head_of(a.k), v = head_of(a.v), dout = head_of(a.dout), lse = head_of(a.lse);
+	Matrix k = key_head(a.k, a.spec.heads, blockIdx.y), v = key_head(a.v, a.spec.heads, blockIdx.y);
+	Matrix dout = head_of(a.dout), lse = head_of(a.lse);
 	scratch += own * pitch<T>(KEYS);
 	const float *near = bias + ROWS - 1 - own - g + 2 * t;
 
@@ -82,7 +83,7 @@ BF16_KERNEL(attention_queries_bf16_64, AttentionQueries, 128) { attention_querie
 BF16_KERNEL(attention_queries_bf16_128, AttentionQueries, 128) { attention_queries<uint16_t, 128, 32>(a); }
 KERNEL(attention_queries_f32_64, AttentionQueries, 128) { attention_queries<float, 64, 32>(a); }
 
-// AttentionKeys has the outputs dk and dv.
+// AttentionKeys has the outputs dk and dv; see key_gradient.
 struct AttentionKeys {
 	Matrix dk, dv, sums, dout, lse, q, k, v;
 	AttentionSpec spec;
@@ -123,8 +124,8 @@ template <class T, int D, int QUERIES> static __device__ inline void attention_k
 		load_column<QUERIES>(logs, lse, s.q + at, s.nq - at, ABSENT);
 		load_bias<ROWS + QUERIES, THREADS>(bias, a.spec, blockIdx.y, first - s.offset - at + 1 - QUERIES);
 	};
-	load_tile<T, ROWS, D, THREADS>(keys, head_of(a.k), s.k + first, valid);
-	load_tile<T, ROWS, D, THREADS>(values, head_of(a.v), s.k + first, valid);
+	load_tile<T, ROWS, D, THREADS>(keys, key_head(a.k, a.spec.heads, blockIdx.y), s.k + first, valid);
+	load_tile<T, ROWS, D, THREADS>(values, key_head(a.v, a.spec.heads, blockIdx.y), s.k + first, valid);
 	load_queries(at, now);
 	float dk[1][D / 8][4] = {}, dv[1][D / 8][4] = {};
 	for (; at < s.nq; at += QUERIES, now ^= 1) {
@@ -169,8 +170,9 @@ template <class T, int D, int QUERIES> static __device__ inline void attention_k
 	put_rows(keys + own * PITCH, PITCH, dk[0]);
 	put_rows(values + own * PITCH, PITCH, dv[0]);
 	__syncwarp();
-	store_rows<T, D>(head_of(a.dk), s.k + first + own, valid - own, keys + own * PITCH);
-	store_rows<T, D>(head_of(a.dv), s.k + first + own, valid - own, values + own * PITCH);
+	int row = s.k + first + own;
+	store_rows<T, D>(key_gradient(a.dk, a.spec.heads, blockIdx.y), row, valid - own, keys + own * PITCH);
+	store_rows<T, D>(key_gradient(a.dv, a.spec.heads, blockIdx.y), row, valid - own, values + own * PITCH);
 }
 
 BF16_KERNEL(attention_keys_bf16_32, AttentionKeys, 128) { attention_keys<uint16_t, 32, 64>(a); }

@@ -1,7 +1,7 @@
 // This header defines kernel arguments, matrices and warp reductions.
 //
-// Kernels are compiled both by NVRTC and, with language.h, by a host compiler for the emulator.
-// Only intrinsics.cuh contains PTX.
+// NVRTC compiles the kernels to PTX, which the emulator runs and ptxas assembles. Only
+// intrinsics.cuh contains inline PTX.
 //
 // A kernel takes one struct, named `a`, which the Go code mirrors field by field:
 //
@@ -12,9 +12,7 @@
 // identical. Call fmaf explicitly where fusion is intended.
 #pragma once
 
-#ifdef __CUDACC__
 #include "intrinsics.cuh"
-#endif
 #include "math.cuh"
 
 // Matrix is row-major. Its elements are float32, or bfloat16 if bf16 is 1; ld counts elements.
@@ -30,6 +28,17 @@ struct Segment {
 };
 
 #define FULL_WARP 0xffffffffu
+
+// columns returns a view of cols columns starting at `first`.
+static __device__ inline Matrix columns(const Matrix &m, int first, int cols) {
+	return {(char *)m.p + (int64_t)first * (m.bf16 ? 2 : 4), m.rows, cols, m.ld, m.bf16};
+}
+
+// head_of returns the columns of m that belong to head blockIdx.y of gridDim.y.
+static __device__ inline Matrix head_of(const Matrix &m) {
+	int d = m.cols / gridDim.y;
+	return columns(m, blockIdx.y * d, d);
+}
 
 // load returns one element.
 static __device__ inline float load(const Matrix &m, int row, int col) {

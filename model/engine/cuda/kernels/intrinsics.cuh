@@ -1,5 +1,4 @@
-// This header wraps PTX instructions and fills gaps in NVRTC. The emulator's equivalent is
-// language.h.
+// This header wraps PTX instructions and fills gaps in NVRTC.
 #pragma once
 
 using uint8_t = unsigned char;
@@ -102,7 +101,16 @@ static __device__ inline float max_or_nan(float x, float y) {
 // synchronous.
 #define BF16_KERNEL(name, Args, ...) __device__ inline void name(const Args &a)
 
-#include "software.cuh"
+static __device__ inline uint16_t to_bf16(float x) {
+	uint32_t u = __float_as_uint(x);
+	return (u & 0x7fffffff) > 0x7f800000 ? 0x7fff : (u + 0x7fff + (u >> 16 & 1)) >> 16;
+}
+
+static __device__ inline uint32_t pack_bf16(float first, float second) {
+	return to_bf16(first) | (uint32_t)to_bf16(second) << 16;
+}
+
+static __device__ inline float max_or_nan(float x, float y) { return x > y || x != x ? x : y; }
 
 static __device__ inline void copy16(void *shared, const void *from, bool valid) {
 	uint4 v = {0, 0, 0, 0};

@@ -31,6 +31,10 @@ func Digest() string { return strings.TrimSpace(digest) }
 // CUDA 12.9, as does every GPU that is too new for the cubins.
 const PTX = "compute_80.ptx"
 
+// TuringPTX is the name of the PTX image for compute capability 7.5, which lacks the bfloat16
+// kernels and asynchronous copies.
+const TuringPTX = "compute_75.ptx"
+
 // Cubin is the name of the image for GPUs of one compute capability.
 func Cubin(major, minor int) string { return fmt.Sprintf("sm_%d%d.cubin", major, minor) }
 
@@ -44,10 +48,14 @@ func Image(major, minor int) ([]byte, error) {
 			name = Cubin(a[0], a[1])
 		}
 	}
+	return Read(name)
+}
 
+// Read returns the image with the given name.
+func Read(name string) ([]byte, error) {
 	compressed, err := images.ReadFile("images/" + name + ".gz")
 	if err != nil {
-		return nil, fmt.Errorf("kernels for compute capability %d.%d: %w: run make kernels", major, minor, err)
+		return nil, fmt.Errorf("read kernels: %w: run make kernels", err)
 	}
 	return Decompress(compressed)
 }

@@ -41,6 +41,19 @@ func TestImageContents(t *testing.T) {
 	}
 }
 
+// The emulator runs the PTX, so each cubin must have been assembled from exactly that.
+func TestCubinsComeFromPTX(t *testing.T) {
+	for _, a := range Architectures() {
+		ptx, err := Read(PTXOf(a[0]))
+		require.NoError(t, err)
+		cubin, err := Read(Cubin(a[0], a[1]))
+		require.NoError(t, err)
+
+		recordsOrigin := bytes.Contains(cubin, []byte(".text."+OriginKernel(ptx)+"\x00"))
+		assert.Truef(t, recordsOrigin, "sm_%d%d was assembled from other PTX; run make kernels", a[0], a[1])
+	}
+}
+
 func TestImage(t *testing.T) {
 	for _, a := range Architectures() {
 		image, err := Image(a[0], a[1])

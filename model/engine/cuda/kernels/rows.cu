@@ -28,10 +28,11 @@ template <Layout X> static __device__ inline void norm_forward(const Norm &a) {
 	norm_row<X>(a.y, a.r, x, a.weight, a.eps);
 }
 
-// norm_forward computes r [n,1] = 1/√(mean(x²) + eps) and y [n,m] = x·r ∘ weight.
+// norm_forward computes r [n,1] = 1/√(mean(x²) + eps) and y [n,m] = x·r ∘ weight for each head.
 KERNEL(norm_forward, Norm, 512) {
-	if (layout(a.x) == FLOATS && layout(a.weight) == FLOATS) norm_forward<FLOATS>(a);
-	else norm_forward<ANY>(a);
+	Norm head = {head_of(a.y), head_of(a.r), head_of(a.x), a.weight, a.eps};
+	if (layout(head.x) == FLOATS && layout(head.weight) == FLOATS) norm_forward<FLOATS>(head);
+	else norm_forward<ANY>(head);
 }
 
 struct AddNorm {
@@ -89,13 +90,14 @@ template <Layout X, Layout DY> static __device__ inline void norm_backward(const
 	}
 }
 
-// norm_backward computes dx [n,m] += r·(weight∘dy) − x·r³·mean(x∘weight∘dy).
+// norm_backward computes dx [n,m] += r·(weight∘dy) − x·r³·mean(x∘weight∘dy) for each head.
 KERNEL(norm_backward, NormBackward, 512) {
-	bool x = layout(a.x) == FLOATS && layout(a.dx) == FLOATS && layout(a.weight) == FLOATS;
-	Layout dy = layout(a.dy);
-	if (x && dy == FLOATS) norm_backward<FLOATS, FLOATS>(a);
-	else if (x && dy == HALVES) norm_backward<FLOATS, HALVES>(a);
-	else norm_backward<ANY, ANY>(a);
+	NormBackward head = {head_of(a.dx), head_of(a.dy), head_of(a.x), head_of(a.r), a.weight};
+	bool x = layout(head.x) == FLOATS && layout(head.dx) == FLOATS && layout(head.weight) == FLOATS;
+	Layout dy = layout(head.dy);
+	if (x && dy == FLOATS) norm_backward<FLOATS, FLOATS>(head);
+	else if (x && dy == HALVES) norm_backward<FLOATS, HALVES>(head);
+	else norm_backward<ANY, ANY>(head);
 }
 
 struct LayerNorm {

@@ -4,8 +4,10 @@
 // Scores, probabilities and their gradients have one row per query and one column per key of its
 // segment, zero-padded to a multiple of 64. A block of 4 warps computes a [64,64] tile: row tile
 // blockIdx.x % tiles of segment blockIdx.x / tiles, column tile blockIdx.y. Reductions use a fixed
-// order.
+// order. A launch covers gridDim.z heads, whose scores and row sums are stacked.
 #include "attention.cuh"
+
+static __device__ inline int own_head(const Heads &heads) { return heads.first + blockIdx.z; }
 
 static __device__ inline int whole_tiles(int n) { return (n + 63) / 64 * 64; }
 
@@ -27,9 +29,7 @@ static __device__ inline void put_tile(const Matrix &m, int row, int valid, int 
 // SharedScores computes the float32 scores q·kᵀ + bias. If dout is set, it instead writes P to
 // `scores` and dS to `gradients`, as T, using lse and the row sums of dout∘out.
 struct SharedScores {
-	Matrix scores, gradients, q, k, dout, v;
-	const float *lse, *sums;
-	int64_t lse_step; // row stride of lse
+	Matrix scores, gradients, q, k, dout, v, lse, sums;
 	AttentionSpec spec;
 };
 
@@ -40,7 +40,9 @@ template <class T, bool BACKWARD> static __device__ inline void shared_scores(co
 	int first = blockIdx.x % a.spec.tiles * 64, at = blockIdx.y * 64;
 	if (first >= s.nq || at >= s.nk) return;
 	int own = threadIdx.x / 32 * 16, g = threadIdx.x % 32 / 4, t = threadIdx.x % 4, row = s.q + first;
-	load_bias<128, 128>(bias, a.spec, 0, at - 63 - s.offset - first);
+	const Heads &heads = a.spec.heads;
+	int head = own_head(heads);
+	load_bias<128, 128>(bias, a.spec, head, at - 63 - s.offset - first);
 	await_copies();
 	__syncthreads();
 	float c[1][8][4];
@@ -51,16 +53,18 @@ template <class T, bool BACKWARD> static __device__ inline void shared_scores(co
 			int col = n * 8 + t * 2 + i % 2;
 			c[0][n][i] = at + col < s.nk ? bias[63 - own - g - i / 2 * 8 + col] : MASKED;
 		}
-	add_tile<T>(c, shared, {a.q, row, s.nq - first}, {a.k, s.k + at, s.nk - at});
+	Matrix q = query_head(a.q, heads, head), k = key_head(a.k, heads, head);
+	add_tile<T>(c, shared, {q, row, s.nq - first}, {k, s.k + at, s.nk - at});
 	if (BACKWARD) {
 		__syncthreads();
 		float dp[1][8][4] = {};
-		add_tile<T>(dp, shared, {a.dout, row, s.nq - first}, {a.v, s.k + at, s.nk - at});
+		Matrix dout = query_head(a.dout, heads, head), v = key_head(a.v, heads, head);
+		add_tile<T>(dp, shared, {dout, row, s.nq - first}, {v, s.k + at, s.nk - at});
 #pragma unroll
 		for (int i = 0; i < 2; i++) {
 			int r = row + own + g + i * 8;
 			bool exists = first + own + g + i * 8 < s.nq;
-			float lse = exists ? a.lse[r * a.lse_step] : 0, sum = exists ? a.sums[r] : 0;
+			float lse = exists ? load(a.lse, r, head) : 0, sum = exists ? load(stacked(a.sums, blockIdx.z), r, 0) : 0;
 #pragma unroll
 			for (int n = 0; n < 8; n++)
 #pragma unroll
@@ -69,9 +73,9 @@ template <class T, bool BACKWARD> static __device__ inline void shared_scores(co
 					dp[0][n][j] = c[0][n][j] * (dp[0][n][j] - sum);
 				}
 		}
-		put_tile(a.gradients, row + own, s.nq - first - own, at, dp[0]);
+		put_tile(stacked(a.gradients, blockIdx.z), row + own, s.nq - first - own, at, dp[0]);
 	}
-	put_tile(a.scores, row + own, s.nq - first - own, at, c[0]);
+	put_tile(stacked(a.scores, blockIdx.z), row + own, s.nq - first - own, at, c[0]);
 }
 
 BF16_KERNEL(shared_scores_bf16, SharedScores, 128) { shared_scores<uint16_t, false>(a); }
@@ -81,10 +85,10 @@ KERNEL(shared_gradients_f32, SharedScores, 128) { shared_scores<float, true>(a);
 
 // Kernels that take SharedRows use one warp per query and `tiles` blocks per segment.
 struct SharedRows {
-	Matrix x, y, lse;
-	float *sums;
+	Matrix x, y, lse, sums;
 	const Segment *segments;
 	int tiles;
+	Heads heads;
 };
 
 // own_row returns the warp's query row, or −1 if it is out of range.
@@ -99,9 +103,10 @@ KERNEL(shared_softmax, SharedRows, 128) {
 	Segment s;
 	int row = own_row(a, &s), lane = threadIdx.x % 32, cols = whole_tiles(s.nk);
 	if (row < 0) return;
+	Matrix scores = stacked(a.x, blockIdx.z), probabilities = stacked(a.y, blockIdx.z);
 	float x[8], largest = MASKED, sum = 0;
 	for (int col = lane * 8; col < cols; col += 256) {
-		load8(x, a.x, row, col);
+		load8(x, scores, row, col);
 #pragma unroll
 		for (int i = 0; i < 8; i++) largest = max_or_nan(largest, x[i]);
 	}
@@ -109,19 +114,19 @@ KERNEL(shared_softmax, SharedRows, 128) {
 	for (int stride = 16; stride > 0; stride >>= 1)
 		largest = max_or_nan(largest, __shfl_xor_sync(FULL_WARP, largest, stride));
 	for (int col = lane * 8; col < cols; col += 256) {
-		load8(x, a.x, row, col);
+		load8(x, scores, row, col);
 #pragma unroll
 		for (int i = 0; i < 8; i++) sum += exp32(x[i] - largest);
 	}
 	sum = warp_sum(sum);
 	float scale = 1 / sum;
 	for (int col = lane * 8; col < cols; col += 256) {
-		load8(x, a.x, row, col);
+		load8(x, scores, row, col);
 #pragma unroll
 		for (int i = 0; i < 8; i++) x[i] = exp32(x[i] - largest) * scale;
-		store8(a.y, row, col, x);
+		store8(probabilities, row, col, x);
 	}
-	if (lane == 0) store(a.lse, row, 0, largest + log32(sum));
+	if (lane == 0) store(a.lse, row, own_head(a.heads), largest + log32(sum));
 }
 
 // shared_sums computes the row sums of x∘y.
@@ -129,16 +134,17 @@ KERNEL(shared_sums, SharedRows, 128) {
 	Segment s;
 	int row = own_row(a, &s);
 	if (row < 0) return;
+	int head = own_head(a.heads);
 	float sum = 0;
-	for (int col = threadIdx.x % 32 * 8; col < a.x.cols; col += 256) {
+	for (int col = threadIdx.x % 32 * 8; col < a.heads.dim; col += 256) {
 		float x[8], y[8];
-		load8(x, a.x, row, col);
-		load8(y, a.y, row, col);
+		load8(x, query_head(a.x, a.heads, head), row, col);
+		load8(y, query_head(a.y, a.heads, head), row, col);
 #pragma unroll
 		for (int i = 0; i < 8; i++) sum = fmaf(x[i], y[i], sum);
 	}
 	sum = warp_sum(sum);
-	if (threadIdx.x % 32 == 0) a.sums[row] = sum;
+	if (threadIdx.x % 32 == 0) store(stacked(a.sums, blockIdx.z), row, 0, sum);
 }
 
 // SharedMatmul describes y [queries,…] = p·x or, if TRANSPOSED, y [keys,…] = pᵀ·x + p2ᵀ·x2 with
@@ -147,6 +153,7 @@ struct SharedMatmul {
 	Matrix y, p, x, p2, x2;
 	const Segment *segments;
 	int tiles, accumulate;
+	Heads heads;
 };
 
 template <class T, bool TRANSPOSED> static __device__ inline void shared_matmul(const SharedMatmul &a) {
@@ -156,12 +163,14 @@ template <class T, bool TRANSPOSED> static __device__ inline void shared_matmul(
 	int first = blockIdx.x % a.tiles * 64, col = blockIdx.y * 64, own = threadIdx.x / 32 * 16;
 	int from = TRANSPOSED ? s.k : s.q, valid = (TRANSPOSED ? s.nk : s.nq) - first, depth = TRANSPOSED ? s.nq : s.nk;
 	if (valid <= 0) return;
-	int cols = min(a.y.cols - col, 64), steps = (depth + 63) / 64, all = a.p2.p ? 2 * steps : steps;
+	int head = own_head(a.heads);
+	int cols = min(a.heads.dim - col, 64), steps = (depth + 63) / 64, all = a.p2.p ? 2 * steps : steps;
 	T *scratch = shared + 2 * stages<T>() * SIZE + own * PITCH;
 	auto fetch = [&](int step, T *to) {
 		bool second = step >= steps;
 		int at = (second ? step - steps : step) * 64;
-		const Matrix &p = second ? a.p2 : a.p, &x = second ? a.x2 : a.x;
+		Matrix p = stacked(second ? a.p2 : a.p, blockIdx.z);
+		Matrix x = TRANSPOSED ? query_head(second ? a.x2 : a.x, a.heads, head) : key_head(a.x, a.heads, head);
 		if (TRANSPOSED) load_tile<T, 64, 64, 128>(to, columns(p, first, 64), s.q + at, s.nq - at);
 		else load_tile<T, 64, 64, 128>(to, columns(p, at, 64), s.q + first, valid);
 		load_tile<T, 64, 64, 128>(to + SIZE, columns(x, col, cols), (TRANSPOSED ? s.q : s.k) + at, depth - at);
@@ -173,7 +182,7 @@ template <class T, bool TRANSPOSED> static __device__ inline void shared_matmul(
 		else left[0].load(tile + own * PITCH, PITCH);
 		multiply(c, left, tile + SIZE, PITCH);
 	});
-	Matrix y = columns(a.y, col, cols);
+	Matrix y = columns(TRANSPOSED ? key_gradient(a.y, a.heads, head) : query_head(a.y, a.heads, head), col, cols);
 	if (TRANSPOSED) {
 		int g = threadIdx.x % 32 / 4, t = threadIdx.x % 4;
 #pragma unroll

@@ -8,11 +8,6 @@
 // pitch returns a tile's row stride in elements, padded by 16 bytes to avoid bank conflicts.
 template <class T> static __device__ constexpr int pitch(int cols) { return cols + 16 / (int)sizeof(T); }
 
-// columns returns a view of cols columns starting at `first`.
-static __device__ inline Matrix columns(const Matrix &m, int first, int cols) {
-	return {(char *)m.p + (int64_t)first * (m.bf16 ? 2 : 4), m.rows, cols, m.ld, m.bf16};
-}
-
 // vectorizable reports whether m has dtype T and supports 16-byte accesses.
 template <class T> static __device__ inline bool vectorizable(const Matrix &m) {
 	return m.bf16 == (sizeof(T) == 2) && (((size_t)m.p | m.ld * sizeof(T) | m.cols * sizeof(T)) & 15) == 0;

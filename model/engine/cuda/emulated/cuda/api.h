@@ -28,6 +28,7 @@ enum Result : int {
 	illegal_address = 700,
 	launch_out_of_resources = 701,
 	context_is_destroyed = 709,
+	misaligned_address = 716,
 	launch_failed = 719,
 	not_supported = 801,
 };
@@ -58,6 +59,9 @@ typedef std::lock_guard<std::recursive_mutex> Locked;
 // setting returns the value of the environment variable DPT_EMULATED_<name>.
 long setting(const char *name, long otherwise);
 
+// trace appends a line to the file that DPT_EMULATED_TRACE names, if any.
+void trace(const char *event);
+
 // shared_limit returns the shared memory per block in bytes. From sm_80 on, it is the smallest
 // limit of any architecture.
 inline int shared_limit() { return (setting("CAPABILITY", 90) < 80 ? 64 : 99) << 10; }
@@ -73,8 +77,6 @@ Result refuse(Result r, const char *format, ...) __attribute__((format(printf, 2
 
 // inside reports whether n bytes at p are allocated in any context.
 bool inside(DevicePointer p, size_t n);
-// on_device reports whether p is or was device memory.
-bool on_device(const void *p);
 // describe identifies the allocation at p for error messages.
 std::string describe(const void *p);
 void release_memory(Context &c);

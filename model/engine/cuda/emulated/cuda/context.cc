@@ -103,6 +103,7 @@ API Result cuCtxGetDevice(int *device) {
 
 API Result cuCtxSynchronize() {
 	Locked l(lock);
-	Result r = usable();
-	return r ? r : finish();
+	if (Result r = usable()) return r;
+	trace("synchronize");
+	return finish();
 }

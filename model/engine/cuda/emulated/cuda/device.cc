@@ -18,6 +18,14 @@ long setting(const char *name, long otherwise) {
 	return value && *value ? atol(value) : otherwise;
 }
 
+void trace(const char *event) {
+	const char *name = getenv("DPT_EMULATED_TRACE");
+	if (FILE *file = name ? fopen(name, "a") : nullptr) {
+		fprintf(file, "%s\n", event);
+		fclose(file);
+	}
+}
+
 static const std::map<int, const char *> texts{
     {invalid_value, "invalid argument"},
     {out_of_memory, "out of memory"},
@@ -33,6 +41,7 @@ static const std::map<int, const char *> texts{
     {not_ready, "device not ready"},
     {illegal_address, "an illegal memory access was encountered"},
     {context_is_destroyed, "context is destroyed"},
+    {misaligned_address, "misaligned address"},
     {launch_failed, "unspecified launch failure"},
     {not_supported, "operation not supported"},
     {802, "system not yet initialized"},

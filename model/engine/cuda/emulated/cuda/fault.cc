@@ -1,5 +1,4 @@
 #include "fault.h"
-#include "threads.h"
 #include <csetjmp>
 #include <csignal>
 
@@ -36,9 +35,7 @@ void catch_fault(const std::function<void()> &run) {
 	sigjmp_buf here, *volatile outer = back;
 	if (installed && sigsetjmp(here, 0)) {
 		back = outer;
-		std::string who = block.current ? where() : "a copy or matmul";
-		block.current = nullptr;
-		throw Failure{illegal_address, who + " accesses " + describe(touched)};
+		throw Failure{illegal_address, "a copy or matmul accesses " + describe(touched)};
 	}
 	back = &here;
 	struct Restore {

@@ -1,37 +1,89 @@
-// Kernels register themselves when the library is loaded.
+// This header declares the kernels that package ptx generates. They register themselves when the
+// library is loaded.
 #pragma once
-#include "threads.h"
-#include <cstring>
+#include <cstddef>
+#include <cstdint>
+#include <mutex>
+#include <vector>
 
 namespace emulated {
 
-struct Kernel {
-	const char *name;
-	size_t args;          // argument size in bytes
-	unsigned threads;     // maximum block size
-	void (*run)(const void *args); // runs one thread
-	Kernel *next;
+struct Warp;
+struct Instruction;
 
-	static inline Kernel *first;
-	static Kernel *find(const char *name) {
-		Kernel *k = first;
-		while (k && strcmp(k->name, name)) k = k->next;
-		return k;
-	}
-
-	Kernel(const char *name, size_t args, unsigned threads, void (*run)(const void *))
-	    : name(name), args(args), threads(threads), run(run), next(first) {
-		first = this;
-	}
+// Kind tells the scheduler how to run an instruction.
+enum Kind {
+	Plain,
+	Collective, // It needs all 32 lanes.
+	Barrier,
+	Branch,
+	Exit,
 };
 
-// threads_of returns the first argument of __launch_bounds__.
-constexpr unsigned threads_of(unsigned threads, unsigned = 0) { return threads; }
+// Form implements an opcode. run is null for the kinds that the scheduler implements.
+struct Form {
+	void (*run)(Warp &, const Instruction &);
+	Kind kind;
+};
 
-// launch runs all blocks and rethrows a Failure.
-void launch(const Kernel &k, dim3 grid, dim3 size, size_t shared, const void *args);
+// Instruction holds its operands as slots; see frame.encode in package ptx.
+struct Instruction {
+	Form form;
+	int line; // in the PTX
+	int operands[14];
+};
 
-// multiply_tiles computes c += a·b on a warp's fragments.
-void multiply_tiles(Warp &w);
+struct Constant {
+	int slot;
+	bool wide;
+	uint64_t value;
+};
+
+// Program is the decoded body of a kernel.
+struct Program {
+	int slots;
+	std::vector<int> shared; // bytes per variable; -1 for dynamic shared memory
+	std::vector<Constant> constants;
+	std::vector<Instruction> code;
+};
+
+class Kernel {
+public:
+	const char *const name;
+	const int target;       // compute capability of its PTX
+	const size_t args;      // argument size in bytes
+	const unsigned threads; // maximum block size
+
+	Kernel(const char *name, int target, size_t args, unsigned threads, const Form *forms, const char *text);
+
+	// find returns a registered kernel, or nullptr.
+	static const Kernel *find(const char *name, int target);
+
+	// program decodes the text on its first call, because most processes use few kernels.
+	const Program &program() const;
+
+private:
+	const Form *const forms;
+	const char *const text;
+	const Kernel *const next;
+	mutable std::once_flag once;
+	mutable Program *decoded = nullptr;
+};
+
+// Launch holds the arguments of cuLaunchKernel, and the settings at the time of that call.
+struct Launch {
+	const Kernel *kernel;
+	unsigned grid[3];
+	unsigned threads;
+	unsigned shared; // dynamic shared memory in bytes
+	std::vector<char> args;
+
+	unsigned seed;
+	bool check;
+	bool coarse;
+};
+
+// run runs all blocks and rethrows the first Failure.
+void run(const Launch &launch);
 
 } // namespace emulated

@@ -87,7 +87,8 @@ static bool holds(std::map<DevicePointer, size_t> &m, DevicePointer p, size_t n)
 
 bool inside(DevicePointer p, size_t n) { return holds(allocations(), p, n); }
 
-bool on_device(const void *p) {
+// on_device reports whether p is or was device memory.
+static bool on_device(const void *p) {
 	for (const Range &r : ranges())
 		if ((char *)p >= r.first && (char *)p < r.end) return true;
 	return false;

@@ -1,7 +1,8 @@
-// This file implements modules. Images are validated, but the kernels that run are compiled into
-// this library.
+// This file implements modules. An image is validated and selects its kernels, which were
+// translated from the same PTX when this library was built.
 #include "api.h"
 #include "kernel.h"
+#include <cstdlib>
 #include <cstring>
 #include <elf.h>
 #include <vector>
@@ -10,6 +11,7 @@ using namespace emulated;
 
 struct Module {
 	Context *context;
+	int target; // compute capability of the PTX
 	std::map<std::string, struct Function> functions;
 	std::map<std::string, unsigned> static_shared; // bytes per kernel
 };
@@ -21,6 +23,7 @@ struct Function {
 };
 
 constexpr unsigned default_shared = 48 << 10;
+constexpr const char *target_directive = ".target sm_";
 
 // read_static_shared reads each kernel's static shared memory size from a cubin's section headers.
 static void read_static_shared(Module &m, const char *image) {
@@ -38,7 +41,13 @@ static int capability_of(const char *image) {
 	constexpr uint16_t cuda = 190; // EM_CUDA
 	if (!memcmp(image, "\177ELF", 4) && *(const uint16_t *)(image + 18) == cuda)
 		return (uint8_t)image[image[7] == 0x41 ? 49 : 48]; // The position in e_flags depends on the ABI.
-	return strnlen(image, 4096) && strstr(image, ".version") && strstr(image, ".entry") ? 0 : -1;
+	return strstr(image, ".version") && strstr(image, target_directive) && strstr(image, ".entry") ? 0 : -1;
+}
+
+// target_of returns the compute capability of PTX, or of the PTX that a cubin was assembled from.
+static int target_of(const char *image) {
+	if (int capability = capability_of(image)) return capability < 80 ? 75 : 80;
+	return atoi(strstr(image, target_directive) + strlen(target_directive));
 }
 
 API Result cuModuleLoadData(Module **m, const char *image) {
@@ -48,7 +57,9 @@ API Result cuModuleLoadData(Module **m, const char *image) {
 	if (wants < 0) return refuse(invalid_image, "found neither a cubin nor PTX");
 	if (wants && (wants / 10 != has / 10 || wants > has))
 		return refuse(no_binary_for_gpu, "found a cubin for sm_%d, the GPU is sm_%d", wants, has);
-	*m = new Module{current, {}, {}};
+	if (target_of(image) > has)
+		return refuse(no_binary_for_gpu, "found PTX for sm_%d, the GPU is sm_%d", target_of(image), has);
+	*m = new Module{current, target_of(image), {}, {}};
 	if (wants) read_static_shared(**m, image);
 	return success;
 }
@@ -68,7 +79,7 @@ API Result cuModuleUnload(Module *m) {
 
 API Result cuModuleGetFunction(Function **f, Module *m, const char *name) {
 	Locked l(lock);
-	const Kernel *k = Kernel::find(name);
+	const Kernel *k = Kernel::find(name, m->target);
 	if (!k) return refuse(not_found, "there is no kernel %s", name);
 	*f = &m->functions.insert({name, {m, k, default_shared - m->static_shared[name]}}).first->second;
 	return success;
@@ -102,6 +113,7 @@ API Result cuLaunchKernel(Function *f, unsigned gx, unsigned gy, unsigned gz, un
 	if (!gx || !gy || !gz || gx > 0x7fffffff || gy > 65535 || gz > 65535 || !threads)
 		return refuse(invalid_value, "kernel %s on a grid of %u×%u×%u blocks of %zu threads", k.name,
 		    gx, gy, gz, threads);
+	if (by != 1 || bz != 1) return refuse(not_supported, "the emulator runs only one-dimensional blocks");
 	if (threads > k.threads)
 		return refuse(invalid_value, "kernel %s takes blocks of up to %u threads, got %zu", k.name,
 		    k.threads, threads);
@@ -120,9 +132,13 @@ API Result cuLaunchKernel(Function *f, unsigned gx, unsigned gy, unsigned gz, un
 		    args ? size : 0);
 	const char *disabled = getenv("DPT_EMULATED_DISABLED_KERNEL");
 	if (disabled && !strcmp(disabled, k.name)) return success;
-	return later(stream, [=, &k, copy = std::vector<char>(args, args + size)] {
-		launch(k, {gx, gy, gz}, {bx, by, bz}, shared, copy.data());
-	});
+
+	trace(k.name);
+	Launch launch{&k, {gx, gy, gz}, bx, shared, std::vector<char>(args, args + size)};
+	launch.seed = setting("SEED", 0);
+	launch.check = setting("CHECK", 0);
+	launch.coarse = setting("COARSE", 0);
+	return later(stream, [launch = std::move(launch)] { run(launch); });
 }
 
 API Result cuOccupancyMaxActiveBlocksPerMultiprocessor(int *blocks, Function *, int threads, size_t) {

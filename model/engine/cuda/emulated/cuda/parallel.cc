@@ -70,7 +70,7 @@ void emulated_parallel(size_t n, const std::function<void(size_t)> &run) {
 	j.n = n;
 	work(j, &until);
 	if (j.next < n) {
-		static const int most = setting("CHECK", 0) ? 1 : setting("THREADS", std::thread::hardware_concurrency());
+		static const int most = setting("THREADS", std::thread::hardware_concurrency());
 		Pool &p = pool();
 		std::unique_lock<std::mutex> l(p.lock);
 		for (; p.threads < most - 1; p.threads++) std::thread(help).detach();

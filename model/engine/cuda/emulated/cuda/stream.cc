@@ -68,6 +68,7 @@ API Result cuStreamSynchronize(Stream *s) {
 	Locked l(lock);
 	if (Result r = usable()) return r;
 	if (s && s->context != current) return invalid_handle;
+	trace("synchronize");
 	return finish();
 }
 
@@ -106,7 +107,9 @@ API Result cuEventRecord(Event *e, Stream *s) {
 
 API Result cuEventSynchronize(Event *e) {
 	Locked l(lock);
-	return e->happened ? success : finish();
+	if (e->happened) return success;
+	trace("synchronize");
+	return finish();
 }
 
 API Result cuEventQuery(Event *e) { return cuEventSynchronize(e); }

@@ -29,16 +29,45 @@ KERNEL(lanes, ProbeArgs, 64) {
 	a.y[threadIdx.x] = s[threadIdx.x ^ 1];
 }
 
+KERNEL(missing_warp_barrier, ProbeArgs, 64) {
+	__shared__ float s[64];
+	s[threadIdx.x] = threadIdx.x;
+	a.y[threadIdx.x] = s[threadIdx.x ^ 1];
+}
+
+// overwrites_early writes to memory that other threads may still be reading.
+KERNEL(overwrites_early, ProbeArgs, 64) {
+	float first = a.y[0];
+	a.y[(threadIdx.x + 1) % 64] = first + 1;
+}
+
+// adjacent_bytes is correct: threads share words, but not bytes.
+KERNEL(adjacent_bytes, ProbeArgs, 64) { ((uint8_t *)a.y)[threadIdx.x] = 1; }
+
+// overlapping_bytes writes a byte of a word that another thread has written.
+KERNEL(overlapping_bytes, ProbeArgs, 64) {
+	a.y[threadIdx.x] = 0;
+	__syncwarp();
+	if (threadIdx.x == 63) ((uint8_t *)a.y)[3] = 1;
+}
+
+KERNEL(copy_not_awaited, ProbeArgs, 64) {
+	__shared__ float s[64];
+	copy4(s + threadIdx.x, a.y + threadIdx.x);
+}
+
+KERNEL(divides_by_zero, ProbeArgs, 64) { a.y[threadIdx.x] = a.n / (int)threadIdx.x; }
+
 KERNEL(barrier_in_a_branch, ProbeArgs, 64) {
 	if (threadIdx.x < 48) __syncthreads();
 	else __syncwarp();
 }
 
-KERNEL(lane_not_in_mask, ProbeArgs, 64) { a.y[threadIdx.x] = __shfl_sync(0xffff, 1.0f, 0); }
+KERNEL(lane_not_in_mask, ProbeArgs, 64) { a.y[threadIdx.x] = __shfl_xor_sync(0xffff, 1.0f, 1); }
 
 KERNEL(lane_that_ended, ProbeArgs, 64) {
 	if (threadIdx.x % 32 == 5) return;
-	a.y[threadIdx.x] = warp_sum(1);
+	a.y[threadIdx.x] = warp_sum(threadIdx.x);
 }
 
 KERNEL(beyond_the_end, ProbeArgs, 64) { a.y[a.n + threadIdx.x * 64] = 0; }

@@ -1,13 +1,14 @@
 //go:build cgo && linux
 
-// Compile builds the CUDA kernel images: a cubin per architecture and a PTX fallback.
-// It downloads NVRTC from PyPI, so it needs no toolkit or GPU. It prints each kernel's resource
-// usage.
+// Compile builds the CUDA kernel images. NVRTC compiles the sources to PTX, which the emulator
+// tests, and ptxas assembles that PTX into a cubin per architecture. Both tools are downloaded from
+// PyPI, so no toolkit or GPU is needed. It prints each kernel's resource usage.
 package main
 
 import (
 	"bytes"
 	"compress/gzip"
+	"crypto/sha256"
 	"flag"
 	"fmt"
 	"io/fs"
@@ -23,38 +24,86 @@ import (
 )
 
 func main() {
-	dir := flag.String("o", "model/engine/cuda/kernels/images", "write the images to `dir`")
-	cache := flag.String("compiler", "bin/cuda/nvrtc", "cache the compiler in `dir`")
+	dir := flag.String("engine", "model/engine/cuda", "write the images below the engine's directory `dir`")
+	cache := flag.String("tools", "bin/cuda/tools", "cache the compiler and the assembler in `dir`")
+	testsOnly := flag.Bool("tests-only", false, "compile only the kernels that test the emulator")
 	flag.Parse()
-	if err := run(*dir, *cache); err != nil {
+	if err := run(*dir, *cache, *testsOnly); err != nil {
 		fmt.Fprintln(os.Stderr, "compile:", err)
 		os.Exit(1)
 	}
 }
 
-func run(dir, cache string) error {
+func run(dir, cache string, testsOnly bool) error {
 	c, err := openCompiler(cache)
 	if err != nil {
 		return err
 	}
 
-	targets := []string{kernels.PTX}
-	for _, a := range kernels.Architectures() {
-		targets = append(targets, kernels.Cubin(a[0], a[1]))
+	err = compileTestKernels(c, filepath.Join(dir, "emulated", "testdata"))
+	if err != nil || testsOnly {
+		return err
 	}
 
-	logs := make([]string, len(targets))
+	images := filepath.Join(dir, "kernels", "images")
+	ptx := map[string][]byte{}
+	for _, name := range []string{kernels.PTX, kernels.TuringPTX} {
+		ptx[name], err = c.compile(program(kernels.Files()...), sources(), name)
+		if err != nil {
+			return fmt.Errorf("%s: %w", name, err)
+		}
+		if err := write(filepath.Join(images, name+".gz"), ptx[name]); err != nil {
+			return err
+		}
+	}
+
+	if err := assembleAll(cache, ptx, images); err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(images, "sources.sha256"), []byte(kernels.SourcesDigest()+"\n"), 0o666)
+}
+
+// compileTestKernels compiles faulty.cu in dir. Its PTX ends with the digest of that file.
+func compileTestKernels(c *compiler, dir string) error {
+	const name = "faulty.cu"
+	text, err := os.ReadFile(filepath.Join(dir, name))
+	if err != nil {
+		return err
+	}
+
+	headers := sources()
+	headers[name] = string(text)
+	ptx, err := c.compile(program(name), headers, kernels.PTX)
+	if err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+
+	ptx = fmt.Appendf(ptx, "// %x\n", sha256.Sum256(text))
+	return write(filepath.Join(dir, "faulty.ptx.gz"), ptx)
+}
+
+// assembleAll writes the cubin of each architecture to dir, given the PTX images by name.
+func assembleAll(cache string, ptx map[string][]byte, dir string) error {
+	ptxas, err := findAssembler(cache)
+	if err != nil {
+		return err
+	}
+
+	architectures := kernels.Architectures()
+	targets := make([]string, len(architectures))
+	logs := make([]string, len(architectures))
 	var group errgroup.Group
 	group.SetLimit(runtime.GOMAXPROCS(0))
 
-	for i, target := range targets {
+	for i, a := range architectures {
+		targets[i] = kernels.Cubin(a[0], a[1])
 		group.Go(func() error {
-			image, log, err := c.compile(program(), sources(), target)
+			cubin, log, err := assemble(ptxas, ptx[kernels.PTXOf(a[0])], targets[i])
 			if err != nil {
-				return fmt.Errorf("%s: %w", target, err)
+				return fmt.Errorf("%s: %w", targets[i], err)
 			}
 			logs[i] = log
-			return write(filepath.Join(dir, target+".gz"), image)
+			return write(filepath.Join(dir, targets[i]+".gz"), cubin)
 		})
 	}
 
@@ -62,7 +111,7 @@ func run(dir, cache string) error {
 		return err
 	}
 	printUsage(os.Stdout, targets, logs)
-	return os.WriteFile(filepath.Join(dir, "sources.sha256"), []byte(kernels.SourcesDigest()+"\n"), 0o666)
+	return nil
 }
 
 // openCompiler loads NVRTC from dir, downloading it if needed.
@@ -78,11 +127,11 @@ func openCompiler(dir string) (*compiler, error) {
 	return open(library)
 }
 
-// program includes all kernel files. An empty kernel's name records their digest in the image.
-func program() string {
+// program includes the files. An empty kernel's name records the sources' digest in the image.
+func program(files ...string) string {
 	var text strings.Builder
 	fmt.Fprintf(&text, "extern \"C\" __global__ void sources_%s() {}\n", kernels.SourcesDigest())
-	for _, name := range kernels.Files() {
+	for _, name := range files {
 		fmt.Fprintf(&text, "#include %q\n", name)
 	}
 	return text.String()

@@ -16,7 +16,6 @@ const char *nvrtc_open(nvrtc *n, const char *library) {
 		{"nvrtcCreateProgram", &n->create}, {"nvrtcCompileProgram", &n->compile}, {"nvrtcDestroyProgram", &n->destroy},
 		{"nvrtcGetProgramLogSize", &n->log_size}, {"nvrtcGetProgramLog", &n->log},
 		{"nvrtcGetPTXSize", &n->ptx_size}, {"nvrtcGetPTX", &n->ptx},
-		{"nvrtcGetCUBINSize", &n->cubin_size}, {"nvrtcGetCUBIN", &n->cubin},
 	};
 	for (size_t i = 0; i < sizeof functions / sizeof *functions; i++)
 		if (!(*(void **)functions[i].slot = dlsym(handle, functions[i].name)))
@@ -24,28 +23,26 @@ const char *nvrtc_open(nvrtc *n, const char *library) {
 	return NULL;
 }
 
-// text fetches a buffer through NVRTC's size and get functions.
-static int text(program p, int (*size)(program, size_t *), int (*get)(program, char *), char **to, size_t *n) {
-	int r = size(p, n);
+// text fetches a string through NVRTC's size and get functions.
+static int text(program p, int (*size)(program, size_t *), int (*get)(program, char *), char **to) {
+	size_t n;
+	int r = size(p, &n);
 	if (r)
 		return r;
-	*to = malloc(*n + 1);
+	*to = malloc(n + 1);
 	return get(p, *to);
 }
 
 int nvrtc_compile(const nvrtc *n, const char *source, const char *name, int headers, char **texts, char **names,
-	int options, char **option, int cubin, nvrtc_result *result) {
+	int options, char **option, nvrtc_result *result) {
 	program p;
-	size_t log;
 	int r = n->create(&p, source, name, headers, (const char **)texts, (const char **)names);
 	if (r)
 		return r;
 	r = n->compile(p, options, (const char **)option);
-	text(p, n->log_size, n->log, &result->log, &log);
-	if (!r && cubin)
-		r = text(p, n->cubin_size, n->cubin, &result->image, &result->size);
-	else if (!r)
-		r = text(p, n->ptx_size, n->ptx, &result->image, &result->size);
+	text(p, n->log_size, n->log, &result->log);
+	if (!r)
+		r = text(p, n->ptx_size, n->ptx, &result->ptx);
 	n->destroy(&p);
 	return r;
 }

@@ -29,18 +29,9 @@ func open(library string) (*compiler, error) {
 	return c, nil
 }
 
-// compile returns the image that is called target, and the compiler's log. The program may include
-// the headers.
-func (c *compiler) compile(program string, headers map[string]string, target string) (
-	image []byte, log string, _ error,
-) {
-	architecture, kind, _ := strings.Cut(target, ".")
-	options := append(kernels.Options(), "--gpu-architecture="+architecture)
-	var cubin C.int
-	if kind == "cubin" {
-		cubin = 1
-		options = append(options, "--ptxas-options=-v")
-	}
+// compile returns the PTX image that is called target. The program may include the headers.
+func (c *compiler) compile(program string, headers map[string]string, target string) ([]byte, error) {
+	options := append(kernels.Options(), "--gpu-architecture="+strings.TrimSuffix(target, ".ptx"))
 
 	names := make([]string, 0, len(headers))
 	texts := make([]string, 0, len(headers))
@@ -62,18 +53,14 @@ func (c *compiler) compile(program string, headers map[string]string, target str
 
 	var result C.nvrtc_result
 	code := C.nvrtc_compile(&c.functions, source, name, C.int(len(names)), &cTexts[0], &cNames[0],
-		C.int(len(options)), &cOptions[0], cubin, &result)
+		C.int(len(options)), &cOptions[0], &result)
 	defer C.free(unsafe.Pointer(result.log))
-	defer C.free(unsafe.Pointer(result.image))
+	defer C.free(unsafe.Pointer(result.ptx))
 
-	if result.log != nil {
-		log = strings.TrimSpace(C.GoString(result.log))
-	}
 	if code != 0 {
-		return nil, log, fmt.Errorf("NVRTC error %d: %s", int(code), log)
+		return nil, fmt.Errorf("NVRTC error %d: %s", int(code), strings.TrimSpace(C.GoString(result.log)))
 	}
-
-	return C.GoBytes(unsafe.Pointer(result.image), C.int(result.size)), log, nil
+	return []byte(C.GoString(result.ptx)), nil
 }
 
 func cStrings(texts []string) []*C.char {

@@ -12,20 +12,18 @@ typedef struct {
 	int (*destroy)(program *);
 	int (*log_size)(program, size_t *), (*log)(program, char *);
 	int (*ptx_size)(program, size_t *), (*ptx)(program, char *);
-	int (*cubin_size)(program, size_t *), (*cubin)(program, char *);
 } nvrtc;
 
-// The caller frees the image and the log.
+// The caller frees both strings.
 typedef struct {
-	char *log, *image;
-	size_t size;
+	char *log, *ptx;
 } nvrtc_result;
 
 // nvrtc_open returns why the library cannot be used, or NULL.
 const char *nvrtc_open(nvrtc *n, const char *library);
 
-// nvrtc_compile returns an nvrtcResult. result.log is set in any case, result.image if it is 0.
+// nvrtc_compile returns an nvrtcResult. result.log is set in any case, result.ptx if it is 0.
 int nvrtc_compile(const nvrtc *n, const char *source, const char *name, int headers, char **texts, char **names,
-	int options, char **option, int cubin, nvrtc_result *result);
+	int options, char **option, nvrtc_result *result);
 
 #endif

@@ -50,12 +50,12 @@ func printUsage(w io.Writer, targets, logs []string) {
 	slices.Sort(names)
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprint(table, "registers")
-	for _, target := range targets[1:] {
+	for _, target := range targets {
 		fmt.Fprint(table, "\t", strings.TrimSuffix(target, ".cubin"))
 	}
 
 	for _, name := range names {
-		fmt.Fprint(table, "\n", name, "\t", strings.Join(cells[name][1:], "\t"))
+		fmt.Fprint(table, "\n", name, "\t", strings.Join(cells[name], "\t"))
 	}
 	fmt.Fprintln(table)
 	table.Flush()

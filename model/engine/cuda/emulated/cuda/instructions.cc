@@ -1,0 +1,226 @@
+// This file implements address checks, asynchronous copies and the instructions of a whole warp.
+#include "instructions.h"
+#include <algorithm>
+#include <cstring>
+
+namespace emulated {
+
+template <Space space> static bool is_valid(const Block &b, u64 from, u64 size) {
+	if (from >= generic_shared || size >= generic_shared) return false; // Their sum could overflow.
+	if (space == Global) return inside(from, size);
+	if (space == Param) return from + size <= b.launch->args.size();
+	return from / window_size < max_windows && from % window_size + size <= b.sizes[from / window_size];
+}
+
+template <Space space>
+[[gnu::noinline]] static void check_lanes(Warp &w, const Instruction &in, const u64 *at, u32 size, const u32 *on) {
+	for (int lane = 0; lane < 32; lane++) {
+		if (!on[lane]) continue;
+		if (at[lane] % size) fail(w, in, lane, "accesses a misaligned address", misaligned_address);
+		if (is_valid<space>(*w.block, at[lane], size)) continue;
+
+		std::string where = space == Global ? describe((void *)at[lane])
+		    : space == Shared               ? "memory outside a shared variable"
+		                                    : "memory outside its argument";
+		fail(w, in, lane, "accesses " + where, illegal_address);
+	}
+}
+
+template <Space space>
+void resolve(Warp &w, const Instruction &in, const int *address, u32 size, const u32 *on, char **__restrict pointers) {
+	int base = address[0], is_wide = address[1], offset = address[2];
+	u64 at[32];
+	if (is_wide) {
+		EACH_LANE at[lane] = w.reg<u64>(base)[lane] + offset;
+	} else {
+		EACH_LANE at[lane] = u32(w.reg(base)[lane] + offset);
+	}
+
+	// Usually all lanes access one allocation, so one check of their range suffices.
+	u64 any_bits = 0, low = ~0ull, high = 0;
+	EACH_LANE {
+		u64 keep = -u64(on[lane] != 0);
+		any_bits |= at[lane] & keep;
+		low = std::min(low, at[lane] | ~keep);
+		high = std::max(high, at[lane] & keep);
+	}
+	if (any_bits & (size - 1) || high >= generic_shared || !is_valid<space>(*w.block, low, high - low + size))
+		check_lanes<space>(w, in, at, size, on);
+
+	const char *origin = space == Global ? nullptr : space == Shared ? w.block->shared : w.block->launch->args.data();
+	EACH_LANE pointers[lane] = (char *)((u64)origin + at[lane]);
+}
+
+template void resolve<Global>(Warp &, const Instruction &, const int *, u32, const u32 *, char **);
+template void resolve<Shared>(Warp &, const Instruction &, const int *, u32, const u32 *, char **);
+template void resolve<Param>(Warp &, const Instruction &, const int *, u32, const u32 *, char **);
+
+void pack(Warp &w, const Instruction &in) {
+	const u32 *low = w.reg(in.operands[1]), *high = w.reg(in.operands[2]);
+	EACH_ACTIVE_LANE w.reg<u64>(in.operands[0])[lane] = u64(high[lane]) << 32 | low[lane];
+}
+
+void unpack(Warp &w, const Instruction &in) {
+	EACH_ACTIVE_LANE {
+		u64 pair = w.reg<u64>(in.operands[2])[lane];
+		w.reg(in.operands[0])[lane] = pair;
+		w.reg(in.operands[1])[lane] = pair >> 32;
+	}
+}
+
+// The operands of copy_async are two addresses, the size, and the number of bytes to read. The
+// destination holds NaN until await_copies.
+void copy_async(Warp &w, const Instruction &in) {
+	u32 size = w.reg(in.operands[6])[0], reads[32];
+	const u32 *filled = w.reg(in.operands[7]);
+	EACH_LANE reads[lane] = w.on[lane] && filled[lane];
+
+	char *to[32], *from[32];
+	resolve<Shared>(w, in, in.operands, size, w.on, to);
+	resolve<Global>(w, in, in.operands + 3, size, reads, from);
+
+	EACH_ACTIVE_LANE {
+		if (filled[lane] > size) fail(w, in, lane, "reads more bytes than it copies");
+		if ((u64)from[lane] & (size - 1)) fail(w, in, lane, "accesses a misaligned address", misaligned_address);
+		if (w.block->launch->check) {
+			check_race(w, in, lane, to[lane], size, true);
+			if (reads[lane]) check_race(w, in, lane, from[lane], size, false);
+		}
+		memset(to[lane], 0xff, size);
+		w.copies[lane].push_back({to[lane], from[lane], size, filled[lane]});
+	}
+}
+
+void await_copies(Warp &w, const Instruction &in) {
+	EACH_ACTIVE_LANE {
+		for (const Warp::Copy &c : w.copies[lane]) {
+			if (w.block->launch->check) check_race(w, in, lane, c.to, c.size, true);
+			if (c.filled) memcpy(c.to, c.from, c.filled);
+			if (c.filled < c.size) memset(c.to + c.filled, 0, c.size - c.filled);
+		}
+		w.copies[lane].clear();
+	}
+}
+
+// check_members fails unless the member mask in a slot names the whole warp.
+static void check_members(Warp &w, const Instruction &in, int slot) {
+	u32 members = all_lanes;
+	EACH_LANE members &= w.reg(slot)[lane];
+	if (members != all_lanes) fail(w, in, whole_warp, "calls a warp function with a mask that omits some callers");
+}
+
+void sync_warp(Warp &w, const Instruction &in) {
+	check_members(w, in, in.operands[0]);
+	w.barriers++;
+}
+
+void vote_any(Warp &w, const Instruction &in) {
+	check_members(w, in, in.operands[2]);
+	u32 any = 0;
+	EACH_LANE any |= w.reg(in.operands[1])[lane];
+	std::fill_n(w.reg(in.operands[0]), 32, any);
+}
+
+// The operands of butterfly are the result, whether the peer is in range, the value, the lane mask,
+// the segment mask with the clamp, and the member mask.
+void butterfly(Warp &w, const Instruction &in) {
+	check_members(w, in, in.operands[5]);
+	u32 result[32], in_range[32];
+	EACH_LANE {
+		u32 control = w.reg(in.operands[4])[lane], segment = control >> 8 & 31;
+		u32 peer = lane ^ (w.reg(in.operands[3])[lane] & 31);
+		in_range[lane] = peer <= ((lane & segment) | (control & 31 & ~segment));
+		result[lane] = w.reg(in.operands[2])[in_range[lane] ? peer : lane];
+	}
+	w.put(in.operands[0], result);
+	w.put(in.operands[1], in_range);
+}
+
+// ldmatrix loads four 8×8 matrices, of which each lane addresses one row. Lane 4g+t receives
+// elements 2t and 2t+1 of row g of each, or of column g if transposed.
+template <bool transposed> static void ldmatrix(Warp &w, const Instruction &in) {
+	char *rows[32];
+	resolve<Shared>(w, in, in.operands + 4, 16, w.on, rows);
+	if (w.block->launch->check) {
+		EACH_LANE check_race(w, in, whole_warp, rows[lane], 16, false);
+	}
+
+	u16 matrices[4][8][8];
+	EACH_LANE memcpy(matrices[lane / 8][lane % 8], rows[lane], 16);
+	for (int i = 0; i < 4; i++) {
+		auto &m = matrices[i];
+		u32 *result = w.reg(in.operands[i]);
+		if (!transposed) {
+			memcpy(result, m, sizeof m);
+			continue;
+		}
+		for (int g = 0; g < 8; g++)
+			for (int t = 0; t < 4; t++) result[4 * g + t] = m[2 * t][g] | u32(m[2 * t + 1][g]) << 16;
+	}
+}
+
+void load_matrices(Warp &w, const Instruction &in) { ldmatrix<false>(w, in); }
+void load_transposed(Warp &w, const Instruction &in) { ldmatrix<true>(w, in); }
+
+// each_fragment calls f for lane 4g+t, in the notation of the PTX manual.
+template <class F> static void each_fragment(F f) {
+	for (int g = 0; g < 8; g++)
+		for (int t = 0; t < 4; t++) f(4 * g + t, g, t);
+}
+
+// Row is a row of mma's accumulator.
+typedef float Row __attribute__((vector_size(32)));
+
+// add_coarsely adds 8 products to sum, and then rounds toward zero. Tensor cores also truncate.
+static Row add_coarsely(Row sum, const float *a, const Row *b) {
+	typedef double Exact __attribute__((vector_size(64)));
+	typedef u64 Bits __attribute__((vector_size(64)));
+	constexpr int extra_bits = 52 - 23;
+
+	Exact exact = __builtin_convertvector(sum, Exact);
+	for (int k = 0; k < 8; k++) exact += __builtin_convertvector(a[k] * b[k], Exact);
+	return __builtin_convertvector((Exact)((Bits)exact >> extra_bits << extra_bits), Row);
+}
+
+// mma computes d [16,8] = a [16,16]·b [16,8] + c. Its operands are 4 registers of d, 4 of a, 2 of b
+// and 4 of c. See "Matrix Fragments for mma.m16n8k16" in the PTX manual for their layout.
+void mma(Warp &w, const Instruction &in) {
+	const int *d_slots = in.operands, *a_slots = d_slots + 4, *b_slots = a_slots + 4, *c_slots = b_slots + 2;
+	auto low = [](u32 pair) { return float_of(pair << 16); };
+	auto high = [](u32 pair) { return float_of(pair & 0xffff0000); };
+
+	float a[16][16];
+	Row b[16], c[16];
+	for (int i = 0; i < 4; i++) {
+		const u32 *pairs = w.reg(a_slots[i]);
+		each_fragment([&](int lane, int g, int t) {
+			a[g + i % 2 * 8][2 * t + i / 2 * 8] = low(pairs[lane]);
+			a[g + i % 2 * 8][2 * t + i / 2 * 8 + 1] = high(pairs[lane]);
+		});
+		const float *sums = w.reg<float>(c_slots[i]);
+		each_fragment([&](int lane, int g, int t) { c[g + i / 2 * 8][2 * t + i % 2] = sums[lane]; });
+	}
+	for (int i = 0; i < 2; i++) {
+		const u32 *pairs = w.reg(b_slots[i]);
+		each_fragment([&](int lane, int g, int t) {
+			b[2 * t + i * 8][g] = low(pairs[lane]);
+			b[2 * t + i * 8 + 1][g] = high(pairs[lane]);
+		});
+	}
+
+	if (w.block->launch->coarse) {
+		for (int k = 0; k < 16; k += 8)
+			for (int row = 0; row < 16; row++) c[row] = add_coarsely(c[row], a[row] + k, b + k);
+	} else {
+		for (int k = 0; k < 16; k++)
+			for (int row = 0; row < 16; row++) c[row] += a[row][k] * b[k];
+	}
+
+	for (int i = 0; i < 4; i++) {
+		float *sums = w.reg<float>(d_slots[i]);
+		each_fragment([&](int lane, int g, int t) { sums[lane] = c[g + i / 2 * 8][2 * t + i % 2]; });
+		EACH_LANE sums[lane] = canonical(sums[lane]);
+	}
+}
+
+} // namespace emulated
