@@ -28,6 +28,10 @@ var (
 	BFloat16 = Tolerance{Distance: 0.05, Norm: 0.03}
 )
 
+// promptLength is the number of rows of the test's prompt and prefix. With only a few, the rounding
+// errors of their gradients do not average out, and a correct engine can exceed the tolerance.
+const promptLength = 24
+
 // Run verifies e on the miniature of an architecture. The model's memory remains allocated until
 // e is closed.
 func Run(e engine.Trainer, full nn.Architecture, tol Tolerance) error {
@@ -90,7 +94,7 @@ func compute(e *tracer, arch nn.Architecture, w nn.Weights) error {
 	// The first source spans several attention tiles, and the second target is too long for the
 	// decoding kernels.
 	pairs := []nn.Pair{{Source: tokens(133), Target: tokens(2)}, {Source: tokens(9), Target: tokens(18)}}
-	prompt := make([]float32, 4*cfg.Dim)
+	prompt := make([]float32, promptLength*cfg.Dim)
 	for i := range prompt {
 		prompt[i] = float32(r.NormFloat64())
 	}
@@ -129,7 +133,7 @@ func compute(e *tracer, arch nn.Architecture, w nn.Weights) error {
 	if len(cfg.Attention) > 0 {
 		tuned.Prompt = nil
 		tuned.LoRA = nil
-		tuned.Prefix = &adapter.Prefix{Length: 4}
+		tuned.Prefix = &adapter.Prefix{Length: promptLength}
 		for i, a := range cfg.Attention {
 			if i == 0 || cfg.DecoderOnly {
 				tuned.Prefix.Layers = append(tuned.Prefix.Layers, adapter.LayerPrompt{Name: a.Name, Embeddings: prompt})
