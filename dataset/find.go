@@ -1,6 +1,7 @@
 package dataset
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -74,12 +75,19 @@ func findSplit(fsys fs.FS, task Task, split string) (splitFiles, error) {
 
 	if err != nil {
 		done()
-		shown := displayPath(in, dir)
-		err = fmt.Errorf("cannot open the %s split of %s: %w", split, task.Name(), err)
-		return splitFiles{}, redact.Contents(shown, err)
+		return splitFiles{}, splitError(in, dir, task, split, err)
 	}
 
 	return splitFiles{in, names, done}, nil
+}
+
+// splitError wraps an error of filesOf, unless it is nil.
+func splitError(fsys fs.FS, dir string, task Task, split string, err error) error {
+	if err == nil {
+		return nil
+	}
+	err = fmt.Errorf("cannot open the %s split of %s: %w", split, task.Name(), err)
+	return redact.Contents(displayPath(fsys, dir), err)
 }
 
 // filesOf lists the files of a split in a task's directory.
@@ -151,13 +159,32 @@ func filesOf(fsys fs.FS, dir string, task Task, split string) ([]string, error) 
 // shardName matches the shard names of the Hugging Face Hub.
 var shardName = regexp.MustCompile(`^(.+)-\d{5}-of-(\d{5})$`)
 
-// findTask locates a task's directory. It tries, in order: a directory named after the task
-// (ignoring case), a zip archive of that name, the root if it holds a split, and the subdirectory
-// "data". The caller must call done.
+// findTask opens a task's directory, which may be in a zip archive. The caller must call done.
 func findTask(fsys fs.FS, task Task) (in fs.FS, dir string, done func(), err error) {
+	name, isArchive, err := locateTask(fsys, task)
+	if err != nil || !isArchive {
+		return fsys, name, func() {}, err
+	}
+
+	archive, done, err := openZip(fsys, name)
+	if err != nil {
+		return nil, "", nil, err
+	}
+	dir, err = taskDir(archive, task)
+	if err != nil {
+		done()
+		return nil, "", nil, err
+	}
+	return archive, cmp.Or(dir, "."), done, nil
+}
+
+// locateTask returns the name of a task's directory or archive, and opens no file. It tries, in
+// order: a directory named after the task (ignoring case), a zip archive of that name, the root if
+// it holds a split, and the subdirectory "data".
+func locateTask(fsys fs.FS, task Task) (name string, isArchive bool, err error) {
 	for _, file := range task.spec.Files {
 		if strings.HasPrefix(file, "./") { // The file is explicitly in the root.
-			return fsys, ".", func() {}, nil
+			return ".", false, nil
 		}
 	}
 
@@ -167,44 +194,34 @@ func findTask(fsys fs.FS, task Task) (in fs.FS, dir string, done func(), err err
 	}
 
 	// A directory without data, such as a run that is named after its task, does not hide the root.
-	dir, err = taskDir(fsys, task)
+	dir, err := taskDir(fsys, task)
 	if err != nil {
-		return fsys, dir, func() {}, err
+		return "", false, err
 	}
 	if dir != "" && (task.spec.Files != nil || hasSplits(dir) || !hasSplits(".")) {
-		return fsys, dir, func() {}, nil
+		return dir, false, nil
 	}
 
 	entries, err := fs.ReadDir(fsys, ".")
 	if err != nil {
-		return nil, "", nil, err
+		return "", false, err
 	}
-
 	if i := slices.IndexFunc(entries, task.isArchive); i >= 0 {
-		archive, done, err := openZip(fsys, entries[i].Name())
-		if err != nil {
-			return nil, "", nil, err
-		}
-		dir, err = taskDir(archive, task)
-		if dir == "" && err == nil {
-			dir = "."
-		}
-		return archive, dir, done, err
+		return entries[i].Name(), true, nil
 	}
-
 	if slices.ContainsFunc(entries, isSplitFile) {
-		return fsys, ".", func() {}, nil
+		return ".", false, nil
 	}
 
 	const inner = "data" // Many Hugging Face data sets use this directory.
 	if hasSplits(inner) {
-		return fsys, inner, func() {}, nil
+		return inner, false, nil
 	}
 	if !task.spec.superGLUE {
-		return fsys, ".", func() {}, nil
+		return ".", false, nil
 	}
 
-	return nil, "", nil, fmt.Errorf("no data for task %s: found no directory %s, want it to hold %s.jsonl, %s.jsonl, "+
+	return "", false, fmt.Errorf("no data for task %s: found no directory %s, want it to hold %s.jsonl, %s.jsonl, "+
 		"%s.jsonl", task.Name(), displayPath(fsys, task.Dir()), splitTrain, splitVal, splitTest)
 }
 
@@ -214,10 +231,19 @@ func (t Task) isArchive(e fs.DirEntry) bool {
 	return zipped && t.named(stem)
 }
 
-// HasArchive reports whether [HasSplit] may have to parse a zip archive to find the task in fsys.
-func HasArchive(fsys fs.FS, task Task) bool {
-	entries, _ := fs.ReadDir(fsys, ".") // HasSplit reports the error.
-	return slices.ContainsFunc(entries, task.isArchive)
+// MayHaveTrainingSplit is like [HasSplit] for the training split, but parses no file. If the task
+// is in a zip archive, it returns true.
+func MayHaveTrainingSplit(fsys fs.FS, task Task) (bool, error) {
+	dir, isArchive, err := locateTask(fsys, task)
+	if err == nil && !isArchive {
+		_, err = filesOf(fsys, dir, task, splitTrain)
+		err = splitError(fsys, dir, task, splitTrain, err)
+	}
+
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	return err == nil, err
 }
 
 // named reports whether name is the task's name or title, ignoring case.

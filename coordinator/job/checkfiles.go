@@ -46,10 +46,7 @@ func (s Settings) CheckFiles(roots fsutil.Roots) error {
 	}
 
 	for _, task := range tasks {
-		if dataset.HasArchive(data, task) {
-			continue
-		}
-		exists, err := dataset.HasSplit(data, task, "train")
+		exists, err := dataset.MayHaveTrainingSplit(data, task)
 		if err != nil {
 			return errors.New(redact.Message(err))
 		}

@@ -140,7 +140,7 @@ func localArchitecture(roots fsutil.Roots, dir string) (nn.Architecture, error) 
 	if err := wantDirectory(roots, dir); err != nil {
 		return nil, err
 	}
-	dir, err := hub.InCache(dir)
+	dir, err := hub.InCache(roots, dir)
 	if err != nil {
 		return nil, err
 	}

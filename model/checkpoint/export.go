@@ -1,12 +1,15 @@
 package checkpoint
 
 import (
+	"bufio"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/dptune/dpt/internal/redact"
 )
 
 // CreateDir creates dir atomically: write fills a temporary sibling directory, which is then
@@ -77,6 +80,12 @@ func copyFile(from fs.FS, name, to string) error {
 	}
 	defer r.Close()
 
+	buffered := bufio.NewReaderSize(r, redact.KeySearch)
+	start, _ := buffered.Peek(redact.KeySearch) // Copying reports a read error.
+	if redact.HasPrivateKey(start) {
+		return fmt.Errorf("%s: %w", name, redact.ErrPrivateKey)
+	}
+
 	if err := os.MkdirAll(filepath.Dir(to), 0o777); err != nil {
 		return err
 	}
@@ -86,6 +95,6 @@ func copyFile(from fs.FS, name, to string) error {
 		return err
 	}
 
-	_, err = io.Copy(w, r)
+	_, err = io.Copy(w, buffered)
 	return errors.Join(err, w.Close())
 }

@@ -9,6 +9,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/internal/redact"
 )
 
 func TestCopyModel(t *testing.T) {
@@ -23,4 +25,15 @@ func TestCopyModel(t *testing.T) {
 	entries, err := os.ReadDir(dir)
 	require.NoError(t, err)
 	assert.Len(t, entries, 3, "weights and tokenizer")
+}
+
+func TestCopyModelRejectsPrivateKeys(t *testing.T) {
+	from := fstest.MapFS{
+		"config.json":       {Data: []byte("{}")},
+		"model.safetensors": {},
+		"spiece.model":      {Data: []byte("-----BEGIN PRIVATE KEY-----\n")},
+	}
+	out := filepath.Join(t.TempDir(), "out")
+	assert.ErrorIs(t, CopyModel(out, from, "spiece.model"), redact.ErrPrivateKey)
+	assert.NoDirExists(t, out)
 }

@@ -13,7 +13,7 @@ func Locate(ctx context.Context, name string, logger *slog.Logger) (dir string, 
 		return "", nil
 	}
 	if !IsName(name) {
-		return InCache(name)
+		return InCache(nil, name)
 	}
 
 	repo, err := Parse(Models, name)

@@ -205,27 +205,32 @@ func missingFrom(dir string, wantTokenizer bool) error {
 }
 
 // InCache resolves a repository's cache directory, such as models--google-t5--t5-small, to the
-// snapshot of main or to its only snapshot. Any other directory is returned unchanged.
-func InCache(dir string) (string, error) {
-	r, ok := parseFolder(filepath.Base(dir))
-	snapshots, err := os.ReadDir(filepath.Join(dir, "snapshots"))
-	if !ok || err != nil {
+// snapshot of main or to its only snapshot. Any other directory is returned unchanged. It reads only
+// below the roots, unless those are nil.
+func InCache(roots fsutil.Roots, dir string) (string, error) {
+	if _, ok := parseFolder(filepath.Base(dir)); !ok {
+		return dir, nil
+	}
+	repo := roots.DirFS(dir)
+	snapshots, err := fs.ReadDir(repo, "snapshots")
+	if err != nil {
 		return dir, nil
 	}
 
-	c := &Client{Cache: filepath.Dir(dir)}
-	if commit, ok := c.Commit(r); ok {
-		return c.snapshot(r, commit), nil
+	ref, _ := fs.ReadFile(repo, "refs/main") // A download of a pinned commit writes no ref.
+	if commit := strings.TrimSpace(string(ref)); isCommit(commit) {
+		return filepath.Join(dir, "snapshots", commit), nil
 	}
 
-	names := make([]string, len(snapshots))
-	for i, s := range snapshots {
-		names[i] = s.Name()
+	var commits []string
+	for _, snapshot := range snapshots {
+		if isCommit(snapshot.Name()) {
+			commits = append(commits, snapshot.Name())
+		}
 	}
-
-	if len(names) != 1 {
+	if len(commits) != 1 {
 		return "", fmt.Errorf("%s holds %d revisions and no main ref; specify one of its snapshots: %s",
-			dir, len(names), strings.Join(names, ", "))
+			dir, len(commits), strings.Join(commits, ", "))
 	}
-	return filepath.Join(dir, "snapshots", names[0]), nil
+	return filepath.Join(dir, "snapshots", commits[0]), nil
 }

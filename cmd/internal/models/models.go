@@ -39,7 +39,7 @@ func Find(ctx context.Context, model string, logger *slog.Logger, w io.Writer) (
 		return "", nil
 	}
 	if !hub.IsName(model) {
-		return hub.InCache(model)
+		return hub.InCache(nil, model)
 	}
 	return Get(ctx, model, false, logger, w)
 }

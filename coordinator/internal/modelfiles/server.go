@@ -73,10 +73,33 @@ func (m model) openWeights(name string, offset int64) (f io.ReadCloser, err erro
 		return nil, err
 	}
 
-	if _, err := f.(io.Seeker).Seek(offset, io.SeekStart); err != nil {
+	// The file may have been replaced since the job was loaded.
+	start, err := io.ReadAll(io.LimitReader(f, redact.KeySearch))
+	if err == nil && redact.HasPrivateKey(start) {
+		err = fmt.Errorf("%s: %w", name, redact.ErrPrivateKey)
+	}
+	if err == nil {
+		_, err = f.(io.Seeker).Seek(offset, io.SeekStart)
+	}
+	if err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
 	return f, nil
+}
+
+// readSmall reads a file that must fit in one message.
+func (m model) readSmall(name string) ([]byte, error) {
+	f, err := m.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+
+	data, err := io.ReadAll(io.LimitReader(f, maxSmall+1))
+	if len(data) > maxSmall {
+		return nil, fmt.Errorf("%s is too large, want at most %d bytes", name, maxSmall)
+	}
+	return data, err
 }
 
 // find returns the model with a digest.
@@ -124,7 +147,7 @@ func describe(dir model) (*coordpb.ModelFiles, error) {
 	maps.Copy(small, dir.parsed)
 
 	for _, name := range others {
-		small[name], err = fs.ReadFile(dir, name)
+		small[name], err = dir.readSmall(name)
 		if err != nil {
 			return nil, err
 		}

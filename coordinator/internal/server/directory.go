@@ -37,9 +37,12 @@ type endpoint struct {
 	tickets  chan string     // Delivers the tickets of the tunnels to this worker.
 
 	// The remaining fields are guarded by directory.mu.
-	generation *generation          // The latest one of which the worker is a member, or nil.
-	introduced map[string]time.Time // When the worker was asked to test each peer, by ID.
+	generation *generation            // The latest one of which the worker is a member, or nil.
+	introduced map[peerName]time.Time // When the worker was asked to test each peer.
 }
+
+// peerName includes the key, because another worker may take the ID of one that has left.
+type peerName struct{ id, key string }
 
 // generation is a group of workers that the leader has announced.
 type generation struct {
@@ -157,10 +160,10 @@ func (d *directory) generationOf(m *coordpb.StartGeneration) *generation {
 
 func (e *endpoint) introduce(peer *coordpb.Member) {
 	if e.introduced == nil {
-		e.introduced = map[string]time.Time{}
+		e.introduced = map[peerName]time.Time{}
 	}
-	maps.DeleteFunc(e.introduced, func(_ string, at time.Time) bool { return time.Since(at) > introductionLifetime })
-	e.introduced[peer.GetId()] = time.Now()
+	maps.DeleteFunc(e.introduced, func(_ peerName, at time.Time) bool { return time.Since(at) > introductionLifetime })
+	e.introduced[peerName{peer.GetId(), peer.GetKey()}] = time.Now()
 }
 
 // find returns the sessions at the two ends of a requested tunnel. Either may be nil.
@@ -181,5 +184,5 @@ func (d *directory) allows(caller, target *endpoint) bool {
 	if caller.generation != nil && caller.generation.includes(target) {
 		return true
 	}
-	return time.Since(caller.introduced[target.id]) <= introductionLifetime
+	return time.Since(caller.introduced[peerName{target.id, target.key}]) <= introductionLifetime
 }

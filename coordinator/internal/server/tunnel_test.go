@@ -98,8 +98,14 @@ func TestTunnelNeedsPermission(t *testing.T) {
 		r.open(outsider, &coordpb.TunnelFrame{CallerId: "outsider", WorkerId: "b"}, codes.PermissionDenied)
 		r.open(outsider, &coordpb.TunnelFrame{CallerId: "a", WorkerId: "b"}, codes.PermissionDenied)
 
-		probe := &coordpb.CoordinatorMessage_Probe{Probe: &coordpb.Probe{Member: &coordpb.Member{Id: "outsider"}}}
-		r.directory.observe(a, &coordpb.CoordinatorMessage{Body: probe})
+		askToProbe := func(key string) {
+			probe := &coordpb.Probe{Member: &coordpb.Member{Id: "outsider", Key: key}}
+			r.directory.observe(a, &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Probe{Probe: probe}})
+		}
+		askToProbe("the key of an earlier worker")
+		assert.False(t, r.directory.allows(a, outsider), "during a probe of another key with its ID")
+
+		askToProbe(outsider.key)
 		assert.True(t, r.directory.allows(a, outsider), "during a probe")
 		time.Sleep(introductionLifetime + time.Second)
 		assert.False(t, r.directory.allows(a, outsider), "after a probe")

@@ -11,7 +11,6 @@ import (
 	"io"
 	"io/fs"
 	"path"
-	"regexp"
 	"strings"
 
 	"github.com/klauspost/compress/zstd"
@@ -71,19 +70,15 @@ func FormatOf(name string) (stem, format, compression string, ok bool) {
 	return strings.TrimSuffix(name, path.Ext(name)), format, compression, formats[format] != nil
 }
 
-// privateKey matches the start of a PEM key. Open looks for it in the first keySearch bytes,
-// because a remote job could otherwise train on a link to the coordinator's key.
-var privateKey = regexp.MustCompile(`(?m)^-----BEGIN [A-Z ]*PRIVATE KEY-----\r?$`)
-
-const keySearch = 64 << 10
-
 // Open returns a reader for the data in r, whose format follows from name. f is the file that r
 // reads, or nil.
 func Open(f fs.File, r io.Reader, name string, opt Options) (Reader, error) {
-	buffered := bufio.NewReaderSize(r, keySearch)
-	if start, _ := buffered.Peek(keySearch); privateKey.Match(start) { // The parser reports a read error.
-		return nil, redact.SafeError("it holds a private key, which is never read as data")
+	buffered := bufio.NewReaderSize(r, redact.KeySearch)
+	start, _ := buffered.Peek(redact.KeySearch) // The parser reports a read error.
+	if redact.HasPrivateKey(start) {
+		return nil, redact.ErrPrivateKey
 	}
+
 	f, r, format, err := decode(f, buffered, name, opt.Encoding)
 	if err != nil {
 		return nil, err
