@@ -64,13 +64,13 @@ func (d TaskConfig) OptionalFields() []string {
 	return slices.DeleteFunc(fields, func(name string) bool { return name == d.Messages || name == d.Completion })
 }
 
-// ConversationColumns recognizes the columns of OpenAI's, ShareGPT's, TRL's and Alpaca's formats. It
-// returns TaskConfig.Messages and TaskConfig.Completion, which are empty for other columns.
+// ConversationColumns recognizes the columns of OpenAI's, ShareGPT's, TRL's and Alpaca's formats.
+// It returns TaskConfig.Messages and TaskConfig.Completion, which are empty for other columns.
 func ConversationColumns(columns []string) (messages, completion string) {
 	for _, format := range [][2]string{
-		{"prompt", "completion"}, {"messages"}, {"conversations"}, {"instruction", "output"},
+		{"messages"}, {"prompt", "completion"}, {"conversations"}, {"instruction", "output"},
 	} {
-		hasCompletion := format[1] == "" || (slices.Contains(columns, format[1]) && !slices.Contains(columns, "messages"))
+		hasCompletion := format[1] == "" || slices.Contains(columns, format[1])
 		if slices.Contains(columns, format[0]) && hasCompletion {
 			return format[0], format[1]
 		}

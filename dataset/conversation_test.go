@@ -109,9 +109,11 @@ func TestPublishedFormats(t *testing.T) {
 		want       []tokenizer.Message
 	}{
 		"OpenAI's tools": {
-			`{"tools": ` + tools + `, "parallel_tool_calls": false, "messages": [` + question + `, {"role": "assistant", ` +
+			`{"tools": ` + tools + `, "parallel_tool_calls": false, "messages": [` + question +
+				`, {"role": "assistant", ` +
 				`"content": null, "tool_calls": [{"id": "c1", "type": "function", "function": {"name": "f", ` +
-				`"arguments": "{\"b\": 1, \"a\": \"<\"}"}}]}, {"role": "tool", "tool_call_id": "c1", "content": "7"}, ` +
+				`"arguments": "{\"b\": 1, \"a\": \"<\"}"}}]}, ` +
+				`{"role": "tool", "tool_call_id": "c1", "content": "7"}, ` +
 				reply + "]}", tools,
 			[]tokenizer.Message{
 				user, {Role: "assistant", ToolCalls: call}, {Role: "tool", Content: "7", ToolCallID: "c1"}, answer,
@@ -131,14 +133,18 @@ func TestPublishedFormats(t *testing.T) {
 				`{"from": "function_call", "value": "{\"id\": \"c1\", \"name\": \"f\", \"arguments\": ` +
 				`{\"b\": 1, \"a\": \"<\"}}"}, {"from": "observation", "value": "7"}, {"from": "gpt", "value": "a"}]}`,
 			tools,
-			[]tokenizer.Message{system, user, {Role: "assistant", ToolCalls: call}, {Role: "tool", Content: "7"}, answer},
+			[]tokenizer.Message{
+				system, user, {Role: "assistant", ToolCalls: call}, {Role: "tool", Content: "7"}, answer,
+			},
 		},
 		"Alpaca": {
 			`{"instruction": "i", "input": "j", "output": "a", "system": "s", "history": [["q", "a"]]}`, "",
 			[]tokenizer.Message{system, user, answer, {Role: "user", Content: "i\n\nj"}, answer},
 		},
-		"Alpaca without input": {`{"instruction": "q", "input": "", "output": "a"}`, "", []tokenizer.Message{user, answer}},
-		"TRL's texts":          {`{"prompt": "q", "completion": "a"}`, "", []tokenizer.Message{user, answer}},
+		"Alpaca without input": {
+			`{"instruction": "q", "input": "", "output": "a"}`, "", []tokenizer.Message{user, answer},
+		},
+		"TRL's texts": {`{"prompt": "q", "completion": "a"}`, "", []tokenizer.Message{user, answer}},
 		"TRL's messages": {
 			`{"prompt": [` + question + `], "completion": [` + reply + "]}", "", []tokenizer.Message{user, answer},
 		},

@@ -21,6 +21,8 @@ var shareGPTRoles = map[string]string{
 	shareGPTCall: tokenizer.Assistant, "observation": tokenizer.Tool, "function_response": tokenizer.Tool,
 }
 
+var reasoningKeys = []string{"reasoning", "reasoning_content", "thinking"}
+
 // readMessage reads a message in the format of OpenAI, Transformers or ShareGPT.
 func readMessage(item rows.Object) tokenizer.Message {
 	roleKey, contentKey := "role", "content"
@@ -45,7 +47,7 @@ func readMessage(item rows.Object) tokenizer.Message {
 			m.ToolCallID = item.Text(key)
 		case key == "tool_calls" && isReply:
 			m.ToolCalls = readToolCalls(objectsIn(item, key))
-		case isReply && m.Reasoning == "" && slices.Contains([]string{"reasoning", "reasoning_content", "thinking"}, key):
+		case isReply && m.Reasoning == "" && slices.Contains(reasoningKeys, key):
 			m.Reasoning = item.Text(key)
 		case key == "weight":
 			m.Unlearned = hasNoWeight(item, isReply) && isReply
@@ -107,8 +109,8 @@ type toolCall struct {
 	} `json:"function"`
 }
 
-// readToolCalls converts calls to the format of Transformers. OpenAI's has the arguments as JSON in a
-// string, which templates would quote a second time.
+// readToolCalls converts calls to the format of Transformers. OpenAI's has the arguments as JSON in
+// a string, which templates would quote a second time.
 func readToolCalls(items []rows.Object) string {
 	calls := make([]toolCall, len(items))
 	for i, item := range items {

@@ -16,8 +16,8 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// chatJob returns a job for a small decoder-only model with 4,096 positions, and two equal rows. The
-// template replaces the model's unless it is empty.
+// chatJob returns a job for a small decoder-only model with 4,096 positions, and two equal rows.
+// The template replaces the model's unless it is empty.
 func chatJob(t *testing.T, template, source, target string) Settings {
 	s := PaperSettings()
 	s.Task = "pairs"

@@ -133,8 +133,8 @@ func (l *loader) inheritTokenizer() error {
 	return nil
 }
 
-// tokenizerDigest returns Spec.TokenizerDigest. It is empty for a decoder-only job of version 0.2.0,
-// whose digest covered a form of the chat template that no longer exists.
+// tokenizerDigest returns Spec.TokenizerDigest. It is empty for a decoder-only job of version
+// 0.2.0, whose digest covered a form of the chat template that no longer exists.
 func (l *loader) tokenizerDigest() string {
 	if tokenizer.ChatFormatOf(l.Tokenizer).AppendsReply {
 		return ""

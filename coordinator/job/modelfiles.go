@@ -34,8 +34,8 @@ func (j *Job) readExportedFiles() (err error) {
 	return nil
 }
 
-// readAdapterFiles sets tokenizerFiles for a decoder-only model, whose chat template the result must
-// fix, and for a tokenizer other than the model's.
+// readAdapterFiles sets tokenizerFiles for a decoder-only model, whose chat template the result
+// must fix, and for a tokenizer other than the model's.
 func (l *loader) readAdapterFiles() (err error) {
 	dir := l.tokenizerDir
 	switch s := l.settings; {

@@ -58,8 +58,8 @@ type Settings struct {
 	// model's limit and a nominal amount of memory.
 	FitSourceLength bool `json:",omitempty"`
 	FitTargetLength bool `json:",omitempty"`
-	// RendersReplies passes the last reply through a decoder-only model's chat template. Only the jobs
-	// of version 0.2.0 lack it; see tokenizer.ChatFormat.AppendsReply.
+	// RendersReplies passes the last reply through a decoder-only model's chat template. Only the
+	// jobs of version 0.2.0 lack it; see tokenizer.ChatFormat.AppendsReply.
 	RendersReplies bool `json:",omitempty"`
 	// Windows lets MaxSourceLength exceed the length that an encoder accepts, by splitting longer
 	// sources; see tokenizer.EncodeWindows. Otherwise the model's length caps MaxSourceLength.

@@ -15,8 +15,8 @@ import (
 	"golang.org/x/text/unicode/norm"
 )
 
-// causal is the BPE of a decoder-only model. A source becomes a user's message in the chat template,
-// and a target becomes the reply; see conversation.go.
+// causal is the BPE of a decoder-only model. A source becomes a user's message in the chat
+// template, and a target becomes the reply; see conversation.go.
 type causal struct {
 	*bpe
 	normalize  func(string) string
@@ -302,7 +302,8 @@ type BPE struct {
 
 	// AddSpace is set if a SentencePiece BPE puts a space before each text between added tokens.
 	AddSpace bool
-	// PromptPrefix is the space that it puts only before a prompt, if any. ChatTemplate includes it.
+	// PromptPrefix is the space that it puts only before a prompt, if any. ChatTemplate includes
+	// it.
 	PromptPrefix string
 }
 

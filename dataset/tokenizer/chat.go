@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/dptune/dpt/dataset/internal/jinja"
 )
@@ -21,13 +22,14 @@ type ChatFormat struct {
 	Template string
 	// Arguments holds the template's variables besides the conversation: booleans and strings.
 	Arguments map[string]any
-	// OmitFromPrompt is the end of the template's generation prompt that the training examples lack,
-	// such as the start of a reasoning block. Prompts omit it, so that they match the training.
+	// OmitFromPrompt is the end of the template's generation prompt that the training examples
+	// lack, such as the start of a reasoning block. Prompts omit it, so that they match the
+	// training.
 	OmitFromPrompt string
 	// Stop holds the tokens besides eos_token at which the model stops.
 	Stop []int32
-	// AppendsReply selects the tokens of version 0.2.0: the last reply follows the generation prompt
-	// without passing through the template, and ends with eos_token even if it is truncated.
+	// AppendsReply selects the tokens of version 0.2.0: the last reply follows the generation
+	// prompt without passing through the template, and ends with eos_token even if it is truncated.
 	AppendsReply bool
 }
 
@@ -176,8 +178,10 @@ func StandaloneTemplate(t Tokenizer) string {
 	}
 
 	if omitted := c.chat.OmitFromPrompt; omitted != "" {
+		// The index is a difference, because llama.cpp cannot negate an expression.
 		source = fmt.Sprintf("{%% set whole_prompt %%}\n%s{%% endset %%}"+
-			"{%% if add_generation_prompt and whole_prompt.endswith(%s) %%}{{ whole_prompt[:-(%[2]s | length)] }}"+
+			"{%% if add_generation_prompt and whole_prompt.endswith(%s) %%}"+
+			"{{ whole_prompt[:(whole_prompt | length) - (%[2]s | length)] }}"+
 			"{%% else %%}{{ whole_prompt }}{%% endif %%}", embeddable(source), literal(omitted))
 	}
 	return assignments + source
@@ -219,7 +223,7 @@ func (t *causal) unseenPromptEnd(history Conversation, reply Message) string {
 	wholeIDs := t.tokenize(whole).ids
 	shortest := max(lastMarkEnd(prompt, len(prompt.String)), len(prompt.String)-maxOmitted)
 	for end := len(prompt.String); end >= shortest; end-- {
-		if !strings.HasPrefix(whole.String, prompt.String[:end]) || validUTF8(prompt.String[end:]) != prompt.String[end:] {
+		if !strings.HasPrefix(whole.String, prompt.String[:end]) || !utf8.ValidString(prompt.String[end:]) {
 			continue
 		}
 		if ids := t.tokenize(prompt.Slice(0, end)).ids; commonPrefix(ids, wholeIDs) == len(ids) {

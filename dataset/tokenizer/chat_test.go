@@ -192,7 +192,8 @@ func TestEncodeExchange(t *testing.T) {
 			chatML, conversationOf("u:q"), says("y"), 0, 0, "^system\nBe brief.$^user\nq$\n^assistant\n«y$»",
 		},
 		"every reply": {
-			chatML, long, says("y"), 0, 0, "^system\nS$\n^user\nq$\n^assistant\n«x$»\n^user\nzzzz$\n^assistant\n«y$»",
+			chatML, long, says("y"), 0, 0,
+			"^system\nS$\n^user\nq$\n^assistant\n«x$»\n^user\nzzzz$\n^assistant\n«y$»",
 		},
 		"oldest exchange": {chatML, long, says("y"), shortened, 0, "^system\nS$\n^user\nzzzz$\n^assistant\n«y$»"},
 		"longest message": {chatML, long, says("y"), shortened - 2, 0, "^system\nS$\n^user\nzz$\n^assistant\n«y$»"},
@@ -206,10 +207,12 @@ func TestEncodeExchange(t *testing.T) {
 		},
 		"base model": {
 			"{% for m in messages %}<|im_start|>{{ m.role }}:{{ m.content }}<s>{% endfor %}" + prompt,
-			conversationOf("u:q", "a:x", "u:r"), says("y"), 0, 0, "^user:q<s>^assistant:«x»<s>^user:r<s>^assistant:«y$»",
+			conversationOf("u:q", "a:x", "u:r"), says("y"), 0, 0,
+			"^user:q<s>^assistant:«x»<s>^user:r<s>^assistant:«y$»",
 		},
 		"no end of turn": {
-			"{% for m in messages %}{{ m.role }}:{{ m.content }}\n\n{% endfor %}{{ 'assistant:' if add_generation_prompt }}",
+			"{% for m in messages %}{{ m.role }}:{{ m.content }}\n\n{% endfor %}" +
+				"{{ 'assistant:' if add_generation_prompt }}",
 			conversationOf("u:q"), says("y"), 0, 0, "user:q\n\nassistant:«y$»",
 		},
 		"no template": {"", conversationOf("u:q"), says("y"), 0, 0, "<s>q\n«y$»"},

@@ -120,10 +120,10 @@ func (c Conversation) checkShown(text jinja.Text) error {
 // Unlike there, the names of special tokens in the conversation are encoded as ordinary text. It
 // returns the errors of [CheckConversation].
 //
-// If limit is positive, it truncates the conversation, and the second result holds the tokens of the
-// removed text. It removes the oldest exchanges, but neither a leading system message nor the user's
-// last message, and then the ends of the longest messages. It never shortens the template, the
-// tools or a reply, so the result can exceed the limit.
+// If limit is positive, it truncates the conversation, and the second result holds the tokens of
+// the removed text. It removes the oldest exchanges, but neither a leading system message nor the
+// user's last message, and then the ends of the longest messages. It never shortens the template,
+// the tools or a reply, so the result can exceed the limit.
 func EncodePrompt(t Tokenizer, c Conversation, limit int) (ids, removed []int32, _ error) {
 	decoder, prompt, err := renderPrompt(t, c)
 	if err != nil {

@@ -188,7 +188,8 @@ func replyMarks(text jinja.Text, message int) (r markedRange, found bool) {
 	return r, found
 }
 
-// markup is a special token that the template wrote. Its span includes any white space that it strips.
+// markup is a special token that the template wrote. Its span includes any white space that it
+// strips.
 type markup struct {
 	Span
 	id int32

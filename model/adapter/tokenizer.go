@@ -80,8 +80,8 @@ type Tokenization struct {
 	Files fs.FS
 }
 
-// Tokenization returns the tokenizer with which the adapter was trained, in its chat format. base is
-// the model's tokenizer or, if chosen is set, one that the user selected. It is an error if the
+// Tokenization returns the tokenizer with which the adapter was trained, in its chat format. base
+// is the model's tokenizer or, if chosen is set, one that the user selected. It is an error if the
 // adapter records another tokenizer than the chosen one, or one that it does not hold.
 //
 // An adapter of another tool records none. It uses the tokenizer or the chat template in its
@@ -153,9 +153,12 @@ func (file File) withRecordedFormat(
 	}
 
 	t, err := tokenizer.WithChatFormat(t, trained)
-	if err == nil && chosen && format.Template != trained.Template && format.Template != tokenizer.StandaloneTemplate(t) {
+	if err != nil {
+		return nil, err
+	}
+	if chosen && format.Template != trained.Template && format.Template != tokenizer.StandaloneTemplate(t) {
 		return nil, errors.New("it was trained with another chat template than that of the selected tokenizer; " +
 			"select no tokenizer to use the recorded template")
 	}
-	return t, err
+	return t, nil
 }

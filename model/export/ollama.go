@@ -141,7 +141,8 @@ func separators(t tokenizer.Tokenizer, roles []string) (between []string, _ erro
 	return append(between, rest), nil
 }
 
-// goLiteral quotes an untrusted text so that it can end neither the literal nor the Modelfile's value.
+// goLiteral quotes an untrusted text so that it can end neither the literal nor the Modelfile's
+// value.
 func goLiteral(text string) string {
 	parts := strings.Split(text, `"`)
 	for i, part := range parts {

@@ -11,8 +11,8 @@ import (
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
-// TokenizerFiles returns the files of the tokenizer in dir. For a decoder-only model, they get a chat
-// template that gives the prompts of t with any loader's defaults.
+// TokenizerFiles returns the files of the tokenizer in dir. For a decoder-only model, they get a
+// chat template that gives the prompts of t with any loader's defaults.
 func TokenizerFiles(dir fs.FS, t tokenizer.Tokenizer) (map[string][]byte, error) {
 	files, err := tokenizer.ReadFiles(dir)
 	if err != nil || !tokenizer.DecoderOnly(t) {

@@ -27,7 +27,8 @@ type Architecture interface {
 
 // File is the content of a GGUF file.
 type File struct {
-	// Metadata holds values of the types string, bool, uint32, float32, []string, []int32 and []float32.
+	// Metadata holds values of the types string, bool, uint32, float32, []string, []int32 and
+	// []float32.
 	Metadata map[string]any
 	Tensors  []checkpoint.Tensor // Tensors must be float32.
 }
@@ -100,8 +101,8 @@ func (f *File) SetTokenizer(t tokenizer.Tokenizer, size int, stop []int32) error
 
 var bytePiece = regexp.MustCompile(`^<0x[0-9A-F]{2}>$`)
 
-// setSentencePiece describes Llama 2's BPE, and marks its byte tokens in kinds. llama.cpp merges the
-// pair whose result has the highest score, so the scores follow the order of the merges.
+// setSentencePiece describes Llama 2's BPE, and marks its byte tokens in kinds. llama.cpp merges
+// the pair whose result has the highest score, so the scores follow the order of the merges.
 func (f *File) setSentencePiece(bpe tokenizer.BPE, kinds []int32) {
 	ranks := map[string]int{}
 	for rank, pair := range slices.Backward(bpe.Merges) {

@@ -41,8 +41,8 @@ type Objective interface {
 	// Target returns the expected output: token IDs, or class indices in ascending order.
 	Target(e dataset.Example) Tokens
 	// Training returns the source and the target of a training example, which must pass
-	// [Encoder.Check]. For a conversation, the target starts at the first token that has a loss, and
-	// holds ^id for the tokens without one.
+	// [Encoder.Check]. For a conversation, the target starts at the first token that has a loss,
+	// and holds ^id for the tokens without one.
 	Training(e dataset.Example) (source, target []int32)
 	// ParseTarget is like Target for a text that Decode could have returned.
 	ParseTarget(text string) (Tokens, error)

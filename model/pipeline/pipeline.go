@@ -43,7 +43,8 @@ type Config struct {
 	ModelFS fs.FS
 	// Adapter is the path of an adapter file or a PEFT directory. If empty, the base model is used.
 	Adapter string
-	// Tokenizer overrides the model's tokenizer. It must be the one that the adapter records, if any.
+	// Tokenizer overrides the model's tokenizer. It must be the one that the adapter records, if
+	// any.
 	Tokenizer tokenizer.Tokenizer
 	// Schema overrides the task and template that are stored in the adapter's metadata.
 	Schema *Schema

@@ -32,7 +32,8 @@ func (c call) filter(name string, value any) any {
 			return c.arithmetic("-", 0, value)
 		}
 		return value
-	case "string", "safe", "escape", "e", "trim", "upper", "lower", "capitalize", "title", "replace", "indent", "format":
+	case "string", "safe", "escape", "e", "trim", "upper", "lower", "capitalize", "title",
+		"replace", "indent", "format":
 		return c.textFilter(name, c.wantText(c.str(value)))
 	case "map", "select", "reject", "selectattr", "rejectattr":
 		if !truthy(value) {

@@ -9,7 +9,8 @@ import (
 // Text is a string that records where its parts came from.
 type Text struct {
 	String string
-	// Marks holds ascending, disjoint ranges of String. The bytes outside of them are the template's.
+	// Marks holds ascending, disjoint ranges of String. The bytes outside of them are the
+	// template's.
 	Marks []Mark
 
 	safe bool // safe is set by the filter of that name, which makes + escape its other operand.

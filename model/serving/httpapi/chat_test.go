@@ -86,9 +86,10 @@ func TestCompletionsAreRawWithoutATask(t *testing.T) {
 	require.NoError(t, err)
 	tok := f.Preprocessor.Tokenizer
 	described := dataset.DescribeTasks([]dataset.Task{task}, dataset.DPT)
+	raw := tok.Encode("<s>one two")
 	formatted, _ := tokenizer.EncodeFields(tok, "one two", nil, 0)
 
-	for want, metadata := range map[int]map[string]string{len(tok.Encode("<s>one two")): nil, len(formatted): described} {
+	for want, metadata := range map[int]map[string]string{len(raw): nil, len(formatted): described} {
 		dim := f.backbone.Dim()
 		file := adapter.File{Length: 1, Dim: dim, Embeddings: make([]float32, dim), Metadata: metadata}
 		require.NoError(t, f.Library.Set("a", "", file))
