@@ -4,6 +4,7 @@ package model
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -69,9 +70,17 @@ func TestGPUSelfTestMargin(t *testing.T) {
 	testutil.Extended(t)
 	emulated.Use(t)
 	t.Setenv(emulated.Coarse, "1")
+	t.Setenv("DPT_LIBCUBLASLT", "none") // The emulated cuBLASLt does not round like tensor cores.
+
+	// Float32 is far from its tolerance and slow to emulate, so one shape of each family suffices.
+	alsoInF32 := []string{"T5-Small", "MiniLM", "Qwen3-0.6B"}
 
 	for name, config := range publishedShapes() {
 		for _, dtype := range emulated.DTypes() {
+			if dtype == f32 && !slices.Contains(alsoInF32, name) {
+				continue
+			}
+
 			t.Run(name+"/"+dtype, func(t *testing.T) {
 				e, err := OpenEngine(Options{Device: GPU(0), DType: dtype})
 				require.NoError(t, err)

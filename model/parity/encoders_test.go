@@ -44,7 +44,8 @@ func TestEncoders(t *testing.T) {
 		}
 		for _, engine := range engines {
 			t.Run(kind+"/"+engine, func(t *testing.T) {
-				checkEncoder(t, dir, "encoders/"+kind+".json", model.Options{Device: device, DType: "f32", Engine: engine})
+				options := model.Options{Device: device, DType: "f32", Engine: engine}
+				checkEncoder(t, dir, "encoders/"+kind+".json", options)
 			})
 		}
 	}

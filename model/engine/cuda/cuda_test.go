@@ -67,6 +67,10 @@ func normal(r *rand.Rand, n int) []float32 {
 func TestConformance(t *testing.T) {
 	emulated.Use(t)
 	t.Setenv(emulated.Check, "1")
+	checkConformance(t)
+}
+
+func checkConformance(t *testing.T) {
 	tolerances := map[string]enginetest.Tolerance{"f32": tolF32, "bf16": tolBF16}
 	for _, dtype := range emulated.DTypes() {
 		t.Run(dtype, func(t *testing.T) {
@@ -84,7 +88,10 @@ func TestTuring(t *testing.T) {
 	emulated.Use(t, emulated.Setting{Name: emulated.Capability, Value: "75"},
 		emulated.Setting{Name: emulated.Seed, Value: "3"})
 	t.Setenv("DPT_TEST_DTYPES", "f32")
-	t.Run("conformance", TestConformance)
+	t.Run("conformance", checkConformance)
+
+	// Race detection is slow, and only the attention kernels copy to shared memory differently.
+	t.Setenv(emulated.Check, "1")
 	t.Run("attention", TestAttentionWidths)
 	t.Run("decoding", TestAttentionDecoding)
 	_, err := New(Options{BF16: true})

@@ -36,8 +36,8 @@ type sumGroupsArgs struct {
 	count         int32
 }
 
-// EmbedBackward implements engine.Engine. Many tokens can refer to the same prompt row. To add their
-// gradients in a fixed order and without atomics, each thread sums one whole [tokenGroup].
+// EmbedBackward implements engine.Engine. Many tokens can refer to the same prompt row. To add
+// their gradients in a fixed order and without atomics, each thread sums one whole [tokenGroup].
 func (e *moveOps) EmbedBackward(dprompt, dx engine.Tensor, ids engine.Index) {
 	const op = "EmbedBackward"
 	tokens := ids.(*index)

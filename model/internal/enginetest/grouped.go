@@ -65,7 +65,8 @@ func checkGroupedAttention(t *testing.T, e engine.Engine, keyHeads, group, d int
 			}
 
 			for i, name := range []string{"out", "lse", "dq", "dk", "dv"} {
-				checkIdentical(t, fmt.Sprintf("%s of head %d", name, head), download(t, e, got[i]), download(t, e, want[i]))
+				checkIdentical(t, fmt.Sprintf("%s of head %d", name, head),
+					download(t, e, got[i]), download(t, e, want[i]))
 			}
 			head++
 		}

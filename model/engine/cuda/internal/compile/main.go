@@ -26,22 +26,20 @@ import (
 func main() {
 	dir := flag.String("engine", "model/engine/cuda", "write the images below the engine's directory `dir`")
 	cache := flag.String("tools", "bin/cuda/tools", "cache the compiler and the assembler in `dir`")
-	testsOnly := flag.Bool("tests-only", false, "compile only the kernels that test the emulator")
 	flag.Parse()
-	if err := run(*dir, *cache, *testsOnly); err != nil {
+	if err := run(*dir, *cache); err != nil {
 		fmt.Fprintln(os.Stderr, "compile:", err)
 		os.Exit(1)
 	}
 }
 
-func run(dir, cache string, testsOnly bool) error {
+func run(dir, cache string) error {
 	c, err := openCompiler(cache)
 	if err != nil {
 		return err
 	}
 
-	err = compileTestKernels(c, filepath.Join(dir, "emulated", "testdata"))
-	if err != nil || testsOnly {
+	if err := compileTestKernels(c, filepath.Join(dir, "emulated", "testdata")); err != nil {
 		return err
 	}
 
