@@ -91,8 +91,8 @@ func (c *cluster) startReplicated(ids []string, nodes int) (workers []*process, 
 	return workers, nil
 }
 
-// freeAddrs returns n distinct loopback addresses on which nothing listens. Their ports are below the
-// ephemeral range, so that an outgoing connection cannot take one.
+// freeAddrs returns n distinct loopback addresses on which nothing listens. Their ports are below
+// the ephemeral range, so that an outgoing connection cannot take one.
 func freeAddrs(n int) (addrs []string, err error) {
 	const firstPort, lastPort = 17070, 32767
 	for port := firstPort + os.Getpid()%1000*n; len(addrs) < n && port <= lastPort; port++ {

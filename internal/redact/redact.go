@@ -29,8 +29,8 @@ func Contents(at string, err error) error {
 	return &ContentsError{at, err}
 }
 
-// Message returns the text of err for a remote client. If err wraps a [Redacted] error, that error's
-// second message stands for the whole chain, because any wrapper may quote the file too.
+// Message returns the text of err for a remote client. If err wraps a [Redacted] error, that
+// error's second message stands for the whole chain, because any wrapper may quote the file too.
 func Message(err error) string {
 	if redacted, ok := errors.AsType[Redacted](err); ok {
 		return redacted.Redacted()

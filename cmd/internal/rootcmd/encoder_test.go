@@ -55,8 +55,9 @@ func TestStartOfRunNamesTheExportableMethods(t *testing.T) {
 		"dpt":  "to export the result for sentence-transformers, train with --method head or lora",
 		"head": "dpt export converts the result of the methods head and lora",
 	} {
-		code, _, errs := cmdtest.Run(t, nil, "train", "--model", encoders+"bert", "--data", dir, "--text-column", "text",
-			"--label-column", "label", "--method", method, "--steps", "1", "--out", filepath.Join(t.TempDir(), "run"))
+		code, _, errs := cmdtest.Run(t, nil, "train", "--model", encoders+"bert", "--data", dir,
+			"--text-column", "text", "--label-column", "label", "--method", method, "--steps", "1",
+			"--out", filepath.Join(t.TempDir(), "run"))
 		require.Zero(t, code, errs)
 		assert.Contains(t, errs, want)
 	}

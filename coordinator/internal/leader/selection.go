@@ -371,7 +371,8 @@ func (g *generation) calibrate(candidates []*tracker.Worker) (workers []steptime
 	return workers, true
 }
 
-// predictAllReduce estimates the all-reduce of this generation, whose members come first in workers.
+// predictAllReduce estimates the all-reduce of this generation, whose members come first in
+// workers.
 func (g *generation) predictAllReduce(workers []steptime.Worker) time.Duration {
 	return steptime.AllReduceTime(g.run.job.Spec.Parameters, workers[:len(g.ranks)], g.algorithm)
 }
