@@ -36,7 +36,7 @@ func checkVariant(t *testing.T, dir, engine string) {
 	}
 
 	readJSON(t, filepath.Join(dir, "expected.json"), &want)
-	b, err := model.Open(filepath.Join("testdata", dir), model.Options{Engine: engine})
+	b, err := model.Open(filepath.Join("testdata", dir), model.Options{Engine: engine, DType: "f32"})
 	require.NoError(t, err)
 	defer b.Close()
 
