@@ -50,7 +50,7 @@ func TestGradientAccuracy(t *testing.T) {
 			bound = 1.1e-6
 		}
 
-		b, err := newBackbone("random", cfg, weights, Options{Engine: name})
+		b, err := newBackbone("random", cfg, weights, Options{Engine: name, DType: f32})
 		require.NoError(t, err)
 		defer b.Close()
 

@@ -82,7 +82,7 @@ func TestOddShapes(t *testing.T) {
 		reference := openWith(t, dir, Options{Engine: "portable", Threads: 1})
 		for _, name := range Engines() {
 			t.Run(fmt.Sprintf("%s/%+v", name, s), func(t *testing.T) {
-				checkOddShape(t, openWith(t, dir, Options{Engine: name, Threads: 2}), reference, maxNew)
+				checkOddShape(t, openWith(t, dir, Options{Engine: name, DType: f32, Threads: 2}), reference, maxNew)
 			})
 		}
 	}
