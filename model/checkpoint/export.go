@@ -49,21 +49,21 @@ func CreateDir(dir string, write func(tmp string) error) (err error) {
 	return os.Rename(tmp, dir)
 }
 
-// CopyModel atomically copies the model in from to the new or empty directory dir, along with any
-// of the optional files, such as a tokenizer's, that exist.
-func CopyModel(dir string, from fs.FS, optional ...string) error {
+// CopyModel atomically copies the model in from to the new or empty directory dir, and adds the
+// extra files, such as a tokenizer's, which the caller has read and checked.
+func CopyModel(dir string, from fs.FS, extra map[string][]byte) error {
 	weights, names, err := ModelFiles(from)
 	if err != nil {
 		return err
 	}
 
-	for _, name := range optional {
-		if exists(from, name) {
-			names = append(names, name)
-		}
-	}
-
 	return CreateDir(dir, func(tmp string) error {
+		for name, data := range extra {
+			if err := os.WriteFile(filepath.Join(tmp, name), data, 0o666); err != nil {
+				return err
+			}
+		}
+
 		for _, name := range append(names, weights...) {
 			if err := copyFile(from, name, filepath.Join(tmp, filepath.FromSlash(name))); err != nil {
 				return err

@@ -3,9 +3,7 @@ package modelcmd
 import (
 	"context"
 	"fmt"
-	"maps"
 	"os"
-	"slices"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/models"
@@ -112,7 +110,7 @@ func exportCommand() *cli.Command {
 		if err != nil {
 			return err
 		}
-		if err := checkpoint.CopyModel(out, from, slices.Collect(maps.Keys(files))...); err != nil {
+		if err := checkpoint.CopyModel(out, from, files); err != nil {
 			return fmt.Errorf("export model %s to %s: %w", tiny.NameOf(name), out, err)
 		}
 
