@@ -46,7 +46,10 @@ const (
 )
 
 // unsupportedFields would change a conversation in the tools that define them.
-var unsupportedFields = []string{"functions", "chat_template_kwargs", "images", "videos", "audios"}
+var unsupportedFields = []string{
+	"functions", "chat_template_kwargs", "documents", "system_prompt",
+	"image", "images", "video", "videos", "audio", "audios",
+}
 
 // preferenceFields mark a reply as undesirable if they are false.
 var preferenceFields = []string{"label", "kto_tag"}
@@ -147,6 +150,11 @@ func (d TaskConfig) readConversation(o rows.Object, inference bool) Example {
 	d.rejectUnsupported(o)
 	messages := d.readPrompt(o, inference)
 	if raw, ok := o.Find(d.Completion); ok && d.Completion != "" && string(raw) != "null" {
+		if holdsMessages(o, d.Messages) { // As in TRL, only the completion has a loss.
+			for i, m := range messages {
+				messages[i].Unlearned = m.Role == tokenizer.Assistant
+			}
+		}
 		messages = append(messages, readMessages(o, d.Completion, tokenizer.Assistant)...)
 	}
 
@@ -204,7 +212,9 @@ func (d TaskConfig) hasOptional(o rows.Object, field string) bool {
 }
 
 func (d TaskConfig) optionalText(o rows.Object, field string) string {
-	if !d.hasOptional(o, field) {
+	raw, _ := o.Find(field)
+	looksEmpty := string(raw) == `"[]"` && slices.Contains(d.OptionalFields(), field) // It is a text here.
+	if !looksEmpty && !d.hasOptional(o, field) {
 		return ""
 	}
 	return o.Plain(field)
@@ -253,7 +263,11 @@ func (d TaskConfig) readPrompt(o rows.Object, inference bool) (messages []tokeni
 	messages = append(messages, readMessages(o, d.Messages, textRole)...)
 
 	if input := d.optionalText(o, inputField); input != "" && len(messages) > 0 {
-		messages[len(messages)-1].Content += "\n\n" + input
+		last := &messages[len(messages)-1]
+		if last.Content != "" {
+			last.Content += "\n\n"
+		}
+		last.Content += input
 	}
 	return messages
 }

@@ -74,6 +74,12 @@ func TestInvalidConversations(t *testing.T) {
 		`[{"role": "assistant", "tool_calls": [{"name": "f", "arguments": "{"}]}]`: "not a JSON object",
 		"[" + question + ", " + reply + `], "images": ["a.png"]`:                   `"images" is not supported`,
 		"[" + question + ", " + reply + `], "label": false`:                        "undesirable",
+
+		`[{"role": "user", "content": [{"type": "text", "content": "q"}]}]`: `content[0].text" is`,
+		`[{"role": "assistant", "tool_calls": [{"name": "f", "args": 1}]}]`: `args" is not supported`,
+		"[" + question + ", " + reply + `], "image": "a.png"`:               `"image" is not supported`,
+		"[" + question + ", " + reply + `], "documents": ["d"]`:             `"documents" is not supported`,
+		"[" + question + ", " + reply + `], "system_prompt": "s"`:           `"system_prompt" is not supported`,
 	} {
 		files := fstest.MapFS{"train.jsonl": {Data: []byte(`{"turns": ` + list + "}")}}
 		_, err := LoadTraining(files, conversationTask(t), DPT)
@@ -143,6 +149,14 @@ func TestPublishedFormats(t *testing.T) {
 		},
 		"Alpaca without input": {
 			`{"instruction": "q", "input": "", "output": "a"}`, "", []tokenizer.Message{user, answer},
+		},
+		"Alpaca without instruction": {
+			`{"instruction": "", "input": "[]", "output": "a"}`, "",
+			[]tokenizer.Message{{Role: "user", Content: "[]"}, answer},
+		},
+		"TRL's earlier replies": {
+			`{"prompt": [` + question + ", " + reply + ", " + question + `], "completion": [` + reply + "]}", "",
+			[]tokenizer.Message{user, {Role: "assistant", Content: "a", Unlearned: true}, user, answer},
 		},
 		"TRL's texts": {`{"prompt": "q", "completion": "a"}`, "", []tokenizer.Message{user, answer}},
 		"TRL's messages": {

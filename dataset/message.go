@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/dptune/dpt/dataset/internal/rows"
 	"github.com/dptune/dpt/dataset/tokenizer"
@@ -85,18 +86,25 @@ func readContent(message rows.Object, key string) string {
 		return message.Text(key)
 	}
 
-	var text tokenizer.Content
-	if json.Unmarshal(raw, &text) != nil {
-		kind := ""
-		for _, part := range message.Objects(key) {
-			if name := part.Text("type"); name != "text" {
-				kind = name
-			}
+	var texts []string
+	for _, part := range message.Objects(key) {
+		if kind := part.Text("type"); kind != "text" {
+			message.Fail(`field %q has a part that is not text but %s; keep only those like `+
+				`{"type": "text", "text": "..."}`, message.Path(key), rows.Clip(kind))
 		}
-		message.Fail(`field %q has a part that is not text but %s; keep only those like `+
-			`{"type": "text", "text": "..."}`, message.Path(key), rows.Clip(kind))
+		texts = append(texts, part.Text("text"))
+		rejectOtherFields(part, "type", "text")
 	}
-	return string(text)
+	return strings.Join(texts, "\n")
+}
+
+// rejectOtherFields fails if an object has a value in any but the known fields.
+func rejectOtherFields(o rows.Object, known ...string) {
+	for _, key := range slices.Sorted(maps.Keys(o.Fields)) {
+		if !slices.Contains(known, key) && !isBlank(o, key) {
+			o.Fail("field %q is not supported, want only %s", o.Path(key), strings.Join(known, ", "))
+		}
+	}
 }
 
 // toolCall is an element of tokenizer.Message.ToolCalls.
@@ -126,9 +134,10 @@ func readToolCalls(items []rows.Object) string {
 		if item.Has("function") {
 			item = item.Object("function")
 		}
+		rejectOtherFields(item, "id", "index", "type", "name", "arguments")
 		call.Function.Name = item.Text("name")
 		call.Function.Arguments = []byte("{}")
-		if isBlank(item, "arguments") && !item.Has("parameters") {
+		if isBlank(item, "arguments") {
 			continue
 		}
 

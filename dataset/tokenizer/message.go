@@ -70,7 +70,10 @@ type Content string
 
 // UnmarshalJSON implements json.Unmarshaler.
 func (c *Content) UnmarshalJSON(data []byte) error {
-	var parts []struct{ Type, Text string }
+	var parts []struct {
+		Type string
+		Text *string
+	}
 	if json.Unmarshal(data, &parts) != nil {
 		return json.Unmarshal(data, (*string)(c))
 	}
@@ -80,7 +83,10 @@ func (c *Content) UnmarshalJSON(data []byte) error {
 		if part.Type != "text" {
 			return errors.New("a message part is not text")
 		}
-		texts = append(texts, part.Text)
+		if part.Text == nil {
+			return errors.New(`a text part lacks the field "text"`)
+		}
+		texts = append(texts, *part.Text)
 	}
 
 	*c = Content(strings.Join(texts, "\n"))
