@@ -42,6 +42,21 @@ func TestSentencePieceBPE(t *testing.T) {
 	}
 }
 
+func TestGGUFAddsSpaces(t *testing.T) {
+	for _, c := range []struct {
+		prepend, start string
+		want           bool
+	}{
+		{prependAlways, "<s> [INST]", true},
+		{prependAlways, "<s>[INST]", false},
+		{prependFirst, "<s> [INST]", false},
+	} {
+		tok := mustOpenChat(t, c.start+echoTemplate)
+		tok.(*causal).spaces.prepend = c.prepend
+		assert.Equal(t, c.want, GGUFAddsSpaces(tok), c)
+	}
+}
+
 const bertPieces = "[PAD]\n[UNK]\n[CLS]\n[SEP]\n[MASK]\nthe\nlamp\nLamp\n##s\n"
 
 func TestVocabText(t *testing.T) {

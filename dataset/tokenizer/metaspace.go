@@ -3,6 +3,7 @@ package tokenizer
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode/utf8"
 )
@@ -105,6 +106,20 @@ func (t *causal) appendSentence(ids []int32, text string, first bool) []int32 {
 		}
 	}
 	return t.appendMerged(ids, characters)
+}
+
+// GGUFAddsSpaces reports whether llama.cpp and Ollama put extra spaces in the prompts of t. They add
+// a space after a special token even if the template writes one there, which t does not.
+func GGUFAddsSpaces(t Tokenizer) bool {
+	c, ok := t.(*causal)
+	if !ok || c.spaces.prepend != prependAlways {
+		return false
+	}
+
+	prompt, err := c.render(probe.with(probeReply).with(probe.Messages[0]), true)
+	return err == nil && slices.ContainsFunc(c.tokenize(prompt).runs, func(r run) bool {
+		return strings.HasPrefix(prompt.String[r.bytes.Start:r.bytes.End], " ")
+	})
 }
 
 func (t *causal) Decode(ids []int32) string {

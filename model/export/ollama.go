@@ -39,6 +39,9 @@ var shapes = []shape{
 	{"a system message and several turns", []string{
 		tokenizer.System, tokenizer.User, tokenizer.Assistant, tokenizer.User, tokenizer.Assistant, tokenizer.User,
 	}},
+	{"a greeting", []string{tokenizer.Assistant, tokenizer.User}},
+	{"a system message and a greeting", []string{tokenizer.System, tokenizer.Assistant, tokenizer.User}},
+	{"a later system message", []string{tokenizer.User, tokenizer.Assistant, tokenizer.System, tokenizer.User}},
 }
 
 // boundary holds the roles of two consecutive messages. Either is empty at an end of the prompt.

@@ -51,5 +51,9 @@ func TestModelfileReproducesThePrompt(t *testing.T) {
 func TestModelfileReportsWhatDiffers(t *testing.T) {
 	modelfile, err := NewModelfile("m.gguf", withTemplate(t, "{{ 'long' if messages | length > 2 }}"+turns), 0)
 	require.NoError(t, err)
-	assert.Equal(t, []string{"several turns", "a system message and several turns"}, modelfile.Differs)
+	want := []string{
+		"several turns", "a system message and several turns", "a system message and a greeting",
+		"a later system message",
+	}
+	assert.Equal(t, want, modelfile.Differs)
 }

@@ -329,6 +329,10 @@ func (f *exportFlags) writeGGUF(
 		return err
 	}
 
+	if tokenizer.GGUFAddsSpaces(tok) {
+		logger.Warn("llama.cpp and Ollama double the space that the chat template writes after a special token, so " +
+			"their prompts differ from training; use --format merged, or train with a template without that space")
+	}
 	if modelfile.Differs != nil {
 		logger.Warn("Ollama cannot reproduce the chat template for some conversations; use llama-server for them",
 			"conversations_with", strings.Join(modelfile.Differs, "; "))
