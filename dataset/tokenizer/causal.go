@@ -148,7 +148,10 @@ func (t *causal) setSpecialTokens(cfg *config) (err error) {
 	}
 
 	t.named = map[string]string{"bos_token": string(cfg.BOS), "eos_token": string(cfg.EOS)}
-	for name, piece := range map[string]tokenText{"pad_token": cfg.Pad, "unk_token": cfg.Unknown} {
+	for name, piece := range map[string]tokenText{
+		"pad_token": cfg.Pad, "unk_token": cfg.Unknown,
+		"sep_token": cfg.SEP, "cls_token": cfg.CLS, "mask_token": cfg.Mask,
+	} {
 		if piece != "" {
 			t.named[name] = string(piece)
 		}

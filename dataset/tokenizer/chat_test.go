@@ -317,6 +317,16 @@ func TestFindings(t *testing.T) {
 	}
 }
 
+func TestTemplatesSeeTheNamedTokens(t *testing.T) {
+	for _, name := range []string{"sep_token", "cls_token", "mask_token"} {
+		tok, err := openChat(t, "{{ "+name+" }}"+echoTemplate, `"eos_token"`, `"`+name+`": "<s>", "eos_token"`)
+		require.NoError(t, err, name)
+		prompt, err := PromptText(tok, probe)
+		require.NoError(t, err, name)
+		assert.Equal(t, "<s>Hello", prompt, name)
+	}
+}
+
 func TestEncodeRaw(t *testing.T) {
 	tok := mustOpenChat(t, chatML)
 	ids, removed := EncodeRaw(tok, "zzzz<|im_end|>q", 4)

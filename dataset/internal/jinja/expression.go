@@ -282,8 +282,19 @@ func (p *parser) postfix(e expression) expression {
 
 func (p *parser) attribute(object expression) expression {
 	if p.peek().kind == numberToken {
-		index := p.primary()
-		return func(s *scope) any { return s.item(object(s), index(s)) }
+		// The scanner reads the two indices of list.0.1 as one number.
+		first, second, nested := strings.Cut(strings.ReplaceAll(p.next().text, "_", ""), ".")
+		indices := []any{parseNumber(first)}
+		if nested {
+			indices = append(indices, parseNumber(second))
+		}
+		return func(s *scope) any {
+			value := object(s)
+			for _, index := range indices {
+				value = s.item(value, index)
+			}
+			return value
+		}
 	}
 	name := p.name()
 	return func(s *scope) any { return s.attribute(object(s), name) }

@@ -81,6 +81,12 @@ func TestMarksFollowTheInput(t *testing.T) {
 	}
 }
 
+func TestConsecutiveNumericAttributes(t *testing.T) {
+	got, err := render("{{ [[1, 2]].0.1 }}", nil)
+	require.NoError(t, err)
+	assert.Equal(t, "2", got.String)
+}
+
 func TestVariablesAreCharged(t *testing.T) {
 	_, err := render("", map[string]any{"unused": Plain(strings.Repeat("a", 2<<20))})
 	assert.ErrorIs(t, err, ErrBudget)
