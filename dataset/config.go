@@ -73,6 +73,9 @@ type TaskConfig struct {
 // Dialect describes how text files are parsed.
 type Dialect = rows.Dialect
 
+// DialectError reports that a file contradicts an explicit option of a [Dialect].
+type DialectError = rows.DialectError
+
 // Label is a class. In TOML, a plain string sets all three fields.
 type Label struct {
 	Data   string `toml:"data" json:"data"`     // Data is the value in the data files.

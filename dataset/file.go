@@ -26,12 +26,6 @@ func IsDataFile(name string) bool {
 	return ok
 }
 
-// FileFormat returns the extension of a file's format in lower case, such as ".csv" for "a.CSV.gz".
-func FileFormat(name string) string {
-	_, format, _, _ := rows.FormatOf(name)
-	return format
-}
-
 // canonicalSplit returns the split that a word names, or "".
 func canonicalSplit(word string) string {
 	word = strings.ToLower(word)

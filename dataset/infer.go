@@ -32,7 +32,8 @@ type Inference struct {
 
 // InferConfig completes d from the training split. It infers the labels and their encoding, and
 // returns an error if the answers are unlikely to be classes. It looks for a validation split, and
-// enables Holdout if there is none and there are enough rows.
+// enables Holdout if there is none and there are enough rows. If the training split contradicts d's
+// dialect, the error wraps a *[DialectError].
 func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 	log := cmp.Or(opt.Logger, slog.New(slog.DiscardHandler))
 	d, err := d.withMessages()
@@ -111,6 +112,7 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 // scan calls visit for each training row, and returns the names of the files. Besides the task's
 // fields, the rows have the columns in extra.
 func (d TaskConfig) scan(fsys fs.FS, extra []string, visit func(rows.Object)) ([]string, error) {
+	d.Dialect = d.AllExplicit() // The user chose the options for the training split.
 	task, err := NewTask(d)
 	if err != nil {
 		return nil, err

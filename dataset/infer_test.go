@@ -1,14 +1,17 @@
 package dataset
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"io/fs"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
 
+	"github.com/parquet-go/parquet-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
@@ -30,7 +33,7 @@ func TestInferConfigReadsLayouts(t *testing.T) {
 		{"span.tsv", "t\tl\n\"a\ty\nb\"\tn\n", Dialect{}, "span.tsv: line 2: a quoted field"},
 		{"span.tsv", "t\tl\n\"a\ty\nb\"\tn\n", Dialect{Quoting: "none"}, `"a`},
 		{"utf16.csv", "\xff\xfe" + strings.Join(strings.Split("t,l\na,y\nb,n", ""), "\x00") + "\x00", Dialect{}, "a"},
-		{"bom.json", "\ufeff[" + a + "," + b + "]", Dialect{Encoding: "latin1"}, "é"},
+		{"bom.json", "\ufeff[" + a + "," + b + "]", Dialect{Encoding: "utf-8"}, "é"},
 		{"bad.csv", "t,l\n\xe9,y\nb,n\n", Dialect{Encoding: "utf-8"}, `bad.csv:2: field "t" is not valid UTF-8`},
 		{"utf8.csv", "t,l\né,y\nb,n\n", Dialect{Encoding: "latin1"}, "utf8.csv: the text is UTF-8"},
 		{"unnamed.csv", "t,l,,\né,y,,\nb,n,,\n", Dialect{}, "é"},
@@ -45,7 +48,6 @@ func TestInferConfigReadsLayouts(t *testing.T) {
 		{"tabs.txt", "a, b\ty\nb\tn\n", named, "a, b"},
 		{"semicolons.txt", "a, \"b;y\nb;n\n", named, `a, "b`},
 		{"header.csv", "t,l\né,y\nb,n\n", named, "é"},
-		{"reordered.csv", "l,t\ny,é\nn,b\n", named, "é"},
 		{"renamed.csv", "T,class\né,y\nb,n\n", named, "é"},
 		{"twice.csv", "t,l\né,y\nt,l\nb,n\n", Dialect{}, "é"},
 		{"other.csv", "x,y\na,0\nb,1\nc,0\nd,1\n", named, `column "l" has "y" in its first row`},
@@ -317,4 +319,86 @@ func TestQuestionableRowsAreReported(t *testing.T) {
 	got := text.String()
 	assert.Contains(t, got, "column=split")
 	assert.Equal(t, 2, strings.Count(got, "no input text"), "want warnings about the split column and the empty input")
+}
+
+// The options of training are binding for its own file, but only defaults for any other.
+func TestDetectionOverridesOnlyInheritedOptions(t *testing.T) {
+	const objects = `{"t":"é","l":"y"}` + "\n" + `{"t":"b","l":"n"}`
+	type row struct {
+		T string `parquet:"t"`
+		L string `parquet:"l"`
+	}
+	var columnar bytes.Buffer
+	require.NoError(t, parquet.Write(&columnar, []row{{"é", "y"}, {"b", "n"}}))
+	named := Dialect{Columns: []string{"t", "l"}}
+
+	for _, tt := range []struct {
+		file, data string
+		dialect    Dialect
+		want       string
+	}{
+		{"commas.csv", "t,l\né,y\nb,n\n", Dialect{Delimiter: ";"}, `separated by ",", but delimiter is ";"`},
+		{"reordered.csv", "l,t\ny,é\nn,b\n", named, "has a header, whose columns differ from columns"},
+		{"wider.csv", "t,l,x\né,y,1\nb,n,2\n", named, "has a header, whose columns differ from columns"},
+		{"bom.csv", "\ufefft,l\né,y\nb,n\n", Dialect{Encoding: "latin1"}, "byte order mark of utf-8"},
+		{"bom.json", "\ufeff" + objects, Dialect{Encoding: "utf-16"}, "byte order mark of utf-8"},
+		{"a.jsonl", objects, Dialect{Delimiter: ";"}, "delimiter has no effect on a .jsonl file"},
+		{"a.ndjson", objects, Dialect{Quote: "'"}, "quote has no effect on a .ndjson file"},
+		{"a.json", objects, Dialect{Quoting: "none"}, "quoting has no effect on a .json file"},
+		{"objects.jsonl", objects, named, "columns has no effect on JSON objects"},
+		{"a.parquet", columnar.String(), Dialect{Encoding: "latin1"}, "encoding has no effect on a .parquet file"},
+	} {
+		t.Run(tt.file, func(t *testing.T) {
+			fsys := fstest.MapFS{tt.file: {Data: []byte(tt.data)}}
+			config := TaskConfig{Name: "x", Source: "{t}", Answer: "l", Dialect: tt.dialect}
+			_, err := InferConfig(fsys, config, Inference{File: tt.file, Classify: true})
+			assert.ErrorAs(t, err, new(*DialectError))
+			assert.ErrorContains(t, err, tt.want)
+
+			config.Files = map[string]string{"val": "./" + tt.file}
+			inherited, err := Load(fsys, must(NewTask(config)), "val", "")
+			require.NoError(t, err)
+			assert.Equal(t, "é", inherited.Eval[0].Source)
+		})
+	}
+}
+
+func TestOpenTableObeysExplicitOptions(t *testing.T) {
+	for _, tt := range []struct {
+		name     string
+		dialect  Dialect
+		explicit string
+		data     string
+		want     []string // want is the header, followed by the first record.
+		wantErr  string
+	}{
+		{name: "quote with an inherited delimiter", dialect: Dialect{Delimiter: ";", Quote: "'"}, explicit: "quote",
+			data: "i,t\n1,'a,b'\n", want: []string{"i", "t", "1", "a,b"}},
+		{name: "quoting with an inherited delimiter", dialect: Dialect{Delimiter: ";", Quoting: "none"},
+			explicit: "quoting", data: "i,t\n1,\"a\"\n", want: []string{"i", "t", "1", `"a"`}},
+		{name: "renamed column", dialect: Dialect{Columns: []string{"id", "t"}}, explicit: "columns",
+			data: "i,t\n1,a\n", want: []string{"id", "t", "1", "a"}},
+		{name: "empty value", explicit: "delimiter", data: "i;t\n1;a\n", want: []string{"i", "t", "1", "a"}},
+		{name: "either byte order", dialect: Dialect{Encoding: "UTF-16"}, explicit: "encoding",
+			data: "\xfe\xff\x00t\x00\n\x00a", want: []string{"t", "a"}},
+		{name: "other byte order", dialect: Dialect{Encoding: "utf-16le"}, explicit: "encoding",
+			data: "\xfe\xff\x00t\x00\n\x00a", wantErr: "byte order mark of utf-16be"},
+		{name: "UTF-8 as Latin-1", dialect: Dialect{Encoding: "latin1"}, explicit: "encoding",
+			data: "t\né\n", wantErr: "the text is UTF-8"},
+		{name: "UTF-8 as UTF-16", dialect: Dialect{Encoding: "utf-16"}, explicit: "encoding",
+			data: "t\na\n", wantErr: "the text is not UTF-16"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			config := TaskConfig{Dialect: tt.dialect}
+			config.Explicit = []string{tt.explicit}
+			table, err := config.OpenTable(strings.NewReader(tt.data), "csv", []string{"t"})
+			if tt.wantErr != "" {
+				assert.ErrorContains(t, err, tt.wantErr)
+				return
+			}
+
+			require.NoError(t, err)
+			assert.Equal(t, tt.want, slices.Concat(table.Columns, must(table.Read())))
+		})
+	}
 }

@@ -35,6 +35,7 @@ func (f *columnFlags) bindReading(cmd *cli.Command) {
 // dialect returns the task's reading options, overridden by the flags.
 func (f *columnFlags) dialect(cmd *cli.Command, task dataset.Task) (dataset.Dialect, error) {
 	dialect := f.reading.Apply(cmd, task.Config().Dialect)
+	dialect.Explicit = f.reading.Changed(cmd)
 	if err := dialect.Validate(); err != nil {
 		return dialect, cmd.Usagef("%s", flags.NameInError(err))
 	}
@@ -43,18 +44,9 @@ func (f *columnFlags) dialect(cmd *cli.Command, task dataset.Task) (dataset.Dial
 
 // checkFile returns a usage error if a reading flag does not apply to the format of a file.
 func (f *columnFlags) checkFile(cmd *cli.Command, path string) error {
-	format := dataset.FileFormat(path)
-	isTable := format == ".csv" || format == ".tsv" || format == ".txt"
-	if isTable || !dataset.IsDataFile(path) {
-		return nil
-	}
-
-	for _, name := range f.reading.Changed(cmd) {
-		// JSON is encoded text, and its rows may be arrays whose columns need names.
-		appliesToJSON := name == "encoding" || name == "columns"
-		if format == ".parquet" || !appliesToJSON {
-			return cmd.Usagef("--%s has no effect on a %s file; omit it", name, format)
-		}
+	chosen := f.reading.Apply(cmd, dataset.Dialect{}).AllExplicit()
+	if err := chosen.CheckFormat(path); err != nil {
+		return cmd.Usagef("%s", flags.NameInError(err))
 	}
 	return nil
 }

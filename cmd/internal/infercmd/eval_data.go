@@ -195,6 +195,10 @@ func trainingOf(
 		}
 	}
 
+	dialect := task.Config().Dialect
+	dialect.Explicit = nil // The reading flags are binding only for the evaluated split.
+	task = task.WithDialect(dialect)
+
 	if file != "" {
 		if dataset.SplitOfFile(file) == "" {
 			return nil

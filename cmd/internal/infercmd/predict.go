@@ -16,6 +16,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/dataset"
@@ -199,7 +200,7 @@ func (f *predictFlags) run(ctx context.Context, cmd *cli.Command, schema *pipeli
 	if err != nil {
 		return err
 	}
-	return p.predictLines(ctx, newLineReader(ctx, name, in))
+	return flags.NameInError(p.predictLines(ctx, newLineReader(ctx, name, in)))
 }
 
 // inputKind is the way in which "dpt predict" reads its input.

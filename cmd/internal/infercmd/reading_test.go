@@ -70,3 +70,28 @@ func TestReadingFlagsAreNeverIgnored(t *testing.T) {
 		assert.Contains(t, stderr, want)
 	}
 }
+
+func TestFileThatContradictsAReadingFlagIsAnError(t *testing.T) {
+	run, _ := notesRun(t, dataset.Dialect{})
+	file := cmdtest.WriteFile(t, run, "notes.csv", "text,label\ncafé,late\n")
+	for flag, want := range map[string]string{
+		"--delimiter=;":        `but --delimiter is ";"`,
+		"--columns=label,text": "differ from --columns",
+		"--encoding=latin1":    "the text is UTF-8, but --encoding",
+		"--encoding=utf-16":    "the text is not UTF-16, but --encoding",
+	} {
+		for _, args := range [][]string{
+			{"eval", run, "--data", file, flag},
+			{"predict", run, file, flag},
+			{"predict", run, file, "--format=csv", flag},
+		} {
+			code, _, stderr := cmdtest.Run(t, nil, args...)
+			assert.NotZero(t, code, args)
+			assert.Contains(t, stderr, want, args)
+		}
+	}
+
+	code, _, stderr := cmdtest.Run(t, strings.NewReader("café\n"), "predict", run, "--encoding=latin1")
+	assert.NotZero(t, code)
+	assert.Contains(t, stderr, "the text is UTF-8, but --encoding")
+}

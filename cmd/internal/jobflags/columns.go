@@ -1,6 +1,7 @@
 package jobflags
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -69,6 +70,10 @@ func describeColumns(file string, names []string) string {
 
 // explain makes an error in the training file name the flag that fixes it.
 func (f *Flags) explain(err error, file string) error {
+	if _, ok := errors.AsType[*dataset.DialectError](err); ok {
+		return f.cmd.Usagef("%s", flags.NameInError(err))
+	}
+
 	c := f.columns
 	names, _ := dataset.Columns(file, c.dialect) // err covers a file that cannot be read.
 	kinds := append([]string{"label", "target", "messages"}, slices.Repeat([]string{"text"}, len(c.text))...)

@@ -88,7 +88,7 @@ func HasTable(f fs.File, name string, opt Options) bool {
 		return false
 	}
 
-	_, r, _, err := decode(f, f, name, opt.Encoding)
+	_, r, _, err := opt.decode(f, f, name)
 	if err != nil {
 		return false
 	}

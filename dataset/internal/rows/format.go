@@ -73,13 +73,17 @@ func FormatOf(name string) (stem, format, compression string, ok bool) {
 // Open returns a reader for the data in r, whose format follows from name. f is the file that r
 // reads, or nil.
 func Open(f fs.File, r io.Reader, name string, opt Options) (Reader, error) {
+	if err := opt.CheckFormat(name); err != nil {
+		return nil, err
+	}
+
 	buffered := bufio.NewReaderSize(r, redact.KeySearch)
 	start, _ := buffered.Peek(redact.KeySearch) // The parser reports a read error.
 	if redact.HasPrivateKey(start) {
 		return nil, redact.ErrPrivateKey
 	}
 
-	f, r, format, err := decode(f, buffered, name, opt.Encoding)
+	f, r, format, err := opt.decode(f, buffered, name)
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +91,7 @@ func Open(f fs.File, r io.Reader, name string, opt Options) (Reader, error) {
 }
 
 // decode decompresses r and converts text to UTF-8. It returns f only if that still has the data.
-func decode(f fs.File, r io.Reader, name, encoding string) (_ fs.File, _ io.Reader, format string, err error) {
+func (d Dialect) decode(f fs.File, r io.Reader, name string) (_ fs.File, _ io.Reader, format string, err error) {
 	_, format, compression, ok := FormatOf(name)
 	if !ok {
 		return nil, nil, "", errors.New("unknown format, want " + WantFormats)
@@ -106,13 +110,13 @@ func decode(f fs.File, r io.Reader, name, encoding string) (_ fs.File, _ io.Read
 		return f, r, format, nil
 	}
 
-	r, err = decodeText(r, encoding)
+	r, err = d.decodeText(r)
 	if err != nil {
 		return nil, nil, "", err
 	}
 
 	text := bufio.NewReader(r)
-	if head, _ := text.Peek(4); len(head) == 4 && encoding == "" { // The parser reports a read error.
+	if head, _ := text.Peek(4); len(head) == 4 && d.Encoding == "" { // The parser reports a read error.
 		for i, order := range []string{"be", "le"} {
 			// An ASCII character has its zero byte at offset i.
 			if head[i] == 0 && head[i+2] == 0 && head[1-i] != 0 {

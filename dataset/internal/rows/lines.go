@@ -88,6 +88,11 @@ func WithoutNaN(data []byte) []byte {
 
 // parseRow parses a row that is an object or a list. A list's columns default to its indices.
 func (opt Options) parseRow(raw []byte) (Object, error) {
+	if raw[0] == '{' && opt.isExplicit(ColumnsOption) {
+		return Object{}, dialectErrorf("%s has no effect on JSON objects, which name their fields; omit it",
+			ColumnsOption)
+	}
+
 	raw = WithoutNaN(raw)
 	var values []json.RawMessage
 	o := NewObject(map[string]json.RawMessage{}, false)

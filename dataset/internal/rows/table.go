@@ -39,14 +39,23 @@ func OpenTable(r io.Reader, format string, opt Options) (*Table, error) {
 	}
 
 	in := bufio.NewReaderSize(r, 64<<10)
-	s := scanner{r: in, quote: cmp.Or(opt.Quote, `"`)[0], maxRow: opt.MaxRow}
-	s.comma = opt.delimiter(firstLine(in), format)
-	if opt.Delimiter != "" && s.comma != opt.Delimiter {
-		// The file does not have the dialect of the training data.
-		s.quote = '"'
-		opt.Quoting = ""
+	comma := opt.delimiter(firstLine(in), format)
+	if opt.Delimiter != "" && comma != opt.Delimiter {
+		if opt.isExplicit(DelimiterOption) {
+			return nil, dialectErrorf("the header is separated by %q, but %s is %q; correct it, or omit it",
+				comma, DelimiterOption, opt.Delimiter)
+		}
+
+		// The file does not have the dialect of the training data, so its quotes may differ too.
+		if !opt.isExplicit(quoteOption) {
+			opt.Quote = ""
+		}
+		if !opt.isExplicit(quotingOption) {
+			opt.Quoting = ""
+		}
 	}
 
+	s := scanner{r: in, comma: comma, quote: cmp.Or(opt.Quote, `"`)[0], maxRow: opt.MaxRow}
 	literal := opt.Quoting == "none"
 	if opt.Quoting == "" && opt.Quote == "" && (s.comma == "\t" || format == ".txt") {
 		data, err := io.ReadAll(sysmem.LimitReader(in))
@@ -116,10 +125,19 @@ func (t *Table) readHeader() error {
 		return err
 	}
 
-	t.Columns = record
+	names := t.opt.Columns
 	lacks := func(name string) bool { return !slices.Contains(record, name) }
 	namesAllFields := t.opt.Fields != nil && !slices.ContainsFunc(t.opt.Fields, lacks)
-	if names := t.opt.Columns; names != nil && !namesAllFields {
+	switch {
+	case namesAllFields && t.opt.isExplicit(ColumnsOption):
+		isMoved := func(field string) bool { return slices.Index(record, field) != slices.Index(names, field) }
+		if len(record) != len(names) || slices.ContainsFunc(t.opt.Fields, isMoved) {
+			return dialectErrorf("the file has a header, whose columns differ from %s; omit it", ColumnsOption)
+		}
+		t.Columns = names
+	case namesAllFields || names == nil:
+		t.Columns = record
+	default:
 		// One cell that repeats its column's name marks a header whose other columns are renamed.
 		t.Columns = names
 		if len(record) != len(names) || t.namedCells(record) == 0 {
