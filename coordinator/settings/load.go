@@ -20,15 +20,9 @@ import (
 //
 // Pass the result to local.Train or to client.Client.Submit.
 func Load(ctx context.Context, request Request, logger *slog.Logger) (job.Settings, error) {
-	loader := Loader{Logger: logger}
-	resolved, err := loader.Load(ctx, request)
+	resolved, err := Loader{Logger: logger}.Load(ctx, request)
 	if err != nil {
 		return job.Settings{}, err
-	}
-
-	unused := resolved.Unused()
-	for _, name := range slices.Sorted(maps.Keys(unused)) {
-		loader.logger().Warn("a setting has no effect, because "+unused[name], "setting", name)
 	}
 	return resolved.Settings, nil
 }
@@ -43,6 +37,8 @@ type Loader struct {
 	// InspectRemote, if set, describes a model or an adapter that is unavailable on this machine. Set
 	// it to client.Client.Inspect for a job that is submitted to a queue.
 	InspectRemote func(ctx context.Context, files job.Files) (job.Description, error)
+	// WarnUnused reports a choice that has no effect. By default, Logger receives a warning.
+	WarnUnused func(name, reason string)
 }
 
 func (l Loader) logger() *slog.Logger { return cmp.Or(l.Logger, slog.New(slog.DiscardHandler)) }
@@ -84,8 +80,29 @@ func (l Loader) Load(ctx context.Context, request Request) (*Resolved, error) {
 		}
 	}
 
-	return Resolve(request, inputs)
+	resolved, err := Resolve(request, inputs)
+	if err != nil {
+		return nil, err
+	}
+	l.warnUnused(resolved.Unused())
+	return resolved, nil
 }
+
+func (l Loader) warnUnused(reasons map[string]string) {
+	for _, name := range slices.Sorted(maps.Keys(reasons)) {
+		if l.WarnUnused != nil {
+			l.WarnUnused(name, reasons[name])
+		} else {
+			l.logger().Warn("a setting has no effect, because "+reasons[name], "setting", name)
+		}
+	}
+}
+
+// AdapterError reports that a job's initial adapter is unavailable or invalid.
+type AdapterError struct{ Err error }
+
+func (e *AdapterError) Error() string { return e.Err.Error() }
+func (e *AdapterError) Unwrap() error { return e.Err }
 
 // ModelError reports that the config of a job's model is unavailable, invalid or unsupported.
 type ModelError struct {
@@ -109,7 +126,7 @@ func (l Loader) Family(ctx context.Context, model string) (job.Family, error) {
 func (l Loader) initialAdapter(ctx context.Context, path string) (*job.SavedAdapter, error) {
 	description, err := l.inspect(ctx, job.Files{Adapter: path})
 	if err != nil {
-		return nil, err
+		return nil, &AdapterError{err}
 	}
 	if description.Adapter.FineTuned {
 		const want = "an adapter, but it is a fine-tuned model; pass it as the model"
@@ -117,6 +134,11 @@ func (l Loader) initialAdapter(ctx context.Context, path string) (*job.SavedAdap
 	}
 	return description.Adapter, nil
 }
+
+// RemoteDirectoryAdvice completes the error for a submitted model that is not on the hub. A
+// relative path such as models/t5 is also a valid name there.
+const RemoteDirectoryAdvice = "the model was taken as a name on the hub, so if it is a directory on the " +
+	"coordinator's machine, pass its absolute path"
 
 // inspect describes files on this machine or, if they are unavailable here, on the coordinator's.
 func (l Loader) inspect(ctx context.Context, files job.Files) (job.Description, error) {
@@ -139,7 +161,11 @@ func (l Loader) inspect(ctx context.Context, files job.Files) (job.Description, 
 	description, err = l.InspectRemote(ctx, files)
 	if err != nil {
 		name := cmp.Or(files.Model, files.Adapter)
-		return job.Description{}, fmt.Errorf("%s is unavailable on this machine; on the coordinator's: %w", name, err)
+		err = fmt.Errorf("%s is unavailable on this machine; on the coordinator's: %w", name, err)
+		if hub.IsName(files.Model) {
+			err = fmt.Errorf("%w; %s", err, RemoteDirectoryAdvice)
+		}
+		return job.Description{}, err
 	}
 	return description, nil
 }

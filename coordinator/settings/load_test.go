@@ -73,3 +73,12 @@ func TestFilesOfAnotherMachineAreInspectedThere(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, "head", s.Method)
 }
+
+func TestRelativePathOfAnotherMachineIsExplained(t *testing.T) {
+	serveEncoder(t)
+	loader := settings.Loader{InspectRemote: func(context.Context, job.Files) (job.Description, error) {
+		return job.Description{}, fs.ErrNotExist
+	}}
+	_, err := loader.Load(t.Context(), settings.Request{Model: "models/t5"})
+	assert.ErrorContains(t, err, "pass its absolute path")
+}

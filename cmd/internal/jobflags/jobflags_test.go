@@ -2,6 +2,9 @@ package jobflags
 
 import (
 	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -55,4 +58,46 @@ func TestEveryFlagIsResolved(t *testing.T) {
 		resolved = append(resolved, origin.Name)
 	}
 	assert.Subset(t, resolved, f.Names())
+}
+
+func TestReadingFlagsAreNeverIgnored(t *testing.T) {
+	t.Chdir(t.TempDir())
+	require.NoError(t, os.WriteFile("a.csv", []byte("t,l\na,y\nb,n\n"), 0o644))
+	require.NoError(t, os.WriteFile("a.jsonl", []byte(`{"t":"a","l":"y"}`), 0o644))
+	log := slog.New(slog.DiscardHandler)
+
+	for args, want := range map[string]string{
+		"--data a.csv --delimiter ;":     `but --delimiter is ";"`,
+		"--data a.csv --columns l,t":     "differ from --columns",
+		"--data a.csv --encoding utf-16": "the text is not UTF-16, but --encoding",
+		"--data a.jsonl --delimiter ;":   "--delimiter has no effect on a .jsonl file",
+		"--data a.jsonl --quoting none":  "--quoting has no effect on a .jsonl file",
+		"--data a.jsonl --quote '":       "--quote has no effect on a .jsonl file",
+		"--data a.jsonl --columns t,l":   "--columns has no effect on JSON objects",
+	} {
+		cmd := cli.NewCommand("dpt submit", "", "")
+		f := Bind(cmd)
+		require.NoError(t, cmd.Parse(strings.Fields(args+" --text-column t --label-column l")))
+
+		_, jobErr := f.Resolve(t.Context(), log, io.Discard)
+		_, sweepErr := f.Shared(t.Context(), log, io.Discard)
+		for _, err := range []error{jobErr, sweepErr} {
+			assert.ErrorAs(t, err, new(*cli.UsageError), args)
+			assert.ErrorContains(t, err, want, args)
+		}
+	}
+}
+
+func TestUnreadableInitialAdapterIsPermanent(t *testing.T) {
+	corrupt := filepath.Join(t.TempDir(), "adapter.safetensors")
+	require.NoError(t, os.WriteFile(corrupt, []byte("not an adapter"), 0o644))
+
+	for _, path := range []string{t.TempDir(), corrupt} {
+		cmd := cli.NewCommand("dpt train", "", "")
+		f := Bind(cmd)
+		require.NoError(t, cmd.Parse([]string{"--init", path}))
+
+		_, err := f.Resolve(t.Context(), nil, io.Discard)
+		assert.ErrorAs(t, err, new(*cli.PermanentError), path)
+	}
 }

@@ -7,8 +7,6 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
-	"maps"
-	"slices"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/models"
@@ -44,11 +42,6 @@ func (f *Flags) Resolve(ctx context.Context, log *slog.Logger, w io.Writer) (*se
 	resolved, err := f.loader(log, w).Load(ctx, request)
 	if err != nil {
 		return nil, f.Explain(err)
-	}
-
-	unused := resolved.Unused()
-	for _, name := range slices.Sorted(maps.Keys(unused)) {
-		log.Warn("a flag has no effect, because "+unused[name], "flag", "--"+name)
 	}
 	return resolved, nil
 }
@@ -113,6 +106,9 @@ func (f *Flags) loader(log *slog.Logger, w io.Writer) settings.Loader {
 		FindData: func(ctx context.Context, data string, tasks []string) (string, error) {
 			return models.FindData(ctx, data, tasks, log, w)
 		},
+		WarnUnused: func(name, reason string) {
+			log.Warn("a flag has no effect, because "+reason, "flag", "--"+name)
+		},
 	}
 }
 
@@ -125,8 +121,12 @@ func (f *Flags) Explain(err error) error {
 		return f.cmd.Usagef("--%s", invalid) // Settings have the same names as their flags.
 	}
 
-	if unreadable, ok := errors.AsType[*settings.ModelError](err); ok {
+	unreadable, isModelError := errors.AsType[*settings.ModelError](err)
+	_, isAdapterError := errors.AsType[*settings.AdapterError](err)
+	if isModelError {
 		err = models.Explain(unreadable.Model, err)
+	}
+	if isModelError || isAdapterError {
 		_, isRemote := errors.AsType[*client.Error](err) // Such an error knows whether it is permanent.
 		if !isRemote && !job.IsUnavailable(err) && !client.IsUnavailable(err) {
 			return cli.Permanent(err)

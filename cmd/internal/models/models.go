@@ -15,6 +15,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/progress"
+	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub"
@@ -145,8 +146,11 @@ func Pin(ctx context.Context, model string, logger *slog.Logger) (string, error)
 	}
 
 	commit, err := client.Resolve(ctx, r)
-	if _, refused := errors.AsType[*hub.RefusedError](err); refused || ctx.Err() != nil {
-		return "", err
+	if _, refused := errors.AsType[*hub.RefusedError](err); refused {
+		return "", cli.Permanent(fmt.Errorf("%w; %s", err, settings.RemoteDirectoryAdvice))
+	}
+	if ctx.Err() != nil {
+		return "", ctx.Err()
 	}
 
 	if err != nil {
