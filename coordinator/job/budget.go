@@ -16,7 +16,7 @@ func (t *training) totalSteps(s Settings, stepsPerEpoch int64) int64 {
 }
 
 // tokensPerStep estimates the prompt, source and target tokens of a batch from an evenly spaced
-// sample of the examples.
+// sample of the examples. It cannot use t.sample, whose targets may be class indices.
 func (t *training) tokensPerStep(s Settings) int64 {
 	tokens := 0
 	n := min(sampledExamples, t.size())

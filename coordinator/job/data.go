@@ -12,6 +12,7 @@ import (
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/sampler"
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/model/nn"
 	"github.com/dptune/dpt/model/objective"
 )
 
@@ -41,6 +42,8 @@ type training struct {
 	decoderOnly bool
 	linearHead  bool
 	objectives  []objective.Objective // objectives has one entry per task.
+
+	sampled []nn.Pair // sampled caches the result of sample.
 }
 
 // ParseTasks resolves a comma-separated list such as "rte,cb". Each name refers to one of configs

@@ -79,13 +79,19 @@ func (t *training) microBatch(s Settings) int {
 	return cost.smallestMicroBatch()
 }
 
-// sample returns the tokens of evenly spaced training examples.
+// sample returns the tokens of evenly spaced training examples. Only loading may call it, because
+// it is not safe for concurrent use.
 func (t *training) sample() []nn.Pair {
+	if t.sampled != nil {
+		return t.sampled
+	}
+
 	pairs := make([]nn.Pair, min(sampledExamples, t.size()))
 	for i := range pairs {
 		e := encode(t.example(i * t.size() / len(pairs)))
 		pairs[i] = nn.Pair{Source: e.Source, Target: e.Target}
 	}
+	t.sampled = pairs
 	return pairs
 }
 

@@ -79,3 +79,8 @@ func TestProbabilitiesDoNotUnderflow(t *testing.T) {
 	assert.Equal(t, "b", got.Label)
 	assert.Less(t, math.Abs(got.Probability()-0.75), 1e-9)
 }
+
+func TestProbabilityOfALabelSet(t *testing.T) {
+	prediction := Prediction{Labels: []string{"a"}, Probabilities: []Probability{{"a", 0.25}, {"b", 0.75}}}
+	assert.Equal(t, 0.25*0.25, prediction.Probability())
+}

@@ -49,12 +49,17 @@ func mostProbable(labels []string, losses []float64) Prediction {
 	return pred
 }
 
-// Probability returns the probability of the predicted label or set of labels.
+// Probability returns the probability of the predicted label. For a set of labels, it is the
+// probability that exactly those apply, if the labels are independent.
 func (pred Prediction) Probability() float64 {
 	if pred.Labels != nil {
 		joint := 1.0
 		for _, p := range pred.Probabilities {
-			joint *= max(p.Value, 1-p.Value)
+			if slices.Contains(pred.Labels, p.Label) {
+				joint *= p.Value
+			} else {
+				joint *= 1 - p.Value
+			}
 		}
 		return joint
 	}
