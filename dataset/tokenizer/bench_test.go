@@ -74,9 +74,8 @@ func BenchmarkOpen(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			b.SetBytes(int64(len(data)))
 			for range b.N {
-				if _, err := open(data, &config{}); err != nil {
-					b.Fatal(err)
-				}
+				_, err := open(data, &config{})
+				require.NoError(b, err)
 			}
 		})
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -81,8 +82,8 @@ func FuzzEncode(f *testing.F) {
 		checkInvariants(t, NewByteLevel(125), text)
 		// Every byte that is not a special token or white space beside one is kept.
 		bytes := NewByteLevel(0)
-		if ids := bytes.Encode(text); utf8.ValidString(text) && len(ids) == len(text) && bytes.Decode(ids) != text {
-			t.Errorf("byte-level round trip of %q: got %q", text, bytes.Decode(ids))
+		if ids := bytes.Encode(text); utf8.ValidString(text) && len(ids) == len(text) {
+			assert.Equal(t, text, bytes.Decode(ids), "byte-level round trip")
 		}
 	})
 }

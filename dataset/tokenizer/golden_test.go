@@ -46,8 +46,8 @@ func (g golden) check(t *testing.T, got []int32) {
 	}
 	if g.SHA256 != "" {
 		assert.Equalf(t, g.SHA256, idsDigest(got, 32), "%q: %d", in, len(got))
-	} else if !slices.Equal(got, g.IDs) {
-		t.Errorf("%q:\n got %v\nwant %v", in, got, g.IDs)
+	} else if !slices.Equal(got, g.IDs) { // Unlike assert.Equal, this treats nil as empty.
+		assert.Equalf(t, g.IDs, got, "%q", in)
 	}
 }
 

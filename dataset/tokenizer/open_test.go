@@ -219,10 +219,8 @@ func TestOpenOrder(t *testing.T) {
 			`"extra_special_tokens":["<extra_id_0>",{"content":"<extra_id_1>"}]}`)}, 261},
 	} {
 		tok, err := OpenFS(c.fsys, c.name)
-		if err != nil {
-			t.Errorf("%s: %v", c.name, err)
-		} else if tok.VocabSize() != c.size {
-			t.Errorf("%s: %d ids, want %d", c.name, tok.VocabSize(), c.size)
+		if assert.NoError(t, err, c.name) {
+			assert.Equal(t, c.size, tok.VocabSize(), c.name)
 		}
 	}
 }
@@ -368,10 +366,9 @@ func TestAddedTokensElsewhere(t *testing.T) {
 
 		unknown := func(id int32) bool { return id == tok.UnkID() && c.want[1] != 2 }
 		got := slices.DeleteFunc(tok.Encode("a{ a"), unknown)
-		if c.want[1] != 2 && !slices.Equal(got, c.want) {
-			t.Errorf("%s: ids %v, want %v", c.name, got, c.want)
-		}
-		if c.want[1] == 2 {
+		if c.want[1] != 2 {
+			assert.Equal(t, c.want, got, c.name)
+		} else {
 			assert.NotContainsf(t, got, int32(4), "%s, want no added token", c.name)
 		}
 	}

@@ -274,13 +274,12 @@ func checkTrainJob(t *testing.T, o *trainerv1alpha1.TrainJob, objects []metav1.O
 				continue
 			}
 			command := slices.Concat(c.Command, o.Spec.Trainer.Args, []string{"--help"})
-			if out, err := runProgram(t, command...); err != nil {
-				t.Errorf("%s: %v: %v: %s", o.Name, command, err, out)
-			}
+			out, err := runProgram(t, command...)
+			assert.NoErrorf(t, err, "%s: %v: %s", o.Name, command, out)
 			return
 		}
 	}
-	t.Errorf("%s: no runtime %s with a trainer job", o.Name, o.Spec.RuntimeRef.Name)
+	assert.Failf(t, "no runtime with a trainer job", "%s refers to %s", o.Name, o.Spec.RuntimeRef.Name)
 }
 
 // checkContainer checks a container's image and arguments, and that the ports in the arguments
@@ -292,15 +291,13 @@ func checkContainer(t *testing.T, o metav1.Object, c *corev1.Container, services
 	assert.Contains(t, images, c.Image, o.GetName())
 
 	help, err := runProgram(t, slices.Concat(c.Command, c.Args, []string{"--help-all"})...)
-	if err != nil {
-		t.Errorf("%s: %v %v: %v: %s", o.GetName(), c.Command, c.Args, err, help)
-	}
+	assert.NoErrorf(t, err, "%s: %v %v: %s", o.GetName(), c.Command, c.Args, help)
 
 	for _, env := range c.Env {
 		name, isFlag := strings.CutPrefix(env.Name, "DPT_")
 		flag := "--" + strings.ToLower(strings.ReplaceAll(name, "_", "-"))
-		if isFlag && !strings.Contains(help, "\n      "+flag+" ") {
-			t.Errorf("%s: found %s in the environment, and no flag %s of %v", o.GetName(), env.Name, flag, c.Command)
+		if isFlag {
+			assert.Containsf(t, help, "\n      "+flag+" ", "%s: %s is no flag of %v", o.GetName(), env.Name, c.Command)
 		}
 	}
 

@@ -34,7 +34,7 @@ func AwaitLeadership(t testing.TB, n *replica.Node) {
 				return
 			}
 		case <-time.After(time.Minute):
-			t.Fatal("the replica does not lead")
+			require.FailNow(t, "the replica does not lead")
 		}
 	}
 }

@@ -162,10 +162,9 @@ func TestAttentionDecoding(t *testing.T) {
 					got := make([]float64, x.Rows()*x.Cols())
 					cols := x.Cols()
 					require.NoError(t, e.Download(got, x))
-					if !slices.Equal(got, all[i][span.Start*cols:(span.Start+span.Len)*cols]) {
-						t.Errorf("head size %d, queries %+v: %s differs from the full sequence's", d, span,
-							[]string{"out", "lse"}[i])
-					}
+					want := all[i][span.Start*cols : (span.Start+span.Len)*cols]
+					assert.Equalf(t, want, got, "head size %d, queries %+v: %s differs from the full sequence's",
+						d, span, []string{"out", "lse"}[i])
 				}
 			}
 		}
@@ -178,9 +177,8 @@ func TestAttentionNaN(t *testing.T) {
 		c := newHeadsCase("", 1, 32, false, 200)
 		c.qkv[70*3*32+32] = float32(math.NaN())
 		for i, x := range c.run(t, e)[:2] {
-			if slices.ContainsFunc(x, func(v float64) bool { return !math.IsNaN(v) }) {
-				t.Errorf("%s: a NaN key did not propagate", []string{"out", "lse"}[i])
-			}
+			firstNumber := slices.IndexFunc(x, func(v float64) bool { return !math.IsNaN(v) })
+			assert.Equalf(t, -1, firstNumber, "%s: a NaN key did not propagate", []string{"out", "lse"}[i])
 		}
 	})
 }
@@ -216,9 +214,7 @@ func TestAttentionSchedules(t *testing.T) {
 				}
 
 				for j, x := range got {
-					if !slices.Equal(x, first[i][j]) {
-						t.Errorf("%s: result %d depends on the thread schedule", e.dtype(), j)
-					}
+					assert.Equalf(t, first[i][j], x, "%s: result %d depends on the thread schedule", e.dtype(), j)
 				}
 			}
 		})

@@ -69,10 +69,10 @@ func (p *matmuls) checkRows(t *testing.T, e *Engine, rows int) {
 	all := p.run(t, e, 0, rows, 0)
 	for _, c := range [][3]int{{0, rows, 3}, {0, 1, 0}, {rows - 1, 1, 0}, {7, 150, 0}, {100, 99, 8}, {1, rows - 1, 0}} {
 		for i, got := range p.run(t, e, c[0], c[1], c[2]) {
-			if !slices.Equal(got, all[i][c[0]*cols[i]:(c[0]+c[1])*cols[i]]) {
-				t.Errorf("%d×%d: result %d is not batch invariant for %d rows from row %d at column offset %d",
-					p.out, p.in, i, c[1], c[0], c[2])
-			}
+			want := all[i][c[0]*cols[i] : (c[0]+c[1])*cols[i]]
+			assert.Equalf(t, want, got,
+				"%d×%d: result %d is not batch invariant for %d rows from row %d at column offset %d",
+				p.out, p.in, i, c[1], c[0], c[2])
 		}
 	}
 }

@@ -48,9 +48,7 @@ func TestPlans(t *testing.T) {
 					assert.Equalf(t, c.want.smallRows, m.smallRows, "%+v", m.shape)
 				}
 
-				if other, ok := seen[e.Numerics()]; ok {
-					t.Errorf("got numerics %q, the same as in case %s", e.Numerics(), other)
-				}
+				assert.NotContains(t, seen, e.Numerics(), "each case needs its own numerics class")
 				seen[e.Numerics()] = c.name
 			}
 		})
@@ -66,9 +64,7 @@ func TestWithoutCublasLt(t *testing.T) {
 		require.NoError(t, err)
 		p := newMatmuls(t, e, rand.New(rand.NewPCG(1, 2)), 300, 64, 264, normal)
 		p.checkRows(t, e, 300)
-		if !strings.HasSuffix(e.Numerics(), "/native") {
-			t.Errorf("got numerics %q, want the suffix /native", e.Numerics())
-		}
+		assert.Regexp(t, "/native$", e.Numerics())
 		assert.NoError(t, e.Close())
 	}
 }

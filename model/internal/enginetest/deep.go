@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/dptune/dpt/model/engine"
 )
 
@@ -40,10 +42,8 @@ func Deep(t *testing.T, open func(threads int) engine.Engine) {
 	got := run(s.engine(t, 2))
 	want := run(reference(t))
 	for i := range want {
-		if off := distance(got[i], want[i]); !(off <= bound) {
-			t.Errorf("%s: the gradient through %d outputs has relative error %.1e, want at most %.0e",
-				[]string{"overwritten", "accumulated"}[i], out, off, bound)
-		}
+		assert.LessOrEqualf(t, distance(got[i], want[i]), bound,
+			"%s: the relative error of the gradient through %d outputs", []string{"overwritten", "accumulated"}[i], out)
 	}
 }
 

@@ -142,7 +142,7 @@ func (s *suite) compare(t *testing.T, what string, got, want []float64) {
 	}
 	for i, w := range want {
 		if d := math.Abs(got[i] - w); !(d <= s.tol*scale) {
-			t.Errorf("%s: element %d is %g, want %g within %g", what, i, got[i], w, s.tol*scale)
+			assert.Failf(t, what, "element %d is %g, want %g within %g", i, got[i], w, s.tol*scale)
 			return
 		}
 	}

@@ -96,9 +96,7 @@ func (s *suite) argmax(t *testing.T) {
 	require.NoError(t, e.Argmax(got, upload(e, ws, engine.Wide, data, len(rows), 4)))
 
 	for i := range want {
-		if got[i] != want[i] {
-			t.Errorf("argmax of %v is %d, want %d", rows[i], got[i], want[i])
-		}
+		assert.Equalf(t, want[i], got[i], "argmax of %v", rows[i])
 	}
 }
 
@@ -133,7 +131,7 @@ func (s *suite) workspace(t *testing.T) {
 
 		for i, v := range download(t, e, kept) {
 			if v != float64(a[i]) {
-				t.Fatalf("element %d is %g after other allocations, want %g", i, v, a[i])
+				require.Failf(t, "other allocations changed a tensor", "element %d is %g, want %g", i, v, a[i])
 			}
 		}
 		ws.Reset()

@@ -77,7 +77,7 @@ func weightGradients(r *rand.Rand, n int) []weightGradient {
 		require.NoError(t, e.DownloadFloat32(single, x))
 		for i, v := range all {
 			if single[i] != float32(v) {
-				t.Fatalf("DownloadFloat32: element %d is %v, Download gives %v", i, single[i], v)
+				require.Failf(t, "DownloadFloat32 differs from Download", "element %d is %v, want %v", i, single[i], v)
 			}
 		}
 		return all

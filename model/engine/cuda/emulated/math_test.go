@@ -49,9 +49,7 @@ func TestFunctions(t *testing.T) {
 			got := y[i*4+f]
 			want := function.want(float64(x))
 			if function.except != nil && function.except(x) {
-				if got != 0 {
-					t.Errorf("%s(%v): got %v, want 0", function.name, x, got)
-				}
+				assert.Zerof(t, got, "%s(%v)", function.name, x)
 			} else if d := distance(got, want); !(d <= worst) {
 				worst, at = d, x
 			}

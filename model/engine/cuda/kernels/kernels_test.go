@@ -34,9 +34,8 @@ func TestImageContents(t *testing.T) {
 		for name, bf16 := range needsBF16 {
 			got := bytes.Contains(image, []byte(".text."+name+"\x00")) ||
 				bytes.Contains(image, []byte(".entry "+name+"("))
-			if want := a[0] >= 8 || !bf16; got != want {
-				t.Errorf("sm_%d%d defines %s: got %v, want %v; run make kernels", a[0], a[1], name, got, want)
-			}
+			want := a[0] >= 8 || !bf16
+			assert.Equalf(t, want, got, "whether sm_%d%d defines %s; run make kernels", a[0], a[1], name)
 		}
 	}
 }
@@ -58,18 +57,14 @@ func TestImage(t *testing.T) {
 	for _, a := range Architectures() {
 		image, err := Image(a[0], a[1])
 		require.NoError(t, err)
-		if !bytes.HasPrefix(image, []byte("\x7fELF")) {
-			t.Fatalf("compute capability %d.%d: the image is not a cubin", a[0], a[1])
-		}
+		require.Equalf(t, "\x7fELF", string(image[:4]), "compute capability %d.%d needs a cubin", a[0], a[1])
 
 		// The architecture is in the first or second byte of the ELF flags, depending on the ABI.
 		flags := image[48:]
 		if image[7] == 0x41 {
 			flags = flags[1:]
 		}
-		if got, want := int(flags[0]), a[0]*10+a[1]; got != want {
-			t.Errorf("compute capability %d.%d: got a cubin for sm_%d", a[0], a[1], got)
-		}
+		assert.Equal(t, a[0]*10+a[1], int(flags[0]), "the architecture of the cubin")
 	}
 
 	older, err := Image(10, 0)

@@ -257,9 +257,7 @@ func TestStickyError(t *testing.T) {
 		assert.ErrorContains(t, err, `"copy"`, "download, want an illegal access in kernel copy")
 		assert.ErrorAs(t, err, new(*engine.DeviceError))
 
-		if again := d.Synchronize(); again != err {
-			t.Errorf("synchronize: got %v, want %v", again, err)
-		}
+		assert.Same(t, err, d.Synchronize(), "the error must be sticky")
 	}
 
 	d.Close()
