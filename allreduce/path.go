@@ -318,8 +318,8 @@ type pathEntry struct {
 	updated time.Time
 }
 
-// failure returns why the direct path to addr must not be used, or nil.
-func (h *pathHistory) failure(addr string) error {
+// failure returns why a direct path must not be used, or nil.
+func (h *pathHistory) failure(pathID string) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
@@ -328,34 +328,34 @@ func (h *pathHistory) failure(addr string) error {
 			delete(h.entries, other)
 		}
 	}
-	return h.entries[addr].err
+	return h.entries[pathID].err
 }
 
-// fail marks the direct path to addr as unusable.
-func (h *pathHistory) fail(addr string, err error) {
+// fail marks a direct path as unusable.
+func (h *pathHistory) fail(pathID string, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.entries[addr] = pathEntry{err: err, updated: time.Now()}
+	h.entries[pathID] = pathEntry{err: err, updated: time.Now()}
 }
 
 // recordBreak counts a direct connection that broke. It returns an error if that makes the path
 // unusable.
-func (h *pathHistory) recordBreak(addr string, cause error) error {
+func (h *pathHistory) recordBreak(pathID string, cause error) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	entry := h.entries[addr]
+	entry := h.entries[pathID]
 	entry.breaks++
 	entry.updated = time.Now()
 	if entry.breaks >= maxBreaks {
 		entry.err = fmt.Errorf("%d connections broke before they carried an all-reduce: %w", entry.breaks, cause)
 	}
-	h.entries[addr] = entry
+	h.entries[pathID] = entry
 	return entry.err
 }
 
-func (h *pathHistory) forget(addr string) {
+func (h *pathHistory) forget(pathID string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	delete(h.entries, addr)
+	delete(h.entries, pathID)
 }

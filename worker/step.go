@@ -58,7 +58,7 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 	if p.Step != t.state.Step+1 {
 		return nil, fmt.Errorf("plan of step %d, want one of step %d", p.Step, t.state.Step+1)
 	}
-	t.contributions.dropThrough(p.Committed)
+	t.contributions.dropThrough(p.Committed) // A committed step is never repeated.
 	times := stepTimes{compute: time.Now()}
 	kind, err := t.kindOf(io, p)
 	if err != nil {
@@ -77,7 +77,7 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 	t.mark(BeforeReduce)
 	times.reduce = time.Now()
 	err = kind.reduce(ctx, group)
-	kind.report(r)
+	kind.report(r) // The checksums are needed even if the all-reduce has failed.
 	if failure, ok := errors.AsType[*dataError](err); ok && !failure.inMicroBatch() {
 		failure.report = r // The leader needs the checksums to tell a wrong sum from bad data.
 	}

@@ -18,6 +18,7 @@ func (m *Machine) patience() int { return int(m.job.GetPatience()) }
 
 // Exhausted reports whether the early-stopping criterion is met.
 func (m *Machine) Exhausted() bool {
+	// A resume can restart the count, so that the earlier evaluations do not stop the job again.
 	counted := len(m.evaluations) - m.patienceFrom
 	return m.patience() > 0 && min(Stale(m.evaluations), counted) >= m.patience()
 }

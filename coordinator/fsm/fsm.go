@@ -77,7 +77,7 @@ type Machine struct {
 	state       []byte // Nil if the state is a blob.
 	stateDigest ids.Digest
 	stateSize   int64        // The blob size in bytes, or 0 for an inline state.
-	history     ids.Digest   // A hash chain over (step, batch digest, state digest).
+	history     ids.Digest   // A hash chain over the spec and each (step, batch digest, state digest).
 	epochs      []EpochStat  // Training loss by epoch.
 	recent      []StepRecord // The last recentSteps steps, oldest first.
 
@@ -181,7 +181,8 @@ func (m *Machine) Blobs() (list []ids.Blob) {
 func (m *Machine) StateDigest() ids.Digest { return m.stateDigest }
 
 // History chains every committed step's batch and state digests: two runs with the same history saw
-// the same batches in the same order and held the same state after each.
+// the same batches in the same order and held the same state after each. The chain starts with the
+// spec, which includes the model's path, so identical runs differ if their models' paths do.
 func (m *Machine) History() ids.Digest { return m.history }
 
 // Generation returns the current generation and its members in rank order.

@@ -105,7 +105,8 @@ func Reason(err error) string {
 }
 
 // IsUnreachable reports whether a gRPC call failed because its server could not be resolved, did
-// not accept the connection or did not respond.
+// not accept the connection or did not respond. gRPC reduces a transport's error to text, so the
+// last two cases can only be recognized by the wording of gRPC and of package context.
 func IsUnreachable(err error) bool {
 	_, unresolved := errors.AsType[*ResolveError](err)
 	return unresolved || strings.Contains(err.Error(), "Error while dialing") ||

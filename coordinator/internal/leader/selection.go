@@ -26,10 +26,14 @@ const (
 	// assumedRoundTrip applies if a new leader has measured no link in time, which suggests a slow
 	// network. On one, the ring would take several times as long as the direct algorithm.
 	assumedRoundTrip = 40 * time.Millisecond
-	// Speeds within the factor sameSpeed of the median count as the median.
+	// Speeds within the factor sameSpeed of the median count as the median, so that noise does not
+	// change the group.
 	sameSpeed = 1.25
 	// remeasureSteps is the least number of steps between two measurements of a group's links.
 	remeasureSteps = 128
+	// An all-reduce contradicts the measured links if it takes more than allReduceSlack times the
+	// prediction plus allReduceJitter.
+	allReduceSlack, allReduceJitter = 2, 50 * time.Millisecond
 )
 
 // group is a choice of members and their algorithm.
@@ -40,14 +44,15 @@ type group struct {
 
 // selection is the state of the choice of members, which lasts for a job.
 type selection struct {
-	members    []*tracker.Worker // The members of the latest generation.
-	size       int               // The intended size of the group; failures leave vacancies.
-	next       *group            // The group that a review has chosen, until it is formed.
-	linksBy    time.Time         // When the first generation stops waiting for measurements.
-	hysteresis steptime.Hysteresis
+	members    []*tracker.Worker   // The members of the latest generation.
+	size       int                 // The intended size of the group; failures leave vacancies.
+	next       *group              // The group that a review has chosen, until it is formed.
+	linksBy    time.Time           // When the first generation stops waiting for measurements.
+	hysteresis steptime.Hysteresis // Delays a change until its gain has lasted.
 }
 
-// awaitsLinks reports whether the first generation should wait for measurements, and starts them.
+// awaitsLinks reports whether the first generation should wait for the workers to measure their
+// links, which are the bandwidth and round trip to their peers. It also starts the measurements.
 func (jr *jobRun) awaitsLinks(now time.Time, available []*tracker.Worker) bool {
 	s := &jr.selection
 	if s.members != nil {
@@ -94,6 +99,8 @@ func (jr *jobRun) chooseGroup(available []*tracker.Worker) group {
 		return *next
 	}
 
+	// Links are judged against the kept members. If too few workers have such measurements, every
+	// available worker is a candidate, and is judged against all others.
 	candidates := jr.candidates(kept, available)
 	peers := tracker.PeersOf(kept)
 	if len(kept) == 0 || len(candidates) < jr.minGroupSize() {
@@ -130,7 +137,7 @@ func (jr *jobRun) needsAllWorkers() bool {
 	committed := jr.committedStep()
 	isOpen := func(d *audit.Dispute) bool { return d.Step > committed }
 	fitIsNext := jr.job.Spec.StepKind(committed+1) == coordpb.StepKind_STEP_KIND_FIT
-	tied := jr.tie != nil && jr.tie.after == committed
+	tied := jr.tie != nil && jr.tie.after == committed // The next step's reports had no majority.
 	return fitIsNext || tied || slices.ContainsFunc(jr.disputes, isOpen)
 }
 
@@ -211,6 +218,8 @@ func (jr *jobRun) describeWorkers(workers []*tracker.Worker, peers tracker.Peers
 			speed = usual.peak
 		}
 		if speed > 0 && jr.timing.steps > 0 {
+			// The timing is in tokens per step, and the speed in tokens per second. The limit prevents
+			// an overflow.
 			seconds := jr.timing.tokens / float64(jr.microBatches()) / speed
 			list[i].MicroBatch = time.Duration(min(seconds, time.Hour.Seconds()) * float64(time.Second))
 		}
@@ -253,7 +262,7 @@ func median[T any](values []T, compare func(a, b T) int) (middle T) {
 // justified. afterStep reports that a step has just been completed.
 func (g *generation) review(afterStep bool) {
 	jr := g.run
-	if g.regroup {
+	if g.regroup { // A change is already scheduled.
 		return
 	}
 
@@ -277,6 +286,8 @@ func (g *generation) review(afterStep bool) {
 
 	current := steptime.Predict(jr.stepJob(), workers[:len(g.ranks)], g.algorithm)
 	next := groupOf(candidates, steptime.Choose(jr.stepJob(), workers))
+
+	// A new worker joins at once unless it slows the step. Any other change must pass the hysteresis.
 	grows := len(next.members) > len(g.ranks)
 	if grows && slices.ContainsFunc(next.members, g.isNewcomer) && steptime.IsNoSlower(current, next.Estimate) {
 		g.changeGroup(&next, "a worker is joining")
@@ -336,8 +347,8 @@ func (g *generation) calibrate(candidates []*tracker.Worker) (workers []steptime
 
 	// If the all-reduce is much slower than predicted, a link may have changed. If new measurements do
 	// not explain it either, the members may be at several sites, so they are measured against one.
-	observed := slices.Min(g.reduces)
-	longestExplained := 2*g.predictAllReduce(workers) + 50*time.Millisecond
+	observed := slices.Min(g.reduces) // The fastest recent one waited least for slow members.
+	longestExplained := allReduceSlack*g.predictAllReduce(workers) + allReduceJitter
 	if g.reduces.isFull() && observed > longestExplained {
 		if jr.timing.steps >= g.remeasureAt {
 			g.remeasureAt = jr.timing.steps + remeasureSteps
@@ -347,6 +358,7 @@ func (g *generation) calibrate(candidates []*tracker.Worker) (workers []steptime
 		}
 
 		if g.anchor == nil {
+			// The anchor is the best-connected member, against which all links are measured.
 			g.anchor = slices.MinFunc(g.ranks, func(a, b *tracker.Worker) int {
 				return cmp.Compare(g.worstPairTime(a), g.worstPairTime(b))
 			})

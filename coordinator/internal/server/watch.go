@@ -81,7 +81,7 @@ func (srv *Server) Watch(m *coordpb.WatchJob, stream coordpb.Jobs_WatchServer) e
 		select {
 		case <-ticker.C:
 		case <-srv.stopping:
-			stopping = true
+			stopping = true // Send one more update before ending the stream.
 		case <-stream.Context().Done():
 			return context.Cause(stream.Context())
 		}
@@ -109,11 +109,11 @@ type watcher struct {
 	wanted string // The job's ID or name, or empty to follow the running job.
 	points int    // The maximum number of steps per update.
 
-	job         *coordpb.Job // The job as last sent, without its settings.
-	step        int64        // The last step sent.
-	evaluations int
-	cluster     *coordpb.Cluster
-	event       int64 // The time of the last event sent.
+	job         *coordpb.Job     // The job as last sent, without its spec and evaluations.
+	step        int64            // The last step sent.
+	evaluations int              // The number of evaluations sent.
+	cluster     *coordpb.Cluster // The cluster as last sent. The cache replaces it on a change.
+	event       int64            // The time of the last event sent.
 }
 
 // next returns the changes since the previous call, or nil. over reports that the stream is
@@ -300,7 +300,8 @@ func secondsLeft(m *fsm.Machine, uncommitted []*coordpb.JobStep) float64 {
 
 	done := int64(m.Step()) + int64(len(uncommitted))
 	recent = recent[max(0, len(recent)-recentSteps):]
-	if done > 0 && int64(len(recent)) == done && fitsHead(m.Spec()) {
+	includesFirstStep := done > 0 && int64(len(recent)) == done
+	if includesFirstStep && fitsHead(m.Spec()) {
 		recent = recent[1:] // Step 1 fits the head, which takes much longer than training.
 	}
 	if len(recent) == 0 {
@@ -313,7 +314,7 @@ func secondsLeft(m *fsm.Machine, uncommitted []*coordpb.JobStep) float64 {
 	}
 
 	for _, e := range m.Evaluations() {
-		if e.Step > 0 {
+		if e.Step > 0 { // The evaluation before training does not recur.
 			evalSeconds += e.Seconds
 		}
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // A token ID is either a row of the embedding table or, if it is negative, the complement ^row of a
-// row of the prompt.
+// row of the prompt. Valid IDs therefore range from minus the prompt's rows to the table's rows.
 
 // EmbedForward implements engine.Engine.
 func (e *moveOps) EmbedForward(dst engine.Tensor, t engine.Table, prompt engine.Tensor, ids engine.Index) {

@@ -60,8 +60,12 @@ var cppTypes = map[string]string{
 // doubled maps a type to that of its mul.wide result.
 var doubled = map[string]string{"u16": "u32", "s16": "s32", "u32": "u64", "s32": "s64"}
 
-// expressions computes one lane of an arithmetic instruction from its inputs a, b, c and d. The
-// result has the type D. A key is an opcode, or an opcode without its types.
+// expressions computes one lane, which is one thread of a warp, of an arithmetic instruction from
+// its inputs a, b, c and d. The result has the type D. A key is an opcode, or one without its
+// types.
+//
+// The test x != x detects a NaN, and w.on[lane] whether the lane executes the instruction. Unlike
+// in C++, a shift by the operand's width or more is defined in PTX.
 var expressions = map[string]string{
 	"mov":            "a",
 	"mov.pred":       "a & 1",
@@ -138,10 +142,15 @@ func formOf(opcode string, wideData bool) (form, error) {
 	if f, isBuiltin := builtins[opcode]; isBuiltin {
 		return f, nil
 	}
-	if m := memoryOpcode.FindStringSubmatch(opcode); m != nil && cppTypes[m[4]] != "" {
-		return memoryForm(m[1], m[2], atoi(cmp.Or(m[3], "1")), cppTypes[m[4]], wideData), nil
+
+	m := memoryOpcode.FindStringSubmatch(opcode) // An example is ld.global.v4.f32.
+	if m == nil || cppTypes[m[4]] == "" {
+		return arithmeticForm(opcode)
 	}
-	return arithmeticForm(opcode)
+	direction, space := m[1], m[2]
+	count := atoi(cmp.Or(m[3], "1"))
+	element := cppTypes[m[4]]
+	return memoryForm(direction, space, count, element, wideData), nil
 }
 
 // memoryForm returns a load or store of count elements.
@@ -175,6 +184,7 @@ func arithmeticForm(opcode string) (form, error) {
 		return form{}, fmt.Errorf("%w: opcode %s", ErrUnsupported, opcode)
 	}
 
+	// The highest variable in the expression determines the number of inputs.
 	lastInput := slices.Max(inputName.FindAllString(expression, -1))
 	types := operandTypes(name, namedTypes, slices.Index(inputNames, lastInput)+1)
 	function := strings.ReplaceAll(opcode, ".", "_")
@@ -196,14 +206,14 @@ func operandTypes(name string, named []string, inputs int) []string {
 	types := append([]string{named[0]}, slices.Repeat(named[len(named)-1:], inputs)...)
 	switch {
 	case strings.HasPrefix(name, "setp") || strings.HasPrefix(name, "cvt.rn.bf16"):
-		types[0] = "u32"
+		types[0] = "u32" // The result is a predicate or holds the bits of bfloat16 values.
 	case name == "mul.wide":
 		types[0] = doubled[types[0]]
 	case name == "shl" || name == "shr":
-		types[2] = "u32"
+		types[2] = "u32" // This is the shift count.
 	case name == "selp":
-		types[3] = "u32"
-	case name == "bfi":
+		types[3] = "u32" // This is the predicate.
+	case name == "bfi": // The last inputs are the position and the length of the bit field.
 		types[3] = "u32"
 		types[4] = "u32"
 	}

@@ -165,6 +165,7 @@ func (k *kernel) parseInstruction(number int, line string) bool {
 		words = append(words[1:], predicate)
 	}
 
+	// A register pair in braces is the destination of an unpack, or the source of a pack.
 	if words[0] == "mov.b64" && strings.Contains(statement, "{") && len(words) > 1 {
 		words[0] = unpackOpcode
 		if isWide(words[1]) {

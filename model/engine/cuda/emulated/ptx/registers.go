@@ -74,7 +74,9 @@ func lifetimes(k *kernel) []*lifetime {
 
 			if life := byName[name]; life != nil {
 				life.last = pc
-				life.local = life.local && pc > life.first && lastLabel <= life.first
+				isReadByFirst := pc == life.first // The instruction names the register twice.
+				crossesLabel := lastLabel > life.first
+				life.local = life.local && !isReadByFirst && !crossesLabel
 			} else {
 				byName[name] = &lifetime{register: name, first: pc, last: pc, local: true}
 				all = append(all, byName[name])
@@ -94,10 +96,12 @@ func newFrame(k *kernel) *frame {
 	}
 
 	all := lifetimes(k)
+
+	// This is a linear scan. expiring holds the local registers in the order in which they die.
 	expiring := slices.DeleteFunc(slices.Clone(all), func(life *lifetime) bool { return !life.local })
 	slices.SortStableFunc(expiring, func(a, b *lifetime) int { return a.last - b.last })
 
-	free := map[bool][]int{} // by width
+	free := map[bool][]int{} // The key tells whether the slots are wide.
 	for _, life := range all {
 		for len(expiring) > 0 && expiring[0].last < life.first {
 			dead := expiring[0].register

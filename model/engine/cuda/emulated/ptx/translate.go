@@ -86,7 +86,8 @@ func (t *translator) encode(k *kernel, slots *frame, in instruction) (index int,
 	}
 
 	f := t.forms[index]
-	if len(operands) != f.operands || f.kind == "Barrier" && operands[0] != "0" {
+	isNamedBarrier := f.kind == "Barrier" && len(operands) > 0 && operands[0] != "0" // Only barrier 0 is emulated.
+	if len(operands) != f.operands || isNamedBarrier {
 		return 0, nil, fmt.Errorf("%w: %s with the operands %s", ErrUnsupported, in.opcode, in.operands)
 	}
 
