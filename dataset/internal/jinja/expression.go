@@ -210,7 +210,7 @@ func (p *parser) test(input expression) expression {
 // arguments holds the arguments of a call, a filter or a test.
 type arguments struct {
 	positional []expression
-	names      []string
+	names      []Text
 	named      []expression
 	unpacked   expression // unpacked follows **, or is nil.
 }
@@ -227,7 +227,7 @@ func (p *parser) arguments() (a arguments) {
 			a.positional = append(a.positional, p.expression())
 			return
 		}
-		a.names = append(a.names, p.name())
+		a.names = append(a.names, Plain(p.name()))
 		p.expect("=")
 		a.named = append(a.named, p.expression())
 	})
@@ -247,7 +247,7 @@ func (a arguments) evaluate(s *scope) call {
 	if a.unpacked != nil {
 		entries := a.unpacked(s)
 		for _, key := range s.iterate(entries) {
-			c.names = append(c.names, s.wantText(key).String)
+			c.names = append(c.names, s.wantText(key))
 			c.named = append(c.named, s.item(entries, key))
 		}
 	}

@@ -367,7 +367,8 @@ func (c call) braceFormat(format Text) Text {
 			next++
 		}
 
-		switch named := slices.Index(c.names, field); {
+		named := slices.IndexFunc(c.names, func(name Text) bool { return name.String == field })
+		switch {
 		case closed && named >= 0:
 			out.write(c.str(c.named[named]))
 		case closed && err == nil && 0 <= index && index < len(c.positional):

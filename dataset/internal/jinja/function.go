@@ -14,7 +14,7 @@ type function func(c call) any
 type call struct {
 	*rendering
 	positional []any
-	names      []string
+	names      []Text // names keep their marks, because ** can take them from an input.
 	named      []any
 }
 
@@ -41,9 +41,9 @@ func (c call) bind(function string, parameters ...string) []any {
 	values := slices.Repeat([]any{omitted}, len(parameters))
 	copy(values, c.positional)
 	for i, name := range c.names {
-		at := slices.Index(parameters, name)
+		at := slices.Index(parameters, name.String)
 		if at < len(c.positional) {
-			fail("%s got the unexpected argument %s", function, name)
+			fail("%s got the unexpected argument %.40s", function, name.String)
 		}
 		values[at] = c.named[i]
 	}
@@ -102,7 +102,7 @@ func (c call) dict() *Dict {
 		}
 	}
 	for i, name := range c.names {
-		c.store(d, Plain(name), c.named[i])
+		c.store(d, name, c.named[i])
 	}
 	return d
 }

@@ -64,6 +64,7 @@ func TestMarksFollowTheInput(t *testing.T) {
 		"{{ x.replace(',', ';') ~ '.' }}":        "« a»;«b ».",
 		"{{ ('<' + x)[:3] }}{{ x[::-3] }}":       "<« a»« »«a»",
 		"{{ {'k': x} | tojson }}":                `{"k": "« a,b »"}`,
+		"{{ dict(**{x: 1}) | tojson }}":          `{"« a,b »": 1}`,
 		"{{ [x] }}{{ x | upper }}":               "['« a,b »']« A,B »",
 		"{{ '<%s>' % x }}{{ x.format() }}":       "<« a,b »>« a,b »",
 		"{% set y %}<{{ x }}{% endset %}{{ y }}": "<« a,b »",
