@@ -1,17 +1,31 @@
 package redact
 
-import "regexp"
+import (
+	"bufio"
+	"errors"
+	"io"
+	"regexp"
+)
 
-// KeySearch is the number of leading bytes that [HasPrivateKey] searches.
-const KeySearch = 64 << 10
+// keySearch is the number of leading bytes that [RejectPrivateKey] searches.
+const keySearch = 64 << 10
 
-// ErrPrivateKey reports a file that is not used because of [HasPrivateKey].
+// ErrPrivateKey reports a file that [RejectPrivateKey] rejected.
 const ErrPrivateKey = SafeError("it holds a private key, which is never read as data or copied")
 
 var privateKeyHeader = regexp.MustCompile(`(?m)^-----BEGIN [A-Z ]*PRIVATE KEY-----\r?$`)
 
-// HasPrivateKey reports whether a line near the start of a file is the header of a PEM private key.
-// The author of a directory could otherwise obtain a key through a symbolic link to it.
-func HasPrivateKey(data []byte) bool {
-	return privateKeyHeader.Match(data[:min(len(data), KeySearch)])
+// RejectPrivateKey returns [ErrPrivateKey] if a line in the first 64 KiB of r is the header of a PEM
+// private key, and otherwise a reader for all of r. The author of a directory could otherwise obtain
+// a key through a symbolic link to it.
+func RejectPrivateKey(r io.Reader) (io.Reader, error) {
+	buffered := bufio.NewReaderSize(r, keySearch)
+	start, err := buffered.Peek(keySearch)
+	if privateKeyHeader.Match(start) {
+		return nil, ErrPrivateKey
+	}
+	if err != nil && !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	return buffered, nil
 }

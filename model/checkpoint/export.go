@@ -1,7 +1,6 @@
 package checkpoint
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
 	"io"
@@ -80,10 +79,9 @@ func copyFile(from fs.FS, name, to string) error {
 	}
 	defer r.Close()
 
-	buffered := bufio.NewReaderSize(r, redact.KeySearch)
-	start, _ := buffered.Peek(redact.KeySearch) // Copying reports a read error.
-	if redact.HasPrivateKey(start) {
-		return fmt.Errorf("%s: %w", name, redact.ErrPrivateKey)
+	content, err := redact.RejectPrivateKey(r)
+	if err != nil {
+		return fmt.Errorf("%s: %w", name, err)
 	}
 
 	if err := os.MkdirAll(filepath.Dir(to), 0o777); err != nil {
@@ -95,6 +93,6 @@ func copyFile(from fs.FS, name, to string) error {
 		return err
 	}
 
-	_, err = io.Copy(w, buffered)
+	_, err = io.Copy(w, content)
 	return errors.Join(err, w.Close())
 }

@@ -74,14 +74,10 @@ func (m model) openWeights(name string, offset int64) (f io.ReadCloser, err erro
 	}
 
 	// The file may have been replaced since the job was loaded.
-	start, err := io.ReadAll(io.LimitReader(f, redact.KeySearch))
-	if err == nil && redact.HasPrivateKey(start) {
-		err = fmt.Errorf("%s: %w", name, redact.ErrPrivateKey)
+	if _, err := redact.RejectPrivateKey(f); err != nil {
+		return nil, errors.Join(fmt.Errorf("%s: %w", name, err), f.Close())
 	}
-	if err == nil {
-		_, err = f.(io.Seeker).Seek(offset, io.SeekStart)
-	}
-	if err != nil {
+	if _, err := f.(io.Seeker).Seek(offset, io.SeekStart); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
 	return f, nil

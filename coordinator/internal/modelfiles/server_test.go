@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -108,6 +110,46 @@ func TestOtherFilesAreRefused(t *testing.T) {
 		err := <-ended
 		assert.Equalf(t, c.want, status.Code(err), "%q from %d of model %x: %v", c.name, c.offset, c.digest, err)
 	}
+}
+
+func TestWeightsSwappedForAKeyAreNotSent(t *testing.T) {
+	s, j := serve(t)
+	key := []byte("-----BEGIN PRIVATE KEY-----\nc2VjcmV0\n-----END PRIVATE KEY-----\n")
+	require.NoError(t, os.WriteFile(filepath.Join(j.ModelPath, "model.safetensors"), key, 0o600))
+
+	// The second offset skips the header.
+	for _, offset := range []int64{0, 28} {
+		request := &coordpb.FetchModel{Digest: j.ModelDigest[:], Name: "model.safetensors", Offset: offset}
+		r, ended := fetch(t.Context(), s, request)
+		for chunk := range r.pieces {
+			assert.Empty(t, chunk.Data, "offset %d", offset)
+		}
+		assert.Equal(t, codes.Unavailable, status.Code(<-ended), "offset %d", offset)
+	}
+}
+
+// hugeFile is a file system whose only file has twice the permitted size. It counts the bytes read.
+type hugeFile struct {
+	fs.File
+	read int
+}
+
+func (f *hugeFile) Open(string) (fs.File, error) { return f, nil }
+func (f *hugeFile) Close() error                 { return nil }
+
+func (f *hugeFile) Read(p []byte) (int, error) {
+	if f.read >= 2*maxSmall {
+		return 0, io.EOF
+	}
+	f.read += len(p)
+	return len(p), nil
+}
+
+func TestConfigReadsAreBounded(t *testing.T) {
+	file := &hugeFile{}
+	_, err := model{FS: file}.readSmall("config.json")
+	require.Error(t, err)
+	assert.LessOrEqual(t, file.read, maxSmall+1)
 }
 
 // Concurrent downloads are limited, and a stalled one does not block the others.

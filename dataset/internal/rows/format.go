@@ -77,13 +77,12 @@ func Open(f fs.File, r io.Reader, name string, opt Options) (Reader, error) {
 		return nil, err
 	}
 
-	buffered := bufio.NewReaderSize(r, redact.KeySearch)
-	start, _ := buffered.Peek(redact.KeySearch) // The parser reports a read error.
-	if redact.HasPrivateKey(start) {
-		return nil, redact.ErrPrivateKey
+	r, err := redact.RejectPrivateKey(r)
+	if err != nil {
+		return nil, err
 	}
 
-	f, r, format, err := opt.decode(f, buffered, name)
+	f, r, format, err := opt.decode(f, r, name)
 	if err != nil {
 		return nil, err
 	}
