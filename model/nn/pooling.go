@@ -60,6 +60,7 @@ func (m *Model) pool(hidden engine.Tensor, spans []engine.Span, length func(i in
 		windows[i].rows = c.pooledRows(span, length(i))
 	}
 
+	// If each window needs only one row, download only those. Row i then belongs to window i.
 	singleRows := c.Mode == FirstToken || c.Mode == LastToken
 	if singleRows {
 		hidden = m.pass.gatherFirstRows(hidden, windows)
@@ -119,7 +120,7 @@ func (c *Pooling) project(x []float64) (s projected) {
 	}
 
 	if c.Normalize {
-		s.norm = max(math.Sqrt(dot(x, x)), 1e-12)
+		s.norm = max(math.Sqrt(dot(x, x)), 1e-12) // This is the epsilon of PyTorch's normalize.
 		x = slices.Clone(x)
 		for j := range x {
 			x[j] /= s.norm
@@ -134,6 +135,7 @@ func (c *Pooling) project(x []float64) (s projected) {
 // features.
 func (c *Pooling) projectBackward(s projected, dx []float64) []float64 {
 	if c.Normalize {
+		// Normalization cancels any change along the features, so remove that component.
 		along := dot(dx, s.features)
 		for j, y := range s.features {
 			dx[j] = (dx[j] - float64(along*y)) / s.norm
@@ -150,7 +152,7 @@ func (c *Pooling) projectBackward(s projected, dx []float64) []float64 {
 // there. The gradient of s.values is scale·dx.
 func (c *Pooling) poolBackward(dhidden []float32, s pooled, dx []float64, scale float64) {
 	d := len(dx)
-	for j, row := range s.argmax {
+	for j, row := range s.argmax { // Only the mode Max has these.
 		dhidden[(s.rows.Start+row)*d+j] = float32(scale * dx[j])
 	}
 
@@ -189,7 +191,8 @@ func columnMaxima(values []float64, cols int) (maxima []float64, rows []int) {
 	return maxima, rows
 }
 
-// Products are converted explicitly to prevent fused multiply-add, which varies by platform.
+// dot returns the dot product of b and the start of a. Products are converted explicitly to prevent
+// fused multiply-add, which varies by platform.
 func dot[F float32 | float64](a []F, b []float64) (sum float64) {
 	for j, v := range b {
 		sum += float64(float64(a[j]) * v)
@@ -202,6 +205,7 @@ func (l Dense) forward(x []float64) []float64 {
 	for i, bias := range l.Bias {
 		y[i] = float64(bias) + dot(l.Weight[i*len(x):], x)
 		if l.Tanh {
+			// Unlike math.Tanh, gauss.Exp is bitwise identical on all platforms.
 			e := gauss.Exp(float64(-2 * math.Abs(y[i])))
 			y[i] = math.Copysign((1-e)/(1+e), y[i])
 		}

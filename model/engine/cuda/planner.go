@@ -12,8 +12,10 @@ import (
 )
 
 const (
+	// typicalRows is the row count for which cuBLASLt is asked to rank its algorithms.
 	typicalRows = 8192
-	candidates  = 8
+	// candidates is the number of those algorithms that are tried.
+	candidates = 8
 
 	// If an algorithm is invariant only for larger batches, small ones are padded to fewRows. If
 	// none is invariant, every launch uses exactly fixedRows.
@@ -98,12 +100,14 @@ func (e *planner) planFor(s shape) (*matmulPlan, error) {
 
 // nativePlan verifies the native kernels, which are batch invariant by construction.
 func (e *planner) nativePlan(s shape) (*matmulPlan, error) {
-	t, err := newTrial(e, s, 65)
+	t, err := newTrial(e, s, 65) // An odd row count leaves a partial tile.
 	if err != nil {
 		return nil, err
 	}
 	defer e.free(t.memory)
-	// Test large tiles too, although so few rows would not normally use them.
+
+	// Test large tiles too, although so few rows would not normally use them. They are chosen when
+	// they occupy all multiprocessors, so pretend that there is only one.
 	defer func(n int) { e.info.Multiprocessors = n }(e.info.Multiprocessors)
 	e.info.Multiprocessors = 1
 	m := &matmulPlan{shape: s, native: true}
@@ -122,6 +126,7 @@ func (e *planner) libraryPlan(s shape) (*matmulPlan, error) {
 		return nil, err
 	}
 
+	// Prefer plans that take any number of rows, first without padding, to those with a fixed number.
 	var variable, fixed []*matmulPlan
 	for _, a := range algorithms {
 		variable = append(variable,
@@ -143,7 +148,7 @@ func (e *planner) libraryPlan(s shape) (*matmulPlan, error) {
 
 // algorithms returns cuBLASLt's candidates for a shape and row count.
 func (e *planner) algorithms(s shape, rows int) ([]driver.LtAlgorithm, error) {
-	ld := s.cols
+	ld := s.cols // The leading dimension of the weight is the distance between its rows.
 	if s.transposed {
 		ld = s.depth
 	}
@@ -203,7 +208,7 @@ func (e *planner) firstVerified(plans []*matmulPlan, rows int) (*matmulPlan, err
 			err = t.checkExact(m)
 		}
 		if !errors.Is(err, errUnsuitable) && !errors.Is(err, errInexact) {
-			return m, err
+			return m, err // The plan has passed, or the device has failed.
 		}
 
 		if errors.Is(err, errInexact) && !e.warned {

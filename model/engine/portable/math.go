@@ -66,12 +66,12 @@ const (
 // exp32 is eˣ within two units in the last place. Results below the normal range are 0; NaN stays
 // NaN.
 func exp32(x float32) float32 {
-	if x < -87.33 {
+	if x < -87.33 { // The logarithm of the smallest normal float32 is about -87.337.
 		return 0
 	}
 
-	if !(x < 88.02) {
-		if x > 88.72284 {
+	if !(x < 88.02) { // From about here on, 2ⁿ below would overflow.
+		if x > 88.72284 { // This is the logarithm of the largest float32.
 			return float32(math.Inf(1))
 		}
 		return float32(math.Exp(float64(x))) // near overflow, or NaN
@@ -82,6 +82,8 @@ func exp32(x float32) float32 {
 	const round = 1.5 * (1 << 23)
 	n := (x*log2e + round) - round
 	r := (x - n*ln2Hi) - n*ln2Lo
+
+	// Evaluate the Taylor series of eʳ to degree 7 by Horner's method.
 	p := float32(1.0 / 5040)
 	p = p*r + 1.0/720
 	p = p*r + 1.0/120
@@ -90,6 +92,7 @@ func exp32(x float32) float32 {
 	p = p*r + 0.5
 	p = p*(r*r) + r + 1
 
+	// Build 2ⁿ from its bits: the exponent has the bias 127, and lies above the 23 fraction bits.
 	return p * math.Float32frombits(uint32(int32(n)+127)<<23)
 }
 
@@ -102,7 +105,7 @@ const (
 func tanh[F Float](x F) F {
 	if unsafe.Sizeof(x) == 4 {
 		v := float32(x)
-		if v > 10 {
+		if v > 10 { // The result would round to 1.
 			return 1
 		}
 		if v < -10 {
