@@ -193,7 +193,6 @@ func (c call) search(t Text, method string, argument any) any {
 
 	s := t.String
 	sub := c.wantText(argument).String
-	var at int
 	switch method {
 	case "startswith":
 		return strings.HasPrefix(s, sub)
@@ -203,6 +202,11 @@ func (c call) search(t Text, method string, argument any) any {
 		return t.Slice(len(s)-len(strings.TrimPrefix(s, sub)), len(s))
 	case "removesuffix":
 		return t.Slice(0, len(strings.TrimSuffix(s, sub)))
+	}
+
+	c.chargeSearch(s, sub)
+	var at int
+	switch method {
 	case "count":
 		return strings.Count(s, sub)
 	case "find":
@@ -231,6 +235,7 @@ func (r *rendering) split(t Text, separator any, limit int, fromRight bool) (par
 		fail("a separator is empty")
 	}
 
+	r.chargeSearch(t.String, sep)
 	start := 0
 	end := len(t.String)
 	for ; limit != 0; limit-- {
@@ -242,6 +247,7 @@ func (r *rendering) split(t Text, separator any, limit int, fromRight bool) (par
 		if fromRight {
 			at := start + strings.LastIndex(rest, sep)
 			r.charge(len(rest))
+			r.chargeSearch(rest, sep)
 			parts = append(parts, t.Slice(at+len(sep), end))
 			end = at
 		} else {

@@ -102,6 +102,10 @@ func (r *rendering) chargeEach(n, cost int) {
 	r.charge(max(n, 0) * cost)
 }
 
+// chargeSearch pays for the worst case of searching s for sub, in which package strings compares
+// all of sub every 16 bytes. Comparing 64 bytes costs 1, so a short sub is free.
+func (r *rendering) chargeSearch(s, sub string) { r.chargeEach((len(s)-len(sub))/16, len(sub)/64) }
+
 // enter pays for one step and starts a level of nesting, which leave ends.
 func (r *rendering) enter() {
 	r.charge(stepCost)

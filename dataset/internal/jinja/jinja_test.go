@@ -93,6 +93,18 @@ func TestVariablesAreCharged(t *testing.T) {
 	assert.ErrorIs(t, err, ErrBudget)
 }
 
+// The needle matches at every repetition of the unit, up to its last byte.
+func TestQuadraticSearchesAreCharged(t *testing.T) {
+	const setup = "{% set unit = 'ab' + 'c' * 30 %}{% set s = unit * 4000 %}{% set sub = unit * 2000 + 'x' %}"
+	for _, search := range []string{"sub in s", "s.find(sub)", "s.count(sub)", "s.split(sub)", "s.rsplit(sub)"} {
+		_, err := render(setup+"{{ ("+search+") is none }}", nil)
+		assert.ErrorIs(t, err, ErrBudget, search)
+	}
+
+	_, err := render(setup+"{{ 'x' in s }}{{ s.startswith(sub) }}", nil)
+	assert.NoError(t, err)
+}
+
 func TestNestingIsBounded(t *testing.T) {
 	const n = 20000
 	for _, source := range []string{

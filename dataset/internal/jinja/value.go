@@ -400,7 +400,10 @@ func (r *rendering) compare(a, b any) int {
 func (r *rendering) contains(container, value any) bool {
 	switch v := container.(type) {
 	case Text:
-		return strings.Contains(r.wantText(v).String, r.wantText(value).String)
+		s := r.wantText(v).String
+		sub := r.wantText(value).String
+		r.chargeSearch(s, sub)
+		return strings.Contains(s, sub)
 	case *Dict:
 		_, ok := r.lookup(v, value)
 		return ok
