@@ -18,7 +18,8 @@ type ColumnTask struct {
 	// ForeignShare is the share of the text that does not read as English, from 0 to 1. It is measured
 	// only if it has to choose the model.
 	ForeignShare float64
-	// NeedsHoldout is set if an ignored validation file would take the place of Config's holdout.
+	// NeedsHoldout keeps Config's holdout even in a job that cross-validates. A Loader sets it if an
+	// ignored validation file would take the holdout's place.
 	NeedsHoldout bool
 
 	// The remaining fields are measured only if they have to choose an encoder's method.

@@ -102,7 +102,11 @@ func modelCandidates(request Request, task *ColumnTask, initial *job.SavedAdapte
 // resolveTask resolves the model, the data and the tasks.
 func (r *resolver) resolveTask() (err error) {
 	request := r.request
-	r.Model = pick(r, "model", modelCandidates(request, r.columnTask, r.initial)...)
+	var encoderTask *ColumnTask // With another family, an empty name is the embedded model.
+	if r.family == job.Encoder {
+		encoderTask = r.columnTask
+	}
+	r.Model = pick(r, "model", modelCandidates(request, encoderTask, r.initial)...)
 	r.Tokenizer = pick(r, "tokenizer", chosen(request.Tokenizer))
 
 	if task := r.columnTask; task != nil {

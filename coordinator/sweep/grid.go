@@ -123,8 +123,9 @@ type Grid struct {
 	Settings job.Settings `json:"settings"`
 
 	// request holds the choices that all runs share. Each Run overrides its own fields.
-	request  settings.Request
-	families map[string]job.Family // families holds the family of each model.
+	request    settings.Request
+	columnTask *settings.ColumnTask  // columnTask is the task that request.Columns defines, or nil.
+	families   map[string]job.Family // families holds the family of each model.
 }
 
 // Runs lists the runs of all shards. Seeds vary fastest, so table cells complete one at a time.
@@ -152,10 +153,17 @@ func (g Grid) ShardRuns() []Run { return selectShard(g.Shard, g.Runs()) }
 func (g Grid) Total() int { return len(g.ShardRuns()) }
 
 // Share sets the choices that all runs share, and the family of each of the grid's models. Each run
-// takes its other settings from the recipe for its own model, task and method.
-func (g *Grid) Share(request settings.Request, families map[string]job.Family) error {
+// takes its other settings from the recipe for its own model, task and method. columnTask is the
+// result of [settings.Loader.ColumnTask] if request.Columns is set, and nil otherwise.
+func (g *Grid) Share(request settings.Request, columnTask *settings.ColumnTask, families map[string]job.Family) error {
 	g.request = request
 	g.families = families
+	g.columnTask = nil
+	if columnTask != nil {
+		// A head alone would be cross-validated, but runs are comparable only on the same examples.
+		g.columnTask = new(*columnTask)
+		g.columnTask.NeedsHoldout = true
+	}
 
 	// Resolving the choices for one reference job, DPT on a T5, makes a resumed sweep notice a change
 	// of either a choice or the recipe.
@@ -164,7 +172,7 @@ func (g *Grid) Share(request settings.Request, families map[string]job.Family) e
 	if cmp.Or(g.Models...) != "" && request.Data != "" {
 		reference.Recipe = cmp.Or(request.Recipe, settings.Paper)
 	}
-	resolved, err := settings.Resolve(reference, settings.Inputs{Family: job.EncoderDecoder})
+	resolved, err := settings.Resolve(reference, settings.Inputs{Family: job.EncoderDecoder, Task: g.columnTask})
 	if err != nil {
 		return err
 	}
@@ -194,7 +202,7 @@ func (g Grid) RunSettings(run Run) (job.Settings, error) {
 		request.LR = &run.LR
 	}
 
-	resolved, err := settings.Resolve(request, settings.Inputs{Family: g.families[run.Model]})
+	resolved, err := settings.Resolve(request, settings.Inputs{Family: g.families[run.Model], Task: g.columnTask})
 	if err != nil {
 		return job.Settings{}, err
 	}

@@ -109,7 +109,7 @@ func share(t *testing.T, g *Grid, request settings.Request) {
 	for _, model := range g.Models {
 		families[model] = job.EncoderDecoder
 	}
-	require.NoError(t, g.Share(request, families))
+	require.NoError(t, g.Share(request, nil, families))
 }
 
 func TestVaryLearningRates(t *testing.T) {

@@ -80,7 +80,7 @@ func TestReadingFlagsAreNeverIgnored(t *testing.T) {
 		require.NoError(t, cmd.Parse(strings.Fields(args+" --text-column t --label-column l")))
 
 		_, jobErr := f.Resolve(t.Context(), log, io.Discard)
-		_, sweepErr := f.Shared(t.Context(), log, io.Discard)
+		_, _, sweepErr := f.Shared(t.Context(), log, io.Discard)
 		for _, err := range []error{jobErr, sweepErr} {
 			assert.ErrorAs(t, err, new(*cli.UsageError), args)
 			assert.ErrorContains(t, err, want, args)

@@ -46,31 +46,28 @@ func (f *Flags) Resolve(ctx context.Context, log *slog.Logger, w io.Writer) (*se
 	return resolved, nil
 }
 
-// Shared returns the choices that the flags of [BindShared] make for all jobs of a sweep. If the
-// column flags define a task, the request has its config.
-func (f *Flags) Shared(ctx context.Context, log *slog.Logger, w io.Writer) (settings.Request, error) {
+// Shared returns the choices that the flags of [BindShared] make for all jobs of a sweep, and the
+// task that the column flags define, or nil.
+func (f *Flags) Shared(
+	ctx context.Context, log *slog.Logger, w io.Writer,
+) (settings.Request, *settings.ColumnTask, error) {
 	request, err := f.sharedRequest()
 	if err != nil {
-		return request, err
+		return request, nil, err
 	}
 	if !f.hasColumns() && !dataset.IsDataFile(request.Data) {
-		return request, nil
+		return request, nil, nil
 	}
 
 	request.Columns, err = f.checkColumns(request.Data, true)
 	if err != nil {
-		return request, err
+		return request, nil, err
 	}
 	task, err := f.loader(log, w).ColumnTask(ctx, request)
 	if err != nil {
-		return request, f.Explain(err)
+		return request, nil, f.Explain(err)
 	}
-
-	request.Columns = nil
-	request.Data = task.Data
-	request.Task = task.Config.Name
-	request.TaskConfigs = []dataset.TaskConfig{task.Config}
-	return request, nil
+	return request, task, nil
 }
 
 // Family returns the family of a model.

@@ -61,18 +61,18 @@ func parseNumbers(texts []string) []int {
 	return list
 }
 
-// grid returns the preset's grid with the flags' overrides and the shared choices applied. families
-// holds the family of each model.
+// grid returns the preset's grid with the flags' overrides and the shared choices applied. See
+// sweep.Grid.Share for columnTask and families.
 func (f *sweepFlags) grid(
-	cmd *cli.Command, shared settings.Request, families map[string]job.Family,
+	cmd *cli.Command, shared settings.Request, columnTask *settings.ColumnTask, families map[string]job.Family,
 ) (sweep.Grid, error) {
 	g, err := sweep.Preset(f.preset, f.backbones())
 	if err != nil {
 		return g, err
 	}
 
-	if shared.Task != "" { // The column flags define the task.
-		g.Tasks = []string{shared.Task}
+	if columnTask != nil {
+		g.Tasks = []string{columnTask.Config.Name}
 	} else if f.tasks != nil {
 		if err := f.applyTasks(&g, &shared); err != nil {
 			return g, err
@@ -85,7 +85,7 @@ func (f *sweepFlags) grid(
 	if f.reproducesPaper(shared, families) {
 		shared.Recipe = cmp.Or(shared.Recipe, settings.Paper)
 	}
-	if err := g.Share(shared, families); err != nil {
+	if err := g.Share(shared, columnTask, families); err != nil {
 		return g, err
 	}
 
@@ -169,7 +169,8 @@ func (f *sweepFlags) reproducesPaper(shared settings.Request, families map[strin
 			return false
 		}
 	}
-	usesSuperGLUE := shared.Data != "" && shared.TaskConfigs == nil && !slices.Contains(f.tasks, dataset.Pairs)
+	hasOwnTask := shared.Columns != nil || shared.TaskConfigs != nil
+	usesSuperGLUE := shared.Data != "" && !hasOwnTask && !slices.Contains(f.tasks, dataset.Pairs)
 	return f.preset != "custom" && f.models != nil && usesSuperGLUE
 }
 

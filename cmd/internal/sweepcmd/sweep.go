@@ -112,7 +112,7 @@ func Sweep() *cli.Command {
 func (f *sweepFlags) prepare(
 	ctx context.Context, cmd *cli.Command, shared *jobflags.Flags, logger *slog.Logger,
 ) (grid sweep.Grid, err error) {
-	request, err := shared.Shared(ctx, logger, io.Discard)
+	request, columnTask, err := shared.Shared(ctx, logger, io.Discard)
 	if err != nil {
 		return grid, err
 	}
@@ -149,7 +149,7 @@ func (f *sweepFlags) prepare(
 		}
 	}
 
-	grid, err = f.grid(cmd, request, families)
+	grid, err = f.grid(cmd, request, columnTask, families)
 	if err == nil {
 		err = checkRuns(grid)
 	}

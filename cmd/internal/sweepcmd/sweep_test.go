@@ -28,10 +28,10 @@ func gridOf(t *testing.T, f sweepFlags, family job.Family, args ...string) (swee
 	cmd := cli.NewCommand("dpt sweep", "", "")
 	shared := jobflags.BindShared(cmd)
 	require.NoError(t, cmd.Parse(args))
-	request, err := shared.Shared(t.Context(), nil, io.Discard)
+	request, columnTask, err := shared.Shared(t.Context(), nil, io.Discard)
 	require.NoError(t, err)
 
-	return f.grid(cmd, request, map[string]job.Family{f.backbones()[0]: family})
+	return f.grid(cmd, request, columnTask, map[string]job.Family{f.backbones()[0]: family})
 }
 
 // Without --models, presets are scaled down unless flags override them.
@@ -117,6 +117,40 @@ func TestSweepAppliesTheRecipeToEachRun(t *testing.T) {
 
 		got := resolved{r.PromptLayers, r.Optimizer, r.PromptLength, r.MicroBatch, r.LR}
 		assert.Equalf(t, c.want, got, "%s on %s, %s %s", c.method, c.task, c.family, c.args)
+	}
+}
+
+// The template of a task that the columns define depends on the model, as in dpt train. Every
+// method is scored on the same holdout.
+func TestSweepResolvesColumnsForEachModel(t *testing.T) {
+	rows := "text,label\n"
+	for i := range 100 {
+		rows += fmt.Sprintf("text %d,%s\n", i, []string{"no", "yes"}[i%2])
+	}
+	data := cmdtest.WriteFile(t, t.TempDir(), "train.csv", rows)
+
+	for _, c := range []struct {
+		models []string
+		family job.Family
+		want   string
+	}{
+		{[]string{"intfloat/e5-small-v2@" + strings.Repeat("a", 40)}, job.Encoder, "query: {text}"},
+		{[]string{"sentence-transformers/all-MiniLM-L6-v2"}, job.Encoder, "{text}"},
+		{nil, job.EncoderDecoder, "{text}"},
+	} {
+		f := sweepFlags{preset: "custom", models: c.models, methods: []string{"head", "lora"}}
+		g, err := gridOf(t, f, c.family, "--data", data, "--text-column", "text", "--label-column", "label")
+		require.NoError(t, err)
+		require.NoError(t, checkSplits(g))
+		require.NotEmpty(t, g.Runs())
+
+		for _, run := range g.Runs() {
+			s, err := g.RunSettings(run)
+			require.NoError(t, err)
+			assert.Equal(t, run.Model, s.Model, run.Key())
+			assert.Equal(t, c.want, s.TaskConfigs[0].Source, run.Key())
+			assert.True(t, s.TaskConfigs[0].Holdout, run.Key())
+		}
 	}
 }
 
