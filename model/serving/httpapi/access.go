@@ -55,6 +55,10 @@ func (t *Tokens) refresh() error {
 			return fmt.Errorf("tokens: %s: line %d has %d characters, want at least 16",
 				t.path, i+1, len(line))
 		}
+		if strings.ContainsFunc(line, func(r rune) bool { return r <= ' ' || r > '~' }) {
+			// The line may be an error message, or a comment after a byte order mark.
+			return fmt.Errorf("tokens: %s: line %d is not a token, want printable ASCII without spaces", t.path, i+1)
+		}
 		hashes = append(hashes, sha256.Sum256([]byte(line)))
 	}
 

@@ -23,3 +23,12 @@ func TestTokenFileFailsClosed(t *testing.T) {
 		assert.Falsef(t, tokens.has(token, logger), "a revoked token is accepted with the file %q", content)
 	}
 }
+
+func TestTextIsNotAToken(t *testing.T) {
+	for _, line := range []string{"error: permission denied", "\ufeff#tokens-of-the-support-team"} {
+		path := filepath.Join(t.TempDir(), "tokens")
+		testutil.WriteFile(t, path, []byte(line))
+		tokens := &Tokens{path: path}
+		assert.False(t, tokens.has(line, slog.New(slog.DiscardHandler)), line)
+	}
+}
