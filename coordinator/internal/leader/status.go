@@ -108,6 +108,13 @@ func (g *generation) recordComputed(e *fsmpb.StepCommitted, p *job.StepPlan) {
 	})
 }
 
+// mayReconnect reports whether workers of the previous leader are missing, but may still be looking
+// for this one. They notice the loss of a leader's machine only after the heartbeat timeout.
+func (jr *jobRun) mayReconnect(now time.Time) bool {
+	missing := jr.started && len(jr.workers.All()) < jr.expected
+	return missing && now.Before(jr.rejoinBy.Add(jr.cfg.HeartbeatTimeout))
+}
+
 // waitReason describes what the job is waiting for, or returns "".
 func (l *Leader) waitReason() string {
 	missing := l.run.requiredWorkers() - len(l.run.available())
@@ -120,6 +127,8 @@ func (l *Leader) waitReason() string {
 		return ""
 	case l.workers.Loading() >= missing:
 		return fmt.Sprintf("waiting for %s to load the model", format.Count(missing, "worker"))
+	case l.run.mayReconnect(time.Now()):
+		return fmt.Sprintf("waiting for %s to reconnect", format.Count(l.run.expected-len(l.run.available()), "worker"))
 	}
 
 	reason := fmt.Sprintf("waiting for %s; start one with dpt-worker --coord %s",

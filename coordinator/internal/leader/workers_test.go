@@ -181,6 +181,21 @@ func TestWaitingForLoadingWorkers(t *testing.T) {
 	}
 }
 
+// After a failover, the status must not ask for new workers while the old ones are reconnecting.
+func TestWaitingForReconnectingWorkers(t *testing.T) {
+	j := fleetJob(t, 1)
+	l := fleetLeader(t, j, fleetNode(t, j), 1)
+	l.cfg.MinNodes = 1
+	l.run.started = true
+	l.run.expected = 3
+
+	l.rejoinBy = time.Now().Add(time.Hour)
+	assert.Equal(t, "waiting for 3 workers to reconnect", l.waitReason())
+
+	l.rejoinBy = time.Time{}
+	assert.Contains(t, l.waitReason(), "waiting for 1 worker; start one")
+}
+
 // An unreadable output directory blocks a queued job instead of failing it.
 func TestUnreadableOutputsBlockJob(t *testing.T) {
 	j := fleetJob(t, 1)
