@@ -76,10 +76,11 @@ func ReadArchitecture(dir string) (nn.Architecture, error) {
 
 // ReadArchitectureFS is ParseArchitecture for the files at the root of fsys.
 func ReadArchitectureFS(fsys fs.FS) (nn.Architecture, error) {
-	return ParseArchitecture(func(name string) []byte {
-		data, _ := fs.ReadFile(fsys, name) // An unreadable file counts as absent.
-		return data
-	})
+	files, err := checkpoint.ReadConfigFiles(fsys)
+	if err != nil {
+		return nil, err
+	}
+	return ParseArchitecture(func(name string) []byte { return files[name] })
 }
 
 // Inspect returns the architecture of a checkpoint, after checking the names and shapes of its

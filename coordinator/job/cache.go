@@ -16,6 +16,7 @@ import (
 
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/injected"
+	"github.com/dptune/dpt/internal/panics"
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model/hub"
 )
@@ -48,7 +49,8 @@ func RetryDelay(n int) time.Duration { return time.Second << min(n-1, 5) }
 type Cache struct {
 	Logger *slog.Logger
 	// FindModel resolves a job's model name to a directory. If it is nil, the name is used as a
-	// path. ctx is canceled when no caller is waiting for the job.
+	// path. With Roots, it is called only for names on the hub. ctx is canceled when no caller is
+	// waiting for the job.
 	FindModel func(ctx context.Context, model string) (dir string, err error)
 	// FindData resolves a job's data setting to a directory. If it is nil, the setting is used as a
 	// path.
@@ -223,14 +225,12 @@ func (c *Cache) read(ctx context.Context, request, spec []byte) (*Handle, error)
 	}
 
 	isHubModel := hub.IsName(s.Model)
-	if c.FindModel != nil {
-		s.Model, err = c.FindModel(ctx, PinModel(s.Model, spec))
-		if err != nil {
-			if _, refused := errors.AsType[*hub.RefusedError](err); refused {
-				return nil, err
-			}
-			return nil, UnavailableError{err}
+	s.Model, err = c.findModel(ctx, PinModel(s.Model, spec), isHubModel)
+	if err != nil {
+		if _, refused := errors.AsType[*hub.RefusedError](err); refused {
+			return nil, err
 		}
+		return nil, UnavailableError{err}
 	}
 
 	roots := c.Roots
@@ -264,6 +264,23 @@ func (c *Cache) read(ctx context.Context, request, spec []byte) (*Handle, error)
 		return nil, err
 	}
 	return j.Handle(), nil
+}
+
+// findModel returns the directory of a job's model. It runs in the coordinator, which a panic in
+// the parser of a hub model's config must not stop.
+func (c *Cache) findModel(ctx context.Context, model string, isHubModel bool) (dir string, err error) {
+	switch {
+	case c.FindModel == nil:
+		return model, nil
+	case c.Roots != nil && !isHubModel: // FindModel is not confined to the roots.
+		return hub.InCache(c.Roots, model)
+	}
+
+	err = panics.Catch(func() (err error) {
+		dir, err = c.FindModel(ctx, model)
+		return err
+	})
+	return dir, err
 }
 
 // loadFiles loads a submitted job. A panic in a parser fails the job instead of the process.

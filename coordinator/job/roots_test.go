@@ -232,3 +232,28 @@ func TestLoadParsesExportedFiles(t *testing.T) {
 		slices.ContainsFunc(tokenizer.Files(), func(name string) bool { return j.ExportedFiles[name] != nil }),
 		"got %d files, want the tokenizer's among them", len(j.ExportedFiles))
 }
+
+// The ref of a cached repository may become a link to a secret after CheckRoots has passed.
+func TestFindModelIsConfined(t *testing.T) {
+	root := t.TempDir()
+	repo := filepath.Join(root, "models--org--t5")
+	snapshot := filepath.Join(repo, "snapshots", strings.Repeat("a", 40))
+	secret := filepath.Join(t.TempDir(), "secret")
+	testutil.WriteFile(t, secret, []byte(strings.Repeat("b", 40)))
+	require.NoError(t, os.MkdirAll(snapshot, 0o700))
+	require.NoError(t, os.Mkdir(filepath.Join(repo, "refs"), 0o700))
+	require.NoError(t, os.Symlink(secret, filepath.Join(repo, "refs", "main")))
+
+	c := &Cache{Roots: []string{root}}
+	c.FindModel = func(ctx context.Context, name string) (string, error) { return hub.Locate(ctx, name, nil) }
+	dir, err := c.findModel(t.Context(), repo, false)
+	require.NoError(t, err)
+	assert.Equal(t, snapshot, dir)
+}
+
+func TestPanicInFindModelBlocksOneJob(t *testing.T) {
+	s := filesIn(t, t.TempDir())
+	c := &Cache{FindModel: func(context.Context, string) (string, error) { panic("invalid config") }}
+	_, err := loadThrough(t, c, s)
+	assert.Truef(t, IsUnavailable(err), "got %v, want an unavailable job", err)
+}

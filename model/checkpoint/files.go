@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"path"
 	"slices"
 )
 
@@ -16,6 +17,31 @@ func ConfigFiles() []string {
 		"modules.json", "sentence_bert_config.json", "config_sentence_transformers.json", "1_Pooling/config.json",
 		"2_Dense/config.json", "2_Dense/model.safetensors", "3_Dense/config.json", "3_Dense/model.safetensors",
 	}
+}
+
+// maxConfig limits the JSON files that ReadConfigFiles returns, in bytes. Parsing one can take
+// a hundred times its size.
+const maxConfig = 4 << 20
+
+// ReadConfigFiles returns the contents of the [ConfigFiles] in fsys, by name. An unreadable file
+// counts as absent. A large one is an error, because a coordinator parses these files in its own
+// process before it downloads a model.
+func ReadConfigFiles(fsys fs.FS) (map[string][]byte, error) {
+	files := map[string][]byte{}
+	for _, name := range ConfigFiles() {
+		limit := int64(maxJSON)
+		if path.Ext(name) == ".json" {
+			limit = maxConfig
+		}
+		if info, err := fs.Stat(fsys, name); err == nil && info.Size() > limit {
+			return nil, fmt.Errorf("read %s: %d bytes, want at most %d", name, info.Size(), limit)
+		}
+
+		if data, err := fs.ReadFile(fsys, name); err == nil {
+			files[name] = data
+		}
+	}
+	return files, nil
 }
 
 // FindWeights returns the name of the weights file or of the shard index, given a test for file

@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/fstest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -399,4 +400,10 @@ func TestInCacheListsOnlyCommits(t *testing.T) {
 	_, err := InCache(nil, repo)
 	require.ErrorContains(t, err, "0 revisions")
 	assert.NotContains(t, err.Error(), "snapshots: private")
+}
+
+func TestInCacheReadsOnlyTheStartOfARef(t *testing.T) {
+	commit := strings.Repeat("a", 40)
+	repo := fstest.MapFS{"refs/main": {Data: []byte(commit + strings.Repeat("\n", 1<<10) + "unread")}}
+	assert.Equal(t, commit, mainRef(repo))
 }

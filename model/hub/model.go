@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -217,8 +218,7 @@ func InCache(roots fsutil.Roots, dir string) (string, error) {
 		return dir, nil
 	}
 
-	ref, _ := fs.ReadFile(repo, "refs/main") // A download of a pinned commit writes no ref.
-	if commit := strings.TrimSpace(string(ref)); isCommit(commit) {
+	if commit := mainRef(repo); isCommit(commit) {
 		return filepath.Join(dir, "snapshots", commit), nil
 	}
 
@@ -233,4 +233,18 @@ func InCache(roots fsutil.Roots, dir string) (string, error) {
 			dir, len(commits), strings.Join(commits, ", "))
 	}
 	return filepath.Join(dir, "snapshots", commits[0]), nil
+}
+
+// mainRef returns the start of a cached repository's ref of main, or "". A download of a pinned
+// commit writes no ref.
+func mainRef(repo fs.FS) string {
+	f, err := repo.Open("refs/main")
+	if err != nil {
+		return ""
+	}
+	defer f.Close()
+
+	const maxRef = 128 // The file may be untrusted.
+	ref, _ := io.ReadAll(io.LimitReader(f, maxRef))
+	return strings.TrimSpace(string(ref))
 }

@@ -40,6 +40,8 @@ func (m module) class() string {
 	return m.Type[strings.LastIndexByte(m.Type, '.')+1:]
 }
 
+func (m module) sharesFiles(other module) bool { return m.Path == other.Path }
+
 // encoder is an architecture with the modules of sentence-transformers.
 type encoder struct {
 	nn.Architecture
@@ -72,6 +74,9 @@ func Wrap(arch nn.Architecture, file func(name string) []byte) (nn.Architecture,
 		case i == 0 && class == "Transformer" && m.Path == "":
 		case i == 1 && class == "Pooling":
 			err = e.readPooling(file, m.Path)
+		case class == "Dense" && slices.ContainsFunc(modules[:i], m.sharesFiles):
+			// Each repetition would hold another copy of the weights.
+			err = fmt.Errorf("%s: module %d repeats the directory %q, want one for each module", modulesFile, i, m.Path)
 		case i > 1 && class == "Dense" && !e.pooling.Normalize:
 			err = e.readDense(file, m.Path)
 		case i > 1 && class == "Normalize":
