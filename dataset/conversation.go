@@ -6,6 +6,7 @@ import (
 	"errors"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/dptune/dpt/dataset/internal/rows"
@@ -42,6 +43,7 @@ const (
 	toolsField   = "tools"
 	systemField  = "system"
 	inputField   = "input"   // In the Alpaca format, this continues a prompt that is a text.
+	contextField = "context" // This is the name of inputField in the Dolly format.
 	historyField = "history" // In the Alpaca format, this holds earlier pairs of a prompt and a reply.
 )
 
@@ -51,7 +53,7 @@ var unsupportedFields = []string{
 	"image", "images", "video", "videos", "audio", "audios",
 }
 
-// preferenceFields mark a reply as undesirable if they are false.
+// preferenceFields mark a reply as undesirable if they are false, or a number that is not positive.
 var preferenceFields = []string{"label", "kto_tag"}
 
 // OptionalFields returns the fields that affect an example if a row has them, besides those of
@@ -62,16 +64,17 @@ func (d TaskConfig) OptionalFields() []string {
 	}
 	fields := slices.Concat([]string{toolsField, systemField}, unsupportedFields, preferenceFields)
 	if d.Completion != "" {
-		fields = append(fields, inputField, historyField)
+		fields = append(fields, contextField, inputField, historyField)
 	}
 	return slices.DeleteFunc(fields, func(name string) bool { return name == d.Messages || name == d.Completion })
 }
 
-// ConversationColumns recognizes the columns of OpenAI's, ShareGPT's, TRL's and Alpaca's formats.
-// It returns TaskConfig.Messages and TaskConfig.Completion, which are empty for other columns.
+// ConversationColumns recognizes the columns of OpenAI's, ShareGPT's, TRL's, Alpaca's and Dolly's
+// formats. It returns TaskConfig.Messages and TaskConfig.Completion, which are empty for other
+// columns.
 func ConversationColumns(columns []string) (messages, completion string) {
 	for _, format := range [][2]string{
-		{"messages"}, {"prompt", "completion"}, {"conversations"}, {"instruction", "output"},
+		{"messages"}, {"prompt", "completion"}, {"conversations"}, {"instruction", "output"}, {"instruction", "response"},
 	} {
 		hasCompletion := format[1] == "" || slices.Contains(columns, format[1])
 		if slices.Contains(columns, format[0]) && hasCompletion {
@@ -150,12 +153,7 @@ func (d TaskConfig) readConversation(o rows.Object, inference bool) Example {
 	d.rejectUnsupported(o)
 	messages := d.readPrompt(o, inference)
 	if raw, ok := o.Find(d.Completion); ok && d.Completion != "" && string(raw) != "null" {
-		if holdsMessages(o, d.Messages) { // As in TRL, only the completion has a loss.
-			for i, m := range messages {
-				messages[i].Unlearned = m.Role == tokenizer.Assistant
-			}
-		}
-		messages = append(messages, readMessages(o, d.Completion, tokenizer.Assistant)...)
+		messages = d.appendCompletion(o, messages)
 	}
 
 	if system := d.optionalText(o, systemField); system != "" && len(messages) > 0 {
@@ -176,6 +174,20 @@ func (d TaskConfig) readConversation(o rows.Object, inference bool) Example {
 		}
 	}
 	return e
+}
+
+// appendCompletion adds the task's Completion field to the messages of its prompt.
+func (d TaskConfig) appendCompletion(o rows.Object, messages []tokenizer.Message) []tokenizer.Message {
+	raw, _ := o.Find(d.Completion)
+	switch {
+	case holdsMessages(o, d.Messages): // As in TRL, only the completion has a loss.
+		for i, m := range messages {
+			messages[i].Unlearned = m.Role == tokenizer.Assistant
+		}
+	case raw[0] == '"': // The reply to a text is a text, even if it is JSON.
+		return append(messages, tokenizer.Message{Role: tokenizer.Assistant, Content: o.Plain(d.Completion)})
+	}
+	return append(messages, readMessages(o, d.Completion, tokenizer.Assistant)...)
 }
 
 // cutReply separates the last reply, if the messages end with one. For training, it discards the
@@ -230,8 +242,13 @@ func (d TaskConfig) rejectUnsupported(o rows.Object) {
 		if !d.hasOptional(o, field) {
 			continue
 		}
-		if text, _ := rows.PlainText(o.Fields[field]); strings.EqualFold(text, "false") {
-			o.Fail("field %q marks the reply as undesirable, but it would be learned; remove such rows", field)
+
+		text, _ := rows.PlainText(o.Fields[field])
+		text = strings.TrimSpace(text)
+		number, err := strconv.ParseFloat(text, 64)
+		if strings.EqualFold(text, "false") || (err == nil && number <= 0) {
+			o.Fail("field %q marks the reply as undesirable, but it would be learned; remove such rows, or the "+
+				"field if it has another meaning", field)
 		}
 	}
 }
@@ -262,7 +279,12 @@ func (d TaskConfig) readPrompt(o rows.Object, inference bool) (messages []tokeni
 	}
 	messages = append(messages, readMessages(o, d.Messages, textRole)...)
 
-	if input := d.optionalText(o, inputField); input != "" && len(messages) > 0 {
+	for _, field := range []string{contextField, inputField} {
+		input := d.optionalText(o, field)
+		if input == "" || len(messages) == 0 {
+			continue
+		}
+
 		last := &messages[len(messages)-1]
 		if last.Content != "" {
 			last.Content += "\n\n"
@@ -273,16 +295,23 @@ func (d TaskConfig) readPrompt(o rows.Object, inference bool) (messages []tokeni
 }
 
 // listOfMessages matches the start of JSON that is a conversation and not the text of one message.
-var listOfMessages = regexp.MustCompile(`^\[\s*\{\s*"(role|content|from|value)"`)
+var listOfMessages = regexp.MustCompile(
+	`^\[\s*\{[^{}]*"(role|from)"\s*:\s*"(system|developer|user|assistant|human|gpt)"`)
 
 // holdsMessages reports whether a field is a list of messages, which may be JSON in a string.
 func holdsMessages(o rows.Object, field string) bool {
-	raw := embeddedJSON(o, field)
-	var list []struct{ Role, From string }
-	if json.Unmarshal(raw, &list) == nil {
-		return len(list) > 0 && list[0].Role+list[0].From != ""
+	raw, _ := o.Find(field)
+	text := embeddedJSON(o, field)
+	var list []map[string]json.RawMessage
+	if json.Unmarshal(text, &list) != nil || len(list) == 0 {
+		return listOfMessages.Match(text) // Reading the field reports the syntax error.
 	}
-	return listOfMessages.Match(raw) // Reading the field reports the syntax error.
+
+	has := func(key string) bool { return list[0][key] != nil }
+	if raw[0] == '[' { // A list cannot be a text.
+		return has("role") || has("from")
+	}
+	return (has("role") && (has("content") || has("tool_calls"))) || (has("from") && has("value"))
 }
 
 // embeddedJSON returns the value of a field or, if that is a string, its text.

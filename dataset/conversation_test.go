@@ -80,6 +80,11 @@ func TestInvalidConversations(t *testing.T) {
 		"[" + question + ", " + reply + `], "image": "a.png"`:               `"image" is not supported`,
 		"[" + question + ", " + reply + `], "documents": ["d"]`:             `"documents" is not supported`,
 		"[" + question + ", " + reply + `], "system_prompt": "s"`:           `"system_prompt" is not supported`,
+
+		"[" + question + ", " + reply + `], "label": 0`:         "undesirable",
+		"[" + question + ", " + reply + `], "label": "0.0"`:     "undesirable",
+		"[" + question + ", " + reply + `], "kto_tag": "false"`: "undesirable",
+		`[{"role": "tool", "content": [ ]}, ` + reply + "]":     "list without parts",
 	} {
 		files := fstest.MapFS{"train.jsonl": {Data: []byte(`{"turns": ` + list + "}")}}
 		_, err := LoadTraining(files, conversationTask(t), DPT)
@@ -153,6 +158,28 @@ func TestPublishedFormats(t *testing.T) {
 		"Alpaca without instruction": {
 			`{"instruction": "", "input": "[]", "output": "a"}`, "",
 			[]tokenizer.Message{{Role: "user", Content: "[]"}, answer},
+		},
+		"Dolly": {
+			`{"instruction": "i", "context": "c", "response": "a", "category": "qa"}`, "",
+			[]tokenizer.Message{{Role: "user", Content: "i\n\nc"}, answer},
+		},
+		"JSON as texts": {
+			`{"instruction": "[{\"role\": \"admin\"}]", "output": "[{\"from\": \"A\", \"value\": 1}]"}`, "",
+			[]tokenizer.Message{
+				{Role: "user", Content: `[{"role": "admin"}]`},
+				{Role: "assistant", Content: `[{"from": "A", "value": 1}]`},
+			},
+		},
+		"invalid JSON as a reply": {
+			`{"prompt": [` + question + `], "completion": "[{\"value\": 3},"}`, "",
+			[]tokenizer.Message{user, {Role: "assistant", Content: `[{"value": 3},`}},
+		},
+		"KTO's desirable reply": {
+			`{"prompt": "q", "completion": "a", "label": 1}`, "", []tokenizer.Message{user, answer},
+		},
+		"an empty list as a result": {
+			`{"messages": [{"role": "tool", "content": "[]"}, ` + reply + "]}", "",
+			[]tokenizer.Message{{Role: "tool", Content: "[]"}, answer},
 		},
 		"TRL's earlier replies": {
 			`{"prompt": [` + question + ", " + reply + ", " + question + `], "completion": [` + reply + "]}", "",

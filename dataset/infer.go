@@ -149,7 +149,7 @@ func (d *TaskConfig) inferConversation(fsys fs.FS, log *slog.Logger) error {
 
 	fields := source.fields()
 	isVerbatim := len(fields) == 1 && d.Source == "{"+fields[0]+"}"
-	related := []string{toolsField, systemField, inputField, historyField}
+	related := []string{toolsField, systemField, contextField, inputField, historyField}
 	ignored := map[string]bool{}
 	conversational := isVerbatim
 	_, err = d.scan(fsys, related, func(o rows.Object) {

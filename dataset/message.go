@@ -60,6 +60,9 @@ func readMessage(item rows.Object) tokenizer.Message {
 	switch {
 	case speaker == shareGPTCall:
 		m.ToolCalls = readShareGPTCalls(item, contentKey)
+	case !isReply && isEmptyList(item.Fields[contentKey]):
+		item.Fail(`field %q is a list without parts; write the content as a string, such as "[]"`,
+			item.Path(contentKey))
 	case m.ToolCalls == "" || item.Has(contentKey):
 		m.Content = readContent(item, contentKey)
 	}
@@ -67,6 +70,10 @@ func readMessage(item rows.Object) tokenizer.Message {
 		item.Fail("field %q is empty; write the reply, or remove the row", item.Path(contentKey))
 	}
 	return m
+}
+
+func isEmptyList(raw json.RawMessage) bool {
+	return string(bytes.Join(bytes.Fields(raw), nil)) == "[]"
 }
 
 // hasNoWeight reports whether a message has the weight 0. Only a reply may have the weight 1.
