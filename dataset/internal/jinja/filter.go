@@ -65,8 +65,7 @@ func (c call) textFilter(name string, t Text) any {
 	case "trim":
 		return c.textMethod(t, "strip")
 	case "title":
-		isSeparator := func(r rune) bool { return isSpace(r) || strings.ContainsRune("-({[<", r) }
-		return t.convert(caseChanger(name, isSeparator))
+		return c.changeCase(t, titleFilter)
 	case "format":
 		return c.percentFormat(t, c.positional)
 	case "indent":
@@ -158,7 +157,7 @@ func (r *rendering) sortKey(caseSensitive, path any) func(item any) any {
 	return func(item any) any {
 		key := r.path(item, path)
 		if is[Text](key) && !truthy(or(caseSensitive, false)) {
-			return Plain(strings.ToLower(r.wantText(key).String))
+			return Plain(r.changeCase(r.wantText(key), "lower").String)
 		}
 		return key
 	}

@@ -174,7 +174,7 @@ func (c call) textMethod(t Text, name string) any {
 		return c.braceFormat(t)
 	case "upper", "lower", "title", "capitalize":
 		c.bind(name)
-		return t.convert(caseChanger(name, func(r rune) bool { return !unicode.IsLetter(r) }))
+		return c.changeCase(t, name)
 	case "isdigit":
 		return t.String != "" && strings.TrimFunc(t.String, unicode.IsDigit) == ""
 	case "isspace":
@@ -300,19 +300,4 @@ func (r *rendering) lines(t Text) (lines []any) {
 		at += size
 	}
 	return lines
-}
-
-// caseChanger implements upper, lower, capitalize and title, whose words start after a separator.
-// Its result takes the consecutive parts of one text.
-func caseChanger(method string, isSeparator func(rune) bool) func(string) string {
-	startsWord := method != "lower"
-	change := func(r rune) rune {
-		upper := startsWord || method == "upper"
-		startsWord = method == "title" && isSeparator(r)
-		if upper {
-			return unicode.ToUpper(r)
-		}
-		return unicode.ToLower(r)
-	}
-	return func(part string) string { return strings.Map(change, part) }
 }

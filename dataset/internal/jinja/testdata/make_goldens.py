@@ -7,7 +7,7 @@ import json
 from transformers.utils.chat_template_utils import _compile_jinja_template
 
 VARIABLES = {
-    "s": " Héllo, <wörld>\n", "n": None,
+    "s": " Héllo, <wörld>\n", "n": None, "g": "ßa straße ﬁn ǆa İI ΟΔΟΣ ΑΣ Σ ΑΣ.Α Α'Σ' 東a ŉ ᾳᾼ",
     "d": {"b": 1, "a": [1.5, True, None, "it's"], "items": "x", "C": {}},
     "ms": [{"role": "user", "content": "q"}, {"role": "assistant", "content": "A"}, {"role": "user", "content": "r"}],
 }
@@ -46,6 +46,7 @@ ms | selectattr('x') | length ; 1 if ms | selectattr('x') else 2 ; [0, 1, 2] | s
 ms | sort(attribute='content') | join(attribute='content') ; [1, 2] | sum ; [1, 2] | reverse | list ; ms | last
 n is none ; 0 is false ; s is iterable ; n is iterable ; u is iterable ; d is mapping ; d is sequence ; true is number
 3 is odd ; 4 is divisibleby 2 ; 1 is in [1] ; n is not string ; true is sameas true ; 1 | nope ; 1 is nope
+g | upper ; g | lower ; g | title ; g | capitalize ; g.title() ; 'ǆA' | capitalize ; ['ας', 'ΑΣ'] | unique | list
 strftime_now('%d %b %Y, %-d %B %A') ; raise_exception('no')
 """
 
