@@ -102,12 +102,31 @@ func openCausal(data []byte, post *postProcessor, cfg *config) (Tokenizer, error
 		return nil, err
 	}
 
+	if err := t.checkEmbedded(cfg); err != nil {
+		return nil, err
+	}
+
 	var err error
 	t.leading, err = post.leadingTokens(t.VocabSize())
 	if err != nil && cfg.Chat == "" { // A template writes these tokens itself.
 		return nil, fmt.Errorf("post_processor: %w", err)
 	}
 	return t, t.setChat(ChatFormat{Template: string(cfg.Chat), Arguments: ChatArguments(false)})
+}
+
+// checkEmbedded rejects a named token of the template that Transformers would add to the tokenizer.
+func (t *causal) checkEmbedded(cfg *config) error {
+	added := map[string]bool{}
+	for _, a := range t.added {
+		added[a.Content] = true
+	}
+	for _, name := range slices.Sorted(maps.Keys(cfg.embedded)) {
+		if !added[cfg.embedded[name]] {
+			return fmt.Errorf("it lacks the added token %.40q, which the chat template uses as %.40s: load the "+
+				"tokenizer in Python and save it again", cfg.embedded[name], name)
+		}
+	}
+	return nil
 }
 
 // setSteps sets the normalizer and the pre-tokenizer.
@@ -317,20 +336,15 @@ func DescribeBPE(t Tokenizer) (BPE, bool) {
 		return BPE{}, false
 	}
 
-	prompt, _, _ := EncodePrompt(t, probe, 0) // It is empty if the template needs another conversation.
-	addBOS := slices.Equal(c.leading, []int32{c.bos}) && len(prompt) > 0 && prompt[0] == c.bos
+	addBOS, prefix := c.promptStart(probe)
 	out := BPE{
 		Pieces: slices.Clone(c.pieces), Added: maps.Clone(c.silent), Splitter: c.splitter, WholeWords: c.wholeWords,
-		BOS: c.bos, AddBOS: addBOS, ChatTemplate: StandaloneTemplate(t),
+		BOS: c.bos, AddBOS: addBOS, ChatTemplate: StandaloneTemplate(t), PromptPrefix: prefix,
 		AddSpace: c.spaces.prepend == prependAlways || c.spaces.prepend == prependExtra,
 	}
 
-	text, _ := PromptText(t, probe)
-	if c.spaces.prepend == prependFirst && len(prompt) > 0 && !strings.HasPrefix(text, " ") {
-		if _, isAdded := c.silent[prompt[0]]; !isAdded {
-			out.PromptPrefix = " "
-			out.ChatTemplate = "{{ ' ' }}{# The tokenizer adds this space. #}\n" + out.ChatTemplate
-		}
+	if prefix != "" {
+		out.ChatTemplate = "{{ ' ' }}{# The tokenizer adds this space. #}\n" + out.ChatTemplate
 	}
 
 	byRank := func(a, b [2]int32) int { return cmp.Compare(c.merges[a].rank, c.merges[b].rank) }
@@ -339,6 +353,35 @@ func DescribeBPE(t Tokenizer) (BPE, bool) {
 	}
 
 	return out, true
+}
+
+// promptStart returns the values of BPE.AddBOS and BPE.PromptPrefix that suit a conversation.
+func (t *causal) promptStart(c Conversation) (addBOS bool, prefix string) {
+	prompt, _, _ := EncodePrompt(t, c, 0)
+	if len(prompt) == 0 { // The template needs another conversation.
+		return false, ""
+	}
+
+	text, _ := PromptText(t, c)
+	_, isAdded := t.silent[prompt[0]]
+	if t.spaces.prepend == prependFirst && !isAdded && !strings.HasPrefix(text, " ") {
+		prefix = " "
+	}
+	return slices.Equal(t.leading, []int32{t.bos}) && prompt[0] == t.bos, prefix
+}
+
+// GGUFChangesStart reports whether llama.cpp and Ollama start the prompt of a conversation with
+// other tokens than t. They apply BPE.AddBOS and BPE.PromptPrefix to all conversations alike.
+func GGUFChangesStart(t Tokenizer, c Conversation) bool {
+	decoder, prompt, err := renderPrompt(t, c)
+	if err != nil {
+		return false
+	}
+
+	addsBOS, prefix := decoder.promptStart(probe)
+	wantsBOS, wantedPrefix := decoder.promptStart(c)
+	doublesSpace := decoder.spaces.prepend == prependAlways && strings.HasPrefix(prompt.String, " ")
+	return (addsBOS && !wantsBOS) || prefix != wantedPrefix || doublesSpace
 }
 
 // Drops reports whether t skips part of a text without an unknown token. Like the tokenizers

@@ -152,15 +152,12 @@ func literal(value any) string {
 
 var timeCall = regexp.MustCompile(`\bstrftime_now\(\s*("[^"\\]*"|'[^'\\]*')\s*\)`)
 
-// StandaloneTemplate returns a chat template that gives the text of t in other programs, whatever
-// arguments they pass and whatever the date. It returns "" unless t is a decoder-only model's.
-func StandaloneTemplate(t Tokenizer) string {
-	c, ok := t.(*causal)
-	if !ok {
-		return ""
-	}
+// timeTest matches a use of strftime_now that does not read the time.
+var timeTest = regexp.MustCompile(`\bstrftime_now\s+is\s`)
 
-	source := timeCall.ReplaceAllStringFunc(c.templateSource(c.chat.ChatFormat), func(call string) string {
+// withFixedDate returns a template in which strftime_now formats templateDate.
+func withFixedDate(source string) string {
+	source = timeCall.ReplaceAllStringFunc(source, func(call string) string {
 		quoted := timeCall.FindStringSubmatch(call)[1]
 		text, err := jinja.Strftime(templateDate, quoted[1:len(quoted)-1])
 		if err != nil {
@@ -169,11 +166,34 @@ func StandaloneTemplate(t Tokenizer) string {
 		return literal(text)
 	})
 
+	macro := jinja.StrftimeMacro(templateDate)
+	computesFormat := strings.Contains(timeTest.ReplaceAllString(source, ""), "strftime_now")
+	if computesFormat && !strings.Contains(source, macro) {
+		return macro + source
+	}
+	return source
+}
+
+// assignment returns the statement that sets a variable to a boolean or a string.
+func assignment(name string, value any) string {
+	return "{% set " + name + " = " + literal(value) + " %}\n"
+}
+
+// StandaloneTemplate returns a chat template that gives the text of t in other programs, whatever
+// arguments they pass and whatever the date. It returns "" unless t is a decoder-only model's.
+func StandaloneTemplate(t Tokenizer) string {
+	c, ok := t.(*causal)
+	if !ok {
+		return ""
+	}
+
+	source := withFixedDate(c.templateSource(c.chat.ChatFormat))
+
 	var assignments string
 	for _, name := range slices.Sorted(maps.Keys(c.chat.Arguments)) {
-		assignment := "{% set " + name + " = " + literal(c.chat.Arguments[name]) + " %}\n"
-		if strings.Contains(source, name) && !strings.HasPrefix(source, assignments+assignment) {
-			assignments += assignment
+		statement := assignment(name, c.chat.Arguments[name])
+		if strings.Contains(source, name) && !strings.HasPrefix(source, assignments+statement) {
+			assignments += statement
 		}
 	}
 
@@ -279,31 +299,78 @@ func (t *chatTemplate) UnmarshalJSON(data []byte) error {
 		return errors.New("no chat_template has the name \"default\"")
 	}
 
-	if withTools, ok := named["tool_use"]; ok { // Transformers selects this one if there are tools.
-		source = "{% if tools %}\n" + embeddable(withTools) + "{% else %}\n" + embeddable(source) + "{% endif %}"
+	if withTools, ok := named["tool_use"]; ok {
+		source = selectingTools(source, withTools)
 	}
 	*t = chatTemplate(source)
 	return nil
 }
 
-// readChat reads chat_template.jinja, which takes precedence over tokenizer_config.json. Other
-// tokenizers must not open it, because a coordinator passes on the files that a parser has opened.
+// selectingTools combines two templates. As in Transformers, the second applies if there are tools.
+func selectingTools(source, withTools string) string {
+	return "{% if tools %}\n" + embeddable(withTools) + "{% else %}\n" + embeddable(source) + "{% endif %}"
+}
+
+// readChat completes c.Chat. The template files take precedence over tokenizer_config.json. Other
+// tokenizers must not open them, because a coordinator passes on the files that a parser opens.
 func (c *config) readChat() error {
 	if c.files == nil {
 		return nil
 	}
-	data, err := readFile(c.files, ChatFile)
+	source, found, err := readTemplate(c.files, ChatFile)
+	if err != nil {
+		return err
+	}
+	withTools, foundTools, err := readTemplate(c.files, ToolChatFile)
+	switch {
+	case err != nil:
+		return err
+	case foundTools && source == "":
+		return fmt.Errorf("%s needs a default template; add it as %s", ToolChatFile, ChatFile)
+	case foundTools:
+		c.Chat = chatTemplate(selectingTools(source, withTools))
+	case found:
+		c.Chat = chatTemplate(source)
+	}
+
+	c.embedTokens()
+	return nil
+}
+
+func readTemplate(fsys fs.FS, name string) (source string, found bool, _ error) {
+	data, err := readFile(fsys, name)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+		return "", false, nil
 	}
 
 	// Any text is valid Jinja, even a key to which the file links.
-	c.Chat = chatTemplate(data)
-	isTemplate := strings.Contains(string(data), "messages") && strings.Contains(string(data), "{{")
-	if err == nil && len(data) > 0 && !isTemplate {
-		return fmt.Errorf("%s is not a chat template, because it prints no messages; replace or remove it", ChatFile)
+	source = string(data)
+	isTemplate := strings.Contains(source, "messages") && strings.Contains(source, "{{")
+	if err == nil && source != "" && !isTemplate {
+		err = fmt.Errorf("%s is not a chat template, because it prints no messages; replace or remove it", name)
 	}
-	return err
+	return source, true, err
+}
+
+// embedTokens makes c.Chat define the named tokens that it uses, such as eot_token. That puts them
+// in adapters, which record the template, and in llama.cpp, which has only bos_token and eos_token.
+func (c *config) embedTokens() {
+	source := string(c.Chat)
+	c.embedded = map[string]string{}
+	for name := range strings.FieldsFuncSeq(source, func(r rune) bool { return !isWord(r) }) {
+		text, ok := c.variables[name]
+		if ok && argumentName.MatchString(name) && name != "bos_token" && name != "eos_token" {
+			c.embedded[name] = text
+		}
+	}
+
+	var assignments strings.Builder
+	for _, name := range slices.Sorted(maps.Keys(c.embedded)) {
+		assignments.WriteString(assignment(name, c.embedded[name]))
+	}
+	if !strings.Contains(source, assignments.String()) { // An exported template has them already.
+		c.Chat = chatTemplate(assignments.String() + source)
+	}
 }
 
 // ReadChatTemplate returns the chat template in a directory that need not have a vocabulary, or "".

@@ -15,13 +15,17 @@ import (
 
 // openChat opens a small tokenizer of a decoder-only model with the given chat template.
 func openChat(t testing.TB, template string, edits ...string) (Tokenizer, error) {
+	return OpenFS(chatFiles(t, template, edits...), "model")
+}
+
+func chatFiles(t testing.TB, template string, edits ...string) fstest.MapFS {
 	files := fstest.MapFS{ChatFile: {Data: []byte(template)}}
 	for _, name := range []string{jsonFile, configFile} {
 		data, err := os.ReadFile("../../model/parity/testdata/decoders/qwen3/" + name)
 		require.NoError(t, err)
 		files[name] = &fstest.MapFile{Data: []byte(strings.NewReplacer(edits...).Replace(string(data)))}
 	}
-	return OpenFS(files, "model")
+	return files
 }
 
 const echoTemplate = "{{ messages[0].content }}"
@@ -226,6 +230,80 @@ func TestEncodeExchange(t *testing.T) {
 		require.NoError(t, err, name)
 		assert.Equal(t, c.want, showLoss(tok, got), name)
 	}
+}
+
+// Like Gemma 4's, this template shows the calls, then each result with its call's name, and then the
+// content.
+func TestLossSkipsTheResultsWithinAReply(t *testing.T) {
+	tok := mustOpenChat(t, "{% for m in messages if m.role != 'tool' %}<|im_start|>{{ m.role }}:"+
+		"{% for c in m.tool_calls %}[{{ c.name }}]{% endfor %}"+
+		"{% for r in messages if r.role == 'tool' and m.tool_calls %}"+
+		"{{ m.tool_calls[loop.index0].name }}={{ r.content }}\n{% endfor %}{{ m.content }}<|im_end|>{% endfor %}"+
+		"{{ '<|im_start|>assistant:' if add_generation_prompt }}")
+	history := conversationOf("u:q", "a:x", "t:7", "t:8", "u:r")
+	history.Messages[1].ToolCalls = `[{"name": "f"}, {"name": "g"}]`
+
+	got, err := EncodeExchange(tok, history, says("y"), 0, 0)
+	require.NoError(t, err)
+	assert.Equal(t, "^user:q$^assistant:«[f][g]»f=7\ng=8\n«x$»^user:r$^assistant:«y$»", showLoss(tok, got))
+}
+
+func TestExportsFixAComputedDateFormat(t *testing.T) {
+	tok := mustOpenChat(t, "{% set format = '%-d %B %%Y %Y ' %}{{ strftime_now(format) }}"+echoTemplate)
+	standalone := StandaloneTemplate(tok)
+	assert.Equal(t, standalone, StandaloneTemplate(mustOpenChat(t, standalone)))
+
+	template, err := jinja.Compile(strings.TrimSuffix(standalone, echoTemplate))
+	require.NoError(t, err)
+	got, err := template.Render(jinja.Input{Now: templateDate.AddDate(1, 1, 1), Budget: baseBudget})
+	require.NoError(t, err)
+	assert.Equal(t, "26 July %Y 2024 ", got.String)
+}
+
+func TestTemplateForTools(t *testing.T) {
+	files := chatFiles(t, echoTemplate)
+	files[ToolChatFile] = &fstest.MapFile{Data: []byte("{{ tools[0] }}" + echoTemplate)}
+	tok, err := OpenFS(files, "model")
+	require.NoError(t, err)
+	for tools, want := range map[string]string{"": "Hello", `["f"]`: "fHello"} {
+		prompt, err := PromptText(tok, Conversation{Messages: probe.Messages, Tools: tools})
+		require.NoError(t, err)
+		assert.Equal(t, want, prompt)
+	}
+
+	read, err := ReadFiles(files)
+	require.NoError(t, err)
+	assert.Contains(t, read, ToolChatFile)
+
+	delete(files, ChatFile)
+	_, err = OpenFS(files, "model")
+	assert.ErrorContains(t, err, "needs a default template")
+}
+
+func TestTemplatesCarryTheirCustomTokens(t *testing.T) {
+	const template = "{{ eot_token }}" + echoTemplate
+	for _, field := range []string{
+		`"eot_token": "<s>"`, `"eot_token": {"content": "<s>"}`,
+		`"model_specific_special_tokens": {"eot_token": "<s>"}`,
+	} {
+		edit := []string{`"eos_token"`, field + `, "eos_token"`}
+		tok, err := openChat(t, template, edit...)
+		require.NoError(t, err, field)
+
+		// An adapter applies its template to the model's tokenizer, which lacks the name.
+		recorded, err := WithChatFormat(mustOpenChat(t, chatML), ChatFormatOf(tok))
+		require.NoError(t, err, field)
+		prompt, err := PromptText(recorded, probe)
+		require.NoError(t, err, field)
+		assert.Equal(t, "<s>Hello", prompt, field)
+
+		exported, err := openChat(t, StandaloneTemplate(tok), edit...)
+		require.NoError(t, err, field)
+		assert.Equal(t, StandaloneTemplate(tok), ChatFormatOf(exported).Template, field)
+	}
+
+	_, err := openChat(t, template, `"eos_token"`, `"eot_token": "<new>", "eos_token"`)
+	assert.ErrorContains(t, err, "uses as eot_token")
 }
 
 // The prompt of inference, and that of an export under other arguments, start the training example.

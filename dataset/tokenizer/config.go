@@ -37,9 +37,11 @@ type config struct {
 	names        []tokenName           // names lists the special tokens declared without an ID.
 	external     []addedToken          // external holds the tokens of externalFile, sorted by ID.
 	externalFile string
-	files        fs.FS         // files is the model's directory, or nil.
-	encoder      bool          // encoder is set if tokenizer.json puts a special token before the text.
-	around       *spacesAround // around comes from tokenizer.json, if present.
+	variables    map[string]string // variables holds the named tokens, such as eot_token, by name.
+	embedded     map[string]string // embedded holds the variables that Chat defines.
+	files        fs.FS             // files is the model's directory, or nil.
+	encoder      bool              // encoder is set if tokenizer.json puts a special token before the text.
+	around       *spacesAround     // around comes from tokenizer.json, if present.
 }
 
 func parseConfig(data []byte) (*config, error) {
@@ -65,7 +67,37 @@ func parseConfig(data []byte) (*config, error) {
 	}
 
 	c.addNames(configFile, c.ExtraSpecial, c.Additional)
+	c.addVariables(data)
 	return c, nil
+}
+
+// addVariables records the named tokens in a JSON file, unless an earlier file has named them. As in
+// Transformers, they are the entries of two maps, and the fields whose names end with "_token".
+func (c *config) addVariables(data []byte) {
+	if c.variables == nil {
+		c.variables = map[string]string{}
+	}
+	add := func(name string, raw json.RawMessage) {
+		var text tokenText
+		if json.Unmarshal(raw, &text) == nil && text != "" && c.variables[name] == "" {
+			c.variables[name] = string(text)
+		}
+	}
+
+	var fields map[string]json.RawMessage
+	_ = json.Unmarshal(data, &fields) // The caller has parsed it.
+	for _, key := range []string{"extra_special_tokens", "model_specific_special_tokens"} {
+		var named map[string]json.RawMessage
+		_ = json.Unmarshal(fields[key], &named) // A list has no names.
+		for name, raw := range named {
+			add(name, raw)
+		}
+	}
+	for name, raw := range fields {
+		if strings.HasSuffix(name, "_token") {
+			add(name, raw)
+		}
+	}
 }
 
 // maxLength returns model_max_length, or 0 for the huge value that means no limit.
@@ -196,6 +228,7 @@ func (c *config) readSpecialMap(fsys fs.FS) error {
 	c.BOS = cmp.Or(c.BOS, file.BOS)
 	c.EOS = cmp.Or(c.EOS, file.EOS)
 	c.addNames(specialMapFile, file.Extra, file.Additional)
+	c.addVariables(data)
 	return nil
 }
 

@@ -332,8 +332,7 @@ func (t *causal) maskHistory(c Conversation, history *tokenized) []int32 {
 		if m.Role != Assistant || m.Unlearned {
 			continue
 		}
-		if marks, found := replyMarks(history.text, i); found {
-			learned := t.earlierReply(Conversation{Messages: c.Messages[:i], Tools: c.Tools}, history, marks)
+		for _, learned := range t.earlierReply(c, i, history) {
 			for k := max(learned.Start, 1); k < min(learned.End, len(masked)); k++ {
 				masked[k] = history.ids[k]
 			}
@@ -342,25 +341,75 @@ func (t *causal) maskHistory(c Conversation, history *tokenized) []int32 {
 	return masked
 }
 
-// earlierReply returns the tokens of the reply to the messages in before. They include the end of
-// the turn only if the model stops at it, because it must not learn to write another token there.
-func (t *causal) earlierReply(before Conversation, history *tokenized, marks markedRange) Span {
+// earlierReply returns the tokens of the reply that is message i. They form two ranges if the
+// template shows the results of its calls before its content.
+func (t *causal) earlierReply(c Conversation, i int, history *tokenized) []Span {
+	marks, found := replyMarks(history.text, i)
+	if !found {
+		return nil
+	}
+
+	before := Conversation{Messages: c.Messages[:i], Tools: c.Tools}
 	start := marks.Start
 	if prompt, err := t.render(before, true); err == nil {
 		start = replyStart(history.text, marks, prompt)
 	}
 
-	end := marks.End
+	closed := marks.End
+	if c.Messages[i].ToolCalls != "" {
+		if alone, err := t.render(before.with(c.Messages[i]), false); err == nil {
+			marks, closed = withoutEcho(history.text, alone, i, marks)
+		}
+	}
+	spans := []Span{{history.index(start), history.index(t.earlierEnd(history, marks, closed))}}
+
+	isContent := func(m jinja.Mark) bool { return m.Origin == originOf(i, contentPart) }
+	if k := slices.IndexFunc(history.text.Marks, isContent); k >= 0 && history.text.Marks[k].Start >= marks.Next {
+		rest := jinja.Text{String: history.text.String, Marks: history.text.Marks[k:]}
+		content, _ := replyMarks(rest, i)
+		end := t.earlierEnd(history, content, content.End)
+		spans = append(spans, Span{history.index(content.Start), history.index(end)})
+	}
+	return spans
+}
+
+// withoutEcho shortens the range of a message that ends with the repeated name or ID of a call,
+// which some templates put before its result. alone is the text of the conversation up to that
+// message. closed is the offset up to which both texts agree after the last call.
+func withoutEcho(text, alone jinja.Text, message int, r markedRange) (_ markedRange, closed int) {
+	isNoCall := func(m jinja.Mark) bool { return m.Origin != originOf(message, callsPart) }
+	own := slices.DeleteFunc(slices.Clone(alone.Marks), isNoCall)
+	calls := slices.DeleteFunc(slices.Clone(text.Marks), isNoCall)
+	if len(own) == 0 || len(calls) <= len(own) || calls[len(own)].Start >= r.End {
+		return r, r.End
+	}
+
+	echo := calls[len(own)]
+	repeats := func(m jinja.Mark) bool { return alone.String[m.Start:m.End] == text.String[echo.Start:echo.End] }
+	if !slices.ContainsFunc(own, repeats) {
+		return r, r.End
+	}
+
+	r.End = lastMarkEnd(text, echo.Start)
+	r.Next = echo.Start
+	closing := strings.TrimRightFunc(alone.String[own[len(own)-1].End:], isPythonSpace)
+	return r, r.End + commonPrefix([]byte(closing), []byte(text.String[r.End:r.Next]))
+}
+
+// earlierEnd returns the offset at which the loss on an earlier reply ends. It includes the end of
+// the turn only if the model stops at it, because it must not learn to write another token there.
+// If no token ends the turn, the result is at least closed.
+func (t *causal) earlierEnd(history *tokenized, marks markedRange, closed int) int {
 	after := within(history.markup, marks.End, marks.Next)
 	switch token, ok := t.turnEnd(after); {
 	case ok && t.stopsAt(token.id):
-		end = token.End
+		return token.End
 	case ok:
-		end = token.Start
+		return token.Start
 	case len(after) > 0:
-		end = after[0].Start
+		return max(after[0].Start, closed)
 	}
-	return Span{history.index(start), history.index(end)}
+	return closed
 }
 
 // EncodeTarget returns the tokens with which a model would generate text as its reply to any one

@@ -24,13 +24,17 @@ const (
 	vocabFile      = "vocab.txt"
 )
 
-// ChatFile is the name of the file that holds a chat template.
-const ChatFile = "chat_template.jinja"
+const (
+	// ChatFile is the name of the file that holds a chat template.
+	ChatFile = "chat_template.jinja"
+	// ToolChatFile holds the template that replaces ChatFile's for a conversation with tools.
+	ToolChatFile = "additional_chat_templates/tool_use.jinja"
+)
 
 // Files returns the names of all files that Open may read, except those of sentence-transformers,
 // which belong to the model.
 func Files() []string {
-	return []string{configFile, jsonFile, modelFile, specialMapFile, addedFile, ChatFile, vocabFile}
+	return []string{configFile, jsonFile, modelFile, specialMapFile, addedFile, ChatFile, ToolChatFile, vocabFile}
 }
 
 // maxFileBytes bounds what is read into memory. The largest published unigram

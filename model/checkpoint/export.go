@@ -58,7 +58,11 @@ func CopyModel(dir string, from fs.FS, extra map[string][]byte) error {
 
 	return CreateDir(dir, func(tmp string) error {
 		for name, data := range extra {
-			if err := os.WriteFile(filepath.Join(tmp, name), data, 0o666); err != nil {
+			path := filepath.Join(tmp, filepath.FromSlash(name))
+			if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
+				return err
+			}
+			if err := os.WriteFile(path, data, 0o666); err != nil {
 				return err
 			}
 		}

@@ -23,6 +23,8 @@ type Modelfile struct {
 	Text string
 	// Differs describes the conversations for which Ollama's prompt is not that of training.
 	Differs []string
+	// StartDiffers describes those whose first tokens differ, in llama.cpp too.
+	StartDiffers []string
 }
 
 // shape is a kind of conversation.
@@ -59,9 +61,13 @@ func NewModelfile(ggufName string, t tokenizer.Tokenizer, contextLength int) (Mo
 	var order []boundary
 	texts := map[boundary]string{}
 	for i, s := range shapes {
-		between, err := separators(t, s.roles)
+		between, err := separators(t, s.conversation())
 		if err != nil && i > 0 {
 			continue // Training and serving reject such a conversation too.
+		}
+
+		if tokenizer.GGUFChangesStart(t, s.conversation()) {
+			out.StartDiffers = append(out.StartDiffers, s.description)
 		}
 
 		matches := between != nil
@@ -120,13 +126,17 @@ func (s shape) boundary(i int) (b boundary) {
 	return b
 }
 
-// separators returns the texts around messages with the given roles, or nil unless the prompt shows
-// each of them once and in order.
-func separators(t tokenizer.Tokenizer, roles []string) (between []string, _ error) {
-	var c tokenizer.Conversation
-	for i, role := range roles {
+// conversation returns placeholder messages with the roles of s.
+func (s shape) conversation() (c tokenizer.Conversation) {
+	for i, role := range s.roles {
 		c.Messages = append(c.Messages, tokenizer.Message{Role: role, Content: fmt.Sprintf("\ue000Text %d\ue001", i)})
 	}
+	return c
+}
+
+// separators returns the texts around the messages of c, or nil unless the prompt shows each of
+// them once and in order.
+func separators(t tokenizer.Tokenizer, c tokenizer.Conversation) (between []string, _ error) {
 	prompt, err := tokenizer.PromptText(t, c)
 	if err != nil {
 		return nil, err

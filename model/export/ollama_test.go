@@ -57,3 +57,15 @@ func TestModelfileReportsWhatDiffers(t *testing.T) {
 	}
 	assert.Equal(t, want, modelfile.Differs)
 }
+
+func TestModelfileReportsAnAddedBOS(t *testing.T) {
+	for template, want := range map[string][]string{
+		"{{ bos_token if messages[0].role != 'assistant' }}": {"a greeting"},
+		"{{ bos_token if messages[0].role == 'assistant' }}": nil,
+		"{{ bos_token }}": nil,
+	} {
+		modelfile, err := NewModelfile("m.gguf", withTemplate(t, template+turns), 0)
+		require.NoError(t, err)
+		assert.Equal(t, want, modelfile.StartDiffers, template)
+	}
+}

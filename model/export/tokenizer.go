@@ -21,6 +21,7 @@ func TokenizerFiles(dir fs.FS, t tokenizer.Tokenizer) (map[string][]byte, error)
 
 	template := tokenizer.StandaloneTemplate(t)
 	files[tokenizer.ChatFile] = []byte(template)
+	delete(files, tokenizer.ToolChatFile) // The template includes it.
 
 	// Transformers before 4.47 reads only this copy.
 	const configFile = "tokenizer_config.json"
@@ -42,10 +43,11 @@ func ReadTokenizer(dir fs.FS, into map[string][]byte) error {
 // WriteTokenizer writes the result of [TokenizerFiles] to dir, which it creates if needed.
 func WriteTokenizer(dir string, files map[string][]byte) error {
 	for name, data := range files {
-		if err := os.MkdirAll(dir, 0o777); err != nil {
+		path := filepath.Join(dir, filepath.FromSlash(name))
+		if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
 			return err
 		}
-		if err := fsutil.WriteFileAtomic(filepath.Join(dir, name), data); err != nil {
+		if err := fsutil.WriteFileAtomic(path, data); err != nil {
 			return err
 		}
 	}

@@ -333,6 +333,11 @@ func (f *exportFlags) writeGGUF(
 		logger.Warn("llama.cpp and Ollama double the space that the chat template writes after a special token, so " +
 			"their prompts differ from training; use --format merged, or train with a template without that space")
 	}
+	if modelfile.StartDiffers != nil {
+		logger.Warn("llama.cpp and Ollama start some conversations with other tokens than training, such as an "+
+			"extra bos_token; use --format merged for them",
+			"conversations_with", strings.Join(modelfile.StartDiffers, "; "))
+	}
 	if modelfile.Differs != nil {
 		logger.Warn("Ollama cannot reproduce the chat template for some conversations; use llama-server for them",
 			"conversations_with", strings.Join(modelfile.Differs, "; "))

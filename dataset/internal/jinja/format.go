@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strconv"
@@ -385,6 +386,18 @@ var timeLayouts = map[string]string{
 	"Y": "2006", "y": "06", "m": "01", "-m": "1", "d": "02", "-d": "2", "e": "_2", "j": "002", "B": "January",
 	"b": "Jan", "A": "Monday", "a": "Mon", "H": "15", "I": "03", "M": "04", "S": "05", "p": "PM", "%": "%",
 	"F": time.DateOnly, "T": time.TimeOnly,
+}
+
+// StrftimeMacro returns the definition of a macro that replaces strftime_now, and formats t.
+func StrftimeMacro(t time.Time) string {
+	var replacements strings.Builder
+	for _, directive := range slices.Sorted(maps.Keys(timeLayouts)) {
+		if directive != "%" {
+			fmt.Fprintf(&replacements, ".replace('%%%s', '%s')", directive, t.Format(timeLayouts[directive]))
+		}
+	}
+	return "{% macro strftime_now(format) %}{% for part in format.split('%%') %}{{ '' if loop.first else '%' }}" +
+		"{{ part" + replacements.String() + " }}{% endfor %}{% endmacro %}\n"
 }
 
 // Strftime formats a time like the template function strftime_now.

@@ -5,7 +5,7 @@ Usage: check_templates.py DPT TEMPLATE...
 
 A TEMPLATE is a Jinja file, such as those in models/templates of llama.cpp's repository, or a
 tokenizer_config.json. Each gets a small byte-level tokenizer with the special tokens that it names,
-and five conversations. A result is equal, an error of dpt, or different, which fails the check.
+and ten conversations. A result is equal, an error of dpt, or different, which fails the check.
 Conversations that Transformers rejects are counted separately.
 """
 
@@ -25,7 +25,8 @@ import transformers
 from transformers.utils import chat_template_utils
 
 MODEL = pathlib.Path(__file__).resolve().parents[3] / "model/parity/testdata/decoders/qwen3"
-SPECIAL = re.compile(r"<\|[\w:]+\|>|<｜[^｜]+｜>|\[/?[A-Z_]{4,}\]|</?s>|<(?:start|end)_of_turn>|<seed:[be]os>|<turn\|>")
+SPECIAL = re.compile(r"<\|[\w:]+\|>|<｜[^｜]+｜>|\[/?[A-Z_]{4,}\]|</?s>|<(?:start|end)_of_turn>|<seed:[be]os>|"
+                     r"<\|\w+>|<\w+\|>")
 DATE = datetime.datetime(2024, 7, 26)
 LAST_WORD = "Goodbye."
 
@@ -38,6 +39,17 @@ TOOL = dict(type="function", function=dict(name="weather", description="Get the 
     type="object", required=["city"], properties=dict(
         city=dict(type="string", description="The city's name"), days=dict(type="integer", description="How long")))))
 CALL = dict(id="call12345", type="function", function=dict(name="weather", arguments=dict(city="Zürich", days=2)))
+OTHER_CALL = dict(id="call67890", type="function", function=dict(
+    name="weather", arguments=dict(city='a"b\n<c>', days=1.5, x=[None, True, {}])))
+
+
+def says(role, content, **fields):
+    return dict(role=role, content=content, **fields)
+
+
+def result_of(call, content):
+    return says("tool", content, name=call["function"]["name"], tool_call_id=call["id"])
+
 
 # Only the messages that have no loss contain the word "Ask".
 CONVERSATIONS = {
@@ -50,6 +62,19 @@ CONVERSATIONS = {
         dict(role="user", content="Ask for rain"), dict(role="assistant", content="", tool_calls=[CALL]),
         dict(role="tool", content="Ask later", name="weather", tool_call_id="call12345"),
         dict(role="assistant", content=LAST_WORD)]),
+    "null content": dict(tools=[TOOL], messages=[
+        says("user", "Ask"), says("assistant", None, tool_calls=[CALL]), result_of(CALL, "Ask later"),
+        says("assistant", LAST_WORD)]),
+    "parallel calls": dict(tools=[TOOL], messages=[
+        says("system", "Ask nothing."), says("user", "Ask"),
+        says("assistant", "Reply one", tool_calls=[CALL, OTHER_CALL]), result_of(CALL, '{"Ask": 1}'),
+        result_of(OTHER_CALL, "Ask later"), says("assistant", "Reply two"), *turns("Ask two", LAST_WORD)]),
+    "later system": dict(messages=[
+        *turns("Ask", "Reply one"), says("system", "Ask nothing."), *turns("Ask two", f"\n {LAST_WORD} \n")]),
+    "empty messages": dict(messages=[says("system", ""), *turns("Ask", "Reply one", "", LAST_WORD)]),
+    "greeting": dict(messages=[
+        says("system", "Ask nothing."), says("assistant", "Reply one"), says("user", "Ask"),
+        *turns("Ask\u00a0\r\n", LAST_WORD)]),
 }
 
 
@@ -92,15 +117,24 @@ def compare(dpt, tokenizer, name, work):
     got = example["source"] + [max(i, ~i) for i in example["target"]]
     learned = tokenizer.decode([i for i in example["target"] if i >= 0])
 
-    # An example ends with eos_token. If the template writes none, it replaces the final white space.
+    # An example ends with eos_token. If the template writes none, it replaces the template's final white
+    # space, but not the reply's.
     text = apply(tokenizer, name, tokenize=False)
     if tokenizer.eos_token not in text.rpartition(LAST_WORD)[2]:
-        want = tokenizer.encode(text.rstrip() + tokenizer.eos_token, add_special_tokens=False)
+        ending = LAST_WORD + CONVERSATIONS[name]["messages"][-1]["content"].rpartition(LAST_WORD)[2]
+        reply_end = text.rfind(ending) + len(ending) if ending in text else 0
+        text = text[:reply_end] + text[reply_end:].rstrip()
+        want = tokenizer.encode(text + tokenizer.eos_token, add_special_tokens=False)
     if got != want[:len(got)] or got[-1] != tokenizer.eos_token_id:
         at = max(len(os.path.commonprefix([got, want])) - 3, 0)
         pieces = tokenizer.convert_ids_to_tokens(got)
         return "different", f"{pieces[at:at + 9]}, want {tokenizer.convert_ids_to_tokens(want[at:at + 9])}"
     if "Ask" in learned or LAST_WORD not in learned or learned.count("Reply") != tokenizer.decode(want).count("Reply "):
+        return "different", f"the loss covers {learned!r}"
+
+    # Some templates repeat the name of a call before its result, which the model does not write.
+    calls = sum(len(message.get("tool_calls", [])) for message in CONVERSATIONS[name]["messages"])
+    if learned.count("weather") > calls:
         return "different", f"the loss covers {learned!r}"
     return "equal", ""
 
