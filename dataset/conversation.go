@@ -74,7 +74,8 @@ func (d TaskConfig) OptionalFields() []string {
 // columns.
 func ConversationColumns(columns []string) (messages, completion string) {
 	for _, format := range [][2]string{
-		{"messages"}, {"prompt", "completion"}, {"conversations"}, {"instruction", "output"}, {"instruction", "response"},
+		{"messages"}, {"prompt", "completion"}, {"conversations"},
+		{"instruction", "output"}, {"instruction", "response"},
 	} {
 		hasCompletion := format[1] == "" || slices.Contains(columns, format[1])
 		if slices.Contains(columns, format[0]) && hasCompletion {
