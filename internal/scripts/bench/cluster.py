@@ -29,6 +29,10 @@ RESULTS = ROOT / "docs/results/cluster"
 MODEL = "google-t5/t5-base"
 STEPS = 36
 
+# On the network lan-dilated, passes and transfers take this many times as long, and the measured times are
+# divided by it. Sixteen workers on two cores then have the equivalent of one core each.
+DILATION = 8
+
 # These are the links of the workers. The replicas have the same delay and 1 Gbit/s.
 LAN = Link(down_mbit=1000, up_mbit=1000)
 WAN = Link(delay_ms=10, down_mbit=100, up_mbit=10)
@@ -37,6 +41,7 @@ NETWORKS = {
     "wan": WAN,
     "wan-loss": dataclasses.replace(WAN, loss=0.01),
     "wan-nat": dataclasses.replace(WAN, nat=True),
+    "lan-dilated": Link(down_mbit=1000 / DILATION, up_mbit=1000 / DILATION),
 }
 
 # An extra worker has its own link, and passes that take this many times as long.
@@ -185,8 +190,10 @@ def start_ddp(cluster, args, method, workers, calibration):
 def measure_scaling(args, method, network, workers, system, extra=""):
     """Runs the default job with a calibrated delay in place of the model."""
     calibration = [c for c in read_lines(args.out / "calibration.jsonl") if c["method"] == method][-1]
+    dilation = DILATION if network == "lan-dilated" else 1
+    calibration = {cost: dilation * calibration[cost] for cost in ("pass_ms", "token_ms")}
     members = [(NETWORKS[network], 1)] * int(workers) + ([EXTRA_WORKERS[extra]] if extra else [])
-    replica = dataclasses.replace(LAN, delay_ms=NETWORKS[network].delay_ms)
+    replica = Link(NETWORKS[network].delay_ms, LAN.down_mbit / dilation, LAN.up_mbit / dilation)
 
     with Cluster([replica] * REPLICAS + [link for link, _ in members]) as cluster:
         if system == "ddp":
@@ -207,7 +214,7 @@ def measure_scaling(args, method, network, workers, system, extra=""):
         "system": system, "method": method, "network": network, "workers": int(workers), "extra": extra,
         "digest": last["state_digest"][:16], "used_workers": [r["workers"] for r in records],
         "cores": round((last["cpu"] - first["cpu"]) / max(last["time"] - first["time"], 0.1), 2),
-        "steps_ms": [round(1000 * r["seconds"]) for r in records],
+        "steps_ms": [round(1000 * r["seconds"] / dilation) for r in records],
     }
 
 

@@ -17,6 +17,7 @@ Every system runs on one thread. CPU times cover loading and training, and exclu
 """
 
 import csv
+import functools
 import json
 import pathlib
 import random
@@ -102,20 +103,47 @@ def tfidf(name):
     return baseline(name, lambda texts: vectorizer.fit(texts).transform, svm.LinearSVC(random_state=0))
 
 
+def embed(encoder, prefix, texts):
+    """Returns the mean token features of each text, over windows of 256 tokens that each have the prefix."""
+    import numpy
+    import torch
+
+    tokenizer = encoder.tokenizer
+    start = [tokenizer.cls_token_id, *tokenizer.encode(prefix, add_special_tokens=False)]
+    room = min(256, encoder.max_seq_length) - len(start) - 1
+    windows = []
+    for index, ids in enumerate(tokenizer(texts, add_special_tokens=False, verbose=False)["input_ids"]):
+        windows += [(index, [*start, *ids[i:i + room], tokenizer.sep_token_id]) for i in range(0, len(ids) or 1, room)]
+    windows.sort(key=lambda window: len(window[1]))
+
+    sums = numpy.zeros((len(texts), encoder[0].auto_model.config.hidden_size))
+    counts = numpy.zeros((len(texts), 1))
+    for first in range(0, len(windows), 16):
+        indexes, ids = zip(*windows[first:first + 16])
+        batch = tokenizer.pad({"input_ids": list(ids)}, return_tensors="pt")
+        with torch.inference_mode():
+            states = encoder[0].auto_model(**batch).last_hidden_state
+        mask = batch["attention_mask"].unsqueeze(-1)
+        numpy.add.at(sums, list(indexes), (states * mask).sum(1).numpy())
+        numpy.add.at(counts, list(indexes), mask.sum(1).numpy())
+    return sums / counts
+
+
 def sklearn(name):
-    """Standardizes the embeddings and cross-validates C. sentence-transformers truncates long texts."""
+    """Standardizes the features of all windows, and cross-validates C."""
+    import torch
     from sentence_transformers import SentenceTransformer
     from sklearn import linear_model, model_selection, pipeline, preprocessing
 
+    torch.set_num_threads(1)
     model = ENCODERS["multilingual" if name == "nusax" else "e5"]
+    prefix = "query: " if model == ENCODERS["e5"] else ""
     search = model_selection.GridSearchCV(linear_model.LogisticRegression(max_iter=300),
-                                          {"C": [0.003, 0.01, 0.03, 0.1, 0.3]}, cv=3, scoring="neg_log_loss")
+                                          {"C": [0.001, 0.003, 0.01, 0.03, 0.1, 0.3]}, cv=3, scoring="neg_log_loss")
     classifier = pipeline.make_pipeline(preprocessing.StandardScaler(), search)
-    prompt = "query: " if model == ENCODERS["e5"] else None
 
     def load(_):
-        encoder = SentenceTransformer(model, device="cpu")
-        return lambda texts: encoder.encode(texts, prompt=prompt)
+        return functools.partial(embed, SentenceTransformer(model, device="cpu").eval(), prefix)
 
     return {"model": model, **baseline(name, load, classifier)}
 
@@ -140,10 +168,11 @@ def render():
     rows = []
     for name, title in TITLES.items():
         ours = done[f"{name}.default"]
-        scores = [f"{done[f'{name}.{system}']['test']['accuracy']:.1f}" for system in ("default", "tfidf")]
+        systems = "default", "tfidf", "sklearn"
+        scores = [f"{done[f'{name}.{system}']['test']['accuracy']:.1f}" for system in systems]
         method = {"dpt": "head, then DPT", "head": "head"}[ours["method"]]
         rows.append([title, f"{ours['rows']:,}", *scores, method, f"{ours['cpu_seconds'] / 60:.1f}"])
-    header = ["Data set", "Rows", "dpt", "TF-IDF", "Method", "CPU minutes"]
+    header = ["Data set", "Rows", "dpt", "TF-IDF", "scikit-learn", "Method", "CPU minutes"]
     encoders.sections.write_result("classification", header, rows)
 
 
