@@ -13,7 +13,7 @@ import (
 type FitConfig struct {
 	Examples int `json:"examples"`
 	// Folds is the number of cross-validation folds. Micro-batch i belongs to fold i mod Folds. With
-	// one fold, the regularization and the thresholds keep their defaults.
+	// one fold, the regularization, the temperature and the thresholds keep their defaults.
 	Folds int `json:"folds"`
 }
 
@@ -32,10 +32,12 @@ type Summer func(size int, term func(FitBatch) []float32) ([]float64, error)
 type FitResult struct {
 	// C is the inverse strength of the regularization, as in scikit-learn, for standardized features
 	// whose mean squared norm is 1.
-	C         float64 `json:"c"`
-	Passes    int     `json:"passes"` // Passes counts the sums over the features.
-	Converged bool    `json:"converged"`
-	Loss      float64 `json:"loss"` // Loss is the mean weighted training loss, in nats.
+	C float64 `json:"c"`
+	// Temperature is the value by which the solution's weights and biases were divided.
+	Temperature float64 `json:"temperature"`
+	Passes      int     `json:"passes"` // Passes counts the sums over the features.
+	Converged   bool    `json:"converged"`
+	Loss        float64 `json:"loss"` // Loss is the mean weighted training loss, in nats.
 	// HeldOut holds the scores from cross-validation, or is nil if there is only one fold.
 	HeldOut *FitScores `json:"held_out,omitempty"`
 }
@@ -73,8 +75,8 @@ type fitter struct {
 }
 
 // FitTo replaces the head's params with the regression's solution. It selects the regularization
-// that minimizes the cross-validated loss, and for a multi-label head the thresholds that maximize
-// the cross-validated F1. The final solution uses all examples.
+// and the temperature that minimize the cross-validated loss, and for a multi-label head the
+// thresholds that maximize the cross-validated F1. The final solution uses all examples.
 //
 // Every worker calls it at the same time. The result depends only on the sums, so it is bitwise
 // identical however the batches are distributed.
@@ -89,7 +91,8 @@ func (c *HeadConfig) FitTo(params []float32, sum Summer) (FitResult, error) {
 		return FitResult{}, err
 	}
 
-	best := &candidate{c: defaultC, models: [][]float64{make([]float64, c.Classes*f.width)}}
+	zeroModel := make([]float64, c.Classes*f.width)
+	best := &candidate{c: defaultC, temperature: 1, models: [][]float64{zeroModel}}
 	var err error
 	if c.Fit.Folds > 1 {
 		best, err = f.search()
@@ -98,7 +101,7 @@ func (c *HeadConfig) FitTo(params []float32, sum Summer) (FitResult, error) {
 		}
 	}
 
-	res := FitResult{C: best.c}
+	res := FitResult{C: best.c, Temperature: best.temperature}
 	w := best.models[0]
 	head := c.View(params)
 	res.Converged, err = f.solve(w, best.c, noFold, finalTolerance)
@@ -106,6 +109,9 @@ func (c *HeadConfig) FitTo(params []float32, sum Summer) (FitResult, error) {
 		return FitResult{}, err
 	}
 
+	for i := range w {
+		w[i] /= best.temperature
+	}
 	res.Loss, _, _, err = f.lossGrad(w, noFold)
 	if err != nil {
 		return FitResult{}, err

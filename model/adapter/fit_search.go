@@ -17,11 +17,24 @@ type FitScores struct {
 
 // candidate is the result of cross-validating one value of C.
 type candidate struct {
-	c        float64
-	models   [][]float64 // models holds the solution without each held-out fold.
-	examples int
-	loss     float64
-	counts   histogram
+	c           float64
+	models      [][]float64 // models holds the solution without each held-out fold.
+	examples    int
+	temperature float64 // temperature divides the logits. It is the one with the lowest held-out loss.
+	loss        float64 // loss is the mean held-out loss at that temperature.
+	counts      histogram
+}
+
+// temperatures returns the divisors of the logits that cross-validation tries.
+//
+// Strong regularization gives the most accurate heads, but also small logits, whose loss is high.
+// Temperature scaling (Guo et al., 2017) corrects that without changing any prediction. It would
+// change a multi-label head's predictions, whose thresholds apply to probabilities.
+func (f *fitter) temperatures() []float64 {
+	if f.MultiLabel {
+		return []float64{1}
+	}
+	return []float64{1, 0.84, 0.71, 0.59, 0.5, 0.42, 0.35, 0.3, 0.25}
 }
 
 // search returns the candidate with the lowest held-out loss. It moves from the default in the
@@ -51,47 +64,75 @@ func (f *fitter) search() (*candidate, error) {
 
 // crossValidate solves for c without each of the first len(starts) folds, and scores those folds.
 func (f *fitter) crossValidate(c float64, starts [][]float64) (*candidate, error) {
-	size := f.Classes * 2 * bins
 	result := &candidate{c: c}
-	total := make([]float64, size+2)
+	temperatures := f.temperatures()
+	total := make([]float64, f.heldOutSize())
 	for fold, start := range starts {
 		w := slices.Clone(start)
 		if _, err := f.solve(w, c, fold, searchTolerance); err != nil {
 			return nil, err
 		}
 
-		forward := f.forward(w)
-		sums, err := f.sum(size+2, func(b FitBatch) []float32 {
-			if b.Index%f.Fit.Folds != fold {
-				return nil
-			}
-
-			out := resize(&f.out, size+2)
-			loss := 0.0
-			clear(out)
-			forward(b, func(i int, z []float64) {
-				f.count(out, z, b.Targets[i])
-				loss += crossEntropy(z, b.Targets[i], f.MultiLabel, f.ClassWeights)
-			})
-
-			out[size] = float32(loss)
-			out[size+1] = float32(len(b.Targets))
-			return out
-		})
+		sums, err := f.scoreFold(w, fold)
 		if err != nil {
 			return nil, err
 		}
-
 		for i, v := range sums {
 			total[i] += v
 		}
 		result.models = append(result.models, w)
 	}
 
-	result.counts = total[:size]
-	result.loss = total[size] / total[size+1]
-	result.examples = int(total[size+1])
+	examples := total[0]
+	losses := total[1:][:len(temperatures)]
+	lowest := slices.Min(losses)
+
+	result.examples = int(examples)
+	result.temperature = temperatures[slices.Index(losses, lowest)]
+	result.loss = lowest / examples
+	result.counts = total[1+len(temperatures):]
 	return result, nil
+}
+
+// heldOutSize returns the length of the result of scoreFold.
+func (f *fitter) heldOutSize() int {
+	histogramSize := f.Classes * 2 * bins
+	return 1 + len(f.temperatures()) + histogramSize
+}
+
+// scoreFold evaluates the model w on one fold. It returns the number of examples, followed by their
+// summed loss at each temperature, and then their histogram.
+func (f *fitter) scoreFold(w []float64, fold int) ([]float64, error) {
+	forward := f.forward(w)
+	temperatures := f.temperatures()
+	losses := make([]float64, len(temperatures))
+	scaled := make([]float64, f.Classes)
+
+	return f.sum(f.heldOutSize(), func(b FitBatch) []float32 {
+		if b.Index%f.Fit.Folds != fold {
+			return nil
+		}
+
+		out := resize(&f.out, f.heldOutSize())
+		clear(out)
+		clear(losses)
+		counts := out[1+len(temperatures):]
+		forward(b, func(i int, z []float64) {
+			f.count(counts, z, b.Targets[i])
+			for t, temperature := range temperatures {
+				for class, logit := range z {
+					scaled[class] = logit / temperature
+				}
+				losses[t] += crossEntropy(scaled, b.Targets[i], f.MultiLabel, f.ClassWeights)
+			}
+		})
+
+		out[0] = float32(len(b.Targets))
+		for t, loss := range losses {
+			out[1+t] = float32(loss)
+		}
+		return out
+	})
 }
 
 // bins is the resolution of a histogram, and so of the thresholds.

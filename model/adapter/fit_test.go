@@ -3,6 +3,7 @@ package adapter
 import (
 	"math"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -83,6 +84,26 @@ func TestFitRegularizesNoise(t *testing.T) {
 	assert.Equal(t, 200, s.Examples)
 	assert.LessOrEqual(t, s.MicroF1, 62.0)
 	assert.InDelta(t, math.Ln2, s.Loss, 0.03, "want strong regularization and chance on 200 examples")
+}
+
+// Each of many features has a little independent signal, so the nearest class mean is the best
+// classifier, and strong regularization approaches it. Its logits are then far too small.
+func TestFitCalibratesAStronglyRegularizedHead(t *testing.T) {
+	const dim, signal = 200, 0.12
+	draw := func(r *rand.Rand) (x []float32, _ []int32) {
+		class := r.IntN(2)
+		for range dim {
+			x = append(x, float32(signal*float64(2*class-1)+r.NormFloat64()))
+		}
+		return x, []int32{int32(class)}
+	}
+
+	head, res := fit(t, HeadConfig{Classes: 2, Dim: dim}, fitBatches(60, draw))
+	assert.Less(t, res.Temperature, 0.6)
+
+	// At the mean of class 1, the true log-odds are 2·dim·signal².
+	losses := head.Losses(slices.Repeat([]float64{signal}, dim))
+	assert.InEpsilon(t, 2*dim*signal*signal, losses[0]-losses[1], 0.25)
 }
 
 // Class 0 is present in 30% of the examples with x₀ = 1 and never otherwise, so a threshold of one

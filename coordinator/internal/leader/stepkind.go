@@ -91,7 +91,8 @@ func (s fitStep) record(r *coordpb.Report, e *fsmpb.StepCommitted) {
 	if !fit.Converged {
 		s.logger.Warn("the fit of the head stopped at its iteration limit, and may be less accurate than it could be")
 	}
-	s.logger.Info("head fitted", "examples", r.Tokens, "c", float32(fit.C), "passes", fit.Passes)
+	s.logger.Info("head fitted", "examples", r.Tokens, "c", float32(fit.C), "temperature", fit.Temperature,
+		"passes", fit.Passes)
 	if fit.HeldOut == nil || s.job.Spec.EvalSplit != job.CrossValidation {
 		return
 	}
