@@ -263,7 +263,7 @@ func (t *causal) Digest() [32]byte {
 func VocabularyDigest(t Tokenizer) [32]byte {
 	switch t := t.(type) {
 	case *causal:
-		return sha256.Sum256(fmt.Appendf(nil, "%x %d %v", t.digest, t.eos, t.spaces))
+		return sha256.Sum256(fmt.Appendf(nil, "%x %d %d %v", t.digest, t.bos, t.eos, t.spaces))
 	case *templated:
 		return t.Tokenizer.Digest()
 	}

@@ -68,6 +68,28 @@ func TestDigestCoversTheChatTemplate(t *testing.T) {
 	}
 }
 
+// openNamed opens the chat tokenizer with the given tokenizer_config.json and special_tokens_map.json.
+func openNamed(t *testing.T, config, specialMap string) Tokenizer {
+	t.Helper()
+	files := chatFiles(t, echoTemplate)
+	files[configFile] = &fstest.MapFile{Data: []byte(config)}
+	files[specialMapFile] = &fstest.MapFile{Data: []byte(specialMap)}
+	tok, err := OpenFS(files, "under test")
+	require.NoError(t, err)
+	return tok
+}
+
+func TestVocabularyDigestCoversTheBOSToken(t *testing.T) {
+	one := openNamed(t, `{"eos_token": "<|im_end|>", "bos_token": "<|im_start|>"}`, `{}`)
+	other := openNamed(t, `{"eos_token": "<|im_end|>", "bos_token": "<|im_end|>"}`, `{}`)
+	assert.NotEqual(t, VocabularyDigest(one), VocabularyDigest(other))
+}
+
+func TestSpecialTokensMapOverridesTheConfig(t *testing.T) {
+	tok := openNamed(t, `{"eos_token": "<|im_start|>"}`, `{"eos_token": "<|im_end|>"}`)
+	assert.Equal(t, "<|im_end|>", spell(tok, []int32{tok.EOSID()}))
+}
+
 // FuzzChat checks that any text keeps the template intact, within the limit.
 func FuzzChat(f *testing.F) {
 	tok, err := openChat(f, "<|im_start|>{{ messages[0].content | trim }}<|im_end|>")

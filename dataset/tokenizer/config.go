@@ -71,16 +71,17 @@ func parseConfig(data []byte) (*config, error) {
 	return c, nil
 }
 
-// addVariables records the named tokens in a JSON file, unless an earlier file has named them. As in
+// addVariables records the named tokens in a JSON file, in place of those of an earlier file. As in
 // Transformers, they are the entries of two maps, and the fields whose names end with "_token".
 func (c *config) addVariables(data []byte) {
 	if c.variables == nil {
 		c.variables = map[string]string{}
 	}
+	found := map[string]string{}
 	add := func(name string, raw json.RawMessage) {
 		var text tokenText
-		if json.Unmarshal(raw, &text) == nil && text != "" && c.variables[name] == "" {
-			c.variables[name] = string(text)
+		if json.Unmarshal(raw, &text) == nil && text != "" && found[name] == "" {
+			found[name] = string(text)
 		}
 	}
 
@@ -98,6 +99,7 @@ func (c *config) addVariables(data []byte) {
 			add(name, raw)
 		}
 	}
+	maps.Copy(c.variables, found)
 }
 
 // maxLength returns model_max_length, or 0 for the huge value that means no limit.
@@ -201,7 +203,7 @@ func (c *config) isNamed(text string) bool {
 }
 
 // readSpecialMap reads special_tokens_map.json. As in Transformers, it applies only if
-// tokenizer_config.json has no added_tokens_decoder.
+// tokenizer_config.json has no added_tokens_decoder, and then overrides that file's named tokens.
 func (c *config) readSpecialMap(fsys fs.FS) error {
 	if len(c.tokens) > 0 {
 		return nil
@@ -225,8 +227,8 @@ func (c *config) readSpecialMap(fsys fs.FS) error {
 		return fmt.Errorf("%s: %w", specialMapFile, err)
 	}
 
-	c.BOS = cmp.Or(c.BOS, file.BOS)
-	c.EOS = cmp.Or(c.EOS, file.EOS)
+	c.BOS = cmp.Or(file.BOS, c.BOS)
+	c.EOS = cmp.Or(file.EOS, c.EOS)
 	c.addNames(specialMapFile, file.Extra, file.Additional)
 	c.addVariables(data)
 	return nil

@@ -51,11 +51,15 @@ type (
 	pickleMark struct{}
 )
 
-// unpickler is a restricted pickle interpreter for state dicts. Its memory use is linear in the
-// input size.
+// maxInstructions limits the memory of an unpickler, because an instruction of one byte may allocate
+// a value. A tensor takes about 35 instructions.
+const maxInstructions = 1 << 20
+
+// unpickler is a restricted pickle interpreter for state dicts.
 type unpickler struct {
 	data     []byte
 	at       int
+	executed int // executed counts the instructions of all pickles so far.
 	stack    []any
 	memo     map[uint64]any
 	storages map[string]pickleStorage // storages seen so far, by key
@@ -81,6 +85,12 @@ func (u *unpickler) next() (any, error) {
 		}
 		if op[0] == '.' {
 			return u.pop()
+		}
+
+		u.executed++
+		if u.executed > maxInstructions {
+			return nil, fmt.Errorf("pickle has more than %d instructions; save the tensors as safetensors",
+				maxInstructions)
 		}
 		if err := u.step(op[0]); err != nil {
 			return nil, fmt.Errorf("pickle, byte %d: %w", at, err)
@@ -124,6 +134,9 @@ func (u *unpickler) step(op byte) error {
 			return err
 		}
 		b, err := u.take(n)
+		if err == nil && u.at > maxPickle { // A legacy file does not declare the size of its pickles.
+			err = fmt.Errorf("pickle has more than %d bytes", maxPickle)
+		}
 		if err == nil {
 			u.push(string(b))
 		}

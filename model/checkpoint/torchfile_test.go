@@ -117,6 +117,8 @@ func TestTorchFileRefuses(t *testing.T) {
 		{"instance", "\x80\x02(ios\nsystem\n.", eight, zip.Store, "unsupported instruction 0x69"},
 		{"new object", "\x80\x02ccollections\nOrderedDict\n)\x81.", eight, zip.Store, "instruction 0x81"},
 		{"state of a tensor", good[:len(good)-2] + "}b.", eight, zip.Store, "sets the state of a tensor"},
+		{"many values", "\x80\x02" + strings.Repeat("}", maxInstructions) + ".", eight, zip.Store,
+			"more than 1048576 instructions"},
 		{"no end", "\x80\x02}", eight, zip.Store, "pickle ends in the middle"},
 		{"empty stack", "\x80\x02.", eight, zip.Store, "takes 1 values from a stack of 0"},
 		{"a list", "\x80\x02].", eight, zip.Store, "holds a list, want a dictionary of tensors"},
