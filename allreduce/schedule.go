@@ -81,14 +81,15 @@ func (s *schedule) sendsTo(rank Rank, after int) bool {
 }
 
 // receivesFrom reports whether the given hop or a later one receives from rank.
-func (s *schedule) receivesFrom(rank Rank, hops int) bool {
-	return slices.ContainsFunc(s.hops[hops:], func(h hop) bool { return h.from == rank })
+func (s *schedule) receivesFrom(rank Rank, firstHop int) bool {
+	return slices.ContainsFunc(s.hops[firstHop:], func(h hop) bool { return h.from == rank })
 }
 
 // ringSchedule returns the ring all-reduce, with size-1 hops per phase. It is bandwidth-optimal,
 // transferring less than twice the vector per member, and so suits large vectors. With several
 // rounds, each round reduces one part of the vector.
 func ringSchedule(rank Rank, size, rounds int) schedule {
+	// Ranks and the chunks of a round share one numbering: chunk(i) is rank+i modulo size.
 	chunk := func(i int) int { return ((int(rank)+i)%size + size) % size }
 	to := Rank(chunk(1))
 	from := Rank(chunk(-1))

@@ -11,7 +11,7 @@ import (
 
 // The wire encoding is lossless. Sums of similar float32 values share leading sign bits and
 // trailing zero bits, so only about 5 of an element's 16 bytes carry information. Elements are
-// encoded in blocks of up to blockSize:
+// encoded in blocks of up to blockSize, with these fields at byte offsets 0, 1 and 2:
 //
 //	0  shift, 0 to 127: every element is a multiple of 2^shift units
 //	1  width, 0 to 16
@@ -74,6 +74,8 @@ func (a *Accumulator) appendSpan(b []byte, lo, hi int) []byte {
 // beyond it.
 func packBlock(b []byte, n int, words []word) int {
 	// Find the highest bit that differs from the sign in any word, and the lowest bit that is set.
+	// low accumulates the set bits, and high the bits that differ from the sign. The other half of
+	// each is computed only if its first half is zero.
 	var low, high word
 	for i := range words {
 		w := &words[i]
@@ -110,6 +112,8 @@ func packBlock(b []byte, n int, words []word) int {
 	end := n + width*len(words)
 
 	out := unsafe.Pointer(unsafe.SliceData(b[n : end+slack]))
+	// Masking a shift count with 63 lets the compiler omit its check for counts of 64 or more. For
+	// the same reason, a shift by 64-s is split into shifts by 1 and 63-s.
 	s := uint(shift) & 63
 	switch {
 	case width > 8:
@@ -163,6 +167,8 @@ func (b *block) narrow() bool { return b.width > 0 && b.width <= 8 && b.shift < 
 // word decodes element i.
 func (b *block) word(i int) word {
 	at := unsafe.Add(b.in, i*b.width)
+	// unused is the number of high bits of the last 8-byte load that lie beyond the element.
+	// Shifting left and then arithmetically right by it sign-extends the element.
 	unused := uint(-8*b.width) & 63
 	switch {
 	case b.width == 0:
@@ -210,6 +216,7 @@ func (a *Accumulator) addSpan(lo, hi int, data []byte) error {
 		}
 
 		// The common case is branch-free. The overflowing element is located only if there is one.
+		// The loop inlines block.word, and writes its shifts as packBlock does.
 		at := b.in
 		unused := uint(-8*b.width) & 63
 		shift := uint(b.shift) & 63

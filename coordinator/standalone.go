@@ -36,8 +36,8 @@ func (s *standaloneJob) Loaded() *job.Handle { return s.loaded.Load() }
 
 // submit queues and starts the job, unless an earlier leader has done so. It then waits for the
 // recorder, so that mismatched settings or an unusable output directory stop this replica instead
-// of permanently failing the job.
-func (s *standaloneJob) submit(ctx context.Context, n *replica.Node, inline int) error {
+// of permanently failing the job. An initial state larger than maxInlineBytes is stored as a blob.
+func (s *standaloneJob) submit(ctx context.Context, n *replica.Node, maxInlineBytes int) error {
 	if !n.Status().Started {
 		var queue []fsm.Queued
 		n.View(func(m *fsm.Machine) { queue = m.Queue() })
@@ -51,7 +51,7 @@ func (s *standaloneJob) submit(ctx context.Context, n *replica.Node, inline int)
 			}
 		}
 
-		start, err := entry.JobStarted(id, s.job, inline)
+		start, err := entry.JobStarted(id, s.job, maxInlineBytes)
 		if err != nil {
 			return err
 		}

@@ -32,8 +32,8 @@ const (
 	labelSets // The task is multi-label.
 )
 
-// metricTable holds the supported metrics. f1 and em have one variant for classification and one
-// for free text.
+// metricTable holds the variants of each supported metric. The first variant that fits the task
+// applies.
 var metricTable = map[string][]metric{
 	"accuracy": {{heading: "Acc.", needs: classes, compute: func(s *Split, p []string) float64 {
 		return s.accuracy(s.classesOf(p))
@@ -129,7 +129,8 @@ func groupExactMatch(s *Split, predictions []string) float64 {
 		if group == "" {
 			group = "#" + e.ID
 		}
-		wrong[group] = wrong[group] || c < 0 || c != e.Label
+		invalid := c < 0
+		wrong[group] = wrong[group] || invalid || c != e.Label
 	}
 
 	right := 0

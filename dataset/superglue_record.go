@@ -137,7 +137,7 @@ func joinHighlights(passage string) string {
 	for i, part := range parts {
 		joined.WriteString(part)
 		switch {
-		case i == len(parts)-1:
+		case i == len(parts)-1: // No separator follows the last part.
 		case part != "" && strings.ContainsRune(`.?!"'`, rune(part[len(part)-1])):
 			joined.WriteByte(' ')
 		default:

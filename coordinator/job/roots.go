@@ -67,6 +67,7 @@ func (c rootChecker) check(path string) error {
 	return filepath.WalkDir(target, func(at string, e fs.DirEntry, err error) error {
 		switch {
 		case errors.Is(err, fs.ErrPermission):
+			// A directory that can be traversed but not listed may hide links, so it is an error.
 			_, errEnter := os.Stat(at + "/.")
 			if errEnter != nil {
 				return nil // Nothing below it can be opened either, as in lost+found.

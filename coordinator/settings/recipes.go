@@ -124,7 +124,8 @@ func (r *resolver) defaultLearningRate() candidate[float64] {
 	case r.Method != prompt.DPT:
 		return because(0.3, "the paper's rate for prompts")
 
-	// The remaining cases are DPT.
+	// The remaining cases are DPT. An encoder always has a linear head, and a decoder-only model
+	// never has one; see resolveMethod.
 	case r.Head == job.HeadLinear && fast:
 		return because(0.1, "recipe fast for DPT with a linear head")
 	case r.Head == job.HeadLinear:

@@ -7,8 +7,9 @@ import (
 	"testing/fstest"
 )
 
-// ReadFiles returns the files in a directory that parse as its tokenizer, by name. Other content
-// under the same names, such as a link to a key, is left out, so the result is safe to pass on.
+// ReadFiles returns the contents of a directory's tokenizer files, keyed by file name. It includes
+// only files that were read while a tokenizer parsed successfully, so a symbolic link to a secret
+// under one of those names is omitted and the result is safe to share.
 func ReadFiles(dir fs.FS) (map[string][]byte, error) {
 	from := parsedFiles{all: fstest.MapFS{}, read: map[string][]byte{}}
 	for _, name := range Files() {
@@ -19,8 +20,10 @@ func ReadFiles(dir fs.FS) (map[string][]byte, error) {
 		}
 	}
 
+	// The parser reads only the first vocabulary format that it finds. Remove each format after its
+	// turn, so that the later formats are also validated and collected.
 	files := map[string][]byte{}
-	for _, preferred := range []string{modelFile, jsonFile, vocabFile} { // Each hides the later ones.
+	for _, preferred := range []string{modelFile, jsonFile, vocabFile} {
 		if from.all[preferred] != nil || len(files) == 0 {
 			if _, err := openFS(from); err == nil {
 				maps.Copy(files, from.read)
@@ -46,7 +49,8 @@ func (p parsedFiles) Open(name string) (fs.File, error) {
 	return p.all.Open(name)
 }
 
-// AsDirectory returns a directory whose tokenizer is that of a file for [OpenFile].
+// AsDirectory wraps the contents of a single tokenizer file, as accepted by [OpenFile], in an
+// in-memory directory under the standard name of its format.
 func AsDirectory(data []byte) fs.FS {
 	if isJSON(data) {
 		return fstest.MapFS{jsonFile: {Data: data}}

@@ -54,7 +54,8 @@ func Logs() *cli.Command {
 			return err
 		}
 
-		list, err := c.List(ctx, false, name)
+		const withDetails = false
+		list, err := c.List(ctx, withDetails, name)
 		if err != nil {
 			return err
 		}

@@ -45,7 +45,8 @@ func getCommand() *cli.Command {
 			return cmd.Usagef("%s", err)
 		}
 
-		dir, err := models.Get(ctx, cmd.Args()[0], true, log.Logger(std.Err), std.Err)
+		const checkForUpdates = true
+		dir, err := models.Get(ctx, cmd.Args()[0], checkForUpdates, log.Logger(std.Err), std.Err)
 		if err != nil {
 			return err
 		}

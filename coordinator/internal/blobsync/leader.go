@@ -109,7 +109,7 @@ func (s *Sync) HeldByQuorum(o fsm.Offer) (bool, error) {
 }
 
 // report tells the leader which of the wanted blobs are stored locally. It returns true if the
-// leader is up to date.
+// leader has acknowledged the current report or needs none.
 func (s *Sync) report(ctx context.Context, wanted []ids.Blob, offer *fsm.Offer) bool {
 	if s.opts.Node.Alone() || s.opts.Node.IsLeader() {
 		s.reported = ""

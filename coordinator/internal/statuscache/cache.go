@@ -72,6 +72,7 @@ func (c *Cache) AddEvent(e *coordpb.ClusterEvent) {
 		e.Time = max(e.Time, c.events[n-1].Time+1)
 	}
 	excess := max(0, len(c.events)+1-maxEvents)
+	// Clip forces append to copy, so it never writes to an array that Read has shared.
 	c.events = append(slices.Clip(c.events[excess:]), e)
 }
 

@@ -99,8 +99,8 @@ func (g *grid) rowsOf(model string) []row {
 	return slices.DeleteFunc(slices.Clone(g.rows), func(r row) bool { return r.model != model })
 }
 
-// averageFigure is figure 1: the average over the tasks, a bar for each method; nil if no row has
-// all tasks.
+// averageFigure reproduces Figure 1: a bar chart of each method's average score over the tasks. It
+// returns nil if no row has results for all tasks.
 func (g *grid) averageFigure(model string) *figure {
 	p := panel{title: modelName(model), y: "average score", percent: true, names: []string{""}}
 	for _, k := range g.rowsOf(model) {
@@ -120,8 +120,8 @@ func (g *grid) averageFigure(model string) *figure {
 	}
 }
 
-// linesByMethod makes a line for each method over the property x of its rows. value gives the point
-// of a row, which linesByMethod places at x, and false if the row has none.
+// linesByMethod returns one series per method, with one point per row. x returns a row's x
+// coordinate. value returns its y coordinate and range, or false if the row has no result.
 func linesByMethod(rows []row, x func(row) float64, value func(row) (point, bool)) (list []series) {
 	for i, method := range methodOrder {
 		s := series{name: methodName(method), color: i}
@@ -143,7 +143,8 @@ func linesByMethod(rows []row, x func(row) float64, value func(row) (point, bool
 	return list
 }
 
-// cellOf gives the points of a task's cells, for linesByMethod.
+// cellOf returns a value function for linesByMethod, which computes the mean and the range over
+// seeds of a row's scores on the task.
 func (g *grid) cellOf(task string) func(row) (point, bool) {
 	return func(k row) (point, bool) {
 		s := g.cells[k][task]
@@ -171,7 +172,7 @@ func shotsAxis(rows []row) (x func(row) float64, ticks []tick) {
 	}
 
 	x = func(k row) float64 {
-		if k.shots == 0 {
+		if k.shots == 0 { // The row uses the full training set.
 			return 2 * most
 		}
 		return float64(k.shots)
@@ -197,8 +198,8 @@ func (g *grid) taskPanels(of func(task string) panel) (list []panel) {
 // inLines arranges panels in rows of the given width.
 func inLines(width int, panels []panel) [][]panel { return slices.Collect(slices.Chunk(panels, width)) }
 
-// fewShotFigure is figure 4: scores over the size of the training set, first the average over the
-// tasks.
+// fewShotFigure reproduces Figure 4: the score by training set size. With several tasks, the first
+// panel shows their average.
 func (g *grid) fewShotFigure(model string) *figure {
 	rows := g.rowsOf(model)
 	shots, ticks := shotsAxis(rows)

@@ -12,7 +12,8 @@ import (
 // weightStore holds the weights that need no packing.
 type weightStore struct{ memory *allocator }
 
-// table is an embedding table or a bias. It feeds the residual stream, so it is never rounded.
+// table is an embedding table or, with one row, a bias vector. It feeds the residual stream, so it
+// is never rounded: it is stored as bfloat16 only if that is lossless.
 type table struct{ w tensor }
 
 func (t *table) Rows() int { return t.w.rows }
@@ -53,7 +54,8 @@ func (e *weightStore) NewNormWeight(w []float32) (engine.NormWeight, error) {
 	return &normWeight{len(w), p}, nil
 }
 
-// bias holds, per head, one value for each distance lo..hi.
+// bias is a relative position bias for attention. For each head, it holds one value per distance
+// in [lo, hi].
 type bias struct {
 	heads, lo, hi int
 	p             unsafe.Pointer

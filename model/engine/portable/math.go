@@ -58,7 +58,7 @@ func sumExpSub[F Float](x []F, c F) float64 {
 
 const (
 	log2e = 1.44269504088896340736
-	// ln2Hi has few enough bits that n·ln2Hi is exact for the n below.
+	// ln2Hi + ln2Lo is ln 2. ln2Hi has few enough bits that n·ln2Hi is exact in exp32.
 	ln2Hi = 0.693359375
 	ln2Lo = -2.12194440054690583e-4
 )
@@ -77,8 +77,8 @@ func exp32(x float32) float32 {
 		return float32(math.Exp(float64(x))) // near overflow, or NaN
 	}
 
-	// x = n·ln 2 + r with |r| ≤ ln 2 / 2. Adding 2²³·1.5 rounds to an integer in the low
-	// bits.
+	// Range reduction writes x as n·ln 2 + r with |r| ≤ ln 2 / 2, so eˣ = 2ⁿ·eʳ. A float32 near
+	// 1.5·2²³ has no fractional bits, so adding and subtracting it rounds to the nearest integer.
 	const round = 1.5 * (1 << 23)
 	n := (x*log2e + round) - round
 	r := (x - n*ln2Hi) - n*ln2Lo

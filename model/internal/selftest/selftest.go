@@ -57,6 +57,7 @@ func Run(e engine.Trainer, full nn.Architecture, tol Tolerance) error {
 		distance = math.Sqrt(distance)
 		norm = math.Sqrt(norm)
 		wantNorm = math.Sqrt(wantNorm)
+		// The condition is negated so that a NaN fails the test.
 		if !(distance <= tol.Distance*wantNorm && math.Abs(norm-wantNorm) <= tol.Norm*wantNorm) {
 			return fmt.Errorf("%s differs from the CPU: got relative errors of %.2g overall and %.2g in the norm, "+
 				"want at most %g and %g; use another device or dtype, and report this error",
@@ -69,7 +70,8 @@ func Run(e engine.Trainer, full nn.Architecture, tol Tolerance) error {
 
 // withHead adds a random head and LoRA to w.
 func withHead(w adapter.Weights, base adapter.Base) (adapter.Weights, error) {
-	lora, err := base.LoRA(8, 8, []string{adapter.AllLinear}, false)
+	const rank, alpha = 8, 8
+	lora, err := base.LoRA(rank, alpha, []string{adapter.AllLinear}, false)
 	if err != nil {
 		return w, err
 	}
@@ -110,6 +112,7 @@ func compute(e *tracer, arch nn.Architecture, w nn.Weights) error {
 		if err != nil {
 			return err
 		}
+		// The target of a classifier is a class index.
 		pairs[0].Target, pairs[1].Target = []int32{0}, []int32{1}
 	}
 
