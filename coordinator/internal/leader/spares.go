@@ -3,6 +3,7 @@ package leader
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -221,12 +222,19 @@ func (g *generation) whySpare(w *tracker.Worker) string {
 	joined := steptime.Predict(job, workers, steptime.Direct)
 	medianSpeed := usualSpeedOf(g.ranks).peak
 
+	var defects []string
+	if w.Speed > 0 && w.PeakSpeed()*sameSpeed*sameSpeed < medianSpeed {
+		defects = append(defects, fmt.Sprintf("it computes %.1f times slower than the group",
+			medianSpeed/w.PeakSpeed()))
+	}
+	if steptime.IsFaster(joined, current) {
+		defects = append(defects, fmt.Sprintf("its link (%v) would add %v to the all-reduce",
+			link, roundTime(joined.AllReduce-current.AllReduce)))
+	}
+
 	switch {
-	case w.Speed > 0 && w.PeakSpeed()*sameSpeed*sameSpeed < medianSpeed:
-		return fmt.Sprintf("it computes %.1f times slower than the group", medianSpeed/w.PeakSpeed())
-	case steptime.IsFaster(joined, current):
-		return fmt.Sprintf("its link (%v) would add %v to the all-reduce",
-			link, roundTime(joined.AllReduce-current.AllReduce))
+	case len(defects) > 0:
+		return strings.Join(defects, ", and ")
 	case len(g.ranks) >= job.MicroBatches:
 		return fmt.Sprintf("every micro-batch has a worker (%d per step)", jr.microBatches())
 	case w.Speed == 0:

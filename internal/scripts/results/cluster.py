@@ -19,7 +19,8 @@ SYSTEMS = {
     "ddp": ("PyTorch DDP, Gloo", {"color": "#d55e00", "marker": "^"}),
 }
 METHODS = {"dpt": "DPT", "pt": "Prompt tuning", "lora": "LoRA", "ft": "Full fine-tuning"}
-NETWORKS = {"lan": "LAN", "wan": "WAN", "wan-loss": "WAN, 1% loss", "wan-nat": "WAN, all behind NAT"}
+NETWORKS = {"lan": "LAN", "lan-dilated": "LAN, dilated", "wan": "WAN", "wan-loss": "WAN, 1% loss",
+            "wan-nat": "WAN, all behind NAT"}
 EXTRA_WORKERS = {"slow": "Ten times slower", "narrow": "1 Mbit/s", "far": "300 ms away"}
 WARMUP = 20  # These steps of a scaling run are not measured.
 
@@ -67,7 +68,8 @@ class Scaling:
         times = self.times(cell)
         if len(times) == 1:
             return f"{times[0]:,.0f}, one run"
-        return f"{statistics.median(times):,.0f} ± {(max(times) - min(times)) / 2:.0f}"
+        summary = f"{statistics.median(times):,.0f} ± {(max(times) - min(times)) / 2:.0f}"
+        return f"{summary}, two runs" if len(times) == 2 else summary
 
     def format(self, cell):
         return f"{self.format_time(cell)} ({self.speedup(cell):.1f}×)" if cell in self.runs else "not run"
