@@ -68,7 +68,8 @@ func TestDigestCoversTheChatTemplate(t *testing.T) {
 	}
 }
 
-// openNamed opens the chat tokenizer with the given tokenizer_config.json and special_tokens_map.json.
+// openNamed opens the chat tokenizer with the given tokenizer_config.json and
+// special_tokens_map.json.
 func openNamed(t *testing.T, config, specialMap string) Tokenizer {
 	t.Helper()
 	files := chatFiles(t, echoTemplate)
@@ -254,8 +255,8 @@ func TestEncodeExchange(t *testing.T) {
 	}
 }
 
-// Like Gemma 4's, this template shows the calls, then each result with its call's name, and then the
-// content.
+// Like Gemma 4's, this template shows the calls, then each result with its call's name, and then
+// the content.
 func TestLossSkipsTheResultsWithinAReply(t *testing.T) {
 	tok := mustOpenChat(t, "{% for m in messages if m.role != 'tool' %}<|im_start|>{{ m.role }}:"+
 		"{% for c in m.tool_calls %}[{{ c.name }}]{% endfor %}"+

@@ -108,8 +108,8 @@ func (t *causal) appendSentence(ids []int32, text string, first bool) []int32 {
 	return t.appendMerged(ids, characters)
 }
 
-// GGUFAddsSpaces reports whether llama.cpp and Ollama put extra spaces in the prompts of t. They add
-// a space after a special token even if the template writes one there, which t does not.
+// GGUFAddsSpaces reports whether llama.cpp and Ollama put extra spaces in the prompts of t. They
+// add a space after a special token even if the template writes one there, which t does not.
 func GGUFAddsSpaces(t Tokenizer) bool {
 	c, ok := t.(*causal)
 	if !ok || c.spaces.prepend != prependAlways {

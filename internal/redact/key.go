@@ -15,9 +15,9 @@ const ErrPrivateKey = SafeError("it holds a private key, which is never read as 
 
 var privateKeyHeader = regexp.MustCompile(`(?m)^-----BEGIN [A-Z ]*PRIVATE KEY-----\r?$`)
 
-// RejectPrivateKey returns [ErrPrivateKey] if a line in the first 64 KiB of r is the header of a PEM
-// private key, and otherwise a reader for all of r. The author of a directory could otherwise obtain
-// a key through a symbolic link to it.
+// RejectPrivateKey returns [ErrPrivateKey] if a line in the first 64 KiB of r is the header of a
+// PEM private key, and otherwise a reader for all of r. The author of a directory could otherwise
+// obtain a key through a symbolic link to it.
 func RejectPrivateKey(r io.Reader) (io.Reader, error) {
 	buffered := bufio.NewReaderSize(r, keySearch)
 	start, err := buffered.Peek(keySearch)

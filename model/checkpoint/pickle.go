@@ -51,8 +51,8 @@ type (
 	pickleMark struct{}
 )
 
-// maxInstructions limits the memory of an unpickler, because an instruction of one byte may allocate
-// a value. A tensor takes about 35 instructions.
+// maxInstructions limits the memory of an unpickler, because an instruction of one byte may
+// allocate a value. A tensor takes about 35 instructions.
 const maxInstructions = 1 << 20
 
 // unpickler is a restricted pickle interpreter for state dicts.
