@@ -25,7 +25,7 @@ type candidate struct {
 	counts      histogram
 }
 
-// temperatures returns the divisors of the logits that cross-validation tries.
+// temperatures returns the divisors of the logits that cross-validation tries, starting with 1.
 //
 // Strong regularization gives the most accurate heads, but also small logits, whose loss is high.
 // Temperature scaling (Guo et al., 2017) corrects that without changing any prediction. It would
@@ -85,14 +85,21 @@ func (f *fitter) crossValidate(c float64, starts [][]float64) (*candidate, error
 
 	examples := total[0]
 	losses := total[1:][:len(temperatures)]
-	lowest := slices.Min(losses)
-
 	result.examples = int(examples)
-	result.temperature = temperatures[slices.Index(losses, lowest)]
-	result.loss = lowest / examples
 	result.counts = total[1+len(temperatures):]
+
+	chosen := 0
+	if result.counts.misses(f.Classes) >= enoughMisses {
+		chosen = slices.Index(losses, slices.Min(losses))
+	}
+	result.temperature = temperatures[chosen]
+	result.loss = losses[chosen] / examples
 	return result, nil
 }
+
+// enoughMisses is the number of held-out errors from which a temperature is estimated. Without
+// errors, the lowest temperature always wins, and makes the head overconfident.
+const enoughMisses = 10
 
 // heldOutSize returns the length of the result of scoreFold.
 func (f *fitter) heldOutSize() int {
@@ -173,6 +180,15 @@ func (h histogram) outcomes(class, threshold int) (tp, fp, fn float64) {
 		}
 	}
 	return tp, fp, fn
+}
+
+// misses returns the number of true labels that are not predicted at a threshold of one half.
+func (h histogram) misses(classes int) (total float64) {
+	for class := range classes {
+		_, _, fn := h.outcomes(class, bins/2)
+		total += fn
+	}
+	return total
 }
 
 func f1(tp, fp, fn float64) float64 { return 200 * tp / max(tp+tp+fp+fn, 1) }

@@ -106,6 +106,14 @@ func TestFitCalibratesAStronglyRegularizedHead(t *testing.T) {
 	assert.InEpsilon(t, 2*dim*signal*signal, losses[0]-losses[1], 0.25)
 }
 
+func TestFitKeepsTheTemperatureOfSeparableClasses(t *testing.T) {
+	_, res := fit(t, HeadConfig{Classes: 2, Dim: 2}, fitBatches(10, func(r *rand.Rand) ([]float32, []int32) {
+		class := r.IntN(2)
+		return []float32{float32(class) + r.Float32()/10, r.Float32()}, []int32{int32(class)}
+	}))
+	assert.Equal(t, 1.0, res.Temperature)
+}
+
 // Class 0 is present in 30% of the examples with x₀ = 1 and never otherwise, so a threshold of one
 // half would never predict it. Class 1 follows x₁ exactly.
 func TestFitChoosesThresholds(t *testing.T) {
