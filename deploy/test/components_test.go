@@ -191,13 +191,30 @@ func TestImagesAreOverriddenSeparately(t *testing.T) {
 }
 
 // Rendering fails the test if an object has no namespace.
+// readmeOverlay matches an example overlay in the README, and captures its text.
+var readmeOverlay = regexp.MustCompile("(?s)```yaml\n(# my/kustomization.yaml\n.*?)```")
+
 func TestReadmeOverlays(t *testing.T) {
-	block := regexp.MustCompile("(?s)```yaml\n(# my/kustomization.yaml\n.*?)```")
-	examples := block.FindAllStringSubmatch(readme(t), -1)
+	examples := readmeOverlay.FindAllStringSubmatch(readme(t), -1)
 	require.NotEmpty(t, examples)
 	for _, example := range examples {
 		assert.NotEmpty(t, render(t, overlay(t, example[1])))
 	}
+}
+
+// A cluster cannot pull an image that lacks the registry to which the README pushes it.
+func TestReadmeRecordOverlayNamesTheRegistry(t *testing.T) {
+	_, section, _ := strings.Cut(readme(t), "## ReCoRD on T5-Large")
+	example := readmeOverlay.FindStringSubmatch(section)
+	require.NotNil(t, example)
+
+	images := map[string]bool{}
+	for _, pod := range allPods(render(t, overlay(t, example[1]))) {
+		for _, container := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+			images[container.Image] = true
+		}
+	}
+	assert.Equal(t, map[string]bool{"REGISTRY/dpt:dev": true, "REGISTRY/dpt-gpu:dev": true}, images)
 }
 
 func TestThreadsFollowTheCPURequest(t *testing.T) {
