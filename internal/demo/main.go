@@ -59,7 +59,13 @@ func run(bin, out string) error {
 		return err
 	}
 
-	return compare(os.Stdout, single, replicated)
+	if err := compare(os.Stdout, single, replicated); err != nil {
+		return err
+	}
+
+	fmt.Printf("The adapters and logs are in %s.\n", out)
+	fmt.Println(`Next, train a real T5 as in "Train on several machines" in README.md.`)
+	return nil
 }
 
 func trainOnOneWorker(ctx context.Context, bin, dir string) (summary, error) {
