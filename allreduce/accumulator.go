@@ -104,7 +104,7 @@ func addFloat32s(dst []word, values []float32) (overflow bool, largest float32) 
 		}
 		var o uint64
 		dst[i], o = dst[i].plus(x)
-		overflows = overflows | o
+		overflows |= o
 		magnitude = max(magnitude, b<<1) // The shift drops the sign bit.
 	}
 

@@ -98,11 +98,19 @@ func ringSchedule(rank Rank, size, rounds int) schedule {
 		first := size * round
 		index := (size - 1) * round
 		for i := range size - 1 {
-			s.hops = append(s.hops, hop{Reduce, index + i, to, from, first + chunk(-i), first + chunk(-i-1)})
+			s.hops = append(s.hops, hop{
+				phase: Reduce, index: index + i,
+				to: to, send: first + chunk(-i),
+				from: from, receive: first + chunk(-i-1),
+			})
 		}
 		// Chunk rank+1 of the round is now summed over all ranks.
 		for i := range size - 1 {
-			s.hops = append(s.hops, hop{Gather, index + i, to, from, first + chunk(1-i), first + chunk(-i)})
+			s.hops = append(s.hops, hop{
+				phase: Gather, index: index + i,
+				to: to, send: first + chunk(1-i),
+				from: from, receive: first + chunk(-i),
+			})
 		}
 	}
 

@@ -13,8 +13,8 @@ import (
 //
 //	Total + Σ (ReduceSent − ReduceReceived − GatherReceived)
 //
-// A Trace must not be used during an all-reduce, and is unspecified after one that fails. Its
-// methods other than Key accept a nil receiver, and then do nothing.
+// A Trace must not be used during an all-reduce, and is unspecified after one that fails. The
+// methods that record a hop accept a nil receiver, and then do nothing.
 type Trace struct {
 	Total  checksum.Sum      // Total is the checksum of the results.
 	Digest [sha256.Size]byte // Digest is a hash chain over the results.
