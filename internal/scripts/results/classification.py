@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Reproduces docs/results/classification.md.
+"""Reproduces docs/results/classification/README.md.
 
 Usage: classification.py DPT DATA WORK [EXPERIMENT...]
 

@@ -25,9 +25,9 @@ VARIANTS = {
     "input_muon": ("Input DPT, Muon", "--prompt-layers input --optimizer muon"),
     "all_adamw": ("Per-layer DPT, AdamW", "--prompt-layers all --optimizer adamw"),
     "all_muon": ("Per-layer DPT, Muon", "--prompt-layers all --optimizer muon"),
-    "long_muon": ("Per-layer DPT, 32 examples, rank 5, Muon",
+    "long_muon": ("Per-layer DPT, 32 vectors, rank 5, Muon",
                   "--prompt-layers all --optimizer muon --prompt-length 32 --bottleneck 5"),
-    "longer_muon": ("Per-layer DPT, 60 rows, rank 5, Muon",
+    "longer_muon": ("Per-layer DPT, 60 vectors, rank 5, Muon",
                     "--prompt-layers all --optimizer muon --prompt-length 60 --bottleneck 5"),
     "lora_adamw": ("LoRA, AdamW", "--method lora --optimizer adamw"),
 }
