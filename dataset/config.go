@@ -13,8 +13,8 @@ import (
 
 	"github.com/BurntSushi/toml"
 
+	"github.com/dptune/dpt/dataset/internal/pystr"
 	"github.com/dptune/dpt/dataset/internal/rows"
-	"github.com/dptune/dpt/dataset/internal/textmetric"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/redact"
 )
@@ -324,7 +324,7 @@ func indexTargets(targets []string, labels int) (map[string]int, error) {
 	classes := make(map[string]int, labels)
 	size := 0
 	for i, t := range targets {
-		if strings.TrimFunc(t, textmetric.IsSpace) != t || t == "" {
+		if strings.TrimFunc(t, pystr.IsSpace) != t || t == "" {
 			return nil, fmt.Errorf("target %s is empty or has leading or trailing white space", rows.Clip(t))
 		}
 		if _, ok := classes[t]; ok {

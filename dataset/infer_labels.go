@@ -12,8 +12,8 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/dptune/dpt/dataset/internal/pystr"
 	"github.com/dptune/dpt/dataset/internal/rows"
-	"github.com/dptune/dpt/dataset/internal/textmetric"
 	"github.com/dptune/dpt/internal/setting"
 )
 
@@ -58,7 +58,7 @@ func (c *labelColumn) infer(d *TaskConfig) error {
 		}
 
 		for i, label := range labels {
-			if trimmed := strings.TrimFunc(label, textmetric.IsSpace); trimmed != label {
+			if trimmed := strings.TrimFunc(label, pystr.IsSpace); trimmed != label {
 				padded = label
 			}
 			key := labelKey(label)

@@ -11,8 +11,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/dptune/dpt/dataset/internal/pystr"
 	"github.com/dptune/dpt/dataset/internal/rows"
-	"github.com/dptune/dpt/dataset/internal/textmetric"
 )
 
 // These are the results of [spec.class] for a value that is not a label.
@@ -31,7 +31,7 @@ var (
 // normalLabel removes surrounding white space and the fraction of a whole number, which pandas adds
 // to a column of integers that has a gap.
 func normalLabel(text string) string {
-	text = strings.TrimFunc(text, textmetric.IsSpace)
+	text = strings.TrimFunc(text, pystr.IsSpace)
 	whole, fraction, ok := strings.Cut(text, ".")
 	if ok && strings.Trim(fraction, "0") == "" && isInteger(whole) {
 		return whole

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/dptune/dpt/dataset/internal/pystr"
 	"github.com/dptune/dpt/dataset/internal/textmetric"
 )
 
@@ -63,7 +64,7 @@ func (s *Split) classOf(e Example, prediction string) int {
 		return classOf(e, prediction)
 	}
 	if s.Template != T5 {
-		prediction = strings.TrimFunc(prediction, textmetric.IsSpace)
+		prediction = strings.TrimFunc(prediction, pystr.IsSpace)
 	}
 	return s.Task.spec.targetClass(s.Template, prediction)
 }

@@ -6,6 +6,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/dptune/dpt/dataset/internal/pystr"
 	"github.com/dptune/dpt/dataset/internal/rows"
 	"github.com/dptune/dpt/dataset/internal/textmetric"
 )
@@ -79,7 +80,7 @@ func wscSpan(target rows.Object, name, text string) span {
 	}
 
 	fixed := s.text
-	if fields := strings.FieldsFunc(text, textmetric.IsSpace); s.word < len(fields) {
+	if fields := strings.FieldsFunc(text, pystr.IsSpace); s.word < len(fields) {
 		first, size := utf8.DecodeRuneInString(fixed)
 		if here, _ := utf8.DecodeRuneInString(fields[s.word]); unicode.IsLower(here) {
 			first = unicode.ToLower(first)
@@ -129,7 +130,7 @@ func markT5(text string, pronoun span) string {
 func afterWords(text string, n int) int {
 	at := 0
 	for range n {
-		end := strings.IndexFunc(text[at:], textmetric.IsSpace)
+		end := strings.IndexFunc(text[at:], pystr.IsSpace)
 		if end <= 0 {
 			return -1
 		}
@@ -204,7 +205,7 @@ func predictsReferent(prediction, noun string) int {
 // bareWords splits a text at single spaces into lower-case words without determiners. The result is
 // never empty: as in Python, the empty text has one empty word.
 func bareWords(text string) []string {
-	words := strings.Split(textmetric.Lower(strings.TrimFunc(text, textmetric.IsSpace)), " ")
+	words := strings.Split(pystr.Lower(strings.TrimFunc(text, pystr.IsSpace)), " ")
 	words = slices.DeleteFunc(words, func(w string) bool { return slices.Contains(determiners, w) })
 	if len(words) == 0 {
 		return []string{""}

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 	"unicode/utf8"
+
+	"github.com/dptune/dpt/dataset/internal/pystr"
 )
 
 // byteLevel implements Transformers' ByT5Tokenizer.
@@ -74,7 +76,7 @@ func newByteLevel(tokens []addedToken, cleanUp bool) (*byteLevel, error) {
 			len(tokens), padPiece, eosPiece, unkPiece)
 	}
 
-	s, err := newSpecials(tokens, isPythonSpace)
+	s, err := newSpecials(tokens, pystr.IsSpace)
 	if err != nil {
 		return nil, fmt.Errorf("special tokens: %w", err)
 	}

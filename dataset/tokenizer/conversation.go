@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/dataset/internal/jinja"
+	"github.com/dptune/dpt/dataset/internal/pystr"
 )
 
 // Findings describes an exchange that can be encoded, but perhaps not as its author intends.
@@ -105,7 +106,7 @@ func (c Conversation) checkShown(text jinja.Text) error {
 			field = "tool_calls"
 		case isLast && strings.TrimSpace(m.Reasoning) != "" && !shown[originOf(i, reasoningPart)]:
 			field = "reasoning_content"
-		case strings.TrimFunc(m.Content, isPythonSpace) != "" && !showsContent && !mayOmitContent:
+		case strings.TrimFunc(m.Content, pystr.IsSpace) != "" && !showsContent && !mayOmitContent:
 			field = "content"
 		default:
 			continue
@@ -281,7 +282,7 @@ func (t *causal) encodeReply(c Conversation, prompt *tokenized, reply Message) (
 	}
 
 	stop := t.eos
-	end := marks.End + len(strings.TrimRightFunc(text.String[marks.End:], isPythonSpace))
+	end := marks.End + len(strings.TrimRightFunc(text.String[marks.End:], pystr.IsSpace))
 	if token, ok := t.turnEnd(within(t.findMarkup(text), marks.End, len(text.String))); ok {
 		end = token.Start
 		if t.stopsAt(token.id) {
@@ -392,7 +393,7 @@ func withoutEcho(text, alone jinja.Text, message int, r markedRange) (_ markedRa
 
 	r.End = lastMarkEnd(text, echo.Start)
 	r.Next = echo.Start
-	closing := strings.TrimRightFunc(alone.String[own[len(own)-1].End:], isPythonSpace)
+	closing := strings.TrimRightFunc(alone.String[own[len(own)-1].End:], pystr.IsSpace)
 	return r, r.End + commonPrefix([]byte(closing), []byte(text.String[r.End:r.Next]))
 }
 

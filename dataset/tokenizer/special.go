@@ -108,9 +108,6 @@ func (s *specials) indexStart(text string) int {
 // isSpace is white space for the fast tokenizers: \s of Rust's regex crate.
 func isSpace(r rune) bool { return unicode.IsSpace(r) }
 
-// isPythonSpace is white space for the Python tokenizers: str.isspace.
-func isPythonSpace(r rune) bool { return unicode.IsSpace(r) || ('\x1c' <= r && r <= '\x1f') }
-
 // isWord is \w of Rust's regex crate.
 func isWord(r rune) bool {
 	const joiners = "\u200c\u200d"

@@ -7,6 +7,8 @@ import (
 
 	"golang.org/x/text/cases"
 	"golang.org/x/text/language"
+
+	"github.com/dptune/dpt/dataset/internal/pystr"
 )
 
 // titleFilter is Jinja's filter title, which finds other words than Python's method.
@@ -38,7 +40,7 @@ func (r *rendering) changeCase(t Text, method string) Text {
 				upper.write(&out, char)
 			case startsWord:
 				initial.write(&out, char)
-			case char == 'Σ' && isFinalSigma(t.String[contextStart:at], t.String[at+len("Σ"):]):
+			case char == 'Σ' && pystr.IsFinalSigma(t.String[contextStart:at], t.String[at+len("Σ"):]):
 				out.WriteRune('ς')
 			default:
 				lower.write(&out, char)
@@ -58,9 +60,9 @@ func (r *rendering) changeCase(t Text, method string) Text {
 // endsWord reports whether a method capitalizes the character after char.
 func endsWord(method string, char rune) bool {
 	if method == titleFilter {
-		return isSpace(char) || strings.ContainsRune("-({[<", char)
+		return pystr.IsSpace(char) || strings.ContainsRune("-({[<", char)
 	}
-	return method == "title" && !isCased(char)
+	return method == "title" && !pystr.IsCased(char)
 }
 
 // caseMapping maps characters to one case.
@@ -70,26 +72,9 @@ type caseMapping struct {
 }
 
 func (m caseMapping) write(out *strings.Builder, char rune) {
-	if char < utf8.RuneSelf || !isCased(char) {
+	if char < utf8.RuneSelf || !pystr.IsCased(char) {
 		out.WriteRune(m.ascii(char))
 		return
 	}
 	out.WriteString(m.full.String(string(char)))
-}
-
-// isFinalSigma is the condition Final_Sigma of the Unicode Standard, section 3.13.
-func isFinalSigma(before, after string) bool {
-	previous, _ := utf8.DecodeLastRuneInString(strings.TrimRightFunc(before, isCaseIgnorable))
-	next, _ := utf8.DecodeRuneInString(strings.TrimLeftFunc(after, isCaseIgnorable))
-	return isCased(previous) && !isCased(next)
-}
-
-func isCased(char rune) bool {
-	return unicode.In(char, unicode.Ll, unicode.Lu, unicode.Lt, unicode.Other_Lowercase, unicode.Other_Uppercase)
-}
-
-func isCaseIgnorable(char rune) bool {
-	const withinWords = "'.:\u00b7\u0387\u055f\u05f4\u2018\u2019\u2024\u2027\ufe13\ufe52\ufe55\uff07\uff0e\uff1a"
-	return strings.ContainsRune(withinWords, char) ||
-		unicode.In(char, unicode.Mn, unicode.Me, unicode.Cf, unicode.Lm, unicode.Sk)
 }

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/dptune/dpt/dataset/internal/pystr"
 )
 
 // function is a macro, a global function or a bound method.
@@ -150,7 +152,7 @@ var textMethods = []string{
 func (c call) textMethod(t Text, name string) any {
 	switch name {
 	case "strip", "lstrip", "rstrip":
-		cut := isSpace
+		cut := pystr.IsSpace
 		if chars := or(c.bind(name, "chars")[0], nil); chars != nil {
 			set := c.wantText(chars).String
 			cut = func(r rune) bool {
@@ -178,7 +180,7 @@ func (c call) textMethod(t Text, name string) any {
 	case "isdigit":
 		return t.String != "" && strings.TrimFunc(t.String, unicode.IsDigit) == ""
 	case "isspace":
-		return t.String != "" && strings.TrimFunc(t.String, isSpace) == ""
+		return t.String != "" && strings.TrimFunc(t.String, pystr.IsSpace) == ""
 	}
 	return c.search(t, name, c.bind(name, "sub")[0])
 }
@@ -267,13 +269,13 @@ func (r *rendering) split(t Text, separator any, limit int, fromRight bool) (par
 func (r *rendering) words(t Text, limit int) (words []any) {
 	for at := 0; ; limit-- {
 		r.charge(3 * stepCost)
-		rest := strings.TrimLeftFunc(t.String[at:], isSpace)
+		rest := strings.TrimLeftFunc(t.String[at:], pystr.IsSpace)
 		if rest == "" {
 			return words
 		}
 
 		at = len(t.String) - len(rest)
-		size := strings.IndexFunc(rest, isSpace)
+		size := strings.IndexFunc(rest, pystr.IsSpace)
 		if size < 0 || limit == 0 {
 			size = len(rest)
 		}

@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/dptune/dpt/dataset/internal/pystr"
 )
 
 type tokenKind int
@@ -78,18 +80,18 @@ func (s *scanner) take(n int) string {
 	return taken
 }
 
-func (s *scanner) skipSpace() { s.take(len(s.rest) - len(strings.TrimLeftFunc(s.rest, isSpace))) }
+func (s *scanner) skipSpace() { s.take(len(s.rest) - len(strings.TrimLeftFunc(s.rest, pystr.IsSpace))) }
 
 // textBefore emits the n bytes that precede a tag.
 func (s *scanner) textBefore(n int, opener string) {
 	startsLine := s.atLineStart
 	text := s.take(n)
 	lastLine := strings.LastIndexByte(text, '\n') + 1
-	isIndented := (lastLine > 0 || startsLine) && strings.TrimFunc(text[lastLine:], isSpace) == ""
+	isIndented := (lastLine > 0 || startsLine) && strings.TrimFunc(text[lastLine:], pystr.IsSpace) == ""
 
 	switch {
 	case strings.HasSuffix(opener, "-"):
-		text = strings.TrimRightFunc(text, isSpace)
+		text = strings.TrimRightFunc(text, pystr.IsSpace)
 	case isIndented && (opener == "{%" || opener == "{#"):
 		text = text[:lastLine]
 	}

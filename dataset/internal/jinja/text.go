@@ -3,7 +3,6 @@ package jinja
 import (
 	"sort"
 	"strings"
-	"unicode"
 )
 
 // Text is a string that records where its parts came from.
@@ -81,9 +80,6 @@ func (t Text) trim(left, right bool, cut func(rune) bool) Text {
 	}
 	return t.Slice(start, end)
 }
-
-// isSpace is Python's str.isspace.
-func isSpace(r rune) bool { return unicode.IsSpace(r) || ('\x1c' <= r && r <= '\x1f') }
 
 // builder concatenates texts and pays for them.
 type builder struct {

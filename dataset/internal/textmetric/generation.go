@@ -6,12 +6,14 @@ import (
 	"math"
 	"regexp"
 	"strings"
+
+	"github.com/dptune/dpt/dataset/internal/pystr"
 )
 
 // rougeWords tokenizes like rouge_score without stemming: tokens are runs of lowercase ASCII
 // letters and digits.
 func rougeWords(text string) []string {
-	return strings.FieldsFunc(Lower(text), func(c rune) bool {
+	return strings.FieldsFunc(pystr.Lower(text), func(c rune) bool {
 		return (c < 'a' || c > 'z') && (c < '0' || c > '9')
 	})
 }
@@ -206,7 +208,7 @@ var (
 
 // bleuWords tokenizes text like sacrebleu.
 func bleuWords(text string) []string {
-	text = strings.ReplaceAll(strings.TrimRightFunc(text, IsSpace), "<skipped>", "")
+	text = strings.ReplaceAll(strings.TrimRightFunc(text, pystr.IsSpace), "<skipped>", "")
 	text = strings.ReplaceAll(strings.ReplaceAll(text, "-\n", ""), "\n", " ")
 	for _, e := range bleuEntities { // The order matters: "&amp;lt;" becomes "<".
 		text = strings.ReplaceAll(text, e[0], e[1])
@@ -215,5 +217,5 @@ func bleuWords(text string) []string {
 	for _, rule := range bleuRules {
 		text = rule.find.ReplaceAllString(text, rule.replace)
 	}
-	return strings.FieldsFunc(text, IsSpace)
+	return strings.FieldsFunc(text, pystr.IsSpace)
 }

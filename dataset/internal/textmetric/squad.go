@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+
+	"github.com/dptune/dpt/dataset/internal/pystr"
 )
 
 // TokenF1 returns the F1 of the words that two texts share after normalization.
@@ -27,8 +29,8 @@ func Normalize(answer string) []string {
 			return -1
 		}
 		return r
-	}, Lower(answer))
-	return strings.FieldsFunc(removeArticles(answer), IsSpace)
+	}, pystr.Lower(answer))
+	return strings.FieldsFunc(removeArticles(answer), pystr.IsSpace)
 }
 
 // removeArticles replaces "a", "an" and "the" with a space, using the word boundaries of Python's
@@ -88,58 +90,4 @@ func wordF1(target, prediction []string) float64 {
 // IsWord reports whether \w of Python's re module matches the character.
 func IsWord(r rune) bool {
 	return r == '_' || unicode.IsLetter(r) || unicode.IsNumber(r)
-}
-
-// IsSpace reports whether Python's str.split treats the character as white space: Unicode's,
-// and the four ASCII separators.
-func IsSpace(r rune) bool {
-	return unicode.IsSpace(r) || (0x1c <= r && r <= 0x1f)
-}
-
-// Lower implements Python's str.lower, which differs from strings.ToLower in two cases:
-// U+0130 expands to two characters, and a word-final sigma becomes ς (Unicode's Final_Sigma rule).
-func Lower(s string) string {
-	const sigma = 'Σ'
-	if !strings.ContainsRune(s, sigma) {
-		return strings.ToLower(strings.ReplaceAll(s, "\u0130", "i\u0307"))
-	}
-
-	runes := []rune(s)
-	var b strings.Builder
-	for i, r := range runes {
-		switch {
-		case r == '\u0130':
-			b.WriteString("i\u0307")
-		case r == sigma && casedNext(runes, i, -1) && !casedNext(runes, i, 1):
-			b.WriteRune('ς')
-		default:
-			b.WriteRune(unicode.ToLower(r))
-		}
-	}
-
-	return b.String()
-}
-
-// casedNext reports whether the nearest character that is not case-ignorable, searching from i in
-// the direction of step, is cased.
-func casedNext(runes []rune, i, step int) bool {
-	for j := i + step; j >= 0 && j < len(runes); j += step {
-		if !caseIgnorable(runes[j]) {
-			return cased(runes[j])
-		}
-	}
-	return false
-}
-
-// cased is Unicode's property Cased.
-func cased(r rune) bool {
-	return unicode.In(r, unicode.Lu, unicode.Ll, unicode.Lt, unicode.Other_Lowercase, unicode.Other_Uppercase)
-}
-
-// caseIgnorable is Unicode's property Case_Ignorable: marks, format characters, modifiers, and the
-// punctuation that occurs within words.
-func caseIgnorable(r rune) bool {
-	const within = "'.:\u00b7\u0387\u055f\u05f4\u2018\u2019\u2024\u2027\ufe13\ufe52\ufe55\uff07\uff0e\uff1a"
-	return strings.ContainsRune(within, r) ||
-		unicode.In(r, unicode.Mn, unicode.Me, unicode.Cf, unicode.Lm, unicode.Sk)
 }

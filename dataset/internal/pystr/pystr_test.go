@@ -1,4 +1,4 @@
-package textmetric
+package pystr
 
 import (
 	"testing"
