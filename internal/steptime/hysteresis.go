@@ -17,6 +17,9 @@ const (
 	// without a change halves them again.
 	maxBackoff = 7
 	calmSteps  = 256
+	// Noise does not make a group grossSlowdown times slower than another, so urgentLoss is not doubled
+	// for such a group.
+	grossSlowdown = 5
 )
 
 // IsFaster reports whether next shortens the step by enough to justify a change.
@@ -59,7 +62,8 @@ func (h *Hysteresis) Step(current, next Estimate, preferred bool) (change bool) 
 	h.lost += current.cost() - next.cost()
 	persistent := h.steps >= patience<<h.backoff && (preferred || h.lost >= regroupTime<<h.backoff)
 	urgent := current.Step() >= 2*next.Step() && h.lost >= urgentLoss<<h.backoff
-	if !persistent && !urgent {
+	gross := current.Step() >= grossSlowdown*next.Step() && h.lost >= urgentLoss
+	if !persistent && !urgent && !gross {
 		return false
 	}
 

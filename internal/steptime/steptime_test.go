@@ -153,4 +153,10 @@ func TestHysteresis(t *testing.T) {
 		stepsUntilChange(&h, 300*ms, false, 300*ms)
 		assert.Equal(t, 4, stepsUntilChange(&h, 600*ms, false, 300*ms), "after a calm period")
 	})
+
+	t.Run("backoff does not delay the end of a gross slowdown", func(t *testing.T) {
+		h := Hysteresis{backoff: maxBackoff}
+		assert.Equal(t, 2, stepsUntilChange(&h, 4*time.Second, false, 100*ms))
+		assert.Greater(t, stepsUntilChange(&h, 4*time.Second, false, time.Second), 100, "a smaller slowdown")
+	})
 }
