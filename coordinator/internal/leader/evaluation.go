@@ -242,7 +242,8 @@ func (e *evaluation) reassignLateChunks(evaluators []*tracker.Worker, held map[*
 		}
 
 		if s := e.run.spares[h.holders[0].Worker]; s != nil {
-			s.trialAt = 0 // A spare gets no more chunks until it has completed a trial.
+			// Training gives the spare a trial at once. It gets no chunks while that is incomplete.
+			s.trialAt = 0
 		}
 
 		for _, w := range evaluators {

@@ -1,12 +1,11 @@
 package leader
 
 import (
-	"google.golang.org/protobuf/proto"
-
 	"cmp"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm"

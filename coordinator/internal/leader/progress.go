@@ -68,7 +68,8 @@ const maxCached = 1 << 16
 
 // recordCached records the contributions that a worker cached under the previous leader.
 func (jr *jobRun) recordCached(w *tracker.Worker, list []*coordpb.CachedContribution) {
-	// Workers run ahead of the log by at most the commit window plus the commit interval.
+	// Workers run ahead of the log by the commit window plus the commit interval. If slow uploads have
+	// spaced the commits further, the later contributions may be recomputed.
 	status := jr.node.Status()
 	last := status.Step + ids.Step(jr.cfg.CommitWindow) + ids.Step(jr.commitInterval())
 	for _, h := range list[:min(len(list), maxCached)] {

@@ -42,6 +42,13 @@ type group struct {
 	steptime.Estimate
 }
 
+func (g group) describe() string {
+	if len(g.members) == 1 {
+		return "a single worker"
+	}
+	return fmt.Sprintf("a group of %d with the %s all-reduce", len(g.members), g.Algorithm)
+}
+
 // selection is the state of the choice of members, which lasts for a job.
 type selection struct {
 	members    []*tracker.Worker   // The members of the latest generation.
@@ -297,13 +304,18 @@ func (g *generation) review(afterStep bool) {
 	if !afterStep {
 		return
 	}
-	justified := jr.selection.hysteresis.Step(current, next.Estimate, g.prefers(next))
+	preference := g.whyPreferred(next)
+	justified := jr.selection.hysteresis.Step(current, next.Estimate, preference != "")
 	if !justified {
 		return
 	}
 
-	g.changeGroup(&next, fmt.Sprintf("a group of %d with the %s all-reduce should take %v per step instead of %v",
-		len(next.members), next.Algorithm, roundTime(next.Step()), roundTime(current.Step())))
+	reason := preference
+	if steptime.IsFaster(current, next.Estimate) {
+		reason = fmt.Sprintf("%s should take %v per step instead of %v",
+			next.describe(), roundTime(next.Step()), roundTime(current.Step()))
+	}
+	g.changeGroup(&next, reason)
 
 	// The old group can finish the steps in flight, or the new one can start at once and repeat every
 	// step since the last commit.
@@ -312,15 +324,22 @@ func (g *generation) review(afterStep bool) {
 	g.abandon = timeToFinish > timeToRepeat+stragglerGrace
 }
 
-// prefers reports whether next is desirable even if it is no faster than this generation.
-func (g *generation) prefers(next group) bool {
+// whyPreferred returns why next is desirable even if it is no faster than this generation, or "" if
+// it is not.
+func (g *generation) whyPreferred(next group) string {
 	leaving := without(g.ranks, tracker.PeersOf(next.members))
 	grows := len(next.members) > len(g.ranks)
 	shrinks := len(next.members) < len(g.ranks)
 
-	dropsIdleWorker := shrinks && slices.ContainsFunc(leaving, (*tracker.Worker).IsIdle)
-	switchesToRing := len(leaving) == 0 && next.Algorithm == steptime.Ring && g.algorithm != steptime.Ring
-	return grows || dropsIdleWorker || switchesToRing
+	switch {
+	case grows:
+		return "a spare is joining, because it does not slow the step"
+	case shrinks && slices.ContainsFunc(leaving, (*tracker.Worker).IsIdle):
+		return "a member has no work"
+	case len(leaving) == 0 && next.Algorithm == steptime.Ring && g.algorithm != steptime.Ring:
+		return "the ring all-reduce has become about as fast as the direct one"
+	}
+	return ""
 }
 
 // isNewcomer reports whether w is a spare that no review has removed from a group.

@@ -50,6 +50,29 @@ func TestDisturbedMeasurementKeepsAMember(t *testing.T) {
 	}
 }
 
+func TestRegroupingGivesItsReason(t *testing.T) {
+	reasonOf := func(g *generation) string {
+		for range 20 {
+			g.review(true)
+		}
+		return g.regroupReason
+	}
+
+	t.Run("a preference", func(t *testing.T) {
+		f := measuredFleet(t, 2)
+		f.setLink(f.sessions[0], steptime.Link{Up: 1e9, Down: 1e9})
+		g := f.leader.run.gen
+		g.algorithm = steptime.Direct
+		assert.Equal(t, "the ring all-reduce has become about as fast as the direct one", reasonOf(g))
+	})
+
+	t.Run("a gain", func(t *testing.T) {
+		f := measuredFleet(t, 2)
+		f.setLink(f.sessions[0], steptime.Link{RoundTrip: 2 * time.Second, Up: 1e9, Down: 1e9})
+		assert.Regexp(t, "^a single worker should take 600ms per step instead of ", reasonOf(f.leader.run.gen))
+	})
+}
+
 func TestStatusExplainsSpares(t *testing.T) {
 	fast := steptime.Link{Up: 1e9, Down: 1e9}
 	narrow := steptime.Link{RoundTrip: 40 * time.Millisecond, Up: 12_500, Down: 1.25e6}
@@ -83,6 +106,9 @@ func TestBottleneck(t *testing.T) {
 
 	g.run.timing = timing{step: 1.3, compute: 0.3}
 	assert.Regexp(t, "^updates and commits ", g.describeBottleneck())
+
+	alone := measuredFleet(t, 1).leader.run.gen
+	assert.NotContains(t, alone.describeBottleneck(), "all-reduce")
 }
 
 // A worker that claims to be receiving data cannot delay a step indefinitely.

@@ -149,7 +149,7 @@ const (
 func (jr *jobRun) warnIfIdle(workers int) {
 	batch := jr.job.Spec.BatchSize
 	micro := jr.job.Spec.MicroBatch
-	microBatches := (batch + micro - 1) / micro
+	microBatches := jr.microBatches()
 	if workers <= microBatches || jr.job.Spec.OnlyFitsHead() || jr.warnedIdle {
 		return
 	}

@@ -99,6 +99,10 @@ func (g *generation) describeBottleneck() string {
 	}
 
 	show := func(seconds float64) time.Duration { return roundTime(time.Duration(seconds * float64(time.Second))) }
-	return fmt.Sprintf("%s (a step takes %v to compute, %v for the %s all-reduce, %v to update and commit)",
-		limit, show(t.compute), show(t.allReduce), g.algorithm, show(rest))
+	allReduce := ""
+	if len(g.ranks) > 1 {
+		allReduce = fmt.Sprintf("%v for the %s all-reduce, ", show(t.allReduce), g.algorithm)
+	}
+	return fmt.Sprintf("%s (a step takes %v to compute, %s%v to update and commit)",
+		limit, show(t.compute), allReduce, show(rest))
 }
