@@ -10,8 +10,9 @@ import (
 const (
 	// cpuCoreRate was measured with T5-Small and T5-Base on one AVX2 core, in float32.
 	cpuCoreRate = 100e9
-	// a100Rate is an estimate for T5-Large in bfloat16. It has not been measured.
-	a100Rate = 150e12
+	// a100Rate is an estimate for T5-Large in bfloat16. It has not been measured. It corresponds to the
+	// projection in BENCHMARKS.md: 120 ms for 32 examples of 160 tokens and their prompts.
+	a100Rate = 90e12
 )
 
 // longJobSeconds is the time on one CPU core from which a job logs its size.
@@ -25,7 +26,7 @@ func (l *loader) logWorkload() error {
 		return nil
 	}
 
-	l.logger.Info("this is a long job; divide the estimated times by the number of cores or GPUs",
+	l.logger.Info("this is a long job; the times are rough estimates, and the speedup from more workers is sublinear",
 		"steps", l.Spec.Steps,
 		"epochs", fmt.Sprintf("%.3g", float64(l.Spec.Steps)/float64(l.Spec.StepsPerEpoch)),
 		"one_cpu_core", format.Duration(flop/cpuCoreRate),
