@@ -67,7 +67,7 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 
 	r := &coordpb.Report{Generation: p.Generation, Step: p.Step}
 	if err := t.computeShard(ctx, io, kind, p, r); err != nil {
-		return nil, fmt.Errorf("step %d: %w", p.Step, err)
+		return nil, err // The failure report names the step.
 	}
 
 	group, err := io.group(ctx)

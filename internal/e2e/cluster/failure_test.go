@@ -130,6 +130,7 @@ func TestFailedJobEndsAllReplicas(t *testing.T) {
 		require.ErrorAsf(t, o.err, &failed, "replica %s", replica)
 		require.Equalf(t, ids.Step(2), failed.Step, "replica %s", replica)
 		require.Containsf(t, failed.Reason, "example "+id, "replica %s", replica)
+		assert.NotContainsf(t, failed.Reason, "step 2:", "replica %s: the error names the step twice", replica)
 
 		if text == "" {
 			text = failed.Reason
