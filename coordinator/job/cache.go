@@ -64,12 +64,11 @@ type Cache struct {
 	// keeps its model revision, and is unavailable while its files are invalid or differ.
 	CommittedSpec func(id string) []byte
 
-	// inspecting allows one inspection at a time, because each may start a process.
-	inspecting sync.Mutex
-
 	mu     sync.Mutex
 	latest *load            // latest is the cached job, or nil.
 	loads  map[string]*load // loads holds the loads in progress by job ID.
+	// inspecting allows one inspection at a time, because each may start a process.
+	inspecting chan struct{}
 }
 
 // load is a job that is being loaded or used.
@@ -136,8 +135,13 @@ func (c *Cache) Load(ctx context.Context, id, name string, request []byte) (_ *H
 // Inspect describes files for a client that cannot read them; see the function [Inspect]. It parses
 // them in a process of their own if jobs have one.
 func (c *Cache) Inspect(ctx context.Context, files Files) (Description, error) {
-	c.inspecting.Lock()
-	defer c.inspecting.Unlock()
+	turn := c.inspectionTurn()
+	select {
+	case turn <- struct{}{}:
+		defer func() { <-turn }()
+	case <-ctx.Done():
+		return Description{}, context.Cause(ctx)
+	}
 
 	paths := Settings{Model: files.Model}
 	paths.Init = files.Adapter
@@ -149,6 +153,17 @@ func (c *Cache) Inspect(ctx context.Context, files Files) (Description, error) {
 		return Inspect(ctx, c.Roots, files, c.Logger)
 	}
 	return inspectInProcess(ctx, c.StartProcess, InspectCall{Files: files, Roots: c.Roots})
+}
+
+// inspectionTurn returns c.inspecting, which it creates on first use.
+func (c *Cache) inspectionTurn() chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if c.inspecting == nil {
+		c.inspecting = make(chan struct{}, 1)
+	}
+	return c.inspecting
 }
 
 // acquire adds a user to the cached job, or to a concurrent or new load.

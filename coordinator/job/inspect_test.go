@@ -1,6 +1,8 @@
 package job_test
 
 import (
+	"context"
+	"errors"
 	"io"
 	"os"
 	"path/filepath"
@@ -13,6 +15,23 @@ import (
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/internal/testutil"
 )
+
+// A hung inspection must not hold the callers that have given up.
+func TestWaitForAnInspectionIsCancelable(t *testing.T) {
+	hanging := make(chan struct{})
+	cache := &job.Cache{StartProcess: func() (io.ReadWriteCloser, error) {
+		close(hanging)
+		<-t.Context().Done()
+		return nil, errors.New("the test has ended")
+	}}
+	go func() { _, _ = cache.Inspect(t.Context(), job.Files{}) }()
+	<-hanging
+
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	_, err := cache.Inspect(ctx, job.Files{})
+	assert.ErrorIs(t, err, context.Canceled)
+}
 
 func TestInspectInAProcess(t *testing.T) {
 	root := t.TempDir()

@@ -13,8 +13,8 @@ import (
 )
 
 // Settings configure a training job completely. Package settings resolves them from a user's
-// choices, and nothing changes them afterward. A zero field selects a default only where its
-// comment says so.
+// choices, and loading only fits the head and the lengths to the model and the data. A zero field
+// selects a default only where its comment says so.
 type Settings struct {
 	Model     string // Model is a Transformers model directory. Empty selects the embedded model.
 	Tokenizer string // Tokenizer is a file or directory. Empty selects the model's tokenizer.
