@@ -306,7 +306,10 @@ func (g *generation) reportFailure(err error) {
 		f.Fatal = true
 		f.MicroBatch = data.microBatch
 		f.Report = data.report
-		f.Error += "; " + data.remedy(f.Step)
+		if data.report != nil {
+			f.Step = data.report.Step // A failed update may have advanced the state's step.
+		}
+		f.Error = data.Error() + "; " + data.remedy(f.Step)
 	case errors.As(err, new(suspectError)):
 		// The leader quarantines this worker, and verifies the sums of the next attempt.
 	case errors.Is(err, model.ErrOutOfMemory):

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/allreduce"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/tiny"
@@ -25,10 +26,14 @@ func TestRemedyTellsDivergenceFromBadData(t *testing.T) {
 	_, _, nan := backbone.LossGrad(adapter.Weights{Prompt: prompt}, pairs)
 	require.Error(t, nan)
 
-	diverged := &dataError{err: fmt.Errorf("example 7: %w", nan)}
+	diverged := &dataError{err: fmt.Errorf("example 7: %w", nan), microBatch: 1}
 	assert.Contains(t, diverged.remedy(3), "training has probably diverged")
 	assert.Contains(t, diverged.remedy(1), "the same data would fail again")
 
-	invalid := &dataError{err: errors.New("unknown token")}
+	tooLarge := allreduce.NewAccumulator(1).Add(0, []float32{1e22}, allreduce.Limit(1))
+	exploded := &dataError{err: fmt.Errorf("example 7: %w", tooLarge), microBatch: 1}
+	assert.Contains(t, exploded.remedy(3), "training has probably diverged")
+
+	invalid := &dataError{err: errors.New("unknown token"), microBatch: 1}
 	assert.Contains(t, invalid.remedy(3), "the same data would fail again")
 }

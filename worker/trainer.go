@@ -66,7 +66,9 @@ type suspectError struct{ error }
 // remedy returns the advice for a job that fails with e at a step.
 func (e *dataError) remedy(step int64) string {
 	_, notFinite := errors.AsType[*numeric.Error](e.err)
-	if notFinite && step > 1 { // The parameters of step 1 have not been updated.
+	_, outOfRange := errors.AsType[*allreduce.RangeError](e.err)
+	followsUpdate := step > 1 || !e.inMicroBatch() // The micro-batches of step 1 use the initial parameters.
+	if (notFinite || outOfRange) && followsUpdate {
 		return "training has probably diverged, so lower the learning rate"
 	}
 	return "the same data would fail again, so correct it"

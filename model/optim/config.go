@@ -101,8 +101,8 @@ func (c Config) Update(s *State, grad []float32, factor float64, groups ...Group
 
 		for i, p := range part.Params {
 			if p-p != 0 { // The difference is NaN unless p is finite.
-				return norm, fmt.Errorf("optimizer: parameter %d became %v at step %d (learning rate %g): "+
-					"training diverged", from+i, p, s.Step, lr)
+				return norm, numeric.Errorf("optimizer: parameter %d became %v at step %d (learning rate %g)",
+					from+i, p, s.Step, lr)
 			}
 		}
 

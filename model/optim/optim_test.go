@@ -170,7 +170,7 @@ func TestUpdateRefuses(t *testing.T) {
 		{"beta", Config{LR: 1, Beta1: 1, Beta2: 0.9}, NewState([]float32{1}), []float32{1}, 1,
 			"beta1: 1, want a number in [0, 1)"},
 		{"rate", Config{LR: -1}, NewState([]float32{1}), []float32{1}, 1, "lr: -1, want"},
-		{"diverged", Config{LR: 1e39}, NewState([]float32{1}), []float32{1}, 1, "training diverged"},
+		{"diverged", Config{LR: 1e39}, NewState([]float32{1}), []float32{1}, 1, "parameter 0 became"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			before := c.s.Clone()

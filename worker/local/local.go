@@ -146,8 +146,13 @@ func (cfg *Config) runInProcess(ctx context.Context, i int, addr string) error {
 	if err != nil {
 		return err
 	}
-	return worker.Run(ctx, worker.Config{
+
+	err = worker.Run(ctx, worker.Config{
 		Coordinators: []string{addr}, ID: fmt.Sprint("local-", i), Listener: listener,
 		Options: cfg.Engine, Version: cfg.Version, Logger: cfg.Logger,
 	})
+	if failure, ok := errors.AsType[*worker.PermanentError](err); ok && failure.Aborted {
+		return nil // An error would stop the coordinator before it has recorded the job's failure.
+	}
+	return err
 }

@@ -52,6 +52,24 @@ func TestWorkerFailureEndsTraining(t *testing.T) {
 	}
 }
 
+func TestOverflowingUpdateFailsTheJob(t *testing.T) {
+	s := job.PaperSettings()
+	s.Task = "cb"
+	s.Steps = 3
+	s.BatchSize = 2
+	s.PromptLength = 2
+	s.EvalEvery = -1
+	s.Warmup = 0
+	s.LR = 1e39
+
+	_, err := Train(t.Context(), Config{Config: coordinator.Config{Settings: s, Out: t.TempDir()}})
+
+	var failed *coordinator.FailedError
+	require.ErrorAs(t, err, &failed)
+	assert.EqualValues(t, 1, failed.Step)
+	assert.ErrorContains(t, err, "lower the learning rate")
+}
+
 func TestRestartKeepsModelRevision(t *testing.T) {
 	commit := strings.Repeat("a", 40)
 	s := job.PaperSettings()
