@@ -22,6 +22,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub/hubtest"
 )
 
@@ -49,6 +51,35 @@ func TestUnsupportedModelIsRejectedBeforeItsWeights(t *testing.T) {
 
 	asked, _ := h.Since(0)
 	assert.NotContainsf(t, fmt.Sprint(asked), "safetensors", "requested %q, want no weights", asked)
+}
+
+func TestAdapterComesWithItsTokenizer(t *testing.T) {
+	saved := filepath.Join(t.TempDir(), "adapter_model.safetensors")
+	require.NoError(t, adapter.Write(saved, adapter.File{Length: 1, Dim: 1, Embeddings: []float32{1}}))
+	h := hubtest.New(t, map[string][]byte{
+		"adapter_model.safetensors": testutil.ReadFile(t, saved),
+		"chat_template.jinja":       []byte("{{ messages }}"),
+	})
+	client := clientOf(t, h)
+	repo, err := Parse(Models, "o/n@"+hubtest.Commit1)
+	require.NoError(t, err)
+
+	// The first download ends at the template.
+	interrupted := false
+	h.Fault = func(w http.ResponseWriter, r *http.Request) bool {
+		if interrupted || !strings.HasSuffix(r.URL.Path, ".jinja") {
+			return false
+		}
+		interrupted = true
+		w.WriteHeader(http.StatusForbidden)
+		return true
+	}
+	_, err = client.Adapter(t.Context(), repo)
+	require.Error(t, err)
+
+	dir, err := client.Adapter(t.Context(), repo)
+	require.NoError(t, err)
+	assert.Equal(t, "{{ messages }}", string(testutil.ReadFile(t, dir, "chat_template.jinja")))
 }
 
 // Every checkpoint format is downloaded intact, cached, and updated only on request.

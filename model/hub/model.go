@@ -137,7 +137,7 @@ func (c *Client) unverified(r Repo, dir string, all bool) []string {
 }
 
 // Adapter returns the snapshot directory of an adapter, downloading it unless it is cached. For a
-// fine-tuned model it downloads only the metadata.
+// fine-tuned model it downloads only the metadata and the tokenizer.
 func (c *Client) Adapter(ctx context.Context, r Repo) (dir string, err error) {
 	if commit, known := c.Commit(r); known {
 		if _, err := adapter.Read(c.snapshot(r, commit)); err == nil {
@@ -154,13 +154,14 @@ func (c *Client) Adapter(ctx context.Context, r Repo) (dir string, err error) {
 	}
 
 	missing := func(name string) bool { return !slices.Contains(files, name) }
-	files = slices.DeleteFunc(adapter.FileNames(), missing)
-	if len(files) == 0 {
+	adapterFiles := slices.DeleteFunc(adapter.FileNames(), missing)
+	if len(adapterFiles) == 0 {
 		return "", fmt.Errorf("%s has no adapter; load it as a model", r)
 	}
-	files = append(files, slices.DeleteFunc(tokenizer.Files(), missing)...)
 
-	dir, err = c.Fetch(ctx, r, commit, files)
+	// The tokenizer comes first, because a snapshot counts as complete once its adapter is readable.
+	tokenizerFiles := slices.DeleteFunc(tokenizer.Files(), missing)
+	dir, err = c.Fetch(ctx, r, commit, append(tokenizerFiles, adapterFiles...))
 	if err != nil {
 		return "", err
 	}
