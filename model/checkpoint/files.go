@@ -1,7 +1,9 @@
 package checkpoint
 
 import (
+	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
 	"path"
@@ -33,15 +35,38 @@ func ReadConfigFiles(fsys fs.FS) (map[string][]byte, error) {
 		if path.Ext(name) == ".json" {
 			limit = maxConfig
 		}
-		if info, err := fs.Stat(fsys, name); err == nil && info.Size() > limit {
-			return nil, fmt.Errorf("read %s: %d bytes, want at most %d", name, info.Size(), limit)
-		}
 
-		if data, err := fs.ReadFile(fsys, name); err == nil {
+		data, err := readAtMost(fsys, name, limit)
+		if errors.Is(err, errTooLarge) {
+			return nil, fmt.Errorf("read %s: %w", name, err)
+		}
+		if err == nil {
 			files[name] = data
 		}
 	}
 	return files, nil
+}
+
+var errTooLarge = errors.New("the file is too large")
+
+// readAtMost reads a file of at most limit bytes. The error for a larger one wraps errTooLarge.
+func readAtMost(fsys fs.FS, name string, limit int64) ([]byte, error) {
+	tooLarge := fmt.Errorf("%w, want at most %d bytes", errTooLarge, limit)
+	if info, err := fs.Stat(fsys, name); err == nil && info.Size() > limit {
+		return nil, tooLarge
+	}
+
+	f, err := fsys.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+
+	data, err := io.ReadAll(io.LimitReader(f, limit+1)) // The file may have grown or been replaced.
+	if int64(len(data)) > limit {
+		return nil, tooLarge
+	}
+	return data, err
 }
 
 // FindWeights returns the name of the weights file or of the shard index, given a test for file

@@ -335,15 +335,7 @@ func exists(fsys fs.FS, file string) bool {
 
 // readSmall reads a file of at most maxJSON bytes.
 func readSmall(fsys fs.FS, file string) ([]byte, error) {
-	st, err := fs.Stat(fsys, file)
-	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", file, fsutil.StripPath(err))
-	}
-	if st.Size() > maxJSON {
-		return nil, fmt.Errorf("read %s: %d bytes, want at most %d", file, st.Size(), maxJSON)
-	}
-
-	data, err := fs.ReadFile(fsys, file)
+	data, err := readAtMost(fsys, file, maxJSON)
 	if err == nil {
 		err = CheckLFS(data)
 	}

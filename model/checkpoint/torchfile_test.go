@@ -3,6 +3,7 @@ package checkpoint
 import (
 	"archive/zip"
 	"bytes"
+	"encoding/binary"
 	"os"
 	"path/filepath"
 	"slices"
@@ -153,6 +154,16 @@ func TestLegacyFile(t *testing.T) {
 		_, err := parseWeights("changed.bin", []byte(changed))
 		assert.ErrorContainsf(t, err, c.want, "%q for %q", c.to, c.from)
 	}
+}
+
+func TestLegacyPickleIsBounded(t *testing.T) {
+	const binUnicode = 'X'
+	data := append(bytes.Clone(legacyMagic), binUnicode)
+	data = binary.LittleEndian.AppendUint32(data, maxPickle)
+	data = append(data, make([]byte, maxPickle)...)
+
+	_, err := parseWeights("large.bin", data)
+	assert.ErrorContains(t, err, "pickle has more than 67108864 bytes")
 }
 
 // archive returns a zip archive of a pickle and a storage named 0.
