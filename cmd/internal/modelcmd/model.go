@@ -98,7 +98,8 @@ func exportCommand() *cli.Command {
 	g.String(&name, "model", "load "+models.Usage, models.Check).DefaultText("the embedded tiny T5")
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		dir, err := models.Find(ctx, name, cli.DefaultLog().Logger(std.Err), std.Err)
+		logger := cli.DefaultLog().Logger(std.Err)
+		dir, err := models.Find(ctx, name, logger, std.Err)
 		if err != nil {
 			return err
 		}
@@ -111,6 +112,10 @@ func exportCommand() *cli.Command {
 		if err != nil {
 			return err
 		}
+		if len(files) == 0 {
+			logger.Warn("the model has no tokenizer that dpt can parse; exporting it without one")
+		}
+
 		if err := checkpoint.CopyModel(out, from, files); err != nil {
 			return fmt.Errorf("export model %s to %s: %w", tiny.NameOf(name), out, err)
 		}
