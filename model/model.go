@@ -37,8 +37,8 @@ type Options struct {
 	// DType is the type of matmul operands, one of DTypes. "" or "auto" selects bf16 on a GPU with
 	// compute capability 8.0 or later, and f32 elsewhere.
 	DType string
-	// JobNumerics is the numerics class of the job to join, if it has one. An automatic DType follows
-	// it if it is of the same engine and the device supports its dtype.
+	// JobNumerics is the numerics class of the job to join, if it has one. If it names the same
+	// engine, an automatic DType selects its dtype, unless the device lacks that.
 	JobNumerics string
 
 	// MaxMemory is the approximate limit on activation memory, in bytes. Zero selects

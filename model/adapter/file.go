@@ -118,8 +118,8 @@ func (file File) Validate() error {
 	return nil
 }
 
-// Write writes file to path as safetensors, atomically: "prompt" [c,e] and
-// the factors under their names.
+// Write atomically writes an adapter to path as safetensors: "prompt" [c,e], and its other tensors
+// under their names.
 func Write(path string, file File) error {
 	if err := file.Validate(); err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
@@ -201,7 +201,8 @@ func readWeights(roots fsutil.Roots, path string, config *peftConfig) (file File
 	return file, nil
 }
 
-// Files returns the existing files on which the result of Read(path) depends.
+// Files returns the existing files that make up the adapter at path. They include a tokenizer only
+// for a PEFT directory.
 func Files(path string) (files []string) {
 	path = cmp.Or(InRun(path), path)
 	files = []string{path}

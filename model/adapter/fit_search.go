@@ -20,21 +20,24 @@ type candidate struct {
 	c           float64
 	models      [][]float64 // models holds the solution without each held-out fold.
 	examples    int
-	temperature float64 // temperature divides the logits. It is the one with the lowest held-out loss.
+	temperature float64 // temperature divides the logits.
 	loss        float64 // loss is the mean held-out loss at that temperature.
 	counts      histogram
 }
 
-// temperatures returns the divisors of the logits that cross-validation tries, starting with 1.
+// allTemperatures lists the divisors of the logits that cross-validation can try, starting with 1.
+var allTemperatures = []float64{1, 0.84, 0.71, 0.59, 0.5, 0.42, 0.35, 0.3, 0.25}
+
+// temperatures returns the part of allTemperatures that suits the head.
 //
 // Strong regularization gives the most accurate heads, but also small logits, whose loss is high.
 // Temperature scaling (Guo et al., 2017) corrects that without changing any prediction. It would
 // change a multi-label head's predictions, whose thresholds apply to probabilities.
 func (f *fitter) temperatures() []float64 {
 	if f.MultiLabel {
-		return []float64{1}
+		return allTemperatures[:1]
 	}
-	return []float64{1, 0.84, 0.71, 0.59, 0.5, 0.42, 0.35, 0.3, 0.25}
+	return allTemperatures
 }
 
 // search returns the candidate with the lowest held-out loss. It moves from the default in the
@@ -97,8 +100,8 @@ func (f *fitter) crossValidate(c float64, starts [][]float64) (*candidate, error
 	return result, nil
 }
 
-// enoughMisses is the number of held-out errors from which a temperature is estimated. Without
-// errors, the lowest temperature always wins, and makes the head overconfident.
+// enoughMisses is the smallest number of held-out errors for which a temperature other than 1 is
+// chosen. Without errors, the lowest temperature always wins, and makes the head overconfident.
 const enoughMisses = 10
 
 // heldOutSize returns the length of the result of scoreFold.

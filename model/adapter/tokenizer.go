@@ -81,8 +81,8 @@ type Tokenization struct {
 }
 
 // Tokenization returns the tokenizer with which the adapter was trained, in its chat format. base
-// is the model's tokenizer or, if chosen is set, one that the user selected. It is an error if the
-// adapter records another tokenizer than the chosen one, or one that it does not hold.
+// is the model's tokenizer or, if chosen is set, one that the user selected. If the adapter records
+// a tokenizer, that must be base or, unless chosen is set, the one in the adapter's directory.
 //
 // An adapter of another tool records none. It uses the tokenizer or the chat template in its
 // directory, if there is one and the user chose none.

@@ -160,9 +160,8 @@ func (m *network) EncodeBackward(in *nn.Input, dx engine.Tensor) {
 func (m *network) Elems(c int, p nn.Pair, mode nn.Mode) int {
 	d := m.cfg.Dim
 	f := m.cfg.FF
-	// In inference, only two layers are live at a time.
 	layer := 8*d + f + m.cfg.Heads + 2
-	layers := 2
+	layers := 2 // In inference, only two layers are live at a time.
 	if mode.Train {
 		layers = m.cfg.Layers
 		if mode.LoRA {

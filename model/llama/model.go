@@ -168,13 +168,12 @@ func (m *network) Elems(c int, p nn.Pair, mode nn.Mode) int {
 	d := cfg.Dim
 	qkv := cfg.inner() + 2*cfg.kv()
 
-	// In inference, two layers are live.
 	layer := 2*d + qkv + cfg.inner() + cfg.Heads + 2*cfg.FF + 2
-	layers := 2
 	if cfg.normalizesQK() {
 		layer += qkv + cfg.Heads + cfg.KVHeads
 	}
 
+	layers := 2 // In inference, only two layers are live at a time.
 	if mode.Train {
 		layers = cfg.Layers
 		if mode.LoRA {

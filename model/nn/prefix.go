@@ -250,8 +250,8 @@ func (p *Pass) beginPrefixGradients(x *adapter.Prefix, microBatches int) {
 	}
 }
 
-// prefixGradients returns the gradient of the vectors, [layers·micro-batches·x.Length, Dim]. The
-// rows are the same in all examples, so each micro-batch's sum is backpropagated once.
+// prefixGradients returns the gradient of the vectors, [layers·micro-batches·x.Length, Dim]. They
+// are the same in all examples, so each micro-batch's sum is backpropagated once.
 func (p *Pass) prefixGradients(x *adapter.Prefix, microBatches, dim int) engine.Tensor {
 	grads := p.Zeros(p.Call, len(x.Layers)*microBatches*x.Length, dim)
 	row := 0

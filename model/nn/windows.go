@@ -18,7 +18,7 @@ import (
 // windowedSource is the progress of a sequence through the windows of its source.
 type windowedSource struct {
 	pending [][]int32 // pending holds the windows that have not been encoded.
-	tokens  int       // tokens counts those of all windows.
+	tokens  int       // tokens is the total length of all windows.
 	average []float64 // average holds the weighted sum of the encoded windows.
 }
 

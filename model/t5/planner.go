@@ -82,7 +82,7 @@ func (pl planner) pairElems(c int, p nn.Pair, train bool) int {
 	source := c + len(p.Source)
 	target := len(p.Target)
 
-	// cross-attention in one layer
+	// These are the elements of one layer's cross-attention for each token.
 	perTarget := 2 * cfg.inner()
 	perSource := 2 * cfg.inner()
 	if pl.absorbs(source, max(target, 1)) {

@@ -28,9 +28,8 @@ func (s *suite) numerics(t *testing.T) {
 	assert.NotEmptyf(t, name, "numerics %q of engine %q", after, one.Name())
 	assert.Equalf(t, short, name,
 		"numerics %q of engine %q, want the engine's name before the first slash", after, one.Name())
-	assert.Containsf(t, []string{"f32", "f64", "bf16"}, dtype,
-		"numerics %q, f64 or bf16 after the engine's name", after)
-	assert.Equal(t, after, afterMany)
+	assert.Containsf(t, []string{"f32", "f64", "bf16"}, dtype, "the dtype of numerics %q", after)
+	assert.Equal(t, after, afterMany, "the numerics depend on the threads")
 
 	assert.Equal(t, after, one.Numerics(), "the numerics changed in a second call")
 
@@ -55,7 +54,7 @@ func Wrapper(t *testing.T, wrap func(engine.Trainer) engine.Engine) {
 	got, numerics := runRowOps(t, wrapped)
 	same := slices.EqualFunc(got, want, func(a, b []float64) bool { return slices.Equal(a, b) })
 	assert.Equalf(t, numerics == innerNumerics, same,
-		"identical results, but numerics %q wraps %q", numerics, innerNumerics)
+		"numerics %q and %q must be equal exactly if the results are", numerics, innerNumerics)
 
 	name, dtype := cutNumerics(numerics)
 	innerName, innerDType := cutNumerics(innerNumerics)

@@ -21,7 +21,7 @@ type sharedCase struct {
 func randomShared(r *rand.Rand, queries, keys []int) sharedCase {
 	c := sharedCase{cols: 1 + r.IntN(90)}
 	for i, n := range queries {
-		// rows outside any segment
+		// Leave some rows outside any segment.
 		c.nq += r.IntN(3)
 		c.nk += r.IntN(3)
 		c.spec.Q = append(c.spec.Q, engine.Span{Start: c.nq, Len: n})
