@@ -60,7 +60,8 @@ type Input struct {
 	// Variables holds values of the types nil, bool, int, float64, [Text], *[List] and *[Dict].
 	Variables map[string]any
 	Now       time.Time // Now is the time that strftime_now formats.
-	// Budget limits the work, in about the bytes that it allocates. It also pays for Variables.
+	// Budget limits the work: a byte of text costs 1, and an operation at least 32. It also pays for
+	// Variables.
 	Budget int
 }
 

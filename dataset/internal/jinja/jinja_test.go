@@ -105,6 +105,21 @@ func TestQuadraticSearchesAreCharged(t *testing.T) {
 	assert.NoError(t, err)
 }
 
+// The operands are empty constants, so only the operators can pay.
+func TestChainedComparisonsAreCharged(t *testing.T) {
+	for _, link := range []string{"in''", "==''", "<=''"} {
+		_, err := render("{{ ''"+strings.Repeat(link, 40000)+" }}", nil)
+		assert.ErrorIs(t, err, ErrBudget, link)
+	}
+}
+
+// Jinja treats all undefined values as one key. Hashing their names would be unpaid work.
+func TestUndefinedValuesAreOneKey(t *testing.T) {
+	got, err := render("{{ a in {b: 1} }}", nil)
+	require.NoError(t, err)
+	assert.Equal(t, "True", got.String)
+}
+
 func TestNestingIsBounded(t *testing.T) {
 	const n = 20000
 	for _, source := range []string{

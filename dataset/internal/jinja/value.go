@@ -53,7 +53,9 @@ func hashable(key any) any {
 	switch k := key.(type) {
 	case Text:
 		return k.String
-	case nil, bool, int, float64, undefined:
+	case undefined:
+		return undefined{} // The name can be as long as any string, and is not part of the value.
+	case nil, bool, int, float64:
 		return k
 	}
 	fail("%s cannot be a key", typeName(key))
@@ -398,6 +400,7 @@ func (r *rendering) compare(a, b any) int {
 }
 
 func (r *rendering) contains(container, value any) bool {
+	r.charge(stepCost)
 	switch v := container.(type) {
 	case Text:
 		s := r.wantText(v).String
