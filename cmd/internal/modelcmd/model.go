@@ -120,6 +120,10 @@ func exportCommand() *cli.Command {
 			return fmt.Errorf("export model %s to %s: %w", tiny.NameOf(name), out, err)
 		}
 
+		if len(files) == 0 {
+			_, err := tokenizer.OpenFS(from, tiny.NameOf(name))
+			logger.Warn("the export has no tokenizer; add its files before you load the model", "reason", err)
+		}
 		return nil
 	}
 

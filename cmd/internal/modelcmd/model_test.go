@@ -17,6 +17,21 @@ import (
 	"github.com/dptune/dpt/model/tiny"
 )
 
+func TestModelExportReportsAnOmittedTokenizer(t *testing.T) {
+	source := filepath.Join(t.TempDir(), "source")
+	code, _, errs := cmdtest.Run(t, nil, "model", "export", "--out", source)
+	require.Zero(t, code, errs)
+	assert.Empty(t, errs)
+
+	require.NoError(t, os.WriteFile(filepath.Join(source, "tokenizer_config.json"), []byte("{"), 0o666))
+	out := filepath.Join(t.TempDir(), "copy")
+	code, _, errs = cmdtest.Run(t, nil, "model", "export", "--model", source, "--out", out)
+	require.Zero(t, code, errs)
+	assert.NoFileExists(t, filepath.Join(out, "tokenizer_config.json"))
+	assert.Contains(t, errs, "the export has no tokenizer")
+	assert.Contains(t, errs, "tokenizer_config.json")
+}
+
 // A model that is uploaded to a hub can be used by name in every command.
 func TestModelsByName(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "tiny-t5")
