@@ -42,8 +42,8 @@ func Files() []string {
 const maxFileBytes = 256 << 20
 
 // Open reads the tokenizer of a Transformers model directory. It uses spiece.model if present, then
-// tokenizer.json, then BERT's vocab.txt, and then the byte-level tokenizer if tokenizer_config.json
-// names ByT5Tokenizer.
+// tokenizer.json, then the byte-level tokenizer if tokenizer_config.json names ByT5Tokenizer, and
+// then BERT's vocab.txt.
 //
 // Added tokens are merged from tokenizer_config.json and tokenizer.json, with added_tokens.json as
 // a fallback. It is an error if two tokens share an ID or a declared special token has none.

@@ -53,9 +53,10 @@ func Export() *cli.Command {
 		"Export the adapter of RUN, which is a run directory or an adapter, and print the path of the result.")
 	cmd.Short = "Export for PEFT, Transformers, llama.cpp or Ollama"
 	cmd.Notes = "merged and gguf are complete float32 models with the tokenizer and any LoRA merged into the " +
-		"weights. A classifier with a linear head is a sentence-transformers model. gguf needs a decoder-only " +
-		"model, and also writes NAME.Modelfile for Ollama. Prompts cannot be merged; train with --method lora or " +
-		"head instead. peft accepts per-layer prompts only for decoder-only models."
+		"weights. With merged, a linear head without a prompt becomes a sentence-transformers model, which " +
+		"truncates long inputs. gguf needs a decoder-only model, and also writes NAME.Modelfile for Ollama. " +
+		"Prompts cannot be merged, and no standard loader runs one together with a head; train with --method " +
+		"lora or head instead. peft accepts per-layer prompts only for decoder-only models."
 	cmd.Examples = []cli.Example{
 		{Command: "dpt export runs/support --out support-model"},
 		{Command: "dpt export runs/chat --format gguf --out chat.gguf"},

@@ -19,10 +19,10 @@ import (
 func New() *cli.Command {
 	cmd := cli.NewParent("dpt",
 		"Train Decomposed Prompt Tuning (DPT) on a frozen T5, data-parallel across CPU or GPU workers. Raft commits "+
-			"every step, so any process can be killed, and the result is bitwise identical. Run dpt-coord and "+
-			"dpt-worker for a cluster, or dpt train for one machine. dpt also trains LoRA adapters and classifiers "+
-			"on your own data, and serves them.")
-	cmd.Short = "Train, evaluate and serve adapters"
+			"every step, so any process can be killed, and the result is bitwise identical for any number of "+
+			"workers. Run dpt-coord and dpt-worker for a cluster, or dpt train for one machine. dpt also trains "+
+			"LoRA adapters and classifiers on your own data, and serves them.")
+	cmd.Short = "Run fault-tolerant distributed prompt tuning"
 	cmd.Notes = "Commands use the embedded tiny T5 unless --model is set, " +
 		"and the embedded dataset unless --data is set."
 	cmd.Examples = []cli.Example{
