@@ -4,9 +4,9 @@ import (
 	"context"
 	"net"
 	"sync"
-	"sync/atomic"
 	"time"
 
+	"github.com/dptune/dpt/internal/atomictime"
 	"github.com/dptune/dpt/internal/dial"
 	"github.com/dptune/dpt/internal/transfer"
 )
@@ -14,10 +14,8 @@ import (
 // inbound tracks what arrives on the connection to the coordinator. On a slow link, a trainer state
 // delays the heartbeats behind it, so its bytes count as heartbeats too.
 type inbound struct {
-	meter transfer.Meter
-	// message is when the last message arrived. Unlike a Unix time, a time.Time has a monotonic
-	// reading, so setting the system clock does not affect the timeout.
-	message atomic.Pointer[time.Time]
+	meter       transfer.Meter
+	lastMessage atomictime.Time
 }
 
 // watch returns a dialer whose connections are tracked.
@@ -32,25 +30,17 @@ func (in *inbound) watch(connect dial.Func) dial.Func {
 }
 
 // recordMessage records the arrival of a complete message of the session.
-func (in *inbound) recordMessage() { in.message.Store(new(time.Now())) }
-
-// lastMessage returns when the last message arrived, or the zero time if none has.
-func (in *inbound) lastMessage() time.Time {
-	if at := in.message.Load(); at != nil {
-		return *at
-	}
-	return time.Time{}
-}
+func (in *inbound) recordMessage() { in.lastMessage.Store(time.Now()) }
 
 // isReceiving reports whether data is arriving in bulk and has not completed a message.
 func (in *inbound) isReceiving() bool {
 	last := in.meter.Last()
-	return time.Since(last) < 2*receivingInterval && last.After(in.lastMessage())
+	return time.Since(last) < 2*receivingInterval && last.After(in.lastMessage.Load())
 }
 
 // silence returns the time since the last message or bulk data.
 func (in *inbound) silence() time.Duration {
-	return min(time.Since(in.lastMessage()), time.Since(in.meter.Last()))
+	return min(time.Since(in.lastMessage.Load()), time.Since(in.meter.Last()))
 }
 
 // silenceTimer calls a function once nothing has arrived for a timeout.

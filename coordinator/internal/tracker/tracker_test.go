@@ -141,6 +141,14 @@ func TestSilent(t *testing.T) {
 	assert.Equal(t, []string{"a", "c"}, namesOf(tr.Silent(time.Unix(25, 0))))
 }
 
+// Without a monotonic reading, setting the leader's clock forward would time out every worker.
+func TestLastHeardIsMonotonic(t *testing.T) {
+	w := testWorker("a", "h", "h:a")
+	now := time.Now()
+	w.Touch(now)
+	assert.Equal(t, now.String(), w.LastHeard().String())
+}
+
 func TestThroughputDampsOutliers(t *testing.T) {
 	var p Throughput
 	for range 5 {

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/atomictime"
 	"github.com/dptune/dpt/internal/transfer"
 )
 
@@ -30,10 +31,10 @@ type Worker struct {
 	End           context.CancelCauseFunc // End terminates the stream.
 	Inbound       *transfer.Meter         // Inbound meters the session's connection. It may be nil.
 
-	lastHeard atomic.Int64 // Unix time in nanoseconds.
-	receiving atomic.Int64 // When it last reported a download in progress, in Unix nanoseconds.
-	memory    atomic.Int64 // Resident set size in bytes.
-	clockSkew atomic.Int64 // Nanoseconds that the worker's clock is ahead.
+	lastHeard atomictime.Time
+	receiving atomictime.Time // When it last reported a download in progress.
+	memory    atomic.Int64    // Resident set size in bytes.
+	clockSkew atomic.Int64    // Nanoseconds that the worker's clock is ahead.
 
 	Engine, Numerics string
 	Throughput
@@ -67,13 +68,13 @@ func NewWorker(h *coordpb.Hello, end context.CancelCauseFunc) *Worker {
 }
 
 // Touch records the arrival of a message.
-func (w *Worker) Touch(now time.Time) { w.lastHeard.Store(now.UnixNano()) }
+func (w *Worker) Touch(now time.Time) { w.lastHeard.Store(now) }
 
 // Heartbeat records the statistics in a heartbeat.
 func (w *Worker) Heartbeat(m *coordpb.Heartbeat) {
 	w.memory.Store(m.Memory)
 	if m.Receiving {
-		w.receiving.Store(time.Now().UnixNano())
+		w.receiving.Store(time.Now())
 	}
 	if m.Time != 0 {
 		w.clockSkew.Store(m.Time - time.Now().UnixNano())
@@ -86,12 +87,12 @@ func (w *Worker) String() string {
 
 // LastHeard returns the arrival time of the worker's latest message, or of part of a large one.
 func (w *Worker) LastHeard() time.Time {
-	return later(time.Unix(0, w.lastHeard.Load()), w.Inbound.Last())
+	return later(w.lastHeard.Load(), w.Inbound.Last())
 }
 
 // LastTransfer returns when a large message or a blob was last in transit to or from the worker.
 func (w *Worker) LastTransfer() time.Time {
-	return later(time.Unix(0, w.receiving.Load()), w.Inbound.Last())
+	return later(w.receiving.Load(), w.Inbound.Last())
 }
 
 func later(a, b time.Time) time.Time {
