@@ -95,7 +95,8 @@ func (c *Command) readFile(path string) error {
 	var all map[string]any
 	if err := toml.Unmarshal(data, &all); err != nil {
 		if parse, ok := errors.AsType[toml.ParseError](err); ok {
-			return c.Usagef("--config %s: line %d: %s; the file must be TOML", path, parse.Position.Line, parse.Message)
+			return c.Usagef("--config %s: line %d: %s; the file must be TOML", path, parse.Position.Line,
+				c.syntaxProblem(parse))
 		}
 		return c.Usagef("--config %s: %v", path, err)
 	}
@@ -116,6 +117,15 @@ func (c *Command) readFile(path string) error {
 		return !misspelled
 	})
 	return c.readTable(path, all)
+}
+
+// syntaxProblem returns the parser's message, unless that could quote the value of a secret flag.
+func (c *Command) syntaxProblem(err toml.ParseError) string {
+	key := err.LastKey[strings.LastIndexByte(err.LastKey, '.')+1:]
+	if slices.Contains(c.secrets, key) {
+		return "want one " + key + " in quotes"
+	}
+	return err.Message
 }
 
 func (c *Command) readTable(path string, table map[string]any) error {

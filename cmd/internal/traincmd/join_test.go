@@ -74,6 +74,21 @@ func TestSecretFlagErrors(t *testing.T) {
 	}
 }
 
+func TestConfigErrorsQuoteNoSecret(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for _, config := range []string{
+		"secret = abcdef0123456789",
+		"secret = 0123456789",
+		"[dpt-coord]\ntoken = abcdef.0123456789",
+	} {
+		require.NoError(t, os.WriteFile("config.toml", []byte(config), 0o600))
+		var stderr testutil.Output
+		assert.Equal(t, 2, runCoordinator(t.Context(), &stderr, "--config", "config.toml"), config)
+		assert.Contains(t, stderr.String(), "in quotes", config)
+		assert.NotRegexp(t, "abcdef|0123456789", stderr.String(), config)
+	}
+}
+
 func TestSecretFileOutsideDataRoots(t *testing.T) {
 	t.Setenv("DPT_TLS_DIR", t.TempDir())
 	t.Chdir(t.TempDir())
