@@ -112,10 +112,6 @@ func exportCommand() *cli.Command {
 		if err != nil {
 			return err
 		}
-		if len(files) == 0 {
-			logger.Warn("the model has no tokenizer that dpt can parse; exporting it without one")
-		}
-
 		if err := checkpoint.CopyModel(out, from, files); err != nil {
 			return fmt.Errorf("export model %s to %s: %w", tiny.NameOf(name), out, err)
 		}

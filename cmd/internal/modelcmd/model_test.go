@@ -97,13 +97,3 @@ func TestModelsByName(t *testing.T) {
 	assert.Equal(t, original, got)
 	assert.NoError(t, os.RemoveAll(home))
 }
-
-func TestModelExportWarnsOfAnOmittedTokenizer(t *testing.T) {
-	from := t.TempDir()
-	require.NoError(t, os.CopyFS(from, tiny.FS()))
-	require.NoError(t, os.WriteFile(filepath.Join(from, "tokenizer_config.json"), []byte("not JSON"), 0o666))
-
-	code, _, errs := cmdtest.Run(t, nil, "model", "export", "--model", from, "--out", filepath.Join(t.TempDir(), "out"))
-	require.Zero(t, code, errs)
-	assert.Contains(t, errs, "exporting it without one")
-}
