@@ -472,5 +472,14 @@ func TestMisspelledVariableIsReported(t *testing.T) {
 
 func TestConfigMustBeARegularFile(t *testing.T) {
 	err := NewCommand("prog", "", "").Parse([]string{"--config", os.DevNull})
-	assert.Error(t, err, "a device was accepted as the config file")
+	assert.ErrorContains(t, err, "want a regular file")
+}
+
+func TestConfigErrorQuotesNoSecretOfAnotherCommand(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "config.toml")
+	require.NoError(t, os.WriteFile(path, []byte("[dpt-coord]\nsecret = abcdef0123456789"), 0o600))
+
+	err := NewCommand("prog", "", "").Parse([]string{"--config", path})
+	require.ErrorContains(t, err, "want one secret in quotes")
+	assert.NotContains(t, err.Error(), "abcdef")
 }

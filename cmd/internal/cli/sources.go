@@ -96,7 +96,7 @@ func (c *Command) readFile(path string) error {
 	if err := toml.Unmarshal(data, &all); err != nil {
 		if parse, ok := errors.AsType[toml.ParseError](err); ok {
 			return c.Usagef("--config %s: line %d: %s; the file must be TOML", path, parse.Position.Line,
-				c.syntaxProblem(parse))
+				syntaxProblem(parse))
 		}
 		return c.Usagef("--config %s: %v", path, err)
 	}
@@ -119,10 +119,11 @@ func (c *Command) readFile(path string) error {
 	return c.readTable(path, all)
 }
 
-// syntaxProblem returns the parser's message, unless that could quote the value of a secret flag.
-func (c *Command) syntaxProblem(err toml.ParseError) string {
+// syntaxProblem returns the parser's message, unless that could quote a secret. Commands share a
+// file, so the secret need not be one of this command's flags.
+func syntaxProblem(err toml.ParseError) string {
 	key := err.LastKey[strings.LastIndexByte(err.LastKey, '.')+1:]
-	if slices.Contains(c.secrets, key) {
+	if key == "secret" || key == "token" {
 		return "want one " + key + " in quotes"
 	}
 	return err.Message
