@@ -81,6 +81,8 @@ func TestInvalidConversations(t *testing.T) {
 		"[" + question + ", " + reply + `], "documents": ["d"]`:             `"documents" is not supported`,
 		"[" + question + ", " + reply + `], "system_prompt": "s"`:           `"system_prompt" is not supported`,
 
+		`[{"role": "assistant", "tool_calls": [{"function": {"name": "f"}, "args": 1}]}]`: `args" is not supported`,
+
 		"[" + question + ", " + reply + `], "label": 0`:         "undesirable",
 		"[" + question + ", " + reply + `], "label": "0.0"`:     "undesirable",
 		"[" + question + ", " + reply + `], "kto_tag": "false"`: "undesirable",

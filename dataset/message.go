@@ -139,6 +139,7 @@ func readToolCalls(items []rows.Object) string {
 		}
 
 		if item.Has("function") {
+			rejectOtherFields(item, "id", "index", "type", "function")
 			item = item.Object("function")
 		}
 		rejectOtherFields(item, "id", "index", "type", "name", "arguments")
