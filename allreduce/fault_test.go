@@ -78,12 +78,23 @@ func (w *connTracker) cut() {
 	}
 }
 
-// eventually waits until a condition holds.
+// eventually waits until a condition holds, and ends the test if it never does.
 func eventually(t testing.TB, what string, condition func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(testTimeout); !condition(); time.Sleep(time.Millisecond) {
-		require.Falsef(t, time.Now().After(deadline), "not in %v: %s", testTimeout, what)
+	if !assertEventually(t, what, condition) {
+		t.FailNow()
 	}
+}
+
+// assertEventually is like eventually, but it may be called from any goroutine.
+func assertEventually(t testing.TB, what string, condition func() bool) bool {
+	t.Helper()
+	for deadline := time.Now().Add(testTimeout); !condition(); time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) {
+			return assert.Failf(t, "timed out", "not in %v: %s", testTimeout, what)
+		}
+	}
+	return true
 }
 
 // awaiting reports whether the group's all-reduce waits for hop i's message.
@@ -133,7 +144,7 @@ func memberDiesMidStep(t *testing.T, config func(*Config), hops [3]int) {
 			if i != dead {
 				return groups[i].AllReduce(ctx, 100, accs[i])
 			}
-			eventually(t, "the survivors are as far as they can be", func() bool {
+			assertEventually(t, "the survivors are as far as they can be", func() bool {
 				return groups[0].awaiting(hops[0]) && groups[1].awaiting(hops[1]) && groups[3].awaiting(hops[2])
 			})
 			w.cut()
@@ -191,7 +202,7 @@ func TestContextEndsTheWait(t *testing.T) {
 	errs := parallel(3, func(i int) error {
 		switch i {
 		case 1:
-			eventually(t, "rank 0 waits for its second chunk", func() bool { return groups[0].awaiting(1) })
+			assertEventually(t, "rank 0 waits for its second chunk", func() bool { return groups[0].awaiting(1) })
 			cancel(gaveUp)
 			return nil
 		case 2:
@@ -428,7 +439,7 @@ func TestWrongUseEndsTheGroup(t *testing.T) {
 			}
 			first := make(chan error)
 			go func() { first <- groups[0].AllReduce(ctx, 1, NewAccumulator(1)) }()
-			eventually(t, "the first is in progress", func() bool { return groups[0].awaiting(0) })
+			assertEventually(t, "the first is in progress", func() bool { return groups[0].awaiting(0) })
 			err := groups[0].AllReduce(ctx, 2, NewAccumulator(1))
 			assert.Error(t, <-first, "the first all-reduce was completed by one member")
 
@@ -438,7 +449,7 @@ func TestWrongUseEndsTheGroup(t *testing.T) {
 			if i == 1 {
 				return groups[1].Close()
 			}
-			eventually(t, "rank 0 has noticed", func() bool {
+			assertEventually(t, "rank 0 has noticed", func() bool {
 				groups[0].mu.Lock()
 				defer groups[0].mu.Unlock()
 				return groups[0].inLinks[0].left != nil && groups[0].outLinks[0].ended != nil
@@ -450,7 +461,7 @@ func TestWrongUseEndsTheGroup(t *testing.T) {
 		}, "the peer left the group"},
 		{"a peer leaves mid-step", func(groups []*Group, i int) error {
 			if i == 1 {
-				eventually(t, "rank 0 waits", func() bool { return groups[0].awaiting(0) })
+				assertEventually(t, "rank 0 waits", func() bool { return groups[0].awaiting(0) })
 				return groups[1].Close()
 			}
 			return groups[0].AllReduce(ctx, 1, NewAccumulator(1))

@@ -97,6 +97,7 @@ func TestFloodEvictsItsOwnPendingStreams(t *testing.T) {
 		n.evictPending()
 	}
 	assert.Empty(t, member.admission)
+	assert.Len(t, n.pending, 2)
 }
 
 func TestMeasurementsAreLimitedPerKey(t *testing.T) {

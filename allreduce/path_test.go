@@ -128,7 +128,7 @@ func TestSuccessfulSumClearsBreaks(t *testing.T) {
 		assert.Equal(t, breaking.Load(), err != nil, "generation %d: %v", generation, err)
 		for _, node := range c.nodes {
 			for _, member := range c.members {
-				assert.NoError(t, node.paths.failure(member.Addr), "generation %d", generation)
+				assert.NoError(t, node.paths.failure(member.pathID()), "generation %d", generation)
 			}
 		}
 	}

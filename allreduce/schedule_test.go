@@ -146,7 +146,7 @@ func TestSpanCoversTheVector(t *testing.T) {
 
 				at = hi
 			}
-			assert.Equalf(t, length, at, "%d elements in %d chunks: they end at", length, size)
+			assert.Equalf(t, length, at, "%d elements in %d chunks", length, size)
 		}
 	}
 }

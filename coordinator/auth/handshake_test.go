@@ -92,11 +92,9 @@ func checkMeeting(t *testing.T, server, client side, serverReason, clientSays st
 	var serverLog, clientLog LogBuffer
 	m, refused := connect(t, server.open(t, &serverLog), client.open(t, &clientLog))
 	if serverReason == "" && clientSays == "" {
-		if assert.NoError(t, m.client) {
-			if assert.NoError(t, refused) {
-				assert.NotContains(t, serverLog.String()+clientLog.String(), "refused")
-			}
-		}
+		assert.NoError(t, m.client)
+		assert.NoError(t, refused)
+		assert.NotContains(t, serverLog.String()+clientLog.String(), "refused")
 
 		is := func(got, want *x509.Certificate) bool { return got != nil && got.Equal(want) }
 		if !server.plain {
@@ -108,11 +106,9 @@ func checkMeeting(t *testing.T, server, client side, serverReason, clientSays st
 	}
 
 	var typed *RefusedError
-	if assert.ErrorAs(t, m.client, &typed) {
-		if assert.ErrorContains(t, m.client, clientSays) {
-			assert.NotContains(t, m.client.Error(), "\n")
-		}
-	}
+	require.ErrorAs(t, m.client, &typed)
+	assert.ErrorContains(t, m.client, clientSays)
+	assert.NotContains(t, m.client.Error(), "\n")
 	assert.EqualError(t, refused, m.client.Error(), "the client's refusal")
 
 	if client.plain {

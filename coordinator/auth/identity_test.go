@@ -43,8 +43,12 @@ func (j *joinable) hello(conn *grpc.ClientConn) coordpb.Coordinator_SessionClien
 func TestClaimedIDEndsNoSession(t *testing.T) {
 	j := startJoinable(t)
 	token := j.create(time.Hour)
-	first := j.hello(j.connectAs(j.mustJoin(token)))
-	second := j.hello(j.connectAs(j.mustJoin(token)))
+	firstConn := j.connectAs(j.mustJoin(token))
+	secondConn := j.connectAs(j.mustJoin(token))
+
+	// The sessions send no heartbeats, so nothing slow may come between them.
+	first := j.hello(firstConn)
+	second := j.hello(secondConn)
 
 	notice, err := second.Recv()
 	require.NoError(t, err)

@@ -20,7 +20,7 @@ import (
 func mustConnect(t *testing.T, server, client *Transport, serverName, clientName string) {
 	t.Helper()
 	m, _ := connect(t, server, client)
-	require.NoErrorf(t, m.client, "client: %v)", m.server)
+	require.NoErrorf(t, m.client, "the server's error: %v", m.server)
 	assert.Equal(t, serverName, nameOf(m.clientSaw), "the server shows")
 	assert.Equal(t, clientName, nameOf(m.serverSaw), "the client shows")
 }

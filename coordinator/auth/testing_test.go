@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/internal/certs"
@@ -98,10 +99,21 @@ type handshakeResult struct {
 // settingsFrame is the empty HTTP/2 SETTINGS frame that a gRPC server sends first.
 const settingsFrame = "\x00\x00\x00\x04\x00\x00\x00\x00\x00"
 
-// connect connects two sides by their gRPC credentials.
+// connect connects two sides by their gRPC credentials. It may be called from any goroutine.
 func connect(t testing.TB, server, client *Transport) (m handshakeResult, refused error) {
 	t.Helper()
-	l := testutil.Listen(t)
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if !assert.NoError(t, err) {
+		return handshakeResult{client: err}, nil
+	}
+	defer l.Close()
+
+	raw, err := net.Dial("tcp", l.Addr().String())
+	if !assert.NoError(t, err) {
+		return handshakeResult{client: err}, nil
+	}
+	defer raw.Close()
+
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -126,10 +138,6 @@ func connect(t testing.TB, server, client *Transport) (m handshakeResult, refuse
 		}
 	}()
 
-	raw, err := net.Dial("tcp", l.Addr().String())
-	require.NoError(t, err)
-	defer raw.Close()
-
 	creds := client.ClientCredentials("the coordinator", true)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -140,9 +148,11 @@ func connect(t testing.TB, server, client *Transport) (m handshakeResult, refuse
 		m.clientSaw = peerOf(info)
 		_, m.client = conn.Write([]byte("PRI * HTTP/2.0\r\n"))
 		got := make([]byte, len(settingsFrame))
-		if n, err := conn.Read(got); err != nil || string(got[:n]) != settingsFrame[:n] {
+		n, err := conn.Read(got)
+		if err != nil {
 			m.client = err
 		}
+		assert.Equal(t, settingsFrame[:n], string(got[:n]))
 		conn.Close()
 	}
 

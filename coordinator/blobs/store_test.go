@@ -179,9 +179,9 @@ func TestFullDisk(t *testing.T) {
 
 	disk.room = 5
 	err = put(s, blobOf(data), data)
-	require.ErrorIs(t, err, syscall.ENOSPC, "the bytes written and why")
-	require.ErrorContains(t, err, "after 5 bytes of 11", "the bytes written and why")
-	assert.ErrorContains(t, err, dir, "the bytes written and why")
+	require.ErrorIs(t, err, syscall.ENOSPC)
+	require.ErrorContains(t, err, "after 5 bytes of 11")
+	assert.ErrorContains(t, err, dir)
 	assert.False(t, s.Has(ids.Sum(data)))
 	assert.True(t, s.Has(ids.Sum(old)))
 	assert.Len(t, files(t, dir), 1)
@@ -234,8 +234,8 @@ func TestCorruption(t *testing.T) {
 			var log bytes.Buffer
 			again, err := Open(dir, slog.New(slog.NewTextHandler(&log, nil)))
 			require.NoError(t, err)
-			assert.False(t, again.Has(d), "opened again the store has the corrupt blob, the good one")
-			assert.True(t, again.Has(ids.Sum(good)), "opened again the store has the corrupt blob, the good one")
+			assert.False(t, again.Has(d), "the reopened store has the corrupt blob")
+			assert.True(t, again.Has(ids.Sum(good)), "the reopened store lacks the good blob")
 
 			for _, want := range []string{c.logged, "stray"} {
 				assert.Containsf(t, log.String(), want, "opened again the store does not log %q", want)

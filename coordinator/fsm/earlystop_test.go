@@ -117,7 +117,7 @@ func TestEarlyStopInAQueue(t *testing.T) {
 	for _, n := range []*Machine{m, restored(t, m)} {
 		assert.Zero(t, n.patience(), "job b has job a's patience")
 		assert.False(t, n.Exhausted(), "job b has job a's patience")
-		assert.Equal(t, []string{"a finished"}, endedNames(n), "ended, finished")
+		assert.Equal(t, []string{"a finished"}, endedNames(n))
 
 		got := n.Ended()[0].StoppedEarly()
 		assert.Truef(t, strings.HasPrefix(got, "stopped early at step 1 of 9: 1 "),

@@ -27,9 +27,9 @@ func TestJobFromStartToFinish(t *testing.T) {
 	assert.Equal(t, blob(4).Digest, m.StateDigest())
 
 	b := m.Best()
-	require.NotNil(t, b, "step 2")
-	assert.Equal(t, ids.Step(2), b.Step, "step 2")
-	assert.Equal(t, "state 2", string(b.State), "step 2")
+	require.NotNil(t, b)
+	assert.Equal(t, ids.Step(2), b.Step)
+	assert.Equal(t, "state 2", string(b.State))
 
 	lower := edit(evaluation(4, 30), (*fsmpb.Entry).GetEvaluationCommitted, func(e *fsmpb.EvaluationCommitted) {
 		e.Loss = 0.5
@@ -181,9 +181,9 @@ func TestReplicasAreRemembered(t *testing.T) {
 	a := m.WorkerAddr("a")
 	b := m.WorkerAddr("b")
 	c := m.WorkerAddr("c")
-	assert.Equal(t, "h:3", a, "h:2 and none")
-	assert.Equal(t, "h:2", b, "h:2 and none")
-	assert.Empty(t, c, "h:2 and none")
+	assert.Equal(t, "h:3", a)
+	assert.Equal(t, "h:2", b)
+	assert.Empty(t, c)
 }
 
 func TestSnapshotRestoresEverything(t *testing.T) {

@@ -56,10 +56,10 @@ func TestQueue(t *testing.T) {
 
 	// The next job starts from scratch, but generation numbers keep increasing.
 	mustApply(t, m, cancelled("c", ""), started("b", 1))
-	assert.Zero(t, m.Step(), "ended")
-	assert.Empty(t, m.Numerics(), "ended")
-	assert.Empty(t, m.Epochs(), "ended")
-	assert.False(t, m.Over(), "ended")
+	assert.Zero(t, m.Step())
+	assert.Empty(t, m.Numerics())
+	assert.Empty(t, m.Epochs())
+	assert.False(t, m.Over())
 
 	mustReject(t, m, "the number of an earlier generation", generation(1, 0, "w"), "generation 1 after generation 1")
 	mustApply(t, m, generation(2, 0, "w"), cancelled("b", ""))

@@ -3,8 +3,6 @@ package replica_test
 import (
 	"slices"
 	"testing"
-
-	"github.com/stretchr/testify/require"
 )
 
 func TestLeaderKnowsAdvertisedAddresses(t *testing.T) {
@@ -27,6 +25,14 @@ func TestLeaderKnowsAdvertisedAddresses(t *testing.T) {
 	s.start(id+":2", peers[1], peers[2])
 	mustList("public-"+id+":2", "public-"+peers[1], "public-"+peers[2])
 
-	require.NoError(t, s.leader().Membership().Remove(t.Context(), id))
+	// On a busy machine, the leader may be deposed before or after it commits the removal.
+	eventually(t, "the replica is removed", func() bool {
+		membership := s.leader().Membership()
+		if membership.Remove(t.Context(), id) == nil {
+			return true
+		}
+		members, err := membership.Members()
+		return err == nil && len(members) == 2
+	})
 	mustList("public-"+peers[1], "public-"+peers[2])
 }

@@ -28,6 +28,7 @@ func serveEncoder(t *testing.T) *hubtest.Hub {
 	server := hubtest.New(t, files)
 	t.Setenv("HF_ENDPOINT", server.URL)
 	t.Setenv("HF_HUB_CACHE", t.TempDir())
+	t.Setenv("HF_HUB_OFFLINE", "")
 	return server
 }
 

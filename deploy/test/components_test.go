@@ -190,10 +190,10 @@ func TestImagesAreOverriddenSeparately(t *testing.T) {
 	assert.Equal(t, map[string]string{"coordinator": "dpt:a", "worker": "dpt-gpu:b"}, got)
 }
 
-// Rendering fails the test if an object has no namespace.
 // readmeOverlay matches an example overlay in the README, and captures its text.
 var readmeOverlay = regexp.MustCompile("(?s)```yaml\n(# my/kustomization.yaml\n.*?)```")
 
+// Rendering fails the test if an object has no namespace.
 func TestReadmeOverlays(t *testing.T) {
 	examples := readmeOverlay.FindAllStringSubmatch(readme(t), -1)
 	require.NotEmpty(t, examples)

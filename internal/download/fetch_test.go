@@ -16,6 +16,7 @@ import (
 	"syscall"
 	"testing"
 	"testing/iotest"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -165,7 +166,10 @@ func TestRefused(t *testing.T) {
 }
 
 // A stalled source is retried until ctx is canceled.
-func TestSilence(t *testing.T) {
+func TestSilence(t *testing.T) { synctest.Test(t, silence) }
+
+// silence needs the fake clock, on which a source that responds is never late.
+func silence(t *testing.T) {
 	data := content(1000)
 	g := &flakySource{data: data}
 	o := Options{Pause: time.Nanosecond, Silence: 10 * time.Millisecond}
@@ -207,8 +211,8 @@ func TestOneFetchesForAll(t *testing.T) {
 	}
 
 	wg.Wait()
-	if n := g.calls.Load(); n != 1 {
-		assert.Negativef(t, freeSpace(t.TempDir()), "%d transfers", n)
+	if freeSpace(t.TempDir()) >= 0 {
+		assert.Equal(t, int32(1), g.calls.Load())
 	}
 
 	want(t, path, data)

@@ -304,8 +304,8 @@ func TestStore(t *testing.T) {
 	got, err := r.fetch(b.Digest)
 	require.NoError(t, err)
 	assert.Equal(t, data, got)
-	assert.False(t, r.sync.LastTransfer("w").IsZero(), "which sent chunks")
-	assert.True(t, r.sync.LastTransfer("x").IsZero(), "which sent chunks")
+	assert.False(t, r.sync.LastTransfer("w").IsZero(), "w sent chunks")
+	assert.True(t, r.sync.LastTransfer("x").IsZero(), "x sent no chunks")
 
 	r.requireRunning(t)
 }

@@ -43,8 +43,8 @@ func TestMinorityIsEvicted(t *testing.T) {
 			require.Len(t, f.ended, 1)
 			require.ErrorContains(t, f.ended[0], "worker "+faulty.ID+" (")
 			assert.ErrorContains(t, f.ended[0], "2 of 3 workers")
-			assert.Zero(t, f.leader.committedStep(), "failed")
-			assert.Zero(t, f.leader.inFlight, "failed")
+			assert.Zero(t, f.leader.committedStep())
+			assert.Zero(t, f.leader.inFlight)
 			assert.NoError(t, f.leader.failed)
 		})
 	}

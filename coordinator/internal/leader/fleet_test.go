@@ -342,8 +342,8 @@ func TestFleetSteps(t *testing.T) {
 	assert.Equal(t, ids.Step(steps), f.leader.committedStep())
 
 	for i, w := range f.sessions {
-		require.Equal(t, i, f.leader.run.gen.rank(w), "which does not match its position among the ready workers")
-		assert.Same(t, w, f.leader.workers.Ready()[i], "which does not match its position among the ready workers")
+		require.Equal(t, i, f.leader.run.gen.rank(w))
+		assert.Same(t, w, f.leader.workers.Ready()[i])
 	}
 	gone := f.sessions[17]
 	f.leader.react(Event{Worker: gone, Left: errors.New("it is gone")})

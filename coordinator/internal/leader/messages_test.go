@@ -32,6 +32,6 @@ func TestLargePlansAreSplit(t *testing.T) {
 		audit = append(audit, p.Audit...)
 	}
 
-	assert.Truef(t, slices.Equal(shard, all[:8]), "%d", len(shard))
-	assert.Truef(t, slices.Equal(audit, all[8:]), "%d", len(audit))
+	assert.Truef(t, slices.Equal(shard, all[:8]), "got %d micro-batches, want 8 in order", len(shard))
+	assert.Truef(t, slices.Equal(audit, all[8:]), "got %d audits, want 4 in order", len(audit))
 }

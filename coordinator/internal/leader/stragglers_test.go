@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
-	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
@@ -43,11 +42,9 @@ func TestStragglerSuspension(t *testing.T) {
 			now := time.Now().Add(time.Minute)
 			f.leader.run.gen.checkStall(now)
 			f.leader.run.gen.checkStragglers(now.Add(2 * tracker.ProbeTimeout))
-			require.NotEqualf(t, c.want, f.leader.run.gen != nil,
-				"generation %v, the slow worker is suspended, the fast one; want %v and false", f.leader.run.gen,
-				c.want)
-			assert.Equal(t, c.want, isSuspended(slow), "the slow worker is suspended, the fast one")
-			assert.False(t, isSuspended(fast), "the slow worker is suspended, the fast one")
+			assert.Equal(t, c.want, f.leader.run.gen == nil, "whether the generation has ended")
+			assert.Equal(t, c.want, isSuspended(slow))
+			assert.False(t, isSuspended(fast))
 		})
 	}
 }

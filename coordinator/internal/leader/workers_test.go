@@ -52,7 +52,8 @@ func TestUnreachableWorkerIsQuarantined(t *testing.T) {
 	for _, w := range f.sessions[:2] {
 		m := (<-w.Outbox).GetProbe()
 		require.Equalf(t, bad.Addr, m.GetMember().GetAddr(), "%s received %v", w, m)
-		assert.False(t, f.leader.run.gen.regroup, "the worker was admitted or quarantined before all probes finished")
+		assert.False(t, f.leader.run.gen.regroup, "the worker was admitted before all probes finished")
+		assert.Empty(t, namesOf(f.leader.run.gen.spareWorkers()), "the worker was admitted before all probes finished")
 		assert.Equal(t, tracker.Probing, bad.State(time.Now()),
 			"the worker was admitted or quarantined before all probes finished")
 
@@ -60,6 +61,7 @@ func TestUnreachableWorkerIsQuarantined(t *testing.T) {
 	}
 
 	assert.False(t, f.leader.run.gen.regroup, "an unreachable worker is eligible")
+	assert.Empty(t, namesOf(f.leader.run.gen.spareWorkers()), "an unreachable worker is eligible")
 	assert.Equal(t, tracker.Unreachable, bad.State(time.Now()), "an unreachable worker is eligible")
 
 	m := <-bad.Outbox
@@ -93,9 +95,9 @@ func TestReportsComeInOrder(t *testing.T) {
 		f.sendReport(w, second)
 	}
 
-	assert.Len(t, f.ended, 1, "sessions ended; failed")
-	require.NoError(t, f.leader.failed, "sessions ended")
-	assert.Zero(t, f.leader.inFlight, "sessions ended; failed")
+	assert.Len(t, f.ended, 1)
+	require.NoError(t, f.leader.failed)
+	assert.Zero(t, f.leader.inFlight)
 }
 
 // A worker with different numerics does not block the others, even if it connects first.
@@ -119,7 +121,7 @@ func TestFirstGenerationFixesNumerics(t *testing.T) {
 	assert.Truef(t, slices.Equal(f.leader.run.gen.ranks, f.sessions[1:3]), "the generation is %+v", f.leader.run.gen)
 
 	f.connect(4, f.ready("other")) // after it has begun
-	require.Len(t, f.ended, 3, "ended sessions, want those of workers 0")
+	require.Len(t, f.ended, 3, "want those of workers 0, 3 and 4")
 
 	for i, want := range []string{`"other", the job with "right"`, `"late", the job`, `"other", the job`} {
 		assert.ErrorContains(t, f.ended[i], want, "a session ended")

@@ -89,7 +89,7 @@ func TestTunnelNeedsPermission(t *testing.T) {
 		r := newTestRelay(t)
 		a, _ := r.connect("a")
 		b, _ := r.connect("b")
-		outsider, _ := r.connect("outsider")
+		outsider, outsiderLeaves := r.connect("outsider")
 		r.startGeneration(1, a, b)
 
 		r.open(a, &coordpb.TunnelFrame{CallerId: "a", WorkerId: "elsewhere:22"}, codes.NotFound)
@@ -109,6 +109,9 @@ func TestTunnelNeedsPermission(t *testing.T) {
 		assert.True(t, r.directory.allows(a, outsider), "during a probe")
 		time.Sleep(introductionLifetime + time.Second)
 		assert.False(t, r.directory.allows(a, outsider), "after a probe")
+
+		outsiderLeaves()
+		r.open(a, &coordpb.TunnelFrame{CallerId: "a", WorkerId: "outsider"}, codes.NotFound)
 	})
 }
 

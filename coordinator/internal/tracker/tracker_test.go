@@ -87,19 +87,19 @@ func TestReadyIsSorted(t *testing.T) {
 	tr.Remove(workers["b"]) // The call is idempotent.
 	again := testWorker("a", "h", "h:a")
 	tr.Remove(again) // This is not the current session of a.
-	assert.Equal(t, []string{"a", "c", "d"}, namesOf(tr.ready), "c and d")
-	assert.True(t, tr.Has(workers["a"]), "c and d")
-	assert.False(t, tr.Has(again), "c and d")
+	assert.Equal(t, []string{"a", "c", "d"}, namesOf(tr.ready))
+	assert.True(t, tr.Has(workers["a"]))
+	assert.False(t, tr.Has(again))
 
 	workers["a"].Numerics = "x"
 	workers["a"].Speed = 5
 	tr.Reset()
 	a := workers["a"]
 	assert.Empty(t, tr.ready)
-	assert.Falsef(t, a.IsReady(), "are ready and a is %+v", a)
+	assert.Falsef(t, a.IsReady(), "a is %+v", a)
 	assert.Empty(t, a.Numerics)
 	assert.Zero(t, a.Speed)
-	assert.Truef(t, tr.Has(a), "are ready and a is %+v", a)
+	assert.Truef(t, tr.Has(a), "a is %+v", a)
 }
 
 func TestAvailableFallsBackToQuarantined(t *testing.T) {

@@ -321,7 +321,7 @@ func TestResultIsIndependentOfWorldSize(t *testing.T) {
 				assert.NoErrorf(t, <-e, "worker %d", i)
 			}
 			c.mustEqual(prompt, job)
-			assert.Len(t, res.Evaluations, 2+1, "before")
+			assert.Len(t, res.Evaluations, 2+1, "want one before training, and one after each epoch")
 
 			for _, name := range []string{"adapter/adapter_model.safetensors", "final.safetensors"} {
 				assert.NotEmptyf(t, readFile(t, c.out, name), "%s is empty", name)
