@@ -44,9 +44,9 @@ func TestSamplerVisitsAllOncePerEpoch(t *testing.T) {
 
 			orders = append(orders, slices.Clone(order))
 			slices.Sort(order)
-			for i, j := range order {
-				require.Equalf(t, j, i, "%v: epoch %d", c, epoch)
-				require.Lenf(t, order, c.examples, "%v: epoch %d", c, epoch)
+			require.Lenf(t, order, c.examples, "%v: epoch %d", c, epoch)
+			for i, example := range order {
+				require.Equalf(t, i, example, "%v: epoch %d", c, epoch)
 			}
 		}
 

@@ -24,7 +24,7 @@ func TestBF16(t *testing.T) {
 
 	got, err := BF16("x", []int{1}, []float32{float32(math.NaN())}).Float32()
 	require.NoError(t, err)
-	assert.NotEqual(t, got[0], got[0])
+	assert.Truef(t, math.IsNaN(float64(got[0])), "NaN rounds to %v", got[0])
 }
 
 func TestWriteModel(t *testing.T) {

@@ -57,6 +57,8 @@ func TestWindows(t *testing.T) {
 	const promptLength, samples = 3, 200
 	var goldens map[string]windowGolden
 	readJSON(t, "encoders/windows.json", &goldens)
+	require.NotEmpty(t, goldens)
+
 	for kind, want := range goldens {
 		t.Run(kind, func(t *testing.T) {
 			require.Greater(t, len(want.Examples[0].Windows), 2)

@@ -112,7 +112,7 @@ func TestCacheIsShared(t *testing.T) {
 		done := s.submit(t.Context(), reserving(largest, 1))
 		got := s.until(done)
 		assert.LessOrEqual(t, len(got), 12)
-		assert.NotEmpty(t, done)
+		require.NotEmpty(t, done, "the request has not finished")
 		assert.NoError(t, <-done)
 	})
 }

@@ -91,18 +91,12 @@ func TestCache(t *testing.T) {
 
 	has := func(i int) bool { return cache.entries[weak.Make(adapters[i])] != nil }
 	last := len(adapters) - 1
-	assert.LessOrEqualf(t, cache.bytes, cacheBytes,
-		"%d of %d adapters in %d bytes, among them 0", len(cache.entries), len(adapters), cache.bytes)
-	assert.Lenf(t, cache.entries, last-1,
-		"%d of %d adapters in %d bytes, among them 0", len(cache.entries), len(adapters), cache.bytes)
-	assert.Truef(t, has(0),
-		"%d of %d adapters in %d bytes, among them 0", len(cache.entries), len(adapters), cache.bytes)
-	assert.Falsef(t, has(1),
-		"%d of %d adapters in %d bytes, among them 0", len(cache.entries), len(adapters), cache.bytes)
-	assert.Falsef(t, has(2),
-		"%d of %d adapters in %d bytes, among them 0", len(cache.entries), len(adapters), cache.bytes)
-	assert.Truef(t, has(last),
-		"%d of %d adapters in %d bytes, among them 0, %d", len(cache.entries), len(adapters), cache.bytes, last)
+	assert.LessOrEqual(t, cache.bytes, cacheBytes)
+	assert.Len(t, cache.entries, last-1)
+	assert.True(t, has(0), "a recently used adapter was evicted")
+	assert.False(t, has(1), "the least recently used adapter was kept")
+	assert.False(t, has(2), "the second least recently used adapter was kept")
+	assert.True(t, has(last), "the newest adapter was evicted")
 
 	kept := adapters[0]
 	clear(adapters)

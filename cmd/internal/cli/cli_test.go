@@ -96,8 +96,8 @@ func TestParse(t *testing.T) {
 		logging: DefaultLog(),
 	}
 	assert.Equal(t, fmt.Sprintf("%+v", want), fmt.Sprintf("%+v", *s), "parsed")
-	assert.True(t, c.Changed("nodes"), "Changed(nodes), false")
-	assert.False(t, c.Changed("quiet"), "Changed(nodes), false")
+	assert.True(t, c.Changed("nodes"))
+	assert.False(t, c.Changed("quiet"))
 }
 
 // Aliases accept underscores, and errors use the canonical name.
@@ -107,8 +107,8 @@ func TestAlias(t *testing.T) {
 		c := NewCommand("p", "", "")
 		c.Group("Job").Float(&lr, "lr", "rate", MoreThan(0.0)).Alias("learning-rate")
 		require.NoError(t, c.Parse(strings.Fields(args)), args)
-		assert.Equalf(t, 1e-3, lr, "%s, true", args)
-		assert.Truef(t, c.Changed("lr"), "%s, true", args)
+		assert.Equal(t, 1e-3, lr, args)
+		assert.True(t, c.Changed("lr"), args)
 		assert.Contains(t, c.Help(80, true), "rate; also --learning-rate (default", "the help omits the alias")
 
 		err := c.Parse([]string{"--learning_rate", "0"})

@@ -89,6 +89,8 @@ func TestWindowsDoNotDependOnWorkers(t *testing.T) {
 
 	one := train("1")
 	three := train("3")
+	require.NotEmpty(t, one.Factors)
+	require.NotNil(t, one.Head)
 	assert.Equal(t, one.Factors, three.Factors)
 	assert.Equal(t, one.Head, three.Head)
 }

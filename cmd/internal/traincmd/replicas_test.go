@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -29,7 +28,10 @@ func TestListenForReplicas(t *testing.T) {
 	// This name fails to resolve without a DNS query.
 	ctx, stop := context.WithCancelCause(t.Context())
 	why := errors.New("stopped")
-	time.AfterFunc(50*time.Millisecond, func() { stop(why) })
+	go func() {
+		log.Await("does not resolve yet")
+		stop(why)
+	}()
 	_, err = listenForReplicas(ctx, "a..b:0", logger)
 	assert.Samef(t, why, err, "unresolvable name: got %v, want retries until canceled", err)
 	assert.Contains(t, log.String(), "lookup a..b: no such host", "the log omits the name")

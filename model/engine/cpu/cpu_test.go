@@ -194,18 +194,18 @@ func TestFunctions(t *testing.T) {
 		odd := []float32{nan, -inf, -1000, 0}
 		res := make([]float32, 4)
 		e.exp(res, odd)
-		assert.NotEqualf(t, res[0], res[0], "exp of %v", odd)
+		assert.Truef(t, math.IsNaN(float64(res[0])), "exp of NaN is %v", res[0])
 		assert.LessOrEqualf(t, res[1], float32(2e-38), "exp of %v", odd)
 		assert.LessOrEqualf(t, res[2], float32(2e-38), "exp of %v", odd)
 		assert.Equalf(t, float32(1), res[3], "exp of %v", odd)
 
 		e.log(res[:3], []float32{nan, inf, 1})
-		assert.NotEqual(t, res[0], res[0], "log of NaN, Inf")
+		assert.Truef(t, math.IsNaN(float64(res[0])), "log of NaN is %v", res[0])
 		assert.Equal(t, inf, res[1], "log of NaN, Inf")
 		assert.Zero(t, res[2], "log of NaN, Inf")
 
 		e.sigmoid(res, []float32{nan, -inf, inf, 0})
-		assert.NotEqual(t, res[0], res[0], "sigmoid of NaN, -Inf, Inf")
+		assert.Truef(t, math.IsNaN(float64(res[0])), "sigmoid of NaN is %v", res[0])
 		assert.Zero(t, res[1], "sigmoid of NaN, -Inf, Inf")
 		assert.Equal(t, float32(1), res[2], "sigmoid of NaN, -Inf, Inf")
 		assert.Equal(t, float32(0.5), res[3], "sigmoid of NaN, -Inf, Inf")

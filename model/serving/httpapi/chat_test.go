@@ -23,6 +23,13 @@ const exchange = `{"role": "developer", "content": "s"}, {"role": "user", "conte
 
 func TestConversations(t *testing.T) {
 	f := serveModel(t, "../../parity/testdata/decoders/qwen2", func(o *Options) { o.Preprocessor.MaxSource = 200 })
+	type stream struct {
+		adapter, want string
+		promptTokens  int
+		code          int
+		body          string
+	}
+	var streams []*stream
 	var wg sync.WaitGroup
 	defer wg.Wait()
 
@@ -49,18 +56,25 @@ func TestConversations(t *testing.T) {
 		require.NoError(t, err)
 		want := f.Preprocessor.Tokenizer.Decode(replies[0].Output)
 		for range 3 {
+			s := &stream{adapter: d.Name, want: want, promptTokens: len(source)}
+			streams = append(streams, s)
 			wg.Go(func() {
-				chunks := post[completionResponse](f, "v1/chat/completions", `{"model": "`+d.Name+`", "stream": true,
+				s.code, s.body = f.send("POST", "v1/chat/completions", `{"model": "`+d.Name+`", "stream": true,
 					"stream_options": {"include_usage": true}, "messages": [`+exchange+`]}`)
-				var got tokenizer.Content
-				for _, c := range chunks[:len(chunks)-1] {
-					got += c.Choices[0].Delta.Content
-				}
-				n := chunks[len(chunks)-1].Usage.Prompt
-				assert.Equal(t, want, string(got), d.Name)
-				assert.Equal(t, len(source), n, d.Name)
 			})
 		}
+	}
+
+	wg.Wait()
+	for _, s := range streams {
+		require.Equal(t, http.StatusOK, s.code, s.body)
+		chunks := decodeEvents[completionResponse](t, s.body)
+		var got tokenizer.Content
+		for _, c := range chunks[:len(chunks)-1] {
+			got += c.Choices[0].Delta.Content
+		}
+		assert.Equal(t, s.want, string(got), s.adapter)
+		assert.Equal(t, s.promptTokens, chunks[len(chunks)-1].Usage.Prompt, s.adapter)
 	}
 }
 
@@ -88,6 +102,7 @@ func TestCompletionsAreRawWithoutATask(t *testing.T) {
 	described := dataset.DescribeTasks([]dataset.Task{task}, dataset.DPT)
 	raw := tok.Encode("<s>one two")
 	formatted, _ := tokenizer.EncodeFields(tok, "one two", nil, 0)
+	require.NotEqual(t, len(raw), len(formatted), "the token counts cannot tell the two prompts apart")
 
 	for want, metadata := range map[int]map[string]string{len(raw): nil, len(formatted): described} {
 		dim := f.backbone.Dim()

@@ -99,21 +99,26 @@ func serveModel(t testing.TB, modelDir string, change func(*Options)) *fixture {
 	return &fixture{s, t, b}
 }
 
-// send returns the status and body of a request's response.
+// send returns the status and body of a request's response, or fails the test and returns the
+// status 0. Any goroutine may call it.
 func (f *fixture) send(method, path, body string, header ...string) (int, string) {
 	f.t.Helper()
 	r, err := http.NewRequestWithContext(f.t.Context(), method, f.URL()+path, strings.NewReader(body))
-	require.NoError(f.t, err)
+	if !assert.NoError(f.t, err) {
+		return 0, ""
+	}
 	for i := 0; i < len(header); i += 2 {
 		r.Header.Set(header[i], header[i+1])
 	}
 
 	res, err := http.DefaultClient.Do(r)
-	require.NoError(f.t, err)
+	if !assert.NoError(f.t, err) {
+		return 0, ""
+	}
 	defer res.Body.Close()
 
 	text, err := io.ReadAll(res.Body)
-	require.NoError(f.t, err)
+	assert.NoError(f.t, err)
 	return res.StatusCode, string(text)
 }
 

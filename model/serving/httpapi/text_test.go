@@ -28,14 +28,19 @@ func serveTexts(t testing.TB) *fixture {
 	return f
 }
 
-func post[T any](f *fixture, path, body string) (values []T) {
+func post[T any](f *fixture, path, body string) []T {
 	f.t.Helper()
 	code, text := f.send("POST", path, body)
+	require.Equalf(f.t, 200, code, "%s: %s", path, text)
+	return decodeEvents[T](f.t, text)
+}
+
+// decodeEvents decodes a JSON response, or each event of a stream.
+func decodeEvents[T any](t testing.TB, text string) (values []T) {
+	t.Helper()
 	for event := range strings.SplitSeq(strings.TrimSpace(strings.TrimSuffix(text, "data: [DONE]\n\n")), "\n\n") {
 		var v T
-		require.NoErrorf(f.t, json.Unmarshal([]byte(strings.TrimPrefix(event, "data: ")), &v), "%s: %s", path, text)
-		require.Equalf(f.t, 200, code, "%s: %s", path, text)
-
+		require.NoError(t, json.Unmarshal([]byte(strings.TrimPrefix(event, "data: ")), &v), text)
 		values = append(values, v)
 	}
 	return values

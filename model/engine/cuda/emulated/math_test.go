@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// distance returns the error in float32 ULP.
+// distance returns the error in float32 ULP, which is infinite for an unexpected NaN.
 func distance(got float32, want float64) float64 {
 	if math.IsNaN(want) || math.IsInf(float64(float32(want)), 0) || want == 0 {
 		if got == float32(want) || math.IsNaN(want) && got != got {
@@ -16,6 +16,10 @@ func distance(got float32, want float64) float64 {
 		}
 		return math.Inf(1)
 	}
+	if math.IsNaN(float64(got)) {
+		return math.Inf(1)
+	}
+
 	_, exponent := math.Frexp(want)
 	return math.Abs(float64(got)-want) / math.Ldexp(1, max(exponent, -125)-24)
 }
@@ -50,7 +54,7 @@ func TestFunctions(t *testing.T) {
 			want := function.want(float64(x))
 			if function.except != nil && function.except(x) {
 				assert.Zerof(t, got, "%s(%v)", function.name, x)
-			} else if d := distance(got, want); !(d <= worst) {
+			} else if d := distance(got, want); d > worst {
 				worst, at = d, x
 			}
 		}
