@@ -292,6 +292,17 @@ func TestSpareReplacesAFailedWorker(t *testing.T) {
 	}
 }
 
+// A worker that hangs for less than the heartbeat timeout keeps its session and returns to the
+// group.
+func TestSuspendedWorkerRejoins(t *testing.T) {
+	hang := Fault{At: 3 * time.Second, For: 1500 * time.Millisecond, Kind: Hang, Host: "w1"}
+	run := site{workers: 3, batch: 3, steps: 60, faults: []Fault{hang}}.run(t)
+	assert.Contains(t, run.trace, "straggler suspended")
+	assert.Contains(t, run.trace, "worker resumed")
+	assert.Equal(t, 3, run.generations())
+	assert.Equal(t, 3, run.last().Workers)
+}
+
 // The jobs of PlanOf are too short for many changes of the group. These are long enough, and their
 // faults make the leader change members, algorithms and the spacing of commits.
 func TestChoicesNeverChangeTheResult(t *testing.T) {

@@ -247,13 +247,14 @@ func TestStuckWorkerIsSuspended(t *testing.T) {
 
 	calls := 0
 	c := startCoordinator(t, s, 3, t.TempDir(), "")
-	c.startWorker("x", note)
-	c.startWorker("y", note)
+	stopX, _ := c.startWorker("x", note)
+	stopY, _ := c.startWorker("y", note)
 
 	var inFlight float32 // identifies the prompt of the step in which the worker hangs
 	c.startWorker("stuck", alteringResults(func(prompt []float32, _ []model.Pair, _ *model.Result, _ []float32) {
 		calls++
-		if calls == 8 && stuck.CompareAndSwap(false, true) {
+		// The leader makes no member a spare before the fourth step.
+		if calls == 3 && stuck.CompareAndSwap(false, true) {
 			inFlight = prompt[0]
 			close(hangs)
 			<-release
@@ -263,11 +264,16 @@ func TestStuckWorkerIsSuspended(t *testing.T) {
 	<-hangs
 	c.awaitLog("straggler suspended")
 	c.awaitStep(15)
+
+	// Whether a third worker speeds up the job depends on the machine's load, so make it the only one.
+	stopX()
+	stopY()
 	close(release)
 	c.awaitLog("worker resumed")
-	c.awaitLog("generation started") // The worker rejoins, unless the job has ended.
+	c.awaitLog("generation started")
 	c.finish()
 	c.mustEqual(prompt, job)
+	c.wg.Wait() // The stopped workers may still be in a pass.
 	close(seen)
 
 	times := map[call]int{}
