@@ -11,7 +11,7 @@ const (
 	// cpuCoreRate was measured with T5-Small and T5-Base on one AVX2 core, in float32.
 	cpuCoreRate = 100e9
 	// a100Rate is an estimate for T5-Large in bfloat16. It has not been measured. It corresponds to the
-	// projection in BENCHMARKS.md: 120 ms for 32 examples of 160 tokens and their prompts.
+	// projection in BENCHMARKS.md: about 20 µs per token.
 	a100Rate = 90e12
 )
 

@@ -35,8 +35,10 @@ func TestReCoRDProjection(t *testing.T) {
 		t.Skip("pass -projection FILE to generate the projection")
 	}
 
-	// These fit estimates of 19, 38 and 120 ms for 2, 8 and 32 examples on an A100 in bfloat16.
-	const fixedTime, timePerExample = 12 * time.Millisecond, 3400 * time.Microsecond
+	// These fit estimates of 19, 38 and 120 ms for 2, 8 and 32 examples of 170 tokens on an A100 in
+	// bfloat16. With its prompt, an example in a sample of ReCoRD has 340 tokens on average.
+	const fixedTime, timePerToken = 12 * time.Millisecond, 20 * time.Microsecond
+	const timePerExample = 340 * timePerToken
 	const batch, warmup = 32, 10
 	const promptLength = 54 // This has as many parameters as the default prompt of T5-Large.
 
