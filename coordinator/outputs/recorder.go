@@ -462,7 +462,8 @@ func (r *recorder) checkJob() error {
 	}
 
 	return mismatchf("the log in %s holds another job than the one configured on replica %s: %s; every replica "+
-		"needs the same settings, data and model", r.opts.StateDir, r.opts.Node.ID(), diff)
+		"needs the same settings, data and model; a replicated log is never overwritten, so to start over, give "+
+		"every replica new output and state directories", r.opts.StateDir, r.opts.Node.ID(), diff)
 }
 
 // mismatchError reports that the log holds another job than the configured one.

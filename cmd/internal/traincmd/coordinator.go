@@ -491,7 +491,7 @@ func bindOutput(cmd *cli.Command, cfg *coordinator.Config, o *options, log *cli.
 	g.String(&cfg.StateDir, "state-dir",
 		"store the raft log and large trainer states in `DIR`; reuse it to resume").
 		DefaultText("OUT/state").Alias("data-dir")
-	g.Bool(&cfg.Overwrite, "overwrite", "start over if --out holds a different or ended job")
+	g.Bool(&cfg.Overwrite, "overwrite", "start over if --out holds a different or ended job, except with replicas")
 	g.Bool(&cfg.Resume, "resume", "continue the failed job in --out, or extend the job to more --steps or --epochs")
 	g.Bool(&o.dryRun, "dry-run", "show the source of each setting, and estimate the time and memory instead of "+
 		"training; takes 20 seconds")

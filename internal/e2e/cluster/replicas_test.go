@@ -287,6 +287,7 @@ func TestReplicaWithOtherSettingsIsRefused(t *testing.T) {
 	o := c.ended("c")
 	assert.Truef(t, contains(o.err, "lr is 0.3, want 0.1", "seed is 42, want 7"),
 		"replica with other settings ended with %v, want an error that names lr and seed", o.err)
+	assert.ErrorContains(t, o.err, "to start over, give every replica new output and state directories")
 
 	c.settings = s
 	c.start("c")
