@@ -8,16 +8,17 @@ import (
 
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/audit"
+	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/internal/injected"
 )
 
-// outcomesAgree reports whether all ranks report the same outcome for step t. They must be known to
+// outcomesAgree reports whether all ranks report the same outcome for a step. They must be known to
 // have applied the same sums, because a dissenting minority is evicted. Without a majority, the job
 // waits for a tie-breaker and is then blocked.
-func (g *generation) outcomesAgree(t ids.Step, reports *stepReports) bool {
+func (jr *jobRun) outcomesAgree(step *stepProgress) bool {
 	votes := map[stepOutcome]int{}
-	for rank := range reports.reports {
-		votes[reports.outcome(rank)]++
+	for _, r := range step.ranks {
+		votes[r.outcome()]++
 	}
 
 	_, fails := votes[stepOutcome{fails: true}]
@@ -27,48 +28,48 @@ func (g *generation) outcomesAgree(t ids.Step, reports *stepReports) bool {
 	}
 
 	for winner, n := range votes {
-		if 2*n <= len(reports.reports) {
+		if 2*n <= len(step.ranks) {
 			continue
 		}
 		if winner.fails {
-			first := slices.IndexFunc(reports.applyErrors, func(text string) bool { return text != "" })
-			g.run.failJob(t, reports.applyErrors[first])
+			first := slices.IndexFunc(step.ranks, func(r *rankProgress) bool { return r.applyError != "" })
+			jr.failJob(step.number, step.ranks[first].applyError)
 			return false
 		}
-		g.evictMinority(t, reports, winner, n)
+		jr.evictMinority(step, winner, n)
 		return false
 	}
 
 	reason := fmt.Errorf("workers disagree about step %d and no majority agrees: %s",
-		t, reports.describe(g))
+		step.number, step.describeOutcomes())
 	var voters []string
-	for _, w := range g.ranks {
+	for _, w := range jr.gen.ranks {
 		voters = append(voters, w.ID)
 	}
 
-	block := func() { g.run.block("%w", reason) }
-	if !g.run.awaitTieBreaker(voters, reason, block) {
+	block := func() { jr.block("%w", reason) }
+	if !jr.awaitTieBreaker(voters, reason, block) {
 		block()
 	}
 	return false
 }
 
 // evictMinority evicts the ranks that disagree with winner, which has n votes.
-func (g *generation) evictMinority(t ids.Step, reports *stepReports, winner stepOutcome, n int) {
-	g.run.tie = nil
-	for rank := range slices.Backward(reports.reports) {
-		w := g.ranks[rank]
-		got := reports.outcome(rank)
+func (jr *jobRun) evictMinority(step *stepProgress, winner stepOutcome, n int) {
+	jr.tie = nil
+	for _, r := range slices.Backward(step.ranks) {
+		w := r.worker
+		got := r.outcome()
 		switch {
 		case got == winner:
 		case got.fails:
-			g.run.evict(w, "%s cannot apply step %d (%s), %d of %d workers can: "+
+			jr.evict(w, "%s cannot apply step %d (%s), %d of %d workers can: "+
 				"this machine computes differently from the others",
-				w, t, reports.applyErrors[rank], n, len(reports.reports))
+				w, step.number, r.applyError, n, len(step.ranks))
 		default:
-			g.run.evict(w, "after step %d %s reports %v, %d of %d workers report %v: "+
+			jr.evict(w, "after step %d %s reports %v, %d of %d workers report %v: "+
 				"this machine computes differently from the others",
-				t, w, got, n, len(reports.reports), winner)
+				step.number, w, got, n, len(step.ranks), winner)
 		}
 	}
 }
@@ -89,12 +90,12 @@ func (o stepOutcome) String() string {
 		o.state, o.lossSum, o.tokens, o.learningRate, o.gradNorm)
 }
 
-func (r *stepReports) outcome(rank int) stepOutcome {
-	if r.applyErrors[rank] != "" {
+func (r *rankProgress) outcome() stepOutcome {
+	if r.applyError != "" {
 		return stepOutcome{fails: true}
 	}
 
-	m := r.reports[rank]
+	m := r.report
 	return stepOutcome{
 		state:        string(m.StateDigest),
 		lossSum:      m.LossSum,
@@ -105,26 +106,25 @@ func (r *stepReports) outcome(rank int) stepOutcome {
 	}
 }
 
-func (r *stepReports) describe(g *generation) string {
-	list := make([]string, len(r.reports))
-	for rank := range r.reports {
-		if reason := r.applyErrors[rank]; reason != "" {
-			list[rank] = fmt.Sprintf("%s cannot apply it (%s)", g.ranks[rank], reason)
-			continue
+func (s *stepProgress) describeOutcomes() string {
+	list := make([]string, len(s.ranks))
+	for rank, r := range s.ranks {
+		list[rank] = fmt.Sprintf("%s has %v", r.worker, r.outcome())
+		if r.applyError != "" {
+			list[rank] = fmt.Sprintf("%s cannot apply it (%s)", r.worker, r.applyError)
 		}
-		list[rank] = fmt.Sprintf("%s has %v", g.ranks[rank], r.outcome(rank))
 	}
 	return strings.Join(list, ", ")
 }
 
 // auditedMicroBatches selects which of the n micro-batches of step t a second rank recomputes.
-func (g *generation) auditedMicroBatches(t ids.Step, n int) map[int]bool {
-	if g.cfg.Audit <= 0 || len(g.ranks) < 2 {
+func (jr *jobRun) auditedMicroBatches(t ids.Step, n int) map[int]bool {
+	if jr.cfg.Audit <= 0 || len(jr.gen.ranks) < 2 {
 		return nil
 	}
 	list := map[int]bool{}
 	for i := range n {
-		if audit.Sampled(g.run.job.Spec.Seed, t, i, g.cfg.Audit) && g.run.disputes.Find(t, i) == nil {
+		if audit.Sampled(jr.job.Spec.Seed, t, i, jr.cfg.Audit) && jr.disputes.Find(t, i) == nil {
 			list[i] = true
 		}
 	}
@@ -134,8 +134,8 @@ func (g *generation) auditedMicroBatches(t ids.Step, n int) map[int]bool {
 // contributionsAgree compares the digests of the micro-batches that several workers computed. It
 // returns false if the step must be abandoned, because a dispute is unresolved or a rank was
 // evicted.
-func (g *generation) contributionsAgree(t ids.Step, reports *stepReports) bool {
-	digests, ok := g.reportedDigests(t, reports)
+func (jr *jobRun) contributionsAgree(step *stepProgress) bool {
+	digests, ok := jr.reportedDigests(step)
 	if !ok {
 		return false
 	}
@@ -146,16 +146,16 @@ func (g *generation) contributionsAgree(t ids.Step, reports *stepReports) bool {
 	for _, micro := range slices.Sorted(maps.Keys(digests)) {
 		first := digests[micro][0]
 		differ := slices.ContainsFunc(digests[micro], func(d rankDigest) bool {
-			return d.digest != first.digest && g.ranks[d.rank].Numerics == g.ranks[first.rank].Numerics
+			return d.digest != first.digest && d.worker.Numerics == first.worker.Numerics
 		})
-		if !differ && g.run.disputes.Find(t, micro) == nil {
+		if !differ && jr.disputes.Find(step.number, micro) == nil {
 			continue
 		}
 
-		d := g.run.disputes.Open(t, micro, g.committedStep())
-		state := g.verifiedState()
+		d := jr.disputes.Open(step.number, micro, jr.committedStep())
+		state := jr.gen.verifiedState()
 		for _, r := range digests[micro] {
-			d.AddFrom(state, g.ranks[r.rank], audit.Claim{Digest: r.digest})
+			d.AddFrom(state, r.worker, audit.Claim{Digest: r.digest})
 		}
 		open = append(open, d)
 	}
@@ -166,7 +166,7 @@ func (g *generation) contributionsAgree(t ids.Step, reports *stepReports) bool {
 			if _, decided := d.Verdict(); decided != wantDecided {
 				continue
 			}
-			if proceed := g.run.resolveDispute(d); !proceed {
+			if proceed := jr.resolveDispute(d); !proceed {
 				return false
 			}
 		}
@@ -176,33 +176,33 @@ func (g *generation) contributionsAgree(t ids.Step, reports *stepReports) bool {
 }
 
 type rankDigest struct {
-	rank   int
+	worker *tracker.Worker
 	digest ids.Digest
 }
 
 // reportedDigests groups the reported contribution digests by micro-batch, in rank order. It evicts
 // a rank that did not report exactly the requested digests.
-func (g *generation) reportedDigests(t ids.Step, reports *stepReports) (list map[int][]rankDigest, ok bool) {
+func (jr *jobRun) reportedDigests(step *stepProgress) (list map[int][]rankDigest, ok bool) {
 	list = map[int][]rankDigest{}
-	for rank, r := range reports.reports {
-		w := g.ranks[rank]
-		want := reports.digests[rank]
-		if len(r.Contributions) != len(want) {
-			g.run.evict(w, "%s reports the digests of %d contributions to step %d, want %d",
-				w, len(r.Contributions), t, len(want))
+	for _, r := range step.ranks {
+		w := r.worker
+		want := r.digests
+		if len(r.report.Contributions) != len(want) {
+			jr.evict(w, "%s reports the digests of %d contributions to step %d, want %d",
+				w, len(r.report.Contributions), step.number, len(want))
 			return nil, false
 		}
 
-		for _, p := range r.Contributions {
+		for _, p := range r.report.Contributions {
 			micro := int(p.MicroBatch)
 			d, err := ids.DigestOf(p.Digest)
-			again := slices.ContainsFunc(list[micro], func(o rankDigest) bool { return o.rank == rank })
+			again := slices.ContainsFunc(list[micro], func(o rankDigest) bool { return o.worker == w })
 			if again || err != nil || !want[micro] {
-				g.run.evict(w, "%s reports an unrequested or malformed digest for micro-batch %d of step %d",
-					w, micro, t)
+				jr.evict(w, "%s reports an unrequested or malformed digest for micro-batch %d of step %d",
+					w, micro, step.number)
 				return nil, false
 			}
-			list[micro] = append(list[micro], rankDigest{rank, d})
+			list[micro] = append(list[micro], rankDigest{w, d})
 		}
 	}
 

@@ -6,8 +6,11 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/steptime"
 )
 
@@ -25,22 +28,38 @@ const (
 	maxCommitSteps   = 1024
 )
 
-// commitInterval returns the least number of steps between regular commits.
-func (jr *jobRun) commitInterval() int64 {
-	return jr.job.Spec.CommitInterval(jr.cfg.CommitEvery, jr.cfg.InlineLimit)
+// commitPolicy spaces a job's commits by the time that they take.
+type commitPolicy struct {
+	cfg          *Options
+	spec         *job.Spec
+	uploads      tracker.Uploads // The latest uploads of the state by any worker.
+	replications tracker.Uploads // The latest transfers of the state from the leader to a quorum.
 }
 
-// commitSpacing returns the number of steps between commits that the measured transfers call for.
-func (jr *jobRun) commitSpacing() ids.Step {
-	step := jr.timing.compute + jr.timing.allReduce
-	if jr.job.Spec.StateSize() <= smallState || step == 0 {
+// usesBlobs reports whether the trainer state is too large to be sent inline.
+func (p *commitPolicy) usesBlobs() bool { return p.spec.NeedsBlobs(p.cfg.InlineLimit) }
+
+// interval returns the least number of steps between regular commits.
+func (p *commitPolicy) interval() int64 {
+	return p.spec.CommitInterval(p.cfg.CommitEvery, p.cfg.InlineLimit)
+}
+
+// commitsEveryStep reports whether every step has its own log entry, however slow that is.
+func (p *commitPolicy) commitsEveryStep() bool {
+	return p.interval() == 1 && p.spec.StateSize() <= smallState
+}
+
+// spacing returns the number of steps between commits that the measured transfers call for.
+func (p *commitPolicy) spacing(stepTime time.Duration) ids.Step {
+	step := stepTime.Seconds()
+	if p.spec.StateSize() <= smallState || step == 0 {
 		return 1
 	}
 
 	// An inline state is uploaded and replicated while the steps of the commit window run.
-	wait := (jr.uploads.Time() + jr.replications.Time()).Seconds()
-	if !jr.statesAreBlobs() {
-		wait -= float64(jr.cfg.CommitWindow) * step
+	wait := (p.uploads.Time() + p.replications.Time()).Seconds()
+	if !p.usesBlobs() {
+		wait -= float64(p.cfg.CommitWindow) * step
 	}
 	if wait < minUploadWait.Seconds() {
 		return 1
@@ -51,12 +70,12 @@ func (jr *jobRun) commitSpacing() ids.Step {
 }
 
 // isCommitDue reports whether a commit should follow step t, which is the next to be planned.
-func (g *generation) isCommitDue(t ids.Step) bool {
-	jr := g.run
-	if g.regroup || int64(t) >= jr.job.Spec.Steps || jr.job.EvalDue(t) {
+func (jr *jobRun) isCommitDue(t ids.Step) bool {
+	if jr.gen.regroup != nil || int64(t) >= jr.job.Spec.Steps || jr.job.EvalDue(t) {
 		return true
 	}
-	return int64(t)%jr.commitInterval() == 0 && t-g.lastCommit() >= jr.commitSpacing()
+	spacing := jr.commitPolicy.spacing(jr.selector.BusyTime())
+	return int64(t)%jr.commitPolicy.interval() == 0 && t-jr.gen.lastCommit() >= spacing
 }
 
 // lastCommit returns the last step that is committed or planned to be.
@@ -75,17 +94,52 @@ func (g *generation) chooseUploader() int {
 		times[rank] = w.Uploads.Time()
 		if times[rank] == 0 {
 			link, _ := w.Link(g.peers)
-			times[rank] = link.RoundTrip + steptime.TransferTime(float64(g.run.job.Spec.StateSize()), link.Up)
+			times[rank] = link.RoundTrip + steptime.TransferTime(float64(g.job.Spec.StateSize()), link.Up)
 		}
 	}
 	return slices.Index(times, slices.Min(times))
 }
 
 // measureUpload records how long the report with the state took after the rank's all-reduce.
-func (g *generation) measureUpload(w *tracker.Worker, reports *stepReports, r *coordpb.Report) {
-	took := time.Since(reports.computedAt[reports.uploader])
+func (p *commitPolicy) measureUpload(uploader *rankProgress, r *coordpb.Report) {
+	took := time.Since(uploader.computedAt)
 	allReduce := min(max(time.Duration(r.ReduceNs), 0), took)
 	took -= allReduce
-	w.Uploads.Add(took)
-	g.run.uploads.Add(took)
+	uploader.worker.Uploads.Add(took)
+	p.uploads.Add(took)
+}
+
+// offerState asks the followers to download a step's blob. The step is committed only once a
+// majority has it, so that any future leader can obtain it.
+func (g *generation) offerState(e *fsmpb.StepCommitted) {
+	e.StateSize = int64(g.job.Spec.StateSize())
+	if g.node.Alone() {
+		g.propose(&proposal{entry: entry.StepCommitted(e)})
+		return
+	}
+	g.offer = e
+	g.propose(&proposal{entry: entry.StateOffered(e)})
+}
+
+// commitOffer proposes the offered step once a majority of replicas has its blob.
+func (g *generation) commitOffer() {
+	if g.offer == nil {
+		return
+	}
+
+	e := g.offer
+	offer := g.node.Status().Offer
+	if offer == nil || offer.Step != ids.Step(e.Step) || offer.Generation != g.number {
+		return // The offer has not been applied yet.
+	}
+
+	enough, err := g.blobs.HeldByQuorum(*offer)
+	if err != nil {
+		g.logger.Debug("failed to check blob replication", "step", e.Step, "reason", err)
+		return
+	}
+	if enough {
+		g.offer = nil
+		g.propose(&proposal{entry: entry.StepCommitted(e)})
+	}
 }

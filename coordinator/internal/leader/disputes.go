@@ -34,7 +34,7 @@ func (jr *jobRun) onMicroBatchFailure(w *tracker.Worker, f *coordpb.Failure) {
 
 	// The report is valid after its generation, but only from a worker that was assigned the
 	// micro-batch.
-	if !slices.Contains(jr.assigned[step][w], micro) {
+	if !jr.contributions.wasAssigned(step, micro, w) {
 		w.Close(codes.InvalidArgument, "%s claims that micro-batch %d of step %d cannot be computed, "+
 			"which it was not asked for", w, micro, step)
 		return
@@ -74,10 +74,7 @@ func (jr *jobRun) resolveDispute(d *audit.Dispute) (proceed bool) {
 	winner, decided := d.Verdict()
 	if !decided {
 		if slices.ContainsFunc(jr.available(), d.CanVote) {
-			if jr.gen != nil {
-				jr.endGeneration(fmt.Errorf("%s; retrying on another worker", d))
-				jr.regroupNow()
-			}
+			jr.endGeneration(aborted, fmt.Errorf("%s; retrying on another worker", d))
 			return false
 		}
 
@@ -156,7 +153,7 @@ func (jr *jobRun) awaitTieBreaker(voters []string, reason error, resolve func())
 	}
 
 	if jr.gen != nil {
-		jr.endGeneration(reason)
+		jr.endGeneration(broken, reason)
 		jr.logger.Warn("waiting for another worker to break a tie", "for", tieBreakTimeout)
 	}
 	return true

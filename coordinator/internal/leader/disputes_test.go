@@ -29,7 +29,7 @@ func TestMinorityIsEvicted(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f := newFleet(t, 3)
 			f.leader.cfg.MinNodes = 2
-			faulty := f.sessions[f.leader.run.gen.steps[f.step].uploader] // its values would go into the log
+			faulty := f.leader.run.gen.step(f.step).uploader.worker // its values would go into the log
 
 			// The second attempt shows that all have applied the same sum.
 			for range 2 {
@@ -73,7 +73,7 @@ func TestUnassignedClaimsAreRejected(t *testing.T) {
 
 	// A member may report only on its own shard.
 	w := f.sessions[0]
-	others := f.leader.run.gen.steps[f.step].assigned[1][0]
+	others := f.leader.run.gen.step(f.step).ranks[1].assigned[0]
 	claim(w, f.step, others, uint64(generation))
 	claim(w, f.step, math.MaxInt32-1, uint64(generation))
 	require.NotNil(t, f.leader.run.gen)
@@ -126,7 +126,7 @@ func TestTwoDisputesAtOnce(t *testing.T) {
 		if len(f.ended) > 0 {
 			break
 		}
-		f.leader.run.notBefore = time.Time{}
+		f.leader.run.recovery.notBefore = time.Time{}
 		f.leader.react(Event{tick: true})
 	}
 
@@ -134,7 +134,7 @@ func TestTwoDisputesAtOnce(t *testing.T) {
 	require.ErrorContains(t, f.ended[0], "worker "+faulty.ID+" (")
 
 	// The remaining workers repeat the step.
-	f.leader.run.notBefore = time.Time{}
+	f.leader.run.recovery.notBefore = time.Time{}
 	f.leader.react(Event{tick: true})
 	f.leader.react(Event{proposal: <-f.proposal})
 	for _, w := range f.sessions {

@@ -156,7 +156,7 @@ func (e *evaluation) release(w *tracker.Worker) {
 // all spares if a chunk needs the vote of another worker.
 func (e *evaluation) evaluators() []*tracker.Worker {
 	g := e.run.gen
-	spares := g.spareWorkers()
+	spares := e.run.spareWorkers()
 	if len(spares) == 0 {
 		return g.ranks
 	}
@@ -168,9 +168,11 @@ func (e *evaluation) evaluators() []*tracker.Worker {
 	}
 
 	list := slices.Clone(g.ranks)
-	medianSpeed := usualSpeedOf(g.ranks).peak
 	for _, w := range spares {
-		if g.canEvaluate(w, e.step, medianSpeed, left) {
+		s := e.run.spareOf(w)
+		idle := s.trial == nil && s.failedIn != g.number
+		hasState := s.loaded == stateID{g.number, e.step}
+		if idle && e.run.selector.CanEvaluate(w, hasState, left) {
 			list = append(list, w)
 		}
 	}
@@ -241,10 +243,8 @@ func (e *evaluation) reassignLateChunks(evaluators []*tracker.Worker, held map[*
 			continue
 		}
 
-		if s := e.run.spares[h.holders[0].Worker]; s != nil {
-			// Training gives the spare a trial at once. It gets no chunks while that is incomplete.
-			s.trialAt = 0
-		}
+		// Training gives a late spare a trial at once. It gets no chunks while that is incomplete.
+		e.run.selector.RecordLate(h.holders[0].Worker)
 
 		for _, w := range evaluators {
 			if held[w] == 0 && h.canAssignTo(w) {
@@ -260,7 +260,7 @@ func (e *evaluation) reassignLateChunks(evaluators []*tracker.Worker, held map[*
 
 func (e *evaluation) sendChunk(w *tracker.Worker, chunk int) {
 	if e.run.gen.rank(w) < 0 {
-		e.run.gen.loadState(w)
+		e.run.loadState(w)
 	}
 
 	h := &e.chunks[chunk]

@@ -36,7 +36,7 @@ func FuzzWorkerMessage(f *testing.F) {
 		defer fleet.stop()
 
 		// The rank that attaches the state has the most to send.
-		hostile := fleet.sessions[fleet.leader.run.gen.steps[fleet.step].uploader]
+		hostile := fleet.leader.run.gen.step(fleet.step).uploader.worker
 		plans := make([]*coordpb.Plan, workers)
 		for rank, w := range fleet.sessions {
 			plans[rank] = (<-w.Outbox).GetPlan()

@@ -2,46 +2,55 @@ package leader
 
 import (
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/selection"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/injected"
 	"github.com/dptune/dpt/internal/steptime"
 )
+
+// This file has the life cycle of a generation: formGeneration proposes one, onGeneration starts
+// it, and endGeneration ends it. A generation has no reference to its jobRun, so it cannot end
+// itself.
 
 // generation is a group with fixed membership, and the steps that it has in flight.
 type generation struct {
 	*term
-	run *jobRun
+	job  *job.Handle
+	pace *pace
 
-	number       ids.Generation
-	ranks        []*tracker.Worker
-	state        ids.Digest // The state after the last completed step, or zero before the first.
-	rankOf       map[*tracker.Worker]int
-	peers        tracker.Peers // The set of ranks.
-	algorithm    steptime.Algorithm
-	planned      ids.Step // The last step whose plan was sent.
-	steps        map[ids.Step]*stepReports
-	commits      []ids.Step             // The planned steps that a commit will follow.
-	pending      []*fsmpb.StepCommitted // Completed steps that the next commit will include.
-	computed     []*coordpb.JobStep     // Recently completed steps, if commits are rare. Only for display.
-	offer        *fsmpb.StepCommitted   // A completed step whose blob is being replicated.
-	free         []time.Time            // When each rank last became idle.
-	madeProgress bool                   // At least one step was completed.
-	timedOut     bool                   // An all-reduce has exceeded reduceTimeout.
+	number    ids.Generation
+	ranks     []*tracker.Worker
+	rankOf    map[*tracker.Worker]int
+	peers     tracker.Peers // The set of ranks.
+	algorithm steptime.Algorithm
 
-	regroup       bool // Another group takes over after the next commit.
-	abandon       bool // It takes over at once.
-	regroupReason string
+	steps    []*stepProgress        // The consecutive steps in flight, oldest first.
+	planned  ids.Step               // The last step whose plan was sent.
+	state    ids.Digest             // The state after the last completed step, or zero before the first.
+	commits  []ids.Step             // The planned steps that a commit will follow.
+	pending  []*fsmpb.StepCommitted // Completed steps that the next commit will include.
+	computed []*coordpb.JobStep     // Recently completed steps, if commits are rare. Only for display.
+	offer    *fsmpb.StepCommitted   // A completed step whose blob is being replicated.
 
-	completed   int             // The number of gradient steps completed.
-	reduces     recentTimes     // The durations of their all-reduces.
-	remeasureAt int             // The value of timing.steps from which the members' links may be measured again.
-	anchor      *tracker.Worker // The member against which all others are measured, if any.
-	refreshedAt time.Time       // When the link of a spare was last refreshed.
-	refreshes   int
+	madeProgress bool  // At least one step was completed.
+	timedOut     bool  // An all-reduce has exceeded reduceTimeout.
+	regroup      error // If not nil, why another group takes over after the next commit.
+	abandon      bool  // It takes over at once.
+}
+
+// step returns step t, or nil if it is not in flight.
+func (g *generation) step(t ids.Step) *stepProgress {
+	if len(g.steps) == 0 || t < g.steps[0].number || t > g.planned {
+		return nil
+	}
+	return g.steps[t-g.steps[0].number]
 }
 
 // rank returns the rank of w, or -1 if it is not a member.
@@ -60,12 +69,12 @@ func (jr *jobRun) isCurrent(number uint64) bool {
 // waits for outstanding proposals, which belong to the previous generation.
 func (jr *jobRun) formGeneration() {
 	now := time.Now()
-	if jr.forming || jr.inFlight > 0 || now.Before(jr.notBefore) {
+	if jr.forming || jr.inFlight > 0 || now.Before(jr.recovery.notBefore) {
 		return
 	}
-	if len(jr.failures) > 0 {
-		jr.workers.QuarantineSuspects(jr.failures, jr.lastGen.madeProgress)
-		jr.failures = nil
+	if r := &jr.recovery; len(r.reports) > 0 {
+		jr.workers.QuarantineSuspects(r.reports, r.failed.madeProgress)
+		r.reports = nil
 	}
 
 	available := jr.available()
@@ -73,19 +82,23 @@ func (jr *jobRun) formGeneration() {
 	if len(available) < jr.requiredWorkers() || !jr.blobs.Has(blob) || jr.needsTieBreaker(available) {
 		return
 	}
-	awaitsRejoin := len(available) < jr.expected && now.Before(jr.rejoinBy)
-	if awaitsRejoin || jr.awaitsLinks(now, available) {
-		return
+	if len(available) < jr.expected && now.Before(jr.rejoinBy) {
+		return // The previous leader's workers may still reconnect.
 	}
 
-	chosen := jr.chooseGroup(available)
-	jr.forming = true
-	jr.propose(&proposal{entry: generationStarted(jr.node.Status(), chosen.members), group: chosen})
+	in := jr.selectionInput()
+	in.Available = available
+	decision := jr.selector.Form(in)
+	jr.measure(now, decision.Measure)
+	if chosen := decision.Group; chosen != nil {
+		jr.forming = true
+		jr.propose(&proposal{entry: generationStarted(jr.node.Status(), chosen.Members), group: *chosen})
+	}
 }
 
 // onGeneration starts a generation after its log entry is committed.
-func (jr *jobRun) onGeneration(e *fsmpb.GenerationStarted, chosen group) {
-	members := chosen.members
+func (jr *jobRun) onGeneration(e *fsmpb.GenerationStarted, chosen selection.Group) {
+	members := chosen.Members
 	jr.forming = false
 	jr.rejectOtherNumerics()
 	for _, w := range members {
@@ -97,17 +110,15 @@ func (jr *jobRun) onGeneration(e *fsmpb.GenerationStarted, chosen group) {
 	resume := ids.Step(e.ResumeStep)
 	step, state, blob := jr.workerState()
 	jr.gen = &generation{
-		term:        jr.term,
-		run:         jr,
-		rankOf:      map[*tracker.Worker]int{},
-		number:      ids.Generation(e.Generation),
-		ranks:       members,
-		peers:       tracker.PeersOf(members),
-		algorithm:   chosen.Algorithm,
-		refreshedAt: time.Now(),
-		planned:     step,
-		steps:       map[ids.Step]*stepReports{},
-		free:        make([]time.Time, len(members)),
+		term:      jr.term,
+		job:       jr.job,
+		pace:      &jr.pace,
+		rankOf:    map[*tracker.Worker]int{},
+		number:    ids.Generation(e.Generation),
+		ranks:     members,
+		peers:     tracker.PeersOf(members),
+		algorithm: chosen.Algorithm,
+		planned:   step,
 	}
 
 	jr.started = true
@@ -119,16 +130,20 @@ func (jr *jobRun) onGeneration(e *fsmpb.GenerationStarted, chosen group) {
 	for r, m := range messages {
 		w := members[r]
 		jr.gen.rankOf[w] = r
+		delete(jr.spares, w)
 		w.Send(m)
 		jr.cfg.markHalf(HalfGeneration, r, len(members))
 	}
 
-	jr.lastStep = time.Now()
+	jr.pace.lastStep = time.Now()
 	jr.logger.Info("generation started",
 		"generation", jr.gen.number, "workers", len(members), "after_step", e.ResumeStep,
-		"spares", len(jr.gen.spareWorkers()), "all_reduce", chosen.Algorithm,
-		"all_reduce_estimate", roundTime(chosen.AllReduce))
-	jr.recordMembers(jr.gen)
+		"spares", len(jr.spareWorkers()), "all_reduce", chosen.Algorithm,
+		"all_reduce_estimate", selection.RoundTime(chosen.AllReduce))
+	for _, w := range jr.selector.Start(jr.selectionInput(), chosen) {
+		w.ForgetPeakSpeed()
+		jr.logger.Info("worker is now a spare", "worker", w.ID, "host", w.Host, "reason", jr.selector.WhySpare(w))
+	}
 	jr.warnIfIdle(len(jr.available()))
 	if e.Mixed {
 		jr.logger.Warn("numerics are mixed; the job is not bitwise reproducible", "from_step", status.MixedFrom)
@@ -140,46 +155,90 @@ func (jr *jobRun) onGeneration(e *fsmpb.GenerationStarted, chosen group) {
 	jr.emit("started", nil, "")
 }
 
-// endGeneration abandons the uncommitted steps and schedules the next generation with backoff.
-func (jr *jobRun) endGeneration(reason error) {
-	jr.logger.Warn("generation ended", "generation", jr.gen.number, "reason", reason)
-	jr.emit("ended", nil, reason.Error())
-	jr.lastGen = jr.gen
-	jr.lastGenError = reason
-	jr.gen = nil
-	jr.failedGenerations++
-	if jr.lastGen.timedOut {
-		jr.reduceTimeouts++
+// endCause says why a generation ends, which determines when the next one may start.
+type endCause int
+
+const (
+	// retired means that the generation is not at fault: another group takes over, or the job has
+	// ended or is blocked. The next one may start at once.
+	retired endCause = iota
+	// broken means that a member has left, failed or been evicted, or that the all-reduce has stalled
+	// or its results cannot be trusted. The next generation waits for the members' failure reports.
+	broken
+	// aborted means that the leader repeats a step, without a straggler or with more checks. It counts
+	// as a failure, but no reports are expected, so only repeated ones delay the next generation.
+	aborted
+)
+
+// endGeneration ends the current generation, if there is one. Nothing else does, except that all of
+// the leader's state is discarded with its term.
+//
+// Steps that have not been proposed are discarded, and messages about them are ignored from now on.
+// Proposed steps still commit. The workers are told nothing until the next generation, which starts
+// from the committed state and reuses their cached contributions. An evaluation keeps its completed
+// chunks and reassigns the others.
+func (jr *jobRun) endGeneration(cause endCause, reason error) {
+	g := jr.gen
+	if g == nil {
+		return
 	}
 
-	delay := regroupDelay << min(jr.failedGenerations-1, 10)
-	jr.notBefore = time.Now().Add(min(delay, maxRegroupDelay))
+	level := slog.LevelInfo
+	if cause != retired {
+		level = slog.LevelWarn
+		jr.recovery.backOff(g, cause, reason)
+		if g.timedOut {
+			jr.pace.reduceTimeouts++
+		}
+	}
+	jr.logger.Log(jr.ctx, level, "generation ended", "generation", g.number, "reason", reason)
+	jr.emit("ended", nil, reason.Error())
+
+	jr.gen = nil
 	if jr.eval != nil {
 		jr.eval.requeue()
 	}
 }
 
-// describeFailures explains why the job is not advancing after several failed generations.
-func (jr *jobRun) describeFailures() error {
-	return fmt.Errorf("%d consecutive generations ended without a committed step; last error: %w",
-		jr.failedGenerations, jr.lastGenError)
+// recovery is what the next generation needs to know about those that have failed.
+type recovery struct {
+	failed    *generation             // The last generation that failed.
+	reason    error                   // Why it failed.
+	reports   []tracker.FailureReport // Its failure reports, whose suspects formGeneration quarantines.
+	attempts  int                     // The generations that have failed since the last commit.
+	notBefore time.Time               // The earliest start of the next generation.
 }
 
-// regroupNow skips the backoff when the leader itself ended the generation, so that no failure
-// reports are expected.
-func (jr *jobRun) regroupNow() {
-	if jr.failedGenerations <= fewFailedGenerations {
-		jr.notBefore = time.Now()
+// backOff records that g has failed, and delays the next generation exponentially.
+func (r *recovery) backOff(g *generation, cause endCause, reason error) {
+	r.failed = g
+	r.reason = reason
+	r.attempts++
+	if cause == broken || r.attempts > fewFailedGenerations {
+		delay := regroupDelay << min(r.attempts-1, 10)
+		r.notBefore = time.Now().Add(min(delay, maxRegroupDelay))
 	}
 }
 
-// oldestStep returns the earliest step in flight. reports is nil if there is none.
-func (g *generation) oldestStep() (t ids.Step, reports *stepReports) {
-	for u, r := range g.steps {
-		if reports == nil || u < t {
-			t = u
-			reports = r
+// addReport saves a member's report of why g failed, for assigning blame later.
+func (r *recovery) addReport(w *tracker.Worker, g *generation, m *coordpb.Failure) {
+	if m.Propagated || g.rank(w) < 0 || injected.Enabled(injected.SkipQuarantine) {
+		return
+	}
+
+	report := tracker.FailureReport{Reporter: w, Reason: m.Error}
+	for _, member := range g.ranks {
+		if member.ID == m.PeerId {
+			report.Peer = member
 		}
 	}
-	return t, reports
+
+	if len(r.reports) < 2*len(g.ranks) {
+		r.reports = append(r.reports, report)
+	}
+}
+
+// describe explains why the job is not advancing after several failed generations.
+func (r *recovery) describe() error {
+	return fmt.Errorf("%d consecutive generations ended without a committed step; last error: %w", r.attempts, r.reason)
 }

@@ -3,10 +3,9 @@
 // A single goroutine owns all state, which is divided by lifetime:
 //
 //   - [Leader] lasts for a term. It dispatches events and starts queued jobs.
-//   - jobRun lasts for a job. It admits workers, chooses the members of generations, tends the
-//     spares and resolves disputes.
-//   - generation lasts for one group of workers. It plans steps, compares reports, proposes commits
-//     and detects stragglers.
+//   - jobRun lasts for a job. It admits workers, starts and ends generations, and plans, verifies
+//     and commits steps. Package selection chooses the members for it.
+//   - generation lasts for one group of workers. It tracks the steps in flight and their deadlines.
 //   - evaluation lasts for one evaluation and survives generation changes.
 //
 // There is one recovery path: any worker failure ends the generation and discards its uncommitted
@@ -18,7 +17,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"maps"
 	"sync"
 	"time"
 
@@ -31,6 +29,7 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/blobsync"
 	"github.com/dptune/dpt/coordinator/internal/entry"
+	"github.com/dptune/dpt/coordinator/internal/selection"
 	"github.com/dptune/dpt/coordinator/internal/statuscache"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/coordinator/job"
@@ -182,7 +181,7 @@ func (l *Leader) Run(ctx context.Context) error {
 	ticker := time.NewTicker(tickInterval)
 	defer ticker.Stop()
 
-	l.run.lastStep = time.Now()
+	l.run.pace.lastStep = time.Now()
 	for {
 		select {
 		case <-ctx.Done():
@@ -268,7 +267,7 @@ func (l *Leader) onMessage(w *tracker.Worker, m *coordpb.WorkerMessage) {
 		if b.Report.Trial {
 			l.run.endTrial(w, b.Report)
 		} else if l.run.isCurrent(b.Report.Generation) || acceptStale {
-			l.run.gen.onReport(w, b.Report)
+			l.run.onReport(w, b.Report)
 		}
 	case *coordpb.WorkerMessage_Evaluation:
 		if l.run.isCurrent(b.Evaluation.Generation) && l.run.eval != nil {
@@ -279,7 +278,7 @@ func (l *Leader) onMessage(w *tracker.Worker, m *coordpb.WorkerMessage) {
 		l.run.onFailure(w, b.Failure)
 	case *coordpb.WorkerMessage_Progress:
 		if l.run.isCurrent(b.Progress.Generation) {
-			l.run.gen.onProgress(w, b.Progress)
+			l.run.onProgress(w, b.Progress)
 		}
 	case *coordpb.WorkerMessage_StallReport:
 		if l.run.isCurrent(b.StallReport.Generation) {
@@ -296,10 +295,10 @@ func (l *Leader) onMessage(w *tracker.Worker, m *coordpb.WorkerMessage) {
 		}
 	case *coordpb.WorkerMessage_ProbeResult:
 		l.workers.RecordProbe(w, b.ProbeResult.WorkerId, entry.TruncateReason(b.ProbeResult.Error))
-		l.run.tendSpares()
+		l.run.reviewGroup()
 	case *coordpb.WorkerMessage_LinkReport:
 		l.workers.RecordLink(w, b.LinkReport)
-		l.run.tendSpares()
+		l.run.reviewGroup()
 	case *coordpb.WorkerMessage_Leave:
 		w.Close(codes.OK, "")
 		l.run.drop(w, errors.New("graceful shutdown"))
@@ -318,24 +317,20 @@ func (l *Leader) onTick() {
 	l.ticked = now
 	l.statusCache.Ticked.Store(&now)
 	l.dropSilent()
-	if l.run.gen != nil {
-		l.run.gen.checkStall(now)
-	}
-	if l.run.gen != nil {
-		l.run.gen.checkStragglers(now)
-	}
+	l.run.checkStall(now)
+	l.run.checkStragglers(now)
 
 	l.workers.Tick(now)
 	l.blockIfIncompatible(now)
-	if l.run.failedGenerations > maxFailedGenerations {
-		l.blockRun(l.run.describeFailures())
+	if l.run.recovery.attempts > maxFailedGenerations {
+		l.blockRun(l.run.recovery.describe())
 	}
 	if l.run.unavailable != nil {
-		l.run.gen = nil
+		l.run.endGeneration(retired, errBlocked)
 		l.blockRun(l.run.unavailable)
 	}
 
-	l.run.tendSpares()
+	l.run.reviewGroup()
 	l.warnIfWaiting(now)
 	l.publishStatus(now)
 }
@@ -345,9 +340,9 @@ type proposal struct {
 	entry    *fsmpb.Entry
 	proposed time.Time
 	future   replica.Proposal
-	err      error       // Valid once it is applied.
-	group    group       // For GenerationStarted, the workers in rank order.
-	job      *job.Handle // For JobStarted, the loaded job.
+	err      error           // Valid once it is applied.
+	group    selection.Group // For GenerationStarted, the workers in rank order.
+	job      *job.Handle     // For JobStarted, the loaded job.
 }
 
 func (t *term) committedStep() ids.Step { return t.node.Status().Step }
@@ -391,14 +386,12 @@ func (l *Leader) onApplied(a *proposal) {
 		l.unblock(l.run.jobID)
 		l.run.onGeneration(b.GenerationStarted, a.group)
 	case *fsmpb.Entry_StepCommitted:
-		l.run.failedGenerations = 0
-		l.run.reduceTimeouts = 0
-		l.run.replications.Add(time.Since(a.proposed))
-		committed := func(t ids.Step) bool { return t <= ids.Step(b.StepCommitted.Step) }
-		maps.DeleteFunc(l.run.holders, func(t ids.Step, _ map[int]holder) bool { return committed(t) })
-		maps.DeleteFunc(l.run.assigned, func(t ids.Step, _ map[*tracker.Worker][]int) bool { return committed(t) })
+		l.run.recovery.attempts = 0
+		l.run.pace.reduceTimeouts = 0
+		l.run.commitPolicy.replications.Add(time.Since(a.proposed))
+		l.run.contributions.forget(ids.Step(b.StepCommitted.Step))
 	case *fsmpb.Entry_EvaluationCommitted:
 		l.run.eval = nil
-		l.run.lastStep = time.Now()
+		l.run.pace.lastStep = time.Now()
 	}
 }

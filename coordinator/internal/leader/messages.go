@@ -88,6 +88,16 @@ func startGenerationMessage(m *coordpb.StartGeneration) *coordpb.CoordinatorMess
 	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_StartGeneration{StartGeneration: m}}
 }
 
+// emptyPlan returns a plan for step t without any work.
+func (g *generation) emptyPlan(t ids.Step, p *job.StepPlan) *coordpb.Plan {
+	return &coordpb.Plan{
+		Generation:   uint64(g.number),
+		Step:         int64(t),
+		Kind:         g.job.Spec.StepKind(t),
+		MicroBatches: int32(len(p.Micro)),
+	}
+}
+
 // planPart is the approximate size in bytes of each part of a large plan.
 const planPart = coordpb.MaxMessage / 3
 

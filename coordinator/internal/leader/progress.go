@@ -6,121 +6,82 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
+	"github.com/dptune/dpt/coordinator/job"
 )
 
+// stepProgress tracks one step in flight.
+type stepProgress struct {
+	number   ids.Step
+	kind     stepKind
+	plan     *job.StepPlan
+	ranks    []*rankProgress
+	uploader *rankProgress // The rank that uploads the state, or nil if no commit follows the step.
+	seed     []byte        // The seed of the checksums, or nil if the sums are not verified.
+
+	sent         time.Time
+	waitingSince time.Time // When a rank last finished computing, or the latest pass began.
+	pass         int       // The latest pass that a rank has begun.
+	reported     int       // The number of ranks that have reported.
+	firstReport  time.Time
+	receivingAt  time.Time // When a rank last reported that all-reduce data was still arriving.
+	stall        *stall    // Nil unless the all-reduce has hung.
+}
+
+// rankProgress is one rank's part of a step.
+type rankProgress struct {
+	worker   *tracker.Worker
+	shard    []int        // The micro-batches that enter the sum.
+	assigned []int        // The shard followed by the audits.
+	cost     int          // Assigned tokens, excluding cached micro-batches.
+	digests  map[int]bool // The micro-batches whose digests must be reported.
+
+	freeAt     time.Time       // When it reported the previous step, if that was after this one was sent.
+	done       int             // The number of assigned micro-batches computed.
+	computedAt time.Time       // Zero until all of them are computed.
+	queried    bool            // It has not responded to the latest query about a stall.
+	report     *coordpb.Report // Nil until the rank reports.
+	applyError string          // Empty unless the update failed.
+}
+
+func (r *rankProgress) isComputing() bool { return r.computedAt.IsZero() }
+
+func (s *stepProgress) workload(r *rankProgress) tracker.Workload {
+	load := tracker.Workload{Sent: s.sent}
+	for _, i := range r.assigned {
+		load.Costs = append(load.Costs, s.plan.Costs[i])
+	}
+	return load
+}
+
 // onProgress records which micro-batches a rank has computed, so that a retry can reuse them.
-func (g *generation) onProgress(w *tracker.Worker, p *coordpb.Progress) {
-	rank := g.rank(w)
-	t := ids.Step(p.Step)
-	if reports := g.steps[t]; rank >= 0 && reports != nil {
-		g.recordProgress(t, reports, rank, int(p.Done), int(p.InProgress))
-		reports.recordPass(int(p.Pass))
+func (jr *jobRun) onProgress(w *tracker.Worker, p *coordpb.Progress) {
+	rank := jr.gen.rank(w)
+	if step := jr.gen.step(ids.Step(p.Step)); rank >= 0 && step != nil {
+		jr.recordProgress(step, step.ranks[rank], int(p.Done), int(p.InProgress))
+		step.recordPass(int(p.Pass))
 	}
 }
 
 // recordPass restarts the all-reduce timeout when a rank begins a later pass. The number of passes
 // is bounded, so a worker cannot extend the step indefinitely.
-func (r *stepReports) recordPass(pass int) {
-	if pass > r.pass && pass <= r.kind.maxPasses() && r.count == 0 {
-		r.pass = pass
-		r.waitingSince = time.Now()
+func (s *stepProgress) recordPass(pass int) {
+	if pass > s.pass && pass <= s.kind.maxPasses() && s.reported == 0 {
+		s.pass = pass
+		s.waitingSince = time.Now()
 	}
-}
-
-// holder is a worker that has cached, or is computing, a micro-batch's contribution.
-type holder struct {
-	id      string
-	started bool // The computation is still in progress.
 }
 
 // recordProgress records that a rank has finished its first done micro-batches and is computing the
 // next started ones.
-func (g *generation) recordProgress(t ids.Step, reports *stepReports, rank, done, started int) {
-	list := reports.assigned[rank]
-	done = min(max(done, reports.done[rank]), len(list))
-	started = min(max(started, 0), len(list)-done)
-	if g.run.holders[t] == nil {
-		g.run.holders[t] = map[int]holder{}
+func (jr *jobRun) recordProgress(step *stepProgress, r *rankProgress, done, started int) {
+	done = min(max(done, r.done), len(r.assigned))
+	started = min(max(started, 0), len(r.assigned)-done)
+	jr.contributions.hold(step.number, r.assigned[r.done:done], holder{id: r.worker.ID})
+	jr.contributions.hold(step.number, r.assigned[done:done+started], holder{id: r.worker.ID, started: true})
+
+	r.done = done
+	if done == len(r.assigned) && r.isComputing() {
+		r.computedAt = time.Now()
+		step.waitingSince = r.computedAt
 	}
-
-	doneBefore := reports.done[rank]
-	for i, micro := range list[doneBefore : done+started] {
-		h := holder{id: g.ranks[rank].ID, started: doneBefore+i >= done}
-		other := g.run.holders[t][micro]
-		cachedByOther := other.id != "" && !other.started
-		if h.started && cachedByOther && g.workers.IsReady(other.id) {
-			continue // Another worker already has the result.
-		}
-		g.run.holders[t][micro] = h
-	}
-
-	reports.done[rank] = done
-	if done == len(list) && !reports.computed[rank] {
-		reports.computed[rank] = true
-		reports.waitingSince = time.Now()
-		reports.computedAt[rank] = reports.waitingSince
-	}
-}
-
-// maxCached limits the cache entries read from one message, which could otherwise block the event
-// loop with millions of them.
-const maxCached = 1 << 16
-
-// recordCached records the contributions that a worker cached under the previous leader.
-func (jr *jobRun) recordCached(w *tracker.Worker, list []*coordpb.CachedContribution) {
-	// Workers run ahead of the log by the commit window plus the commit interval. If slow uploads have
-	// spaced the commits further, the later contributions may be recomputed.
-	status := jr.node.Status()
-	last := status.Step + ids.Step(jr.cfg.CommitWindow) + ids.Step(jr.commitInterval())
-	for _, h := range list[:min(len(list), maxCached)] {
-		t := ids.Step(h.Step)
-		micro := int(h.MicroBatch)
-		if t <= status.Step || t > min(last, status.TotalSteps) {
-			continue
-		}
-		if micro < 0 || micro >= jr.kindOf(t).maxMicroBatches() {
-			continue
-		}
-
-		other := jr.holders[t][micro]
-		if jr.workers.IsReady(other.id) && (h.InProgress || !other.started) {
-			continue
-		}
-		if jr.holders[t] == nil {
-			jr.holders[t] = map[int]holder{}
-		}
-		jr.holders[t][micro] = holder{w.ID, h.InProgress}
-	}
-}
-
-// cachedContributions maps the micro-batches of step t to the ranks that have cached them, or are
-// still computing them, from an abandoned attempt.
-func (g *generation) cachedContributions(t ids.Step, microBatches int) (held, started map[int]int) {
-	if len(g.run.holders[t]) == 0 {
-		return nil, nil
-	}
-
-	ranks := make(map[string]int, len(g.ranks))
-	for r, w := range g.ranks {
-		ranks[w.ID] = r
-	}
-
-	held = map[int]int{}
-	started = map[int]int{}
-	for micro, h := range g.run.holders[t] {
-		if micro >= microBatches {
-			continue
-		}
-		r, isMember := ranks[h.id]
-		if !isMember {
-			continue
-		}
-		if h.started {
-			started[micro] = r
-		} else {
-			held[micro] = r
-		}
-	}
-
-	return held, started
 }

@@ -28,6 +28,9 @@ type blockedJob struct {
 // errAbandoned cancels the loading of a job.
 var errAbandoned = errors.New("the job is no longer first in the queue")
 
+// errBlocked ends the generation of a blocked job, whose status gives the reason.
+var errBlocked = errors.New("the job is blocked")
+
 // isRunning reports whether this job is still running according to the log.
 func (jr *jobRun) isRunning() bool {
 	s := jr.node.Status()
@@ -213,6 +216,7 @@ func (l *Leader) startRun(j *job.Handle) {
 
 // endRun discards the current job's state and tells the workers to wait.
 func (l *Leader) endRun() {
+	l.run.endGeneration(retired, errors.New("the job has ended"))
 	l.endJob()
 	l.run = newRun(l.term, nil)
 	l.workers.Reset()

@@ -1,6 +1,7 @@
 package leader
 
 import (
+	"errors"
 	"fmt"
 	"time"
 
@@ -8,10 +9,10 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/audit"
 	"github.com/dptune/dpt/coordinator/internal/entry"
+	"github.com/dptune/dpt/coordinator/internal/selection"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/replica"
-	"github.com/dptune/dpt/internal/injected"
 )
 
 // jobRun is the leader's unreplicated state for one job.
@@ -25,54 +26,41 @@ type jobRun struct {
 	disputes     audit.Disputes
 	verification verification
 
-	selection selection
-	spares    map[*tracker.Worker]*spare
-	timing    timing
-
-	uploads      tracker.Uploads // The latest uploads of the state by any worker.
-	replications tracker.Uploads // The latest transfers of the state from the leader to a quorum.
+	selector      *selection.Selector
+	spares        map[*tracker.Worker]*spareWork
+	commitPolicy  commitPolicy
+	contributions contributions
+	recovery      recovery
+	pace          pace
 
 	plans       map[ids.Step]*job.StepPlan        // The prepared batches.
 	planning    bool                              // A batch is being prepared.
 	sets        map[job.SetName]*job.TokenizedSet // The prepared evaluation sets, or nil for those in progress.
 	unavailable error                             // Why the job must be blocked, if it must.
 
-	// holders maps a step and a micro-batch to the worker that caches its contribution.
-	holders map[ids.Step]map[int]holder
-	// assigned lists each worker's micro-batches for the uncommitted steps, across generations.
-	assigned map[ids.Step]map[*tracker.Worker][]int
+	rejections        []string  // Why the most recent workers were disconnected.
+	incompatibleSince time.Time // Zero unless too few workers are compatible.
+	tie               *tie      // Non-nil while waiting for a tie-breaker.
 
-	rejections        []string                // Why the most recent workers were disconnected.
-	incompatibleSince time.Time               // Zero unless too few workers are compatible.
-	tie               *tie                    // Non-nil while waiting for a tie-breaker.
-	lastGen           *generation             // The last generation that failed.
-	lastGenError      error                   // Why lastGen failed.
-	failures          []tracker.FailureReport // The failure reports from lastGen.
-
-	started           bool          // A generation has run, so MinNodes workers suffice.
-	expected          int           // The previous leader's group size, until the first new generation.
-	forming           bool          // GenerationStarted has been proposed.
-	notBefore         time.Time     // The earliest start of the next generation.
-	failedGenerations int           // Generations ended since the last commit.
-	reduceTimeouts    int           // Those among them whose all-reduce timed out.
-	lastStep          time.Time     // When the previous step completed.
-	lastReduce        time.Duration // The duration of that step's all-reduce and update.
-	finishing         bool          // JobFinished has been proposed.
-	failing           bool          // JobFailed has been proposed.
-	warnedIdle        bool          // The warning about idle workers has been logged.
+	started    bool // A generation has run, so MinNodes workers suffice.
+	expected   int  // The previous leader's group size, until the first new generation.
+	forming    bool // GenerationStarted has been proposed.
+	finishing  bool // JobFinished has been proposed.
+	failing    bool // JobFailed has been proposed.
+	warnedIdle bool // The warning about idle workers has been logged.
 }
 
 // newRun initializes a run from the log. j is nil for the idle period between jobs.
 func newRun(t *term, j *job.Handle) *jobRun {
 	r := &jobRun{
-		term:     t,
-		job:      j,
-		plans:    map[ids.Step]*job.StepPlan{},
-		sets:     map[job.SetName]*job.TokenizedSet{},
-		holders:  map[ids.Step]map[int]holder{},
-		assigned: map[ids.Step]map[*tracker.Worker][]int{},
-		spares:   map[*tracker.Worker]*spare{},
-		lastStep: time.Now(),
+		term:          t,
+		job:           j,
+		plans:         map[ids.Step]*job.StepPlan{},
+		sets:          map[job.SetName]*job.TokenizedSet{},
+		selector:      selection.New(selection.Config{}),
+		spares:        map[*tracker.Worker]*spareWork{},
+		contributions: contributions{workers: t.workers, steps: map[ids.Step]*stepContributions{}},
+		pace:          pace{lastStep: time.Now()},
 	}
 
 	if j != nil {
@@ -80,6 +68,8 @@ func newRun(t *term, j *job.Handle) *jobRun {
 		r.jobID = s.JobID
 		r.started = s.Generation > s.FirstGeneration
 		r.expected = s.Workers
+		r.selector = r.newSelector()
+		r.commitPolicy = commitPolicy{cfg: t.cfg, spec: &j.Spec}
 	}
 
 	return r
@@ -111,20 +101,12 @@ func (jr *jobRun) advance() {
 		step = status.Best.Step
 	}
 
-	reason := ""
-	if g := jr.gen; g != nil && g.regroup && (g.planned == step || g.abandon) {
-		reason = g.regroupReason
-	} else if g != nil && full && g.planned != step {
-		reason = "the workers load the best state to evaluate the whole split"
-	}
-
-	if reason != "" && jr.inFlight == 0 {
-		jr.logger.Info("generation ended", "generation", jr.gen.number, "reason", reason)
-		jr.emit("ended", nil, reason)
-		jr.gen = nil
-		if jr.eval != nil {
-			jr.eval.requeue()
-		}
+	switch g := jr.gen; {
+	case g == nil || jr.inFlight > 0:
+	case g.regroup != nil && (g.planned == step || g.abandon):
+		jr.endGeneration(retired, g.regroup)
+	case full && g.planned != step:
+		jr.endGeneration(retired, errors.New("the workers load the best state to evaluate the whole split"))
 	}
 
 	if jr.gen == nil {
@@ -134,7 +116,7 @@ func (jr *jobRun) advance() {
 	}
 
 	if evalDue || full {
-		if jr.gen.planned == step && !jr.gen.regroup {
+		if jr.gen.planned == step && jr.gen.regroup == nil {
 			if jr.eval == nil {
 				jr.eval = newEvaluation(jr, step, untunedDue, full)
 			}
@@ -145,7 +127,7 @@ func (jr *jobRun) advance() {
 		return
 	}
 
-	jr.gen.plan(status.Step, status.TotalSteps)
+	jr.plan(status.Step, status.TotalSteps)
 }
 
 // fullEvaluationDue reports whether training has ended and the best state, which was chosen on a
@@ -183,7 +165,7 @@ func (jr *jobRun) failJob(at ids.Step, reason string) {
 		return
 	}
 	jr.failing = true
-	jr.gen = nil
+	jr.endGeneration(retired, errors.New("the job has failed"))
 	s := jr.node.Status()
 	at = min(max(at, s.Step), s.TotalSteps)
 	reason = entry.TruncateReason(reason)
@@ -198,9 +180,6 @@ func (jr *jobRun) requiredWorkers() int {
 	return jr.cfg.Nodes
 }
 
-// statesAreBlobs reports whether the trainer state is too large to be sent inline.
-func (jr *jobRun) statesAreBlobs() bool { return jr.job.Spec.NeedsBlobs(jr.cfg.InlineLimit) }
-
 // onFailure handles a worker's failure report.
 func (jr *jobRun) onFailure(w *tracker.Worker, f *coordpb.Failure) {
 	if jr.onSpareFailure(w, f) {
@@ -212,37 +191,19 @@ func (jr *jobRun) onFailure(w *tracker.Worker, f *coordpb.Failure) {
 	}
 
 	if !jr.isCurrent(f.Generation) || jr.gen.rank(w) < 0 {
-		if g := jr.lastGen; jr.gen == nil && g != nil && uint64(g.number) == f.Generation {
-			jr.recordFailure(w, g, f)
+		if g := jr.recovery.failed; jr.gen == nil && g != nil && uint64(g.number) == f.Generation {
+			jr.recovery.addReport(w, g, f)
 		}
 		return
 	}
 
 	rank := jr.gen.rank(w)
-	reports := jr.gen.steps[ids.Step(f.Step)]
-	if f.Fatal && reports != nil && reports.reports[rank] == nil {
-		jr.gen.onUpdateFailure(rank, ids.Step(f.Step), f.Report, f.Error)
+	step := jr.gen.step(ids.Step(f.Step))
+	if f.Fatal && step != nil && step.ranks[rank].report == nil {
+		jr.onUpdateFailure(step, rank, f.Report, f.Error)
 		return
 	}
 
-	jr.recordFailure(w, jr.gen, f)
-	jr.endGeneration(fmt.Errorf("%s at step %d: %s", w, f.Step, f.Error))
-}
-
-// recordFailure saves a member's report of why g failed, for assigning blame later.
-func (jr *jobRun) recordFailure(w *tracker.Worker, g *generation, m *coordpb.Failure) {
-	if m.Propagated || g.rank(w) < 0 || injected.Enabled(injected.SkipQuarantine) {
-		return
-	}
-
-	report := tracker.FailureReport{Reporter: w, Reason: m.Error}
-	for _, member := range g.ranks {
-		if member.ID == m.PeerId {
-			report.Peer = member
-		}
-	}
-
-	if len(jr.failures) < 2*len(g.ranks) {
-		jr.failures = append(jr.failures, report)
-	}
+	jr.recovery.addReport(w, jr.gen, f)
+	jr.endGeneration(broken, fmt.Errorf("%s at step %d: %s", w, f.Step, f.Error))
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
+	"github.com/dptune/dpt/coordinator/job"
 )
 
 // In a hung all-reduce, the worker that blocks the earliest hop is quarantined.
@@ -20,10 +21,10 @@ func TestStallDiagnosis(t *testing.T) {
 	}
 	g := f.leader.run.gen
 	now := time.Now()
-	f.leader.run.gen.checkStall(now)
-	require.Nil(t, f.leader.run.gen.steps[1].stall, "the workers were polled before the timeout")
+	f.leader.run.checkStall(now)
+	require.Nil(t, f.leader.run.gen.step(1).stall, "the workers were polled before the timeout")
 
-	f.leader.run.gen.checkStall(now.Add(f.leader.run.gen.reduceTimeout() + time.Minute))
+	f.leader.run.checkStall(now.Add(f.leader.run.gen.reduceTimeout() + time.Minute))
 	for i, w := range f.sessions {
 		m := <-w.Outbox
 		for ; m.GetPlan() != nil; m = <-w.Outbox {
@@ -44,15 +45,15 @@ func TestStallDiagnosis(t *testing.T) {
 	answer(0, 2, 2)
 	answer(2, 1, 1)
 	answer(3, 0, 3)
-	f.leader.run.gen.checkStall(now)
+	f.leader.run.checkStall(now)
 	require.NotNil(t, f.leader.run.gen, "the generation ended before the last worker responded")
 
 	answer(1, -1, 0)
-	f.leader.run.gen.checkStall(now)
+	f.leader.run.checkStall(now)
 	require.Nil(t, f.leader.run.gen)
-	require.Len(t, f.leader.run.failures, 1)
+	require.Len(t, f.leader.run.recovery.reports, 1)
 
-	k := f.leader.run.failures[0]
+	k := f.leader.run.recovery.reports[0]
 	assert.Same(t, f.sessions[2], k.Reporter)
 	assert.Same(t, f.sessions[1], k.Peer)
 
@@ -61,8 +62,8 @@ func TestStallDiagnosis(t *testing.T) {
 	f.leader.workers.Admit(f.sessions[1])
 	f.leader.workers.RecordProbe(f.sessions[2], f.sessions[1].ID, "")
 	// A propagated failure must not count against either worker.
-	f.leader.run.recordFailure(f.sessions[0], g, &coordpb.Failure{PeerId: f.sessions[3].ID, Propagated: true})
-	f.leader.workers.QuarantineSuspects(f.leader.run.failures, false)
+	f.leader.run.recovery.addReport(f.sessions[0], g, &coordpb.Failure{PeerId: f.sessions[3].ID, Propagated: true})
+	f.leader.workers.QuarantineSuspects(f.leader.run.recovery.reports, false)
 	for i, w := range f.sessions {
 		assert.Equalf(t, i == 1, w.State(now) != tracker.Ready, "worker %d is quarantined", i)
 	}
@@ -82,10 +83,10 @@ func TestLateReportTriggersStallQuery(t *testing.T) {
 
 	late := f.sessions[2]
 	now := time.Now().Add(time.Minute)
-	f.leader.run.gen.checkStragglers(now)
-	f.leader.run.gen.checkStall(now)
+	f.leader.run.checkStragglers(now)
+	f.leader.run.checkStall(now)
 	require.False(t, isSuspended(late), "the worker was suspended or not polled")
-	require.NotNil(t, f.leader.run.gen.steps[1].stall, "the worker was suspended or not polled")
+	require.NotNil(t, f.leader.run.gen.step(1).stall, "the worker was suspended or not polled")
 
 	for _, c := range []struct {
 		answers bool
@@ -96,7 +97,7 @@ func TestLateReportTriggersStallQuery(t *testing.T) {
 			a := &coordpb.StallReport{Generation: uint64(f.leader.run.gen.number), Step: 1}
 			f.send(late, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_StallReport{StallReport: a}})
 		}
-		f.leader.run.gen.checkStragglers(c.at)
+		f.leader.run.checkStragglers(c.at)
 		assert.Equalf(t, c.want, isSuspended(late), "responded: %v; suspended", c.answers)
 	}
 }
@@ -123,16 +124,11 @@ func TestClaimsAboutSpeed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f := newFleet(t, 1)
 			sent := time.Now().Add(-c.ago)
-			r := &stepReports{
-				sent:       sent,
-				costs:      []int{50, 50},
-				assigned:   [][]int{{0, 1}},
-				cost:       []int{100},
-				computedAt: []time.Time{sent.Add(c.ago)},
-			}
-
 			w := f.sessions[0]
-			f.leader.run.gen.measureSpeed(w, r, 0, &coordpb.Report{GradientCost: c.cost, GradientNs: c.ns})
+			step := &stepProgress{sent: sent, plan: &job.StepPlan{Costs: []int{50, 50}}}
+			r := &rankProgress{worker: w, assigned: []int{0, 1}, cost: 100, computedAt: sent.Add(c.ago)}
+
+			f.leader.run.gen.measureSpeed(step, r, &coordpb.Report{GradientCost: c.cost, GradientNs: c.ns})
 			got := w.Speed * 3600
 			assert.InDeltaf(t, 1, got/c.want, 0.1, "it counts as %v rows an hour, want %v", got, c.want)
 		})
@@ -147,12 +143,12 @@ func TestReduceTimeoutGrowsOnlyAfterTimeouts(t *testing.T) {
 		g := f.leader.run.gen
 		before := g.reduceTimeout()
 		if timedOut {
-			_, reports := g.oldestStep()
-			reports.computed = []bool{true, true}
-			reports.waitingSince = time.Now()
-			g.checkStall(time.Now().Add(2 * before))
+			for _, w := range f.sessions {
+				f.send(w, progress((<-w.Outbox).GetPlan()))
+			}
+			f.leader.run.checkStall(time.Now().Add(2 * before))
 		}
-		f.leader.run.endGeneration(errors.New("failure"))
+		f.leader.run.endGeneration(broken, errors.New("failure"))
 		assert.Equalf(t, before+growth, g.reduceTimeout(), "timed out %v", timedOut)
 	}
 }

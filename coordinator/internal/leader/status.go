@@ -59,9 +59,9 @@ func (l *Leader) publishStatus(now time.Time) {
 
 	if g := l.run.gen; g != nil {
 		cluster.Generation = uint64(g.number)
-		cluster.Bottleneck = g.describeBottleneck()
-		for t, reports := range g.steps {
-			reports.kind.describe(l.run.plans[t], reports, cluster)
+		cluster.Bottleneck = l.run.selector.Bottleneck()
+		for _, step := range g.steps {
+			step.kind.describe(step, cluster)
 		}
 	}
 
@@ -79,7 +79,7 @@ func (l *Leader) publishStatus(now time.Time) {
 			info.Rank = int32(l.run.gen.rank(w))
 		} else if l.run.gen != nil && w.State(now) == tracker.Ready {
 			info.State = "spare"
-			info.Reason = l.run.gen.whySpare(w)
+			info.Reason = l.run.selector.WhySpare(w)
 		} else if l.run.job == nil {
 			info.State = "idle"
 		}
@@ -95,9 +95,6 @@ func (l *Leader) publishStatus(now time.Time) {
 
 // recordComputed lets clients see a completed step before the next commit.
 func (g *generation) recordComputed(e *fsmpb.StepCommitted, p *job.StepPlan) {
-	if g.run.commitInterval() == 1 && g.run.job.Spec.StateSize() <= smallState {
-		return
-	}
 	for len(g.computed) > 0 && g.computed[0].Step <= int64(g.committedStep()) {
 		g.computed = g.computed[1:]
 	}
@@ -121,8 +118,8 @@ func (l *Leader) waitReason() string {
 	switch {
 	case l.loading != "":
 		return "loading the next job's model and data"
-	case missing <= 0 && l.run.failedGenerations > fewFailedGenerations:
-		return entry.TruncateReason(l.run.describeFailures().Error())
+	case missing <= 0 && l.run.recovery.attempts > fewFailedGenerations:
+		return entry.TruncateReason(l.run.recovery.describe().Error())
 	case l.run.job == nil || l.run.gen != nil || missing <= 0:
 		return ""
 	case l.workers.Loading() >= missing:

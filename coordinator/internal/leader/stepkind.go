@@ -10,6 +10,7 @@ import (
 	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/audit"
+	"github.com/dptune/dpt/coordinator/internal/selection"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/model/adapter"
 )
@@ -23,8 +24,15 @@ type stepKind interface {
 	maxPasses() int
 	// passTime returns the time allowed for the computation that precedes each pass's all-reduce.
 	passTime() time.Duration
+	// usesAllWorkers reports whether the step has enough work for any number of workers.
+	usesAllWorkers() bool
+	// failsOnWrongSums reports whether ranks whose sums differ fail instead of reporting different
+	// states. Every retry of such a step must verify its sums.
+	failsOnWrongSums() bool
+	// recordTiming tells the selector how long a completed step took, if that predicts later steps.
+	recordTiming(s *selection.Selector, step *stepProgress, took time.Duration)
 	// describe adds the progress of a step in flight to the cluster's status.
-	describe(p *job.StepPlan, reports *stepReports, status *coordpb.Cluster)
+	describe(step *stepProgress, status *coordpb.Cluster)
 	// record adds the results on which the ranks agree to the step's log entry.
 	record(r *coordpb.Report, e *fsmpb.StepCommitted)
 }
@@ -48,8 +56,28 @@ func (gradientStep) maxPasses() int { return 0 }
 
 func (gradientStep) passTime() time.Duration { return 0 }
 
+func (gradientStep) usesAllWorkers() bool { return false }
+
+func (gradientStep) failsOnWrongSums() bool { return false }
+
+func (gradientStep) recordTiming(s *selection.Selector, step *stepProgress, took time.Duration) {
+	// The rank that enters the all-reduce last does not wait for the others.
+	limit := time.Since(step.sent)
+	timing := selection.Timing{Step: took, AllReduce: limit}
+	for _, r := range step.ranks {
+		timing.Compute = max(timing.Compute, min(time.Duration(r.report.GradientNs), limit))
+		timing.AllReduce = min(timing.AllReduce, max(time.Duration(r.report.ReduceNs), 0))
+	}
+
+	tokens := 0
+	for _, cost := range step.plan.Costs {
+		tokens += cost
+	}
+	s.RecordStep(tokens, timing)
+}
+
 // describe adds nothing, because the step counter shows the progress of gradient steps.
-func (gradientStep) describe(*job.StepPlan, *stepReports, *coordpb.Cluster) {}
+func (gradientStep) describe(*stepProgress, *coordpb.Cluster) {}
 
 func (gradientStep) record(r *coordpb.Report, e *fsmpb.StepCommitted) {
 	e.LearningRate = r.LearningRate
@@ -66,6 +94,12 @@ func (s fitStep) maxMicroBatches() int { return s.job.Spec.FitExamples() }
 
 func (fitStep) maxPasses() int { return adapter.MaxFitPasses }
 
+func (fitStep) usesAllWorkers() bool { return true }
+
+func (fitStep) failsOnWrongSums() bool { return true }
+
+func (fitStep) recordTiming(*selection.Selector, *stepProgress, time.Duration) {}
+
 // minFitSpeed is a lower bound on a worker's multiply-adds per second.
 const minFitSpeed = 1e9
 
@@ -75,11 +109,11 @@ func (s fitStep) passTime() time.Duration {
 	return time.Duration(work / minFitSpeed * float64(time.Second))
 }
 
-func (s fitStep) describe(p *job.StepPlan, reports *stepReports, status *coordpb.Cluster) {
-	status.Fit = &coordpb.FitProgress{Examples: int64(s.job.Spec.FitExamples()), Pass: int32(reports.pass)}
-	for rank, shard := range reports.shard {
-		for _, i := range shard[:min(len(shard), reports.done[rank])] {
-			status.Fit.Encoded += int64(len(p.Micro[i].Examples))
+func (s fitStep) describe(step *stepProgress, status *coordpb.Cluster) {
+	status.Fit = &coordpb.FitProgress{Examples: int64(s.job.Spec.FitExamples()), Pass: int32(step.pass)}
+	for _, r := range step.ranks {
+		for _, i := range r.shard[:min(len(r.shard), r.done)] {
+			status.Fit.Encoded += int64(len(step.plan.Micro[i].Examples))
 		}
 	}
 }

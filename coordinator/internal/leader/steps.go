@@ -1,7 +1,9 @@
 package leader
 
 import (
+	"cmp"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -19,188 +21,133 @@ import (
 	"github.com/dptune/dpt/internal/injected"
 )
 
-// stepReports tracks one step in flight. All slices except costs are indexed by rank.
-type stepReports struct {
-	kind        stepKind
-	sent        time.Time
-	checksummed bool           // The plans have a checksum seed.
-	uploader    int            // The rank that uploads the state, or -1 if no commit follows the step.
-	tokens      int            // Tokens in the global batch.
-	costs       []int          // Tokens in each micro-batch.
-	shard       [][]int        // The micro-batches that enter the sum.
-	assigned    [][]int        // The shard followed by the audits.
-	cost        []int          // Assigned tokens, excluding cached micro-batches.
-	digests     []map[int]bool // The micro-batches whose digests must be reported.
-
-	done         []int  // The number of assigned micro-batches computed.
-	computed     []bool // All assigned micro-batches are computed.
-	computedAt   []time.Time
-	waitingSince time.Time // The latest value in computedAt, or the start of the latest pass.
-	pass         int       // The latest pass that a rank has begun.
-
-	reports     []*coordpb.Report // Nil until the rank reports.
-	applyErrors []string          // Empty unless the update failed.
-	count       int
-	firstReport time.Time
-	receivingAt time.Time // When a rank last reported that all-reduce data was still arriving.
-	stall       *stall    // Nil unless the all-reduce has hung.
-}
-
-func newStepReports(kind stepKind, p *job.StepPlan, ranks int) *stepReports {
-	return &stepReports{
-		kind:        kind,
-		sent:        time.Now(),
-		uploader:    -1,
-		costs:       p.Costs,
-		tokens:      p.Tokens,
-		assigned:    make([][]int, ranks),
-		cost:        make([]int, ranks),
-		digests:     make([]map[int]bool, ranks),
-		done:        make([]int, ranks),
-		computed:    make([]bool, ranks),
-		computedAt:  make([]time.Time, ranks),
-		reports:     make([]*coordpb.Report, ranks),
-		applyErrors: make([]string, ranks),
-	}
-}
-
 // maxStepsAhead bounds the steps in flight, whose plans must fit in the queues of a worker.
 const maxStepsAhead = 16
 
 // plan sends the plans up to the next commit and CommitWindow steps beyond it, so that commits
 // overlap with computation. It stops at a step that needs an evaluation, and at a commit if another
 // group is waiting to take over.
-func (g *generation) plan(committed, total ids.Step) {
+func (jr *jobRun) plan(committed, total ids.Step) {
+	g := jr.gen
 	g.commits = slices.DeleteFunc(g.commits, func(t ids.Step) bool { return t <= committed })
 	for t := g.planned + 1; t <= total; t++ {
 		commitPending := len(g.commits) > 0
-		if commitPending && t > g.commits[0]+ids.Step(g.cfg.CommitWindow) {
-			break
-		}
-		if len(g.steps) >= maxStepsAhead || g.abandon {
+		switch {
+		case jr.planOf(t) == nil, len(g.steps) >= maxStepsAhead, g.abandon:
 			return
-		}
-		if g.regroup && t-1 == g.lastCommit() {
+		case commitPending && t > g.commits[0]+ids.Step(jr.cfg.CommitWindow):
 			return
-		}
-		if t-1 > committed && g.run.job.EvalDue(t-1) {
+		case g.regroup != nil && t-1 == g.lastCommit():
 			return
-		}
-		if commitPending && g.run.statesAreBlobs() && g.isCommitDue(t) {
+		case t-1 > committed && jr.job.EvalDue(t-1):
+			return
+		case commitPending && jr.commitPolicy.usesBlobs() && jr.isCommitDue(t):
 			return // Only one blob is replicated at a time.
-		}
-		if t <= g.run.verification.lockstep && len(g.steps) > 0 {
-			return
-		}
-		if g.run.planOf(t) == nil {
+		case t <= jr.verification.lockstep && len(g.steps) > 0:
 			return
 		}
 
-		g.sendPlan(t)
-		if g.run.gen != g {
+		step := jr.assignStep(t)
+		if step == nil {
 			return
 		}
-		g.planned = t
+		g.sendPlans(step, jr.commitPolicy.usesBlobs())
 	}
-
-	g.run.planOf(g.planned + 1)
 }
 
-// sendPlan assigns the micro-batches of step t and sends each rank its plan.
-func (g *generation) sendPlan(t ids.Step) {
-	plan := g.run.plans[t]
-	work := g.workOf(t, plan)
+// assignStep divides step t among the ranks. If that is impossible, it ends the generation or the
+// job, and returns nil.
+func (jr *jobRun) assignStep(t ids.Step) *stepProgress {
+	g := jr.gen
+	plan := jr.plans[t]
+	work := jr.workOf(t, plan)
 	shards, audits, err := work.Assign()
-	if d := g.run.disputes.Exhausted(t, g.ranks); err != nil && d != nil {
+	if d := jr.disputes.Exhausted(t, g.ranks); err != nil && d != nil {
 		// The workers that could vote have left, or the dispute already has a verdict.
-		if g.run.resolveDispute(d) {
-			g.sendPlan(t)
+		if proceed := jr.resolveDispute(d); !proceed {
+			return nil
 		}
-		return
+		return jr.assignStep(t)
 	}
-
 	if err != nil {
-		g.run.fail("step %d: %w", t, err)
-		return
+		jr.fail("step %d: %w", t, err)
+		return nil
 	}
 
+	step := &stepProgress{number: t, kind: jr.kindOf(t), plan: plan, sent: time.Now()}
+	step.seed = jr.checksumSeed(step.kind, len(work.Audited) > 0)
 	audited := map[int]bool{}
-	for _, list := range audits {
-		for _, i := range list {
-			audited[i] = true
-		}
+	for _, i := range slices.Concat(audits...) {
+		audited[i] = true
 	}
 
-	if g.run.assigned[t] == nil {
-		g.run.assigned[t] = map[*tracker.Worker][]int{}
-	}
-	n := len(g.ranks)
-	reports := newStepReports(g.run.kindOf(t), plan, n)
-	reports.shard = shards
-	seed := g.checksumSeed(t, len(work.Audited) > 0)
-	reports.checksummed = seed != nil
-
-	if g.isCommitDue(t) {
-		g.commits = append(g.commits, t)
-		reports.uploader = g.chooseUploader()
-	}
-
-	uploader := reports.uploader
 	for rank, w := range g.ranks {
-		message := &coordpb.Plan{
-			Generation:   uint64(g.number),
-			Step:         int64(t),
-			Kind:         g.run.job.Spec.StepKind(t),
-			MicroBatches: int32(len(plan.Micro)),
-			ChecksumSeed: seed,
-			Committed:    int64(g.committedStep()),
-		}
-
-		if rank == uploader && g.run.statesAreBlobs() {
-			message.StoreState = true
-			upload := blobsync.Upload{Worker: w.Identity(), Generation: g.number, Step: t}
-			g.blobs.ExpectUpload(upload, int64(g.run.job.Spec.StateSize()))
-		} else {
-			message.AttachState = rank == uploader
-		}
-
-		reports.digests[rank] = map[int]bool{}
-		for _, i := range shards[rank] {
-			message.Shard = append(message.Shard, plan.Micro[i])
-			if audited[i] || reports.checksummed {
-				message.Compare = append(message.Compare, int32(i))
-				reports.digests[rank][i] = true
+		r := &rankProgress{worker: w, shard: shards[rank], digests: map[int]bool{}}
+		r.assigned = slices.Concat(r.shard, audits[rank])
+		for position, i := range r.assigned {
+			if audited[i] || step.seed != nil {
+				r.digests[i] = true
 			}
-			if cachedBy, ok := work.Cached[i]; !ok || cachedBy != rank {
-				reports.cost[rank] += plan.Costs[i]
+			isAudit := position >= len(r.shard)
+			if cachedBy, cached := work.Cached[i]; isAudit || !cached || cachedBy != rank {
+				r.cost += plan.Costs[i]
 			}
 		}
-
-		for _, i := range audits[rank] {
-			message.Audit = append(message.Audit, plan.Micro[i])
-			reports.digests[rank][i] = true
-			reports.cost[rank] += plan.Costs[i]
-		}
-
-		reports.assigned[rank] = slices.Concat(shards[rank], audits[rank])
-		g.run.assigned[t][w] = append(g.run.assigned[t][w], reports.assigned[rank]...)
-		for _, part := range planMessages(message, plan.Tokens) {
-			w.Send(part)
-		}
-		g.cfg.markHalf(HalfPlan, rank, n)
+		step.ranks = append(step.ranks, r)
 	}
 
-	g.steps[t] = reports
+	if jr.isCommitDue(t) {
+		step.uploader = step.ranks[g.chooseUploader()]
+	}
+	jr.contributions.assign(step)
+	return step
 }
 
-func (g *generation) workOf(t ids.Step, p *job.StepPlan) assign.Work {
-	held, started := g.cachedContributions(t, len(p.Micro))
+// sendPlans puts a step in flight. usesBlobs means that the uploader stores the state as a blob.
+func (g *generation) sendPlans(step *stepProgress, usesBlobs bool) {
+	g.steps = append(g.steps, step)
+	g.planned = step.number
+	if step.uploader != nil {
+		g.commits = append(g.commits, step.number)
+	}
+
+	for rank, r := range step.ranks {
+		message := g.emptyPlan(step.number, step.plan)
+		message.ChecksumSeed = step.seed
+		message.Committed = int64(g.committedStep())
+		message.AttachState = r == step.uploader && !usesBlobs
+		message.StoreState = r == step.uploader && usesBlobs
+		if message.StoreState {
+			upload := blobsync.Upload{Worker: r.worker.Identity(), Generation: g.number, Step: step.number}
+			g.blobs.ExpectUpload(upload, int64(g.job.Spec.StateSize()))
+		}
+
+		for _, i := range r.shard {
+			message.Shard = append(message.Shard, step.plan.Micro[i])
+			if r.digests[i] {
+				message.Compare = append(message.Compare, int32(i))
+			}
+		}
+		for _, i := range r.assigned[len(r.shard):] {
+			message.Audit = append(message.Audit, step.plan.Micro[i])
+		}
+
+		for _, part := range planMessages(message, step.plan.Tokens) {
+			r.worker.Send(part)
+		}
+		g.cfg.markHalf(HalfPlan, rank, len(step.ranks))
+	}
+}
+
+func (jr *jobRun) workOf(t ids.Step, p *job.StepPlan) assign.Work {
+	g := jr.gen
+	held, started := jr.contributions.locate(t, len(p.Micro), g.ranks)
 	work := assign.Work{
 		Costs:      p.Costs,
 		Speeds:     g.speeds(),
 		Cached:     held,
 		InProgress: started,
-		Audited:    g.auditedMicroBatches(t, len(p.Micro)),
+		Audited:    jr.auditedMicroBatches(t, len(p.Micro)),
 		Measured:   g.ranksToMeasure(),
 	}
 
@@ -210,7 +157,7 @@ func (g *generation) workOf(t ids.Step, p *job.StepPlan) assign.Work {
 		}
 	}
 
-	for _, d := range g.run.disputes {
+	for _, d := range jr.disputes {
 		if d.Step != t {
 			continue
 		}
@@ -219,7 +166,7 @@ func (g *generation) workOf(t ids.Step, p *job.StepPlan) assign.Work {
 		}
 		work.Audited[d.MicroBatch] = true // Collect two votes at once if possible.
 		work.Excluded = func(micro, r int) bool {
-			d := g.run.disputes.Find(t, micro)
+			d := jr.disputes.Find(t, micro)
 			return d != nil && !d.CanVote(g.ranks[r])
 		}
 	}
@@ -228,153 +175,148 @@ func (g *generation) workOf(t ids.Step, p *job.StepPlan) assign.Work {
 }
 
 // onReport validates and records a step report.
-func (g *generation) onReport(w *tracker.Worker, r *coordpb.Report) {
+func (jr *jobRun) onReport(w *tracker.Worker, report *coordpb.Report) {
+	g := jr.gen
 	rank := g.rank(w)
-	reports := g.steps[ids.Step(r.Step)]
-	if rank < 0 || reports == nil || reports.reports[rank] != nil {
+	step := g.step(ids.Step(report.Step))
+	if rank < 0 || step == nil || step.ranks[rank].report != nil {
 		w.Close(codes.InvalidArgument, "%s reports step %d of generation %d, which it was not asked for",
-			w, r.Step, r.Generation)
+			w, report.Step, report.Generation)
 		return
 	}
 
-	oldest, oldestReports := g.oldestStep()
-	outOfOrder := oldest < ids.Step(r.Step) && oldestReports.reports[rank] == nil
-	if outOfOrder && !injected.Enabled(injected.AcceptReportOutOfOrder) {
-		w.Close(codes.InvalidArgument, "%s reports step %d before step %d", w, r.Step, oldest)
+	if due := g.oldestUnreported(rank); due != step && !injected.Enabled(injected.AcceptReportOutOfOrder) {
+		w.Close(codes.InvalidArgument, "%s reports step %d before step %d", w, report.Step, due.number)
 		return
 	}
-	if err := audit.CheckReport(r); errors.Is(err, audit.ErrImplausible) {
-		g.onUpdateFailure(rank, ids.Step(r.Step), r, err.Error())
+	if err := audit.CheckReport(report); errors.Is(err, audit.ErrImplausible) {
+		jr.onUpdateFailure(step, rank, report, err.Error())
 		return
 	} else if err != nil {
-		w.Close(codes.InvalidArgument, "%s reports step %d with %v", w, r.Step, err)
+		w.Close(codes.InvalidArgument, "%s reports step %d with %v", w, report.Step, err)
 		return
 	}
 
-	g.recordProgress(ids.Step(r.Step), reports, rank, len(reports.assigned[rank]), 0)
-	g.measureSpeed(w, reports, rank, r)
-	if rank == reports.uploader {
-		g.measureUpload(w, reports, r)
+	r := step.ranks[rank]
+	jr.recordProgress(step, r, len(r.assigned), 0)
+	g.measureSpeed(step, r, report)
+	if r == step.uploader {
+		jr.commitPolicy.measureUpload(r, report)
 	}
-	g.addReport(ids.Step(r.Step), reports, rank, r)
+	jr.addReport(step, rank, report)
+}
+
+// onUpdateFailure records that a rank cannot apply a step. The other ranks' reports will show
+// whether the job, this worker or a peer is at fault. report holds what the rank has computed, if
+// anything.
+func (jr *jobRun) onUpdateFailure(step *stepProgress, rank int, report *coordpb.Report, reason string) {
+	r := step.ranks[rank]
+	if due := jr.gen.oldestUnreported(rank); due != step {
+		r.worker.Close(codes.InvalidArgument, "%s reports a failure of step %d before step %d",
+			r.worker, step.number, due.number)
+		return
+	}
+
+	// The rank leaves its group, which may end the generation in the next step before all have
+	// reported.
+	jr.verification.lockstep = max(jr.verification.lockstep, step.number+1)
+	r.applyError = cmp.Or(reason, "no reason given")
+	jr.recordProgress(step, r, len(r.assigned), 0)
+	jr.addReport(step, rank, cmp.Or(report, &coordpb.Report{}))
+}
+
+// oldestUnreported returns the earliest step in flight that a rank has not reported. One must
+// exist.
+func (g *generation) oldestUnreported(rank int) *stepProgress {
+	return g.steps[slices.IndexFunc(g.steps, func(s *stepProgress) bool { return s.ranks[rank].report == nil })]
 }
 
 // addReport stores a rank's report and completes the step if it was the last one.
-func (g *generation) addReport(t ids.Step, reports *stepReports, rank int, r *coordpb.Report) {
-	g.recordProgress(t, reports, rank, len(reports.assigned[rank]), 0)
-	g.free[rank] = time.Now()
-	reports.reports[rank] = r
-	if reports.count == 0 {
-		reports.firstReport = time.Now()
+func (jr *jobRun) addReport(step *stepProgress, rank int, report *coordpb.Report) {
+	now := time.Now()
+	step.ranks[rank].report = report
+	if next := jr.gen.step(step.number + 1); next != nil {
+		next.ranks[rank].freeAt = now
 	}
-	reports.count++
-	if reports.count == len(g.ranks) {
-		g.completeStep(t, reports)
+
+	if step.reported == 0 {
+		step.firstReport = now
+	}
+	step.reported++
+	if step.reported == len(step.ranks) && jr.verify(step) {
+		jr.completeStep(now, step)
 	}
 }
 
-// completeStep verifies a fully reported step and either proposes it or buffers it for the next
-// commit. Ranks report in order, so steps complete in order.
-func (g *generation) completeStep(t ids.Step, reports *stepReports) {
-	if !g.isVerified(t, reports) {
+// completeStep either proposes a verified step or buffers it for the next commit. Ranks report in
+// order, so steps complete in order.
+func (jr *jobRun) completeStep(now time.Time, step *stepProgress) {
+	g := jr.gen
+	g.updateWorkerStats(step)
+	if err := jr.checkUpload(step); err != nil {
+		jr.evict(step.uploader.worker, "%w", err)
 		return
 	}
 
-	g.updateWorkerStats(reports)
-	g.run.lastReduce = max(0, reports.firstReport.Sub(reports.waitingSince))
-	uploader := reports.uploader
-	agreed := reports.reports[max(0, uploader)] // The reports agree, but only the uploader's has the state.
-	if uploader >= 0 && !g.checkState(t, g.ranks[uploader], agreed) {
-		return
-	}
-
-	now := time.Now()
-	p := g.run.plans[t]
+	took := now.Sub(jr.pace.lastStep)
+	jr.pace.lastStep = now
+	jr.pace.lastReduce = step.reduceTime()
+	agreed := cmp.Or(step.uploader, step.ranks[0]).report // Only the uploader's report has the state.
 	e := &fsmpb.StepCommitted{
 		Generation:  uint64(g.number),
-		Step:        int64(t),
-		BatchDigest: p.Digest[:],
+		Step:        int64(step.number),
+		BatchDigest: step.plan.Digest[:],
 		StateDigest: agreed.StateDigest,
 		LossSum:     agreed.LossSum,
 		Tokens:      agreed.Tokens,
-		Seconds:     now.Sub(g.run.lastStep).Seconds(),
+		Seconds:     took.Seconds(),
 		Workers:     int32(len(g.ranks)),
 	}
 
-	reports.kind.record(agreed, e)
-	g.run.lastStep = now
-	g.recordComputed(e, p)
-	delete(g.steps, t)
+	step.kind.record(agreed, e)
+	if !jr.commitPolicy.commitsEveryStep() {
+		g.recordComputed(e, step.plan)
+	}
+	g.steps = slices.Delete(g.steps, 0, 1)
 	g.state = ids.Digest(e.StateDigest)
-	g.recordTiming(t, reports, e.Seconds)
+	step.kind.recordTiming(jr.selector, step, took)
+	jr.reviewGroup()
 
-	if uploader < 0 {
+	if step.uploader == nil {
 		g.pending = append(g.pending, e)
 		return
 	}
 
 	e.Earlier = g.pending
 	g.pending = nil
-	if g.run.statesAreBlobs() {
+	if jr.commitPolicy.usesBlobs() {
 		g.offerState(e)
 		return
 	}
 
 	e.State = agreed.State
-	g.propose(&proposal{entry: entry.StepCommitted(e)})
+	jr.propose(&proposal{entry: entry.StepCommitted(e)})
 }
 
-// checkState verifies that w uploaded the state whose digest it reported, and evicts it otherwise.
-func (g *generation) checkState(t ids.Step, w *tracker.Worker, r *coordpb.Report) bool {
-	if g.run.statesAreBlobs() {
-		if g.blobs.Has(ids.Blob{Digest: ids.Digest(r.StateDigest), Size: int64(g.run.job.Spec.StateSize())}) {
-			return true
+// checkUpload verifies that the step's uploader, if any, sent the state whose digest it reported.
+func (jr *jobRun) checkUpload(step *stepProgress) error {
+	if step.uploader == nil {
+		return nil
+	}
+
+	w := step.uploader.worker
+	r := step.uploader.report
+	if jr.commitPolicy.usesBlobs() {
+		if jr.blobs.Has(ids.Blob{Digest: ids.Digest(r.StateDigest), Size: int64(jr.job.Spec.StateSize())}) {
+			return nil
 		}
-		g.run.evict(w, "%s did not upload the state after step %d, for which it reports digest %x",
-			w, t, r.StateDigest)
-		return false
+		return fmt.Errorf("%s did not upload the state after step %d, for which it reports digest %x",
+			w, step.number, r.StateDigest)
 	}
 
-	got := ids.Sum(r.State)
-	if string(got[:]) == string(r.StateDigest) {
-		return true
+	if got := ids.Sum(r.State); string(got[:]) != string(r.StateDigest) {
+		return fmt.Errorf("%s attached a state to step %d with digest %s, but reports %x",
+			w, step.number, got.Short(), r.StateDigest)
 	}
-
-	g.run.evict(w, "%s attached a state to step %d with digest %s, but reports %x", w, t, got.Short(), r.StateDigest)
-	return false
-}
-
-// offerState asks the followers to download a step's blob. The step is committed only once a
-// majority has it, so that any future leader can obtain it.
-func (g *generation) offerState(e *fsmpb.StepCommitted) {
-	e.StateSize = int64(g.run.job.Spec.StateSize())
-	if g.node.Alone() {
-		g.propose(&proposal{entry: entry.StepCommitted(e)})
-		return
-	}
-	g.offer = e
-	g.propose(&proposal{entry: entry.StateOffered(e)})
-}
-
-// commitOffer proposes the offered step once a majority of replicas has its blob.
-func (g *generation) commitOffer() {
-	if g.offer == nil {
-		return
-	}
-
-	e := g.offer
-	offer := g.node.Status().Offer
-	if offer == nil || offer.Step != ids.Step(e.Step) || offer.Generation != g.number {
-		return // The offer has not been applied yet.
-	}
-
-	enough, err := g.blobs.HeldByQuorum(*offer)
-	if err != nil {
-		g.logger.Debug("failed to check blob replication", "step", e.Step, "reason", err)
-		return
-	}
-	if enough {
-		g.offer = nil
-		g.propose(&proposal{entry: entry.StepCommitted(e)})
-	}
+	return nil
 }

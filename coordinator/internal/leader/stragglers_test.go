@@ -40,8 +40,8 @@ func TestStragglerSuspension(t *testing.T) {
 			}
 
 			now := time.Now().Add(time.Minute)
-			f.leader.run.gen.checkStall(now)
-			f.leader.run.gen.checkStragglers(now.Add(2 * tracker.ProbeTimeout))
+			f.leader.run.checkStall(now)
+			f.leader.run.checkStragglers(now.Add(2 * tracker.ProbeTimeout))
 			assert.Equal(t, c.want, f.leader.run.gen == nil, "whether the generation has ended")
 			assert.Equal(t, c.want, isSuspended(slow))
 			assert.False(t, isSuspended(fast))
@@ -75,7 +75,7 @@ func TestInProgressWorkIsNotReassigned(t *testing.T) {
 
 	f.leader.cfg.MinNodes = 1
 	f.leader.react(Event{Worker: f.sessions[0], Left: errors.New("it is lost")})
-	f.leader.run.notBefore = time.Time{}
+	f.leader.run.recovery.notBefore = time.Time{}
 	f.leader.react(Event{tick: true})
 	f.react() // the next generation is in the log
 
@@ -118,10 +118,33 @@ func TestCachedContributions(t *testing.T) {
 			ready.Cached = c.list
 			f.connect(0, ready)
 			got := 0
-			for _, step := range f.leader.run.holders {
-				got += len(step)
+			for _, step := range f.leader.run.contributions.steps {
+				got += len(step.holders)
 			}
 			assert.Equalf(t, c.want, got, "the leader considers %d micro-batches cached", got)
 		})
+	}
+}
+
+// A worker that claims to be receiving data cannot delay a step indefinitely.
+func TestTransfersExtendDeadlinesForALimitedTime(t *testing.T) {
+	f := newFleet(t, 2)
+	f.leader.cfg.MinNodes = 1
+	g := f.leader.run.gen
+	f.send(f.sessions[0], progress((<-f.sessions[0].Outbox).GetPlan()))
+	step := g.step(1)
+
+	for _, test := range []struct {
+		waited    time.Duration
+		suspended bool
+	}{{0, false}, {time.Hour, true}} {
+		step.sent = time.Now().Add(-time.Minute - test.waited)
+		step.waitingSince = time.Now().Add(-test.waited)
+		g.pace.lastStep = step.sent
+		f.sessions[1].Measure(1e6, time.Second)
+		f.sessions[1].Heartbeat(&coordpb.Heartbeat{Receiving: true})
+
+		f.leader.run.checkStragglers(f.sessions[1].LastTransfer())
+		assert.Equalf(t, test.suspended, slices.ContainsFunc(f.sessions, isSuspended), "after %v", test.waited)
 	}
 }

@@ -1,12 +1,8 @@
 package leader
 
 import (
-	"cmp"
 	"crypto/rand"
 	"fmt"
-	"slices"
-
-	"google.golang.org/grpc/codes"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
@@ -28,11 +24,10 @@ type verification struct {
 	lockstep  ids.Step // Up to this step, a plan waits until the previous step is complete.
 }
 
-// checksumSeed returns the seed with which the sums of step t are verified, or nil if they are not.
-func (g *generation) checksumSeed(t ids.Step, audited bool) []byte {
-	// In a fit, ranks with different sums fail instead of reporting different states.
-	retriedFit := g.run.failedGenerations > 0 && g.run.job.Spec.StepKind(t) == coordpb.StepKind_STEP_KIND_FIT
-	if !audited && !g.run.verification.always && !retriedFit {
+// checksumSeed returns the seed with which the sums of a step are verified, or nil if they are not.
+func (jr *jobRun) checksumSeed(kind stepKind, audited bool) []byte {
+	suspect := jr.recovery.attempts > 0 && kind.failsOnWrongSums()
+	if !audited && !jr.verification.always && !suspect {
 		return nil
 	}
 
@@ -41,64 +36,63 @@ func (g *generation) checksumSeed(t ids.Step, audited bool) []byte {
 	return seed
 }
 
-// isVerified reports whether a fully reported step may be committed. Otherwise it has ended the
+// verify reports whether a fully reported step may be committed. Otherwise it has ended the
 // generation or the job.
-func (g *generation) isVerified(t ids.Step, reports *stepReports) bool {
-	if reports.checksummed {
-		return g.contributionsAgree(t, reports) && g.sumsAreRight(t, reports) && g.outcomesAgree(t, reports)
+func (jr *jobRun) verify(step *stepProgress) bool {
+	if step.seed != nil {
+		return jr.contributionsAgree(step) && jr.sumsAreRight(step) && jr.outcomesAgree(step)
 	}
 
-	if len(g.ranks) > 1 && !reports.allSucceedAlike() && !injected.Enabled(injected.SkipDigestComparison) {
-		g.run.verification.always = true
-		g.run.endGeneration(fmt.Errorf("the results of step %d differ or are invalid; repeating it with checksums", t))
-		g.run.regroupNow()
+	if len(step.ranks) > 1 && !step.allSucceedAlike() && !injected.Enabled(injected.SkipDigestComparison) {
+		jr.verification.always = true
+		jr.endGeneration(aborted,
+			fmt.Errorf("the results of step %d differ or are invalid; repeating it with checksums", step.number))
 		return false
 	}
-	return g.outcomesAgree(t, reports) && g.contributionsAgree(t, reports)
+	return jr.outcomesAgree(step) && jr.contributionsAgree(step)
 }
 
-func (r *stepReports) allSucceedAlike() bool {
-	for rank := range r.reports {
-		if got := r.outcome(rank); got.fails || got != r.outcome(0) {
+func (s *stepProgress) allSucceedAlike() bool {
+	for _, r := range s.ranks {
+		if got := r.outcome(); got.fails || got != s.ranks[0].outcome() {
 			return false
 		}
 	}
 	return true
 }
 
-// sumsAreRight reports whether every rank has applied the sum of the contributions to step t. If
+// sumsAreRight reports whether every rank has applied the sum of the contributions to a step. If
 // not, it evicts the ranks whose own reports prove them wrong, or else retries without the
 // suspects.
-func (g *generation) sumsAreRight(t ids.Step, reports *stepReports) bool {
-	list := make([]audit.SumReport, len(g.ranks))
-	for rank, w := range g.ranks {
-		list[rank] = audit.SumReport{Report: reports.reports[rank], Shard: reports.shard[rank], Numerics: w.Numerics}
+func (jr *jobRun) sumsAreRight(step *stepProgress) bool {
+	list := make([]audit.SumReport, len(step.ranks))
+	for rank, r := range step.ranks {
+		list[rank] = audit.SumReport{Report: r.report, Shard: r.shard, Numerics: r.worker.Numerics}
 	}
 
 	findings := audit.CheckSums(list)
 	if len(findings) == 0 || injected.Enabled(injected.SkipSumCheck) {
-		g.run.verification.wrongSums = 0
+		jr.verification.wrongSums = 0
 		return true
 	}
 
-	g.run.verification.always = true
+	jr.verification.always = true
 	if !findings[0].Proven {
-		g.retryWrongSums(t, findings)
+		jr.retryWrongSums(step, findings)
 		return false
 	}
 
 	for _, f := range findings {
-		g.run.evict(g.ranks[f.Rank], "in step %d, %s: this machine computes differently from the others",
-			t, g.describeFinding(f))
+		jr.evict(step.ranks[f.Rank].worker, "in step %d, %s: this machine computes differently from the others",
+			step.number, step.describeFinding(f))
 	}
 	return false
 }
 
 // retryWrongSums ends the generation and has its suspects quarantined. It blocks the job if that
 // has not helped.
-func (g *generation) retryWrongSums(t ids.Step, findings []audit.Finding) {
-	jr := g.run
-	reason := fmt.Errorf("the sums of step %d are wrong: %s", t, g.describeFinding(findings[0]))
+func (jr *jobRun) retryWrongSums(step *stepProgress, findings []audit.Finding) {
+	reason := fmt.Errorf("the sums of step %d are wrong: %s", step.number, step.describeFinding(findings[0]))
 	jr.verification.wrongSums++
 	if jr.verification.wrongSums >= maxWrongSums {
 		jr.block("%w; %d attempts have not identified the faulty worker, so remove or replace the suspects",
@@ -110,60 +104,33 @@ func (g *generation) retryWrongSums(t ids.Step, findings []audit.Finding) {
 		if f.Rank == audit.NoRank {
 			continue
 		}
-		report := tracker.FailureReport{Reporter: g.ranks[f.Rank], Reason: "wrong sums: " + g.describeFinding(f)}
-		if f.Peer != audit.NoRank {
-			report.Peer = g.ranks[f.Peer]
+		report := tracker.FailureReport{
+			Reporter: step.ranks[f.Rank].worker,
+			Reason:   "wrong sums: " + step.describeFinding(f),
 		}
-		jr.failures = append(jr.failures, report)
+		if f.Peer != audit.NoRank {
+			report.Peer = step.ranks[f.Peer].worker
+		}
+		jr.recovery.reports = append(jr.recovery.reports, report)
 	}
-	jr.endGeneration(reason)
+	jr.endGeneration(broken, reason)
 }
 
-func (g *generation) describeFinding(f audit.Finding) string {
+func (s *stepProgress) describeFinding(f audit.Finding) string {
 	switch {
 	case f.Rank == audit.NoRank:
 		return f.Problem
 	case f.Peer == audit.NoRank:
-		return fmt.Sprintf("%s %s", g.ranks[f.Rank], f.Problem)
+		return fmt.Sprintf("%s %s", s.ranks[f.Rank].worker, f.Problem)
 	}
-	return fmt.Sprintf("%s and %s %s", g.ranks[f.Rank], g.ranks[f.Peer], f.Problem)
-}
-
-// onUpdateFailure records that a rank cannot apply step t. The other ranks' reports will show
-// whether the job, this worker or a peer is at fault. r holds what the rank has computed, if
-// anything.
-func (g *generation) onUpdateFailure(rank int, t ids.Step, r *coordpb.Report, reason string) {
-	w := g.ranks[rank]
-	if oldest := g.oldestUnreported(rank); oldest != t {
-		w.Close(codes.InvalidArgument, "%s reports a failure of step %d before step %d", w, t, oldest)
-		return
-	}
-
-	// The rank leaves its group, which may end the generation in the next step before all have
-	// reported.
-	g.run.verification.lockstep = max(g.run.verification.lockstep, t+1)
-	reports := g.steps[t]
-	reports.applyErrors[rank] = cmp.Or(reason, "no reason given")
-	g.addReport(t, reports, rank, cmp.Or(r, &coordpb.Report{}))
-}
-
-// oldestUnreported returns the earliest step in flight that a rank has not reported. One must
-// exist.
-func (g *generation) oldestUnreported(rank int) ids.Step {
-	var unreported []ids.Step
-	for t, reports := range g.steps {
-		if reports.reports[rank] == nil {
-			unreported = append(unreported, t)
-		}
-	}
-	return slices.Min(unreported)
+	return fmt.Sprintf("%s and %s %s", s.ranks[f.Rank].worker, s.ranks[f.Peer].worker, f.Problem)
 }
 
 // stateBefore returns the state from which the members of a generation began step t, if it has been
 // verified. That is not known for generations before the last one that failed.
 func (jr *jobRun) stateBefore(number uint64, t ids.Step) (state ids.Digest, verified bool) {
-	for _, g := range []*generation{jr.gen, jr.lastGen} {
-		if g != nil && uint64(g.number) == number && g.steps[t-1] == nil {
+	for _, g := range []*generation{jr.gen, jr.recovery.failed} {
+		if g != nil && uint64(g.number) == number && g.step(t-1) == nil {
 			return g.verifiedState(), true
 		}
 	}
@@ -188,7 +155,8 @@ func (g *generation) verifiedState() ids.Digest {
 func (jr *jobRun) discardEarlyFailure(w *tracker.Worker, f *coordpb.Failure) {
 	jr.verification.lockstep = max(jr.verification.lockstep, ids.Step(f.Step))
 	if jr.isCurrent(f.Generation) {
-		jr.endGeneration(fmt.Errorf("%s at step %d, before the previous step was verified: %s", w, f.Step, f.Error))
+		jr.endGeneration(broken,
+			fmt.Errorf("%s at step %d, before the previous step was verified: %s", w, f.Step, f.Error))
 	}
 }
 
@@ -200,5 +168,5 @@ func (jr *jobRun) block(format string, args ...any) {
 		return
 	}
 	jr.unavailable = fmt.Errorf(format, args...)
-	jr.gen = nil
+	jr.endGeneration(retired, errBlocked)
 }

@@ -33,7 +33,7 @@ func addSums(p *coordpb.Plan, r *coordpb.Report) {
 // starts a generation if there is none.
 func (f *fleet) attemptStep(change func(*tracker.Worker, *coordpb.Report)) {
 	if f.leader.run.gen == nil {
-		f.leader.run.notBefore = time.Time{}
+		f.leader.run.recovery.notBefore = time.Time{}
 		f.leader.react(Event{})
 		f.react()
 	}
@@ -114,7 +114,7 @@ func TestFailureFromUnverifiedStateIsNoClaim(t *testing.T) {
 	f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Failure{Failure: m}})
 	assert.Empty(t, f.leader.run.disputes)
 
-	f.leader.run.notBefore = time.Time{}
+	f.leader.run.recovery.notBefore = time.Time{}
 	f.leader.react(Event{})
 	f.react()
 	assert.Equal(t, f.step, f.leader.run.gen.planned, "the step that failed runs ahead again")

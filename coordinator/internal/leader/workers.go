@@ -75,7 +75,7 @@ func (jr *jobRun) onReady(w *tracker.Worker, r *coordpb.Ready) {
 	jr.logger.Info("worker joined", "worker", w.ID, "host", w.Host, "engine", w.Engine,
 		"ready", len(jr.workers.Ready()), "want", jr.cfg.Nodes)
 	jr.emit("joined", w, "")
-	jr.tendSpares()
+	jr.reviewGroup()
 }
 
 // reject excludes an incompatible worker from the job. In queue mode it stays connected for later
@@ -141,6 +141,7 @@ func (l *Leader) onLeft(w *tracker.Worker, reason error) {
 // drop removes a worker and ends its generation.
 func (jr *jobRun) drop(w *tracker.Worker, reason error) {
 	jr.workers.Remove(w)
+	jr.selector.Remove(w)
 	delete(jr.spares, w)
 	if jr.eval != nil {
 		jr.eval.release(w)
@@ -154,7 +155,7 @@ func (jr *jobRun) drop(w *tracker.Worker, reason error) {
 		jr.logger.Debug("session ended before the worker was ready", "worker", w.ID, "reason", reason)
 	}
 	if jr.gen != nil && jr.gen.rank(w) >= 0 {
-		jr.endGeneration(fmt.Errorf("%s left: %w", w, reason))
+		jr.endGeneration(broken, fmt.Errorf("%s left: %w", w, reason))
 	}
 }
 

@@ -52,16 +52,16 @@ func TestUnreachableWorkerIsQuarantined(t *testing.T) {
 	for _, w := range f.sessions[:2] {
 		m := (<-w.Outbox).GetProbe()
 		require.Equalf(t, bad.Addr, m.GetMember().GetAddr(), "%s received %v", w, m)
-		assert.False(t, f.leader.run.gen.regroup, "the worker was admitted before all probes finished")
-		assert.Empty(t, namesOf(f.leader.run.gen.spareWorkers()), "the worker was admitted before all probes finished")
+		assert.Nil(t, f.leader.run.gen.regroup, "the worker was admitted before all probes finished")
+		assert.Empty(t, namesOf(f.leader.run.spareWorkers()), "the worker was admitted before all probes finished")
 		assert.Equal(t, tracker.Probing, bad.State(time.Now()),
 			"the worker was admitted or quarantined before all probes finished")
 
 		answer(w, bad, "connection refused")
 	}
 
-	assert.False(t, f.leader.run.gen.regroup, "an unreachable worker is eligible")
-	assert.Empty(t, namesOf(f.leader.run.gen.spareWorkers()), "an unreachable worker is eligible")
+	assert.Nil(t, f.leader.run.gen.regroup, "an unreachable worker is eligible")
+	assert.Empty(t, namesOf(f.leader.run.spareWorkers()), "an unreachable worker is eligible")
 	assert.Equal(t, tracker.Unreachable, bad.State(time.Now()), "an unreachable worker is eligible")
 
 	m := <-bad.Outbox
@@ -73,7 +73,7 @@ func TestUnreachableWorkerIsQuarantined(t *testing.T) {
 	good := newcomer(3)
 	answer(f.sessions[0], good, "connection refused")
 	answer(bad, good, "") // Unreachable workers also act as probers.
-	assert.True(t, slices.Contains(f.leader.run.gen.spareWorkers(), good), "one worker reaches the new one")
+	assert.True(t, slices.Contains(f.leader.run.spareWorkers(), good), "one worker reaches the new one")
 	assert.True(t, slices.Contains(f.leader.run.available(), good), "one worker reaches the new one")
 	assert.False(t, slices.Contains(f.leader.run.available(), bad), "one worker reaches the new one")
 

@@ -1,6 +1,7 @@
 package tracker
 
 import (
+	"slices"
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -28,6 +29,11 @@ func PeersOf(list []*Worker) Peers {
 		set[w] = true
 	}
 	return set
+}
+
+// Others returns the workers of list that are not in the set.
+func (peers Peers) Others(list []*Worker) []*Worker {
+	return slices.DeleteFunc(slices.Clone(list), func(w *Worker) bool { return peers[w] })
 }
 
 // links holds the measurements between one worker and its peers.

@@ -1,0 +1,123 @@
+package leader
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/tracker"
+)
+
+// contributions records which workers were assigned the micro-batches of the uncommitted steps, and
+// which have cached the results. It outlasts generations, so that a retry can reuse them.
+type contributions struct {
+	workers *tracker.Tracker
+	steps   map[ids.Step]*stepContributions
+}
+
+type stepContributions struct {
+	holders  map[int]holder // By micro-batch.
+	assigned map[*tracker.Worker][]int
+}
+
+// holder is a worker that has cached, or is computing, a micro-batch's contribution.
+type holder struct {
+	id      string
+	started bool // The computation is still in progress.
+}
+
+func (c *contributions) of(t ids.Step) *stepContributions {
+	if c.steps[t] == nil {
+		c.steps[t] = &stepContributions{holders: map[int]holder{}, assigned: map[*tracker.Worker][]int{}}
+	}
+	return c.steps[t]
+}
+
+func (c *contributions) assign(step *stepProgress) {
+	assigned := c.of(step.number).assigned
+	for _, r := range step.ranks {
+		assigned[r.worker] = append(assigned[r.worker], r.assigned...)
+	}
+}
+
+func (c *contributions) wasAssigned(t ids.Step, micro int, w *tracker.Worker) bool {
+	return c.steps[t] != nil && slices.Contains(c.steps[t].assigned[w], micro)
+}
+
+// hold records the holder of micro-batches, unless it has only started what another has finished.
+func (c *contributions) hold(t ids.Step, microBatches []int, h holder) {
+	holders := c.of(t).holders
+	for _, micro := range microBatches {
+		other := holders[micro]
+		cachedByOther := c.workers.IsReady(other.id) && !other.started
+		if !h.started || !cachedByOther {
+			holders[micro] = h
+		}
+	}
+}
+
+func (c *contributions) forget(committed ids.Step) {
+	maps.DeleteFunc(c.steps, func(t ids.Step, _ *stepContributions) bool { return t <= committed })
+}
+
+// locate maps the micro-batches of step t to the ranks that have cached them, or are
+// still computing them, from an abandoned attempt.
+func (c *contributions) locate(t ids.Step, microBatches int, members []*tracker.Worker) (held, started map[int]int) {
+	if len(c.of(t).holders) == 0 {
+		return nil, nil
+	}
+
+	ranks := make(map[string]int, len(members))
+	for r, w := range members {
+		ranks[w.ID] = r
+	}
+
+	held = map[int]int{}
+	started = map[int]int{}
+	for micro, h := range c.of(t).holders {
+		if micro >= microBatches {
+			continue
+		}
+		r, isMember := ranks[h.id]
+		if !isMember {
+			continue
+		}
+		if h.started {
+			started[micro] = r
+		} else {
+			held[micro] = r
+		}
+	}
+
+	return held, started
+}
+
+// maxCached limits the cache entries read from one message, which could otherwise block the event
+// loop with millions of them.
+const maxCached = 1 << 16
+
+// recordCached records the contributions that a worker cached under the previous leader.
+func (jr *jobRun) recordCached(w *tracker.Worker, list []*coordpb.CachedContribution) {
+	// Workers run ahead of the log by the commit window plus the commit interval. If slow uploads have
+	// spaced the commits further, the later contributions may be recomputed.
+	status := jr.node.Status()
+	last := status.Step + ids.Step(jr.cfg.CommitWindow) + ids.Step(jr.commitPolicy.interval())
+	for _, h := range list[:min(len(list), maxCached)] {
+		t := ids.Step(h.Step)
+		micro := int(h.MicroBatch)
+		if t <= status.Step || t > min(last, status.TotalSteps) {
+			continue
+		}
+		if micro < 0 || micro >= jr.kindOf(t).maxMicroBatches() {
+			continue
+		}
+
+		holders := jr.contributions.of(t).holders
+		other := holders[micro]
+		if jr.workers.IsReady(other.id) && (h.InProgress || !other.started) {
+			continue
+		}
+		holders[micro] = holder{w.ID, h.InProgress}
+	}
+}

@@ -1,0 +1,99 @@
+package selection
+
+import (
+	"fmt"
+	"time"
+)
+
+// timingWeight is the weight of the newest step in the moving averages of a Timing.
+const timingWeight = 0.125
+
+// Timing holds the durations of a gradient step, or their moving averages.
+type Timing struct {
+	Step      time.Duration // The time since the previous step completed.
+	Compute   time.Duration // The longest computation of any rank.
+	AllReduce time.Duration
+}
+
+// jobTiming holds moving averages over a job's steps. The durations restart with each group.
+type jobTiming struct {
+	Timing
+	steps  int     // The number of steps recorded.
+	tokens float64 // The cost of a global batch.
+}
+
+// RecordStep records a gradient step of the running group, whose batch had the given cost.
+func (s *Selector) RecordStep(tokens int, took Timing) {
+	g := &s.current
+	g.steps++
+	g.unreviewed++
+	g.reduces.add(took.AllReduce)
+
+	s.timing.steps++
+	average(&s.timing.tokens, float64(tokens), s.timing.steps)
+	average(&s.timing.Step, took.Step, g.steps)
+	average(&s.timing.Compute, took.Compute, g.steps)
+	average(&s.timing.AllReduce, took.AllReduce, g.steps)
+}
+
+// average adds the count-th sample to a moving average. The first samples are weighted equally.
+func average[T float64 | time.Duration](mean *T, sample T, count int) {
+	*mean += T(max(timingWeight, 1/float64(count)) * float64(sample-*mean))
+}
+
+// BusyTime returns the mean time for which a step occupies the workers, or 0 before the first.
+func (s *Selector) BusyTime() time.Duration { return s.timing.Compute + s.timing.AllReduce }
+
+// Bottleneck says what limits the running group's steps, or returns "" before the first.
+func (s *Selector) Bottleneck() string {
+	g := &s.current
+	if g.steps == 0 {
+		return ""
+	}
+
+	t := s.timing
+	rest := max(0, t.Step-s.BusyTime())
+	limit := "computation"
+	switch {
+	case t.AllReduce > max(t.Compute, rest):
+		limit = "the network"
+	case rest > t.Compute:
+		limit = "updates and commits"
+	case len(g.Members) >= s.cfg.MicroBatches:
+		limit = "the computation of one micro-batch"
+	}
+
+	allReduce := ""
+	if len(g.Members) > 1 {
+		allReduce = fmt.Sprintf("%v for the %s all-reduce, ", RoundTime(t.AllReduce), g.Algorithm)
+	}
+	return fmt.Sprintf("%s (a step takes %v to compute, %s%v to update and commit)",
+		limit, RoundTime(t.Compute), allReduce, RoundTime(rest))
+}
+
+// RoundTime rounds a duration for display.
+func RoundTime(d time.Duration) time.Duration {
+	if d < 10*time.Millisecond {
+		return d.Round(100 * time.Microsecond)
+	}
+	return d.Round(time.Millisecond)
+}
+
+// recentTimes holds the latest durations of something: at least two, and at most eight or as many
+// as take five seconds.
+type recentTimes []time.Duration
+
+func (r recentTimes) isFull() bool {
+	var sum time.Duration
+	for _, d := range r {
+		sum += d
+	}
+	return len(r) >= 8 || len(r) >= 2 && sum >= 5*time.Second
+}
+
+func (r *recentTimes) add(d time.Duration) {
+	*r = append(*r, d)
+	for (*r)[1:].isFull() {
+		*r = (*r)[1:]
+	}
+}
