@@ -91,10 +91,10 @@ linters:
               desc: a worker depends only on the coordinator's protocol
         raft:
           list-mode: lax
-          files: [$all, "!**/coordinator/replica/*.go", "!$test"]
+          files: [$all, "!**/coordinator/internal/replica/*.go", "!$test"]
           deny:
             - pkg: github.com/hashicorp/raft
-              desc: only coordinator/replica uses raft
+              desc: only coordinator/internal/replica uses raft
         flags:
           list-mode: lax
           files: [$all, "!${base-path}/cmd/**", "!$test"]

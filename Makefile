@@ -147,7 +147,7 @@ lint: cuda ## Check formatting, line lengths, import rules, vet and staticcheck.
 
 # The extended tests of these protocol packages run under the race detector, and those of the
 # simulation in sim-test.
-protocol := /(allreduce|coordinator/replica|internal/e2e/cluster)$$
+protocol := /(allreduce|coordinator/internal/replica|internal/e2e/cluster)$$
 packages = $(GO) list ./...
 
 .PHONY: extended

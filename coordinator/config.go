@@ -17,14 +17,12 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/dptune/dpt/coordinator/auth"
-	"github.com/dptune/dpt/coordinator/blobs"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/blobs"
 	"github.com/dptune/dpt/coordinator/internal/leader"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
-	"github.com/dptune/dpt/coordinator/replica"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/dial"
 )
@@ -78,7 +76,7 @@ type Config struct {
 	// StateDir holds the raft log, snapshots and large trainer states. It defaults to Out/state.
 	StateDir string
 	// Replication configures the raft peers. If it is nil, this is the only replica.
-	Replication *replica.Replication
+	Replication *Replication
 
 	// CommitEvery is the number of steps per commit, which large states increase. It defaults to 1.
 	CommitEvery int64
@@ -118,7 +116,7 @@ type Config struct {
 
 	// The remaining fields let the cluster simulation replace the environment. Leave them unset.
 	Storage Storage            // Replaces the files in StateDir.
-	Dial    replica.DialFunc   // Replaces TCP connections to other replicas.
+	Dial    DialFunc           // Replaces TCP connections to other replicas.
 	Mark    func(point string) // Called at each crash point; see [Marks].
 	// FindData maps a queued job's data path to a local directory.
 	FindData func(data string) (dir string)
@@ -197,7 +195,7 @@ func Marks() []string {
 // Storage holds the raft log, snapshots and large trainer states. The zero value uses bbolt and
 // plain files in the state directory.
 type Storage struct {
-	replica.Storage
+	RaftStorage
 	// Blobs stores the large trainer states.
 	Blobs blobs.Disk
 	// Inline is the size in bytes above which a trainer state is stored as a blob. It defaults to
@@ -244,13 +242,13 @@ func (c *Config) dialReplica(addr string) (*grpc.ClientConn, error) {
 // Result summarizes a finished job. In queue mode, only Out is set.
 type Result struct {
 	Steps       ids.Step
-	Epochs      []fsm.EpochStat
-	Evaluations []fsm.Evaluation
+	Epochs      []EpochStat
+	Evaluations []Evaluation
 	Seconds     float64 // Total time of committed steps and evaluations, across restarts.
 	// Majority holds the majority-class baseline on the evaluation split, for classification tasks.
 	Majority dataset.Metrics
 	// Untuned is the evaluation of the model without an adapter, or nil.
-	Untuned *fsm.Evaluation
+	Untuned *Evaluation
 	// Spec holds the resolved settings.
 	Spec job.Spec
 	// AdapterStep is the step that adapter.safetensors was taken from.

@@ -9,13 +9,13 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/internal/blobsync"
+	"github.com/dptune/dpt/coordinator/internal/fsm"
+	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/internal/server"
 	"github.com/dptune/dpt/coordinator/internal/statuscache"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
-	"github.com/dptune/dpt/coordinator/replica"
 	"github.com/dptune/dpt/internal/connlimit"
 	"github.com/dptune/dpt/internal/dial"
 )
@@ -126,7 +126,7 @@ func open(ctx context.Context, cfg *Config) (*process, error) {
 
 	// Open the log first, because it locks the directory against other processes.
 	var err error
-	p.node, err = replica.Open(cfg.StateDir, cfg.Storage.Storage, cfg.Replication, stateSize, cfg.Logger)
+	p.node, err = replica.Open(cfg.StateDir, cfg.Storage.RaftStorage, cfg.Replication, stateSize, cfg.Logger)
 	if err != nil {
 		return nil, err
 	}

@@ -11,12 +11,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dptune/dpt/coordinator/fsm"
-	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/entry"
+	"github.com/dptune/dpt/coordinator/internal/fsm"
+	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
+	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
-	"github.com/dptune/dpt/coordinator/replica"
 	"github.com/dptune/dpt/model/hub"
 )
 
@@ -133,7 +134,7 @@ func (p *process) resume(ctx context.Context) error {
 		entries = append(entries, entry.JobResumed(m.JobID(), m.Request().Request))
 	}
 
-	start, err := entry.JobStarted(fsm.ResumedID(m.JobID()), j, p.cfg.Storage.inline())
+	start, err := entry.JobStarted(ids.ResumedID(m.JobID()), j, p.cfg.Storage.inline())
 	if err != nil {
 		return err
 	}

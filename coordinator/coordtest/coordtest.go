@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/coordinator/replica"
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -49,3 +49,6 @@ func Start(t *testing.T, id string, join bool, options ...func(*coordinator.Conf
 	})
 	return workers.Addr().String(), raft
 }
+
+// OpenLog opens the raft log in the state directory of a stopped replica.
+var OpenLog = replica.OpenStopped

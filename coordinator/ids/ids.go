@@ -6,6 +6,8 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"strconv"
+	"strings"
 )
 
 // Step counts committed optimizer steps. Step s is the s-th update; the state "after step 0" is the
@@ -50,4 +52,18 @@ func ParseDigest(text string) (Digest, error) {
 type Blob struct {
 	Digest Digest
 	Size   int64 // The size in bytes; 0 means no blob.
+}
+
+// ResumedID returns the ID that a job gets when it is resumed: ID.1, ID.2 and so on. A final status
+// therefore remains final for each ID.
+func ResumedID(id string) string {
+	base, suffix, _ := strings.Cut(id, ".")
+	n, _ := strconv.Atoi(suffix)
+	return base + "." + strconv.Itoa(n+1)
+}
+
+// OriginalID returns the ID that a job had before it was first resumed.
+func OriginalID(id string) string {
+	base, _, _ := strings.Cut(id, ".")
+	return base
 }

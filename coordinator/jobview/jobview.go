@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/format"
 )

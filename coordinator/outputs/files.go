@@ -3,7 +3,7 @@ package outputs
 import (
 	"encoding/json"
 
-	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/job"
 )
 

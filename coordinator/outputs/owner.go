@@ -12,7 +12,7 @@ import (
 
 	"github.com/gofrs/flock"
 
-	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/redact"
@@ -70,7 +70,7 @@ func OtherOwner(dir, jobID string) (*JobFile, error) {
 	if err != nil {
 		return nil, fmt.Errorf("output directory: %w", err)
 	}
-	if f == nil || fsm.OriginalID(f.JobID) == fsm.OriginalID(jobID) {
+	if f == nil || ids.OriginalID(f.JobID) == ids.OriginalID(jobID) {
 		return nil, nil
 	}
 	return f, nil

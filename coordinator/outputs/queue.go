@@ -9,9 +9,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/internal/fsm"
+	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/coordinator/replica"
 )
 
 // loadGrace is how long a slow load may delay the outputs of other jobs.

@@ -8,8 +8,8 @@ import (
 	"os"
 	"slices"
 
-	"github.com/dptune/dpt/coordinator/fsm"
-	"github.com/dptune/dpt/coordinator/replica"
+	"github.com/dptune/dpt/coordinator/internal/fsm"
+	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/internal/fsutil"
 )
 

@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/dptune/dpt/coordinator/blobs"
-	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/blobs"
+	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/model/adapter"
 )

@@ -11,8 +11,8 @@ import (
 	"path/filepath"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/fsutil"
 )

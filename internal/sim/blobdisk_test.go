@@ -8,21 +8,21 @@ import (
 	"slices"
 	"time"
 
-	"github.com/dptune/dpt/coordinator/blobs"
+	"github.com/dptune/dpt/coordinator"
 )
 
-// blobDisk implements blobs.Disk. A crash loses files that were not synced and renamed.
+// blobDisk implements coordinator.Storage.Blobs. A crash loses files that were not synced and renamed.
 type blobDisk struct{ *mount }
 
-// List implements blobs.Disk.
+// List implements coordinator.Storage.Blobs.
 func (f blobDisk) List() ([]string, error) {
 	f.disk.mu.Lock()
 	defer f.disk.mu.Unlock()
 	return slices.Sorted(maps.Keys(f.view.files)), nil
 }
 
-// Create implements blobs.Disk.
-func (f blobDisk) Create(name string) (blobs.File, error) {
+// Create implements coordinator.Storage.Blobs.
+func (f blobDisk) Create(name string) (coordinator.BlobFile, error) {
 	f.disk.mu.Lock()
 	defer f.disk.mu.Unlock()
 	if f.writeErr != nil && !f.crashed {
@@ -31,7 +31,7 @@ func (f blobDisk) Create(name string) (blobs.File, error) {
 	return &blobFile{blobDisk: f, name: name}, nil
 }
 
-// Open implements blobs.Disk.
+// Open implements coordinator.Storage.Blobs.
 func (f blobDisk) Open(name string) (io.ReadCloser, error) {
 	f.disk.mu.Lock()
 	defer f.disk.mu.Unlock()
@@ -42,7 +42,7 @@ func (f blobDisk) Open(name string) (io.ReadCloser, error) {
 	return io.NopCloser(bytes.NewReader(data)), nil
 }
 
-// Rename implements blobs.Disk.
+// Rename implements coordinator.Storage.Blobs.
 func (f blobDisk) Rename(from, to string) error {
 	return f.update(func(d *disk) error {
 		data, ok := d.files[from]
@@ -55,7 +55,7 @@ func (f blobDisk) Rename(from, to string) error {
 	})
 }
 
-// Remove implements blobs.Disk.
+// Remove implements coordinator.Storage.Blobs.
 func (f blobDisk) Remove(name string) error {
 	return f.update(func(d *disk) error { delete(d.files, name); return nil })
 }
@@ -93,7 +93,7 @@ func (w *blobFile) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Sync implements blobs.File, with simulated latency.
+// Sync implements coordinator.BlobFile, with simulated latency.
 func (w *blobFile) Sync() error {
 	w.disk.mu.Lock()
 	took := between(w.rand, 50*time.Microsecond, 3*time.Millisecond)

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordtest"
-	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 )
@@ -16,7 +16,7 @@ type References map[string]*Reference
 
 // Reference is the result of a fault-free run.
 type Reference struct {
-	Steps     []fsm.StepRecord
+	Steps     []coordinator.StepRecord
 	History   string // Digest over all steps.
 	Adapter   string // Digest of adapter.safetensors.
 	Different bool   // The job was trained on DifferentData.
@@ -27,18 +27,18 @@ func specKey(spec []byte) string { return ids.Sum(spec).Short() }
 
 // ledger records the checker's observations of one job. It is guarded by world.mu.
 type ledger struct {
-	want      *Reference                  // Nil in the reference run itself.
-	got       *Reference                  // Nil until the job's outputs are checked.
-	steps     map[ids.Step]fsm.StepRecord // Committed steps as first seen.
-	lastKnown ids.Step                    // The highest step reported as committed.
-	mixed     bool                        // Rounding may differ from the reference run.
+	want      *Reference                          // Nil in the reference run itself.
+	got       *Reference                          // Nil until the job's outputs are checked.
+	steps     map[ids.Step]coordinator.StepRecord // Committed steps as first seen.
+	lastKnown ids.Step                            // The highest step reported as committed.
+	mixed     bool                                // Rounding may differ from the reference run.
 }
 
 // ledgerOf returns the ledger of the job with a canonical spec. w.mu is held.
 func (w *world) ledgerOf(spec []byte) *ledger {
 	key := specKey(spec)
 	if w.ledgers[key] == nil {
-		w.ledgers[key] = &ledger{want: w.References[key], steps: map[ids.Step]fsm.StepRecord{}}
+		w.ledgers[key] = &ledger{want: w.References[key], steps: map[ids.Step]coordinator.StepRecord{}}
 		w.ledgers[key].mixed = len(w.plan.OtherNumerics) > 0
 		if w.References != nil && w.References[key] == nil {
 			w.violationLocked("no reference run has the job %s", spec)
@@ -134,7 +134,7 @@ func (w *world) checkResume(p *process, g ids.Generation, after ids.Step) {
 }
 
 // checkCommit is called when a coordinator reports a committed step.
-func (w *world) checkCommit(p *process, r fsm.StepRecord) {
+func (w *world) checkCommit(p *process, r coordinator.StepRecord) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if p.dead || w.shuttingDown {

@@ -10,8 +10,8 @@ import (
 	"github.com/anishathalye/porcupine"
 	"google.golang.org/grpc/codes"
 
+	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/fsm"
 )
 
 // history records client calls for a linearizability check (Herlihy and Wing, 1990). A call without
@@ -94,7 +94,7 @@ type queue []entry
 type entry struct {
 	name   string
 	rival  bool
-	status fsm.Status
+	status coordinator.Status
 	id     string // Empty until a client has seen it.
 	step   int64  // The last step that a client has seen.
 }
@@ -103,18 +103,18 @@ func (e entry) String() string { return fmt.Sprintf("%s:%s@%d", e.name, e.status
 
 func entriesOf(jobs []*coordpb.Job) (q queue) {
 	for _, j := range jobs {
-		q = append(q, entry{name: j.Name, status: fsm.Status(j.Status), id: j.Id, step: j.Step})
+		q = append(q, entry{name: j.Name, status: coordinator.Status(j.Status), id: j.Id, step: j.Step})
 	}
 	return q
 }
 
-func isOver(s fsm.Status) bool { return s != fsm.Waiting && s != fsm.Running }
+func isOver(s coordinator.Status) bool { return s != coordinator.Waiting && s != coordinator.Running }
 
 // move sets the status of job i and moves it ahead of the queued jobs. Unless it is queued itself,
 // it also moves ahead of the running job.
-func (q queue) move(i int, status fsm.Status) queue {
+func (q queue) move(i int, status coordinator.Status) queue {
 	to := slices.IndexFunc(q, func(e entry) bool {
-		return e.status == fsm.Waiting || e.status == fsm.Running && status != fsm.Waiting
+		return e.status == coordinator.Waiting || e.status == coordinator.Running && status != coordinator.Waiting
 	})
 	e := q[i]
 	e.status = status
@@ -135,20 +135,20 @@ func (q queue) futures(blockable []string) []queue {
 		first := slices.IndexFunc(q, func(e entry) bool { return !isOver(e.status) })
 		for i := first; i >= 0 && i+1 < len(q) && slices.Contains(blockable, q[i].name); i++ {
 			overtaken := slices.Clone(q)
-			overtaken[first].status = fsm.Waiting
-			add(overtaken.move(i+1, fsm.Running))
-			add(q.move(i+1, fsm.Failed))
+			overtaken[first].status = coordinator.Waiting
+			add(overtaken.move(i+1, coordinator.Running))
+			add(q.move(i+1, coordinator.Failed))
 		}
 
 		switch {
 		case first < 0:
-		case q[first].status == fsm.Running:
-			add(q.move(first, fsm.Finished))
-			add(q.move(first, fsm.Failed))
+		case q[first].status == coordinator.Running:
+			add(q.move(first, coordinator.Finished))
+			add(q.move(first, coordinator.Failed))
 		default:
-			add(q.move(first, fsm.Running))
+			add(q.move(first, coordinator.Running))
 			for i := first; i < len(q); i++ { // A job may be displaced before its load fails.
-				add(q.move(i, fsm.Failed))
+				add(q.move(i, coordinator.Failed))
 			}
 		}
 	}
@@ -165,16 +165,16 @@ func (q queue) apply(c Call, r reply) (after queue, possible bool) {
 		after, possible = q.show(r.jobs)
 		return after, possible && r.code == codes.OK
 	case c.Method == Submit && i < 0:
-		q = append(slices.Clone(q), entry{name: c.Job, rival: c.Conflicting, status: fsm.Waiting})
+		q = append(slices.Clone(q), entry{name: c.Job, rival: c.Conflicting, status: coordinator.Waiting})
 	case c.Method == Submit && q[i].rival != c.Conflicting:
 		code = codes.AlreadyExists
 	case c.Method == Submit:
 	case i < 0:
 		code = codes.NotFound
 	case c.Method == Cancel && !isOver(q[i].status):
-		q = q.move(i, fsm.Cancelled)
-	case c.Method == Prioritize && q[i].status == fsm.Waiting:
-		q = q.move(i, fsm.Waiting)
+		q = q.move(i, coordinator.Cancelled)
+	case c.Method == Prioritize && q[i].status == coordinator.Waiting:
+		q = q.move(i, coordinator.Waiting)
 	default:
 		code = codes.FailedPrecondition
 	}

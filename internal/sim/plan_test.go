@@ -9,7 +9,6 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
-	"github.com/dptune/dpt/coordinator/replica"
 	"github.com/dptune/dpt/worker"
 )
 
@@ -22,7 +21,7 @@ type Plan struct {
 	CommitWindow int
 	Evaluate     bool
 	Head         bool // The job has a linear head, which step 1 fits in many all-reduces.
-	Compact      replica.Compaction
+	Compact      coordinator.Compaction
 	Large        bool          // All trainer states are stored as blobs.
 	Byzantine    Byzantine     // The behavior of an extra Byzantine worker, if any.
 	SlowSync     time.Duration // The maximum extra latency of a log append.
@@ -182,7 +181,7 @@ func PlanOf(seed uint64) Plan {
 
 	// Choose the storage settings.
 	if r.IntN(2) == 0 {
-		p.Compact = replica.Compaction{
+		p.Compact = coordinator.Compaction{
 			Threshold: 1 + r.Uint64N(6),
 			Trailing:  r.Uint64N(4),
 			Interval:  between(r, 20*time.Millisecond, 400*time.Millisecond),

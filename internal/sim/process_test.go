@@ -19,11 +19,9 @@ import (
 
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/auth"
-	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
-	"github.com/dptune/dpt/coordinator/replica"
 	"github.com/dptune/dpt/internal/identity/identitytest"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/worker"
@@ -254,7 +252,7 @@ func (p *process) coordinatorConfig(old *process) (cfg coordinator.Config, err e
 		Mark:             p.mark,
 		Dial:             p.dial,
 		Storage: coordinator.Storage{
-			Storage: replica.Storage{
+			RaftStorage: coordinator.RaftStorage{
 				Log:       p.mount,
 				Snapshots: snapshotStore{p.mount},
 				Compact:   w.plan.Compact,
@@ -289,9 +287,9 @@ func (p *process) coordinatorConfig(old *process) (cfg coordinator.Config, err e
 	}
 
 	if w.plan.Replicas > 1 {
-		cfg.Replication = &replica.Replication{ID: p.name, Listener: p.host.listen(raftPort), Dial: p.dial}
+		cfg.Replication = &coordinator.Replication{ID: p.name, Listener: p.host.listen(raftPort), Dial: p.dial}
 		for _, c := range w.plan.coordinators() {
-			peer := replica.Peer{ID: c, Addr: addressOf(c, raftPort).String()}
+			peer := coordinator.Peer{ID: c, Addr: addressOf(c, raftPort).String()}
 			if !w.joins[p.name] || c == p.name {
 				cfg.Replication.Peers = append(cfg.Replication.Peers, peer)
 			}
@@ -342,7 +340,7 @@ func (c *progressChecker) Start(spec job.Spec, step ids.Step) {
 	c.process.world.checkStart(c.process, spec, step)
 }
 
-func (c *progressChecker) Step(r fsm.StepRecord, _ float64) {
+func (c *progressChecker) Step(r coordinator.StepRecord, _ float64) {
 	c.process.world.checkCommit(c.process, r)
 }
 

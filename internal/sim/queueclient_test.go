@@ -15,8 +15,9 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
+	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 )
@@ -146,7 +147,7 @@ func (w *world) useQueue() {
 	}
 
 	jobs := w.call(u, Call{Method: List})
-	for slices.ContainsFunc(jobs, func(j *coordpb.Job) bool { return !isOver(fsm.Status(j.Status)) }) {
+	for slices.ContainsFunc(jobs, func(j *coordpb.Job) bool { return !isOver(coordinator.Status(j.Status)) }) {
 		for _, j := range jobs { // The files that a job started with may never return.
 			if w.plan.hasFlaw("", j.Name) && strings.Contains(j.Reason, "differs from its committed state") {
 				w.call(u, Call{Method: Cancel, Job: j.Name})
@@ -163,7 +164,7 @@ func (w *world) useQueue() {
 	for _, j := range jobs {
 		switch {
 		case w.plan.hasFlaw("", j.Name):
-		case j.Status != string(fsm.Finished):
+		case j.Status != string(coordinator.Finished):
 			w.resume(u, j, 0)
 		case j.Name == jobNames[0]:
 			w.resume(u, j, 2)
@@ -185,7 +186,7 @@ func (w *world) resume(u *client, j *coordpb.Job, epochs int32) {
 	for w.sleep(queuePoll) {
 		var list *coordpb.JobList
 		u.tryReplicas(0, func(ctx context.Context, conn *grpc.ClientConn) bool {
-			list, _ = coordpb.NewJobsClient(conn).List(ctx, &coordpb.ListJobs{Names: []string{fsm.ResumedID(j.Id)}})
+			list, _ = coordpb.NewJobsClient(conn).List(ctx, &coordpb.ListJobs{Names: []string{ids.ResumedID(j.Id)}})
 			return list != nil
 		})
 
@@ -193,7 +194,7 @@ func (w *world) resume(u *client, j *coordpb.Job, epochs int32) {
 			if now.Step < j.Step {
 				w.violation("job %s is at step %d after resuming from step %d", j.Name, now.Step, j.Step)
 			}
-			if isOver(fsm.Status(now.Status)) {
+			if isOver(coordinator.Status(now.Status)) {
 				w.checkEnded(now)
 				return
 			}
@@ -265,13 +266,13 @@ func (c Call) send(ctx context.Context, to coordpb.JobsClient, o grpc.CallOption
 // checkEnded verifies an ended job. It may fail only because of repeated crashes during loading.
 // If it finished, every replica with intact files must have the reference outputs.
 func (w *world) checkEnded(j *coordpb.Job) {
-	switch fsm.Status(j.Status) {
-	case fsm.Failed:
+	switch coordinator.Status(j.Status) {
+	case coordinator.Failed:
 		w.record("job %s has failed: %s", j.Name, j.Reason)
 		if !strings.Contains(j.Reason, "while loading the job") {
 			w.violation("job %s was lost to its environment: %q", j.Name, j.Reason)
 		}
-	case fsm.Finished:
+	case coordinator.Finished:
 		for _, name := range w.plan.coordinators() {
 			if w.mustRecord(name, j) {
 				w.awaitOutputs(name, j)

@@ -16,7 +16,6 @@ import (
 	"github.com/dptune/dpt/allreduce"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
@@ -51,7 +50,7 @@ type site struct {
 
 // siteRun is the outcome of a site's job.
 type siteRun struct {
-	steps []fsm.StepRecord
+	steps []coordinator.StepRecord
 	trace string
 
 	mu          sync.Mutex
@@ -177,7 +176,7 @@ func (r *siteRun) stepTime(after int) float64 {
 	return seconds(r.steps[after:]) / float64(len(r.steps[after:]))
 }
 
-func (r *siteRun) last() fsm.StepRecord { return r.steps[len(r.steps)-1] }
+func (r *siteRun) last() coordinator.StepRecord { return r.steps[len(r.steps)-1] }
 
 func (r *siteRun) generations() int { return strings.Count(r.trace, "starts generation") }
 

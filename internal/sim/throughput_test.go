@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/model"
 )
@@ -38,7 +38,7 @@ type workload struct {
 }
 
 // runPlan runs the job and returns its settings and its steps.
-func (s workload) runPlan(t *testing.T) (job.Settings, []fsm.StepRecord) {
+func (s workload) runPlan(t *testing.T) (job.Settings, []coordinator.StepRecord) {
 	t.Helper()
 	plan := Plan{Seed: 1, Replicas: 1, Workers: len(s.slowBy), CommitEvery: 1, CommitWindow: 1, Faults: s.faults}
 	change := func(set *job.Settings) {
@@ -74,7 +74,7 @@ func (s workload) runPlan(t *testing.T) (job.Settings, []fsm.StepRecord) {
 
 // ideals returns the seconds that steps take at best, if the work is divisible and if it is not.
 func (s workload) ideals(
-	t *testing.T, settings job.Settings, steps []fsm.StepRecord,
+	t *testing.T, settings job.Settings, steps []coordinator.StepRecord,
 ) (divisible, whole float64) {
 	t.Helper()
 	job, err := job.Load(settings, (&process{world: &world{}}).logger())
@@ -137,7 +137,7 @@ func best(costs []int, speeds []float64) float64 {
 	return least
 }
 
-func seconds(steps []fsm.StepRecord) (sum float64) {
+func seconds(steps []coordinator.StepRecord) (sum float64) {
 	for _, r := range steps {
 		sum += r.Seconds
 	}
@@ -190,7 +190,7 @@ func TestThroughputAfterASpeedChanges(t *testing.T) {
 
 	settings, steps := s.runPlan(t)
 	var at float64
-	var before, during, after []fsm.StepRecord
+	var before, during, after []coordinator.StepRecord
 	slow := workload{slowBy: []int{1, 1, 1, 3}}
 
 	for _, r := range steps[warmUp:] {
@@ -207,7 +207,7 @@ func TestThroughputAfterASpeedChanges(t *testing.T) {
 
 	for name, c := range map[string]struct {
 		shape workload
-		steps []fsm.StepRecord
+		steps []coordinator.StepRecord
 	}{"before": {s, before}, "while it is slow": {slow, during}, "after": {s, after}} {
 		require.NotEmptyf(t, c.steps, "no steps %s, in all %.1f s", name, at)
 

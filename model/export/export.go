@@ -13,7 +13,7 @@ import (
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
-	"github.com/dptune/dpt/model/gguf"
+	"github.com/dptune/dpt/model/internal/gguf"
 	"github.com/dptune/dpt/model/nn"
 )
 

@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/model/checkpoint"
-	"github.com/dptune/dpt/model/gguf"
+	"github.com/dptune/dpt/model/internal/gguf"
 )
 
 // ggufNames converts the tensor names of Transformers to those of llama.cpp.

@@ -15,11 +15,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator"
-	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
-	"github.com/dptune/dpt/coordinator/replica"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/adapter"
 )
@@ -69,7 +67,7 @@ func TestUpgrade(t *testing.T) {
 	before, err := os.ReadFile(out + "/state/raft.db")
 	must(err)
 	_, err = train(out)
-	assert.ErrorIs(t, err, replica.ErrFormat)
+	assert.ErrorIs(t, err, coordinator.ErrFormat)
 
 	after, _ := os.ReadFile(out + "/state/raft.db")
 	assert.Equal(t, after, before, "a rejected log was modified")
@@ -102,7 +100,7 @@ func TestUpgradeUnfinishedJob(t *testing.T) {
 // trainLosses finishes a job and returns the losses of its new steps.
 func trainLosses(t *testing.T, cfg coordinator.Config) (losses []float64) {
 	t.Helper()
-	cfg.Observer.Step = func(r fsm.StepRecord, _ float64) { losses = append(losses, r.Loss()) }
+	cfg.Observer.Step = func(r coordinator.StepRecord, _ float64) { losses = append(losses, r.Loss()) }
 	_, err := Train(t.Context(), Config{Config: cfg})
 	require.NoError(t, err)
 	return losses
@@ -126,7 +124,7 @@ func writeUnfinishedFixture(t *testing.T, dir string) {
 	defer stop()
 
 	cfg := coordinator.Config{Settings: s, Request: &s, Out: dir}
-	cfg.Observer.Step = func(r fsm.StepRecord, _ float64) {
+	cfg.Observer.Step = func(r coordinator.StepRecord, _ float64) {
 		if r.Step == 2 {
 			stop()
 		}

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/coordinator/replica"
+	"github.com/dptune/dpt/coordinator"
 )
 
 func recoverCommand() *cli.Command {
@@ -25,7 +25,7 @@ func recoverCommand() *cli.Command {
 	log.Bind(g)
 
 	cmd.Run = func(_ context.Context, std cli.IO) error {
-		r, err := replica.Recover(dir, log.Logger(std.Err))
+		r, err := coordinator.Recover(dir, log.Logger(std.Err))
 		if err != nil {
 			return err
 		}

@@ -16,8 +16,8 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/coordinator/sweep/report"
@@ -89,7 +89,7 @@ func (c sweepCell) Done() bool {
 	return slices.ContainsFunc(c.Runs, sweepRun.scored)
 }
 
-func (r sweepRun) scored() bool { return r.Status == string(fsm.Finished) && r.Best != nil }
+func (r sweepRun) scored() bool { return r.Status == string(coordinator.Finished) && r.Best != nil }
 
 // Title returns the run's tooltip.
 func (r sweepRun) Title() string {
@@ -249,7 +249,7 @@ func tablesOf(jobs []*coordpb.Job) (tables []*sweepTable) {
 
 		row.Cells[column].Runs = append(row.Cells[column].Runs, r.sweepRun)
 		t.Total++
-		if r.Status == string(fsm.Finished) {
+		if r.Status == string(coordinator.Finished) {
 			t.Done++
 		}
 	}

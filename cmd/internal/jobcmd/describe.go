@@ -13,9 +13,9 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/coordinator/rundir"
 	"github.com/dptune/dpt/internal/format"
@@ -72,7 +72,7 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 		row("Reason", "%s", strings.Join(strings.Fields(j.Reason), " "))
 	}
 
-	running := j.Status == string(fsm.Running)
+	running := j.Status == string(coordinator.Running)
 	if j.TotalSteps > 0 {
 		if j.OnlyFitsHead() {
 			row("Progress", "%s", jobview.Position(j, j.Progress()))

@@ -8,8 +8,8 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/client"
-	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/rundir"
 )
@@ -81,7 +81,7 @@ func selectJob(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, c *c
 	}
 
 	j := rundir.FromList(list).Latest()
-	if j == nil || j.Status == string(fsm.Waiting) {
+	if j == nil || j.Status == string(coordinator.Waiting) {
 		return "", fmt.Errorf("--out %s: no job has started yet", f.Dir)
 	}
 	return j.Id, nil

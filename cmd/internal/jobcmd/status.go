@@ -15,9 +15,9 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/coordinator/rundir"
 	"github.com/dptune/dpt/internal/format"
@@ -252,7 +252,7 @@ func writeJobLines(w io.Writer, s *rundir.Status) error {
 		if s.RunNumbers != nil {
 			line.Run = s.RunNumbers[i]
 		}
-		if j.Status == string(fsm.Running) {
+		if j.Status == string(coordinator.Running) {
 			line.Waiting = s.Cluster.GetWaiting()
 			line.Bottleneck = s.Cluster.GetBottleneck()
 			line.Spares = sparesOf(s.Cluster)

@@ -9,8 +9,8 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/progress"
+	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/format"
@@ -89,7 +89,7 @@ func reportStopped(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, 
 		return err
 	}
 	j := s.Latest()
-	if j == nil || j.Status == outputs.Stopped || j.Status == string(fsm.Waiting) {
+	if j == nil || j.Status == outputs.Stopped || j.Status == string(coordinator.Waiting) {
 		return fmt.Errorf("--out %s: no coordinator is running; rerun the training command to resume", f.Dir)
 	}
 	return reportEnd(w, j)
@@ -98,7 +98,7 @@ func reportStopped(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, 
 // reportEnd prints the outcome of a finished job. For any other, it returns a permanent error.
 func reportEnd(w io.Writer, j *coordpb.Job) error {
 	switch {
-	case j.Status == string(fsm.Finished):
+	case j.Status == string(coordinator.Finished):
 		_, err := fmt.Fprintln(cli.Printable(w), describeEnd(j))
 		return err
 	case j.Reason != "":

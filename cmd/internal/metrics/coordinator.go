@@ -8,7 +8,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/dptune/dpt/coordinator"
-	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/model/tiny"
@@ -100,14 +99,14 @@ func (c *Coordinator) Observer() coordinator.Observer {
 			c.spec = &spec
 			c.step = 0
 		},
-		Step: func(r fsm.StepRecord, tokensPerSecond float64) {
+		Step: func(r coordinator.StepRecord, tokensPerSecond float64) {
 			c.steps.Observe(r.Seconds)
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			c.step = r.Step
 			c.speed = tokensPerSecond
 		},
-		Evaluation: func(e fsm.Evaluation) { c.evaluations.Observe(e.Seconds) },
+		Evaluation: func(e coordinator.Evaluation) { c.evaluations.Observe(e.Seconds) },
 		Committed:  func(latency time.Duration) { c.commits.Observe(latency.Seconds()) },
 	}
 }
@@ -147,7 +146,9 @@ func (c *Coordinator) Collect(to chan<- prometheus.Metric) {
 		}
 	}
 
-	for _, status := range []fsm.Status{fsm.Waiting, fsm.Running, fsm.Finished, fsm.Failed, fsm.Cancelled} {
+	for _, status := range []coordinator.Status{
+		coordinator.Waiting, coordinator.Running, coordinator.Finished, coordinator.Failed, coordinator.Cancelled,
+	} {
 		send("dpt_jobs", float64(s.Jobs[status]), string(status))
 	}
 

@@ -16,9 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator"
-	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/coordinator/replica"
 	"github.com/dptune/dpt/worker"
 )
 
@@ -28,16 +26,16 @@ func filled() (*Coordinator, *Worker) {
 	o := c.Observer()
 	o.Opened(func() coordinator.ReplicaState {
 		return coordinator.ReplicaState{
-			ID: "a", Leader: "a", Leads: true, Replicas: []replica.Member{{ID: "a"}, {ID: "b", Lag: 3}},
+			ID: "a", Leader: "a", Leads: true, Replicas: []coordinator.Member{{ID: "a"}, {ID: "b", Lag: 3}},
 			Job: "<job>", Step: 7, TotalSteps: 9,
-			Last:       &fsm.StepRecord{Step: 7, LossSum: 1, Tokens: 3, LearningRate: .1, GradNorm: 2},
-			Evaluation: &fsm.Evaluation{Step: 6, Split: "val", Loss: .7, Score: 98.8},
-			Best:       &fsm.Best{Step: 3, Score: 99.6},
+			Last:       &coordinator.StepRecord{Step: 7, LossSum: 1, Tokens: 3, LearningRate: .1, GradNorm: 2},
+			Evaluation: &coordinator.Evaluation{Step: 6, Split: "val", Loss: .7, Score: 98.8},
+			Best:       &coordinator.Best{Step: 3, Score: 99.6},
 		}
 	})
 
 	o.JobStarted(job.Spec{}, 0)
-	o.Step(fsm.StepRecord{Step: 7, Seconds: .5}, 1234.5)
+	o.Step(coordinator.StepRecord{Step: 7, Seconds: .5}, 1234.5)
 	o.Committed(time.Millisecond)
 	w := NewWorker()
 	w.Joined(true)

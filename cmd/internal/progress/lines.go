@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/fsm"
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/tiny"
@@ -133,7 +133,7 @@ func (l *Lines) stepAttr(step int64) slog.Attr {
 func (l *Lines) loggedBefore(e *coordpb.JobEvaluation) bool {
 	return slices.ContainsFunc(l.Previous, func(j *coordpb.Job) bool {
 		n := len(j.Evaluations)
-		return n > 0 && e.Step <= j.Evaluations[n-1].Step && fsm.OriginalID(j.Id) == fsm.OriginalID(l.job.GetId())
+		return n > 0 && e.Step <= j.Evaluations[n-1].Step && ids.OriginalID(j.Id) == ids.OriginalID(l.job.GetId())
 	})
 }
 

@@ -33,7 +33,6 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
-	"github.com/dptune/dpt/coordinator/replica"
 	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/internal/dial"
 	"github.com/dptune/dpt/internal/sysmem"
@@ -80,7 +79,7 @@ func defaults() (coordinator.Config, options) {
 		Nodes: 1, MinNodes: 1, CommitEvery: 1, CommitWindow: 1, AllReduce: "auto",
 		HeartbeatTimeout: coordinator.DefaultHeartbeatTimeout, StepTimeout: coordinator.DefaultStepTimeout,
 	}
-	return cfg, options{listen: "127.0.0.1:7070", replicas: defaultReplicas, election: replica.DefaultElectionTimeout}
+	return cfg, options{listen: "127.0.0.1:7070", replicas: defaultReplicas, election: coordinator.DefaultElectionTimeout}
 }
 
 func build(bind binder) *cli.Command {
@@ -520,7 +519,7 @@ func withRemedy(err error) error {
 func isPermanent(err error) bool {
 	_, failed := errors.AsType[*coordinator.FailedError](err)
 	_, unusable := errors.AsType[*coordinator.LoadError](err)
-	return failed || unusable || errors.Is(err, replica.ErrOtherCA)
+	return failed || unusable || errors.Is(err, coordinator.ErrOtherCA)
 }
 
 // checkLocal verifies that the certificate suits local workers and the address that they dial.

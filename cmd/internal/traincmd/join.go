@@ -16,7 +16,6 @@ import (
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/replica"
 	"github.com/dptune/dpt/internal/dial"
 )
 
@@ -101,9 +100,9 @@ func (o *options) explainOtherCA(err error) error {
 	case !o.security.Automatic() || !auth.IsUnknownCA(err):
 		return err
 	case o.secret == nil:
-		return fmt.Errorf("%w, and this one has no secret; %s", replica.ErrOtherCA, secretRemedy)
+		return fmt.Errorf("%w, and this one has no secret; %s", coordinator.ErrOtherCA, secretRemedy)
 	}
-	return fmt.Errorf("%w, so their secrets differ or one has none; %s", replica.ErrOtherCA, secretRemedy)
+	return fmt.Errorf("%w, so their secrets differ or one has none; %s", coordinator.ErrOtherCA, secretRemedy)
 }
 
 // announceToken waits for a leader, and has it store the preset token or, if that is nil, create

@@ -15,7 +15,6 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/coordinator"
-	"github.com/dptune/dpt/coordinator/replica"
 	"github.com/dptune/dpt/internal/certs"
 )
 
@@ -99,7 +98,7 @@ func (o *options) replication(cmd *cli.Command, cfg *coordinator.Config) error {
 		return cmd.Usagef("--peers requires --id")
 	}
 
-	config := &replica.Replication{ID: o.id, Join: o.join, ElectionTimeout: o.election}
+	config := &coordinator.Replication{ID: o.id, Join: o.join, ElectionTimeout: o.election}
 	own := ""
 	seen := map[string]bool{}
 	for _, v := range o.peers {
@@ -117,7 +116,7 @@ func (o *options) replication(cmd *cli.Command, cfg *coordinator.Config) error {
 		if err := o.security.Check(cmd, flags.Address{Flag: "peers", Addr: addr}); err != nil {
 			return err
 		}
-		config.Peers = append(config.Peers, replica.Peer{ID: id, Addr: addr})
+		config.Peers = append(config.Peers, coordinator.Peer{ID: id, Addr: addr})
 	}
 
 	if own == "" {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/adapter"
@@ -39,7 +38,7 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 		return nil
 	}
 
-	rowOf := func(name string, e fsm.Evaluation) scoreRow {
+	rowOf := func(name string, e coordinator.Evaluation) scoreRow {
 		row := scoreRow{name: name, loss: fmt.Sprintf("%.4f", e.Loss)}
 		if e.Examples < int64(res.Spec.EvalExamples) {
 			row.name += fmt.Sprintf(", sample of %d", e.Examples)
@@ -76,7 +75,7 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 			best = rowOf(name, e)
 
 			if res.Untuned != nil && len(e.BaselineSampleMetrics) > 0 {
-				sample := fsm.Evaluation{Metrics: e.BaselineSampleMetrics, Examples: res.Untuned.Examples}
+				sample := coordinator.Evaluation{Metrics: e.BaselineSampleMetrics, Examples: res.Untuned.Examples}
 				part := rowOf(best.name, sample)
 				part.loss = ""
 				baselines[len(baselines)-1].rival = part.metrics

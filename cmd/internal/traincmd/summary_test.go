@@ -12,7 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator"
-	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/adapter"
@@ -21,8 +20,8 @@ import (
 // The summary compares the best metrics with the initial ones and the majority baseline.
 func TestSummary(t *testing.T) {
 	res := &coordinator.Result{
-		Steps: 40, AdapterStep: 20, Out: "out", Epochs: []fsm.EpochStat{{}},
-		Evaluations: []fsm.Evaluation{
+		Steps: 40, AdapterStep: 20, Out: "out", Epochs: []coordinator.EpochStat{{}},
+		Evaluations: []coordinator.Evaluation{
 			{Step: 0, Split: "val", Examples: 8, Loss: 2, Metrics: json.RawMessage(`{"accuracy":25}`)},
 			{Step: 20, Split: "val", Examples: 8, Loss: 1, Metrics: json.RawMessage(`{"accuracy":87.5}`)},
 			{Step: 40, Split: "val", Examples: 8, Loss: 1.5, Metrics: json.RawMessage(`{"accuracy":75}`)},
@@ -43,7 +42,7 @@ func TestSummary(t *testing.T) {
 	// Without an evaluation at step 0, no score is presented as the initial one.
 	res.Majority = nil
 	res.Evaluations = res.Evaluations[1:]
-	res.Untuned = &fsm.Evaluation{Loss: 3, Metrics: json.RawMessage(`{"accuracy":90}`)}
+	res.Untuned = &coordinator.Evaluation{Loss: 3, Metrics: json.RawMessage(`{"accuracy":90}`)}
 	res.Spec = job.Spec{Template: "paper", UntunedTemplate: "t5"}
 	text.Reset()
 	require.NoError(t, summarize(&text, job.PaperSettings(), res, 90*time.Second, false))
@@ -57,7 +56,7 @@ func TestSummary(t *testing.T) {
 	}
 
 	// A sampled baseline is compared with the same examples, and not with the whole split's 87.5.
-	best := slices.IndexFunc(res.Evaluations, func(e fsm.Evaluation) bool { return e.Step == res.AdapterStep })
+	best := slices.IndexFunc(res.Evaluations, func(e coordinator.Evaluation) bool { return e.Step == res.AdapterStep })
 	res.Spec.EvalExamples = 8
 	res.Untuned.Examples = 4
 	res.Evaluations[best].Examples = 8

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/dptune/dpt/coordinator/blobs"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/blobs"
 	"github.com/dptune/dpt/model/optim"
 )
 

@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/internal/replicatest"
-	"github.com/dptune/dpt/coordinator/replica"
 )
 
 // BenchmarkCommit measures the commit latency of T5-Large's trainer state, with replicas that share

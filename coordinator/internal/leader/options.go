@@ -6,9 +6,9 @@ import (
 
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/blobsync"
+	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/internal/statuscache"
 	"github.com/dptune/dpt/coordinator/outputs"
-	"github.com/dptune/dpt/coordinator/replica"
 )
 
 // Options configures a [Leader]. Fields without a comment are documented in coordinator.Config.

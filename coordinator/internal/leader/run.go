@@ -9,10 +9,10 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/audit"
 	"github.com/dptune/dpt/coordinator/internal/entry"
+	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/internal/selection"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/coordinator/replica"
 )
 
 // jobRun is the leader's unreplicated state for one job.

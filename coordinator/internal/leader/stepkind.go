@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/fsm"
-	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/audit"
+	"github.com/dptune/dpt/coordinator/internal/fsm"
+	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/internal/selection"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/model/adapter"

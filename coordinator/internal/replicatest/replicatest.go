@@ -9,9 +9,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/ids"
-	"github.com/dptune/dpt/coordinator/replica"
+	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
+	"github.com/dptune/dpt/coordinator/internal/replica"
 )
 
 // OpenLeader opens a single-node replica and waits until it is the leader. The caller closes it.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/internal/leader"
-	"github.com/dptune/dpt/coordinator/replica"
+	"github.com/dptune/dpt/coordinator/internal/replica"
 )
 
 // Members implements coordpb.ReplicasServer.

@@ -16,10 +16,10 @@ import (
 
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/fsm"
-	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/internal/entry"
-	"github.com/dptune/dpt/coordinator/replica"
+	"github.com/dptune/dpt/coordinator/internal/fsm"
+	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
+	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/internal/connlimit"
 )
 

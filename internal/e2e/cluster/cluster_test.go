@@ -21,7 +21,6 @@ import (
 
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordtest"
-	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
@@ -77,7 +76,7 @@ type stepWatcher struct {
 	steps chan ids.Step
 }
 
-func (w stepWatcher) Step(r fsm.StepRecord, _ float64) {
+func (w stepWatcher) Step(r coordinator.StepRecord, _ float64) {
 	select {
 	case w.steps <- r.Step:
 	default:

@@ -6,7 +6,7 @@ import (
 	"net"
 	"sync"
 
-	"github.com/dptune/dpt/coordinator/replica"
+	"github.com/dptune/dpt/coordinator"
 )
 
 // faultyNetwork tracks connections over loopback, so that a test can cut off a host by name.
@@ -44,7 +44,7 @@ func (n *faultyNetwork) track(c net.Conn, from, to string) (net.Conn, error) {
 }
 
 // dialFrom returns a function that dials from the named host.
-func (n *faultyNetwork) dialFrom(from string) replica.DialFunc {
+func (n *faultyNetwork) dialFrom(from string) coordinator.DialFunc {
 	return func(ctx context.Context, addr string) (net.Conn, error) {
 		var d net.Dialer
 		c, err := d.DialContext(ctx, "tcp", addr)

@@ -24,7 +24,6 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
-	"github.com/dptune/dpt/coordinator/replica"
 	"github.com/dptune/dpt/worker"
 )
 
@@ -46,7 +45,7 @@ type replicaSet struct {
 	raftNetwork   *faultyNetwork            // between replicas
 	workerNetwork *faultyNetwork            // from workers
 	dir           string                    // holds the replicas' output directories
-	peers         []replica.Peer
+	peers         []coordinator.Peer
 	members       map[string]*member
 	wg            sync.WaitGroup // counts the running replicas
 
@@ -81,7 +80,7 @@ func newReplicaSet(t *testing.T, s job.Settings, ids ...string) *replicaSet {
 
 	for _, id := range ids {
 		c.reserve(id)
-		c.peers = append(c.peers, replica.Peer{ID: id, Addr: c.members[id].raftAddr})
+		c.peers = append(c.peers, coordinator.Peer{ID: id, Addr: c.members[id].raftAddr})
 	}
 	t.Cleanup(func() {
 		for _, s := range c.members {
@@ -189,7 +188,7 @@ func (c *replicaSet) start(replicas ...string) {
 
 		peers := c.peers
 		if s.join {
-			peers = []replica.Peer{{ID: id, Addr: s.raftAddr}}
+			peers = []coordinator.Peer{{ID: id, Addr: s.raftAddr}}
 		}
 
 		cfg := coordinator.Config{
@@ -208,7 +207,7 @@ func (c *replicaSet) start(replicas ...string) {
 				Step:   stepWatcher{steps: s.steps}.Step,
 				Opened: func(state func() coordinator.ReplicaState) { s.state.Store(&state) },
 			},
-			Replication: &replica.Replication{
+			Replication: &coordinator.Replication{
 				ID:              id,
 				Peers:           peers,
 				Join:            s.join,

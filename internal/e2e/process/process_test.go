@@ -20,8 +20,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/coordinator/coordtest"
 	"github.com/dptune/dpt/coordinator/outputs"
-	"github.com/dptune/dpt/coordinator/replica"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/modeltest"
@@ -237,7 +237,7 @@ func checkStopped(t *testing.T, out string) {
 	assert.False(t, job.Finished, "job.json of a stopped job")
 	assert.Equal(t, job.Step, job.AdapterStep, "job.json of a stopped job")
 
-	log, err := replica.OpenStopped(filepath.Join(out, "state"), slog.New(slog.DiscardHandler))
+	log, err := coordtest.OpenLog(filepath.Join(out, "state"), slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	defer log.Close()
 	written, err := adapter.Read(filepath.Join(out, "adapter.safetensors"))

@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 
-	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
 )
 
 func TestStale(t *testing.T) {
@@ -96,7 +96,7 @@ func TestExtendAfterEarlyStop(t *testing.T) {
 		evaluation(0, 2), step(1, 1), evaluation(1, 1), finishEarly())
 	resume := &fsmpb.JobResumed{JobId: m.JobID(), Request: []byte("{}")}
 	start := impatient(20, 1)
-	start.GetJobStarted().JobId = ResumedID(m.JobID())
+	start.GetJobStarted().JobId = ids.ResumedID(m.JobID())
 	mustApply(t, m, &fsmpb.Entry{Body: &fsmpb.Entry_JobResumed{JobResumed: resume}})
 
 	for _, n := range []*Machine{m, restored(t, m)} {

@@ -2130,7 +2130,7 @@ const file_fsm_proto_rawDesc = "" +
 	"\n" +
 	"mixed_from\x18! \x01(\x03R\tmixedFrom\x12#\n" +
 	"\rpatience_from\x18\" \x01(\x03R\fpatienceFrom\x120\n" +
-	"\x06tokens\x18# \x03(\v2\x18.dpt.fsm.v1.TokenCreatedR\x06tokensB-Z+github.com/dptune/dpt/coordinator/fsm/fsmpbb\x06proto3"
+	"\x06tokens\x18# \x03(\v2\x18.dpt.fsm.v1.TokenCreatedR\x06tokensB6Z4github.com/dptune/dpt/coordinator/internal/fsm/fsmpbb\x06proto3"
 
 var (
 	file_fsm_proto_rawDescOnce sync.Once

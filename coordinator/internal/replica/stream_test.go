@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/internal/replicatest"
-	"github.com/dptune/dpt/coordinator/replica"
 )
 
 // A client that is not a replica is rejected without affecting the replica.

@@ -31,8 +31,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
 )
 
 // snapshotVersion changes when an older build would misread a snapshot.

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/ids"
-	"github.com/dptune/dpt/coordinator/replica"
+	"github.com/dptune/dpt/coordinator/internal/replica"
 )
 
 // A replica that lost its disk must neither bootstrap nor form a quorum that lacks acknowledged

@@ -2,12 +2,11 @@ package fsm
 
 import (
 	"slices"
-	"strconv"
-	"strings"
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
 )
 
 // Checkpoint returns the read-only state of a queued job that has run before, or nil.
@@ -31,20 +30,6 @@ func withCheckpoint(q Queued, m Machine) Queued {
 	return q
 }
 
-// ResumedID returns the ID that a job gets when it is resumed: ID.1, ID.2 and so on. A final status
-// therefore remains final for each ID.
-func ResumedID(id string) string {
-	base, suffix, _ := strings.Cut(id, ".")
-	n, _ := strconv.Atoi(suffix)
-	return base + "." + strconv.Itoa(n+1)
-}
-
-// OriginalID returns the ID that a job had before it was first resumed.
-func OriginalID(id string) string {
-	base, _, _ := strings.Cut(id, ".")
-	return base
-}
-
 // resumeJob moves an ended job to the end of the queue.
 func resumeJob(m *Machine, e *fsmpb.JobResumed) error {
 	i := slices.IndexFunc(m.ended, func(o *Ended) bool { return o.ID == e.JobId })
@@ -60,7 +45,7 @@ func resumeJob(m *Machine, e *fsmpb.JobResumed) error {
 	}
 
 	ended := m.ended[i]
-	q := Queued{ID: ResumedID(ended.ID), Name: ended.Name, Request: e.Request}
+	q := Queued{ID: ids.ResumedID(ended.ID), Name: ended.Name, Request: e.Request}
 	switch {
 	case ended.archive != nil:
 		q = withCheckpoint(q, *ended.archive)

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
+	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
 )
 
 // Entries and snapshots consist of a format byte, a little-endian CRC-32C and a protobuf message.

@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/assert"
 
-	"github.com/dptune/dpt/coordinator/replica"
+	"github.com/dptune/dpt/coordinator/internal/replica"
 )
 
 var header = raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("c"), Addr: []byte("c")}

@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/internal/replicatest"
-	"github.com/dptune/dpt/coordinator/replica"
 )
 
 // replicaSet manages replicas with persistent directories. A symbolic address such as a:1 maps to

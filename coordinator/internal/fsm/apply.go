@@ -5,8 +5,8 @@ import (
 	"math"
 	"slices"
 
-	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
 )
 
 // Apply decodes and applies an entry produced by [Encode]. Errors leave the machine unchanged.

@@ -4,8 +4,8 @@ import (
 	"math"
 	"slices"
 
-	"github.com/dptune/dpt/coordinator/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
 )
 
 // maxTokens limits the number of stored join tokens.

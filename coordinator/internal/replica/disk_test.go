@@ -13,10 +13,10 @@ import (
 	"github.com/stretchr/testify/require"
 	bbolterrors "go.etcd.io/bbolt/errors"
 
-	"github.com/dptune/dpt/coordinator/fsm"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/fsm"
+	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/internal/replicatest"
-	"github.com/dptune/dpt/coordinator/replica"
 	"github.com/dptune/dpt/internal/testutil"
 )
 

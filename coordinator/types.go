@@ -1,0 +1,54 @@
+package coordinator
+
+import (
+	"log/slog"
+
+	"github.com/dptune/dpt/coordinator/internal/blobs"
+	"github.com/dptune/dpt/coordinator/internal/fsm"
+	"github.com/dptune/dpt/coordinator/internal/replica"
+)
+
+// These types describe a job in [Result], [Observer] and [ReplicaState].
+type (
+	Status     = fsm.Status
+	StepRecord = fsm.StepRecord
+	EpochStat  = fsm.EpochStat
+	Evaluation = fsm.Evaluation
+	Best       = fsm.Best
+)
+
+// These are the statuses of a job. The last three are terminal.
+const (
+	Waiting   = fsm.Waiting
+	Running   = fsm.Running
+	Finished  = fsm.Finished
+	Failed    = fsm.Failed
+	Cancelled = fsm.Cancelled
+)
+
+// These types describe the replicas and their storage in [Config] and [ReplicaState].
+type (
+	Replication = replica.Replication
+	Peer        = replica.Peer
+	Member      = replica.Member
+	DialFunc    = replica.DialFunc
+	RaftStorage = replica.Storage
+	Compaction  = replica.Compaction
+	BlobFile    = blobs.File
+)
+
+// DefaultElectionTimeout is the default of Replication.ElectionTimeout.
+const DefaultElectionTimeout = replica.DefaultElectionTimeout
+
+var (
+	// ErrOtherCA reports that the other replicas trust a different CA.
+	ErrOtherCA = replica.ErrOtherCA
+	// ErrFormat reports a state directory that this version cannot read.
+	ErrFormat = replica.ErrFormat
+)
+
+// Recover converts the state directory of a stopped replica to that of a standalone coordinator,
+// after the permanent loss of a majority.
+func Recover(dir string, logger *slog.Logger) (replica.Recovered, error) {
+	return replica.Recover(dir, logger)
+}
