@@ -1,0 +1,192 @@
+#!/usr/bin/env python3
+"""Runs the experiments of docs/results/defaults, one single-threaded run at a time.
+
+    experiments.py DPT DATA WORK [EXPERIMENT...]
+
+DPT is the program, DATA holds superglue/, trec/, banking77/ and disfl-qa/, and WORK is a scratch
+directory. Each run appends a line to runs.jsonl, and runs that are already there are skipped, so
+the same command resumes. Run experiments_report.py afterward to update the tables.
+"""
+
+import argparse
+import csv
+import json
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+RESULTS = Path(__file__).resolve().parents[3] / "docs/results/defaults/runs.jsonl"
+
+TREC_LABELS = ["description", "entity", "abbreviation", "person", "location", "number"]
+RATES = [0.0001, 0.0003, 0.001, 0.003, 0.01, 0.03, 0.1, 0.3, 1, 3, 10, 30, 100, 300, 1000]
+PAPER_RATE = 0.3
+COLUMNS = "--text-column source --target-column target"
+
+
+def read_csv(path):
+    with path.open(newline="") as file:
+        return list(csv.DictReader(file))
+
+
+def read_lines(path):
+    return [json.loads(line) for line in path.read_text().splitlines()]
+
+
+def hold_out(rows):
+    """Moves every tenth training row to the validation split."""
+    return {"train": [row for i, row in enumerate(rows) if i % 10], "val": rows[::10]}
+
+
+def trec(data):
+    def read(split):
+        return [{"source": row["text"], "target": TREC_LABELS[int(row["label"])]}
+                for row in read_csv(data / f"trec/{split}.csv")]
+
+    return {**hold_out(read("train")), "test": read("test")}
+
+
+def banking77(data):
+    def read(split):
+        return [{"source": row["text"], "target": row["category"].replace("_", " ")}
+                for row in read_csv(data / f"banking77/{split}.csv")]
+
+    return {**hold_out(read("train")), "test": read("test")}
+
+
+def disfl(data):
+    def read(split):
+        rows = json.loads((data / f"disfl-qa/{split}.json").read_text()).values()
+        return [{"source": row["disfluent"], "target": row["original"]} for row in rows]
+
+    return {"train": read("train"), "val": read("dev"), "test": read("test")}
+
+
+def wic_holdout(data):
+    return hold_out(read_lines(data / "superglue/WiC/train.jsonl"))
+
+
+DERIVED = {derive.__name__: derive for derive in (trec, banking77, disfl, wic_holdout)}
+
+
+class Runner:
+    """Returns the result of a run, and trains only if the results file lacks it."""
+
+    def __init__(self, options):
+        self.options = options
+        self.trained = 0
+
+    def __call__(self, data, flags):
+        results = self.options.results
+        for result in read_lines(results) if results.exists() else []:
+            if (result["data"], result["flags"]) == (data, flags):
+                return result
+        if self.trained == self.options.limit:
+            sys.exit(0)
+
+        print(data, flags, flush=True)
+        result = self.train(data, flags)
+        with results.open("a") as file:
+            file.write(json.dumps(result) + "\n")
+        self.trained += 1
+        return result
+
+    def prepare(self, name):
+        """Returns the directory of a data set."""
+        if name not in DERIVED:
+            return self.options.data / name
+        directory = self.options.work / name
+        directory.mkdir(parents=True, exist_ok=True)
+        for split, rows in DERIVED[name](self.options.data).items():
+            (directory / f"{split}.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+        return directory
+
+    def dpt(self, *args):
+        """Returns the output and the CPU seconds of a command."""
+        before = os.times()
+        output = subprocess.check_output([self.options.dpt, *args, "--threads", "1"], text=True)
+        after = os.times()
+        return output, after.children_user + after.children_system - before.children_user - before.children_system
+
+    def train(self, data, flags):
+        directory = self.prepare(data)
+        out = self.options.work / "run"
+        shutil.rmtree(out, ignore_errors=True)  # The CPU time must cover the whole run.
+        _, seconds = self.dpt("train", "--data", directory, "--out", out, "--quiet", *flags.split())
+
+        job = json.loads((out / "job.json").read_text())
+        result = {
+            "data": data,
+            "flags": flags,
+            "cpu_seconds": round(seconds),
+            "parameters": job["settings"]["trainable_parameters"],
+            "planned_steps": job["settings"]["steps"],
+            "steps": read_lines(out / "metrics.jsonl")[-1]["step"],
+            **{key: job.get(key) for key in ("adapter_step", "state_digest", "majority", "untuned")},
+            "evaluations": [{key: evaluation[key] for key in ("step", "examples", "loss", "metrics")}
+                            for evaluation in read_lines(out / "eval.jsonl")],
+        }
+        if list(directory.glob("test.*")):
+            output, _ = self.dpt("eval", out, "--data", directory, "--split", "test", "--json")
+            result["test"] = {k: v for k, v in json.loads(output).items() if isinstance(v, (int, float))}
+        return result
+
+
+def holdout_loss(result):
+    return result["evaluations"][-1]["loss"]
+
+
+def search(run_at, start):
+    """Returns runs by rate, in factors of three, until the lowest holdout loss is inside the range."""
+    runs = {}
+    best = start
+    while True:
+        index = RATES.index(best)
+        missing = [rate for rate in (best, RATES[index + 1], RATES[index - 1]) if rate not in runs]
+        if not missing:
+            return runs
+        runs[missing[0]] = run_at(missing[0])
+        best = best_rate(runs) or best
+
+
+def best_rate(runs):
+    return min((rate for rate in runs if runs[rate]), key=lambda rate: holdout_loss(runs[rate]), default=None)
+
+
+def input_dpt(length, rank, optimizer="adamw"):
+    return (f"--prompt-layers input --prompt-length {length} --bottleneck {rank} --init-from vocabulary "
+            f"--optimizer {optimizer}")
+
+
+def short_run(run, data, method, rate, seed=1):
+    """Trains T5-Small for 200 steps, and evaluates the last one on the holdout."""
+    task = f"{COLUMNS} --max-target-length 8" if data == "trec" else "--task wic --recipe fast"
+    return run(data, f"--model google-t5/t5-small {task} --steps 200 --eval-every 200 {method} --lr {rate} "
+                     f"--seed {seed}")
+
+
+def shapes(run):
+    """Compares the lengths, ranks and optimizers of input DPT."""
+    search(lambda rate: short_run(run, "trec", input_dpt(20, 8), rate), 1)
+    for length, rank in (10, 10), (20, 8):
+        short_run(run, "trec", input_dpt(length, rank), 0.3)
+        short_run(run, "wic_holdout", input_dpt(length, rank), 0.3)
+    for length, rank in (10, 4), (20, 4):
+        short_run(run, "trec", input_dpt(length, rank), 1)
+    search(lambda rate: short_run(run, "trec", input_dpt(20, 8, "muon"), rate), 3)
+
+
+EXPERIMENTS = {experiment.__name__: experiment for experiment in (shapes,)}
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(usage=__doc__)
+    for name in "dpt", "data", "work":
+        parser.add_argument(name, type=lambda path: Path(path).absolute())
+    parser.add_argument("experiments", nargs="*", help=f"run only these of {', '.join(EXPERIMENTS)}")
+    parser.add_argument("--results", type=Path, default=RESULTS, help="read and append results here")
+    parser.add_argument("--limit", type=int, help="stop after this many runs")
+    options = parser.parse_args()
+    runner = Runner(options)
+    for name in options.experiments or EXPERIMENTS:
+        EXPERIMENTS[name](runner)
