@@ -2,6 +2,7 @@ package dataset
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -31,9 +32,12 @@ type TaskConfig struct {
 	// field's value, as in "premise: {premise} hypothesis: {hypothesis}". "{{" and "}}" are literal
 	// braces.
 	Source string `toml:"source" json:"source"`
-	// Answer names the field that holds the class if Labels is set, and otherwise a reference text
-	// or a list of references.
+	// Answer names the field that holds the class if Labels is set, and otherwise the target,
+	// which may be empty.
 	Answer string `toml:"answer" json:"answer,omitempty"`
+	// TargetList is one of TargetLists, and tells how to read a target that is a list. Without it,
+	// several items are an error, except in the fields answers.text, answer.aliases and references.
+	TargetList string `toml:"target_list" json:"target_list,omitempty"`
 	// Messages names a field that holds a conversation: a list of objects with a role and a content.
 	// It replaces Source and Answer. The model learns the assistant's messages.
 	Messages string `toml:"messages" json:"messages,omitempty"`
@@ -156,7 +160,7 @@ func ParseTaskConfig(data []byte) (TaskConfig, error) {
 
 	if unknown := meta.Undecoded(); len(unknown) > 0 {
 		return d, fmt.Errorf("unknown key %q, want name, title, source, answer, messages, completion, labels, "+
-			"metrics, id, files or templates", unknown[0].String())
+			"target_list, metrics, id, files or templates", unknown[0].String())
 	}
 	return d.complete()
 }
@@ -194,9 +198,9 @@ func (d TaskConfig) complete() (TaskConfig, error) {
 	}
 
 	if len(d.Metrics) == 0 && d.Rules == "" {
-		d.Metrics = []string{"em", "f1"}
+		d.Metrics = []string{"exact_match", "f1"}
 		if d.Messages != "" { // A reply rarely matches its reference exactly.
-			d.Metrics = []string{"rougeL", "rouge1", "rouge2"}
+			d.Metrics = longTextMetrics()
 		}
 		if len(d.Labels) > 0 {
 			d.Metrics = []string{"accuracy", "f1_macro"}
@@ -211,7 +215,7 @@ func (d TaskConfig) complete() (TaskConfig, error) {
 	if lacksLabels || unusedSeparator {
 		return d, errors.New("label_vectors needs labels, and label_separator needs multi_label")
 	}
-	if err := d.Dialect.Validate(); err != nil {
+	if err := cmp.Or(d.Dialect.Validate(), d.checkTargetList()); err != nil {
 		return d, err
 	}
 
@@ -281,16 +285,8 @@ func compile(d TaskConfig) (*spec, error) {
 		}
 	}
 
-	for _, name := range d.Metrics {
-		m, err := lookupMetric(name, s)
-		if err != nil {
-			return nil, err
-		}
-		s.metrics = append(s.metrics, m)
-	}
-
-	if len(s.metrics) == 0 {
-		return nil, fmt.Errorf("no metrics, want at least one of %s", strings.Join(MetricNames(), ", "))
+	if err := s.compileMetrics(); err != nil {
+		return nil, err
 	}
 	return s, nil
 }
@@ -391,9 +387,10 @@ func DescribedTasks(metadata map[string]string) (tasks []Task, tmpl Template, er
 				return nil, "", fmt.Errorf("parse the adapter's task configs: %w", err)
 			}
 
-			// A built-in task may have gained templates since the adapter was written.
+			// A built-in task may have gained templates or metrics since the adapter was written.
 			if s := registry[d.Name]; s != nil && reflect.DeepEqual(d.Templates[tmpl], s.Templates[tmpl]) {
 				d.Templates = s.Templates
+				d.Metrics = s.Metrics
 			}
 
 			t, err := NewTask(d)

@@ -92,7 +92,7 @@ source = "ask: {question}"
 
 	m, err := s.Score([]string{"the Ann B", "why", "so."})
 	require.NoError(t, err)
-	assert.Equal(t, "em 66.67, f1 66.67", m.String())
+	assert.Equal(t, "exact_match 0.00, f1 66.67", m.String())
 
 	s, err = Load(fsys, task, "val", T5)
 	require.NoError(t, err, "in the other template")

@@ -120,7 +120,7 @@ func (e Example) Exchange() (c tokenizer.Conversation, reply *tokenizer.Message)
 		c.Messages = []tokenizer.Message{{Role: tokenizer.User, Content: e.Source}}
 		c.Fields = e.Fields
 	}
-	if e.Reply == nil && e.Target != "" {
+	if e.Reply == nil && (e.Target != "" || e.Answers != nil) {
 		return c, &tokenizer.Message{Role: tokenizer.Assistant, Content: e.Target}
 	}
 	return c, e.Reply
@@ -129,20 +129,19 @@ func (e Example) Exchange() (c tokenizer.Conversation, reply *tokenizer.Message)
 // parseConversation adds the example for a row of a conversational task.
 func parseConversation(b *builder, o rows.Object) {
 	e := b.spec.readConversation(o, b.inference)
-	if e.Target == "" && !b.inference && b.split != splitTest {
+	if e.Answers == nil && !b.inference && b.split != splitTest {
 		o.Fail("field %q does not end with a message of the assistant; add the reply, or remove the last message",
 			b.spec.Answer)
 	}
 
-	b.checkLabel(o, b.spec.Answer, e.Target != "", "a reply")
+	b.checkLabel(o, b.spec.Answer, e.Answers != nil, "a reply")
 	if !o.OK() {
 		return
 	}
 
 	e.ID = b.id(b.rowID(o))
 	e.Location = b.location()
-	if e.Target != "" {
-		e.Answers = []string{e.Target}
+	if e.Answers != nil {
 		b.train = append(b.train, e)
 	}
 	b.eval = append(b.eval, e)
@@ -170,6 +169,7 @@ func (d TaskConfig) readConversation(o rows.Object, inference bool) Example {
 	e := Conversation(history, d.readTools(o))
 	if reply != nil {
 		e.Target = transcript(*reply)
+		e.Answers = []string{e.Target}
 		if *reply != (tokenizer.Message{Role: tokenizer.Assistant, Content: e.Target}) {
 			e.Reply = reply
 		}

@@ -67,7 +67,7 @@ func TestInvalidConversations(t *testing.T) {
 		`[{"role": "robot", "content": "q"}]`: `"turns[0].role" is "robot"`,
 		`[{"role": "user", "content": [{"type": "image_url"}]}]`:   `not text but "image_url"`,
 		`[{"role": "user", "content": "q", "audio": 0}]`:           `"turns[0].audio" is not supported`,
-		"[" + question + `, {"role": "assistant", "content": ""}]`: `"turns[1].content" is empty`,
+		"[" + question + `, {"role": "assistant", "content": []}]`: `list without parts`,
 
 		"[" + question + `, {"role": "assistant", "content": "a", "weight": 0}]`:   "has the weight 0",
 		"[" + question + `, {"role": "assistant", "content": "a", "weight": 0.5}]`: `"turns[1].weight" is`,

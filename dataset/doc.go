@@ -52,6 +52,7 @@
 //	f1_macro                 mean F1 of the classes that occur or are predicted
 //	f1                       F1 of the second of two labels, or SQuAD token F1 for free text
 //	f1a                      MultiRC's F1 over all answers
+//	exact_match              equal texts, apart from surrounding white space
 //	em                       exact match per group, or after SQuAD normalization for free text
 //	rouge1, rouge2, rougeL   as in rouge_score, without stemming
 //	bleu                     corpus BLEU with sacrebleu's defaults

@@ -22,7 +22,9 @@ func TestJSONLayouts(t *testing.T) {
 		{"{x}", "[\"a, 1\",\"p\"]\n[\"b\",\"q\"]", []string{"x", "y"}},
 	} {
 		dialect := Dialect{Columns: c.columns}
-		task := must(NewTask(TaskConfig{Name: "t", Source: c.source, Answer: "y", Dialect: dialect}))
+		task := must(NewTask(TaskConfig{
+			Name: "t", Source: c.source, Answer: "y", TargetList: ListReferences, Dialect: dialect,
+		}))
 		split, err := Load(fstest.MapFS{"train.json": {Data: []byte(c.doc)}}, task, "train", DPT)
 		require.NoError(t, err, c.doc)
 		got := ""

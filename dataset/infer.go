@@ -57,7 +57,7 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 	column := labelColumn{counts: map[string]int{}, log: log.With("column", d.Answer)}
 	var targets, words int
 	strata := newHoldout(d, opt.Classify)
-	held := false
+	var held, hasEmptyTarget bool
 	required := append([]string{d.Answer}, strata.fields...)
 
 	_, err = d.scan(fsys, nil, func(o rows.Object) {
@@ -78,10 +78,12 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 				column.first = value
 			}
 			column.counts[value]++
-		} else {
-			target := fieldText(rows.NewObject(o.Fields, o.Loose), d.Answer) // Parsing reports errors.
-			targets++
-			words += len(strings.Fields(target))
+		} else if d.Messages == "" {
+			for _, target := range d.references(o) {
+				hasEmptyTarget = hasEmptyTarget || isEmptyText(target)
+				targets++
+				words += len(strings.Fields(target))
+			}
 		}
 	})
 	if err != nil {
@@ -95,7 +97,10 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 		}
 	}
 	if words > longTarget*targets && d.Metrics == nil {
-		d.Metrics = []string{"rougeL", "rouge1", "rouge2"}
+		d.Metrics = longTextMetrics()
+		if hasEmptyTarget { // ROUGE gives no credit for a correct empty prediction.
+			d.Metrics = []string{"f1", "exact_match"}
+		}
 	}
 
 	if !opt.HasVal {

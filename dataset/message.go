@@ -60,14 +60,11 @@ func readMessage(item rows.Object) tokenizer.Message {
 	switch {
 	case speaker == shareGPTCall:
 		m.ToolCalls = readShareGPTCalls(item, contentKey)
-	case !isReply && isEmptyList(item.Fields[contentKey]):
+	case m.ToolCalls == "" && isEmptyList(item.Fields[contentKey]):
 		item.Fail(`field %q is a list without parts; write the content as a string, such as "[]"`,
 			item.Path(contentKey))
 	case m.ToolCalls == "" || item.Has(contentKey):
 		m.Content = readContent(item, contentKey)
-	}
-	if isReply && m.Content == "" && m.ToolCalls == "" {
-		item.Fail("field %q is empty; write the reply, or remove the row", item.Path(contentKey))
 	}
 	return m
 }

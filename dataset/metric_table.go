@@ -1,7 +1,6 @@
 package dataset
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -47,22 +46,47 @@ var metricTable = map[string][]metric{
 		{heading: "F1", needs: twoClasses, compute: func(s *Split, p []string) float64 {
 			return s.f1(s.classesOf(p), 1)
 		}},
-		{heading: "F1", needs: freeText, compute: bestReference(textmetric.TokenF1)},
+		{heading: "F1", needs: freeText, compute: bestReference(tokenF1)},
 	},
 	"f1a": {{heading: "F1", needs: twoClasses, compute: answerF1}},
 	"em": {
 		{heading: "EM", needs: classes, compute: groupExactMatch},
 		{heading: "EM", needs: freeText, compute: bestReference(textmetric.ExactMatch)},
 	},
-	"rouge1":    {{heading: "R-1", needs: freeText, compute: bestReference(textmetric.RougeN(1))}},
-	"rouge2":    {{heading: "R-2", needs: freeText, compute: bestReference(textmetric.RougeN(2))}},
-	"rougeL":    {{heading: "R-L", needs: freeText, compute: bestReference(textmetric.RougeL)}},
-	"rougeLsum": {{heading: "R-Lsum", needs: freeText, compute: bestReference(textmetric.RougeLsum)}},
-	"bleu":      {{heading: "BLEU", needs: freeText, compute: bleu}},
+	"exact_match": {{heading: "Exact", needs: freeText, compute: bestReference(exactMatch)}},
+	"rouge1":      {{heading: "R-1", needs: freeText, compute: bestReference(textmetric.RougeN(1))}},
+	"rouge2":      {{heading: "R-2", needs: freeText, compute: bestReference(textmetric.RougeN(2))}},
+	"rougeL":      {{heading: "R-L", needs: freeText, compute: bestReference(textmetric.RougeL)}},
+	"rougeLsum":   {{heading: "R-Lsum", needs: freeText, compute: bestReference(textmetric.RougeLsum)}},
+	"bleu":        {{heading: "BLEU", needs: freeText, compute: bleu}},
 }
+
+// longTextMetrics returns the default metrics of targets that rarely match exactly. They include
+// the exact match, because ROUGE ignores case, signs and punctuation.
+func longTextMetrics() []string { return []string{"rougeL", "rouge1", "rouge2", "exact_match"} }
 
 // MetricNames lists the metrics that a task config may use.
 func MetricNames() []string { return slices.Sorted(maps.Keys(metricTable)) }
+
+// compileMetrics sets s.metrics from their names.
+func (s *spec) compileMetrics() error {
+	s.metrics = nil
+	for i, name := range s.Metrics {
+		m, err := lookupMetric(name, s)
+		if err != nil {
+			return err
+		}
+		if slices.Index(s.Metrics, name) != i {
+			return fmt.Errorf("metric %s is listed twice; remove one", name)
+		}
+		s.metrics = append(s.metrics, m)
+	}
+
+	if len(s.metrics) == 0 {
+		return fmt.Errorf("no metrics, want at least one of %s", strings.Join(MetricNames(), ", "))
+	}
+	return nil
+}
 
 // lookupMetric returns the variant of the named metric that applies to the task.
 func lookupMetric(name string, s *spec) (metric, error) {
@@ -88,7 +112,7 @@ func lookupMetric(name string, s *spec) (metric, error) {
 	}
 
 	if labels == 0 {
-		return metric{}, errors.New("metric " + name + " needs labels; add labels, or use em and f1 for free text")
+		return metric{}, fmt.Errorf("metric %s needs labels; add labels, or use exact_match and f1 for free text", name)
 	}
 	return metric{}, fmt.Errorf("metric %s does not fit %d labels, want accuracy or f1_macro", name, labels)
 }
@@ -163,6 +187,22 @@ func bestScore(score func(answer, prediction string) float64, answers []string, 
 	return best
 }
 
+// tokenF1 is SQuAD's F1. As in SQuAD 2.0, an empty prediction matches an empty answer.
+func tokenF1(answer, prediction string) float64 {
+	if isEmptyText(answer) && isEmptyText(prediction) {
+		return 1
+	}
+	return textmetric.TokenF1(answer, prediction)
+}
+
+// exactMatch returns 1 if two texts differ at most in their surrounding white space, and else 0.
+func exactMatch(answer, prediction string) float64 {
+	if strings.TrimSpace(answer) == strings.TrimSpace(prediction) {
+		return 1
+	}
+	return 0
+}
+
 func bleu(s *Split, predictions []string) float64 {
 	references := make([][]string, len(s.Eval))
 	for i, e := range s.Eval {
@@ -191,7 +231,7 @@ func (t Task) UnsuitableMetrics(references string) (names []string) {
 
 	for _, m := range t.spec.metrics {
 		needsASCII := strings.HasPrefix(m.name, "rouge")
-		needsSpaces := m.needs == freeText && m.name != "em"
+		needsSpaces := m.needs == freeText && m.name != "em" && m.name != "exact_match"
 		if (needsASCII && 10*nonASCII > letters) || (needsSpaces && 10*unspaced > letters) {
 			names = append(names, m.name)
 		}

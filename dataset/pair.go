@@ -28,8 +28,8 @@ func parseRow(b *builder, o rows.Object) {
 		return
 	}
 
-	answers := o.Values(s.Answer)
-	b.checkLabel(o, s.Answer, len(answers) > 0, "a text")
+	answers := s.references(o)
+	b.checkLabel(o, s.Answer, len(answers) > 0, `a text, which may be ""`)
 	if !o.OK() {
 		return
 	}
@@ -63,10 +63,13 @@ func (b *builder) text(o rows.Object, field string) string {
 	return fieldText(o, field)
 }
 
+// listSeparator joins the items of a list in a source or a target.
+const listSeparator = ", "
+
 // fieldText returns a field as text. The items of a list are joined with commas.
 func fieldText(o rows.Object, field string) string {
 	if raw, ok := o.Find(field); ok && raw[0] == '[' {
-		return strings.Join(o.Values(field), ", ")
+		return strings.Join(o.Values(field), listSeparator)
 	}
 	return o.Plain(field)
 }

@@ -350,11 +350,13 @@ func (r *splitReader) finish(shown string) (*Split, error) {
 		return nil, err
 	}
 
-	return &Split{
+	split := &Split{
 		Task: r.task, Name: r.split, Template: r.template,
 		Train: r.train, Eval: r.eval, Labeled: *r.labeled, Skipped: r.skipped,
 		Digest: r.digest(),
-	}, nil
+	}
+	split.unlabelBlankTest()
+	return split, nil
 }
 
 // resolveSplit returns the canonical name of a split.

@@ -53,6 +53,13 @@ func TestTextGoldens(t *testing.T) {
 		examples, predictions = append(examples, Example{Answers: texts}), append(predictions, join(prediction))
 	}
 
+	// The golden is SQuAD 1.1's F1, which gives no credit for a correct empty prediction.
+	for i, e := range examples {
+		if isEmptyText(predictions[i]) && slices.ContainsFunc(e.Answers, isEmptyText) {
+			g.Scores["f1"] += 100 / float64(len(examples))
+		}
+	}
+
 	compareScores(t, "", examples, predictions, g.Scores)
 	for i, want := range g.Bleu {
 		got := bleu(&Split{Eval: examples[i : i+1]}, predictions[i:i+1])

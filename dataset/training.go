@@ -65,15 +65,22 @@ func (t *Training) Describe(log *slog.Logger) {
 	t.Skipped.Warn(log.With(TaskAttr(t.Task.Name()), "split", splitTrain))
 	if !t.Task.spec.superGLUE { // ReCoRD has an example per answer.
 		inputs := map[[16]byte]bool{}
-		empty := 0
+		var empty, emptyTargets int
 		for i := range t.Len() {
 			e := t.At(i)
 			inputs[InputKey(e.Source)] = true
 			if e.isEmpty() {
 				empty++
 			}
+			if e.hasEmptyTarget() {
+				emptyTargets++
+			}
 		}
 
+		if emptyTargets > 0 {
+			log.Warn("empty targets teach the model to output nothing; remove their rows if the answers are unknown",
+				TaskAttr(t.Task.Name()), "examples", emptyTargets)
+		}
 		warnEmpty(log.With(TaskAttr(t.Task.Name()), "split", splitTrain), empty)
 		if n := t.Len() - len(inputs); 10*n > t.Len() {
 			log.Warn("many training inputs are duplicates, so they weigh more in training; "+

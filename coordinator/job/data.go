@@ -119,6 +119,7 @@ func (j *Job) loadData(settings *Settings, logger *slog.Logger) (*training, erro
 	t.name = strings.Join(names, ",")
 	t.digest = digestOf(digests)
 
+	j.fitSentinels(t)
 	if err := j.fitChatFormat(s, t); err != nil {
 		return nil, err
 	}

@@ -235,9 +235,9 @@ func (s *EvalSet) HasLoss(i int) bool { return s.examples[i].Unseen == nil }
 // best state. In a multi-task job, metric names are prefixed with the task, as in "rte.accuracy",
 // and the score is the mean over tasks.
 func (s *EvalSet) Score(texts []string) (all dataset.Metrics, score float64, err error) {
-	for _, split := range s.Splits {
+	for i, split := range s.Splits {
 		n := len(split.Eval)
-		metrics, err := split.Score(texts[:n])
+		metrics, err := s.objectives[i].Score(split, texts[:n])
 		if err != nil {
 			return nil, 0, err
 		}

@@ -12,8 +12,19 @@ import (
 	"github.com/dptune/dpt/model/objective"
 )
 
-// This file adapts the chat format and the default lengths to the training data. The results must
-// not depend on the machine, because each replica loads the job.
+// This file adapts the tokenizer and the default lengths to the training data. The results must not
+// depend on the machine, because each replica loads the job.
+
+// fitSentinels makes predictions keep tokens such as <extra_id_0> if the targets have them.
+func (j *Job) fitSentinels(t *training) {
+	n := min(measuredExamples, t.size())
+	for i := range n {
+		if tokenizer.HasSentinel(j.Tokenizer, t.at(i*t.size()/n).Target) {
+			j.Tokenizer = tokenizer.WithSentinels(j.Tokenizer)
+			return
+		}
+	}
+}
 
 // fitChatFormat selects the template's arguments and the generation prompt that suit the replies.
 func (j *Job) fitChatFormat(s Settings, t *training) (err error) {

@@ -2,8 +2,11 @@ package job
 
 import (
 	"cmp"
+	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/dptune/dpt/dataset"
@@ -46,6 +49,7 @@ const checkedExamples = 20000
 // checkExamples warns about unknown tokens, truncation and unsuitable metrics in a split.
 func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int) dataset.Example, log *slog.Logger) {
 	var unknown, windowed, longSources, longTargets int
+	var unwritable unwritableTargets
 	var references strings.Builder
 	n := min(checkedExamples, size)
 
@@ -61,7 +65,10 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 		source := o.Source(e)
 		target := o.Target(e)
 		references.WriteString(target.Text)
-		if source.Unknown || target.Unknown {
+		if e.Answers != nil {
+			unwritable.add(tokenizer.Unwritable(j.Tokenizer, e.Target))
+		}
+		if source.Unknown {
 			unknown++
 		}
 		if slices.Contains(source.IDs, tokenizer.WindowBreak) {
@@ -76,6 +83,7 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 	}
 
 	log = log.With(dataset.TaskAttr(task.Name()), "checked", n)
+	unwritable.warn(n, log)
 	if unknown > 0 {
 		log.Warn("examples contain unknown tokens; if the text that they replace matters, "+
 			"use a model whose tokenizer covers it, such as a multilingual or byte-level one", "examples", unknown)
@@ -95,6 +103,48 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 	}
 
 	if names := task.UnsuitableMetrics(references.String()); names != nil {
-		log.Warn("metrics do not support the script of the targets; use em", "metrics", strings.Join(names, ","))
+		log.Warn("metrics do not support the script of the targets; use exact_match",
+			"metrics", strings.Join(names, ","))
 	}
+}
+
+// unwritableTargets counts the results of [tokenizer.Unwritable].
+type unwritableTargets struct {
+	targets int
+	byPart  map[string]int
+}
+
+func (u *unwritableTargets) add(parts []string) {
+	if parts == nil {
+		return
+	}
+	if u.byPart == nil {
+		u.byPart = map[string]int{}
+	}
+
+	u.targets++
+	for _, part := range parts {
+		u.byPart[part]++
+	}
+}
+
+// warn names the most frequent parts, and the share of the checked targets that have any.
+func (u *unwritableTargets) warn(checked int, log *slog.Logger) {
+	if u.targets == 0 {
+		return
+	}
+
+	const shown = 12
+	parts := slices.Sorted(maps.Keys(u.byPart))
+	slices.SortStableFunc(parts, func(a, b string) int { return u.byPart[b] - u.byPart[a] })
+	parts = parts[:min(len(parts), shown)]
+	for i, part := range parts {
+		if strings.TrimSpace(part) == "" { // White space is invisible unless it is escaped.
+			parts[i] = strings.Trim(strconv.Quote(part), `"`)
+		}
+	}
+
+	log.Warn("the tokenizer cannot write some targets; use a byte-level model, such as Qwen/Qwen2.5-0.5B-Instruct",
+		"characters", strings.Join(parts, " "), "targets", u.targets,
+		"share", fmt.Sprintf("%.3g%%", 100*float64(u.targets)/float64(checked)))
 }

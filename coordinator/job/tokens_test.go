@@ -22,7 +22,7 @@ func TestDataChecks(t *testing.T) {
 		{"a", "b", true, "training the embedded toy model"},
 		{"a", "<unk>", true, "has unknown tokens"},
 		{"longer1", "longer2", true, "same tokens as another label"},
-		{"a", "<unk>", false, "examples contain unknown tokens"},
+		{"a", "<unk>", false, "characters=<unk> targets=1 share=50%"},
 		{"a", "longer", false, "sources=0 targets=1"},
 		{"开", "关", false, "metrics do not support the script"},
 	} {

@@ -115,6 +115,7 @@ func (c *Columns) taskConfig() dataset.TaskConfig {
 		Name:       dataset.Custom,
 		Source:     sourceTemplate(c.Text),
 		Answer:     c.Label + c.Target,
+		TargetList: c.TargetList,
 		Messages:   c.Messages,
 		Completion: c.Completion,
 		Dialect:    c.Dialect,

@@ -63,9 +63,11 @@ type Request struct {
 	MaxSourceLength int
 	MaxTargetLength int
 
-	EvalEvery     *int64
-	EvalFirst     *bool
-	EvalSplit     string
+	EvalEvery *int64
+	EvalFirst *bool
+	EvalSplit string
+	// Metrics replaces the metrics of every task, none of which may be built in.
+	Metrics       []string
 	MetricForBest string
 	Patience      *int
 }
@@ -79,5 +81,7 @@ type Columns struct {
 	Messages string   // Messages names a column of conversations.
 	// Completion names a column that continues Messages with the reply; see dataset.TaskConfig.
 	Completion string
+	// TargetList tells how to read a list in Target; see dataset.TaskConfig.
+	TargetList string
 	Dialect    dataset.Dialect
 }

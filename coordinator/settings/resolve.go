@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
@@ -129,7 +130,34 @@ func (r *resolver) resolveTask() (err error) {
 	r.Seed = pick(r, "seed", chosenOptional(request.Seed), because(r.Seed, FromDefault))
 
 	r.tasks, err = job.ParseTasks(r.Task, r.TaskConfigs...)
-	return err
+	if err != nil {
+		return err
+	}
+	return r.resolveMetrics()
+}
+
+// resolveMetrics stores the chosen metrics in the task configs.
+func (r *resolver) resolveMetrics() error {
+	metrics := r.request.Metrics
+	if len(metrics) == 0 {
+		return nil
+	}
+
+	list := pick(r, "metrics", chosen(strings.Join(metrics, ",")))
+	for _, task := range r.tasks {
+		if task.Embedded() {
+			return &job.SettingError{Name: "metrics", Found: list,
+				Want: "it omitted for the built-in task " + task.Name() + "; choose them when you evaluate the result"}
+		}
+		if _, err := task.WithScoring(metrics, ""); err != nil {
+			return &job.SettingError{Name: "metrics", Found: list, Want: "others: " + err.Error()}
+		}
+	}
+
+	for i := range r.TaskConfigs {
+		r.TaskConfigs[i].Metrics = metrics
+	}
+	return nil
 }
 
 // resolveRecipe resolves the recipe and the template.

@@ -18,6 +18,8 @@ type byteLevel struct {
 	specials *specials
 	added    map[int32]addedToken
 	digest   [32]byte
+
+	sentinels bool // See WithSentinels.
 }
 
 const (
@@ -114,7 +116,7 @@ func (t *byteLevel) Decode(ids []int32) string {
 	for _, id := range ids {
 		a, isAdded := t.added[id]
 		switch {
-		case a.Special || id < byteOffset:
+		case a.Special && !t.sentinels, id < byteOffset:
 		case isAdded:
 			out = append(out, a.Content...)
 		case id < firstExtra:

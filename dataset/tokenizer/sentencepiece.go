@@ -24,7 +24,9 @@ type sentencePiece struct {
 	cleanUp  bool
 	pad, eos int32
 	digest   [32]byte
-	scratch  sync.Pool
+	scratch  *sync.Pool
+
+	sentinels bool // See WithSentinels.
 }
 
 // scratch holds the buffers of one Encode call.
@@ -100,7 +102,7 @@ func newSentencePiece(s *spec) (*sentencePiece, error) {
 	for _, id := range []int32{t.pad, t.eos, s.unk} {
 		t.silent[id] = true
 	}
-	t.scratch.New = func() any { return new(scratch) }
+	t.scratch = &sync.Pool{New: func() any { return new(scratch) }}
 	return t, nil
 }
 
@@ -190,7 +192,10 @@ func (t *sentencePiece) Decode(ids []int32) string {
 	var raw []byte // raw accumulates consecutive byte pieces.
 	first := true
 	for _, id := range ids {
-		if id < 0 || int(id) >= len(t.surfaces) || t.silent[id] {
+		if id < 0 || int(id) >= len(t.surfaces) {
+			continue
+		}
+		if kept := t.sentinels && t.isSentinel(id); t.silent[id] && !kept {
 			continue
 		}
 

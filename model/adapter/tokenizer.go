@@ -18,6 +18,7 @@ const (
 	keyTemplate   = "chat_template"
 	keyArguments  = "chat_template_kwargs"
 	keyOmitted    = "omit_from_prompt"
+	keySentinels  = "keep_sentinels" // See tokenizer.WithSentinels.
 )
 
 // PEFTDirName is the directory of a run that holds its best adapter for PEFT, with any tokenizer.
@@ -31,6 +32,9 @@ func RecordTokenizer(metadata map[string]string, t tokenizer.Tokenizer) {
 	}
 
 	metadata[keyVocabulary] = vocabularyOf(t)
+	if tokenizer.KeepsSentinels(t) {
+		metadata[keySentinels] = "true"
+	}
 	if !tokenizer.DecoderOnly(t) {
 		return
 	}
@@ -108,6 +112,9 @@ func (file File) Tokenization(base tokenizer.Tokenizer, chosen bool) (out Tokeni
 		return out, fmt.Errorf("it was trained with another tokenizer (%.12q, not %.12q); select that tokenizer",
 			recorded, vocabularyOf(out.Tokenizer))
 	case !tokenizer.DecoderOnly(out.Tokenizer):
+		if file.Metadata[keySentinels] == "true" {
+			out.Tokenizer = tokenizer.WithSentinels(out.Tokenizer)
+		}
 		return out, nil
 	case recorded != "":
 		out.Tokenizer, err = file.withRecordedFormat(out.Tokenizer, format, chosen)

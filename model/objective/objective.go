@@ -57,8 +57,10 @@ type Objective interface {
 
 	// Limits describes the valid outputs of evaluation.
 	Limits() Limits
-	// Decode converts a valid output of evaluation to a prediction for [dataset.Split.Score].
+	// Decode converts a valid output of evaluation to a prediction for Score.
 	Decode(output []int32) string
+	// Score computes the metrics of one prediction per example of split.Eval.
+	Score(split *dataset.Split, predictions []string) (dataset.Metrics, error)
 }
 
 // New returns an objective. The task may be zero if kind is Generate.
@@ -137,6 +139,13 @@ func (c Encoder) Output(text string, limit int) Tokens {
 	output := c.tokens(text, ids, removed)
 	output.Err = err
 	return output
+}
+
+// Score computes a split's metrics. It treats the special tokens of the references as Decode treats
+// those of the predictions.
+func (c Encoder) Score(split *dataset.Split, predictions []string) (dataset.Metrics, error) {
+	asDecoded := func(reference string) string { return tokenizer.Reference(c.Tokenizer, reference) }
+	return split.MapReferences(asDecoded).Score(predictions)
 }
 
 func (c Encoder) tokens(text string, ids, removed []int32) Tokens {

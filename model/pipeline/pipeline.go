@@ -55,7 +55,7 @@ type Config struct {
 	// MaxTargetLength limits the length of generated text. Zero selects the
 	// adapter's, or the default.
 	MaxTargetLength int
-	// Generation selects beam search or sampling for Predict. The zero value is greedy decoding.
+	// Generation selects beam search or sampling. The zero value is greedy decoding.
 	Generation GenerationConfig
 
 	// Options selects the device, engine and memory limit.
@@ -324,8 +324,8 @@ type Evaluation struct {
 	Metrics   dataset.Metrics // in percent; empty if the split is unlabeled
 }
 
-// Evaluate computes the task's metrics on a split. Its predictions equal those of validation during
-// training, and of Predict with greedy decoding. Cancellation takes effect between layers.
+// Evaluate computes the task's metrics on a split. Its predictions equal those of Predict and, with
+// greedy decoding, of validation during training. Cancellation takes effect between layers.
 func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evaluation, err error) {
 	kind, err := p.objectiveFor(split.Task)
 	if err != nil {
@@ -336,6 +336,10 @@ func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evalua
 
 	tokens := 0
 	o := objective.New(kind, p.pre.Encoder, split.Task, split.Template)
+	if err := (&Input{pre: &p.pre, objective: o}).Check(); err != nil {
+		return e, err
+	}
+
 	choices, _ := o.Request()
 	for batch := range slices.Chunk(split.Eval, BatchSize) {
 		if ctx.Err() != nil {
@@ -354,7 +358,7 @@ func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evalua
 			pairs[i] = model.Pair{Source: source.IDs, Target: o.Target(example).IDs, Choices: choices}
 		}
 
-		outputs, result, err := p.backbone.Evaluate(p.adapter.Weights(), pairs, p.pre.MaxTarget)
+		outputs, result, err := p.evaluatePairs(o, pairs)
 		err = cmp.Or(context.Cause(ctx), err)
 		if err != nil {
 			return Evaluation{}, fmt.Errorf("examples %s to %s: %w", batch[0].ID, batch[len(batch)-1].ID, err)
@@ -375,7 +379,34 @@ func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evalua
 	p.warnTruncated(e.Truncated, len(split.Eval))
 	e.Loss /= float64(max(tokens, 1))
 	if split.Labeled {
-		e.Metrics, err = split.Score(e.Outputs)
+		e.Metrics, err = o.Score(split, e.Outputs)
 	}
 	return e, err
+}
+
+// evaluatePairs returns the output for each source with the pipeline's decoding strategy, and the
+// losses of the targets.
+func (p *Pipeline) evaluatePairs(o objective.Objective, pairs []model.Pair) ([][]int32, model.Result, error) {
+	weights := p.adapter.Weights()
+	if p.pre.search == nil {
+		return p.backbone.Evaluate(weights, pairs, p.pre.MaxTarget)
+	}
+
+	_, result, err := p.backbone.Evaluate(weights, pairs, 0)
+	if err != nil {
+		return nil, result, err
+	}
+
+	queries := make([]model.Query, len(pairs))
+	for i, pair := range pairs {
+		q := (&Input{pre: &p.pre, objective: o}).Query(nil)
+		queries[i] = model.Query{Adapter: weights, Source: pair.Source, MaxNew: q.MaxNew, Search: q.Search}
+	}
+	replies, err := p.backbone.Infer(queries)
+
+	outputs := make([][]int32, len(replies))
+	for i, reply := range replies {
+		outputs[i] = reply.Output
+	}
+	return outputs, result, err
 }

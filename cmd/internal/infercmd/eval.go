@@ -12,6 +12,7 @@ import (
 	"text/tabwriter"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/coordinator/job"
@@ -35,6 +36,9 @@ type evalFlags struct {
 	submission  string
 	json        bool
 	columns     columnFlags
+	metrics     []string
+	targetList  string
+	search      generationFlags
 	run         *outputs.JobFile // run is nil unless the adapter is in a run's directory.
 }
 
@@ -47,7 +51,7 @@ func Eval() *cli.Command {
 	cmd.Notes = "Metrics follow SuperGLUE and the T5 code. For an unlabeled split, use --predictions or --submission."
 	cmd.Short = "Evaluate an adapter on a dataset split"
 	cmd.Common = []string{
-		"data", "split", "text-column", "label-column", "limit", "report", "predictions", "json",
+		"data", "split", "text-column", "label-column", "limit", "metrics", "report", "predictions", "json",
 		"model", "gpu",
 	}
 	cmd.Hint("", "pass the file to evaluate with --data")
@@ -68,6 +72,7 @@ func Eval() *cli.Command {
 		"holds the splits, or one subdirectory per task", models.CheckData).DefaultText("the data of RUN or FILE.toml")
 	f.columns.bindInputs(g)
 	f.columns.bindAnswer(g)
+	flags.BindTargetList(g, &f.targetList).DefaultText("as in training")
 	g.Choice(&f.split, "split", "evaluate `SPLIT`: train, val, validation or test",
 		"train", "val", "validation", "test").DefaultText("val, or all rows of a file")
 	g.String(&f.template, "template", "format examples with template `NAME`: dpt, t5, or one from the task config").
@@ -76,7 +81,9 @@ func Eval() *cli.Command {
 		DefaultText("all")
 	f.columns.bindReading(cmd)
 	f.bindLengths(cmd)
+	f.search.bind(cmd, false)
 	g = cmd.Group("Output")
+	flags.BindMetrics(g, &f.metrics).DefaultText("as in training")
 	g.String(&f.predictions, "predictions",
 		"write each example's ID, prediction, predicted label and references to `FILE` as JSON lines",
 		cli.NewFile)
@@ -107,12 +114,17 @@ func Eval() *cli.Command {
 			return err
 		}
 
+		generation, err := f.search.search(cmd, false)
+		if err != nil {
+			return err
+		}
+
 		splits, err := f.load(ctx, cmd, tasks, std.Err)
 		if err != nil {
 			return err
 		}
 
-		pipe, err := f.open(ctx, pipeline.Config{}, std.Err)
+		pipe, err := f.open(ctx, pipeline.Config{Generation: generation}, std.Err)
 		if err != nil {
 			return err
 		}
@@ -164,6 +176,11 @@ func (f *evalFlags) checkData(cmd *cli.Command, tasks []dataset.Task) error {
 		if f.data == "" && (!hasDefaultData || changedByFlags) {
 			return cmd.Usagef("--data is missing; pass the file or directory to evaluate")
 		}
+
+		tasks[i], err = f.withScoring(tasks[i])
+		if err != nil {
+			return cmd.Usagef("%s", flags.NameInError(err))
+		}
 	}
 
 	in, errIn := os.Stat(f.data)
@@ -176,6 +193,11 @@ func (f *evalFlags) checkData(cmd *cli.Command, tasks []dataset.Task) error {
 		return nil
 	}
 	return f.columns.checkFile(cmd, f.data)
+}
+
+// withScoring applies --metrics and --target-list to a task.
+func (f *evalFlags) withScoring(task dataset.Task) (dataset.Task, error) {
+	return task.WithScoring(flags.MetricNames(f.metrics), f.targetList)
 }
 
 // report writes the submission file, if requested, and prints the metrics of a labeled split.

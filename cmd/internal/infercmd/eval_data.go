@@ -135,6 +135,10 @@ func (f *evalFlags) loadRunSplit(task dataset.Task) (*dataset.Split, error) {
 	if err != nil {
 		return nil, err
 	}
+	task, err = f.withScoring(task)
+	if err != nil {
+		return nil, err
+	}
 
 	split, err := dataset.Load(fsys, task, f.split, dataset.Template(f.template))
 	if err != nil {

@@ -80,7 +80,7 @@ func Predict() *cli.Command {
 	g.Bool(&f.showSource, "show-source", "include the encoder input in the output")
 	f.columns.bindReading(cmd)
 	f.bindLengths(cmd)
-	f.search.bind(cmd)
+	f.search.bind(cmd, true)
 
 	var schema *pipeline.Schema
 	var schemaErr error

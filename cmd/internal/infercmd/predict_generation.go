@@ -13,7 +13,8 @@ type generationFlags struct {
 	earlyStopping string
 }
 
-func (f *generationFlags) bind(cmd *cli.Command) {
+// bind adds the flags. If listsLabels is set, --top-k also limits the labels that are printed.
+func (f *generationFlags) bind(cmd *cli.Command, listsLabels bool) {
 	f.Search = model.DefaultSearch()
 	f.earlyStopping = f.EarlyStopping
 	g := cmd.Group("Text generation (as in Transformers)")
@@ -24,8 +25,12 @@ func (f *generationFlags) bind(cmd *cli.Command) {
 		"false", "true", "never")
 	g.Bool(&f.Sample, "do-sample", "sample tokens instead of decoding greedily")
 	g.Float(&f.Temperature, "temperature", "set the sampling temperature", cli.MoreThan(0.0))
-	g.Int(&f.TopK, "top-k", "print the `N` most probable labels, or sample from that many tokens; 0 means all",
-		cli.AtLeast(0)).DefaultText("5 labels on a terminal, all in JSON, 50 tokens")
+	if listsLabels {
+		g.Int(&f.TopK, "top-k", "print the `N` most probable labels, or sample from that many tokens; 0 means all",
+			cli.AtLeast(0)).DefaultText("5 labels on a terminal, all in JSON, 50 tokens")
+	} else {
+		g.Int(&f.TopK, "top-k", "sample from the `N` most probable tokens; 0 means all", cli.AtLeast(0))
+	}
 	g.Float(&f.TopP, "top-p", "sample from the smallest set of tokens with total probability `P`")
 	g.Uint64(&f.Seed, "seed", "seed the sampler").DefaultText("a random seed for each input")
 }

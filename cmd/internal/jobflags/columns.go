@@ -18,6 +18,7 @@ import (
 type columnFlags struct {
 	text          []string
 	label, target string
+	targetList    string
 	messages      string
 	completion    string // completion is set only if the columns are recognized.
 	reading       flags.Dialect
@@ -31,6 +32,7 @@ func (f *Flags) bindColumns() {
 	g.Strings(&c.text, "text-column", "read the input from column `NAME`; may be repeated")
 	g.String(&c.label, "label-column", "predict the labels in column `NAME`", oneColumn(&c.label))
 	g.String(&c.target, "target-column", "generate the text in column `NAME`", oneColumn(&c.target))
+	flags.BindTargetList(g, &c.targetList)
 	g.String(&c.messages, "messages-column", "learn the assistant's turns of the conversations in column `NAME`",
 		cli.NotEmpty).DefaultText("that of OpenAI's, ShareGPT's, TRL's or Alpaca's format")
 	c.reading.Bind(g)
@@ -126,7 +128,7 @@ func (f *Flags) checkColumns(data string, hasModel bool) (*settings.Columns, err
 
 	return &settings.Columns{
 		Text: c.text, Label: c.label, Target: c.target, Messages: c.messages, Completion: c.completion,
-		Dialect: c.dialect,
+		TargetList: c.targetList, Dialect: c.dialect,
 	}, nil
 }
 

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/settings"
@@ -192,6 +193,7 @@ func (f *Flags) bindTraining() {
 		cli.AtLeast(int64(-1))).Alias("eval-steps").DefaultText(fromRecipe)
 	g.Choice(&s.EvalSplit, "eval-split", "evaluate and select the best adapter on `SPLIT`: val or train",
 		"val", "validation", "train").DefaultText("val, if present")
+	flags.BindMetrics(g, &s.Metrics).DefaultText("the task's")
 	g.String(&s.MetricForBest, "metric-for-best", "select the best step by `METRIC`: a metric of the task, first "+
 		"(the task's first metric) or mean", cli.NotEmpty).DefaultText(fromRecipe).Alias("metric-for-best-model")
 	g.Bool(optional(f, "eval-first", &s.EvalFirst, false), "eval-first", "also evaluate before the first step").

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/job"
@@ -82,6 +83,7 @@ func (f *Flags) sharedRequest() (settings.Request, error) {
 		copyToRequest()
 	}
 	request := f.request
+	request.Metrics = flags.MetricNames(request.Metrics)
 	request.Data = models.DataURL(request.Data)
 
 	if cli.ExistingFile(request.Data) == nil && !models.IsDataPath(request.Data) {
