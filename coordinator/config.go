@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net"
 	"path/filepath"
 	"slices"
@@ -98,9 +99,6 @@ type Config struct {
 	AllowMixedNumerics bool
 
 	Version string
-	// Request, if not nil, is recorded in job.json so that a standalone job can be resumed from its
-	// directory alone. It should be Settings with absolute paths.
-	Request *job.Settings
 	// Flags is recorded in job.json for provenance.
 	Flags    map[string]string
 	Logger   *slog.Logger
@@ -130,6 +128,15 @@ const (
 
 // setDefaults replaces zero values with their defaults and validates the result.
 func (c *Config) setDefaults() error {
+	if c.StateDir != "" { // A run is resumed from its output directory alone.
+		dir, err := filepath.Abs(c.StateDir)
+		if err != nil {
+			return err
+		}
+		c.Flags = maps.Collect(maps.All(c.Flags))
+		c.Flags["state-dir"] = dir
+	}
+
 	c.MinNodes = cmp.Or(c.MinNodes, 1)
 	c.Nodes = cmp.Or(c.Nodes, c.MinNodes)
 	c.CommitEvery = max(1, c.CommitEvery)

@@ -87,6 +87,7 @@ type process struct {
 	jobs       outputs.JobLoader
 	queue      *job.Cache     // queue is jobs in queue mode, and otherwise nil.
 	standalone *standaloneJob // Nil in queue mode.
+	request    *job.Settings  // request lets a standalone job without replicas resume from its outputs.
 	node       *replica.Node
 	blobs      *blobsync.Sync
 	server     *server.Server
@@ -112,6 +113,12 @@ func open(ctx context.Context, cfg *Config) (*process, error) {
 		j, err := loadStandalone(ctx, cfg)
 		if err != nil {
 			return nil, err
+		}
+		if cfg.Replication == nil {
+			p.request = new(cfg.Settings)
+			if err := p.request.MakeAbsolute(); err != nil {
+				return nil, err
+			}
 		}
 		if cfg.Overwrite && cfg.Replication == nil {
 			if err := startOver(cfg, j); err != nil {
@@ -180,7 +187,7 @@ func (p *process) outputs() outputs.Options {
 		Overwrite:    p.cfg.Overwrite,
 		Version:      p.cfg.Version,
 		Flags:        p.cfg.Flags,
-		Request:      p.cfg.Request,
+		Request:      p.request,
 		OnStart:      p.onJobStarted,
 		OnStep:       p.cfg.Observer.Step,
 		OnEvaluation: p.cfg.Observer.Evaluation,

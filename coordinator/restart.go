@@ -83,10 +83,7 @@ func startOver(cfg *Config, j *job.Handle) error {
 	}
 
 	diff, err := job.DiffSpec(m.Spec(), j.Spec)
-	if err != nil {
-		return err
-	}
-	if diff == "" && !m.Over() {
+	if err == nil && diff == "" && !m.Over() {
 		return nil
 	}
 

@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"sync/atomic"
 
@@ -81,6 +82,11 @@ func (p *process) onJobStarted(spec job.Spec, step ids.Step) {
 // loadStandalone loads the job in Config.Settings. If ctx is canceled first, the loading continues
 // in the background, because file reads cannot be interrupted.
 func loadStandalone(ctx context.Context, cfg *Config) (*job.Handle, error) {
+	previous, _ := outputs.ReadJobFile(cfg.Out) // The recorder reports an unreadable file.
+	if previous != nil && previous.Request.Obsolete() && !cfg.Overwrite {
+		return nil, &LoadError{fmt.Errorf("%s: %w", cfg.Out, job.ErrObsolete)}
+	}
+
 	var j *job.Job
 	loading := start(func() (err error) {
 		j, err = job.Load(cfg.Settings, cfg.Logger)

@@ -120,7 +120,7 @@ func (j *Job) loadData(settings *Settings, logger *slog.Logger) (*training, erro
 	t.digest = digestOf(digests)
 
 	j.fitSentinels(t)
-	if err := j.fitChatFormat(s, t); err != nil {
+	if err := j.fitChatFormat(t); err != nil {
 		return nil, err
 	}
 	for _, part := range t.parts {

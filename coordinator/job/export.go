@@ -1,10 +1,7 @@
 package job
 
 import (
-	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"path/filepath"
 
 	"github.com/dptune/dpt/coordinator/ids"
@@ -69,11 +66,6 @@ func (j *Job) export(e Export) error {
 		return err
 	}
 	if err := adapter.Write(filepath.Join(e.Dir, adapter.FileName), file); err != nil {
-		return err
-	}
-
-	// A resumed run of version 0.1.0 must not keep an outdated adapter under the former name.
-	if err := os.Remove(filepath.Join(e.Dir, adapter.LegacyFileName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 

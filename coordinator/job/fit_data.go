@@ -27,16 +27,16 @@ func (j *Job) fitSentinels(t *training) {
 }
 
 // fitChatFormat selects the template's arguments and the generation prompt that suit the replies.
-func (j *Job) fitChatFormat(s Settings, t *training) (err error) {
+func (j *Job) fitChatFormat(t *training) (err error) {
 	if !t.decoderOnly {
 		return nil
 	}
 
 	format := tokenizer.ChatFormatOf(j.Tokenizer)
 	format.Stop = j.Model.EOS
-	format.AppendsReply = !s.RendersReplies
+	format.AppendsReply = false // An initial adapter of version 0.2 sets it.
 	j.Tokenizer, err = tokenizer.WithChatFormat(j.Tokenizer, format)
-	if err != nil || format.AppendsReply {
+	if err != nil {
 		return redact.Contents("the chat template", err)
 	}
 
@@ -79,7 +79,7 @@ func (j *Job) checkConversations(task dataset.Task, n int, at func(int) dataset.
 		}
 	}
 
-	if n > 1 && len(special) == n && !tokenizer.ChatFormatOf(j.Tokenizer).AppendsReply {
+	if n > 1 && len(special) == n {
 		return redact.Contents(special[0], redact.SafeError("every example names a special token, so the data seems "+
 			"to be formatted with a chat template already; remove that markup, because training applies the template"))
 	}

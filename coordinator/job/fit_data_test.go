@@ -73,16 +73,3 @@ func TestPreformattedRowsAreRejected(t *testing.T) {
 	require.Error(t, err)
 	assert.Contains(t, redact.Message(err), "formatted with a chat template already")
 }
-
-func TestFormerDecoderJobsResume(t *testing.T) {
-	s := chatJob(t, "", "q", "zzzz")
-	s.RendersReplies = false
-	s.MaxTargetLength = 2
-	j, err := Load(s, slog.New(slog.DiscardHandler))
-	require.NoError(t, err)
-
-	stored := j.Spec
-	stored.TokenizerDigest = "that of version 0.2.0"
-	assert.NoError(t, CheckResume(stored.Canonical(), j.Spec))
-	assert.Equal(t, append(j.Tokenizer.Encode("z"), j.Tokenizer.EOSID()), j.Plan(1).Micro[0].Examples[0].Target)
-}

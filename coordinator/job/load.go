@@ -133,15 +133,6 @@ func (l *loader) inheritTokenizer() error {
 	return nil
 }
 
-// tokenizerDigest returns Spec.TokenizerDigest. It is empty for a decoder-only job of version
-// 0.2.0, whose digest covered a form of the chat template that no longer exists.
-func (l *loader) tokenizerDigest() string {
-	if tokenizer.ChatFormatOf(l.Tokenizer).AppendsReply {
-		return ""
-	}
-	return ids.Digest(l.Tokenizer.Digest()).String()
-}
-
 // checkTokenizer rejects a tokenizer of the wrong kind, and a length that its chat template
 // exceeds.
 func (l *loader) checkTokenizer() error {
@@ -238,7 +229,7 @@ func (l *loader) resolveSpec() error {
 		Parameters:      l.Adapter.Size(),
 		Model:           l.ModelPath,
 		ModelDigest:     l.ModelDigest.String(),
-		TokenizerDigest: l.tokenizerDigest(),
+		TokenizerDigest: ids.Digest(l.Tokenizer.Digest()).String(),
 		TaskConfigs:     describe(l.Tasks),
 		Task:            train.name,
 		Template:        string(train.template),

@@ -35,14 +35,27 @@ func (s Settings) Request() ([]byte, error) {
 // the result.
 func (s *Settings) UnmarshalJSON(data []byte) error {
 	type fields Settings
-	return strictjson.Unmarshal(upgradeRequest(data), (*fields)(s))
+	if err := json.Unmarshal(data, (*fields)(s)); err != nil || s.Obsolete() {
+		return err // The results of an obsolete run remain readable.
+	}
+	return strictjson.Unmarshal(data, (*fields)(s))
 }
+
+// Obsolete reports whether version 0.1 or 0.2 stored the settings.
+func (s *Settings) Obsolete() bool { return s != nil && s.Task != "" && !s.Resumable }
+
+// ErrObsolete rejects the settings of a job that is too old to resume.
+var ErrObsolete = errors.New("runs of versions 0.1 and 0.2 cannot be resumed; finish the run with version 0.3, or " +
+	"use its adapter as the initial adapter of a new run")
 
 // ParseRequest decodes and validates the output of Request.
 func ParseRequest(data []byte) (Settings, error) {
 	var s Settings
 	if err := json.Unmarshal(data, &s); err != nil {
 		return Settings{}, fmt.Errorf("settings: %w", err)
+	}
+	if s.Obsolete() {
+		return Settings{}, ErrObsolete
 	}
 	_, err := s.Request()
 	return s, err

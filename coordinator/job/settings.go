@@ -58,9 +58,8 @@ type Settings struct {
 	// model's limit and a nominal amount of memory.
 	FitSourceLength bool `json:",omitempty"`
 	FitTargetLength bool `json:",omitempty"`
-	// RendersReplies passes the last reply through a decoder-only model's chat template. Only the
-	// jobs of version 0.2.0 lack it; see tokenizer.ChatFormat.AppendsReply.
-	RendersReplies bool `json:",omitempty"`
+	// Resumable is false only in the stored settings of versions 0.1 and 0.2, which lack its key.
+	Resumable bool `json:"RendersReplies,omitempty"`
 	// Windows lets MaxSourceLength exceed the length that an encoder accepts, by splitting longer
 	// sources; see tokenizer.EncodeWindows. Otherwise the model's length caps MaxSourceLength.
 	Windows bool `json:",omitempty"`
@@ -117,7 +116,7 @@ func PaperSettings() Settings {
 		Warmup:          0.1,
 		MaxSourceLength: 256,
 		MaxTargetLength: 128,
-		RendersReplies:  true,
+		Resumable:       true,
 		Seed:            42,
 		EvalFirst:       true,
 	}

@@ -96,14 +96,11 @@ func (s Spec) TrainSpec() *coordpb.TrainSpec {
 // Models are compared by digest, not by path.
 func DiffSpec(stored []byte, want Spec) (string, error) {
 	var have Spec
-	if err := strictjson.Unmarshal(upgradeSpec(stored), &have); err != nil {
+	if err := strictjson.Unmarshal(stored, &have); err != nil {
 		return "", fmt.Errorf("stored job settings: %w", err)
 	}
 
 	have.Model = want.Model
-	if want.TokenizerDigest == "" { // See loader.tokenizerDigest.
-		have.TokenizerDigest = ""
-	}
 	var diffs []string
 	haveStruct := reflect.ValueOf(have)
 	wantStruct := reflect.ValueOf(want)

@@ -53,14 +53,6 @@ func Claim(dir string) (release func(), err error) {
 	return nil, fmt.Errorf("output directory %s: %w", dir, errInUse)
 }
 
-// isLocked reports whether a file is locked, and assumes so if that cannot be determined.
-func isLocked(path string) bool {
-	l := flock.New(path, flock.SetFlag(os.O_RDONLY))
-	defer l.Close()
-	acquired, _ := l.TryRLock()
-	return !acquired
-}
-
 // resultNames are the outputs that hold trained parameters.
 var resultNames = []string{adapter.FileName, adapter.LegacyFileName, "final.safetensors", "adapter", "model", "final"}
 

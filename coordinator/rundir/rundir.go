@@ -15,6 +15,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/endpoints"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/coordinator/outputs"
@@ -106,7 +107,7 @@ func (s *Status) filter(names []string) error {
 // queryCoordinator lists the jobs of the coordinator that writes to dir. It returns nil if none is
 // running.
 func (r Reader) queryCoordinator(ctx context.Context, dir string) (*coordpb.JobList, error) {
-	coord, err := outputs.Announced(dir)
+	coord, err := endpoints.Announced(dir)
 	if coord == nil || err != nil {
 		return nil, err
 	}

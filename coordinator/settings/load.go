@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/setting"
 	"github.com/dptune/dpt/model/hub"
 )
@@ -48,19 +49,31 @@ func (l Loader) logger() *slog.Logger { return cmp.Or(l.Logger, slog.New(slog.Di
 func (l Loader) Load(ctx context.Context, request Request) (*Resolved, error) {
 	var inputs Inputs
 	var err error
+	request.Data = DataURL(request.Data)
 	if request.Init != "" {
+		request.Init, err = FindRun(ctx, request.Init, l.logger(), nil)
+		if err != nil {
+			return nil, fmt.Errorf("initial adapter: %w", err)
+		}
 		inputs.Initial, err = l.initialAdapter(ctx, request.Init)
 		if err != nil {
 			return nil, err
 		}
 	}
 
+	if request.Columns == nil && request.Task == "" && dataset.IsDataFile(request.Data) {
+		names, _ := dataset.Columns(request.Data, dataset.Dialect{}) // inferTask rejects empty columns.
+		request.Columns = new(Columns)
+		request.Columns.Messages, request.Columns.Completion = dataset.ConversationColumns(names)
+	}
 	if request.Columns != nil {
 		hasModel := request.Model != "" || inputs.Initial != nil && inputs.Initial.Model != ""
 		inputs.Task, err = l.inferTask(ctx, request, !hasModel)
-		if err != nil {
-			return nil, err
-		}
+	} else {
+		err = request.readTasks()
+	}
+	if err != nil {
+		return nil, err
 	}
 
 	model := firstThatApplies(modelCandidates(request, inputs.Task, inputs.Initial))

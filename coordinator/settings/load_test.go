@@ -14,6 +14,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/model/hub/hubtest"
 )
 
@@ -25,6 +26,10 @@ func serveEncoder(t *testing.T) *hubtest.Hub {
 	for _, name := range []string{"config.json", "model.safetensors", "tokenizer.json"} {
 		files[name] = testutil.ReadFile(t, filepath.Join(encoderDir, name))
 	}
+	return serve(t, files)
+}
+
+func serve(t *testing.T, files map[string][]byte) *hubtest.Hub {
 	server := hubtest.New(t, files)
 	t.Setenv("HF_ENDPOINT", server.URL)
 	t.Setenv("HF_HUB_CACHE", t.TempDir())
@@ -82,4 +87,23 @@ func TestRelativePathOfAnotherMachineIsExplained(t *testing.T) {
 	}}
 	_, err := loader.Load(t.Context(), settings.Request{Model: "models/t5"})
 	assert.ErrorContains(t, err, "pass its absolute path")
+}
+
+func TestDataOnTheHub(t *testing.T) {
+	got, err := settings.Load(t.Context(), settings.Request{Data: "superglue"}, nil)
+	require.NoError(t, err)
+	assert.Equal(t, hub.DataPrefix+hub.SuperGLUE, got.Data)
+}
+
+func TestInitialAdapterOnTheHub(t *testing.T) {
+	files := map[string][]byte{}
+	for _, name := range []string{"adapter_config.json", "adapter_model.safetensors"} {
+		files[name] = testutil.ReadFile(t, "../../worker/local/testdata/format1/adapter", name)
+	}
+	serve(t, files)
+
+	got, err := settings.Load(t.Context(), settings.Request{Init: "o/n"}, nil)
+	require.NoError(t, err)
+	assert.DirExists(t, got.Init)
+	assert.Equal(t, 2, got.PromptLength)
 }

@@ -21,11 +21,13 @@ type Request struct {
 	Recipe string
 	Seed   *uint64
 
-	// Data is a directory or a hub.DataURL. With Columns, it may also be the training file.
+	// Data is a directory, a dataset on the hub such as "superglue", or the training file. A file
+	// needs Columns unless it holds conversations.
 	Data    string
 	ValData string
 	// Columns defines the task by the columns of Data. It excludes Task and TaskConfigs.
-	Columns      *Columns
+	Columns *Columns
+	// Task is a comma-separated list of built-in tasks, names in TaskConfigs and TOML files.
 	Task         string
 	TaskConfigs  []dataset.TaskConfig
 	Template     string
@@ -33,7 +35,8 @@ type Request struct {
 	Mixture      string
 	MixtureLimit int
 
-	// Init is a run directory or an adapter to start from. Its method and sizes become the defaults.
+	// Init is a run directory or an adapter, local or on the hub, to start from. Its method and sizes
+	// become the defaults.
 	Init         string
 	Method       string
 	PromptLength int

@@ -252,18 +252,6 @@ func TestGridFile(t *testing.T) {
 	assert.ErrorContains(t, err, "holds a different sweep", "another grid in the same directory")
 }
 
-// A sweep that version 0.1.0 started can be resumed.
-func TestGridOfVersion010(t *testing.T) {
-	dir := t.TempDir()
-	require.NoError(t, os.CopyFS(dir, os.DirFS("testdata/0.1.0")))
-	g, err := ReadGrid(dir)
-	require.NoError(t, err)
-	require.Equal(t, 0.3, g.Settings.LR)
-	require.Equal(t, 1e-5, g.Settings.WeightDecay)
-	require.Len(t, g.Variants, 1)
-	assert.NoError(t, WriteGrid(dir, g))
-}
-
 func TestVaryPrompts(t *testing.T) {
 	g, err := Preset("table1", []string{""})
 	require.NoError(t, err)

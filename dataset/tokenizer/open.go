@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"path/filepath"
 	"slices"
@@ -274,22 +273,9 @@ func openUnigram(data []byte, cfg *config) (Tokenizer, error) {
 var errLFSPointer = errors.New("a Git LFS pointer, not the file itself")
 
 func readFile(fsys fs.FS, name string) ([]byte, error) {
-	f, err := fsys.Open(name)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-
-	data, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))
-	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", name, err)
-	}
+	data, err := fsutil.ReadAtMost(fsys.Open, name, maxFileBytes)
 	if bytes.HasPrefix(data, []byte("version https://git-lfs.github.com/spec/")) {
 		return nil, fmt.Errorf("%s is %w: fetch it with git lfs pull", name, errLFSPointer)
 	}
-	if len(data) > maxFileBytes {
-		return nil, fmt.Errorf("%s is larger than %d MiB, the limit for a tokenizer", name, maxFileBytes>>20)
-	}
-
-	return data, nil
+	return data, err
 }

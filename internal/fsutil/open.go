@@ -4,6 +4,8 @@ package fsutil
 
 import (
 	"cmp"
+	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -129,3 +131,31 @@ func checkSize(path string, f *os.File) error {
 
 // ErrIncomplete reports that a directory lacks a required file, as while it is being copied.
 const ErrIncomplete = redact.SafeError("incomplete directory")
+
+// ErrTooLarge reports that a file exceeds the limit of [ReadAtMost].
+var ErrTooLarge = errors.New("the file is too large")
+
+// ReadAtMost opens the named file and reads it, unless it has more than limit bytes.
+func ReadAtMost[F io.ReadCloser](open func(string) (F, error), name string, limit int64) ([]byte, error) {
+	f, err := open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+
+	tooLarge := &fs.PathError{Op: "read", Path: name, Err: fmt.Errorf("%w, want at most %d bytes", ErrTooLarge, limit)}
+	if file, ok := any(f).(fs.File); ok {
+		if info, err := file.Stat(); err == nil && info.Size() > limit {
+			return nil, tooLarge
+		}
+	}
+
+	data, err := io.ReadAll(io.LimitReader(f, limit+1))
+	if int64(len(data)) > limit {
+		return nil, tooLarge
+	}
+	if err != nil {
+		return nil, &fs.PathError{Op: "read", Path: name, Err: StripPath(err)}
+	}
+	return data, nil
+}

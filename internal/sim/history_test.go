@@ -36,7 +36,8 @@ func TestHistory(t *testing.T) {
 		want  bool
 		calls []answered
 	}{
-		{"jobs run in order", true, []answered{submitA, submitB, list(a(coordinator.Finished, 3), b(coordinator.Running))}},
+		{"jobs run in order", true,
+			[]answered{submitA, submitB, list(a(coordinator.Finished, 3), b(coordinator.Running))}},
 		{"a job is put first", true, []answered{submitA, submitB, nextB, overtaken}},
 		{"a job overtakes unasked", false, []answered{submitA, submitB, overtaken}},
 		{"two jobs run", false, []answered{submitA, submitB, list(a(coordinator.Running, 0), b(coordinator.Running))}},

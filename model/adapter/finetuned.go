@@ -36,7 +36,7 @@ func WriteFineTuned(dir string, dim int, metadata map[string]string) error {
 // readFineTuned reads fineTunedFile from dir.
 func readFineTuned(roots fsutil.Roots, dir string) (File, error) {
 	var file fineTuned
-	data, err := readSmall(roots, filepath.Join(dir, fineTunedFile))
+	data, err := fsutil.ReadAtMost(roots.Open, filepath.Join(dir, fineTunedFile), maxMetadata)
 	if err == nil {
 		err = json.Unmarshal(data, &file)
 	}

@@ -2,11 +2,9 @@ package adapter
 
 import (
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 
-	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/sysmem"
 	"github.com/dptune/dpt/model/checkpoint"
 )
@@ -90,18 +88,4 @@ func checkLimits(f *checkpoint.File) error {
 
 	const copies = 4 // Loading and serving convert, copy and pack the float32 values.
 	return sysmem.Check(copies * 4 * total)
-}
-
-// readSmall reads one of an adapter's JSON files.
-func readSmall(roots fsutil.Roots, path string) ([]byte, error) {
-	f, err := roots.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, maxMetadata+1))
-	if len(data) > maxMetadata {
-		return nil, fmt.Errorf("the file is larger than the limit of %d bytes", maxMetadata)
-	}
-	return data, err
 }

@@ -28,7 +28,7 @@ func TestShapesAreBounded(t *testing.T) {
 		{shapes{"a.prompt": {2, 4}, "b.prompt": {4, 2}, "c.prompt": {2, 4}}, "", "as in the other layers"},
 		{shapes{strings.Repeat("a", 300): {1, 1}}, "", "at most 256 bytes"},
 		{nil, `{"peft_type": "LORA", "target_modules": "` + strings.Repeat("a{0,999}", 9) + `"}`, "too long"},
-		{nil, strings.Repeat(" ", maxMetadata+1), "larger than the limit"},
+		{nil, strings.Repeat(" ", maxMetadata+1), "too large"},
 	} {
 		dir := t.TempDir()
 		var tensors []checkpoint.Tensor

@@ -161,7 +161,7 @@ func known(count int) *int {
 // readAdapterConfig reads adapter_config.json from dir, or returns nil if it is missing. It rejects
 // methods other than prompt tuning, prefix tuning and LoRA.
 func readAdapterConfig(roots fsutil.Roots, dir string) (*peftConfig, error) {
-	data, err := readSmall(roots, filepath.Join(dir, adapterConfig))
+	data, err := fsutil.ReadAtMost(roots.Open, filepath.Join(dir, adapterConfig), maxMetadata)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}

@@ -3,11 +3,12 @@ package checkpoint
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"maps"
 	"path"
 	"slices"
+
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // ConfigFiles returns the names of the configuration files that OpenModel reads. Only the first,
@@ -36,37 +37,15 @@ func ReadConfigFiles(fsys fs.FS) (map[string][]byte, error) {
 			limit = maxConfig
 		}
 
-		data, err := readAtMost(fsys, name, limit)
-		if errors.Is(err, errTooLarge) {
-			return nil, fmt.Errorf("read %s: %w", name, err)
+		data, err := fsutil.ReadAtMost(fsys.Open, name, limit)
+		if errors.Is(err, fsutil.ErrTooLarge) {
+			return nil, err
 		}
 		if err == nil {
 			files[name] = data
 		}
 	}
 	return files, nil
-}
-
-var errTooLarge = errors.New("the file is too large")
-
-// readAtMost reads a file of at most limit bytes. The error for a larger one wraps errTooLarge.
-func readAtMost(fsys fs.FS, name string, limit int64) ([]byte, error) {
-	tooLarge := fmt.Errorf("%w, want at most %d bytes", errTooLarge, limit)
-	if info, err := fs.Stat(fsys, name); err == nil && info.Size() > limit {
-		return nil, tooLarge
-	}
-
-	f, err := fsys.Open(name)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-
-	data, err := io.ReadAll(io.LimitReader(f, limit+1)) // The file may have grown or been replaced.
-	if int64(len(data)) > limit {
-		return nil, tooLarge
-	}
-	return data, err
 }
 
 // FindWeights returns the name of the weights file or of the shard index, given a test for file

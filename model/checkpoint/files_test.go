@@ -6,6 +6,8 @@ import (
 	"testing/fstest"
 
 	"github.com/stretchr/testify/assert"
+
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // swappedFS simulates files that are replaced between a call to Stat and one to Open.
@@ -19,5 +21,5 @@ func TestSwappedConfigIsBounded(t *testing.T) {
 		before: fstest.MapFS{configFile: {Data: []byte("{}")}},
 		after:  fstest.MapFS{configFile: {Data: make([]byte, maxConfig+1)}},
 	})
-	assert.ErrorIs(t, err, errTooLarge)
+	assert.ErrorIs(t, err, fsutil.ErrTooLarge)
 }

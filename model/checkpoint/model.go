@@ -335,7 +335,7 @@ func exists(fsys fs.FS, file string) bool {
 
 // readSmall reads a file of at most maxJSON bytes.
 func readSmall(fsys fs.FS, file string) ([]byte, error) {
-	data, err := readAtMost(fsys, file, maxJSON)
+	data, err := fsutil.ReadAtMost(fsys.Open, file, maxJSON)
 	if err == nil {
 		err = CheckLFS(data)
 	}

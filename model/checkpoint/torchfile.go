@@ -9,6 +9,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // torch.save writes a zip archive since PyTorch 1.6. Older files are a sequence of pickles that
@@ -230,19 +232,6 @@ func rowMajorCopy(data []byte, e entry) []byte {
 
 // readZip reads a file of an archive that is at most limit bytes long.
 func readZip(z *zip.File, limit int64) ([]byte, error) {
-	r, err := z.Open()
-	if err != nil {
-		return nil, fmt.Errorf("%.100s: %w", z.Name, err)
-	}
-	defer r.Close()
-
-	data, err := io.ReadAll(io.LimitReader(r, limit+1))
-	if err != nil {
-		return nil, fmt.Errorf("%.100s: %w", z.Name, err)
-	}
-	if int64(len(data)) > limit {
-		return nil, fmt.Errorf("%.100s exceeds the limit of %d bytes", z.Name, limit)
-	}
-
-	return data, nil
+	open := func(string) (io.ReadCloser, error) { return z.Open() }
+	return fsutil.ReadAtMost(open, fmt.Sprintf("%.100s", z.Name), limit)
 }

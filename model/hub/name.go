@@ -109,3 +109,10 @@ func parseFolder(name string) (Repo, bool) {
 func isCommit(revision string) bool {
 	return len(revision) == 40 && strings.Trim(revision, "0123456789abcdef") == ""
 }
+
+// IsRemote reports whether name is OWNER/NAME on the hub. If OWNER is a local directory, name is
+// taken to be a mistyped path.
+func IsRemote(name string) bool {
+	owner, err := os.Stat(filepath.Dir(name))
+	return IsName(name) && (err != nil || !owner.IsDir())
+}

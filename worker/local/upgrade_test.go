@@ -51,7 +51,7 @@ func TestUpgrade(t *testing.T) {
 		must(os.RemoveAll(fixture + "/tensorboard")) // Its file names contain the host name.
 	}
 
-	for _, name := range []string{"prompt.safetensors", "adapter"} {
+	for _, name := range []string{"adapter.safetensors", "adapter"} {
 		_, err := adapter.Read(filepath.Join(fixture, name))
 		must(err)
 	}
@@ -84,7 +84,7 @@ func TestUpgradeUnfinishedJob(t *testing.T) {
 	out := t.TempDir()
 	copyErr := os.CopyFS(out, os.DirFS(fixture))
 	f, readErr := outputs.ReadJobFile(out)
-	_, adapterErr := adapter.Read(out + "/prompt.safetensors")
+	_, adapterErr := adapter.Read(out + "/adapter.safetensors")
 	var want []float64
 	err := json.Unmarshal(testutil.ReadFile(t, out, "losses.json"), &want)
 	require.NoError(t, errors.Join(copyErr, readErr, adapterErr, err))
@@ -123,7 +123,7 @@ func writeUnfinishedFixture(t *testing.T, dir string) {
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 
-	cfg := coordinator.Config{Settings: s, Request: &s, Out: dir}
+	cfg := coordinator.Config{Settings: s, Out: dir}
 	cfg.Observer.Step = func(r coordinator.StepRecord, _ float64) {
 		if r.Step == 2 {
 			stop()

@@ -1,7 +1,6 @@
 package bench
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -14,11 +13,10 @@ import (
 // Report is the result of a step benchmark. Rates refer to the median pass. Token counts include
 // sources, targets and padding, but not the prompt.
 type Report struct {
-	Model    string   `json:"model"`
-	Engine   string   `json:"engine"`
-	Numerics string   `json:"numerics"`
-	What     string   `json:"what"`
-	Without  []string `json:"without"`
+	Model    string `json:"model"`
+	Engine   string `json:"engine"`
+	Numerics string `json:"numerics"`
+	What     string `json:"what"`
 
 	Passes            int     `json:"passes"`
 	Examples          int     `json:"examples"` // per pass
@@ -155,7 +153,6 @@ func (r *Report) String() string {
 	line("engine", "%s", r.Engine)
 	line("numerics", "%s", r.Numerics)
 	line("measured", "%s", r.What)
-	line("disabled", "%s", cmp.Or(strings.Join(r.Without, ", "), "none"))
 	line("pass", "%.4g s, median of %d; fastest %.4g s", r.PassSeconds, r.Passes, r.FastestSeconds)
 	line("examples/s", "%.4g", r.ExamplesPerSecond)
 	line("tokens/s", "%.4g, excluding the prompt", r.TokensPerSecond)

@@ -27,10 +27,8 @@ type Config struct {
 	Classes    int // classes of a linear head; 0 means no head
 	MicroBatch int // examples per micro-batch; 0 means the whole batch
 
-	Passes         int // number of passes over the batches; 0 runs for Duration instead
-	Duration       time.Duration
-	SkipPeak       bool // skip measuring the engine's peak matmul throughput
-	SeparatePasses bool // compute each micro-batch in its own call
+	Passes   int // number of passes over the batches; 0 runs for Duration instead
+	Duration time.Duration
 
 	// Progress, if set, receives status updates. A total of 0 means that the total is unknown.
 	Progress func(done, total int64, text ...string)
@@ -170,10 +168,8 @@ func (b *Runner) Measure(ctx context.Context, batches [][]model.Pair) (*Report, 
 		if halfway && isolated == nil {
 			peak = usage.PeakResident() // Exclude the memory of the isolated matmuls.
 			isolated = b.meter.Isolate()
-			if !b.cfg.SkipPeak {
-				b.cfg.Progress(0, 0, "measuring peak throughput")
-				isolated.Run(limit)
-			}
+			b.cfg.Progress(0, 0, "measuring peak throughput")
+			isolated.Run(limit)
 		}
 
 		if passes > 0 {
@@ -188,10 +184,8 @@ func (b *Runner) Measure(ctx context.Context, batches [][]model.Pair) (*Report, 
 		}
 	}
 
-	if !b.cfg.SkipPeak {
-		b.cfg.Progress(0, 0, "measuring peak throughput again")
-		isolated.Run(limit)
-	}
+	b.cfg.Progress(0, 0, "measuring peak throughput again")
+	isolated.Run(limit)
 
 	report := newReport(b, batches, times)
 	report.PeakBytes = peak
@@ -225,11 +219,6 @@ func (b *Runner) step(pairs []model.Pair) error {
 	}
 	microBatches := slices.Collect(slices.Chunk(pairs, size))
 
-	perCall := len(microBatches)
-	if b.cfg.SeparatePasses {
-		perCall = 1
-	}
-
 	began := time.Now()
 	w, err := b.adapter.Weights(b.params)
 	if err != nil {
@@ -237,17 +226,15 @@ func (b *Runner) step(pairs []model.Pair) error {
 	}
 
 	b.graphTime += time.Since(began)
-	for call := range slices.Chunk(microBatches, perCall) {
-		_, grads, err := b.LossGrads(w, call)
-		if err != nil {
-			return err
-		}
-		began = time.Now()
-		if _, err := b.adapter.Backward(b.params, grads); err != nil {
-			return err
-		}
-		b.graphTime += time.Since(began)
+	_, grads, err := b.LossGrads(w, microBatches)
+	if err != nil {
+		return err
 	}
+	began = time.Now()
+	if _, err := b.adapter.Backward(b.params, grads); err != nil {
+		return err
+	}
+	b.graphTime += time.Since(began)
 
 	return nil
 }

@@ -34,17 +34,13 @@ func New() *cli.Command {
 
 const embeddedShape = "tiny"
 
-// optimizations lists the values of --without.
-var optimizations = []string{"absorption", "first-layer", "shared-passes"}
-
 // benchFlags holds the flags of dpt bench step, except the lengths.
 type benchFlags struct {
 	bench.Config
-	batch   int
-	without []string
-	device  flags.Device
-	json    bool
-	line    *progress.Line
+	batch  int
+	device flags.Device
+	json   bool
+	line   *progress.Line
 }
 
 // bindModel adds the flags that come before the lengths.
@@ -77,13 +73,8 @@ func (f *benchFlags) bindMeasurement(cmd *cli.Command) {
 	f.Duration = 10 * time.Second
 	f.device.Bind(cmd.Group("Engine"))
 	g := cmd.Group("Measurement")
-	g.Strings(&f.without, "without", "disable the optimizations `NAME,...`: "+
-		"absorption (always project cross-attention keys and values), first-layer (do not share work in the first "+
-		"encoder layer), shared-passes (compute each micro-batch separately)",
-		cli.OneOf(optimizations...))
 	g.Duration(&f.Duration, "time", "measure for `TIME`, and at least three passes", cli.MoreThan(time.Duration(0)))
 	g.Int(&f.Passes, "passes", "measure `N` passes over the batches; 0 uses --time", cli.AtLeast(0))
-	g.Bool(&f.SkipPeak, "no-limit", "skip measuring the peak matmul throughput")
 	cmd.Group("Output").Bool(&f.json, "json", "print one JSON object rather than tables")
 }
 
@@ -110,8 +101,6 @@ func (f *benchFlags) check(ctx context.Context, cmd *cli.Command, std cli.IO) (e
 		return err
 	}
 
-	f.Options.DisableAbsorption = slices.Contains(f.without, "absorption")
-	f.Options.DisableFirstLayer = slices.Contains(f.without, "first-layer")
 	return f.Options.Check()
 }
 
@@ -120,7 +109,6 @@ func (f *benchFlags) open(std cli.IO) (*bench.Runner, error) {
 	f.line.Draw(0, 0, "loading "+cmp.Or(f.Model, f.Shape))
 	cfg := f.Config
 	cfg.Progress = f.line.Draw
-	cfg.SeparatePasses = slices.Contains(f.without, "shared-passes")
 	if cfg.Shape == embeddedShape {
 		cfg.Shape = ""
 	}
@@ -156,7 +144,6 @@ func (f *benchFlags) run(ctx context.Context, b *bench.Runner, what string, batc
 	}
 
 	report.What = what
-	report.Without = append([]string{}, f.without...)
 	if f.json {
 		return json.NewEncoder(w).Encode(report)
 	}

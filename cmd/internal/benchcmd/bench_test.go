@@ -2,7 +2,6 @@ package benchcmd
 
 import (
 	"encoding/json"
-	"slices"
 	"strings"
 	"testing"
 
@@ -60,27 +59,13 @@ func TestBenchStep(t *testing.T) {
 	assert.Truef(t, parts["prompt graph"], "parts %+v", r.Parts)
 	assert.Len(t, r.StepSeconds, 2)
 
-	all := r.DoneGFLOPs * r.PassSeconds
-	for _, saving := range []string{"absorption", "first-layer"} {
-		r := benchJSON(t, append(shape, "--without", saving)...)
-		assert.Greaterf(t, r.DoneGFLOPs*r.PassSeconds, all*1.001, "without %s", saving)
-		assert.Lenf(t, r.Without, 1, "without %s", saving)
-	}
-
-	// Micro-batches in one call share the first layer's projections of the prompt.
-	micro := append(slices.Clone(shape), "--micro-batch", "1")
-	together := benchJSON(t, micro...)
-	apart := benchJSON(t, append(micro, "--without", "shared-passes")...)
-	assert.Lessf(t, together.DoneGFLOPs*together.PassSeconds, apart.DoneGFLOPs*apart.PassSeconds,
-		"micro-batches together: %+v; one by one: %+v", together, apart)
-	assert.Truef(t, strings.HasSuffix(together.What, "in micro-batches of 1"),
-		"micro-batches together: %+v; one by one: %+v", together, apart)
+	micro := benchJSON(t, append(shape, "--micro-batch", "1")...)
+	assert.Contains(t, micro.What, "in micro-batches of 1")
 
 	text := cmdtest.MustRun(t, nil, "bench", "step", "--shape", "tiny", "--batch", "1", "--source-length", "5",
 		"--passes", "1", "--time", "5ms")
 	for _, want := range []string{
 		"examples/s", "utilization (median)", "utilization (fastest)", "encoder backward",
-		"disabled               none",
 	} {
 		assert.Contains(t, text, want, "the tables lack")
 	}
@@ -92,7 +77,6 @@ func TestBenchUsage(t *testing.T) {
 		"fast":                             "unknown command fast, want step or help",
 		"step --shape t5-xxl":              "--shape t5-xxl: want t5-small",
 		"step --model . --shape tiny":      "--model . and --shape tiny are mutually exclusive",
-		"step --without speed":             "want absorption, first-layer or shared-passes",
 		"step --micro-batch -1":            "--micro-batch -1: want at least 0",
 		"step --batch 0":                   "--batch 0: want at least 1",
 		"step --shape tiny --time -1s":     "want more than 0s",

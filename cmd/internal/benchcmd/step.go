@@ -20,7 +20,7 @@ func stepCommand() *cli.Command {
 		"threads", "json",
 	}
 	cmd.Examples = []cli.Example{{
-		Command: "dpt bench step --shape t5-base --batch 8 --source-length 256 --without absorption",
+		Command: "dpt bench step --shape t5-base --batch 8 --source-length 256",
 	}}
 	f.bindModel(cmd)
 	g := cmd.Group("Lengths")

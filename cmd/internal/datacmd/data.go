@@ -1,12 +1,9 @@
 package datacmd
 
 import (
-	"cmp"
 	"log/slog"
-	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/jobflags"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 )
@@ -14,13 +11,12 @@ import (
 // New returns the "dpt data" command.
 func New() *cli.Command {
 	cmd := cli.NewParent("dpt data",
-		"Download datasets, inspect the model inputs that they produce, and convert them to other formats.")
-	cmd.Short = "Download, inspect and convert datasets"
+		"Download datasets and inspect the model inputs that they produce.")
+	cmd.Short = "Download and inspect datasets"
 	cmd.Examples = []cli.Example{
 		{Command: "dpt data preview --task reviews/reviews.toml"},
-		{Command: "dpt data convert --task cb --data ./superglue --out texts --format csv"},
 	}
-	cmd.Add("Commands", getCommand(), previewCommand(), batchesCommand(), convertCommand())
+	cmd.Add("Commands", getCommand(), previewCommand(), batchesCommand())
 	return cmd
 }
 
@@ -29,32 +25,6 @@ type dataFlags struct {
 	settings job.Settings
 
 	tasks []dataset.Task
-}
-
-func (f *dataFlags) bind(cmd *cli.Command) {
-	f.settings = job.PaperSettings()
-	s := &f.settings
-	s.Task = ""
-	g := cmd.Group("Data")
-	g.String(&s.Task, "task", "one of "+strings.Join(dataset.Tasks(), ", ")+", "+dataset.Pairs+", or a task config "+
-		"FILE.toml; `TASK` may be a comma-separated list", jobflags.CheckTasks).Required()
-	g.String(&s.Data, "data", "read the splits from `DIR` or its per-task subdirectories", cli.Existing).
-		DefaultText("the embedded dataset, or the directory of FILE.toml")
-	g.String(&s.Template, "template",
-		"format examples with template `NAME`: dpt, paper, t5, or one from the task config")
-}
-
-// open reads the task configs and opens the data directory.
-func (f *dataFlags) open(cmd *cli.Command) error {
-	s := &f.settings
-	list, err := jobflags.ReadTasks(s.Task)
-	if err != nil {
-		return err
-	}
-	s.Task = list.Names
-	s.TaskConfigs = list.TaskConfigs
-	s.Data = cmp.Or(s.Data, list.Dir)
-	return f.load(cmd)
 }
 
 // load parses the tasks of the resolved settings and opens their data directory.

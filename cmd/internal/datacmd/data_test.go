@@ -1,7 +1,6 @@
 package datacmd
 
 import (
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -10,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
-	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/modeltest"
 )
 
@@ -79,50 +77,6 @@ func TestDataPreviewFollowsRecipe(t *testing.T) {
 		out := cmdtest.MustRun(t, nil, append([]string{"data", "preview", "--model", model}, flags...)...)
 		assert.Containsf(t, out, want, "the preview with %q", flags)
 	}
-}
-
-// Every format round-trips.
-func TestDataConvert(t *testing.T) {
-	data, err := dataset.OpenDir("")
-	require.NoError(t, err)
-	pairs, err := dataset.Lookup(dataset.Pairs)
-	require.NoError(t, err)
-	for _, c := range []struct{ task, format string }{{"record", "jsonl"}, {"record", "parquet"}, {"cb", "csv"}} {
-		dir := t.TempDir()
-		out := cmdtest.MustRun(t, nil, "data", "convert", "--task", c.task, "--out", dir, "--format", c.format)
-		assert.Equalf(t, 3, strings.Count(out, "\n"), "%+v", c)
-		assert.Containsf(t, out, filepath.Join(dir, "val."+c.format)+"\t",
-			"%+v, want a line for each of three files", c)
-
-		task, err := dataset.Lookup(c.task)
-		require.NoError(t, err)
-		for _, split := range []string{"train", "val"} {
-			want, err := dataset.Load(data, task, split, dataset.DPT)
-			require.NoError(t, err)
-			got, err := dataset.Load(os.DirFS(dir), pairs, split, dataset.DPT)
-			require.NoError(t, err)
-			examples := want.Eval
-			if split == "train" {
-				examples = want.Train
-			}
-			require.Lenf(t, got.Eval, len(examples), "%+v: examples of %s", c, split)
-
-			for i, e := range got.Eval {
-				assert.Equalf(t, examples[i].Source, e.Source, "%+v", c)
-				assert.Equalf(t, examples[i].Target, e.Target, "%+v", c)
-				if split == "val" && c.task == "record" {
-					assert.Lenf(t, e.Answers, len(examples[i].Answers), "%+v", c)
-				}
-			}
-		}
-	}
-
-	dir := t.TempDir()
-	cmdtest.WriteFile(t, dir, "val.jsonl", `{"source": "a", "target": ["b", "c"]}`)
-	code, _, errs := cmdtest.Run(t, nil, "data", "convert", "--task", "pairs", "--data", dir, "--out",
-		dir, "--format", "csv")
-	assert.Equalf(t, 1, code, "several answers in CSV, %s", errs)
-	assert.Contains(t, errs, "use --format jsonl or parquet", "several answers in CSV")
 }
 
 // Each example appears once per epoch.

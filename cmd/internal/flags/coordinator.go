@@ -15,7 +15,6 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/endpoints"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/coordinator/outputs"
 )
 
 // Coordinator holds the flags of a command that connects to a coordinator.
@@ -53,7 +52,7 @@ func (f *Coordinator) BindWithDir(cmd *cli.Command) *cli.Group {
 // Check validates the flags. With --out, it sets Addrs to the coordinator that writes there.
 func (f *Coordinator) Check(cmd *cli.Command) (err error) {
 	if f.Dir != "" {
-		f.Addrs, err = outputs.Announced(f.Dir)
+		f.Addrs, err = endpoints.Announced(f.Dir)
 		if err != nil {
 			return err
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/internal/fsutil"
@@ -269,7 +270,7 @@ func (f *evalFlags) readTasks(cmd *cli.Command) (tasks []dataset.Task, err error
 	}
 
 	if f.task != "" {
-		list, err := jobflags.ReadTasks(f.task)
+		list, err := settings.ReadTasks(f.task)
 		if err != nil {
 			return nil, err
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/dataset"
 )
 
@@ -44,7 +45,7 @@ func (f *evalFlags) load(
 		dir = filepath.Dir(f.data)
 		file = filepath.Base(f.data)
 	} else {
-		dir, err = models.FindData(ctx, models.DataURL(f.data), names, logger, stderr)
+		dir, err = models.FindData(ctx, settings.DataURL(f.data), names, logger, stderr)
 		if err != nil {
 			return nil, err
 		}

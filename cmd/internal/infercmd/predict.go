@@ -19,8 +19,10 @@ import (
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
 	"github.com/dptune/dpt/cmd/internal/models"
+	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/model/pipeline"
 )
 
@@ -293,7 +295,7 @@ func holdsLines(path string, schema *pipeline.Schema, dialect dataset.Dialect) b
 // bindFields adds a flag for each task field. It must find the task in args before they are parsed.
 func (f *predictFlags) bindFields(cmd *cli.Command, args []string) (*pipeline.Schema, error) {
 	run := cmp.Or(flagValue(args, "adapter"), flagValue(args, "prompt"))
-	if run == "" && len(args) > 0 && models.IsHubRun(args[0]) {
+	if run == "" && len(args) > 0 && hub.IsRemote(args[0]) {
 		run = args[0]
 	}
 
@@ -308,7 +310,7 @@ func (f *predictFlags) bindFields(cmd *cli.Command, args []string) (*pipeline.Sc
 	}
 
 	for _, arg := range args { // RUN is the first argument that names an adapter.
-		path := models.LocalRun(arg)
+		path := settings.LocalRun(arg)
 		if run != "" || models.CheckAdapter(path) != nil {
 			continue
 		}
@@ -374,7 +376,7 @@ func loadSchema(run, task, template string) (*pipeline.Schema, error) {
 		if i := slices.IndexFunc(tasks, func(t dataset.Task) bool { return t.Name() == task }); i >= 0 {
 			tasks = tasks[i:] // Prefer the task config used in training.
 		} else {
-			list, err := jobflags.ReadTasks(task)
+			list, err := settings.ReadTasks(task)
 			if err != nil {
 				return nil, fmt.Errorf("--task: %w", err)
 			}

@@ -18,6 +18,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/model/pipeline"
 	"github.com/dptune/dpt/model/serving"
 	"github.com/dptune/dpt/model/serving/httpapi"
@@ -148,7 +149,7 @@ func (f *serveFlags) named(ctx context.Context, cmd *cli.Command, stderr io.Writ
 	if len(named) == 0 && f.adapterDir != "" {
 		entries, _ := os.ReadDir(f.adapterDir) // Loading the adapters reports errors.
 		for _, e := range entries {
-			path := models.LocalRun(filepath.Join(f.adapterDir, e.Name()))
+			path := settings.LocalRun(filepath.Join(f.adapterDir, e.Name()))
 			if filepath.Base(path) != "model" {
 				_ = f.defaultModel(path)
 			}

@@ -10,7 +10,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/client"
-	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/coordinator/endpoints"
 	"github.com/dptune/dpt/coordinator/rundir"
 )
 
@@ -62,7 +62,7 @@ func isOffline(f *flags.Coordinator) (bool, error) {
 	if f.Dir == "" {
 		return false, nil
 	}
-	addrs, err := outputs.Announced(f.Dir)
+	addrs, err := endpoints.Announced(f.Dir)
 	return addrs == nil, err
 }
 

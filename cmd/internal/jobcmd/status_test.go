@@ -15,6 +15,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/coordtest"
+	"github.com/dptune/dpt/coordinator/endpoints"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/rundir"
@@ -114,7 +115,7 @@ func TestStatusOfLocalRun(t *testing.T) {
 	work, _ := coordtest.Start(t, "a", false)
 	cmdtest.Await(t, "waiting for 1 worker", "status", "--coord", work)
 	dir := filepath.Join(t.TempDir(), "cb")
-	withdraw, err := outputs.Announce(dir, []string{work})
+	withdraw, err := endpoints.Announce(dir, []string{work})
 	require.NoError(t, err)
 	defer withdraw()
 

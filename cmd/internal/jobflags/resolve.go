@@ -1,9 +1,9 @@
 package jobflags
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"log/slog"
@@ -24,17 +24,12 @@ func (f *Flags) Resolve(ctx context.Context, log *slog.Logger, w io.Writer) (*se
 	if err != nil {
 		return nil, err
 	}
-	if request.Init != "" {
-		request.Init, err = models.FindRun(ctx, request.Init, w)
-		if err != nil {
-			return nil, fmt.Errorf("--init: %w", err)
-		}
-	}
 
 	if f.definesTaskByColumns(request.Data) {
 		request.Columns, err = f.checkColumns(request.Data, request.Model != "" || request.Init != "")
-	} else {
-		err = f.readTasks(&request)
+	} else if isDataFile(request.Data) {
+		err = f.cmd.Usagef("--data %s is a file, but --task finds its splits in a directory; pass the directory, or "+
+			"replace --task with --text-column and --label-column or --target-column", request.Data)
 	}
 	if err != nil {
 		return nil, err
@@ -84,9 +79,9 @@ func (f *Flags) sharedRequest() (settings.Request, error) {
 	}
 	request := f.request
 	request.Metrics = flags.MetricNames(request.Metrics)
-	request.Data = models.DataURL(request.Data)
+	request.Data = settings.DataURL(request.Data)
 
-	if cli.ExistingFile(request.Data) == nil && !models.IsDataPath(request.Data) {
+	if cli.ExistingFile(request.Data) == nil && !settings.IsDataPath(request.Data) {
 		return request, f.cmd.Usagef("--data %s has an unknown format; save a spreadsheet as CSV, or use the "+
 			"extension .csv, .tsv, .txt, .json, .jsonl or .parquet", request.Data)
 	}
@@ -118,6 +113,9 @@ func (f *Flags) Explain(err error) error {
 	}
 	if invalid, ok := errors.AsType[*job.SettingError](err); ok {
 		return f.cmd.Usagef("--%s", invalid) // Settings have the same names as their flags.
+	}
+	if _, ok := errors.AsType[*settings.TemplateError](err); ok {
+		return f.cmd.Usagef("--template %s: %s", cmp.Or(f.request.Template, string(dataset.DPT)), err)
 	}
 
 	unreadable, isModelError := errors.AsType[*settings.ModelError](err)

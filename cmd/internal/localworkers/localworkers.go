@@ -16,7 +16,6 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/model"
-	"github.com/dptune/dpt/worker/local"
 )
 
 const (
@@ -36,7 +35,7 @@ const Command = "worker"
 // would warn that it is unavailable.
 func Runner(
 	cmdCtx context.Context, n int, devices *Devices, security *flags.TLS, log cli.Log, stderr io.Writer,
-) local.WorkerFunc {
+) func(ctx context.Context, i int, addr string) error {
 	if gpus := model.GPUs(); gpus > 0 && devices.gpus == 0 {
 		log.Logger(stderr).Info("workers are using the CPU; set --gpus to give each a GPU", "gpus", gpus)
 	}

@@ -12,29 +12,33 @@ var durations = []float64{
 	.0005, .001, .002, .005, .01, .02, .05, .1, .2, .5, 1, 2, 5, 10, 20, 30, 60, 120, 300,
 }
 
-func newHistogram(name, help string) prometheus.Histogram {
+// NewHistogram returns a histogram of durations.
+func NewHistogram(name, help string) prometheus.Histogram {
 	return prometheus.NewHistogram(prometheus.HistogramOpts{Name: name, Help: help, Buckets: durations})
 }
 
-// gauges holds the descriptors of the metrics that are computed at scrape time.
-type gauges map[string]*prometheus.Desc
+// Gauges holds the descriptors of the metrics that are computed at scrape time.
+type Gauges map[string]*prometheus.Desc
 
-func (g gauges) add(name, help string, labels ...string) {
+// Add defines a gauge.
+func (g Gauges) Add(name, help string, labels ...string) {
 	g[name] = prometheus.NewDesc(name, help, labels, nil)
 }
 
-func (g gauges) describe(to chan<- *prometheus.Desc) {
+// Describe sends all descriptors.
+func (g Gauges) Describe(to chan<- *prometheus.Desc) {
 	for _, d := range g {
 		to <- d
 	}
 }
 
-func (g gauges) send(to chan<- prometheus.Metric, name string, value float64, labels ...string) {
+// Send sends the value of a gauge.
+func (g Gauges) Send(to chan<- prometheus.Metric, name string, value float64, labels ...string) {
 	to <- prometheus.MustNewConstMetric(g[name], prometheus.GaugeValue, value, labels...)
 }
 
-// number converts a Boolean to 0 or 1.
-func number(b bool) float64 {
+// Number converts a Boolean to 0 or 1.
+func Number(b bool) float64 {
 	if b {
 		return 1
 	}

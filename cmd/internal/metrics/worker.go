@@ -11,7 +11,7 @@ import (
 
 // Worker is the Prometheus collector for one worker. It implements [worker.Observer].
 type Worker struct {
-	gauges     gauges
+	gauges     Gauges
 	sent       *prometheus.Desc
 	received   *prometheus.Desc
 	steps      prometheus.Histogram
@@ -31,21 +31,21 @@ var (
 // NewWorker returns the metrics of a worker.
 func NewWorker() *Worker {
 	w := &Worker{
-		gauges: gauges{},
+		gauges: Gauges{},
 		sent: prometheus.NewDesc("dpt_worker_all_reduce_sent_bytes_total",
 			"Bytes of all-reduce messages sent to other workers.", nil, nil),
 		received: prometheus.NewDesc("dpt_worker_all_reduce_received_bytes_total",
 			"Bytes of all-reduce messages received from other workers.", nil, nil),
-		steps: newHistogram("dpt_worker_step_duration_seconds", "Time from a step's plan to this worker's report."),
-		gradients: newHistogram("dpt_worker_gradient_duration_seconds",
+		steps: NewHistogram("dpt_worker_step_duration_seconds", "Time from a step's plan to this worker's report."),
+		gradients: NewHistogram("dpt_worker_gradient_duration_seconds",
 			"Time for the gradient of this worker's part of a step."),
-		allReduces: newHistogram("dpt_worker_all_reduce_duration_seconds",
+		allReduces: NewHistogram("dpt_worker_all_reduce_duration_seconds",
 			"Time for a step's all-reduce, the wait for slower workers included."),
 	}
 
-	w.gauges.add("dpt_worker_joined", "1 if this worker is connected and either ready for the job or idle.")
-	w.gauges.add("dpt_worker_step", "The last step that this worker has computed.")
-	w.gauges.add("dpt_worker_generation", "Number of the generation of that step.")
+	w.gauges.Add("dpt_worker_joined", "1 if this worker is connected and either ready for the job or idle.")
+	w.gauges.Add("dpt_worker_step", "The last step that this worker has computed.")
+	w.gauges.Add("dpt_worker_generation", "Number of the generation of that step.")
 	return w
 }
 
@@ -78,7 +78,7 @@ func (w *Worker) Step(s worker.StepStats) {
 
 // Describe implements prometheus.Collector.
 func (w *Worker) Describe(to chan<- *prometheus.Desc) {
-	w.gauges.describe(to)
+	w.gauges.Describe(to)
 	to <- w.sent
 	to <- w.received
 	w.steps.Describe(to)
@@ -95,9 +95,9 @@ func (w *Worker) Collect(to chan<- prometheus.Metric) {
 	joined := w.joined
 	last := w.last
 	w.mu.Unlock()
-	w.gauges.send(to, "dpt_worker_joined", number(joined))
-	w.gauges.send(to, "dpt_worker_step", float64(last.Step))
-	w.gauges.send(to, "dpt_worker_generation", float64(last.Generation))
+	w.gauges.Send(to, "dpt_worker_joined", Number(joined))
+	w.gauges.Send(to, "dpt_worker_step", float64(last.Step))
+	w.gauges.Send(to, "dpt_worker_generation", float64(last.Generation))
 	to <- prometheus.MustNewConstMetric(w.sent, prometheus.CounterValue, float64(last.Sent))
 	to <- prometheus.MustNewConstMetric(w.received, prometheus.CounterValue, float64(last.Received))
 }

@@ -70,7 +70,7 @@ func TestModelsByName(t *testing.T) {
 
 	for _, args := range [][]string{
 		{"data", "preview", "--task", "cb", "--examples", "0"},
-		{"bench", "step", "--passes", "1", "--batch", "1", "--no-limit"},
+		{"bench", "step", "--passes", "1", "--batch", "1", "--time", "5ms"},
 	} {
 		cmdtest.MustRun(t, nil, append(args, "--model", "o/n")...)
 	}

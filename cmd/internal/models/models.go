@@ -16,7 +16,6 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/coordinator/settings"
-	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub"
 )
@@ -93,22 +92,9 @@ func GetData(ctx context.Context, name, dir string, subsets []string, logger *sl
 	})
 }
 
-// IsDataPath reports whether name has the extension of a data file or an archive.
-func IsDataPath(name string) bool {
-	return dataset.IsDataFile(name) || strings.EqualFold(filepath.Ext(name), ".zip")
-}
-
-// DataURL is like [hub.DataURL], but takes the name of a data file or an archive for a path.
-func DataURL(data string) string {
-	if IsDataPath(data) {
-		return data
-	}
-	return hub.DataURL(data)
-}
-
 // CheckData accepts an existing path or the name of a dataset on the hub.
 func CheckData(data string) error {
-	if hub.IsDataURL(DataURL(data)) {
+	if hub.IsDataURL(settings.DataURL(data)) {
 		return nil
 	}
 	return cli.Existing(data)
@@ -163,46 +149,22 @@ func Pin(ctx context.Context, model string, logger *slog.Logger) (string, error)
 	return r.String(), nil
 }
 
-// LocalRun returns the best adapter or fine-tuned model of a run directory, and any other path
-// unchanged.
-func LocalRun(run string) string {
-	if best := adapter.InRun(run); best != "" {
-		return best
-	}
-	if best := filepath.Join(run, "model"); CheckAdapter(best) == nil {
-		return best
-	}
-	return run
-}
-
-// IsHubRun reports whether run is OWNER/NAME on a hub. If OWNER is a local directory, run is taken
-// to be a mistyped path.
-func IsHubRun(run string) bool { return hub.IsName(run) && cli.ExistingDir(filepath.Dir(run)) != nil }
-
-// FindRun is like LocalRun, but also downloads a hub adapter. It reports progress to w.
+// FindRun is like [settings.FindRun], but reports download progress to w.
 func FindRun(ctx context.Context, run string, w io.Writer) (path string, err error) {
-	if !IsHubRun(run) {
-		return LocalRun(run), nil
-	}
-	err = withClient(hub.Models, run, cli.DefaultLog().Logger(w), w, func(client *hub.Client, r hub.Repo) (err error) {
-		path, err = client.Adapter(ctx, r)
-		return err
-	})
-	if err != nil {
-		return "", fmt.Errorf("%s is not a local path: %w", run, err)
-	}
-	return path, nil
+	bar := &progress.Files{W: w, Logger: cli.DefaultLog().Logger(w)}
+	defer bar.Stop()
+	return settings.FindRun(ctx, run, bar.Logger, bar.Report)
 }
 
 // CheckRun accepts what FindRun can resolve.
 func CheckRun(run string) error {
-	if IsHubRun(run) {
+	if hub.IsRemote(run) {
 		return nil
 	}
 	if _, err := os.Stat(run); errors.Is(err, fs.ErrNotExist) {
 		return errors.New("does not exist, want a file, the output directory of a run, or an adapter on the hub")
 	}
-	return CheckAdapter(LocalRun(run))
+	return CheckAdapter(settings.LocalRun(run))
 }
 
 // RunArg returns the command's first argument, which must pass CheckRun, or else flag, the value of

@@ -2,7 +2,6 @@ package rootcmd_test
 
 import (
 	"archive/zip"
-	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -14,13 +13,16 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/internal/testutil"
-	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/worker/local"
 )
 
-// Runs of version 0.1.0 give the same predictions, and can be exported and extended. That version
-// wrote the archive, which must not be regenerated:
+// Runs of version 0.1.0 give the same predictions and can be exported, but not resumed. That
+// version wrote the archive, which must not be regenerated:
 //
 //	flags="--task cb --shots 4 --batch-size 2 --max-source-length 24 --max-target-length 2"
 //	dpt train $flags --out dpt --steps 2 --eval-every 2 --prompt-length 2 \
@@ -28,8 +30,7 @@ import (
 //	dpt train $flags --out lora --steps 1 --eval-every -1 --method lora \
 //		--lora-r 1 --target-modules q
 //
-// RUN.predict.json is its prediction for the input below, and RUN.extended.jsonl is metrics.jsonl
-// after dpt resume --steps 5.
+// RUN.predict.json is its prediction for the input below.
 func TestRunsOfVersion010(t *testing.T) {
 	archive, err := zip.OpenReader("testdata/runs-0.1.0.zip")
 	require.NoError(t, err)
@@ -66,25 +67,30 @@ func TestRunsOfVersion010(t *testing.T) {
 					"predict %v: got %v, want %v", source, got, want)
 			}
 
-			dpt("resume", "--steps", "5", "--allow-mixed-numerics", run)
-			losses := func(path string) (list []float64) {
-				for _, l := range cmdtest.JSONLines[outputs.StepLine](t, string(testutil.ReadFile(t, path))) {
-					list = append(list, l.Loss)
-				}
-				return list
+			for _, args := range [][]string{{"resume", run}, {"train", "--out", run}} {
+				code, _, errs := cmdtest.RunExact(t, nil, args...)
+				assert.Equal(t, 3, code, args)
+				assert.Contains(t, errs, job.ErrObsolete.Error(), args)
 			}
-
-			gotLosses := losses(filepath.Join(run, "metrics.jsonl"))
-			wantLosses := losses(run + ".extended.jsonl")
-			assert.Len(t, gotLosses, 5)
-			assert.Truef(t, slices.EqualFunc(gotLosses, wantLosses, near),
-				"got the losses %v, want %v", gotLosses, wantLosses)
-
-			_, err := adapter.Read(filepath.Join(run, "adapter.safetensors"))
-			assert.NoError(t, err)
-
-			_, err = os.Stat(legacy)
-			assert.ErrorIsf(t, err, fs.ErrNotExist, "the outdated %s remains", legacy)
 		})
 	}
+}
+
+func TestResumeARunOfTheGoAPI(t *testing.T) {
+	dir := t.TempDir()
+	cmdtest.WriteFile(t, dir, "train.csv", "text,label\ngood,yes\nbad,no\n")
+	cmdtest.WriteFile(t, dir, "mine.toml", "name = 'mine'\nsource = '{text}'\nanswer = 'label'\n")
+	request := settings.Request{Task: filepath.Join(dir, "mine.toml"), PromptLength: 2, BatchSize: 2, Steps: 1}
+	resolved, err := settings.Load(t.Context(), request, nil)
+	require.NoError(t, err)
+
+	cfg := coordinator.Config{Settings: resolved, Out: t.TempDir(), StateDir: t.TempDir()}
+	_, err = local.Train(t.Context(), local.Config{Config: cfg})
+	require.NoError(t, err)
+
+	code, _, errs := cmdtest.RunExact(t, nil, "resume", cfg.Out, "--steps", "2")
+	require.Zero(t, code, errs)
+	resumed, err := outputs.ReadJobFile(cfg.Out)
+	require.NoError(t, err)
+	assert.EqualValues(t, 2, resumed.Step)
 }

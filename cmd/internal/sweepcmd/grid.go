@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/jobflags"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/coordinator/sweep"
@@ -194,7 +193,7 @@ func checkRuns(g sweep.Grid) error {
 
 // applyTasks adds the tasks of --tasks to g and their configs to the shared choices.
 func (f *sweepFlags) applyTasks(g *sweep.Grid, shared *settings.Request) error {
-	t, err := jobflags.ReadTasks(strings.Join(f.tasks, ","))
+	t, err := settings.ReadTasks(strings.Join(f.tasks, ","))
 	if err != nil {
 		return err
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/coordinator/client"
+	"github.com/dptune/dpt/coordinator/endpoints"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/coordinator/outputs"
@@ -219,7 +220,7 @@ func (f *sweepFlags) run(ctx context.Context, cmd *cli.Command, grid sweep.Grid,
 		return err
 	}
 
-	withdraw, err := outputs.Announce(f.out, f.Addrs)
+	withdraw, err := endpoints.Announce(f.out, f.Addrs)
 	if err != nil {
 		return err
 	}

@@ -22,15 +22,15 @@ import (
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
 	"github.com/dptune/dpt/cmd/internal/jobprocess"
-	"github.com/dptune/dpt/cmd/internal/kubeflow"
 	"github.com/dptune/dpt/cmd/internal/localworkers"
-	"github.com/dptune/dpt/cmd/internal/metrics"
+	"github.com/dptune/dpt/cmd/internal/metrics/replicametrics"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/endpoints"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/settings"
@@ -202,11 +202,7 @@ func (o *options) run(
 	}
 	s.Data = cfg.Settings.Data // The summary names the model as the user did, but needs the data's path.
 
-	resumeCommand, err := o.recordCommand(cmd, &cfg)
-	if err != nil {
-		return err
-	}
-
+	resumeCommand := o.recordCommand(cmd, &cfg)
 	display, logger := newDisplay(&std, log, &cfg)
 	cfg.Logger = logger
 	cfg.FindModel = func(ctx context.Context, model string) (string, error) {
@@ -223,9 +219,6 @@ func (o *options) run(
 			w := &client.Watcher{Request: coordpb.WatchJob{IntervalMs: 100}, OnUpdate: display.Show}
 			w.Follow(context.WithoutCancel(ctx), jobs)
 		})
-		if kubeflow.Enabled() {
-			watchers.Go(func() { kubeflow.Report(context.WithoutCancel(ctx), jobs, logger) })
-		}
 	}
 
 	secure, err := o.openCredentials(ctx, &cfg)
@@ -258,7 +251,7 @@ func (o *options) run(
 	defer port.Close()
 
 	if port != nil {
-		replica := metrics.NewCoordinator()
+		replica := replicametrics.NewCoordinator()
 		port.Register(replica)
 		port.AddCheck("replica", replica.Ready)
 		port.SetLiveness(replica.Alive)
@@ -339,7 +332,7 @@ func (o *options) serve(
 	}
 	defer unpublish()
 
-	withdraw, err := outputs.Announce(cfg.Out, []string{addr})
+	withdraw, err := endpoints.Announce(cfg.Out, []string{addr})
 	if err != nil {
 		return nil, err
 	}

@@ -30,8 +30,7 @@ func TestQueueRecordsNoJobFlags(t *testing.T) {
 		cmd, jobFlags := newCommand(&cfg, &o, &log)
 		require.NoError(t, cmd.Parse([]string{arg}))
 		require.NoError(t, o.check(cmd, jobFlags, "rte", &cfg))
-		_, err := o.recordCommand(cmd, &cfg)
-		require.NoError(t, err)
+		o.recordCommand(cmd, &cfg)
 		_, got := cfg.Flags["recipe"]
 		assert.Equal(t, want, got, arg)
 		assert.NotEmpty(t, cfg.Flags["nodes"], arg)

@@ -47,7 +47,7 @@ func TestSecretsAreNotRecorded(t *testing.T) {
 
 	var again string
 	cmd.Run = func(context.Context, cli.IO) (err error) {
-		again, err = o.recordCommand(cmd, &cfg)
+		again = o.recordCommand(cmd, &cfg)
 		return err
 	}
 	args := []string{"--secret", testSecret, "--token=" + token, "--queue"}

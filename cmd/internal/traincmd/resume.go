@@ -10,6 +10,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/model/hub"
 )
@@ -46,6 +47,9 @@ func ResumeRun(ctx context.Context, dir string, r ResumeOptions, std cli.IO) err
 		settings.Model = hub.NameOf(settings.Model) // Download the same commit again.
 	}
 
+	if jobFile.Flags == nil { // The Go API started the run.
+		jobFile.Flags = map[string]string{}
+	}
 	jobFile.Flags["steps"] = fmt.Sprint(settings.Steps)
 	jobFile.Flags["epochs"] = fmt.Sprint(settings.Epochs)
 	if r.AllowMixedNumerics {
@@ -84,8 +88,10 @@ func readResumable(dir string) (*outputs.JobFile, error) {
 		return nil, errors.New("it has no job.json; pass the output directory of dpt train")
 	case f.Flags["queue"] == "true":
 		return nil, errors.New("it belongs to a queue; pass --coord and the job's name")
-	case f.Request == nil || f.Flags == nil || f.Flags["local"] == "false":
+	case f.Request == nil || f.Flags["local"] == "false":
 		return nil, errors.New("it does not record a local run; repeat its command with --resume")
+	case f.Request.Obsolete():
+		return nil, job.ErrObsolete
 	}
 
 	if _, err := os.Stat(cmp.Or(f.Flags["state-dir"], filepath.Join(dir, "state"))); err != nil {
@@ -96,7 +102,7 @@ func readResumable(dir string) (*outputs.JobFile, error) {
 
 // recordCommand sets the fields of cfg that job.json records for ResumeRun, which may be called in
 // another working directory. It returns the command that continues the run after an interruption.
-func (o *options) recordCommand(cmd *cli.Command, cfg *coordinator.Config) (resumeCommand string, err error) {
+func (o *options) recordCommand(cmd *cli.Command, cfg *coordinator.Config) (resumeCommand string) {
 	cfg.Version = cli.Version()
 	cfg.Flags = cmd.Values()
 	resumeCommand = cmd.CommandLine()
@@ -113,14 +119,5 @@ func (o *options) recordCommand(cmd *cli.Command, cfg *coordinator.Config) (resu
 		cfg.Flags = o.resumed.Flags
 		resumeCommand = cli.ShellJoin([]string{"dpt", "resume", cfg.Out})
 	}
-	if cfg.Queue || cfg.Replication != nil {
-		return resumeCommand, nil
-	}
-
-	if cfg.StateDir != "" {
-		cfg.Flags["state-dir"], err = filepath.Abs(cfg.StateDir)
-	}
-	cfg.Request = new(cfg.Settings)
-	err = errors.Join(err, cfg.Request.MakeAbsolute())
-	return resumeCommand, err
+	return resumeCommand
 }

@@ -85,17 +85,7 @@ func (m model) openWeights(name string, offset int64) (f io.ReadCloser, err erro
 
 // readSmall reads a file that must fit in one message.
 func (m model) readSmall(name string) ([]byte, error) {
-	f, err := m.Open(name)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-
-	data, err := io.ReadAll(io.LimitReader(f, maxSmall+1))
-	if len(data) > maxSmall {
-		return nil, fmt.Errorf("%s is too large, want at most %d bytes", name, maxSmall)
-	}
-	return data, err
+	return fsutil.ReadAtMost(m.Open, name, maxSmall)
 }
 
 // find returns the model with a digest.

@@ -229,3 +229,5 @@ func TestSentenceEncoderIsServedWithItsModules(t *testing.T) {
 	}
 	assert.Equal(t, want, names)
 }
+
+func (*hugeFile) Stat() (fs.FileInfo, error) { return nil, errors.ErrUnsupported }

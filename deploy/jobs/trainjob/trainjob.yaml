@@ -1,5 +1,3 @@
-# With the TrainJobStatus feature gate, the status reports progress, remaining time, loss and
-# metrics.
 apiVersion: trainer.kubeflow.org/v1alpha1
 kind: TrainJob
 metadata:

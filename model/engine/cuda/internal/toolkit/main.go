@@ -22,7 +22,7 @@ import (
 	"runtime"
 	"strings"
 
-	"github.com/dptune/dpt/model/engine/cuda/internal/toolkit/wheel"
+	"github.com/dptune/dpt/internal/wheel"
 )
 
 // These constants pin the package that provides cuda.h and the header's digest.

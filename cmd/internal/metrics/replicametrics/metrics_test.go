@@ -1,4 +1,4 @@
-package metrics
+package replicametrics
 
 import (
 	"fmt"
@@ -15,13 +15,14 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/cmd/internal/metrics"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/worker"
 )
 
 // filled returns collectors in which every metric has a value.
-func filled() (*Coordinator, *Worker) {
+func filled() (*Coordinator, *metrics.Worker) {
 	c := NewCoordinator()
 	o := c.Observer()
 	o.Opened(func() coordinator.ReplicaState {
@@ -37,7 +38,7 @@ func filled() (*Coordinator, *Worker) {
 	o.JobStarted(job.Spec{}, 0)
 	o.Step(coordinator.StepRecord{Step: 7, Seconds: .5}, 1234.5)
 	o.Committed(time.Millisecond)
-	w := NewWorker()
+	w := metrics.NewWorker()
 	w.Joined(true)
 	w.Step(worker.StepStats{Step: 7, Generation: 2, Sent: 10, Received: 20})
 
@@ -69,7 +70,7 @@ func TestConventions(t *testing.T) {
 	}
 
 	slices.Sort(want)
-	page, err := os.ReadFile("../../../docs/reference/metrics.md")
+	page, err := os.ReadFile("../../../../docs/reference/metrics.md")
 	require.NoError(t, err)
 	var got []string
 	for _, m := range regexp.MustCompile("(?m)^\\| `(dpt_[a-z_]+)").FindAllStringSubmatch(string(page), -1) {
@@ -82,7 +83,7 @@ func TestConventions(t *testing.T) {
 
 	// The Grafana dashboard and the alerts use only these metrics.
 	for _, name := range []string{"dpt.json", "alerts.yaml"} {
-		text, err := os.ReadFile(filepath.Join("../../../deploy/components/monitoring", name))
+		text, err := os.ReadFile(filepath.Join("../../../../deploy/components/monitoring", name))
 		require.NoError(t, err)
 		asked := regexp.MustCompile(`\bdpt_[a-z_]+`).FindAllString(string(text), -1)
 		assert.NotEmptyf(t, asked, "%s queries no metrics", name)
@@ -97,7 +98,7 @@ func TestConventions(t *testing.T) {
 // Collectors start out not ready.
 func TestReady(t *testing.T) {
 	c := NewCoordinator()
-	w := NewWorker()
+	w := metrics.NewWorker()
 	assert.Error(t, c.Ready(), "ready from the start")
 	assert.Error(t, w.Ready(), "ready from the start")
 

@@ -1,4 +1,6 @@
-package metrics
+// Package replicametrics exports a coordinator's activity to Prometheus. It is separate from package
+// metrics so that workers do not link raft.
+package replicametrics
 
 import (
 	"errors"
@@ -7,6 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/dptune/dpt/cmd/internal/metrics"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
@@ -15,7 +18,7 @@ import (
 
 // Coordinator is the Prometheus collector for one replica.
 type Coordinator struct {
-	gauges      gauges
+	gauges      metrics.Gauges
 	steps       prometheus.Histogram
 	commits     prometheus.Histogram
 	evaluations prometheus.Histogram
@@ -32,33 +35,33 @@ var _ prometheus.Collector = (*Coordinator)(nil)
 // NewCoordinator returns a collector. Pass its Observer to the replica.
 func NewCoordinator() *Coordinator {
 	c := &Coordinator{
-		gauges: gauges{},
-		steps: newHistogram("dpt_step_duration_seconds",
+		gauges: metrics.Gauges{},
+		steps: metrics.NewHistogram("dpt_step_duration_seconds",
 			"Time between committed steps, as the leader measured it."),
-		commits: newHistogram("dpt_commit_duration_seconds",
+		commits: metrics.NewHistogram("dpt_commit_duration_seconds",
 			"Time from a step's proposal to its commit (leader only)."),
-		evaluations: newHistogram("dpt_evaluation_duration_seconds", "Duration of evaluations."),
+		evaluations: metrics.NewHistogram("dpt_evaluation_duration_seconds", "Duration of evaluations."),
 	}
 
 	g := c.gauges
-	g.add("dpt_replica_ready", "1 if this replica knows a leader and has applied its log.")
-	g.add("dpt_replica_leader", "1 if this replica is the leader.")
-	g.add("dpt_replica_unapplied_entries", "Committed entries of the log that this replica has yet to apply.")
-	g.add("dpt_replica_lag_entries", "Log entries by which each replica trails the leader (leader only).", "replica")
-	g.add("dpt_generation", "Number of the last generation: a fixed group of workers.")
-	g.add("dpt_workers", "Workers in the latest generation.")
-	g.add("dpt_workers_ready", "Workers that have loaded the model (leader only).")
-	g.add("dpt_jobs", "Known jobs by status.", "status")
-	g.add("dpt_job_info", "1; the labels describe the current job.", "job_name", "task", "method", "model")
-	g.add("dpt_job_step", "Committed steps of the current job.")
-	g.add("dpt_job_steps", "Total steps of the current job.")
-	g.add("dpt_job_loss", "Mean token loss of the last committed step, before its update.")
-	g.add("dpt_job_learning_rate", "Learning rate of the last committed step.")
-	g.add("dpt_job_gradient_norm", "Norm of the last committed step's gradient, before clipping.")
-	g.add("dpt_job_tokens_per_second", "Source and target tokens per second in the last committed step.")
-	g.add("dpt_job_evaluation_loss", "Mean token loss of the last evaluation.", "split")
-	g.add("dpt_job_evaluation_score", "Score of the last evaluation, in percent.", "split")
-	g.add("dpt_job_best_score", "Score of the best evaluation, in percent.")
+	g.Add("dpt_replica_ready", "1 if this replica knows a leader and has applied its log.")
+	g.Add("dpt_replica_leader", "1 if this replica is the leader.")
+	g.Add("dpt_replica_unapplied_entries", "Committed entries of the log that this replica has yet to apply.")
+	g.Add("dpt_replica_lag_entries", "Log entries by which each replica trails the leader (leader only).", "replica")
+	g.Add("dpt_generation", "Number of the last generation: a fixed group of workers.")
+	g.Add("dpt_workers", "Workers in the latest generation.")
+	g.Add("dpt_workers_ready", "Workers that have loaded the model (leader only).")
+	g.Add("dpt_jobs", "Known jobs by status.", "status")
+	g.Add("dpt_job_info", "1; the labels describe the current job.", "job_name", "task", "method", "model")
+	g.Add("dpt_job_step", "Committed steps of the current job.")
+	g.Add("dpt_job_steps", "Total steps of the current job.")
+	g.Add("dpt_job_loss", "Mean token loss of the last committed step, before its update.")
+	g.Add("dpt_job_learning_rate", "Learning rate of the last committed step.")
+	g.Add("dpt_job_gradient_norm", "Norm of the last committed step's gradient, before clipping.")
+	g.Add("dpt_job_tokens_per_second", "Source and target tokens per second in the last committed step.")
+	g.Add("dpt_job_evaluation_loss", "Mean token loss of the last evaluation.", "split")
+	g.Add("dpt_job_evaluation_score", "Score of the last evaluation, in percent.", "split")
+	g.Add("dpt_job_best_score", "Score of the best evaluation, in percent.")
 
 	return c
 }
@@ -113,7 +116,7 @@ func (c *Coordinator) Observer() coordinator.Observer {
 
 // Describe implements prometheus.Collector.
 func (c *Coordinator) Describe(to chan<- *prometheus.Desc) {
-	c.gauges.describe(to)
+	c.gauges.Describe(to)
 	c.steps.Describe(to)
 	c.commits.Describe(to)
 	c.evaluations.Describe(to)
@@ -127,14 +130,14 @@ func (c *Coordinator) Collect(to chan<- prometheus.Metric) {
 
 	state := c.current()
 	if state == nil {
-		c.gauges.send(to, "dpt_replica_ready", 0)
+		c.gauges.Send(to, "dpt_replica_ready", 0)
 		return
 	}
 
 	s := state()
-	send := func(name string, value float64, labels ...string) { c.gauges.send(to, name, value, labels...) }
-	send("dpt_replica_ready", number(s.Waiting == nil))
-	send("dpt_replica_leader", number(s.Leads))
+	send := func(name string, value float64, labels ...string) { c.gauges.Send(to, name, value, labels...) }
+	send("dpt_replica_ready", metrics.Number(s.Waiting == nil))
+	send("dpt_replica_leader", metrics.Number(s.Leads))
 	send("dpt_replica_unapplied_entries", float64(s.Unapplied))
 	send("dpt_generation", float64(s.Generation))
 	send("dpt_workers", float64(s.Workers))

@@ -1,4 +1,4 @@
-package outputs
+package endpoints
 
 import (
 	"encoding/json"
@@ -7,6 +7,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/gofrs/flock"
 )
 
 // announcementName is the file that holds the addresses of the coordinator writing to a directory.
@@ -31,8 +33,9 @@ func Announce(dir string, coord []string) (withdraw func(), err error) {
 	}
 
 	path := filepath.Join(dir, announcementName)
-	held, err := lock(f.Name())
-	err = errors.Join(err, json.NewEncoder(f).Encode(announcement{coord}))
+	held := flock.New(f.Name(), flock.SetFlag(os.O_RDWR))
+	_, _ = held.TryLock() // Some file systems do not support locks.
+	err = json.NewEncoder(f).Encode(announcement{coord})
 	if err == nil {
 		err = os.Rename(f.Name(), path)
 	}
@@ -74,4 +77,12 @@ func Announced(dir string) ([]string, error) {
 		return nil, fmt.Errorf("%s: %w", f.Name(), err)
 	}
 	return a.Coord, nil
+}
+
+// isLocked reports whether a file is locked, and assumes so if that cannot be determined.
+func isLocked(path string) bool {
+	l := flock.New(path, flock.SetFlag(os.O_RDONLY))
+	defer l.Close()
+	acquired, _ := l.TryRLock()
+	return !acquired
 }
