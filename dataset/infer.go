@@ -79,7 +79,7 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 			}
 			column.counts[value]++
 		} else if d.Messages == "" {
-			for _, target := range d.references(o) {
+			for _, target := range d.references(o, splitTrain) {
 				hasEmptyTarget = hasEmptyTarget || isEmptyText(target)
 				targets++
 				words += len(strings.Fields(target))

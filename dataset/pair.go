@@ -28,7 +28,7 @@ func parseRow(b *builder, o rows.Object) {
 		return
 	}
 
-	answers := s.references(o)
+	answers := s.references(o, b.split)
 	b.checkLabel(o, s.Answer, len(answers) > 0, `a text, which may be ""`)
 	if !o.OK() {
 		return

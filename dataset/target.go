@@ -41,7 +41,7 @@ func (d TaskConfig) checkTargetList() error {
 
 // references returns the correct outputs for a row of a free-text task, or nil if its answer is
 // missing or null. An empty text or list means that the correct output is empty.
-func (d TaskConfig) references(o rows.Object) []string {
+func (d TaskConfig) references(o rows.Object, split string) []string {
 	raw, ok := o.Find(d.Answer)
 	if !ok || string(raw) == "null" {
 		return nil
@@ -57,7 +57,12 @@ func (d TaskConfig) references(o rows.Object) []string {
 	switch {
 	case len(items) <= 1 || d.TargetList == ListSequence:
 		return []string{strings.Join(items, listSeparator)}
-	case d.TargetList == "" && !slices.Contains(referenceFields, d.Answer):
+	case d.TargetList == ListReferences || slices.Contains(referenceFields, d.Answer):
+	case d.Name == Pairs && split != splitTrain: // Converted splits list their references there.
+	case d.Name == Pairs:
+		o.Fail("field %q is a list; name the columns instead of the task, and set %s to sequence or references",
+			o.Path(d.Answer), targetListOption)
+	default:
 		o.Fail("field %q is a list of %d items; set %s to sequence to generate all of them in order, or to "+
 			"references if each one is a correct answer", o.Path(d.Answer), len(items), targetListOption)
 	}

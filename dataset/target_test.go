@@ -44,6 +44,8 @@ func TestTargets(t *testing.T) {
 
 	_, err := loadTargets("train", "", `["O", "B-LOC"]`)
 	assert.ErrorContains(t, err, "set target_list to sequence to generate all of them in order, or to references")
+	_, err = loadLines(t, Pairs, "train", DPT, `{"source": "a", "target": ["O", "B-LOC"]}`)
+	assert.ErrorContains(t, err, "name the columns instead of the task")
 	_, err = loadTargets("train", "", `null`)
 	assert.ErrorContains(t, err, `which may be ""`)
 }

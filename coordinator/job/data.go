@@ -265,15 +265,21 @@ func (t *training) randomSampler(s Settings, microBatch int) (sampler.Batches, e
 	if t.mixture == "" {
 		return sampler.New(t.size(), s.BatchSize, microBatch, s.Seed)
 	}
+	return sampler.NewMixture(t.sizes(), t.shares(), s.BatchSize, microBatch, s.Seed)
+}
 
-	var sizes []int
+// sizes returns the number of examples of each task.
+func (t *training) sizes() (sizes []int) {
 	for _, p := range t.parts {
 		sizes = append(sizes, p.Len())
 	}
+	return sizes
+}
 
-	share := sampler.Proportional(t.limit)
+// shares returns the weighting of a mixture.
+func (t *training) shares() sampler.Shares {
 	if t.mixture == mixEqual {
-		share = sampler.Equal
+		return sampler.Equal
 	}
-	return sampler.NewMixture(sizes, share, s.BatchSize, microBatch, s.Seed)
+	return sampler.Proportional(t.limit)
 }

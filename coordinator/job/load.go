@@ -282,7 +282,7 @@ func (l *loader) specifyEvaluation() error {
 		return nil
 	}
 
-	if s.Patience > 0 {
+	if s.Patience > 0 && !s.AutoStop {
 		return &SettingError{
 			Name:  "patience",
 			Found: fmt.Sprint(s.Patience),
@@ -292,6 +292,7 @@ func (l *loader) specifyEvaluation() error {
 
 	j.Spec.EvalEvery = -1
 	j.Spec.EvalFirst = false
+	j.Spec.Patience = 0
 	if l.crossValidates() {
 		j.Spec.EvalSplit = CrossValidation
 		if c := l.train.classCounts(); !c.MultiLabel {
@@ -305,7 +306,7 @@ func (l *loader) specifyEvaluation() error {
 	return nil
 }
 
-// scheduleEvaluations applies Settings.EvalSample and Settings.EvalCount.
+// scheduleEvaluations applies EvalSample, EvalCount and AutoStop of the settings.
 func (l *loader) scheduleEvaluations() {
 	s := l.settings
 	spec := &l.Spec
@@ -319,11 +320,16 @@ func (l *loader) scheduleEvaluations() {
 
 	if s.EvalEvery == 0 && s.EvalCount > 0 {
 		budget := spec.Steps * int64(s.BatchSize) / int64(l.Eval.Len())
-		if s.EvalSample > 0 {
+		if s.MinSteps > 0 {
+			budget = s.EvalCount
+		} else if s.EvalSample > 0 {
 			budget = l.affordableEvaluations(sample)
 		}
 		n := max(1, min(s.EvalCount, budget))
 		spec.EvalEvery = (spec.Steps + n - 1) / n
+	}
+	if s.AutoStop {
+		spec.StopAfter = l.train.stepsToReadAll(s, spec.StepsPerEpoch)
 	}
 
 	// With only one evaluation, there is no state to choose.

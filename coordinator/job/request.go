@@ -92,6 +92,11 @@ func (s *Settings) Extend(spec Spec, finished bool, steps int64, epochs int) err
 		s.Steps = steps
 		s.Epochs = cmp.Or(epochs, s.Epochs)
 		s.StepLimit = 0
+		s.MinSteps = 0
+		if s.AutoStop {
+			s.AutoStop = false
+			s.Patience = 0
+		}
 	}
 	return nil
 }

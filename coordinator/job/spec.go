@@ -49,7 +49,9 @@ type Spec struct {
 	EvalEvery       int64   `json:"eval_every"`
 	EvalFirst       bool    `json:"eval_first"`
 	// Patience does not affect the learning rate schedule, which always spans Steps.
-	Patience      int    `json:"patience,omitempty"`
+	Patience int `json:"patience,omitempty"`
+	// StopAfter is positive with Settings.AutoStop. It is the step that reads the last new example.
+	StopAfter     int64  `json:"stop_after,omitempty"`
 	MetricForBest string `json:"metric_for_best,omitempty"`
 	// UntunedTemplate is the template of the untuned baseline, or empty if there is none.
 	UntunedTemplate string      `json:"untuned_template,omitempty"`
@@ -147,6 +149,10 @@ func CheckResume(stored []byte, want Spec) error {
 		// Both can depend on Steps.
 		want.WarmupSteps = have.WarmupSteps
 		want.EvalEvery = have.EvalEvery
+		if have.StopAfter > 0 { // Choosing a length turns off the default early stopping.
+			want.Patience = have.Patience
+			want.StopAfter = have.StopAfter
+		}
 	}
 
 	diff, err := DiffSpec(stored, want)

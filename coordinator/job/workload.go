@@ -3,6 +3,7 @@ package job
 import (
 	"fmt"
 
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/internal/format"
 )
 
@@ -15,29 +16,47 @@ const (
 	a100Rate = 90e12
 )
 
-// longJobSeconds is the time on one CPU core from which a job logs its size.
-const longJobSeconds = 3600
+// longJobSeconds is the time on one CPU core from which a job says how to shorten it.
+const longJobSeconds = 1200
 
-// logWorkload logs the steps and the estimated time of a long job, so that its user can stop it
+// logWorkload logs the length and the estimated time of the job, so that its user can stop it
 // before any worker starts.
 func (l *loader) logWorkload() error {
+	spec := l.Spec
 	flop := l.trainingFLOP()
-	if flop/cpuCoreRate < longJobSeconds {
-		return nil
+	epochs := spec.EpochsAt(ids.Step(spec.Steps))
+	if spec.OnlyFitsHead() {
+		epochs = 1
 	}
 
-	l.logger.Info("this is a long job; the times are rough estimates, and the speedup from more workers is sublinear",
-		"steps", l.Spec.Steps,
-		"epochs", fmt.Sprintf("%.3g", float64(l.Spec.Steps)/float64(l.Spec.StepsPerEpoch)),
-		"one_cpu_core", format.Duration(flop/cpuCoreRate),
-		"one_a100_bf16", format.Duration(flop/a100Rate))
+	attrs := []any{
+		"steps", spec.Steps, "epochs", fmt.Sprintf("%.3g", epochs), "one_cpu_core", format.Duration(flop / cpuCoreRate),
+	}
+	isLong := flop/cpuCoreRate >= longJobSeconds
+	if isLong {
+		attrs = append(attrs, "one_a100_bf16", format.Duration(flop/a100Rate))
+	}
+	l.logger.Info("length and estimated time", attrs...)
+
+	switch {
+	case !isLong:
+	case spec.OnlyFitsHead():
+		l.logger.Info("this is a long job; add workers or GPUs, or use fewer examples with --shots")
+	case spec.Patience > 0:
+		l.logger.Info("this is a long job unless it stops early; add workers, or set --epochs or --steps")
+	default:
+		l.logger.Info("this is a long job; add workers or GPUs, or shorten it with --epochs or --steps")
+	}
 	return nil
 }
 
-// trainingFLOP estimates the work of all gradient steps from an evenly spaced sample of the
-// examples.
+// trainingFLOP estimates the work of all steps from an evenly spaced sample of the examples.
 func (l *loader) trainingFLOP() float64 {
+	spec := l.Spec
 	pairs := l.train.sample()
 	perExample := l.arch.StepFLOPs(l.settings.VirtualTokens(), pairs) / float64(len(pairs))
-	return perExample * float64(l.Spec.BatchSize) * float64(l.Spec.Steps)
+
+	trained := float64(min(spec.BatchSize, spec.TrainExamples)) * float64(spec.Steps)
+	fitted := float64(spec.FitExamples()) / 2 // The fit has no backward pass.
+	return perExample * (trained + fitted)
 }

@@ -22,5 +22,6 @@ func TestOnlyALongJobLogsItsSize(t *testing.T) {
 	}
 
 	assert.NotContains(t, logOf(100), "long job")
-	assert.Regexp(t, `long job.* steps=100000000 epochs=\S+ one_cpu_core=.+ one_a100_bf16=.+`, logOf(100_000_000))
+	assert.Regexp(t, `steps=100 epochs=3.12 one_cpu_core=`, logOf(100))
+	assert.Regexp(t, `steps=100000000 .+ one_a100_bf16=.+\n.+long job.+--steps`, logOf(100_000_000))
 }

@@ -124,7 +124,6 @@ func TestChoicesDisableTheDefaultEarlyStopping(t *testing.T) {
 		"patience":   func(r *settings.Request) { r.Patience = new(0) },
 		"steps":      func(r *settings.Request) { r.Steps = 50 },
 		"eval-every": func(r *settings.Request) { r.EvalEvery = new(int64(5)) },
-		"method":     func(r *settings.Request) { r.Method = "dpt" },
 	} {
 		request := many
 		change(&request)

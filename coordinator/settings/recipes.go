@@ -19,40 +19,32 @@ import (
 const (
 	// Paper is the protocol of the authors' code (XYaoooo/DPT, commit 7611fc3), without dropout.
 	Paper = "paper"
-	// Fast is a small budget, which suits CPUs except on ReCoRD.
-	Fast = "fast"
+	// Standard is the default for a pretrained model. Its budget follows the data.
+	Standard = "standard"
 	// Demo suits the embedded model and the embedded data.
 	Demo = "demo"
 )
 
 // Recipes lists the values of Request.Recipe.
-var Recipes = []string{Paper, Fast, Demo}
+var Recipes = []string{Standard, Paper, Demo}
 
 // defaultRecipe returns the recipe of a job for which the user chose none.
 func (r *resolver) defaultRecipe() candidate[string] {
-	switch {
-	case r.Model == "" || r.Data == "":
+	if r.Model == "" || r.Data == "" {
 		return because(Demo, "the model or the data is embedded")
-	case r.family != job.EncoderDecoder || !r.isSuperGLUE():
-		return because(Fast, "the job is not a T5 on SuperGLUE")
-	case r.hasAnyTask(largeTasks...):
-		return because(Fast, "the paper's 100 epochs are too long for this task")
 	}
-	return because(Paper, "a T5 trains on a small SuperGLUE task")
+	return because(Standard, FromDefault)
 }
-
-// largeTasks are the built-in tasks whose 100 epochs take from 59,000 to over 630,000 steps.
-var largeTasks = []string{"boolq", "multirc", "record"}
 
 // defaultMethod returns the method of a job for which the user chose none.
 func (r *resolver) defaultMethod() candidate[string] {
-	if r.Recipe != Fast || r.family != job.Encoder || r.request.configuresPrompt() {
+	if r.Recipe != Standard || r.family != job.Encoder || r.request.configuresPrompt() {
 		return because(prompt.DPT, FromDefault)
 	}
 
 	task := r.columnTask
 	if task == nil {
-		return because(adapter.MethodHead, "recipe fast for an encoder")
+		return because(adapter.MethodHead, "recipe standard for an encoder")
 	}
 
 	examples := min(task.Examples, cmp.Or(r.Shots, task.Examples))
@@ -67,7 +59,7 @@ func (r *resolver) defaultMethod() candidate[string] {
 	case !task.Validates || neverEvaluates:
 		return because(adapter.MethodHead, "a prompt needs validation")
 	}
-	return because(prompt.DPT, "recipe fast for an encoder and many short texts")
+	return because(prompt.DPT, "recipe standard for an encoder and many short texts")
 }
 
 // An encoder's default continues from the fitted head with DPT only within these limits.
@@ -78,7 +70,7 @@ const (
 	// minExamplesPerClass is the mean below which the examples of a holdout add more to the head than
 	// a prompt does.
 	minExamplesPerClass = 200
-	// maxBytesForPrompt is the mean length at which the token limit still allows about 70 steps.
+	// maxBytesForPrompt is the mean length above which the steps take several CPU minutes.
 	maxBytesForPrompt = 400
 )
 
@@ -96,6 +88,15 @@ func (r *resolver) defaultPromptLayers() candidate[string] {
 	return when(applies, because(adapter.LayersAll, r.defaults.source))
 }
 
+// defaultBottleneck applies to DPT at the input. It keeps the rank below the length, because A·B
+// would otherwise have more parameters than the plain prompt. Where it does not apply, the method
+// uses its own default; see adapter.Options.Bottleneck.
+func (r *resolver) defaultBottleneck() candidate[int] {
+	const maxRank = 8
+	applies := r.Recipe == Standard && r.Method == prompt.DPT && !r.PerLayer()
+	return when(applies, because(max(1, min(maxRank, r.PromptLength/2)), r.defaults.source))
+}
+
 // defaultOptimizer returns the optimizer of a job for which the user chose none.
 func (r *resolver) defaultOptimizer() candidate[string] {
 	encoderInput := r.family == job.Encoder && !r.PerLayer() // Muon's rate has not been searched there.
@@ -108,7 +109,7 @@ func (r *resolver) defaultOptimizer() candidate[string] {
 // defaultLearningRate returns the peak learning rate of a job for which the user chose none. The
 // first case that applies decides.
 func (r *resolver) defaultLearningRate() candidate[float64] {
-	fast := r.Recipe == Fast
+	standard := r.Recipe == Standard
 	muon := r.Optimizer == optim.Muon
 	decoder := r.family == job.Decoder
 
@@ -117,8 +118,8 @@ func (r *resolver) defaultLearningRate() candidate[float64] {
 		return because(1e-4, "full fine-tuning")
 	case r.Method == adapter.MethodHead:
 		return because(0.01, "a linear head alone")
-	case r.Method == adapter.MethodLoRA && fast && r.family == job.Encoder:
-		return because(3e-4, "recipe fast for LoRA on an encoder")
+	case r.Method == adapter.MethodLoRA && standard && r.family == job.Encoder:
+		return because(3e-4, "recipe standard for LoRA on an encoder")
 	case r.Method == adapter.MethodLoRA:
 		return because(3e-3, "LoRA")
 	case r.Method != prompt.DPT:
@@ -126,8 +127,8 @@ func (r *resolver) defaultLearningRate() candidate[float64] {
 
 	// The remaining cases are DPT. An encoder always has a linear head, and a decoder-only model
 	// never has one; see resolveMethod.
-	case r.Head == job.HeadLinear && fast:
-		return because(0.1, "recipe fast for DPT with a linear head")
+	case r.Head == job.HeadLinear && standard:
+		return because(0.1, "recipe standard for DPT with a linear head")
 	case r.Head == job.HeadLinear:
 		return because(0.3, "the paper's rate for prompts")
 	case r.PerLayer() && decoder && muon:
@@ -152,8 +153,8 @@ func (r *resolver) defaultLearningRate() candidate[float64] {
 // Where it does not apply, the adapter uses its own default; see adapter.Options.HeadLR.
 func (r *resolver) defaultHeadLearningRate() candidate[float64] {
 	// The fitted head has converged, and gradient steps do not regularize it, so it needs a low rate.
-	applies := r.Recipe == Fast && r.family == job.Encoder && r.HasFactors()
-	return when(applies, because(1e-4, "recipe fast for an encoder's fitted head"))
+	applies := r.Recipe == Standard && r.family == job.Encoder && r.HasFactors()
+	return when(applies, because(1e-4, "recipe standard for an encoder's fitted head"))
 }
 
 // defaultMicroBatch returns the number of examples in a unit of work. Where it does not apply, the
@@ -174,7 +175,7 @@ func (r *resolver) defaultTemplate() dataset.Template {
 	switch r.Recipe {
 	case Paper:
 		return dataset.Paper
-	case Fast:
+	case Standard:
 		return dataset.T5
 	}
 	return dataset.DPT
@@ -193,6 +194,7 @@ type defaults struct {
 
 	batchSize       int
 	epochs          int
+	minSteps        int64
 	stepLimit       int64
 	tokenLimit      int64
 	maxSourceLength int
@@ -214,22 +216,16 @@ func (r *resolver) recipeDefaults() defaults {
 		return demoDefaults()
 	}
 
-	var d defaults
+	d := standardDefaults()
 	switch {
 	case r.defaultsToShortDPT():
-		d = fastForShortDPT()
+		d = d.forLinearHead(r.Method).forEncoder().forShortDPT()
 	case r.family == job.Encoder:
-		d = fastForEncoder(r.Method)
-	case r.family == job.Decoder:
-		d = fastForDecoder(r.isSuperGLUE())
+		d = d.forLinearHead(r.Method).forEncoder()
 	case r.Head == job.HeadLinear:
-		d = fastForLinearHead(r.Method)
-	case r.isSuperGLUE() && r.hasAnyTask("record"):
-		d = fastForReCoRD()
-	case r.isSuperGLUE():
-		d = fastForSuperGLUE()
-	default:
-		d = fastForGeneration()
+		d = d.forLinearHead(r.Method)
+	case r.family == job.EncoderDecoder && r.isSuperGLUE():
+		d = d.forSuperGLUE(r.hasTask("record"))
 	}
 
 	if r.hasConversations() {
@@ -240,115 +236,95 @@ func (r *resolver) recipeDefaults() defaults {
 	return d
 }
 
-func demoDefaults() defaults {
+func paperDefaults() defaults {
 	paper := job.PaperSettings()
 	return defaults{
-		source:          "recipe demo",
+		source:          "recipe paper",
 		promptLength:    paper.PromptLength,
+		dptInit:         prompt.InitUniform,
 		batchSize:       paper.BatchSize,
 		epochs:          paper.Epochs,
 		maxSourceLength: paper.MaxSourceLength,
 		maxTargetLength: paper.MaxTargetLength,
-		evalFirst:       true,
-	}
-}
-
-func paperDefaults() defaults {
-	d := demoDefaults()
-	d.source = "recipe paper"
-	d.dptInit = prompt.InitUniform
-	d.evalFirst = false
-	d.metricForBest = job.MetricFirst
-	return d
-}
-
-func fastForSuperGLUE() defaults {
-	return defaults{
-		source:          "recipe fast for SuperGLUE",
-		promptLength:    10,
-		dptInit:         prompt.InitVocabulary,
-		batchSize:       16,
-		epochs:          10,
-		stepLimit:       3500,
-		tokenLimit:      2_700_000,
-		maxSourceLength: 512,
-		maxTargetLength: 128,
-		evalCount:       10,
-		evalSample:      500,
 		metricForBest:   job.MetricFirst,
 	}
 }
 
-// fastForReCoRD is sized for GPUs: a little over two epochs, in batches that 32 workers can share.
-func fastForReCoRD() defaults {
-	d := fastForSuperGLUE()
-	d.source = "recipe fast for ReCoRD"
-	d.batchSize = 32
-	d.stepLimit = 10_000
-	d.tokenLimit = 0
-	d.maxTargetLength = 32 // An answer is the name of an entity.
+// demoDefaults trains the embedded model on the embedded data for about a CPU minute.
+func demoDefaults() defaults {
+	d := paperDefaults()
+	d.source = "recipe demo"
+	d.dptInit = ""
+	d.minSteps = 128
+	d.stepLimit = 128
+	d.evalFirst = true
+	d.metricForBest = ""
 	return d
 }
 
-// fastForGeneration applies to a user's own task that generates text or ranks labels.
-func fastForGeneration() defaults {
+// standardDefaults applies to a job that generates text or ranks labels. The functions below list
+// how other jobs differ.
+func standardDefaults() defaults {
 	return defaults{
-		source:          "recipe fast for generation",
+		source:          "recipe standard",
 		promptLength:    10,
 		dptInit:         prompt.InitVocabulary,
 		perLayerDPT:     true,
 		muonForDPT:      true,
 		batchSize:       16,
-		epochs:          4,
-		stepLimit:       300,
-		tokenLimit:      400_000,
+		epochs:          10,
+		minSteps:        200,
+		stepLimit:       10_000,
 		maxSourceLength: 512,
 		maxTargetLength: 128,
-		evalCount:       4,
-		evalSample:      200,
+		evalCount:       10,
+		evalSample:      500,
+		patience:        3,
 		metricForBest:   job.MetricFirst,
 	}
 }
 
-func fastForDecoder(isSuperGLUE bool) defaults {
-	d := fastForGeneration()
-	d.source = "recipe fast for a decoder-only model"
-	if isSuperGLUE {
-		d.evalCount = 10
-		d.evalSample = 500
+// forSuperGLUE selects the paper's method: one prompt at the input of a T5.
+func (d defaults) forSuperGLUE(hasReCoRD bool) defaults {
+	d.source = "recipe standard for SuperGLUE"
+	d.promptLength = 20
+	d.perLayerDPT = false
+	d.muonForDPT = false
+	if hasReCoRD {
+		d.source = "recipe standard for ReCoRD"
+		d.batchSize = 32       // This lets 32 workers share a step.
+		d.maxTargetLength = 32 // An answer is the name of an entity.
 	}
 	return d
 }
 
-func fastForLinearHead(method string) defaults {
-	d := defaults{
-		source:          "recipe fast for a linear head on a T5",
-		promptLength:    4,
-		dptInit:         prompt.InitVocabulary,
-		batchSize:       16,
-		epochs:          5,
-		stepLimit:       2000,
-		tokenLimit:      750_000,
-		maxSourceLength: 512,
-		maxTargetLength: 128,
-		evalCount:       3,
-		evalSample:      1000,
-		metricForBest:   job.MetricMean,
-	}
+// forLinearHead has fewer steps, because they only refine a head that is fitted to all examples.
+func (d defaults) forLinearHead(method string) defaults {
+	d.source = "recipe standard for a linear head on a T5"
+	d.promptLength = 4
+	d.perLayerDPT = false
+	d.muonForDPT = false
+	d.epochs = 5
+	d.stepLimit = 2000
+	d.tokenLimit = 750_000
+	d.evalCount = 4
+	d.evalSample = 1000
+	d.patience = 2
+	d.metricForBest = job.MetricMean
 
 	switch method {
 	case adapter.MethodLoRA:
 		d.loraTargets = adapter.AllLinear
-		d.stepLimit = 1600
-	case adapter.MethodHead:
-		d.stepLimit = 1 // The job ends after the fit.
+	case adapter.MethodHead: // The job ends after the fit.
+		d.minSteps = 0
+		d.stepLimit = 1
+		d.patience = 0
 	}
 	return d
 }
 
-func fastForEncoder(method string) defaults {
-	d := fastForLinearHead(method)
-	d.source = "recipe fast for an encoder"
+func (d defaults) forEncoder() defaults {
+	d.source = "recipe standard for an encoder"
 	d.perLayerDPT = true
 	d.muonForDPT = true
 	d.batchSize = 32
@@ -358,14 +334,11 @@ func fastForEncoder(method string) defaults {
 	return d
 }
 
-// fastForShortDPT follows the fit of an encoder's head with about two CPU minutes of DPT.
-func fastForShortDPT() defaults {
-	d := fastForEncoder(prompt.DPT)
-	d.source = "recipe fast for an encoder and many short texts"
+// forShortDPT follows the fit of an encoder's head with a few CPU minutes of DPT.
+func (d defaults) forShortDPT() defaults {
+	d.source = "recipe standard for an encoder and many short texts"
 	d.batchSize = 16
 	d.tokenLimit = 100_000
-	d.evalCount = 4
-	d.patience = 2
 	return d
 }
 

@@ -16,8 +16,7 @@ type Request struct {
 	// of Init, to a sentence encoder if Columns has a label, and otherwise to the embedded model.
 	Model     string
 	Tokenizer string
-	// Recipe is one of Recipes. It defaults to Demo for the embedded model or data, to Paper for a T5
-	// on a small SuperGLUE task, and otherwise to Fast.
+	// Recipe is one of Recipes. It defaults to Standard, or to Demo for the embedded model or data.
 	Recipe string
 	Seed   *uint64
 

@@ -139,11 +139,11 @@ func (r *resolver) resolveTask() (err error) {
 // resolveMetrics stores the chosen metrics in the task configs.
 func (r *resolver) resolveMetrics() error {
 	metrics := r.request.Metrics
+	list := pick(r, "metrics", chosen(strings.Join(metrics, ",")))
 	if len(metrics) == 0 {
 		return nil
 	}
 
-	list := pick(r, "metrics", chosen(strings.Join(metrics, ",")))
 	for _, task := range r.tasks {
 		if task.Embedded() {
 			return &job.SettingError{Name: "metrics", Found: list,
@@ -181,7 +181,7 @@ func (r *resolver) resolveMethod() {
 	r.Method = pick(r, "method", chosen(r.request.Method), r.inheritedMethod(), r.defaultMethod())
 
 	choosesByTask := r.request.Head == job.HeadAuto
-	auto := choosesByTask || r.Recipe == Fast && !r.isSuperGLUE()
+	auto := choosesByTask || r.Recipe == Standard && !r.isSuperGLUE()
 	r.Head = pick(r, "head",
 		when(!choosesByTask, chosen(r.request.Head)),
 		when(r.family == job.Encoder, because(job.HeadLinear, "an encoder cannot generate text")),
@@ -227,7 +227,7 @@ func (r *resolver) resolveAdapter() {
 		chosen(request.PromptLength),
 		r.inheritedPromptLength(),
 		because(recipe.promptLength, recipe.source))
-	r.Bottleneck = pick(r, "bottleneck", chosen(request.Bottleneck), r.inheritedBottleneck())
+	r.Bottleneck = pick(r, "bottleneck", chosen(request.Bottleneck), r.inheritedBottleneck(), r.defaultBottleneck())
 
 	// The rank, alpha and targets of an initial LoRA depend on the model's layers, so they stay zero
 	// until the job is loaded; see adapter.Options.WithLoRAOf.
@@ -266,7 +266,7 @@ func (r *resolver) resolveBudget() {
 		when(microBatch.value > r.BatchSize, because(r.BatchSize, "the batch size")),
 		microBatch)
 	r.GroupByLength = pick(r, "group-by-length",
-		chosenOptional(request.GroupByLength), because(r.Recipe == Fast, "recipe "+r.Recipe))
+		chosenOptional(request.GroupByLength), because(r.Recipe == Standard, "recipe "+r.Recipe))
 
 	r.MaxSourceLength = pick(r, "max-source-length",
 		chosen(request.MaxSourceLength), because(recipe.maxSourceLength, recipe.source))
@@ -274,13 +274,14 @@ func (r *resolver) resolveBudget() {
 	r.MaxTargetLength = pick(r, "max-target-length",
 		chosen(request.MaxTargetLength), because(recipe.maxTargetLength, recipe.source))
 
-	fitsLengths := r.Recipe == Fast && !r.isSuperGLUE() && r.Head != job.HeadLinear
+	fitsLengths := r.Recipe == Standard && !r.isSuperGLUE() && r.Head != job.HeadLinear
 	r.FitSourceLength = fitsLengths && request.MaxSourceLength == 0
 	r.FitTargetLength = fitsLengths && request.MaxTargetLength == 0
 
 	choseLength := request.choosesLength()
 	r.Epochs = pick(r, "epochs", chosen(request.Epochs), because(recipe.epochs, recipe.source))
 	r.Steps = pick(r, "steps", chosen(request.Steps))
+	r.MinSteps = pick(r, "min-steps", when(!choseLength, because(recipe.minSteps, recipe.source)))
 	r.StepLimit = pick(r, "step-limit", when(!choseLength, because(recipe.stepLimit, recipe.source)))
 	r.TokenLimit = pick(r, "token-limit", when(!choseLength, because(recipe.tokenLimit, recipe.source)))
 }
@@ -302,8 +303,11 @@ func (r *resolver) resolveEvaluation() {
 	r.EvalSplit = pick(r, "eval-split", chosen(request.EvalSplit))
 	r.MetricForBest = pick(r, "metric-for-best",
 		chosen(request.MetricForBest), because(recipe.metricForBest, recipe.source))
-	r.Patience = pick(r, "patience", chosenOptional(request.Patience),
-		when(!choseInterval && !request.choosesLength(), because(recipe.patience, recipe.source)))
+
+	// The recipe's patience suits only its own length and number of evaluations.
+	r.AutoStop = recipe.patience > 0 && request.Patience == nil && !choseInterval && !request.choosesLength()
+	r.Patience = pick(r, "patience",
+		chosenOptional(request.Patience), when(r.AutoStop, because(recipe.patience, recipe.source)))
 
 	// The head's fit cross-validates, so a job that ends after it can train on all examples.
 	crossValidates := r.OnlyFitsHead() && r.EvalSplit == ""
@@ -319,8 +323,8 @@ func (r *resolver) allTasksHave(template dataset.Template) bool {
 
 func (r *resolver) isSuperGLUE() bool { return r.allTasksHave(dataset.Paper) }
 
-func (r *resolver) hasAnyTask(names ...string) bool {
-	return slices.ContainsFunc(r.tasks, func(task dataset.Task) bool { return slices.Contains(names, task.Name()) })
+func (r *resolver) hasTask(name string) bool {
+	return slices.ContainsFunc(r.tasks, func(task dataset.Task) bool { return task.Name() == name })
 }
 
 func (r *resolver) hasConversations() bool {

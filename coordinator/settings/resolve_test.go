@@ -49,10 +49,11 @@ func TestRecipeSelection(t *testing.T) {
 		want    selected
 	}{
 		{settings.Request{Task: "cb"}, selected{"demo", "dpt", ""}},
-		{settings.Request{Model: "t5", Task: "cb,rte"}, selected{"paper", "paper", "uniform"}},
-		{settings.Request{Model: "t5", Task: "cb", Template: "dpt"}, selected{"paper", "dpt", "uniform"}},
-		{settings.Request{Model: "t5", Task: "cb", InitText: "text"}, selected{"paper", "paper", ""}},
-		{settings.Request{Model: "t5", Task: "pairs", InitFrom: "gaussian"}, selected{"fast", "dpt", "gaussian"}},
+		{settings.Request{Model: "t5", Task: "cb,rte"}, selected{"standard", "t5", "vocabulary"}},
+		{settings.Request{Model: "t5", Task: "cb", Recipe: "paper"}, selected{"paper", "paper", "uniform"}},
+		{settings.Request{Model: "t5", Task: "cb", Template: "dpt"}, selected{"standard", "dpt", "vocabulary"}},
+		{settings.Request{Model: "t5", Task: "cb", InitText: "text"}, selected{"standard", "t5", ""}},
+		{settings.Request{Model: "t5", Task: "pairs", InitFrom: "gaussian"}, selected{"standard", "dpt", "gaussian"}},
 	} {
 		c.request.Data = "data"
 		s := resolve(t, c.request, job.EncoderDecoder)
@@ -100,8 +101,8 @@ func TestOriginsNameTheRule(t *testing.T) {
 
 	assert.Subset(t, s.Origins, []settings.Origin{
 		{Name: "method", Value: "lora", Source: settings.FromUser},
-		{Name: "lr", Value: "0.0003", Source: "recipe fast for LoRA on an encoder"},
-		{Name: "batch-size", Value: "32", Source: "recipe fast for an encoder"},
+		{Name: "lr", Value: "0.0003", Source: "recipe standard for LoRA on an encoder"},
+		{Name: "batch-size", Value: "32", Source: "recipe standard for an encoder"},
 		{Name: "seed", Value: "42", Source: settings.FromDefault},
 	})
 }
@@ -122,8 +123,8 @@ func TestRecipeEvaluation(t *testing.T) {
 		maxSource    int
 		truncatesEnd bool
 	}{
-		"paper": {[]string{"0", "1"}, 256, true},
-		"fast":  {[]string{"False", "True"}, 512, false},
+		"paper":    {[]string{"0", "1"}, 256, true},
+		"standard": {[]string{"False", "True"}, 512, false},
 	} {
 		s := resolve(t, settings.Request{Recipe: recipe, Task: "boolq"}, job.EncoderDecoder).Settings
 		assert.Equal(t, want.maxSource, s.MaxSourceLength, recipe)
@@ -237,7 +238,7 @@ func TestGenerationRecipe(t *testing.T) {
 			resolved{"input", "adamw", 0.01, "vocabulary"}},
 		{decoder, settings.Request{Method: "lora"}, resolved{"", "adamw", 0.003, ""}},
 	} {
-		c.request.Recipe = settings.Fast
+		c.request.Recipe = settings.Standard
 		if c.request.Task == "" {
 			c.request.Task = "pairs"
 		}

@@ -27,10 +27,10 @@ import (
 	"github.com/dptune/dpt/worker"
 )
 
-// topicSettings returns the fast recipe for a task whose validation words do not occur in training.
+// topicSettings returns the standard recipe for a task whose validation words do not occur in training.
 func topicSettings(t *testing.T, method, head string, multiLabel bool) job.Settings {
 	t.Helper()
-	request := settings.Request{Data: t.TempDir(), Task: "topic", Recipe: settings.Fast, Method: method, Head: head}
+	request := settings.Request{Data: t.TempDir(), Task: "topic", Recipe: settings.Standard, Method: method, Head: head}
 	task := dataset.TaskConfig{Name: request.Task, Source: "{text}", Answer: "label", MultiLabel: multiLabel}
 	var rows [2][]byte
 	for class, words := range []string{

@@ -70,8 +70,8 @@ func TestDataPreviewFollowsRecipe(t *testing.T) {
 	for want, flags := range map[string][]string{
 		"truncated to 512":          {"--task", reviews},
 		"truncated to 300":          {"--task", reviews, "--max-source-length", "300"},
-		"source  rte sentence1: p ": {"--task", "rte", "--data", rte},
-		"source  rte hypothesis: h": {"--task", "rte", "--data", rte, "--recipe", "fast"},
+		"source  rte sentence1: p ": {"--task", "rte", "--data", rte, "--recipe", "paper"},
+		"source  rte hypothesis: h": {"--task", "rte", "--data", rte},
 		"source  xxx":               {"--data", dir, "--text-column", "text", "--target-column", "rating"},
 	} {
 		out := cmdtest.MustRun(t, nil, append([]string{"data", "preview", "--model", model}, flags...)...)

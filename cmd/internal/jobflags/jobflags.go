@@ -69,7 +69,7 @@ func Bind(cmd *cli.Command) *Flags {
 		DefaultText(fromRecipe)
 	bottleneck, bottleneckDefault := bottleneckHelp()
 	g.Int(&s.Bottleneck, "bottleneck", bottleneck, cli.Between(1, 1<<20)).
-		DefaultText(bottleneckDefault + ", per-layer dpt 4")
+		DefaultText(fromRecipe + ", or " + bottleneckDefault + ", per-layer dpt 4")
 	g.Choice(&s.InitFrom, "init-from", "initialize from a normal distribution (gaussian), from U(-0.5, 0.5) as in "+
 		"the paper's code (uniform), from embeddings of the 5,000 most frequent tokens (vocabulary), or from label "+
 		"embeddings followed by such tokens (labels)", adapter.InitFroms...).
@@ -145,10 +145,9 @@ func (f *Flags) bindTraining() {
 	defaults := job.PaperSettings()
 
 	g := f.group("Training")
-	g.Choice(&s.Recipe, "recipe", "take the defaults from the authors' protocol (paper) or a "+
-		"small budget (fast); explicit flags take precedence", settings.Recipes...).
-		DefaultText("demo for the embedded model or data, paper for T5 on SuperGLUE except BoolQ, MultiRC and " +
-			"ReCoRD, otherwise fast")
+	g.Choice(&s.Recipe, "recipe", "take the defaults from a budget that follows the data (standard) or from the "+
+		"authors' 100 epochs (paper); explicit flags take precedence", settings.Recipes...).
+		DefaultText("standard, or demo for the embedded model or data")
 	g.Int(&s.Epochs, "epochs", "train for `N` epochs", cli.AtLeast(1)).Alias("num-train-epochs").
 		DefaultText(fromRecipe)
 	g.Int64(&s.Steps, "steps", "train for `N` optimizer steps; 0 uses --epochs",

@@ -85,7 +85,7 @@ func settingsTasks(t *testing.T) []settingsCase {
 
 	return []settingsCase{
 		{"rte", settings.Request{Data: superGLUE, Task: "rte"}},
-		{"rte-fast", settings.Request{Data: superGLUE, Task: "rte", Recipe: settings.Fast}},
+		{"rte-standard", settings.Request{Data: superGLUE, Task: "rte", Recipe: settings.Standard}},
 		{"rte-paper", settings.Request{Data: superGLUE, Task: "rte", Recipe: settings.Paper}},
 		{"record", settings.Request{Data: superGLUE, Task: "record"}},
 		{"labels", columns(settings.Columns{Text: []string{"text"}, Label: "label"})},
@@ -149,7 +149,7 @@ func goldenRow(s job.Settings) (string, error) {
 
 	limits := ""
 	if s.StepLimit > 0 {
-		limits = fmt.Sprintf("%d/%d", s.StepLimit, s.TokenLimit)
+		limits = fmt.Sprintf("%d-%d/%d", s.MinSteps, s.StepLimit, s.TokenLimit)
 	}
 
 	cells := []string{

@@ -115,7 +115,7 @@ func (f *sweepFlags) grid(
 	}
 
 	// The paper's sizes belong to its experiments. Other grids train what dpt train would.
-	if f.preset == "custom" && f.models != nil && usesFastRecipe(g) {
+	if f.preset == "custom" && f.models != nil && usesStandardRecipe(g) {
 		g.UseRecipeSizes(f.lengths != nil, f.bottlenecks != nil)
 	}
 
@@ -173,11 +173,11 @@ func (f *sweepFlags) reproducesPaper(shared settings.Request, families map[strin
 	return f.preset != "custom" && f.models != nil && usesSuperGLUE
 }
 
-// usesFastRecipe reports whether any run of g has the fast recipe. checkRuns reports invalid runs.
-func usesFastRecipe(g sweep.Grid) bool {
+// usesStandardRecipe reports whether any run of g has the standard recipe. checkRuns reports invalid runs.
+func usesStandardRecipe(g sweep.Grid) bool {
 	return slices.ContainsFunc(g.Runs(), func(run sweep.Run) bool {
 		s, err := g.RunSettings(run)
-		return err == nil && s.Recipe == settings.Fast
+		return err == nil && s.Recipe == settings.Standard
 	})
 }
 

@@ -105,9 +105,10 @@ func TestSweepAppliesTheRecipeToEachRun(t *testing.T) {
 		{task, "dpt", job.EncoderDecoder, "", resolved{"all", "muon", 10, 0, 0.3}},
 		{task, "dpt", job.Decoder, "", resolved{"all", "muon", 10, 0, 0.1}},
 		{task, "pt", job.EncoderDecoder, "--micro-batch 4", resolved{"", "adamw", 10, 4, 0.3}},
-		{"rte", "dpt", job.EncoderDecoder, "", resolved{"", "adamw", 100, 0, 0.3}},
-		{"rte", "ft", job.EncoderDecoder, "", resolved{"", "adamw", 100, 8, 1e-4}},
-		{"rte", "ft", job.EncoderDecoder, "--lr 0.3", resolved{"", "adamw", 100, 8, 0.3}},
+		{"rte", "dpt", job.EncoderDecoder, "--recipe paper", resolved{"", "adamw", 100, 0, 0.3}},
+		{"rte", "dpt", job.EncoderDecoder, "", resolved{"", "adamw", 20, 0, 0.3}},
+		{"rte", "ft", job.EncoderDecoder, "", resolved{"", "adamw", 20, 8, 1e-4}},
+		{"rte", "ft", job.EncoderDecoder, "--lr 0.3", resolved{"", "adamw", 20, 8, 0.3}},
 	} {
 		f := sweepFlags{preset: "custom", models: []string{"m"}, tasks: []string{c.task}, methods: []string{c.method}}
 		g, err := gridOf(t, f, c.family, append(strings.Fields(c.args), "--data", filepath.Dir(task))...)
@@ -191,7 +192,7 @@ func TestProgressLogReportsNewRunsAndLongOnes(t *testing.T) {
 }
 
 func TestOnlyThePapersPresetsTrainLargeTasksFor100Epochs(t *testing.T) {
-	for preset, want := range map[string]string{"table1": "paper", "custom": "fast"} {
+	for preset, want := range map[string]string{"table1": "paper", "custom": "standard"} {
 		f := sweepFlags{preset: preset, models: []string{"m"}, tasks: []string{"record"}, methods: []string{"dpt"}}
 		g, err := gridOf(t, f, job.EncoderDecoder, "--data", t.TempDir())
 		require.NoError(t, err)

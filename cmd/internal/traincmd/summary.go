@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -24,6 +25,7 @@ import (
 // Summary is the job result that is printed with --log-format json.
 type Summary struct {
 	Steps           int64           `json:"steps"`
+	ShareRead       float64         `json:"share_read,omitempty"` // See job.Spec.ShareRead.
 	StoppedEarly    string          `json:"stopped_early,omitempty"`
 	TrainLossBefore float64         `json:"train_loss_first_epoch,omitempty"` // This is omitted for a single epoch.
 	TrainLossAfter  float64         `json:"train_loss_last_epoch"`
@@ -56,6 +58,9 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed tim
 		Seconds:        elapsed.Seconds(),
 	}
 
+	if share, known := res.Spec.ShareRead(res.Steps); known {
+		sum.ShareRead = share
+	}
 	if len(res.Epochs) > 1 {
 		sum.TrainLossBefore = first.Mean()
 	}
@@ -97,6 +102,10 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed tim
 		fmt.Fprintf(&b, "Done: fitted the head to %s.\n", format.Count(res.Spec.FitExamples(), "example"))
 	} else {
 		fmt.Fprintf(&b, "Done: step %d, epoch %d.\n", res.Steps, len(res.Epochs))
+		if sum.ShareRead > 0 {
+			percent := math.Floor(1000*sum.ShareRead) / 10 // Only a whole pass is 100%.
+			fmt.Fprintf(&b, "Read %g%% of the %s.\n", percent, format.Count(res.Spec.TrainExamples, "training example"))
+		}
 	}
 	if len(res.Epochs) > 1 {
 		fmt.Fprintf(&b, "Mean training loss: %.4f in the first epoch, %.4f in the last.\n", first.Mean(), last.Mean())
@@ -107,6 +116,7 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed tim
 	if err := writeScores(&b, res); err != nil {
 		return err
 	}
+	writeContinuation(&b, res)
 
 	fmt.Fprintf(&b, "Time:    %s\n", describeTime(res, elapsed))
 	if sum.Model != "" {
@@ -123,6 +133,29 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed tim
 
 	_, err := io.WriteString(w, b.String())
 	return err
+}
+
+// writeContinuation tells how to train longer if the last evaluation beat all earlier ones.
+func writeContinuation(w io.Writer, res *coordinator.Result) {
+	n := len(res.Evaluations)
+	if n < 2 {
+		return
+	}
+	last := res.Evaluations[n-1].Selection().Score
+	for _, e := range res.Evaluations[:n-1] {
+		if e.Selection().Score >= last {
+			return
+		}
+	}
+
+	steps := fmt.Sprint(2 * res.Steps)
+	fmt.Fprint(w, "The score was still rising. To train longer, ")
+	if _, err := readResumable(res.Out); err != nil {
+		fmt.Fprintf(w, "repeat the command with --resume --steps %s.\n", steps)
+		return
+	}
+	dpt := filepath.Join(filepath.Dir(os.Args[0]), "dpt")
+	fmt.Fprintf(w, "run:\n  %s\n", cli.ShellJoin([]string{dpt, "resume", res.Out, "--steps", steps}))
 }
 
 // describeTime breaks down the job's duration into training, evaluation and overhead.

@@ -138,3 +138,23 @@ func TestGainWithoutExactMatches(t *testing.T) {
 		assert.Equalf(t, want, got, "F1 %v", f1)
 	}
 }
+
+func TestSummaryStatesWhatIsLeftToLearn(t *testing.T) {
+	summaryOf := func(firstScore, lastScore float64) string {
+		metrics := json.RawMessage(`{"accuracy":1}`)
+		res := &coordinator.Result{
+			Steps: 40, AdapterStep: 40, Out: t.TempDir(), Epochs: []coordinator.EpochStat{{}},
+			Spec: job.Spec{TrainExamples: 960, BatchSize: 16, StepsPerEpoch: 60},
+			Evaluations: []coordinator.Evaluation{
+				{Step: 20, Score: firstScore, Metrics: metrics}, {Step: 40, Score: lastScore, Metrics: metrics},
+			},
+		}
+		var text bytes.Buffer
+		require.NoError(t, summarize(&text, job.PaperSettings(), res, time.Second, false))
+		return text.String()
+	}
+
+	assert.Contains(t, summaryOf(50, 60), "Read 66.6% of the 960 training examples.")
+	assert.Regexp(t, "still rising.* --resume --steps 80", summaryOf(50, 60))
+	assert.NotContains(t, summaryOf(60, 60), "still rising")
+}

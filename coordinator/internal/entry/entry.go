@@ -21,6 +21,7 @@ func JobStarted(id string, j *job.Handle, inline int) (*fsmpb.Entry, error) {
 		TotalSteps:    j.Spec.Steps,
 		StepsPerEpoch: j.Spec.StepsPerEpoch,
 		Patience:      int64(j.Spec.Patience),
+		StopAfter:     j.Spec.StopAfter,
 	}
 
 	if j.Majority != nil {

@@ -112,6 +112,7 @@ func startJob(m *Machine, e *fsmpb.JobStarted) error {
 		TotalSteps:    e.TotalSteps,
 		StepsPerEpoch: e.StepsPerEpoch,
 		Patience:      e.Patience,
+		StopAfter:     e.StopAfter,
 		Majority:      e.Majority,
 	}
 

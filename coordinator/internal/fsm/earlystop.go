@@ -20,7 +20,28 @@ func (m *Machine) patience() int { return int(m.job.GetPatience()) }
 func (m *Machine) Exhausted() bool {
 	// A resume can restart the count, so that the earlier evaluations do not stop the job again.
 	counted := len(m.evaluations) - m.patienceFrom
-	return m.patience() > 0 && min(Stale(m.evaluations), counted) >= m.patience()
+	if m.patience() == 0 || min(Stale(m.evaluations), counted) < m.patience() {
+		return false
+	}
+
+	earliest := ids.Step(m.job.StopAfter)
+	if earliest == 0 {
+		return true
+	}
+	latest := m.evaluations[len(m.evaluations)-1]
+	return latest.Step >= earliest && staleLoss(m.evaluations) >= m.patience()
+}
+
+// staleLoss returns the number of evaluations since the one with the lowest loss. A score on a few
+// hundred examples can stall by chance while the loss still falls.
+func staleLoss(evaluations []Evaluation) int {
+	lowest := 0
+	for i, e := range evaluations {
+		if e.Selection().Loss < evaluations[lowest].Selection().Loss {
+			lowest = i
+		}
+	}
+	return len(evaluations) - 1 - lowest
 }
 
 func (m *Machine) patienceText() string {

@@ -124,3 +124,31 @@ func TestEarlyStopInAQueue(t *testing.T) {
 			"job a ended because %q, want it stopped early", got)
 	}
 }
+
+func TestStopAfter(t *testing.T) {
+	for name, c := range map[string]struct {
+		stopAfter int64
+		losses    []float64 // The job is exhausted by the last evaluation. No score beats the first.
+	}{
+		"it waits for the first epoch":  {5, []float64{1, 2, 3, 4, 5}},
+		"it waits for the loss":         {1, []float64{4, 3, 2, 1, 2, 2}},
+		"without it, only scores count": {0, []float64{4, 3, 2}},
+	} {
+		m := New()
+		setStopAfter := func(e *fsmpb.JobStarted) { e.StopAfter = c.stopAfter }
+		started := edit(impatient(10, 2), (*fsmpb.Entry).GetJobStarted, setStopAfter)
+		mustApply(t, m, queued("job"), started, generation(1, 0, "w"))
+
+		for i, loss := range c.losses {
+			at := int64(i + 1)
+			mustApply(t, m, step(1, at))
+			assert.False(t, m.Exhausted(), "%s: before evaluation %d", name, at)
+
+			evaluated := evaluation(at, float64(50-i))
+			evaluated.GetEvaluationCommitted().Loss = loss
+			mustApply(t, m, evaluated)
+			m = restored(t, m)
+		}
+		assert.True(t, m.Exhausted(), name)
+	}
+}

@@ -71,7 +71,8 @@ func serveRepositories(t *testing.T, repositories map[string]map[string][]byte) 
 }
 
 // This runs the README's commands for ReCoRD, with a tiny model and data set under the real names.
-// Only the placeholders for the coordinator's address and the token are replaced.
+// Only the placeholders for the coordinator's address and the token are replaced, and the job is
+// shortened.
 func TestGPUReadmeReCoRD(t *testing.T) {
 	emulated.Use(t)
 	commands := commandsIn(sectionOf(t, "README.md", "Train on several machines"))
@@ -103,7 +104,7 @@ func TestGPUReadmeReCoRD(t *testing.T) {
 		return startIn(t, env, "/bin/sh", "-c", `cd "$0" && exec `+command, dir), dir
 	}
 
-	coord, dir := machine(commands[0])
+	coord, dir := machine(commands[0] + " --epochs 10")
 	addr, token := awaitJoinCommand(t, coord)
 	join := strings.NewReplacer("10.0.0.1:7070", addr, "TOKEN", token).Replace(commands[1])
 	var joined []*process

@@ -126,7 +126,7 @@ func TestSweepFromHub(t *testing.T) {
 	p := startIn(t, []string{"HF_HOME=" + t.TempDir(), "HF_ENDPOINT=" + hubtest.New(t, files).URL}, "dpt",
 		"sweep", "--preset", "custom", "--models", "o/n", "--data", data, "--tasks", "cb", "--seeds", "1",
 		"--prompt-lengths", "3", "--bottlenecks", "2", "--steps", "1", "--max-source-length", "24",
-		"--max-target-length", "2", "--out", out)
+		"--max-target-length", "2", "--recipe", "paper", "--out", out)
 	p.mustEnd(0)
 	results, err := sweep.Read(out)
 	want := regexp.MustCompile(`^n_[0-9a-f]{7}-cb-dpt-c3-b2-seed1$`)

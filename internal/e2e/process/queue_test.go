@@ -30,7 +30,7 @@ func TestSweepSurvivesKills(t *testing.T) {
 	require.NoError(t, os.CopyFS(data, testutil.HeadSplits(mini.FS(), 64, 1, 1)))
 	args := func(out string) []string {
 		return []string{
-			"sweep", "--preset", "custom", "--data", data, "--models", tinyModel,
+			"sweep", "--preset", "custom", "--data", data, "--models", tinyModel, "--recipe", "paper",
 			"--tasks", "cb,wic", "--methods", "dpt,pt", "--seeds", "1,2",
 			"--prompt-lengths", "3", "--bottlenecks", "2", "--shots", "12", "--nodes", "2",
 			"--batch-size", "4", "--epochs", "4", "--eval-every", "6", "--eval-split", "train", "--eval-first",

@@ -61,8 +61,9 @@ def model_dir(name):
 
 
 def rte_job(args, method, model=MODEL):
-    """Returns the flags of the default job of the fast recipe on RTE."""
-    return [f"--model={model_dir(model)}", f"--data={args.superglue}", "--task=rte", "--recipe=fast",
+    """Returns the flags of the default job on RTE, with the prompt of the published tables."""
+    prompt = [f"--prompt-length={PROMPT_LENGTH}", "--bottleneck=10"] if method == "dpt" else []
+    return [f"--model={model_dir(model)}", f"--data={args.superglue}", "--task=rte", *prompt,
             f"--method={method}", "--eval-every=-1"]
 
 
@@ -147,6 +148,7 @@ def measure_real(args, method, workers):
 def measure_traffic(args, method):
     """Measures what one of two workers sends. T5-Small is used, so that full fine-tuning fits in memory."""
     job = [*rte_job(args, method, "google-t5/t5-small"), "--recipe=paper", "--batch-size=2", "--micro-batch=1"]
+    job = [flag for flag in job if not flag.startswith("--prompt-length")]  # The paper's length applies.
     _, _, traffic = run_real_workers(job, 2, 4)
     return {"method": method} | traffic
 

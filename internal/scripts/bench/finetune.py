@@ -24,7 +24,7 @@ import sections
 
 DPT, DATA = sys.argv[1:]
 MODEL, STEPS, ROUNDS = "google-t5/t5-small", 5, 3
-JOB = f"--model {MODEL} --data {DATA} --task cb --recipe fast --method ft".split()
+JOB = f"--model {MODEL} --data {DATA} --task cb --method ft".split()
 
 
 def dpt_seconds(steps):

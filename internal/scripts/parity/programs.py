@@ -70,7 +70,8 @@ class Programs:
                 return process
 
             coordinator = start(
-                "dpt-coord", "--nodes", workers, "--listen", address, "--out", out, "--log-examples", *flags
+                "dpt-coord", "--nodes", workers, "--listen", address, "--out", out, "--log-examples",
+                "--recipe", "paper", *flags
             )
             for _ in range(workers):
                 start("dpt-worker", "--coord", address, "--cpu", "--threads", self.threads)

@@ -36,7 +36,8 @@ TITLES = {
     "trec": "TREC questions", "sst2": "SST-2", "movie-reviews": "Long movie reviews", "banking77": "Banking77",
     "poem": "Poem sentiment", "nusax": "NusaX, Indonesian",
 }
-PROMPTS = {"all": "--prompt-layers all --optimizer muon", "input": "--prompt-layers input --optimizer adamw"}
+PROMPTS = {"all": "--prompt-layers all --optimizer muon",
+           "input": "--prompt-layers input --bottleneck 10 --optimizer adamw"}
 # These are the sizes of the samples for selection. Where there are no validation examples, the head
 # is cross-validated.
 TRAINING = {"trec": 4452, "sst2": 2000, "banking77": 1500, "goemotions": 1500, "movie-reviews": 100}

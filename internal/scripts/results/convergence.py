@@ -21,8 +21,8 @@ RESULTS = custom.ROOT / "docs/results/convergence"
 TASKS = {"banking77": ("Banking77", 160), "disfl": ("Disfl-QA", 100)}
 VALIDATION_ROWS = 150
 VARIANTS = {
-    "input_adamw": ("Input DPT, AdamW", "--prompt-layers input --optimizer adamw"),
-    "input_muon": ("Input DPT, Muon", "--prompt-layers input --optimizer muon"),
+    "input_adamw": ("Input DPT, AdamW", "--prompt-layers input --bottleneck 10 --optimizer adamw"),
+    "input_muon": ("Input DPT, Muon", "--prompt-layers input --bottleneck 10 --optimizer muon"),
     "all_adamw": ("Per-layer DPT, AdamW", "--prompt-layers all --optimizer adamw"),
     "all_muon": ("Per-layer DPT, Muon", "--prompt-layers all --optimizer muon"),
     "long_muon": ("Per-layer DPT, 32 vectors, rank 5, Muon",

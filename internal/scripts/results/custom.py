@@ -31,18 +31,18 @@ RESULTS = ROOT / "docs/results/custom"
 os.environ["OMP_NUM_THREADS"] = "1"
 
 # Each run is a data set and training flags.
-INPUT = "--prompt-layers input --optimizer adamw"
+INPUT = "--prompt-layers input --optimizer adamw --bottleneck 10"
 RUNS = {
     "banking77-head": ("banking77", "--method head"),
-    "poem-dpt": ("poem", ""),
-    "poem-lora": ("poem", "--method lora"),
-    "disfl-dpt": ("disfl", INPUT),
+    "poem-dpt": ("poem", "--bottleneck 10 --steps 280"),
+    "poem-lora": ("poem", "--method lora --steps 280"),
+    "disfl-dpt": ("disfl", f"{INPUT} --steps 300"),
     "disfl-lora": ("disfl", "--method lora --steps 60 --eval-every -1 --micro-batch 16"),
-    **{f"heads-{data}-{size}-{head}": (data, f"--head {head} {flags} {INPUT}")
-       for data, size, flags in [("poem", "few", "--shots 32"),
+    **{f"heads-{data}-{size}-{head}": (data, f"--head {head} {flags.format(epochs=epochs)} {INPUT}")
+       for data, size, flags in [("poem", "few", "--shots 32 --epochs {epochs}"),
                                  ("poem", "few-longer", "--shots 32 --steps 60 --eval-every 60"),
                                  ("entailment", "few", "--shots 256 --steps 16 --eval-every 16")]
-       for head in ("linear", "lm")},
+       for head, epochs in [("linear", 5), ("lm", 4)]},
 }
 
 
@@ -76,6 +76,8 @@ def prepare(name):
         (root / f"{split}.jsonl").write_text("".join(json.dumps({"text": x, "answer": y}) + "\n" for x, y in rows))
     labels = [] if name == "disfl" else sorted({y for _, y in splits["train"]})
     config = f'name = "{name}"\nsource = "{{text}}"\nanswer = "answer"\nlabels = {json.dumps(labels)}\n'
+    if not labels:
+        config += 'metrics = ["em", "f1"]\n'
     (root / "task.toml").write_text(config)
     return root / "task.toml"
 

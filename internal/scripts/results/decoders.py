@@ -96,7 +96,8 @@ def train_peft(run):
 
 
 def evaluate(task, *flags):
-    scores = json.loads(custom.dpt("eval", "--task", task, "--split", "val", "--max-target-length", 48, *flags)[0])
+    flags = "--split", "val", "--max-target-length", 48, "--metrics", "em,f1", *flags
+    scores = json.loads(custom.dpt("eval", "--task", task, *flags)[0])
     return {k: scores[k] for k in ("em", "f1", "loss")}
 
 

@@ -3,9 +3,9 @@
 
     experiments.py DPT DATA WORK [EXPERIMENT...]
 
-DPT is the program, DATA holds superglue/, trec/, banking77/ and disfl-qa/, and WORK is a scratch
-directory. Each run appends a line to runs.jsonl, and runs that are already there are skipped, so
-the same command resumes. Run experiments_report.py afterward to update the tables.
+DPT is the program, DATA holds superglue/, trec/, sst2/, banking77/ and disfl-qa/, and WORK is a
+scratch directory. Each run appends a line to runs.jsonl, and runs that are already there are
+skipped, so the same command resumes. Then run experiments_report.py to update the tables.
 """
 
 import argparse
@@ -95,7 +95,7 @@ class Runner:
     def prepare(self, name):
         """Returns the directory of a data set."""
         if name not in DERIVED:
-            return self.options.data / name
+            return self.options.data / name.removesuffix("_classes")
         directory = self.options.work / name
         directory.mkdir(parents=True, exist_ok=True)
         for split, rows in DERIVED[name](self.options.data).items():
@@ -161,23 +161,88 @@ def input_dpt(length, rank, optimizer="adamw"):
 
 def short_run(run, data, method, rate, seed=1):
     """Trains T5-Small for 200 steps, and evaluates the last one on the holdout."""
-    task = f"{COLUMNS} --max-target-length 8" if data == "trec" else "--task wic --recipe fast"
+    task = f"{COLUMNS} --max-target-length 8" if data == "trec" else "--task wic"
     return run(data, f"--model google-t5/t5-small {task} --steps 200 --eval-every 200 {method} --lr {rate} "
                      f"--seed {seed}")
 
 
+# Each experiment takes a function that returns the result of a run. For the report, that function
+# returns None if the run is missing.
+
 def shapes(run):
-    """Compares the lengths, ranks and optimizers of input DPT."""
-    search(lambda rate: short_run(run, "trec", input_dpt(20, 8), rate), 1)
-    for length, rank in (10, 10), (20, 8):
-        short_run(run, "trec", input_dpt(length, rank), 0.3)
-        short_run(run, "wic_holdout", input_dpt(length, rank), 0.3)
-    for length, rank in (10, 4), (20, 4):
-        short_run(run, "trec", input_dpt(length, rank), 1)
-    search(lambda rate: short_run(run, "trec", input_dpt(20, 8, "muon"), rate), 3)
+    """Compares the lengths, ranks and optimizers of input DPT, on holdouts."""
+    candidates = [
+        ("trec", 20, 8, "adamw", (0.3, 1, 3)),
+        ("trec", 10, 5, "adamw", (1,)),
+        ("trec", 10, 10, "adamw", (0.3,)),
+        ("trec", 20, 8, "muon", (3,)),
+        ("wic_holdout", 20, 8, "adamw", (0.3, 1)),
+        ("wic_holdout", 10, 10, "adamw", (0.3,)),
+    ]
+    return {(data, *shape, rate): short_run(run, data, input_dpt(*shape), rate)
+            for data, *shape, rates in candidates for rate in rates}
 
 
-EXPERIMENTS = {experiment.__name__: experiment for experiment in (shapes,)}
+# The values are a method's flags, the first rate of its search, and whether the paper has it.
+METHODS = {
+    "Prompt tuning": ("--method pt --prompt-length 20 --init-from vocabulary --optimizer adamw", 30, True),
+    "DPT": (input_dpt(20, 8), 1, True),
+    "Per-layer DPT": ("--prompt-layers all --prompt-length 10 --bottleneck 4 --optimizer muon", 0.3, False),
+    "LoRA": ("--method lora --lora-r 8 --optimizer adamw", 0.003, False),
+}
+
+
+def rates(run):
+    """Searches the learning rate of each method on TREC's holdout."""
+    return {name: search(lambda rate: short_run(run, "trec", flags, rate), start)
+            for name, (flags, start, _) in METHODS.items()}
+
+
+def methods(run):
+    """Runs three seeds of each method at its best rate, and at the paper's rate if it has one."""
+    searches = rates(run)
+    results = {}
+    for seed in 1, 2, 3:
+        for name, (flags, start, in_paper) in METHODS.items():
+            best = best_rate(searches[name]) or start
+            for rate in sorted({best, PAPER_RATE} if in_paper else {best}):
+                results.setdefault((name, rate), []).append(short_run(run, "trec", flags, rate, seed))
+    return results
+
+
+def classifier(run):
+    """Runs the default classifier where it continues from the fitted head."""
+    return [run(f"{name}_classes", "--text-column text --label-column label") for name in ("trec", "sst2")]
+
+
+def superglue(run, size, tasks):
+    return [run("superglue", f"--model google-t5/t5-{size} --seed 1 --task {task}") for task in tasks]
+
+
+def small(run):
+    """Runs T5-Small on SuperGLUE. BoolQ and MultiRC get the steps of the table of version 0.3."""
+    return superglue(run, "small", ["wsc", "copa", "cb", "rte", "wic", "boolq --steps 949", "multirc --steps 420"])
+
+
+def base(run):
+    return superglue(run, "base", ["wsc", "copa", "cb"])
+
+
+def large(run):
+    return superglue(run, "large", ["wsc", "copa", "cb", "record --steps 30"])
+
+
+def budget(run):
+    """Compares the default length with twice the steps that it took."""
+    flags = f"--model google/flan-t5-small {COLUMNS}"
+    results = []
+    for data in "disfl", "banking77":
+        default = run(data, flags)
+        results += [default, default and run(data, f"{flags} --steps {2 * default['steps']}")]
+    return results
+
+
+EXPERIMENTS = {f.__name__: f for f in (shapes, methods, classifier, small, base, budget, large)}
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(usage=__doc__)

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Run a sweep on SuperGLUE with the fast recipe, and store its results and report as NAME in
+# Run a sweep on SuperGLUE with the standard recipe, and store its results and report as NAME in
 # docs/results/sweeps.
 #
 #     SUPERGLUE=DIR run_sweep.sh NAME SWEEP_FLAGS...
@@ -8,7 +8,7 @@
 set -euo pipefail
 dpt=${DPT:-bin/dpt} out=${RUNS:-runs}/$1 results=$(dirname "${BASH_SOURCE[0]}")/../../../docs/results/sweeps/$1
 shift
-"$dpt" sweep --recipe fast --data "$SUPERGLUE" --threads 1 --out "$out" "$@"
+"$dpt" sweep --recipe standard --data "$SUPERGLUE" --threads 1 --out "$out" "$@"
 "$dpt" report "$out"
 mkdir -p "$results"
 echo "$*" >"$results/flags.txt"

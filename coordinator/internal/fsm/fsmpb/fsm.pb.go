@@ -310,6 +310,8 @@ type JobStarted struct {
 	StateSize     int64                  `protobuf:"varint,8,opt,name=state_size,json=stateSize,proto3" json:"state_size,omitempty"`      // The size in bytes if the state is a blob, and otherwise 0.
 	Blocked       []string               `protobuf:"bytes,9,rep,name=blocked,proto3" json:"blocked,omitempty"`                            // The jobs that this one may overtake, including a running one.
 	Majority      []byte                 `protobuf:"bytes,10,opt,name=majority,proto3" json:"majority,omitempty"`                         // The majority class's metrics as JSON; empty without classes.
+	// If positive, only evaluations from this step on stop the job, and only if the loss is stale too.
+	StopAfter     int64 `protobuf:"varint,11,opt,name=stop_after,json=stopAfter,proto3" json:"stop_after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -412,6 +414,13 @@ func (x *JobStarted) GetMajority() []byte {
 		return x.Majority
 	}
 	return nil
+}
+
+func (x *JobStarted) GetStopAfter() int64 {
+	if x != nil {
+		return x.StopAfter
+	}
+	return 0
 }
 
 // JobResumed moves an ended job to the end of the queue, with its committed state as a checkpoint.
@@ -1965,7 +1974,7 @@ const file_fsm_proto_rawDesc = "" +
 	"jobResumed\x12?\n" +
 	"\rtoken_created\x18\r \x01(\v2\x18.dpt.fsm.v1.TokenCreatedH\x00R\ftokenCreated\x12?\n" +
 	"\rtoken_revoked\x18\x0e \x01(\v2\x18.dpt.fsm.v1.TokenRevokedH\x00R\ftokenRevokedB\x06\n" +
-	"\x04body\"\xaa\x02\n" +
+	"\x04body\"\xc9\x02\n" +
 	"\n" +
 	"JobStarted\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\tR\x05jobId\x12\x12\n" +
@@ -1980,7 +1989,9 @@ const file_fsm_proto_rawDesc = "" +
 	"state_size\x18\b \x01(\x03R\tstateSize\x12\x18\n" +
 	"\ablocked\x18\t \x03(\tR\ablocked\x12\x1a\n" +
 	"\bmajority\x18\n" +
-	" \x01(\fR\bmajority\"=\n" +
+	" \x01(\fR\bmajority\x12\x1d\n" +
+	"\n" +
+	"stop_after\x18\v \x01(\x03R\tstopAfter\"=\n" +
 	"\n" +
 	"JobResumed\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\tR\x05jobId\x12\x18\n" +
