@@ -59,11 +59,11 @@ demo: build ## Train on one worker, then on a cluster whose leader is killed, an
 	@$(GO) build -buildvcs=false -o bin/demo ./internal/demo
 	@bin/demo bin '$(DEMO_OUT)'
 
-PREFIX ?= /usr/local
+PREFIX ?= $(if $(or $(DESTDIR),$(filter 0,$(shell id -u))),/usr/local,$(HOME)/.local)
 prefix = $(DESTDIR)$(PREFIX)
 
 .PHONY: install
-install: build ## Install the programs, manual pages and completions below PREFIX (/usr/local).
+install: build ## Install the programs, manual pages and completions in PREFIX (~/.local; /usr/local for root).
 	mkdir -p '$(prefix)/bin'
 	install bin/dpt '$(prefix)/bin/dpt'
 	ln -sfn dpt '$(prefix)/bin/dpt-coord'
@@ -76,6 +76,8 @@ install: build ## Install the programs, manual pages and completions below PREFI
 	  bin/dpt completion zsh --program $$program >'$(prefix)/share/zsh/site-functions'/_$$program; \
 	  bin/dpt completion fish --program $$program >'$(prefix)/share/fish/vendor_completions.d'/$$program.fish; \
 	done
+	@[[ :$$PATH: == *':$(PREFIX)/bin:'* ]] || echo 'Add $(PREFIX)/bin to PATH.'
+	@echo 'For completions in zsh, fpath must include $(PREFIX)/share/zsh/site-functions.'
 
 # Releasing
 
@@ -87,13 +89,13 @@ release_version = $(or $(VERSION),$(word 2,$(shell grep -m 1 '^.. ' CHANGELOG.md
 release_revision = $(or $(REVISION),$(shell git rev-parse HEAD))
 
 .PHONY: release
-release: ## Build archives, packages, manifests and an SBOM in dist/ (VERSION, IMAGE, MACOS_PROGRAM).
+release: ## Build archives, wheels, packages, manifests and an SBOM in dist/ (VERSION, IMAGE, MACOS_PROGRAM).
 	VERSION='$(release_version)' REVISION='$(release_revision)' IMAGE='$(IMAGE)' \
 	  MACOS_PROGRAM='$(MACOS_PROGRAM)' deploy/release/release.sh
 
 .PHONY: release-macos
 release-macos: ## Build bin/macos/dpt for the macOS archive. Run it on a Mac (VERSION).
-	CGO_ENABLED=1 GOOS=darwin GOARCH=arm64 $(GO) build -buildvcs=false -o bin/macos/dpt \
+	MACOSX_DEPLOYMENT_TARGET=13.0 CGO_ENABLED=1 GOOS=darwin GOARCH=arm64 $(GO) build -buildvcs=false -o bin/macos/dpt \
 	  -ldflags '-s -w -X $(cli).version=$(release_version) -X $(cli).revision=$(release_revision)' ./cmd/dpt
 
 build_image = $(DOCKER) build -f deploy/image/Dockerfile --target $(1) -t '$(2):$(release_version)' \
@@ -126,6 +128,7 @@ test-data: ## Download the public data sets of the tests to bin/test-data.
 
 # A suite fails if a prerequisite is missing. Name it in SKIP to leave it out.
 SUITES := test demo lint extended race sim-test cross-test darwin-vet gpu-test manifests browser-test k8s-test
+SUITES += python-test
 
 .PHONY: test-all
 test-all: ## Run every test suite except those in SKIP.
@@ -214,6 +217,25 @@ browser-test: build ## Test the web pages in Chromium, which must be on PATH (SC
 .PHONY: k8s-test
 k8s-test: ## Test the deployment on a temporary Kubernetes cluster. Needs root and micromamba.
 	deploy/test/cluster/run bin/cluster
+
+# Both versions of Transformers share one environment. uv installs it several times faster than pip.
+python_env := bin/python/env
+uv := bin/python/uv/bin/uv --quiet --no-cache
+
+bin/python/installed: internal/scripts/parity/requirements-cards.txt
+	rm -rf $(@D)
+	$(PYTHON) -m pip install --quiet --no-deps --target $(@D)/uv uv==0.13.15
+	$(PYTHON) -m venv --without-pip $(python_env)
+	$(uv) pip install --python $(python_env) --requirements $<
+	$(uv) pip install --python $(python_env) --no-deps --target $(@D)/oldest \
+	  transformers==4.57.1 tokenizers==0.22.2 huggingface-hub==0.36.2
+	touch $@
+
+# CARDS_FLAGS='--published FILE.csv' selects published checkpoints instead of tiny ones.
+.PHONY: python-test
+python-test: build bin/python/installed ## Test the wheel, and the model cards in two versions of Transformers.
+	deploy/release/test-wheel $(python_env)/bin/python bin/dpt
+	$(python_env)/bin/python internal/scripts/parity/check_cards.py bin/dpt --also bin/python/oldest $(CARDS_FLAGS)
 
 # Manual checks
 

@@ -9,9 +9,9 @@ import (
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
-	"github.com/dptune/dpt/model/export"
 	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/model/objective"
+	"github.com/dptune/dpt/model/pretrained"
 )
 
 // Export describes trained parameters to write to a job's output directory.
@@ -23,21 +23,7 @@ type Export struct {
 	Facts  []adapter.Fact // Facts are listed in the best adapter's model card.
 }
 
-// logLoader tells which methods with a linear head run outside of dpt, while its user can still
-// choose another.
-func (l *loader) logLoader() error {
-	switch {
-	case l.Spec.Head == nil:
-	case l.settings.PromptVectors() > 0:
-		l.logger.Info("no standard loader can run a prompt with a linear head; " +
-			"to export the result for sentence-transformers, train with --method head or lora")
-	default:
-		l.logger.Info("dpt export converts the result of the methods head and lora for sentence-transformers")
-	}
-	return nil
-}
-
-// export writes final.safetensors, or adapter.safetensors and its PEFT directory. Full fine-tuning
+// export writes final.safetensors, or adapter.safetensors and its directory. Full fine-tuning
 // writes the directory final or model instead.
 func (j *Job) export(e Export) error {
 	metadata, err := metadataOf(j.Spec, e.Step)
@@ -60,28 +46,22 @@ func (j *Job) export(e Export) error {
 		return adapter.Write(filepath.Join(e.Dir, adapter.FinalFileName), file)
 	}
 
+	saved := pretrained.Adapter{
+		File: file, Base: j.Model.Base, BaseModel: hub.NameOf(j.Spec.Model), Facts: e.Facts,
+		Tokenizer: j.Tokenizer, TokenizerFiles: j.tokenizerFiles,
+		OpenModel: func() (*checkpoint.Model, error) { return openCheckpoint(j.Roots, j.ModelPath) },
+	}
+
 	// A server that watches the adapter may need the tokenizer as soon as that appears.
 	dir := filepath.Join(e.Dir, adapter.PEFTDirName)
-	if err := export.WriteTokenizer(dir, j.tokenizerFiles); err != nil {
+	if err := pretrained.WriteTokenizer(dir, saved); err != nil {
 		return err
 	}
 	if err := adapter.Write(filepath.Join(e.Dir, adapter.FileName), file); err != nil {
 		return err
 	}
 
-	if file.NeedsKV() {
-		m, err := openCheckpoint(j.Roots, j.ModelPath)
-		if err != nil {
-			return err
-		}
-		defer m.Close()
-		file, err = model.ForPEFT(m, file)
-		if err != nil {
-			return err
-		}
-	}
-
-	return adapter.ExportPEFT(dir, file, hub.NameOf(j.Spec.Model), j.Model.Base, e.Facts...)
+	return pretrained.Write(dir, saved)
 }
 
 // exportModel writes a fine-tuned model as a directory that Transformers loads, with the

@@ -53,7 +53,7 @@ type Job struct {
 	Untuned     *EvalSet     // Untuned is the input of the untuned baseline, or nil.
 	Initial     *optim.State // Initial is the trainer state at step 0.
 
-	// tokenizerFiles holds the tokenizer that is saved with the result, unless that needs none.
+	// tokenizerFiles holds the tokenizer that is saved with the result.
 	tokenizerFiles map[string][]byte
 
 	mu      sync.Mutex

@@ -64,7 +64,6 @@ func loadIn(roots fsutil.Roots, s Settings, logger *slog.Logger) (*Job, error) {
 		l.readAdapterFiles,
 		l.initialize,
 		l.logWorkload,
-		l.logLoader,
 	} {
 		if err := stage(); err != nil {
 			return nil, err

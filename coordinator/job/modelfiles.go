@@ -34,21 +34,39 @@ func (j *Job) readExportedFiles() (err error) {
 	return nil
 }
 
-// readAdapterFiles sets tokenizerFiles for a decoder-only model, whose chat template the result
-// must fix, and for a tokenizer other than the model's.
-func (l *loader) readAdapterFiles() (err error) {
-	dir := l.tokenizerDir
-	switch s := l.settings; {
-	case s.Tokenizer != "":
-		dir, err = l.chosenTokenizerDir()
-	case dir == nil && l.Model.DecoderOnly:
-		dir = l.Roots.DirFS(s.Model)
+// readAdapterFiles sets tokenizerFiles.
+func (l *loader) readAdapterFiles() error {
+	files, err := l.readTokenizerFiles()
+	if err != nil {
+		return redact.Contents("the tokenizer", err)
 	}
 
-	if dir != nil {
-		l.tokenizerFiles, err = export.TokenizerFiles(dir, l.Tokenizer)
+	for _, key := range tokenizer.UnsupportedOptions(l.Tokenizer, files[tokenizer.ConfigFile]) {
+		l.logger.Warn("an option in tokenizer_config.json is not supported; training and the exported tokenizer "+
+			"use its default", "option", key)
 	}
-	return redact.Contents("the tokenizer", err)
+	l.tokenizerFiles = files
+	return redact.Contents("the tokenizer", export.MatchTokenizer(files, l.Tokenizer))
+}
+
+// readTokenizerFiles returns the files of the job's tokenizer in a new map.
+func (l *loader) readTokenizerFiles() (map[string][]byte, error) {
+	switch {
+	case l.settings.Tokenizer != "":
+		dir, err := l.chosenTokenizerDir()
+		if err != nil {
+			return nil, err
+		}
+		return tokenizer.ReadFiles(dir)
+	case l.tokenizerDir != nil:
+		return tokenizer.ReadFiles(l.tokenizerDir)
+	case l.ModelPath == "":
+		return tokenizer.ReadFiles(tiny.FS())
+	}
+
+	files := maps.Clone(l.ExportedFiles)
+	delete(files, generationFile)
+	return files, nil
 }
 
 // chosenTokenizerDir returns Settings.Tokenizer as a directory, even if it is a file.
@@ -67,9 +85,6 @@ func (l *loader) chosenTokenizerDir() (fs.FS, error) {
 
 // modelFiles returns the files besides the config and the weights of a fine-tuned model.
 func (j *Job) modelFiles() map[string][]byte {
-	if j.tokenizerFiles == nil {
-		return j.ExportedFiles
-	}
 	files := maps.Clone(j.tokenizerFiles)
 	if data, ok := j.ExportedFiles[generationFile]; ok {
 		files[generationFile] = data

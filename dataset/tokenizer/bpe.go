@@ -73,13 +73,14 @@ var byteRunes = func() (runes [256]rune) {
 // validUTF8 is the only normalization.
 func validUTF8(text string) string { return strings.ToValidUTF8(text, "\ufffd") }
 
-func openBPE(data []byte) (Tokenizer, error) {
+func openBPE(data []byte, cfg *config) (Tokenizer, error) {
 	var file bpeJSON
 	file.PreTokenizer.UseRegex = true
 	if err := json.Unmarshal(data, &file); err != nil {
 		return nil, err
 	}
 
+	cfg.overrideBPE(&file)
 	m := file.Model
 	pre := file.PreTokenizer
 	onlyByteLevel := file.Normalizer == nil && pre.Type == "ByteLevel" && pre.UseRegex

@@ -20,6 +20,7 @@ type config struct {
 	bertConfig
 
 	Class        string                `json:"tokenizer_class"`
+	BaseClass    string                `json:"base_tokenizer_class"`
 	MaxLength    float64               `json:"model_max_length"`
 	BOS          tokenText             `json:"bos_token"`
 	EOS          tokenText             `json:"eos_token"`
@@ -42,6 +43,8 @@ type config struct {
 	files        fs.FS             // files is the model's directory, or nil.
 	encoder      bool              // encoder is set if tokenizer.json puts a special token before the text.
 	around       *spacesAround     // around comes from tokenizer.json, if present.
+
+	withoutOverrides func() (Tokenizer, error) // See WithoutOverrides.
 }
 
 func parseConfig(data []byte) (*config, error) {
@@ -50,6 +53,7 @@ func parseConfig(data []byte) (*config, error) {
 		return nil, fmt.Errorf("%s: %w", configFile, err)
 	}
 
+	c.Class = cmp.Or(c.BaseClass, c.Class)
 	for _, key := range slices.Sorted(maps.Keys(c.Added)) {
 		id, err := strconv.ParseInt(key, 10, 32)
 		if err != nil || id < 0 {

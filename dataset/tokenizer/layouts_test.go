@@ -85,9 +85,9 @@ func TestKeyIsNoVocabulary(t *testing.T) {
 func TestResavedWordPiece(t *testing.T) {
 	const bert = `{"type": "BertNormalizer", "clean_text": true, "lowercase": false}`
 	open := func(steps string) (Tokenizer, error) {
-		return openWordPiece([]byte(`{"normalizer": {"type": "Sequence", "normalizers": [` + steps + `]},
+		return openWordPiece([]byte(`{"normalizer": {"type": "Sequence", "normalizers": [`+steps+`]},
 			"pre_tokenizer": {"type": "BertPreTokenizer"}, "model": {"unk_token": "[UNK]",
-			"max_input_chars_per_word": 100, "vocab": {"[PAD]": 0, "[UNK]": 1, "[SEP]": 2, "lamp": 3}}}`))
+			"max_input_chars_per_word": 100, "vocab": {"[PAD]": 0, "[UNK]": 1, "[SEP]": 2, "lamp": 3}}}`), &config{})
 	}
 
 	tok, err := open(`{"type": "Lowercase"}, ` + bert)

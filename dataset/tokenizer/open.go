@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
+	"sync"
 
 	"github.com/dptune/dpt/internal/fsutil"
 )
@@ -24,6 +25,11 @@ const (
 )
 
 const (
+	// ConfigFile is the name of the file that holds the tokenizer's class and options.
+	ConfigFile = configFile
+	// ClassKey names the class in ConfigFile. If that class only wraps another, BaseClassKey names the
+	// other.
+	ClassKey, BaseClassKey = "tokenizer_class", "base_tokenizer_class"
 	// ChatFile is the name of the file that holds a chat template.
 	ChatFile = "chat_template.jinja"
 	// ToolChatFile holds the template that replaces ChatFile's for a conversation with tools.
@@ -224,14 +230,16 @@ func openJSON(data []byte, cfg *config) (Tokenizer, error) {
 	var err error
 	switch m := file.Model; {
 	case m.MaxWord != nil:
-		t, err = openWordPiece(data)
+		t, err = openWordPiece(data, cfg)
+		cfg.withoutOverrides = sync.OnceValues(func() (Tokenizer, error) { return openWordPiece(data, &config{}) })
 	case m.Merges != nil && !file.PostProcessor.endsText():
 		t, err = openCausal(data, file.PostProcessor, cfg)
 		if err == nil {
 			return t, nil
 		}
 	case m.Merges != nil && cfg.encoder:
-		t, err = openBPE(data)
+		t, err = openBPE(data, cfg)
+		cfg.withoutOverrides = sync.OnceValues(func() (Tokenizer, error) { return openBPE(data, &config{}) })
 	case m.Merges != nil || (m.Type != "Unigram" && m.Type != ""):
 		return nil, fmt.Errorf("%s has a model of type %q, want Unigram or, except for T5, WordPiece or BPE",
 			jsonFile, cmp.Or(m.Type, "BPE"))

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// bertConfig holds the fields of tokenizer_config.json that apply to vocab.txt. Nil means true.
+// bertConfig holds the fields of tokenizer_config.json that apply to WordPiece. Nil means true.
 type bertConfig struct {
 	Lowercase    *bool     `json:"do_lower_case"`
 	SplitChinese *bool     `json:"tokenize_chinese_chars"`
@@ -30,9 +30,8 @@ func openVocabText(data []byte, cfg *config) (Tokenizer, error) {
 	var file wordPieceJSON
 	file.Normalizer.Type = "BertNormalizer"
 	file.Normalizer.CleanText = true
-	file.Normalizer.SplitChinese = *cmp.Or(cfg.SplitChinese, new(true))
-	file.Normalizer.StripAccents = cfg.StripAccents
-	file.Normalizer.Lowercase = *cmp.Or(cfg.Lowercase, new(true))
+	file.Normalizer.SplitChinese = true
+	file.Normalizer.Lowercase = true
 	file.PreTokenizer.Type = "BertPreTokenizer"
 
 	model := &file.Model
@@ -64,7 +63,7 @@ func openVocabText(data []byte, cfg *config) (Tokenizer, error) {
 	if err != nil {
 		return nil, err
 	}
-	t, err := openWordPiece(converted)
+	t, err := openWordPiece(converted, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", vocabFile, err)
 	}

@@ -40,7 +40,7 @@ type wordPieceJSON struct {
 	}
 }
 
-func openWordPiece(data []byte) (Tokenizer, error) {
+func openWordPiece(data []byte, cfg *config) (Tokenizer, error) {
 	const maxWord = 1000 // Splitting a word takes quadratic time.
 	t := &wordPiece{}
 	if err := json.Unmarshal(data, &t.wordPieceJSON); err != nil {
@@ -57,6 +57,7 @@ func openWordPiece(data []byte) (Tokenizer, error) {
 		return nil, fmt.Errorf("max_input_chars_per_word is %d, want 1 to %d", t.Model.MaxWord, maxWord)
 	}
 
+	cfg.overrideWordPiece(&t.wordPieceJSON)
 	t.Normalizer.StripAccents = cmp.Or(t.Normalizer.StripAccents, &t.Normalizer.Lowercase)
 	for piece := range t.Model.Vocab {
 		t.longest = max(t.longest, len(piece))

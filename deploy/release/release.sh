@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Build archives and Debian packages for amd64 and arm64, Kubernetes manifests, an SBOM and checksums
-# in dist/. "make release" runs it and sets its variables. It needs kubectl, GCC for both
-# architectures (Debian: crossbuild-essential-arm64) and, like "make gpu", pip or a CUDA toolkit for
-# cuda.h. If MACOS_PROGRAM names the output of "make release-macos", that gets an archive too.
+# Build archives, wheels and Debian packages for amd64 and arm64, Kubernetes manifests, an SBOM and
+# checksums in dist/. "make release" runs it and sets its variables. It needs kubectl, Python with
+# pip, and GCC for both architectures (Debian: crossbuild-essential-arm64). If MACOS_PROGRAM names
+# the output of "make release-macos", that gets an archive and a wheel too.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
@@ -21,7 +21,7 @@ DEB_VERSION=${VERSION#v}
 export VERSION DEB_VERSION SOURCE_DATE_EPOCH
 
 declare -A compilers=([amd64]=x86_64-linux-gnu-gcc [arm64]=aarch64-linux-gnu-gcc)
-for program in "${compilers[@]}" kubectl; do
+for program in "${compilers[@]}" kubectl python3; do
   command -v "$program" >/dev/null || { echo "release: $program is not on PATH; install it" >&2; exit 1; }
 done
 
@@ -67,8 +67,9 @@ go list -tags gpu -deps -f '{{with .Module}}{{if not .Main}}{{.Path}} {{.Dir}}{{
     ((found)) || { echo "release: found no license of $module in $dir, want one to ship with it" >&2; exit 1; }
   done
 
-# archive NAME completes the directory dist/NAME, which has bin/dpt, and compresses it.
+# archive NAME completes the directory dist/NAME, which has bin/dpt, and writes its archive and wheel.
 archive() {
+  deploy/release/make_wheel.py "dist/$1/bin/dpt" "$VERSION" dist --licenses "$shared/licenses"
   ln -s dpt "dist/$1/bin/dpt-coord"
   ln -s dpt "dist/$1/bin/dpt-worker"
   cp -r "$shared"/. "dist/$1"
@@ -138,5 +139,5 @@ git -C dist/source tag "v${VERSION#v}"
 GOFLAGS="$(go env GOFLAGS) -tags=gpu" bin/tools/cyclonedx-gomod app -json -licenses -noserial -main cmd/dpt \
   -output "dist/dpt_$VERSION.cdx.json" dist/source
 rm -rf dist/source
-(cd dist && sha256sum -- *.tar.gz *.deb *.json *.yaml >SHA256SUMS)
+(cd dist && sha256sum -- *.tar.gz *.whl *.deb *.json *.yaml >SHA256SUMS)
 ls -l dist

@@ -73,11 +73,10 @@ type Base struct {
 	KVHeads, KVDim   int         // These are the heads and the width of a decoder-only model's keys.
 
 	// These fields describe the model to PEFT and in model cards.
-	ModelType     string // ModelType is model_type in config.json.
-	Layers, Heads int    // Layers counts those that the source passes through.
-	TaskType      string // TaskType is PEFT's task_type for generation.
-	AutoClass     string // AutoClass is the Transformers class that loads the model for generation.
-	EncoderClass  string // EncoderClass is the class that loads it for a head on the mean hidden state, if any.
+	ModelType      string // ModelType is model_type in config.json.
+	Layers, Heads  int    // Layers counts those that the source passes through.
+	TaskType       string // TaskType is PEFT's task_type for generation.
+	TokenizerClass string // TokenizerClass is the default in Transformers, or empty for the generic class.
 }
 
 // Config describes an adapter. Together with the model, it determines the flat parameters: first

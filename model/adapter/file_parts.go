@@ -77,32 +77,11 @@ func (file File) Mergeable() bool {
 	return len(file.Tensors("")) == len(mergeable.Tensors(""))
 }
 
-// Loader is the software, other than this module, that can run an exported adapter.
-type Loader int
-
+// These lengths, in tokens, apply to an adapter whose metadata has none.
 const (
-	// PEFT loads the directory that ExportPEFT writes.
-	PEFT Loader = iota
-	// SentenceTransformers loads a head and any LoRA once they are merged into a model.
-	SentenceTransformers
-	// ModelCard means that only the code in the model card applies the per-layer prompts.
-	ModelCard
-	// NoLoader means that the adapter has a prompt and a head, which no standard loader can run.
-	NoLoader
+	DefaultMaxSourceLength = 256
+	DefaultMaxTargetLength = 128
 )
-
-// Loader returns what can run the whole adapter.
-func (file File) Loader() Loader {
-	switch {
-	case file.Head != nil && file.Mergeable():
-		return SentenceTransformers
-	case file.Head != nil:
-		return NoLoader
-	case file.Prefix != nil && !file.DecoderOnly():
-		return ModelCard
-	}
-	return PEFT
-}
 
 // WindowLengthKey is the metadata key of an adapter that reads long sources in windows.
 const WindowLengthKey = "window_length"
@@ -251,10 +230,6 @@ func (file File) loraConfig(task string, base, revision *string) map[string]any 
 	}
 
 	slices.Sort(targets)
-	if file.Head != nil {
-		task = featureExtraction
-	}
-
 	return map[string]any{
 		"peft_type": peftLoRA, "task_type": task, "base_model_name_or_path": base, "revision": revision,
 		"r": file.LoRA.Rank, keyAlpha: file.LoRA.Alpha, "target_modules": targets,

@@ -166,7 +166,7 @@ func TestExportPEFT(t *testing.T) {
 	for _, want := range []string{
 		"---\nlibrary_name: peft\n",
 		"\nbase_model: \"google-t5/t5-small\"\n",
-		`from_pretrained("google-t5/t5-small", revision=`,
+		`AutoPeftModelForSeq2SeqLM.from_pretrained("ADAPTER"`,
 		"\n| data | 3 \\| 4 |\n",
 	} {
 		assert.Contains(t, string(card), want, "the model card lacks")

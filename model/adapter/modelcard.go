@@ -2,12 +2,9 @@ package adapter
 
 import (
 	"bytes"
-	"cmp"
-	_ "embed" // The Python snippet is embedded.
+	"embed"
 	"encoding/json"
 	"fmt"
-	"slices"
-	"strconv"
 	"strings"
 	"text/template"
 )
@@ -15,16 +12,10 @@ import (
 // adapterCard is the file name of the model card.
 const adapterCard = "README.md"
 
-// snippet is the template of Python code that defines predict(**fields).
-// internal/scripts/parity/check_clients.py compares it with dpt predict.
+// snippets holds the templates of the cards' Python code, which "make python-test" runs.
 //
-//go:embed modelcard.py.tmpl
-var snippet string
-
-// decoderSnippet replaces snippet for a decoder-only model.
-//
-//go:embed modelcard_decoder.py.tmpl
-var decoderSnippet string
+//go:embed *.py.tmpl
+var snippets embed.FS
 
 // Fact is a line of a model card, such as {"training data", "250 examples"}.
 type Fact struct{ Name, Value string }
@@ -45,7 +36,7 @@ var metadataFacts = []Fact{
 }
 
 // card renders a model card that describes the adapter and how to load it.
-func card(file File, model Base, baseModel string, revision *string, about []Fact) []byte {
+func card(file File, model Base, baseModel string, hasTokenizer bool, about []Fact) []byte {
 	var b strings.Builder
 	pipeline := "text2text-generation"
 	tag := "prompt-tuning"
@@ -85,11 +76,6 @@ func card(file File, model Base, baseModel string, revision *string, about []Fac
 	}
 	fmt.Fprintf(&b, "# %s\n\nThis adapter adds %s to a frozen model.\n\n", title, file.describe())
 
-	if file.Prefix != nil && !file.LoadsInPEFT() {
-		b.WriteString("PEFT cannot load it, because its prefix tuning reaches only decoder self-attention and gives " +
-			"the prefix positions.\n\n")
-	}
-
 	b.WriteString("| | |\n|---|---|\n")
 	for _, f := range metadataFacts {
 		if v := file.Metadata[f.Name]; v != "" {
@@ -103,45 +89,48 @@ func card(file File, model Base, baseModel string, revision *string, about []Fac
 
 	var tasks bytes.Buffer
 	if err := json.Indent(&tasks, []byte(file.Metadata["tasks"]), "", "  "); err == nil {
-		fmt.Fprintf(&b, "\n## Template and labels\n\nFormat inputs with `source`, or with the entry of `templates` "+
+		fmt.Fprintf(&b, "\n## Template and labels\n\nThe template is `source`, or the entry of `templates` "+
 			"named above.\n\n```json\n%s\n```\n", &tasks)
 	}
 
-	base := strconv.Quote(cmp.Or(baseModel, "MODEL"))
-	if revision != nil {
-		base += ", revision=" + strconv.Quote(*revision)
+	b.WriteString("\n## How to use it\n\nReplace ADAPTER with this directory or its name on the hub. " +
+		"Run `dpt predict ADAPTER`, or in Python:\n\n")
+	writeUsage(&b, file, model, hasTokenizer)
+	if baseModel == "" {
+		b.WriteString("\nFirst name the base model with `dpt export ADAPTER --model MODEL`. " +
+			"`dpt model export` writes the embedded one.\n")
+	}
+	return []byte(b.String())
+}
+
+// writeUsage writes the Python code that loads an adapter, and how to call it.
+func writeUsage(b *strings.Builder, file File, model Base, hasTokenizer bool) {
+	snippet := "modelcard_seq2seq.py.tmpl"
+	usage := "Call `predict` with the template's fields as keyword arguments.\n"
+	switch {
+	case !file.LoadsInPEFT():
+		snippet = "modelcard_module.py.tmpl"
+		usage = "`model.predict(rows)` returns what `dpt predict` does. A row is a text, or a dict of the " +
+			"template's\nfields. The tokenizer applies the template, so pass it the same rows. Loading fails " +
+			"unless the\nmodel reproduces a recorded probe.\n"
+	case model.DecoderOnly:
+		snippet = "modelcard_decoder.py.tmpl"
+		if file.LoRA == nil {
+			usage += "Do not pad batches on the left: PEFT puts the padding between the prompt and the text.\n"
+		}
 	}
 
-	b.WriteString("\n## How to use it\n\nReplace ADAPTER with this directory. Run `dpt predict ADAPTER`.\n")
-	if file.Head != nil && file.Mergeable() {
-		b.WriteString("`dpt export ADAPTER --out DIR` writes a classifier for sentence-transformers.\n")
-	} else if file.Head != nil {
-		b.WriteString("No standard loader can run a prompt together with a linear head.\n")
+	class := "AutoModelForSeq2SeqLM"
+	if file.Head != nil {
+		class = "AutoModelForSequenceClassification"
 	}
 
-	if file.Head != nil && model.EncoderClass == "" {
-		return []byte(b.String())
-	}
-
-	b.WriteString("\nIn Python, call `predict` with the template's fields:\n\n```python\n")
-	data := map[string]any{"Base": base, "Model": model, "LoRA": file.LoRA, "Head": file.Head, "Length": file.Length}
-	if file.Prefix != nil {
-		unused := func(a Attention) bool { return file.Layer(a.Name).Length == 0 }
-		data["Prefix"] = file.Prefix
-		data["Limit"] = PrefixRMSLimit
-		data["Attention"] = slices.DeleteFunc(slices.Clone(model.Attention), unused)
-	}
-
-	code := snippet
-	if model.DecoderOnly {
-		code = decoderSnippet
-	}
-	if err := template.Must(template.New("").Parse(code)).Execute(&b, data); err != nil {
+	b.WriteString("```python\n")
+	code := template.Must(template.ParseFS(snippets, snippet))
+	if err := code.Execute(b, map[string]any{"Class": class, "HasTokenizer": hasTokenizer}); err != nil {
 		panic(err) // The template is embedded, and writing to b cannot fail.
 	}
-
-	b.WriteString("```\n")
-	return []byte(b.String())
+	b.WriteString("```\n\n" + usage)
 }
 
 // cell escapes text for a Markdown table.

@@ -60,11 +60,8 @@ func ExportPEFT(dir string, file File, baseModel string, model Base, about ...Fa
 			dir, file.Dim, model.Dim)
 	}
 
-	var base, revision *string
-	if name, commit, ok := strings.Cut(baseModel, "@"); ok && len(commit) == 40 {
-		baseModel = name
-		revision = &commit
-	}
+	var base *string
+	baseModel, revision := SplitRevision(baseModel)
 	if baseModel != "" {
 		base = &baseModel
 	}
@@ -120,7 +117,7 @@ func ExportPEFT(dir string, file File, baseModel string, model Base, about ...Fa
 		return err
 	}
 
-	readme := card(file, model, baseModel, revision, about)
+	readme := card(file, model, baseModel, filesBeside(nil, dir) != nil, about)
 	if err := fsutil.WriteFileAtomic(filepath.Join(dir, adapterCard), readme); err != nil {
 		return err
 	}
@@ -131,15 +128,21 @@ func ExportPEFT(dir string, file File, baseModel string, model Base, about ...Fa
 	return fsutil.WriteFileAtomic(filepath.Join(dir, adapterConfig), buf.Bytes())
 }
 
-// LoadsInPEFT reports whether PEFT has a method for the adapter. If not, ExportPEFT writes only the
-// weights and a model card that applies them with Transformers.
+// SplitRevision splits NAME@COMMIT. The revision is nil for any other name of a model.
+func SplitRevision(model string) (name string, revision *string) {
+	if name, commit, ok := strings.Cut(model, "@"); ok && len(commit) == 40 {
+		return name, &commit
+	}
+	return model, nil
+}
+
+// LoadsInPEFT reports whether PEFT can run the whole adapter. If not, ExportPEFT writes only the
+// weights and the model card, to which package pretrained adds a loader.
 //
-// PEFT has none for a head without LoRA or for a Prefix without KV. Its prefix tuning fills only
-// the KV cache of decoder self-attention, where a prefix would receive T5's position bias.
+// PEFT has no head on pooled hidden states. Its prefix tuning fills only the KV cache of decoder
+// self-attention, where a prefix would receive T5's position bias.
 func (file File) LoadsInPEFT() bool {
-	promptTuning := file.Length > 0 && file.Head == nil
-	prefixTuning := file.Prefix != nil && file.Prefix.KV != nil
-	return file.LoRA != nil || promptTuning || prefixTuning
+	return file.Head == nil && (file.Prefix == nil || file.Prefix.KV != nil || file.DecoderOnly())
 }
 
 // CausalLM is PEFT's task_type for a decoder-only model. An adapter for one has it in its metadata.

@@ -70,12 +70,15 @@ type LayerPrompt struct {
 
 // Attention describes an attention sublayer by its modules in Transformers.
 type Attention struct {
-	Name       string // Name is the full name, such as "encoder.block.0.layer.0.SelfAttention".
-	Key, Value string // Key and Value name the projections within that module.
+	// Name is the full name, such as "encoder.block.0.layer.0.SelfAttention".
+	Name string `json:"name"`
+	// Key and Value name the projections within that module.
+	Key   string `json:"key"`
+	Value string `json:"value"`
 	// Norm is the full name of the RMSNorm whose output the projections read. It is empty if there is
 	// none, as in a post-norm encoder.
-	Norm    string
-	Decoder bool // Decoder is set if the sublayer is part of the decoder.
+	Norm    string `json:"norm"`
+	Decoder bool   `json:"-"` // Decoder is set if the sublayer is part of the decoder.
 }
 
 // Size returns the number of elements in the vectors of x, which may be nil.

@@ -21,7 +21,7 @@ const (
 	keySentinels  = "keep_sentinels" // See tokenizer.WithSentinels.
 )
 
-// PEFTDirName is the directory of a run that holds its best adapter for PEFT, with any tokenizer.
+// PEFTDirName is the directory of a run that holds its best adapter for Python, with a tokenizer.
 const PEFTDirName = "adapter"
 
 // RecordTokenizer adds a tokenizer's identity and chat format to an adapter's metadata.
@@ -91,12 +91,20 @@ type Tokenization struct {
 // An adapter of another tool records none. It uses the tokenizer or the chat template in its
 // directory, if there is one and the user chose none.
 func (file File) Tokenization(base tokenizer.Tokenizer, chosen bool) (out Tokenization, err error) {
+	base, err = file.asTrained(base)
+	if err != nil {
+		return out, err
+	}
+
 	out.Tokenizer = base
 	recorded := file.Metadata[keyVocabulary]
 	mayUseOwn := !chosen && file.files != nil && recorded != vocabularyOf(base)
 	if mayUseOwn && !file.FineTuned && tokenizer.HasVocabulary(file.files) {
 		out.Files = file.files
 		out.Tokenizer, err = ownTokenizer(file.files, base)
+		if err == nil {
+			out.Tokenizer, err = file.asTrained(out.Tokenizer)
+		}
 		if err != nil {
 			return out, err
 		}
@@ -131,6 +139,20 @@ func (file File) Tokenization(base tokenizer.Tokenizer, chosen bool) (out Tokeni
 
 	out.Tokenizer, err = tokenizer.WithChatFormat(out.Tokenizer, format)
 	return out, err
+}
+
+// asTrained returns t or, if a version before 0.4.0 trained the adapter, t as that version read it.
+func (file File) asTrained(t tokenizer.Tokenizer) (tokenizer.Tokenizer, error) {
+	recorded := file.Metadata[keyVocabulary]
+	if file.Metadata["model_digest"] == "" || recorded == vocabularyOf(t) {
+		return t, nil
+	}
+
+	former, err := tokenizer.WithoutOverrides(t)
+	if err == nil && (recorded == "" || recorded == vocabularyOf(former)) {
+		return former, nil
+	}
+	return t, err
 }
 
 // ownTokenizer opens the tokenizer in an adapter's directory. It returns base if that has the same

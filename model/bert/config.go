@@ -118,11 +118,16 @@ func (c Config) firstPosition() int {
 	return c.Pad + 1
 }
 
+var tokenizerClasses = map[string]string{
+	"bert": "BertTokenizer", "roberta": "RobertaTokenizer", "xlm-roberta": "XLMRobertaTokenizer",
+	"mpnet": "MPNetTokenizer",
+}
+
 // Info implements nn.Architecture.
 func (c Config) Info() nn.Info {
 	base := adapter.Base{
 		ModelType: c.ModelType, Dim: c.Dim, Features: c.Dim, Layers: c.Layers, Heads: c.Heads,
-		DefaultTargets: []string{"query", "value"},
+		DefaultTargets: []string{"query", "value"}, TokenizerClass: tokenizerClasses[c.ModelType],
 	}
 	if c.ModelType == "mpnet" {
 		base.DefaultTargets = []string{"q", "v"}

@@ -377,3 +377,12 @@ type Observer interface {
 	// Part starts the named phase. An empty name ends the current one.
 	Part(name string)
 }
+
+// Streamer is an engine that reads the weights of a linear layer each time that it needs them.
+type Streamer interface {
+	// StreamLinear is like NewLinear for matrices that have a total of out rows.
+	StreamLinear(out, in int, parts []WeightReader) Linear
+}
+
+// WeightReader returns one of the matrices of [LinearSpec.Weights].
+type WeightReader func() ([]float32, error)

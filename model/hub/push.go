@@ -14,11 +14,15 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 
+	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/download"
 	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/pretrained"
 )
 
 const (
@@ -37,7 +41,7 @@ type uploadFile struct {
 }
 
 // Push uploads dir recursively as one commit and returns the commit's URL. It creates the
-// repository if needed and keeps unrelated files.
+// repository if needed and keeps unrelated files. It deletes the remains of an earlier adapter.
 //
 // Like create_commit in huggingface_hub, it uploads LFS objects first and commits last, so an
 // interrupted push changes no files.
@@ -66,7 +70,28 @@ func (c *Client) Push(ctx context.Context, r Repo, dir, message string, private 
 		return "", err
 	}
 
-	return c.commit(ctx, r, files, message)
+	_, existing, err := c.Files(ctx, r)
+	if err != nil {
+		return "", err
+	}
+	return c.commit(ctx, r, files, staleFiles(existing, files), message)
+}
+
+// staleFiles returns the files of a repository's adapter that the upload does not replace. A loader
+// would combine them with the new files.
+func staleFiles(existing []string, upload []*uploadFile) []string {
+	exists := func(name string) bool { return slices.Contains(existing, name) }
+	if !slices.ContainsFunc(adapter.FileNames(), exists) {
+		return nil
+	}
+
+	names := slices.Concat(adapter.FileNames(), tokenizer.Files())
+	if exists(pretrained.ModuleFile) {
+		names = append(names, pretrained.ModuleFile, pretrained.ConfigFile)
+	}
+	return slices.DeleteFunc(names, func(name string) bool {
+		return !exists(name) || slices.ContainsFunc(upload, func(f *uploadFile) bool { return f.path == name })
+	})
 }
 
 // filesOf collects the regular, non-hidden files under dir.
@@ -313,7 +338,9 @@ func (c *progressReader) stop() {
 }
 
 // commit creates the commit from an NDJSON body with one line per file.
-func (c *Client) commit(ctx context.Context, r Repo, files []*uploadFile, message string) (string, error) {
+func (c *Client) commit(
+	ctx context.Context, r Repo, files []*uploadFile, deleted []string, message string,
+) (string, error) {
 	type line struct {
 		Key   string `json:"key"`
 		Value any    `json:"value"`
@@ -321,6 +348,10 @@ func (c *Client) commit(ctx context.Context, r Repo, files []*uploadFile, messag
 	var body bytes.Buffer
 
 	lines := []line{{"header", map[string]string{"summary": message, "description": ""}}}
+	for _, name := range deleted {
+		c.Logger.Info("deleting a file of the previous adapter", "repository", r.String(), "file", name)
+		lines = append(lines, line{"deletedFile", map[string]string{"path": name}})
+	}
 	for _, f := range files {
 		if f.lfs {
 			lines = append(lines, line{"lfsFile", map[string]any{

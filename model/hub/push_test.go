@@ -88,3 +88,22 @@ func TestPush(t *testing.T) {
 	_, err = c.Push(t.Context(), repo, t.TempDir(), "empty", false)
 	assert.ErrorContains(t, err, "found no file", "an empty directory")
 }
+
+func TestPushDeletesTheRemainsOfAnotherAdapter(t *testing.T) {
+	h := hubtest.New(t, map[string][]byte{"LICENSE": []byte("text")})
+	c := clientOf(t, h)
+	c.Token = "mine"
+
+	peft := []string{"adapter_model.safetensors", "adapter_config.json", "spiece.model"}
+	module := []string{"adapter_model.safetensors", "config.json", "modeling_dpt.py", "tokenizer.json"}
+	for _, names := range [][]string{peft, module, peft} {
+		dir := t.TempDir()
+		for _, name := range names {
+			require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(name), 0o600))
+		}
+
+		_, err := c.Push(t.Context(), Repo{Kind: Models, Name: "o/n"}, dir, "update", false)
+		require.NoError(t, err)
+		assert.ElementsMatch(t, append(names, "LICENSE"), slices.Collect(maps.Keys(h.Files)))
+	}
+}

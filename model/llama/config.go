@@ -197,7 +197,7 @@ func (c Config) Info() nn.Info {
 	base := adapter.Base{
 		ModelType: c.ModelType, Dim: c.Dim, Features: c.Dim, Layers: c.Layers, Heads: c.Heads,
 		Generates: true, DecoderOnly: true,
-		DefaultTargets: []string{"q_proj", "v_proj"}, TaskType: adapter.CausalLM, AutoClass: "AutoModelForCausalLM",
+		DefaultTargets: []string{"q_proj", "v_proj"}, TaskType: adapter.CausalLM,
 	}
 
 	base.KVHeads = c.KVHeads

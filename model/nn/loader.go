@@ -66,6 +66,8 @@ type Shape struct {
 func (l *Loader) Linear(s Shape, modules ...string) *Linear {
 	w := &Linear{}
 	spec := engine.LinearSpec{In: s.In, SparseInput: s.SparseInput}
+	streamer, streams := l.Pass.Engine.(engine.Streamer)
+	var readers []engine.WeightReader
 	var bias []float32
 	col := 0
 	for i, name := range modules {
@@ -75,14 +77,21 @@ func (l *Loader) Linear(s Shape, modules ...string) *Linear {
 		if s.Bias {
 			bias = append(bias, l.Tensor(name+".bias", s.Out)...)
 		}
-		spec.Weights = append(spec.Weights, l.Tensor(name+".weight", s.Out, s.In))
+		shape := []int{s.Out, s.In}
+		if streams {
+			readers = append(readers, func() ([]float32, error) { return l.Weights.Float32(name+".weight", shape...) })
+		} else {
+			spec.Weights = append(spec.Weights, l.Tensor(name+".weight", shape...))
+		}
 		if name != "lm_head" {
 			l.Pass.lora.modules[name] = &module{w, col, s.Out, s.In, map[int]*lowRank{}}
 		}
 		col += s.Out
 	}
 
-	if l.Err == nil {
+	if streams {
+		w.Weight = streamer.StreamLinear(col, s.In, readers)
+	} else if l.Err == nil {
 		var err error
 		w.Weight, err = l.Pass.Engine.NewLinear(spec)
 		l.Fail(modules[0]+".weight", err)

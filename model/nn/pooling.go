@@ -34,6 +34,7 @@ type Dense struct {
 	Weight []float32 // row-major [len(Bias), in]
 	Bias   []float32
 	Tanh   bool
+	File   string // the checkpoint's file that holds the layer
 }
 
 // pooled holds the combined hidden states of a window, and what their backward pass needs.

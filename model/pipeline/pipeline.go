@@ -20,8 +20,8 @@ import (
 
 // Length limits for [Config], in tokens including </s>.
 const (
-	DefaultMaxSourceLength = 256
-	DefaultMaxTargetLength = 128
+	DefaultMaxSourceLength = adapter.DefaultMaxSourceLength
+	DefaultMaxTargetLength = adapter.DefaultMaxTargetLength
 	NoTruncation           = -1 // valid for MaxSourceLength only
 
 	// MaxAdapterLength caps the lengths that an adapter selects. Attention takes quadratic time, so

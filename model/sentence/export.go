@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -74,9 +75,11 @@ func Export(dir string, saved adapter.File, arch nn.Architecture, ckpt *checkpoi
 		})
 	}
 
-	if err := export.ReadTokenizer(files, extra); err != nil {
+	tokenizerFiles, err := export.TokenizerFiles(files, tok)
+	if err != nil {
 		return err
 	}
+	maps.Copy(extra, tokenizerFiles)
 
 	extra[modulesFile], err = writeModules(dir, arch.Info(), saved.Head)
 	if err != nil {

@@ -188,7 +188,7 @@ func (e *encoder) readDense(file func(string) []byte, dir string) error {
 		return err
 	}
 
-	layer := nn.Dense{Tanh: c.Activation == tanh}
+	layer := nn.Dense{Tanh: c.Activation == tanh, File: name}
 	layer.Weight, err = readTensor(f, "linear.weight", c.Out, c.In)
 	if err == nil {
 		layer.Bias = make([]float32, c.Out)
@@ -221,7 +221,6 @@ func (e *encoder) Info() nn.Info {
 	info := e.Architecture.Info()
 	info.Pooling = e.pooling
 	info.Features = e.features
-	info.EncoderClass = ""
 	return info
 }
 

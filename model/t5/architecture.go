@@ -39,7 +39,7 @@ func (c Config) Info() nn.Info {
 	base := adapter.Base{
 		ModelType: c.ModelType, Dim: c.DModel, Features: c.DModel, Layers: c.NumLayers, Heads: c.NumHeads,
 		DefaultTargets: []string{"q", "v"}, TaskType: "SEQ_2_SEQ_LM",
-		Generates: !c.EncoderOnly, AutoClass: "AutoModelForSeq2SeqLM", EncoderClass: "AutoModelForTextEncoding",
+		Generates: !c.EncoderOnly, TokenizerClass: "T5Tokenizer",
 	}
 
 	for _, p := range c.Parameters(true) {

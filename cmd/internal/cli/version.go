@@ -3,10 +3,17 @@ package cli
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"runtime"
 	"runtime/debug"
 	"strings"
 )
+
+// release is the changelog's first version. A build of an untagged commit reports it with "-dev".
+const release = "0.4.0"
+
+// pseudoVersion matches the time and the commit in a version that the toolchain has made up.
+var pseudoVersion = regexp.MustCompile(`\d{14}-[0-9a-f]{12}`)
 
 // version and revision override the toolchain's build information. Builds without a git checkout
 // set them with the linker's -X flag.
@@ -46,8 +53,8 @@ func stamped(v, commit string) (string, string) {
 func buildVersion(info *debug.BuildInfo) (v, commit string) {
 	v = info.Main.Version
 	commit = "unknown"
-	if v == "" {
-		v = "(devel)"
+	if v == "" || v == "(devel)" || pseudoVersion.MatchString(v) {
+		v = release + "-dev"
 	}
 
 	modified := false

@@ -26,6 +26,7 @@ import (
 	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/model/nn"
 	"github.com/dptune/dpt/model/pipeline"
+	"github.com/dptune/dpt/model/pretrained"
 	"github.com/dptune/dpt/model/sentence"
 	"github.com/dptune/dpt/model/tiny"
 )
@@ -55,8 +56,8 @@ func Export() *cli.Command {
 	cmd.Notes = "merged and gguf are complete float32 models with the tokenizer and any LoRA merged into the " +
 		"weights. With merged, a linear head without a prompt becomes a sentence-transformers model, which " +
 		"truncates long inputs. gguf needs a decoder-only model, and also writes NAME.Modelfile for Ollama. " +
-		"Prompts cannot be merged, and no standard loader runs one together with a head; train with --method " +
-		"lora or head instead. peft accepts per-layer prompts only for decoder-only models."
+		"Prompts cannot be merged. peft writes a directory for from_pretrained, like a run's adapter directory. " +
+		"If PEFT cannot run the adapter, it includes a module for Transformers."
 	cmd.Examples = []cli.Example{
 		{Command: "dpt export runs/support --out support-model"},
 		{Command: "dpt export runs/chat --format gguf --out chat.gguf"},
@@ -64,9 +65,9 @@ func Export() *cli.Command {
 	cmd.MaxArgs = 1
 	g := cmd.Group("Export")
 	g.String(&f.adapter, "adapter", "export `RUN`, like the first argument", models.CheckRun).FormerName("prompt")
-	g.Choice(&f.format, "format", "write an adapter for Hugging Face PEFT, a Transformers directory, or a file for "+
+	g.Choice(&f.format, "format", "write an adapter for from_pretrained, a Transformers directory, or a file for "+
 		"llama.cpp and Ollama", formatPEFT, formatMerged, formatGGUF).
-		DefaultText("gguf for FILE.gguf, merged for a linear head, otherwise peft")
+		DefaultText("gguf for FILE.gguf, merged for a head without a prompt, otherwise peft")
 	g.String(&f.out, "out", "write to `PATH`", cli.NotEmpty).DefaultText("NAME-FORMAT or NAME.gguf, named after RUN")
 	g.String(&f.model, "model", "check the adapter against, and read the base model from, "+models.Usage,
 		models.Check).DefaultText("the adapter's base model")
@@ -95,14 +96,8 @@ func Export() *cli.Command {
 	return cmd
 }
 
-// notForPEFT maps an adapter's loader to the warning that PEFT cannot load its head.
-var notForPEFT = map[adapter.Loader]string{
-	adapter.SentenceTransformers: "PEFT cannot run a linear head, so only its tensors and model card are written. " +
-		"Export with --format merged for sentence-transformers.",
-	adapter.NoLoader: "PEFT cannot run a linear head, and no standard loader can run a prompt with one, so only " +
-		"its tensors and model card are written. Use dpt predict or dpt serve, or train with --method head or lora " +
-		"and export with --format merged.",
-}
+// mergesAsClassifier reports whether an adapter can become a model of sentence-transformers.
+func mergesAsClassifier(saved adapter.File) bool { return saved.Head != nil && saved.Mergeable() }
 
 func (f *exportFlags) run(ctx context.Context, cmd *cli.Command, stderr io.Writer) error {
 	path, err := models.FindRun(ctx, f.adapter, stderr)
@@ -128,40 +123,46 @@ func (f *exportFlags) run(ctx context.Context, cmd *cli.Command, stderr io.Write
 		return f.exportModel(saved, logger)
 	}
 
-	if why, ok := notForPEFT[saved.Loader()]; ok {
-		fmt.Fprintln(stderr, "Warning:", why)
-	}
-
-	base, err := describeBase(f.model, &saved, logger)
-	if err != nil {
-		return err
-	}
-
-	files, err := f.adapterTokenizer(saved)
-	if err != nil {
-		return err
-	}
-
-	name := cmp.Or(f.baseModel, hub.NameOf(f.model))
-	return f.writeDir(func(dir string) error {
-		if err := export.WriteTokenizer(dir, files); err != nil {
-			return err
-		}
-		return adapter.ExportPEFT(dir, saved, name, base)
-	})
+	return f.exportAdapter(saved, logger)
 }
 
-// adapterTokenizer returns the tokenizer's files that a PEFT adapter needs: those of a decoder-only
-// model, and otherwise any that the adapter holds.
-func (f *exportFlags) adapterTokenizer(saved adapter.File) (map[string][]byte, error) {
-	if !saved.DecoderOnly() {
-		return saved.TokenizerFiles()
+// exportAdapter writes the adapter without its base model.
+func (f *exportFlags) exportAdapter(saved adapter.File, logger *slog.Logger) (err error) {
+	name := hub.NameOf(cmp.Or(f.model, saved.BaseModel()))
+	out := pretrained.Adapter{File: saved, BaseModel: cmp.Or(f.baseModel, name)}
+	out.OpenModel = func() (*checkpoint.Model, error) {
+		m, _, err := openModel(f.model)
+		return m, err
 	}
-	trained, err := f.tokenization(saved, fsutil.DirFS(f.model))
+	out.Base, err = describeBase(f.model, saved, logger)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return export.TokenizerFiles(trained.Files, trained.Tokenizer)
+
+	if f.model == "" && !pretrained.NeedsModel(saved) {
+		out.TokenizerFiles, err = saved.TokenizerFiles()
+	} else {
+		out.Tokenizer, out.TokenizerFiles, err = f.adapterTokenizer(saved)
+	}
+	if err != nil {
+		return err
+	}
+	return f.writeDir(func(dir string) error { return pretrained.Write(dir, out) })
+}
+
+// adapterTokenizer returns the adapter's tokenizer and its files.
+func (f *exportFlags) adapterTokenizer(saved adapter.File) (tokenizer.Tokenizer, map[string][]byte, error) {
+	var modelFiles fs.FS = tiny.FS()
+	if f.model != "" {
+		modelFiles = fsutil.DirFS(f.model)
+	}
+
+	trained, err := f.tokenization(saved, modelFiles)
+	if err != nil {
+		return nil, nil, err
+	}
+	files, err := export.TokenizerFiles(trained.Files, trained.Tokenizer)
+	return trained.Tokenizer, files, err
 }
 
 // tokenization returns the adapter's tokenizer, with the directory of its vocabulary.
@@ -188,7 +189,7 @@ func (f *exportFlags) resolve(cmd *cli.Command, path string, saved adapter.File)
 	case f.format != "":
 	case strings.EqualFold(filepath.Ext(f.out), ".gguf"):
 		f.format = formatGGUF
-	case saved.Loader() == adapter.SentenceTransformers:
+	case mergesAsClassifier(saved):
 		f.format = formatMerged
 	default:
 		f.format = formatPEFT
@@ -207,15 +208,10 @@ func (f *exportFlags) resolve(cmd *cli.Command, path string, saved adapter.File)
 		if f.format == formatGGUF && !saved.DecoderOnly() {
 			remedy = "train a decoder-only model with --method lora"
 		}
-		if saved.Loader() != adapter.ModelCard {
-			remedy = "use --format peft, or " + remedy
-		}
-		return fmt.Errorf("%s has a prompt, which cannot be merged into the weights; %s", f.adapter, remedy)
+		return fmt.Errorf("%s has a prompt, which cannot be merged into the weights; use --format peft, or %s",
+			f.adapter, remedy)
 	case merges && f.baseModel != "":
 		return cmd.Usagef("--base-model does not apply to the format %s, which includes its base model", f.format)
-	case !merges && saved.Loader() == adapter.ModelCard:
-		return fmt.Errorf("PEFT cannot express the per-layer prompts of %s; use the Transformers code in the "+
-			"model card of the run's adapter directory, or train with --prompt-layers input", f.adapter)
 	}
 
 	if f.out == "" {
@@ -226,7 +222,7 @@ func (f *exportFlags) resolve(cmd *cli.Command, path string, saved adapter.File)
 	}
 
 	// In the other cases, describeBase can assume a T5.
-	if f.model == "" && (merges || saved.Loader() != adapter.PEFT || saved.DecoderOnly()) {
+	if f.model == "" && (merges || pretrained.NeedsModel(saved) || saved.DecoderOnly()) {
 		f.model, err = adapter.BaseModel(path)
 		f.model = hub.NameOf(f.model)
 		if err == nil && f.model == "" && saved.DecoderOnly() {
@@ -269,7 +265,7 @@ func (f *exportFlags) exportModel(saved adapter.File, logger *slog.Logger) error
 	if err != nil {
 		return err
 	}
-	if saved.Loader() == adapter.SentenceTransformers && f.format == formatMerged {
+	if mergesAsClassifier(saved) && f.format == formatMerged {
 		if window := adapter.WindowLength(saved.Metadata); window > 0 {
 			logger.Warn("sentence-transformers truncates long inputs, which the adapter reads in several windows, so "+
 				"their predictions differ; use dpt predict or dpt serve for longer inputs", "max_tokens", window)
@@ -359,9 +355,8 @@ func openModel(dir string) (*checkpoint.Model, fs.FS, error) {
 }
 
 // describeBase describes the model in dir and checks that saved fits it. Without one, it assumes a
-// T5 of the adapter's width, whose other sizes PEFT infers when loading. It adds to saved what PEFT
-// needs from the model's weights.
-func describeBase(dir string, saved *adapter.File, logger *slog.Logger) (adapter.Base, error) {
+// T5 of the adapter's width, whose other sizes PEFT infers when loading.
+func describeBase(dir string, saved adapter.File, logger *slog.Logger) (adapter.Base, error) {
 	m, _, err := openModel(dir)
 	if err != nil {
 		return adapter.Base{}, err
@@ -374,7 +369,7 @@ func describeBase(dir string, saved *adapter.File, logger *slog.Logger) (adapter
 	}
 
 	base := arch.Info().Base
-	if dir == "" {
+	if dir == "" && !pretrained.NeedsModel(saved) {
 		base.Dim = saved.Dim
 		base.Layers = 0
 		base.Heads = 0
@@ -390,9 +385,7 @@ func describeBase(dir string, saved *adapter.File, logger *slog.Logger) (adapter
 	if err := saved.Check(adapter.Model{Base: base, Name: hub.NameOf(dir), Digest: digest}, logger); err != nil {
 		return base, fmt.Errorf("the adapter does not fit --model: %w", err)
 	}
-
-	*saved, err = model.ForPEFT(m, *saved)
-	return base, err
+	return base, nil
 }
 
 // writeDir creates --out atomically. With --force, a non-empty directory is updated in place.

@@ -63,7 +63,7 @@ func adapterIn(dir string) (string, error) {
 		{dir, "adapter_config.json"},
 		{dir, "config.json"},
 		{filepath.Join(dir, "adapter"), "adapter_config.json"},
-		{filepath.Join(dir, "adapter"), "adapter_model.safetensors"}, // A head alone has no PEFT config.
+		{filepath.Join(dir, "adapter"), "adapter_model.safetensors"}, // Before 0.4.0, a head had no config.
 		{filepath.Join(dir, "model"), "config.json"},
 	} {
 		_, err := os.Stat(filepath.Join(candidate.dir, candidate.file))

@@ -12,6 +12,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 )
@@ -37,29 +38,17 @@ func trainEncoder(t *testing.T, kind string, flags ...string) (run string) {
 }
 
 // The head of this model is narrower than its prompt, because it follows a dense layer.
-func TestEncoderWithPromptPredictsButHasNoStandardLoader(t *testing.T) {
+func TestEncoderWithPromptPredictsAndExports(t *testing.T) {
 	run := trainEncoder(t, "bert", "--method", "dpt")
 	for _, path := range []string{run, filepath.Join(run, "adapter")} {
 		_, out, errs := cmdtest.RunExact(t, strings.NewReader(`{"a": "o", "b": "ok"}`), "predict", path)
 		assert.Containsf(t, out, `"yes":`, "%s: got %s", path, out+errs)
 	}
-	code, _, errs := cmdtest.Run(t, nil, "export", "--adapter", run, "--out", filepath.Join(t.TempDir(), "out"))
-	assert.Zerof(t, code, "%q", errs)
-	assert.Contains(t, errs, "no standard loader")
-}
 
-func TestStartOfRunNamesTheExportableMethods(t *testing.T) {
-	dir := t.TempDir()
-	cmdtest.WriteFile(t, dir, "train.csv", "text,label\n"+strings.Repeat("cold,no\nok,yes\n", 4))
-	for method, want := range map[string]string{
-		"dpt":  "to export the result for sentence-transformers, train with --method head or lora",
-		"head": "dpt export converts the result of the methods head and lora",
-	} {
-		code, _, errs := cmdtest.Run(t, nil, "train", "--model", encoders+"bert", "--data", dir,
-			"--text-column", "text", "--label-column", "label", "--method", method, "--steps", "1",
-			"--out", filepath.Join(t.TempDir(), "run"))
-		require.Zero(t, code, errs)
-		assert.Contains(t, errs, want)
+	out := filepath.Join(t.TempDir(), "out")
+	cmdtest.MustRun(t, nil, "export", run, "--out", out)
+	for _, name := range []string{"config.json", "modeling_dpt.py", "tokenizer_config.json", "tokenizer.json"} {
+		assert.Equal(t, testutil.ReadFile(t, run, "adapter", name), testutil.ReadFile(t, out, name), name)
 	}
 }
 

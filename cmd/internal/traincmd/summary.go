@@ -210,18 +210,8 @@ func describeSteps(res *coordinator.Result) string {
 
 // writeAdapter prints the paths of the adapter, and tells how it runs elsewhere.
 func writeAdapter(w io.Writer, sum Summary) {
-	file, _ := adapter.Read(sum.AdapterFile) // The paths are worth printing even if this fails.
-	fmt.Fprint(w, "Adapter: ", sum.AdapterFile)
-	switch file.Loader() {
-	case adapter.SentenceTransformers:
-		fmt.Fprintln(w, " (dpt export converts it for sentence-transformers)")
-	case adapter.NoLoader:
-		fmt.Fprintln(w, " (no standard loader can run a prompt with a linear head)")
-	case adapter.ModelCard:
-		fmt.Fprintf(w, "\nExport:  %s (with code for Transformers; PEFT cannot load per-layer prompts)\n", sum.Adapter)
-	case adapter.PEFT:
-		fmt.Fprintf(w, "\nPEFT:    %s (for Hugging Face PEFT)\n", sum.Adapter)
-	}
+	fmt.Fprintln(w, "Adapter:", sum.AdapterFile)
+	fmt.Fprintf(w, "Python:  %s (for from_pretrained; see its README.md)\n", sum.Adapter)
 }
 
 // nextCommands suggests commands that use the result. They assume that dpt is in the same directory

@@ -1,4 +1,4 @@
-"""Checks dpt serve with the openai and huggingface_hub clients, and runs the model cards' code.
+"""Checks dpt serve with the openai and huggingface_hub clients.
 
     python check_clients.py ../../../bin/dpt [MODEL]
 
@@ -8,7 +8,6 @@ It trains five small adapters, and also needs peft and openapi-spec-validator.
 import inspect
 import json
 import pathlib
-import re
 import subprocess
 import sys
 import tempfile
@@ -39,18 +38,14 @@ def dpt(*args, stdin=None):
 
 
 def train(work, name):
-    """Trains an adapter, checks its model card, and returns its prediction for the first row."""
+    """Trains an adapter, and returns its prediction for the first row."""
     (config, flags), run = RUNS[name], work / "runs" / name
     (work / "task.toml").write_text(f'name = "t"\nanswer = "label"\n{config}')
     (work / "train.json").write_text(json.dumps([dict(text=x, label=y) for x, y in ROWS]))
     dpt("train", "--model", MODEL, "--task", work / "task.toml", "--out", run, "--quiet",
         *f"--steps 1 --batch-size 2 --max-source-length 24 --max-target-length 16 {flags}".split())
     lines = dpt("predict", run, stdin="".join(json.dumps(x) + "\n" for x, _ in ROWS)).splitlines()
-    ours, card = [json.loads(line) for line in lines], {}
-    code = re.search(r"```python\n(.*?)```", (run / "adapter/README.md").read_text(), re.S)[1]
-    exec(code.replace("ADAPTER", str(run / "adapter")), card)
-    theirs = [card["predict"](text=x) for x, _ in ROWS]
-    assert theirs == [p if name == "text" else p["label"] for p in ours], (ours, theirs)
+    ours = [json.loads(line) for line in lines]
     if name == "text":
         merged = dpt("export", run, "--format", "merged", "--out", work / "merged").strip()
         model = transformers.AutoModelForSeq2SeqLM.from_pretrained(merged)
@@ -118,7 +113,6 @@ def check_openapi(url, text, _):
 
 with tempfile.TemporaryDirectory() as directory:
     predictions = {name: train(pathlib.Path(directory), name) for name in RUNS}
-    print("model cards: ok", predictions)
     with inference.serve(DPT, "--adapter-dir", directory + "/runs") as (address, _):
         for check in check_options, check_openai, check_hub, check_openapi:
             check(address, ROWS[0][0], predictions)

@@ -186,6 +186,24 @@ def to_float64(model):
     return {n.replace(".default", ""): p.requires_grad_() for n, p in model.named_parameters() if "lora_" in n}
 
 
+def card_loss(model, adapter, rows):
+    """Returns a classifier's mean loss in float64, and the adapter's tensors, of which it is a function."""
+    import torch
+    from safetensors.torch import load_file
+    to_float64(model)
+    tensors = {name.replace("prompt_embeddings", "prompt"): x.double().requires_grad_()
+               for name, x in load_file(adapter / "adapter_model.safetensors").items()}
+    weights = {name: x for name, x in tensors.items() if "lora_" not in name}
+    for name in [name for name in tensors if "lora_A" in name]:
+        update = model.config.lora_scale * tensors[name.replace("lora_A", "lora_B")] @ tensors[name]
+        merged = name.replace("base_model.model", "encoder").replace(".lora_A", "")
+        weights[merged] = model.get_parameter(merged) - update.detach() + update
+    inputs = dict(model.tokenizer([x for x, _ in rows], return_tensors="pt"))
+    logits = torch.func.functional_call(model, weights, kwargs=inputs).logits
+    labels = torch.tensor([model.config.label2id[y] for _, y in rows])
+    return torch.nn.functional.cross_entropy(logits, labels), tensors
+
+
 def parity():
     """Runs the model cards' code, and compares its predictions and gradients with ours."""
     import torch
@@ -197,10 +215,10 @@ def parity():
         code = re.search(r"```python\n(.*?)```", (adapter / "README.md").read_text(), re.S)[1]
         exec(code.replace("ADAPTER", str(adapter)), card)
         out, _ = dpt("predict", "--adapter", adapter, stdin="".join(json.dumps({"text": x}) + "\n" for x, _ in rows))
-        same = sum(json.loads(line)["label"] == card["predict"](text=x) for line, (x, _) in zip(out.splitlines(), rows))
-        card["tensors"] = {n: t.double().requires_grad_() for n, t in card["tensors"].items()}
-        tensors = card["tensors"] | to_float64(card["model"]) | {"prompt": card["tensors"].get("prompt_embeddings")}
-        loss = -sum(card["logits"](text=x).log_softmax(0)[card["labels"].index(y)] for x, y in rows[:8]) / 8
+        model = card["model"]
+        theirs = model.predict([x for x, _ in rows])
+        same = sum(json.loads(line)["label"] == p["label"] for line, p in zip(out.splitlines(), theirs))
+        loss, tensors = card_loss(model, adapter, rows[:8])
         result[name] = {"equal_predictions": same, "of": len(rows)} | gradient_error(adapter, rows[:8], loss, tensors)
     return result | {"peft-round-trip": round_trip()}
 

@@ -126,6 +126,8 @@ func (h *Hub) commit(body []byte) error {
 
 		switch l.Key {
 		case "header":
+		case "deletedFile":
+			delete(h.Files, l.Value.Path)
 		case "file":
 			files[l.Value.Path] = l.Value.Content
 		case "lfsFile":

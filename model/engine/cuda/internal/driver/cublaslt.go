@@ -104,6 +104,9 @@ func libraryDirs() []string {
 	home, _ := os.UserHomeDir()
 
 	prefixes := []string{os.Getenv("VIRTUAL_ENV"), os.Getenv("CONDA_PREFIX")}
+	if program, err := os.Executable(); err == nil { // A wheel installs it in the environment's bin.
+		prefixes = append(prefixes, filepath.Dir(filepath.Dir(program)))
+	}
 	if python, err := exec.LookPath("python3"); err == nil {
 		prefixes = append(prefixes, filepath.Dir(filepath.Dir(python)))
 		python, err = filepath.EvalSymlinks(python)

@@ -1,0 +1,24 @@
+package cli
+
+import (
+	"regexp"
+	"runtime/debug"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+
+	"github.com/dptune/dpt/internal/testutil"
+)
+
+func TestUntaggedBuildReportsTheChangelogsVersion(t *testing.T) {
+	changelog := testutil.ReadFile(t, "../../../CHANGELOG.md")
+	next := string(regexp.MustCompile(`(?m)^## (\d\S+)`).FindSubmatch(changelog)[1]) + "-dev"
+	for module, want := range map[string]string{
+		"(devel)": next,
+		"v0.0.0-20260102030405-0123456789ab+dirty": next,
+		"v1.2.3": "v1.2.3",
+	} {
+		got, _ := buildVersion(&debug.BuildInfo{Main: debug.Module{Version: module}})
+		assert.Equal(t, want, got, module)
+	}
+}

@@ -1,0 +1,168 @@
+package pretrained
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/nn"
+)
+
+// config is the config.json that modeling_dpt.py reads.
+type config struct {
+	ModelType    string            `json:"model_type"`
+	AutoMap      map[string]string `json:"auto_map"`
+	BaseModel    string            `json:"base_model"`
+	BaseRevision *string           `json:"base_revision"`
+
+	Inputs          inputs `json:"inputs"`
+	MaxTargetLength int    `json:"max_target_length"`
+
+	PromptRMSLimit float64             `json:"prompt_rms_limit"`
+	PromptLayers   []adapter.Attention `json:"prompt_layers"`
+	LoRAScale      float64             `json:"lora_scale,omitempty"`
+
+	// These fields describe a head.
+	Pooling     *pooling       `json:"pooling,omitempty"`
+	ID2Label    map[int]string `json:"id2label,omitempty"`
+	Label2ID    map[string]int `json:"label2id,omitempty"`
+	ProblemType string         `json:"problem_type,omitempty"`
+	Thresholds  []float32      `json:"thresholds"`
+
+	Probe probe `json:"probe"`
+}
+
+// inputs describes how a row becomes token IDs, and how those become text.
+type inputs struct {
+	tokenizer.Layout
+	Tasks           []task `json:"tasks"`
+	MaxSourceLength int    `json:"max_source_length"`
+	WindowLength    int    `json:"window_length"`
+	ShortWindow     int    `json:"short_window"`
+	KeepSentinels   bool   `json:"keep_sentinels"`
+}
+
+type task struct {
+	Name         string   `json:"name"`
+	Source       string   `json:"source"`
+	TruncatesEnd bool     `json:"truncates_end"`
+	Preprocessed bool     `json:"preprocessed"` // Preprocessed is set if the template alone cannot format a row.
+	Labels       []string `json:"labels"`
+	Targets      []string `json:"targets"`
+}
+
+type pooling struct {
+	Mode      string  `json:"mode"`
+	Dense     []dense `json:"dense"`
+	Normalize bool    `json:"normalize"`
+}
+
+type dense struct {
+	File string `json:"file"` // File is a file of the base model.
+	Tanh bool   `json:"tanh"`
+}
+
+var poolingModes = [...]string{nn.Mean: "mean", nn.FirstToken: "first", nn.LastToken: "last", nn.Max: "max"}
+
+func newConfig(a Adapter, ckpt *checkpoint.Model) (*config, error) {
+	arch, err := model.ParseArchitecture(ckpt.File)
+	if err != nil {
+		return nil, err
+	}
+
+	file := a.File
+	c := &config{
+		ModelType:       "dpt-adapter", // Transformers has a vision model of the type "dpt".
+		AutoMap:         map[string]string{"AutoConfig": moduleName + ".DptConfig"},
+		MaxTargetLength: length(file, "max_target_length", adapter.DefaultMaxTargetLength),
+		PromptRMSLimit:  adapter.PrefixRMSLimit,
+	}
+	c.BaseModel, c.BaseRevision = adapter.SplitRevision(a.BaseModel)
+	c.Inputs, err = describeInputs(file, a.Tokenizer)
+	if err != nil {
+		return nil, err
+	}
+
+	if file.Prefix != nil {
+		unused := func(layer adapter.Attention) bool { return file.Layer(layer.Name).Length == 0 }
+		c.PromptLayers = slices.DeleteFunc(slices.Clone(a.Base.Attention), unused)
+	}
+	if file.LoRA != nil {
+		c.LoRAScale = file.LoRA.Alpha / float64(file.LoRA.Rank)
+	}
+
+	if file.Head == nil {
+		c.AutoMap["AutoModelForSeq2SeqLM"] = moduleName + ".DptForSeq2SeqLM"
+	} else if err := c.describeHead(file.Head, arch.Info().Pooling); err != nil {
+		return nil, err
+	}
+
+	c.Probe, err = runProbe(file, a.Tokenizer, arch, ckpt)
+	return c, err
+}
+
+// length returns a length in the adapter's metadata, or the fallback if it has none.
+func length(file adapter.File, key string, fallback int) int {
+	n, _ := strconv.Atoi(file.Metadata[key])
+	return cmp.Or(max(n, 0), fallback)
+}
+
+func describeInputs(file adapter.File, tok tokenizer.Tokenizer) (inputs, error) {
+	in := inputs{
+		Layout:          tokenizer.LayoutOf(tok),
+		MaxSourceLength: length(file, "max_source_length", adapter.DefaultMaxSourceLength),
+		WindowLength:    adapter.WindowLength(file.Metadata),
+		ShortWindow:     tokenizer.ShortWindow,
+		KeepSentinels:   tokenizer.KeepsSentinels(tok),
+	}
+
+	tasks, template, err := dataset.DescribedTasks(file.Metadata)
+	for _, t := range tasks {
+		in.Tasks = append(in.Tasks, task{
+			Name:         t.Name(),
+			Source:       cmp.Or(t.Config().Templates[template].Source, t.Config().Source),
+			TruncatesEnd: t.TruncatesEnd(template),
+			Preprocessed: t.Preprocesses(),
+			Labels:       t.LabelNames(),
+			Targets:      t.Labels(template),
+		})
+	}
+	if in.Tasks == nil {
+		in.Tasks = []task{{Preprocessed: true}}
+	}
+	return in, err
+}
+
+func (c *config) describeHead(head *adapter.Head, p nn.Pooling) error {
+	labels := c.Inputs.Tasks[0].Labels
+	if len(labels) != len(head.Bias) {
+		return fmt.Errorf("the head has %d classes, want its task's %d", len(head.Bias), len(labels))
+	}
+
+	c.AutoMap["AutoModelForSequenceClassification"] = moduleName + ".DptForSequenceClassification"
+	c.ID2Label = map[int]string{}
+	c.Label2ID = map[string]int{}
+	for i, label := range labels {
+		c.ID2Label[i] = label
+		c.Label2ID[label] = i
+	}
+
+	c.Pooling = &pooling{Mode: poolingModes[p.Mode], Dense: []dense{}, Normalize: p.Normalize}
+	for _, layer := range p.Dense {
+		c.Pooling.Dense = append(c.Pooling.Dense, dense{layer.File, layer.Tanh})
+	}
+
+	c.ProblemType = "single_label_classification"
+	if head.MultiLabel {
+		c.ProblemType = "multi_label_classification"
+		c.Thresholds = slices.Repeat([]float32{0.5}, len(labels))
+		copy(c.Thresholds, head.Thresholds)
+	}
+	return nil
+}

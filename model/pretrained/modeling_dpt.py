@@ -1,0 +1,569 @@
+"""Runs an adapter of dpt in Transformers 4.57 or later, for inference.
+
+This file is the same for every adapter. config.json names the base model and describes the task.
+It also holds a probe: results of dpt that the tokenizer and the model must reproduce to load.
+"""
+
+import functools
+import itertools
+import json
+import math
+import re
+import warnings
+
+import torch
+import transformers
+from safetensors.torch import load_file
+from torch.nn import functional
+from transformers.modeling_outputs import SequenceClassifierOutput
+from transformers.utils import cached_file
+
+HUB_OPTIONS = ("cache_dir", "force_download", "local_files_only", "proxies", "token")
+ADAPTER_OPTIONS = HUB_OPTIONS + ("revision", "subfolder")
+MODEL_OPTIONS = ADAPTER_OPTIONS + ("device_map", "dtype", "torch_dtype")
+AUTO_CLASS_OPTIONS = ("adapter_kwargs", "code_revision", "name_or_path", "trust_remote_code")
+
+SECOND_TYPE = 1 << 30  # This bit of a token ID marks the token type 1.
+PROBE_TOLERANCE = 2e-3  # This is the largest error of a loss, in nats.
+
+
+def select(options, names):
+    return {name: options[name] for name in names if options.get(name) is not None}
+
+
+def read_json(path, name, options):
+    with open(cached_file(path, name, **select(options, ADAPTER_OPTIONS)), encoding="utf-8") as file:
+        return json.load(file)
+
+
+class DptConfig(transformers.PretrainedConfig):
+    model_type = "dpt-adapter"
+
+
+# Inputs. A span is a range of characters or of tokens.
+
+
+def fill_template(template, row):
+    """Returns the text of a row and the span of each field."""
+    text, spans = "", []
+    for brace, name, literal in re.findall(r"(\{\{|\}\})|\{([^{}]+)\}|([^{}]+)", template):
+        text += brace[:1] + literal
+        if not name:
+            continue
+        value = row if isinstance(row, str) else row.get(name)
+        if not isinstance(value, (str, int)):
+            raise ValueError(f"The field {name!r} is {value!r}; pass a string.")
+        value = value if isinstance(value, str) else json.dumps(value)
+        spans.append(range(len(text), len(text) + len(value)))
+        text += value
+    return text, spans
+
+
+def shift(spans, offset):
+    return [range(span.start + offset, span.stop + offset) for span in spans]
+
+
+def shorten_longest(lengths, excess):
+    """Takes each excess token from the first longest length. Returns None if one would become 0."""
+    if excess > sum(max(n - 1, 0) for n in lengths):
+        return None
+    lengths = list(lengths)
+    for _ in range(excess):
+        lengths[lengths.index(max(lengths))] -= 1
+    return lengths
+
+
+def truncate(ids, fields, removable, limit):
+    """Shortens the longest fields or, if that is not enough, removes the last removable tokens."""
+    excess = max(len(ids) - limit, 0)
+    kept = shorten_longest([len(field) for field in fields], excess)
+    if kept is None:
+        removed = set(removable[-excess:])
+    else:
+        removed = {i for field, n in zip(fields, kept) for i in field[n:]}
+    if removed:
+        warnings.warn(f"An input was truncated to the adapter's limit of {limit} tokens.")
+    return [token for i, token in enumerate(ids) if i not in removed]
+
+
+def split_windows(ids, fields, window, short_window, limit):
+    """Divides the long fields among windows that repeat the rest. Returns None if there is no room."""
+    fixed = len(ids) - sum(map(len, fields))
+    if len(fields) == 1 and fixed <= short_window // 2:
+        window = min(window, short_window)
+
+    for count in itertools.count(2):
+        room = min(window, limit // count) - fixed
+        share = room // len(fields)
+        if share < 1:
+            return None
+        divided = [field for field in fields if len(field) > share]
+        sizes = [math.ceil(len(field) / count) for field in divided]
+        excess = sum(sizes) + sum(len(field) for field in fields if len(field) <= share) - room
+        if excess <= 0 or count * window >= limit:
+            break
+    if excess > 0:
+        warnings.warn(f"An input was truncated to the adapter's limit of {limit} tokens.")
+
+    windows, end = [[] for _ in range(count)], 0
+    for field, size in zip(divided, shorten_longest(sizes, excess)):
+        kept = ids[field.start : field.stop][: count * size]
+        for i, tokens in enumerate(windows):
+            tokens += ids[end : field.start] + kept[len(kept) * i // count : len(kept) * (i + 1) // count]
+        end = field.stop
+    return [tokens + ids[end:] for tokens in windows]
+
+
+class DptTokenizer:
+    """Encodes rows as in training: with the task's template, the prefix, truncation and windows.
+
+    Other attributes, such as decode, are those of the base model's tokenizer, self.base.
+    """
+
+    def __init__(self, base, inputs):
+        self.base = base
+        self.inputs = inputs
+
+    def __getattr__(self, name):
+        return getattr(object.__getattribute__(self, "base"), name)
+
+    def __len__(self):
+        return len(self.base)
+
+    @classmethod
+    def register_for_auto_class(cls, auto_class=None):
+        """Does nothing. AutoTokenizer calls it."""
+
+    @classmethod
+    def from_pretrained(cls, path, **options):
+        config = read_json(path, "config.json", options)
+        name = read_json(path, "tokenizer_config.json", options)["base_tokenizer_class"]
+        base_class = getattr(transformers, name + "Fast", None) or getattr(transformers, name)
+
+        # Transformers 4 would warn that the files name this class instead of the base class.
+        logger = transformers.logging.get_logger("transformers.tokenization_utils_base")
+        hide = lambda record: cls.__name__ not in record.getMessage()
+        logger.addFilter(hide)
+        try:
+            base = base_class.from_pretrained(path, padding_side="right", **select(options, ADAPTER_OPTIONS))
+        finally:
+            logger.removeFilter(hide)
+
+        self = cls(base, config["inputs"])
+        probe = config["probe"]
+        if (tokens := self.token_ids(probe["text"])) != probe["tokens"]:
+            raise RuntimeError(
+                f"The tokenizer of {path} does not match the probe: Transformers {transformers.__version__} encodes "
+                f"{probe['text']!r} as {tokens}, but training gave {probe['tokens']}. Restore the tokenizer's "
+                "files, install another version of Transformers, or use dpt predict.")
+        return self
+
+    def __call__(self, text, text_pair=None, text_target=None, *, task=None, padding=True, truncation=True,
+                 return_tensors=None):
+        """Encodes a row or a list of rows. A row is a dict of fields, or the text of the only one.
+
+        The windows of a long input are concatenated, and token_type_ids // 2 is a token's window.
+        """
+        if padding not in (True, False, "longest") or truncation not in (True, "longest_first"):
+            raise ValueError("The adapter determines the lengths; omit padding and truncation.")
+        task = self.find_task(task)
+        single = isinstance(text, (str, dict))
+        rows = [text] if single else list(text)
+        if text_pair is not None:
+            pairs = zip(rows, [text_pair] if single else text_pair, strict=True)
+            rows = [dict(zip(self.field_names(task), pair, strict=True)) for pair in pairs]
+
+        sources = [self.encode_source(*self.format(row, task)) for row in rows]
+        batch = {"input_ids": [[token % SECOND_TYPE for window in source for token in window] for source in sources]}
+        batch["attention_mask"] = [[1] * len(ids) for ids in batch["input_ids"]]
+        if self.inputs["pair"] or self.inputs["window_length"]:
+            batch["token_type_ids"] = [
+                [token // SECOND_TYPE + 2 * i for i, window in enumerate(source) for token in window]
+                for source in sources]
+        if text_target is not None:
+            batch["labels"] = [self.target_ids(target) for target in ([text_target] if single else text_target)]
+
+        fillers = {"input_ids": self.base.pad_token_id or 0, "labels": -100}
+        for name, values in batch.items():
+            length = max(map(len, values)) if padding else 0
+            values = [row + [fillers.get(name, 0)] * (length - len(row)) for row in values]
+            batch[name] = values[0] if single and not return_tensors else values
+        return transformers.BatchEncoding(batch, tensor_type=return_tensors)
+
+    def encode(self, text, **options):
+        """Returns the input_ids of one row."""
+        return self(text, **options)["input_ids"]
+
+    def find_task(self, name):
+        tasks = {task["name"]: task for task in self.inputs["tasks"]}
+        if name is not None and name not in tasks:
+            raise ValueError(f"The adapter has no task {name!r}; pass one of {list(tasks)}.")
+        return tasks.get(name, self.inputs["tasks"][0])
+
+    @staticmethod
+    def field_names(task):
+        return list(dict.fromkeys(filter(None, re.findall(r"\{\{|\{([^{}]+)\}", task["source"]))))
+
+    def format(self, row, task):
+        """Returns the source of a row, and the spans that truncation shortens first."""
+        if isinstance(row, str) and (task["preprocessed"] or len(self.field_names(task)) != 1):
+            return row, []
+        if task["preprocessed"]:
+            raise ValueError("Only dpt can format the rows of this task; pass the text that dpt data preview shows.")
+        text, fields = fill_template(task["source"], row)
+        return text, [] if task["truncates_end"] else fields
+
+    def token_ids(self, text):
+        text = text.lower() if self.inputs["lowercase"] else text
+        return self.base.encode(text, add_special_tokens=False, verbose=False)
+
+    def target_ids(self, text):
+        return self.token_ids(text) + self.inputs["single"][-1]
+
+    def target_text(self, ids):
+        skipped = self.base.pad_token_id, self.base.eos_token_id, self.base.unk_token_id
+        ids = [token for token in ids if token not in skipped]
+        return self.base.decode(ids, skip_special_tokens=not self.inputs.get("keep_sentinels"))
+
+    def token_spans(self, text, fields, ids):
+        """Converts spans of text to spans of its tokens. A token that ends after a field is not in it."""
+        spans, end = [], 0
+        for field in fields:
+            start = max(end, len(self.token_ids(text[: field.start])))
+            leading = self.token_ids(text[: field.stop])
+            while end < min(len(leading), len(ids)) and leading[end] == ids[end]:
+                end += 1
+            spans.append(range(min(start, end), end))
+        return spans
+
+    def encode_source(self, text, fields):
+        """Returns the token IDs of each window."""
+        limit, window, prefix = (self.inputs[key] for key in ("max_source_length", "window_length", "prefix"))
+        ids, spans, removable = self.add_special_tokens(prefix + text, shift(fields or [range(len(text))], len(prefix)))
+        if 0 < window < min(limit, len(ids)):
+            if windows := split_windows(ids, spans, window, self.inputs["short_window"], limit):
+                return windows
+        if self.inputs["pair"] and len(spans) == 2:
+            spans.sort(key=len)  # The longer text keeps an odd token.
+        return [truncate(ids, spans, removable, min(filter(None, (limit, window, self.inputs["max_length"]))))]
+
+    def add_special_tokens(self, text, fields):
+        """Returns all token IDs, the span of each field, and the indices of the text's tokens."""
+        layout, parts = "single", [(text, fields)]
+        if self.inputs["pair"] and len(fields) == 2:
+            split = fields[0].stop
+            resume = fields[1].start - len(text[split : fields[1].start].lstrip())
+            layout, parts = "pair", [(text[:split], fields[:1]), (text[resume:], shift(fields[1:], -resume))]
+
+        special = [tokens or [] for tokens in self.inputs[layout]]
+        ids, spans, indices = [], [], []
+        for (part, part_fields), before, token_type in zip(parts, special, self.inputs[layout + "_types"]):
+            tokens = self.token_ids(part)
+            ids += before
+            spans += shift(self.token_spans(part, part_fields, tokens), len(ids))
+            indices += range(len(ids), len(ids) + len(tokens))
+            ids += [token | token_type for token in tokens]
+        return ids + special[-1], spans, indices
+
+
+# Per-layer prompts. These functions replace the forward method of an attention module, because not
+# every model and version of Transformers supports AttentionInterface.
+
+
+def split_heads(x, size):
+    return x.view(*x.shape[:2], -1, size).transpose(1, 2)
+
+
+def attend(module, query, key, value, mask, bias):
+    """Attends to the module's prompt, which has no mask or position bias, and to the keys."""
+    scores = query @ key.transpose(2, 3)
+    if bias is not None:
+        scores = scores + bias
+    if mask is not None:
+        mask = mask[..., : key.shape[2]]
+        scores = scores.masked_fill(~mask, -torch.inf) if mask.dtype == torch.bool else scores + mask
+
+    prompt_key, prompt_value = (split_heads(x, query.shape[3]) for x in (module.prompt_key, module.prompt_value))
+    weights = torch.cat([query @ prompt_key.transpose(2, 3), scores], -1).float().softmax(-1).to(value.dtype)
+    length = prompt_key.shape[2]
+    return (weights[..., :length] @ prompt_value + weights[..., length:] @ value).transpose(1, 2).flatten(2)
+
+
+def bert_attention(self, hidden_states, attention_mask=None, *_, **__):
+    size = self.attention_head_size
+    query, key, value = (split_heads(linear(hidden_states), size) for linear in (self.query, self.key, self.value))
+    return attend(self, query * size**-0.5, key, value, attention_mask, None), None
+
+
+def mpnet_attention(self, hidden_states, attention_mask, *arguments, **_):
+    position_bias = arguments[-1]  # In Transformers 4, a head mask precedes it.
+    size = self.attention_head_size
+    query, key, value = (split_heads(linear(hidden_states), size) for linear in (self.q, self.k, self.v))
+    return (self.o(attend(self, query * size**-0.5, key, value, attention_mask, position_bias)),)
+
+
+def t5_attention(self, hidden_states, mask=None, key_value_states=None, position_bias=None, **options):
+    size = self.key_value_proj_dim
+    cross = key_value_states is not None
+    cache = next((x for x in options.values() if isinstance(x, transformers.Cache)), None)  # Its name varies.
+    if cache is not None:
+        cache = cache.cross_attention_cache if cross else cache.self_attention_cache
+        if not isinstance(cache, transformers.DynamicCache):
+            raise ValueError("Per-layer prompts need the default cache; omit cache_implementation.")
+
+    if cross and cache is not None and cache.get_seq_length(self.layer_idx):
+        key, value = cache.layers[self.layer_idx].keys, cache.layers[self.layer_idx].values
+    else:
+        states = key_value_states if cross else hidden_states
+        key, value = split_heads(self.k(states), size), split_heads(self.v(states), size)
+        if cache is not None:
+            key, value = cache.update(key, value, self.layer_idx)
+
+    if self.has_relative_attention_bias:
+        position_bias = self.compute_bias(key.shape[2], key.shape[2])[:, :, -hidden_states.shape[1] :]
+    query = split_heads(self.q(hidden_states), size)
+    return self.o(attend(self, query, key, value, mask, position_bias)), position_bias, None
+
+
+def umt5_attention(self, hidden_states, encoder_hidden_states=None, attention_mask=None, **options):
+    return t5_attention(self, hidden_states, attention_mask, encoder_hidden_states, **options)[0], None
+
+
+ATTENTION = {"bert": bert_attention, "roberta": bert_attention, "xlm-roberta": bert_attention,
+             "mpnet": mpnet_attention, "t5": t5_attention, "mt5": t5_attention, "umt5": umt5_attention}
+
+
+def attach_prompts(base, config, tensors):
+    for layer in config.prompt_layers or []:
+        module = base.get_submodule(layer["name"])
+        prompt = tensors[layer["name"] + ".prompt"][None].to(next(module.parameters()))
+        prompt = prompt / (1 + prompt.square().mean(-1, keepdim=True) / config.prompt_rms_limit**2).sqrt()
+        if layer["norm"]:
+            prompt = prompt * base.get_submodule(layer["norm"]).weight.to(prompt)
+        for part in "key", "value":
+            module.register_buffer("prompt_" + part, module.get_submodule(layer[part])(prompt))
+        module.forward = functools.partial(ATTENTION[base.config.model_type], module)
+
+
+def merge_lora(base, config, tensors):
+    for name, down in tensors.items():
+        if match := re.fullmatch(r"base_model\.model\.(.*)\.lora_A\.weight", name):
+            weight = base.get_submodule(match[1]).weight
+            up = tensors[name.replace("lora_A", "lora_B")]
+            weight.data = weight + (config.lora_scale * up @ down).to(weight)
+
+
+# Models.
+
+
+def refuse_to_save(*_, **__):
+    raise NotImplementedError("The saved model would lack the adapter; copy the adapter's directory instead.")
+
+
+def predict_in_batches(predict, rows, batch_size=16, **options):
+    """Returns what dpt predict writes as JSON for a row, or for each of several rows."""
+    if isinstance(rows, (str, dict)):
+        return predict_in_batches(predict, [rows], **options)[0]
+    rows = list(rows)
+    with torch.no_grad():
+        return [x for i in range(0, len(rows), batch_size) for x in predict(rows[i : i + batch_size], **options)]
+
+
+def classification(labels, probabilities, thresholds=None):
+    by_label = dict(zip(labels, probabilities.tolist()))
+    if thresholds is None:
+        return {"label": max(labels, key=by_label.get), "probabilities": by_label}
+    chosen = [label for label, threshold in zip(labels, thresholds) if by_label[label] > threshold]
+    return {"label": ", ".join(chosen), "labels": chosen, "probabilities": by_label}
+
+
+class DptPreTrainedModel(transformers.PreTrainedModel):
+    """Loads the base model, applies the adapter and checks the probe.
+
+    The result has a tokenizer, and the method predict(rows, batch_size=16, task=None, **generation).
+    """
+
+    config_class = DptConfig
+
+    @classmethod
+    @torch.no_grad()
+    def from_pretrained(cls, path, *, config, **options):
+        for name in select(options, options.keys() - {*MODEL_OPTIONS, *AUTO_CLASS_OPTIONS}):
+            if not name.startswith("_"):
+                warnings.warn(f"The option {name} does not apply to an adapter of dpt.")
+        if not config.base_model:
+            raise ValueError(f"{path} does not name its base model; pass base_model=DIRECTORY. The command "
+                             "dpt model export writes the model that is embedded in dpt.")
+
+        source = select(options, HUB_OPTIONS) | {"revision": config.base_revision}
+        base_config = transformers.AutoConfig.from_pretrained(config.base_model, trust_remote_code=False, **source)
+        base = cls.base_class(base_config.model_type).from_pretrained(
+            config.base_model, trust_remote_code=False, dtype=torch.float32, device_map=options.get("device_map"),
+            attn_implementation="eager" if config.prompt_layers else None, **source)
+
+        tensors = load_file(cached_file(path, "adapter_model.safetensors", **select(options, ADAPTER_OPTIONS)))
+        merge_lora(base, config, tensors)
+        attach_prompts(base, config, tensors)
+        model = cls.assemble(base, config, tensors, source).eval()
+        model.tokenizer = DptTokenizer.from_pretrained(path, **options)
+        model.predict = functools.partial(predict_in_batches, functools.partial(cls.predict_batch, model))
+        model.save_pretrained = refuse_to_save
+        cls.check_probe(model, config, path)
+
+        dtype = options.get("dtype") or options.get("torch_dtype") or config.dtype
+        if dtype in (None, "auto"):
+            return model
+        return model.to(getattr(torch, dtype) if isinstance(dtype, str) else dtype)
+
+    @classmethod
+    def check_probe(cls, model, config, path):
+        probe = config.probe
+        padded = {"input_ids": [probe["source"] + [0]], "attention_mask": [[1] * len(probe["source"]) + [0]]}
+        inputs = {name: torch.tensor(values, device=model.device) for name, values in padded.items()}
+        losses = cls.probe_losses(model, inputs, probe["targets"]).cpu()
+        error = (losses - torch.tensor(probe["losses"] or math.nan)).abs().max()
+        if not error <= PROBE_TOLERANCE:
+            raise RuntimeError(
+                f"The model of {path} does not match the probe: a loss differs from that in dpt by {error:.2g}. "
+                f"Check that {config.base_model} is the model that was trained on, that the adapter's files are "
+                f"unchanged, and that TF32 is off. Otherwise Transformers {transformers.__version__} is "
+                "incompatible; install another version, or export the adapter with a newer dpt.")
+
+
+class DptForSeq2SeqLM(DptPreTrainedModel):
+    """from_pretrained returns a model of the base model's own class, with the prompts attached."""
+
+    @staticmethod
+    def base_class(model_type):
+        return transformers.AutoModelForSeq2SeqLM
+
+    @staticmethod
+    def assemble(base, config, tensors, source):
+        base.generation_config.max_new_tokens = config.max_target_length
+        base.generation_config.num_beams = 1
+        base.generation_config.do_sample = False
+        base.config.task_specific_params = None  # Pipelines would add the prefixes of T5's own tasks.
+        base.config.num_layers = base.config.num_decoder_layers  # Transformers sizes the cache by the former.
+        return base
+
+    @staticmethod
+    def probe_losses(model, inputs, targets):
+        """Forces generate to write each target, so that the probe also covers the cache."""
+        losses = []
+        for target in targets:
+            output = model.generate(
+                **inputs, prefix_allowed_tokens_fn=lambda _, ids: [target[len(ids) - 1]], max_new_tokens=len(target),
+                output_logits=True, return_dict_in_generate=True)
+            losses.append(functional.cross_entropy(torch.cat(output.logits), output.sequences[0, 1:], reduction="sum"))
+        return torch.stack(losses)
+
+    @staticmethod
+    def predict_batch(model, rows, task=None, **generation):
+        tokenizer = model.tokenizer
+        inputs = tokenizer(rows, task=task, return_tensors="pt").to(model.device)
+        task = tokenizer.find_task(task)
+        if not task["labels"]:
+            return [tokenizer.target_text(ids) for ids in model.generate(**inputs, **generation).tolist()]
+        if generation:
+            raise ValueError(f"{list(generation)} have no effect on classification; omit them.")
+
+        encoded = model.get_encoder()(**inputs)
+        scores = []
+        for target in task["targets"]:
+            ids = torch.tensor([tokenizer.target_ids(target)] * len(rows), device=model.device)
+            logits = model(encoder_outputs=encoded, attention_mask=inputs.attention_mask, labels=ids).logits
+            scores.append(logits.float().log_softmax(-1).gather(2, ids[..., None]).sum((1, 2)))
+        return [classification(task["labels"], row) for row in torch.stack(scores, 1).softmax(1)]
+
+
+def load_linear(tensors, name):
+    weight = tensors[name + ".weight"]
+    layer = torch.nn.Linear(weight.shape[1], weight.shape[0], bias=name + ".bias" in tensors)
+    layer.load_state_dict({key: tensors[f"{name}.{key}"] for key in layer.state_dict()})
+    return layer
+
+
+class DptForSequenceClassification(DptPreTrainedModel):
+    """Applies a linear head to the pooled hidden states of the base model."""
+
+    @staticmethod
+    def base_class(model_type):
+        return transformers.AutoModelForTextEncoding if model_type.endswith("t5") else transformers.AutoModel
+
+    @classmethod
+    def assemble(cls, base, config, tensors, source):
+        self = cls(config)
+        self.dense = torch.nn.Sequential()
+        for layer in config.pooling["dense"]:
+            self.dense.append(load_linear(load_file(cached_file(config.base_model, layer["file"], **source)), "linear"))
+            self.dense.append(torch.nn.Tanh() if layer["tanh"] else torch.nn.Identity())
+        self.head = load_linear(tensors, "head")
+        self.register_buffer("prompt", tensors.get("prompt_embeddings"))
+        self.to(base.device)
+        self.encoder = base
+        return self
+
+    def forward(self, input_ids, attention_mask=None, token_type_ids=None, return_dict=True):
+        """Returns the logits [rows, labels] for the output of DptTokenizer."""
+        mask = torch.ones_like(input_ids) if attention_mask is None else attention_mask
+        types = torch.zeros_like(input_ids) if token_type_ids is None else token_type_ids
+        if types.max() < 2 and mask[:, 0].all():
+            features = self.pool(input_ids, mask, types)
+        else:
+            features = torch.stack([self.pool_windows(*row) for row in zip(input_ids, mask, types)])
+
+        features = self.dense(features)
+        logits = self.head(functional.normalize(features) if self.config.pooling["normalize"] else features)
+        return SequenceClassifierOutput(logits=logits) if return_dict else (logits,)
+
+    def pool_windows(self, ids, mask, types):
+        """Averages the windows of one row by their token counts."""
+        present = mask.bool()
+        counts = (types[present] // 2).bincount()
+        pad = lambda x: torch.nn.utils.rnn.pad_sequence(x[present].split(counts.tolist()), batch_first=True)
+        pooled = self.pool(pad(ids), pad(mask), pad(types % 2))
+        return (counts / counts.sum()).to(pooled) @ pooled
+
+    def pool(self, ids, mask, types):
+        states = self.hidden_states(ids, mask, types)
+        padding = mask[..., None] == 0
+        mode = self.config.pooling["mode"]
+        if mode == "first":
+            return states[:, 0]
+        if mode == "last":
+            return states[torch.arange(ids.shape[0]), mask.sum(1) - 1]
+        if mode == "max":
+            return states.masked_fill(padding, -torch.inf).amax(1)
+        return states.masked_fill(padding, 0).sum(1) / mask.sum(1, keepdim=True)
+
+    def hidden_states(self, ids, mask, types):
+        """Returns the last hidden states of the tokens, without those of a prompt."""
+        base = self.encoder.config
+        length = 0 if self.prompt is None else len(self.prompt)
+        prepend = lambda x, value: functional.pad(x, (length, 0), value=value)
+        inputs = {"inputs_embeds": self.encoder.get_input_embeddings()(ids), "attention_mask": prepend(mask, 1)}
+        if length:
+            inputs["inputs_embeds"] = torch.cat([self.prompt.expand(ids.shape[0], -1, -1), inputs["inputs_embeds"]], 1)
+
+        # All vectors of a prompt have the absolute position of the first token, and the type 0.
+        if base.model_type == "bert":
+            inputs["position_ids"] = prepend(torch.ones_like(ids).cumsum(1) - 1, 0)
+        elif hasattr(self.encoder, "embeddings"):
+            padding = self.encoder.embeddings.padding_idx
+            counted = (ids != padding).long()
+            inputs["position_ids"] = prepend(counted.cumsum(1) * counted, 1) + padding
+        if base.model_type in ("bert", "roberta", "xlm-roberta"):
+            inputs["token_type_ids"] = prepend(types, 0)
+        return self.encoder(**inputs)[0][:, length:]
+
+    def log_probabilities(self, inputs):
+        logits = self(**inputs).logits.float()
+        return functional.logsigmoid(logits) if self.config.thresholds else logits.log_softmax(1)
+
+    def probe_losses(self, inputs, targets):
+        return -self.log_probabilities(inputs)[0]
+
+    def predict_batch(self, rows, task=None):
+        inputs = self.tokenizer(rows, task=task, return_tensors="pt").to(self.device)
+        labels = self.tokenizer.find_task(task)["labels"]
+        return [classification(labels, row, self.config.thresholds) for row in self.log_probabilities(inputs).exp()]

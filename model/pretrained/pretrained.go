@@ -1,0 +1,113 @@
+// Package pretrained writes an adapter as a directory that Python loads with from_pretrained,
+// without a copy of the base model.
+//
+// It uses PEFT's format wherever that is exact. Any other adapter gets modeling_dpt.py, which is
+// the same for all adapters, and a config.json that describes the adapter to it. "make python-test"
+// compares both with package pipeline.
+package pretrained
+
+import (
+	_ "embed" // The Python module is embedded.
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/export"
+)
+
+const (
+	// ModuleFile is the name of the Python module.
+	ModuleFile = moduleName + ".py"
+	// ConfigFile is the name of the module's config.
+	ConfigFile = "config.json"
+
+	moduleName = "modeling_dpt"
+)
+
+//go:embed modeling_dpt.py
+var module []byte
+
+// Adapter is an adapter with everything that its directory describes.
+type Adapter struct {
+	File adapter.File
+	Base adapter.Base
+	// BaseModel is a directory or a hub name, which may end with @COMMIT. It is empty if unknown.
+	BaseModel string
+	// OpenModel opens the base model. It is called only if [NeedsModel] reports true.
+	OpenModel func() (*checkpoint.Model, error)
+	// Tokenizer is the adapter's tokenizer. It is used only if [NeedsModel] reports true.
+	Tokenizer tokenizer.Tokenizer
+	// TokenizerFiles is the result of [export.TokenizerFiles]. It may be nil for PEFT's format.
+	TokenizerFiles map[string][]byte
+	Facts          []adapter.Fact // Facts are listed in the model card.
+}
+
+// NeedsModel reports whether [Write] reads the base model's weights.
+func NeedsModel(file adapter.File) bool { return file.NeedsKV() || !file.LoadsInPEFT() }
+
+// Write writes an adapter to dir, which it creates if needed. It replaces each file atomically.
+// If it needs the base model, it reads one weight matrix at a time.
+func Write(dir string, a Adapter) error {
+	files, err := tokenizerFiles(a)
+	if err == nil && NeedsModel(a.File) {
+		err = a.readModel(files)
+	}
+	if err == nil && a.File.LoadsInPEFT() {
+		err = removeModule(dir)
+	}
+	if err == nil {
+		err = export.WriteFiles(dir, files)
+	}
+
+	if err != nil {
+		return fmt.Errorf("export adapter %s: %w", dir, err)
+	}
+	return adapter.ExportPEFT(dir, a.File, a.BaseModel, a.Base, a.Facts...)
+}
+
+// WriteTokenizer writes only the tokenizer's files, as [Write] does.
+func WriteTokenizer(dir string, a Adapter) error {
+	files, err := tokenizerFiles(a)
+	if err != nil {
+		return err
+	}
+	return export.WriteFiles(dir, files)
+}
+
+// readModel adds what depends on the base model's weights: the keys and values of a.File, and the
+// module with its config to files.
+func (a *Adapter) readModel(files map[string][]byte) error {
+	ckpt, err := a.OpenModel()
+	if err != nil {
+		return err
+	}
+	defer ckpt.Close()
+
+	a.File, err = model.ForPEFT(ckpt, a.File)
+	if err != nil || a.File.LoadsInPEFT() {
+		return err
+	}
+
+	c, err := newConfig(*a, ckpt)
+	if err != nil {
+		return err
+	}
+	files[ModuleFile] = module
+	files[ConfigFile], err = json.MarshalIndent(c, "", "  ")
+	return err
+}
+
+// removeModule removes the module of an earlier adapter, and its config.
+func removeModule(dir string) error {
+	path := filepath.Join(dir, ModuleFile)
+	if _, err := os.Stat(path); err != nil {
+		return nil
+	}
+	return errors.Join(os.RemoveAll(filepath.Join(dir, ConfigFile)), os.Remove(path))
+}
