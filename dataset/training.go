@@ -17,8 +17,8 @@ import (
 	"github.com/dptune/dpt/dataset/tokenizer"
 )
 
-// Training holds training examples compressed in memory, so that 100,000 long examples need only
-// tens of megabytes. It is safe for concurrent use.
+// Training holds training examples compressed in memory, so that 100,000 long examples need about
+// 100 MB. It is safe for concurrent use.
 type Training struct {
 	Task     Task
 	Template Template
@@ -146,9 +146,10 @@ func (t *Training) KShot(k int, seed uint64) (*Training, error) {
 // store keeps examples in compressed blocks. Adjacent examples often share a passage.
 type store struct {
 	n      int
-	blocks [][]byte // Every block except the last has perBlock examples.
-	open   []byte   // open holds the examples not yet compressed.
-	size   int64    // size is the total size of blocks in bytes.
+	blocks [][]byte
+	ends   []int  // ends holds the number of examples up to the end of each block.
+	open   []byte // open holds the examples not yet compressed.
+	size   int64  // size is the total size of blocks in bytes.
 
 	last atomic.Pointer[openBlock] // last caches the most recently read block.
 }
@@ -158,8 +159,9 @@ type openBlock struct {
 	data   []byte
 }
 
-// perBlock is the number of examples compressed together.
-const perBlock = 64
+// blockSize is the size in bytes from which examples are compressed together. Batches read examples
+// in random order, and each read decompresses a block, so a larger size trades time for memory.
+const blockSize = 4 << 10
 
 // encoder and decoder are shared because EncodeAll and DecodeAll are safe for concurrent use.
 var (
@@ -204,7 +206,7 @@ func (s *store) add(e Example) {
 	s.open = appendText(s.open, string(conversation))
 
 	s.n++
-	if s.n%perBlock == 0 {
+	if len(s.open) >= blockSize {
 		s.seal()
 	}
 }
@@ -227,24 +229,30 @@ func (s *store) seal() {
 	}
 	block := bytes.Clone(encoder().EncodeAll(s.open, nil)) // Cloning releases the spare capacity.
 	s.blocks = append(s.blocks, block)
+	s.ends = append(s.ends, s.n)
 	s.open = s.open[:0]
 	s.size += int64(len(block))
 }
 
 // at returns an example of a sealed store.
 func (s *store) at(i int) Example {
+	number, _ := slices.BinarySearch(s.ends, i+1)
 	block := s.last.Load()
-	if block == nil || block.number != i/perBlock {
-		data, err := decoder().DecodeAll(s.blocks[i/perBlock], nil)
+	if block == nil || block.number != number {
+		data, err := decoder().DecodeAll(s.blocks[number], nil)
 		if err != nil {
 			panic(fmt.Sprintf("dataset: corrupt in-memory block: %v", err))
 		}
-		block = &openBlock{i / perBlock, data}
+		block = &openBlock{number, data}
 		s.last.Store(block)
 	}
 
+	first := 0
+	if number > 0 {
+		first = s.ends[number-1]
+	}
 	r := storeReader(block.data)
-	for range i % perBlock {
+	for range i - first {
 		r.skip()
 	}
 	return r.example()

@@ -27,7 +27,7 @@ func TestTraining(t *testing.T) {
 			require.NoError(t, err)
 			require.Equalf(t, len(want.Train), got.Len(), "%s %s", name, tmpl)
 			require.Equalf(t, want.Digest, got.Digest, "%s %s", name, tmpl)
-			require.Greaterf(t, got.Len(), perBlock, "%s %s", name, tmpl)
+			require.Greaterf(t, len(got.store.blocks), 1, "%s %s", name, tmpl)
 
 			for i, e := range want.Train {
 				assert.Equalf(t, e, got.At(i), "%s %s: example %d", name, tmpl, i)

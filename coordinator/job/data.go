@@ -247,20 +247,7 @@ func digestOf(splits []ids.Digest) ids.Digest {
 	return ids.Digest(h.Sum(nil))
 }
 
-// sampler returns the batch sampler for the settings.
-func (t *training) sampler(s Settings, microBatch int) (sampler.Batches, error) {
-	random, err := t.randomSampler(s, microBatch)
-	if err != nil || !s.GroupByLength {
-		return random, err
-	}
-
-	length := func(i int) int {
-		e := encode(t.example(i))
-		return len(e.Source) + len(e.Target)
-	}
-	return sampler.GroupByLength(random, length, microBatch, s.Seed), nil
-}
-
+// randomSampler returns the batches of the settings before any grouping by length.
 func (t *training) randomSampler(s Settings, microBatch int) (sampler.Batches, error) {
 	if t.mixture == "" {
 		return sampler.New(t.size(), s.BatchSize, microBatch, s.Seed)

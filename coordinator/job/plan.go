@@ -19,6 +19,7 @@ type planner struct {
 	sampler      sampler.Batches
 	microBatch   int
 	promptLength int
+	cache        tokenCache // cache stays empty unless batches are grouped by length.
 
 	fit   *StepPlan // fit replaces step 1 if that fits a head.
 	folds int       // See adapter.FitConfig.
@@ -26,11 +27,14 @@ type planner struct {
 
 func newPlanner(s Settings, train *training) (*planner, error) {
 	microBatch := train.microBatch(s)
-	batches, err := train.sampler(s, microBatch)
+	batches, err := train.randomSampler(s, microBatch)
 	if err != nil {
 		return nil, err
 	}
 	p := &planner{example: train.example, sampler: batches, microBatch: microBatch, promptLength: s.VirtualTokens()}
+	if s.GroupByLength {
+		p.groupByLength(s.Seed, maxCachedTokens)
+	}
 	if s.FitHead && train.linearHead {
 		var batches [][]encoded
 		batches, p.folds = train.fitBatches(s.Seed)
@@ -87,11 +91,12 @@ func (p *planner) plan(t ids.Step, limit int) (*StepPlan, error) {
 
 	limit = min(limit, maxBatchTokens)
 	tokens := 0
+	p.cache.seek(t)
 	epoch, groups := p.sampler.Step(int64(t) - 1)
 	batches := make([][]encoded, len(groups))
 	for i, group := range groups {
 		for _, at := range group {
-			e := encode(p.example(at))
+			e := p.take(at)
 			tokens += len(e.Source) + len(e.Target)
 			if limit > 0 && tokens > limit {
 				return nil, errTooLarge("the batch", limit, "lower --batch-size or --max-source-length")
@@ -100,6 +105,7 @@ func (p *planner) plan(t ids.Step, limit int) (*StepPlan, error) {
 		}
 	}
 
+	p.prefetch(t)
 	return p.assemble(t, epoch, batches), nil
 }
 

@@ -47,7 +47,7 @@ func GroupByLength(random Batches, length func(example int) int, micro int, seed
 // Step implements Batches. The slices stay valid but must not be changed. A negative t panics.
 func (g *LengthGrouped) Step(t int64) (epoch int64, micro [][]int) {
 	stepsPerEpoch := g.StepsPerEpoch()
-	window := max(1, min(maxWindow, stepsPerEpoch/minWindowsPerEpoch))
+	window := g.window()
 	epoch = t / stepsPerEpoch
 	stepInEpoch := t % stepsPerEpoch
 	first := t - stepInEpoch%window
@@ -58,6 +58,18 @@ func (g *LengthGrouped) Step(t int64) (epoch int64, micro [][]int) {
 		g.first = first
 	}
 	return epoch, groups(g.batches[t-first], g.micro)
+}
+
+// window returns the number of batches that are sorted together.
+func (g *LengthGrouped) window() int64 {
+	return max(1, min(maxWindow, g.StepsPerEpoch()/minWindowsPerEpoch))
+}
+
+// Upcoming returns a batch of the examples whose lengths a later window needs. A caller that
+// measures them after each step t has every length ready when its window starts.
+func (g *LengthGrouped) Upcoming(t int64) []int {
+	_, micro := g.Batches.Step(t + g.window())
+	return slices.Concat(micro...)
 }
 
 // regroup returns the batches of the steps from first up to, but excluding, end.

@@ -33,7 +33,8 @@ spec:
         - name: coordinator
           resources:
             requests:
-              cpu: 500m
+              # Preparing batches and committing steps run in parallel, and pace the GPUs.
+              cpu: "2"
               memory: 4Gi
             limits:
               memory: 8Gi

@@ -46,9 +46,9 @@ HISTORY = ["metrics.jsonl", "eval.jsonl", "trainer_state.json", "tensorboard"]
 ADAPTERS = ["adapter.safetensors", "final.safetensors"]
 
 
-def write_model(directory):
+def write_model(directory, vocabulary=384):
     """Writes a T5 with random weights and the embedded model's tokenizer."""
-    shapes = {"shared": [384, WIDTH]}
+    shapes = {"shared": [vocabulary, WIDTH]}
     stacks = {"encoder": ["SelfAttention"], "decoder": ["SelfAttention", "EncDecAttention"]}
     for stack, attentions in stacks.items():
         shapes[f"{stack}.final_layer_norm"] = [WIDTH]
@@ -71,7 +71,7 @@ def write_model(directory):
     directory.mkdir()
     (directory / "model.safetensors").write_bytes(struct.pack("<Q", len(text)) + text + values.tobytes())
     (directory / "config.json").write_text(json.dumps({
-        "model_type": "t5", "vocab_size": 384, "d_model": WIDTH, "d_kv": WIDTH, "d_ff": WIDTH, "num_heads": 1,
+        "model_type": "t5", "vocab_size": vocabulary, "d_model": WIDTH, "d_kv": WIDTH, "d_ff": WIDTH, "num_heads": 1,
         "num_layers": 1, "decoder_start_token_id": 0, "eos_token_id": 1, "pad_token_id": 0}))
     shutil.copy(ROOT / "model/tiny/data/tokenizer_config.json", directory)
 

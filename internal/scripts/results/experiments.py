@@ -174,7 +174,6 @@ def shapes(run):
     candidates = [
         ("trec", 20, 8, "adamw", (0.3, 1, 3)),
         ("trec", 10, 5, "adamw", (1,)),
-        ("trec", 10, 10, "adamw", (0.3,)),
         ("trec", 20, 8, "muon", (3,)),
         ("wic_holdout", 20, 8, "adamw", (0.3, 1)),
         ("wic_holdout", 10, 10, "adamw", (0.3,)),
@@ -194,6 +193,9 @@ METHODS = {
 
 def rates(run):
     """Searches the learning rate of each method on TREC's holdout."""
+    for flags, start, in_paper in METHODS.values():  # An interrupted search still has every method.
+        for rate in [start, PAPER_RATE] if in_paper else [start]:
+            short_run(run, "trec", flags, rate)
     return {name: search(lambda rate: short_run(run, "trec", flags, rate), start)
             for name, (flags, start, _) in METHODS.items()}
 
