@@ -254,9 +254,10 @@ func paperDefaults() defaults {
 func demoDefaults() defaults {
 	d := paperDefaults()
 	d.source = "recipe demo"
+	d.promptLength = 20 // With 100 vectors, it stays at chance for that long.
 	d.dptInit = ""
-	d.minSteps = 128
-	d.stepLimit = 128
+	d.minSteps = 192
+	d.stepLimit = 192
 	d.evalFirst = true
 	d.metricForBest = ""
 	return d
