@@ -153,6 +153,7 @@ func (w *world) checkCommit(p *process, r coordinator.StepRecord) {
 	first, seen := l.steps[r.Step]
 	if !seen {
 		l.steps[r.Step] = r
+		w.report.CommitTimes = append(w.report.CommitTimes, w.now())
 	} else if first.StateDigest != r.StateDigest || first.BatchDigest != r.BatchDigest ||
 		first.Generation != r.Generation {
 		w.violationLocked("%v: step %d has state %s of generation %d, it was committed with %s of generation %d",

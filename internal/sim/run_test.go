@@ -47,17 +47,18 @@ type Options struct {
 
 // Report describes what happened in a run.
 type Report struct {
-	Plan       Plan
-	Violations []string // The broken invariants, in order.
-	Trace      []string // Faults, starts, ends, generations, commits, each with its time.
-	Took       time.Duration
-	Commits    int // Distinct committed steps.
-	Processes  int
-	Redone     int            // Repeated steps.
-	MaxRedone  int            // The most steps repeated after one failure.
-	Crashed    map[string]int // Crashes by crash point.
-	Calls      int            // Client calls that may have taken effect.
-	References References     // The results of the jobs that finished.
+	Plan        Plan
+	Violations  []string // The broken invariants, in order.
+	Trace       []string // Faults, starts, ends, generations, commits, each with its time.
+	Took        time.Duration
+	Commits     int             // Distinct committed steps.
+	CommitTimes []time.Duration // When each of them was first reported.
+	Processes   int
+	Redone      int            // Repeated steps.
+	MaxRedone   int            // The most steps repeated after one failure.
+	Crashed     map[string]int // Crashes by crash point.
+	Calls       int            // Client calls that may have taken effect.
+	References  References     // The results of the jobs that finished.
 }
 
 // Digest identifies the trace: two runs with equal digests saw the same events at the same times.

@@ -50,8 +50,9 @@ type site struct {
 
 // siteRun is the outcome of a site's job.
 type siteRun struct {
-	steps []coordinator.StepRecord
-	trace string
+	steps   []coordinator.StepRecord
+	commits []time.Duration // When each step was committed.
+	trace   string
 
 	mu          sync.Mutex
 	algorithms  map[int64]allreduce.Algorithm // The algorithm that ran in each step.
@@ -137,6 +138,7 @@ func (s site) run(t *testing.T) *siteRun {
 	require.Empty(t, report.Violations)
 	require.Len(t, report.References, 1)
 	run.steps = slices.Collect(maps.Values(report.References))[0].Steps
+	run.commits = report.CommitTimes
 	return run
 }
 

@@ -10,16 +10,13 @@ const (
 	patience = 4
 	// regroupTime is the approximate cost of a change, which the steps must have lost by then.
 	regroupTime = 250 * time.Millisecond
-	// urgentLoss is the lost time after which a group that could be twice as fast is replaced, however
-	// few steps it has taken.
-	urgentLoss = 5 * time.Second
-	// Each change doubles these three thresholds, up to maxBackoff times. Each run of calmSteps steps
+	// Each change doubles these two thresholds, up to maxBackoff times. Each run of calmSteps steps
 	// without a change halves them again.
 	maxBackoff = 7
 	calmSteps  = 256
-	// Noise does not make a group grossSlowdown times slower than another, so urgentLoss is not doubled
-	// for such a group.
-	grossSlowdown = 5
+	// Whatever the backoff, a group is replaced once two or more steps have taken maxPatience and lost
+	// maxLoss, or once they have lost urgentLoss and could be twice as fast.
+	maxPatience, maxLoss, urgentLoss = 10 * time.Second, time.Second, 5 * time.Second
 )
 
 // IsFaster reports whether next shortens the step by enough to justify a change.
@@ -37,6 +34,7 @@ func IsNoSlower(current, next Estimate) bool {
 // zero value is ready to use.
 type Hysteresis struct {
 	steps   int           // Consecutive steps for which a change was indicated.
+	took    time.Duration // The duration of those steps.
 	lost    time.Duration // The time that a change would have saved in those steps.
 	backoff int           // The number of recent changes.
 	calm    int           // Steps since backoff last changed.
@@ -54,16 +52,18 @@ func (h *Hysteresis) Step(current, next Estimate, preferred bool) (change bool) 
 	preferred = preferred && IsNoSlower(current, next)
 	if !preferred && !IsFaster(current, next) {
 		h.steps = 0
+		h.took = 0
 		h.lost = 0
 		return false
 	}
 
 	h.steps++
+	h.took += current.Step()
 	h.lost += current.cost() - next.cost()
 	persistent := h.steps >= patience<<h.backoff && (preferred || h.lost >= regroupTime<<h.backoff)
-	urgent := current.Step() >= 2*next.Step() && h.lost >= urgentLoss<<h.backoff
-	gross := current.Step() >= grossSlowdown*next.Step() && h.lost >= urgentLoss
-	if !persistent && !urgent && !gross {
+	urgent := current.Step() >= 2*next.Step() && h.lost >= urgentLoss
+	overdue := h.steps >= 2 && h.took >= maxPatience && h.lost >= maxLoss
+	if !persistent && !urgent && !overdue {
 		return false
 	}
 

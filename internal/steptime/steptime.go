@@ -94,7 +94,7 @@ func AllReduceTime(parameters int, group []Worker, algorithm Algorithm) time.Dur
 	}
 
 	laps := 2 * float64(n-1) / float64(n)
-	bytes := laps * BytesPerParameter * float64(parameters)
+	bytes := AllReduceBytes(parameters, n)
 	var transfer, longestRoundTrip, lap time.Duration
 	for i, w := range group {
 		next := group[(i+1)%n]
@@ -108,6 +108,11 @@ func AllReduceTime(parameters int, group []Worker, algorithm Algorithm) time.Dur
 		latency = time.Duration(laps * float64(lap))
 	}
 	return latency + transfer + time.Duration(2*(n-1))*messageTime
+}
+
+// AllReduceBytes returns the bytes that each of n workers sends, and receives, in an all-reduce.
+func AllReduceBytes(parameters, n int) float64 {
+	return 2 * float64(n-1) / float64(n) * BytesPerParameter * float64(parameters)
 }
 
 // TransferTime returns the time to send bytes at a bandwidth of a [Link].

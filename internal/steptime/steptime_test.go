@@ -154,9 +154,10 @@ func TestHysteresis(t *testing.T) {
 		assert.Equal(t, 4, stepsUntilChange(&h, 600*ms, false, 300*ms), "after a calm period")
 	})
 
-	t.Run("backoff does not delay the end of a gross slowdown", func(t *testing.T) {
+	t.Run("backoff delays a gain by at most ten seconds", func(t *testing.T) {
 		h := Hysteresis{backoff: maxBackoff}
 		assert.Equal(t, 2, stepsUntilChange(&h, 4*time.Second, false, 100*ms))
-		assert.Greater(t, stepsUntilChange(&h, 4*time.Second, false, time.Second), 100, "a smaller slowdown")
+		assert.Equal(t, 25, stepsUntilChange(&h, 400*ms, false, 300*ms), "a smaller slowdown")
+		assert.Greater(t, stepsUntilChange(&h, 300*ms, true, 300*ms), 100, "a change without a gain")
 	})
 }

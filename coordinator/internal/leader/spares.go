@@ -67,12 +67,17 @@ func (jr *jobRun) reviewGroup() {
 }
 
 func (jr *jobRun) measure(now time.Time, m selection.Measurements) {
-	m.Stale.ForgetLinks()
+	for _, w := range m.Stale {
+		w.ForgetLinks()
+	}
 	for _, w := range m.Refresh {
 		w.RefreshLink()
 	}
 	for _, links := range m.Links {
 		jr.workers.MeasureLinks(now, links.Of, links.To)
+	}
+	for _, w := range m.Idle {
+		w.RefreshSpeed()
 	}
 	for _, w := range m.Trials {
 		jr.startTrial(now, w)
@@ -148,7 +153,7 @@ func (jr *jobRun) endTrial(w *tracker.Worker, r *coordpb.Report) {
 	}
 
 	if cost, took := s.trial.Clamp(r.GradientCost, r.GradientNs); cost > 0 {
-		w.Measure(cost, took)
+		w.MeasureTrial(cost, took)
 	}
 	s.trial = nil
 	jr.selector.RecordTrial(w)

@@ -22,7 +22,8 @@ const (
 	// Speeds within the factor sameSpeed of the median count as the median, so that noise does not
 	// change the group.
 	sameSpeed = 1.25
-	// remeasureSteps is the least number of steps between two measurements of a group's links.
+	// remeasureSteps is the least number of steps between two measurements of a group's links, unless
+	// the time of its all-reduce changes by allReduceSlack again.
 	remeasureSteps = 128
 	// An all-reduce contradicts the measured links if it takes more than allReduceSlack times the
 	// prediction plus allReduceJitter.
@@ -118,9 +119,12 @@ func median[T any](values []T, compare func(a, b T) int) (middle T) {
 // calibrate describes the candidates, which begin with the members, and reconciles the members'
 // links with the observed time of their all-reduce. workers is nil if links must be measured first,
 // and stale then names any whose measurements are out of date.
-func (s *Selector) calibrate(candidates []*tracker.Worker) (workers []steptime.Worker, stale tracker.Peers) {
+func (s *Selector) calibrate(now time.Time, candidates []*tracker.Worker) (
+	workers []steptime.Worker, stale []*tracker.Worker,
+) {
 	g := &s.current
-	if anyLinkPending(g.Members, g.peers) {
+	isAwaited := func(w *tracker.Worker) bool { return w.LinkPending(g.peers) && !(g.degraded && w.LinkOverdue(now)) }
+	if slices.ContainsFunc(g.Members, isAwaited) {
 		return nil, nil
 	}
 	workers = s.describe(candidates, g.peers)
@@ -128,15 +132,29 @@ func (s *Selector) calibrate(candidates []*tracker.Worker) (workers []steptime.W
 		return workers, nil
 	}
 
+	// A slow link takes several steps to measure. Until then, it is assumed to explain the all-reduce.
+	observed := max(slices.Min(g.reduces), time.Microsecond) // The fastest one waited least for slow members.
+	for i, w := range g.Members {
+		if _, measured := w.Link(g.peers); !measured && g.degraded {
+			bandwidth := steptime.AllReduceBytes(s.cfg.Parameters, len(g.Members)) / observed.Seconds()
+			workers[i].Link = steptime.Link{Up: bandwidth, Down: bandwidth}
+		}
+	}
+	g.degraded = anyLinkPending(g.Members, g.peers)
+	if observed > allReduceSlack*g.slowReduce || allReduceSlack*observed < g.slowReduce {
+		g.remeasureAt = 0
+	}
+
 	// If the all-reduce is much slower than predicted, a link may have changed. If new measurements do
 	// not explain it either, the members may be at several sites, so they are measured against one.
-	observed := slices.Min(g.reduces) // The fastest recent one waited least for slow members.
 	longestExplained := allReduceSlack*s.predictAllReduce(workers) + allReduceJitter
 	if g.reduces.isFull() && observed > longestExplained {
 		if g.steps >= g.remeasureAt {
 			g.remeasureAt = g.steps + remeasureSteps
+			g.slowReduce = observed
+			g.degraded = true
 			g.anchor = nil
-			return nil, g.peers
+			return nil, g.Members
 		}
 
 		if g.anchor == nil {
@@ -150,7 +168,7 @@ func (s *Selector) calibrate(candidates []*tracker.Worker) (workers []steptime.W
 	}
 
 	// If it is faster, the measurements were disturbed, and must not cost a worker its place.
-	factor := float64(max(observed, time.Microsecond)) / float64(s.predictAllReduce(workers))
+	factor := float64(observed) / float64(s.predictAllReduce(workers))
 	if factor < 1 {
 		for i := range g.Members {
 			link := &workers[i].Link

@@ -1,6 +1,7 @@
 package selection
 
 import (
+	"slices"
 	"time"
 
 	"github.com/dptune/dpt/coordinator/internal/tracker"
@@ -13,8 +14,12 @@ import (
 const (
 	// The interval between a spare's trials, in steps, grows by trialGrowth up to maxTrialInterval.
 	trialGrowth, maxTrialInterval = 4, 1024
-	// linkRefreshInterval is the time between measurements of spares' links, which take turns.
-	linkRefreshInterval = 30 * time.Second
+	// recheckInterval is how often the measurements that keep a spare out of the group are repeated.
+	recheckInterval = 10 * time.Second
+	// Measurements that can delay a step are repeated at most in every rareRechecks-th recheck.
+	rareRechecks = 3
+	// idleShare is the fraction of the time that steps may wait for the recheck of an idle member.
+	idleShare = 0.05
 	// quickTransfer is a transfer time that is never a reason to leave a spare unused.
 	quickTransfer = 200 * time.Millisecond
 	// maxEvalSlowdown is how many times slower than the members a spare may be and still evaluate.
@@ -23,9 +28,10 @@ const (
 
 // Measurements lists what to measure next, in the order of its fields.
 type Measurements struct {
-	Stale   tracker.Peers     // The links among these workers must be discarded.
+	Stale   []*tracker.Worker // The links of these workers must be discarded.
 	Refresh []*tracker.Worker // These workers need one more sample of their link.
 	Links   []Links           // The missing samples must be taken.
+	Idle    []*tracker.Worker // These members need work to measure their speed.
 	Trials  []*tracker.Worker // These spares need a trial, unless one is in progress.
 }
 
@@ -49,10 +55,9 @@ func (s *Selector) spareOf(w *tracker.Worker) *spare {
 func (s *Selector) addDueMeasurements(in Input, m *Measurements) {
 	g := &s.current
 	spares := g.peers.Others(in.Available)
-	if len(spares) > 0 && in.Now.Sub(g.refreshedAt) >= linkRefreshInterval {
-		g.refreshedAt = in.Now
-		g.refreshes++
-		m.Refresh = append(m.Refresh, spares[g.refreshes%len(spares)])
+	if g.steps > 0 && in.Now.Sub(s.recheckedAt) >= recheckInterval {
+		s.recheckedAt = in.Now
+		s.recheck(spares, m)
 	}
 
 	m.Links = append(m.Links, Links{Of: g.Members, To: g.Members})
@@ -65,6 +70,37 @@ func (s *Selector) addDueMeasurements(in Input, m *Measurements) {
 	for _, w := range spares {
 		if training && s.timing.steps >= s.spareOf(w).trialAt && s.isLinkUsable(w) {
 			m.Trials = append(m.Trials, w)
+		}
+	}
+}
+
+// recheck repeats the measurements because of which workers are unused, so that they return soon
+// after congestion or a slowdown has ended.
+func (s *Selector) recheck(spares []*tracker.Worker, m *Measurements) {
+	g := &s.current
+	s.rechecks++
+	for i, w := range spares {
+		// A link that is slower than the group's takes little of a member's bandwidth to measure. The
+		// other spares take turns.
+		link, _ := w.Link(g.peers)
+		alike := slices.Repeat([]steptime.Worker{{Link: link}}, max(2, len(g.Members)))
+		added := steptime.AllReduceTime(s.cfg.Parameters, alike, g.Algorithm) - slices.Min(g.reduces)
+		slowLink := added > max(s.timing.Step/50, slices.Min(g.reduces)/4)
+		hasTurn := s.rechecks%(rareRechecks*len(spares)) == rareRechecks*i
+		if slowLink || hasTurn {
+			m.Refresh = append(m.Refresh, w)
+		}
+
+		if s.slowdown(w) > sameSpeed {
+			s.spareOf(w).trialAt = 0
+		}
+	}
+
+	// A member is idle for long only if the group may not be smaller.
+	for i, described := range s.describe(g.Members, g.peers) {
+		period := max(rareRechecks, int(described.MicroBatch.Seconds()/idleShare/recheckInterval.Seconds()))
+		if g.Members[i].IsIdle() && s.rechecks%period == 0 {
+			m.Idle = append(m.Idle, g.Members[i])
 		}
 	}
 }

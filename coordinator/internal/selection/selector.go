@@ -27,7 +27,7 @@ const (
 	// and up to resumedLinkWait otherwise.
 	firstLinkWait, resumedLinkWait = 3 * time.Second, time.Second
 	// abandonGain is the time that abandoning the steps in flight must save.
-	abandonGain = time.Second
+	abandonGain = 250 * time.Millisecond
 )
 
 // Config describes the job.
@@ -77,6 +77,9 @@ type Selector struct {
 	timing     jobTiming
 	linksBy    time.Time           // When the first group stops waiting for measurements.
 	hysteresis steptime.Hysteresis // Delays a change until its gain has lasted.
+
+	recheckedAt time.Time // When the measurements of unused workers were last repeated.
+	rechecks    int
 }
 
 // runningGroup is the state that restarts with each group.
@@ -89,9 +92,9 @@ type runningGroup struct {
 
 	reduces     recentTimes     // The durations of the latest all-reduces.
 	remeasureAt int             // The step from which the members' links may be measured again.
+	slowReduce  time.Duration   // The all-reduce time for which they were last measured again.
+	degraded    bool            // Those measurements are in progress.
 	anchor      *tracker.Worker // The member against which all others are measured, if any.
-	refreshedAt time.Time       // When the link of a spare was last refreshed.
-	refreshes   int
 }
 
 // New returns a selector that has not formed a group yet.
@@ -192,7 +195,10 @@ func groupOf(candidates []*tracker.Worker, c steptime.Choice) *Group {
 // Start records that a group is running. It returns the former members that are now spares.
 func (s *Selector) Start(in Input, g Group) (demoted []*tracker.Worker) {
 	former := s.current.peers
-	s.current = runningGroup{Group: g, peers: tracker.PeersOf(g.Members), refreshedAt: in.Now}
+	s.current = runningGroup{Group: g, peers: tracker.PeersOf(g.Members)}
+	if former == nil {
+		s.recheckedAt = in.Now
+	}
 	for _, w := range g.Members {
 		delete(s.spares, w)
 	}
@@ -237,11 +243,12 @@ func (s *Selector) compare(in Input) Decision {
 	}
 
 	candidates := s.candidates(g.Members, in.Available)
-	hasNews := afterStep || slices.ContainsFunc(candidates, s.isNewcomer)
+	degraded := g.degraded
+	hasNews := afterStep || degraded || slices.ContainsFunc(candidates, s.isNewcomer)
 	if !hasNews {
 		return Decision{}
 	}
-	workers, stale := s.calibrate(candidates)
+	workers, stale := s.calibrate(in.Now, candidates)
 	if workers == nil {
 		return Decision{Measure: Measurements{Stale: stale}}
 	}
@@ -249,15 +256,19 @@ func (s *Selector) compare(in Input) Decision {
 	current := steptime.Predict(s.stepJob(in), workers[:len(g.Members)], g.Algorithm)
 	next := groupOf(candidates, steptime.Choose(s.stepJob(in), workers))
 
-	// A new worker joins at once unless it slows the step. Any other change must pass the hysteresis.
+	// A new worker joins at once unless it slows the step.
 	grows := len(next.Members) > len(g.Members)
 	if grows && slices.ContainsFunc(next.Members, s.isNewcomer) && steptime.IsNoSlower(current, next.Estimate) {
 		s.next = next
 		return Decision{Regroup: joining}
 	}
 
+	// A slow all-reduce that new measurements confirm is not noise. Any other change must pass the
+	// hysteresis.
 	reason := s.whyPreferred(next)
-	if !afterStep || !s.hysteresis.Step(current, next.Estimate, reason != "") {
+	confirmed := degraded && steptime.IsFaster(current, next.Estimate)
+	lasting := afterStep && s.hysteresis.Step(current, next.Estimate, reason != "")
+	if !confirmed && !lasting {
 		return Decision{}
 	}
 	if steptime.IsFaster(current, next.Estimate) {

@@ -195,6 +195,7 @@ func TestTrials(t *testing.T) {
 		want  []int // The steps after which it has a trial.
 	}{
 		"a surplus worker":   {machine{}, []int{1, 2, 6, 22, 86}},
+		"a slow worker":      {machine{slowdown: 10}, []int{1, 2, 6, 22, 34, 68}},
 		"an unmeasured link": {machine{unmeasured: true}, nil},
 		"an unusable link":   {machine{link: narrow}, nil},
 	} {
@@ -206,6 +207,28 @@ func TestTrials(t *testing.T) {
 				for _, w := range c.step(ms).Measure.Trials {
 					got = append(got, step)
 					c.RecordTrial(w)
+				}
+			}
+			assert.Equal(t, test.want, got)
+		})
+	}
+}
+
+func TestLinksOfSparesAreRefreshed(t *testing.T) {
+	for name, test := range map[string]struct {
+		spare machine
+		want  []string // The spares in each refresh of a minute.
+	}{
+		"surplus workers take turns":     {machine{}, []string{"d", "c"}},
+		"slow links are always included": {machine{link: narrow}, []string{"cd", "cd", "cd", "cd", "cd", "cd"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newCluster(2, machine{}, machine{}, test.spare, test.spare)
+			c.start(2, steptime.Ring)
+			var got []string
+			for range 210 {
+				if refresh := c.step(ms).Measure.Refresh; refresh != nil {
+					got = append(got, names(refresh))
 				}
 			}
 			assert.Equal(t, test.want, got)

@@ -80,7 +80,7 @@ func RoundTime(d time.Duration) time.Duration {
 }
 
 // recentTimes holds the latest durations of something: at least two, and at most eight or as many
-// as take five seconds.
+// as take a second.
 type recentTimes []time.Duration
 
 func (r recentTimes) isFull() bool {
@@ -88,7 +88,7 @@ func (r recentTimes) isFull() bool {
 	for _, d := range r {
 		sum += d
 	}
-	return len(r) >= 8 || len(r) >= 2 && sum >= 5*time.Second
+	return len(r) >= 8 || len(r) >= 2 && sum >= time.Second
 }
 
 func (r *recentTimes) add(d time.Duration) {

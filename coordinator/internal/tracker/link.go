@@ -1,6 +1,7 @@
 package tracker
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -14,6 +15,11 @@ const (
 	linkSamples = 2
 	// linkTimeout is how long the leader waits for a measurement. Workers give up sooner.
 	linkTimeout = 20 * time.Second
+	// A measurement is overdue after twice the time of the worker's fastest one, plus linkJitter. The
+	// worker may then take part in another, up to maxMeasurements, to learn which end is slow.
+	linkJitter, maxMeasurements = 100 * time.Millisecond, 2
+	// maxLinkRetry bounds the delay after failed measurements.
+	maxLinkRetry = 15 * time.Second
 	// Reported bandwidths are clamped to this range, in bytes per second.
 	minBandwidth, maxBandwidth = 1e3, 1e12
 )
@@ -39,9 +45,10 @@ func (peers Peers) Others(list []*Worker) []*Worker {
 // links holds the measurements between one worker and its peers.
 type links struct {
 	paths        map[*Worker]*path
-	measurement  *measurement // The measurement that the worker takes part in, if any.
-	refreshLink  bool         // Another measurement is wanted, however many there are.
-	linkFailures int          // Consecutive failed measurements.
+	measurements []*measurement // The measurements that the worker takes part in.
+	linkTime     time.Duration  // The duration of its fastest measurement, or 0.
+	refreshLink  bool           // Another measurement is wanted, however many there are.
+	linkFailures int            // Consecutive failed measurements.
 	linkRetryAt  time.Time
 }
 
@@ -113,42 +120,60 @@ func (w *Worker) lacksSamples(peers Peers) bool {
 // waiting for.
 func (w *Worker) LinkPending(peers Peers) bool { return w.linkFailures == 0 && w.lacksSamples(peers) }
 
+// LinkOverdue reports whether the worker's link is being measured, and every such measurement is
+// taking much longer than they used to.
+func (w *Worker) LinkOverdue(now time.Time) bool {
+	if len(w.measurements) == 0 || w.linkTime == 0 {
+		return false
+	}
+	newest := w.measurements[len(w.measurements)-1]
+	return now.Sub(newest.since) > 2*w.linkTime+linkJitter
+}
+
+// canMeasure reports whether w may begin a measurement. Concurrent ones would compete for its
+// bandwidth.
+func (w *Worker) canMeasure(now time.Time) bool {
+	return len(w.measurements) == 0 || len(w.measurements) < maxMeasurements && w.LinkOverdue(now)
+}
+
+func (w *Worker) isMeasuring(peer *Worker) bool {
+	return slices.ContainsFunc(w.measurements, func(m *measurement) bool { return m.from == peer || m.to == peer })
+}
+
 // RefreshLink requests one more measurement.
 func (w *Worker) RefreshLink() { w.refreshLink = true }
 
-// ForgetLinks discards the measurements among the workers, so that they are repeated.
-func (peers Peers) ForgetLinks() {
-	for w := range peers {
-		for peer := range w.paths {
-			if peers[peer] {
-				delete(w.paths, peer)
-			}
-		}
+// ForgetLinks discards the measurements between w and all other workers, so that they are repeated.
+func (w *Worker) ForgetLinks() {
+	for peer := range w.paths {
+		delete(peer.paths, w)
 	}
+	clear(w.paths)
 }
 
-// MeasureLinks starts the measurements that are due between workers and group. A worker takes part
-// in one at a time, so that they do not compete for its bandwidth.
+// MeasureLinks starts the measurements that are due between workers and group.
 func (t *Tracker) MeasureLinks(now time.Time, workers, group []*Worker) {
 	peers := PeersOf(group)
 	for _, w := range workers {
-		if m := w.measurement; m != nil && now.Sub(m.since) > linkTimeout {
-			m.fail(now)
+		if len(w.measurements) > 0 && now.Sub(w.measurements[0].since) > linkTimeout {
+			w.measurements[0].fail(now)
 		}
-		if w.measurement != nil || now.Before(w.linkRetryAt) {
+		if !w.canMeasure(now) || now.Before(w.linkRetryAt) {
 			continue
 		}
 		if !w.refreshLink && !w.lacksSamples(peers) {
 			continue
 		}
 
-		peer := w.nextPeer(group)
+		peer := w.nextPeer(now, group)
 		if peer == nil {
 			continue
 		}
 
-		w.measurement = &measurement{from: w, to: peer, since: now}
-		peer.measurement = w.measurement
+		m := &measurement{from: w, to: peer, since: now}
+		w.measurements = append(w.measurements, m)
+		peer.measurements = append(peer.measurements, m)
+		w.refreshLink = false
 		w.pathTo(peer).attempts++
 		peer.pathTo(w).attempts++
 		request := &coordpb.MeasureLink{Peer: t.Member(peer)}
@@ -158,14 +183,14 @@ func (t *Tracker) MeasureLinks(now time.Time, workers, group []*Worker) {
 
 // nextPeer returns one of the workers of group with which w has been paired least, or nil if they
 // are all busy. It prefers the one with the fewest peers, so that no slow worker is everyone's.
-func (w *Worker) nextPeer(group []*Worker) (next *Worker) {
+func (w *Worker) nextPeer(now time.Time, group []*Worker) (next *Worker) {
 	fewest := -1
 	for _, peer := range group {
 		attempts := 0
 		if p := w.paths[peer]; p != nil {
 			attempts = p.attempts
 		}
-		if peer == w || fewest >= 0 && attempts > fewest {
+		if peer == w || w.isMeasuring(peer) || fewest >= 0 && attempts > fewest {
 			continue
 		}
 
@@ -173,7 +198,7 @@ func (w *Worker) nextPeer(group []*Worker) (next *Worker) {
 			fewest = attempts
 			next = nil
 		}
-		if peer.measurement == nil && (next == nil || len(peer.paths) < len(next.paths)) {
+		if peer.canMeasure(now) && (next == nil || len(peer.paths) < len(next.paths)) {
 			next = peer
 		}
 	}
@@ -192,11 +217,12 @@ func (w *Worker) pathTo(peer *Worker) *path {
 
 // RecordLink records the result of a measurement that w was asked for, and ignores any other.
 func (t *Tracker) RecordLink(w *Worker, r *coordpb.LinkReport) {
-	m := w.measurement
-	if m == nil || m.from != w || m.to.ID != r.PeerId {
+	i := slices.IndexFunc(w.measurements, func(m *measurement) bool { return m.from == w && m.to.ID == r.PeerId })
+	if i < 0 {
 		return
 	}
 
+	m := w.measurements[i]
 	if r.Error != "" || !(r.Up > 0 && r.Down > 0) {
 		t.logger.Debug("link measurement failed", "worker", w.ID, "peer", m.to.ID)
 		m.fail(time.Now())
@@ -204,6 +230,11 @@ func (t *Tracker) RecordLink(w *Worker, r *coordpb.LinkReport) {
 	}
 
 	m.end()
+	took := time.Since(m.since)
+	for _, end := range []*Worker{m.from, m.to} {
+		end.linkTime = min(took, cmp.Or(end.linkTime, took))
+	}
+
 	link := steptime.Link{
 		RoundTrip: min(max(time.Duration(r.RoundTripNs), 0), linkTimeout),
 		Up:        min(max(r.Up, minBandwidth), maxBandwidth),
@@ -227,29 +258,26 @@ func (w *Worker) addSample(peer *Worker, link steptime.Link) {
 	}
 	p.latest = link
 	p.samples++
-
-	w.refreshLink = false
 	w.linkFailures = 0
 }
 
 func (m *measurement) end() {
-	m.from.measurement = nil
-	m.to.measurement = nil
+	for _, w := range []*Worker{m.from, m.to} {
+		w.measurements = slices.DeleteFunc(w.measurements, func(o *measurement) bool { return o == m })
+	}
 }
 
 // fail ends a measurement and delays the next one of its initiator.
 func (m *measurement) fail(now time.Time) {
 	m.end()
 	m.from.linkFailures++
-	m.from.linkRetryAt = now.Add(backoff(m.from.linkFailures))
+	m.from.linkRetryAt = now.Add(min(backoff(m.from.linkFailures), maxLinkRetry))
 }
 
 // unlink removes all references to a worker that has left from its peers.
 func (w *Worker) unlink() {
-	if w.measurement != nil {
-		w.measurement.end()
+	for len(w.measurements) > 0 {
+		w.measurements[0].end()
 	}
-	for peer := range w.paths {
-		delete(peer.paths, w)
-	}
+	w.ForgetLinks()
 }

@@ -46,7 +46,7 @@ func (p *Throughput) Measure(cost int64, took time.Duration) {
 	rose := func(v float64) bool { return v > p.Speed*speedJump }
 	fell := func(v float64) bool { return v*speedJump < p.Speed }
 	switch {
-	case p.Speed == 0 || p.Provisional:
+	case p.Speed == 0 || p.Provisional || p.IsIdle() && rose(v):
 		p.Speed = v
 	case rose(v) && rose(before) || fell(v) && fell(before):
 		p.Speed = (v + before) / 2
@@ -56,6 +56,13 @@ func (p *Throughput) Measure(cost int64, took time.Duration) {
 
 	p.Provisional = false
 	p.unmeasured = 0
+}
+
+// MeasureTrial is like Measure, for a spare. Its measurements are far apart, so a higher speed
+// replaces the estimate.
+func (p *Throughput) MeasureTrial(cost int64, took time.Duration) {
+	p.Measure(cost, took)
+	p.Speed = max(p.Speed, p.last)
 }
 
 // PeakSpeed returns the best recent speed, which a busy machine disturbs less than Speed. It
@@ -97,6 +104,9 @@ func (p *Throughput) ScheduleMeasurement(computed, hadShard bool) {
 		p.measureAfter = min(max(2*p.measureAfter, firstMeasure), maxMeasure)
 	}
 }
+
+// RefreshSpeed makes a measurement of an idle worker due.
+func (p *Throughput) RefreshSpeed() { p.unmeasured = max(p.unmeasured, p.measureAfter) }
 
 // MeasurementDue reports whether the worker should be given work to refresh the estimate.
 func (p *Throughput) MeasurementDue() bool { return p.unmeasured >= max(p.measureAfter, 1) }
