@@ -89,8 +89,13 @@ type Config struct {
 	// HeartbeatTimeout is how long a worker may be unresponsive before it is dropped. It defaults
 	// to [DefaultHeartbeatTimeout].
 	HeartbeatTimeout time.Duration
-	// StepTimeout bounds one all-reduce. It defaults to [DefaultStepTimeout].
+	// StepTimeout bounds one all-reduce, and one layer of the model. It defaults to
+	// [DefaultStepTimeout].
 	StepTimeout time.Duration
+	// WaitTimeout, if not 0, limits how long a standalone job waits for workers or for the other
+	// replicas. It then starts with MinNodes workers if it can, and otherwise gives up with
+	// [ErrGaveUp] or [ErrNoLeader].
+	WaitTimeout time.Duration
 	LogExamples bool
 	// Audit is the fraction of micro-batches, from 0 to 1, that a second worker recomputes.
 	Audit float64
@@ -167,6 +172,8 @@ func (c *Config) setDefaults() error {
 			c.HeartbeatTimeout, c.StepTimeout)
 	case c.Resume && (c.Queue || c.Overwrite || c.Replication != nil):
 		return errors.New("resume cannot be combined with queue mode, overwrite or replication")
+	case c.WaitTimeout != 0 && c.Queue:
+		return errors.New("a queue waits indefinitely; remove the wait timeout")
 	case c.CommitWindow < 0:
 		return fmt.Errorf("got a commit window of %d steps, want at least 0", c.CommitWindow)
 	case !(c.Audit >= 0 && c.Audit <= 1):

@@ -62,7 +62,7 @@ type ReplicaState struct {
 // maxStall is far longer than any event should take, even on a slow disk.
 var maxStall = 30 * time.Second
 
-var errNoLeader = errors.New("waiting for the replicas to elect a leader")
+var errElecting = errors.New("waiting for the replicas to elect a leader")
 
 var errReplaying = errors.New("replaying the raft log")
 
@@ -86,7 +86,7 @@ func (p *process) state() ReplicaState {
 	case s.Leader == "" && why != "":
 		s.Waiting = errors.New(why)
 	case s.Leader == "":
-		s.Waiting = errNoLeader
+		s.Waiting = errElecting
 	case !n.Replayed():
 		s.Waiting = errReplaying
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/internal/blobsync"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
+	"github.com/dptune/dpt/coordinator/internal/leader"
 	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/internal/server"
 	"github.com/dptune/dpt/coordinator/internal/statuscache"
@@ -56,11 +57,23 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 		err = p.run(ctx)
 	}
 
-	if closeErr := p.node.Close(); closeErr != nil && err == nil {
+	if closeErr := start(p.node.Close).waitForDisk(err); closeErr != nil && err == nil {
 		err = fmt.Errorf("close the raft log in %s: %w", cfg.StateDir, closeErr)
 	}
 	return p.result(ctx, err)
 }
+
+// A job can be resumed after these errors of [Run].
+var (
+	// ErrGaveUp reports that no group of workers could train for Config.WaitTimeout, or that the
+	// workers disagree without a majority.
+	ErrGaveUp = leader.ErrGaveUp
+	// ErrNoLeader reports that the replicas have had no leader for Config.WaitTimeout.
+	ErrNoLeader = errors.New("the replicas have had no leader")
+	// ErrDiskHung reports that a write has blocked. It may still be in progress, so the process should
+	// exit.
+	ErrDiskHung = replica.ErrDiskHung
+)
 
 var (
 	// errBroken reports that this replica's storage has failed.
@@ -75,7 +88,7 @@ const (
 	lingerTimeout, lingerPoll = 10 * time.Second, 100 * time.Millisecond
 	// reportTimeout bounds a follower's report to the leader that it has finished.
 	reportTimeout = time.Second
-	// brokenGrace bounds the wait for the event loop to stop after a disk failure.
+	// brokenGrace bounds the wait for each component to stop after a disk failure.
 	brokenGrace = 3 * time.Second
 	// superviseInterval is how often a replica checks whether raft has shut down.
 	superviseInterval = 500 * time.Millisecond
@@ -211,6 +224,22 @@ func start(f func() error) *task {
 	return t
 }
 
+// waitForDisk returns the result of a stopping task, or ErrDiskHung if a write blocks it. cause is
+// why the replica stops.
+func (t *task) waitForDisk(cause error) error {
+	limit := replica.DiskTimeout
+	if errors.Is(cause, ErrDiskHung) {
+		limit = brokenGrace
+	}
+
+	select {
+	case <-t.done:
+		return t.err
+	case <-time.After(limit):
+		return ErrDiskHung
+	}
+}
+
 // run starts the server, the recorder and blob replication, and stops them when supervise returns.
 func (p *process) run(ctx context.Context) error {
 	if p.cfg.Jobs != nil || p.cfg.Replicas != nil || p.cfg.Tokens != nil {
@@ -240,11 +269,15 @@ func (p *process) run(ctx context.Context) error {
 	// The order matters: the recorder may need blobs, and workers must learn that the job has
 	// ended.
 	stopRecorder()
-	<-recording.done
+	_ = recording.waitForDisk(err)
 	stopSync()
-	<-syncing.done
-	p.server.Stop()
-	<-serving.done
+	_ = syncing.waitForDisk(err)
+	stopping := start(func() error {
+		p.server.Stop()
+		<-serving.done
+		return nil
+	})
+	_ = stopping.waitForDisk(err)
 	return err
 }
 
@@ -257,6 +290,7 @@ func (p *process) supervise(ctx context.Context, serving, recording *task) (err 
 	var failed *FailedError      // Set if the job failed permanently.
 	var reported bool            // The leader knows that this replica has finished.
 	var linger <-chan time.Time  // The deadline for the other replicas to finish.
+	waits := waits{leader: time.Now(), outputs: time.Now()}
 	defer func() { p.endTerm(current, ctx.Err() != nil, err) }()
 
 	ticker := time.NewTicker(superviseInterval)
@@ -308,6 +342,9 @@ func (p *process) supervise(ctx context.Context, serving, recording *task) (err 
 			if p.node.Stopped() {
 				return errRemoved
 			}
+			if err := p.checkWaits(&waits); err != nil && recorded != nil {
+				return err
+			}
 			if recorded == nil && !reported && !p.node.IsLeader() {
 				reported = p.reportFinished(ctx)
 			}
@@ -324,6 +361,32 @@ func (p *process) supervise(ctx context.Context, serving, recording *task) (err 
 			return outcome(failed)
 		}
 	}
+}
+
+// waits holds the times since which a replica has been waiting for a leader, and for the outputs of
+// a job that has ended.
+type waits struct{ leader, outputs time.Time }
+
+// checkWaits updates since, and returns an error if a wait has exceeded Config.WaitTimeout.
+func (p *process) checkWaits(since *waits) error {
+	now := time.Now()
+	over := p.node.Status().Over
+	if id, _ := p.node.Leader(); id != "" || over {
+		since.leader = now
+	}
+	if !over {
+		since.outputs = now
+	}
+
+	switch limit := p.cfg.WaitTimeout; {
+	case limit == 0:
+	case now.Sub(since.leader) >= limit:
+		return fmt.Errorf("%w for %v; unless the others have finished the job, start a majority of them",
+			ErrNoLeader, limit)
+	case now.Sub(since.outputs) >= max(limit, replica.DiskTimeout):
+		return fmt.Errorf("write the outputs to %s: %w, or no replica has the trainer state", p.cfg.Out, ErrDiskHung)
+	}
+	return nil
 }
 
 func outcome(failed *FailedError) error {

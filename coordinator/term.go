@@ -73,7 +73,7 @@ func (p *process) runTerm(ctx context.Context) error {
 		WorkerArgs: cfg.JoinAddr + cfg.WorkerFlags, InlineLimit: cfg.Storage.inline(),
 		Nodes: cfg.Nodes, MinNodes: cfg.MinNodes, Audit: cfg.Audit, AllowMixedNumerics: cfg.AllowMixedNumerics,
 		CommitEvery: cfg.CommitEvery, CommitWindow: cfg.CommitWindow, AllReduce: cfg.AllReduce,
-		HeartbeatTimeout: cfg.HeartbeatTimeout, StepTimeout: cfg.StepTimeout,
+		HeartbeatTimeout: cfg.HeartbeatTimeout, StepTimeout: cfg.StepTimeout, WaitTimeout: cfg.WaitTimeout,
 		OnGeneration: cfg.Observer.GenerationStarted, OnCommit: cfg.Observer.Committed, Mark: cfg.Mark,
 	}
 

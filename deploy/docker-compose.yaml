@@ -3,6 +3,8 @@
 #     docker compose -f deploy/docker-compose.yaml up
 #     bin/dpt submit --name cb-1 --task cb --steps 60 --eval-every 20 --max-target-length 8
 #     bin/dpt status        # or http://localhost:9090
+#
+# A queue has no end, so its processes wait indefinitely and restart after every exit code.
 name: dpt
 services:
   coordinator:

@@ -48,7 +48,7 @@ type Options struct {
 	MaxMemory int64
 
 	// Interrupted, if set, is polled before each layer. If it returns true, the current call fails
-	// with ErrInterrupted. WeightsLossGrad and WeightsEvaluate do not poll it.
+	// with ErrInterrupted.
 	Interrupted func() bool
 
 	// These options disable optimizations, which changes only the rounding of results.

@@ -107,6 +107,7 @@ func (b *Backbone) train(weights []float32) (*fullTraining, error) {
 		return nil, errors.Join(err, eng.Close())
 	}
 
+	trainer.Model().SetInterrupted(b.opt.Interrupted)
 	b.full = &fullTraining{eng: eng, trainer: trainer, weights: slices.Clone(weights)}
 	return b.full, nil
 }

@@ -131,7 +131,9 @@ func (s *session) loadCached(ctx context.Context, want ids.Digest) error {
 
 func (w *worker) openBackbone(path string) error {
 	began := time.Now()
+	end := w.watchdog.watch(loadTimeout)
 	b, err := w.open(path)
+	end()
 	if err != nil {
 		return err
 	}
@@ -146,7 +148,9 @@ func (w *worker) openBackbone(path string) error {
 // closeBackbone releases the backbone and its cache entry, if any.
 func (w *worker) closeBackbone() (err error) {
 	if w.backbone != nil {
+		end := w.watchdog.watch(loadTimeout)
 		err = w.backbone.Close()
+		end()
 		w.backbone = nil
 	}
 	if w.copy != nil {

@@ -95,7 +95,9 @@ func newTestTrainer(n int) *trainer {
 		panic(err)
 	}
 	cache := new(contributionCache).forJob("job")
-	return &trainer{workerID: "w", adapter: a, trainable: fullFineTuning{}, contributions: cache}
+	return &trainer{
+		workerID: "w", adapter: a, trainable: fullFineTuning{}, contributions: cache, watchdog: new(watchdog),
+	}
 }
 
 // stateAfter returns a trainer state of n parameters, encoded and as the name of its blob.

@@ -12,6 +12,8 @@ import (
 type Observer interface {
 	// Joined reports whether the worker is connected and is either ready for the job or idle.
 	Joined(joined bool)
+	// Stalled reports that a model call has stopped making progress, or nil if it has continued.
+	Stalled(reason error)
 	// Step reports a step that this worker has computed. It may never be committed.
 	Step(s StepStats)
 }
@@ -31,6 +33,12 @@ type StepStats struct {
 func (w *worker) observeJoined(joined bool) {
 	if w.Observer != nil {
 		w.Observer.Joined(joined)
+	}
+}
+
+func (w *worker) observeStalled(reason error) {
+	if w.Observer != nil {
+		w.Observer.Stalled(reason)
 	}
 }
 

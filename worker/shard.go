@@ -59,7 +59,7 @@ func (t *trainer) computeShard(
 			continue
 		}
 		if err != nil {
-			return blameExample(kind, next[0], err)
+			return t.blameExample(kind, next[0], err)
 		}
 
 		for i, c := range list {
@@ -68,7 +68,7 @@ func (t *trainer) computeShard(
 			if audited {
 				kind.audit(mb, c)
 			} else if err := kind.add(mb, c); err != nil {
-				return blameExample(kind, mb, err)
+				return t.blameExample(kind, mb, err)
 			}
 			if audited || slices.Contains(p.Compare, mb.Index) {
 				d := c.digest(mb.Index)
@@ -131,7 +131,7 @@ func (t *trainer) compute(kind stepKind, step int64, microBatches []*coordpb.Mic
 	}
 
 	t.contributions.begin(inProgress)
-	computed, err := callModel(kind, pairs...)
+	computed, err := t.callModel(kind, pairs...)
 	t.contributions.begin(nil)
 	if err != nil {
 		return nil, err
@@ -163,25 +163,28 @@ func (t *trainer) cost(examples []*coordpb.Example) (tokens int64) {
 }
 
 // callModel computes contributions, and turns a panic into an error.
-func callModel(kind stepKind, microBatches ...[]model.Pair) (_ []*contribution, err error) {
+func (t *trainer) callModel(kind stepKind, microBatches ...[]model.Pair) (_ []*contribution, err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			err = fmt.Errorf("the loss function panicked: %v\n%s", r, debug.Stack())
 		}
 	}()
+
+	end := t.watchdog.watch(t.stepTimeout)
+	defer end()
 	return kind.compute(microBatches)
 }
 
 // blameExample identifies the example that makes a micro-batch fail. Computation is deterministic,
 // so it would fail on every worker. A GPU failure is returned as it is, so that it does not fail
 // the job.
-func blameExample(kind stepKind, mb *coordpb.MicroBatch, cause error) error {
+func (t *trainer) blameExample(kind stepKind, mb *coordpb.MicroBatch, cause error) error {
 	if model.IsDeviceError(cause) {
 		return cause
 	}
 
 	for _, e := range mb.Examples {
-		list, err := callModel(kind, pairsOf([]*coordpb.Example{e}))
+		list, err := t.callModel(kind, pairsOf([]*coordpb.Example{e}))
 		if model.IsDeviceError(err) {
 			return err
 		}

@@ -25,6 +25,7 @@ type trainer struct {
 	mark        func(point string)
 	observe     func(*coordpb.Plan, stepTimes, allreduce.Algorithm)
 	backbone    Backbone
+	watchdog    *watchdog // Watches every call of the backbone.
 	adapter     *adapter.Adapter
 	trainable   trainable
 	optimizer   optim.Config
@@ -98,6 +99,7 @@ func newTrainer(owner *worker, w *coordpb.Welcome) (*trainer, error) {
 		workerID:      owner.ID,
 		mark:          owner.mark,
 		observe:       owner.observeStep,
+		watchdog:      &owner.watchdog,
 		backbone:      b,
 		adapter:       a,
 		trainable:     trained,
@@ -187,7 +189,9 @@ func (t *trainer) evaluate(chunks []*coordpb.Evaluate) ([]*coordpb.WorkerMessage
 		pairs = append(pairs, pairsOf(e.Examples)...)
 	}
 
+	end := t.watchdog.watch(t.stepTimeout)
 	outputs, score, err := t.trainable.evaluate(t.state.Params, first.Untuned, pairs, int(first.MaxNewTokens))
+	end()
 	if err != nil {
 		return nil, fmt.Errorf("evaluate step %d: %w", first.Step, err)
 	}

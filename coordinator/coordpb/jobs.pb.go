@@ -416,10 +416,12 @@ type Job struct {
 	Last *JobStep `protobuf:"bytes,12,opt,name=last,proto3" json:"last,omitempty"` // The last computed step; absent before the first.
 	// The last step that all workers have computed, if it awaits a later commit. A failure repeats
 	// the steps after the committed one.
-	Computed      *JobStep `protobuf:"bytes,16,opt,name=computed,proto3" json:"computed,omitempty"`
-	SecondsLeft   float64  `protobuf:"fixed64,13,opt,name=seconds_left,json=secondsLeft,proto3" json:"seconds_left,omitempty"` // The estimated remaining time, or 0 if unknown.
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Computed    *JobStep `protobuf:"bytes,16,opt,name=computed,proto3" json:"computed,omitempty"`
+	SecondsLeft float64  `protobuf:"fixed64,13,opt,name=seconds_left,json=secondsLeft,proto3" json:"seconds_left,omitempty"` // The estimated remaining time, or 0 if unknown.
+	// The time since the last step, if that is so long that its speed is stale, and otherwise 0.
+	SecondsSinceStep float64 `protobuf:"fixed64,20,opt,name=seconds_since_step,json=secondsSinceStep,proto3" json:"seconds_since_step,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
@@ -567,6 +569,13 @@ func (x *Job) GetComputed() *JobStep {
 func (x *Job) GetSecondsLeft() float64 {
 	if x != nil {
 		return x.SecondsLeft
+	}
+	return 0
+}
+
+func (x *Job) GetSecondsSinceStep() float64 {
+	if x != nil {
+		return x.SecondsSinceStep
 	}
 	return 0
 }
@@ -1828,7 +1837,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\x06leader\x18\x03 \x01(\tR\x06leader\x12/\n" +
 	"\acluster\x18\x04 \x01(\v2\x15.dpt.coord.v1.ClusterR\acluster\x12\x12\n" +
 	"\x04time\x18\x05 \x01(\x03R\x04time\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\xa3\x04\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\"\xd1\x04\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -1848,7 +1857,8 @@ const file_jobs_proto_rawDesc = "" +
 	"\tfits_head\x18\x11 \x01(\bR\bfitsHead\x12)\n" +
 	"\x04last\x18\f \x01(\v2\x15.dpt.coord.v1.JobStepR\x04last\x121\n" +
 	"\bcomputed\x18\x10 \x01(\v2\x15.dpt.coord.v1.JobStepR\bcomputed\x12!\n" +
-	"\fseconds_left\x18\r \x01(\x01R\vsecondsLeft\"\xe1\x01\n" +
+	"\fseconds_left\x18\r \x01(\x01R\vsecondsLeft\x12,\n" +
+	"\x12seconds_since_step\x18\x14 \x01(\x01R\x10secondsSinceStep\"\xe1\x01\n" +
 	"\rJobEvaluation\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\x03R\x04step\x12\x14\n" +
 	"\x05split\x18\x02 \x01(\tR\x05split\x12\x12\n" +

@@ -140,3 +140,11 @@ func Cluster(c *coordpb.Cluster) string {
 
 	return text
 }
+
+// Speed returns the speed of a job's last step, or the time since that step if the speed is stale.
+func Speed(j *coordpb.Job, last *coordpb.JobStep) string {
+	if j.GetSecondsSinceStep() > 0 {
+		return "no step for " + format.Duration(j.SecondsSinceStep)
+	}
+	return fmt.Sprintf("%.0f tokens/s", last.GetTokensPerSecond())
+}

@@ -16,11 +16,12 @@ const referenceNumerics, otherNumerics = "simulated", "simulated/other"
 // backbone is a cheap stand-in for T5. Each pair pulls the prompt toward its own target vector.
 // Results are pure functions of the prompt and the pair, and computing them takes simulated time.
 type backbone struct {
-	numerics string // Either referenceNumerics or otherNumerics.
-	dim      int
-	digest   [32]byte
-	pairTime func() time.Duration                   // How long one pair takes.
-	callTime func(pairs []model.Pair) time.Duration // The duration of a call; nil sums pairTime.
+	numerics   string // Either referenceNumerics or otherNumerics.
+	dim        int
+	digest     [32]byte
+	pairTime   func() time.Duration                   // How long one pair takes.
+	callTime   func(pairs []model.Pair) time.Duration // The duration of a call; nil sums pairTime.
+	beforeCall func()                                 // It may block.
 	// interrupted reports whether the current call should abort.
 	interrupted func() bool
 }
@@ -69,6 +70,7 @@ func (b *backbone) LossGrads(w adapter.Weights, microBatches [][]model.Pair) ([]
 
 // lossGrad returns half the squared distance of the prompt to each pair's target, and its gradient.
 func (b *backbone) lossGrad(prompt []float32, pairs []model.Pair) (model.Result, []float32) {
+	b.beforeCall()
 	if b.callTime != nil {
 		time.Sleep(b.callTime(pairs))
 	} else {

@@ -62,9 +62,10 @@ type mount struct {
 	// Guarded by disk.mu.
 	view     *disk // The disk as seen by the process.
 	crashed  bool
-	writeErr error       // If set, all writes fail with it.
-	failIn   int         // Log writes until the disk fails, or 0.
-	pending  []*raft.Log // An append that is being synced.
+	writeErr error           // If set, all writes fail with it.
+	hung     <-chan struct{} // If not nil, appends block until it is closed.
+	failIn   int             // Log writes until the disk fails, or 0.
+	pending  []*raft.Log     // An append that is being synced.
 }
 
 // mount opens the disk for a process.
@@ -105,6 +106,13 @@ func (m *mount) failWrites(err error) {
 	m.writeErr = err
 }
 
+// hang blocks appends until the channel is closed.
+func (m *mount) hang(until <-chan struct{}) {
+	m.disk.mu.Lock()
+	defer m.disk.mu.Unlock()
+	m.hung = until
+}
+
 // countWriteLocked counts a write to the log, and fails the disk if it is the chosen one.
 func (m *mount) countWriteLocked() {
 	if m.failIn == 1 {
@@ -124,8 +132,12 @@ func (m *mount) StoreLogs(logs []*raft.Log) error {
 			m.pending = append(m.pending, cloneLog(l))
 		}
 	}
+	hung := m.hung
 	m.disk.mu.Unlock()
 	time.Sleep(took)
+	if hung != nil {
+		<-hung
+	}
 
 	// Then the process sees it, and the disk has it unless a crash came in between.
 	m.disk.mu.Lock()

@@ -8,9 +8,9 @@
 //   - The network. Connections behave like TCP, and links can be slowed, limited in bandwidth,
 //     blocked or partitioned in either direction.
 //   - Disks. A crash loses unsynced data and may tear the last write. Disks can also fail, fill up,
-//     flip bits or be lost. A third of the seeds store all trainer states as blobs.
+//     hang, flip bits or be lost. A third of the seeds store all trainer states as blobs.
 //   - The clock. testing/synctest advances it whenever all goroutines are blocked.
-//   - The backbone, which is a cheap pure function that takes simulated time.
+//   - The backbone, which is a cheap pure function that takes simulated time, and may hang.
 //   - Processes, which crash at arbitrary times or at named crash points.
 //   - A Byzantine worker, in a third of the seeds with at least three workers. It corrupts results,
 //     drops messages, blames its peers or is unreachable.
@@ -36,6 +36,9 @@
 //   - Queue operations are linearizable, a job fails only because of its own files, and every
 //     replica with intact files writes its outputs.
 //   - Every replica of an idle queue becomes ready.
+//   - Once a standalone job has ended, every process exits, even one that starts afterward.
+//
+// TestLiveness runs the same faults during an endless job, whose throughput must then return.
 //
 // # Replay
 //

@@ -2,15 +2,21 @@ package sim
 
 import (
 	"cmp"
+	"context"
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/dptune/dpt/coordinator"
 )
 
 // inject applies a fault and schedules its repair.
 func (w *world) inject(f Fault) {
+	if w.winner != nil && f.Kind != Join {
+		return
+	}
+
 	// Resolve "leader" to the replica that leads now.
 	w.mu.Lock()
 	if f.Host == Leader {
@@ -124,6 +130,16 @@ func (w *world) inject(f Fault) {
 			undo()
 		}
 		w.mu.Unlock()
+	case HungDisk:
+		hung, release := context.WithCancel(w.hangs)
+		p.mount.hang(hung.Done())
+		p.diskHung = true
+		repair(release)
+		return
+	case HungPass:
+		p.hangsNext.Store(true)
+		w.schedule(w.now()+5*time.Second, func() { p.hangsNext.Store(false) })
+		return
 	case DiskError, DiskFull:
 		w.mu.Lock()
 		p.diskFailing = true

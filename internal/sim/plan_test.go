@@ -28,6 +28,8 @@ type Plan struct {
 	SlowTakeover time.Duration // The pause between a replica's election and the start of its event loop.
 	Faults       []Fault
 	AllReduce    string // The all-reduce algorithm, or "" for the default.
+	// WaitTimeout, if not 0, limits the waits of all processes, which must then exit after the job.
+	WaitTimeout time.Duration
 	// OutboundOnly names the workers whose inbound connections time out, as behind NAT.
 	OutboundOnly []string
 	// OneAddress gives the workers only the address of c1.
@@ -77,6 +79,11 @@ const (
 	DiskError Kind = "disk error"
 	// DiskFull makes all further writes of a coordinator fail.
 	DiskFull Kind = "disk full"
+	// HungDisk blocks a coordinator's log appends.
+	HungDisk Kind = "hung disk"
+	// HungPass makes a worker's next model call block permanently. It has no repair, so Fault.For is
+	// the time that the worker may take to exit.
+	HungPass Kind = "hung pass"
 	// BitFlip kills a coordinator and flips a bit on its disk. If it then refuses to run, the bit
 	// is restored.
 	BitFlip Kind = "bit flip"
@@ -228,6 +235,10 @@ func PlanOf(seed uint64) Plan {
 
 	p.addSpares(seededRand(seed, "spares"))
 	p.addNarrowLink(seededRand(seed, "narrow link"))
+	p.addHangs(seededRand(seed, "hangs"))
+	if !p.usesQueue() {
+		p.WaitTimeout = 90 * time.Second
+	}
 	sort.SliceStable(p.Faults, func(i, j int) bool { return p.Faults[i].At < p.Faults[j].At })
 	return p
 }
@@ -263,6 +274,25 @@ func (p *Plan) addNarrowLink(r *rand.Rand) {
 		Host:  pick(r, p.workers()),
 		Count: pick(r, []int{100, 1000, 10_000}),
 	})
+}
+
+// hungPassTime is how long a worker may take to enter a hung pass, notice it and restart.
+const hungPassTime = 70 * time.Second
+
+// addHangs adds a hung disk to an eighth of the plans, and a hung pass to about as many.
+func (p *Plan) addHangs(r *rand.Rand) {
+	if r.IntN(8) == 0 {
+		p.Faults = append(p.Faults, Fault{
+			At:   between(r, 0, faultWindow),
+			For:  between(r, 5*time.Second, 30*time.Second),
+			Kind: HungDisk,
+			Host: pick(r, append(p.coordinators(), Leader, Leader)),
+		})
+	}
+	if r.IntN(8) == 0 && p.Byzantine == "" { // Plans with a Byzantine worker disable the step timeout.
+		hang := Fault{At: between(r, 0, faultWindow), For: hungPassTime, Kind: HungPass, Host: pick(r, p.workers())}
+		p.Faults = append(p.Faults, hang)
+	}
 }
 
 // ReferencePlan returns the plan of the job without faults, on one coordinator and one worker.

@@ -31,7 +31,10 @@ import (
 type process struct {
 	synced sync.Map // The output directories whose metrics are on disk.
 	// state reports a replica's status once its log is open.
-	state atomic.Pointer[func() coordinator.ReplicaState]
+	state     atomic.Pointer[func() coordinator.ReplicaState]
+	hangsNext atomic.Bool // Its next model call hangs.
+	passHung  atomic.Bool // A model call has hung.
+	diskHung  bool        // Its disk has hung. It belongs to the scheduler goroutine.
 
 	// Set by world.start and constant from then on.
 	world       *world
@@ -50,6 +53,7 @@ type process struct {
 
 	// Guarded by world.mu.
 	dead            bool        // The process has ended, and its further actions are ignored.
+	retired         bool        // It has exited because the job is over, and has no successor.
 	powerLost       bool        // It ended in a power loss.
 	stopping        bool        // It was asked to stop.
 	diskFailing     bool        // A disk fault was injected.
@@ -156,24 +160,33 @@ func (p *process) mark(point string) {
 	p.world.passCrashPoint(p, point)
 }
 
+func (p *process) hangIfArmed() {
+	if p.hangsNext.Swap(false) {
+		p.passHung.Store(true)
+		<-p.world.hangs.Done()
+	}
+}
+
 func (p *process) logger() *slog.Logger { return slog.New(&logHandler{p: p}) }
 
 // workerConfig returns a worker's configuration, with the simulated network and backbone.
 func (p *process) workerConfig() worker.Config {
 	compute := p.rand("compute")
 	cfg := worker.Config{
-		ID:       p.name,
-		Listener: p.host.listen(allReducePort),
-		Version:  "sim",
-		Logger:   p.logger(),
-		Dial:     p.dial,
-		Mark:     p.mark,
+		ID:          p.name,
+		Listener:    p.host.listen(allReducePort),
+		Version:     "sim",
+		Logger:      p.logger(),
+		Dial:        p.dial,
+		WaitTimeout: p.world.plan.WaitTimeout,
+		Mark:        p.mark,
 		Open: func(_ string, options model.Options) (worker.Backbone, error) {
 			time.Sleep(between(compute, time.Millisecond, 300*time.Millisecond))
 			b := &backbone{
 				numerics:    referenceNumerics,
 				dim:         p.world.dim,
 				digest:      p.world.model,
+				beforeCall:  p.hangIfArmed,
 				interrupted: options.Interrupted,
 				pairTime: func() time.Duration {
 					t := between(compute, 10*time.Millisecond, 120*time.Millisecond)
@@ -245,6 +258,7 @@ func (p *process) coordinatorConfig(old *process) (cfg coordinator.Config, err e
 		CommitWindow:     w.plan.CommitWindow,
 		HeartbeatTimeout: 2 * time.Second,
 		StepTimeout:      15 * time.Second,
+		WaitTimeout:      w.plan.WaitTimeout,
 		LogExamples:      true,
 		Version:          "sim",
 		Logger:           p.logger(),

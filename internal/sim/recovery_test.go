@@ -2,11 +2,19 @@ package sim
 
 import (
 	"fmt"
+	"os"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/model"
 )
 
 // These tests check how soon the throughput returns after faults.
@@ -88,20 +96,175 @@ func TestDegradedLinkCostsThreeSteps(t *testing.T) {
 		for _, kbit := range []int{50, 200, 800} {
 			for _, roundTrip := range []time.Duration{0, 40 * time.Millisecond} {
 				t.Run(fmt.Sprint(workers, " workers, ", kbit, " kbit, ", roundTrip), func(t *testing.T) {
-					f := Fault{At: 5 * time.Second, For: time.Hour, Kind: NarrowLink, Host: "w2", Count: kbit}
-					s := site{workers: workers, batch: workers, steps: 30, roundTrip: roundTrip, faults: []Fault{f}}
+					f := Fault{At: 9 * time.Second, For: time.Hour, Kind: NarrowLink, Host: "w2", Count: kbit}
+					s := site{workers: workers, batch: workers, steps: 45, roundTrip: roundTrip, faults: []Fault{f}}
 					run := s.run(t)
 					without := (2*exampleTime + roundTrip).Seconds()
 					slow := 0
-					for _, step := range run.steps[1:] {
+					for _, step := range run.steps[10:] {
 						if step.Seconds > 1.5*without {
 							slow++
 						}
 					}
 					assert.LessOrEqual(t, slow, 3)
-					assert.Less(t, run.stepTime(25), 1.05*without)
+					assert.Less(t, run.stepTime(40), 1.05*without)
 				})
 			}
 		}
+	}
+}
+
+// endlessJob returns the options of a job whose examples take the given time. Its gradient has
+// 1,920 parameters.
+func endlessJob(batch int, example time.Duration) Options {
+	return Options{
+		Settings: func(s *job.Settings) {
+			site{batch: batch}.applySettings(s)
+			s.PromptLength = 10
+			s.Shots = 0
+			s.Epochs = 1
+			s.Steps = 1 << 30
+		},
+		ComputeTime: func(string, []model.Pair) time.Duration { return example },
+	}
+}
+
+// idealStep returns the time in which workers compute a batch.
+func idealStep(batch, workers int, example time.Duration) time.Duration {
+	return time.Duration((batch+workers-1)/workers) * example
+}
+
+// TestLiveness adds congestion and a slowdown to the faults of each seed. SIM_SEEDS and SIM_FROM
+// select the seeds.
+func TestLiveness(t *testing.T) {
+	const batch, example = 4, time.Second
+	usual := uint64(4)
+	if testutil.IsExtended() {
+		usual = 100
+	}
+
+	var longest time.Duration
+	from := envNumber(t, "SIM_FROM", 1)
+	for seed := from; seed < from+envNumber(t, "SIM_SEEDS", usual); seed++ {
+		all := PlanOf(seed)
+		plan := Plan{
+			Seed: seed, Replicas: all.Replicas, Workers: all.Workers, CommitEvery: 1, CommitWindow: 1,
+			Compact: all.Compact, Faults: all.Faults, AllReduce: all.AllReduce, OutboundOnly: all.OutboundOnly,
+		}
+		r := seededRand(seed, "liveness")
+		for _, f := range []Fault{{Kind: NarrowLink, Count: 50}, {Kind: SlowCompute, Count: 5}} {
+			f.At = between(r, 0, 10*time.Second)
+			f.For = between(r, 5*time.Second, 20*time.Second)
+			plan.Faults = append(plan.Faults, onWorkers(f, 1+r.IntN(plan.Workers+1), plan.Workers)...)
+		}
+
+		workers := slices.DeleteFunc(plan.hosts(), func(host string) bool {
+			return host[0] != 'w' || host == adminHost
+		})
+		options := endlessJob(batch, example)
+		options.Log = os.Getenv(logVariable) != ""
+		var took time.Duration
+		options.Until = func(commits []time.Duration) (recovered bool) {
+			took, _, recovered = recoveryAfter(commits, plan.end(), idealStep(batch, len(workers), example))
+			return recovered
+		}
+
+		report := runPlan(t, plan, options)
+		trace := strings.Join(report.Trace, "\n")
+		assert.Emptyf(t, report.Violations, "seed %d:\n%s", seed, trace)
+		assert.LessOrEqualf(t, took, recoveryTime, "seed %d:\n%s", seed, trace)
+		longest = max(longest, took)
+	}
+	t.Logf("the longest recovery took %v", longest)
+}
+
+func useDefaultTimeouts(cfg *coordinator.Config) {
+	cfg.HeartbeatTimeout = coordinator.DefaultHeartbeatTimeout
+	cfg.StepTimeout = coordinator.DefaultStepTimeout
+}
+
+func TestHungDiskOfTheLeader(t *testing.T) {
+	hang := Fault{At: 5 * time.Second, For: time.Minute, Kind: HungDisk, Host: Leader}
+	for _, blobs := range []bool{false, true} {
+		run := site{replicas: 3, workers: 2, batch: 2, steps: 30, blobs: blobs, faults: []Fault{hang}}.run(t)
+		var pause time.Duration
+		for i := range run.commits[1:] {
+			pause = max(pause, run.commits[i+1]-run.commits[i])
+		}
+		t.Logf("training continued after %v", pause)
+		assert.Less(t, pause, 30*time.Second)
+		assert.Contains(t, run.trace, "the disk has not responded")
+	}
+
+	alone := site{workers: 1, batch: 1, steps: 30, faults: []Fault{hang}}.run(t)
+	assert.Equal(t, 1, alone.generations(), "the only replica must wait for its disk")
+}
+
+func TestHungPassOfTheOnlyWorker(t *testing.T) {
+	plan := ReferencePlan(false)
+	plan.Faults = []Fault{{At: time.Second, For: hungPassTime, Kind: HungPass, Host: "w1"}}
+	assert.Contains(t, strings.Join(mustPass(t, plan).Trace, "\n"), "w1.1 exits after a hung pass")
+}
+
+func TestStartWithFewerWorkers(t *testing.T) {
+	plan := ReferencePlan(false)
+	plan.Workers = 3
+	plan.WaitTimeout = 20 * time.Second
+	plan.Faults = []Fault{{For: time.Minute, Kind: Crash, Host: "w3"}}
+
+	report := mustPass(t, plan)
+	assert.InDelta(t, 20, report.CommitTimes[0].Seconds(), 2)
+	assert.Contains(t, strings.Join(report.Trace, "\n"), "w3.2 gives up: no coordinator was available")
+}
+
+// TestSpotDay runs 16 workers for an hour, or for SIM_HOURS, with steps of 4 s, or of SIM_STEP_MS.
+// Every ten minutes, a worker vanishes for two. Every hour, four links are unusable for two
+// minutes. The leader's machine is lost twice.
+func TestSpotDay(t *testing.T) {
+	testutil.Extended(t)
+	const workers, batch, outage = 16, 64, 2 * time.Minute
+	length := time.Duration(envNumber(t, "SIM_HOURS", 1)) * time.Hour
+	example := time.Duration(envNumber(t, "SIM_STEP_MS", 4000)) * time.Millisecond * workers / batch
+
+	plan := Plan{Seed: 1, Replicas: 3, Workers: workers, CommitEvery: 1, CommitWindow: 1}
+	r := seededRand(plan.Seed, "day")
+	for at := 5 * time.Minute; at < length; at += 10 * time.Minute {
+		plan.Faults = append(plan.Faults, Fault{At: at, For: outage, Kind: PowerLoss, Host: pick(r, plan.workers())})
+	}
+	for hour := time.Duration(0); hour < length; hour += time.Hour {
+		congestion := Fault{At: hour + between(r, 0, 55*time.Minute), For: outage, Kind: NarrowLink, Count: 30}
+		first := 1 + r.IntN(workers-3)
+		plan.Faults = append(plan.Faults, onWorkers(congestion, first, first+3)...)
+	}
+
+	// The bound has no cost for the all-reduce, the commit or any recovery.
+	allowed := 0.0
+	for at := time.Duration(0); at < length; at += time.Second {
+		unusable := map[string]bool{}
+		for _, f := range plan.Faults {
+			if at >= f.At && at < f.At+f.For {
+				unusable[f.Host] = true
+			}
+		}
+		allowed += 1 / idealStep(batch, workers-len(unusable), example).Seconds()
+	}
+	for _, at := range []time.Duration{length / 3, 2 * length / 3} {
+		plan.Faults = append(plan.Faults, Fault{At: at, For: outage, Kind: PowerLoss, Host: Leader})
+	}
+
+	options := endlessJob(batch, example)
+	options.Log = os.Getenv(logVariable) != ""
+	options.FinishTimeout = time.Hour
+	options.Coordinator = useDefaultTimeouts
+	options.Network = func(n *network) { site{}.applyLinks(n, plan) }
+	options.Until = func(commits []time.Duration) bool { return slices.Max(commits) >= length }
+	report := runPlan(t, plan, options)
+	require.Empty(t, report.Violations)
+
+	steps, _ := slices.BinarySearch(report.CommitTimes, length)
+	t.Logf("%d steps in %v, %.1f%% of the %.0f allowed", steps, length, 100*float64(steps)/allowed, allowed)
+	assert.GreaterOrEqual(t, float64(steps)/allowed, 0.97)
+	if options.Log {
+		t.Log(strings.Join(report.Trace, "\n"))
 	}
 }

@@ -41,6 +41,9 @@ type Options struct {
 	Worker      func(*worker.Config)
 	// SpacesCommits is set if the state is so large that slow uploads make commits less frequent.
 	SpacesCommits bool
+	// Until, if not nil, ends the run before the job once it returns true for Report.CommitTimes. It is
+	// called every second after the last repair.
+	Until func(commits []time.Duration) bool
 	// FinishTimeout replaces finishTimeout, if it is longer.
 	FinishTimeout time.Duration
 }

@@ -69,6 +69,8 @@ type siteObserver struct {
 
 func (siteObserver) Joined(bool) {}
 
+func (siteObserver) Stalled(error) {}
+
 func (o siteObserver) Step(s worker.StepStats) {
 	o.run.mu.Lock()
 	defer o.run.mu.Unlock()

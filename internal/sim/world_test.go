@@ -1,7 +1,9 @@
 package sim
 
 import (
+	"cmp"
 	"container/heap"
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -11,13 +13,19 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/worker"
 )
 
 // finishTimeout is how long the job may take after the last repair. It covers several rounds of the
 // longest timeouts and backoffs.
 const finishTimeout = 2 * time.Minute
+
+// exitTimeout is how long processes may outlive the job. The longest wait is that of a replica
+// whose peers have exited with the only copies of the final state.
+const exitTimeout = 6 * time.Minute
 
 // world is a simulated cluster. A single scheduler goroutine runs the fault schedule, and processes
 // call in from their own goroutines.
@@ -37,7 +45,11 @@ type world struct {
 	over    chan struct{}   // Closed when the run is over.
 	history history
 
+	hangs    context.Context // Hung calls return once it is done.
+	endHangs context.CancelFunc
+
 	// These fields belong to the scheduler goroutine.
+	winner    *process // The first coordinator that has finished the standalone job.
 	tasks     taskHeap
 	taskCount int                      // The next task's sequence number.
 	slowdowns map[string]*atomic.Int64 // The compute slowdown of each host.
@@ -90,6 +102,7 @@ func newWorld(plan Plan, options Options, dir string) *world {
 		over:         make(chan struct{}),
 	}
 
+	w.hangs, w.endHangs = context.WithCancel(context.Background())
 	w.net.createLinks(plan.hosts())
 	if w.Network != nil {
 		w.Network(w.net)
@@ -116,18 +129,48 @@ func (w *world) runScript() {
 		w.helpers.Go(w.useQueue)
 	}
 
-	winner := w.runScheduler()
+	if w.Until != nil {
+		w.schedule(w.plan.end(), w.pollUntil)
+	}
+
+	timeout := max(finishTimeout, w.FinishTimeout)
+	if !w.runScheduler(w.plan.end()+timeout, func() bool { return w.winner != nil }) {
+		w.violation("the work has not ended %v after the last repair", timeout)
+	}
 	w.report.Took = w.now()
+
+	allExited := func() bool { return len(w.tasks) == 0 && len(w.survivors()) == 0 }
+	if w.winner != nil && w.plan.WaitTimeout > 0 && !w.runScheduler(w.now()+exitTimeout, allExited) {
+		w.violation("%v still run %v after the end of the job", w.survivors(), exitTimeout)
+	}
+
 	w.shutDown()
-	w.checkEnd(winner)
+	w.checkEnd(w.winner)
 }
 
-// runScheduler runs scheduled tasks until the queue is drained, the deadline passes or a
-// coordinator finishes the standalone job, in which case it returns that process.
-func (w *world) runScheduler() (winner *process) {
-	timeout := max(finishTimeout, w.FinishTimeout)
-	deadline := w.plan.end() + timeout
-	for w.now() < deadline {
+func (w *world) pollUntil() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.Until(w.report.CommitTimes) {
+		close(w.drained)
+		return
+	}
+	w.schedule(w.now()+time.Second, w.pollUntil)
+}
+
+// survivors returns the correct processes that have not ended.
+func (w *world) survivors() []*process {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(w.processes), func(p *process) bool {
+		return p.dead || p.name == byzantineHost
+	})
+}
+
+// runScheduler runs scheduled tasks until the queue is drained or done returns true. It returns
+// false if the deadline passes first.
+func (w *world) runScheduler(deadline time.Duration, done func() bool) bool {
+	for w.now() < deadline && !done() {
 		wait := deadline
 		if len(w.tasks) > 0 {
 			wait = min(wait, w.tasks[0].at)
@@ -135,12 +178,9 @@ func (w *world) runScheduler() (winner *process) {
 
 		select {
 		case p := <-w.ended:
-			winner = w.handleEnd(p)
-			if winner != nil {
-				return winner
-			}
+			w.winner = cmp.Or(w.winner, w.handleEnd(p))
 		case <-w.drained:
-			return nil
+			return true
 		case c := <-w.crashes:
 			w.schedule(w.now()+c.fault.For, func() { w.restart(c.process.name) })
 		case <-time.After(wait - w.now()):
@@ -151,8 +191,7 @@ func (w *world) runScheduler() (winner *process) {
 		}
 	}
 
-	w.violation("the work has not ended %v after the last repair", timeout)
-	return nil
+	return done()
 }
 
 // sleep waits for d and reports whether the run is still active.
@@ -172,6 +211,7 @@ func (w *world) shutDown() {
 	processes := slices.Clone(w.processes)
 	w.mu.Unlock()
 
+	w.endHangs()
 	for _, p := range processes {
 		p.cancel(errCrash)
 	}
@@ -188,7 +228,8 @@ func (w *world) shutDown() {
 	}
 
 	close(w.over)
-	w.helpers.Wait() // Simulated time stops once this goroutine returns.
+	time.Sleep(time.Minute) // Goroutines that were abandoned in a hung call end now.
+	w.helpers.Wait()        // Simulated time stops once this goroutine returns.
 }
 
 // handleEnd handles the end of a process, and returns the process if it has finished the job. It
@@ -213,6 +254,7 @@ func (w *world) handleEnd(p *process) (winner *process) {
 
 	switch {
 	case p.err == nil && !w.plan.usesQueue():
+		p.retired = true
 		w.recordLocked("%v has finished", p)
 		if !p.isWorker() {
 			return p
@@ -221,7 +263,13 @@ func (w *world) handleEnd(p *process) (winner *process) {
 	case p.stopping && (errors.Is(p.err, errStop) || !p.isWorker()):
 		w.recordLocked("%v has stopped", p)
 		return nil // The repair restarts it.
-	case p.diskFailing:
+	case w.winner != nil && hasGivenUp(p.err):
+		p.retired = true
+		w.recordLocked("%v gives up: %v", p, p.err)
+		return nil
+	case p.passHung.Load() && errors.Is(p.err, worker.ErrHung):
+		w.recordLocked("%v exits after a hung pass", p)
+	case p.diskFailing, p.diskHung && errors.Is(p.err, coordinator.ErrDiskHung):
 		w.recordLocked("%v exits after a disk fault: %v", p, p.err)
 	case p.name == byzantineHost:
 		w.recordLocked("%v is evicted: %v", p, p.err)
@@ -242,15 +290,20 @@ func (w *world) handleEnd(p *process) (winner *process) {
 	return nil
 }
 
+func hasGivenUp(err error) bool {
+	return errors.Is(err, worker.ErrNoCoordinator) || errors.Is(err, coordinator.ErrNoLeader) ||
+		errors.Is(err, coordinator.ErrDiskHung)
+}
+
 // restart starts the next process of the named host, if the last one has ended.
 func (w *world) restart(name string) {
 	w.mu.Lock()
 	p := w.current[name]
-	again := p != nil && p.dead
+	again := p != nil && p.dead && !p.retired
 	w.mu.Unlock()
 	if again {
 		w.start(name)
-	} else if p != nil && p.stopping {
+	} else if p != nil && p.stopping && !p.retired {
 		// It is still stopping.
 		w.schedule(w.now()+100*time.Millisecond, func() { w.restart(name) })
 	}

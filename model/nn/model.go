@@ -110,3 +110,6 @@ func (m *Model) uploadPrompt(values []float32) *Prompt {
 	}
 	return &p.prompt
 }
+
+// SetInterrupted replaces Options.Interrupted. No call may be in progress.
+func (m *Model) SetInterrupted(interrupted func() bool) { m.pass.interrupted = interrupted }

@@ -303,6 +303,8 @@ func TestRunExitCodes(t *testing.T) {
 		{"done", t.Context(), fail(nil), 0, "", ""},
 		{"failed", t.Context(), fail(errors.Join(errors.New("one"), errors.New("two\n  three"))), 1, "",
 			"prog: one; two; three\n"},
+		{"faulty machine", t.Context(), fail(&FaultyError{Permanent(errors.New("no GPU"))}), 4, "",
+			"prog: no GPU\n"},
 		{"permanent failure", t.Context(), fail(fmt.Errorf("job: %w", Permanent(errors.New("no data")))), 3, "",
 			"prog: job: no data\n"},
 		{"wrapped usage", t.Context(), fail(fmt.Errorf("job: %w", &UsageError{Command: "prog sub", Message: "--a 1"})),
@@ -330,7 +332,7 @@ func TestRunExitCodes(t *testing.T) {
 
 func TestFirstSignalCancels(t *testing.T) {
 	var errs bytes.Buffer
-	ctx, stop := WithSignals(t.Context(), "prog", &errs)
+	ctx, stop := WithSignals(t.Context(), "prog", &errs, func() time.Duration { return time.Hour })
 	require.NoError(t, syscall.Kill(os.Getpid(), syscall.SIGTERM))
 	<-ctx.Done()
 	stop()
@@ -344,7 +346,7 @@ func TestFirstSignalCancels(t *testing.T) {
 func TestSecondSignalExits(t *testing.T) {
 	const role = "CLI_TEST_SIGNALS"
 	if os.Getenv(role) != "" {
-		ctx, stop := WithSignals(context.Background(), "prog", os.Stderr)
+		ctx, stop := WithSignals(context.Background(), "prog", os.Stderr, func() time.Duration { return time.Hour })
 		defer stop()
 		for range 2 {
 			require.NoError(t, syscall.Kill(os.Getpid(), syscall.SIGINT))
@@ -482,4 +484,17 @@ func TestConfigErrorQuotesNoSecretOfAnotherCommand(t *testing.T) {
 	err := NewCommand("prog", "", "").Parse([]string{"--config", path})
 	require.ErrorContains(t, err, "want one secret in quotes")
 	assert.NotContains(t, err.Error(), "abcdef")
+}
+
+func TestHungShutdownEnds(t *testing.T) {
+	if os.Getenv("CLI_TEST_HANG") != "" {
+		WithSignals(context.Background(), "prog", os.Stderr, func() time.Duration { return 0 })
+		require.NoError(t, syscall.Kill(os.Getpid(), syscall.SIGTERM))
+		select {}
+	}
+
+	child := exec.Command(os.Args[0], "-test.run=^TestHungShutdownEnds$")
+	child.Env = append(os.Environ(), "CLI_TEST_HANG=1")
+	require.Error(t, child.Run())
+	assert.Equal(t, ExitInterrupted, child.ProcessState.ExitCode())
 }

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/agnivade/levenshtein"
 	"github.com/spf13/cobra"
@@ -38,24 +39,25 @@ type Command struct {
 	// done.
 	Run func(ctx context.Context, std IO) error
 
-	cobra      *cobra.Command
-	parent     *Command
-	children   []*Command
-	rawArgs    []string
-	secrets    []string // secrets names the flags that Group.Secret has bound.
-	dynamicErr error
-	exclusive  [][2]string
-	set        *pflag.FlagSet
-	groups     []*Group
-	aliases    map[string]string // aliases maps alternative names to flag names.
-	hints      map[string]string // hints maps unsupported flags to advice.
-	log        *Log              // log holds the logging flags, if the command has them.
-	help       bool
-	helpAll    bool
-	runDir     bool // runDir is set by AcceptRunDir.
-	skipped    int  // skipped counts the arguments that became flags.
-	version    bool
-	config     string
+	cobra             *cobra.Command
+	parent            *Command
+	children          []*Command
+	rawArgs           []string
+	shutdownExtension atomic.Int64 // See ExtendShutdown.
+	secrets           []string     // secrets names the flags that Group.Secret has bound.
+	dynamicErr        error
+	exclusive         [][2]string
+	set               *pflag.FlagSet
+	groups            []*Group
+	aliases           map[string]string // aliases maps alternative names to flag names.
+	hints             map[string]string // hints maps unsupported flags to advice.
+	log               *Log              // log holds the logging flags, if the command has them.
+	help              bool
+	helpAll           bool
+	runDir            bool // runDir is set by AcceptRunDir.
+	skipped           int  // skipped counts the arguments that became flags.
+	version           bool
+	config            string
 }
 
 // Example is a sample invocation with an optional caption.

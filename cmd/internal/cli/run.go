@@ -9,16 +9,21 @@ import (
 	"os/signal"
 	"strings"
 	"syscall"
+	"time"
 )
 
-// These exit codes are shared by all programs.
+// These exit codes are a contract with schedulers, which docs/how-to/operations.md describes.
 const (
 	ExitDone        = 0
-	ExitFailed      = 1 // A transient failure occurred; a retry may succeed.
+	ExitFailed      = 1 // The process was interrupted, or its failure may be transient.
 	ExitUsage       = 2
-	ExitPermanent   = 3   // A permanent failure occurred.
-	ExitInterrupted = 130 // A second signal aborted the graceful shutdown.
+	ExitPermanent   = 3   // The job cannot succeed.
+	ExitFaulty      = 4   // This machine cannot take part, but another may.
+	ExitInterrupted = 130 // A second signal or shutdownTimeout aborted the graceful shutdown.
 )
+
+// shutdownTimeout bounds a graceful shutdown. Kubernetes and Slurm allow 30 s by default.
+const shutdownTimeout = 20 * time.Second
 
 // IO holds a command's standard streams.
 type IO struct {
@@ -53,6 +58,13 @@ func Permanent(err error) error {
 	return &PermanentError{err}
 }
 
+// FaultyError is a failure of this machine or its connection. It takes precedence over a permanent
+// error that it wraps, because the job may succeed without the machine.
+type FaultyError struct{ Err error }
+
+func (e *FaultyError) Error() string { return e.Err.Error() }
+func (e *FaultyError) Unwrap() error { return e.Err }
+
 // Interrupted is the cause of a context that was canceled by a signal.
 type Interrupted struct{ Signal os.Signal }
 
@@ -61,15 +73,26 @@ func (e *Interrupted) Error() string { return fmt.Sprintf("stopped by signal: %v
 // Main runs root on the standard streams and exits. It handles signals like [WithSignals].
 func Main(root *Command, args []string) {
 	target, _ := root.find(args)
-	ctx, stop := WithSignals(context.Background(), target.Name, os.Stderr)
+	ctx, stop := WithSignals(context.Background(), target.Name, os.Stderr, target.shutdownLimit)
 	code := Run(ctx, root, args, IO{In: os.Stdin, Out: protect(os.Stdout), Err: protect(os.Stderr)})
 	stop()
 	os.Exit(code)
 }
 
+// ExtendShutdown allows the command d more time to stop after a signal. It is safe for concurrent
+// use.
+func (c *Command) ExtendShutdown(d time.Duration) { c.shutdownExtension.Store(int64(d)) }
+
+func (c *Command) shutdownLimit() time.Duration {
+	return shutdownTimeout + time.Duration(c.shutdownExtension.Load())
+}
+
 // WithSignals returns a context that is canceled with an *[Interrupted] cause on the first SIGINT
-// or SIGTERM. A second signal exits with [ExitInterrupted]. Call stop to remove the handler.
-func WithSignals(parent context.Context, name string, w io.Writer) (ctx context.Context, stop func()) {
+// or SIGTERM. The process exits with [ExitInterrupted] on a second signal, or after the time that
+// limit returns. Call stop to remove the handler.
+func WithSignals(parent context.Context, name string, w io.Writer, limit func() time.Duration) (
+	ctx context.Context, stop func(),
+) {
 	ctx, cancel := context.WithCancelCause(parent)
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
@@ -78,17 +101,21 @@ func WithSignals(parent context.Context, name string, w io.Writer) (ctx context.
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		for caught := 0; ; caught++ {
-			select {
-			case s := <-signals:
-				if caught > 0 {
-					os.Exit(ExitInterrupted)
-				}
-				fmt.Fprintf(w, "%s: %v: stopping; signal again to force exit\n", name, s)
-				cancel(&Interrupted{Signal: s})
-			case <-quit:
-				return
-			}
+		select {
+		case s := <-signals:
+			// The timer also covers a write that blocks.
+			deadline := time.AfterFunc(limit(), func() { os.Exit(ExitInterrupted) })
+			defer deadline.Stop()
+			fmt.Fprintf(w, "%s: %v: stopping; signal again to force exit\n", name, s)
+			cancel(&Interrupted{Signal: s})
+		case <-quit:
+			return
+		}
+
+		select {
+		case <-signals:
+			os.Exit(ExitInterrupted)
+		case <-quit:
 		}
 	}()
 
@@ -130,6 +157,12 @@ func Run(ctx context.Context, root *Command, args []string, std IO) int {
 	}
 	fmt.Fprintf(std.Err, "%s: %s\n", target.Name, oneLine(err.Error()))
 
+	if _, interrupted := errors.AsType[*Interrupted](context.Cause(ctx)); interrupted {
+		return ExitFailed // The interruption may have caused an error that looks permanent.
+	}
+	if _, faulty := errors.AsType[*FaultyError](err); faulty {
+		return ExitFaulty
+	}
 	var failure interface{ Permanent() bool }
 	if errors.As(err, &failure) && failure.Permanent() {
 		return ExitPermanent

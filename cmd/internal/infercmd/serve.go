@@ -176,6 +176,7 @@ func Serve() *cli.Command {
 	cmd.Hint("", "serve more runs with --adapter NAME=PATH or --adapter-dir DIR")
 
 	cmd.Run = func(ctx context.Context, std cli.IO) (err error) {
+		cmd.ExtendShutdown(f.stopGrace)
 		if err := f.check(ctx, cmd, std.Err); err != nil {
 			return err
 		}

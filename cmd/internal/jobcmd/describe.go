@@ -93,7 +93,7 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 
 	if last := j.Last; last != nil {
 		row("Loss", "%.4f", last.Loss)
-		row("Speed", "%.0f tokens/s with %s", last.TokensPerSecond, format.Count(last.Workers, "worker"))
+		row("Speed", "%s with %s", jobview.Speed(j, last), format.Count(last.Workers, "worker"))
 	}
 	if j.Best != nil {
 		row("Best", "%s %s", jobview.Score(j.Best), jobview.At(j, j.Best.Step))

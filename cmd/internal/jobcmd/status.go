@@ -135,7 +135,7 @@ func writeJobs(w io.Writer, s *rundir.Status) error {
 		}
 		if j.Last != nil {
 			loss = fmt.Sprintf("%.4f", j.Last.Loss)
-			speed = fmt.Sprintf("%.0f tokens/s", j.Last.TokensPerSecond)
+			speed = jobview.Speed(j, j.Last)
 		}
 
 		var remarks []string
@@ -214,6 +214,7 @@ type jobLine struct {
 	Loss         float64 `json:"loss,omitempty"`
 	TokensPerSec float64 `json:"tokens_per_s,omitempty"`
 	SecondsLeft  float64 `json:"seconds_left,omitempty"`
+	SinceStep    float64 `json:"seconds_since_step,omitempty"`
 	Workers      int32   `json:"workers,omitempty"`
 	Waiting      string  `json:"waiting,omitempty"`
 	Bottleneck   string  `json:"bottleneck,omitempty"`
@@ -233,20 +234,23 @@ func writeJobLines(w io.Writer, s *rundir.Status) error {
 	enc := json.NewEncoder(w)
 	for i, j := range s.Jobs {
 		line := jobLine{
-			Job:          j.Name,
-			ID:           j.Id,
-			Status:       j.Status,
-			Reason:       j.Reason,
-			Step:         j.Progress(),
-			Committed:    j.Step,
-			Steps:        j.TotalSteps,
-			Seconds:      j.Seconds,
-			StateDigest:  j.StateDigest,
-			Settings:     j.Spec,
-			Loss:         j.Last.GetLoss(),
-			TokensPerSec: j.Last.GetTokensPerSecond(),
-			SecondsLeft:  j.SecondsLeft,
-			Workers:      j.Last.GetWorkers(),
+			Job:         j.Name,
+			ID:          j.Id,
+			Status:      j.Status,
+			Reason:      j.Reason,
+			Step:        j.Progress(),
+			Committed:   j.Step,
+			Steps:       j.TotalSteps,
+			Seconds:     j.Seconds,
+			StateDigest: j.StateDigest,
+			Settings:    j.Spec,
+			Loss:        j.Last.GetLoss(),
+			SecondsLeft: j.SecondsLeft,
+			SinceStep:   j.SecondsSinceStep,
+			Workers:     j.Last.GetWorkers(),
+		}
+		if j.SecondsSinceStep == 0 {
+			line.TokensPerSec = j.Last.GetTokensPerSecond()
 		}
 
 		if s.RunNumbers != nil {

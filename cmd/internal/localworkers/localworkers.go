@@ -80,8 +80,8 @@ func supervise(ctx context.Context, args []string, stderr io.Writer) error {
 			quickExits = 1
 		}
 		if quickExits >= maxQuickExits {
-			return fmt.Errorf("exited %d times shortly after starting, last with %w: %s",
-				quickExits, err, output.line())
+			return &cli.FaultyError{Err: fmt.Errorf("exited %d times shortly after starting, last with %w: %s",
+				quickExits, err, output.line())}
 		}
 
 		select {

@@ -18,9 +18,10 @@ type Worker struct {
 	gradients  prometheus.Histogram
 	allReduces prometheus.Histogram
 
-	mu     sync.Mutex
-	joined bool
-	last   worker.StepStats // Zero before the first step.
+	mu      sync.Mutex
+	joined  bool
+	stalled error
+	last    worker.StepStats // Zero before the first step.
 }
 
 var (
@@ -57,6 +58,20 @@ func (w *Worker) Ready() error {
 		return errors.New("waiting for a coordinator, or loading the backbone")
 	}
 	return nil
+}
+
+// Alive returns nil unless a model call has stalled.
+func (w *Worker) Alive() error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.stalled
+}
+
+// Stalled implements worker.Observer.
+func (w *Worker) Stalled(reason error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.stalled = reason
 }
 
 // Joined implements worker.Observer.

@@ -94,8 +94,7 @@ func (b *Bar) parts() (done, total int64, parts []string) {
 
 	parts = []string{position, b.left(), loss, score}
 	if b.step != nil {
-		parts = append(parts, fmt.Sprintf("%.0f tokens/s", b.step.TokensPerSecond),
-			format.Count(b.step.Workers, "worker"))
+		parts = append(parts, jobview.Speed(j, b.step), format.Count(b.step.Workers, "worker"))
 	}
 	return done, total, parts
 }

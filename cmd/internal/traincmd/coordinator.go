@@ -12,8 +12,10 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
@@ -79,7 +81,9 @@ func defaults() (coordinator.Config, options) {
 		Nodes: 1, MinNodes: 1, CommitEvery: 1, CommitWindow: 1, AllReduce: "auto",
 		HeartbeatTimeout: coordinator.DefaultHeartbeatTimeout, StepTimeout: coordinator.DefaultStepTimeout,
 	}
-	return cfg, options{listen: "127.0.0.1:7070", replicas: defaultReplicas, election: coordinator.DefaultElectionTimeout}
+	return cfg, options{
+		listen: "127.0.0.1:7070", replicas: defaultReplicas, election: coordinator.DefaultElectionTimeout,
+	}
 }
 
 func build(bind binder) *cli.Command {
@@ -111,6 +115,9 @@ func build(bind binder) *cli.Command {
 
 // check validates the flags together and fills in the defaults that depend on other flags.
 func (o *options) check(cmd *cli.Command, jobFlags *jobflags.Flags, task string, cfg *coordinator.Config) error {
+	if cfg.Queue && cfg.WaitTimeout != 0 {
+		return cmd.Usagef("--wait-timeout and --queue are mutually exclusive, because a queue waits indefinitely")
+	}
 	if cfg.Queue && o.dryRun {
 		return cmd.Usagef("--dry-run and --queue are mutually exclusive")
 	}
@@ -276,13 +283,17 @@ func (o *options) run(
 	case wasStopped:
 		return fmt.Errorf("stopped after committed step %d of %d; to resume, run: %s",
 			stopped.Step, stopped.Total, resumeCommand)
+	case isFaulty(err):
+		return &cli.FaultyError{Err: err}
 	case isPermanent(err):
 		if bad, ok := errors.AsType[*job.SettingError](err); ok {
 			return cmd.Usagef("--%s", bad) // Settings have the same names as their flags.
 		}
 		return cli.Permanent(withRemedy(err))
-	case err != nil || cfg.Queue:
+	case err != nil:
 		return withRemedy(err)
+	case cfg.Queue:
+		return nil // A queue has no end, so a signal is the way to stop it.
 	}
 
 	return summarize(std.Out, s, res, time.Since(start), log.JSON())
@@ -414,6 +425,8 @@ func newCommand(cfg *coordinator.Config, o *options, log *cli.Log) (*cli.Command
 	g.Int(&cfg.Nodes, "nodes", "set the number of workers to wait for before training starts", cli.Between(1, 1<<12)).
 		Alias("workers")
 	g.Int(&cfg.MinNodes, "min-nodes", "train with at least `N` workers, even if fewer would be faster", cli.AtLeast(1))
+	g.Duration(&cfg.WaitTimeout, "wait-timeout", "give up after this long without enough workers or replicas, or "+
+		"start if --min-nodes have joined", cli.AtLeast(time.Duration(0))).DefaultText("no limit")
 	g.Bool(&o.local, "local", "also start the workers on this machine")
 	o.devices.Bind(g)
 	flags.BindMixedNumerics(g, &cfg.AllowMixedNumerics)
@@ -435,7 +448,7 @@ func newCommand(cfg *coordinator.Config, o *options, log *cli.Log) (*cli.Command
 	g.Float(&cfg.Audit, "audit", "recompute a fraction `P` of micro-batches on a second worker, and evict workers "+
 		"with incorrect results", cli.Fraction)
 	g.Duration(&cfg.StepTimeout, "step-timeout", "limit the duration of an all-reduce, including the wait for the "+
-		"slowest worker",
+		"slowest worker, and of a hung model call",
 		cli.AtLeast(time.Second))
 
 	g = cmd.Group("Security")
@@ -508,11 +521,18 @@ func withRemedy(err error) error {
 	return err
 }
 
+// isFaulty reports whether this machine's disk or its connection to the other replicas has failed.
+func isFaulty(err error) bool {
+	faults := []error{coordinator.ErrDiskHung, coordinator.ErrNoLeader, syscall.ENOSPC, syscall.EIO, syscall.ESTALE}
+	return slices.ContainsFunc(faults, func(fault error) bool { return errors.Is(err, fault) })
+}
+
 // isPermanent reports whether the same command would fail again.
 func isPermanent(err error) bool {
 	_, failed := errors.AsType[*coordinator.FailedError](err)
 	_, unusable := errors.AsType[*coordinator.LoadError](err)
-	return failed || unusable || errors.Is(err, coordinator.ErrOtherCA)
+	gaveUp := errors.Is(err, coordinator.ErrGaveUp)
+	return failed || unusable || gaveUp || errors.Is(err, coordinator.ErrOtherCA)
 }
 
 // checkLocal verifies that the certificate suits local workers and the address that they dial.

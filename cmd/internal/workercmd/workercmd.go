@@ -9,10 +9,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
@@ -25,26 +28,10 @@ import (
 	"github.com/dptune/dpt/worker"
 )
 
-// New returns the dpt-worker command.
-func New() *cli.Command {
-	cmd := newCommand()
-	run := cmd.Run
-	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		err := run(ctx, std)
-		// Leaving the job on a signal is a successful shutdown.
-		if _, stopped := errors.AsType[*cli.Interrupted](err); stopped {
-			_, err = fmt.Fprintf(std.Err, "%s: %v\n", name, err)
-		}
-		return err
-	}
-	return cmd
-}
-
-// MainIfSubprocess runs a worker and exits if package localworkers started this process. Such a
-// worker exits with an error on a signal, so that its parent restarts it.
+// MainIfSubprocess runs a worker and exits if package localworkers started this process.
 func MainIfSubprocess() {
 	if len(os.Args) > 1 && os.Args[1] == localworkers.Command {
-		cmd := newCommand()
+		cmd := New()
 		cmd.CommandLineOnly = true
 		cli.Main(cmd, os.Args[2:])
 	}
@@ -59,6 +46,8 @@ type workerFlags struct {
 	listen, advertise  string
 	id                 string
 	modelDir, cacheDir string
+	waitTimeout        time.Duration
+	stopWaiting        func() bool // stopWaiting ends the limit on the waits before worker.Run.
 	cacheGB            float64
 	tokenFlags         flags.Token
 	token              *auth.Token // token is nil unless tokenFlags sets it.
@@ -68,7 +57,8 @@ type workerFlags struct {
 	log                cli.Log
 }
 
-func newCommand() *cli.Command {
+// New returns the dpt-worker command.
+func New() *cli.Command {
 	f := workerFlags{coord: []string{"127.0.0.1:7070"}, cacheDir: defaultCache(), cacheGB: 50, log: cli.DefaultLog()}
 	cmd := cli.NewCommand(name, "[flags]",
 		"Join a coordinator and compute gradients until its job finishes. Use the command that the "+
@@ -87,6 +77,8 @@ func newCommand() *cli.Command {
 		DefaultText("the listen address")
 	g.String(&f.id, "id", "identify this worker by the unique `NAME`", cli.NotEmpty).
 		DefaultText("host name, PID and a random suffix")
+	g.Duration(&f.waitTimeout, "wait-timeout", "give up after this long without a coordinator",
+		cli.AtLeast(time.Duration(0))).DefaultText("no limit")
 	f.security.Bind(cmd.Group("Security"))
 	f.monitor.Bind(cmd.Group("Monitoring"))
 	g = cmd.Group("Backbone")
@@ -104,26 +96,59 @@ func newCommand() *cli.Command {
 	}
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		options, err := f.engine.Options(cmd)
-		if err != nil {
-			return err
-		}
-
-		logger := f.log.Logger(std.Err)
-		if err := f.findCredentials(ctx, cmd, logger); err != nil {
-			return err
-		}
-		if err := f.check(cmd); err != nil {
-			return err
-		}
-
-		f.endpoints = flags.Endpoints(f.coord)
-		return f.withCredentials(ctx, logger, func(ctx context.Context, secure *auth.Transport) error {
-			return f.run(ctx, options, secure, logger)
+		ctx, giveUp := context.WithCancelCause(ctx)
+		defer giveUp(nil)
+		waiting := time.AfterFunc(cmp.Or(f.waitTimeout, math.MaxInt64), func() {
+			giveUp(fmt.Errorf("%w at %s for %v", worker.ErrNoCoordinator, strings.Join(f.coord, ","), f.waitTimeout))
 		})
+		defer waiting.Stop()
+		f.stopWaiting = waiting.Stop
+
+		return classify(ctx, f.start(ctx, cmd, std))
 	}
 
 	return cmd
+}
+
+// classify sets the exit code of a worker's error. Only the coordinator can tell that the job
+// cannot succeed, so every other failure is this machine's.
+func classify(ctx context.Context, err error) error {
+	if err == nil {
+		return nil
+	}
+	err = cmp.Or(context.Cause(ctx), err)
+	if _, stopped := errors.AsType[*cli.Interrupted](err); stopped {
+		return fmt.Errorf("left the job (%w); run the same command to rejoin", err)
+	}
+	if failure, ok := errors.AsType[*worker.PermanentError](err); ok && failure.Aborted {
+		return cli.Permanent(err)
+	}
+
+	if errors.Is(err, worker.ErrNoCoordinator) {
+		err = fmt.Errorf("%w; unless the job has ended, check --coord or raise --wait-timeout", err)
+	}
+	return &cli.FaultyError{Err: err}
+}
+
+// start obtains the worker's credentials and runs it.
+func (f *workerFlags) start(ctx context.Context, cmd *cli.Command, std cli.IO) error {
+	options, err := f.engine.Options(cmd)
+	if err != nil {
+		return err
+	}
+
+	logger := f.log.Logger(std.Err)
+	if err := f.findCredentials(ctx, cmd, logger); err != nil {
+		return err
+	}
+	if err := f.check(cmd); err != nil {
+		return err
+	}
+
+	f.endpoints = flags.Endpoints(f.coord)
+	return f.withCredentials(ctx, logger, func(ctx context.Context, secure *auth.Transport) error {
+		return f.run(ctx, options, secure, logger)
+	})
 }
 
 // check chooses the default listen address and validates the network flags.
@@ -160,6 +185,7 @@ func (f *workerFlags) run(
 		w := metrics.NewWorker()
 		port.Register(w)
 		port.AddCheck("worker", w.Ready)
+		port.SetLiveness(w.Alive)
 		observer = w
 	}
 
@@ -187,9 +213,10 @@ func (f *workerFlags) run(
 		return err
 	}
 
-	err = worker.Run(ctx, worker.Config{
+	f.stopWaiting()
+	return worker.Run(ctx, worker.Config{
 		Coordinators: f.coord, Endpoints: f.endpoints, ID: cmp.Or(f.id, newID()),
-		Listener: listener, Advertise: advertise, Model: f.modelDir,
+		Listener: listener, Advertise: advertise, Model: f.modelDir, WaitTimeout: f.waitTimeout,
 		Cache:   &download.Cache{Dir: f.cacheDir, Max: int64(f.cacheGB * 1e9), Logger: logger},
 		Options: options, Version: cli.Version(), Logger: logger, Observer: observer,
 		Credentials: worker.Credentials{
@@ -198,16 +225,6 @@ func (f *workerFlags) run(
 			AllReduceClient: secure.ForPeer(auth.Worker).ClientCredentials("the all-reduce peer", true),
 		},
 	})
-
-	var stopped *cli.Interrupted
-	if errors.As(err, &stopped) {
-		return fmt.Errorf("left the job (%w); run the same command to rejoin", err)
-	}
-	if _, permanent := errors.AsType[*worker.PermanentError](err); permanent {
-		return cli.Permanent(err)
-	}
-
-	return err
 }
 
 // defaultCache falls back to the temporary directory if the user has no home, as in a container.

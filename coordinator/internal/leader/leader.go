@@ -153,6 +153,7 @@ func (l *Leader) Done() <-chan struct{} { return l.closed }
 func (l *Leader) Run(ctx context.Context) error {
 	started := time.Now()
 	l.statusCache.Ticked.Store(&started)
+	l.statusCache.LastStep.Store(started)
 	ctx, stop := context.WithCancelCause(ctx)
 	waiterDone := make(chan struct{})
 	go func() {
@@ -212,8 +213,10 @@ func (l *Leader) Close(err error) {
 			w.End(JobFailedError(status.Failure))
 		case err == nil:
 			w.Send(FinishMessage(status.Step))
+		case errors.Is(err, ErrGaveUp):
+			w.Close(codes.Aborted, "%v", err)
 		case l.failed != nil:
-			w.Close(codes.Aborted, "the job failed: %v", err)
+			w.Close(codes.Unavailable, "the coordinator has stopped, and can be restarted: %v", err)
 		default:
 			w.Close(codes.Unavailable, "replica %s lost leadership after step %d", l.node.ID(), status.Step)
 		}
@@ -332,6 +335,7 @@ func (l *Leader) onTick() {
 
 	l.run.reviewGroup()
 	l.warnIfWaiting(now)
+	l.limitWait(now)
 	l.publishStatus(now)
 }
 
@@ -387,11 +391,13 @@ func (l *Leader) onApplied(a *proposal) {
 		l.run.onGeneration(b.GenerationStarted, a.group)
 	case *fsmpb.Entry_StepCommitted:
 		l.run.recovery.attempts = 0
+		l.run.waitingSince = time.Time{}
 		l.run.pace.reduceTimeouts = 0
 		l.run.commitPolicy.replications.Add(time.Since(a.proposed))
 		l.run.contributions.forget(ids.Step(b.StepCommitted.Step))
 	case *fsmpb.Entry_EvaluationCommitted:
 		l.run.eval = nil
+		l.run.waitingSince = time.Time{}
 		l.run.pace.lastStep = time.Now()
 	}
 }

@@ -27,6 +27,7 @@ type Options struct {
 	CommitEvery      int64
 	CommitWindow     int
 	HeartbeatTimeout time.Duration
+	WaitTimeout      time.Duration
 	StepTimeout      time.Duration
 	Audit            float64
 	AllReduce        string

@@ -206,6 +206,7 @@ func (l *Leader) rejectJob(q fsm.Queued, reason error) {
 // startRun makes j the current job and announces it to the workers.
 func (l *Leader) startRun(j *job.Handle) {
 	l.run = newRun(l.term, j)
+	l.statusCache.LastStep.Store(time.Now())
 	if !errors.Is(l.blocked[j.ID].reason, errIncompatible) { // Otherwise it takes a generation to unblock it.
 		l.unblock(j.ID)
 	}

@@ -42,12 +42,13 @@ type jobRun struct {
 	incompatibleSince time.Time // Zero unless too few workers are compatible.
 	tie               *tie      // Non-nil while waiting for a tie-breaker.
 
-	started    bool // A generation has run, so MinNodes workers suffice.
-	expected   int  // The previous leader's group size, until the first new generation.
-	forming    bool // GenerationStarted has been proposed.
-	finishing  bool // JobFinished has been proposed.
-	failing    bool // JobFailed has been proposed.
-	warnedIdle bool // The warning about idle workers has been logged.
+	waitingSince time.Time // Since when the job has been unable to train, or zero.
+	started      bool      // A generation has run or the wait has timed out, so MinNodes workers suffice.
+	expected     int       // The previous leader's group size, until the first new generation.
+	forming      bool      // GenerationStarted has been proposed.
+	finishing    bool      // JobFinished has been proposed.
+	failing      bool      // JobFailed has been proposed.
+	warnedIdle   bool      // The warning about idle workers has been logged.
 }
 
 // newRun initializes a run from the log. j is nil for the idle period between jobs.

@@ -7,12 +7,10 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/internal/statuscache"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/internal/format"
 )
 
 // emit publishes a cluster event. w is nil for events about a generation.
@@ -105,43 +103,6 @@ func (g *generation) recordComputed(e *fsmpb.StepCommitted, p *job.StepPlan) {
 	})
 }
 
-// mayReconnect reports whether workers of the previous leader are missing, but may still be looking
-// for this one. They notice the loss of a leader's machine only after the heartbeat timeout.
-func (jr *jobRun) mayReconnect(now time.Time) bool {
-	missing := jr.started && len(jr.workers.All()) < jr.expected
-	return missing && now.Before(jr.rejoinBy.Add(jr.cfg.HeartbeatTimeout))
-}
-
-// waitReason describes what the job is waiting for, or returns "".
-func (l *Leader) waitReason() string {
-	missing := l.run.requiredWorkers() - len(l.run.available())
-	switch {
-	case l.loading != "":
-		return "loading the next job's model and data"
-	case missing <= 0 && l.run.recovery.attempts > fewFailedGenerations:
-		return entry.TruncateReason(l.run.recovery.describe().Error())
-	case l.run.job == nil || l.run.gen != nil || missing <= 0:
-		return ""
-	case l.workers.Loading() >= missing:
-		return fmt.Sprintf("waiting for %s to load the model", format.Count(missing, "worker"))
-	case l.run.mayReconnect(time.Now()):
-		return fmt.Sprintf("waiting for %s to reconnect", format.Count(l.run.expected-len(l.run.available()), "worker"))
-	}
-
-	reason := fmt.Sprintf("waiting for %s; start one with dpt-worker --coord %s",
-		format.Count(missing, "worker"), l.cfg.WorkerArgs)
-	if rejections := l.run.describeRejections(); rejections != "" {
-		reason += "; rejected: " + rejections
-	}
-	return reason
-}
-
-const (
-	// The leader warns about missing workers after workersWait, and then every workersInterval.
-	workersWait     = 5 * time.Second
-	workersInterval = 30 * time.Second
-)
-
 // warnIfIdle logs, once per job, that a batch has too few micro-batches to occupy all workers.
 func (jr *jobRun) warnIfIdle(workers int) {
 	batch := jr.job.Spec.BatchSize
@@ -158,25 +119,4 @@ func (jr *jobRun) warnIfIdle(workers int) {
 	}
 	jr.logger.Warn("more workers than micro-batches, so some are spares; "+remedy,
 		"workers", workers, "micro_batches", microBatches)
-}
-
-// warnIfWaiting periodically logs that the job needs more workers.
-func (l *Leader) warnIfWaiting(now time.Time) {
-	need := l.run.requiredWorkers()
-	if l.run.job == nil || l.run.gen != nil || len(l.run.available()) >= need {
-		l.nextWarning = now.Add(workersWait)
-		return
-	}
-	if now.Before(l.nextWarning) {
-		return
-	}
-
-	l.nextWarning = now.Add(workersInterval)
-	if len(l.run.available())+l.workers.Loading() >= need {
-		l.logger.Info(l.waitReason())
-		return
-	}
-
-	l.logger.Warn("waiting for workers; start one with dpt-worker --coord "+l.cfg.WorkerArgs,
-		"ready", len(l.run.available()), "want", need, "step", l.committedStep())
 }

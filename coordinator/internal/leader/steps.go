@@ -260,6 +260,7 @@ func (jr *jobRun) completeStep(now time.Time, step *stepProgress) {
 
 	took := now.Sub(jr.pace.lastStep)
 	jr.pace.lastStep = now
+	jr.statusCache.LastStep.Store(now)
 	jr.pace.lastReduce = step.reduceTime()
 	agreed := cmp.Or(step.uploader, step.ranks[0]).report // Only the uploader's report has the state.
 	e := &fsmpb.StepCommitted{

@@ -161,10 +161,10 @@ func (jr *jobRun) discardEarlyFailure(w *tracker.Worker, f *coordpb.Failure) {
 }
 
 // block stops a job whose workers disagree without a culprit. A queued job lets the others run and
-// is tried again later. A standalone job stops its replica, and can be resumed.
+// is tried again later. A standalone job gives up, and can be resumed.
 func (jr *jobRun) block(format string, args ...any) {
 	if !jr.cfg.Queue {
-		jr.fail(format, args...)
+		jr.fail("%w: %w", ErrGaveUp, fmt.Errorf(format, args...))
 		return
 	}
 	jr.unavailable = fmt.Errorf(format, args...)

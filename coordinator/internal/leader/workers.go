@@ -26,7 +26,7 @@ func (l *Leader) onHello(w *tracker.Worker) {
 	if previous != nil {
 		// The worker reconnected before its old stream timed out.
 		l.run.drop(previous, errors.New("reconnected"))
-		previous.Close(codes.Aborted, "worker %s reconnected", previous.ID)
+		previous.Close(codes.FailedPrecondition, "worker %s reconnected", previous.ID)
 	}
 
 	l.workers.Add(w)

@@ -3,6 +3,7 @@ package leader
 import (
 	"bytes"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -216,4 +217,40 @@ func TestUnreadableOutputsBlockJob(t *testing.T) {
 	l.onLoaded(q.ID, j, nil)
 	require.Error(t, l.blocked[j.ID].reason)
 	assert.LessOrEqual(t, l.inFlight, 0)
+}
+
+func TestWaitTimeout(t *testing.T) {
+	for name, test := range map[string]struct {
+		workers int // The ready workers, of which two are required.
+		loading bool
+		failed  int // The consecutive generations that have failed.
+		waited  time.Duration
+		want    error
+	}{
+		"no workers yet":           {waited: 59 * time.Minute},
+		"no workers":               {waited: time.Hour, want: ErrGaveUp},
+		"too few workers":          {workers: 1, waited: time.Hour, want: ErrGaveUp},
+		"a worker is loading":      {workers: 1, loading: true, waited: time.Hour},
+		"one generation failed":    {workers: 2, failed: 1, waited: time.Hour},
+		"generations keep failing": {workers: 2, failed: 9, waited: time.Hour, want: ErrGaveUp},
+	} {
+		t.Run(name, func(t *testing.T) {
+			j := fleetJob(t, 2)
+			f := emptyFleet(t, j, fleetNode(t, j), 2)
+			f.leader.cfg.WaitTimeout = time.Hour
+			start := time.Now()
+			f.leader.run.recovery = recovery{attempts: test.failed, reason: io.EOF, notBefore: start.Add(time.Hour)}
+			for i := range test.workers {
+				f.connect(i, f.ready("n"))
+			}
+			if test.loading {
+				f.connect(test.workers, &coordpb.Ready{JobId: "an earlier job", Engine: "e", Numerics: "n"})
+			}
+
+			f.leader.limitWait(start)
+			f.leader.limitWait(start.Add(test.waited))
+			assert.ErrorIs(t, f.leader.failed, test.want)
+			assert.True(t, f.leader.run.isRunning(), "the job must remain resumable")
+		})
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
@@ -19,6 +20,17 @@ import (
 
 // errCorrupt is wrapped by every error about corrupt data on disk.
 var errCorrupt = errors.New("corrupt")
+
+// ErrDiskHung reports that a write has not returned in time.
+var ErrDiskHung = errors.New("the disk has not responded")
+
+const (
+	// DiskTimeout is how long a write may block before its replica stops.
+	DiskTimeout = 5 * time.Minute
+	// leaderDiskTimeout replaces it while other replicas could lead instead. raft sends heartbeats
+	// without touching the disk, so they would never start an election.
+	leaderDiskTimeout = 15 * time.Second
+)
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -35,12 +47,19 @@ type checkedLog struct {
 	running atomic.Bool // running is set once raft's goroutines are the callers.
 	// truncated, if not nil, is called after the entries from an index on have been removed.
 	truncated func(from uint64)
+	// leadsOthers reports whether this replica leads and has peers. It is valid once running is set.
+	leadsOthers func() bool
 
 	mu     sync.Mutex
 	broken error // broken is the first fatal error. It is guarded by mu.
 }
 
-func (l *checkedLog) close() error { return l.store.Close() }
+func (l *checkedLog) close() error {
+	if errors.Is(l.err(), ErrDiskHung) {
+		return nil // Closing would wait for the write.
+	}
+	return l.store.Close()
+}
 
 // setBroken rejects all later writes and stops the replica.
 func (l *checkedLog) setBroken(err error) {
@@ -87,12 +106,32 @@ func (l *checkedLog) write(what string, f func() error) error {
 	if err := l.err(); err != nil {
 		return err
 	}
-	if err := l.guard(f); err != nil {
+	if err := l.await(f); err != nil {
 		err = fmt.Errorf("raft log %s: write %s: %w", l.path, what, err)
 		l.setBroken(err)
 		return err
 	}
 	return nil
+}
+
+// await runs a write, and abandons it if it hangs. It counts ticks instead of reading the clock, so
+// that the time for which the process is suspended does not count.
+func (l *checkedLog) await(write func() error) error {
+	result := make(chan error, 1)
+	go func() { result <- l.guard(write) }()
+
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
+	for waited := time.Second; ; waited += time.Second {
+		select {
+		case err := <-result:
+			return err
+		case <-ticker.C:
+		}
+		if waited >= DiskTimeout || waited >= leaderDiskTimeout && l.running.Load() && l.leadsOthers() {
+			return fmt.Errorf("%w for %v; check the volume, and restart this replica", ErrDiskHung, waited)
+		}
+	}
 }
 
 // entrySum returns the checksum of an entry's index, term, type and data.

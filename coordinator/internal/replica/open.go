@@ -132,6 +132,7 @@ func Open(
 	}
 
 	n.log.truncated = n.machine.discardFrom
+	n.log.leadsOthers = func() bool { return !n.Alone() && n.IsLeader() }
 	n.joiner = joiner{node: n, entering: make(chan struct{}, 1)}
 	n.membership.node = n
 	n.monitor.node = n

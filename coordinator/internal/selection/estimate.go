@@ -119,11 +119,15 @@ func median[T any](values []T, compare func(a, b T) int) (middle T) {
 // calibrate describes the candidates, which begin with the members, and reconciles the members'
 // links with the observed time of their all-reduce. workers is nil if links must be measured first,
 // and stale then names any whose measurements are out of date.
-func (s *Selector) calibrate(now time.Time, candidates []*tracker.Worker) (
-	workers []steptime.Worker, stale []*tracker.Worker,
-) {
+func (s *Selector) calibrate(candidates []*tracker.Worker) (workers []steptime.Worker, stale []*tracker.Worker) {
 	g := &s.current
-	isAwaited := func(w *tracker.Worker) bool { return w.LinkPending(g.peers) && !(g.degraded && w.LinkOverdue(now)) }
+	isAwaited := func(w *tracker.Worker) bool {
+		// During slow steps, one measurement suffices. So does an overdue one, if the previous review
+		// could not add another with a different peer.
+		_, measured := w.Link(g.peers)
+		suffices := g.degraded && (measured || w.LinkOverdue(g.reviewedAt))
+		return w.LinkPending(g.peers) && !suffices
+	}
 	if slices.ContainsFunc(g.Members, isAwaited) {
 		return nil, nil
 	}
@@ -132,11 +136,16 @@ func (s *Selector) calibrate(now time.Time, candidates []*tracker.Worker) (
 		return workers, nil
 	}
 
-	// A slow link takes several steps to measure. Until then, it is assumed to explain the all-reduce.
 	observed := max(slices.Min(g.reduces), time.Microsecond) // The fastest one waited least for slow members.
+	credible := observed                                     // The longest all-reduce that the links may predict.
+	if g.degraded {
+		credible = max(observed, g.lastWait) // The member with the slow link waits least in the all-reduce.
+	}
+
+	// A slow link takes several steps to measure. Until then, it is assumed to explain the all-reduce.
 	for i, w := range g.Members {
 		if _, measured := w.Link(g.peers); !measured && g.degraded {
-			bandwidth := steptime.AllReduceBytes(s.cfg.Parameters, len(g.Members)) / observed.Seconds()
+			bandwidth := steptime.AllReduceBytes(s.cfg.Parameters, len(g.Members)) / credible.Seconds()
 			workers[i].Link = steptime.Link{Up: bandwidth, Down: bandwidth}
 		}
 	}
@@ -168,7 +177,7 @@ func (s *Selector) calibrate(now time.Time, candidates []*tracker.Worker) (
 	}
 
 	// If it is faster, the measurements were disturbed, and must not cost a worker its place.
-	factor := float64(observed) / float64(s.predictAllReduce(workers))
+	factor := float64(credible) / float64(s.predictAllReduce(workers))
 	if factor < 1 {
 		for i := range g.Members {
 			link := &workers[i].Link

@@ -88,9 +88,11 @@ type runningGroup struct {
 	peers      tracker.Peers // The set of members.
 	steps      int           // The number of steps completed.
 	unreviewed int           // Those that no review has followed.
-	ending     bool          // A review has decided to replace the group.
+	reviewedAt time.Time
+	ending     bool // A review has decided to replace the group.
 
 	reduces     recentTimes     // The durations of the latest all-reduces.
+	lastWait    time.Duration   // The part of the latest step that was not computation.
 	remeasureAt int             // The step from which the members' links may be measured again.
 	slowReduce  time.Duration   // The all-reduce time for which they were last measured again.
 	degraded    bool            // Those measurements are in progress.
@@ -223,6 +225,7 @@ func (s *Selector) Review(in Input) (d Decision) {
 		s.current.ending = d.Regroup != ""
 	}
 	s.addDueMeasurements(in, &d.Measure)
+	s.current.reviewedAt = in.Now
 	return d
 }
 
@@ -248,7 +251,7 @@ func (s *Selector) compare(in Input) Decision {
 	if !hasNews {
 		return Decision{}
 	}
-	workers, stale := s.calibrate(in.Now, candidates)
+	workers, stale := s.calibrate(candidates)
 	if workers == nil {
 		return Decision{Measure: Measurements{Stale: stale}}
 	}
@@ -297,7 +300,7 @@ func (s *Selector) whyPreferred(next *Group) string {
 	switch {
 	case len(next.Members) > len(g.Members):
 		return "a spare is joining, because it does not slow the step"
-	case len(next.Members) < len(g.Members) && slices.ContainsFunc(leaving, (*tracker.Worker).IsIdle):
+	case slices.ContainsFunc(leaving, (*tracker.Worker).IsIdle):
 		return "a member has no work"
 	case len(leaving) == 0 && next.Algorithm == steptime.Ring && g.Algorithm != steptime.Ring:
 		return "the ring all-reduce has become about as fast as the direct one"

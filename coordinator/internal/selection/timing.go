@@ -27,6 +27,7 @@ func (s *Selector) RecordStep(tokens int, took Timing) {
 	g := &s.current
 	g.steps++
 	g.unreviewed++
+	g.lastWait = took.Step - took.Compute
 	g.reduces.add(took.AllReduce)
 
 	s.timing.steps++
@@ -80,7 +81,7 @@ func RoundTime(d time.Duration) time.Duration {
 }
 
 // recentTimes holds the latest durations of something: at least two, and at most eight or as many
-// as take a second.
+// as take half a second.
 type recentTimes []time.Duration
 
 func (r recentTimes) isFull() bool {
@@ -88,7 +89,7 @@ func (r recentTimes) isFull() bool {
 	for _, d := range r {
 		sum += d
 	}
-	return len(r) >= 8 || len(r) >= 2 && sum >= time.Second
+	return len(r) >= 8 || len(r) >= 2 && sum >= time.Second/2
 }
 
 func (r *recentTimes) add(d time.Duration) {

@@ -322,7 +322,15 @@ func (srv *Server) jobs(evaluations bool, wanted func(id, name string) bool) (li
 				j.Seconds += step.Seconds
 			}
 
-			j.SecondsLeft = secondsLeft(m, uncommitted)
+			if recent := m.Recent(); len(recent) > 0 {
+				stepTime := time.Duration(recent[len(recent)-1].Seconds * float64(time.Second))
+				j.SecondsSinceStep = srv.opts.Status.StaleFor(stepTime).Seconds()
+			}
+			cluster, _ := srv.opts.Status.Read(math.MaxInt64)
+			evaluating := cluster.GetEvaluation() != nil && cluster.Generation != 0
+			if j.SecondsSinceStep == 0 || evaluating {
+				j.SecondsLeft = secondsLeft(m, uncommitted)
+			}
 			addEvaluations(j, m.Evaluations(), evaluations)
 			list = append(list, j)
 		}

@@ -220,11 +220,11 @@ func (s *sessions) write(ctx context.Context, stream coordpb.Coordinator_Session
 				return err
 			}
 		case <-beat.C:
-			if err := stream.Send(heartbeatMessage()); err != nil {
-				return err
-			}
 			if self.id == "" {
 				continue // The first message must be the leader's.
+			}
+			if err := stream.Send(heartbeatMessage()); err != nil {
+				return err
 			}
 			if err := updates.send(stream); err != nil {
 				return err

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/atomictime"
 )
 
 // maxEvents is the number of recent events that the cache retains.
@@ -24,6 +25,8 @@ type Cache struct {
 	Blocked sync.Map
 	// Ticked is when the event loop started or last handled its timer, or nil if it is not running.
 	Ticked atomic.Pointer[time.Time]
+	// LastStep is when the latest step was computed, or when this leader took over the job.
+	LastStep atomictime.Time
 	// Computed is nil unless a generation has computed steps between commits.
 	Computed atomic.Pointer[Computed]
 
@@ -46,6 +49,19 @@ func (c *Cache) Uncommitted(job string, committed int64) []*coordpb.JobStep {
 	}
 	i := sort.Search(len(computed.Steps), func(i int) bool { return computed.Steps[i].Step > committed })
 	return computed.Steps[i:]
+}
+
+// The speed of a step is stale after staleFactor times its duration, and at least after minStale.
+const staleFactor, minStale = 3, 10 * time.Second
+
+// StaleFor returns the time since the latest step, which took stepTime, or 0 if its speed is still
+// current. It does not depend on the event loop, which may be blocked.
+func (c *Cache) StaleFor(stepTime time.Duration) time.Duration {
+	last := c.LastStep.Load()
+	if since := time.Since(last); !last.IsZero() && since > max(minStale, staleFactor*stepTime) {
+		return since.Round(time.Second)
+	}
+	return 0
 }
 
 // SetCluster replaces the cluster status.

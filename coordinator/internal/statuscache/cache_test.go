@@ -2,6 +2,8 @@ package statuscache
 
 import (
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -24,4 +26,20 @@ func TestCacheKeepsEventsInOrder(t *testing.T) {
 	_, rest := c.Read(all[maxEvents-3].Time)
 	require.Len(t, rest, 2)
 	assert.Same(t, all[maxEvents-1], rest[1])
+}
+
+func TestStaleFor(t *testing.T) {
+	for _, test := range []struct{ step, waited, want time.Duration }{
+		{time.Millisecond, 10 * time.Second, 0},
+		{time.Millisecond, 11 * time.Second, 11 * time.Second},
+		{time.Minute, 3 * time.Minute, 0},
+		{time.Minute, 4 * time.Minute, 4 * time.Minute},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var c Cache
+			c.LastStep.Store(time.Now())
+			time.Sleep(test.waited)
+			assert.Equalf(t, test.want, c.StaleFor(test.step), "%+v", test)
+		})
+	}
 }

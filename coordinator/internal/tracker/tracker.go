@@ -48,6 +48,18 @@ func (t *Tracker) Loading() (n int) {
 	return n
 }
 
+// AnyJoining reports whether a worker that connected before the given time is still loading the
+// model or being probed for the first time.
+func (t *Tracker) AnyJoining(connectedBefore time.Time) bool {
+	for _, w := range t.workers {
+		joining := w.state == Loading || w.state == Probing && w.strikes == 0
+		if joining && w.connectedAt.Before(connectedBefore) {
+			return true
+		}
+	}
+	return false
+}
+
 // IsReady reports whether the worker with the given ID is connected and admitted.
 func (t *Tracker) IsReady(id string) bool { return t.workers[id] != nil && t.workers[id].IsReady() }
 

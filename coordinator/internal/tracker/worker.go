@@ -41,13 +41,14 @@ type Worker struct {
 	Uploads Uploads
 	links
 
-	state     State    // Quarantined is never stored; it is derived from quarantinedUntil.
-	reason    string   // Why the worker is incompatible or unreachable.
-	probe     *probe   // Non-nil in state Probing.
-	abandoned Workload // Valid in state Suspended.
-	readyAt   time.Time
-	steps     int
-	lag       time.Duration // Moving average of the delay behind the fastest worker.
+	state       State    // Quarantined is never stored; it is derived from quarantinedUntil.
+	reason      string   // Why the worker is incompatible or unreachable.
+	probe       *probe   // Non-nil in state Probing.
+	abandoned   Workload // Valid in state Suspended.
+	connectedAt time.Time
+	readyAt     time.Time
+	steps       int
+	lag         time.Duration // Moving average of the delay behind the fastest worker.
 
 	quarantinedUntil time.Time
 	strikes          int             // Recent suspensions and failures.
@@ -61,9 +62,10 @@ func NewWorker(h *coordpb.Hello, end context.CancelCauseFunc) *Worker {
 		ID: h.WorkerId, requestedID: h.WorkerId, Host: h.Host, Version: h.Version, Addr: h.Addr,
 		Outbox:      make(chan *coordpb.CoordinatorMessage, outboxSize),
 		End:         end,
+		connectedAt: time.Now(),
 		failedPeers: map[string]bool{},
 	}
-	w.Touch(time.Now())
+	w.Touch(w.connectedAt)
 	return w
 }
 

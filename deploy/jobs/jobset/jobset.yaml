@@ -62,6 +62,7 @@ spec:
                     - --eval-every=20
                     - --max-target-length=8
                     - --out=/run/dpt/out
+                    - --wait-timeout=10m
                     - --http=0.0.0.0:9090
                     - --http-plain
                     - --log-format=json
@@ -97,13 +98,14 @@ spec:
         spec:
           parallelism: 2
           completions: 2
-          backoffLimit: 20
+          # Only the coordinator gives up. docs/how-to/operations.md lists the exit codes.
+          backoffLimit: 2147483647
           podFailurePolicy:
             rules:
               - action: FailJob
                 onExitCodes:
                   operator: In
-                  values: [2, 3]
+                  values: [3]
               - action: Ignore
                 onPodConditions:
                   - type: DisruptionTarget
@@ -142,6 +144,7 @@ spec:
                   args:
                     - --coord=dpt-set-coordinator-0-0.dpt-set:7070
                     - --listen=0.0.0.0:7072
+                    - --wait-timeout=10m
                     - --http=0.0.0.0:9090
                     - --http-plain
                     - --log-format=json

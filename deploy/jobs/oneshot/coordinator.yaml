@@ -81,6 +81,7 @@ spec:
             - --eval-every=20
             - --max-target-length=8
             - --out=/run/dpt/out
+            - --wait-timeout=10m
             - --http=0.0.0.0:9090
             - --http-plain
             - --log-format=json

@@ -7,18 +7,29 @@ metadata:
     app.kubernetes.io/instance: dpt-run
     app.kubernetes.io/component: worker
 spec:
-  # Without a completion count, the Job finishes when the workers exit at the end of training.
+  completionMode: Indexed
+  completions: 2
   parallelism: 2
-  backoffLimit: 20
+  # A worker that keeps failing is given up, and the others continue.
+  backoffLimitPerIndex: 3
+  # A worker exits with 0 only if the job is done, so no other pod needs to start or finish.
+  successPolicy:
+    rules:
+      - succeededCount: 1
+  # docs/how-to/operations.md lists the exit codes.
   podFailurePolicy:
     rules:
       - action: FailJob
         onExitCodes:
           operator: In
-          values: [2, 3]
+          values: [3]
       - action: Ignore
         onPodConditions:
           - type: DisruptionTarget
+      - action: Ignore
+        onExitCodes:
+          operator: In
+          values: [1]
   template:
     metadata:
       labels:
@@ -54,6 +65,7 @@ spec:
           args:
             - --coord=dpt-run:7070
             - --listen=0.0.0.0:7072
+            - --wait-timeout=10m
             - --http=0.0.0.0:9090
             - --http-plain
             - --log-format=json

@@ -22,6 +22,8 @@ type trafficObserver struct {
 
 func (*trafficObserver) Joined(bool) {}
 
+func (*trafficObserver) Stalled(error) {}
+
 func (o *trafficObserver) Step(s worker.StepStats) {
 	o.sent.Store(s.Sent)
 	o.algorithm.Store(s.Algorithm)

@@ -40,7 +40,7 @@ func TestGPUWithoutDriver(t *testing.T) {
 	assert.Contains(t, cpu.stderr.String(), "(auto: no NVIDIA driver)")
 
 	w := start(t, "dpt-worker", "--gpu", "0")
-	w.mustEnd(1)
+	w.mustEnd(4)
 	assert.Contains(t, w.stderr.String(), "found no NVIDIA driver")
 }
 
@@ -48,7 +48,7 @@ func TestGPUWithoutDriver(t *testing.T) {
 func TestGPUMissing(t *testing.T) {
 	emulated.Use(t, emulated.Setting{Name: emulated.Devices, Value: "2"})
 	w := start(t, "dpt-worker", "--gpu", "3")
-	w.mustEnd(1)
+	w.mustEnd(4)
 	assert.Contains(t, w.stderr.String(), "GPU 3: this machine has 2 GPUs")
 }
 
@@ -56,7 +56,7 @@ func TestGPUMissing(t *testing.T) {
 func TestGPUUnsupportedDType(t *testing.T) {
 	emulated.Use(t, emulated.Setting{Name: emulated.Capability, Value: "75"})
 	w := start(t, "dpt-worker", "--gpu", "0", "--dtype", "bf16")
-	w.mustEnd(1)
+	w.mustEnd(4)
 	assert.Contains(t, w.stderr.String(), "use dtype f32")
 }
 
@@ -64,7 +64,7 @@ func TestGPUUnsupportedDType(t *testing.T) {
 func TestGPUFaultyKernel(t *testing.T) {
 	emulated.Use(t, emulated.Setting{Name: emulated.DisabledKernel, Value: "attention_keys_bf16_32"})
 	p := start(t, "dpt-coord", smallJob(filepath.Join(t.TempDir(), "run"), "--local", "--gpus", "1")...)
-	p.mustEnd(1)
+	p.mustEnd(4)
 	log := p.stderr.String()
 	assert.Contains(t, log, "AttentionBackward differs from the CPU")
 	assert.NotContains(t, log, "downloading", "want the failed op and no download in the log")

@@ -76,7 +76,7 @@ func TestJoinSurvivesFailover(t *testing.T) {
 	require.NoError(t, killed.Process.Kill())
 	killed.wait()
 	rejected := startIn(t, remote, "dpt-worker", "--coord", all, "--token", revoked)
-	rejected.mustEnd(3)
+	rejected.mustEnd(4)
 	got := rejected.stderr.String()
 	assert.Containsf(t, got, "was revoked", "a worker with a revoked token printed %q", got)
 

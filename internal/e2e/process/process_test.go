@@ -357,7 +357,7 @@ func TestUsageErrors(t *testing.T) {
 			"nowhere.safetensors"},
 		{"unlabeled split", "dpt-coord", []string{"--listen", "127.0.0.1:0", "--eval-split", "test"}, 2,
 			"--eval-split test"},
-		{"GPU without CUDA", "dpt-worker", []string{"--gpu", "0"}, 1, "gpu 0: this build has no CUDA engine"},
+		{"GPU without CUDA", "dpt-worker", []string{"--gpu", "0"}, 4, "gpu 0: this build has no CUDA engine"},
 		{"GPUs for the workers of others", "dpt-coord", []string{"--gpus", "2"}, 2,
 			"--gpus applies only to local workers; pass --gpu N to each dpt-worker"},
 		{"workers without a GPU", "dpt-coord", []string{"--local", "--gpus", "2", "--nodes", "3"}, 2,

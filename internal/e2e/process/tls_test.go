@@ -59,7 +59,7 @@ func TestTLS(t *testing.T) {
 		"without TLS": {[]string{"--insecure"}, "requires TLS; configure a certificate, key and CA"},
 	} {
 		w := start(t, "dpt-worker", append(refused.args, "--coord", addr, "--quiet")...)
-		w.mustEnd(3)
+		w.mustEnd(4)
 		got := w.stderr.String()
 		assert.Truef(t, strings.HasPrefix(got, "dpt-worker: coordinator "+addr), "%s: the worker printed %q", name, got)
 		assert.Contains(t, got, refused.says, name)

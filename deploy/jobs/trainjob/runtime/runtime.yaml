@@ -61,6 +61,7 @@ spec:
                         - --nodes=2
                         - --min-nodes=1
                         - --out=/run/dpt/$(RUN)
+                        - --wait-timeout=10m
                         - --http=0.0.0.0:9090
                         - --http-plain
                         - --log-format=json
@@ -104,13 +105,14 @@ spec:
             spec:
               parallelism: 2
               completions: 2
-              backoffLimit: 20
+              # Only the coordinator gives up. docs/how-to/operations.md lists the exit codes.
+              backoffLimit: 2147483647
               podFailurePolicy:
                 rules:
                   - action: FailJob
                     onExitCodes:
                       operator: In
-                      values: [2, 3]
+                      values: [3]
                   - action: Ignore
                     onPodConditions:
                       - type: DisruptionTarget
@@ -140,6 +142,7 @@ spec:
                       args:
                         - --coord=$(RUN)-node-0-0.$(RUN):7070
                         - --listen=0.0.0.0:7072
+                        - --wait-timeout=10m
                         - --http=0.0.0.0:9090
                         - --http-plain
                         - --log-format=json

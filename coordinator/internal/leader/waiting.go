@@ -1,0 +1,108 @@
+package leader
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/dptune/dpt/coordinator/internal/entry"
+	"github.com/dptune/dpt/internal/format"
+)
+
+// This file reports and limits the time for which a job waits for workers.
+
+// mayReconnect reports whether workers of the previous leader are missing, but may still be looking
+// for this one. They notice the loss of a leader's machine only after the heartbeat timeout.
+func (jr *jobRun) mayReconnect(now time.Time) bool {
+	missing := jr.started && len(jr.workers.All()) < jr.expected
+	return missing && now.Before(jr.rejoinBy.Add(jr.cfg.HeartbeatTimeout))
+}
+
+// waitReason describes what the job is waiting for, or returns "".
+func (l *Leader) waitReason() string {
+	missing := l.run.requiredWorkers() - len(l.run.available())
+	switch {
+	case l.loading != "":
+		return "loading the next job's model and data"
+	case missing <= 0 && l.run.recovery.attempts > fewFailedGenerations:
+		return entry.TruncateReason(l.run.recovery.describe().Error())
+	case l.run.job == nil || l.run.gen != nil || missing <= 0:
+		return ""
+	case l.workers.Loading() >= missing:
+		return fmt.Sprintf("waiting for %s to load the model", format.Count(missing, "worker"))
+	case l.run.mayReconnect(time.Now()):
+		return fmt.Sprintf("waiting for %s to reconnect", format.Count(l.run.expected-len(l.run.available()), "worker"))
+	}
+
+	reason := fmt.Sprintf("waiting for %s; start one with dpt-worker --coord %s",
+		format.Count(missing, "worker"), l.cfg.WorkerArgs)
+	if rejections := l.run.describeRejections(); rejections != "" {
+		reason += "; rejected: " + rejections
+	}
+	return reason
+}
+
+const (
+	// The leader warns about missing workers after workersWait, and then every workersInterval.
+	workersWait     = 5 * time.Second
+	workersInterval = 30 * time.Second
+)
+
+// warnIfWaiting periodically logs that the job needs more workers.
+func (l *Leader) warnIfWaiting(now time.Time) {
+	need := l.run.requiredWorkers()
+	if l.run.job == nil || l.run.gen != nil || len(l.run.available()) >= need {
+		l.nextWarning = now.Add(workersWait)
+		return
+	}
+	if now.Before(l.nextWarning) {
+		return
+	}
+
+	l.nextWarning = now.Add(workersInterval)
+	if len(l.run.available())+l.workers.Loading() >= need {
+		l.logger.Info(l.waitReason())
+		return
+	}
+
+	l.logger.Warn("waiting for workers; start one with dpt-worker --coord "+l.cfg.WorkerArgs,
+		"ready", len(l.run.available()), "want", need, "step", l.committedStep())
+}
+
+// ErrGaveUp reports that a standalone job cannot train with the workers that it has.
+var ErrGaveUp = errors.New("the coordinator gave up")
+
+// limitWait ends a wait that has lasted WaitTimeout. The job starts with fewer workers than
+// requested if it can, and gives up otherwise. Generations that keep failing count as waiting.
+func (l *Leader) limitWait(now time.Time) {
+	jr := l.run
+	failing := jr.recovery.attempts > fewFailedGenerations
+	if jr.gen != nil && !failing {
+		jr.waitingSince = time.Time{}
+	}
+	if jr.gen != nil || l.cfg.WaitTimeout == 0 || l.inFlight > 0 {
+		return
+	}
+
+	jr.waitingSince = cmp.Or(jr.waitingSince, now)
+	deadline := jr.waitingSince.Add(l.cfg.WaitTimeout)
+	available := len(jr.available())
+	_, _, blob := jr.workerState()
+	switch {
+	case now.Before(deadline):
+	case available < l.cfg.MinNodes:
+		// A worker that connected in time may finish loading the model, which has its own limit.
+		if !l.workers.AnyJoining(deadline) {
+			jr.fail("%w after %v: %s", ErrGaveUp, l.cfg.WaitTimeout, l.waitReason())
+		}
+	case failing:
+		jr.fail("%w after %v: %w", ErrGaveUp, l.cfg.WaitTimeout, jr.recovery.describe())
+	case available < jr.requiredWorkers():
+		l.logger.Warn("starting with fewer workers than requested; the others may join later",
+			"ready", available, "want", l.cfg.Nodes, "waited", l.cfg.WaitTimeout)
+		jr.started = true
+	case !l.blobs.Has(blob):
+		jr.fail("%w after %v: no replica has sent the trainer state", ErrGaveUp, l.cfg.WaitTimeout)
+	}
+}

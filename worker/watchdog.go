@@ -1,0 +1,96 @@
+package worker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+)
+
+// ErrHung reports that a call of the model has stopped making progress.
+var ErrHung = errors.New("the model has made no progress")
+
+const (
+	// watchInterval is the unit in which the watchdog counts. It counts ticks instead of reading the
+	// clock, so that the time for which the process is suspended does not count.
+	watchInterval = time.Second
+	// A pass has hung if it begins no layer for the job's step timeout, but at least for minHangTimeout
+	// and for hangFactor times the slowest layer so far.
+	minHangTimeout, hangFactor = time.Minute, 10
+	// loadTimeout bounds loading and closing a model, which report no progress.
+	loadTimeout = time.Hour
+)
+
+// watchdog detects a model call that has hung, for example in a GPU's driver. It is safe for
+// concurrent use, but watches one call at a time. The zero value watches none.
+type watchdog struct {
+	mu      sync.Mutex
+	timeout time.Duration // The limit of the current call, or 0 between calls.
+	silent  time.Duration // The time since that call last made progress.
+	slowest time.Duration // The longest time that a layer has taken.
+}
+
+// watch begins a call. The caller must call end when it returns.
+func (d *watchdog) watch(timeout time.Duration) (end func()) {
+	d.reset(max(timeout, minHangTimeout))
+	return func() { d.reset(0) }
+}
+
+func (d *watchdog) reset(timeout time.Duration) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.timeout = timeout
+	d.silent = 0
+}
+
+// progress records that a layer begins.
+func (d *watchdog) progress() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.slowest = max(d.slowest, d.silent)
+	d.silent = 0
+}
+
+func (d *watchdog) tick() (silent, limit time.Duration) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.timeout > 0 {
+		d.silent += watchInterval
+	}
+	return d.silent, max(d.timeout, hangFactor*d.slowest)
+}
+
+// guard returns the result of run, unless a call hangs. Such a call cannot be interrupted, so guard
+// then cancels run, allows it time to leave the job, and abandons its goroutine. onStall receives
+// an error from half of the limit on, and nil otherwise.
+func (d *watchdog) guard(ctx context.Context, run func(context.Context) error, onStall func(error)) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	result := make(chan error, 1)
+	go func() { result <- run(ctx) }()
+
+	ticker := time.NewTicker(watchInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case err := <-result:
+			return err
+		case <-ticker.C:
+		}
+
+		silent, limit := d.tick()
+		var stalled error
+		if silent > limit/2 {
+			stalled = fmt.Errorf("%w for %v; check this machine's GPU, memory and disk, or raise the "+
+				"coordinator's step timeout", ErrHung, silent)
+		}
+		onStall(stalled)
+
+		if silent > limit {
+			cancel(stalled)
+			time.Sleep(leaveGrace)
+			return &PermanentError{Err: stalled}
+		}
+	}
+}
