@@ -81,7 +81,8 @@ type Config struct {
 
 	// CommitEvery is the number of steps per commit, which large states increase. It defaults to 1.
 	CommitEvery int64
-	// CommitWindow is the number of steps that workers may run ahead of the commit.
+	// CommitWindow limits the steps that workers may run ahead of the commit. Within it, the leader
+	// allows as many as hide the time of a commit. The command line uses [MaxCommitWindow].
 	CommitWindow int
 	// AllReduce is the algorithm with which workers sum their gradients, one of
 	// [AllReduceAlgorithms]. It defaults to "auto".
@@ -130,6 +131,9 @@ const (
 	DefaultHeartbeatTimeout = 5 * time.Second
 	DefaultStepTimeout      = 10 * time.Minute
 )
+
+// MaxCommitWindow is the largest useful Config.CommitWindow.
+const MaxCommitWindow = 16
 
 // setDefaults replaces zero values with their defaults and validates the result.
 func (c *Config) setDefaults() error {

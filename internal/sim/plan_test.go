@@ -233,6 +233,11 @@ func PlanOf(seed uint64) Plan {
 		p.OutboundOnly = pick(r, [][]string{{"w1"}, {"w2"}, {"w2", "w3"}, p.workers()})
 	}
 
+	if r := seededRand(seed, "group commits"); r.IntN(5) == 0 {
+		p.CommitWindow = coordinator.MaxCommitWindow
+		p.SlowSync = 300 * time.Millisecond
+	}
+
 	p.addSpares(seededRand(seed, "spares"))
 	p.addNarrowLink(seededRand(seed, "narrow link"))
 	p.addHangs(seededRand(seed, "hangs"))

@@ -36,6 +36,7 @@ type site struct {
 	seed                  uint64
 	workers, batch, steps int
 	promptLength          int // It defaults to smallPrompt.
+	slowSync              time.Duration
 	roundTrip             time.Duration
 	bandwidth             bandwidth // The bandwidth of each worker.
 	blobs, evaluate       bool
@@ -101,7 +102,8 @@ func (s site) run(t *testing.T) *siteRun {
 		evaluations: map[string]int{}, uploads: map[string]int{},
 	}
 	plan := Plan{
-		Seed: s.seed, Replicas: max(1, s.replicas), Workers: s.workers, CommitEvery: 1, CommitWindow: 1,
+		Seed: s.seed, Replicas: max(1, s.replicas), Workers: s.workers, CommitEvery: 1,
+		CommitWindow: coordinator.MaxCommitWindow, SlowSync: s.slowSync,
 		Large: s.blobs, Evaluate: s.evaluate, Faults: s.faults, OutboundOnly: s.outboundOnly,
 	}
 	report := runPlan(t, plan, Options{

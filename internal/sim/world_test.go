@@ -139,9 +139,11 @@ func (w *world) runScript() {
 	}
 	w.report.Took = w.now()
 
-	allExited := func() bool { return len(w.tasks) == 0 && len(w.survivors()) == 0 }
-	if w.winner != nil && w.plan.WaitTimeout > 0 && !w.runScheduler(w.now()+exitTimeout, allExited) {
-		w.violation("%v still run %v after the end of the job", w.survivors(), exitTimeout)
+	if w.winner != nil && w.plan.WaitTimeout > 0 {
+		w.runScheduler(w.now()+exitTimeout, func() bool { return len(w.tasks) == 0 && len(w.survivors()) == 0 })
+		if survivors := w.survivors(); len(survivors) > 0 {
+			w.violation("%v still run %v after the end of the job", survivors, exitTimeout)
+		}
 	}
 
 	w.shutDown()

@@ -39,7 +39,7 @@ func (f *sweepFlags) startLocalQueue(
 	sweeping, muteWorkers := context.WithCancel(ctx)
 	cfg := local.Config{
 		Config: coordinator.Config{
-			Queue: true, Nodes: f.nodes, Listener: listener, CommitWindow: 1,
+			Queue: true, Nodes: f.nodes, Listener: listener, CommitWindow: coordinator.MaxCommitWindow,
 			Out: filepath.Join(f.out, sweep.RunsDir), StateDir: filepath.Join(f.out, "state"),
 			Version: cli.Version(), Logger: logger.With("from", "coordinator"),
 			FindModel: func(ctx context.Context, model string) (string, error) {

@@ -78,7 +78,7 @@ type binder func(*coordinator.Config, *options, *cli.Log) (*cli.Command, *jobfla
 
 func defaults() (coordinator.Config, options) {
 	cfg := coordinator.Config{
-		Nodes: 1, MinNodes: 1, CommitEvery: 1, CommitWindow: 1, AllReduce: "auto",
+		Nodes: 1, MinNodes: 1, CommitEvery: 1, CommitWindow: coordinator.MaxCommitWindow, AllReduce: "auto",
 		HeartbeatTimeout: coordinator.DefaultHeartbeatTimeout, StepTimeout: coordinator.DefaultStepTimeout,
 	}
 	return cfg, options{
@@ -442,7 +442,8 @@ func newCommand(cfg *coordinator.Config, o *options, log *cli.Log) (*cli.Command
 		coordinator.AllReduceAlgorithms()...)
 	g.Int64(&cfg.CommitEvery, "commit-every", "commit every `N` steps; uncommitted steps are repeated after a failure",
 		cli.Between(int64(1), int64(1024)))
-	g.Int(&cfg.CommitWindow, "commit-window", "allow `N` steps to run ahead of the commit", cli.Between(0, 16))
+	g.Int(&cfg.CommitWindow, "commit-window", "run up to `N` steps ahead of the commit, if that hides its latency",
+		cli.Between(0, coordinator.MaxCommitWindow))
 	g.Duration(&cfg.HeartbeatTimeout, "heartbeat-timeout", "drop a worker after this long without a heartbeat",
 		cli.AtLeast(500*time.Millisecond))
 	g.Float(&cfg.Audit, "audit", "recompute a fraction `P` of micro-batches on a second worker, and evict workers "+

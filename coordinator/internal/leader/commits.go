@@ -26,6 +26,9 @@ const (
 	// maxCommitSpacing and maxCommitSteps bound the work that a failure can then repeat.
 	maxCommitSpacing = 10 * time.Minute
 	maxCommitSteps   = 1024
+	// maxWindowBytes bounds the states in a commit window, because workers cache the gradients of all
+	// of its steps.
+	maxWindowBytes = 16 << 20
 )
 
 // commitPolicy spaces a job's commits by the time that they take.
@@ -44,9 +47,19 @@ func (p *commitPolicy) interval() int64 {
 	return p.spec.CommitInterval(p.cfg.CommitEvery, p.cfg.InlineLimit)
 }
 
-// commitsEveryStep reports whether every step has its own log entry, however slow that is.
+// commitsEveryStep reports whether every step's state is uploaded, however slow that is.
 func (p *commitPolicy) commitsEveryStep() bool {
 	return p.interval() == 1 && p.spec.StateSize() <= smallState
+}
+
+// window returns how many steps workers may run ahead of the oldest uncommitted one. A step can
+// wait for the entry in flight and then for its own, so the window covers two commits.
+func (p *commitPolicy) window(stepTime time.Duration) ids.Step {
+	steps := 1
+	if stepTime > 0 && !p.usesBlobs() {
+		steps += min(int(2*p.replications.Time()/stepTime), maxWindowBytes/p.spec.StateSize())
+	}
+	return ids.Step(min(steps, p.cfg.CommitWindow))
 }
 
 // spacing returns the number of steps between commits that the measured transfers call for.
@@ -56,10 +69,10 @@ func (p *commitPolicy) spacing(stepTime time.Duration) ids.Step {
 		return 1
 	}
 
-	// An inline state is uploaded and replicated while the steps of the commit window run.
+	// An inline state is uploaded and replicated while the next step runs.
 	wait := (p.uploads.Time() + p.replications.Time()).Seconds()
 	if !p.usesBlobs() {
-		wait -= float64(p.cfg.CommitWindow) * step
+		wait -= float64(min(1, p.cfg.CommitWindow)) * step
 	}
 	if wait < minUploadWait.Seconds() {
 		return 1
@@ -107,6 +120,25 @@ func (p *commitPolicy) measureUpload(uploader *rankProgress, r *coordpb.Report) 
 	took -= allReduce
 	uploader.worker.Uploads.Add(took)
 	p.uploads.Add(took)
+}
+
+// addToNextEntry queues a step with an inline state. The steps that complete while an entry is in
+// flight share the next one, which needs only the last state, so a slow disk does not set the pace.
+func (g *generation) addToNextEntry(e *fsmpb.StepCommitted) {
+	if previous := g.nextEntry; previous != nil {
+		e.Earlier = slices.Concat(previous.Earlier, []*fsmpb.StepCommitted{previous}, e.Earlier)
+		previous.Earlier = nil
+		previous.State = nil
+	}
+	g.nextEntry = e
+}
+
+// proposeNextEntry proposes the queued steps, if any.
+func (g *generation) proposeNextEntry() {
+	if g.nextEntry != nil {
+		g.propose(&proposal{entry: entry.StepCommitted(g.nextEntry)})
+		g.nextEntry = nil
+	}
 }
 
 // offerState asks the followers to download a step's blob. The step is committed only once a

@@ -31,13 +31,14 @@ type generation struct {
 	peers     tracker.Peers // The set of ranks.
 	algorithm steptime.Algorithm
 
-	steps    []*stepProgress        // The consecutive steps in flight, oldest first.
-	planned  ids.Step               // The last step whose plan was sent.
-	state    ids.Digest             // The state after the last completed step, or zero before the first.
-	commits  []ids.Step             // The planned steps that a commit will follow.
-	pending  []*fsmpb.StepCommitted // Completed steps that the next commit will include.
-	computed []*coordpb.JobStep     // Recently completed steps, if commits are rare. Only for display.
-	offer    *fsmpb.StepCommitted   // A completed step whose blob is being replicated.
+	steps     []*stepProgress        // The consecutive steps in flight, oldest first.
+	planned   ids.Step               // The last step whose plan was sent.
+	state     ids.Digest             // The state after the last completed step, or zero before the first.
+	commits   []ids.Step             // The planned steps that a commit will follow.
+	pending   []*fsmpb.StepCommitted // Completed steps that wait for one with an uploaded state.
+	computed  []*coordpb.JobStep     // Recently completed steps, if commits are rare. Only for display.
+	nextEntry *fsmpb.StepCommitted   // Completed steps that wait for the entry in flight.
+	offer     *fsmpb.StepCommitted   // A completed step whose blob is being replicated.
 
 	madeProgress bool  // At least one step was completed.
 	timedOut     bool  // An all-reduce has exceeded reduceTimeout.
@@ -173,9 +174,9 @@ const (
 // endGeneration ends the current generation, if there is one. Nothing else does, except that all of
 // the leader's state is discarded with its term.
 //
-// Steps that have not been proposed are discarded, and messages about them are ignored from now on.
-// Proposed steps still commit. The workers are told nothing until the next generation, which starts
-// from the committed state and reuses their cached contributions. An evaluation keeps its completed
+// Steps that have been proposed, or completed with an inline state, still commit. Later ones are
+// discarded, and messages about them are ignored from now on. The next generation starts from the
+// committed state and reuses the workers' cached contributions. An evaluation keeps its completed
 // chunks and reassigns the others.
 func (jr *jobRun) endGeneration(cause endCause, reason error) {
 	g := jr.gen
@@ -194,6 +195,9 @@ func (jr *jobRun) endGeneration(cause endCause, reason error) {
 	jr.logger.Log(jr.ctx, level, "generation ended", "generation", g.number, "reason", reason)
 	jr.emit("ended", nil, reason.Error())
 
+	if jr.isRunning() {
+		g.proposeNextEntry()
+	}
 	jr.gen = nil
 	if jr.eval != nil {
 		jr.eval.requeue()

@@ -82,6 +82,9 @@ func (jr *jobRun) advance() {
 	if jr.gen != nil {
 		jr.gen.commitOffer()
 	}
+	if jr.gen != nil && jr.inFlight == 0 {
+		jr.gen.proposeNextEntry()
+	}
 
 	status := jr.node.Status()
 	untunedDue := jr.job.Spec.UntunedTemplate != "" && status.Step == 0 && !status.HasUntuned

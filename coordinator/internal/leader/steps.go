@@ -14,7 +14,6 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/assign"
 	"github.com/dptune/dpt/coordinator/internal/audit"
 	"github.com/dptune/dpt/coordinator/internal/blobsync"
-	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/coordinator/job"
@@ -24,7 +23,7 @@ import (
 // maxStepsAhead bounds the steps in flight, whose plans must fit in the queues of a worker.
 const maxStepsAhead = 16
 
-// plan sends the plans up to the next commit and CommitWindow steps beyond it, so that commits
+// plan sends the plans up to the next commit and the commit window beyond it, so that commits
 // overlap with computation. It stops at a step that needs an evaluation, and at a commit if another
 // group is waiting to take over.
 func (jr *jobRun) plan(committed, total ids.Step) {
@@ -35,7 +34,7 @@ func (jr *jobRun) plan(committed, total ids.Step) {
 		switch {
 		case jr.planOf(t) == nil, len(g.steps) >= maxStepsAhead, g.abandon:
 			return
-		case commitPending && t > g.commits[0]+ids.Step(jr.cfg.CommitWindow):
+		case commitPending && t > g.commits[0]+jr.commitPolicy.window(jr.selector.BusyTime()):
 			return
 		case g.regroup != nil && t-1 == g.lastCommit():
 			return
@@ -248,8 +247,8 @@ func (jr *jobRun) addReport(step *stepProgress, rank int, report *coordpb.Report
 	}
 }
 
-// completeStep either proposes a verified step or buffers it for the next commit. Ranks report in
-// order, so steps complete in order.
+// completeStep adds a verified step to the next commit. Ranks report in order, so
+// steps complete in order.
 func (jr *jobRun) completeStep(now time.Time, step *stepProgress) {
 	g := jr.gen
 	g.updateWorkerStats(step)
@@ -296,7 +295,7 @@ func (jr *jobRun) completeStep(now time.Time, step *stepProgress) {
 	}
 
 	e.State = agreed.State
-	jr.propose(&proposal{entry: entry.StepCommitted(e)})
+	g.addToNextEntry(e)
 }
 
 // checkUpload verifies that the step's uploader, if any, sent the state whose digest it reported.
