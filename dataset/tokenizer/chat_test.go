@@ -380,6 +380,24 @@ func TestFormerVersionAppendsTheReply(t *testing.T) {
 	assert.Equal(t, "^user\nq$\n^assistant<think>«zz$»", showLoss(tok, got))
 }
 
+func TestLimitHoldsIfTheTemplateRejectsAShorterConversation(t *testing.T) {
+	const limit = 80
+	c := conversationOf("u:first", "a:"+strings.Repeat("z", 300), "u:second")
+	for _, rejected := range []string{"messages | length < 3", "messages | length == 2"} {
+		tok := mustOpenChat(t, "{% if 'second' == messages[0].content and "+rejected+" %}"+
+			"{{ raise_exception('too short') }}{% endif %}"+chatML)
+
+		prompt, _, err := EncodePrompt(tok, c, limit)
+		require.NoError(t, err)
+		assert.LessOrEqual(t, len(prompt), limit, rejected)
+
+		exchange, err := EncodeExchange(tok, c, says("y"), limit, 0)
+		require.NoError(t, err)
+		assert.Len(t, exchange.Source, limit, rejected)
+		assert.Regexp(t, `^[^«]*z\$\n\^user\nsecond[^«]*«y\$»$`, showLoss(tok, exchange), rejected)
+	}
+}
+
 func TestUnsupportedConversations(t *testing.T) {
 	withTools := conversationOf("u:a")
 	withTools.Tools = `[{"name": "f"}]`

@@ -123,8 +123,9 @@ func (c Conversation) checkShown(text jinja.Text) error {
 //
 // If limit is positive, it truncates the conversation, and the second result holds the tokens of
 // the removed text. It removes the oldest exchanges, but neither a leading system message nor the
-// user's last message, and then the ends of the longest messages. It never shortens the template,
-// the tools or a reply, so the result can exceed the limit.
+// user's last message, and then the ends of the longest messages. If the template rejects the
+// shortened conversation, those include the replies that had to be kept. It never shortens the
+// template, the tools or any other reply, so the result can exceed the limit.
 func EncodePrompt(t Tokenizer, c Conversation, limit int) (ids, removed []int32, _ error) {
 	decoder, prompt, err := renderPrompt(t, c)
 	if err != nil {
@@ -147,6 +148,16 @@ func excess(prompt *tokenized, limit int) int {
 func (c Conversation) firstTurn() int {
 	if c.Messages[0].Role == System {
 		return 1
+	}
+	return 0
+}
+
+// lastExchange returns the index of the user's last message, or 0 if there is none.
+func (c Conversation) lastExchange() int {
+	for i, m := range slices.Backward(c.Messages) {
+		if m.Role == User {
+			return i
+		}
 	}
 	return 0
 }
@@ -196,9 +207,10 @@ func (c Conversation) cuts(tokens *tokenized, n int) []Span {
 		return cuts
 	}
 
+	last := c.lastExchange()
 	contents := tokens.tokenRanges(true, func(m jinja.Mark) bool {
 		i := messageOf(m)
-		return 0 <= i && i < len(c.Messages) && c.Messages[i].Role != Assistant && partOf(m) <= fieldPart
+		return 0 <= i && i < len(c.Messages) && (c.Messages[i].Role != Assistant || i < last) && partOf(m) <= fieldPart
 	})
 	spare := 0
 	for _, s := range contents {
@@ -235,6 +247,7 @@ func EncodeExchange(t Tokenizer, c Conversation, reply Message, maxHistory, maxR
 	history, last, err := decoder.encodeReply(kept, prompt, reply)
 	if err != nil && len(kept.Messages) < len(c.Messages) { // The template accepts only the whole conversation.
 		kept = c
+		prompt = whole
 		history, last, err = decoder.encodeReply(c, whole, reply)
 	}
 	if err != nil {
@@ -247,6 +260,13 @@ func EncodeExchange(t Tokenizer, c Conversation, reply Message, maxHistory, maxR
 		last = last[:maxReply]
 		if decoder.chat.AppendsReply {
 			last[maxReply-1] = decoder.eos
+		}
+	}
+
+	if excess(prompt, maxHistory) > 0 { // A truncated reply must not teach the model to stop early.
+		kept.Messages = slices.Clone(kept.Messages)
+		for i := range kept.lastExchange() {
+			kept.Messages[i].Unlearned = true
 		}
 	}
 

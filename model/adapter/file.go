@@ -201,21 +201,26 @@ func readWeights(roots fsutil.Roots, path string, config *peftConfig) (file File
 	return file, nil
 }
 
-// Files returns the existing files that make up the adapter at path. They include a tokenizer only
-// for a PEFT directory.
-func Files(path string) (files []string) {
-	path = cmp.Or(InRun(path), path)
-	files = []string{path}
-	if dir, ok := adapterDir(path); ok {
-		files = nil
-		for _, name := range append(FileNames(), tokenizer.Files()...) {
-			files = append(files, filepath.Join(dir, name))
+// Files returns the existing files that make up the adapter at path, including its tokenizer's.
+func Files(path string) []string {
+	existing := func(dir string, names ...string) (files []string) {
+		for _, name := range names {
+			if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
+				files = append(files, filepath.Join(dir, name))
+			}
 		}
+		return files
 	}
-	return slices.DeleteFunc(files, func(file string) bool {
-		_, err := os.Stat(file)
-		return err != nil
-	})
+
+	path = cmp.Or(InRun(path), path)
+	files := existing("", path)
+	if dir, ok := adapterDir(path); ok {
+		files = existing(dir, FileNames()...)
+	}
+	if dir := tokenizerDir(path); dir != "" && files != nil {
+		files = append(files, existing(dir, tokenizer.Files()...)...)
+	}
+	return files
 }
 
 // adapterDir returns the adapter directory if path is a directory or has the name of a PEFT weights

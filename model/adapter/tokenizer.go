@@ -51,14 +51,23 @@ func vocabularyOf(t tokenizer.Tokenizer) string {
 	return fmt.Sprintf("%x", tokenizer.VocabularyDigest(t))
 }
 
+// tokenizerDir returns the directory that may hold the tokenizer of the adapter at path, or "".
+func tokenizerDir(path string) string {
+	dir, isPEFT := adapterDir(path)
+	if isPEFT {
+		return dir
+	}
+	if name := filepath.Base(path); name == FileName || name == FinalFileName {
+		return filepath.Join(dir, PEFTDirName)
+	}
+	return ""
+}
+
 // filesBeside returns the directory that holds tokenizer files for the adapter at path, or nil.
 func filesBeside(roots fsutil.Roots, path string) fs.FS {
-	dir, isPEFT := adapterDir(path)
-	if !isPEFT {
-		if name := filepath.Base(path); name != FileName && name != FinalFileName {
-			return nil
-		}
-		dir = filepath.Join(dir, PEFTDirName)
+	dir := tokenizerDir(path)
+	if dir == "" {
+		return nil
 	}
 
 	for _, name := range tokenizer.Files() {

@@ -82,6 +82,27 @@ func TestAdapterComesWithItsTokenizer(t *testing.T) {
 	assert.Equal(t, "{{ messages }}", string(testutil.ReadFile(t, dir, "chat_template.jinja")))
 }
 
+func TestCachedAdapterGetsItsMissingTokenizer(t *testing.T) {
+	const weights, template = "adapter_model.safetensors", "chat_template.jinja"
+	saved := filepath.Join(t.TempDir(), weights)
+	require.NoError(t, adapter.Write(saved, adapter.File{Length: 1, Dim: 1, Embeddings: []float32{1}}))
+	h := hubtest.New(t, map[string][]byte{weights: testutil.ReadFile(t, saved), template: []byte("{{ messages }}")})
+	client := clientOf(t, h)
+	repo := Repo{Kind: Models, Name: "o/n", Revision: hubtest.Commit1}
+	_, err := client.Fetch(t.Context(), repo, hubtest.Commit1, []string{weights})
+	require.NoError(t, err)
+
+	dir, err := client.Adapter(t.Context(), repo)
+	require.NoError(t, err)
+	assert.FileExists(t, filepath.Join(dir, template))
+
+	_, before := h.Since(0)
+	_, err = client.Adapter(t.Context(), repo)
+	require.NoError(t, err)
+	requests, _ := h.Since(before)
+	assert.Empty(t, requests, "the snapshot is now known to be complete")
+}
+
 // Every checkpoint format is downloaded intact, cached, and updated only on request.
 func TestModel(t *testing.T) {
 	index := []byte(`{"weight_map": {"a": "model-1.safetensors", "b": "model-2.safetensors"}}`)

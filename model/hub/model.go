@@ -141,13 +141,45 @@ func (c *Client) unverified(r Repo, dir string, all bool) []string {
 func (c *Client) Adapter(ctx context.Context, r Repo) (dir string, err error) {
 	if commit, known := c.Commit(r); known {
 		if _, err := adapter.Read(c.snapshot(r, commit)); err == nil {
-			return c.snapshot(r, commit), nil
+			c.completeAdapter(ctx, Repo{Kind: r.Kind, Name: r.Name, Revision: commit})
+			return c.snapshot(r, commit), context.Cause(ctx)
 		}
 	}
 	if c.Offline {
 		return "", fmt.Errorf("adapter %s is not in the cache %s: %w", r, c.Cache, errOffline)
 	}
+	return c.downloadAdapter(ctx, r)
+}
 
+// completeAdapter downloads the tokenizer of a cached commit, which version 0.2.0 and other
+// programs omit. If the hub is unreachable, it only warns.
+func (c *Client) completeAdapter(ctx context.Context, r Repo) {
+	unknown := func(name string) bool {
+		_, notCached := os.Stat(filepath.Join(c.snapshot(r, r.Revision), name))
+		_, notMarked := os.Stat(c.absenceMarker(r, r.Revision, name))
+		return notCached != nil && notMarked != nil
+	}
+	if !slices.ContainsFunc(tokenizer.Files(), unknown) {
+		return
+	}
+
+	err := errOffline
+	if !c.Offline {
+		_, err = c.downloadAdapter(ctx, r)
+	}
+	if err != nil {
+		c.Logger.Warn("the cached adapter may lack its tokenizer; load it once while the hub is reachable",
+			"adapter", r.Name, "reason", err)
+	}
+}
+
+// absenceMarker returns the path of the empty file by which huggingface_hub, too, records that a
+// commit lacks a file.
+func (c *Client) absenceMarker(r Repo, commit, name string) string {
+	return filepath.Join(c.Cache, r.folder(), ".no_exist", commit, name)
+}
+
+func (c *Client) downloadAdapter(ctx context.Context, r Repo) (dir string, err error) {
 	commit, files, err := c.Files(ctx, r)
 	if err != nil {
 		return "", err
@@ -159,11 +191,19 @@ func (c *Client) Adapter(ctx context.Context, r Repo) (dir string, err error) {
 		return "", fmt.Errorf("%s has no adapter; load it as a model", r)
 	}
 
-	// The tokenizer comes first, because a snapshot counts as complete once its adapter is readable.
+	// The tokenizer comes first, because a snapshot is used offline once its adapter is readable.
 	tokenizerFiles := slices.DeleteFunc(tokenizer.Files(), missing)
 	dir, err = c.Fetch(ctx, r, commit, append(tokenizerFiles, adapterFiles...))
 	if err != nil {
 		return "", err
+	}
+
+	for _, name := range tokenizer.Files() {
+		if marker := c.absenceMarker(r, commit, name); missing(name) {
+			// A marker only saves a request, so the cache may be read-only.
+			_ = os.MkdirAll(filepath.Dir(marker), 0o777)
+			_ = os.WriteFile(marker, nil, 0o666)
+		}
 	}
 	return dir, c.saveRef(r, commit)
 }

@@ -45,6 +45,17 @@ func versionOf(path string) version {
 
 func (v version) equal(other version) bool { return maps.EqualFunc(v, other, sameFile) }
 
+// mayBeTorn reports whether files of different versions could load together. A run's adapter
+// records the digest of its tokenizer, so it could not.
+func (v version) mayBeTorn() bool {
+	for path := range v {
+		if name := filepath.Base(path); name == adapter.FileName || name == adapter.FinalFileName {
+			return false
+		}
+	}
+	return len(v) > 1
+}
+
 // NewFiles returns a loader for the named paths and, if dir is not empty, for the adapters in dir:
 // NAME.safetensors files, PEFT adapter directories and run directories.
 func NewFiles(l *Library, named map[string]string, dir string, logger *slog.Logger) *Files {
@@ -151,13 +162,13 @@ func (f *Files) changed(name, path string) bool {
 	loaded, seen := f.seen[name]
 	current := versionOf(path)
 	postponed := f.changing[name]
-	severalFiles := max(len(current), len(loaded)) > 1
+	mayBeTorn := current.mayBeTorn() || loaded.mayBeTorn()
 	delete(f.changing, name)
 
 	switch {
 	case seen && (len(current) == 0 || current.equal(loaded)): // Keep serving a named adapter that was deleted.
 		return false
-	case f.library.Get(name) != nil && severalFiles && !current.equal(postponed):
+	case f.library.Get(name) != nil && mayBeTorn && !current.equal(postponed):
 		f.changing[name] = current
 		return false
 	}
@@ -179,7 +190,7 @@ func (f *Files) read(name, path string) error {
 	if err != nil {
 		return err
 	}
-	if len(f.seen[name]) > 1 && !f.seen[name].equal(versionOf(path)) {
+	if f.seen[name].mayBeTorn() && !f.seen[name].equal(versionOf(path)) {
 		return fmt.Errorf("read %s: its files changed while they were read", from)
 	}
 

@@ -298,6 +298,22 @@ func TestTokens(t *testing.T) {
 	assert.ErrorContains(t, err, "line 1 has 5 characters", "a short token")
 }
 
+func TestRunIsReloadedIfOnlyItsTokenizerChanges(t *testing.T) {
+	f := serve(t, nil)
+	run := t.TempDir()
+	require.NoError(t, adapter.Write(filepath.Join(run, adapter.FileName), newAdapter(t, 1, "cb")))
+	files := NewFiles(f.Library, map[string]string{"run": run}, "", f.Logger)
+	require.NoError(t, files.Load())
+
+	require.NoError(t, os.Mkdir(filepath.Join(run, adapter.PEFTDirName), 0o755))
+	for _, config := range []string{`{}`, `{"tokenizer_class": "ByT5Tokenizer"}`} {
+		before := f.Library.Get("run")
+		testutil.WriteFile(t, filepath.Join(run, adapter.PEFTDirName, "tokenizer_config.json"), []byte(config))
+		require.NoError(t, files.Poll())
+		assert.NotSame(t, before, f.Library.Get("run"), config)
+	}
+}
+
 // TestFiles checks that adapters follow their files and that an invalid file is ignored.
 func TestFiles(t *testing.T) {
 	f := serve(t, nil)
