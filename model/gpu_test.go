@@ -53,8 +53,8 @@ func TestGPUMemory(t *testing.T) {
 	})
 }
 
-// gpuShort is how many MiB hold the weights and a few examples, but not 24.
-const gpuShort = 7
+// gpuShort is how many MiB hold cuBLASLt's workspace, the weights and a few examples, but not 24.
+const gpuShort = 32 + 7
 
 // TestGPUOrCPU checks device selection, and that auto reports its reason.
 func TestGPUOrCPU(t *testing.T) {

@@ -70,6 +70,13 @@ func open(opt Options) (*Engine, error) {
 		return nil, errors.Join(err, dev.Close())
 	}
 
+	if lt != nil {
+		if err := lt.AllocWorkspace(); err != nil {
+			lt.Close()
+			return nil, errors.Join(err, dev.Close())
+		}
+	}
+
 	err = selfTest(dev, lt, opt)
 	// Falling back for lack of memory would make the numerics class depend on other processes.
 	if err != nil && lt != nil && !errors.Is(err, driver.ErrOutOfMemory) {
@@ -111,6 +118,7 @@ func selfTest(dev *driver.Device, lt *driver.Lt, opt Options) error {
 		return nil
 	}
 	e := compose(dev, lt, opt)
+	e.planner.temporary = true
 	defer e.freeAll()
 	return cmp.Or(opt.SelfTest(e), dev.Synchronize())
 }
@@ -135,6 +143,9 @@ func (e *Engine) Name() string {
 	matmuls := "native"
 	if e.planner.lt != nil {
 		matmuls = "cublasLt " + e.planner.lt.Version()
+	}
+	if e.planner.fallbacks > 0 {
+		matmuls += fmt.Sprintf(", native for %d of %d shapes", e.planner.fallbacks, e.planner.shapes)
 	}
 	return fmt.Sprintf("cuda/%s/%s/%.1f GiB/CUDA %d.%d/%s", e.dtype(), e.info.Name, float64(e.info.Memory)/(1<<30),
 		e.info.Driver/1000, e.info.Driver%1000/10, matmuls)

@@ -22,6 +22,9 @@ func shapeOf(w matrix, transposed, bf16 bool) shape {
 	return shape{int(w.cols), int(w.rows), false, bf16}
 }
 
+// alignedRows reports whether the rows of dense operands are aligned to 16 bytes.
+func (s shape) alignedRows() bool { return s.cols%8 == 0 && s.depth%8 == 0 }
+
 // String names the op, for messages.
 func (s shape) String() string {
 	op := "LinearBackward"

@@ -48,6 +48,11 @@ type planner struct {
 	plans  map[shape]*matmulPlan
 	frozen bool // see Engine.FreezeNumerics
 	warned bool // an incorrect algorithm has been logged
+
+	// shapes counts the shapes of the model's own weights, and fallbacks those for which cuBLASLt is
+	// loaded but has no plan.
+	shapes, fallbacks int
+	temporary         bool // fallbacks are not logged, because only a self-test has them
 }
 
 // prepare selects the plans for a weight's matmuls.
@@ -95,7 +100,27 @@ func (e *planner) planFor(s shape) (*matmulPlan, error) {
 	}
 
 	e.plans[s] = m
+	if e.lt != nil && !e.frozen {
+		e.countShape(m)
+	}
 	return m, nil
+}
+
+// countShape counts a new plan, and warns about the first that does not use cuBLASLt.
+func (e *planner) countShape(m *matmulPlan) {
+	e.shapes++
+	if !m.native {
+		return
+	}
+
+	e.fallbacks++
+	if e.fallbacks == 1 && !e.temporary {
+		reason := "cuBLASLt has no correct, batch-invariant algorithm; try another version"
+		if !m.alignedRows() {
+			reason = "cuBLASLt needs dimensions that are multiples of 8"
+		}
+		e.logger.Warn("using slower native matmuls for some weights", "op", m.shape.String(), "reason", reason)
+	}
 }
 
 // nativePlan verifies the native kernels, which are batch invariant by construction.
@@ -116,8 +141,7 @@ func (e *planner) nativePlan(s shape) (*matmulPlan, error) {
 
 // libraryPlan returns the best verified cuBLASLt plan, or nil if there is none.
 func (e *planner) libraryPlan(s shape) (*matmulPlan, error) {
-	// Other sizes would break the 16-byte row alignment.
-	if e.lt == nil || e.frozen || s.cols%8 != 0 || s.depth%8 != 0 {
+	if e.lt == nil || e.frozen || !s.alignedRows() {
 		return nil, nil
 	}
 

@@ -55,6 +55,29 @@ func TestPlans(t *testing.T) {
 	}
 }
 
+func TestWorkspace(t *testing.T) {
+	for _, c := range []struct {
+		capability string
+		neededMiB  int
+		native     bool
+	}{{"90", 32, false}, {"80", 4, false}, {"80", 5, true}} {
+		t.Run(fmt.Sprint(c), func(t *testing.T) {
+			emulated.Use(t, emulated.Setting{Name: emulated.Capability, Value: c.capability},
+				emulated.Setting{Name: emulated.Workspace, Value: fmt.Sprint(c.neededMiB << 20)})
+			var log strings.Builder
+			e := mustOpen(t, Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+			p := newMatmuls(t, e, rand.New(rand.NewPCG(1, 2)), 300, 64, 264, normal)
+			p.checkRows(t, e, 300)
+
+			for _, m := range e.planner.plans {
+				assert.Equal(t, c.native, m.native, m.shape)
+			}
+			assert.Equal(t, c.native, strings.Contains(log.String(), `WARN msg="using slower native`), log.String())
+			assert.Equal(t, c.native, strings.HasSuffix(e.Name(), "native for 2 of 2 shapes"), e.Name())
+		})
+	}
+}
+
 // Disabling cuBLASLt selects the native kernels.
 func TestWithoutCublasLt(t *testing.T) {
 	emulated.Use(t)

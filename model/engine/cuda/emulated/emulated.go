@@ -46,6 +46,7 @@ const (
 	Threads    = "DPT_EMULATED_THREADS"    // host threads: one per CPU
 	Check      = "DPT_EMULATED_CHECK"      // 1 detects data races
 	Unstable   = "DPT_EMULATED_UNSTABLE"   // n makes the first n cuBLASLt algorithms depend on the batch
+	Workspace  = "DPT_EMULATED_WORKSPACE"  // bytes that every cuBLASLt algorithm needs: 0
 	// Coarse, if 1, rounds tensor core sums toward zero and adds the largest documented error to ex2.
 	Coarse = "DPT_EMULATED_COARSE"
 	// Instability selects what unstable algorithms depend on: 0, whether there are over 100 rows;

@@ -21,6 +21,10 @@ struct Desc {
 	int epilogue;
 };
 
+struct Preference {
+	uint64_t workspace;
+};
+
 struct Layout {
 	int type;
 	uint64_t rows, cols;
@@ -74,6 +78,11 @@ bool takes(uint64_t id, const Layout &a, const Layout &b, const Layout &c, const
 bool fault(const char *name) {
 	const char *value = getenv("DPT_EMULATED_MATMUL_FAULT");
 	return value && !strcmp(value, name);
+}
+
+size_t needed_workspace() {
+	const char *value = getenv("DPT_EMULATED_WORKSPACE");
+	return value ? atoll(value) : 0;
 }
 
 Order order_of(uint64_t id, uint64_t columns) {
@@ -136,9 +145,20 @@ API Status cublasLtMatrixLayoutDestroy(Layout *l) {
 	return success;
 }
 
-API Status cublasLtMatmulPreferenceCreate(void **p) { return cublasLtCreate(p); }
-API Status cublasLtMatmulPreferenceDestroy(void *p) { return cublasLtDestroy(p); }
-API Status cublasLtMatmulPreferenceSetAttribute(void *, int, const void *, size_t) { return success; }
+API Status cublasLtMatmulPreferenceCreate(Preference **p) {
+	*p = new Preference{};
+	return success;
+}
+API Status cublasLtMatmulPreferenceDestroy(Preference *p) {
+	delete p;
+	return success;
+}
+API Status cublasLtMatmulPreferenceSetAttribute(Preference *p, int attribute, const void *value, size_t size) {
+	if (attribute != 1) return success; // Only MAX_WORKSPACE_BYTES has an effect.
+	if (size != sizeof p->workspace) return invalid_value;
+	memcpy(&p->workspace, value, size);
+	return success;
+}
 
 API Status cublasLtMatmulAlgoGetIds(void *, int, int, int, int, int, int, int wanted, int *ids, int *found) {
 	for (*found = 0; *found < wanted && *found < algorithms; ++*found) ids[*found] = *found + 1;
@@ -177,11 +197,13 @@ API Status cublasLtMatmulAlgoCheck(void *, const Desc *d, const Layout *a, const
 }
 
 API Status cublasLtMatmulAlgoGetHeuristic(void *, const Desc *d, const Layout *a, const Layout *b, const Layout *c,
-    const Layout *o, const void *, int wanted, Heuristic *results, int *found) {
+    const Layout *o, const Preference *preference, int wanted, Heuristic *results, int *found) {
 	*found = 0;
 	if (!fits(*d, *a, *b, *c, *o)) return invalid_value;
+	size_t size = needed_workspace();
+	if (preference && preference->workspace < size) return not_supported;
 	auto add = [&](uint64_t id, uint32_t tile) {
-		if (takes(id, *a, *b, *c, *o) && *found < wanted) results[(*found)++] = {{id, {0, tile}}, 0, success, 1, {}};
+		if (takes(id, *a, *b, *c, *o) && *found < wanted) results[(*found)++] = {{id, {0, tile}}, size, success, 1, {}};
 	};
 	if (o->cols <= 128) // Small shapes prefer a different order, then the default order with different tiles.
 		for (uint64_t id = aligned_algorithms; id > 0; id--) add(id, 1);
@@ -191,7 +213,8 @@ API Status cublasLtMatmulAlgoGetHeuristic(void *, const Desc *d, const Layout *a
 
 API Status cublasLtMatmul(void *, const Desc *desc, const float *alpha, const void *a, const Layout *la, const void *b,
     const Layout *lb, const float *beta, const void *c, const Layout *lc, void *d, const Layout *ld,
-    const Algorithm *algorithm, void *, size_t, void *stream) {
+    const Algorithm *algorithm, void *workspace, size_t workspace_size, void *stream) {
+	if ((uintptr_t)workspace % 256 || (workspace ? workspace_size : 0) < needed_workspace()) return invalid_value;
 	if (!fits(*desc, *la, *lb, *lc, *ld)) return invalid_value;
 	bool aligned = ((uintptr_t)a | (uintptr_t)b | (uintptr_t)c | (uintptr_t)d) % 16 == 0;
 	uint64_t id = algorithm ? algorithm->id : aligned && takes(1, *la, *lb, *lc, *ld) ? 1 : algorithms;

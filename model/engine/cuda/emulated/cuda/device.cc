@@ -46,6 +46,7 @@ static const std::map<int, const char *> texts{
     {not_supported, "operation not supported"},
     {802, "system not yet initialized"},
     {803, "system has unsupported display driver / cuda driver combination"},
+    {804, "forward compatibility is not supported on this device"},
     {999, "unknown error"},
 };
 

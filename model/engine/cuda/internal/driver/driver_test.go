@@ -302,6 +302,7 @@ func TestOpenErrors(t *testing.T) {
 		{0, "DPT_LIBCUDA", empty, `^found no NVIDIA driver \(/.*: file too short.*or use the CPU`},
 		{0, emulated.Devices, "0", `^the NVIDIA driver finds no GPU \(CUDA error 100 .*nvidia-smi -L`},
 		{0, emulated.Init, "802", `not ready \(CUDA error 802 .*nvidia-fabricmanager`},
+		{0, emulated.Init, "804", `CUDA error 804.*remove cuda-compat`},
 		{0, emulated.Init, "803", `different versions \(CUDA error 803 .*restart the machine`},
 		{0, emulated.Init, "999", `does not start \(CUDA error 999 .*nvidia-smi`},
 		{0, emulated.Driver, "11040", `^found an NVIDIA driver for CUDA 11.4, want 12.0 or later`},

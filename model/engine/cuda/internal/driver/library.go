@@ -98,6 +98,9 @@ func startError(r result) error {
 	case C.CUDA_ERROR_SYSTEM_DRIVER_MISMATCH:
 		return fmt.Errorf("the NVIDIA driver's library and kernel module have different versions (%w): "+
 			"restart the machine after an update of the driver", r)
+	case C.CUDA_ERROR_COMPAT_NOT_SUPPORTED_ON_DEVICE:
+		return fmt.Errorf("this GPU does not support a libcuda.so.1 that is newer than the kernel module (%w): "+
+			"remove cuda-compat from the container or from LD_LIBRARY_PATH, or update the host's driver and restart", r)
 	case C.CUDA_ERROR_SYSTEM_NOT_READY:
 		return fmt.Errorf("the NVIDIA driver is not ready (%w): start nvidia-fabricmanager, "+
 			"which machines with NVSwitch need", r)

@@ -10,6 +10,7 @@
 struct lt {
 	void *handle;
 	void *plain, *transposed; // matmul descriptors for each orientation of w
+	uint64_t workspace, workspace_size;
 #define FIELD(result, name, parameters) result(*name) parameters;
 	LT_FUNCTIONS(FIELD)
 };
@@ -39,6 +40,11 @@ lt *lt_open(gpu *c, void *library, char *reason, size_t size) {
 	if (l)
 		lt_close(c, l);
 	return NULL;
+}
+
+void lt_set_workspace(lt *l, uint64_t workspace, uint64_t size) {
+	l->workspace = workspace;
+	l->workspace_size = size;
 }
 
 void lt_close(gpu *c, lt *l) {
@@ -86,7 +92,7 @@ static void forget(lt *l, layouts *o) {
 }
 
 static int prefer(lt *l, void **preference) {
-	uint64_t workspace = 0;
+	uint64_t workspace = l->workspace_size;
 	uint32_t reduction = LT_REDUCTION_NONE, alignment = 16;
 	int status = l->MatmulPreferenceCreate(preference);
 	if (!status)
@@ -112,7 +118,7 @@ int lt_algorithms(gpu *c, lt *l, const lt_matmul *p, lt_algorithm *found, int li
 		status = l->MatmulAlgoGetHeuristic(l->handle, o.desc, o.w, o.x, o.y, o.y, preference,
 			limit < LT_LIMIT ? limit : LT_LIMIT, results, &n);
 	for (int i = 0; i < n && !status; i++)
-		if (results[i].status == LT_SUCCESS && results[i].workspace == 0)
+		if (results[i].status == LT_SUCCESS && results[i].workspace <= l->workspace_size)
 			found[(*count)++] = results[i].algorithm;
 	if (preference)
 		l->MatmulPreferenceDestroy(preference);
@@ -128,7 +134,7 @@ int lt_multiply(gpu *c, lt *l, const lt_matmul *p, const lt_algorithm *algorithm
 	int status = describe(l, p, &o);
 	if (!status)
 		status = l->Matmul(l->handle, o.desc, &one, (void *)w, o.w, (void *)x, o.x, &beta, (void *)y, o.y,
-			(void *)y, o.y, algorithm, NULL, 0, c->stream);
+			(void *)y, o.y, algorithm, (void *)l->workspace, l->workspace_size, c->stream);
 	forget(l, &o);
 	return status;
 }

@@ -15,9 +15,10 @@ import (
 
 // Lt is a cuBLASLt handle for one GPU.
 type Lt struct {
-	d       *Device
-	lt      *C.lt
-	version string
+	d         *Device
+	lt        *C.lt
+	version   string
+	workspace Pointer
 }
 
 // LtMatmul describes row-major y [Rows,Cols] = x [Rows,Depth]·w or y += x·w, with float32
@@ -59,18 +60,37 @@ func (d *Device) startLt(libraries []ltLibrary) (*Lt, error) {
 	return nil, first
 }
 
+// AllocWorkspace gives the handle the workspace that the documentation of cublasSetWorkspace
+// recommends, without which recent GPUs lack their fastest algorithms. Its size affects the choice
+// of algorithms, so it never depends on the free memory. The error may wrap ErrOutOfMemory.
+func (l *Lt) AllocWorkspace() (err error) {
+	const hopper = 9
+	size := 4 << 20
+	if l.d.info.Major >= hopper {
+		size = 32 << 20
+	}
+
+	l.workspace, err = l.d.Alloc(size)
+	if err != nil {
+		return fmt.Errorf("cuBLASLt's workspace: %w", err)
+	}
+	C.lt_set_workspace(l.lt, C.uint64_t(l.workspace), C.uint64_t(size))
+	return nil
+}
+
 // Version returns a version such as "12.9.1".
 func (l *Lt) Version() string { return l.version }
 
 // Close destroys the handle. It must be called before the device is closed.
 func (l *Lt) Close() {
+	l.d.Release(l.workspace)
 	l.d.mu.Lock()
 	defer l.d.mu.Unlock()
 	C.lt_close(&l.d.gpu, l.lt)
 }
 
-// Algorithms returns the heuristically fastest algorithms that use neither a workspace nor split-K,
-// best first.
+// Algorithms returns the heuristically fastest algorithms that fit in the workspace and do not use
+// split-K, best first.
 func (l *Lt) Algorithms(p LtMatmul) ([]LtAlgorithm, error) {
 	l.d.mu.Lock()
 	defer l.d.mu.Unlock()

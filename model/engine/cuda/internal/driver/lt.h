@@ -23,14 +23,17 @@ typedef struct {
 lt *lt_open(gpu *c, void *library, char *reason, size_t size);
 void lt_close(gpu *c, lt *l);
 
+// lt_set_workspace gives all later matmuls device memory that is aligned to 256 bytes.
+void lt_set_workspace(lt *l, uint64_t workspace, uint64_t size);
+
 // lt_version returns a library's version, such as 120901 for 12.9.1, or 0 if it is not cuBLASLt.
 size_t lt_version(void *library);
 
 // lt_reason is the library's text for a status.
 const char *lt_reason(lt *l, int status);
 
-// lt_algorithms returns at most LT_LIMIT algorithms, best first. They use neither a workspace nor
-// split-K, and require 16-byte aligned rows.
+// lt_algorithms returns at most LT_LIMIT algorithms, best first. They fit in the workspace, do not
+// use split-K, and require 16-byte aligned rows.
 enum { LT_LIMIT = 16 };
 int lt_algorithms(gpu *c, lt *l, const lt_matmul *p, lt_algorithm *found, int limit, int *count);
 
