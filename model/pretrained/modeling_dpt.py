@@ -24,7 +24,7 @@ MODEL_OPTIONS = ADAPTER_OPTIONS + ("device_map", "dtype", "torch_dtype")
 AUTO_CLASS_OPTIONS = ("adapter_kwargs", "code_revision", "name_or_path", "trust_remote_code")
 
 SECOND_TYPE = 1 << 30  # This bit of a token ID marks the token type 1.
-PROBE_TOLERANCE = 2e-3  # This is the largest error of a loss, in nats.
+PROBE_TOLERANCE = 2e-3  # This is the largest error of a loss in nats, or of a feature relative to their RMS.
 
 
 def select(options, names):
@@ -422,9 +422,13 @@ class DptPreTrainedModel(transformers.PreTrainedModel):
         inputs = {name: torch.tensor(values, device=model.device) for name, values in padded.items()}
         losses = cls.probe_losses(model, inputs, probe["targets"]).cpu()
         error = (losses - torch.tensor(probe["losses"] or math.nan)).abs().max()
+        if probe.get("features"):
+            features = torch.tensor(probe["features"])
+            difference = (model.features(**inputs)[0].cpu() - features).abs().max()
+            error = error.maximum(difference / features.square().mean().sqrt())
         if not error <= PROBE_TOLERANCE:
             raise RuntimeError(
-                f"The model of {path} does not match the probe: a loss differs from that in dpt by {error:.2g}. "
+                f"The model of {path} does not match the probe: a result differs from that in dpt by {error:.2g}. "
                 f"Check that {config.base_model} is the model that was trained on, that the adapter's files are "
                 f"unchanged, and that TF32 is off. Otherwise Transformers {transformers.__version__} is "
                 "incompatible; install another version, or export the adapter with a newer dpt.")
@@ -505,6 +509,10 @@ class DptForSequenceClassification(DptPreTrainedModel):
 
     def forward(self, input_ids, attention_mask=None, token_type_ids=None, return_dict=True):
         """Returns the logits [rows, labels] for the output of DptTokenizer."""
+        logits = self.head(self.features(input_ids, attention_mask, token_type_ids))
+        return SequenceClassifierOutput(logits=logits) if return_dict else (logits,)
+
+    def features(self, input_ids, attention_mask=None, token_type_ids=None):
         mask = torch.ones_like(input_ids) if attention_mask is None else attention_mask
         types = torch.zeros_like(input_ids) if token_type_ids is None else token_type_ids
         if types.max() < 2 and mask[:, 0].all():
@@ -513,8 +521,7 @@ class DptForSequenceClassification(DptPreTrainedModel):
             features = torch.stack([self.pool_windows(*row) for row in zip(input_ids, mask, types)])
 
         features = self.dense(features)
-        logits = self.head(functional.normalize(features) if self.config.pooling["normalize"] else features)
-        return SequenceClassifierOutput(logits=logits) if return_dict else (logits,)
+        return functional.normalize(features) if self.config.pooling["normalize"] else features
 
     def pool_windows(self, ids, mask, types):
         """Averages the windows of one row by their token counts."""

@@ -29,6 +29,8 @@ type probe struct {
 	// Losses holds the summed cross-entropy of each target or class, in nats. It is nil if one of
 	// them is not finite, and the module then refuses to load.
 	Losses []float64 `json:"losses"`
+	// Features is the input of a head, whose losses would hide errors if its weights are small.
+	Features []float32 `json:"features"`
 }
 
 // runProbe runs the model in float32 without loading it, so it needs little memory.
@@ -55,6 +57,9 @@ func runProbe(file adapter.File, tok tokenizer.Tokenizer, arch nn.Architecture, 
 	notFinite := func(x float64) bool { return math.IsNaN(x) || math.IsInf(x, 0) }
 	if !slices.ContainsFunc(replies[0].Losses, notFinite) {
 		p.Losses = replies[0].Losses
+		for _, x := range replies[0].Features {
+			p.Features = append(p.Features, float32(x))
+		}
 	}
 	return p, nil
 }

@@ -138,9 +138,11 @@ def published_cases():
 
 
 def make_rows(texts, count, long):
+    """A word reveals the label. Random labels would give a head with tiny weights, which hides errors."""
     rng = random.Random(count)
-    rows = [{"text": rng.choice(texts), "other": rng.choice(texts), "label": ["no", "ok", "so so"][i % 3],
-             "tags": ["no", "ok,no", "so so"][i % 3], "spans": "<extra_id_0>a"} for i in range(count)]
+    classes = [("cold", "no", "no"), ("Lamp", "ok", "ok,no"), ("a dinner", "so so", "so so")] * (count // 3)
+    rows = [{"text": f"{word} {rng.choice(texts)}", "other": rng.choice(texts), "label": label, "tags": tags,
+             "spans": "<extra_id_0>a"} for word, label, tags in classes]
     if long:
         rows[1]["text"] = " ".join(texts)
         rows[2]["other"] = " ".join(texts[::2])
@@ -164,7 +166,7 @@ def train(args, case, texts, directory):
     """Writes a run, and its predictions to expected.json."""
     directory.mkdir(parents=True, exist_ok=True)
     (directory / "task.toml").write_text('name = "t"\n' + TASKS[case.task])
-    (directory / "train.jsonl").write_text(json_lines(make_rows(texts, 12, case.long)))
+    (directory / "train.jsonl").write_text(json_lines(make_rows(texts, 24, case.long)))
     head = {"text": "", "sentinels": "", "rank": "--head lm"}.get(case.task, "--head linear")
     steps = "" if case.method == "head" else "--steps 3 --batch-size 2"
     lengths = "--max-target-length 10" if case.task in ("text", "sentinels", "rank") else ""
