@@ -183,6 +183,18 @@ func useDefaultTimeouts(cfg *coordinator.Config) {
 	cfg.StepTimeout = coordinator.DefaultStepTimeout
 }
 
+// Workers notice the loss of the leader's machine only after the heartbeat timeout.
+func TestNewLeaderWaitsForTheWholeGroup(t *testing.T) {
+	plan := Plan{Replicas: 3, Workers: 4, CommitEvery: 1}
+	plan.Faults = []Fault{{At: 4 * time.Second, For: time.Minute, Kind: PowerLoss, Host: Leader}}
+	report := runPlan(t, plan, Options{
+		Coordinator: useDefaultTimeouts,
+		ComputeTime: func(string, []model.Pair) time.Duration { return time.Second },
+	})
+	require.Empty(t, report.Violations)
+	assert.Contains(t, strings.Join(report.Trace, "\n"), "starts generation 2 of 4 workers")
+}
+
 func TestHungDiskOfTheLeader(t *testing.T) {
 	hang := Fault{At: 5 * time.Second, For: time.Minute, Kind: HungDisk, Host: Leader}
 	for _, blobs := range []bool{false, true} {

@@ -55,7 +55,7 @@ const (
 	// After more than fewFailedGenerations consecutive generations without a committed step, the
 	// status reports why. After maxFailedGenerations, a queued job lets the others overtake it.
 	fewFailedGenerations, maxFailedGenerations = 3, 20
-	// rejoinGrace is how long a new leader waits for the previous leader's workers.
+	// rejoinGrace is how long a new leader waits for the previous leader's workers after the first.
 	rejoinGrace = 1500 * time.Millisecond
 	// tieBreakTimeout is how long the job waits for another worker when the connected ones disagree
 	// or are incompatible.

@@ -61,7 +61,7 @@ func (jr *jobRun) reviewGroup() {
 	decision := jr.selector.Review(in)
 	if decision.Regroup != "" {
 		jr.gen.regroup = errors.New(decision.Regroup)
-		jr.gen.abandon = decision.Abandon
+		jr.gen.abandon = jr.gen.abandon || decision.Abandon
 	}
 	jr.measure(in.Now, decision.Measure)
 }

@@ -29,6 +29,10 @@ func (l *Leader) onHello(w *tracker.Worker) {
 		previous.Close(codes.FailedPrecondition, "worker %s reconnected", previous.ID)
 	}
 
+	if now := time.Now(); len(l.workers.All()) == 0 && l.run.mayReconnect(now) {
+		l.rejoinBy = now.Add(rejoinGrace) // The others notice the loss of their leader at about this time.
+	}
+
 	l.workers.Add(w)
 	l.welcome(w)
 	if w.IsRenamed() {

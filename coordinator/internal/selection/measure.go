@@ -66,7 +66,7 @@ func (s *Selector) addDueMeasurements(in Input, m *Measurements) {
 	}
 	m.Links = append(m.Links, Links{Of: spares, To: g.Members})
 
-	training := g.steps > 0 && in.InFlight > 0 && !g.ending
+	training := g.steps > 0 && in.InFlight > 0 && g.ending == ""
 	for _, w := range spares {
 		if training && s.timing.steps >= s.spareOf(w).trialAt && s.isLinkUsable(w) {
 			m.Trials = append(m.Trials, w)

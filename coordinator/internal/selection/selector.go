@@ -26,8 +26,9 @@ const (
 	// The first group waits for the links to be measured: up to firstLinkWait at the start of a job,
 	// and up to resumedLinkWait otherwise.
 	firstLinkWait, resumedLinkWait = 3 * time.Second, time.Second
-	// abandonGain is the time that abandoning the steps in flight must save.
-	abandonGain = 250 * time.Millisecond
+	// abandonGain is the time that abandoning the steps in flight must save, and joinGain replaces it
+	// for a new worker, because others tend to arrive with it.
+	abandonGain, joinGain = 250 * time.Millisecond, 10 * time.Second
 )
 
 // Config describes the job.
@@ -89,7 +90,7 @@ type runningGroup struct {
 	steps      int           // The number of steps completed.
 	unreviewed int           // Those that no review has followed.
 	reviewedAt time.Time
-	ending     bool // A review has decided to replace the group.
+	ending     string // If not empty, why a review has decided to replace the group.
 
 	reduces     recentTimes     // The durations of the latest all-reduces.
 	lastWait    time.Duration   // The part of the latest step that was not computation.
@@ -217,21 +218,24 @@ func (s *Selector) Start(in Input, g Group) (demoted []*tracker.Worker) {
 // Remove forgets a worker that has left.
 func (s *Selector) Remove(w *tracker.Worker) { delete(s.spares, w) }
 
-// Review decides whether to replace the running group, and what to measure. It asks for a change at
-// most once per group.
+// joining is the reason for a change that only adds workers.
+const joining = "a worker is joining"
+
+// Review decides whether to replace the running group, and what to measure. A change is final,
+// except that more workers may join until it takes place.
 func (s *Selector) Review(in Input) (d Decision) {
-	if !s.current.ending {
+	g := &s.current
+	if g.ending == "" || g.ending == joining {
 		d = s.compare(in)
-		s.current.ending = d.Regroup != ""
+		g.ending = cmp.Or(d.Regroup, g.ending)
 	}
 	s.addDueMeasurements(in, &d.Measure)
-	s.current.reviewedAt = in.Now
+	g.reviewedAt = in.Now
 	return d
 }
 
 // compare compares the running group with the best possible one.
 func (s *Selector) compare(in Input) Decision {
-	const joining = "a worker is joining"
 	g := &s.current
 	afterStep := g.unreviewed > len(g.Members)/64 // The comparison of a large group takes milliseconds.
 	if afterStep {
@@ -259,11 +263,15 @@ func (s *Selector) compare(in Input) Decision {
 	current := steptime.Predict(s.stepJob(in), workers[:len(g.Members)], g.Algorithm)
 	next := groupOf(candidates, steptime.Choose(s.stepJob(in), workers))
 
+	// The old group can finish the steps in flight, or the new one can start at once and repeat every
+	// step since the last commit.
+	savedByAbandoning := time.Duration(in.InFlight)*current.Step() - time.Duration(in.Uncommitted)*next.Step()
+
 	// A new worker joins at once unless it slows the step.
 	grows := len(next.Members) > len(g.Members)
 	if grows && slices.ContainsFunc(next.Members, s.isNewcomer) && steptime.IsNoSlower(current, next.Estimate) {
 		s.next = next
-		return Decision{Regroup: joining}
+		return Decision{Regroup: joining, Abandon: savedByAbandoning > joinGain}
 	}
 
 	// A slow all-reduce that new measurements confirm is not noise. Any other change must pass the
@@ -279,12 +287,7 @@ func (s *Selector) compare(in Input) Decision {
 			next, RoundTime(next.Step()), RoundTime(current.Step()))
 	}
 	s.next = next
-
-	// The old group can finish the steps in flight, or the new one can start at once and repeat every
-	// step since the last commit.
-	timeToFinish := time.Duration(in.InFlight) * current.Step()
-	timeToRepeat := time.Duration(in.Uncommitted) * next.Step()
-	return Decision{Regroup: reason, Abandon: timeToFinish > timeToRepeat+abandonGain}
+	return Decision{Regroup: reason, Abandon: savedByAbandoning > abandonGain}
 }
 
 // isNewcomer reports whether w is a spare that no review has removed from a group.

@@ -182,11 +182,24 @@ func TestReview(t *testing.T) {
 			require.Equal(t, test.steps, steps, d.Regroup)
 			if steps < never {
 				assert.Regexp(t, test.reason, d.Regroup)
-				assert.Empty(t, c.step(ms).Regroup, "the change is requested again")
 				assert.Equal(t, test.next, names(c.Form(c.in).Group.Members))
 			}
 		})
 	}
+}
+
+func TestWorkersJoinTogether(t *testing.T) {
+	c := newCluster(64, make([]machine, 4)...)
+	all := c.in.Available
+	c.start(1, steptime.Ring)
+	for _, test := range []struct {
+		available int
+		abandon   bool
+	}{{2, false}, {4, true}} {
+		c.in.Available = all[:test.available]
+		assert.Equalf(t, test.abandon, c.step(0).Abandon, "%d workers", test.available)
+	}
+	assert.Equal(t, "abcd", names(c.Form(c.in).Group.Members))
 }
 
 func TestTrials(t *testing.T) {
