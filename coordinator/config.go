@@ -64,8 +64,8 @@ type Config struct {
 	// JoinAddr is this replica's address in messages that suggest a worker command. It defaults to
 	// the advertised one.
 	JoinAddr string
-	// WorkerFlags follows that address.
-	WorkerFlags string
+	// WorkerAdvice tells how to start a worker, while the job waits for one.
+	WorkerAdvice string
 
 	// Out is the output directory.
 	Out string
@@ -187,6 +187,7 @@ func (c *Config) setDefaults() error {
 	}
 
 	c.JoinAddr = cmp.Or(c.JoinAddr, c.workerAddr())
+	c.WorkerAdvice = cmp.Or(c.WorkerAdvice, "start one with dpt-worker --coord "+c.JoinAddr)
 	if c.Replication != nil {
 		replication := *c.Replication
 		replication.WorkerAddr = c.workerAddr()

@@ -265,6 +265,9 @@ func (p *process) run(ctx context.Context) error {
 	syncing := start(func() error { return p.blobs.Run(syncCtx) })
 
 	err := p.supervise(ctx, serving, recording)
+	if err == nil {
+		p.server.AwaitDownloads(ctx)
+	}
 
 	// The order matters: the recorder may need blobs, and workers must learn that the job has
 	// ended.

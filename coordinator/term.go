@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/internal/leader"
@@ -66,11 +67,17 @@ func (p *process) runTerm(ctx context.Context) error {
 		running = p.standalone.job
 	}
 
+	if s := node.Status(); s.Generation > 0 && !s.Over && !node.Alone() {
+		p.status.AddEvent(&coordpb.ClusterEvent{
+			Kind: "elected", Host: node.ID(), Job: s.JobID, Step: int64(s.Step), Generation: uint64(s.Generation),
+		})
+	}
+
 	p.blobs.BeginTerm()
 	opts := &leader.Options{
 		Node: node, Blobs: p.blobs, Jobs: p.jobs, Status: &p.status, Logger: cfg.Logger,
 		Queue: cfg.Queue, Out: cfg.Out, Overwrite: cfg.Overwrite, Version: cfg.Version,
-		WorkerArgs: cfg.JoinAddr + cfg.WorkerFlags, InlineLimit: cfg.Storage.inline(),
+		WorkerAdvice: cfg.WorkerAdvice, InlineLimit: cfg.Storage.inline(),
 		Nodes: cfg.Nodes, MinNodes: cfg.MinNodes, Audit: cfg.Audit, AllowMixedNumerics: cfg.AllowMixedNumerics,
 		CommitEvery: cfg.CommitEvery, CommitWindow: cfg.CommitWindow, AllReduce: cfg.AllReduce,
 		HeartbeatTimeout: cfg.HeartbeatTimeout, StepTimeout: cfg.StepTimeout, WaitTimeout: cfg.WaitTimeout,

@@ -61,7 +61,7 @@ func (e Example) isEmpty() bool {
 // warnEmpty warns about n examples without input text.
 func warnEmpty(log *slog.Logger, n int) {
 	if n > 0 {
-		log.Warn("examples have no input text and are used as they are; fill in or remove their rows", "examples", n)
+		log.Warn("using examples that have no input text", "examples", n)
 	}
 }
 

@@ -54,8 +54,7 @@ type Skipped struct {
 // Warn logs the counts that are not zero.
 func (s Skipped) Warn(log *slog.Logger) {
 	if s.Unlabeled > 0 {
-		log.Warn("skipping rows whose label is missing or means unlabeled, such as -1 or NaN; to use such a value as "+
-			"a class, list the labels in a task config", "rows", s.Unlabeled)
+		log.Warn("skipping unlabeled rows (empty, -1, NaN)", "rows", s.Unlabeled)
 	}
 	if s.Headers > 0 {
 		log.Warn("skipping rows that repeat the header", "rows", s.Headers)
@@ -75,11 +74,11 @@ func (s *Split) Warn(overlap int, log *slog.Logger) {
 
 	warnEmpty(log, empty)
 	if n, labels := s.Unseen(); n > 0 {
-		log.Warn("examples have labels that the task lacks, and count as errors",
+		log.Warn("unknown labels count as errors",
 			"examples", n, "labels", strings.Join(labels[:min(len(labels), 5)], ", "))
 	}
 	if overlap > 0 {
-		log.Warn("inputs also occur in the training split, so the scores are optimistic",
+		log.Warn("inputs also occur in the training split",
 			"examples", overlap, "of", len(s.Eval))
 	}
 }

@@ -78,7 +78,7 @@ func (t *Training) Describe(log *slog.Logger) {
 		}
 
 		if emptyTargets > 0 {
-			log.Warn("empty targets teach the model to output nothing; remove their rows if the answers are unknown",
+			log.Warn("empty targets teach the model to output nothing",
 				TaskAttr(t.Task.Name()), "examples", emptyTargets)
 		}
 		warnEmpty(log.With(TaskAttr(t.Task.Name()), "split", splitTrain), empty)
@@ -103,8 +103,7 @@ func (t *Training) Describe(log *slog.Logger) {
 			"smallest_class", names[slices.Index(counts, n)], "smallest_class_size", n)
 
 		if n == 1 && t.Len() > 2*len(names) {
-			log.Warn("a class has only one example, so it cannot be validated and will rarely be predicted; "+
-				"check its spelling, or add examples", "class", names[slices.Index(counts, n)])
+			log.Warn("a class has only one example; check its spelling", "class", names[slices.Index(counts, n)])
 		}
 		if t.Task.MultiLabel() {
 			attrs = append(attrs, "multi_label", true)

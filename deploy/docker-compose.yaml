@@ -1,6 +1,7 @@
 # A queue on one machine: a coordinator, and a worker that uses all cores.
 #
 #     docker compose -f deploy/docker-compose.yaml up
+#     export DPT_INSECURE=true    # This demo has no TLS, so every local user can connect.
 #     bin/dpt submit --name cb-1 --task cb --steps 60 --eval-every 20 --max-target-length 8
 #     bin/dpt status        # or http://localhost:9090
 #

@@ -42,10 +42,18 @@ func (w *worker) observeStalled(reason error) {
 	}
 }
 
+// progressLogInterval is the minimum time between logged steps.
+const progressLogInterval = 10 * time.Second
+
 // stepTimes holds the start times of a step's phases.
 type stepTimes struct{ compute, reduce, update time.Time }
 
-func (w *worker) observeStep(p *coordpb.Plan, t stepTimes, algorithm allreduce.Algorithm) {
+func (w *worker) observeStep(p *coordpb.Plan, total int64, t stepTimes, algorithm allreduce.Algorithm) {
+	if time.Since(w.progressLogged) >= progressLogInterval {
+		w.progressLogged = time.Now()
+		w.Logger.Info("training", "step", p.Step, "of", total,
+			"compute", t.reduce.Sub(t.compute), "allreduce", t.update.Sub(t.reduce))
+	}
 	if w.Observer == nil {
 		return
 	}

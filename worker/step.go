@@ -107,6 +107,6 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 	if err != nil {
 		return nil, err
 	}
-	t.observe(p, times, group.Algorithm())
+	t.observe(p, t.schedule.Total, times, group.Algorithm())
 	return r, nil
 }

@@ -23,7 +23,7 @@ type trainer struct {
 	jobID       string
 	workerID    string
 	mark        func(point string)
-	observe     func(*coordpb.Plan, stepTimes, allreduce.Algorithm)
+	observe     func(*coordpb.Plan, int64, stepTimes, allreduce.Algorithm)
 	backbone    Backbone
 	watchdog    *watchdog // Watches every call of the backbone.
 	adapter     *adapter.Adapter

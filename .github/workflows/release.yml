@@ -14,6 +14,8 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
       - uses: actions/setup-go@v6
         with:
           go-version-file: go.mod
@@ -24,17 +26,14 @@ jobs:
           name: macos
           path: bin/macos/dpt
 
-  publish:
+  build:
     needs: macos
     runs-on: ubuntu-latest
     timeout-minutes: 120
-    permissions:
-      contents: write
-      packages: write
-    env:
-      GH_TOKEN: ${{ github.token }}
     steps:
       - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
       - uses: actions/setup-go@v6
         with:
           go-version-file: go.mod
@@ -50,6 +49,46 @@ jobs:
       - run: make test
       - run: make release MACOS_PROGRAM=bin/macos/dpt
       - run: make images
-      - run: docker login "${IMAGE%%/*}" --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
-      - run: make push-images
-      - run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file bin/release-notes.md dist/*
+      - run: docker save --output bin/images.tar "$IMAGE:$VERSION" "$IMAGE-gpu:$VERSION"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: release
+          path: |
+            dist/*
+            bin/images.tar
+            bin/release-notes.md
+
+  # Only this job can write, and it runs no code of the repository or its dependencies.
+  publish:
+    needs: build
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    permissions:
+      contents: write
+      packages: write
+      id-token: write
+      attestations: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: release
+      - uses: actions/attest-build-provenance@v3
+        with:
+          subject-path: dist/*
+      - name: Publish the images and the release
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
+        run: |
+          docker load --input bin/images.tar
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          for image in "ghcr.io/${GH_REPO,,}"{,-gpu}; do
+            docker push "$image:${GITHUB_REF_NAME#v}"
+            digest=$(docker inspect --format '{{index .RepoDigests 0}}' "$image:${GITHUB_REF_NAME#v}")
+            echo "${digest##*:}  $image" >>images.sha256
+          done
+          docker logout ghcr.io
+          gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file bin/release-notes.md dist/*
+      - uses: actions/attest-build-provenance@v3
+        with:
+          subject-checksums: images.sha256

@@ -90,15 +90,21 @@ func openAuthority(dir string, now func() time.Time, create func(*Authority) err
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
-	// The lock serializes coordinators that start together. Some file systems do not support it.
-	lock := flock.New(dir, flock.SetFlag(os.O_RDONLY))
-	_ = lock.Lock()
-	defer lock.Close()
 
 	cert, key := certs.LeafFiles(coordinatorName)
 	a := &Authority{Now: now, Files: Files{
 		Cert: filepath.Join(dir, cert), Key: filepath.Join(dir, key), CA: filepath.Join(dir, certs.CAFile),
 	}}
+
+	// The lock serializes processes that create the CA together. Some file systems do not support it.
+	lock := flock.New(dir, flock.SetFlag(os.O_RDONLY))
+	defer lock.Close()
+	if _, err := os.Stat(a.Files.Cert); err == nil {
+		_ = lock.RLock() // A suspended reader must not block the others.
+	} else {
+		_ = lock.Lock()
+	}
+
 	_, err := os.Stat(a.Files.Cert)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = create(a)
@@ -115,10 +121,10 @@ func openAuthority(dir string, now func() time.Time, create func(*Authority) err
 }
 
 // Issue returns a short-lived certificate for the key of a PKCS #10 request, and the CA's
-// certificate. All three are in DER. The certificate has only the worker role and names the token.
-func (a *Authority) Issue(csr []byte, tokenID string) (cert, ca []byte, err error) {
-	uris := []*url.URL{{Scheme: certs.RoleScheme, Opaque: string(Worker)}, {Scheme: tokenScheme, Opaque: tokenID}}
-	cert, err = certs.SignRequest(a.ca, csr, "worker with token "+tokenID, anyHost, uris,
+// certificate. All three are in DER. The certificate has only the given role and names the token.
+func (a *Authority) Issue(csr []byte, tokenID string, role Role) (cert, ca []byte, err error) {
+	uris := []*url.URL{{Scheme: certs.RoleScheme, Opaque: string(role)}, {Scheme: tokenScheme, Opaque: tokenID}}
+	cert, err = certs.SignRequest(a.ca, csr, string(role)+" with token "+tokenID, anyHost, uris,
 		certs.ValidFor(a.Now(), workerLifetime))
 	if err != nil {
 		return nil, nil, fmt.Errorf("certificate request: %w", err)

@@ -130,6 +130,11 @@ func (c *Transport) ClientCredentials(role string, logged bool) *ClientCredentia
 	return cc
 }
 
+// CoordinatorCredentials returns the credentials with which workers and clients dial a coordinator.
+func (c *Transport) CoordinatorCredentials() *ClientCredentials {
+	return c.ForPeer(Replica).ClientCredentials("the coordinator", false)
+}
+
 // Refusal returns a *[RefusedError] if either side rejected the latest handshake with addr, and nil
 // otherwise. It clears the record, so that a later dial failure is not mistaken for a rejection.
 func (cc *ClientCredentials) Refusal(addr string) error {
@@ -187,6 +192,9 @@ func (cc *ClientCredentials) recordOutcome(peer string, raw net.Conn, err error)
 	var r *RefusedError
 	if err != nil {
 		r = refusal(peerName(peer, raw), err)
+	}
+	if r != nil && cc.conf.explain != nil {
+		cc.conf.explain(r)
 	}
 
 	cc.mu.Lock()

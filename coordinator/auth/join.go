@@ -55,7 +55,7 @@ func (e *JoinError) Unwrap() error { return e.Err }
 // Permanent returns true, because a retry cannot succeed.
 func (e *JoinError) Permanent() bool { return true }
 
-// Member holds the credentials of a worker that has joined. Its key exists only in memory.
+// Member holds the credentials that a token was exchanged for. Its key exists only in memory.
 type Member struct {
 	*Transport
 	cfg JoinConfig
@@ -67,6 +67,18 @@ type Member struct {
 func Join(ctx context.Context, cfg JoinConfig) (*Member, error) {
 	m := newMember(cfg, time.Now)
 	return m, m.join(ctx)
+}
+
+// NewMember returns a member without a certificate. Call [Member.Refresh] before each use.
+func NewMember(cfg JoinConfig) *Member { return newMember(cfg, time.Now) }
+
+// Refresh makes one attempt to obtain a certificate, unless the current one is in the first half of
+// its lifetime. A rejection is a *[JoinError].
+func (m *Member) Refresh(ctx context.Context) error {
+	if leaf := m.source.current().cert.Leaf; leaf != nil && isFresh(leaf, m.now()) {
+		return nil
+	}
+	return m.enroll(ctx)
 }
 
 func newMember(cfg JoinConfig, now func() time.Time) *Member {
@@ -228,8 +240,8 @@ func (m *Member) request(ctx context.Context, cc *ClientCredentials, csr []byte)
 	}
 
 	if len(refusals) == len(m.cfg.Addrs) {
-		return nil, &JoinError{fmt.Errorf("%s; use the address and the token that the coordinator printed, or no "+
-			"token if it listens only on loopback", strings.Join(refusals, "; "))}
+		return nil, &JoinError{fmt.Errorf("%s; use the address and the token that the coordinator printed",
+			strings.Join(refusals, "; "))}
 	}
 	return nil, err
 }

@@ -32,7 +32,7 @@ func (i *issuer) Invoke(_ context.Context, _ string, args, reply any, _ ...grpc.
 		return err
 	}
 	res := reply.(*coordpb.JoinResponse)
-	res.Certificate, res.Ca, err = i.ca.Issue(args.(*coordpb.JoinRequest).Csr, "id")
+	res.Certificate, res.Ca, err = i.ca.Issue(args.(*coordpb.JoinRequest).Csr, "id", Worker)
 	return err
 }
 

@@ -4,8 +4,13 @@ import (
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/hkdf"
+	"crypto/rand"
 	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/hex"
 	"fmt"
+	"log/slog"
 	"strings"
 	"time"
 
@@ -56,7 +61,7 @@ func ParseSecret(text string) (*Secret, error) {
 
 func weakSecret(problem string) error {
 	return fmt.Errorf("the secret %s, want at least %d random hexadecimal digits; generate one with: "+
-		"openssl rand -hex 32", problem, minSecretDigits)
+		"(umask 077; openssl rand -hex 32 > secret)", problem, minSecretDigits)
 }
 
 // irregularDigits counts the digits that do not continue a pattern. It also considers the even and
@@ -104,3 +109,29 @@ func (s *Secret) String() string { return strings.ToLower(pinOf(s.ca.Cert)[:12])
 
 // NewToken returns a random token that pins the secret's CA.
 func (s *Secret) NewToken() Token { return newToken(s.ca.Cert) }
+
+// NewSecret returns a random secret, for peers within one process.
+func NewSecret() (*Secret, error) {
+	var random [32]byte
+	rand.Read(random[:])
+	return ParseSecret(hex.EncodeToString(random[:]))
+}
+
+// Transport returns credentials with every role. Their key exists only in memory. log may be nil.
+func (s *Secret) Transport(log *slog.Logger) (*Transport, error) {
+	leaf, err := certs.Issue(s.ca, coordinatorHosts, coordinatorRoles, always)
+	if err != nil {
+		return nil, err
+	}
+	cert, err := tls.X509KeyPair(leaf.CertPEM, leaf.KeyPEM)
+	if err != nil {
+		return nil, err
+	}
+
+	roots := x509.NewCertPool()
+	roots.AddCert(s.ca.Cert)
+	secure := Plain(log)
+	secure.source = &source{lastValid: &material{cert: cert, roots: roots}}
+	secure.policy = DefaultPolicy
+	return secure, nil
+}

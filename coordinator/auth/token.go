@@ -47,8 +47,11 @@ func newToken(ca *x509.Certificate) Token {
 	return Token{ID: fmt.Sprintf("%x", id), secret: rand.Text(), pin: pinOf(ca)}
 }
 
+// Pin returns the hash of the public key that identifies this CA.
+func (a *Authority) Pin() string { return pinOf(a.ca.Cert) }
+
 // IsPinnedBy reports whether a token was made for this CA.
-func (a *Authority) IsPinnedBy(t Token) bool { return t.pin == pinOf(a.ca.Cert) }
+func (a *Authority) IsPinnedBy(t Token) bool { return t.pin == a.Pin() }
 
 // CheckToken returns an error unless a token that was generated in advance pins this CA and has a
 // secret that looks random.

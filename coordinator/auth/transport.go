@@ -35,6 +35,8 @@ type Transport struct {
 	policy   Policy
 	required []Role
 
+	explain func(*RefusedError) // See Config.Explain.
+
 	authority *Authority // If authority is not nil, servers accept workers that come to join.
 	pin       string     // If pin is set, clients trust only the CA with that pin.
 }
@@ -85,6 +87,8 @@ type Config struct {
 	ServerNames map[Role]string
 	// Policy grants roles to certificates that have none. The zero value selects DefaultPolicy.
 	Policy Policy
+	// Explain, if not nil, may reword the rejections that gRPC clients report.
+	Explain func(*RefusedError)
 	// Logger receives certificate reloads and failed handshakes. If nil, nothing is logged.
 	Logger *slog.Logger
 }
@@ -100,6 +104,7 @@ func Open(cfg Config) (*Transport, error) {
 		return nil, err
 	}
 
+	c.explain = cfg.Explain
 	c.serverNames = maps.Clone(cfg.ServerNames)
 	if cfg.Policy.Roleless != nil {
 		c.policy = cfg.Policy

@@ -23,6 +23,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/endpoints"
 	"github.com/dptune/dpt/internal/dial"
@@ -51,6 +52,9 @@ type Config struct {
 	Endpoints *endpoints.Set
 	// Credentials secure the connections; see package auth. If nil, connections are plaintext.
 	Credentials credentials.TransportCredentials
+	// Token or Secret, if not nil, replaces Credentials. Secret takes precedence.
+	Token  *auth.Token
+	Secret *auth.Secret
 	// Timeout limits one unary request to one replica. The default is 15 seconds.
 	Timeout time.Duration
 	// RetryTimeout is how long to retry while no leader is available. The default is 3 seconds.
@@ -69,6 +73,7 @@ type Config struct {
 type Client struct {
 	cfg       Config
 	dialer    dial.Dialer
+	member    *auth.Member          // member is nil unless a token provides the credentials.
 	lastRoute atomic.Pointer[route] // The last route that reached the leader is tried first.
 }
 
@@ -96,11 +101,39 @@ func New(cfg Config) (*Client, error) {
 	cfg.Timeout = cmp.Or(cfg.Timeout, defaultTimeout)
 	cfg.RetryTimeout = cmp.Or(cfg.RetryTimeout, defaultRetryTimeout)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	if cfg.Credentials == nil {
-		cfg.Credentials = insecure.NewCredentials()
-	}
 
-	return &Client{cfg: cfg, dialer: dial.Dialer{Lookup: cfg.Lookup}}, nil
+	c := &Client{cfg: cfg, dialer: dial.Dialer{Lookup: cfg.Lookup}}
+	switch {
+	case cfg.Secret != nil:
+		secure, err := cfg.Secret.Transport(cfg.Logger)
+		if err != nil {
+			return nil, err
+		}
+		c.cfg.Credentials = secure.CoordinatorCredentials()
+	case cfg.Token != nil:
+		c.member = auth.NewMember(auth.JoinConfig{Addrs: addrs, Token: *cfg.Token, Connect: c.withCredentials})
+		c.cfg.Credentials = c.member.CoordinatorCredentials()
+	case cfg.Credentials == nil:
+		c.cfg.Credentials = insecure.NewCredentials()
+	}
+	return c, nil
+}
+
+// withCredentials returns a client for the same replicas that does not retry.
+func (c *Client) withCredentials(creds credentials.TransportCredentials) (grpc.ClientConnInterface, error) {
+	cfg := c.cfg
+	cfg.Token = nil
+	cfg.Credentials = creds
+	cfg.RetryTimeout = time.Nanosecond
+	return New(cfg)
+}
+
+// redeemToken obtains or renews the certificate of a client that has a token.
+func (c *Client) redeemToken(ctx context.Context) error {
+	if c.member == nil {
+		return nil
+	}
+	return c.member.Refresh(ctx)
 }
 
 // route is one way to reach the leader.
@@ -158,6 +191,10 @@ func (c *Client) do(ctx context.Context, req request) error {
 
 // tryReplicas tries each replica in turn until one leads to the leader.
 func (c *Client) tryReplicas(ctx context.Context, req request) (err error) {
+	if err := c.redeemToken(ctx); err != nil {
+		return err
+	}
+
 	if r := c.lastRoute.Load(); r != nil {
 		if err := c.send(ctx, *r, req); !IsUnavailable(err) {
 			return err

@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/settings"
@@ -30,6 +31,11 @@ func Example() {
 		log.Fatal(err)
 	}
 
+	secret, err := auth.NewSecret()
+	if err != nil {
+		log.Fatal(err)
+	}
+
 	var running sync.WaitGroup
 	defer running.Wait()
 
@@ -37,11 +43,14 @@ func Example() {
 	defer stop(nil)
 
 	running.Go(func() {
-		_, err := local.Train(ctx, local.Config{Config: coordinator.Config{Queue: true, Listener: listener, Out: dir}})
+		queue := coordinator.Config{Queue: true, Listener: listener, Out: dir}
+		_, err := local.Train(ctx, local.Config{Config: queue, Secret: secret})
 		stop(err)
 	})
 
-	c, err := client.New(client.Config{Addrs: []string{listener.Addr().String()}, RetryTimeout: client.RetryForever})
+	c, err := client.New(client.Config{
+		Addrs: []string{listener.Addr().String()}, Secret: secret, RetryTimeout: client.RetryForever,
+	})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -12,7 +12,6 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
 )
@@ -109,6 +108,10 @@ type Probe struct {
 
 // Probe sends one request to each replica that addr resolves to, without redirects or retries.
 func (c *Client) Probe(ctx context.Context, addr string) ([]Probe, error) {
+	if err := c.redeemToken(ctx); err != nil {
+		return []Probe{{Addr: addr, Err: err}}, nil
+	}
+
 	lookupCtx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 
@@ -125,7 +128,7 @@ func (c *Client) Probe(ctx context.Context, addr string) ([]Probe, error) {
 		p.Addr = t.String()
 		err := c.send(ctx, c.routeTo(t), list)
 		p.Err = errors.Unwrap(err)
-		if creds, ok := c.cfg.Credentials.(*auth.ClientCredentials); ok && p.Err != nil {
+		if creds, ok := c.cfg.Credentials.(interface{ Refusal(addr string) error }); ok && p.Err != nil {
 			p.Err = cmp.Or(creds.Refusal(t.Name), p.Err)
 		}
 	}

@@ -412,6 +412,7 @@ type Job struct {
 	Majority    []byte                 `protobuf:"bytes,14,opt,name=majority,proto3" json:"majority,omitempty"`                         // The majority class's metrics as JSON; empty without classes.
 	Untuned     []byte                 `protobuf:"bytes,15,opt,name=untuned,proto3" json:"untuned,omitempty"`                           // The untuned model's metrics as JSON; empty unless it has been evaluated.
 	FitsHead    bool                   `protobuf:"varint,17,opt,name=fits_head,json=fitsHead,proto3" json:"fits_head,omitempty"`        // The first step is the fit of the head, which has no epoch or gradient.
+	Toy         bool                   `protobuf:"varint,21,opt,name=toy,proto3" json:"toy,omitempty"`                                  // The job trains the embedded model, so its scores mean nothing.
 	// The remaining fields are set only for a running job.
 	Last *JobStep `protobuf:"bytes,12,opt,name=last,proto3" json:"last,omitempty"` // The last computed step; absent before the first.
 	// The last step that all workers have computed, if it awaits a later commit. A failure repeats
@@ -548,6 +549,13 @@ func (x *Job) GetUntuned() []byte {
 func (x *Job) GetFitsHead() bool {
 	if x != nil {
 		return x.FitsHead
+	}
+	return false
+}
+
+func (x *Job) GetToy() bool {
+	if x != nil {
+		return x.Toy
 	}
 	return false
 }
@@ -695,6 +703,7 @@ type WatchJob struct {
 	EventsAfter   int64                  `protobuf:"varint,3,opt,name=events_after,json=eventsAfter,proto3" json:"events_after,omitempty"` // Omits the events up to this Unix time in nanoseconds.
 	Points        int32                  `protobuf:"varint,4,opt,name=points,proto3" json:"points,omitempty"`                              // The maximum number of steps, up to 10000. The default is 1000.
 	IntervalMs    int32                  `protobuf:"varint,5,opt,name=interval_ms,json=intervalMs,proto3" json:"interval_ms,omitempty"`    // The minimum time between updates, at least 50. The default is 250.
+	WillFetch     bool                   `protobuf:"varint,15,opt,name=will_fetch,json=willFetch,proto3" json:"will_fetch,omitempty"`      // Delays the exit of a standalone coordinator until the download ends.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -762,6 +771,13 @@ func (x *WatchJob) GetIntervalMs() int32 {
 		return x.IntervalMs
 	}
 	return 0
+}
+
+func (x *WatchJob) GetWillFetch() bool {
+	if x != nil {
+		return x.WillFetch
+	}
+	return false
 }
 
 type JobUpdate struct {
@@ -1644,7 +1660,7 @@ type ClusterEvent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Time  int64                  `protobuf:"varint,1,opt,name=time,proto3" json:"time,omitempty"` // Unix nanoseconds, strictly increasing.
 	// For a worker: joined, left, refused, evicted, suspended, resumed or disputed (an audit
-	// mismatch). For a generation: started or ended.
+	// mismatch). For a generation: started or ended. For a new leader, which host names: elected.
 	Kind          string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
 	Job           string `protobuf:"bytes,3,opt,name=job,proto3" json:"job,omitempty"`                // The running job's ID, if any.
 	Step          int64  `protobuf:"varint,4,opt,name=step,proto3" json:"step,omitempty"`             // Committed steps.
@@ -1837,7 +1853,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\x06leader\x18\x03 \x01(\tR\x06leader\x12/\n" +
 	"\acluster\x18\x04 \x01(\v2\x15.dpt.coord.v1.ClusterR\acluster\x12\x12\n" +
 	"\x04time\x18\x05 \x01(\x03R\x04time\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\xd1\x04\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\"\xe3\x04\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -1854,7 +1870,8 @@ const file_jobs_proto_rawDesc = "" +
 	"\x04best\x18\v \x01(\v2\x1b.dpt.coord.v1.JobEvaluationR\x04best\x12\x1a\n" +
 	"\bmajority\x18\x0e \x01(\fR\bmajority\x12\x18\n" +
 	"\auntuned\x18\x0f \x01(\fR\auntuned\x12\x1b\n" +
-	"\tfits_head\x18\x11 \x01(\bR\bfitsHead\x12)\n" +
+	"\tfits_head\x18\x11 \x01(\bR\bfitsHead\x12\x10\n" +
+	"\x03toy\x18\x15 \x01(\bR\x03toy\x12)\n" +
 	"\x04last\x18\f \x01(\v2\x15.dpt.coord.v1.JobStepR\x04last\x121\n" +
 	"\bcomputed\x18\x10 \x01(\v2\x15.dpt.coord.v1.JobStepR\bcomputed\x12!\n" +
 	"\fseconds_left\x18\r \x01(\x01R\vsecondsLeft\x12,\n" +
@@ -1868,7 +1885,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\x05probe\x18\x06 \x01(\fR\x05probe\x12\x1a\n" +
 	"\bexamples\x18\a \x01(\x03R\bexamples\x12\x18\n" +
 	"\aseconds\x18\b \x01(\x01R\aseconds\x12\x16\n" +
-	"\x06report\x18\t \x01(\fR\x06report\"\x97\x01\n" +
+	"\x06report\x18\t \x01(\fR\x06report\"\xb6\x01\n" +
 	"\bWatchJob\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1d\n" +
 	"\n" +
@@ -1876,7 +1893,9 @@ const file_jobs_proto_rawDesc = "" +
 	"\fevents_after\x18\x03 \x01(\x03R\veventsAfter\x12\x16\n" +
 	"\x06points\x18\x04 \x01(\x05R\x06points\x12\x1f\n" +
 	"\vinterval_ms\x18\x05 \x01(\x05R\n" +
-	"intervalMs\"\x81\x02\n" +
+	"intervalMs\x12\x1d\n" +
+	"\n" +
+	"will_fetch\x18\x0f \x01(\bR\twillFetch\"\x81\x02\n" +
 	"\tJobUpdate\x12#\n" +
 	"\x03job\x18\x01 \x01(\v2\x11.dpt.coord.v1.JobR\x03job\x12+\n" +
 	"\x05steps\x18\x02 \x03(\v2\x15.dpt.coord.v1.JobStepR\x05steps\x12=\n" +

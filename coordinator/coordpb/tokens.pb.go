@@ -27,8 +27,9 @@ type CreateToken struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	TtlSeconds int64                  `protobuf:"varint,1,opt,name=ttl_seconds,json=ttlSeconds,proto3" json:"ttl_seconds,omitempty"` // How long new workers may join.
 	// A token that was generated in advance, to store instead of a new one. It never expires. Storing
-	// it again has no effect, and fails if it was revoked.
+	// it again has no effect, and fails if it was revoked. It revokes earlier preset tokens.
 	Preset        string `protobuf:"bytes,2,opt,name=preset,proto3" json:"preset,omitempty"`
+	User          bool   `protobuf:"varint,3,opt,name=user,proto3" json:"user,omitempty"` // Grants the user role instead of the worker role.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -75,6 +76,13 @@ func (x *CreateToken) GetPreset() string {
 		return x.Preset
 	}
 	return ""
+}
+
+func (x *CreateToken) GetUser() bool {
+	if x != nil {
+		return x.User
+	}
+	return false
 }
 
 type CreatedToken struct {
@@ -258,6 +266,7 @@ type TokenInfo struct {
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Expires       int64                  `protobuf:"varint,2,opt,name=expires,proto3" json:"expires,omitempty"` // In Unix seconds, or 0 if the token never expires.
 	Status        string                 `protobuf:"bytes,3,opt,name=status,proto3" json:"status,omitempty"`    // valid, expired or revoked
+	Role          string                 `protobuf:"bytes,4,opt,name=role,proto3" json:"role,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -309,6 +318,13 @@ func (x *TokenInfo) GetExpires() int64 {
 func (x *TokenInfo) GetStatus() string {
 	if x != nil {
 		return x.Status
+	}
+	return ""
+}
+
+func (x *TokenInfo) GetRole() string {
+	if x != nil {
+		return x.Role
 	}
 	return ""
 }
@@ -421,11 +437,12 @@ var File_tokens_proto protoreflect.FileDescriptor
 
 const file_tokens_proto_rawDesc = "" +
 	"\n" +
-	"\ftokens.proto\x12\fdpt.coord.v1\"F\n" +
+	"\ftokens.proto\x12\fdpt.coord.v1\"Z\n" +
 	"\vCreateToken\x12\x1f\n" +
 	"\vttl_seconds\x18\x01 \x01(\x03R\n" +
 	"ttlSeconds\x12\x16\n" +
-	"\x06preset\x18\x02 \x01(\tR\x06preset\":\n" +
+	"\x06preset\x18\x02 \x01(\tR\x06preset\x12\x12\n" +
+	"\x04user\x18\x03 \x01(\bR\x04user\":\n" +
 	"\fCreatedToken\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x14\n" +
 	"\x05addrs\x18\x02 \x03(\tR\x05addrs\"\f\n" +
@@ -434,11 +451,12 @@ const file_tokens_proto_rawDesc = "" +
 	"\vRevokeToken\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"<\n" +
 	"\tTokenList\x12/\n" +
-	"\x06tokens\x18\x01 \x03(\v2\x17.dpt.coord.v1.TokenInfoR\x06tokens\"M\n" +
+	"\x06tokens\x18\x01 \x03(\v2\x17.dpt.coord.v1.TokenInfoR\x06tokens\"a\n" +
 	"\tTokenInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aexpires\x18\x02 \x01(\x03R\aexpires\x12\x16\n" +
-	"\x06status\x18\x03 \x01(\tR\x06status\"5\n" +
+	"\x06status\x18\x03 \x01(\tR\x06status\x12\x12\n" +
+	"\x04role\x18\x04 \x01(\tR\x04role\"5\n" +
 	"\vJoinRequest\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x10\n" +
 	"\x03csr\x18\x02 \x01(\fR\x03csr\"@\n" +

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/gofrs/flock"
 )
@@ -16,12 +18,20 @@ import (
 const announcementName = ".coordinator"
 
 type announcement struct {
-	Coord []string `json:"coord"`
+	Coord  []string `json:"coord"`
+	Host   string   `json:"host"`
+	Remote []string `json:"remote"` // Remote replaces Coord on other hosts.
 }
 
 // Announce publishes the coordinator's addresses in dir, which it creates if necessary, until
-// withdraw is called.
-func Announce(dir string, coord []string) (withdraw func(), err error) {
+// withdraw is called. Other machines that share dir also try the addresses in remote.
+func Announce(dir string, coord []string, remote ...string) (withdraw func(), err error) {
+	host, _ := os.Hostname()
+	remote = slices.DeleteFunc(slices.Compact(slices.Concat(coord, remote)), func(addr string) bool {
+		name, _, _ := net.SplitHostPort(addr)
+		return name == "localhost" || net.ParseIP(name).IsLoopback()
+	})
+
 	// Lock the file before renaming it, so that readers never see it unlocked.
 	var f *os.File
 	err = os.MkdirAll(dir, 0o755)
@@ -35,7 +45,7 @@ func Announce(dir string, coord []string) (withdraw func(), err error) {
 	path := filepath.Join(dir, announcementName)
 	held := flock.New(f.Name(), flock.SetFlag(os.O_RDWR))
 	_, _ = held.TryLock() // Some file systems do not support locks.
-	err = json.NewEncoder(f).Encode(announcement{coord})
+	err = json.NewEncoder(f).Encode(announcement{coord, host, remote})
 	if err == nil {
 		err = os.Rename(f.Name(), path)
 	}
@@ -58,7 +68,8 @@ func Announce(dir string, coord []string) (withdraw func(), err error) {
 	}, nil
 }
 
-// Announced returns the addresses of the running coordinator that writes to dir, or nil.
+// Announced returns the addresses of the running coordinator that writes to dir, or nil. The list
+// is empty if the coordinator listens only on the loopback interface of another machine.
 func Announced(dir string) ([]string, error) {
 	f, err := os.Open(filepath.Join(dir, announcementName))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -75,6 +86,9 @@ func Announced(dir string) ([]string, error) {
 	var a announcement
 	if err := json.NewDecoder(f).Decode(&a); err != nil {
 		return nil, fmt.Errorf("%s: %w", f.Name(), err)
+	}
+	if host, _ := os.Hostname(); a.Host != "" && a.Host != host {
+		return a.Remote, nil
 	}
 	return a.Coord, nil
 }

@@ -51,7 +51,7 @@ func (s Settings) validateValData() error {
 }
 
 // CheckEmbeddedData returns an error if the embedded data would stand in for SuperGLUE with a real
-// model. For a toy model, it logs a warning unless the model is the embedded one.
+// model. For a toy model, it logs that the scores mean nothing.
 func CheckEmbeddedData(model string, vocabulary, dim int, logger *slog.Logger) error {
 	if !tiny.IsToy(vocabulary, dim) {
 		return fmt.Errorf("no data specified for model %s; pass --data superglue to download SuperGLUE, or run "+
@@ -60,6 +60,8 @@ func CheckEmbeddedData(model string, vocabulary, dim int, logger *slog.Logger) e
 	if model != "" {
 		logger.Warn("no data specified; using the embedded toy sentences, which are not SuperGLUE; " +
 			"pass --data superglue to download it")
+	} else {
+		logger.Info("this is a toy job on generated examples; pass --model and --data for a real one")
 	}
 	return nil
 }

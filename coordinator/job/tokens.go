@@ -84,9 +84,17 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 
 	log = log.With(dataset.TaskAttr(task.Name()), "checked", n)
 	unwritable.warn(n, log)
+
+	// A warning about a few examples takes one line.
+	ifCommon := func(examples int, advice string) string {
+		if examples*20 < n {
+			return ""
+		}
+		return advice
+	}
 	if unknown > 0 {
-		log.Warn("examples contain unknown tokens; if the text that they replace matters, "+
-			"use a model whose tokenizer covers it, such as a multilingual or byte-level one", "examples", unknown)
+		log.Warn("examples contain unknown tokens"+ifCommon(unknown, "; if the text that they replace matters, "+
+			"use a model whose tokenizer covers it, such as a multilingual or byte-level one"), "examples", unknown)
 	}
 
 	if windowed > 0 {
@@ -94,11 +102,12 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 	}
 
 	if longSources > 0 && !s.Windows && s.MaxSourceLength == j.lengthLimit() {
-		log.Warn("examples are truncated to the model's maximum length, even if --max-source-length is larger; "+
-			"use a model for longer texts",
+		log.Warn("examples are truncated"+ifCommon(longSources, " to the model's maximum length, even if "+
+			"--max-source-length is larger; use a model for longer texts"),
 			"sources", longSources, "tokens", s.MaxSourceLength)
 	} else if longSources+longTargets > 0 {
-		log.Warn("examples are truncated; increase --max-source-length or --max-target-length",
+		log.Warn("examples are truncated"+
+			ifCommon(longSources+longTargets, "; increase --max-source-length or --max-target-length"),
 			"sources", longSources, "targets", longTargets)
 	}
 

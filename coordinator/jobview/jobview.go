@@ -24,6 +24,8 @@ func Event(e *coordpb.ClusterEvent) string {
 	switch e.Kind {
 	case "started":
 		text = fmt.Sprintf("generation %d started with %s", e.Generation, format.Count(e.Workers, "worker"))
+	case "elected":
+		text = "replica " + e.Host + " became the leader"
 	case "ended":
 		text = fmt.Sprintf("generation %d ended", e.Generation)
 	case "refused", "evicted":
@@ -45,6 +47,20 @@ func Event(e *coordpb.ClusterEvent) string {
 // Score formats an evaluation's metrics, as in "accuracy 87.5, f1 80.1", or else its score.
 func Score(e *coordpb.JobEvaluation) string {
 	return cmp.Or(metricsText(e.Metrics), fmt.Sprintf("score %.1f", e.Score))
+}
+
+// ToyNote accompanies the scores of a job on the embedded model or data.
+const ToyNote = "This is a toy job on the embedded model or data, so its scores mean nothing."
+
+// Best formats the best evaluation, which a job must have, as in "accuracy 87.5 at step 7".
+func Best(j *coordpb.Job) string { return Score(j.Best) + " " + At(j, j.Best.Step) + ToySuffix(j) }
+
+// ToySuffix returns " (toy)" for a job on the embedded model, and otherwise "".
+func ToySuffix(j *coordpb.Job) string {
+	if j.GetToy() {
+		return " (toy)"
+	}
+	return ""
 }
 
 // Step names a step of a job, as in "step 7" or "the fit".

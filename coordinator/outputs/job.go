@@ -46,6 +46,7 @@ func ReadJob(dir string) (*coordpb.Job, error) {
 		Step:        f.Step,
 		TotalSteps:  f.Settings.Steps,
 		FitsHead:    f.Settings.FitExamples() > 0,
+		Toy:         f.Settings.Model == "",
 		StateDigest: f.StateDigest,
 		Majority:    f.Majority,
 		Untuned:     f.Untuned,

@@ -4,6 +4,7 @@
 package rundir
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -29,7 +31,8 @@ var ErrNoRuns = errors.New("no run or sweep found")
 // Reader reads an output directory.
 type Reader struct {
 	Dir string
-	// Connect returns a client for a coordinator that is writing to Dir. If nil, plaintext is used.
+	// Connect returns a client for a coordinator that is writing to Dir. If it is nil or the
+	// coordinator does not respond, the files are read instead.
 	Connect func(addrs []string) (*client.Client, error)
 }
 
@@ -39,11 +42,16 @@ type Status struct {
 	RunNumbers []int            // RunNumbers holds each job's 1-based number in a sweep, or is nil.
 	Cluster    *coordpb.Cluster // Cluster is nil unless a coordinator is running.
 	Summary    string           // Summary is an optional line of text about all the jobs.
+	// Stale is set if a coordinator is running but the jobs come from its files. It says how old
+	// they are.
+	Stale string
+
+	live bool // live is set if a coordinator has listed the jobs.
 }
 
 // FromList converts a coordinator's job list to a Status.
 func FromList(list *coordpb.JobList) *Status {
-	return &Status{Jobs: list.Jobs, Cluster: list.Cluster, Summary: jobview.Cluster(list.Cluster)}
+	return &Status{Jobs: list.Jobs, Cluster: list.Cluster, Summary: jobview.Cluster(list.Cluster), live: true}
 }
 
 // Latest returns the last job that has started, or else the last queued job, or else nil.
@@ -69,6 +77,9 @@ func (r Reader) Read(ctx context.Context, names ...string) (*Status, error) {
 	}
 	if s == nil {
 		return nil, fmt.Errorf("%s: %w", r.Dir, ErrNoRuns)
+	}
+	if !s.live && isRunning(r.Dir) {
+		s.Stale = "no connection to the coordinator; " + describeAge(r.Dir)
 	}
 	return s, s.filter(names)
 }
@@ -104,31 +115,47 @@ func (s *Status) filter(names []string) error {
 	return nil
 }
 
-// queryCoordinator lists the jobs of the coordinator that writes to dir. It returns nil if none is
-// running.
-func (r Reader) queryCoordinator(ctx context.Context, dir string) (*coordpb.JobList, error) {
+// QueryCoordinator lists the jobs of the coordinator that writes to dir. It returns nil if none
+// responds.
+func (r Reader) QueryCoordinator(ctx context.Context, dir string) (*coordpb.JobList, error) {
 	coord, err := endpoints.Announced(dir)
-	if coord == nil || err != nil {
+	if len(coord) == 0 || r.Connect == nil || err != nil {
 		return nil, err
 	}
 
-	var c *client.Client
-	if r.Connect != nil {
-		c, err = r.Connect(coord)
-	} else {
-		c, err = client.New(client.Config{Addrs: coord})
-	}
-
+	c, err := r.Connect(coord)
 	if err != nil {
 		return nil, err
 	}
-	return c.List(ctx, true)
+	list, _ := c.List(ctx, true) // The caller falls back to the files.
+	return list, context.Cause(ctx)
+}
+
+// isRunning reports whether a coordinator has announced itself in dir.
+func isRunning(dir string) bool {
+	coord, _ := endpoints.Announced(dir)
+	return coord != nil
+}
+
+// describeAge says when the files of a run, a queue or a sweep last changed.
+func describeAge(dir string) string {
+	var newest time.Time
+	files := os.DirFS(dir)
+	for _, pattern := range []string{"*.json*", "*/*.json*", sweep.RunsDir + "/*/*.json*"} {
+		names, _ := fs.Glob(files, pattern)
+		for _, name := range names {
+			if info, err := fs.Stat(files, name); err == nil && info.ModTime().After(newest) {
+				newest = info.ModTime()
+			}
+		}
+	}
+	return "the files were last updated " + format.Duration(max(0, time.Since(newest).Seconds())) + " ago"
 }
 
 // readRuns returns the jobs in dir or else in its immediate subdirectories, or nil if there are
 // none. An unnamed job is given name.
 func (r Reader) readRuns(ctx context.Context, dir, name string) (*Status, error) {
-	list, err := r.queryCoordinator(ctx, dir)
+	list, err := r.QueryCoordinator(ctx, dir)
 	if err != nil {
 		return nil, err
 	}
@@ -150,7 +177,10 @@ func (r Reader) readRuns(ctx context.Context, dir, name string) (*Status, error)
 	if j != nil {
 		s := &Status{Jobs: []*coordpb.Job{j}}
 		if j.Status == outputs.Stopped {
-			s.Summary = "no coordinator is running; rerun the training command to resume"
+			s.Summary = "no coordinator is running; rerun the training command to resume\n" + describeAge(dir)
+		}
+		if j.Status == string(fsm.Running) {
+			s.Stale = "no connection to the coordinator; " + describeAge(dir)
 		}
 		return s, nil
 	}
@@ -175,6 +205,7 @@ func (r Reader) readRuns(ctx context.Context, dir, name string) (*Status, error)
 		}
 		if s != nil {
 			all.Jobs = append(all.Jobs, s.Jobs...)
+			all.Stale = cmp.Or(all.Stale, s.Stale)
 		}
 	}
 
@@ -184,7 +215,7 @@ func (r Reader) readRuns(ctx context.Context, dir, name string) (*Status, error)
 	return all, nil
 }
 
-// ReadJob reads the job in dir, which must have no running coordinator, and gives it name. It
+// ReadJob reads the job in dir from its files, and gives it name. It
 // returns nil if dir has no job.
 func ReadJob(dir, name string) (*coordpb.Job, error) {
 	j, err := outputs.ReadJob(dir)
@@ -192,7 +223,10 @@ func ReadJob(dir, name string) (*coordpb.Job, error) {
 		return nil, err
 	}
 	j.Name = name
-	if j.Status == string(fsm.Running) { // The coordinator was killed.
+
+	// A job's directory is that of its coordinator, one level below a queue's, or two below a sweep's.
+	owners := []string{dir, filepath.Join(dir, ".."), filepath.Join(dir, "..", "..")}
+	if j.Status == string(fsm.Running) && !slices.ContainsFunc(owners, isRunning) { // The coordinator was killed.
 		j.Status = outputs.Stopped
 	}
 	return j, nil
@@ -209,7 +243,7 @@ func (r Reader) readSweep(ctx context.Context) (*Status, error) {
 		return nil, err
 	}
 
-	list, err := r.queryCoordinator(ctx, r.Dir)
+	list, err := r.QueryCoordinator(ctx, r.Dir)
 	if err != nil {
 		return nil, err
 	}
@@ -231,7 +265,7 @@ func (r Reader) readSweep(ctx context.Context) (*Status, error) {
 
 	o := sweep.NewOverview(grid, results, jobs, sweep.JobPrefix(r.Dir))
 
-	s := &Status{Jobs: o.Runs, Cluster: list.GetCluster()}
+	s := &Status{Jobs: o.Runs, Cluster: list.GetCluster(), live: list != nil}
 	for i := range o.Runs {
 		s.RunNumbers = append(s.RunNumbers, i+1)
 	}
@@ -246,7 +280,7 @@ func (r Reader) readSweep(ctx context.Context) (*Status, error) {
 		s.Summary += fmt.Sprintf(", about %s left; %s", format.Duration(o.SecondsLeft), jobview.Cluster(list.Cluster))
 	case list != nil:
 		s.Summary += "; " + jobview.Cluster(list.Cluster)
-	case o.Count(fsm.Finished) < o.Total:
+	case o.Count(fsm.Finished) < o.Total && !isRunning(r.Dir):
 		s.Summary += "; rerun dpt sweep to resume"
 	}
 

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/sweep"
 )
@@ -65,6 +66,9 @@ func (f *fileJobs) List(ctx context.Context, m *coordpb.ListJobs, _ ...grpc.Call
 			continue
 		}
 		j.Id = j.Name
+		if j.Status == string(fsm.Running) {
+			j.Reason = s.Stale
+		}
 		if !m.Evaluations {
 			j.Evaluations = nil
 			j.Spec = nil

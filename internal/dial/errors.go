@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -72,6 +73,25 @@ func withoutAddr(err error) string {
 
 // Reason returns the message of a gRPC error without the status code and transport prefixes.
 func Reason(err error) string {
+	text := unwrapMessage(err)
+	switch {
+	case connectionLost.MatchString(text):
+		return "the connection was closed"
+	case timedOut.MatchString(text):
+		return "no response in time"
+	}
+	return dialPrefix.ReplaceAllString(text, "")
+}
+
+// These patterns match the wording of gRPC and of packages context and net.
+var (
+	connectionLost = regexp.MustCompile(`^(context canceled$|EOF$|error reading (from server|server preface: ` +
+		`(EOF|read tcp))|(read|write) tcp |closing transport|transport is closing|grpc: the client connection is)`)
+	timedOut   = regexp.MustCompile(`^(context deadline exceeded|keepalive ping failed|received context error)`)
+	dialPrefix = regexp.MustCompile(`dial tcp \S+: (connect: )?`)
+)
+
+func unwrapMessage(err error) string {
 	s, ok := status.FromError(err)
 	if !ok {
 		return err.Error()

@@ -98,7 +98,7 @@ func card(file File, model Base, baseModel string, hasTokenizer bool, about []Fa
 	writeUsage(&b, file, model, hasTokenizer)
 	if baseModel == "" {
 		b.WriteString("\nFirst name the base model with `dpt export ADAPTER --model MODEL`. " +
-			"`dpt model export` writes the embedded one.\n")
+			"`dpt model export` writes the embedded one, which is a toy whose scores mean nothing.\n")
 	}
 	return []byte(b.String())
 }

@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/internal/dial"
@@ -34,6 +35,9 @@ type Config struct {
 	// RunWorker replaces the in-process workers, for example with subprocesses. It is required if
 	// Credentials is set.
 	RunWorker WorkerFunc
+	// Secret authenticates the in-process workers, and clients that set client.Config.Secret. It
+	// defaults to a random one, so that nobody else can connect. It does not apply with RunWorker.
+	Secret *auth.Secret
 	// OnUpdate, if set, receives the job's progress as described for [client.Watcher].
 	OnUpdate func(*coordpb.JobUpdate)
 }
@@ -111,7 +115,7 @@ func (cfg *Config) prepare(ctx context.Context) (err error) {
 	case cfg.Out == "":
 		return errors.New("no output directory; set Config.Out")
 	case cfg.Credentials != nil && cfg.RunWorker == nil:
-		return errors.New("in-process workers do not use TLS; set Config.RunWorker or remove Config.Credentials")
+		return errors.New("in-process workers use Config.Secret; set Config.RunWorker or remove Config.Credentials")
 	}
 
 	cfg.Nodes = cmp.Or(cfg.Nodes, 1)
@@ -132,7 +136,13 @@ func (cfg *Config) prepare(ctx context.Context) (err error) {
 
 	if cfg.RunWorker == nil {
 		cfg.Engine.Threads = cmp.Or(cfg.Engine.Threads, max(1, runtime.GOMAXPROCS(0)/cfg.Nodes))
-		cfg.RunWorker = cfg.runInProcess
+		secure, err := cfg.secure()
+		if err != nil {
+			return err
+		}
+		cfg.RunWorker = func(ctx context.Context, i int, addr string) error {
+			return cfg.runInProcess(ctx, i, addr, secure)
+		}
 	}
 	if cfg.Listener == nil {
 		cfg.Listener, err = net.Listen("tcp", "127.0.0.1:0")
@@ -141,7 +151,24 @@ func (cfg *Config) prepare(ctx context.Context) (err error) {
 	return err
 }
 
-func (cfg *Config) runInProcess(ctx context.Context, i int, addr string) error {
+// secure derives the coordinator's credentials from the secret.
+func (cfg *Config) secure() (secure *auth.Transport, err error) {
+	if cfg.Secret == nil {
+		cfg.Secret, err = auth.NewSecret()
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	secure, err = cfg.Secret.Transport(cfg.Logger)
+	if err != nil {
+		return nil, err
+	}
+	cfg.Credentials = secure.ServerCredentials("workers")
+	return secure, nil
+}
+
+func (cfg *Config) runInProcess(ctx context.Context, i int, addr string, secure *auth.Transport) error {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err
@@ -150,6 +177,11 @@ func (cfg *Config) runInProcess(ctx context.Context, i int, addr string) error {
 	err = worker.Run(ctx, worker.Config{
 		Coordinators: []string{addr}, ID: fmt.Sprint("local-", i), Listener: listener,
 		Options: cfg.Engine, Version: cfg.Version, Logger: cfg.Logger,
+		Credentials: worker.Credentials{
+			Coordinator:     secure.CoordinatorCredentials(),
+			AllReduceServer: secure.RequireRole(auth.Worker).ServerCredentials("the all-reduce"),
+			AllReduceClient: secure.ForPeer(auth.Worker).ClientCredentials("the all-reduce peer", true),
+		},
 	})
 	if failure, ok := errors.AsType[*worker.PermanentError](err); ok && failure.Aborted {
 		return nil // An error would stop the coordinator before it has recorded the job's failure.

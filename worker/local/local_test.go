@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -13,7 +14,10 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/tiny"
 )
 
@@ -91,4 +95,19 @@ func TestRestartKeepsModelRevision(t *testing.T) {
 		cfg.Settings.Model = name
 		assert.Equal(t, want, cfg.PinnedModel())
 	}
+}
+
+func TestTrainRefusesOtherClients(t *testing.T) {
+	listener := testutil.Listen(t)
+	cfg := Config{Config: coordinator.Config{Queue: true, Listener: listener, Out: t.TempDir()}}
+	var running sync.WaitGroup
+	running.Go(func() { _, _ = Train(t.Context(), cfg) })
+	t.Cleanup(running.Wait)
+
+	other, err := auth.NewSecret()
+	require.NoError(t, err)
+	c, err := client.New(client.Config{Addrs: []string{listener.Addr().String()}, Secret: other, RetryTimeout: 1})
+	require.NoError(t, err)
+	_, err = c.List(t.Context(), false)
+	assert.ErrorContains(t, err, "untrusted certificate")
 }

@@ -151,7 +151,7 @@ func (c *Command) execute(cc *cobra.Command, _ []string) error {
 	if err := c.validate(); err != nil {
 		return err
 	}
-	c.warnOfMisspelledVariables(cc.ErrOrStderr())
+	c.warn(cc.ErrOrStderr())
 	return c.Run(cc.Context(), IO{In: cc.InOrStdin(), Out: cc.OutOrStdout(), Err: cc.ErrOrStderr()})
 }
 
@@ -240,7 +240,7 @@ func (c *Command) CommandLine() string {
 			args[i+1] = strings.ToUpper(name)
 		}
 	}
-	return ShellJoin(append(strings.Fields(c.Name), args...))
+	return Invocation(c.Name, args...)
 }
 
 var shellSafe = regexp.MustCompile(`^[\w@%+=:,./-]+$`)

@@ -28,6 +28,7 @@ type Flag struct {
 	defaultText string
 	values      []string // values lists the shell completions.
 	required    bool
+	private     bool // See Private.
 }
 
 // Required makes it a usage error to omit the flag.

@@ -34,9 +34,7 @@ type lineHandler struct {
 // newLineHandler logs to w, in color if that is a terminal and NO_COLOR (no-color.org) is not set.
 func newLineHandler(w io.Writer, level slog.Level) *lineHandler {
 	w = Raw(w)
-	terminal, ok := w.(interface{ IsTerminal() bool })
-	onTerminal := IsTerminal(w) || (ok && terminal.IsTerminal())
-	color := onTerminal && os.Getenv("NO_COLOR") == ""
+	color := showsOnTerminal(w) && os.Getenv("NO_COLOR") == ""
 	return &lineHandler{mu: new(sync.Mutex), w: w, level: level, color: color}
 }
 
@@ -82,19 +80,22 @@ func (h *lineHandler) Handle(_ context.Context, r slog.Record) error {
 	}
 
 	line.WriteString(printable(oneLine(r.Message)))
+	remedy := ""
 	r.Attrs(func(a slog.Attr) bool {
 		if a.Key == "reason" && h.prefix == "" {
 			line.WriteString(": " + printable(oneLine(a.Value.Resolve().String())))
+		} else if a.Key == "remedy" && h.prefix == "" { // It comes last, because it may end with a command.
+			remedy = "; " + printable(oneLine(a.Value.Resolve().String()))
 		} else {
 			h.writeAttr(&rest, h.prefix, a)
 		}
 		return true
 	})
 
-	text := line.String() + h.attrs + rest.String() + "\n"
+	text := line.String() + h.attrs + rest.String() + remedy + "\n"
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	_, err := io.WriteString(h.w, text)
+	_, err := io.WriteString(h.w, Fit(h.w, text))
 	return err
 }
 

@@ -38,7 +38,7 @@ type UsageError struct {
 }
 
 func (e *UsageError) Error() string {
-	return fmt.Sprintf("%s (see %s --help)", e.Message, e.Command)
+	return fmt.Sprintf("%s (see %s --help)", e.Message, Invocation(e.Command))
 }
 
 // PermanentError is a failure that a retry cannot fix, such as invalid training data.
@@ -147,7 +147,7 @@ func Run(ctx context.Context, root *Command, args []string, std IO) int {
 	case err == nil:
 		return ExitDone
 	case errors.As(err, &usage):
-		fmt.Fprintf(std.Err, "%s: %s\n", usage.Command, oneLine(err.Error()))
+		fmt.Fprintln(std.Err, Fit(std.Err, usage.Command+": "+oneLine(err.Error())))
 		return ExitUsage
 	}
 
@@ -155,7 +155,7 @@ func Run(ctx context.Context, root *Command, args []string, std IO) int {
 	if cause := context.Cause(ctx); cause != nil && err == context.Canceled {
 		err = cause
 	}
-	fmt.Fprintf(std.Err, "%s: %s\n", target.Name, oneLine(err.Error()))
+	fmt.Fprintln(std.Err, Fit(std.Err, target.Name+": "+oneLine(err.Error())))
 
 	if _, interrupted := errors.AsType[*Interrupted](context.Cause(ctx)); interrupted {
 		return ExitFailed // The interruption may have caused an error that looks permanent.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"maps"
 	"os"
 	"slices"
@@ -52,9 +53,8 @@ func (c *Command) readSources() error {
 	return c.readFile(c.config)
 }
 
-// warnOfMisspelledVariables reports the environment variables that resemble a flag of this command
-// but name none. Other unknown variables may be meant for another command, and are not reported.
-func (c *Command) warnOfMisspelledVariables(w io.Writer) {
+// warn reports likely mistakes in the sources of the flags.
+func (c *Command) warn(w io.Writer) {
 	if c.CommandLineOnly {
 		return
 	}
@@ -64,6 +64,13 @@ func (c *Command) warnOfMisspelledVariables(w io.Writer) {
 		log = *c.log
 	}
 
+	c.warnOfMisspelledVariables(log.Logger(w))
+	c.warnOfReadableSecrets(log.Logger(w))
+}
+
+// warnOfMisspelledVariables reports the environment variables that resemble a flag of this command
+// but name none. Other unknown variables may be meant for another command, and are not reported.
+func (c *Command) warnOfMisspelledVariables(logger *slog.Logger) {
 	for _, entry := range slices.Sorted(slices.Values(os.Environ())) {
 		variable, value, _ := strings.Cut(entry, "=")
 		rest, ok := strings.CutPrefix(variable, environmentPrefix)
@@ -75,7 +82,7 @@ func (c *Command) warnOfMisspelledVariables(w io.Writer) {
 			continue
 		}
 		if near := c.nearest(name); near != "" && !c.Changed(near) && !commandLineOnly(near) {
-			log.Logger(w).Warn("ignoring an environment variable that names no flag of this command",
+			logger.Warn("ignoring an environment variable that names no flag of this command",
 				"variable", variable, "did_you_mean", envName(near))
 		}
 	}

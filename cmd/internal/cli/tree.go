@@ -16,7 +16,7 @@ func NewParent(name, about string) *Command {
 
 	c.cobra.RunE = func(_ *cobra.Command, args []string) error {
 		switch {
-		case c.helpAll:
+		case c.helpAll, len(args) == 0 && c.parent == nil && !c.version:
 			return pflag.ErrHelp
 		case c.version, len(args) > 0 && args[0] == "version":
 			return c.printVersion()

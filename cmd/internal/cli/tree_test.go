@@ -52,7 +52,7 @@ func TestTree(t *testing.T) {
 		{"coord --help", ExitDone, "Usage: prog coord COMMAND"},
 		{"help coord add", ExitDone, "Usage: prog coord add [flags]"},
 		{"coord version", ExitDone, "prog "},
-		{"", ExitUsage, "prog: no command given, want train, coord or help"},
+		{"", ExitDone, "Usage: prog"},
 		{"coord", ExitUsage, "prog coord: no command given, want add or help"},
 		{"coord ad", ExitUsage, "prog coord: unknown command ad, did you mean add?"},
 		{"trains --method pt", ExitUsage, "prog: unknown command trains, did you mean train?"},

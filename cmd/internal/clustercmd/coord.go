@@ -43,8 +43,9 @@ func addCommand() *cli.Command {
 
 	cmd.Examples = []cli.Example{
 		{Text: "On the new machine:", Command: "dpt-coord --join --id d --peers d=spare:7071 --listen spare:7070 " +
-			"--insecure --data ./superglue --task record"},
-		{Text: "On any machine:", Command: "dpt coord add --coord trainer:7070 --id d --addr spare:7071 --insecure"},
+			"--secret-file secret --data ./superglue --task record"},
+		{Text: "On any machine:",
+			Command: "dpt coord add --coord trainer:7070 --id d --addr spare:7071 --secret-file secret"},
 	}
 
 	g := cmd.Group("Replica")

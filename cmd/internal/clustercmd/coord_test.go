@@ -14,6 +14,7 @@ import (
 )
 
 func TestCoordAddAndRemove(t *testing.T) {
+	t.Setenv("DPT_INSECURE", "true") // The replicas of package coordtest have no TLS.
 	workA, raftA := coordtest.Start(t, "a", false)
 	workB, raftB := coordtest.Start(t, "b", true)
 	alone := "a\t" + raftA + "\tleader\n"
@@ -33,7 +34,7 @@ func TestCoordAddAndRemove(t *testing.T) {
 		{"coord move", "dpt coord: unknown command move, did you mean remove?"},
 		{"coord recover --data-dir nowhere", "state directory nowhere: found no raft log"},
 		{"coord add --id d --addr nowhere", "--addr nowhere: want HOST:PORT"},
-		{"coord add --id d --addr h:1 --coord 10.0.0.1:1", "a loopback address or --insecure"},
+		{"coord add --id d --addr h:1 --token x", "token is malformed"},
 	} {
 		var errs bytes.Buffer
 		std := cli.IO{Out: io.Discard, Err: &errs}

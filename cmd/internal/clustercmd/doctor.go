@@ -1,6 +1,7 @@
 package clustercmd
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -56,7 +57,7 @@ func Doctor() *cli.Command {
 		"Check connectivity, certificates, clocks, versions, models and engines on this machine, the replicas and "+
 			"the workers. Print a remedy for each problem, and exit with code 1 if there are any.")
 	cmd.Short = "Diagnose cluster problems"
-	cmd.Examples = []cli.Example{{Command: "dpt doctor --coord h1:7070,h2:7070,h3:7070 --insecure"}}
+	cmd.Examples = []cli.Example{{Command: "dpt doctor --coord h1:7070,h2:7070,h3:7070 --token TOKEN"}}
 	f.BindWithDir(cmd)
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
@@ -136,7 +137,7 @@ func writeFindings(w io.Writer, all []finding) (problems int, err error) {
 // examineReplica interprets a replica's response. p.Addr is nil if the connection failed.
 func examineReplica(machine string, err error, p *peer.Peer) finding {
 	if refused, ok := errors.AsType[*auth.RefusedError](err); ok {
-		return finding{machine, refused.Reason, useCertificates}
+		return finding{machine, refused.Reason, cmp.Or(refused.Remedy, useCertificates)}
 	}
 
 	found := finding{machine: machine, detail: "leads"}
@@ -162,7 +163,7 @@ func examineReplica(machine string, err error, p *peer.Peer) finding {
 		found.remedy = "check the replica's log"
 	default:
 		found.detail = reason
-		found.remedy = "use a certificate with the user role; see dpt certs"
+		found.remedy = "use a token or a certificate with the user role"
 		return found
 	}
 

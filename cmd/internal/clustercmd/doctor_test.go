@@ -76,6 +76,7 @@ func TestDoctorFindings(t *testing.T) {
 }
 
 func TestDoctorWithCoordinator(t *testing.T) {
+	t.Setenv("DPT_INSECURE", "true") // The replicas of package coordtest have no TLS.
 	work, _ := coordtest.Start(t, "a", false)
 	cmdtest.Await(t, "waiting for 1 worker", "status", "--coord", work)
 	// Only the client uses TLS.
@@ -83,7 +84,7 @@ func TestDoctorWithCoordinator(t *testing.T) {
 	cmdtest.MustRun(t, nil, "certs", "--out", dir, "127.0.0.1")
 	in := func(name string) string { return filepath.Join(dir, name) }
 	_, out, _ := cmdtest.Run(t, nil, "doctor", "--coord", work, "--tls-cert", in("127.0.0.1.pem"),
-		"--tls-key", in("127.0.0.1-key.pem"), "--tls-ca", in("ca.pem"))
+		"--tls-key", in("127.0.0.1-key.pem"), "--tls-ca", in("ca.pem"), "--insecure=false")
 	assert.Regexp(t, `PROBLEM +`+work+` +does not speak TLS: set --tls-cert`, out,
 		"with certificates for a coordinator without TLS")
 	assert.NotContains(t, out, "no reachable leader", "with certificates for a coordinator without TLS")

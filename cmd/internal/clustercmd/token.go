@@ -15,8 +15,8 @@ import (
 
 // Token returns the "dpt token" command.
 func Token() *cli.Command {
-	cmd := cli.NewParent("dpt token", "Manage the tokens with which workers join a coordinator. On the "+
-		"coordinator's machine, these commands need no TLS flags. Elsewhere, they need the admin role.")
+	cmd := cli.NewParent("dpt token", "Manage the tokens with which workers and users connect. On the "+
+		"coordinator's machine, these commands need no credentials. Elsewhere, they need the secret or the admin role.")
 	cmd.Short = "Manage join tokens"
 	cmd.Examples = []cli.Example{{Command: "dpt token create --ttl 168h"}, {Command: "dpt token revoke 3f9a1c07"}}
 	cmd.Add("Commands", createTokenCommand(), generateTokenCommand(), listTokensCommand(), revokeTokenCommand())
@@ -26,24 +26,31 @@ func Token() *cli.Command {
 func createTokenCommand() *cli.Command {
 	ttl := auth.DefaultTokenTTL
 	bare := false
-	cmd := cli.NewCommand("dpt token create", "[--ttl TIME]",
-		"Create a join token and print the worker command that uses it. The token cannot be shown again.")
-	cmd.Short = "Create a token and print a worker command"
+	role := string(auth.Worker)
+	cmd := cli.NewCommand("dpt token create", "[--role ROLE] [--ttl TIME]",
+		"Create a token and print a command that uses it. The token cannot be shown again.")
+	cmd.Short = "Create a token and print a command with it"
 	cmd.Examples = []cli.Example{
 		{Command: "dpt token create --ttl 168h"},
-		{Text: "Write a file for dpt-worker --token-file:", Command: "dpt token create --token-only > token"},
+		{Command: "dpt token create --role user"},
 	}
 	g := cmd.Group("Token")
 	g.Duration(&ttl, "ttl", "let new workers join for this long; workers that have joined stay",
 		cli.AtLeast(time.Second))
+	g.Choice(&role, "role", "let the holder join as a worker, or submit, watch and cancel jobs as a user",
+		string(auth.Worker), string(auth.User))
 	g.Bool(&bare, "token-only", "print only the token")
 
 	return tokenCommand(cmd, func(ctx context.Context, c coordpb.TokensClient) (string, error) {
-		t, err := c.Create(ctx, &coordpb.CreateToken{TtlSeconds: int64(ttl.Seconds())})
+		user := role == string(auth.User)
+		t, err := c.Create(ctx, &coordpb.CreateToken{TtlSeconds: int64(ttl.Seconds()), User: user})
 		if bare {
 			return t.GetToken() + "\n", err
 		}
-		return flags.JoinCommand(t) + "\n", err
+		if user {
+			return flags.TokenCommand("dpt status", t) + "\n", err
+		}
+		return flags.TokenCommand("dpt-worker", t) + "\n", err
 	})
 }
 
@@ -54,7 +61,8 @@ func generateTokenCommand() *cli.Command {
 			"not expire, and works in every run with the same secret. Without a secret, it works only for "+
 			"coordinators on this machine.")
 	cmd.Short = "Generate a token in advance"
-	cmd.Examples = []cli.Example{{Command: "dpt token generate --secret-file secret > token"}}
+	cmd.Examples = []cli.Example{{Command: "dpt token generate --secret-file secret"}}
+	cmd.Notes = "To save it in a private file, run: (umask 077; dpt token generate > token)"
 	secretFlags.Bind(cmd, cmd.Group("Security"))
 
 	cmd.Run = func(_ context.Context, std cli.IO) error {
@@ -78,7 +86,7 @@ func generateTokenCommand() *cli.Command {
 }
 
 func listTokensCommand() *cli.Command {
-	cmd := cli.NewCommand("dpt token list", "[flags]", "List the ID, status and expiry of each join token.")
+	cmd := cli.NewCommand("dpt token list", "[flags]", "List the ID, status, expiry and role of each join token.")
 	cmd.Short = "List tokens"
 	cmd.Examples = []cli.Example{{Command: "dpt token list"}}
 	return tokenCommand(cmd, func(ctx context.Context, c coordpb.TokensClient) (string, error) {
@@ -135,7 +143,7 @@ func formatTokens(list *coordpb.TokenList) string {
 		if t.Expires != 0 {
 			expires = time.Unix(t.Expires, 0).UTC().Format(time.RFC3339)
 		}
-		fmt.Fprintf(&b, "%s\t%s\t%s\n", t.Id, t.Status, expires)
+		fmt.Fprintf(&b, "%s\t%s\t%s\t%s\n", t.Id, t.Status, expires, t.Role)
 	}
 	return b.String()
 }

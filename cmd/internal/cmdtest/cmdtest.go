@@ -30,7 +30,15 @@ func Main(m *testing.M, root func() *cli.Command) {
 	Root = root
 	os.Setenv("HTTPS_PROXY", "http://127.0.0.1:9")
 	os.Unsetenv("NO_PROXY")
-	os.Exit(modeltest.Main(m, &ModelDir))
+
+	tlsDir, err := os.MkdirTemp("", "dpt-tls-")
+	if err != nil {
+		panic(err)
+	}
+	os.Setenv("DPT_TLS_DIR", tlsDir)
+	code := modeltest.Main(m, &ModelDir)
+	os.RemoveAll(tlsDir)
+	os.Exit(code)
 }
 
 // ModelDir holds a small model with random weights.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/dial"
 	"github.com/dptune/dpt/internal/theme"
 )
 
@@ -47,6 +48,7 @@ type Dashboard struct {
 
 	jobs     atomic.Pointer[coordpb.JobsClient]
 	replicas atomic.Pointer[coordpb.ReplicasClient]
+	final    atomic.Pointer[finalJob] // See Retain.
 	list     jobList
 	sweeps   sweeps
 }
@@ -62,6 +64,9 @@ func (d *Dashboard) WatchReplicas(replicas coordpb.ReplicasClient) { d.replicas.
 func (d *Dashboard) WatchSweep(dir string) { d.sweeps.dir = dir }
 
 func (d *Dashboard) client() (coordpb.JobsClient, error) {
+	if final := d.final.Load(); final != nil {
+		return final, nil
+	}
 	if jobs := d.jobs.Load(); jobs != nil {
 		return *jobs, nil
 	}
@@ -106,7 +111,7 @@ func (d *Dashboard) servePage(w http.ResponseWriter, r *http.Request) {
 
 	code := http.StatusOK
 	if err := d.load(ctx, v); err != nil {
-		v.Outage = status.Convert(err).Message()
+		v.interrupt(err)
 		code = httpStatus(err)
 	}
 
@@ -152,7 +157,7 @@ func (d *Dashboard) load(ctx context.Context, v *view) error {
 // addReplicas adds the raft membership, if the coordinator is replicated.
 func (d *Dashboard) addReplicas(ctx context.Context, v *view) {
 	replicas := d.replicas.Load()
-	if replicas == nil {
+	if replicas == nil || v.Over() || d.final.Load() != nil {
 		return
 	}
 	if list, err := (*replicas).Members(ctx, &coordpb.ListReplicas{}); err == nil {
@@ -216,9 +221,17 @@ func (d *Dashboard) change(do func(ctx context.Context, jobs coordpb.JobsClient,
 	})
 }
 
+// explain describes a gRPC error to the user.
+func explain(err error) string {
+	if client.IsUnavailable(err) || status.Code(err) == codes.Canceled {
+		return "No connection to the leader (" + dial.Reason(err) + "). Reconnecting."
+	}
+	return dial.Reason(err)
+}
+
 // fail writes a gRPC error as an HTTP response.
 func fail(w http.ResponseWriter, err error) {
-	http.Error(w, status.Convert(err).Message(), httpStatus(err))
+	http.Error(w, explain(err), httpStatus(err))
 }
 
 // httpStatus maps a gRPC error to an HTTP status code.

@@ -269,7 +269,8 @@ func TestEventsFollowTheLeader(t *testing.T) {
 	}
 
 	assert.Equal(t, []int64{1, 2, 3, 4, 1, 2, 3, 4, 5}, steps)
-	assert.Equal(t, []string{"replica a stops", "replica a stops"}, troubles, "the page shows")
+	const outage = "No connection to the leader (replica a stops). Reconnecting."
+	assert.Equal(t, []string{outage, outage}, troubles, "the page shows")
 
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -34,8 +34,22 @@ type message struct {
 	First       bool              `json:"first,omitempty"`
 	Steps       *columns          `json:"steps,omitempty"`       // Steps holds only new steps.
 	Evaluations []evaluation      `json:"evaluations,omitempty"` // Evaluations is the complete list.
+	Marks       []chartMark       `json:"marks"`                 // Marks and Untuned are in every message.
+	Untuned     *baseline         `json:"untuned"`
 	Other       *comparison       `json:"other,omitempty"`
 	Parts       map[string]string `json:"parts,omitempty"` // Parts maps element IDs to HTML.
+}
+
+// chartMark is a vertical line on the charts.
+type chartMark struct {
+	Step  int64  `json:"step"`
+	Label string `json:"label"`
+}
+
+// baseline is a horizontal line on the score chart.
+type baseline struct {
+	Metric string  `json:"metric"`
+	Value  float64 `json:"value"`
 }
 
 // comparison is the history of the job that is overlaid on the charts.
@@ -115,7 +129,7 @@ func (d *Dashboard) serveEvents(w http.ResponseWriter, r *http.Request) {
 		}
 
 		if u.err != nil {
-			v.Outage = status.Convert(u.err).Message()
+			v.interrupt(u.err)
 		}
 		if u.delta != nil {
 			v.Outage = ""
@@ -204,6 +218,8 @@ type sender struct {
 // send writes the changes or, if there are none, a keepalive that detects closed connections.
 func (s *sender) send(delta *coordpb.JobUpdate) error {
 	update := message{Job: s.view.Job.GetId(), First: s.sent == nil, Parts: map[string]string{}}
+	update.Marks = s.view.marks()
+	update.Untuned = s.view.untuned()
 	if len(delta.GetSteps()) > 0 {
 		update.Steps = columnsOf(delta.Steps)
 	}

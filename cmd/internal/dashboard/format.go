@@ -16,7 +16,7 @@ import (
 // parts lists the templates that are updated live. Each replaces the element with the same ID.
 var parts = []string{
 	"head", "summary", "figures", "grids", "workers", "replicas", "jobs", "settings", "evaluations", "events",
-	"report",
+	"report", "timeline",
 }
 
 var functions = template.FuncMap{

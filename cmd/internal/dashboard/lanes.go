@@ -125,6 +125,13 @@ func (v *view) Lanes() lanes {
 			endGeneration(e.Time)
 			generation = e
 			continue
+		case "elected": // Every worker joins the new leader again.
+			endGeneration(e.Time)
+			for _, w := range l.Workers {
+				closeBar(w, began, "connected", e.Time)
+				closeBar(w, suspended, "suspended", e.Time)
+			}
+			continue
 		case "ended":
 			endGeneration(e.Time)
 			continue

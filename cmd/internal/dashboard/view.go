@@ -89,6 +89,58 @@ func (v *view) add(u *coordpb.JobUpdate) {
 
 	v.Events = append(v.Events, u.Events...)
 	v.Events = v.Events[max(0, len(v.Events)-maxEvents):]
+	if v.Over() {
+		v.Cluster = nil
+		v.Replicas = nil
+	}
+}
+
+// interrupt records that updates have stopped, and discards what is no longer known.
+func (v *view) interrupt(err error) {
+	v.Cluster = nil
+	v.Replicas = nil
+	if !v.Over() {
+		v.Outage = explain(err)
+	}
+}
+
+// Over reports whether a standalone job has ended, so that its coordinator is expected to exit.
+func (v *view) Over() bool { return hasEnded(v.Job) && v.Job.Name == v.Job.Id }
+
+func hasEnded(j *coordpb.Job) bool {
+	return slices.Contains([]string{"finished", "failed", "cancelled"}, j.GetStatus())
+}
+
+// StatusOf returns the status of a job, unless that may have changed during an outage.
+func (v *view) StatusOf(j *coordpb.Job) string {
+	if v.Outage != "" && !hasEnded(j) {
+		return "unknown"
+	}
+	return j.GetStatus()
+}
+
+// marks returns the steps at which the job lost a worker or changed its leader.
+func (v *view) marks() (list []chartMark) {
+	labels := map[string]string{"left": "worker lost", "evicted": "worker lost", "elected": "new leader"}
+	for _, e := range v.Events {
+		if label := labels[e.Kind]; label != "" && e.Job == v.Job.GetId() && e.Step < v.Job.GetTotalSteps() {
+			list = append(list, chartMark{e.Step, label})
+		}
+	}
+	return slices.Compact(list)
+}
+
+// untuned returns the untuned model's selection metric or else its first one, or nil.
+func (v *view) untuned() *baseline {
+	var metrics dataset.Metrics
+	if json.Unmarshal(v.Job.GetUntuned(), &metrics) != nil || len(metrics) == 0 {
+		return nil
+	}
+	name := v.setting("metric for best")
+	if value, ok := metrics.Get(name); ok {
+		return &baseline{name, value}
+	}
+	return &baseline{metrics[0].Name, metrics[0].Value}
 }
 
 // addOther looks up the job to compare with.
@@ -214,7 +266,7 @@ func (v *view) About() string {
 	if v.Job != nil && len(list) > 0 {
 		model, _, _ := strings.Cut(v.setting("model"), "@")
 		if model == "" {
-			model = "embedded T5"
+			model = "embedded toy T5"
 		}
 		list = append(list, model[strings.LastIndexByte(model, '/')+1:])
 	}
@@ -234,6 +286,8 @@ func (v *view) setting(name string) string {
 // Status returns the job's current activity as one word.
 func (v *view) Status() string {
 	switch {
+	case v.Outage != "":
+		return v.StatusOf(v.Job)
 	case v.Job == nil:
 		return "idle"
 	case v.Job.Status == "running" && v.Cluster.GetWaiting() != "":
@@ -247,7 +301,7 @@ func (v *view) Status() string {
 }
 
 // Running reports whether the job is running.
-func (v *view) Running() bool { return v.Job.GetStatus() == "running" }
+func (v *view) Running() bool { return v.StatusOf(v.Job) == "running" }
 
 // Left is the time that the job will take.
 func (v *view) Left() time.Duration {
@@ -263,7 +317,14 @@ func (v *view) Queue() bool {
 
 // Jobs returns up to shownJobs jobs, including both pending and completed ones.
 func (v *view) Jobs() []*coordpb.Job {
-	queue, completed := jobview.InOrder(v.list.GetJobs())
+	jobs := slices.Clone(v.list.GetJobs())
+	for i, j := range jobs {
+		if j.Id == v.Job.GetId() {
+			jobs[i] = v.Job // The list is refreshed less often.
+		}
+	}
+
+	queue, completed := jobview.InOrder(jobs)
 	queueLimit := max(shownJobs/2, shownJobs-len(completed))
 	queue = queue[:min(len(queue), queueLimit)]
 	completed = completed[:min(len(completed), shownJobs-len(queue))]

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/endpoints"
@@ -23,7 +24,10 @@ type Coordinator struct {
 	Dir      string // Dir is a local output directory that is used instead of Addrs.
 	Security TLS
 
-	local bool // local is set if no flag secures the connections.
+	tokenFlags  Token
+	secretFlags Secret
+	token       *auth.Token
+	secret      *auth.Secret
 }
 
 // BindAddrs adds only --coord.
@@ -32,12 +36,20 @@ func (f *Coordinator) BindAddrs(g *cli.Group) *cli.Flag {
 	return g.Strings(&f.Addrs, "coord", "connect to any of the coordinator replicas at `ADDRESS,...`", cli.HostPort)
 }
 
-// Bind adds --coord and the TLS flags, and returns the group that contains --coord.
+// Bind adds --coord and the credentials, and returns the group that contains --coord.
 func (f *Coordinator) Bind(cmd *cli.Command) *cli.Group {
 	g := cmd.Group("Coordinator")
 	f.BindAddrs(g)
-	f.Security.Bind(cmd.Group("Security"))
+	f.BindCredentials(cmd)
 	return g
+}
+
+// BindCredentials adds the flags for a token, the replicas' secret and certificates.
+func (f *Coordinator) BindCredentials(cmd *cli.Command) {
+	g := cmd.Group("Security")
+	f.tokenFlags.Bind(cmd, g, "connect from another machine with the `TOKEN` that dpt-coord or dpt token printed")
+	f.secretFlags.Bind(cmd, g)
+	f.Security.Bind(g)
 }
 
 // BindWithDir is like Bind, but also adds --out.
@@ -59,15 +71,25 @@ func (f *Coordinator) Check(cmd *cli.Command) (err error) {
 		if f.Addrs == nil {
 			return fmt.Errorf("--out %s: no coordinator is running; list its jobs with dpt status --out %[1]s", f.Dir)
 		}
+		if len(f.Addrs) == 0 {
+			return fmt.Errorf("--out %s: the coordinator listens only on its own machine; run the command there", f.Dir)
+		}
 	}
 
-	f.local = f.local || f.Security.Unset()
-	f.Security.FindLocal(f.Addrs)
-	addrs := make([]Address, len(f.Addrs))
-	for i, addr := range f.Addrs {
-		addrs[i] = Address{Flag: "coord", Addr: addr}
+	var tokenErr, secretErr error
+	f.token, tokenErr = f.tokenFlags.Read(cmd)
+	f.secret, secretErr = f.secretFlags.Read(cmd)
+	if err := cmp.Or(tokenErr, secretErr); err != nil {
+		return err
 	}
-	return f.Security.Check(cmd, addrs...)
+	if f.token != nil || f.secret != nil {
+		return f.Security.RequireAuthority(cmd, "a token or a secret")
+	}
+
+	if err := f.Security.FindLocal(f.Addrs); err != nil {
+		return err
+	}
+	return f.Security.Check(cmd)
 }
 
 // Client returns a client for cfg with the addresses and credentials of the flags, which must
@@ -78,12 +100,16 @@ func (f *Coordinator) Client(cfg client.Config) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	if f.local {
-		creds = &localCredentials{TransportCredentials: creds, security: f.Security, addrs: f.Addrs, logger: logger}
+	cfg.Credentials = creds
+	if f.Security.found {
+		cfg.Credentials = &localCredentials{
+			ClientCredentials: creds, security: f.Security, addrs: f.Addrs, logger: logger,
+		}
 	}
 
 	cfg.Endpoints = Endpoints(f.Addrs)
-	cfg.Credentials = creds
+	cfg.Token = f.token
+	cfg.Secret = f.secret
 	return client.New(cfg)
 }
 
@@ -117,9 +143,9 @@ func (f *Coordinator) Inspect(cmd *cli.Command) func(context.Context, job.Files)
 	}
 }
 
-// JoinCommand returns the command that starts a worker with a new token.
-func JoinCommand(t *coordpb.CreatedToken) string {
-	return cli.ShellJoin([]string{"dpt-worker", "--coord", strings.Join(t.GetAddrs(), ","), "--token", t.GetToken()})
+// TokenCommand returns a command, such as "dpt-worker", with the flags that use a new token.
+func TokenCommand(command string, t *coordpb.CreatedToken) string {
+	return cli.Invocation(command, "--coord", strings.Join(t.GetAddrs(), ","), "--token", t.GetToken())
 }
 
 // BindMixedNumerics adds --allow-mixed-numerics.

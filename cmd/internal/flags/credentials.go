@@ -2,16 +2,17 @@ package flags
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
-	"slices"
+	"syscall"
 	"time"
 
-	"github.com/gofrs/flock"
 	"google.golang.org/grpc/credentials"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
@@ -19,13 +20,41 @@ import (
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
-// tlsDir returns the directory of this user's CA.
+// tlsDir returns the directory of this user's CA. Without a writable home, as in a container, it is
+// in the temporary directory.
 func tlsDir() (string, error) {
 	if dir := os.Getenv("DPT_TLS_DIR"); dir != "" {
 		return dir, nil
 	}
-	dir, err := os.UserConfigDir()
-	return filepath.Join(dir, "dpt", "tls"), err
+
+	config, err := os.UserConfigDir()
+	dir := filepath.Join(config, "dpt", "tls")
+	if err == nil {
+		err = os.MkdirAll(dir, 0o700)
+	}
+	if err == nil {
+		return dir, nil
+	}
+
+	dir = filepath.Join(os.TempDir(), fmt.Sprint("dpt-tls-", os.Getuid()))
+	return dir, makePrivateDir(dir)
+}
+
+// makePrivateDir creates a directory, or verifies that nobody else controls the existing one.
+func makePrivateDir(dir string) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	info, err := os.Lstat(dir)
+	if err != nil {
+		return err
+	}
+
+	owner := int(info.Sys().(*syscall.Stat_t).Uid)
+	if !info.IsDir() || info.Mode().Perm() != 0o700 || owner != os.Getuid() {
+		return fmt.Errorf("%s is not a private directory of this user", dir)
+	}
+	return nil
 }
 
 // Unset reports whether no flag chooses how connections are secured.
@@ -33,13 +62,12 @@ func (f *TLS) Unset() bool {
 	return f.files == auth.Files{} && f.serverNames == nil && !f.insecure && !f.automatic
 }
 
-// UseAuthority makes a coordinator use its own CA if no flag secures its connections and one of its
-// addresses is not a loopback address. Call it before Check.
-func (f *TLS) UseAuthority(addrs ...string) {
-	if f.Unset() {
-		f.automatic = slices.ContainsFunc(addrs, func(a string) bool { return a != "" && !cli.Loopback(a) })
-	}
-}
+// UseAuthority makes a coordinator use its own CA unless a flag chooses how its connections are
+// secured. Call it before Check.
+func (f *TLS) UseAuthority() { f.automatic = f.automatic || f.Unset() }
+
+// Insecure reports whether the user has opted out of TLS and authentication.
+func (f *TLS) Insecure() bool { return f.insecure }
 
 // OpenAuthority returns the CA of a secret or, if that is nil, this user's own CA, which it creates
 // if necessary.
@@ -54,7 +82,7 @@ func OpenAuthority(secret *auth.Secret) (ca *auth.Authority, err error) {
 		ca, err = open(dir, time.Now)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("open the CA for join tokens: %w; set DPT_TLS_DIR to a private, writable directory", err)
+		return nil, fmt.Errorf("open this user's CA: %w; set DPT_TLS_DIR to a private, writable directory", err)
 	}
 	return ca, nil
 }
@@ -66,7 +94,8 @@ func (f *TLS) Automatic() bool { return f.automatic }
 // Open.
 func (f *TLS) UseCertificateOf(ca *auth.Authority) { f.files = ca.Files }
 
-// published describes the credentials of a running coordinator. It holds only paths and names.
+// published describes the credentials of the last coordinator on a port. It holds only paths and
+// names. It outlives the coordinator, so that commands can still reach the other replicas.
 type published struct {
 	auth.Files
 	ServerNames []string
@@ -78,75 +107,80 @@ func publishedPath(addr string) (string, error) {
 	dir, err := tlsDir()
 	host, _ := os.Hostname()
 	_, port, _ := net.SplitHostPort(addr)
-	return filepath.Join(dir, "running", host+"-"+port+".json"), err
+	return filepath.Join(dir, "ports", host+"-"+port+".json"), err
 }
 
-// Publish lets this user's commands find the credentials of the coordinator that listens on addr,
-// until withdraw is called or the process exits. withdraw is never nil.
-func (f *TLS) Publish(addr string) (withdraw func(), err error) {
-	withdraw = func() {}
-	if f.files.Cert == "" {
-		return withdraw, nil
+// Publish lets this user's commands find the credentials of the coordinator that listens on addr.
+func (f *TLS) Publish(addr string) error {
+	if f.insecure {
+		return nil
+	}
+	path, err := publishedPath(addr)
+	if err != nil {
+		return err
+	}
+	if dir, _ := tlsDir(); (f.automatic || f.found) && filepath.Dir(f.files.CA) == filepath.Clean(dir) {
+		return os.RemoveAll(path) // FindLocal defaults to this CA.
 	}
 
 	p := published{f.files, f.serverNames}
-	for _, path := range []*string{&p.Cert, &p.Key, &p.CA} {
-		*path, err = filepath.Abs(*path)
+	for _, file := range []*string{&p.Cert, &p.Key, &p.CA} {
+		*file, err = filepath.Abs(*file)
 		if err != nil {
-			return withdraw, err
+			return err
 		}
 	}
 
-	data, _ := json.Marshal(p) // Strings always encode.
-	path, err := publishedPath(addr)
-	if err != nil {
-		return withdraw, err
-	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return withdraw, err
+		return err
 	}
-	if err := fsutil.WriteFileAtomicMode(path, data, 0o600); err != nil {
-		return withdraw, err
-	}
-
-	lock := flock.New(path, flock.SetFlag(os.O_RDWR))
-	// FindLocal holds the lock only briefly, but a coordinator with the same port on another address
-	// holds it until it exits.
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-	defer cancel()
-
-	if _, err := lock.TryLockContext(ctx, 10*time.Millisecond); err != nil {
-		return withdraw, fmt.Errorf("another coordinator on this machine uses the same port: %w", err)
-	}
-
-	return func() {
-		os.Remove(path)
-		lock.Close()
-	}, nil
+	data, _ := json.Marshal(p) // Strings always encode.
+	return fsutil.WriteFileAtomicMode(path, data, 0o600)
 }
 
-// FindLocal selects the credentials that a coordinator on this machine has published for the port
-// of one of addrs, unless a flag secures the connections. Call it before Check.
-func (f *TLS) FindLocal(addrs []string) {
+// FindLocal selects the credentials that were published for the port of one of addrs, or else those
+// of this user's CA, unless a flag secures the connections. Call it before Check.
+func (f *TLS) FindLocal(addrs []string) error {
+	if !f.Unset() {
+		return nil
+	}
+
+	f.found = true
 	for _, addr := range addrs {
-		path, err := publishedPath(addr)
-		if err != nil || !f.Unset() {
-			return
-		}
-
-		lock := flock.New(path, flock.SetFlag(os.O_RDONLY))
-		stale, _ := lock.TryRLock() // A running coordinator holds the lock.
-		lock.Close()
-
-		var p published
-		data, err := os.ReadFile(path)
-		if stale || err != nil {
-			continue
-		}
-		if err := json.Unmarshal(data, &p); err == nil {
+		if p, ok := readPublished(addr); ok {
 			f.files = p.Files
 			f.serverNames = p.ServerNames
+			return nil
 		}
+	}
+
+	ca, err := OpenAuthority(nil)
+	if err != nil {
+		return err
+	}
+	f.files = ca.Files
+	return nil
+}
+
+// readPublished returns the credentials for the port of addr, if they still exist.
+func readPublished(addr string) (p published, ok bool) {
+	path, err := publishedPath(addr)
+	if err != nil {
+		return p, false
+	}
+	data, _ := os.ReadFile(path)
+	err = json.Unmarshal(data, &p)
+	return p, err == nil && cli.ExistingFile(p.Key) == nil
+}
+
+// explainRefusal rewords the rejection of credentials that the user did not choose.
+func explainRefusal(r *auth.RefusedError) {
+	if auth.IsUnknownCA(r) {
+		r.Reason = "belongs to another user or machine"
+		r.Remedy = "pass --token with the token that it printed, or one from dpt token create"
+	}
+	if _, plaintext := errors.AsType[tls.RecordHeaderError](r); plaintext {
+		r.Remedy = "check the port, or pass --insecure if the coordinator was started with it"
 	}
 }
 
@@ -168,23 +202,23 @@ func (f *TLS) AwaitLocal(ctx context.Context, addrs []string) (TLS, bool) {
 // RefreshLocal is like AwaitLocal, but does not wait.
 func (f *TLS) RefreshLocal(addrs []string) (_ TLS, changed bool) {
 	found := TLS{roleless: f.roleless}
-	found.FindLocal(addrs)
-	return found, !found.Unset() && found.files != f.files
+	err := found.FindLocal(addrs)
+	return found, err == nil && found.files != f.files
 }
 
 // clientCredentials returns the credentials with which a command dials a coordinator.
-func (f *TLS) clientCredentials(logger *slog.Logger) (credentials.TransportCredentials, error) {
+func (f *TLS) clientCredentials(logger *slog.Logger) (*auth.ClientCredentials, error) {
 	secure, err := f.Open(logger)
 	if err != nil {
 		return nil, err
 	}
-	return secure.ForPeer(auth.Replica).ClientCredentials("the coordinator", false), nil
+	return secure.CoordinatorCredentials(), nil
 }
 
 // localCredentials prefers the credentials of a coordinator that has started on this machine since
 // the command did.
 type localCredentials struct {
-	credentials.TransportCredentials // These were opened from security.
+	*auth.ClientCredentials // These were opened from security.
 
 	security TLS
 	addrs    []string
@@ -195,7 +229,7 @@ type localCredentials struct {
 func (c *localCredentials) ClientHandshake(
 	ctx context.Context, authority string, raw net.Conn,
 ) (_ net.Conn, _ credentials.AuthInfo, err error) {
-	creds := c.TransportCredentials
+	creds := c.ClientCredentials
 	if found, changed := c.security.RefreshLocal(c.addrs); changed {
 		creds, err = found.clientCredentials(c.logger)
 		if err != nil {
@@ -218,14 +252,12 @@ func (f *TLS) RequireAuthority(cmd *cli.Command, what string) error {
 	return nil
 }
 
-// WorkerFlags returns the flags that a worker needs besides --coord, with placeholders for secrets.
+// WorkerFlags returns the flags that a worker needs besides --coord and a token.
 func (f *TLS) WorkerFlags() string {
 	switch {
-	case f.automatic:
-		return " --token TOKEN (see dpt token create)"
 	case f.insecure:
 		return " --insecure"
-	case f.files.Cert == "":
+	case f.automatic:
 		return ""
 	}
 	worker := TLS{files: auth.Files{Cert: "FILE", Key: "FILE", CA: "FILE"}, serverNames: f.serverNames}

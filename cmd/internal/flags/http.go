@@ -1,6 +1,7 @@
 package flags
 
 import (
+	"crypto/rand"
 	"log/slog"
 	"net"
 
@@ -25,14 +26,14 @@ func (f *HTTP) Bind(g *cli.Group) {
 	g.Bool(&f.pprof, "http-pprof", "serve Go profiles at /debug/pprof")
 }
 
-// BindDashboard adds only --dashboard, which serves on a free loopback port.
+// BindDashboard adds --dashboard, which serves on a free loopback port unless --http is set.
 func (f *HTTP) BindDashboard(g *cli.Group) {
 	g.Bool(&f.dashboard, "dashboard", "serve a dashboard and print its URL")
 }
 
 // Check rejects a non-loopback address unless TLS, --http-plain or --insecure allows it.
 func (f *HTTP) Check(cmd *cli.Command, security *TLS) error {
-	if f.dashboard {
+	if f.dashboard && f.addr == "" {
 		f.addr = "127.0.0.1:0"
 	}
 
@@ -65,11 +66,20 @@ func (f *HTTP) Open(
 	}
 
 	host, _, _ := net.SplitHostPort(f.addr)
+	key := rand.Text()
+	if security.insecure {
+		key = ""
+	}
 	p := httpserver.Start(l, httpserver.Config{
-		Program: program, Version: cli.Version(), Host: host, TLS: secure,
+		Program: program, Version: cli.Version(), Host: host, TLS: secure, Key: key,
 		PlainProbes: f.plain, Insecure: security.insecure, Pprof: f.pprof, Logger: logger,
 	})
-	logger.Info("serving health, readiness and metrics", "address", "http://"+p.Addr())
+	if !f.dashboard {
+		logger.Info("serving health, readiness and metrics", "address", "http://"+p.Addr())
+	}
+	if f.pprof {
+		logger.Info("serving profiles", "address", p.URL("debug/pprof/"))
+	}
 
 	return p, nil
 }

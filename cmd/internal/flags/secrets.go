@@ -15,7 +15,7 @@ type confidential struct{ name, text, file string }
 func (f *confidential) bind(cmd *cli.Command, g *cli.Group, name, what, usage string) {
 	f.name = name
 	g.Secret(&f.text, name, usage+"; DPT_"+strings.ToUpper(name)+" hides it from the process list").DefaultText("none")
-	g.String(&f.file, name+"-file", "read "+what+" from `FILE`", cli.NotEmpty).DefaultText("none")
+	g.String(&f.file, name+"-file", "read "+what+" from `FILE`", cli.NotEmpty).Private().DefaultText("none")
 	cmd.Exclusive(name, name+"-file")
 }
 
@@ -58,7 +58,7 @@ type Token struct{ confidential }
 
 // Bind adds the flags to the group. usage describes --token.
 func (f *Token) Bind(cmd *cli.Command, g *cli.Group, usage string) {
-	f.bind(cmd, g, "token", "the join token", usage)
+	f.bind(cmd, g, "token", "the token", usage)
 }
 
 // Read returns the join token, or nil if there is none.
@@ -77,7 +77,7 @@ type Secret struct{ confidential }
 // Bind adds the flags to the group.
 func (f *Secret) Bind(cmd *cli.Command, g *cli.Group) {
 	f.bind(cmd, g, "secret", "the replicas' secret",
-		"derive the CA from the `SECRET` that all replicas share, made with openssl rand -hex 32")
+		"authenticate with the `SECRET` that all replicas share, made with openssl rand -hex 32")
 }
 
 // Read returns the secret, or nil if there is none.

@@ -21,15 +21,17 @@ type TLS struct {
 	roleless    []string
 	insecure    bool
 	automatic   bool // automatic is set if the coordinator's own CA provides the certificate.
+	found       bool // found is set if FindLocal has selected the files.
 }
 
 // Bind adds the flags to the group.
 func (f *TLS) Bind(g *cli.Group) {
 	g.String(&f.files.Cert, "tls-cert", "present the certificate in PEM `FILE`; see dpt certs", cli.NotEmpty).
-		DefaultText("no TLS")
-	g.String(&f.files.Key, "tls-key", "read the private key from PEM `FILE`", cli.NotEmpty).DefaultText("no TLS")
+		DefaultText("none")
+	g.String(&f.files.Key, "tls-key", "read the private key from PEM `FILE`", cli.NotEmpty).
+		Private().DefaultText("none")
 	g.String(&f.files.CA, "tls-ca", "trust the CAs in PEM `FILE`", cli.NotEmpty).
-		DefaultText("no TLS")
+		DefaultText("none")
 	g.Strings(&f.serverNames, "tls-server-name", "verify peer certificates against `NAME` instead of the dialed "+
 		"host; use coordinator=NAME and worker=NAME to set it per role", serverNameEntry).
 		DefaultText("the dialed host")
@@ -38,7 +40,7 @@ func (f *TLS) Bind(g *cli.Group) {
 		"grant `ROLE,...` to certificates that carry no role, such as those of an "+
 			"external CA: "+auth.JoinRoles(auth.AllRoles),
 		auth.CheckRole)
-	g.Bool(&f.insecure, "insecure", "allow non-loopback connections without TLS")
+	g.Bool(&f.insecure, "insecure", "disable TLS, and admit anyone who can reach the ports")
 }
 
 func defaultRoleless() (names []string) {
@@ -133,12 +135,8 @@ func (f *TLS) Check(cmd *cli.Command, addresses ...Address) error {
 		if a.Addr == "" || cli.Loopback(a.Addr) {
 			continue
 		}
-		token := ""
-		if cmd.Has("token") {
-			token = "--token (see dpt token create) or "
-		}
-		return cmd.Usagef("--%s %s: non-loopback address without TLS; set %s--tls-cert, --tls-key and --tls-ca "+
-			"(see dpt certs), or use a loopback address or --insecure", a.Flag, a.Addr, token)
+		return cmd.Usagef("--%s %s: non-loopback address without TLS; set --tls-cert, --tls-key and --tls-ca "+
+			"(see dpt certs), or use a loopback address or --insecure", a.Flag, a.Addr)
 	}
 
 	return nil
@@ -159,6 +157,12 @@ func (f *TLS) Open(log *slog.Logger) (*auth.Transport, error) {
 	}
 
 	cfg := auth.Config{Files: f.files, ServerNames: names, Logger: log}
+	if f.found {
+		cfg.Explain = explainRefusal
+	}
+	if f.found || f.automatic { // The user need not know of this certificate.
+		cfg.Logger = cli.WarningsOnly(log)
+	}
 	for _, r := range f.roleless {
 		cfg.Policy.Roleless = append(cfg.Policy.Roleless, auth.Role(r))
 	}

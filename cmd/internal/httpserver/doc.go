@@ -12,5 +12,6 @@
 //
 // HTTP and HTTPS share one port. Health checks and metrics are open to loopback clients, to any
 // valid certificate and, with [Config.PlainProbes], to all clients. Other pages require the user
-// role if TLS is enabled, and otherwise a loopback client or [Config.Insecure] without PlainProbes.
+// role, or [Config.Key] from a loopback client. Without TLS and a key, they require a loopback
+// client, or [Config.Insecure] without PlainProbes.
 package httpserver

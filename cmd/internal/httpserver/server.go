@@ -62,9 +62,10 @@ type Config struct {
 	Program, Version string // Program and Version label the dpt_build_info metric.
 	Host             string // Host is an additional name to accept in the Host header.
 	TLS              *auth.Transport
-	PlainProbes      bool // PlainProbes serves probes and metrics to remote clients without TLS.
-	Insecure         bool // Insecure serves everything to remote clients unless TLS or PlainProbes is set.
-	Pprof            bool // Pprof enables /debug/pprof.
+	Key              string // Key, if set, is what a loopback client without a certificate needs for pages.
+	PlainProbes      bool   // PlainProbes serves probes and metrics to remote clients without TLS.
+	Insecure         bool   // Insecure serves everything to remote clients unless TLS or PlainProbes is set.
+	Pprof            bool   // Pprof enables /debug/pprof.
 	Logger           *slog.Logger
 }
 
@@ -73,6 +74,7 @@ func Start(l net.Listener, cfg Config) *Server {
 	logger := cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	a := access{
 		secure: cmp.Or(cfg.TLS, auth.Plain(logger)), plain: cfg.PlainProbes, insecure: cfg.Insecure, host: cfg.Host,
+		key: cfg.Key,
 	}
 	ctx, cancelRequests := context.WithCancel(context.Background())
 
@@ -135,15 +137,17 @@ func (p *Server) Addr() string {
 	return dial.LocalAddr(p.listener.Addr())
 }
 
-// URL returns the base URL for local clients.
-func (p *Server) URL() string {
+// URL returns the URL of a page for local clients. path has no leading slash.
+func (p *Server) URL(path string) string {
 	switch {
 	case p == nil:
 		return ""
+	case p.access.key != "" && isLoopback(p.Addr()):
+		return "http://" + p.Addr() + "/" + path + "?key=" + p.access.key
 	case p.access.secure.Enabled():
-		return "https://" + p.Addr() + "/"
+		return "https://" + p.Addr() + "/" + path
 	}
-	return "http://" + p.Addr() + "/"
+	return "http://" + p.Addr() + "/" + path
 }
 
 // AddCheck adds a readiness check. run returns nil when ready. It must not block and may be called

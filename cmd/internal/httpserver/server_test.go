@@ -234,14 +234,14 @@ func TestStalledRequestsDoNotBlockProbes(t *testing.T) {
 		defer c.Close()
 		fmt.Fprint(c, "GET /healthz HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\n")
 	}
-	code, text := send(t, &http.Client{Timeout: 20 * time.Second}, "GET", p.URL()+"healthz", nil)
+	code, text := send(t, &http.Client{Timeout: 20 * time.Second}, "GET", p.URL("")+"healthz", nil)
 	assert.Equalf(t, 200, code, "%q", text)
 }
 
 func TestLiveness(t *testing.T) {
 	p := open(t, "127.0.0.1:0", Config{})
 	p.SetLiveness(func() error { return errors.New("stalled") })
-	code, text := send(t, http.DefaultClient, "GET", p.URL()+"healthz", nil)
+	code, text := send(t, http.DefaultClient, "GET", p.URL("")+"healthz", nil)
 	assert.Equalf(t, 503, code, "%q", text)
 	assert.Contains(t, text, "stalled")
 }

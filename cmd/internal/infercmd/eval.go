@@ -16,6 +16,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/jobflags"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/dataset"
@@ -137,6 +138,8 @@ func Eval() *cli.Command {
 			if err := job.CheckEmbeddedData(f.model, b.VocabSize(), b.Dim(), logger); err != nil {
 				return err
 			}
+		} else if f.model == "" {
+			fmt.Fprintln(std.Err, jobview.ToyNote)
 		}
 
 		var predictions []prediction

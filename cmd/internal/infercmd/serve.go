@@ -73,7 +73,8 @@ func (f *serveFlags) command() *cli.Command {
 		FormerName("prompt-dir")
 	g = cmd.Group("Server")
 	g.String(&f.listen, "listen", "listen on `ADDRESS`; port 0 picks a free port", cli.HostPort)
-	g.String(&f.tokens, "token-file", "require a bearer token from `FILE`, which lists one per line", cli.ExistingFile)
+	g.String(&f.tokens, "token-file", "require a bearer token from `FILE`, which lists one per line",
+		cli.ExistingFile).Private()
 	g.Duration(&f.timeout, "timeout", "fail requests that take longer than this", cli.AtLeast(time.Millisecond))
 	g.Duration(&f.stopGrace, "stop-grace", "wait this long for requests in flight during shutdown",
 		cli.AtLeast(time.Duration(0)))

@@ -17,10 +17,10 @@ import (
 
 // Cancel returns the "dpt cancel" command.
 func Cancel() *cli.Command {
-	cmd := cli.NewCommand("dpt cancel", "[--coord ADDRESS | --out DIR] JOB",
+	cmd := cli.NewCommand("dpt cancel", "[--coord ADDRESS | --out DIR] [JOB]",
 		"Cancel a queued or running job by name or ID. Its output files are kept, and the next job starts.")
 	cmd.Short = "Cancel a queued or running job"
-	cmd.Examples = []cli.Example{{Command: "dpt cancel --coord trainer:7070 --insecure rte-1"}}
+	cmd.Examples = []cli.Example{{Command: "dpt cancel --coord trainer:7070 --token TOKEN rte-1"}}
 	return updateCommand(cmd, func(ctx context.Context, c *client.Client, name string) (string, error) {
 		j, err := c.Cancel(ctx, name)
 		return j.GetName() + " is " + j.GetStatus(), err
@@ -29,10 +29,10 @@ func Cancel() *cli.Command {
 
 // Next returns the "dpt next" command.
 func Next() *cli.Command {
-	cmd := cli.NewCommand("dpt next", "[--coord ADDRESS | --out DIR] JOB",
+	cmd := cli.NewCommand("dpt next", "[--coord ADDRESS | --out DIR] [JOB]",
 		"Move a queued job to the front of the queue by name or ID. The running job is not interrupted.")
 	cmd.Short = "Move a job to the front of the queue"
-	cmd.Examples = []cli.Example{{Command: "dpt next --coord trainer:7070 --insecure rte-1"}}
+	cmd.Examples = []cli.Example{{Command: "dpt next --coord trainer:7070 --token TOKEN rte-1"}}
 	return updateCommand(cmd, func(ctx context.Context, c *client.Client, name string) (string, error) {
 		j, err := coordpb.NewJobsClient(c).Prioritize(ctx, &coordpb.PrioritizeJob{Job: name})
 		return j.GetName() + " is next", err
@@ -41,13 +41,13 @@ func Next() *cli.Command {
 
 // Resume returns the "dpt resume" command.
 func Resume() *cli.Command {
-	cmd := cli.NewCommand("dpt resume", "RUN_DIR | [--coord ADDRESS | --out DIR] JOB",
+	cmd := cli.NewCommand("dpt resume", "RUN_DIR | [--coord ADDRESS | --out DIR] [JOB]",
 		"Continue a stopped, failed or canceled job from its last committed step, or extend a job with its optimizer "+
 			"state and data order. RUN_DIR is the output directory of dpt train, and JOB is a name or ID in a queue.")
 	cmd.Short = "Continue or extend a job that has ended"
 	cmd.Examples = []cli.Example{
 		{Command: "dpt resume --epochs 200 runs/cb"},
-		{Command: "dpt resume --coord trainer:7070 --insecure rte-1"},
+		{Command: "dpt resume --coord trainer:7070 --token TOKEN rte-1"},
 	}
 	var r traincmd.ResumeOptions
 	g := cmd.Group("Training")
@@ -86,16 +86,16 @@ func updateCommand(
 	f.BindWithDir(cmd)
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		if len(cmd.Args()) == 0 {
-			return missingJob(cmd)
-		}
-
 		c, err := f.Connect(cmd)
 		if err != nil {
 			return err
 		}
 
-		result, err := update(ctx, c, cmd.Arg(0))
+		name, err := selectJob(ctx, cmd, c, false)
+		if err != nil {
+			return err
+		}
+		result, err := update(ctx, c, name)
 		if err != nil {
 			return err
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
 
@@ -14,6 +13,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/httpserver"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/rundir"
 	"github.com/dptune/dpt/coordinator/sweep"
 )
 
@@ -27,10 +27,10 @@ func Dashboard() *cli.Command {
 			"certificate, so the browser needs none. With RUN_DIR, it can also show and compare completed runs.")
 	cmd.Short = "Monitor jobs in a browser"
 	cmd.AcceptRunDir()
-	cmd.Common = []string{"out", "coord", "listen"}
+	cmd.Common = []string{"out", "coord", "token", "listen"}
 
 	cmd.Examples = []cli.Example{
-		{Command: "dpt dashboard --coord trainer:7070 --insecure"},
+		{Command: "dpt dashboard --coord trainer:7070 --token TOKEN"},
 		{Text: "Show a local sweep with its tables and figures:", Command: "dpt dashboard runs/table1"},
 		{Text: "Show all runs in a directory:", Command: "dpt dashboard runs"},
 	}
@@ -55,17 +55,16 @@ func Dashboard() *cli.Command {
 		}
 
 		server := httpserver.Start(l, httpserver.Config{
-			Program: "dpt", Version: cli.Version(), Logger: log.Logger(std.Err),
+			Program: "dpt", Version: cli.Version(), Key: rand.Text(), Logger: log.Logger(std.Err),
 		})
 		defer server.Close()
 
-		key := rand.Text()
-		page.Register(func(pattern string, h http.Handler) { server.Handle(pattern, httpserver.RequireKey(key, h)) })
-		if _, err := fmt.Fprintf(std.Out, "%s?key=%s\n", server.URL(), key); err != nil {
+		page.Register(server.Handle)
+		if _, err := fmt.Fprintln(std.Out, server.URL("")); err != nil {
 			return err
 		}
 
-		<-ctx.Done()
+		page.Retain(ctx)
 		return nil
 	}
 
@@ -81,13 +80,14 @@ func connectDashboard(ctx context.Context, cmd *cli.Command, f *flags.Coordinato
 		page.Name = models.RunName(f.Dir)
 	}
 
-	offline, err := isOffline(f)
+	offline, err := isOffline(ctx, cmd, f)
 	if err != nil {
 		return err
 	}
 	if offline {
-		page.Watch(dirReader(cmd, f).JobsClient())
-		_, err := readDir(ctx, cmd, f) // Report an invalid directory at startup.
+		files := rundir.Reader{Dir: f.Dir}
+		page.Watch(files.JobsClient())
+		_, err := readDir(ctx, cmd, files) // Report an invalid directory at startup.
 		return err
 	}
 
@@ -96,6 +96,9 @@ func connectDashboard(ctx context.Context, cmd *cli.Command, f *flags.Coordinato
 		return err
 	}
 
+	if _, err := c.List(ctx, false); err != nil { // Report a wrong address or token at startup.
+		return err
+	}
 	page.Watch(coordpb.NewJobsClient(c))
 	page.WatchReplicas(coordpb.NewReplicasClient(c))
 	return nil

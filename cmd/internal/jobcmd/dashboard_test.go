@@ -52,6 +52,7 @@ func getPage(t *testing.T, c *http.Client, url string) (int, string) {
 // The dashboard requires its key, skips unreachable replicas, and can be open several times in one
 // browser.
 func TestDashboard(t *testing.T) {
+	t.Setenv("DPT_INSECURE", "true") // The replicas of package coordtest have no TLS.
 	addr, _ := coordtest.Start(t, "a", false)
 	printed := openDashboard(t, "--coord", "127.0.0.1:1,"+addr)
 	address, _, _ := strings.Cut(printed, "?")
@@ -95,7 +96,7 @@ func TestDashboardOffline(t *testing.T) {
 	user := &http.Client{Jar: jar}
 	getPage(t, user, printed)
 	for path, want := range map[string]string{
-		"?job=one":           `<h1>one <span class="pill finished">`,
+		"?job=one":           `<h1 data-state="ended">one <span class="pill finished">`,
 		"?job=one&with=two":  "compared with two",
 		"?job=two":           `href="/?job=two&amp;with=one">compare`,
 		"?job=three":         "found no run",

@@ -31,16 +31,12 @@ func Describe() *cli.Command {
 	cmd.AcceptRunDir()
 	cmd.MaxArgs = 1
 	cmd.Examples = []cli.Example{
-		{Command: "dpt describe --coord trainer:7070 --insecure rte-1"},
+		{Command: "dpt describe --coord trainer:7070 --token TOKEN rte-1"},
 		{Text: "Describe the third run of a sweep:", Command: "dpt describe --out runs/table1 3"},
 	}
 	f.BindWithDir(cmd)
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		if f.Dir == "" && len(cmd.Args()) == 0 {
-			return missingJob(cmd)
-		}
-
 		read, err := newStatusSource(cmd, &f, client.Config{}, true)
 		if err != nil {
 			return err
@@ -50,11 +46,11 @@ func Describe() *cli.Command {
 		if err != nil {
 			return err
 		}
-		if len(s.Jobs) == 0 {
-			return fmt.Errorf("--out %s: no job has started yet", f.Dir)
+		j, err := defaultJob(cmd, s, f.Dir != "" || len(cmd.Args()) > 0)
+		if err != nil {
+			return err
 		}
-
-		return writeJob(std.Out, s.Latest(), s)
+		return writeJob(std.Out, j, s)
 	}
 
 	return cmd
@@ -68,6 +64,12 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 	row("Job", "%s", j.Name)
 	row("Id", "%s", j.Id)
 	row("Status", "%s", j.Status)
+	if j.Toy {
+		row("Note", "%s", jobview.ToyNote)
+	}
+	if s.Stale != "" {
+		row("Source", "%s", s.Stale)
+	}
 	if j.Reason != "" {
 		row("Reason", "%s", strings.Join(strings.Fields(j.Reason), " "))
 	}

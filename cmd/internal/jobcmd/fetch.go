@@ -20,14 +20,15 @@ func Fetch() *cli.Command {
 	var f flags.Coordinator
 	out := ""
 	log := cli.DefaultLog()
-	cmd := cli.NewCommand("dpt fetch", "--coord ADDRESS JOB --out DIR",
+	cmd := cli.NewCommand("dpt fetch", "--coord ADDRESS [JOB] [--out DIR]",
 		"Download the adapters, metrics and settings of a completed job and verify their SHA-256 digests. "+
 			"Existing files are skipped and interrupted downloads resume.")
 	cmd.Short = "Download a job's output files"
+	cmd.Common = []string{"coord", "out", "token", "secret-file"}
 	cmd.MaxArgs = 1
 
 	cmd.Examples = []cli.Example{
-		{Command: "dpt fetch --coord trainer:7070 --insecure rte-1 --out runs/rte-1"},
+		{Command: "dpt fetch --coord trainer:7070 --token TOKEN rte-1 --out runs/rte-1"},
 		{
 			Text:    "Download from Kubernetes without port forwarding:",
 			Command: "kubectl exec dpt-coord-0 -- dpt fetch rte-1 --out - | tar x",
@@ -40,25 +41,30 @@ func Fetch() *cli.Command {
 	log.Bind(cmd.Group("Logging"))
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		if len(cmd.Args()) == 0 {
-			return missingJob(cmd)
-		}
-		if err := f.Check(cmd); err != nil {
+		c, err := f.Connect(cmd)
+		if err != nil {
 			return err
+		}
+		name, err := selectJob(ctx, cmd, c, false)
+		if err != nil {
+			return err
+		}
+		if !filepath.IsLocal(name) || filepath.Base(name) != name { // It becomes a directory.
+			return cmd.Usagef("%q is not the name of a job", name)
 		}
 
 		if out == "" {
-			out = cmd.Arg(0)
+			out = name
 		}
 
 		if out == "-" {
 			if cli.IsTerminal(std.Out) {
 				return cmd.Usagef("--out -: standard output is a terminal; redirect it or pipe it to tar x")
 			}
-			return fetchArchive(ctx, &f, cmd.Arg(0), log, std)
+			return fetchArchive(ctx, &f, name, log, std)
 		}
 
-		return fetchJob(ctx, &f, cmd.Arg(0), out, log, std)
+		return fetchJob(ctx, &f, name, out, log, std)
 	}
 
 	return cmd

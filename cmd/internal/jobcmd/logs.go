@@ -28,7 +28,7 @@ func Logs() *cli.Command {
 	cmd.Short = "Print a job's steps, evaluations and events"
 	cmd.AcceptRunDir()
 	cmd.MaxArgs = 1
-	cmd.Examples = []cli.Example{{Command: "dpt logs --coord trainer:7070 --insecure -f rte-1"}}
+	cmd.Examples = []cli.Example{{Command: "dpt logs --coord trainer:7070 --token TOKEN -f rte-1"}}
 	g := f.BindWithDir(cmd)
 	g.ShortBool(&follow, "follow", "f", "stream updates until the job ends")
 	g.Int(&tail, "tail", "start with the last `N` steps; 0 prints all, downsampled to 10,000",
@@ -36,12 +36,14 @@ func Logs() *cli.Command {
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		printer := newLogPrinter(std.Out)
-		offline, err := isOffline(&f)
+		offline, err := isOffline(ctx, cmd, &f)
 		if err != nil {
 			return err
 		}
 		if offline {
-			return printStopped(ctx, cmd, &f, tail, printer)
+			return followFiles(ctx, cmd, f.Dir, follow, std.Err, func(j *coordpb.Job) error {
+				return printer.printFiles(f.Dir, j.GetName(), tail)
+			})
 		}
 
 		c, err := f.Connect(cmd)
@@ -49,7 +51,7 @@ func Logs() *cli.Command {
 			return err
 		}
 
-		name, err := selectJob(ctx, cmd, &f, c)
+		name, err := selectJob(ctx, cmd, c, f.Dir != "")
 		if err != nil {
 			return err
 		}
@@ -85,18 +87,11 @@ func Logs() *cli.Command {
 	return cmd
 }
 
-// printStopped prints a job's log from the files in --out.
-func printStopped(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, tail int, p *logPrinter) error {
-	s, err := readDir(ctx, cmd, f)
-	if err != nil {
-		return err
-	}
-
-	name := s.Latest().Name
-	dir := dirReader(cmd, f).JobDir(name)
+// printFiles prints what is new in a job's files below the output directory out.
+func (p *logPrinter) printFiles(out, name string, tail int) error {
+	dir := rundir.Reader{Dir: out}.JobDir(name)
 	if dir == "" {
-		return fmt.Errorf("--out %s: no coordinator is running, and job %s has no files; list the jobs with dpt "+
-			"status --out %s", f.Dir, name, f.Dir)
+		return fmt.Errorf("--out %s: job %s has no files; list the jobs with dpt status --out %[1]s", out, name)
 	}
 
 	j, err := rundir.ReadJob(dir, name)
@@ -109,6 +104,11 @@ func printStopped(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, t
 	if tail > 0 {
 		after = max(0, j.Step-int64(tail))
 	}
+	if p.job != nil && p.job.Id == j.Id {
+		after = p.job.Step
+		u.Evaluations = j.Evaluations[min(len(p.job.Evaluations), len(j.Evaluations)):]
+	}
+
 	lines, err := outputs.Steps(dir, after, j.Step, 10_000)
 	if err != nil {
 		return err
@@ -155,8 +155,9 @@ func (p *logPrinter) print(u *coordpb.JobUpdate) {
 		for len(evaluations) > 0 && evaluations[0].Step < step {
 			e := evaluations[0]
 			evaluations = evaluations[1:]
-			p.line("evaluation after %s: %s, loss %.4f (%s of %s, %s)", jobview.Step(p.job, e.Step), jobview.Score(e),
-				e.Loss, format.Count(e.Examples, "example"), e.Split, format.Duration(e.Seconds))
+			p.line("evaluation after %s: %s, loss %.4f (%s of %s, %s)%s", jobview.Step(p.job, e.Step),
+				jobview.Score(e), e.Loss, format.Count(e.Examples, "example"), e.Split, format.Duration(e.Seconds),
+				jobview.ToySuffix(p.job))
 		}
 	}
 

@@ -4,13 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
+	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/client"
-	"github.com/dptune/dpt/coordinator/endpoints"
+	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/rundir"
 )
 
@@ -20,7 +22,7 @@ type statusSource func(context.Context) (*rundir.Status, error)
 // newStatusSource reads from --out if it is set, and from --coord otherwise.
 func newStatusSource(cmd *cli.Command, f *flags.Coordinator, cfg client.Config, details bool) (statusSource, error) {
 	if f.Dir != "" {
-		return func(ctx context.Context) (*rundir.Status, error) { return readDir(ctx, cmd, f) }, nil
+		return func(ctx context.Context) (*rundir.Status, error) { return readDir(ctx, cmd, dirReader(cmd, f)) }, nil
 	}
 	if err := f.Check(cmd); err != nil {
 		return nil, err
@@ -34,7 +36,7 @@ func newStatusSource(cmd *cli.Command, f *flags.Coordinator, cfg client.Config, 
 	return func(ctx context.Context) (*rundir.Status, error) {
 		list, err := c.List(ctx, details, cmd.Args()...)
 		if err != nil && !cmd.Changed("coord") && len(cmd.Args()) == 0 {
-			err = fmt.Errorf("%w; for another coordinator, pass --coord, and for a local run, its directory", err)
+			err = fmt.Errorf("%w; for another coordinator, pass --coord and --token, or a run directory", err)
 		}
 		if err != nil {
 			return nil, err
@@ -45,51 +47,88 @@ func newStatusSource(cmd *cli.Command, f *flags.Coordinator, cfg client.Config, 
 
 func dirReader(cmd *cli.Command, f *flags.Coordinator) rundir.Reader {
 	return rundir.Reader{Dir: f.Dir, Connect: func(addrs []string) (*client.Client, error) {
-		return (&flags.Coordinator{Addrs: addrs, Security: f.Security}).Connect(cmd)
+		announced := *f
+		announced.Dir = ""
+		announced.Addrs = addrs
+		if err := announced.Check(cmd); err != nil {
+			return nil, err
+		}
+		return announced.Client(client.Config{Timeout: 5 * time.Second})
 	}}
 }
 
-func readDir(ctx context.Context, cmd *cli.Command, f *flags.Coordinator) (*rundir.Status, error) {
-	s, err := dirReader(cmd, f).Read(ctx, cmd.Args()...)
+func readDir(ctx context.Context, cmd *cli.Command, r rundir.Reader) (*rundir.Status, error) {
+	s, err := r.Read(ctx, cmd.Args()...)
 	if errors.Is(err, rundir.ErrNoRuns) {
 		err = cli.Permanent(fmt.Errorf("%w; pass the output directory of dpt train, dpt-coord or dpt sweep", err))
 	}
 	return s, err
 }
 
-// isOffline reports whether --out is set and no coordinator is writing to it.
-func isOffline(f *flags.Coordinator) (bool, error) {
+// isOffline reports whether --out is set and has no coordinator that responds.
+func isOffline(ctx context.Context, cmd *cli.Command, f *flags.Coordinator) (bool, error) {
 	if f.Dir == "" {
 		return false, nil
 	}
-	addrs, err := endpoints.Announced(f.Dir)
-	return addrs == nil, err
+	list, err := dirReader(cmd, f).QueryCoordinator(ctx, f.Dir)
+	return list == nil, err
 }
 
-// selectJob returns the job named in the arguments or, with --out, the most recently started job.
-func selectJob(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, c *client.Client) (string, error) {
+// followFiles calls show with the latest job in dir. If follow is set, it repeats that while an
+// unreachable coordinator works on the job.
+func followFiles(
+	ctx context.Context, cmd *cli.Command, dir string, follow bool, stderr io.Writer, show func(*coordpb.Job) error,
+) error {
+	for first := true; ; first = false {
+		s, err := readDir(ctx, cmd, rundir.Reader{Dir: dir})
+		if err != nil {
+			return err
+		}
+		if first && s.Stale != "" {
+			fmt.Fprintln(stderr, s.Stale)
+		}
+
+		j := s.Latest()
+		pending := j.GetStatus() == string(coordinator.Running) || j.GetStatus() == string(coordinator.Waiting)
+		if err := show(j); err != nil || !follow || !pending || s.Stale == "" {
+			return err
+		}
+
+		select {
+		case <-time.After(refreshInterval):
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// selectJob returns the job named in the arguments, or else the only one. If latest is set, it
+// chooses the most recently started of several.
+func selectJob(ctx context.Context, cmd *cli.Command, c *client.Client, latest bool) (string, error) {
 	if len(cmd.Args()) > 0 {
 		return cmd.Arg(0), nil
-	}
-	if f.Dir == "" {
-		return "", missingJob(cmd)
 	}
 
 	list, err := c.List(ctx, false)
 	if err != nil {
 		return "", err
 	}
+	j, err := defaultJob(cmd, rundir.FromList(list), latest)
+	return j.GetName(), err
+}
 
-	j := rundir.FromList(list).Latest()
-	if j == nil || j.Status == string(coordinator.Waiting) {
-		return "", fmt.Errorf("--out %s: no job has started yet", f.Dir)
+// defaultJob is like selectJob for jobs that have been listed.
+func defaultJob(cmd *cli.Command, s *rundir.Status, latest bool) (*coordpb.Job, error) {
+	switch {
+	case len(s.Jobs) == 0:
+		return nil, errors.New("no job has started yet")
+	case len(s.Jobs) > 1 && !latest:
+		return nil, cmd.Usagef("no job given, and there are %d; pass a name from dpt status", len(s.Jobs))
 	}
-	return j.Id, nil
+	return s.Latest(), nil
 }
 
 // retryForever configures a client that waits out coordinator outages.
 func retryForever(logger *slog.Logger) client.Config {
 	return client.Config{RetryTimeout: client.RetryForever, Logger: logger}
 }
-
-func missingJob(cmd *cli.Command) error { return cmd.Usagef("no job given; pass a job name or ID") }

@@ -37,7 +37,7 @@ func Status() *cli.Command {
 	cmd.MaxArgs = 1 << 12
 
 	cmd.Examples = []cli.Example{
-		{Command: "dpt status --coord trainer:7070 --insecure --watch"},
+		{Command: "dpt status --coord trainer:7070 --token TOKEN --watch"},
 		{Text: "Check a local run:", Command: "dpt status --out runs/cb"},
 		{Text: "Show the third run of a sweep:", Command: "dpt status --out runs/table1 3"},
 	}
@@ -108,8 +108,8 @@ func watchJobs(ctx context.Context, read statusSource, write func(io.Writer, *ru
 }
 
 // writeJobs prints a table of jobs and a summary line.
-func writeJobs(w io.Writer, s *rundir.Status) error {
-	w = cli.Printable(w)
+func writeJobs(out io.Writer, s *rundir.Status) error {
+	w := cli.Printable(out)
 	if len(s.Jobs) == 0 {
 		_, err := fmt.Fprintf(w, "no job yet; %s\n", s.Summary)
 		return err
@@ -140,7 +140,7 @@ func writeJobs(w io.Writer, s *rundir.Status) error {
 
 		var remarks []string
 		if j.Best != nil {
-			remarks = append(remarks, jobview.Score(j.Best)+" "+jobview.At(j, j.Best.Step))
+			remarks = append(remarks, jobview.Best(j))
 		}
 		if j.Computed != nil {
 			remarks = append(remarks, fmt.Sprintf("step %d is committed", j.Step))
@@ -156,11 +156,11 @@ func writeJobs(w io.Writer, s *rundir.Status) error {
 			strings.Join(remarks, "; "))
 	}
 
-	if err := table.Flush(); err != nil || s.Summary == "" {
+	if err := table.Flush(); err != nil || s.Summary+s.Stale == "" {
 		return err
 	}
-	lines := append([]string{s.Summary}, explainSpeed(s.Cluster)...)
-	_, err := fmt.Fprintln(w, strings.Join(lines, "\n"))
+	lines := append([]string{strings.TrimSpace(s.Summary + "\n" + s.Stale)}, explainSpeed(s.Cluster)...)
+	_, err := fmt.Fprintln(w, cli.Fit(out, strings.Join(lines, "\n")))
 	return err
 }
 
@@ -218,6 +218,7 @@ type jobLine struct {
 	Workers      int32   `json:"workers,omitempty"`
 	Waiting      string  `json:"waiting,omitempty"`
 	Bottleneck   string  `json:"bottleneck,omitempty"`
+	Stale        string  `json:"stale,omitempty"`
 	// Spares maps worker IDs to the reason why they are spares.
 	Spares map[string]string `json:"spares,omitempty"`
 }
@@ -257,6 +258,7 @@ func writeJobLines(w io.Writer, s *rundir.Status) error {
 			line.Run = s.RunNumbers[i]
 		}
 		if j.Status == string(coordinator.Running) {
+			line.Stale = s.Stale
 			line.Waiting = s.Cluster.GetWaiting()
 			line.Bottleneck = s.Cluster.GetBottleneck()
 			line.Spares = sparesOf(s.Cluster)

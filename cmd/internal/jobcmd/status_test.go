@@ -101,7 +101,7 @@ func TestStatusOffline(t *testing.T) {
 		"status --out " + table + " 4":             `no job has the name or id "4"`,
 		"status --out " + t.TempDir():              "no run or sweep found",
 		"status --out " + table + " --coord h:1":   "--coord and --out are mutually exclusive",
-		"logs --out " + table:                      "no coordinator is running",
+		"logs --out " + table:                      "has no files",
 		"status --out " + filepath.Join(runs, "x"): "does not exist",
 	} {
 		code, _, errs := cmdtest.Run(t, nil, strings.Fields(args)...)
@@ -112,6 +112,7 @@ func TestStatusOffline(t *testing.T) {
 
 // With --out, commands query the coordinator that writes to the directory.
 func TestStatusOfLocalRun(t *testing.T) {
+	t.Setenv("DPT_INSECURE", "true") // The replicas of package coordtest have no TLS.
 	work, _ := coordtest.Start(t, "a", false)
 	cmdtest.Await(t, "waiting for 1 worker", "status", "--coord", work)
 	dir := filepath.Join(t.TempDir(), "cb")

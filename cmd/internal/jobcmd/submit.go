@@ -27,9 +27,9 @@ func Submit() *cli.Command {
 
 	cmd.Examples = []cli.Example{
 		{Command: "dpt submit --coord trainer:7070 --name rte-1 --task rte --data /data/superglue " +
-			"--model /models/t5-large --insecure"},
+			"--model /models/t5-large --token TOKEN"},
 		{Text: "Wait for the job and download its outputs:",
-			Command: "dpt submit --wait --fetch out --coord trainer:7070 --insecure --name cb-1 --task cb"},
+			Command: "dpt submit --wait --fetch out --coord trainer:7070 --token TOKEN --name cb-1 --task cb"},
 	}
 
 	g := f.Bind(cmd)

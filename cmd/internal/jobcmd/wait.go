@@ -21,25 +21,27 @@ func Wait() *cli.Command {
 	var f flags.Coordinator
 	var fetch string
 	log := cli.DefaultLog()
-	cmd := cli.NewCommand("dpt wait", "[--coord ADDRESS | --out DIR] [JOB]",
+	cmd := cli.NewCommand("dpt wait", "[RUN_DIR | --coord ADDRESS] [JOB]",
 		"Wait for a job to end and show its progress on standard error. The command survives leader changes and "+
 			"coordinator outages. Interrupting it does not cancel the job.")
 	cmd.Short = "Wait for a job to finish"
+	cmd.AcceptRunDir()
+	cmd.Common = []string{"coord", "out", "fetch", "token", "secret-file"}
 	cmd.MaxArgs = 1
 	cmd.Notes = "The exit code is 0 if the job finished, 1 if the wait was interrupted, and 3 if the job failed, " +
 		"was canceled or does not exist."
-	cmd.Examples = []cli.Example{{Command: "dpt wait --coord trainer:7070 --insecure --fetch out rte-1"}}
+	cmd.Examples = []cli.Example{{Command: "dpt wait --coord trainer:7070 --token TOKEN --fetch out rte-1"}}
 	f.BindWithDir(cmd)
 	bindFetch(cmd.Group("Coordinator"), &fetch)
 	log.Bind(cmd.Group("Logging"))
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		offline, err := isOffline(&f)
+		offline, err := isOffline(ctx, cmd, &f)
 		if err != nil {
 			return err
 		}
 		if offline && fetch == "" {
-			return reportStopped(ctx, cmd, &f, std.Out)
+			return waitForFiles(ctx, cmd, f.Dir, log, std)
 		}
 
 		c, err := f.Connect(cmd)
@@ -47,7 +49,7 @@ func Wait() *cli.Command {
 			return err
 		}
 
-		name, err := selectJob(ctx, cmd, &f, c)
+		name, err := selectJob(ctx, cmd, c, f.Dir != "")
 		if err != nil {
 			return err
 		}
@@ -70,7 +72,7 @@ func waitForJob(ctx context.Context, f *flags.Coordinator, name, fetch string, l
 		return err
 	}
 
-	j, err := c.Watch(ctx, &coordpb.WatchJob{Job: name}, display.Show)
+	j, err := c.Watch(ctx, &coordpb.WatchJob{Job: name, WillFetch: fetch != ""}, display.Show)
 	display.Stop()
 	if err != nil {
 		return fmt.Errorf("%w; the job is not affected", err)
@@ -82,24 +84,33 @@ func waitForJob(ctx context.Context, f *flags.Coordinator, name, fetch string, l
 	return fetchJob(ctx, f, j.Id, fetch, log, std)
 }
 
-// reportStopped reports the outcome of a job from the files in --out.
-func reportStopped(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, w io.Writer) error {
-	s, err := readDir(ctx, cmd, f)
+// waitForFiles is like waitForJob, but reads the files in dir.
+func waitForFiles(ctx context.Context, cmd *cli.Command, dir string, log cli.Log, std cli.IO) error {
+	var j *coordpb.Job
+	display, _ := newDisplay(std.Err, log)
+	err := followFiles(ctx, cmd, dir, true, std.Err, func(latest *coordpb.Job) error {
+		j = latest
+		if j.GetStatus() == string(coordinator.Running) {
+			display.Show(&coordpb.JobUpdate{Job: j})
+		}
+		return nil
+	})
+	display.Stop()
 	if err != nil {
 		return err
 	}
-	j := s.Latest()
+
 	if j == nil || j.Status == outputs.Stopped || j.Status == string(coordinator.Waiting) {
-		return fmt.Errorf("--out %s: no coordinator is running; rerun the training command to resume", f.Dir)
+		return fmt.Errorf("--out %s: no coordinator is running; rerun the training command to resume", dir)
 	}
-	return reportEnd(w, j)
+	return reportEnd(std.Out, j)
 }
 
 // reportEnd prints the outcome of a finished job. For any other, it returns a permanent error.
 func reportEnd(w io.Writer, j *coordpb.Job) error {
 	switch {
 	case j.Status == string(coordinator.Finished):
-		_, err := fmt.Fprintln(cli.Printable(w), describeEnd(j))
+		_, err := fmt.Fprintln(cli.Printable(w), cli.Fit(w, describeEnd(j)))
 		return err
 	case j.Reason != "":
 		return cli.Permanent(fmt.Errorf("job %s is %s: %s", j.Name, j.Status, j.Reason))
@@ -122,7 +133,7 @@ func newDisplay(w io.Writer, log cli.Log) (progress.Display, *slog.Logger) {
 func describeEnd(j *coordpb.Job) string {
 	text := fmt.Sprintf("%s is %s: %s in %s", j.Name, j.Status, jobview.Position(j, j.Step), format.Duration(j.Seconds))
 	if j.Best != nil {
-		text += fmt.Sprintf("; best %s %s", jobview.Score(j.Best), jobview.At(j, j.Best.Step))
+		text += "; best " + jobview.Best(j)
 		if baselines := jobview.Baselines(j); baselines != "" {
 			text += " (" + baselines + ")"
 		}

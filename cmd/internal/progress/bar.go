@@ -18,6 +18,8 @@ const hintDelay = 5 * time.Second
 // Bar shows a job's progress on one terminal line.
 type Bar struct {
 	*Line
+	// HideWaits omits why the job is blocked. A coordinator already logs this itself.
+	HideWaits bool
 
 	state
 	hinted bool // hinted is set once the remedy for the current wait has been printed.
@@ -31,7 +33,7 @@ func (b *Bar) Show(u *coordpb.JobUpdate) {
 	now := time.Now()
 	started := b.apply(u, now)
 	if started {
-		fmt.Fprintln(b.Above(), b.plan())
+		fmt.Fprintln(b.Above(), cli.Fit(b.Above(), b.plan()))
 	}
 	if b.firstEstimate() {
 		fmt.Fprintf(b.Above(), "Estimated time: %s.\n", format.Duration(b.job.SecondsLeft))
@@ -39,9 +41,9 @@ func (b *Bar) Show(u *coordpb.JobUpdate) {
 
 	if b.waiting.IsZero() {
 		b.hinted = false
-	} else if !b.hinted && now.Sub(b.waiting) >= hintDelay {
+	} else if !b.HideWaits && !b.hinted && now.Sub(b.waiting) >= hintDelay {
 		b.hinted = true
-		fmt.Fprintln(b.Above(), b.cluster.Waiting)
+		fmt.Fprintln(b.Above(), cli.Fit(b.Above(), b.cluster.Waiting))
 	}
 
 	done, total, parts := b.parts()
@@ -68,7 +70,7 @@ func (b *Bar) parts() (done, total int64, parts []string) {
 		loss = fmt.Sprintf("loss %.4f", b.step.Loss)
 	}
 	if b.eval != nil {
-		score = jobview.Score(b.eval)
+		score = jobview.Score(b.eval) + jobview.ToySuffix(j)
 	}
 
 	e := c.GetEvaluation()

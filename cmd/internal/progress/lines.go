@@ -51,7 +51,7 @@ func (l *Lines) Show(u *coordpb.JobUpdate) {
 			continue // The first update carries the whole history, of which only the latest is logged.
 		}
 		l.Logger.Info("evaluation", l.stepAttr(e.Step), "split", e.Split, "loss", round(e.Loss, 4),
-			"metrics", jobview.Score(e), "best", l.job.GetBest().GetStep() == e.Step)
+			"metrics", jobview.Score(e)+jobview.ToySuffix(l.job), "best", l.job.GetBest().GetStep() == e.Step)
 	}
 
 	s := l.step

@@ -20,7 +20,6 @@ func TestUsageErrors(t *testing.T) {
 		args string
 		want string
 	}{
-		{"", "dpt: no command given, want train"},
 		{"bogus", "dpt: unknown command bogus, want train"},
 		{"trian", "dpt: unknown command trian, did you mean train?"},
 		{"--model x", "dpt: unknown flag --model"},

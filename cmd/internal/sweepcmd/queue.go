@@ -26,12 +26,24 @@ import (
 func (f *sweepFlags) startLocalQueue(
 	ctx context.Context, abort context.CancelCauseFunc, logger *slog.Logger, stderr io.Writer,
 ) (stop func(), err error) {
+	if !f.Security.Insecure() {
+		f.Coordinator = flags.Coordinator{}
+	}
+	if err := f.Security.FindLocal(nil); err != nil {
+		return nil, err
+	}
+	secure, err := f.Security.Open(logger)
+	if err != nil {
+		return nil, err
+	}
+
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, fmt.Errorf("listen for workers: %w", err)
 	}
 
-	f.Coordinator = flags.Coordinator{Addrs: []string{listener.Addr().String()}}
+	f.Addrs = []string{listener.Addr().String()}
+	_ = f.Security.Publish(f.Addrs[0])         // This only removes the record of an earlier coordinator.
 	if !logger.Enabled(ctx, slog.LevelDebug) { // The coordinator is too verbose for many short jobs.
 		logger = cli.WarningsOnly(logger)
 	}
@@ -41,7 +53,8 @@ func (f *sweepFlags) startLocalQueue(
 		Config: coordinator.Config{
 			Queue: true, Nodes: f.nodes, Listener: listener, CommitWindow: coordinator.MaxCommitWindow,
 			Out: filepath.Join(f.out, sweep.RunsDir), StateDir: filepath.Join(f.out, "state"),
-			Version: cli.Version(), Logger: logger.With("from", "coordinator"),
+			Credentials: secure.ServerCredentials("workers"),
+			Version:     cli.Version(), Logger: logger.With("from", "coordinator"),
 			FindModel: func(ctx context.Context, model string) (string, error) {
 				return models.Find(ctx, model, logger, stderr)
 			},

@@ -65,13 +65,13 @@ func Sweep() *cli.Command {
 			Command: "dpt sweep --preset table1 --out runs/table1"},
 		{Text: "Vary the prompt length on a cluster:",
 			Command: "dpt sweep --preset length --models /models/t5-large --data /data/superglue " +
-				"--coord trainer:7070 --insecure --out runs/length"},
+				"--coord trainer:7070 --token TOKEN --out runs/length"},
 	}
 
 	g := cmd.Group("Experiment")
 	g.Choice(&f.preset, "preset", "select the experiment", sweep.Presets...)
 	g.Strings(&f.models, "models", "use the backbones `MODEL,...`, given as directories or Hugging Face Hub names",
-		cli.NotEmpty).DefaultText("the embedded tiny T5")
+		cli.NotEmpty).DefaultText("the embedded toy T5")
 	g.Strings(&f.tasks, "tasks", "train on `TASK,...`, given as names or task config files", jobflags.CheckTasks).
 		DefaultText("the preset's")
 	g.Strings(&f.methods, "methods", "compare `METHOD,...` from "+strings.Join(sweep.Methods(), ", "),
@@ -94,7 +94,7 @@ func Sweep() *cli.Command {
 	g.String(&f.shard, "shard", "run only shard `I/N` of the grid, counting from 0, in a subdirectory of --out; "+
 		"dpt report merges the shards", cli.NotEmpty).DefaultText("the whole grid")
 	f.devices.Bind(g)
-	f.Security.Bind(cmd.Group("Security"))
+	f.BindCredentials(cmd)
 	shared := jobflags.BindShared(cmd)
 	f.log.Bind(cmd.Group("Logging"))
 
@@ -281,7 +281,7 @@ func drawSweep(line *progress.Line, p sweep.Progress) {
 			parts = append(parts, fmt.Sprintf("loss %.4f", j.Last.Loss))
 		}
 		if j.Best != nil {
-			parts = append(parts, "best "+jobview.Score(j.Best))
+			parts = append(parts, "best "+jobview.Score(j.Best)+jobview.ToySuffix(j))
 		}
 	}
 

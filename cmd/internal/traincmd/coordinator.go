@@ -64,6 +64,7 @@ type options struct {
 	http          flags.HTTP
 	local         bool
 	devices       localworkers.Devices
+	shared        bool // shared is set if other machines or users are meant to connect.
 	dryRun        bool
 	origins       []settings.Origin // origins holds the resolved values of the job flags.
 	unused        []string          // unused names the flags that do not apply, which job.json omits.
@@ -149,8 +150,11 @@ func (o *options) check(cmd *cli.Command, jobFlags *jobflags.Flags, task string,
 		addrs = append(addrs, addr)
 	}
 
-	o.security.UseAuthority(addrs...)
-	if err := o.security.Check(cmd, flags.Address{Flag: "listen", Addr: o.listen}); err != nil {
+	isRemote := func(addr string) bool { return addr != "" && !cli.Loopback(addr) }
+	hasCredentials := !o.security.Unset() && !o.security.Insecure()
+	o.shared = hasCredentials || slices.ContainsFunc(addrs, isRemote)
+	o.security.UseAuthority()
+	if err := o.security.Check(cmd); err != nil {
 		return err
 	}
 	if err := o.http.Check(cmd, &o.security); err != nil {
@@ -219,11 +223,22 @@ func (o *options) run(
 	cfg.StartJobProcess = jobprocess.Starter(sysmem.Limit()/4*3, cfg.Logger) // Leave room for the coordinator.
 	var watchers sync.WaitGroup
 	page := dashboard.Dashboard{Name: models.RunName(cfg.Out)}
+
+	// The join command follows the description of the job.
+	described, markDescribed := context.WithCancel(context.Background())
+	defer markDescribed()
+	show := func(u *coordpb.JobUpdate) {
+		display.Show(u)
+		if cfg.Queue || len(u.Job.GetSpec()) > 0 {
+			markDescribed()
+		}
+	}
+
 	cfg.Jobs = func(jobs coordpb.JobsClient) {
 		page.Watch(jobs)
 		watchers.Go(func() {
 			defer display.Stop()
-			w := &client.Watcher{Request: coordpb.WatchJob{IntervalMs: 100}, OnUpdate: display.Show}
+			w := &client.Watcher{Request: coordpb.WatchJob{IntervalMs: 100}, OnUpdate: show}
 			w.Follow(context.WithoutCancel(ctx), jobs)
 		})
 	}
@@ -236,13 +251,17 @@ func (o *options) run(
 	joinCtx, stopJoin := context.WithCancel(ctx)
 	defer stopJoin()
 
-	if cfg.Authority != nil {
-		cfg.Tokens = func(tokens coordpb.TokensClient) {
-			watchers.Go(func() { announceToken(joinCtx, tokens, cfg.PresetToken, log, logger, std.Err) })
-		}
+	cfg.Tokens = func(tokens coordpb.TokensClient) {
+		watchers.Go(func() {
+			select {
+			case <-described.Done():
+				o.announce(joinCtx, tokens, &cfg, log, std.Err)
+			case <-joinCtx.Done():
+			}
+		})
 	}
 	if len(cfg.DataRoots) == 0 {
-		cfg.DataRoots = defaultRoots(secure.Enabled() || !cli.Loopback(o.listen))
+		cfg.DataRoots = defaultRoots(o.shared)
 	}
 	if cfg.Queue {
 		err := cmp.Or(o.secretFlags.CheckOutside(cmd, cfg.DataRoots), o.tokenFlags.CheckOutside(cmd, cfg.DataRoots))
@@ -265,7 +284,7 @@ func (o *options) run(
 		cfg.Observer = replica.Observer()
 		page.Register(port.Handle)
 		cfg.Replicas = page.WatchReplicas
-		cfg.Logger.Info("watch in a browser", "address", port.URL())
+		cfg.Logger.Info("watch in a browser", "address", port.URL(""))
 	}
 
 	if err := o.openListeners(ctx, cmd, &cfg, secure); err != nil {
@@ -337,13 +356,11 @@ func (o *options) serve(
 	defer release()
 
 	addr := dial.LocalAddr(cfg.Listener.Addr())
-	unpublish, err := o.security.Publish(addr)
-	if err != nil {
+	if err := o.security.Publish(addr); err != nil {
 		cfg.Logger.Info("commands on this machine need TLS flags", "reason", err)
 	}
-	defer unpublish()
 
-	withdraw, err := endpoints.Announce(cfg.Out, []string{addr})
+	withdraw, err := endpoints.Announce(cfg.Out, []string{addr}, cfg.JoinAddr)
 	if err != nil {
 		return nil, err
 	}
@@ -397,12 +414,12 @@ func (o *options) openListeners(
 	}
 
 	cfg.JoinAddr = o.joinAddr(ctx, listener.Addr())
-	cfg.WorkerFlags = o.security.WorkerFlags()
-	attrs := []any{"address", addr, "nodes", cfg.Nodes}
-	if cfg.Authority == nil { // Otherwise announceToken prints the complete command.
-		attrs = append(attrs, "join", "dpt-worker --coord "+cfg.JoinAddr+cfg.WorkerFlags)
+	cfg.WorkerAdvice = "start one with " + o.workerCommand(cfg)
+	if o.usesTokens(cfg) {
+		cfg.WorkerAdvice = "for a join command, run on the coordinator's machine: " +
+			cli.Invocation("dpt token create", "--coord", cfg.JoinAddr)
 	}
-	cfg.Logger.Log(ctx, level, "listening for workers", attrs...)
+	cfg.Logger.Log(ctx, level, "listening for workers", "address", addr, "nodes", cfg.Nodes)
 
 	return nil
 }
@@ -415,7 +432,7 @@ func newCommand(cfg *coordinator.Config, o *options, log *cli.Log) (*cli.Command
 	cmd.Short = "Coordinate distributed training"
 	cmd.Common = []string{
 		"nodes", "listen", "local", "gpus", "queue", "peers", "secret-file", "data", "text-column",
-		"label-column", "target-column", "task", "model", "method", "recipe", "epochs", "out", "http",
+		"label-column", "target-column", "task", "model", "method", "recipe", "epochs", "out", "dashboard",
 	}
 	cmd.Engines = model.Engines()
 
@@ -457,8 +474,11 @@ func newCommand(cfg *coordinator.Config, o *options, log *cli.Log) (*cli.Command
 	o.tokenFlags.Bind(cmd, g, "admit workers with the `TOKEN` from dpt token generate instead of printing a new one")
 	o.security.Bind(g)
 	g.Strings(&cfg.DataRoots, "data-root", "let submitted jobs read files only below `DIR,...`", cli.NotEmpty).
-		DefaultText("the working directory, or any directory on loopback without TLS")
-	o.http.Bind(cmd.Group("Monitoring"))
+		DefaultText("the working directory, or any directory on loopback without credential flags")
+
+	g = cmd.Group("Monitoring")
+	o.http.BindDashboard(g)
+	o.http.Bind(g)
 
 	g = cmd.Group("Replicas")
 	g.Strings(&o.peers, "peers",
@@ -554,6 +574,7 @@ func checkLocal(secure *auth.Transport, addr string) error {
 func newDisplay(std *cli.IO, log cli.Log, cfg *coordinator.Config) (progress.Display, *slog.Logger) {
 	if !cfg.Queue && !log.Quiet && log.HumanReadable() && cli.IsTerminal(std.Err) {
 		bar := progress.NewBar(std.Err)
+		bar.HideWaits = true
 		std.Err = bar.Above()
 		return bar, log.Logger(std.Err)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"log/slog"
 	"net"
 	"path/filepath"
 	"strings"
@@ -76,10 +75,10 @@ func (o *options) openAuthority(cfg *coordinator.Config) error {
 	switch {
 	case o.secret != nil:
 		cfg.Logger.Info("derived the CA from the secret", "dir", dir)
-	case ca.Created && cfg.Replication != nil:
+	case ca.Created && cfg.Replication != nil && o.shared:
 		cfg.Logger.Warn("created a CA that replicas on other machines do not trust", "dir", dir, "remedy", secretRemedy)
 	case ca.Created:
-		cfg.Logger.Info("created a CA", "dir", dir)
+		cfg.Logger.Debug("created a CA", "dir", dir)
 	}
 
 	if cfg.PresetToken != nil {
@@ -105,11 +104,36 @@ func (o *options) explainOtherCA(err error) error {
 	return fmt.Errorf("%w, so their secrets differ or one has none; %s", coordinator.ErrOtherCA, secretRemedy)
 }
 
+// usesTokens reports whether workers are expected to join with a token.
+func (o *options) usesTokens(cfg *coordinator.Config) bool { return cfg.Authority != nil && o.shared }
+
+// workerCommand returns the command for a worker that needs no token.
+func (o *options) workerCommand(cfg *coordinator.Config) string {
+	return cli.Invocation("dpt-worker", "--coord", cfg.JoinAddr) + o.security.WorkerFlags()
+}
+
+// announce tells how to add a worker.
+func (o *options) announce(
+	ctx context.Context, tokens coordpb.TokensClient, cfg *coordinator.Config, log cli.Log, w io.Writer,
+) {
+	switch {
+	case o.usesTokens(cfg):
+		announceToken(ctx, tokens, cfg, log, w)
+	case o.local || log.Quiet:
+	case log.HumanReadable():
+		fmt.Fprint(w, cli.Fit(w, "\nTo add a worker, run:\n\n    "+o.workerCommand(cfg)+"\n\n"))
+	default:
+		cfg.Logger.Info("to add a worker, run the command", "command", o.workerCommand(cfg))
+	}
+}
+
 // announceToken waits for a leader, and has it store the preset token or, if that is nil, create
 // one. It then prints the worker's command, which is the only output that contains a new token.
 func announceToken(
-	ctx context.Context, tokens coordpb.TokensClient, preset *auth.Token, log cli.Log, logger *slog.Logger, w io.Writer,
+	ctx context.Context, tokens coordpb.TokensClient, cfg *coordinator.Config, log cli.Log, w io.Writer,
 ) {
+	preset := cfg.PresetToken
+	logger := cfg.Logger
 	request := &coordpb.CreateToken{TtlSeconds: int64(auth.DefaultTokenTTL.Seconds())}
 	if preset != nil {
 		request = &coordpb.CreateToken{Preset: preset.Reveal()}
@@ -122,10 +146,10 @@ func announceToken(
 			logger.Info("workers can join with the preset token", "token", preset.ID,
 				"coord", strings.Join(t.Addrs, ","))
 		case err == nil && log.JSON():
-			logger.Info("to add a worker, run the command on any machine", "command", flags.JoinCommand(t))
+			logger.Info("to add a worker, run the command on any machine",
+				"command", flags.TokenCommand("dpt-worker", t))
 		case err == nil:
-			fmt.Fprintf(w, "To add a worker, run this on any machine within %.0f hours:\n\n    %s\n\n",
-				auth.DefaultTokenTTL.Hours(), flags.JoinCommand(t))
+			fmt.Fprint(w, cli.Fit(w, instructions(t, cfg)))
 		case ctx.Err() != nil:
 		case client.IsUnavailable(err):
 			select {
@@ -139,4 +163,16 @@ func announceToken(
 
 		return
 	}
+}
+
+// instructions returns the commands with which other machines join and watch the coordinator.
+func instructions(t *coordpb.CreatedToken, cfg *coordinator.Config) string {
+	text := fmt.Sprintf("\nTo add a worker, run this on any machine within %.0f hours:\n\n    %s\n\n",
+		auth.DefaultTokenTTL.Hours(), flags.TokenCommand("dpt-worker", t))
+	if cfg.Queue {
+		return text + fmt.Sprintf("To submit and watch jobs from another machine, run this here:\n\n    %s\n\n",
+			cli.Invocation("dpt token create", "--role", "user", "--coord", cfg.JoinAddr))
+	}
+	return text + fmt.Sprintf("To watch the job and download its result (dpt status and dpt dashboard "+
+		"take the same token):\n\n    %s\n\n", flags.TokenCommand("dpt wait --fetch result", t))
 }

@@ -72,6 +72,7 @@ func ResumeRun(ctx context.Context, dir string, r ResumeOptions, std cli.IO) err
 
 	o.listen = "127.0.0.1:0"
 	o.resumed = jobFile
+	o.security.UseAuthority()
 	if err := cmp.Or(o.devices.Check(cmd, &cfg.Nodes, true), o.http.Check(cmd, &o.security)); err != nil {
 		return err
 	}
@@ -117,7 +118,7 @@ func (o *options) recordCommand(cmd *cli.Command, cfg *coordinator.Config) (resu
 
 	if o.resumed != nil {
 		cfg.Flags = o.resumed.Flags
-		resumeCommand = cli.ShellJoin([]string{"dpt", "resume", cfg.Out})
+		resumeCommand = cli.Invocation("dpt resume", cfg.Out)
 	}
 	return resumeCommand
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/format"
@@ -25,6 +25,7 @@ import (
 // Summary is the job result that is printed with --log-format json.
 type Summary struct {
 	Steps           int64           `json:"steps"`
+	Toy             bool            `json:"toy,omitempty"`        // Toy is set for the embedded model or data.
 	ShareRead       float64         `json:"share_read,omitempty"` // See job.Spec.ShareRead.
 	StoppedEarly    string          `json:"stopped_early,omitempty"`
 	TrainLossBefore float64         `json:"train_loss_first_epoch,omitempty"` // This is omitted for a single epoch.
@@ -49,6 +50,7 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed tim
 	first, last := res.Epochs[0], res.Epochs[len(res.Epochs)-1]
 	sum := Summary{
 		Steps:          int64(res.Steps),
+		Toy:            s.Model == "" || s.Data == "",
 		StoppedEarly:   res.StoppedEarly,
 		TrainLossAfter: last.Mean(),
 		AdapterStep:    int64(res.AdapterStep),
@@ -116,6 +118,9 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed tim
 	if err := writeScores(&b, res); err != nil {
 		return err
 	}
+	if sum.Toy {
+		fmt.Fprintln(&b, jobview.ToyNote)
+	}
 	writeContinuation(&b, res)
 
 	fmt.Fprintf(&b, "Time:    %s\n", describeTime(res, elapsed))
@@ -131,7 +136,7 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed tim
 		b.WriteString("  " + command + "\n")
 	}
 
-	_, err := io.WriteString(w, b.String())
+	_, err := io.WriteString(w, cli.Fit(w, b.String()))
 	return err
 }
 
@@ -154,7 +159,7 @@ func writeContinuation(w io.Writer, res *coordinator.Result) {
 		fmt.Fprintf(w, "repeat the command with --resume --steps %s.\n", steps)
 		return
 	}
-	dpt := filepath.Join(filepath.Dir(os.Args[0]), "dpt")
+	dpt := cli.Program("dpt")
 	fmt.Fprintf(w, "run:\n  %s\n", cli.ShellJoin([]string{dpt, "resume", res.Out, "--steps", steps}))
 }
 
@@ -214,10 +219,9 @@ func writeAdapter(w io.Writer, sum Summary) {
 	fmt.Fprintf(w, "Python:  %s (for from_pretrained; see its README.md)\n", sum.Adapter)
 }
 
-// nextCommands suggests commands that use the result. They assume that dpt is in the same directory
-// as this executable.
+// nextCommands suggests commands that use the result.
 func nextCommands(s job.Settings, run string, sum Summary) []string {
-	dpt := filepath.Join(filepath.Dir(os.Args[0]), "dpt")
+	dpt := cli.Program("dpt")
 	flag := func(name, value string) []string {
 		if value == "" {
 			return nil

@@ -13,6 +13,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/adapter"
 )
@@ -32,7 +33,7 @@ func TestSummary(t *testing.T) {
 	var text, js bytes.Buffer
 	require.NoError(t, summarize(&text, job.PaperSettings(), res, 90*time.Second, false))
 	want := "majority class 50.00 initial (step 0) 25.00 2.0000 best (step 20) 87.50 1.0000 " +
-		"final (step 40) 75.00 1.5000 Time:"
+		"final (step 40) 75.00 1.5000 " + jobview.ToyNote + " Time:"
 	assert.Containsf(t, oneLine(text.String()), want, "the summary is\n%s", text.String())
 	require.NoError(t, summarize(&js, job.PaperSettings(), res, 90*time.Second, true))
 

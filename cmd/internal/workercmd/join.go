@@ -3,9 +3,6 @@ package workercmd
 import (
 	"context"
 	"log/slog"
-	"net"
-	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -17,9 +14,8 @@ import (
 	"github.com/dptune/dpt/coordinator/client"
 )
 
-// findCredentials selects a join token, the TLS flags, or else the credentials of a coordinator on
-// this machine. If that is the only way to reach --coord, it waits for the coordinator to start.
-func (f *workerFlags) findCredentials(ctx context.Context, cmd *cli.Command, logger *slog.Logger) (err error) {
+// findCredentials selects a join token, the TLS flags, or else this user's credentials.
+func (f *workerFlags) findCredentials(cmd *cli.Command) (err error) {
 	f.token, err = f.tokenFlags.Read(cmd)
 	if err != nil {
 		return err
@@ -29,28 +25,7 @@ func (f *workerFlags) findCredentials(ctx context.Context, cmd *cli.Command, log
 	}
 
 	f.local = f.security.Unset()
-	f.security.FindLocal(f.coord)
-	if !f.security.Unset() || !slices.ContainsFunc(f.coord, isOwnNetworkAddress) {
-		return nil
-	}
-
-	logger.Warn("waiting for a coordinator with TLS to start on this machine",
-		"coordinator", strings.Join(f.coord, ","),
-		"remedy", "start it as this user, or pass --token, the --tls flags or --insecure")
-	f.security, _ = f.security.AwaitLocal(ctx, f.coord)
-	return context.Cause(ctx)
-}
-
-// isOwnNetworkAddress reports whether a HOST:PORT is an address of this machine other than
-// loopback.
-func isOwnNetworkAddress(addr string) bool {
-	host, _, _ := net.SplitHostPort(addr)
-	l, err := net.Listen("tcp", net.JoinHostPort(host, "0"))
-	if err != nil {
-		return false
-	}
-	defer l.Close()
-	return !l.Addr().(*net.TCPAddr).IP.IsLoopback()
+	return f.security.FindLocal(f.coord)
 }
 
 // runFunc runs the worker until the job ends or ctx is done.

@@ -138,7 +138,7 @@ func (f *workerFlags) start(ctx context.Context, cmd *cli.Command, std cli.IO) e
 	}
 
 	logger := f.log.Logger(std.Err)
-	if err := f.findCredentials(ctx, cmd, logger); err != nil {
+	if err := f.findCredentials(cmd); err != nil {
 		return err
 	}
 	if err := f.check(cmd); err != nil {
@@ -154,17 +154,11 @@ func (f *workerFlags) start(ctx context.Context, cmd *cli.Command, std cli.IO) e
 // check chooses the default listen address and validates the network flags.
 func (f *workerFlags) check(cmd *cli.Command) error {
 	defaultListen := "127.0.0.1:0"
-	var addrs []flags.Address
-	for _, addr := range f.coord {
-		addrs = append(addrs, flags.Address{Flag: "coord", Addr: addr})
-	}
-
 	if slices.ContainsFunc(f.coord, func(addr string) bool { return !cli.Loopback(addr) }) {
 		defaultListen = ":0"
 	}
 	f.listen = cmp.Or(f.listen, defaultListen)
-	addrs = append(addrs, flags.Address{Flag: "listen", Addr: f.listen})
-	if err := f.security.Check(cmd, addrs...); err != nil {
+	if err := f.security.Check(cmd); err != nil {
 		return err
 	}
 
@@ -220,7 +214,7 @@ func (f *workerFlags) run(
 		Cache:   &download.Cache{Dir: f.cacheDir, Max: int64(f.cacheGB * 1e9), Logger: logger},
 		Options: options, Version: cli.Version(), Logger: logger, Observer: observer,
 		Credentials: worker.Credentials{
-			Coordinator:     secure.ForPeer(auth.Replica).ClientCredentials("the coordinator", false),
+			Coordinator:     secure.CoordinatorCredentials(),
 			AllReduceServer: secure.RequireRole(auth.Worker).ServerCredentials("the all-reduce"),
 			AllReduceClient: secure.ForPeer(auth.Worker).ClientCredentials("the all-reduce peer", true),
 		},

@@ -80,8 +80,8 @@ func CoordinatorJoined(id, workerAddr string) *fsmpb.Entry {
 }
 
 // TokenCreated stores a join token with its creation and expiry as Unix times in seconds.
-func TokenCreated(id string, digest ids.Digest, now, expires int64) *fsmpb.Entry {
-	e := &fsmpb.TokenCreated{Id: id, Digest: digest[:], Created: now, Expires: expires}
+func TokenCreated(t fsm.Token, now int64) *fsmpb.Entry {
+	e := &fsmpb.TokenCreated{Id: t.ID, Digest: t.Digest[:], Created: now, Expires: t.Expires, User: t.User, Pin: t.Pin}
 	return &fsmpb.Entry{Body: &fsmpb.Entry_TokenCreated{TokenCreated: e}}
 }
 

@@ -92,7 +92,9 @@ func (m *Machine) Snapshot() ([]byte, error) {
 	}
 
 	for _, t := range m.tokens {
-		e := &fsmpb.TokenCreated{Id: t.ID, Digest: t.Digest[:], Expires: t.Expires, Revoked: t.Revoked}
+		e := &fsmpb.TokenCreated{
+			Id: t.ID, Digest: t.Digest[:], Expires: t.Expires, Revoked: t.Revoked, User: t.User, Pin: t.Pin,
+		}
 		snapshot.Tokens = append(snapshot.Tokens, e)
 	}
 

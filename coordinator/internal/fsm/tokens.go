@@ -20,6 +20,8 @@ type Token struct {
 	Digest  ids.Digest // Digest is the SHA-256 of the whole token.
 	Expires int64      // Expires is the Unix time in seconds from which no new worker may join.
 	Revoked bool
+	User    bool   // User grants the user role instead of the worker role.
+	Pin     string // Pin identifies the CA, or is empty if that is unknown.
 }
 
 // Tokens returns the join tokens, oldest first. The caller must not modify them.
@@ -57,7 +59,9 @@ func createToken(m *Machine, e *fsmpb.TokenCreated) error {
 		tokens = slices.Delete(tokens, i, i+1)
 	}
 
-	m.tokens = append(tokens, Token{ID: e.Id, Digest: digest, Expires: e.Expires, Revoked: e.Revoked})
+	m.tokens = append(tokens, Token{
+		ID: e.Id, Digest: digest, Expires: e.Expires, Revoked: e.Revoked, User: e.User, Pin: e.Pin,
+	})
 	return nil
 }
 

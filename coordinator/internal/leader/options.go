@@ -21,7 +21,7 @@ type Options struct {
 
 	Queue, Overwrite bool
 	Out, Version     string
-	WorkerArgs       string // What follows --coord in the command that starts a worker.
+	WorkerAdvice     string // How to start a worker.
 	InlineLimit      int    // The size in bytes above which trainer states are stored as blobs.
 	Nodes, MinNodes  int
 	CommitEvery      int64

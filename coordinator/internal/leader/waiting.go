@@ -35,8 +35,8 @@ func (l *Leader) waitReason() string {
 		return fmt.Sprintf("waiting for %s to reconnect", format.Count(l.run.expected-len(l.run.available()), "worker"))
 	}
 
-	reason := fmt.Sprintf("waiting for %s; start one with dpt-worker --coord %s",
-		format.Count(missing, "worker"), l.cfg.WorkerArgs)
+	reason := fmt.Sprintf("waiting for %s; %s",
+		format.Count(missing, "worker"), l.cfg.WorkerAdvice)
 	if rejections := l.run.describeRejections(); rejections != "" {
 		reason += "; rejected: " + rejections
 	}
@@ -66,7 +66,7 @@ func (l *Leader) warnIfWaiting(now time.Time) {
 		return
 	}
 
-	l.logger.Warn("waiting for workers; start one with dpt-worker --coord "+l.cfg.WorkerArgs,
+	l.logger.Warn("waiting for workers", "remedy", l.cfg.WorkerAdvice,
 		"ready", len(l.run.available()), "want", need, "step", l.committedStep())
 }
 

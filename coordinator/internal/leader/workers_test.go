@@ -159,7 +159,7 @@ func TestIncompatibleWorkersBlockQueuedJob(t *testing.T) {
 func TestMissingWorkersWarning(t *testing.T) {
 	j := fleetJob(t, 1)
 	c := fleetLeader(t, j, fleetNode(t, j), 1)
-	c.cfg.WorkerArgs = "trainer:7070"
+	c.cfg.WorkerAdvice = "start one with dpt-worker --coord trainer:7070"
 	var log bytes.Buffer
 	c.logger = slog.New(slog.NewTextHandler(&log, nil))
 
@@ -168,7 +168,7 @@ func TestMissingWorkersWarning(t *testing.T) {
 		c.warnIfWaiting(now.Add(after))
 	}
 
-	const want = "waiting for workers; start one with dpt-worker --coord trainer:7070"
+	const want = "start one with dpt-worker --coord trainer:7070"
 	assert.Equalf(t, 2, strings.Count(log.String(), want),
 		"occurrences of %q, want one after %v and one %v later:\n%s", want, workersWait, workersInterval, &log)
 }

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"crypto/x509"
+	"slices"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -42,6 +43,17 @@ var requiredRoles = map[string][]auth.Role{
 	coordpb.Tokens_Revoke_FullMethodName:        {auth.Admin},
 }
 
+// readMethods are also open to a worker's token if the coordinator has no queue, because its workers
+// already receive the data and the parameters of its only job.
+var readMethods = []string{
+	coordpb.Jobs_List_FullMethodName,
+	coordpb.Jobs_Watch_FullMethodName,
+	coordpb.Jobs_Steps_FullMethodName,
+	coordpb.Jobs_Files_FullMethodName,
+	coordpb.Jobs_ReadFile_FullMethodName,
+	coordpb.Replicas_Members_FullMethodName,
+}
+
 // joinMethod is authorized by the token in its request instead of by a certificate.
 const joinMethod = coordpb.Tokens_Join_FullMethodName
 
@@ -59,8 +71,8 @@ func clientCertificate(ctx context.Context) (_ *x509.Certificate, secure bool) {
 }
 
 // authorize rejects a call unless the client certificate has a required role. It returns the ID of
-// the certificate's join token, if any. Without TLS, which requires loopback or an explicit
-// opt-out, all calls are allowed.
+// the certificate's join token, if any. Without TLS, which requires an explicit opt-out, all calls
+// are allowed.
 func (srv *Server) authorize(ctx context.Context, method string) (token string, _ error) {
 	cert, secure := clientCertificate(ctx)
 	if !secure || method == joinMethod {
@@ -70,15 +82,26 @@ func (srv *Server) authorize(ctx context.Context, method string) (token string, 
 		return "", status.Error(codes.Unauthenticated, "this call requires a client certificate")
 	}
 
-	if err := srv.opts.Roles.Check(cert, requiredRoles[method]...); err != nil {
-		return "", status.Error(codes.PermissionDenied, err.Error())
+	denied := srv.opts.Roles.Check(cert, requiredRoles[method]...)
+	token = auth.TokenOf(cert)
+	readsOwnJob := !srv.opts.Queue && slices.Contains(readMethods, method)
+	switch {
+	case token == "" && denied == nil:
+		return "", nil
+	case token == "":
+		return "", status.Error(codes.PermissionDenied, denied.Error())
+	case denied == nil || readsOwnJob:
+		return token, srv.checkToken(token)
 	}
 
-	token = auth.TokenOf(cert)
-	if token == "" {
-		return "", nil
+	remedy := "use the replicas' secret, or run the command without a token on the coordinator's machine"
+	for _, role := range []auth.Role{auth.User, auth.Worker} {
+		if slices.Contains(requiredRoles[method], role) {
+			remedy = "on the coordinator's machine, run: dpt token create --role " + string(role)
+		}
 	}
-	return token, srv.checkToken(token)
+	return "", status.Errorf(codes.PermissionDenied, "token %s has only the %s role; %s",
+		token, auth.JoinRoles(auth.RolesOf(cert)), remedy)
 }
 
 func (srv *Server) authorizeUnary(

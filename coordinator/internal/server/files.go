@@ -18,6 +18,7 @@ import (
 
 // Files implements coordpb.JobsServer.
 func (srv *Server) Files(m *coordpb.ListFiles, stream grpc.ServerStreamingServer[coordpb.JobFile]) error {
+	defer srv.holdExit()()
 	dir, err := srv.writtenOutputs(stream.Context(), m.Job)
 	if err != nil {
 		return err
@@ -51,6 +52,7 @@ func (srv *Server) Files(m *coordpb.ListFiles, stream grpc.ServerStreamingServer
 
 // ReadFile implements coordpb.JobsServer.
 func (srv *Server) ReadFile(m *coordpb.ReadJobFile, stream grpc.ServerStreamingServer[coordpb.FileChunk]) error {
+	defer srv.holdExit()()
 	dir, err := srv.writtenOutputs(stream.Context(), m.Job)
 	if err != nil {
 		return err
@@ -99,7 +101,7 @@ func (r cancelableReader) Read(p []byte) (int, error) {
 
 // writtenOutputs returns the output directory of an ended job, once its files are complete.
 func (srv *Server) writtenOutputs(ctx context.Context, ref string) (dir string, err error) {
-	if err := srv.requireLeader(ctx, false); err != nil {
+	if err := srv.requireLeader(ctx, false); err != nil && !srv.isFinal() {
 		return "", err
 	}
 

@@ -93,6 +93,7 @@ type Server struct {
 	sessionQuota *quota
 	tunnelQuota  *quota
 	watchers     atomic.Int32
+	downloads    atomic.Int32 // See holdExit.
 	stopping     chan struct{}
 
 	mu       sync.Mutex

@@ -18,6 +18,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/leader"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/internal/connlimit"
+	"github.com/dptune/dpt/internal/dial"
 	"github.com/dptune/dpt/internal/identity"
 )
 
@@ -107,6 +108,9 @@ func (s *sessions) serve(stream coordpb.Coordinator_SessionServer) error {
 	err = s.write(ctx, stream, w)
 	end(err)
 	left := leader.Event{Worker: w, Left: err}
+	if err != nil {
+		left.Left = errors.New(dial.Reason(err))
+	}
 	if postErr := s.leader.Post(context.WithoutCancel(ctx), left); postErr != nil {
 		s.logger.Debug("session ended after the leadership term", "worker", hello.WorkerId, "reason", err)
 	}

@@ -40,13 +40,43 @@ type tokenServer struct {
 	rejected connlimit.LogLimiter
 }
 
-// authority returns the CA if this replica has one and is the leader.
+// authority returns the CA if this replica has one and is the leader. It first revokes the tokens
+// of earlier CAs.
 func (s *tokenServer) authority(ctx context.Context) (*auth.Authority, error) {
 	if s.srv.opts.Authority == nil {
-		return nil, status.Error(codes.FailedPrecondition, "this coordinator has no CA for join tokens; start it on "+
-			"a non-loopback address without a certificate of your own")
+		return nil, status.Error(codes.FailedPrecondition, "this coordinator has no CA for join tokens; start it "+
+			"with TLS and without a certificate of your own")
 	}
-	return s.srv.opts.Authority, s.srv.requireLeader(ctx, false)
+	if err := s.srv.requireLeader(ctx, false); err != nil {
+		return nil, err
+	}
+
+	ca := s.srv.opts.Authority
+	ofOtherCA := func(t fsm.Token) bool { return t.Pin != "" && t.Pin != ca.Pin() }
+	return ca, s.revokeAll(ofOtherCA, "the secret or the CA was replaced")
+}
+
+// revokeAll revokes the tokens that match.
+func (s *tokenServer) revokeAll(matches func(fsm.Token) bool, reason string) error {
+	var tokens []fsm.Token
+	s.srv.node.View(func(m *fsm.Machine) { tokens = m.Tokens() })
+	for _, t := range tokens {
+		if t.Revoked || !matches(t) {
+			continue
+		}
+		if err := s.commit(entry.TokenRevoked(t.ID)); err != nil {
+			return err
+		}
+		s.srv.logger.Info("join token revoked", "reason", reason, "token", t.ID)
+	}
+	return nil
+}
+
+func roleOf(t fsm.Token) auth.Role {
+	if t.User {
+		return auth.User
+	}
+	return auth.Worker
 }
 
 // Create implements coordpb.TokensServer.
@@ -64,7 +94,8 @@ func (s *tokenServer) Create(ctx context.Context, m *coordpb.CreateToken) (*coor
 
 	token := ca.NewToken()
 	now := ca.Now().Unix()
-	if err := s.commit(entry.TokenCreated(token.ID, token.Digest(), now, now+m.TtlSeconds)); err != nil {
+	record := fsm.Token{ID: token.ID, Digest: token.Digest(), Expires: now + m.TtlSeconds, User: m.User, Pin: ca.Pin()}
+	if err := s.commit(entry.TokenCreated(record, now)); err != nil {
 		return nil, err
 	}
 
@@ -82,7 +113,7 @@ func (s *tokenServer) createPreset(ca *auth.Authority, text string) (*coordpb.Cr
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
 
-	if err := s.storePreset(token, ca.Now()); err != nil {
+	if err := s.storePreset(token, ca); err != nil {
 		return nil, err
 	}
 	if err := s.checkStored(token, ca.Now(), false); err != nil {
@@ -91,13 +122,20 @@ func (s *tokenServer) createPreset(ca *auth.Authority, text string) (*coordpb.Cr
 	return &coordpb.CreatedToken{Token: text, Addrs: s.srv.joinAddrs()}, nil
 }
 
-// storePreset commits a token that never expires, unless one with its ID exists.
-func (s *tokenServer) storePreset(token auth.Token, now time.Time) error {
+// storePreset commits a token that never expires and revokes its predecessors, unless one with its
+// ID exists.
+func (s *tokenServer) storePreset(token auth.Token, ca *auth.Authority) error {
 	if _, found := s.srv.token(token.ID); found {
 		return nil
 	}
 
-	err := s.commit(entry.TokenCreated(token.ID, token.Digest(), now.Unix(), fsm.Never))
+	replaced := func(t fsm.Token) bool { return t.Expires == fsm.Never && t.ID != token.ID }
+	if err := s.revokeAll(replaced, "another preset token replaces it"); err != nil {
+		return err
+	}
+
+	record := fsm.Token{ID: token.ID, Digest: token.Digest(), Expires: fsm.Never, Pin: ca.Pin()}
+	err := s.commit(entry.TokenCreated(record, ca.Now().Unix()))
 	if _, found := s.srv.token(token.ID); found {
 		return nil // Another replica may have stored it first.
 	}
@@ -141,7 +179,7 @@ func (s *tokenServer) List(ctx context.Context, _ *coordpb.ListTokens) (*coordpb
 	s.srv.node.View(func(m *fsm.Machine) { tokens = m.Tokens() })
 	list := new(coordpb.TokenList)
 	for _, t := range tokens {
-		info := &coordpb.TokenInfo{Id: t.ID, Expires: t.Expires, Status: "valid"}
+		info := &coordpb.TokenInfo{Id: t.ID, Expires: t.Expires, Status: "valid", Role: string(roleOf(t))}
 		if t.Expires == fsm.Never {
 			info.Expires = 0
 		}
@@ -172,7 +210,7 @@ func (s *tokenServer) Join(ctx context.Context, m *coordpb.JoinRequest) (*coordp
 
 	// A worker may arrive before this replica has called Create.
 	if preset := s.srv.opts.PresetToken; preset != nil {
-		if err := s.storePreset(*preset, ca.Now()); err != nil {
+		if err := s.storePreset(*preset, ca); err != nil {
 			return nil, err
 		}
 	}
@@ -188,13 +226,14 @@ func (s *tokenServer) Join(ctx context.Context, m *coordpb.JoinRequest) (*coordp
 		return nil, status.Error(codes.PermissionDenied, err.Error())
 	}
 
+	record, _ := s.srv.token(id)
 	res := new(coordpb.JoinResponse)
-	res.Certificate, res.Ca, err = ca.Issue(m.Csr, id)
+	res.Certificate, res.Ca, err = ca.Issue(m.Csr, id, roleOf(record))
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
 
-	s.srv.logger.Info("worker certificate issued", "token", id, "remote", p.Addr.String())
+	s.srv.logger.Info("certificate issued", "token", id, "remote", p.Addr.String())
 	return res, nil
 }
 

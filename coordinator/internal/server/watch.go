@@ -39,6 +39,10 @@ func (srv *Server) Watch(m *coordpb.WatchJob, stream coordpb.Jobs_WatchServer) e
 			watchers-1, maxWatchers)
 	}
 
+	if m.WillFetch {
+		defer srv.holdExit()()
+	}
+
 	interval := watchInterval
 	if m.IntervalMs > 0 {
 		interval = max(minWatchInterval, time.Duration(m.IntervalMs)*time.Millisecond)
@@ -119,7 +123,7 @@ type watcher struct {
 // next returns the changes since the previous call, or nil. over reports that the stream is
 // complete.
 func (w *watcher) next() (u *coordpb.JobUpdate, over bool, err error) {
-	if !w.node.IsLeader() {
+	if !w.node.IsLeader() && !w.isFinal() {
 		return nil, false, w.redirect()
 	}
 
@@ -327,4 +331,10 @@ func secondsLeft(m *fsm.Machine, uncommitted []*coordpb.JobStep) float64 {
 func fitsHead(spec []byte) bool {
 	var s job.Spec
 	return json.Unmarshal(spec, &s) == nil && s.FitExamples() > 0
+}
+
+// isToy reports whether a spec, which may be empty, names the embedded model.
+func isToy(spec []byte) bool {
+	var fields struct{ Model string }
+	return json.Unmarshal(spec, &fields) == nil && fields.Model == ""
 }

@@ -215,7 +215,7 @@ func (g *grid) label(k row) string {
 // modelName returns a model's display name.
 func modelName(model string) string {
 	if model == "" {
-		return "embedded tiny T5"
+		return "embedded toy T5"
 	}
 	return sweep.ModelName(model)
 }

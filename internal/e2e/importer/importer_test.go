@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/settings"
@@ -25,16 +26,21 @@ func TestTrainSubmitAndPredict(t *testing.T) {
 	dir := t.TempDir()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
+	secret, err := auth.NewSecret()
+	require.NoError(t, err)
 	var running sync.WaitGroup
 	defer running.Wait()
 	ctx, stop := context.WithCancelCause(context.Background())
 	defer stop(nil)
 	running.Go(func() {
-		_, err := local.Train(ctx, local.Config{Config: coordinator.Config{Queue: true, Listener: listener, Out: dir}})
+		queue := coordinator.Config{Queue: true, Listener: listener, Out: dir}
+		_, err := local.Train(ctx, local.Config{Config: queue, Secret: secret})
 		stop(err)
 	})
 
-	c, err := client.New(client.Config{Addrs: []string{listener.Addr().String()}, RetryTimeout: client.RetryForever})
+	c, err := client.New(client.Config{
+		Addrs: []string{listener.Addr().String()}, Secret: secret, RetryTimeout: client.RetryForever,
+	})
 	require.NoError(t, err)
 	request := settings.Request{Task: "cb", PromptLength: 4, BatchSize: 2, Steps: 2, EvalEvery: new(int64(-1))}
 	resolved, err := settings.Load(ctx, request, nil)

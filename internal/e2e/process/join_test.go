@@ -15,7 +15,7 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-var joinCommand = regexp.MustCompile(`(?m)^ *dpt-worker --coord (\S+) --token (\S+)$`)
+var joinCommand = regexp.MustCompile(`(?m)^ *\S*dpt-worker --coord (\S+) --token (\S+)$`)
 
 // awaitJoinCommand returns the addresses and the token in the command that a coordinator prints.
 func awaitJoinCommand(t *testing.T, coord *process) (addrs, token string) {
@@ -96,7 +96,7 @@ func TestJoinSurvivesFailover(t *testing.T) {
 	for _, p := range append(replicas, killed, first, second) {
 		seen += strings.Count(p.stdout.String()+p.stderr.String(), secret)
 	}
-	assert.Equal(t, 1, seen)
+	assert.Equal(t, 2, seen, "only the commands to join and to watch contain the token")
 	assert.NotContains(t, status, secret)
 
 	err := filepath.WalkDir(dir, func(path string, d os.DirEntry, err error) error {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"io"
 	"net/http"
+	"net/http/cookiejar"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -61,10 +62,12 @@ func allLines[T any](t *testing.T, path ...string) (list []T) {
 }
 
 // expectOnDashboard checks values on the dashboard page and in its chart data.
-func expectOnDashboard(t *testing.T, addr, job string, page map[string]float64, steps []outputs.StepLine) {
+func expectOnDashboard(t *testing.T, addr, key, job string, page map[string]float64, steps []outputs.StepLine) {
 	t.Helper()
+	jar, _ := cookiejar.New(nil) // It cannot fail.
+	browser := http.Client{Jar: jar}
 	fetch := func(path string) string {
-		r, err := http.Get(addr + path)
+		r, err := browser.Get(addr + path)
 		require.NoError(t, err)
 		defer r.Body.Close()
 		text, err := io.ReadAll(r.Body)
@@ -74,7 +77,7 @@ func expectOnDashboard(t *testing.T, addr, job string, page map[string]float64, 
 		return string(text)
 	}
 
-	text := fetch("/?job=" + job)
+	text := fetch("/?job=" + job + "&" + key)
 	for id, want := range page {
 		_, after, _ := strings.Cut(text, `id="`+id+`" value="`)
 		value, _, _ := strings.Cut(after, `"`)
@@ -188,7 +191,8 @@ func TestMetrics(t *testing.T) {
 		assert.Equal(t, want, got, name)
 	}
 
-	expectOnDashboard(t, coord, "run", map[string]float64{
+	key := regexp.MustCompile(`key=\w+`).FindString(c.stderr.String())
+	expectOnDashboard(t, coord, key, "run", map[string]float64{
 		"step":        7,
 		"last-loss":   step.Loss,
 		"last-lr":     step.LR,

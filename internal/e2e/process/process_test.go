@@ -200,7 +200,7 @@ func TestResumeIsBitwiseIdentical(t *testing.T) {
 			continue
 		}
 		assert.Equalf(t, 1, code, "%v", signal)
-		assert.Containsf(t, p.stderr.String(), "to resume, run: dpt-coord ", "%v", signal)
+		assert.Containsf(t, p.stderr.String(), "to resume, run: "+programs+"/dpt-coord ", "%v", signal)
 
 		checkStopped(t, cut)
 	}
@@ -264,7 +264,8 @@ func TestEverythingEmbedded(t *testing.T) {
 	eval.mustEnd(0)
 	printed := eval.stdout.String()
 	warned := eval.stderr.String()
-	assert.Equal(t, 1, strings.Count(warned, "\n"))
+	assert.Equal(t, 2, strings.Count(warned, "\n"))
+	assert.Contains(t, warned, "toy job")
 	assert.Contains(t, warned, "inputs were truncated")
 	assert.Contains(t, printed, `"task":"rte","split":"val"`, "want a report and only a truncation warning")
 }
@@ -331,8 +332,6 @@ func TestUsageErrors(t *testing.T) {
 		{"unknown task", "dpt-coord", []string{"--task", "squad"}, 2, "want one of boolq, cb"},
 		{"micro-batch beyond the batch", "dpt-coord", []string{"--batch-size", "4", "--micro-batch", "5"}, 2,
 			"--micro-batch: 5, want 1 to the batch size, 4"},
-		{"worker on a remote address", "dpt-worker", []string{"--coord", "192.0.2.1:7070"}, 2,
-			"--coord 192.0.2.1:7070: non-loopback address without TLS; set --token (see dpt token create) or"},
 		{"malformed token", "dpt-worker", []string{"--token", "dpt1.0"}, 2, "--token: the join token is malformed"},
 		{"half of TLS", "dpt-coord", []string{"--tls-cert", "a.pem"}, 2, "--tls-cert without --tls-key and --tls-ca"},
 		{"TLS and not", "dpt-worker", []string{"--tls-cert", "a", "--tls-key", "b", "--tls-ca", "c", "--insecure"}, 2,
@@ -348,8 +347,6 @@ func TestUsageErrors(t *testing.T) {
 			"b=127.0.0.1:1 repeats an ID or address"},
 		{"even number of peers", "dpt-coord", []string{"--id", "a", "--peers", "a=127.0.0.1:1,b=127.0.0.1:2"}, 2,
 			"found 2 replicas, want an odd number"},
-		{"remote dashboard", "dpt-coord", []string{"--http", "10.0.0.1:1"}, 2,
-			"--http 10.0.0.1:1: non-loopback address without TLS"},
 		{"missing data", "dpt-coord", []string{"--listen", "127.0.0.1:0", "--data", "nowhere"}, 3, "nowhere"},
 		{"missing model", "dpt-coord", []string{"--listen", "127.0.0.1:0", "--model", "nowhere"}, 3,
 			"404 Not Found for model nowhere"},

@@ -39,7 +39,7 @@ func TestSweepSurvivesKills(t *testing.T) {
 	}
 
 	stopped := regexp.MustCompile(`stopped by signal: terminated; [3-8] of 8 runs are finished; ` +
-		`to resume, run: dpt sweep --preset custom`)
+		`to resume, run: \S*dpt sweep --preset custom`)
 	calm := start(t, "dpt", args(filepath.Join(dir, "calm"))...)
 
 	out := filepath.Join(dir, "sweep")

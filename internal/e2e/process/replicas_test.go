@@ -94,13 +94,7 @@ func TestClusterStartsAtOnceAndLosesLeader(t *testing.T) {
 
 	// A client on another machine knows only the leader's address.
 	survivor := machines[(leader+1)%3]
-	dirs, err := filepath.Glob(filepath.Join(survivor.home, ".config/dpt/tls/cluster-*"))
-	require.NoError(t, err)
-	require.Len(t, dirs, 1)
-	status := func() *process {
-		return survivor.run(nil, "dpt", "status", "--coord", addr(leader), "--tls-ca", dirs[0]+"/ca.pem",
-			"--tls-cert", dirs[0]+"/coordinator.pem", "--tls-key", dirs[0]+"/coordinator-key.pem")
-	}
+	status := func() *process { return survivor.run(nil, "dpt", "status", "--coord", addr(leader), "--token", token) }
 	status().mustEnd(0)
 
 	// The worker that was given the leader's address is down while the others elect a new one.
@@ -149,4 +143,26 @@ func TestLocalWorkerStartsFirst(t *testing.T) {
 			coord.mustEnd(0)
 		})
 	}
+}
+
+// A newcomer runs only the commands that the coordinator prints, each on another machine.
+func TestPrintedCommandsTrainWatchAndFetch(t *testing.T) {
+	testutil.Extended(t)
+	machines := newMachines(t, 3)
+	c := machines[0].run(nil, append([]string{"dpt-coord"}, smallJob("out", "--listen", ":7070", "--steps", "4")...)...)
+	printed := func(p *process, pattern string) (text string) {
+		testutil.Eventually(t, pattern, func() bool {
+			text = regexp.MustCompile(pattern).FindString(p.stderr.String())
+			return text != ""
+		})
+		return text
+	}
+
+	watcher := machines[1].run(nil, strings.Fields(printed(c, `dpt wait .*\n`))...)
+	printed(watcher, "msg=job")
+	machines[2].run(nil, strings.Fields(printed(c, `dpt-worker .*\n`))...).mustEnd(0)
+	watcher.mustEnd(0)
+	c.mustEnd(0)
+	assert.Equal(t, testutil.ReadFile(t, machines[0].home, "out/adapter.safetensors"),
+		testutil.ReadFile(t, machines[1].home, "result/adapter.safetensors"))
 }

@@ -3,11 +3,13 @@ package browser
 import (
 	"fmt"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/chromedp/chromedp"
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 const (
@@ -84,6 +86,8 @@ func TestDashboard(t *testing.T) {
 	const green = `document.querySelector('.lane[data-worker="green"]')`
 	c.workers["green"].kill()
 	b.await(green + "?.querySelector('.mark.left')")
+	b.await(`window.labels.has('worker lost')`)
+	assert.Less(t, eval[float64](b, green+".getBoundingClientRect().bottom"), 720.0, "the timeline needs scrolling")
 	c.workers["green"] = c.startWorker(t, "green")
 	b.await("(" + green + "?.innerHTML.match(/mark (joined|left)/g) ?? []).at(-1) === 'mark joined'")
 
@@ -104,12 +108,18 @@ func TestDashboard(t *testing.T) {
 	// The page survives a leader crash.
 	eval[any](b, "void (window.sameDocument = true)")
 	at := eval[float64](b, step)
-	if now := c.leader(t); now != from { // An election may have changed the leader.
+	now := c.leader(t)
+	if now != from { // An election may have changed the leader.
 		leader = now
 	}
 	c.replicas[leader].kill()
 	b.await(fmt.Sprintf("%s > %v", step, at+12))
 	b.await(`document.querySelector('#replicas .pill.failed')`)
+	if leader == now {
+		b.await(`window.labels.has('new leader')`)
+	}
+	assert.NotRegexp(t, transportError, eval[string](b, "document.body.innerText"))
+	b.snapshot("failover")
 	assert.True(t, eval[bool](b, "window.sameDocument === true"), "the page was loaded again")
 
 	// The page's button cancels a job.
@@ -117,4 +127,42 @@ func TestDashboard(t *testing.T) {
 	last := fmt.Sprintf(row, "last")
 	b.retryUntil(last+"?.querySelector('button')?.click()", last+"?.querySelector('.pill.cancelled')")
 	b.mustBeQuiet()
+}
+
+const transportError = `context canceled|rpc error|transport|dial tcp`
+
+// After a standalone job has ended and its coordinator has exited, every page says only that.
+func TestEndOfJob(t *testing.T) {
+	addr := freeAddresses(t, 1)[0]
+	coordinator := start(t, "dpt-coord", append(demo, "--steps", "10", "--eval-every", "5",
+		"--batch-size", "4", "--nodes", "2", "--dashboard", "--listen", addr, "--out", t.TempDir())...)
+	own := open(t, pageOf(t, coordinator))
+	own.await(`document.querySelector('h1 .pill.waiting')`)
+
+	var url string
+	dashboard := start(t, "dpt", "dashboard", "--coord", addr)
+	await(t, "the URL", func() bool {
+		url = regexp.MustCompile(`http://\S+`).FindString(dashboard.log.String())
+		return url != ""
+	})
+	remote := open(t, url)
+	remote.await(`document.querySelector('#live.on')`)
+
+	for range 2 {
+		start(t, "dpt-worker", "--coord", addr, "--threads", "1")
+	}
+	require.NoError(t, coordinator.Wait())
+
+	check := func(b *tab) {
+		b.await(`document.getElementById('live').textContent === 'ended'`)
+		b.await(`document.getElementById('score-legend').textContent.includes('untuned')`)
+		pills := eval[[]string](b, `[...document.querySelectorAll('.pill')].map((e) => e.textContent)`)
+		assert.Equal(t, []string{"finished", "finished"}, pills)
+		assert.NotRegexp(t, transportError+"|Evaluating|Reconnecting", eval[string](b, "document.body.innerText"))
+	}
+	check(own)
+	check(remote)
+	remote.do(chromedp.Navigate(url))
+	check(remote)
+	remote.snapshot("end")
 }

@@ -91,11 +91,11 @@ func (r record) problems(b *tab) (list []string) {
 		value float64
 		unit  string
 	}{
-		"Loss":          {last.Loss, ""},
-		"Best score":    {best.Score, fmt.Sprintf("%% at step %v", best.Step)},
-		"Speed":         {last.Tokens, "tokens/s"},
-		"Gradient norm": {last.Norm, ""},
-		"Learning rate": {last.LR, ""},
+		"Loss":             {last.Loss, ""},
+		"Best score (toy)": {best.Score, fmt.Sprintf("%% at step %v", best.Step)},
+		"Speed":            {last.Tokens, "tokens/s"},
+		"Gradient norm":    {last.Norm, ""},
+		"Learning rate":    {last.LR, ""},
 	} {
 		unit := strings.TrimLeft(text[name], "0123456789.e+-\u202f")
 		digits := strings.ReplaceAll(strings.TrimSuffix(text[name], unit), "\u202f", "")

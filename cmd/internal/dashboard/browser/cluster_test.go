@@ -29,7 +29,7 @@ type process struct {
 	log *logBuffer
 }
 
-// logBuffer captures a process's standard error.
+// logBuffer captures a process's output.
 type logBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer
@@ -52,6 +52,7 @@ func start(t *testing.T, program string, args ...string) *process {
 	t.Helper()
 	p := &process{exec.Command(filepath.Join(*bin, program), args...), &logBuffer{}}
 	p.Stderr = p.log
+	p.Stdout = p.log
 	require.NoError(t, p.Start(), "run make browser-test, which builds the programs")
 	t.Cleanup(func() {
 		p.kill()
@@ -115,7 +116,7 @@ func startCluster(t *testing.T, workers ...string) *cluster {
 // pageOf is the address of a coordinator's dashboard.
 func pageOf(t *testing.T, p *process) (page string) {
 	t.Helper()
-	address := regexp.MustCompile(`msg="watch in a browser" address=(\S+)`)
+	address := regexp.MustCompile(`msg="watch in a browser" address="?([^"\s]+)`)
 	await(t, "a dashboard", func() bool {
 		found := address.FindStringSubmatch(p.log.String())
 		if found != nil {
@@ -168,7 +169,8 @@ func (c *cluster) leader(t *testing.T) (leader string) {
 	t.Helper()
 	await(t, "a leader", func() bool {
 		for id, page := range c.pages {
-			r, err := http.Get(page + "metrics")
+			base, _, _ := strings.Cut(page, "?")
+			r, err := http.Get(base + "metrics")
 			if err != nil {
 				continue
 			}

@@ -32,7 +32,7 @@ func TestCost(t *testing.T) {
 
 	out := t.TempDir()
 	args := append(demo, "--steps", "1000000", "--eval-every", "-1", "--nodes", "4", "--local", "--out", out,
-		"--http", "127.0.0.1:0")
+		"--insecure", "--http", "127.0.0.1:0")
 	p := start(t, "dpt-coord", args...)
 	page := pageOf(t, p)
 

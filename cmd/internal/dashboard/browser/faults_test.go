@@ -22,9 +22,15 @@ func (f fault) inject(t *testing.T, page string) string {
 	t.Helper()
 	to, err := url.Parse(page)
 	require.NoError(t, err)
+	key := &http.Cookie{Name: "dpt-dashboard-" + to.Port(), Value: to.Query().Get("key")}
+	to.RawQuery = ""
+
 	server := httptest.NewServer(&httputil.ReverseProxy{
 		FlushInterval: -1,
-		Rewrite:       func(r *httputil.ProxyRequest) { r.SetURL(to) },
+		Rewrite: func(r *httputil.ProxyRequest) {
+			r.SetURL(to)
+			r.Out.AddCookie(key)
+		},
 		ModifyResponse: func(r *http.Response) error {
 			if strings.HasPrefix(r.Request.URL.Path, "/static/") {
 				return nil

@@ -27,9 +27,16 @@ type tab struct {
 	errors []string
 }
 
-// keepCharts exposes the uPlot instances in window.charts by element ID.
+// keepCharts exposes the uPlot instances in window.charts by element ID, and the text that they
+// draw in window.labels.
 const keepCharts = `
 	window.charts = {};
+	window.labels = new Set();
+	const { fillText } = CanvasRenderingContext2D.prototype;
+	CanvasRenderingContext2D.prototype.fillText = function (text, ...rest) {
+		window.labels.add(String(text).trim());
+		fillText.call(this, text, ...rest);
+	};
 	let real;
 	Object.defineProperty(window, 'uPlot', {
 		configurable: true,

@@ -51,6 +51,8 @@ const maxPoints = 6000;
 let job = '';
 let steps = emptySteps(); // This is the downsampled history.
 let evaluations = [];
+let marks = []; // These are the lost workers and the leader changes.
+let untuned = null;
 let other = null; // This is the job to compare with.
 let zoom = null; // When zoomed, this is {min, max, steps}.
 
@@ -121,6 +123,10 @@ const charts = {
     if (other) {
       list.push({ name: parameters.get('with'), color: '--other', data: of(other.evaluations, (e) => e.score), width: 1.5, dash: true, points: true });
     }
+    if (untuned) {
+      const data = [[0, steps.step.at(-1) ?? 1], [untuned.value, untuned.value]];
+      list.push({ name: `untuned ${untuned.metric}`, color: '--dim', data, width: 1.5, dash: true, points: false });
+    }
     const best = evaluations.filter((e) => e.best);
     list.push({ name: 'best', color: '--warn', data: of(best, (e) => e.score), star: true }); // Draw it on top.
     return list;
@@ -182,6 +188,34 @@ function drawStar(u, index) {
   return false; // Suppress uPlot's default markers.
 }
 
+// drawMarks draws a vertical line for each mark, and a label where there is room.
+function drawMarks(u) {
+  const { ctx, bbox } = u;
+  const scale = devicePixelRatio;
+  const taken = [0, 0]; // Each kind of mark has its own row of labels.
+  ctx.save();
+  Object.assign(ctx, { font: `${11 * scale}px system-ui, sans-serif`, textAlign: 'left', lineWidth: scale });
+  ctx.setLineDash([3 * scale, 3 * scale]);
+  for (const { step, label } of marks) {
+    if (step < u.scales.x.min || step > u.scales.x.max) continue;
+    const row = label === 'new leader' ? 1 : 0;
+    const x = u.valToPos(step, 'x', true);
+    ctx.strokeStyle = color(row ? '--violet' : '--bad');
+    ctx.beginPath();
+    ctx.moveTo(x, bbox.top);
+    ctx.lineTo(x, bbox.top + bbox.height);
+    ctx.stroke();
+
+    const width = ctx.measureText(` ${label} `).width;
+    const left = x + width > bbox.left + bbox.width ? x - width : x;
+    if (left < taken[row]) continue;
+    taken[row] = left + width;
+    ctx.fillStyle = ctx.strokeStyle;
+    ctx.fillText(` ${label} `, left, bbox.top + (8 + 13 * row) * scale);
+  }
+  ctx.restore();
+}
+
 function create(name, series) {
   const element = $(name);
   const axis = {
@@ -213,6 +247,7 @@ function create(name, series) {
       },
     }))],
     hooks: {
+      draw: [drawMarks],
       setSelect: [(u) => {
         if (u.select.width < 4) return;
         setZoom({ min: u.posToVal(u.select.left, 'x'), max: u.posToVal(u.select.left + u.select.width, 'x') });
@@ -317,6 +352,8 @@ function live(on, text) {
   $('live').classList.toggle('on', on);
 }
 
+const state = () => $('head').querySelector('h1').dataset.state;
+
 function applyMessage(message) {
   if (message.first || message.job !== job) {
     if (message.job !== job) setZoom(null);
@@ -328,6 +365,9 @@ function applyMessage(message) {
   if (message.evaluations) evaluations = message.evaluations;
   if (message.other) other = { ...emptySteps(), ...message.other.steps, evaluations: message.other.evaluations ?? [] };
   for (const [id, html] of Object.entries(message.parts ?? {})) patch($(id), html);
+  marks = message.marks ?? [];
+  untuned = message.untuned;
+  if (message.parts?.head) live(state() === 'live', state());
   document.title = `${$('head').querySelector('h1').firstChild.data.trim()} · dpt`;
   draw();
 }
@@ -342,11 +382,11 @@ function listen() {
   }
   if (source) return;
   source = new EventSource(`/events${location.search}`);
-  source.onopen = () => live(true, 'live');
   source.onmessage = (event) => applyMessage(JSON.parse(event.data));
   source.onerror = () => {
-    const ended = $('head').querySelector('.pill.finished, .pill.failed, .pill.cancelled');
-    live(false, ended ? 'not connected' : 'connecting…'); // A single-job coordinator exits with its job.
+    live(false, state() === 'ended' ? 'ended' : 'reconnecting…'); // A single-job coordinator exits with its job.
+    const pills = document.querySelectorAll(':is(#head, #jobs, #workers) .pill:not(.finished, .failed, .cancelled)');
+    for (const pill of pills) Object.assign(pill, { className: 'pill', textContent: 'unknown' });
     if (source.readyState !== EventSource.CLOSED) return; // The browser reconnects automatically.
     source = null;
     setTimeout(listen, 2000);

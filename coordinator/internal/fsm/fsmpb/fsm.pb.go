@@ -1331,6 +1331,8 @@ type TokenCreated struct {
 	Created       int64                  `protobuf:"varint,3,opt,name=created,proto3" json:"created,omitempty"` // In Unix seconds; not kept in snapshots.
 	Expires       int64                  `protobuf:"varint,4,opt,name=expires,proto3" json:"expires,omitempty"` // In Unix seconds.
 	Revoked       bool                   `protobuf:"varint,5,opt,name=revoked,proto3" json:"revoked,omitempty"` // Set only in snapshots.
+	User          bool                   `protobuf:"varint,6,opt,name=user,proto3" json:"user,omitempty"`       // Grants the user role instead of the worker role.
+	Pin           string                 `protobuf:"bytes,7,opt,name=pin,proto3" json:"pin,omitempty"`          // Identifies the CA. Version 0.3 did not record it.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1398,6 +1400,20 @@ func (x *TokenCreated) GetRevoked() bool {
 		return x.Revoked
 	}
 	return false
+}
+
+func (x *TokenCreated) GetUser() bool {
+	if x != nil {
+		return x.User
+	}
+	return false
+}
+
+func (x *TokenCreated) GetPin() string {
+	if x != nil {
+		return x.Pin
+	}
+	return ""
 }
 
 // TokenRevoked invalidates a join token and the certificates that were issued for it.
@@ -2070,13 +2086,15 @@ const file_fsm_proto_rawDesc = "" +
 	"\x11CoordinatorJoined\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
 	"\vworker_addr\x18\x02 \x01(\tR\n" +
-	"workerAddr\"\x84\x01\n" +
+	"workerAddr\"\xaa\x01\n" +
 	"\fTokenCreated\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\fR\x06digest\x12\x18\n" +
 	"\acreated\x18\x03 \x01(\x03R\acreated\x12\x18\n" +
 	"\aexpires\x18\x04 \x01(\x03R\aexpires\x12\x18\n" +
-	"\arevoked\x18\x05 \x01(\bR\arevoked\"\x1e\n" +
+	"\arevoked\x18\x05 \x01(\bR\arevoked\x12\x12\n" +
+	"\x04user\x18\x06 \x01(\bR\x04user\x12\x10\n" +
+	"\x03pin\x18\a \x01(\tR\x03pin\"\x1e\n" +
 	"\fTokenRevoked\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\">\n" +
 	"\tEpochStat\x12\x19\n" +
