@@ -22,7 +22,7 @@ type tokenCache struct {
 
 func (c *tokenCache) full() bool { return c.tokens >= c.limit }
 
-// seek empties the cache unless step t follows the last one, because its examples would stay unused.
+// seek empties the cache unless step t follows the last one, as its examples would stay unused.
 func (c *tokenCache) seek(t ids.Step) {
 	if t != c.step+1 {
 		clear(c.examples)

@@ -71,8 +71,8 @@ type Settings struct {
 	// Patience stops the job after this many consecutive evaluations without improvement. Zero
 	// disables early stopping.
 	Patience int `json:",omitempty"`
-	// AutoStop makes Patience safe as a default: it applies only once every example has been read, a
-	// lower loss also counts as an improvement, and a job without a validation split runs to its end.
+	// AutoStop makes Patience safe as a default. It then applies only once every example has been
+	// read, and only with a validation split, and a lower loss also counts as an improvement.
 	AutoStop bool `json:",omitempty"`
 	// MetricForBest selects the best state: a metric's name, "first" or "mean" (the default).
 	MetricForBest string `json:",omitempty"`
@@ -89,8 +89,8 @@ type Settings struct {
 	// MinSteps, if positive and Steps is zero, raises the length to this many steps and to one pass
 	// over the examples, regardless of the limits. The fit of a head counts as such a pass.
 	MinSteps int64 `json:",omitempty"`
-	// EvalCount, if positive and EvalEvery is zero, spaces up to this many evaluations evenly. Without
-	// MinSteps, there are fewer if they would take more than about a fifth of the job's time.
+	// EvalCount, if positive and EvalEvery is zero, spaces up to this many evaluations evenly.
+	// Without MinSteps, there are fewer if they would take over a fifth of the job's time.
 	EvalCount int64 `json:",omitempty"`
 	// EvalSample, if positive, chooses the best state and scores the untuned baseline on a fixed sample
 	// of about this many examples per task. The best state is then evaluated on the whole split.

@@ -77,7 +77,7 @@ class Runner:
         self.options = options
         self.trained = 0
 
-    def __call__(self, data, flags):
+    def __call__(self, data, flags, only_traffic=False):
         results = self.options.results
         for result in read_lines(results) if results.exists() else []:
             if (result["data"], result["flags"]) == (data, flags):
@@ -86,7 +86,7 @@ class Runner:
             sys.exit(0)
 
         print(data, flags, flush=True)
-        result = self.train(data, flags)
+        result = self.measure_traffic(data, flags) if only_traffic else self.train(data, flags)
         with results.open("a") as file:
             file.write(json.dumps(result) + "\n")
         self.trained += 1
@@ -109,6 +109,15 @@ class Runner:
         after = os.times()
         return output, after.children_user + after.children_system - before.children_user - before.children_system
 
+    def measure_traffic(self, data, flags):
+        """Measures the bytes that one of two workers sends per step. dpt-coord must be beside DPT."""
+        sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "bench"))
+        import cluster
+
+        cluster.BIN = self.options.dpt.parent
+        _, _, sent = cluster.run_real_workers([f"--data={self.prepare(data)}", *flags.split()], 2, 8)
+        return {"data": data, "flags": flags, **sent}
+
     def train(self, data, flags):
         directory = self.prepare(data)
         out = self.options.work / "run"
@@ -123,7 +132,7 @@ class Runner:
             "parameters": job["settings"]["trainable_parameters"],
             "planned_steps": job["settings"]["steps"],
             "steps": read_lines(out / "metrics.jsonl")[-1]["step"],
-            **{key: job.get(key) for key in ("adapter_step", "state_digest", "majority", "untuned")},
+            **{key: job.get(key) for key in ("version", "adapter_step", "state_digest", "majority", "untuned")},
             "evaluations": [{key: evaluation[key] for key in ("step", "examples", "loss", "metrics")}
                             for evaluation in read_lines(out / "eval.jsonl")],
         }
@@ -177,6 +186,7 @@ def shapes(run):
         ("trec", 20, 8, "muon", (3,)),
         ("wic_holdout", 20, 8, "adamw", (0.3, 1)),
         ("wic_holdout", 10, 10, "adamw", (0.3,)),
+        ("trec", 20, 8, "muon", (1, 10)),
     ]
     return {(data, *shape, rate): short_run(run, data, input_dpt(*shape), rate)
             for data, *shape, rates in candidates for rate in rates}
@@ -212,6 +222,11 @@ def methods(run):
     return results
 
 
+def traffic(run):
+    return {name: run("trec", f"--model google-t5/t5-small {COLUMNS} --eval-every -1 {flags}", only_traffic=True)
+            for name, (flags, _, _) in METHODS.items()}
+
+
 def classifier(run):
     """Runs the default classifier where it continues from the fitted head."""
     return [run(f"{name}_classes", "--text-column text --label-column label") for name in ("trec", "sst2")]
@@ -244,7 +259,7 @@ def budget(run):
     return results
 
 
-EXPERIMENTS = {f.__name__: f for f in (shapes, methods, classifier, small, base, budget, large)}
+EXPERIMENTS = {f.__name__: f for f in (shapes, traffic, methods, classifier, small, base, budget, large)}
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(usage=__doc__)

@@ -154,9 +154,17 @@ def wsc():
     return ["Training examples", "Seed", "Dropout", "Epochs", "Best", "Mean", "Last", "Mean loss"], rows
 
 
+def command(run):
+    """Returns the flags that repeat a run, with the recipe fast of version 0.3 spelled out."""
+    flags = run["flags"]
+    if "--recipe fast" in flags and "--steps" not in flags:
+        flags += f" --steps {run['steps']}"
+    return flags.replace("--recipe fast", "$FAST")
+
+
 def runs():
     return ["Flags", "Untuned", "Best", "Final", "Steps", "Share of the paper's steps", "CPU minutes"], [
-        [f"`{r['flags']}`", *cells([untuned(r), best(r), final(r)]), r["steps"],
+        [f"`{command(r)}`", *cells([untuned(r), best(r), final(r)]), r["steps"],
          f"{share(r):.3g}%", *cells([minutes(r)])]
         for r in load("*")
     ]

@@ -1,0 +1,95 @@
+#!/usr/bin/env python3
+"""Generates the tables and the figure of docs/results/defaults from runs.jsonl. Needs matplotlib."""
+
+import sys
+from pathlib import Path
+from statistics import mean, stdev
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from results import experiments
+import sections
+
+RUNS = {(run["data"], run["flags"]): run for run in experiments.read_lines(experiments.RESULTS)}
+TITLES = {"trec": "TREC", "wic_holdout": "WiC", "adamw": "AdamW", "muon": "Muon"}
+
+
+def lookup(data, flags, **_):
+    return RUNS.get((data, flags))
+
+
+def first(metrics):
+    return next(iter(metrics.values()))
+
+
+def score(metrics):
+    return f"{first(metrics):.1f}" if metrics else ""
+
+
+def shapes():
+    return ["Holdout", "Vectors", "Rank", "Parameters", "Optimizer", "Rate", "Accuracy", "Loss", "CPU seconds"], [
+        [TITLES[data], length, rank, f"{run['parameters']:,}", TITLES[optimizer], rate,
+         score(run["evaluations"][-1]["metrics"]), f"{experiments.holdout_loss(run):.3f}", run["cpu_seconds"]]
+        for (data, length, rank, optimizer, rate), run in experiments.shapes(lookup).items() if run]
+
+
+def rates():
+    def cell(runs):
+        best = experiments.best_rate(runs)
+        return ", ".join(
+            f"{rate}: " + ("**{:.3f}**" if rate == best else "{:.3f}").format(experiments.holdout_loss(run))
+            if run else f"{rate}: not run" for rate, run in sorted(runs.items()))
+
+    return ["Method", "Holdout loss by learning rate"], [
+        [name, cell(runs)] for name, runs in experiments.rates(lookup).items()]
+
+
+def compared():
+    """Yields the name, rate, traffic and test accuracies of each method that has been run."""
+    traffic = experiments.traffic(lookup)
+    for (name, rate), seeds in experiments.methods(lookup).items():
+        if any(seeds) and traffic[name]:
+            yield name, rate, traffic[name], [first(run["test"]) for run in seeds if run]
+
+
+def methods():
+    return ["Method", "Parameters", "KB sent per step", "Rate", "Seeds", "Test accuracy"], [
+        [name, f"{sent['parameters']:,}", f"{sent['sent_bytes'] / 1000:,.0f}", rate, len(scores),
+         f"{mean(scores):.1f}" + (f" ± {stdev(scores):.1f}" if len(scores) > 1 else "")]
+        for name, rate, sent, scores in compared()]
+
+
+def results():
+    def row(run):
+        best = next(e for e in run["evaluations"] if e["step"] == run["adapter_step"])
+        flags = run["flags"].replace(" " + experiments.COLUMNS, "")
+        return [run["data"].removesuffix("_classes"), f"`{flags}`", f"{run['steps']} of {run['planned_steps']}",
+                score(run["untuned"]), score(best["metrics"]), score(run.get("test")), f"{run['cpu_seconds'] / 60:.1f}"]
+
+    names = "classifier", "small", "base", "large", "budget"
+    return ["Data", "Flags", "Steps", "Untuned", "Best", "Test", "CPU minutes"], [
+        row(run) for name in names for run in experiments.EXPERIMENTS[name](lookup) if run]
+
+
+def plot():
+    import matplotlib.pyplot as plt
+
+    plt.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "dpt", "font.size": 9})
+    figure, ax = plt.subplots(figsize=(7, 3.4), layout="constrained")
+    searches = experiments.rates(lookup)
+    for name, rate, sent, scores in compared():
+        color = f"C{list(experiments.METHODS).index(name)}"
+        is_best = rate == experiments.best_rate(searches[name])
+        ax.scatter([sent["sent_bytes"]] * len(scores), scores, edgecolors=color,
+                   facecolors=color if is_best else "none", label=f"{name}, rate {rate}")
+    ax.set(xscale="log", xlabel="bytes that one of two workers sends per step", ylabel="test accuracy of each seed")
+    figure.legend(loc="outside right center", frameon=False)
+    figure.savefig(experiments.RESULTS.with_name("traffic.svg"), metadata={"Date": None})
+
+
+if __name__ == "__main__":
+    for table in shapes, rates, methods, results:
+        header, rows = table()
+        if rows:
+            sections.write_result("defaults-" + table.__name__, header, rows)
+    if any(compared()):
+        plot()
