@@ -98,7 +98,8 @@ func (s *Selector) recheck(spares []*tracker.Worker, m *Measurements) {
 
 	// A member is idle for long only if the group may not be smaller.
 	for i, described := range s.describe(g.Members, g.peers) {
-		period := max(rareRechecks, int(described.MicroBatch.Seconds()/idleShare/recheckInterval.Seconds()))
+		delay := described.MicroBatch - s.timing.Compute
+		period := max(rareRechecks, int(delay.Seconds()/idleShare/recheckInterval.Seconds()))
 		if g.Members[i].IsIdle() && s.rechecks%period == 0 {
 			m.Idle = append(m.Idle, g.Members[i])
 		}

@@ -29,6 +29,8 @@ const (
 	// abandonGain is the time that abandoning the steps in flight must save, and joinGain replaces it
 	// for a new worker, because others tend to arrive with it.
 	abandonGain, joinGain = 250 * time.Millisecond, 10 * time.Second
+	// longStep is a step time beside which a change of the group costs little.
+	longStep = time.Second
 )
 
 // Config describes the job.
@@ -208,7 +210,7 @@ func (s *Selector) Start(in Input, g Group) (demoted []*tracker.Worker) {
 
 	for _, w := range s.current.peers.Others(in.Available) {
 		if former[w] {
-			s.spares[w] = &spare{demoted: true, trialAt: s.timing.steps + trialGrowth, trialInterval: trialGrowth}
+			s.spares[w] = &spare{demoted: true, trialInterval: trialGrowth}
 			demoted = append(demoted, w)
 		}
 	}
@@ -218,8 +220,8 @@ func (s *Selector) Start(in Input, g Group) (demoted []*tracker.Worker) {
 // Remove forgets a worker that has left.
 func (s *Selector) Remove(w *tracker.Worker) { delete(s.spares, w) }
 
-// joining is the reason for a change that only adds workers.
-const joining = "a worker is joining"
+// These reasons for a change affect when it takes place.
+const joining, noWork = "a worker is joining", "a member has no work"
 
 // Review decides whether to replace the running group, and what to measure. A change is final,
 // except that more workers may join until it takes place.
@@ -274,12 +276,13 @@ func (s *Selector) compare(in Input) Decision {
 		return Decision{Regroup: joining, Abandon: savedByAbandoning > joinGain}
 	}
 
-	// A slow all-reduce that new measurements confirm is not noise. Any other change must pass the
-	// hysteresis.
+	// A slow all-reduce that new measurements confirm is not noise, and neither are several long steps
+	// without work. Any other change must pass the hysteresis.
 	reason := s.whyPreferred(next)
 	confirmed := degraded && steptime.IsFaster(current, next.Estimate)
+	longIdle := reason == noWork && current.Step() >= longStep && steptime.IsNoSlower(current, next.Estimate)
 	lasting := afterStep && s.hysteresis.Step(current, next.Estimate, reason != "")
-	if !confirmed && !lasting {
+	if !confirmed && !longIdle && !lasting {
 		return Decision{}
 	}
 	if steptime.IsFaster(current, next.Estimate) {
@@ -304,7 +307,7 @@ func (s *Selector) whyPreferred(next *Group) string {
 	case len(next.Members) > len(g.Members):
 		return "a spare is joining, because it does not slow the step"
 	case slices.ContainsFunc(leaving, (*tracker.Worker).IsIdle):
-		return "a member has no work"
+		return noWork
 	case len(leaving) == 0 && next.Algorithm == steptime.Ring && g.Algorithm != steptime.Ring:
 		return "the ring all-reduce has become about as fast as the direct one"
 	}
