@@ -22,6 +22,8 @@ const (
 	// Speeds within the factor sameSpeed of the median count as the median, so that noise does not
 	// change the group.
 	sameSpeed = 1.25
+	// clearSlowdown is a factor that noise does not explain.
+	clearSlowdown = sameSpeed * sameSpeed
 	// remeasureSteps is the least number of steps between two measurements of a group's links, unless
 	// the time of its all-reduce changes by allReduceSlack again.
 	remeasureSteps = 128

@@ -41,6 +41,7 @@ type Links struct{ Of, To []*tracker.Worker }
 // spare is the history of a worker while it is outside the group.
 type spare struct {
 	demoted       bool // A review has removed it from a group.
+	wasSlow       bool // It was clearly slower than the members then.
 	trialAt       int  // The value of jobTiming.steps at which the next trial is due.
 	trialInterval int
 }
@@ -117,6 +118,9 @@ func (s *Selector) isLinkUsable(w *tracker.Worker) bool {
 // RecordTrial records that a spare's trial has ended or failed, and schedules the next.
 func (s *Selector) RecordTrial(w *tracker.Worker) {
 	history := s.spareOf(w)
+	if history.wasSlow && s.slowdown(w) <= sameSpeed {
+		history.demoted = false // It has recovered, and joins like a new worker.
+	}
 	history.trialAt = s.timing.steps + history.trialInterval
 	history.trialInterval = min(trialGrowth*history.trialInterval, maxTrialInterval)
 }

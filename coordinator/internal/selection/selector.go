@@ -210,7 +210,7 @@ func (s *Selector) Start(in Input, g Group) (demoted []*tracker.Worker) {
 
 	for _, w := range s.current.peers.Others(in.Available) {
 		if former[w] {
-			s.spares[w] = &spare{demoted: true, trialInterval: trialGrowth}
+			s.spares[w] = &spare{demoted: true, wasSlow: s.slowdown(w) > clearSlowdown, trialInterval: trialGrowth}
 			demoted = append(demoted, w)
 		}
 	}
@@ -293,7 +293,7 @@ func (s *Selector) compare(in Input) Decision {
 	return Decision{Regroup: reason, Abandon: savedByAbandoning > abandonGain}
 }
 
-// isNewcomer reports whether w is a spare that no review has removed from a group.
+// isNewcomer reports whether w is a spare that was never removed from a group, or has recovered.
 func (s *Selector) isNewcomer(w *tracker.Worker) bool {
 	return !s.current.peers[w] && !s.spareOf(w).demoted
 }
@@ -332,7 +332,7 @@ func (s *Selector) WhySpare(w *tracker.Worker) string {
 	joined := steptime.Predict(job, workers, steptime.Direct)
 
 	var defects []string
-	if slowdown := s.slowdown(w); slowdown > sameSpeed*sameSpeed {
+	if slowdown := s.slowdown(w); slowdown > clearSlowdown {
 		defects = append(defects, fmt.Sprintf("it computes %.1f times slower than the group", slowdown))
 	}
 	if steptime.IsFaster(joined, current) {
