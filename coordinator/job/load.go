@@ -185,7 +185,7 @@ func (l *loader) loadExamples() (err error) {
 	if err := l.checkTokens(l.settings, l.train, l.logger); err != nil {
 		return err
 	}
-	l.planner, err = newPlanner(l.settings, l.train)
+	l.planner, err = newPlanner(l.settings, l.train, l.Model.Base)
 	return err
 }
 

@@ -1,6 +1,8 @@
 package job
 
 import (
+	"cmp"
+
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/nn"
 )
@@ -14,6 +16,9 @@ const (
 	coarseMicroBatch = 8
 	// maxSlowdown is how much longer a smaller size may make the step of a single worker.
 	maxSlowdown = 1.035
+	// maxGradientElements bounds the gradients of all micro-batches of a step, at 64 MiB. A GPU's host
+	// downloads and sums each one, which would otherwise take longer than the step's passes.
+	maxGradientElements = 1 << 24
 	// sampledExamples is the number of examples from which lengths are estimated.
 	sampledExamples = 256
 )
@@ -27,11 +32,15 @@ type stepCost struct {
 	fixedTokens float64
 	// commonTokens is the length of the prefix that the examples of a micro-batch can share.
 	commonTokens float64
+	// gradientElements is the length of a micro-batch's gradient, or 0 if that is ignored.
+	gradientElements int
 }
+
+func (c stepCost) microBatches(size int) int { return (c.batchSize + size - 1) / size }
 
 // of returns the cost of a step with micro-batches of the given size.
 func (c stepCost) of(size int) float64 {
-	microBatches := (c.batchSize + size - 1) / size
+	microBatches := c.microBatches(size)
 	tokens := float64(c.batchSize)*c.exampleTokens + float64(microBatches)*c.fixedTokens
 	if size >= nn.MinCommonPrefixExamples {
 		tokens -= float64(c.batchSize-microBatches) * c.commonTokens
@@ -40,11 +49,12 @@ func (c stepCost) of(size int) float64 {
 }
 
 // smallestMicroBatch returns the smallest power of two that costs little more than the coarsest
-// size.
+// size, and whose gradients are within the bound.
 func (c stepCost) smallestMicroBatch() int {
 	coarsest := min(coarseMicroBatch, c.batchSize)
 	for size := 1; size < coarsest; size *= 2 {
-		if c.of(size) <= maxSlowdown*c.of(coarsest) {
+		fits := c.microBatches(size)*c.gradientElements <= maxGradientElements
+		if fits && c.of(size) <= maxSlowdown*c.of(coarsest) {
 			return size
 		}
 	}
@@ -52,7 +62,7 @@ func (c stepCost) smallestMicroBatch() int {
 }
 
 // microBatch returns s.MicroBatch or, if that is zero, the size that suits the training examples.
-func (t *training) microBatch(s Settings) int {
+func (t *training) microBatch(s Settings, base adapter.Base) int {
 	if s.MicroBatch > 0 {
 		return s.MicroBatch
 	}
@@ -76,7 +86,26 @@ func (t *training) microBatch(s Settings) int {
 	} else {
 		cost.exampleTokens += float64(s.VirtualTokens())
 	}
+	if s.BoundsGradients {
+		cost.gradientElements = t.gradientElements(s, base)
+	}
 	return cost.smallestMicroBatch()
+}
+
+// gradientElements estimates the length of the gradient that an engine returns for a micro-batch.
+// For a prompt, that is the gradient of its vectors instead of its factors.
+func (t *training) gradientElements(s Settings, base adapter.Base) int {
+	var classes *adapter.Classes
+	if t.linearHead { // Its size does not matter, but it replaces the decoder.
+		classes = &adapter.Classes{Counts: []int{1, 1}, Examples: 2, FeatureScale: 1}
+	}
+	s.FitHead = false
+
+	a, err := s.Resolve(base, classes, s.LR)
+	if err != nil {
+		return 0 // Loading reports the error when it resolves the adapter.
+	}
+	return cmp.Or(a.Prompts()*a.PromptLength*a.Dim, a.Size())
 }
 
 // sample returns the tokens of evenly spaced training examples. Only loading may call it, because

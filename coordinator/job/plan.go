@@ -9,6 +9,7 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/sampler"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/objective"
 )
 
@@ -25,8 +26,8 @@ type planner struct {
 	folds int       // See adapter.FitConfig.
 }
 
-func newPlanner(s Settings, train *training) (*planner, error) {
-	microBatch := train.microBatch(s)
+func newPlanner(s Settings, train *training, base adapter.Base) (*planner, error) {
+	microBatch := train.microBatch(s, base)
 	batches, err := train.randomSampler(s, microBatch)
 	if err != nil {
 		return nil, err
@@ -63,7 +64,7 @@ func Plans(s Settings, logger *slog.Logger) (func(step ids.Step) *StepPlan, erro
 		return nil, err
 	}
 
-	p, err := newPlanner(l.settings, l.train)
+	p, err := newPlanner(l.settings, l.train, l.Model.Base)
 	if err != nil {
 		return nil, err
 	}

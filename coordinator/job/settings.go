@@ -47,6 +47,9 @@ type Settings struct {
 	// MicroBatch is the number of examples in a unit of work. Zero selects the smallest size that
 	// barely slows down a single worker, from the lengths of the examples.
 	MicroBatch int
+	// BoundsGradients raises an automatic MicroBatch for a large adapter. The stored jobs of version
+	// 0.3 lack it, and so keep their size.
+	BoundsGradients bool `json:",omitempty"`
 	// GroupByLength puts examples of similar length in a batch; see sampler.LengthGrouped.
 	GroupByLength bool    `json:",omitempty"`
 	Warmup        float64 // Warmup is a fraction of all steps, or a step count if greater than 1.

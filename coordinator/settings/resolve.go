@@ -265,6 +265,7 @@ func (r *resolver) resolveBudget() {
 		chosen(request.MicroBatch),
 		when(microBatch.value > r.BatchSize, because(r.BatchSize, "the batch size")),
 		microBatch)
+	r.BoundsGradients = true
 	r.GroupByLength = pick(r, "group-by-length",
 		chosenOptional(request.GroupByLength), because(r.Recipe == Standard, "recipe "+r.Recipe))
 

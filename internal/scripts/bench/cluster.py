@@ -180,12 +180,12 @@ def ddp_delays(args, method, workers, calibration):
     return delays
 
 
-def start_ddp(cluster, args, method, workers, calibration):
+def start_ddp(cluster, args, method, workers, calibration, fp16):
     ddp = import_ddp()
     adapters = {"dpt": lambda: ddp.Prompt(DIM, PROMPT_LENGTH, RANK), "lora": lambda: ddp.LoRA(LORA_PARAMETERS)}
     (cluster.dir / "out0").mkdir()
     for rank, delays in enumerate(ddp_delays(args, method, workers, calibration)):
-        cluster.fork(REPLICAS + rank, ddp.train, cluster.dir / "out0", delays, adapters[method], RANK=str(rank),
+        cluster.fork(REPLICAS + rank, ddp.train, cluster.dir / "out0", delays, adapters[method], fp16, RANK=str(rank),
                      WORLD_SIZE=str(workers), MASTER_ADDR=address(REPLICAS), MASTER_PORT="29500")
 
 
@@ -198,8 +198,8 @@ def measure_scaling(args, method, network, workers, system, extra=""):
     replica = Link(NETWORKS[network].delay_ms, LAN.down_mbit / dilation, LAN.up_mbit / dilation)
 
     with Cluster([replica] * REPLICAS + [link for link, _ in members]) as cluster:
-        if system == "ddp":
-            start_ddp(cluster, args, method, len(members), calibration)
+        if system.startswith("ddp"):
+            start_ddp(cluster, args, method, len(members), calibration, fp16=system == "ddp-fp16")
         else:
             # The job is longer than the measurement, so that its last commit is not measured.
             cluster.start_replicas([*rte_job(args, method), f"--steps={STEPS + 1}", f"--nodes={len(members)}",
@@ -284,7 +284,7 @@ def measure_preemption(args, system, kills):
 # Each benchmark has a function and the format of its cells.
 BENCHMARKS = {
     "calibration": (calibrate, "dpt|lora"),
-    "scaling": (measure_scaling, f"dpt|lora:{'|'.join(NETWORKS)}:WORKERS:auto|ring|direct|ddp"
+    "scaling": (measure_scaling, f"dpt|lora:{'|'.join(NETWORKS)}:WORKERS:auto|ring|direct|ddp|ddp-fp16"
                                  f"[:{'|'.join(EXTRA_WORKERS)}]"),
     "real": (measure_real, "dpt|lora:WORKERS"),
     "traffic": (measure_traffic, "METHOD"),

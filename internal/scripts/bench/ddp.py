@@ -13,6 +13,7 @@ import time
 
 import torch
 import torch.distributed as dist
+from torch.distributed.algorithms.ddp_comm_hooks.default_hooks import fp16_compress_hook
 
 
 class Prompt(torch.nn.Module):
@@ -36,7 +37,7 @@ class LoRA(torch.nn.Module):
         return self.factors.view(-1)
 
 
-def train(out, delays, make_adapter=Prompt, checkpoint=False):
+def train(out, delays, make_adapter=Prompt, fp16=False, checkpoint=False):
     """Runs one rank, whose passes take the given seconds in each step.
 
     Rank 0 logs each step to out/metrics.jsonl and may save a checkpoint.
@@ -49,6 +50,8 @@ def train(out, delays, make_adapter=Prompt, checkpoint=False):
     dist.init_process_group("gloo", store=store, rank=rank, world_size=size)
     (out / f"pid{rank}").write_text(str(os.getpid()))
     model = torch.nn.parallel.DistributedDataParallel(make_adapter())
+    if fp16:
+        model.register_comm_hook(None, fp16_compress_hook)
     optimizer = torch.optim.AdamW(model.parameters(), lr=0.3, fused=True)
     done, saved = 0, out / "checkpoint.pt"
     if saved.exists():

@@ -57,7 +57,7 @@ class Scaling:
 
     def speedup(self, cell):
         """Compares with one worker of the same system on the LAN."""
-        system = "ddp" if cell.system == "ddp" else "auto"
+        system = "ddp" if cell.system.startswith("ddp") else "auto"
         return self.step_ms(Cell(cell.method, "lan", 1, system)) / self.step_ms(cell)
 
     def used_workers(self, cell):
@@ -80,9 +80,10 @@ class Scaling:
 
 
 def write_scaling_tables(scaling):
-    sections.write_table("scaling", ["Method", "Network", "Workers", "dpt", "Workers in use", "DDP"], [
+    header = ["Method", "Network", "Workers", "dpt", "Workers in use", "DDP", "DDP, fp16 hook"]
+    sections.write_table("scaling", header, [
         [METHODS[cell.method], NETWORKS[cell.network], cell.workers, scaling.format(cell),
-         scaling.used_workers(cell), scaling.format(cell._replace(system="ddp"))]
+         scaling.used_workers(cell), *(scaling.format(cell._replace(system=ddp)) for ddp in ("ddp", "ddp-fp16"))]
         for cell in scaling.cells(system="auto", extra="") if cell.workers in (1, 4, 16)])
 
     rows = []
