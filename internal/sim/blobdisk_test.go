@@ -11,7 +11,8 @@ import (
 	"github.com/dptune/dpt/coordinator"
 )
 
-// blobDisk implements coordinator.Storage.Blobs. A crash loses files that were not synced and renamed.
+// blobDisk implements coordinator.Storage.Blobs. A crash loses files that were not synced and
+// renamed.
 type blobDisk struct{ *mount }
 
 // List implements coordinator.Storage.Blobs.

@@ -45,9 +45,11 @@ func TestHistory(t *testing.T) {
 		{"an acknowledged job is not found", false, []answered{submitA, do(Cancel, "a", codes.NotFound)}},
 		{"an unanswered call comes late", true, []answered{lostA, list(), list(a(coordinator.Waiting, 0))}},
 		{"an unanswered call is undone", false, []answered{lostA, list(a(coordinator.Waiting, 0)), list()}},
-		{"many are undone", false, append(slices.Repeat([]answered{lostA}, 50), list(a(coordinator.Waiting, 0)), list())},
+		{"many are undone", false,
+			append(slices.Repeat([]answered{lostA}, 50), list(a(coordinator.Waiting, 0)), list())},
 		{"a name is given twice", false, []answered{submitA, rivalA}},
-		{"a cancelled job ends", false, []answered{submitA, do(Cancel, "a", codes.OK), list(a(coordinator.Finished, 3))}},
+		{"a cancelled job ends", false,
+			[]answered{submitA, do(Cancel, "a", codes.OK), list(a(coordinator.Finished, 3))}},
 		{"steps go back", false, []answered{submitA, list(a(coordinator.Running, 2)), list(a(coordinator.Running, 1))}},
 	} {
 		var h history

@@ -27,7 +27,8 @@ import (
 	"github.com/dptune/dpt/worker"
 )
 
-// topicSettings returns the standard recipe for a task whose validation words do not occur in training.
+// topicSettings returns the standard recipe for a task whose validation words do not occur in
+// training.
 func topicSettings(t *testing.T, method, head string, multiLabel bool) job.Settings {
 	t.Helper()
 	request := settings.Request{Data: t.TempDir(), Task: "topic", Recipe: settings.Standard, Method: method, Head: head}

@@ -12,8 +12,8 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
-// Retain follows the coordinator until ctx is done, and keeps the last state of a standalone job, so
-// that the page still loads after the coordinator has exited. Call it after Watch.
+// Retain follows the coordinator until ctx is done, and keeps the last state of a standalone job,
+// so that the page still loads after the coordinator has exited. Call it after Watch.
 func (d *Dashboard) Retain(ctx context.Context) {
 	for ctx.Err() == nil {
 		history := new(coordpb.JobUpdate)

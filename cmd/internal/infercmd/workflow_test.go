@@ -165,7 +165,9 @@ func TestOwnDataWorkflow(t *testing.T) {
 
 				return
 			}
-			for _, want := range []string{"story: {story} ask: {ask}", "gloomy", "accuracy", `.from_pretrained("ADAPTER"`} {
+			for _, want := range []string{
+				"story: {story} ask: {ask}", "gloomy", "accuracy", `.from_pretrained("ADAPTER"`,
+			} {
 				assert.Contains(t, string(files["README.md"]), want, "the model card lacks")
 			}
 		})

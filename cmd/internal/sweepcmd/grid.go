@@ -173,7 +173,8 @@ func (f *sweepFlags) reproducesPaper(shared settings.Request, families map[strin
 	return f.preset != "custom" && f.models != nil && usesSuperGLUE
 }
 
-// usesStandardRecipe reports whether any run of g has the standard recipe. checkRuns reports invalid runs.
+// usesStandardRecipe reports whether any run of g has the standard recipe. checkRuns reports
+// invalid runs.
 func usesStandardRecipe(g sweep.Grid) bool {
 	return slices.ContainsFunc(g.Runs(), func(run sweep.Run) bool {
 		s, err := g.RunSettings(run)

@@ -43,8 +43,8 @@ var requiredRoles = map[string][]auth.Role{
 	coordpb.Tokens_Revoke_FullMethodName:        {auth.Admin},
 }
 
-// readMethods are also open to a worker's token if the coordinator has no queue, because its workers
-// already receive the data and the parameters of its only job.
+// readMethods are also open to a worker's token if the coordinator has no queue, because its
+// workers already receive the data and the parameters of its only job.
 var readMethods = []string{
 	coordpb.Jobs_List_FullMethodName,
 	coordpb.Jobs_Watch_FullMethodName,

@@ -1,5 +1,5 @@
-// Package replicametrics exports a coordinator's activity to Prometheus. It is separate from package
-// metrics so that workers do not link raft.
+// Package replicametrics exports a coordinator's activity to Prometheus. It is separate from
+// package metrics so that workers do not link raft.
 package replicametrics
 
 import (
