@@ -41,3 +41,13 @@ func TestPageShowsAFittedHead(t *testing.T) {
 	assert.NotContains(t, page, "epoch 1")
 	assert.NotContains(t, page, `id="last-lr"`)
 }
+
+func TestPageShowsNoStaleSpeed(t *testing.T) {
+	page := pageOf(t, &coordpb.JobUpdate{
+		Job:   &coordpb.Job{Id: "1", Name: "a", Status: "running", Step: 1, TotalSteps: 9, SecondsSinceStep: 42},
+		Steps: stepsOf(1),
+	})
+
+	assert.Regexp(t, `Last step</dt><dd>42.?s<small>ago`, page)
+	assert.NotContains(t, page, `id="last-tokens"`)
+}

@@ -303,6 +303,11 @@ func (v *view) Status() string {
 // Running reports whether the job is running.
 func (v *view) Running() bool { return v.StatusOf(v.Job) == "running" }
 
+// SinceStep is the time since the last step if its speed is stale, and otherwise 0.
+func (v *view) SinceStep() time.Duration {
+	return time.Duration(v.Job.GetSecondsSinceStep() * float64(time.Second))
+}
+
 // Left is the time that the job will take.
 func (v *view) Left() time.Duration {
 	return time.Duration(v.Job.GetSecondsLeft() * float64(time.Second))
