@@ -145,9 +145,23 @@ def write_traffic():
 
 
 def write_projection():
-    rows = read("projection")
-    sections.write_table("projection", ["GPUs", "In use", "Step, ms", "10,000 steps, minutes"], [
-        [row["workers"], row["used_workers"], f"{row['step_ms']:.0f}", f"{row['step_ms'] / 6:.1f}"] for row in rows])
+    """Adds the measured costs of the host to the simulated steps, without any overlap."""
+    runs = {(run["method"], run["version"]): run for run in read("gpu_host")}
+    sections.write_table("host", ["Method", "Version", "Micro-batch", "Download, MB", "Worker's CPU, ms"], [
+        [METHODS.get(method, "Per-layer DPT"), version, run["micro_batch"], f"{run['download_mb']:.0f}",
+         f"{run['worker_ms']:.0f}"] for (method, version), run in sorted(runs.items())])
+
+    host = [run for run in runs.values() if "evaluation_cpu" in run][-1]
+    split_s = host["evaluation_cpu"] + 8e-6 * host["evaluation_launches"] + host["evaluation_flops"] / 60e12
+    splits = 1 + 11 * 500 / 10_000  # The baseline and ten evaluations use a sample.
+    fixed_s = host["coordinator_start_s"] + host["worker_start_s"] + splits * split_s
+    rows = []
+    for row in read("projection"):
+        step_ms = max(row["step_ms"] + host["worker_ms"], host["coordinator_ms"])
+        rows.append([row["workers"], row["used_workers"], f"{row['step_ms']:.0f}", f"{step_ms:.0f}",
+                     f"{(10 * step_ms + fixed_s) / 60:.0f}"])
+    header = ["GPUs", "In use", "Simulated step, ms", "With the host, ms", "Job of 10,000 steps, minutes"]
+    sections.write_table("projection", header, rows)
 
 
 def preemption():
