@@ -88,3 +88,14 @@ func TestFormats(t *testing.T) {
 	got := metricsText([]byte(`{"accuracy":98.828125,"f1_macro":50}`))
 	assert.Equal(t, "accuracy 98.83, f1 macro 50.00", got, "found metrics")
 }
+
+func TestTimelineExtendsToTheEndOfTheJob(t *testing.T) {
+	var v view
+	v.add(&coordpb.JobUpdate{Job: &coordpb.Job{Status: "running"}, Events: []*coordpb.ClusterEvent{
+		{Kind: "joined", Worker: "w"}, {Kind: "started", Time: int64(time.Minute)},
+	}})
+	v.add(&coordpb.JobUpdate{Job: &coordpb.Job{Status: "finished"}})
+
+	assert.Greater(t, v.Lanes().Generations[0].Width, 99.0)
+	assert.Len(t, v.LastEvents(), 2)
+}

@@ -66,6 +66,7 @@ func (d *Dashboard) newView(r *http.Request) *view {
 
 // add merges an update into the view.
 func (v *view) add(u *coordpb.JobUpdate) {
+	markEnd(v.Job, u)
 	if u.Job != nil {
 		if u.Job.Id != v.Job.GetId() {
 			v.Settings = nil
@@ -92,6 +93,16 @@ func (v *view) add(u *coordpb.JobUpdate) {
 	if v.Over() {
 		v.Cluster = nil
 		v.Replicas = nil
+	}
+}
+
+// jobEnd is the kind of an event that only extends the timeline to the end of a job.
+const jobEnd = "job end"
+
+// markEnd adds a jobEnd event to an update that ends a running job.
+func markEnd(before *coordpb.Job, u *coordpb.JobUpdate) {
+	if before.GetStatus() == "running" && hasEnded(u.Job) {
+		u.Events = append(u.Events, &coordpb.ClusterEvent{Kind: jobEnd, Time: time.Now().UnixNano()})
 	}
 }
 
@@ -365,6 +376,7 @@ func (v *view) LastEvaluations() []*coordpb.JobEvaluation {
 // LastEvents returns recent events, newest first.
 func (v *view) LastEvents() []*coordpb.ClusterEvent {
 	last := slices.Clone(v.Events[max(0, len(v.Events)-shownEvents):])
+	last = slices.DeleteFunc(last, func(e *coordpb.ClusterEvent) bool { return e.Kind == jobEnd })
 	slices.Reverse(last)
 	return last
 }

@@ -66,7 +66,7 @@ func TestTrainFromHub(t *testing.T) {
 		assert.Equal(t, model, got)
 
 		delete(a.Metadata, "base_model")
-		return fmt.Appendf(nil, "%v", a)
+		return []byte(strings.ReplaceAll(fmt.Sprint(a), out, "")) // A File remembers where it was read.
 	}
 
 	want := train(t, tinyModel, "directory")
