@@ -223,7 +223,8 @@ class DptTokenizer:
     def target_text(self, ids):
         skipped = self.base.pad_token_id, self.base.eos_token_id, self.base.unk_token_id
         ids = [token for token in ids if token not in skipped]
-        return self.base.decode(ids, skip_special_tokens=not self.inputs.get("keep_sentinels"))
+        return self.base.decode(ids, skip_special_tokens=not self.inputs.get("keep_sentinels"),
+                                spaces_between_special_tokens=False)
 
     def token_spans(self, text, fields, ids):
         """Converts spans of text to spans of its tokens. A token that ends after a field is not in it."""
