@@ -174,10 +174,10 @@ const (
 // endGeneration ends the current generation, if there is one. Nothing else does, except that all of
 // the leader's state is discarded with its term.
 //
-// Steps that have been proposed, or completed with an inline state, still commit. Later ones are
-// discarded, and messages about them are ignored from now on. The next generation starts from the
-// committed state and reuses the workers' cached contributions. An evaluation keeps its completed
-// chunks and reassigns the others.
+// Steps that have been proposed or are in nextEntry still commit. Later ones are discarded, and
+// messages about them are ignored from now on. Members learn of the end from the start of the next
+// generation, which resumes from the committed state and reuses their cached contributions. An
+// evaluation keeps its completed chunks and reassigns the others.
 func (jr *jobRun) endGeneration(cause endCause, reason error) {
 	g := jr.gen
 	if g == nil {

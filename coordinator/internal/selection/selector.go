@@ -4,7 +4,8 @@
 //
 // An available worker outside the group is a spare, for one of these reasons:
 //
-//   - It is not a candidate yet, because its link or its speed has not been measured.
+//   - It is not a candidate yet, because its link has not been measured, or its speed in a trial:
+//     micro-batches whose result is discarded.
 //   - The fastest group, as package steptime predicts it, omits it: it computes too slowly, its
 //     link would cost more than its work saves, or every micro-batch already has a worker.
 //   - It was removed from a group, and the gain from its return has not lasted long enough.
@@ -135,7 +136,7 @@ func (s *Selector) choose(in Input) *Group {
 	job := s.stepJob(in)
 	isAvailable := tracker.PeersOf(in.Available)
 	if in.NeedsAll {
-		job.MicroBatches = 0 // The many all-reduces of a fit matter more than its computation.
+		job.MicroBatches = 0 // The many all-reduces of a head's fit matter more than its computation.
 		return &Group{in.Available, steptime.ChooseAlgorithm(job, s.describe(in.Available, isAvailable))}
 	}
 
