@@ -87,7 +87,8 @@ func Reason(err error) string {
 var (
 	connectionLost = regexp.MustCompile(`^(context canceled$|EOF$|error reading (from server|server preface: ` +
 		`(EOF|read tcp))|(read|write) tcp |closing transport|transport is closing|grpc: the client connection is)`)
-	timedOut   = regexp.MustCompile(`^(context deadline exceeded|keepalive ping failed|received context error)`)
+	timedOut = regexp.MustCompile(`^(context deadline exceeded|keepalive ping failed|received context error|` +
+		`context canceled while waiting)`)
 	dialPrefix = regexp.MustCompile(`dial tcp \S+: (connect: )?`)
 )
 

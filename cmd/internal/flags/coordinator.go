@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/auth"
@@ -28,6 +29,9 @@ type Coordinator struct {
 	secretFlags Secret
 	token       *auth.Token
 	secret      *auth.Secret
+
+	// WaitTimeout, if not 0, limits how long a command waits out an outage.
+	WaitTimeout time.Duration
 }
 
 // BindAddrs adds only --coord.

@@ -95,7 +95,7 @@ func fetchJob(ctx context.Context, f *flags.Coordinator, job, dir string, log cl
 	line, _, logger := progress.WithLogger(std.Err, log)
 	defer line.Stop()
 
-	c, err := f.Client(retryForever(logger))
+	c, err := f.Client(retryOutages(f, logger))
 	if err != nil {
 		return err
 	}

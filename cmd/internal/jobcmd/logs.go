@@ -68,7 +68,7 @@ func Logs() *cli.Command {
 		}
 
 		if follow {
-			c, err = f.Client(retryForever(cli.DefaultLog().Logger(std.Err)))
+			c, err = f.Client(retryOutages(&f, cli.DefaultLog().Logger(std.Err)))
 			if err == nil {
 				_, err = c.Watch(ctx, req, printer.print)
 			}

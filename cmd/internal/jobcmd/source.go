@@ -1,6 +1,7 @@
 package jobcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -128,7 +129,7 @@ func defaultJob(cmd *cli.Command, s *rundir.Status, latest bool) (*coordpb.Job, 
 	return s.Latest(), nil
 }
 
-// retryForever configures a client that waits out coordinator outages.
-func retryForever(logger *slog.Logger) client.Config {
-	return client.Config{RetryTimeout: client.RetryForever, Logger: logger}
+// retryOutages configures a client that waits out coordinator outages, up to f.WaitTimeout.
+func retryOutages(f *flags.Coordinator, logger *slog.Logger) client.Config {
+	return client.Config{RetryTimeout: cmp.Or(f.WaitTimeout, client.RetryForever), Logger: logger}
 }

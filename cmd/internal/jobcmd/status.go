@@ -49,7 +49,7 @@ func Status() *cli.Command {
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		var cfg client.Config
 		if watch {
-			cfg = retryForever(cli.DefaultLog().Logger(std.Err))
+			cfg = retryOutages(&f, cli.DefaultLog().Logger(std.Err))
 		}
 		read, err := newStatusSource(cmd, &f, cfg, asJSON)
 		if err != nil {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
@@ -32,7 +33,10 @@ func Wait() *cli.Command {
 		"was canceled or does not exist."
 	cmd.Examples = []cli.Example{{Command: "dpt wait --coord trainer:7070 --token TOKEN --fetch out rte-1"}}
 	f.BindWithDir(cmd)
-	bindFetch(cmd.Group("Coordinator"), &fetch)
+	g := cmd.Group("Coordinator")
+	bindFetch(g, &fetch)
+	g.Duration(&f.WaitTimeout, "wait-timeout", "give up after this long without a coordinator",
+		cli.AtLeast(time.Duration(0))).DefaultText("no limit")
 	log.Bind(cmd.Group("Logging"))
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
@@ -67,7 +71,7 @@ func bindFetch(g *cli.Group, dir *string) {
 // failed or canceled job is a permanent error.
 func waitForJob(ctx context.Context, f *flags.Coordinator, name, fetch string, log cli.Log, std cli.IO) error {
 	display, logger := newDisplay(std.Err, log)
-	c, err := f.Client(retryForever(logger))
+	c, err := f.Client(retryOutages(f, logger))
 	if err != nil {
 		return err
 	}

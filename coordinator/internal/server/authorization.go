@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"crypto/x509"
+	"fmt"
 	"slices"
 
 	"google.golang.org/grpc"
@@ -97,7 +98,8 @@ func (srv *Server) authorize(ctx context.Context, method string) (token string, 
 	remedy := "use the replicas' secret, or run the command without a token on the coordinator's machine"
 	for _, role := range []auth.Role{auth.User, auth.Worker} {
 		if slices.Contains(requiredRoles[method], role) {
-			remedy = "on the coordinator's machine, run: dpt token create --role " + string(role)
+			remedy = fmt.Sprintf("on the coordinator's machine, run: dpt token create --role %s --coord %s",
+				role, srv.opts.JoinAddr)
 		}
 	}
 	return "", status.Errorf(codes.PermissionDenied, "token %s has only the %s role; %s",

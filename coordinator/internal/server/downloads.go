@@ -27,3 +27,11 @@ func (srv *Server) AwaitDownloads(ctx context.Context) {
 // isFinal reports whether the standalone job has finished. Any replica can then describe it, which
 // matters because the others may have exited.
 func (srv *Server) isFinal() bool { return !srv.opts.Queue && srv.node.Status().Finished }
+
+// requireCurrentJobs returns a redirect unless this replica's view of the jobs is up to date.
+func (srv *Server) requireCurrentJobs(ctx context.Context) error {
+	if err := srv.requireLeader(ctx, false); err != nil && !srv.isFinal() {
+		return err
+	}
+	return nil
+}

@@ -101,7 +101,7 @@ func (r cancelableReader) Read(p []byte) (int, error) {
 
 // writtenOutputs returns the output directory of an ended job, once its files are complete.
 func (srv *Server) writtenOutputs(ctx context.Context, ref string) (dir string, err error) {
-	if err := srv.requireLeader(ctx, false); err != nil && !srv.isFinal() {
+	if err := srv.requireCurrentJobs(ctx); err != nil {
 		return "", err
 	}
 

@@ -179,7 +179,7 @@ func (srv *Server) resubmitted(existing *coordpb.Job, name string, request []byt
 
 // List implements coordpb.JobsServer.
 func (srv *Server) List(ctx context.Context, m *coordpb.ListJobs) (*coordpb.JobList, error) {
-	if err := srv.requireLeader(ctx, false); err != nil {
+	if err := srv.requireCurrentJobs(ctx); err != nil {
 		return nil, err
 	}
 
@@ -191,12 +191,12 @@ func (srv *Server) List(ctx context.Context, m *coordpb.ListJobs) (*coordpb.JobL
 	all := len(wanted) == 0
 	list := &coordpb.JobList{
 		Workers: srv.opts.Status.ReadyWorkers.Load(),
-		Leader:  srv.node.ID(),
 		Time:    time.Now().UnixNano(),
 		Version: srv.opts.Version,
 		Jobs:    srv.jobs(m.Evaluations, func(id, name string) bool { return all || wanted[name] || wanted[id] }),
 	}
 
+	list.Leader, _ = srv.node.Leader()
 	list.Cluster, _ = srv.opts.Status.Read(math.MaxInt64)
 	for _, j := range list.Jobs {
 		j.Last = j.Computed

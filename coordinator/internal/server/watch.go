@@ -39,10 +39,6 @@ func (srv *Server) Watch(m *coordpb.WatchJob, stream coordpb.Jobs_WatchServer) e
 			watchers-1, maxWatchers)
 	}
 
-	if m.WillFetch {
-		defer srv.holdExit()()
-	}
-
 	interval := watchInterval
 	if m.IntervalMs > 0 {
 		interval = max(minWatchInterval, time.Duration(m.IntervalMs)*time.Millisecond)
@@ -56,8 +52,11 @@ func (srv *Server) Watch(m *coordpb.WatchJob, stream coordpb.Jobs_WatchServer) e
 		points: pointsOf(m.Points),
 	}
 
-	if err := srv.requireLeader(stream.Context(), false); err != nil {
+	if err := srv.requireCurrentJobs(stream.Context()); err != nil {
 		return err
+	}
+	if m.WillFetch {
+		defer srv.holdExit()()
 	}
 
 	ticker := time.NewTicker(interval)

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -13,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
@@ -292,4 +294,21 @@ func TestReplicaWithOtherSettingsIsRefused(t *testing.T) {
 	c.settings = s
 	c.start("c")
 	c.finish(prompt, job, "a", "b", "c")
+}
+
+// The other replicas have exited, so this one never has a leader.
+func TestRestartedReplicaServesTheFinishedJob(t *testing.T) {
+	testutil.Extended(t)
+	prompt, job := reference(t, settings())
+	c := newReplicaSet(t, settings(), "a", "b", "c")
+	c.startWorkers(2, nil)
+	c.start("a", "b", "c")
+	c.finish(prompt, job, "a", "b", "c")
+
+	c.start("a")
+	user, err := client.New(client.Config{Addrs: []string{c.members["a"].workerAddr}, RetryTimeout: time.Minute})
+	require.NoError(t, err)
+	watched, err := user.Watch(t.Context(), &coordpb.WatchJob{WillFetch: true}, nil)
+	require.NoError(t, err)
+	assert.Equal(t, "finished", watched.Status)
 }

@@ -46,3 +46,8 @@ func TestWorkerGivesUp(t *testing.T) {
 		assert.Contains(t, w.stderr.String(), "no coordinator was available", name)
 	}
 }
+
+func TestWaitGivesUp(t *testing.T) {
+	t.Parallel()
+	start(t, "dpt", "wait", "--coord", "127.0.0.1:1", "--wait-timeout", "200ms", "job").mustEnd(1)
+}
