@@ -26,7 +26,10 @@ func TestTokensOutliveJobsAndSnapshots(t *testing.T) {
 		queued("job"), job(1, 1), generation(1, 0, "w"), step(1, 1), finish())
 	mustReject(t, m, "a duplicate", tokenCreated("a", 0, 99), "want a unique ID")
 	mustReject(t, m, "an unknown token", tokenRevoked("c"), "no token has the ID")
-	want := []Token{{"a", ids.Sum([]byte("a")), 10, false}, {"b", ids.Sum([]byte("b")), 30, true}}
+	want := []Token{
+		{ID: "a", Digest: ids.Sum([]byte("a")), Expires: 10},
+		{ID: "b", Digest: ids.Sum([]byte("b")), Expires: 30, Revoked: true},
+	}
 	assert.Equal(t, want, restored(t, m).Tokens())
 }
 
