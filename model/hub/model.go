@@ -199,8 +199,9 @@ func (c *Client) downloadAdapter(ctx context.Context, r Repo) (dir string, err e
 	}
 
 	for _, name := range tokenizer.Files() {
-		if marker := c.absenceMarker(r, commit, name); missing(name) {
+		if missing(name) {
 			// A marker only saves a request, so the cache may be read-only.
+			marker := c.absenceMarker(r, commit, name)
 			_ = os.MkdirAll(filepath.Dir(marker), 0o777)
 			_ = os.WriteFile(marker, nil, 0o666)
 		}

@@ -128,7 +128,7 @@ func (q *recordingQueue) Submit(_ context.Context, m *coordpb.SubmitJob) (*coord
 
 // record runs a command against the queue, and returns the settings that it submitted, or nil.
 func (q *recordingQueue) record(t *testing.T, command string, flags []string) *job.Settings {
-	cmdtest.RunExact(t, nil, append([]string{command, "--coord", q.addr}, flags...)...)
+	cmdtest.RunExact(t, nil, append([]string{command, "--coord", q.addr, "--insecure"}, flags...)...)
 	select {
 	case request := <-q.submitted:
 		s, err := job.ParseRequest(request)

@@ -168,6 +168,7 @@ func fleetLeader(t testing.TB, j *job.Handle, n *replica.Node, workers int) *Lea
 		HeartbeatTimeout: time.Hour,
 		StepTimeout:      time.Hour,
 		Version:          "v",
+		WorkerAdvice:     "start one",
 		Logger:           slog.New(slog.DiscardHandler),
 	}
 

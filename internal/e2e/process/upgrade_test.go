@@ -113,7 +113,7 @@ func TestRollingUpgrade(t *testing.T) {
 	want := fmt.Sprintf("worker mismatched (version %s ", foreign)
 	speaks := fmt.Sprintf(") speaks protocol %d, this coordinator (version ", theirs)
 	code := mismatched.cmd.ProcessState.ExitCode()
-	assert.Equalf(t, 3, code, "the worker of another protocol ended with exit code %d", code)
+	assert.Equalf(t, 4, code, "the worker of another protocol ended with exit code %d", code)
 
 	c.awaitLog("mismatched", want, speaks, fmt.Sprintf(") speaks %d", ours))
 	c.awaitLog(c.leads().name, "worker refused", want, speaks, fmt.Sprintf(") speaks %d", ours))
