@@ -30,6 +30,10 @@ const (
 	// An all-reduce contradicts the measured links if it takes more than allReduceSlack times the
 	// prediction plus allReduceJitter.
 	allReduceSlack, allReduceJitter = 2, 50 * time.Millisecond
+	// From a round trip of longRoundTrip on, a measurement takes several steps, so it begins after a
+	// single step that waits suddenWait longer than usual. A state above maxSteadyState bytes causes
+	// such waits itself.
+	longRoundTrip, suddenWait, maxSteadyState = 20 * time.Millisecond, 250 * time.Millisecond, 256 << 10
 )
 
 // stepJob describes a gradient step. Audits are work too, so they bring spares into the group.
@@ -136,6 +140,13 @@ func (s *Selector) calibrate(candidates []*tracker.Worker) (workers []steptime.W
 	workers = s.describe(candidates, g.peers)
 	if len(g.Members) < 2 || len(g.reduces) == 0 {
 		return workers, nil
+	}
+
+	sudden := g.jumped && !g.degraded && s.cfg.StateSize <= maxSteadyState
+	g.jumped = false
+	if sudden && workers[0].Link.RoundTrip >= longRoundTrip {
+		g.degraded = true
+		return nil, g.Members
 	}
 
 	observed := max(slices.Min(g.reduces), time.Microsecond) // The fastest one waited least for slow members.

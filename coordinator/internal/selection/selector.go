@@ -96,7 +96,8 @@ type runningGroup struct {
 	ending     string // If not empty, why a review has decided to replace the group.
 
 	reduces     recentTimes     // The durations of the latest all-reduces.
-	lastWait    time.Duration   // The part of the latest step that was not computation.
+	lastWait    time.Duration   // The part of the latest slow step that was not computation.
+	jumped      bool            // That part was suddenly much longer than usual.
 	remeasureAt int             // The step from which the members' links may be measured again.
 	slowReduce  time.Duration   // The all-reduce time for which they were last measured again.
 	degraded    bool            // Those measurements are in progress.

@@ -27,7 +27,11 @@ func (s *Selector) RecordStep(tokens int, took Timing) {
 	g := &s.current
 	g.steps++
 	g.unreviewed++
-	g.lastWait = took.Step - took.Compute
+	wait := took.Step - took.Compute
+	g.jumped = g.steps > 2 && wait > allReduceSlack*(s.timing.Step-s.timing.Compute)+suddenWait
+	if !g.degraded || wait > g.lastWait {
+		g.lastWait = wait
+	}
 	g.reduces.add(took.AllReduce)
 
 	s.timing.steps++
