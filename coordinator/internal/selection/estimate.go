@@ -128,10 +128,11 @@ func median[T any](values []T, compare func(a, b T) int) (middle T) {
 func (s *Selector) calibrate(candidates []*tracker.Worker) (workers []steptime.Worker, stale []*tracker.Worker) {
 	g := &s.current
 	isAwaited := func(w *tracker.Worker) bool {
-		// During slow steps, one measurement suffices. So does an overdue one, if the previous review
-		// could not add another with a different peer.
+		// During slow steps, one measurement suffices. So does an overdue one, if the other end is
+		// not the cause, or the previous review could not add another with a different peer.
 		_, measured := w.Link(g.peers)
-		suffices := g.degraded && (measured || w.LinkOverdue(g.reviewedAt))
+		slow := w.DelaysMeasurement(g.reviewedAt, g.peers) || w.LinkOverdue(g.reviewedAt)
+		suffices := g.degraded && (measured || slow)
 		return w.LinkPending(g.peers) && !suffices
 	}
 	if slices.ContainsFunc(g.Members, isAwaited) {
@@ -144,7 +145,8 @@ func (s *Selector) calibrate(candidates []*tracker.Worker) (workers []steptime.W
 
 	sudden := g.jumped && !g.degraded && s.cfg.StateSize <= maxSteadyState
 	g.jumped = false
-	if sudden && workers[0].Link.RoundTrip >= longRoundTrip {
+	isDistant := func(w steptime.Worker) bool { return w.Link.RoundTrip >= longRoundTrip }
+	if sudden && slices.ContainsFunc(workers[:len(g.Members)], isDistant) {
 		g.degraded = true
 		return nil, g.Members
 	}

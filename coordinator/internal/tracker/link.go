@@ -123,11 +123,23 @@ func (w *Worker) LinkPending(peers Peers) bool { return w.linkFailures == 0 && w
 // LinkOverdue reports whether the worker's link is being measured, and every such measurement is
 // taking much longer than they used to.
 func (w *Worker) LinkOverdue(now time.Time) bool {
-	if len(w.measurements) == 0 || w.linkTime == 0 {
-		return false
-	}
-	newest := w.measurements[len(w.measurements)-1]
-	return now.Sub(newest.since) > 2*w.linkTime+linkJitter
+	return len(w.measurements) > 0 && w.isOverdue(w.measurements[len(w.measurements)-1], now)
+}
+
+// DelaysMeasurement reports whether the worker is the slow end of an overdue measurement: the other
+// end has completed one with another of peers.
+func (w *Worker) DelaysMeasurement(now time.Time, peers Peers) bool {
+	return slices.ContainsFunc(w.measurements, func(m *measurement) bool {
+		other := m.to
+		if other == w {
+			other = m.from
+		}
+		return w.isOverdue(m, now) && other.samplesWith(peers) > 0
+	})
+}
+
+func (w *Worker) isOverdue(m *measurement, now time.Time) bool {
+	return w.linkTime > 0 && now.Sub(m.since) > 2*w.linkTime+linkJitter
 }
 
 // canMeasure reports whether w may begin a measurement. Concurrent ones would compete for its

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/steptime"
 )
 
 func testWorker(id, host, addr string) *Worker {
@@ -309,4 +310,29 @@ func TestClaimedID(t *testing.T) {
 
 	_, replaced = join("a", "key2")
 	assert.Same(t, second, replaced, "a reconnect")
+}
+
+func TestDelaysMeasurement(t *testing.T) {
+	tr := New(slog.New(slog.DiscardHandler))
+	var group []*Worker
+	for _, id := range []string{"slow", "fast", "other"} {
+		w := testWorker(id, id, id+":1")
+		w.linkTime = time.Second
+		group = append(group, w)
+	}
+	slow, fast, other := group[0], group[1], group[2]
+	peers := PeersOf(group)
+
+	start := time.Unix(0, 0)
+	late := start.Add(3 * time.Second)
+	tr.MeasureLinks(start, []*Worker{slow}, []*Worker{fast})
+	assert.False(t, slow.DelaysMeasurement(late, peers), "either end may be the cause")
+
+	fast.AddLinkSample(other, steptime.Link{Up: 1e9, Down: 1e9})
+	assert.False(t, slow.DelaysMeasurement(start, peers), "the measurement is not overdue yet")
+
+	tr.MeasureLinks(late, []*Worker{slow}, []*Worker{other})
+	require.False(t, slow.LinkOverdue(late), "its second measurement has just begun")
+	assert.True(t, slow.DelaysMeasurement(late, peers))
+	assert.False(t, fast.DelaysMeasurement(late, peers))
 }
