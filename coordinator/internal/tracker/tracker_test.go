@@ -320,7 +320,9 @@ func TestDelaysMeasurement(t *testing.T) {
 		w.linkTime = time.Second
 		group = append(group, w)
 	}
-	slow, fast, other := group[0], group[1], group[2]
+	slow := group[0]
+	fast := group[1]
+	other := group[2]
 	peers := PeersOf(group)
 
 	start := time.Unix(0, 0)
