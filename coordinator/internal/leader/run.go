@@ -44,6 +44,7 @@ type jobRun struct {
 
 	waitingSince time.Time // Since when the job has been unable to train, or zero.
 	started      bool      // A generation has run or the wait has timed out, so MinNodes workers suffice.
+	completed    ids.Step  // The last completed step, whose commit may still be in flight.
 	expected     int       // The previous leader's group size, until the first new generation.
 	forming      bool      // GenerationStarted has been proposed.
 	finishing    bool      // JobFinished has been proposed.
@@ -171,7 +172,7 @@ func (jr *jobRun) failJob(at ids.Step, reason string) {
 	jr.failing = true
 	jr.endGeneration(retired, errors.New("the job has failed"))
 	s := jr.node.Status()
-	at = min(max(at, s.Step), s.TotalSteps)
+	at = min(max(at, s.Step, jr.completed), s.TotalSteps) // The log rejects a failure before its last step.
 	reason = entry.TruncateReason(reason)
 	jr.logger.Error("job failed permanently", "step", at, "reason", reason)
 	jr.propose(&proposal{entry: entry.JobFailed(at, reason)})

@@ -279,6 +279,7 @@ func (jr *jobRun) completeStep(now time.Time, step *stepProgress) {
 	}
 	g.steps = slices.Delete(g.steps, 0, 1)
 	g.state = ids.Digest(e.StateDigest)
+	jr.completed = step.number
 	step.kind.recordTiming(jr.selector, step, took)
 	jr.reviewGroup()
 

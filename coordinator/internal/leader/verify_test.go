@@ -126,3 +126,22 @@ func TestStepsWithoutAuditsHaveNoChecksums(t *testing.T) {
 	assert.Empty(t, p.ChecksumSeed)
 	assert.Empty(t, p.Compare)
 }
+
+// A batch is prepared in the background, so it can fail while earlier steps are being committed.
+func TestJobFailsWithStepsInFlight(t *testing.T) {
+	f := newFleet(t, 1)
+	f.leader.cfg.Queue = true
+	w := f.sessions[0]
+	f.sendReport(w, f.nextPlan(w)) // Step 1 is proposed.
+	f.sendReport(w, f.nextPlan(w)) // Step 2 waits for the next entry.
+
+	f.leader.run.fail("the batch is too large")
+	for f.leader.inFlight > 0 {
+		f.react()
+	}
+
+	status := f.leader.node.Status()
+	require.NotNil(t, status.Failure)
+	assert.Equal(t, "the batch is too large", status.Failure.Reason)
+	assert.Equal(t, ids.Step(2), status.Step)
+}
