@@ -31,8 +31,8 @@ const (
 	// prediction plus allReduceJitter.
 	allReduceSlack, allReduceJitter = 2, 50 * time.Millisecond
 	// From a round trip of longRoundTrip on, a measurement takes several steps, so it begins after a
-	// single step that waits suddenWait longer than usual. A state above maxSteadyState bytes causes
-	// such waits itself.
+	// single step that waits suddenWait longer than usual, at most once in remeasureSteps. A state
+	// above maxSteadyState bytes causes such waits itself.
 	longRoundTrip, suddenWait, maxSteadyState = 20 * time.Millisecond, 250 * time.Millisecond, 256 << 10
 )
 
@@ -143,10 +143,11 @@ func (s *Selector) calibrate(candidates []*tracker.Worker) (workers []steptime.W
 		return workers, nil
 	}
 
-	sudden := g.jumped && !g.degraded && s.cfg.StateSize <= maxSteadyState
+	sudden := g.jumped && !g.degraded && g.steps >= g.suddenAt && s.cfg.StateSize <= maxSteadyState
 	g.jumped = false
 	isDistant := func(w steptime.Worker) bool { return w.Link.RoundTrip >= longRoundTrip }
 	if sudden && slices.ContainsFunc(workers[:len(g.Members)], isDistant) {
+		g.suddenAt = g.steps + remeasureSteps
 		g.degraded = true
 		return nil, g.Members
 	}

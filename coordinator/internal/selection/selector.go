@@ -98,6 +98,7 @@ type runningGroup struct {
 	reduces     recentTimes     // The durations of the latest all-reduces.
 	lastWait    time.Duration   // The part of the latest slow step that was not computation.
 	jumped      bool            // That part was suddenly much longer than usual.
+	suddenAt    int             // The step from which such a jump may have the links measured again.
 	remeasureAt int             // The step from which the members' links may be measured again.
 	slowReduce  time.Duration   // The all-reduce time for which they were last measured again.
 	degraded    bool            // Those measurements are in progress.

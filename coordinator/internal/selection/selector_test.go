@@ -287,3 +287,21 @@ func TestBottleneck(t *testing.T) {
 		assert.Regexp(t, test.want, c.Bottleneck())
 	}
 }
+
+// Jitter must not keep a WAN busy with measurements.
+func TestSuddenWaitsRemeasureRarely(t *testing.T) {
+	c := newCluster(2, machine{link: wan}, machine{link: wan})
+	c.start(2, steptime.Ring)
+
+	var remeasured []int
+	for step := 1; step <= 300; step++ {
+		allReduce := 80 * ms
+		if step%20 == 0 {
+			allReduce = time.Second
+		}
+		if c.step(allReduce).Measure.Stale != nil {
+			remeasured = append(remeasured, step)
+		}
+	}
+	assert.Equal(t, []int{20, 160, 300}, remeasured)
+}
