@@ -31,7 +31,9 @@ func newTestNode(t testing.TB, change func(*Config)) *Node {
 	t.Helper()
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	config := Config{Listener: lis, Logger: slog.New(slog.DiscardHandler), reachTimeout: testTimeout}
+	config := Config{
+		Listener: lis, Logger: slog.New(slog.DiscardHandler), reachTimeout: testTimeout, directTimeout: testTimeout,
+	}
 	if change != nil {
 		change(&config)
 	}

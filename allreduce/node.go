@@ -56,6 +56,8 @@ type Config struct {
 	pendingTimeout time.Duration
 	// reachTimeout is how long Join retries an unreachable peer.
 	reachTimeout time.Duration
+	// directTimeout is how long a direct connection may take before the relay is tried.
+	directTimeout time.Duration
 	// linger is how long a closing group waits for its peers to drain their streams.
 	linger time.Duration
 }
@@ -113,6 +115,7 @@ func NewNode(config Config) (*Node, error) {
 	setDefault(&config.maxPending, 64)
 	setDefault(&config.pendingTimeout, 30*time.Second)
 	setDefault(&config.reachTimeout, 5*time.Second)
+	setDefault(&config.directTimeout, defaultDirectTimeout)
 	setDefault(&config.linger, time.Second)
 	setDefault(&config.Logger, slog.Default())
 	if config.Dial == nil {

@@ -24,9 +24,8 @@ import (
 // breaking.
 
 const (
-	// directTimeout is how long a direct connection may take before the relay is tried. It allows for
-	// one lost packet, which TCP sends again after a second.
-	directTimeout = 2 * time.Second
+	// defaultDirectTimeout allows for one lost packet, which TCP retransmits after a second.
+	defaultDirectTimeout = 2 * time.Second
 	// directGrace is the least time that a pending direct check gets after the relay has passed its
 	// own. If the peer is only slow or paused, both checks end together, and the direct path wins.
 	directGrace = time.Second
@@ -104,7 +103,7 @@ func (n *Node) connect(ctx context.Context, peer Member) (_ *grpc.ClientConn, is
 func (n *Node) racePaths(ctx context.Context, peer Member) (_ *grpc.ClientConn, isDirect bool, _ error) {
 	direct := startCheck(ctx, func(ctx context.Context) (*grpc.ClientConn, error) { return n.checkDirect(ctx, peer) })
 	defer direct.release()
-	if direct.passesWithin(directTimeout) {
+	if direct.passesWithin(n.config.directTimeout) {
 		return direct.take(), true, nil
 	}
 
@@ -151,7 +150,7 @@ func reasonOf(err error) error { return errors.New(dial.Reason(err)) }
 
 func (n *Node) checkDirect(ctx context.Context, peer Member) (*grpc.ClientConn, error) {
 	return n.checkPath(ctx, peer, func(ctx context.Context, addr string) (net.Conn, error) {
-		ctx, cancel := context.WithTimeout(ctx, directTimeout)
+		ctx, cancel := context.WithTimeout(ctx, n.config.directTimeout)
 		defer cancel()
 		return n.config.Dial(ctx, addr)
 	})

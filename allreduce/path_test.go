@@ -7,6 +7,7 @@ import (
 	"net"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -22,7 +23,7 @@ func newRelayedCluster(t *testing.T, size int, fault func(net.Conn) net.Conn) *r
 	c := &relayedCluster{}
 	c.cluster = newCluster(t, size, func(config *Config) {
 		config.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
-			conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+			conn, err := new(net.Dialer).DialContext(context.WithoutCancel(ctx), "tcp", addr)
 			if err != nil {
 				return nil, err
 			}
@@ -77,6 +78,9 @@ func (c *blackHole) Write(p []byte) (int, error) {
 func TestRelayReplacesPathThatDropsLargePackets(t *testing.T) {
 	noLeaks(t)
 	c := newRelayedCluster(t, 2, func(conn net.Conn) net.Conn { return &blackHole{Conn: conn} })
+	for _, node := range c.nodes {
+		node.config.directTimeout = time.Millisecond // The direct check never ends.
+	}
 
 	require.NoError(t, c.sum(testContext(t), 1))
 	assert.Equal(t, int32(2), c.relayed.Load())

@@ -131,10 +131,12 @@ func TestReplicasWithOtherSecrets(t *testing.T) {
 	var others, wrong testutil.Output
 	running.Go(func() { replica(ctx, "a", testSecret, &others) })
 	running.Go(func() { replica(ctx, "b", testSecret, &others) })
-	assert.Equal(t, 3, replica(ctx, "c", testSecret+"0", &wrong))
+	testutil.Eventually(t, "the warning of a or b", func() bool { // c may exit before they have dialed it.
+		require.Equal(t, cli.ExitPermanent, replica(ctx, "c", testSecret+"0", &wrong))
+		return strings.Contains(others.String(), secretRemedy)
+	})
 	assert.Contains(t, wrong.String(), "replica c does not trust a and b")
 	assert.Contains(t, wrong.String(), secretRemedy)
-	assert.True(t, others.Await(secretRemedy), others.String())
 
 	running.Go(func() { replica(ctx, "c", testSecret, &others) })
 	assert.True(t, others.Await("To add a worker"), others.String())
