@@ -89,7 +89,17 @@ func TestUpgradeUnfinishedJob(t *testing.T) {
 	err := json.Unmarshal(testutil.ReadFile(t, out, "losses.json"), &want)
 	require.NoError(t, errors.Join(copyErr, readErr, adapterErr, err))
 
+	// The earlier build can finish the job until this one has continued it.
+	stateFormat := func() string { return string(testutil.ReadFile(t, out, "state/format")) }
+	original := stateFormat()
+	other := *f.Request
+	other.Seed++
+	_, err = Train(t.Context(), Config{Config: coordinator.Config{Settings: other, Out: out}})
+	require.ErrorContains(t, err, "seed")
+	assert.Equal(t, original, stateFormat())
+
 	got := trainLosses(t, coordinator.Config{Settings: *f.Request, Out: out, AllowMixedNumerics: true})
+	assert.Equal(t, "2\n", stateFormat())
 	near := func(a, b float64) bool { return math.Abs(a-b) <= 1e-3*b }
 	require.NotZero(t, f.Step)
 	require.NotEmpty(t, got)

@@ -8,38 +8,51 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 
+	"github.com/hashicorp/raft"
+
+	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
-// format is the version of a state directory. Change it when existing directories would be misread.
-const format = "1"
+// format is the version of a state directory. Change it when existing directories would be misread,
+// or when an earlier build would misread new ones. This build also reads formerFormat.
+const format, formerFormat = "2", "1"
 
 // ErrFormat reports a state directory that this build cannot read.
 var ErrFormat = errors.New("written by an incompatible version; finish its jobs with that version, " +
 	"or use another state directory")
 
-// checkFormat returns ErrFormat if dir has an unknown version, and reports whether it has one at
-// all.
-func checkFormat(dir string) (marked bool, err error) {
+// readFormat returns the version of dir, or "" if it has none. An unknown one is an ErrFormat.
+func readFormat(dir string) (string, error) {
 	data, err := os.ReadFile(filepath.Join(dir, "format"))
 	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
+		return "", nil
 	}
-	if got := strings.TrimSpace(string(data)); err == nil && got != format {
+
+	got := strings.TrimSpace(string(data))
+	if err == nil && got != format && got != formerFormat {
 		err = fmt.Errorf("got format %.20q, want %q: %w", got, format, ErrFormat)
 	}
-	return true, err
+	return got, err
 }
 
-// markFormat records the version of a new or compatible directory. It modifies no other directory.
-func markFormat(dir string, logger *slog.Logger) error {
-	marked, err := checkFormat(dir)
-	if err != nil {
-		return fmt.Errorf("state directory %s: %w", dir, err)
-	}
-	if marked {
-		return nil
+func writeFormat(dir string) error {
+	return fsutil.WriteFileAtomic(filepath.Join(dir, "format"), []byte(format+"\n"))
+}
+
+// markFormat records the version of a compatible directory that has none. For a directory in the
+// former format, it returns a function that records the current one.
+func markFormat(dir string, logger *slog.Logger) (upgrade func() error, _ error) {
+	got, err := readFormat(dir)
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("state directory %s: %w", dir, err)
+	case got == format:
+		return nil, nil
+	case got == formerFormat:
+		return sync.OnceValue(func() error { return writeFormat(dir) }), nil
 	}
 
 	s, err := OpenStopped(dir, logger)
@@ -47,10 +60,19 @@ func markFormat(dir string, logger *slog.Logger) error {
 		err = s.Close()
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
+		return nil, err
 	}
+	return nil, writeFormat(dir)
+}
 
-	return fsutil.WriteFileAtomic(filepath.Join(dir, "format"), []byte(format+"\n"))
+// needsUpgrade reports whether an entry may not be written in the former format. Those with which a
+// term begins may be, so that the earlier build can still finish a job that this one rejects.
+func needsUpgrade(l *raft.Log) bool {
+	if l.Type != raft.LogCommand {
+		return false
+	}
+	e, err := fsm.Decode(l.Data)
+	return err != nil || e.GetCoordinatorJoined() == nil
 }
 
 // Discard deletes the log and its snapshots. The open log keeps other coordinators out meanwhile.

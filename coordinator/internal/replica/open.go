@@ -103,8 +103,10 @@ func Open(
 
 	// Open the log first, because its lock protects the whole directory.
 	path := filepath.Join(dir, "raft.db")
+	var upgrade func() error
 	if storage.Log == nil {
-		if err := markFormat(dir, logger); err != nil {
+		upgrade, err = markFormat(dir, logger)
+		if err != nil {
 			return nil, err
 		}
 		storage.Log, err = openBolt(path)
@@ -123,7 +125,7 @@ func Open(
 	n := &Node{
 		id:         standaloneID,
 		machine:    newMachine(fail),
-		log:        &checkedLog{path: path, store: storage.Log, fail: fail},
+		log:        &checkedLog{path: path, store: storage.Log, fail: fail, upgrade: upgrade},
 		logger:     logger,
 		leadership: leadership,
 		broken:     broken,

@@ -40,7 +40,7 @@ func OpenStopped(dir string, logger *slog.Logger) (s *Stopped, err error) {
 		}
 	}()
 
-	if _, err := checkFormat(dir); err != nil {
+	if _, err := readFormat(dir); err != nil {
 		return nil, err
 	}
 
