@@ -60,13 +60,12 @@ func (s Spec) ShareRead(step ids.Step) (share float64, known bool) {
 // sample of the examples. It cannot use t.sample, whose targets may be class indices.
 func (t *training) tokensPerStep(s Settings) int64 {
 	tokens := 0
-	n := min(sampledExamples, t.size())
-	for i := range n {
-		e, o := t.example(i * t.size() / n)
-		tokens += s.VirtualTokens() + len(o.Source(e).IDs)
-		if target := o.Target(e); target.Text != "" { // Class indices are not tokens.
-			tokens += len(target.IDs)
+	pairs := t.sample()
+	for _, pair := range pairs {
+		tokens += s.VirtualTokens() + len(pair.Source)
+		if !t.linearHead { // Class indices are not tokens.
+			tokens += len(pair.Target)
 		}
 	}
-	return int64(tokens) * int64(s.BatchSize) / int64(n)
+	return int64(tokens) * int64(s.BatchSize) / int64(len(pairs))
 }
