@@ -130,6 +130,7 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed tim
 		writeAdapter(&b, sum)
 	}
 
+	fmt.Fprintf(&b, "Digest:  %s (of the final trainer state)\n", res.StateDigest.Short())
 	fmt.Fprintf(&b, "Details: %s\n", filepath.Join(res.Out, "{job.json,metrics.jsonl,eval.jsonl}"))
 	b.WriteString("Next:\n")
 	for _, command := range nextCommands(s, res.Out, sum) {
@@ -155,6 +156,10 @@ func writeContinuation(w io.Writer, res *coordinator.Result) {
 
 	steps := fmt.Sprint(2 * res.Steps)
 	fmt.Fprint(w, "The score was still rising. To train longer, ")
+	if f, _ := outputs.ReadJobFile(res.Out); f != nil && f.Request == nil { // Replicas cannot extend a job.
+		fmt.Fprintf(w, "repeat the command with --steps %s and a new --out.\n", steps)
+		return
+	}
 	if _, err := readResumable(res.Out); err != nil {
 		fmt.Fprintf(w, "repeat the command with --resume --steps %s.\n", steps)
 		return

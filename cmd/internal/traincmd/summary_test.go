@@ -3,6 +3,7 @@ package traincmd
 import (
 	"bytes"
 	"encoding/json"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -12,9 +13,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/adapter"
 )
 
@@ -27,7 +30,8 @@ func TestSummary(t *testing.T) {
 			{Step: 20, Split: "val", Examples: 8, Loss: 1, Metrics: json.RawMessage(`{"accuracy":87.5}`)},
 			{Step: 40, Split: "val", Examples: 8, Loss: 1.5, Metrics: json.RawMessage(`{"accuracy":75}`)},
 		},
-		Majority: dataset.Metrics{{Name: "accuracy", Value: 50}},
+		Majority:    dataset.Metrics{{Name: "accuracy", Value: 50}},
+		StateDigest: ids.Digest{0xab, 0xcd},
 	}
 
 	var text, js bytes.Buffer
@@ -36,6 +40,8 @@ func TestSummary(t *testing.T) {
 		"final (step 40) 75.00 1.5000 " + jobview.ToyNote + " Time:"
 	assert.Containsf(t, oneLine(text.String()), want, "the summary is\n%s", text.String())
 	require.NoError(t, summarize(&js, job.PaperSettings(), res, 90*time.Second, true))
+
+	assert.Contains(t, text.String(), "Digest:  abcd00000000 ")
 
 	want = `"eval_before":{"accuracy":25},"eval_after":{"accuracy":87.5},"eval_majority":{"accuracy":50}`
 	assert.Contains(t, js.String(), want)
@@ -141,10 +147,11 @@ func TestGainWithoutExactMatches(t *testing.T) {
 }
 
 func TestSummaryStatesWhatIsLeftToLearn(t *testing.T) {
+	out := t.TempDir()
 	summaryOf := func(firstScore, lastScore float64) string {
 		metrics := json.RawMessage(`{"accuracy":1}`)
 		res := &coordinator.Result{
-			Steps: 40, AdapterStep: 40, Out: t.TempDir(), Epochs: []coordinator.EpochStat{{}},
+			Steps: 40, AdapterStep: 40, Out: out, Epochs: []coordinator.EpochStat{{}},
 			Spec: job.Spec{TrainExamples: 960, BatchSize: 16, StepsPerEpoch: 60},
 			Evaluations: []coordinator.Evaluation{
 				{Step: 20, Score: firstScore, Metrics: metrics}, {Step: 40, Score: lastScore, Metrics: metrics},
@@ -158,4 +165,7 @@ func TestSummaryStatesWhatIsLeftToLearn(t *testing.T) {
 	assert.Contains(t, summaryOf(50, 60), "Read 66.6% of the 960 training examples.")
 	assert.Regexp(t, "still rising.* --resume --steps 80", summaryOf(50, 60))
 	assert.NotContains(t, summaryOf(60, 60), "still rising")
+
+	testutil.WriteFile(t, filepath.Join(out, "job.json"), []byte(`{"job_id":"a"}`)) // Replicas record no request.
+	assert.Regexp(t, "still rising.* with --steps 80 and a new --out", summaryOf(50, 60))
 }
