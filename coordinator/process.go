@@ -374,7 +374,8 @@ type waits struct{ leader, outputs time.Time }
 func (p *process) checkWaits(since *waits) error {
 	now := time.Now()
 	over := p.node.Status().Over
-	if id, _ := p.node.Leader(); id != "" || over {
+	alone := p.cfg.Replication == nil // It elects itself, however long its disk takes.
+	if id, _ := p.node.Leader(); id != "" || over || alone {
 		since.leader = now
 	}
 	if !over {
