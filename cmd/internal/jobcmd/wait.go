@@ -45,7 +45,7 @@ func Wait() *cli.Command {
 			return err
 		}
 		if offline && fetch == "" {
-			return waitForFiles(ctx, cmd, f.Dir, log, std)
+			return waitForFiles(ctx, cmd, &f, log, std)
 		}
 
 		c, err := f.Connect(cmd)
@@ -88,11 +88,20 @@ func waitForJob(ctx context.Context, f *flags.Coordinator, name, fetch string, l
 	return fetchJob(ctx, f, j.Id, fetch, log, std)
 }
 
-// waitForFiles is like waitForJob, but reads the files in dir.
-func waitForFiles(ctx context.Context, cmd *cli.Command, dir string, log cli.Log, std cli.IO) error {
+// waitForFiles is like waitForJob, but reads the files in f.Dir. f.WaitTimeout limits the time
+// without a new step, which is the only sign of a coordinator.
+func waitForFiles(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, log cli.Log, std cli.IO) error {
 	var j *coordpb.Job
+	var steppedAt time.Time
 	display, _ := newDisplay(std.Err, log)
-	err := followFiles(ctx, cmd, dir, true, std.Err, func(latest *coordpb.Job) error {
+	err := followFiles(ctx, cmd, f.Dir, true, std.Err, func(latest *coordpb.Job) error {
+		if j == nil || latest.GetStep() != j.Step || latest.GetStatus() != j.Status {
+			steppedAt = time.Now()
+		} else if f.WaitTimeout > 0 && time.Since(steppedAt) >= f.WaitTimeout {
+			return fmt.Errorf("no connection to the coordinator, and no new step in %s for %v; the job is not affected",
+				f.Dir, f.WaitTimeout)
+		}
+
 		j = latest
 		if j.GetStatus() == string(coordinator.Running) {
 			display.Show(&coordpb.JobUpdate{Job: j})
@@ -105,7 +114,7 @@ func waitForFiles(ctx context.Context, cmd *cli.Command, dir string, log cli.Log
 	}
 
 	if j == nil || j.Status == outputs.Stopped || j.Status == string(coordinator.Waiting) {
-		return fmt.Errorf("--out %s: no coordinator is running; rerun the training command to resume", dir)
+		return fmt.Errorf("--out %s: no coordinator is running; rerun the training command to resume", f.Dir)
 	}
 	return reportEnd(std.Out, j)
 }

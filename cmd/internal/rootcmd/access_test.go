@@ -149,6 +149,10 @@ func TestWatchTheOnlyJob(t *testing.T) {
 	fromFiles := cmdtest.Await(t, "0/77", "status", out)
 	assert.Regexp(t, `running +0/77`, fromFiles)
 	assert.Contains(t, fromFiles, "the files were last updated")
+
+	code, _, errs := cmdtest.RunExact(t, nil, "wait", out, "--wait-timeout", "1ms")
+	assert.Equal(t, cli.ExitFailed, code)
+	assert.Contains(t, errs, "no new step")
 }
 
 func TestReadableSecretsAreReported(t *testing.T) {
