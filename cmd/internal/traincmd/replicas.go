@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/internal/certs"
 )
@@ -113,9 +112,6 @@ func (o *options) replication(cmd *cli.Command, cfg *coordinator.Config) error {
 		if id == o.id {
 			own = addr
 		}
-		if err := o.security.Check(cmd, flags.Address{Flag: "peers", Addr: addr}); err != nil {
-			return err
-		}
 		config.Peers = append(config.Peers, coordinator.Peer{ID: id, Addr: addr})
 	}
 
@@ -130,10 +126,6 @@ func (o *options) replication(cmd *cli.Command, cfg *coordinator.Config) error {
 	if o.raftListen == "" {
 		o.raftListen = own
 	}
-	if err := o.security.Check(cmd, flags.Address{Flag: "raft-listen", Addr: o.raftListen}); err != nil {
-		return err
-	}
-
 	cfg.Replication = config
 	return nil
 }
