@@ -41,9 +41,8 @@ func (l *loader) readAdapterFiles() error {
 		return redact.Contents("the tokenizer", err)
 	}
 
-	for _, key := range tokenizer.UnsupportedOptions(l.Tokenizer, files[tokenizer.ConfigFile]) {
-		l.logger.Warn("an option in tokenizer_config.json is not supported; training and the exported tokenizer "+
-			"use its default", "option", key)
+	if err := tokenizer.CheckOptions(l.Tokenizer, files[tokenizer.ConfigFile]); err != nil {
+		return redact.Contents("the tokenizer", err)
 	}
 	l.tokenizerFiles = files
 	return redact.Contents("the tokenizer", export.MatchTokenizer(files, l.Tokenizer))

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/assert"
 
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -41,4 +42,22 @@ func TestDataChecks(t *testing.T) {
 		_, err := Load(s, slog.New(slog.NewTextHandler(&log, nil)))
 		assert.Containsf(t, fmt.Sprint(&log, err), c.want, "answers %q and %q", c.a, c.b)
 	}
+}
+
+func TestUnsupportedTokenizerOption(t *testing.T) {
+	s := PaperSettings()
+	s.Tokenizer = t.TempDir()
+	testutil.WriteFile(t, filepath.Join(s.Tokenizer, "tokenizer.json"), []byte(`{
+		"added_tokens": [{"id": 0, "content": "<pad>", "special": true}, {"id": 1, "content": "</s>", "special": true}],
+		"pre_tokenizer": {"type": "Metaspace", "replacement": "▁"},
+		"model": {"unk_id": 2, "vocab": [["<pad>", 0], ["</s>", 0], ["<unk>", 0], ["▁", -1]]}}`))
+	testutil.WriteFile(t, filepath.Join(s.Tokenizer, tokenizer.ConfigFile), []byte(`{"split_special_tokens": true}`))
+
+	s.Data = t.TempDir()
+	s.Task = "t"
+	s.TaskConfigs = []dataset.TaskConfig{{Name: "t", Source: "{x}", Answer: "y"}}
+	testutil.WriteFile(t, filepath.Join(s.Data, "train.csv"), []byte("x,y\n1,a\n2,b\n"))
+
+	_, err := Load(s, slog.New(slog.DiscardHandler))
+	assert.ErrorContains(t, err, "tokenizer_config.json sets split_special_tokens")
 }

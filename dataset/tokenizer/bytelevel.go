@@ -13,6 +13,8 @@ import (
 
 // byteLevel implements Transformers' ByT5Tokenizer.
 type byteLevel struct {
+	inputOptions
+
 	size     int
 	cleanUp  bool
 	specials *specials
@@ -97,17 +99,16 @@ func newByteLevel(tokens []addedToken, cleanUp bool) (*byteLevel, error) {
 
 func (t *byteLevel) Encode(text string) []int32 {
 	ids := make([]int32, 0, len(text))
-	for at := 0; at < len(text); {
-		before, token, after := t.specials.next(text, at)
-		for i := range len(before) {
-			ids = append(ids, int32(before[i])+byteOffset)
-		}
-		if token != nil {
-			ids = append(ids, token.ID)
-		}
-		at = after
+	if t.splitsSpecial { // Unlike the tokenizers library, ByT5Tokenizer then splits every added token.
+		return appendBytes(ids, text)
 	}
+	return t.specials.split(ids, text, appendBytes)
+}
 
+func appendBytes(ids []int32, text string) []int32 {
+	for i := range len(text) {
+		ids = append(ids, int32(text[i])+byteOffset)
+	}
 	return ids
 }
 
@@ -143,5 +144,5 @@ func (t *byteLevel) VocabSize() int   { return t.size }
 func (t *byteLevel) PadID() int32     { return 0 }
 func (t *byteLevel) EOSID() int32     { return 1 }
 func (t *byteLevel) UnkID() int32     { return 2 }
-func (t *byteLevel) Digest() [32]byte { return t.digest }
+func (t *byteLevel) Digest() [32]byte { return t.digestWith(t.digest) }
 func (t *byteLevel) keepsEOS() bool   { return true }

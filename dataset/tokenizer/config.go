@@ -44,6 +44,10 @@ type config struct {
 	encoder      bool              // encoder is set if tokenizer.json puts a special token before the text.
 	around       *spacesAround     // around comes from tokenizer.json, if present.
 
+	SplitSpecial        bool   `json:"split_special_tokens"`
+	TruncationSide      string `json:"truncation_side"`
+	truncationDirection string // truncationDirection comes from tokenizer.json, if present.
+
 	withoutOverrides func() (Tokenizer, error) // See WithoutOverrides.
 }
 
@@ -124,6 +128,7 @@ func (c *config) readAdded(fsys fs.FS) error {
 			AddedTokens  []addedToken `json:"added_tokens"`
 			Normalizer   *step        `json:"normalizer"`
 			PreTokenizer *step        `json:"pre_tokenizer"`
+			Truncation   struct{ Direction string }
 		}
 
 		if err := json.Unmarshal(data, &file); err != nil {
@@ -132,6 +137,7 @@ func (c *config) readAdded(fsys fs.FS) error {
 
 		c.external = file.AddedTokens
 		c.externalFile = jsonFile
+		c.truncationDirection = file.Truncation.Direction
 		n := normSpec{around: spacesAround{kept: true}}
 		if file.Normalizer != nil && file.PreTokenizer != nil {
 			normalizerErr := n.addNormalizer(*file.Normalizer)

@@ -13,6 +13,8 @@ type Layout struct {
 	Prefix    string `json:"prefix"`
 	Lowercase bool   `json:"lowercase"`
 	MaxLength int    `json:"max_length"` // MaxLength is the result of [MaxLength].
+
+	TruncatesLeft bool `json:"truncates_left"`
 }
 
 // LayoutOf returns the layout of t's inputs. t must not be a decoder-only model's.
@@ -20,8 +22,8 @@ func LayoutOf(t Tokenizer) Layout {
 	if t, ok := t.(*templated); ok {
 		return Layout{
 			Single: t.single.Parts, Pair: t.pair.Parts, SingleTypes: t.single.Types, PairTypes: t.pair.Types,
-			Prefix: t.Prefix, Lowercase: t.Lowercase, MaxLength: t.MaxLength,
+			Prefix: t.Prefix, Lowercase: t.Lowercase, MaxLength: t.MaxLength, TruncatesLeft: TruncatesLeft(t),
 		}
 	}
-	return Layout{Single: [][]int32{nil, {t.EOSID()}}, SingleTypes: []int32{0}}
+	return Layout{Single: [][]int32{nil, {t.EOSID()}}, SingleTypes: []int32{0}, TruncatesLeft: TruncatesLeft(t)}
 }

@@ -108,7 +108,7 @@ func openFS(fsys fs.FS) (Tokenizer, error) {
 	if err != nil {
 		return nil, err
 	}
-	return withSentenceSettings(t, fsys, cfg)
+	return withSentenceSettings(withOptions(t, cfg.inputOptions()), fsys, cfg)
 }
 
 func openVocabulary(fsys fs.FS, cfg *config, haveConfig bool) (Tokenizer, error) {

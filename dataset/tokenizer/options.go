@@ -2,17 +2,27 @@ package tokenizer
 
 import (
 	"cmp"
-	"encoding/json"
+	"crypto/sha256"
+	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/dptune/dpt/internal/redact"
 )
 
 // The classes of Transformers let options in tokenizer_config.json override tokenizer.json. This
-// file applies them to encoders.
+// file applies them to encoders and T5.
+
+const (
+	prefixSpaceKey    = "add_prefix_space"
+	splitSpecialKey   = "split_special_tokens"
+	truncationSideKey = "truncation_side"
+)
 
 var (
 	bertClasses    = []string{"BertTokenizer", "DistilBertTokenizer", "ElectraTokenizer", "MPNetTokenizer"}
 	robertaClasses = []string{"RobertaTokenizer"}
+	genericClasses = []string{"PreTrainedTokenizer", "TokenizersBackend"}
 )
 
 // hasClass reports whether the config names one of the classes, or its fast variant.
@@ -48,9 +58,83 @@ func (c *config) overrideBPE(file *bpeJSON) {
 	pre.PrefixSpace = *cmp.Or(c.PrefixSpace, &pre.PrefixSpace)
 }
 
+// inputOptions holds the options that apply to more than one kind of vocabulary. They do not apply
+// to a decoder-only model, because a conversation has its own rules for both.
+type inputOptions struct {
+	splitsSpecial bool // splitsSpecial encodes the names of special tokens as ordinary text.
+	truncatesLeft bool // truncatesLeft keeps the last tokens instead of the first.
+}
+
+func (o inputOptions) options() inputOptions { return o }
+
+// digestWith returns the digest of a vocabulary with these options. The defaults do not change it.
+func (o inputOptions) digestWith(vocabulary [32]byte) [32]byte {
+	if o == (inputOptions{}) {
+		return vocabulary
+	}
+	return sha256.Sum256(fmt.Appendf(nil, "%x %t %t", vocabulary, o.splitsSpecial, o.truncatesLeft))
+}
+
+// optionsOf returns the options that t applies.
+func optionsOf(t Tokenizer) inputOptions {
+	if t, ok := vocabularyOf(t).(interface{ options() inputOptions }); ok {
+		return t.options()
+	}
+	return inputOptions{}
+}
+
+// vocabularyOf returns t without an encoder's templates.
+func vocabularyOf(t Tokenizer) Tokenizer {
+	if encoder, ok := t.(*templated); ok {
+		return encoder.Tokenizer
+	}
+	return t
+}
+
+// withOptions returns a copy of t that applies those of the options that it supports.
+func withOptions(t Tokenizer, o inputOptions) Tokenizer {
+	switch t := t.(type) {
+	case *templated:
+		changed := *t
+		changed.Tokenizer = withOptions(t.Tokenizer, o)
+		return &changed
+	case *wordPiece:
+		changed := *t
+		changed.inputOptions = o
+		return &changed
+	case *bpe:
+		changed := *t
+		changed.inputOptions = o
+		return &changed
+	case *byteLevel:
+		changed := *t
+		changed.inputOptions = o
+		return &changed
+	case *sentencePiece:
+		changed := *t
+		changed.inputOptions = inputOptions{truncatesLeft: o.truncatesLeft} // See CheckOptions.
+		return &changed
+	}
+	return t
+}
+
+// inputOptions returns the options that the files request. truncation_side takes precedence over
+// the direction in tokenizer.json.
+func (c *config) inputOptions() inputOptions {
+	side := cmp.Or(c.TruncationSide, strings.ToLower(c.truncationDirection))
+	return inputOptions{splitsSpecial: c.SplitSpecial, truncatesLeft: side == "left"}
+}
+
+// TruncatesLeft reports whether [EncodeFields] and [EncodeWindows] remove the first tokens of a
+// field or text instead of the last.
+func TruncatesLeft(t Tokenizer) bool { return optionsOf(t).truncatesLeft }
+
 // WithoutOverrides returns t as versions before 0.4.0 read it, which ignored the options that
-// override an encoder's tokenizer.json.
+// override tokenizer.json, and the side of truncation.
 func WithoutOverrides(t Tokenizer) (Tokenizer, error) {
+	if optionsOf(t) != (inputOptions{}) {
+		t = withOptions(t, inputOptions{})
+	}
 	encoder, ok := t.(*templated)
 	if !ok || encoder.withoutOverrides == nil {
 		return t, nil
@@ -65,27 +149,67 @@ func WithoutOverrides(t Tokenizer) (Tokenizer, error) {
 	return &former, nil
 }
 
-// UnsupportedOptions returns the keys of a tokenizer_config.json that change the tokens in
-// Transformers, but that t does not apply.
-func UnsupportedOptions(t Tokenizer, configJSON []byte) (keys []string) {
-	var options map[string]any
-	if DecoderOnly(t) || json.Unmarshal(configJSON, &options) != nil {
-		return nil // A conversation has its own rules for truncation and special tokens.
+// unsupportedOption is an option that no tokenizer of this package can apply as Transformers does.
+type unsupportedOption struct{ key, reason string }
+
+// unsupportedOptions returns those that the config sets for the vocabulary of t.
+func (c *config) unsupportedOptions(t Tokenizer) (options []unsupportedOption) {
+	unigram, ok := vocabularyOf(t).(*sentencePiece)
+	if !ok {
+		return nil
 	}
 
-	if encoder, ok := t.(*templated); ok {
-		t = encoder.Tokenizer
+	// Only version 4 applies it to T5, and only version 5 to XLM-RoBERTa.
+	omitsPrefix := c.PrefixSpace != nil && !*c.PrefixSpace && !c.hasClass(genericClasses)
+	if omitsPrefix && unigram.norm.dummyPrefix {
+		options = append(options, unsupportedOption{prefixSpaceKey, "gives different tokens in Transformers 4 and 5"})
 	}
-	if _, unigram := t.(*sentencePiece); unigram && options["add_prefix_space"] == false {
-		keys = append(keys, "add_prefix_space")
+	if c.SplitSpecial {
+		options = append(options, unsupportedOption{splitSpecialKey, "does not split them even in Transformers"})
 	}
-	if options["split_special_tokens"] == true {
-		keys = append(keys, "split_special_tokens")
+	return options
+}
+
+// CheckOptions returns an error if configJSON, the tokenizer_config.json of t, has an option with
+// which a model that is trained here would get other tokens in Transformers. configJSON may be nil.
+func CheckOptions(t Tokenizer, configJSON []byte) error {
+	if configJSON == nil {
+		return nil
 	}
-	if options["truncation_side"] == "left" {
-		keys = append(keys, "truncation_side")
+	c, err := parseConfig(configJSON)
+	if err != nil {
+		return err
 	}
-	return keys
+
+	if options := c.unsupportedOptions(t); options != nil {
+		return redact.SafeError(fmt.Sprintf("%s sets %s, which is not supported for a Unigram vocabulary because "+
+			"it %s; remove the option from that file in a copy of the model", configFile, options[0].key,
+			options[0].reason))
+	}
+	return nil
+}
+
+// IgnoredOptions returns the keys of a tokenizer_config.json that change the tokens in
+// Transformers, but that t does not apply. An adapter of an earlier version may have such a
+// tokenizer; see [WithoutOverrides].
+func IgnoredOptions(t Tokenizer, configJSON []byte) (keys []string) {
+	c, err := parseConfig(configJSON)
+	if err != nil || DecoderOnly(t) {
+		return nil
+	}
+
+	for _, option := range c.unsupportedOptions(t) {
+		keys = append(keys, option.key)
+	}
+	requested := c.inputOptions()
+	applied := optionsOf(t)
+	if requested.splitsSpecial && !applied.splitsSpecial {
+		keys = append(keys, splitSpecialKey)
+	}
+	if requested.truncatesLeft && !applied.truncatesLeft {
+		keys = append(keys, truncationSideKey)
+	}
+	return slices.Compact(keys)
 }
 
 // ClassOptions returns the options of tokenizer_config.json with which the model's class in
@@ -100,7 +224,7 @@ func ClassOptions(t Tokenizer) map[string]any {
 			"do_lower_case": n.Lowercase, "tokenize_chinese_chars": n.SplitChinese, "strip_accents": *n.StripAccents,
 		}
 	case *bpe:
-		return map[string]any{"add_prefix_space": t.prefixSpace}
+		return map[string]any{prefixSpaceKey: t.prefixSpace}
 	}
 	return nil
 }

@@ -10,6 +10,8 @@ import (
 
 // sentencePiece is the tokenizer of T5 and XLM-RoBERTa.
 type sentencePiece struct {
+	inputOptions
+
 	norm     *normalizer
 	model    *unigram
 	specials *specials
@@ -249,4 +251,4 @@ func (t *sentencePiece) VocabSize() int   { return len(t.surfaces) }
 func (t *sentencePiece) PadID() int32     { return t.pad }
 func (t *sentencePiece) EOSID() int32     { return t.eos }
 func (t *sentencePiece) UnkID() int32     { return t.model.unk }
-func (t *sentencePiece) Digest() [32]byte { return t.digest }
+func (t *sentencePiece) Digest() [32]byte { return t.digestWith(t.digest) }

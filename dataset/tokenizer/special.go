@@ -13,6 +13,8 @@ type specials struct {
 	find   *trie // find maps to indices in tokens. It is nil if there are none.
 	starts string
 	space  func(rune) bool // space defines white space for LStrip and RStrip.
+
+	skipsSpecial bool // skipsSpecial leaves the special tokens in the text, and finds only the others.
 }
 
 func newSpecials(tokens []addedToken, space func(rune) bool) (*specials, error) {
@@ -60,7 +62,8 @@ func (s *specials) next(text string, from int) (before string, token *addedToken
 
 		token := &s.tokens[i]
 		end := at + n
-		if token.SingleWord && (endsInWord(text[:at]) || startsWithWord(text[end:])) {
+		insideWord := token.SingleWord && (endsInWord(text[:at]) || startsWithWord(text[end:]))
+		if insideWord || (token.Special && s.skipsSpecial) {
 			at = end
 			continue
 		}

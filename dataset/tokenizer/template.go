@@ -80,14 +80,13 @@ func (t *templated) encodeFields(text string, fields []Span, limit int) (ids, re
 		limit = min(limit, t.MaxLength)
 	}
 
-	text = t.Prefix + text
-	fields = shifted(fields, len(t.Prefix))
+	text, fields = t.withPrefix(text, fields)
 	if len(fields) != 2 || t.pair.Parts == nil {
 		ids = t.Encode(text)
 		excess := len(ids) + t.single.size() - limit
 		if limit > 0 && excess > 0 {
 			spans := tokenSpans(t, text, fields, ids)
-			ids, removed = remove(ids, cutsFor(spans, len(ids), excess))
+			ids, removed = remove(ids, cutsFor(t, spans, len(ids), excess))
 		}
 		return t.single.fill(ids), removed
 	}
@@ -105,7 +104,7 @@ func (t *templated) encodeFields(text string, fields []Span, limit int) (ids, re
 			slices.Reverse(spans) // As in Transformers, the longer text keeps an odd token.
 		}
 
-		cuts := cutsFor(spans, len(first)+len(second), excess)
+		cuts := cutsFor(t, spans, len(first)+len(second), excess)
 		keptFirst := len(first)
 		slices.SortFunc(cuts, func(a, b Span) int { return a.Start - b.Start })
 		for _, cut := range cuts {
@@ -117,6 +116,15 @@ func (t *templated) encodeFields(text string, fields []Span, limit int) (ids, re
 	}
 
 	return t.pair.fill(first, second), removed
+}
+
+// withPrefix prepends the prefix to a text. A text without known fields counts as one, so that
+// truncation keeps the prefix.
+func (t *templated) withPrefix(text string, fields []Span) (string, []Span) {
+	if len(fields) == 0 {
+		fields = []Span{{0, len(text)}}
+	}
+	return t.Prefix + text, shifted(fields, len(t.Prefix))
 }
 
 // pairBounds returns where the first text of a pair ends and where the second starts. White space

@@ -52,7 +52,8 @@ type Span struct{ Start, End int }
 // EncodeFields is like [EncodeTruncated] for a filled template. fields holds the byte ranges of the
 // substituted values, in order. While the text is too long, the longest field loses its last token.
 // If that cannot make it fit, the end of the text is truncated instead. A limit of 0 disables
-// truncation. The second result holds the removed tokens.
+// truncation. The second result holds the removed tokens. With [TruncatesLeft], a field or text
+// loses its first tokens instead.
 //
 // An encoder's tokenizer adds its own special tokens and prefix. It encodes a text with exactly two
 // fields as a pair, whose first text ends with the first field.
@@ -73,7 +74,7 @@ func EncodeFields(t Tokenizer, text string, fields []Span, limit int) (ids, remo
 	excess := len(ids) + 1 - limit
 	if limit > 0 && excess > 0 {
 		spans := tokenSpans(t, text, fields, ids)
-		ids, removed = remove(ids, cutsFor(spans, len(ids), excess))
+		ids, removed = remove(ids, cutsFor(t, spans, len(ids), excess))
 	}
 	if k, ok := t.(eosKeeper); ok && k.keepsEOS() && len(ids) > 0 && ids[len(ids)-1] == t.EOSID() {
 		return ids, removed
@@ -83,11 +84,20 @@ func EncodeFields(t Tokenizer, text string, fields []Span, limit int) (ids, remo
 }
 
 // cutsFor returns the ranges to remove from n tokens so that there are excess fewer.
-func cutsFor(fields []Span, n, excess int) []Span {
-	if cuts := cutLongest(fields, excess); cuts != nil {
-		return cuts
+func cutsFor(t Tokenizer, fields []Span, n, excess int) []Span {
+	cuts := cutLongest(fields, excess)
+	if cuts == nil {
+		fields = []Span{{0, n}}
+		cuts = []Span{{max(n-excess, 0), n}}
 	}
-	return []Span{{max(n-excess, 0), n}}
+
+	if TruncatesLeft(t) {
+		for i, cut := range cuts {
+			start := fields[i].Start
+			cuts[i] = Span{start, start + cut.End - cut.Start}
+		}
+	}
+	return cuts
 }
 
 // remove splits ids into the tokens outside and inside of the ascending ranges.

@@ -10,6 +10,8 @@ import (
 
 // vocabulary is the part of a tokenizer that WordPiece and BPE share.
 type vocabulary struct {
+	inputOptions
+
 	pieces []string         // pieces is indexed by ID, and includes the added tokens.
 	ids    map[string]int32 // ids excludes the tokens that were only added.
 	added  []addedToken
@@ -100,8 +102,12 @@ func (v *vocabulary) find(pieces ...string) (int32, error) {
 func (v *vocabulary) encode(
 	text string, normalize func(string) string, appendWords func([]int32, string) []int32,
 ) []int32 {
-	return v.raw.split(make([]int32, 0, len(text)/3+4), text, func(ids []int32, text string) []int32 {
-		return v.normal.split(ids, normalize(text), appendWords)
+	raw := *v.raw
+	raw.skipsSpecial = v.splitsSpecial
+	normal := *v.normal
+	normal.skipsSpecial = v.splitsSpecial
+	return raw.split(make([]int32, 0, len(text)/3+4), text, func(ids []int32, text string) []int32 {
+		return normal.split(ids, normalize(text), appendWords)
 	})
 }
 
@@ -119,4 +125,4 @@ func (v *vocabulary) VocabSize() int   { return len(v.pieces) }
 func (v *vocabulary) PadID() int32     { return v.pad }
 func (v *vocabulary) EOSID() int32     { return v.eos }
 func (v *vocabulary) UnkID() int32     { return v.unk }
-func (v *vocabulary) Digest() [32]byte { return v.digest }
+func (v *vocabulary) Digest() [32]byte { return v.digestWith(v.digest) }

@@ -57,7 +57,7 @@ func EncodeWindows(t Tokenizer, text string, fields []Span, window, limit int) (
 		return whole, nil
 	}
 
-	doc := document{ids: whole, fields: locateFields()}
+	doc := document{ids: whole, fields: locateFields(), truncatesLeft: TruncatesLeft(t)}
 	if len(doc.fields) == 1 && doc.fixedTokens() <= ShortWindow/2 {
 		window = min(window, ShortWindow)
 	}
@@ -70,14 +70,9 @@ func EncodeWindows(t Tokenizer, text string, fields []Span, window, limit int) (
 }
 
 // encodeWhole is like encodeFields without truncation. locateFields returns the range of each field
-// in ids. A text without known fields counts as one.
+// in ids.
 func (t *templated) encodeWhole(text string, fields []Span) (ids []int32, locateFields func() []Span) {
-	text = t.Prefix + text
-	fields = shifted(fields, len(t.Prefix))
-	if len(fields) == 0 {
-		fields = []Span{{len(t.Prefix), len(text)}}
-	}
-
+	text, fields = t.withPrefix(text, fields)
 	layout := t.single
 	texts := []string{text}
 	fieldsOfText := [][]Span{fields}
@@ -112,6 +107,8 @@ func (t *templated) encodeWhole(text string, fields []Span) (ids []int32, locate
 type document struct {
 	ids    []int32
 	fields []Span // fields holds ascending, disjoint ranges of ids.
+
+	truncatesLeft bool
 }
 
 // fixedTokens returns the number of tokens outside the fields.
@@ -175,6 +172,16 @@ func (d document) fieldSizes(count, length int) (sizes []int, complete bool) {
 	return sizes, room >= 0
 }
 
+// truncate returns at most limit tokens of a field, and its other tokens.
+func (d document) truncate(field Span, limit int) (kept, removed []int32) {
+	ids := d.ids[field.Start:field.End]
+	excess := max(len(ids)-limit, 0)
+	if d.truncatesLeft {
+		return ids[excess:], ids[:excess]
+	}
+	return ids[:len(ids)-excess], ids[len(ids)-excess:]
+}
+
 // split returns the windows of a plan, and the tokens that none of them holds.
 func (d document) split(count int, sizes []int) (ids, removed []int32) {
 	for window := range count {
@@ -187,13 +194,12 @@ func (d document) split(count int, sizes []int) (ids, removed []int32) {
 			if sizes[i] == repeated {
 				continue
 			}
-			field := d.ids[f.Start:f.End]
-			kept := min(len(field), count*sizes[i])
+			kept, rest := d.truncate(f, count*sizes[i])
 			ids = append(ids, d.ids[end:f.Start]...)
-			ids = append(ids, field[kept*window/count:kept*(window+1)/count]...)
+			ids = append(ids, kept[len(kept)*window/count:len(kept)*(window+1)/count]...)
 			end = f.End
 			if window == 0 {
-				removed = append(removed, field[kept:]...)
+				removed = append(removed, rest...)
 			}
 		}
 		ids = append(ids, d.ids[end:]...)

@@ -30,6 +30,7 @@ var metadataFacts = []Fact{
 	{WindowLengthKey, "maximum tokens without windows"},
 	{"max_target_length", "maximum target tokens"},
 	{"truncation", "truncation"},
+	{keyTruncationSide, "truncated side"},
 	{"decoding", "decoding"},
 	{"seed", "seed"},
 	{"model_digest", "SHA-256 of the model's weights"},

@@ -19,6 +19,8 @@ const (
 	keyArguments  = "chat_template_kwargs"
 	keyOmitted    = "omit_from_prompt"
 	keySentinels  = "keep_sentinels" // See tokenizer.WithSentinels.
+
+	keyTruncationSide = "truncation_side" // The card's code reads it.
 )
 
 // PEFTDirName is the directory of a run that holds its best adapter for Python, with a tokenizer.
@@ -34,6 +36,9 @@ func RecordTokenizer(metadata map[string]string, t tokenizer.Tokenizer) {
 	metadata[keyVocabulary] = vocabularyOf(t)
 	if tokenizer.KeepsSentinels(t) {
 		metadata[keySentinels] = "true"
+	}
+	if tokenizer.TruncatesLeft(t) {
+		metadata[keyTruncationSide] = "left"
 	}
 	if !tokenizer.DecoderOnly(t) {
 		return

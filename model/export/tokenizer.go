@@ -25,7 +25,7 @@ func TokenizerFiles(dir fs.FS, t tokenizer.Tokenizer) (map[string][]byte, error)
 
 // MatchTokenizer edits a tokenizer's files so that they give the tokens of t with any loader's
 // defaults. It sets a decoder-only model's chat template, and removes the options that t does not
-// support and the class that wraps the tokenizer of an adapter.
+// apply and the class that wraps the tokenizer of an adapter.
 func MatchTokenizer(files map[string][]byte, t tokenizer.Tokenizer) error {
 	if tokenizer.DecoderOnly(t) {
 		files[tokenizer.ChatFile] = []byte(tokenizer.StandaloneTemplate(t))
@@ -36,7 +36,7 @@ func MatchTokenizer(files map[string][]byte, t tokenizer.Tokenizer) error {
 	}
 
 	return EditTokenizerConfig(files, func(config map[string]any) {
-		for _, key := range tokenizer.UnsupportedOptions(t, files[tokenizer.ConfigFile]) {
+		for _, key := range tokenizer.IgnoredOptions(t, files[tokenizer.ConfigFile]) {
 			delete(config, key)
 		}
 		if class, wrapped := config[tokenizer.BaseClassKey]; wrapped {

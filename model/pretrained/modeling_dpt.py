@@ -73,20 +73,24 @@ def shorten_longest(lengths, excess):
     return lengths
 
 
-def truncate(ids, fields, removable, limit):
-    """Shortens the longest fields or, if that is not enough, removes the last removable tokens."""
+def keep(tokens, count, left):
+    """Returns the first count tokens or, if the left side is truncated, the last."""
+    return tokens[max(len(tokens) - count, 0) :] if left else tokens[:count]
+
+
+def truncate(ids, fields, removable, limit, left):
+    """Shortens the longest fields or, if that is not enough, the removable tokens as a whole."""
     excess = max(len(ids) - limit, 0)
     kept = shorten_longest([len(field) for field in fields], excess)
     if kept is None:
-        removed = set(removable[-excess:])
-    else:
-        removed = {i for field, n in zip(fields, kept) for i in field[n:]}
+        fields, kept = [removable], [max(len(removable) - excess, 0)]
+    removed = {i for field, n in zip(fields, kept) for i in set(field) - set(keep(field, n, left))}
     if removed:
         warnings.warn(f"An input was truncated to the adapter's limit of {limit} tokens.")
     return [token for i, token in enumerate(ids) if i not in removed]
 
 
-def split_windows(ids, fields, window, short_window, limit):
+def split_windows(ids, fields, window, short_window, limit, left):
     """Divides the long fields among windows that repeat the rest. Returns None if there is no room."""
     fixed = len(ids) - sum(map(len, fields))
     if len(fields) == 1 and fixed <= short_window // 2:
@@ -107,7 +111,7 @@ def split_windows(ids, fields, window, short_window, limit):
 
     windows, end = [[] for _ in range(count)], 0
     for field, size in zip(divided, shorten_longest(sizes, excess)):
-        kept = ids[field.start : field.stop][: count * size]
+        kept = keep(ids[field.start : field.stop], count * size, left)
         for i, tokens in enumerate(windows):
             tokens += ids[end : field.start] + kept[len(kept) * i // count : len(kept) * (i + 1) // count]
         end = field.stop
@@ -240,13 +244,14 @@ class DptTokenizer:
     def encode_source(self, text, fields):
         """Returns the token IDs of each window."""
         limit, window, prefix = (self.inputs[key] for key in ("max_source_length", "window_length", "prefix"))
+        left = self.inputs["truncates_left"]
         ids, spans, removable = self.add_special_tokens(prefix + text, shift(fields or [range(len(text))], len(prefix)))
         if 0 < window < min(limit, len(ids)):
-            if windows := split_windows(ids, spans, window, self.inputs["short_window"], limit):
+            if windows := split_windows(ids, spans, window, self.inputs["short_window"], limit, left):
                 return windows
         if self.inputs["pair"] and len(spans) == 2:
             spans.sort(key=len)  # The longer text keeps an odd token.
-        return [truncate(ids, spans, removable, min(filter(None, (limit, window, self.inputs["max_length"]))))]
+        return [truncate(ids, spans, removable, min(filter(None, (limit, window, self.inputs["max_length"]))), left)]
 
     def add_special_tokens(self, text, fields):
         """Returns all token IDs, the span of each field, and the indices of the text's tokens."""

@@ -104,8 +104,14 @@ def tiny_cases(work):
     spaced = retokenized(work, "spaced", encoders / "roberta", options)
     shutil.copy(encoders / "bpe/tokenizer.json", spaced)
     yield Case(spaced, "head", "single")
+    yield Case(spaced, "head", "pair", "--max-source-length 20")
+    edits = {"tokenizer_config.json": {"split_special_tokens": True, "truncation_side": "left"}}
+    yield Case(variant(work, "split", encoders / "bert", edits), "layers", "single", "--max-source-length 70")
 
     short = "--max-source-length 48"
+    left = variant(work, "left", TESTDATA / "v10", {"tokenizer_config.json": {"truncation_side": "left"}})
+    for method in "input", "layers":
+        yield Case(left, method, "rank", short)
     for method in "input", "pt", "respt", "layers", "decoder", "lora":
         yield Case(variant(work, "embedded", HERE.parents[2] / "model/tiny/data", {}), method, "text", short)
     for method in "input", "layers", "lora":
@@ -188,7 +194,7 @@ def main(args, work):
     if args.published:
         texts = [row["text"] for row in csv.DictReader(args.published.open())][:70]
     else:
-        texts = ["The Lamp is on.", "ok", " Café  au lait ", "No, it was cold!", "who is he?", "12 or 你好"] * 4
+        texts = ["The Lamp is on.", "ok", " Café  au lait ", "No, it was cold!", "who is [SEP] he?", "12 or 你好"] * 4
 
     cases = published_cases() if args.published else tiny_cases(work / "models")
     with local_hub.serve() as hub:
