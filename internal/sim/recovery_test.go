@@ -90,7 +90,8 @@ func TestCapacityReturns(t *testing.T) {
 	}
 }
 
-// A step is slow if it takes half as long again as one without the degraded worker.
+// A step is slow if it takes half as long again as one without the degraded worker. On a WAN, the
+// first slow step starts the measurements, and two more can complete before they blame the link.
 func TestDegradedLinkCostsThreeSteps(t *testing.T) {
 	for _, workers := range []int{3, 4, 8} {
 		for _, kbit := range []int{50, 200, 800} {
