@@ -215,8 +215,7 @@ func (r Reader) readRuns(ctx context.Context, dir, name string) (*Status, error)
 	return all, nil
 }
 
-// ReadJob reads the job in dir from its files, and gives it name. It
-// returns nil if dir has no job.
+// ReadJob reads the job in dir from its files and sets its name. It returns nil if dir has no job.
 func ReadJob(dir, name string) (*coordpb.Job, error) {
 	j, err := outputs.ReadJob(dir)
 	if j == nil || err != nil {

@@ -247,8 +247,8 @@ func (jr *jobRun) addReport(step *stepProgress, rank int, report *coordpb.Report
 	}
 }
 
-// completeStep adds a verified step to the next commit. Ranks report in order, so
-// steps complete in order.
+// completeStep adds a verified step to the next commit. Ranks report in order, so steps complete in
+// order.
 func (jr *jobRun) completeStep(now time.Time, step *stepProgress) {
 	g := jr.gen
 	g.updateWorkerStats(step)
