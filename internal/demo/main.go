@@ -64,7 +64,7 @@ func run(bin, out string) error {
 	}
 
 	fmt.Printf("The adapters and logs are in %s.\n", out)
-	fmt.Println(`Next, train a real T5 as in "Train on several machines" in README.md.`)
+	fmt.Println("Next, follow docs/tutorial.md to train a published T5 on two workers in ten minutes.")
 	return nil
 }
 

@@ -64,7 +64,8 @@ func TestDocumentedFlagsExist(t *testing.T) {
 	require.NotEmpty(t, pages)
 
 	command := regexp.MustCompile(`(?m)^    (?:bin/)?(dpt|dpt-coord|dpt-worker) ([^|&;#\n]*)`)
-	for _, page := range append(pages, "../../../README.md", "../../../deploy/README.md") {
+	pages = append(pages, "../../../README.md", "../../../docs/tutorial.md", "../../../deploy/README.md")
+	for _, page := range pages {
 		text := strings.ReplaceAll(string(testutil.ReadFile(t, page)), "\\\n", "")
 		for _, m := range command.FindAllStringSubmatch(text, -1) {
 			args := strings.Fields(m[2])

@@ -21,7 +21,7 @@ import (
 
 var screens = flag.String("screens", "", "write pictures of the page to this directory")
 
-// TestScreens generates the screenshots for the documentation.
+// TestScreens writes screenshots of both themes and of a phone, for a review of the layout.
 func TestScreens(t *testing.T) {
 	if *screens == "" {
 		t.Skip("no -screens to write the pictures to")

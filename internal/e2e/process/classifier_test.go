@@ -63,15 +63,12 @@ func banking77Hub(t *testing.T) *hubtest.Hub {
 	return hub
 }
 
-// TestTutorial runs the tutorial's commands as written, on the published checkpoint.
-func TestTutorial(t *testing.T) {
+// TestClassifierGuide runs the guide's commands as written, on the published checkpoint.
+func TestClassifierGuide(t *testing.T) {
 	testutil.Extended(t)
 	t.Parallel()
-	const script = "docs/examples/banking77.sh"
-	read := func(file string) []string { return commandsIn(string(testutil.ReadFile(t, "../../..", file))) }
-	commands := read("docs/tutorial.md")
-	require.Len(t, commands, 5, "want the script's commands, then predict and serve")
-	require.Equal(t, read(script), commands[:3], "the tutorial must start with the script's commands")
+	commands := commandsIn(string(testutil.ReadFile(t, "../../../docs/how-to/classifier.md")))
+	require.Len(t, commands, 5, "want data get, train, eval, predict and serve")
 
 	hub := banking77Hub(t)
 	dir := t.TempDir()
