@@ -20,18 +20,19 @@ import (
 // trainer computes the steps and evaluations of one job. Only one generation uses it at a time.
 type trainer struct {
 	// Set by newTrainer and constant from then on.
-	jobID       string
-	workerID    string
-	mark        func(point string)
-	observe     func(*coordpb.Plan, int64, stepTimes, allreduce.Algorithm)
-	backbone    Backbone
-	watchdog    *watchdog // Watches every call of the backbone.
-	adapter     *adapter.Adapter
-	trainable   trainable
-	optimizer   optim.Config
-	groups      []optim.Group
-	schedule    optim.Linear
-	stepTimeout time.Duration
+	jobID        string
+	workerID     string
+	mark         func(point string)
+	observe      func(*coordpb.Plan, int64, stepTimes, allreduce.Algorithm)
+	backbone     Backbone
+	watchdog     *watchdog // Watches every call of the backbone.
+	adapter      *adapter.Adapter
+	trainable    trainable
+	optimizer    optim.Config
+	groups       []optim.Group
+	schedule     optim.Linear
+	stepTimeout  time.Duration
+	gradientBits int // See job.Spec.GradientBits.
 
 	state         optim.State
 	digest        ids.Digest // The digest of state, or zero while state is invalid.
@@ -107,6 +108,7 @@ func newTrainer(owner *worker, w *coordpb.Welcome) (*trainer, error) {
 		groups:        a.Groups(optimizer.LR),
 		schedule:      optim.Linear{Warmup: spec.WarmupSteps, Total: spec.TotalSteps},
 		stepTimeout:   time.Duration(w.StepTimeoutMs) * time.Millisecond,
+		gradientBits:  int(spec.GradientBits),
 		contributions: owner.contributions.forJob(w.JobId),
 	}
 	if before := owner.trainer; before != nil && before.jobID == t.jobID && len(before.grad) == n {

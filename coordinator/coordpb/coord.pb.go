@@ -936,7 +936,8 @@ type TrainSpec struct {
 	// The adapter.Config as JSON. With a head, targets and outputs are class indices, except in the
 	// untuned evaluation.
 	Adapter       []byte `protobuf:"bytes,13,opt,name=adapter,proto3" json:"adapter,omitempty"`
-	Optimizer     []byte `protobuf:"bytes,14,opt,name=optimizer,proto3" json:"optimizer,omitempty"` // The optim.Config as JSON.
+	Optimizer     []byte `protobuf:"bytes,14,opt,name=optimizer,proto3" json:"optimizer,omitempty"`                            // The optim.Config as JSON.
+	GradientBits  int32  `protobuf:"varint,15,opt,name=gradient_bits,json=gradientBits,proto3" json:"gradient_bits,omitempty"` // The precision of each micro-batch's gradient, or 0 if it is exact.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -997,6 +998,13 @@ func (x *TrainSpec) GetOptimizer() []byte {
 		return x.Optimizer
 	}
 	return nil
+}
+
+func (x *TrainSpec) GetGradientBits() int32 {
+	if x != nil {
+		return x.GradientBits
+	}
+	return 0
 }
 
 // Ready reports that the worker has loaded the backbone.
@@ -3422,13 +3430,14 @@ const file_coord_proto_rawDesc = "" +
 	"\x05error\x18\x02 \x01(\tR\x05error\"l\n" +
 	"\x04Idle\x122\n" +
 	"\x15heartbeat_interval_ms\x18\x01 \x01(\x03R\x13heartbeatIntervalMs\x120\n" +
-	"\x14heartbeat_timeout_ms\x18\x02 \x01(\x03R\x12heartbeatTimeoutMs\"\x8d\x01\n" +
+	"\x14heartbeat_timeout_ms\x18\x02 \x01(\x03R\x12heartbeatTimeoutMs\"\xb2\x01\n" +
 	"\tTrainSpec\x12!\n" +
 	"\fwarmup_steps\x18\v \x01(\x03R\vwarmupSteps\x12\x1f\n" +
 	"\vtotal_steps\x18\f \x01(\x03R\n" +
 	"totalSteps\x12\x18\n" +
 	"\aadapter\x18\r \x01(\fR\aadapter\x12\x1c\n" +
-	"\toptimizer\x18\x0e \x01(\fR\toptimizerJ\x04\b\x01\x10\v\"\xd4\x01\n" +
+	"\toptimizer\x18\x0e \x01(\fR\toptimizer\x12#\n" +
+	"\rgradient_bits\x18\x0f \x01(\x05R\fgradientBitsJ\x04\b\x01\x10\v\"\xd4\x01\n" +
 	"\x05Ready\x12!\n" +
 	"\fmodel_digest\x18\x01 \x01(\fR\vmodelDigest\x12\x1d\n" +
 	"\n" +

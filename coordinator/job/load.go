@@ -244,6 +244,7 @@ func (l *loader) resolveSpec() error {
 		Steps:           total,
 		BatchSize:       s.BatchSize,
 		MicroBatch:      l.planner.microBatch,
+		GradientBits:    gradientBits(s, l.Adapter.Size()),
 		GroupByLength:   s.GroupByLength,
 		WarmupSteps:     optim.WarmupSteps(s.Warmup, total),
 		MaxSourceLength: s.MaxSourceLength,

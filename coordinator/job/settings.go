@@ -50,6 +50,9 @@ type Settings struct {
 	// BoundsGradients raises an automatic MicroBatch for a large adapter. The stored jobs of version
 	// 0.3 lack it, and so keep their size.
 	BoundsGradients bool `json:",omitempty"`
+	// RoundsGradients rounds the gradients of a large LoRA, so that they cost less to send; see
+	// Spec.GradientBits.
+	RoundsGradients bool `json:",omitempty"`
 	// GroupByLength puts examples of similar length in a batch; see sampler.LengthGrouped.
 	GroupByLength bool    `json:",omitempty"`
 	Warmup        float64 // Warmup is a fraction of all steps, or a step count if greater than 1.

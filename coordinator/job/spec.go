@@ -48,6 +48,9 @@ type Spec struct {
 	Seed            uint64  `json:"seed"`
 	EvalEvery       int64   `json:"eval_every"`
 	EvalFirst       bool    `json:"eval_first"`
+	// GradientBits is the precision to which each micro-batch's gradient is rounded before the exact
+	// sum, or 0 if it is not rounded; see optim.Grid.
+	GradientBits int `json:"gradient_bits,omitempty"`
 	// Patience does not affect the learning rate schedule, which always spans Steps.
 	Patience int `json:"patience,omitempty"`
 	// StopAfter is positive with Settings.AutoStop. It is the step that reads the last new example.
@@ -87,10 +90,11 @@ func mustMarshal(v any) []byte {
 // TrainSpec returns the part of the spec that workers need.
 func (s Spec) TrainSpec() *coordpb.TrainSpec {
 	return &coordpb.TrainSpec{
-		Adapter:     mustMarshal(s.AdapterConfig),
-		Optimizer:   mustMarshal(s.OptimizerConfig),
-		WarmupSteps: s.WarmupSteps,
-		TotalSteps:  s.Steps,
+		Adapter:      mustMarshal(s.AdapterConfig),
+		Optimizer:    mustMarshal(s.OptimizerConfig),
+		WarmupSteps:  s.WarmupSteps,
+		TotalSteps:   s.Steps,
+		GradientBits: int32(s.GradientBits),
 	}
 }
 

@@ -40,7 +40,7 @@ type Choice struct {
 func Choose(job Job, workers []Worker) Choice {
 	linkTimes := make([]time.Duration, len(workers))
 	for i, w := range workers {
-		linkTimes[i] = AllReduceTime(job.Parameters, []Worker{w, w}, Direct).Truncate(resolution)
+		linkTimes[i] = AllReduceTime(job.GradientSize, []Worker{w, w}, Direct).Truncate(resolution)
 	}
 	byLink := func(a, b int) int { return cmp.Compare(linkTimes[a], linkTimes[b]) }
 	bySpeed := func(a, b int) int { return cmp.Compare(workers[a].MicroBatch, workers[b].MicroBatch) }

@@ -23,8 +23,6 @@ const (
 )
 
 const (
-	// BytesPerParameter is the typical size of a gradient element in the all-reduce's encoding.
-	BytesPerParameter = 5
 	// messageTime is the CPU time to send one all-reduce message and receive another.
 	messageTime = 50 * time.Microsecond
 	// networkMargin is the fraction that is added to the time of an all-reduce when groups are
@@ -36,7 +34,7 @@ const (
 // Job describes the work in a step.
 type Job struct {
 	MicroBatches int // The number of micro-batches to compute, including audits.
-	Parameters   int // The length of the vector that is all-reduced.
+	GradientSize int // The bytes of the vector that is all-reduced, in its encoding.
 	// MinWorkers is the size of the smallest group that Choose may return.
 	MinWorkers int
 	// Algorithm, if not empty, is the only algorithm that may be used.
@@ -79,22 +77,22 @@ func (e Estimate) cost() time.Duration {
 // Predict estimates a step of a group, which must not be empty, with the given algorithm.
 func Predict(job Job, group []Worker, algorithm Algorithm) Estimate {
 	_, compute := divide(job.MicroBatches, group)
-	return Estimate{algorithm, compute, AllReduceTime(job.Parameters, group, algorithm)}
+	return Estimate{algorithm, compute, AllReduceTime(job.GradientSize, group, algorithm)}
 }
 
-// AllReduceTime estimates the all-reduce of a vector of the given length.
+// AllReduceTime estimates the all-reduce of a vector of the given size in bytes.
 //
 // With either algorithm, each of n workers sends and receives 2(n-1) messages of 1/n of the vector,
 // so the lowest bandwidth sets the transfer time. They differ in latency: a chunk crosses the
 // network twice with Direct, and 2(n-1) times with Ring.
-func AllReduceTime(parameters int, group []Worker, algorithm Algorithm) time.Duration {
+func AllReduceTime(size int, group []Worker, algorithm Algorithm) time.Duration {
 	n := len(group)
 	if n < 2 {
 		return 0
 	}
 
 	laps := 2 * float64(n-1) / float64(n)
-	bytes := AllReduceBytes(parameters, n)
+	bytes := AllReduceBytes(size, n)
 	var transfer, longestRoundTrip, lap time.Duration
 	for i, w := range group {
 		next := group[(i+1)%n]
@@ -110,9 +108,10 @@ func AllReduceTime(parameters int, group []Worker, algorithm Algorithm) time.Dur
 	return latency + transfer + time.Duration(2*(n-1))*messageTime
 }
 
-// AllReduceBytes returns the bytes that each of n workers sends, and receives, in an all-reduce.
-func AllReduceBytes(parameters, n int) float64 {
-	return 2 * float64(n-1) / float64(n) * BytesPerParameter * float64(parameters)
+// AllReduceBytes returns the bytes that each of n workers sends, and receives, in the all-reduce of
+// a vector of the given size.
+func AllReduceBytes(size, n int) float64 {
+	return 2 * float64(n-1) / float64(n) * float64(size)
 }
 
 // TransferTime returns the time to send bytes at a bandwidth of a [Link].

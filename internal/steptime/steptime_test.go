@@ -12,7 +12,7 @@ import (
 const (
 	ms        = time.Millisecond
 	mbit      = 1e6 / 8
-	dpt, lora = 8000, 885_000
+	dpt, lora = 40_000, 4_425_000 // These are the bytes of exact gradients.
 )
 
 var (
@@ -53,7 +53,7 @@ func TestPredict(t *testing.T) {
 		"uneven shares":   {cluster(3, Worker{MicroBatch: ms}), Ring, 6 * ms, 4 * messageTime},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got := Predict(Job{MicroBatches: 16, Parameters: dpt}, test.group, test.algorithm)
+			got := Predict(Job{MicroBatches: 16, GradientSize: dpt}, test.group, test.algorithm)
 			assert.Equal(t, test.compute, got.Compute)
 			assert.InDelta(t, test.allReduce, got.AllReduce, float64(time.Microsecond))
 		})
@@ -71,25 +71,25 @@ func TestChoose(t *testing.T) {
 		want      []int
 		algorithm Algorithm
 	}{
-		"4 on a LAN":               {Job{Parameters: dpt}, cluster(4, lan), span(0, 4), Ring},
-		"16 on a LAN":              {Job{Parameters: dpt}, cluster(16, lan), span(0, 16), Ring},
-		"16 on a LAN, LoRA":        {Job{Parameters: lora}, cluster(16, lan), span(0, 16), Ring},
-		"16 on a WAN":              {Job{Parameters: dpt}, cluster(16, wan), span(0, 16), Direct},
-		"16 on a WAN, LoRA":        {Job{Parameters: lora}, cluster(16, wan), span(0, 1), Ring},
-		"more than micro-batches":  {Job{Parameters: dpt}, cluster(20, lan), span(0, 16), Ring},
-		"no gain, but no loss":     {Job{Parameters: dpt}, cluster(9, lan), span(0, 9), Ring},
-		"a slow worker":            {Job{Parameters: dpt}, cluster(4, lan, slow), span(1, 5), Ring},
-		"a narrow link":            {Job{Parameters: dpt}, cluster(15, lan, narrow), span(1, 16), Ring},
-		"a distant worker":         {Job{Parameters: dpt}, cluster(16, lan, far), span(1, 17), Ring},
-		"all three":                {Job{Parameters: dpt}, cluster(8, lan, slow, narrow, far), span(3, 11), Ring},
-		"a narrow link that helps": {Job{Parameters: dpt}, cluster(1, lan, narrow), span(0, 2), Ring},
+		"4 on a LAN":               {Job{GradientSize: dpt}, cluster(4, lan), span(0, 4), Ring},
+		"16 on a LAN":              {Job{GradientSize: dpt}, cluster(16, lan), span(0, 16), Ring},
+		"16 on a LAN, LoRA":        {Job{GradientSize: lora}, cluster(16, lan), span(0, 16), Ring},
+		"16 on a WAN":              {Job{GradientSize: dpt}, cluster(16, wan), span(0, 16), Direct},
+		"16 on a WAN, LoRA":        {Job{GradientSize: lora}, cluster(16, wan), span(0, 1), Ring},
+		"more than micro-batches":  {Job{GradientSize: dpt}, cluster(20, lan), span(0, 16), Ring},
+		"no gain, but no loss":     {Job{GradientSize: dpt}, cluster(9, lan), span(0, 9), Ring},
+		"a slow worker":            {Job{GradientSize: dpt}, cluster(4, lan, slow), span(1, 5), Ring},
+		"a narrow link":            {Job{GradientSize: dpt}, cluster(15, lan, narrow), span(1, 16), Ring},
+		"a distant worker":         {Job{GradientSize: dpt}, cluster(16, lan, far), span(1, 17), Ring},
+		"all three":                {Job{GradientSize: dpt}, cluster(8, lan, slow, narrow, far), span(3, 11), Ring},
+		"a narrow link that helps": {Job{GradientSize: dpt}, cluster(1, lan, narrow), span(0, 2), Ring},
 		"a narrow link that barely helps": {
-			Job{Parameters: 4000}, cluster(7, lan, narrow), span(1, 8), Ring,
+			Job{GradientSize: 20_000}, cluster(7, lan, narrow), span(1, 8), Ring,
 		},
-		"the faster of two, alone":   {Job{Parameters: lora}, cluster(1, wan, slowOnWAN), span(1, 2), Ring},
-		"a required worker":          {Job{Parameters: lora}, cluster(2, lan, required), span(0, 1), Ring},
-		"a minimum size":             {Job{Parameters: dpt, MinWorkers: 5}, cluster(4, lan, slow), span(0, 5), Ring},
-		"a fixed algorithm":          {Job{Parameters: dpt, Algorithm: Direct}, cluster(4, lan), span(0, 4), Direct},
+		"the faster of two, alone":   {Job{GradientSize: lora}, cluster(1, wan, slowOnWAN), span(1, 2), Ring},
+		"a required worker":          {Job{GradientSize: lora}, cluster(2, lan, required), span(0, 1), Ring},
+		"a minimum size":             {Job{GradientSize: dpt, MinWorkers: 5}, cluster(4, lan, slow), span(0, 5), Ring},
+		"a fixed algorithm":          {Job{GradientSize: dpt, Algorithm: Direct}, cluster(4, lan), span(0, 4), Direct},
 		"too many for a mesh, a WAN": {Job{MinWorkers: 65}, cluster(65, wan), span(0, 65), Ring},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -105,7 +105,7 @@ func TestAnotherWorkerNeverSlowsTheChoice(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	kinds := []Worker{lan, wan, slow, narrow, far}
 	for range 300 {
-		job := Job{MicroBatches: 1 + random.IntN(32), Parameters: random.IntN(lora), Algorithm: Direct}
+		job := Job{MicroBatches: 1 + random.IntN(32), GradientSize: random.IntN(lora), Algorithm: Direct}
 		workers := cluster(1+random.IntN(16), kinds[random.IntN(2)])
 		before := Choose(job, workers)
 		after := Choose(job, append(workers, kinds[random.IntN(len(kinds))]))

@@ -20,7 +20,7 @@ func (jr *jobRun) newSelector() *selection.Selector {
 	cfg := selection.Config{
 		MicroBatches: jr.microBatches(),
 		Audit:        jr.cfg.Audit,
-		Parameters:   jr.job.Spec.Parameters,
+		GradientSize: jr.job.Spec.GradientSize(),
 		StateSize:    jr.job.Spec.StateSize(),
 		Resumed:      jr.started,
 	}

@@ -40,7 +40,7 @@ const (
 func (s *Selector) stepJob(in Input) steptime.Job {
 	return steptime.Job{
 		MicroBatches: int(math.Round(float64(s.cfg.MicroBatches) * (1 + s.cfg.Audit))),
-		Parameters:   s.cfg.Parameters,
+		GradientSize: s.cfg.GradientSize,
 		MinWorkers:   in.MinWorkers,
 		Algorithm:    s.cfg.Algorithm,
 	}
@@ -161,7 +161,7 @@ func (s *Selector) calibrate(candidates []*tracker.Worker) (workers []steptime.W
 	// A slow link takes several steps to measure. Until then, it is assumed to explain the all-reduce.
 	for i, w := range g.Members {
 		if _, measured := w.Link(g.peers); !measured && g.degraded {
-			bandwidth := steptime.AllReduceBytes(s.cfg.Parameters, len(g.Members)) / credible.Seconds()
+			bandwidth := steptime.AllReduceBytes(s.cfg.GradientSize, len(g.Members)) / credible.Seconds()
 			workers[i].Link = steptime.Link{Up: bandwidth, Down: bandwidth}
 		}
 	}
@@ -211,7 +211,7 @@ func anyLinkPending(workers []*tracker.Worker, peers tracker.Peers) bool {
 
 // predictAllReduce estimates the all-reduce of the members, which come first in workers.
 func (s *Selector) predictAllReduce(workers []steptime.Worker) time.Duration {
-	return steptime.AllReduceTime(s.cfg.Parameters, workers[:len(s.current.Members)], s.current.Algorithm)
+	return steptime.AllReduceTime(s.cfg.GradientSize, workers[:len(s.current.Members)], s.current.Algorithm)
 }
 
 // bestConnected returns the member whose worst link is best. It tends to be at the largest site.
@@ -227,5 +227,5 @@ func (s *Selector) bestConnected() *tracker.Worker {
 
 // pairTime returns the time of an all-reduce between two workers with the given link.
 func (s *Selector) pairTime(link steptime.Link) time.Duration {
-	return steptime.AllReduceTime(s.cfg.Parameters, []steptime.Worker{{Link: link}, {Link: link}}, steptime.Direct)
+	return steptime.AllReduceTime(s.cfg.GradientSize, []steptime.Worker{{Link: link}, {Link: link}}, steptime.Direct)
 }

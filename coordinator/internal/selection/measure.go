@@ -85,7 +85,7 @@ func (s *Selector) recheck(spares []*tracker.Worker, m *Measurements) {
 		// other spares take turns.
 		link, _ := w.Link(g.peers)
 		alike := slices.Repeat([]steptime.Worker{{Link: link}}, max(2, len(g.Members)))
-		added := steptime.AllReduceTime(s.cfg.Parameters, alike, g.Algorithm) - slices.Min(g.reduces)
+		added := steptime.AllReduceTime(s.cfg.GradientSize, alike, g.Algorithm) - slices.Min(g.reduces)
 		slowLink := added > max(s.timing.Step/50, slices.Min(g.reduces)/4)
 		hasTurn := s.rechecks%(rareRechecks*len(spares)) == rareRechecks*i
 		if slowLink || hasTurn {

@@ -38,7 +38,7 @@ type cluster struct {
 
 func newCluster(microBatches int, machines ...machine) *cluster {
 	c := &cluster{
-		Selector: New(Config{MicroBatches: microBatches, Parameters: 11_240, StateSize: 135_000}),
+		Selector: New(Config{MicroBatches: microBatches, GradientSize: 56_200, StateSize: 135_000}),
 		in:       Input{Now: time.Unix(0, 0), MinWorkers: 1, InFlight: 1, Uncommitted: 1},
 	}
 	for i, m := range machines {

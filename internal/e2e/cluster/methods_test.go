@@ -120,3 +120,31 @@ func TestMixtureTrains(t *testing.T) {
 		assert.Equal(t, "copa,cb", readJob(t, out).Settings.Task)
 	}
 }
+
+// Rounding a large LoRA's gradients changes its result only slightly, and in the same way for any
+// number of workers.
+func TestRoundedGradients(t *testing.T) {
+	s := settings()
+	s.Model = "" // The embedded model is wide enough for a large LoRA.
+	s.Method = adapter.MethodLoRA
+	s.LoRARank = 48
+	s.Bottleneck = 0
+	s.LR = 1e-3
+	exactOut := train(t, s, 1)
+
+	s.RoundsGradients = true
+	roundedOut := train(t, s, 1)
+	rounded := readJob(t, roundedOut)
+
+	assert.Equal(t, rounded.StateDigest, readJob(t, train(t, s, 3)).StateDigest)
+	assert.NotEqual(t, readJob(t, exactOut).StateDigest, rounded.StateDigest)
+	assert.InEpsilon(t, lastLoss(t, exactOut), lastLoss(t, roundedOut), 1e-3)
+}
+
+func lastLoss(t *testing.T, out string) float64 {
+	t.Helper()
+	lines := bytes.Split(bytes.TrimSpace(readFile(t, out, "metrics.jsonl")), []byte("\n"))
+	var last outputs.StepLine
+	require.NoError(t, json.Unmarshal(lines[len(lines)-1], &last))
+	return last.Loss
+}

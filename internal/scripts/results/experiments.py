@@ -55,6 +55,10 @@ def banking77(data):
     return {**hold_out(read("train")), "test": read("test")}
 
 
+def banking77_holdout(data):
+    return {split: rows for split, rows in banking77(data).items() if split != "test"}
+
+
 def disfl(data):
     def read(split):
         rows = json.loads((data / f"disfl-qa/{split}.json").read_text()).values()
@@ -67,7 +71,7 @@ def wic_holdout(data):
     return hold_out(read_lines(data / "superglue/WiC/train.jsonl"))
 
 
-DERIVED = {derive.__name__: derive for derive in (trec, banking77, disfl, wic_holdout)}
+DERIVED = {derive.__name__: derive for derive in (trec, banking77, banking77_holdout, disfl, wic_holdout)}
 
 
 class Runner:
@@ -168,11 +172,17 @@ def input_dpt(length, rank, optimizer="adamw"):
             f"--optimizer {optimizer}")
 
 
+SHORT_TASKS = {
+    "trec": f"{COLUMNS} --max-target-length 8",
+    "banking77_holdout": f"{COLUMNS} --max-target-length 16 --eval-untuned=false",
+    "wic_holdout": "--task wic",
+}
+
+
 def short_run(run, data, method, rate, seed=1):
     """Trains T5-Small for 200 steps, and evaluates the last one on the holdout."""
-    task = f"{COLUMNS} --max-target-length 8" if data == "trec" else "--task wic"
-    return run(data, f"--model google-t5/t5-small {task} --steps 200 --eval-every 200 {method} --lr {rate} "
-                     f"--seed {seed}")
+    return run(data, f"--model google-t5/t5-small {SHORT_TASKS[data]} --steps 200 --eval-every 200 {method} "
+                     f"--lr {rate} --seed {seed}")
 
 
 # Each experiment takes a function that returns the result of a run. For the report, that function
@@ -227,6 +237,14 @@ def traffic(run):
             for name, (flags, _, _) in METHODS.items()}
 
 
+def rounding(run):
+    """Compares LoRA's exact and rounded gradients. The recipe paper does not round them."""
+    rounded, rate, _ = METHODS["LoRA"]
+    exact = f"{rounded} --recipe paper --group-by-length"
+    return {(data, seed): [short_run(run, data, flags, rate, seed) for flags in (exact, rounded)]
+            for data in ("trec", "banking77_holdout") for seed in (1, 2)}
+
+
 def classifier(run):
     """Runs the default classifier where it continues from the fitted head."""
     return [run(f"{name}_classes", "--text-column text --label-column label") for name in ("trec", "sst2")]
@@ -259,7 +277,7 @@ def budget(run):
     return results
 
 
-EXPERIMENTS = {f.__name__: f for f in (shapes, traffic, methods, classifier, small, base, budget, large)}
+EXPERIMENTS = {f.__name__: f for f in (shapes, traffic, methods, rounding, classifier, small, base, budget, large)}
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(usage=__doc__)
