@@ -28,6 +28,8 @@ from hosts import BIN, REPLICAS, ROOT, Cluster, Link, address
 RESULTS = ROOT / "docs/results/cluster"
 MODEL = "google-t5/t5-base"
 STEPS = 36
+# DDP does not adapt to its workers and links, so it skips most of the steps that are not measured.
+DDP_FIRST_STEP = 18
 
 # On the network lan-dilated, passes and transfers take this many times as long, and the measured times are
 # divided by it. Sixteen workers on two cores then have the equivalent of one core each.
@@ -52,7 +54,7 @@ EXTRA_WORKERS = {
 }
 
 # These are the shapes of the default adapters of MODEL, for DDP.
-DIM, PROMPT_LENGTH, RANK, LORA_PARAMETERS = 768, 10, 10, 884_736
+DIM, PROMPT_LENGTH, RANK, LORA_PARAMETERS = 768, 20, 8, 884_736
 
 
 @functools.cache
@@ -61,10 +63,9 @@ def model_dir(name):
 
 
 def rte_job(args, method, model=MODEL):
-    """Returns the flags of the default job on RTE, with the prompt of the published tables."""
-    prompt = [f"--prompt-length={PROMPT_LENGTH}", "--bottleneck=10"] if method == "dpt" else []
-    return [f"--model={model_dir(model)}", f"--data={args.superglue}", "--task=rte", *prompt,
-            f"--method={method}", "--eval-every=-1"]
+    """Returns the flags of the default job on RTE."""
+    return [f"--model={model_dir(model)}", f"--data={args.superglue}", "--task=rte", f"--method={method}",
+            "--eval-every=-1"]
 
 
 def read_lines(path):
@@ -116,9 +117,9 @@ def run_real_workers(job_flags, workers, steps):
         passes = [[line["tokens"], round(1000 * line["gradient_seconds"], 1)]
                   for line in read_lines(out / "0") if line["msg"] == "step computed"]
         parameters = json.loads((out / "run/job.json").read_text())["settings"]["trainable_parameters"]
-        last = max(sent)
+        middle, last = sorted(sent)[len(sent) // 2], max(sent)  # The first steps of a LoRA are not typical.
         return read_lines(out / "run/metrics.jsonl"), passes, {
-            "parameters": parameters, "sent_bytes": round(sent[last] / last)}
+            "parameters": parameters, "sent_bytes": round((sent[last] - sent[middle]) / (last - middle))}
 
 
 def calibrate(args, method):
@@ -141,16 +142,11 @@ def calibrate(args, method):
 
 
 def measure_real(args, method, workers):
+    """Runs the same steps with the real model and with the delay."""
     records, _, _ = run_real_workers(rte_job(args, method), int(workers), 7)
-    return {"method": method, "workers": int(workers), "steps_ms": [round(1000 * r["seconds"], 1) for r in records]}
-
-
-def measure_traffic(args, method):
-    """Measures what one of two workers sends. T5-Small is used, so that full fine-tuning fits in memory."""
-    job = [*rte_job(args, method, "google-t5/t5-small"), "--recipe=paper", "--batch-size=2", "--micro-batch=1"]
-    job = [flag for flag in job if not flag.startswith("--prompt-length")]  # The paper's length applies.
-    _, _, traffic = run_real_workers(job, 2, 4)
-    return {"method": method} | traffic
+    delayed = measure_scaling(args, method, "lan", workers, "auto")
+    return {"method": method, "workers": int(workers), "steps_ms": [round(1000 * r["seconds"], 1) for r in records],
+            "delayed_ms": delayed["steps_ms"][:len(records)]}
 
 
 def import_ddp():
@@ -164,7 +160,8 @@ def import_ddp():
 
 def ddp_delays(args, method, workers, calibration):
     """Returns each rank's seconds per step on dpt's batches, with the examples balanced by length."""
-    output = subprocess.check_output([BIN / "dpt", "data", "batches", *rte_job(args, method), f"--count={STEPS + 1}"])
+    output = subprocess.check_output([BIN / "dpt", "data", "batches", *rte_job(args, method),
+                                      f"--first={DDP_FIRST_STEP}", f"--count={STEPS + 2 - DDP_FIRST_STEP}"])
     batches = collections.defaultdict(list)
     for example in map(json.loads, output.splitlines()):
         prompt = PROMPT_LENGTH if method == "dpt" else 0
@@ -199,15 +196,17 @@ def measure_scaling(args, method, network, workers, system, extra=""):
 
     with Cluster([replica] * REPLICAS + [link for link, _ in members]) as cluster:
         if system.startswith("ddp"):
+            steps = STEPS + 1 - DDP_FIRST_STEP
             start_ddp(cluster, args, method, len(members), calibration, fp16=system == "ddp-fp16")
         else:
+            steps = STEPS
             # The job is longer than the measurement, so that its last commit is not measured.
             cluster.start_replicas([*rte_job(args, method), f"--steps={STEPS + 1}", f"--nodes={len(members)}",
                                     f"--allreduce={system}"])
             for rank, (_, slowdown) in enumerate(members):
                 cluster.start_worker(rank, model_dir(MODEL), slowdown * calibration["pass_ms"],
                                      slowdown * calibration["token_ms"])
-        *_, records = cluster.follow(STEPS)
+        *_, records = cluster.follow(steps)
         if args.log:
             print((cluster.dir / "log").read_text(), file=sys.stderr)
 
@@ -287,7 +286,6 @@ BENCHMARKS = {
     "scaling": (measure_scaling, f"dpt|lora:{'|'.join(NETWORKS)}:WORKERS:auto|ring|direct|ddp|ddp-fp16"
                                  f"[:{'|'.join(EXTRA_WORKERS)}]"),
     "real": (measure_real, "dpt|lora:WORKERS"),
-    "traffic": (measure_traffic, "METHOD"),
     "preemption": (measure_preemption, "dpt|torchrun|torchrun-fork:KILLS"),
 }
 

@@ -1,7 +1,6 @@
 #!/usr/bin/env python3
 """Benchmarks a decoder-only model on one thread, in CPU time, and updates BENCHMARKS.md.
 
-    decoders.py DPT DATA WORK steps disfl|random
     decoders.py DPT DATA WORK generation RUN LLAMA_SERVER
     decoders.py DPT DATA WORK memory
 
@@ -10,7 +9,6 @@ DPT, DATA and WORK are as for results/custom.py. RUN is a LoRA run of results/de
 
 import concurrent.futures
 import contextlib
-import ctypes
 import json
 import pathlib
 import random
@@ -21,8 +19,6 @@ import sys
 import tempfile
 import time
 
-import numpy
-import peft
 import psutil
 import torch
 import transformers
@@ -32,10 +28,8 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 from bench import inference
 from results import custom
 import sections
-from results.decoders import MODEL, batches_of, padded
+from results.decoders import MODEL
 
-BATCH, PROMPT, SOURCE, TARGET = 16, 100, 24, 8
-WARMUP, MEASURED = 1, 3  # steps
 QUESTIONS, SLOTS, NEW_TOKENS, ROUNDS = 64, 32, 32, 3
 PORT = 18471
 QWEN = dict(vocab_size=151936, hidden_size=1536, intermediate_size=8960, num_hidden_layers=28, num_attention_heads=12,
@@ -47,7 +41,7 @@ def cpu_seconds(process):
 
 
 def train(model, task, steps, flags, observe):
-    """Runs a job, and calls observe with its process until the last step ends. Returns the steps' metrics."""
+    """Runs a job, and calls observe with its process until the last step ends."""
     with tempfile.TemporaryDirectory() as out:
         flags = f"--steps {steps} --threads 1 --eval-every -1 --quiet {flags}".split()
         job = psutil.Popen([custom.DPT, "train", "--model", model, "--task", task, "--out", out, *flags],
@@ -59,33 +53,6 @@ def train(model, task, steps, flags, observe):
                 observe(job)
             time.sleep(0.2)
         job.wait()
-        return custom.lines(metrics)
-
-
-def dpt_step(model, task, flags):
-    """Returns the CPU seconds of all of a job's processes per step, after the warmup steps."""
-    trace = []
-    metrics = train(model, task, WARMUP + MEASURED, f"{flags} --batch-size {BATCH} --micro-batch {BATCH}",
-                    lambda job: trace.append((time.monotonic(), cpu_seconds(job))))
-    times, used = zip(*trace)
-    start = numpy.interp(times[-1] - sum(step["seconds"] for step in metrics[WARMUP:]), times, used)
-    return (used[-1] - start) / MEASURED
-
-
-def peft_step(config, batches):
-    base = transformers.AutoModelForCausalLM.from_pretrained(MODEL, dtype=torch.float32, use_cache=False)
-    model = peft.get_peft_model(base, config)
-    optimizer = torch.optim.AdamW([p for p in model.parameters() if p.requires_grad])
-
-    def step(batch):
-        start = time.process_time()
-        model(**batch).loss.backward()
-        optimizer.step()
-        optimizer.zero_grad()
-        return time.process_time() - start
-
-    step({name: t[:1] for name, t in batches[0].items()})
-    return sum(map(step, batches)) / len(batches)
 
 
 def random_task(name, source, target):
@@ -95,36 +62,10 @@ def random_task(name, source, target):
     tokenizer.save_pretrained(root)
     words = sorted(" " + w[1:] for w in tokenizer.get_vocab() if re.fullmatch("Ġ[a-z]{4,}", w))
     text = lambda tokens: "".join(random.choices(words, k=tokens - 1))  # A newline or the end token follows.
-    rows = [(text(source), text(target)) for _ in range(8 * BATCH)]
+    rows = [(text(source), text(target)) for _ in range(128)]
     (root / "train.jsonl").write_text("".join(json.dumps({"text": x, "answer": y}) + "\n" for x, y in rows))
     (root / "task.toml").write_text('name = "random"\nsource = "{text}"\nanswer = "answer"\nlabels = []\n')
-    return root, rows
-
-
-def steps(examples):
-    # As in bench/peer.py, PyTorch keeps freed memory. It is touched here, before any measurement.
-    ctypes.CDLL(None).mallopt(-1, -1)
-    ctypes.CDLL(None).mallopt(-4, 0)
-    torch.set_flush_denormal(True)
-    torch.ones(4 << 28)
-    model, task, rows = MODEL, custom.prepare("disfl"), custom.read("disfl")["train"]
-    if examples == "random":
-        model, rows = random_task("random", SOURCE, TARGET)
-        task = model / "task.toml"
-        for name in "config.json", "model.safetensors":
-            shutil.copy(transformers.utils.cached_file(MODEL, name), model)
-    tokenizer, table = load_tokenizer(model), []
-    batches = [padded(tokenizer, b) for b in batches_of(task, rows, WARMUP + MEASURED, BATCH)[WARMUP:]]
-    print([(b["input_ids"].shape, b["attention_mask"].sum()) for b in batches], flush=True)
-    for method, flags, config in [
-        ("LoRA", "--method lora --target-modules q_proj,v_proj", peft.LoraConfig(task_type="CAUSAL_LM", r=8)),
-        (f"{PROMPT}-token prompt", f"--prompt-layers input --prompt-length {PROMPT}",
-         peft.PromptTuningConfig(task_type="CAUSAL_LM", num_virtual_tokens=PROMPT)),
-    ]:
-        ours, theirs = dpt_step(model, task, flags), peft_step(config, batches)
-        table.append([method, f"{ours:.1f}", f"{theirs:.1f}", f"{theirs / ours:.1f}x"])
-        print(examples, table[-1], flush=True)
-    sections.write_table("decoder-steps-" + examples, ["Adapter", "dpt", "PEFT", "Speedup"], table)
+    return root
 
 
 def load_tokenizer(model):
@@ -188,7 +129,7 @@ def generation(run, server):
 
 
 def memory():
-    root, _ = random_task("qwen", 256, 256)
+    root = random_task("qwen", 256, 256)
     config = transformers.Qwen2Config(**QWEN, architectures=["Qwen2ForCausalLM"])
     config.save_pretrained(root)
     with torch.device("meta"):
@@ -217,5 +158,5 @@ if __name__ == "__main__":
     custom.DPT, custom.DATA, custom.WORK = (pathlib.Path(p).resolve() for p in sys.argv[1:4])
     custom.MODEL = MODEL
     torch.set_num_threads(1)
-    print(sections.cpu(), torch.__version__, transformers.__version__, peft.__version__)
-    {"steps": steps, "generation": generation, "memory": memory}[sys.argv[4]](*sys.argv[5:])
+    print(sections.cpu(), torch.__version__, transformers.__version__)
+    {"generation": generation, "memory": memory}[sys.argv[4]](*sys.argv[5:])

@@ -1,6 +1,6 @@
-"""Benchmarks training steps of dpt and Transformers on a real checkpoint, and updates BENCHMARKS.md.
+"""Benchmarks training steps of dpt and PyTorch on published checkpoints, and updates BENCHMARKS.md.
 
-    python peer.py --dpt ../../../bin/dpt --data SUPERGLUE [--model NAME] [--tasks wic,rte] [--lora] [--avx2]
+    python peer.py ../../../bin/dpt SUPERGLUE_DIR
 
 Run it on an idle machine. BENCHMARKS.md describes the method.
 """
@@ -8,8 +8,8 @@ Run it on an idle machine. BENCHMARKS.md describes the method.
 import argparse
 import ctypes
 import datetime
+import itertools
 import json
-import os
 import pathlib
 import statistics
 import subprocess
@@ -17,144 +17,118 @@ import sys
 import tempfile
 import time
 
+import peft
+import torch
+import transformers
+
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 import sections
-from parity import superglue
+from parity import reference
 
-BATCH, MAX_SOURCE = 16, 256
-PROMPT, BOTTLENECK = 100, 10
-LORA_RANK, LORA_TARGETS, LORA_MICRO_BATCH = 8, ["q", "v"], 8
-AVX2 = {
-    "GODEBUG": "cpu.avx512f=off",
-    "ATEN_CPU_CAPABILITY": "avx2",
-    "MKL_ENABLE_INSTRUCTIONS": "AVX2",
-    "ONEDNN_MAX_CPU_ISA": "AVX2",
-}
+T5, SMOLLM = "google-t5/t5-small", "HuggingFaceTB/SmolLM2-135M-Instruct"
+METHODS = {"dpt": "DPT", "lora": "LoRA", "ft": "Full fine-tuning"}
+TASKS = {"wic": "WiC", "rte": "RTE", "boolq": "BoolQ"}
+CASES = [(T5, "dpt", "wic"), (T5, "dpt", "rte"), (T5, "dpt", "boolq"), (T5, "lora", "rte"), (T5, "ft", "rte"),
+         (SMOLLM, "lora", "wic")]
+WARMUP = 1
+IGNORED = -100  # Transformers computes no loss for this label.
+
+
+def run_dpt(args, job):
+    """Returns the job's settings, and the seconds and the (source, target) tokens of each step."""
+    steps = WARMUP + args.steps
+    with tempfile.TemporaryDirectory() as out:
+        # The job is longer than the measurement, so that its last commit is not measured.
+        subprocess.run([args.dpt, "train", *job, f"--steps={steps + 1}", "--eval-every=-1", "--engine=cpu",
+                        f"--threads={args.threads}", "--quiet", f"--out={out}"], check=True, stdout=subprocess.DEVNULL)
+        settings = json.loads(pathlib.Path(out, "job.json").read_text())["settings"]
+        lines = pathlib.Path(out, "metrics.jsonl").read_text().splitlines()
+
+    plan = subprocess.check_output([args.dpt, "data", "batches", *job, f"--count={steps}"])
+    by_step = itertools.groupby(map(json.loads, plan.splitlines()), key=lambda example: example["step"])
+    batches = [[(example["source"], example["target"]) for example in batch] for _, batch in by_step]
+    return settings, [json.loads(line)["seconds"] for line in lines[:steps]], batches
+
+
+def causal_loss(model, pairs):
+    """Pads on the left, so that logits are needed only for the last positions."""
+    width = max(len(source) + len(target) for source, target in pairs)
+    kept = max(len(target) for _, target in pairs)
+
+    def padded(rows, length, value):
+        return torch.tensor([[value] * (length - len(row)) + row for row in rows])
+
+    tokens = [source + target for source, target in pairs]
+    mask = padded([[1] * len(row) for row in tokens], width, 0)
+    logits = model(input_ids=padded(tokens, width, 0), attention_mask=mask, logits_to_keep=kept + 1).logits
+    labels = padded([target for _, target in pairs], kept, IGNORED)
+    return torch.nn.functional.cross_entropy(logits[:, :-1].flatten(0, 1), labels.flatten())
+
+
+def run_pytorch(name, method, settings, batches):
+    """Returns the seconds of each step, with as many trainable parameters as dpt has."""
+    loader = transformers.AutoModelForSeq2SeqLM if name == T5 else transformers.AutoModelForCausalLM
+    model = loader.from_pretrained(name, dtype=torch.float32, use_cache=False).requires_grad_(method == "ft")
+    factors = []
+    if method == "lora":
+        model = peft.get_peft_model(model, peft.LoraConfig(r=8))
+    elif method == "dpt":
+        shapes = (model.config.d_model, settings["bottleneck"]), (settings["bottleneck"], settings["prompt_length"])
+        factors = [torch.randn(shape, requires_grad=True) for shape in shapes]
+    model.eval()
+    parameters = factors or [p for p in model.parameters() if p.requires_grad]
+    assert sum(p.numel() for p in parameters) == settings["trainable_parameters"]
+    optimizer = torch.optim.AdamW(parameters, lr=1e-4, fused=True)
+
+    seconds = []
+    for pairs in batches:
+        began = time.perf_counter()
+        prompt = reference.product(*factors) if factors else None
+        loss = reference.forward(model, prompt, pairs).loss if name == T5 else causal_loss(model, pairs)
+        loss.backward()
+        torch.nn.utils.clip_grad_norm_(parameters, 1)
+        optimizer.step()
+        optimizer.zero_grad(set_to_none=False)
+        seconds.append(time.perf_counter() - began)
+        assert loss.isfinite()
+    return seconds
+
+
+def configure_pytorch(threads):
+    """Keeps freed memory, as dpt does. Otherwise PyTorch would spend much of a step in page faults."""
+    m_trim_threshold, m_mmap_max = -1, -4
+    ctypes.CDLL(None).mallopt(m_trim_threshold, -1)
+    ctypes.CDLL(None).mallopt(m_mmap_max, 0)
+    torch.set_flush_denormal(True)  # Threads inherit this mode, so set it before any start.
+    torch.set_num_threads(threads)
+    torch.manual_seed(1)
+    torch.ones(1 << 30)  # This touches 4 GiB before any measurement.
+
+
+def measure(args, name, method, task):
+    job = [f"--model={name}", f"--method={method}", f"--data={args.superglue}", f"--task={task}"]
+    settings, our_seconds, batches = run_dpt(args, job)
+    ours = statistics.mean(our_seconds[WARMUP:])
+    theirs = statistics.mean(run_pytorch(name, method, settings, batches)[WARMUP:])
+    row = [name.split("/")[1], METHODS[method], TASKS[task], f"{ours:.2f}", f"{theirs:.2f}", f"{theirs / ours:.2f}×"]
+    print(row, flush=True)
+    return row
 
 
 def main():
-    p = argparse.ArgumentParser(description=__doc__.split("\n\n")[0])
-    p.add_argument("--dpt", required=True, help="path of the dpt binary")
-    p.add_argument("--data", required=True, help="directory with one subdirectory per task")
-    p.add_argument("--model", default="google-t5/t5-small")
-    p.add_argument("--tasks", default="boolq,cb,copa,multirc,rte,wic,wsc", type=lambda s: s.split(","))
-    p.add_argument("--steps", type=int, default=5, help="measured steps per task")
-    p.add_argument("--warmup-length", type=int, default=MAX_SOURCE, help="source length of PyTorch's warmup step")
-    p.add_argument("--threads", type=int, default=2)
-    p.add_argument("--lora", action="store_true", help="train LoRA and compare with PEFT")
-    p.add_argument("--avx2", action="store_true", help="restrict both programs to AVX2")
-    p.add_argument("--out", default=str(sections.FILE))
-    args = p.parse_args()
-    if args.avx2:
-        os.environ.update(AVX2)
-    peer = Peer(args)
-    peer.step([(args.warmup_length, 8)] * BATCH)
-    batches, ours = run_jobs(args)
-    theirs = [peer.step(batch) for batch in batches]
-    title = f"{args.model}, {'LoRA' if args.lora else 'DPT'}, {peer.isa}"
-    text = report(args, title, peer.versions, ours, theirs)
-    sections.write(title, text, args.out)
-    print(text)
+    parser = argparse.ArgumentParser(description=__doc__.split("\n\n")[0])
+    parser.add_argument("dpt", help="run this dpt program")
+    parser.add_argument("superglue", help="read SuperGLUE from this directory")
+    parser.add_argument("--steps", type=int, default=8, help="measure this many steps per case")
+    parser.add_argument("--threads", type=int, default=2, help="give each system this many threads")
+    args = parser.parse_args()
 
-
-def dpt(args, *command):
-    command = [args.dpt, *command, "--model", args.model, "--data", args.data, "--template", "dpt",
-               "--engine", "cpu", "--threads", args.threads]
-    return subprocess.run(list(map(str, command)), check=True, stdout=subprocess.PIPE).stdout
-
-
-def run_jobs(args):
-    """Returns the (source, target) lengths and the duration of each step, ordered by task.
-
-    Each task is a job, whose first two steps are a warmup.
-    """
-    import transformers
-
-    tokenizer = transformers.AutoTokenizer.from_pretrained(args.model)
-    if args.lora:
-        method = ["--method", "lora", "--lora-r", LORA_RANK, "--target-modules", ",".join(LORA_TARGETS),
-                  "--micro-batch", LORA_MICRO_BATCH]
-    else:
-        method = ["--method", "dpt", "--prompt-layers", "input", "--prompt-length", PROMPT,
-                  "--bottleneck", BOTTLENECK, "--micro-batch", 2]
-    batches, seconds = [], []
-    for task in args.tasks:
-        with tempfile.TemporaryDirectory() as out:
-            dpt(args, "train", "--task", task, *method, "--head", "lm", "--batch-size", BATCH,
-                "--max-source-length", MAX_SOURCE, "--steps", args.steps + 2, "--eval-every", -1, "--log-examples",
-                "--quiet", "--out", out)
-            lines = pathlib.Path(out, "metrics.jsonl").read_text().splitlines()
-        examples = superglue.by_id(args.data, task)
-        for step in [line for line in map(json.loads, lines) if "examples" in line][2:]:
-            texts = [(examples[i].source, examples[i].target) for i in step["examples"]]
-            batches.append([[min(MAX_SOURCE, len(tokenizer(t).input_ids)) for t in pair] for pair in texts])
-            seconds.append(step["seconds"])
-    return batches, seconds
-
-
-class Peer:
-    """Trains with Transformers. PyTorch is imported late because it reads the environment."""
-
-    def __init__(self, args):
-        import torch
-        import transformers
-
-        # Keep freed memory, as dpt does. Otherwise PyTorch would spend much of a step in page faults.
-        m_trim_threshold, m_mmap_max = -1, -4
-        ctypes.CDLL(None).mallopt(m_trim_threshold, -1)
-        ctypes.CDLL(None).mallopt(m_mmap_max, 0)
-        torch.set_flush_denormal(True)  # Threads inherit this mode, so set it before any start.
-        torch.set_num_threads(args.threads)
-        torch.manual_seed(1)
-        self.isa = torch.backends.cpu.get_cpu_capability()
-        self.versions = f"PyTorch {torch.__version__}, Transformers {transformers.__version__}"
-        model = transformers.T5ForConditionalGeneration.from_pretrained(args.model, dtype=torch.float32)
-        model.requires_grad_(False).config.use_cache = False
-        self.versions += f" ({model.config._attn_implementation} attention)"
-        self.factors = self.optimizer = None
-        if args.lora:
-            import peft
-
-            self.versions += f", PEFT {peft.__version__}"
-            model = peft.get_peft_model(model, peft.LoraConfig(r=LORA_RANK, target_modules=LORA_TARGETS))
-            self.optimizer = torch.optim.AdamW([p for p in model.parameters() if p.requires_grad])
-        else:
-            shapes = (model.config.d_model, BOTTLENECK), (BOTTLENECK, PROMPT)
-            self.factors = [torch.randn(shape, requires_grad=True) for shape in shapes]
-        self.model = model.eval()
-
-    def step(self, lengths):
-        """Returns the duration of a step on random tokens with the given lengths."""
-        from parity import reference
-        import torch
-
-        pairs = [[torch.randint(2, 32000, (n,)).tolist() for n in pair] for pair in lengths]
-        began = time.perf_counter()
-        prompt = reference.product(*self.factors) if self.factors else None
-        loss = reference.forward(self.model, prompt, pairs).loss
-        loss.backward()
-        if self.optimizer:
-            self.optimizer.step()
-            self.optimizer.zero_grad()
-        assert loss.isfinite()
-        return time.perf_counter() - began
-
-
-def report(args, title, versions, ours, theirs):
-    lines = [
-        f"### {title}", "",
-        f"{datetime.date.today()}, {sections.cpu()}, {args.threads} threads, `--steps {args.steps}`.",
-        f"{versions}.", "",
-        "| Task | dpt, examples/s | PyTorch, examples/s | Speedup |", "|---|---|---|---|",
-    ]
-    speedups = []
-    for i, task in enumerate(args.tasks):
-        a, b = (BATCH / statistics.mean(times[i * args.steps:][:args.steps]) for times in (ours, theirs))
-        speedups.append(a / b)
-        lines.append(f"| {task} | {a:.1f} | {b:.1f} | {a / b:.2f}x |")
-    if len(speedups) > 1:
-        lines.append(f"| Geometric mean | | | {statistics.geometric_mean(speedups):.2f}x |")
-    return "\n".join(lines)
+    configure_pytorch(args.threads)
+    rows = [measure(args, *case) for case in CASES]
+    sections.write_table("steps", ["Model", "Method", "Task", "dpt, s", "PyTorch, s", "Speedup"], rows)
+    sections.write("steps-setup", f"{datetime.date.today()}, {sections.cpu()}, {args.threads} threads, "
+                   f"means of {args.steps} steps.\nPyTorch {torch.__version__}, Transformers "
+                   f"{transformers.__version__}, PEFT {peft.__version__}.")
 
 
 if __name__ == "__main__":

@@ -18,11 +18,11 @@ SYSTEMS = {
     "auto": ("dpt", {"color": "#0072b2", "marker": "o"}),
     "ddp": ("PyTorch DDP, Gloo", {"color": "#d55e00", "marker": "^"}),
 }
-METHODS = {"dpt": "DPT", "pt": "Prompt tuning", "lora": "LoRA", "ft": "Full fine-tuning"}
+METHODS = {"dpt": "DPT", "per-layer": "Per-layer DPT", "lora": "LoRA"}
 NETWORKS = {"lan": "LAN", "lan-dilated": "LAN, dilated", "wan": "WAN", "wan-loss": "WAN, 1% loss",
             "wan-nat": "WAN, all behind NAT"}
 EXTRA_WORKERS = {"slow": "Ten times slower", "narrow": "1 Mbit/s", "far": "300 ms away"}
-WARMUP = 20  # These steps of a scaling run are not measured.
+MEASURED = slice(-16, None)  # These steps of a scaling run are measured.
 
 Cell = collections.namedtuple("Cell", "method network workers system extra", defaults=[""])
 
@@ -50,7 +50,7 @@ class Scaling:
             self.runs[Cell(*(run[field] for field in Cell._fields))].append(run)
 
     def times(self, cell):
-        return [statistics.mean(run["steps_ms"][WARMUP:]) for run in self.runs[cell]]
+        return [statistics.mean(run["steps_ms"][MEASURED]) for run in self.runs[cell]]
 
     def step_ms(self, cell):
         return statistics.median(self.times(cell))
@@ -61,7 +61,7 @@ class Scaling:
         return self.step_ms(Cell(cell.method, "lan", 1, system)) / self.step_ms(cell)
 
     def used_workers(self, cell):
-        counts = [count for run in self.runs[cell] for count in run["used_workers"][WARMUP:]]
+        counts = [count for run in self.runs[cell] for count in run["used_workers"][MEASURED]]
         return f"{min(counts)} to {max(counts)}" if min(counts) < max(counts) else min(counts)
 
     def format_time(self, cell):
@@ -113,7 +113,7 @@ def plot_scaling(scaling):
     save(figure, "scaling")
 
 
-def write_calibration(scaling):
+def write_calibration():
     rows = []
     for fit in read("calibration"):
         errors = [abs((fit["pass_ms"] + tokens * fit["token_ms"]) / ms - 1) for tokens, ms in fit["passes"]]
@@ -123,35 +123,21 @@ def write_calibration(scaling):
 
     rows = []
     for real in read("real"):
-        steps = slice(1, len(real["steps_ms"]))  # The first step allocates memory.
-        runs = scaling.runs[Cell(real["method"], "lan", real["workers"], "auto")]
-        delayed = statistics.median(statistics.mean(run["steps_ms"][steps]) for run in runs)
-        measured = statistics.mean(real["steps_ms"][steps])
+        delayed = statistics.mean(real["delayed_ms"][1:])  # The first step allocates memory.
+        measured = statistics.mean(real["steps_ms"][1:])
         rows.append([METHODS[real["method"]], real["workers"], f"{measured:,.0f}", f"{delayed:,.0f}",
                      f"{measured / delayed - 1:+.0%}"])
     sections.write_table("real", ["Method", "Workers", "Real T5-Base, ms", "Delay, ms", "Difference"], rows)
 
 
-def format_bytes(count):
-    return f"{count / 1e6:,.1f} MB" if count >= 1e6 else f"{count / 1e3:.0f} KB"
-
-
-def write_traffic():
-    header = ["T5-Small", "Parameters", "Sent per step", "Time at 10 Mbit/s", "Trainer state"]
-    sections.write_table("traffic", header, [
-        [METHODS[run["method"]], f"{run['parameters']:,}", format_bytes(run["sent_bytes"]),
-         f"{8 * run['sent_bytes'] / 10e6:.2f} s", format_bytes(12 * run["parameters"])]
-        for run in read("traffic")])
-
-
 def write_projection():
     """Adds the measured costs of the host to the simulated steps, without any overlap."""
-    runs = {(run["method"], run["version"]): run for run in read("gpu_host")}
-    sections.write_table("host", ["Method", "Version", "Micro-batch", "Download, MB", "Worker's CPU, ms"], [
-        [METHODS.get(method, "Per-layer DPT"), version, run["micro_batch"], f"{run['download_mb']:.0f}",
-         f"{run['worker_ms']:.0f}"] for (method, version), run in sorted(runs.items())])
+    runs = {run["method"]: run for run in read("gpu_host")}
+    sections.write_table("host", ["Method", "Micro-batch", "Download, MB", "Worker's CPU, ms"], [
+        [METHODS[method], run["micro_batch"], f"{run['download_mb']:.0f}", f"{run['worker_ms']:.0f}"]
+        for method, run in runs.items()])
 
-    host = [run for run in runs.values() if "evaluation_cpu" in run][-1]
+    host = runs["dpt"]
     split_s = host["evaluation_cpu"] + 8e-6 * host["evaluation_launches"] + host["evaluation_flops"] / 60e12
     splits = 1 + 11 * 500 / 10_000  # The baseline and ten evaluations use a sample.
     fixed_s = host["coordinator_start_s"] + host["worker_start_s"] + splits * split_s
@@ -197,7 +183,6 @@ if __name__ == "__main__":
     results = Scaling()
     write_scaling_tables(results)
     plot_scaling(results)
-    write_calibration(results)
-    write_traffic()
+    write_calibration()
     write_projection()
     preemption()

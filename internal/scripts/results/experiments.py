@@ -119,7 +119,7 @@ class Runner:
         import cluster
 
         cluster.BIN = self.options.dpt.parent
-        _, _, sent = cluster.run_real_workers([f"--data={self.prepare(data)}", *flags.split()], 2, 8)
+        _, _, sent = cluster.run_real_workers([f"--data={self.prepare(data)}", *flags.split()], 2, 40)
         return {"data": data, "flags": flags, **sent}
 
     def train(self, data, flags):
