@@ -171,8 +171,9 @@ def main(args, work):
         build(checkout.resolve(), programs)
         version = (checkout / "CHANGELOG.md").read_text().split("\n## ")[1].split()[0]
         for method in args.methods.split(","):
-            projected = i == 0 and method == "dpt"  # A worker's steps do not depend on the size of the data.
-            job = [f"--model={work}/model", f"--data={work / ('full' if projected else 'small')}", "--task=record"]
+            size = "full" if method == "dpt" else "small"  # A worker's steps do not depend on the size of the data.
+            job = [f"--model={work}/model", f"--data={work / size}", "--task=record"]
+            projected = i == 0 and method == "dpt"
             result = train(programs, job, method) | (evaluate(programs, job) if projected else {})
             line = json.dumps({"version": version, "method": method} | {k: round(v, 1) for k, v in result.items()})
             print(line, flush=True)
