@@ -8,7 +8,6 @@ poem-sentiment/, disfl-qa/ and superglue/. WORK receives the runs. Each experime
 EXPERIMENT.json in docs/results/custom. The baselines need torch, transformers, peft and scikit-learn.
 """
 
-import collections
 import csv
 import functools
 import json
@@ -17,7 +16,6 @@ import pathlib
 import random
 import re
 import shutil
-import string
 import subprocess
 import sys
 import time
@@ -36,8 +34,6 @@ RUNS = {
     "banking77-head": ("banking77", "--method head"),
     "poem-dpt": ("poem", "--bottleneck 10 --steps 280"),
     "poem-lora": ("poem", "--method lora --steps 280"),
-    "disfl-dpt": ("disfl", f"{INPUT} --steps 300"),
-    "disfl-lora": ("disfl", "--method lora --steps 60 --eval-every -1 --micro-batch 16"),
     **{f"heads-{data}-{size}-{head}": (data, f"--head {head} {flags.format(epochs=epochs)} {INPUT}")
        for data, size, flags in [("poem", "few", "--shots 32 --epochs {epochs}"),
                                  ("poem", "few-longer", "--shots 32 --steps 60 --eval-every 60"),
@@ -126,15 +122,6 @@ def class_scores(predictions, rows):
     return {"accuracy": 100 * accuracy_score(answers, predictions), "f1_macro": 100 * f1}
 
 
-def text_scores(predictions, rows):
-    """Returns SQuAD's exact match and token F1."""
-    def words(text):
-        return re.sub(r"\b(a|an|the)\b", " ", text.lower().translate(str.maketrans("", "", string.punctuation))).split()
-    pairs = [(words(p), words(y)) for p, (_, y) in zip(predictions, rows, strict=True)]
-    f1 = sum(2 * (collections.Counter(p) & collections.Counter(y)).total() / (len(p) + len(y)) for p, y in pairs)
-    return {"em": 100 * sum(p == y for p, y in pairs) / len(pairs), "f1": 100 * f1 / len(pairs)}
-
-
 def score(rows, *flags):
     """Returns the output of dpt score: one object per row, then the total."""
     pairs = "".join(json.dumps({"source": x, "target": y}) + "\n" for x, y in rows)
@@ -161,8 +148,7 @@ def baselines():
     losses = iter(s["loss"] * s["tokens"] for s in scores)
     ranked = [min((next(losses), y) for y in labels)[1] for _ in splits["test"]]
     result["poem-untuned"] = {"instruction": instruction, "test": class_scores(ranked, splits["test"])}
-    splits = read("disfl")
-    return result | {"disfl-copy": {s: text_scores([x for x, _ in splits[s]], splits[s]) for s in ("val", "test")}}
+    return result
 
 
 def gradient_error(adapter, rows, loss, tensors):
@@ -251,40 +237,9 @@ def round_trip():
     return gradient_error(theirs, rows, seq2seq_loss(model, tokenizer, rows), tensors)
 
 
-def disfl_peft():
-    """Trains PEFT's LoRA with the settings and batches of disfl-lora."""
-    import peft
-    import torch
-    torch.manual_seed(42)
-    splits, ours, theirs = read("disfl"), WORK / "runs/disfl-lora", WORK / "runs/disfl-peft"
-    base, tokenizer = load_base()
-    model = peft.get_peft_model(base, peft.LoraConfig(task_type="SEQ_2_SEQ_LM", r=8, target_modules=["q", "v"]))
-    params = [p for p in model.parameters() if p.requires_grad]
-    optimizer = torch.optim.AdamW(params, weight_decay=1e-5)
-    plan = subprocess.check_output([DPT, "data", "batches", "--task", prepare("disfl"), "--count", "60"])
-    examples = [json.loads(line) for line in plan.splitlines()]
-    start = time.process_time()
-    for step in lines(ours / "metrics.jsonl"):
-        optimizer.zero_grad()
-        rows = [splits["train"][int(e["id"].rpartition(":")[2]) - 1]
-                for e in examples if e["step"] == step["step"]]
-        seq2seq_loss(model, tokenizer, rows).backward()
-        torch.nn.utils.clip_grad_norm_(params, 1)
-        optimizer.param_groups[0]["lr"] = step["lr"]
-        optimizer.step()
-    result = {"cpu_seconds": round(time.process_time() - start, 1)}
-    print(result, flush=True)
-    model.save_pretrained(theirs)
-    for name, adapter in (("peft", theirs), ("ours", ours / "adapter")):
-        scores = json.loads(dpt("eval", "--adapter", adapter, "--task", prepare("disfl"), "--split", "val")[0])
-        result[name] = {k: scores[k] for k in ("em", "f1", "loss")}
-    return result
-
-
 TABLES = {
     "banking77": ["val accuracy", "test accuracy"],
     "poem": ["val f1_macro", "test f1_macro", "test accuracy"],
-    "disfl": ["val em", "val f1", "test em", "test f1"],
     "heads": ["val accuracy", "val f1_macro"],
 }
 
@@ -293,10 +248,6 @@ def table_rows():
     """Merges the result files into one entry per system, with its scores by split."""
     files = {p.stem: json.loads(p.read_text()) for p in sorted(RESULTS.glob("*.json"))}
     rows = {name: {"steps": "not run"} for name in RUNS} | files | files["baselines"]
-    rows["disfl-untuned"] = {"val": files["disfl-dpt"]["untuned"]}
-    if peft := rows.get("disfl-peft"):
-        peft.update(val=peft["peft"], steps=rows["disfl-lora"]["steps"])
-        rows["disfl-lora"]["val"] = peft["ours"]
     for name, r in rows.items():
         if r.get("validation"):  # The best step has the highest mean of the metrics.
             r["val"] = max(r["validation"], key=lambda e: sum(e.values()) - e["step"])
@@ -322,10 +273,8 @@ def tables():
 
 
 OTHERS = {
-    **{f"test-{name}": functools.partial(test, name)
-       for name in ("banking77-head", "poem-dpt", "poem-lora", "disfl-dpt")},
-    "test-disfl-untuned": lambda: test_scores("disfl"),
-    "baselines": baselines, "parity": parity, "disfl-peft": disfl_peft, "tables": tables,
+    **{f"test-{name}": functools.partial(test, name) for name in ("banking77-head", "poem-dpt", "poem-lora")},
+    "baselines": baselines, "parity": parity, "tables": tables,
 }
 
 if __name__ == "__main__":

@@ -255,7 +255,7 @@ def superglue(run, size, tasks):
 
 
 def small(run):
-    """Runs T5-Small on SuperGLUE. BoolQ and MultiRC get the steps of the table of version 0.3."""
+    """Runs T5-Small on SuperGLUE. BoolQ and MultiRC get the steps of docs/results/superglue."""
     return superglue(run, "small", ["wsc", "copa", "cb", "rte", "wic", "boolq --steps 949", "multirc --steps 420"])
 
 

@@ -10,7 +10,7 @@ from results import experiments
 import sections
 
 RUNS = {(run["data"], run["flags"]): run for run in experiments.read_lines(experiments.RESULTS)}
-TITLES = {"trec": "TREC", "wic_holdout": "WiC", "adamw": "AdamW", "muon": "Muon"}
+TITLES = {"trec": "TREC", "banking77_holdout": "Banking77", "wic_holdout": "WiC", "adamw": "AdamW", "muon": "Muon"}
 
 
 def lookup(data, flags, **_):
@@ -58,6 +58,15 @@ def methods():
         for name, rate, sent, scores in compared()]
 
 
+def rounding():
+    def cell(run):
+        return f"{score(run['evaluations'][-1]['metrics'])}, {experiments.holdout_loss(run):.3f}"
+
+    return ["Holdout", "Seed", "Exact", "Rounded"], [
+        [TITLES[data], seed, *map(cell, runs)]
+        for (data, seed), runs in experiments.rounding(lookup).items() if all(runs)]
+
+
 def results():
     def row(run):
         best = next(e for e in run["evaluations"] if e["step"] == run["adapter_step"])
@@ -87,7 +96,7 @@ def plot():
 
 
 if __name__ == "__main__":
-    for table in shapes, rates, methods, results:
+    for table in shapes, rates, methods, rounding, results:
         header, rows = table()
         if rows:
             sections.write_result("defaults-" + table.__name__, header, rows)

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Run a sweep on SuperGLUE with the standard recipe, and store its results and report as NAME in
-# docs/results/sweeps.
+# docs/results/few-shot.
 #
 #     SUPERGLUE=DIR run_sweep.sh NAME SWEEP_FLAGS...
 #
 # DPT overrides the program and RUNS the output directory. Run results/superglue.py afterward.
 set -euo pipefail
-dpt=${DPT:-bin/dpt} out=${RUNS:-runs}/$1 results=$(dirname "${BASH_SOURCE[0]}")/../../../docs/results/sweeps/$1
+dpt=${DPT:-bin/dpt} out=${RUNS:-runs}/$1 results=$(dirname "${BASH_SOURCE[0]}")/../../../docs/results/few-shot/$1
 shift
 "$dpt" sweep --recipe standard --data "$SUPERGLUE" --threads 1 --out "$out" "$@"
 "$dpt" report "$out"

@@ -1,4 +1,4 @@
-"""Generates the SuperGLUE tables and figures of docs/results and README.md from result files.
+"""Generates the SuperGLUE tables and figures of docs/results from result files.
 
     superglue.py                           Update the tables and the figures. Needs matplotlib.
     superglue.py collect RUN OUT FLAGS...  Summarize a run directory. run_superglue.sh calls this.
@@ -16,7 +16,7 @@ import sections
 
 ROOT = Path(__file__).resolve().parents[3]
 RESULTS = ROOT / "docs/results/superglue"
-SWEEPS = ROOT / "docs/results/sweeps"
+SWEEPS = ROOT / "docs/results/few-shot"
 
 TASKS = dict(wsc="WSC", wic="WiC", boolq="BoolQ", cb="CB", copa="COPA", multirc="MultiRC", rte="RTE")
 # These are the T5-Small rows of Table 1 in Xiao et al. (2023), and T5-Base's scores on CB.
@@ -116,26 +116,26 @@ def scores():
         row("Ours: `paper`, prompt tuning, final", ours("paper-pt", final)),
         row("Ours: `paper`, DPT, best", ours("paper", best)),
         row("Ours: `paper`, DPT, final", ours("paper", final)),
-        row("Ours: `fast`, best", ours("fast", best)),
-        row("Ours: `fast`, final", ours("fast", final)),
-        ["Steps of `fast`, % of the paper's", *(f"{v:.2g}" for v in ours("fast", share)), ""],
+        row("Ours: 10 vectors, best", ours("fast", best)),
+        row("Ours: 10 vectors, final", ours("fast", final)),
+        ["Steps, % of the paper's", *(f"{v:.2g}" for v in ours("fast", share)), ""],
         row("CPU minutes of `paper`, DPT", ours("paper", minutes)),
-        row("CPU minutes of `fast`", ours("fast", minutes)),
+        row("CPU minutes, 10 vectors", ours("fast", minutes)),
         seeds("Seeds of `paper`, DPT", "paper"),
-        seeds("Seeds of `fast`", "fast"),
+        seeds("Seeds, 10 vectors", "fast"),
     ]
 
 
 def summary():
-    """Selects the rows of the score table that the README shows."""
+    """Selects the rows of the score table that the overview shows."""
     header, rows = scores()
-    shown = ("Majority class", "Untuned model", "Paper: DPT", "Ours: `fast`, best", "Ours: `fast`, final",
-             "Steps of `fast`, % of the paper's", "CPU minutes of `fast`")
+    shown = ("Majority class", "Untuned model", "Paper: DPT", "Ours: 10 vectors, best",
+             "Ours: 10 vectors, final", "Steps, % of the paper's", "CPU minutes, 10 vectors")
     return header, [row for row in rows if row[0] in shown]
 
 
 def base():
-    header = ["T5-Base", "Majority", "Untuned", "Paper: prompt tuning", "Paper: DPT", "`fast`, best", "`fast`, final"]
+    header = ["T5-Base", "Majority", "Untuned", "Paper: prompt tuning", "Paper: DPT", "Ours, best", "Ours, final"]
     ours = [average("base", "cb", value) for value in (majority, untuned, best, final)]
     return header, [["CB", *cells([*ours[:2], *PAPER_BASE.values(), *ours[2:]])]]
 
@@ -155,11 +155,11 @@ def wsc():
 
 
 def command(run):
-    """Returns the flags that repeat a run, with the recipe fast of version 0.3 spelled out."""
+    """Returns the flags that repeat a run, with the settings of its stored recipe name spelled out."""
     flags = run["flags"]
     if "--recipe fast" in flags and "--steps" not in flags:
         flags += f" --steps {run['steps']}"
-    return flags.replace("--recipe fast", "$FAST")
+    return flags.replace("--recipe fast", "$SHORT")
 
 
 def runs():
@@ -178,45 +178,15 @@ def held_out():
     return ["Flags", "Held-out accuracy", "Held-out loss", "CPU minutes"], list(map(row, load("search/*")))
 
 
-METHODS = dict(dpt="DPT, rank 2", pt="Prompt tuning", respt="Residual prompt tuning", ft="Full fine-tuning")
+METHODS = dict(dpt="DPT, rank 2", pt="Prompt tuning")
 
 
 def sweep_runs():
     return [json.loads(line) for path in sorted(SWEEPS.glob("*/results.jsonl")) for line in path.open()]
 
 
-def swept(method, task):
-    """Returns the runs of run_sweep.sh on a whole training set, by learning rate."""
-    return {r["lr"]: r for r in sweep_runs() if (r["method"], r["task"]) == (method, task) and "shots" not in r}
-
-
 def final_loss(run):
     return run["evaluations"][-1]["loss"]
-
-
-def tuned(method):
-    """Returns the best run on RTE. Of losses that are equal as printed, the higher rate wins."""
-    return min(swept(method, "rte").values(), key=lambda r: (round(final_loss(r), 4), -r["lr"]))
-
-
-def rates():
-    def row(method):
-        return ", ".join(f"{lr:g}: " + ("**{:.4f}**" if r == tuned(method) else "{:.4f}").format(final_loss(r))
-                         for lr, r in sorted(swept(method, "rte").items()))
-
-    return ["Method", "RTE's validation loss by learning rate"], [
-        [name, row(method)] for method, name in METHODS.items() if swept(method, "rte")]
-
-
-def methods():
-    def cell(method, task):
-        r = swept(method, task).get(tuned(method)["lr"])
-        return f"{first(r['metrics']):.1f}, {final_loss(r):.3f}" if r else "not run"
-
-    tasks = ("cb", "rte", "wic")
-    return ["Method", "Parameters", "Rate", *(TASKS[task] for task in tasks)], [
-        [name, f"{tuned(method)['trainable_parameters']:,}", f"{tuned(method)['lr']:g}",
-         *(cell(method, task) for task in tasks)] for method, name in METHODS.items() if swept(method, "rte")]
 
 
 def selection():
@@ -275,8 +245,8 @@ def plot():
     panels = [
         (f"{title}, {name}", results, paper[task], load(f"dropout/{system}-{task}-*"))
         for system, name, paper in (
-            ("fast", "fast recipe", dict(zip(TASKS, PAPER["dpt"]))),
-            ("base", "fast recipe, T5-Base", {"cb": PAPER_BASE["dpt"]}),
+            ("fast", "10 vectors", dict(zip(TASKS, PAPER["dpt"]))),
+            ("base", "10 vectors, T5-Base", {"cb": PAPER_BASE["dpt"]}),
             ("paper", "paper recipe", dict(zip(TASKS, PAPER["dpt"]))),
             ("shots", "paper recipe, 32 examples", dict(zip(TASKS, PAPER["dpt"]))),
             ("paper-pt", "paper recipe, prompt tuning", dict(zip(TASKS, PAPER["pt"]))),
@@ -311,7 +281,7 @@ def plot():
 
 
 def render():
-    for table in (scores, selection, methods, rates, few_shot, few_shot_search, wsc, base, runs, held_out):
+    for table in (scores, selection, few_shot, few_shot_search, wsc, base, runs, held_out):
         sections.write_result(table.__name__, *table())
     sections.write_result("superglue", *summary())
     plot()
