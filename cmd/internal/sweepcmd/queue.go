@@ -77,6 +77,16 @@ func (f *sweepFlags) startLocalQueue(
 	}, nil
 }
 
+// warnOfUnusedCredentials names the flags that a local queue replaces with its own credentials.
+// They are not an error, because the environment may set them for other commands.
+func warnOfUnusedCredentials(cmd *cli.Command, logger *slog.Logger) {
+	for _, name := range []string{"token", "token-file", "secret", "secret-file", "tls-cert", "tls-key", "tls-ca"} {
+		if cmd.Changed(name) {
+			logger.Warn("a local sweep does not use this flag; pass --coord to run on a cluster", "flag", "--"+name)
+		}
+	}
+}
+
 // queue adapts a coordinator client to sweep.Jobs.
 type queue struct{ client *client.Client }
 

@@ -208,6 +208,7 @@ func (f *sweepFlags) run(ctx context.Context, cmd *cli.Command, grid sweep.Grid,
 
 	remote := len(f.Addrs) > 0
 	if !remote {
+		warnOfUnusedCredentials(cmd, logger)
 		stop, err := f.startLocalQueue(ctx, cancel, logger, std.Err)
 		if err != nil {
 			return err

@@ -202,3 +202,14 @@ func TestOnlyThePapersPresetsTrainLargeTasksFor100Epochs(t *testing.T) {
 		assert.Equal(t, want, s.Recipe, preset)
 	}
 }
+
+func TestLocalSweepNamesUnusedCredentials(t *testing.T) {
+	cmd := Sweep()
+	require.NoError(t, cmd.Parse([]string{"--out", "grid", "--token-file", "token"}))
+	var log strings.Builder
+
+	warnOfUnusedCredentials(cmd, slog.New(slog.NewTextHandler(&log, nil)))
+
+	assert.Contains(t, log.String(), "flag=--token-file")
+	assert.Equal(t, 1, strings.Count(log.String(), "\n"))
+}
