@@ -67,12 +67,12 @@ class Scaling:
     def format_time(self, cell):
         times = self.times(cell)
         if len(times) == 1:
-            return f"{times[0]:,.0f}, one run"
+            return f"{times[0]:,.0f}"
         summary = f"{statistics.median(times):,.0f} ± {(max(times) - min(times)) / 2:.0f}"
         return f"{summary}, two runs" if len(times) == 2 else summary
 
     def format(self, cell):
-        return f"{self.format_time(cell)} ({self.speedup(cell):.1f}×)" if cell in self.runs else "not run"
+        return f"{self.format_time(cell)} ({self.speedup(cell):.1f}×)" if cell in self.runs else ""
 
     def cells(self, **fields):
         found = [cell for cell in self.runs if all(getattr(cell, name) == value for name, value in fields.items())]

@@ -174,7 +174,7 @@ def input_dpt(length, rank, optimizer="adamw"):
 
 SHORT_TASKS = {
     "trec": f"{COLUMNS} --max-target-length 8",
-    "banking77_holdout": f"{COLUMNS} --max-target-length 16 --eval-untuned=false",
+    "banking77_holdout": f"{COLUMNS} --max-target-length 16",
     "wic_holdout": "--task wic",
 }
 
