@@ -125,6 +125,7 @@ test: ## Run the unit and integration tests of every package, offline.
 .PHONY: test-data
 test-data: ## Download the public data sets of the tests to bin/test-data.
 	.ci/download-data bin/test-data <.ci/data.txt
+	sh docs/examples/trec.sh bin/test-data/trec
 
 # A suite fails if a prerequisite is missing. Name it in SKIP to leave it out.
 SUITES := test demo lint extended race sim-test cross-test darwin-vet gpu-test manifests browser-test k8s-test
@@ -208,7 +209,7 @@ gpu-test: cuda $(cuda_headers:=/include) ## Test the CUDA engine on an emulated 
 manifests: ## Validate the manifests against the Kubernetes API types and the programs' flags.
 	cd deploy/test && $(gotest) -count=1 .
 
-# SCREENS=DIR writes the documentation's screenshots instead. COST=N measures the dashboard's overhead.
+# SCREENS=DIR writes screenshots of both themes instead. COST=N measures the dashboard's overhead.
 .PHONY: browser-test
 browser-test: build ## Test the web pages in Chromium, which must be on PATH (SCREENS, COST).
 	cd cmd/internal/dashboard/browser && $(gotest) -count=1 -bin '$(CURDIR)/bin' \
@@ -233,9 +234,10 @@ bin/python/installed: internal/scripts/parity/requirements-cards.txt
 
 # CARDS_FLAGS='--published FILE.csv' selects published checkpoints instead of tiny ones.
 .PHONY: python-test
-python-test: build bin/python/installed ## Test the wheel, and the model cards in two versions of Transformers.
+python-test: build bin/python/installed ## Test the wheel, the model cards and the tutorial (DPT_TEST_DATA).
 	deploy/release/test-wheel $(python_env)/bin/python bin/dpt
 	$(python_env)/bin/python internal/scripts/parity/check_cards.py bin/dpt --also bin/python/oldest $(CARDS_FLAGS)
+	DPT_TEST_PYTHON='$(CURDIR)/$(python_env)/bin/python' $(gotest) -count=1 -run '^TestTutorial$$' ./internal/e2e/process
 
 # Manual checks
 
