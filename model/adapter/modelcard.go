@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"strings"
 	"text/template"
+
+	"github.com/dptune/dpt/dataset"
 )
 
 // adapterCard is the file name of the model card.
@@ -121,6 +123,15 @@ func writeUsage(b *strings.Builder, file File, model Base, hasTokenizer bool) {
 		}
 	}
 
+	preprocessed := file.preprocessesRows()
+	if preprocessed {
+		usage += "This task preprocesses its rows, so pass the text that `dpt data preview` shows"
+		if file.LoadsInPEFT() {
+			usage += " as `source`"
+		}
+		usage += ".\n"
+	}
+
 	class := "AutoModelForSeq2SeqLM"
 	if file.Head != nil {
 		class = "AutoModelForSequenceClassification"
@@ -128,10 +139,18 @@ func writeUsage(b *strings.Builder, file File, model Base, hasTokenizer bool) {
 
 	b.WriteString("```python\n")
 	code := template.Must(template.ParseFS(snippets, snippet))
-	if err := code.Execute(b, map[string]any{"Class": class, "HasTokenizer": hasTokenizer}); err != nil {
+	values := map[string]any{"Class": class, "HasTokenizer": hasTokenizer, "Preprocessed": preprocessed}
+	if err := code.Execute(b, values); err != nil {
 		panic(err) // The template is embedded, and writing to b cannot fail.
 	}
 	b.WriteString("```\n\n" + usage)
+}
+
+// preprocessesRows reports whether the template of the adapter's first task cannot format a row by
+// itself, as in WSC, which marks two spans. The card's code formats conversations.
+func (file File) preprocessesRows() bool {
+	tasks, _, _ := dataset.DescribedTasks(file.Metadata) // Inference reports an invalid task.
+	return len(tasks) > 0 && tasks[0].Preprocesses() && !tasks[0].Conversational()
 }
 
 // cell escapes text for a Markdown table.

@@ -39,7 +39,7 @@ LABELS = 'labels = ["no", "ok", "so so"]\n'
 TASKS = {
     "text": 'source = "q: {text} {{a}}"\nanswer = "other"',
     "sentinels": 'source = "{text}"\nanswer = "spans"',
-    "rank": LABELS + 'source = "{text} or {other}?"\nanswer = "label"',
+    "rank": LABELS + 'source = "{text} or {Q2.b: other}?"\nanswer = "label"',  # str.format rejects this name.
     "single": LABELS + 'source = "query: {text}"\nanswer = "label"',
     "pair": LABELS + 'source = "{text} or {other}"\nanswer = "label"',
     "multi": LABELS + 'source = "{text}"\nanswer = "tags"\nmulti_label = true',
@@ -153,7 +153,7 @@ def make_rows(texts, count, long):
         rows[1]["text"] = " ".join(texts)
         rows[2]["other"] = " ".join(texts[::2])
         rows[2]["text"] = " ".join(texts[::3])
-    return rows
+    return [row | {"Q2.b: other": row["other"]} for row in rows]
 
 
 def json_lines(rows):
@@ -180,7 +180,7 @@ def train(args, case, texts, directory):
     dpt(args, "train", "--model", case.model, "--task", directory / "task.toml", "--out", run, "--overwrite",
         *f"--eval-every -1 {METHODS[case.method]} {head} {steps} {lengths} {case.flags}".split())
 
-    fields = re.findall(r"\{(text|other)\}", TASKS[case.task])
+    fields = re.findall(r"(?<!\{)\{([^{}]+)\}", TASKS[case.task])
     rows = [{name: row[name] for name in fields} for row in make_rows(texts, 30 if args.published else 6, case.long)]
     predict = lambda rows, *flags: list(map(json.loads, dpt(args, "predict", run, *flags, rows=rows).split("\n")[:-1]))
     expected = {"rows": rows, "predictions": predict(rows)}
@@ -194,7 +194,7 @@ def main(args, work):
     if args.published:
         texts = [row["text"] for row in csv.DictReader(args.published.open())][:70]
     else:
-        texts = ["The Lamp is on.", "ok", " Café  au lait ", "No, it was cold!", "who is [SEP] he?", "12 or 你好"] * 4
+        texts = ["The Lamp is on.", "ok", " Café  au lait ", "No, it was cold!", "who [SEP] he?", "12 or 你好"] * 4
 
     cases = published_cases() if args.published else tiny_cases(work / "models")
     with local_hub.serve() as hub:
