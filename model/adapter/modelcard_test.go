@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// WSC's template has the field text, so the card's code would accept a row without marking its spans.
+// WSC's template has the field text, so the card's code could accept a row with unmarked spans.
 func TestCardRejectsRowsThatNeedPreprocessing(t *testing.T) {
 	const override = `template = template | {"source": "{source}"}`
 	cardFor := func(task string, base Base) string {
