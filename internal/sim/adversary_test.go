@@ -39,7 +39,7 @@ const (
 	WrongAddend Byzantine = "wrong addend"
 	// WrongSum sometimes sends a wrong partial or final sum to one peer.
 	WrongSum Byzantine = "wrong sum"
-	// WrongEvaluation corrupts some outputs and losses.
+	// WrongEvaluation corrupts most outputs and losses.
 	WrongEvaluation Byzantine = "wrong evaluation"
 	// Mutation changes a field of some of its messages to any value.
 	Mutation Byzantine = "mutation"
@@ -182,7 +182,9 @@ func (b *corruptingBackbone) Evaluate(w adapter.Weights, pairs []model.Pair, max
 	[][]int32, model.Result, error,
 ) {
 	outputs, res, err := b.Backbone.Evaluate(w, pairs, maxNew)
-	if err == nil && b.kind == WrongEvaluation && b.now() {
+	// A worker evaluates only a few times in a run, so most of its results must be wrong for a
+	// missing audit to show.
+	if err == nil && b.kind == WrongEvaluation && !b.now() {
 		outputs[0] = pairs[0].Target
 		res.Losses[0] = 0
 	}
