@@ -57,7 +57,7 @@ func (s Spec) ShareRead(step ids.Step) (share float64, known bool) {
 }
 
 // tokensPerStep estimates the prompt, source and target tokens of a batch from an evenly spaced
-// sample of the examples. It cannot use t.sample, whose targets may be class indices.
+// sample of the examples.
 func (t *training) tokensPerStep(s Settings) int64 {
 	tokens := 0
 	pairs := t.sample()
