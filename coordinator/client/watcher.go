@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
@@ -22,7 +23,8 @@ type Watcher struct {
 	OnUpdate func(*coordpb.JobUpdate)
 
 	job         *coordpb.Job
-	evaluations int // evaluations counts those delivered for job.
+	spec        []byte // spec is that of job, which a stream sends only once.
+	evaluations int    // evaluations counts those delivered for job.
 }
 
 // Watch returns nil once the job has ended and its files are written. Call it again to resume after
@@ -101,9 +103,13 @@ func (w *Watcher) watchStream(ctx context.Context, jobs coordpb.JobsClient) (aga
 				w.evaluations = 0
 				delivered = 0
 				w.Request.AfterStep = 0
+				w.spec = nil
 			}
 
 			w.job = u.Job
+			if len(u.Job.Spec) > 0 {
+				w.spec = u.Job.Spec
+			}
 			sawJob = true
 			if skippedSteps {
 				return true, nil
@@ -124,8 +130,15 @@ func (w *Watcher) watchStream(ctx context.Context, jobs coordpb.JobsClient) (aga
 	}
 }
 
-// Job returns the last reported state of the job, or nil before the first update.
-func (w *Watcher) Job() *coordpb.Job { return w.job }
+// Job returns the last reported state of the job with its spec, or nil before the first update.
+func (w *Watcher) Job() *coordpb.Job {
+	if w.job == nil {
+		return nil
+	}
+	j := proto.CloneOf(w.job)
+	j.Spec = w.spec
+	return j
+}
 
 // Follow retries Watch until the job ends, the in-process coordinator stops, or ctx is done.
 func (w *Watcher) Follow(ctx context.Context, jobs coordpb.JobsClient) {

@@ -81,6 +81,19 @@ func TestWatcherResumes(t *testing.T) {
 	assert.Equalf(t, "cb-1", w.Job().GetName(), "the job is %v", w.Job())
 }
 
+func TestWatcherKeepsTheSpecOfItsJob(t *testing.T) {
+	started := &coordpb.JobUpdate{Job: &coordpb.Job{Id: "1", Spec: []byte("{}")}}
+	specAfter := func(last *coordpb.Job) string {
+		jobs := &brokenStreams{streams: [][]*coordpb.JobUpdate{{started, {Job: last}}}}
+		w := &Watcher{OnUpdate: func(*coordpb.JobUpdate) {}}
+		require.NoError(t, w.Watch(t.Context(), jobs))
+		return string(w.Job().Spec)
+	}
+
+	assert.Equal(t, "{}", specAfter(&coordpb.Job{Id: "1", Status: "finished"}))
+	assert.Empty(t, specAfter(&coordpb.Job{Id: "2", Status: "queued"}))
+}
+
 // silentJobs serves streams that block until they are canceled.
 type silentJobs struct{ coordpb.JobsClient }
 

@@ -74,6 +74,24 @@ func (j *Info) EvalDue(step ids.Step) bool {
 	return t%every == 0 || t == j.Spec.Steps
 }
 
+// PeriodicEvaluations returns the number of steps from 0 to the last for which [Info.EvalDue] is
+// true.
+func (s Spec) PeriodicEvaluations() int64 {
+	every := cmp.Or(s.EvalEvery, s.StepsPerEpoch)
+	if every <= 0 {
+		return 0
+	}
+
+	count := (s.Steps + every - 1) / every
+	if s.EvalFirst {
+		count++
+	}
+	if s.FitExamples() > 0 && min(every, s.Steps) > 1 { // The count above lacks step 1.
+		count++
+	}
+	return count
+}
+
 // These values of Settings.MetricForBest apply to every task.
 const (
 	MetricMean  = "mean"  // The mean of a task's metrics is its SuperGLUE score.

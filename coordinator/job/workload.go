@@ -2,9 +2,11 @@ package job
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/model/nn"
 )
 
 // These are the nominal FLOP per second of one worker. They give only the order of magnitude.
@@ -23,7 +25,7 @@ const longJobSeconds = 1200
 // before any worker starts.
 func (l *loader) logWorkload() error {
 	spec := l.Spec
-	flop := l.trainingFLOP()
+	flop := l.trainingFLOP() + l.evaluationFLOP()
 	epochs := spec.EpochsAt(ids.Step(spec.Steps))
 	if spec.OnlyFitsHead() {
 		epochs = 1
@@ -59,4 +61,45 @@ func (l *loader) trainingFLOP() float64 {
 	trained := float64(min(spec.BatchSize, spec.TrainExamples)) * float64(spec.Steps)
 	fitted := float64(spec.FitExamples()) / 2 // The fit has no backward pass.
 	return perExample * (trained + fitted)
+}
+
+// evaluationFLOP estimates the work of all evaluations. It assumes that their examples resemble
+// those of the training set.
+func (l *loader) evaluationFLOP() float64 {
+	_, examples := l.EvalWorkload()
+	if examples == 0 {
+		return 0
+	}
+
+	choices, maxNew := l.Eval.Objective(0).Request()
+	ranked := slices.Concat(choices...)
+	var pairs []nn.Pair
+	for _, pair := range l.train.sample() {
+		switch {
+		case len(ranked) > 0:
+			pair.Target = ranked
+		case maxNew > 0: // The target is scored, and a text of about its length is generated.
+			pair.Target = slices.Repeat(pair.Target, 2)
+		}
+		pairs = append(pairs, pair)
+	}
+
+	perExample := l.arch.StepFLOPs(l.settings.VirtualTokens(), pairs) / float64(len(pairs))
+	return perExample * float64(examples) / 2 // An evaluation has no backward pass.
+}
+
+// EvalWorkload returns the number of evaluations of a job that runs all its steps, and the total
+// number of their examples. Both include the untuned baseline and the final pass over the split.
+func (j *Job) EvalWorkload() (evaluations, examples int64) {
+	evaluations = j.Spec.PeriodicEvaluations()
+	examples = evaluations * int64(j.Periodic.Len())
+	if j.Untuned != nil {
+		evaluations++
+		examples += int64(j.Untuned.Len())
+	}
+	if j.Sampled {
+		evaluations++
+		examples += int64(j.Eval.Len())
+	}
+	return evaluations, examples
 }

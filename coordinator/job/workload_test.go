@@ -8,20 +8,54 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/model/adapter"
 )
 
-func TestOnlyALongJobLogsItsSize(t *testing.T) {
-	logOf := func(steps int64) string {
-		var log strings.Builder
-		s := job.PaperSettings()
-		s.Steps = steps
-		_, err := job.Load(s, slog.New(slog.NewTextHandler(&log, nil)))
-		require.NoError(t, err)
-		return log.String()
-	}
+// loadLog returns what the coordinator logs when it loads a job.
+func loadLog(t *testing.T, steps, evalEvery int64) string {
+	t.Helper()
+	var log strings.Builder
+	s := job.PaperSettings()
+	s.Steps = steps
+	s.EvalEvery = evalEvery
+	_, err := job.Load(s, slog.New(slog.NewTextHandler(&log, nil)))
+	require.NoError(t, err)
+	return log.String()
+}
 
-	assert.NotContains(t, logOf(100), "long job")
-	assert.Regexp(t, `steps=100 epochs=3.12 one_cpu_core=`, logOf(100))
-	assert.Regexp(t, `steps=100000000 .+ one_a100_bf16=.+\n.+long job.+--steps`, logOf(100_000_000))
+func TestOnlyALongJobLogsItsSize(t *testing.T) {
+	assert.NotContains(t, loadLog(t, 100, 0), "long job")
+	assert.Regexp(t, `steps=100 epochs=3.12 one_cpu_core=`, loadLog(t, 100, 0))
+	assert.Regexp(t, `steps=100000000 .+ one_a100_bf16=.+\n.+long job.+--steps`, loadLog(t, 100_000_000, 0))
+}
+
+func TestEstimateIncludesEvaluations(t *testing.T) {
+	assert.NotContains(t, loadLog(t, 1000, -1), "long job")
+	assert.Contains(t, loadLog(t, 1000, 1), "long job")
+}
+
+func TestPeriodicEvaluationsCountsTheDueSteps(t *testing.T) {
+	withFit := job.Spec{}
+	withFit.Head = &adapter.HeadConfig{Fit: &adapter.FitConfig{Examples: 10}}
+
+	for _, spec := range []job.Spec{{}, {EvalFirst: true}, withFit} {
+		for _, steps := range []int64{1, 2, 6, 7} {
+			for _, every := range []int64{-1, 0, 1, 3, 10} {
+				spec.Steps = steps
+				spec.EvalEvery = every
+				spec.StepsPerEpoch = 4
+				info := job.Info{Spec: spec}
+
+				var due int64
+				for step := range ids.Step(steps + 1) {
+					if info.EvalDue(step) {
+						due++
+					}
+				}
+				assert.Equalf(t, due, spec.PeriodicEvaluations(), "%+v", spec)
+			}
+		}
+	}
 }

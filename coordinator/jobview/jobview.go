@@ -5,11 +5,14 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/format"
 )
@@ -89,6 +92,17 @@ func Position(j *coordpb.Job, done int64) string {
 		return "head not fitted"
 	}
 	return "head fitted"
+}
+
+// ShareRead states how much of the training set a job has read by a step, as in "Read 4% of the
+// 6,000 training examples." It returns "" if that is unknown.
+func ShareRead(spec job.Spec, step ids.Step) string {
+	share, known := spec.ShareRead(step)
+	if !known || share == 0 {
+		return ""
+	}
+	percent := math.Floor(1000*share) / 10 // Only a whole pass is 100%.
+	return fmt.Sprintf("Read %g%% of the %s.", percent, format.Count(spec.TrainExamples, "training example"))
 }
 
 // Fit describes a fit in progress.

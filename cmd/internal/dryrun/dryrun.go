@@ -73,24 +73,7 @@ func Run(
 		return nil, err
 	}
 
-	if j.Eval.Len() > 0 {
-		for step := ids.Step(0); step <= ids.Step(e.Steps); step++ {
-			if j.EvalDue(step) {
-				e.Evaluations++
-			}
-		}
-	}
-
-	e.EvalExamples = e.Evaluations * int64(j.Periodic.Len())
-	if j.Untuned != nil {
-		e.Evaluations++
-		e.EvalExamples += int64(j.Untuned.Len())
-	}
-	if j.Periodic != j.Eval {
-		e.Evaluations++
-		e.EvalExamples += int64(j.Eval.Len())
-	}
-
+	e.Evaluations, e.EvalExamples = j.EvalWorkload()
 	if e.Evaluations > 0 {
 		e.EvalTime, err = measureEvaluation(ctx, j, b, w, measure)
 		if err != nil {

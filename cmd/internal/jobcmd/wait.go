@@ -2,9 +2,11 @@ package jobcmd
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"log/slog"
+	"strings"
 	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
@@ -12,6 +14,8 @@ import (
 	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/format"
@@ -123,7 +127,8 @@ func waitForFiles(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, l
 func reportEnd(w io.Writer, j *coordpb.Job) error {
 	switch {
 	case j.Status == string(coordinator.Finished):
-		_, err := fmt.Fprintln(cli.Printable(w), cli.Fit(w, describeEnd(j)))
+		lines := append([]string{describeEnd(j)}, describeBudget(j)...)
+		_, err := fmt.Fprintln(cli.Printable(w), cli.Fit(w, strings.Join(lines, "\n")))
 		return err
 	case j.Reason != "":
 		return cli.Permanent(fmt.Errorf("job %s is %s: %s", j.Name, j.Status, j.Reason))
@@ -156,4 +161,22 @@ func describeEnd(j *coordpb.Job) string {
 		text += "; " + j.Reason
 	}
 	return text
+}
+
+// describeBudget tells how much of the data a finished job has read, and whether it should train
+// longer.
+func describeBudget(j *coordpb.Job) (lines []string) {
+	var spec job.Spec
+	if json.Unmarshal(j.Spec, &spec) != nil { // A run in a sweep's table has no spec.
+		return nil
+	}
+
+	if text := jobview.ShareRead(spec, ids.Step(j.Step)); text != "" {
+		lines = append(lines, text)
+	}
+	if j.Best.GetStep() == j.Step && spec.PeriodicEvaluations() > 1 && !spec.OnlyFitsHead() {
+		lines = append(lines,
+			fmt.Sprintf("The last evaluation was the best. To train longer, repeat the job with --steps %d.", 2*j.Step))
+	}
+	return lines
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"math"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -104,9 +103,8 @@ func summarize(w io.Writer, s job.Settings, res *coordinator.Result, elapsed tim
 		fmt.Fprintf(&b, "Done: fitted the head to %s.\n", format.Count(res.Spec.FitExamples(), "example"))
 	} else {
 		fmt.Fprintf(&b, "Done: step %d, epoch %d.\n", res.Steps, len(res.Epochs))
-		if sum.ShareRead > 0 {
-			percent := math.Floor(1000*sum.ShareRead) / 10 // Only a whole pass is 100%.
-			fmt.Fprintf(&b, "Read %g%% of the %s.\n", percent, format.Count(res.Spec.TrainExamples, "training example"))
+		if text := jobview.ShareRead(res.Spec, res.Steps); text != "" {
+			fmt.Fprintln(&b, text)
 		}
 	}
 	if len(res.Epochs) > 1 {

@@ -140,6 +140,7 @@ func TestQueue(t *testing.T) {
 	text, err = dpt("wait", "--fetch", fetched, "short")
 	require.NoError(t, err, "wait")
 	assert.Contains(t, text, "short is finished: step 3 of 3 in ", "wait")
+	assert.Regexp(t, `Read [\d.]+% of the \d+ training examples`, text, "wait")
 	assert.Equal(t, testutil.ReadFile(t, out, "short", "adapter.safetensors"),
 		testutil.ReadFile(t, fetched, "adapter.safetensors"),
 		"the prompt that was fetched differs from the coordinator's")
