@@ -74,6 +74,12 @@ def wic_holdout(data):
 DERIVED = {derive.__name__: derive for derive in (trec, banking77, banking77_holdout, disfl, wic_holdout)}
 
 
+def lookup(data, flags, results=RESULTS, **_):
+    """Returns the result of a run, or None if it is missing."""
+    finished = read_lines(results) if results.exists() else []
+    return next((run for run in finished if (run["data"], run["flags"]) == (data, flags)), None)
+
+
 class Runner:
     """Returns the result of a run, and trains only if the results file lacks it."""
 
@@ -83,9 +89,8 @@ class Runner:
 
     def __call__(self, data, flags, only_traffic=False):
         results = self.options.results
-        for result in read_lines(results) if results.exists() else []:
-            if (result["data"], result["flags"]) == (data, flags):
-                return result
+        if result := lookup(data, flags, results):
+            return result
         if self.trained == self.options.limit:
             sys.exit(0)
 
@@ -255,8 +260,8 @@ def superglue(run, size, tasks):
 
 
 def small(run):
-    """Runs T5-Small on SuperGLUE. BoolQ and MultiRC get the steps of docs/results/superglue."""
-    return superglue(run, "small", ["wsc", "copa", "cb", "rte", "wic", "boolq --steps 949", "multirc --steps 420"])
+    """Runs T5-Small on SuperGLUE. The default would take many CPU hours on BoolQ and MultiRC."""
+    return superglue(run, "small", ["wsc", "copa", "cb", "rte", "wic", "boolq --steps 300", "multirc --steps 100"])
 
 
 def base(run):

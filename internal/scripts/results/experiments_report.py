@@ -7,14 +7,10 @@ from statistics import mean, stdev
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from results import experiments
+from results.experiments import lookup
 import sections
 
-RUNS = {(run["data"], run["flags"]): run for run in experiments.read_lines(experiments.RESULTS)}
 TITLES = {"trec": "TREC", "banking77_holdout": "Banking77", "wic_holdout": "WiC", "adamw": "AdamW", "muon": "Muon"}
-
-
-def lookup(data, flags, **_):
-    return RUNS.get((data, flags))
 
 
 def first(metrics):
@@ -74,7 +70,7 @@ def results():
         return [run["data"].removesuffix("_classes"), f"`{flags}`", f"{run['steps']} of {run['planned_steps']}",
                 score(run["untuned"]), score(best["metrics"]), score(run.get("test")), f"{run['cpu_seconds'] / 60:.1f}"]
 
-    names = "classifier", "small", "base", "large", "budget"
+    names = "classifier", "base", "large", "budget"
     return ["Data", "Flags", "Steps", "Untuned", "Best", "Test", "CPU minutes"], [
         row(run) for name in names for run in experiments.EXPERIMENTS[name](lookup) if run]
 

@@ -3,7 +3,8 @@
     superglue.py                           Update the tables and the figures. Needs matplotlib.
     superglue.py collect RUN OUT FLAGS...  Summarize a run directory. run_superglue.sh calls this.
 
-A result is named SYSTEM-TASK-SEED.json. docs/results/superglue/README.md lists the systems.
+A result is named SYSTEM-TASK-SEED.json. docs/results/superglue/README.md lists the systems. The
+runs of the default recipe are those of experiments.py.
 """
 
 import json
@@ -12,6 +13,7 @@ from pathlib import Path
 from statistics import mean, stdev
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from results import experiments
 import sections
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -45,6 +47,12 @@ def load(pattern):
     return [json.loads(path.read_text()) for path in sorted(RESULTS.glob(pattern + ".json"))]
 
 
+def defaults(experiment):
+    """Returns the finished runs of an experiment on SuperGLUE by task."""
+    runs = filter(None, experiment(experiments.lookup))
+    return {run["flags"].split("--task ")[1].split()[0]: run for run in runs}
+
+
 def first(metrics):
     return next(iter(metrics.values()))
 
@@ -64,9 +72,10 @@ def whole(run):
 
 
 def untuned(run):
-    """Returns the baseline on the whole split. Runs that record "examples" sample a large split."""
-    if run["task"] in ("boolq", "multirc") and "examples" in run["evaluations"][0]:
-        run = load(f"short-{run['task']}-*")[0]
+    """Returns the baseline on the whole split. A run scores only a sample of a large split."""
+    for task, metrics in json.loads((RESULTS / "untuned.json").read_text()).items():
+        if f"--task {task}" in run["flags"]:
+            return first(metrics)
     return first(run["untuned"])
 
 
@@ -83,11 +92,6 @@ def minutes(run):
     return run["cpu_seconds"] / 60
 
 
-def share(run):
-    """Returns the run's steps as a percentage of the paper's 100 epochs."""
-    return run["steps"] / run["steps_per_epoch"]
-
-
 def average(system, task, value):
     runs = load(f"{system}-{task}-*")
     return mean(map(value, runs)) if runs else None
@@ -97,41 +101,35 @@ def cells(values):
     return ["not run" if v is None else f"{v:.1f}" for v in values]
 
 
+def task_row(name, values):
+    return [name, *cells([*values, None if None in values else mean(values)])]
+
+
 def scores():
-    def row(name, values):
-        return [name, *cells([*values, None if None in values else mean(values)])]
-
-    def ours(system, value):
-        return [average(system, task, value) for task in TASKS]
-
-    def seeds(name, system):
-        return [name, *(len(load(f"{system}-{task}-*")) for task in TASKS), ""]
-
+    """Shows the default recipe on T5-Small."""
+    runs = [defaults(experiments.small)[task] for task in TASKS]
     return ["T5-Small", *TASKS.values(), "Mean"], [
-        row("Majority class", ours("fast", majority)),
-        row("Untuned model", ours("fast", untuned)),
-        row("Paper: prompt tuning", PAPER["pt"]),
-        row("Paper: DPT", PAPER["dpt"]),
-        row("Ours: `paper`, prompt tuning, best", ours("paper-pt", best)),
-        row("Ours: `paper`, prompt tuning, final", ours("paper-pt", final)),
-        row("Ours: `paper`, DPT, best", ours("paper", best)),
-        row("Ours: `paper`, DPT, final", ours("paper", final)),
-        row("Ours: 10 vectors, best", ours("fast", best)),
-        row("Ours: 10 vectors, final", ours("fast", final)),
-        ["Steps, % of the paper's", *(f"{v:.2g}" for v in ours("fast", share)), ""],
-        row("CPU minutes of `paper`, DPT", ours("paper", minutes)),
-        row("CPU minutes, 10 vectors", ours("fast", minutes)),
-        seeds("Seeds of `paper`, DPT", "paper"),
-        seeds("Seeds, 10 vectors", "fast"),
+        task_row("Majority class", list(map(majority, runs))),
+        task_row("Untuned model", list(map(untuned, runs))),
+        task_row("Paper: prompt tuning", PAPER["pt"]),
+        task_row("Paper: DPT", PAPER["dpt"]),
+        task_row("Default, best step", list(map(best, runs))),
+        task_row("Default, last step", list(map(final, runs))),
+        ["Steps", *(f"{run['steps']:,}" for run in runs), ""],
+        task_row("CPU minutes", list(map(minutes, runs))),
     ]
 
 
-def summary():
-    """Selects the rows of the score table that the overview shows."""
-    header, rows = scores()
-    shown = ("Majority class", "Untuned model", "Paper: DPT", "Ours: 10 vectors, best",
-             "Ours: 10 vectors, final", "Steps, % of the paper's", "CPU minutes, 10 vectors")
-    return header, [row for row in rows if row[0] in shown]
+def paper_recipe():
+    """Shows the paper's recipe on T5-Small."""
+    def row(system, method, task):
+        published = dict(zip(TASKS, PAPER[method]))[task]
+        ours = [average(system, task, value) for value in (best, final, minutes)]
+        name = "DPT" if method == "dpt" else METHODS[method]
+        return [TASKS[task], name, len(load(f"{system}-{task}-*")), *cells([published, *ours])]
+
+    return ["Task", "Method", "Seeds", "Paper", "Best", "Last", "CPU minutes"], [
+        *(row("paper", "dpt", task) for task in ("wsc", "copa", "cb")), row("paper-pt", "pt", "cb")]
 
 
 def base():
@@ -154,19 +152,10 @@ def wsc():
     return ["Training examples", "Seed", "Dropout", "Epochs", "Best", "Mean", "Last", "Mean loss"], rows
 
 
-def command(run):
-    """Returns the flags that repeat a run, with the settings of its stored recipe name spelled out."""
-    flags = run["flags"]
-    if "--recipe fast" in flags and "--steps" not in flags:
-        flags += f" --steps {run['steps']}"
-    return flags.replace("--recipe fast", "$SHORT")
-
-
 def runs():
-    return ["Flags", "Untuned", "Best", "Final", "Steps", "Share of the paper's steps", "CPU minutes"], [
-        [f"`{command(r)}`", *cells([untuned(r), best(r), final(r)]), r["steps"],
-         f"{share(r):.3g}%", *cells([minutes(r)])]
-        for r in load("*")
+    return ["Flags", "Untuned", "Best", "Last", "Steps", "CPU minutes"], [
+        [f"`{r['flags']}`", *cells([untuned(r), best(r), final(r)]), r["steps"], *cells([minutes(r)])]
+        for r in load("paper-*") + load("shots-*") + load("rank-*")
     ]
 
 
@@ -242,13 +231,15 @@ def plot():
     import matplotlib.pyplot as plt
 
     plt.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "dpt", "font.size": 9})
-    panels = [
+    published = dict(zip(TASKS, PAPER["dpt"]))
+    panels = [(f"{TASKS[task]}, default", [run], published[task], [])
+              for task, run in defaults(experiments.small).items()]
+    panels += [
         (f"{title}, {name}", results, paper[task], load(f"dropout/{system}-{task}-*"))
         for system, name, paper in (
-            ("fast", "10 vectors", dict(zip(TASKS, PAPER["dpt"]))),
             ("base", "10 vectors, T5-Base", {"cb": PAPER_BASE["dpt"]}),
-            ("paper", "paper recipe", dict(zip(TASKS, PAPER["dpt"]))),
-            ("shots", "paper recipe, 32 examples", dict(zip(TASKS, PAPER["dpt"]))),
+            ("paper", "paper recipe", published),
+            ("shots", "paper recipe, 32 examples", published),
             ("paper-pt", "paper recipe, prompt tuning", dict(zip(TASKS, PAPER["pt"]))),
         )
         for task, title in TASKS.items()
@@ -281,9 +272,8 @@ def plot():
 
 
 def render():
-    for table in (scores, selection, few_shot, few_shot_search, wsc, base, runs, held_out):
+    for table in (scores, paper_recipe, selection, few_shot, few_shot_search, wsc, base, runs, held_out):
         sections.write_result(table.__name__, *table())
-    sections.write_result("superglue", *summary())
     plot()
 
 
