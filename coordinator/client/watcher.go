@@ -19,12 +19,11 @@ type Watcher struct {
 	// Request selects the job. Its cursors advance as updates arrive.
 	Request coordpb.WatchJob
 	// OnUpdate is required. It receives each step, evaluation and event at most once, and an empty
-	// update every second so that displays can refresh.
+	// update every second so that displays can refresh. Every state of a started job has its spec.
 	OnUpdate func(*coordpb.JobUpdate)
 
 	job         *coordpb.Job
-	spec        []byte // spec is that of job, which a stream sends only once.
-	evaluations int    // evaluations counts those delivered for job.
+	evaluations int // evaluations counts those delivered for job.
 }
 
 // Watch returns nil once the job has ended and its files are written. Call it again to resume after
@@ -103,13 +102,12 @@ func (w *Watcher) watchStream(ctx context.Context, jobs coordpb.JobsClient) (aga
 				w.evaluations = 0
 				delivered = 0
 				w.Request.AfterStep = 0
-				w.spec = nil
+			} else if len(u.Job.Spec) == 0 { // A stream sends the spec only once.
+				u.Job = proto.CloneOf(u.Job) // An in-process service may share the message.
+				u.Job.Spec = w.job.GetSpec()
 			}
 
 			w.job = u.Job
-			if len(u.Job.Spec) > 0 {
-				w.spec = u.Job.Spec
-			}
 			sawJob = true
 			if skippedSteps {
 				return true, nil
@@ -130,15 +128,8 @@ func (w *Watcher) watchStream(ctx context.Context, jobs coordpb.JobsClient) (aga
 	}
 }
 
-// Job returns the last reported state of the job with its spec, or nil before the first update.
-func (w *Watcher) Job() *coordpb.Job {
-	if w.job == nil {
-		return nil
-	}
-	j := proto.CloneOf(w.job)
-	j.Spec = w.spec
-	return j
-}
+// Job returns the last reported state of the job, or nil before the first update.
+func (w *Watcher) Job() *coordpb.Job { return w.job }
 
 // Follow retries Watch until the job ends, the in-process coordinator stops, or ctx is done.
 func (w *Watcher) Follow(ctx context.Context, jobs coordpb.JobsClient) {

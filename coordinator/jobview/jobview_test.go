@@ -24,3 +24,11 @@ func TestFormatting(t *testing.T) {
 		assert.Equal(t, test[1], test[0])
 	}
 }
+
+func TestBaselinesNameASample(t *testing.T) {
+	j := &coordpb.Job{Untuned: []byte(`{"f1a":71.4}`), Spec: []byte(`{"eval_examples":4848}`)}
+	assert.Equal(t, "untuned model: f1a 71.4", Baselines(j))
+
+	j.Spec = []byte(`{"eval_examples":4848,"eval_sample":500}`)
+	assert.Equal(t, "untuned model, on a sample: f1a 71.4", Baselines(j))
+}

@@ -44,9 +44,6 @@ func accumulate(history, u *coordpb.JobUpdate) {
 		if u.Job.Id != history.Job.GetId() {
 			history.Reset()
 		}
-		if len(u.Job.Spec) == 0 {
-			u.Job.Spec = history.Job.GetSpec()
-		}
 		history.Job = u.Job
 	}
 
