@@ -70,7 +70,7 @@ def results():
         return [run["data"].removesuffix("_classes"), f"`{flags}`", f"{run['steps']} of {run['planned_steps']}",
                 score(run["untuned"]), score(best["metrics"]), score(run.get("test")), f"{run['cpu_seconds'] / 60:.1f}"]
 
-    names = "classifier", "base", "large", "budget"
+    names = "classifier", "large", "budget"
     return ["Data", "Flags", "Steps", "Untuned", "Best", "Test", "CPU minutes"], [
         row(run) for name in names for run in experiments.EXPERIMENTS[name](lookup) if run]
 

@@ -21,12 +21,12 @@ RESULTS = ROOT / "docs/results/superglue"
 SWEEPS = ROOT / "docs/results/few-shot"
 
 TASKS = dict(wsc="WSC", wic="WiC", boolq="BoolQ", cb="CB", copa="COPA", multirc="MultiRC", rte="RTE")
-# These are the T5-Small rows of Table 1 in Xiao et al. (2023), and T5-Base's scores on CB.
+# These are the T5-Small rows of Table 1 in Xiao et al. (2023), and DPT's scores on T5-Base.
 PAPER = {
     "pt": [63.14, 59.29, 66.78, 74.99, 58.33, 64.89, 59.92],
     "dpt": [63.78, 64.31, 71.74, 79.16, 58.00, 64.89, 70.51],
 }
-PAPER_BASE = {"pt": 70.23, "dpt": 78.56}
+PAPER_BASE = {"wsc": 67.30, "copa": 56.66, "cb": 78.56}
 
 
 def collect(run, out, *flags):
@@ -133,9 +133,11 @@ def paper_recipe():
 
 
 def base():
-    header = ["T5-Base", "Majority", "Untuned", "Paper: prompt tuning", "Paper: DPT", "Ours, best", "Ours, final"]
-    ours = [average("base", "cb", value) for value in (majority, untuned, best, final)]
-    return header, [["CB", *cells([*ours[:2], *PAPER_BASE.values(), *ours[2:]])]]
+    """Shows the default recipe on T5-Base."""
+    return ["T5-Base", "Majority", "Untuned", "Paper: DPT", "Best step", "Last step", "Steps", "CPU minutes"], [
+        [TASKS[task], *cells([majority(run), untuned(run), PAPER_BASE[task], best(run), final(run)]), run["steps"],
+         *cells([minutes(run)])]
+        for task, run in defaults(experiments.base).items()]
 
 
 def wsc():
@@ -237,7 +239,6 @@ def plot():
     panels += [
         (f"{title}, {name}", results, paper[task], load(f"dropout/{system}-{task}-*"))
         for system, name, paper in (
-            ("base", "10 vectors, T5-Base", {"cb": PAPER_BASE["dpt"]}),
             ("paper", "paper recipe", published),
             ("shots", "paper recipe, 32 examples", published),
             ("paper-pt", "paper recipe, prompt tuning", dict(zip(TASKS, PAPER["pt"]))),
