@@ -93,8 +93,7 @@ def minutes(run):
 
 
 def average(system, task, value):
-    runs = load(f"{system}-{task}-*")
-    return mean(map(value, runs)) if runs else None
+    return mean(map(value, load(f"{system}-{task}-*")))
 
 
 def cells(values):
@@ -102,12 +101,13 @@ def cells(values):
 
 
 def task_row(name, values):
-    return [name, *cells([*values, None if None in values else mean(values)])]
+    return [name, *cells([*values, mean(values)])]
 
 
 def scores():
     """Shows the default recipe on T5-Small."""
-    runs = [defaults(experiments.small)[task] for task in TASKS]
+    by_task = defaults(experiments.small)
+    runs = [by_task[task] for task in TASKS]
     return ["T5-Small", *TASKS.values(), "Mean"], [
         task_row("Majority class", list(map(majority, runs))),
         task_row("Untuned model", list(map(untuned, runs))),
