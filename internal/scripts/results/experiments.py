@@ -5,11 +5,13 @@
 
 DPT is the program, DATA holds superglue/, trec/, sst2/, banking77/ and disfl-qa/, and WORK is a
 scratch directory. Each run appends a line to runs.jsonl, and runs that are already there are
-skipped, so the same command resumes. Then run experiments_report.py to update the tables.
+skipped. After Ctrl+C, the same command resumes the interrupted run from its last step. Then run
+experiments_report.py to update the tables.
 """
 
 import argparse
 import csv
+import hashlib
 import json
 import os
 import shutil
@@ -80,12 +82,24 @@ def lookup(data, flags, results=RESULTS, **_):
     return next((run for run in finished if (run["data"], run["flags"]) == (data, flags)), None)
 
 
+def children_seconds():
+    """Returns the CPU time of all child processes that have exited."""
+    times = os.times()
+    return times.children_user + times.children_system
+
+
+def clock_of(out):
+    """Returns the file that holds the CPU seconds of an interrupted run."""
+    return out.with_suffix(".seconds")
+
+
 class Runner:
     """Returns the result of a run, and trains only if the results file lacks it."""
 
     def __init__(self, options):
         self.options = options
         self.trained = 0
+        options.work.mkdir(parents=True, exist_ok=True)
 
     def __call__(self, data, flags, only_traffic=False):
         results = self.options.results
@@ -112,11 +126,34 @@ class Runner:
         return directory
 
     def dpt(self, *args):
-        """Returns the output and the CPU seconds of a command."""
-        before = os.times()
-        output = subprocess.check_output([self.options.dpt, *args, "--threads", "1"], text=True)
-        after = os.times()
-        return output, after.children_user + after.children_system - before.children_user - before.children_system
+        """Returns the output of a command."""
+        command = [self.options.dpt, *args, "--threads", "1"]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+            try:
+                output, _ = process.communicate()
+            finally:
+                process.wait()  # After Ctrl+C, the CPU time of the process counts only once it has exited.
+        if process.returncode:
+            raise subprocess.CalledProcessError(process.returncode, command)
+        return output
+
+    def train_or_resume(self, directory, out, flags):
+        """Finishes the run in out, and returns the CPU seconds of all attempts at it."""
+        clock = clock_of(out)
+        if clock.exists():
+            seconds = float(clock.read_text())
+            clock.unlink()
+        else:  # The run is new, or this script was killed and the time so far is unknown.
+            seconds = 0
+            shutil.rmtree(out, ignore_errors=True)
+
+        before = children_seconds()
+        try:
+            self.dpt("train", "--data", directory, "--out", out, "--quiet", *flags.split())
+        finally:
+            seconds += children_seconds() - before
+            clock.write_text(f"{seconds}\n")
+        return seconds
 
     def measure_traffic(self, data, flags):
         """Measures the bytes that one of two workers sends per step. dpt-coord must be beside DPT."""
@@ -129,9 +166,9 @@ class Runner:
 
     def train(self, data, flags):
         directory = self.prepare(data)
-        out = self.options.work / "run"
-        shutil.rmtree(out, ignore_errors=True)  # The CPU time must cover the whole run.
-        _, seconds = self.dpt("train", "--data", directory, "--out", out, "--quiet", *flags.split())
+        name = hashlib.sha256(f"{data} {flags}".encode()).hexdigest()[:12]
+        out = self.options.work / f"run-{name}"
+        seconds = self.train_or_resume(directory, out, flags)
 
         job = json.loads((out / "job.json").read_text())
         result = {
@@ -146,8 +183,9 @@ class Runner:
                             for evaluation in read_lines(out / "eval.jsonl")],
         }
         if list(directory.glob("test.*")):
-            output, _ = self.dpt("eval", out, "--data", directory, "--split", "test", "--json")
+            output = self.dpt("eval", out, "--data", directory, "--split", "test", "--json")
             result["test"] = {k: v for k, v in json.loads(output).items() if isinstance(v, (int, float))}
+        clock_of(out).unlink()  # If the result is deleted, the run starts over.
         return result
 
 
