@@ -55,12 +55,9 @@ func (l *loader) logWorkload() error {
 // trainingFLOP estimates the work of all steps from an evenly spaced sample of the examples.
 func (l *loader) trainingFLOP() float64 {
 	spec := l.Spec
-	pairs := l.train.sample()
-	perExample := l.arch.StepFLOPs(l.settings.VirtualTokens(), pairs) / float64(len(pairs))
-
 	trained := float64(min(spec.BatchSize, spec.TrainExamples)) * float64(spec.Steps)
 	fitted := float64(spec.FitExamples()) / 2 // The fit has no backward pass.
-	return perExample * (trained + fitted)
+	return l.flopPerExample(l.train.sample()) * (trained + fitted)
 }
 
 // evaluationFLOP estimates the work of all evaluations. It assumes that their examples resemble
@@ -84,8 +81,12 @@ func (l *loader) evaluationFLOP() float64 {
 		pairs = append(pairs, pair)
 	}
 
-	perExample := l.arch.StepFLOPs(l.settings.VirtualTokens(), pairs) / float64(len(pairs))
-	return perExample * float64(examples) / 2 // An evaluation has no backward pass.
+	return l.flopPerExample(pairs) * float64(examples) / 2 // An evaluation has no backward pass.
+}
+
+// flopPerExample returns the mean work of the forward and the backward pass over one of the pairs.
+func (l *loader) flopPerExample(pairs []nn.Pair) float64 {
+	return l.arch.StepFLOPs(l.settings.VirtualTokens(), pairs) / float64(len(pairs))
 }
 
 // EvalWorkload returns the number of evaluations of a job that runs all its steps, and the total
