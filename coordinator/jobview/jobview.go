@@ -121,14 +121,14 @@ func Baselines(j *coordpb.Job) string {
 		parts = append(parts, "majority class: "+text)
 	}
 	if text := metricsText(j.Untuned); text != "" {
-		parts = append(parts, untunedName(j)+": "+text)
+		parts = append(parts, UntunedName(j)+": "+text)
 	}
 	return strings.Join(parts, "; ")
 }
 
-// untunedName says if the untuned model was scored on a sample. Such a score can differ by several
+// UntunedName says if the untuned model was scored on a sample. Such a score can differ by several
 // points from that on the whole split, which the best state has.
-func untunedName(j *coordpb.Job) string {
+func UntunedName(j *coordpb.Job) string {
 	var spec job.Spec
 	if json.Unmarshal(j.Spec, &spec) == nil && spec.EvalSample > 0 {
 		return "untuned model, on a sample"

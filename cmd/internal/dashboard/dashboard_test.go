@@ -193,6 +193,19 @@ func TestPageShowsBaselines(t *testing.T) {
 	assert.Contains(t, page, "majority class: accuracy 50.0; untuned model: accuracy 75.0", "the page lacks")
 }
 
+func TestChartNamesTheBaseline(t *testing.T) {
+	var v view
+	update := func(spec string) {
+		v.add(&coordpb.JobUpdate{Job: &coordpb.Job{Id: "1", Spec: []byte(spec), Untuned: []byte(`{"f1":71,"em":9}`)}})
+	}
+
+	update(`{"metric_for_best":"em"}`)
+	assert.Equal(t, &baseline{Label: "untuned model: em", Value: 9}, v.untuned())
+
+	update(`{"metric_for_best":"first","eval_sample":500}`)
+	assert.Equal(t, &baseline{Label: "untuned model, on a sample: f1", Value: 71}, v.untuned())
+}
+
 // messages yields the server-sent events from url.
 func messages(t *testing.T, url string) func(func(message) bool) {
 	return func(yield func(message) bool) {

@@ -48,8 +48,8 @@ type chartMark struct {
 
 // baseline is a horizontal line on the score chart.
 type baseline struct {
-	Metric string  `json:"metric"`
-	Value  float64 `json:"value"`
+	Label string  `json:"label"`
+	Value float64 `json:"value"`
 }
 
 // comparison is the history of the job that is overlaid on the charts.

@@ -69,14 +69,13 @@ func (v *view) add(u *coordpb.JobUpdate) {
 	markEnd(v.Job, u)
 	if u.Job != nil {
 		if u.Job.Id != v.Job.GetId() {
-			v.Settings = nil
 			v.Last = nil
 			v.Evaluations = nil
 		}
-		v.Job = u.Job
-		if len(u.Job.Spec) > 0 {
+		if !bytes.Equal(u.Job.Spec, v.Job.GetSpec()) {
 			v.Settings = settingsOf(u.Job.Spec)
 		}
+		v.Job = u.Job
 	}
 
 	if n := len(u.Steps); n > 0 {
@@ -147,11 +146,14 @@ func (v *view) untuned() *baseline {
 	if json.Unmarshal(v.Job.GetUntuned(), &metrics) != nil || len(metrics) == 0 {
 		return nil
 	}
+
 	name := v.setting("metric for best")
-	if value, ok := metrics.Get(name); ok {
-		return &baseline{name, value}
+	value, ok := metrics.Get(name)
+	if !ok {
+		name = metrics[0].Name
+		value = metrics[0].Value
 	}
-	return &baseline{metrics[0].Name, metrics[0].Value}
+	return &baseline{Label: jobview.UntunedName(v.Job) + ": " + name, Value: value}
 }
 
 // addOther looks up the job to compare with.

@@ -125,7 +125,7 @@ const charts = {
     }
     if (untuned) {
       const data = [[0, steps.step.at(-1) ?? 1], [untuned.value, untuned.value]];
-      list.push({ name: `untuned ${untuned.metric}`, color: '--dim', data, width: 1.5, dash: true, points: false });
+      list.push({ name: untuned.label, color: '--dim', data, width: 1.5, dash: true, points: false });
     }
     const best = evaluations.filter((e) => e.best);
     list.push({ name: 'best', color: '--warn', data: of(best, (e) => e.score), star: true }); // Draw it on top.
