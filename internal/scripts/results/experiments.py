@@ -320,7 +320,17 @@ def budget(run):
     return results
 
 
-EXPERIMENTS = {f.__name__: f for f in (shapes, traffic, methods, rounding, classifier, small, base, budget, large)}
+def capacity(run):
+    """Varies the optimizer and the shape of the default per-layer prompts on Banking77's holdout."""
+    flags = f"--model google/flan-t5-small {SHORT_TASKS['banking77_holdout']} --steps 1000 --eval-every 1000"
+    changes = ["", "--lr 0.03", "--weight-decay 0.03"]
+    changes += [f"--prompt-length {length} --bottleneck {rank}"
+                for length, rank in ((32, 4), (16, 8), (32, 8), (32, 16))]
+    return {change: run("banking77_holdout", f"{flags} {change}".strip()) for change in changes}
+
+
+EXPERIMENTS = {f.__name__: f for f in (
+    shapes, traffic, methods, rounding, classifier, small, base, budget, capacity, large)}
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(usage=__doc__)

@@ -10,7 +10,10 @@ from results import experiments
 from results.experiments import lookup
 import sections
 
-TITLES = {"trec": "TREC", "banking77_holdout": "Banking77", "wic_holdout": "WiC", "adamw": "AdamW", "muon": "Muon"}
+TITLES = {
+    "trec": "TREC", "banking77": "Banking77", "banking77_holdout": "Banking77", "disfl": "Disfl-QA",
+    "wic_holdout": "WiC", "adamw": "AdamW", "muon": "Muon",
+}
 
 
 def first(metrics):
@@ -63,16 +66,39 @@ def rounding():
         for (data, seed), runs in experiments.rounding(lookup).items() if all(runs)]
 
 
+def best_evaluation(run):
+    return next(e for e in run["evaluations"] if e["step"] == run["adapter_step"])
+
+
+def minutes(run):
+    return f"{run['cpu_seconds'] / 60:.1f}"
+
+
+def budget():
+    def row(run):
+        length = "Twice as long" if "--steps" in run["flags"] else "Default"
+        best = best_evaluation(run)
+        return [TITLES[run["data"]], length, f"{run['steps']:,}", score(best["metrics"]), f"{best['loss']:.3f}",
+                score(run["test"]), minutes(run)]
+
+    return ["Data", "Length", "Steps", "Validation", "Validation loss", "Test", "CPU minutes"], [
+        row(run) for run in experiments.budget(lookup) if run]
+
+
+def capacity():
+    return ["Flags", "Parameters", "Exact match", "Loss", "CPU minutes"], [
+        [f"`{change}`" if change else "None", f"{run['parameters']:,}", score(run["evaluations"][-1]["metrics"]),
+         f"{experiments.holdout_loss(run):.3f}", minutes(run)]
+        for change, run in experiments.capacity(lookup).items() if run]
+
+
 def results():
     def row(run):
-        best = next(e for e in run["evaluations"] if e["step"] == run["adapter_step"])
-        flags = run["flags"].replace(" " + experiments.COLUMNS, "")
-        return [run["data"].removesuffix("_classes"), f"`{flags}`", f"{run['steps']} of {run['planned_steps']}",
-                score(run["untuned"]), score(best["metrics"]), score(run.get("test")), f"{run['cpu_seconds'] / 60:.1f}"]
+        return [run["data"].removesuffix("_classes"), f"`{run['flags']}`", f"{run['steps']} of {run['planned_steps']}",
+                score(run["untuned"]), score(best_evaluation(run)["metrics"]), score(run.get("test")), minutes(run)]
 
-    names = "classifier", "large", "budget"
-    return ["Data", "Flags", "Steps", "Untuned", "Best", "Test", "CPU minutes"], [
-        row(run) for name in names for run in experiments.EXPERIMENTS[name](lookup) if run]
+    runs = experiments.classifier(lookup) + experiments.large(lookup)
+    return ["Data", "Flags", "Steps", "Untuned", "Best", "Test", "CPU minutes"], [row(run) for run in runs if run]
 
 
 def plot():
@@ -92,7 +118,7 @@ def plot():
 
 
 if __name__ == "__main__":
-    for table in shapes, rates, methods, rounding, results:
+    for table in shapes, rates, methods, rounding, budget, capacity, results:
         header, rows = table()
         if rows:
             sections.write_result("defaults-" + table.__name__, header, rows)
