@@ -88,12 +88,15 @@ func (r *resolver) defaultPromptLayers() candidate[string] {
 	return when(applies, because(adapter.LayersAll, r.defaults.source))
 }
 
-// defaultBottleneck applies to DPT at the input. It keeps the rank below the length, because A·B
-// would otherwise have more parameters than the plain prompt. Where it does not apply, the method
-// uses its own default; see adapter.Options.Bottleneck.
+// defaultBottleneck returns the rank of DPT. It keeps the rank below the length, because A·B would
+// otherwise have more parameters than the plain prompt. Where it does not apply, the method uses
+// its own default; see adapter.Options.Bottleneck.
 func (r *resolver) defaultBottleneck() candidate[int] {
-	const maxRank = 8
-	applies := r.Recipe == Standard && r.Method == prompt.DPT && !r.PerLayer()
+	maxRank := r.defaults.inputRank
+	if r.PerLayer() {
+		maxRank = r.defaults.perLayerRank
+	}
+	applies := r.Recipe == Standard && r.Method == prompt.DPT && maxRank > 0
 	return when(applies, because(max(1, min(maxRank, r.PromptLength/2)), r.defaults.source))
 }
 
@@ -187,6 +190,8 @@ type defaults struct {
 	source string // source names the recipe and the kind of job.
 
 	promptLength int
+	inputRank    int    // inputRank is the highest default rank of DPT at the input.
+	perLayerRank int    // perLayerRank is that of per-layer DPT, or 0 for the method's own default.
 	dptInit      string // dptInit is the InitFrom of DPT at the input.
 	perLayerDPT  bool   // perLayerDPT gives DPT a prompt at every layer.
 	muonForDPT   bool   // muonForDPT trains DPT with Muon.
@@ -268,7 +273,9 @@ func demoDefaults() defaults {
 func standardDefaults() defaults {
 	return defaults{
 		source:          "recipe standard",
-		promptLength:    10,
+		promptLength:    32,
+		inputRank:       8,
+		perLayerRank:    16,
 		dptInit:         prompt.InitVocabulary,
 		perLayerDPT:     true,
 		muonForDPT:      true,
@@ -303,6 +310,7 @@ func (d defaults) forSuperGLUE(hasReCoRD bool) defaults {
 func (d defaults) forLinearHead(method string) defaults {
 	d.source = "recipe standard for a linear head on a T5"
 	d.promptLength = 4
+	d.perLayerRank = 0
 	d.perLayerDPT = false
 	d.muonForDPT = false
 	d.epochs = 5
