@@ -247,6 +247,29 @@ func TestGenerationRecipe(t *testing.T) {
 	}
 }
 
+func TestDefaultPromptShape(t *testing.T) {
+	for name, c := range map[string]struct {
+		request      settings.Request
+		family       job.Family
+		length, rank int // A rank of 0 leaves the choice to the method.
+	}{
+		"generation":      {settings.Request{Task: "pairs"}, job.EncoderDecoder, 32, 16},
+		"decoder-only":    {settings.Request{Task: "pairs"}, job.Decoder, 32, 16},
+		"a short prompt":  {settings.Request{Task: "pairs", PromptLength: 10}, job.EncoderDecoder, 10, 5},
+		"a long prompt":   {settings.Request{Task: "pairs", PromptLength: 100}, job.EncoderDecoder, 100, 16},
+		"an input prompt": {settings.Request{Task: "pairs", PromptLayers: "input"}, job.EncoderDecoder, 32, 8},
+		"SuperGLUE":       {settings.Request{Task: "cb"}, job.EncoderDecoder, 20, 8},
+		"an encoder":      {settings.Request{Task: "cb", Method: "dpt"}, job.Encoder, 4, 0},
+	} {
+		c.request.Model = "model"
+		c.request.Data = "data"
+		s := resolve(t, c.request, c.family)
+
+		assert.Equal(t, c.length, s.PromptLength, name)
+		assert.Equal(t, c.rank, s.Bottleneck, name)
+	}
+}
+
 func TestUnusedSettings(t *testing.T) {
 	for _, c := range []struct {
 		method, initFrom string

@@ -102,9 +102,9 @@ func TestSweepAppliesTheRecipeToEachRun(t *testing.T) {
 		args         string
 		want         resolved
 	}{
-		{task, "dpt", job.EncoderDecoder, "", resolved{"all", "muon", 10, 0, 0.3}},
-		{task, "dpt", job.Decoder, "", resolved{"all", "muon", 10, 0, 0.1}},
-		{task, "pt", job.EncoderDecoder, "--micro-batch 4", resolved{"", "adamw", 10, 4, 0.3}},
+		{task, "dpt", job.EncoderDecoder, "", resolved{"all", "muon", 32, 0, 0.3}},
+		{task, "dpt", job.Decoder, "", resolved{"all", "muon", 32, 0, 0.1}},
+		{task, "pt", job.EncoderDecoder, "--micro-batch 4", resolved{"", "adamw", 32, 4, 0.3}},
 		{"rte", "dpt", job.EncoderDecoder, "--recipe paper", resolved{"", "adamw", 100, 0, 0.3}},
 		{"rte", "dpt", job.EncoderDecoder, "", resolved{"", "adamw", 20, 0, 0.3}},
 		{"rte", "ft", job.EncoderDecoder, "", resolved{"", "adamw", 20, 8, 1e-4}},
