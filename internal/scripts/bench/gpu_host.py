@@ -24,7 +24,11 @@ VOCABULARY = 32128
 WARMUP = 5
 
 # Each method has its flags and its number of steps.
-METHODS = {"dpt": ([], 200), "per-layer": (["--prompt-layers=all"], 25), "lora": (["--method=lora"], 25)}
+METHODS = {
+    "dpt": ([], 200),
+    "per-layer": (["--prompt-layers=all", "--bottleneck=4"], 25),
+    "lora": (["--method=lora"], 25),
+}
 
 # The engine rightly rejects a driver that computes nothing, so the benchmark's build overlays these
 # edits. The self-tests still run.

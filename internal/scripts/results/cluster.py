@@ -18,7 +18,7 @@ SYSTEMS = {
     "auto": ("dpt", {"color": "#0072b2", "marker": "o"}),
     "ddp": ("PyTorch DDP, Gloo", {"color": "#d55e00", "marker": "^"}),
 }
-METHODS = {"dpt": "DPT", "per-layer": "Per-layer DPT", "lora": "LoRA"}
+METHODS = {"dpt": "DPT", "per-layer": "Per-layer DPT, rank 4", "lora": "LoRA"}
 NETWORKS = {"lan": "LAN", "lan-dilated": "LAN, dilated", "wan": "WAN", "wan-loss": "WAN, 1% loss",
             "wan-nat": "WAN, all behind NAT"}
 EXTRA_WORKERS = {"slow": "Ten times slower", "narrow": "1 Mbit/s", "far": "300 ms away"}

@@ -20,15 +20,20 @@ import sections
 RESULTS = custom.ROOT / "docs/results/convergence"
 TASKS = {"banking77": ("Banking77", 160), "disfl": ("Disfl-QA", 100)}
 VALIDATION_ROWS = 150
+
+
+def dpt_flags(layers, length, rank, optimizer):
+    return f"--prompt-layers {layers} --prompt-length {length} --bottleneck {rank} --optimizer {optimizer}"
+
+
 VARIANTS = {
-    "input_adamw": ("Input DPT, AdamW", "--prompt-layers input --bottleneck 10 --optimizer adamw"),
-    "input_muon": ("Input DPT, Muon", "--prompt-layers input --bottleneck 10 --optimizer muon"),
-    "all_adamw": ("Per-layer DPT, AdamW", "--prompt-layers all --optimizer adamw"),
-    "all_muon": ("Per-layer DPT, Muon", "--prompt-layers all --optimizer muon"),
-    "long_muon": ("Per-layer DPT, 32 vectors, rank 5, Muon",
-                  "--prompt-layers all --optimizer muon --prompt-length 32 --bottleneck 5"),
-    "longer_muon": ("Per-layer DPT, 60 vectors, rank 5, Muon",
-                    "--prompt-layers all --optimizer muon --prompt-length 60 --bottleneck 5"),
+    "input_adamw": ("Input DPT, AdamW", dpt_flags("input", 10, 10, "adamw")),
+    "input_muon": ("Input DPT, Muon", dpt_flags("input", 10, 10, "muon")),
+    "all_adamw": ("Per-layer DPT, 10 vectors, rank 4, AdamW", dpt_flags("all", 10, 4, "adamw")),
+    "all_muon": ("Per-layer DPT, 10 vectors, rank 4, Muon", dpt_flags("all", 10, 4, "muon")),
+    "long_muon": ("Per-layer DPT, 32 vectors, rank 5, Muon", dpt_flags("all", 32, 5, "muon")),
+    "longer_muon": ("Per-layer DPT, 60 vectors, rank 5, Muon", dpt_flags("all", 60, 5, "muon")),
+    "default_muon": ("Per-layer DPT, 32 vectors, rank 16, Muon", dpt_flags("all", 32, 16, "muon")),
     "lora_adamw": ("LoRA, AdamW", "--method lora --optimizer adamw"),
 }
 

@@ -34,11 +34,12 @@ RUNS = {
     "banking77-head": ("banking77", "--method head"),
     "poem-dpt": ("poem", "--bottleneck 10 --steps 280"),
     "poem-lora": ("poem", "--method lora --steps 280"),
-    **{f"heads-{data}-{size}-{head}": (data, f"--head {head} {flags.format(epochs=epochs)} {INPUT}")
+    **{f"heads-{data}-{size}-{head}":
+       (data, f"--head {head} --prompt-length {length} {flags.format(epochs=epochs)} {INPUT}")
        for data, size, flags in [("poem", "few", "--shots 32 --epochs {epochs}"),
                                  ("poem", "few-longer", "--shots 32 --steps 60 --eval-every 60"),
                                  ("entailment", "few", "--shots 256 --steps 16 --eval-every 16")]
-       for head, epochs in [("linear", 5), ("lm", 4)]},
+       for head, length, epochs in [("linear", 4, 5), ("lm", 10, 4)]},
 }
 
 

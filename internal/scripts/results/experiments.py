@@ -210,9 +210,16 @@ def best_rate(runs):
     return min((rate for rate in runs if runs[rate]), key=lambda rate: holdout_loss(runs[rate]), default=None)
 
 
+def shape(length, rank):
+    return f"--prompt-length {length} --bottleneck {rank}"
+
+
 def input_dpt(length, rank, optimizer="adamw"):
-    return (f"--prompt-layers input --prompt-length {length} --bottleneck {rank} --init-from vocabulary "
-            f"--optimizer {optimizer}")
+    return f"--prompt-layers input {shape(length, rank)} --init-from vocabulary --optimizer {optimizer}"
+
+
+def per_layer_dpt(length, rank):
+    return f"--prompt-layers all {shape(length, rank)} --optimizer muon"
 
 
 SHORT_TASKS = {
@@ -241,15 +248,16 @@ def shapes(run):
         ("wic_holdout", 10, 10, "adamw", (0.3,)),
         ("trec", 20, 8, "muon", (1, 10)),
     ]
-    return {(data, *shape, rate): short_run(run, data, input_dpt(*shape), rate)
-            for data, *shape, rates in candidates for rate in rates}
+    return {(data, *prompt, rate): short_run(run, data, input_dpt(*prompt), rate)
+            for data, *prompt, rates in candidates for rate in rates}
 
 
 # The values are a method's flags, the first rate of its search, and whether the paper has it.
 METHODS = {
     "Prompt tuning": ("--method pt --prompt-length 20 --init-from vocabulary --optimizer adamw", 30, True),
     "DPT": (input_dpt(20, 8), 1, True),
-    "Per-layer DPT": ("--prompt-layers all --prompt-length 10 --bottleneck 4 --optimizer muon", 0.3, False),
+    "Per-layer DPT, rank 4": (per_layer_dpt(10, 4), 0.3, False),
+    "Per-layer DPT, rank 16": (per_layer_dpt(32, 16), 0.3, False),
     "LoRA": ("--method lora --lora-r 8 --optimizer adamw", 0.003, False),
 }
 
@@ -312,21 +320,27 @@ def large(run):
 
 def budget(run):
     """Compares the default length with twice the steps that it took."""
-    flags = f"--model google/flan-t5-small {COLUMNS}"
-    results = []
-    for data in "disfl", "banking77":
-        default = run(data, flags)
-        results += [default, default and run(data, f"{flags} --steps {2 * default['steps']}")]
+    results = {}
+    for data, prompt in ("banking77", ""), ("disfl", ""), ("banking77", shape(10, 4)):
+        model = f"--model google/flan-t5-small {COLUMNS}"
+        default = run(data, f"{model} {prompt}".strip())
+        doubled = default and run(data, f"{model} --steps {2 * default['steps']} {prompt}".strip())
+        results[data, prompt] = default, doubled
     return results
 
 
 def capacity(run):
-    """Varies the optimizer and the shape of the default per-layer prompts on Banking77's holdout."""
+    """Varies the optimizer and the shape of the per-layer prompts on Banking77's holdout."""
     flags = f"--model google/flan-t5-small {SHORT_TASKS['banking77_holdout']} --steps 1000 --eval-every 1000"
-    changes = ["", "--lr 0.03", "--weight-decay 0.03"]
-    changes += [f"--prompt-length {length} --bottleneck {rank}"
-                for length, rank in ((32, 4), (16, 8), (32, 8), (32, 16))]
-    return {change: run("banking77_holdout", f"{flags} {change}".strip()) for change in changes}
+    candidates = [
+        (10, 4, ""), (10, 4, "--lr 0.03"), (10, 4, "--weight-decay 0.03"),
+        (32, 4, ""), (16, 8, ""), (32, 8, ""), (32, 16, ""),
+    ]
+
+    def run_with(length, rank, change):
+        return run("banking77_holdout", " ".join(filter(None, [flags, change, shape(length, rank)])))
+
+    return {candidate: run_with(*candidate) for candidate in candidates}
 
 
 EXPERIMENTS = {f.__name__: f for f in (

@@ -75,21 +75,21 @@ def minutes(run):
 
 
 def budget():
-    def row(run):
-        length = "Twice as long" if "--steps" in run["flags"] else "Default"
+    def row(prompt, length, run):
         best = best_evaluation(run)
-        return [TITLES[run["data"]], length, f"{run['steps']:,}", score(best["metrics"]), f"{best['loss']:.3f}",
-                score(run["test"]), minutes(run)]
+        return [TITLES[run["data"]], "10 vectors, rank 4" if prompt else "Default", length, f"{run['steps']:,}",
+                score(best["metrics"]), f"{best['loss']:.3f}", score(run["test"]), minutes(run)]
 
-    return ["Data", "Length", "Steps", "Validation", "Validation loss", "Test", "CPU minutes"], [
-        row(run) for run in experiments.budget(lookup) if run]
+    return ["Data", "Prompts", "Length", "Steps", "Validation", "Validation loss", "Test", "CPU minutes"], [
+        row(prompt, length, run) for (_, prompt), runs in experiments.budget(lookup).items()
+        for length, run in zip(["Default", "Twice as long"], runs) if run]
 
 
 def capacity():
-    return ["Flags", "Parameters", "Exact match", "Loss", "CPU minutes"], [
-        [f"`{change}`" if change else "None", f"{run['parameters']:,}", score(run["evaluations"][-1]["metrics"]),
+    return ["Vectors", "Rank", "Other flags", "Parameters", "Exact match", "Loss", "CPU minutes"], [
+        [length, rank, change and f"`{change}`", f"{run['parameters']:,}", score(run["evaluations"][-1]["metrics"]),
          f"{experiments.holdout_loss(run):.3f}", minutes(run)]
-        for change, run in experiments.capacity(lookup).items() if run]
+        for (length, rank, change), run in experiments.capacity(lookup).items() if run]
 
 
 def results():
