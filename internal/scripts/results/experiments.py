@@ -334,7 +334,7 @@ def capacity(run):
     flags = f"--model google/flan-t5-small {SHORT_TASKS['banking77_holdout']} --steps 1000 --eval-every 1000"
     candidates = [
         (10, 4, ""), (10, 4, "--lr 0.03"), (10, 4, "--weight-decay 0.03"),
-        (32, 4, ""), (16, 8, ""), (32, 8, ""), (32, 16, ""),
+        (32, 4, ""), (16, 8, ""), (32, 8, ""), (32, 16, ""), (32, 16, "--lr 0.1"),
     ]
 
     def run_with(length, rank, change):
