@@ -92,11 +92,12 @@ func (r *resolver) defaultPromptLayers() candidate[string] {
 // otherwise have more parameters than the plain prompt. Where it does not apply, the method uses
 // its own default; see adapter.Options.Bottleneck.
 func (r *resolver) defaultBottleneck() candidate[int] {
-	maxRank := r.defaults.inputRank
+	maxRank := 8
 	if r.PerLayer() {
-		maxRank = r.defaults.perLayerRank
+		maxRank = 16
 	}
-	applies := r.Recipe == Standard && r.Method == prompt.DPT && maxRank > 0
+	refinesHead := r.PerLayer() && r.Head == job.HeadLinear // A higher rank has not been measured there.
+	applies := r.Recipe == Standard && r.Method == prompt.DPT && !refinesHead
 	return when(applies, because(max(1, min(maxRank, r.PromptLength/2)), r.defaults.source))
 }
 
@@ -190,8 +191,6 @@ type defaults struct {
 	source string // source names the recipe and the kind of job.
 
 	promptLength int
-	inputRank    int    // inputRank is the highest default rank of DPT at the input.
-	perLayerRank int    // perLayerRank is that of per-layer DPT, or 0 for the method's own default.
 	dptInit      string // dptInit is the InitFrom of DPT at the input.
 	perLayerDPT  bool   // perLayerDPT gives DPT a prompt at every layer.
 	muonForDPT   bool   // muonForDPT trains DPT with Muon.
@@ -274,8 +273,6 @@ func standardDefaults() defaults {
 	return defaults{
 		source:          "recipe standard",
 		promptLength:    32,
-		inputRank:       8,
-		perLayerRank:    16,
 		dptInit:         prompt.InitVocabulary,
 		perLayerDPT:     true,
 		muonForDPT:      true,
@@ -310,7 +307,6 @@ func (d defaults) forSuperGLUE(hasReCoRD bool) defaults {
 func (d defaults) forLinearHead(method string) defaults {
 	d.source = "recipe standard for a linear head on a T5"
 	d.promptLength = 4
-	d.perLayerRank = 0
 	d.perLayerDPT = false
 	d.muonForDPT = false
 	d.epochs = 5

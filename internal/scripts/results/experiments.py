@@ -320,9 +320,9 @@ def large(run):
 
 def budget(run):
     """Compares the default length with twice the steps that it took."""
+    model = f"--model google/flan-t5-small {COLUMNS}"
     results = {}
     for data, prompt in ("banking77", ""), ("disfl", ""), ("banking77", shape(10, 4)):
-        model = f"--model google/flan-t5-small {COLUMNS}"
         default = run(data, f"{model} {prompt}".strip())
         doubled = default and run(data, f"{model} --steps {2 * default['steps']} {prompt}".strip())
         results[data, prompt] = default, doubled
