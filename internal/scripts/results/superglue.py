@@ -21,12 +21,13 @@ RESULTS = ROOT / "docs/results/superglue"
 SWEEPS = ROOT / "docs/results/few-shot"
 
 TASKS = dict(wsc="WSC", wic="WiC", boolq="BoolQ", cb="CB", copa="COPA", multirc="MultiRC", rte="RTE")
-# These are the T5-Small rows of Table 1 in Xiao et al. (2023), and DPT's scores on T5-Base.
+# These are the T5-Small rows of Table 1 in Xiao et al. (2023), and DPT's scores on the larger models.
 PAPER = {
     "pt": [63.14, 59.29, 66.78, 74.99, 58.33, 64.89, 59.92],
     "dpt": [63.78, 64.31, 71.74, 79.16, 58.00, 64.89, 70.51],
 }
 PAPER_BASE = {"wsc": 67.30, "copa": 56.66, "cb": 78.56}
+PAPER_LARGE = {"wsc": 79.16, "copa": 62.33, "cb": 88.09}
 
 
 def collect(run, out, *flags):
@@ -132,12 +133,20 @@ def paper_recipe():
         *(row("paper", "dpt", task) for task in ("wsc", "copa", "cb")), row("paper-pt", "pt", "cb")]
 
 
-def base():
-    """Shows the default recipe on T5-Base."""
-    return ["T5-Base", "Majority", "Untuned", "Paper: DPT", "Best step", "Last step", "Steps", "CPU minutes"], [
-        [TASKS[task], *cells([majority(run), untuned(run), PAPER_BASE[task], best(run), final(run)]), run["steps"],
+def larger_model(name, experiment, paper):
+    """Shows the default recipe on the tasks that have a score in paper."""
+    return [name, "Majority", "Untuned", "Paper: DPT", "Best step", "Last step", "Steps", "CPU minutes"], [
+        [TASKS[task], *cells([majority(run), untuned(run), paper[task], best(run), final(run)]), run["steps"],
          *cells([minutes(run)])]
-        for task, run in defaults(experiments.base).items()]
+        for task, run in defaults(experiment).items() if task in paper]
+
+
+def base():
+    return larger_model("T5-Base", experiments.base, PAPER_BASE)
+
+
+def large():
+    return larger_model("T5-Large", experiments.large, PAPER_LARGE)
 
 
 def wsc():
@@ -273,7 +282,7 @@ def plot():
 
 
 def render():
-    for table in (scores, paper_recipe, selection, few_shot, few_shot_search, wsc, base, runs, held_out):
+    for table in (scores, paper_recipe, selection, few_shot, few_shot_search, wsc, base, large, runs, held_out):
         sections.write_result(table.__name__, *table())
     plot()
 
