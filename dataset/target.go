@@ -47,7 +47,7 @@ func (d TaskConfig) references(o rows.Object, split string) []string {
 		return nil
 	}
 
-	items := o.Values(d.Answer)
+	items := o.Literals(d.Answer)
 	if d.TargetList != "" && bytes.HasPrefix(raw, []byte(`"[`)) { // A CSV file holds a list as text.
 		if listed, _, certain := parseList(items[0]); certain {
 			items = listed

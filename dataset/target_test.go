@@ -30,6 +30,8 @@ func TestTargets(t *testing.T) {
 		{`""`, "", []string{""}},
 		{`[]`, "", []string{""}},
 		{`["a"]`, "", []string{"a"}},
+		{`1.50`, "", []string{"1.50"}},
+		{`[1e3, true]`, ListSequence, []string{"1e3, True"}},
 		{`"['a', 'b']"`, "", []string{"['a', 'b']"}},
 		{`["O", "B-LOC", 3]`, ListSequence, []string{"O, B-LOC, 3"}},
 		{`["a", "b"]`, ListReferences, []string{"a", "b"}},

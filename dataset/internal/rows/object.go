@@ -316,6 +316,26 @@ func (o Object) Values(field string) []string {
 	return nil
 }
 
+// Literals is like Values, but returns numbers as they are written, such as 1.50.
+func (o Object) Literals(field string) []string {
+	texts := o.Values(field)
+	if texts == nil {
+		return nil
+	}
+
+	raw, _ := o.Find(field)
+	items := []json.RawMessage{raw}
+	if raw[0] == '[' {
+		items, _ = Items(raw)
+	}
+	for i, item := range items {
+		if IsNumber(item[0]) {
+			texts[i] = string(item)
+		}
+	}
+	return texts
+}
+
 // IsNumber reports whether a JSON value that starts with c is a number.
 func IsNumber(c byte) bool { return c == '-' || ('0' <= c && c <= '9') }
 
