@@ -122,7 +122,8 @@ func (f *File) parse(data []byte) error {
 		return err
 	}
 	if len(data) < 8 {
-		return fmt.Errorf("file is %d bytes, want at least the 8 of a safetensors header length", len(data))
+		return fmt.Errorf("file is %d bytes, want at least the 8 of a safetensors header length: %w",
+			len(data), errTruncated)
 	}
 
 	n := binary.LittleEndian.Uint64(data)

@@ -47,6 +47,7 @@ func TestParseRefuses(t *testing.T) {
 		want string
 	}{
 		{"empty", nil, "file is 0 bytes, want at least the 8"},
+		{"truncated length", raw(one, 8)[:4], "the file is truncated"},
 		{"html", []byte("<!DOCTYPE html><html>"), "not a safetensors file"},
 		{"header too long", long, "header length 100000001 exceeds the limit of 100000000"},
 		{"truncated header", raw(one, 8)[:40], "the file is truncated"},
