@@ -65,9 +65,7 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 		source := o.Source(e)
 		target := o.Target(e)
 		references.WriteString(target.Text)
-		if e.Answers != nil {
-			unwritable.add(tokenizer.Unwritable(j.Tokenizer, e.Target))
-		}
+		unwritable.add(j.Tokenizer, e)
 		if source.Unknown {
 			unknown++
 		}
@@ -117,13 +115,26 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 	}
 }
 
+// WarnUnwritable warns about the targets of a split that a model with the tokenizer cannot generate.
+func WarnUnwritable(tok tokenizer.Tokenizer, split *dataset.Split, log *slog.Logger) {
+	var unwritable unwritableTargets
+	for _, e := range split.Eval {
+		unwritable.add(tok, e)
+	}
+	unwritable.warn(len(split.Eval), log.With(dataset.TaskAttr(split.Task.Name()), "split", split.Name))
+}
+
 // unwritableTargets counts the results of [tokenizer.Unwritable].
 type unwritableTargets struct {
 	targets int
 	byPart  map[string]int
 }
 
-func (u *unwritableTargets) add(parts []string) {
+func (u *unwritableTargets) add(tok tokenizer.Tokenizer, e dataset.Example) {
+	if e.Answers == nil { // The target is a label.
+		return
+	}
+	parts := tokenizer.Unwritable(tok, e.Target)
 	if parts == nil {
 		return
 	}

@@ -133,8 +133,8 @@ func Eval() *cli.Command {
 		defer pipe.Close()
 
 		b := pipe.Backbone()
+		logger := cli.DefaultLog().Logger(std.Err)
 		if f.data == "" && !f.usesRunData() {
-			logger := cli.DefaultLog().Logger(std.Err)
 			if err := job.CheckEmbeddedData(f.model, b.VocabSize(), b.Dim(), logger); err != nil {
 				return err
 			}
@@ -144,6 +144,7 @@ func Eval() *cli.Command {
 
 		var predictions []prediction
 		for _, split := range splits {
+			job.WarnUnwritable(pipe.Preprocessor().Tokenizer, split.Split, logger)
 			result, err := pipe.Evaluate(ctx, split.Split)
 			if err != nil {
 				return err

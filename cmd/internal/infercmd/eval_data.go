@@ -180,6 +180,9 @@ func (f *evalFlags) loadSplit(
 
 	split, err := dataset.Load(fsys, task, name, dataset.Template(f.template))
 	if err == nil && whole && !named {
+		if !split.Labeled && dataset.SplitOfFile(file) != "test" {
+			split = cmp.Or(f.loadEmptyTargets(fsys, file, task, logger), split)
+		}
 		split.Name = cmp.Or(dataset.SplitOfFile(file), allRows)
 		if split.Name == "train" { // Some of its rows may have been held out.
 			split.Name = allRows
@@ -187,6 +190,19 @@ func (f *evalFlags) loadSplit(
 	}
 
 	return split, err
+}
+
+// loadEmptyTargets reads a file whose targets are all empty, which only in a test split means that
+// they are unknown. It returns nil if the file has no targets.
+func (f *evalFlags) loadEmptyTargets(fsys fs.FS, file string, task dataset.Task, logger *slog.Logger) *dataset.Split {
+	task, _ = task.WholeFile(fsys, file, "val")
+	split, err := dataset.Load(fsys, task, "val", dataset.Template(f.template))
+	if err != nil || !split.Labeled {
+		return nil
+	}
+
+	logger.Warn("all targets are empty, so only an empty output is correct; for unlabeled rows, use dpt predict")
+	return split
 }
 
 // trainingOf returns the examples that a run, which may be nil, was trained on. If they are not

@@ -39,6 +39,12 @@ func TestTargetsAreLearnedAndScoredAsWritten(t *testing.T) {
 	assert.Contains(t, eval("--metrics", "f1,exact_match", "--num-beams", "2"), `{"f1":100,"exact_match":100,`)
 	positive := cmdtest.WriteFile(t, dir, "positive.jsonl", `{"x": "a", "y": "<extra_id_0>, 1"}`)
 	assert.Contains(t, eval("--data", positive), `{"exact_match":0,"em":100,`)
+	negatives := cmdtest.WriteFile(t, dir, "negatives.jsonl", `{"x": "a", "y": ""}`)
+	assert.Contains(t, eval("--data", negatives), `{"exact_match":0,"em":0,`, "empty targets are scored")
+
+	unwritable := cmdtest.WriteFile(t, dir, "unwritable.jsonl", `{"x": "a", "y": "<unk>"}`)
+	_, _, log = cmdtest.Run(t, nil, "eval", run, "--data", unwritable)
+	assert.Contains(t, log, "the tokenizer cannot write some targets")
 
 	sampling := strings.Fields("--do-sample --temperature 50 --seed 1")
 	path := filepath.Join(dir, "predictions.jsonl")
