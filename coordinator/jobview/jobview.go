@@ -55,6 +55,9 @@ func Score(e *coordpb.JobEvaluation) string {
 // ToyNote accompanies the scores of a job on the embedded model or data.
 const ToyNote = "This is a toy job on the embedded model or data, so its scores mean nothing."
 
+// PerfectScore is the score that no longer training can improve, because metrics are percentages.
+const PerfectScore = 100
+
 // Best formats the best evaluation, which a job must have, as in "accuracy 87.5 at step 7".
 func Best(j *coordpb.Job) string { return Score(j.Best) + " " + At(j, j.Best.Step) + ToySuffix(j) }
 

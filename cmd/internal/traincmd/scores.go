@@ -128,7 +128,7 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 	}
 
 	writeWeaknesses(w, report)
-	warnIfNoGain(w, best.metrics, baselines, res.Spec)
+	warnIfNoGain(w, best.metrics, baselines, res)
 	return nil
 }
 
@@ -149,7 +149,8 @@ func writeWeaknesses(w io.Writer, r dataset.Report) {
 
 // warnIfNoGain compares the metric that selects the best state, or else the first one. With class
 // weights it compares macro-F1, because they trade accuracy for it.
-func warnIfNoGain(w io.Writer, best dataset.Metrics, baselines []scoreRow, spec job.Spec) {
+func warnIfNoGain(w io.Writer, best dataset.Metrics, baselines []scoreRow, res *coordinator.Result) {
+	spec := res.Spec
 	name := spec.MetricForBest
 	if spec.WeightsClasses() {
 		name = "f1_macro"
@@ -185,6 +186,8 @@ func warnIfNoGain(w io.Writer, best dataset.Metrics, baselines []scoreRow, spec 
 			fmt.Fprintln(w, "The classes are imbalanced. Try --class-weights balanced, or add rare examples.")
 		case spec.OnlyFitsHead(): // The fit has converged, and has no learning rate.
 			fmt.Fprintln(w, "Add examples, or try --method lora or a larger --model with another --out.")
+		case res.StoppedEarly != "":
+			fmt.Fprintf(w, "Try more examples, another --lr, %sor a larger --model.\n", moreCapacity(spec.Method))
 		default:
 			fmt.Fprintf(w, "Try more --steps, another --lr, %sor a larger --model.\n", moreCapacity(spec.Method))
 		}

@@ -146,6 +146,9 @@ func writeContinuation(w io.Writer, res *coordinator.Result) {
 		return
 	}
 	last := res.Evaluations[n-1].Selection().Score
+	if last >= jobview.PerfectScore {
+		return
+	}
 	for _, e := range res.Evaluations[:n-1] {
 		if e.Selection().Score >= last {
 			return

@@ -93,7 +93,7 @@ func TestNoGainAdviceFitsTheMethod(t *testing.T) {
 		var spec job.Spec
 		var b strings.Builder
 		spec.Method = method
-		warnIfNoGain(&b, metrics, []scoreRow{{metrics: metrics}}, spec)
+		warnIfNoGain(&b, metrics, []scoreRow{{metrics: metrics}}, &coordinator.Result{Spec: spec})
 		assert.Contains(t, b.String(), want, method)
 	}
 }
@@ -104,7 +104,7 @@ func TestNoGainAdviceForAFittedHeadOmitsGradientFlags(t *testing.T) {
 	var b strings.Builder
 	spec.Steps = 1
 	spec.Head = &adapter.HeadConfig{Fit: &adapter.FitConfig{Examples: 10}}
-	warnIfNoGain(&b, metrics, []scoreRow{{metrics: metrics}}, spec)
+	warnIfNoGain(&b, metrics, []scoreRow{{metrics: metrics}}, &coordinator.Result{Spec: spec})
 	got := b.String()
 	assert.Contains(t, got, "--method lora")
 	assert.NotContains(t, got, "--lr", "want --method lora and no --lr")
@@ -128,7 +128,7 @@ func TestNoGainAdviceFitsTheClasses(t *testing.T) {
 		var spec job.Spec
 		var b strings.Builder
 		spec.Head = &adapter.HeadConfig{Fit: &adapter.FitConfig{Examples: 10}, ClassWeights: c.weights}
-		warnIfNoGain(&b, c.best, []scoreRow{{name: majorityRow, metrics: c.majority}}, spec)
+		warnIfNoGain(&b, c.best, []scoreRow{{name: majorityRow, metrics: c.majority}}, &coordinator.Result{Spec: spec})
 		assert.Containsf(t, b.String(), c.want, "%v against %v", c.best, c.majority)
 		assert.Equalf(t, c.want == "", b.Len() == 0, "%v against %v: got %q, want %q", c.best, c.majority, &b, c.want)
 	}
@@ -140,10 +140,21 @@ func TestGainWithoutExactMatches(t *testing.T) {
 	scores := func(f1 float64) dataset.Metrics { return dataset.Metrics{{Name: "em"}, {Name: "f1", Value: f1}} }
 	for f1, want := range map[float64]string{40: "", 10: "Warning: the best f1 does not beat the untuned model."} {
 		var text strings.Builder
-		warnIfNoGain(&text, scores(f1), []scoreRow{{name: "untuned model", metrics: scores(14)}}, job.Spec{})
+		warnIfNoGain(&text, scores(f1), []scoreRow{{name: "untuned model", metrics: scores(14)}},
+			&coordinator.Result{})
 		got, _, _ := strings.Cut(text.String(), "\n")
 		assert.Equalf(t, want, got, "F1 %v", f1)
 	}
+}
+
+func TestEarlyStopDoesNotSuggestMoreSteps(t *testing.T) {
+	scores := dataset.Metrics{{Name: "f1", Value: 10}}
+	baselines := []scoreRow{{name: "untuned model", metrics: scores}}
+	var text strings.Builder
+	warnIfNoGain(&text, scores, baselines, &coordinator.Result{StoppedEarly: "stopped early"})
+
+	assert.Contains(t, text.String(), "Try more examples")
+	assert.NotContains(t, text.String(), "--steps")
 }
 
 func TestSummaryStatesWhatIsLeftToLearn(t *testing.T) {
@@ -165,6 +176,7 @@ func TestSummaryStatesWhatIsLeftToLearn(t *testing.T) {
 	assert.Contains(t, summaryOf(50, 60), "Read 66.6% of the 960 training examples.")
 	assert.Regexp(t, "still rising.* --resume --steps 80", summaryOf(50, 60))
 	assert.NotContains(t, summaryOf(60, 60), "still rising")
+	assert.NotContains(t, summaryOf(60, 100), "still rising")
 
 	testutil.WriteFile(t, filepath.Join(out, "job.json"), []byte(`{"job_id":"a"}`)) // Replicas record no request.
 	assert.Regexp(t, "still rising.* with --steps 80 and a new --out", summaryOf(50, 60))
