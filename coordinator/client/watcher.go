@@ -102,9 +102,10 @@ func (w *Watcher) watchStream(ctx context.Context, jobs coordpb.JobsClient) (aga
 				w.evaluations = 0
 				delivered = 0
 				w.Request.AfterStep = 0
-			} else if len(u.Job.Spec) == 0 { // A stream sends the spec only once.
+			} else if len(u.Job.Spec) == 0 { // A stream sends the spec and the notices only once.
 				u.Job = proto.CloneOf(u.Job) // An in-process service may share the message.
 				u.Job.Spec = w.job.GetSpec()
+				u.Job.Notices = w.job.GetNotices()
 			}
 
 			w.job = u.Job

@@ -413,6 +413,9 @@ type Job struct {
 	Untuned     []byte                 `protobuf:"bytes,15,opt,name=untuned,proto3" json:"untuned,omitempty"`                           // The untuned model's metrics as JSON; empty unless it has been evaluated.
 	FitsHead    bool                   `protobuf:"varint,17,opt,name=fits_head,json=fitsHead,proto3" json:"fits_head,omitempty"`        // The first step is the fit of the head, which has no epoch or gradient.
 	Toy         bool                   `protobuf:"varint,21,opt,name=toy,proto3" json:"toy,omitempty"`                                  // The job trains the embedded model, so its scores mean nothing.
+	// What loading the job has logged, such as its estimated time and warnings about its data. It is a
+	// JSON list of objects with a level, a message and attrs, and empty before the job starts.
+	Notices []byte `protobuf:"bytes,22,opt,name=notices,proto3" json:"notices,omitempty"`
 	// The remaining fields are set only for a running job.
 	Last *JobStep `protobuf:"bytes,12,opt,name=last,proto3" json:"last,omitempty"` // The last computed step; absent before the first.
 	// The last step that all workers have computed, if it awaits a later commit. A failure repeats
@@ -558,6 +561,13 @@ func (x *Job) GetToy() bool {
 		return x.Toy
 	}
 	return false
+}
+
+func (x *Job) GetNotices() []byte {
+	if x != nil {
+		return x.Notices
+	}
+	return nil
 }
 
 func (x *Job) GetLast() *JobStep {
@@ -782,8 +792,8 @@ func (x *WatchJob) GetWillFetch() bool {
 
 type JobUpdate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The job's current state, if it changed. Job.spec is sent only once, and Job.evaluations never.
-	// A new ID means that the stream has moved to the next job.
+	// The job's current state, if it changed. Job.spec and Job.notices are sent only once, and
+	// Job.evaluations never. A new ID means that the stream has moved to the next job.
 	Job           *Job             `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
 	Steps         []*JobStep       `protobuf:"bytes,2,rep,name=steps,proto3" json:"steps,omitempty"` // New since the previous update, oldest first.
 	Evaluations   []*JobEvaluation `protobuf:"bytes,3,rep,name=evaluations,proto3" json:"evaluations,omitempty"`
@@ -1853,7 +1863,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\x06leader\x18\x03 \x01(\tR\x06leader\x12/\n" +
 	"\acluster\x18\x04 \x01(\v2\x15.dpt.coord.v1.ClusterR\acluster\x12\x12\n" +
 	"\x04time\x18\x05 \x01(\x03R\x04time\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\xe3\x04\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\"\xfd\x04\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -1871,7 +1881,8 @@ const file_jobs_proto_rawDesc = "" +
 	"\bmajority\x18\x0e \x01(\fR\bmajority\x12\x18\n" +
 	"\auntuned\x18\x0f \x01(\fR\auntuned\x12\x1b\n" +
 	"\tfits_head\x18\x11 \x01(\bR\bfitsHead\x12\x10\n" +
-	"\x03toy\x18\x15 \x01(\bR\x03toy\x12)\n" +
+	"\x03toy\x18\x15 \x01(\bR\x03toy\x12\x18\n" +
+	"\anotices\x18\x16 \x01(\fR\anotices\x12)\n" +
 	"\x04last\x18\f \x01(\v2\x15.dpt.coord.v1.JobStepR\x04last\x121\n" +
 	"\bcomputed\x18\x10 \x01(\v2\x15.dpt.coord.v1.JobStepR\bcomputed\x12!\n" +
 	"\fseconds_left\x18\r \x01(\x01R\vsecondsLeft\x12,\n" +

@@ -24,6 +24,9 @@ type Info struct {
 	MetricNames []string        // MetricNames lists the metrics of the first task.
 	// Sampled is set if the best state is chosen on a sample of the evaluation split.
 	Sampled bool
+	// Notices holds what loading has logged, such as the estimated time and warnings about the data,
+	// for a client that cannot read the coordinator's log.
+	Notices []LogRecord
 
 	InitialBlob ids.Blob // InitialBlob is the digest and size of the trainer state at step 0.
 	// InitialInline is the encoding of that state, or nil if it exceeds InlineState.

@@ -18,6 +18,7 @@ import (
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/nn"
 	"github.com/dptune/dpt/model/optim"
+	"github.com/dptune/dpt/model/prompt"
 	"github.com/dptune/dpt/model/tiny"
 )
 
@@ -49,7 +50,10 @@ func loadIn(roots fsutil.Roots, s Settings, logger *slog.Logger) (*Job, error) {
 	}
 	defer m.Close()
 
-	l := &loader{Job: &Job{Info: Info{Roots: roots}}, settings: s, logger: logger, model: m}
+	l := &loader{Job: &Job{Info: Info{Roots: roots}}, settings: s, model: m}
+	notices := recordingHandler{records: &l.Notices, onlyPublic: true}
+	l.logger = slog.New(slog.NewMultiHandler(logger.Handler(), notices))
+
 	for _, stage := range []func() error{
 		l.checkModel,
 		l.loadTokenizer,
@@ -58,6 +62,7 @@ func loadIn(roots fsutil.Roots, s Settings, logger *slog.Logger) (*Job, error) {
 		l.loadExamples,
 		l.readInitial,
 		l.resolveAdapter,
+		l.warnIfFullRank,
 		l.resolveSpec,
 		l.specifyEvaluation,
 		l.readExportedFiles,
@@ -202,6 +207,17 @@ func (l *loader) resolveAdapter() (err error) {
 	options := l.settings.WithLoRAOf(l.saved.LoRA, l.Model.Base, classes == nil)
 	l.Adapter, err = options.Resolve(l.Model.Base, classes, l.settings.LR)
 	return err
+}
+
+// warnIfFullRank warns if the decomposition of a prompt only adds parameters.
+func (l *loader) warnIfFullRank() error {
+	config := l.Adapter.Config
+	if config.Method == prompt.DPT && config.Bottleneck >= config.PromptLength {
+		l.logger.Warn("the prompt is not low-rank, so it has more parameters than a plain one; "+
+			"lower --bottleneck or raise --prompt-length",
+			"bottleneck", config.Bottleneck, "prompt_length", config.PromptLength)
+	}
+	return nil
 }
 
 func openTokenizer(roots fsutil.Roots, s Settings) (tokenizer.Tokenizer, error) {

@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"log/slog"
 	"net/rpc"
-	"slices"
 	"syscall"
 
 	"github.com/dptune/dpt/internal/fsutil"
@@ -104,36 +103,6 @@ func (f *Failure) Unwrap() (list []error) {
 	return list
 }
 
-// LogRecord is a log record from a job's process. It is exported only for package net/rpc.
-type LogRecord struct {
-	Level   slog.Level
-	Message string
-	Attrs   [][2]string
-}
-
-// recordingHandler collects the records of one goroutine.
-type recordingHandler struct {
-	records *[]LogRecord
-	attrs   []slog.Attr
-}
-
-func (recordingHandler) Enabled(context.Context, slog.Level) bool { return true }
-func (h recordingHandler) WithGroup(string) slog.Handler          { return h }
-
-func (h recordingHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return recordingHandler{h.records, slices.Concat(h.attrs, attrs)}
-}
-
-func (h recordingHandler) Handle(_ context.Context, r slog.Record) error {
-	record := LogRecord{Level: r.Level, Message: r.Message}
-	attrs := slices.Concat(h.attrs, slices.Collect(r.Attrs))
-	for _, a := range attrs {
-		record.Attrs = append(record.Attrs, [2]string{a.Key, a.Value.String()})
-	}
-	*h.records = append(*h.records, record)
-	return nil
-}
-
 // process is the client of a job's process. If that ends, the next call starts another one and
 // loads the job again, so only a request that ends two processes in a row fails.
 type process struct {
@@ -162,12 +131,8 @@ func startProcess(
 ) (*Handle, error) {
 	p := &process{start: start, load: load, life: life, starting: make(chan struct{}, 1)}
 	conn, reply, err := p.connect(life)
-	for _, r := range reply.Logs {
-		var args []any
-		for _, a := range r.Attrs {
-			args = append(args, a[0], a[1])
-		}
-		logger.Log(life, r.Level, r.Message, args...)
+	for _, record := range reply.Logs {
+		record.Log(life, logger)
 	}
 
 	if err != nil {

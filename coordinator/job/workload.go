@@ -31,9 +31,12 @@ func (l *loader) logWorkload() error {
 		epochs = 1
 	}
 
-	attrs := []any{
-		"steps", spec.Steps, "epochs", fmt.Sprintf("%.3g", epochs), "one_cpu_core", format.Duration(flop / cpuCoreRate),
+	epochsText := fmt.Sprintf("%.3g", epochs)
+	if epochs >= 100 { // The verb %g would use an exponent from 1000 on.
+		epochsText = fmt.Sprintf("%.0f", epochs)
 	}
+
+	attrs := []any{"steps", spec.Steps, "epochs", epochsText, "one_cpu_core", format.Duration(flop / cpuCoreRate)}
 	isLong := flop/cpuCoreRate >= longJobSeconds
 	if isLong {
 		attrs = append(attrs, "one_a100_bf16", format.Duration(flop/a100Rate))

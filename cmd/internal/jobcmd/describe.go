@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"maps"
 	"slices"
 	"strings"
@@ -16,6 +17,7 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/coordinator/rundir"
 	"github.com/dptune/dpt/internal/format"
@@ -110,6 +112,9 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 	if bottleneck := s.Cluster.GetBottleneck(); running && bottleneck != "" {
 		row("Bottleneck", "%s", bottleneck)
 	}
+	for _, notice := range job.ParseNotices(j.Notices) {
+		row(noticeKind(notice), "%s", notice)
+	}
 
 	if workers := s.Cluster.GetWorkers(); running && len(workers) > 0 {
 		fmt.Fprintln(table)
@@ -137,6 +142,14 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 	}
 
 	return table.Flush()
+}
+
+// noticeKind returns the heading of a notice.
+func noticeKind(notice job.LogRecord) string {
+	if notice.Level >= slog.LevelWarn {
+		return "Warning"
+	}
+	return "Note"
 }
 
 // writeWorkers prints a table of workers. LAG is the delay relative to the fastest worker.

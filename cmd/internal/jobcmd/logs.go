@@ -11,6 +11,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/rundir"
@@ -140,6 +141,11 @@ func (p *logPrinter) line(format string, args ...any) {
 
 // print interleaves an update's steps, events and evaluations in step order.
 func (p *logPrinter) print(u *coordpb.JobUpdate) {
+	if len(p.job.GetNotices()) == 0 {
+		for _, notice := range job.ParseNotices(u.Job.GetNotices()) {
+			p.line("%s: %s", noticeKind(notice), notice)
+		}
+	}
 	if u.Job != nil {
 		p.job = u.Job
 	}

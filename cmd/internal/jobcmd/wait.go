@@ -80,7 +80,18 @@ func waitForJob(ctx context.Context, f *flags.Coordinator, name, fetch string, l
 		return err
 	}
 
-	j, err := c.Watch(ctx, &coordpb.WatchJob{Job: name, WillFetch: fetch != ""}, display.Show)
+	loggedNotices := false
+	show := func(u *coordpb.JobUpdate) {
+		if notices := u.Job.GetNotices(); len(notices) > 0 && !loggedNotices {
+			loggedNotices = true
+			for _, notice := range job.ParseNotices(notices) {
+				notice.Log(ctx, logger)
+			}
+		}
+		display.Show(u)
+	}
+
+	j, err := c.Watch(ctx, &coordpb.WatchJob{Job: name, WillFetch: fetch != ""}, show)
 	display.Stop()
 	if err != nil {
 		return fmt.Errorf("%w; the job is not affected", err)
@@ -174,9 +185,11 @@ func describeBudget(j *coordpb.Job) (lines []string) {
 	if text := jobview.ShareRead(spec, ids.Step(j.Step)); text != "" {
 		lines = append(lines, text)
 	}
-	if j.Best.GetStep() == j.Step && spec.PeriodicEvaluations() > 1 && !spec.OnlyFitsHead() {
-		lines = append(lines,
-			fmt.Sprintf("The last evaluation was the best. To train longer, repeat the job with --steps %d.", 2*j.Step))
+
+	couldImprove := j.Best.GetStep() == j.Step && j.Best.GetScore() < jobview.PerfectScore
+	if couldImprove && spec.PeriodicEvaluations() > 1 && !spec.OnlyFitsHead() {
+		const advice = "The last evaluation was the best. To train longer, pass the job to dpt resume with --steps %d."
+		lines = append(lines, fmt.Sprintf(advice, 2*j.Step))
 	}
 	return lines
 }

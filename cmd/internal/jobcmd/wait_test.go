@@ -24,7 +24,7 @@ func TestWaitDescribesTheBudget(t *testing.T) {
 	}
 
 	assert.Contains(t, report(10, 10), "\nRead 20% of the 800 training examples.\n")
-	assert.Contains(t, report(10, 20), "--steps 40")
+	assert.Contains(t, report(10, 20), "dpt resume with --steps 40")
 	assert.NotContains(t, report(10, 10), "--steps", "an earlier evaluation was the best")
 	assert.NotContains(t, report(20, 20), "--steps", "a single evaluation shows no trend")
 }

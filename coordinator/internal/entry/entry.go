@@ -32,6 +32,14 @@ func JobStarted(id string, j *job.Handle, inline int) (*fsmpb.Entry, error) {
 		}
 	}
 
+	if j.Notices != nil {
+		var err error
+		e.Notices, err = json.Marshal(j.Notices)
+		if err != nil {
+			return nil, fmt.Errorf("notices: %w", err)
+		}
+	}
+
 	if j.Spec.NeedsBlobs(inline) {
 		e.StateSize = j.InitialBlob.Size
 		e.StateDigest = j.InitialBlob.Digest[:]

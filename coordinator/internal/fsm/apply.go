@@ -114,6 +114,7 @@ func startJob(m *Machine, e *fsmpb.JobStarted) error {
 		Patience:      e.Patience,
 		StopAfter:     e.StopAfter,
 		Majority:      e.Majority,
+		Notices:       e.Notices,
 	}
 
 	if resumed {

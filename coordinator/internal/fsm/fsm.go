@@ -232,6 +232,9 @@ func (m *Machine) BestCompleted() bool {
 // Untuned returns the evaluation of the model without an adapter, or nil.
 func (m *Machine) Untuned() *Evaluation { return m.untuned }
 
+// Notices returns what loading the current job has logged, as JSON.
+func (m *Machine) Notices() []byte { return m.job.GetNotices() }
+
 // Baselines returns the baselines that the current job has committed so far.
 func (m *Machine) Baselines() Baselines {
 	b := Baselines{Majority: m.job.GetMajority()}

@@ -58,6 +58,7 @@ type Ended struct {
 	Seconds     float64    // The total time of committed steps and evaluations.
 	Evaluations []Evaluation
 	Baselines   Baselines
+	Notices     []byte // See Machine.Notices.
 
 	archive *Machine
 }
@@ -200,6 +201,7 @@ func (m *Machine) archiveJob() {
 		Seconds:     m.seconds,
 		Evaluations: m.evaluations,
 		Baselines:   m.Baselines(),
+		Notices:     m.Notices(),
 	}
 
 	if m.failure != nil {
@@ -315,6 +317,7 @@ func (e *Ended) proto() (*fsmpb.JobEnded, error) {
 		Seconds:     e.Seconds,
 		Majority:    e.Baselines.Majority,
 		Untuned:     e.Baselines.Untuned,
+		Notices:     e.Notices,
 	}
 
 	if e.archive != nil {
@@ -341,6 +344,7 @@ func endedOf(p *fsmpb.JobEnded) (*Ended, error) {
 		Spec:       p.Spec,
 		Seconds:    p.Seconds,
 		Baselines:  Baselines{Majority: p.Majority, Untuned: p.Untuned},
+		Notices:    p.Notices,
 	}
 	terminal := ended.Status == Finished || ended.Status == Failed || ended.Status == Cancelled
 	if ended.ID == "" || !terminal {

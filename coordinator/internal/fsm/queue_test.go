@@ -131,6 +131,20 @@ func TestBaselinesOutliveTheJob(t *testing.T) {
 	assert.Equal(t, Baselines{}, got, "next job")
 }
 
+func TestNoticesOutliveTheJob(t *testing.T) {
+	want := []byte(`[{"level":"WARN","message":"examples are truncated"}]`)
+	start := started("a", 1)
+	start.GetJobStarted().Notices = want
+	m := New()
+	mustApply(t, m, queued("a"), start, generation(1, 0, "w"))
+	assert.Equal(t, want, restored(t, m).Notices(), "running job")
+
+	mustApply(t, m, step(1, 1), finish(), queued("b"), started("b", 1))
+	m = restored(t, m)
+	assert.Equal(t, want, m.Ended()[0].Notices, "ended job")
+	assert.Empty(t, m.Notices(), "next job")
+}
+
 func TestQueueBounds(t *testing.T) {
 	m := New()
 	for _, c := range []struct {

@@ -287,6 +287,7 @@ func (srv *Server) jobs(evaluations bool, wanted func(id, name string) bool) (li
 				Seconds:    e.Seconds,
 				Majority:   e.Baselines.Majority,
 				Untuned:    e.Baselines.Untuned,
+				Notices:    e.Notices,
 			}
 			if j.Reason == "" {
 				j.Reason = e.StoppedEarly()
@@ -315,6 +316,7 @@ func (srv *Server) jobs(evaluations bool, wanted func(id, name string) bool) (li
 				Seconds:     m.Seconds(),
 				Majority:    m.Baselines().Majority,
 				Untuned:     m.Baselines().Untuned,
+				Notices:     m.Notices(),
 				Reason:      blocked(id),
 			}
 

@@ -181,9 +181,11 @@ func (w *watcher) addJob(u *coordpb.JobUpdate, j *coordpb.Job) error {
 	u.Evaluations = j.Evaluations[sent:]
 	w.evaluations = len(j.Evaluations)
 
-	// The status is compared and sent without its two large fields.
+	// The status is compared and sent without its large fields.
 	spec := j.Spec
+	notices := j.Notices
 	j.Spec = nil
+	j.Notices = nil
 	j.Evaluations = nil
 
 	if j.Step > w.step {
@@ -209,6 +211,7 @@ func (w *watcher) addJob(u *coordpb.JobUpdate, j *coordpb.Job) error {
 	if !specSent && len(spec) > 0 {
 		u.Job = proto.CloneOf(j)
 		u.Job.Spec = spec
+		u.Job.Notices = notices
 	}
 	return nil
 }

@@ -311,7 +311,8 @@ type JobStarted struct {
 	Blocked       []string               `protobuf:"bytes,9,rep,name=blocked,proto3" json:"blocked,omitempty"`                            // The jobs that this one may overtake, including a running one.
 	Majority      []byte                 `protobuf:"bytes,10,opt,name=majority,proto3" json:"majority,omitempty"`                         // The majority class's metrics as JSON; empty without classes.
 	// If positive, only evaluations from this step on stop the job, and only if the loss is stale too.
-	StopAfter     int64 `protobuf:"varint,11,opt,name=stop_after,json=stopAfter,proto3" json:"stop_after,omitempty"`
+	StopAfter     int64  `protobuf:"varint,11,opt,name=stop_after,json=stopAfter,proto3" json:"stop_after,omitempty"`
+	Notices       []byte `protobuf:"bytes,12,opt,name=notices,proto3" json:"notices,omitempty"` // What loading the job has logged, as JSON.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -421,6 +422,13 @@ func (x *JobStarted) GetStopAfter() int64 {
 		return x.StopAfter
 	}
 	return 0
+}
+
+func (x *JobStarted) GetNotices() []byte {
+	if x != nil {
+		return x.Notices
+	}
+	return nil
 }
 
 // JobResumed moves an ended job to the end of the queue, with its committed state as a checkpoint.
@@ -1529,6 +1537,7 @@ type JobEnded struct {
 	Evaluations   []*EvaluationCommitted `protobuf:"bytes,10,rep,name=evaluations,proto3" json:"evaluations,omitempty"`
 	Majority      []byte                 `protobuf:"bytes,11,opt,name=majority,proto3" json:"majority,omitempty"` // The majority class's metrics as JSON, if any.
 	Untuned       []byte                 `protobuf:"bytes,12,opt,name=untuned,proto3" json:"untuned,omitempty"`   // The untuned model's metrics as JSON, if any.
+	Notices       []byte                 `protobuf:"bytes,13,opt,name=notices,proto3" json:"notices,omitempty"`   // As in JobStarted.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1643,6 +1652,13 @@ func (x *JobEnded) GetMajority() []byte {
 func (x *JobEnded) GetUntuned() []byte {
 	if x != nil {
 		return x.Untuned
+	}
+	return nil
+}
+
+func (x *JobEnded) GetNotices() []byte {
+	if x != nil {
+		return x.Notices
 	}
 	return nil
 }
@@ -1990,7 +2006,7 @@ const file_fsm_proto_rawDesc = "" +
 	"jobResumed\x12?\n" +
 	"\rtoken_created\x18\r \x01(\v2\x18.dpt.fsm.v1.TokenCreatedH\x00R\ftokenCreated\x12?\n" +
 	"\rtoken_revoked\x18\x0e \x01(\v2\x18.dpt.fsm.v1.TokenRevokedH\x00R\ftokenRevokedB\x06\n" +
-	"\x04body\"\xc9\x02\n" +
+	"\x04body\"\xe3\x02\n" +
 	"\n" +
 	"JobStarted\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\tR\x05jobId\x12\x12\n" +
@@ -2007,7 +2023,8 @@ const file_fsm_proto_rawDesc = "" +
 	"\bmajority\x18\n" +
 	" \x01(\fR\bmajority\x12\x1d\n" +
 	"\n" +
-	"stop_after\x18\v \x01(\x03R\tstopAfter\"=\n" +
+	"stop_after\x18\v \x01(\x03R\tstopAfter\x12\x18\n" +
+	"\anotices\x18\f \x01(\fR\anotices\"=\n" +
 	"\n" +
 	"JobResumed\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\tR\x05jobId\x12\x18\n" +
@@ -2099,7 +2116,7 @@ const file_fsm_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\">\n" +
 	"\tEpochStat\x12\x19\n" +
 	"\bloss_sum\x18\x01 \x01(\x01R\alossSum\x12\x16\n" +
-	"\x06tokens\x18\x02 \x01(\x03R\x06tokens\"\xfc\x02\n" +
+	"\x06tokens\x18\x02 \x01(\x03R\x06tokens\"\x96\x03\n" +
 	"\bJobEnded\x12'\n" +
 	"\x03job\x18\x01 \x01(\v2\x15.dpt.fsm.v1.JobQueuedR\x03job\x12\x16\n" +
 	"\x06status\x18\x02 \x01(\tR\x06status\x12\x16\n" +
@@ -2114,7 +2131,8 @@ const file_fsm_proto_rawDesc = "" +
 	"\vevaluations\x18\n" +
 	" \x03(\v2\x1f.dpt.fsm.v1.EvaluationCommittedR\vevaluations\x12\x1a\n" +
 	"\bmajority\x18\v \x01(\fR\bmajority\x12\x18\n" +
-	"\auntuned\x18\f \x01(\fR\auntuned\"\xc3\n" +
+	"\auntuned\x18\f \x01(\fR\auntuned\x12\x18\n" +
+	"\anotices\x18\r \x01(\fR\anotices\"\xc3\n" +
 	"\n" +
 	"\bSnapshot\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12(\n" +

@@ -1,0 +1,81 @@
+package job
+
+import (
+	"context"
+	"encoding/json"
+	"log/slog"
+	"slices"
+)
+
+// LogRecord is a record that a job logged while it was loaded.
+type LogRecord struct {
+	Level   slog.Level  `json:"level"`
+	Message string      `json:"message"`
+	Attrs   [][2]string `json:"attrs,omitempty"` // Attrs holds pairs of a key and a value.
+}
+
+// Log writes the record to logger.
+func (r LogRecord) Log(ctx context.Context, logger *slog.Logger) {
+	var args []any
+	for _, attr := range r.Attrs {
+		args = append(args, attr[0], attr[1])
+	}
+	logger.Log(ctx, r.Level, r.Message, args...)
+}
+
+// String returns the record as one line, without its level.
+func (r LogRecord) String() string {
+	text := r.Message
+	for _, attr := range r.Attrs {
+		text += " " + attr[0] + "=" + attr[1]
+	}
+	return text
+}
+
+// ParseNotices decodes the JSON of [Info.Notices]. It returns nil if that is empty or invalid.
+func ParseNotices(encoded []byte) []LogRecord {
+	var notices []LogRecord
+	if json.Unmarshal(encoded, &notices) != nil {
+		return nil
+	}
+	return notices
+}
+
+// publicTextKeys lists the text attributes that a notice keeps. Any other may quote the job's files,
+// which a client is not allowed to read.
+var publicTextKeys = []string{
+	"task", "split", "metrics", "characters", "share", "epochs", "one_cpu_core", "one_a100_bf16",
+}
+
+// isPublic reports whether a client may see an attribute.
+func isPublic(attr slog.Attr) bool {
+	kind := attr.Value.Kind()
+	return kind == slog.KindInt64 || kind == slog.KindBool || slices.Contains(publicTextKeys, attr.Key)
+}
+
+// recordingHandler collects the records of one goroutine.
+type recordingHandler struct {
+	records    *[]LogRecord
+	onlyPublic bool // onlyPublic omits the attributes for which isPublic is false.
+	attrs      []slog.Attr
+}
+
+func (recordingHandler) Enabled(context.Context, slog.Level) bool { return true }
+func (h recordingHandler) WithGroup(string) slog.Handler          { return h }
+
+func (h recordingHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	h.attrs = slices.Concat(h.attrs, attrs)
+	return h
+}
+
+func (h recordingHandler) Handle(_ context.Context, r slog.Record) error {
+	record := LogRecord{Level: r.Level, Message: r.Message}
+	for _, attr := range slices.Concat(h.attrs, slices.Collect(r.Attrs)) {
+		if attr.Key == "" || h.onlyPublic && !isPublic(attr) {
+			continue
+		}
+		record.Attrs = append(record.Attrs, [2]string{attr.Key, attr.Value.String()})
+	}
+	*h.records = append(*h.records, record)
+	return nil
+}
