@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -219,20 +220,29 @@ func (w *watcher) addJob(u *coordpb.JobUpdate, j *coordpb.Job) error {
 // outputsComplete reports whether a job has ended and this replica will write no more outputs for
 // it.
 func (srv *Server) outputsComplete(ref string) (settled bool) {
-	matches := func(id, name string) bool { return id == ref || name == ref }
-	srv.node.View(func(m *fsm.Machine) {
-		if m.Started() && matches(m.JobID(), m.Request().Name) {
-			settled = m.Over() && srv.opts.Settled.Has(m.JobID())
-			return
-		}
-		for _, e := range m.Ended() {
-			if matches(e.ID, e.Name) {
-				mayWrite := e.Archive() != nil // Outputs are written from the archive.
-				settled = !mayWrite || srv.opts.Settled.Has(e.ID)
-			}
-		}
-	})
+	srv.node.View(func(m *fsm.Machine) { settled = isSettled(m, ref, srv.opts.Settled.Has) })
+	return settled
+}
 
+// isSettled implements outputsComplete. written reports whether a job's final outputs are written.
+func isSettled(m *fsm.Machine, ref string, written func(id string) bool) bool {
+	matches := func(id, name string) bool { return id == ref || name == ref }
+
+	// A resumed job shares its name with the machine's last job until it starts again.
+	if slices.ContainsFunc(m.Queue(), func(q fsm.Queued) bool { return matches(q.ID, q.Name) }) {
+		return false
+	}
+	if m.Started() && matches(m.JobID(), m.Request().Name) {
+		return m.Over() && written(m.JobID())
+	}
+
+	settled := false
+	for _, e := range m.Ended() {
+		if matches(e.ID, e.Name) {
+			mayWrite := e.Archive() != nil // Outputs are written from the archive.
+			settled = !mayWrite || written(e.ID)
+		}
+	}
 	return settled
 }
 

@@ -48,29 +48,50 @@ func TestStalledWatcherIsDisconnected(t *testing.T) {
 	})
 }
 
+func apply(t *testing.T, m *fsm.Machine, e *fsmpb.Entry) {
+	t.Helper()
+	data, err := fsm.Encode(e)
+	require.NoError(t, err)
+	_, err = m.Apply(data)
+	require.NoError(t, err)
+}
+
+// startedMachine returns a machine that runs a job of 10 steps, whose ID is "id" and name is "name".
+func startedMachine(t *testing.T, spec string) *fsm.Machine {
+	t.Helper()
+	state := []byte("state")
+	digest := ids.Sum(state)
+
+	m := fsm.New()
+	apply(t, m, entry.JobQueued("id", "name", []byte(`{}`)))
+	apply(t, m, &fsmpb.Entry{Body: &fsmpb.Entry_JobStarted{JobStarted: &fsmpb.JobStarted{
+		JobId: "id", Spec: []byte(spec), TotalSteps: 10, StepsPerEpoch: 10, State: state, StateDigest: digest[:],
+	}}})
+	return m
+}
+
+func TestResumedJobIsNotSettled(t *testing.T) {
+	written := func(id string) bool { return id == "id" }
+	m := startedMachine(t, `{}`)
+
+	apply(t, m, entry.JobCancelled("id", ""))
+	assert.True(t, isSettled(m, "name", written), "after the job has ended")
+
+	apply(t, m, entry.JobResumed("id", []byte(`{}`)))
+	assert.False(t, isSettled(m, "name", written), "while it waits to start again")
+}
+
 func TestSecondsLeftIgnoresTheHeadFit(t *testing.T) {
 	state := []byte("state")
 	digest := ids.Sum(state)
 	for spec, want := range map[string][]float64{`{}`: {900, 408}, `{"head":{"fit":{"examples":9}}}`: {0, 16}} {
-		m := fsm.New()
-		apply := func(e *fsmpb.Entry) {
-			data, err := fsm.Encode(e)
-			if err == nil {
-				_, err = m.Apply(data)
-			}
-			require.NoError(t, err)
-		}
-
-		apply(entry.JobQueued("id", "name", []byte(`{}`)))
-		apply(&fsmpb.Entry{Body: &fsmpb.Entry_JobStarted{JobStarted: &fsmpb.JobStarted{
-			JobId: "id", Spec: []byte(spec), TotalSteps: 10, StepsPerEpoch: 10, State: state, StateDigest: digest[:],
-		}}})
-		apply(&fsmpb.Entry{Body: &fsmpb.Entry_GenerationStarted{GenerationStarted: &fsmpb.GenerationStarted{
+		m := startedMachine(t, spec)
+		apply(t, m, &fsmpb.Entry{Body: &fsmpb.Entry_GenerationStarted{GenerationStarted: &fsmpb.GenerationStarted{
 			Generation: 1, Members: []*fsmpb.Member{{Id: "w"}},
 		}}})
 
 		for i, seconds := range []float64{100, 2} {
-			apply(&fsmpb.Entry{Body: &fsmpb.Entry_StepCommitted{StepCommitted: &fsmpb.StepCommitted{
+			apply(t, m, &fsmpb.Entry{Body: &fsmpb.Entry_StepCommitted{StepCommitted: &fsmpb.StepCommitted{
 				Generation: 1, Step: int64(i + 1), Tokens: 1, Workers: 1, Seconds: seconds,
 				BatchDigest: digest[:], State: state, StateDigest: digest[:],
 			}}})

@@ -183,6 +183,8 @@ func TestQueue(t *testing.T) {
 		{[]string{"fetch", "unwanted"}, 3, "has no files for job unwanted"},
 		{[]string{"submit", "--name", "short", "--task", "rte"}, 3, "with other settings"},
 		{[]string{"submit", "--wait", "--name", "lost", "--data", out + "/no-data"}, 3, `no-data" does not exist`},
+		{[]string{"resume", "short", "--steps", "6"}, 0, "short resumes after step 3"},
+		{[]string{"wait", "short"}, 0, "short is finished: step 6 of 6"},
 	} {
 		text, err := dpt(c.args...)
 		var exit *exec.ExitError
