@@ -96,8 +96,7 @@ func (r *resolver) defaultBottleneck() candidate[int] {
 	if r.PerLayer() {
 		maxRank = 16
 	}
-	refinesHead := r.PerLayer() && r.Head == job.HeadLinear // A higher rank has not been measured there.
-	applies := r.Recipe == Standard && r.Method == prompt.DPT && !refinesHead
+	applies := r.Recipe == Standard && r.Method == prompt.DPT
 	return when(applies, because(max(1, min(maxRank, r.PromptLength/2)), r.defaults.source))
 }
 

@@ -251,7 +251,7 @@ func TestDefaultPromptShape(t *testing.T) {
 	for name, c := range map[string]struct {
 		request      settings.Request
 		family       job.Family
-		length, rank int // A rank of 0 leaves the choice to the method.
+		length, rank int
 	}{
 		"generation":      {settings.Request{Task: "pairs"}, job.EncoderDecoder, 32, 16},
 		"decoder-only":    {settings.Request{Task: "pairs"}, job.Decoder, 32, 16},
@@ -259,7 +259,7 @@ func TestDefaultPromptShape(t *testing.T) {
 		"a long prompt":   {settings.Request{Task: "pairs", PromptLength: 100}, job.EncoderDecoder, 100, 16},
 		"an input prompt": {settings.Request{Task: "pairs", PromptLayers: "input"}, job.EncoderDecoder, 32, 8},
 		"SuperGLUE":       {settings.Request{Task: "cb"}, job.EncoderDecoder, 20, 8},
-		"an encoder":      {settings.Request{Task: "cb", Method: "dpt"}, job.Encoder, 4, 0},
+		"an encoder":      {settings.Request{Task: "cb", Method: "dpt"}, job.Encoder, 4, 2},
 	} {
 		c.request.Model = "model"
 		c.request.Data = "data"

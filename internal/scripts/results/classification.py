@@ -36,7 +36,7 @@ TITLES = {
     "trec": "TREC questions", "sst2": "SST-2", "movie-reviews": "Long movie reviews", "banking77": "Banking77",
     "poem": "Poem sentiment", "nusax": "NusaX, Indonesian",
 }
-PROMPTS = {"all": "--prompt-layers all --optimizer muon",
+PROMPTS = {"all": "--prompt-layers all --bottleneck 4 --optimizer muon",
            "input": "--prompt-layers input --bottleneck 10 --optimizer adamw"}
 # These are the sizes of the samples for selection. Where there are no validation examples, the head
 # is cross-validated.
