@@ -41,8 +41,8 @@ func ParseNotices(encoded []byte) []LogRecord {
 	return notices
 }
 
-// publicTextKeys lists the text attributes that a notice keeps. Any other may quote the job's files,
-// which a client is not allowed to read.
+// publicTextKeys lists the text attributes that a notice keeps. Any other may quote the job's
+// files, which a client is not allowed to read.
 var publicTextKeys = []string{
 	"task", "split", "metrics", "characters", "share", "epochs", "one_cpu_core", "one_a100_bf16",
 }

@@ -15,7 +15,8 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// loadNotices loads a task in a process of its own, and returns its notices and the coordinator's log.
+// loadNotices loads a task in a process of its own, and returns its notices and the
+// coordinator's log.
 func loadNotices(t *testing.T, task dataset.TaskConfig, rows string) (notices, log string) {
 	data := t.TempDir()
 	testutil.WriteFile(t, filepath.Join(data, "train.csv"), []byte(rows))

@@ -115,7 +115,8 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 	}
 }
 
-// WarnUnwritable warns about the targets of a split that a model with the tokenizer cannot generate.
+// WarnUnwritable warns about the targets of a split that a model with the tokenizer cannot
+// generate.
 func WarnUnwritable(tok tokenizer.Tokenizer, split *dataset.Split, log *slog.Logger) {
 	var unwritable unwritableTargets
 	for _, e := range split.Eval {

@@ -56,7 +56,7 @@ func apply(t *testing.T, m *fsm.Machine, e *fsmpb.Entry) {
 	require.NoError(t, err)
 }
 
-// startedMachine returns a machine that runs a job of 10 steps, whose ID is "id" and name is "name".
+// startedMachine returns a machine that runs a job of 10 steps, with ID "id" and name "name".
 func startedMachine(t *testing.T, spec string) *fsm.Machine {
 	t.Helper()
 	state := []byte("state")
