@@ -3,6 +3,7 @@ package coordtest
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -12,9 +13,10 @@ import (
 
 // Outputs are a job's outputs.
 type Outputs struct {
-	Job     outputs.JobFile    // job.json
-	Adapter []byte             // adapter.safetensors
-	Steps   []outputs.StepLine // metrics.jsonl, by step from 1
+	Job         outputs.JobFile    // job.json
+	Adapter     []byte             // adapter.safetensors
+	Steps       []outputs.StepLine // metrics.jsonl, by step from 1
+	Evaluations []outputs.EvalLine // eval.jsonl
 }
 
 // ReadOutputs reads an output directory. It returns an error unless the job has finished, each step
@@ -48,6 +50,19 @@ func ReadOutputs(dir string) (*Outputs, error) {
 			return nil, fmt.Errorf("metrics.jsonl, line %d: %w", i+1, err)
 		}
 		o.Steps = append(o.Steps, l)
+	}
+
+	data, err = os.ReadFile(filepath.Join(dir, "eval.jsonl"))
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil, err
+	}
+
+	for raw := range bytes.Lines(data) {
+		var l outputs.EvalLine
+		if err := json.Unmarshal(raw, &l); err != nil {
+			return nil, fmt.Errorf("eval.jsonl, line %d: %w", len(o.Evaluations)+1, err)
+		}
+		o.Evaluations = append(o.Evaluations, l)
 	}
 
 	return o, o.checkSteps()

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordtest"
@@ -17,9 +18,10 @@ type References map[string]*Reference
 // Reference is the result of a fault-free run.
 type Reference struct {
 	Steps     []coordinator.StepRecord
-	History   string // Digest over all steps.
-	Adapter   string // Digest of adapter.safetensors.
-	Different bool   // The job was trained on DifferentData.
+	History   string   // Digest over all steps.
+	Adapter   string   // Digest of adapter.safetensors.
+	Scores    []string // The untuned model's metrics, followed by each evaluation's results.
+	Different bool     // The job was trained on DifferentData.
 }
 
 // specKey identifies a job by its canonical spec: its settings, data and model.
@@ -221,6 +223,15 @@ func (w *world) checkEnd(winner *process) {
 	}
 }
 
+// scoresOf returns the value of Reference.Scores for a job's outputs.
+func scoresOf(o *coordtest.Outputs) []string {
+	scores := []string{string(o.Job.Untuned)}
+	for _, e := range o.Evaluations {
+		scores = append(scores, fmt.Sprintf("step %d: loss %v, metrics %s", e.Step, e.Loss, e.Metrics))
+	}
+	return scores
+}
+
 // checkOutputs compares a finished job's outputs with the committed steps and the reference run.
 func (l *ledger) checkOutputs(dir, state string) error {
 	o, err := coordtest.ReadOutputs(dir)
@@ -231,7 +242,7 @@ func (l *ledger) checkOutputs(dir, state string) error {
 		return fmt.Errorf("job.json has state %s, want %s", o.Job.StateDigest, state)
 	}
 
-	l.got = &Reference{History: o.Job.HistoryDigest, Adapter: ids.Sum(o.Adapter).String()}
+	l.got = &Reference{History: o.Job.HistoryDigest, Adapter: ids.Sum(o.Adapter).String(), Scores: scoresOf(o)}
 	for _, line := range o.Steps {
 		r, ok := l.steps[ids.Step(line.Step)]
 		if !ok {
@@ -265,6 +276,8 @@ func (l *ledger) checkOutputs(dir, state string) error {
 		return fmt.Errorf("history %s, the reference run has %s", l.got.History, l.want.History)
 	case l.got.Adapter != l.want.Adapter:
 		return errors.New("adapter.safetensors differs from the reference run's")
+	case !slices.Equal(l.got.Scores, l.want.Scores):
+		return fmt.Errorf("evaluations %q, the reference run has %q", l.got.Scores, l.want.Scores)
 	case state != last:
 		return fmt.Errorf("final state %s, the reference run has %s", state, last)
 	}

@@ -31,7 +31,7 @@
 //   - A failure repeats at most the commit interval plus the commit window.
 //   - Workers beyond the number of micro-batches are spares, unless audits need them.
 //   - No process exits unexpectedly, and only the Byzantine worker is evicted.
-//   - The final state, history digest and adapter file match the reference run.
+//   - The final state, history digest, evaluations and adapter file match the reference run.
 //   - metrics.jsonl has each step once, and each example once per epoch.
 //   - Queue operations are linearizable, a job fails only because of its own files, and every
 //     replica with intact files writes its outputs.
