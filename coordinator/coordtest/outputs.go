@@ -3,7 +3,6 @@ package coordtest
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -52,17 +51,9 @@ func ReadOutputs(dir string) (*Outputs, error) {
 		o.Steps = append(o.Steps, l)
 	}
 
-	data, err = os.ReadFile(filepath.Join(dir, "eval.jsonl"))
-	if err != nil && !errors.Is(err, os.ErrNotExist) {
+	o.Evaluations, err = outputs.ReadEvaluations(dir)
+	if err != nil {
 		return nil, err
-	}
-
-	for raw := range bytes.Lines(data) {
-		var l outputs.EvalLine
-		if err := json.Unmarshal(raw, &l); err != nil {
-			return nil, fmt.Errorf("eval.jsonl, line %d: %w", len(o.Evaluations)+1, err)
-		}
-		o.Evaluations = append(o.Evaluations, l)
 	}
 
 	return o, o.checkSteps()

@@ -81,7 +81,7 @@ func ReadJob(dir string) (*coordpb.Job, error) {
 		}
 	}
 
-	evaluations, err := readEvaluations(dir)
+	evaluations, err := ReadEvaluations(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -114,8 +114,8 @@ func ReadJob(dir string) (*coordpb.Job, error) {
 	return j, nil
 }
 
-// readEvaluations reads eval.jsonl. A missing file is not an error.
-func readEvaluations(dir string) (list []EvalLine, err error) {
+// ReadEvaluations reads the eval.jsonl of an output directory. A missing file is not an error.
+func ReadEvaluations(dir string) (list []EvalLine, err error) {
 	path := filepath.Join(dir, "eval.jsonl")
 	data, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
