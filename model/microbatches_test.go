@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/model/engine"
-	"github.com/dptune/dpt/model/meter"
+	"github.com/dptune/dpt/model/engine/meter"
 )
 
 // TestMicroBatchesTogether checks, for every engine and dtype, that combining micro-batches changes

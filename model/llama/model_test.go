@@ -10,8 +10,8 @@ import (
 
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/meter"
 	"github.com/dptune/dpt/model/engine/portable"
-	"github.com/dptune/dpt/model/meter"
 	"github.com/dptune/dpt/model/nn"
 )
 

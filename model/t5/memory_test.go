@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/engine/meter"
 	"github.com/dptune/dpt/model/engine/portable"
-	"github.com/dptune/dpt/model/meter"
 	"github.com/dptune/dpt/model/nn"
 )
 

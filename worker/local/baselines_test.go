@@ -11,7 +11,6 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/coordinator/outputs"
 )
 
@@ -50,8 +49,8 @@ func TestBaselines(t *testing.T) {
 
 	recorded, err := outputs.ReadJob(prompt.Out)
 	require.NoError(t, err)
-	text := jobview.Baselines(&coordpb.Job{Majority: majority, Untuned: want.Metrics})
 	for name, j := range map[string]*coordpb.Job{"client": reported, "job.json": recorded} {
-		assert.Equal(t, text, jobview.Baselines(j), name)
+		assert.JSONEq(t, string(majority), string(j.Majority), name)
+		assert.JSONEq(t, string(want.Metrics), string(j.Untuned), name)
 	}
 }

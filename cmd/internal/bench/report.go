@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/model"
-	"github.com/dptune/dpt/model/meter"
+	"github.com/dptune/dpt/model/engine/meter"
 )
 
 // Report is the result of a step benchmark. Rates refer to the median pass. Token counts include

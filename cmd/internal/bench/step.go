@@ -14,7 +14,7 @@ import (
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine"
-	"github.com/dptune/dpt/model/meter"
+	"github.com/dptune/dpt/model/engine/meter"
 	"github.com/dptune/dpt/model/tiny"
 )
 

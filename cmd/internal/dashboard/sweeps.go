@@ -16,11 +16,11 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/dptune/dpt/cmd/internal/jobview"
+	"github.com/dptune/dpt/cmd/internal/sweep"
+	"github.com/dptune/dpt/cmd/internal/sweep/report"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/jobview"
-	"github.com/dptune/dpt/coordinator/sweep"
-	"github.com/dptune/dpt/coordinator/sweep/report"
 	"github.com/dptune/dpt/dataset"
 )
 

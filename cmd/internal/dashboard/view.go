@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dptune/dpt/cmd/internal/jobview"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/hub"
 )

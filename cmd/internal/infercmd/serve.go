@@ -16,12 +16,12 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/cmd/internal/httpapi"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/model/pipeline"
 	"github.com/dptune/dpt/model/serving"
-	"github.com/dptune/dpt/model/serving/httpapi"
 )
 
 type serveFlags struct {

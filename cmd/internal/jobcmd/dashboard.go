@@ -12,9 +12,9 @@ import (
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/httpserver"
 	"github.com/dptune/dpt/cmd/internal/models"
+	"github.com/dptune/dpt/cmd/internal/rundir"
+	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/rundir"
-	"github.com/dptune/dpt/coordinator/sweep"
 )
 
 // Dashboard returns the "dpt dashboard" command.

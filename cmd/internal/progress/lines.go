@@ -6,9 +6,9 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/dptune/dpt/cmd/internal/jobview"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
-	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/tiny"
 )

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/coordinator/sweep/report"
+	"github.com/dptune/dpt/cmd/internal/sweep/report"
 )
 
 // Report returns the "dpt report" command.

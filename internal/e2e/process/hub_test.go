@@ -19,7 +19,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/dataset/mini"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/adapter"
@@ -128,9 +127,8 @@ func TestSweepFromHub(t *testing.T) {
 		"--prompt-lengths", "3", "--bottlenecks", "2", "--steps", "1", "--max-source-length", "24",
 		"--max-target-length", "2", "--recipe", "paper", "--out", out)
 	p.mustEnd(0)
-	results, err := sweep.Read(out)
+	results := sweepResults(t, out)
 	want := regexp.MustCompile(`^n_[0-9a-f]{7}-cb-dpt-c3-b2-seed1$`)
-	require.NoError(t, err)
 	require.Len(t, results, 1)
 	assert.Regexp(t, want, results[0].Key)
 	assert.NotContains(t, p.stderr.String(), "no coordinator available", "the sweep printed")

@@ -2,12 +2,14 @@ package process
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -16,7 +18,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/dataset/mini"
 	"github.com/dptune/dpt/internal/testutil"
 )
@@ -43,7 +44,7 @@ func TestSweepSurvivesKills(t *testing.T) {
 	calm := start(t, "dpt", args(filepath.Join(dir, "calm"))...)
 
 	out := filepath.Join(dir, "sweep")
-	results := filepath.Join(out, sweep.File)
+	results := filepath.Join(out, "results.jsonl")
 	for i, signal := range []syscall.Signal{syscall.SIGKILL, syscall.SIGTERM} {
 		after := countLines(results) + 1 + i // The killed sweep may have finished another run.
 		p := start(t, "dpt", args(out)...)
@@ -70,10 +71,8 @@ func TestSweepSurvivesKills(t *testing.T) {
 	assert.Equalf(t, filepath.Join(out, "report.html"), strings.TrimSpace(p.stdout.String()),
 		"printed %q", p.stdout.String())
 
-	want, err := sweep.Read(filepath.Dir(strings.TrimSpace(calm.stdout.String())))
-	require.NoError(t, err)
-	got, err := sweep.Read(out)
-	require.NoError(t, err)
+	want := sweepResults(t, filepath.Dir(strings.TrimSpace(calm.stdout.String())))
+	got := sweepResults(t, out)
 	require.Len(t, got, 8)
 	require.Len(t, want, 8)
 
@@ -202,4 +201,29 @@ func TestQueue(t *testing.T) {
 	p := start(t, "dpt-coord", "--serve", "--task", "rte")
 	assert.Error(t, <-p.done, "--serve with a job's flag")
 	assert.Contains(t, p.stderr.String(), "--queue does not accept --task", "--serve with a job's flag")
+}
+
+// sweepResult is a line of a sweep's results.jsonl.
+type sweepResult struct {
+	Key         string            `json:"key"`
+	Score       float64           `json:"score"`
+	Steps       int64             `json:"steps"`
+	StateDigest string            `json:"state_digest"`
+	Evaluations []json.RawMessage `json:"evaluations"`
+}
+
+// sweepResults returns the results of the sweep in dir, sorted by key.
+func sweepResults(t *testing.T, dir string) []sweepResult {
+	t.Helper()
+	data, err := os.ReadFile(filepath.Join(dir, "results.jsonl"))
+	require.NoError(t, err)
+
+	var results []sweepResult
+	for line := range strings.Lines(string(data)) {
+		var result sweepResult
+		require.NoError(t, json.Unmarshal([]byte(line), &result))
+		results = append(results, result)
+	}
+	slices.SortFunc(results, func(a, b sweepResult) int { return strings.Compare(a.Key, b.Key) })
+	return results
 }

@@ -22,7 +22,7 @@ const exchange = `{"role": "developer", "content": "s"}, {"role": "user", "conte
 	{"role": "user", "content": [{"type": "text", "text": "c"}]}`
 
 func TestConversations(t *testing.T) {
-	f := serveModel(t, "../../parity/testdata/decoders/qwen2", func(o *Options) { o.Preprocessor.MaxSource = 200 })
+	f := serveModel(t, "../../../model/parity/testdata/decoders/qwen2", func(o *Options) { o.Preprocessor.MaxSource = 200 })
 	type stream struct {
 		adapter, want string
 		promptTokens  int
@@ -95,7 +95,7 @@ func TestInvalidConversations(t *testing.T) {
 }
 
 func TestCompletionsAreRawWithoutATask(t *testing.T) {
-	f := serveModel(t, "../../parity/testdata/decoders/qwen2", func(*Options) {})
+	f := serveModel(t, "../../../model/parity/testdata/decoders/qwen2", func(*Options) {})
 	task, err := dataset.NewTask(dataset.TaskConfig{Name: "chat", Messages: "messages"})
 	require.NoError(t, err)
 	tok := f.Preprocessor.Tokenizer

@@ -8,7 +8,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/internal/fsm"
 )
 
 // Overview summarizes the progress of a sweep.
@@ -42,14 +41,14 @@ func NewOverview(g Grid, results []Result, jobs []*coordpb.Job, prefix string) *
 	var running *coordpb.Job
 	for _, r := range g.ShardRuns() {
 		key := r.Key()
-		j := &coordpb.Job{Name: key, Status: string(fsm.Waiting)}
+		j := &coordpb.Job{Name: key, Status: coordpb.StatusQueued}
 		if result, done := byKey[key]; done {
 			j = result.job()
 			seconds += result.Seconds
 		} else if have := latest[key]; have != nil {
 			j = proto.CloneOf(have)
 			j.Name = key
-			if j.Status == string(fsm.Running) {
+			if j.Status == coordpb.StatusRunning {
 				running = j
 			}
 		}
@@ -70,9 +69,9 @@ func NewOverview(g Grid, results []Result, jobs []*coordpb.Job, prefix string) *
 }
 
 // Count returns the number of runs with the given status.
-func (o *Overview) Count(s fsm.Status) (n int) {
+func (o *Overview) Count(status string) (n int) {
 	for _, j := range o.Runs {
-		if j.Status == string(s) {
+		if j.Status == status {
 			n++
 		}
 	}
@@ -84,7 +83,7 @@ func (r Result) job() *coordpb.Job {
 	j := &coordpb.Job{
 		Id:          r.JobID,
 		Name:        r.Key,
-		Status:      string(fsm.Finished),
+		Status:      coordpb.StatusFinished,
 		Step:        r.Steps,
 		TotalSteps:  r.Budget,
 		StateDigest: r.StateDigest,

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/coordinator/sweep"
 )
 
 // shownSettings are the settings that a report lists, in its order.

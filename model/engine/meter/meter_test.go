@@ -8,9 +8,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/meter"
 	"github.com/dptune/dpt/model/engine/portable"
 	"github.com/dptune/dpt/model/internal/enginetest"
-	"github.com/dptune/dpt/model/meter"
 )
 
 // TestConformance: an engine that is measured still fulfills the contract.

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/dptune/dpt/coordinator/sweep"
+	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/dataset"
 )
 

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/job"
 )
 
@@ -88,8 +87,8 @@ func (r *Runner) Run(ctx context.Context) error {
 		ended := 0
 		for _, j := range jobs {
 			run, ours := outstanding[j.Name]
-			status := fsm.Status(j.Status)
-			if !ours || status == fsm.Waiting || status == fsm.Running {
+			status := j.Status
+			if !ours || status == coordpb.StatusQueued || status == coordpb.StatusRunning {
 				continue
 			}
 			if err := r.endRun(progress, run, j); err != nil {
@@ -126,7 +125,7 @@ func (r *Runner) Run(ctx context.Context) error {
 
 // endRun adds the result of a run whose job has ended, or counts the run as failed.
 func (r *Runner) endRun(t *tally, run Run, j *coordpb.Job) error {
-	if fsm.Status(j.Status) != fsm.Finished {
+	if j.Status != coordpb.StatusFinished {
 		t.failed++
 		if t.firstFailure == "" {
 			t.firstFailure = fmt.Sprintf("%s is %s: %s", run.Key(), j.Status, j.Reason)
@@ -165,7 +164,7 @@ func (t *tally) remaining() time.Duration {
 func (t *tally) progress(jobs []*coordpb.Job, outstanding map[string]Run) Progress {
 	p := Progress{Done: t.done, Total: t.total}
 	for _, j := range jobs {
-		if run, ours := outstanding[j.Name]; ours && fsm.Status(j.Status) == fsm.Running {
+		if run, ours := outstanding[j.Name]; ours && j.Status == coordpb.StatusRunning {
 			p.Run = run.Key()
 			p.Job = j
 		}
@@ -202,8 +201,8 @@ func (r *Runner) submit(ctx context.Context, run Run) (string, error) {
 
 	attempt := len(jobs)
 	if attempt > 0 {
-		last := fsm.Status(jobs[attempt-1].Status)
-		if last != fsm.Failed && last != fsm.Cancelled {
+		last := jobs[attempt-1].Status
+		if last != coordpb.StatusFailed && last != coordpb.StatusCancelled {
 			attempt--
 		}
 	}

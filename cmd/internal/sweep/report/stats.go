@@ -8,7 +8,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/dptune/dpt/coordinator/sweep"
+	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/adapter"
 )

@@ -11,7 +11,6 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
-	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/format"
@@ -155,7 +154,7 @@ func metricsText(data []byte) string {
 // InOrder splits jobs into pending ones in execution order and completed ones, newest first.
 func InOrder(jobs []*coordpb.Job) (queue, completed []*coordpb.Job) {
 	for _, j := range jobs {
-		if j.Status == string(fsm.Running) || j.Status == string(fsm.Waiting) {
+		if j.Status == coordpb.StatusRunning || j.Status == coordpb.StatusQueued {
 			queue = append(queue, j)
 		} else {
 			completed = append(completed, j)

@@ -12,10 +12,9 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/outputs"
-	"github.com/dptune/dpt/coordinator/sweep"
 )
 
 // JobsClient returns a read-only jobs service backed by the directory. It supports List, Steps and
@@ -66,7 +65,7 @@ func (f *fileJobs) List(ctx context.Context, m *coordpb.ListJobs, _ ...grpc.Call
 			continue
 		}
 		j.Id = j.Name
-		if j.Status == string(fsm.Running) {
+		if j.Status == coordpb.StatusRunning {
 			j.Reason = s.Stale
 		}
 		if !m.Evaluations {

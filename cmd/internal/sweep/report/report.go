@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/dptune/dpt/coordinator/sweep"
+	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/internal/fsutil"
 )

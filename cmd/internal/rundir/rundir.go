@@ -15,13 +15,12 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/dptune/dpt/cmd/internal/jobview"
+	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/endpoints"
-	"github.com/dptune/dpt/coordinator/internal/fsm"
-	"github.com/dptune/dpt/coordinator/jobview"
 	"github.com/dptune/dpt/coordinator/outputs"
-	"github.com/dptune/dpt/coordinator/sweep"
 	"github.com/dptune/dpt/internal/format"
 )
 
@@ -58,7 +57,7 @@ func FromList(list *coordpb.JobList) *Status {
 func (s *Status) Latest() *coordpb.Job {
 	var latest *coordpb.Job
 	for _, j := range s.Jobs {
-		if latest == nil || j.Status != string(fsm.Waiting) || latest.Status == string(fsm.Waiting) {
+		if latest == nil || j.Status != coordpb.StatusQueued || latest.Status == coordpb.StatusQueued {
 			latest = j
 		}
 	}
@@ -179,7 +178,7 @@ func (r Reader) readRuns(ctx context.Context, dir, name string) (*Status, error)
 		if j.Status == outputs.Stopped {
 			s.Summary = "no coordinator is running; rerun the training command to resume\n" + describeAge(dir)
 		}
-		if j.Status == string(fsm.Running) {
+		if j.Status == coordpb.StatusRunning {
 			s.Stale = "no connection to the coordinator; " + describeAge(dir)
 		}
 		return s, nil
@@ -225,7 +224,7 @@ func ReadJob(dir, name string) (*coordpb.Job, error) {
 
 	// A job's directory is that of its coordinator, one level below a queue's, or two below a sweep's.
 	owners := []string{dir, filepath.Join(dir, ".."), filepath.Join(dir, "..", "..")}
-	if j.Status == string(fsm.Running) && !slices.ContainsFunc(owners, isRunning) { // The coordinator was killed.
+	if j.Status == coordpb.StatusRunning && !slices.ContainsFunc(owners, isRunning) { // The coordinator was killed.
 		j.Status = outputs.Stopped
 	}
 	return j, nil
@@ -269,8 +268,8 @@ func (r Reader) readSweep(ctx context.Context) (*Status, error) {
 		s.RunNumbers = append(s.RunNumbers, i+1)
 	}
 
-	s.Summary = fmt.Sprintf("%d of %s finished", o.Count(fsm.Finished), format.Count(o.Total, "run"))
-	if n := o.Count(fsm.Failed) + o.Count(fsm.Cancelled); n > 0 {
+	s.Summary = fmt.Sprintf("%d of %s finished", o.Count(coordpb.StatusFinished), format.Count(o.Total, "run"))
+	if n := o.Count(coordpb.StatusFailed) + o.Count(coordpb.StatusCancelled); n > 0 {
 		s.Summary += fmt.Sprintf(", %d without a result", n)
 	}
 
@@ -279,7 +278,7 @@ func (r Reader) readSweep(ctx context.Context) (*Status, error) {
 		s.Summary += fmt.Sprintf(", about %s left; %s", format.Duration(o.SecondsLeft), jobview.Cluster(list.Cluster))
 	case list != nil:
 		s.Summary += "; " + jobview.Cluster(list.Cluster)
-	case o.Count(fsm.Finished) < o.Total && !isRunning(r.Dir):
+	case o.Count(coordpb.StatusFinished) < o.Total && !isRunning(r.Dir):
 		s.Summary += "; rerun dpt sweep to resume"
 	}
 
