@@ -83,8 +83,11 @@ func (p *process) onJobStarted(spec job.Spec, step ids.Step) {
 // in the background, because file reads cannot be interrupted.
 func loadStandalone(ctx context.Context, cfg *Config) (*job.Handle, error) {
 	previous, _ := outputs.ReadJobFile(cfg.Out) // The recorder reports an unreadable file.
-	if previous != nil && previous.Request.Obsolete() && !cfg.Overwrite {
-		return nil, &LoadError{fmt.Errorf("%s: %w", cfg.Out, job.ErrObsolete)}
+	if previous != nil && previous.Request != nil && !cfg.Overwrite {
+		if err := previous.Request.CheckFormat(); err != nil {
+			return nil, &LoadError{fmt.Errorf("%s: %w", cfg.Out, err)}
+		}
+		cfg.Settings.Format = previous.Request.Format // A run keeps the format in which it started.
 	}
 
 	var j *job.Job

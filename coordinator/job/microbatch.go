@@ -86,7 +86,7 @@ func (t *training) microBatch(s Settings, base adapter.Base) int {
 	} else {
 		cost.exampleTokens += float64(s.VirtualTokens())
 	}
-	if s.BoundsGradients {
+	if s.Format >= formatBoundedGradients {
 		cost.gradientElements = t.gradientElements(s, base)
 	}
 	return cost.smallestMicroBatch()

@@ -31,18 +31,51 @@ func (s Settings) Request() ([]byte, error) {
 	return data, nil
 }
 
+// These are the values of Settings.Format. Each is the minor version that introduced it. Add one
+// when the same settings would otherwise load as a different job.
+const (
+	oldestFormat = 3
+	// formatBoundedGradients raises an automatic MicroBatch for a large adapter.
+	formatBoundedGradients = 4
+	// CurrentFormat is the format of new jobs.
+	CurrentFormat = 5
+)
+
 // UnmarshalJSON implements json.Unmarshaler. Unknown fields are an error because they might affect
 // the result.
 func (s *Settings) UnmarshalJSON(data []byte) error {
 	type fields Settings
-	if err := json.Unmarshal(data, (*fields)(s)); err != nil || s.Obsolete() {
-		return err // The results of an obsolete run remain readable.
+	stored := struct {
+		*fields
+		RendersReplies, BoundsGradients bool // These keys identify the formats that had no number.
+	}{fields: (*fields)(s)}
+	if err := json.Unmarshal(data, &stored); err != nil {
+		return err
 	}
-	return strictjson.Unmarshal(data, (*fields)(s))
+
+	switch {
+	case stored.BoundsGradients:
+		s.Format = formatBoundedGradients
+	case stored.RendersReplies:
+		s.Format = oldestFormat
+	}
+	if s.CheckFormat() != nil {
+		return nil // The results of such a run remain readable.
+	}
+	return strictjson.Unmarshal(data, &stored)
 }
 
-// Obsolete reports whether version 0.1 or 0.2 stored the settings.
-func (s *Settings) Obsolete() bool { return s != nil && s.Task != "" && !s.Resumable }
+// CheckFormat returns an error if this version cannot run the job.
+func (s Settings) CheckFormat() error {
+	switch {
+	case s.Format > CurrentFormat:
+		return fmt.Errorf("a newer version wrote the settings in format %d, and this one reads formats up to %d; "+
+			"upgrade it", s.Format, CurrentFormat)
+	case s.Format < oldestFormat && s.Task != "":
+		return ErrObsolete
+	}
+	return nil
+}
 
 // ErrObsolete rejects the settings of a job that is too old to resume.
 var ErrObsolete = errors.New("runs of versions 0.1 and 0.2 cannot be resumed; finish the run with version 0.3, or " +
@@ -54,8 +87,8 @@ func ParseRequest(data []byte) (Settings, error) {
 	if err := json.Unmarshal(data, &s); err != nil {
 		return Settings{}, fmt.Errorf("settings: %w", err)
 	}
-	if s.Obsolete() {
-		return Settings{}, ErrObsolete
+	if err := s.CheckFormat(); err != nil {
+		return Settings{}, err
 	}
 	_, err := s.Request()
 	return s, err

@@ -16,6 +16,10 @@ import (
 // choices, and loading only fits the head and the lengths to the model and the data. A zero field
 // selects a default only where its comment says so.
 type Settings struct {
+	// Format selects the rules by which loading completes the settings, so that a stored job keeps
+	// its result in later versions. It is CurrentFormat for a new job.
+	Format int
+
 	Model     string // Model is a Transformers model directory. Empty selects the embedded model.
 	Tokenizer string // Tokenizer is a file or directory. Empty selects the model's tokenizer.
 	// Data is a data directory. Empty selects the embedded data set, which only a toy model may use.
@@ -47,9 +51,6 @@ type Settings struct {
 	// MicroBatch is the number of examples in a unit of work. Zero selects the smallest size that
 	// barely slows down a single worker, from the lengths of the examples.
 	MicroBatch int
-	// BoundsGradients raises an automatic MicroBatch for a large adapter. The stored jobs of version
-	// 0.3 lack it, and so keep their size.
-	BoundsGradients bool `json:",omitempty"`
 	// RoundsGradients rounds the gradients of a large LoRA, so that they cost less to send; see
 	// Spec.GradientBits.
 	RoundsGradients bool `json:",omitempty"`
@@ -64,8 +65,6 @@ type Settings struct {
 	// model's limit and a nominal amount of memory.
 	FitSourceLength bool `json:",omitempty"`
 	FitTargetLength bool `json:",omitempty"`
-	// Resumable is false only in the stored settings of versions 0.1 and 0.2, which lack its key.
-	Resumable bool `json:"RendersReplies,omitempty"`
 	// Windows lets MaxSourceLength exceed the length that an encoder accepts, by splitting longer
 	// sources; see tokenizer.EncodeWindows. Otherwise the model's length caps MaxSourceLength.
 	Windows bool `json:",omitempty"`
@@ -118,6 +117,7 @@ func PaperSettings() Settings {
 	optimizer := optim.NewAdamW(0.3, 1e-5)
 	optimizer.MaxGradNorm = 1
 	return Settings{
+		Format:          CurrentFormat,
 		Options:         adapter.Options{Method: prompt.DPT, PromptLength: 100, InitStd: 1, FitHead: true},
 		OptimizerConfig: optimizer,
 		Task:            "rte",
@@ -128,7 +128,6 @@ func PaperSettings() Settings {
 		Warmup:          0.1,
 		MaxSourceLength: 256,
 		MaxTargetLength: 128,
-		Resumable:       true,
 		Seed:            42,
 		EvalFirst:       true,
 	}

@@ -265,7 +265,6 @@ func (r *resolver) resolveBudget() {
 		chosen(request.MicroBatch),
 		when(microBatch.value > r.BatchSize, because(r.BatchSize, "the batch size")),
 		microBatch)
-	r.BoundsGradients = true
 	r.RoundsGradients = r.Recipe == Standard
 	r.GroupByLength = pick(r, "group-by-length",
 		chosenOptional(request.GroupByLength), because(r.Recipe == Standard, "recipe "+r.Recipe))

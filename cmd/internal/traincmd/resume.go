@@ -10,7 +10,6 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator"
-	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/model/hub"
 )
@@ -91,8 +90,8 @@ func readResumable(dir string) (*outputs.JobFile, error) {
 		return nil, errors.New("it belongs to a queue; pass --coord and the job's name")
 	case f.Request == nil || f.Flags["local"] == "false":
 		return nil, errors.New("it does not record a local run; repeat its command with --resume")
-	case f.Request.Obsolete():
-		return nil, job.ErrObsolete
+	case f.Request.CheckFormat() != nil:
+		return nil, f.Request.CheckFormat()
 	}
 
 	if _, err := os.Stat(cmp.Or(f.Flags["state-dir"], filepath.Join(dir, "state"))); err != nil {
