@@ -51,7 +51,7 @@ func (l Loader) Load(ctx context.Context, request Request) (*Resolved, error) {
 	var err error
 	request.Data = DataURL(request.Data)
 	if request.Init != "" {
-		request.Init, err = FindRun(ctx, request.Init, l.logger(), nil)
+		request.Init, err = hub.LocateAdapter(ctx, request.Init, l.logger(), nil)
 		if err != nil {
 			return nil, fmt.Errorf("initial adapter: %w", err)
 		}

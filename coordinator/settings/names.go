@@ -2,16 +2,12 @@ package settings
 
 import (
 	"cmp"
-	"context"
-	"fmt"
-	"log/slog"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub"
 )
 
@@ -98,38 +94,3 @@ func (r *Request) readTasks() error {
 
 // TemplateError reports that a task does not define the requested template.
 type TemplateError struct{ error }
-
-// FindRun returns the best adapter or the fine-tuned model of a run directory, or downloads an
-// adapter from the hub. It returns any other path unchanged. progress may be nil.
-func FindRun(
-	ctx context.Context, run string, logger *slog.Logger, progress func(string, int64, int64),
-) (path string, err error) {
-	if !hub.IsRemote(run) {
-		return LocalRun(run), nil
-	}
-
-	client, err := hub.FromEnvironment(logger)
-	if err != nil {
-		return "", err
-	}
-	client.Progress = progress
-
-	repo, _ := hub.Parse(hub.Models, run) // IsRemote has parsed it.
-	path, err = client.Adapter(ctx, repo)
-	if err != nil {
-		return "", fmt.Errorf("%s is not a local path: %w", run, err)
-	}
-	return path, nil
-}
-
-// LocalRun returns the best adapter or fine-tuned model of a run directory, and any other path
-// unchanged.
-func LocalRun(run string) string {
-	if best := adapter.InRun(run); best != "" {
-		return best
-	}
-	if best := filepath.Join(run, "model"); adapter.IsPEFT(best) {
-		return best
-	}
-	return run
-}

@@ -24,3 +24,15 @@ func InRun(dir string) string {
 	}
 	return ""
 }
+
+// Find returns the best adapter or fine-tuned model of a run directory, and any other path
+// unchanged.
+func Find(run string) string {
+	if best := InRun(run); best != "" {
+		return best
+	}
+	if best := filepath.Join(run, "model"); IsPEFT(best) {
+		return best
+	}
+	return run
+}

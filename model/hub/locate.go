@@ -2,7 +2,10 @@ package hub
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
+
+	"github.com/dptune/dpt/model/adapter"
 )
 
 // Locate returns the local directory of a model that is given as a directory or as a hub name such
@@ -26,4 +29,27 @@ func Locate(ctx context.Context, name string, logger *slog.Logger) (dir string, 
 		return "", err
 	}
 	return client.Model(ctx, repo, false)
+}
+
+// LocateAdapter is like [adapter.Find], but also downloads an adapter that is named as OWNER/NAME.
+// progress may be nil.
+func LocateAdapter(
+	ctx context.Context, run string, logger *slog.Logger, progress func(string, int64, int64),
+) (path string, err error) {
+	if !IsRemote(run) {
+		return adapter.Find(run), nil
+	}
+
+	client, err := FromEnvironment(logger)
+	if err != nil {
+		return "", err
+	}
+	client.Progress = progress
+
+	repo, _ := Parse(Models, run) // IsRemote has parsed it.
+	path, err = client.Adapter(ctx, repo)
+	if err != nil {
+		return "", fmt.Errorf("%s is not a local path: %w", run, err)
+	}
+	return path, nil
 }

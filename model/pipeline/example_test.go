@@ -7,12 +7,10 @@ import (
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/pipeline"
-	"github.com/dptune/dpt/model/tiny"
 )
 
-// This example classifies a row with the embedded demo model. For a published checkpoint, use
-// Config{Model: "google-t5/t5-small", Adapter: "runs/cb/adapter.safetensors"}: a trained adapter
-// records its task, so it needs no Schema.
+// This example classifies a row with the embedded demo model. For a trained adapter, use
+// Config{Adapter: "runs/cb"}: a run records its model and its task.
 func Example() {
 	ctx := context.Background()
 	task, err := dataset.Lookup("cb")
@@ -25,7 +23,7 @@ func Example() {
 		log.Fatal(err)
 	}
 
-	p, err := pipeline.Open(ctx, pipeline.Config{Model: tiny.Name, ModelFS: tiny.FS(), Schema: schema})
+	p, err := pipeline.Open(ctx, pipeline.Config{Schema: schema})
 	if err != nil {
 		log.Fatal(err)
 	}

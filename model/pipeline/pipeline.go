@@ -16,6 +16,7 @@ import (
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/model/objective"
+	"github.com/dptune/dpt/model/tiny"
 )
 
 // Length limits for [Config], in tokens including </s>.
@@ -34,14 +35,16 @@ const (
 // BatchSize is the number of inputs per call to the backbone. Results do not depend on it.
 const BatchSize = 256
 
-// Config configures a [Pipeline]. Only Model is required.
+// Config configures a [Pipeline]. Zero values select the defaults of "dpt predict".
 type Config struct {
 	// Model is a Transformers model directory, or a Hugging Face Hub name such as
-	// "google-t5/t5-small[@REVISION]". Hub models are downloaded unless they are cached.
+	// "google-t5/t5-small[@REVISION]". Hub models are downloaded unless they are cached. It
+	// defaults to the adapter's base model, and otherwise to the embedded demo model.
 	Model string
 	// ModelFS, if set, supplies the model's files. Model is then only a name for messages.
 	ModelFS fs.FS
-	// Adapter is the path of an adapter file or a PEFT directory. If empty, the base model is used.
+	// Adapter is a run's directory, an adapter file, a PEFT directory or a Hugging Face Hub name. If
+	// empty, the base model is used.
 	Adapter string
 	// Tokenizer overrides the model's tokenizer. It must be the one that the adapter records, if
 	// any.
@@ -79,27 +82,21 @@ type Pipeline struct {
 // aborts a download. The caller must close the pipeline.
 func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 	switch {
-	case cfg.Model == "":
-		return nil, errors.New("no model specified; set Config.Model to a directory or a Hugging Face Hub name")
 	case cfg.MaxSourceLength < NoTruncation:
 		return nil, fmt.Errorf("MaxSourceLength is %d, want at least 0, or NoTruncation", cfg.MaxSourceLength)
 	case cfg.MaxTargetLength < 0:
 		return nil, fmt.Errorf("MaxTargetLength is %d, want at least 0", cfg.MaxTargetLength)
 	}
 
-	var err error
-	var file adapter.File
-	if cfg.Adapter != "" {
-		file, err = adapter.Read(cfg.Adapter)
-		if err != nil {
-			return nil, err
-		}
-		file.WarnIfUntrained(cmp.Or(cfg.Logger, slog.Default()), cfg.Adapter)
+	cfg.Logger = cmp.Or(cfg.Logger, slog.Default())
+	file, err := cfg.readAdapter(ctx)
+	if err != nil {
+		return nil, err
 	}
 
 	p := &Pipeline{
 		schema: &Schema{},
-		logger: cmp.Or(cfg.Logger, slog.Default()),
+		logger: cfg.Logger,
 		pre: Preprocessor{
 			Encoder: objective.Encoder{
 				MaxSource: max(0, cmp.Or(cfg.MaxSourceLength, DefaultMaxSourceLength)),
@@ -116,11 +113,8 @@ func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 		return nil, err
 	}
 
-	if cfg.ModelFS == nil {
-		cfg.Model, err = hub.Locate(ctx, cfg.Model, p.logger)
-		if err != nil {
-			return nil, err
-		}
+	if err := cfg.locateModel(ctx, file); err != nil {
+		return nil, err
 	}
 
 	p.pre.Tokenizer, err = cfg.openTokenizer()
@@ -155,6 +149,41 @@ func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 		return nil, errors.Join(err, p.Close())
 	}
 	return p, nil
+}
+
+// readAdapter resolves cfg.Adapter to a path and reads it. It returns the zero value if there is no
+// adapter.
+func (cfg *Config) readAdapter(ctx context.Context) (file adapter.File, err error) {
+	if cfg.Adapter == "" {
+		return file, nil
+	}
+	cfg.Adapter, err = hub.LocateAdapter(ctx, cfg.Adapter, cfg.Logger, nil)
+	if err != nil {
+		return file, err
+	}
+
+	file, err = adapter.Read(cfg.Adapter)
+	if err != nil {
+		return file, err
+	}
+	file.WarnIfUntrained(cfg.Logger, cfg.Adapter)
+	return file, nil
+}
+
+// locateModel resolves cfg.Model to a directory, or selects the embedded model.
+func (cfg *Config) locateModel(ctx context.Context, file adapter.File) (err error) {
+	if cfg.ModelFS != nil {
+		return nil
+	}
+
+	name := cmp.Or(cfg.Model, hub.NameOf(file.BaseModel()))
+	if name == "" {
+		cfg.Model = tiny.Name
+		cfg.ModelFS = tiny.FS()
+		return nil
+	}
+	cfg.Model, err = hub.Locate(ctx, name, cfg.Logger)
+	return err
 }
 
 // objectiveFor returns the kind of objective with which the adapter predicts a task.

@@ -16,6 +16,8 @@ import (
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/modeltest"
 	"github.com/dptune/dpt/model/objective"
+	"github.com/dptune/dpt/model/prompt"
+	"github.com/dptune/dpt/model/tiny"
 )
 
 func open(t *testing.T, cfg Config) *Pipeline {
@@ -32,16 +34,33 @@ func TestOpenErrors(t *testing.T) {
 	t.Setenv("HF_HUB_OFFLINE", "1")
 	dir := modeltest.Dir(t)
 	for want, cfg := range map[string]Config{
-		"no model specified": {},
-		"MaxSourceLength":    {Model: dir, MaxSourceLength: -2},
-		"MaxTargetLength":    {Model: dir, MaxTargetLength: -1},
-		"do_sample":          {Model: dir, Generation: GenerationConfig{TopK: new(5)}},
-		"no such file":       {Model: dir, Adapter: filepath.Join(dir, "missing.safetensors")},
-		"vocab_size":         {Model: dir, Tokenizer: tokenizer.NewByteLevel(1000)},
-		"not in the cache":   {Model: "owner/name"},
+		"MaxSourceLength":  {Model: dir, MaxSourceLength: -2},
+		"MaxTargetLength":  {Model: dir, MaxTargetLength: -1},
+		"do_sample":        {Model: dir, Generation: GenerationConfig{TopK: new(5)}},
+		"no such file":     {Model: dir, Adapter: filepath.Join(dir, "missing.safetensors")},
+		"vocab_size":       {Model: dir, Tokenizer: tokenizer.NewByteLevel(1000)},
+		"not in the cache": {Model: "owner/name"},
 	} {
 		_, err := Open(t.Context(), cfg)
 		assert.ErrorContains(t, err, want)
+	}
+}
+
+func TestOpenFindsTheModelOfARun(t *testing.T) {
+	dir := modeltest.Dir(t)
+	cfg := prompt.Config{Method: "dpt", Dim: modeltest.DModel, Length: 2, Bottleneck: 1}
+	params, err := cfg.Init(prompt.Initializer{Seed: 1, Std: 1})
+	require.NoError(t, err)
+	file, err := adapter.PromptFile(cfg, params, map[string]string{"base_model": dir})
+	require.NoError(t, err)
+	run := t.TempDir()
+	require.NoError(t, adapter.Write(filepath.Join(run, adapter.FileName), file))
+
+	for want, cfg := range map[string]Config{dir: {Adapter: run}, tiny.Name: {}} {
+		p, err := Open(t.Context(), cfg)
+		require.NoError(t, err)
+		assert.Equal(t, want, p.Backbone().Name())
+		assert.NoError(t, p.Close())
 	}
 }
 

@@ -23,7 +23,6 @@ import (
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/optim"
 	"github.com/dptune/dpt/model/pipeline"
-	"github.com/dptune/dpt/model/tiny"
 	"github.com/dptune/dpt/worker"
 )
 
@@ -169,9 +168,7 @@ func TestPerLayerMuonDoesNotDependOnWorkersOrFailures(t *testing.T) {
 // predictions equal its evaluation outputs.
 func checkInference(t *testing.T, s job.Settings, path string, loss float64) {
 	t.Helper()
-	p, err := pipeline.Open(t.Context(), pipeline.Config{
-		Model: "tiny", ModelFS: tiny.FS(), Adapter: path, MaxTargetLength: s.MaxTargetLength,
-	})
+	p, err := pipeline.Open(t.Context(), pipeline.Config{Adapter: path, MaxTargetLength: s.MaxTargetLength})
 	require.NoError(t, err)
 	defer p.Close()
 	split, err := dataset.Load(os.DirFS(s.Data), p.Schema().Task, "val", dataset.DPT)

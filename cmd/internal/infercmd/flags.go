@@ -112,5 +112,5 @@ func (f *pipelineFlags) open(ctx context.Context, cfg pipeline.Config, stderr io
 		cfg.MaxTargetLength = 0
 	}
 
-	return models.OpenPipeline(ctx, cfg)
+	return pipeline.Open(ctx, cfg)
 }

@@ -310,7 +310,7 @@ func (f *predictFlags) bindFields(cmd *cli.Command, args []string) (*pipeline.Sc
 	}
 
 	for _, arg := range args { // RUN is the first argument that names an adapter.
-		path := settings.LocalRun(arg)
+		path := adapter.Find(arg)
 		if run != "" || models.CheckAdapter(path) != nil {
 			continue
 		}

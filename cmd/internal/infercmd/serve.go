@@ -19,7 +19,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/httpapi"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/coordinator/auth"
-	"github.com/dptune/dpt/coordinator/settings"
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/pipeline"
 	"github.com/dptune/dpt/model/serving"
 )
@@ -150,7 +150,7 @@ func (f *serveFlags) named(ctx context.Context, cmd *cli.Command, stderr io.Writ
 	if len(named) == 0 && f.adapterDir != "" {
 		entries, _ := os.ReadDir(f.adapterDir) // Loading the adapters reports errors.
 		for _, e := range entries {
-			path := settings.LocalRun(filepath.Join(f.adapterDir, e.Name()))
+			path := adapter.Find(filepath.Join(f.adapterDir, e.Name()))
 			if filepath.Base(path) != "model" {
 				_ = f.defaultModel(path)
 			}

@@ -149,11 +149,11 @@ func Pin(ctx context.Context, model string, logger *slog.Logger) (string, error)
 	return r.String(), nil
 }
 
-// FindRun is like [settings.FindRun], but reports download progress to w.
+// FindRun is like [hub.LocateAdapter], but reports download progress to w.
 func FindRun(ctx context.Context, run string, w io.Writer) (path string, err error) {
 	bar := &progress.Files{W: w, Logger: cli.DefaultLog().Logger(w)}
 	defer bar.Stop()
-	return settings.FindRun(ctx, run, bar.Logger, bar.Report)
+	return hub.LocateAdapter(ctx, run, bar.Logger, bar.Report)
 }
 
 // CheckRun accepts what FindRun can resolve.
@@ -164,7 +164,7 @@ func CheckRun(run string) error {
 	if _, err := os.Stat(run); errors.Is(err, fs.ErrNotExist) {
 		return errors.New("does not exist, want a file, the output directory of a run, or an adapter on the hub")
 	}
-	return CheckAdapter(settings.LocalRun(run))
+	return CheckAdapter(adapter.Find(run))
 }
 
 // RunArg returns the command's first argument, which must pass CheckRun, or else flag, the value of

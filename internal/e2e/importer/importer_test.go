@@ -1,5 +1,5 @@
-// Package importer uses the public API from a separate module, which cannot import internal
-// packages.
+// Package importer uses the public API from another module of a workspace, which cannot import
+// internal packages.
 package importer
 
 import (
@@ -18,7 +18,6 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/model/pipeline"
-	"github.com/dptune/dpt/model/tiny"
 	"github.com/dptune/dpt/worker/local"
 )
 
@@ -60,9 +59,7 @@ func TestTrainSubmitAndPredict(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, j.StateDigest, result.StateDigest.String())
 
-	p, err := pipeline.Open(ctx, pipeline.Config{
-		Model: tiny.Name, ModelFS: tiny.FS(), Adapter: filepath.Join(dir, "download", "adapter.safetensors"),
-	})
+	p, err := pipeline.Open(ctx, pipeline.Config{Adapter: filepath.Join(dir, "download")})
 	require.NoError(t, err)
 	defer p.Close()
 	input, err := p.Row(map[string]string{"premise": "It rains.", "hypothesis": "It is wet."})
