@@ -22,7 +22,7 @@ type ColumnTask struct {
 	// ignored validation file would take the holdout's place.
 	NeedsHoldout bool
 
-	// The remaining fields are measured only if they have to choose an encoder's method.
+	// The remaining fields are measured only if an encoder's method or budget may depend on them.
 	Examples  int  // Examples counts the training examples, without the holdout.
 	MeanBytes int  // MeanBytes is the mean length of their inputs.
 	Validates bool // Validates is set if there is a validation split or a holdout.
@@ -41,7 +41,11 @@ func (e *DataError) Unwrap() error { return e.Err }
 
 // ColumnTask returns the task that request.Columns defines. Invalid data is a *[DataError].
 func (l Loader) ColumnTask(ctx context.Context, request Request) (*ColumnTask, error) {
-	return l.inferTask(ctx, request, false)
+	task, err := l.inferTask(ctx, request, false)
+	if err == nil && request.Columns.Label != "" {
+		err = task.measure(request)
+	}
+	return task, err
 }
 
 func (l Loader) inferTask(ctx context.Context, request Request, measureLanguage bool) (*ColumnTask, error) {
@@ -147,7 +151,7 @@ func foreignShare(fsys fs.FS, config dataset.TaskConfig) (float64, error) {
 	return train.ForeignShare(), nil
 }
 
-// measure sets the fields that choose an encoder's method.
+// measure sets the fields that choose an encoder's method and budget.
 func (t *ColumnTask) measure(request Request) error {
 	task, err := dataset.NewTask(t.Config)
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/setting"
 	"github.com/dptune/dpt/model/hub"
+	"github.com/dptune/dpt/model/prompt"
 )
 
 // Load resolves a request on this machine, and logs a warning for each choice that has no effect.
@@ -86,8 +87,8 @@ func (l Loader) Load(ctx context.Context, request Request) (*Resolved, error) {
 		return nil, err
 	}
 
-	choosesMethod := inputs.Family == job.Encoder && request.Method == "" && inputs.Initial == nil
-	if choosesMethod && inputs.Task != nil {
+	mayBeNewDPT := cmp.Or(request.Method, prompt.DPT) == prompt.DPT && inputs.Initial == nil
+	if inputs.Family == job.Encoder && mayBeNewDPT && inputs.Task != nil {
 		if err := inputs.Task.measure(request); err != nil {
 			return nil, err
 		}

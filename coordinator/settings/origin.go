@@ -2,7 +2,8 @@ package settings
 
 import "fmt"
 
-// Origin records the value of a setting and where it came from.
+// Origin records the value of a setting and where it came from. If a Request can choose the
+// setting, choosing this value gives the same job.
 type Origin struct {
 	Name   string // Name is the setting's name in kebab case, such as "batch-size".
 	Value  string // Value is empty or "0" if the setting does not apply.

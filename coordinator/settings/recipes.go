@@ -41,7 +41,11 @@ func (r *resolver) defaultMethod() candidate[string] {
 	if r.Recipe != Standard || r.family != job.Encoder || r.request.configuresPrompt() {
 		return because(prompt.DPT, FromDefault)
 	}
+	return r.methodForEncoder()
+}
 
+// methodForEncoder returns the method that suits an encoder's training data.
+func (r *resolver) methodForEncoder() candidate[string] {
 	task := r.columnTask
 	if task == nil {
 		return because(adapter.MethodHead, "recipe standard for an encoder")
@@ -74,10 +78,11 @@ const (
 	maxBytesForPrompt = 400
 )
 
-// defaultsToShortDPT reports whether defaultMethod chose to continue from the fitted head.
-func (r *resolver) defaultsToShortDPT() bool {
-	choseDPT := r.request.Method != "" || r.initial != nil || r.request.configuresPrompt()
-	return r.family == job.Encoder && r.Method == prompt.DPT && !choseDPT
+// isShortDPT reports whether the job trains a new DPT on data for which that is the default,
+// whether or not the user named the method.
+func (r *resolver) isShortDPT() bool {
+	newDPT := r.family == job.Encoder && r.Method == prompt.DPT && r.initial == nil
+	return newDPT && r.methodForEncoder().value == prompt.DPT
 }
 
 // defaultPromptLayers applies if DPT gets a prompt at every layer instead of only at the input.
@@ -221,7 +226,7 @@ func (r *resolver) recipeDefaults() defaults {
 
 	d := standardDefaults()
 	switch {
-	case r.defaultsToShortDPT():
+	case r.isShortDPT():
 		d = d.forLinearHead(r.Method).forEncoder().forShortDPT()
 	case r.family == job.Encoder:
 		d = d.forLinearHead(r.Method).forEncoder()

@@ -109,16 +109,16 @@ func (r *resolver) resolveTask() (err error) {
 	}
 	r.Model = pick(r, "model", modelCandidates(request, encoderTask, r.initial)...)
 	r.Tokenizer = pick(r, "tokenizer", chosen(request.Tokenizer))
+	r.Data = pick(r, "data", chosen(request.Data))
 
 	if task := r.columnTask; task != nil {
-		r.Data = pick(r, "data", chosen(task.Data))
-		r.Task = pick(r, "task", because(task.Config.Name, "the chosen columns"))
+		r.Data = task.Data // The request may name a file in this directory.
+		r.Task = task.Config.Name
 		r.TaskConfigs = []dataset.TaskConfig{task.Config}
 		if prefix := r.defaultInputPrefix(); prefix.value != "" && task.Config.Source != "" {
 			r.TaskConfigs[0].Source = pick(r, "input-prefix", prefix) + task.Config.Source
 		}
 	} else {
-		r.Data = pick(r, "data", chosen(request.Data))
 		r.Task = pick(r, "task", chosen(request.Task), because(r.Task, FromDefault))
 		r.TaskConfigs = slices.Clone(request.TaskConfigs)
 	}
@@ -211,14 +211,15 @@ func (r *resolver) resolveAdapter() {
 
 	r.Init = pick(r, "init", r.initialPath())
 	r.InitText = pick(r, "init-text", chosen(request.InitText))
-	r.InitStd = pick(r, "init-std", chosen(request.InitStd), because(r.InitStd, FromDefault))
+	defaultStd := r.InitStd
+	r.InitStd = pick(r, "init-std", chosen(request.InitStd), because(defaultStd, FromDefault))
 
 	r.PromptLayers = pick(r, "prompt-layers",
 		chosen(request.PromptLayers),
 		r.inheritedPromptLayers(),
 		r.defaultPromptLayers())
 
-	choseInitialization := request.Init != "" || request.InitText != "" || request.InitStd != 0
+	choseInitialization := request.Init != "" || request.InitText != "" || r.InitStd != defaultStd
 	r.InitFrom = pick(r, "init-from",
 		chosen(request.InitFrom),
 		when(isDPT && !r.PerLayer() && !choseInitialization, because(recipe.dptInit, recipe.source)))
@@ -269,22 +270,31 @@ func (r *resolver) resolveBudget() {
 	r.GroupByLength = pick(r, "group-by-length",
 		chosenOptional(request.GroupByLength), because(r.Recipe == Standard, "recipe "+r.Recipe))
 
-	r.MaxSourceLength = pick(r, "max-source-length",
-		chosen(request.MaxSourceLength), because(recipe.maxSourceLength, recipe.source))
-	r.Windows = r.family == job.Encoder
-	r.MaxTargetLength = pick(r, "max-target-length",
-		chosen(request.MaxTargetLength), because(recipe.maxTargetLength, recipe.source))
-
 	fitsLengths := r.Recipe == Standard && !r.isSuperGLUE() && r.Head != job.HeadLinear
 	r.FitSourceLength = fitsLengths && request.MaxSourceLength == 0
 	r.FitTargetLength = fitsLengths && request.MaxTargetLength == 0
+	r.MaxSourceLength = pick(r, nameOf("max-source-length", r.FitSourceLength, "source-length-floor"),
+		chosen(request.MaxSourceLength), because(recipe.maxSourceLength, recipe.source))
+	r.MaxTargetLength = pick(r, nameOf("max-target-length", r.FitTargetLength, "target-length-floor"),
+		chosen(request.MaxTargetLength), because(recipe.maxTargetLength, recipe.source))
+	r.Windows = r.family == job.Encoder
 
 	choseLength := request.choosesLength()
-	r.Epochs = pick(r, "epochs", chosen(request.Epochs), because(recipe.epochs, recipe.source))
+	r.Epochs = pick(r, nameOf("epochs", !choseLength && recipe.stepLimit > 0, "epoch-limit"),
+		chosen(request.Epochs), because(recipe.epochs, recipe.source))
 	r.Steps = pick(r, "steps", chosen(request.Steps))
 	r.MinSteps = pick(r, "min-steps", when(!choseLength, because(recipe.minSteps, recipe.source)))
 	r.StepLimit = pick(r, "step-limit", when(!choseLength, because(recipe.stepLimit, recipe.source)))
 	r.TokenLimit = pick(r, "token-limit", when(!choseLength, because(recipe.tokenLimit, recipe.source)))
+}
+
+// nameOf returns the name under which a value is reported. A user's choice is exact, so a value
+// that is only a parameter of a rule has the rule's name, which is not that of a choice.
+func nameOf(choice string, followsRule bool, rule string) string {
+	if followsRule {
+		return rule
+	}
+	return choice
 }
 
 // resolveEvaluation resolves when and how the job is evaluated.
@@ -307,7 +317,7 @@ func (r *resolver) resolveEvaluation() {
 
 	// The recipe's patience suits only its own length and number of evaluations.
 	r.AutoStop = recipe.patience > 0 && request.Patience == nil && !choseInterval && !request.choosesLength()
-	r.Patience = pick(r, "patience",
+	r.Patience = pick(r, nameOf("patience", r.AutoStop, "auto-stop-patience"),
 		chosenOptional(request.Patience), when(r.AutoStop, because(recipe.patience, recipe.source)))
 
 	// The head's fit cross-validates, so a job that ends after it can train on all examples.

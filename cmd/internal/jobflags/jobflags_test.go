@@ -49,7 +49,9 @@ func TestSecondAnswerColumnIsRejected(t *testing.T) {
 
 // A flag whose setting Resolve does not assign would be ignored silently.
 func TestEveryFlagIsResolved(t *testing.T) {
-	f := Bind(cli.NewCommand("dpt submit", "", ""))
+	cmd := cli.NewCommand("dpt submit", "", "")
+	f := Bind(cmd)
+	require.NoError(t, cmd.Parse([]string{"--recipe=paper"})) // No rule replaces a flag in this recipe.
 	s, err := f.Resolve(t.Context(), nil, io.Discard)
 	require.NoError(t, err)
 

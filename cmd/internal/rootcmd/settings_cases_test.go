@@ -96,6 +96,22 @@ func settingsTasks(t *testing.T) []settingsCase {
 	}
 }
 
+// manyShortTexts returns the case in which an encoder's default method is DPT.
+func manyShortTexts(t *testing.T) settingsCase {
+	model, err := filepath.Abs("../../../model/parity/testdata/encoders/bert")
+	require.NoError(t, err)
+	var rows strings.Builder
+	rows.WriteString("text,label\n")
+	for i := range 2100 {
+		fmt.Fprintf(&rows, "text %d,%s\n", i, []string{"no", "yes"}[i%2])
+	}
+
+	dir := t.TempDir()
+	cmdtest.WriteFile(t, dir, "train.csv", rows.String())
+	columns := &settings.Columns{Text: []string{"text"}, Label: "label"}
+	return settingsCase{"encoder many short texts", settings.Request{Model: model, Data: dir, Columns: columns}}
+}
+
 // flags returns the case's choices as flags. A sweep has plural names for some of them.
 func (c settingsCase) flags(sweep bool) (args []string) {
 	add := func(name, value string) {

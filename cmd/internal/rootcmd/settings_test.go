@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"text/tabwriter"
@@ -18,6 +20,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/cmd/internal/dryrun"
+	"github.com/dptune/dpt/cmd/internal/jobflags"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/settings"
@@ -72,6 +75,47 @@ func TestEntryPointsResolveAlike(t *testing.T) {
 			assert.Equal(t, asSweepRun(want.Settings), queue.sweep(t, c), "%s: dpt sweep", c.name)
 		}
 	}
+}
+
+// TestPrintedSettingsRoundTrip checks, for every kind of job, that passing the values that
+// --dry-run prints gives the same job.
+func TestPrintedSettingsRoundTrip(t *testing.T) {
+	cmd := cli.NewCommand("dpt train", "", "")
+	jobflags.Bind(cmd)
+
+	for _, c := range append(settingsCases(t), manyShortTexts(t)) {
+		want, err := resolveFlags(t, c.flags(false))
+		if err != nil {
+			continue // TestGoldenSettings pins the rejected cases.
+		}
+
+		var printed []string
+		for _, origin := range want.Effective() {
+			if cmd.Has(origin.Name) {
+				printed = append(printed, "--"+origin.Name+"="+origin.Value)
+			}
+		}
+		additions := [][]string{printed}
+		if c.request.Method == "" { // A single choice could change the default method.
+			additions = slices.AppendSeq(additions, slices.Chunk(printed, 1))
+		}
+
+		for _, added := range additions {
+			got, err := resolveFlags(t, append(c.flags(false), added...))
+			if assert.NoError(t, err, "%s: %s", c.name, added) {
+				assert.Equal(t, want.Settings, got.Settings, "%s: %s", c.name, added)
+			}
+		}
+	}
+}
+
+func resolveFlags(t *testing.T, args []string) (*settings.Resolved, error) {
+	cmd := cli.NewCommand("dpt train", "", "")
+	flags := jobflags.Bind(cmd)
+	if err := cmd.Parse(args); err != nil {
+		return nil, err
+	}
+	return flags.Resolve(t.Context(), slog.New(slog.DiscardHandler), io.Discard)
 }
 
 // asSweepRun returns the settings of the same job in a sweep, which evaluates no untuned baseline
