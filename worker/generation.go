@@ -227,7 +227,8 @@ func (g *generation) takeChunks(m *coordpb.CoordinatorMessage) (
 
 	for {
 		e := m.GetEvaluate()
-		if e == nil || e.Step != first.Step || e.Untuned != first.Untuned || e.MaxNewTokens != first.MaxNewTokens {
+		sameEvaluation := e != nil && e.Step == first.Step && e.Untuned == first.Untuned && e.Full == first.Full
+		if !sameEvaluation || e.MaxNewTokens != first.MaxNewTokens {
 			return chunks, m
 		}
 		chunks = append(chunks, e)

@@ -37,6 +37,7 @@ type trainer struct {
 	state         optim.State
 	digest        ids.Digest // The digest of state, or zero while state is invalid.
 	contributions *contributionCache
+	evaluations   *evaluationCache
 	work          shardWork              // The work done in the current step.
 	resumedAfter  int64                  // The committed step from which the generation resumes.
 	acc           *allreduce.Accumulator // The gradient, then the loss sum and the token count.
@@ -110,6 +111,7 @@ func newTrainer(owner *worker, w *coordpb.Welcome) (*trainer, error) {
 		stepTimeout:   time.Duration(w.StepTimeoutMs) * time.Millisecond,
 		gradientBits:  int(spec.GradientBits),
 		contributions: owner.contributions.forJob(w.JobId),
+		evaluations:   &owner.evaluations,
 	}
 	if before := owner.trainer; before != nil && before.jobID == t.jobID && len(before.grad) == n {
 		// This is a reconnect to the same job, so reuse the state and the buffers.
@@ -172,52 +174,6 @@ func (t *trainer) handle(
 	}
 	r, err := run(ctx, io, p)
 	return []*coordpb.WorkerMessage{{Body: &coordpb.WorkerMessage_Report{Report: r}}}, err
-}
-
-// evaluate decodes and scores the chunks of one step in a single model call, and returns a report
-// for each.
-func (t *trainer) evaluate(chunks []*coordpb.Evaluate) ([]*coordpb.WorkerMessage, error) {
-	first := chunks[0]
-	if first.Step != t.state.Step {
-		return nil, fmt.Errorf("evaluation of the state after step %d, want after step %d", first.Step, t.state.Step)
-	}
-	if first.MaxNewTokens < 0 || first.MaxNewTokens > maxNewTokens {
-		return nil, fmt.Errorf("evaluation of step %d with outputs of %d tokens, want 0 to %d",
-			first.Step, first.MaxNewTokens, maxNewTokens)
-	}
-
-	var pairs []model.Pair
-	for _, e := range chunks {
-		pairs = append(pairs, pairsOf(e.Examples)...)
-	}
-
-	end := t.watchdog.watch(t.stepTimeout)
-	outputs, score, err := t.trainable.evaluate(t.state.Params, first.Untuned, pairs, int(first.MaxNewTokens))
-	end()
-	if err != nil {
-		return nil, fmt.Errorf("evaluate step %d: %w", first.Step, err)
-	}
-
-	// Split the outputs by chunk.
-	replies := make([]*coordpb.WorkerMessage, len(chunks))
-	next := 0
-	for i, e := range chunks {
-		r := &coordpb.EvaluationReport{
-			Generation: e.Generation, Step: e.Step, Chunk: e.Chunk, Untuned: e.Untuned, Full: e.Full,
-		}
-		for range e.Examples {
-			r.Outputs = append(r.Outputs, &coordpb.Output{
-				Tokens:     outputs[next],
-				LossSum:    score.Losses[next],
-				LossTokens: int64(score.Counts[next]),
-			})
-			next++
-		}
-
-		replies[i] = &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Evaluation{Evaluation: r}}
-	}
-
-	return replies, nil
 }
 
 func pairsOf(examples []*coordpb.Example) []model.Pair {

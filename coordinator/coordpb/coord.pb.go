@@ -1016,9 +1016,10 @@ type Ready struct {
 	Numerics    string                 `protobuf:"bytes,4,opt,name=numerics,proto3" json:"numerics,omitempty"` // The numerics class: engine, dtype and instruction set.
 	JobId       string                 `protobuf:"bytes,5,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
 	// Contributions to uncommitted steps that the worker cached under the previous leader.
-	Cached        []*CachedContribution `protobuf:"bytes,9,rep,name=cached,proto3" json:"cached,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Cached           []*CachedContribution `protobuf:"bytes,9,rep,name=cached,proto3" json:"cached,omitempty"`
+	CachedEvaluation *CachedEvaluation     `protobuf:"bytes,10,opt,name=cached_evaluation,json=cachedEvaluation,proto3" json:"cached_evaluation,omitempty"` // The latest evaluation, which may be unfinished.
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Ready) Reset() {
@@ -1093,6 +1094,82 @@ func (x *Ready) GetCached() []*CachedContribution {
 	return nil
 }
 
+func (x *Ready) GetCachedEvaluation() *CachedEvaluation {
+	if x != nil {
+		return x.CachedEvaluation
+	}
+	return nil
+}
+
+// CachedEvaluation lists the chunks of an evaluation that need not be recomputed.
+type CachedEvaluation struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Step          int64                  `protobuf:"varint,1,opt,name=step,proto3" json:"step,omitempty"`
+	Untuned       bool                   `protobuf:"varint,2,opt,name=untuned,proto3" json:"untuned,omitempty"` // As in Evaluate.
+	Full          bool                   `protobuf:"varint,3,opt,name=full,proto3" json:"full,omitempty"`       // As in Evaluate.
+	Chunks        []int32                `protobuf:"varint,4,rep,packed,name=chunks,proto3" json:"chunks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CachedEvaluation) Reset() {
+	*x = CachedEvaluation{}
+	mi := &file_coord_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CachedEvaluation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CachedEvaluation) ProtoMessage() {}
+
+func (x *CachedEvaluation) ProtoReflect() protoreflect.Message {
+	mi := &file_coord_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CachedEvaluation.ProtoReflect.Descriptor instead.
+func (*CachedEvaluation) Descriptor() ([]byte, []int) {
+	return file_coord_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *CachedEvaluation) GetStep() int64 {
+	if x != nil {
+		return x.Step
+	}
+	return 0
+}
+
+func (x *CachedEvaluation) GetUntuned() bool {
+	if x != nil {
+		return x.Untuned
+	}
+	return false
+}
+
+func (x *CachedEvaluation) GetFull() bool {
+	if x != nil {
+		return x.Full
+	}
+	return false
+}
+
+func (x *CachedEvaluation) GetChunks() []int32 {
+	if x != nil {
+		return x.Chunks
+	}
+	return nil
+}
+
 // CachedContribution identifies a contribution that need not be recomputed.
 type CachedContribution struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1105,7 +1182,7 @@ type CachedContribution struct {
 
 func (x *CachedContribution) Reset() {
 	*x = CachedContribution{}
-	mi := &file_coord_proto_msgTypes[8]
+	mi := &file_coord_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1117,7 +1194,7 @@ func (x *CachedContribution) String() string {
 func (*CachedContribution) ProtoMessage() {}
 
 func (x *CachedContribution) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[8]
+	mi := &file_coord_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1130,7 +1207,7 @@ func (x *CachedContribution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CachedContribution.ProtoReflect.Descriptor instead.
 func (*CachedContribution) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{8}
+	return file_coord_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CachedContribution) GetStep() int64 {
@@ -1164,7 +1241,7 @@ type Probe struct {
 
 func (x *Probe) Reset() {
 	*x = Probe{}
-	mi := &file_coord_proto_msgTypes[9]
+	mi := &file_coord_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1176,7 +1253,7 @@ func (x *Probe) String() string {
 func (*Probe) ProtoMessage() {}
 
 func (x *Probe) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[9]
+	mi := &file_coord_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1189,7 +1266,7 @@ func (x *Probe) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Probe.ProtoReflect.Descriptor instead.
 func (*Probe) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{9}
+	return file_coord_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Probe) GetMember() *Member {
@@ -1210,7 +1287,7 @@ type ProbeResult struct {
 
 func (x *ProbeResult) Reset() {
 	*x = ProbeResult{}
-	mi := &file_coord_proto_msgTypes[10]
+	mi := &file_coord_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1222,7 +1299,7 @@ func (x *ProbeResult) String() string {
 func (*ProbeResult) ProtoMessage() {}
 
 func (x *ProbeResult) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[10]
+	mi := &file_coord_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1235,7 +1312,7 @@ func (x *ProbeResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeResult.ProtoReflect.Descriptor instead.
 func (*ProbeResult) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{10}
+	return file_coord_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ProbeResult) GetWorkerId() string {
@@ -1262,7 +1339,7 @@ type MeasureLink struct {
 
 func (x *MeasureLink) Reset() {
 	*x = MeasureLink{}
-	mi := &file_coord_proto_msgTypes[11]
+	mi := &file_coord_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1274,7 +1351,7 @@ func (x *MeasureLink) String() string {
 func (*MeasureLink) ProtoMessage() {}
 
 func (x *MeasureLink) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[11]
+	mi := &file_coord_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1287,7 +1364,7 @@ func (x *MeasureLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeasureLink.ProtoReflect.Descriptor instead.
 func (*MeasureLink) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{11}
+	return file_coord_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *MeasureLink) GetPeer() *Member {
@@ -1311,7 +1388,7 @@ type LinkReport struct {
 
 func (x *LinkReport) Reset() {
 	*x = LinkReport{}
-	mi := &file_coord_proto_msgTypes[12]
+	mi := &file_coord_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1323,7 +1400,7 @@ func (x *LinkReport) String() string {
 func (*LinkReport) ProtoMessage() {}
 
 func (x *LinkReport) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[12]
+	mi := &file_coord_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1336,7 +1413,7 @@ func (x *LinkReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkReport.ProtoReflect.Descriptor instead.
 func (*LinkReport) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{12}
+	return file_coord_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *LinkReport) GetPeerId() string {
@@ -1384,7 +1461,7 @@ type TunnelRequest struct {
 
 func (x *TunnelRequest) Reset() {
 	*x = TunnelRequest{}
-	mi := &file_coord_proto_msgTypes[13]
+	mi := &file_coord_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1396,7 +1473,7 @@ func (x *TunnelRequest) String() string {
 func (*TunnelRequest) ProtoMessage() {}
 
 func (x *TunnelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[13]
+	mi := &file_coord_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1409,7 +1486,7 @@ func (x *TunnelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelRequest.ProtoReflect.Descriptor instead.
 func (*TunnelRequest) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{13}
+	return file_coord_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *TunnelRequest) GetTicket() string {
@@ -1432,7 +1509,7 @@ type TunnelFrame struct {
 
 func (x *TunnelFrame) Reset() {
 	*x = TunnelFrame{}
-	mi := &file_coord_proto_msgTypes[14]
+	mi := &file_coord_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1444,7 +1521,7 @@ func (x *TunnelFrame) String() string {
 func (*TunnelFrame) ProtoMessage() {}
 
 func (x *TunnelFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[14]
+	mi := &file_coord_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1457,7 +1534,7 @@ func (x *TunnelFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelFrame.ProtoReflect.Descriptor instead.
 func (*TunnelFrame) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{14}
+	return file_coord_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *TunnelFrame) GetWorkerId() string {
@@ -1498,7 +1575,7 @@ type Notice struct {
 
 func (x *Notice) Reset() {
 	*x = Notice{}
-	mi := &file_coord_proto_msgTypes[15]
+	mi := &file_coord_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1510,7 +1587,7 @@ func (x *Notice) String() string {
 func (*Notice) ProtoMessage() {}
 
 func (x *Notice) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[15]
+	mi := &file_coord_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1523,7 +1600,7 @@ func (x *Notice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Notice.ProtoReflect.Descriptor instead.
 func (*Notice) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{15}
+	return file_coord_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Notice) GetText() string {
@@ -1545,7 +1622,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_coord_proto_msgTypes[16]
+	mi := &file_coord_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1557,7 +1634,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[16]
+	mi := &file_coord_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1570,7 +1647,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{16}
+	return file_coord_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Member) GetId() string {
@@ -1611,7 +1688,7 @@ type EndGeneration struct {
 
 func (x *EndGeneration) Reset() {
 	*x = EndGeneration{}
-	mi := &file_coord_proto_msgTypes[17]
+	mi := &file_coord_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1623,7 +1700,7 @@ func (x *EndGeneration) String() string {
 func (*EndGeneration) ProtoMessage() {}
 
 func (x *EndGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[17]
+	mi := &file_coord_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1636,7 +1713,7 @@ func (x *EndGeneration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndGeneration.ProtoReflect.Descriptor instead.
 func (*EndGeneration) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{17}
+	return file_coord_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *EndGeneration) GetGeneration() uint64 {
@@ -1666,7 +1743,7 @@ type StartGeneration struct {
 
 func (x *StartGeneration) Reset() {
 	*x = StartGeneration{}
-	mi := &file_coord_proto_msgTypes[18]
+	mi := &file_coord_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1678,7 +1755,7 @@ func (x *StartGeneration) String() string {
 func (*StartGeneration) ProtoMessage() {}
 
 func (x *StartGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[18]
+	mi := &file_coord_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1691,7 +1768,7 @@ func (x *StartGeneration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartGeneration.ProtoReflect.Descriptor instead.
 func (*StartGeneration) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{18}
+	return file_coord_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *StartGeneration) GetGeneration() uint64 {
@@ -1769,7 +1846,7 @@ type Example struct {
 
 func (x *Example) Reset() {
 	*x = Example{}
-	mi := &file_coord_proto_msgTypes[19]
+	mi := &file_coord_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1781,7 +1858,7 @@ func (x *Example) String() string {
 func (*Example) ProtoMessage() {}
 
 func (x *Example) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[19]
+	mi := &file_coord_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1794,7 +1871,7 @@ func (x *Example) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Example.ProtoReflect.Descriptor instead.
 func (*Example) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{19}
+	return file_coord_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Example) GetId() string {
@@ -1835,7 +1912,7 @@ type Choice struct {
 
 func (x *Choice) Reset() {
 	*x = Choice{}
-	mi := &file_coord_proto_msgTypes[20]
+	mi := &file_coord_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1847,7 +1924,7 @@ func (x *Choice) String() string {
 func (*Choice) ProtoMessage() {}
 
 func (x *Choice) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[20]
+	mi := &file_coord_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1860,7 +1937,7 @@ func (x *Choice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Choice.ProtoReflect.Descriptor instead.
 func (*Choice) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{20}
+	return file_coord_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Choice) GetTokens() []int32 {
@@ -1880,7 +1957,7 @@ type MicroBatch struct {
 
 func (x *MicroBatch) Reset() {
 	*x = MicroBatch{}
-	mi := &file_coord_proto_msgTypes[21]
+	mi := &file_coord_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1892,7 +1969,7 @@ func (x *MicroBatch) String() string {
 func (*MicroBatch) ProtoMessage() {}
 
 func (x *MicroBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[21]
+	mi := &file_coord_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1905,7 +1982,7 @@ func (x *MicroBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MicroBatch.ProtoReflect.Descriptor instead.
 func (*MicroBatch) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{21}
+	return file_coord_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *MicroBatch) GetIndex() int32 {
@@ -1946,7 +2023,7 @@ type Plan struct {
 
 func (x *Plan) Reset() {
 	*x = Plan{}
-	mi := &file_coord_proto_msgTypes[22]
+	mi := &file_coord_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1958,7 +2035,7 @@ func (x *Plan) String() string {
 func (*Plan) ProtoMessage() {}
 
 func (x *Plan) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[22]
+	mi := &file_coord_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1971,7 +2048,7 @@ func (x *Plan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Plan.ProtoReflect.Descriptor instead.
 func (*Plan) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{22}
+	return file_coord_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Plan) GetGeneration() uint64 {
@@ -2089,7 +2166,7 @@ type Report struct {
 
 func (x *Report) Reset() {
 	*x = Report{}
-	mi := &file_coord_proto_msgTypes[23]
+	mi := &file_coord_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2101,7 +2178,7 @@ func (x *Report) String() string {
 func (*Report) ProtoMessage() {}
 
 func (x *Report) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[23]
+	mi := &file_coord_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2114,7 +2191,7 @@ func (x *Report) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Report.ProtoReflect.Descriptor instead.
 func (*Report) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{23}
+	return file_coord_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Report) GetGeneration() uint64 {
@@ -2234,7 +2311,7 @@ type Contribution struct {
 
 func (x *Contribution) Reset() {
 	*x = Contribution{}
-	mi := &file_coord_proto_msgTypes[24]
+	mi := &file_coord_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2246,7 +2323,7 @@ func (x *Contribution) String() string {
 func (*Contribution) ProtoMessage() {}
 
 func (x *Contribution) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[24]
+	mi := &file_coord_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2259,7 +2336,7 @@ func (x *Contribution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Contribution.ProtoReflect.Descriptor instead.
 func (*Contribution) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{24}
+	return file_coord_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Contribution) GetMicroBatch() int32 {
@@ -2299,7 +2376,7 @@ type Sums struct {
 
 func (x *Sums) Reset() {
 	*x = Sums{}
-	mi := &file_coord_proto_msgTypes[25]
+	mi := &file_coord_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2311,7 +2388,7 @@ func (x *Sums) String() string {
 func (*Sums) ProtoMessage() {}
 
 func (x *Sums) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[25]
+	mi := &file_coord_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2324,7 +2401,7 @@ func (x *Sums) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sums.ProtoReflect.Descriptor instead.
 func (*Sums) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{25}
+	return file_coord_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Sums) GetDigest() []byte {
@@ -2376,7 +2453,7 @@ type Flow struct {
 
 func (x *Flow) Reset() {
 	*x = Flow{}
-	mi := &file_coord_proto_msgTypes[26]
+	mi := &file_coord_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2388,7 +2465,7 @@ func (x *Flow) String() string {
 func (*Flow) ProtoMessage() {}
 
 func (x *Flow) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[26]
+	mi := &file_coord_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2401,7 +2478,7 @@ func (x *Flow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Flow.ProtoReflect.Descriptor instead.
 func (*Flow) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{26}
+	return file_coord_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Flow) GetPeer() int32 {
@@ -2456,7 +2533,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_coord_proto_msgTypes[27]
+	mi := &file_coord_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2468,7 +2545,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[27]
+	mi := &file_coord_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2481,7 +2558,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{27}
+	return file_coord_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Progress) GetGeneration() uint64 {
@@ -2530,7 +2607,7 @@ type StallQuery struct {
 
 func (x *StallQuery) Reset() {
 	*x = StallQuery{}
-	mi := &file_coord_proto_msgTypes[28]
+	mi := &file_coord_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2542,7 +2619,7 @@ func (x *StallQuery) String() string {
 func (*StallQuery) ProtoMessage() {}
 
 func (x *StallQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[28]
+	mi := &file_coord_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2555,7 +2632,7 @@ func (x *StallQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StallQuery.ProtoReflect.Descriptor instead.
 func (*StallQuery) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{28}
+	return file_coord_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *StallQuery) GetGeneration() uint64 {
@@ -2587,7 +2664,7 @@ type StallReport struct {
 
 func (x *StallReport) Reset() {
 	*x = StallReport{}
-	mi := &file_coord_proto_msgTypes[29]
+	mi := &file_coord_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2599,7 +2676,7 @@ func (x *StallReport) String() string {
 func (*StallReport) ProtoMessage() {}
 
 func (x *StallReport) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[29]
+	mi := &file_coord_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2612,7 +2689,7 @@ func (x *StallReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StallReport.ProtoReflect.Descriptor instead.
 func (*StallReport) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{29}
+	return file_coord_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *StallReport) GetGeneration() uint64 {
@@ -2668,7 +2745,7 @@ type Suspend struct {
 
 func (x *Suspend) Reset() {
 	*x = Suspend{}
-	mi := &file_coord_proto_msgTypes[30]
+	mi := &file_coord_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2680,7 +2757,7 @@ func (x *Suspend) String() string {
 func (*Suspend) ProtoMessage() {}
 
 func (x *Suspend) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[30]
+	mi := &file_coord_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2693,7 +2770,7 @@ func (x *Suspend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspend.ProtoReflect.Descriptor instead.
 func (*Suspend) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{30}
+	return file_coord_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Suspend) GetGeneration() uint64 {
@@ -2715,7 +2792,7 @@ type Suspended struct {
 
 func (x *Suspended) Reset() {
 	*x = Suspended{}
-	mi := &file_coord_proto_msgTypes[31]
+	mi := &file_coord_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2727,7 +2804,7 @@ func (x *Suspended) String() string {
 func (*Suspended) ProtoMessage() {}
 
 func (x *Suspended) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[31]
+	mi := &file_coord_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2740,7 +2817,7 @@ func (x *Suspended) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspended.ProtoReflect.Descriptor instead.
 func (*Suspended) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{31}
+	return file_coord_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Suspended) GetGeneration() uint64 {
@@ -2781,7 +2858,7 @@ type Evaluate struct {
 
 func (x *Evaluate) Reset() {
 	*x = Evaluate{}
-	mi := &file_coord_proto_msgTypes[32]
+	mi := &file_coord_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2793,7 +2870,7 @@ func (x *Evaluate) String() string {
 func (*Evaluate) ProtoMessage() {}
 
 func (x *Evaluate) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[32]
+	mi := &file_coord_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2806,7 +2883,7 @@ func (x *Evaluate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Evaluate.ProtoReflect.Descriptor instead.
 func (*Evaluate) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{32}
+	return file_coord_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Evaluate) GetGeneration() uint64 {
@@ -2872,7 +2949,7 @@ type EvaluationReport struct {
 
 func (x *EvaluationReport) Reset() {
 	*x = EvaluationReport{}
-	mi := &file_coord_proto_msgTypes[33]
+	mi := &file_coord_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2884,7 +2961,7 @@ func (x *EvaluationReport) String() string {
 func (*EvaluationReport) ProtoMessage() {}
 
 func (x *EvaluationReport) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[33]
+	mi := &file_coord_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2897,7 +2974,7 @@ func (x *EvaluationReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvaluationReport.ProtoReflect.Descriptor instead.
 func (*EvaluationReport) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{33}
+	return file_coord_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *EvaluationReport) GetGeneration() uint64 {
@@ -2953,7 +3030,7 @@ type Output struct {
 
 func (x *Output) Reset() {
 	*x = Output{}
-	mi := &file_coord_proto_msgTypes[34]
+	mi := &file_coord_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2965,7 +3042,7 @@ func (x *Output) String() string {
 func (*Output) ProtoMessage() {}
 
 func (x *Output) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[34]
+	mi := &file_coord_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2978,7 +3055,7 @@ func (x *Output) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Output.ProtoReflect.Descriptor instead.
 func (*Output) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{34}
+	return file_coord_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Output) GetTokens() []int32 {
@@ -3020,7 +3097,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_coord_proto_msgTypes[35]
+	mi := &file_coord_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3032,7 +3109,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[35]
+	mi := &file_coord_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3045,7 +3122,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{35}
+	return file_coord_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Failure) GetGeneration() uint64 {
@@ -3117,7 +3194,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_coord_proto_msgTypes[36]
+	mi := &file_coord_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3129,7 +3206,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[36]
+	mi := &file_coord_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3142,7 +3219,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{36}
+	return file_coord_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Heartbeat) GetMemory() int64 {
@@ -3177,7 +3254,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_coord_proto_msgTypes[37]
+	mi := &file_coord_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3189,7 +3266,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[37]
+	mi := &file_coord_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3202,7 +3279,7 @@ func (x *Redirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redirect.ProtoReflect.Descriptor instead.
 func (*Redirect) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{37}
+	return file_coord_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Redirect) GetLeader() string {
@@ -3232,7 +3309,7 @@ type Endpoints struct {
 
 func (x *Endpoints) Reset() {
 	*x = Endpoints{}
-	mi := &file_coord_proto_msgTypes[38]
+	mi := &file_coord_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3244,7 +3321,7 @@ func (x *Endpoints) String() string {
 func (*Endpoints) ProtoMessage() {}
 
 func (x *Endpoints) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[38]
+	mi := &file_coord_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3257,7 +3334,7 @@ func (x *Endpoints) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoints.ProtoReflect.Descriptor instead.
 func (*Endpoints) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{38}
+	return file_coord_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Endpoints) GetCluster() string {
@@ -3290,7 +3367,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_coord_proto_msgTypes[39]
+	mi := &file_coord_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3302,7 +3379,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[39]
+	mi := &file_coord_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3315,7 +3392,7 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{39}
+	return file_coord_proto_rawDescGZIP(), []int{40}
 }
 
 // Finish ends the session: the job has ended, and the worker exits with status 0.
@@ -3328,7 +3405,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_coord_proto_msgTypes[40]
+	mi := &file_coord_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3340,7 +3417,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[40]
+	mi := &file_coord_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3353,7 +3430,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{40}
+	return file_coord_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Finish) GetSteps() int64 {
@@ -3437,7 +3514,7 @@ const file_coord_proto_rawDesc = "" +
 	"totalSteps\x12\x18\n" +
 	"\aadapter\x18\r \x01(\fR\aadapter\x12\x1c\n" +
 	"\toptimizer\x18\x0e \x01(\fR\toptimizer\x12#\n" +
-	"\rgradient_bits\x18\x0f \x01(\x05R\fgradientBitsJ\x04\b\x01\x10\v\"\xd4\x01\n" +
+	"\rgradient_bits\x18\x0f \x01(\x05R\fgradientBitsJ\x04\b\x01\x10\v\"\xa1\x02\n" +
 	"\x05Ready\x12!\n" +
 	"\fmodel_digest\x18\x01 \x01(\fR\vmodelDigest\x12\x1d\n" +
 	"\n" +
@@ -3445,7 +3522,14 @@ const file_coord_proto_rawDesc = "" +
 	"\x06engine\x18\x03 \x01(\tR\x06engine\x12\x1a\n" +
 	"\bnumerics\x18\x04 \x01(\tR\bnumerics\x12\x15\n" +
 	"\x06job_id\x18\x05 \x01(\tR\x05jobId\x128\n" +
-	"\x06cached\x18\t \x03(\v2 .dpt.coord.v1.CachedContributionR\x06cachedJ\x04\b\x06\x10\t\"j\n" +
+	"\x06cached\x18\t \x03(\v2 .dpt.coord.v1.CachedContributionR\x06cached\x12K\n" +
+	"\x11cached_evaluation\x18\n" +
+	" \x01(\v2\x1e.dpt.coord.v1.CachedEvaluationR\x10cachedEvaluationJ\x04\b\x06\x10\t\"l\n" +
+	"\x10CachedEvaluation\x12\x12\n" +
+	"\x04step\x18\x01 \x01(\x03R\x04step\x12\x18\n" +
+	"\auntuned\x18\x02 \x01(\bR\auntuned\x12\x12\n" +
+	"\x04full\x18\x03 \x01(\bR\x04full\x12\x16\n" +
+	"\x06chunks\x18\x04 \x03(\x05R\x06chunks\"j\n" +
 	"\x12CachedContribution\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\x03R\x04step\x12\x1f\n" +
 	"\vmicro_batch\x18\x02 \x01(\x05R\n" +
@@ -3677,7 +3761,7 @@ func file_coord_proto_rawDescGZIP() []byte {
 }
 
 var file_coord_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_coord_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
+var file_coord_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
 var file_coord_proto_goTypes = []any{
 	(StepKind)(0),              // 0: dpt.coord.v1.StepKind
 	(*WorkerMessage)(nil),      // 1: dpt.coord.v1.WorkerMessage
@@ -3688,94 +3772,96 @@ var file_coord_proto_goTypes = []any{
 	(*Idle)(nil),               // 6: dpt.coord.v1.Idle
 	(*TrainSpec)(nil),          // 7: dpt.coord.v1.TrainSpec
 	(*Ready)(nil),              // 8: dpt.coord.v1.Ready
-	(*CachedContribution)(nil), // 9: dpt.coord.v1.CachedContribution
-	(*Probe)(nil),              // 10: dpt.coord.v1.Probe
-	(*ProbeResult)(nil),        // 11: dpt.coord.v1.ProbeResult
-	(*MeasureLink)(nil),        // 12: dpt.coord.v1.MeasureLink
-	(*LinkReport)(nil),         // 13: dpt.coord.v1.LinkReport
-	(*TunnelRequest)(nil),      // 14: dpt.coord.v1.TunnelRequest
-	(*TunnelFrame)(nil),        // 15: dpt.coord.v1.TunnelFrame
-	(*Notice)(nil),             // 16: dpt.coord.v1.Notice
-	(*Member)(nil),             // 17: dpt.coord.v1.Member
-	(*EndGeneration)(nil),      // 18: dpt.coord.v1.EndGeneration
-	(*StartGeneration)(nil),    // 19: dpt.coord.v1.StartGeneration
-	(*Example)(nil),            // 20: dpt.coord.v1.Example
-	(*Choice)(nil),             // 21: dpt.coord.v1.Choice
-	(*MicroBatch)(nil),         // 22: dpt.coord.v1.MicroBatch
-	(*Plan)(nil),               // 23: dpt.coord.v1.Plan
-	(*Report)(nil),             // 24: dpt.coord.v1.Report
-	(*Contribution)(nil),       // 25: dpt.coord.v1.Contribution
-	(*Sums)(nil),               // 26: dpt.coord.v1.Sums
-	(*Flow)(nil),               // 27: dpt.coord.v1.Flow
-	(*Progress)(nil),           // 28: dpt.coord.v1.Progress
-	(*StallQuery)(nil),         // 29: dpt.coord.v1.StallQuery
-	(*StallReport)(nil),        // 30: dpt.coord.v1.StallReport
-	(*Suspend)(nil),            // 31: dpt.coord.v1.Suspend
-	(*Suspended)(nil),          // 32: dpt.coord.v1.Suspended
-	(*Evaluate)(nil),           // 33: dpt.coord.v1.Evaluate
-	(*EvaluationReport)(nil),   // 34: dpt.coord.v1.EvaluationReport
-	(*Output)(nil),             // 35: dpt.coord.v1.Output
-	(*Failure)(nil),            // 36: dpt.coord.v1.Failure
-	(*Heartbeat)(nil),          // 37: dpt.coord.v1.Heartbeat
-	(*Redirect)(nil),           // 38: dpt.coord.v1.Redirect
-	(*Endpoints)(nil),          // 39: dpt.coord.v1.Endpoints
-	(*Leave)(nil),              // 40: dpt.coord.v1.Leave
-	(*Finish)(nil),             // 41: dpt.coord.v1.Finish
+	(*CachedEvaluation)(nil),   // 9: dpt.coord.v1.CachedEvaluation
+	(*CachedContribution)(nil), // 10: dpt.coord.v1.CachedContribution
+	(*Probe)(nil),              // 11: dpt.coord.v1.Probe
+	(*ProbeResult)(nil),        // 12: dpt.coord.v1.ProbeResult
+	(*MeasureLink)(nil),        // 13: dpt.coord.v1.MeasureLink
+	(*LinkReport)(nil),         // 14: dpt.coord.v1.LinkReport
+	(*TunnelRequest)(nil),      // 15: dpt.coord.v1.TunnelRequest
+	(*TunnelFrame)(nil),        // 16: dpt.coord.v1.TunnelFrame
+	(*Notice)(nil),             // 17: dpt.coord.v1.Notice
+	(*Member)(nil),             // 18: dpt.coord.v1.Member
+	(*EndGeneration)(nil),      // 19: dpt.coord.v1.EndGeneration
+	(*StartGeneration)(nil),    // 20: dpt.coord.v1.StartGeneration
+	(*Example)(nil),            // 21: dpt.coord.v1.Example
+	(*Choice)(nil),             // 22: dpt.coord.v1.Choice
+	(*MicroBatch)(nil),         // 23: dpt.coord.v1.MicroBatch
+	(*Plan)(nil),               // 24: dpt.coord.v1.Plan
+	(*Report)(nil),             // 25: dpt.coord.v1.Report
+	(*Contribution)(nil),       // 26: dpt.coord.v1.Contribution
+	(*Sums)(nil),               // 27: dpt.coord.v1.Sums
+	(*Flow)(nil),               // 28: dpt.coord.v1.Flow
+	(*Progress)(nil),           // 29: dpt.coord.v1.Progress
+	(*StallQuery)(nil),         // 30: dpt.coord.v1.StallQuery
+	(*StallReport)(nil),        // 31: dpt.coord.v1.StallReport
+	(*Suspend)(nil),            // 32: dpt.coord.v1.Suspend
+	(*Suspended)(nil),          // 33: dpt.coord.v1.Suspended
+	(*Evaluate)(nil),           // 34: dpt.coord.v1.Evaluate
+	(*EvaluationReport)(nil),   // 35: dpt.coord.v1.EvaluationReport
+	(*Output)(nil),             // 36: dpt.coord.v1.Output
+	(*Failure)(nil),            // 37: dpt.coord.v1.Failure
+	(*Heartbeat)(nil),          // 38: dpt.coord.v1.Heartbeat
+	(*Redirect)(nil),           // 39: dpt.coord.v1.Redirect
+	(*Endpoints)(nil),          // 40: dpt.coord.v1.Endpoints
+	(*Leave)(nil),              // 41: dpt.coord.v1.Leave
+	(*Finish)(nil),             // 42: dpt.coord.v1.Finish
 }
 var file_coord_proto_depIdxs = []int32{
 	3,  // 0: dpt.coord.v1.WorkerMessage.hello:type_name -> dpt.coord.v1.Hello
 	8,  // 1: dpt.coord.v1.WorkerMessage.ready:type_name -> dpt.coord.v1.Ready
-	24, // 2: dpt.coord.v1.WorkerMessage.report:type_name -> dpt.coord.v1.Report
-	34, // 3: dpt.coord.v1.WorkerMessage.evaluation:type_name -> dpt.coord.v1.EvaluationReport
-	36, // 4: dpt.coord.v1.WorkerMessage.failure:type_name -> dpt.coord.v1.Failure
-	37, // 5: dpt.coord.v1.WorkerMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
-	40, // 6: dpt.coord.v1.WorkerMessage.leave:type_name -> dpt.coord.v1.Leave
-	28, // 7: dpt.coord.v1.WorkerMessage.progress:type_name -> dpt.coord.v1.Progress
-	32, // 8: dpt.coord.v1.WorkerMessage.suspended:type_name -> dpt.coord.v1.Suspended
-	11, // 9: dpt.coord.v1.WorkerMessage.probe_result:type_name -> dpt.coord.v1.ProbeResult
+	25, // 2: dpt.coord.v1.WorkerMessage.report:type_name -> dpt.coord.v1.Report
+	35, // 3: dpt.coord.v1.WorkerMessage.evaluation:type_name -> dpt.coord.v1.EvaluationReport
+	37, // 4: dpt.coord.v1.WorkerMessage.failure:type_name -> dpt.coord.v1.Failure
+	38, // 5: dpt.coord.v1.WorkerMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
+	41, // 6: dpt.coord.v1.WorkerMessage.leave:type_name -> dpt.coord.v1.Leave
+	29, // 7: dpt.coord.v1.WorkerMessage.progress:type_name -> dpt.coord.v1.Progress
+	33, // 8: dpt.coord.v1.WorkerMessage.suspended:type_name -> dpt.coord.v1.Suspended
+	12, // 9: dpt.coord.v1.WorkerMessage.probe_result:type_name -> dpt.coord.v1.ProbeResult
 	5,  // 10: dpt.coord.v1.WorkerMessage.incompatible:type_name -> dpt.coord.v1.Incompatible
-	30, // 11: dpt.coord.v1.WorkerMessage.stall_report:type_name -> dpt.coord.v1.StallReport
-	13, // 12: dpt.coord.v1.WorkerMessage.link_report:type_name -> dpt.coord.v1.LinkReport
+	31, // 11: dpt.coord.v1.WorkerMessage.stall_report:type_name -> dpt.coord.v1.StallReport
+	14, // 12: dpt.coord.v1.WorkerMessage.link_report:type_name -> dpt.coord.v1.LinkReport
 	4,  // 13: dpt.coord.v1.CoordinatorMessage.welcome:type_name -> dpt.coord.v1.Welcome
-	19, // 14: dpt.coord.v1.CoordinatorMessage.start_generation:type_name -> dpt.coord.v1.StartGeneration
-	23, // 15: dpt.coord.v1.CoordinatorMessage.plan:type_name -> dpt.coord.v1.Plan
-	33, // 16: dpt.coord.v1.CoordinatorMessage.evaluate:type_name -> dpt.coord.v1.Evaluate
-	41, // 17: dpt.coord.v1.CoordinatorMessage.finish:type_name -> dpt.coord.v1.Finish
-	37, // 18: dpt.coord.v1.CoordinatorMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
-	31, // 19: dpt.coord.v1.CoordinatorMessage.suspend:type_name -> dpt.coord.v1.Suspend
+	20, // 14: dpt.coord.v1.CoordinatorMessage.start_generation:type_name -> dpt.coord.v1.StartGeneration
+	24, // 15: dpt.coord.v1.CoordinatorMessage.plan:type_name -> dpt.coord.v1.Plan
+	34, // 16: dpt.coord.v1.CoordinatorMessage.evaluate:type_name -> dpt.coord.v1.Evaluate
+	42, // 17: dpt.coord.v1.CoordinatorMessage.finish:type_name -> dpt.coord.v1.Finish
+	38, // 18: dpt.coord.v1.CoordinatorMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
+	32, // 19: dpt.coord.v1.CoordinatorMessage.suspend:type_name -> dpt.coord.v1.Suspend
 	6,  // 20: dpt.coord.v1.CoordinatorMessage.idle:type_name -> dpt.coord.v1.Idle
-	10, // 21: dpt.coord.v1.CoordinatorMessage.probe:type_name -> dpt.coord.v1.Probe
-	16, // 22: dpt.coord.v1.CoordinatorMessage.notice:type_name -> dpt.coord.v1.Notice
-	29, // 23: dpt.coord.v1.CoordinatorMessage.stall_query:type_name -> dpt.coord.v1.StallQuery
-	14, // 24: dpt.coord.v1.CoordinatorMessage.tunnel_request:type_name -> dpt.coord.v1.TunnelRequest
-	39, // 25: dpt.coord.v1.CoordinatorMessage.endpoints:type_name -> dpt.coord.v1.Endpoints
-	12, // 26: dpt.coord.v1.CoordinatorMessage.measure_link:type_name -> dpt.coord.v1.MeasureLink
-	18, // 27: dpt.coord.v1.CoordinatorMessage.end_generation:type_name -> dpt.coord.v1.EndGeneration
+	11, // 21: dpt.coord.v1.CoordinatorMessage.probe:type_name -> dpt.coord.v1.Probe
+	17, // 22: dpt.coord.v1.CoordinatorMessage.notice:type_name -> dpt.coord.v1.Notice
+	30, // 23: dpt.coord.v1.CoordinatorMessage.stall_query:type_name -> dpt.coord.v1.StallQuery
+	15, // 24: dpt.coord.v1.CoordinatorMessage.tunnel_request:type_name -> dpt.coord.v1.TunnelRequest
+	40, // 25: dpt.coord.v1.CoordinatorMessage.endpoints:type_name -> dpt.coord.v1.Endpoints
+	13, // 26: dpt.coord.v1.CoordinatorMessage.measure_link:type_name -> dpt.coord.v1.MeasureLink
+	19, // 27: dpt.coord.v1.CoordinatorMessage.end_generation:type_name -> dpt.coord.v1.EndGeneration
 	7,  // 28: dpt.coord.v1.Welcome.train:type_name -> dpt.coord.v1.TrainSpec
-	9,  // 29: dpt.coord.v1.Ready.cached:type_name -> dpt.coord.v1.CachedContribution
-	17, // 30: dpt.coord.v1.Probe.member:type_name -> dpt.coord.v1.Member
-	17, // 31: dpt.coord.v1.MeasureLink.peer:type_name -> dpt.coord.v1.Member
-	17, // 32: dpt.coord.v1.StartGeneration.members:type_name -> dpt.coord.v1.Member
-	21, // 33: dpt.coord.v1.Example.choices:type_name -> dpt.coord.v1.Choice
-	20, // 34: dpt.coord.v1.MicroBatch.examples:type_name -> dpt.coord.v1.Example
-	22, // 35: dpt.coord.v1.Plan.shard:type_name -> dpt.coord.v1.MicroBatch
-	22, // 36: dpt.coord.v1.Plan.audit:type_name -> dpt.coord.v1.MicroBatch
-	0,  // 37: dpt.coord.v1.Plan.kind:type_name -> dpt.coord.v1.StepKind
-	25, // 38: dpt.coord.v1.Report.contributions:type_name -> dpt.coord.v1.Contribution
-	26, // 39: dpt.coord.v1.Report.sums:type_name -> dpt.coord.v1.Sums
-	27, // 40: dpt.coord.v1.Sums.flows:type_name -> dpt.coord.v1.Flow
-	20, // 41: dpt.coord.v1.Evaluate.examples:type_name -> dpt.coord.v1.Example
-	35, // 42: dpt.coord.v1.EvaluationReport.outputs:type_name -> dpt.coord.v1.Output
-	24, // 43: dpt.coord.v1.Failure.report:type_name -> dpt.coord.v1.Report
-	1,  // 44: dpt.coord.v1.Coordinator.Session:input_type -> dpt.coord.v1.WorkerMessage
-	15, // 45: dpt.coord.v1.Coordinator.Tunnel:input_type -> dpt.coord.v1.TunnelFrame
-	2,  // 46: dpt.coord.v1.Coordinator.Session:output_type -> dpt.coord.v1.CoordinatorMessage
-	15, // 47: dpt.coord.v1.Coordinator.Tunnel:output_type -> dpt.coord.v1.TunnelFrame
-	46, // [46:48] is the sub-list for method output_type
-	44, // [44:46] is the sub-list for method input_type
-	44, // [44:44] is the sub-list for extension type_name
-	44, // [44:44] is the sub-list for extension extendee
-	0,  // [0:44] is the sub-list for field type_name
+	10, // 29: dpt.coord.v1.Ready.cached:type_name -> dpt.coord.v1.CachedContribution
+	9,  // 30: dpt.coord.v1.Ready.cached_evaluation:type_name -> dpt.coord.v1.CachedEvaluation
+	18, // 31: dpt.coord.v1.Probe.member:type_name -> dpt.coord.v1.Member
+	18, // 32: dpt.coord.v1.MeasureLink.peer:type_name -> dpt.coord.v1.Member
+	18, // 33: dpt.coord.v1.StartGeneration.members:type_name -> dpt.coord.v1.Member
+	22, // 34: dpt.coord.v1.Example.choices:type_name -> dpt.coord.v1.Choice
+	21, // 35: dpt.coord.v1.MicroBatch.examples:type_name -> dpt.coord.v1.Example
+	23, // 36: dpt.coord.v1.Plan.shard:type_name -> dpt.coord.v1.MicroBatch
+	23, // 37: dpt.coord.v1.Plan.audit:type_name -> dpt.coord.v1.MicroBatch
+	0,  // 38: dpt.coord.v1.Plan.kind:type_name -> dpt.coord.v1.StepKind
+	26, // 39: dpt.coord.v1.Report.contributions:type_name -> dpt.coord.v1.Contribution
+	27, // 40: dpt.coord.v1.Report.sums:type_name -> dpt.coord.v1.Sums
+	28, // 41: dpt.coord.v1.Sums.flows:type_name -> dpt.coord.v1.Flow
+	21, // 42: dpt.coord.v1.Evaluate.examples:type_name -> dpt.coord.v1.Example
+	36, // 43: dpt.coord.v1.EvaluationReport.outputs:type_name -> dpt.coord.v1.Output
+	25, // 44: dpt.coord.v1.Failure.report:type_name -> dpt.coord.v1.Report
+	1,  // 45: dpt.coord.v1.Coordinator.Session:input_type -> dpt.coord.v1.WorkerMessage
+	16, // 46: dpt.coord.v1.Coordinator.Tunnel:input_type -> dpt.coord.v1.TunnelFrame
+	2,  // 47: dpt.coord.v1.Coordinator.Session:output_type -> dpt.coord.v1.CoordinatorMessage
+	16, // 48: dpt.coord.v1.Coordinator.Tunnel:output_type -> dpt.coord.v1.TunnelFrame
+	47, // [47:49] is the sub-list for method output_type
+	45, // [45:47] is the sub-list for method input_type
+	45, // [45:45] is the sub-list for extension type_name
+	45, // [45:45] is the sub-list for extension extendee
+	0,  // [0:45] is the sub-list for field type_name
 }
 
 func init() { file_coord_proto_init() }
@@ -3821,7 +3907,7 @@ func file_coord_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_coord_proto_rawDesc), len(file_coord_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   41,
+			NumMessages:   42,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

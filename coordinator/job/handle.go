@@ -4,9 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"maps"
-	"slices"
-	"sync"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
@@ -19,10 +16,6 @@ import (
 type Handle struct {
 	*Info
 	server server
-
-	mu     sync.Mutex
-	plans  map[ids.Step]*StepPlan // plans holds the recent plans.
-	tokens int                    // tokens is the total of those plans.
 }
 
 // server answers the requests of a Handle. It is a [*Service] or a [*process].
@@ -33,40 +26,22 @@ type server interface {
 // Handle returns a handle whose methods run in this process.
 func (j *Job) Handle() *Handle { return &Handle{Info: &j.Info, server: &Service{job: j}} }
 
-// The plan cache holds up to keptPlans plans and keptTokens tokens, but at least one plan. Plans
-// are reused when a new generation repeats a step and when the recorder writes metrics.
-const keptPlans, keptTokens = 64, 16 << 20
-
-// Plan returns the global batch of step t, counted from 1. The caller must not modify it.
+// Plan returns the global batch of step t, counted from 1. It is fastest for consecutive steps. The
+// caller must not modify the result.
 func (h *Handle) Plan(ctx context.Context, t ids.Step) (*StepPlan, error) {
-	h.mu.Lock()
-	p := h.plans[t]
-	h.mu.Unlock()
+	return h.plan(ctx, &Call{Plan: t})
+}
 
-	if p != nil {
-		return p, nil
-	}
+// PastPlan is like Plan, for a caller that is behind the training. It neither delays Plan nor
+// evicts the examples that were tokenized for it.
+func (h *Handle) PastPlan(ctx context.Context, t ids.Step) (*StepPlan, error) {
+	return h.plan(ctx, &Call{Plan: t, Past: true})
+}
 
-	reply, err := h.server.call(ctx, &Call{Plan: t})
+func (h *Handle) plan(ctx context.Context, call *Call) (*StepPlan, error) {
+	reply, err := h.server.call(ctx, call)
 	if err != nil {
-		return nil, fmt.Errorf("prepare the batch of step %d: %w", t, err)
-	}
-
-	h.mu.Lock()
-	defer h.mu.Unlock()
-
-	if h.plans == nil {
-		h.plans = map[ids.Step]*StepPlan{}
-	}
-	if h.plans[t] == nil {
-		h.plans[t] = reply.Plan
-		h.tokens += reply.Plan.Tokens
-	}
-
-	for len(h.plans) > keptPlans || h.tokens > keptTokens && len(h.plans) > 1 {
-		oldest := slices.Min(slices.Collect(maps.Keys(h.plans)))
-		h.tokens -= h.plans[oldest].Tokens
-		delete(h.plans, oldest)
+		return nil, fmt.Errorf("prepare the batch of step %d: %w", call.Plan, err)
 	}
 	return reply.Plan, nil
 }

@@ -1,8 +1,6 @@
 package job
 
 import (
-	"sync"
-
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
@@ -59,23 +57,15 @@ type Job struct {
 	// tokenizerFiles holds the tokenizer that is saved with the result.
 	tokenizerFiles map[string][]byte
 
-	mu      sync.Mutex
-	planner *planner // planner is guarded by mu.
+	planner, pastPlanner *planner // See [Handle.Plan] and [Handle.PastPlan].
 }
 
 // Plan returns the global batch of step t, counted from 1. The caller must not modify it.
 func (j *Job) Plan(t ids.Step) *StepPlan {
-	p, _ := j.plan(t, 0) // Only a limit can make it fail.
+	p, _ := j.planner.plan(t, 0) // Only a limit can make it fail.
 	return p
 }
 
 // maxBatchTokens limits the batch of a gradient step if the job has its own process, because the
 // coordinator holds several batches at a time.
 const maxBatchTokens = 8 << 20
-
-// plan is like Plan, but fails if the batch has more than limit tokens and limit is not 0.
-func (j *Job) plan(t ids.Step, limit int) (*StepPlan, error) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return j.planner.plan(t, limit)
-}

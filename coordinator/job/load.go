@@ -191,6 +191,10 @@ func (l *loader) loadExamples() (err error) {
 		return err
 	}
 	l.planner, err = newPlanner(l.settings, l.train, l.Model.Base)
+	if err != nil {
+		return err
+	}
+	l.pastPlanner, err = l.planner.fork(l.settings, l.train)
 	return err
 }
 

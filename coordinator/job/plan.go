@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"log/slog"
+	"sync"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
@@ -14,8 +15,10 @@ import (
 )
 
 // planner builds global batches. The batch of a step is a pure function of the data, the settings
-// and the step, independent of the number of workers. It is not safe for concurrent use.
+// and the step, independent of the number of workers. Only its method plan is safe for concurrent
+// use.
 type planner struct {
+	mu           sync.Mutex
 	example      func(i int) (dataset.Example, objective.Objective)
 	sampler      sampler.Batches
 	microBatch   int
@@ -27,7 +30,20 @@ type planner struct {
 }
 
 func newPlanner(s Settings, train *training, base adapter.Base) (*planner, error) {
-	microBatch := train.microBatch(s, base)
+	p, err := newGradientPlanner(s, train, train.microBatch(s, base))
+	if err != nil {
+		return nil, err
+	}
+	if s.FitHead && train.linearHead {
+		var batches [][]encoded
+		batches, p.folds = train.fitBatches(s.Seed)
+		p.fit = p.assemble(1, 0, batches)
+	}
+	return p, nil
+}
+
+// newGradientPlanner returns a planner that does not fit a head in step 1.
+func newGradientPlanner(s Settings, train *training, microBatch int) (*planner, error) {
 	batches, err := train.randomSampler(s, microBatch)
 	if err != nil {
 		return nil, err
@@ -36,12 +52,17 @@ func newPlanner(s Settings, train *training, base adapter.Base) (*planner, error
 	if s.GroupByLength {
 		p.groupByLength(s.Seed, maxCachedTokens)
 	}
-	if s.FitHead && train.linearHead {
-		var batches [][]encoded
-		batches, p.folds = train.fitBatches(s.Seed)
-		p.fit = p.assemble(1, 0, batches)
-	}
 	return p, nil
+}
+
+// fork returns a planner of the same batches that has its own caches.
+func (p *planner) fork(s Settings, train *training) (*planner, error) {
+	other, err := newGradientPlanner(s, train, p.microBatch)
+	if err != nil {
+		return nil, err
+	}
+	other.fit = p.fit
+	return other, nil
 }
 
 // encoded is an example as workers receive it. Errors name it by its Id and reach remote clients,
@@ -81,8 +102,11 @@ type StepPlan struct {
 	Digest ids.Digest // Digest covers the step and each example's ID and tokens.
 }
 
-// plan implements Job.plan.
+// plan returns the batch of step t. It fails if that has more than limit tokens and limit is not 0.
 func (p *planner) plan(t ids.Step, limit int) (*StepPlan, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
 	if t == 1 && p.fit != nil {
 		if limit > 0 && p.fit.Tokens+exampleTokens*len(p.fit.IDs) > limit {
 			return nil, errTooLarge("the training split", limit, "set --shots, or give the coordinator more memory")

@@ -18,6 +18,7 @@ type Call struct {
 	Load        *LoadCall
 	Inspect     *InspectCall
 	Plan        ids.Step
+	Past        bool // Past accompanies Plan; see [Handle.PastPlan].
 	Examples    SetName
 	Score       *Scoring
 	Export      *Export
@@ -78,8 +79,11 @@ func (s *Service) do(c *Call, r *Reply) (err error) {
 	}()
 
 	switch {
+	case c.Past:
+		r.Plan, err = s.job.pastPlanner.plan(c.Plan, s.maxTokens)
+		return err
 	case c.Plan > 0:
-		r.Plan, err = s.job.plan(c.Plan, s.maxTokens)
+		r.Plan, err = s.job.planner.plan(c.Plan, s.maxTokens)
 		return err
 	case c.Export != nil:
 		return s.job.export(*c.Export)

@@ -295,7 +295,7 @@ func (r *recorder) open(s jobState) (err error) {
 	// examples.
 	const checkedSteps = 4
 	differs := func(rec fsm.StepRecord) bool {
-		p, err := r.job.Plan(r.work, rec.Step) // The leader reports an error.
+		p, err := r.job.PastPlan(r.work, rec.Step) // The leader reports an error.
 		return err == nil && p.Digest != rec.BatchDigest
 	}
 	lastSteps := s.recent[max(0, len(s.recent)-checkedSteps):]
@@ -321,7 +321,7 @@ func (r *recorder) recordSteps(recent []fsm.StepRecord, report bool) error {
 				"from", r.writer.last+1, "to", rec.Step-1)
 		}
 
-		p, err := r.job.Plan(r.work, rec.Step)
+		examples, err := r.describeBatch(&rec)
 		if errors.Is(err, errTooSlow) {
 			r.opts.Logger.Warn("metrics.jsonl lacks the last steps", "from", rec.Step, "reason", err)
 			return nil
@@ -330,16 +330,35 @@ func (r *recorder) recordSteps(recent []fsm.StepRecord, report bool) error {
 		}
 
 		r.opts.mark(BeforeOutput)
-		if err := r.writer.writeStep(rec, p); err != nil {
+		if err := r.writer.writeStep(rec, examples); err != nil {
 			return err
 		}
 
 		r.opts.mark(AfterOutput)
 		if report && r.opts.OnStep != nil {
-			r.opts.OnStep(rec, tokensPerSecond(rec, p))
+			r.opts.OnStep(rec, rec.TokensPerSecond())
 		}
 	}
 	return nil
+}
+
+// describeBatch completes a record of an earlier version, and returns the IDs of the step's examples
+// if they are logged. Otherwise it does not touch the job's data.
+func (r *recorder) describeBatch(rec *fsm.StepRecord) (examples []string, err error) {
+	if rec.Epoch > 0 && !r.opts.LogExamples {
+		return nil, nil
+	}
+
+	plan, err := r.job.PastPlan(r.work, rec.Step)
+	if err != nil {
+		return nil, err
+	}
+	rec.Epoch = plan.Epoch
+	rec.BatchTokens = int64(plan.Tokens)
+	if !r.opts.LogExamples {
+		return nil, nil
+	}
+	return plan.IDs, nil
 }
 
 // recordEvaluations rewrites eval.jsonl if it is out of date. New evaluations are reported, except

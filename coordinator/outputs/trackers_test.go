@@ -63,7 +63,7 @@ func TestTrackersFollowTheLog(t *testing.T) {
 		require.NoError(t, err)
 		for s := w.last + 1; s <= run.to; s++ {
 			r := fsm.StepRecord{Step: s, LossSum: loss(s), Tokens: 1, Seconds: 1, Workers: 3, LearningRate: 0.25}
-			require.NoError(t, w.writeStep(r, j.Plan(s)))
+			require.NoError(t, w.writeStep(r, nil))
 		}
 
 		require.NoError(t, w.writeEvaluations(evaluations[:run.evaluations]))

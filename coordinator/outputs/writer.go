@@ -21,7 +21,6 @@ import (
 type writer struct {
 	dir         string
 	job         *job.Handle
-	logExamples bool
 	metrics     *os.File
 	size        int64    // The length of metrics.jsonl through its last complete line.
 	last        ids.Step // The step of that line, or 0.
@@ -45,7 +44,7 @@ func openWriter(o *Options, j *job.Handle, jobID string, committed ids.Step) (_ 
 	}
 
 	held, err := lock(path)
-	w := &writer{lock: held, dir: dir, job: j, logExamples: o.LogExamples, metrics: file, adapterStep: -1}
+	w := &writer{lock: held, dir: dir, job: j, metrics: file, adapterStep: -1}
 	defer func() {
 		if err != nil {
 			file.Close()
@@ -128,24 +127,21 @@ func (w *writer) close() error {
 	return errors.Join(w.metrics.Close(), w.trackers.close(), w.lock.Close())
 }
 
-// writeStep appends a committed step's line to metrics.jsonl.
-func (w *writer) writeStep(r fsm.StepRecord, p *job.StepPlan) error {
+// writeStep appends a committed step's line to metrics.jsonl. examples may be nil.
+func (w *writer) writeStep(r fsm.StepRecord, examples []string) error {
 	l := StepLine{
 		Step:         int64(r.Step),
-		Epoch:        p.Epoch,
+		Epoch:        r.Epoch,
 		Fit:          w.job.Spec.StepKind(r.Step) == coordpb.StepKind_STEP_KIND_FIT,
 		Loss:         r.Loss(),
 		LR:           r.LearningRate,
 		GradNorm:     r.GradNorm,
-		TokensPerSec: tokensPerSecond(r, p),
+		TokensPerSec: r.TokensPerSecond(),
 		Seconds:      r.Seconds,
 		Generation:   uint64(r.Generation),
 		Workers:      r.Workers,
 		StateDigest:  r.StateDigest.String(),
-	}
-
-	if w.logExamples {
-		l.Examples = p.IDs
+		Examples:     examples,
 	}
 
 	line, err := json.Marshal(l)
@@ -161,11 +157,6 @@ func (w *writer) writeStep(r fsm.StepRecord, p *job.StepPlan) error {
 	w.size += int64(len(line))
 	w.last = r.Step
 	return w.trackers.step(l)
-}
-
-// tokensPerSecond returns a step's throughput in source and target tokens, excluding the prompt.
-func tokensPerSecond(r fsm.StepRecord, p *job.StepPlan) float64 {
-	return float64(p.Tokens) / max(r.Seconds, 1e-9)
 }
 
 // writeEvaluations rewrites eval.jsonl.

@@ -60,7 +60,7 @@ func TestMetricsFileFollowsTheLog(t *testing.T) {
 			defer o.close()
 			for _, r := range c.recent {
 				if r.Step > o.last {
-					require.NoError(t, o.writeStep(r, j.Plan(r.Step)))
+					require.NoError(t, o.writeStep(r, nil))
 				}
 			}
 			assert.Equal(t, c.want, steps(dir))

@@ -180,7 +180,8 @@ func (w *world) checkCommit(p *process, r coordinator.StepRecord) {
 	if l.mixed { // checkOutputs verifies that the steps before mixing are exact.
 		matches = math.Abs(r.LossSum-want.LossSum) <= 1e-4*want.LossSum
 	}
-	if !matches || r.BatchDigest != want.BatchDigest || r.Tokens != want.Tokens {
+	sameBatch := r.BatchDigest == want.BatchDigest && r.Epoch == want.Epoch && r.BatchTokens == want.BatchTokens
+	if !matches || !sameBatch || r.Tokens != want.Tokens {
 		w.violationLocked("%v: step %d has state %s, batch %s, loss %v; the reference run has %s, %s, %v",
 			p, r.Step, r.StateDigest.Short(), r.BatchDigest.Short(), r.LossSum,
 			want.StateDigest.Short(), want.BatchDigest.Short(), want.LossSum)

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
 )
@@ -43,6 +44,35 @@ func TestWorkOutlivesTheLeader(t *testing.T) {
 		want := settings.Shots * settings.Epochs / settings.MicroBatch
 		got := int(computed.Load())
 		assert.Equalf(t, want, got, "window %d: %d micro-batches were computed:\n%s", window, got, trace)
+	}
+}
+
+// After a failover during an evaluation, workers compute no chunk twice.
+func TestEvaluationOutlivesTheLeader(t *testing.T) {
+	const chunk = 16
+	run := func(faults ...Fault) (evaluated int64, rep *Report) {
+		var examples atomic.Int64
+		plan := Plan{Seed: 1, Replicas: 3, Workers: 2, CommitEvery: 1, CommitWindow: 1, Evaluate: true, Faults: faults}
+		rep = runPlan(t, plan, Options{
+			Settings: func(s *job.Settings) { s.EvalSample = 0 },
+			ComputeTime: func(worker string, pairs []model.Pair) time.Duration {
+				if len(pairs) < chunk {
+					return time.Millisecond
+				}
+				examples.Add(int64(len(pairs)))
+				perExample := map[string]time.Duration{"w1": 10 * time.Millisecond, "w2": 17 * time.Millisecond}
+				return time.Duration(len(pairs)) * perExample[worker]
+			},
+		})
+		require.Empty(t, rep.Violations, strings.Join(rep.Trace, "\n"))
+		return examples.Load(), rep
+	}
+
+	want, calm := run()
+	for _, before := range []time.Duration{100 * time.Millisecond, 300 * time.Millisecond} {
+		// The baseline is evaluated before step 1.
+		got, rep := run(Fault{At: calm.CommitTimes[0] - before, For: 20 * time.Second, Kind: Crash, Host: Leader})
+		assert.Equal(t, want, got, "examples evaluated:\n%s", strings.Join(rep.Trace, "\n"))
 	}
 }
 

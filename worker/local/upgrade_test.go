@@ -99,7 +99,7 @@ func TestUpgradeUnfinishedJob(t *testing.T) {
 	assert.Equal(t, original, stateFormat())
 
 	got := trainLosses(t, coordinator.Config{Settings: *f.Request, Out: out, AllowMixedNumerics: true})
-	assert.Equal(t, "2\n", stateFormat())
+	assert.Equal(t, "3\n", stateFormat())
 	near := func(a, b float64) bool { return math.Abs(a-b) <= 1e-3*b }
 	require.NotZero(t, f.Step)
 	require.NotEmpty(t, got)

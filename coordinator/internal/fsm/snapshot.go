@@ -323,6 +323,8 @@ func (r StepRecord) proto() *fsmpb.StepCommitted {
 		GradNorm:     r.GradNorm,
 		Seconds:      r.Seconds,
 		Workers:      int32(r.Workers),
+		Epoch:        r.Epoch,
+		BatchTokens:  r.BatchTokens,
 	}
 }
 
@@ -336,6 +338,8 @@ func recordOf(e *fsmpb.StepCommitted) StepRecord {
 		GradNorm:     e.GradNorm,
 		Seconds:      e.Seconds,
 		Workers:      int(e.Workers),
+		Epoch:        e.Epoch,
+		BatchTokens:  e.BatchTokens,
 	}
 
 	copy(r.BatchDigest[:], e.BatchDigest)

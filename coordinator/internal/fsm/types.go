@@ -117,7 +117,12 @@ type StepRecord struct {
 	GradNorm     float64
 	Seconds      float64
 	Workers      int
+	Epoch        int64 // It counts from 1, and is 0 in the records of versions before 0.5.0.
+	BatchTokens  int64 // Source and target tokens, excluding the prompt.
 }
+
+// TokensPerSecond returns the step's throughput.
+func (r StepRecord) TokensPerSecond() float64 { return float64(r.BatchTokens) / max(r.Seconds, 1e-9) }
 
 // Loss returns the mean token loss of the global batch, before the update.
 func (r StepRecord) Loss() float64 { return r.LossSum / float64(r.Tokens) }

@@ -32,7 +32,7 @@ const (
 
 // evaluation is an evaluation of the committed state in progress. Chunks are assigned as workers
 // become free. Outputs do not depend on the worker, so completed chunks survive a generation
-// change.
+// change. Workers cache them, so that they also survive a change of the leader.
 type evaluation struct {
 	*term
 	run *jobRun
@@ -48,18 +48,19 @@ type evaluation struct {
 	outputs []*coordpb.Output // Indexed by example; nil until the chunk is accepted.
 	missing int               // The number of chunks not yet accepted.
 
-	returned int
+	returned int           // The number of chunks returned, without cached ones.
 	took     time.Duration // The total latency of the returned chunks.
 	answered map[*tracker.Worker]int
 }
 
 // evalChunk is a group of examples. One worker computes it unless it is audited, late or disputed.
 type evalChunk struct {
-	wanted  int           // The number of results that must agree.
-	holders []chunkHolder // The workers that are computing it.
-	claims  audit.Claims  // The digests returned so far.
-	outputs map[audit.Claim][]*coordpb.Output
-	decided bool
+	wanted   int           // The number of results that must agree.
+	holders  []chunkHolder // The workers that are computing it.
+	claims   audit.Claims  // The digests returned so far.
+	outputs  map[audit.Claim][]*coordpb.Output
+	decided  bool
+	cachedBy []*tracker.Worker // The workers that computed it for an earlier leader.
 }
 
 type chunkHolder struct {
@@ -115,8 +116,60 @@ func newEvaluation(jr *jobRun, step ids.Step, untuned, full bool) *evaluation {
 		}
 	}
 
+	for w, cached := range jr.cachedChunks {
+		e.markCached(w, cached)
+	}
 	e.requeue()
 	return e
+}
+
+// recordCachedChunks records what a worker has evaluated for an earlier leader. cached may be nil.
+func (jr *jobRun) recordCachedChunks(w *tracker.Worker, cached *coordpb.CachedEvaluation) {
+	if cached == nil {
+		return
+	}
+	cached.Chunks = slices.Clone(cached.Chunks[:min(len(cached.Chunks), maxCached)])
+	jr.cachedChunks[w] = cached
+	if jr.eval != nil {
+		jr.eval.markCached(w, cached)
+	}
+}
+
+// markCached ignores the chunks of another evaluation.
+func (e *evaluation) markCached(w *tracker.Worker, cached *coordpb.CachedEvaluation) {
+	if ids.Step(cached.Step) != e.step || cached.Untuned != e.untuned || cached.Full != e.full {
+		return
+	}
+	for _, chunk := range cached.Chunks {
+		if chunk >= 0 && int(chunk) < len(e.chunks) && !slices.Contains(e.chunks[chunk].cachedBy, w) {
+			e.chunks[chunk].cachedBy = append(e.chunks[chunk].cachedBy, w)
+		}
+	}
+}
+
+// nextFor returns the index in the queue of the chunk that w should get, or -1. It prefers one that
+// w has cached, and then one that no worker has. It skips those that a responsive worker has.
+func (e *evaluation) nextFor(w *tracker.Worker, responsive tracker.Peers) int {
+	uncached := -1
+	cachedByOther := -1
+	for at, chunk := range e.queue {
+		h := &e.chunks[chunk]
+		willReturn := func(other *tracker.Worker) bool { return responsive[other] && h.canAssignTo(other) }
+		switch {
+		case !h.canAssignTo(w):
+		case slices.Contains(h.cachedBy, w):
+			return at
+		case len(h.cachedBy) == 0 && uncached < 0:
+			uncached = at
+		case len(h.cachedBy) > 0 && !slices.ContainsFunc(h.cachedBy, willReturn):
+			cachedByOther = at // The other worker reaches the last one last.
+		}
+	}
+
+	if uncached >= 0 {
+		return uncached
+	}
+	return cachedByOther
 }
 
 // requeue revokes all outstanding assignments.
@@ -140,6 +193,7 @@ func (e *evaluation) requeue() {
 func (e *evaluation) release(w *tracker.Worker) {
 	for i := range e.chunks {
 		h := &e.chunks[i]
+		h.cachedBy = slices.DeleteFunc(h.cachedBy, func(other *tracker.Worker) bool { return other == w })
 		at := h.holder(w)
 		if at < 0 {
 			continue
@@ -196,20 +250,24 @@ func (e *evaluation) done() int { return len(e.outputs) - min(e.missing*evalChun
 
 // evaluate assigns chunks to the workers that have unused capacity.
 func (e *evaluation) evaluate() {
+	evaluators := e.evaluators()
+	responsive := tracker.PeersOf(evaluators) // They would return a cached chunk at once.
 	held := map[*tracker.Worker]int{}
 	for i := range e.chunks {
 		for _, h := range e.chunks[i].holders {
 			held[h.Worker]++
+			if time.Since(h.since) > stragglerGrace {
+				delete(responsive, h.Worker)
+			}
 		}
 	}
 
-	evaluators := e.evaluators()
 	for round := range maxEvalAhead {
 		for _, w := range evaluators {
 			if held[w] > round || held[w] >= e.capacity(w) {
 				continue
 			}
-			at := slices.IndexFunc(e.queue, func(chunk int) bool { return e.chunks[chunk].canAssignTo(w) })
+			at := e.nextFor(w, responsive)
 			if at < 0 {
 				continue
 			}
@@ -301,9 +359,11 @@ func (e *evaluation) onEvaluation(w *tracker.Worker, r *coordpb.EvaluationReport
 		return
 	}
 
-	e.took += time.Since(since)
-	e.returned++
-	e.answered[w]++
+	if !slices.Contains(h.cachedBy, w) { // A cached chunk says nothing about the worker's speed.
+		e.took += time.Since(since)
+		e.returned++
+		e.answered[w]++
+	}
 	answer := audit.Claim{Digest: audit.OutputsDigest(r.Outputs)}
 	h.claims.Add(w, answer)
 

@@ -30,6 +30,7 @@ type jobRun struct {
 	spares        map[*tracker.Worker]*spareWork
 	commitPolicy  commitPolicy
 	contributions contributions
+	cachedChunks  map[*tracker.Worker]*coordpb.CachedEvaluation // What workers evaluated for an earlier leader.
 	recovery      recovery
 	pace          pace
 
@@ -61,6 +62,7 @@ func newRun(t *term, j *job.Handle) *jobRun {
 		sets:          map[job.SetName]*job.TokenizedSet{},
 		selector:      selection.New(selection.Config{}),
 		spares:        map[*tracker.Worker]*spareWork{},
+		cachedChunks:  map[*tracker.Worker]*coordpb.CachedEvaluation{},
 		contributions: contributions{workers: t.workers, steps: map[ids.Step]*stepContributions{}},
 		pace:          pace{lastStep: time.Now()},
 	}

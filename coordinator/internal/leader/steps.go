@@ -271,6 +271,8 @@ func (jr *jobRun) completeStep(now time.Time, step *stepProgress) {
 		Tokens:      agreed.Tokens,
 		Seconds:     took.Seconds(),
 		Workers:     int32(len(g.ranks)),
+		Epoch:       step.plan.Epoch,
+		BatchTokens: int64(step.plan.Tokens),
 	}
 
 	step.kind.record(agreed, e)

@@ -76,6 +76,7 @@ func (jr *jobRun) onReady(w *tracker.Worker, r *coordpb.Ready) {
 	jr.warnOfMixedNumerics(w)
 	jr.workers.Admit(w)
 	jr.recordCached(w, r.Cached)
+	jr.recordCachedChunks(w, r.CachedEvaluation)
 	jr.logger.Info("worker joined", "worker", w.ID, "host", w.Host, "engine", w.Engine,
 		"ready", len(jr.workers.Ready()), "want", jr.cfg.Nodes)
 	jr.emit("joined", w, "")
@@ -147,6 +148,7 @@ func (jr *jobRun) drop(w *tracker.Worker, reason error) {
 	jr.workers.Remove(w)
 	jr.selector.Remove(w)
 	delete(jr.spares, w)
+	delete(jr.cachedChunks, w)
 	if jr.eval != nil {
 		jr.eval.release(w)
 	}

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 
@@ -17,8 +18,10 @@ import (
 )
 
 // format is the version of a state directory. Change it when existing directories would be misread,
-// or when an earlier build would misread new ones. This build also reads formerFormat.
-const format, formerFormat = "2", "1"
+// or when an earlier build would misread new ones. This build also reads formerFormats.
+const format = "3"
+
+var formerFormats = []string{"1", "2"}
 
 // ErrFormat reports a state directory that this build cannot read.
 var ErrFormat = errors.New("written by an incompatible version; finish its jobs with that version, " +
@@ -32,7 +35,7 @@ func readFormat(dir string) (string, error) {
 	}
 
 	got := strings.TrimSpace(string(data))
-	if err == nil && got != format && got != formerFormat {
+	if err == nil && got != format && !slices.Contains(formerFormats, got) {
 		err = fmt.Errorf("got format %.20q, want %q: %w", got, format, ErrFormat)
 	}
 	return got, err
@@ -42,7 +45,7 @@ func writeFormat(dir string) error {
 	return fsutil.WriteFileAtomic(filepath.Join(dir, "format"), []byte(format+"\n"))
 }
 
-// markFormat records the version of a compatible directory that has none. For a directory in the
+// markFormat records the version of a compatible directory that has none. For a directory in a
 // former format, it returns a function that records the current one.
 func markFormat(dir string, logger *slog.Logger) (upgrade func() error, _ error) {
 	got, err := readFormat(dir)
@@ -51,7 +54,7 @@ func markFormat(dir string, logger *slog.Logger) (upgrade func() error, _ error)
 		return nil, fmt.Errorf("state directory %s: %w", dir, err)
 	case got == format:
 		return nil, nil
-	case got == formerFormat:
+	case slices.Contains(formerFormats, got):
 		return sync.OnceValue(func() error { return writeFormat(dir) }), nil
 	}
 

@@ -783,12 +783,14 @@ type StepCommitted struct {
 	LossSum       float64                `protobuf:"fixed64,6,opt,name=loss_sum,json=lossSum,proto3" json:"loss_sum,omitempty"`           // Summed over the target tokens of the global batch.
 	Tokens        int64                  `protobuf:"varint,7,opt,name=tokens,proto3" json:"tokens,omitempty"`                             // The number of target tokens in the global batch.
 	LearningRate  float64                `protobuf:"fixed64,8,opt,name=learning_rate,json=learningRate,proto3" json:"learning_rate,omitempty"`
-	GradNorm      float64                `protobuf:"fixed64,9,opt,name=grad_norm,json=gradNorm,proto3" json:"grad_norm,omitempty"`    // The norm of the mean gradient, before clipping.
-	Seconds       float64                `protobuf:"fixed64,10,opt,name=seconds,proto3" json:"seconds,omitempty"`                     // Wall time since the step before, as the leader measured it.
-	Workers       int32                  `protobuf:"varint,11,opt,name=workers,proto3" json:"workers,omitempty"`                      // The size of the generation.
-	Earlier       []*StepCommitted       `protobuf:"bytes,12,rep,name=earlier,proto3" json:"earlier,omitempty"`                       // Preceding steps that this entry also commits.
-	StateSize     int64                  `protobuf:"varint,13,opt,name=state_size,json=stateSize,proto3" json:"state_size,omitempty"` // The size in bytes if the state is a blob, and otherwise 0.
-	Evaluation    *EvaluationCommitted   `protobuf:"bytes,14,opt,name=evaluation,proto3" json:"evaluation,omitempty"`                 // A score that the step itself produced, if any.
+	GradNorm      float64                `protobuf:"fixed64,9,opt,name=grad_norm,json=gradNorm,proto3" json:"grad_norm,omitempty"`          // The norm of the mean gradient, before clipping.
+	Seconds       float64                `protobuf:"fixed64,10,opt,name=seconds,proto3" json:"seconds,omitempty"`                           // Wall time since the step before, as the leader measured it.
+	Workers       int32                  `protobuf:"varint,11,opt,name=workers,proto3" json:"workers,omitempty"`                            // The size of the generation.
+	Earlier       []*StepCommitted       `protobuf:"bytes,12,rep,name=earlier,proto3" json:"earlier,omitempty"`                             // Preceding steps that this entry also commits.
+	StateSize     int64                  `protobuf:"varint,13,opt,name=state_size,json=stateSize,proto3" json:"state_size,omitempty"`       // The size in bytes if the state is a blob, and otherwise 0.
+	Evaluation    *EvaluationCommitted   `protobuf:"bytes,14,opt,name=evaluation,proto3" json:"evaluation,omitempty"`                       // A score that the step itself produced, if any.
+	Epoch         int64                  `protobuf:"varint,15,opt,name=epoch,proto3" json:"epoch,omitempty"`                                // Starts at 1. Versions before 0.5.0 record neither it nor batch_tokens.
+	BatchTokens   int64                  `protobuf:"varint,16,opt,name=batch_tokens,json=batchTokens,proto3" json:"batch_tokens,omitempty"` // The number of source and target tokens in the global batch.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -919,6 +921,20 @@ func (x *StepCommitted) GetEvaluation() *EvaluationCommitted {
 		return x.Evaluation
 	}
 	return nil
+}
+
+func (x *StepCommitted) GetEpoch() int64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *StepCommitted) GetBatchTokens() int64 {
+	if x != nil {
+		return x.BatchTokens
+	}
+	return 0
 }
 
 // StateOffered asks the replicas to download a step's trainer state as a blob. The leader commits
@@ -2049,7 +2065,7 @@ const file_fsm_proto_rawDesc = "" +
 	"\vresume_step\x18\x03 \x01(\x03R\n" +
 	"resumeStep\x12\x1a\n" +
 	"\bnumerics\x18\x04 \x01(\tR\bnumerics\x12\x14\n" +
-	"\x05mixed\x18\x05 \x01(\bR\x05mixed\"\xdd\x03\n" +
+	"\x05mixed\x18\x05 \x01(\bR\x05mixed\"\x96\x04\n" +
 	"\rStepCommitted\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -2070,7 +2086,9 @@ const file_fsm_proto_rawDesc = "" +
 	"state_size\x18\r \x01(\x03R\tstateSize\x12?\n" +
 	"\n" +
 	"evaluation\x18\x0e \x01(\v2\x1f.dpt.fsm.v1.EvaluationCommittedR\n" +
-	"evaluation\"n\n" +
+	"evaluation\x12\x14\n" +
+	"\x05epoch\x18\x0f \x01(\x03R\x05epoch\x12!\n" +
+	"\fbatch_tokens\x18\x10 \x01(\x03R\vbatchTokens\"n\n" +
 	"\fStateOffered\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +

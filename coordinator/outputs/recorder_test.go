@@ -1,0 +1,46 @@
+package outputs
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/coordinator/internal/fsm"
+	"github.com/dptune/dpt/coordinator/internal/jobtest"
+	"github.com/dptune/dpt/coordinator/job"
+)
+
+func TestRecorderReadsTheDataOnlyIfItMust(t *testing.T) {
+	j := jobtest.Load(t, func(*job.Settings) {})
+	plan := j.Plan(1)
+	current := fsm.StepRecord{Step: 1, Tokens: 1, Seconds: 1, Epoch: plan.Epoch, BatchTokens: int64(plan.Tokens)}
+	withoutData := &job.Handle{Info: &j.Info} // Any call for a batch panics.
+
+	for name, test := range map[string]struct {
+		record   fsm.StepRecord
+		handle   *job.Handle
+		examples []string
+	}{
+		"a current record":          {current, withoutData, nil},
+		"a record of version 0.4.0": {fsm.StepRecord{Step: 1, Tokens: 1, Seconds: 1}, j.Handle(), nil},
+		"logged examples":           {current, j.Handle(), plan.IDs},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := &recorder{job: test.handle, work: t.Context()}
+			r.opts = Options{Dir: t.TempDir(), LogExamples: test.examples != nil}
+			var err error
+			r.writer, err = openWriter(&r.opts, r.job, "job", 1)
+			require.NoError(t, err)
+			defer r.writer.close()
+			require.NoError(t, r.recordSteps([]fsm.StepRecord{test.record}, false))
+
+			lines, err := Steps(r.opts.Dir, 0, 1, 10)
+			require.NoError(t, err)
+			require.Len(t, lines, 1)
+			assert.Equal(t, plan.Epoch, lines[0].Epoch)
+			assert.Equal(t, float64(plan.Tokens), lines[0].TokensPerSec)
+			assert.Equal(t, test.examples, lines[0].Examples)
+		})
+	}
+}
