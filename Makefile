@@ -234,9 +234,10 @@ bin/python/installed: internal/scripts/parity/requirements-cards.txt
 
 # CARDS_FLAGS='--published FILE.csv' selects published checkpoints instead of tiny ones.
 .PHONY: python-test
-python-test: build bin/python/installed ## Test the wheel, the model cards and the tutorial (DPT_TEST_DATA).
+python-test: build bin/python/installed ## Test the wheel, model cards, trackers and tutorial (DPT_TEST_DATA).
 	deploy/release/test-wheel $(python_env)/bin/python bin/dpt
 	$(python_env)/bin/python internal/scripts/parity/check_cards.py bin/dpt --also bin/python/oldest $(CARDS_FLAGS)
+	$(python_env)/bin/python internal/scripts/parity/check_trackers.py bin/dpt
 	DPT_TEST_PYTHON='$(CURDIR)/$(python_env)/bin/python' $(gotest) -count=1 -run '^TestTutorial$$' ./internal/e2e/process
 
 # Manual checks

@@ -264,8 +264,8 @@ type Result struct {
 	Epochs      []EpochStat
 	Evaluations []Evaluation
 	Seconds     float64 // Total time of committed steps and evaluations, across restarts.
-	// Majority holds the majority-class baseline on the evaluation split, for classification tasks.
-	Majority dataset.Metrics
+	// Majority is the majority class or another trivial baseline on the evaluation split, or nil.
+	Majority *dataset.Baseline
 	// Untuned is the evaluation of the model without an adapter, or nil.
 	Untuned *Evaluation
 	// Spec holds the resolved settings.

@@ -47,22 +47,22 @@ type Example struct {
 	Answers []string
 	// Group identifies the question of a MultiRC answer. It is empty for other tasks.
 	Group string
+
+	compoundItems []string // compoundItems holds the target's items that contain the separator.
 }
 
 // size estimates the memory of an example in bytes.
 func (e Example) size() int64 { return int64(len(e.Source)) + 256 }
 
-// isEmpty reports whether all fields of the source are blank.
-func (e Example) isEmpty() bool {
+// HasEmptyInput reports whether all fields of the source are blank.
+func (e Example) HasEmptyInput() bool {
 	hasText := func(f tokenizer.Span) bool { return strings.TrimSpace(e.Source[f.Start:f.End]) != "" }
 	return len(e.Fields) > 0 && !slices.ContainsFunc(e.Fields, hasText)
 }
 
-// warnEmpty warns about n examples without input text.
-func warnEmpty(log *slog.Logger, n int) {
-	if n > 0 {
-		log.Warn("using examples that have no input text", "examples", n)
-	}
+// reportEmptyInputs reports that n of total examples have no input text.
+func (f *Findings) reportEmptyInputs(log *slog.Logger, n, total int) {
+	f.Report(log, Finding{"empty_inputs", n, total, "using examples that have no input text"}, "examples", n)
 }
 
 // builder accumulates the examples of a split. It is not safe for concurrent use.

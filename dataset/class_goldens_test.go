@@ -60,8 +60,35 @@ func TestClassGoldens(t *testing.T) {
 	}
 
 	for name, variants := range metricTable {
-		if variants[0].needs != freeText {
+		if variants[0].needs != freeText && variants[0].needs != lists {
 			assert.Truef(t, covered[name], "metric %s has no goldens", name)
+		}
+	}
+}
+
+// TestItemGoldens compares every metric of lists with scikit-learn; see
+// testdata/make_item_goldens.py.
+func TestItemGoldens(t *testing.T) {
+	task := must(NewTask(TaskConfig{Name: "t", Source: "{x}", Answer: "y", TargetList: ListSequence}))
+	for line := range bytes.Lines(testutil.ReadFile(t, "testdata/item_goldens.jsonl")) {
+		var g struct {
+			Targets     []json.RawMessage
+			Predictions []string
+			Scores      map[string]float64
+		}
+		require.NoError(t, json.Unmarshal(line, &g))
+
+		var data []byte
+		for _, target := range g.Targets {
+			data = fmt.Appendf(data, `{"x": "a", "y": %s}`+"\n", target)
+		}
+		got := must(must(Load(fstest.MapFS{"val.jsonl": {Data: data}}, task, "val", "")).Score(g.Predictions))
+		for name, variants := range metricTable {
+			if variants[0].needs == lists {
+				require.Contains(t, g.Scores, name)
+				value, _ := got.Get(name)
+				assert.InDelta(t, g.Scores[name], value, 1e-9, "%s for %s", name, line)
+			}
 		}
 	}
 }

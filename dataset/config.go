@@ -202,6 +202,9 @@ func (d TaskConfig) complete() (TaskConfig, error) {
 		if d.Messages != "" { // A reply rarely matches its reference exactly.
 			d.Metrics = longTextMetrics()
 		}
+		if d.TargetList == ListSequence {
+			d.Metrics = itemMetrics()
+		}
 		if len(d.Labels) > 0 {
 			d.Metrics = []string{"accuracy", "f1_macro"}
 		}

@@ -55,7 +55,7 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 	}
 
 	column := labelColumn{counts: map[string]int{}, log: log.With("column", d.Answer)}
-	var targets, words int
+	var targets, words, items, distinctItems int
 	strata := newHoldout(d, opt.Classify)
 	var held, hasEmptyTarget bool
 	required := append([]string{d.Answer}, strata.fields...)
@@ -63,8 +63,7 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 	_, err = d.scan(fsys, nil, func(o rows.Object) {
 		for _, name := range required {
 			if _, ok := o.Find(name); !ok {
-				o.Fail("column %q is %w; the row has %s; if the file has no header, set %s; if it has another "+
-					"separator, set %s", name, ErrMissing, o.FieldNames(), rows.ColumnsOption, rows.DelimiterOption)
+				failMissingColumn(o, name)
 				return
 			}
 		}
@@ -83,6 +82,10 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 				hasEmptyTarget = hasEmptyTarget || isEmptyText(target)
 				targets++
 				words += len(strings.Fields(target))
+				if d.TargetList == ListSequence && !isEmptyText(target) {
+					items += strings.Count(target, listSeparator) + 1
+					distinctItems += len(itemsOf(target, nil))
+				}
 			}
 		}
 	})
@@ -96,7 +99,11 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 			return d, setting.Errorf("column %q %w", d.Answer, err)
 		}
 	}
-	if words > longTarget*targets && d.Metrics == nil {
+	switch {
+	case d.Metrics != nil:
+	case 4*distinctItems < 3*items: // Lists with many repeats, such as one tag per word, are not sets.
+		d.Metrics = []string{"exact_match", "f1"}
+	case words > longTarget*targets && d.TargetList != ListSequence:
 		d.Metrics = longTextMetrics()
 		if hasEmptyTarget { // ROUGE gives no credit for a correct empty prediction.
 			d.Metrics = []string{"f1", "exact_match"}
@@ -112,6 +119,17 @@ func InferConfig(fsys fs.FS, d TaskConfig, opt Inference) (TaskConfig, error) {
 
 	d.Holdout = held && !opt.HasVal
 	return d.complete()
+}
+
+// failMissingColumn records that a row lacks a column, with the remedy for the row's format.
+func failMissingColumn(o rows.Object, name string) {
+	if !o.Loose {
+		o.Fail("column %q is %w; the row has %s; name one of those, or add it to every row",
+			name, ErrMissing, o.FieldNames())
+		return
+	}
+	o.Fail("column %q is %w; the row has %s; if the file has no header, set %s; if it has another separator, set %s",
+		name, ErrMissing, o.FieldNames(), rows.ColumnsOption, rows.DelimiterOption)
 }
 
 // scan calls visit for each training row, and returns the names of the files. Besides the task's

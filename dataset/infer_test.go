@@ -180,7 +180,7 @@ func TestInferLabels(t *testing.T) {
 		got := fmt.Sprint(err)
 		if err == nil {
 			split := must(Load(fsys, must(NewTask(d)), "train", ""))
-			split.Warn(0, slog.New(slog.NewTextHandler(&log, nil)))
+			split.Warn(0, nil, slog.New(slog.NewTextHandler(&log, nil)))
 			last := split.Train[len(split.Train)-2:]
 			got = fmt.Sprintf("%v %q", split.Task.LabelNames(), []string{last[0].Target, last[1].Target})
 			if d.MultiLabel {
@@ -214,7 +214,7 @@ func TestHoldoutKeepsEqualInputsTogether(t *testing.T) {
 	assert.Falsef(t, n != 27 && n != 30, "held out %d rows", n)
 
 	var log strings.Builder
-	train.Describe(slog.New(slog.NewTextHandler(&log, nil)))
+	train.Describe(nil, slog.New(slog.NewTextHandler(&log, nil)))
 	assert.Contains(t, log.String(), "are duplicates", "want a warning about the duplicates")
 
 	whole, _ := task.WholeFile(fsys, "train.csv", "test")
@@ -314,8 +314,8 @@ func TestQuestionableRowsAreReported(t *testing.T) {
 	var text strings.Builder
 	task := inferTask(t, fsys, "all.csv", &text)
 	log := slog.New(slog.NewTextHandler(&text, nil))
-	must(LoadTraining(fsys, task, "")).Describe(log)
-	must(Load(fsys, task, "train", "")).Warn(0, log)
+	must(LoadTraining(fsys, task, "")).Describe(nil, log)
+	must(Load(fsys, task, "train", "")).Warn(0, nil, log)
 	got := text.String()
 	assert.Contains(t, got, "column=split")
 	assert.Equal(t, 2, strings.Count(got, "no input text"), "want warnings about the split column and the empty input")

@@ -9,6 +9,7 @@ import (
 
 	"github.com/dptune/dpt/dataset/internal/rows"
 	"github.com/dptune/dpt/dataset/internal/textmetric"
+	"github.com/dptune/dpt/internal/setting"
 )
 
 // metric scores predictions.
@@ -28,6 +29,7 @@ const (
 	classes       // The task has labels, or rules that derive a class.
 	twoClasses
 	freeText
+	lists     // The targets are lists, as in ListSequence.
 	labelSets // The task is multi-label.
 )
 
@@ -58,6 +60,9 @@ var metricTable = map[string][]metric{
 	"rouge2":      {{heading: "R-2", needs: freeText, compute: bestReference(textmetric.RougeN(2))}},
 	"rougeL":      {{heading: "R-L", needs: freeText, compute: bestReference(textmetric.RougeL)}},
 	"rougeLsum":   {{heading: "R-Lsum", needs: freeText, compute: bestReference(textmetric.RougeLsum)}},
+	itemF1:        {{heading: "Item F1", needs: lists, compute: overItems(itemCounts.f1)}},
+	itemPrecision: {{heading: "Item P", needs: lists, compute: overItems(itemCounts.precision)}},
+	itemRecall:    {{heading: "Item R", needs: lists, compute: overItems(itemCounts.recall)}},
 	"bleu":        {{heading: "BLEU", needs: freeText, compute: bleu}},
 }
 
@@ -101,7 +106,8 @@ func lookupMetric(name string, s *spec) (metric, error) {
 		fits := m.needs == anything ||
 			(m.needs == classes && s.classifies()) ||
 			(m.needs == twoClasses && labels == 2) ||
-			(m.needs == freeText && labels == 0)
+			(m.needs == freeText && labels == 0) ||
+			(m.needs == lists && s.TargetList == ListSequence)
 		if s.MultiLabel {
 			fits = m.needs == labelSets
 		}
@@ -111,6 +117,10 @@ func lookupMetric(name string, s *spec) (metric, error) {
 		}
 	}
 
+	if labels == 0 && variants[0].needs == lists {
+		return metric{}, setting.Errorf("metric %s needs targets that are lists; set %s to sequence",
+			name, targetListOption)
+	}
 	if labels == 0 {
 		return metric{}, fmt.Errorf("metric %s needs labels; add labels, or use exact_match and f1 for free text", name)
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/dataset/internal/rows"
@@ -21,9 +22,16 @@ type Metrics []Metric
 // f1PerAnswer names a second version of ReCoRD's F1, which is reported only for comparison.
 const f1PerAnswer = "f1_per_answer"
 
-// Primary returns the mean of the task's own metrics, which is SuperGLUE's task score, or 0 if m is
-// empty.
+// Primary returns the F1 over a list's items if m has it. Otherwise it returns the mean of the
+// task's own metrics, which is SuperGLUE's task score, or 0 if m is empty.
 func (m Metrics) Primary() float64 {
+	if f1, ok := m.Get(itemF1); ok {
+		return f1
+	}
+	return m.mean()
+}
+
+func (m Metrics) mean() float64 {
 	var sum float64
 	count := 0
 	for _, one := range m {
@@ -83,7 +91,10 @@ func (m Metrics) MarshalJSON() ([]byte, error) {
 }
 
 // UnmarshalJSON decodes an object of metrics, preserving their order.
-func (m *Metrics) UnmarshalJSON(data []byte) error {
+func (m *Metrics) UnmarshalJSON(data []byte) error { return m.decode(data) }
+
+// decode is like UnmarshalJSON, but skips the given keys.
+func (m *Metrics) decode(data []byte, skipped ...string) error {
 	dec := json.NewDecoder(bytes.NewReader(data))
 	open, err := dec.Token()
 	if err != nil {
@@ -103,6 +114,13 @@ func (m *Metrics) UnmarshalJSON(data []byte) error {
 			return fmt.Errorf("reading metrics: %w", err)
 		}
 		one := Metric{Name: fmt.Sprint(name)}
+		if slices.Contains(skipped, one.Name) {
+			if err := dec.Decode(new(json.RawMessage)); err != nil {
+				return fmt.Errorf("reading metrics: %w", err)
+			}
+			continue
+		}
+
 		if err := dec.Decode(&one.Value); err != nil {
 			return fmt.Errorf("metric %q: %w", one.Name, err)
 		}

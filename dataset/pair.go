@@ -1,6 +1,7 @@
 package dataset
 
 import (
+	"bytes"
 	"strconv"
 	"strings"
 
@@ -35,6 +36,11 @@ func parseRow(b *builder, o rows.Object) {
 	}
 
 	e.Answers = answers
+	if s.TargetList == ListSequence && len(answers) > 0 {
+		if raw, _ := o.Find(s.Answer); raw[0] == '[' || bytes.HasPrefix(raw, []byte(`"[`)) {
+			e.compoundItems = compoundItems(s.targetItems(o))
+		}
+	}
 	if len(answers) > 0 {
 		e.Target = answers[0]
 		b.train = append(b.train, e)

@@ -51,36 +51,32 @@ type Skipped struct {
 	Headers   int // Headers counts rows that repeat the header.
 }
 
-// Warn logs the counts that are not zero.
-func (s Skipped) Warn(log *slog.Logger) {
-	if s.Unlabeled > 0 {
-		log.Warn("skipping unlabeled rows (empty, -1, NaN)", "rows", s.Unlabeled)
-	}
-	if s.Headers > 0 {
-		log.Warn("skipping rows that repeat the header", "rows", s.Headers)
-	}
+// Warn reports the counts that are not zero, for a split that has the given number of examples.
+func (s Skipped) Warn(examples int, findings *Findings, log *slog.Logger) {
+	const unlabeled = "skipping unlabeled rows (empty, -1, NaN)"
+	findings.Report(log, Finding{"skipped_unlabeled", s.Unlabeled, examples, unlabeled}, "rows", s.Unlabeled)
+	findings.Report(log, Finding{"skipped_headers", s.Headers, examples, "skipping rows that repeat the header"},
+		"rows", s.Headers)
 }
 
-// Warn logs the skipped rows, the labels that the task lacks, and the result of Overlap.
-func (s *Split) Warn(overlap int, log *slog.Logger) {
+// Warn reports the skipped rows, the labels that the task lacks, and the result of Overlap.
+func (s *Split) Warn(overlap int, findings *Findings, log *slog.Logger) {
+	total := len(s.Eval)
 	log = log.With(TaskAttr(s.Task.Name()), "split", s.Name)
-	s.Skipped.Warn(log)
+	s.Skipped.Warn(total, findings, log)
 	empty := 0
 	for _, e := range s.Eval {
-		if e.isEmpty() {
+		if e.HasEmptyInput() {
 			empty++
 		}
 	}
 
-	warnEmpty(log, empty)
-	if n, labels := s.Unseen(); n > 0 {
-		log.Warn("unknown labels count as errors",
-			"examples", n, "labels", strings.Join(labels[:min(len(labels), 5)], ", "))
-	}
-	if overlap > 0 {
-		log.Warn("inputs also occur in the training split",
-			"examples", overlap, "of", len(s.Eval))
-	}
+	findings.reportEmptyInputs(log, empty, total)
+	unseen, labels := s.Unseen()
+	findings.Report(log, Finding{"unknown_labels", unseen, total, "unknown labels count as errors"},
+		"examples", unseen, "labels", strings.Join(labels[:min(len(labels), 5)], ", "))
+	findings.Report(log, Finding{"also_in_training", overlap, total, "inputs also occur in the training split"},
+		"examples", overlap, "of", total)
 }
 
 // Unseen counts the examples with labels that the task lacks, and returns those labels, sorted.

@@ -47,13 +47,7 @@ func (d TaskConfig) references(o rows.Object, split string) []string {
 		return nil
 	}
 
-	items := o.Literals(d.Answer)
-	if d.TargetList != "" && bytes.HasPrefix(raw, []byte(`"[`)) { // A CSV file holds a list as text.
-		if listed, _, certain := parseList(items[0]); certain {
-			items = listed
-		}
-	}
-
+	items := d.targetItems(o)
 	switch {
 	case len(items) <= 1 || d.TargetList == ListSequence:
 		return []string{strings.Join(items, listSeparator)}
@@ -69,15 +63,27 @@ func (d TaskConfig) references(o rows.Object, split string) []string {
 	return items
 }
 
+// targetItems returns the items of a row's target, which is one item unless it is a list.
+func (d TaskConfig) targetItems(o rows.Object) []string {
+	raw, _ := o.Find(d.Answer)
+	items := o.Literals(d.Answer)
+	if d.TargetList != "" && bytes.HasPrefix(raw, []byte(`"[`)) { // A CSV file holds a list as text.
+		if listed, _, certain := parseList(items[0]); certain {
+			return listed
+		}
+	}
+	return items
+}
+
 // isEmptyText reports whether a text has only white space.
 func isEmptyText(text string) bool { return strings.TrimSpace(text) == "" }
 
-// hasEmptyTarget reports whether the only correct output of a free-text example is empty.
-func (e Example) hasEmptyTarget() bool { return len(e.Answers) == 1 && isEmptyText(e.Answers[0]) }
+// HasEmptyTarget reports whether the only correct output of a free-text example is empty.
+func (e Example) HasEmptyTarget() bool { return len(e.Answers) == 1 && isEmptyText(e.Answers[0]) }
 
 // unlabelBlankTest treats a test split whose answers are all empty as unlabeled.
 func (s *Split) unlabelBlankTest() {
-	hasTarget := func(e Example) bool { return !e.hasEmptyTarget() }
+	hasTarget := func(e Example) bool { return !e.HasEmptyTarget() }
 	if s.Name != splitTest || slices.ContainsFunc(s.Eval, hasTarget) {
 		return
 	}

@@ -43,7 +43,7 @@ type rule struct {
 	fields []string
 	// classOf returns the class of a prediction, or -1.
 	classOf func(e Example, prediction string) int
-	// guesses returns the constant predictions that Majority compares.
+	// guesses returns the constant predictions that Baseline compares.
 	guesses func(s *Split) [][]string
 }
 

@@ -61,27 +61,28 @@ func (t *Training) At(i int) Example {
 
 // Describe logs the number of examples and classes, the smallest class, and the skipped rows. It
 // warns if more than a tenth of the inputs are duplicates, or if a class has only one example.
-func (t *Training) Describe(log *slog.Logger) {
-	t.Skipped.Warn(log.With(TaskAttr(t.Task.Name()), "split", splitTrain))
+func (t *Training) Describe(findings *Findings, log *slog.Logger) {
+	t.Skipped.Warn(t.Len(), findings, log.With(TaskAttr(t.Task.Name()), "split", splitTrain))
 	if !t.Task.spec.superGLUE { // ReCoRD has an example per answer.
 		inputs := map[[16]byte]bool{}
 		var empty, emptyTargets int
 		for i := range t.Len() {
 			e := t.At(i)
 			inputs[InputKey(e.Source)] = true
-			if e.isEmpty() {
+			if e.HasEmptyInput() {
 				empty++
 			}
-			if e.hasEmptyTarget() {
+			if e.HasEmptyTarget() {
 				emptyTargets++
 			}
 		}
 
-		if emptyTargets > 0 {
-			log.Warn("empty targets teach the model to output nothing",
+		if t.Task.spec.TargetList != ListSequence { // An empty list is a usual answer.
+			const message = "empty targets teach the model to output nothing"
+			findings.Report(log, Finding{"empty_targets", emptyTargets, t.Len(), message},
 				TaskAttr(t.Task.Name()), "examples", emptyTargets)
 		}
-		warnEmpty(log.With(TaskAttr(t.Task.Name()), "split", splitTrain), empty)
+		findings.reportEmptyInputs(log.With(TaskAttr(t.Task.Name()), "split", splitTrain), empty, t.Len())
 		if n := t.Len() - len(inputs); 10*n > t.Len() {
 			log.Warn("many training inputs are duplicates, so they weigh more in training; "+
 				"a holdout or a fold keeps all copies together",

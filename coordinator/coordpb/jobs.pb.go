@@ -421,7 +421,7 @@ type Job struct {
 	Untuned     []byte                 `protobuf:"bytes,15,opt,name=untuned,proto3" json:"untuned,omitempty"`                           // The untuned model's metrics as JSON; empty unless it has been evaluated.
 	FitsHead    bool                   `protobuf:"varint,17,opt,name=fits_head,json=fitsHead,proto3" json:"fits_head,omitempty"`        // The first step is the fit of the head, which has no epoch or gradient.
 	Toy         bool                   `protobuf:"varint,21,opt,name=toy,proto3" json:"toy,omitempty"`                                  // The job trains the embedded model, so its scores mean nothing.
-	// What loading the job has logged, such as its estimated time and warnings about its data. It is a
+	// What loading the job has logged, such as its length and warnings about its data. It is a
 	// JSON list of objects with a level, a message and attrs, and empty before the job starts.
 	Notices []byte `protobuf:"bytes,22,opt,name=notices,proto3" json:"notices,omitempty"`
 	// The remaining fields are set only for a running job.

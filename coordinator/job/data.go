@@ -105,9 +105,9 @@ func (j *Job) loadData(settings *Settings, logger *slog.Logger) (*training, erro
 			return nil, err
 		}
 
-		train.Describe(logger)
+		train.Describe(&j.findings, logger)
 		if task.Config().Holdout {
-			logger.Warn("holding out a tenth of the training inputs for validation", dataset.TaskAttr(task.Name()))
+			logger.Info("holding out a tenth of the training inputs for validation", dataset.TaskAttr(task.Name()))
 		}
 
 		t.parts = append(t.parts, train)
@@ -147,11 +147,11 @@ func (j *Job) loadData(settings *Settings, logger *slog.Logger) (*training, erro
 		}
 		if split.Name != "train" {
 			train := t.parts[slices.Index(names, split.Task.Name())]
-			split.Warn(split.Overlap(train), logger)
+			split.Warn(split.Overlap(train), &j.findings, logger)
 		}
 	}
 
-	j.Majority, err = j.Eval.majority()
+	j.Majority, err = j.Eval.baseline()
 	if err != nil {
 		return nil, err
 	}

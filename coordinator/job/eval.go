@@ -303,14 +303,21 @@ func (s *EvalSet) Report(texts []string, samples bool) []byte {
 	return mustMarshal(r)
 }
 
-// majority returns the majority-class baseline of each classification task, named as in Score.
-func (s *EvalSet) majority() (all dataset.Metrics, err error) {
+// baseline returns the best trivial baseline of each task, with its metrics named as in Score. It
+// returns nil for an empty set.
+func (s *EvalSet) baseline() (all *dataset.Baseline, err error) {
 	for _, split := range s.Splits {
-		metrics, err := split.Majority()
+		b, err := split.Baseline()
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, s.qualify(split, metrics)...)
+
+		if all == nil {
+			all = &dataset.Baseline{Name: b.Name}
+		} else if all.Name != b.Name {
+			all.Name = "trivial baseline"
+		}
+		all.Metrics = append(all.Metrics, s.qualify(split, b.Metrics)...)
 	}
 	return all, nil
 }

@@ -17,12 +17,12 @@ type Info struct {
 	Spec        Spec
 	ModelPath   string // ModelPath is absolute, or empty for the embedded model.
 	ModelDigest ids.Digest
-	Vocabulary  int             // Vocabulary is the number of token IDs that the model embeds and outputs.
-	Majority    dataset.Metrics // Majority is the majority-class baseline.
-	MetricNames []string        // MetricNames lists the metrics of the first task.
+	Vocabulary  int               // Vocabulary is the number of token IDs that the model embeds and outputs.
+	Majority    *dataset.Baseline // Majority is the majority class or another trivial baseline, or nil.
+	MetricNames []string          // MetricNames lists the metrics of the first task.
 	// Sampled is set if the best state is chosen on a sample of the evaluation split.
 	Sampled bool
-	// Notices holds what loading has logged, such as the estimated time and warnings about the data,
+	// Notices holds what loading has logged, such as the job's length and warnings about the data,
 	// for a client that cannot read the coordinator's log.
 	Notices []LogRecord
 
@@ -55,6 +55,7 @@ type Job struct {
 	Initial     *optim.State // Initial is the trainer state at step 0.
 
 	// tokenizerFiles holds the tokenizer that is saved with the result.
+	findings       dataset.Findings // findings collects what loading finds in the data.
 	tokenizerFiles map[string][]byte
 
 	planner, pastPlanner *planner // See [Handle.Plan] and [Handle.PastPlan].

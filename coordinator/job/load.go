@@ -317,7 +317,8 @@ func (l *loader) specifyEvaluation() error {
 		j.Spec.EvalSplit = CrossValidation
 		if c := l.train.classCounts(); !c.MultiLabel {
 			share := float64(slices.Max(c.Counts)) / float64(c.Examples)
-			j.Majority = dataset.Metrics{{Name: "accuracy", Value: 100 * share}}
+			accuracy := dataset.Metric{Name: "accuracy", Value: 100 * share}
+			j.Majority = &dataset.Baseline{Name: dataset.MajorityClass, Metrics: dataset.Metrics{accuracy}}
 		}
 	} else if s.EvalEvery >= 0 {
 		l.logger.Warn("no validation split; evaluation is disabled and the final adapter is saved")

@@ -37,7 +37,7 @@ func TestNoticesStateTheLengthAndTheWarnings(t *testing.T) {
 	task := dataset.TaskConfig{Name: dataset.Custom, Source: "{x}", Answer: "y"}
 	notices, log := loadNotices(t, task, "x,y\na,<unk>\nb,c\n")
 
-	assert.Regexp(t, `length and estimated time steps=\d+ epochs=\S+ one_cpu_core=`, notices)
+	assert.Regexp(t, `job length steps=\d+ epochs=\S+`, notices)
 	assert.Contains(t, notices, "split=train checked=2 characters=<unk> targets=1 share=50%")
 	assert.NotContains(t, log, "<nil>", "the task of the column flags has no name to log")
 }

@@ -18,6 +18,7 @@ import (
 // checkTokens rejects labels that the model cannot predict or distinguish, and warns about data
 // that the model or the metrics cannot fully use.
 func (j *Job) checkTokens(s Settings, t *training, logger *slog.Logger) error {
+	defer j.findings.Flush(logger)
 	for _, o := range t.objectives {
 		if err := o.CheckLabels(); err != nil {
 			return redact.Contents("the task's list of labels", err)
@@ -81,32 +82,25 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 	}
 
 	log = log.With(dataset.TaskAttr(task.Name()), "checked", n)
-	unwritable.warn(n, log)
+	unwritable.warn(n, &j.findings, log)
 
-	// A warning about a few examples takes one line.
-	ifCommon := func(examples int, advice string) string {
-		if examples*20 < n {
-			return ""
-		}
-		return advice
+	report := func(key string, examples int, message, advice string, attrs ...any) {
+		j.findings.Report(log, findingOf(key, examples, n, message, advice), attrs...)
 	}
-	if unknown > 0 {
-		log.Warn("examples contain unknown tokens"+ifCommon(unknown, "; if the text that they replace matters, "+
-			"use a model whose tokenizer covers it, such as a multilingual or byte-level one"), "examples", unknown)
-	}
+	report("unknown_tokens", unknown, "examples contain unknown tokens", "; if the text that they replace matters, "+
+		"use a model whose tokenizer covers it, such as a multilingual or byte-level one", "examples", unknown)
 
 	if windowed > 0 {
 		log.Info("long examples are read in several windows", "sources", windowed, "window", enc.Window)
 	}
 
 	if longSources > 0 && !s.Windows && s.MaxSourceLength == j.lengthLimit() {
-		log.Warn("examples are truncated"+ifCommon(longSources, " to the model's maximum length, even if "+
-			"--max-source-length is larger; use a model for longer texts"),
+		report("truncated", longSources, "examples are truncated", " to the model's maximum length, even if "+
+			"--max-source-length is larger; use a model for longer texts",
 			"sources", longSources, "tokens", s.MaxSourceLength)
-	} else if longSources+longTargets > 0 {
-		log.Warn("examples are truncated"+
-			ifCommon(longSources+longTargets, "; increase --max-source-length or --max-target-length"),
-			"sources", longSources, "targets", longTargets)
+	} else {
+		report("truncated", longSources+longTargets, "examples are truncated",
+			"; increase --max-source-length or --max-target-length", "sources", longSources, "targets", longTargets)
 	}
 
 	if names := task.UnsuitableMetrics(references.String()); names != nil {
@@ -115,14 +109,22 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 	}
 }
 
+// findingOf returns a finding, whose message includes the advice if it concerns 5% of the examples.
+func findingOf(key string, examples, checked int, message, advice string) dataset.Finding {
+	if 20*examples >= checked {
+		message += advice
+	}
+	return dataset.Finding{Key: key, Rows: examples, Total: checked, Message: message}
+}
+
 // WarnUnwritable warns about the targets of a split that a model with the tokenizer cannot
 // generate.
-func WarnUnwritable(tok tokenizer.Tokenizer, split *dataset.Split, log *slog.Logger) {
+func WarnUnwritable(tok tokenizer.Tokenizer, split *dataset.Split, findings *dataset.Findings, log *slog.Logger) {
 	var unwritable unwritableTargets
 	for _, e := range split.Eval {
 		unwritable.add(tok, e)
 	}
-	unwritable.warn(len(split.Eval), log.With(dataset.TaskAttr(split.Task.Name()), "split", split.Name))
+	unwritable.warn(len(split.Eval), findings, log.With(dataset.TaskAttr(split.Task.Name()), "split", split.Name))
 }
 
 // unwritableTargets counts the results of [tokenizer.Unwritable].
@@ -150,11 +152,7 @@ func (u *unwritableTargets) add(tok tokenizer.Tokenizer, e dataset.Example) {
 }
 
 // warn names the most frequent parts, and the share of the checked targets that have any.
-func (u *unwritableTargets) warn(checked int, log *slog.Logger) {
-	if u.targets == 0 {
-		return
-	}
-
+func (u *unwritableTargets) warn(checked int, findings *dataset.Findings, log *slog.Logger) {
 	const shown = 12
 	parts := slices.Sorted(maps.Keys(u.byPart))
 	slices.SortStableFunc(parts, func(a, b string) int { return u.byPart[b] - u.byPart[a] })
@@ -165,7 +163,8 @@ func (u *unwritableTargets) warn(checked int, log *slog.Logger) {
 		}
 	}
 
-	log.Warn("the tokenizer cannot write some targets; use a byte-level model, such as Qwen/Qwen2.5-0.5B-Instruct",
-		"characters", strings.Join(parts, " "), "targets", u.targets,
+	finding := findingOf("unwritable_targets", u.targets, checked, "the tokenizer cannot write some targets",
+		"; use a byte-level model, such as Qwen/Qwen2.5-0.5B-Instruct")
+	findings.Report(log, finding, "characters", strings.Join(parts, " "), "targets", u.targets,
 		"share", fmt.Sprintf("%.3g%%", 100*float64(u.targets)/float64(checked)))
 }

@@ -25,16 +25,9 @@ func loadLog(t *testing.T, steps, evalEvery int64) string {
 	return log.String()
 }
 
-func TestOnlyALongJobLogsItsSize(t *testing.T) {
-	assert.NotContains(t, loadLog(t, 100, 0), "long job")
-	assert.Regexp(t, `steps=100 epochs=3.12 one_cpu_core=`, loadLog(t, 100, 0))
-	assert.Contains(t, loadLog(t, 100_000, 0), " epochs=3125 ")
-	assert.Regexp(t, `steps=100000000 .+ one_a100_bf16=.+\n.+long job.+--steps`, loadLog(t, 100_000_000, 0))
-}
-
-func TestEstimateIncludesEvaluations(t *testing.T) {
-	assert.NotContains(t, loadLog(t, 1000, -1), "long job")
-	assert.Contains(t, loadLog(t, 1000, 1), "long job")
+func TestLoadingLogsTheLengthAndNoTime(t *testing.T) {
+	assert.Contains(t, loadLog(t, 100, 0), `"job length" steps=100 epochs=3.12`+"\n")
+	assert.Contains(t, loadLog(t, 100_000, 0), " epochs=3125\n")
 }
 
 func TestPeriodicEvaluationsCountsTheDueSteps(t *testing.T) {

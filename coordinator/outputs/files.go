@@ -64,7 +64,8 @@ type JobFile struct {
 	BestScore     float64  `json:"best_score,omitempty"` // The evaluation score at AdapterStep.
 	// Seconds is the total time of the steps and evaluations through Step.
 	Seconds float64 `json:"seconds,omitempty"`
-	// Majority and Untuned are the metrics of the two baselines on the evaluation split.
+	// Majority and Untuned are the metrics of the trivial baseline, as a [dataset.Baseline], and of
+	// the untuned model.
 	Majority json.RawMessage `json:"majority,omitempty"`
 	Untuned  json.RawMessage `json:"untuned,omitempty"`
 	// Numerics is the numerics class that the job started with. MixedFrom, if not zero, is the step

@@ -16,7 +16,6 @@ type byteLevel struct {
 	inputOptions
 
 	size     int
-	cleanUp  bool
 	specials *specials
 	added    map[int32]addedToken
 	digest   [32]byte
@@ -85,7 +84,7 @@ func newByteLevel(tokens []addedToken, cleanUp bool) (*byteLevel, error) {
 		return nil, fmt.Errorf("special tokens: %w", err)
 	}
 
-	t := &byteLevel{size: int(want), added: added, cleanUp: cleanUp, specials: s}
+	t := &byteLevel{size: int(want), added: added, specials: s}
 	h := []byte("byte-level tokenizer 1")
 	header := addedToken{ID: int32(t.size), LStrip: cleanUp} // The size and cleanUp are hashed like a token.
 	for _, a := range append([]addedToken{header}, tokens...) {
@@ -134,9 +133,6 @@ func (t *byteLevel) Decode(ids []int32) string {
 		out = out[n:]
 	}
 
-	if t.cleanUp {
-		return cleanUp(string(valid))
-	}
 	return string(valid)
 }
 

@@ -30,7 +30,6 @@ type config struct {
 	PrefixSpace  *bool                 `json:"add_prefix_space"`
 	Chat         chatTemplate          `json:"chat_template"`
 	ExtraIDs     *int                  `json:"extra_ids"`
-	CleanUp      bool                  `json:"clean_up_tokenization_spaces"`
 	Added        map[string]addedToken `json:"added_tokens_decoder"` // The keys are decimal IDs.
 	ExtraSpecial json.RawMessage       `json:"extra_special_tokens"`
 	Additional   json.RawMessage       `json:"additional_special_tokens"`
@@ -44,6 +43,11 @@ type config struct {
 	encoder      bool              // encoder is set if tokenizer.json puts a special token before the text.
 	around       *spacesAround     // around comes from tokenizer.json, if present.
 
+	// CleanUp is part of the digests that adapters record. Decode ignores it, because deleting the
+	// spaces before punctuation changes what the model generated.
+	CleanUp     bool `json:"clean_up_tokenization_spaces"`
+	BaseCleanUp bool `json:"base_clean_up_tokenization_spaces"`
+
 	SplitSpecial        bool   `json:"split_special_tokens"`
 	TruncationSide      string `json:"truncation_side"`
 	truncationDirection string // truncationDirection comes from tokenizer.json, if present.
@@ -51,13 +55,18 @@ type config struct {
 	withoutOverrides func() (Tokenizer, error) // See WithoutOverrides.
 }
 
+// These keys of tokenizer_config.json make Transformers delete spaces when it decodes, and record
+// that an export has disabled that.
+const CleanUpKey, BaseCleanUpKey = "clean_up_tokenization_spaces", "base_clean_up_tokenization_spaces"
+
 func parseConfig(data []byte) (*config, error) {
 	c := &config{}
 	if err := json.Unmarshal(data, c); err != nil {
-		return nil, fmt.Errorf("%s: %w", configFile, err)
+		return nil, jsonError(configFile, err)
 	}
 
 	c.Class = cmp.Or(c.BaseClass, c.Class)
+	c.CleanUp = c.CleanUp || c.BaseCleanUp
 	for _, key := range slices.Sorted(maps.Keys(c.Added)) {
 		id, err := strconv.ParseInt(key, 10, 32)
 		if err != nil || id < 0 {
@@ -132,7 +141,7 @@ func (c *config) readAdded(fsys fs.FS) error {
 		}
 
 		if err := json.Unmarshal(data, &file); err != nil {
-			return fmt.Errorf("%s: %w", jsonFile, err)
+			return jsonError(jsonFile, err)
 		}
 
 		c.external = file.AddedTokens

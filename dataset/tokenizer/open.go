@@ -222,7 +222,7 @@ func openJSON(data []byte, cfg *config) (Tokenizer, error) {
 	}
 
 	if err := json.Unmarshal(data, &file); err != nil {
-		return nil, fmt.Errorf("%s: %w", jsonFile, err)
+		return nil, jsonError(jsonFile, err)
 	}
 
 	cfg.encoder = file.PostProcessor.startsText()
@@ -254,6 +254,14 @@ func openJSON(data []byte, cfg *config) (Tokenizer, error) {
 		return nil, fmt.Errorf("%s: %w", jsonFile, err)
 	}
 	return withTemplates(t, file.PostProcessor, cfg)
+}
+
+// jsonError describes the failure to decode a file, with the remedy if it is not JSON at all.
+func jsonError(name string, err error) error {
+	if _, malformed := errors.AsType[*json.SyntaxError](err); malformed {
+		return fmt.Errorf("%s is truncated or corrupt: %w; download or copy it again", name, err)
+	}
+	return fmt.Errorf("%s: %w", name, err)
 }
 
 func openUnigram(data []byte, cfg *config) (Tokenizer, error) {

@@ -90,7 +90,7 @@ func TestOpenErrors(t *testing.T) {
 	}{
 		{"nothing", fstest.MapFS{}, "found none of spiece.model, tokenizer.json and vocab.txt"},
 		{"config alone", byt5(`{"tokenizer_class":"T5Tokenizer"}`), `tokenizer_class "T5Tokenizer"`},
-		{"config malformed", byt5(`{`), "tokenizer_config.json: unexpected end"},
+		{"config malformed", byt5(`{`), "tokenizer_config.json is truncated or corrupt"},
 		{"extra_ids", config(`{"extra_ids":-1}`), "extra_ids -1, want 0 to"},
 		{"huge extra_ids", config(`{"extra_ids":2000000000}`), "extra_ids 2000000000, want 0 to"},
 		{"added key", config(`{"added_tokens_decoder":{"x":{"content":"y"}}}`), `key "x", want an id`},
@@ -136,7 +136,7 @@ func TestOpenErrors(t *testing.T) {
 		{"charsmap units", model(modelOf(3, charsmapOf(1000, 256, "\x00"))), "want a positive multiple of 1024"},
 		{"charsmap end", model(modelOf(3, charsmapOf(1024, 256, "a"))), "do not end with a NUL"},
 
-		{"json malformed", fstest.MapFS{"tokenizer.json": file(tinyJSON[:200])}, "tokenizer.json: unexpected end"},
+		{"json malformed", fstest.MapFS{"tokenizer.json": file(tinyJSON[:200])}, "tokenizer.json is truncated"},
 		{"json BPE", replaceJSON(`"Unigram"`, `"BPE"`), `model of type "BPE", want Unigram`},
 		{"json no unk", replaceJSON(`"unk_id": 2, `, ``), "no unk_id"},
 		{"json unk", replaceJSON(`"unk_id": 2`, `"unk_id": 7`), "unk_id is 7, want an id of its 7 pieces"},

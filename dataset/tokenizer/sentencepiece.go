@@ -23,7 +23,6 @@ type sentencePiece struct {
 	surfaces []string // surfaces holds the decoded text of each ID, including "▁".
 	kinds    []kind
 	silent   []bool // silent marks the IDs that Decode skips.
-	cleanUp  bool
 	pad, eos int32
 	digest   [32]byte
 	scratch  *sync.Pool
@@ -47,7 +46,7 @@ func newSentencePiece(s *spec) (*sentencePiece, error) {
 	}
 
 	slices.SortFunc(s.added, func(a, b addedToken) int { return cmp.Compare(a.ID, b.ID) })
-	t := &sentencePiece{cleanUp: s.cleanUp, digest: s.digest()}
+	t := &sentencePiece{digest: s.digest()}
 	var err error
 	t.pad, err = s.reserved(padPiece)
 	if err != nil {
@@ -220,9 +219,6 @@ func (t *sentencePiece) Decode(ids []int32) string {
 	}
 
 	flushBytes(&out, &raw)
-	if t.cleanUp {
-		return cleanUp(out.String())
-	}
 	return out.String()
 }
 
@@ -234,17 +230,6 @@ func flushBytes(out *strings.Builder, raw *[]byte) {
 		b = b[n:]
 	}
 	*raw = (*raw)[:0]
-}
-
-// cleanUp implements Transformers' clean_up_tokenization.
-func cleanUp(s string) string {
-	for _, r := range [...][2]string{
-		{" .", "."}, {" ?", "?"}, {" !", "!"}, {" ,", ","}, {" ' ", "'"},
-		{" n't", "n't"}, {" 'm", "'m"}, {" 's", "'s"}, {" 've", "'ve"}, {" 're", "'re"},
-	} {
-		s = strings.ReplaceAll(s, r[0], r[1])
-	}
-	return s
 }
 
 func (t *sentencePiece) VocabSize() int   { return len(t.surfaces) }

@@ -16,7 +16,7 @@ type spec struct {
 	byteFallback bool    // byteFallback encodes unknown characters as bytes.
 	unk          int32
 	added        []addedToken
-	cleanUp      bool // cleanUp is clean_up_tokenization_spaces.
+	cleanUp      bool // cleanUp is config.CleanUp, which affects only the digest.
 }
 
 type normSpec struct {

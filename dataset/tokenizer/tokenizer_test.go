@@ -5,6 +5,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/fstest"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -92,7 +93,6 @@ func TestDigestsDiffer(t *testing.T) {
 	}
 }
 
-// TestCleanUp: the setting of tokenizer_config.json, as Transformers applies it.
 func TestCleanUp(t *testing.T) {
 	const in, want = "it 's  . do n't ' x ' we 've , you 're ! I 'm ?", "it's . don't'x'we've, you're! I'm?"
 	assert.Equalf(t, want, cleanUp(in), "cleanUp(%q)", in)
@@ -135,4 +135,19 @@ func TestTrie(t *testing.T) {
 	}
 
 	assert.Equalf(t, 800, tr.maxLen, "longest key %d bytes", tr.maxLen)
+}
+
+func TestDecodeKeepsSpacesBeforePunctuation(t *testing.T) {
+	open := func(settings string) Tokenizer {
+		config := `{"tokenizer_class": "ByT5Tokenizer", ` + settings + `}`
+		tok, err := OpenFS(fstest.MapFS{configFile: {Data: []byte(config)}}, "m")
+		require.NoError(t, err)
+		return tok
+	}
+	const text = "rm -r . , it 's n't ?"
+	tok := open(`"clean_up_tokenization_spaces": true`)
+	assert.Equal(t, text, tok.Decode(tok.Encode(text)))
+
+	exported := open(`"clean_up_tokenization_spaces": false, "base_clean_up_tokenization_spaces": true`)
+	assert.Equal(t, tok.Digest(), exported.Digest())
 }

@@ -259,3 +259,15 @@ func (t *wordPiece) Decode(ids []int32) string {
 	}
 	return out.String()
 }
+
+// cleanUp removes the spaces that WordPiece, which discards white space, would put before
+// punctuation.
+func cleanUp(s string) string {
+	for _, r := range [...][2]string{
+		{" .", "."}, {" ?", "?"}, {" !", "!"}, {" ,", ","}, {" ' ", "'"},
+		{" n't", "n't"}, {" 'm", "'m"}, {" 's", "'s"}, {" 've", "'ve"}, {" 're", "'re"},
+	} {
+		s = strings.ReplaceAll(s, r[0], r[1])
+	}
+	return s
+}

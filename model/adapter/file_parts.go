@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/checkpoint"
 )
 
@@ -98,6 +99,15 @@ func (file File) WarnIfUntrained(log *slog.Logger, path string) {
 	if file.Metadata["step"] == "0" {
 		log.Warn("the adapter is from step 0, before its run trained it; if that run was interrupted, "+
 			"repeat its command to resume it", "adapter", path)
+	}
+}
+
+// WarnIfTaskless logs a warning if the adapter records no task. Its inputs then have no template,
+// which is wrong for an adapter that was trained with one.
+func (file File) WarnIfTaskless(log *slog.Logger, path string) {
+	if file.Metadata[dataset.TasksKey] == "" && file.Metadata[dataset.TaskKey] == "" {
+		log.Warn("the adapter records no task, so inputs get no template; PEFT drops the task when it saves, so "+
+			"use the adapter that dpt wrote, or format the inputs as in training", "adapter", path)
 	}
 }
 

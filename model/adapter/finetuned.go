@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"path/filepath"
+	"strings"
 
 	"github.com/dptune/dpt/internal/fsutil"
 )
@@ -26,6 +27,8 @@ func FileNames() []string {
 // WriteFineTuned stores adapter metadata in the directory of a fine-tuned model. Its
 // model_digest must be that of the model.
 func WriteFineTuned(dir string, dim int, metadata map[string]string) error {
+	metadata = maps.Clone(metadata)
+	delete(metadata, "base_model") // The directory is its own base model.
 	data, err := json.MarshalIndent(fineTuned{dim, metadata}, "", "  ")
 	if err != nil {
 		return err
@@ -67,4 +70,10 @@ func (file File) BaseModel() string {
 func BaseModel(path string) (string, error) {
 	file, err := Read(path)
 	return file.BaseModel(), err
+}
+
+// IsLocalModel reports whether the name of a base model is a path, and not [OWNER/]NAME on the hub.
+func IsLocalModel(name string) bool {
+	name, _ = SplitRevision(name)
+	return filepath.IsAbs(name) || strings.HasPrefix(name, ".") || strings.Count(name, "/") > 1
 }

@@ -68,7 +68,7 @@ func card(file File, model Base, baseModel string, hasTokenizer bool, about []Fa
 	}
 	fmt.Fprintf(&b, "---\nlibrary_name: %s\npipeline_tag: %s\n", library, pipeline)
 
-	if baseModel != "" {
+	if baseModel != "" && !IsLocalModel(baseModel) { // The hub rejects a card with a path.
 		name, _ := json.Marshal(baseModel) // a JSON string is a YAML string
 		fmt.Fprintf(&b, "base_model: %s\n", name)
 	}
@@ -139,7 +139,10 @@ func writeUsage(b *strings.Builder, file File, model Base, hasTokenizer bool) {
 
 	b.WriteString("```python\n")
 	code := template.Must(template.ParseFS(snippets, snippet))
-	values := map[string]any{"Class": class, "HasTokenizer": hasTokenizer, "Preprocessed": preprocessed}
+	values := map[string]any{
+		"Class": class, "HasTokenizer": hasTokenizer, "Preprocessed": preprocessed,
+		"HasTask": file.Metadata[dataset.TasksKey] != "",
+	}
 	if err := code.Execute(b, values); err != nil {
 		panic(err) // The template is embedded, and writing to b cannot fail.
 	}

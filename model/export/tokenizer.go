@@ -23,7 +23,7 @@ func TokenizerFiles(dir fs.FS, t tokenizer.Tokenizer) (map[string][]byte, error)
 	return files, MatchTokenizer(files, t)
 }
 
-// MatchTokenizer edits a tokenizer's files so that they give the tokens of t with any loader's
+// MatchTokenizer edits a tokenizer's files so that they encode and decode like t with any loader's
 // defaults. It sets a decoder-only model's chat template, and removes the options that t does not
 // apply and the class that wraps the tokenizer of an adapter.
 func MatchTokenizer(files map[string][]byte, t tokenizer.Tokenizer) error {
@@ -38,6 +38,13 @@ func MatchTokenizer(files map[string][]byte, t tokenizer.Tokenizer) error {
 	return EditTokenizerConfig(files, func(config map[string]any) {
 		for _, key := range tokenizer.IgnoredOptions(t, files[tokenizer.ConfigFile]) {
 			delete(config, key)
+		}
+		for _, key := range []string{"name_or_path", "special_tokens_map_file", "tokenizer_file"} {
+			delete(config, key) // Transformers used to save these local paths.
+		}
+		if config[tokenizer.CleanUpKey] == true {
+			config[tokenizer.CleanUpKey] = false
+			config[tokenizer.BaseCleanUpKey] = true
 		}
 		if class, wrapped := config[tokenizer.BaseClassKey]; wrapped {
 			config[tokenizer.ClassKey] = class

@@ -21,14 +21,32 @@ from transformers.utils import cached_file
 HUB_OPTIONS = ("cache_dir", "force_download", "local_files_only", "proxies", "token")
 ADAPTER_OPTIONS = HUB_OPTIONS + ("revision", "subfolder")
 MODEL_OPTIONS = ADAPTER_OPTIONS + ("device_map", "dtype", "torch_dtype")
+TOKENIZER_OPTIONS = ("model_max_length", "padding_side", "truncation_side", "clean_up_tokenization_spaces")
 AUTO_CLASS_OPTIONS = ("adapter_kwargs", "code_revision", "name_or_path", "trust_remote_code")
 
 SECOND_TYPE = 1 << 30  # This bit of a token ID marks the token type 1.
 PROBE_TOLERANCE = 2e-3  # This is the largest error of a loss in nats, or of a feature relative to their RMS.
+ROUNDING_TOLERANCE = 64  # This is the largest relative error in half precision, in units of its epsilon.
 
 
 def select(options, names):
     return {name: options[name] for name in names if options.get(name) is not None}
+
+
+def warn_unused(options, used):
+    for name in select(options, options.keys() - {*used, *AUTO_CLASS_OPTIONS}):
+        if not name.startswith("_"):
+            warnings.warn(f"The option {name} does not apply to an adapter of dpt.")
+
+
+def refuse_to_save(*_, **__):
+    raise NotImplementedError("The saved files would lack the adapter; copy the adapter's directory instead.")
+
+
+def refuse_raw_text(*_, **__):
+    raise NotImplementedError(
+        "This would omit the adapter's template and special tokens. Call the tokenizer to encode inputs, or use "
+        "tokenizer.base for other text.")
 
 
 def read_json(path, name, options):
@@ -86,7 +104,7 @@ def truncate(ids, fields, removable, limit, left):
         fields, kept = [removable], [max(len(removable) - excess, 0)]
     removed = {i for field, n in zip(fields, kept) for i in set(field) - set(keep(field, n, left))}
     if removed:
-        warnings.warn(f"An input was truncated to the adapter's limit of {limit} tokens.")
+        warnings.warn(f"An input was truncated to the limit of {limit} tokens.")
     return [token for i, token in enumerate(ids) if i not in removed]
 
 
@@ -107,7 +125,7 @@ def split_windows(ids, fields, window, short_window, limit, left):
         if excess <= 0 or count * window >= limit:
             break
     if excess > 0:
-        warnings.warn(f"An input was truncated to the adapter's limit of {limit} tokens.")
+        warnings.warn(f"An input was truncated to the limit of {limit} tokens.")
 
     windows, end = [[] for _ in range(count)], 0
     for field, size in zip(divided, shorten_longest(sizes, excess)):
@@ -118,21 +136,24 @@ def split_windows(ids, fields, window, short_window, limit, left):
     return [tokens + ids[end:] for tokens in windows]
 
 
+def extend_tokenizer(base, inputs):
+    """Returns a tokenizer that is both a DptTokenizer and an instance of the class of base."""
+    self = object.__new__(type("DptTokenizer", (DptTokenizer, type(base)), {}))
+    vars(self).update(vars(base), base=base, inputs=inputs)
+    return self
+
+
 class DptTokenizer:
     """Encodes rows as in training: with the task's template, the prefix, truncation and windows.
 
-    Other attributes, such as decode, are those of the base model's tokenizer, self.base.
+    It inherits padding, decoding and the vocabulary from the base model's tokenizer, self.base.
     """
 
-    def __init__(self, base, inputs):
-        self.base = base
-        self.inputs = inputs
+    save_pretrained = refuse_to_save
+    tokenize = apply_chat_template = prepare_for_model = refuse_raw_text
 
-    def __getattr__(self, name):
-        return getattr(object.__getattribute__(self, "base"), name)
-
-    def __len__(self):
-        return len(self.base)
+    def __reduce__(self):
+        return extend_tokenizer, (self.base, self.inputs), vars(self)
 
     @classmethod
     def register_for_auto_class(cls, auto_class=None):
@@ -149,11 +170,24 @@ class DptTokenizer:
         hide = lambda record: cls.__name__ not in record.getMessage()
         logger.addFilter(hide)
         try:
-            base = base_class.from_pretrained(path, padding_side="right", **select(options, ADAPTER_OPTIONS))
+            base = base_class.from_pretrained(path, **select(options, ADAPTER_OPTIONS))
         finally:
             logger.removeFilter(hide)
 
-        self = cls(base, config["inputs"])
+        inputs = config["inputs"]
+        if base.pad_token is None:
+            base.pad_token = base.convert_ids_to_tokens(0)
+        self = extend_tokenizer(base, inputs)
+        self.model_input_names = ["input_ids", "attention_mask"]
+        if inputs["pair"] or inputs["window_length"]:
+            self.model_input_names.insert(1, "token_type_ids")
+
+        settings = {"model_max_length": inputs["max_source_length"], "clean_up_tokenization_spaces": False,
+                    "padding_side": "right", "truncation_side": "left" if inputs["truncates_left"] else "right"}
+        for name, value in (settings | select(options, TOKENIZER_OPTIONS)).items():
+            setattr(self, name, value)
+        warn_unused(options, MODEL_OPTIONS + TOKENIZER_OPTIONS + ("config", "use_fast"))
+
         probe = config["probe"]
         if (tokens := self.token_ids(probe["text"])) != probe["tokens"]:
             raise RuntimeError(
@@ -162,41 +196,64 @@ class DptTokenizer:
                 "files, install another version of Transformers, or use dpt predict.")
         return self
 
-    def __call__(self, text, text_pair=None, text_target=None, *, task=None, padding=True, truncation=True,
-                 return_tensors=None):
+    def __call__(self, text=None, text_pair=None, text_target=None, *, task=None, add_special_tokens=True,
+                 padding=None, truncation=None, max_length=None, pad_to_multiple_of=None, padding_side=None,
+                 return_tensors=None, return_attention_mask=None, return_token_type_ids=None, verbose=True, **options):
         """Encodes a row or a list of rows. A row is a dict of fields, or the text of the only one.
 
-        The windows of a long input are concatenated, and token_type_ids // 2 is a token's window.
+        The adapter's length limit always applies. Tensors are padded by default. The windows of a long
+        input are concatenated, and token_type_ids // 2 is a token's window.
         """
-        if padding not in (True, False, "longest") or truncation not in (True, "longest_first"):
-            raise ValueError("The adapter determines the lengths; omit padding and truncation.")
-        task = self.find_task(task)
-        single = isinstance(text, (str, dict))
-        rows = [text] if single else list(text)
-        if text_pair is not None:
-            pairs = zip(rows, [text_pair] if single else text_pair, strict=True)
-            rows = [dict(zip(self.field_names(task), pair, strict=True)) for pair in pairs]
+        if not add_special_tokens:
+            refuse_raw_text()
+        if unsupported := [name for name, value in options.items() if value]:
+            raise ValueError(f"The adapter's tokenizer does not support {unsupported}; omit them.")
+        if truncation in ("only_first", "only_second"):
+            raise ValueError("The adapter truncates the longest field, as in training; pass truncation=True.")
 
-        sources = [self.encode_source(*self.format(row, task)) for row in rows]
+        truncates = truncation in (True, "longest_first") or (truncation is None and max_length and not padding)
+        limit = (max_length or self.model_max_length) if truncates else None
+        single = isinstance(text_target if text is None else text, (str, dict))
+        listed = lambda rows: [rows] if single else list(rows)
+        batches = []
+        if text is not None:
+            rows = listed(text) if text_pair is None else zip(listed(text), listed(text_pair), strict=True)
+            batches.append(self.encode_rows(rows, self.find_task(task), limit, return_token_type_ids))
+        if text_target is not None:
+            targets = [self.target_ids(target, limit) for target in listed(text_target)]
+            batches.append({"input_ids": targets})
+
+        padding = bool(return_tensors) if padding is None else padding
+        batch, *targets = [
+            self.pad(batch, padding=padding, max_length=max_length if padding == "max_length" else None,
+                     pad_to_multiple_of=pad_to_multiple_of, padding_side=padding_side, verbose=verbose,
+                     return_attention_mask=return_attention_mask) for batch in batches]
+        if targets:
+            batch["labels"] = targets[0]["input_ids"]
+        batch = {name: rows[0] if single and not return_tensors else rows for name, rows in batch.items()}
+        return transformers.BatchEncoding(batch, tensor_type=return_tensors)
+
+    def encode(self, text, text_pair=None, **options):
+        return self.encode_plus(text, text_pair, **options)["input_ids"]
+
+    def encode_plus(self, text, text_pair=None, **options):
+        if not isinstance(text, (str, dict)):
+            raise ValueError("Pass one text or one dict of fields, or call the tokenizer with a list of them.")
+        return self(text, text_pair, **options)
+
+    def batch_encode_plus(self, batch_text_or_text_pairs, **options):
+        return self(batch_text_or_text_pairs, **options)
+
+    def encode_rows(self, rows, task, limit, return_token_type_ids):
+        sources = [self.encode_source(*self.format(row, task), limit) for row in rows]
         batch = {"input_ids": [[token % SECOND_TYPE for window in source for token in window] for source in sources]}
-        batch["attention_mask"] = [[1] * len(ids) for ids in batch["input_ids"]]
-        if self.inputs["pair"] or self.inputs["window_length"]:
+        if return_token_type_ids is None:
+            return_token_type_ids = "token_type_ids" in self.model_input_names
+        if return_token_type_ids:
             batch["token_type_ids"] = [
                 [token // SECOND_TYPE + 2 * i for i, window in enumerate(source) for token in window]
                 for source in sources]
-        if text_target is not None:
-            batch["labels"] = [self.target_ids(target) for target in ([text_target] if single else text_target)]
-
-        fillers = {"input_ids": self.base.pad_token_id or 0, "labels": -100}
-        for name, values in batch.items():
-            length = max(map(len, values)) if padding else 0
-            values = [row + [fillers.get(name, 0)] * (length - len(row)) for row in values]
-            batch[name] = values[0] if single and not return_tensors else values
-        return transformers.BatchEncoding(batch, tensor_type=return_tensors)
-
-    def encode(self, text, **options):
-        """Returns the input_ids of one row."""
-        return self(text, **options)["input_ids"]
+        return batch
 
     def find_task(self, name):
         tasks = {task["name"]: task for task in self.inputs["tasks"]}
@@ -210,7 +267,12 @@ class DptTokenizer:
 
     def format(self, row, task):
         """Returns the source of a row, and the spans that truncation shortens first."""
-        if isinstance(row, str) and (task["preprocessed"] or len(self.field_names(task)) != 1):
+        names = self.field_names(task)
+        if isinstance(row, (list, tuple)):
+            if len(row) != len(names):
+                raise ValueError(f"Got {len(row)} texts for a row, but the task's fields are {names}.")
+            row = dict(zip(names, row))
+        if isinstance(row, str) and (task["preprocessed"] or len(names) != 1):
             return row, []
         if task["preprocessed"]:
             raise ValueError("Only dpt can format the rows of this task; pass the text that dpt data preview shows.")
@@ -221,14 +283,15 @@ class DptTokenizer:
         text = text.lower() if self.inputs["lowercase"] else text
         return self.base.encode(text, add_special_tokens=False, verbose=False)
 
-    def target_ids(self, text):
-        return self.token_ids(text) + self.inputs["single"][-1]
+    def target_ids(self, text, limit=None):
+        ids, (start, end) = self.token_ids(text), (tokens or [] for tokens in self.inputs["single"])
+        return start + keep(ids, limit - len(start + end) if limit else len(ids), self.truncation_side == "left") + end
 
     def target_text(self, ids):
         skipped = self.base.pad_token_id, self.base.eos_token_id, self.base.unk_token_id
         ids = [token for token in ids if token not in skipped]
         return self.base.decode(ids, skip_special_tokens=not self.inputs.get("keep_sentinels"),
-                                spaces_between_special_tokens=False)
+                                spaces_between_special_tokens=False, clean_up_tokenization_spaces=False)
 
     def token_spans(self, text, fields, ids):
         """Converts spans of text to spans of its tokens. A token that ends after a field is not in it."""
@@ -241,11 +304,12 @@ class DptTokenizer:
             spans.append(range(min(start, end), end))
         return spans
 
-    def encode_source(self, text, fields):
+    def encode_source(self, text, fields, max_length):
         """Returns the token IDs of each window."""
         limit, window, prefix = (self.inputs[key] for key in ("max_source_length", "window_length", "prefix"))
-        left = self.inputs["truncates_left"]
-        ids, spans, removable = self.add_special_tokens(prefix + text, shift(fields or [range(len(text))], len(prefix)))
+        limit = min(limit, max_length or limit)
+        left = self.truncation_side == "left"
+        ids, spans, removable = self.join_texts(prefix + text, shift(fields or [range(len(text))], len(prefix)))
         if 0 < window < min(limit, len(ids)):
             if windows := split_windows(ids, spans, window, self.inputs["short_window"], limit, left):
                 return windows
@@ -253,7 +317,7 @@ class DptTokenizer:
             spans.sort(key=len)  # The longer text keeps an odd token.
         return [truncate(ids, spans, removable, min(filter(None, (limit, window, self.inputs["max_length"]))), left)]
 
-    def add_special_tokens(self, text, fields):
+    def join_texts(self, text, fields):
         """Returns all token IDs, the span of each field, and the indices of the text's tokens."""
         layout, parts = "single", [(text, fields)]
         if self.inputs["pair"] and len(fields) == 2:
@@ -309,6 +373,8 @@ def mpnet_attention(self, hidden_states, attention_mask, *arguments, **_):
 
 
 def t5_attention(self, hidden_states, mask=None, key_value_states=None, position_bias=None, **options):
+    if options.get("output_attentions"):
+        raise ValueError("Per-layer prompts do not return attention weights; omit output_attentions.")
     size = self.key_value_proj_dim
     cross = key_value_states is not None
     cache = next((x for x in options.values() if isinstance(x, transformers.Cache)), None)  # Its name varies.
@@ -362,10 +428,6 @@ def merge_lora(base, config, tensors):
 # Models.
 
 
-def refuse_to_save(*_, **__):
-    raise NotImplementedError("The saved model would lack the adapter; copy the adapter's directory instead.")
-
-
 def predict_in_batches(predict, rows, batch_size=16, **options):
     """Returns what dpt predict writes as JSON for a row, or for each of several rows."""
     if isinstance(rows, (str, dict)):
@@ -394,45 +456,60 @@ class DptPreTrainedModel(transformers.PreTrainedModel):
     @classmethod
     @torch.no_grad()
     def from_pretrained(cls, path, *, config, **options):
-        for name in select(options, options.keys() - {*MODEL_OPTIONS, *AUTO_CLASS_OPTIONS}):
-            if not name.startswith("_"):
-                warnings.warn(f"The option {name} does not apply to an adapter of dpt.")
+        warn_unused(options, MODEL_OPTIONS)
         if not config.base_model:
             raise ValueError(f"{path} does not name its base model; pass base_model=DIRECTORY. The command "
                              "dpt model export writes the model that is embedded in dpt.")
 
+        tokenizer = DptTokenizer.from_pretrained(path, **select(options, ADAPTER_OPTIONS))
+        model = cls.load(path, config, torch.float32, options)
+        cls.check_probe(model, config, path, torch.float32)
+
+        # Transformers decides which weights stay in float32. The others are rounded only once.
+        dtype = options.get("dtype") or options.get("torch_dtype") or config.dtype
+        dtype = getattr(torch, dtype) if isinstance(dtype, str) and dtype != "auto" else dtype
+        if dtype not in (None, "auto", torch.float32):
+            weights = model.state_dict()
+            model = cls.load(path, config, dtype, options)
+            model.load_state_dict(weights)
+            cls.check_probe(model, config, path, dtype)
+
+        model.tokenizer = tokenizer
+        model.predict = functools.partial(predict_in_batches, functools.partial(cls.predict_batch, model))
+        model.save_pretrained = refuse_to_save
+        return model
+
+    @classmethod
+    def load(cls, path, config, dtype, options):
         source = select(options, HUB_OPTIONS) | {"revision": config.base_revision}
         base_config = transformers.AutoConfig.from_pretrained(config.base_model, trust_remote_code=False, **source)
         base = cls.base_class(base_config.model_type).from_pretrained(
-            config.base_model, trust_remote_code=False, dtype=torch.float32, device_map=options.get("device_map"),
+            config.base_model, trust_remote_code=False, dtype=dtype, device_map=options.get("device_map"),
             attn_implementation="eager" if config.prompt_layers else None, **source)
 
         tensors = load_file(cached_file(path, "adapter_model.safetensors", **select(options, ADAPTER_OPTIONS)))
         merge_lora(base, config, tensors)
         attach_prompts(base, config, tensors)
-        model = cls.assemble(base, config, tensors, source).eval()
-        model.tokenizer = DptTokenizer.from_pretrained(path, **options)
-        model.predict = functools.partial(predict_in_batches, functools.partial(cls.predict_batch, model))
-        model.save_pretrained = refuse_to_save
-        cls.check_probe(model, config, path)
-
-        dtype = options.get("dtype") or options.get("torch_dtype") or config.dtype
-        if dtype in (None, "auto"):
-            return model
-        return model.to(getattr(torch, dtype) if isinstance(dtype, str) else dtype)
+        return cls.assemble(base, config, tensors, source).eval()
 
     @classmethod
-    def check_probe(cls, model, config, path):
+    def check_probe(cls, model, config, path, dtype):
         probe = config.probe
         padded = {"input_ids": [probe["source"] + [0]], "attention_mask": [[1] * len(probe["source"]) + [0]]}
         inputs = {name: torch.tensor(values, device=model.device) for name, values in padded.items()}
         losses = cls.probe_losses(model, inputs, probe["targets"]).cpu()
-        error = (losses - torch.tensor(probe["losses"] or math.nan)).abs().max()
+        expected = torch.tensor(probe["losses"] or math.nan)
+        rounded = torch.finfo(dtype).bits < 32
+        error = ((losses - expected).abs() / (1 + expected if rounded else 1)).max()
         if probe.get("features"):
             features = torch.tensor(probe["features"])
             difference = (model.features(**inputs)[0].cpu() - features).abs().max()
             error = error.maximum(difference / features.square().mean().sqrt())
-        if not error <= PROBE_TOLERANCE:
+        if rounded and not error <= ROUNDING_TOLERANCE * torch.finfo(dtype).eps:
+            raise RuntimeError(
+                f"The model of {path} does not match the probe in {dtype}: a result has a relative error of "
+                f"{error:.2g}. Load it with dtype=torch.float32.")
+        if not rounded and not error <= PROBE_TOLERANCE:
             raise RuntimeError(
                 f"The model of {path} does not match the probe: a result differs from that in dpt by {error:.2g}. "
                 f"Check that {config.base_model} is the model that was trained on, that the adapter's files are "
@@ -449,7 +526,8 @@ class DptForSeq2SeqLM(DptPreTrainedModel):
 
     @staticmethod
     def assemble(base, config, tensors, source):
-        base.generation_config.max_new_tokens = config.max_target_length
+        base.generation_config.max_new_tokens = None  # It would take precedence over a caller's max_length.
+        base.generation_config.max_length = config.max_target_length + 1  # This includes the start token.
         base.generation_config.num_beams = 1
         base.generation_config.do_sample = False
         base.config.task_specific_params = None  # Pipelines would add the prefixes of T5's own tasks.
@@ -462,7 +540,7 @@ class DptForSeq2SeqLM(DptPreTrainedModel):
         losses = []
         for target in targets:
             output = model.generate(
-                **inputs, prefix_allowed_tokens_fn=lambda _, ids: [target[len(ids) - 1]], max_new_tokens=len(target),
+                **inputs, prefix_allowed_tokens_fn=lambda _, ids: [target[len(ids) - 1]], max_length=len(target) + 1,
                 output_logits=True, return_dict_in_generate=True)
             losses.append(functional.cross_entropy(torch.cat(output.logits), output.sequences[0, 1:], reduction="sum"))
         return torch.stack(losses)
@@ -473,6 +551,8 @@ class DptForSeq2SeqLM(DptPreTrainedModel):
         inputs = tokenizer(rows, task=task, return_tensors="pt").to(model.device)
         task = tokenizer.find_task(task)
         if not task["labels"]:
+            if "max_new_tokens" not in generation:  # Transformers 4 lengthens a default of exactly 20.
+                generation.setdefault("max_length", model.generation_config.max_length)
             return [tokenizer.target_text(ids) for ids in model.generate(**inputs, **generation).tolist()]
         if generation:
             raise ValueError(f"{list(generation)} have no effect on classification; omit them.")
@@ -484,6 +564,11 @@ class DptForSeq2SeqLM(DptPreTrainedModel):
             logits = model(encoder_outputs=encoded, attention_mask=inputs.attention_mask, labels=ids).logits
             scores.append(logits.float().log_softmax(-1).gather(2, ids[..., None]).sum((1, 2)))
         return [classification(task["labels"], row) for row in torch.stack(scores, 1).softmax(1)]
+
+
+def is_capturing():
+    """Reports whether torch.export or torch.jit.trace is recording a graph."""
+    return torch.jit.is_tracing() or getattr(torch.compiler, "is_exporting", torch.compiler.is_compiling)()
 
 
 def load_linear(tensors, name):
@@ -502,29 +587,51 @@ class DptForSequenceClassification(DptPreTrainedModel):
 
     @classmethod
     def assemble(cls, base, config, tensors, source):
+        if config.num_labels != len(tensors["head.weight"]):
+            raise ValueError(f"The adapter has {len(tensors['head.weight'])} labels; omit num_labels and id2label.")
         self = cls(config)
+        self.encoder = base  # The first module determines self.dtype. The others stay in float32.
         self.dense = torch.nn.Sequential()
         for layer in config.pooling["dense"]:
             self.dense.append(load_linear(load_file(cached_file(config.base_model, layer["file"], **source)), "linear"))
             self.dense.append(torch.nn.Tanh() if layer["tanh"] else torch.nn.Identity())
         self.head = load_linear(tensors, "head")
-        self.register_buffer("prompt", tensors.get("prompt_embeddings"))
-        self.to(base.device)
-        self.encoder = base
+        prompt = tensors.get("prompt_embeddings")
+        self.register_buffer("prompt", None if prompt is None else prompt.to(base.device, base.dtype))
+        self.dense.to(base.device)
+        self.head.to(base.device)
         return self
 
-    def forward(self, input_ids, attention_mask=None, token_type_ids=None, return_dict=True):
-        """Returns the logits [rows, labels] for the output of DptTokenizer."""
+    def forward(self, input_ids, attention_mask=None, token_type_ids=None, labels=None, return_dict=True):
+        """Returns the logits [rows, labels] for the output of DptTokenizer, and with labels their loss."""
         logits = self.head(self.features(input_ids, attention_mask, token_type_ids))
-        return SequenceClassifierOutput(logits=logits) if return_dict else (logits,)
+        loss = None
+        if labels is not None and self.config.thresholds:
+            loss = functional.binary_cross_entropy_with_logits(logits, labels.to(logits))
+        elif labels is not None:
+            loss = functional.cross_entropy(logits, labels)
+        output = SequenceClassifierOutput(loss=loss, logits=logits)
+        return output.to_tuple() if return_dict is False else output
 
     def features(self, input_ids, attention_mask=None, token_type_ids=None):
         mask = torch.ones_like(input_ids) if attention_mask is None else attention_mask
         types = torch.zeros_like(input_ids) if token_type_ids is None else token_type_ids
-        if types.max() < 2 and mask[:, 0].all():
-            features = self.pool(input_ids, mask, types)
-        else:
+        window = self.config.inputs["window_length"] or math.inf
+        windowed = (types >= 2).any(1) | (mask.sum(1) > window)
+
+        # Any padding on the left moves to the right.
+        order = (torch.ones_like(input_ids).cumsum(1) - 1 + mask.long().argmax(1, keepdim=True)) % mask.shape[1]
+        input_ids, mask, types = (x.gather(1, order) for x in (input_ids, mask, types))
+
+        if is_capturing():  # A graph cannot depend on the number of windows. ONNX drops the assertion.
+            torch._assert_async(~windowed.any(), f"A graph reads at most {window} tokens; pass that as max_length.")
+            features = self.pool(input_ids, mask, types % 2).masked_fill(windowed[:, None], math.nan)
+        elif token_type_ids is None and windowed.any():
+            raise ValueError(f"An input has more than {window} tokens; pass the tokenizer's token_type_ids.")
+        elif mask.shape[1] > window or windowed.any():
             features = torch.stack([self.pool_windows(*row) for row in zip(input_ids, mask, types)])
+        else:
+            features = self.pool(input_ids, mask, types)
 
         features = self.dense(features)
         return functional.normalize(features) if self.config.pooling["normalize"] else features
@@ -538,7 +645,7 @@ class DptForSequenceClassification(DptPreTrainedModel):
         return (counts / counts.sum()).to(pooled) @ pooled
 
     def pool(self, ids, mask, types):
-        states = self.hidden_states(ids, mask, types)
+        states = self.hidden_states(ids, mask, types).to(self.head.weight.dtype)
         padding = mask[..., None] == 0
         mode = self.config.pooling["mode"]
         if mode == "first":

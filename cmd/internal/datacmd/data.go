@@ -60,7 +60,7 @@ func (f *dataFlags) examples(task dataset.Task, split string, log *slog.Logger) 
 	if split == "train" {
 		train, err := dataset.LoadTraining(fsys, task, dataset.Template(f.settings.Template))
 		if err == nil {
-			train.Skipped.Warn(log.With(dataset.TaskAttr(task.Name()), "split", split))
+			train.Skipped.Warn(train.Len(), nil, log.With(dataset.TaskAttr(task.Name()), "split", split))
 		}
 		return train, err
 	}
@@ -70,7 +70,7 @@ func (f *dataFlags) examples(task dataset.Task, split string, log *slog.Logger) 
 		return nil, err
 	}
 
-	s.Warn(0, log)
+	s.Warn(0, nil, log)
 	return evalExamples(s.Eval), nil
 }
 

@@ -138,9 +138,19 @@ func (f *previewFlags) preview(
 				return context.Cause(ctx)
 			}
 			e := split.At(i)
+			if e.HasEmptyInput() {
+				s.emptyInputs = append(s.emptyInputs, e.Location)
+			}
 			s.count(e, task.Classes(template, e))
 			if i%stride == 0 {
-				s.sources = append(s.sources, len(whole.Source(e).IDs))
+				source := whole.Source(e)
+				s.sources = append(s.sources, len(source.IDs))
+				if source.Unknown {
+					s.unknown = append(s.unknown, e.Location)
+				}
+				if e.Answers != nil && tokenizer.Unwritable(tok, e.Target) != nil {
+					s.unwritable = append(s.unwritable, e.Location)
+				}
 				if target := whole.Target(e); target.Text != "" {
 					s.targets = append(s.targets, len(target.IDs))
 				}
@@ -206,11 +216,14 @@ func tokenList(tok tokenizer.Tokenizer, ids []int32) string {
 
 // summary accumulates the statistics of a split.
 type summary struct {
-	maxSource, maxTarget int
-	sources, targets     []int             // Lengths are in tokens.
-	labels               map[int]int       // labels counts the examples per class.
-	seen, trained        map[[16]byte]bool // These hold the source hashes of this and the training split.
-	duplicates, leaked   int
+	maxSource, maxTarget   int
+	sources, targets       []int             // Lengths are in tokens.
+	labels                 map[int]int       // labels counts the examples per class.
+	seen, trained          map[[16]byte]bool // These hold the source hashes of this and the training split.
+	duplicates, leaked     int
+	examples, emptyTargets int
+
+	unknown, unwritable, emptyInputs []string // These hold the locations of examples.
 }
 
 func (s *summary) count(e dataset.Example, classes []int32) {
@@ -220,6 +233,11 @@ func (s *summary) count(e dataset.Example, classes []int32) {
 	}
 	if s.trained[source] {
 		s.leaked++
+	}
+
+	s.examples++
+	if e.HasEmptyTarget() {
+		s.emptyTargets++
 	}
 
 	s.seen[source] = true
@@ -236,6 +254,10 @@ func (s *summary) text(task dataset.Task) string {
 	if len(s.targets) > 0 {
 		fmt.Fprintf(&b, "  target tokens  %s\n", lengths(s.targets, s.maxTarget))
 	}
+	if s.emptyTargets > 0 {
+		share := 100 * float64(s.emptyTargets) / float64(s.examples)
+		fmt.Fprintf(&b, "  empty targets  %d (%.1f%%)\n", s.emptyTargets, share)
+	}
 
 	if names := task.LabelNames(); len(names) > 0 && len(s.labels) > 0 {
 		total := 0
@@ -247,6 +269,15 @@ func (s *summary) text(task dataset.Task) string {
 		}
 		fmt.Fprintf(&b, "  labels         %s\n", strings.Join(names, ", "))
 	}
+
+	locate := func(heading, kind string, locations []string) {
+		if locations != nil {
+			fmt.Fprintf(&b, "  %-15s%s, first at %s\n", heading, format.Count(len(locations), kind), locations[0])
+		}
+	}
+	locate("empty inputs", "source", s.emptyInputs)
+	locate("unknown tokens", "source", s.unknown)
+	locate("unwritable", "target", s.unwritable)
 
 	if s.duplicates > 0 {
 		fmt.Fprintf(&b, "  duplicates     %s seen earlier in the split\n", format.Count(s.duplicates, "source"))

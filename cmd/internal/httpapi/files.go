@@ -201,5 +201,6 @@ func (f *Files) read(name, path string) error {
 
 	f.logger.Info("adapter loaded", "adapter", name, "from", from, "step", saved.Metadata["step"], "reload", reload)
 	saved.WarnIfUntrained(f.logger, from)
+	saved.WarnIfTaskless(f.logger, from)
 	return nil
 }

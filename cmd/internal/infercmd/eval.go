@@ -41,6 +41,7 @@ type evalFlags struct {
 	metrics     []string
 	targetList  string
 	search      generationFlags
+	findings    dataset.Findings
 	run         *outputs.JobFile // run is nil unless the adapter is in a run's directory.
 }
 
@@ -144,7 +145,8 @@ func Eval() *cli.Command {
 
 		var predictions []prediction
 		for _, split := range splits {
-			job.WarnUnwritable(pipe.Preprocessor().Tokenizer, split.Split, logger)
+			job.WarnUnwritable(pipe.Preprocessor().Tokenizer, split.Split, &f.findings, logger)
+			f.findings.Flush(logger)
 			result, err := pipe.Evaluate(ctx, split.Split)
 			if err != nil {
 				return err
@@ -295,8 +297,9 @@ func reportTable(result pipeline.Evaluation, split evalSplit, report *dataset.Re
 	var b strings.Builder
 	table := tabwriter.NewWriter(&b, 0, 0, 3, ' ', 0)
 	fmt.Fprintf(table, "Scores on the %s of %s:\n", format.Count(len(split.Eval), "example"), split.title)
-	for _, m := range result.Metrics {
-		fmt.Fprintf(table, "  %s\t%6.2f\n", m.Name, m.Value)
+	for i, m := range result.Metrics {
+		trivial := split.baseline.Metrics[i].Value
+		fmt.Fprintf(table, "  %s\t%6.2f\t(%s: %.2f)\n", m.Name, m.Value, split.baseline.Name, trivial)
 	}
 
 	fmt.Fprintf(table, "  loss\t%8.4f\n", result.Loss)
@@ -335,18 +338,19 @@ func reportLine(result pipeline.Evaluation, split evalSplit, report *dataset.Rep
 	}
 
 	about, err := json.Marshal(struct {
-		Loss      float64 `json:"loss"`
-		Task      string  `json:"task"`
-		Split     string  `json:"split"`
-		Template  string  `json:"template"`
-		Examples  int     `json:"examples"`
-		Truncated int     `json:"truncated,omitempty"`
-		Unseen    int     `json:"unseen_labels,omitempty"`
-		Unlabeled int     `json:"unlabeled_rows,omitempty"`
-		Overlap   int     `json:"seen_in_training,omitempty"`
+		Loss      float64           `json:"loss"`
+		Baseline  *dataset.Baseline `json:"baseline"`
+		Task      string            `json:"task"`
+		Split     string            `json:"split"`
+		Template  string            `json:"template"`
+		Examples  int               `json:"examples"`
+		Truncated int               `json:"truncated,omitempty"`
+		Unseen    int               `json:"unseen_labels,omitempty"`
+		Unlabeled int               `json:"unlabeled_rows,omitempty"`
+		Overlap   int               `json:"seen_in_training,omitempty"`
 		*dataset.Report
 	}{
-		loss, split.Task.Name(), split.Name, string(split.Template), len(split.Eval), result.Truncated,
+		loss, split.baseline, split.Task.Name(), split.Name, string(split.Template), len(split.Eval), result.Truncated,
 		unseen, split.Skipped.Unlabeled, split.overlap, report,
 	})
 	if err != nil { // JSON has no NaN

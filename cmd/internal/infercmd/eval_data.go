@@ -26,8 +26,9 @@ const allRows = "all"
 // evalSplit is a split to evaluate.
 type evalSplit struct {
 	*dataset.Split
-	title   string // title names the split in messages.
-	overlap int    // overlap counts the examples whose input the adapter was trained on.
+	title    string            // title names the split in messages.
+	overlap  int               // overlap counts the examples whose input the adapter was trained on.
+	baseline *dataset.Baseline // baseline is nil unless the split is labeled.
 }
 
 // load reads each task's split, applies --limit, and warns about whatever distorts its scores.
@@ -86,7 +87,7 @@ func (f *evalFlags) load(
 				task.Name())
 		}
 
-		if run != nil {
+		if run != nil && !wholeFile { // A whole file is read as a test split, which has another digest.
 			s := run.Settings
 			sameSplit := s.Task == task.Name() && s.Template == string(split.Template) && s.EvalSplit == split.Name
 			if sameSplit && s.EvalDigest != ids.Digest(split.Digest).String() {
@@ -99,7 +100,13 @@ func (f *evalFlags) load(
 		if s.Labeled && s.Name != "train" && f.adapter != "" {
 			s.overlap = s.Overlap(trainingOf(run, fsys, file, task, s.Template))
 		}
-		s.Warn(s.overlap, logger)
+		s.Warn(s.overlap, &f.findings, logger)
+		if s.Labeled {
+			s.baseline, err = s.Baseline()
+			if err != nil {
+				return nil, err
+			}
+		}
 		splits = append(splits, s)
 	}
 

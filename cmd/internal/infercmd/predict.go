@@ -156,6 +156,9 @@ func (f *predictFlags) run(ctx context.Context, cmd *cli.Command, schema *pipeli
 		return err
 	}
 	defer pipe.Close()
+	if f.adapter != "" && f.task == "" {
+		pipe.Adapter().WarnIfTaskless(cli.DefaultLog().Logger(std.Err), f.adapter)
+	}
 
 	p := &predictor{
 		Pipeline:   pipe,

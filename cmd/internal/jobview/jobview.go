@@ -119,8 +119,9 @@ func Fit(f *coordpb.FitProgress) string {
 // accuracy 75.0". It returns "" if the job has none.
 func Baselines(j *coordpb.Job) string {
 	var parts []string
-	if text := metricsText(j.Majority); text != "" {
-		parts = append(parts, "majority class: "+text)
+	var trivial dataset.Baseline
+	if json.Unmarshal(j.Majority, &trivial) == nil && len(trivial.Metrics) > 0 {
+		parts = append(parts, trivial.Name+": "+metricsText(j.Majority))
 	}
 	if text := metricsText(j.Untuned); text != "" {
 		parts = append(parts, UntunedName(j)+": "+text)
@@ -140,10 +141,11 @@ func UntunedName(j *coordpb.Job) string {
 
 // metricsText formats a JSON object of metrics. It returns "" if data is not one.
 func metricsText(data []byte) string {
-	var metrics dataset.Metrics
-	if json.Unmarshal(data, &metrics) != nil {
+	var scores dataset.Baseline // Unlike Metrics, it allows a name.
+	if json.Unmarshal(data, &scores) != nil {
 		return ""
 	}
+	metrics := scores.Metrics
 	parts := make([]string, len(metrics))
 	for i, m := range metrics {
 		parts[i] = fmt.Sprintf("%s %.1f", m.Name, m.Value)

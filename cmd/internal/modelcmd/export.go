@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -33,9 +34,10 @@ import (
 
 // These are the values of --format.
 const (
-	formatPEFT   = "peft"
-	formatMerged = "merged"
-	formatGGUF   = "gguf"
+	formatAdapter = "adapter"
+	formatPEFT    = "peft"
+	formatMerged  = "merged"
+	formatGGUF    = "gguf"
 )
 
 type exportFlags struct {
@@ -50,14 +52,14 @@ type exportFlags struct {
 // Export returns the "dpt export" command.
 func Export() *cli.Command {
 	var f exportFlags
-	cmd := cli.NewCommand("dpt export", "RUN [--format peft|merged|gguf] [--out PATH]",
+	cmd := cli.NewCommand("dpt export", "RUN [--format adapter|peft|merged|gguf] [--out PATH]",
 		"Export the adapter of RUN, which is a run directory or an adapter, and print the path of the result.")
 	cmd.Short = "Export for PEFT, Transformers, llama.cpp or Ollama"
 	cmd.Notes = "merged and gguf are complete float32 models with the tokenizer and any LoRA merged into the " +
 		"weights. With merged, a linear head without a prompt becomes a sentence-transformers model, which " +
 		"truncates long inputs. gguf needs a decoder-only model, and also writes NAME.Modelfile for Ollama. " +
-		"Prompts cannot be merged. peft writes a directory for from_pretrained, like a run's adapter directory. " +
-		"If PEFT cannot run the adapter, it includes a module for Transformers."
+		"Prompts cannot be merged. adapter writes a directory like that of a run, which includes a module for " +
+		"Transformers if PEFT cannot run the adapter. peft is the same, but fails in that case."
 	cmd.Examples = []cli.Example{
 		{Command: "dpt export runs/support --out support-model"},
 		{Command: "dpt export runs/chat --format gguf --out chat.gguf"},
@@ -65,13 +67,13 @@ func Export() *cli.Command {
 	cmd.MaxArgs = 1
 	g := cmd.Group("Export")
 	g.String(&f.adapter, "adapter", "export `RUN`, like the first argument", models.CheckRun).FormerName("prompt")
-	g.Choice(&f.format, "format", "write an adapter for from_pretrained, a Transformers directory, or a file for "+
-		"llama.cpp and Ollama", formatPEFT, formatMerged, formatGGUF).
-		DefaultText("gguf for FILE.gguf, merged for a head without a prompt, otherwise peft")
+	g.Choice(&f.format, "format", "write an adapter for from_pretrained, one for PEFT, a Transformers directory, "+
+		"or a file for llama.cpp and Ollama", formatAdapter, formatPEFT, formatMerged, formatGGUF).
+		DefaultText("gguf for FILE.gguf, merged for a head without a prompt, otherwise peft or adapter")
 	g.String(&f.out, "out", "write to `PATH`", cli.NotEmpty).DefaultText("NAME-FORMAT or NAME.gguf, named after RUN")
 	g.String(&f.model, "model", "check the adapter against, and read the base model from, "+models.Usage,
 		models.Check).DefaultText("the adapter's base model")
-	g.String(&f.baseModel, "base-model", "record `NAME` as the base model of a PEFT adapter",
+	g.String(&f.baseModel, "base-model", "record `NAME` as the adapter's base model",
 		cli.NotEmpty).DefaultText("--model")
 	g.Bool(&f.force, "force", "overwrite the exported files if they exist, and keep all others")
 	cmd.Hint("merge", "use --format merged")
@@ -99,6 +101,9 @@ func Export() *cli.Command {
 // mergesAsClassifier reports whether an adapter can become a model of sentence-transformers.
 func mergesAsClassifier(saved adapter.File) bool { return saved.Head != nil && saved.Mergeable() }
 
+// merges reports whether the format includes the base model.
+func (f *exportFlags) merges() bool { return f.format == formatMerged || f.format == formatGGUF }
+
 func (f *exportFlags) run(ctx context.Context, cmd *cli.Command, stderr io.Writer) error {
 	path, err := models.FindRun(ctx, f.adapter, stderr)
 	if err != nil {
@@ -119,7 +124,7 @@ func (f *exportFlags) run(ctx context.Context, cmd *cli.Command, stderr io.Write
 	if err != nil {
 		return err
 	}
-	if f.format != formatPEFT {
+	if f.merges() {
 		return f.exportModel(saved, logger)
 	}
 
@@ -129,7 +134,19 @@ func (f *exportFlags) run(ctx context.Context, cmd *cli.Command, stderr io.Write
 // exportAdapter writes the adapter without its base model.
 func (f *exportFlags) exportAdapter(saved adapter.File, logger *slog.Logger) (err error) {
 	name := hub.NameOf(cmp.Or(f.model, saved.BaseModel()))
+	if f.model != "" && name == f.model { // A relative path could be mistaken for a name on the hub.
+		name, err = filepath.Abs(name)
+		if err != nil {
+			return err
+		}
+	}
+
 	out := pretrained.Adapter{File: saved, BaseModel: cmp.Or(f.baseModel, name)}
+	recordsModel := saved.Metadata["base_model"] != "" || saved.Metadata["model_digest"] != ""
+	if recordsModel && out.BaseModel != "" { // All files name the same model.
+		out.File.Metadata = maps.Clone(saved.Metadata)
+		out.File.Metadata["base_model"] = out.BaseModel
+	}
 	out.OpenModel = func() (*checkpoint.Model, error) {
 		m, _, err := openModel(f.model)
 		return m, err
@@ -191,11 +208,13 @@ func (f *exportFlags) resolve(cmd *cli.Command, path string, saved adapter.File)
 		f.format = formatGGUF
 	case mergesAsClassifier(saved):
 		f.format = formatMerged
-	default:
+	case saved.LoadsInPEFT():
 		f.format = formatPEFT
+	default:
+		f.format = formatAdapter
 	}
 
-	merges := f.format != formatPEFT
+	merges := f.merges()
 	ext := strings.ToLower(filepath.Ext(f.out))
 	switch {
 	case slices.Contains([]string{".onnx", ".pt", ".pth", ".bin", ".safetensors", ".zip"}, ext):
@@ -203,12 +222,19 @@ func (f *exportFlags) resolve(cmd *cli.Command, path string, saved adapter.File)
 			f.out, ext)
 	case saved.FineTuned && merges:
 		return fmt.Errorf("%s is already a Transformers model; use that directory", path)
+	case f.format == formatPEFT && !saved.LoadsInPEFT():
+		part, remedy := "T5's per-layer prompts", "with --method lora or --prompt-layers input"
+		if saved.Head != nil {
+			part, remedy = "a linear head", "a generative model with --method lora --head lm"
+		}
+		return fmt.Errorf("PEFT cannot run %s; use --format adapter, which Transformers loads, or train %s",
+			part, remedy)
 	case merges && !saved.Mergeable():
 		remedy := "train with --method lora"
 		if f.format == formatGGUF && !saved.DecoderOnly() {
 			remedy = "train a decoder-only model with --method lora"
 		}
-		return fmt.Errorf("%s has a prompt, which cannot be merged into the weights; use --format peft, or %s",
+		return fmt.Errorf("%s has a prompt, which cannot be merged into the weights; use --format adapter, or %s",
 			f.adapter, remedy)
 	case merges && f.baseModel != "":
 		return cmd.Usagef("--base-model does not apply to the format %s, which includes its base model", f.format)

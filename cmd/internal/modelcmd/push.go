@@ -10,6 +10,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/models"
+	"github.com/dptune/dpt/model/adapter"
 )
 
 // Push returns the "dpt push" command.
@@ -40,6 +41,9 @@ func Push() *cli.Command {
 		if err != nil {
 			return err
 		}
+		if err := checkBaseModel(dir); err != nil {
+			return err
+		}
 		if message == "" {
 			message = "Upload " + filepath.Base(filepath.Clean(cmd.Args()[0])) + " with dpt"
 		}
@@ -54,6 +58,24 @@ func Push() *cli.Command {
 	}
 
 	return cmd
+}
+
+// checkBaseModel rejects an adapter whose base model is a local directory. Nobody else could load
+// it, and its files would disclose the path.
+func checkBaseModel(dir string) error {
+	if !adapter.IsPEFT(dir) {
+		return nil
+	}
+	saved, err := adapter.Read(dir)
+	if err != nil || saved.FineTuned {
+		return err
+	}
+
+	if name := saved.BaseModel(); adapter.IsLocalModel(name) {
+		return fmt.Errorf("the adapter's base model is the local directory %s; record its name on the hub with "+
+			"dpt export %s --format adapter --base-model OWNER/NAME, and push the result", name, dir)
+	}
+	return nil
 }
 
 // adapterIn returns the directory to upload: dir itself, or the adapter or model inside a run

@@ -20,7 +20,7 @@ func TestPush(t *testing.T) {
 	run := t.TempDir()
 	prompt := cmdtest.WritePrompt(t, run, "adapter.safetensors", cmdtest.NewPrompt(t))
 	cmdtest.MustRun(t, nil, "export", "--adapter", prompt, "--model", cmdtest.ModelDir, "--out",
-		filepath.Join(run, "adapter"))
+		filepath.Join(run, "adapter"), "--base-model", "some/model")
 	h := hubtest.New(t, nil)
 	h.Token = "mine"
 	t.Setenv("HF_ENDPOINT", h.URL)
@@ -51,5 +51,26 @@ func TestPush(t *testing.T) {
 		code, _, errs := cmdtest.Run(t, nil, strings.Fields(args)...)
 		assert.NotEqualf(t, cli.ExitDone, code, "dpt %s, %s", args, errs)
 		assert.Containsf(t, errs, want, "dpt %s", args)
+	}
+}
+
+func TestPushUploadsNoLocalPath(t *testing.T) {
+	dir := t.TempDir()
+	modelDir, err := filepath.Abs(cmdtest.ModelDir)
+	require.NoError(t, err)
+	run, named := filepath.Join(dir, "run"), filepath.Join(dir, "named")
+	file := cmdtest.NewPrompt(t)
+	file.Metadata = map[string]string{"base_model": modelDir}
+	cmdtest.MustRun(t, nil, "export", cmdtest.WritePrompt(t, dir, "p.safetensors", file), "--out", run)
+
+	code, _, errs := cmdtest.Run(t, nil, "push", run, "o/n")
+	assert.NotEqual(t, cli.ExitDone, code)
+	assert.Contains(t, errs, "--base-model OWNER/NAME")
+
+	cmdtest.MustRun(t, nil, "export", run, "--format", "adapter", "--base-model", "some/model", "--out", named)
+	entries, err := os.ReadDir(named)
+	require.NoError(t, err)
+	for _, e := range entries {
+		assert.NotContains(t, string(testutil.ReadFile(t, named, e.Name())), modelDir, e.Name())
 	}
 }

@@ -66,7 +66,7 @@ func TestInitReadsTheAdaptersSettings(t *testing.T) {
 			_, _, log = train("--init", run, "--method", "lora")
 			wantAll(t, log, "does not fit method lora; omit the method")
 			_, _, log = cmdtest.Run(t, nil, "export", run, "--format", "merged")
-			wantAll(t, log, "cannot be merged into the weights; use --format peft, or train with --method lora")
+			wantAll(t, log, "cannot be merged into the weights; use --format adapter, or train with --method lora")
 		}
 
 		_, _, log = cmdtest.Run(t, nil, "export", "--adapter", filepath.Join(run, "adapter"), "--model", other,

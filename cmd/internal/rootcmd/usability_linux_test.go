@@ -13,10 +13,11 @@ import (
 func TestOutputOnATerminal(t *testing.T) {
 	classifier(t)
 	for args, want := range map[string]string{
-		"predict runs/a cold":                 `^ *\d+\.\d%  (no|yes)\n *\d+\.\d%  (no|yes)\n$`,
-		"predict runs/a new.csv --top-k 1":    `^a cold\n +\d+\.\d%  \w+\n5\n +\d+\.\d%  \w+\n$`,
-		"predict runs/a cold --format jsonl":  `^\{"label"`,
-		"eval runs/a --data train.csv":        `^Scores on the 30 examples of train.csv:\n  accuracy +\d+\.\d\d\n`,
+		"predict runs/a cold":                `^ *\d+\.\d%  (no|yes)\n *\d+\.\d%  (no|yes)\n$`,
+		"predict runs/a new.csv --top-k 1":   `^a cold\n +\d+\.\d%  \w+\n5\n +\d+\.\d%  \w+\n$`,
+		"predict runs/a cold --format jsonl": `^\{"label"`,
+		"eval runs/a --data train.csv": `^Scores on the 30 examples of train.csv:\n` +
+			`  accuracy +\d+\.\d\d +\(majority class: 50.00\)\n`,
 		"eval runs/a --data train.csv --json": `^\{"accuracy"`,
 	} {
 		var errs strings.Builder

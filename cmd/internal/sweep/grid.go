@@ -17,6 +17,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/prompt"
 	"github.com/dptune/dpt/model/tiny"
@@ -211,6 +212,30 @@ func (g Grid) RunSettings(run Run) (job.Settings, error) {
 	s.EvalUntuned = false // The baseline would be the same in every run, and is not part of a Result.
 	err = s.MakeAbsolute()
 	return s, err
+}
+
+// Budget describes the recipes and the lengths of the shard's runs, as in "paper" and "100 epochs".
+func (g Grid) Budget() (recipe, length string, err error) {
+	recipes, lengths := map[string]bool{}, map[string]bool{}
+	for _, run := range g.ShardRuns() {
+		s, err := g.RunSettings(run)
+		if err != nil {
+			return "", "", fmt.Errorf("run %s: %w", run.Key(), err)
+		}
+
+		recipes[s.Recipe] = true
+		switch {
+		case s.Steps > 0:
+			lengths[format.Count(s.Steps, "step")] = true
+		case s.Epochs > 0:
+			lengths[fmt.Sprintf("%v epochs", s.Epochs)] = true
+		default:
+			lengths["as many steps as its data needs"] = true
+		}
+	}
+
+	list := func(set map[string]bool) string { return strings.Join(slices.Sorted(maps.Keys(set)), " or ") }
+	return list(recipes), list(lengths), nil
 }
 
 // run returns r with p's hyperparameters.

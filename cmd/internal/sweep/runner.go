@@ -65,7 +65,12 @@ type tally struct {
 func (r *Runner) Run(ctx context.Context) error {
 	n := r.Results.Len()
 	progress := &tally{started: time.Now(), before: n, done: n, total: r.Grid.Total()}
-	r.Logger.Info("sweep", "preset", r.Grid.Preset, "runs", progress.total, "done", progress.done)
+	recipe, length, err := r.Grid.Budget()
+	if err != nil {
+		return err
+	}
+	r.Logger.Info("sweep", "preset", r.Grid.Preset, "runs", progress.total, "done", progress.done,
+		"each", length, "recipe", recipe)
 
 	outstanding := map[string]Run{} // The key is the job name.
 	todo := slices.DeleteFunc(r.Grid.ShardRuns(), r.Results.Has)

@@ -39,6 +39,7 @@ type sweepFlags struct {
 	seeds, shots, lengths, bottlenecks []string
 	lrs                                []string
 	nodes                              int
+	dryRun                             bool
 	devices                            localworkers.Devices
 	log                                cli.Log
 }
@@ -53,7 +54,7 @@ func Sweep() *cli.Command {
 	cmd.Short = "Run a hyperparameter sweep or one of the paper's experiments"
 	cmd.Common = []string{
 		"preset", "out", "models", "data", "tasks", "text-column", "label-column", "target-column", "methods",
-		"lrs", "seeds", "recipe", "steps", "nodes", "coord",
+		"lrs", "seeds", "recipe", "steps", "nodes", "coord", "dry-run",
 	}
 	cmd.Notes = "The presets use the paper's tasks and sizes with three seeds: table1 (Tables 1, 3 and 4), fewshot " +
 		"(Figure 4), bottleneck (Figures 5 and 10), length (Figures 6 and 11), short (Figure 7), overparam (Figure " +
@@ -86,6 +87,7 @@ func Sweep() *cli.Command {
 		checkRate).DefaultText("--lr")
 	cmd.Hint("lr", "use --lrs to try several rates")
 	g.String(&f.out, "out", "write the results and the report to `DIR`", cli.NotEmpty).Required()
+	g.Bool(&f.dryRun, "dry-run", "list the runs, time a few steps of each on this machine, and exit")
 	g = cmd.Group("Cluster")
 	f.BindAddrs(g).DefaultText("local workers")
 	f.Addrs = nil
@@ -102,6 +104,9 @@ func Sweep() *cli.Command {
 		grid, err := f.prepare(ctx, cmd, shared, f.log.Logger(std.Err))
 		if err != nil {
 			return err
+		}
+		if f.dryRun {
+			return f.estimate(ctx, grid, std)
 		}
 		return f.run(ctx, cmd, grid, std)
 	}
@@ -305,7 +310,11 @@ func (l *progressLog) show(p sweep.Progress, now time.Time) {
 	}
 	l.at = now
 	l.run = p.Run
-	l.logger.Info("run in progress", "run", p.Run, "step", p.Job.Progress(), "of", p.Job.TotalSteps)
+	attrs := []any{"run", p.Run, "step", p.Job.Progress(), "of", p.Job.TotalSteps}
+	if p.Left > 0 {
+		attrs = append(attrs, "sweep_left", format.Duration(p.Left.Seconds()))
+	}
+	l.logger.Info("run in progress", attrs...)
 }
 
 // These defaults apply to the embedded model, on which the paper's 100 epochs would take hours.

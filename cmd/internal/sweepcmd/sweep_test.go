@@ -213,3 +213,17 @@ func TestLocalSweepNamesUnusedCredentials(t *testing.T) {
 	assert.Contains(t, log.String(), "flag=--token-file")
 	assert.Equal(t, 1, strings.Count(log.String(), "\n"))
 }
+
+func TestDryRunStatesTheCost(t *testing.T) {
+	out := filepath.Join(t.TempDir(), "sweep")
+	var stdout, stderr strings.Builder
+	args := strings.Fields("--preset custom --tasks cb --methods dpt,ft --lrs 0.1,0.3 --seeds 1,2,3 --steps 2 " +
+		"--batch-size 2 --dry-run --out " + out)
+	code := cli.Run(t.Context(), Sweep(), args, cli.IO{Out: &stdout, Err: &stderr})
+	require.Equal(t, cli.ExitDone, code, stderr.String())
+
+	assert.Regexp(t, `^Sweep: 12 runs of 2 steps each, with the recipe \w+\n`, stdout.String())
+	assert.Regexp(t, `-cb-dpt\S*: 6 runs of 2 steps, \d`, stdout.String())
+	assert.Regexp(t, `Total: 12 steps, \d.* on this machine, plus 6 runs of full fine-tuning`, stdout.String())
+	assert.NoDirExists(t, out)
+}

@@ -15,11 +15,8 @@ import (
 	"github.com/dptune/dpt/model/adapter"
 )
 
-const (
-	majorityRow = "majority class"
-	// imbalancedShare is the majority class's percentage from which class weights are suggested.
-	imbalancedShare = 70
-)
+// imbalancedShare is the majority class's percentage from which class weights are suggested.
+const imbalancedShare = 70
 
 // scoreRow is a row of the summary's table.
 type scoreRow struct {
@@ -49,7 +46,7 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 
 	var baselines, trained []scoreRow
 	if res.Majority != nil {
-		baselines = append(baselines, scoreRow{name: majorityRow, metrics: res.Majority})
+		baselines = append(baselines, scoreRow{name: res.Majority.Name, metrics: res.Majority.Metrics})
 	}
 
 	if res.Untuned != nil {
@@ -172,7 +169,7 @@ func warnIfNoGain(w io.Writer, best dataset.Metrics, baselines []scoreRow, res *
 		}
 
 		share, _ := b.metrics.Get("accuracy")
-		majority := b.name == majorityRow
+		majority := b.name == dataset.MajorityClass
 		if majority && share == 100 {
 			fmt.Fprintln(w, "Warning: all validation examples have the same label, so these scores say nothing.")
 			fmt.Fprintln(w, "Add examples of the other classes, or pass --val-data.")

@@ -23,24 +23,24 @@ import (
 
 // Summary is the job result that is printed with --log-format json.
 type Summary struct {
-	Steps           int64           `json:"steps"`
-	Toy             bool            `json:"toy,omitempty"`        // Toy is set for the embedded model or data.
-	ShareRead       float64         `json:"share_read,omitempty"` // See job.Spec.ShareRead.
-	StoppedEarly    string          `json:"stopped_early,omitempty"`
-	TrainLossBefore float64         `json:"train_loss_first_epoch,omitempty"` // This is omitted for a single epoch.
-	TrainLossAfter  float64         `json:"train_loss_last_epoch"`
-	EvalSplit       string          `json:"eval_split,omitempty"`
-	EvalBefore      json.RawMessage `json:"eval_before,omitempty"`
-	EvalAfter       json.RawMessage `json:"eval_after,omitempty"`
-	EvalMajority    dataset.Metrics `json:"eval_majority,omitempty"`
-	EvalUntuned     json.RawMessage `json:"eval_untuned,omitempty"`
-	EvalFinal       json.RawMessage `json:"eval_final,omitempty"`
-	AdapterStep     int64           `json:"adapter_step"`
-	AdapterFile     string          `json:"adapter_file,omitempty"`
-	Adapter         string          `json:"adapter,omitempty"` // Adapter is the PEFT directory.
-	Model           string          `json:"model,omitempty"`   // Model is set for full fine-tuning.
-	StateDigest     string          `json:"state_digest"`
-	Seconds         float64         `json:"seconds"` // Seconds is this process's wall time.
+	Steps           int64             `json:"steps"`
+	Toy             bool              `json:"toy,omitempty"`        // Toy is set for the embedded model or data.
+	ShareRead       float64           `json:"share_read,omitempty"` // See job.Spec.ShareRead.
+	StoppedEarly    string            `json:"stopped_early,omitempty"`
+	TrainLossBefore float64           `json:"train_loss_first_epoch,omitempty"` // This is omitted for a single epoch.
+	TrainLossAfter  float64           `json:"train_loss_last_epoch"`
+	EvalSplit       string            `json:"eval_split,omitempty"`
+	EvalBefore      json.RawMessage   `json:"eval_before,omitempty"`
+	EvalAfter       json.RawMessage   `json:"eval_after,omitempty"`
+	EvalMajority    *dataset.Baseline `json:"eval_majority,omitempty"`
+	EvalUntuned     json.RawMessage   `json:"eval_untuned,omitempty"`
+	EvalFinal       json.RawMessage   `json:"eval_final,omitempty"`
+	AdapterStep     int64             `json:"adapter_step"`
+	AdapterFile     string            `json:"adapter_file,omitempty"`
+	Adapter         string            `json:"adapter,omitempty"` // Adapter is the PEFT directory.
+	Model           string            `json:"model,omitempty"`   // Model is set for full fine-tuning.
+	StateDigest     string            `json:"state_digest"`
+	Seconds         float64           `json:"seconds"` // Seconds is this process's wall time.
 }
 
 // summarize prints a job's metrics, output paths and suggested next commands. elapsed is this

@@ -30,7 +30,9 @@ func TestSummary(t *testing.T) {
 			{Step: 20, Split: "val", Examples: 8, Loss: 1, Metrics: json.RawMessage(`{"accuracy":87.5}`)},
 			{Step: 40, Split: "val", Examples: 8, Loss: 1.5, Metrics: json.RawMessage(`{"accuracy":75}`)},
 		},
-		Majority:    dataset.Metrics{{Name: "accuracy", Value: 50}},
+		Majority: &dataset.Baseline{
+			Name: dataset.MajorityClass, Metrics: dataset.Metrics{{Name: "accuracy", Value: 50}},
+		},
 		StateDigest: ids.Digest{0xab, 0xcd},
 	}
 
@@ -128,7 +130,8 @@ func TestNoGainAdviceFitsTheClasses(t *testing.T) {
 		var spec job.Spec
 		var b strings.Builder
 		spec.Head = &adapter.HeadConfig{Fit: &adapter.FitConfig{Examples: 10}, ClassWeights: c.weights}
-		warnIfNoGain(&b, c.best, []scoreRow{{name: majorityRow, metrics: c.majority}}, &coordinator.Result{Spec: spec})
+		baselines := []scoreRow{{name: dataset.MajorityClass, metrics: c.majority}}
+		warnIfNoGain(&b, c.best, baselines, &coordinator.Result{Spec: spec})
 		assert.Containsf(t, b.String(), c.want, "%v against %v", c.best, c.majority)
 		assert.Equalf(t, c.want == "", b.Len() == 0, "%v against %v: got %q, want %q", c.best, c.majority, &b, c.want)
 	}

@@ -56,6 +56,24 @@ var decompressors = map[string]func(r io.Reader) (io.Reader, error){
 	},
 }
 
+// errTruncated reports a compressed stream that ends early.
+var errTruncated = redact.SafeError("the compressed file is truncated; download or copy it again")
+
+func explainTruncation(err error) error {
+	if errors.Is(err, io.ErrUnexpectedEOF) {
+		return errTruncated
+	}
+	return err
+}
+
+// decompressed is the output of a decompressor.
+type decompressed struct{ io.Reader }
+
+func (d decompressed) Read(p []byte) (int, error) {
+	n, err := d.Reader.Read(p)
+	return n, explainTruncation(err)
+}
+
 // WantFormats describes the names of data files, for errors.
 const WantFormats = ".jsonl, .csv, .tsv, .txt or .parquet, optionally followed by .gz or .zst"
 
@@ -99,10 +117,10 @@ func (d Dialect) decode(f fs.File, r io.Reader, name string) (_ fs.File, _ io.Re
 	if compression != "" {
 		plain, err := decompressors[compression](r)
 		if err != nil {
-			return nil, nil, "", fmt.Errorf("decompress: %w", err)
+			return nil, nil, "", fmt.Errorf("decompress: %w", explainTruncation(err))
 		}
 		f = nil
-		r = sysmem.LimitReader(plain)
+		r = sysmem.LimitReader(decompressed{plain})
 	}
 
 	if format == ".parquet" {

@@ -140,7 +140,7 @@ func TestQueue(t *testing.T) {
 	require.NoError(t, err, "wait")
 	assert.Contains(t, text, "short is finished: step 3 of 3 in ", "wait")
 	assert.Regexp(t, `Read [\d.]+% of the \d+ training examples`, text, "wait")
-	assert.Equal(t, 1, strings.Count(text, "length and estimated time"), "wait: %s", text)
+	assert.Equal(t, 1, strings.Count(text, "job length"), "wait: %s", text)
 	assert.Equal(t, testutil.ReadFile(t, out, "short", "adapter.safetensors"),
 		testutil.ReadFile(t, fetched, "adapter.safetensors"),
 		"the prompt that was fetched differs from the coordinator's")
@@ -174,8 +174,8 @@ func TestQueue(t *testing.T) {
 		{[]string{"status", "--json", "short"}, 0, `"status":"finished"`},
 		{[]string{"status", "short", "none"}, 3, `no job has the name or id "none"`},
 		{[]string{"describe", "short"}, 0, "\nprompt_length "},
-		{[]string{"describe", "short"}, 0, " length and estimated time steps=3 epochs="},
-		{[]string{"logs", "short"}, 0, "Note: length and estimated time steps=3 epochs="},
+		{[]string{"describe", "short"}, 0, " job length steps=3 epochs="},
+		{[]string{"logs", "short"}, 0, "Note: job length steps=3 epochs="},
 		{[]string{"logs", "-f", "short"}, 0, "\nstep 3, epoch 1: loss "},
 		{[]string{"logs", "--tail", "1", "short"}, 0, "step 3, epoch 1: loss "},
 		{[]string{"wait", "long"}, 3, "job long is cancelled"},

@@ -122,6 +122,8 @@ def tiny_cases(work):
     for model in TESTDATA / "v10", umt5, mt5:
         yield Case(model, "layers", "text", short)
     yield Case(TESTDATA / "v11", "layers", "sentinels", short)
+    edits = {"tokenizer_config.json": {"clean_up_tokenization_spaces": True}}
+    yield Case(variant(work, "cleaning", HERE.parents[2] / "model/tiny/data", edits), "layers", "text", short)
 
     for name in "llama", "llama3", "qwen2", "qwen3":
         for method in "input", "layers", "lora":
@@ -132,6 +134,8 @@ def tiny_cases(work):
 def published_cases():
     for method, task in ("layers", "text"), ("input", "text"), ("lora", "text"), ("layers", "rank"):
         yield Case("google/flan-t5-small", method, task, "--max-source-length 64")
+    for name in "google-t5/t5-small", "google/flan-t5-base":
+        yield Case(name, "layers", "text", "--max-source-length 64")
     yield Case("google-t5/t5-small", "layers", "single", "--max-source-length 64")
     yield Case("intfloat/e5-small-v2", "layers", "single")
     yield Case("sentence-transformers/all-MiniLM-L6-v2", "input", "pair")
@@ -189,6 +193,16 @@ def train(args, case, texts, directory):
     (directory / "expected.json").write_text(json.dumps(expected))
 
 
+def push(args, case, directory, hub):
+    """Uploads the adapter. A local base model is uploaded too, because an adapter may name no path."""
+    adapter = directory / "run"
+    if isinstance(case.model, pathlib.Path):
+        adapter, base = directory / "export", "base/" + case.name
+        dpt(args, "push", case.model, base, env=hub)
+        dpt(args, "export", directory / "run", "--format", "adapter", "--base-model", base, "--out", adapter, "--force")
+    dpt(args, "push", adapter, "test/" + case.name, env=hub)
+
+
 def main(args, work):
     os.environ |= {"HF_HOME": str(work / "cache"), "HF_HUB_CACHE": str(work / "cache/hub")}
     if args.published:
@@ -203,7 +217,7 @@ def main(args, work):
             directory = work / case.name
             if not (directory / "expected.json").exists():
                 train(args, case, texts, directory)
-            dpt(args, "push", directory / "run", "test/" + case.name, env=hub)
+            push(args, case, directory, hub)
             directories.append(directory)
 
         command = [sys.executable, HERE / "run_cards.py", *directories]

@@ -14,6 +14,8 @@ import safetensors.torch
 import torch
 import transformers
 
+import common_calls
+
 TOLERANCE = 1e-4
 expect = unittest.TestCase()
 
@@ -79,6 +81,14 @@ def check_standard_calls(card, adapter, rows, expected):
                 expect.assertAlmostEqual(want["probabilities"][entry["label"]], entry["score"], delta=TOLERANCE)
 
 
+def check_saved_by_peft(card, adapter):
+    """PEFT drops the metadata, so the card's code no longer knows the template."""
+    with tempfile.TemporaryDirectory() as saved:
+        card["model"].save_pretrained(saved)
+        card["tokenizer"].save_pretrained(saved)
+        expect.assertRaisesRegex(ValueError, "dropped the adapter's task", run_card, adapter, saved)
+
+
 def edit_json(path, edit):
     value = json.loads(path.read_text())
     edit(value)
@@ -106,6 +116,11 @@ FAULTS = {"v10-layers-text": [change_base, ignore_prompts], "roberta-layers-sing
           "e5-small-v2-layers-single": [ignore_prompts]}
 
 
+COMMON_CALLS = {"bert-layers-single", "roberta-layers-single", "mpnet-layers-single", "cased-head-single",
+                "cleaning-layers-text", "flan-t5-small-layers-text", "flan-t5-base-layers-text",
+                "t5-small-layers-text", "e5-small-v2-layers-single"}
+
+
 def check(directory):
     adapter = directory / "run/adapter"
     expected = json.loads((directory / "expected.json").read_text())
@@ -122,6 +137,9 @@ def check(directory):
     elif "beams" in expected:
         check_padded_peft(card, rows[:4], predictions[:4])
 
+    if directory.name == "v10-lora-rank":
+        check_saved_by_peft(card, adapter)
+
     compare(predictions[:1], predict(run_card(adapter, "test/" + directory.name), rows[:1]))
 
     for inject in FAULTS.get(directory.name, []):
@@ -129,7 +147,12 @@ def check(directory):
             inject(copy := shutil.copytree(adapter, pathlib.Path(temporary) / "adapter"))
             with expect.assertRaisesRegex(RuntimeError, "does not match the probe", msg=inject.__name__):
                 run_card(copy, copy)
-    return f"{len(rows)} predictions are equal" + (f", with probabilities within {error:.0e}" if error else "")
+
+    result = f"{len(rows)} predictions are equal" + (f", with probabilities within {error:.0e}" if error else "")
+    if directory.name in COMMON_CALLS:
+        with torch.no_grad():
+            result += common_calls.check(adapter, card["model"], card["tokenizer"])
+    return result
 
 
 def main():

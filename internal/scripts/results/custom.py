@@ -198,7 +198,7 @@ def parity():
     for name in ("poem-dpt", "poem-lora"):
         adapter, rows, card = WORK / "export" / name, read(RUNS[name][0])["val"][:32], {}
         subprocess.run([DPT, "export", "--adapter", WORK / "runs" / name / "adapter.safetensors", "--base-model", MODEL,
-                        "--format", "peft", "--out", adapter, "--force"], check=True)
+                        "--format", "adapter", "--out", adapter, "--force"], check=True)
         code = re.search(r"```python\n(.*?)```", (adapter / "README.md").read_text(), re.S)[1]
         exec(code.replace("ADAPTER", str(adapter)), card)
         out, _ = dpt("predict", "--adapter", adapter, stdin="".join(json.dumps({"text": x}) + "\n" for x, _ in rows))

@@ -114,8 +114,11 @@ const charts = {
     const list = [];
     for (const split of splitsOf(evaluations)) {
       const part = evaluations.filter((e) => e.split === split);
-      list.push({ name: split, color: '--good', data: of(part, (e) => e.score), width: 2, points: true });
-      Object.keys(part[0].metrics ?? {}).forEach((name, i) => {
+      const names = Object.keys(part[0].metrics ?? {});
+      const selecting = names.find((name) => part.every((e) => e.metrics?.[name] === e.score));
+      const title = `${split} ${selecting ?? 'score'}`;
+      list.push({ name: title, color: '--good', data: of(part, (e) => e.score), width: 2, points: true });
+      names.filter((name) => name !== selecting).forEach((name, i) => {
         const color = ['--accent', '--violet', '--teal', '--bad'][i % 4];
         list.push({ name, color, data: of(part, (e) => e.metrics?.[name]), width: 1, dash: i >= 4 });
       });
