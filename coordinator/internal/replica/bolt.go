@@ -6,12 +6,15 @@ import (
 	"fmt"
 	"hash/fnv"
 	"os"
+	"path/filepath"
 	"runtime/debug"
 	"time"
 
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
 	bbolterrors "go.etcd.io/bbolt/errors"
+
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // lockTimeout is how long to wait for another process to release the file lock.
@@ -23,11 +26,46 @@ func openBolt(path string) (LogStore, error) {
 	if err := checkBolt(path, options); err != nil {
 		return nil, err
 	}
+	checked, _ := os.Stat(path) // The file may not exist yet.
 	store, err := raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: options})
 	if err != nil {
 		return nil, fmt.Errorf("open raft log %s: %w", path, err)
 	}
+
+	// Another coordinator may have replaced the file with shrinkBolt while this one waited for it.
+	if opened, err := os.Stat(path); err == nil && checked != nil && !os.SameFile(checked, opened) {
+		return nil, errors.Join(fmt.Errorf("raft log %s was %w; start again", path, ErrLocked), store.Close())
+	}
 	return store, nil
+}
+
+// minShrunkSize is the size in bytes up to which shrinkBolt leaves a file as it is.
+const minShrunkSize = 1 << 20
+
+// shrinkBolt atomically replaces a closed bbolt file with a copy that has no free pages, because
+// bbolt never returns them to the file system.
+func shrinkBolt(path string) error {
+	info, err := os.Stat(path)
+	if err != nil || info.Size() <= minShrunkSize {
+		return err
+	}
+
+	// The lock on the original keeps other processes out until the copy is in its place.
+	options := &bbolt.Options{Timeout: lockTimeout, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType}
+	return withBolt(path, options, func(path string, original *bbolt.DB) error {
+		shrunk := path + ".shrunk"
+		_ = os.Remove(shrunk) // A crash may have left one.
+		defer os.Remove(shrunk)
+
+		err := withBolt(shrunk, options, func(_ string, db *bbolt.DB) error { return bbolt.Compact(db, original, 0) })
+		if err != nil {
+			return err
+		}
+		if err := os.Rename(shrunk, path); err != nil {
+			return err
+		}
+		return fsutil.SyncDir(filepath.Dir(path))
+	})
 }
 
 // checkBolt verifies the headers and pages of the file, if it exists. It converts bbolt's panics

@@ -63,3 +63,10 @@ func (n *Node) HaltRaft() uint64 {
 	_ = n.raft.Shutdown().Error()
 	return n.raft.LastIndex()
 }
+
+// Entries returns the number of entries in the log.
+func (n *Node) Entries() uint64 {
+	first, _ := n.log.FirstIndex()
+	last, _ := n.log.LastIndex()
+	return last + 1 - first
+}

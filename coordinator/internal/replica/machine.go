@@ -29,6 +29,7 @@ type machine struct {
 	member   bool   // member is set once any configuration includes this replica.
 	removed  bool   // removed is set if the last committed configuration dropped this replica.
 	since    uint64 // Configurations up to index since predate this replica's admission.
+	sizes    entrySizes
 	// watchers are the channels that Changes has returned.
 	watchers []chan struct{}
 }
@@ -177,6 +178,7 @@ func (m *machine) apply(l *raft.Log) error {
 
 	_, err := m.fsm.Apply(l.Data)
 	m.index = l.Index
+	m.sizes.add(len(l.Data))
 	if err != nil && !errors.Is(err, fsm.ErrRejected) {
 		m.broken = fmt.Errorf("entry %d of the raft log is committed and cannot be applied here: %w", l.Index, err)
 		m.fail(m.broken)
@@ -227,6 +229,10 @@ func (m *machine) err() error {
 
 // Snapshot implements raft.FSM.
 func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
+	m.mu.Lock()
+	m.sizes.sinceSnapshot = 0
+	m.mu.Unlock()
+
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	if m.broken != nil {

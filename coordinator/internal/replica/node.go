@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,9 +23,13 @@ type Node struct {
 	log        *checkedLog
 	logger     *slog.Logger
 	leadership <-chan bool
-	broken     <-chan error // broken receives the first error passed to fail.
+	broken     <-chan error    // broken receives the first error passed to fail.
+	failure    context.Context // failure is canceled with the same error.
 	fail       func(error)
 	caughtUp   atomic.Uint64 // caughtUp is the last term in which Barrier succeeded.
+
+	ownsLog        bool   // ownsLog is set if the log is a file in the state directory.
+	stopCompaction func() // stopCompaction ends compactWhenDue and waits for it. It is idempotent.
 
 	// The remaining fields are used only with replication.
 	transport  *transport    // transport is nil on a standalone replica.
@@ -45,36 +48,29 @@ type Node struct {
 	monitor    leaderMonitor
 }
 
-// Close takes a snapshot and stops the replica. The snapshot lets the next start skip log replay.
+// Close compacts the log and stops the replica. The snapshot lets the next start skip log replay.
 func (n *Node) Close() error {
-	var err error
-	if n.log.err() == nil && n.machine.err() == nil && !n.Stopped() {
-		err = n.snapshot()
-		// raft has no sentinel error for a pending membership change.
-		pending := err != nil && strings.HasPrefix(err.Error(), "cannot take snapshot now")
-		if pending || errors.Is(err, raft.ErrNothingNewToSnapshot) {
-			err = nil
+	n.stopCompaction()
+	healthy := n.log.err() == nil && n.machine.err() == nil && !n.Stopped()
+	if !healthy {
+		return n.stop()
+	}
+
+	if err := errors.Join(n.compact(context.Background()), n.stop()); err != nil {
+		return err
+	}
+	if n.ownsLog {
+		if err := shrinkBolt(n.log.path); err != nil {
+			n.logger.Warn("the raft log is intact but keeps its unused space", "reason", err)
 		}
 	}
-	return errors.Join(err, n.stop())
-}
-
-// snapshot takes a snapshot. It also watches for a disk failure, which can exit raft's snapshot
-// goroutine.
-func (n *Node) snapshot() error {
-	taken := make(chan error, 1)
-	go func() { taken <- n.raft.Snapshot().Error() }()
-	select {
-	case err := <-taken:
-		return err
-	case err := <-n.broken:
-		return err
-	}
+	return nil
 }
 
 // stop stops the replica without taking a snapshot.
 func (n *Node) stop() error {
 	var err error
+	n.stopCompaction()
 	if n.stopTasks != nil {
 		n.stopTasks()
 	}

@@ -94,7 +94,9 @@ func Open(
 		return nil, fmt.Errorf("state directory: %w", err)
 	}
 	broken := make(chan error, 1)
+	failure, setFailure := context.WithCancelCause(context.Background())
 	fail := func(err error) {
+		setFailure(err)
 		select {
 		case broken <- err:
 		default: // Only the first error is reported.
@@ -104,7 +106,8 @@ func Open(
 	// Open the log first, because its lock protects the whole directory.
 	path := filepath.Join(dir, "raft.db")
 	var upgrade func() error
-	if storage.Log == nil {
+	ownsLog := storage.Log == nil
+	if ownsLog {
 		upgrade, err = markFormat(dir, logger)
 		if err != nil {
 			return nil, err
@@ -123,14 +126,17 @@ func Open(
 
 	leadership := make(chan bool, 8)
 	n := &Node{
-		id:         standaloneID,
-		machine:    newMachine(fail),
-		log:        &checkedLog{path: path, store: storage.Log, fail: fail, upgrade: upgrade},
-		logger:     logger,
-		leadership: leadership,
-		broken:     broken,
-		fail:       fail,
-		started:    make(chan struct{}),
+		id:             standaloneID,
+		machine:        newMachine(fail),
+		log:            &checkedLog{path: path, store: storage.Log, fail: fail, upgrade: upgrade},
+		logger:         logger,
+		leadership:     leadership,
+		broken:         broken,
+		failure:        failure,
+		fail:           fail,
+		ownsLog:        ownsLog,
+		stopCompaction: func() {},
+		started:        make(chan struct{}),
 	}
 
 	n.log.truncated = n.machine.discardFrom
@@ -307,6 +313,7 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 	n.machine.replayTo(last)
 	n.log.running.Store(true)
 	close(n.started)
+	n.startCompaction()
 	if rep == nil {
 		return nil
 	}
