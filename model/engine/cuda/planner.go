@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
 )
@@ -48,6 +49,8 @@ type planner struct {
 	plans  map[shape]*matmulPlan
 	frozen bool // see Engine.FreezeNumerics
 	warned bool // an incorrect algorithm has been logged
+
+	paddings []int // paddings lists the values of minRows that have been logged.
 
 	// shapes counts the shapes of the model's own weights, and fallbacks those for which cuBLASLt is
 	// loaded but has no plan.
@@ -106,9 +109,15 @@ func (e *planner) planFor(s shape) (*matmulPlan, error) {
 	return m, nil
 }
 
-// countShape counts a new plan, and warns about the first that does not use cuBLASLt.
+// countShape counts a new plan. It warns about the first that does not use cuBLASLt, and the first
+// with each kind of padding.
 func (e *planner) countShape(m *matmulPlan) {
 	e.shapes++
+	if m.minRows > 1 && !e.temporary && !slices.Contains(e.paddings, m.minRows) {
+		e.paddings = append(e.paddings, m.minRows)
+		e.logger.Warn("padding small matmuls for some weights", "op", m.shape.String(), "rows", m.minRows,
+			"reason", "cuBLASLt has no algorithm that is batch invariant for fewer rows; try another version")
+	}
 	if !m.native {
 		return
 	}

@@ -37,9 +37,11 @@ func TestPlans(t *testing.T) {
 			emulated.Use(t, emulated.Setting{Name: emulated.Unstable, Value: c.unstable},
 				emulated.Setting{Name: emulated.Instability, Value: c.instability})
 			for _, bf16 := range []bool{false, true} {
-				e := mustOpen(t, Options{BF16: bf16})
+				var log strings.Builder
+				e := mustOpen(t, Options{BF16: bf16, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 				p := newMatmuls(t, e, rand.New(rand.NewPCG(1, 2)), rows, 64, 264, normal)
 				p.checkRows(t, e, rows)
+				assert.Equal(t, c.want.minRows > 1, strings.Contains(log.String(), "padding small"), log.String())
 
 				for _, m := range e.planner.plans {
 					assert.Equalf(t, c.want.minRows, m.minRows, "%+v", m.shape)
