@@ -5,6 +5,9 @@ import (
 	"math"
 	"math/bits"
 	"slices"
+	"sync/atomic"
+
+	"github.com/dptune/dpt/internal/parallel"
 )
 
 const (
@@ -21,7 +24,8 @@ type word struct{ lo, hi uint64 }
 // 2^-96. Addition is exact and therefore independent of order. Overflow is an error. An Accumulator
 // is not safe for concurrent use.
 type Accumulator struct {
-	words []word
+	words    []word
+	rounding Rounding
 }
 
 // NewAccumulator returns an accumulator of n zeros.
@@ -33,7 +37,9 @@ func NewAccumulator(n int) *Accumulator {
 func (a *Accumulator) length() int { return len(a.words) }
 
 // Reset sets every element to zero.
-func (a *Accumulator) Reset() { clear(a.words) }
+func (a *Accumulator) Reset() {
+	parallel.Ranges(len(a.words), len(a.words), func(lo, hi int) { clear(a.words[lo:hi]) })
+}
 
 // Equal reports whether both hold the same integers.
 func (a *Accumulator) Equal(b *Accumulator) bool { return slices.Equal(a.words, b.words) }
@@ -65,8 +71,7 @@ func (a *Accumulator) Add(offset int, values []float32, limit float64) error {
 	}
 
 	dst := a.words[offset : offset+len(values)]
-	overflow, largest := addFloat32s(dst, values)
-	if !overflow && float64(largest) < limit {
+	if addWithin(dst, values, limit) {
 		return nil
 	}
 
@@ -89,9 +94,25 @@ func (a *Accumulator) Add(offset int, values []float32, limit float64) error {
 	return &OverflowError{Index: index}
 }
 
-// addFloat32s adds values to dst in a single pass, because a model's gradient exceeds the caches.
-// It returns the largest magnitude, or NaN.
-func addFloat32s(dst []word, values []float32) (overflow bool, largest float32) {
+// addWithin adds values to dst, on several cores if there are many. It reports whether all of their
+// magnitudes are below limit and no sum has overflowed.
+func addWithin(dst []word, values []float32, limit float64) bool {
+	if parallel.Parts(len(values), len(values)) == 1 { // This case does not allocate.
+		return addFloat32s(dst, values, limit)
+	}
+
+	var failed atomic.Bool
+	parallel.Ranges(len(values), len(values), func(lo, hi int) {
+		if !addFloat32s(dst[lo:hi], values[lo:hi], limit) {
+			failed.Store(true)
+		}
+	})
+	return !failed.Load()
+}
+
+// addFloat32s is addWithin on one core. It makes a single pass, because a model's gradient exceeds
+// the caches.
+func addFloat32s(dst []word, values []float32, limit float64) bool {
 	var overflows uint64
 	var magnitude uint32
 	dst = dst[:len(values)]
@@ -108,7 +129,8 @@ func addFloat32s(dst []word, values []float32) (overflow bool, largest float32) 
 		magnitude = max(magnitude, b<<1) // The shift drops the sign bit.
 	}
 
-	return overflows>>63 != 0, math.Float32frombits(magnitude >> 1)
+	largest := math.Float32frombits(magnitude >> 1) // This is NaN if any value is.
+	return overflows>>63 == 0 && float64(largest) < limit
 }
 
 // AddFloat64 adds v to element i, exactly if |v| >= 2^-44. Rounding and errors are as for Add.
@@ -145,9 +167,11 @@ func (a *Accumulator) Float64(i int) float64 { return a.words[i].float64() }
 
 // Quotients sets each dst[i] to Float64(i)/divisor, rounded to float32.
 func (a *Accumulator) Quotients(dst []float32, divisor float64) {
-	for i, w := range a.words[:len(dst)] {
-		dst[i] = float32(w.float64() / divisor)
-	}
+	parallel.Ranges(len(dst), len(dst), func(lo, hi int) {
+		for i, w := range a.words[lo:hi] {
+			dst[lo+i] = float32(w.float64() / divisor)
+		}
+	})
 }
 
 // Int returns element i, or an error if it is not an integer.

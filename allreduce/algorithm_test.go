@@ -33,7 +33,7 @@ func TestAlgorithms(t *testing.T) {
 			}
 
 			g.mu.Lock()
-			plan, err := g.planFor(test.length)
+			plan, err := g.planFor(test.length, 1)
 			g.mu.Unlock()
 			if assert.NoErrorf(t, err, "case %d, rank %d", i, rank) {
 				assert.Equalf(t, test.want(Rank(rank), size), *plan, "case %d, rank %d", i, rank)

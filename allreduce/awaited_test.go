@@ -36,7 +36,7 @@ func awaitedMember(t *testing.T, c *cluster, silent int, joins bool) {
 	ctx, cancel := context.WithCancel(testContext(t))
 	ended := make(chan []error, 1)
 	go func() {
-		ended <- parallel(size, func(i int) error {
+		ended <- concurrently(size, func(i int) error {
 			if i == silent && !joins {
 				return nil
 			}

@@ -16,6 +16,9 @@
 // more converts exactly. Because integer addition is associative, the result is bitwise identical
 // for any assignment of contributions to ranks and any summation order. [Limit] rules out overflow.
 //
+// A [Rounding] shrinks a large vector to a few bits per element. It rounds each contribution and
+// the exact sum, so the result remains independent of the ranks.
+//
 // A [Trace] records linear checksums of an all-reduce, with which the caller can verify the sum and
 // locate a wrong one.
 //

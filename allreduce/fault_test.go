@@ -140,7 +140,7 @@ func memberDiesMidStep(t *testing.T, config func(*Config), hops [3]int) {
 		}
 
 		accs, _ := randomAccumulators(rng, size, 10)
-		errs := parallel(size, func(i int) error {
+		errs := concurrently(size, func(i int) error {
 			if i != dead {
 				return groups[i].AllReduce(ctx, 100, accs[i])
 			}
@@ -199,7 +199,7 @@ func TestContextEndsTheWait(t *testing.T) {
 	waitCtx, cancel := context.WithCancelCause(ctx)
 
 	// Rank 1 skips the step, so rank 2 waits for it and rank 0 waits for rank 2.
-	errs := parallel(3, func(i int) error {
+	errs := concurrently(3, func(i int) error {
 		switch i {
 		case 1:
 			assertEventually(t, "rank 0 waits for its second chunk", func() bool { return groups[0].awaiting(1) })
@@ -369,7 +369,7 @@ func TestMembersThatDisagree(t *testing.T) {
 	noLeaks(t)
 	ctx := testContext(t)
 	c := newCluster(t, 2, nil)
-	errs := parallel(2, func(i int) error {
+	errs := concurrently(2, func(i int) error {
 		members := slices.Clone(c.members)
 		if i == 1 {
 			members[0].ID = "other"
@@ -478,7 +478,7 @@ func TestWrongUseEndsTheGroup(t *testing.T) {
 	for g, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			groups := c.join(ctx, Generation(g))
-			errs := parallel(2, func(i int) error { return tt.act(groups, i) })
+			errs := concurrently(2, func(i int) error { return tt.act(groups, i) })
 			err := errors.Join(errs...)
 			assert.ErrorContains(t, err, tt.want)
 		})

@@ -94,12 +94,12 @@ func (c *cluster) join(ctx context.Context, generation Generation) []*Group {
 // each runs f for every member at once and fails the test on an error.
 func (c *cluster) each(f func(i int) error) {
 	c.t.Helper()
-	for i, err := range parallel(len(c.nodes), f) {
+	for i, err := range concurrently(len(c.nodes), f) {
 		require.NoErrorf(c.t, err, "rank %d", i)
 	}
 }
 
-func parallel(n int, f func(i int) error) []error {
+func concurrently(n int, f func(i int) error) []error {
 	errs := make([]error, n)
 	var wg sync.WaitGroup
 	for i := range n {

@@ -11,7 +11,7 @@ import (
 
 // A message is a fixed header followed by a payload, all little-endian:
 //
-//	 0  magic "dpr" and format version 3
+//	 0  magic "dpr" and format version 4
 //	 4  kind: 1 reduce, 2 gather, 3 abort
 //	 5  reserved, zero
 //	 6  hop, uint16; in an abort, 1 if a member left and otherwise 0
@@ -31,7 +31,7 @@ import (
 const (
 	headerSize     = 56
 	checksumOffset = 52
-	wireVersion    = 3
+	wireVersion    = 4
 	magic          = "dpr"
 
 	// maxReason bounds the reason in an abort, in bytes.

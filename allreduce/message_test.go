@@ -31,7 +31,9 @@ var sampleHeader = header{
 }
 
 // elements returns the encoding of words.
-func elements(words ...word) []byte { return (&Accumulator{words}).appendSpan(nil, 0, len(words)) }
+func elements(words ...word) []byte {
+	return (&Accumulator{words: words}).appendSpan(nil, 0, len(words))
+}
 
 // zeros returns the full-width encoding of n zeros.
 func zeros(n int) []byte {
@@ -72,7 +74,7 @@ func TestGarbledMessages(t *testing.T) {
 		{"empty", nil, "0 bytes, want at least 56"},
 		{"header cut", good[:headerSize-1], "55 bytes"},
 		{"magic", resealed(0, 'x'), "begins with"},
-		{"version", resealed(3, 9), "version 3"},
+		{"version", resealed(3, 9), "version 4"},
 		{"kind", resealed(4, 4), "kind 4"},
 		{"no kind", resealed(4, 0), "kind 0"},
 		{"reserved", resealed(5, 1), "reserved"},

@@ -47,7 +47,7 @@ func newRelayedCluster(t *testing.T, size int, fault func(net.Conn) net.Conn) *r
 func (c *relayedCluster) sum(ctx context.Context, generation Generation) error {
 	groups := c.join(ctx, generation)
 	accs, sums := randomAccumulators(rand.New(rand.NewPCG(1, 2)), len(groups), 20_000)
-	err := errors.Join(parallel(len(groups), func(i int) error { return groups[i].AllReduce(ctx, 1, accs[i]) })...)
+	err := errors.Join(concurrently(len(groups), func(i int) error { return groups[i].AllReduce(ctx, 1, accs[i]) })...)
 	if err == nil {
 		checkSums(c.t, accs, sums)
 	}

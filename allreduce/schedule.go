@@ -68,6 +68,10 @@ type hop struct {
 	send, receive int  // These are chunk indices.
 }
 
+// startsGather reports whether h is the first hop to send a sum that its own rank has completed. In
+// every schedule, that is the first gather hop of a round, which has size-1 of them.
+func (h hop) startsGather(size int) bool { return h.phase == Gather && h.index%(size-1) == 0 }
+
 // schedule is the sequence of hops of one rank. The transport requires that a message sent in a hop
 // is received in the peer's hop with the same phase and index.
 type schedule struct {

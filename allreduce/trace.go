@@ -63,7 +63,7 @@ func checksumWords(key checksum.Key, offset int, words []word) checksum.Sum {
 
 // chunkSum returns the checksum of a chunk of the running operation.
 func (t *Trace) chunkSum(op *operation, chunk int) checksum.Sum {
-	lo, hi := span(op.acc.length(), op.plan.chunks, chunk)
+	lo, hi := op.acc.chunk(op.plan.chunks, chunk)
 	return checksumWords(t.Key(), lo, op.acc.words[lo:hi])
 }
 

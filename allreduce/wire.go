@@ -17,7 +17,8 @@ import (
 //	1  width, 0 to 16
 //	2  the elements divided by 2^shift, as little-endian two's complement of width bytes
 //
-// shift+8*width may exceed 128 by at most 7 bits. A block of zeros has width 0.
+// shift+8*width may exceed 128 by at most 7 bits. A block of zeros has width 0. Rounded elements use
+// the Rice blocks of rice.go where they can.
 const (
 	wordSize    = 16 // This is an element's size in memory and its maximum encoded size.
 	blockSize   = 32
@@ -31,12 +32,21 @@ var errTruncated = errors.New("the last block is truncated")
 // maxPacked returns the maximum encoded size of n elements.
 func maxPacked(n int) int { return wordSize*n + blockHeader*((n+blockSize-1)/blockSize) }
 
-// checkPacked checks that data is exactly the encoding of n elements.
+// checkPacked checks that the blocks of data hold exactly n elements.
 func checkPacked(data []byte, n int) error {
 	total := len(data)
 	for n > 0 {
 		if len(data) < blockHeader {
 			return errTruncated
+		}
+
+		if isRice(data) {
+			if err := checkRiceHeader(data); err != nil {
+				return err
+			}
+			data = data[riceSize(data):]
+			n -= min(n, roundingBlock)
+			continue
 		}
 
 		shift, width := int(data[0]), int(data[1])
@@ -64,8 +74,17 @@ func checkPacked(data []byte, n int) error {
 func (a *Accumulator) appendSpan(b []byte, lo, hi int) []byte {
 	b = slices.Grow(b, maxPacked(hi-lo)+slack)
 	n := len(b)
-	for ; lo < hi; lo += blockSize {
-		n = packBlock(b[:cap(b)], n, a.words[lo:min(lo+blockSize, hi)])
+	for words := range slices.Chunk(a.words[lo:hi], roundingBlock) {
+		coded := false
+		if lo+len(words) <= a.rounding.Elements {
+			n, coded = packRice(b[:cap(b)], n, words)
+		}
+		if !coded {
+			for block := range slices.Chunk(words, blockSize) {
+				n = packBlock(b[:cap(b)], n, block)
+			}
+		}
+		lo += len(words)
 	}
 	return b[:n]
 }
@@ -185,63 +204,106 @@ func (b *block) word(i int) word {
 func store(at unsafe.Pointer, v uint64) { binary.LittleEndian.PutUint64((*[8]byte)(at)[:], v) }
 func load(at unsafe.Pointer) uint64     { return binary.LittleEndian.Uint64((*[8]byte)(at)[:]) }
 
-// setSpan decodes validated data into the elements in [lo, hi).
-func (a *Accumulator) setSpan(lo, hi int, data []byte) {
+// setSpan decodes data that checkPacked has accepted into the elements in [lo, hi). After an error
+// their values are unspecified.
+func (a *Accumulator) setSpan(lo, hi int, data []byte) (err error) {
 	var b block
-	for ; lo < hi; lo += blockSize {
-		dst := a.words[lo:min(lo+blockSize, hi)]
-		data = b.next(data, len(dst))
-		for i := range dst {
-			dst[i] = b.word(i)
+	for lo < hi && err == nil {
+		dst := a.words[lo:min(lo+elementsOf(data), hi)]
+		if isRice(data) {
+			data, err = unpackRice(dst, data)
+		} else {
+			data = b.next(data, len(dst))
+			for i := range dst {
+				dst[i] = b.word(i)
+			}
 		}
+		lo += len(dst)
 	}
+	return err
 }
 
-// addSpan adds validated data to the elements in [lo, hi). After an *OverflowError their values are
-// unspecified.
-func (a *Accumulator) addSpan(lo, hi int, data []byte) error {
+// addSpan is like setSpan, but adds to the elements. It may return an *OverflowError.
+func (a *Accumulator) addSpan(lo, hi int, data []byte) (err error) {
 	var b block
-	for ; lo < hi; lo += blockSize {
-		dst := a.words[lo:min(lo+blockSize, hi)]
-		data = b.next(data, len(dst))
-		if !b.narrow() {
-			for i := range dst {
-				sum, overflow := dst[i].plus(b.word(i))
-				if overflow>>63 != 0 {
-					return &OverflowError{Index: lo + i}
-				}
-				dst[i] = sum
-			}
-			continue
+	for lo < hi && err == nil {
+		dst := a.words[lo:min(lo+elementsOf(data), hi)]
+		if isRice(data) {
+			data, err = addRice(dst, lo, data)
+		} else {
+			data = b.next(data, len(dst))
+			err = b.addTo(dst, lo)
 		}
+		lo += len(dst)
+	}
+	return err
+}
 
-		// The common case is branch-free. The overflowing element is located only if there is one.
-		// The loop inlines block.word, and writes its shifts as packBlock does.
-		at := b.in
-		unused := uint(-8*b.width) & 63
-		shift := uint(b.shift) & 63
-		var wrapped uint64
+// elementsOf returns the number of elements in the first block of data, unless it is the last.
+func elementsOf(data []byte) int {
+	if isRice(data) {
+		return roundingBlock
+	}
+	return blockSize
+}
 
+// addRice adds the first block of data to dst, whose first element has the given index, and returns
+// the remaining data.
+func addRice(dst []word, index int, data []byte) (rest []byte, err error) {
+	var terms [roundingBlock]word
+	rest, err = unpackRice(terms[:len(dst)], data)
+	if err != nil {
+		return nil, err
+	}
+
+	for i := range dst {
+		sum, overflow := dst[i].plus(terms[i])
+		if overflow>>63 != 0 {
+			return nil, &OverflowError{Index: index + i}
+		}
+		dst[i] = sum
+	}
+	return rest, nil
+}
+
+// addTo adds the block to dst, whose first element has the given index.
+func (b *block) addTo(dst []word, index int) error {
+	if !b.narrow() {
 		for i := range dst {
-			v := int64(load(at)<<(unused&63)) >> (unused & 63)
-			sum, overflow := dst[i].plus(word{
-				lo: uint64(v) << (shift & 63),
-				hi: uint64(v >> 1 >> ((63 - shift) & 63)),
-			})
+			sum, overflow := dst[i].plus(b.word(i))
+			if overflow>>63 != 0 {
+				return &OverflowError{Index: index + i}
+			}
 			dst[i] = sum
-			wrapped |= overflow
-			at = unsafe.Add(at, b.width)
 		}
+		return nil
+	}
 
-		if wrapped>>63 != 0 {
-			for i := range dst {
-				before := dst[i].minus(b.word(i))
-				if _, overflow := before.plus(b.word(i)); overflow>>63 != 0 {
-					return &OverflowError{Index: lo + i}
-				}
+	// The common case is branch-free. The overflowing element is located only if there is one.
+	// The loop inlines block.word, and writes its shifts as packBlock does.
+	at := b.in
+	unused := uint(-8*b.width) & 63
+	shift := uint(b.shift) & 63
+	var wrapped uint64
+
+	for i := range dst {
+		v := int64(load(at)<<(unused&63)) >> (unused & 63)
+		sum, overflow := dst[i].plus(word{
+			lo: uint64(v) << (shift & 63),
+			hi: uint64(v >> 1 >> ((63 - shift) & 63)),
+		})
+		dst[i] = sum
+		wrapped |= overflow
+		at = unsafe.Add(at, b.width)
+	}
+
+	if wrapped>>63 != 0 {
+		for i := range dst {
+			before := dst[i].minus(b.word(i))
+			if _, overflow := before.plus(b.word(i)); overflow>>63 != 0 {
+				return &OverflowError{Index: index + i}
 			}
 		}
 	}
-
 	return nil
 }

@@ -33,7 +33,7 @@ func TestPackedNumbersAreExact(t *testing.T) {
 			for i := range b.words {
 				b.words[i] = word{lo: 5, hi: 5}
 			}
-			b.setSpan(0, b.length(), data)
+			require.NoError(t, b.setSpan(0, b.length(), data))
 			require.Truef(t, b.Equal(a), "bits %d to %d: got %x, want %x", bottom, top, b.words, a.words)
 		}
 	}

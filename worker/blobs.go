@@ -27,7 +27,7 @@ var errTransfer = errors.New("trainer state transfer failed")
 func (t *trainer) fetchState(
 	ctx context.Context, from coordpb.BlobsClient, b ids.Blob, step int64,
 ) (fetched bool, err error) {
-	if t.digest != b.Digest || t.state.Step != step {
+	if t.stateDigest() != b.Digest || t.state.Step != step {
 		if err := t.fetchBlob(ctx, from, b); err != nil {
 			return false, fmt.Errorf("trainer state after step %d: %w", step, err)
 		}
@@ -56,7 +56,7 @@ func (t *trainer) fetchBlob(ctx context.Context, from coordpb.BlobsClient, b ids
 	// The state is overwritten in place, so invalidate it first.
 	t.digest = ids.Digest{}
 	if n := t.adapter.Size(); len(t.state.Params) != n {
-		t.state = *optim.NewState(make([]float32, n))
+		t.state = *optim.NewState(make([]float32, n), t.muonParams())
 	}
 	h := sha256.New()
 	r := io.TeeReader(&chunkReader{stream: stream}, h)
@@ -120,12 +120,13 @@ func (t *trainer) storeState(ctx context.Context, to coordpb.BlobsClient, genera
 		return transferError(err)
 	}
 
+	digest := t.stateDigest()
 	err = stream.Send(&coordpb.StoreBlob{Body: &coordpb.StoreBlob_Head{Head: &coordpb.BlobHeader{
 		WorkerId:   t.workerID,
 		Generation: generation,
 		Step:       t.state.Step,
-		Digest:     t.digest[:],
-		Size:       int64(optim.StateSize(len(t.state.Params))),
+		Digest:     digest[:],
+		Size:       int64(t.state.Size()),
 	}}})
 	if err == nil {
 		err = t.state.Write(chunkWriter{stream})

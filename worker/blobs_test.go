@@ -96,13 +96,14 @@ func newTestTrainer(n int) *trainer {
 	}
 	cache := new(contributionCache).forJob("job")
 	return &trainer{
+		hashed:   alreadyHashed(),
 		workerID: "w", adapter: a, trainable: fullFineTuning{}, contributions: cache, watchdog: new(watchdog),
 	}
 }
 
 // stateAfter returns a trainer state of n parameters, encoded and as the name of its blob.
 func stateAfter(step int64, n int) (data []byte, b ids.Blob) {
-	s := optim.NewState(make([]float32, n))
+	s := optim.NewState(make([]float32, n), 0)
 	s.Step = step
 	for i := range n {
 		s.Params[i] = float32(i) + float32(step)/8

@@ -62,7 +62,7 @@ type contributionCache struct {
 	job        string
 	entries    map[contributionKey]*contribution
 	bytes      int
-	inProgress []contributionKey // Contributions that are being computed.
+	inProgress []contributionKey // Contributions that are being computed, without their state.
 }
 
 // contributionKey identifies a contribution within a job.
@@ -90,6 +90,18 @@ func (cache *contributionCache) get(k contributionKey) *contribution {
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
 	return cache.entries[k]
+}
+
+// hasStep reports whether a contribution to the step is cached.
+func (cache *contributionCache) hasStep(step int64) bool {
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
+	for k := range cache.entries {
+		if k.step == step {
+			return true
+		}
+	}
+	return false
 }
 
 // begin records which contributions are being computed.

@@ -24,7 +24,7 @@ func (t *trainer) evaluate(chunks []*coordpb.Evaluate) ([]*coordpb.WorkerMessage
 		return nil, fmt.Errorf("evaluation of step %d with outputs of %d tokens, want 0 to %d",
 			first.Step, first.MaxNewTokens, maxNewTokens)
 	}
-	t.evaluations.begin(evaluationKey{t.jobID, first.Step, t.digest, first.Untuned, first.Full})
+	t.evaluations.begin(evaluationKey{t.jobID, first.Step, t.stateDigest(), first.Untuned, first.Full})
 
 	replies := make([]*coordpb.WorkerMessage, len(chunks))
 	reports := make([]*coordpb.EvaluationReport, len(chunks))

@@ -96,7 +96,7 @@ func FuzzCoordinatorMessages(f *testing.F) {
 		}
 	}
 
-	state, err := optim.NewState(make([]float32, (backbone.Dim()+2)*1)).MarshalBinary()
+	state, err := optim.NewState(make([]float32, (backbone.Dim()+2)*1), 0).MarshalBinary()
 	require.NoError(f, err)
 	example := func(source ...int32) *coordpb.Example {
 		return &coordpb.Example{Id: "x", Source: source, Target: []int32{5, 1}}

@@ -38,7 +38,7 @@ type generation struct {
 
 	state  []byte                           // The initial state, if it is inline; released by run.
 	queue  chan *coordpb.CoordinatorMessage // Plans and evaluation requests.
-	outbox chan *coordpb.WorkerMessage      // Messages for the coordinator; see startSending.
+	outbox chan outgoing                    // Messages for the coordinator; see startSending.
 	sent   chan struct{}                    // Closed when sending has stopped.
 	cancel context.CancelFunc               // Stops the generation; set by start.
 	done   chan struct{}                    // Closed when the generation has ended.
@@ -59,7 +59,7 @@ func newGeneration(s *session, t *trainer, m *coordpb.StartGeneration) *generati
 		resume:    m.ResumeStep,
 		state:     m.State,
 		queue:     make(chan *coordpb.CoordinatorMessage, queueSize),
-		outbox:    make(chan *coordpb.WorkerMessage, outboxSize),
+		outbox:    make(chan outgoing, outboxSize),
 		sent:      make(chan struct{}),
 		done:      make(chan struct{}),
 	}
@@ -93,6 +93,7 @@ func (g *generation) start(ctx context.Context, before *generation) {
 			return
 		}
 		g.run(ctx)
+		<-g.trainer.hashed
 		g.abandonedWork = g.trainer.work
 	}()
 }
@@ -240,6 +241,12 @@ func (g *generation) takeChunks(m *coordpb.CoordinatorMessage) (
 	}
 }
 
+// outgoing is a message that must not be sent before complete is closed.
+type outgoing struct {
+	message  *coordpb.WorkerMessage
+	complete <-chan struct{}
+}
+
 // startSending sends the outbox in the background until flush is called or the session fails. On a
 // WAN, a report with the trainer state takes several round trips, which would otherwise delay this
 // worker's next step, and so everyone's.
@@ -247,7 +254,8 @@ func (g *generation) startSending() (flush func()) {
 	go func() {
 		defer close(g.sent)
 		for m := range g.outbox {
-			if err := g.session.send(m); err != nil {
+			<-m.complete
+			if err := g.session.send(m.message); err != nil {
 				return // The reader reports stream errors.
 			}
 		}
@@ -260,7 +268,7 @@ func (g *generation) startSending() (flush func()) {
 
 func (g *generation) send(m *coordpb.WorkerMessage) error {
 	select {
-	case g.outbox <- m:
+	case g.outbox <- outgoing{message: m, complete: g.trainer.hashed}:
 		return nil
 	case <-g.sent:
 		return errUnreportable

@@ -94,7 +94,7 @@ func (t *trainer) nextCall(step int64, microBatches []*coordpb.MicroBatch, singl
 ) {
 	for i, mb := range microBatches {
 		var more int64
-		if t.contributions.get(t.key(step, mb)) == nil {
+		if t.cached(step, mb) == nil {
 			more = t.cost(mb.Examples)
 		}
 		if i > 0 && (single || tokens+more > maxCallTokens) {
@@ -112,7 +112,7 @@ func (t *trainer) compute(kind stepKind, step int64, microBatches []*coordpb.Mic
 	var pairs [][]model.Pair
 	var tokens int64
 	for i, mb := range microBatches {
-		list[i] = t.contributions.get(t.key(step, mb))
+		list[i] = t.cached(step, mb)
 		if list[i] == nil {
 			missing = append(missing, i)
 			pairs = append(pairs, pairsOf(mb.Examples))
@@ -127,7 +127,7 @@ func (t *trainer) compute(kind stepKind, step int64, microBatches []*coordpb.Mic
 	began := time.Now()
 	inProgress := make([]contributionKey, len(missing))
 	for k, i := range missing {
-		inProgress[k] = t.key(step, microBatches[i])
+		inProgress[k] = contributionKey{step: step, index: microBatches[i].Index}
 	}
 
 	t.contributions.begin(inProgress)
@@ -151,7 +151,16 @@ func (t *trainer) compute(kind stepKind, step int64, microBatches []*coordpb.Mic
 
 // key returns a micro-batch's cache key for the current state.
 func (t *trainer) key(step int64, mb *coordpb.MicroBatch) contributionKey {
-	return contributionKey{step, mb.Index, t.digest}
+	return contributionKey{step, mb.Index, t.stateDigest()}
+}
+
+// cached returns the cached contribution of a micro-batch, or nil. It waits for the state's digest
+// only if the step was begun before.
+func (t *trainer) cached(step int64, mb *coordpb.MicroBatch) *contribution {
+	if !t.contributions.hasStep(step) {
+		return nil
+	}
+	return t.contributions.get(t.key(step, mb))
 }
 
 // cost returns the number of source, prompt and target tokens in examples.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/dptune/dpt/allreduce"
@@ -53,7 +52,8 @@ func (t *trainer) kindOf(io stepIO, p *coordpb.Plan) (stepKind, error) {
 	return nil, fmt.Errorf("plan of unknown kind %d; run the coordinator's version of dpt", p.Kind)
 }
 
-// step does one step of any kind: the shard's contributions, the all-reduce and the update.
+// step does one step of any kind: the shard's contributions, the all-reduce and the update. The
+// report is complete once t.hashed is closed.
 func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordpb.Report, error) {
 	if p.Step != t.state.Step+1 {
 		return nil, fmt.Errorf("plan of step %d, want one of step %d", p.Step, t.state.Step+1)
@@ -88,25 +88,21 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 
 	times.update = time.Now()
 	r.ReduceNs = times.update.Sub(times.reduce).Nanoseconds()
+	<-t.hashed
 	t.digest = ids.Digest{} // The state is invalid until the update completes.
 	if err := kind.update(r); err != nil {
 		return nil, &dataError{err: err, report: r}
 	}
 	t.injectBugs(kind, r)
 	t.mark(afterUpdate)
-	t.digest = t.state.Digest()
 
-	r.StateDigest = slices.Clone(t.digest[:])
-	switch {
-	case p.StoreState:
-		err = t.storeState(ctx, io.blobs, p.Generation)
-	case p.AttachState:
-		r.State, err = t.state.MarshalBinary()
+	t.hashInBackground(r, p.AttachState && !p.StoreState)
+	if p.StoreState {
+		if err := t.storeState(ctx, io.blobs, p.Generation); err != nil {
+			return nil, err
+		}
 	}
 
-	if err != nil {
-		return nil, err
-	}
 	t.observe(p, t.schedule.Total, times, group.Algorithm())
 	return r, nil
 }

@@ -68,13 +68,13 @@ func newTrainable(b Backbone, config []byte) (*adapter.Adapter, trainable, error
 	}
 
 	promptElems := a.Prompts() * a.PromptLength * (a.Dim + a.Bottleneck)
-	if n := optim.StateSize(promptElems); n > coordpb.MaxMessage {
+	if n := optim.StateSize(promptElems, 0); n > coordpb.MaxMessage {
 		return nil, nil, fmt.Errorf("a prompt of %d tokens needs %d bytes, want at most %d",
 			a.PromptLength, n, coordpb.MaxMessage)
 	}
 
 	// The accumulator and the gradients take about twice as much memory as the state.
-	if err := sysmem.Check(3 * int64(optim.StateSize(a.Size()))); err != nil {
+	if err := sysmem.Check(3 * int64(optim.StateSize(a.Size(), 0))); err != nil {
 		return nil, nil, fmt.Errorf("an adapter of %d parameters: %w", a.Size(), err)
 	}
 	return a, frozen{b, a}, nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/dptune/dpt/allreduce"
@@ -20,22 +21,23 @@ import (
 // trainer computes the steps and evaluations of one job. Only one generation uses it at a time.
 type trainer struct {
 	// Set by newTrainer and constant from then on.
-	jobID        string
-	workerID     string
-	mark         func(point string)
-	observe      func(*coordpb.Plan, int64, stepTimes, allreduce.Algorithm)
-	backbone     Backbone
-	watchdog     *watchdog // Watches every call of the backbone.
-	adapter      *adapter.Adapter
-	trainable    trainable
-	optimizer    optim.Config
-	groups       []optim.Group
-	schedule     optim.Linear
-	stepTimeout  time.Duration
-	gradientBits int // See job.Spec.GradientBits.
+	jobID           string
+	workerID        string
+	mark            func(point string)
+	observe         func(*coordpb.Plan, int64, stepTimes, allreduce.Algorithm)
+	backbone        Backbone
+	watchdog        *watchdog // Watches every call of the backbone.
+	adapter         *adapter.Adapter
+	trainable       trainable
+	optimizer       optim.Config
+	groups          []optim.Group
+	schedule        optim.Linear
+	stepTimeout     time.Duration
+	roundsGradients bool // See job.Spec.RoundsGradients.
 
 	state         optim.State
-	digest        ids.Digest // The digest of state, or zero while state is invalid.
+	digest        ids.Digest    // The digest of state, or zero while state is invalid; see stateDigest.
+	hashed        chan struct{} // Closed once state is no longer being hashed.
 	contributions *contributionCache
 	evaluations   *evaluationCache
 	work          shardWork              // The work done in the current step.
@@ -97,25 +99,26 @@ func newTrainer(owner *worker, w *coordpb.Welcome) (*trainer, error) {
 
 	n := a.Size()
 	t := &trainer{
-		jobID:         w.JobId,
-		workerID:      owner.ID,
-		mark:          owner.mark,
-		observe:       owner.observeStep,
-		watchdog:      &owner.watchdog,
-		backbone:      b,
-		adapter:       a,
-		trainable:     trained,
-		optimizer:     optimizer,
-		groups:        a.Groups(optimizer.LR),
-		schedule:      optim.Linear{Warmup: spec.WarmupSteps, Total: spec.TotalSteps},
-		stepTimeout:   time.Duration(w.StepTimeoutMs) * time.Millisecond,
-		gradientBits:  int(spec.GradientBits),
-		contributions: owner.contributions.forJob(w.JobId),
-		evaluations:   &owner.evaluations,
+		jobID:           w.JobId,
+		workerID:        owner.ID,
+		mark:            owner.mark,
+		observe:         owner.observeStep,
+		watchdog:        &owner.watchdog,
+		backbone:        b,
+		adapter:         a,
+		trainable:       trained,
+		optimizer:       optimizer,
+		groups:          a.Groups(optimizer.LR),
+		schedule:        optim.Linear{Warmup: spec.WarmupSteps, Total: spec.TotalSteps},
+		stepTimeout:     time.Duration(w.StepTimeoutMs) * time.Millisecond,
+		roundsGradients: spec.RoundsGradients,
+		hashed:          alreadyHashed(),
+		contributions:   owner.contributions.forJob(w.JobId),
+		evaluations:     &owner.evaluations,
 	}
 	if before := owner.trainer; before != nil && before.jobID == t.jobID && len(before.grad) == n {
 		// This is a reconnect to the same job, so reuse the state and the buffers.
-		t.digest = before.digest
+		t.digest = before.stateDigest()
 		t.state = before.state
 		t.acc = before.acc
 		t.grad = before.grad
@@ -128,6 +131,38 @@ func newTrainer(owner *worker, w *coordpb.Welcome) (*trainer, error) {
 
 	owner.trainer = t
 	return t, nil
+}
+
+// muonParams returns the number of parameters that have no second moment.
+func (t *trainer) muonParams() int { return t.optimizer.MuonParams(t.groups) }
+
+// alreadyHashed returns the value of trainer.hashed before the first step.
+func alreadyHashed() chan struct{} {
+	hashed := make(chan struct{})
+	close(hashed)
+	return hashed
+}
+
+// hashInBackground computes the digest of the state and adds it to r, with the encoded state if
+// attach is set. The next pass can start meanwhile. Until t.hashed is closed, r must not be used and
+// the state must not change.
+func (t *trainer) hashInBackground(r *coordpb.Report, attach bool) {
+	hashed := make(chan struct{})
+	t.hashed = hashed
+	go func() {
+		defer close(hashed)
+		t.digest = t.state.Digest()
+		r.StateDigest = slices.Clone(t.digest[:])
+		if attach {
+			r.State, _ = t.state.MarshalBinary() // Digest has encoded the same state.
+		}
+	}()
+}
+
+// stateDigest waits for the digest of the state. It is zero while the state is invalid.
+func (t *trainer) stateDigest() ids.Digest {
+	<-t.hashed
+	return t.digest
 }
 
 // continues reports whether this is the trainer for the job of a Welcome.
@@ -146,6 +181,7 @@ func (t *trainer) restore(data []byte, step int64) error {
 			s.Step, len(s.Params), step, t.adapter.Size())
 	}
 
+	<-t.hashed
 	if injected.Enabled(injected.KeepStaleState) && t.state.Step > s.Step {
 		t.state.Step = s.Step
 		s = t.state
@@ -161,6 +197,7 @@ func (t *trainer) restore(data []byte, step int64) error {
 }
 
 // handle runs a training step or, if there are chunks, an evaluation, and returns the responses.
+// They are complete once t.hashed is closed.
 func (t *trainer) handle(
 	ctx context.Context, io stepIO, p *coordpb.Plan, chunks []*coordpb.Evaluate,
 ) ([]*coordpb.WorkerMessage, error) {

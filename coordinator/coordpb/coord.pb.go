@@ -935,11 +935,11 @@ type TrainSpec struct {
 	TotalSteps  int64                  `protobuf:"varint,12,opt,name=total_steps,json=totalSteps,proto3" json:"total_steps,omitempty"`
 	// The adapter.Config as JSON. With a head, targets and outputs are class indices, except in the
 	// untuned evaluation.
-	Adapter       []byte `protobuf:"bytes,13,opt,name=adapter,proto3" json:"adapter,omitempty"`
-	Optimizer     []byte `protobuf:"bytes,14,opt,name=optimizer,proto3" json:"optimizer,omitempty"`                            // The optim.Config as JSON.
-	GradientBits  int32  `protobuf:"varint,15,opt,name=gradient_bits,json=gradientBits,proto3" json:"gradient_bits,omitempty"` // The precision of each micro-batch's gradient, or 0 if it is exact.
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Adapter         []byte `protobuf:"bytes,13,opt,name=adapter,proto3" json:"adapter,omitempty"`
+	Optimizer       []byte `protobuf:"bytes,14,opt,name=optimizer,proto3" json:"optimizer,omitempty"`                                     // The optim.Config as JSON.
+	RoundsGradients bool   `protobuf:"varint,16,opt,name=rounds_gradients,json=roundsGradients,proto3" json:"rounds_gradients,omitempty"` // Gradients are whitened and rounded before they are summed.
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *TrainSpec) Reset() {
@@ -1000,11 +1000,11 @@ func (x *TrainSpec) GetOptimizer() []byte {
 	return nil
 }
 
-func (x *TrainSpec) GetGradientBits() int32 {
+func (x *TrainSpec) GetRoundsGradients() bool {
 	if x != nil {
-		return x.GradientBits
+		return x.RoundsGradients
 	}
-	return 0
+	return false
 }
 
 // Ready reports that the worker has loaded the backbone.
@@ -3507,14 +3507,14 @@ const file_coord_proto_rawDesc = "" +
 	"\x05error\x18\x02 \x01(\tR\x05error\"l\n" +
 	"\x04Idle\x122\n" +
 	"\x15heartbeat_interval_ms\x18\x01 \x01(\x03R\x13heartbeatIntervalMs\x120\n" +
-	"\x14heartbeat_timeout_ms\x18\x02 \x01(\x03R\x12heartbeatTimeoutMs\"\xb2\x01\n" +
+	"\x14heartbeat_timeout_ms\x18\x02 \x01(\x03R\x12heartbeatTimeoutMs\"\xbe\x01\n" +
 	"\tTrainSpec\x12!\n" +
 	"\fwarmup_steps\x18\v \x01(\x03R\vwarmupSteps\x12\x1f\n" +
 	"\vtotal_steps\x18\f \x01(\x03R\n" +
 	"totalSteps\x12\x18\n" +
 	"\aadapter\x18\r \x01(\fR\aadapter\x12\x1c\n" +
-	"\toptimizer\x18\x0e \x01(\fR\toptimizer\x12#\n" +
-	"\rgradient_bits\x18\x0f \x01(\x05R\fgradientBitsJ\x04\b\x01\x10\v\"\xa1\x02\n" +
+	"\toptimizer\x18\x0e \x01(\fR\toptimizer\x12)\n" +
+	"\x10rounds_gradients\x18\x10 \x01(\bR\x0froundsGradientsJ\x04\b\x01\x10\vJ\x04\b\x0f\x10\x10\"\xa1\x02\n" +
 	"\x05Ready\x12!\n" +
 	"\fmodel_digest\x18\x01 \x01(\fR\vmodelDigest\x12\x1d\n" +
 	"\n" +

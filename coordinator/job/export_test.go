@@ -4,6 +4,8 @@ import (
 	"fmt"
 
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/nn"
 )
 
 // This file exports internals to package job_test.
@@ -34,4 +36,27 @@ func SetFreeMemory(free int64) (reset func()) {
 		return nil
 	}
 	return func() { checkMemory = before }
+}
+
+// SpecOfShape returns the part of the spec that determines a job's cost, for a model without
+// weights and training examples like those of sample. A linear head has two classes.
+func SpecOfShape(s Settings, base adapter.Base, sample []nn.Pair) (Spec, error) {
+	train := training{decoderOnly: base.DecoderOnly, linearHead: s.Head == HeadLinear, sampled: sample}
+	var classes *adapter.Classes
+	if train.linearHead {
+		classes = &adapter.Classes{Counts: []int{100, 100}, Examples: 200, FeatureScale: 1}
+		s.FitHead = false // The fit is one step, with a cost of its own.
+	}
+
+	a, err := s.Resolve(base, classes, s.LR)
+	if err != nil {
+		return Spec{}, err
+	}
+	return Spec{
+		Parameters:      a.Size(),
+		BatchSize:       s.BatchSize,
+		MicroBatch:      train.microBatch(s, base),
+		RoundsGradients: roundsGradients(s, a.Size()),
+		MuonParameters:  s.MuonParams(a.Groups(s.LR)),
+	}, nil
 }

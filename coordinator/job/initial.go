@@ -38,7 +38,7 @@ func (l *loader) initialize() error {
 		return err
 	}
 
-	l.Initial = optim.NewState(params)
+	l.Initial = optim.NewState(params, l.Spec.MuonParameters)
 	l.InitialBlob = ids.Blob{Digest: l.Initial.Digest(), Size: int64(l.Spec.StateSize())}
 	if l.Spec.StateSize() <= InlineState {
 		l.InitialInline, err = l.Initial.MarshalBinary()

@@ -264,7 +264,8 @@ func (l *loader) resolveSpec() error {
 		Steps:           total,
 		BatchSize:       s.BatchSize,
 		MicroBatch:      l.planner.microBatch,
-		GradientBits:    gradientBits(s, l.Adapter.Size()),
+		RoundsGradients: roundsGradients(s, l.Adapter.Size()),
+		MuonParameters:  s.MuonParams(l.Adapter.Groups(s.LR)),
 		GroupByLength:   s.GroupByLength,
 		WarmupSteps:     optim.WarmupSteps(s.Warmup, total),
 		MaxSourceLength: s.MaxSourceLength,
@@ -277,7 +278,7 @@ func (l *loader) resolveSpec() error {
 		MetricForBest:   s.MetricForBest,
 	}
 
-	return nil
+	return checkArithmetic(s, l.Spec)
 }
 
 // specifyEvaluation sets the evaluation fields of the spec. Without an evaluation split, it

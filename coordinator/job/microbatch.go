@@ -16,9 +16,12 @@ const (
 	coarseMicroBatch = 8
 	// maxSlowdown is how much longer a smaller size may make the step of a single worker.
 	maxSlowdown = 1.035
-	// maxGradientElements bounds the gradients of all micro-batches of a step, at 64 MiB. A GPU's host
-	// downloads and sums each one, which would otherwise take longer than the step's passes.
-	maxGradientElements = 1 << 24
+	// maxGradientElements bounds the gradients of all micro-batches of a step, at 160 MB, because a
+	// GPU's host downloads and sums each one. It admits 16 of T5-Large's per-layer prompts or LoRA.
+	maxGradientElements = 40_000_000
+	// minCommonShare is the share of an example from which a common prefix is worth larger
+	// micro-batches. Longer texts can use more workers instead, and cost a single one up to 28% more.
+	minCommonShare = 0.25
 	// sampledExamples is the number of examples from which lengths are estimated.
 	sampledExamples = 256
 )
@@ -34,6 +37,8 @@ type stepCost struct {
 	commonTokens float64
 	// gradientElements is the length of a micro-batch's gradient, or 0 if that is ignored.
 	gradientElements int
+	// maxElements bounds the gradientElements of all micro-batches.
+	maxElements int
 }
 
 func (c stepCost) microBatches(size int) int { return (c.batchSize + size - 1) / size }
@@ -53,7 +58,7 @@ func (c stepCost) of(size int) float64 {
 func (c stepCost) smallestMicroBatch() int {
 	coarsest := min(coarseMicroBatch, c.batchSize)
 	for size := 1; size < coarsest; size *= 2 {
-		fits := c.microBatches(size)*c.gradientElements <= maxGradientElements
+		fits := c.microBatches(size)*c.gradientElements <= c.maxElements
 		if fits && c.of(size) <= maxSlowdown*c.of(coarsest) {
 			return size
 		}
@@ -88,6 +93,13 @@ func (t *training) microBatch(s Settings, base adapter.Base) int {
 	}
 	if s.Format >= formatBoundedGradients {
 		cost.gradientElements = t.gradientElements(s, base)
+	}
+
+	cost.maxElements = maxGradientElements
+	if s.Format < formatWhitenedGradients {
+		cost.maxElements = 1 << 24
+	} else if cost.commonTokens < minCommonShare*meanTokens {
+		cost.commonTokens = 0
 	}
 	return cost.smallestMicroBatch()
 }

@@ -37,8 +37,11 @@ const (
 	oldestFormat = 3
 	// formatBoundedGradients raises an automatic MicroBatch for a large adapter.
 	formatBoundedGradients = 4
+	// formatWhitenedGradients rounds every large adapter's gradients in one way, stores no second
+	// moments for Muon, and gives long texts smaller micro-batches.
+	formatWhitenedGradients = 5
 	// CurrentFormat is the format of new jobs.
-	CurrentFormat = 5
+	CurrentFormat = formatWhitenedGradients
 )
 
 // UnmarshalJSON implements json.Unmarshaler. Unknown fields are an error because they might affect

@@ -1,33 +1,43 @@
 package job
 
 import (
+	"errors"
 	"github.com/dptune/dpt/model/adapter"
-	"github.com/dptune/dpt/model/optim"
 )
 
 const (
-	// roundedBits keeps the rounding error of a batch's gradient below 2% of its typical size.
-	roundedBits = 4
 	// minRoundedParameters is the size from which a gradient takes a second to all-reduce at 10 Mbit/s.
 	minRoundedParameters = 1 << 17
-	// These are the typical bytes of an element in the all-reduce's encoding.
-	exactElementSize, roundedElementSize = 5, 2
+	// These are the typical bits of an element in the all-reduce's encoding.
+	exactElementBits, roundedElementBits = 40, 3
 )
 
-// gradientBits returns Spec.GradientBits for an adapter with the given number of parameters. The
-// unit of rounding comes from the second moments, which only AdamW has.
-func gradientBits(s Settings, parameters int) int {
-	largeLoRA := s.Method == adapter.MethodLoRA && parameters >= minRoundedParameters
-	if s.RoundsGradients && largeLoRA && s.Optimizer != optim.Muon {
-		return roundedBits
+// roundsGradients returns Spec.RoundsGradients for an adapter with the given number of parameters.
+// A prompt at the input is always exact, and so is full fine-tuning.
+func roundsGradients(s Settings, parameters int) bool {
+	inEveryLayer := s.Method == adapter.MethodLoRA || s.PerLayer()
+	if s.Format < formatWhitenedGradients {
+		inEveryLayer = s.Method == adapter.MethodLoRA
 	}
-	return 0
+	return s.RoundsGradients && inEveryLayer && parameters >= minRoundedParameters
+}
+
+// ErrArithmeticChanged rejects a stored job whose steps this version would compute differently.
+var ErrArithmeticChanged = errors.New("version 0.5 cannot resume an earlier run that uses Muon or rounds " +
+	"LoRA's gradients; finish the run with version 0.4, or start a new run from its adapter")
+
+// checkArithmetic returns ErrArithmeticChanged if spec is that of a job that is too old to resume.
+func checkArithmetic(s Settings, spec Spec) error {
+	if s.Format < formatWhitenedGradients && (spec.RoundsGradients || spec.MuonParameters > 0) {
+		return ErrArithmeticChanged
+	}
+	return nil
 }
 
 // GradientSize estimates the bytes of a step's gradient in the all-reduce's encoding.
 func (s Spec) GradientSize() int {
-	if s.GradientBits > 0 {
-		return roundedElementSize * s.Parameters
+	if s.RoundsGradients {
+		return roundedElementBits * s.Parameters / 8
 	}
-	return exactElementSize * s.Parameters
+	return exactElementBits * s.Parameters / 8
 }

@@ -6,32 +6,53 @@ import (
 	"github.com/stretchr/testify/assert"
 
 	"github.com/dptune/dpt/model/adapter"
-	"github.com/dptune/dpt/model/optim"
 )
 
-func TestOnlyLargeLoRAGradientsAreRounded(t *testing.T) {
+func TestOnlyLargeAdaptersAreRounded(t *testing.T) {
 	const large, small = 294_912, 20_000
+	lora := adapter.Options{Method: adapter.MethodLoRA}
+	perLayer := adapter.Options{Method: "dpt", PromptLayers: adapter.LayersAll}
 	for name, test := range map[string]struct {
-		method, optimizer string
-		parameters        int
-		rounds            bool
-		wantBits          int
-		wantSize          int
+		options    adapter.Options
+		parameters int
+		want       bool
 	}{
-		"a large LoRA":     {adapter.MethodLoRA, optim.AdamW, large, true, 4, 2 * large},
-		"a small LoRA":     {adapter.MethodLoRA, optim.AdamW, small, true, 0, 5 * small},
-		"a LoRA with Muon": {adapter.MethodLoRA, optim.Muon, large, true, 0, 5 * large},
-		"a stored 0.3 job": {adapter.MethodLoRA, optim.AdamW, large, false, 0, 5 * large},
-		"a very large DPT": {"dpt", optim.AdamW, large, true, 0, 5 * large},
-		"full fine-tuning": {adapter.MethodFull, optim.AdamW, large, true, 0, 5 * large},
+		"a large LoRA":            {lora, large, true},
+		"a small LoRA":            {lora, small, false},
+		"large per-layer prompts": {perLayer, large, true},
+		"small per-layer prompts": {perLayer, small, false},
+		"a large input prompt":    {adapter.Options{Method: "dpt"}, large, false},
+		"full fine-tuning":        {adapter.Options{Method: adapter.MethodFull}, large, false},
 	} {
 		s := PaperSettings()
-		s.Method = test.method
-		s.Optimizer = test.optimizer
-		s.RoundsGradients = test.rounds
+		s.Options = test.options
+		assert.False(t, roundsGradients(s, test.parameters), "%s with the paper's settings", name)
 
-		spec := Spec{Parameters: test.parameters, GradientBits: gradientBits(s, test.parameters)}
-		assert.Equal(t, test.wantBits, spec.GradientBits, name)
-		assert.Equal(t, test.wantSize, spec.GradientSize(), name)
+		s.RoundsGradients = true
+		assert.Equal(t, test.want, roundsGradients(s, test.parameters), name)
+	}
+}
+
+// A job of version 0.4 either keeps its arithmetic or is rejected.
+func TestArithmeticOfEarlierFormat(t *testing.T) {
+	const large = 294_912
+	perLayer := adapter.Options{Method: "dpt", PromptLayers: adapter.LayersAll}
+	for name, test := range map[string]struct {
+		options        adapter.Options
+		muonParameters int
+		want           error
+	}{
+		"an input prompt":              {adapter.Options{Method: "dpt"}, 0, nil},
+		"per-layer prompts with AdamW": {perLayer, 0, nil},
+		"per-layer prompts with Muon":  {perLayer, large, ErrArithmeticChanged},
+		"a large LoRA":                 {adapter.Options{Method: adapter.MethodLoRA}, 0, ErrArithmeticChanged},
+	} {
+		s := PaperSettings()
+		s.Format = formatBoundedGradients
+		s.Options = test.options
+		s.RoundsGradients = true
+
+		spec := Spec{RoundsGradients: roundsGradients(s, large), MuonParameters: test.muonParameters}
+		assert.Equal(t, test.want, checkArithmetic(s, spec), name)
 	}
 }

@@ -51,8 +51,8 @@ type Settings struct {
 	// MicroBatch is the number of examples in a unit of work. Zero selects the smallest size that
 	// barely slows down a single worker, from the lengths of the examples.
 	MicroBatch int
-	// RoundsGradients rounds the gradients of a large LoRA, so that they cost less to send; see
-	// Spec.GradientBits.
+	// RoundsGradients rounds the gradients of a large adapter, so that they cost less to send; see
+	// Spec.RoundsGradients.
 	RoundsGradients bool `json:",omitempty"`
 	// GroupByLength puts examples of similar length in a batch; see sampler.LengthGrouped.
 	GroupByLength bool    `json:",omitempty"`

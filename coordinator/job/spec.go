@@ -48,9 +48,11 @@ type Spec struct {
 	Seed            uint64  `json:"seed"`
 	EvalEvery       int64   `json:"eval_every"`
 	EvalFirst       bool    `json:"eval_first"`
-	// GradientBits is the precision to which each micro-batch's gradient is rounded before the exact
-	// sum, or 0 if it is not rounded; see optim.Grid.
-	GradientBits int `json:"gradient_bits,omitempty"`
+	// RoundsGradients is set if gradients are whitened and rounded to a few bits; see optim.Basis and
+	// allreduce.Rounding.
+	RoundsGradients bool `json:"rounds_gradients,omitempty"`
+	// MuonParameters is the number of parameters that have no second moment in the trainer state.
+	MuonParameters int `json:"muon_parameters,omitempty"`
 	// Patience does not affect the learning rate schedule, which always spans Steps.
 	Patience int `json:"patience,omitempty"`
 	// StopAfter is positive with Settings.AutoStop. It is the step that reads the last new example.
@@ -90,11 +92,11 @@ func mustMarshal(v any) []byte {
 // TrainSpec returns the part of the spec that workers need.
 func (s Spec) TrainSpec() *coordpb.TrainSpec {
 	return &coordpb.TrainSpec{
-		Adapter:      mustMarshal(s.AdapterConfig),
-		Optimizer:    mustMarshal(s.OptimizerConfig),
-		WarmupSteps:  s.WarmupSteps,
-		TotalSteps:   s.Steps,
-		GradientBits: int32(s.GradientBits),
+		Adapter:         mustMarshal(s.AdapterConfig),
+		Optimizer:       mustMarshal(s.OptimizerConfig),
+		WarmupSteps:     s.WarmupSteps,
+		TotalSteps:      s.Steps,
+		RoundsGradients: s.RoundsGradients,
 	}
 }
 

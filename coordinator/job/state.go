@@ -18,7 +18,7 @@ const (
 )
 
 // StateSize is the size of the job's encoded trainer state in bytes.
-func (s Spec) StateSize() int { return optim.StateSize(s.Parameters) }
+func (s Spec) StateSize() int { return optim.StateSize(s.Parameters, s.MuonParameters) }
 
 // NeedsBlobs reports whether the trainer state exceeds inline bytes.
 func (s Spec) NeedsBlobs(inline int) bool { return s.StateSize() > inline }

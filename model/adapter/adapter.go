@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/dptune/dpt/internal/numeric"
+	"github.com/dptune/dpt/internal/parallel"
 	"github.com/dptune/dpt/model/optim"
 	"github.com/dptune/dpt/model/prompt"
 )
@@ -125,9 +126,9 @@ func (c Config) Prompt() prompt.Config {
 // and Backward are unsafe for concurrent use.
 type Adapter struct {
 	Config
-	layers           []string      // layers names the sublayers of per-layer prompts.
-	promptSize, size int           // promptSize counts the parameters of all prompts.
-	graph            *prompt.Graph // graph is built on first use.
+	layers           []string        // layers names the sublayers of per-layer prompts.
+	promptSize, size int             // promptSize counts the parameters of all prompts.
+	graphs           []*prompt.Graph // graphs are built on first use, one for each goroutine.
 }
 
 // New validates an untrusted config against a model. It allocates no parameters.
@@ -246,33 +247,48 @@ func (a *Adapter) Weights(params []float32) (Weights, error) {
 		return w, err
 	}
 
-	if a.graph == nil {
-		a.graph, err = prompt.NewGraph(a.Prompt())
-		if err != nil {
-			return w, err
-		}
+	embeddings := make([][]float32, a.Prompts())
+	err = a.withGraphs(len(embeddings), func(g *prompt.Graph, i int) (err error) {
+		embeddings[i], err = g.Embeddings(a.promptParams(params, i))
+		return err
+	})
+	if err != nil {
+		return w, err
 	}
 
 	if a.layers == nil {
-		w.Prompt, err = a.graph.Embeddings(params[:a.promptSize])
-		return w, err
+		w.Prompt = embeddings[0]
+		return w, nil
 	}
 
 	w.Prefix = &Prefix{Length: a.PromptLength}
 	for i, name := range a.layers {
-		embeddings, err := a.graph.Embeddings(a.promptParams(params, i))
-		if err != nil {
-			return w, err
-		}
-		w.Prefix.Layers = append(w.Prefix.Layers, LayerPrompt{name, embeddings})
+		w.Prefix.Layers = append(w.Prefix.Layers, LayerPrompt{name, embeddings[i]})
 	}
-
 	return w, nil
 }
 
+// withGraphs calls f for each i in [0, n), on several cores. Concurrent calls get different graphs.
+func (a *Adapter) withGraphs(n int, f func(g *prompt.Graph, i int) error) error {
+	parts := parallel.Parts(n, n*a.PromptLength*a.Dim)
+	for len(a.graphs) < parts {
+		g, err := prompt.NewGraph(a.Prompt())
+		if err != nil {
+			return err
+		}
+		a.graphs = append(a.graphs, g)
+	}
+
+	return parallel.For(parts, n, func(part, lo, hi int) (err error) {
+		for i := lo; i < hi && err == nil; i++ {
+			err = f(a.graphs[part], i)
+		}
+		return err
+	})
+}
+
 // Backward converts gradients with respect to Weights(params), as a backbone returns them, to
-// gradients with respect to params. Weights must have been called. The results may share the memory
-// of grads.
+// gradients with respect to params. The results may share the memory of grads.
 func (a *Adapter) Backward(params []float32, grads [][]float32) ([][]float32, error) {
 	for i := range grads {
 		grads[i] = append(grads[i], make([]float32, a.Head.thresholds())...)
@@ -283,27 +299,20 @@ func (a *Adapter) Backward(params []float32, grads [][]float32) ([][]float32, er
 	}
 
 	promptElems := a.PromptLength * a.Dim
-	upstreams := make([][]float32, len(grads))
 	out := make([][]float32, len(grads))
-	for i := range out {
-		out[i] = make([]float32, 0, a.size)
+	for i, grad := range grads {
+		out[i] = make([]float32, a.size)
+		copy(out[i][a.promptSize:], grad[a.Prompts()*promptElems:])
 	}
 
-	for k := range a.Prompts() {
-		for i, grad := range grads {
-			upstreams[i] = grad[k*promptElems : (k+1)*promptElems]
-		}
-		factors, err := a.graph.BackwardAll(a.promptParams(params, k), upstreams)
-		if err != nil {
-			return nil, err
-		}
-		for i := range out {
-			out[i] = append(out[i], factors[i]...)
-		}
-	}
-
-	for i := range out {
-		out[i] = append(out[i], grads[i][a.Prompts()*promptElems:]...)
+	err := a.withGraphs(a.Prompts()*len(grads), func(g *prompt.Graph, pair int) error {
+		k, i := pair/len(grads), pair%len(grads)
+		upstream := grads[i][k*promptElems:][:promptElems]
+		_, err := g.AppendBackward(a.promptParams(out[i], k)[:0], a.promptParams(params, k), upstream)
+		return err
+	})
+	if err != nil {
+		return nil, err
 	}
 	return out, nil
 }

@@ -228,6 +228,8 @@ type Engine interface {
 	Upload(dst Tensor, src []float32)
 	// Download waits for src and copies it row-major into dst, which holds exactly its elements.
 	Download(dst []float64, src Tensor) error
+	// DownloadFloat32 is Download to float32.
+	DownloadFloat32(dst []float32, src Tensor) error
 	// Zero sets all of t to 0.
 	Zero(t Tensor)
 	// Scale multiplies all of t by s.

@@ -24,9 +24,6 @@ type Trainer interface {
 	SetTable(t Table, w []float32) error
 	SetNormWeight(g NormWeight, w []float32) error
 	SetBias(b Bias, values []float32) error
-
-	// DownloadFloat32 is Download to float32.
-	DownloadFloat32(dst []float32, src Tensor) error
 }
 
 // CheckLinear validates the arguments of Trainer.SetLinear.

@@ -161,7 +161,7 @@ func (p *Pass) appendLoRAGradients(grads [][]float32) error {
 	width := s.grads.Cols()
 	size := s.grads.Rows() * width
 	s.buffer = slices.Grow(s.buffer[:0], size)[:size]
-	if err := p.Trainer.DownloadFloat32(s.buffer, s.grads); err != nil {
+	if err := p.Engine.DownloadFloat32(s.buffer, s.grads); err != nil {
 		return fmt.Errorf("LoRA gradient: %w", err)
 	}
 

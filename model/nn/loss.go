@@ -234,32 +234,29 @@ func (m *Model) lossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 }
 
 // downloadGradients flattens the accumulators of each micro-batch.
-func (m *Model) downloadGradients(w adapter.Weights, prompt *Prompt, grads [][]float32) (err error) {
-	var dprompt []float64
-	if prompt.Length > 0 {
-		dprompt, err = m.pass.fetch(prompt.DX)
-		if err != nil {
-			return fmt.Errorf("gradient: %w", err)
-		}
-	}
-
-	n := len(grads)
+func (m *Model) downloadGradients(w adapter.Weights, prompt *Prompt, grads [][]float32) error {
 	c := len(w.Prompt)
+	x := w.Prefix.Size()
 	h := headSize(w.Head)
 	for i := range grads {
-		grads[i] = slices.Grow(grads[i][:0], c+w.Prefix.Size()+loraSize(w.LoRA)+h)
-		grads[i] = appendScaled(grads[i], dprompt[i*c:(i+1)*c], 1)
+		grads[i] = slices.Grow(grads[i][:0], c+x+loraSize(w.LoRA)+h)[:c+x]
 	}
 
-	if x := w.Prefix; x.Size() > 0 {
-		rest, err := m.pass.fetch(m.pass.prefixGradients(x, n, m.info.Dim))
+	if c > 0 {
+		dprompt, err := m.pass.fetch(prompt.DX)
 		if err != nil {
 			return fmt.Errorf("gradient: %w", err)
 		}
-		size := x.Length * m.info.Dim
-		for i := 0; len(rest) > 0; i++ { // Each layer has one block per micro-batch.
-			grads[i%n] = appendScaled(grads[i%n], rest[:size], 1)
-			rest = rest[size:]
+		for i, grad := range grads {
+			appendScaled(grad[:0], dprompt[i*c:(i+1)*c], 1)
+		}
+	}
+
+	if x > 0 { // These gradients are large, so they are downloaded to their destination.
+		for i, dprefix := range m.pass.prefixGradients(w.Prefix, len(grads), m.info.Dim) {
+			if err := m.pass.Engine.DownloadFloat32(grads[i][c:], dprefix); err != nil {
+				return fmt.Errorf("gradient: %w", err)
+			}
 		}
 	}
 

@@ -250,18 +250,22 @@ func (p *Pass) beginPrefixGradients(x *adapter.Prefix, microBatches int) {
 	}
 }
 
-// prefixGradients returns the gradient of the vectors, [layers·micro-batches·x.Length, Dim]. They
-// are the same in all examples, so each micro-batch's sum is backpropagated once.
-func (p *Pass) prefixGradients(x *adapter.Prefix, microBatches, dim int) engine.Tensor {
-	grads := p.Zeros(p.Call, len(x.Layers)*microBatches*x.Length, dim)
-	row := 0
-	for _, prompt := range x.Layers {
+// prefixGradients returns the gradient of the vectors for each micro-batch, [layers·x.Length, Dim].
+// They are the same in all examples, so each micro-batch's sum is backpropagated once.
+func (p *Pass) prefixGradients(x *adapter.Prefix, microBatches, dim int) []engine.Tensor {
+	rows := len(x.Layers) * x.Length
+	all := p.Zeros(p.Call, microBatches*rows, dim)
+	grads := make([]engine.Tensor, microBatches)
+	for i := range grads {
+		grads[i] = p.Call.View(all, i*rows, rows, 0, dim)
+	}
+
+	for k, prompt := range x.Layers {
 		l := p.prefixLayers[prompt.Name]
 		saved := p.normPrefix(l, prompt.Embeddings)
 		dy := p.LinearBackward(engine.Wide, l.grad, nil, l.linear)
-		for i := range microBatches {
-			p.NormBackward(p.Rows(grads, row, x.Length), p.Rows(dy, i*x.Length, x.Length), saved, l.norm)
-			row += x.Length
+		for i, grad := range grads {
+			p.NormBackward(p.Rows(grad, k*x.Length, x.Length), p.Rows(dy, i*x.Length, x.Length), saved, l.norm)
 		}
 	}
 

@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/dptune/dpt/internal/numeric"
+	"github.com/dptune/dpt/internal/parallel"
 	"github.com/dptune/dpt/internal/setting"
 )
 
@@ -67,6 +69,50 @@ type Group struct {
 	FactorCols int
 }
 
+// usesMuon reports whether Muon updates g, instead of AdamW.
+func (c Config) usesMuon(g Group) bool { return c.Optimizer == Muon && g.FactorCols > 0 }
+
+// MuonParams returns the number of parameters that Muon updates. They have no second moment.
+func (c Config) MuonParams(groups []Group) (n int) {
+	for _, g := range groups {
+		if c.usesMuon(g) {
+			n += g.Size
+		}
+	}
+	return n
+}
+
+// placedGroup is a group with its place in a State.
+type placedGroup struct {
+	Group
+	muon         bool
+	offset       int // offset is the index in Params and M.
+	secondOffset int // secondOffset is the index in V.
+}
+
+// place lays out consecutive groups.
+func (c Config) place(groups []Group) []placedGroup {
+	placed := make([]placedGroup, len(groups))
+	offset, secondOffset := 0, 0
+	for i, g := range groups {
+		placed[i] = placedGroup{Group: g, muon: c.usesMuon(g), offset: offset, secondOffset: secondOffset}
+		offset += g.Size
+		if !placed[i].muon {
+			secondOffset += g.Size
+		}
+	}
+	return placed
+}
+
+// stateOf returns the group's part of s, which shares its memory.
+func (g placedGroup) stateOf(s *State) State {
+	part := State{Step: s.Step, Params: s.Params[g.offset:][:g.Size], M: s.M[g.offset:][:g.Size]}
+	if !g.muon {
+		part.V = s.V[g.secondOffset:][:g.Size]
+	}
+	return part
+}
+
 // maxGrad is the largest magnitude of a gradient that Update accepts: its square still fits a
 // float32.
 const maxGrad = 1e18
@@ -86,30 +132,39 @@ func (c Config) Update(s *State, grad []float32, factor float64, groups ...Group
 	if err := cmp.Or(c.Validate(), s.check(), checkStep(len(s.Params), grad, factor, groups)); err != nil {
 		return norm, fmt.Errorf("optimizer: %w", err)
 	}
+	if want := len(s.Params) - c.MuonParams(groups); len(s.V) != want {
+		return norm, fmt.Errorf("optimizer: state with %d second moments, want %d", len(s.V), want)
+	}
 
 	s.Step++
-	from := 0
+	placed := c.place(groups)
+	return norm, parallel.For(parallel.Parts(len(placed), len(grad)), len(placed), func(_, lo, hi int) error {
+		return c.updateGroups(s, grad, factor, placed[lo:hi])
+	})
+}
+
+// updateGroups applies the step of Update to some of the groups.
+func (c Config) updateGroups(s *State, grad []float32, factor float64, groups []placedGroup) error {
+	var scratch []float64
 	for _, g := range groups {
-		to := from + g.Size
 		lr := float64(g.LR * factor)
-		part := State{Step: s.Step, Params: s.Params[from:to], M: s.M[from:to], V: s.V[from:to]}
-		if c.Optimizer == Muon && g.FactorCols > 0 {
-			c.muon(part, grad[from:to], g.FactorCols, lr)
+		part := g.stateOf(s)
+		partGrad := grad[g.offset:][:g.Size]
+		if g.muon {
+			scratch = slices.Grow(scratch[:0], 2*g.Size)[:2*g.Size]
+			c.muon(part, partGrad, g.FactorCols, lr, scratch)
 		} else {
-			c.adamW(part, grad[from:to], lr)
+			c.adamW(part, partGrad, lr)
 		}
 
 		for i, p := range part.Params {
 			if p-p != 0 { // The difference is NaN unless p is finite.
-				return norm, numeric.Errorf("optimizer: parameter %d became %v at step %d (learning rate %g)",
-					from+i, p, s.Step, lr)
+				return numeric.Errorf("optimizer: parameter %d became %v at step %d (learning rate %g)",
+					g.offset+i, p, s.Step, lr)
 			}
 		}
-
-		from = to
 	}
-
-	return norm, nil
+	return nil
 }
 
 // checkStep validates the arguments of Update for n parameters.

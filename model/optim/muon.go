@@ -16,38 +16,27 @@ const (
 
 // muon applies Muon (Jordan et al., 2024) to a row-major matrix with the given number of columns:
 // the update is the orthogonal polar factor of the Nesterov momentum. s.M holds the momentum, which
-// decays by Beta1, and s.V is not used.
+// decays by Beta1. scratch has two elements per parameter.
 //
 // One side of a low-rank factor is short, so the polar factor is computed exactly from the small
 // Gram matrix instead of by Newton-Schulz iterations.
-func (c Config) muon(s State, grad []float32, cols int, lr float64) {
-	// View the matrix as k vectors of length n, with k ≤ n. Element j of vector i is at i·di + j·dj.
-	k := len(grad) / cols
-	n := cols
-	di := cols
-	dj := 1
-	if k > n {
-		k, n = n, k
-		di, dj = dj, di
-	}
+func (c Config) muon(s State, grad []float32, cols int, lr float64, scratch []float64) {
+	rows := len(grad) / cols
+	params := s.Params[:len(grad)]
+	momentum := s.M[:len(grad)]
+	nesterov := scratch[:len(grad)]
+	update := scratch[len(grad):][:len(grad)]
 
 	beta := float32(c.Beta1)
-	vectors := make([][]float64, k)
-	for i := range vectors {
-		vectors[i] = make([]float64, n)
-		for j := range n {
-			at := i*di + j*dj
-			s.M[at] = float32(beta*s.M[at]) + grad[at]
-			vectors[i][j] = float64(float32(beta*s.M[at]) + grad[at])
-		}
+	for i, g := range grad {
+		momentum[i] = float32(beta*momentum[i]) + g
+		nesterov[i] = float64(float32(beta*momentum[i]) + g)
 	}
+	linalg.Polar(update, nesterov, rows, cols, muonFloor)
 
 	decay := 1 - float64(lr*c.WeightDecay)
-	step := float64(float64(lr*muonRMS) * math.Sqrt(float64(n)))
-	for i, update := range linalg.Polar(vectors, muonFloor) {
-		for j, u := range update {
-			p := &s.Params[i*di+j*dj]
-			*p = float32(float64(decay*float64(*p)) - float64(step*u))
-		}
+	step := float64(float64(lr*muonRMS) * math.Sqrt(float64(max(rows, cols))))
+	for i, u := range update {
+		params[i] = float32(float64(decay*float64(params[i])) - float64(step*u))
 	}
 }

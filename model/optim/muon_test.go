@@ -36,7 +36,7 @@ func TestMuonMatchesReference(t *testing.T) {
 	const lr, beta, decay = 0.7, 0.9, 0.01
 	for _, shape := range [][2]int{{64, 10}, {10, 100}, {10, 10}, {1, 5}, {5, 1}} {
 		rows, cols := shape[0], shape[1]
-		s := NewState(normal("params", rows*cols))
+		s := NewState(normal("params", rows*cols), rows*cols)
 		want := dense(rows, cols, s.Params)
 		momentum := mat.NewDense(rows, cols, nil)
 		for step := range 20 {
@@ -70,7 +70,7 @@ func TestMuonDoesNotAmplifyNoise(t *testing.T) {
 	x := normal("x", rows)
 	y := normal("y", cols)
 	for rank, scale := range []float32{0, 1e-20} {
-		s := NewState(make([]float32, rows*cols))
+		s := NewState(make([]float32, rows*cols), rows*cols)
 		grad := make([]float32, rows*cols)
 		for i := range grad {
 			grad[i] = scale * x[i/cols] * y[i%cols]
@@ -85,8 +85,8 @@ func TestMuonDoesNotAmplifyNoise(t *testing.T) {
 
 // The digest pins the result on all architectures. Other parameters must get AdamW's update.
 func TestMuonDeterminism(t *testing.T) {
-	s := NewState(normal("params", 70))
-	adam := NewState(slices.Clone(s.Params[60:]))
+	s := NewState(normal("params", 70), 60)
+	adam := NewState(slices.Clone(s.Params[60:]), 0)
 	for step := range 30 {
 		grad := normal(fmt.Sprint("grad", step), 70)
 		_, err := newMuon(1).Update(s, grad, 1, Group{48, 1, 4}, Group{12, 1, 3}, Group{10, 0.1, 0})
@@ -95,5 +95,8 @@ func TestMuonDeterminism(t *testing.T) {
 		require.NoError(t, errAdam)
 	}
 	assert.Equal(t, adam.Params, s.Params[60:])
+	assert.Equal(t, adam.V, s.V)
+
+	s.V = append(make([]float32, 60), s.V...) // The digest is that of a state with all second moments.
 	assert.Equal(t, "9df1a24ec42719d8", fmt.Sprintf("%.8x", s.Digest()))
 }

@@ -52,7 +52,7 @@ func TestAdamWGoldens(t *testing.T) {
 		t.Run(c.Name, func(t *testing.T) {
 			a := Config{LR: c.LR, Beta1: c.Beta1, Beta2: c.Beta2, Epsilon: c.Eps, WeightDecay: c.WeightDecay}
 			sched := Linear{Warmup: c.Warmup, Total: c.Total}
-			s := NewState(slices.Clone(c.Init))
+			s := NewState(slices.Clone(c.Init), 0)
 			require.GreaterOrEqual(t, len(c.Steps), 20, "want 20 or more")
 
 			worst := 0.0
@@ -160,17 +160,17 @@ func TestUpdateRefuses(t *testing.T) {
 		factor float64
 		want   string
 	}{
-		{"short gradient", good, NewState([]float32{1, 2}), []float32{1}, 1, "gradient has 1 elements, want 2"},
-		{"infinite", good, NewState([]float32{1, 2}), []float32{0, inf}, 1, "gradient of parameter 1 is +Inf"},
-		{"NaN", good, NewState([]float32{1}), []float32{inf - inf}, 1, "gradient of parameter 0 is NaN"},
-		{"square overflows", good, NewState([]float32{1}), []float32{2e18}, 1, "magnitude at most 1e+18"},
+		{"short gradient", good, NewState([]float32{1, 2}, 0), []float32{1}, 1, "gradient has 1 elements, want 2"},
+		{"infinite", good, NewState([]float32{1, 2}, 0), []float32{0, inf}, 1, "gradient of parameter 1 is +Inf"},
+		{"NaN", good, NewState([]float32{1}, 0), []float32{inf - inf}, 1, "gradient of parameter 0 is NaN"},
+		{"square overflows", good, NewState([]float32{1}, 0), []float32{2e18}, 1, "magnitude at most 1e+18"},
 		{"moments missing", good, &State{Params: []float32{1}}, []float32{1}, 1, "with 0 first and 0 second moments"},
 		{"negative step", good, &State{Step: -1}, nil, 1, "state at step -1"},
-		{"factor", good, NewState([]float32{1}), []float32{1}, math.NaN(), "factor is NaN"},
-		{"beta", Config{LR: 1, Beta1: 1, Beta2: 0.9}, NewState([]float32{1}), []float32{1}, 1,
+		{"factor", good, NewState([]float32{1}, 0), []float32{1}, math.NaN(), "factor is NaN"},
+		{"beta", Config{LR: 1, Beta1: 1, Beta2: 0.9}, NewState([]float32{1}, 0), []float32{1}, 1,
 			"beta1: 1, want a number in [0, 1)"},
-		{"rate", Config{LR: -1}, NewState([]float32{1}), []float32{1}, 1, "lr: -1, want"},
-		{"diverged", Config{LR: 1e39}, NewState([]float32{1}), []float32{1}, 1, "parameter 0 became"},
+		{"rate", Config{LR: -1}, NewState([]float32{1}, 0), []float32{1}, 1, "lr: -1, want"},
+		{"diverged", Config{LR: 1e39}, NewState([]float32{1}, 0), []float32{1}, 1, "parameter 0 became"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			before := c.s.Clone()
@@ -187,7 +187,7 @@ func TestUpdateRefuses(t *testing.T) {
 
 // This test pins the exact result of a training run on all architectures and Go versions.
 func TestUpdateDeterminism(t *testing.T) {
-	s := NewState([]float32{0.1, -0.2, 0.3, 0, 5})
+	s := NewState([]float32{0.1, -0.2, 0.3, 0, 5}, 0)
 	a := NewAdamW(0.3, 1e-5)
 	for i := range 1000 {
 		g := make([]float32, len(s.Params))
@@ -232,12 +232,13 @@ func TestStateEncoding(t *testing.T) {
 		"version 2, want 1":                       change(8, 2),
 		"state at step -1": change(12, 255, 255, 255, 255, 255, 255, 255,
 			255),
-		"23 bytes after the header, want 12 for each of 2 parameters": data[:len(data)-1],
-		"25 bytes after the header, want 12 for each of 2 parameters": append(slices.Clone(data), 0),
-		"want 12 for each of 1537228672809129303 parameters": change(20, 0x57, 0x55, 0x55, 0x55, 0x55, 0x55,
-			0x55, 0x15),
-		"parameter 0 is +Inf, want a finite number": change(28, 0, 0, 0x80, 0x7f),
-		"second moment 1 is -3, want 0 or more":     change(51, 0xc0),
+		"23 bytes after the header, want 24 for 2 parameters":  data[:len(data)-1],
+		"25 bytes after the header, want 24 for 2 parameters":  append(slices.Clone(data), 0),
+		"want 51539607540 for 4294967295 parameters":           change(20, 255, 255, 255, 255),
+		"3 parameters without a second moment, want at most 2": change(24, 3),
+		"24 bytes after the header, want 20 for 2 parameters":  change(24, 1),
+		"parameter 0 is +Inf, want a finite number":            change(28, 0, 0, 0x80, 0x7f),
+		"second moment 1 is -3, want 0 or more":                change(51, 0xc0),
 	} {
 		back := s.Clone()
 		err := back.UnmarshalBinary(bad)
@@ -251,7 +252,7 @@ func TestStateEncoding(t *testing.T) {
 
 func FuzzState(f *testing.F) {
 	for _, s := range []*State{
-		NewState(nil), NewState([]float32{1, 2}), {Step: 3, Params: []float32{1}, M: []float32{2}, V: []float32{3}},
+		NewState(nil, 0), NewState([]float32{1, 2}, 0), {Step: 3, Params: []float32{1}, M: []float32{2}, V: []float32{3}},
 	} {
 		data, err := s.MarshalBinary()
 		require.NoError(f, err)
@@ -270,7 +271,7 @@ func FuzzState(f *testing.F) {
 }
 
 func BenchmarkUpdate(b *testing.B) {
-	s := NewState(make([]float32, 11_240)) // T5-Large's A and B
+	s := NewState(make([]float32, 11_240), 0) // T5-Large's A and B
 	g := make([]float32, len(s.Params))
 	for i := range g {
 		g[i] = float32(i%13) - 6

@@ -8,18 +8,23 @@ import (
 	"math"
 )
 
-// State is everything that training changes: the parameters, AdamW's first and
-// second moments of each, and the number of steps taken.
+// State is everything that training changes: the parameters, the optimizer's moments and the
+// number of steps taken.
 type State struct {
 	Step   int64
 	Params []float32
-	M, V   []float32
+	M      []float32 // M holds the first moment or the momentum of each parameter.
+	V      []float32 // V holds the second moments of the parameters that AdamW updates, in order.
 }
 
-// NewState returns the initial state. It takes ownership of params.
-func NewState(params []float32) *State {
-	return &State{Params: params, M: make([]float32, len(params)), V: make([]float32, len(params))}
+// NewState returns the initial state, and takes ownership of params. muonParams is the result of
+// [Config.MuonParams], which is 0 for AdamW.
+func NewState(params []float32, muonParams int) *State {
+	return &State{Params: params, M: make([]float32, len(params)), V: make([]float32, len(params)-muonParams)}
 }
+
+// muonParams returns the number of parameters without a second moment.
+func (s *State) muonParams() int { return len(s.Params) - len(s.V) }
 
 // Clone returns a deep copy of s.
 func (s *State) Clone() *State {
@@ -32,29 +37,35 @@ func (s *State) check() error {
 	if s.Step < 0 {
 		return fmt.Errorf("state at step %d, want 0 or more", s.Step)
 	}
-	if len(s.M) != len(s.Params) || len(s.V) != len(s.Params) {
-		return fmt.Errorf("state of %d parameters with %d first and %d second moments, want as many of each",
+	if len(s.M) != len(s.Params) || len(s.V) > len(s.Params) {
+		return fmt.Errorf("state of %d parameters with %d first and %d second moments, want as many and no more",
 			len(s.Params), len(s.M), len(s.V))
+	}
+	if len(s.Params) > math.MaxUint32 {
+		return fmt.Errorf("state of %d parameters, want at most %d", len(s.Params), math.MaxUint32)
 	}
 	return nil
 }
 
 // The encoding of a State, all little endian:
 //
-//	magic "DPTSTATE" | uint32 version | int64 step | uint64 n
-//	n float32 params | n float32 m | n float32 v
+//	magic "DPTSTATE" | uint32 version | int64 step | uint32 n | uint32 muon
+//	n float32 params | n float32 m | n-muon float32 v
 const (
 	stateMagic   = "DPTSTATE"
 	stateVersion = 1
-	stateHeader  = len(stateMagic) + 4 + 8 + 8
+	stateHeader  = len(stateMagic) + 4 + 8 + 4 + 4
 )
 
-// StateSize is the size in bytes of the encoding of a State of n parameters.
-func StateSize(n int) int { return stateHeader + 12*n }
+// StateSize is the size in bytes of the encoding of a State; see NewState for the arguments.
+func StateSize(params, muonParams int) int { return stateHeader + 4*(3*params-muonParams) }
+
+// Size is the size in bytes of the encoding of s.
+func (s *State) Size() int { return StateSize(len(s.Params), s.muonParams()) }
 
 // MarshalBinary encodes s. Equal states have equal encodings.
 func (s *State) MarshalBinary() ([]byte, error) {
-	out := bytes.NewBuffer(make([]byte, 0, StateSize(len(s.Params))))
+	out := bytes.NewBuffer(make([]byte, 0, s.Size()))
 	if err := s.Write(out); err != nil {
 		return nil, err
 	}
@@ -77,36 +88,54 @@ func decodeState(data []byte) (*State, error) {
 		return nil, fmt.Errorf("%d bytes, want at least the header's %d", len(data), stateHeader)
 	}
 
-	step, n, err := decodeHeader(data[:stateHeader])
+	h, err := decodeHeader(data[:stateHeader])
 	if err != nil {
 		return nil, err
 	}
 
 	body := data[stateHeader:]
-	if n > uint64(len(body))/12 || uint64(len(body)) != 12*n {
-		return nil, fmt.Errorf("%d bytes after the header, want 12 for each of %d parameters", len(body), n)
+	if want := StateSize(h.params, h.muonParams) - stateHeader; len(body) != want {
+		return nil, fmt.Errorf("%d bytes after the header, want %d for %d parameters", len(body), want, h.params)
 	}
 
-	s := NewState(make([]float32, n))
-	s.Step = step
+	s := NewState(make([]float32, h.params), h.muonParams)
+	s.Step = h.step
 	for k, part := range s.parts() {
-		if err := decodeFloats(part, body[k*4*int(n):], k, 0); err != nil {
+		if err := decodeFloats(part, body[k*4*h.params:], k, 0); err != nil {
 			return nil, err
 		}
 	}
 
-	return s, s.check()
+	return s, nil
 }
 
-func decodeHeader(data []byte) (step int64, n uint64, err error) {
+// header holds the fields that precede the vectors of an encoded State.
+type header struct {
+	step               int64
+	params, muonParams int
+}
+
+func decodeHeader(data []byte) (header, error) {
 	rest, ok := bytes.CutPrefix(data, []byte(stateMagic))
 	if !ok {
-		return 0, 0, fmt.Errorf("starts with %q, want %q", data[:len(stateMagic)], stateMagic)
+		return header{}, fmt.Errorf("starts with %q, want %q", data[:len(stateMagic)], stateMagic)
 	}
 	if v := binary.LittleEndian.Uint32(rest); v != stateVersion {
-		return 0, 0, fmt.Errorf("version %d, want %d", v, stateVersion)
+		return header{}, fmt.Errorf("version %d, want %d", v, stateVersion)
 	}
-	return int64(binary.LittleEndian.Uint64(rest[4:])), binary.LittleEndian.Uint64(rest[12:]), nil
+
+	h := header{
+		step:       int64(binary.LittleEndian.Uint64(rest[4:])),
+		params:     int(binary.LittleEndian.Uint32(rest[12:])),
+		muonParams: int(binary.LittleEndian.Uint32(rest[16:])),
+	}
+	if h.step < 0 {
+		return h, fmt.Errorf("state at step %d, want 0 or more", h.step)
+	}
+	if h.muonParams > h.params {
+		return h, fmt.Errorf("%d parameters without a second moment, want at most %d", h.muonParams, h.params)
+	}
+	return h, nil
 }
 
 // parts returns the vectors in encoding order.
@@ -129,7 +158,7 @@ func decodeFloats(into []float32, data []byte, k, first int) error {
 	return nil
 }
 
-// Digest returns the SHA-256 of the encoding of s. It panics if the vectors differ in length.
+// Digest returns the SHA-256 of the encoding of s. It panics if s is inconsistent.
 func (s *State) Digest() [32]byte {
 	h := sha256.New()
 	if err := s.Write(h); err != nil {

@@ -22,7 +22,8 @@ func (s *State) Write(w io.Writer) error {
 	header := append(make([]byte, 0, stateHeader), stateMagic...)
 	header = binary.LittleEndian.AppendUint32(header, stateVersion)
 	header = binary.LittleEndian.AppendUint64(header, uint64(s.Step))
-	header = binary.LittleEndian.AppendUint64(header, uint64(len(s.Params)))
+	header = binary.LittleEndian.AppendUint32(header, uint32(len(s.Params)))
+	header = binary.LittleEndian.AppendUint32(header, uint32(s.muonParams()))
 	if _, err := w.Write(header); err != nil {
 		return fmt.Errorf("write state: %w", err)
 	}
@@ -50,7 +51,7 @@ func littleEndian(x []float32) (b []byte) {
 	return b
 }
 
-// Read decodes a state with the same parameter count into s, in place, and reads no further. It
+// Read decodes a state with the same sizes into s, in place, and reads no further. It
 // validates like UnmarshalBinary, but an error may leave s partially overwritten.
 func (s *State) Read(r io.Reader) error {
 	if err := s.read(r, s.parts()); err != nil {
@@ -77,22 +78,23 @@ func (s *State) read(r io.Reader, parts [3][]float32) error {
 		return err
 	}
 
-	step, n, err := decodeHeader(chunk[:stateHeader])
+	h, err := decodeHeader(chunk[:stateHeader])
 	if err != nil {
 		return err
 	}
-	if n != uint64(want) {
-		return fmt.Errorf("%d parameters, want %d", n, want)
+	if h.params != want {
+		return fmt.Errorf("%d parameters, want %d", h.params, want)
 	}
-	if step < 0 {
-		return fmt.Errorf("state at step %d, want 0 or more", step)
+	lengths := [...]int{want, want, want - h.muonParams}
+	if v := parts[2]; v != nil && len(v) != lengths[2] {
+		return fmt.Errorf("%d second moments, want %d", lengths[2], len(v))
 	}
 
-	s.Step = step
+	s.Step = h.step
 	var dropped [chunkSize / 4]float32
 	for k, part := range parts {
-		for at := 0; at < want; {
-			n := min(want-at, len(chunk)/4)
+		for at := 0; at < lengths[k]; {
+			n := min(lengths[k]-at, len(chunk)/4)
 			if err := readFull(r, chunk[:4*n]); err != nil {
 				return err
 			}

@@ -25,7 +25,7 @@ func (l *largest) Write(p []byte) (int, error) {
 
 // numbered returns a state with distinct values.
 func numbered(n int) *State {
-	s := NewState(make([]float32, n))
+	s := NewState(make([]float32, n), 0)
 	s.Step = int64(n)
 	for i := range n {
 		s.Params[i] = float32(i) + 0.25
@@ -102,6 +102,29 @@ type failing struct{ err error }
 func (f failing) Write([]byte) (int, error) { return 0, f.err }
 
 // FuzzRead checks that Read and UnmarshalBinary accept the same inputs.
+// A state holds no second moments for the parameters that Muon updates.
+func TestMuonStateRoundTrip(t *testing.T) {
+	want := &State{Step: 3, Params: []float32{1, 2, 3}, M: []float32{4, 5, 6}, V: []float32{7}}
+	data, err := want.MarshalBinary()
+	require.NoError(t, err)
+	assert.Len(t, data, StateSize(3, 2))
+
+	decoded := new(State)
+	require.NoError(t, decoded.UnmarshalBinary(data))
+	assert.Equal(t, want, decoded)
+
+	streamed := NewState(make([]float32, 3), 2)
+	require.NoError(t, streamed.Read(bytes.NewReader(data)))
+	assert.Equal(t, want, streamed)
+
+	params, err := ReadParams(bytes.NewReader(data), 3)
+	require.NoError(t, err)
+	assert.Equal(t, want.Params, params)
+
+	err = NewState(make([]float32, 3), 0).Read(bytes.NewReader(data))
+	assert.ErrorContains(t, err, "1 second moments, want 3")
+}
+
 func FuzzRead(f *testing.F) {
 	for _, n := range []int{0, 1, 3} {
 		data, err := numbered(n).MarshalBinary()
@@ -111,11 +134,11 @@ func FuzzRead(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, data []byte, n uint8) {
 		var whole State
-		wantErr := whole.UnmarshalBinary(data[:min(len(data), StateSize(int(n)))])
-		s := NewState(make([]float32, n))
+		wantErr := whole.UnmarshalBinary(data[:min(len(data), StateSize(int(n), 0))])
+		s := NewState(make([]float32, n), 0)
 		err := s.Read(bytes.NewReader(data))
-		if wantErr == nil && len(whole.Params) != int(n) {
-			wantErr = io.ErrUnexpectedEOF // The parameter count differs.
+		if wantErr == nil && (len(whole.Params) != int(n) || len(whole.V) != int(n)) {
+			wantErr = io.ErrUnexpectedEOF // The sizes differ.
 		}
 		require.Equalf(t, wantErr == nil, err == nil,
 			"%x for %d parameters: %v in chunks, %v in one buffer", data, n, err, wantErr)

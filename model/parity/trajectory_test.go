@@ -95,7 +95,7 @@ func follow(t *testing.T, name string, want trajectory, pairs []model.Pair) {
 		initial[part.Name] = given(part.Name+".initial", part.Shape...)
 	}
 
-	state := optim.NewState(parameters(t, cfg, initial))
+	state := optim.NewState(parameters(t, cfg, initial), 0)
 	graph, err := prompt.NewGraph(cfg)
 	require.NoError(t, err)
 	adam := optim.NewAdamW(want.LR, want.WeightDecay)

@@ -100,7 +100,7 @@ func TestFineTuning(t *testing.T) {
 
 			readJSON(t, filepath.Join(name, "weights.json"), &want)
 			tr, weights, _, pairs := trainer(t, name)
-			s := optim.NewState(weights)
+			s := optim.NewState(weights, 0)
 			grad := make([]float32, len(weights))
 			for _, w := range want.Steps {
 				loss := step(t, tr, pairs, grad)

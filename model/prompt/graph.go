@@ -2,11 +2,9 @@ package prompt
 
 import (
 	"fmt"
-	"runtime"
 	"slices"
 	"sync"
 
-	"golang.org/x/sync/errgroup"
 	"gorgonia.org/gorgonia"
 	"gorgonia.org/tensor"
 )
@@ -17,14 +15,9 @@ type Graph struct {
 	cfg      Config
 	embed    *program
 	prompt   *gorgonia.Node
-	backward []*backwardProgram // Each goroutine of BackwardAll has its own.
-}
-
-// backwardProgram computes the gradients of the trained tensors from the gradient of the prompt.
-type backwardProgram struct {
-	*program
-	upstream *gorgonia.Node
-	grads    gorgonia.Nodes
+	backward *program
+	upstream *gorgonia.Node // upstream is the input of backward: the gradient of the prompt.
+	grads    gorgonia.Nodes // grads are its results: the gradients of the trained tensors.
 }
 
 // program evaluates a graph on the calling goroutine. Gorgonia's tape machine switches OS threads
@@ -51,7 +44,7 @@ func NewGraph(cfg Config) (*Graph, error) {
 	return g, nil
 }
 
-// addBackward builds one more backward program.
+// addBackward builds the backward program.
 func (g *Graph) addBackward() (err error) {
 	defer recoverTo(&err, "build the graph")
 	buildMu.Lock()
@@ -70,7 +63,9 @@ func (g *Graph) addBackward() (err error) {
 	}
 
 	prog.compile(grads...)
-	g.backward = append(g.backward, &backwardProgram{prog, upstream, grads})
+	g.backward = prog
+	g.upstream = upstream
+	g.grads = grads
 	return nil
 }
 
@@ -197,37 +192,11 @@ func (g *Graph) Embeddings(params []float32) (embeddings []float32, err error) {
 // Backward returns a newly allocated gradient with respect to params, given the row-major c×e
 // gradient with respect to their Embeddings.
 func (g *Graph) Backward(params, upstream []float32) ([]float32, error) {
-	return g.runBackward(g.backward[0], params, upstream)
+	return g.AppendBackward(make([]float32, 0, len(params)), params, upstream)
 }
 
-// maxParallelBackward bounds the goroutines of BackwardAll, each of which has a copy of the graph.
-const maxParallelBackward = 4
-
-// BackwardAll returns the result of Backward for each upstream gradient. It uses several cores,
-// because a GPU is idle until the host has finished.
-func (g *Graph) BackwardAll(params []float32, upstreams [][]float32) ([][]float32, error) {
-	n := min(len(upstreams), runtime.GOMAXPROCS(0), maxParallelBackward)
-	for len(g.backward) < n {
-		if err := g.addBackward(); err != nil {
-			return nil, err
-		}
-	}
-
-	grads := make([][]float32, len(upstreams))
-	var group errgroup.Group
-	for first, b := range g.backward[:n] {
-		group.Go(func() (err error) {
-			for i := first; i < len(upstreams) && err == nil; i += n {
-				grads[i], err = g.runBackward(b, params, upstreams[i])
-			}
-			return err
-		})
-	}
-
-	return grads, group.Wait()
-}
-
-func (g *Graph) runBackward(b *backwardProgram, params, upstream []float32) (grad []float32, err error) {
+// AppendBackward appends the result of Backward to grad.
+func (g *Graph) AppendBackward(grad, params, upstream []float32) (_ []float32, err error) {
 	if err := g.check(params); err != nil {
 		return nil, err
 	}
@@ -239,16 +208,15 @@ func (g *Graph) runBackward(b *backwardProgram, params, upstream []float32) (gra
 	}
 	defer recoverTo(&err, "compute the gradient")
 
-	if err := gorgonia.Let(b.upstream, tensor.New(tensor.WithShape(c, e), tensor.WithBacking(upstream))); err != nil {
+	if err := gorgonia.Let(g.upstream, tensor.New(tensor.WithShape(c, e), tensor.WithBacking(upstream))); err != nil {
 		return nil, fmt.Errorf("prompt: bind the gradient: %w", err)
 	}
-	if err := b.run(params); err != nil {
+	if err := g.backward.run(params); err != nil {
 		return nil, fmt.Errorf("prompt: compute the gradient: %w", err)
 	}
 
-	grad = make([]float32, 0, len(params))
 	for i, t := range g.cfg.Tensors() {
-		d, err := floats(b.values[b.grads[i]], t.Size())
+		d, err := floats(g.backward.values[g.grads[i]], t.Size())
 		if err != nil {
 			return nil, fmt.Errorf("prompt: gradient of %s: %w", t.Name, err)
 		}

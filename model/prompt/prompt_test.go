@@ -324,30 +324,6 @@ func TestMatmul(t *testing.T) {
 	}
 }
 
-func TestBackwardAllEqualsBackward(t *testing.T) {
-	cfg := dpt(24, 3, 5)
-	g := newGraph(t, cfg)
-	params := initial(cfg, 1, 1)
-
-	upstreams := make([][]float32, 2*maxParallelBackward+1)
-	for i := range upstreams {
-		upstreams[i] = make([]float32, cfg.Dim*cfg.Length)
-		upstreams[i][7*i] = 1
-	}
-
-	got, err := g.BackwardAll(params, upstreams)
-	require.NoError(t, err)
-	for i, upstream := range upstreams {
-		want, err := g.Backward(params, upstream)
-		require.NoErrorf(t, err, "gradient %d", i)
-		assert.Equalf(t, want, got[i], "gradient %d", i)
-	}
-
-	upstreams[3] = nil
-	_, err = g.BackwardAll(params, upstreams)
-	assert.Error(t, err, "a gradient of the wrong size was accepted")
-}
-
 // BenchmarkGradient measures the graphs of one step with 16 micro-batches.
 func BenchmarkGradient(b *testing.B) {
 	for _, cfg := range []Config{dpt(64, 10, 20), dpt(1024, 10, 100)} {
@@ -363,8 +339,10 @@ func BenchmarkGradient(b *testing.B) {
 			for b.Loop() {
 				_, err := g.Embeddings(params)
 				require.NoError(b, err)
-				_, err = g.BackwardAll(params, grads)
-				require.NoError(b, err)
+				for _, grad := range grads {
+					_, err = g.Backward(params, grad)
+					require.NoError(b, err)
+				}
 			}
 		})
 	}

@@ -63,7 +63,7 @@ func (m *Model) encoded(prompt []float32, pairs []Pair) (all []float32, err erro
 		}
 		enc := m.net.source.final.Y
 		values := make([]float32, enc.Rows()*enc.Cols())
-		if err := m.net.Engine.(engine.Trainer).DownloadFloat32(values, enc); err != nil {
+		if err := m.net.Engine.DownloadFloat32(values, enc); err != nil {
 			return nil, err
 		}
 		all = append(all, values...)

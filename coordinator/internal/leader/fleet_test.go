@@ -91,7 +91,7 @@ func fleetJob(t testing.TB, workers int) *job.Handle {
 		s.EvalEvery = -1
 	})
 
-	j.InitialInline, _ = optim.NewState(make([]float32, t5LargeParams)).MarshalBinary()
+	j.InitialInline, _ = optim.NewState(make([]float32, t5LargeParams), 0).MarshalBinary()
 	return j.Handle()
 }
 

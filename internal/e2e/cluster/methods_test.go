@@ -11,10 +11,12 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/optim"
 	"github.com/dptune/dpt/model/prompt"
 )
 
@@ -121,30 +123,58 @@ func TestMixtureTrains(t *testing.T) {
 	}
 }
 
-// Rounding a large LoRA's gradients changes its result only slightly, and in the same way for any
-// number of workers.
+// Rounding the gradients of a large adapter changes its loss only slightly, and gives one result
+// for any number of workers, algorithm, audit or failure.
 func TestRoundedGradients(t *testing.T) {
-	s := settings()
-	s.Model = "" // The embedded model is wide enough for a large LoRA.
-	s.Method = adapter.MethodLoRA
-	s.LoRARank = 48
-	s.Bottleneck = 0
-	s.LR = 1e-3
-	exactOut := train(t, s, 1)
+	for name, options := range map[string]struct {
+		adapter   adapter.Options
+		optimizer string
+	}{
+		"LoRA": {adapter.Options{Method: adapter.MethodLoRA, LoRARank: 48}, optim.AdamW},
+		"per-layer DPT": {
+			adapter.Options{Method: prompt.DPT, PromptLayers: adapter.LayersAll, PromptLength: 320, Bottleneck: 32},
+			optim.Muon,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if name == "LoRA" {
+				testutil.Extended(t)
+			}
+			s := settings()
+			s.Model = "" // The embedded model is wide enough for a large adapter.
+			s.Options = options.adapter
+			s.InitStd = 1
+			s.Optimizer = options.optimizer
+			s.LR = 1e-3
+			s.Epochs = 4 // The last steps have the coarsest rounding.
+			exactOut := train(t, s, 1)
 
-	s.RoundsGradients = true
-	roundedOut := train(t, s, 1)
-	rounded := readJob(t, roundedOut)
+			s.RoundsGradients = true
+			roundedOut := train(t, s, 1)
+			want := readJob(t, roundedOut).StateDigest
+			assert.NotEqual(t, readJob(t, exactOut).StateDigest, want)
+			assert.InEpsilon(t, lossAt(t, exactOut, 5), lossAt(t, roundedOut, 5), 1e-3, "after four precise steps")
+			assert.InEpsilon(t, lossAt(t, exactOut, 12), lossAt(t, roundedOut, 12), 0.03, "at the last step")
 
-	assert.Equal(t, rounded.StateDigest, readJob(t, train(t, s, 3)).StateDigest)
-	assert.NotEqual(t, readJob(t, exactOut).StateDigest, rounded.StateDigest)
-	assert.InEpsilon(t, lastLoss(t, exactOut), lastLoss(t, roundedOut), 1e-3)
+			for algorithm, audit := range map[string]float64{"ring": 0, "direct": 0.2} {
+				c := startCoordinatorWith(t, s, 3, t.TempDir(), "", func(c *coordinator.Config) {
+					c.AllReduce = algorithm
+					c.Audit = audit
+				})
+				kill, _ := c.startWorker("lost", nil)
+				c.startWorkers(2, nil)
+				c.awaitStep(9)
+				kill()
+				assert.Equal(t, want, readJob(t, c.finish().Out).StateDigest, algorithm)
+			}
+		})
+	}
 }
 
-func lastLoss(t *testing.T, out string) float64 {
+func lossAt(t *testing.T, out string, step int) float64 {
 	t.Helper()
 	lines := bytes.Split(bytes.TrimSpace(readFile(t, out, "metrics.jsonl")), []byte("\n"))
-	var last outputs.StepLine
-	require.NoError(t, json.Unmarshal(lines[len(lines)-1], &last))
-	return last.Loss
+	var line outputs.StepLine
+	require.NoError(t, json.Unmarshal(lines[step-1], &line))
+	return line.Loss
 }

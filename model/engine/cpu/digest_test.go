@@ -94,7 +94,7 @@ func (r *training) all() (digests [][32]byte) {
 	losses := make([]float64, len(r.pairs))
 	d := r.cfg.DModel
 	train := func(params []float32, gradient func(params []float32) []float32) {
-		state := optim.NewState(params)
+		state := optim.NewState(params, 0)
 		for step := range int64(2) {
 			grad := gradient(state.Params)
 			optim.ClipGlobalNorm(grad, 1)

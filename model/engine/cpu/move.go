@@ -188,7 +188,7 @@ func (t *embedBackwardTask) Do(part, worker int) {
 		t.e.scratch[worker].p)
 }
 
-// DownloadFloat32 implements engine.Trainer.
+// DownloadFloat32 implements engine.Engine.
 func (e *moveOps) DownloadFloat32(dst []float32, src engine.Tensor) error {
 	return download("DownloadFloat32", dst, src)
 }

@@ -14,6 +14,13 @@ func (m *Engine) Upload(dst engine.Tensor, src []float32) {
 	m.record(Other, 0, began)
 }
 
+func (m *Engine) DownloadFloat32(dst []float32, src engine.Tensor) error {
+	began := time.Now()
+	err := m.Engine.DownloadFloat32(dst, src)
+	m.record(Other, 0, began)
+	return m.failure(err)
+}
+
 func (m *Engine) Download(dst []float64, src engine.Tensor) error {
 	began := time.Now()
 	err := m.Engine.Download(dst, src)

@@ -49,10 +49,3 @@ func (m *Engine) SetNormWeight(g engine.NormWeight, w []float32) error {
 func (m *Engine) SetBias(b engine.Bias, values []float32) error {
 	return trainer(m).SetBias(b, values)
 }
-
-func (m *Engine) DownloadFloat32(dst []float32, src engine.Tensor) error {
-	began := time.Now()
-	err := trainer(m).DownloadFloat32(dst, src)
-	m.record(Other, 0, began)
-	return m.failure(err)
-}

@@ -158,7 +158,7 @@ func argmax[F Float](x []F) int32 {
 	return int32(best)
 }
 
-// DownloadFloat32 implements engine.Trainer.
+// DownloadFloat32 implements engine.Engine.
 func (e *moveOps[F]) DownloadFloat32(dst []float32, src engine.Tensor) error {
 	download(mat[F](src), "DownloadFloat32", dst)
 	return nil

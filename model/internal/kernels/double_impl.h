@@ -64,3 +64,40 @@ static void matmul_double(float *c, const float *a, const float *b, long rows, l
 		}
 	}
 }
+
+// The operands of matmul_float64 are doubles, so its products are inexact and must not be fused.
+
+enum { FLOAT64_ROWS = 4, FLOAT64_LANES = VL / 2 };
+
+// float64_tile sets c [FLOAT64_ROWS, VL] = a·b. The rows of b and c have n elements.
+INLINE void float64_tile(double *c, const double *a, long row_stride, long col_stride, const double *b, long depth, long n) {
+	enum { M = FLOAT64_ROWS, N = 2 };
+	typedef double unaligned __attribute__((vector_size(4 * VL), aligned(8), may_alias));
+	vd sums[M][N] = {0};
+	for (; depth > 0; depth--, a += col_stride, b += n) {
+		EACH_SUM {
+			vd product = a[i * row_stride] * *(const unaligned *)(b + j * FLOAT64_LANES);
+			sums[i][j] += product;
+		}
+	}
+	EACH_SUM *(unaligned *)(c + i * n + j * FLOAT64_LANES) = sums[i][j];
+}
+
+static void matmul_float64(double *c, const double *a, long row_stride, long col_stride, const double *b, long m, long k, long n) {
+	long tiled_rows = m - m % FLOAT64_ROWS, tiled_cols = n - n % VL;
+	for (long i = 0; i < tiled_rows; i += FLOAT64_ROWS)
+		for (long j = 0; j < tiled_cols; j += VL)
+			float64_tile(c + i * n + j, a + i * row_stride, row_stride, col_stride, b + j, k, n);
+
+	// These are the elements outside the whole tiles.
+	for (long i = 0; i < m; i++) {
+		for (long j = i < tiled_rows ? tiled_cols : 0; j < n; j++) {
+			double sum = 0;
+			for (long l = 0; l < k; l++) {
+				double product = a[i * row_stride + l * col_stride] * b[l * n + j];
+				sum += product;
+			}
+			c[i * n + j] = sum;
+		}
+	}
+}

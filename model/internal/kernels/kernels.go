@@ -12,6 +12,11 @@ package kernels
 //		long m, long k, long n, double *scratch) {
 //	t->matmul_double(c, a, b, m, k, n, scratch);
 // }
+//
+// static void dpt_matmul_float64(const dpt_kernels *t, double *c, const double *a, long row_stride,
+//		long col_stride, const double *b, long m, long k, long n) {
+//	t->matmul_float64(c, a, row_stride, col_stride, b, m, k, n);
+// }
 import "C"
 
 import (
@@ -40,4 +45,13 @@ func Matmul(c, a, b []float32, m, k, n int) {
 		C.long(m), C.long(k), C.long(n), unsafe.SliceData(*scratch))
 }
 
-func floats(x []float32) *C.float { return (*C.float)(&x[0]) }
+// MatmulFloat64 sets the row-major c [m,n] to a [m,k] · b [k,n], for positive sizes. It rounds each
+// product, and sums in order of increasing k.
+func MatmulFloat64(c []float64, a Strided, b []float64, m, k, n int) {
+	left := a.Data[:(m-1)*a.RowStride+(k-1)*a.ColStride+1]
+	C.dpt_matmul_float64((*C.dpt_kernels)(tables[0]), doubles(c[:m*n]), doubles(left), C.long(a.RowStride),
+		C.long(a.ColStride), doubles(b[:k*n]), C.long(m), C.long(k), C.long(n))
+}
+
+func floats(x []float32) *C.float   { return (*C.float)(&x[0]) }
+func doubles(x []float64) *C.double { return (*C.double)(&x[0]) }

@@ -166,6 +166,8 @@ typedef struct {
 	long panel; // panel width in columns
 	// This function sets c [m,n] = a·b with float64 sums. scratch holds DPT_DOUBLE_ROWS·k doubles.
 	void (*matmul_double)(float *c, const float *a, const float *b, long m, long k, long n, double *scratch);
+	// This function sets c [m,n] = a·b without fusing. Element (i, l) of a is at i·row_stride + l·col_stride.
+	void (*matmul_float64)(double *c, const double *a, long row_stride, long col_stride, const double *b, long m, long k, long n);
 	// For tests: y = exp(x), log(x), sigmoid(x).
 	void (*exp)(float *y, const float *x, long n);
 	void (*log)(float *y, const float *x, long n);

@@ -361,6 +361,7 @@ const dpt_kernels TABLE = {
 	.mask_is_dense = mask_is_dense,
 	.panel = PANEL,
 	.matmul_double = matmul_double,
+	.matmul_float64 = matmul_float64,
 	.exp = test_exp,
 	.log = test_log,
 	.sigmoid = test_sigmoid,

@@ -17,3 +17,17 @@ func Matmul(c, a, b []float32, m, k, n int) {
 		}
 	}
 }
+
+// MatmulFloat64 is the pure Go equivalent of the C kernel, with bitwise identical results.
+func MatmulFloat64(c []float64, a Strided, b []float64, m, k, n int) {
+	for i := range m {
+		sums := c[i*n:][:n]
+		clear(sums)
+		for l := range k {
+			x := a.Data[i*a.RowStride+l*a.ColStride]
+			for j, y := range b[l*n:][:n] {
+				sums[j] += float64(x * y)
+			}
+		}
+	}
+}

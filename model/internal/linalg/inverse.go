@@ -2,26 +2,37 @@ package linalg
 
 import "math"
 
+// Cholesky overwrites a row-major n×n positive definite matrix with the lower triangular L for
+// which it equals L·Lᵀ.
+func Cholesky(a []float64, n int) {
+	for i := range n {
+		row := a[i*n:][:n]
+		for j := range i {
+			row[j] = (row[j] - Dot(row[:j], a[j*n:])) / a[j*n+j]
+		}
+		row[i] = math.Sqrt(row[i] - Dot(row[:i], row))
+		clear(row[i+1:])
+	}
+}
+
+// InverseTranspose returns the rows of L⁻ᵀ for a row-major n×n lower triangular L.
+func InverseTranspose(lower []float64, n int) [][]float64 {
+	m := matrix(n, n)
+	for j, x := range m {
+		x[j] = 1 / lower[j*n+j]
+		for i := j + 1; i < n; i++ {
+			x[i] = -Dot(x[j:i], lower[i*n+j:]) / lower[i*n+i]
+		}
+	}
+	return m
+}
+
 // Inverse returns the inverse of a row-major n×n positive definite matrix, rounded to float32. It
 // overwrites a with its Cholesky factor.
 func Inverse(a []float64, n int) []float32 {
-	row := func(i int) []float64 { return a[i*n:][:i+1] }
-	for i := range n {
-		r := row(i)
-		for j := range i {
-			r[j] = (r[j] - Dot(r[:j], row(j))) / row(j)[j]
-		}
-		r[i] = math.Sqrt(r[i] - Dot(r[:i], r))
-	}
-
 	// With a = L·Lᵀ, the inverse is M·Mᵀ for the upper triangular M = L⁻ᵀ.
-	m := matrix(n, n)
-	for j, x := range m {
-		x[j] = 1 / row(j)[j]
-		for i := j + 1; i < n; i++ {
-			x[i] = -Dot(x[j:i], row(i)[j:]) / row(i)[i]
-		}
-	}
+	Cholesky(a, n)
+	m := InverseTranspose(a, n)
 
 	inverse := make([]float32, n*n)
 	for i := range n {

@@ -65,9 +65,7 @@ func sweep(rows, rotation [][]float64) bool {
 	turned := false
 	for p := range rows {
 		for q := p + 1; q < len(rows); q++ {
-			alpha := Dot(rows[p], rows[p])
-			beta := Dot(rows[q], rows[q])
-			gamma := Dot(rows[p], rows[q])
+			alpha, beta, gamma := dots(rows[p], rows[q])
 			if math.Abs(gamma) <= float64(tolerance*math.Sqrt(float64(alpha*beta))) {
 				continue
 			}
@@ -88,7 +86,19 @@ func sweep(rows, rotation [][]float64) bool {
 	return turned
 }
 
+// dots returns x·x, y·y and x·y. One loop overlaps the latencies of their sums.
+func dots(x, y []float64) (xx, yy, xy float64) {
+	for i, b := range y[:len(x)] {
+		a := x[i]
+		xx += float64(a * a)
+		yy += float64(b * b)
+		xy += float64(a * b)
+	}
+	return xx, yy, xy
+}
+
 func rotate(x, y []float64, c, s float64) {
+	y = y[:len(x)]
 	for i, a := range x {
 		b := y[i]
 		x[i] = float64(c*a) - float64(s*b)

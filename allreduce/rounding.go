@@ -1,0 +1,115 @@
+package allreduce
+
+import (
+	"math"
+
+	"github.com/dptune/dpt/internal/parallel"
+)
+
+// A large vector can be rounded to a few bits per element, which the wire encoding exploits. Each
+// block of elements is rounded to multiples of its own unit, a power of two. That happens twice: to
+// each contribution, and to the exact sum of the rounded contributions. Neither depends on which
+// member computes it, so the result remains independent of the group.
+
+// roundingBlock is the number of consecutive elements that share a unit.
+const roundingBlock = 256
+
+// Rounding describes the precision of a vector. The zero value keeps it exact.
+type Rounding struct {
+	// Elements is the number of leading elements that are rounded.
+	Elements int
+	// Unit is the spacing of a block's values relative to their RMS. The power of two that is nearest
+	// to it is used. A Gaussian element takes about 2.3 - log2(Unit) bits on the wire. Unit must be at
+	// most 1, so that rounding less than doubles the largest magnitude of a block.
+	Unit float64
+}
+
+// Round rounds a contribution in place, with ties to even. A block that has a non-finite value is
+// left unchanged.
+func (r Rounding) Round(values []float32) {
+	parallel.Ranges(blocksOf(r.Elements), r.Elements, func(first, end int) {
+		for i := first; i < end; i++ {
+			block := values[i*roundingBlock : min((i+1)*roundingBlock, r.Elements)]
+			roundBlock(block, r.Unit)
+		}
+	})
+}
+
+// SetRounding makes each later all-reduce of a return the rounded sum. All members must set the
+// same rounding, and should apply [Rounding.Round] to their contributions. [Limit] must be given
+// twice the number of contributions, so that the rounded sum cannot overflow.
+func (a *Accumulator) SetRounding(r Rounding) { a.rounding = r }
+
+// granule returns the number of elements that the chunks of an all-reduce must keep together.
+func (a *Accumulator) granule() int {
+	if a.rounding.Elements > 0 {
+		return roundingBlock
+	}
+	return 1
+}
+
+// chunk returns the half-open element range of one of the given number of chunks.
+func (a *Accumulator) chunk(chunks, index int) (lo, hi int) {
+	granule := a.granule()
+	lo, hi = span((a.length()+granule-1)/granule, chunks, index)
+	return min(lo*granule, a.length()), min(hi*granule, a.length())
+}
+
+// roundSums rounds the complete sums of a chunk, whose range is [lo, hi).
+func (a *Accumulator) roundSums(lo, hi int) {
+	hi = min(hi, a.rounding.Elements)
+	if lo >= hi {
+		return
+	}
+
+	parallel.Ranges(blocksOf(hi-lo), hi-lo, func(first, end int) {
+		var buffer [roundingBlock]float64
+		for i := first; i < end; i++ {
+			words := a.words[lo+i*roundingBlock : min(lo+(i+1)*roundingBlock, hi)]
+			values := buffer[:len(words)]
+			for j, w := range words {
+				values[j] = w.float64()
+			}
+			roundBlock(values, a.rounding.Unit)
+			for j, v := range values {
+				words[j] = fromFloat64(v)
+			}
+		}
+	})
+}
+
+func blocksOf(elements int) int { return (elements + roundingBlock - 1) / roundingBlock }
+
+// roundBlock rounds a block to multiples of the power of two nearest to relativeUnit times its RMS.
+func roundBlock[F float32 | float64](block []F, relativeUnit float64) {
+	squares := sumOfSquares(block)
+	if !(squares > 0 && squares < math.Inf(1)) {
+		return
+	}
+
+	// The power of two at or below x·√2 is the one that is nearest to x on a logarithmic scale.
+	_, exponent := math.Frexp(float64(relativeUnit * math.Sqrt(2*squares/float64(len(block)))))
+
+	// The last bit of shifter is the unit, so adding it drops the lower bits.
+	shifter := math.Ldexp(1.5, 52+exponent-1)
+	for i, v := range block {
+		block[i] = F(float64(float64(v)+shifter) - shifter)
+	}
+}
+
+// sumOfSquares sums in a fixed order. Four partial sums hide the latency of the additions.
+func sumOfSquares[F float32 | float64](values []F) float64 {
+	square := func(v F) float64 { return float64(float64(v) * float64(v)) }
+
+	var a, b, c, d float64
+	for ; len(values) >= 4; values = values[4:] {
+		a += square(values[0])
+		b += square(values[1])
+		c += square(values[2])
+		d += square(values[3])
+	}
+	for _, v := range values {
+		a += square(v)
+	}
+	return (a + b) + (c + d)
+}

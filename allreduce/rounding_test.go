@@ -1,0 +1,249 @@
+package allreduce
+
+import (
+	"math"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func gaussianValues(rng *rand.Rand, n int, scale float64) []float32 {
+	values := make([]float32, n)
+	for i := range values {
+		values[i] = float32(scale * rng.NormFloat64())
+	}
+	return values
+}
+
+func TestRound(t *testing.T) {
+	nan := float32(math.NaN())
+	for name, test := range map[string]struct {
+		rounding     Rounding
+		values, want []float32
+	}{
+		"the zero value":       {Rounding{}, []float32{0.3, 1.7}, []float32{0.3, 1.7}},
+		"an RMS of 1.2":        {Rounding{2, 1}, []float32{0.3, -1.7}, []float32{0, -2}},
+		"an RMS of 1.9":        {Rounding{2, 1}, []float32{0.9, 2.5}, []float32{0, 2}},
+		"a quarter of the RMS": {Rounding{2, 0.25}, []float32{0.3, -1.7}, []float32{0.25, -1.75}},
+		"ties":                 {Rounding{4, 1}, []float32{0.5, 1.5, -0.5, -1.5}, []float32{0, 2, 0, -2}},
+		"an exact tail":        {Rounding{2, 1}, []float32{0.3, 1.7, 0.3}, []float32{0, 2, 0.3}},
+		"zeros":                {Rounding{2, 1}, []float32{0, 0}, []float32{0, 0}},
+	} {
+		test.rounding.Round(test.values)
+		assert.Equal(t, test.want, test.values, name)
+	}
+
+	values := []float32{0.3, nan}
+	Rounding{2, 1}.Round(values)
+	assert.Equal(t, float32(0.3), values[0], "the neighbor of a NaN")
+	assert.True(t, math.IsNaN(float64(values[1])), "a NaN must reach the accumulator's range check")
+}
+
+func TestRoundedGaussianElementsTakeFewBits(t *testing.T) {
+	const n = 1 << 18
+	exact := gaussianValues(rand.New(rand.NewPCG(1, 2)), n, 0x1p-10)
+	rounding := Rounding{Elements: n, Unit: 1}
+	rounded := slices.Clone(exact)
+	rounding.Round(rounded)
+
+	var squaredError float64
+	for i, v := range exact {
+		squaredError += math.Pow(float64(rounded[i]-v)/0x1p-10, 2) / n
+	}
+	assert.InEpsilon(t, 1.0/12, squaredError, 0.02, "the variance of a uniform error")
+
+	acc := NewAccumulator(n)
+	acc.SetRounding(rounding)
+	require.NoError(t, acc.Add(0, rounded, Limit(2)))
+	assert.InDelta(t, 2.3, 8*float64(len(acc.appendSpan(nil, 0, n)))/n, 0.1, "bits per element")
+}
+
+// Every group, schedule and assignment gives the rounded exact sum, with and without a trace.
+func TestRoundedSumsAreIndependentOfTheGroup(t *testing.T) {
+	const contributions, length = 16, 21*roundingBlock + 100
+	rounding := Rounding{Elements: length - 2, Unit: 1}
+	rng := rand.New(rand.NewPCG(3, 4))
+
+	// The reference sums in float64, which is exact for these scales.
+	want := make([]float64, length)
+	values := make([][]float32, contributions)
+	for i := range values {
+		values[i] = gaussianValues(rng, length, math.Ldexp(1, -i))
+		rounding.Round(values[i])
+		values[i][length-2] = 0.125
+		values[i][length-1] = 1000
+		for j, v := range values[i] {
+			want[j] += float64(v)
+		}
+	}
+	for block := range slices.Chunk(want[:rounding.Elements], roundingBlock) {
+		squares := 0.0
+		for _, v := range block {
+			squares += v * v
+		}
+		unit := math.Exp2(math.Round(math.Log2(math.Sqrt(squares / float64(len(block))))))
+		for j, v := range block {
+			block[j] = math.RoundToEven(v/unit) * unit
+		}
+	}
+
+	for name, test := range map[string]struct {
+		size      int
+		algorithm Algorithm
+		blocks    int // A message holds this many blocks.
+	}{
+		"one member":       {1, AlgorithmRing, 100},
+		"a ring of 3":      {3, AlgorithmRing, 100},
+		"a ring in rounds": {3, AlgorithmRing, 2},
+		"a ring of 16":     {16, AlgorithmRing, 100},
+		"direct, 3":        {3, AlgorithmDirect, 100},
+		"direct, 16":       {16, AlgorithmDirect, 100},
+	} {
+		ctx := testContext(t)
+		c := newCluster(t, test.size, func(c *Config) {
+			c.MaxMessageBytes = headerSize + maxPacked(test.blocks*roundingBlock+blockSize)
+		})
+		c.each(func(rank int) error {
+			g, err := c.nodes[rank].Join(ctx, testJob, 1, Rank(rank), c.members, test.algorithm)
+			if err != nil {
+				return err
+			}
+
+			for step, trace := range []*Trace{nil, NewTrace([32]byte{1})} {
+				acc := NewAccumulator(length)
+				acc.SetRounding(rounding)
+				for i := rank; i < contributions; i += test.size {
+					assert.NoError(t, acc.Add(0, values[i], Limit(2*contributions)))
+				}
+				if err := g.AllReduceTraced(ctx, Step(step+1), 0, acc, trace); err != nil {
+					return err
+				}
+
+				got := make([]float64, length)
+				for j := range got {
+					got[j] = acc.Float64(j)
+				}
+				assert.Truef(t, slices.Equal(want, got), "%s: rank %d, step %d", name, rank, step+1)
+			}
+			return nil
+		})
+	}
+}
+
+// A trace covers the exact sum, so it reveals even an error that the rounding would remove.
+func TestTraceOfRoundedSum(t *testing.T) {
+	const size, length = 3, 3 * roundingBlock
+	rounding := Rounding{Elements: length, Unit: 1}
+	values := gaussianValues(rand.New(rand.NewPCG(5, 6)), length, 1024)
+	rounding.Round(values)
+
+	for _, corrupted := range []bool{false, true} {
+		ctx := testContext(t)
+		c := newCluster(t, size, nil)
+		c.nodes[1].config.Corrupt = func(phase Phase) bool { return corrupted && phase == Reduce }
+		groups := c.join(ctx, 1)
+		c.each(func(rank int) error {
+			trace := NewTrace([32]byte{1})
+			term := ChecksumOf(trace.Key(), values)
+			acc := NewAccumulator(length)
+			acc.SetRounding(rounding)
+			assert.NoError(t, acc.Add(0, values, Limit(2*size)))
+
+			err := groups[rank].AllReduceTraced(ctx, 1, 0, acc, trace)
+			assert.Equal(t, !corrupted, trace.Total == term.Plus(term).Plus(term))
+			return err
+		})
+	}
+}
+
+// riceEncoding returns the encoding of words that are marked as rounded.
+func riceEncoding(words []word) []byte {
+	acc := &Accumulator{words: words, rounding: Rounding{Elements: len(words), Unit: 1}}
+	return acc.appendSpan(nil, 0, len(words))
+}
+
+// The encoding is lossless at every shift and width, including those that need an escape or plain
+// blocks.
+func TestRiceBlocksAreExact(t *testing.T) {
+	rng := rand.New(rand.NewPCG(7, 8))
+	for shift := range uint(128) {
+		for width := range uint(riceBits + 4) {
+			words := make([]word, 1+rng.IntN(2*roundingBlock))
+			for i := range words {
+				v := int64(rng.Uint64()) >> (63 - width)
+				if width%2 == 0 && i%64 != 0 { // The remaining elements are outliers.
+					v %= 2
+				}
+				words[i] = word{lo: uint64(v), hi: uint64(v >> 63)}.shiftedUp(shift)
+			}
+
+			data := riceEncoding(words)
+			require.NoError(t, checkPacked(data, len(words)))
+			require.LessOrEqual(t, len(data), maxPacked(len(words)))
+
+			set := NewAccumulator(len(words))
+			require.NoError(t, set.setSpan(0, len(words), data))
+			require.Truef(t, slices.Equal(words, set.words), "set with shift %d and width %d", shift, width)
+
+			added := NewAccumulator(len(words))
+			require.NoError(t, added.addSpan(0, len(words), data))
+			require.Truef(t, added.Equal(set), "add with shift %d and width %d", shift, width)
+		}
+	}
+}
+
+func TestInvalidRiceBlocks(t *testing.T) {
+	for name, test := range map[string]struct {
+		data []byte
+		want string
+	}{
+		"a truncated header": {[]byte{0, riceFlag, 1}, "truncated"},
+		"truncated codes":    {[]byte{0, riceFlag, 2, 0, 0xff}, "truncated"},
+		"a large shift":      {[]byte{128, riceFlag, 1, 0, 0xff}, "shift 128"},
+		"a large parameter":  {[]byte{0, riceFlag + riceBits, 1, 0, 0xff}, "parameter 30"},
+		"too few codes":      {[]byte{0, riceFlag, 1, 0, 0x0f}, "its 8 codes take 24"},
+		"too many codes":     {[]byte{0, riceFlag, 2, 0, 0xff, 0xff}, "its 8 codes take 1"},
+	} {
+		err := checkPacked(test.data, 8)
+		if err == nil {
+			err = NewAccumulator(8).setSpan(0, 8, test.data)
+		}
+		assert.ErrorContains(t, err, test.want, name)
+	}
+}
+
+func TestRiceBlockNamesTheOverflow(t *testing.T) {
+	acc := NewAccumulator(300)
+	acc.words[299].hi = 1 << 62
+	err := acc.addSpan(0, 300, riceEncoding(acc.words))
+	assert.Equal(t, &OverflowError{Index: 299}, err)
+}
+
+// Whatever the decoder accepts, adding it to zeros equals storing it, and it survives encoding.
+func FuzzDecodeElements(f *testing.F) {
+	f.Add(riceEncoding([]word{{lo: 4}, {}, {lo: 1 << 20}}), uint16(3))
+	f.Add(riceEncoding(slices.Repeat([]word{{hi: 1}, {}}, 200)), uint16(400))
+	f.Add(elements(word{lo: 1}, word{hi: 1 << 62}), uint16(2))
+	f.Fuzz(func(t *testing.T, data []byte, count uint16) {
+		n := int(count)
+		if checkPacked(data, n) != nil {
+			return
+		}
+
+		set := NewAccumulator(n)
+		added := NewAccumulator(n)
+		err := set.setSpan(0, n, data)
+		require.Equal(t, err, added.addSpan(0, n, data))
+		if err != nil {
+			return
+		}
+		require.True(t, added.Equal(set))
+
+		again := NewAccumulator(n)
+		require.NoError(t, again.setSpan(0, n, riceEncoding(set.words)))
+		require.True(t, again.Equal(set))
+	})
+}

@@ -1,0 +1,142 @@
+package job_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/settings"
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/nn"
+)
+
+func t5Config(dim, heads, layers int) string {
+	return fmt.Sprintf(`{"model_type": "t5", "vocab_size": 32128, "d_model": %d, "d_ff": %d, "d_kv": 64,
+		"num_heads": %d, "num_layers": %d, "decoder_start_token_id": 0, "eos_token_id": 1, "pad_token_id": 0}`,
+		dim, 4*dim, heads, layers)
+}
+
+func bertConfig(dim int) string {
+	return fmt.Sprintf(`{"model_type": "bert", "vocab_size": 30522, "hidden_size": %d, "intermediate_size": %d,
+		"num_attention_heads": 12, "num_hidden_layers": 12, "max_position_embeddings": 512, "type_vocab_size": 2}`,
+		dim, 4*dim)
+}
+
+func decoderConfig(modelType string, dim, heads, keyHeads, layers int) string {
+	return fmt.Sprintf(`{"model_type": %q, "vocab_size": 49152, "hidden_size": %d, "intermediate_size": %d,
+		"num_attention_heads": %d, "num_key_value_heads": %d, "num_hidden_layers": %d,
+		"max_position_embeddings": 8192, "eos_token_id": 2}`, modelType, dim, 4*dim, heads, keyHeads, layers)
+}
+
+// publishedShapes has the sizes of published models that determine those of their default adapters.
+var publishedShapes = map[string]struct {
+	family job.Family
+	config string
+}{
+	"T5-Small":     {job.EncoderDecoder, t5Config(512, 8, 6)},
+	"T5-Base":      {job.EncoderDecoder, t5Config(768, 12, 12)},
+	"T5-Large":     {job.EncoderDecoder, t5Config(1024, 16, 24)},
+	"E5-Small":     {job.Encoder, bertConfig(384)},
+	"BERT-Base":    {job.Encoder, bertConfig(768)},
+	"SmolLM2-135M": {job.Decoder, decoderConfig("llama", 576, 9, 3, 30)},
+	"Qwen2.5-1.5B": {job.Decoder, decoderConfig("qwen2", 1536, 12, 2, 28)},
+}
+
+// cost is what a job needs from a cluster.
+type cost struct {
+	gradientKB, stateKB int
+	// These count the workers that can share a step of short and of long texts.
+	shortWorkers, longWorkers int
+}
+
+// A default is judged by its cost as well as its score. Before changing a row, measure the new
+// default with the benchmarks of BENCHMARKS.md.
+func TestCostOfDefaults(t *testing.T) {
+	for _, test := range []struct {
+		model, task, method string
+		want                cost
+	}{
+		// SuperGLUE has a prompt at the input.
+		{"T5-Small", "rte", "", cost{21, 51, 16, 16}},
+		{"T5-Base", "rte", "", cost{31, 75, 16, 16}},
+		{"T5-Large", "rte", "", cost{41, 100, 16, 16}},
+		{"T5-Large", "record", "", cost{41, 100, 32, 32}},
+
+		// A user's own task has per-layer prompts.
+		{"T5-Small", "", "", cost{58, 1253, 4, 16}},
+		{"T5-Base", "", "", cost{172, 3686, 4, 16}},
+		{"T5-Large", "", "", cost{456, 9732, 4, 16}},
+		{"SmolLM2-135M", "", "", cost{109, 2334, 2, 16}},
+		{"Qwen2.5-1.5B", "", "", cost{263, 5619, 2, 16}},
+		{"E5-Small", "", "", cost{50, 83, 4, 16}},
+		{"BERT-Base", "", "", cost{100, 166, 4, 16}},
+
+		{"T5-Small", "", "lora", cost{110, 3538, 4, 16}},
+		{"T5-Base", "", "lora", cost{331, 10616, 4, 16}},
+		{"T5-Large", "", "lora", cost{884, 28311, 4, 16}},
+		{"SmolLM2-135M", "", "lora", cost{172, 5529, 2, 16}},
+	} {
+		name := fmt.Sprintf("%s, task %q, method %q", test.model, test.task, test.method)
+		short := defaultSpec(t, test.model, test.task, test.method, 16)
+		long := defaultSpec(t, test.model, test.task, test.method, 100)
+		assert.Equal(t, test.want, cost{
+			gradientKB:   long.GradientSize() / 1000,
+			stateKB:      long.StateSize() / 1000,
+			shortWorkers: short.BatchSize / short.MicroBatch,
+			longWorkers:  long.BatchSize / long.MicroBatch,
+		}, name)
+	}
+}
+
+// defaultSpec resolves the default job for texts of the given number of tokens. Without a task, the
+// job has a user's own columns.
+func defaultSpec(t *testing.T, modelName, task, method string, tokens int) job.Spec {
+	t.Helper()
+	shape := publishedShapes[modelName]
+	arch, err := model.ParseArchitecture(func(name string) []byte {
+		if name != "config.json" {
+			return nil
+		}
+		return []byte(shape.config)
+	})
+	require.NoError(t, err)
+
+	request := settings.Request{Model: modelName, Data: "data", Task: task, Method: method}
+	inputs := settings.Inputs{Family: shape.family}
+	if task == "" {
+		columns := settings.Columns{Text: []string{"text"}, Target: "target"}
+		config := dataset.TaskConfig{Name: "custom", Source: "{text}", Answer: "{target}"}
+		if shape.family == job.Encoder {
+			columns = settings.Columns{Text: columns.Text, Label: "target"}
+			config.Labels = []dataset.Label{{Data: "no"}, {Data: "yes"}}
+		}
+		request.Columns = &columns
+		inputs.Task = &settings.ColumnTask{Config: config, Data: "data", Examples: 5000, Validates: true}
+	}
+	resolved, err := settings.Resolve(request, inputs)
+	require.NoError(t, err)
+
+	base := arch.Info().Base
+	spec, err := job.SpecOfShape(resolved.Settings, base, sampleOf(base, tokens))
+	require.NoError(t, err)
+	return spec
+}
+
+// sampleOf returns two different examples. A chat template precedes those of a decoder-only model.
+func sampleOf(base adapter.Base, tokens int) (sample []nn.Pair) {
+	var template []int32
+	if base.DecoderOnly {
+		template = make([]int32, 24)
+	}
+	for token := range int32(2) {
+		text := slices.Repeat([]int32{1 + token}, tokens-2)
+		sample = append(sample, nn.Pair{Source: slices.Concat(template, text), Target: []int32{3, 4}})
+	}
+	return sample
+}
