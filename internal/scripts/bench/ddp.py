@@ -14,6 +14,7 @@ import time
 import torch
 import torch.distributed as dist
 from torch.distributed.algorithms.ddp_comm_hooks.default_hooks import fp16_compress_hook
+from torch.distributed.algorithms.ddp_comm_hooks.powerSGD_hook import PowerSGDState, powerSGD_hook
 
 
 class Prompt(torch.nn.Module):
@@ -24,6 +25,15 @@ class Prompt(torch.nn.Module):
 
     def forward(self):
         return self.a @ self.b
+
+
+class PerLayerPrompts(torch.nn.Module):
+    def __init__(self, sublayers, dim, length, rank):
+        super().__init__()
+        self.prompts = torch.nn.ModuleList(Prompt(dim, length, rank) for _ in range(sublayers))
+
+    def forward(self):
+        return torch.stack([prompt() for prompt in self.prompts])
 
 
 class LoRA(torch.nn.Module):
@@ -37,10 +47,10 @@ class LoRA(torch.nn.Module):
         return self.factors.view(-1)
 
 
-def train(out, delays, make_adapter=Prompt, fp16=False, checkpoint=False):
+def train(out, delays, make_adapter=Prompt, hook="", checkpoint=False):
     """Runs one rank, whose passes take the given seconds in each step.
 
-    Rank 0 logs each step to out/metrics.jsonl and may save a checkpoint.
+    hook is empty, "fp16" or "powersgd". Rank 0 logs each step to out/metrics.jsonl and may save a checkpoint.
     """
     torch.set_num_threads(1)
     torch.manual_seed(1)
@@ -50,8 +60,11 @@ def train(out, delays, make_adapter=Prompt, fp16=False, checkpoint=False):
     dist.init_process_group("gloo", store=store, rank=rank, world_size=size)
     (out / f"pid{rank}").write_text(str(os.getpid()))
     model = torch.nn.parallel.DistributedDataParallel(make_adapter())
-    if fp16:
+    if hook == "fp16":
         model.register_comm_hook(None, fp16_compress_hook)
+    elif hook == "powersgd":  # Rank 1 sends the least. Compression cannot start before the third step.
+        state = PowerSGDState(None, matrix_approximation_rank=1, start_powerSGD_iter=2, min_compression_rate=1)
+        model.register_comm_hook(state, powerSGD_hook)
     optimizer = torch.optim.AdamW(model.parameters(), lr=0.3, fused=True)
     done, saved = 0, out / "checkpoint.pt"
     if saved.exists():

@@ -1,4 +1,4 @@
-"""Measures the host's CPU time in ReCoRD's default job on T5-Large, without a GPU.
+"""Measures the host's CPU time in the default jobs on T5-Large, without a GPU.
 
 nullcuda.c replaces the driver and cuBLASLt, so the figures include neither NVIDIA's CPU time nor a
 GPU's. Run "make cuda" first. Pass several checkouts to compare versions in one run.
@@ -17,17 +17,18 @@ import subprocess
 import tempfile
 import time
 
-from cluster import RESULTS, free_address, read_lines
+from cluster import RESULTS, RTE_COLUMNS, free_address, read_lines
 from hosts import ROOT
 
 VOCABULARY = 32128
 WARMUP = 5
 
-# Each method has its flags and its number of steps.
+# Each method has its flags and its number of steps. Per-layer DPT is the default for a user's own columns.
 METHODS = {
-    "dpt": ([], 200),
-    "per-layer": (["--prompt-layers=all", "--bottleneck=4"], 25),
-    "lora": (["--method=lora"], 25),
+    "dpt": ("--data={work}/full --task=record", 200),
+    "per-layer-short": ("--data={superglue}/COPA/train.jsonl --text-column=premise --target-column=choice1", 25),
+    "per-layer-long": (f"--data={{superglue}}/RTE/train.jsonl {' '.join(RTE_COLUMNS)}", 25),
+    "lora": ("--data={work}/small --task=record --method=lora", 25),
 }
 
 # The engine rightly rejects a driver that computes nothing, so the benchmark's build overlays these
@@ -108,10 +109,10 @@ def read_downloads():
 
 def train(programs, job, method):
     """Returns the CPU time of the coordinator and of its only worker, at the start and per step."""
-    flags, steps = METHODS[method]
+    _, steps = METHODS[method]
     listen, run, samples = free_address(), programs / f"{method}-run", {}
     commands = {
-        "coordinator": [programs / "dpt-coord", "--nodes=1", f"--listen={listen}", f"--out={run}", *job, *flags,
+        "coordinator": [programs / "dpt-coord", "--nodes=1", f"--listen={listen}", f"--out={run}", *job,
                         f"--steps={steps}", "--eval-every=-1"],
         "worker": [programs / "dpt-worker", f"--coord={listen}", "--gpu=0"],
     }
@@ -138,6 +139,7 @@ def train(programs, job, method):
     return {
         "micro_batch": json.loads((run / "job.json").read_text())["settings"]["micro_batch"],
         "download_mb": per_step("bytes") / 1e6, "launches": per_step("launches"),
+        "idle_ms": 1000 * per_step("idle"), "idle_cpu_ms": 1000 * per_step("idle_cpu"),
         "worker_ms": 1000 * per_step("cpu"), "worker_start_s": gradients[0]["cpu"] - WARMUP * per_step("cpu"),
     } | coordinator_costs(samples)
 
@@ -175,8 +177,8 @@ def main(args, work):
         build(checkout.resolve(), programs)
         version = (checkout / "CHANGELOG.md").read_text().split("\n## ")[1].split()[0]
         for method in args.methods.split(","):
-            size = "full" if method == "dpt" else "small"  # A worker's steps do not depend on the size of the data.
-            job = [f"--model={work}/model", f"--data={work / size}", "--task=record"]
+            flags, _ = METHODS[method]
+            job = [f"--model={work}/model", *flags.format(work=work, superglue=args.superglue).split()]
             projected = i == 0 and method == "dpt"
             result = train(programs, job, method) | (evaluate(programs, job) if projected else {})
             line = json.dumps({"version": version, "method": method} | {k: round(v, 1) for k, v in result.items()})
@@ -187,7 +189,7 @@ def main(args, work):
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("superglue", type=pathlib.Path, help="read a sample of ReCoRD from this directory")
+    parser.add_argument("superglue", type=pathlib.Path, help="read COPA, RTE and a sample of ReCoRD from this directory")
     parser.add_argument("tokenizer", type=pathlib.Path, help="use this spiece.model of T5")
     parser.add_argument("checkouts", type=pathlib.Path, nargs="*", default=[ROOT], help="build these checkouts")
     parser.add_argument("--methods", default=",".join(METHODS), help="measure these methods")

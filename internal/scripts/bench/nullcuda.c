@@ -26,6 +26,30 @@ __attribute__((constructor)) static void start(void) {
 		noise[i] = 1e-3 * (drand48() + drand48() + drand48() - 1.5);
 }
 
+// A GPU is idle from the end of a download to its next work. These are the totals in seconds.
+static double idle, idle_cpu;
+static int waiting;
+
+static double seconds(clockid_t clock) {
+	struct timespec t;
+	clock_gettime(clock, &t);
+	return t.tv_sec + 1e-9 * t.tv_nsec;
+}
+
+static void set_waiting(int now) {
+	if (now == waiting)
+		return;
+	waiting = now;
+	double sign = now ? -1 : 1;
+	idle += sign * seconds(CLOCK_MONOTONIC);
+	idle_cpu += sign * seconds(CLOCK_PROCESS_CPUTIME_ID);
+}
+
+static void launch(void) {
+	set_waiting(0);
+	launches++;
+}
+
 // CALL defines a function that succeeds. BOUND also requires a context on the calling thread.
 #define CALL(name, parameters, ...) int name parameters { __VA_ARGS__; return 0; }
 #define BOUND(name, parameters, ...) CALL(name, parameters, if (!current) return INVALID_CONTEXT; __VA_ARGS__)
@@ -67,8 +91,8 @@ BOUND(cuMemHostAlloc, (void **p, size_t n), *p = malloc(n))
 BOUND(cuMemFreeHost, (void *p), free(p))
 BOUND(cuMemGetInfo_v2, (size_t *available, size_t *all), *available = total - used, *all = total)
 BOUND(cuMemcpyHtoDAsync_v2, (void))
-BOUND(cuMemcpyDtoDAsync_v2, (void), launches++)
-BOUND(cuMemsetD8Async, (void), launches++)
+BOUND(cuMemcpyDtoDAsync_v2, (void), launch())
+BOUND(cuMemsetD8Async, (void), launch())
 
 // A device address holds the index of its allocation above bit 40.
 static size_t sizes[ALLOCATIONS];
@@ -87,7 +111,7 @@ static int allocate(uint64_t *p, size_t n) {
 BOUND(cuMemAlloc_v2, (uint64_t *p, size_t n), return allocate(p, n))
 BOUND(cuMemFree_v2, (uint64_t p), used -= sizes[p >> 40], sizes[p >> 40] = 0)
 
-BOUND(cuLaunchKernel, (const char *kernel), launches++, last_kernel = kernel)
+BOUND(cuLaunchKernel, (const char *kernel), launch(), last_kernel = kernel)
 
 // fill invents a download. Decoded answers have about the lengths of ReCoRD's.
 static void fill(char *to, size_t n) {
@@ -112,11 +136,14 @@ static void fill(char *to, size_t n) {
 }
 
 static void download(char *to, size_t n) {
+	set_waiting(0);
 	fill(to, n);
 	downloaded += n;
 	if (totals)
-		fprintf(totals, "{\"after\":\"%s\",\"cpu\":%f,\"bytes\":%ld,\"launches\":%ld,\"flops\":%.0f}\n", last_kernel,
-			(double)clock() / CLOCKS_PER_SEC, downloaded, launches, flops);
+		fprintf(totals, "{\"after\":\"%s\",\"cpu\":%f,\"bytes\":%ld,\"launches\":%ld,\"flops\":%.0f,"
+			"\"idle\":%f,\"idle_cpu\":%f}\n",
+			last_kernel, (double)clock() / CLOCKS_PER_SEC, downloaded, launches, flops, idle, idle_cpu);
+	set_waiting(1);
 }
 
 BOUND(cuMemcpyDtoHAsync_v2, (char *to, uint64_t from, size_t n), download(to, n))
@@ -141,4 +168,4 @@ CALL(cublasLtMatrixLayoutDestroy, (layout *l), free(l))
 BOUND(cublasLtMatmulAlgoGetHeuristic, (void *h, void *desc, void *a, void *b, void *c, void *d, void *preference,
 	int limit, char *results, int *n), memset(results, 0, 96); *n = 1)
 BOUND(cublasLtMatmul, (void *h, void *desc, void *alpha, void *a, layout *w, void *b, layout *x, void *beta, void *c,
-	layout *y), launches++, flops += 2.0 * y->cols * y->rows * x->rows)
+	layout *y), launch(), flops += 2.0 * y->cols * y->rows * x->rows)

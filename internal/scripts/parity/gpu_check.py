@@ -16,6 +16,7 @@ import pathlib
 import re
 import shutil
 import signal
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -41,6 +42,7 @@ def main():
     p.add_argument("--gpu", type=int, default=0, help="check the visible GPU with this index")
     p.add_argument("--out", type=pathlib.Path, default=HERE / "report.md", help="write the report to this file")
     p.add_argument("--shapes", help="benchmark these comma-separated architectures (default: depends on the GPU)")
+    p.add_argument("--model", default="google-t5/t5-large", help="time the default job with this model")
     p.add_argument("--batch", type=int, default=32, help="benchmark this batch size")
     p.add_argument("--timeout", type=float, default=600, help="fail a check after this many seconds")
     p.add_argument("--peer-seconds", type=float, default=120, help="stop the PyTorch benchmarks after this time")
@@ -48,7 +50,8 @@ def main():
     began = time.monotonic()
     check = Check(args)
     check.describe_gpu()
-    for stage in (check.smoke_test, check.tests, check.sanitizer, check.matmuls, check.steps, check.peers):
+    for stage in (check.smoke_test, check.tests, check.sanitizer, check.matmuls, check.steps, check.default_job,
+                  check.peers):
         if not check.failed:
             stage()
     check.report(f"\n{'FAILED' if check.failed else 'Passed'} after {time.monotonic() - began:.0f} s.")
@@ -188,6 +191,23 @@ class Check:
             self.table("Part", "Kind", "ms", "TFLOP/s")
             for part in r["parts"]:
                 self.row(part["part"], part["kind"], f"{1e3 * part['seconds']:.2f}", f"{part['gflops'] / 1e3:.3g}")
+
+    def default_job(self):
+        """Times whole steps of per-layer DPT, including the host's work between two passes."""
+        self.report(f"\n## The default job for short texts\n\n{self.args.model} trains with per-layer DPT.\n")
+        with tempfile.TemporaryDirectory() as temporary:
+            data = pathlib.Path(temporary) / "sums.csv"
+            out = pathlib.Path(temporary) / "run"
+            data.write_text("text,reply\n" + "".join(f"What is the sum of {i} and 7?,{i + 7}\n" for i in range(1000)))
+            code, text = self.run([
+                HERE / "dpt", "train", "--gpu", 0, "--model", self.args.model, "--data", data, "--text-column", "text",
+                "--target-column", "reply", "--steps", 30, "--eval-every", -1, "--quiet", "--out", out,
+            ], self.args.timeout)
+            if code != 0:  # The machine may be unable to download the model.
+                self.report(f"Not measured: {(text.strip().splitlines() or ['no output'])[-1][:200]}")
+                return
+            seconds = [json.loads(line)["seconds"] for line in (out / "metrics.jsonl").read_text().splitlines()]
+        self.report(f"- A step takes {1e3 * statistics.mean(seconds[10:]):.0f} ms, the mean of steps 11 to 30.")
 
     def step_row(self, name, shape, seconds):
         self.row(name, f"{1e3 * seconds:.1f}", f"{self.args.batch / seconds:.0f}",

@@ -69,17 +69,23 @@ def disfl(data):
     return {"train": read("train"), "val": read("dev"), "test": read("test")}
 
 
+def disfl_sample(data):
+    splits = disfl(data)
+    return {"train": splits["train"], "val": splits["val"][:200]}
+
+
 def wic_holdout(data):
     return hold_out(read_lines(data / "superglue/WiC/train.jsonl"))
 
 
-DERIVED = {derive.__name__: derive for derive in (trec, banking77, banking77_holdout, disfl, wic_holdout)}
+DERIVED = {derive.__name__: derive
+           for derive in (trec, banking77, banking77_holdout, disfl, disfl_sample, wic_holdout)}
 
 
 def lookup(data, flags, results=RESULTS, **_):
-    """Returns the result of a run, or None if it is missing."""
+    """Returns the latest result of a run, or None if it is missing."""
     finished = read_lines(results) if results.exists() else []
-    return next((run for run in finished if (run["data"], run["flags"]) == (data, flags)), None)
+    return next((run for run in reversed(finished) if (run["data"], run["flags"]) == (data, flags)), None)
 
 
 def children_seconds():
@@ -225,14 +231,18 @@ def per_layer_dpt(length, rank):
 SHORT_TASKS = {
     "trec": f"{COLUMNS} --max-target-length 8",
     "banking77_holdout": f"{COLUMNS} --max-target-length 16",
+    "disfl_sample": f"{COLUMNS} --max-target-length 32",
     "wic_holdout": "--task wic",
 }
 
 
+def short_flags(model, data, steps):
+    return f"--model {model} {SHORT_TASKS[data]} --steps {steps} --eval-every {steps}"
+
+
 def short_run(run, data, method, rate, seed=1):
     """Trains T5-Small for 200 steps, and evaluates the last one on the holdout."""
-    return run(data, f"--model google-t5/t5-small {SHORT_TASKS[data]} --steps 200 --eval-every 200 {method} "
-                     f"--lr {rate} --seed {seed}")
+    return run(data, f"{short_flags('google-t5/t5-small', data, 200)} {method} --lr {rate} --seed {seed}")
 
 
 # Each experiment takes a function that returns the result of a run. For the report, that function
@@ -288,12 +298,28 @@ def traffic(run):
             for name, (flags, _, _) in METHODS.items()}
 
 
+# The values are a job's data, its flags and its seeds.
+ROUNDED_JOBS = {
+    "Per-layer DPT, Banking77": (
+        "banking77_holdout",
+        f"{short_flags('google/flan-t5-small', 'banking77_holdout', 300)} {per_layer_dpt(32, 16)} --lr 0.3", (1, 2, 3)),
+    "Per-layer DPT, TREC": (
+        "trec", f"{short_flags('google-t5/t5-small', 'trec', 200)} {per_layer_dpt(32, 16)} --lr 0.3", (1, 2, 3)),
+    "LoRA, TREC": ("trec", f"{short_flags('google-t5/t5-small', 'trec', 200)} {METHODS['LoRA'][0]} --lr 0.003", (1, 2)),
+    "Per-layer DPT, SmolLM2 on Disfl-QA": (
+        "disfl_sample",
+        f"{short_flags('HuggingFaceTB/SmolLM2-135M-Instruct', 'disfl_sample', 60)} --batch-size 8 "
+        f"{per_layer_dpt(32, 16)} --lr 0.1", (1,)),
+}
+
+
 def rounding(run):
-    """Compares LoRA's exact and rounded gradients. The recipe paper does not round them."""
-    rounded, rate, _ = METHODS["LoRA"]
-    exact = f"{rounded} --recipe paper --group-by-length"
-    return {(data, seed): [short_run(run, data, flags, rate, seed) for flags in (exact, rounded)]
-            for data in ("trec", "banking77_holdout") for seed in (1, 2)}
+    """Compares exact and rounded gradients. The recipe paper does not round them."""
+    def exact(flags):
+        return flags.replace(" --lr", " --recipe paper --group-by-length --lr")
+
+    return {name: [[run(data, f"{variant} --seed {seed}") for seed in seeds] for variant in (exact(flags), flags)]
+            for name, (data, flags, seeds) in ROUNDED_JOBS.items()}
 
 
 def classifier(run):
