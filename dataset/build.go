@@ -8,7 +8,6 @@ import (
 
 	"github.com/dptune/dpt/dataset/internal/rows"
 	"github.com/dptune/dpt/dataset/tokenizer"
-	"github.com/dptune/dpt/internal/sysmem"
 )
 
 // Example is an encoder input paired with the expected decoder output.
@@ -85,9 +84,7 @@ type builder struct {
 	usable   bool      // usable is set once a row has one of the task's labels.
 	unusable error     // unusable describes the first row without one.
 
-	// size estimates the memory of the examples in bytes. It must stay below limit, which protects
-	// against decompression bombs.
-	size, limit int64
+	size int64 // size estimates the memory of the examples in bytes.
 }
 
 func newBuilder(s *spec, tmpl Template, split string) *builder {
@@ -96,7 +93,6 @@ func newBuilder(s *spec, tmpl Template, split string) *builder {
 		labeled := true
 		b.labeled = &labeled
 	}
-	b.limit = sysmem.Limit()
 	return b
 }
 

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/dptune/dpt/dataset/internal/prng"
 	"github.com/dptune/dpt/dataset/internal/rows"
@@ -336,6 +337,18 @@ func InputKey(text string) [16]byte {
 	return [16]byte(sum[:])
 }
 
+// endingOf returns the last words of an input, which are equal for inputs with the same key.
+func endingOf(text string) string {
+	var ending string
+	for range 4 {
+		text = strings.TrimRightFunc(text, unicode.IsSpace)
+		rest := strings.TrimRightFunc(text, func(r rune) bool { return !unicode.IsSpace(r) })
+		ending += text[len(rest):]
+		text = rest
+	}
+	return strings.ToLower(ending)
+}
+
 // Overlap counts the examples of s whose input is also that of a training example, regardless of
 // case and spacing. t may be nil.
 func (s *Split) Overlap(t *Training) (n int) {
@@ -344,12 +357,18 @@ func (s *Split) Overlap(t *Training) (n int) {
 	}
 
 	inputs := map[[16]byte]int{}
+	endings := map[string]bool{} // Most inputs differ there already, which is cheaper to find.
 	for _, e := range s.Eval {
 		inputs[InputKey(e.Source)]++
+		endings[endingOf(e.Source)] = true
 	}
 
 	for i := range t.Len() {
-		key := InputKey(t.At(i).Source)
+		source := t.At(i).Source
+		if !endings[endingOf(source)] {
+			continue
+		}
+		key := InputKey(source)
 		n += inputs[key]
 		delete(inputs, key)
 	}

@@ -78,15 +78,15 @@ func (p pattern) fields() (names []string) {
 
 // fill substitutes values for the placeholders and returns their byte ranges.
 func (p pattern) fill(value func(field string) string) (text string, fields []tokenizer.Span) {
-	var b strings.Builder
-	for _, one := range p {
+	parts := make([]string, len(p))
+	length := 0
+	for i, one := range p {
+		parts[i] = one.text
 		if one.field {
-			start := b.Len()
-			b.WriteString(value(one.text))
-			fields = append(fields, tokenizer.Span{Start: start, End: b.Len()})
-		} else {
-			b.WriteString(one.text)
+			parts[i] = value(one.text)
+			fields = append(fields, tokenizer.Span{Start: length, End: length + len(parts[i])})
 		}
+		length += len(parts[i])
 	}
-	return b.String(), fields
+	return strings.Join(parts, ""), fields
 }

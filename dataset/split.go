@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"hash"
-	"io"
 	"io/fs"
 	"log/slog"
 	"path"
@@ -16,6 +15,7 @@ import (
 	"github.com/dptune/dpt/dataset/internal/rows"
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/internal/setting"
+	"github.com/dptune/dpt/internal/sysmem"
 )
 
 // These are the canonical split names.
@@ -119,11 +119,12 @@ type splitReader struct {
 	keep          func(rows.Object) bool // If keep is set, it selects the rows to parse.
 	extra         []string               // extra names the columns that keep reads.
 	firstUnusable string                 // firstUnusable is the position of the row that builder.unusable describes.
+	available     int64                  // available is the memory that the process had left at the start, in bytes.
 }
 
 func newSplitReader(task Task, split string, tmpl Template, s *store) *splitReader {
 	return &splitReader{
-		builder: newBuilder(task.spec, tmpl, split), task: task, store: s,
+		builder: newBuilder(task.spec, tmpl, split), task: task, store: s, available: sysmem.Available(),
 		hash: newDigest("dpt/dataset/split/v2", task.Name(), string(tmpl), split),
 	}
 }
@@ -226,11 +227,8 @@ func (r *splitReader) selects(o rows.Object) bool {
 
 // readRows adds all rows. shown is the display path of their file.
 func (r *splitReader) readRows(reader rows.Reader, shown string) error {
-	for {
-		o, err := reader.Next()
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
+	for next := range rows.ReadAhead(reader) {
+		o, err := next.Row, next.Err
 		if errors.Is(err, rows.ErrHeader) {
 			r.skipped.Headers++
 			continue
@@ -243,7 +241,7 @@ func (r *splitReader) readRows(reader rows.Reader, shown string) error {
 				r.rows++ // Default IDs remain row numbers in the file.
 			}
 			if r.unusable != nil && r.firstUnusable == "" {
-				r.firstUnusable = shown + reader.At()
+				r.firstUnusable = shown + next.At
 			}
 
 			err = o.Err()
@@ -253,10 +251,11 @@ func (r *splitReader) readRows(reader rows.Reader, shown string) error {
 		}
 
 		if err != nil {
-			at := shown + reader.At()
+			at := shown + next.At
 			return redact.Contents(at, setting.Errorf("%s: %w", at, err))
 		}
 	}
+	return nil
 }
 
 // take hashes the examples of the last row and moves them to the store, if there is one.
@@ -282,11 +281,22 @@ func (r *splitReader) take() error {
 		r.size = r.store.size
 	}
 
-	if r.size > r.limit {
-		return fmt.Errorf("the examples read so far need %.1f GB, which exceeds the available memory",
-			float64(r.size)/1e9)
+	return r.checkMemory()
+}
+
+// The memory for a split is only checked from checkedSize bytes on, because memory pressure is often
+// transient. Each distinct ID takes about idSize bytes while the split is read.
+const checkedSize, idSize = 32 << 20, 64
+
+// checkMemory fails before the examples would get the process killed. It also protects against
+// decompression bombs.
+func (r *splitReader) checkMemory() error {
+	need := 2 * (r.size + idSize*int64(len(r.uses))) // The heap doubles between garbage collections.
+	if need <= max(r.available-checkedSize, checkedSize) {
+		return nil
 	}
-	return nil
+	return redact.SafeError(fmt.Sprintf("the first %d examples need all of the %.2f GB of available memory; "+
+		"give the process more memory, or use a smaller split", r.examples, float64(r.available)/1e9))
 }
 
 // encode serializes an example for hashing. The result is valid until the next call.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/dptune/dpt/dataset/internal/rows"
 )
@@ -24,14 +25,13 @@ func parseReCoRD(b *builder, o rows.Object) {
 	text := passage.Text("text")
 
 	entities := entityTexts(passage, text)
-	queries := o.Objects("qas")
 	joined := joinHighlights(text)
-	for _, q := range queries {
+	for q := range o.EachObject("qas") {
 		query := q.Text("query")
 		queryIdx := q.Int("idx")
 		var answers []string
 		if q.Has("answers") {
-			for _, a := range q.Objects("answers") {
+			for a := range q.EachObject("answers") {
 				answers = append(answers, a.Text("text"))
 			}
 		}
@@ -101,24 +101,30 @@ func distinct(texts []string) []string {
 // entityTexts returns the sorted, distinct entities of a passage. Spans are inclusive character
 // offsets. As in a Python slice, the end is clamped to the text.
 func entityTexts(passage rows.Object, text string) []string {
-	runes := []rune(text)
+	characters := utf8.RuneCountInString(text)
+	span := func(from, to int) string { return text[from:to] }
+	if characters < len(text) {
+		runes := []rune(text)
+		span = func(from, to int) string { return string(runes[from:to]) }
+	}
+
 	var entities []string
-	for _, e := range passage.Objects("entities") {
+	for e := range passage.EachObject("entities") {
 		start := e.Int("start")
 		end := e.Int("end")
 		if !e.OK() {
 			return nil
 		}
-		if start < 0 || start >= len(runes) {
-			e.Fail("field %q is %d, want a character of the passage, 0 to %d", e.Path("start"), start, len(runes)-1)
+		if start < 0 || start >= characters {
+			e.Fail("field %q is %d, want a character of the passage, 0 to %d", e.Path("start"), start, characters-1)
 			return nil
 		}
 		if end < start {
 			e.Fail("field %q is %d, want at least %q, which is %d", e.Path("end"), end, "start", start)
 			return nil
 		}
-		last := min(end, len(runes)-1)
-		entities = append(entities, string(runes[start:last+1]))
+		last := min(end, characters-1)
+		entities = append(entities, span(start, last+1))
 	}
 
 	return distinct(entities)
@@ -134,6 +140,7 @@ func joinHighlights(passage string) string {
 	}
 
 	var joined strings.Builder
+	joined.Grow(len(passage))
 	for i, part := range parts {
 		joined.WriteString(part)
 		switch {

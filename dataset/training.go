@@ -15,6 +15,7 @@ import (
 
 	"github.com/dptune/dpt/dataset/internal/prng"
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/parallel"
 )
 
 // Training holds training examples compressed in memory, so that 100,000 long examples need about
@@ -149,6 +150,7 @@ type store struct {
 	blocks [][]byte
 	ends   []int  // ends holds the number of examples up to the end of each block.
 	open   []byte // open holds the examples not yet compressed.
+	cuts   []int  // cuts holds the offset in open at which each of its full blocks ends.
 	size   int64  // size is the total size of blocks in bytes.
 
 	last atomic.Pointer[openBlock] // last caches the most recently read block.
@@ -163,13 +165,16 @@ type openBlock struct {
 // in random order, and each read decompresses a block, so a larger size trades time for memory.
 const blockSize = 4 << 10
 
+// compressSize is the size in bytes from which the full blocks are compressed, on all cores.
+const compressSize = 1 << 20
+
 // encoder and decoder are shared because EncodeAll and DecodeAll are safe for concurrent use.
 var (
 	encoder = sync.OnceValue(func() *zstd.Encoder {
-		return must(zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1)))
+		return must(zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderCRC(false)))
 	})
 	decoder = sync.OnceValue(func() *zstd.Decoder {
-		return must(zstd.NewReader(nil, zstd.WithDecoderConcurrency(1)))
+		return must(zstd.NewReader(nil, zstd.WithDecoderConcurrency(0)))
 	})
 )
 
@@ -206,7 +211,11 @@ func (s *store) add(e Example) {
 	s.open = appendText(s.open, string(conversation))
 
 	s.n++
-	if len(s.open) >= blockSize {
+	if len(s.open)-s.blockStart(len(s.cuts)) < blockSize {
+		return
+	}
+	s.endBlock()
+	if len(s.open) >= compressSize {
 		s.seal()
 	}
 }
@@ -222,16 +231,35 @@ func appendText(b []byte, text string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(text))), text...)
 }
 
-// seal compresses the pending examples into a block.
-func (s *store) seal() {
-	if len(s.open) == 0 {
-		return
+// blockStart returns the offset of the i-th block in open.
+func (s *store) blockStart(i int) int {
+	if i == 0 {
+		return 0
 	}
-	block := bytes.Clone(encoder().EncodeAll(s.open, nil)) // Cloning releases the spare capacity.
-	s.blocks = append(s.blocks, block)
+	return s.cuts[i-1]
+}
+
+func (s *store) endBlock() {
+	s.cuts = append(s.cuts, len(s.open))
 	s.ends = append(s.ends, s.n)
+}
+
+// seal compresses the pending examples.
+func (s *store) seal() {
+	if len(s.open) > s.blockStart(len(s.cuts)) {
+		s.endBlock()
+	}
+
+	blocks := parallel.Map(len(s.cuts), func(i int) []byte {
+		block := encoder().EncodeAll(s.open[s.blockStart(i):s.cuts[i]], nil)
+		return bytes.Clone(block) // Cloning releases the spare capacity.
+	})
+	for _, block := range blocks {
+		s.blocks = append(s.blocks, block)
+		s.size += int64(len(block))
+	}
 	s.open = s.open[:0]
-	s.size += int64(len(block))
+	s.cuts = s.cuts[:0]
 }
 
 // at returns an example of a sealed store.

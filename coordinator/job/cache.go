@@ -271,10 +271,10 @@ func (c *Cache) read(ctx context.Context, request, spec []byte) (*Handle, error)
 	}
 
 	if c.StartProcess != nil {
-		return startProcess(ctx, c.StartProcess, LoadCall{mustMarshal(s), roots}, c.Logger)
+		return startProcess(ctx, c.StartProcess, LoadCall{mustMarshal(s), roots, spec != nil}, c.Logger)
 	}
 
-	j, err := loadFiles(roots, s, c.Logger)
+	j, err := loadFiles(roots, s, spec != nil, c.Logger)
 	if err != nil {
 		return nil, err
 	}
@@ -299,7 +299,7 @@ func (c *Cache) findModel(ctx context.Context, model string, isHubModel bool) (d
 }
 
 // loadFiles loads a submitted job. A panic in a parser fails the job instead of the process.
-func loadFiles(roots fsutil.Roots, s Settings, logger *slog.Logger) (j *Job, err error) {
+func loadFiles(roots fsutil.Roots, s Settings, started bool, logger *slog.Logger) (j *Job, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = redact.Contents("one of its files", fmt.Errorf("its files cannot be read: %v", p))
@@ -309,7 +309,7 @@ func loadFiles(roots fsutil.Roots, s Settings, logger *slog.Logger) (j *Job, err
 
 	// The job passed CheckFiles when it was submitted, so a failure means that files have vanished.
 	missing := s.CheckFiles(roots) != nil
-	j, err = loadIn(roots, s, logger)
+	j, err = loadIn(roots, s, started, logger)
 	if err != nil && missing {
 		return nil, UnavailableError{err}
 	}

@@ -105,7 +105,9 @@ func (j *Job) loadData(settings *Settings, logger *slog.Logger) (*training, erro
 			return nil, err
 		}
 
-		train.Describe(&j.findings, logger)
+		if !j.started {
+			train.Describe(&j.findings, logger)
+		}
 		if task.Config().Holdout {
 			logger.Info("holding out a tenth of the training inputs for validation", dataset.TaskAttr(task.Name()))
 		}
@@ -145,7 +147,7 @@ func (j *Job) loadData(settings *Settings, logger *slog.Logger) (*training, erro
 		if err := j.checkConversations(split.Task, len(split.Eval), at, logger.With("split", split.Name)); err != nil {
 			return nil, err
 		}
-		if split.Name != "train" {
+		if split.Name != "train" && !j.started {
 			train := t.parts[slices.Index(names, split.Task.Name())]
 			split.Warn(split.Overlap(train), &j.findings, logger)
 		}

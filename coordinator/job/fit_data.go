@@ -7,6 +7,7 @@ import (
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/parallel"
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/objective"
@@ -56,7 +57,7 @@ func (j *Job) fitChatFormat(t *training) (err error) {
 // checkConversations rejects the first of n examples that the tokenizer cannot encode, and warns
 // about those that it may not encode as intended.
 func (j *Job) checkConversations(task dataset.Task, n int, at func(int) dataset.Example, log *slog.Logger) error {
-	if !task.Conversational() && !tokenizer.DecoderOnly(j.Tokenizer) {
+	if j.started || !task.Conversational() && !tokenizer.DecoderOnly(j.Tokenizer) {
 		return nil
 	}
 
@@ -122,13 +123,9 @@ func (j *Job) fitLengths(s Settings, t *training, log *slog.Logger) Settings {
 
 	o := objective.New(objective.Generate, objective.Encoder{Tokenizer: j.Tokenizer}, dataset.Task{}, "")
 	n := min(measuredExamples, t.size())
-	sources := make([]int, n)
-	targets := make([]int, n)
-	for i := range n {
-		e := t.at(i * t.size() / n)
-		sources[i] = len(o.Source(e).IDs)
-		targets[i] = len(o.Target(e).IDs)
-	}
+	sample := func(i int) dataset.Example { return t.at(i * t.size() / n) }
+	sources := parallel.Map(n, func(i int) int { return len(o.Source(sample(i)).IDs) })
+	targets := parallel.Map(n, func(i int) int { return len(o.Target(sample(i)).IDs) })
 
 	each := seq2seqLength
 	total := exampleMemory / (activationBytes * max(1, j.Model.Layers*j.Model.Dim))

@@ -24,7 +24,7 @@ import (
 
 // Load validates the settings and reads the model, tokenizer, data and initial adapter that they
 // refer to.
-func Load(s Settings, logger *slog.Logger) (*Job, error) { return loadIn(nil, s, logger) }
+func Load(s Settings, logger *slog.Logger) (*Job, error) { return loadIn(nil, s, false, logger) }
 
 // loader builds a Job in stages. It holds the intermediate results that the job does not keep.
 type loader struct {
@@ -39,7 +39,9 @@ type loader struct {
 	tokenizerDir fs.FS // tokenizerDir is set if the initial adapter supplies the vocabulary.
 }
 
-func loadIn(roots fsutil.Roots, s Settings, logger *slog.Logger) (*Job, error) {
+// loadIn implements Load. If the job has started, it skips the checks that read many examples: the
+// caller compares the digests of the data with those that have passed them.
+func loadIn(roots fsutil.Roots, s Settings, started bool, logger *slog.Logger) (*Job, error) {
 	if err := s.Validate(); err != nil {
 		return nil, err
 	}
@@ -50,7 +52,7 @@ func loadIn(roots fsutil.Roots, s Settings, logger *slog.Logger) (*Job, error) {
 	}
 	defer m.Close()
 
-	l := &loader{Job: &Job{Info: Info{Roots: roots}}, settings: s, model: m}
+	l := &loader{Job: &Job{Info: Info{Roots: roots}, started: started}, settings: s, model: m}
 	notices := recordingHandler{records: &l.Notices, onlyPublic: true}
 	l.logger = slog.New(slog.NewMultiHandler(logger.Handler(), notices))
 

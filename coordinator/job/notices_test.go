@@ -42,6 +42,28 @@ func TestNoticesStateTheLengthAndTheWarnings(t *testing.T) {
 	assert.NotContains(t, log, "<nil>", "the task of the column flags has no name to log")
 }
 
+func TestAStartedJobLoadsWithoutAdvice(t *testing.T) {
+	data := t.TempDir()
+	testutil.WriteFile(t, filepath.Join(data, "train.csv"), []byte("x,y\na,<unk>\nb,c\n"))
+	queued := request(t, func(s *job.Settings) {
+		s.Task = dataset.Custom
+		s.TaskConfigs = []dataset.TaskConfig{{Name: dataset.Custom, Source: "{x}", Answer: "y"}}
+		s.Data = data
+		s.Shots = 0
+	})
+
+	var committed []byte
+	for _, wantAdvice := range []bool{true, false} {
+		var logged strings.Builder
+		cache, _ := pipeProcesses(&logged)
+		cache.CommittedSpec = func(string) []byte { return committed }
+		j, err := cache.Load(t.Context(), "id", "name", queued)
+		require.NoError(t, err)
+		assert.Equal(t, wantAdvice, strings.Contains(logged.String(), "checked=2"), logged.String())
+		committed = j.Spec.Canonical()
+	}
+}
+
 func TestNoticesRevealNoLabel(t *testing.T) {
 	task := dataset.TaskConfig{Name: "t", Source: "{x}", Answer: "y"}
 	task.Labels = []dataset.Label{{Data: "a"}, {Data: "hunter2"}}

@@ -33,6 +33,7 @@ func Serve(conn io.ReadWriteCloser, memory int64) {
 type LoadCall struct {
 	Settings []byte // Settings is JSON, in which all names have been resolved to paths.
 	Roots    fsutil.Roots
+	Started  bool // Started skips the checks and the advice that precede a job's start.
 }
 
 // InspectCall asks a process to run [Inspect]. It is exported only for package net/rpc.
@@ -69,7 +70,7 @@ func (s *Service) load(c *LoadCall, r *Reply, logger *slog.Logger) (err error) {
 	if err := settings.UnmarshalJSON(c.Settings); err != nil {
 		return err
 	}
-	s.job, err = loadFiles(c.Roots, settings, logger)
+	s.job, err = loadFiles(c.Roots, settings, c.Started, logger)
 	if err != nil {
 		return err
 	}
@@ -141,6 +142,7 @@ func startProcess(
 
 	p.conn = conn
 	p.spec = reply.Info.Spec
+	p.load.Started = true
 	return &Handle{Info: reply.Info, server: p}, nil
 }
 

@@ -8,7 +8,9 @@ import (
 	"runtime/debug"
 	"sync"
 
+	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/internal/parallel"
 	"github.com/dptune/dpt/internal/redact"
 )
 
@@ -132,6 +134,11 @@ func (s *EvalSet) tokenized(limit int) (*TokenizedSet, error) {
 	}
 
 	for i, task := range s.splitOf {
+		const batch = 256 // The limit is checked between batches.
+		if i%batch == 0 {
+			parallel.Map(min(batch, s.Len()-i), func(k int) *coordpb.Example { return s.example(i + k) })
+		}
+
 		e := s.example(i)
 		tokens += exampleTokens + len(e.Source) + len(e.Target)
 		if limit > 0 && tokens > limit {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/parallel"
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model/objective"
 )
@@ -25,7 +26,7 @@ func (j *Job) checkTokens(s Settings, t *training, logger *slog.Logger) error {
 		}
 	}
 
-	if s.Data == "" {
+	if s.Data == "" || j.started {
 		return nil
 	}
 	if s.Model == "" {
@@ -44,15 +45,30 @@ func (j *Job) checkTokens(s Settings, t *training, logger *slog.Logger) error {
 	return nil
 }
 
-// checkedExamples bounds the time that checkExamples takes. Larger splits are sampled evenly.
-const checkedExamples = 20000
+// These limits bound the time that checkExamples takes. Larger splits are sampled evenly.
+const (
+	maxCheckedExamples = 20000
+	minCheckedExamples = 1000
+	checkedBytes       = 2 << 20
+)
+
+// checkedExamples returns how many examples of a split are checked.
+func checkedExamples(size int, at func(int) dataset.Example) int {
+	probes := min(size, 100)
+	bytes := 1
+	for i := range probes {
+		e := at(i * size / probes)
+		bytes += len(e.Source) + len(e.Target)
+	}
+	return min(size, maxCheckedExamples, max(minCheckedExamples, checkedBytes*probes/bytes))
+}
 
 // checkExamples warns about unknown tokens, truncation and unsuitable metrics in a split.
 func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int) dataset.Example, log *slog.Logger) {
 	var unknown, windowed, longSources, longTargets int
 	var unwritable unwritableTargets
 	var references strings.Builder
-	n := min(checkedExamples, size)
+	n := checkedExamples(size, at)
 
 	enc := s.Encoder(j.Tokenizer, j.lengthLimit())
 	if enc.Window == 0 {
@@ -61,19 +77,29 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 
 	template := dataset.Template(cmp.Or(s.Template, string(dataset.DPT)))
 	o := objective.New(s.Objective(task), enc, task, template)
-	for i := range n {
-		e := at(i * size / n)
-		source := o.Source(e)
+	sample := func(i int) dataset.Example { return at(i * size / n) }
+	type summary struct{ unknown, windowed, long bool }
+	sources := parallel.Map(n, func(i int) summary {
+		source := o.Source(sample(i))
+		return summary{
+			unknown:  source.Unknown,
+			windowed: slices.Contains(source.IDs, tokenizer.WindowBreak),
+			long:     source.Truncated() || tokenizer.CountTokens(source.IDs) > s.MaxSourceLength,
+		}
+	})
+
+	for i, source := range sources {
+		e := sample(i)
 		target := o.Target(e)
 		references.WriteString(target.Text)
 		unwritable.add(j.Tokenizer, e)
-		if source.Unknown {
+		if source.unknown {
 			unknown++
 		}
-		if slices.Contains(source.IDs, tokenizer.WindowBreak) {
+		if source.windowed {
 			windowed++
 		}
-		if source.Truncated() || tokenizer.CountTokens(source.IDs) > s.MaxSourceLength {
+		if source.long {
 			longSources++
 		}
 		if target.Truncated() {

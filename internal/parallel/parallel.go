@@ -1,11 +1,13 @@
-// Package parallel divides the host's loops over large vectors among the CPU cores. A GPU is idle
-// while these loops run.
+// Package parallel divides the host's loops over large vectors and data sets among the CPU cores. A
+// GPU is idle while these loops run.
 package parallel
 
 import (
 	"cmp"
 	"runtime"
 	"sync"
+
+	"github.com/dptune/dpt/internal/panics"
 )
 
 // minElements is the smallest amount of work, in vector elements, that is worth a goroutine.
@@ -41,4 +43,22 @@ func Ranges(n, elements int, f func(lo, hi int)) {
 		f(lo, hi)
 		return nil
 	})
+}
+
+// Map returns f(i) for each i in [0, n), for calls that are each worth a goroutine. A panic in f
+// continues in the caller.
+func Map[T any](n int, f func(i int) T) []T {
+	results := make([]T, n)
+	err := For(min(n, runtime.GOMAXPROCS(0)), n, func(_, lo, hi int) error {
+		return panics.Catch(func() error {
+			for i := lo; i < hi; i++ {
+				results[i] = f(i)
+			}
+			return nil
+		})
+	})
+	if err != nil {
+		panic(err)
+	}
+	return results
 }

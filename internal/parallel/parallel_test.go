@@ -40,3 +40,10 @@ func TestParts(t *testing.T) {
 	assert.Equal(t, 1, Parts(0, 0), "no items")
 	assert.Equal(t, runtime.GOMAXPROCS(0), Parts(1<<30, 1<<30), "much work")
 }
+
+func TestMap(t *testing.T) {
+	square := func(i int) int { return i * i }
+	assert.Empty(t, Map(0, square))
+	assert.Equal(t, []int{0, 1, 4, 9, 16}, Map(5, square))
+	assert.Panics(t, func() { Map(5, func(i int) int { return 1 / (i - 3) }) })
+}

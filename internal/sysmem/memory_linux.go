@@ -17,23 +17,8 @@ func limits() (list []int64) {
 		}
 	}
 
-	// For cgroup v2, the inactive page cache counts as free, as it does in MemAvailable.
 	if data, err := os.ReadFile("/proc/self/cgroup"); err == nil {
-		_, group, _ := strings.Cut(string(data), "0::")
-		group, _, _ = strings.Cut(group, "\n")
-		for _, dir := range []string{path.Join("/sys/fs/cgroup", group), "/sys/fs/cgroup"} {
-			limit, hasLimit := numberIn(path.Join(dir, "memory.max"))
-			used, hasUsage := numberIn(path.Join(dir, "memory.current"))
-			if !hasLimit || !hasUsage {
-				continue
-			}
-			if stat, err := os.ReadFile(path.Join(dir, "memory.stat")); err == nil {
-				if cached, ok := fieldOf(string(stat), "inactive_file"); ok {
-					used -= cached
-				}
-			}
-			list = append(list, limit-used)
-		}
+		list = append(list, cgroupLimits("/sys/fs/cgroup", string(data))...)
 	}
 
 	// The address space limit (ulimit -v) applies to mapped memory, even if it is unused.
@@ -43,6 +28,32 @@ func limits() (list []int64) {
 			pages, _, _ := strings.Cut(string(data), " ")
 			if n, err := strconv.ParseInt(pages, 10, 64); err == nil {
 				list = append(list, int64(r.Cur)-n*int64(os.Getpagesize()))
+			}
+		}
+	}
+	return list
+}
+
+// cgroupLimits returns the bytes remaining in each memory cgroup of a process and in its ancestors.
+// The inactive page cache counts as free, as it does in MemAvailable.
+func cgroupLimits(mount, groups string) (list []int64) {
+	for _, version := range []struct{ prefix, dir, limit, usage, cache string }{
+		{"0::", "", "memory.max", "memory.current", "inactive_file"},
+		{":memory:", "memory", "memory.limit_in_bytes", "memory.usage_in_bytes", "total_inactive_file"},
+	} {
+		_, group, _ := strings.Cut(groups, version.prefix)
+		group, _, _ = strings.Cut(group, "\n")
+		for group = path.Clean("/" + group); ; group = path.Dir(group) {
+			dir := path.Join(mount, version.dir, group)
+			limit, hasLimit := numberIn(path.Join(dir, version.limit))
+			used, hasUsage := numberIn(path.Join(dir, version.usage))
+			if hasLimit && hasUsage {
+				stat, _ := os.ReadFile(path.Join(dir, "memory.stat"))
+				cached, _ := fieldOf(string(stat), version.cache)
+				list = append(list, limit-max(0, used-cached))
+			}
+			if group == "/" {
+				break
 			}
 		}
 	}

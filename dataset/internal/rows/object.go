@@ -1,9 +1,11 @@
 package rows
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"strconv"
@@ -16,9 +18,10 @@ import (
 // Object is a JSON object within a row. Its accessors check presence and type. All objects of a row
 // share a sticky error, so a parser can read every field and check err once.
 type Object struct {
-	path   string // path locates the object in the row, such as "passage.questions[1]".
-	Fields map[string]json.RawMessage
-	Loose  bool // If Loose is set, numbers may be strings, as in CSV.
+	path   string                     // path locates the object or its array in the row, such as "passage.questions".
+	number int                        // number is the one-based position in that array, or 0.
+	Fields map[string]json.RawMessage // Each value is valid JSON.
+	Loose  bool                       // If Loose is set, numbers may be strings, as in CSV.
 	err    *error
 }
 
@@ -50,9 +53,11 @@ func parse(line []byte) Object {
 		*o.err = fmt.Errorf("line starts with %s, want a JSON object", Clip(string(line)))
 		return o
 	}
-	if err := json.Unmarshal(line, &o.Fields); err != nil {
-		*o.err = fmt.Errorf("line is not a JSON object: %w", err)
+	if !json.Valid(line) {
+		*o.err = fmt.Errorf("line is not a JSON object: %w", json.Unmarshal(line, new(any)))
+		return o
 	}
+	o.Fields = membersOf(bytes.Clone(line))
 	return o
 }
 
@@ -71,7 +76,14 @@ func (o Object) Path(field string) string {
 	if o.path == "" {
 		return field
 	}
-	return o.path + "." + field
+	return o.location() + "." + field
+}
+
+func (o Object) location() string {
+	if o.number == 0 {
+		return o.path
+	}
+	return fmt.Sprintf("%s[%d]", o.path, o.number-1)
 }
 
 // Has reports whether the field is present and not null.
@@ -106,11 +118,7 @@ func (o Object) Text(field string) string {
 	if !ok {
 		return ""
 	}
-	var s string
-	if err := json.Unmarshal(raw, &s); err != nil {
-		o.Fail("field %q cannot be read as a string: %w", o.Path(field), err)
-	}
-	return s
+	return unquote(raw)
 }
 
 // Int returns an integer field.
@@ -138,40 +146,43 @@ func (o Object) Int(field string) int {
 func (o Object) Object(field string) Object {
 	inner := Object{path: o.Path(field), Loose: o.Loose, err: o.err}
 	if raw, ok := o.get(field, "an object", func(c byte) bool { return c == '{' }); ok {
-		if err := json.Unmarshal(raw, &inner.Fields); err != nil {
-			o.Fail("field %q cannot be read as an object: %w", inner.path, err)
-		}
+		inner.Fields = membersOf(raw)
 	}
 	return inner
 }
 
 // Objects returns a field that is an array of objects.
-func (o Object) Objects(field string) []Object {
-	raw, ok := o.get(field, "an array of objects", func(c byte) bool { return c == '[' })
-	if !ok {
-		return nil
+func (o Object) Objects(field string) (objects []Object) {
+	for inner := range o.EachObject(field) {
+		inner.Fields = maps.Clone(inner.Fields)
+		objects = append(objects, inner)
 	}
-
-	var elements []json.RawMessage
-	if err := json.Unmarshal(raw, &elements); err != nil {
-		o.Fail("field %q cannot be read as an array: %w", o.Path(field), err)
-		return nil
-	}
-
-	objects := make([]Object, len(elements))
-	for i, e := range elements {
-		objects[i] = Object{path: fmt.Sprintf("%s[%d]", o.Path(field), i), Loose: o.Loose, err: o.err}
-		if e[0] != '{' {
-			o.Fail("field %q is %s, want an object", objects[i].path, Describe(e))
-			return nil
-		}
-		if err := json.Unmarshal(e, &objects[i].Fields); err != nil {
-			o.Fail("field %q cannot be read as an object: %w", objects[i].path, err)
-			return nil
-		}
-	}
-
 	return objects
+}
+
+// EachObject is like Objects, but faster. Each object is valid only until the next.
+func (o Object) EachObject(field string) iter.Seq[Object] {
+	return func(yield func(Object) bool) {
+		raw, ok := o.get(field, "an array of objects", func(c byte) bool { return c == '[' })
+		if !ok {
+			return
+		}
+
+		inner := Object{path: o.Path(field), Fields: map[string]json.RawMessage{}, Loose: o.Loose, err: o.err}
+		for _, element := range elementsOf(raw) {
+			inner.number++
+			if element[0] != '{' {
+				o.Fail("field %q is %s, want an object", inner.location(), Describe(element))
+				return
+			}
+
+			clear(inner.Fields)
+			addMembers(inner.Fields, element)
+			if !yield(inner) {
+				return
+			}
+		}
+	}
 }
 
 // Strings returns a field that is an array of strings or, in a row of strings, holds one as JSON.
@@ -183,8 +194,15 @@ func (o Object) Strings(field string) (texts []string) {
 	if !ok {
 		return nil
 	}
-	if err := json.Unmarshal(raw, &texts); err != nil {
-		o.Fail("field %q has a non-string element, want an array of strings", o.Path(field))
+
+	elements := elementsOf(raw)
+	texts = make([]string, len(elements))
+	for i, e := range elements {
+		if e[0] == '"' {
+			texts[i] = unquote(e)
+		} else if string(e) != "null" {
+			o.Fail("field %q has a non-string element, want an array of strings", o.Path(field))
+		}
 	}
 	return texts
 }
@@ -202,14 +220,19 @@ func (o Object) Find(field string) (json.RawMessage, bool) {
 		return nil, false
 	}
 
-	var items []json.RawMessage
-	isList := raw[0] == '[' && json.Unmarshal(raw, &items) == nil
-	if !isList {
-		return Parse(raw).Find(inner)
+	find := func(value json.RawMessage) (json.RawMessage, bool) {
+		if value[0] != '{' {
+			return nil, false
+		}
+		return Object{Fields: membersOf(value)}.Find(inner)
+	}
+	if raw[0] != '[' {
+		return find(raw)
 	}
 
+	items := elementsOf(raw)
 	for i, item := range items {
-		items[i], ok = Parse(item).Find(inner)
+		items[i], ok = find(item)
 		if !ok {
 			return nil, false
 		}
@@ -257,8 +280,7 @@ func (o Object) FieldNames() string {
 func PlainText(raw json.RawMessage) (text string, ok bool) {
 	switch c := raw[0]; {
 	case c == '"':
-		err := json.Unmarshal(raw, &text)
-		return text, err == nil
+		return unquote(raw), true
 	case IsNumber(c):
 		if !strings.ContainsAny(string(raw), ".eE") {
 			return string(raw), true
@@ -347,11 +369,7 @@ func Describe(raw json.RawMessage) string {
 	case c == '[':
 		return "an array"
 	case c == '"':
-		var s string
-		if err := json.Unmarshal(raw, &s); err != nil {
-			return "an invalid string"
-		}
-		return "the string " + Clip(s)
+		return "the string " + Clip(unquote(raw))
 	case IsNumber(c):
 		return "the number " + strings.Trim(Clip(string(raw)), `"`)
 	}
