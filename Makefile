@@ -117,10 +117,12 @@ clean: ## Remove build outputs and the demo's runs.
 
 # Testing
 
+packages = $(GO) list ./...
+
+# The tests of the real programs are extended tests.
 .PHONY: test
-test: ## Run the unit and integration tests of every package, offline.
-	$(gotest) ./...
-	cd internal/e2e/importer && $(gotest) ./...
+test: ## Run the unit and integration tests, offline.
+	$(gotest) $$($(packages) | grep -v /internal/e2e/process)
 
 .PHONY: test-data
 test-data: ## Download the public data sets of the tests to bin/test-data.
@@ -132,10 +134,12 @@ SUITES := test demo lint extended race sim-test cross-test darwin-vet gpu-test m
 SUITES += python-test
 
 .PHONY: test-all
-test-all: ## Run every test suite except those in SKIP.
+test-all: ## Run every test suite except those in SKIP, and report their times.
 	@for suite in $(filter-out $(SKIP),$(SUITES)); do \
-	  start=$$SECONDS; $(MAKE) --no-print-directory $$suite; echo "$$suite passed in $$((SECONDS - start)) s"; \
-	done
+	  start=$$SECONDS; $(MAKE) --no-print-directory $$suite; \
+	  times+=("$$suite passed in $$((SECONDS - start)) s"); echo "$${times[$${#times[@]} - 1]}"; \
+	done; \
+	printf '%s\n' '' "$${times[@]}" "All passed in $$SECONDS s"
 	@$(if $(SKIP),echo 'Skipped suites: $(SKIP)')
 
 # The linter's cache holds absolute paths. In a cache shared with a checkout that has since been
@@ -152,11 +156,13 @@ lint: cuda ## Check formatting, line lengths, import rules, vet and staticcheck.
 # The extended tests of these protocol packages run under the race detector, and those of the
 # simulation in sim-test.
 protocol := /(allreduce|coordinator/internal/replica|internal/e2e/cluster)$$
-packages = $(GO) list ./...
+# The other packages have no test that DPT_TEST_ALL changes.
+has_extended = grep -rlE --include='*_test.go' 'testutil\.(Is)?Extended\(' . | xargs -n 1 dirname | sort -u
 
 .PHONY: extended
-extended: ## Run the expensive tests and those that download real checkpoints (DPT_TEST_DATA).
-	DPT_TEST_ALL=1 $(gotest) $$($(packages) | grep -vE '$(protocol)|/internal/sim')
+extended: ## Run the expensive tests, those of the real programs, and those with real checkpoints (DPT_TEST_DATA).
+	DPT_TEST_ALL=1 $(gotest) $$($(has_extended) | grep -vE '$(protocol)|/internal/sim|/cuda/internal/driver')
+	cd internal/e2e/importer && $(gotest) ./...
 
 # A package is concurrent if it imports a synchronization package or net/http, or starts a goroutine.
 concurrent = $(GO) list -f '{{range .GoFiles}}{{$$.Dir}}/{{.}}{{"\n"}}{{end}}' ./... | \
@@ -164,9 +170,10 @@ concurrent = $(GO) list -f '{{range .GoFiles}}{{$$.Dir}}/{{.}}{{"\n"}}{{end}}' .
   xargs -n 1 dirname | sort -u | xargs $(GO) list
 
 .PHONY: race
-race: ## Run the tests of all concurrent packages under the race detector.
+race: ## Run the tests of all concurrent packages, and a few simulations, under the race detector.
 	DPT_TEST_ALL=1 $(gotest) -race $$($(packages) | grep -E '$(protocol)')
 	$(gotest) -race $$($(concurrent) | grep -vE '$(protocol)')
+	SIM_SEEDS=4 $(gotest) -race -run '^TestSimulation$$' ./internal/sim
 
 .PHONY: sim-test
 sim-test: ## Run the long simulation, deterministic replay and the injected bugs.

@@ -9,11 +9,13 @@ import (
 	"github.com/stretchr/testify/assert"
 
 	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // TestGroupOf64 runs a ring of 64 workers and a spare through a disconnect, a crash, a failover and
 // a hang.
 func TestGroupOf64(t *testing.T) {
+	testutil.Extended(t)
 	const ms = time.Millisecond
 	workers := 64
 	if raceEnabled {

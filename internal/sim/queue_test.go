@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
 )
 
@@ -41,6 +42,7 @@ func TestCallsAsJobStarts(t *testing.T) {
 // TestFlawOnOneReplica permanently breaks one job's files on each replica in turn. The other jobs
 // must finish and be recorded everywhere.
 func TestFlawOnOneReplica(t *testing.T) {
+	testutil.Extended(t)
 	for _, kind := range []FlawKind{Missing, Different, Blocking} {
 		for _, host := range []string{"c1", "c2"} {
 			plan := ReferenceQueuePlans()[0]

@@ -50,6 +50,7 @@ func onWorkers(f Fault, first, last int) (faults []Fault) {
 }
 
 func TestCapacityReturns(t *testing.T) {
+	testutil.Extended(t)
 	congestion := Fault{At: 5 * time.Second, For: 20 * time.Second, Kind: NarrowLink, Count: 100}
 	slowdown := Fault{At: 5 * time.Second, For: 100 * time.Second, Kind: SlowCompute, Count: 4}
 	newLeader := Fault{At: 20 * time.Second, For: time.Second, Kind: Crash, Host: "c1"}
@@ -93,6 +94,7 @@ func TestCapacityReturns(t *testing.T) {
 // A step is slow if it takes half as long again as one without the degraded worker. On a WAN, the
 // first slow step starts the measurements, and two more can complete before they blame the link.
 func TestDegradedLinkCostsThreeSteps(t *testing.T) {
+	testutil.Extended(t)
 	for _, workers := range []int{3, 4, 8} {
 		for _, kbit := range []int{50, 200, 800} {
 			for _, roundTrip := range []time.Duration{0, 40 * time.Millisecond} {

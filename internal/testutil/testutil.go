@@ -110,6 +110,16 @@ func Extended(t testing.TB) {
 // IsExtended reports whether extended tests are enabled. See [Extended].
 func IsExtended() bool { return os.Getenv("DPT_TEST_ALL") != "" }
 
+// LacksRoot skips a test that needs privileges which it does not have. If DPT_TEST_ROOT is set, the
+// test fails instead.
+func LacksRoot(t testing.TB, format string, args ...any) {
+	t.Helper()
+	if os.Getenv("DPT_TEST_ROOT") != "" {
+		t.Fatalf(format, args...)
+	}
+	t.Skipf(format, args...)
+}
+
 // DataPath returns a path below DPT_TEST_DATA, a directory of public data sets that the repository
 // cannot include. It skips the test if the variable is unset, and fails it if the path is missing.
 func DataPath(t testing.TB, parts ...string) string {

@@ -132,6 +132,7 @@ func TestSuggestedEvalUsesHeldOutRows(t *testing.T) {
 }
 
 func TestOwnDataWorkflow(t *testing.T) {
+	testutil.Extended(t)
 	const story = "The road goes on and on and on."
 	for _, method := range []string{"dpt --head lm", "head", "ft"} {
 		t.Run(method, func(t *testing.T) {

@@ -11,11 +11,13 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/modeltest"
 )
 
 // --init needs no other flag to continue from a run or from its PEFT adapter.
 func TestInitReadsTheAdaptersSettings(t *testing.T) {
+	testutil.Extended(t)
 	model := modeltest.Dir(t)
 	data := cmdtest.WriteFile(t, t.TempDir(), "rows.csv", "text,label\n"+fruitRows(0, 2))
 	train := func(args ...string) (run string, code int, log string) {

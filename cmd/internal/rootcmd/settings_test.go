@@ -56,6 +56,7 @@ func TestGoldenSettings(t *testing.T) {
 // TestEntryPointsResolveAlike checks that dpt train, dpt submit and dpt sweep train the job that
 // the Go API resolves, for every row of the golden table.
 func TestEntryPointsResolveAlike(t *testing.T) {
+	testutil.Extended(t)
 	queue := startRecordingQueue(t)
 	for _, c := range settingsCases(t) {
 		want, err := settings.Loader{}.Load(t.Context(), c.request)

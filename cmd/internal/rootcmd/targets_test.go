@@ -10,10 +10,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/modeltest"
 )
 
 func TestTargetsAreLearnedAndScoredAsWritten(t *testing.T) {
+	testutil.Extended(t)
 	dir := t.TempDir()
 	run := filepath.Join(dir, "run")
 	data := cmdtest.WriteFile(t, dir, "train.jsonl", `{"x": "a", "y": ["<extra_id_0>", "-1</s>"]}`)

@@ -32,6 +32,7 @@ import (
 //
 // RUN.predict.json is its prediction for the input below.
 func TestRunsOfVersion010(t *testing.T) {
+	testutil.Extended(t)
 	archive, err := zip.OpenReader("testdata/runs-0.1.0.zip")
 	require.NoError(t, err)
 	defer archive.Close()
@@ -77,6 +78,7 @@ func TestRunsOfVersion010(t *testing.T) {
 }
 
 func TestResumeARunOfTheGoAPI(t *testing.T) {
+	testutil.Extended(t)
 	dir := t.TempDir()
 	cmdtest.WriteFile(t, dir, "train.csv", "text,label\ngood,yes\nbad,no\n")
 	cmdtest.WriteFile(t, dir, "mine.toml", "name = 'mine'\nsource = '{text}'\nanswer = 'label'\n")

@@ -13,6 +13,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/coordinator/settings"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 func TestHelpFitsOnAScreen(t *testing.T) {
@@ -88,6 +89,7 @@ func classifier(t *testing.T) (model string) {
 }
 
 func TestObviousInputs(t *testing.T) {
+	testutil.Extended(t)
 	model := classifier(t)
 	run := func(stdin, args string) string {
 		code, out, errs := cmdtest.RunExact(t, strings.NewReader(stdin), strings.Fields(args)...)

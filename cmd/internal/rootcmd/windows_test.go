@@ -45,6 +45,7 @@ func probabilityOfYes(t *testing.T, path, word string, repeats int) (float64, st
 }
 
 func TestEncoderReadsTheWholeDocument(t *testing.T) {
+	testutil.Extended(t)
 	run := trainOnDocuments(t)
 	yes, errs := probabilityOfYes(t, run, "ok", 15)
 	no, _ := probabilityOfYes(t, run, "cold", 15)
@@ -65,6 +66,7 @@ func TestEncoderReadsTheWholeDocument(t *testing.T) {
 
 // Version 0.2.0 recorded no window, and its adapters were trained on truncated texts.
 func TestAdapterWithoutWindowsTruncates(t *testing.T) {
+	testutil.Extended(t)
 	file, err := adapter.Read(trainOnDocuments(t) + "/" + adapter.FileName)
 	require.NoError(t, err)
 	delete(file.Metadata, adapter.WindowLengthKey)

@@ -50,7 +50,8 @@ func TestJoinBehindNAT(t *testing.T) {
 	})
 
 	if out, err := exec.Command("sh", "-c", natScript, prefix).CombinedOutput(); err != nil {
-		t.Skipf("cannot create the network: %v: %s; run as root on Linux with iproute2 and nftables", err, out)
+		testutil.LacksRoot(t,
+			"cannot create the network: %v: %s; run as root on Linux with iproute2 and nftables", err, out)
 	}
 
 	dir := t.TempDir()

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // network is a user-space router between network namespaces that can delay or drop packets. It
@@ -69,7 +71,7 @@ func newNetwork(t *testing.T, n int) *network {
 		h.device, h.run, err = openHost(h.ip)
 		if err != nil {
 			nw.close()
-			t.Skipf("cannot create network namespaces: %v; run as root on Linux with /dev/net/tun", err)
+			testutil.LacksRoot(t, "cannot create network namespaces: %v; run as root on Linux with /dev/net/tun", err)
 		}
 		nw.hosts = append(nw.hosts, h)
 	}

@@ -25,7 +25,7 @@ type machine struct {
 // newMachines makes n machines. As on Debian, each resolves its own name to a loopback address.
 func newMachines(t *testing.T, n int) (machines []machine) {
 	if out, err := exec.Command("unshare", "--mount", "true").CombinedOutput(); err != nil {
-		t.Skipf("cannot create mount namespaces: %v: %s; run as root on Linux", err, out)
+		testutil.LacksRoot(t, "cannot create mount namespaces: %v: %s; run as root on Linux", err, out)
 	}
 
 	hosts := newNetwork(t, n).hosts

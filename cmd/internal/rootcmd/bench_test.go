@@ -1,4 +1,4 @@
-package benchcmd
+package rootcmd
 
 import (
 	"encoding/json"

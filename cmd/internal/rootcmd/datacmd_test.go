@@ -1,4 +1,4 @@
-package datacmd
+package rootcmd
 
 import (
 	"path/filepath"
@@ -84,6 +84,12 @@ func TestDataBatches(t *testing.T) {
 	out := cmdtest.MustRun(t, nil, "data", "batches", "--task", reviewsFiles(t), "--batch-size", "3",
 		"--micro-batch", "2", "--max-source-length", "9", "--count", "2")
 	seen := map[string]bool{}
+	type batchLine struct {
+		Step           int64
+		Micro          int32
+		ID             string
+		Source, Target []int32
+	}
 	lines := cmdtest.JSONLines[batchLine](t, out)
 	for _, l := range lines {
 		seen[l.ID] = true
