@@ -22,6 +22,7 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/blobs"
 	"github.com/dptune/dpt/coordinator/internal/leader"
+	"github.com/dptune/dpt/coordinator/internal/policy"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/dataset"
@@ -32,11 +33,14 @@ import (
 // Queue is set. Only Settings and AllowMixedNumerics affect the numerical result.
 type Config struct {
 	Settings job.Settings
+	// Resolve, if not nil, returns the settings instead. The replica answers workers and clients
+	// meanwhile. Resolve may change flags, a copy of Flags.
+	Resolve func(ctx context.Context, flags map[string]string) (job.Settings, error)
 	// Queue runs submitted jobs one at a time until the context is canceled, and ignores Settings.
 	// Each job writes to a subdirectory of Out named after it.
 	Queue bool
-	// FindModel resolves a queued job's model to a directory, downloading it if necessary. If it is
-	// nil, the model name is used as the path.
+	// FindModel resolves a job's model to a directory, downloading it if necessary. If it is nil,
+	// the model name is used as the path.
 	FindModel func(ctx context.Context, model string) (dir string, err error)
 	// DataRoots lists the directories that queued jobs may read. If it is nil, they may read any.
 	DataRoots []string
@@ -72,7 +76,8 @@ type Config struct {
 	// Overwrite allows a job to replace another job's outputs. A standalone job without replication
 	// also discards the log of a job that has ended or has other settings.
 	Overwrite bool
-	// Resume continues a standalone job that has failed, or extends one if Settings has more steps.
+	// Resume continues a standalone job that has failed or stopped early, and lets Settings extend
+	// it. Every replica needs it.
 	Resume bool
 	// StateDir holds the raft log, snapshots and large trainer states. It defaults to Out/state.
 	StateDir string
@@ -174,8 +179,8 @@ func (c *Config) setDefaults() error {
 	case c.HeartbeatTimeout < 5*time.Millisecond || c.StepTimeout < time.Millisecond:
 		return fmt.Errorf("got heartbeat timeout %v and step timeout %v, want at least 5ms and 1ms",
 			c.HeartbeatTimeout, c.StepTimeout)
-	case c.Resume && (c.Queue || c.Overwrite || c.Replication != nil):
-		return errors.New("resume cannot be combined with queue mode, overwrite or replication")
+	case c.Resume && (c.Queue || c.Overwrite):
+		return errors.New("resume cannot be combined with queue mode or overwrite")
 	case c.WaitTimeout != 0 && c.Queue:
 		return errors.New("a queue waits indefinitely; remove the wait timeout")
 	case c.CommitWindow < 0:
@@ -236,8 +241,15 @@ func (s Storage) inline() int {
 	return min(s.Inline, job.InlineState)
 }
 
-// queuedStateSize is the trainer state size assumed in queue mode, where it is unknown at startup.
-const queuedStateSize = 1 << 20
+func (c *Config) policy() policy.Policy {
+	if c.Queue {
+		return policy.Policy{}
+	}
+	return policy.Standalone
+}
+
+// typicalStateSize is assumed for a trainer state, because the log opens before a job has loaded.
+const typicalStateSize = 1 << 20
 
 // blobsName is the subdirectory of StateDir that holds large trainer states.
 const blobsName = "blobs"

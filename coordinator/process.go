@@ -9,7 +9,9 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/blobsync"
+	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/internal/leader"
 	"github.com/dptune/dpt/coordinator/internal/replica"
@@ -18,15 +20,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/connlimit"
-	"github.com/dptune/dpt/internal/dial"
 )
-
-// LoadError reports that the settings, model or data in Config.Settings are unusable.
-type LoadError struct{ Err error }
-
-func (e *LoadError) Error() string { return e.Err.Error() }
-
-func (e *LoadError) Unwrap() error { return e.Err }
 
 // Run runs a replica until its job finishes or, in queue mode, until ctx is canceled. It closes the
 // listeners.
@@ -46,72 +40,33 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 		return nil, err
 	}
 
-	p, err := open(ctx, &cfg)
+	p, err := open(&cfg)
 	if err != nil {
 		return nil, err
 	}
-	if cfg.Resume {
-		err = p.resume(ctx)
-	}
-	if err == nil {
-		err = p.run(ctx)
-	}
-
+	err = p.run(ctx)
 	if closeErr := start(p.node.Close).waitForDisk(err); closeErr != nil && err == nil {
 		err = fmt.Errorf("close the raft log in %s: %w", cfg.StateDir, closeErr)
 	}
 	return p.result(ctx, err)
 }
 
-// A job can be resumed after these errors of [Run].
-var (
-	// ErrGaveUp reports that no group of workers could train for Config.WaitTimeout, or that the
-	// workers disagree without a majority.
-	ErrGaveUp = leader.ErrGaveUp
-	// ErrNoLeader reports that the replicas have had no leader for Config.WaitTimeout.
-	ErrNoLeader = errors.New("the replicas have had no leader")
-	// ErrDiskHung reports that a write has blocked. It may still be in progress, so the process should
-	// exit.
-	ErrDiskHung = replica.ErrDiskHung
-)
-
-var (
-	// errBroken reports that this replica's storage has failed.
-	errBroken = errors.New("this replica cannot continue")
-	// errRemoved reports that this replica is no longer a member of the raft cluster.
-	errRemoved = errors.New("this replica was removed from the coordinator")
-)
-
-const (
-	// After the standalone job ends, a replica polls for up to lingerTimeout until the others have
-	// written their outputs too.
-	lingerTimeout, lingerPoll = 10 * time.Second, 100 * time.Millisecond
-	// reportTimeout bounds a follower's report to the leader that it has finished.
-	reportTimeout = time.Second
-	// brokenGrace bounds the wait for each component to stop after a disk failure.
-	brokenGrace = 3 * time.Second
-	// superviseInterval is how often a replica checks whether raft has shut down.
-	superviseInterval = 500 * time.Millisecond
-)
-
 // process holds the components of a running replica.
 type process struct {
-	cfg        *Config
-	jobs       outputs.JobLoader
-	queue      *job.Cache     // queue is jobs in queue mode, and otherwise nil.
-	standalone *standaloneJob // Nil in queue mode.
-	request    *job.Settings  // request lets a standalone job without replicas resume from its outputs.
-	node       *replica.Node
-	blobs      *blobsync.Sync
-	server     *server.Server
-	status     statuscache.Cache
-	settled    outputs.Settled
+	cfg     *Config
+	jobs    outputs.JobLoader
+	queue   *job.Cache // queue is jobs in queue mode, and otherwise nil.
+	own     *ownJob    // own is jobs for a standalone job, and otherwise nil.
+	node    *replica.Node
+	blobs   *blobsync.Sync
+	server  *server.Server
+	status  statuscache.Cache
+	settled outputs.Settled
 }
 
-// open loads the standalone job, if any, and opens the state directory.
-func open(ctx context.Context, cfg *Config) (*process, error) {
+// open opens the state directory and creates the components. It loads no job.
+func open(cfg *Config) (_ *process, err error) {
 	p := &process{cfg: cfg}
-	stateSize := queuedStateSize
 	if cfg.Queue {
 		p.queue = &job.Cache{
 			Logger:        cfg.Logger,
@@ -123,32 +78,20 @@ func open(ctx context.Context, cfg *Config) (*process, error) {
 		}
 		p.jobs = p.queue
 	} else {
-		j, err := loadStandalone(ctx, cfg)
+		p.own, err = newOwnJob(cfg, &p.status)
 		if err != nil {
 			return nil, err
 		}
-		if cfg.Replication == nil {
-			p.request = new(cfg.Settings)
-			if err := p.request.MakeAbsolute(); err != nil {
-				return nil, err
-			}
-		}
-		if cfg.Overwrite && cfg.Replication == nil {
-			if err := startOver(cfg, j); err != nil {
-				return nil, err
-			}
-		}
-
-		p.standalone = &standaloneJob{job: j, newID: j.ID, recording: make(chan struct{})}
-		p.jobs = p.standalone
-		stateSize = min(j.Spec.StateSize(), cfg.Storage.inline())
+		p.jobs = p.own
 	}
 
 	// Open the log first, because it locks the directory against other processes.
-	var err error
-	p.node, err = replica.Open(cfg.StateDir, cfg.Storage.RaftStorage, cfg.Replication, stateSize, cfg.Logger)
+	p.node, err = replica.Open(cfg.StateDir, cfg.Storage.RaftStorage, cfg.Replication, typicalStateSize, cfg.Logger)
 	if err != nil {
 		return nil, err
+	}
+	if p.own != nil {
+		p.own.node = p.node
 	}
 
 	store, err := cfg.Storage.openBlobs(cfg.blobDir(), cfg.Logger)
@@ -176,7 +119,7 @@ func open(ctx context.Context, cfg *Config) (*process, error) {
 	p.server = server.New(server.Options{
 		Node: p.node, Blobs: p.blobs, Status: &p.status, Settled: &p.settled, Logger: cfg.Logger,
 		LoadedJob: p.jobs.Loaded, Dial: cfg.dialReplica, ReservedName: reserved, DataRoots: cfg.DataRoots,
-		Queue: cfg.Queue, Out: cfg.Out, Version: cfg.Version, FindData: cfg.FindData,
+		Policy: cfg.policy(), Out: cfg.Out, Version: cfg.Version, FindData: cfg.FindData,
 		Credentials: cfg.Credentials, Roles: cfg.Roles, HeartbeatTimeout: cfg.HeartbeatTimeout,
 		Authority: cfg.Authority, PresetToken: cfg.PresetToken, JoinAddr: cfg.JoinAddr,
 		InspectFiles: p.queue.Inspect,
@@ -188,56 +131,45 @@ func open(ctx context.Context, cfg *Config) (*process, error) {
 	return p, nil
 }
 
-func (p *process) outputs() outputs.Options {
-	return outputs.Options{
-		Node:         p.node,
-		Blobs:        p.blobs,
-		Dir:          p.cfg.Out,
-		StateDir:     p.cfg.StateDir,
-		Queue:        p.cfg.Queue,
-		LogExamples:  p.cfg.LogExamples,
-		Settled:      &p.settled,
-		Overwrite:    p.cfg.Overwrite,
-		Version:      p.cfg.Version,
-		Flags:        p.cfg.Flags,
-		Request:      p.request,
-		OnStart:      p.onJobStarted,
-		OnStep:       p.cfg.Observer.Step,
-		OnEvaluation: p.cfg.Observer.Evaluation,
-		Mark:         p.cfg.Mark,
-		Logger:       p.cfg.Logger,
-	}
+// committedSpec returns the spec of a running job or of a queued job's checkpoint, or nil.
+func (p *process) committedSpec(id string) (spec []byte) {
+	p.node.View(func(m *fsm.Machine) {
+		if m.JobID() == id {
+			spec = m.Spec()
+		}
+		for _, q := range m.Queue() {
+			if q.ID == id && q.Checkpoint() != nil {
+				spec = q.Checkpoint().Spec()
+			}
+		}
+	})
+	return spec
 }
 
-// task is a goroutine and its result.
-type task struct {
-	done chan struct{}
-	err  error // Valid after done.
-}
-
-func start(f func() error) *task {
-	t := &task{done: make(chan struct{})}
-	go func() {
-		defer close(t.done)
-		t.err = f()
-	}()
-	return t
-}
-
-// waitForDisk returns the result of a stopping task, or ErrDiskHung if a write blocks it. cause is
-// why the replica stops.
-func (t *task) waitForDisk(cause error) error {
-	limit := replica.DiskTimeout
-	if errors.Is(cause, ErrDiskHung) {
-		limit = brokenGrace
+// record starts the standalone job, if any, and writes the outputs of all jobs.
+func (p *process) record(ctx context.Context) error {
+	cfg := p.cfg
+	o := outputs.Options{
+		Node: p.node, Blobs: p.blobs, Settled: &p.settled, Policy: cfg.policy(), Logger: cfg.Logger,
+		Dir: cfg.Out, StateDir: cfg.StateDir, Overwrite: cfg.Overwrite, LogExamples: cfg.LogExamples,
+		Version: cfg.Version, Flags: cfg.Flags, Mark: cfg.Mark,
+		OnStart: cfg.Observer.JobStarted, OnStep: cfg.Observer.Step, OnEvaluation: cfg.Observer.Evaluation,
 	}
 
-	select {
-	case <-t.done:
-		return t.err
-	case <-time.After(limit):
-		return ErrDiskHung
+	if own := p.own; own != nil {
+		if err := own.start(ctx); err != nil {
+			return err
+		}
+		o.Request = &own.request
+		o.Flags = own.flags
+		o.OnStart = func(spec job.Spec, step ids.Step) {
+			own.ran.Store(true)
+			if f := cfg.Observer.JobStarted; f != nil {
+				f(spec, step)
+			}
+		}
 	}
+	return outputs.Record(ctx, o, p.jobs)
 }
 
 // run starts the server, the recorder and blob replication, and stops them when supervise returns.
@@ -260,7 +192,7 @@ func (p *process) run(ctx context.Context) error {
 
 	serving := start(func() error { return p.server.Serve(p.cfg.Listener, p.cfg.Nodes) })
 	recordCtx, stopRecorder := context.WithCancel(context.WithoutCancel(ctx))
-	recording := start(func() error { return outputs.Record(recordCtx, p.outputs(), p.jobs) })
+	recording := start(func() error { return p.record(recordCtx) })
 	syncCtx, stopSync := context.WithCancel(context.WithoutCancel(ctx))
 	syncing := start(func() error { return p.blobs.Run(syncCtx) })
 
@@ -328,7 +260,7 @@ func (p *process) supervise(ctx context.Context, serving, recording *task) (err 
 			}
 		case <-recorded:
 			recorded = nil
-			if p.cfg.Queue {
+			if !p.cfg.policy().Exits {
 				return recording.err
 			}
 			jobFailed := errors.As(recording.err, &failed)
@@ -366,121 +298,62 @@ func (p *process) supervise(ctx context.Context, serving, recording *task) (err 
 	}
 }
 
-// waits holds the times since which a replica has been waiting for a leader, and for the outputs of
-// a job that has ended.
-type waits struct{ leader, outputs time.Time }
-
-// checkWaits updates since, and returns an error if a wait has exceeded Config.WaitTimeout.
-func (p *process) checkWaits(since *waits) error {
-	now := time.Now()
-	over := p.node.Status().Over
-	alone := p.cfg.Replication == nil // It elects itself, however long its disk takes.
-	if id, _ := p.node.Leader(); id != "" || over || alone {
-		since.leader = now
-	}
-	if !over {
-		since.outputs = now
-	}
-
-	switch limit := p.cfg.WaitTimeout; {
-	case limit == 0:
-	case now.Sub(since.leader) >= limit:
-		return fmt.Errorf("%w for %v; unless the others have finished the job, start a majority of them",
-			ErrNoLeader, limit)
-	case now.Sub(since.outputs) >= max(limit, replica.DiskTimeout):
-		return fmt.Errorf("write the outputs to %s: %w, or no replica has the trainer state", p.cfg.Out, ErrDiskHung)
-	}
-	return nil
+// term is one period in which this replica is the leader.
+type term struct {
+	*task
+	stop context.CancelCauseFunc
 }
 
-func outcome(failed *FailedError) error {
-	if failed != nil {
-		return failed
-	}
-	return nil
-}
-
-// endsProcess reports whether the error that ended a term must also stop the replica.
-func endsProcess(err error) bool { return err != nil && !errors.Is(err, replica.ErrDeposed) }
-
-// noReplicaWaits reports whether this replica can exit without stranding another one.
-func (p *process) noReplicaWaits() bool {
-	if p.node.Alone() {
-		return true
-	}
-	if !p.node.IsLeader() {
-		return false
-	}
-	others, err := p.server.UnfinishedReplicas()
-	return err == nil && len(others) == 0
-}
-
-// reportFinished tells the leader that this replica has written its outputs, and reports success.
-func (p *process) reportFinished(ctx context.Context) bool {
-	_, addr := p.node.Leader()
-	if addr == "" {
-		return false
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
-	defer cancel()
-
-	conn, err := p.cfg.dialReplica(addr)
-	if err == nil {
-		defer conn.Close()
-		_, err = coordpb.NewReplicasClient(conn).Finished(ctx, &coordpb.ReplicaFinished{Id: p.node.ID()})
-	}
-	if err != nil {
-		p.cfg.Logger.Debug("failed to report completion to the leader", "leader", addr, "reason", dial.Reason(err))
-		return false
-	}
-
-	return true
-}
-
-func (p *process) result(ctx context.Context, err error) (*Result, error) {
-	stopped := ctx.Err() != nil && errors.Is(err, context.Cause(ctx))
-	if p.cfg.Queue {
-		if stopped {
-			err = nil
-		}
-		return &Result{Out: p.cfg.Out}, err
-	}
-
-	res := &Result{Out: p.cfg.Out, AlreadyDone: !p.standalone.ran}
-	res.Spec = p.standalone.job.Spec
-	res.Majority = p.standalone.job.Majority
-	status := p.node.Status()
-
-	p.node.View(func(m *fsm.Machine) {
-		res.Steps = m.Step()
-		res.Epochs = m.Epochs()
-		res.Evaluations = m.Evaluations()
-		res.Untuned = m.Untuned()
-		res.Seconds = m.Seconds()
-		if res.Untuned != nil {
-			res.Seconds += res.Untuned.Seconds
-		}
-
-		res.StateDigest = m.StateDigest()
-		res.StoppedEarly = m.StoppedEarly()
-		res.AdapterStep = m.Step()
-		if b := m.Best(); b != nil {
-			res.AdapterStep = b.Step
-		}
+func (p *process) startTerm(ctx context.Context) *term {
+	ctx, stop := context.WithCancelCause(ctx)
+	running := start(func() error {
+		defer stop(nil)
+		return p.runTerm(ctx)
 	})
+	return &term{stop: stop, task: running}
+}
 
-	var failed *FailedError
-	switch {
-	case err == nil:
-		return res, nil
-	case errors.As(err, &failed):
-		return nil, err
-	case stopped:
-		return nil, &StoppedError{Step: res.Steps, Total: status.TotalSteps, StateDir: p.cfg.StateDir, Cause: err}
-	case !status.Started:
-		return nil, err
+// runTerm runs the event loop for one term. See [leader.Leader.Run] for its result.
+func (p *process) runTerm(ctx context.Context) error {
+	node := p.node
+	if err := node.Barrier(); err != nil {
+		return err
+	}
+	if !node.Alone() {
+		p.cfg.Logger.Info("this replica leads", "replica", node.ID(), "workers_at", p.cfg.workerAddr())
 	}
 
-	return nil, fmt.Errorf("%w%s", err, outputs.CommittedSuffix(res.Steps, status.TotalSteps, p.cfg.StateDir))
+	if err := node.Propose(entry.CoordinatorJoined(node.ID(), p.cfg.workerAddr())).Wait(); err != nil {
+		return err
+	}
+
+	cfg := p.cfg
+	if err := outputs.CheckMode(node, cfg.policy(), cfg.StateDir); err != nil {
+		return err
+	}
+
+	if s := node.Status(); s.Generation > 0 && !s.Over && !node.Alone() {
+		p.status.AddEvent(&coordpb.ClusterEvent{
+			Kind: "elected", Host: node.ID(), Job: s.JobID, Step: int64(s.Step), Generation: uint64(s.Generation),
+		})
+	}
+
+	p.blobs.BeginTerm()
+	opts := &leader.Options{
+		Node: node, Blobs: p.blobs, Jobs: p.jobs, Status: &p.status, Logger: cfg.Logger,
+		Policy: cfg.policy(), Out: cfg.Out, Overwrite: cfg.Overwrite, Version: cfg.Version,
+		WorkerAdvice: cfg.WorkerAdvice, InlineLimit: cfg.Storage.inline(),
+		Nodes: cfg.Nodes, MinNodes: cfg.MinNodes, Audit: cfg.Audit, AllowMixedNumerics: cfg.AllowMixedNumerics,
+		CommitEvery: cfg.CommitEvery, CommitWindow: cfg.CommitWindow, AllReduce: cfg.AllReduce,
+		HeartbeatTimeout: cfg.HeartbeatTimeout, StepTimeout: cfg.StepTimeout, WaitTimeout: cfg.WaitTimeout,
+		OnGeneration: cfg.Observer.GenerationStarted, OnCommit: cfg.Observer.Committed, Mark: cfg.Mark,
+	}
+
+	l := leader.New(opts)
+	p.server.SetLeader(l, opts.HeartbeatInterval())
+	err := l.Run(ctx)
+	p.server.SetLeader(nil, 0)
+	l.Close(err)
+
+	return err
 }

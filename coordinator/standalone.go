@@ -1,109 +1,291 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
-	"sync"
+	"maps"
+	"strings"
 	"sync/atomic"
 
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
+	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/internal/replica"
+	"github.com/dptune/dpt/coordinator/internal/statuscache"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/model/hub"
 )
 
-// standaloneJob is the job in Config.Settings, which runs as a queue of one. Every replica loads it
-// from its own settings at startup. It implements [outputs.JobLoader].
-type standaloneJob struct {
-	job       *job.Handle
-	newID     string // The ID to use if this replica is the one that queues the job.
-	once      sync.Once
-	loaded    atomic.Pointer[job.Handle] // Set once job has the ID under which it was queued.
-	recording chan struct{}              // Closed once the recorder has verified the job and opened its files.
-	ran       bool                       // The job had not ended when the recorder opened it.
+// ownJob is a standalone job. Every replica loads it from its own settings, and the leader submits
+// or resumes it as a client of a queue would. It implements [outputs.JobLoader].
+type ownJob struct {
+	cfg      *Config
+	node     *replica.Node
+	status   *statuscache.Cache
+	previous *outputs.JobFile // previous describes the run that this one may continue, or is nil.
+
+	// The loading sets these fields before ready is closed.
+	handle  *job.Handle
+	request job.Settings // request and flags are recorded in job.json.
+	flags   map[string]string
+
+	ready chan struct{} // ready is closed once the log holds the job, whose ID is then in handle.
+	ran   atomic.Bool   // ran is set if the job had not ended when the recorder opened it.
 }
 
-func (s *standaloneJob) Load(_ context.Context, id, _ string, _ []byte) (*job.Handle, error) {
-	s.once.Do(func() {
-		s.job.ID = id
-		s.loaded.Store(s.job)
+// newOwnJob returns a job whose node is not set yet.
+func newOwnJob(cfg *Config, status *statuscache.Cache) (*ownJob, error) {
+	o := &ownJob{cfg: cfg, status: status, ready: make(chan struct{})}
+	status.SetStarting("finding the data")
+
+	o.previous, _ = outputs.ReadJobFile(cfg.Out) // The recorder reports an unreadable file.
+	if o.previous != nil && o.previous.Request != nil && !cfg.Overwrite {
+		if err := o.previous.Request.CheckFormat(); err != nil {
+			return nil, &LoadError{fmt.Errorf("%s: %w", cfg.Out, err)}
+		}
+	}
+	return o, nil
+}
+
+// Load implements [outputs.JobLoader].
+func (o *ownJob) Load(ctx context.Context, id, _ string, _ []byte) (j *job.Handle, err error) {
+	select {
+	case <-o.ready:
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+
+	o.node.View(func(m *fsm.Machine) { // Another leader may have started the job with its own settings.
+		if diff := o.diff(m); m.JobID() == id && diff != "" {
+			err = &LoadError{o.mismatch(m, diff, false)}
+		}
 	})
-	return s.job, nil
+	return o.handle, err
 }
 
-func (s *standaloneJob) Loaded() *job.Handle { return s.loaded.Load() }
+// Loaded implements [outputs.JobLoader].
+func (o *ownJob) Loaded() *job.Handle {
+	select {
+	case <-o.ready:
+		return o.handle
+	default:
+		return nil
+	}
+}
 
-// submit queues and starts the job, unless an earlier leader has done so. It then waits for the
-// recorder, so that mismatched settings or an unusable output directory stop this replica instead
-// of permanently failing the job. An initial state larger than maxInlineBytes is stored as a blob.
-func (s *standaloneJob) submit(ctx context.Context, n *replica.Node, maxInlineBytes int) error {
-	if !n.Status().Started {
-		var queue []fsm.Queued
-		n.View(func(m *fsm.Machine) { queue = m.Queue() })
-		id := s.newID
-		if len(queue) > 0 {
-			id = queue[0].ID
-		} else {
-			queued := entry.JobQueued(id, id, []byte(outputs.StandaloneRequest))
-			if err := n.Propose(queued).Wait(); err != nil {
-				return err
+// start loads the job, and returns once the log has started it with this replica's settings. If ctx
+// is canceled first, the loading continues in the background, because reads cannot be interrupted.
+func (o *ownJob) start(ctx context.Context) error {
+	changes := o.node.Changes()
+	loading := start(func() error { return o.load(ctx) })
+	replaying := start(func() error { return outputs.AwaitReplay(ctx, o.node) })
+	loaded, replayed := loading.done, replaying.done // Each is set to nil once it has been received.
+
+	for {
+		select {
+		case <-loaded:
+			loaded = nil
+			if loading.err != nil {
+				return cmp.Or(context.Cause(ctx), loading.err)
 			}
+			o.status.SetStarting("waiting for the leader to start the job")
+		case <-replayed:
+			replayed = nil
+		case <-changes:
+		case <-ctx.Done():
+			return context.Cause(ctx)
 		}
 
-		start, err := entry.JobStarted(id, s.job, maxInlineBytes)
+		if replayed != nil || ctx.Err() != nil {
+			continue
+		}
+		started, err := o.submit(loaded == nil)
+		if started {
+			o.status.SetStarting("")
+			return nil
+		}
+		if endsProcess(err) {
+			return err
+		}
+	}
+}
+
+// load resolves the settings, finds the model and reads the job.
+func (o *ownJob) load(ctx context.Context) (err error) {
+	cfg := o.cfg
+	s := cfg.Settings
+	o.flags = maps.Collect(maps.All(cfg.Flags))
+	if cfg.Resolve != nil {
+		s, err = cfg.Resolve(ctx, o.flags)
 		if err != nil {
 			return err
 		}
-		if err := n.Propose(start).Wait(); err != nil {
+	}
+	if f := o.previous; f != nil && f.Request != nil && !cfg.Overwrite && f.HasSteps(cfg.Out) {
+		s.Format = f.Request.Format // A run keeps the format in which it started.
+	}
+
+	if cfg.FindModel != nil {
+		o.status.SetStarting("downloading the model")
+		s.Model, err = cfg.FindModel(ctx, o.pinModel(ctx, s.Model))
+		if err != nil {
 			return err
 		}
 	}
-	select {
-	case <-s.recording:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
+
+	o.status.SetStarting("reading the model and the data")
+	j, err := job.Load(s, cfg.Logger)
+	if err != nil {
+		return &LoadError{err}
 	}
+
+	o.handle = j.Handle()
+	o.request = s
+	return o.request.MakeAbsolute()
 }
 
-// onJobStarted is called by the recorder once for each running job that it opens.
-func (p *process) onJobStarted(spec job.Spec, step ids.Step) {
-	if f := p.cfg.Observer.JobStarted; f != nil {
-		f(spec, step)
+// pinModel returns NAME@COMMIT if the job in the log was started on the same hub model, even if
+// that has moved since. Otherwise it returns model.
+func (o *ownJob) pinModel(ctx context.Context, model string) string {
+	flagChanged := o.previous != nil && cmp.Or(o.previous.Flags["model"], model) != model
+	choseRevision := flagChanged && strings.Contains(model, "@")
+	if !hub.IsName(model) || choseRevision || outputs.AwaitReplay(ctx, o.node) != nil {
+		return model
 	}
-	if s := p.standalone; s != nil {
-		s.ran = true
-		close(s.recording)
-	}
-}
 
-// loadStandalone loads the job in Config.Settings. If ctx is canceled first, the loading continues
-// in the background, because file reads cannot be interrupted.
-func loadStandalone(ctx context.Context, cfg *Config) (*job.Handle, error) {
-	previous, _ := outputs.ReadJobFile(cfg.Out) // The recorder reports an unreadable file.
-	if previous != nil && previous.Request != nil && !cfg.Overwrite {
-		if err := previous.Request.CheckFormat(); err != nil {
-			return nil, &LoadError{fmt.Errorf("%s: %w", cfg.Out, err)}
+	o.node.View(func(m *fsm.Machine) {
+		if startsOver := o.cfg.Overwrite && m.Over(); !startsOver {
+			model = job.PinModel(model, m.Spec())
 		}
-		cfg.Settings.Format = previous.Request.Format // A run keeps the format in which it started.
+	})
+	return model
+}
+
+// submit makes the log hold the job if this replica is the leader, and reports whether the job has
+// started.
+func (o *ownJob) submit(loaded bool) (started bool, err error) {
+	if j := o.Loaded(); j != nil {
+		return o.node.Status().JobID == j.ID, nil
 	}
 
-	var j *job.Job
-	loading := start(func() (err error) {
-		j, err = job.Load(cfg.Settings, cfg.Logger)
-		return err
+	leads := o.node.IsLeader()
+	if leads || o.node.Alone() { // Without replication, no other leader has updated the log.
+		if err := o.node.Barrier(); err != nil {
+			return false, err
+		}
+	}
+	if err := outputs.CheckMode(o.node, o.cfg.policy(), o.cfg.StateDir); err != nil {
+		return false, err
+	}
+
+	var entries []*fsmpb.Entry
+	var id string
+	o.node.View(func(m *fsm.Machine) {
+		entries, err = o.entriesFor(m, loaded)
+		started = len(m.Queue()) == 0
+		id = m.JobID()
+		if !started {
+			id = m.Queue()[0].ID
+		}
 	})
 
-	select {
-	case <-loading.done:
-	case <-ctx.Done():
-		return nil, &StoppedError{StateDir: cfg.StateDir, Cause: context.Cause(ctx)}
+	if leads {
+		for _, e := range entries {
+			if err := o.node.Propose(e).Wait(); err != nil {
+				return false, err
+			}
+		}
+	}
+	if err != nil || len(entries) > 0 || !loaded {
+		return false, err
 	}
 
-	if loading.err != nil {
-		return nil, &LoadError{loading.err}
+	// A follower's log may be incomplete, so it takes the ID only from a job that has started.
+	if leads || started {
+		o.handle.ID = id
+		close(o.ready)
+		o.node.Wake() // The initial state is now available.
 	}
-	return j.Handle(), nil
+	return started, nil
+}
+
+// entriesFor returns the entries that submit, resume or replace the job in the log so that it runs
+// with this replica's settings. It returns none if that is the case already, or not known yet.
+func (o *ownJob) entriesFor(m *fsm.Machine, loaded bool) (entries []*fsmpb.Entry, err error) {
+	cfg := o.cfg
+	id := ids.NewJobID()
+	submit := entry.JobQueued(id, id, []byte(fsm.StandaloneRequest))
+
+	queued := len(m.Queue()) > 0
+	if queued {
+		m = m.Queue()[0].Checkpoint()
+	}
+	switch {
+	case !queued && !m.Started():
+		return append(entries, submit), nil
+	case m == nil || !loaded:
+		return nil, nil
+	}
+
+	spec := o.handle.Spec
+	diff := o.diff(m)
+	steps := ids.Step(spec.Steps)
+	longEnough := steps >= m.TotalSteps() || steps > m.Step() && (m.Finished() || queued)
+	continues := longEnough && job.CheckResume(m.Spec(), spec) == nil
+	// The default early stopping ends a job permanently, unless a chosen length turns it off.
+	mayTrain := m.Failure() != nil || m.StoppedEarly() != "" && spec.StopAfter == 0
+	cancelled := m.Status() == fsm.Cancelled // An attempt to resume or replace the job was interrupted.
+
+	if !m.Over() {
+		entries = append(entries, entry.JobCancelled(m.JobID(), ""))
+	}
+	switch {
+	case o.node.Alone() && (cfg.Overwrite && (diff != "" || m.Over()) || m.Step() == 0 && diff != ""):
+		cfg.Logger.Info("discarding the previous job", "step", m.Step(), "state_dir", cfg.StateDir)
+		return append(entries, submit), nil
+	case queued && continues:
+		return nil, nil
+	case diff == "" && cancelled, cfg.Resume && continues && (diff != "" || mayTrain):
+		return append(entries, entry.JobResumed(m.JobID(), m.Request().Request)), nil
+	case diff == "":
+		return nil, nil
+	}
+	return nil, &LoadError{o.mismatch(m, diff, continues)}
+}
+
+// diff describes how the current job of m differs from the loaded one, or returns "".
+func (o *ownJob) diff(m *fsm.Machine) string {
+	diff, err := job.DiffSpec(m.Spec(), o.handle.Spec)
+	if err != nil {
+		return err.Error()
+	}
+	return diff
+}
+
+// These errors of [Run] reject a state directory. The caller adds the remedy.
+var (
+	ErrOtherState = errors.New("holds another job")
+	// ErrOtherLength is an ErrOtherState that Config.Resume resolves.
+	ErrOtherLength = fmt.Errorf("%w of a different length", ErrOtherState)
+)
+
+// mismatch explains that the log holds another job than the configured one.
+func (o *ownJob) mismatch(m *fsm.Machine, diff string, continues bool) error {
+	dir := o.cfg.StateDir
+	switch failure := m.Failure(); {
+	case continues:
+		return fmt.Errorf("state directory %s %w: %s", dir, ErrOtherLength, diff)
+	case !o.node.Alone():
+		return fmt.Errorf("the log in %s holds another job than the one configured on replica %s: %s; every replica "+
+			"needs the same settings, data and model; a replicated log is never overwritten, so to start over, give "+
+			"every replica new output and state directories", dir, o.node.ID(), diff)
+	case failure != nil:
+		return fmt.Errorf("state directory %s %w, which failed at step %d (%s): %s",
+			dir, ErrOtherState, failure.Step, failure.Reason, diff)
+	}
+	return fmt.Errorf("state directory %s %w: %s", dir, ErrOtherState, diff)
 }

@@ -432,8 +432,11 @@ type Job struct {
 	SecondsLeft float64  `protobuf:"fixed64,13,opt,name=seconds_left,json=secondsLeft,proto3" json:"seconds_left,omitempty"` // The estimated remaining time, or 0 if unknown.
 	// The time since the last step, if that is so long that its speed is stale, and otherwise 0.
 	SecondsSinceStep float64 `protobuf:"fixed64,20,opt,name=seconds_since_step,json=secondsSinceStep,proto3" json:"seconds_since_step,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// An outputs.Outcome as JSON. Only the last update of a watched job has it, if that has finished
+	// and the replica has its outputs.
+	Outcome       []byte `protobuf:"bytes,23,opt,name=outcome,proto3" json:"outcome,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
@@ -604,6 +607,13 @@ func (x *Job) GetSecondsSinceStep() float64 {
 		return x.SecondsSinceStep
 	}
 	return 0
+}
+
+func (x *Job) GetOutcome() []byte {
+	if x != nil {
+		return x.Outcome
+	}
+	return nil
 }
 
 type JobEvaluation struct {
@@ -1872,7 +1882,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\acluster\x18\x04 \x01(\v2\x15.dpt.coord.v1.ClusterR\acluster\x12\x12\n" +
 	"\x04time\x18\x05 \x01(\x03R\x04time\x12\x18\n" +
 	"\aversion\x18\x06 \x01(\tR\aversion\x12'\n" +
-	"\x0fsettings_format\x18\a \x01(\x05R\x0esettingsFormat\"\xfd\x04\n" +
+	"\x0fsettings_format\x18\a \x01(\x05R\x0esettingsFormat\"\x97\x05\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -1895,7 +1905,8 @@ const file_jobs_proto_rawDesc = "" +
 	"\x04last\x18\f \x01(\v2\x15.dpt.coord.v1.JobStepR\x04last\x121\n" +
 	"\bcomputed\x18\x10 \x01(\v2\x15.dpt.coord.v1.JobStepR\bcomputed\x12!\n" +
 	"\fseconds_left\x18\r \x01(\x01R\vsecondsLeft\x12,\n" +
-	"\x12seconds_since_step\x18\x14 \x01(\x01R\x10secondsSinceStep\"\xe1\x01\n" +
+	"\x12seconds_since_step\x18\x14 \x01(\x01R\x10secondsSinceStep\x12\x18\n" +
+	"\aoutcome\x18\x17 \x01(\fR\aoutcome\"\xe1\x01\n" +
 	"\rJobEvaluation\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\x03R\x04step\x12\x14\n" +
 	"\x05split\x18\x02 \x01(\tR\x05split\x12\x12\n" +

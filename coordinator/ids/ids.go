@@ -3,6 +3,7 @@
 package ids
 
 import (
+	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
@@ -52,6 +53,13 @@ func ParseDigest(text string) (Digest, error) {
 type Blob struct {
 	Digest Digest
 	Size   int64 // The size in bytes; 0 means no blob.
+}
+
+// NewJobID returns a random ID for a job.
+func NewJobID() string {
+	var id [8]byte
+	_, _ = rand.Read(id[:]) // It never fails.
+	return hex.EncodeToString(id[:])
 }
 
 // ResumedID returns the ID that a job gets when it is resumed: ID.1, ID.2 and so on. A final status

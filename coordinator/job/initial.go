@@ -2,8 +2,6 @@ package job
 
 import (
 	"cmp"
-	"crypto/rand"
-	"encoding/hex"
 	"fmt"
 	"slices"
 
@@ -25,7 +23,7 @@ const commonTokens = 5000
 // checkMemory is sysmem.Check; a test replaces it.
 var checkMemory = sysmem.Check
 
-// initialize creates the initial trainer state and the job ID.
+// initialize creates the initial trainer state.
 func (l *loader) initialize() error {
 	// The parameters, both moments and an encoded copy of all three must fit in memory as float32.
 	const copies, vectors, bytesPerFloat = 2, 3, 4
@@ -48,13 +46,6 @@ func (l *loader) initialize() error {
 	}
 
 	l.Spec.InitDigest = l.InitialBlob.Digest.String()
-	var nonce [4]byte
-	if _, err := rand.Read(nonce[:]); err != nil {
-		return fmt.Errorf("generate job ID: %w", err)
-	}
-
-	spec := ids.Sum(l.Spec.Canonical())
-	l.ID = hex.EncodeToString(spec[:4]) + "-" + hex.EncodeToString(nonce[:])
 	return nil
 }
 

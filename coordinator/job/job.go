@@ -13,7 +13,7 @@ import (
 // Info holds what the coordinator knows about a job without its data. It is immutable once the job
 // has its ID.
 type Info struct {
-	ID          string // A resumed job keeps the ID in the raft log.
+	ID          string // ID is that of the job in the raft log. Loading does not set it.
 	Spec        Spec
 	ModelPath   string // ModelPath is absolute, or empty for the embedded model.
 	ModelDigest ids.Digest

@@ -112,18 +112,20 @@ func (s *Settings) MakeAbsolute() error {
 	return nil
 }
 
-// Extend sets the total steps or epochs for resuming a job that ran with spec. If both are zero or
-// repeat the job's total, the length is unchanged, which is an error if the job has finished.
-func (s *Settings) Extend(spec Spec, finished bool, steps int64, epochs int) error {
+// Extend sets the total steps or epochs for resuming a job that ran with spec. finishedAt is its
+// last step if it has finished, and otherwise 0. If steps and epochs are zero or repeat the total
+// of an unfinished job, the length is unchanged.
+func (s *Settings) Extend(spec Spec, finishedAt, steps int64, epochs int) error {
 	total := cmp.Or(steps, int64(epochs)*spec.StepsPerEpoch)
+	reached := cmp.Or(finishedAt, spec.Steps)
 	switch {
 	case steps != 0 && epochs != 0:
 		return errors.New("specify either steps or epochs")
-	case total == 0 && finished:
+	case total == 0 && finishedAt > 0:
 		return errors.New("it has finished; pass more --steps or --epochs to extend it")
-	case total == spec.Steps && !finished: // An interrupted extension is run again.
-	case total != 0 && total <= spec.Steps:
-		return fmt.Errorf("got a total of %d steps, want more than its %d", total, spec.Steps)
+	case total == spec.Steps && finishedAt == 0: // An interrupted extension is run again.
+	case total != 0 && total <= reached:
+		return fmt.Errorf("got a total of %d steps, want more than its %d", total, reached)
 	case total != 0:
 		s.Steps = steps
 		s.Epochs = cmp.Or(epochs, s.Epochs)

@@ -146,10 +146,12 @@ func DiffSpec(stored []byte, want Spec) (string, error) {
 	return strings.Join(diffs, "; "), nil
 }
 
-// CheckResume returns an error unless want equals the stored spec or extends it by more steps.
+// CheckResume returns an error unless want equals the stored spec, apart from what follows from
+// choosing a length.
 func CheckResume(stored []byte, want Spec) error {
 	var have Spec
-	if json.Unmarshal(stored, &have) == nil && want.Steps > have.Steps {
+	_ = json.Unmarshal(stored, &have) // DiffSpec reports the error.
+	if want.Steps != have.Steps || have.StopAfter > 0 && want.StopAfter == 0 {
 		want.Steps = have.Steps
 		want.Epochs = have.Epochs
 		// Both can depend on Steps.

@@ -68,6 +68,12 @@ type JobFile struct {
 	// the untuned model.
 	Majority json.RawMessage `json:"majority,omitempty"`
 	Untuned  json.RawMessage `json:"untuned,omitempty"`
+	// UntunedEvaluation is the evaluation whose metrics are in Untuned.
+	UntunedEvaluation *EvalLine `json:"untuned_evaluation,omitempty"`
+	// Epochs counts the epochs that have begun. The losses are the means of the first and the last.
+	Epochs         int     `json:"epochs,omitempty"`
+	FirstEpochLoss float64 `json:"first_epoch_loss,omitempty"`
+	LastEpochLoss  float64 `json:"last_epoch_loss,omitempty"`
 	// Numerics is the numerics class that the job started with. MixedFrom, if not zero, is the step
 	// from which other classes took part, so that the job is not bitwise reproducible.
 	Numerics  string `json:"numerics,omitempty"`

@@ -2,6 +2,7 @@ package outputs
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -112,6 +113,37 @@ func ReadJob(dir string) (*coordpb.Job, error) {
 		j.Best = j.Evaluations[best]
 	}
 	return j, nil
+}
+
+// Outcome holds what the summary of a finished job reports.
+type Outcome struct {
+	JobFile
+	Evaluations     []EvalLine `json:"evaluations"`
+	TokensPerSecond float64    `json:"tokens_per_s"` // This is estimated from a sample of the steps.
+}
+
+// ReadOutcome reads the outcome of the job in dir.
+func ReadOutcome(dir string) (*Outcome, error) {
+	f, err := ReadJobFile(dir)
+	if f == nil {
+		return nil, cmp.Or(err, fmt.Errorf("%s: job.json: %w", dir, fs.ErrNotExist))
+	}
+	o := &Outcome{JobFile: *f}
+	o.Evaluations, err = ReadEvaluations(dir)
+	if err != nil {
+		return nil, err
+	}
+
+	lines, err := Steps(dir, 0, f.Step, 10_000)
+	var tokens, seconds float64
+	for _, l := range lines {
+		tokens += l.TokensPerSec * l.Seconds
+		seconds += l.Seconds
+	}
+	if seconds > 0 {
+		o.TokensPerSecond = tokens / seconds
+	}
+	return o, err
 }
 
 // ReadEvaluations reads the eval.jsonl of an output directory. A missing file is not an error.

@@ -85,25 +85,34 @@ func ReadJobFile(dir string) (*JobFile, error) {
 	return f, nil
 }
 
-// These errors reject a directory that belongs to another job. The caller adds the remedy.
-var (
-	ErrOtherOutputs = errors.New("holds another job's outputs")
-	ErrOtherState   = errors.New("holds another job")
-	// ErrShorterJob is an ErrOtherState for a job that resuming would extend to the configured one.
-	ErrShorterJob = fmt.Errorf("%w with fewer steps", ErrOtherState)
-)
+// HasSteps reports whether the job, whose directory is dir, has recorded a step. After a crash,
+// f.Step lags behind the metrics.
+func (f *JobFile) HasSteps(dir string) bool {
+	info, err := os.Stat(filepath.Join(dir, "metrics.jsonl"))
+	return f.Step > 0 || err != nil || info.Size() > 0
+}
 
-// takeOver claims dir for a job. It removes stale temporary files and, if overwrite is set, another
-// job's outputs. The caller must hold the lock.
-func takeOver(dir, jobID string, overwrite bool, metrics *os.File) error {
+// ErrOtherOutputs rejects a directory that belongs to another job. The caller adds the remedy.
+var ErrOtherOutputs = errors.New("holds another job's outputs")
+
+// CheckOwner returns an error if dir holds the results of another job. One without a step has none.
+func CheckOwner(dir, jobID string) error {
 	other, err := OtherOwner(dir, jobID)
-	switch {
-	case err != nil && !overwrite:
+	if other == nil || !other.HasSteps(dir) {
 		return err
-	case other != nil && !overwrite:
-		return fmt.Errorf("output directory %s %w (%s, task %s, %s at step %d)",
-			dir, ErrOtherOutputs, other.JobID, other.Settings.Task, other.Status, other.Step)
-	case err != nil || other != nil:
+	}
+	return fmt.Errorf("output directory %s %w (%s, task %s, %s at step %d)",
+		dir, ErrOtherOutputs, other.JobID, other.Settings.Task, other.Status, other.Step)
+}
+
+// takeOver claims dir for a job. It removes stale temporary files and another job's outputs, unless
+// those have results and overwrite is not set. The caller must hold the lock.
+func takeOver(dir, jobID string, overwrite bool, metrics *os.File) error {
+	if err := CheckOwner(dir, jobID); err != nil && !overwrite {
+		return err
+	}
+
+	if other, err := OtherOwner(dir, jobID); err != nil || other != nil {
 		for _, name := range job.OutputNames {
 			if name == "job.json" || name == "metrics.jsonl" {
 				continue // These hold the ownership and the lock.

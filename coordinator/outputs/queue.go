@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/internal/fsm"
+	"github.com/dptune/dpt/coordinator/internal/policy"
 	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/job"
 )
@@ -29,12 +30,9 @@ type JobLoader interface {
 	Loaded() *job.Handle
 }
 
-// StandaloneRequest is the queued request of a job whose settings each replica receives at startup.
-const StandaloneRequest = `{"standalone":true}`
-
 // CheckMode returns an error if the log was created for a standalone job and is now opened for a
 // queue, or vice versa.
-func CheckMode(n *replica.Node, queue bool, stateDir string) error {
+func CheckMode(n *replica.Node, p policy.Policy, stateDir string) error {
 	var q fsm.Queued
 	var found bool
 	n.View(func(m *fsm.Machine) {
@@ -46,11 +44,11 @@ func CheckMode(n *replica.Node, queue bool, stateDir string) error {
 		}
 	})
 
-	standalone := string(q.Request) == StandaloneRequest
+	standalone := string(q.Request) == fsm.StandaloneRequest
 	switch {
-	case standalone && queue:
+	case standalone && !p.OwnJob:
 		return fmt.Errorf("state directory %s belongs to a standalone job; use another one for a queue", stateDir)
-	case found && !standalone && !queue:
+	case found && !standalone && p.OwnJob:
 		return fmt.Errorf("state directory %s belongs to a job queue; use another one for this job", stateDir)
 	}
 
@@ -70,7 +68,7 @@ func Record(ctx context.Context, o Options, cache JobLoader) error {
 	}
 
 	o.Settled.Add(done.ids...)
-	if err := awaitReplay(ctx, o.Node, changes); err != nil {
+	if err := AwaitReplay(ctx, o.Node); err != nil {
 		return err
 	}
 
@@ -97,15 +95,13 @@ func Record(ctx context.Context, o Options, cache JobLoader) error {
 			}
 		}
 
-		if !o.Queue {
-			err = recordJob(ctx, o, next, done, cache, changes)
+		jobOptions := o
+		jobOptions.Dir = o.Policy.OutputDir(o.Dir, next.Name)
+		err = recordJob(ctx, jobOptions, next, done, cache, changes)
+		if o.Policy.Exits {
 			o.Settled.Add(next.ID)
 			return err
 		}
-
-		jobOptions := o
-		jobOptions.Dir = filepath.Join(o.Dir, next.Name)
-		err = recordJob(ctx, jobOptions, next, done, cache, changes)
 
 		var failed *FailedError
 		switch {
@@ -147,8 +143,9 @@ func Record(ctx context.Context, o Options, cache JobLoader) error {
 // leader has committed it.
 const replayGrace = 3 * time.Second
 
-// awaitReplay waits for log replay, so that the recorder does not mistake an old step for the last.
-func awaitReplay(ctx context.Context, n *replica.Node, changes <-chan struct{}) error {
+// AwaitReplay waits for log replay, so that the caller does not mistake an old step for the last.
+func AwaitReplay(ctx context.Context, n *replica.Node) error {
+	changes := n.Changes()
 	for !n.Replayed() {
 		select {
 		case <-changes:
@@ -172,7 +169,7 @@ func recordJob(
 	cache JobLoader,
 	changes <-chan struct{},
 ) error {
-	if rel, err := filepath.Rel(o.Dir, o.StateDir); err == nil && filepath.IsLocal(rel) && o.Queue {
+	if rel, err := filepath.Rel(o.Dir, o.StateDir); err == nil && filepath.IsLocal(rel) && !o.Policy.OwnJob {
 		return fmt.Errorf("its output directory %s contains the state directory", o.Dir)
 	}
 
@@ -290,12 +287,12 @@ func isDiskError(err error) bool {
 // that an earlier process completed are added to done.
 func nextToRecord(o Options, done *recorded) (next fsm.Queued, err error) {
 	pending := done.pending(o.Node)
-	if err := CheckMode(o.Node, o.Queue, o.StateDir); err != nil {
+	if err := CheckMode(o.Node, o.Policy, o.StateDir); err != nil {
 		return next, err
 	}
 
 	for _, q := range pending {
-		if !o.Queue {
+		if o.Policy.OwnJob {
 			return q, nil // A standalone job rewrites its outputs on every start.
 		}
 		// If job.json is unreadable, the recorder rewrites it or reports the error.

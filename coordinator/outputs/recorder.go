@@ -12,6 +12,7 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/blobsync"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
+	"github.com/dptune/dpt/coordinator/internal/policy"
 	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/job"
 )
@@ -39,8 +40,7 @@ type Options struct {
 	Dir string
 	// StateDir is the replica's state directory.
 	StateDir string
-	// Queue is false for a standalone job.
-	Queue bool
+	Policy   policy.Policy
 	// LogExamples adds the ids of the batch to every line of metrics.jsonl.
 	LogExamples bool
 	// Settled, if not nil, receives the jobs for which nothing more will be written.
@@ -454,43 +454,10 @@ func (r *recorder) view(f func(m *fsm.Machine)) (found bool) {
 func (r *recorder) checkJob() error {
 	var diff string
 	var err error
-	var failure *fsm.Failure
-	other := ErrOtherState
-	r.view(func(m *fsm.Machine) {
-		diff, err = job.DiffSpec(m.Spec(), r.job.Spec)
-		if diff != "" && job.CheckResume(m.Spec(), r.job.Spec) == nil {
-			other = ErrShorterJob
-		}
-		failure = m.Failure()
-	})
-
-	switch {
-	case err != nil:
-		return fmt.Errorf("state directory %s: %w", r.opts.StateDir, err)
-	case diff == "":
-		return nil
-	case r.opts.Queue:
+	r.view(func(m *fsm.Machine) { diff, err = job.DiffSpec(m.Spec(), r.job.Spec) })
+	if diff != "" {
 		return fmt.Errorf("job %s in the log differs from the one that this replica has loaded: %s; "+
 			"every replica needs the same data and models", r.job.ID, diff)
-	case r.opts.Node.Alone() && failure != nil:
-		return mismatchf("state directory %s holds a different job, which failed at step %d (%s): %s; use another "+
-			"output or state directory, or delete %s",
-			r.opts.StateDir, failure.Step, failure.Reason, diff, r.opts.StateDir)
-	case r.opts.Node.Alone():
-		return mismatchf("state directory %s %w: %s", r.opts.StateDir, other, diff)
 	}
-
-	return mismatchf("the log in %s holds another job than the one configured on replica %s: %s; every replica "+
-		"needs the same settings, data and model; a replicated log is never overwritten, so to start over, give "+
-		"every replica new output and state directories", r.opts.StateDir, r.opts.Node.ID(), diff)
+	return err
 }
-
-// mismatchError reports that the log holds another job than the configured one.
-type mismatchError struct{ error }
-
-// Permanent reports that a retry with the same settings would fail again.
-func (mismatchError) Permanent() bool { return true }
-
-func (e mismatchError) Unwrap() error { return e.error }
-
-func mismatchf(format string, args ...any) error { return mismatchError{fmt.Errorf(format, args...)} }

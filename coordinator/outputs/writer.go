@@ -159,25 +159,28 @@ func (w *writer) writeStep(r fsm.StepRecord, examples []string) error {
 	return w.trackers.step(l)
 }
 
+func evalLine(e fsm.Evaluation) EvalLine {
+	return EvalLine{
+		Step:     int64(e.Step),
+		Split:    e.Split,
+		Examples: e.Examples,
+		Loss:     e.Loss,
+		Score:    e.Score,
+		Metrics:  e.Metrics,
+		Seconds:  e.Seconds,
+		Probe:    e.Probe,
+		Report:   e.Report,
+		Sample:   e.Sample,
+
+		BaselineSampleMetrics: e.BaselineSampleMetrics,
+	}
+}
+
 // writeEvaluations rewrites eval.jsonl.
 func (w *writer) writeEvaluations(all []fsm.Evaluation) error {
 	var buf bytes.Buffer
 	for i, e := range all {
-		l := EvalLine{
-			Step:     int64(e.Step),
-			Split:    e.Split,
-			Examples: e.Examples,
-			Loss:     e.Loss,
-			Score:    e.Score,
-			Metrics:  e.Metrics,
-			Seconds:  e.Seconds,
-			Probe:    e.Probe,
-			Report:   e.Report,
-			Sample:   e.Sample,
-
-			BaselineSampleMetrics: e.BaselineSampleMetrics,
-		}
-
+		l := evalLine(e)
 		if w.job.Spec.Patience > 0 {
 			l.Stale = fsm.Stale(all[:i+1])
 		}
@@ -219,6 +222,15 @@ func (w *writer) writeJobFile(m *fsm.Machine, o *Options, stopping bool) error {
 		Request:       o.Request,
 		Numerics:      m.Numerics(),
 		MixedFrom:     int64(m.MixedFrom()),
+	}
+
+	if e := m.Untuned(); e != nil {
+		jobFile.UntunedEvaluation = new(evalLine(*e))
+	}
+	if epochs := m.Epochs(); len(epochs) > 0 {
+		jobFile.Epochs = len(epochs)
+		jobFile.FirstEpochLoss = epochs[0].Mean()
+		jobFile.LastEpochLoss = epochs[len(epochs)-1].Mean()
 	}
 
 	best, _ := resultsOf(m)

@@ -61,7 +61,7 @@ func TestDefaultBudgetCanBeExtended(t *testing.T) {
 	s := loadSettings(t, request)
 	first := load(t, s).Spec
 
-	require.NoError(t, s.Extend(first, true, 400, 0))
+	require.NoError(t, s.Extend(first, first.Steps, 400, 0))
 	extended := load(t, s).Spec
 	assert.Zero(t, extended.Patience)
 	assert.NoError(t, job.CheckResume(first.Canonical(), extended))

@@ -15,6 +15,8 @@ import (
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/dial"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/hub"
@@ -65,9 +67,6 @@ func Train(ctx context.Context, cfg Config) (*coordinator.Result, error) {
 	defer stopWorkers()
 
 	addr := dial.LocalAddr(cfg.Listener.Addr())
-	// Workers start once the job has loaded. Until then, their connections would time out.
-	next := cfg.Jobs
-
 	startWorkers := sync.OnceFunc(func() {
 		for i := range cfg.Nodes {
 			running.Go(func() {
@@ -78,9 +77,21 @@ func Train(ctx context.Context, cfg Config) (*coordinator.Result, error) {
 		}
 	})
 
+	// The workers of a standalone job start once it has loaded. A short one could end before the
+	// watcher connects, so they also wait for that.
+	onStart := cfg.Observer.JobStarted
+	cfg.Observer.JobStarted = func(spec job.Spec, step ids.Step) {
+		if cfg.OnUpdate == nil {
+			startWorkers()
+		}
+		if onStart != nil {
+			onStart(spec, step)
+		}
+	}
+
+	next := cfg.Jobs
 	cfg.Jobs = func(jobs coordpb.JobsClient) {
-		// A short standalone job could end before the watcher connects, so its workers wait for that.
-		if cfg.OnUpdate == nil || cfg.Queue || cfg.Replication != nil {
+		if cfg.Queue || cfg.Replication != nil {
 			startWorkers()
 		}
 
@@ -109,7 +120,7 @@ func Train(ctx context.Context, cfg Config) (*coordinator.Result, error) {
 	return result, err
 }
 
-// prepare validates cfg, downloads the model if necessary, and fills in defaults.
+// prepare validates cfg, downloads the data if necessary, and fills in defaults.
 func (cfg *Config) prepare(ctx context.Context) (err error) {
 	switch {
 	case cfg.Out == "":
@@ -120,13 +131,14 @@ func (cfg *Config) prepare(ctx context.Context) (err error) {
 
 	cfg.Nodes = cmp.Or(cfg.Nodes, 1)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	if !cfg.Queue {
+	if cfg.FindModel == nil {
+		cfg.FindModel = func(ctx context.Context, model string) (string, error) {
+			return hub.Locate(ctx, model, cfg.Logger)
+		}
+	}
+	if !cfg.Queue && cfg.Resolve == nil {
 		if err := cfg.Settings.Validate(); err != nil {
 			return fmt.Errorf("invalid settings: %w", err)
-		}
-		cfg.Settings.Model, err = hub.Locate(ctx, cfg.Settings.Model, cfg.Logger)
-		if err != nil {
-			return err
 		}
 		cfg.Settings.Data, err = hub.LocateData(ctx, cfg.Settings.Data, cfg.Settings.TaskNames(), cfg.Logger, nil)
 		if err != nil {

@@ -93,7 +93,11 @@ func TestRestartKeepsModelRevision(t *testing.T) {
 		"org/t5@v2": "org/t5@v2", "org/other": "org/other",
 	} {
 		cfg.Settings.Model = name
-		assert.Equal(t, want, cfg.PinnedModel())
+		cfg.FindModel = func(_ context.Context, model string) (string, error) { return "", errors.New(model) }
+		_, err := Train(t.Context(), Config{Config: cfg})
+		require.Error(t, err)
+		requested, _, _ := strings.Cut(err.Error(), " ")
+		assert.Equal(t, want, requested)
 	}
 }
 

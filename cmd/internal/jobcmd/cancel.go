@@ -43,7 +43,8 @@ func Next() *cli.Command {
 func Resume() *cli.Command {
 	cmd := cli.NewCommand("dpt resume", "RUN_DIR | [--coord ADDRESS | --out DIR] [JOB]",
 		"Continue a stopped, failed or canceled job from its last committed step, or extend a job with its optimizer "+
-			"state and data order. RUN_DIR is the output directory of dpt train, and JOB is a name or ID in a queue.")
+			"state and data order. RUN_DIR is the output directory of dpt train or dpt-coord, whose flags "+
+			"apply again; with replicas, resume each one. JOB is a name or ID in a queue.")
 	cmd.Short = "Continue or extend a job that has ended"
 	cmd.Examples = []cli.Example{
 		{Command: "dpt resume --epochs 200 runs/cb"},
@@ -53,6 +54,8 @@ func Resume() *cli.Command {
 	g := cmd.Group("Training")
 	g.Int64(&r.Steps, "steps", "extend the job to `N` steps in total", cli.AtLeast(int64(1))).DefaultText("unchanged")
 	g.Int(&r.Epochs, "epochs", "extend the job to `N` epochs in total", cli.Between(1, 1<<30)).DefaultText("unchanged")
+	g.Int(&r.Threads, "threads", "use `N` CPU threads per local worker; does not affect results", cli.AtLeast(0)).
+		DefaultText("unchanged")
 	flags.BindMixedNumerics(g, &r.AllowMixedNumerics)
 
 	resumeQueued := updateCommand(cmd, func(ctx context.Context, c *client.Client, name string) (string, error) {
@@ -70,6 +73,9 @@ func Resume() *cli.Command {
 			return traincmd.ResumeRun(ctx, cmd.Arg(0), r, std)
 		case r.AllowMixedNumerics:
 			return cmd.Usagef("--allow-mixed-numerics applies only to RUN_DIR; for a queue, pass it to dpt-coord")
+		case r.Threads > 0: // DPT_THREADS may be meant for other commands.
+			cli.DefaultLog().Logger(std.Err).Warn("a flag has no effect, because a queue has its own workers",
+				"flag", "--threads")
 		}
 		return resumeQueued(ctx, std)
 	}

@@ -6,16 +6,16 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"strings"
+	"path/filepath"
 	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/jobview"
 	"github.com/dptune/dpt/cmd/internal/progress"
+	"github.com/dptune/dpt/cmd/internal/summary"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/format"
@@ -96,11 +96,22 @@ func waitForJob(ctx context.Context, f *flags.Coordinator, name, fetch string, l
 	if err != nil {
 		return fmt.Errorf("%w; the job is not affected", err)
 	}
-	if err := reportEnd(std.Out, j); err != nil || fetch == "" {
+	if err := checkFinished(j); err != nil {
 		return err
 	}
+	if fetch != "" {
+		if err := fetchJob(ctx, f, j.Id, fetch, log, std); err != nil {
+			return err
+		}
+	}
 
-	return fetchJob(ctx, f, j.Id, fetch, log, std)
+	var outcome *outputs.Outcome
+	if len(j.Outcome) > 0 {
+		if err := json.Unmarshal(j.Outcome, &outcome); err != nil {
+			return fmt.Errorf("decode the outcome of job %s: %w", j.Name, err)
+		}
+	}
+	return reportEnd(std.Out, j, outcome, fetch, log)
 }
 
 // waitForFiles is like waitForJob, but reads the files in f.Dir. f.WaitTimeout limits the time
@@ -131,16 +142,35 @@ func waitForFiles(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, l
 	if j == nil || j.Status == outputs.Stopped || j.Status == string(coordinator.Waiting) {
 		return fmt.Errorf("--out %s: no coordinator is running; rerun the training command to resume", f.Dir)
 	}
-	return reportEnd(std.Out, j)
+	if err := checkFinished(j); err != nil {
+		return err
+	}
+
+	dir := filepath.Join(f.Dir, j.Name) // A queue or a sweep has a directory for each job.
+	if own, _ := outputs.ReadJobFile(f.Dir); own != nil {
+		dir = f.Dir
+	}
+	outcome, _ := outputs.ReadOutcome(dir) // A sweep's table outlives the files of its runs.
+	return reportEnd(std.Out, j, outcome, dir, log)
 }
 
-// reportEnd prints the outcome of a finished job. For any other, it returns a permanent error.
-func reportEnd(w io.Writer, j *coordpb.Job) error {
+// reportEnd prints the status of a finished job, and its summary unless outcome is nil. dir holds
+// the job's files, or is empty.
+func reportEnd(w io.Writer, j *coordpb.Job, outcome *outputs.Outcome, dir string, log cli.Log) error {
+	if outcome == nil || !log.JSON() {
+		if _, err := fmt.Fprintln(cli.Printable(w), cli.Fit(w, describeEnd(j))); err != nil || outcome == nil {
+			return err
+		}
+	}
+	report := summary.Report{Outcome: *outcome, Dir: dir}
+	return report.Write(w, log.JSON())
+}
+
+// checkFinished returns a permanent error for a job that has failed or was canceled.
+func checkFinished(j *coordpb.Job) error {
 	switch {
 	case j.Status == string(coordinator.Finished):
-		lines := append([]string{describeEnd(j)}, describeBudget(j)...)
-		_, err := fmt.Fprintln(cli.Printable(w), cli.Fit(w, strings.Join(lines, "\n")))
-		return err
+		return nil
 	case j.Reason != "":
 		return cli.Permanent(fmt.Errorf("job %s is %s: %s", j.Name, j.Status, j.Reason))
 	}
@@ -172,24 +202,4 @@ func describeEnd(j *coordpb.Job) string {
 		text += "; " + j.Reason
 	}
 	return text
-}
-
-// describeBudget tells how much of the data a finished job has read, and whether it should train
-// longer.
-func describeBudget(j *coordpb.Job) (lines []string) {
-	var spec job.Spec
-	if json.Unmarshal(j.Spec, &spec) != nil { // A run in a sweep's table has no spec.
-		return nil
-	}
-
-	if text := jobview.ShareRead(spec, ids.Step(j.Step)); text != "" {
-		lines = append(lines, text)
-	}
-
-	couldImprove := j.Best.GetStep() == j.Step && j.Best.GetScore() < jobview.PerfectScore
-	if couldImprove && spec.PeriodicEvaluations() > 1 && !spec.OnlyFitsHead() {
-		const advice = "The last evaluation was the best. To train longer, pass the job to dpt resume with --steps %d."
-		lines = append(lines, fmt.Sprintf(advice, 2*j.Step))
-	}
-	return lines
 }

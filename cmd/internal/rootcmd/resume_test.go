@@ -38,11 +38,12 @@ func TestResumeRunDirectory(t *testing.T) {
 	t.Chdir("run")
 	run(cli.ExitPermanent, "resume .") // It has finished.
 	run(cli.ExitPermanent, "resume ./missing")
-	log := run(cli.ExitDone, "resume --steps 2 .")
+	log := run(cli.ExitDone, "resume --steps 2 --threads 3 .")
 	f, err := outputs.ReadJobFile(".")
 	require.NoError(t, err)
 	assert.Truef(t, f.Finished, "got %+v", f)
 	assert.Equal(t, int64(2), f.Step)
+	assert.Equal(t, "3", f.Flags["threads"])
 	assert.Contains(t, log, "resuming job", "got the log")
 	assert.NotRegexp(t, `evaluation"? +step=1`, log, "got the log")
 

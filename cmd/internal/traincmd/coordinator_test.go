@@ -1,8 +1,11 @@
 package traincmd
 
 import (
+	"context"
 	"os"
 	"path/filepath"
+	"strings"
+	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -11,6 +14,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/worker"
 )
 
 func TestDefaultRoots(t *testing.T) {
@@ -29,8 +33,7 @@ func TestQueueRecordsNoJobFlags(t *testing.T) {
 		cfg, o := defaults()
 		cmd, jobFlags := newCommand(&cfg, &o, &log)
 		require.NoError(t, cmd.Parse([]string{arg}))
-		require.NoError(t, o.check(cmd, jobFlags, "rte", &cfg))
-		o.recordCommand(cmd, &cfg)
+		require.NoError(t, o.check(cmd, jobFlags, &cfg))
 		_, got := cfg.Flags["recipe"]
 		assert.Equal(t, want, got, arg)
 		assert.NotEmpty(t, cfg.Flags["nodes"], arg)
@@ -48,4 +51,31 @@ func TestPreviousJobsOfAQueue(t *testing.T) {
 	got := previousJobs(&coordinator.Config{Queue: true, Out: out})
 	require.Len(t, got, 1)
 	assert.Equal(t, "killed", got[0].Id)
+}
+
+// The resumed coordinator has the flags of the first, so the same worker command serves it.
+func TestResumeRunOfACoordinator(t *testing.T) {
+	out := t.TempDir()
+	listener := testutil.Listen(t)
+	addr := listener.Addr().String()
+	require.NoError(t, listener.Close())
+
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	startWorker := func() {
+		cfg := worker.Config{Coordinators: []string{addr}, Listener: testutil.Listen(t)}
+		workers.Go(func() { _ = worker.Run(ctx, cfg) })
+	}
+
+	var output testutil.Output
+	startWorker()
+	args := strings.Fields("--insecure --task cb --steps 1 --batch-size 1 --prompt-length 2 --eval-every -1")
+	require.Zero(t, runCoordinator(ctx, &output, append(args, "--listen", addr, "--out", out)...), &output)
+	workers.Wait()
+
+	startWorker()
+	require.NoError(t, ResumeRun(ctx, out, ResumeOptions{Steps: 2}, cli.IO{Out: &output, Err: &output}))
+	assert.Contains(t, output.String(), "Done: step 2")
 }

@@ -43,17 +43,13 @@ func TestSecretsAreNotRecorded(t *testing.T) {
 	token := newTestToken(t)
 	log := cli.DefaultLog()
 	cfg, o := defaults()
-	cmd, _ := newCommand(&cfg, &o, &log)
+	cmd, jobFlags := newCommand(&cfg, &o, &log)
 
-	var again string
-	cmd.Run = func(context.Context, cli.IO) (err error) {
-		again = o.recordCommand(cmd, &cfg)
-		return err
-	}
+	cmd.Run = func(context.Context, cli.IO) error { return o.check(cmd, jobFlags, &cfg) }
 	args := []string{"--secret", testSecret, "--token=" + token, "--queue"}
 	require.Zero(t, cli.Run(t.Context(), cmd, args, cli.IO{Out: io.Discard, Err: io.Discard}))
 
-	assert.Equal(t, "dpt-coord --secret SECRET --token=TOKEN --queue", again)
+	assert.Equal(t, "dpt-coord --secret SECRET --token=TOKEN --queue", o.resumes)
 	assert.NotContains(t, fmt.Sprint(cfg.Flags), testSecret)
 	assert.NotContains(t, fmt.Sprint(cfg.Flags), token)
 }

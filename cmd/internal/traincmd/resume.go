@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/model/hub"
 )
 
@@ -18,106 +20,101 @@ import (
 type ResumeOptions struct {
 	Steps              int64 // Steps or Epochs, if positive, is the new total.
 	Epochs             int
+	Threads            int // Threads, if positive, replaces the run's number.
 	AllowMixedNumerics bool
 }
 
-// restoredFlags are the flags outside job.Settings that a resumed run keeps.
-var restoredFlags = []string{
-	"nodes", "gpus", "dtype", "engine", "threads", "allow-mixed-numerics", "state-dir", "log-examples",
-}
+// transientFlags apply to one command rather than to its run.
+var transientFlags = []string{"out", "resume", "overwrite", "config", "log-format", "log-level", "quiet"}
 
-// ResumeRun continues or extends the local run in dir, with the settings in its job.json.
+// ResumeRun continues or extends the standalone run in dir. It repeats the run's command with
+// --resume, and with the settings in job.json instead of the job's flags.
 func ResumeRun(ctx context.Context, dir string, r ResumeOptions, std cli.IO) error {
-	jobFile, err := readResumable(dir)
-	if err == nil {
-		// Like dpt train, a command that is repeated after its last step completes the outputs.
-		requestedSteps := cmp.Or(r.Steps, int64(r.Epochs)*jobFile.Settings.StepsPerEpoch)
-		repeated := requestedSteps == jobFile.Settings.Steps
-		err = jobFile.Request.Extend(jobFile.Settings, jobFile.Finished && !repeated, r.Steps, r.Epochs)
-	}
-
+	f, err := readResumable(dir, r)
 	if err != nil {
 		return cli.Permanent(fmt.Errorf("cannot resume %s: %w", dir, err))
 	}
 
-	settings := *jobFile.Request
-	settings.Model = jobFile.Settings.Model
-	if _, err := os.Stat(settings.Model); err != nil {
-		settings.Model = hub.NameOf(settings.Model) // Download the same commit again.
+	bind := newTrainCommand
+	if _, isCoordinator := f.Flags["local"]; isCoordinator {
+		bind = newCommand
 	}
+	cfg, o := defaults()
+	log := cli.DefaultLog()
+	cmd, jobFlags := bind(&cfg, &o, &log)
 
-	if jobFile.Flags == nil { // The Go API started the run.
-		jobFile.Flags = map[string]string{}
-	}
-	jobFile.Flags["steps"] = fmt.Sprint(settings.Steps)
-	jobFile.Flags["epochs"] = fmt.Sprint(settings.Epochs)
-	if r.AllowMixedNumerics {
-		jobFile.Flags["allow-mixed-numerics"] = "true"
-	}
-
+	resolved := &settings.Resolved{Settings: *f.Request}
 	args := []string{"--resume", "--out=" + dir}
-	for _, name := range restoredFlags {
-		if value := jobFile.Flags[name]; value != "" {
+	defaultValues := cmd.Values()
+	for _, name := range slices.Sorted(maps.Keys(f.Flags)) {
+		value := f.Flags[name]
+		switch {
+		case slices.Contains(jobFlags.Names(), name):
+			resolved.Origins = append(resolved.Origins, settings.Origin{Name: name, Value: value})
+		case !cmd.Has(name) || slices.Contains(transientFlags, name):
+		case value != defaultValues[name] || name == "listen": // Its default depends on other flags.
 			args = append(args, "--"+name+"="+value)
 		}
 	}
 
-	cfg, o := defaults()
-	log := cli.DefaultLog()
-	cmd, _ := newTrainCommand(&cfg, &o, &log)
 	if err := cmd.Parse(args); err != nil {
 		return err
 	}
-
-	o.listen = "127.0.0.1:0"
-	o.resumed = jobFile
-	o.security.UseAuthority()
-	if err := cmp.Or(o.devices.Check(cmd, &cfg.Nodes, true), o.http.Check(cmd, &o.security)); err != nil {
+	if err := o.check(cmd, jobFlags, &cfg); err != nil {
 		return err
 	}
-	return o.run(ctx, cmd, settings, cfg, log.For(std.Err), std)
+	o.resumes = cli.Invocation("dpt resume", dir)
+	resolve := func() (*settings.Resolved, error) { return resolved, nil }
+	return o.run(ctx, cmd, resolve, &cfg, log.For(std.Err), std)
 }
 
-// readResumable reads the job.json of a local run that still has its state.
-func readResumable(dir string) (*outputs.JobFile, error) {
+// readResumable reads the job.json of a standalone run that still has its state, and applies r to
+// its request and flags.
+func readResumable(dir string, r ResumeOptions) (*outputs.JobFile, error) {
 	f, err := outputs.ReadJobFile(dir)
 	switch {
 	case err != nil:
 		return nil, err
 	case f == nil:
-		return nil, errors.New("it has no job.json; pass the output directory of dpt train")
+		return nil, errors.New("it has no job.json; pass the output directory of dpt train or dpt-coord")
 	case f.Flags["queue"] == "true":
 		return nil, errors.New("it belongs to a queue; pass --coord and the job's name")
-	case f.Request == nil || f.Flags["local"] == "false":
-		return nil, errors.New("it does not record a local run; repeat its command with --resume")
-	case f.Request.CheckFormat() != nil:
-		return nil, f.Request.CheckFormat()
+	case f.Request == nil:
+		return nil, errors.New("its version did not record its settings; repeat its command with --resume")
 	}
-
+	if err := f.Request.CheckFormat(); err != nil {
+		return nil, err
+	}
 	if _, err := os.Stat(cmp.Or(f.Flags["state-dir"], filepath.Join(dir, "state"))); err != nil {
 		return nil, fmt.Errorf("%w; restore the state, or start a new run from the adapter with --init", err)
 	}
+
+	// Like dpt train, a command that is repeated after its last step completes the outputs.
+	var finishedAt int64
+	total := cmp.Or(r.Steps, int64(r.Epochs)*f.Settings.StepsPerEpoch)
+	if repeated := total == f.Step && total == f.Settings.Steps; f.Finished && !repeated {
+		finishedAt = f.Step
+	}
+	if err := f.Request.Extend(f.Settings, finishedAt, r.Steps, r.Epochs); err != nil {
+		return nil, err
+	}
+
+	f.Request.Model = f.Settings.Model
+	if _, err := os.Stat(f.Request.Model); err != nil {
+		f.Request.Model = hub.NameOf(f.Request.Model) // Download the same commit again.
+	}
+
+	f.Flags = maps.Collect(maps.All(f.Flags)) // A run of the Go API may have none.
+	f.Flags["steps"] = fmt.Sprint(f.Request.Steps)
+	f.Flags["epochs"] = fmt.Sprint(f.Request.Epochs)
+	if r.Threads > 0 {
+		f.Flags["threads"] = fmt.Sprint(r.Threads)
+	}
+	if r.AllowMixedNumerics {
+		f.Flags["allow-mixed-numerics"] = "true"
+	}
+	if f.Flags["peers-dns"] != "" {
+		delete(f.Flags, "peers") // They were derived from it.
+	}
 	return f, nil
-}
-
-// recordCommand sets the fields of cfg that job.json records for ResumeRun, which may be called in
-// another working directory. It returns the command that continues the run after an interruption.
-func (o *options) recordCommand(cmd *cli.Command, cfg *coordinator.Config) (resumeCommand string) {
-	cfg.Version = cli.Version()
-	cfg.Flags = cmd.Values()
-	resumeCommand = cmd.CommandLine()
-	for _, origin := range o.origins {
-		if cmd.Has(origin.Name) {
-			cfg.Flags[origin.Name] = origin.Value
-		}
-	}
-	for _, name := range o.unused {
-		delete(cfg.Flags, name)
-	}
-
-	if o.resumed != nil {
-		cfg.Flags = o.resumed.Flags
-		resumeCommand = cli.Invocation("dpt resume", cfg.Out)
-	}
-	return resumeCommand
 }

@@ -25,6 +25,9 @@ const (
 	keptEnded = 4096
 )
 
+// StandaloneRequest is the request of a job whose settings each replica receives at startup.
+const StandaloneRequest = `{"standalone":true}`
+
 // Queued is a job as it was submitted to the queue.
 type Queued struct {
 	ID      string
@@ -119,6 +122,9 @@ func enqueueJob(m *Machine, e *fsmpb.JobQueued) error {
 		return reject("job %q: the queue is full (%d bytes of large settings)", e.Name, largeBudget)
 	}
 
+	if string(e.Request) == StandaloneRequest {
+		m.ended = nil // Such a job replaces its predecessor, whose states are released.
+	}
 	m.queue = append(slices.Clip(m.queue), Queued{ID: e.JobId, Name: e.Name, Request: e.Request})
 	return nil
 }
@@ -269,8 +275,8 @@ func dequeueJob(m *Machine, e *fsmpb.JobStarted) (resumed bool, err error) {
 	next := Machine{request: q}
 	if q.checkpoint != nil {
 		next = *q.checkpoint
-		if ids.Step(e.TotalSteps) < next.TotalSteps() {
-			return false, reject("job %s has %d steps, want at least %d", q.ID, e.TotalSteps, next.TotalSteps())
+		if total := ids.Step(e.TotalSteps); total <= next.step && total != next.TotalSteps() {
+			return false, reject("job %s has %d steps, want more than the committed %d", q.ID, total, next.step)
 		}
 		// Readers may still hold the checkpoint.
 		next.epochs = slices.Clone(next.epochs)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/model/modeltest"
 )
@@ -43,6 +44,7 @@ func Load(t testing.TB, change func(s *job.Settings)) *job.Job {
 	t.Helper()
 	j, err := TryLoad(change)
 	require.NoError(t, err)
+	j.ID = ids.NewJobID()
 	return j
 }
 

@@ -122,25 +122,6 @@ func (p *commitPolicy) measureUpload(uploader *rankProgress, r *coordpb.Report) 
 	p.uploads.Add(took)
 }
 
-// addToNextEntry queues a step with an inline state. The steps that complete while an entry is in
-// flight share the next one, which needs only the last state, so a slow disk does not set the pace.
-func (g *generation) addToNextEntry(e *fsmpb.StepCommitted) {
-	if previous := g.nextEntry; previous != nil {
-		e.Earlier = slices.Concat(previous.Earlier, []*fsmpb.StepCommitted{previous}, e.Earlier)
-		previous.Earlier = nil
-		previous.State = nil
-	}
-	g.nextEntry = e
-}
-
-// proposeNextEntry proposes the queued steps, if any.
-func (g *generation) proposeNextEntry() {
-	if g.nextEntry != nil {
-		g.propose(&proposal{entry: entry.StepCommitted(g.nextEntry)})
-		g.nextEntry = nil
-	}
-}
-
 // offerState asks the followers to download a step's blob. The step is committed only once a
 // majority has it, so that any future leader can obtain it.
 func (g *generation) offerState(e *fsmpb.StepCommitted) {

@@ -388,7 +388,7 @@ func (e *evaluation) proposeEvaluation() {
 	_, state, blob := jr.workerState() // The evaluated state does not change during an evaluation.
 
 	// Clients choose the files of queued jobs, so samples would let them read the coordinator's files.
-	scoring := job.Scoring{Set: e.name, Outputs: e.outputs, Samples: !e.cfg.Queue}
+	scoring := job.Scoring{Set: e.name, Outputs: e.outputs, Samples: e.cfg.Policy.OwnJob}
 	inBackground(jr, func(ctx context.Context) (scores *job.Scores, err error) {
 		if jr.job.Spec.Prompt().Probed() && !e.untuned {
 			scoring.Params, err = e.blobs.Params(state, blob, jr.job.Spec.Parameters)

@@ -24,6 +24,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/internal/jobtest"
+	"github.com/dptune/dpt/coordinator/internal/policy"
 	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/internal/replicatest"
 	"github.com/dptune/dpt/coordinator/internal/statuscache"
@@ -159,6 +160,7 @@ func fleetLeader(t testing.TB, j *job.Handle, n *replica.Node, workers int) *Lea
 	t.Helper()
 	cfg := &Options{
 		Node:             n,
+		Policy:           policy.Standalone,
 		Status:           new(statuscache.Cache),
 		InlineLimit:      job.InlineState,
 		Nodes:            workers,
@@ -181,7 +183,8 @@ func fleetLeader(t testing.TB, j *job.Handle, n *replica.Node, workers int) *Lea
 		Logger:    cfg.Logger,
 	})
 
-	l := New(cfg, j)
+	l := New(cfg)
+	l.run = newRun(l.term, j)
 	l.background = func(work func() func()) { work()() }
 	return l
 }

@@ -94,8 +94,8 @@ type Event struct {
 	tick     bool
 }
 
-// New returns a leader. running is the log's current job if it is already loaded, or nil.
-func New(o *Options, running *job.Handle) *Leader {
+// New returns a leader without a job, which it loads when it runs.
+func New(o *Options) *Leader {
 	t := &term{
 		cfg: o, node: o.Node, blobs: o.Blobs, logger: o.Logger, statusCache: o.Status,
 		workers:   tracker.New(o.Logger),
@@ -108,7 +108,7 @@ func New(o *Options, running *job.Handle) *Leader {
 		endJob:      func() {},
 		term:        t,
 		blocked:     map[string]blockedJob{},
-		run:         newRun(t, running),
+		run:         newRun(t, nil),
 		events:      make(chan Event, 256),
 		closed:      make(chan struct{}),
 		ticked:      time.Now(),
@@ -182,7 +182,7 @@ func (l *Leader) Run(ctx context.Context) error {
 	ticker := time.NewTicker(tickInterval)
 	defer ticker.Stop()
 
-	l.run.pace.lastStep = time.Now()
+	l.advanceQueue() // A job that is already loaded starts before the first worker connects.
 	for {
 		select {
 		case <-ctx.Done():

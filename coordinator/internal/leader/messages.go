@@ -48,7 +48,7 @@ func welcomeMessage(cfg *Options, jobID string, j *job.Handle, numerics string) 
 		HeartbeatIntervalMs: cfg.HeartbeatInterval().Milliseconds(),
 		HeartbeatTimeoutMs:  cfg.HeartbeatTimeout.Milliseconds(),
 		StepTimeoutMs:       cfg.StepTimeout.Milliseconds(),
-		Queued:              cfg.Queue,
+		Queued:              !cfg.Policy.Exits,
 		Numerics:            numerics,
 	}
 	return &coordpb.CoordinatorMessage{Body: &coordpb.CoordinatorMessage_Welcome{Welcome: m}}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/blobsync"
+	"github.com/dptune/dpt/coordinator/internal/policy"
 	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/internal/statuscache"
 	"github.com/dptune/dpt/coordinator/outputs"
@@ -19,7 +20,8 @@ type Options struct {
 	Status *statuscache.Cache
 	Logger *slog.Logger
 
-	Queue, Overwrite bool
+	Policy           policy.Policy
+	Overwrite        bool
 	Out, Version     string
 	WorkerAdvice     string // How to start a worker.
 	InlineLimit      int    // The size in bytes above which trainer states are stored as blobs.

@@ -21,13 +21,13 @@ func inBackground[T any](jr *jobRun, work func(context.Context) (T, error), use 
 		return func() {
 			switch {
 			case ctx.Err() != nil || !jr.isRunning():
-			case job.IsUnavailable(err) && jr.cfg.Queue:
+			case err != nil && jr.cfg.Policy.StopsOnFailure:
+				jr.fail("%w", err)
+			case job.IsUnavailable(err):
 				jr.unavailable = err
-			case err != nil && jr.cfg.Queue:
+			case err != nil:
 				jr.logger.Error("the job's data cannot be processed", "reason", err)
 				jr.fail("%s", redact.Message(err))
-			case err != nil:
-				jr.fail("%w", err)
 			default:
 				use(result)
 			}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -13,7 +12,6 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
-	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/injected"
 	"github.com/dptune/dpt/internal/redact"
 )
@@ -43,14 +41,15 @@ func (l *Leader) advanceQueue() {
 		return
 	}
 
-	if l.run.job != nil {
-		if l.run.isRunning() {
-			return
-		}
-		l.done = !l.cfg.Queue
-		if l.done {
-			return
-		}
+	if l.run.isRunning() {
+		return
+	}
+	l.done = l.cfg.Policy.Exits && l.statusCache.Starting() == "" && l.node.Status().Over
+	if l.done {
+		return
+	}
+
+	if l.run.job != nil && !l.cfg.Policy.Exits {
 		l.unblock(l.run.jobID)
 		l.scannedAt = time.Now()
 		l.endRun()
@@ -64,7 +63,7 @@ func (l *Leader) advanceQueue() {
 		l.endJob() // The job was canceled or another was prioritized.
 	}
 
-	if l.loading != "" || l.inFlight > 0 || q.ID == "" {
+	if l.run.job != nil || l.loading != "" || l.inFlight > 0 || q.ID == "" {
 		return
 	}
 
@@ -105,7 +104,7 @@ func (l *Leader) block(q fsm.Queued, reason error) {
 // blockRun blocks the running job and releases its workers. It does nothing for a standalone job,
 // which keeps retrying, or while a generation or a proposal is in progress.
 func (l *Leader) blockRun(reason error) {
-	if !l.cfg.Queue || l.run.gen != nil || l.inFlight > 0 {
+	if l.cfg.Policy.StopsOnFailure || l.run.gen != nil || l.inFlight > 0 {
 		return
 	}
 	var q fsm.Queued
@@ -131,6 +130,8 @@ func (l *Leader) onLoaded(id string, j *job.Handle, err error) {
 	switch {
 	case q.ID != id || l.ctx.Err() != nil:
 		l.endJob() // The job may be loaded again later.
+	case err != nil && l.cfg.Policy.StopsOnFailure:
+		l.failed = err
 	case job.IsUnavailable(err):
 		l.block(q, err)
 		if injected.Enabled(injected.ExitOnInvalidJob) {
@@ -147,22 +148,27 @@ func (l *Leader) onLoaded(id string, j *job.Handle, err error) {
 	case running:
 		l.startRun(j)
 	default:
-		if err := l.checkOutputDir(q); job.IsEnvironmental(err) {
-			l.block(q, err)
-			return
-		} else if err != nil {
-			l.rejectJob(q, err)
-			return
-		}
+		l.proposeStart(q, j)
+	}
+}
 
-		e, err := entry.JobStarted(j.ID, j, l.cfg.InlineLimit)
-		if err != nil {
-			l.rejectJob(q, err)
-			return
-		}
+// proposeStart starts a queued job, unless its directory holds another job's outputs.
+func (l *Leader) proposeStart(q fsm.Queued, j *job.Handle) {
+	e, err := entry.JobStarted(q.ID, j, l.cfg.InlineLimit)
+	if err == nil && !l.cfg.Overwrite {
+		err = outputs.CheckOwner(l.cfg.Policy.OutputDir(l.cfg.Out, q.Name), q.ID)
+	}
 
+	switch {
+	case err == nil:
 		e.GetJobStarted().Blocked = slices.Sorted(maps.Keys(l.blocked))
 		l.propose(&proposal{entry: e, job: j})
+	case l.cfg.Policy.StopsOnFailure:
+		l.failed = err
+	case job.IsEnvironmental(err):
+		l.block(q, err)
+	default:
+		l.rejectJob(q, fmt.Errorf("job %s: %w; move it away, or submit the job under another name", q.Name, err))
 	}
 }
 
@@ -175,26 +181,14 @@ func (l *Leader) onStartRejected(j *job.Handle, reason error) {
 	}
 }
 
-// checkOutputDir returns an error if the job's directory contains another job's outputs.
-func (l *Leader) checkOutputDir(q fsm.Queued) error {
-	dir := filepath.Join(l.cfg.Out, q.Name)
-	other, err := outputs.OtherOwner(dir, q.ID)
-	if job.IsEnvironmental(err) {
-		return err
-	}
-	if err == nil && other != nil {
-		err = fmt.Errorf("output directory %s holds another job's outputs", dir)
-	}
-
-	if err == nil || l.cfg.Overwrite {
-		return nil
-	}
-	return fmt.Errorf("job %s: %w; move it away, or submit the job under another name", q.Name, err)
-}
-
 // rejectJob fails a queued job that cannot start. File contents are redacted from the job's status
 // but not from the local log.
 func (l *Leader) rejectJob(q fsm.Queued, reason error) {
+	if l.cfg.Policy.StopsOnFailure {
+		l.failed = reason
+		return
+	}
+
 	l.endJob()
 	l.logger.Error("job cannot start", "job", q.Name, "reason", reason)
 	if injected.Enabled(injected.ExitOnInvalidJob) {
@@ -210,8 +204,7 @@ func (l *Leader) startRun(j *job.Handle) {
 	if !errors.Is(l.blocked[j.ID].reason, errIncompatible) { // Otherwise it takes a generation to unblock it.
 		l.unblock(j.ID)
 	}
-	l.logger.Info("job started",
-		"job", j.ID, dataset.TaskAttr(j.Spec.Task), "method", j.Spec.Method, "steps", j.Spec.Steps)
+	l.logger.Debug("job started", "job", j.ID)
 	l.welcomeAll()
 }
 

@@ -157,7 +157,7 @@ func (jr *jobRun) workerState() (step ids.Step, inline []byte, blob ids.Blob) {
 // can then be resumed. In queue mode it fails the job so that the others can run.
 func (jr *jobRun) fail(format string, args ...any) {
 	err := fmt.Errorf(format, args...)
-	if jr.cfg.Queue && jr.job != nil {
+	if !jr.cfg.Policy.StopsOnFailure && jr.job != nil {
 		jr.failJob(0, err.Error())
 		return
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/assign"
 	"github.com/dptune/dpt/coordinator/internal/audit"
 	"github.com/dptune/dpt/coordinator/internal/blobsync"
+	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/coordinator/job"
@@ -299,6 +300,25 @@ func (jr *jobRun) completeStep(now time.Time, step *stepProgress) {
 
 	e.State = agreed.State
 	g.addToNextEntry(e)
+}
+
+// addToNextEntry queues a step with an inline state. The steps that complete while an entry is in
+// flight share the next one, which needs only the last state, so a slow disk does not set the pace.
+func (g *generation) addToNextEntry(e *fsmpb.StepCommitted) {
+	if previous := g.nextEntry; previous != nil {
+		e.Earlier = slices.Concat(previous.Earlier, []*fsmpb.StepCommitted{previous}, e.Earlier)
+		previous.Earlier = nil
+		previous.State = nil
+	}
+	g.nextEntry = e
+}
+
+// proposeNextEntry proposes the queued steps, if any.
+func (g *generation) proposeNextEntry() {
+	if g.nextEntry != nil {
+		g.propose(&proposal{entry: entry.StepCommitted(g.nextEntry)})
+		g.nextEntry = nil
+	}
 }
 
 // checkUpload verifies that the step's uploader, if any, sent the state whose digest it reported.

@@ -163,7 +163,7 @@ func (jr *jobRun) discardEarlyFailure(w *tracker.Worker, f *coordpb.Failure) {
 // block stops a job whose workers disagree without a culprit. A queued job lets the others run and
 // is tried again later. A standalone job gives up, and can be resumed.
 func (jr *jobRun) block(format string, args ...any) {
-	if !jr.cfg.Queue {
+	if jr.cfg.Policy.StopsOnFailure {
 		jr.fail("%w: %w", ErrGaveUp, fmt.Errorf(format, args...))
 		return
 	}

@@ -50,7 +50,7 @@ func (f *fleet) attemptStep(change func(*tracker.Worker, *coordpb.Report)) {
 func TestWrongSumsBlockJob(t *testing.T) {
 	for _, queue := range []bool{false, true} {
 		f := newFleet(t, 3)
-		f.leader.cfg.Queue = queue
+		f.leader.cfg.Policy.StopsOnFailure = !queue
 		id := f.leader.run.jobID
 		victim := f.sessions[1]
 		receiveWrongSum := func(w *tracker.Worker, r *coordpb.Report) {
@@ -130,7 +130,7 @@ func TestStepsWithoutAuditsHaveNoChecksums(t *testing.T) {
 // A batch is prepared in the background, so it can fail while earlier steps are being committed.
 func TestJobFailsWithStepsInFlight(t *testing.T) {
 	f := newFleet(t, 1)
-	f.leader.cfg.Queue = true
+	f.leader.cfg.Policy.StopsOnFailure = false
 	w := f.sessions[0]
 	f.sendReport(w, f.nextPlan(w)) // Step 1 is proposed.
 	f.sendReport(w, f.nextPlan(w)) // Step 2 waits for the next entry.

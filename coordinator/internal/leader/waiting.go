@@ -81,7 +81,7 @@ func (l *Leader) limitWait(now time.Time) {
 	if jr.gen != nil && !failing {
 		jr.waitingSince = time.Time{}
 	}
-	if jr.gen != nil || l.cfg.WaitTimeout == 0 || l.inFlight > 0 {
+	if jr.job == nil || jr.gen != nil || l.cfg.WaitTimeout == 0 || l.inFlight > 0 {
 		return
 	}
 

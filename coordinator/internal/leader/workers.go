@@ -90,7 +90,7 @@ func (jr *jobRun) reject(w *tracker.Worker, format string, args ...any) {
 	jr.logger.Error("worker refused", "worker", w.ID, "host", w.Host, "version", w.Version, "reason", reason)
 	jr.emit("refused", w, reason.Error())
 	jr.workers.Reject(w, reason.Error())
-	if !jr.cfg.Queue {
+	if jr.cfg.Policy.Exits {
 		excess := max(0, len(jr.rejections)+1-shownRejections)
 		jr.rejections = append(jr.rejections[excess:], reason.Error())
 		w.Close(codes.FailedPrecondition, "%s", reason)

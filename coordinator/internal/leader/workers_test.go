@@ -18,6 +18,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/entry"
+	"github.com/dptune/dpt/coordinator/internal/policy"
 	"github.com/dptune/dpt/coordinator/internal/replicatest"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/coordinator/job"
@@ -135,7 +136,7 @@ func TestFirstGenerationFixesNumerics(t *testing.T) {
 func TestIncompatibleWorkersBlockQueuedJob(t *testing.T) {
 	j := fleetJob(t, 2)
 	f := emptyFleet(t, j, fleetNode(t, j), 2)
-	f.leader.cfg.Queue = true
+	f.leader.cfg.Policy = policy.Policy{}
 	f.connect(0, f.ready("one"))
 	f.connect(1, f.ready("another"))
 	now := time.Now()
@@ -208,7 +209,7 @@ func TestUnreadableOutputsBlockJob(t *testing.T) {
 	replicatest.Commit(t, n, entry.JobQueued(j.ID, "name", []byte("{}")))
 	l := fleetLeader(t, nil, n, 1)
 	l.life = t.Context()
-	l.cfg.Queue = true
+	l.cfg.Policy = policy.Policy{}
 	l.cfg.Out = t.TempDir()
 	l.cfg.Jobs = new(job.Cache)
 	require.NoError(t, os.MkdirAll(filepath.Join(l.cfg.Out, "name", "job.json"), 0o700))

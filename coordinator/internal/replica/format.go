@@ -77,11 +77,3 @@ func needsUpgrade(l *raft.Log) bool {
 	e, err := fsm.Decode(l.Data)
 	return err != nil || e.GetCoordinatorJoined() == nil
 }
-
-// Discard deletes the log and its snapshots. The open log keeps other coordinators out meanwhile.
-func (s *Stopped) Discard() error {
-	if err := os.RemoveAll(filepath.Join(filepath.Dir(s.log.path), snapshotsDir)); err != nil {
-		return err
-	}
-	return os.Remove(s.log.path)
-}

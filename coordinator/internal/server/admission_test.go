@@ -47,7 +47,6 @@ func TestUnfinishedMessagesCostLittle(t *testing.T) {
 			p := New(Options{
 				Node:             node,
 				Blobs:            new(blobsync.Sync),
-				Queue:            true,
 				Credentials:      insecure.NewCredentials(),
 				HeartbeatTimeout: time.Minute,
 				Logger:           slog.New(slog.DiscardHandler),

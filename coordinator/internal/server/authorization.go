@@ -85,7 +85,7 @@ func (srv *Server) authorize(ctx context.Context, method string) (token string, 
 
 	denied := srv.opts.Roles.Check(cert, requiredRoles[method]...)
 	token = auth.TokenOf(cert)
-	readsOwnJob := !srv.opts.Queue && slices.Contains(readMethods, method)
+	readsOwnJob := srv.opts.Policy.OwnJob && slices.Contains(readMethods, method)
 	switch {
 	case token == "" && denied == nil:
 		return "", nil

@@ -26,7 +26,10 @@ func (srv *Server) AwaitDownloads(ctx context.Context) {
 
 // isFinal reports whether the standalone job has finished. Any replica can then describe it, which
 // matters because the others may have exited.
-func (srv *Server) isFinal() bool { return !srv.opts.Queue && srv.node.Status().Finished }
+func (srv *Server) isFinal() bool { return srv.isLastJob() && srv.node.Status().Finished }
+
+// isLastJob reports whether the coordinator exits after the current job of the log.
+func (srv *Server) isLastJob() bool { return srv.opts.Policy.Exits && srv.opts.Status.Starting() == "" }
 
 // requireCurrentJobs returns a redirect unless this replica's view of the jobs is up to date.
 func (srv *Server) requireCurrentJobs(ctx context.Context) error {

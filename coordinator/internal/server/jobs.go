@@ -2,8 +2,6 @@ package server
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"math"
@@ -16,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
@@ -39,7 +38,7 @@ func (srv *Server) requireLeader(ctx context.Context, queue bool) error {
 		}
 	}
 
-	if queue && !srv.opts.Queue {
+	if queue && srv.opts.Policy.OwnJob {
 		return status.Error(codes.FailedPrecondition,
 			"this coordinator runs a single job; start one in queue mode to submit or manage jobs")
 	}
@@ -76,12 +75,7 @@ func (srv *Server) Submit(ctx context.Context, m *coordpb.SubmitJob) (*coordpb.J
 		return nil, err
 	}
 
-	var id [8]byte
-	if _, err := rand.Read(id[:]); err != nil {
-		return nil, status.Errorf(codes.Internal, "generate job ID: %v", err)
-	}
-
-	queued := entry.JobQueued(hex.EncodeToString(id[:]), m.Name, request)
+	queued := entry.JobQueued(ids.NewJobID(), m.Name, request)
 	err = srv.node.Propose(queued).Wait()
 	existing := srv.job(m.Name)
 	switch {

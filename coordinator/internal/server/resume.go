@@ -68,7 +68,11 @@ func resumeRequest(e *fsm.Ended, m *coordpb.ResumeJob) ([]byte, error) {
 	}
 
 	s.Model = hub.Pin(s.Model, spec.Model)
-	if err := s.Extend(spec, e.Status == fsm.Finished, m.Steps, int(m.Epochs)); err != nil {
+	var finishedAt int64
+	if e.Status == fsm.Finished {
+		finishedAt = int64(e.Step)
+	}
+	if err := s.Extend(spec, finishedAt, m.Steps, int(m.Epochs)); err != nil {
 		return nil, err
 	}
 	return s.Request()

@@ -22,6 +22,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/blobsync"
 	"github.com/dptune/dpt/coordinator/internal/leader"
 	"github.com/dptune/dpt/coordinator/internal/modelfiles"
+	"github.com/dptune/dpt/coordinator/internal/policy"
 	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/internal/statuscache"
 	"github.com/dptune/dpt/coordinator/job"
@@ -64,7 +65,7 @@ type Options struct {
 	// ReservedName is the subdirectory of Out that contains the state directory, if any.
 	ReservedName string
 
-	Queue            bool
+	Policy           policy.Policy
 	Out, Version     string
 	Credentials      credentials.TransportCredentials
 	Roles            auth.Policy

@@ -39,7 +39,7 @@ func (srv *Server) Session(stream coordpb.Coordinator_SessionServer) error {
 			return s.serve(stream)
 		}
 
-		if !srv.opts.Queue { // In queue mode, another job may follow.
+		if srv.isLastJob() {
 			s := srv.node.Status()
 			if s.Failure != nil {
 				return leader.JobFailedError(s.Failure)

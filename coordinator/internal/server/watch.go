@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -127,6 +126,7 @@ func (w *watcher) next() (u *coordpb.JobUpdate, over bool, err error) {
 		return nil, false, w.redirect()
 	}
 
+	starting := w.opts.Status.Starting() != "" // The job in the log may yet be resumed or replaced.
 	id := w.job.GetId()
 	if id == "" {
 		id = cmp.Or(w.wanted, w.node.Status().JobID)
@@ -135,18 +135,21 @@ func (w *watcher) next() (u *coordpb.JobUpdate, over bool, err error) {
 
 	const withEvaluations = true
 	found := w.jobs(withEvaluations, func(jobID, name string) bool { return jobID == id || name == id })
-	if len(found) == 0 && w.wanted != "" {
+	if len(found) == 0 && w.wanted != "" && !starting {
 		return nil, false, noSuchJob(w.wanted)
 	}
 
 	u = &coordpb.JobUpdate{}
-	if len(found) > 0 {
+	if len(found) > 0 && !starting {
 		newest := found[len(found)-1]
+		followsQueue := !w.opts.Policy.Exits && w.wanted == ""
+		over = settled && !followsQueue
+		if over {
+			newest.Outcome = w.outcome(newest)
+		}
 		if err := w.addJob(u, newest); err != nil {
 			return nil, false, err
 		}
-		followsQueue := w.opts.Queue && w.wanted == ""
-		over = settled && !followsQueue
 	}
 
 	cluster, events := w.opts.Status.Read(w.event)
@@ -217,6 +220,18 @@ func (w *watcher) addJob(u *coordpb.JobUpdate, j *coordpb.Job) error {
 	return nil
 }
 
+// outcome returns the encoded outcome of a job that has finished, or nil if it is unavailable.
+func (srv *Server) outcome(j *coordpb.Job) []byte {
+	o, err := outputs.ReadOutcome(srv.outputDir(j))
+	if err != nil || o.JobID != j.Id || !o.Finished {
+		return nil // The user may have moved the outputs.
+	}
+	o.Request = nil // These describe the coordinator's machine.
+	o.Flags = nil
+	encoded, _ := json.Marshal(o) // It has just been decoded.
+	return encoded
+}
+
 // outputsComplete reports whether a job has ended and this replica will write no more outputs for
 // it.
 func (srv *Server) outputsComplete(ref string) (settled bool) {
@@ -268,10 +283,7 @@ func (srv *Server) steps(j *coordpb.Job, after, through int64, points int) ([]*c
 }
 
 func (srv *Server) outputDir(j *coordpb.Job) string {
-	if srv.opts.Queue {
-		return filepath.Join(srv.opts.Out, j.Name)
-	}
-	return srv.opts.Out
+	return srv.opts.Policy.OutputDir(srv.opts.Out, j.Name)
 }
 
 // Steps implements coordpb.JobsServer.

@@ -30,9 +30,10 @@ type Cache struct {
 	// Computed is nil unless a generation has computed steps between commits.
 	Computed atomic.Pointer[Computed]
 
-	mu      sync.Mutex
-	cluster *coordpb.Cluster        // Nil unless this replica is the leader.
-	events  []*coordpb.ClusterEvent // Oldest first, each later than the one before.
+	mu       sync.Mutex
+	starting string                  // See SetStarting.
+	cluster  *coordpb.Cluster        // Nil unless this replica is the leader.
+	events   []*coordpb.ClusterEvent // Oldest first, each later than the one before.
 }
 
 // Computed holds the recent steps of a job that commits rarely. Some may be committed by now.
@@ -62,6 +63,21 @@ func (c *Cache) StaleFor(stepTime time.Duration) time.Duration {
 		return since.Round(time.Second)
 	}
 	return 0
+}
+
+// SetStarting records what this replica does before its standalone job has started in the log. An
+// empty stage means that it has. Until then, the log may describe an earlier job.
+func (c *Cache) SetStarting(stage string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.starting = stage
+}
+
+// Starting returns the stage from SetStarting.
+func (c *Cache) Starting() string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.starting
 }
 
 // SetCluster replaces the cluster status.

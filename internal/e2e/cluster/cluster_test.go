@@ -446,6 +446,22 @@ func TestCoordinatorRestartResumes(t *testing.T) {
 	})
 }
 
+func TestJobWithoutAStepDoesNotBlockItsDirectory(t *testing.T) {
+	s := settings()
+	out := t.TempDir()
+	first := startCoordinator(t, s, 1, out, "")
+	awaitFile(t, filepath.Join(out, "job.json"))
+	first.stop()
+	require.ErrorAs(t, (<-first.result).err, new(*coordinator.StoppedError))
+
+	s.Seed++
+	prompt, job := reference(t, s)
+	second := startCoordinator(t, s, 1, out, "")
+	second.startWorkers(1, nil)
+	second.finish()
+	second.mustEqual(prompt, job)
+}
+
 func TestIncompatibleWorkersAreRejected(t *testing.T) {
 	c := startCoordinator(t, settings(), 2, t.TempDir(), "")
 	var addr string

@@ -124,3 +124,24 @@ func TestEarlyStop(t *testing.T) {
 		assert.Empty(t, j.Reason)
 	})
 }
+
+func TestResumeAfterEarlyStopTrains(t *testing.T) {
+	s := earlyStopSettings(t)
+	s.AutoStop = true
+	s.Patience = 1
+	for name, total := range map[string]func(stopped, planned int64) int64{
+		"the next step":     func(stopped, _ int64) int64 { return stopped + 1 },
+		"the planned total": func(_, planned int64) int64 { return planned },
+	} {
+		out := train(t, s, 1)
+		first := readJob(t, out)
+		require.NotEmpty(t, first.StoppedEarly)
+
+		longer := s
+		steps := total(first.Step, first.Settings.Steps)
+		require.NoError(t, longer.Extend(first.Settings, first.Step, steps, 0), name)
+		c := startCoordinatorWith(t, longer, 1, out, "", func(cfg *coordinator.Config) { cfg.Resume = true })
+		c.startWorkers(1, nil)
+		assert.EqualValues(t, steps, c.finish().Steps, name)
+	}
+}

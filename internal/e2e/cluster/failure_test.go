@@ -111,8 +111,10 @@ func TestFailedJobStaysFailed(t *testing.T) {
 		other := s
 		other.Shots = 11
 		again := startCoordinator(t, other, 2, c.out, "")
-		mustFail(t, "the coordinator", (<-again.result).err, "holds a different job, which failed at step 2",
-			"example "+id, "train_digest is", "another output or state directory")
+		err := (<-again.result).err
+		assert.ErrorIs(t, err, coordinator.ErrOtherState, "the command line adds the remedy")
+		mustFail(t, "the coordinator", err, "holds another job, which failed at step 2",
+			"example "+id, "train_digest is")
 	})
 }
 

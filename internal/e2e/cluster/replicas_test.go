@@ -312,3 +312,32 @@ func TestRestartedReplicaServesTheFinishedJob(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, "finished", watched.Status)
 }
+
+// Replicas extend a job as a single coordinator does.
+func TestReplicasExtendAFinishedJob(t *testing.T) {
+	s := settings()
+	longer := s
+	longer.Steps = 9
+	resume := func(cfg *coordinator.Config) { cfg.Resume = true }
+
+	out := train(t, s, 1)
+	alone := startCoordinatorWith(t, longer, 1, out, "", resume)
+	alone.startWorkers(1, nil)
+	want := alone.finish()
+	require.EqualValues(t, 9, want.Steps)
+
+	replicas := []string{"a", "b", "c"}
+	c := newReplicaSet(t, s, replicas...)
+	var got outcome
+	for range 2 {
+		c.startWorkers(2, nil)
+		c.start(replicas...)
+		for _, id := range replicas {
+			got = c.ended(id)
+			require.NoError(t, got.err, "replica %s", id)
+		}
+		c.settings = longer
+		c.change = resume
+	}
+	assert.Equal(t, want.StateDigest, got.res.StateDigest)
+}

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"io"
+	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -47,6 +48,7 @@ func openSession(t *testing.T, addr string) (
 // Both Welcome and Idle carry the heartbeat interval and timeout.
 func TestFirstResponseHasHeartbeatSettings(t *testing.T) {
 	job := startCoordinator(t, settings(), 1, t.TempDir(), "")
+	awaitFile(t, filepath.Join(job.out, "job.json")) // Until then, the job is loading.
 	_, m := openSession(t, job.addr)
 	w := m.GetWelcome()
 	assert.Equalf(t, int64(1000), w.GetHeartbeatIntervalMs(), "first answer %v", m)

@@ -1,4 +1,4 @@
-package traincmd
+package summary
 
 import (
 	"encoding/json"
@@ -8,9 +8,10 @@ import (
 	"slices"
 	"text/tabwriter"
 
-	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/adapter"
 )
@@ -30,14 +31,14 @@ type scoreRow struct {
 
 // writeScores prints the initial, best and final evaluations below the baselines, and warns if the
 // best one does not beat them.
-func writeScores(w io.Writer, res *coordinator.Result) (err error) {
+func writeScores(w io.Writer, res *outputs.Outcome) (err error) {
 	if len(res.Evaluations) == 0 {
 		return nil
 	}
 
-	rowOf := func(name string, e coordinator.Evaluation) scoreRow {
+	rowOf := func(name string, e outputs.EvalLine) scoreRow {
 		row := scoreRow{name: name, loss: fmt.Sprintf("%.4f", e.Loss)}
-		if e.Examples < int64(res.Spec.EvalExamples) {
+		if e.Examples < int64(res.Settings.EvalExamples) {
 			row.name += fmt.Sprintf(", sample of %d", e.Examples)
 		}
 		err = errors.Join(err, json.Unmarshal(e.Metrics, &row.metrics))
@@ -46,33 +47,35 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 
 	var baselines, trained []scoreRow
 	if res.Majority != nil {
-		baselines = append(baselines, scoreRow{name: res.Majority.Name, metrics: res.Majority.Metrics})
+		var majority dataset.Baseline
+		err = json.Unmarshal(res.Majority, &majority)
+		baselines = append(baselines, scoreRow{name: majority.Name, metrics: majority.Metrics})
 	}
 
-	if res.Untuned != nil {
+	if res.UntunedEvaluation != nil {
 		name := "untuned model"
-		if res.Spec.UntunedTemplate != res.Spec.Template {
-			name += " (template " + res.Spec.UntunedTemplate + ")"
+		if res.Settings.UntunedTemplate != res.Settings.Template {
+			name += " (template " + res.Settings.UntunedTemplate + ")"
 		}
-		baselines = append(baselines, rowOf(name, *res.Untuned))
+		baselines = append(baselines, rowOf(name, *res.UntunedEvaluation))
 	}
 
 	var best scoreRow
 	var report dataset.Report
 	for _, e := range res.Evaluations {
-		fitted := res.Spec.StepKind(e.Step) == coordpb.StepKind_STEP_KIND_FIT
+		fitted := res.Settings.StepKind(ids.Step(e.Step)) == coordpb.StepKind_STEP_KIND_FIT
 		switch {
 		case e.Step == res.AdapterStep:
 			name := fmt.Sprintf("best (step %d)", e.Step)
-			if res.Spec.OnlyFitsHead() && fitted {
+			if res.Settings.OnlyFitsHead() && fitted {
 				name = "fitted head"
 			} else if fitted {
 				name = "best (fitted head)"
 			}
 			best = rowOf(name, e)
 
-			if res.Untuned != nil && len(e.BaselineSampleMetrics) > 0 {
-				sample := coordinator.Evaluation{Metrics: e.BaselineSampleMetrics, Examples: res.Untuned.Examples}
+			if res.UntunedEvaluation != nil && len(e.BaselineSampleMetrics) > 0 {
+				sample := outputs.EvalLine{Metrics: e.BaselineSampleMetrics, Examples: res.UntunedEvaluation.Examples}
 				part := rowOf(best.name, sample)
 				part.loss = ""
 				baselines[len(baselines)-1].rival = part.metrics
@@ -87,7 +90,7 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 			trained = append(trained, rowOf("initial (step 0)", e))
 		case fitted:
 			trained = append(trained, rowOf("fitted head", e))
-		case e.Step == res.Steps:
+		case e.Step == res.Step:
 			trained = append(trained, rowOf(fmt.Sprintf("final (step %d)", e.Step), e))
 		}
 	}
@@ -98,9 +101,9 @@ func writeScores(w io.Writer, res *coordinator.Result) (err error) {
 
 	if e := res.Evaluations[0]; e.Split == job.CrossValidation {
 		fmt.Fprintf(w, "Cross-validated scores on %d held-out examples; the saved head was then fitted to all %d:\n",
-			e.Examples, res.Spec.TrainExamples)
+			e.Examples, res.Settings.TrainExamples)
 	} else {
-		fmt.Fprintf(w, "Scores on the %d examples of split %s:\n", res.Spec.EvalExamples, e.Split)
+		fmt.Fprintf(w, "Scores on the %d examples of split %s:\n", res.Settings.EvalExamples, e.Split)
 	}
 
 	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
@@ -146,8 +149,8 @@ func writeWeaknesses(w io.Writer, r dataset.Report) {
 
 // warnIfNoGain compares the metric that selects the best state, or else the first one. With class
 // weights it compares macro-F1, because they trade accuracy for it.
-func warnIfNoGain(w io.Writer, best dataset.Metrics, baselines []scoreRow, res *coordinator.Result) {
-	spec := res.Spec
+func warnIfNoGain(w io.Writer, best dataset.Metrics, baselines []scoreRow, res *outputs.Outcome) {
+	spec := res.Settings
 	name := spec.MetricForBest
 	if spec.WeightsClasses() {
 		name = "f1_macro"

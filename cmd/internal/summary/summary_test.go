@@ -1,9 +1,8 @@
-package traincmd
+package summary
 
 import (
 	"bytes"
 	"encoding/json"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -13,35 +12,34 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/jobview"
-	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/adapter"
 )
 
 // The summary compares the best metrics with the initial ones and the majority baseline.
 func TestSummary(t *testing.T) {
-	res := &coordinator.Result{
-		Steps: 40, AdapterStep: 20, Out: "out", Epochs: []coordinator.EpochStat{{}},
-		Evaluations: []coordinator.Evaluation{
+	res := &Report{Dir: "out", Elapsed: 90 * time.Second}
+	res.Outcome = outputs.Outcome{
+		JobFile: outputs.JobFile{
+			Step: 40, AdapterStep: 20, Epochs: 1, Majority: json.RawMessage(`{"accuracy":50}`),
+			StateDigest: ids.Digest{0xab, 0xcd}.String(),
+		},
+		Evaluations: []outputs.EvalLine{
 			{Step: 0, Split: "val", Examples: 8, Loss: 2, Metrics: json.RawMessage(`{"accuracy":25}`)},
 			{Step: 20, Split: "val", Examples: 8, Loss: 1, Metrics: json.RawMessage(`{"accuracy":87.5}`)},
 			{Step: 40, Split: "val", Examples: 8, Loss: 1.5, Metrics: json.RawMessage(`{"accuracy":75}`)},
 		},
-		Majority: &dataset.Baseline{
-			Name: dataset.MajorityClass, Metrics: dataset.Metrics{{Name: "accuracy", Value: 50}},
-		},
-		StateDigest: ids.Digest{0xab, 0xcd},
 	}
 
 	var text, js bytes.Buffer
-	require.NoError(t, summarize(&text, job.PaperSettings(), res, 90*time.Second, false))
+	require.NoError(t, res.Write(&text, false))
 	want := "majority class 50.00 initial (step 0) 25.00 2.0000 best (step 20) 87.50 1.0000 " +
 		"final (step 40) 75.00 1.5000 " + jobview.ToyNote + " Time:"
 	assert.Containsf(t, oneLine(text.String()), want, "the summary is\n%s", text.String())
-	require.NoError(t, summarize(&js, job.PaperSettings(), res, 90*time.Second, true))
+	require.NoError(t, res.Write(&js, true))
 
 	assert.Contains(t, text.String(), "Digest:  abcd00000000 ")
 
@@ -51,10 +49,10 @@ func TestSummary(t *testing.T) {
 	// Without an evaluation at step 0, no score is presented as the initial one.
 	res.Majority = nil
 	res.Evaluations = res.Evaluations[1:]
-	res.Untuned = &coordinator.Evaluation{Loss: 3, Metrics: json.RawMessage(`{"accuracy":90}`)}
-	res.Spec = job.Spec{Template: "paper", UntunedTemplate: "t5"}
+	res.UntunedEvaluation = &outputs.EvalLine{Loss: 3, Metrics: json.RawMessage(`{"accuracy":90}`)}
+	res.Settings = job.Spec{Template: "paper", UntunedTemplate: "t5"}
 	text.Reset()
-	require.NoError(t, summarize(&text, job.PaperSettings(), res, 90*time.Second, false))
+	require.NoError(t, res.Write(&text, false))
 
 	for _, want := range []string{
 		"Mean training loss: 0.0000. Scores",
@@ -65,19 +63,19 @@ func TestSummary(t *testing.T) {
 	}
 
 	// A sampled baseline is compared with the same examples, and not with the whole split's 87.5.
-	best := slices.IndexFunc(res.Evaluations, func(e coordinator.Evaluation) bool { return e.Step == res.AdapterStep })
-	res.Spec.EvalExamples = 8
-	res.Untuned.Examples = 4
+	best := slices.IndexFunc(res.Evaluations, func(e outputs.EvalLine) bool { return e.Step == res.AdapterStep })
+	res.Settings.EvalExamples = 8
+	res.UntunedEvaluation.Examples = 4
 	res.Evaluations[best].Examples = 8
 
 	for _, c := range []struct {
 		untuned, trained string
 		warns            bool
 	}{{"90.00", "100.00", false}, {"75.00", "75.00", true}} {
-		res.Untuned.Metrics = []byte(`{"accuracy":` + c.untuned + `}`)
+		res.UntunedEvaluation.Metrics = []byte(`{"accuracy":` + c.untuned + `}`)
 		res.Evaluations[best].BaselineSampleMetrics = []byte(`{"accuracy":` + c.trained + `}`)
 		text.Reset()
-		err := writeScores(&text, res)
+		err := writeScores(&text, &res.Outcome)
 		rows := "best (step 20), sample of 4 " + c.trained + " best (step 20) 87.50"
 		got := oneLine(text.String())
 		require.NoErrorf(t, err, "%+v\n%s", c, text.String())
@@ -95,7 +93,7 @@ func TestNoGainAdviceFitsTheMethod(t *testing.T) {
 		var spec job.Spec
 		var b strings.Builder
 		spec.Method = method
-		warnIfNoGain(&b, metrics, []scoreRow{{metrics: metrics}}, &coordinator.Result{Spec: spec})
+		warnIfNoGain(&b, metrics, []scoreRow{{metrics: metrics}}, outcomeOf(spec))
 		assert.Contains(t, b.String(), want, method)
 	}
 }
@@ -106,7 +104,7 @@ func TestNoGainAdviceForAFittedHeadOmitsGradientFlags(t *testing.T) {
 	var b strings.Builder
 	spec.Steps = 1
 	spec.Head = &adapter.HeadConfig{Fit: &adapter.FitConfig{Examples: 10}}
-	warnIfNoGain(&b, metrics, []scoreRow{{metrics: metrics}}, &coordinator.Result{Spec: spec})
+	warnIfNoGain(&b, metrics, []scoreRow{{metrics: metrics}}, outcomeOf(spec))
 	got := b.String()
 	assert.Contains(t, got, "--method lora")
 	assert.NotContains(t, got, "--lr", "want --method lora and no --lr")
@@ -131,10 +129,14 @@ func TestNoGainAdviceFitsTheClasses(t *testing.T) {
 		var b strings.Builder
 		spec.Head = &adapter.HeadConfig{Fit: &adapter.FitConfig{Examples: 10}, ClassWeights: c.weights}
 		baselines := []scoreRow{{name: dataset.MajorityClass, metrics: c.majority}}
-		warnIfNoGain(&b, c.best, baselines, &coordinator.Result{Spec: spec})
+		warnIfNoGain(&b, c.best, baselines, outcomeOf(spec))
 		assert.Containsf(t, b.String(), c.want, "%v against %v", c.best, c.majority)
 		assert.Equalf(t, c.want == "", b.Len() == 0, "%v against %v: got %q, want %q", c.best, c.majority, &b, c.want)
 	}
+}
+
+func outcomeOf(spec job.Spec) *outputs.Outcome {
+	return &outputs.Outcome{JobFile: outputs.JobFile{Settings: spec}}
 }
 
 func oneLine(s string) string { return strings.Join(strings.Fields(s), " ") }
@@ -144,7 +146,7 @@ func TestGainWithoutExactMatches(t *testing.T) {
 	for f1, want := range map[float64]string{40: "", 10: "Warning: the best f1 does not beat the untuned model."} {
 		var text strings.Builder
 		warnIfNoGain(&text, scores(f1), []scoreRow{{name: "untuned model", metrics: scores(14)}},
-			&coordinator.Result{})
+			&outputs.Outcome{})
 		got, _, _ := strings.Cut(text.String(), "\n")
 		assert.Equalf(t, want, got, "F1 %v", f1)
 	}
@@ -154,33 +156,33 @@ func TestEarlyStopDoesNotSuggestMoreSteps(t *testing.T) {
 	scores := dataset.Metrics{{Name: "f1", Value: 10}}
 	baselines := []scoreRow{{name: "untuned model", metrics: scores}}
 	var text strings.Builder
-	warnIfNoGain(&text, scores, baselines, &coordinator.Result{StoppedEarly: "stopped early"})
+	warnIfNoGain(&text, scores, baselines, &outputs.Outcome{JobFile: outputs.JobFile{StoppedEarly: "stopped early"}})
 
 	assert.Contains(t, text.String(), "Try more examples")
 	assert.NotContains(t, text.String(), "--steps")
 }
 
 func TestSummaryStatesWhatIsLeftToLearn(t *testing.T) {
-	out := t.TempDir()
+	request := new(job.PaperSettings())
 	summaryOf := func(firstScore, lastScore float64) string {
 		metrics := json.RawMessage(`{"accuracy":1}`)
-		res := &coordinator.Result{
-			Steps: 40, AdapterStep: 40, Out: out, Epochs: []coordinator.EpochStat{{}},
-			Spec: job.Spec{TrainExamples: 960, BatchSize: 16, StepsPerEpoch: 60},
-			Evaluations: []coordinator.Evaluation{
-				{Step: 20, Score: firstScore, Metrics: metrics}, {Step: 40, Score: lastScore, Metrics: metrics},
-			},
+		res := &Report{Dir: "out", Outcome: *outcomeOf(job.Spec{TrainExamples: 960, BatchSize: 16, StepsPerEpoch: 60})}
+		res.Step = 40
+		res.AdapterStep = 40
+		res.Request = request
+		res.Evaluations = []outputs.EvalLine{
+			{Step: 20, Score: firstScore, Metrics: metrics}, {Step: 40, Score: lastScore, Metrics: metrics},
 		}
 		var text bytes.Buffer
-		require.NoError(t, summarize(&text, job.PaperSettings(), res, time.Second, false))
+		require.NoError(t, res.Write(&text, false))
 		return text.String()
 	}
 
 	assert.Contains(t, summaryOf(50, 60), "Read 66.6% of the 960 training examples.")
-	assert.Regexp(t, "still rising.* --resume --steps 80", summaryOf(50, 60))
+	assert.Regexp(t, "still rising.*\n.* resume out --steps 80", summaryOf(50, 60))
 	assert.NotContains(t, summaryOf(60, 60), "still rising")
 	assert.NotContains(t, summaryOf(60, 100), "still rising")
 
-	testutil.WriteFile(t, filepath.Join(out, "job.json"), []byte(`{"job_id":"a"}`)) // Replicas record no request.
-	assert.Regexp(t, "still rising.* with --steps 80 and a new --out", summaryOf(50, 60))
+	request = nil // A queue records none.
+	assert.Regexp(t, "still rising.* dpt resume with --steps 80", summaryOf(50, 60))
 }
