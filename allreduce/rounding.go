@@ -1,6 +1,7 @@
 package allreduce
 
 import (
+	"slices"
 	"math"
 
 	"github.com/dptune/dpt/internal/parallel"
@@ -18,19 +19,31 @@ const roundingBlock = 256
 type Rounding struct {
 	// Elements is the number of leading elements that are rounded.
 	Elements int
-	// Unit is the spacing of a block's values relative to their RMS. The power of two that is nearest
-	// to it is used. A Gaussian element takes about 2.3 - log2(Unit) bits on the wire. Unit must be at
-	// most 1, so that rounding less than doubles the largest magnitude of a block.
-	Unit float64
+	// Bits holds the precision of each block of these elements. With b bits, the unit is the power of
+	// two that is nearest to 2^-b times the block's RMS. A Gaussian element then takes about 2.3 + b
+	// bits on the wire.
+	Bits []uint8
+}
+
+// NewRounding returns the rounding of the given number of elements, all with the same bits.
+func NewRounding(elements int, bits uint8) Rounding {
+	return Rounding{Elements: elements, Bits: slices.Repeat([]uint8{bits}, blocksOf(elements))}
+}
+
+// SetBits sets the bits of every block that has an element in [lo, hi).
+func (r Rounding) SetBits(lo, hi int, bits uint8) {
+	for i := lo / roundingBlock; i < blocksOf(hi); i++ {
+		r.Bits[i] = bits
+	}
 }
 
 // Round rounds a contribution in place, with ties to even. A block that has a non-finite value is
 // left unchanged.
 func (r Rounding) Round(values []float32) {
-	parallel.Ranges(blocksOf(r.Elements), r.Elements, func(first, end int) {
+	parallel.Ranges(len(r.Bits), r.Elements, func(first, end int) {
 		for i := first; i < end; i++ {
 			block := values[i*roundingBlock : min((i+1)*roundingBlock, r.Elements)]
-			roundBlock(block, r.Unit)
+			roundBlock(block, r.Bits[i])
 		}
 	})
 }
@@ -70,9 +83,9 @@ func (a *Accumulator) roundSums(lo, hi int) {
 			for j, w := range words {
 				values[j] = w.float64()
 			}
-			roundBlock(values, a.rounding.Unit)
+			roundBlock(values, a.rounding.Bits[lo/roundingBlock+i])
 			for j, v := range values {
-				words[j] = fromFloat64(v)
+				words[j] = fromRounded(v)
 			}
 		}
 	})
@@ -80,18 +93,18 @@ func (a *Accumulator) roundSums(lo, hi int) {
 
 func blocksOf(elements int) int { return (elements + roundingBlock - 1) / roundingBlock }
 
-// roundBlock rounds a block to multiples of the power of two nearest to relativeUnit times its RMS.
-func roundBlock[F float32 | float64](block []F, relativeUnit float64) {
+// roundBlock rounds a block to multiples of the power of two nearest to 2^-bits of its RMS.
+func roundBlock[F float32 | float64](block []F, bits uint8) {
 	squares := sumOfSquares(block)
 	if !(squares > 0 && squares < math.Inf(1)) {
 		return
 	}
 
 	// The power of two at or below x·√2 is the one that is nearest to x on a logarithmic scale.
-	_, exponent := math.Frexp(float64(relativeUnit * math.Sqrt(2*squares/float64(len(block)))))
+	_, exponent := math.Frexp(math.Sqrt(2 * squares / float64(len(block))))
 
 	// The last bit of shifter is the unit, so adding it drops the lower bits.
-	shifter := math.Ldexp(1.5, 52+exponent-1)
+	shifter := math.Ldexp(1.5, 52+exponent-1-int(bits))
 	for i, v := range block {
 		block[i] = F(float64(float64(v)+shifter) - shifter)
 	}

@@ -25,27 +25,36 @@ func TestRound(t *testing.T) {
 		values, want []float32
 	}{
 		"the zero value":       {Rounding{}, []float32{0.3, 1.7}, []float32{0.3, 1.7}},
-		"an RMS of 1.2":        {Rounding{2, 1}, []float32{0.3, -1.7}, []float32{0, -2}},
-		"an RMS of 1.9":        {Rounding{2, 1}, []float32{0.9, 2.5}, []float32{0, 2}},
-		"a quarter of the RMS": {Rounding{2, 0.25}, []float32{0.3, -1.7}, []float32{0.25, -1.75}},
-		"ties":                 {Rounding{4, 1}, []float32{0.5, 1.5, -0.5, -1.5}, []float32{0, 2, 0, -2}},
-		"an exact tail":        {Rounding{2, 1}, []float32{0.3, 1.7, 0.3}, []float32{0, 2, 0.3}},
-		"zeros":                {Rounding{2, 1}, []float32{0, 0}, []float32{0, 0}},
+		"an RMS of 1.2":        {NewRounding(2, 0), []float32{0.3, -1.7}, []float32{0, -2}},
+		"an RMS of 1.9":        {NewRounding(2, 0), []float32{0.9, 2.5}, []float32{0, 2}},
+		"a quarter of the RMS": {NewRounding(2, 2), []float32{0.3, -1.7}, []float32{0.25, -1.75}},
+		"ties":                 {NewRounding(4, 0), []float32{0.5, 1.5, -0.5, -1.5}, []float32{0, 2, 0, -2}},
+		"an exact tail":        {NewRounding(2, 0), []float32{0.3, 1.7, 0.3}, []float32{0, 2, 0.3}},
+		"zeros":                {NewRounding(2, 0), []float32{0, 0}, []float32{0, 0}},
 	} {
 		test.rounding.Round(test.values)
 		assert.Equal(t, test.want, test.values, name)
 	}
 
 	values := []float32{0.3, nan}
-	Rounding{2, 1}.Round(values)
+	NewRounding(2, 0).Round(values)
 	assert.Equal(t, float32(0.3), values[0], "the neighbor of a NaN")
 	assert.True(t, math.IsNaN(float64(values[1])), "a NaN must reach the accumulator's range check")
+}
+
+func TestFromRoundedEqualsFromFloat64(t *testing.T) {
+	for exponent := -100; exponent < 28; exponent++ {
+		for _, multiple := range []float64{0, 1, -1, 5, -7} {
+			v := math.Ldexp(multiple, exponent)
+			require.Equal(t, fromFloat64(v), fromRounded(v), v)
+		}
+	}
 }
 
 func TestRoundedGaussianElementsTakeFewBits(t *testing.T) {
 	const n = 1 << 18
 	exact := gaussianValues(rand.New(rand.NewPCG(1, 2)), n, 0x1p-10)
-	rounding := Rounding{Elements: n, Unit: 1}
+	rounding := NewRounding(n, 0)
 	rounded := slices.Clone(exact)
 	rounding.Round(rounded)
 
@@ -64,7 +73,8 @@ func TestRoundedGaussianElementsTakeFewBits(t *testing.T) {
 // Every group, schedule and assignment gives the rounded exact sum, with and without a trace.
 func TestRoundedSumsAreIndependentOfTheGroup(t *testing.T) {
 	const contributions, length = 16, 21*roundingBlock + 100
-	rounding := Rounding{Elements: length - 2, Unit: 1}
+	rounding := NewRounding(length - 2, 0)
+	rounding.SetBits(10*roundingBlock-1, 10*roundingBlock+1, 3)
 	rng := rand.New(rand.NewPCG(3, 4))
 
 	// The reference sums in float64, which is exact for these scales.
@@ -79,12 +89,15 @@ func TestRoundedSumsAreIndependentOfTheGroup(t *testing.T) {
 			want[j] += float64(v)
 		}
 	}
-	for block := range slices.Chunk(want[:rounding.Elements], roundingBlock) {
+	for i, block := range slices.Collect(slices.Chunk(want[:rounding.Elements], roundingBlock)) {
 		squares := 0.0
 		for _, v := range block {
 			squares += v * v
 		}
 		unit := math.Exp2(math.Round(math.Log2(math.Sqrt(squares / float64(len(block))))))
+		if i == 9 || i == 10 {
+			unit /= 8
+		}
 		for j, v := range block {
 			block[j] = math.RoundToEven(v/unit) * unit
 		}
@@ -136,7 +149,7 @@ func TestRoundedSumsAreIndependentOfTheGroup(t *testing.T) {
 // A trace covers the exact sum, so it reveals even an error that the rounding would remove.
 func TestTraceOfRoundedSum(t *testing.T) {
 	const size, length = 3, 3 * roundingBlock
-	rounding := Rounding{Elements: length, Unit: 1}
+	rounding := NewRounding(length, 0)
 	values := gaussianValues(rand.New(rand.NewPCG(5, 6)), length, 1024)
 	rounding.Round(values)
 
@@ -161,7 +174,7 @@ func TestTraceOfRoundedSum(t *testing.T) {
 
 // riceEncoding returns the encoding of words that are marked as rounded.
 func riceEncoding(words []word) []byte {
-	acc := &Accumulator{words: words, rounding: Rounding{Elements: len(words), Unit: 1}}
+	acc := &Accumulator{words: words, rounding: NewRounding(len(words), 0)}
 	return acc.appendSpan(nil, 0, len(words))
 }
 

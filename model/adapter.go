@@ -60,7 +60,7 @@ func (b *Backbone) LossGrads(w adapter.Weights, microBatches [][]Pair) ([]Result
 	}
 
 	for i, pairs := range microBatches {
-		if !finite(losses[i]) || firstNonFinite(grads[i]) >= 0 {
+		if !finite(losses[i]) || !allFinite(grads[i]) {
 			return nil, nil, &MicroBatchError{Index: i, Err: b.nonFinitePair(w, pairs)}
 		}
 		results[i].sum()

@@ -14,8 +14,10 @@ import (
 	"runtime/debug"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/dptune/dpt/internal/numeric"
+	"github.com/dptune/dpt/internal/parallel"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/engine"
@@ -365,6 +367,23 @@ func checkFinite(prompt []float32) error {
 		return numeric.Errorf("prompt element %d is %v, want a finite number", i, prompt[i])
 	}
 	return nil
+}
+
+// allFinite reports whether x has no NaN or infinity. It uses several cores for a large gradient.
+func allFinite(x []float32) bool {
+	var found atomic.Bool
+	parallel.Ranges(len(x), len(x), func(lo, hi int) {
+		// Adding one to the exponent carries into the sign bit only if the value is not finite.
+		const exponent, one, sign = 0xff << 23, 1 << 23, 1 << 31
+		var carries uint32
+		for _, v := range x[lo:hi] {
+			carries |= math.Float32bits(v)&exponent + one
+		}
+		if carries&sign != 0 {
+			found.Store(true)
+		}
+	})
+	return !found.Load()
 }
 
 // firstNonFinite returns the index of the first NaN or infinity, or -1.

@@ -154,7 +154,7 @@ func TestRoundedGradients(t *testing.T) {
 			want := readJob(t, roundedOut).StateDigest
 			assert.NotEqual(t, readJob(t, exactOut).StateDigest, want)
 			assert.InEpsilon(t, lossAt(t, exactOut, 5), lossAt(t, roundedOut, 5), 1e-3, "after four precise steps")
-			assert.InEpsilon(t, lossAt(t, exactOut, 12), lossAt(t, roundedOut, 12), 0.03, "at the last step")
+			assert.InEpsilon(t, lossAt(t, exactOut, 12), lossAt(t, roundedOut, 12), 0.01, "at the last step")
 
 			for algorithm, audit := range map[string]float64{"ring": 0, "direct": 0.2} {
 				c := startCoordinatorWith(t, s, 3, t.TempDir(), "", func(c *coordinator.Config) {

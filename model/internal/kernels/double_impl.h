@@ -3,6 +3,11 @@
 
 typedef double vd __attribute__((vector_size(4 * VL)));
 
+typedef float half_vector __attribute__((vector_size(2 * VL), aligned(4), may_alias));
+
+// narrow stores VL/2 floats.
+INLINE void narrow(float *p, vd x) { *(half_vector *)p = __builtin_convertvector(x, half_vector); }
+
 // widen loads VL/2 floats.
 INLINE vd widen(const float *p) {
 #if AVX512
@@ -10,7 +15,6 @@ INLINE vd widen(const float *p) {
 #elif AVX2
 	return (vd)_mm256_cvtps_pd(_mm_loadu_ps(p));
 #else
-	typedef float half_vector __attribute__((vector_size(2 * VL), aligned(4), may_alias));
 	return __builtin_convertvector(*(const half_vector *)p, vd);
 #endif
 }
@@ -57,9 +61,15 @@ static void matmul_double(float *c, const float *a, const float *b, long rows, l
 				double_tile(sums, left + k, depth, buffer, 0, 1, a);
 			}
 			for (long i = 0; i < n; i++) {
+				float *to = c + (first + i) * cols + j;
+				if (m == VL) {
+					narrow(to, sums[i][0]);
+					narrow(to + VL / 2, sums[i][1]);
+					continue;
+				}
 				double sum[VL];
 				memcpy(sum, sums[i], sizeof sum);
-				for (long l = 0; l < m; l++) c[(first + i) * cols + j + l] = (float)sum[l];
+				for (long l = 0; l < m; l++) to[l] = (float)sum[l];
 			}
 		}
 	}

@@ -110,7 +110,7 @@ typedef struct {
 // Each dense matmul reads all weights, so runs of dense rows with a smaller gap are merged.
 #define DPT_DENSE_GAP 24
 // DPT_DOUBLE_ROWS is the tile height of matmul_double.
-#define DPT_DOUBLE_ROWS 5
+#define DPT_DOUBLE_ROWS 4
 
 // dpt_matmul describes y = x·w or y += x·w for weights w packed in consecutive panels. If x is
 // bfloat16, so is w, and the rows of x are zero-padded to an even length. If only w is bfloat16, the
