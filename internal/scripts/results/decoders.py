@@ -21,7 +21,7 @@ import sys
 import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
-from results import convergence, custom
+from results import custom
 import sections
 
 RESULTS = custom.ROOT / "docs/results/decoders.json"
@@ -30,11 +30,23 @@ STEPS, BATCH, LOSS_ROWS = 20, 8, 48
 INSTRUCTION = "Rewrite this question without its hesitations and corrections. Reply with only the question.\n\n"
 
 
+def dpt_flags(layers, length, rank, optimizer):
+    return f"--prompt-layers {layers} --prompt-length {length} --bottleneck {rank} --optimizer {optimizer}"
+
+
+VARIANTS = {
+    "input_muon": ("Input DPT, Muon", dpt_flags("input", 10, 10, "muon")),
+    "all_muon": ("Per-layer DPT, 10 vectors, rank 4, Muon", dpt_flags("all", 10, 4, "muon")),
+    "default_muon": ("Per-layer DPT, 32 vectors, rank 16, Muon", dpt_flags("all", 32, 16, "muon")),
+    "lora_adamw": ("LoRA, AdamW", "--method lora --optimizer adamw"),
+}
+
+
 def train(name):
     variant, rate, *budget = name.split("-")
     steps, out = int(budget[0]) if budget else STEPS, custom.WORK / "runs" / name
     shutil.rmtree(out, ignore_errors=True)
-    flags = (f"{convergence.VARIANTS[variant][1]} --lr {rate} --steps {steps} --batch-size {BATCH} --eval-every -1 "
+    flags = (f"{VARIANTS[variant][1]} --lr {rate} --steps {steps} --batch-size {BATCH} --eval-every -1 "
              "--max-target-length 48")
     _, seconds = custom.dpt("train", "--task", custom.prepare("disfl"), "--out", out, "--quiet", *flags.split())
     return {
@@ -117,7 +129,7 @@ def run(name):
 
 def report(results):
     rates, scores = [], []
-    for variant, (label, _) in convergence.VARIANTS.items():
+    for variant, (label, _) in VARIANTS.items():
         runs = [r for r in results.values() if r.get("variant") == variant and r["steps"] == STEPS]
         if runs:
             best = min(runs, key=lambda r: r["loss"])
@@ -130,7 +142,7 @@ def report(results):
             scores.append(["Untuned, with an instruction", "", "", "", *cells])
         elif name.startswith("eval:"):
             r, ours = results[name[5:]], results[name.rpartition(":")[2]]
-            label = convergence.VARIANTS[ours["variant"]][0] + ("" if r is ours else ", in PEFT")
+            label = VARIANTS[ours["variant"]][0] + ("" if r is ours else ", in PEFT")
             scores.append([label, f"{ours['rate']:g}", r["steps"], f"{r['cpu_seconds']:.0f}", *cells])
     sections.write_result("decoder-rates", ["Method", "Parameters", "Validation loss by learning rate"], rates)
     sections.write_result("decoder-scores", ["Method", "Rate", "Steps", "CPU seconds", "EM", "F1"], scores)
