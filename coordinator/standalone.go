@@ -125,7 +125,9 @@ func (o *ownJob) load(ctx context.Context) (err error) {
 			return err
 		}
 	}
+	read := job.Load
 	if f := o.previous; f != nil && f.Request != nil && !cfg.Overwrite && f.HasSteps(cfg.Out) {
+		read = job.Reload
 		s.Format = f.Request.Format // A run keeps the format in which it started.
 	}
 
@@ -138,7 +140,7 @@ func (o *ownJob) load(ctx context.Context) (err error) {
 	}
 
 	o.status.SetStarting("reading the model and the data")
-	j, err := job.Load(s, cfg.Logger)
+	j, err := read(s, cfg.Logger)
 	if err != nil {
 		return &LoadError{err}
 	}

@@ -74,7 +74,14 @@ type TaskConfig struct {
 	Templates map[Template]TemplateConfig `toml:"templates" json:"templates,omitempty"`
 }
 
-// Dialect describes how text files are parsed.
+// Dialect describes how text files are parsed. The zero value detects what it can. Its fields are:
+//
+//   - Columns []string names the columns of a file without a header.
+//   - Delimiter string is the character between fields.
+//   - Quoting string is "csv" for RFC 4180, or "none" if quotes are literal.
+//   - Quote string is the character that encloses a field.
+//   - Encoding string is the WHATWG name of the encoding, such as "latin1".
+//   - Explicit []string names the options that a file may not contradict.
 type Dialect = rows.Dialect
 
 // DialectError reports that a file contradicts an explicit option of a [Dialect].

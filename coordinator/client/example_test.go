@@ -14,7 +14,7 @@ import (
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/settings"
-	"github.com/dptune/dpt/worker/local"
+	"github.com/dptune/dpt/worker/launch"
 )
 
 // This example submits a job, waits for it and downloads its outputs.
@@ -44,7 +44,7 @@ func Example() {
 
 	running.Go(func() {
 		queue := coordinator.Config{Queue: true, Listener: listener, Out: dir}
-		_, err := local.Train(ctx, local.Config{Config: queue, Secret: secret})
+		_, err := launch.Run(ctx, launch.Config{Config: queue, Secret: secret})
 		stop(err)
 	})
 

@@ -26,6 +26,10 @@ import (
 // refer to.
 func Load(s Settings, logger *slog.Logger) (*Job, error) { return loadIn(nil, s, false, logger) }
 
+// Reload is like Load for a job that has started. It skips the checks and the advice that read many
+// examples, so the caller must compare the result's spec with the one that has passed them.
+func Reload(s Settings, logger *slog.Logger) (*Job, error) { return loadIn(nil, s, true, logger) }
+
 // loader builds a Job in stages. It holds the intermediate results that the job does not keep.
 type loader struct {
 	*Job
@@ -39,8 +43,7 @@ type loader struct {
 	tokenizerDir fs.FS // tokenizerDir is set if the initial adapter supplies the vocabulary.
 }
 
-// loadIn implements Load. If the job has started, it skips the checks that read many examples: the
-// caller compares the digests of the data with those that have passed them.
+// loadIn implements Load and, if started is set, Reload.
 func loadIn(roots fsutil.Roots, s Settings, started bool, logger *slog.Logger) (*Job, error) {
 	if err := s.Validate(); err != nil {
 		return nil, err

@@ -118,7 +118,12 @@ type Input struct {
 	err       error // err is set if the text cannot be encoded.
 }
 
-// Prediction is either generated text or a label with class probabilities.
+// Prediction is either generated text or a label with class probabilities. Its fields are:
+//
+//   - Text string is the generated text.
+//   - Label string is the predicted label. For a multi-label task, it joins them with commas.
+//   - Labels []string holds the labels of a multi-label task.
+//   - Probabilities []objective.Probability holds each Label with its Value, in class order.
 type Prediction = objective.Prediction
 
 // Message returns the input for a single text. If the task has one field, the text is its value. If

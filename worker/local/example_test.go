@@ -6,7 +6,6 @@ import (
 	"log"
 	"os"
 
-	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/worker/local"
@@ -27,7 +26,8 @@ func ExampleTrain() {
 	}
 
 	result, err := local.Train(context.Background(), local.Config{
-		Config: coordinator.Config{Settings: resolved, Out: dir},
+		Settings: resolved,
+		Out:      dir,
 		OnUpdate: func(u *coordpb.JobUpdate) {
 			for _, s := range u.Steps {
 				fmt.Println("step", s.Step)

@@ -18,7 +18,7 @@ import (
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/internal/testutil"
-	"github.com/dptune/dpt/worker/local"
+	"github.com/dptune/dpt/worker/launch"
 )
 
 // Runs of version 0.1.0 give the same predictions and can be exported, but not resumed. That
@@ -87,7 +87,7 @@ func TestResumeARunOfTheGoAPI(t *testing.T) {
 	require.NoError(t, err)
 
 	cfg := coordinator.Config{Settings: resolved, Out: t.TempDir(), StateDir: t.TempDir()}
-	_, err = local.Train(t.Context(), local.Config{Config: cfg})
+	_, err = launch.Run(t.Context(), launch.Config{Config: cfg})
 	require.NoError(t, err)
 
 	code, _, errs := cmdtest.RunExact(t, nil, "resume", cfg.Out, "--steps", "2")

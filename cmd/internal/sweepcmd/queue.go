@@ -18,7 +18,7 @@ import (
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/worker/local"
+	"github.com/dptune/dpt/worker/launch"
 )
 
 // startLocalQueue runs a coordinator with local workers until stop is called, and points f at it.
@@ -49,7 +49,7 @@ func (f *sweepFlags) startLocalQueue(
 	}
 
 	sweeping, muteWorkers := context.WithCancel(ctx)
-	cfg := local.Config{
+	cfg := launch.Config{
 		Config: coordinator.Config{
 			Queue: true, Nodes: f.nodes, Listener: listener, CommitWindow: coordinator.MaxCommitWindow,
 			Out: filepath.Join(f.out, sweep.RunsDir), StateDir: filepath.Join(f.out, "state"),
@@ -65,7 +65,7 @@ func (f *sweepFlags) startLocalQueue(
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var running sync.WaitGroup
 	running.Go(func() {
-		if _, err := local.Train(ctx, cfg); err != nil {
+		if _, err := launch.Run(ctx, cfg); err != nil {
 			abort(err)
 		}
 	})

@@ -11,7 +11,7 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/settings"
-	"github.com/dptune/dpt/worker/local"
+	"github.com/dptune/dpt/worker/launch"
 )
 
 // Coordinator returns the dpt-coord command.
@@ -84,7 +84,7 @@ func (o *options) serve(
 
 	if o.local {
 		runWorker := localworkers.Runner(ctx, cfg.Nodes, &o.devices, &o.security, log, std.Err)
-		return local.Train(ctx, local.Config{Config: *cfg, RunWorker: runWorker})
+		return launch.Run(ctx, launch.Config{Config: *cfg, RunWorker: runWorker})
 	}
 	return coordinator.Run(ctx, *cfg)
 }

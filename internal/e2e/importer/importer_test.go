@@ -5,7 +5,9 @@ package importer
 import (
 	"context"
 	"net"
+	"os/exec"
 	"path/filepath"
+	"reflect"
 	"sync"
 	"testing"
 
@@ -17,7 +19,9 @@ import (
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/settings"
+	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/pipeline"
+	"github.com/dptune/dpt/worker/launch"
 	"github.com/dptune/dpt/worker/local"
 )
 
@@ -33,7 +37,7 @@ func TestTrainSubmitAndPredict(t *testing.T) {
 	defer stop(nil)
 	running.Go(func() {
 		queue := coordinator.Config{Queue: true, Listener: listener, Out: dir}
-		_, err := local.Train(ctx, local.Config{Config: queue, Secret: secret})
+		_, err := launch.Run(ctx, launch.Config{Config: queue, Secret: secret})
 		stop(err)
 	})
 
@@ -41,7 +45,7 @@ func TestTrainSubmitAndPredict(t *testing.T) {
 		Addrs: []string{listener.Addr().String()}, Secret: secret, RetryTimeout: client.RetryForever,
 	})
 	require.NoError(t, err)
-	request := settings.Request{Task: "cb", PromptLength: 4, BatchSize: 2, Steps: 2, EvalEvery: new(int64(-1))}
+	request := settings.Request{Task: "cb", PromptLength: 4, BatchSize: 2, Steps: 2, MaxSourceLength: 16}
 	resolved, err := settings.Load(ctx, request, nil)
 	require.NoError(t, err)
 	_, err = c.Submit(ctx, "cb-1", resolved)
@@ -53,11 +57,11 @@ func TestTrainSubmitAndPredict(t *testing.T) {
 	require.NoError(t, err)
 
 	// Training directly, with a different number of workers, gives the same state.
-	result, err := local.Train(ctx, local.Config{
-		Config: coordinator.Config{Settings: resolved, Nodes: 2, Out: t.TempDir()},
-	})
+	result, err := local.Train(ctx, local.Config{Settings: resolved, Workers: 2, Out: t.TempDir()})
 	require.NoError(t, err)
-	assert.Equal(t, j.StateDigest, result.StateDigest.String())
+	assert.Equal(t, j.StateDigest, result.StateDigest)
+	require.NotEmpty(t, result.Evaluations)
+	assert.Equal(t, "accuracy", result.Evaluations[0].Metrics[0].Name)
 
 	p, err := pipeline.Open(ctx, pipeline.Config{Adapter: filepath.Join(dir, "download")})
 	require.NoError(t, err)
@@ -68,4 +72,29 @@ func TestTrainSubmitAndPredict(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, predictions, 1)
 	assert.Len(t, predictions[0].Probabilities, 3, "want one prediction over the three labels of cb")
+}
+
+// The documentation of an alias has only the fields that its comment names.
+func TestGoDocShowsEveryField(t *testing.T) {
+	for name, value := range map[string]any{
+		"worker/local.Config":          local.Config{},
+		"worker/local.Result":          local.Result{},
+		"worker/local.Evaluation":      local.Evaluation{},
+		"coordinator/client.Config":    client.Config{},
+		"coordinator/settings.Request": settings.Request{},
+		"coordinator/settings.Columns": settings.Columns{},
+		"dataset.Dialect":              dataset.Dialect{},
+		"dataset.TaskConfig":           dataset.TaskConfig{},
+		"model/pipeline.Config":        pipeline.Config{},
+		"model/pipeline.Evaluation":    pipeline.Evaluation{},
+		"model/pipeline.Prediction":    pipeline.Prediction{},
+	} {
+		doc, err := exec.Command("go", "doc", "github.com/dptune/dpt/"+name).Output()
+		require.NoError(t, err, name)
+		for field := range reflect.TypeOf(value).Fields() {
+			if field.IsExported() {
+				assert.Regexp(t, `\b`+field.Name+`\b`, string(doc), name)
+			}
+		}
+	}
 }

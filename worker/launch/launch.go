@@ -1,5 +1,5 @@
-// Package local trains on one machine by running a coordinator together with its workers.
-package local
+// Package launch runs a coordinator together with its workers.
+package launch
 
 import (
 	"cmp"
@@ -26,7 +26,7 @@ import (
 // WorkerFunc runs worker i against the coordinator at addr until the job ends or ctx is canceled.
 type WorkerFunc func(ctx context.Context, i int, addr string) error
 
-// Config configures [Train].
+// Config configures [Run].
 type Config struct {
 	// Config configures the coordinator. Out is required, and so is Settings unless Queue is set; get
 	// them from settings.Load. A model or a dataset on the Hugging Face Hub is downloaded. Nodes is the
@@ -44,12 +44,12 @@ type Config struct {
 	OnUpdate func(*coordpb.JobUpdate)
 }
 
-// Train runs a job to completion and writes its outputs to cfg.Out. If ctx is canceled, it returns
+// Run runs a job to completion and writes its outputs to cfg.Out. If ctx is canceled, it returns
 // a *[coordinator.StoppedError], and calling it again resumes from the last committed step. The
 // result does not depend on the number of workers.
 //
-// If cfg.Queue is set, Train instead runs submitted jobs until ctx is canceled.
-func Train(ctx context.Context, cfg Config) (*coordinator.Result, error) {
+// If cfg.Queue is set, Run instead runs submitted jobs until ctx is canceled.
+func Run(ctx context.Context, cfg Config) (*coordinator.Result, error) {
 	if err := cfg.prepare(ctx); err != nil {
 		if cfg.Listener != nil {
 			cfg.Listener.Close()

@@ -1,4 +1,4 @@
-package local
+package launch
 
 import (
 	"context"
@@ -27,7 +27,7 @@ func TestIncompleteConfig(t *testing.T) {
 		"invalid settings": {Out: t.TempDir()},
 		"Config.RunWorker": {Out: t.TempDir(), Credentials: insecure.NewCredentials()},
 	} {
-		_, err := Train(t.Context(), Config{Config: cfg})
+		_, err := Run(t.Context(), Config{Config: cfg})
 		assert.ErrorContains(t, err, want)
 	}
 }
@@ -35,7 +35,7 @@ func TestIncompleteConfig(t *testing.T) {
 func TestWorkersStartAfterTheJobLoads(t *testing.T) {
 	s := job.PaperSettings()
 	s.Data = filepath.Join(t.TempDir(), "missing")
-	_, err := Train(t.Context(), Config{
+	_, err := Run(t.Context(), Config{
 		Config: coordinator.Config{Settings: s, Out: t.TempDir()},
 		RunWorker: func(context.Context, int, string) error {
 			assert.Fail(t, "a worker started for a job that did not load")
@@ -48,7 +48,7 @@ func TestWorkersStartAfterTheJobLoads(t *testing.T) {
 func TestWorkerFailureEndsTraining(t *testing.T) {
 	failure := errors.New("out of memory")
 	for _, queue := range []bool{false, true} {
-		_, err := Train(t.Context(), Config{
+		_, err := Run(t.Context(), Config{
 			Config:    coordinator.Config{Settings: job.PaperSettings(), Queue: queue, Out: t.TempDir()},
 			RunWorker: func(context.Context, int, string) error { return failure },
 		})
@@ -66,7 +66,7 @@ func TestOverflowingUpdateFailsTheJob(t *testing.T) {
 	s.Warmup = 0
 	s.LR = 1e39
 
-	_, err := Train(t.Context(), Config{Config: coordinator.Config{Settings: s, Out: t.TempDir()}})
+	_, err := Run(t.Context(), Config{Config: coordinator.Config{Settings: s, Out: t.TempDir()}})
 
 	var failed *coordinator.FailedError
 	require.ErrorAs(t, err, &failed)
@@ -86,7 +86,7 @@ func TestRestartKeepsModelRevision(t *testing.T) {
 	require.NoError(t, os.CopyFS(s.Model, tiny.FS()))
 
 	cfg := coordinator.Config{Settings: s, Out: t.TempDir(), Flags: map[string]string{"model": "org/t5@dev"}}
-	_, err := Train(t.Context(), Config{Config: cfg})
+	_, err := Run(t.Context(), Config{Config: cfg})
 	require.NoError(t, err)
 	for name, want := range map[string]string{
 		"org/t5": "org/t5@" + commit, "org/t5@dev": "org/t5@" + commit,
@@ -94,7 +94,7 @@ func TestRestartKeepsModelRevision(t *testing.T) {
 	} {
 		cfg.Settings.Model = name
 		cfg.FindModel = func(_ context.Context, model string) (string, error) { return "", errors.New(model) }
-		_, err := Train(t.Context(), Config{Config: cfg})
+		_, err := Run(t.Context(), Config{Config: cfg})
 		require.Error(t, err)
 		requested, _, _ := strings.Cut(err.Error(), " ")
 		assert.Equal(t, want, requested)
@@ -105,7 +105,7 @@ func TestTrainRefusesOtherClients(t *testing.T) {
 	listener := testutil.Listen(t)
 	cfg := Config{Config: coordinator.Config{Queue: true, Listener: listener, Out: t.TempDir()}}
 	var running sync.WaitGroup
-	running.Go(func() { _, _ = Train(t.Context(), cfg) })
+	running.Go(func() { _, _ = Run(t.Context(), cfg) })
 	t.Cleanup(running.Wait)
 
 	other, err := auth.NewSecret()

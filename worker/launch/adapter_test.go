@@ -1,4 +1,4 @@
-package local
+package launch
 
 import (
 	"context"
@@ -73,7 +73,7 @@ func TestAdaptersDoNotDependOnWorkersOrRestarts(t *testing.T) {
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
 
-				res, err := Train(ctx, Config{
+				res, err := Run(ctx, Config{
 					Config: coordinator.Config{
 						Settings: s, Out: out, Nodes: workers, Logger: slog.New(slog.DiscardHandler),
 					},
@@ -115,7 +115,7 @@ func TestPerLayerMuonDoesNotDependOnWorkersOrFailures(t *testing.T) {
 		s.MaxTargetLength = 2
 		one := t.TempDir()
 		three := t.TempDir()
-		res, err := Train(t.Context(), Config{Config: coordinator.Config{Settings: s, Out: one}})
+		res, err := Run(t.Context(), Config{Config: coordinator.Config{Settings: s, Out: one}})
 		require.NoError(t, err)
 
 		// The first worker to compute its third gradient stops before it is summed.
@@ -152,7 +152,7 @@ func TestPerLayerMuonDoesNotDependOnWorkersOrFailures(t *testing.T) {
 			return err
 		}
 
-		_, err = Train(t.Context(), cfg)
+		_, err = Run(t.Context(), cfg)
 		require.NoError(t, err, head)
 		require.True(t, killed.Load(), head)
 
@@ -189,7 +189,7 @@ func TestPublishedCheckpointLearns(t *testing.T) {
 	for _, method := range []string{"dpt", adapter.MethodLoRA} {
 		s := topicSettings(t, method, job.HeadAuto, false)
 		s.Model = "google/flan-t5-small"
-		res, err := Train(t.Context(), Config{Config: coordinator.Config{Settings: s, Out: t.TempDir()}})
+		res, err := Run(t.Context(), Config{Config: coordinator.Config{Settings: s, Out: t.TempDir()}})
 		require.NoError(t, err)
 		first := res.Evaluations[0]
 		last := res.Evaluations[len(res.Evaluations)-1]

@@ -1,4 +1,4 @@
-package local
+package launch
 
 import (
 	"context"
@@ -41,7 +41,7 @@ func TestUpgrade(t *testing.T) {
 	s.EvalEvery = -1
 
 	train := func(out string) (*coordinator.Result, error) {
-		return Train(t.Context(), Config{Config: coordinator.Config{Settings: s, Out: out}})
+		return Run(t.Context(), Config{Config: coordinator.Config{Settings: s, Out: out}})
 	}
 
 	if *updateFixture {
@@ -94,7 +94,7 @@ func TestUpgradeUnfinishedJob(t *testing.T) {
 	original := stateFormat()
 	other := *f.Request
 	other.Seed++
-	_, err = Train(t.Context(), Config{Config: coordinator.Config{Settings: other, Out: out}})
+	_, err = Run(t.Context(), Config{Config: coordinator.Config{Settings: other, Out: out}})
 	require.ErrorContains(t, err, "seed")
 	assert.Equal(t, original, stateFormat())
 
@@ -111,7 +111,7 @@ func TestUpgradeUnfinishedJob(t *testing.T) {
 func trainLosses(t *testing.T, cfg coordinator.Config) (losses []float64) {
 	t.Helper()
 	cfg.Observer.Step = func(r coordinator.StepRecord, _ float64) { losses = append(losses, r.Loss()) }
-	_, err := Train(t.Context(), Config{Config: cfg})
+	_, err := Run(t.Context(), Config{Config: cfg})
 	require.NoError(t, err)
 	return losses
 }
@@ -140,7 +140,7 @@ func writeUnfinishedFixture(t *testing.T, dir string) {
 		}
 	}
 
-	_, err = Train(ctx, Config{Config: cfg})
+	_, err = Run(ctx, Config{Config: cfg})
 	require.ErrorIs(t, err, context.Canceled, "want an interrupted job")
 
 	testutil.WriteFile(t, dir+"/losses.json", losses)

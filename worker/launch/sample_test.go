@@ -1,4 +1,4 @@
-package local
+package launch
 
 import (
 	"encoding/json"
@@ -23,7 +23,7 @@ func TestBestStateIsReportedOnTheWholeSplit(t *testing.T) {
 	s.Steps = 4
 	s.HeadLR = 100
 	out := t.TempDir()
-	res, err := Train(t.Context(), Config{Config: coordinator.Config{
+	res, err := Run(t.Context(), Config{Config: coordinator.Config{
 		Settings: s, Out: out, Nodes: 2, Logger: slog.New(slog.DiscardHandler),
 	}})
 	require.NoError(t, err)

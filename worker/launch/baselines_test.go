@@ -1,4 +1,4 @@
-package local
+package launch
 
 import (
 	"cmp"
@@ -28,7 +28,7 @@ func TestBaselines(t *testing.T) {
 		s.MaxSourceLength = 32
 		s.EvalFirst = true
 		s.EvalUntuned = true
-		res, err := Train(t.Context(), Config{
+		res, err := Run(t.Context(), Config{
 			Config:   coordinator.Config{Settings: s, Out: t.TempDir()},
 			OnUpdate: func(u *coordpb.JobUpdate) { last = cmp.Or(u.Job, last) },
 		})
