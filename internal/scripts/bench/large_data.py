@@ -98,14 +98,12 @@ class Cluster(endurance.Processes):
         super().__init__(programs, pathlib.Path(tempfile.mkdtemp(dir=data.parent)))
         self.job = [*JOB, f"--model={data.parent}/model", f"--data={data}"]
         self.http = {}
-        self.peaks = {}
 
     def wait_until(self, done):
         while not done():
-            for name, process in self.running.items():
+            for name in self.running:
                 self.check(name)
-                record.record_peaks(self.peaks.setdefault(name, {}), process)
-            time.sleep(0.1)
+            time.sleep(0.2)
 
     def start_coordinator(self, name, address, *flags):
         self.http[name] = free_address()
@@ -146,11 +144,17 @@ class Cluster(endurance.Processes):
 
 def measure_first_step(cluster):
     out = cluster.work / "alone"
+    peaks = {}
+
+    def has_reached(step):
+        record.record_peaks(peaks, cluster.running["alone"])
+        return endurance.last_step(out) >= step
+
     cluster.start_standalone()
-    cluster.wait_until(lambda: endurance.last_step(out) >= 1)
+    cluster.wait_until(lambda: has_reached(1))
     seconds = cpu_seconds(cluster.running["alone"])
-    cluster.wait_until(lambda: endurance.last_step(out) >= 20)
-    return {"start, CPU s": seconds, "peak MiB": cluster.peaks["alone"]["RssAnon"],
+    cluster.wait_until(lambda: has_reached(20))
+    return {"start, CPU s": seconds, "peak MiB": peaks["RssAnon"],
             "state at step 20": record.read_lines(out / "metrics.jsonl")[19]["state_digest"][:12]}
 
 

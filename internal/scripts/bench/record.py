@@ -27,11 +27,16 @@ HIDE_MODEL = ["unshare", "-rm", "sh", "-c", 'mount -t tmpfs none ~/.cache/huggin
 
 def generate(source, target, queries):
     """Writes one query per passage, cycling through the source and making each passage unique."""
-    with open(source) as lines, open(target, "w") as out:
-        for i, line in zip(range(queries), itertools.cycle(lines)):
+    templates = []
+    with open(source) as lines:
+        for line in lines:
             row = json.loads(line)
-            row["passage"]["text"] += f" {i}"
-            print(json.dumps(row | {"idx": i, "qas": [row["qas"][0] | {"idx": i}]}), file=out)
+            row["passage"]["text"] += " @INDEX@"
+            text = json.dumps(row | {"idx": "@INDEX@", "qas": [row["qas"][0] | {"idx": "@INDEX@"}]})
+            templates.append(text.replace('"@INDEX@"', "@INDEX@"))
+    with open(target, "w") as out:
+        for i, template in zip(range(queries), itertools.cycle(templates)):
+            print(template.replace("@INDEX@", str(i)), file=out)
 
 
 def record_peaks(peaks, process):
