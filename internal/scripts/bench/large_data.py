@@ -161,9 +161,7 @@ def measure_first_step(cluster):
 def measure_start(cluster):
     result = measure_first_step(cluster)
     cluster.kill_and_restart("alone")
-    cluster.wait_until(lambda: cluster.step("alone"))
-    resumed = cluster.step("alone")
-    cluster.wait_until(lambda: endurance.last_step(cluster.work / "alone") > resumed)
+    cluster.wait_until(lambda: '"generation":2,' in (cluster.work / "alone/metrics.jsonl").read_text())
     return result | {"restart, CPU s": cpu_seconds(cluster.running["alone"])}
 
 
