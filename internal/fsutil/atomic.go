@@ -2,6 +2,7 @@ package fsutil
 
 import (
 	"bufio"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -17,6 +18,9 @@ import (
 // WriteFileAtomic durably replaces path with data. A concurrent reader, or a reader after a crash,
 // sees either the old file or the complete new one. The directory must exist. A failed write leaves
 // path unchanged and removes its temporary file.
+//
+// Only a regular file is ever replaced. A symbolic link stands for its target, and a pipe, a device
+// or an open descriptor such as /dev/stdout is written directly.
 func WriteFileAtomic(path string, data []byte) error { return WriteFileAtomicMode(path, data, 0o666) }
 
 // WriteFileAtomicMode is like [WriteFileAtomic], but creates the file with perm (before umask).
@@ -38,8 +42,16 @@ func writeAtomic(path string, perm fs.FileMode, write func(io.Writer) error) (er
 			err = fmt.Errorf("write %s: %w", path, StripPath(err))
 		}
 	}()
-	dir := filepath.Dir(path)
-	f, err := renameio.NewPendingFile(path, renameio.WithTempDir(dir), renameio.WithPermissions(perm))
+	target, err := Target(path)
+	if err != nil {
+		return err
+	}
+	if info, err := os.Lstat(target); isDescriptor(target) || err == nil && !info.Mode().IsRegular() {
+		return writeThrough(target, write)
+	}
+
+	dir := filepath.Dir(target)
+	f, err := renameio.NewPendingFile(target, renameio.WithTempDir(dir), renameio.WithPermissions(perm))
 	if err != nil {
 		return err
 	}
@@ -56,6 +68,48 @@ func writeAtomic(path string, perm fs.FileMode, write func(io.Writer) error) (er
 		return err
 	}
 	return SyncDir(dir)
+}
+
+// Target returns the file that a write to path reaches, which need not exist. It follows symbolic
+// links up to an open descriptor, whose link may name a deleted file or none at all.
+func Target(path string) (string, error) {
+	const maxLinks = 40
+	for range maxLinks {
+		link, err := os.Readlink(path)
+		if err != nil || isDescriptor(path) {
+			return path, nil // The write reports any other problem.
+		}
+
+		// Stat fails if the kernel would not follow the link, as with another user's link in /tmp.
+		if _, err := os.Stat(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return "", err
+		}
+		if !filepath.IsAbs(link) {
+			dir, err := filepath.EvalSymlinks(filepath.Dir(path))
+			if err != nil {
+				return "", err
+			}
+			link = filepath.Join(dir, link)
+		}
+		path = link
+	}
+	return "", syscall.ELOOP
+}
+
+// descriptorName matches the names of a process's open files.
+var descriptorName = regexp.MustCompile(`^/(dev|proc/[^/]+)/fd/[0-9]+$`)
+
+func isDescriptor(path string) bool { return descriptorName.MatchString(path) }
+
+// writeThrough writes to an existing file in place. It appends, because a descriptor's file may
+// hold the program's other output.
+func writeThrough(path string, write func(io.Writer) error) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND, 0)
+	if err != nil {
+		return err
+	}
+	w := bufio.NewWriterSize(f, 64<<10)
+	return cmp.Or(write(w), w.Flush(), f.Close())
 }
 
 // tempName matches the temporary files of renameio: a dot, the target's name and a random int64.

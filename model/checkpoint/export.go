@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/redact"
 )
 
@@ -15,6 +16,9 @@ import (
 // renamed. It fails if dir exists and is not empty.
 func CreateDir(dir string, write func(tmp string) error) (err error) {
 	dir, err = filepath.Abs(dir)
+	if err == nil {
+		dir, err = fsutil.Target(dir)
+	}
 	if err != nil {
 		return err
 	}

@@ -330,7 +330,7 @@ func (f *exportFlags) writeGGUF(
 ) error {
 	modelfilePath := export.ModelfilePath(f.out)
 	for _, path := range []string{f.out, modelfilePath} {
-		if _, err := os.Stat(path); err == nil && !f.force {
+		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() && !f.force {
 			return fmt.Errorf("%s exists; choose another --out, or pass --force", path)
 		}
 	}
