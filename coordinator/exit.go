@@ -11,6 +11,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/leader"
 	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/awake"
 	"github.com/dptune/dpt/internal/dial"
 )
 
@@ -78,10 +79,12 @@ func (t *task) waitForDisk(cause error) error {
 		limit = brokenGrace
 	}
 
+	expired, stop := awake.After(limit)
+	defer stop()
 	select {
 	case <-t.done:
 		return t.err
-	case <-time.After(limit):
+	case <-expired:
 		return ErrDiskHung
 	}
 }
@@ -115,28 +118,21 @@ func (p *process) endTerm(t *term, stopped bool, err error) {
 	}
 }
 
-// waits holds the times since which a replica has been waiting for a leader, and for the outputs of
-// a job that has ended.
-type waits struct{ leader, outputs time.Time }
+// waits holds a replica's waits for a leader, and for the outputs of a job that has ended.
+type waits struct{ leader, outputs awake.Wait }
 
-// checkWaits updates since, and returns an error if a wait has exceeded Config.WaitTimeout.
-func (p *process) checkWaits(since *waits) error {
-	now := time.Now()
+// checkWaits updates the waits, and returns an error if one has exceeded Config.WaitTimeout.
+func (p *process) checkWaits(w *waits) error {
 	over := p.node.Status().Over && p.status.Starting() == ""
 	alone := p.cfg.Replication == nil // It elects itself, however long its disk takes.
-	if id, _ := p.node.Leader(); id != "" || over || alone {
-		since.leader = now
-	}
-	if !over {
-		since.outputs = now
-	}
+	leaderID, _ := p.node.Leader()
 
 	switch limit := p.cfg.WaitTimeout; {
 	case limit == 0:
-	case now.Sub(since.leader) >= limit:
+	case w.leader.Lasts(leaderID == "" && !over && !alone, limit):
 		return fmt.Errorf("%w for %v; unless the others have finished the job, start a majority of them",
 			ErrNoLeader, limit)
-	case now.Sub(since.outputs) >= max(limit, replica.DiskTimeout):
+	case w.outputs.Lasts(over, max(limit, replica.DiskTimeout)):
 		return fmt.Errorf("write the outputs to %s: %w, or no replica has the trainer state", p.cfg.Out, ErrDiskHung)
 	}
 	return nil

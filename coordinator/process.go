@@ -19,6 +19,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/statuscache"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/awake"
 	"github.com/dptune/dpt/internal/connlimit"
 )
 
@@ -224,8 +225,8 @@ func (p *process) supervise(ctx context.Context, serving, recording *task) (err 
 	recorded := recording.done   // Set to nil once the recorder has returned.
 	var failed *FailedError      // Set if the job failed permanently.
 	var reported bool            // The leader knows that this replica has finished.
-	var linger <-chan time.Time  // The deadline for the other replicas to finish.
-	waits := waits{leader: time.Now(), outputs: time.Now()}
+	var linger <-chan struct{}   // The deadline for the other replicas to finish.
+	var waits waits
 	defer func() { p.endTerm(current, ctx.Err() != nil, err) }()
 
 	ticker := time.NewTicker(superviseInterval)
@@ -267,7 +268,7 @@ func (p *process) supervise(ctx context.Context, serving, recording *task) (err 
 			if recording.err != nil && !jobFailed {
 				return recording.err
 			}
-			linger = time.After(lingerTimeout)
+			linger, _ = awake.After(lingerTimeout)
 			ticker.Reset(lingerPoll)
 		case err := <-p.node.Broken():
 			return fmt.Errorf("%w: %w", errBroken, err)

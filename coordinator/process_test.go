@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -15,8 +16,18 @@ func TestOnlyReplicasGiveUpWithoutALeader(t *testing.T) {
 	require.NoError(t, node.Close()) // It now has no leader.
 
 	p := &process{cfg: &Config{WaitTimeout: time.Minute}, node: node}
-	assert.NoError(t, p.checkWaits(&waits{}))
+	checkAfterTimeout := func() (err error) {
+		synctest.Test(t, func(*testing.T) {
+			var w waits
+			_ = p.checkWaits(&w)
+			time.Sleep(p.cfg.WaitTimeout)
+			synctest.Wait()
+			err = p.checkWaits(&w)
+		})
+		return err
+	}
+	assert.NoError(t, checkAfterTimeout())
 
 	p.cfg.Replication = &Replication{}
-	assert.ErrorIs(t, p.checkWaits(&waits{}), ErrNoLeader)
+	assert.ErrorIs(t, checkAfterTimeout(), ErrNoLeader)
 }

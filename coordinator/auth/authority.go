@@ -1,15 +1,14 @@
 package auth
 
 import (
-	"errors"
+	"bytes"
+	"crypto/ecdsa"
+	"crypto/sha256"
 	"fmt"
-	"io/fs"
 	"net/url"
 	"os"
 	"path/filepath"
 	"time"
-
-	"github.com/gofrs/flock"
 
 	"github.com/dptune/dpt/internal/certs"
 	"github.com/dptune/dpt/internal/fsutil"
@@ -22,7 +21,6 @@ const (
 	// coordinatorName names the certificate that an Authority's coordinator presents.
 	coordinatorName = "coordinator"
 
-	authorityLifetime = 3650 * 24 * time.Hour
 	// workerLifetime is the validity of a joined worker's certificate.
 	workerLifetime = 12 * time.Hour
 )
@@ -46,78 +44,101 @@ var (
 )
 
 // OpenAuthority loads the CA and the coordinator's certificate in dir, and creates those that are
-// missing. Replicas that do not share dir need [Secret.OpenAuthority].
+// missing. It returns an error unless this user alone owns them. Replicas that do not share dir
+// need [Secret.OpenAuthority].
 func OpenAuthority(dir string, now func() time.Time) (*Authority, error) {
-	return openAuthority(dir, now, func(a *Authority) error {
-		files, err := certs.Make(certs.Request{
-			Dir: dir, Leaves: [][]string{coordinatorHosts}, Roles: coordinatorRoles, Force: true, Now: now(),
-			CAFor: authorityLifetime, LeafFor: authorityLifetime,
-		})
-		a.Created = err == nil && !files[0].Kept
-		return err
-	})
+	if err := fsutil.MakeOwnDir(dir); err != nil {
+		return nil, err
+	}
+	key, created, err := readOrCreateKey(filepath.Join(dir, certs.CAKeyFile))
+	if err != nil {
+		return nil, err
+	}
+
+	// Certificates name their issuer, so a CA keeps its name. That of a new one derives from its key.
+	public, _ := key.PublicKey.Bytes() // The key has been parsed.
+	name := fmt.Sprintf("dpt CA %.4x", sha256.Sum256(public))
+	if existing, err := certs.LoadCA(dir, time.Time{}); err == nil {
+		name = existing.Cert.Subject.CommonName
+	}
+	ca, err := certs.NewCAWithKey(name, key, always)
+	if err != nil {
+		return nil, err
+	}
+
+	a := &Authority{Created: created, Now: now, ca: ca}
+	return a, a.store(dir)
 }
 
-// OpenAuthority returns the CA that derives from the secret. It stores the CA and the coordinator's
-// certificate in a subdirectory of parent, where commands on the same machine read them.
+// OpenAuthority returns the CA that derives from the secret. It stores the CA's and the
+// coordinator's certificates in a subdirectory of parent, where commands on the machine read them.
 func (s *Secret) OpenAuthority(parent string, now func() time.Time) (*Authority, error) {
 	dir := filepath.Join(parent, "cluster-"+s.String())
-	return openAuthority(dir, now, func(a *Authority) error {
-		leaf, err := certs.Issue(s.ca, coordinatorHosts, coordinatorRoles, always)
-		if err != nil {
-			return err
-		}
+	if err := fsutil.MakeOwnDir(dir); err != nil {
+		return nil, err
+	}
+	a := &Authority{Now: now, ca: s.ca}
+	return a, a.store(dir)
+}
 
-		for _, file := range []struct {
-			path string
-			data []byte
-		}{
-			{filepath.Join(dir, certs.CAKeyFile), s.ca.KeyPEM},
-			{a.Files.CA, s.ca.CertPEM},
-			{a.Files.Key, leaf.KeyPEM},
-			{a.Files.Cert, leaf.CertPEM}, // This file marks the directory as complete.
-		} {
-			if err := fsutil.WriteFileAtomicMode(file.path, file.data, 0o600); err != nil {
+// readOrCreateKey returns the key in a file, which it creates if it is missing.
+func readOrCreateKey(path string) (key *ecdsa.PrivateKey, created bool, err error) {
+	key, err = certs.NewKey()
+	if err != nil {
+		return nil, false, err
+	}
+	candidate, err := certs.EncodeKey(key)
+	if err != nil {
+		return nil, false, err
+	}
+
+	stored, err := fsutil.ReadOrCreate(path, candidate)
+	if err != nil {
+		return nil, false, err
+	}
+	key, err = certs.ParseKey(stored)
+	if err != nil {
+		return nil, false, fmt.Errorf("%s: %w; delete its directory to create a new CA", path, err)
+	}
+	return key, bytes.Equal(stored, candidate), nil
+}
+
+// store sets a.Files to files in dir. Only keys are state. The certificates derive from them and
+// are valid at any time, so any process can write equivalent ones, and none needs a lock.
+func (a *Authority) store(dir string) error {
+	cert, key := certs.LeafFiles(coordinatorName)
+	a.Files = Files{Cert: filepath.Join(dir, cert), Key: filepath.Join(dir, key), CA: filepath.Join(dir, certs.CAFile)}
+	for _, path := range []string{a.Files.CA, a.Files.Cert} {
+		if info, err := os.Lstat(path); err == nil {
+			if err := fsutil.CheckOwner(path, info, 0o022); err != nil {
 				return err
 			}
 		}
-		return nil
-	})
+	}
+
+	leafKey, _, err := readOrCreateKey(a.Files.Key)
+	if err != nil || a.isStored() {
+		return err
+	}
+
+	leaf, err := certs.IssueForKey(a.ca, leafKey, coordinatorHosts, coordinatorRoles, always)
+	if err != nil {
+		return err
+	}
+	if err := fsutil.WriteFileAtomicMode(a.Files.CA, a.ca.CertPEM, 0o644); err != nil {
+		return err
+	}
+	return fsutil.WriteFileAtomicMode(a.Files.Cert, leaf.CertPEM, 0o644)
 }
 
-// openAuthority loads the CA in dir. It first calls create if the coordinator has no certificate.
-func openAuthority(dir string, now func() time.Time, create func(*Authority) error) (*Authority, error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, err
+// isStored reports whether a.Files are valid now, and trust only this CA.
+func (a *Authority) isStored() bool {
+	if _, err := a.Files.load(a.Now()); err != nil {
+		return false
 	}
-
-	cert, key := certs.LeafFiles(coordinatorName)
-	a := &Authority{Now: now, Files: Files{
-		Cert: filepath.Join(dir, cert), Key: filepath.Join(dir, key), CA: filepath.Join(dir, certs.CAFile),
-	}}
-
-	// The lock serializes processes that create the CA together. Some file systems do not support it.
-	lock := flock.New(dir, flock.SetFlag(os.O_RDONLY))
-	defer lock.Close()
-	if _, err := os.Stat(a.Files.Cert); err == nil {
-		_ = lock.RLock() // A suspended reader must not block the others.
-	} else {
-		_ = lock.Lock()
-	}
-
-	_, err := os.Stat(a.Files.Cert)
-	if errors.Is(err, fs.ErrNotExist) {
-		err = create(a)
-	}
-	if err != nil {
-		return nil, err
-	}
-
-	a.ca, err = certs.LoadCA(dir, now())
-	if err != nil {
-		return nil, err
-	}
-	return a, nil
+	data, _ := os.ReadFile(a.Files.CA)
+	cas, err := certificates(data)
+	return err == nil && len(cas) == 1 && pinOf(cas[0]) == pinOf(a.ca.Cert)
 }
 
 // Issue returns a short-lived certificate for the key of a PKCS #10 request, and the CA's

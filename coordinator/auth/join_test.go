@@ -375,12 +375,24 @@ func TestJoinWithWrongClock(t *testing.T) {
 	}
 }
 
+// openDatedAuthority opens a CA whose certificates are valid only from now on, as a user's own are.
+func openDatedAuthority(dir string, now func() time.Time) (*auth.Authority, error) {
+	_, err := certs.Make(certs.Request{
+		Dir: dir, Leaves: [][]string{{"coordinator"}}, Roles: []string{string(auth.Replica), string(auth.Worker)},
+		Now: now(), CAFor: time.Hour, LeafFor: time.Hour,
+	})
+	if err != nil {
+		return nil, err
+	}
+	return auth.OpenAuthority(dir, now)
+}
+
 // A worker with a certificate retries if its clock, or the coordinator's, fails the handshake.
 func TestSessionWithWrongClock(t *testing.T) {
 	for name, wrong := range map[string]int{"worker": 0, "coordinator": 1} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			j := startJoinable(t)
+			j := startJoinableWith(t, openDatedAuthority, nil)
 			clock := auth.NewClock()
 			secure := auth.MustOpen(t, j.ca.Files, clock, new(auth.LogBuffer))
 			advance := []func(time.Duration){clock.Advance, j.clock.Advance}[wrong]

@@ -15,9 +15,10 @@ const retryInvalid = 10 * time.Second
 // source reloads the files when they change and retains the last valid version. Without files, it
 // holds what was last passed to replace.
 type source struct {
-	files Files
-	now   func() time.Time
-	log   *slog.Logger
+	files  Files
+	frozen bool // frozen disables reloading.
+	now    func() time.Time
+	log    *slog.Logger
 
 	mu          sync.Mutex     // mu guards the fields below.
 	seen        [3]fs.FileInfo // seen describes the files at the last attempt.
@@ -38,7 +39,7 @@ func (s *source) current() *material {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if s.files == (Files{}) {
+	if s.frozen || s.files == (Files{}) {
 		return s.lastValid
 	}
 

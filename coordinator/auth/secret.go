@@ -25,13 +25,16 @@ const (
 	minIrregularDigits = 18
 )
 
-// always is the validity of the certificates that derive from a secret. They are as permanent as
-// the secret, so replicas accept each other whatever their clocks say.
+// always is the validity of the certificates that derive from a secret or a stored key. They are as
+// permanent as that, so peers accept each other whatever their clocks say.
 var always = certs.Validity{From: time.Unix(0, 0), Until: time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)}
 
 // Secret is the value that all replicas of a cluster share. Each derives the same CA from it, so it
 // is never sent, and it grants every role.
-type Secret struct{ ca *certs.KeyPair }
+type Secret struct {
+	ca     *certs.KeyPair
+	digits *string // Formatting a Secret does not follow the pointer.
+}
 
 // ParseSecret parses at least 32 random hexadecimal digits, ignoring case and surrounding white
 // space. Anyone can test a guess against the CA's public key, so it rejects passwords and patterns.
@@ -56,7 +59,7 @@ func ParseSecret(text string) (*Secret, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Secret{ca}, nil
+	return &Secret{ca, &digits}, nil
 }
 
 func weakSecret(problem string) error {
@@ -107,10 +110,13 @@ func deriveKey(secret string) (*ecdsa.PrivateKey, error) {
 // String returns a public fingerprint, so that formatting a secret does not disclose it.
 func (s *Secret) String() string { return strings.ToLower(pinOf(s.ca.Cert)[:12]) }
 
+// Reveal returns the text from which ParseSecret restores the secret.
+func (s *Secret) Reveal() string { return *s.digits }
+
 // NewToken returns a random token that pins the secret's CA.
 func (s *Secret) NewToken() Token { return newToken(s.ca.Cert) }
 
-// NewSecret returns a random secret, for peers within one process.
+// NewSecret returns a random secret, for peers within one process and its subprocesses.
 func NewSecret() (*Secret, error) {
 	var random [32]byte
 	rand.Read(random[:])

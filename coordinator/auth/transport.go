@@ -89,6 +89,8 @@ type Config struct {
 	Policy Policy
 	// Explain, if not nil, may reword the rejections that gRPC clients report.
 	Explain func(*RefusedError)
+	// NoReload keeps the first content of the files, which are otherwise reloaded when they change.
+	NoReload bool
 	// Logger receives certificate reloads and failed handshakes. If nil, nothing is logged.
 	Logger *slog.Logger
 }
@@ -104,6 +106,7 @@ func Open(cfg Config) (*Transport, error) {
 		return nil, err
 	}
 
+	c.source.frozen = cfg.NoReload
 	c.explain = cfg.Explain
 	c.serverNames = maps.Clone(cfg.ServerNames)
 	if cfg.Policy.Roleless != nil {

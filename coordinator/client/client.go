@@ -26,6 +26,7 @@ import (
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/endpoints"
+	"github.com/dptune/dpt/internal/awake"
 	"github.com/dptune/dpt/internal/dial"
 )
 
@@ -175,13 +176,18 @@ func (c *Client) do(ctx context.Context, req request) error {
 		}
 	}
 
+	var outage awake.Wait
+	outage.Begin(c.cfg.RetryTimeout)
+	defer outage.End()
+	retries := c.cfg.RetryTimeout >= policy.InitialInterval
+
 	_, err := backoff.Retry(ctx, func() (struct{}, error) {
 		err := c.tryReplicas(ctx, req)
-		if err != nil && !IsUnavailable(err) {
+		if err != nil && (!IsUnavailable(err) || !retries || outage.Exceeded()) {
 			err = backoff.Permanent(err)
 		}
 		return struct{}{}, err
-	}, backoff.WithBackOff(policy), backoff.WithMaxElapsedTime(c.cfg.RetryTimeout), backoff.WithNotify(warn))
+	}, backoff.WithBackOff(policy), backoff.WithMaxElapsedTime(0), backoff.WithNotify(warn))
 	if err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
 	}

@@ -11,6 +11,8 @@ import (
 	"slices"
 
 	"github.com/gofrs/flock"
+
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // announcementName is the file that holds the addresses of the coordinator writing to a directory.
@@ -21,11 +23,13 @@ type announcement struct {
 	Coord  []string `json:"coord"`
 	Host   string   `json:"host"`
 	Remote []string `json:"remote"` // Remote replaces Coord on other hosts.
+	Secret string   `json:"secret,omitempty"`
 }
 
 // Announce publishes the coordinator's addresses in dir, which it creates if necessary, until
-// withdraw is called. Other machines that share dir also try the addresses in remote.
-func Announce(dir string, coord []string, remote ...string) (withdraw func(), err error) {
+// withdraw is called. Other machines that share dir also try the addresses in remote. secret is the
+// job's own secret, if any. It is stored only if the file system keeps the file private.
+func Announce(dir string, coord []string, secret string, remote ...string) (withdraw func(), err error) {
 	host, _ := os.Hostname()
 	remote = slices.DeleteFunc(slices.Compact(slices.Concat(coord, remote)), func(addr string) bool {
 		name, _, _ := net.SplitHostPort(addr)
@@ -45,7 +49,10 @@ func Announce(dir string, coord []string, remote ...string) (withdraw func(), er
 	path := filepath.Join(dir, announcementName)
 	held := flock.New(f.Name(), flock.SetFlag(os.O_RDWR))
 	_, _ = held.TryLock() // Some file systems do not support locks.
-	err = json.NewEncoder(f).Encode(announcement{coord, host, remote})
+	if info, err := f.Stat(); err != nil || fsutil.CheckOwner(path, info, 0o077) != nil {
+		secret = ""
+	}
+	err = json.NewEncoder(f).Encode(announcement{coord, host, remote, secret})
 	if err == nil {
 		err = os.Rename(f.Name(), path)
 	}
@@ -91,6 +98,14 @@ func Announced(dir string) ([]string, error) {
 		return a.Remote, nil
 	}
 	return a.Coord, nil
+}
+
+// AnnouncedSecret returns the secret of the job that writes to dir, or "" if it has published none.
+func AnnouncedSecret(dir string) string {
+	var a announcement
+	data, _ := fsutil.ReadFile(filepath.Join(dir, announcementName)) // Announced reports errors.
+	_ = json.Unmarshal(data, &a)
+	return a.Secret
 }
 
 // isLocked reports whether a file is locked, and assumes so if that cannot be determined.

@@ -20,10 +20,10 @@ func TestAnnounce(t *testing.T) {
 	}
 
 	check("without a directory")
-	withdraw, err := Announce(dir, []string{"127.0.0.1:1"})
+	withdraw, err := Announce(dir, []string{"127.0.0.1:1"}, "")
 	require.NoError(t, err)
 	check("while a coordinator runs", "127.0.0.1:1")
-	withdrawNext, err := Announce(dir, []string{"127.0.0.1:2", "127.0.0.1:3"})
+	withdrawNext, err := Announce(dir, []string{"127.0.0.1:2", "127.0.0.1:3"}, "")
 	require.NoError(t, err)
 
 	withdraw()

@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/dptune/dpt/internal/awake"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/injected"
 	"github.com/dptune/dpt/internal/panics"
@@ -101,8 +102,8 @@ func (c *Cache) Load(ctx context.Context, id, name string, request []byte) (_ *H
 		spec = c.CommittedSpec(id)
 	}
 	l := c.acquire(ctx, id, request, spec)
-	timeout := time.NewTimer(loadTimeout)
-	defer timeout.Stop()
+	timeout, stop := awake.After(loadTimeout)
+	defer stop()
 
 	select {
 	case <-l.done:
@@ -121,7 +122,7 @@ func (c *Cache) Load(ctx context.Context, id, name string, request []byte) (_ *H
 		if spec != nil || IsEnvironmental(err) {
 			err = UnavailableError{err} // If the job has started, its files were valid then.
 		}
-	case <-timeout.C:
+	case <-timeout:
 		err = fmt.Errorf("reading its files timed out after %v; check that their storage is available", loadTimeout)
 		err = UnavailableError{err}
 	case <-ctx.Done():

@@ -52,7 +52,13 @@ func ValidFor(now time.Time, length time.Duration) Validity {
 }
 
 // NewCA creates a self-signed CA that can sign only leaf certificates.
-func NewCA(name string, v Validity) (*KeyPair, error) { return issue(newCA(name), nil, v) }
+func NewCA(name string, v Validity) (*KeyPair, error) {
+	key, err := NewKey()
+	if err != nil {
+		return nil, err
+	}
+	return NewCAWithKey(name, key, v)
+}
 
 // NewCAWithKey is like NewCA with an existing key. CAs with the same name and key are
 // interchangeable.
@@ -76,6 +82,15 @@ const RoleScheme = "dpt"
 // Issue creates a leaf certificate for the given hosts and roles. The first host is the common
 // name. The leaf expires no later than ca.
 func Issue(ca *KeyPair, hosts []string, roles []string, v Validity) (*KeyPair, error) {
+	key, err := NewKey()
+	if err != nil {
+		return nil, err
+	}
+	return IssueForKey(ca, key, hosts, roles, v)
+}
+
+// IssueForKey is like Issue with an existing key.
+func IssueForKey(ca *KeyPair, key *ecdsa.PrivateKey, hosts []string, roles []string, v Validity) (*KeyPair, error) {
 	if len(hosts) == 0 {
 		return nil, fmt.Errorf("issue a certificate: at least one host is required")
 	}
@@ -106,7 +121,7 @@ func Issue(ca *KeyPair, hosts []string, roles []string, v Validity) (*KeyPair, e
 			hosts[0], ca.Cert.Subject.CommonName, formatTime(ca.Cert.NotAfter))
 	}
 
-	return issue(leaf, ca, v)
+	return sign(leaf, key, ca, v)
 }
 
 func newLeaf(name string) *x509.Certificate {
@@ -141,13 +156,19 @@ func SignRequest(ca *KeyPair, csr []byte, name, host string, uris []*url.URL, v 
 	return x509.CreateCertificate(rand.Reader, leaf, ca.Cert, request.PublicKey, ca.Key)
 }
 
-// issue is like sign with a new key.
-func issue(template *x509.Certificate, ca *KeyPair, v Validity) (*KeyPair, error) {
+// NewKey generates a P-256 key.
+func NewKey() (*ecdsa.PrivateKey, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, fmt.Errorf("generate a key for %s: %w", template.Subject.CommonName, err)
+		return nil, fmt.Errorf("generate a key: %w", err)
 	}
-	return sign(template, key, ca, v)
+	return key, nil
+}
+
+// EncodeKey returns a key as PEM, in PKCS #8 format.
+func EncodeKey(key *ecdsa.PrivateKey) ([]byte, error) {
+	der, err := x509.MarshalPKCS8PrivateKey(key)
+	return pem.EncodeToMemory(&pem.Block{Type: keyBlock, Bytes: der}), err
 }
 
 // sign certifies key with ca, or self-signs it if ca is nil.
@@ -170,17 +191,15 @@ func sign(template *x509.Certificate, key *ecdsa.PrivateKey, ca *KeyPair, v Vali
 		return nil, fmt.Errorf("read back the certificate of %s: %w", name, err)
 	}
 
-	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
+	p.KeyPEM, err = EncodeKey(key)
 	if err != nil {
 		return nil, fmt.Errorf("encode the key of %s: %w", name, err)
 	}
-
-	p.KeyPEM = pem.EncodeToMemory(&pem.Block{Type: keyBlock, Bytes: keyDER})
 	return p, nil
 }
 
-// parseCA finds the CA certificate that matches the key. During a rotation, the file holds several.
-func parseCA(certPEM, keyPEM []byte) (*KeyPair, error) {
+// ParseKey is the inverse of EncodeKey.
+func ParseKey(keyPEM []byte) (*ecdsa.PrivateKey, error) {
 	block, _ := pem.Decode(keyPEM)
 	if block == nil || block.Type != keyBlock {
 		return nil, fmt.Errorf("its key file holds no PEM block %q", keyBlock)
@@ -196,8 +215,19 @@ func parseCA(certPEM, keyPEM []byte) (*KeyPair, error) {
 		return nil, fmt.Errorf("its key is a %T, want ECDSA", parsed)
 	}
 
+	return key, nil
+}
+
+// parseCA finds the CA certificate that matches the key. During a rotation, the file holds several.
+func parseCA(certPEM, keyPEM []byte) (*KeyPair, error) {
+	key, err := ParseKey(keyPEM)
+	if err != nil {
+		return nil, err
+	}
+
 	rest := certPEM
 	for {
+		var block *pem.Block
 		block, rest = pem.Decode(rest)
 		if block == nil {
 			return nil, fmt.Errorf("no CA certificate matches the key")

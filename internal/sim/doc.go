@@ -11,7 +11,8 @@
 //     hang, flip bits or be lost. A third of the seeds store all trainer states as blobs.
 //   - The clock. testing/synctest advances it whenever all goroutines are blocked.
 //   - The backbone, which is a cheap pure function that takes simulated time, and may hang.
-//   - Processes, which crash at arbitrary times or at named crash points.
+//   - Processes, which crash at arbitrary times or at named crash points. On the patched runtime,
+//     a third of the seeds also suspend all of them at once, for up to a day.
 //   - A Byzantine worker, in a third of the seeds with at least three workers. It corrupts results,
 //     drops messages, blames its peers or is unreachable.
 //   - Clients of a job queue, in a sixth of the seeds. A job's files may be missing, different or

@@ -47,6 +47,13 @@ func (w *world) inject(f Fault) {
 	case Join:
 		w.start(f.Host)
 		return
+	case Suspend:
+		if replaysExactly {
+			pause := time.Duration(f.Count) * time.Second
+			w.startTime = w.startTime.Add(pause)
+			skipTime(int64(pause))
+		}
+		return
 	case CrashAtPoint:
 		w.mu.Lock()
 		w.armedCrashes[f.Host] = append(w.armedCrashes[f.Host], &f)

@@ -94,6 +94,9 @@ const (
 	LostBlobs Kind = "lost blobs"
 	// Replace permanently removes one of three replicas and adds a new one after Fault.For.
 	Replace Kind = "replace"
+	// Suspend stops all processes for Count seconds, after which their timers are overdue. That time
+	// is not part of the schedule. It has no effect without the runtime of command replay.
+	Suspend Kind = "suspend"
 	// Garbage sends random bytes to a host's port.
 	Garbage Kind = "garbage"
 	// Join adds a worker.
@@ -241,6 +244,7 @@ func PlanOf(seed uint64) Plan {
 	p.addSpares(seededRand(seed, "spares"))
 	p.addNarrowLink(seededRand(seed, "narrow link"))
 	p.addHangs(seededRand(seed, "hangs"))
+	p.addSuspensions(seededRand(seed, "suspensions"))
 	if !p.usesQueue() {
 		p.WaitTimeout = 90 * time.Second
 	}
@@ -279,6 +283,14 @@ func (p *Plan) addNarrowLink(r *rand.Rand) {
 		Host:  pick(r, p.workers()),
 		Count: pick(r, []int{100, 1000, 10_000}),
 	})
+}
+
+// addSuspensions suspends a third of the plans once or twice, often during a recovery.
+func (p *Plan) addSuspensions(r *rand.Rand) {
+	for range pick(r, []int{0, 0, 0, 0, 1, 2}) {
+		at := pick(r, []time.Duration{between(r, 0, faultWindow), pick(r, p.Faults).At + between(r, 0, time.Second)})
+		p.Faults = append(p.Faults, Fault{At: at, Kind: Suspend, Count: pick(r, []int{3, 100, 24 * 3600})})
+	}
 }
 
 // hungPassTime is how long a worker may take to enter a hung pass, notice it and restart.

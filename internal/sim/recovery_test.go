@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"slices"
 	"strings"
 	"testing"
@@ -282,4 +283,27 @@ func TestSpotDay(t *testing.T) {
 	if options.Log {
 		t.Log(strings.Join(report.Trace, "\n"))
 	}
+}
+
+// Each suspension falls into a wait: for the first election, for workers, and for a new leader.
+func TestSuspensionDoesNotCountAsWaiting(t *testing.T) {
+	testutil.Extended(t)
+	if program, replays := testProgram(); !replays {
+		t.Skip("only the patched runtime can suspend processes")
+	} else if !replaysExactly {
+		child := exec.CommandContext(t.Context(), program, "-test.run", "^"+t.Name()+"$")
+		child.Env = append(os.Environ(), childRuntime+"=1", "GOMAXPROCS=1", "GOGC=off")
+		out, err := child.CombinedOutput()
+		require.NoError(t, err, string(out))
+		return
+	}
+
+	plan := ReferencePlan(false)
+	plan.Replicas = 3
+	plan.WaitTimeout = 90 * time.Second
+	plan.Faults = []Fault{{At: 2 * time.Second, For: 5 * time.Second, Kind: Crash, Host: Leader}}
+	for at := 100 * time.Millisecond; at < 4*time.Second; at += 700 * time.Millisecond {
+		plan.Faults = append(plan.Faults, Fault{At: at, Kind: Suspend, Count: 3600})
+	}
+	assert.NotContains(t, strings.Join(mustPass(t, plan).Trace, "\n"), "gives up")
 }

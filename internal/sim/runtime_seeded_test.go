@@ -12,3 +12,8 @@ const replaysExactly = true
 //
 //go:linkname seedRuntime runtime.simulate
 func seedRuntime(seed uint64)
+
+// skipTime advances the clock without running the timers on the way.
+//
+//go:linkname skipTime runtime.skipTime
+func skipTime(nanoseconds int64)

@@ -7,3 +7,5 @@ package sim
 const replaysExactly = false
 
 func seedRuntime(uint64) {}
+
+func skipTime(int64) {}

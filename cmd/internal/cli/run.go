@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/dptune/dpt/internal/awake"
 )
 
 // These exit codes are a contract with schedulers, which docs/how-to/operations.md describes.
@@ -104,7 +106,7 @@ func WithSignals(parent context.Context, name string, w io.Writer, limit func() 
 		select {
 		case s := <-signals:
 			// The timer also covers a write that blocks.
-			deadline := time.AfterFunc(limit(), func() { os.Exit(ExitInterrupted) })
+			deadline := awake.AfterFunc(limit(), func() { os.Exit(ExitInterrupted) })
 			defer deadline.Stop()
 			fmt.Fprintf(w, "%s: %v: stopping; signal again to force exit\n", name, s)
 			cancel(&Interrupted{Signal: s})

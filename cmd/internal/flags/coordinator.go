@@ -78,6 +78,11 @@ func (f *Coordinator) Check(cmd *cli.Command) (err error) {
 		if len(f.Addrs) == 0 {
 			return fmt.Errorf("--out %s: the coordinator listens only on its own machine; run the command there", f.Dir)
 		}
+		if secret := endpoints.AnnouncedSecret(f.Dir); secret != "" {
+			f.Security = TLS{}
+			f.Security.jobSecret, err = auth.ParseSecret(secret)
+			return err
+		}
 	}
 
 	var tokenErr, secretErr error

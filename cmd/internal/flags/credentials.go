@@ -6,11 +6,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
-	"syscall"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/credentials"
@@ -20,51 +21,82 @@ import (
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
-// tlsDir returns the directory of this user's CA. Without a writable home, as in a container, it is
-// in the temporary directory.
+// tlsDir returns the directory of this user's CA. Without a writable home of the user's own, as in
+// a container, it is in the temporary directory.
 func tlsDir() (string, error) {
 	if dir := os.Getenv("DPT_TLS_DIR"); dir != "" {
+		return dir, fsutil.MakeOwnDir(dir)
+	}
+
+	if dir, err := configuredTLSDir(); err == nil {
 		return dir, nil
 	}
 
-	config, err := os.UserConfigDir()
-	dir := filepath.Join(config, "dpt", "tls")
-	if err == nil {
-		err = os.MkdirAll(dir, 0o700)
+	dir := filepath.Join(os.TempDir(), fmt.Sprint("dpt-tls-", os.Getuid()))
+	if info, err := os.Lstat(dir); err == nil {
+		if err := fsutil.CheckOwner(dir, info, 0); err != nil { // Another user's link could be redirected.
+			return "", err
+		}
 	}
-	if err == nil {
-		return dir, nil
-	}
-
-	dir = filepath.Join(os.TempDir(), fmt.Sprint("dpt-tls-", os.Getuid()))
-	return dir, makePrivateDir(dir)
+	return dir, fsutil.MakeOwnDir(dir)
 }
 
-// makePrivateDir creates a directory, or verifies that nobody else controls the existing one.
-func makePrivateDir(dir string) error {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return err
-	}
-	info, err := os.Lstat(dir)
+// configuredTLSDir creates dpt/tls in the user's configuration directory. It returns an error if
+// another user owns one of the three, and so could replace the CA.
+func configuredTLSDir() (string, error) {
+	config, err := os.UserConfigDir()
 	if err != nil {
-		return err
+		return "", err
+	}
+	if info, err := os.Lstat(config); err == nil && fsutil.CheckOwner(config, info, 0) != nil {
+		return "", fs.ErrPermission
 	}
 
-	owner := int(info.Sys().(*syscall.Stat_t).Uid)
-	if !info.IsDir() || info.Mode().Perm() != 0o700 || owner != os.Getuid() {
-		return fmt.Errorf("%s is not a private directory of this user", dir)
+	dir := filepath.Join(config, "dpt", "tls")
+	if err := fsutil.MakeOwnDir(filepath.Dir(dir)); err != nil {
+		return "", err
 	}
-	return nil
+	return dir, fsutil.MakeOwnDir(dir)
 }
 
 // Unset reports whether no flag chooses how connections are secured.
 func (f *TLS) Unset() bool {
-	return f.files == auth.Files{} && f.serverNames == nil && !f.insecure && !f.automatic
+	return f.files == auth.Files{} && f.serverNames == nil && !f.insecure && !f.automatic && f.jobSecret == nil
 }
 
 // UseAuthority makes a coordinator use its own CA unless a flag chooses how its connections are
 // secured. Call it before Check.
 func (f *TLS) UseAuthority() { f.automatic = f.automatic || f.Unset() }
+
+// jobSecretVariable passes a job's secret to its workers. Only their user can read it there.
+const jobSecretVariable = "DPT_JOB_SECRET"
+
+// UseJobSecret replaces the user's CA with a random secret, for a coordinator whose workers are its
+// own subprocesses. The job then depends on no file that outlives it.
+func (f *TLS) UseJobSecret() (err error) {
+	f.automatic = false
+	f.jobSecret, err = auth.NewSecret()
+	return err
+}
+
+// JobSecret returns the secret of UseJobSecret as text, or "".
+func (f *TLS) JobSecret() string {
+	if f.jobSecret == nil {
+		return ""
+	}
+	return f.jobSecret.Reveal()
+}
+
+// Env returns the variables that a worker subprocess needs besides Args.
+func (f *TLS) Env() []string { return []string{jobSecretVariable + "=" + f.JobSecret()} }
+
+// InheritJobSecret selects the secret that the parent process has passed with Env, if any.
+func (f *TLS) InheritJobSecret() (inherited bool, err error) {
+	if text := os.Getenv(jobSecretVariable); text != "" {
+		f.jobSecret, err = auth.ParseSecret(text)
+	}
+	return f.jobSecret != nil, err
+}
 
 // Insecure reports whether the user has opted out of TLS and authentication.
 func (f *TLS) Insecure() bool { return f.insecure }
@@ -99,6 +131,7 @@ func (f *TLS) UseCertificateOf(ca *auth.Authority) { f.files = ca.Files }
 type published struct {
 	auth.Files
 	ServerNames []string
+	Hosts       []string // Hosts names the coordinator and the other replicas, as clients reach them.
 }
 
 // publishedPath returns the file for the coordinator on a port. It includes the host name, because
@@ -111,8 +144,9 @@ func publishedPath(addr string) (string, error) {
 }
 
 // Publish lets this user's commands find the credentials of the coordinator that listens on addr.
-func (f *TLS) Publish(addr string) error {
-	if f.insecure {
+// They also apply to the hosts of the aliases, which are its other addresses and its peers'.
+func (f *TLS) Publish(addr string, aliases ...string) error {
+	if f.insecure || f.jobSecret != nil {
 		return nil
 	}
 	path, err := publishedPath(addr)
@@ -123,7 +157,12 @@ func (f *TLS) Publish(addr string) error {
 		return os.RemoveAll(path) // FindLocal defaults to this CA.
 	}
 
-	p := published{f.files, f.serverNames}
+	p := published{Files: f.files, ServerNames: f.serverNames}
+	for _, alias := range aliases {
+		if host, _, err := net.SplitHostPort(alias); err == nil {
+			p.Hosts = append(p.Hosts, host)
+		}
+	}
 	for _, file := range []*string{&p.Cert, &p.Key, &p.CA} {
 		*file, err = filepath.Abs(*file)
 		if err != nil {
@@ -162,7 +201,8 @@ func (f *TLS) FindLocal(addrs []string) error {
 	return nil
 }
 
-// readPublished returns the credentials for the port of addr, if they still exist.
+// readPublished returns the credentials for the port of addr, if they apply to its host and still
+// exist.
 func readPublished(addr string) (p published, ok bool) {
 	path, err := publishedPath(addr)
 	if err != nil {
@@ -170,7 +210,36 @@ func readPublished(addr string) (p published, ok bool) {
 	}
 	data, _ := os.ReadFile(path)
 	err = json.Unmarshal(data, &p)
-	return p, err == nil && cli.ExistingFile(p.Key) == nil
+	return p, err == nil && cli.ExistingFile(p.Key) == nil && p.appliesTo(addr)
+}
+
+// appliesTo reports whether addr is on this machine or on one of p.Hosts. A coordinator elsewhere
+// may have the same port and other credentials.
+func (p published) appliesTo(addr string) bool {
+	host, _, _ := net.SplitHostPort(addr)
+	if host == "" || cli.Loopback(addr) || slices.Contains(p.Hosts, host) {
+		return true
+	}
+
+	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
+	defer cancel()
+	lookup := func(name string) []string {
+		ips, _ := net.DefaultResolver.LookupHost(ctx, name) // A name that does not resolve matches nothing.
+		return ips
+	}
+
+	known := []string{net.IPv4zero.String(), net.IPv6unspecified.String()}
+	interfaces, _ := net.InterfaceAddrs()
+	for _, a := range interfaces {
+		if network, ok := a.(*net.IPNet); ok {
+			known = append(known, network.IP.String())
+		}
+	}
+	ips := lookup(host)
+	for _, name := range p.Hosts {
+		known = append(known, lookup(name)...)
+	}
+	return slices.ContainsFunc(ips, func(ip string) bool { return slices.Contains(known, ip) })
 }
 
 // explainRefusal rewords the rejection of credentials that the user did not choose.

@@ -20,8 +20,9 @@ type TLS struct {
 	serverNames []string // Each entry is NAME or ROLE=NAME.
 	roleless    []string
 	insecure    bool
-	automatic   bool // automatic is set if the coordinator's own CA provides the certificate.
-	found       bool // found is set if FindLocal has selected the files.
+	automatic   bool         // automatic is set if the coordinator's own CA provides the certificate.
+	found       bool         // found is set if FindLocal has selected the files.
+	jobSecret   *auth.Secret // See UseJobSecret.
 }
 
 // Bind adds the flags to the group.
@@ -127,7 +128,7 @@ func (f *TLS) Check(cmd *cli.Command, addresses ...Address) error {
 	if _, err := f.namesByRole(); err != nil {
 		return cmd.Usagef("%v", err)
 	}
-	if len(given) > 0 || f.insecure || f.automatic {
+	if len(given) > 0 || f.insecure || f.automatic || f.jobSecret != nil {
 		return nil
 	}
 
@@ -147,6 +148,9 @@ type Address struct{ Flag, Addr string }
 
 // Open returns the configured transport. Call it after Check.
 func (f *TLS) Open(log *slog.Logger) (*auth.Transport, error) {
+	if f.jobSecret != nil {
+		return f.jobSecret.Transport(log)
+	}
 	if f.files.Cert == "" {
 		return auth.Plain(log), nil
 	}
@@ -162,6 +166,7 @@ func (f *TLS) Open(log *slog.Logger) (*auth.Transport, error) {
 	}
 	if f.found || f.automatic { // The user need not know of this certificate.
 		cfg.Logger = cli.WarningsOnly(log)
+		cfg.NoReload = true
 	}
 	for _, r := range f.roleless {
 		cfg.Policy.Roleless = append(cfg.Policy.Roleless, auth.Role(r))

@@ -13,6 +13,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/internal/certs"
 )
 
 func TestTLS(t *testing.T) {
@@ -89,12 +90,15 @@ func TestTLSOpen(t *testing.T) {
 
 func TestOpenWaitsForTheClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		issued := time.Now().Add(time.Hour)
-		ca, err := auth.OpenAuthority(t.TempDir(), func() time.Time { return issued })
+		dir := t.TempDir()
+		_, err := certs.Make(certs.Request{
+			Dir: dir, Leaves: [][]string{{"host"}}, Now: time.Now().Add(time.Hour),
+			CAFor: time.Hour, LeafFor: time.Hour,
+		})
 		require.NoError(t, err)
 
 		var log strings.Builder
-		f := TLS{files: ca.Files}
+		f := TLS{files: auth.Files{Cert: dir + "/host.pem", Key: dir + "/host-key.pem", CA: dir + "/ca.pem"}}
 		_, err = f.OpenWhenValid(t.Context(), slog.New(slog.NewTextHandler(&log, nil)))
 		require.NoError(t, err)
 		assert.Contains(t, log.String(), "the clock of this machine or of the certificate's issuer is wrong")

@@ -116,7 +116,7 @@ func TestStatusOfLocalRun(t *testing.T) {
 	work, _ := coordtest.Start(t, "a", false)
 	cmdtest.Await(t, "waiting for 1 worker", "status", "--coord", work)
 	dir := filepath.Join(t.TempDir(), "cb")
-	withdraw, err := endpoints.Announce(dir, []string{work})
+	withdraw, err := endpoints.Announce(dir, []string{work}, "")
 	require.NoError(t, err)
 	defer withdraw()
 

@@ -18,6 +18,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/awake"
 	"github.com/dptune/dpt/internal/format"
 )
 
@@ -118,12 +119,14 @@ func waitForJob(ctx context.Context, f *flags.Coordinator, name, fetch string, l
 // without a new step, which is the only sign of a coordinator.
 func waitForFiles(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, log cli.Log, std cli.IO) error {
 	var j *coordpb.Job
-	var steppedAt time.Time
+	var stalled awake.Wait
+	defer stalled.End()
 	display, _ := newDisplay(std.Err, log)
 	err := followFiles(ctx, cmd, f.Dir, true, std.Err, func(latest *coordpb.Job) error {
 		if j == nil || latest.GetStep() != j.Step || latest.GetStatus() != j.Status {
-			steppedAt = time.Now()
-		} else if f.WaitTimeout > 0 && time.Since(steppedAt) >= f.WaitTimeout {
+			stalled.End()
+		}
+		if stalled.Lasts(true, f.WaitTimeout) {
 			return fmt.Errorf("no connection to the coordinator, and no new step in %s for %v; the job is not affected",
 				f.Dir, f.WaitTimeout)
 		}

@@ -49,12 +49,12 @@ func Runner(
 		}
 		args = slices.Concat(args, security.Args(), devices.args(i, n))
 		output := muted{cmdCtx, muted{ctx, stderr}} // Either context mutes it.
-		return supervise(ctx, args, output)
+		return supervise(ctx, args, security.Env(), output)
 	}
 }
 
 // supervise restarts a worker until it exits successfully, crash-loops, or ctx is done.
-func supervise(ctx context.Context, args []string, stderr io.Writer) error {
+func supervise(ctx context.Context, args, env []string, stderr io.Writer) error {
 	self, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("locate the executable: %w", err)
@@ -65,6 +65,7 @@ func supervise(ctx context.Context, args []string, stderr io.Writer) error {
 		start := time.Now()
 		output := &lastLine{w: stderr}
 		cmd := exec.CommandContext(ctx, self, args...)
+		cmd.Env = append(os.Environ(), env...)
 		cmd.Stderr = output
 		cmd.SysProcAttr = childAttr()
 		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }

@@ -179,3 +179,20 @@ func TestReadableSecretsAreReported(t *testing.T) {
 func TestBareCommandPrintsHelp(t *testing.T) {
 	assert.Equal(t, cmdtest.MustRun(t, nil, "--help"), cmdtest.MustRun(t, nil))
 }
+
+func TestLocalJobIgnoresTheUsersCA(t *testing.T) {
+	broken := cmdtest.WriteFile(t, t.TempDir(), "file", "")
+	t.Setenv("DPT_TLS_DIR", filepath.Join(broken, "tls"))
+	out := filepath.Join(t.TempDir(), "run")
+
+	var training sync.WaitGroup
+	defer training.Wait()
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	training.Go(func() {
+		args := "train --task cb --prompt-length 2 --batch-size 1 --steps 1000000 --eval-every -1 --workers 1 --out "
+		cli.Run(ctx, cmdtest.Root(), strings.Fields(args+out), cli.IO{Out: io.Discard, Err: io.Discard})
+	})
+
+	cmdtest.Await(t, "local-0", "status", "--out", out) // Only a running coordinator lists its workers.
+}

@@ -28,9 +28,9 @@ func (f *sweepFlags) startLocalQueue(
 ) (stop func(), err error) {
 	if !f.Security.Insecure() {
 		f.Coordinator = flags.Coordinator{}
-	}
-	if err := f.Security.FindLocal(nil); err != nil {
-		return nil, err
+		if err := f.Security.UseJobSecret(); err != nil {
+			return nil, err
+		}
 	}
 	secure, err := f.Security.Open(logger)
 	if err != nil {
@@ -43,7 +43,6 @@ func (f *sweepFlags) startLocalQueue(
 	}
 
 	f.Addrs = []string{listener.Addr().String()}
-	_ = f.Security.Publish(f.Addrs[0])         // This only removes the record of an earlier coordinator.
 	if !logger.Enabled(ctx, slog.LevelDebug) { // The coordinator is too verbose for many short jobs.
 		logger = cli.WarningsOnly(logger)
 	}

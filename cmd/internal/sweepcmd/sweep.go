@@ -226,7 +226,7 @@ func (f *sweepFlags) run(ctx context.Context, cmd *cli.Command, grid sweep.Grid,
 		return err
 	}
 
-	withdraw, err := endpoints.Announce(f.out, f.Addrs)
+	withdraw, err := endpoints.Announce(f.out, f.Addrs, f.Security.JobSecret())
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator"
@@ -22,6 +23,13 @@ const raftProtocol = "dpt-raft"
 
 // openCredentials secures the coordinator's port.
 func (o *options) openCredentials(ctx context.Context, cfg *coordinator.Config) (secure *auth.Transport, err error) {
+	// Only its own workers, and commands that are given its directory, know a local job's port.
+	isLocalJob := o.local && !o.shared && !cfg.Queue && strings.HasSuffix(o.listen, ":0")
+	if o.security.Automatic() && isLocalJob {
+		if err := o.security.UseJobSecret(); err != nil {
+			return nil, err
+		}
+	}
 	if o.security.Automatic() {
 		if err := o.openAuthority(cfg); err != nil {
 			return nil, err
@@ -101,11 +109,16 @@ func (o *options) claim(cfg *coordinator.Config, secure *auth.Transport) (releas
 	if err != nil {
 		return nil, err
 	}
-	if err := o.security.Publish(addr); err != nil {
+	aliases := []string{cfg.JoinAddr}
+	for _, peer := range o.peers {
+		_, peerAddr, _ := strings.Cut(peer, "=")
+		aliases = append(aliases, peerAddr)
+	}
+	if err := o.security.Publish(addr, aliases...); err != nil {
 		cfg.Logger.Info("commands on this machine need TLS flags", "reason", err)
 	}
 
-	withdraw, err := endpoints.Announce(cfg.Out, []string{addr}, cfg.JoinAddr)
+	withdraw, err := endpoints.Announce(cfg.Out, []string{addr}, o.security.JobSecret(), cfg.JoinAddr)
 	if err != nil {
 		unlock()
 		return nil, err

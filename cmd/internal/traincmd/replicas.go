@@ -14,6 +14,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/internal/awake"
 	"github.com/dptune/dpt/internal/certs"
 )
 
@@ -188,12 +189,14 @@ const (
 // listenForReplicas listens on addr, retrying for up to listenWait while its host does not resolve.
 func listenForReplicas(ctx context.Context, addr string, logger *slog.Logger) (net.Listener, error) {
 	warned := false
-	deadline := time.Now().Add(listenWait)
+	var wait awake.Wait
+	wait.Begin(listenWait)
+	defer wait.End()
 	for {
 		lookup, cancel := context.WithTimeout(ctx, lookupTimeout)
 		l, err := new(net.ListenConfig).Listen(lookup, "tcp", addr)
 		cancel()
-		if _, unresolved := errors.AsType[*net.DNSError](err); !unresolved || time.Now().After(deadline) {
+		if _, unresolved := errors.AsType[*net.DNSError](err); !unresolved || wait.Exceeded() {
 			return l, err
 		}
 

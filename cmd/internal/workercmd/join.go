@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -12,10 +13,16 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
+	"github.com/dptune/dpt/worker"
 )
 
-// findCredentials selects a join token, the TLS flags, or else this user's credentials.
+// findCredentials selects a local job's secret, a join token, the TLS flags, or else this user's
+// credentials.
 func (f *workerFlags) findCredentials(cmd *cli.Command) (err error) {
+	if inherited, err := f.security.InheritJobSecret(); inherited || err != nil {
+		return err
+	}
+
 	f.token, err = f.tokenFlags.Read(cmd)
 	if err != nil {
 		return err
@@ -32,7 +39,8 @@ func (f *workerFlags) findCredentials(cmd *cli.Command) (err error) {
 type runFunc func(ctx context.Context, secure *auth.Transport) error
 
 // withLocalCredentials calls run again whenever a coordinator on this machine starts with other
-// credentials, so that their start order does not matter.
+// credentials, so that their start order does not matter. Once the worker has joined, it keeps its
+// credentials.
 func (f *workerFlags) withLocalCredentials(ctx context.Context, logger *slog.Logger, run runFunc) error {
 	for {
 		secure, err := f.security.OpenWhenValid(ctx, logger)
@@ -45,7 +53,10 @@ func (f *workerFlags) withLocalCredentials(ctx context.Context, logger *slog.Log
 		replaced := false
 		watching.Go(func() {
 			_, replaced = f.security.AwaitLocal(runCtx, f.coord)
-			stop()
+			replaced = replaced && !f.joined.Load()
+			if replaced {
+				stop()
+			}
 		})
 
 		err = run(runCtx, secure)
@@ -54,7 +65,7 @@ func (f *workerFlags) withLocalCredentials(ctx context.Context, logger *slog.Log
 
 		// The coordinator may have rejected the worker before the watcher noticed it.
 		found, changed := f.security.RefreshLocal(f.coord)
-		newCredentials := changed || replaced
+		newCredentials := replaced || changed && !f.joined.Load()
 		if err == nil || ctx.Err() != nil || !newCredentials {
 			return err
 		}
@@ -95,4 +106,31 @@ func (f *workerFlags) withCredentials(ctx context.Context, logger *slog.Logger, 
 	defer cancel(nil)
 	renewing.Go(func() { cancel(member.Renew(ctx)) })
 	return run(ctx, member.Transport)
+}
+
+// joinObserver records whether the worker has ever joined. Its Observer may be nil.
+type joinObserver struct {
+	worker.Observer
+	joined *atomic.Bool
+}
+
+func (o joinObserver) Joined(joined bool) {
+	if joined {
+		o.joined.Store(true)
+	}
+	if o.Observer != nil {
+		o.Observer.Joined(joined)
+	}
+}
+
+func (o joinObserver) Stalled(reason error) {
+	if o.Observer != nil {
+		o.Observer.Stalled(reason)
+	}
+}
+
+func (o joinObserver) Step(s worker.StepStats) {
+	if o.Observer != nil {
+		o.Observer.Step(s)
+	}
 }

@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
@@ -23,6 +24,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/metrics"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/endpoints"
+	"github.com/dptune/dpt/internal/awake"
 	"github.com/dptune/dpt/internal/download"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/worker"
@@ -48,6 +50,7 @@ type workerFlags struct {
 	modelDir, cacheDir string
 	waitTimeout        time.Duration
 	stopWaiting        func() bool // stopWaiting ends the limit on the waits before worker.Run.
+	joined             atomic.Bool // joined is set once a coordinator has admitted the worker.
 	cacheGB            float64
 	tokenFlags         flags.Token
 	token              *auth.Token // token is nil unless tokenFlags sets it.
@@ -98,7 +101,7 @@ func New() *cli.Command {
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		ctx, giveUp := context.WithCancelCause(ctx)
 		defer giveUp(nil)
-		waiting := time.AfterFunc(cmp.Or(f.waitTimeout, math.MaxInt64), func() {
+		waiting := awake.AfterFunc(cmp.Or(f.waitTimeout, math.MaxInt64), func() {
 			giveUp(fmt.Errorf("%w at %s for %v", worker.ErrNoCoordinator, strings.Join(f.coord, ","), f.waitTimeout))
 		})
 		defer waiting.Stop()
@@ -212,7 +215,7 @@ func (f *workerFlags) run(
 		Coordinators: f.coord, Endpoints: f.endpoints, ID: cmp.Or(f.id, newID()),
 		Listener: listener, Advertise: advertise, Model: f.modelDir, WaitTimeout: f.waitTimeout,
 		Cache:   &download.Cache{Dir: f.cacheDir, Max: int64(f.cacheGB * 1e9), Logger: logger},
-		Options: options, Version: cli.Version(), Logger: logger, Observer: observer,
+		Options: options, Version: cli.Version(), Logger: logger, Observer: joinObserver{observer, &f.joined},
 		Credentials: worker.Credentials{
 			Coordinator:     secure.CoordinatorCredentials(),
 			AllReduceServer: secure.RequireRole(auth.Worker).ServerCredentials("the all-reduce"),

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"google.golang.org/grpc/codes"
 
@@ -12,6 +11,7 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/audit"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
+	"github.com/dptune/dpt/internal/awake"
 	"github.com/dptune/dpt/internal/injected"
 )
 
@@ -129,7 +129,7 @@ func (jr *jobRun) evictDissenters(what string, claims *audit.Claims, winner audi
 // another worker may be about to reconnect.
 type tie struct {
 	voters  map[string]bool // IDs of the workers that have already voted.
-	since   time.Time
+	wait    awake.Wait
 	after   ids.Step
 	resolve func() // Called if no other worker arrives.
 }
@@ -139,9 +139,10 @@ type tie struct {
 func (jr *jobRun) awaitTieBreaker(voters []string, reason error, resolve func()) bool {
 	t := jr.tie
 	if t == nil || t.after != jr.committedStep() {
-		t = &tie{voters: map[string]bool{}, since: time.Now(), after: jr.committedStep()}
+		t = &tie{voters: map[string]bool{}, after: jr.committedStep()}
+		t.wait.Begin(tieBreakTimeout)
 	}
-	if time.Since(t.since) >= tieBreakTimeout {
+	if t.wait.Exceeded() {
 		jr.tie = nil
 		return false
 	}
@@ -174,7 +175,7 @@ func (jr *jobRun) needsTieBreaker(members []*tracker.Worker) bool {
 		}
 	}
 
-	if time.Since(t.since) >= tieBreakTimeout {
+	if t.wait.Exceeded() {
 		t.resolve()
 	}
 	return true

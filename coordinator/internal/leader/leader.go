@@ -324,7 +324,7 @@ func (l *Leader) onTick() {
 	l.run.checkStragglers(now)
 
 	l.workers.Tick(now)
-	l.blockIfIncompatible(now)
+	l.blockIfIncompatible()
 	if l.run.recovery.attempts > maxFailedGenerations {
 		l.blockRun(l.run.recovery.describe())
 	}
@@ -335,7 +335,7 @@ func (l *Leader) onTick() {
 
 	l.run.reviewGroup()
 	l.warnIfWaiting(now)
-	l.limitWait(now)
+	l.limitWait()
 	l.publishStatus(now)
 }
 
@@ -391,13 +391,13 @@ func (l *Leader) onApplied(a *proposal) {
 		l.run.onGeneration(b.GenerationStarted, a.group)
 	case *fsmpb.Entry_StepCommitted:
 		l.run.recovery.attempts = 0
-		l.run.waitingSince = time.Time{}
+		l.run.idle.End()
 		l.run.pace.reduceTimeouts = 0
 		l.run.commitPolicy.replications.Add(time.Since(a.proposed))
 		l.run.contributions.forget(ids.Step(b.StepCommitted.Step))
 	case *fsmpb.Entry_EvaluationCommitted:
 		l.run.eval = nil
-		l.run.waitingSince = time.Time{}
+		l.run.idle.End()
 		l.run.pace.lastStep = time.Now()
 	}
 }

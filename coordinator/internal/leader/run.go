@@ -13,6 +13,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/selection"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/awake"
 )
 
 // jobRun is the leader's unreplicated state for one job.
@@ -39,18 +40,18 @@ type jobRun struct {
 	sets        map[job.SetName]*job.TokenizedSet // The prepared evaluation sets, or nil for those in progress.
 	unavailable error                             // Why the job must be blocked, if it must.
 
-	rejections        []string  // Why the most recent workers were disconnected.
-	incompatibleSince time.Time // Zero unless too few workers are compatible.
-	tie               *tie      // Non-nil while waiting for a tie-breaker.
+	rejections   []string   // Why the most recent workers were disconnected.
+	incompatible awake.Wait // It lasts while too few workers are compatible.
+	tie          *tie       // Non-nil while waiting for a tie-breaker.
 
-	waitingSince time.Time // Since when the job has been unable to train, or zero.
-	started      bool      // A generation has run or the wait has timed out, so MinNodes workers suffice.
-	completed    ids.Step  // The last completed step, whose commit may still be in flight.
-	expected     int       // The previous leader's group size, until the first new generation.
-	forming      bool      // GenerationStarted has been proposed.
-	finishing    bool      // JobFinished has been proposed.
-	failing      bool      // JobFailed has been proposed.
-	warnedIdle   bool      // The warning about idle workers has been logged.
+	idle       awake.Wait // It lasts while the job is unable to train.
+	started    bool       // A generation has run or the wait has timed out, so MinNodes workers suffice.
+	completed  ids.Step   // The last completed step, whose commit may still be in flight.
+	expected   int        // The previous leader's group size, until the first new generation.
+	forming    bool       // GenerationStarted has been proposed.
+	finishing  bool       // JobFinished has been proposed.
+	failing    bool       // JobFailed has been proposed.
+	warnedIdle bool       // The warning about idle workers has been logged.
 }
 
 // newRun initializes a run from the log. j is nil for the idle period between jobs.

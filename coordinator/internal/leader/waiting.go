@@ -1,7 +1,6 @@
 package leader
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -75,25 +74,24 @@ var ErrGaveUp = errors.New("the coordinator gave up")
 
 // limitWait ends a wait that has lasted WaitTimeout. The job starts with fewer workers than
 // requested if it can, and gives up otherwise. Generations that keep failing count as waiting.
-func (l *Leader) limitWait(now time.Time) {
+func (l *Leader) limitWait() {
 	jr := l.run
 	failing := jr.recovery.attempts > fewFailedGenerations
 	if jr.gen != nil && !failing {
-		jr.waitingSince = time.Time{}
+		jr.idle.End()
 	}
 	if jr.job == nil || jr.gen != nil || l.cfg.WaitTimeout == 0 || l.inFlight > 0 {
 		return
 	}
 
-	jr.waitingSince = cmp.Or(jr.waitingSince, now)
-	deadline := jr.waitingSince.Add(l.cfg.WaitTimeout)
+	jr.idle.Begin(l.cfg.WaitTimeout)
 	available := len(jr.available())
 	_, _, blob := jr.workerState()
 	switch {
-	case now.Before(deadline):
+	case !jr.idle.Exceeded():
 	case available < l.cfg.MinNodes:
 		// A worker that connected in time may finish loading the model, which has its own limit.
-		if !l.workers.AnyJoining(deadline) {
+		if !l.workers.AnyJoining(jr.idle.ExceededAt()) {
 			jr.fail("%w after %v: %s", ErrGaveUp, l.cfg.WaitTimeout, l.waitReason())
 		}
 	case failing:

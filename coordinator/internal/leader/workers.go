@@ -115,21 +115,13 @@ var errIncompatible = errors.New("workers are incompatible")
 
 // blockIfIncompatible releases the workers for other queued jobs if too few of them have been
 // compatible for tieBreakTimeout. They try the job again later.
-func (l *Leader) blockIfIncompatible(now time.Time) {
+func (l *Leader) blockIfIncompatible() {
 	jr := l.run
 	incompatible := jr.workers.Incompatible()
 	all := len(jr.workers.All())
 	need := jr.requiredWorkers()
 	tooFewCompatible := len(incompatible) > 0 && all >= need && all-len(incompatible) < need
-	if jr.job == nil || jr.gen != nil || !tooFewCompatible {
-		jr.incompatibleSince = time.Time{}
-		return
-	}
-
-	if jr.incompatibleSince.IsZero() {
-		jr.incompatibleSince = now
-	}
-	if now.Sub(jr.incompatibleSince) >= tieBreakTimeout {
+	if jr.incompatible.Lasts(jr.job != nil && jr.gen == nil && tooFewCompatible, tieBreakTimeout) {
 		l.blockRun(fmt.Errorf("%d of %d %w, and %d are required: %s",
 			len(incompatible), all, errIncompatible, need, jr.describeRejections()))
 	}

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -139,13 +140,12 @@ func TestIncompatibleWorkersBlockQueuedJob(t *testing.T) {
 	f.leader.cfg.Policy = policy.Policy{}
 	f.connect(0, f.ready("one"))
 	f.connect(1, f.ready("another"))
-	now := time.Now()
 	id := f.leader.run.jobID
-	f.leader.blockIfIncompatible(now)
+	waitAfter(t, f.leader.blockIfIncompatible, tieBreakTimeout)
 	require.NotNil(t, f.leader.run.job, "the job was blocked immediately")
 
 	waiting := f.leader.waitReason()
-	f.leader.blockIfIncompatible(now.Add(tieBreakTimeout))
+	f.leader.blockIfIncompatible()
 	require.Nil(t, f.leader.run.job, "the job has ended or still holds the workers")
 	assert.LessOrEqual(t, f.leader.inFlight, 0, "the job has ended or still holds the workers")
 	assert.False(t, f.leader.node.Status().Over, "the job has ended or still holds the workers")
@@ -220,6 +220,17 @@ func TestUnreadableOutputsBlockJob(t *testing.T) {
 	assert.LessOrEqual(t, l.inFlight, 0)
 }
 
+// waitAfter calls begin, and lets the timers that it starts run for d on a fake clock.
+func waitAfter(t *testing.T, begin func(), d time.Duration) {
+	now := time.Now().Round(0)
+	synctest.Test(t, func(*testing.T) {
+		time.Sleep(time.Until(now))
+		begin()
+		time.Sleep(d)
+		synctest.Wait()
+	})
+}
+
 func TestWaitTimeout(t *testing.T) {
 	for name, test := range map[string]struct {
 		workers int // The ready workers, of which two are required.
@@ -248,8 +259,8 @@ func TestWaitTimeout(t *testing.T) {
 				f.connect(test.workers, &coordpb.Ready{JobId: "an earlier job", Engine: "e", Numerics: "n"})
 			}
 
-			f.leader.limitWait(start)
-			f.leader.limitWait(start.Add(test.waited))
+			waitAfter(t, f.leader.limitWait, test.waited)
+			f.leader.limitWait()
 			assert.ErrorIs(t, f.leader.failed, test.want)
 			assert.True(t, f.leader.run.isRunning(), "the job must remain resumable")
 		})

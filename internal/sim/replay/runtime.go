@@ -22,6 +22,7 @@ type change struct{ from, to string }
 //     addresses that order maps with pointer keys.
 //   - Threads. LockOSThread is a no-op, so the scheduler never starts another thread.
 //
+// One edit allows overdue timers, so that the simulation can suspend all processes.
 // The remaining edits speed up short-lived processes with huge pages and larger initial stacks.
 var edits = map[string][]change{
 	"rand.go": {
@@ -41,6 +42,12 @@ var edits = map[string][]change{
 		{
 			"\t\t\tt.rand = cheaprand()\n",
 			"\t\t\tt.rand = cheaprand(); if simulating() { t.rand = uint32(simulatedRand(3)) }\n",
+		},
+	},
+	"synctest.go": {
+		{
+			"\t\t\tthrow(\"time went backwards\")\n",
+			"\t\t\tif !simulating() { throw(\"time went backwards\") }; next = bubble.now\n",
 		},
 	},
 	"sema.go": {
@@ -95,6 +102,9 @@ func simulate(seed uint64) {
 		((*[4]uint64)(unsafe.Pointer(&globalRand.seed)))[i] = (seed*4+uint64(i))<<1 | 1
 	}
 }
+
+//go:linkname skipTime
+func skipTime(nanoseconds int64) { getg().bubble.now += nanoseconds }
 
 //go:linkname simulatedRand
 //go:nosplit

@@ -1,0 +1,59 @@
+package flags
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/coordinator/auth"
+)
+
+func TestPublishedCredentialsApplyOnlyToTheirHosts(t *testing.T) {
+	t.Setenv("DPT_TLS_DIR", t.TempDir())
+	secret, err := auth.NewSecret()
+	require.NoError(t, err)
+	ca, err := OpenAuthority(secret)
+	require.NoError(t, err)
+	coordinator := TLS{automatic: true, files: ca.Files}
+	require.NoError(t, coordinator.Publish("127.0.0.1:7070", "198.51.100.2:7071"))
+
+	for addr, want := range map[string]bool{
+		"127.0.0.1:7070": true, "198.51.100.2:7070": true, "198.51.100.3:7070": false, "127.0.0.1:7072": false,
+	} {
+		var client TLS
+		require.NoError(t, client.FindLocal([]string{addr}))
+		assert.Equal(t, want, client.files == ca.Files, addr)
+	}
+}
+
+func TestAnotherUsersConfigDirectoryIsNotUsed(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("only root can create another user's directory")
+	}
+	t.Setenv("DPT_TLS_DIR", "")
+	t.Setenv("XDG_CONFIG_HOME", "")
+	t.Setenv("HOME", t.TempDir())
+	t.Setenv("TMPDIR", t.TempDir())
+	planted, err := tlsDir()
+	require.NoError(t, err)
+	require.NoError(t, os.Chown(filepath.Dir(planted), 1, 1))
+
+	dir, err := tlsDir()
+	require.NoError(t, err)
+	assert.Equal(t, os.TempDir(), filepath.Dir(dir))
+}
+
+func TestWorkerInheritsTheJobSecret(t *testing.T) {
+	var coordinator, worker TLS
+	require.NoError(t, coordinator.UseJobSecret())
+	assert.Empty(t, coordinator.Args(), "arguments are visible to other users")
+
+	t.Setenv(jobSecretVariable, coordinator.JobSecret())
+	inherited, err := worker.InheritJobSecret()
+	require.NoError(t, err)
+	require.True(t, inherited)
+	assert.Equal(t, coordinator.JobSecret(), worker.JobSecret())
+}

@@ -1,0 +1,116 @@
+// Package awake limits waits by the time for which the process has run.
+//
+// The monotonic clock advances while a process is stopped, as by SIGSTOP or a scheduler that
+// suspends a job. An ordinary timer then expires as soon as the process continues, before its peers
+// can respond. Use this package for every limit that ends a process, a job or a command. A timeout
+// that only leads to a retry does not need it.
+package awake
+
+import (
+	"sync"
+	"time"
+
+	"github.com/dptune/dpt/internal/atomictime"
+)
+
+// A limit elapses in at least minSlices slices of at most maxSlice. A slice counts only its nominal
+// length, so a suspension of any length uses up at most one.
+const (
+	minSlices = 8
+	maxSlice  = time.Second
+)
+
+// Timer is a pending call.
+type Timer struct {
+	mu      sync.Mutex
+	slice   *time.Timer
+	pending bool
+}
+
+// AfterFunc calls f in its own goroutine once the process has run for d.
+func AfterFunc(d time.Duration, f func()) *Timer {
+	t := &Timer{pending: true}
+	length := min(d/minSlices+1, maxSlice)
+	left := d - length
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.slice = time.AfterFunc(min(d, length), func() {
+		t.mu.Lock()
+		expired := t.pending && left <= 0
+		t.pending = t.pending && !expired
+		if t.pending {
+			t.slice.Reset(min(left, length))
+			left -= length
+		}
+		t.mu.Unlock()
+
+		if expired {
+			f()
+		}
+	})
+	return t
+}
+
+// Stop cancels the call, and reports whether it was still pending.
+func (t *Timer) Stop() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	wasPending := t.pending
+	t.pending = false
+	t.slice.Stop()
+	return wasPending
+}
+
+// After returns a channel that is closed once the process has run for d, unless stop is called
+// first.
+func After(d time.Duration) (expired <-chan struct{}, stop func() bool) {
+	done := make(chan struct{})
+	return done, AfterFunc(d, func() { close(done) }).Stop
+}
+
+// Wait is a limited wait that its owner polls. The zero value has not begun. It is not safe for
+// concurrent use.
+type Wait struct {
+	timer    *Timer
+	exceeded *atomictime.Time
+}
+
+// Begin starts the wait unless it has begun. A limit of 0 is never exceeded.
+func (w *Wait) Begin(limit time.Duration) {
+	if w.timer != nil || limit == 0 {
+		return
+	}
+	exceeded := new(atomictime.Time)
+	w.exceeded = exceeded
+	w.timer = AfterFunc(limit, func() { exceeded.Store(time.Now()) })
+}
+
+// End ends the wait, which may then begin again.
+func (w *Wait) End() {
+	if w.timer != nil {
+		w.timer.Stop()
+	}
+	*w = Wait{}
+}
+
+// Lasts begins the wait if waiting is true, and ends it otherwise. It returns Exceeded.
+func (w *Wait) Lasts(waiting bool, limit time.Duration) bool {
+	if waiting {
+		w.Begin(limit)
+	} else {
+		w.End()
+	}
+	return w.Exceeded()
+}
+
+// Exceeded reports whether the wait has reached its limit.
+func (w *Wait) Exceeded() bool { return !w.ExceededAt().IsZero() }
+
+// ExceededAt returns when the wait reached its limit, or the zero time.
+func (w *Wait) ExceededAt() time.Time {
+	if w.exceeded == nil {
+		return time.Time{}
+	}
+	return w.exceeded.Load()
+}
