@@ -333,6 +333,8 @@ func (g *generation) reportFailure(err error) {
 	if errors.Is(err, allreduce.ErrLeft) {
 		g.session.Logger.Info("generation ended because a worker left it",
 			"generation", uint64(g.number), "step", f.Step)
+	} else if peer != nil { // The coordinator warns, and knows which worker is at fault.
+		g.session.Logger.Info("generation failed", "generation", uint64(g.number), "step", f.Step, "reason", err)
 	} else {
 		g.session.Logger.Warn("generation failed", "generation", uint64(g.number), "step", f.Step, "reason", err)
 	}

@@ -251,7 +251,9 @@ func (r *Report) nextCommands(sum fields) []string {
 		slices.Concat([]string{dpt, "serve", run}, tokenizer),
 	}
 
-	if split == job.CrossValidation { // Every example has been trained on.
+	if r.Request != nil && hasLabeledTest(*r.Request) {
+		list[0] = slices.Concat([]string{dpt, "eval", run}, tokenizer, flag("--split", "test"))
+	} else if split == job.CrossValidation { // Every example has been trained on.
 		list[0] = slices.Concat([]string{dpt, "eval", run}, tokenizer, flag("--data", "TEST_FILE"))
 	}
 
@@ -266,6 +268,25 @@ func (r *Report) nextCommands(sum fields) []string {
 		commands[i] = cli.ShellJoin(words)
 	}
 	return commands
+}
+
+// hasLabeledTest reports whether the job's data has a test split that can be scored. Those of the
+// built-in tasks have no labels.
+func hasLabeledTest(s job.Settings) bool {
+	tasks, err := job.ParseTasks(s.Task, s.TaskConfigs...)
+	if err != nil || s.Data == "" {
+		return false
+	}
+
+	lacksTest := func(task dataset.Task) bool {
+		fsys, task, err := s.OpenSplit(nil, task, "test")
+		if err != nil || task.Embedded() {
+			return true
+		}
+		split, err := dataset.Load(fsys, task, "test", dataset.Template(s.Template))
+		return err != nil || !split.Labeled
+	}
+	return !slices.ContainsFunc(tasks, lacksTest)
 }
 
 // inputPlaceholder names the input of dpt predict, which is a file if the task has several fields.

@@ -1,6 +1,7 @@
 package leader
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"time"
@@ -171,6 +172,12 @@ const (
 	aborted
 )
 
+// memberLost is a reason that a lost worker explains. Its own warning names that worker, so the end
+// of the generation is logged only if it repeats before the next commit.
+type memberLost struct{ error }
+
+func (m memberLost) Unwrap() error { return m.error }
+
 // endGeneration ends the current generation, if there is one. Nothing else does, except that all of
 // the leader's state is discarded with its term.
 //
@@ -191,6 +198,9 @@ func (jr *jobRun) endGeneration(cause endCause, reason error) {
 		if g.timedOut {
 			jr.pace.reduceTimeouts++
 		}
+	}
+	if errors.As(reason, new(memberLost)) && jr.recovery.attempts == 1 {
+		level = slog.LevelDebug
 	}
 	jr.logger.Log(jr.ctx, level, "generation ended", "generation", g.number, "reason", reason)
 	jr.emit("ended", nil, reason.Error())

@@ -213,5 +213,9 @@ func (jr *jobRun) onFailure(w *tracker.Worker, f *coordpb.Failure) {
 	}
 
 	jr.recovery.addReport(w, jr.gen, f)
-	jr.endGeneration(broken, fmt.Errorf("%s at step %d: %s", w, f.Step, f.Error))
+	reason := fmt.Errorf("%s at step %d: %s", w, f.Step, f.Error)
+	if f.PeerId != "" { // Its neighbors often notice a lost worker first.
+		reason = memberLost{reason}
+	}
+	jr.endGeneration(broken, reason)
 }

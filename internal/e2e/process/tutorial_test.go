@@ -108,7 +108,8 @@ func TestTutorial(t *testing.T) {
 	enter(replaceWorker)
 	coord.mustEnd(0)
 	assert.Contains(t, coord.stderr.String(), "watch in a browser")
-	assert.Regexp(t, "generation ended.*left: the connection was closed", coord.stderr.String())
+	assert.Regexp(t, "worker left.*the connection was closed", coord.stderr.String())
+	assert.NotContains(t, coord.stderr.String(), "WARN msg=\"generation ended\"", "a lost worker is one warning")
 
 	type scores struct{ Accuracy float64 }
 	var summary struct {
