@@ -78,6 +78,14 @@ func (f *Coordinator) Check(cmd *cli.Command) (err error) {
 		if len(f.Addrs) == 0 {
 			return fmt.Errorf("--out %s: the coordinator listens only on its own machine; run the command there", f.Dir)
 		}
+	}
+	return f.SelectCredentials(cmd)
+}
+
+// SelectCredentials is the part of Check that follows once Addrs is known. A local job in Dir
+// accepts only its own secret.
+func (f *Coordinator) SelectCredentials(cmd *cli.Command) (err error) {
+	if f.Dir != "" {
 		if secret := endpoints.AnnouncedSecret(f.Dir); secret != "" {
 			f.Security = TLS{}
 			f.Security.jobSecret, err = auth.ParseSecret(secret)

@@ -49,9 +49,8 @@ func newStatusSource(cmd *cli.Command, f *flags.Coordinator, cfg client.Config, 
 func dirReader(cmd *cli.Command, f *flags.Coordinator) rundir.Reader {
 	return rundir.Reader{Dir: f.Dir, Connect: func(addrs []string) (*client.Client, error) {
 		announced := *f
-		announced.Dir = ""
 		announced.Addrs = addrs
-		if err := announced.Check(cmd); err != nil {
+		if err := announced.SelectCredentials(cmd); err != nil {
 			return nil, err
 		}
 		return announced.Client(client.Config{Timeout: 5 * time.Second})

@@ -194,5 +194,11 @@ func TestLocalJobIgnoresTheUsersCA(t *testing.T) {
 		cli.Run(ctx, cmdtest.Root(), strings.Fields(args+out), cli.IO{Out: io.Discard, Err: io.Discard})
 	})
 
-	cmdtest.Await(t, "local-0", "status", "--out", out) // Only a running coordinator lists its workers.
+	testutil.Eventually(t, "a committed step", func() bool {
+		info, err := os.Stat(filepath.Join(out, "metrics.jsonl"))
+		return err == nil && info.Size() > 0
+	})
+	code, stdout, stderr := cmdtest.RunExact(t, nil, "status", out)
+	require.Equal(t, cli.ExitDone, code, stderr)
+	assert.Contains(t, stdout, "1 worker ready", "only the coordinator knows its workers")
 }
