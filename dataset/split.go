@@ -284,8 +284,8 @@ func (r *splitReader) take() error {
 	return r.checkMemory()
 }
 
-// The memory for a split is only checked from checkedSize bytes on, because memory pressure is often
-// transient. Each distinct ID takes about idSize bytes while the split is read.
+// The memory for a split is only checked from checkedSize bytes on, because memory pressure is
+// often transient. Each distinct ID takes about idSize bytes while the split is read.
 const checkedSize, idSize = 32 << 20, 64
 
 // checkMemory fails before the examples would get the process killed. It also protects against

@@ -342,8 +342,8 @@ func (r *recorder) recordSteps(recent []fsm.StepRecord, report bool) error {
 	return nil
 }
 
-// describeBatch completes a record of an earlier version, and returns the IDs of the step's examples
-// if they are logged. Otherwise it does not touch the job's data.
+// describeBatch completes a record of an earlier version, and returns the IDs of the step's
+// examples if they are logged. Otherwise it does not touch the job's data.
 func (r *recorder) describeBatch(rec *fsm.StepRecord) (examples []string, err error) {
 	if rec.Epoch > 0 && !r.opts.LogExamples {
 		return nil, nil

@@ -16,13 +16,15 @@ import (
 	"github.com/dptune/dpt/model/prompt"
 )
 
+const qwen2Dir = "../../../model/parity/testdata/decoders/qwen2"
+
 // exchange is a conversation whose reply has the null fields that the openai client sends back.
 const exchange = `{"role": "developer", "content": "s"}, {"role": "user", "content": "a"},
 	{"role": "assistant", "content": "b", "refusal": null, "tool_calls": null, "annotations": []},
 	{"role": "user", "content": [{"type": "text", "text": "c"}]}`
 
 func TestConversations(t *testing.T) {
-	f := serveModel(t, "../../../model/parity/testdata/decoders/qwen2", func(o *Options) { o.Preprocessor.MaxSource = 200 })
+	f := serveModel(t, qwen2Dir, func(o *Options) { o.Preprocessor.MaxSource = 200 })
 	type stream struct {
 		adapter, want string
 		promptTokens  int
@@ -95,7 +97,7 @@ func TestInvalidConversations(t *testing.T) {
 }
 
 func TestCompletionsAreRawWithoutATask(t *testing.T) {
-	f := serveModel(t, "../../../model/parity/testdata/decoders/qwen2", func(*Options) {})
+	f := serveModel(t, qwen2Dir, func(*Options) {})
 	task, err := dataset.NewTask(dataset.TaskConfig{Name: "chat", Messages: "messages"})
 	require.NoError(t, err)
 	tok := f.Preprocessor.Tokenizer
