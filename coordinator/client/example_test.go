@@ -1,20 +1,14 @@
 package client_test
 
 import (
-	"context"
 	"fmt"
 	"log"
-	"net"
 	"os"
 	"path/filepath"
-	"sync"
 
-	"github.com/dptune/dpt/coordinator"
-	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/settings"
-	"github.com/dptune/dpt/worker/launch"
 )
 
 // This example submits a job, waits for it and downloads its outputs.
@@ -25,32 +19,11 @@ func Example() {
 	}
 	defer os.RemoveAll(dir)
 
-	// Start a coordinator to connect to. It would normally run elsewhere.
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		log.Fatal(err)
-	}
+	// The coordinator would normally run elsewhere, as "dpt-coord --queue".
+	ctx, addr, secret, stop := startQueue(dir)
+	defer stop()
 
-	secret, err := auth.NewSecret()
-	if err != nil {
-		log.Fatal(err)
-	}
-
-	var running sync.WaitGroup
-	defer running.Wait()
-
-	ctx, stop := context.WithCancelCause(context.Background())
-	defer stop(nil)
-
-	running.Go(func() {
-		queue := coordinator.Config{Queue: true, Listener: listener, Out: dir}
-		_, err := launch.Run(ctx, launch.Config{Config: queue, Secret: secret})
-		stop(err)
-	})
-
-	c, err := client.New(client.Config{
-		Addrs: []string{listener.Addr().String()}, Secret: secret, RetryTimeout: client.RetryForever,
-	})
+	c, err := client.New(client.Config{Addrs: []string{addr}, Secret: secret, RetryTimeout: client.RetryForever})
 	if err != nil {
 		log.Fatal(err)
 	}
