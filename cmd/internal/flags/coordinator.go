@@ -103,8 +103,10 @@ func (f *Coordinator) SelectCredentials(cmd *cli.Command) (err error) {
 		return f.Security.RequireAuthority(cmd, "a token or a secret")
 	}
 
-	if err := f.Security.FindLocal(f.Addrs); err != nil {
-		return err
+	if len(f.Addrs) > 0 { // A local sweep has none, and needs no CA.
+		if err := f.Security.FindLocal(f.Addrs); err != nil {
+			return err
+		}
 	}
 	return f.Security.Check(cmd)
 }

@@ -173,8 +173,11 @@ const (
 )
 
 // memberLost is a reason that a lost worker explains. Its own warning names that worker, so the end
-// of the generation is logged only if it repeats before the next commit.
-type memberLost struct{ error }
+// of the generation is logged at a lower level, unless it repeats before the next commit.
+type memberLost struct {
+	error
+	level slog.Level
+}
 
 func (m memberLost) Unwrap() error { return m.error }
 
@@ -199,8 +202,8 @@ func (jr *jobRun) endGeneration(cause endCause, reason error) {
 			jr.pace.reduceTimeouts++
 		}
 	}
-	if errors.As(reason, new(memberLost)) && jr.recovery.attempts == 1 {
-		level = slog.LevelDebug
+	if lost, ok := errors.AsType[memberLost](reason); ok && jr.recovery.attempts == 1 {
+		level = lost.level
 	}
 	jr.logger.Log(jr.ctx, level, "generation ended", "generation", g.number, "reason", reason)
 	jr.emit("ended", nil, reason.Error())

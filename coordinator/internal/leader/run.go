@@ -3,6 +3,7 @@ package leader
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -215,7 +216,7 @@ func (jr *jobRun) onFailure(w *tracker.Worker, f *coordpb.Failure) {
 	jr.recovery.addReport(w, jr.gen, f)
 	reason := fmt.Errorf("%s at step %d: %s", w, f.Step, f.Error)
 	if f.PeerId != "" { // Its neighbors often notice a lost worker first.
-		reason = memberLost{reason}
+		reason = memberLost{reason, slog.LevelInfo}
 	}
 	jr.endGeneration(broken, reason)
 }
