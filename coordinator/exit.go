@@ -12,7 +12,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/awake"
-	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/fault"
 )
 
 // This file decides when and how a replica stops.
@@ -24,6 +24,9 @@ type LoadError struct{ Err error }
 func (e *LoadError) Error() string { return e.Err.Error() }
 
 func (e *LoadError) Unwrap() error { return e.Err }
+
+// Permanent reports whether a retry would fail too, which is true unless an I/O error is the cause.
+func (e *LoadError) Permanent() bool { return !fault.IsIO(e.Err) }
 
 // A job can be resumed after these errors of [Run].
 var (
@@ -48,7 +51,7 @@ const (
 	// After the standalone job ends, a replica polls for up to lingerTimeout until the others have
 	// written their outputs too.
 	lingerTimeout, lingerPoll = 10 * time.Second, 100 * time.Millisecond
-	// reportTimeout bounds a follower's report to the leader that it has finished.
+	// reportTimeout bounds a follower's report to the leader.
 	reportTimeout = time.Second
 	// brokenGrace bounds the wait for each component to stop after a disk failure.
 	brokenGrace = 3 * time.Second
@@ -114,7 +117,7 @@ func (p *process) endTerm(t *term, stopped bool, err error) {
 	}
 
 	if !broken && (stopped || err != nil) {
-		p.node.HandOver(p.cfg.Logger)
+		p.node.HandOver("", p.cfg.Logger)
 	}
 }
 
@@ -123,13 +126,14 @@ type waits struct{ leader, outputs awake.Wait }
 
 // checkWaits updates the waits, and returns an error if one has exceeded Config.WaitTimeout.
 func (p *process) checkWaits(w *waits) error {
-	over := p.node.Status().Over && p.status.Starting() == ""
+	over := p.node.Status().Over && !p.status.Starting.Load()
 	alone := p.cfg.Replication == nil // It elects itself, however long its disk takes.
+	loading := p.own != nil && p.isLoading()
 	leaderID, _ := p.node.Leader()
 
 	switch limit := p.cfg.WaitTimeout; {
 	case limit == 0:
-	case w.leader.Lasts(leaderID == "" && !over && !alone, limit):
+	case w.leader.Lasts(leaderID == "" && !over && !alone && !loading, limit):
 		return fmt.Errorf("%w for %v; unless the others have finished the job, start a majority of them",
 			ErrNoLeader, limit)
 	case w.outputs.Lasts(over, max(limit, replica.DiskTimeout)):
@@ -162,25 +166,10 @@ func (p *process) noReplicaWaits() bool {
 
 // reportFinished tells the leader that this replica has written its outputs, and reports success.
 func (p *process) reportFinished(ctx context.Context) bool {
-	_, addr := p.node.Leader()
-	if addr == "" {
-		return false
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
-	defer cancel()
-
-	conn, err := p.cfg.dialReplica(addr)
-	if err == nil {
-		defer conn.Close()
-		_, err = coordpb.NewReplicasClient(conn).Finished(ctx, &coordpb.ReplicaFinished{Id: p.node.ID()})
-	}
-	if err != nil {
-		p.cfg.Logger.Debug("failed to report completion to the leader", "leader", addr, "reason", dial.Reason(err))
-		return false
-	}
-
-	return true
+	return p.callLeader(ctx, func(ctx context.Context, leader coordpb.ReplicasClient) error {
+		_, err := leader.Finished(ctx, &coordpb.ReplicaFinished{Id: p.node.ID()})
+		return err
+	})
 }
 
 func (p *process) result(ctx context.Context, err error) (*Result, error) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/internal/replica"
@@ -34,8 +35,8 @@ type ReplicaState struct {
 	ID     string
 	Leader string // The leader's ID, or empty if unknown.
 	Leads  bool   // This replica is the leader.
-	// Waiting is nil if the replica is ready. Otherwise it reports that there is no leader or that
-	// the log is still being replayed.
+	// Waiting is nil if the replica could lead the running job. Otherwise it reports that there is
+	// no leader, or that the log is being replayed or the job loaded.
 	Waiting error
 	// Stalled is nil unless this replica leads and its event loop has stopped responding.
 	Stalled error
@@ -89,6 +90,8 @@ func (p *process) state() ReplicaState {
 		s.Waiting = errElecting
 	case !n.Replayed():
 		s.Waiting = errReplaying
+	case p.loadReport().State != coordpb.LoadState_LOAD_STATE_LOADED:
+		s.Waiting = errors.New(p.status.Loading())
 	}
 
 	if !n.Alone() {

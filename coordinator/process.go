@@ -73,6 +73,7 @@ func open(cfg *Config) (_ *process, err error) {
 			Logger:        cfg.Logger,
 			Roots:         cfg.DataRoots,
 			StartProcess:  cfg.StartJobProcess,
+			OnStage:       p.status.SetStage,
 			CommittedSpec: p.committedSpec,
 			FindModel:     cfg.FindModel,
 			FindData:      cfg.FindData,
@@ -159,7 +160,7 @@ func (p *process) record(ctx context.Context) error {
 
 	if own := p.own; own != nil {
 		if err := own.start(ctx); err != nil {
-			return err
+			return p.blame(ctx, err)
 		}
 		o.Request = &own.request
 		o.Flags = own.flags
@@ -196,6 +197,10 @@ func (p *process) run(ctx context.Context) error {
 	recording := start(func() error { return p.record(recordCtx) })
 	syncCtx, stopSync := context.WithCancel(context.WithoutCancel(ctx))
 	syncing := start(func() error { return p.blobs.Run(syncCtx) })
+	sharing := start(func() error {
+		p.shareLoading(syncCtx)
+		return nil
+	})
 
 	err := p.supervise(ctx, serving, recording)
 	if err == nil {
@@ -208,6 +213,7 @@ func (p *process) run(ctx context.Context) error {
 	_ = recording.waitForDisk(err)
 	stopSync()
 	_ = syncing.waitForDisk(err)
+	_ = sharing.waitForDisk(err)
 	stopping := start(func() error {
 		p.server.Stop()
 		<-serving.done

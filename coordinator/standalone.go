@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
@@ -17,6 +18,8 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/statuscache"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/fault"
+	"github.com/dptune/dpt/internal/stage"
 	"github.com/dptune/dpt/model/hub"
 )
 
@@ -33,6 +36,7 @@ type ownJob struct {
 	request job.Settings // request and flags are recorded in job.json.
 	flags   map[string]string
 
+	state atomic.Int32  // state is a coordpb.LoadState.
 	ready chan struct{} // ready is closed once the log holds the job, whose ID is then in handle.
 	ran   atomic.Bool   // ran is set if the job had not ended when the recorder opened it.
 }
@@ -40,9 +44,13 @@ type ownJob struct {
 // newOwnJob returns a job whose node is not set yet.
 func newOwnJob(cfg *Config, status *statuscache.Cache) (*ownJob, error) {
 	o := &ownJob{cfg: cfg, status: status, ready: make(chan struct{})}
-	status.SetStarting("finding the data")
+	status.Starting.Store(true)
 
-	o.previous, _ = outputs.ReadJobFile(cfg.Out) // The recorder reports an unreadable file.
+	var err error
+	o.previous, err = outputs.ReadJobFile(cfg.Out)
+	if fault.IsIO(err) { // An invalid file is reported, or overwritten, when the job starts.
+		return nil, err
+	}
 	if o.previous != nil && o.previous.Request != nil && !cfg.Overwrite {
 		if err := o.previous.Request.CheckFormat(); err != nil {
 			return nil, &LoadError{fmt.Errorf("%s: %w", cfg.Out, err)}
@@ -92,7 +100,7 @@ func (o *ownJob) start(ctx context.Context) error {
 			if loading.err != nil {
 				return cmp.Or(context.Cause(ctx), loading.err)
 			}
-			o.status.SetStarting("waiting for the leader to start the job")
+			o.status.SetStage("")
 		case <-replayed:
 			replayed = nil
 		case <-changes:
@@ -104,18 +112,24 @@ func (o *ownJob) start(ctx context.Context) error {
 			continue
 		}
 		started, err := o.submit(loaded == nil)
-		if started {
-			o.status.SetStarting("")
-			return nil
-		}
 		if endsProcess(err) {
 			return err
+		}
+		if loaded == nil {
+			o.state.Store(int32(coordpb.LoadState_LOAD_STATE_LOADED))
+		}
+		if started {
+			o.status.Starting.Store(false)
+			return nil
 		}
 	}
 }
 
 // load resolves the settings, finds the model and reads the job.
 func (o *ownJob) load(ctx context.Context) (err error) {
+	ctx = stage.With(ctx, o.status.SetStage)
+	stage.Report(ctx, "finding the model and the data")
+
 	cfg := o.cfg
 	s := cfg.Settings
 	o.flags = maps.Collect(maps.All(cfg.Flags))
@@ -132,14 +146,13 @@ func (o *ownJob) load(ctx context.Context) (err error) {
 	}
 
 	if cfg.FindModel != nil {
-		o.status.SetStarting("downloading the model")
 		s.Model, err = cfg.FindModel(ctx, o.pinModel(ctx, s.Model))
 		if err != nil {
 			return err
 		}
 	}
 
-	o.status.SetStarting("reading the model and the data")
+	stage.Report(ctx, "reading the model and the data")
 	j, err := read(s, cfg.Logger)
 	if err != nil {
 		return &LoadError{err}

@@ -43,6 +43,8 @@ const DefaultElectionTimeout = replica.DefaultElectionTimeout
 var (
 	// ErrOtherCA reports that the other replicas trust a different CA.
 	ErrOtherCA = replica.ErrOtherCA
+	// ErrNoLocks reports that the file system of the state directory does not support file locks.
+	ErrNoLocks = replica.ErrNoLocks
 	// ErrFormat reports a state directory that this version cannot read.
 	ErrFormat = replica.ErrFormat
 )

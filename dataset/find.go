@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/dataset/internal/rows"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/redact"
 )
 
@@ -188,8 +189,13 @@ func locateTask(fsys fs.FS, task Task) (name string, isArchive bool, err error) 
 		}
 	}
 
+	var listErr error // After an I/O error, the search may have chosen the wrong directory.
+	defer func() { err = cmp.Or(listErr, err) }()
 	hasSplits := func(dir string) bool {
 		files, err := fs.ReadDir(fsys, dir)
+		if fault.IsIO(err) {
+			listErr = err
+		}
 		return err == nil && slices.ContainsFunc(files, isSplitFile)
 	}
 
@@ -269,6 +275,8 @@ func taskDir(fsys fs.FS, task Task) (string, error) {
 		// A symbolic link to a directory counts too, so the entry's own type is not enough.
 		if info, err := fs.Stat(fsys, e.Name()); err == nil && info.IsDir() {
 			return e.Name(), nil
+		} else if fault.IsIO(err) {
+			return "", err
 		}
 	}
 

@@ -17,6 +17,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/internal/download"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/tiny"
@@ -111,7 +112,7 @@ func (s *session) loadCached(ctx context.Context, want ids.Digest) error {
 			s.copy = entry
 			return nil
 		}
-		if errors.As(err, new(*model.EngineError)) {
+		if errors.As(err, new(*model.EngineError)) || fault.IsIO(err) {
 			return errors.Join(err, entry.Close())
 		}
 

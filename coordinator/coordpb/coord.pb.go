@@ -879,6 +879,7 @@ type Idle struct {
 	state               protoimpl.MessageState `protogen:"open.v1"`
 	HeartbeatIntervalMs int64                  `protobuf:"varint,1,opt,name=heartbeat_interval_ms,json=heartbeatIntervalMs,proto3" json:"heartbeat_interval_ms,omitempty"`
 	HeartbeatTimeoutMs  int64                  `protobuf:"varint,2,opt,name=heartbeat_timeout_ms,json=heartbeatTimeoutMs,proto3" json:"heartbeat_timeout_ms,omitempty"`
+	Loading             string                 `protobuf:"bytes,3,opt,name=loading,proto3" json:"loading,omitempty"` // The progress of the job that is being loaded, if any.
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -925,6 +926,13 @@ func (x *Idle) GetHeartbeatTimeoutMs() int64 {
 		return x.HeartbeatTimeoutMs
 	}
 	return 0
+}
+
+func (x *Idle) GetLoading() string {
+	if x != nil {
+		return x.Loading
+	}
+	return ""
 }
 
 // TrainSpec describes the parameters and their update. A worker rejects JSON fields that it does
@@ -3504,10 +3512,11 @@ const file_coord_proto_rawDesc = "" +
 	" \x01(\tR\bnumerics\";\n" +
 	"\fIncompatible\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\tR\x05jobId\x12\x14\n" +
-	"\x05error\x18\x02 \x01(\tR\x05error\"l\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\"\x86\x01\n" +
 	"\x04Idle\x122\n" +
 	"\x15heartbeat_interval_ms\x18\x01 \x01(\x03R\x13heartbeatIntervalMs\x120\n" +
-	"\x14heartbeat_timeout_ms\x18\x02 \x01(\x03R\x12heartbeatTimeoutMs\"\xbe\x01\n" +
+	"\x14heartbeat_timeout_ms\x18\x02 \x01(\x03R\x12heartbeatTimeoutMs\x12\x18\n" +
+	"\aloading\x18\x03 \x01(\tR\aloading\"\xbe\x01\n" +
 	"\tTrainSpec\x12!\n" +
 	"\fwarmup_steps\x18\v \x01(\x03R\vwarmupSteps\x12\x1f\n" +
 	"\vtotal_steps\x18\f \x01(\x03R\n" +

@@ -23,6 +23,55 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type LoadState int32
+
+const (
+	LoadState_LOAD_STATE_LOADING LoadState = 0
+	LoadState_LOAD_STATE_LOADED  LoadState = 1
+	LoadState_LOAD_STATE_FAILED  LoadState = 2 // The standalone job is invalid on this replica.
+)
+
+// Enum value maps for LoadState.
+var (
+	LoadState_name = map[int32]string{
+		0: "LOAD_STATE_LOADING",
+		1: "LOAD_STATE_LOADED",
+		2: "LOAD_STATE_FAILED",
+	}
+	LoadState_value = map[string]int32{
+		"LOAD_STATE_LOADING": 0,
+		"LOAD_STATE_LOADED":  1,
+		"LOAD_STATE_FAILED":  2,
+	}
+)
+
+func (x LoadState) Enum() *LoadState {
+	p := new(LoadState)
+	*p = x
+	return p
+}
+
+func (x LoadState) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (LoadState) Descriptor() protoreflect.EnumDescriptor {
+	return file_replicas_proto_enumTypes[0].Descriptor()
+}
+
+func (LoadState) Type() protoreflect.EnumType {
+	return &file_replicas_proto_enumTypes[0]
+}
+
+func (x LoadState) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use LoadState.Descriptor instead.
+func (LoadState) EnumDescriptor() ([]byte, []int) {
+	return file_replicas_proto_rawDescGZIP(), []int{0}
+}
+
 type Replica struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -476,6 +525,128 @@ func (*BlobReportAck) Descriptor() ([]byte, []int) {
 	return file_replicas_proto_rawDescGZIP(), []int{8}
 }
 
+// LoadReport replaces the replica's previous report.
+type LoadReport struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Term          uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"` // A report counts only in its raft term.
+	Job           string                 `protobuf:"bytes,3,opt,name=job,proto3" json:"job,omitempty"`    // The ID of a queue's running job; empty for a standalone job.
+	State         LoadState              `protobuf:"varint,4,opt,name=state,proto3,enum=dpt.coord.v1.LoadState" json:"state,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LoadReport) Reset() {
+	*x = LoadReport{}
+	mi := &file_replicas_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LoadReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LoadReport) ProtoMessage() {}
+
+func (x *LoadReport) ProtoReflect() protoreflect.Message {
+	mi := &file_replicas_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LoadReport.ProtoReflect.Descriptor instead.
+func (*LoadReport) Descriptor() ([]byte, []int) {
+	return file_replicas_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *LoadReport) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *LoadReport) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
+func (x *LoadReport) GetJob() string {
+	if x != nil {
+		return x.Job
+	}
+	return ""
+}
+
+func (x *LoadReport) GetState() LoadState {
+	if x != nil {
+		return x.State
+	}
+	return LoadState_LOAD_STATE_LOADING
+}
+
+// LoadSummary describes the reports for the same term and job.
+type LoadSummary struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Loaded         string                 `protobuf:"bytes,1,opt,name=loaded,proto3" json:"loaded,omitempty"` // The ID of a replica that has loaded the job, or empty.
+	MajorityFailed bool                   `protobuf:"varint,2,opt,name=majority_failed,json=majorityFailed,proto3" json:"majority_failed,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *LoadSummary) Reset() {
+	*x = LoadSummary{}
+	mi := &file_replicas_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LoadSummary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LoadSummary) ProtoMessage() {}
+
+func (x *LoadSummary) ProtoReflect() protoreflect.Message {
+	mi := &file_replicas_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LoadSummary.ProtoReflect.Descriptor instead.
+func (*LoadSummary) Descriptor() ([]byte, []int) {
+	return file_replicas_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *LoadSummary) GetLoaded() string {
+	if x != nil {
+		return x.Loaded
+	}
+	return ""
+}
+
+func (x *LoadSummary) GetMajorityFailed() bool {
+	if x != nil {
+		return x.MajorityFailed
+	}
+	return false
+}
+
 var File_replicas_proto protoreflect.FileDescriptor
 
 const file_replicas_proto_rawDesc = "" +
@@ -510,13 +681,28 @@ const file_replicas_proto_rawDesc = "" +
 	"generation\x18\x04 \x01(\x04R\n" +
 	"generation\x12\x12\n" +
 	"\x04step\x18\x05 \x01(\x03R\x04step\"\x0f\n" +
-	"\rBlobReportAck2\xdd\x02\n" +
+	"\rBlobReportAck\"q\n" +
+	"\n" +
+	"LoadReport\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x10\n" +
+	"\x03job\x18\x03 \x01(\tR\x03job\x12-\n" +
+	"\x05state\x18\x04 \x01(\x0e2\x17.dpt.coord.v1.LoadStateR\x05state\"N\n" +
+	"\vLoadSummary\x12\x16\n" +
+	"\x06loaded\x18\x01 \x01(\tR\x06loaded\x12'\n" +
+	"\x0fmajority_failed\x18\x02 \x01(\bR\x0emajorityFailed*Q\n" +
+	"\tLoadState\x12\x16\n" +
+	"\x12LOAD_STATE_LOADING\x10\x00\x12\x15\n" +
+	"\x11LOAD_STATE_LOADED\x10\x01\x12\x15\n" +
+	"\x11LOAD_STATE_FAILED\x10\x022\xa0\x03\n" +
 	"\bReplicas\x12@\n" +
 	"\aMembers\x12\x1a.dpt.coord.v1.ListReplicas\x1a\x19.dpt.coord.v1.ReplicaList\x12:\n" +
 	"\x03Add\x12\x18.dpt.coord.v1.AddReplica\x1a\x19.dpt.coord.v1.ReplicaList\x12@\n" +
 	"\x06Remove\x12\x1b.dpt.coord.v1.RemoveReplica\x1a\x19.dpt.coord.v1.ReplicaList\x12K\n" +
 	"\bFinished\x12\x1d.dpt.coord.v1.ReplicaFinished\x1a .dpt.coord.v1.ReplicaFinishedAck\x12D\n" +
-	"\vReportBlobs\x12\x18.dpt.coord.v1.BlobReport\x1a\x1b.dpt.coord.v1.BlobReportAckB+Z)github.com/dptune/dpt/coordinator/coordpbb\x06proto3"
+	"\vReportBlobs\x12\x18.dpt.coord.v1.BlobReport\x1a\x1b.dpt.coord.v1.BlobReportAck\x12A\n" +
+	"\n" +
+	"ReportLoad\x12\x18.dpt.coord.v1.LoadReport\x1a\x19.dpt.coord.v1.LoadSummaryB+Z)github.com/dptune/dpt/coordinator/coordpbb\x06proto3"
 
 var (
 	file_replicas_proto_rawDescOnce sync.Once
@@ -530,36 +716,43 @@ func file_replicas_proto_rawDescGZIP() []byte {
 	return file_replicas_proto_rawDescData
 }
 
-var file_replicas_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_replicas_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_replicas_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_replicas_proto_goTypes = []any{
-	(*Replica)(nil),            // 0: dpt.coord.v1.Replica
-	(*ListReplicas)(nil),       // 1: dpt.coord.v1.ListReplicas
-	(*AddReplica)(nil),         // 2: dpt.coord.v1.AddReplica
-	(*RemoveReplica)(nil),      // 3: dpt.coord.v1.RemoveReplica
-	(*ReplicaList)(nil),        // 4: dpt.coord.v1.ReplicaList
-	(*ReplicaFinished)(nil),    // 5: dpt.coord.v1.ReplicaFinished
-	(*ReplicaFinishedAck)(nil), // 6: dpt.coord.v1.ReplicaFinishedAck
-	(*BlobReport)(nil),         // 7: dpt.coord.v1.BlobReport
-	(*BlobReportAck)(nil),      // 8: dpt.coord.v1.BlobReportAck
+	(LoadState)(0),             // 0: dpt.coord.v1.LoadState
+	(*Replica)(nil),            // 1: dpt.coord.v1.Replica
+	(*ListReplicas)(nil),       // 2: dpt.coord.v1.ListReplicas
+	(*AddReplica)(nil),         // 3: dpt.coord.v1.AddReplica
+	(*RemoveReplica)(nil),      // 4: dpt.coord.v1.RemoveReplica
+	(*ReplicaList)(nil),        // 5: dpt.coord.v1.ReplicaList
+	(*ReplicaFinished)(nil),    // 6: dpt.coord.v1.ReplicaFinished
+	(*ReplicaFinishedAck)(nil), // 7: dpt.coord.v1.ReplicaFinishedAck
+	(*BlobReport)(nil),         // 8: dpt.coord.v1.BlobReport
+	(*BlobReportAck)(nil),      // 9: dpt.coord.v1.BlobReportAck
+	(*LoadReport)(nil),         // 10: dpt.coord.v1.LoadReport
+	(*LoadSummary)(nil),        // 11: dpt.coord.v1.LoadSummary
 }
 var file_replicas_proto_depIdxs = []int32{
-	0, // 0: dpt.coord.v1.AddReplica.replica:type_name -> dpt.coord.v1.Replica
-	0, // 1: dpt.coord.v1.ReplicaList.replicas:type_name -> dpt.coord.v1.Replica
-	1, // 2: dpt.coord.v1.Replicas.Members:input_type -> dpt.coord.v1.ListReplicas
-	2, // 3: dpt.coord.v1.Replicas.Add:input_type -> dpt.coord.v1.AddReplica
-	3, // 4: dpt.coord.v1.Replicas.Remove:input_type -> dpt.coord.v1.RemoveReplica
-	5, // 5: dpt.coord.v1.Replicas.Finished:input_type -> dpt.coord.v1.ReplicaFinished
-	7, // 6: dpt.coord.v1.Replicas.ReportBlobs:input_type -> dpt.coord.v1.BlobReport
-	4, // 7: dpt.coord.v1.Replicas.Members:output_type -> dpt.coord.v1.ReplicaList
-	4, // 8: dpt.coord.v1.Replicas.Add:output_type -> dpt.coord.v1.ReplicaList
-	4, // 9: dpt.coord.v1.Replicas.Remove:output_type -> dpt.coord.v1.ReplicaList
-	6, // 10: dpt.coord.v1.Replicas.Finished:output_type -> dpt.coord.v1.ReplicaFinishedAck
-	8, // 11: dpt.coord.v1.Replicas.ReportBlobs:output_type -> dpt.coord.v1.BlobReportAck
-	7, // [7:12] is the sub-list for method output_type
-	2, // [2:7] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	1,  // 0: dpt.coord.v1.AddReplica.replica:type_name -> dpt.coord.v1.Replica
+	1,  // 1: dpt.coord.v1.ReplicaList.replicas:type_name -> dpt.coord.v1.Replica
+	0,  // 2: dpt.coord.v1.LoadReport.state:type_name -> dpt.coord.v1.LoadState
+	2,  // 3: dpt.coord.v1.Replicas.Members:input_type -> dpt.coord.v1.ListReplicas
+	3,  // 4: dpt.coord.v1.Replicas.Add:input_type -> dpt.coord.v1.AddReplica
+	4,  // 5: dpt.coord.v1.Replicas.Remove:input_type -> dpt.coord.v1.RemoveReplica
+	6,  // 6: dpt.coord.v1.Replicas.Finished:input_type -> dpt.coord.v1.ReplicaFinished
+	8,  // 7: dpt.coord.v1.Replicas.ReportBlobs:input_type -> dpt.coord.v1.BlobReport
+	10, // 8: dpt.coord.v1.Replicas.ReportLoad:input_type -> dpt.coord.v1.LoadReport
+	5,  // 9: dpt.coord.v1.Replicas.Members:output_type -> dpt.coord.v1.ReplicaList
+	5,  // 10: dpt.coord.v1.Replicas.Add:output_type -> dpt.coord.v1.ReplicaList
+	5,  // 11: dpt.coord.v1.Replicas.Remove:output_type -> dpt.coord.v1.ReplicaList
+	7,  // 12: dpt.coord.v1.Replicas.Finished:output_type -> dpt.coord.v1.ReplicaFinishedAck
+	9,  // 13: dpt.coord.v1.Replicas.ReportBlobs:output_type -> dpt.coord.v1.BlobReportAck
+	11, // 14: dpt.coord.v1.Replicas.ReportLoad:output_type -> dpt.coord.v1.LoadSummary
+	9,  // [9:15] is the sub-list for method output_type
+	3,  // [3:9] is the sub-list for method input_type
+	3,  // [3:3] is the sub-list for extension type_name
+	3,  // [3:3] is the sub-list for extension extendee
+	0,  // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_replicas_proto_init() }
@@ -572,13 +765,14 @@ func file_replicas_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_replicas_proto_rawDesc), len(file_replicas_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   9,
+			NumEnums:      1,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_replicas_proto_goTypes,
 		DependencyIndexes: file_replicas_proto_depIdxs,
+		EnumInfos:         file_replicas_proto_enumTypes,
 		MessageInfos:      file_replicas_proto_msgTypes,
 	}.Build()
 	File_replicas_proto = out.File

@@ -26,6 +26,7 @@ const (
 	Replicas_Remove_FullMethodName      = "/dpt.coord.v1.Replicas/Remove"
 	Replicas_Finished_FullMethodName    = "/dpt.coord.v1.Replicas/Finished"
 	Replicas_ReportBlobs_FullMethodName = "/dpt.coord.v1.Replicas/ReportBlobs"
+	Replicas_ReportLoad_FullMethodName  = "/dpt.coord.v1.Replicas/ReportLoad"
 )
 
 // ReplicasClient is the client API for Replicas service.
@@ -47,6 +48,8 @@ type ReplicasClient interface {
 	Finished(ctx context.Context, in *ReplicaFinished, opts ...grpc.CallOption) (*ReplicaFinishedAck, error)
 	// ReportBlobs tells the leader which blobs a replica has and where to download them.
 	ReportBlobs(ctx context.Context, in *BlobReport, opts ...grpc.CallOption) (*BlobReportAck, error)
+	// ReportLoad tells the leader whether a replica has loaded the job.
+	ReportLoad(ctx context.Context, in *LoadReport, opts ...grpc.CallOption) (*LoadSummary, error)
 }
 
 type replicasClient struct {
@@ -107,6 +110,16 @@ func (c *replicasClient) ReportBlobs(ctx context.Context, in *BlobReport, opts .
 	return out, nil
 }
 
+func (c *replicasClient) ReportLoad(ctx context.Context, in *LoadReport, opts ...grpc.CallOption) (*LoadSummary, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(LoadSummary)
+	err := c.cc.Invoke(ctx, Replicas_ReportLoad_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ReplicasServer is the server API for Replicas service.
 // All implementations must embed UnimplementedReplicasServer
 // for forward compatibility.
@@ -126,6 +139,8 @@ type ReplicasServer interface {
 	Finished(context.Context, *ReplicaFinished) (*ReplicaFinishedAck, error)
 	// ReportBlobs tells the leader which blobs a replica has and where to download them.
 	ReportBlobs(context.Context, *BlobReport) (*BlobReportAck, error)
+	// ReportLoad tells the leader whether a replica has loaded the job.
+	ReportLoad(context.Context, *LoadReport) (*LoadSummary, error)
 	mustEmbedUnimplementedReplicasServer()
 }
 
@@ -150,6 +165,9 @@ func (UnimplementedReplicasServer) Finished(context.Context, *ReplicaFinished) (
 }
 func (UnimplementedReplicasServer) ReportBlobs(context.Context, *BlobReport) (*BlobReportAck, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReportBlobs not implemented")
+}
+func (UnimplementedReplicasServer) ReportLoad(context.Context, *LoadReport) (*LoadSummary, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReportLoad not implemented")
 }
 func (UnimplementedReplicasServer) mustEmbedUnimplementedReplicasServer() {}
 func (UnimplementedReplicasServer) testEmbeddedByValue()                  {}
@@ -262,6 +280,24 @@ func _Replicas_ReportBlobs_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Replicas_ReportLoad_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(LoadReport)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ReplicasServer).ReportLoad(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Replicas_ReportLoad_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ReplicasServer).ReportLoad(ctx, req.(*LoadReport))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Replicas_ServiceDesc is the grpc.ServiceDesc for Replicas service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -288,6 +324,10 @@ var Replicas_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ReportBlobs",
 			Handler:    _Replicas_ReportBlobs_Handler,
+		},
+		{
+			MethodName: "ReportLoad",
+			Handler:    _Replicas_ReportLoad_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -19,6 +19,7 @@ import (
 	"github.com/dptune/dpt/internal/injected"
 	"github.com/dptune/dpt/internal/panics"
 	"github.com/dptune/dpt/internal/redact"
+	"github.com/dptune/dpt/internal/stage"
 	"github.com/dptune/dpt/model/hub"
 )
 
@@ -61,6 +62,8 @@ type Cache struct {
 	// StartProcess, if not nil, starts a process that calls [Serve] on the other end of the result,
 	// whose Close must kill it. Each job is then loaded in such a process instead of in this one.
 	StartProcess func() (io.ReadWriteCloser, error)
+	// OnStage, if not nil, receives the progress of each load.
+	OnStage func(stage string)
 	// CommittedSpec, if not nil, returns the spec with which a job has started, or nil. Such a job
 	// keeps its model revision, and is unavailable while its files are invalid or differ.
 	CommittedSpec func(id string) []byte
@@ -217,6 +220,9 @@ func (c *Cache) evict(l *load) {
 
 // run loads a job and caches it unless the load was abandoned.
 func (c *Cache) run(life context.Context, l *load, id string, request, spec []byte) {
+	if c.OnStage != nil {
+		life = stage.With(life, c.OnStage)
+	}
 	l.job, l.err = c.read(life, request, spec)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -240,6 +246,7 @@ func (c *Cache) read(ctx context.Context, request, spec []byte) (*Handle, error)
 		return nil, err
 	}
 
+	stage.Report(ctx, "finding the model and the data")
 	isHubModel := hub.IsName(s.Model)
 	s.Model, err = c.findModel(ctx, PinModel(s.Model, spec), isHubModel)
 	if err != nil {
@@ -271,6 +278,7 @@ func (c *Cache) read(ctx context.Context, request, spec []byte) (*Handle, error)
 		s.Data = c.FindData(s.Data)
 	}
 
+	stage.Report(ctx, "reading the model and the data")
 	if c.StartProcess != nil {
 		return startProcess(ctx, c.StartProcess, LoadCall{mustMarshal(s), roots, spec != nil}, c.Logger)
 	}

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model/export"
 	"github.com/dptune/dpt/model/tiny"
@@ -28,7 +29,11 @@ func (j *Job) readExportedFiles() (err error) {
 		return err
 	}
 
-	if data, err := fs.ReadFile(dir, generationFile); err == nil && json.Valid(data) {
+	data, err := fs.ReadFile(dir, generationFile)
+	if fault.IsIO(err) {
+		return err
+	}
+	if json.Valid(data) {
 		j.ExportedFiles[generationFile] = data
 	}
 	return nil
@@ -71,7 +76,9 @@ func (l *loader) readTokenizerFiles() (map[string][]byte, error) {
 // chosenTokenizerDir returns Settings.Tokenizer as a directory, even if it is a file.
 func (l *loader) chosenTokenizerDir() (fs.FS, error) {
 	path := l.settings.Tokenizer
-	if info, err := l.Roots.Stat(path); err == nil && info.IsDir() {
+	if info, err := l.Roots.Stat(path); err != nil {
+		return nil, err
+	} else if info.IsDir() {
 		return l.Roots.DirFS(path), nil
 	}
 

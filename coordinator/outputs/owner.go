@@ -14,6 +14,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model/adapter"
@@ -108,11 +109,15 @@ func CheckOwner(dir, jobID string) error {
 // takeOver claims dir for a job. It removes stale temporary files and another job's outputs, unless
 // those have results and overwrite is not set. The caller must hold the lock.
 func takeOver(dir, jobID string, overwrite bool, metrics *os.File) error {
-	if err := CheckOwner(dir, jobID); err != nil && !overwrite {
+	other, err := OtherOwner(dir, jobID)
+	if fault.IsIO(err) {
 		return err
 	}
 
-	if other, err := OtherOwner(dir, jobID); err != nil || other != nil {
+	if err != nil || other != nil {
+		if err := CheckOwner(dir, jobID); err != nil && !overwrite {
+			return err
+		}
 		for _, name := range job.OutputNames {
 			if name == "job.json" || name == "metrics.jsonl" {
 				continue // These hold the ownership and the lock.

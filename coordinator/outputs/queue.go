@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
-	"syscall"
 	"time"
 
 	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/internal/policy"
 	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/fault"
 )
 
 // loadGrace is how long a slow load may delay the outputs of other jobs.
@@ -270,18 +270,8 @@ func isRequeued(n *replica.Node, q fsm.Queued) (found bool) {
 	return found
 }
 
-// isDiskError reports whether err indicates a full, failed or read-only output disk.
-func isDiskError(err error) bool {
-	if job.IsUnavailable(err) {
-		return false // The storage of the job's inputs has failed.
-	}
-	for _, e := range []error{syscall.ENOSPC, syscall.EDQUOT, syscall.EIO, syscall.EROFS} {
-		if errors.Is(err, e) {
-			return true
-		}
-	}
-	return false
-}
+// isDiskError reports whether the output disk has failed, rather than the storage of the inputs.
+func isDiskError(err error) bool { return fault.IsDisk(err) && !job.IsUnavailable(err) }
 
 // nextToRecord returns the first started job whose outputs are incomplete, or the zero value. Jobs
 // that an earlier process completed are added to done.

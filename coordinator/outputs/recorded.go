@@ -28,11 +28,11 @@ func openRecorded(path string) (*recorded, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return r, nil
 	}
-	if err == nil {
-		err = json.Unmarshal(data, &r.ids)
+	if err != nil {
+		return nil, fmt.Errorf("list of recorded jobs: %w", err)
 	}
 
-	if err != nil {
+	if err := json.Unmarshal(data, &r.ids); err != nil {
 		return nil, fmt.Errorf("list of recorded jobs: %w; delete %s to have them recorded again", err, path)
 	}
 	return r, nil

@@ -80,6 +80,9 @@ func (e *FailedError) Error() string {
 		e.Step, e.Total, e.Reason, CommittedSuffix(e.Committed, e.Total, e.StateDir))
 }
 
+// Permanent returns true, because the same command would report the same failure.
+func (e *FailedError) Permanent() bool { return true }
+
 // CommittedSuffix returns a parenthesized suffix for errors that says which steps are committed, or
 // "" if none are.
 func CommittedSuffix(committed, total ids.Step, stateDir string) string {

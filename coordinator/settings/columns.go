@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/model/hub"
 )
 
@@ -171,7 +172,10 @@ func (t *ColumnTask) measure(request Request) error {
 	t.Examples = train.Len()
 	t.MeanBytes = bytes / max(n, 1)
 
-	found, _ := dataset.HasSplit(t.files, task, "val") // Loading the job reports an ambiguous split.
+	found, err := dataset.HasSplit(t.files, task, "val")
+	if fault.IsIO(err) { // Loading the job reports an ambiguous split.
+		return err
+	}
 	t.Validates = found || t.Config.Holdout || request.ValData != ""
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/setting"
 	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/model/prompt"
@@ -63,7 +64,10 @@ func (l Loader) Load(ctx context.Context, request Request) (*Resolved, error) {
 	}
 
 	if request.Columns == nil && request.Task == "" && dataset.IsDataFile(request.Data) {
-		names, _ := dataset.Columns(request.Data, dataset.Dialect{}) // inferTask rejects empty columns.
+		names, err := dataset.Columns(request.Data, dataset.Dialect{})
+		if fault.IsIO(err) { // Otherwise inferTask rejects the empty columns.
+			return nil, err
+		}
 		request.Columns = new(Columns)
 		request.Columns.Messages, request.Columns.Completion = dataset.ConversationColumns(names)
 	}

@@ -291,6 +291,8 @@ func ParseSentenceSettings(file func(name string) []byte) (SentenceSettings, err
 func withSentenceSettings(t Tokenizer, fsys fs.FS, cfg *config) (Tokenizer, error) {
 	if _, err := fs.Stat(fsys, "modules.json"); errors.Is(err, fs.ErrNotExist) {
 		return t, nil
+	} else if err != nil {
+		return nil, err
 	}
 
 	var failed error

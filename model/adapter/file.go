@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model/checkpoint"
 )
@@ -140,6 +141,8 @@ func ReadIn(roots fsutil.Roots, path string) (File, error) {
 	path = cmp.Or(InRun(path), path)
 	if _, err := os.Stat(filepath.Join(path, fineTunedFile)); err == nil {
 		return readFineTuned(roots, path)
+	} else if fault.IsIO(err) {
+		return File{}, err
 	}
 
 	var config *peftConfig
@@ -247,8 +250,8 @@ func IsPEFT(dir string) bool {
 func adapterFile(dir string) (string, error) {
 	for _, name := range []string{adapterWeights, adapterTorch} {
 		path := filepath.Join(dir, name)
-		if _, err := os.Stat(path); err == nil {
-			return path, nil
+		if _, err := os.Stat(path); err == nil || fault.IsIO(err) {
+			return path, err
 		}
 	}
 	return "", fmt.Errorf("read %s: found neither %s nor %s, want an adapter file or a PEFT directory",

@@ -1,6 +1,7 @@
 package adapter
 
 import (
+	"github.com/dptune/dpt/internal/fault"
 	"os"
 	"path/filepath"
 )
@@ -18,8 +19,8 @@ const (
 func InRun(dir string) string {
 	for _, name := range []string{FileName, LegacyFileName} {
 		path := filepath.Join(dir, name)
-		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() {
-			return path
+		if info, err := os.Stat(path); fault.IsIO(err) || err == nil && info.Mode().IsRegular() {
+			return path // A read reports an I/O error.
 		}
 	}
 	return ""

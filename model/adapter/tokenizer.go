@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
@@ -76,7 +77,7 @@ func filesBeside(roots fsutil.Roots, path string) fs.FS {
 	}
 
 	for _, name := range tokenizer.Files() {
-		if _, err := roots.Stat(filepath.Join(dir, name)); err == nil {
+		if _, err := roots.Stat(filepath.Join(dir, name)); err == nil || fault.IsIO(err) { // A read reports it.
 			return roots.DirFS(dir)
 		}
 	}

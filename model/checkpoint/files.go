@@ -1,6 +1,7 @@
 package checkpoint
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -8,6 +9,7 @@ import (
 	"path"
 	"slices"
 
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
@@ -26,8 +28,8 @@ func ConfigFiles() []string {
 // a hundred times its size.
 const maxConfig = 4 << 20
 
-// ReadConfigFiles returns the contents of the [ConfigFiles] in fsys, by name. An unreadable file
-// counts as absent. A large one is an error, because a coordinator parses these files in its own
+// ReadConfigFiles returns the contents of the [ConfigFiles] in fsys, by name. A path that is not
+// a file is absent. A large file is an error, because a coordinator parses these files in its own
 // process before it downloads a model.
 func ReadConfigFiles(fsys fs.FS) (map[string][]byte, error) {
 	files := map[string][]byte{}
@@ -38,7 +40,7 @@ func ReadConfigFiles(fsys fs.FS) (map[string][]byte, error) {
 		}
 
 		data, err := fsutil.ReadAtMost(fsys.Open, name, limit)
-		if errors.Is(err, fsutil.ErrTooLarge) {
+		if errors.Is(err, fsutil.ErrTooLarge) || fault.IsIO(err) {
 			return nil, err
 		}
 		if err == nil {
@@ -67,15 +69,15 @@ var weightForms = []struct{ file, index string }{{weightsFile, indexFile}, {torc
 // ModelFiles lists the weight files and the other files that OpenModel reads from fsys. It excludes
 // tokenizer files.
 func ModelFiles(fsys fs.FS) (weights, others []string, err error) {
-	has := func(name string) bool { return exists(fsys, name) }
+	files := &probe{fsys: fsys}
 	for _, name := range ConfigFiles() {
-		if has(name) {
+		if files.has(name) {
 			others = append(others, name)
 		}
 	}
 
-	file, index, err := FindWeights(has)
-	if err != nil {
+	file, index, err := FindWeights(files.has)
+	if err := cmp.Or(files.err, err); err != nil {
 		return nil, nil, err
 	}
 	if index == "" {

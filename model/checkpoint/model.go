@@ -2,6 +2,7 @@ package checkpoint
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
@@ -45,7 +47,7 @@ type Model struct {
 type source struct {
 	read func(file string) ([]byte, error) // reads a JSON file
 	open func(file string) (*File, error)  // opens a weights file
-	has  func(file string) bool
+	*probe
 }
 
 // OpenModel opens a model directory as Transformers' save_pretrained writes it:
@@ -68,9 +70,9 @@ func OpenModelIn(roots fsutil.Roots, dir string) (*Model, error) {
 
 	fsys := roots.DirFS(dir)
 	return openModel(dir, source{
-		read: func(file string) ([]byte, error) { return readSmall(fsys, file) },
-		open: func(file string) (*File, error) { return OpenIn(roots, filepath.Join(dir, filepath.FromSlash(file))) },
-		has:  func(file string) bool { return exists(fsys, file) },
+		read:  func(file string) ([]byte, error) { return readSmall(fsys, file) },
+		open:  func(file string) (*File, error) { return OpenIn(roots, filepath.Join(dir, filepath.FromSlash(file))) },
+		probe: &probe{fsys: fsys},
 	})
 }
 
@@ -85,7 +87,7 @@ func OpenModelFS(fsys fs.FS, name string) (*Model, error) {
 			}
 			return parseWeights(file, data)
 		},
-		has: func(file string) bool { return exists(fsys, file) },
+		probe: &probe{fsys: fsys},
 	})
 }
 
@@ -103,7 +105,9 @@ func (m *Model) Reopen(name string) *Model {
 func openModel(name string, src source) (*Model, error) {
 	m := &Model{name: name, shards: make(map[string]*File), tensors: make(map[string]*File)}
 	m.tensorDigests = sync.OnceValues(m.digestTensors)
-	if err := m.load(src); err != nil {
+	err := m.load(src)
+	err = cmp.Or(src.err, err)
+	if err != nil {
 		return nil, fmt.Errorf("open model %s: %w", name, errors.Join(err, m.Close()))
 	}
 	return m, nil
@@ -328,8 +332,17 @@ func (m *Model) Close() error {
 	return errors.Join(errs...)
 }
 
-func exists(fsys fs.FS, file string) bool {
-	st, err := fs.Stat(fsys, file)
+// probe tests whether files exist. If err is set, an answer may have been wrong.
+type probe struct {
+	fsys fs.FS
+	err  error // err is the first I/O error.
+}
+
+func (p *probe) has(file string) bool {
+	st, err := fs.Stat(p.fsys, file)
+	if fault.IsIO(err) {
+		p.err = cmp.Or(p.err, err)
+	}
 	return err == nil && !st.IsDir()
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/dptune/dpt/internal/download"
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/stage"
 )
 
 // Fetch downloads the given files of a commit unless they are cached, and returns the snapshot
@@ -110,6 +111,7 @@ func (c *Client) fetchFile(ctx context.Context, r Repo, commit, name, path strin
 		Logger: c.Logger,
 		Pause:  c.Pause,
 		Progress: func(written int64) {
+			stage.Report(ctx, "downloading %s, %d%%", name, 100*written/max(1, f.Size))
 			if c.Progress != nil {
 				c.Progress(name, written, f.Size)
 			}

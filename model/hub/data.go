@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/internal/download"
+	"github.com/dptune/dpt/internal/stage"
 )
 
 // converted is the branch that holds the hub's automatic Parquet conversions.
@@ -166,6 +167,7 @@ func (c *Client) saveFile(ctx context.Context, r Repo, commit string, p part, pa
 		Logger: c.Logger,
 		Pause:  c.Pause,
 		Progress: func(written int64) {
+			stage.Report(ctx, "downloading %s, %d%%", p.file, 100*written/max(1, f.Size))
 			if c.Progress != nil {
 				c.Progress(p.file, written, f.Size)
 			}

@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
@@ -106,7 +107,9 @@ func (a *Adapter) readModel(files map[string][]byte) error {
 // removeModule removes the module of an earlier adapter, and its config.
 func removeModule(dir string) error {
 	path := filepath.Join(dir, ModuleFile)
-	if _, err := os.Stat(path); err != nil {
+	if _, err := os.Stat(path); fault.IsIO(err) {
+		return err
+	} else if err != nil {
 		return nil
 	}
 	return errors.Join(os.RemoveAll(filepath.Join(dir, ConfigFile)), os.Remove(path))

@@ -133,7 +133,7 @@ func (c *Command) Exclusive(a, b string) { c.exclusive = append(c.exclusive, [2]
 // Parse sets and validates the flags without running the command.
 func (c *Command) Parse(args []string) error {
 	if err := c.cobra.ParseFlags(args); err != nil {
-		return c.usageError(c.explain(err))
+		return c.usageError("", err)
 	}
 	if c.help || c.helpAll || c.version {
 		return c.Usagef("--help and --version are not supported here")
@@ -162,7 +162,7 @@ func (c *Command) flagError(_ *cobra.Command, err error) error {
 	if _, unknown := errors.AsType[*pflag.NotExistError](err); unknown && c.dynamicErr != nil {
 		return fmt.Errorf("%s: %w", c.explain(err), c.dynamicErr)
 	}
-	return c.usageError(c.explain(err))
+	return c.usageError("", err)
 }
 
 func (c *Command) completeArgs(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
@@ -258,11 +258,18 @@ func ShellJoin(words []string) string {
 
 // Usagef returns a *[UsageError] for this command.
 func (c *Command) Usagef(format string, args ...any) error {
-	return c.usageError(fmt.Sprintf(format, args...))
+	var causes []error
+	for _, arg := range args {
+		if err, ok := arg.(error); ok {
+			causes = append(causes, err)
+		}
+	}
+	return &UsageError{Command: c.Name, Message: fmt.Sprintf(format, args...), Cause: errors.Join(causes...)}
 }
 
-func (c *Command) usageError(message string) error {
-	return &UsageError{Command: c.Name, Message: message}
+// usageError restates an error of pflag after a prefix.
+func (c *Command) usageError(prefix string, err error) error {
+	return &UsageError{Command: c.Name, Message: prefix + c.explain(err), Cause: err}
 }
 
 // explain rewrites a pflag error to state the flag, its value and the requirement.
@@ -297,7 +304,7 @@ func (c *Command) explain(err error) string {
 		name := invalid.GetFlag().Name
 		want := "want true or false"
 		if bad, ok := errors.AsType[*badValue](err); ok {
-			want = bad.want
+			want = bad.Error()
 		}
 		if advice := c.hints[name]; advice != "" {
 			want += "; " + advice

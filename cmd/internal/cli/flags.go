@@ -214,11 +214,11 @@ func (v *value[T]) Type() string   { return v.metavar }
 func (v *value[T]) Set(text string) error {
 	parsed, err := v.parse(text)
 	if err != nil {
-		return &badValue{want: err.Error()}
+		return &badValue{err}
 	}
 	for _, check := range v.checks {
 		if err := check(parsed); err != nil {
-			return &badValue{want: err.Error()}
+			return &badValue{err}
 		}
 	}
 	*v.dst = parsed
@@ -226,9 +226,9 @@ func (v *value[T]) Set(text string) error {
 }
 
 // badValue distinguishes validation errors from pflag's own errors.
-type badValue struct{ want string }
+type badValue struct{ error }
 
-func (e *badValue) Error() string { return e.want }
+func (e *badValue) Unwrap() error { return e.error }
 
 func orWant(err error, want string) error {
 	if err == nil {

@@ -7,11 +7,13 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"runtime/debug"
 	"strings"
 	"syscall"
 	"time"
 
 	"github.com/dptune/dpt/internal/awake"
+	"github.com/dptune/dpt/internal/fault"
 )
 
 // These exit codes are a contract with schedulers, which docs/how-to/operations.md describes.
@@ -37,19 +39,29 @@ type IO struct {
 type UsageError struct {
 	Command string
 	Message string
+	Cause   error // Cause holds the errors that Message quotes, if any.
 }
 
+func (e *UsageError) Unwrap() error { return e.Cause }
+
+// Permanent returns true; see [fault.IsPermanent].
+func (e *UsageError) Permanent() bool { return true }
+
 func (e *UsageError) Error() string {
+	if fault.IsIO(e.Cause) {
+		return e.Message // The command line may be valid.
+	}
 	return fmt.Sprintf("%s (see %s --help)", e.Message, Invocation(e.Command))
 }
 
-// PermanentError is a failure that a retry cannot fix, such as invalid training data.
+// PermanentError is a failure that a retry cannot fix, such as invalid training data, unless an
+// I/O error has caused it.
 type PermanentError struct{ Err error }
 
 func (e *PermanentError) Error() string { return e.Err.Error() }
 func (e *PermanentError) Unwrap() error { return e.Err }
 
-// Permanent returns true. [Run] recognizes any error that has this method.
+// Permanent returns true; see [fault.IsPermanent].
 func (e *PermanentError) Permanent() bool { return true }
 
 // Permanent wraps a non-nil error in a *[PermanentError].
@@ -74,11 +86,21 @@ func (e *Interrupted) Error() string { return fmt.Sprintf("stopped by signal: %v
 
 // Main runs root on the standard streams and exits. It handles signals like [WithSignals].
 func Main(root *Command, args []string) {
+	crashWithSignal()
 	target, _ := root.find(args)
 	ctx, stop := WithSignals(context.Background(), target.Name, os.Stderr, target.shutdownLimit)
 	code := Run(ctx, root, args, IO{In: os.Stdin, Out: protect(os.Stdout), Err: protect(os.Stderr)})
 	stop()
 	os.Exit(code)
+}
+
+// crashWithSignal makes a crash end the process with SIGABRT. The Go runtime would otherwise exit
+// with 2, which tells a scheduler not to restart it. Only GOTRACEBACK=crash asks for a core dump.
+func crashWithSignal() {
+	debug.SetTraceback("crash")
+	if os.Getenv("GOTRACEBACK") != "crash" {
+		_ = syscall.Setrlimit(syscall.RLIMIT_CORE, &syscall.Rlimit{}) // Lowering a limit does not fail.
+	}
 }
 
 // ExtendShutdown allows the command d more time to stop after a signal. It is safe for concurrent
@@ -144,32 +166,38 @@ func Run(ctx context.Context, root *Command, args []string, std IO) int {
 	cc.SetErr(std.Err)
 
 	err := cc.ExecuteContext(ctx)
-	var usage *UsageError
-	switch {
-	case err == nil:
+	if err == nil {
 		return ExitDone
-	case errors.As(err, &usage):
-		fmt.Fprintln(std.Err, Fit(std.Err, usage.Command+": "+oneLine(err.Error())))
-		return ExitUsage
 	}
 
 	// The cause of a cancellation says more than the bare error.
 	if cause := context.Cause(ctx); cause != nil && err == context.Canceled {
 		err = cause
 	}
-	fmt.Fprintln(std.Err, Fit(std.Err, target.Name+": "+oneLine(err.Error())))
+	name := target.Name
+	if usage, ok := errors.AsType[*UsageError](err); ok {
+		name = usage.Command
+	}
+	fmt.Fprintln(std.Err, Fit(std.Err, name+": "+oneLine(err.Error())))
 
 	if _, interrupted := errors.AsType[*Interrupted](context.Cause(ctx)); interrupted {
 		return ExitFailed // The interruption may have caused an error that looks permanent.
 	}
-	if _, faulty := errors.AsType[*FaultyError](err); faulty {
+	return exitCode(err)
+}
+
+func exitCode(err error) int {
+	_, faulty := errors.AsType[*FaultyError](err)
+	_, usage := errors.AsType[*UsageError](err)
+	switch {
+	case faulty || fault.IsDisk(err):
 		return ExitFaulty
+	case !fault.IsPermanent(err):
+		return ExitFailed
+	case usage:
+		return ExitUsage
 	}
-	var failure interface{ Permanent() bool }
-	if errors.As(err, &failure) && failure.Permanent() {
-		return ExitPermanent
-	}
-	return ExitFailed
+	return ExitPermanent
 }
 
 // oneLine flattens a multi-line message, such as one from errors.Join.

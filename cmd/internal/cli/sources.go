@@ -43,7 +43,7 @@ func (c *Command) readSources() error {
 			continue
 		}
 		if err := c.set.Set(name, value); err != nil {
-			return c.Usagef("%s: %s", envName(name), c.explain(err))
+			return c.usageError(envName(name)+": ", err)
 		}
 	}
 
@@ -162,7 +162,7 @@ func (c *Command) readTable(path string, table map[string]any) error {
 
 		for _, value := range values {
 			if err := c.set.Set(f.Name, value); err != nil {
-				return c.Usagef("--config %s: %s", path, c.explain(err))
+				return c.usageError("--config "+path+": ", err)
 			}
 		}
 	}

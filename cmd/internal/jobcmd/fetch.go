@@ -41,11 +41,7 @@ func Fetch() *cli.Command {
 	log.Bind(cmd.Group("Logging"))
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		c, err := f.Connect(cmd)
-		if err != nil {
-			return err
-		}
-		name, err := selectJob(ctx, cmd, c, false)
+		name, err := awaitJob(ctx, cmd, &f, false, log.Logger(std.Err))
 		if err != nil {
 			return err
 		}

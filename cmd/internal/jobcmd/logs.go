@@ -47,7 +47,14 @@ func Logs() *cli.Command {
 			})
 		}
 
-		c, err := f.Connect(cmd)
+		if err := f.Check(cmd); err != nil {
+			return err
+		}
+		var retries client.Config
+		if follow {
+			retries = retryOutages(&f, cli.DefaultLog().Logger(std.Err))
+		}
+		c, err := f.Client(retries)
 		if err != nil {
 			return err
 		}
@@ -69,10 +76,7 @@ func Logs() *cli.Command {
 		}
 
 		if follow {
-			c, err = f.Client(retryOutages(&f, cli.DefaultLog().Logger(std.Err)))
-			if err == nil {
-				_, err = c.Watch(ctx, req, printer.print)
-			}
+			_, err = c.Watch(ctx, req, printer.print)
 			return errors.Join(err, printer.err)
 		}
 

@@ -128,6 +128,20 @@ func defaultJob(cmd *cli.Command, s *rundir.Status, latest bool) (*coordpb.Job, 
 	return s.Latest(), nil
 }
 
+// awaitJob is like selectJob, but waits for the coordinator.
+func awaitJob(
+	ctx context.Context, cmd *cli.Command, f *flags.Coordinator, latest bool, logger *slog.Logger,
+) (string, error) {
+	if err := f.Check(cmd); err != nil {
+		return "", err
+	}
+	c, err := f.Client(retryOutages(f, logger))
+	if err != nil {
+		return "", err
+	}
+	return selectJob(ctx, cmd, c, latest)
+}
+
 // retryOutages configures a client that waits out coordinator outages, up to f.WaitTimeout.
 func retryOutages(f *flags.Coordinator, logger *slog.Logger) client.Config {
 	return client.Config{RetryTimeout: cmp.Or(f.WaitTimeout, client.RetryForever), Logger: logger}

@@ -53,12 +53,7 @@ func Wait() *cli.Command {
 			return waitForFiles(ctx, cmd, &f, log, std)
 		}
 
-		c, err := f.Connect(cmd)
-		if err != nil {
-			return err
-		}
-
-		name, err := selectJob(ctx, cmd, c, f.Dir != "")
+		name, err := awaitJob(ctx, cmd, &f, f.Dir != "", log.Logger(std.Err))
 		if err != nil {
 			return err
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/fault"
 )
 
 // columnFlags defines a task without a task config.
@@ -72,6 +73,9 @@ func describeColumns(file string, names []string) string {
 
 // explain makes an error in the training file name the flag that fixes it.
 func (f *Flags) explain(err error, file string) error {
+	if fault.IsIO(err) {
+		return err
+	}
 	if _, ok := errors.AsType[*dataset.DialectError](err); ok {
 		return f.cmd.Usagef("%s", flags.NameInError(err))
 	}
@@ -98,12 +102,15 @@ func (f *Flags) checkColumns(data string, hasModel bool) (*settings.Columns, err
 	c.dialect = c.reading.Apply(f.cmd, dataset.Dialect{})
 
 	answer := c.label + c.target
+	statErr := cli.ExistingFile(data)
 	switch {
 	case f.cmd.Changed("task") || f.cmd.Changed("tasks"):
 		return nil, f.cmd.Usagef("--task cannot be combined with column flags; set the columns in the task config")
 	case data == "":
 		return nil, f.cmd.Usagef("--data is missing; pass the file that has these columns")
-	case dataset.IsDataFile(data) && cli.ExistingFile(data) != nil:
+	case fault.IsIO(statErr):
+		return nil, f.cmd.Usagef("--data %s: %v", data, statErr)
+	case dataset.IsDataFile(data) && statErr != nil:
 		return nil, f.cmd.Usagef("--data %s: no such file; pass the path of the training file", data)
 	case c.messages != "" && (len(c.text) > 0 || answer != ""):
 		return nil, f.cmd.Usagef("--messages-column holds both the input and the answer; omit the other column flags")

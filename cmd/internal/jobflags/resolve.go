@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"os"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
@@ -15,6 +16,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/fault"
 )
 
 // Resolve returns the settings of the job that the flags of [Bind] describe. The name of a dataset
@@ -85,8 +87,12 @@ func (f *Flags) sharedRequest() (settings.Request, error) {
 		return request, f.cmd.Usagef("--data %s has an unknown format; save a spreadsheet as CSV, or use the "+
 			"extension .csv, .tsv, .txt, .json, .jsonl or .parquet", request.Data)
 	}
-	dataIsLocal := cli.Existing(request.Data) == nil
-	if dataIsLocal && request.ValData != "" && cli.Existing(request.ValData) != nil {
+	_, dataErr := os.Stat(request.Data)
+	_, valErr := os.Stat(request.ValData)
+	if err := errors.Join(dataErr, valErr); fault.IsIO(err) {
+		return request, err
+	}
+	if dataErr == nil && request.ValData != "" && valErr != nil {
 		return request, f.cmd.Usagef("--val-data %s: no such file or directory; correct the path, or omit the flag",
 			request.ValData)
 	}

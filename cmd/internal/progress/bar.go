@@ -46,6 +46,9 @@ func (b *Bar) Show(u *coordpb.JobUpdate) {
 		fmt.Fprintln(b.Above(), cli.Fit(b.Above(), b.cluster.Waiting))
 	}
 
+	if b.HideWaits && b.job == nil {
+		return // The coordinator may be drawing the progress of a download.
+	}
 	done, total, parts := b.parts()
 	b.Draw(done, total, parts...)
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"syscall"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator"
@@ -23,20 +22,29 @@ func (o *options) explain(cmd *cli.Command, err error) error {
 	case wasStopped:
 		return fmt.Errorf("stopped after committed step %d of %d; to resume, run: %s",
 			stopped.Step, stopped.Total, o.resumes)
-	case isFaulty(err):
-		return &cli.FaultyError{Err: err}
-	case isPermanent(err):
-		if bad, ok := errors.AsType[*job.SettingError](err); ok {
-			return cmd.Usagef("--%s", bad) // Settings have the same names as their flags.
-		}
+	case isAny(err, coordinator.ErrDiskHung, coordinator.ErrNoLeader, coordinator.ErrOnlyThisReplica):
+		return &cli.FaultyError{Err: withRemedy(err)}
+	case isAny(err, coordinator.ErrGaveUp, coordinator.ErrOtherCA, coordinator.ErrNoLocks, coordinator.ErrFormat,
+		outputs.ErrOtherOutputs):
 		return cli.Permanent(withRemedy(err))
 	}
+
+	if bad, ok := errors.AsType[*job.SettingError](err); ok {
+		return cmd.Usagef("--%s", bad) // Settings have the same names as their flags.
+	}
 	return withRemedy(err)
+}
+
+func isAny(err error, targets ...error) bool {
+	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
 }
 
 // withRemedy adds the flags that resolve an error of the coordinator.
 func withRemedy(err error) error {
 	switch {
+	case errors.Is(err, coordinator.ErrNoLocks):
+		return fmt.Errorf("%w; mount it with locks, as with Lustre's flock option, or pass a --state-dir on another "+
+			"file system", err)
 	case errors.Is(err, outputs.ErrOtherOutputs):
 		return fmt.Errorf("%w; use another --out, or pass --overwrite", err)
 	case errors.Is(err, coordinator.ErrOtherLength):
@@ -47,18 +55,4 @@ func withRemedy(err error) error {
 			"another --out or --state-dir", err)
 	}
 	return err
-}
-
-// isFaulty reports whether this machine's disk or its connection to the other replicas has failed.
-func isFaulty(err error) bool {
-	faults := []error{coordinator.ErrDiskHung, coordinator.ErrNoLeader, syscall.ENOSPC, syscall.EIO, syscall.ESTALE}
-	return slices.ContainsFunc(faults, func(fault error) bool { return errors.Is(err, fault) })
-}
-
-// isPermanent reports whether the same command would fail again.
-func isPermanent(err error) bool {
-	_, failed := errors.AsType[*coordinator.FailedError](err)
-	_, unusable := errors.AsType[*coordinator.LoadError](err)
-	gaveUp := errors.Is(err, coordinator.ErrGaveUp)
-	return failed || unusable || gaveUp || errors.Is(err, coordinator.ErrOtherCA)
 }

@@ -66,6 +66,10 @@ func (o *options) configureJobs(
 // awaitSettings starts to resolve the settings. It waits for them beyond resolveGrace only if the
 // workers are local, or if they name the output directory.
 func (o *options) awaitSettings(ctx context.Context, resolve resolver, cfg *coordinator.Config) error {
+	if cfg.Replication != nil && cfg.Out != "" {
+		return nil // Only the other replicas can tell whether an error is the job's or this machine's.
+	}
+
 	done := make(chan struct{})
 	go func() { // A read cannot be interrupted, so this goroutine may last until the process exits.
 		defer close(done)

@@ -127,6 +127,9 @@ func classify(ctx context.Context, err error) error {
 		return cli.Permanent(err)
 	}
 
+	if _, usage := errors.AsType[*cli.UsageError](err); usage {
+		return err
+	}
 	if errors.Is(err, worker.ErrNoCoordinator) {
 		err = fmt.Errorf("%w; unless the job has ended, check --coord or raise --wait-timeout", err)
 	}

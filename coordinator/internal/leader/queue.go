@@ -44,7 +44,7 @@ func (l *Leader) advanceQueue() {
 	if l.run.isRunning() {
 		return
 	}
-	l.done = l.cfg.Policy.Exits && l.statusCache.Starting() == "" && l.node.Status().Over
+	l.done = l.cfg.Policy.Exits && !l.statusCache.Starting.Load() && l.node.Status().Over
 	if l.done {
 		return
 	}

@@ -18,12 +18,17 @@ func (jr *jobRun) mayReconnect(now time.Time) bool {
 	return missing && now.Before(jr.rejoinBy.Add(jr.cfg.HeartbeatTimeout))
 }
 
+// isLoading reports whether the next job is being loaded.
+func (l *Leader) isLoading() bool {
+	return l.loading != "" || l.run.job == nil && l.statusCache.Starting.Load()
+}
+
 // waitReason describes what the job is waiting for, or returns "".
 func (l *Leader) waitReason() string {
 	missing := l.run.requiredWorkers() - len(l.run.available())
 	switch {
-	case l.loading != "":
-		return "loading the next job's model and data"
+	case l.isLoading():
+		return l.statusCache.Loading()
 	case missing <= 0 && l.run.recovery.attempts > fewFailedGenerations:
 		return entry.TruncateReason(l.run.recovery.describe().Error())
 	case l.run.job == nil || l.run.gen != nil || missing <= 0:

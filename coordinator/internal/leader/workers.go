@@ -44,7 +44,11 @@ func (l *Leader) onHello(w *tracker.Worker) {
 // welcome sends the current job to a worker, or Idle if there is none.
 func (l *Leader) welcome(w *tracker.Worker) {
 	if l.run.job == nil {
-		w.Send(idleMessage(l.cfg))
+		m := idleMessage(l.cfg)
+		if l.isLoading() {
+			m.GetIdle().Loading = l.statusCache.Loading()
+		}
+		w.Send(m)
 		return
 	}
 	w.Send(welcomeMessage(l.cfg, l.run.jobID, l.run.job, l.node.Status().Numerics))

@@ -9,8 +9,8 @@ type Policy struct {
 	// OwnJob is set if the only job comes from each replica's own settings instead of from clients.
 	// Everyone who can see that job may then see its data.
 	OwnJob bool
-	// StopsOnFailure makes a failure that may be transient stop the replica, which a scheduler or the
-	// user restarts. Otherwise the job is blocked and retried, so that the others can run.
+	// StopsOnFailure makes a failure that may be transient stop the replica, which a scheduler or
+	// the user restarts. Otherwise the job is blocked and retried, so that the others can run.
 	StopsOnFailure bool
 	// Exits is set if the replicas and the workers exit when the job has ended.
 	Exits bool

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"io"
 	"os"
 	"path/filepath"
 	"runtime/debug"
@@ -14,6 +15,7 @@ import (
 	"go.etcd.io/bbolt"
 	bbolterrors "go.etcd.io/bbolt/errors"
 
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
@@ -29,7 +31,7 @@ func openBolt(path string) (LogStore, error) {
 	checked, _ := os.Stat(path) // The file may not exist yet.
 	store, err := raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: options})
 	if err != nil {
-		return nil, fmt.Errorf("open raft log %s: %w", path, err)
+		return nil, openError(path, err)
 	}
 
 	// Another coordinator may have replaced the file with shrinkBolt while this one waited for it.
@@ -71,9 +73,14 @@ func shrinkBolt(path string) error {
 // checkBolt verifies the headers and pages of the file, if it exists. It converts bbolt's panics
 // and memory faults on corrupt files into errors.
 func checkBolt(path string, options *bbolt.Options) (err error) {
-	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
+	info, err := os.Stat(path)
+	switch {
+	case errors.Is(err, os.ErrNotExist):
 		return nil
+	case err != nil || info.Size() == 0: // The first attempt to create the log may have failed.
+		return err
 	}
+
 	panickedOnFault := debug.SetPanicOnFault(true)
 	defer debug.SetPanicOnFault(panickedOnFault)
 	defer func() {
@@ -95,16 +102,50 @@ func checkBolt(path string, options *bbolt.Options) (err error) {
 // ErrLocked reports that a running coordinator has the raft log open.
 var ErrLocked = errors.New("locked by another coordinator")
 
+// ErrNoLocks reports that nothing would keep two coordinators from writing the same raft log.
+var ErrNoLocks = errors.New("its file system does not support file locks")
+
+// openError explains why bbolt cannot open a file.
+func openError(path string, err error) error {
+	switch {
+	case errors.Is(err, bbolterrors.ErrTimeout):
+		return fmt.Errorf("raft log %s is %w; stop it or use another state directory", path, ErrLocked)
+	case errors.Is(err, errors.ErrUnsupported):
+		return fmt.Errorf("raft log %s: %w (%v)", path, ErrNoLocks, err) // A retry would not help.
+	}
+	return fmt.Errorf("open raft log %s: %w", path, err)
+}
+
 // withBolt opens a bolt file and runs check on it.
 func withBolt(path string, options *bbolt.Options, check func(path string, db *bbolt.DB) error) (err error) {
 	db, err := bbolt.Open(path, 0o600, options)
-	if errors.Is(err, bbolterrors.ErrTimeout) {
-		return fmt.Errorf("raft log %s is %w; stop it or use another state directory", path, ErrLocked)
-	} else if err != nil {
-		return fmt.Errorf("raft log %s: %w: %w", path, errCorrupt, err)
+	if err != nil && !fault.IsIO(err) && !errors.Is(err, bbolterrors.ErrTimeout) {
+		// bbolt reports some failed reads as an invalid file, so only a readable file is corrupt.
+		if err := readAll(path); err != nil {
+			return fmt.Errorf("raft log: %w", err)
+		}
+		db, err = bbolt.Open(path, 0o600, options)
+		if err != nil && !fault.IsIO(err) {
+			return fmt.Errorf("raft log %s: %w: %w", path, errCorrupt, err)
+		}
 	}
+	if err != nil {
+		return openError(path, err)
+	}
+
 	defer func() { err = errors.Join(err, db.Close()) }()
 	return check(path, db)
+}
+
+// readAll reads a file and discards its content.
+func readAll(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	_, err = io.Copy(io.Discard, f)
+	return err
 }
 
 // checkExtent verifies both headers and checks that the file is not truncated.
@@ -152,7 +193,9 @@ func checkHeaders(path string, pageSize int) error {
 	const body = 56       // The checksum covers this many bytes.
 	for i := range 2 {
 		var raw [body + 8]byte
-		if _, err := f.ReadAt(raw[:], int64(i*pageSize)+pageHeader); err != nil {
+		if _, err := f.ReadAt(raw[:], int64(i*pageSize)+pageHeader); fault.IsIO(err) {
+			return fmt.Errorf("raft log: %w", err)
+		} else if err != nil {
 			return fmt.Errorf("raft log %s: %w: header %d: %w", path, errCorrupt, i, err)
 		}
 		h := fnv.New64a()

@@ -127,16 +127,23 @@ func (n *Node) forgetSilentLeader() {
 	}
 }
 
-// HandOver transfers leadership to another replica, waiting at most transferTimeout. It does
-// nothing on a follower or a standalone replica.
-func (n *Node) HandOver(logger *slog.Logger) {
+// HandOver transfers leadership to the replica with the given ID, or to any if that is empty. It
+// waits at most transferTimeout, and does nothing on a follower or a standalone replica.
+func (n *Node) HandOver(id string, logger *slog.Logger) {
 	if n.Alone() || !n.IsLeader() {
 		return
 	}
 
 	const failed = "leadership transfer failed; the other replicas will elect a leader"
+	transfer := n.raft.LeadershipTransfer
+	for _, s := range n.raft.GetConfiguration().Configuration().Servers {
+		if s.ID == raft.ServerID(id) {
+			transfer = func() raft.Future { return n.raft.LeadershipTransferToServer(s.ID, s.Address) }
+		}
+	}
+
 	done := make(chan error, 1)
-	go func() { done <- n.raft.LeadershipTransfer().Error() }()
+	go func() { done <- transfer().Error() }()
 
 	select {
 	case err := <-done:

@@ -18,6 +18,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
@@ -89,7 +90,9 @@ func (d *snapshotDir) all() (list []*raft.SnapshotMeta, bad, err error) {
 			continue
 		}
 		meta, _, err := d.read(id)
-		if err != nil {
+		if fault.IsIO(err) {
+			return nil, nil, err
+		} else if err != nil {
 			bad = errors.Join(bad, err)
 			continue
 		}

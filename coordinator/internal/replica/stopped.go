@@ -45,8 +45,12 @@ func OpenStopped(dir string, logger *slog.Logger) (s *Stopped, err error) {
 	}
 
 	path := filepath.Join(dir, "raft.db")
-	if _, err := os.Stat(path); err != nil {
-		return nil, fmt.Errorf("found no raft log, want a coordinator's state directory such as OUT/state: %w", err)
+	info, err := os.Stat(path)
+	if err == nil && info.Size() == 0 { // The first attempt to create the log may have failed.
+		err = fs.ErrNotExist
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the raft log of a coordinator's state directory such as OUT/state: %w", err)
 	}
 
 	options := &bbolt.Options{Timeout: lockTimeout, ReadOnly: true, FreelistType: bbolt.FreelistMapType}

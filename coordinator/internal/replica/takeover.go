@@ -12,6 +12,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
+	"github.com/dptune/dpt/internal/fault"
 )
 
 // takeOver makes self the only member of the cluster and commits every entry in its log. Committed
@@ -39,7 +40,9 @@ type Recovered struct {
 // must not be in use.
 func Recover(dir string, logger *slog.Logger) (r Recovered, err error) {
 	path := filepath.Join(dir, "raft.db")
-	if _, err := os.Stat(path); err != nil {
+	if _, err := os.Stat(path); fault.IsIO(err) {
+		return r, err
+	} else if err != nil {
 		return r, fmt.Errorf("state directory %s: found no raft log: %w", dir, err)
 	}
 

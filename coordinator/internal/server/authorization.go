@@ -26,6 +26,7 @@ var requiredRoles = map[string][]auth.Role{
 	coordpb.Models_Fetch_FullMethodName:         {auth.Worker},
 	coordpb.Replicas_Finished_FullMethodName:    {auth.Replica},
 	coordpb.Replicas_ReportBlobs_FullMethodName: {auth.Replica},
+	coordpb.Replicas_ReportLoad_FullMethodName:  {auth.Replica},
 	coordpb.Jobs_Submit_FullMethodName:          {auth.User},
 	coordpb.Jobs_Inspect_FullMethodName:         {auth.User},
 	coordpb.Jobs_List_FullMethodName:            {auth.User, auth.Replica},

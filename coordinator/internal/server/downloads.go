@@ -29,7 +29,7 @@ func (srv *Server) AwaitDownloads(ctx context.Context) {
 func (srv *Server) isFinal() bool { return srv.isLastJob() && srv.node.Status().Finished }
 
 // isLastJob reports whether the coordinator exits after the current job of the log.
-func (srv *Server) isLastJob() bool { return srv.opts.Policy.Exits && srv.opts.Status.Starting() == "" }
+func (srv *Server) isLastJob() bool { return srv.opts.Policy.Exits && !srv.opts.Status.Starting.Load() }
 
 // requireCurrentJobs returns a redirect unless this replica's view of the jobs is up to date.
 func (srv *Server) requireCurrentJobs(ctx context.Context) error {

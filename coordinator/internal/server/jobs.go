@@ -198,6 +198,10 @@ func (srv *Server) List(ctx context.Context, m *coordpb.ListJobs) (*coordpb.JobL
 		Jobs:           srv.jobs(m.Evaluations, func(id, name string) bool { return all || wanted[name] || wanted[id] }),
 	}
 
+	if all && len(list.Jobs) == 0 && srv.opts.Status.Starting.Load() {
+		return nil, status.Error(codes.Unavailable, "the coordinator is starting") // It submits its job first.
+	}
+
 	list.Leader, _ = srv.node.Leader()
 	list.Cluster, _ = srv.opts.Status.Read(math.MaxInt64)
 	for _, j := range list.Jobs {

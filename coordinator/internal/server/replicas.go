@@ -166,6 +166,44 @@ func (srv *Server) UnfinishedReplicas() ([]string, error) {
 	return list, nil
 }
 
+// ReportLoad implements coordpb.ReplicasServer.
+func (srv *Server) ReportLoad(_ context.Context, m *coordpb.LoadReport) (*coordpb.LoadSummary, error) {
+	if !srv.node.IsLeader() {
+		return nil, srv.redirect()
+	}
+	if err := srv.isMember(m.GetId()); err != nil {
+		return nil, err
+	}
+	return srv.RecordLoad(m), nil
+}
+
+// RecordLoad stores a replica's report, and summarizes those for the same term and job.
+func (srv *Server) RecordLoad(m *coordpb.LoadReport) *coordpb.LoadSummary {
+	members, _ := srv.node.Membership().Members() // It fails only when raft has stopped.
+	srv.mu.Lock()
+	defer srv.mu.Unlock()
+	srv.loads[m.Id] = m
+
+	summary := new(coordpb.LoadSummary)
+	var voters, failed int
+	for _, member := range members {
+		if !member.Voter {
+			continue
+		}
+		voters++
+		switch r := srv.loads[member.ID]; {
+		case r == nil || r.Term != m.Term || r.Job != m.Job:
+		case r.State == coordpb.LoadState_LOAD_STATE_LOADED:
+			summary.Loaded = member.ID
+		case r.State == coordpb.LoadState_LOAD_STATE_FAILED:
+			failed++
+		}
+	}
+
+	summary.MajorityFailed = 2*failed > voters
+	return summary
+}
+
 // ReportBlobs implements coordpb.ReplicasServer.
 func (srv *Server) ReportBlobs(ctx context.Context, m *coordpb.BlobReport) (*coordpb.BlobReportAck, error) {
 	if !srv.node.IsLeader() {

@@ -98,8 +98,9 @@ type Server struct {
 	stopping     chan struct{}
 
 	mu       sync.Mutex
-	sessions *sessions       // Nil unless this replica is the leader.
-	finished map[string]bool // Replicas that have written the standalone job's outputs.
+	sessions *sessions                      // Nil unless this replica is the leader.
+	finished map[string]bool                // Replicas that have written the standalone job's outputs.
+	loads    map[string]*coordpb.LoadReport // The latest report of each replica.
 }
 
 // New returns a server that is not yet listening.
@@ -109,6 +110,7 @@ func New(o Options) *Server {
 		link:     leaderLink{node: o.Node, dial: o.Dial},
 		stopping: make(chan struct{}),
 		finished: map[string]bool{},
+		loads:    map[string]*coordpb.LoadReport{},
 	}
 	srv.sessionQuota = newQuota("sessions", maxSessions, maxSessionsPerKey)
 	srv.tunnelQuota = newQuota("relayed connections", maxTunnels, maxTunnelsPerKey)

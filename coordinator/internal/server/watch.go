@@ -126,7 +126,7 @@ func (w *watcher) next() (u *coordpb.JobUpdate, over bool, err error) {
 		return nil, false, w.redirect()
 	}
 
-	starting := w.opts.Status.Starting() != "" // The job in the log may yet be resumed or replaced.
+	starting := w.opts.Status.Starting.Load() // The job in the log may yet be resumed or replaced.
 	id := w.job.GetId()
 	if id == "" {
 		id = cmp.Or(w.wanted, w.node.Status().JobID)

@@ -5,6 +5,7 @@ package statuscache
 import (
 	"slices"
 	"sort"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,6 +20,9 @@ const maxEvents = 1024
 // Cache holds the latest cluster status and events. It is safe for concurrent use, and the zero
 // value is empty. Stored messages must not be modified.
 type Cache struct {
+	// Starting is set until a standalone job has started with this replica's settings. Until then,
+	// the log may describe an earlier job.
+	Starting atomic.Bool
 	// ReadyWorkers is the number of workers that have loaded the model.
 	ReadyWorkers atomic.Int32
 	// Blocked maps the ID of a job that cannot be loaded yet to the reason, a string.
@@ -30,10 +34,10 @@ type Cache struct {
 	// Computed is nil unless a generation has computed steps between commits.
 	Computed atomic.Pointer[Computed]
 
-	mu       sync.Mutex
-	starting string                  // See SetStarting.
-	cluster  *coordpb.Cluster        // Nil unless this replica is the leader.
-	events   []*coordpb.ClusterEvent // Oldest first, each later than the one before.
+	mu      sync.Mutex
+	stage   string                  // See SetStage.
+	cluster *coordpb.Cluster        // Nil unless this replica is the leader.
+	events  []*coordpb.ClusterEvent // Oldest first, each later than the one before.
 }
 
 // Computed holds the recent steps of a job that commits rarely. Some may be committed by now.
@@ -65,19 +69,18 @@ func (c *Cache) StaleFor(stepTime time.Duration) time.Duration {
 	return 0
 }
 
-// SetStarting records what this replica does before its standalone job has started in the log. An
-// empty stage means that it has. Until then, the log may describe an earlier job.
-func (c *Cache) SetStarting(stage string) {
+// SetStage records what the loading of a job is doing.
+func (c *Cache) SetStage(stage string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.starting = stage
+	c.stage = stage
 }
 
-// Starting returns the stage from SetStarting.
-func (c *Cache) Starting() string {
+// Loading describes the loading that is in progress.
+func (c *Cache) Loading() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.starting
+	return strings.TrimSuffix("loading the job: "+c.stage, ": ")
 }
 
 // SetCluster replaces the cluster status.

@@ -53,6 +53,8 @@ spec:
         app.kubernetes.io/component: coordinator
     spec:
       restartPolicy: Never
+      # As process 1, a crashed program could not abort itself, and would exit with 2.
+      shareProcessNamespace: true
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:

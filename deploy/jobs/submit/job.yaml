@@ -21,6 +21,8 @@ spec:
         app.kubernetes.io/component: client
     spec:
       restartPolicy: Never
+      # As process 1, a crashed program could not abort itself, and would exit with 2.
+      shareProcessNamespace: true
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:

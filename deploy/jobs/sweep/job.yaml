@@ -28,6 +28,8 @@ spec:
         app.kubernetes.io/component: sweep
     spec:
       restartPolicy: Never
+      # As process 1, a crashed program could not abort itself, and would exit with 2.
+      shareProcessNamespace: true
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: 30

@@ -2,9 +2,13 @@ package cluster
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -340,4 +344,92 @@ func TestReplicasExtendAFinishedJob(t *testing.T) {
 		c.change = resume
 	}
 	assert.Equal(t, want.StateDigest, got.res.StateDigest)
+}
+
+// holdLoading makes a coordinator's job load only after release is called.
+func holdLoading() (change func(*coordinator.Config), release func()) {
+	released := make(chan struct{})
+	return func(cfg *coordinator.Config) {
+		cfg.FindModel = func(ctx context.Context, model string) (string, error) {
+			select {
+			case <-released:
+			case <-ctx.Done():
+			}
+			return model, nil
+		}
+	}, sync.OnceFunc(func() { close(released) })
+}
+
+func TestCoordinatorAnswersWhileLoading(t *testing.T) {
+	hold, release := holdLoading()
+	c := startCoordinatorWith(t, settings(), 1, t.TempDir(), "", hold)
+	testutil.Eventually(t, "clients see the progress", func() bool {
+		list, _ := c.jobs().List(t.Context(), &coordpb.ListJobs{})
+		return len(list.GetJobs()) == 1 && strings.HasPrefix(list.GetCluster().GetWaiting(), "loading the job: ")
+	})
+
+	stream, first := openSession(t, c.addr)
+	assert.Contains(t, first.GetIdle().GetLoading(), "loading the job: ")
+	require.NoError(t, stream.CloseSend())
+
+	c.startWorkers(1, nil)
+	release()
+	c.finish()
+}
+
+func TestLoadingReplicaIsNotReadyAndHandsOver(t *testing.T) {
+	c := newReplicaSet(t, settings(), "a", "b", "c")
+	c.start("a", "b", "c")
+	state := func(id string) (s coordinator.ReplicaState) {
+		if read := c.members[id].state.Load(); read != nil {
+			s = (*read)()
+		}
+		return s
+	}
+	for id := range c.members {
+		awaitFile(t, filepath.Join(c.members[id].out, "job.json"))
+	}
+
+	// Only c loads the job after the restart, and it starts once another replica leads.
+	for id := range c.members {
+		c.kill(id)
+		c.members[id].state.Store(nil)
+	}
+	hold, release := holdLoading()
+	c.change = hold
+	c.start("a", "b")
+	testutil.Eventually(t, "a cold replica leads", func() bool { return state("a").Leads || state("b").Leads })
+	testutil.Eventually(t, "a is not ready", func() bool {
+		return strings.HasPrefix(fmt.Sprint(state("a").Waiting), "loading the job")
+	})
+
+	c.change = nil
+	c.start("c")
+	testutil.Eventually(t, "c leads", func() bool { return state("c").Leads })
+	release()
+	testutil.Eventually(t, "a is ready", func() bool { return state("a").Waiting == nil })
+}
+
+func TestReplicaThatAloneCannotLoadBlamesItself(t *testing.T) {
+	s := settings()
+	c := newReplicaSet(t, s, "a", "b", "c")
+	c.start("a", "b")
+	c.settings.Data = t.TempDir()
+	c.start("c")
+	assert.ErrorIs(t, c.ended("c").err, coordinator.ErrOnlyThisReplica)
+}
+
+func TestJobThatNoReplicaCanLoadIsAtFault(t *testing.T) {
+	s := settings()
+	s.Data = t.TempDir()
+	c := newReplicaSet(t, s, "a", "b", "c")
+	c.start("a", "b", "c")
+
+	blamedJob := false // A replica that asks after the others have exited cannot know.
+	for id := range c.members {
+		err := c.ended(id).err
+		require.ErrorAs(t, err, new(*coordinator.LoadError))
+		blamedJob = blamedJob || !errors.Is(err, coordinator.ErrOnlyThisReplica)
+	}
+	assert.True(t, blamedJob)
 }

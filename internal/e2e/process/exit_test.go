@@ -1,6 +1,7 @@
 package process
 
 import (
+	"github.com/dptune/dpt/internal/testutil"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -50,4 +51,18 @@ func TestWorkerGivesUp(t *testing.T) {
 func TestWaitGivesUp(t *testing.T) {
 	t.Parallel()
 	start(t, "dpt", "wait", "--coord", "127.0.0.1:1", "--wait-timeout", "200ms", "job").mustEnd(1)
+}
+
+func TestCrashAsksForARestart(t *testing.T) {
+	t.Parallel()
+	coord := start(t, "dpt-coord", smallJob(t.TempDir(), "--log-format", "json", "--listen", "127.0.0.1:0")...)
+	workerAddrOf(t, coord)
+	require.NoError(t, coord.Process.Signal(syscall.SIGBUS))
+	assert.NotContains(t, []int{0, 2, 3}, coord.wait())
+}
+
+func TestWaitWithoutAJobNameWaitsForTheCoordinator(t *testing.T) {
+	t.Parallel()
+	wait := start(t, "dpt", "wait", "--coord", "127.0.0.1:1", "--insecure")
+	testutil.Eventually(t, "dpt wait retries", func() bool { return strings.Contains(wait.stderr.String(), "retrying") })
 }

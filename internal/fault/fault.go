@@ -1,0 +1,41 @@
+// Package fault decides whether a retry can fix an error.
+package fault
+
+import (
+	"errors"
+	"slices"
+	"syscall"
+)
+
+// IsPermanent reports whether the same command would fail again. The default is no: an error is
+// permanent only if it has a method Permanent that returns true, and no I/O error has caused it.
+//
+// Code marks invalid flags, paths that do not exist and invalid content as permanent. It need not
+// check whether the content was read completely, provided that it wraps the error of the read.
+func IsPermanent(err error) bool {
+	var marked interface{ Permanent() bool }
+	return errors.As(err, &marked) && marked.Permanent() && !IsIO(err)
+}
+
+// invalidPath lists the errors that describe a path rather than the storage behind it.
+var invalidPath = []syscall.Errno{syscall.ENOENT, syscall.ENOTDIR, syscall.EISDIR, syscall.ELOOP, syscall.ENAMETOOLONG}
+
+// IsIO reports whether a system call has failed anywhere in the tree of err, for another reason
+// than an invalid path. Such an error says nothing about a file's existence or content.
+func IsIO(err error) bool {
+	switch e := err.(type) {
+	case syscall.Errno:
+		return !slices.Contains(invalidPath, e)
+	case interface{ Unwrap() error }:
+		return IsIO(e.Unwrap())
+	case interface{ Unwrap() []error }:
+		return slices.ContainsFunc(e.Unwrap(), IsIO)
+	}
+	return false
+}
+
+// IsDisk reports whether err means that a disk is full, read-only or has failed.
+func IsDisk(err error) bool {
+	faults := []error{syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS, syscall.EIO, syscall.ESTALE}
+	return slices.ContainsFunc(faults, func(fault error) bool { return errors.Is(err, fault) })
+}
