@@ -106,13 +106,13 @@ func (n *Node) compactWhenDue(ctx context.Context, changes <-chan struct{}) {
 
 		if _, due := n.machine.compactionBudget(); due {
 			// raft logs a failure, and one of the disk also stops the replica.
-			_ = n.compact(ctx)
+			_ = n.compact(ctx, nil)
 		}
 	}
 }
 
 // compact takes a snapshot and removes the entries that exceed the budget. Calls must not overlap.
-func (n *Node) compact(ctx context.Context) error {
+func (n *Node) compact(ctx context.Context, broken <-chan error) error {
 	usual := n.raft.ReloadableConfig()
 	bounded := usual
 	bytes, _ := n.machine.compactionBudget()
@@ -123,20 +123,20 @@ func (n *Node) compact(ctx context.Context) error {
 	if err := n.raft.ReloadConfig(bounded); err != nil {
 		return err
 	}
-	return errors.Join(n.snapshot(ctx), n.raft.ReloadConfig(usual))
+	return errors.Join(n.snapshot(ctx, broken), n.raft.ReloadConfig(usual))
 }
 
-// snapshot takes a snapshot if there is anything to save. It also watches for a disk failure, which
-// can exit raft's snapshot goroutine.
-func (n *Node) snapshot(ctx context.Context) error {
+// snapshot takes a snapshot if there is anything to save. A disk failure can exit raft's snapshot
+// goroutine, so it also returns when ctx is done or broken, which may be nil, receives an error.
+func (n *Node) snapshot(ctx context.Context, broken <-chan error) error {
 	taken := make(chan error, 1)
 	go func() { taken <- n.raft.Snapshot().Error() }()
 
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-n.failure.Done():
-		return context.Cause(n.failure)
+	case err := <-broken:
+		return err
 	case err := <-taken:
 		// raft has no sentinel error for a pending membership change.
 		pending := err != nil && strings.HasPrefix(err.Error(), "cannot take snapshot now")

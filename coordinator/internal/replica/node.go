@@ -23,8 +23,7 @@ type Node struct {
 	log        *checkedLog
 	logger     *slog.Logger
 	leadership <-chan bool
-	broken     <-chan error    // broken receives the first error passed to fail.
-	failure    context.Context // failure is canceled with the same error.
+	broken     <-chan error // broken receives the first error passed to fail.
 	fail       func(error)
 	caughtUp   atomic.Uint64 // caughtUp is the last term in which Barrier succeeded.
 
@@ -56,7 +55,7 @@ func (n *Node) Close() error {
 		return n.stop()
 	}
 
-	if err := errors.Join(n.compact(context.Background()), n.stop()); err != nil {
+	if err := errors.Join(n.compact(context.Background(), n.broken), n.stop()); err != nil {
 		return err
 	}
 	if n.ownsLog {

@@ -94,9 +94,7 @@ func Open(
 		return nil, fmt.Errorf("state directory: %w", err)
 	}
 	broken := make(chan error, 1)
-	failure, setFailure := context.WithCancelCause(context.Background())
 	fail := func(err error) {
-		setFailure(err)
 		select {
 		case broken <- err:
 		default: // Only the first error is reported.
@@ -132,7 +130,6 @@ func Open(
 		logger:         logger,
 		leadership:     leadership,
 		broken:         broken,
-		failure:        failure,
 		fail:           fail,
 		ownsLog:        ownsLog,
 		stopCompaction: func() {},
