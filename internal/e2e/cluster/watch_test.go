@@ -9,6 +9,7 @@ import (
 	"io"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -97,7 +98,7 @@ func TestWatchMatchesOutputFiles(t *testing.T) {
 	}
 
 	all, err := c.watch(&coordpb.WatchJob{IntervalMs: 50}, func(u *coordpb.JobUpdate) {
-		if text := u.Cluster.GetWaiting(); text != "" && waiting == "" {
+		if text := u.Cluster.GetWaiting(); strings.HasPrefix(text, "waiting") && waiting == "" {
 			waiting = text
 			c.startWorkers(2, func(cfg *worker.Config) { cfg.Mark = dawdle })
 		}
