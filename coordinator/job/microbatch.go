@@ -16,9 +16,10 @@ const (
 	coarseMicroBatch = 8
 	// maxSlowdown is how much longer a smaller size may make the step of a single worker.
 	maxSlowdown = 1.035
-	// maxGradientElements bounds the gradients of all micro-batches of a step, at 160 MB, because a
-	// GPU's host downloads and sums each one. It admits 16 of T5-Large's per-layer prompts or LoRA.
-	maxGradientElements = 40_000_000
+	// maxGradientElements bounds the gradients of all micro-batches of a step, at 80 MB, because a
+	// GPU's host downloads and sums each one. It admits eight of T5-Large's per-layer prompts or LoRA.
+	// With 16, a single GPU would wait almost twice as long for its host.
+	maxGradientElements = 20_000_000
 	// minCommonShare is the share of an example from which a common prefix is worth larger
 	// micro-batches. Longer texts can use more workers instead, and cost a single one up to 28% more.
 	minCommonShare = 0.25

@@ -21,7 +21,7 @@ func TestSmallestMicroBatch(t *testing.T) {
 		"LoRA on all layers of queries": {stepCost{batchSize: 32, exampleTokens: 13, fixedTokens: 6}, 8},
 
 		"LoRA on T5-Base":  {stepCost{batchSize: 16, exampleTokens: 90, gradientElements: 884_736}, 1},
-		"LoRA on T5-Large": {stepCost{batchSize: 32, exampleTokens: 330, gradientElements: 2_359_296}, 2},
+		"LoRA on T5-Large": {stepCost{batchSize: 32, exampleTokens: 330, gradientElements: 2_359_296}, 4},
 
 		"short chats":      {stepCost{batchSize: 16, exampleTokens: 70, fixedTokens: 3, commonTokens: 30}, 8},
 		"long chats":       {stepCost{batchSize: 16, exampleTokens: 400, fixedTokens: 3, commonTokens: 30}, 4},
