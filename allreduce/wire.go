@@ -17,8 +17,8 @@ import (
 //	1  width, 0 to 16
 //	2  the elements divided by 2^shift, as little-endian two's complement of width bytes
 //
-// shift+8*width may exceed 128 by at most 7 bits. A block of zeros has width 0. Rounded elements use
-// the Rice blocks of rice.go where they can.
+// shift+8*width may exceed 128 by at most 7 bits. A block of zeros has width 0. Rounded elements
+// use the Rice blocks of rice.go where they can.
 const (
 	wordSize    = 16 // This is an element's size in memory and its maximum encoded size.
 	blockSize   = 32

@@ -144,8 +144,8 @@ func alreadyHashed() chan struct{} {
 }
 
 // hashInBackground computes the digest of the state and adds it to r, with the encoded state if
-// attach is set. The next pass can start meanwhile. Until t.hashed is closed, r must not be used and
-// the state must not change.
+// attach is set. The next pass can start meanwhile. Until t.hashed is closed, r must not be used
+// and the state must not change.
 func (t *trainer) hashInBackground(r *coordpb.Report, attach bool) {
 	hashed := make(chan struct{})
 	t.hashed = hashed

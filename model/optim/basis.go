@@ -48,7 +48,8 @@ func (c Config) Basis(s *State, groups []Group) Basis {
 		var scratch []float64
 		for i := lo; i < hi; i++ {
 			g := groupBasis{placedGroup: placed[i]}
-			if part := g.stateOf(s); g.muon {
+			part := g.stateOf(s)
+			if g.muon {
 				scratch = appendWidened(scratch[:0], part.M)
 				g.whiten, g.restore = muonBasis(scratch, g.FactorCols)
 			} else {
@@ -85,7 +86,8 @@ func (b Basis) transform(grad []float32, factorsOf func(*groupBasis) []float32) 
 			}
 
 			scratch = append(scratch[:0], values...)
-			if rows, cols := g.Size/g.FactorCols, g.FactorCols; rows > cols {
+			cols := g.FactorCols
+			if rows := g.Size / cols; rows > cols {
 				kernels.Matmul(values, scratch, factors, rows, cols, cols)
 			} else {
 				kernels.Matmul(values, factors, scratch, rows, rows, cols)

@@ -252,7 +252,8 @@ func TestStateEncoding(t *testing.T) {
 
 func FuzzState(f *testing.F) {
 	for _, s := range []*State{
-		NewState(nil, 0), NewState([]float32{1, 2}, 0), {Step: 3, Params: []float32{1}, M: []float32{2}, V: []float32{3}},
+		NewState(nil, 0), NewState([]float32{1, 2}, 0),
+		{Step: 3, Params: []float32{1}, M: []float32{2}, V: []float32{3}},
 	} {
 		data, err := s.MarshalBinary()
 		require.NoError(f, err)

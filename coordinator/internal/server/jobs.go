@@ -189,16 +189,16 @@ func (srv *Server) List(ctx context.Context, m *coordpb.ListJobs) (*coordpb.JobL
 		wanted[n] = true
 	}
 
-	all := len(wanted) == 0
+	matches := func(id, name string) bool { return len(wanted) == 0 || wanted[name] || wanted[id] }
 	list := &coordpb.JobList{
 		Workers:        srv.opts.Status.ReadyWorkers.Load(),
 		Time:           time.Now().UnixNano(),
 		Version:        srv.opts.Version,
 		SettingsFormat: job.CurrentFormat,
-		Jobs:           srv.jobs(m.Evaluations, func(id, name string) bool { return all || wanted[name] || wanted[id] }),
+		Jobs:           srv.jobs(m.Evaluations, matches),
 	}
 
-	if all && len(list.Jobs) == 0 && srv.opts.Status.Starting.Load() {
+	if len(wanted) == 0 && len(list.Jobs) == 0 && srv.opts.Status.Starting.Load() {
 		return nil, status.Error(codes.Unavailable, "the coordinator is starting") // It submits its job first.
 	}
 
