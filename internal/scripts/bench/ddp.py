@@ -59,7 +59,8 @@ def train(out, delays, make_adapter=Prompt, hook="", checkpoint=False):
     store = dist.PrefixStore(os.environ.get("TORCHELASTIC_RESTART_COUNT", "0"), store)
     dist.init_process_group("gloo", store=store, rank=rank, world_size=size)
     (out / f"pid{rank}").write_text(str(os.getpid()))
-    model = torch.nn.parallel.DistributedDataParallel(make_adapter())
+    # An explicit size gives one bucket. That is slower than the default, with which PowerSGD deadlocks on Gloo.
+    model = torch.nn.parallel.DistributedDataParallel(make_adapter(), bucket_cap_mb=25 if hook == "powersgd" else None)
     if hook == "fp16":
         model.register_comm_hook(None, fp16_compress_hook)
     elif hook == "powersgd":  # Rank 1 sends the least. Compression cannot start before the third step.

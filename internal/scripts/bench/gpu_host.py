@@ -189,7 +189,7 @@ def main(args, work):
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("superglue", type=pathlib.Path, help="read COPA, RTE and a sample of ReCoRD from this directory")
+    parser.add_argument("superglue", type=pathlib.Path, help="read COPA, RTE and ReCoRD from this directory")
     parser.add_argument("tokenizer", type=pathlib.Path, help="use this spiece.model of T5")
     parser.add_argument("checkouts", type=pathlib.Path, nargs="*", default=[ROOT], help="build these checkouts")
     parser.add_argument("--methods", default=",".join(METHODS), help="measure these methods")

@@ -14,17 +14,16 @@ import sections
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 RESULTS = ROOT / "docs/results/cluster"
 
-SYSTEMS = {
-    "auto": ("dpt", {"color": "#0072b2", "marker": "o"}),
-    "ddp": ("PyTorch DDP, Gloo", {"color": "#d55e00", "marker": "^"}),
-}
-METHODS = {"dpt": "DPT", "per-layer": "Per-layer DPT, rank 4", "lora": "LoRA"}
-NETWORKS = {"lan": "LAN", "lan-dilated": "LAN, dilated", "wan": "WAN", "wan-loss": "WAN, 1% loss",
-            "wan-nat": "WAN, all behind NAT"}
+METHODS = {"dpt": "DPT", "per-layer": "Per-layer DPT", "lora": "LoRA",
+           "per-layer-short": "Per-layer DPT, short texts", "per-layer-long": "Per-layer DPT, long texts"}
+VERSION = "0.5"
+NETWORKS = {"lan": "LAN", "lan-dilated": "LAN, dilated", "wan": "WAN", "wan-dilated": "WAN, dilated",
+            "wan-loss": "WAN, 1% loss", "wan-nat": "WAN, all behind NAT"}
 EXTRA_WORKERS = {"slow": "Ten times slower", "narrow": "1 Mbit/s", "far": "300 ms away"}
 MEASURED = slice(-16, None)  # These steps of a scaling run are measured.
 
-Cell = collections.namedtuple("Cell", "method network workers system extra", defaults=[""])
+# The version is dpt's, and empty for DDP.
+Cell = collections.namedtuple("Cell", "method network workers system extra version", defaults=["", ""])
 
 PREEMPTION = {
     "dpt": ("dpt", "#0072b2"),
@@ -47,7 +46,8 @@ class Scaling:
     def __init__(self):
         self.runs = collections.defaultdict(list)
         for run in read("scaling"):
-            self.runs[Cell(*(run[field] for field in Cell._fields))].append(run)
+            cell = Cell(*(run[field] for field in Cell._fields))
+            self.runs[cell._replace(version="") if cell.system.startswith("ddp") else cell].append(run)
 
     def times(self, cell):
         return [statistics.mean(run["steps_ms"][MEASURED]) for run in self.runs[cell]]
@@ -58,7 +58,7 @@ class Scaling:
     def speedup(self, cell):
         """Compares with one worker of the same system on the LAN."""
         system = "ddp" if cell.system.startswith("ddp") else "auto"
-        return self.step_ms(Cell(cell.method, "lan", 1, system)) / self.step_ms(cell)
+        return self.step_ms(Cell(cell.method, "lan", 1, system, version=cell.version)) / self.step_ms(cell)
 
     def used_workers(self, cell):
         counts = [count for run in self.runs[cell] for count in run["used_workers"][MEASURED]]
@@ -76,14 +76,21 @@ class Scaling:
 
     def cells(self, **fields):
         found = [cell for cell in self.runs if all(getattr(cell, name) == value for name, value in fields.items())]
-        return sorted(found, key=lambda cell: (cell.method, list(NETWORKS).index(cell.network), cell.workers))
+        return sorted(found, key=lambda cell: (
+            list(METHODS).index(cell.method), list(NETWORKS).index(cell.network), cell.workers, cell.version))
 
 
 def write_scaling_tables(scaling):
-    header = ["Method", "Network", "Workers", "dpt", "Workers in use", "DDP", "DDP, fp16 hook"]
+    def peers(cell):
+        """Returns the cells of DDP, which stand beside only the latest version that has been measured."""
+        superseded = cell.version != VERSION and cell._replace(version=VERSION) in scaling.runs
+        return ["" if superseded else scaling.format(cell._replace(system=system, version=""))
+                for system in ("ddp", "ddp-fp16", "ddp-powersgd")]
+
+    header = ["Method", "Network", "Workers", "Version", "dpt", "In use", "DDP", "DDP, fp16", "DDP, PowerSGD"]
     sections.write_table("scaling", header, [
-        [METHODS[cell.method], NETWORKS[cell.network], cell.workers, scaling.format(cell),
-         scaling.used_workers(cell), *(scaling.format(cell._replace(system=ddp)) for ddp in ("ddp", "ddp-fp16"))]
+        [METHODS[cell.method], NETWORKS[cell.network], cell.workers, cell.version, scaling.format(cell),
+         scaling.used_workers(cell), *peers(cell)]
         for cell in scaling.cells(system="auto", extra="") if cell.workers in (1, 4, 16)])
 
     rows = []
@@ -96,26 +103,30 @@ def write_scaling_tables(scaling):
 
 
 def plot_scaling(scaling):
-    panels = [("dpt", "lan", "DPT, 1 Gbit/s LAN"), ("dpt", "wan", "DPT, 40 ms and 100/10 Mbit/s"),
-              ("lora", "lan", "LoRA, 1 Gbit/s LAN")]
-    figure, axes = plt.subplots(1, len(panels), figsize=(10, 3.6), sharey=True, layout="constrained")
-    for ax, (method, network, title) in zip(axes, panels):
-        ax.plot([1, 16], [1, 16], color="#777777", linestyle=":", label="Linear")
-        for system, (label, style) in SYSTEMS.items():
-            cells = scaling.cells(method=method, network=network, system=system, extra="")
-            points = {1: 1} | {cell.workers: scaling.speedup(cell) for cell in cells if cell.workers in (4, 16)}
-            ax.plot(list(points), list(points.values()), label=label, **style)
-        ax.set(title=title, xlabel="Workers", xticks=[1, 4, 8, 12, 16], ylim=(0, 16.5))
-    axes[0].set_ylabel("Speedup over one worker")
-    axes[0].legend(frameon=False, loc="upper left")
-    figure.supxlabel("Batches of 16 RTE examples. A delay calibrated on T5-Base replaces the model. "
-                     "All processes share two cores.", fontsize=9)
+    methods = "dpt", "per-layer", "lora"
+    figure, axes = plt.subplots(1, len(methods), figsize=(10, 2.6), sharex=True, layout="constrained")
+    for ax, method in zip(axes, methods):
+        cells = scaling.cells(method=method, workers=16, extra="")
+        ours = [cell for cell in cells if cell.system == "auto" and cell.network.startswith("wan")]
+        best_ddp = min((cell for cell in cells if cell.system.startswith("ddp") and cell.network == "wan"),
+                       key=scaling.step_ms)
+        labels = [f"dpt {cell.version}" + cell.network.removeprefix("wan").replace("-", ", ") for cell in ours]
+        colors = ["#0072b2" if cell.version == VERSION else "#999999" for cell in ours]
+        bars = ax.barh([*labels, "DDP, best"], [scaling.speedup(cell) for cell in [*ours, best_ddp]],
+                       color=[*colors, "#d55e00"])
+        ax.bar_label(bars, fmt="%.1f", padding=2)
+        ax.set(title=METHODS[method], xlim=(0, 16))
+        ax.invert_yaxis()
+    figure.supxlabel("Speedup of 16 workers over one, at 40 ms and 100/10 Mbit/s. A delay replaces T5-Base.",
+                     fontsize=9)
     save(figure, "scaling")
 
 
 def write_calibration():
     rows = []
     for fit in read("calibration"):
+        if not fit["passes"]:  # These costs are estimated.
+            continue
         errors = [abs((fit["pass_ms"] + tokens * fit["token_ms"]) / ms - 1) for tokens, ms in fit["passes"]]
         rows.append([METHODS[fit["method"]], f"{fit['pass_ms']:.0f}", f"{fit['token_ms']:.2f}", len(errors),
                      f"{statistics.median(errors):.0%}"])
@@ -132,12 +143,14 @@ def write_calibration():
 
 def write_projection():
     """Adds the measured costs of the host to the simulated steps, without any overlap."""
-    runs = {run["method"]: run for run in read("gpu_host")}
-    sections.write_table("host", ["Method", "Micro-batch", "Download, MB", "Worker's CPU, ms"], [
-        [METHODS[method], run["micro_batch"], f"{run['download_mb']:.0f}", f"{run['worker_ms']:.0f}"]
-        for method, run in runs.items()])
+    runs = read("gpu_host")
+    header = ["Method", "Version", "Micro-batch", "Download, MB", "GPU idle, ms", "CPU while idle, ms"]
+    sections.write_table("host", header, [
+        [METHODS[run["method"]], run["version"], run["micro_batch"], f"{run['download_mb']:.0f}",
+         f"{run['idle_ms']:.0f}", f"{run['idle_cpu_ms']:.0f}"]
+        for run in sorted(runs, key=lambda run: (run["method"], run["version"])) if "idle_ms" in run])
 
-    host = runs["dpt"]
+    host = next(run for run in runs if run["method"] == "dpt")
     split_s = host["evaluation_cpu"] + 8e-6 * host["evaluation_launches"] + host["evaluation_flops"] / 60e12
     splits = 1 + 11 * 500 / 10_000  # The baseline and ten evaluations use a sample.
     fixed_s = host["coordinator_start_s"] + host["worker_start_s"] + splits * split_s

@@ -304,7 +304,7 @@ ROUNDED_JOBS = {
         "banking77_holdout",
         f"{short_flags('google/flan-t5-small', 'banking77_holdout', 300)} {per_layer_dpt(32, 16)} --lr 0.3", (1, 2, 3)),
     "Per-layer DPT, TREC": (
-        "trec", f"{short_flags('google-t5/t5-small', 'trec', 200)} {per_layer_dpt(32, 16)} --lr 0.3", (1, 2, 3)),
+        "trec", f"{short_flags('google-t5/t5-small', 'trec', 200)} {per_layer_dpt(32, 16)} --lr 0.1", (1, 2, 3)),
     "LoRA, TREC": ("trec", f"{short_flags('google-t5/t5-small', 'trec', 200)} {METHODS['LoRA'][0]} --lr 0.003", (1, 2)),
     "Per-layer DPT, SmolLM2 on Disfl-QA": (
         "disfl_sample",

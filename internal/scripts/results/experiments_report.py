@@ -58,12 +58,19 @@ def methods():
 
 
 def rounding():
-    def cell(run):
-        return f"{score(run['evaluations'][-1]['metrics'])}, {experiments.holdout_loss(run):.3f}"
+    def cell(values, digits):
+        error = f" ± {stdev(values) / len(values) ** 0.5:.{digits}f}" if len(values) > 1 else ""
+        return f"{mean(values):.{digits}f}{error}"
 
-    return ["Holdout", "Seed", "Exact", "Rounded"], [
-        [TITLES[data], seed, *map(cell, runs)]
-        for (data, seed), runs in experiments.rounding(lookup).items() if all(runs)]
+    def losses(runs):
+        return cell([experiments.holdout_loss(run) for run in runs], 3)
+
+    def accuracies(runs):
+        return cell([first(run["evaluations"][-1]["metrics"]) for run in runs], 1)
+
+    return ["Job", "Seeds", "Loss, exact", "Loss, rounded", "Exact match, exact", "Exact match, rounded"], [
+        [name, len(exact), losses(exact), losses(rounded), accuracies(exact), accuracies(rounded)]
+        for name, (exact, rounded) in experiments.rounding(lookup).items() if all(exact + rounded)]
 
 
 def best_evaluation(run):
