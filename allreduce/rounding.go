@@ -1,8 +1,8 @@
 package allreduce
 
 import (
-	"slices"
 	"math"
+	"slices"
 
 	"github.com/dptune/dpt/internal/parallel"
 )

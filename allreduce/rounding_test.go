@@ -73,7 +73,7 @@ func TestRoundedGaussianElementsTakeFewBits(t *testing.T) {
 // Every group, schedule and assignment gives the rounded exact sum, with and without a trace.
 func TestRoundedSumsAreIndependentOfTheGroup(t *testing.T) {
 	const contributions, length = 16, 21*roundingBlock + 100
-	rounding := NewRounding(length - 2, 0)
+	rounding := NewRounding(length-2, 0)
 	rounding.SetBits(10*roundingBlock-1, 10*roundingBlock+1, 3)
 	rng := rand.New(rand.NewPCG(3, 4))
 

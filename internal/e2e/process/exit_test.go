@@ -64,5 +64,7 @@ func TestCrashAsksForARestart(t *testing.T) {
 func TestWaitWithoutAJobNameWaitsForTheCoordinator(t *testing.T) {
 	t.Parallel()
 	wait := start(t, "dpt", "wait", "--coord", "127.0.0.1:1", "--insecure")
-	testutil.Eventually(t, "dpt wait retries", func() bool { return strings.Contains(wait.stderr.String(), "retrying") })
+	testutil.Eventually(t, "dpt wait retries", func() bool {
+		return strings.Contains(wait.stderr.String(), "retrying")
+	})
 }
