@@ -128,12 +128,11 @@ type waits struct{ leader, outputs awake.Wait }
 func (p *process) checkWaits(w *waits) error {
 	over := p.node.Status().Over && !p.status.Starting.Load()
 	alone := p.cfg.Replication == nil // It elects itself, however long its disk takes.
-	loading := p.own != nil && p.isLoading()
 	leaderID, _ := p.node.Leader()
 
 	switch limit := p.cfg.WaitTimeout; {
 	case limit == 0:
-	case w.leader.Lasts(leaderID == "" && !over && !alone && !loading, limit):
+	case w.leader.Lasts(leaderID == "" && !over && !alone, limit):
 		return fmt.Errorf("%w for %v; unless the others have finished the job, start a majority of them",
 			ErrNoLeader, limit)
 	case w.outputs.Lasts(over, max(limit, replica.DiskTimeout)):

@@ -48,11 +48,6 @@ func (p *process) loadReport() *coordpb.LoadReport {
 	return r
 }
 
-// isLoading reports whether this replica is loading the running job.
-func (p *process) isLoading() bool {
-	return p.loadReport().State == coordpb.LoadState_LOAD_STATE_LOADING
-}
-
 // shareLoading reports each change of the loading to the leader, until ctx is canceled. On the
 // leader, it hands over a running job that another replica can continue sooner.
 func (p *process) shareLoading(ctx context.Context) {
