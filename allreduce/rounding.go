@@ -25,7 +25,7 @@ type Rounding struct {
 	Bits []uint8
 }
 
-// NewRounding returns the rounding of the given number of elements, all with the same bits.
+// NewRounding returns a rounding that gives each of the elements the same precision.
 func NewRounding(elements int, bits uint8) Rounding {
 	return Rounding{Elements: elements, Bits: slices.Repeat([]uint8{bits}, blocksOf(elements))}
 }

@@ -1,4 +1,4 @@
-// Package stage lets slow work describe its progress to whoever waits for it.
+// Package stage lets slow work describe its progress to the waiting clients and workers.
 package stage
 
 import (
