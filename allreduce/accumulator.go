@@ -26,6 +26,11 @@ type word struct{ lo, hi uint64 }
 type Accumulator struct {
 	words    []word
 	rounding Rounding
+
+	// These are the buffers of the wire encoding.
+	matrix matrix
+	terms  []word
+	summed []byte
 }
 
 // NewAccumulator returns an accumulator of n zeros.

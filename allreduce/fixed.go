@@ -25,6 +25,13 @@ func (w word) minus(x word) (difference word) {
 	return difference
 }
 
+// times returns w·v modulo 2^128.
+func (w word) times(v int64) (product word) {
+	product.hi, product.lo = bits.Mul64(w.lo, uint64(v))
+	product.hi += w.hi*uint64(v) + w.lo*uint64(v>>63)
+	return product
+}
+
 // shiftedLeft returns m·2^s modulo 2^128.
 func shiftedLeft(m uint64, s uint) word {
 	return word{lo: m << s, hi: m>>(64-s) | m<<(s-64)}

@@ -23,11 +23,17 @@ type Rounding struct {
 	// two that is nearest to 2^-b times the block's RMS. A Gaussian element then takes about 2.3 + b
 	// bits on the wire.
 	Bits []uint8
+
+	columns []uint8 // columns holds the width of each block's matrix, or 1.
 }
 
 // NewRounding returns a rounding that gives each of the elements the same precision.
 func NewRounding(elements int, bits uint8) Rounding {
-	return Rounding{Elements: elements, Bits: slices.Repeat([]uint8{bits}, blocksOf(elements))}
+	return Rounding{
+		Elements: elements,
+		Bits:     slices.Repeat([]uint8{bits}, blocksOf(elements)),
+		columns:  slices.Repeat([]uint8{1}, blocksOf(elements)),
+	}
 }
 
 // SetBits sets the bits of every block that has an element in [lo, hi).
@@ -35,6 +41,34 @@ func (r Rounding) SetBits(lo, hi int, bits uint8) {
 	for i := lo / roundingBlock; i < blocksOf(hi); i++ {
 		r.Bits[i] = bits
 	}
+}
+
+// SetMatrix declares that the elements in [lo, hi) are a row-major matrix. If it is tall and its
+// columns are correlated, it then takes fewer bytes on the wire. The sums do not change.
+func (r Rounding) SetMatrix(lo, hi, columns int) {
+	for i := blocksOf(lo); i < hi/roundingBlock && columns <= maxColumns; i++ {
+		r.columns[i] = uint8(columns)
+	}
+}
+
+// run returns the end of the run that starts at element lo, and the number of its columns. If that
+// is 0, the elements are not rounded. A run consists of whole blocks, and ends at hi at the latest.
+func (r Rounding) run(lo, hi int) (end, columns int) {
+	first := lo / roundingBlock
+	limit := min(hi, r.Elements, lo+maxRunBlocks*roundingBlock)
+	if lo+roundingBlock > limit {
+		return hi, 0
+	}
+
+	end = lo
+	for end+roundingBlock <= limit && r.columns[end/roundingBlock] == r.columns[first] {
+		end += roundingBlock
+	}
+	columns = int(r.columns[first])
+	if end-lo < minRowsPerColumn*columns*columns {
+		columns = 1
+	}
+	return end, columns
 }
 
 // Round rounds a contribution in place, with ties to even. A block that has a non-finite value is

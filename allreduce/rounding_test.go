@@ -75,6 +75,7 @@ func TestRoundedSumsAreIndependentOfTheGroup(t *testing.T) {
 	const contributions, length = 16, 21*roundingBlock + 100
 	rounding := NewRounding(length-2, 0)
 	rounding.SetBits(10*roundingBlock-1, 10*roundingBlock+1, 3)
+	rounding.SetMatrix(2*roundingBlock, 18*roundingBlock, 8)
 	rng := rand.New(rand.NewPCG(3, 4))
 
 	// The reference sums in float64, which is exact for these scales.
@@ -172,19 +173,35 @@ func TestTraceOfRoundedSum(t *testing.T) {
 	}
 }
 
-// riceEncoding returns the encoding of words that are marked as rounded.
-func riceEncoding(words []word) []byte {
+// runEncoding returns the encoding of words that are marked as a rounded matrix.
+func runEncoding(words []word, columns int) []byte {
 	acc := &Accumulator{words: words, rounding: NewRounding(len(words), 0)}
+	acc.rounding.SetMatrix(0, len(words), columns)
 	return acc.appendSpan(nil, 0, len(words))
 }
 
+func requireExactEncoding(t *testing.T, words []word, columns int) {
+	t.Helper()
+	data := runEncoding(words, columns)
+	require.NoError(t, checkPacked(data, len(words)))
+	require.LessOrEqual(t, len(data), maxPacked(len(words)))
+
+	set := NewAccumulator(len(words))
+	require.NoError(t, set.setSpan(0, len(words), data))
+	require.True(t, slices.Equal(words, set.words), "the stored elements")
+
+	added := NewAccumulator(len(words))
+	require.NoError(t, added.addSpan(0, len(words), data))
+	require.True(t, added.Equal(set), "the added elements")
+}
+
 // The encoding is lossless at every shift and width, including those that need an escape or plain
-// blocks.
-func TestRiceBlocksAreExact(t *testing.T) {
+// blocks, and those whose predictions wrap around.
+func TestRunsAreExact(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 8))
 	for shift := range uint(128) {
-		for width := range uint(riceBits + 4) {
-			words := make([]word, 1+rng.IntN(2*roundingBlock))
+		for width := range uint(34) {
+			words := make([]word, 1+rng.IntN(3*roundingBlock))
 			for i := range words {
 				v := int64(rng.Uint64()) >> (63 - width)
 				if width%2 == 0 && i%64 != 0 { // The remaining elements are outliers.
@@ -192,33 +209,78 @@ func TestRiceBlocksAreExact(t *testing.T) {
 				}
 				words[i] = word{lo: uint64(v), hi: uint64(v >> 63)}.shiftedUp(shift)
 			}
-
-			data := riceEncoding(words)
-			require.NoError(t, checkPacked(data, len(words)))
-			require.LessOrEqual(t, len(data), maxPacked(len(words)))
-
-			set := NewAccumulator(len(words))
-			require.NoError(t, set.setSpan(0, len(words), data))
-			require.Truef(t, slices.Equal(words, set.words), "set with shift %d and width %d", shift, width)
-
-			added := NewAccumulator(len(words))
-			require.NoError(t, added.addSpan(0, len(words), data))
-			require.Truef(t, added.Equal(set), "add with shift %d and width %d", shift, width)
+			requireExactEncoding(t, words, 1+rng.IntN(10))
 		}
 	}
 }
 
-func TestInvalidRiceBlocks(t *testing.T) {
+// lowRankMatrix returns a rounded matrix whose columns are combinations of two, plus weak noise.
+func lowRankMatrix(rng *rand.Rand, rows, columns int) []word {
+	right := gaussianValues(rng, 2*columns, 1)
+	values := gaussianValues(rng, rows*columns, 0.25)
+	for row := range slices.Chunk(values, columns) {
+		left := gaussianValues(rng, 2, 1)
+		for j := range row {
+			row[j] += left[0]*right[j] + left[1]*right[columns+j]
+		}
+	}
+
+	NewRounding(len(values), 2).Round(values)
+	words := make([]word, len(values))
+	for i, v := range values {
+		words[i] = fromFloat32(v)
+	}
+	return words
+}
+
+func TestCorrelatedColumnsTakeFewerBits(t *testing.T) {
+	for _, columns := range []int{8, 10, 16, maxColumns} {
+		words := lowRankMatrix(rand.New(rand.NewPCG(9, 10)), 1536, columns)
+		requireExactEncoding(t, words, columns)
+
+		saved := len(runEncoding(words, 1)) - len(runEncoding(words, columns))
+		assert.Greater(t, 8*float64(saved)/float64(len(words)), 0.8, "bits per element with %d columns", columns)
+	}
+}
+
+func TestRun(t *testing.T) {
+	const block = roundingBlock
+	rounding := NewRounding(200*block+10, 0)
+	rounding.SetMatrix(block-1, 9*block+1, 16)
+	rounding.SetMatrix(20*block, 40*block, maxColumns+1)
+	for name, test := range map[string]struct{ lo, hi, end, columns int }{
+		"before a matrix":           {0, 300 * block, block, 1},
+		"a matrix":                  {block, 300 * block, 9 * block, 16},
+		"a chunk of a matrix":       {2 * block, 6 * block, 6 * block, 16},
+		"too few rows":              {6 * block, 300 * block, 9 * block, 1},
+		"the longest run":           {9 * block, 300 * block, (9 + maxRunBlocks) * block, 1},
+		"the last whole blocks":     {190 * block, 300 * block, 200 * block, 1},
+		"a partial block, and more": {200 * block, 300 * block, 300 * block, 0},
+	} {
+		end, columns := rounding.run(test.lo, test.hi)
+		assert.Equal(t, test.end, end, name)
+		assert.Equal(t, test.columns, columns, name)
+	}
+}
+
+func TestInvalidRuns(t *testing.T) {
+	run := func(blocks, columns byte, body ...byte) []byte {
+		return append([]byte{blocks, runFlag + columns, byte(len(body)), 0, 0, 0}, body...)
+	}
 	for name, test := range map[string]struct {
 		data []byte
 		want string
 	}{
-		"a truncated header": {[]byte{0, riceFlag, 1}, "truncated"},
-		"truncated codes":    {[]byte{0, riceFlag, 2, 0, 0xff}, "truncated"},
-		"a large shift":      {[]byte{128, riceFlag, 1, 0, 0xff}, "shift 128"},
-		"a large parameter":  {[]byte{0, riceFlag + riceBits, 1, 0, 0xff}, "parameter 30"},
-		"too few codes":      {[]byte{0, riceFlag, 1, 0, 0x0f}, "its 8 codes take 24"},
-		"too many codes":     {[]byte{0, riceFlag, 2, 0, 0xff, 0xff}, "its 8 codes take 1"},
+		"a truncated header": {run(1, 1)[:runHeader-1], "truncated"},
+		"truncated codes":    {run(1, 1, 0, 0xe0, 0x1f)[:runHeader+2], "truncated"},
+		"no shift":           {run(1, 1), "truncated"},
+		"no blocks":          {run(0, 1, 0xe0, 0x1f), "0 blocks"},
+		"too many blocks":    {run(2, 1, 0, 0, 0xe0, 0x1f), "2 blocks, want 1 to 1"},
+		"no columns":         {run(1, 0, 0, 0xe0, 0x1f), "0 columns"},
+		"too many columns":   {run(1, maxColumns+1, 0, 0xe0, 0x1f), "33 columns"},
+		"a large shift":      {run(1, 1, 128, 0xe0, 0x1f), "shift 128"},
+		"too few codes":      {run(1, 1, 0, 0xe0), "its 8 elements take 31"},
+		"too many codes":     {run(1, 1, 0, 0xe0, 0x1f, 0), "its 8 elements take 2"},
 	} {
 		err := checkPacked(test.data, 8)
 		if err == nil {
@@ -228,17 +290,30 @@ func TestInvalidRiceBlocks(t *testing.T) {
 	}
 }
 
-func TestRiceBlockNamesTheOverflow(t *testing.T) {
-	acc := NewAccumulator(300)
+func TestRunNamesTheOverflow(t *testing.T) {
+	acc := NewAccumulator(2 * roundingBlock)
 	acc.words[299].hi = 1 << 62
-	err := acc.addSpan(0, 300, riceEncoding(acc.words))
+	err := acc.addSpan(0, acc.length(), runEncoding(acc.words, 1))
 	assert.Equal(t, &OverflowError{Index: 299}, err)
+}
+
+// BenchmarkRun encodes and decodes a factor of T5-Large.
+func BenchmarkRun(b *testing.B) {
+	words := lowRankMatrix(rand.New(rand.NewPCG(1, 2)), 1024, 16)
+	acc := &Accumulator{words: words, rounding: NewRounding(len(words), 2)}
+	acc.rounding.SetMatrix(0, len(words), 16)
+	var data []byte
+	for b.Loop() {
+		data = acc.appendSpan(data[:0], 0, len(words))
+		require.NoError(b, acc.setSpan(0, len(words), data))
+	}
+	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*len(words)), "ns/element")
 }
 
 // Whatever the decoder accepts, adding it to zeros equals storing it, and it survives encoding.
 func FuzzDecodeElements(f *testing.F) {
-	f.Add(riceEncoding([]word{{lo: 4}, {}, {lo: 1 << 20}}), uint16(3))
-	f.Add(riceEncoding(slices.Repeat([]word{{hi: 1}, {}}, 200)), uint16(400))
+	f.Add(runEncoding(lowRankMatrix(rand.New(rand.NewPCG(1, 2)), 64, 4), 4), uint16(256))
+	f.Add(runEncoding(slices.Repeat([]word{{hi: 1}, {}}, 300), 1), uint16(600))
 	f.Add(elements(word{lo: 1}, word{hi: 1 << 62}), uint16(2))
 	f.Fuzz(func(t *testing.T, data []byte, count uint16) {
 		n := int(count)
@@ -256,7 +331,7 @@ func FuzzDecodeElements(f *testing.F) {
 		require.True(t, added.Equal(set))
 
 		again := NewAccumulator(n)
-		require.NoError(t, again.setSpan(0, n, riceEncoding(set.words)))
+		require.NoError(t, again.setSpan(0, n, runEncoding(set.words, 3)))
 		require.True(t, again.Equal(set))
 	})
 }

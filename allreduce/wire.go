@@ -18,7 +18,7 @@ import (
 //	2  the elements divided by 2^shift, as little-endian two's complement of width bytes
 //
 // shift+8*width may exceed 128 by at most 7 bits. A block of zeros has width 0. Rounded elements
-// use the Rice blocks of rice.go where they can.
+// use the runs of rice.go where they can.
 const (
 	wordSize    = 16 // This is an element's size in memory and its maximum encoded size.
 	blockSize   = 32
@@ -40,12 +40,12 @@ func checkPacked(data []byte, n int) error {
 			return errTruncated
 		}
 
-		if isRice(data) {
-			if err := checkRiceHeader(data); err != nil {
+		if isRun(data) {
+			if err := checkRunHeader(data, n); err != nil {
 				return err
 			}
-			data = data[riceSize(data):]
-			n -= min(n, roundingBlock)
+			n -= min(n, elementsOf(data))
+			data = data[runSize(data):]
 			continue
 		}
 
@@ -74,17 +74,19 @@ func checkPacked(data []byte, n int) error {
 func (a *Accumulator) appendSpan(b []byte, lo, hi int) []byte {
 	b = slices.Grow(b, maxPacked(hi-lo)+slack)
 	n := len(b)
-	for words := range slices.Chunk(a.words[lo:hi], roundingBlock) {
+	for lo < hi {
+		end, columns := a.rounding.run(lo, hi)
+		words := a.words[lo:end]
 		coded := false
-		if lo+len(words) <= a.rounding.Elements {
-			n, coded = packRice(b[:cap(b)], n, words)
+		if columns > 0 {
+			n, coded = a.matrix.pack(b[:cap(b)], n, words, columns)
 		}
 		if !coded {
 			for block := range slices.Chunk(words, blockSize) {
 				n = packBlock(b[:cap(b)], n, block)
 			}
 		}
-		lo += len(words)
+		lo = end
 	}
 	return b[:n]
 }
@@ -210,8 +212,8 @@ func (a *Accumulator) setSpan(lo, hi int, data []byte) (err error) {
 	var b block
 	for lo < hi && err == nil {
 		dst := a.words[lo:min(lo+elementsOf(data), hi)]
-		if isRice(data) {
-			data, err = unpackRice(dst, data)
+		if isRun(data) {
+			data, err = a.matrix.unpack(dst, data)
 		} else {
 			data = b.next(data, len(dst))
 			for i := range dst {
@@ -228,8 +230,8 @@ func (a *Accumulator) addSpan(lo, hi int, data []byte) (err error) {
 	var b block
 	for lo < hi && err == nil {
 		dst := a.words[lo:min(lo+elementsOf(data), hi)]
-		if isRice(data) {
-			data, err = addRice(dst, lo, data)
+		if isRun(data) {
+			data, err = a.addRun(dst, lo, data)
 		} else {
 			data = b.next(data, len(dst))
 			err = b.addTo(dst, lo)
@@ -239,25 +241,25 @@ func (a *Accumulator) addSpan(lo, hi int, data []byte) (err error) {
 	return err
 }
 
-// elementsOf returns the number of elements in the first block of data, unless it is the last.
+// elementsOf returns the number of elements in the first block or run of data, unless it is the last.
 func elementsOf(data []byte) int {
-	if isRice(data) {
-		return roundingBlock
+	if isRun(data) {
+		return int(data[0]) * roundingBlock
 	}
 	return blockSize
 }
 
-// addRice adds the first block of data to dst, whose first element has the given index, and returns
-// the remaining data.
-func addRice(dst []word, index int, data []byte) (rest []byte, err error) {
-	var terms [roundingBlock]word
-	rest, err = unpackRice(terms[:len(dst)], data)
+// addRun adds the run at the start of data to dst, whose first element has the given index, and
+// returns the remaining data.
+func (a *Accumulator) addRun(dst []word, index int, data []byte) (rest []byte, err error) {
+	a.terms = resized(a.terms, len(dst))
+	rest, err = a.matrix.unpack(a.terms, data)
 	if err != nil {
 		return nil, err
 	}
 
 	for i := range dst {
-		sum, overflow := dst[i].plus(terms[i])
+		sum, overflow := dst[i].plus(a.terms[i])
 		if overflow>>63 != 0 {
 			return nil, &OverflowError{Index: index + i}
 		}
