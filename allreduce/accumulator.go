@@ -38,6 +38,12 @@ func NewAccumulator(n int) *Accumulator {
 	return &Accumulator{words: make([]word, n)}
 }
 
+// Slice returns an accumulator that shares the elements in [lo, hi) and their rounding; see
+// [Rounding.Slice]. Disjoint ranges may be used concurrently.
+func (a *Accumulator) Slice(lo, hi int) *Accumulator {
+	return &Accumulator{words: a.words[lo:hi], rounding: a.rounding.Slice(lo, hi)}
+}
+
 // length returns the number of elements.
 func (a *Accumulator) length() int { return len(a.words) }
 

@@ -7,6 +7,9 @@ import (
 	"github.com/dptune/dpt/internal/connlimit"
 )
 
+// hopsPerPass exceeds every position within one all-reduce.
+const hopsPerPass = 4 * (maxHops + 1)
+
 // Awaited returns the peer on which this member is blocked while joining or reducing in the given
 // generation, or nil. hops is the position of the wait in the schedule and is comparable across
 // members. In a stalled group, the wait with the fewest hops identifies the slow member or the
@@ -86,5 +89,5 @@ func (g *Group) awaited() (peer *PeerError, hops int) {
 	perPhase := max(1, len(g.members)-1)
 	round := h.index / perPhase
 	phasesDone := 2*round + int(h.phase-Reduce)
-	return peer, 1 + phasesDone*len(g.members) + h.index%perPhase
+	return peer, int(g.last.pass)*hopsPerPass + 1 + phasesDone*len(g.members) + h.index%perPhase
 }

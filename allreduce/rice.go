@@ -25,7 +25,7 @@ const (
 	runFlag       = 0x80
 	runHeader     = 6
 	maxRunBlocks  = 64
-	riceGroup     = 512
+	riceGroup     = 128
 	parameterBits = 5
 	riceEscape    = 16
 )
@@ -62,8 +62,8 @@ func (m *matrix) pack(b []byte, n int, words []word, columns int) (end int, ok b
 	m.resize(len(words), columns)
 	shifts := b[n+runHeader:][:blocksOf(len(words))]
 	for i := range shifts {
-		lo := i * roundingBlock
-		hi := min(lo+roundingBlock, len(words))
+		lo := i * RoundingBlock
+		hi := min(lo+RoundingBlock, len(words))
 		shifts[i], ok = toMultiples(m.elements[lo:hi], words[lo:hi])
 		if !ok {
 			return n, false
@@ -120,8 +120,8 @@ func (m *matrix) unpack(words []word, data []byte) (rest []byte, _ error) {
 	m.fromResiduals()
 	for i, shift := range shifts {
 		unit := shiftedLeft(1, uint(shift))
-		lo := i * roundingBlock
-		block := words[lo:min(lo+roundingBlock, len(words))]
+		lo := i * RoundingBlock
+		block := words[lo:min(lo+RoundingBlock, len(words))]
 		for j, v := range m.elements[lo:][:len(block)] {
 			block[j] = unit.times(int64(v))
 		}

@@ -12,8 +12,8 @@ import (
 // each contribution, and to the exact sum of the rounded contributions. Neither depends on which
 // member computes it, so the result remains independent of the group.
 
-// roundingBlock is the number of consecutive elements that share a unit.
-const roundingBlock = 256
+// RoundingBlock is the number of consecutive elements that share a unit.
+const RoundingBlock = 256
 
 // Rounding describes the precision of a vector. The zero value keeps it exact.
 type Rounding struct {
@@ -38,7 +38,7 @@ func NewRounding(elements int, bits uint8) Rounding {
 
 // SetBits sets the bits of every block that has an element in [lo, hi).
 func (r Rounding) SetBits(lo, hi int, bits uint8) {
-	for i := lo / roundingBlock; i < blocksOf(hi); i++ {
+	for i := lo / RoundingBlock; i < blocksOf(hi); i++ {
 		r.Bits[i] = bits
 	}
 }
@@ -46,7 +46,7 @@ func (r Rounding) SetBits(lo, hi int, bits uint8) {
 // SetMatrix declares that the elements in [lo, hi) are a row-major matrix. If it is tall and its
 // columns are correlated, it then takes fewer bytes on the wire. The sums do not change.
 func (r Rounding) SetMatrix(lo, hi, columns int) {
-	for i := blocksOf(lo); i < hi/roundingBlock && columns <= maxColumns; i++ {
+	for i := blocksOf(lo); i < hi/RoundingBlock && columns <= maxColumns; i++ {
 		r.columns[i] = uint8(columns)
 	}
 }
@@ -54,15 +54,15 @@ func (r Rounding) SetMatrix(lo, hi, columns int) {
 // run returns the end of the run that starts at element lo, and the number of its columns. If that
 // is 0, the elements are not rounded. A run consists of whole blocks, and ends at hi at the latest.
 func (r Rounding) run(lo, hi int) (end, columns int) {
-	first := lo / roundingBlock
-	limit := min(hi, r.Elements, lo+maxRunBlocks*roundingBlock)
-	if lo+roundingBlock > limit {
+	first := lo / RoundingBlock
+	limit := min(hi, r.Elements, lo+maxRunBlocks*RoundingBlock)
+	if lo+RoundingBlock > limit {
 		return hi, 0
 	}
 
 	end = lo
-	for end+roundingBlock <= limit && r.columns[end/roundingBlock] == r.columns[first] {
-		end += roundingBlock
+	for end+RoundingBlock <= limit && r.columns[end/RoundingBlock] == r.columns[first] {
+		end += RoundingBlock
 	}
 	columns = int(r.columns[first])
 	if end-lo < minRowsPerColumn*columns*columns {
@@ -71,12 +71,20 @@ func (r Rounding) run(lo, hi int) (end, columns int) {
 	return end, columns
 }
 
+// Slice returns the rounding of the elements in [lo, hi). Each bound must be a multiple of
+// RoundingBlock, or at least r.Elements.
+func (r Rounding) Slice(lo, hi int) Rounding {
+	lo, hi = min(lo, r.Elements), min(hi, r.Elements)
+	first, end := blocksOf(lo), blocksOf(hi)
+	return Rounding{Elements: hi - lo, Bits: r.Bits[first:end], columns: r.columns[first:end]}
+}
+
 // Round rounds a contribution in place, with ties to even. A block that has a non-finite value is
 // left unchanged.
 func (r Rounding) Round(values []float32) {
 	parallel.Ranges(len(r.Bits), r.Elements, func(first, end int) {
 		for i := first; i < end; i++ {
-			block := values[i*roundingBlock : min((i+1)*roundingBlock, r.Elements)]
+			block := values[i*RoundingBlock : min((i+1)*RoundingBlock, r.Elements)]
 			roundBlock(block, r.Bits[i])
 		}
 	})
@@ -90,7 +98,7 @@ func (a *Accumulator) SetRounding(r Rounding) { a.rounding = r }
 // granule returns the number of elements that the chunks of an all-reduce must keep together.
 func (a *Accumulator) granule() int {
 	if a.rounding.Elements > 0 {
-		return roundingBlock
+		return RoundingBlock
 	}
 	return 1
 }
@@ -110,14 +118,14 @@ func (a *Accumulator) roundSums(lo, hi int) {
 	}
 
 	parallel.Ranges(blocksOf(hi-lo), hi-lo, func(first, end int) {
-		var buffer [roundingBlock]float64
+		var buffer [RoundingBlock]float64
 		for i := first; i < end; i++ {
-			words := a.words[lo+i*roundingBlock : min(lo+(i+1)*roundingBlock, hi)]
+			words := a.words[lo+i*RoundingBlock : min(lo+(i+1)*RoundingBlock, hi)]
 			values := buffer[:len(words)]
 			for j, w := range words {
 				values[j] = w.float64()
 			}
-			roundBlock(values, a.rounding.Bits[lo/roundingBlock+i])
+			roundBlock(values, a.rounding.Bits[lo/RoundingBlock+i])
 			for j, v := range values {
 				words[j] = fromRounded(v)
 			}
@@ -125,7 +133,7 @@ func (a *Accumulator) roundSums(lo, hi int) {
 	})
 }
 
-func blocksOf(elements int) int { return (elements + roundingBlock - 1) / roundingBlock }
+func blocksOf(elements int) int { return (elements + RoundingBlock - 1) / RoundingBlock }
 
 // roundBlock rounds a block to multiples of the power of two nearest to 2^-bits of its RMS.
 func roundBlock[F float32 | float64](block []F, bits uint8) {

@@ -72,10 +72,10 @@ func TestRoundedGaussianElementsTakeFewBits(t *testing.T) {
 
 // Every group, schedule and assignment gives the rounded exact sum, with and without a trace.
 func TestRoundedSumsAreIndependentOfTheGroup(t *testing.T) {
-	const contributions, length = 16, 21*roundingBlock + 100
+	const contributions, length = 16, 21*RoundingBlock + 100
 	rounding := NewRounding(length-2, 0)
-	rounding.SetBits(10*roundingBlock-1, 10*roundingBlock+1, 3)
-	rounding.SetMatrix(2*roundingBlock, 18*roundingBlock, 8)
+	rounding.SetBits(10*RoundingBlock-1, 10*RoundingBlock+1, 3)
+	rounding.SetMatrix(2*RoundingBlock, 18*RoundingBlock, 8)
 	rng := rand.New(rand.NewPCG(3, 4))
 
 	// The reference sums in float64, which is exact for these scales.
@@ -90,7 +90,7 @@ func TestRoundedSumsAreIndependentOfTheGroup(t *testing.T) {
 			want[j] += float64(v)
 		}
 	}
-	for i, block := range slices.Collect(slices.Chunk(want[:rounding.Elements], roundingBlock)) {
+	for i, block := range slices.Collect(slices.Chunk(want[:rounding.Elements], RoundingBlock)) {
 		squares := 0.0
 		for _, v := range block {
 			squares += v * v
@@ -118,7 +118,7 @@ func TestRoundedSumsAreIndependentOfTheGroup(t *testing.T) {
 	} {
 		ctx := testContext(t)
 		c := newCluster(t, test.size, func(c *Config) {
-			c.MaxMessageBytes = headerSize + maxPacked(test.blocks*roundingBlock+blockSize)
+			c.MaxMessageBytes = headerSize + maxPacked(test.blocks*RoundingBlock+blockSize)
 		})
 		c.each(func(rank int) error {
 			g, err := c.nodes[rank].Join(ctx, testJob, 1, Rank(rank), c.members, test.algorithm)
@@ -149,7 +149,7 @@ func TestRoundedSumsAreIndependentOfTheGroup(t *testing.T) {
 
 // A trace covers the exact sum, so it reveals even an error that the rounding would remove.
 func TestTraceOfRoundedSum(t *testing.T) {
-	const size, length = 3, 3 * roundingBlock
+	const size, length = 3, 3 * RoundingBlock
 	rounding := NewRounding(length, 0)
 	values := gaussianValues(rand.New(rand.NewPCG(5, 6)), length, 1024)
 	rounding.Round(values)
@@ -201,7 +201,7 @@ func TestRunsAreExact(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 8))
 	for shift := range uint(128) {
 		for width := range uint(34) {
-			words := make([]word, 1+rng.IntN(3*roundingBlock))
+			words := make([]word, 1+rng.IntN(3*RoundingBlock))
 			for i := range words {
 				v := int64(rng.Uint64()) >> (63 - width)
 				if width%2 == 0 && i%64 != 0 { // The remaining elements are outliers.
@@ -244,7 +244,7 @@ func TestCorrelatedColumnsTakeFewerBits(t *testing.T) {
 }
 
 func TestRun(t *testing.T) {
-	const block = roundingBlock
+	const block = RoundingBlock
 	rounding := NewRounding(200*block+10, 0)
 	rounding.SetMatrix(block-1, 9*block+1, 16)
 	rounding.SetMatrix(20*block, 40*block, maxColumns+1)
@@ -291,7 +291,7 @@ func TestInvalidRuns(t *testing.T) {
 }
 
 func TestRunNamesTheOverflow(t *testing.T) {
-	acc := NewAccumulator(2 * roundingBlock)
+	acc := NewAccumulator(2 * RoundingBlock)
 	acc.words[299].hi = 1 << 62
 	err := acc.addSpan(0, acc.length(), runEncoding(acc.words, 1))
 	assert.Equal(t, &OverflowError{Index: 299}, err)

@@ -244,7 +244,7 @@ func (a *Accumulator) addSpan(lo, hi int, data []byte) (err error) {
 // elementsOf returns the number of elements in the first block or run of data, unless it is the last.
 func elementsOf(data []byte) int {
 	if isRun(data) {
-		return int(data[0]) * roundingBlock
+		return int(data[0]) * RoundingBlock
 	}
 	return blockSize
 }

@@ -3,8 +3,11 @@ package model
 import (
 	"cmp"
 	"fmt"
+	"slices"
+	"sync"
 
 	"github.com/dptune/dpt/internal/numeric"
+	"github.com/dptune/dpt/internal/panics"
 	"github.com/dptune/dpt/model/adapter"
 )
 
@@ -43,6 +46,19 @@ func (b *Backbone) Classify(w adapter.Weights, pairs []Pair) ([]Reply, Result, e
 // Micro-batches share passes, but each result is bitwise independent of the others and of
 // Options.MaxMemory. If any pair fails, it returns a [*MicroBatchError] and no results.
 func (b *Backbone) LossGrads(w adapter.Weights, microBatches [][]Pair) ([]Result, [][]float32, error) {
+	return b.StagedLossGrads(w, microBatches, nil)
+}
+
+// StageFunc receives final results, and gradients of which only a part is final. It must not modify
+// them.
+type StageFunc func(results []Result, grads [][]float32)
+
+// StagedLossGrads is LossGrads with an early delivery of the decoder's per-layer prompts, which may
+// not be finite. It calls afterDecoder at most once, concurrently with the encoder's backward pass,
+// and waits for it. A panic in afterDecoder continues in the caller.
+func (b *Backbone) StagedLossGrads(w adapter.Weights, microBatches [][]Pair, afterDecoder StageFunc) (
+	[]Result, [][]float32, error,
+) {
 	if err := checkFinite(w.Prompt); err != nil {
 		return nil, nil, err
 	}
@@ -55,7 +71,34 @@ func (b *Backbone) LossGrads(w adapter.Weights, microBatches [][]Pair) ([]Result
 	}
 
 	grads := make([][]float32, len(microBatches))
-	if err := b.withinMemory(func() error { return b.net.LossGrads(w, microBatches, losses, grads) }); err != nil {
+	var staged sync.WaitGroup
+	var stagePanic error
+	var stage func()
+	if afterDecoder != nil {
+		stage = func() {
+			stage = nil // A retry must not repeat the call.
+			early := slices.Clone(results)
+			for i := range early {
+				early[i].sum()
+			}
+			partial := slices.Clone(grads)
+			staged.Go(func() {
+				stagePanic = panics.Catch(func() error {
+					afterDecoder(early, partial)
+					return nil
+				})
+			})
+		}
+	}
+
+	err := b.withinMemory(func() error {
+		defer staged.Wait()
+		return b.net.StagedLossGrads(w, microBatches, losses, grads, stage)
+	})
+	if stagePanic != nil {
+		panic(stagePanic)
+	}
+	if err != nil {
 		return nil, nil, err
 	}
 

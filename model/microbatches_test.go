@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/meter"
 )
@@ -70,6 +71,44 @@ func checkMicroBatches(t *testing.T, dir string, o Options) {
 			assert.Equalf(t, wantGrads[i], grads[i],
 				"within %d bytes: micro-batch %d has another gradient than alone", bytes, i)
 		}
+	}
+
+	checkStages(t, dir, o, microBatches[:3])
+}
+
+// checkStages checks that the early results of StagedLossGrads are final, and change nothing.
+func checkStages(t *testing.T, dir string, o Options, microBatches [][]Pair) {
+	o.MaxMemory = 0
+	b := openWith(t, dir, o)
+	options := adapter.Options{Method: "dpt", PromptLength: 3, Bottleneck: 2, PromptLayers: adapter.LayersAll}
+	a, err := options.Resolve(b.Base(), nil, 0)
+	require.NoError(t, err)
+	w, err := a.Weights(randomPrompt(1, a.Size()))
+	require.NoError(t, err)
+	want, wantGrads, err := b.LossGrads(w, microBatches)
+	require.NoError(t, err)
+	decoder := a.EncoderPrompts() * 3 * b.Dim()
+	require.Positive(t, decoder)
+
+	// With one byte, each example has its own pass, and each micro-batch its own accumulators.
+	for _, test := range []struct {
+		bytes             int64
+		first, wantStages int
+	}{{0, 0, 1}, {1, 0, 0}, {1, 2, 1}} {
+		o.MaxMemory = test.bytes
+		stages := 0
+		results, grads, err := openWith(t, dir, o).StagedLossGrads(w, microBatches[test.first:],
+			func(results []Result, grads [][]float32) {
+				stages++
+				assert.Equal(t, want[test.first:], results, "the early results of %v", test)
+				for i, grad := range grads {
+					assert.Equal(t, wantGrads[test.first+i][decoder:], grad[decoder:], "an early gradient of %v", test)
+				}
+			})
+		require.NoError(t, err)
+		assert.Equal(t, test.wantStages, stages, test)
+		assert.Equal(t, want[test.first:], results, test)
+		assert.Equal(t, wantGrads[test.first:], grads, test)
 	}
 }
 

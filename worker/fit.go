@@ -238,3 +238,5 @@ func (s *fitStep) headParams() []float32 {
 	a := s.trainer.adapter
 	return s.trainer.state.Params[a.Size()-a.Head.Size():]
 }
+
+func (s *fitStep) wait() {}

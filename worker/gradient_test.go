@@ -91,7 +91,8 @@ func BenchmarkHost(b *testing.B) {
 			t.state = *optim.NewState(slices.Clone(backbone.noise[:t.adapter.Size()]), t.muonParams())
 
 			for b.Loop() {
-				step := newGradientStep(t, &coordpb.Plan{Step: t.state.Step + 1, MicroBatches: int32(microBatches)})
+				plan := &coordpb.Plan{Step: t.state.Step + 1, MicroBatches: int32(microBatches)}
+				step := newGradientStep(b.Context(), t, stepIO{}, plan)
 				contributions, err := step.compute(make([][]model.Pair, microBatches))
 				require.NoError(b, err)
 				for _, c := range contributions {

@@ -18,8 +18,9 @@ const maxCallTokens = 1 << 15
 
 // shardWork measures the computation in one step, excluding cache hits.
 type shardWork struct {
-	cost int64 // Source, prompt and target tokens.
-	took time.Duration
+	cost       int64 // Source, prompt and target tokens.
+	took       time.Duration
+	overlapped time.Duration // The part of took that followed the decoder's backward pass.
 }
 
 // progressInterval rate-limits Progress messages. It does not apply to the last one or before long

@@ -29,7 +29,7 @@ func (t *trainer) trial(ctx context.Context, io stepIO, p *coordpb.Plan) (*coord
 	if p.Step != t.state.Step+1 {
 		return nil, fmt.Errorf("trial of step %d, want one of step %d", p.Step, t.state.Step+1)
 	}
-	kind, err := t.kindOf(io, p)
+	kind, err := t.kindOf(ctx, io, p)
 	if err != nil {
 		return nil, err
 	}

@@ -39,13 +39,15 @@ type stepKind interface {
 	update(r *coordpb.Report) error
 	// report adds the checksums that the plan asks for, if any, once reduce has returned.
 	report(r *coordpb.Report)
+	// wait waits for the step's work in the background.
+	wait()
 }
 
 // kindOf returns the implementation of a plan.
-func (t *trainer) kindOf(io stepIO, p *coordpb.Plan) (stepKind, error) {
+func (t *trainer) kindOf(ctx context.Context, io stepIO, p *coordpb.Plan) (stepKind, error) {
 	switch p.Kind {
 	case coordpb.StepKind_STEP_KIND_GRADIENT:
-		return newGradientStep(t, p), nil
+		return newGradientStep(ctx, t, io, p), nil
 	case coordpb.StepKind_STEP_KIND_FIT:
 		return newFitStep(t, io, p)
 	}
@@ -60,10 +62,11 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 	}
 	t.contributions.dropThrough(p.Committed) // A committed step is never repeated.
 	times := stepTimes{compute: time.Now()}
-	kind, err := t.kindOf(io, p)
+	kind, err := t.kindOf(ctx, io, p)
 	if err != nil {
 		return nil, err
 	}
+	defer kind.wait()
 
 	r := &coordpb.Report{Generation: p.Generation, Step: p.Step}
 	if err := t.computeShard(ctx, io, kind, p, r); err != nil {

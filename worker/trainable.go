@@ -9,6 +9,7 @@ import (
 	"github.com/dptune/dpt/internal/sysmem"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/nn"
 	"github.com/dptune/dpt/model/optim"
 )
 
@@ -95,13 +96,11 @@ func (f frozen) lossGrads(params []float32, microBatches [][]model.Pair, _ []flo
 	}
 
 	results, grads, err := f.backbone.LossGrads(w, microBatches)
-	if failed, ok := errors.AsType[*model.MicroBatchError](err); ok {
-		err = failed.Err // The index is relative to this call.
-	}
-	if err == nil {
-		grads, err = f.adapter.Backward(params, grads)
+	if err != nil {
+		return nil, nn.WithoutIndex(err) // The index is relative to this call.
 	}
 
+	grads, err = f.adapter.Backward(params, grads)
 	if err != nil {
 		return nil, err
 	}

@@ -123,10 +123,11 @@ func (c Config) Prompt() prompt.Config {
 }
 
 // Adapter is a valid Config for one model. It owns the layout of the flat parameters. Only Weights
-// and Backward are unsafe for concurrent use.
+// and the Backward methods are unsafe for concurrent use.
 type Adapter struct {
 	Config
 	layers           []string        // layers names the sublayers of per-layer prompts.
+	encoderPrompts   int             // See EncoderPrompts.
 	promptSize, size int             // promptSize counts the parameters of all prompts.
 	graphs           []*prompt.Graph // graphs are built on first use, one for each goroutine.
 }
@@ -154,6 +155,9 @@ func New(c Config, base Base) (*Adapter, error) {
 		a.layers, err = base.prefixLayers(c)
 		if err != nil {
 			return nil, err
+		}
+		if c.PromptLayers == LayersAll && c.Head == nil {
+			a.encoderPrompts = max(0, slices.IndexFunc(base.Attention, func(s Attention) bool { return s.Decoder }))
 		}
 	}
 
@@ -187,6 +191,10 @@ func (a *Adapter) Size() int { return a.size }
 
 // Prompts returns the number of prompts.
 func (a *Adapter) Prompts() int { return max(len(a.layers), min(a.PromptLength, 1)) }
+
+// EncoderPrompts returns the number of per-layer prompts in an encoder, which come first, if a
+// decoder has some too. It returns 0 otherwise.
+func (a *Adapter) EncoderPrompts() int { return a.encoderPrompts }
 
 // promptParams returns the parameters of the i-th prompt.
 func (a *Adapter) promptParams(params []float32, i int) []float32 {
@@ -261,7 +269,7 @@ func (a *Adapter) Weights(params []float32) (Weights, error) {
 		return w, nil
 	}
 
-	w.Prefix = &Prefix{Length: a.PromptLength}
+	w.Prefix = &Prefix{Length: a.PromptLength, EncoderLayers: a.encoderPrompts}
 	for i, name := range a.layers {
 		w.Prefix.Layers = append(w.Prefix.Layers, LayerPrompt{name, embeddings[i]})
 	}
@@ -305,16 +313,23 @@ func (a *Adapter) Backward(params []float32, grads [][]float32) ([][]float32, er
 		copy(out[i][a.promptSize:], grad[a.Prompts()*promptElems:])
 	}
 
-	err := a.withGraphs(a.Prompts()*len(grads), func(g *prompt.Graph, pair int) error {
-		k, i := pair/len(grads), pair%len(grads)
+	if err := a.BackwardPrompts(out, params, grads, 0, a.promptSize); err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// BackwardPrompts is Backward for the parameters in [lo, hi), which must be those of whole prompts.
+// It sets that range of each element of out.
+func (a *Adapter) BackwardPrompts(out [][]float32, params []float32, grads [][]float32, lo, hi int) error {
+	size := a.promptSize / a.Prompts()
+	promptElems := a.PromptLength * a.Dim
+	return a.withGraphs((hi-lo)/size*len(grads), func(g *prompt.Graph, pair int) error {
+		k, i := lo/size+pair/len(grads), pair%len(grads)
 		upstream := grads[i][k*promptElems:][:promptElems]
 		_, err := g.AppendBackward(a.promptParams(out[i], k)[:0], a.promptParams(params, k), upstream)
 		return err
 	})
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
 }
 
 // File converts params to a saveable adapter, whose LoRA and head share its memory.

@@ -53,7 +53,16 @@ func (w *gradientWork) documentAt(at place) *documentGradient {
 //
 // Micro-batches share passes, but each result is bitwise independent of the others and of
 // Options.MaxElems. An invalid pair yields a [*MicroBatchError].
-func (m *Model) LossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]float64, grads [][]float32) (err error) {
+func (m *Model) LossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]float64, grads [][]float32) error {
+	return m.StagedLossGrads(w, microBatches, losses, grads, nil)
+}
+
+// StagedLossGrads is LossGrads, and calls afterDecoder once the losses and the gradients of the
+// decoder's per-layer prompts are final. It omits the call unless w.Prefix.EncoderLayers is set and
+// the accumulators of all micro-batches fit in memory together.
+func (m *Model) StagedLossGrads(
+	w adapter.Weights, microBatches [][]Pair, losses [][]float64, grads [][]float32, afterDecoder func(),
+) (err error) {
 	defer endInterrupted(&err)
 	if len(losses) != len(microBatches) || len(grads) != len(microBatches) {
 		return fmt.Errorf("%d loss and %d gradient buffers, want %d each", len(losses), len(grads), len(microBatches))
@@ -74,7 +83,10 @@ func (m *Model) LossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 	lo := 0
 	for lo < len(microBatches) {
 		hi := m.callEnd(w, microBatches, lo)
-		if err := m.lossGrads(w, microBatches[lo:hi], losses[lo:hi], grads[lo:hi]); err != nil {
+		if hi < len(microBatches) || w.Prefix == nil || w.Prefix.EncoderLayers == 0 {
+			afterDecoder = nil
+		}
+		if err := m.lossGrads(w, microBatches[lo:hi], losses[lo:hi], grads[lo:hi], afterDecoder); err != nil {
 			return err
 		}
 		lo = hi
@@ -169,8 +181,10 @@ func headSize(h *adapter.Head) int {
 	return len(h.Weight) + len(h.Bias)
 }
 
-// lossGrads is LossGrads for micro-batches whose accumulators fit in memory.
-func (m *Model) lossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]float64, grads [][]float32) error {
+// lossGrads is StagedLossGrads for micro-batches whose accumulators fit in memory.
+func (m *Model) lossGrads(
+	w adapter.Weights, microBatches [][]Pair, losses [][]float64, grads [][]float32, afterDecoder func(),
+) error {
 	pass := &m.pass
 	work := &m.work
 	n := len(microBatches)
@@ -204,6 +218,17 @@ func (m *Model) lossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 
 	m.beginPrompt(prompt, w.Prefix)
 	m.arrange(w, microBatches)
+	c := len(w.Prompt)
+	x := w.Prefix.Size()
+	for i := range grads {
+		grads[i] = slices.Grow(grads[i][:0], c+x+loraSize(w.LoRA)+headSize(w.Head))[:c+x]
+	}
+
+	pending := 0 // The gradients of the prefix's layers before this one have yet to be downloaded.
+	if w.Prefix != nil {
+		pending = len(w.Prefix.Layers)
+	}
+
 	lo := 0
 	for lo < len(work.pairs) {
 		hi := len(work.pairs)
@@ -217,6 +242,9 @@ func (m *Model) lossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 
 		if w.Head != nil {
 			err = m.headPass(w.Head, in, work.pairs[lo:hi], work.places[lo:hi], losses)
+		} else if afterDecoder != nil && hi == len(work.pairs) {
+			pending = w.Prefix.EncoderLayers
+			err = m.stagedPass(w, in, lo, losses, grads, afterDecoder)
 		} else {
 			err = m.tokenPass(in, work.pairs[lo:hi], work.places[lo:hi], losses)
 		}
@@ -230,18 +258,33 @@ func (m *Model) lossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 	if deferred, ok := m.network.(PromptAccumulator); ok && train {
 		deferred.EndPrompt(prompt)
 	}
+	if err := m.downloadPrefixGradients(w, 0, pending, grads); err != nil {
+		return err
+	}
 	return m.downloadGradients(w, prompt, grads)
 }
 
-// downloadGradients flattens the accumulators of each micro-batch.
-func (m *Model) downloadGradients(w adapter.Weights, prompt *Prompt, grads [][]float32) error {
-	c := len(w.Prompt)
-	x := w.Prefix.Size()
-	h := headSize(w.Head)
-	for i := range grads {
-		grads[i] = slices.Grow(grads[i][:0], c+x+loraSize(w.LoRA)+h)[:c+x]
+// downloadPrefixGradients downloads the gradients of the prefix's layers in [lo, hi). They are large,
+// so they go directly to their destination.
+func (m *Model) downloadPrefixGradients(w adapter.Weights, lo, hi int, grads [][]float32) error {
+	if lo == hi {
+		return nil
 	}
 
+	part := &adapter.Prefix{Length: w.Prefix.Length, Layers: w.Prefix.Layers[lo:hi]}
+	offset := len(w.Prompt) + lo*part.Length*m.info.Dim
+	for i, dprefix := range m.pass.prefixGradients(part, len(grads), m.info.Dim) {
+		if err := m.pass.Engine.DownloadFloat32(grads[i][offset:][:part.Size()], dprefix); err != nil {
+			return fmt.Errorf("gradient: %w", err)
+		}
+	}
+	return nil
+}
+
+// downloadGradients flattens the other accumulators of each micro-batch.
+func (m *Model) downloadGradients(w adapter.Weights, prompt *Prompt, grads [][]float32) error {
+	c := len(w.Prompt)
+	h := headSize(w.Head)
 	if c > 0 {
 		dprompt, err := m.pass.fetch(prompt.DX)
 		if err != nil {
@@ -249,14 +292,6 @@ func (m *Model) downloadGradients(w adapter.Weights, prompt *Prompt, grads [][]f
 		}
 		for i, grad := range grads {
 			appendScaled(grad[:0], dprompt[i*c:(i+1)*c], 1)
-		}
-	}
-
-	if x > 0 { // These gradients are large, so they are downloaded to their destination.
-		for i, dprefix := range m.pass.prefixGradients(w.Prefix, len(grads), m.info.Dim) {
-			if err := m.pass.Engine.DownloadFloat32(grads[i][c:], dprefix); err != nil {
-				return fmt.Errorf("gradient: %w", err)
-			}
 		}
 	}
 
@@ -334,19 +369,46 @@ func (m *Model) beginPass(prompt *Prompt, pairs []Pair) *Input {
 
 // tokenPass computes the losses of the targets, and backpropagates them if in.Train is set.
 func (m *Model) tokenPass(in *Input, pairs []Pair, places []place, losses [][]float64) error {
+	loss, dhidden := m.forwardToLoss(in, pairs)
+	if in.Train {
+		m.generator.Backward(in, dhidden)
+	}
+	return m.fetchLosses(loss, pairs, places, losses)
+}
+
+// stagedPass is tokenPass for the last pairs of a call, from the given one on. It downloads the
+// losses and the gradients of the decoder's prompts before the encoder's backward pass.
+func (m *Model) stagedPass(
+	w adapter.Weights, in *Input, first int, losses [][]float64, grads [][]float32, afterDecoder func(),
+) (err error) {
+	pairs := m.work.pairs[first:]
+	loss, dhidden := m.forwardToLoss(in, pairs)
+	in.AfterDecoder = func() {
+		err = cmp.Or(
+			m.fetchLosses(loss, pairs, m.work.places[first:], losses),
+			m.downloadPrefixGradients(w, w.Prefix.EncoderLayers, len(w.Prefix.Layers), grads))
+		if err == nil {
+			afterDecoder()
+		}
+	}
+	m.generator.Backward(in, dhidden)
+	return err
+}
+
+// forwardToLoss returns the results of crossEntropy for the targets of pairs.
+func (m *Model) forwardToLoss(in *Input, pairs []Pair) (loss, dhidden engine.Tensor) {
 	p := &m.pass
 	hidden := m.generator.Forward(in, pairs)
 	p.targets = p.targets[:0]
 	for _, pair := range pairs {
 		p.targets = append(p.targets, pair.Labels()...)
 	}
+	return m.crossEntropy(hidden, in.Train)
+}
 
-	loss, dhidden := m.crossEntropy(hidden, in.Train)
-	if in.Train {
-		m.generator.Backward(in, dhidden)
-	}
-
-	rest, err := p.fetch(loss)
+// fetchLosses sums the loss of each pair's targets.
+func (m *Model) fetchLosses(loss engine.Tensor, pairs []Pair, places []place, losses [][]float64) error {
+	rest, err := m.pass.fetch(loss)
 	if err != nil {
 		return fmt.Errorf("losses: %w", err)
 	}

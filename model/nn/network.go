@@ -121,4 +121,7 @@ type Input struct {
 	Prefixes []*adapter.Prefix
 	// GradientIDs is like IDs, with ^i for row i of Prompt.DX. It is set only if Train is.
 	GradientIDs []int32
+	// AfterDecoder, if not nil, must be called between the backward passes of a decoder and an encoder.
+	// It resets the scratch memory.
+	AfterDecoder func()
 }

@@ -61,6 +61,12 @@ func (c Config) Basis(s *State, groups []Group) Basis {
 	return b
 }
 
+// Within returns a basis that changes only the groups that begin in [lo, hi).
+func (b Basis) Within(lo, hi int) Basis {
+	isOutside := func(g groupBasis) bool { return g.offset < lo || g.offset >= hi }
+	return Basis{groups: slices.DeleteFunc(slices.Clone(b.groups), isOutside), size: hi - lo}
+}
+
 // Whiten expresses a gradient in the basis, in place.
 func (b Basis) Whiten(grad []float32) {
 	b.transform(grad, func(g *groupBasis) []float32 { return g.whiten })

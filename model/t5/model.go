@@ -67,6 +67,9 @@ func (m *network) Forward(in *nn.Input, pairs []nn.Pair) engine.Tensor {
 func (m *network) Backward(in *nn.Input, dhidden engine.Tensor) {
 	m.Part("decoder backward")
 	denc := m.decoderBackward(&m.target, in, dhidden)
+	if in.AfterDecoder != nil {
+		in.AfterDecoder()
+	}
 	m.Part("encoder backward")
 	m.EncodeBackward(in, denc)
 }

@@ -171,6 +171,34 @@ func TestRoundedGradients(t *testing.T) {
 	}
 }
 
+// Sixteen workers, each with one micro-batch, reach the state of one worker.
+func TestRoundedGradientsOnSixteenWorkers(t *testing.T) {
+	testutil.Extended(t)
+	s := settings()
+	s.Model = ""
+	s.Options = adapter.Options{Method: prompt.DPT, PromptLayers: adapter.LayersAll, PromptLength: 320, Bottleneck: 32}
+	s.InitStd = 1
+	s.Optimizer = optim.Muon
+	s.LR = 1e-3
+	s.RoundsGradients = true
+	s.Shots = 16
+	s.BatchSize = 16
+	s.Epochs = 10
+	want := readJob(t, train(t, s, 1)).StateDigest
+
+	for algorithm, audit := range map[string]float64{"ring": 0.1, "direct": 0} {
+		c := startCoordinatorWith(t, s, 16, t.TempDir(), "", func(c *coordinator.Config) {
+			c.AllReduce = algorithm
+			c.Audit = audit
+		})
+		kill, _ := c.startWorker("lost", nil)
+		c.startWorkers(15, nil)
+		c.awaitStep(7)
+		kill()
+		assert.Equal(t, want, readJob(t, c.finish().Out).StateDigest, algorithm)
+	}
+}
+
 func lossAt(t *testing.T, out string, step int) float64 {
 	t.Helper()
 	lines := bytes.Split(bytes.TrimSpace(readFile(t, out, "metrics.jsonl")), []byte("\n"))
