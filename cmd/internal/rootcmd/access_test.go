@@ -198,7 +198,10 @@ func TestLocalJobIgnoresTheUsersCA(t *testing.T) {
 		info, err := os.Stat(filepath.Join(out, "metrics.jsonl"))
 		return err == nil && info.Size() > 0
 	})
-	code, stdout, stderr := cmdtest.RunExact(t, nil, "status", out)
-	require.Equal(t, cli.ExitDone, code, stderr)
-	assert.Contains(t, stdout, "1 worker ready", "only the coordinator knows its workers")
+	// Only the coordinator knows its workers, and it publishes them on a timer.
+	testutil.Eventually(t, "the worker in the status", func() bool {
+		code, stdout, stderr := cmdtest.RunExact(t, nil, "status", out)
+		require.Equal(t, cli.ExitDone, code, stderr)
+		return strings.Contains(stdout, "1 worker ready")
+	})
 }
