@@ -87,9 +87,11 @@ func (s *Split) guesses() (guesses []guess) {
 		return guesses
 	}
 
-	return []guess{
-		{EmptyOutput, constant("")}, {FrequentTarget, constant(s.frequentTarget())}, {CopiedInput, s.inputs()},
+	guesses = []guess{{EmptyOutput, constant("")}, {FrequentTarget, constant(s.frequentTarget())}}
+	if s.Task.spec.superGLUE { // ReCoRD's passages are never answers, and would take a second to score.
+		return guesses
 	}
+	return append(guesses, guess{CopiedInput, s.inputs()})
 }
 
 // frequentTarget returns the most frequent target, or the first one to reach that count.
