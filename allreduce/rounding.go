@@ -20,8 +20,8 @@ type Rounding struct {
 	// Elements is the number of leading elements that are rounded.
 	Elements int
 	// Bits holds the precision of each block of these elements. With b bits, the unit is the power of
-	// two that is nearest to 2^-b times the block's RMS. A Gaussian element then takes about 2.3 + b
-	// bits on the wire.
+	// two that is nearest to 2^-b times the block's RMS. An independent Gaussian element then takes
+	// about 2.2 + b bits on the wire.
 	Bits []uint8
 
 	columns []uint8 // columns holds the width of each block's matrix, or 1.

@@ -69,18 +69,18 @@ func TestCostOfDefaults(t *testing.T) {
 		{"T5-Large", "record", "", cost{41, 100, 32, 32}},
 
 		// A user's own task has per-layer prompts.
-		{"T5-Small", "", "", cost{97, 1253, 4, 16}},
-		{"T5-Base", "", "", cost{288, 3686, 4, 16}},
-		{"T5-Large", "", "", cost{760, 9732, 4, 8}},
-		{"SmolLM2-135M", "", "", cost{182, 2334, 2, 16}},
-		{"Qwen2.5-1.5B", "", "", cost{439, 5619, 2, 8}},
+		{"T5-Small", "", "", cost{78, 1253, 4, 16}},
+		{"T5-Base", "", "", cost{230, 3686, 4, 16}},
+		{"T5-Large", "", "", cost{608, 9732, 4, 8}},
+		{"SmolLM2-135M", "", "", cost{145, 2334, 2, 16}},
+		{"Qwen2.5-1.5B", "", "", cost{351, 5619, 2, 8}},
 		{"E5-Small", "", "", cost{50, 83, 4, 16}},
 		{"BERT-Base", "", "", cost{100, 166, 4, 16}},
 
-		{"T5-Small", "", "lora", cost{184, 3538, 4, 16}},
-		{"T5-Base", "", "lora", cost{552, 10616, 4, 16}},
-		{"T5-Large", "", "lora", cost{1474, 28311, 4, 8}},
-		{"SmolLM2-135M", "", "lora", cost{288, 5529, 2, 16}},
+		{"T5-Small", "", "lora", cost{147, 3538, 4, 16}},
+		{"T5-Base", "", "lora", cost{442, 10616, 4, 16}},
+		{"T5-Large", "", "lora", cost{1179, 28311, 4, 8}},
+		{"SmolLM2-135M", "", "lora", cost{230, 5529, 2, 16}},
 	} {
 		name := fmt.Sprintf("%s, task %q, method %q", test.model, test.task, test.method)
 		short := defaultSpec(t, test.model, test.task, test.method, 16)

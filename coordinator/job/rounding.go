@@ -2,6 +2,7 @@ package job
 
 import (
 	"errors"
+
 	"github.com/dptune/dpt/model/adapter"
 )
 
@@ -9,7 +10,7 @@ const (
 	// minRoundedParameters is the size from which a gradient takes a second to all-reduce at 10 Mbit/s.
 	minRoundedParameters = 1 << 17
 	// These are the typical bits of an element in the all-reduce's encoding.
-	exactElementBits, roundedElementBits = 40, 5
+	exactElementBits, roundedElementBits = 40, 4
 )
 
 // roundsGradients returns Spec.RoundsGradients for an adapter with the given number of parameters.
