@@ -6,14 +6,15 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/dptune/dpt/internal/awake"
 )
 
 // ErrHung reports that a call of the model has stopped making progress.
 var ErrHung = errors.New("the model has made no progress")
 
 const (
-	// watchInterval is the unit in which the watchdog counts. It counts ticks instead of reading the
-	// clock, so that the time for which the process is suspended does not count.
+	// watchInterval is how often guard checks the current call.
 	watchInterval = time.Second
 	// A pass has hung if it begins no layer for the job's step timeout, but at least for minHangTimeout
 	// and for hangFactor times the slowest layer so far.
@@ -26,8 +27,8 @@ const (
 // concurrent use, but watches one call at a time. The zero value watches none.
 type watchdog struct {
 	mu      sync.Mutex
-	timeout time.Duration // The limit of the current call, or 0 between calls.
-	silent  time.Duration // The time since that call last made progress.
+	limit   time.Duration // The limit of the current call, or 0 between calls.
+	silence awake.Wait    // It lasts until that call makes progress.
 	slowest time.Duration // The longest time that a layer has taken.
 }
 
@@ -37,28 +38,34 @@ func (d *watchdog) watch(timeout time.Duration) (end func()) {
 	return func() { d.reset(0) }
 }
 
-func (d *watchdog) reset(timeout time.Duration) {
+func (d *watchdog) reset(limit time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.timeout = timeout
-	d.silent = 0
+	d.limit = limit
+	d.restart()
 }
 
 // progress records that a layer begins.
 func (d *watchdog) progress() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.slowest = max(d.slowest, d.silent)
-	d.silent = 0
+	d.slowest = max(d.slowest, d.silence.Elapsed())
+	d.restart()
 }
 
-func (d *watchdog) tick() (silent, limit time.Duration) {
+// restart begins a new silence during a call. The caller holds d.mu.
+func (d *watchdog) restart() {
+	d.silence.End()
+	if d.limit > 0 {
+		d.limit = max(d.limit, hangFactor*d.slowest)
+		d.silence.Begin(d.limit)
+	}
+}
+
+func (d *watchdog) silent() (silent, limit time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.timeout > 0 {
-		d.silent += watchInterval
-	}
-	return d.silent, max(d.timeout, hangFactor*d.slowest)
+	return d.silence.Elapsed(), d.limit
 }
 
 // guard returns the result of run, unless a call hangs. Such a call cannot be interrupted, so guard
@@ -79,7 +86,7 @@ func (d *watchdog) guard(ctx context.Context, run func(context.Context) error, o
 		case <-ticker.C:
 		}
 
-		silent, limit := d.tick()
+		silent, limit := d.silent()
 		var stalled error
 		if silent > limit/2 {
 			stalled = fmt.Errorf("%w for %v; check this machine's GPU, memory and disk, or raise the "+
@@ -87,7 +94,7 @@ func (d *watchdog) guard(ctx context.Context, run func(context.Context) error, o
 		}
 		onStall(stalled)
 
-		if silent > limit {
+		if stalled != nil && silent >= limit {
 			cancel(stalled)
 			time.Sleep(leaveGrace)
 			return &PermanentError{Err: stalled}

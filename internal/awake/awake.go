@@ -9,8 +9,6 @@ package awake
 import (
 	"sync"
 	"time"
-
-	"github.com/dptune/dpt/internal/atomictime"
 )
 
 // A limit elapses in at least minSlices slices of at most maxSlice. A slice counts only its nominal
@@ -25,23 +23,26 @@ type Timer struct {
 	mu      sync.Mutex
 	slice   *time.Timer
 	pending bool
+	elapsed time.Duration // elapsed is the length of the slices that have ended.
+	expired time.Time     // expired is when the limit was reached.
 }
 
 // AfterFunc calls f in its own goroutine once the process has run for d.
 func AfterFunc(d time.Duration, f func()) *Timer {
 	t := &Timer{pending: true}
 	length := min(d/minSlices+1, maxSlice)
-	left := d - length
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.slice = time.AfterFunc(min(d, length), func() {
 		t.mu.Lock()
-		expired := t.pending && left <= 0
-		t.pending = t.pending && !expired
-		if t.pending {
-			t.slice.Reset(min(left, length))
-			left -= length
+		t.elapsed += min(d-t.elapsed, length)
+		expired := t.pending && t.elapsed == d
+		if expired {
+			t.pending = false
+			t.expired = time.Now()
+		} else if t.pending {
+			t.slice.Reset(min(d-t.elapsed, length))
 		}
 		t.mu.Unlock()
 
@@ -71,19 +72,13 @@ func After(d time.Duration) (expired <-chan struct{}, stop func() bool) {
 
 // Wait is a limited wait that its owner polls. The zero value has not begun. It is not safe for
 // concurrent use.
-type Wait struct {
-	timer    *Timer
-	exceeded *atomictime.Time
-}
+type Wait struct{ timer *Timer }
 
 // Begin starts the wait unless it has begun. A limit of 0 is never exceeded.
 func (w *Wait) Begin(limit time.Duration) {
-	if w.timer != nil || limit == 0 {
-		return
+	if w.timer == nil && limit != 0 {
+		w.timer = AfterFunc(limit, func() {})
 	}
-	exceeded := new(atomictime.Time)
-	w.exceeded = exceeded
-	w.timer = AfterFunc(limit, func() { exceeded.Store(time.Now()) })
 }
 
 // End ends the wait, which may then begin again.
@@ -109,8 +104,20 @@ func (w *Wait) Exceeded() bool { return !w.ExceededAt().IsZero() }
 
 // ExceededAt returns when the wait reached its limit, or the zero time.
 func (w *Wait) ExceededAt() time.Time {
-	if w.exceeded == nil {
+	if w.timer == nil {
 		return time.Time{}
 	}
-	return w.exceeded.Load()
+	w.timer.mu.Lock()
+	defer w.timer.mu.Unlock()
+	return w.timer.expired
+}
+
+// Elapsed returns how long the wait has lasted, rounded down to a slice and at most its limit.
+func (w *Wait) Elapsed() time.Duration {
+	if w.timer == nil {
+		return 0
+	}
+	w.timer.mu.Lock()
+	defer w.timer.mu.Unlock()
+	return w.timer.elapsed
 }

@@ -37,6 +37,7 @@ func TestWait(t *testing.T) {
 		assert.False(t, lastsAfter(59*time.Second, false))
 		assert.False(t, lastsAfter(time.Hour, true), "the first wait has ended")
 		assert.False(t, lastsAfter(59*time.Second, true))
+		assert.Equal(t, 59*time.Second, w.Elapsed())
 		assert.True(t, lastsAfter(time.Second, true))
 		assert.False(t, lastsAfter(0, false))
 	})

@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/dptune/dpt/internal/awake"
 )
 
 const (
@@ -26,13 +28,13 @@ const (
 type cluster struct {
 	bin, dir  string
 	processes []*process
-	leader    *process  // leader is nil until the first election.
-	step      int       // step is the last committed step that was seen.
-	stepTime  time.Time // stepTime is when it was seen.
+	leader    *process   // leader is nil until the first election.
+	step      int        // step is the last committed step that was seen.
+	stalled   awake.Wait // stalled lasts until the next one.
 }
 
 func newCluster(bin, dir string) *cluster {
-	return &cluster{bin: bin, dir: dir, stepTime: time.Now()}
+	return &cluster{bin: bin, dir: dir}
 }
 
 func (c *cluster) path(names ...string) string { return filepath.Join(c.dir, filepath.Join(names...)) }
@@ -145,7 +147,7 @@ func (c *cluster) await(ctx context.Context, done func() bool) error {
 		}
 		c.printSteps()
 
-		if time.Since(c.stepTime) > stallTimeout {
+		if c.stalled.Lasts(true, stallTimeout) {
 			return fmt.Errorf("no progress for %v; see the logs in %s", stallTimeout, c.dir)
 		}
 	}
@@ -186,7 +188,7 @@ func (c *cluster) printSteps() {
 		}
 
 		c.step = line.Step
-		c.stepTime = time.Now()
+		c.stalled.End()
 		if line.Step%printEvery == 0 {
 			fmt.Printf("  step %2d of %d, loss %.4f\n", line.Step, steps, line.Loss)
 		}

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/dptune/dpt/internal/awake"
 )
 
 const (
@@ -96,9 +98,9 @@ func Lock(ctx context.Context, path string, shared bool, waiting func(), partial
 // await returns once f is locked or no longer has its name.
 func await(ctx context.Context, f *os.File, shared bool, waiting func(), partial []string) error {
 	watched := slices.Concat(partial, []string{f.Name()})
-	// Counting polls needs no synchronized clocks, and omits the time that this process is stopped.
 	var lastVersion string
-	var idle time.Duration
+	var idle awake.Wait // Unlike the age of a file, it needs no synchronized clocks.
+	defer idle.End()
 	for {
 		if err := lock(f, shared); err != errLocked {
 			return err
@@ -108,10 +110,8 @@ func await(ctx context.Context, f *os.File, shared bool, waiting func(), partial
 		}
 
 		waiting()
-		if version := versionOf(watched); version != lastVersion {
-			lastVersion = version
-			idle = 0
-		} else if idle >= lockLease {
+		version := versionOf(watched)
+		if idle.Lasts(version == lastVersion, lockLease) {
 			for _, path := range watched {
 				if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 					return fmt.Errorf("take over the lock of an unresponsive process: %w", err)
@@ -119,10 +119,10 @@ func await(ctx context.Context, f *os.File, shared bool, waiting func(), partial
 			}
 			return nil
 		}
+		lastVersion = version
 
 		select {
 		case <-time.After(lockPoll):
-			idle += lockPoll
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/dptune/dpt/internal/awake"
 	"github.com/dptune/dpt/internal/connlimit"
 	"github.com/dptune/dpt/internal/httpguard"
 	"github.com/dptune/dpt/internal/panics"
@@ -105,10 +106,11 @@ func (s *Server) Failed() <-chan error { return s.failed }
 
 // Stop shuts down gracefully, and aborts requests that are still running after grace.
 func (s *Server) Stop(grace time.Duration) error {
-	ctx, cancel := context.WithTimeout(context.Background(), grace)
+	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
+	defer awake.AfterFunc(grace, cancel).Stop()
 	err := s.http.Shutdown(ctx)
-	if errors.Is(err, context.DeadlineExceeded) {
+	if errors.Is(err, context.Canceled) {
 		s.Logger.Warn("shutdown timed out; aborting requests", "after", grace)
 		err = s.http.Close()
 	}

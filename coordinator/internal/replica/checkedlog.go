@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 
+	"github.com/dptune/dpt/internal/awake"
 	"github.com/dptune/dpt/internal/injected"
 )
 
@@ -116,21 +117,20 @@ func (l *checkedLog) write(what string, f func() error) error {
 	return nil
 }
 
-// await runs a write, and abandons it if it hangs. It counts ticks instead of reading the clock, so
-// that the time for which the process is suspended does not count.
+// await runs a write, and abandons it if it hangs.
 func (l *checkedLog) await(write func() error) error {
 	result := make(chan error, 1)
 	go func() { result <- l.guard(write) }()
 
-	ticker := time.NewTicker(time.Second)
-	defer ticker.Stop()
-	for waited := time.Second; ; waited += time.Second {
+	for waited := leaderDiskTimeout; ; waited += leaderDiskTimeout {
+		expired, stop := awake.After(leaderDiskTimeout)
 		select {
 		case err := <-result:
+			stop()
 			return err
-		case <-ticker.C:
+		case <-expired:
 		}
-		if waited >= DiskTimeout || waited >= leaderDiskTimeout && l.running.Load() && l.leadsOthers() {
+		if waited >= DiskTimeout || l.running.Load() && l.leadsOthers() {
 			return fmt.Errorf("%w for %v; check the volume, and restart this replica", ErrDiskHung, waited)
 		}
 	}
