@@ -23,11 +23,17 @@ func (f *Findings) Report(log *slog.Logger, finding Finding, attrs ...any) {
 	case finding.Rows == 0:
 	case f == nil || 100*finding.Rows >= finding.Total:
 		log.Warn(finding.Message, attrs...)
-	case f.minor == nil:
-		f.minor = map[string]int{finding.Key: finding.Rows}
 	default:
-		f.minor[finding.Key] += finding.Rows
+		f.AddMinor(finding.Key, finding.Rows)
 	}
+}
+
+// AddMinor adds rows to the shared line, however many they are. f must not be nil.
+func (f *Findings) AddMinor(key string, rows int) {
+	if f.minor == nil {
+		f.minor = map[string]int{}
+	}
+	f.minor[key] += rows
 }
 
 // Flush logs the number of rows of each minor finding since the last call.
@@ -37,7 +43,7 @@ func (f *Findings) Flush(log *slog.Logger) {
 		attrs = append(attrs, key, f.minor[key])
 	}
 	if attrs != nil {
-		log.Info("under 1% of the rows have these findings; see dpt data preview", attrs...)
+		log.Info("rows with minor findings; see dpt data preview", attrs...)
 	}
 	f.minor = nil
 }

@@ -68,6 +68,7 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 	var unknown, windowed, longSources, longTargets int
 	var unwritable unwritableTargets
 	var references strings.Builder
+	lacked := map[rune]bool{}
 	n := checkedExamples(size, at)
 
 	enc := s.Encoder(j.Tokenizer, j.lengthLimit())
@@ -95,6 +96,7 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 		unwritable.add(j.Tokenizer, e)
 		if source.unknown {
 			unknown++
+			addLacked(lacked, j.Tokenizer, e.Source)
 		}
 		if source.windowed {
 			windowed++
@@ -113,8 +115,13 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 	report := func(key string, examples int, message, advice string, attrs ...any) {
 		j.findings.Report(log, findingOf(key, examples, n, message, advice), attrs...)
 	}
-	report("unknown_tokens", unknown, "examples contain unknown tokens", "; if the text that they replace matters, "+
-		"use a model whose tokenizer covers it, such as a multilingual or byte-level one", "examples", unknown)
+	if len(lacked) > maxOddCharacters {
+		report("unknown_tokens", unknown, "examples contain unknown tokens", "; if the text that they replace "+
+			"matters, use a model whose tokenizer covers it, such as a multilingual or byte-level one",
+			"examples", unknown)
+	} else if unknown > 0 {
+		j.findings.AddMinor("unknown_tokens", unknown)
+	}
 
 	if windowed > 0 {
 		log.Info("long examples are read in several windows", "sources", windowed, "window", enc.Window)
@@ -132,6 +139,22 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 	if names := task.UnsuitableMetrics(references.String()); names != nil {
 		log.Warn("metrics do not support the script of the targets; use exact_match",
 			"metrics", strings.Join(names, ","))
+	}
+}
+
+// maxOddCharacters is how many distinct characters a tokenizer may lack without a warning. The
+// unknown token then stands for so few that the inputs lose almost nothing.
+const maxOddCharacters = 3
+
+// addLacked adds the characters of text that tok lacks, until there are more than maxOddCharacters.
+func addLacked(lacked map[rune]bool, tok tokenizer.Tokenizer, text string) {
+	for _, c := range slices.Compact(slices.Sorted(slices.Values([]rune(text)))) {
+		if len(lacked) > maxOddCharacters {
+			return
+		}
+		if slices.Contains(tok.Encode(string(c)), tok.UnkID()) || tokenizer.Drops(tok, string(c)) {
+			lacked[c] = true
+		}
 	}
 }
 

@@ -44,19 +44,39 @@ func TestDataChecks(t *testing.T) {
 	}
 }
 
-func TestUnsupportedTokenizerOption(t *testing.T) {
+// settingsWithoutLetters returns a job on rows, whose tokenizer lacks every character.
+func settingsWithoutLetters(t *testing.T, rows string) Settings {
 	s := PaperSettings()
 	s.Tokenizer = t.TempDir()
 	testutil.WriteFile(t, filepath.Join(s.Tokenizer, "tokenizer.json"), []byte(`{
 		"added_tokens": [{"id": 0, "content": "<pad>", "special": true}, {"id": 1, "content": "</s>", "special": true}],
 		"pre_tokenizer": {"type": "Metaspace", "replacement": "▁"},
 		"model": {"unk_id": 2, "vocab": [["<pad>", 0], ["</s>", 0], ["<unk>", 0], ["▁", -1]]}}`))
-	testutil.WriteFile(t, filepath.Join(s.Tokenizer, tokenizer.ConfigFile), []byte(`{"split_special_tokens": true}`))
 
 	s.Data = t.TempDir()
 	s.Task = "t"
 	s.TaskConfigs = []dataset.TaskConfig{{Name: "t", Source: "{x}", Answer: "y"}}
-	testutil.WriteFile(t, filepath.Join(s.Data, "train.csv"), []byte("x,y\n1,a\n2,b\n"))
+	testutil.WriteFile(t, filepath.Join(s.Data, "train.csv"), []byte("x,y\n"+rows))
+	return s
+}
+
+func TestFewUnknownCharactersAreAMinorFinding(t *testing.T) {
+	logOf := func(rows string) string {
+		var log strings.Builder
+		_, err := Load(settingsWithoutLetters(t, rows), slog.New(slog.NewTextHandler(&log, nil)))
+		assert.NoError(t, err)
+		return log.String()
+	}
+
+	few := logOf("1 2,a\n2 3,b\n")
+	assert.Contains(t, few, `see dpt data preview" unknown_tokens=2`)
+	assert.NotContains(t, few, "contain unknown tokens")
+	assert.Contains(t, logOf("1 2,a\n3 4,b\n"), "use a model whose tokenizer covers it")
+}
+
+func TestUnsupportedTokenizerOption(t *testing.T) {
+	s := settingsWithoutLetters(t, "1,a\n2,b\n")
+	testutil.WriteFile(t, filepath.Join(s.Tokenizer, tokenizer.ConfigFile), []byte(`{"split_special_tokens": true}`))
 
 	_, err := Load(s, slog.New(slog.DiscardHandler))
 	assert.ErrorContains(t, err, "tokenizer_config.json sets split_special_tokens")
