@@ -205,7 +205,7 @@ func TestPeerRejectionIsReported(t *testing.T) {
 
 	logged := func() bool {
 		for line := range strings.Lines(log.String()) {
-			if strings.Contains(line, `msg="generation ended"`) && strings.Contains(line, "does not speak TLS") {
+			if strings.Contains(line, "quarantined after all-reduce") && strings.Contains(line, "does not speak TLS") {
 				return true
 			}
 		}

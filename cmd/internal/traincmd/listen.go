@@ -90,6 +90,8 @@ func (o *options) openListeners(
 	if o.usesTokens(cfg) {
 		cfg.WorkerAdvice = "for a join command, run on the coordinator's machine: " +
 			cli.Invocation("dpt token create", "--coord", cfg.JoinAddr)
+	} else if o.security.JobSecret() != "" { // No other worker can join.
+		cfg.WorkerAdvice = "the local workers rejoin by themselves; if this lasts, check the machine's memory and load"
 	}
 	cfg.Logger.Log(ctx, level, "listening for workers", "address", addr, "nodes", cfg.Nodes)
 

@@ -172,12 +172,9 @@ const (
 	aborted
 )
 
-// memberLost is a reason that a lost worker explains. Its own warning names that worker, so the end
-// of the generation is logged at a lower level, unless it repeats before the next commit.
-type memberLost struct {
-	error
-	level slog.Level
-}
+// memberLost is a reason that another message explains: the warning that names a lost worker, or
+// that of QuarantineSuspects. It is logged only if it repeats before the next commit.
+type memberLost struct{ error }
 
 func (m memberLost) Unwrap() error { return m.error }
 
@@ -202,8 +199,8 @@ func (jr *jobRun) endGeneration(cause endCause, reason error) {
 			jr.pace.reduceTimeouts++
 		}
 	}
-	if lost, ok := errors.AsType[memberLost](reason); ok && jr.recovery.attempts == 1 {
-		level = lost.level
+	if errors.As(reason, new(memberLost)) && jr.recovery.attempts == 1 {
+		level = slog.LevelDebug
 	}
 	jr.logger.Log(jr.ctx, level, "generation ended", "generation", g.number, "reason", reason)
 	jr.emit("ended", nil, reason.Error())

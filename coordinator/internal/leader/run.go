@@ -3,7 +3,6 @@ package leader
 import (
 	"errors"
 	"fmt"
-	"log/slog"
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -216,7 +215,7 @@ func (jr *jobRun) onFailure(w *tracker.Worker, f *coordpb.Failure) {
 	jr.recovery.addReport(w, jr.gen, f)
 	reason := fmt.Errorf("%s at step %d: %s", w, f.Step, f.Error)
 	if f.PeerId != "" { // Its neighbors often notice a lost worker first.
-		reason = memberLost{reason, slog.LevelInfo}
+		reason = memberLost{reason}
 	}
 	jr.endGeneration(broken, reason)
 }

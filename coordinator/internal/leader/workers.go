@@ -3,7 +3,6 @@ package leader
 import (
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"slices"
 	"strings"
@@ -158,7 +157,7 @@ func (jr *jobRun) drop(w *tracker.Worker, reason error) {
 		jr.logger.Debug("session ended before the worker was ready", "worker", w.ID, "reason", reason)
 	}
 	if jr.gen != nil && jr.gen.rank(w) >= 0 {
-		jr.endGeneration(broken, memberLost{fmt.Errorf("%s left: %w", w, reason), slog.LevelDebug})
+		jr.endGeneration(broken, memberLost{fmt.Errorf("%s left: %w", w, reason)})
 	}
 }
 

@@ -55,6 +55,8 @@ func (t *Tracker) QuarantineSuspects(reports []FailureReport, madeProgress bool)
 		if w.QuarantineLeft() > 0 {
 			t.logger.Warn("worker quarantined after all-reduce failures", "worker", w.ID, "host", w.Host,
 				"duration", w.QuarantineLeft(), "reason", reason)
+		} else {
+			t.logger.Info("all-reduce failed; retrying", "worker", w.ID, "host", w.Host, "reason", reason)
 		}
 	}
 }
