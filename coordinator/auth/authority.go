@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/internal/certs"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
@@ -60,6 +61,8 @@ func OpenAuthority(dir string, now func() time.Time) (*Authority, error) {
 	name := fmt.Sprintf("dpt CA %.4x", sha256.Sum256(public))
 	if existing, err := certs.LoadCA(dir, time.Time{}); err == nil {
 		name = existing.Cert.Subject.CommonName
+	} else if fault.IsIO(err) {
+		return nil, err
 	}
 	ca, err := certs.NewCAWithKey(name, key, always)
 	if err != nil {

@@ -17,6 +17,9 @@ const (
 
 // InRun returns the path of the best adapter in a run's output directory, or "" if it has none.
 func InRun(dir string) string {
+	if info, err := os.Stat(dir); err == nil && !info.IsDir() {
+		return ""
+	}
 	for _, name := range []string{FileName, LegacyFileName} {
 		path := filepath.Join(dir, name)
 		if info, err := os.Stat(path); fault.IsIO(err) || err == nil && info.Mode().IsRegular() {

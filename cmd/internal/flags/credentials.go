@@ -12,12 +12,14 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 	"time"
 
 	"google.golang.org/grpc/credentials"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
@@ -28,11 +30,15 @@ func tlsDir() (string, error) {
 		return dir, fsutil.MakeOwnDir(dir)
 	}
 
-	if dir, err := configuredTLSDir(); err == nil {
-		return dir, nil
+	// After another I/O error, the home may hold a CA that running workers trust.
+	unwritable := []error{fs.ErrPermission, syscall.EROFS, syscall.ENOSPC, syscall.EDQUOT}
+	dir, err := configuredTLSDir()
+	occurred := func(target error) bool { return errors.Is(err, target) }
+	if err == nil || fault.IsIO(err) && !slices.ContainsFunc(unwritable, occurred) {
+		return dir, err
 	}
 
-	dir := filepath.Join(os.TempDir(), fmt.Sprint("dpt-tls-", os.Getuid()))
+	dir = filepath.Join(os.TempDir(), fmt.Sprint("dpt-tls-", os.Getuid()))
 	if info, err := os.Lstat(dir); err == nil {
 		if err := fsutil.CheckOwner(dir, info, 0); err != nil { // Another user's link could be redirected.
 			return "", err

@@ -32,7 +32,8 @@ var fileCalls = map[int32]fileCall{
 	unix.SYS_OPENAT: {"open", true, false}, unix.SYS_NEWFSTATAT: {"stat", true, false},
 	unix.SYS_MKDIRAT: {"mkdir", true, true}, unix.SYS_UNLINKAT: {"unlink", true, true},
 	unix.SYS_RENAMEAT: {"rename", true, true}, unix.SYS_READLINKAT: {"readlink", true, false},
-	unix.SYS_FSTAT: {"fstat", false, false}, unix.SYS_GETDENTS64: {"readdir", false, false},
+	unix.SYS_LINKAT: {"link", true, true},
+	unix.SYS_FSTAT:  {"fstat", false, false}, unix.SYS_GETDENTS64: {"readdir", false, false},
 	unix.SYS_READ: {"read", false, false}, unix.SYS_PREAD64: {"pread", false, false},
 	unix.SYS_WRITE: {"write", false, true}, unix.SYS_PWRITE64: {"pwrite", false, true},
 	unix.SYS_FSYNC: {"fsync", false, false}, unix.SYS_FDATASYNC: {"fdatasync", false, false},
@@ -107,6 +108,8 @@ func (in *injector) start(t *testing.T, program string, args ...string) *process
 
 	cmd := &exec.Cmd{Path: "/proc/self/exe", Dir: in.root, ExtraFiles: []*os.File{childEnd}}
 	cmd.Args = append([]string{launcherName, filepath.Join(programs, program)}, args...)
+	cmd.Env = append(os.Environ(), "DPT_TLS_DIR=", "TMPDIR="+t.TempDir(),
+		"XDG_CONFIG_HOME="+filepath.Join(in.root, "home"))
 	p := startWith(t, cmd, (*exec.Cmd).Start)
 	childEnd.Close()
 

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
@@ -31,7 +32,7 @@ import (
 
 var ioRepeats = flag.Int("io-repeats", 2, "fail up to this many operations with the same system call and file")
 
-const ioJob = "--insecure --listen 127.0.0.1:0 --model model --data data/train.csv --val-data data/val.csv " +
+const ioJob = "--listen 127.0.0.1:0 --model model --data data/train.csv --val-data data/val.csv " +
 	"--text-column text --target-column title --prompt-length 2 --prompt-layers input --batch-size 1 " +
 	"--max-source-length 4 --max-target-length 2 --out run"
 
@@ -40,8 +41,8 @@ type ioSweep struct {
 	template string // template is the directory in which the command starts.
 	// run runs the command and its counterpart in the injector's directory.
 	run func(t *testing.T, in *injector) *process
-	// skip, if not nil, selects the operations that another sweep covers.
-	skip func(operation) bool
+	// only is a regular expression for the paths that no other sweep covers, or empty for all.
+	only string
 }
 
 func TestIOErrorsOfACoordinator(t *testing.T) {
@@ -54,26 +55,70 @@ func TestIOErrorsOfACoordinator(t *testing.T) {
 	t.Run("resume", ioSweep{
 		template: finished,
 		run:      func(t *testing.T, in *injector) *process { return coordinate(t, in, "--steps 2 --resume") },
-		skip: func(op operation) bool {
-			rereads := regexp.MustCompile(`^run($|/(state|job\.json|metrics\.jsonl|eval\.jsonl|tensorboard))`)
-			return !rereads.MatchString(op.path)
+		only:     `^run($|/(state|job\.json|metrics\.jsonl|eval\.jsonl|tensorboard))`,
+	}.test)
+
+	template := ioTemplate(t)
+	initial := testutil.ReadFile(t, finished, "run", adapter.FileName)
+	secret, err := auth.NewSecret()
+	require.NoError(t, err)
+	require.NoError(t, os.Mkdir(filepath.Join(template, "input"), 0o755))
+	for name, content := range map[string]string{
+		adapter.FileName: string(initial), "secret": secret.Reveal(), "token": secret.NewToken().Reveal(),
+		"dpt.toml": "secret-file = 'input/secret'\ntoken-file = 'input/token'\n",
+	} {
+		testutil.WriteFile(t, filepath.Join(template, "input", name), []byte(content))
+	}
+	t.Run("user's CA and initial adapter", ioSweep{
+		template: template,
+		run: func(t *testing.T, in *injector) *process {
+			coord, _ := runBoth(t, in, "--init input", &injector{root: in.root}, "")
+			return coord
 		},
+		only: `^(home(/dpt(/tls(/\.?ca.*)?)?)?|input(/adapter\.safetensors.*)?)$`,
+	}.test)
+	t.Run("secret and token", ioSweep{
+		template: template,
+		run: func(t *testing.T, in *injector) *process {
+			coord, _ := runBoth(t, in, "--config input/dpt.toml", &injector{root: in.root}, "--token-file input/token")
+			return coord
+		},
+		only: `^input/(secret|token|dpt)`,
 	}.test)
 }
 
 func TestIOErrorsOfAWorker(t *testing.T) {
 	testutil.Extended(t)
 	ioSweep{template: ioTemplate(t), run: func(t *testing.T, in *injector) *process {
-		coordinator := &injector{root: in.root}
-		coord := coordinator.start(t, "dpt-coord", strings.Fields(ioJob+" --steps 1")...)
-		p := in.start(t, "dpt-worker", "--insecure", "--threads", "1", "--cache", "cache",
-			"--coord", listenAddr(coord, coordinator))
-		if p.wait() != 0 {
-			require.NoError(t, coord.Process.Kill())
-		}
-		coord.wait()
+		_, p := runBoth(t, &injector{root: in.root}, "", in, "")
 		return p
 	}}.test(t)
+}
+
+// runBoth runs one step of ioJob with TLS, until the coordinator and its worker have exited.
+func runBoth(t *testing.T, coordIn *injector, coordFlags string, workerIn *injector, workerFlags string) (
+	coord, worker *process,
+) {
+	coord = coordIn.start(t, "dpt-coord", strings.Fields(ioJob+" --steps 1 "+coordFlags)...)
+	addr := listenAddr(coord, coordIn)
+	if addr == "" {
+		coord.wait()
+		return coord, nil
+	}
+
+	workerFlags += " --threads 1 --cache cache --coord " + addr
+	worker = workerIn.start(t, "dpt-worker", strings.Fields(workerFlags)...)
+	first, second := worker, coord
+	select {
+	case <-workerIn.done:
+	case <-coordIn.done:
+		first, second = coord, worker
+	}
+	if first.wait() != 0 {
+		_ = second.Process.Kill() // It may have exited.
+	}
+	second.wait()
+	return coord, worker
 }
 
 func TestFileSystemWithoutLocksGetsARemedy(t *testing.T) {
@@ -99,7 +144,7 @@ func ioTemplate(t *testing.T) string {
 
 // coordinate runs ioJob until the coordinator exits. Its worker runs in this process.
 func coordinate(t *testing.T, in *injector, flags string) *process {
-	p := in.start(t, "dpt-coord", strings.Fields(ioJob+" "+flags)...)
+	p := in.start(t, "dpt-coord", strings.Fields(ioJob+" --insecure "+flags)...)
 	var running sync.WaitGroup
 	defer running.Wait()
 	ctx, stop := context.WithCancel(t.Context())
@@ -167,7 +212,7 @@ func (s ioSweep) test(t *testing.T) {
 	<-undisturbed.done
 	want := resultOf(t, undisturbed.root)
 	points := slices.DeleteFunc(undisturbed.seen, func(op operation) bool {
-		return op.repeat >= *ioRepeats || s.skip != nil && s.skip(op)
+		return op.repeat >= *ioRepeats || !regexp.MustCompile(s.only).MatchString(op.path)
 	})
 
 	var recovered sync.Map // The keys are the results of injector.changes.
