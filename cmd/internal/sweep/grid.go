@@ -227,7 +227,9 @@ func (g Grid) Budget() (recipe, length string, err error) {
 		switch {
 		case s.Steps > 0:
 			lengths[format.Count(s.Steps, "step")] = true
-		case s.Epochs > 0:
+		case s.StepLimit > 0:
+			lengths["up to "+format.Count(max(s.StepLimit, s.MinSteps), "step")+" (or one epoch, if longer)"] = true
+		case s.Epochs > 0 && s.MinSteps == 0:
 			lengths[fmt.Sprintf("%v epochs", s.Epochs)] = true
 		default:
 			lengths["as many steps as its data needs"] = true

@@ -20,6 +20,8 @@ import (
 	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/model/checkpoint"
+	"github.com/dptune/dpt/model/tiny"
 )
 
 // gridOf returns the grid for the sweep's own flags and the shared job flags in args.
@@ -212,6 +214,15 @@ func TestLocalSweepNamesUnusedCredentials(t *testing.T) {
 
 	assert.Contains(t, log.String(), "flag=--token-file")
 	assert.Equal(t, 1, strings.Count(log.String(), "\n"))
+}
+
+func TestSweepStatesTheRecipesStepLimitInsteadOfItsEpochs(t *testing.T) {
+	var stdout, stderr strings.Builder
+	model := filepath.Join(t.TempDir(), "model")
+	require.NoError(t, checkpoint.CopyModel(model, tiny.FS(), nil))
+	args := strings.Fields("--preset custom --tasks cb --methods ft --dry-run --out unused --models " + model)
+	require.Equal(t, cli.ExitDone, cli.Run(t.Context(), Sweep(), args, cli.IO{Out: &stdout, Err: &stderr}), &stderr)
+	assert.Contains(t, stdout.String(), "of up to 192 steps")
 }
 
 func TestDryRunStatesTheCost(t *testing.T) {
