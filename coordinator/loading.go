@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,9 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
+	"github.com/dptune/dpt/coordinator/internal/replica"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/awake"
 	"github.com/dptune/dpt/internal/dial"
 	"github.com/dptune/dpt/internal/fault"
 )
@@ -25,6 +29,8 @@ const (
 	verdictTimeout = 10 * time.Second
 	// verdictLinger lets the followers hear that a majority has failed before their leader exits.
 	verdictLinger = 4 * superviseInterval
+	// agreementTimeout is how long the first leader waits for the others to load the job.
+	agreementTimeout = 30 * time.Second
 )
 
 // loadReport tells whether this replica could lead the running job. It also can if none is running.
@@ -32,6 +38,9 @@ func (p *process) loadReport() *coordpb.LoadReport {
 	r := &coordpb.LoadReport{Id: p.node.ID(), Term: p.node.Term()}
 	if p.own != nil {
 		r.State = coordpb.LoadState(p.own.state.Load())
+		if r.State == coordpb.LoadState_LOAD_STATE_LOADED && !p.node.Status().Started {
+			r.Spec = p.own.handle.Spec.Canonical()
+		}
 		return r
 	}
 
@@ -82,6 +91,36 @@ func (p *process) sendLoadReport(ctx context.Context, r *coordpb.LoadReport) (su
 	return summary
 }
 
+// checkAgreement returns an error if a majority has loaded another job than this leader is about to
+// start. Otherwise its truncated copy of the data would define the job, and fail the others.
+func (p *process) checkAgreement(ctx context.Context) error {
+	var wait awake.Wait
+	defer wait.End()
+	for !p.node.Alone() && !p.node.Status().Started && !wait.Lasts(true, agreementTimeout) {
+		reports := p.server.LoadsLike(&coordpb.LoadReport{Term: p.node.Term()})
+		loading := 0
+		var diffs []string
+		for _, r := range reports {
+			if diff, _ := job.DiffSpec(r.Spec, p.own.handle.Spec); diff != "" { // Most reports have no spec.
+				diffs = append(diffs, diff)
+			} else if r.State == coordpb.LoadState_LOAD_STATE_LOADING && r.Id != p.node.ID() {
+				loading++
+			}
+		}
+
+		switch {
+		case 2*len(diffs) > len(reports):
+			return &LoadError{fmt.Errorf("most replicas have loaded another job: %s; every replica needs the same "+
+				"settings, data and model", diffs[0])}
+		case 2*(len(diffs)+loading) <= len(reports):
+			return nil
+		case !sleep(ctx, lingerPoll) || !p.node.IsLeader():
+			return cmp.Or(context.Cause(ctx), replica.ErrDeposed)
+		}
+	}
+	return nil
+}
+
 // blame returns the error of a replica that cannot load its standalone job. The job is at fault
 // only if a majority of the replicas cannot load it either.
 func (p *process) blame(ctx context.Context, err error) error {
@@ -91,16 +130,18 @@ func (p *process) blame(ctx context.Context, err error) error {
 
 	p.own.state.Store(int32(coordpb.LoadState_LOAD_STATE_FAILED))
 	p.cfg.Logger.Error("cannot load the job; asking whether the other replicas can", "reason", err)
-	for unanswered := time.Duration(0); unanswered < verdictTimeout && sleep(ctx, superviseInterval); {
-		switch summary := p.sendLoadReport(ctx, p.loadReport()); {
-		case summary == nil:
-			unanswered += superviseInterval
-		case summary.MajorityFailed:
+	var unanswered awake.Wait
+	defer unanswered.End()
+	for !unanswered.Exceeded() && sleep(ctx, superviseInterval) {
+		summary := p.sendLoadReport(ctx, p.loadReport())
+		unanswered.Lasts(summary == nil, verdictTimeout)
+		switch {
+		case summary.GetMajorityFailed():
 			if p.node.IsLeader() {
 				sleep(ctx, verdictLinger)
 			}
 			return err
-		case summary.Loaded != "":
+		case summary.GetLoaded() != "":
 			return fmt.Errorf("%w; replica %s has loaded the job, so %w", err, summary.Loaded, ErrOnlyThisReplica)
 		}
 	}

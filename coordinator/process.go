@@ -159,7 +159,7 @@ func (p *process) record(ctx context.Context) error {
 	}
 
 	if own := p.own; own != nil {
-		if err := own.start(ctx); err != nil {
+		if err := own.start(ctx, func() error { return p.checkAgreement(ctx) }); err != nil {
 			return p.blame(ctx, err)
 		}
 		o.Request = &own.request

@@ -87,7 +87,8 @@ func (o *ownJob) Loaded() *job.Handle {
 
 // start loads the job, and returns once the log has started it with this replica's settings. If ctx
 // is canceled first, the loading continues in the background, because reads cannot be interrupted.
-func (o *ownJob) start(ctx context.Context) error {
+// A leader starts the job only if confirm succeeds.
+func (o *ownJob) start(ctx context.Context, confirm func() error) error {
 	changes := o.node.Changes()
 	loading := start(func() error { return o.load(ctx) })
 	replaying := start(func() error { return outputs.AwaitReplay(ctx, o.node) })
@@ -111,7 +112,7 @@ func (o *ownJob) start(ctx context.Context) error {
 		if replayed != nil || ctx.Err() != nil {
 			continue
 		}
-		started, err := o.submit(loaded == nil)
+		started, err := o.submit(loaded == nil, confirm)
 		if endsProcess(err) {
 			return err
 		}
@@ -182,7 +183,7 @@ func (o *ownJob) pinModel(ctx context.Context, model string) string {
 
 // submit makes the log hold the job if this replica is the leader, and reports whether the job has
 // started.
-func (o *ownJob) submit(loaded bool) (started bool, err error) {
+func (o *ownJob) submit(loaded bool, confirm func() error) (started bool, err error) {
 	if j := o.Loaded(); j != nil {
 		return o.node.Status().JobID == j.ID, nil
 	}
@@ -221,6 +222,9 @@ func (o *ownJob) submit(loaded bool) (started bool, err error) {
 
 	// A follower's log may be incomplete, so it takes the ID only from a job that has started.
 	if leads || started {
+		if err := confirm(); err != nil {
+			return false, err
+		}
 		o.handle.ID = id
 		close(o.ready)
 		o.node.Wake() // The initial state is now available.

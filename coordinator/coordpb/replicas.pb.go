@@ -532,6 +532,7 @@ type LoadReport struct {
 	Term          uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"` // A report counts only in its raft term.
 	Job           string                 `protobuf:"bytes,3,opt,name=job,proto3" json:"job,omitempty"`    // The ID of a queue's running job; empty for a standalone job.
 	State         LoadState              `protobuf:"varint,4,opt,name=state,proto3,enum=dpt.coord.v1.LoadState" json:"state,omitempty"`
+	Spec          []byte                 `protobuf:"bytes,5,opt,name=spec,proto3" json:"spec,omitempty"` // The canonical spec of a loaded standalone job, until the job has started.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -592,6 +593,13 @@ func (x *LoadReport) GetState() LoadState {
 		return x.State
 	}
 	return LoadState_LOAD_STATE_LOADING
+}
+
+func (x *LoadReport) GetSpec() []byte {
+	if x != nil {
+		return x.Spec
+	}
+	return nil
 }
 
 // LoadSummary describes the reports for the same term and job.
@@ -681,13 +689,14 @@ const file_replicas_proto_rawDesc = "" +
 	"generation\x18\x04 \x01(\x04R\n" +
 	"generation\x12\x12\n" +
 	"\x04step\x18\x05 \x01(\x03R\x04step\"\x0f\n" +
-	"\rBlobReportAck\"q\n" +
+	"\rBlobReportAck\"\x85\x01\n" +
 	"\n" +
 	"LoadReport\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x10\n" +
 	"\x03job\x18\x03 \x01(\tR\x03job\x12-\n" +
-	"\x05state\x18\x04 \x01(\x0e2\x17.dpt.coord.v1.LoadStateR\x05state\"N\n" +
+	"\x05state\x18\x04 \x01(\x0e2\x17.dpt.coord.v1.LoadStateR\x05state\x12\x12\n" +
+	"\x04spec\x18\x05 \x01(\fR\x04spec\"N\n" +
 	"\vLoadSummary\x12\x16\n" +
 	"\x06loaded\x18\x01 \x01(\tR\x06loaded\x12'\n" +
 	"\x0fmajority_failed\x18\x02 \x01(\bR\x0emajorityFailed*Q\n" +

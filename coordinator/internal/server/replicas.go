@@ -179,29 +179,41 @@ func (srv *Server) ReportLoad(_ context.Context, m *coordpb.LoadReport) (*coordp
 
 // RecordLoad stores a replica's report, and summarizes those for the same term and job.
 func (srv *Server) RecordLoad(m *coordpb.LoadReport) *coordpb.LoadSummary {
-	members, _ := srv.node.Membership().Members() // It fails only when raft has stopped.
 	srv.mu.Lock()
-	defer srv.mu.Unlock()
 	srv.loads[m.Id] = m
+	srv.mu.Unlock()
 
 	summary := new(coordpb.LoadSummary)
-	var voters, failed int
-	for _, member := range members {
-		if !member.Voter {
-			continue
-		}
-		voters++
-		switch r := srv.loads[member.ID]; {
-		case r == nil || r.Term != m.Term || r.Job != m.Job:
-		case r.State == coordpb.LoadState_LOAD_STATE_LOADED:
-			summary.Loaded = member.ID
-		case r.State == coordpb.LoadState_LOAD_STATE_FAILED:
+	reports := srv.LoadsLike(m)
+	failed := 0
+	for _, r := range reports {
+		switch r.State {
+		case coordpb.LoadState_LOAD_STATE_LOADED:
+			summary.Loaded = r.Id
+		case coordpb.LoadState_LOAD_STATE_FAILED:
 			failed++
 		}
 	}
 
-	summary.MajorityFailed = 2*failed > voters
+	summary.MajorityFailed = 2*failed > len(reports)
 	return summary
+}
+
+// LoadsLike returns each voter's report for the term and job of m. One without a report is loading.
+func (srv *Server) LoadsLike(m *coordpb.LoadReport) (reports []*coordpb.LoadReport) {
+	members, _ := srv.node.Membership().Members() // It fails only when raft has stopped.
+	srv.mu.Lock()
+	defer srv.mu.Unlock()
+	for _, member := range members {
+		r := srv.loads[member.ID]
+		if r == nil || r.Term != m.Term || r.Job != m.Job {
+			r = &coordpb.LoadReport{Id: member.ID}
+		}
+		if member.Voter {
+			reports = append(reports, r)
+		}
+	}
+	return reports
 }
 
 // ReportBlobs implements coordpb.ReplicasServer.

@@ -419,6 +419,36 @@ func TestReplicaThatAloneCannotLoadBlamesItself(t *testing.T) {
 	assert.ErrorIs(t, c.ended("c").err, coordinator.ErrOnlyThisReplica)
 }
 
+func TestFirstLeaderWithAnotherJobBlamesItself(t *testing.T) {
+	prompt, want := reference(t, settings())
+	c := newReplicaSet(t, settings(), "a", "b", "c")
+	var first string
+	elected := make(chan struct{})
+	c.change = func(cfg *coordinator.Config) {
+		cfg.Resolve = func(ctx context.Context, _ map[string]string) (job.Settings, error) {
+			select {
+			case <-elected:
+			case <-ctx.Done():
+				return job.Settings{}, ctx.Err()
+			}
+			s := settings()
+			if cfg.Replication.ID == first {
+				s.Seed++
+			}
+			return s, nil
+		}
+	}
+	c.startWorkers(2, nil)
+	c.start("a", "b", "c")
+	first = c.leads("")
+	close(elected)
+	require.ErrorIs(t, c.ended(first).err, coordinator.ErrOnlyThisReplica)
+
+	c.change = nil
+	c.start(first)
+	c.finish(prompt, want, "a", "b", "c")
+}
+
 func TestJobThatNoReplicaCanLoadIsAtFault(t *testing.T) {
 	s := settings()
 	s.Data = t.TempDir()
