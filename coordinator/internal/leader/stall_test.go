@@ -2,6 +2,8 @@ package leader
 
 import (
 	"errors"
+	"log/slog"
+	"strings"
 	"testing"
 	"time"
 
@@ -12,6 +14,18 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/coordinator/job"
 )
+
+func TestLostWorkerIsOneLineEvenIfItsNeighborNoticesFirst(t *testing.T) {
+	f := newFleet(t, 3)
+	var log strings.Builder
+	run := f.leader.run
+	run.logger = slog.New(slog.NewTextHandler(&log, nil))
+	lost := f.sessions[1]
+
+	run.onFailure(f.sessions[0], &coordpb.Failure{Generation: uint64(run.gen.number), Step: 1, PeerId: lost.ID})
+	f.leader.onLeft(lost, nil)
+	assert.Regexp(t, `^[^\n]* level=WARN msg="worker left" worker=`+lost.ID+`.*\n$`, log.String())
+}
 
 // In a hung all-reduce, the worker that blocks the earliest hop is quarantined.
 func TestStallDiagnosis(t *testing.T) {

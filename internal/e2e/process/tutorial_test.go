@@ -109,7 +109,6 @@ func TestTutorial(t *testing.T) {
 	coord.mustEnd(0)
 	assert.Contains(t, coord.stderr.String(), "watch in a browser")
 	assert.Regexp(t, "worker left.*the connection was closed", coord.stderr.String())
-	assert.NotContains(t, coord.stderr.String(), "generation ended", "a lost worker is one line")
 	assert.NotContains(t, coord.stderr.String(), "contain unknown tokens", "a backtick needs no action")
 
 	type scores struct{ Accuracy float64 }
