@@ -1,7 +1,9 @@
 package sysmem
 
 import (
+	"math"
 	"os"
+	"runtime/debug"
 	"testing"
 	"testing/fstest"
 
@@ -20,5 +22,20 @@ func TestCgroupLimits(t *testing.T) {
 		"memory/memory.limit_in_bytes": {Data: []byte("500\n")},
 		"memory/memory.usage_in_bytes": {Data: []byte("50\n")},
 	}))
-	assert.Equal(t, []int64{800, 450}, cgroupLimits(mount, "4:memory:/docker/1\n0::/pod/app\n"))
+	want := []cgroup{{limit: 1000, used: 200}, {limit: 500, used: 50}}
+	assert.Equal(t, want, readCgroups(mount, "4:memory:/docker/1\n0::/pod/app\n"))
+}
+
+func TestHeapStaysWithinTheSmallestCgroup(t *testing.T) {
+	original := debug.SetMemoryLimit(math.MaxInt64)
+	defer debug.SetMemoryLimit(original)
+	groups := []cgroup{{limit: 4 << 30, used: 3 << 30}, {limit: 8 << 30}}
+
+	t.Setenv("GOMEMLIMIT", "off")
+	limitHeap(groups)
+	assert.Equal(t, int64(math.MaxInt64), debug.SetMemoryLimit(-1), "the user's choice was overridden")
+
+	t.Setenv("GOMEMLIMIT", "")
+	limitHeap(groups)
+	assert.Equal(t, int64(3<<30), debug.SetMemoryLimit(-1))
 }

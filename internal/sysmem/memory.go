@@ -4,6 +4,8 @@ package sysmem
 import (
 	"fmt"
 	"math"
+	"os"
+	"runtime/debug"
 
 	"github.com/dptune/dpt/internal/redact"
 )
@@ -32,4 +34,21 @@ func Available() int64 {
 		free = min(free, max(0, limit))
 	}
 	return free
+}
+
+// cgroup holds the memory of a control group, in bytes.
+type cgroup struct{ limit, used int64 }
+
+// LimitHeap makes the garbage collector keep the process within three quarters of its container's
+// memory, unless GOMEMLIMIT is set. By default, the heap doubles whatever that limit is.
+func LimitHeap() { limitHeap(cgroups()) }
+
+func limitHeap(groups []cgroup) {
+	if os.Getenv("GOMEMLIMIT") != "" {
+		return
+	}
+	for _, group := range groups {
+		current := debug.SetMemoryLimit(-1)
+		debug.SetMemoryLimit(min(current, group.limit/4*3))
+	}
 }

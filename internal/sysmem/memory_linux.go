@@ -17,8 +17,8 @@ func limits() (list []int64) {
 		}
 	}
 
-	if data, err := os.ReadFile("/proc/self/cgroup"); err == nil {
-		list = append(list, cgroupLimits("/sys/fs/cgroup", string(data))...)
+	for _, group := range cgroups() {
+		list = append(list, group.limit-group.used)
 	}
 
 	// The address space limit (ulimit -v) applies to mapped memory, even if it is unused.
@@ -34,9 +34,14 @@ func limits() (list []int64) {
 	return list
 }
 
-// cgroupLimits returns the bytes remaining in each memory cgroup of a process and in its ancestors.
-// The inactive page cache counts as free, as it does in MemAvailable.
-func cgroupLimits(mount, groups string) (list []int64) {
+// cgroups returns the memory cgroups of this process and their ancestors, if they have a limit.
+func cgroups() []cgroup {
+	groups, _ := os.ReadFile("/proc/self/cgroup")
+	return readCgroups("/sys/fs/cgroup", string(groups))
+}
+
+// readCgroups implements cgroups. The inactive page cache counts as free, as it does in MemAvailable.
+func readCgroups(mount, groups string) (list []cgroup) {
 	for _, version := range []struct{ prefix, dir, limit, usage, cache string }{
 		{"0::", "", "memory.max", "memory.current", "inactive_file"},
 		{":memory:", "memory", "memory.limit_in_bytes", "memory.usage_in_bytes", "total_inactive_file"},
@@ -50,7 +55,7 @@ func cgroupLimits(mount, groups string) (list []int64) {
 			if hasLimit && hasUsage {
 				stat, _ := os.ReadFile(path.Join(dir, "memory.stat"))
 				cached, _ := fieldOf(string(stat), version.cache)
-				list = append(list, limit-max(0, used-cached))
+				list = append(list, cgroup{limit: limit, used: max(0, used-cached)})
 			}
 			if group == "/" {
 				break

@@ -11,6 +11,7 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/settings"
+	"github.com/dptune/dpt/internal/sysmem"
 	"github.com/dptune/dpt/worker/launch"
 )
 
@@ -81,6 +82,7 @@ func (o *options) serve(
 	// memory, which is not resident, keeps the garbage collector from running every few steps.
 	ballast := make([]byte, 32<<20)
 	defer runtime.KeepAlive(ballast)
+	sysmem.LimitHeap()
 
 	if o.local {
 		runWorker := localworkers.Runner(ctx, cfg.Nodes, &o.devices, &o.security, log, std.Err)
