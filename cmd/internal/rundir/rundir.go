@@ -74,6 +74,10 @@ func (r Reader) Read(ctx context.Context, names ...string) (*Status, error) {
 	if err != nil {
 		return nil, err
 	}
+	if s == nil && isRunning(r.Dir) {
+		return nil, fmt.Errorf("%s: its coordinator has not started a job yet and does not answer; "+
+			"pass the same security flags as to the coordinator, or try again", r.Dir)
+	}
 	if s == nil {
 		return nil, fmt.Errorf("%s: %w", r.Dir, ErrNoRuns)
 	}

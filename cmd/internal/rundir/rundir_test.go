@@ -12,9 +12,21 @@ import (
 
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/endpoints"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/testutil"
 )
+
+func TestReadWhileAnUnreachableCoordinatorLoads(t *testing.T) {
+	r := Reader{Dir: t.TempDir()}
+	withdraw, err := endpoints.Announce(r.Dir, []string{"127.0.0.1:1"}, "")
+	require.NoError(t, err)
+	defer withdraw()
+
+	_, err = r.Read(t.Context())
+	assert.ErrorContains(t, err, "has not started a job yet")
+	assert.NotErrorIs(t, err, ErrNoRuns, "that error is permanent")
+}
 
 func TestReadKilledRun(t *testing.T) {
 	r := Reader{Dir: t.TempDir()}
