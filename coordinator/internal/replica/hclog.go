@@ -31,21 +31,23 @@ var unreachable = []string{
 	"failed to start pipeline replication to",
 	"failed to decode incoming command",
 	"failed to flush response",
+	"failed to install snapshot",
+	"failed to send snapshot to",
 	"peer has newer term, stopping replication",
 }
 
 // Accept implements hclog.SinkAdapter.
 func (s *slogSink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	to := slog.LevelDebug
-	if level >= hclog.Error && !slices.Contains(unreachable, msg) && !slices.ContainsFunc(args, isIdleSnapshot) {
+	if level >= hclog.Error && !slices.Contains(unreachable, msg) && !slices.ContainsFunc(args, isRoutine) {
 		to = slog.LevelWarn
 	}
 	s.logger.Log(context.Background(), to, msg, args...)
 }
 
-// isIdleSnapshot reports whether a log argument is the error of a snapshot without new entries,
-// which is expected when a replica stops right after it starts.
-func isIdleSnapshot(arg any) bool {
+// isRoutine reports whether a log argument is an expected error: a replica stops without new entries
+// to save, or a follower needs a snapshot because its next entry has been compacted.
+func isRoutine(arg any) bool {
 	err, _ := arg.(error)
-	return errors.Is(err, raft.ErrNothingNewToSnapshot)
+	return errors.Is(err, raft.ErrNothingNewToSnapshot) || errors.Is(err, raft.ErrLogNotFound)
 }

@@ -11,7 +11,8 @@ import (
 )
 
 func TestOnlyRealSnapshotFailuresAreWarnings(t *testing.T) {
-	for err, want := range map[error]bool{raft.ErrNothingNewToSnapshot: false, io.ErrShortWrite: true} {
+	warns := map[error]bool{raft.ErrNothingNewToSnapshot: false, raft.ErrLogNotFound: false, io.ErrShortWrite: true}
+	for err, want := range warns {
 		var log strings.Builder
 		hclogTo(slog.New(slog.NewTextHandler(&log, nil))).Error("failed to take snapshot", "error", err)
 		assert.Equalf(t, want, strings.Contains(log.String(), "level=WARN"), "%v: got the log %q", err, &log)
