@@ -96,22 +96,6 @@ func (s SegmentSpec) OffsetOf(i int) int {
 	return s.Offset[i]
 }
 
-// Check panics unless each segment has queries, keys and a non-negative offset. Attention ops check
-// the spans against their tensors.
-func (s SegmentSpec) Check() {
-	if len(s.Q) != len(s.KV) || (s.Offset != nil && len(s.Offset) != len(s.Q)) {
-		panic(fmt.Sprintf("engine: segments: %d query spans, %d key spans, %d offsets",
-			len(s.Q), len(s.KV), len(s.Offset)))
-	}
-	for i, q := range s.Q {
-		kv := s.KV[i]
-		off := s.OffsetOf(i)
-		if q.Start < 0 || q.Len < 1 || kv.Start < 0 || kv.Len < 1 || off < 0 {
-			panic(fmt.Sprintf("engine: segment %d: queries %+v, keys %+v, offset %d", i, q, kv, off))
-		}
-	}
-}
-
 // Linear is a frozen weight W [out, in]: y = x·Wᵀ.
 type Linear interface {
 	Out() int

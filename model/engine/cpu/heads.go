@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 // heads is a weight with a block W_h [d, in] per head.
@@ -21,9 +22,8 @@ func (h *heads) In() int    { return h.in }
 
 // NewHeads packs the blocks of w.
 func (e *linearOps) NewHeads(n, in int, w []float32) (engine.Heads, error) {
-	if n <= 0 || in <= 0 || len(w) == 0 || len(w)%(n*in) != 0 {
-		return nil, fmt.Errorf("heads: weight has %d elements, want a multiple of %d heads of %d columns",
-			len(w), n, in)
+	if err := check.NewHeads(n, in, w); err != nil {
+		return nil, err
 	}
 
 	h := &heads{d: len(w) / (n * in), in: in}
@@ -57,8 +57,7 @@ func (e *linearOps) ContractHeads(y, x engine.Tensor, w engine.Heads) {
 // the row-per-head tensor.
 func (h *heads) operands(op string, side, rows *tensor) (narrow, wide tensor) {
 	n := side.rows
-	check(op, "the concatenated-heads tensor", side, n, h.Heads()*h.d)
-	check(op, "the row-per-head tensor", rows, n*h.Heads(), h.in)
+	check.Heads(op, side, rows, h)
 	narrow = tensor{rows: n, cols: h.d, ld: side.ld, dt: side.dt, p: side.p}
 	wide = tensor{rows: n, cols: h.in, ld: h.Heads() * rows.ld, dt: rows.dt, p: rows.p}
 	return narrow, wide

@@ -7,6 +7,7 @@ import (
 	"unsafe"
 
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 // backend computes the matmuls with weights. Tests replace it to inject faults.
@@ -97,22 +98,14 @@ func (e *linearOps) TableLinear(t engine.Table) (engine.Linear, error) {
 
 // LinearForward implements engine.Engine.
 func (e *linearOps) LinearForward(y, x engine.Tensor, w engine.Linear) {
-	l := w.(*linear)
-	ym := mat(y)
-	xm := mat(x)
-	check("LinearForward", "x", xm, xm.rows, l.in)
-	check("LinearForward", "y", ym, xm.rows, l.out)
-	e.multiply(product{x: *xm, y: *ym, w: l.forward})
+	check.Linear("LinearForward", x, y, w)
+	e.multiply(product{x: *mat(x), y: *mat(y), w: w.(*linear).forward})
 }
 
 // LinearBackward implements engine.Engine.
 func (e *linearOps) LinearBackward(dx, dy engine.Tensor, w engine.Linear, accumulate bool) {
-	l := w.(*linear)
-	dxm := mat(dx)
-	dym := mat(dy)
-	check("LinearBackward", "dy", dym, dym.rows, l.out)
-	check("LinearBackward", "dx", dxm, dym.rows, l.in)
-	e.multiply(product{x: *dym, y: *dxm, w: l.backward, accumulate: accumulate})
+	check.Linear("LinearBackward", dx, dy, w)
+	e.multiply(product{x: *mat(dy), y: *mat(dx), w: w.(*linear).backward, accumulate: accumulate})
 }
 
 // SetLinear implements engine.Trainer.

@@ -14,7 +14,10 @@ package cpu
 // }
 import "C"
 
-import "github.com/dptune/dpt/model/engine"
+import (
+	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/internal/check"
+)
 
 var _ engine.Masker = (*Engine)(nil)
 
@@ -26,14 +29,9 @@ func (e *linearOps) LinearBackwardMasked(dx, dy engine.Tensor, w engine.Linear, 
 		return
 	}
 
-	l := w.(*linear)
-	dxm := mat(dx)
-	dym := mat(dy)
-	m := needed.(*mask)
-	check("LinearBackwardMasked", "dy", dym, dym.rows, l.out)
-	check("LinearBackwardMasked", "dx", dxm, dym.rows, l.in)
-	m.check("LinearBackwardMasked", dym.rows, l.in)
-	b.multiplyMasked(dxm, dym, l, m)
+	check.Linear("LinearBackwardMasked", dx, dy, w)
+	check.Same("LinearBackwardMasked", dx, needed)
+	b.multiplyMasked(mat(dx), mat(dy), w.(*linear), needed.(*mask))
 }
 
 // maskedTask computes one dot product per needed element, for one chunk of rows per part.

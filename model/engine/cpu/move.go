@@ -11,11 +11,11 @@ package cpu
 import "C"
 
 import (
-	"fmt"
 	"math"
 	"unsafe"
 
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 // moveOps implements the ops that copy, fill and index tensors.
@@ -28,9 +28,7 @@ type moveOps struct {
 func (e *moveOps) Upload(dst engine.Tensor, src []float32) { upload(mat(dst), src) }
 
 func upload(m *tensor, src []float32) {
-	if len(src) != m.rows*m.cols {
-		panic(fmt.Sprintf("cpu: Upload: %d elements into %d×%d", len(src), m.rows, m.cols))
-	}
+	check.Elements("Upload", m, len(src))
 	for i := range m.rows {
 		row := src[i*m.cols : (i+1)*m.cols]
 		if m.dt == f32 {
@@ -60,9 +58,7 @@ func (e *moveOps) Download(dst []float64, src engine.Tensor) error {
 // download copies src into a float32 or float64 slice.
 func download[F float32 | float64](op string, dst []F, src engine.Tensor) error {
 	m := mat(src)
-	if len(dst) != m.rows*m.cols {
-		panic(fmt.Sprintf("cpu: %s: %d elements from %d×%d", op, len(dst), m.rows, m.cols))
-	}
+	check.Elements(op, src, len(dst))
 
 	for i := range m.rows {
 		row := dst[i*m.cols : (i+1)*m.cols]
@@ -100,46 +96,29 @@ func (e *moveOps) Scale(t engine.Tensor, s float64) {
 
 // GatherRows implements engine.Engine.
 func (e *moveOps) GatherRows(dst, src engine.Tensor, rows engine.Index) {
-	ym := mat(dst)
-	xm := mat(src)
 	ids := rows.(*index)
-	check("GatherRows", "dst", ym, len(ids.ids), xm.cols)
-	checkIndex("GatherRows", ids, ym.rows, xm.rows)
-	e.each(ym.rows, ym.cols, C.dpt_rows{op: C.DPT_GATHER, cols: C.long(ym.cols), y: ym.mat(), x: xm.mat(), ids: ids.p})
+	check.Rows("GatherRows", dst, src, ids.ids)
+	e.each(dst.Rows(), dst.Cols(),
+		C.dpt_rows{op: C.DPT_GATHER, cols: C.long(dst.Cols()), y: operand(dst), x: operand(src), ids: ids.p})
 }
 
 // ScatterRows implements engine.Engine.
 func (e *moveOps) ScatterRows(dst, src engine.Tensor, rows engine.Index) {
-	ym := mat(dst)
-	xm := mat(src)
 	ids := rows.(*index)
-	check("ScatterRows", "src", xm, len(ids.ids), ym.cols)
-	checkIndex("ScatterRows", ids, xm.rows, ym.rows)
-	e.each(xm.rows, xm.cols, C.dpt_rows{op: C.DPT_SCATTER, cols: C.long(xm.cols), y: ym.mat(), x: xm.mat(), ids: ids.p})
+	check.Rows("ScatterRows", src, dst, ids.ids)
+	e.each(src.Rows(), src.Cols(),
+		C.dpt_rows{op: C.DPT_SCATTER, cols: C.long(src.Cols()), y: operand(dst), x: operand(src), ids: ids.p})
 }
 
 // EmbedForward implements engine.Engine.
 func (e *moveOps) EmbedForward(dst engine.Tensor, tbl engine.Table, prompt engine.Tensor, ids engine.Index) {
-	ym := mat(dst)
-	w := &tbl.(*table).w
 	x := ids.(*index)
-
-	args := C.dpt_rows{op: C.DPT_EMBED, cols: C.long(w.cols), y: ym.mat(), x: w.mat(), ids: x.p}
-	c := 0
+	check.EmbedForward(dst, tbl, prompt, x.ids)
+	args := C.dpt_rows{op: C.DPT_EMBED, cols: C.long(dst.Cols()), y: operand(dst), x: tbl.(*table).w.mat(), ids: x.p}
 	if prompt != nil {
-		pm := mat(prompt)
-		check("EmbedForward", "prompt", pm, pm.rows, w.cols)
-		args.x2 = pm.mat()
-		c = pm.rows
+		args.x2 = operand(prompt)
 	}
-
-	check("EmbedForward", "dst", ym, len(x.ids), w.cols)
-	for i, id := range x.ids {
-		if int(id) >= w.rows || int(^id) >= c {
-			panic(fmt.Sprintf("cpu: EmbedForward: index %d is %d, want one in [%d, %d)", i, id, -c, w.rows))
-		}
-	}
-	e.each(ym.rows, ym.cols, args)
+	e.each(dst.Rows(), dst.Cols(), args)
 }
 
 // embedBackwardTask sums rows by prompt row, for a block of columns per part: one worker sums each
@@ -154,31 +133,23 @@ const embedCols = 64
 
 // EmbedBackward implements engine.Engine.
 func (e *moveOps) EmbedBackward(dprompt, dx engine.Tensor, ids engine.Index) {
-	pm := mat(dprompt)
-	xm := mat(dx)
 	x := ids.(*index)
-	check("EmbedBackward", "dx", xm, len(x.ids), pm.cols)
+	check.EmbedBackward(dprompt, dx, x.ids)
 
-	for i, id := range x.ids {
-		if int(^id) >= pm.rows {
-			panic(fmt.Sprintf("cpu: EmbedBackward: index %d is %d, want at least %d", i, id, -pm.rows))
-		}
-	}
-
-	e.reserve(4 * embedCols * pm.rows)
+	e.reserve(4 * embedCols * dprompt.Rows())
 	t := &e.embed
 	t.e = e.executor
-	t.cols = pm.cols
+	t.cols = dprompt.Cols()
 
 	t.args = C.dpt_embed_backward{
-		dprompt:     pm.mat(),
-		dx:          xm.mat(),
-		prompt_rows: C.long(pm.rows),
-		n:           C.long(xm.rows),
+		dprompt:     operand(dprompt),
+		dx:          operand(dx),
+		prompt_rows: C.long(dprompt.Rows()),
+		n:           C.long(dx.Rows()),
 		ids:         x.p,
 	}
 
-	e.run((pm.cols+embedCols-1)/embedCols, xm.rows*xm.cols, t)
+	e.run((dprompt.Cols()+embedCols-1)/embedCols, dx.Rows()*dx.Cols(), t)
 	t.args = C.dpt_embed_backward{}
 }
 

@@ -7,6 +7,7 @@ import (
 	"unsafe"
 
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 // rotateTask rotates rowsPerPart rows per part. The op is too cheap to need a C kernel.
@@ -19,8 +20,8 @@ type rotateTask struct {
 func (e *rowOps) Rotate(x, rotations engine.Tensor, inverse bool) {
 	t := &rotateTask{x: *mat(x), rotations: *mat(rotations), sign: 1}
 	d := t.rotations.cols
-	checkWide("Rotate", "rotations", &t.rotations, t.x.rows, d)
-	check("Rotate", "x", &t.x, t.x.rows, t.x.cols/d*d)
+	check.Shape("Rotate", "x", x, t.rotations.rows, t.x.cols/d*d)
+	checkWide(rotations)
 	if inverse {
 		t.sign = -1
 	}

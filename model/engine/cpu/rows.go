@@ -16,10 +16,10 @@ package cpu
 import "C"
 
 import (
-	"fmt"
 	"unsafe"
 
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 // rowOps implements norms, activations and losses.
@@ -56,19 +56,16 @@ func (e *executor) copyRows(op C.int, y, x C.dpt_mat, rows, cols int) {
 
 // NormForward implements engine.Engine.
 func (e *rowOps) NormForward(y, r, x engine.Tensor, g engine.NormWeight, eps float64) {
-	ym := mat(y)
-	rm := mat(r)
-	xm := mat(x)
 	gm := g.(*normWeight)
-	checkNorm("NormForward", ym, rm, xm, gm, rm.cols)
+	check.Norm("NormForward", x, r, g, r.Cols(), y)
 
-	e.each(xm.rows, 2*xm.cols, C.dpt_rows{
+	e.each(x.Rows(), 2*x.Cols(), C.dpt_rows{
 		op:     C.DPT_NORM,
-		heads:  C.long(rm.cols),
+		heads:  C.long(r.Cols()),
 		cols:   C.long(gm.n),
-		y:      ym.mat(),
-		r:      rm.mat(),
-		x:      xm.mat(),
+		y:      operand(y),
+		r:      wideOperand(r),
+		x:      operand(x),
 		weight: (*C.float)(gm.p),
 		eps:    C.double(eps),
 	})
@@ -76,171 +73,121 @@ func (e *rowOps) NormForward(y, r, x engine.Tensor, g engine.NormWeight, eps flo
 
 // AddNormForward implements engine.Engine.
 func (e *rowOps) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.NormWeight, eps float64) {
-	sm := mat(sum)
-	ym := mat(y)
-	rm := mat(r)
-	xm := mat(x)
-	dm := mat(delta)
 	gm := g.(*normWeight)
-	checkNorm("AddNormForward", ym, rm, xm, gm, 1)
-	check("AddNormForward", "sum", sm, xm.rows, xm.cols)
-	check("AddNormForward", "delta", dm, xm.rows, xm.cols)
+	check.Norm("AddNormForward", x, r, g, 1, y, sum, delta)
 
-	e.each(xm.rows, 3*xm.cols, C.dpt_rows{
+	e.each(x.Rows(), 3*x.Cols(), C.dpt_rows{
 		op:     C.DPT_ADD_NORM,
 		cols:   C.long(gm.n),
-		y2:     sm.mat(),
-		y:      ym.mat(),
-		r:      rm.mat(),
-		x:      xm.mat(),
-		x2:     dm.mat(),
+		y2:     operand(sum),
+		y:      operand(y),
+		r:      wideOperand(r),
+		x:      operand(x),
+		x2:     operand(delta),
 		weight: (*C.float)(gm.p),
 		eps:    C.double(eps),
 	})
 }
 
-func checkNorm(op string, y, r, x *tensor, g *normWeight, heads int) {
-	check(op, "x", x, x.rows, heads*g.n)
-	check(op, "y", y, x.rows, x.cols)
-	checkWide(op, "r", r, x.rows, heads)
-}
-
 // NormBackward implements engine.Engine.
 func (e *rowOps) NormBackward(dx, dy, x, r engine.Tensor, g engine.NormWeight) {
-	dxm := mat(dx)
-	dym := mat(dy)
-	xm := mat(x)
-	rm := mat(r)
 	gm := g.(*normWeight)
-	checkNorm("NormBackward", dxm, rm, xm, gm, rm.cols)
-	check("NormBackward", "dy", dym, xm.rows, xm.cols)
+	check.Norm("NormBackward", x, r, g, r.Cols(), dx, dy)
 
-	e.each(xm.rows, 4*xm.cols, C.dpt_rows{
+	e.each(x.Rows(), 4*x.Cols(), C.dpt_rows{
 		op:     C.DPT_NORM_BACKWARD,
-		heads:  C.long(rm.cols),
+		heads:  C.long(r.Cols()),
 		cols:   C.long(gm.n),
-		y:      dxm.mat(),
-		x2:     dym.mat(),
-		x:      xm.mat(),
-		r:      rm.mat(),
+		y:      operand(dx),
+		x2:     operand(dy),
+		x:      operand(x),
+		r:      wideOperand(r),
 		weight: (*C.float)(gm.p),
 	})
 }
 
 // ReLUForward implements engine.Engine.
 func (e *rowOps) ReLUForward(y, x engine.Tensor, positive engine.Mask) {
-	ym := mat(y)
-	xm := mat(x)
-	check("ReLUForward", "y", ym, xm.rows, xm.cols)
+	check.Same("ReLUForward", x, y)
 	var bits C.dpt_bits
 	if positive != nil {
-		m := positive.(*mask)
-		m.check("ReLUForward", xm.rows, xm.cols)
-		bits = m.bits()
+		check.Same("ReLUForward", x, positive)
+		bits = positive.(*mask).bits()
 	}
-	e.each(xm.rows, xm.cols, C.dpt_rows{op: C.DPT_RELU, cols: C.long(xm.cols), y: ym.mat(), x: xm.mat(), bits: bits})
+	e.each(x.Rows(), x.Cols(),
+		C.dpt_rows{op: C.DPT_RELU, cols: C.long(x.Cols()), y: operand(y), x: operand(x), bits: bits})
 }
 
 // ReLUBackward implements engine.Engine.
 func (e *rowOps) ReLUBackward(dx, dy engine.Tensor, positive engine.Mask) {
-	dxm := mat(dx)
-	dym := mat(dy)
 	m := positive.(*mask)
-	check("ReLUBackward", "dx", dxm, dym.rows, dym.cols)
-	m.check("ReLUBackward", dym.rows, dym.cols)
-	e.each(dym.rows, dym.cols,
-		C.dpt_rows{op: C.DPT_RELU_BACKWARD, cols: C.long(dym.cols), y: dxm.mat(), x: dym.mat(), bits: m.bits()})
+	check.Same("ReLUBackward", dy, dx, positive)
+	e.each(dy.Rows(), dy.Cols(),
+		C.dpt_rows{op: C.DPT_RELU_BACKWARD, cols: C.long(dy.Cols()), y: operand(dx), x: operand(dy), bits: m.bits()})
 }
 
 // GatedGELUForward implements engine.Engine.
 func (e *rowOps) GatedGELUForward(y, x engine.Tensor) {
-	ym := mat(y)
-	xm := mat(x)
-	check("GatedGELUForward", "x", xm, ym.rows, 2*ym.cols)
-	e.each(ym.rows, 8*xm.cols, C.dpt_rows{op: C.DPT_GATED_GELU, cols: C.long(ym.cols), y: ym.mat(), x: xm.mat()})
+	e.gated(C.DPT_GATED_GELU, y, x)
 }
 
 // GatedGELUBackward implements engine.Engine.
 func (e *rowOps) GatedGELUBackward(dx, dy, x engine.Tensor) {
-	dxm := mat(dx)
-	dym := mat(dy)
-	xm := mat(x)
-	check("GatedGELUBackward", "x", xm, dym.rows, 2*dym.cols)
-	check("GatedGELUBackward", "dx", dxm, dym.rows, 2*dym.cols)
-	e.each(dym.rows, 20*dym.cols,
-		C.dpt_rows{op: C.DPT_GATED_GELU_BACKWARD, cols: C.long(dym.cols), y: dxm.mat(), x: dym.mat(), x2: xm.mat()})
+	e.gatedBackward(C.DPT_GATED_GELU_BACKWARD, dx, dy, x)
 }
 
 // GatedSiLUForward implements engine.Engine.
 func (e *rowOps) GatedSiLUForward(y, x engine.Tensor) {
-	ym := mat(y)
-	xm := mat(x)
-	check("GatedSiLUForward", "x", xm, ym.rows, 2*ym.cols)
-	e.each(ym.rows, 8*xm.cols, C.dpt_rows{op: C.DPT_GATED_SILU, cols: C.long(ym.cols), y: ym.mat(), x: xm.mat()})
+	e.gated(C.DPT_GATED_SILU, y, x)
 }
 
 // GatedSiLUBackward implements engine.Engine.
 func (e *rowOps) GatedSiLUBackward(dx, dy, x engine.Tensor) {
-	dxm := mat(dx)
-	dym := mat(dy)
-	xm := mat(x)
-	check("GatedSiLUBackward", "x", xm, dym.rows, 2*dym.cols)
-	check("GatedSiLUBackward", "dx", dxm, dym.rows, 2*dym.cols)
-	e.each(dym.rows, 20*dym.cols,
-		C.dpt_rows{op: C.DPT_GATED_SILU_BACKWARD, cols: C.long(dym.cols), y: dxm.mat(), x: dym.mat(), x2: xm.mat()})
+	e.gatedBackward(C.DPT_GATED_SILU_BACKWARD, dx, dy, x)
+}
+
+func (e *rowOps) gated(op C.int, y, x engine.Tensor) {
+	check.Gated("a gated activation", y, x)
+	e.each(y.Rows(), 8*x.Cols(), C.dpt_rows{op: op, cols: C.long(y.Cols()), y: operand(y), x: operand(x)})
+}
+
+func (e *rowOps) gatedBackward(op C.int, dx, dy, x engine.Tensor) {
+	check.Gated("the gradient of a gated activation", dy, x, dx)
+	e.each(dy.Rows(), 20*dy.Cols(),
+		C.dpt_rows{op: op, cols: C.long(dy.Cols()), y: operand(dx), x: operand(dy), x2: operand(x)})
 }
 
 // CrossEntropyForward implements engine.Engine.
 func (e *rowOps) CrossEntropyForward(loss, lse, logits engine.Tensor, targets engine.Index) {
-	lm := mat(loss)
-	sm := mat(lse)
-	xm := mat(logits)
 	ids := targets.(*index)
-	check("CrossEntropyForward", "loss", lm, xm.rows, 1)
-	checkWide("CrossEntropyForward", "lse", sm, xm.rows, 1)
-	checkIndex("CrossEntropyForward", ids, xm.rows, xm.cols)
-	e.each(xm.rows, 8*xm.cols,
-		C.dpt_rows{op: C.DPT_CROSS_ENTROPY, cols: C.long(xm.cols), y: lm.mat(), r: sm.mat(), x: xm.mat(), ids: ids.p})
+	check.CrossEntropy("CrossEntropyForward", logits, lse, ids.ids)
+	check.Same("CrossEntropyForward", lse, loss)
+	e.each(logits.Rows(), 8*logits.Cols(), C.dpt_rows{
+		op: C.DPT_CROSS_ENTROPY, cols: C.long(logits.Cols()),
+		y: operand(loss), r: wideOperand(lse), x: operand(logits), ids: ids.p,
+	})
 }
 
 // CrossEntropyBackward implements engine.Engine.
 func (e *rowOps) CrossEntropyBackward(dlogits, logits, lse engine.Tensor, targets engine.Index) {
-	dm := mat(dlogits)
-	xm := mat(logits)
-	sm := mat(lse)
 	ids := targets.(*index)
-	check("CrossEntropyBackward", "dlogits", dm, xm.rows, xm.cols)
-	checkWide("CrossEntropyBackward", "lse", sm, xm.rows, 1)
-	checkIndex("CrossEntropyBackward", ids, xm.rows, xm.cols)
+	check.CrossEntropy("CrossEntropyBackward", logits, lse, ids.ids)
+	check.Same("CrossEntropyBackward", logits, dlogits)
 
-	e.each(xm.rows, 8*xm.cols, C.dpt_rows{
+	e.each(logits.Rows(), 8*logits.Cols(), C.dpt_rows{
 		op:   C.DPT_CROSS_ENTROPY_BACKWARD,
-		cols: C.long(xm.cols),
-		y:    dm.mat(),
-		r:    sm.mat(),
-		x:    xm.mat(),
+		cols: C.long(logits.Cols()),
+		y:    operand(dlogits),
+		r:    wideOperand(lse),
+		x:    operand(logits),
 		ids:  ids.p,
 	})
-}
-
-// checkIndex panics unless x has n elements in [0, limit).
-func checkIndex(op string, x *index, n, limit int) {
-	if len(x.ids) != n {
-		panic(fmt.Sprintf("cpu: %s: index of %d, want %d", op, len(x.ids), n))
-	}
-	for i, id := range x.ids {
-		if id < 0 || int(id) >= limit {
-			panic(fmt.Sprintf("cpu: %s: index %d is %d, want one in [0, %d)", op, i, id, limit))
-		}
-	}
 }
 
 // Argmax implements engine.Engine.
 func (e *rowOps) Argmax(dst []int32, logits engine.Tensor) error {
 	m := mat(logits)
-	if len(dst) != m.rows || m.cols == 0 {
-		panic(fmt.Sprintf("cpu: Argmax: %d results from %d×%d", len(dst), m.rows, m.cols))
-	}
+	check.Argmax(dst, logits)
 	e.reserve(4 * m.rows)
 	out := unsafe.Slice((*int32)(e.scratch[0].p), m.rows)
 	e.each(m.rows, m.cols,

@@ -6,7 +6,6 @@ package cpu
 import "C"
 
 import (
-	"fmt"
 	"unsafe"
 
 	"github.com/dptune/dpt/model/engine"
@@ -50,17 +49,17 @@ func (t *tensor) mat() C.dpt_mat { return C.dpt_mat{p: t.p, ld: C.long(t.ld), dt
 
 func mat(t engine.Tensor) *tensor { return t.(*tensor) }
 
-// check panics unless t is rows × cols.
-func check(op, name string, t *tensor, rows, cols int) {
-	if t.rows != rows || t.cols != cols {
-		panic(fmt.Sprintf("cpu: %s: %s is %d×%d, want %d×%d", op, name, t.rows, t.cols, rows, cols))
-	}
+// operand returns t as a kernel's argument.
+func operand(t engine.Tensor) C.dpt_mat { return mat(t).mat() }
+
+// wideOperand is like operand for a tensor that must be wide.
+func wideOperand(t engine.Tensor) C.dpt_mat {
+	checkWide(t)
+	return operand(t)
 }
 
-// checkWide panics unless t is a wide rows × cols tensor.
-func checkWide(op, name string, t *tensor, rows, cols int) {
-	check(op, name, t, rows, cols)
-	if t.dt != f32 {
-		panic(fmt.Sprintf("cpu: %s: %s is narrow, want a wide tensor", op, name))
+func checkWide(t engine.Tensor) {
+	if mat(t).dt != f32 {
+		panic("cpu: got a narrow tensor, want a wide one")
 	}
 }

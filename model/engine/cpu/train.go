@@ -30,9 +30,8 @@ package cpu
 import "C"
 
 import (
-	"fmt"
-
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 // gradientOps implements the weight gradients.
@@ -53,28 +52,25 @@ const weightRows = 96 // WG_ROWS
 
 // LinearWeightGradient implements engine.Trainer.
 func (e *gradientOps) LinearWeightGradient(dw, dy, x engine.Tensor) {
-	dwm := mat(dw)
-	dym := mat(dy)
-	xm := mat(x)
-	checkWide("LinearWeightGradient", "dw", dwm, dym.cols, xm.cols)
-	check("LinearWeightGradient", "x", xm, dym.rows, xm.cols)
+	check.Shape("LinearWeightGradient", "dw", dw, dy.Cols(), x.Cols())
+	check.Shape("LinearWeightGradient", "x", x, dy.Rows(), x.Cols())
 	e.reserve(int(C.dpt_weight_gradient_scratch(e.kernels)))
 	t := &e.weight
 	t.e = e
 
 	t.args = C.dpt_weight_gradient{
-		dw:  dwm.mat(),
-		dy:  dym.mat(),
-		x:   xm.mat(),
-		out: C.long(dwm.rows),
-		in:  C.long(dwm.cols),
-		n:   C.long(xm.rows),
+		dw:  wideOperand(dw),
+		dy:  operand(dy),
+		x:   operand(x),
+		out: C.long(dw.Rows()),
+		in:  C.long(dw.Cols()),
+		n:   C.long(x.Rows()),
 	}
 
 	if e.bf16 {
 		t.args.bf16 = 1
 	}
-	e.run((dwm.rows+weightRows-1)/weightRows, 2*xm.rows*dwm.rows*dwm.cols, t)
+	e.run((dw.Rows()+weightRows-1)/weightRows, 2*x.Rows()*dw.Rows()*dw.Cols(), t)
 	t.args = C.dpt_weight_gradient{}
 }
 
@@ -91,18 +87,16 @@ type normWeightGradientTask struct {
 
 // NormWeightGradient implements engine.Trainer.
 func (e *gradientOps) NormWeightGradient(dg, dy, x, r engine.Tensor) {
-	dgm := mat(dg)
-	dym := mat(dy)
-	xm := mat(x)
-	rm := mat(r)
-	checkWide("NormWeightGradient", "dg", dgm, 1, xm.cols)
-	check("NormWeightGradient", "dy", dym, xm.rows, xm.cols)
-	checkWide("NormWeightGradient", "r", rm, xm.rows, 1)
+	check.Shape("NormWeightGradient", "dg", dg, 1, x.Cols())
+	check.Shape("NormWeightGradient", "r", r, x.Rows(), 1)
+	check.Same("NormWeightGradient", x, dy)
 	t := &e.normWeightGrad
 	t.e = e
-	t.cols = xm.cols
-	t.args = C.dpt_norm_weight_gradient{dg: dgm.mat(), dy: dym.mat(), x: xm.mat(), r: rm.mat(), n: C.long(xm.rows)}
-	e.run((xm.cols+embedCols-1)/embedCols, 3*xm.rows*xm.cols, t)
+	t.cols = x.Cols()
+	t.args = C.dpt_norm_weight_gradient{
+		dg: wideOperand(dg), dy: operand(dy), x: operand(x), r: wideOperand(r), n: C.long(x.Rows()),
+	}
+	e.run((x.Cols()+embedCols-1)/embedCols, 3*x.Rows()*x.Cols(), t)
 	t.args = C.dpt_norm_weight_gradient{}
 }
 
@@ -126,57 +120,20 @@ func (e *gradientOps) AttentionBiasGradient(
 	heads int,
 ) {
 	const op = "AttentionBiasGradient"
-	dbm := mat(dbias)
-	dom := mat(dout)
-	om := mat(out)
-	lm := mat(lse)
-	qm := mat(q)
-	km := mat(k)
-	vm := mat(v)
 	s := seg.(*segments)
-	bm := b.(*bias)
-	d := qm.cols / heads
-	checkWide(op, "dbias", dbm, heads, bm.hi-bm.lo+1)
-	check(op, "q", qm, qm.rows, d*heads)
-	check(op, "k", km, km.rows, qm.cols)
-	check(op, "v", vm, km.rows, qm.cols)
-	check(op, "out", om, qm.rows, qm.cols)
-	check(op, "dout", dom, qm.rows, qm.cols)
-	checkWide(op, "lse", lm, qm.rows, heads)
-
-	if bm.heads != heads || s.qEnd > qm.rows || s.kEnd > km.rows {
-		panic(fmt.Sprintf("cpu: %s: "+
-			"bias for %d heads and segments of %d query and %d key rows, want %d, and at most %d and %d",
-			op, bm.heads, s.qEnd, s.kEnd, heads, qm.rows, km.rows))
-	}
-
 	t := &e.biasGrad
 	t.e = e
-	t.segments = s.n
+	t.segments = s.Len()
+	t.args = attentionArgs(op, out, lse, q, k, v, seg, b, heads)
+	check.Shape(op, "dbias", dbias, heads, int(t.args.hi-t.args.lo)+1)
+	check.Shape(op, "k", k, k.Rows(), q.Cols())
+	check.Same(op, q, dout)
+	t.args.backward = 1
+	t.args.dout = operand(dout)
+	t.args.dq = wideOperand(dbias)
 
-	t.args = C.dpt_attn{
-		q:        qm.mat(),
-		k:        km.mat(),
-		v:        vm.mat(),
-		out:      om.mat(),
-		lse:      lm.mat(),
-		dout:     dom.mat(),
-		dq:       dbm.mat(),
-		heads:    C.long(heads),
-		d:        C.long(d),
-		segments: s.p,
-		bias:     (*C.float)(bm.p),
-		lo:       C.long(bm.lo),
-		hi:       C.long(bm.hi),
-		backward: 1,
-	}
-
-	if s.causal {
-		t.args.causal = 1
-	}
-
-	e.reserve(int(C.dpt_bias_gradient_scratch(e.kernels, &t.args, C.long(s.qMax), C.long(s.kMax))))
-	e.run(heads, 6*s.work*qm.cols, t)
+	e.reserve(int(C.dpt_bias_gradient_scratch(e.kernels, &t.args, C.long(s.QMax), C.long(s.KMax))))
+	e.run(heads, 6*s.Work*q.Cols(), t)
 	t.args = C.dpt_attn{}
 }
 

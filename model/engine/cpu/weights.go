@@ -7,6 +7,7 @@ import (
 	"unsafe"
 
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 // weightStore holds the weights that need no packing.
@@ -21,8 +22,8 @@ func (t *table) Cols() int { return t.w.cols }
 
 // NewTable copies an embedding table.
 func (e *weightStore) NewTable(rows, cols int, w []float32) (engine.Table, error) {
-	if len(w) != rows*cols || rows < 1 || cols < 1 {
-		return nil, fmt.Errorf("table: %d elements, want %d×%d", len(w), rows, cols)
+	if err := check.NewTable(rows, cols, w); err != nil {
+		return nil, err
 	}
 
 	t := &table{tensor{rows: rows, cols: cols, ld: cols, dt: f32}}
@@ -65,9 +66,8 @@ func (b *bias) Heads() int { return b.heads }
 
 // NewBias copies a bias table.
 func (e *weightStore) NewBias(heads, lo, hi int, values []float32) (engine.Bias, error) {
-	if lo > 0 || hi < 0 || len(values) != heads*(hi-lo+1) {
-		return nil, fmt.Errorf("bias: %d values for %d heads and distances %d..%d, want %d",
-			len(values), heads, lo, hi, heads*(hi-lo+1))
+	if err := check.NewBias(heads, lo, hi, values); err != nil {
+		return nil, err
 	}
 	p, err := e.memory.keep(values)
 	if err != nil {

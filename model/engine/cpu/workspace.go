@@ -10,6 +10,7 @@ import (
 	"unsafe"
 
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/internal/check"
 	"github.com/dptune/dpt/model/engine/internal/stack"
 )
 
@@ -21,6 +22,7 @@ const (
 // workspace is a bump allocator. Reset merges its chunks into one that exceeds the peak usage, so a
 // repeated step does not allocate.
 type workspace struct {
+	stack.Marks
 	memory  *allocator
 	bf16    bool
 	chunks  []chunk
@@ -32,14 +34,13 @@ type workspace struct {
 	masks   stack.Stack[mask]
 	indexes stack.Stack[index]
 	segs    stack.Stack[segments]
-	marks   []mark
 }
-
-type mark struct{ chunk, used, live, tensors, masks, indexes, segs int }
 
 // NewWorkspace returns an empty workspace, whose memory is freed by Close.
 func (e *Engine) NewWorkspace() engine.Workspace {
-	return &workspace{memory: e.executor.memory, bf16: e.bf16}
+	w := &workspace{memory: e.executor.memory, bf16: e.bf16}
+	w.Track(&w.chunk, &w.used, &w.live, &w.tensors.Used, &w.masks.Used, &w.indexes.Used, &w.segs.Used)
+	return w
 }
 
 func (w *workspace) Tensor(p engine.Precision, rows, cols int) engine.Tensor {
@@ -75,11 +76,8 @@ func (w *workspace) take(n int) unsafe.Pointer {
 }
 
 func (w *workspace) View(t engine.Tensor, row, rows, col, cols int) engine.Tensor {
+	check.View(t, row, rows, col, cols)
 	src := mat(t)
-	if row < 0 || rows < 0 || row+rows > src.rows || col < 0 || cols < 0 || col+cols > src.cols {
-		panic(fmt.Sprintf("cpu: view of rows %d+%d and columns %d+%d in %d×%d",
-			row, rows, col, cols, src.rows, src.cols))
-	}
 	v := w.tensors.Next()
 	*v = tensor{rows: rows, cols: cols, ld: src.ld, dt: src.dt, p: src.at(row, col)}
 	return v
@@ -95,13 +93,6 @@ func (m *mask) Rows() int { return m.rows }
 func (m *mask) Cols() int { return m.cols }
 
 func (m *mask) bits() C.dpt_bits { return C.dpt_bits{p: (*C.uint8_t)(m.p), ld: C.long(m.ld)} }
-
-// check panics unless m is rows × cols.
-func (m *mask) check(op string, rows, cols int) {
-	if m.rows != rows || m.cols != cols {
-		panic(fmt.Sprintf("cpu: %s: mask is %d×%d, want %d×%d", op, m.rows, m.cols, rows, cols))
-	}
-}
 
 func (w *workspace) Mask(rows, cols int) engine.Mask {
 	m := w.masks.Next()
@@ -129,52 +120,23 @@ func (w *workspace) Index(ids []int32) engine.Index {
 
 // segments is a SegmentSpec in the kernels' format.
 type segments struct {
-	n          int
-	p          *C.long // five values per segment; see dpt_attn
-	causal     bool
-	work       int // cost estimate: Σ queries × keys
-	qEnd, kEnd int // minimum row counts of the query and key tensors
-	qMax, kMax int // longest spans
+	check.Segments
+	p *C.long // five values per segment; see dpt_attn
 }
 
-func (s *segments) Len() int { return s.n }
-
 func (w *workspace) Segments(spec engine.SegmentSpec) engine.Segments {
-	spec.Check()
 	s := w.segs.Next()
 	p := w.take(max(len(spec.Q), 1) * 5 * int(unsafe.Sizeof(C.long(0))))
-	*s = segments{n: len(spec.Q), p: (*C.long)(p), causal: spec.Causal}
+	*s = segments{check.NewSegments(spec), (*C.long)(p)}
 
-	rows := unsafe.Slice((*[5]C.long)(p), s.n)
+	rows := unsafe.Slice((*[5]C.long)(p), s.Len())
 	for i, q := range spec.Q {
 		kv := spec.KV[i]
 		off := spec.OffsetOf(i)
 		rows[i] = [5]C.long{C.long(q.Start), C.long(q.Len), C.long(kv.Start), C.long(kv.Len), C.long(off)}
-		s.work += q.Len * kv.Len
-		s.qEnd = max(s.qEnd, q.Start+q.Len)
-		s.kEnd = max(s.kEnd, kv.Start+kv.Len)
-		s.qMax = max(s.qMax, q.Len)
-		s.kMax = max(s.kMax, kv.Len)
 	}
 
 	return s
-}
-
-func (w *workspace) Mark() int {
-	w.marks = append(w.marks, mark{w.chunk, w.used, w.live, w.tensors.Used, w.masks.Used, w.indexes.Used, w.segs.Used})
-	return len(w.marks) - 1
-}
-
-func (w *workspace) Release(m int) {
-	at := w.marks[m]
-	w.marks = w.marks[:m]
-	w.chunk = at.chunk
-	w.used = at.used
-	w.live = at.live
-	w.tensors.Used = at.tensors
-	w.masks.Used = at.masks
-	w.indexes.Used = at.indexes
-	w.segs.Used = at.segs
 }
 
 func (w *workspace) Reset() {
@@ -185,12 +147,5 @@ func (w *workspace) Reset() {
 		w.chunks = append(w.chunks[:0], w.memory.newChunk(w.peak+w.peak/8)) // Leave some headroom.
 	}
 
-	w.chunk = 0
-	w.used = 0
-	w.live = 0
-	w.marks = w.marks[:0]
-	w.tensors.Used = 0
-	w.masks.Used = 0
-	w.indexes.Used = 0
-	w.segs.Used = 0
+	w.Marks.Reset()
 }

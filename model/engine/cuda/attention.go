@@ -7,6 +7,7 @@ import (
 
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 // attentionOps implements fused and unfused attention.
@@ -52,28 +53,14 @@ type attentionKeysArgs struct {
 
 // newAttention checks the operands against each other.
 func newAttention(op string, out, lse, q, k, v engine.Tensor, seg engine.Segments, b engine.Bias, heads int) attention {
-	group := engine.QueryGroup(q, k, heads)
-	a := attention{mat(out), mat(lse), mat(q), mat(k), mat(v), seg.(*segments), nil, heads, group}
+	a := attention{out: mat(out), lse: mat(lse), q: mat(q), k: mat(k), v: mat(v), seg: seg.(*segments), heads: heads}
+	a.group = a.seg.Attention(op, out, lse, q, k, v, b, heads)
 	if b != nil {
 		a.bias = b.(*bias)
-		if a.bias.heads != heads {
-			panic(fmt.Sprintf("cuda: %s: bias for %d heads, want %d", op, a.bias.heads, heads))
-		}
 	}
-
-	rows, cols := int(a.q.rows), int(a.q.cols)
-	a.q.check(op, rows, cols/heads*heads)
-	a.v.check(op, k.Rows(), k.Cols())
-	a.out.check(op, rows, cols)
-	a.lse.check(op, rows, heads)
 	if a.lse.bf16 == 1 {
 		panic(fmt.Sprintf("cuda: %s: lse is a narrow tensor, want a wide one", op))
 	}
-	if a.seg.qEnd > rows || a.seg.kEnd > int(a.k.rows) {
-		panic(fmt.Sprintf("cuda: %s: segments need %d query and %d key rows, tensors have %d and %d",
-			op, a.seg.qEnd, a.seg.kEnd, rows, a.k.rows))
-	}
-
 	return a
 }
 
@@ -86,7 +73,7 @@ func (a *attention) spec(longest, rows int) attentionSpec {
 		s.hi = int32(a.bias.hi)
 		s.bias = a.bias.p
 	}
-	if a.seg.causal {
+	if a.seg.Causal {
 		s.causal = 1
 	}
 	return s
@@ -161,11 +148,11 @@ func (e *attentionOps) AttentionForward(
 
 	kernel := "attention_forward_"
 	rows := f.queries
-	if a.seg.qMax <= fewQueries {
+	if a.seg.QMax <= fewQueries {
 		kernel = "attention_few_"
 		rows = fewQueries
 	}
-	s := a.spec(a.seg.qMax, rows)
+	s := a.spec(a.seg.QMax, rows)
 	launchShared(e.executor, kernel+f.name, a.grid(s), min(2*rows, 128), f.shared(rows+2*f.keys, rows, f.keys),
 		attentionForwardArgs{a.out, a.lse, a.q, a.k, a.v, s})
 }
@@ -180,10 +167,7 @@ func (e *attentionOps) AttentionBackward(
 	const op = "AttentionBackward"
 	a := newAttention(op, out, lse, q, k, v, seg, b, heads)
 	g := attentionGradients{mat(dq), mat(dk), mat(dv), mat(dout)}
-	g.dq.check(op, q.Rows(), q.Cols())
-	g.dk.check(op, a.group*k.Rows(), k.Cols())
-	g.dv.check(op, a.group*k.Rows(), k.Cols())
-	g.dout.check(op, q.Rows(), q.Cols())
+	check.AttentionGradients(op, dq, dk, dv, dout, q, k, heads)
 	if a.seg.Len() == 0 || a.q.cols == 0 {
 		return
 	}
@@ -200,10 +184,10 @@ func (e *attentionOps) AttentionBackward(
 
 	const rows = 64
 	sums := dense(e.temporary(4*int(a.q.rows)*heads), int(a.q.rows), heads)
-	s := a.spec(a.seg.qMax, rows)
+	s := a.spec(a.seg.QMax, rows)
 	launchShared(e.executor, "attention_queries_"+f.name, a.grid(s), 128, f.shared(2*rows+2*f.dqKeys, rows, f.dqKeys),
 		attentionQueriesArgs{g.dq, sums, g.dout, a.out, a.lse, a.q, a.k, a.v, s})
-	s = a.spec(a.seg.kMax, rows)
+	s = a.spec(a.seg.KMax, rows)
 	launchShared(e.executor, "attention_keys_"+f.name, a.grid(s), 128,
 		f.shared(2*rows+3*f.dkQueries, rows, f.dkQueries),
 		attentionKeysArgs{g.dk, g.dv, sums, g.dout, a.lse, a.q, a.k, a.v, s})
@@ -217,9 +201,9 @@ func (e *attentionOps) MergeAttention(out, lse, otherOut, otherLSE engine.Tensor
 	a := mergeAttentionArgs{mat(out), mat(lse), mat(otherOut), mat(otherLSE)}
 	rows := lse.Rows()
 	heads := lse.Cols()
-	a.out.check(op, rows, out.Cols()/heads*heads)
-	a.other.check(op, rows, out.Cols())
-	a.otherLSE.check(op, rows, heads)
+	check.Shape(op, "out", out, rows, out.Cols()/heads*heads)
+	check.Same(op, out, otherOut)
+	check.Same(op, lse, otherLSE)
 	if rows > 0 {
 		launch(e.executor, "merge_attention", driver.Grid{X: blocks(rows*heads, warps)}, 32*warps, a)
 	}

@@ -3,11 +3,11 @@
 package cuda
 
 import (
-	"math"
 	"slices"
 
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 // A token ID is either a row of the embedding table or, if it is negative, the complement ^row of a
@@ -15,17 +15,9 @@ import (
 
 // EmbedForward implements engine.Engine.
 func (e *moveOps) EmbedForward(dst engine.Tensor, t engine.Table, prompt engine.Tensor, ids engine.Index) {
-	const op = "EmbedForward"
 	tokens := ids.(*index)
+	check.EmbedForward(dst, t, prompt, tokens.ids)
 	args := gatherArgs{dst: mat(dst), src: t.(*table).w, prompt: optional(prompt), rows: tokens.p}
-	promptRows := int(args.prompt.rows)
-
-	args.dst.check(op, tokens.Len(), t.Cols())
-	if prompt != nil {
-		args.prompt.check(op, promptRows, t.Cols())
-	}
-	tokens.check(op, dst.Rows(), -promptRows, t.Rows())
-
 	chunked(e.executor, "gather", args.dst.rows, args.dst.cols, args)
 }
 
@@ -39,7 +31,6 @@ type sumGroupsArgs struct {
 // EmbedBackward implements engine.Engine. Many tokens can refer to the same prompt row. To add
 // their gradients in a fixed order and without atomics, each thread sums one whole [tokenGroup].
 func (e *moveOps) EmbedBackward(dprompt, dx engine.Tensor, ids engine.Index) {
-	const op = "EmbedBackward"
 	tokens := ids.(*index)
 	args := sumGroupsArgs{
 		sum:    mat(dprompt),
@@ -49,8 +40,7 @@ func (e *moveOps) EmbedBackward(dprompt, dx engine.Tensor, ids engine.Index) {
 		count:  int32(tokens.groupCount),
 	}
 
-	args.x.check(op, tokens.Len(), dprompt.Cols())
-	tokens.check(op, dx.Rows(), -dprompt.Rows(), math.MaxInt) // The kernel skips the table's rows.
+	check.EmbedBackward(dprompt, dx, tokens.ids)
 
 	chunked(e.executor, "sum_groups", args.count, args.sum.cols, args)
 }

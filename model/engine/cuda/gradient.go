@@ -5,6 +5,7 @@ package cuda
 import (
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 // gradientOps computes the gradients of weights.
@@ -16,8 +17,8 @@ func (e *gradientOps) LinearWeightGradient(dw, dy, x engine.Tensor) {
 	dwm := mat(dw)
 	dym := mat(dy)
 	xm := mat(x)
-	dwm.check("LinearWeightGradient", int(dym.cols), int(xm.cols))
-	xm.check("LinearWeightGradient", int(dym.rows), int(xm.cols))
+	check.Shape("LinearWeightGradient", "dw", dw, dy.Cols(), x.Cols())
+	check.Shape("LinearWeightGradient", "x", x, dy.Rows(), x.Cols())
 
 	e.multiply(matmul{
 		c:           dwm,
@@ -47,9 +48,9 @@ type addPartsArgs struct{ sum, parts matrix }
 func (e *gradientOps) NormWeightGradient(dg, dy, x, r engine.Tensor) {
 	sum := mat(dg)
 	a := normWeightPartsArgs{dy: mat(dy), x: mat(x), r: mat(r), rows: normWeightRows}
-	sum.check("NormWeightGradient", 1, x.Cols())
-	a.dy.check("NormWeightGradient", x.Rows(), x.Cols())
-	a.r.check("NormWeightGradient", x.Rows(), 1)
+	check.Shape("NormWeightGradient", "dg", dg, 1, x.Cols())
+	check.Shape("NormWeightGradient", "r", r, x.Rows(), 1)
+	check.Same("NormWeightGradient", x, dy)
 	if x.Rows() == 0 || x.Cols() == 0 {
 		return
 	}
@@ -84,14 +85,14 @@ func (e *gradientOps) AttentionBiasGradient(
 	sum := mat(dbias)
 	dom := mat(dout)
 	span := a.bias.hi - a.bias.lo + 1
-	sum.check(op, heads, span)
-	dom.check(op, q.Rows(), q.Cols())
-	a.k.check(op, k.Rows(), q.Cols())
+	check.Shape(op, "dbias", dbias, heads, span)
+	check.Shape(op, "k", k, k.Rows(), q.Cols())
+	check.Same(op, q, dout)
 	if a.seg.Len() == 0 || a.q.cols == 0 {
 		return
 	}
 
-	s := a.spec(a.seg.qMax, 64)
+	s := a.spec(a.seg.QMax, 64)
 	grid := a.grid(s)
 	parts := dense(e.temporary(4*grid.X*heads*span), grid.X*heads, span)
 	kernel, size := typed("attention_bias_", a.out, a.q, a.k, a.v, dom)

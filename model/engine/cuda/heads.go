@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 // heads is a weight [heads·d, in] in the matmul dtype, with d rows per head.
@@ -20,9 +21,8 @@ func (h *heads) In() int    { return int(h.w.cols) }
 
 // NewHeads copies w.
 func (e *linearOps) NewHeads(n, in int, w []float32) (engine.Heads, error) {
-	if n <= 0 || in <= 0 || len(w) == 0 || len(w)%(n*in) != 0 {
-		return nil, fmt.Errorf("heads: weight has %d elements, want a multiple of %d heads of %d columns",
-			len(w), n, in)
+	if err := check.NewHeads(n, in, w); err != nil {
+		return nil, err
 	}
 	m, err := e.newWeight(len(w)/in, in)
 	if err != nil {
@@ -37,7 +37,7 @@ func (e *linearOps) ExpandHeads(y, x engine.Tensor, w engine.Heads) {
 	h := w.(*heads)
 	ym := mat(y)
 	xm := mat(x)
-	h.check("ExpandHeads", xm, ym)
+	check.Heads("ExpandHeads", x, y, w)
 
 	e.multiply(matmul{
 		c:           h.first(ym),
@@ -58,7 +58,7 @@ func (e *linearOps) ContractHeads(y, x engine.Tensor, w engine.Heads) {
 	h := w.(*heads)
 	ym := mat(y)
 	xm := mat(x)
-	h.check("ContractHeads", ym, xm)
+	check.Heads("ContractHeads", y, x, w)
 
 	e.multiply(matmul{
 		c:     ym,
@@ -71,12 +71,6 @@ func (e *linearOps) ContractHeads(y, x engine.Tensor, w engine.Heads) {
 		cols:  int32(h.d),
 		depth: h.w.cols,
 	}, h.n)
-}
-
-// check panics unless side is [n, heads·d] and below is [n·heads, in].
-func (h *heads) check(op string, side, below matrix) {
-	side.check(op, int(side.rows), h.n*h.d)
-	below.check(op, int(side.rows)*h.n, h.In())
 }
 
 // first is the first head's rows of a matrix with a row for each head.

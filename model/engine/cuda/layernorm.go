@@ -5,6 +5,7 @@ package cuda
 import (
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 // This file holds the ops of post-norm encoders: LayerNorm, biases and exact GELU.
@@ -23,10 +24,8 @@ func (e *rowOps) LayerNormForward(
 	y, c, r, x, delta engine.Tensor, g engine.NormWeight, b engine.Table, eps float64,
 ) {
 	a := layerNormArgs{mat(y), mat(c), mat(r), mat(x), mat(delta), g.(*normWeight).w, b.(*table).w, float32(eps)}
-	checkNorm("LayerNormForward", a.y, a.r, a.x, g, 1)
-	a.c.check("LayerNormForward", x.Rows(), x.Cols())
-	a.delta.check("LayerNormForward", x.Rows(), x.Cols())
-	a.bias.check("LayerNormForward", 1, x.Cols())
+	check.Norm("LayerNormForward", x, r, g, 1, y, c, delta)
+	check.Shape("LayerNormForward", "b", b, 1, x.Cols())
 	if a.x.rows > 0 {
 		launch(e.executor, "layer_norm_forward", driver.Grid{X: int(a.x.rows)}, heldThreads(g.Len()), a)
 	}
@@ -35,8 +34,7 @@ func (e *rowOps) LayerNormForward(
 // LayerNormBackward implements engine.Engine.
 func (e *rowOps) LayerNormBackward(ds, dy, c, r engine.Tensor, g engine.NormWeight) {
 	a := normBackwardArgs{mat(ds), mat(dy), mat(c), mat(r), g.(*normWeight).w}
-	checkNorm("LayerNormBackward", a.dx, a.r, a.x, g, 1)
-	a.dy.check("LayerNormBackward", c.Rows(), c.Cols())
+	check.Norm("LayerNormBackward", c, r, g, 1, ds, dy)
 	if a.x.rows > 0 {
 		launch(e.executor, "layer_norm_backward", driver.Grid{X: int(a.x.rows)}, heldThreads(g.Len()), a)
 	}
@@ -45,21 +43,20 @@ func (e *rowOps) LayerNormBackward(ds, dy, c, r engine.Tensor, g engine.NormWeig
 // AddBias implements engine.Engine.
 func (e *rowOps) AddBias(y engine.Tensor, b engine.Table) {
 	a := unaryArgs{mat(y), b.(*table).w}
-	a.x.check("AddBias", 1, y.Cols())
+	check.Shape("AddBias", "b", b, 1, y.Cols())
 	chunked(e.executor, "add_bias", a.y.rows, a.y.cols, a)
 }
 
 // GELUForward implements engine.Engine.
 func (e *rowOps) GELUForward(y, x engine.Tensor) {
 	a := unaryArgs{mat(y), mat(x)}
-	a.y.check("GELUForward", x.Rows(), x.Cols())
+	check.Same("GELUForward", x, y)
 	chunked(e.executor, "gelu", a.y.rows, a.y.cols, a)
 }
 
 // GELUBackward implements engine.Engine.
 func (e *rowOps) GELUBackward(dx, dy, x engine.Tensor) {
 	a := geluBackwardArgs{mat(dx), mat(dy), mat(x)}
-	a.dx.check("GELUBackward", x.Rows(), x.Cols())
-	a.dy.check("GELUBackward", x.Rows(), x.Cols())
+	check.Same("GELUBackward", x, dx, dy)
 	chunked(e.executor, "gelu_backward", a.x.rows, a.x.cols, a)
 }

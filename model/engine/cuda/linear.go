@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 // linearOps stores matmul weights and multiplies by them.
@@ -96,20 +97,12 @@ func (e *linearOps) TableLinear(t engine.Table) (engine.Linear, error) {
 
 // LinearForward: y [n,out] = x [n,in]·wᵀ.
 func (e *linearOps) LinearForward(y, x engine.Tensor, w engine.Linear) {
-	ym := mat(y)
-	xm := mat(x)
-	l := w.(*linear)
-	xm.check("LinearForward", int(xm.rows), l.In())
-	ym.check("LinearForward", int(xm.rows), l.Out())
-	e.planner.matmul(ym, xm, l.w, true, false)
+	check.Linear("LinearForward", x, y, w)
+	e.planner.matmul(mat(y), mat(x), w.(*linear).w, true, false)
 }
 
 // LinearBackward: dx [n,in] = dy [n,out]·w, or dx += dy·w.
 func (e *linearOps) LinearBackward(dx, dy engine.Tensor, w engine.Linear, accumulate bool) {
-	dxm := mat(dx)
-	dym := mat(dy)
-	l := w.(*linear)
-	dym.check("LinearBackward", int(dym.rows), l.Out())
-	dxm.check("LinearBackward", int(dym.rows), l.In())
-	e.planner.matmul(dxm, dym, l.w, false, accumulate)
+	check.Linear("LinearBackward", dx, dy, w)
+	e.planner.matmul(mat(dx), mat(dy), w.(*linear).w, false, accumulate)
 }

@@ -3,12 +3,12 @@
 package cuda
 
 import (
-	"fmt"
 	"slices"
 	"unsafe"
 
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 const (
@@ -30,13 +30,11 @@ type crossEntropyArgs struct {
 
 // CrossEntropyForward implements engine.Engine.
 func (e *rowOps) CrossEntropyForward(loss, lse, logits engine.Tensor, targets engine.Index) {
-	const op = "CrossEntropyForward"
 	x := mat(logits)
 	ids := targets.(*index)
 	a := crossEntropyArgs{loss: mat(loss), lse: mat(lse), logits: x, targets: ids.p}
-	a.loss.check(op, logits.Rows(), 1)
-	a.lse.check(op, logits.Rows(), 1)
-	ids.check(op, logits.Rows(), 0, logits.Cols())
+	check.CrossEntropy("CrossEntropyForward", logits, lse, ids.ids)
+	check.Same("CrossEntropyForward", lse, loss)
 	if x.rows == 0 {
 		return
 	}
@@ -57,12 +55,10 @@ type crossEntropyBackwardArgs struct {
 
 // CrossEntropyBackward implements engine.Engine.
 func (e *rowOps) CrossEntropyBackward(dlogits, logits, lse engine.Tensor, targets engine.Index) {
-	const op = "CrossEntropyBackward"
 	ids := targets.(*index)
 	a := crossEntropyBackwardArgs{mat(dlogits), mat(logits), mat(lse), ids.p}
-	a.dlogits.check(op, logits.Rows(), logits.Cols())
-	a.lse.check(op, logits.Rows(), 1)
-	ids.check(op, logits.Rows(), 0, logits.Cols())
+	check.CrossEntropy("CrossEntropyBackward", logits, lse, ids.ids)
+	check.Same("CrossEntropyBackward", logits, dlogits)
 	chunked(e.executor, "cross_entropy_backward", a.logits.rows, a.logits.cols, a)
 }
 
@@ -74,9 +70,7 @@ type argmaxArgs struct {
 // Argmax implements engine.Engine.
 func (e *rowOps) Argmax(dst []int32, logits engine.Tensor) error {
 	x := mat(logits)
-	if len(dst) != int(x.rows) || x.cols == 0 {
-		panic(fmt.Sprintf("cuda: Argmax: %d results from %d×%d", len(dst), x.rows, x.cols))
-	}
+	check.Argmax(dst, logits)
 	if len(dst) == 0 {
 		return e.dev.Synchronize()
 	}

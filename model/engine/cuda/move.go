@@ -8,6 +8,7 @@ import (
 
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 // moveOps transfers, gathers and scatters rows.
@@ -23,11 +24,8 @@ func dense(p driver.Pointer, rows, cols int) matrix {
 
 // Upload copies src, row-major, into all of dst.
 func (e *moveOps) Upload(dst engine.Tensor, src []float32) {
-	m := mat(dst)
-	if len(src) != int(m.rows)*int(m.cols) {
-		panic(fmt.Sprintf("cuda: upload of %d elements to %d×%d", len(src), m.rows, m.cols))
-	}
-	e.upload(m, src)
+	check.Elements("Upload", dst, len(src))
+	e.upload(mat(dst), src)
 }
 
 // Download waits for src and copies it row-major into dst.
@@ -48,9 +46,7 @@ func (e *moveOps) Download(dst []float64, src engine.Tensor) error {
 // DownloadFloat32 is Download to float32.
 func (e *moveOps) DownloadFloat32(dst []float32, src engine.Tensor) error {
 	m := mat(src)
-	if len(dst) != int(m.rows)*int(m.cols) {
-		panic(fmt.Sprintf("cuda: download of %d×%d to %d elements", m.rows, m.cols, len(dst)))
-	}
+	check.Elements("Download", src, len(dst))
 	if len(dst) == 0 {
 		return e.dev.Synchronize()
 	}
@@ -100,8 +96,7 @@ type gatherArgs struct {
 func (e *moveOps) GatherRows(dst, src engine.Tensor, rows engine.Index) {
 	a := gatherArgs{dst: mat(dst), src: mat(src)}
 	ids := rows.(*index)
-	a.dst.check("GatherRows", ids.Len(), src.Cols())
-	ids.check("GatherRows", dst.Rows(), 0, src.Rows())
+	check.Rows("GatherRows", dst, src, ids.ids)
 	a.rows = ids.p
 	chunked(e.executor, "gather", a.dst.rows, a.dst.cols, a)
 }
@@ -115,7 +110,6 @@ type scatterArgs struct {
 func (e *moveOps) ScatterRows(dst, src engine.Tensor, rows engine.Index) {
 	ids := rows.(*index)
 	a := scatterArgs{mat(dst), mat(src), ids.p}
-	a.src.check("ScatterRows", ids.Len(), dst.Cols())
-	ids.check("ScatterRows", src.Rows(), 0, dst.Rows())
+	check.Rows("ScatterRows", src, dst, ids.ids)
 	chunked(e.executor, "scatter", a.src.rows, a.src.cols, a)
 }

@@ -5,6 +5,7 @@ package cuda
 import (
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 // rowOps implements norms, activations and losses.
@@ -39,7 +40,7 @@ type normArgs struct {
 // NormForward implements engine.Engine.
 func (e *rowOps) NormForward(y, r, x engine.Tensor, g engine.NormWeight, eps float64) {
 	a := normArgs{mat(y), mat(r), mat(x), g.(*normWeight).w, float32(eps)}
-	checkNorm("NormForward", a.y, a.r, a.x, g, r.Cols())
+	check.Norm("NormForward", x, r, g, r.Cols(), y)
 	if a.x.rows > 0 {
 		launch(e.executor, "norm_forward", driver.Grid{X: x.Rows(), Y: r.Cols()}, heldThreads(g.Len()), a)
 	}
@@ -53,18 +54,10 @@ type addNormArgs struct {
 // AddNormForward implements engine.Engine.
 func (e *rowOps) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.NormWeight, eps float64) {
 	a := addNormArgs{mat(sum), mat(y), mat(r), mat(x), mat(delta), g.(*normWeight).w, float32(eps)}
-	checkNorm("AddNormForward", a.y, a.r, a.x, g, 1)
-	a.sum.check("AddNormForward", x.Rows(), x.Cols())
-	a.delta.check("AddNormForward", x.Rows(), x.Cols())
+	check.Norm("AddNormForward", x, r, g, 1, y, sum, delta)
 	if a.x.rows > 0 {
 		launch(e.executor, "add_norm_forward", driver.Grid{X: int(a.x.rows)}, heldThreads(g.Len()), a)
 	}
-}
-
-func checkNorm(op string, y, r, x matrix, g engine.NormWeight, heads int) {
-	x.check(op, int(x.rows), heads*g.Len())
-	y.check(op, int(x.rows), int(x.cols))
-	r.check(op, int(x.rows), heads)
 }
 
 type normBackwardArgs struct{ dx, dy, x, r, normWeight matrix }
@@ -72,8 +65,7 @@ type normBackwardArgs struct{ dx, dy, x, r, normWeight matrix }
 // NormBackward implements engine.Engine.
 func (e *rowOps) NormBackward(dx, dy, x, r engine.Tensor, g engine.NormWeight) {
 	a := normBackwardArgs{mat(dx), mat(dy), mat(x), mat(r), g.(*normWeight).w}
-	checkNorm("NormBackward", a.dx, a.r, a.x, g, r.Cols())
-	a.dy.check("NormBackward", x.Rows(), x.Cols())
+	check.Norm("NormBackward", x, r, g, r.Cols(), dx, dy)
 	if a.x.rows > 0 {
 		launch(e.executor, "norm_backward", driver.Grid{X: x.Rows(), Y: r.Cols()}, heldThreads(g.Len()), a)
 	}
@@ -89,10 +81,10 @@ type reluArgs struct {
 // ReLUForward implements engine.Engine.
 func (e *rowOps) ReLUForward(y, x engine.Tensor, positive engine.Mask) {
 	a := reluArgs{y: mat(y), x: mat(x)}
-	a.y.check("ReLUForward", x.Rows(), x.Cols())
+	check.Same("ReLUForward", x, y)
 	if positive != nil {
 		m := positive.(*mask)
-		m.check("ReLUForward", x.Rows(), x.Cols())
+		check.Same("ReLUForward", x, positive)
 		a.positive = m.p
 		a.bytes = int32(4 * m.ld)
 	}
@@ -103,8 +95,7 @@ func (e *rowOps) ReLUForward(y, x engine.Tensor, positive engine.Mask) {
 func (e *rowOps) ReLUBackward(dx, dy engine.Tensor, positive engine.Mask) {
 	m := positive.(*mask)
 	a := reluArgs{mat(dx), mat(dy), m.p, int32(4 * m.ld)}
-	a.y.check("ReLUBackward", dy.Rows(), dy.Cols())
-	m.check("ReLUBackward", dy.Rows(), dy.Cols())
+	check.Same("ReLUBackward", dy, dx, positive)
 	chunked(e.executor, "relu_backward", a.x.rows, a.x.cols, a)
 }
 
@@ -128,22 +119,18 @@ type gatedArgs struct{ y, gate, up matrix }
 
 func (e *rowOps) gated(kernel string, y, x engine.Tensor) {
 	ym := mat(y)
-	xm := mat(x)
-	xm.check(kernel, y.Rows(), 2*y.Cols())
-	gate, up := xm.halves()
+	check.Gated(kernel, y, x)
+	gate, up := mat(x).halves()
 	chunked(e.executor, kernel, ym.rows, ym.cols, gatedArgs{ym, gate, up})
 }
 
 type gatedBackwardArgs struct{ dgate, dup, dy, gate, up matrix }
 
 func (e *rowOps) gatedBackward(kernel string, dx, dy, x engine.Tensor) {
-	dxm := mat(dx)
 	dym := mat(dy)
-	xm := mat(x)
-	xm.check(kernel, dy.Rows(), 2*dy.Cols())
-	dxm.check(kernel, dy.Rows(), 2*dy.Cols())
-	dgate, dup := dxm.halves()
-	gate, up := xm.halves()
+	check.Gated(kernel, dy, x, dx)
+	dgate, dup := mat(dx).halves()
+	gate, up := mat(x).halves()
 	chunked(e.executor, kernel, dym.rows, dym.cols, gatedBackwardArgs{dgate, dup, dym, gate, up})
 }
 
@@ -165,7 +152,7 @@ type rotateArgs struct {
 func (e *rowOps) Rotate(x, rotations engine.Tensor, inverse bool) {
 	a := rotateArgs{mat(x), mat(rotations), 1}
 	d := rotations.Cols()
-	a.x.check("Rotate", rotations.Rows(), x.Cols()/d*d)
+	check.Shape("Rotate", "x", x, rotations.Rows(), x.Cols()/d*d)
 	if inverse {
 		a.sign = -1
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 // This file implements unfused attention for any head size. See kernels/shared.cu.
@@ -54,7 +55,8 @@ func pipelineBytes(size int) int {
 
 // SharedAttentionForward implements engine.Engine.
 func (e *attentionOps) SharedAttentionForward(out, lse, q, kv engine.Tensor, seg engine.Segments) {
-	a := newAttention("SharedAttentionForward", out, lse, q, kv, kv, notCausal(seg), nil, 1)
+	a := newAttention("SharedAttentionForward", out, lse, q, kv, kv, seg, nil, 1)
+	a.seg.NotCausal()
 	if a.seg.Len() > 0 && a.q.cols > 0 {
 		e.wideForward(a)
 	}
@@ -63,21 +65,13 @@ func (e *attentionOps) SharedAttentionForward(out, lse, q, kv engine.Tensor, seg
 // SharedAttentionBackward implements engine.Engine.
 func (e *attentionOps) SharedAttentionBackward(dq, dkv, dout, out, lse, q, kv engine.Tensor, seg engine.Segments) {
 	const op = "SharedAttentionBackward"
-	a := newAttention(op, out, lse, q, kv, kv, notCausal(seg), nil, 1)
+	a := newAttention(op, out, lse, q, kv, kv, seg, nil, 1)
+	a.seg.NotCausal()
 	g := attentionGradients{dq: mat(dq), dk: mat(dkv), dout: mat(dout)}
-	g.dq.check(op, q.Rows(), q.Cols())
-	g.dk.check(op, kv.Rows(), kv.Cols())
-	g.dout.check(op, q.Rows(), q.Cols())
+	check.AttentionGradients(op, dq, dkv, dkv, dout, q, kv, 1)
 	if a.seg.Len() > 0 && a.q.cols > 0 {
 		e.wideBackward(a, g)
 	}
-}
-
-func notCausal(seg engine.Segments) engine.Segments {
-	if seg.(*segments).causal {
-		panic("cuda: shared attention does not support causal segments")
-	}
-	return seg
 }
 
 // maxScoreBytes limits the scratch memory of unfused attention, unless a single head needs more.
@@ -97,12 +91,12 @@ type headBatch struct {
 // score matrices. The batches share their scratch memory.
 func (e *attentionOps) headBatches(a attention, sizes [2]int) iter.Seq[headBatch] {
 	return func(yield func(headBatch) bool) {
-		rows := a.seg.qEnd
-		cols := blocks(a.seg.kMax, 64) * 64
+		rows := a.seg.QEnd
+		cols := blocks(a.seg.KMax, 64) * 64
 		bytesPerHead := rows * (cols*(sizes[0]+sizes[1]) + 4)
 		capacity := min(a.heads, max(1, e.scoreBytes/bytesPerHead))
 
-		b := headBatch{seg: a.seg, spec: a.spec(a.seg.qMax, 64)}
+		b := headBatch{seg: a.seg, spec: a.spec(a.seg.QMax, 64)}
 		p := e.temporary(capacity * bytesPerHead)
 		for i, size := range sizes {
 			b.scores[i] = dense(p, rows, cols)
@@ -125,7 +119,7 @@ func (e *attentionOps) headBatches(a attention, sizes [2]int) iter.Seq[headBatch
 
 // scoresGrid has a block for each tile of the scores.
 func (b *headBatch) scoresGrid() driver.Grid {
-	return driver.Grid{X: b.seg.Len() * int(b.spec.tiles), Y: blocks(b.seg.kMax, 64), Z: b.count}
+	return driver.Grid{X: b.seg.Len() * int(b.spec.tiles), Y: blocks(b.seg.KMax, 64), Z: b.count}
 }
 
 // wideForward computes attention with the unfused kernels.
@@ -136,7 +130,7 @@ func (e *attentionOps) wideForward(a attention) {
 		launchShared(e.executor, kernel, b.scoresGrid(), 128, pipelineBytes(size),
 			sharedScoresArgs{scores: scores, q: a.q, k: a.k, spec: b.spec})
 		e.eachRow("shared_softmax", b, sharedRowsArgs{x: scores, y: p, lse: a.lse})
-		e.sharedMatmul("shared_queries_", size, b, a.seg.qMax, sharedMatmulArgs{y: a.out, p: p, x: a.v})
+		e.sharedMatmul("shared_queries_", size, b, a.seg.QMax, sharedMatmulArgs{y: a.out, p: p, x: a.v})
 	}
 }
 
@@ -150,22 +144,22 @@ func (e *attentionOps) wideBackward(a attention, g attentionGradients) {
 		e.eachRow("shared_sums", b, sharedRowsArgs{x: g.dout, y: a.out, sums: b.sums})
 		launchShared(e.executor, kernel, b.scoresGrid(), 128, pipelineBytes(size),
 			sharedScoresArgs{p, ds, a.q, a.k, g.dout, a.v, a.lse, b.sums, b.spec})
-		e.sharedMatmul("shared_queries_", size, b, a.seg.qMax, sharedMatmulArgs{y: g.dq, p: ds, x: a.k})
+		e.sharedMatmul("shared_queries_", size, b, a.seg.QMax, sharedMatmulArgs{y: g.dq, p: ds, x: a.k})
 
 		if g.dv.cols == 0 {
-			e.sharedMatmul("shared_keys_", size, b, a.seg.kMax,
+			e.sharedMatmul("shared_keys_", size, b, a.seg.KMax,
 				sharedMatmulArgs{y: g.dk, p: ds, x: a.q, p2: p, x2: g.dout, accumulate: 1})
 			continue
 		}
 
-		e.sharedMatmul("shared_keys_", size, b, a.seg.kMax, sharedMatmulArgs{y: g.dk, p: ds, x: a.q})
-		e.sharedMatmul("shared_keys_", size, b, a.seg.kMax, sharedMatmulArgs{y: g.dv, p: p, x: g.dout})
+		e.sharedMatmul("shared_keys_", size, b, a.seg.KMax, sharedMatmulArgs{y: g.dk, p: ds, x: a.q})
+		e.sharedMatmul("shared_keys_", size, b, a.seg.KMax, sharedMatmulArgs{y: g.dv, p: p, x: g.dout})
 	}
 }
 
 // eachRow launches a kernel with a warp for each query row of the segments.
 func (e *attentionOps) eachRow(kernel string, b headBatch, args sharedRowsArgs) {
-	tiles := blocks(b.seg.qMax, rowsOfBlock)
+	tiles := blocks(b.seg.QMax, rowsOfBlock)
 	args.segments = b.seg.p
 	args.tiles = int32(tiles)
 	args.heads = b.spec.heads

@@ -3,10 +3,9 @@
 package cuda
 
 import (
-	"fmt"
-
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 // matrix is a kernel's view of a tensor: the struct Matrix of kernels/common.cuh. ld counts
@@ -57,13 +56,6 @@ func optional(t engine.Tensor) matrix {
 	return mat(t)
 }
 
-// check panics unless m is rows × cols.
-func (m matrix) check(op string, rows, cols int) {
-	if int(m.rows) != rows || int(m.cols) != cols {
-		panic(fmt.Sprintf("cuda: %s: tensor is %d×%d, want %d×%d", op, m.rows, m.cols, rows, cols))
-	}
-}
-
 // mask is a bit matrix with a row stride of ld 32-bit words.
 type mask struct {
 	rows, cols, ld int
@@ -72,13 +64,6 @@ type mask struct {
 
 func (m *mask) Rows() int { return m.rows }
 func (m *mask) Cols() int { return m.cols }
-
-// check panics unless m is rows × cols.
-func (m *mask) check(op string, rows, cols int) {
-	if m.rows != rows || m.cols != cols {
-		panic(fmt.Sprintf("cuda: %s: mask is %d×%d, want %d×%d", op, m.rows, m.cols, rows, cols))
-	}
-}
 
 // index is an int32 vector with host and device copies.
 type index struct {
@@ -92,29 +77,13 @@ type index struct {
 
 func (x *index) Len() int { return len(x.ids) }
 
-// check panics unless x has n elements in [from, to).
-func (x *index) check(op string, n, from, to int) {
-	if len(x.ids) != n {
-		panic(fmt.Sprintf("cuda: %s: index of %d, want %d", op, len(x.ids), n))
-	}
-	for i, id := range x.ids {
-		if int(id) < from || int(id) >= to {
-			panic(fmt.Sprintf("cuda: %s: index %d is %d, want one in [%d, %d)", op, i, id, from, to))
-		}
-	}
-}
-
 // segment is a segment as the kernels read it: the struct Segment of kernels/common.cuh. Query row
 // i of it is row q+i of its tensor and stands at position offset+i; key row j is row k+j.
 type segment struct{ q, nq, k, nk, offset int32 }
 
 // segments is a SegmentSpec with host and device copies.
 type segments struct {
-	all        []segment
-	p          driver.Pointer
-	causal     bool
-	qEnd, kEnd int // minimum row counts of the query and key tensors
-	qMax, kMax int // longest spans
+	check.Segments
+	all []segment
+	p   driver.Pointer
 }
-
-func (s *segments) Len() int { return len(s.all) }

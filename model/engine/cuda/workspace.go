@@ -8,6 +8,7 @@ import (
 
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/cuda/internal/driver"
+	"github.com/dptune/dpt/model/engine/internal/check"
 	"github.com/dptune/dpt/model/engine/internal/stack"
 )
 
@@ -22,6 +23,7 @@ const (
 // After an allocation fails, ops are no-ops until Download or Argmax returns the error. Every
 // workspace then frees its memory at its next Reset, so that a smaller step can succeed.
 type workspace struct {
+	stack.Marks
 	e       *executor
 	chunks  []block
 	chunk   int // chunk in use
@@ -33,17 +35,18 @@ type workspace struct {
 	masks   stack.Stack[mask]
 	indexes stack.Stack[index]
 	segs    stack.Stack[segments]
-	marks   []mark
 
 	// Index reuses these host buffers.
 	grouping tokenGrouping
 	upload   []int32
 }
 
-type mark struct{ chunk, used, live, tensors, masks, indexes, segs int }
-
 // NewWorkspace returns an empty workspace, whose memory is freed by Close.
-func (e *executor) NewWorkspace() engine.Workspace { return &workspace{e: e} }
+func (e *executor) NewWorkspace() engine.Workspace {
+	w := &workspace{e: e}
+	w.Track(&w.chunk, &w.used, &w.live, &w.tensors.Used, &w.masks.Used, &w.indexes.Used, &w.segs.Used)
+	return w
+}
 
 func (w *workspace) Tensor(p engine.Precision, rows, cols int) engine.Tensor {
 	if rows < 0 || cols < 0 {
@@ -101,11 +104,8 @@ func (w *workspace) grow(size int) error {
 }
 
 func (w *workspace) View(t engine.Tensor, row, rows, col, cols int) engine.Tensor {
+	check.View(t, row, rows, col, cols)
 	src := mat(t)
-	if row < 0 || rows < 0 || row+rows > int(src.rows) || col < 0 || cols < 0 || col+cols > int(src.cols) {
-		panic(fmt.Sprintf("cuda: view of rows %d+%d and columns %d+%d in %d×%d",
-			row, rows, col, cols, src.rows, src.cols))
-	}
 	v := w.tensors.Next()
 	*v = tensor{src.sub(row, rows, col, cols)}
 	return v
@@ -142,18 +142,13 @@ func (w *workspace) Index(ids []int32) engine.Index {
 }
 
 func (w *workspace) Segments(spec engine.SegmentSpec) engine.Segments {
-	spec.Check()
 	s := w.segs.Next()
-	*s = segments{all: s.all[:0], causal: spec.Causal}
+	*s = segments{Segments: check.NewSegments(spec), all: s.all[:0]}
 
 	for i, q := range spec.Q {
 		kv := spec.KV[i]
 		off := spec.OffsetOf(i)
 		s.all = append(s.all, segment{int32(q.Start), int32(q.Len), int32(kv.Start), int32(kv.Len), int32(off)})
-		s.qEnd = max(s.qEnd, q.Start+q.Len)
-		s.kEnd = max(s.kEnd, kv.Start+kv.Len)
-		s.qMax = max(s.qMax, q.Len)
-		s.kMax = max(s.kMax, kv.Len)
 	}
 
 	size := len(s.all) * int(unsafe.Sizeof(segment{}))
@@ -162,23 +157,6 @@ func (w *workspace) Segments(spec engine.SegmentSpec) engine.Segments {
 		w.e.dev.Upload(s.p, unsafe.Pointer(&s.all[0]), size)
 	}
 	return s
-}
-
-func (w *workspace) Mark() int {
-	w.marks = append(w.marks, mark{w.chunk, w.used, w.live, w.tensors.Used, w.masks.Used, w.indexes.Used, w.segs.Used})
-	return len(w.marks) - 1
-}
-
-func (w *workspace) Release(m int) {
-	at := w.marks[m]
-	w.marks = w.marks[:m]
-	w.chunk = at.chunk
-	w.used = at.used
-	w.live = at.live
-	w.tensors.Used = at.tensors
-	w.masks.Used = at.masks
-	w.indexes.Used = at.indexes
-	w.segs.Used = at.segs
 }
 
 func (w *workspace) Reset() {
@@ -199,12 +177,5 @@ func (w *workspace) Reset() {
 		_ = w.grow(w.peak + w.peak/8)
 	}
 
-	w.chunk = 0
-	w.used = 0
-	w.live = 0
-	w.marks = w.marks[:0]
-	w.tensors.Used = 0
-	w.masks.Used = 0
-	w.indexes.Used = 0
-	w.segs.Used = 0
+	w.Marks.Reset()
 }

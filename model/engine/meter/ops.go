@@ -9,9 +9,8 @@ import (
 // This file wraps the ops of engine.Engine.
 
 func (m *Engine) Upload(dst engine.Tensor, src []float32) {
-	began := time.Now()
+	defer m.record(Other, 0, time.Now())
 	m.Engine.Upload(dst, src)
-	m.record(Other, 0, began)
 }
 
 func (m *Engine) DownloadFloat32(dst []float32, src engine.Tensor) error {
@@ -29,57 +28,48 @@ func (m *Engine) Download(dst []float64, src engine.Tensor) error {
 }
 
 func (m *Engine) Zero(t engine.Tensor) {
-	began := time.Now()
+	defer m.record(Other, 0, time.Now())
 	m.Engine.Zero(t)
-	m.record(Other, 0, began)
 }
 
 func (m *Engine) Scale(t engine.Tensor, s float64) {
-	began := time.Now()
+	defer m.record(Other, 0, time.Now())
 	m.Engine.Scale(t, s)
-	m.record(Other, 0, began)
 }
 
 func (m *Engine) EmbedForward(dst engine.Tensor, table engine.Table, prompt engine.Tensor, ids engine.Index) {
-	began := time.Now()
+	defer m.record(Other, 0, time.Now())
 	m.Engine.EmbedForward(dst, table, prompt, ids)
-	m.record(Other, 0, began)
 }
 
 func (m *Engine) EmbedBackward(dprompt, dx engine.Tensor, ids engine.Index) {
-	began := time.Now()
+	defer m.record(Other, 0, time.Now())
 	m.Engine.EmbedBackward(dprompt, dx, ids)
-	m.record(Other, 0, began)
 }
 
 func (m *Engine) GatherRows(dst, src engine.Tensor, rows engine.Index) {
-	began := time.Now()
+	defer m.record(Other, 0, time.Now())
 	m.Engine.GatherRows(dst, src, rows)
-	m.record(Other, 0, began)
 }
 
 func (m *Engine) ScatterRows(dst, src engine.Tensor, rows engine.Index) {
-	began := time.Now()
+	defer m.record(Other, 0, time.Now())
 	m.Engine.ScatterRows(dst, src, rows)
-	m.record(Other, 0, began)
 }
 
 func (m *Engine) NormForward(y, r, x engine.Tensor, g engine.NormWeight, eps float64) {
-	began := time.Now()
+	defer m.record(Other, 0, time.Now())
 	m.Engine.NormForward(y, r, x, g, eps)
-	m.record(Other, 0, began)
 }
 
 func (m *Engine) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.NormWeight, eps float64) {
-	began := time.Now()
+	defer m.record(Other, 0, time.Now())
 	m.Engine.AddNormForward(sum, y, r, x, delta, g, eps)
-	m.record(Other, 0, began)
 }
 
 func (m *Engine) NormBackward(dx, dy, x, r engine.Tensor, g engine.NormWeight) {
-	began := time.Now()
+	defer m.record(Other, 0, time.Now())
 	m.Engine.NormBackward(dx, dy, x, r, g)
-	m.record(Other, 0, began)
 }
 
 func (m *Engine) LinearForward(y, x engine.Tensor, w engine.Linear) {
@@ -106,9 +96,8 @@ func (m *Engine) LinearBackwardMasked(dx, dy engine.Tensor, w engine.Linear, nee
 }
 
 func (m *Engine) AttentionForward(out, lse, q, k, v engine.Tensor, seg engine.Segments, bias engine.Bias, heads int) {
-	began := time.Now()
+	defer m.record(Attention, 2*2*m.work[seg]*float64(q.Cols()), time.Now())
 	m.Engine.AttentionForward(out, lse, q, k, v, seg, bias, heads)
-	m.record(Attention, 2*2*m.work[seg]*float64(q.Cols()), began)
 }
 
 func (m *Engine) AttentionBackward(
@@ -117,89 +106,75 @@ func (m *Engine) AttentionBackward(
 	bias engine.Bias,
 	heads int,
 ) {
-	began := time.Now()
+	defer m.record(Attention, 5*2*m.work[seg]*float64(q.Cols()), time.Now())
 	m.Engine.AttentionBackward(dq, dk, dv, dout, out, lse, q, k, v, seg, bias, heads)
-	m.record(Attention, 5*2*m.work[seg]*float64(q.Cols()), began)
 }
 
 func (m *Engine) MergeAttention(out, lse, otherOut, otherLSE engine.Tensor) {
-	began := time.Now()
+	defer m.record(Other, 0, time.Now())
 	m.Engine.MergeAttention(out, lse, otherOut, otherLSE)
-	m.record(Other, 0, began)
 }
 
 func (m *Engine) ExpandHeads(y, x engine.Tensor, w engine.Heads) {
-	began := time.Now()
+	defer m.record(Linear, 2*float64(x.Rows())*float64(w.Heads()*w.Dim()*w.In()), time.Now())
 	m.Engine.ExpandHeads(y, x, w)
-	m.record(Linear, 2*float64(x.Rows())*float64(w.Heads()*w.Dim()*w.In()), began)
 }
 
 func (m *Engine) ContractHeads(y, x engine.Tensor, w engine.Heads) {
-	began := time.Now()
+	defer m.record(Linear, 2*float64(y.Rows())*float64(w.Heads()*w.Dim()*w.In()), time.Now())
 	m.Engine.ContractHeads(y, x, w)
-	m.record(Linear, 2*float64(y.Rows())*float64(w.Heads()*w.Dim()*w.In()), began)
 }
 
 func (m *Engine) SharedAttentionForward(out, lse, q, kv engine.Tensor, seg engine.Segments) {
-	began := time.Now()
+	defer m.record(Attention, 2*2*m.work[seg]*float64(q.Cols()), time.Now())
 	m.Engine.SharedAttentionForward(out, lse, q, kv, seg)
-	m.record(Attention, 2*2*m.work[seg]*float64(q.Cols()), began)
 }
 
 func (m *Engine) SharedAttentionBackward(dq, dkv, dout, out, lse, q, kv engine.Tensor, seg engine.Segments) {
-	began := time.Now()
+	defer m.record(Attention, 5*2*m.work[seg]*float64(q.Cols()), time.Now())
 	m.Engine.SharedAttentionBackward(dq, dkv, dout, out, lse, q, kv, seg)
-	m.record(Attention, 5*2*m.work[seg]*float64(q.Cols()), began)
 }
 
 func (m *Engine) ReLUForward(y, x engine.Tensor, positive engine.Mask) {
-	began := time.Now()
+	defer m.record(Other, 0, time.Now())
 	m.Engine.ReLUForward(y, x, positive)
 	m.rectified = y
-	m.record(Other, 0, began)
 }
 
 func (m *Engine) ReLUBackward(dx, dy engine.Tensor, positive engine.Mask) {
-	began := time.Now()
+	defer m.record(Other, 0, time.Now())
 	m.Engine.ReLUBackward(dx, dy, positive)
 	m.rectified = dx
-	m.record(Other, 0, began)
 }
 
 func (m *Engine) GatedGELUForward(y, x engine.Tensor) {
-	began := time.Now()
+	defer m.record(Other, 0, time.Now())
 	m.Engine.GatedGELUForward(y, x)
-	m.record(Other, 0, began)
 }
 
 func (m *Engine) GatedGELUBackward(dx, dy, x engine.Tensor) {
-	began := time.Now()
+	defer m.record(Other, 0, time.Now())
 	m.Engine.GatedGELUBackward(dx, dy, x)
-	m.record(Other, 0, began)
 }
 
 func (m *Engine) GatedSiLUForward(y, x engine.Tensor) {
-	began := time.Now()
+	defer m.record(Other, 0, time.Now())
 	m.Engine.GatedSiLUForward(y, x)
-	m.record(Other, 0, began)
 }
 
 func (m *Engine) GatedSiLUBackward(dx, dy, x engine.Tensor) {
-	began := time.Now()
+	defer m.record(Other, 0, time.Now())
 	m.Engine.GatedSiLUBackward(dx, dy, x)
-	m.record(Other, 0, began)
 }
 
 func (m *Engine) CrossEntropyForward(loss, lse, logits engine.Tensor, targets engine.Index) {
-	began := time.Now()
+	defer m.record(Other, 0, time.Now())
 	m.Engine.CrossEntropyForward(loss, lse, logits, targets)
-	m.record(Other, 0, began)
 }
 
 func (m *Engine) CrossEntropyBackward(dlogits, logits, lse engine.Tensor, targets engine.Index) {
-	began := time.Now()
+	defer m.record(Other, 0, time.Now())
 	m.Engine.CrossEntropyBackward(dlogits, logits, lse, targets)
-	m.record(Other, 0, began)
 }
 
 func (m *Engine) Argmax(dst []int32, logits engine.Tensor) error {
@@ -212,37 +187,31 @@ func (m *Engine) Argmax(dst []int32, logits engine.Tensor) error {
 func (m *Engine) LayerNormForward(
 	y, c, r, x, delta engine.Tensor, g engine.NormWeight, b engine.Table, eps float64,
 ) {
-	began := time.Now()
+	defer m.record(Other, 0, time.Now())
 	m.Engine.LayerNormForward(y, c, r, x, delta, g, b, eps)
-	m.record(Other, 0, began)
 }
 
 func (m *Engine) LayerNormBackward(ds, dy, c, r engine.Tensor, g engine.NormWeight) {
-	began := time.Now()
+	defer m.record(Other, 0, time.Now())
 	m.Engine.LayerNormBackward(ds, dy, c, r, g)
-	m.record(Other, 0, began)
 }
 
 func (m *Engine) AddBias(y engine.Tensor, b engine.Table) {
-	began := time.Now()
+	defer m.record(Other, 0, time.Now())
 	m.Engine.AddBias(y, b)
-	m.record(Other, 0, began)
 }
 
 func (m *Engine) Rotate(x, rotations engine.Tensor, inverse bool) {
-	began := time.Now()
+	defer m.record(Other, 0, time.Now())
 	m.Engine.Rotate(x, rotations, inverse)
-	m.record(Other, 0, began)
 }
 
 func (m *Engine) GELUForward(y, x engine.Tensor) {
-	began := time.Now()
+	defer m.record(Other, 0, time.Now())
 	m.Engine.GELUForward(y, x)
-	m.record(Other, 0, began)
 }
 
 func (m *Engine) GELUBackward(dx, dy, x engine.Tensor) {
-	began := time.Now()
+	defer m.record(Other, 0, time.Now())
 	m.Engine.GELUBackward(dx, dy, x)
-	m.record(Other, 0, began)
 }

@@ -14,15 +14,13 @@ var _ engine.Trainer = (*Engine)(nil)
 func trainer(m *Engine) engine.Trainer { return m.Engine.(engine.Trainer) }
 
 func (m *Engine) LinearWeightGradient(dw, dy, x engine.Tensor) {
-	began := time.Now()
+	defer m.record(Linear, 2*float64(dy.Rows())*float64(dw.Rows())*float64(dw.Cols()), time.Now())
 	trainer(m).LinearWeightGradient(dw, dy, x)
-	m.record(Linear, 2*float64(dy.Rows())*float64(dw.Rows())*float64(dw.Cols()), began)
 }
 
 func (m *Engine) NormWeightGradient(dg, dy, x, r engine.Tensor) {
-	began := time.Now()
+	defer m.record(Other, 0, time.Now())
 	trainer(m).NormWeightGradient(dg, dy, x, r)
-	m.record(Other, 0, began)
 }
 
 func (m *Engine) AttentionBiasGradient(
@@ -31,9 +29,8 @@ func (m *Engine) AttentionBiasGradient(
 	bias engine.Bias,
 	heads int,
 ) {
-	began := time.Now()
+	defer m.record(Attention, 2*2*m.work[seg]*float64(q.Cols()), time.Now()) // scores and their gradients
 	trainer(m).AttentionBiasGradient(dbias, dout, out, lse, q, k, v, seg, bias, heads)
-	m.record(Attention, 2*2*m.work[seg]*float64(q.Cols()), began) // scores and their gradients
 }
 
 func (m *Engine) SetLinear(w engine.Linear, weights ...[]float32) error {

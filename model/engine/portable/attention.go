@@ -1,12 +1,12 @@
 package portable
 
 import (
-	"fmt"
 	"math"
 
 	"gonum.org/v1/gonum/blas"
 
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 // attentionOps implements attention.
@@ -35,9 +35,7 @@ type attentionTask[F Float] struct {
 func (e *attentionOps[F]) AttentionForward(
 	out, lse, q, k, v engine.Tensor, seg engine.Segments, b engine.Bias, heads int,
 ) {
-	t := attentionTask[F]{q: *mat[F](q), k: *mat[F](k), v: *mat[F](v), out: *mat[F](out), lse: *mat[F](lse)}
-	t.group = engine.QueryGroup(q, k, heads)
-	e.attention("AttentionForward", t, seg, b, heads)
+	e.attention(e.newAttention("AttentionForward", out, lse, q, k, v, seg, b, heads))
 }
 
 // AttentionBackward implements engine.Engine.
@@ -47,16 +45,10 @@ func (e *attentionOps[F]) AttentionBackward(
 	b engine.Bias,
 	heads int,
 ) {
-	t := attentionTask[F]{
-		backward: true, group: engine.QueryGroup(q, k, heads),
-		q: *mat[F](q), k: *mat[F](k), v: *mat[F](v), out: *mat[F](out), lse: *mat[F](lse),
-		dout: *mat[F](dout), dq: *mat[F](dq), dk: *mat[F](dk), dv: *mat[F](dv),
-	}
-	check("AttentionBackward", "dout", &t.dout, t.q.rows, t.q.cols)
-	check("AttentionBackward", "dq", &t.dq, t.q.rows, t.q.cols)
-	check("AttentionBackward", "dk", &t.dk, t.group*t.k.rows, t.k.cols)
-	check("AttentionBackward", "dv", &t.dv, t.group*t.v.rows, t.v.cols)
-	e.attention("AttentionBackward", t, seg, b, heads)
+	t := e.newAttention("AttentionBackward", out, lse, q, k, v, seg, b, heads)
+	check.AttentionGradients("AttentionBackward", dq, dk, dv, dout, q, k, heads)
+	t.setGradients(dq, dk, dv, dout)
+	e.attention(t)
 }
 
 // MergeAttention implements engine.Engine.
@@ -65,9 +57,9 @@ func (e *attentionOps[F]) MergeAttention(out, lse, otherOut, otherLSE engine.Ten
 	t := rowsTask[F]{
 		op: opMergeAttention, y: *mat[F](out), r: *mat[F](lse), x: *mat[F](otherOut), x2: *mat[F](otherLSE),
 	}
-	check(op, "out", &t.y, t.r.rows, t.y.cols/t.r.cols*t.r.cols)
-	check(op, "otherOut", &t.x, t.y.rows, t.y.cols)
-	check(op, "otherLSE", &t.x2, t.r.rows, t.r.cols)
+	check.Shape(op, "out", out, t.r.rows, t.y.cols/t.r.cols*t.r.cols)
+	check.Same(op, out, otherOut)
+	check.Same(op, lse, otherLSE)
 	e.each(t.y.rows, 3*t.y.cols, t)
 }
 
@@ -90,55 +82,47 @@ func (t *rowsTask[F]) mergeAttention(i int) {
 
 // SharedAttentionForward implements engine.Engine.
 func (e *attentionOps[F]) SharedAttentionForward(out, lse, q, kv engine.Tensor, seg engine.Segments) {
-	e.AttentionForward(out, lse, q, kv, kv, notCausal(seg), nil, 1)
+	seg.(*segments).NotCausal()
+	e.AttentionForward(out, lse, q, kv, kv, seg, nil, 1)
 }
 
 // SharedAttentionBackward implements engine.Engine.
 func (e *attentionOps[F]) SharedAttentionBackward(dq, dkv, dout, out, lse, q, kv engine.Tensor, seg engine.Segments) {
+	t := e.newAttention("SharedAttentionBackward", out, lse, q, kv, kv, seg, nil, 1)
+	t.seg.NotCausal()
+	check.AttentionGradients("SharedAttentionBackward", dq, dkv, dkv, dout, q, kv, 1)
+	t.setGradients(dq, dkv, dkv, dout)
+	t.accumulate = true
+	e.attention(t)
+}
+
+// newAttention checks the operands, and returns a task for the forward pass.
+func (e *executor[F]) newAttention(
+	op string, out, lse, q, k, v engine.Tensor, seg engine.Segments, b engine.Bias, heads int,
+) attentionTask[F] {
 	t := attentionTask[F]{
-		backward: true, accumulate: true, group: 1,
-		q: *mat[F](q), k: *mat[F](kv), v: *mat[F](kv), out: *mat[F](out), lse: *mat[F](lse),
-		dout: *mat[F](dout), dq: *mat[F](dq), dk: *mat[F](dkv), dv: *mat[F](dkv),
+		e: e, seg: seg.(*segments), heads: heads, d: q.Cols() / heads,
+		q: *mat[F](q), k: *mat[F](k), v: *mat[F](v), out: *mat[F](out), lse: *mat[F](lse),
 	}
-	check("SharedAttentionBackward", "dout", &t.dout, t.q.rows, t.q.cols)
-	check("SharedAttentionBackward", "dq", &t.dq, t.q.rows, t.q.cols)
-	check("SharedAttentionBackward", "dkv", &t.dk, t.k.rows, t.k.cols)
-	e.attention("SharedAttentionBackward", t, notCausal(seg), nil, 1)
-}
-
-func notCausal(seg engine.Segments) engine.Segments {
-	if seg.(*segments).spec.Causal {
-		panic("portable: shared attention does not support causal segments")
-	}
-	return seg
-}
-
-func (e *attentionOps[F]) attention(op string, t attentionTask[F], seg engine.Segments, b engine.Bias, heads int) {
-	t.e = e.executor
-	t.seg = seg.(*segments)
-	t.heads = heads
-	t.d = t.q.cols / heads
-
+	t.group = t.seg.Attention(op, out, lse, q, k, v, b, heads)
 	if b != nil {
 		t.bias = b.(*bias[F])
-		if t.bias.heads != heads {
-			panic(fmt.Sprintf("portable: %s: bias for %d heads, want %d", op, t.bias.heads, heads))
-		}
 	}
+	return t
+}
 
-	check(op, "q", &t.q, t.q.rows, t.d*heads)
-	check(op, "k", &t.k, t.k.rows, t.q.cols/t.group)
-	check(op, "v", &t.v, t.k.rows, t.k.cols)
-	check(op, "out", &t.out, t.q.rows, t.q.cols)
-	check(op, "lse", &t.lse, t.q.rows, heads)
+// setGradients makes t a task for the backward pass.
+func (t *attentionTask[F]) setGradients(dq, dk, dv, dout engine.Tensor) {
+	t.backward = true
+	t.dq = *mat[F](dq)
+	t.dk = *mat[F](dk)
+	t.dv = *mat[F](dv)
+	t.dout = *mat[F](dout)
+}
 
-	if t.seg.qEnd > t.q.rows || t.seg.kEnd > t.k.rows {
-		panic(fmt.Sprintf("portable: %s: segments need %d query and %d key rows, tensors have %d and %d",
-			op, t.seg.qEnd, t.seg.kEnd, t.q.rows, t.k.rows))
-	}
-
+func (e *attentionOps[F]) attention(t attentionTask[F]) {
 	e.attn = t
-	e.run(t.seg.Len()*heads, 8*t.seg.work*t.q.cols, &e.attn)
+	e.run(t.seg.Len()*t.heads, 8*t.seg.Work*t.q.cols, &e.attn)
 	e.attn = attentionTask[F]{}
 }
 
@@ -157,7 +141,7 @@ func (t *attentionTask[F]) Do(part, worker int) {
 
 	for i := 0; i < q.Len; i += blockRows {
 		b := queryBlock{first: q.Start + i, rows: min(blockRows, q.Len-i), pos: pos + i, kv: kv, head: h}
-		if t.seg.spec.Causal {
+		if t.seg.Causal {
 			b.kv.Len = min(kv.Len, b.pos+b.rows) // Later keys are masked for the whole block.
 		}
 		if t.backward {
@@ -193,7 +177,7 @@ func (t *attentionTask[F]) keyGradient(m *matrix[F], i, h int) []F {
 
 // visible returns the number of unmasked keys for query r of block b.
 func (t *attentionTask[F]) visible(b queryBlock, r int) int {
-	if t.seg.spec.Causal {
+	if t.seg.Causal {
 		return min(b.kv.Len, b.pos+r+1)
 	}
 	return b.kv.Len

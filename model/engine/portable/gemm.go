@@ -7,6 +7,7 @@ import (
 	"gonum.org/v1/gonum/blas/gonum"
 
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 // linearOps implements the linear layers.
@@ -178,8 +179,7 @@ func (e *linearOps[F]) LinearForward(y, x engine.Tensor, w engine.Linear) {
 	l := w.(*linear[F])
 	ym := mat[F](y)
 	xm := mat[F](x)
-	check("LinearForward", "x", xm, xm.rows, l.in)
-	check("LinearForward", "y", ym, xm.rows, l.out)
+	check.Linear("LinearForward", x, y, w)
 	tb := blas.Trans
 	if l.transposed {
 		tb = blas.NoTrans
@@ -192,8 +192,7 @@ func (e *linearOps[F]) LinearBackward(dx, dy engine.Tensor, w engine.Linear, acc
 	l := w.(*linear[F])
 	dxm := mat[F](dx)
 	dym := mat[F](dy)
-	check("LinearBackward", "dy", dym, dym.rows, l.out)
-	check("LinearBackward", "dx", dxm, dym.rows, l.in)
+	check.Linear("LinearBackward", dx, dy, w)
 	tb := blas.NoTrans
 	if l.transposed {
 		tb = blas.Trans

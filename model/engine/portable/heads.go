@@ -1,11 +1,10 @@
 package portable
 
 import (
-	"fmt"
-
 	"gonum.org/v1/gonum/blas"
 
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 // heads is a weight [heads·d, in], a block of d rows per head.
@@ -20,9 +19,8 @@ func (w *heads[F]) In() int    { return w.w.cols }
 
 // NewHeads copies w.
 func (e *weightStore[F]) NewHeads(n, in int, w []float32) (engine.Heads, error) {
-	if n <= 0 || in <= 0 || len(w)%(n*in) != 0 {
-		return nil, fmt.Errorf("heads: weight has %d elements, want a multiple of %d heads of %d columns",
-			len(w), n, in)
+	if err := check.NewHeads(n, in, w); err != nil {
+		return nil, err
 	}
 	h := &heads[F]{heads: n, d: len(w) / (n * in), w: newMatrix[F](len(w)/in, in)}
 	fill(&h.w, w)
@@ -39,18 +37,18 @@ type headsTask[F Float] struct {
 
 // ExpandHeads implements engine.Engine.
 func (e *linearOps[F]) ExpandHeads(y, x engine.Tensor, w engine.Heads) {
-	e.perHead("ExpandHeads", headsTask[F]{expand: true, w: w.(*heads[F]), wide: *mat[F](y), narrow: *mat[F](x)})
+	check.Heads("ExpandHeads", x, y, w)
+	e.perHead(headsTask[F]{expand: true, w: w.(*heads[F]), wide: *mat[F](y), narrow: *mat[F](x)})
 }
 
 // ContractHeads implements engine.Engine.
 func (e *linearOps[F]) ContractHeads(y, x engine.Tensor, w engine.Heads) {
-	e.perHead("ContractHeads", headsTask[F]{w: w.(*heads[F]), wide: *mat[F](x), narrow: *mat[F](y)})
+	check.Heads("ContractHeads", y, x, w)
+	e.perHead(headsTask[F]{w: w.(*heads[F]), wide: *mat[F](x), narrow: *mat[F](y)})
 }
 
-func (e *linearOps[F]) perHead(op string, t headsTask[F]) {
+func (e *linearOps[F]) perHead(t headsTask[F]) {
 	n := t.narrow.rows
-	check(op, "the concatenated-heads tensor", &t.narrow, n, t.w.heads*t.w.d)
-	check(op, "the row-per-head tensor", &t.wide, n*t.w.heads, t.w.w.cols)
 	t.blocks = (n + blockRows - 1) / blockRows
 	e.heads = t
 	e.run(t.blocks*t.w.heads, 2*n*len(t.w.w.data), &e.heads)

@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 // This file holds the ops of post-norm encoders: LayerNorm, biases and exact GELU.
@@ -16,9 +17,7 @@ func (e *rowOps[F]) LayerNormForward(
 		op: opLayerNorm, y: *mat[F](y), y2: *mat[F](c), r: *mat[F](r), x: *mat[F](x), x2: *mat[F](delta),
 		normWeight: g.(*normWeight[F]).w, bias: biasRow[F]("LayerNormForward", b, x.Cols()), eps: eps,
 	}
-	t.checkNorm("LayerNormForward", 1)
-	check("LayerNormForward", "c", &t.y2, t.x.rows, t.x.cols)
-	check("LayerNormForward", "delta", &t.x2, t.x.rows, t.x.cols)
+	check.Norm("LayerNormForward", x, r, g, 1, y, c, delta)
 	e.each(t.x.rows, 5*t.x.cols, t)
 }
 
@@ -28,8 +27,7 @@ func (e *rowOps[F]) LayerNormBackward(ds, dy, c, r engine.Tensor, g engine.NormW
 		op: opLayerNormBackward, y: *mat[F](ds), x2: *mat[F](dy), x: *mat[F](c), r: *mat[F](r),
 		normWeight: g.(*normWeight[F]).w,
 	}
-	t.checkNorm("LayerNormBackward", 1)
-	check("LayerNormBackward", "dy", &t.x2, t.x.rows, t.x.cols)
+	check.Norm("LayerNormBackward", c, r, g, 1, ds, dy)
 	e.each(t.x.rows, 5*t.x.cols, t)
 }
 
@@ -41,22 +39,20 @@ func (e *rowOps[F]) AddBias(y engine.Tensor, b engine.Table) {
 // GELUForward implements engine.Engine.
 func (e *rowOps[F]) GELUForward(y, x engine.Tensor) {
 	t := rowsTask[F]{op: opGELU, y: *mat[F](y), x: *mat[F](x)}
-	check("GELUForward", "y", &t.y, t.x.rows, t.x.cols)
+	check.Same("GELUForward", x, y)
 	e.each(t.x.rows, 20*t.x.cols, t)
 }
 
 // GELUBackward implements engine.Engine.
 func (e *rowOps[F]) GELUBackward(dx, dy, x engine.Tensor) {
 	t := rowsTask[F]{op: opGELUBackward, y: *mat[F](dx), x: *mat[F](dy), x2: *mat[F](x)}
-	check("GELUBackward", "dx", &t.y, t.x.rows, t.x.cols)
-	check("GELUBackward", "x", &t.x2, t.x.rows, t.x.cols)
+	check.Same("GELUBackward", x, dx, dy)
 	e.each(t.x.rows, 30*t.x.cols, t)
 }
 
 func biasRow[F Float](op string, b engine.Table, cols int) []F {
-	w := &b.(*table[F]).w
-	check(op, "b", w, 1, cols)
-	return w.row(0)
+	check.Shape(op, "b", b, 1, cols)
+	return b.(*table[F]).w.row(0)
 }
 
 func (t *rowsTask[F]) layerNorm(i int) {

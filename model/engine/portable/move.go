@@ -1,9 +1,8 @@
 package portable
 
 import (
-	"fmt"
-
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 // moveOps implements the ops that copy, fill and index tensors.
@@ -14,11 +13,8 @@ type moveOps[F Float] struct {
 
 // Upload implements engine.Engine.
 func (e *moveOps[F]) Upload(dst engine.Tensor, src []float32) {
-	m := mat[F](dst)
-	if len(src) != m.rows*m.cols {
-		panic(fmt.Sprintf("portable: Upload: %d elements into %d×%d", len(src), m.rows, m.cols))
-	}
-	fill(m, src)
+	check.Elements("Upload", dst, len(src))
+	fill(mat[F](dst), src)
 }
 
 // Download implements engine.Engine.
@@ -29,9 +25,7 @@ func (e *moveOps[F]) Download(dst []float64, src engine.Tensor) error {
 
 // download copies m into a float32 or float64 slice.
 func download[F Float, T float32 | float64](m *matrix[F], op string, dst []T) {
-	if len(dst) != m.rows*m.cols {
-		panic(fmt.Sprintf("portable: %s: %d elements from %d×%d", op, len(dst), m.rows, m.cols))
-	}
+	check.Elements(op, m, len(dst))
 	for i := range m.rows {
 		for j, v := range m.row(i) {
 			dst[i*m.cols+j] = T(v)
@@ -54,38 +48,25 @@ func (e *moveOps[F]) Scale(t engine.Tensor, s float64) {
 // GatherRows implements engine.Engine.
 func (e *moveOps[F]) GatherRows(dst, src engine.Tensor, rows engine.Index) {
 	t := rowsTask[F]{op: opGather, y: *mat[F](dst), x: *mat[F](src), ids: rows.(*index).ids}
-	check("GatherRows", "dst", &t.y, len(t.ids), t.x.cols)
-	checkIndex("GatherRows", t.ids, t.y.rows, t.x.rows)
+	check.Rows("GatherRows", dst, src, t.ids)
 	e.each(t.y.rows, t.y.cols, t)
 }
 
 // ScatterRows implements engine.Engine.
 func (e *moveOps[F]) ScatterRows(dst, src engine.Tensor, rows engine.Index) {
 	t := rowsTask[F]{op: opScatter, y: *mat[F](dst), x: *mat[F](src), ids: rows.(*index).ids}
-	check("ScatterRows", "src", &t.x, len(t.ids), t.y.cols)
-	checkIndex("ScatterRows", t.ids, t.x.rows, t.y.rows)
+	check.Rows("ScatterRows", src, dst, t.ids)
 	e.each(t.x.rows, t.x.cols, t)
 }
 
 // EmbedForward implements engine.Engine.
 func (e *moveOps[F]) EmbedForward(dst engine.Tensor, tbl engine.Table, prompt engine.Tensor, ids engine.Index) {
 	t := rowsTask[F]{op: opEmbed, y: *mat[F](dst), x: tbl.(*table[F]).w, ids: ids.(*index).ids}
+	check.EmbedForward(dst, tbl, prompt, t.ids)
 	if prompt != nil {
 		t.x2 = *mat[F](prompt)
-		check("EmbedForward", "prompt", &t.x2, t.x2.rows, t.x.cols)
 	}
-	check("EmbedForward", "dst", &t.y, len(t.ids), t.x.cols)
-	checkEmbed("EmbedForward", t.ids, t.x.rows, t.x2.rows)
 	e.each(t.y.rows, t.y.cols, t)
-}
-
-// checkEmbed panics unless ids name rows of a table of v rows or of a prompt of c.
-func checkEmbed(op string, ids []int32, v, c int) {
-	for i, id := range ids {
-		if int(id) >= v || int(^id) >= c {
-			panic(fmt.Sprintf("portable: %s: index %d is %d, want one in [%d, %d)", op, i, id, -c, v))
-		}
-	}
 }
 
 func (t *rowsTask[F]) embed(i int) {
@@ -108,12 +89,7 @@ const embedCols = 64
 // EmbedBackward implements engine.Engine.
 func (e *moveOps[F]) EmbedBackward(dprompt, dx engine.Tensor, ids engine.Index) {
 	t := embedBackwardTask[F]{dprompt: *mat[F](dprompt), dx: *mat[F](dx), ids: ids.(*index).ids}
-	check("EmbedBackward", "dx", &t.dx, len(t.ids), t.dprompt.cols)
-	for i, id := range t.ids {
-		if int(^id) >= t.dprompt.rows {
-			panic(fmt.Sprintf("portable: EmbedBackward: index %d is %d, want at least %d", i, id, -t.dprompt.rows))
-		}
-	}
+	check.EmbedBackward(dprompt, dx, t.ids)
 	e.embed = t
 	e.run((t.dx.cols+embedCols-1)/embedCols, t.dx.rows*t.dx.cols, &e.embed)
 	e.embed = embedBackwardTask[F]{}
@@ -136,9 +112,7 @@ func (t *embedBackwardTask[F]) Do(part, _ int) {
 // Argmax implements engine.Engine.
 func (e *moveOps[F]) Argmax(dst []int32, logits engine.Tensor) error {
 	m := mat[F](logits)
-	if len(dst) != m.rows || m.cols == 0 {
-		panic(fmt.Sprintf("portable: Argmax: %d results from %d×%d", len(dst), m.rows, m.cols))
-	}
+	check.Argmax(dst, logits)
 	for i := range dst {
 		dst[i] = argmax(m.row(i))
 	}

@@ -123,10 +123,3 @@ func (m *matrix[F]) Cols() int { return m.cols }
 func (m *matrix[F]) row(i int) []F { return m.data[i*m.ld : i*m.ld+m.cols] }
 
 func mat[F Float](t engine.Tensor) *matrix[F] { return t.(*matrix[F]) }
-
-// check panics unless t is rows × cols.
-func check[F Float](op, name string, t *matrix[F], rows, cols int) {
-	if t.rows != rows || t.cols != cols {
-		panic(fmt.Sprintf("portable: %s: %s is %d×%d, want %d×%d", op, name, t.rows, t.cols, rows, cols))
-	}
-}

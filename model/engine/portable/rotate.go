@@ -1,11 +1,14 @@
 package portable
 
-import "github.com/dptune/dpt/model/engine"
+import (
+	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/internal/check"
+)
 
 // Rotate implements engine.Engine.
 func (e *rowOps[F]) Rotate(x, rotations engine.Tensor, inverse bool) {
 	t := rowsTask[F]{op: opRotate, y: *mat[F](x), x: *mat[F](rotations), s: 1}
-	check("Rotate", "x", &t.y, t.x.rows, t.y.cols/t.x.cols*t.x.cols)
+	check.Shape("Rotate", "x", x, t.x.rows, t.y.cols/t.x.cols*t.x.cols)
 	if inverse {
 		t.s = -1
 	}

@@ -1,10 +1,10 @@
 package portable
 
 import (
-	"fmt"
 	"math"
 
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 // rowOps implements norms, activations and losses.
@@ -128,7 +128,7 @@ func (e *rowOps[F]) NormForward(y, r, x engine.Tensor, g engine.NormWeight, eps 
 	t := rowsTask[F]{
 		op: opNorm, y: *mat[F](y), r: *mat[F](r), x: *mat[F](x), normWeight: g.(*normWeight[F]).w, eps: eps,
 	}
-	t.checkNorm("NormForward", r.Cols())
+	check.Norm("NormForward", x, r, g, r.Cols(), y)
 	e.each(t.x.rows, 2*t.x.cols, t)
 }
 
@@ -145,16 +145,8 @@ func (e *rowOps[F]) AddNormForward(sum, y, r, x, delta engine.Tensor, g engine.N
 		eps:        eps,
 	}
 
-	t.checkNorm("AddNormForward", 1)
-	check("AddNormForward", "sum", &t.y2, t.x.rows, t.x.cols)
-	check("AddNormForward", "delta", &t.x2, t.x.rows, t.x.cols)
+	check.Norm("AddNormForward", x, r, g, 1, y, sum, delta)
 	e.each(t.x.rows, 3*t.x.cols, t)
-}
-
-func (t *rowsTask[F]) checkNorm(op string, heads int) {
-	check(op, "x", &t.x, t.x.rows, heads*len(t.normWeight))
-	check(op, "y", &t.y, t.x.rows, t.x.cols)
-	check(op, "r", &t.r, t.x.rows, heads)
 }
 
 // normHead returns the part of a row that is normalized together.
@@ -194,8 +186,7 @@ func (e *rowOps[F]) NormBackward(dx, dy, x, r engine.Tensor, g engine.NormWeight
 		r:          *mat[F](r),
 		normWeight: g.(*normWeight[F]).w,
 	}
-	t.checkNorm("NormBackward", r.Cols())
-	check("NormBackward", "dy", &t.x2, t.x.rows, t.x.cols)
+	check.Norm("NormBackward", x, r, g, r.Cols(), dx, dy)
 	e.each(t.x.rows, 4*t.x.cols, t)
 }
 
@@ -220,10 +211,10 @@ func (t *rowsTask[F]) normBackward(i, head int) {
 // ReLUForward implements engine.Engine.
 func (e *rowOps[F]) ReLUForward(y, x engine.Tensor, positive engine.Mask) {
 	t := rowsTask[F]{op: opReLU, y: *mat[F](y), x: *mat[F](x)}
-	check("ReLUForward", "y", &t.y, t.x.rows, t.x.cols)
+	check.Same("ReLUForward", x, y)
 	if positive != nil {
 		t.mask = positive.(*mask)
-		t.mask.check("ReLUForward", t.x.rows, t.x.cols)
+		check.Same("ReLUForward", x, positive)
 	}
 	e.each(t.x.rows, t.x.cols, t)
 }
@@ -252,8 +243,7 @@ func (t *rowsTask[F]) relu(i int) {
 // ReLUBackward implements engine.Engine.
 func (e *rowOps[F]) ReLUBackward(dx, dy engine.Tensor, positive engine.Mask) {
 	t := rowsTask[F]{op: opReLUBackward, y: *mat[F](dx), x: *mat[F](dy), mask: positive.(*mask)}
-	check("ReLUBackward", "dx", &t.y, t.x.rows, t.x.cols)
-	t.mask.check("ReLUBackward", t.x.rows, t.x.cols)
+	check.Same("ReLUBackward", dy, dx, positive)
 	e.each(t.x.rows, t.x.cols, t)
 }
 
@@ -271,7 +261,7 @@ func (t *rowsTask[F]) reluBackward(i int) {
 // GatedGELUForward implements engine.Engine.
 func (e *rowOps[F]) GatedGELUForward(y, x engine.Tensor) {
 	t := rowsTask[F]{op: opGatedGELU, y: *mat[F](y), x: *mat[F](x)}
-	check("GatedGELUForward", "x", &t.x, t.y.rows, 2*t.y.cols)
+	check.Gated("GatedGELUForward", y, x)
 	e.each(t.x.rows, 8*t.x.cols, t)
 }
 
@@ -287,8 +277,7 @@ func (t *rowsTask[F]) gatedGELU(i int) {
 // GatedGELUBackward implements engine.Engine.
 func (e *rowOps[F]) GatedGELUBackward(dx, dy, x engine.Tensor) {
 	t := rowsTask[F]{op: opGatedGELUBackward, y: *mat[F](dx), x: *mat[F](dy), x2: *mat[F](x)}
-	check("GatedGELUBackward", "x", &t.x2, t.x.rows, 2*t.x.cols)
-	check("GatedGELUBackward", "dx", &t.y, t.x.rows, 2*t.x.cols)
+	check.Gated("GatedGELUBackward", dy, x, dx)
 	e.each(t.x.rows, 20*t.x.cols, t)
 }
 
@@ -307,7 +296,7 @@ func (t *rowsTask[F]) gatedGELUBackward(i int) {
 // GatedSiLUForward implements engine.Engine.
 func (e *rowOps[F]) GatedSiLUForward(y, x engine.Tensor) {
 	t := rowsTask[F]{op: opGatedSiLU, y: *mat[F](y), x: *mat[F](x)}
-	check("GatedSiLUForward", "x", &t.x, t.y.rows, 2*t.y.cols)
+	check.Gated("GatedSiLUForward", y, x)
 	e.each(t.x.rows, 8*t.x.cols, t)
 }
 
@@ -323,8 +312,7 @@ func (t *rowsTask[F]) gatedSiLU(i int) {
 // GatedSiLUBackward implements engine.Engine.
 func (e *rowOps[F]) GatedSiLUBackward(dx, dy, x engine.Tensor) {
 	t := rowsTask[F]{op: opGatedSiLUBackward, y: *mat[F](dx), x: *mat[F](dy), x2: *mat[F](x)}
-	check("GatedSiLUBackward", "x", &t.x2, t.x.rows, 2*t.x.cols)
-	check("GatedSiLUBackward", "dx", &t.y, t.x.rows, 2*t.x.cols)
+	check.Gated("GatedSiLUBackward", dy, x, dx)
 	e.each(t.x.rows, 20*t.x.cols, t)
 }
 
@@ -350,9 +338,8 @@ func (e *rowOps[F]) CrossEntropyForward(loss, lse, logits engine.Tensor, targets
 		x:   *mat[F](logits),
 		ids: targets.(*index).ids,
 	}
-	check("CrossEntropyForward", "loss", &t.y, t.x.rows, 1)
-	check("CrossEntropyForward", "lse", &t.r, t.x.rows, 1)
-	checkIndex("CrossEntropyForward", t.ids, t.x.rows, t.x.cols)
+	check.CrossEntropy("CrossEntropyForward", logits, lse, t.ids)
+	check.Same("CrossEntropyForward", lse, loss)
 	e.each(t.x.rows, 8*t.x.cols, t)
 }
 
@@ -373,9 +360,8 @@ func (e *rowOps[F]) CrossEntropyBackward(dlogits, logits, lse engine.Tensor, tar
 		x2:  *mat[F](lse),
 		ids: targets.(*index).ids,
 	}
-	check("CrossEntropyBackward", "dlogits", &t.y, t.x.rows, t.x.cols)
-	check("CrossEntropyBackward", "lse", &t.x2, t.x.rows, 1)
-	checkIndex("CrossEntropyBackward", t.ids, t.x.rows, t.x.cols)
+	check.CrossEntropy("CrossEntropyBackward", logits, lse, t.ids)
+	check.Same("CrossEntropyBackward", logits, dlogits)
 	e.each(t.x.rows, 8*t.x.cols, t)
 }
 
@@ -384,16 +370,4 @@ func (t *rowsTask[F]) crossEntropyBackward(i int) {
 	copy(y, t.x.row(i))
 	expSub(y, t.x2.data[i*t.x2.ld])
 	y[t.ids[i]] -= 1
-}
-
-// checkIndex panics unless ids has n elements in [0, limit).
-func checkIndex(op string, ids []int32, n, limit int) {
-	if len(ids) != n {
-		panic(fmt.Sprintf("portable: %s: index of %d, want %d", op, len(ids), n))
-	}
-	for i, id := range ids {
-		if id < 0 || int(id) >= limit {
-			panic(fmt.Sprintf("portable: %s: index %d is %d, want one in [0, %d)", op, i, id, limit))
-		}
-	}
 }

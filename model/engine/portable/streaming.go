@@ -2,11 +2,11 @@ package portable
 
 import (
 	"cmp"
-	"fmt"
 
 	"gonum.org/v1/gonum/blas"
 
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 // Streaming is a single-threaded engine for one-off inference that keeps no copy of the weights. It
@@ -40,8 +40,8 @@ func (e *Streaming) StreamLinear(out, in int, parts []engine.WeightReader) engin
 
 // NewTable returns a table that shares the memory of w.
 func (e *Streaming) NewTable(rows, cols int, w []float32) (engine.Table, error) {
-	if len(w) != rows*cols {
-		return nil, fmt.Errorf("table: %d elements, want %d×%d", len(w), rows, cols)
+	if err := check.NewTable(rows, cols, w); err != nil {
+		return nil, err
 	}
 	return &table[float32]{matrix[float32]{rows: rows, cols: cols, ld: cols, data: w}}, nil
 }

@@ -6,6 +6,7 @@ import (
 	"gonum.org/v1/gonum/blas"
 
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 // gradientOps implements the weight gradients.
@@ -25,8 +26,8 @@ type weightGradientTask[F Float] struct {
 // LinearWeightGradient implements engine.Trainer.
 func (e *gradientOps[F]) LinearWeightGradient(dw, dy, x engine.Tensor) {
 	t := weightGradientTask[F]{dw: *mat[F](dw), dy: *mat[F](dy), x: *mat[F](x)}
-	check("LinearWeightGradient", "dw", &t.dw, t.dy.cols, t.x.cols)
-	check("LinearWeightGradient", "x", &t.x, t.dy.rows, t.x.cols)
+	check.Shape("LinearWeightGradient", "dw", dw, dy.Cols(), x.Cols())
+	check.Shape("LinearWeightGradient", "x", x, dy.Rows(), x.Cols())
 	if t.x.rows == 0 {
 		return
 	}
@@ -53,9 +54,9 @@ type normWeightGradientTask[F Float] struct{ dg, dy, x, r matrix[F] }
 // NormWeightGradient implements engine.Trainer.
 func (e *gradientOps[F]) NormWeightGradient(dg, dy, x, r engine.Tensor) {
 	t := normWeightGradientTask[F]{dg: *mat[F](dg), dy: *mat[F](dy), x: *mat[F](x), r: *mat[F](r)}
-	check("NormWeightGradient", "dg", &t.dg, 1, t.x.cols)
-	check("NormWeightGradient", "dy", &t.dy, t.x.rows, t.x.cols)
-	check("NormWeightGradient", "r", &t.r, t.x.rows, 1)
+	check.Shape("NormWeightGradient", "dg", dg, 1, x.Cols())
+	check.Shape("NormWeightGradient", "r", r, x.Rows(), 1)
+	check.Same("NormWeightGradient", x, dy)
 	e.normWeightGrad = t
 	e.run((t.x.cols+embedCols-1)/embedCols, 3*t.x.rows*t.x.cols, &e.normWeightGrad)
 	e.normWeightGrad = normWeightGradientTask[F]{}
@@ -87,28 +88,15 @@ func (e *gradientOps[F]) AttentionBiasGradient(
 	b engine.Bias,
 	heads int,
 ) {
-	t := biasGradientTask[F]{dbias: *mat[F](dbias), attentionTask: attentionTask[F]{
-		group: 1,
-		e:     e.executor, seg: seg.(*segments), bias: b.(*bias[F]), heads: heads,
-		q: *mat[F](q), k: *mat[F](k), v: *mat[F](v), out: *mat[F](out), lse: *mat[F](lse), dout: *mat[F](dout),
-	}}
-	t.d = t.q.cols / heads
-	check("AttentionBiasGradient", "dbias", &t.dbias, heads, t.bias.hi-t.bias.lo+1)
-	check("AttentionBiasGradient", "q", &t.q, t.q.rows, t.d*heads)
-	check("AttentionBiasGradient", "dout", &t.dout, t.q.rows, t.q.cols)
-	check("AttentionBiasGradient", "out", &t.out, t.q.rows, t.q.cols)
-	check("AttentionBiasGradient", "lse", &t.lse, t.q.rows, heads)
-	check("AttentionBiasGradient", "k", &t.k, t.k.rows, t.q.cols)
-	check("AttentionBiasGradient", "v", &t.v, t.k.rows, t.q.cols)
-
-	if t.bias.heads != heads || t.seg.qEnd > t.q.rows || t.seg.kEnd > t.k.rows {
-		panic(fmt.Sprintf("portable: AttentionBiasGradient: "+
-			"bias for %d heads and segments of %d query and %d key rows, want %d, and at most %d and %d",
-			t.bias.heads, t.seg.qEnd, t.seg.kEnd, heads, t.q.rows, t.k.rows))
-	}
+	const op = "AttentionBiasGradient"
+	t := biasGradientTask[F]{e.newAttention(op, out, lse, q, k, v, seg, b, heads), *mat[F](dbias)}
+	t.dout = *mat[F](dout)
+	check.Shape(op, "dbias", dbias, heads, t.bias.hi-t.bias.lo+1)
+	check.Shape(op, "k", k, k.Rows(), q.Cols())
+	check.Same(op, q, dout)
 
 	e.biasGrad = t
-	e.run(heads, 6*t.seg.work*t.q.cols, &e.biasGrad)
+	e.run(heads, 6*t.seg.Work*t.q.cols, &e.biasGrad)
 	e.biasGrad = biasGradientTask[F]{}
 }
 

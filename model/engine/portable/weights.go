@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/internal/check"
 )
 
 // weightStore creates and updates weights.
@@ -70,8 +71,8 @@ func (t *table[F]) Cols() int { return t.w.cols }
 
 // NewTable copies an embedding table.
 func (e *weightStore[F]) NewTable(rows, cols int, w []float32) (engine.Table, error) {
-	if len(w) != rows*cols {
-		return nil, fmt.Errorf("table: %d elements, want %d×%d", len(w), rows, cols)
+	if err := check.NewTable(rows, cols, w); err != nil {
+		return nil, err
 	}
 	t := &table[F]{w: newMatrix[F](rows, cols)}
 	fill(&t.w, w)
@@ -117,9 +118,8 @@ func (b *bias[F]) Heads() int { return b.heads }
 
 // NewBias copies a bias table.
 func (e *weightStore[F]) NewBias(heads, lo, hi int, values []float32) (engine.Bias, error) {
-	if lo > 0 || hi < 0 || len(values) != heads*(hi-lo+1) {
-		return nil, fmt.Errorf("bias: %d values for %d heads and distances %d..%d, want %d",
-			len(values), heads, lo, hi, heads*(hi-lo+1))
+	if err := check.NewBias(heads, lo, hi, values); err != nil {
+		return nil, err
 	}
 	b := &bias[F]{heads: heads, lo: lo, hi: hi, values: make([]F, len(values))}
 	for i, v := range values {

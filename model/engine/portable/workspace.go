@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/dptune/dpt/model/engine"
+	"github.com/dptune/dpt/model/engine/internal/check"
 	"github.com/dptune/dpt/model/engine/internal/stack"
 )
 
@@ -13,6 +14,7 @@ const chunkElems = 1 << 16
 // workspace is a bump allocator that retains its chunks, so a repeated step does not allocate. Each
 // new chunk adds at least 25% to the capacity.
 type workspace[F Float] struct {
+	stack.Marks
 	chunks  [][]F
 	chunk   int // chunk in use
 	used    int // elements allocated from that chunk
@@ -20,13 +22,14 @@ type workspace[F Float] struct {
 	masks   stack.Stack[mask]
 	indexes stack.Stack[index]
 	segs    stack.Stack[segments]
-	marks   []mark
 }
 
-type mark struct{ chunk, used, mats, masks, indexes, segs int }
-
 // NewWorkspace returns an empty workspace.
-func (e *Engine[F]) NewWorkspace() engine.Workspace { return &workspace[F]{} }
+func (e *Engine[F]) NewWorkspace() engine.Workspace {
+	w := new(workspace[F])
+	w.Track(&w.chunk, &w.used, &w.mats.Used, &w.masks.Used, &w.indexes.Used, &w.segs.Used)
+	return w
+}
 
 func (w *workspace[F]) Tensor(_ engine.Precision, rows, cols int) engine.Tensor {
 	if rows < 0 || cols < 0 {
@@ -60,11 +63,8 @@ func (w *workspace[F]) take(n int) []F {
 }
 
 func (w *workspace[F]) View(t engine.Tensor, row, rows, col, cols int) engine.Tensor {
+	check.View(t, row, rows, col, cols)
 	src := mat[F](t)
-	if row < 0 || rows < 0 || row+rows > src.rows || col < 0 || cols < 0 || col+cols > src.cols {
-		panic(fmt.Sprintf("portable: view of rows %d+%d and columns %d+%d in %d×%d",
-			row, rows, col, cols, src.rows, src.cols))
-	}
 	m := w.mats.Next()
 	*m = matrix[F]{rows: rows, cols: cols, ld: src.ld}
 	if rows > 0 {
@@ -87,13 +87,6 @@ func (m *mask) row(i int) []uint64 {
 	return m.words[i*n : (i+1)*n]
 }
 
-// check panics unless m is rows × cols.
-func (m *mask) check(op string, rows, cols int) {
-	if m.rows != rows || m.cols != cols {
-		panic(fmt.Sprintf("portable: %s: mask is %d×%d, want %d×%d", op, m.rows, m.cols, rows, cols))
-	}
-}
-
 func (w *workspace[F]) Mask(rows, cols int) engine.Mask {
 	m := w.masks.Next()
 	n := rows * ((cols + 63) / 64)
@@ -114,59 +107,18 @@ func (w *workspace[F]) Index(ids []int32) engine.Index {
 
 // segments keeps a copy of its spec.
 type segments struct {
+	check.Segments
 	spec engine.SegmentSpec
-	work int // cost estimate: Σ queries × keys
-	qEnd int // minimum row count of the query tensor
-	kEnd int
 }
 
-func (s *segments) Len() int { return len(s.spec.Q) }
-
 func (w *workspace[F]) Segments(spec engine.SegmentSpec) engine.Segments {
-	spec.Check()
 	s := w.segs.Next()
+	s.Segments = check.NewSegments(spec)
 	s.spec.Q = append(s.spec.Q[:0], spec.Q...)
 	s.spec.KV = append(s.spec.KV[:0], spec.KV...)
 	s.spec.Offset = s.spec.Offset[:0]
-	s.spec.Causal = spec.Causal
-	s.work = 0
-	s.qEnd = 0
-	s.kEnd = 0
-
-	for i, q := range spec.Q {
-		kv := spec.KV[i]
-		off := spec.OffsetOf(i)
-		s.spec.Offset = append(s.spec.Offset, off)
-		s.work += q.Len * kv.Len
-		s.qEnd = max(s.qEnd, q.Start+q.Len)
-		s.kEnd = max(s.kEnd, kv.Start+kv.Len)
+	for i := range spec.Q {
+		s.spec.Offset = append(s.spec.Offset, spec.OffsetOf(i))
 	}
-
 	return s
-}
-
-func (w *workspace[F]) Mark() int {
-	w.marks = append(w.marks, mark{w.chunk, w.used, w.mats.Used, w.masks.Used, w.indexes.Used, w.segs.Used})
-	return len(w.marks) - 1
-}
-
-func (w *workspace[F]) Release(m int) {
-	at := w.marks[m]
-	w.marks = w.marks[:m]
-	w.chunk = at.chunk
-	w.used = at.used
-	w.mats.Used = at.mats
-	w.masks.Used = at.masks
-	w.indexes.Used = at.indexes
-	w.segs.Used = at.segs
-}
-
-func (w *workspace[F]) Reset() {
-	w.chunk = 0
-	w.used = 0
-	w.marks = w.marks[:0]
-	w.mats.Used = 0
-	w.masks.Used = 0
-	w.indexes.Used = 0
-	w.segs.Used = 0
 }
