@@ -114,14 +114,10 @@ type Config struct {
 	Flags    map[string]string
 	Logger   *slog.Logger
 	Observer Observer
-	// Jobs, if not nil, is called at startup with an in-process client of the Jobs service. The
-	// client routes calls to the leader with this replica's credentials, and is valid until Run
-	// returns.
-	Jobs func(coordpb.JobsClient)
-	// Replicas is like Jobs, for the Replicas service.
-	Replicas func(coordpb.ReplicasClient)
-	// Tokens is like Jobs, for the Tokens service.
-	Tokens func(coordpb.TokensClient)
+	// Connected, if not nil, is called at startup with an in-process connection to the Jobs, Replicas
+	// and Tokens services. It routes calls to the leader with this replica's credentials, and is valid
+	// until Run returns.
+	Connected func(grpc.ClientConnInterface)
 
 	// The remaining fields let the cluster simulation replace the environment. Leave them unset.
 	Storage Storage            // Replaces the files in StateDir.
@@ -273,15 +269,12 @@ func (c *Config) dialReplica(addr string) (*grpc.ClientConn, error) {
 // Result summarizes a finished job. In queue mode, only Out is set.
 type Result struct {
 	Steps       ids.Step
-	Epochs      []EpochStat
 	Evaluations []Evaluation
 	Seconds     float64 // Total time of committed steps and evaluations, across restarts.
 	// Majority is the majority class or another trivial baseline on the evaluation split, or nil.
 	Majority *dataset.Baseline
 	// Untuned is the evaluation of the model without an adapter, or nil.
 	Untuned *Evaluation
-	// Spec holds the resolved settings.
-	Spec job.Spec
 	// AdapterStep is the step that adapter.safetensors was taken from.
 	AdapterStep ids.Step
 	Out         string

@@ -182,14 +182,12 @@ func (p *process) result(ctx context.Context, err error) (*Result, error) {
 
 	res := &Result{Out: p.cfg.Out, AlreadyDone: !p.own.ran.Load()}
 	if j := p.own.Loaded(); j != nil {
-		res.Spec = j.Spec
 		res.Majority = j.Majority
 	}
 	status := p.node.Status()
 
 	p.node.View(func(m *fsm.Machine) {
 		res.Steps = m.Step()
-		res.Epochs = m.Epochs()
 		res.Evaluations = m.Evaluations()
 		res.Untuned = m.Untuned()
 		res.Seconds = m.Seconds()

@@ -16,6 +16,7 @@ import (
 	"github.com/dptune/dpt/internal/awake"
 	"github.com/dptune/dpt/internal/dial"
 	"github.com/dptune/dpt/internal/fault"
+	"github.com/dptune/dpt/internal/sleep"
 )
 
 // Replicas tell their leader whether they have loaded the job. A leader that is still loading hands
@@ -61,7 +62,7 @@ func (p *process) loadReport() *coordpb.LoadReport {
 // leader, it hands over a running job that another replica can continue sooner.
 func (p *process) shareLoading(ctx context.Context) {
 	var acknowledged *coordpb.LoadReport
-	for !p.node.Alone() && sleep(ctx, superviseInterval) {
+	for !p.node.Alone() && sleep.For(ctx, superviseInterval) == nil {
 		r := p.loadReport()
 		s := p.node.Status()
 		switch {
@@ -132,13 +133,13 @@ func (p *process) blame(ctx context.Context, err error) error {
 	p.cfg.Logger.Error("cannot load the job; asking whether the other replicas can", "reason", err)
 	var unanswered awake.Wait
 	defer unanswered.End()
-	for !unanswered.Exceeded() && sleep(ctx, superviseInterval) {
+	for !unanswered.Exceeded() && sleep.For(ctx, superviseInterval) == nil {
 		summary := p.sendLoadReport(ctx, p.loadReport())
 		unanswered.Lasts(summary == nil, verdictTimeout)
 		switch {
 		case summary.GetMajorityFailed():
 			if p.node.IsLeader() {
-				sleep(ctx, verdictLinger)
+				_ = sleep.For(ctx, verdictLinger)
 			}
 			return err
 		case summary.GetLoaded() != "":
@@ -167,14 +168,4 @@ func (p *process) callLeader(ctx context.Context, call func(context.Context, coo
 		p.cfg.Logger.Debug("failed to report to the leader", "leader", addr, "reason", dial.Reason(err))
 	}
 	return err == nil
-}
-
-// sleep waits for d, and returns false if ctx is canceled first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

@@ -20,8 +20,8 @@ type Observer struct {
 	Opened func(state func() ReplicaState)
 	// JobStarted is called when a job starts or resumes, with the number of committed steps.
 	JobStarted func(spec job.Spec, step ids.Step)
-	// Step is called for each committed step. tokensPerSecond counts source and target tokens.
-	Step func(r fsm.StepRecord, tokensPerSecond float64)
+	// Step is called for each committed step.
+	Step func(r fsm.StepRecord)
 	// Evaluation is called for each committed evaluation.
 	Evaluation func(e fsm.Evaluation)
 	// GenerationStarted is called on the leader when a new group resumes after the given step.

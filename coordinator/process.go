@@ -176,20 +176,12 @@ func (p *process) record(ctx context.Context) error {
 
 // run starts the server, the recorder and blob replication, and stops them when supervise returns.
 func (p *process) run(ctx context.Context) error {
-	if p.cfg.Jobs != nil || p.cfg.Replicas != nil || p.cfg.Tokens != nil {
+	if p.cfg.Connected != nil {
 		conn, err := p.server.Connect()
 		if err != nil {
 			return err
 		}
-		if p.cfg.Jobs != nil {
-			p.cfg.Jobs(coordpb.NewJobsClient(conn))
-		}
-		if p.cfg.Replicas != nil {
-			p.cfg.Replicas(coordpb.NewReplicasClient(conn))
-		}
-		if p.cfg.Tokens != nil {
-			p.cfg.Tokens(coordpb.NewTokensClient(conn))
-		}
+		p.cfg.Connected(conn)
 	}
 
 	serving := start(func() error { return p.server.Serve(p.cfg.Listener, p.cfg.Nodes) })

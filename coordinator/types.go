@@ -12,7 +12,6 @@ import (
 type (
 	Status     = fsm.Status
 	StepRecord = fsm.StepRecord
-	EpochStat  = fsm.EpochStat
 	Evaluation = fsm.Evaluation
 	Best       = fsm.Best
 )

@@ -19,6 +19,7 @@ import (
 	"github.com/dptune/dpt/internal/download"
 	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/internal/transfer"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/tiny"
 )
@@ -216,7 +217,7 @@ func (s *session) fetchWeights(ctx context.Context, model ids.Digest, f *coordpb
 			cancel()
 			return nil, fmt.Errorf("%w: %w", errModelDownload, plainError(err))
 		}
-		return &weightsReader{session: s, stream: stream, cancel: cancel}, nil
+		return &transfer.ChunkReader{Next: s.modelChunks(stream), Cancel: cancel}, nil
 	}
 
 	return download.Fetch(ctx, path, download.File{Size: f.Size}, source, download.Options{
@@ -233,47 +234,28 @@ func (s *session) fetchWeights(ctx context.Context, model ids.Digest, f *coordpb
 	})
 }
 
-// weightsReader adapts a stream of model chunks to io.ReadCloser.
-type weightsReader struct {
-	session *session
-	stream  grpc.ServerStreamingClient[coordpb.ModelChunk]
-	cancel  context.CancelFunc
-	rest    []byte // The unread part of the last chunk.
-	ahead   int32  // The queue position that was last logged.
-}
-
-// Read implements io.Reader. It returns 0, nil while the download is queued.
-func (r *weightsReader) Read(b []byte) (int, error) {
-	if len(r.rest) == 0 {
-		m, err := r.stream.Recv()
+// modelChunks returns a function that receives the next chunk, which is empty while the download is
+// queued.
+func (s *session) modelChunks(stream grpc.ServerStreamingClient[coordpb.ModelChunk]) func() ([]byte, error) {
+	var ahead int32 // This is the queue position that was last logged.
+	return func() ([]byte, error) {
+		m, err := stream.Recv()
 		switch {
 		case err == io.EOF:
-			return 0, err
+			return nil, err
 		case status.Code(err) == codes.NotFound: // The job has ended or the leader has changed.
-			return 0, &download.PermanentError{Err: fmt.Errorf("%w: %w", errModelDownload, plainError(err))}
+			return nil, &download.PermanentError{Err: fmt.Errorf("%w: %w", errModelDownload, plainError(err))}
 		case err != nil:
-			return 0, fmt.Errorf("%w: %w", errModelDownload, plainError(err))
-		}
-
-		if len(m.Data) > coordpb.MaxChunkSize {
-			return 0, fmt.Errorf("%w: a chunk of %d bytes, want at most %d",
+			return nil, fmt.Errorf("%w: %w", errModelDownload, plainError(err))
+		case len(m.Data) > coordpb.MaxChunkSize:
+			return nil, fmt.Errorf("%w: a chunk of %d bytes, want at most %d",
 				errModelDownload, len(m.Data), coordpb.MaxChunkSize)
 		}
-		if m.Ahead != r.ahead && m.Ahead > 0 {
-			r.session.Logger.Info("model download queued behind other workers", "ahead", m.Ahead)
+
+		if m.Ahead != ahead && m.Ahead > 0 {
+			s.Logger.Info("model download queued behind other workers", "ahead", m.Ahead)
 		}
-
-		r.rest = m.Data
-		r.ahead = m.Ahead
+		ahead = m.Ahead
+		return m.Data, nil
 	}
-
-	n := copy(b, r.rest)
-	r.rest = r.rest[n:]
-	return n, nil
-}
-
-// Close implements io.Closer.
-func (r *weightsReader) Close() error {
-	r.cancel()
-	return nil
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/internal/transfer"
 	"github.com/dptune/dpt/model/optim"
 )
 
@@ -59,7 +60,7 @@ func (t *trainer) fetchBlob(ctx context.Context, from coordpb.BlobsClient, b ids
 		t.state = *optim.NewState(make([]float32, n), t.muonParams())
 	}
 	h := sha256.New()
-	r := io.TeeReader(&chunkReader{stream: stream}, h)
+	r := io.TeeReader(readBlob(stream), h)
 	if err := t.state.Read(r); err != nil {
 		return fmt.Errorf("%w: %w", errTransfer, err)
 	}
@@ -82,31 +83,19 @@ func (t *trainer) fetchBlob(ctx context.Context, from coordpb.BlobsClient, b ids
 	return nil
 }
 
-// chunkReader adapts a stream of blob chunks to io.Reader.
-type chunkReader struct {
-	stream grpc.ServerStreamingClient[coordpb.BlobChunk]
-	rest   []byte // The unread part of the last chunk.
-}
-
-// Read implements io.Reader.
-func (p *chunkReader) Read(b []byte) (int, error) {
-	for len(p.rest) == 0 {
-		m, err := p.stream.Recv()
-		if err == io.EOF {
-			return 0, err
-		} else if err != nil {
-			return 0, transferError(err)
-		}
-		if len(m.Data) > coordpb.MaxChunkSize {
-			return 0, fmt.Errorf("%w: a chunk of %d bytes, want at most %d",
+// readBlob returns a reader of the chunks of a blob.
+func readBlob(stream grpc.ServerStreamingClient[coordpb.BlobChunk]) io.Reader {
+	return &transfer.ChunkReader{Next: func() ([]byte, error) {
+		m, err := stream.Recv()
+		switch {
+		case err != nil && err != io.EOF:
+			return nil, transferError(err)
+		case len(m.GetData()) > coordpb.MaxChunkSize:
+			return nil, fmt.Errorf("%w: a chunk of %d bytes, want at most %d",
 				errTransfer, len(m.Data), coordpb.MaxChunkSize)
 		}
-		p.rest = m.Data
-	}
-
-	n := copy(b, p.rest)
-	p.rest = p.rest[n:]
-	return n, nil
+		return m.GetData(), err
+	}}
 }
 
 // storeState sends the trainer's state to the coordinator. It returns when the coordinator has made

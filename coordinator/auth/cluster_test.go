@@ -65,7 +65,7 @@ func coordinate(t *testing.T, settings job.Settings, conf *auth.Transport, nodes
 		_, err := coordinator.Run(ctx, coordinator.Config{
 			Settings: settings, Nodes: nodes, MinNodes: 1, Listener: l, Out: r.out, CommitWindow: 1,
 			HeartbeatTimeout: 5 * time.Second, StepTimeout: time.Minute, Version: "test", Logger: log,
-			Observer:    coordinator.Observer{Step: func(s fsm.StepRecord, _ float64) { r.steps <- s.Step }},
+			Observer:    coordinator.Observer{Step: func(s fsm.StepRecord) { r.steps <- s.Step }},
 			Credentials: conf.ServerCredentials("workers"),
 		})
 		r.ended <- err

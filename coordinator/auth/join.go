@@ -22,6 +22,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/internal/certs"
 	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/sleep"
 )
 
 const (
@@ -112,10 +113,8 @@ func (m *Member) join(ctx context.Context) error {
 			m.log.Warn(message, "reason", dial.Reason(err), "remedy", remedy)
 		}
 
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if err := sleep.For(ctx, delay); err != nil {
+			return err
 		}
 	}
 }
@@ -125,10 +124,8 @@ func (m *Member) join(ctx context.Context) error {
 // was revoked or both the token and the certificate have expired.
 func (m *Member) Renew(ctx context.Context) error {
 	for {
-		select {
-		case <-time.After(renewalCheck):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if err := sleep.For(ctx, renewalCheck); err != nil {
+			return err
 		}
 
 		leaf := m.source.current().cert.Leaf

@@ -15,6 +15,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/download"
+	"github.com/dptune/dpt/internal/transfer"
 )
 
 // FetchProgress describes a download in progress.
@@ -100,34 +101,13 @@ func (c *Client) fileSource(name, path string) download.Source {
 			cancel()
 			return nil, err
 		}
-		return &chunkReader{stream: stream, cancel: cancel}, nil
-	}
-}
-
-// chunkReader adapts a stream of file chunks to an io.ReadCloser.
-type chunkReader struct {
-	stream grpc.ServerStreamingClient[coordpb.FileChunk]
-	cancel context.CancelFunc
-	unread []byte
-}
-
-func (r *chunkReader) Read(p []byte) (int, error) {
-	for len(r.unread) == 0 {
-		chunk, err := r.stream.Recv()
-		if failure, ok := errors.AsType[*Error](err); ok && failure.Permanent() {
-			return 0, &download.PermanentError{Err: err}
-		} else if err != nil {
-			return 0, err
+		next := func() ([]byte, error) {
+			chunk, err := stream.Recv()
+			if failure, ok := errors.AsType[*Error](err); ok && failure.Permanent() {
+				err = &download.PermanentError{Err: err}
+			}
+			return chunk.GetData(), err
 		}
-		r.unread = chunk.Data
+		return &transfer.ChunkReader{Next: next, Cancel: cancel}, nil
 	}
-
-	n := copy(p, r.unread)
-	r.unread = r.unread[n:]
-	return n, nil
-}
-
-func (r *chunkReader) Close() error {
-	r.cancel()
-	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/sleep"
 )
 
 // Watcher resumes a job's update stream after interruptions. It is not safe for concurrent use.
@@ -139,9 +140,7 @@ func (w *Watcher) Follow(ctx context.Context, jobs coordpb.JobsClient) {
 		if err == nil || status.Code(err) == codes.Canceled || ctx.Err() != nil {
 			return
 		}
-		select {
-		case <-time.After(200 * time.Millisecond): // Wait for the election.
-		case <-ctx.Done():
+		if sleep.For(ctx, 200*time.Millisecond) != nil { // Wait for the election.
 			return
 		}
 	}

@@ -18,9 +18,7 @@ import (
 
 // loadEval reads a task's evaluation split. It returns nil if evaluation is disabled or the data
 // has no validation split.
-func (j *Job) loadEval(
-	task dataset.Task, tmpl dataset.Template, s Settings, logger *slog.Logger,
-) (*dataset.Split, error) {
+func (j *Job) loadEval(task dataset.Task, tmpl dataset.Template, s Settings) (*dataset.Split, error) {
 	if s.EvalEvery < 0 {
 		return nil, nil
 	}
@@ -131,7 +129,7 @@ type EvalSet struct {
 func (j *Job) loadEvalSet(tmpl dataset.Template, head bool, s Settings, logger *slog.Logger) (*EvalSet, error) {
 	set := &EvalSet{job: j}
 	for _, task := range j.Tasks {
-		split, err := j.loadEval(task, tmpl, s, logger)
+		split, err := j.loadEval(task, tmpl, s)
 		if err != nil {
 			return nil, err
 		}

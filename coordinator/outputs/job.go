@@ -31,6 +31,30 @@ func (l *StepLine) Proto() *coordpb.JobStep {
 	}
 }
 
+// Protos converts lines to their gRPC representation.
+func Protos(lines []StepLine) []*coordpb.JobStep {
+	steps := make([]*coordpb.JobStep, len(lines))
+	for i, l := range lines {
+		steps[i] = l.Proto()
+	}
+	return steps
+}
+
+// Proto converts the line to its gRPC representation.
+func (l *EvalLine) Proto() *coordpb.JobEvaluation {
+	return &coordpb.JobEvaluation{
+		Step:     l.Step,
+		Split:    l.Split,
+		Loss:     l.Loss,
+		Score:    l.Score,
+		Metrics:  l.Metrics,
+		Probe:    l.Probe,
+		Report:   l.Report,
+		Examples: l.Examples,
+		Seconds:  l.Seconds,
+	}
+}
+
 // ReadJob returns the job in dir with its evaluations, or nil if there is none. The status comes
 // from job.json, so it is still "running" after a crash.
 func ReadJob(dir string) (*coordpb.Job, error) {
@@ -89,23 +113,11 @@ func ReadJob(dir string) (*coordpb.Job, error) {
 
 	var candidates []fsm.Evaluation
 	for _, l := range evaluations {
-		e := &coordpb.JobEvaluation{
-			Step:     l.Step,
-			Split:    l.Split,
-			Loss:     l.Loss,
-			Score:    l.Score,
-			Metrics:  l.Metrics,
-			Probe:    l.Probe,
-			Report:   l.Report,
-			Examples: l.Examples,
-			Seconds:  l.Seconds,
-		}
-
 		if l.Step > counted {
 			j.Seconds += l.Seconds
 		}
 
-		j.Evaluations = append(j.Evaluations, e)
+		j.Evaluations = append(j.Evaluations, l.Proto())
 		candidates = append(candidates, fsm.Evaluation{Score: l.Score, Loss: l.Loss, Sample: l.Sample})
 	}
 

@@ -13,6 +13,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/fault"
+	"github.com/dptune/dpt/internal/sleep"
 )
 
 // loadGrace is how long a slow load may delay the outputs of other jobs.
@@ -253,10 +254,8 @@ func loadWhileRunning(ctx context.Context, n *replica.Node, q fsm.Queued, cache 
 
 		retryAt := time.Now().Add(job.RetryDelay(attempt))
 		for time.Now().Before(retryAt) && running() && !cached() {
-			select {
-			case <-time.After(100 * time.Millisecond):
-			case <-ctx.Done():
-				return nil, context.Cause(ctx)
+			if err := sleep.For(ctx, 100*time.Millisecond); err != nil {
+				return nil, err
 			}
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/policy"
 	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/sleep"
 )
 
 // The simulation crashes the recorder at these points, which are passed to Options.Mark.
@@ -43,7 +44,7 @@ type Options struct {
 	Policy   policy.Policy
 	// LogExamples adds the ids of the batch to every line of metrics.jsonl.
 	LogExamples bool
-	// Settled, if not nil, receives the jobs for which nothing more will be written.
+	// Settled receives the jobs for which nothing more will be written.
 	Settled *Settled
 	// Overwrite allows a job to delete another job's outputs.
 	Overwrite bool
@@ -54,7 +55,7 @@ type Options struct {
 	// OnStart, OnStep and OnEvaluation, if not nil, are called as the outputs of a running job are
 	// written. See coordinator.Observer.
 	OnStart      func(spec job.Spec, step ids.Step)
-	OnStep       func(r fsm.StepRecord, tokensPerSecond float64)
+	OnStep       func(r fsm.StepRecord)
 	OnEvaluation func(e fsm.Evaluation)
 	// Mark, if not nil, is called at each crash point.
 	Mark   func(point string)
@@ -154,25 +155,16 @@ func (r *recorder) limitWork(ctx context.Context) (stop func()) {
 	r.work = work
 	var watching sync.WaitGroup
 	watching.Go(func() {
-		wait := func(d time.Duration) bool {
-			select {
-			case <-time.After(d):
-				return true
-			case <-work.Done():
-				return false
-			}
-		}
-
 		const pollInterval = workGrace / 6
 		stopped := false
 		for !stopped && ctx.Err() == nil {
-			if !wait(pollInterval) {
+			if sleep.For(work, pollInterval) != nil {
 				break
 			}
 			r.view(func(m *fsm.Machine) { stopped = m.Over() && !m.Finished() })
 		}
 
-		if wait(workGrace) {
+		if sleep.For(work, workGrace) == nil {
 			cancel(errTooSlow)
 		}
 	})
@@ -339,7 +331,7 @@ func (r *recorder) recordSteps(recent []fsm.StepRecord, report bool) error {
 
 		r.opts.mark(AfterOutput)
 		if report && r.opts.OnStep != nil {
-			r.opts.OnStep(rec, rec.TokensPerSecond())
+			r.opts.OnStep(rec)
 		}
 	}
 	return nil

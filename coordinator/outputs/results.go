@@ -11,6 +11,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/blobs"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/sleep"
 	"github.com/dptune/dpt/model/adapter"
 )
 
@@ -79,12 +80,10 @@ func (r *recorder) writeResults(ctx context.Context) error {
 		}
 
 		if !r.opts.Blobs.Has(best.blob) || !r.opts.Blobs.Has(last.blob) {
-			select {
-			case <-time.After(blobPoll):
-				continue
-			case <-ctx.Done():
-				return context.Cause(ctx)
+			if err := sleep.For(ctx, blobPoll); err != nil {
+				return err
 			}
+			continue
 		}
 
 		err := r.export(last, true)

@@ -159,8 +159,9 @@ func (w *writer) writeStep(r fsm.StepRecord, examples []string) error {
 	return w.trackers.step(l)
 }
 
-func evalLine(e fsm.Evaluation) EvalLine {
-	return EvalLine{
+// LineOf returns the line of eval.jsonl for a committed evaluation.
+func LineOf(e fsm.Evaluation) *EvalLine {
+	return &EvalLine{
 		Step:     int64(e.Step),
 		Split:    e.Split,
 		Examples: e.Examples,
@@ -180,7 +181,7 @@ func evalLine(e fsm.Evaluation) EvalLine {
 func (w *writer) writeEvaluations(all []fsm.Evaluation) error {
 	var buf bytes.Buffer
 	for i, e := range all {
-		l := evalLine(e)
+		l := LineOf(e)
 		if w.job.Spec.Patience > 0 {
 			l.Stale = fsm.Stale(all[:i+1])
 		}
@@ -225,7 +226,7 @@ func (w *writer) writeJobFile(m *fsm.Machine, o *Options, stopping bool) error {
 	}
 
 	if e := m.Untuned(); e != nil {
-		jobFile.UntunedEvaluation = new(evalLine(*e))
+		jobFile.UntunedEvaluation = LineOf(*e)
 	}
 	if epochs := m.Epochs(); len(epochs) > 0 {
 		jobFile.Epochs = len(epochs)

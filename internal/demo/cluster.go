@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/internal/awake"
+	"github.com/dptune/dpt/internal/sleep"
 )
 
 const (
@@ -133,10 +134,8 @@ func (c *cluster) finish(ctx context.Context) (summary, error) {
 
 func (c *cluster) await(ctx context.Context, done func() bool) error {
 	for !done() {
-		select {
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-time.After(pollInterval):
+		if err := sleep.For(ctx, pollInterval); err != nil {
+			return err
 		}
 
 		for _, p := range c.processes {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/sleep"
 )
 
 // Source opens a file's contents at an offset. Fetch calls it again to resume an interrupted
@@ -219,10 +220,8 @@ func (t *transfer) receive(ctx context.Context) error {
 		t.Logger.Warn("download interrupted; resuming", "file", t.path, "after", delay.Round(time.Millisecond),
 			"downloaded", format.Bytes(t.written), "of", format.Bytes(t.want.Size), "reason", err)
 
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if err := sleep.For(ctx, delay); err != nil {
+			return err
 		}
 	}
 

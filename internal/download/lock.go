@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/internal/awake"
+	"github.com/dptune/dpt/internal/sleep"
 )
 
 const (
@@ -121,10 +122,8 @@ func await(ctx context.Context, f *os.File, shared bool, waiting func(), partial
 		}
 		lastVersion = version
 
-		select {
-		case <-time.After(lockPoll):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if err := sleep.For(ctx, lockPoll); err != nil {
+			return err
 		}
 	}
 }

@@ -354,7 +354,7 @@ func (c *progressChecker) Start(spec job.Spec, step ids.Step) {
 	c.process.world.checkStart(c.process, spec, step)
 }
 
-func (c *progressChecker) Step(r coordinator.StepRecord, _ float64) {
+func (c *progressChecker) Step(r coordinator.StepRecord) {
 	c.process.world.checkCommit(c.process, r)
 }
 

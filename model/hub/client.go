@@ -24,6 +24,7 @@ import (
 
 	"github.com/dptune/dpt/internal/dial"
 	"github.com/dptune/dpt/internal/download"
+	"github.com/dptune/dpt/internal/sleep"
 )
 
 // Client is a caching Hugging Face Hub client. Create one with [FromEnvironment].
@@ -175,10 +176,8 @@ func (c *Client) retry(ctx context.Context, f func(context.Context) error) error
 		}
 		c.Logger.Warn("hub request failed; retrying", "after", delay, "reason", err)
 
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if err := sleep.For(ctx, delay); err != nil {
+			return err
 		}
 	}
 }

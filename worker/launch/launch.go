@@ -11,6 +11,8 @@ import (
 	"runtime"
 	"sync"
 
+	"google.golang.org/grpc"
+
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
@@ -89,8 +91,8 @@ func Run(ctx context.Context, cfg Config) (*coordinator.Result, error) {
 		}
 	}
 
-	next := cfg.Jobs
-	cfg.Jobs = func(jobs coordpb.JobsClient) {
+	next := cfg.Connected
+	cfg.Connected = func(conn grpc.ClientConnInterface) {
 		if cfg.Queue || cfg.Replication != nil {
 			startWorkers()
 		}
@@ -102,11 +104,11 @@ func Run(ctx context.Context, cfg Config) (*coordinator.Result, error) {
 				}
 				cfg.OnUpdate(u)
 			}}
-			running.Go(func() { w.Follow(context.WithoutCancel(ctx), jobs) })
+			running.Go(func() { w.Follow(context.WithoutCancel(ctx), coordpb.NewJobsClient(conn)) })
 		}
 
 		if next != nil {
-			next(jobs)
+			next(conn)
 		}
 	}
 

@@ -110,7 +110,7 @@ func TestUpgradeUnfinishedJob(t *testing.T) {
 // trainLosses finishes a job and returns the losses of its new steps.
 func trainLosses(t *testing.T, cfg coordinator.Config) (losses []float64) {
 	t.Helper()
-	cfg.Observer.Step = func(r coordinator.StepRecord, _ float64) { losses = append(losses, r.Loss()) }
+	cfg.Observer.Step = func(r coordinator.StepRecord) { losses = append(losses, r.Loss()) }
 	_, err := Run(t.Context(), Config{Config: cfg})
 	require.NoError(t, err)
 	return losses
@@ -134,7 +134,7 @@ func writeUnfinishedFixture(t *testing.T, dir string) {
 	defer stop()
 
 	cfg := coordinator.Config{Settings: s, Out: dir}
-	cfg.Observer.Step = func(r coordinator.StepRecord, _ float64) {
+	cfg.Observer.Step = func(r coordinator.StepRecord) {
 		if r.Step == 2 {
 			stop()
 		}

@@ -64,7 +64,7 @@ func NotEmpty(v string) error {
 func OneOf(values ...string) Check[string] {
 	return func(v string) error {
 		if !slices.Contains(values, v) {
-			return fmt.Errorf("want %s", orList(values))
+			return fmt.Errorf("want %s", english.WordSeries(values, "or"))
 		}
 		return nil
 	}
@@ -125,6 +125,3 @@ func HostPort(v string) error {
 	}
 	return nil
 }
-
-// orList formats values as "a, b or c".
-func orList(values []string) string { return english.WordSeries(values, "or") }

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"net"
+	"slices"
 	"time"
 )
 
@@ -22,14 +23,6 @@ func Loopback(addr string) bool {
 	defer cancel()
 
 	ips, err := net.DefaultResolver.LookupIPAddr(ctx, host)
-	if err != nil || len(ips) == 0 {
-		return false
-	}
-
-	for _, ip := range ips {
-		if !ip.IP.IsLoopback() {
-			return false
-		}
-	}
-	return true
+	isRemote := func(ip net.IPAddr) bool { return !ip.IP.IsLoopback() }
+	return err == nil && len(ips) > 0 && !slices.ContainsFunc(ips, isRemote)
 }

@@ -7,7 +7,7 @@ import (
 
 // ContextReader returns a reader whose Read returns as soon as ctx is done, even if src is blocked.
 func ContextReader(ctx context.Context, src io.Reader) io.Reader {
-	return &interruptible{ctx: ctx, src: src}
+	return &interruptible{ctx: ctx, src: src, buf: make([]byte, 256<<10), results: make(chan readResult, 1)}
 }
 
 // interruptible reads in a goroutine, because a read from a terminal or pipe cannot be canceled. An
@@ -27,10 +27,6 @@ type readResult struct {
 func (r *interruptible) Read(p []byte) (int, error) {
 	if r.ctx.Err() != nil {
 		return 0, context.Cause(r.ctx)
-	}
-	if r.results == nil {
-		r.buf = make([]byte, 256<<10)
-		r.results = make(chan readResult, 1)
 	}
 
 	buf := r.buf[:min(len(p), len(r.buf))]

@@ -9,7 +9,6 @@ import (
 	"maps"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/BurntSushi/toml"
@@ -173,14 +172,8 @@ func (c *Command) readTable(path string, table map[string]any) error {
 // flagValues converts a TOML value to flag arguments. An array yields one argument per element.
 func flagValues(value any) ([]string, error) {
 	switch v := value.(type) {
-	case string:
-		return []string{v}, nil
-	case bool:
-		return []string{strconv.FormatBool(v)}, nil
-	case int64:
-		return []string{strconv.FormatInt(v, 10)}, nil
-	case float64:
-		return []string{strconv.FormatFloat(v, 'g', -1, 64)}, nil
+	case string, bool, int64, float64:
+		return []string{fmt.Sprint(v)}, nil
 	case []any:
 		var list []string
 		for _, item := range v {

@@ -4,6 +4,7 @@ import (
 	"io"
 	"strings"
 
+	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 )
@@ -21,7 +22,7 @@ func NewParent(name, about string) *Command {
 		case c.version, len(args) > 0 && args[0] == "version":
 			return c.printVersion()
 		case len(args) == 0:
-			return c.Usagef("no command given, want %s", orList(c.childNames()))
+			return c.Usagef("no command given, want %s", english.WordSeries(c.childNames(), "or"))
 		case args[0] == "help": // Cobra installs the help command on the root only.
 			return c.printHelp(args[1:])
 		}
@@ -92,7 +93,7 @@ func (c *Command) unknownCommand(name string) error {
 	if near := Nearest(name, c.childNames()); near != "" {
 		return c.Usagef("unknown command %s, did you mean %s?", quoteIfNeeded(name), near)
 	}
-	return c.Usagef("unknown command %s, want %s", quoteIfNeeded(name), orList(c.childNames()))
+	return c.Usagef("unknown command %s, want %s", quoteIfNeeded(name), english.WordSeries(c.childNames(), "or"))
 }
 
 func (c *Command) childNames() (names []string) {

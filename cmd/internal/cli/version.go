@@ -41,11 +41,6 @@ func readVersion() (v, commit string) {
 	if info, ok := debug.ReadBuildInfo(); ok {
 		v, commit = buildVersion(info)
 	}
-	return stamped(v, commit)
-}
-
-// stamped applies the linker's overrides.
-func stamped(v, commit string) (string, string) {
 	return cmp.Or(version, v), cmp.Or(revision, commit)
 }
 

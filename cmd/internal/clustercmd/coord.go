@@ -3,11 +3,11 @@ package clustercmd
 import (
 	"context"
 	"fmt"
-	"io"
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
@@ -75,25 +75,16 @@ func membershipCommand(
 ) *cli.Command {
 	var f flags.Coordinator
 	f.Bind(cmd)
-	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		c, err := f.Connect(cmd)
-		if err != nil {
-			return err
-		}
+	return f.Print(cmd, func(ctx context.Context, c *client.Client) (string, error) {
 		list, err := rpc(ctx, coordpb.NewReplicasClient(c))
-		if err != nil {
-			return err
-		}
-		return writeReplicas(std.Out, list)
-	}
-
-	return cmd
+		return formatReplicas(list), err
+	})
 }
 
-// writeReplicas prints each replica's ID, address, role and health.
-func writeReplicas(w io.Writer, list *coordpb.ReplicaList) error {
+// formatReplicas lists each replica's ID, address, role and health.
+func formatReplicas(list *coordpb.ReplicaList) string {
 	var b strings.Builder
-	for _, r := range list.Replicas {
+	for _, r := range list.GetReplicas() {
 		role := "voter"
 		switch {
 		case r.Id == list.Leader:
@@ -114,6 +105,5 @@ func writeReplicas(w io.Writer, list *coordpb.ReplicaList) error {
 		b.WriteByte('\n')
 	}
 
-	_, err := io.WriteString(w, b.String())
-	return err
+	return b.String()
 }

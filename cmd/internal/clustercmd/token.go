@@ -3,13 +3,13 @@ package clustercmd
 import (
 	"context"
 	"fmt"
-	"io"
 	"strings"
 	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
@@ -119,21 +119,9 @@ func revokeTokenCommand() *cli.Command {
 func tokenCommand(cmd *cli.Command, call func(context.Context, coordpb.TokensClient) (string, error)) *cli.Command {
 	var f flags.Coordinator
 	f.BindWithDir(cmd)
-	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		c, err := f.Connect(cmd)
-		if err != nil {
-			return err
-		}
-		text, err := call(ctx, coordpb.NewTokensClient(c))
-		if err != nil {
-			return err
-		}
-
-		_, err = io.WriteString(std.Out, text)
-		return err
-	}
-
-	return cmd
+	return f.Print(cmd, func(ctx context.Context, c *client.Client) (string, error) {
+		return call(ctx, coordpb.NewTokensClient(c))
+	})
 }
 
 func formatTokens(list *coordpb.TokenList) string {

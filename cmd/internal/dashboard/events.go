@@ -15,6 +15,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/sleep"
 )
 
 const (
@@ -200,10 +201,7 @@ func (d *Dashboard) follow(ctx context.Context, wanted string, to chan<- update)
 			return
 		}
 
-		select {
-		case <-time.After(retryInterval):
-		case <-ctx.Done():
-		}
+		_ = sleep.For(ctx, retryInterval)
 	}
 }
 

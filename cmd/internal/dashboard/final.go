@@ -4,12 +4,12 @@ import (
 	"context"
 	"io"
 	"slices"
-	"time"
 
 	"google.golang.org/grpc"
 
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/sleep"
 )
 
 // Retain follows the coordinator until ctx is done, and keeps the last state of a standalone job,
@@ -30,10 +30,7 @@ func (d *Dashboard) Retain(ctx context.Context) {
 			d.final.Store(&finalJob{JobsClient: jobs, history: history})
 		}
 
-		select {
-		case <-time.After(refreshInterval):
-		case <-ctx.Done():
-		}
+		_ = sleep.For(ctx, refreshInterval)
 	}
 }
 

@@ -19,7 +19,6 @@ import (
 	"github.com/dptune/dpt/cmd/internal/jobview"
 	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/cmd/internal/sweep/report"
-	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/dataset"
 )
@@ -89,7 +88,7 @@ func (c sweepCell) Done() bool {
 	return slices.ContainsFunc(c.Runs, sweepRun.scored)
 }
 
-func (r sweepRun) scored() bool { return r.Status == string(coordinator.Finished) && r.Best != nil }
+func (r sweepRun) scored() bool { return r.Status == coordpb.StatusFinished && r.Best != nil }
 
 // Title returns the run's tooltip.
 func (r sweepRun) Title() string {
@@ -249,7 +248,7 @@ func tablesOf(jobs []*coordpb.Job) (tables []*sweepTable) {
 
 		row.Cells[column].Runs = append(row.Cells[column].Runs, r.sweepRun)
 		t.Total++
-		if r.Status == string(coordinator.Finished) {
+		if r.Status == coordpb.StatusFinished {
 			t.Done++
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -148,6 +149,23 @@ func (f *Coordinator) Connect(cmd *cli.Command) (*client.Client, error) {
 		return nil, err
 	}
 	return f.Client(client.Config{})
+}
+
+// Print makes cmd connect to the coordinator and print the result of call. It returns cmd.
+func (f *Coordinator) Print(cmd *cli.Command, call func(context.Context, *client.Client) (string, error)) *cli.Command {
+	cmd.Run = func(ctx context.Context, std cli.IO) error {
+		c, err := f.Connect(cmd)
+		if err != nil {
+			return err
+		}
+		text, err := call(ctx, c)
+		if err != nil {
+			return err
+		}
+		_, err = io.WriteString(std.Out, text)
+		return err
+	}
+	return cmd
 }
 
 // Inspect returns a function that describes files on the coordinator's machine. It connects only

@@ -21,6 +21,7 @@ import (
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/sleep"
 )
 
 // tlsDir returns the directory of this user's CA. Without a writable home of the user's own, as in
@@ -266,9 +267,7 @@ func (f *TLS) AwaitLocal(ctx context.Context, addrs []string) (TLS, bool) {
 		if found, changed := f.RefreshLocal(addrs); changed {
 			return found, true
 		}
-		select {
-		case <-time.After(time.Second):
-		case <-ctx.Done():
+		if sleep.For(ctx, time.Second) != nil {
 			return *f, false
 		}
 	}

@@ -22,9 +22,7 @@ func BindMetrics(g *cli.Group, values *[]string) *cli.Flag {
 // MetricNames returns the names in the values of --metrics, or nil if there are none.
 func MetricNames(values []string) (names []string) {
 	for _, value := range values {
-		for name := range strings.SplitSeq(value, ",") {
-			names = append(names, strings.TrimSpace(name))
-		}
+		names = append(names, splitNames(value)...)
 	}
 	return names
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/internal/certs"
+	"github.com/dptune/dpt/internal/sleep"
 )
 
 // TLS holds the --tls-* flags and --insecure. The zero value disables TLS.
@@ -189,10 +190,8 @@ func (f *TLS) OpenWhenValid(ctx context.Context, log *slog.Logger) (*auth.Transp
 				"remedy", "correct the clock, or replace the certificate")
 		}
 
-		select {
-		case <-time.After(time.Second):
-		case <-ctx.Done():
-			return nil, context.Cause(ctx)
+		if err := sleep.For(ctx, time.Second); err != nil {
+			return nil, err
 		}
 	}
 }

@@ -90,25 +90,12 @@ func updateCommand(
 	var f flags.Coordinator
 	cmd.MaxArgs = 1
 	f.BindWithDir(cmd)
-
-	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		c, err := f.Connect(cmd)
-		if err != nil {
-			return err
-		}
-
+	return f.Print(cmd, func(ctx context.Context, c *client.Client) (string, error) {
 		name, err := selectJob(ctx, cmd, c, false)
 		if err != nil {
-			return err
+			return "", err
 		}
 		result, err := update(ctx, c, name)
-		if err != nil {
-			return err
-		}
-
-		_, err = fmt.Fprintln(std.Out, result)
-		return err
-	}
-
-	return cmd
+		return result + "\n", err
+	})
 }

@@ -16,7 +16,6 @@ import (
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/jobview"
 	"github.com/dptune/dpt/cmd/internal/rundir"
-	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
@@ -76,7 +75,7 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 		row("Reason", "%s", strings.Join(strings.Fields(j.Reason), " "))
 	}
 
-	running := j.Status == string(coordinator.Running)
+	running := j.Status == coordpb.StatusRunning
 	if j.TotalSteps > 0 {
 		if j.OnlyFitsHead() {
 			row("Progress", "%s", jobview.Position(j, j.Progress()))

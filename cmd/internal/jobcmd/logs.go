@@ -119,9 +119,7 @@ func (p *logPrinter) printFiles(out, name string, tail int) error {
 		return err
 	}
 
-	for _, l := range lines {
-		u.Steps = append(u.Steps, l.Proto())
-	}
+	u.Steps = outputs.Protos(lines)
 	p.print(u)
 	return p.err
 }

@@ -12,9 +12,9 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/rundir"
-	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/sleep"
 )
 
 // statusSource returns the current status of the jobs that a command's arguments name.
@@ -89,15 +89,13 @@ func followFiles(
 		}
 
 		j := s.Latest()
-		pending := j.GetStatus() == string(coordinator.Running) || j.GetStatus() == string(coordinator.Waiting)
+		pending := j.GetStatus() == coordpb.StatusRunning || j.GetStatus() == coordpb.StatusQueued
 		if err := show(j); err != nil || !follow || !pending || s.Stale == "" {
 			return err
 		}
 
-		select {
-		case <-time.After(refreshInterval):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if err := sleep.For(ctx, refreshInterval); err != nil {
+			return err
 		}
 	}
 }

@@ -17,10 +17,10 @@ import (
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/jobview"
 	"github.com/dptune/dpt/cmd/internal/rundir"
-	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/internal/sleep"
 )
 
 const refreshInterval = time.Second
@@ -99,9 +99,7 @@ func watchJobs(ctx context.Context, read statusSource, write func(io.Writer, *ru
 			return err
 		}
 
-		select {
-		case <-time.After(refreshInterval):
-		case <-ctx.Done():
+		if sleep.For(ctx, refreshInterval) != nil {
 			return nil
 		}
 	}
@@ -257,7 +255,7 @@ func writeJobLines(w io.Writer, s *rundir.Status) error {
 		if s.RunNumbers != nil {
 			line.Run = s.RunNumbers[i]
 		}
-		if j.Status == string(coordinator.Running) {
+		if j.Status == coordpb.StatusRunning {
 			line.Stale = s.Stale
 			line.Waiting = s.Cluster.GetWaiting()
 			line.Bottleneck = s.Cluster.GetBottleneck()

@@ -7,7 +7,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
-	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
 // Submit returns the "dpt submit" command.
@@ -60,7 +60,7 @@ func Submit() *cli.Command {
 		if err != nil {
 			return err
 		}
-		if j.Status == string(coordinator.Cancelled) || j.Status == string(coordinator.Failed) {
+		if j.Status == coordpb.StatusCancelled || j.Status == coordpb.StatusFailed {
 			log.Logger(std.Err).Warn("the job has already ended; continue it with dpt resume, or use another name",
 				"job", j.Name, "status", j.Status)
 		}

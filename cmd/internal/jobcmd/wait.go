@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"log/slog"
 	"path/filepath"
 	"time"
 
@@ -14,7 +13,6 @@ import (
 	"github.com/dptune/dpt/cmd/internal/jobview"
 	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/cmd/internal/summary"
-	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
@@ -70,7 +68,7 @@ func bindFetch(g *cli.Group, dir *string) {
 // waitForJob shows a job's progress until it ends, then downloads its files if fetch is set. A
 // failed or canceled job is a permanent error.
 func waitForJob(ctx context.Context, f *flags.Coordinator, name, fetch string, log cli.Log, std cli.IO) error {
-	display, logger := newDisplay(std.Err, log)
+	display, _, logger := progress.NewDisplay(std.Err, log, true)
 	c, err := f.Client(retryOutages(f, logger))
 	if err != nil {
 		return err
@@ -116,7 +114,7 @@ func waitForFiles(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, l
 	var j *coordpb.Job
 	var stalled awake.Wait
 	defer stalled.End()
-	display, _ := newDisplay(std.Err, log)
+	display, _, _ := progress.NewDisplay(std.Err, log, true)
 	err := followFiles(ctx, cmd, f.Dir, true, std.Err, func(latest *coordpb.Job) error {
 		if j == nil || latest.GetStep() != j.Step || latest.GetStatus() != j.Status {
 			stalled.End()
@@ -127,7 +125,7 @@ func waitForFiles(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, l
 		}
 
 		j = latest
-		if j.GetStatus() == string(coordinator.Running) {
+		if j.GetStatus() == coordpb.StatusRunning {
 			display.Show(&coordpb.JobUpdate{Job: j})
 		}
 		return nil
@@ -137,7 +135,7 @@ func waitForFiles(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, l
 		return err
 	}
 
-	if j == nil || j.Status == outputs.Stopped || j.Status == string(coordinator.Waiting) {
+	if j == nil || j.Status == outputs.Stopped || j.Status == coordpb.StatusQueued {
 		return fmt.Errorf("--out %s: no coordinator is running; rerun the training command to resume", f.Dir)
 	}
 	if err := checkFinished(j); err != nil {
@@ -167,23 +165,12 @@ func reportEnd(w io.Writer, j *coordpb.Job, outcome *outputs.Outcome, dir string
 // checkFinished returns a permanent error for a job that has failed or was canceled.
 func checkFinished(j *coordpb.Job) error {
 	switch {
-	case j.Status == string(coordinator.Finished):
+	case j.Status == coordpb.StatusFinished:
 		return nil
 	case j.Reason != "":
 		return cli.Permanent(fmt.Errorf("job %s is %s: %s", j.Name, j.Status, j.Reason))
 	}
 	return cli.Permanent(fmt.Errorf("job %s is %s", j.Name, j.Status))
-}
-
-// newDisplay returns a progress bar on a terminal and a logging display otherwise.
-func newDisplay(w io.Writer, log cli.Log) (progress.Display, *slog.Logger) {
-	log = log.For(w)
-	if !log.Quiet && log.HumanReadable() && cli.IsTerminal(w) {
-		bar := progress.NewBar(w)
-		return bar, log.Logger(bar.Above())
-	}
-	logger := log.Logger(w)
-	return &progress.Lines{Logger: logger, LogWaits: true}, logger
 }
 
 // describeEnd summarizes a job's outcome in one line.

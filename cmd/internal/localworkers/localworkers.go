@@ -15,6 +15,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/internal/sleep"
 	"github.com/dptune/dpt/model"
 )
 
@@ -85,10 +86,8 @@ func supervise(ctx context.Context, args, env []string, stderr io.Writer) error 
 				quickExits, err, output.line())}
 		}
 
-		select {
-		case <-ctx.Done():
+		if sleep.For(ctx, restartDelay) != nil {
 			return nil
-		case <-time.After(restartDelay):
 		}
 	}
 }

@@ -2,7 +2,6 @@ package progress
 
 import (
 	"fmt"
-	"io"
 	"strings"
 	"time"
 
@@ -24,9 +23,6 @@ type Bar struct {
 	state
 	hinted bool // hinted is set once the remedy for the current wait has been printed.
 }
-
-// NewBar returns a bar on a terminal.
-func NewBar(w io.Writer) *Bar { return &Bar{Line: &Line{w: cli.Raw(w)}} }
 
 // Show implements Display.
 func (b *Bar) Show(u *coordpb.JobUpdate) {

@@ -12,7 +12,7 @@ import (
 
 func TestBarEscapesOnlyForeignText(t *testing.T) {
 	var screen strings.Builder
-	b := NewBar(cli.Escaped(&screen))
+	b := newBar(cli.Escaped(&screen))
 	b.Draw(0, 0, "step\a")
 	fmt.Fprintln(b.Above(), "\x1b]0;title")
 	assert.Equal(t, "step\ufffd"+clearLine+`\u001b]0;title`+"\nstep\ufffd", screen.String())

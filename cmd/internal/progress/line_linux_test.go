@@ -19,7 +19,7 @@ func TestOneLineOnATerminal(t *testing.T) {
 	for _, columns := range []int{60, 80, 120, 200} {
 		for name, draw := range map[string]func(*testutil.Terminal) (above func(string), again func(), stop func()){
 			"job": func(w *testutil.Terminal) (func(string), func(), func()) {
-				b := NewBar(w.File)
+				b := newBar(w.File)
 				b.apply(running(), time.Now()) // The plan and the estimate have already been printed.
 				b.firstEstimate()
 				return func(s string) { fmt.Fprintln(b.Above(), s) }, func() { b.Show(running()) }, b.Stop

@@ -2,8 +2,8 @@ package progress
 
 import (
 	"log/slog"
+	"math"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/dptune/dpt/cmd/internal/jobview"
@@ -142,9 +142,6 @@ func (l *Lines) Stop() {}
 
 // round rounds v to the given number of decimal places.
 func round(v float64, digits int) float64 {
-	r, err := strconv.ParseFloat(strconv.FormatFloat(v, 'f', digits, 64), 64)
-	if err != nil {
-		return v
-	}
-	return r
+	scale := math.Pow10(digits)
+	return math.Round(v*scale) / scale
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/format"
@@ -34,7 +35,7 @@ func running() *coordpb.JobUpdate {
 
 func TestBarStartsWithThePlan(t *testing.T) {
 	var out strings.Builder
-	b := NewBar(&out)
+	b := newBar(&out)
 	u := running()
 	u.Job.Spec, _ = json.Marshal(job.Spec{
 		AdapterConfig: job.AdapterConfig{Method: "lora"}, OptimizerConfig: job.OptimizerConfig{LR: 0.001},
@@ -58,7 +59,7 @@ func TestBarStartsWithThePlan(t *testing.T) {
 
 // A line wider than the terminal would leave residue on every redraw.
 func TestBarFitsAnyWidth(t *testing.T) {
-	b := NewBar(io.Discard)
+	b := newBar(io.Discard)
 	composed := func(width int) string {
 		done, total, parts := b.parts()
 		return compose(width, done, total, parts)
@@ -99,7 +100,7 @@ func TestBarExplainsWaits(t *testing.T) {
 	const awaited = "waiting for 1 worker; start one with dpt-worker --coord h1:7070"
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
-		b := NewBar(&out)
+		b := newBar(&out)
 		b.Show(&coordpb.JobUpdate{Job: &coordpb.Job{Id: "1"}, Cluster: &coordpb.Cluster{Waiting: awaited}})
 		assert.NotContains(t, out.String(), awaited+"\n", "logged before the interval elapsed")
 
@@ -160,3 +161,6 @@ func TestDuration(t *testing.T) {
 		assert.Equalf(t, want, format.Duration(seconds), "%v", seconds)
 	}
 }
+
+// newBar returns a bar on w, which need not be a terminal.
+func newBar(w io.Writer) *Bar { return &Bar{Line: &Line{w: cli.Raw(w)}} }

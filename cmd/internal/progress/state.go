@@ -4,9 +4,12 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"io"
+	"log/slog"
 	"strings"
 	"time"
 
+	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/format"
@@ -94,4 +97,14 @@ func (s *state) left() string {
 		return ""
 	}
 	return format.Duration(s.job.SecondsLeft) + " left"
+}
+
+// NewDisplay returns a progress bar on a terminal and a logging display otherwise. All other output
+// must go to the returned writer or logger. showWaits also shows why the job is blocked.
+func NewDisplay(w io.Writer, log cli.Log, showWaits bool) (Display, io.Writer, *slog.Logger) {
+	line, above, logger := WithLogger(w, log)
+	if line == nil {
+		return &Lines{Logger: logger, LogWaits: showWaits}, above, logger
+	}
+	return &Bar{Line: line, HideWaits: !showWaits}, above, logger
 }

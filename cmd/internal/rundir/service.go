@@ -1,6 +1,7 @@
 package rundir
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"path/filepath"
@@ -15,6 +16,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/sleep"
 )
 
 // JobsClient returns a read-only jobs service backed by the directory. It supports List, Steps and
@@ -107,23 +109,13 @@ func (f *fileJobs) Steps(ctx context.Context, m *coordpb.ListSteps, _ ...grpc.Ca
 		return nil, err
 	}
 
-	through := m.Through
-	points := int(m.Points)
-	if through == 0 {
-		through = j.Step
-	}
-	if points == 0 {
-		points = defaultPoints
-	}
-
-	return f.steps(j, m.After, through, points)
+	return f.steps(j, m.After, cmp.Or(m.Through, j.Step), cmp.Or(int(m.Points), defaultPoints))
 }
 
 func (f *fileJobs) steps(j *coordpb.Job, after, through int64, points int) (*coordpb.StepList, error) {
-	list := &coordpb.StepList{}
 	dir := f.JobDir(j.Name)
 	if dir == "" {
-		return list, nil // The job ran on a remote coordinator.
+		return new(coordpb.StepList), nil // The job ran on a remote coordinator.
 	}
 
 	lines, err := outputs.Steps(dir, after, through, points)
@@ -131,10 +123,7 @@ func (f *fileJobs) steps(j *coordpb.Job, after, through int64, points int) (*coo
 		return nil, status.Error(codes.Internal, err.Error())
 	}
 
-	for _, l := range lines {
-		list.Steps = append(list.Steps, l.Proto())
-	}
-	return list, nil
+	return &coordpb.StepList{Steps: outputs.Protos(lines)}, nil
 }
 
 // Watch implements coordpb.JobsClient. The stream stays open because the run may be resumed.
@@ -165,9 +154,7 @@ func (s *fileStream) Recv() (*coordpb.JobUpdate, error) {
 		if err != nil || proto.Size(u) > 0 {
 			return u, err
 		}
-		select {
-		case <-time.After(fileInterval):
-		case <-s.ctx.Done():
+		if sleep.For(s.ctx, fileInterval) != nil {
 			return nil, status.FromContextError(s.ctx.Err()).Err()
 		}
 	}

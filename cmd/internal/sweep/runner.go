@@ -12,6 +12,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/sleep"
 )
 
 // Jobs is a coordinator's queue. Its methods block while the coordinator is unreachable.
@@ -114,10 +115,8 @@ func (r *Runner) Run(ctx context.Context) error {
 			continue // More runs may be ready.
 		}
 
-		select {
-		case <-time.After(r.Poll):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if err := sleep.For(ctx, r.Poll); err != nil {
+			return err
 		}
 	}
 

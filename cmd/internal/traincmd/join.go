@@ -16,6 +16,7 @@ import (
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/sleep"
 )
 
 // joinAddr returns the address at which workers should dial this replica.
@@ -152,10 +153,8 @@ func announceToken(
 			fmt.Fprint(w, cli.Fit(w, instructions(t, cfg)))
 		case ctx.Err() != nil:
 		case client.IsUnavailable(err):
-			select {
-			case <-time.After(100 * time.Millisecond):
+			if sleep.For(ctx, 100*time.Millisecond) == nil {
 				continue
-			case <-ctx.Done():
 			}
 		default:
 			logger.Warn("failed to create a join token; run dpt token create", "reason", dial.Reason(err))

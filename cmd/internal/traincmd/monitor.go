@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"sync"
 
+	"google.golang.org/grpc"
+
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/dashboard"
 	"github.com/dptune/dpt/cmd/internal/metrics/replicametrics"
@@ -38,7 +40,6 @@ func (o *options) monitor(
 		port.SetLiveness(replica.Alive)
 		cfg.Observer = replica.Observer()
 		page.Register(port.Handle)
-		cfg.Replicas = page.WatchReplicas
 		cfg.Logger.Info("watch in a browser", "address", port.URL(""))
 	}
 
@@ -57,20 +58,21 @@ func (o *options) monitor(
 	}}
 
 	var running sync.WaitGroup
-	cfg.Jobs = func(jobs coordpb.JobsClient) {
+	joinCtx, stopJoin := context.WithCancel(ctx)
+	cfg.Connected = func(conn grpc.ClientConnInterface) {
+		jobs := coordpb.NewJobsClient(conn)
 		page.Watch(jobs)
+		if port != nil {
+			page.WatchReplicas(coordpb.NewReplicasClient(conn))
+		}
 		running.Go(func() {
 			defer display.Stop()
 			watcher.Follow(context.WithoutCancel(ctx), jobs)
 		})
-	}
-
-	joinCtx, stopJoin := context.WithCancel(ctx)
-	cfg.Tokens = func(tokens coordpb.TokensClient) {
 		running.Go(func() {
 			select {
 			case <-described:
-				o.announce(joinCtx, tokens, cfg, log, w)
+				o.announce(joinCtx, coordpb.NewTokensClient(conn), cfg, log, w)
 			case <-joinCtx.Done():
 			}
 		})
@@ -86,15 +88,13 @@ func (o *options) monitor(
 // newDisplay sets cfg.Logger, and returns a progress bar on a terminal and a logging display
 // otherwise. With a bar, it redirects std.Err so that all other output appears above the bar.
 func newDisplay(std *cli.IO, log cli.Log, cfg *coordinator.Config) progress.Display {
-	if !cfg.Queue && !log.Quiet && log.HumanReadable() && cli.IsTerminal(std.Err) {
-		bar := progress.NewBar(std.Err)
-		bar.HideWaits = true
-		std.Err = bar.Above()
+	if cfg.Queue {
 		cfg.Logger = log.Logger(std.Err)
-		return bar
+		return &progress.Lines{Logger: cfg.Logger}
 	}
-	cfg.Logger = log.Logger(std.Err)
-	return &progress.Lines{Logger: cfg.Logger}
+	var display progress.Display
+	display, std.Err, cfg.Logger = progress.NewDisplay(std.Err, log, false)
+	return display
 }
 
 // previousJobs returns the jobs in the output directory that this process may resume. It ignores

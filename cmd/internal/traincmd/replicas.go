@@ -16,6 +16,7 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/internal/awake"
 	"github.com/dptune/dpt/internal/certs"
+	"github.com/dptune/dpt/internal/sleep"
 )
 
 // peerEntry validates ID=HOST:PORT.
@@ -206,10 +207,8 @@ func listenForReplicas(ctx context.Context, addr string, logger *slog.Logger) (n
 				"address", addr, "for", listenWait, "reason", err)
 		}
 
-		select {
-		case <-time.After(listenRetry):
-		case <-ctx.Done():
-			return nil, context.Cause(ctx)
+		if err := sleep.For(ctx, listenRetry); err != nil {
+			return nil, err
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/sleep"
 )
 
 const (
@@ -48,7 +49,7 @@ func (o *addressResolver) findAddr(ctx context.Context, listening net.Addr, coor
 			o.warn("cannot locate the coordinator; retrying",
 				"coordinator", strings.Join(coord, ","), "reason", err)
 		}
-		if err := pause(ctx, addrRetry); err != nil {
+		if err := sleep.For(ctx, addrRetry); err != nil {
 			return "", err
 		}
 	}
@@ -75,7 +76,7 @@ func (o *addressResolver) awaitName(ctx context.Context, advertise string) error
 
 		o.warn("advertised address does not resolve yet; retrying",
 			"advertise", advertise, "for", advertiseTimeout, "reason", err)
-		if err := pause(ctx, addrRetry); err != nil {
+		if err := sleep.For(ctx, addrRetry); err != nil {
 			return err
 		}
 	}
@@ -88,14 +89,4 @@ func (o *addressResolver) warn(message string, attrs ...any) {
 	}
 	o.lastWarning = time.Now()
 	o.logger.Warn(message, attrs...)
-}
-
-// pause sleeps for d or until ctx is done.
-func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }

@@ -108,7 +108,7 @@ func (f *workerFlags) withCredentials(ctx context.Context, logger *slog.Logger, 
 	return run(ctx, member.Transport)
 }
 
-// joinObserver records whether the worker has ever joined. Its Observer may be nil.
+// joinObserver records whether the worker has ever joined.
 type joinObserver struct {
 	worker.Observer
 	joined *atomic.Bool
@@ -118,19 +118,5 @@ func (o joinObserver) Joined(joined bool) {
 	if joined {
 		o.joined.Store(true)
 	}
-	if o.Observer != nil {
-		o.Observer.Joined(joined)
-	}
-}
-
-func (o joinObserver) Stalled(reason error) {
-	if o.Observer != nil {
-		o.Observer.Stalled(reason)
-	}
-}
-
-func (o joinObserver) Step(s worker.StepStats) {
-	if o.Observer != nil {
-		o.Observer.Step(s)
-	}
+	o.Observer.Joined(joined)
 }

@@ -180,13 +180,11 @@ func (f *workerFlags) run(
 	}
 	defer port.Close()
 
-	var observer worker.Observer
+	observer := metrics.NewWorker()
 	if port != nil {
-		w := metrics.NewWorker()
-		port.Register(w)
-		port.AddCheck("worker", w.Ready)
-		port.SetLiveness(w.Alive)
-		observer = w
+		port.Register(observer)
+		port.AddCheck("worker", observer.Ready)
+		port.SetLiveness(observer.Alive)
 	}
 
 	listener, err := cli.Listen("listen", f.listen)

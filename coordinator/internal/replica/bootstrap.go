@@ -13,6 +13,7 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 
 	"github.com/dptune/dpt/internal/injected"
+	"github.com/dptune/dpt/internal/sleep"
 )
 
 const (
@@ -260,9 +261,7 @@ func (j *joiner) bootstrap(ctx context.Context) {
 			return
 		}
 
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if sleep.For(ctx, pause) != nil {
 			return
 		}
 	}

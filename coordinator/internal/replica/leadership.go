@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/dptune/dpt/coordinator/internal/fsm"
+	"github.com/dptune/dpt/internal/sleep"
 )
 
 // transferTimeout limits the leadership transfer during a graceful shutdown.
@@ -94,10 +95,8 @@ func (n *Node) ConfirmLeadership(ctx context.Context) error {
 			return nil
 		}
 
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if err := sleep.For(ctx, pause); err != nil {
+			return err
 		}
 	}
 }

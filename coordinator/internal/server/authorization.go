@@ -107,19 +107,31 @@ func (srv *Server) authorize(ctx context.Context, method string) (token string, 
 		token, auth.JoinRoles(auth.RolesOf(cert)), remedy)
 }
 
-func (srv *Server) authorizeUnary(
+// accept is the first stage of every call. It returns the results of authorize.
+func (srv *Server) accept(ctx context.Context, method string) (token string, err error) {
+	if err := srv.checkCluster(ctx); err != nil {
+		return "", err
+	}
+	token, err = srv.authorize(ctx, method)
+	if err == nil {
+		srv.advertise(ctx)
+	}
+	return token, err
+}
+
+func (srv *Server) acceptUnary(
 	ctx context.Context, request any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
 ) (any, error) {
-	if _, err := srv.authorize(ctx, info.FullMethod); err != nil {
+	if _, err := srv.accept(ctx, info.FullMethod); err != nil {
 		return nil, err
 	}
 	return handle(ctx, request)
 }
 
-func (srv *Server) authorizeStream(
+func (srv *Server) acceptStream(
 	server any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler,
 ) error {
-	token, err := srv.authorize(stream.Context(), info.FullMethod)
+	token, err := srv.accept(stream.Context(), info.FullMethod)
 	if err != nil {
 		return err
 	}

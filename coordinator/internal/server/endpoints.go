@@ -37,20 +37,6 @@ func (srv *Server) advertise(ctx context.Context) {
 	}
 }
 
-func (srv *Server) advertiseUnary(
-	ctx context.Context, request any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
-) (any, error) {
-	srv.advertise(ctx)
-	return handle(ctx, request)
-}
-
-func (srv *Server) advertiseStream(
-	server any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler,
-) error {
-	srv.advertise(stream.Context())
-	return handle(server, stream)
-}
-
 // checkCluster rejects a call to a cached address of another cluster. It precedes authorization,
 // whose errors are permanent.
 func (srv *Server) checkCluster(ctx context.Context) error {
@@ -58,24 +44,6 @@ func (srv *Server) checkCluster(ctx context.Context) error {
 		return status.Error(codes.Unavailable, "this address no longer belongs to the cluster that advertised it")
 	}
 	return nil
-}
-
-func (srv *Server) checkClusterUnary(
-	ctx context.Context, request any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
-) (any, error) {
-	if err := srv.checkCluster(ctx); err != nil {
-		return nil, err
-	}
-	return handle(ctx, request)
-}
-
-func (srv *Server) checkClusterStream(
-	server any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler,
-) error {
-	if err := srv.checkCluster(stream.Context()); err != nil {
-		return err
-	}
-	return handle(server, stream)
 }
 
 // endpointUpdates sends the replicas' addresses to one session whenever they change.

@@ -19,6 +19,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/injected"
 	"github.com/dptune/dpt/internal/redact"
 )
@@ -365,26 +366,12 @@ func (srv *Server) jobs(evaluations bool, wanted func(id, name string) bool) (li
 func addEvaluations(j *coordpb.Job, list []fsm.Evaluation, all bool) {
 	best := fsm.BestIndex(list)
 	for i, e := range list {
-		p := protoEvaluation(&e)
+		p := outputs.LineOf(e).Proto()
 		if all {
 			j.Evaluations = append(j.Evaluations, p)
 		}
 		if i == best {
 			j.Best = p
 		}
-	}
-}
-
-func protoEvaluation(e *fsm.Evaluation) *coordpb.JobEvaluation {
-	return &coordpb.JobEvaluation{
-		Step:     int64(e.Step),
-		Split:    e.Split,
-		Loss:     e.Loss,
-		Score:    e.Score,
-		Metrics:  e.Metrics,
-		Probe:    e.Probe,
-		Report:   e.Report,
-		Examples: e.Examples,
-		Seconds:  e.Seconds,
 	}
 }

@@ -3,17 +3,12 @@ package server
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"strings"
 	"sync"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/internal/replica"
@@ -93,10 +88,7 @@ func (l *leaderLink) relayUnary(
 		return handle(ctx, request)
 	}
 
-	_, response, err := messagesOf(info.FullMethod)
-	if err != nil {
-		return nil, err
-	}
+	response := new(anyMessage)
 	return response, conn.Invoke(ctx, info.FullMethod, request, response)
 }
 
@@ -111,10 +103,7 @@ func (l *leaderLink) relayStream(
 		return handle(server, stream)
 	}
 
-	request, response, err := messagesOf(info.FullMethod)
-	if err != nil {
-		return err
-	}
+	request := new(anyMessage)
 	if err := stream.RecvMsg(request); err != nil {
 		return err
 	}
@@ -131,7 +120,7 @@ func (l *leaderLink) relayStream(
 	}
 
 	for {
-		proto.Reset(response)
+		response := new(anyMessage)
 		if err := leader.RecvMsg(response); errors.Is(err, io.EOF) {
 			return nil
 		} else if err != nil {
@@ -143,24 +132,5 @@ func (l *leaderLink) relayStream(
 	}
 }
 
-// messagesOf returns an empty request and response for a full method name.
-func messagesOf(method string) (request, response proto.Message, err error) {
-	dotted := strings.ReplaceAll(strings.TrimPrefix(method, "/"), "/", ".")
-	name := protoreflect.FullName(dotted)
-	found, err := protoregistry.GlobalFiles.FindDescriptorByName(name)
-	if err != nil {
-		return nil, nil, status.Error(codes.Unimplemented, fmt.Sprintf("relay %s: %v", method, err))
-	}
-
-	d := found.(protoreflect.MethodDescriptor)
-	var messages [2]proto.Message
-	for i, ref := range []protoreflect.FullName{d.Input().FullName(), d.Output().FullName()} {
-		t, err := protoregistry.GlobalTypes.FindMessageByName(ref)
-		if err != nil {
-			return nil, nil, status.Error(codes.Unimplemented, fmt.Sprintf("relay %s: %v", method, err))
-		}
-		messages[i] = t.New().Interface()
-	}
-
-	return messages[0], messages[1], nil
-}
+// anyMessage can relay a message of any type, because it preserves unknown fields.
+type anyMessage = emptypb.Empty

@@ -112,8 +112,11 @@ func (srv *Server) changeMembers(
 	return list, nil
 }
 
-// isMember returns an error unless id names a replica.
-func (srv *Server) isMember(id string) error {
+// acceptReport returns an error unless this replica is the leader and id names a replica.
+func (srv *Server) acceptReport(id string) error {
+	if !srv.node.IsLeader() {
+		return srv.redirect()
+	}
 	members, err := srv.node.Membership().Members()
 	if err != nil {
 		return status.Error(codes.Unavailable, err.Error())
@@ -133,11 +136,8 @@ func noSuchReplica(id string, members []replica.Member) error {
 }
 
 // Finished implements coordpb.ReplicasServer.
-func (srv *Server) Finished(ctx context.Context, m *coordpb.ReplicaFinished) (*coordpb.ReplicaFinishedAck, error) {
-	if !srv.node.IsLeader() {
-		return nil, srv.redirect()
-	}
-	if err := srv.isMember(m.GetId()); err != nil {
+func (srv *Server) Finished(_ context.Context, m *coordpb.ReplicaFinished) (*coordpb.ReplicaFinishedAck, error) {
+	if err := srv.acceptReport(m.GetId()); err != nil {
 		return nil, err
 	}
 	srv.mu.Lock()
@@ -168,10 +168,7 @@ func (srv *Server) UnfinishedReplicas() ([]string, error) {
 
 // ReportLoad implements coordpb.ReplicasServer.
 func (srv *Server) ReportLoad(_ context.Context, m *coordpb.LoadReport) (*coordpb.LoadSummary, error) {
-	if !srv.node.IsLeader() {
-		return nil, srv.redirect()
-	}
-	if err := srv.isMember(m.GetId()); err != nil {
+	if err := srv.acceptReport(m.GetId()); err != nil {
 		return nil, err
 	}
 	return srv.RecordLoad(m), nil
@@ -218,10 +215,7 @@ func (srv *Server) LoadsLike(m *coordpb.LoadReport) (reports []*coordpb.LoadRepo
 
 // ReportBlobs implements coordpb.ReplicasServer.
 func (srv *Server) ReportBlobs(ctx context.Context, m *coordpb.BlobReport) (*coordpb.BlobReportAck, error) {
-	if !srv.node.IsLeader() {
-		return nil, srv.redirect()
-	}
-	if err := srv.isMember(m.GetId()); err != nil {
+	if err := srv.acceptReport(m.GetId()); err != nil {
 		return nil, err
 	}
 	if err := srv.blobs.RecordReport(m); err != nil {

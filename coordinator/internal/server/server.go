@@ -171,10 +171,8 @@ func (srv *Server) newGRPCServer() *grpc.Server {
 		grpc.MaxRecvMsgSize(coordpb.MaxMessage),
 		grpc.MaxSendMsgSize(coordpb.MaxMessage),
 		grpc.MaxConcurrentStreams(maxStreams),
-		grpc.ChainUnaryInterceptor(srv.checkClusterUnary, srv.authorizeUnary, srv.advertiseUnary,
-			admitUnary, srv.link.relayUnary),
-		grpc.ChainStreamInterceptor(srv.checkClusterStream, srv.authorizeStream, srv.advertiseStream,
-			admitStream, srv.link.relayStream),
+		grpc.ChainUnaryInterceptor(srv.acceptUnary, admitUnary, srv.link.relayUnary),
+		grpc.ChainStreamInterceptor(srv.acceptStream, admitStream, srv.link.relayStream),
 		grpc.KeepaliveParams(keepalive.ServerParameters{
 			MaxConnectionIdle: idleTimeout,
 			Time:              srv.opts.HeartbeatTimeout,

@@ -130,13 +130,10 @@ func (s *sessions) hello(ctx context.Context, stream coordpb.Coordinator_Session
 		got <- received{m, err}
 	}()
 
-	timer := time.NewTimer(helloTimeout)
-	defer timer.Stop()
-
 	var first received
 	select {
 	case first = <-got:
-	case <-timer.C:
+	case <-time.After(helloTimeout):
 		return nil, status.Errorf(codes.DeadlineExceeded, "no hello within %v", helloTimeout)
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)

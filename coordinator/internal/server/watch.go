@@ -94,12 +94,10 @@ func (srv *Server) Watch(m *coordpb.WatchJob, stream coordpb.Jobs_WatchServer) e
 func sendWithTimeout(stream coordpb.Jobs_WatchServer, u *coordpb.JobUpdate) error {
 	sent := make(chan error, 1)
 	go func() { sent <- stream.Send(u) }()
-	timer := time.NewTimer(sendTimeout)
-	defer timer.Stop()
 	select {
 	case err := <-sent:
 		return err
-	case <-timer.C:
+	case <-time.After(sendTimeout):
 		// Returning ends the stream, which wakes the sender.
 		return status.Errorf(codes.ResourceExhausted, "this watcher has not read for %v", sendTimeout)
 	}
@@ -275,11 +273,7 @@ func (srv *Server) steps(j *coordpb.Job, after, through int64, points int) ([]*c
 			j.Name)
 	}
 
-	list := make([]*coordpb.JobStep, len(lines))
-	for i, l := range lines {
-		list[i] = l.Proto()
-	}
-	return list, nil
+	return outputs.Protos(lines), nil
 }
 
 func (srv *Server) outputDir(j *coordpb.Job) string {

@@ -76,7 +76,7 @@ type stepWatcher struct {
 	steps chan ids.Step
 }
 
-func (w stepWatcher) Step(r coordinator.StepRecord, _ float64) {
+func (w stepWatcher) Step(r coordinator.StepRecord) {
 	select {
 	case w.steps <- r.Step:
 	default:

@@ -22,6 +22,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"google.golang.org/grpc"
+
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/outputs"
@@ -335,7 +337,8 @@ func TestEveryReplicaShowsTheJob(t *testing.T) {
 
 	c.change = func(cfg *coordinator.Config) {
 		id := cfg.Replication.ID
-		cfg.Jobs = func(jobs coordpb.JobsClient) {
+		cfg.Connected = func(conn grpc.ClientConnInterface) {
+			jobs := coordpb.NewJobsClient(conn)
 			watching.Go(func() {
 				var step int64
 				var job *coordpb.Job

@@ -26,8 +26,6 @@ type Coordinator struct {
 	mu    sync.Mutex
 	state func() coordinator.ReplicaState // Nil before Opened.
 	spec  *job.Spec                       // The most recently started job.
-	step  ids.Step                        // The step at which speed was measured.
-	speed float64                         // Tokens per second.
 }
 
 var _ prometheus.Collector = (*Coordinator)(nil)
@@ -100,15 +98,8 @@ func (c *Coordinator) Observer() coordinator.Observer {
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			c.spec = &spec
-			c.step = 0
 		},
-		Step: func(r coordinator.StepRecord, tokensPerSecond float64) {
-			c.steps.Observe(r.Seconds)
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			c.step = r.Step
-			c.speed = tokensPerSecond
-		},
+		Step:       func(r coordinator.StepRecord) { c.steps.Observe(r.Seconds) },
 		Evaluation: func(e coordinator.Evaluation) { c.evaluations.Observe(e.Seconds) },
 		Committed:  func(latency time.Duration) { c.commits.Observe(latency.Seconds()) },
 	}
@@ -163,8 +154,6 @@ func (c *Coordinator) Collect(to chan<- prometheus.Metric) {
 func (c *Coordinator) collectJob(send func(string, float64, ...string), s coordinator.ReplicaState) {
 	c.mu.Lock()
 	spec := c.spec
-	step := c.step
-	speed := c.speed
 	c.mu.Unlock()
 
 	if spec != nil {
@@ -177,10 +166,7 @@ func (c *Coordinator) collectJob(send func(string, float64, ...string), s coordi
 		send("dpt_job_loss", r.Loss())
 		send("dpt_job_learning_rate", r.LearningRate)
 		send("dpt_job_gradient_norm", r.GradNorm)
-	}
-
-	if step > 0 {
-		send("dpt_job_tokens_per_second", speed)
+		send("dpt_job_tokens_per_second", r.TokensPerSecond())
 	}
 	if e := s.Evaluation; e != nil {
 		send("dpt_job_evaluation_loss", e.Loss, e.Split)

@@ -36,7 +36,7 @@ func filled() (*Coordinator, *metrics.Worker) {
 	})
 
 	o.JobStarted(job.Spec{}, 0)
-	o.Step(coordinator.StepRecord{Step: 7, Seconds: .5}, 1234.5)
+	o.Step(coordinator.StepRecord{Step: 7, Seconds: .5})
 	o.Committed(time.Millisecond)
 	w := metrics.NewWorker()
 	w.Joined(true)
