@@ -43,7 +43,7 @@ type Report struct {
 	PeakBytes   int64   `json:"peak_resident_bytes,omitempty"` // includes the weights
 	DeviceBytes int64   `json:"device_bytes,omitempty"`        // GPU memory used by all processes
 
-	StepSeconds []float64 `json:"step_seconds"` // every batch of every pass, in order
+	StepSeconds []float64 `json:"step_seconds"` // every pass, in order
 
 	Parts   []Part     `json:"parts"`
 	Lengths [][][2]int `json:"lengths"` // source and target tokens of every example of every batch
@@ -58,38 +58,35 @@ type Part struct {
 	GFLOPs  float64 `json:"gflops"`  // GFLOP/s
 }
 
-func newReport(b *Runner, batches [][]model.Pair, times []time.Duration) *Report {
+func newReport(b *Runner, pairs []model.Pair, times []time.Duration) *Report {
+	var steps []float64
+	var total time.Duration
+	for _, t := range times {
+		steps = append(steps, t.Seconds())
+		total += t
+	}
+
 	slices.Sort(times)
 	median := (times[(len(times)-1)/2] + times[len(times)/2]).Seconds() / 2
 	promptTokens := b.adapter.VirtualTokens()
 	r := &Report{
 		Model: b.Name(), Engine: b.EngineName(), Numerics: b.Numerics(),
-		Passes: len(times), PromptTokens: promptTokens,
+		Passes: len(times), Examples: len(pairs), PromptTokens: promptTokens, StepSeconds: steps,
 		PassSeconds: median, FastestSeconds: times[0].Seconds(), LoadSeconds: b.loaded.Seconds(),
 	}
 
-	var nominalFLOPs float64
-	for _, pairs := range batches {
-		nominalFLOPs += b.StepFLOPs(promptTokens, pairs)
-		lengths := make([][2]int, len(pairs))
-		for i, p := range pairs {
-			r.Examples++
-			r.Tokens += len(p.Source) + len(p.Target)
-			lengths[i] = [2]int{len(p.Source), len(p.Target)}
-		}
-		r.Lengths = append(r.Lengths, lengths)
+	var lengths [][2]int
+	for _, p := range pairs {
+		r.Tokens += len(p.Source) + len(p.Target)
+		lengths = append(lengths, [2]int{len(p.Source), len(p.Target)})
 	}
+	r.Lengths = [][][2]int{lengths}
 
 	passes := float64(len(times))
 	r.ExamplesPerSecond = float64(r.Examples) / median
 	r.TokensPerSecond = float64(r.Tokens) / median
-	r.StandardGFLOPs = nominalFLOPs / median / 1e9
+	r.StandardGFLOPs = b.StepFLOPs(promptTokens, pairs) / median / 1e9
 	r.DoneGFLOPs = b.meter.FLOPs() / passes / median / 1e9
-
-	var total time.Duration
-	for _, t := range times {
-		total += t
-	}
 
 	for _, e := range b.meter.Entries() {
 		if e.Kind == meter.Sparse {

@@ -27,10 +27,10 @@ type Config struct {
 	Classes    int // classes of a linear head; 0 means no head
 	MicroBatch int // examples per micro-batch; 0 means the whole batch
 
-	Passes   int // number of passes over the batches; 0 runs for Duration instead
+	Passes   int // number of passes over the batch; 0 runs for Duration instead
 	Duration time.Duration
 
-	// Progress, if set, receives status updates. A total of 0 means that the total is unknown.
+	// Progress receives status updates. A total of 0 means that the total is unknown.
 	Progress func(done, total int64, text ...string)
 }
 
@@ -47,9 +47,6 @@ type Runner struct {
 
 // Open loads the model and creates a random adapter. The caller must close the Runner.
 func Open(cfg Config) (b *Runner, err error) {
-	if cfg.Progress == nil {
-		cfg.Progress = func(int64, int64, ...string) {}
-	}
 
 	b = &Runner{cfg: cfg}
 	cfg.Options.Wrap = func(e engine.Engine) engine.Engine {
@@ -98,48 +95,34 @@ func (b *Runner) entries() []meter.Entry {
 	return append(b.meter.Entries(), meter.Entry{Part: "prompt graph", Kind: meter.Other, Time: b.graphTime})
 }
 
-// Measure times repeated passes over batches. It first runs at least two warmup steps: one sizes
+// Measure times repeated passes over a batch. It first runs two warmup steps: one sizes
 // the engine's arenas, and the next faults in their pages. With a head, it replaces the targets.
-func (b *Runner) Measure(ctx context.Context, batches [][]model.Pair) (*Report, error) {
-	if len(batches) == 0 {
-		return nil, errors.New("no batches to measure")
-	}
+func (b *Runner) Measure(ctx context.Context, pairs []model.Pair) (*Report, error) {
 
 	if b.cfg.Classes > 0 {
-		for _, pairs := range batches {
-			for i := range pairs {
-				pairs[i].Target = []int32{int32(i % b.cfg.Classes)}
-			}
+		for i := range pairs {
+			pairs[i].Target = []int32{int32(i % b.cfg.Classes)}
 		}
 	}
 
-	var steps []float64
 	pass := func() (time.Duration, error) {
-		began := time.Now()
-		for i, pairs := range batches {
-			if ctx.Err() != nil {
-				return 0, context.Cause(ctx)
-			}
-			start := time.Now()
-			if err := b.step(pairs); err != nil {
-				return 0, fmt.Errorf("batch %d: %w", i, err)
-			}
-			steps = append(steps, time.Since(start).Seconds())
+		if ctx.Err() != nil {
+			return 0, context.Cause(ctx)
 		}
-
-		return time.Since(began), nil
+		began := time.Now()
+		err := b.step(pairs)
+		return time.Since(began), err
 	}
 
 	usage.ResetPeak()
 	b.cfg.Progress(0, 0, "warming up")
-	for len(steps) < 2 {
+	for range 2 {
 		if _, err := pass(); err != nil {
 			return nil, err
 		}
 	}
 
 	b.reset()
-	steps = nil
 	passes := b.cfg.Passes
 	var times []time.Duration
 	var total time.Duration
@@ -187,9 +170,8 @@ func (b *Runner) Measure(ctx context.Context, batches [][]model.Pair) (*Report, 
 	b.cfg.Progress(0, 0, "measuring peak throughput again")
 	isolated.Run(limit)
 
-	report := newReport(b, batches, times)
+	report := newReport(b, pairs, times)
 	report.PeakBytes = peak
-	report.StepSeconds = steps
 	report.setLimits(isolated.Limits())
 
 	asynchronous := b.meter.Wait(true)

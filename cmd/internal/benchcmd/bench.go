@@ -34,20 +34,23 @@ func New() *cli.Command {
 
 const embeddedShape = "tiny"
 
-// benchFlags holds the flags of dpt bench step, except the lengths.
+// benchFlags holds the flags of dpt bench step.
 type benchFlags struct {
 	bench.Config
 	batch  int
+	source int
+	target int
 	device flags.Device
 	json   bool
 	line   *progress.Line
 }
 
-// bindModel adds the flags that come before the lengths.
-func (f *benchFlags) bindModel(cmd *cli.Command) {
+func (f *benchFlags) bind(cmd *cli.Command) {
 	f.Shape = "t5-base"
 	f.Adapter = job.PaperSettings().Options
 	f.batch = 8
+	f.source = 256
+	f.target = 4
 	g := cmd.Group("Model")
 	shapes := append(model.Shapes(), embeddedShape)
 	g.Choice(&f.Shape, "shape", "use random weights with architecture `NAME`: "+strings.Join(model.Shapes(), ", ")+
@@ -66,13 +69,14 @@ func (f *benchFlags) bindModel(cmd *cli.Command) {
 		cli.NotEmpty).DefaultText("the query and value projections")
 	g.Int(&f.Classes, "classes", "classify with a linear head of `N` classes; 0 uses the model's own output",
 		cli.Between(0, 1<<16))
-}
 
-// bindMeasurement adds the flags that come after the lengths.
-func (f *benchFlags) bindMeasurement(cmd *cli.Command) {
+	g = cmd.Group("Lengths")
+	g.Int(&f.source, "source-length", "set the source length in tokens, excluding the prompt", cli.AtLeast(1))
+	g.Int(&f.target, "target-length", "set the target length in tokens", cli.AtLeast(1))
+
 	f.Duration = 10 * time.Second
 	f.device.Bind(cmd.Group("Engine"))
-	g := cmd.Group("Measurement")
+	g = cmd.Group("Measurement")
 	g.Duration(&f.Duration, "time", "measure for `TIME`, and at least three passes", cli.MoreThan(time.Duration(0)))
 	g.Int(&f.Passes, "passes", "measure `N` passes over the batches; 0 uses --time", cli.AtLeast(0))
 	cmd.Group("Output").Bool(&f.json, "json", "print one JSON object rather than tables")
@@ -97,11 +101,7 @@ func (f *benchFlags) check(ctx context.Context, cmd *cli.Command, std cli.IO) (e
 	}
 
 	f.Model, err = models.Find(ctx, f.Model, cli.DefaultLog().Logger(std.Err), std.Err)
-	if err != nil {
-		return err
-	}
-
-	return f.Options.Check()
+	return err
 }
 
 func (f *benchFlags) open(std cli.IO) (*bench.Runner, error) {
@@ -124,9 +124,9 @@ func randomPair(r *rand.Rand, source, target, vocab int) model.Pair {
 	return model.Pair{Source: ids[:source:source], Target: ids[source:]}
 }
 
-// run measures batches and writes the report.
-func (f *benchFlags) run(ctx context.Context, b *bench.Runner, what string, batches [][]model.Pair, w io.Writer) error {
-	report, err := b.Measure(ctx, batches)
+// run measures a batch and writes the report.
+func (f *benchFlags) run(ctx context.Context, b *bench.Runner, what string, pairs []model.Pair, w io.Writer) error {
+	report, err := b.Measure(ctx, pairs)
 	f.line.Stop()
 	if err != nil {
 		return err

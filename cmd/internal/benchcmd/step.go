@@ -11,7 +11,6 @@ import (
 
 func stepCommand() *cli.Command {
 	var f benchFlags
-	source, target := 256, 4
 	cmd := cli.NewCommand("dpt bench step", "[--shape NAME] [--batch N] [--source-length N]",
 		"Benchmark training steps on random examples of a fixed length. No files are needed.")
 	cmd.Short = "Benchmark a step with fixed sequence lengths"
@@ -22,11 +21,7 @@ func stepCommand() *cli.Command {
 	cmd.Examples = []cli.Example{{
 		Command: "dpt bench step --shape t5-base --batch 8 --source-length 256",
 	}}
-	f.bindModel(cmd)
-	g := cmd.Group("Lengths")
-	g.Int(&source, "source-length", "set the source length in tokens, excluding the prompt", cli.AtLeast(1))
-	g.Int(&target, "target-length", "set the target length in tokens", cli.AtLeast(1))
-	f.bindMeasurement(cmd)
+	f.bind(cmd)
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if err := f.check(ctx, cmd, std); err != nil {
@@ -42,12 +37,12 @@ func stepCommand() *cli.Command {
 		r := rand.New(rand.NewPCG(2, 2))
 		pairs := make([]model.Pair, f.batch)
 		for i := range pairs {
-			pairs[i] = randomPair(r, source, target, b.VocabSize())
+			pairs[i] = randomPair(r, f.source, f.target, b.VocabSize())
 		}
 
 		what := fmt.Sprintf("%d examples of %d source, %d prompt and %d target tokens",
-			f.batch, source, f.Adapter.VirtualTokens(), target)
-		return f.run(ctx, b, what, [][]model.Pair{pairs}, std.Out)
+			f.batch, f.source, f.Adapter.VirtualTokens(), f.target)
+		return f.run(ctx, b, what, pairs, std.Out)
 	}
 
 	return cmd

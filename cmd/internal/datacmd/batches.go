@@ -6,7 +6,6 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
-	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 )
@@ -39,12 +38,7 @@ func batchesCommand() *cli.Command {
 			return err
 		}
 		s := resolved.Settings
-		if err := jobflags.FindData(ctx, &s, logger, std.Err); err != nil {
-			return err
-		}
-
-		s.Model, err = models.Find(ctx, s.Model, logger, std.Err)
-		if err != nil {
+		if err := jobflags.FindFiles(ctx, &s, logger, std.Err); err != nil {
 			return err
 		}
 

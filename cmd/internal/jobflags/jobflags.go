@@ -208,6 +208,15 @@ func FindData(ctx context.Context, s *job.Settings, log *slog.Logger, w io.Write
 	return err
 }
 
+// FindFiles is like FindData, but also finds the model.
+func FindFiles(ctx context.Context, s *job.Settings, log *slog.Logger, w io.Writer) (err error) {
+	if err := FindData(ctx, s, log, w); err != nil {
+		return err
+	}
+	s.Model, err = models.Find(ctx, s.Model, log, w)
+	return err
+}
+
 // FirstChanged returns the name of the first job flag that was set, or "".
 func (f *Flags) FirstChanged() string {
 	for _, name := range f.Names() {

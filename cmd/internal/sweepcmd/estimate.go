@@ -11,7 +11,6 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/dryrun"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
-	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/internal/format"
 )
@@ -90,11 +89,7 @@ func (f *sweepFlags) measure(
 	}
 
 	logger := f.log.Logger(stderr)
-	if err := jobflags.FindData(ctx, &s, logger, stderr); err != nil {
-		return nil, err
-	}
-	s.Model, err = models.Find(ctx, s.Model, logger, stderr)
-	if err != nil {
+	if err := jobflags.FindFiles(ctx, &s, logger, stderr); err != nil {
 		return nil, err
 	}
 	return dryrun.Run(ctx, s, f.devices.Options(0), measureEach, slog.New(slog.DiscardHandler))

@@ -108,11 +108,7 @@ func (o *options) estimate(ctx context.Context, resolve resolver, log cli.Log, s
 
 	s := resolved.Settings
 	logger := log.Logger(std.Err)
-	if err := jobflags.FindData(ctx, &s, logger, std.Err); err != nil {
-		return err
-	}
-	s.Model, err = models.Find(ctx, s.Model, logger, std.Err)
-	if err != nil {
+	if err := jobflags.FindFiles(ctx, &s, logger, std.Err); err != nil {
 		return err
 	}
 

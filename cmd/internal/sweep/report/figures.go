@@ -148,7 +148,10 @@ func linesByMethod(rows []row, x func(row) float64, value func(row) (point, bool
 func (g *grid) cellOf(task string) func(row) (point, bool) {
 	return func(k row) (point, bool) {
 		s := g.cells[k][task]
-		return point{y: s.mean(), low: s.min(), high: s.max()}, len(s) > 0
+		if len(s) == 0 {
+			return point{}, false
+		}
+		return point{y: s.mean(), low: slices.Min(s), high: slices.Max(s)}, true
 	}
 }
 

@@ -28,9 +28,6 @@ type samples []float64
 
 // mean is the average; NaN without samples.
 func (s samples) mean() float64 {
-	if len(s) == 0 {
-		return math.NaN()
-	}
 	var sum float64
 	for _, v := range s {
 		sum += v
@@ -50,24 +47,6 @@ func (s samples) deviation() float64 {
 		sum += (v - m) * (v - m)
 	}
 	return math.Sqrt(sum / float64(len(s)-1))
-}
-
-// min is the least sample; +Inf without samples.
-func (s samples) min() float64 {
-	v := math.Inf(1)
-	for _, x := range s {
-		v = math.Min(v, x)
-	}
-	return v
-}
-
-// max is the greatest sample; -Inf without samples.
-func (s samples) max() float64 {
-	v := math.Inf(-1)
-	for _, x := range s {
-		v = math.Max(v, x)
-	}
-	return v
 }
 
 // grid indexes results by row and task. It is immutable.
@@ -159,23 +138,19 @@ func (g *grid) average(k row) float64 {
 func distinct[T cmp.Ordered](rows []row, property func(row) T) []T {
 	var list []T
 	for _, r := range rows {
-		if v := property(r); !slices.Contains(list, v) {
-			list = append(list, v)
-		}
+		list = append(list, property(r))
 	}
 	slices.Sort(list)
-	return list
+	return slices.Compact(list)
 }
 
 // models lists the models in the order of the rows.
 func (g *grid) models() []string {
 	var list []string
 	for _, r := range g.rows {
-		if !slices.Contains(list, r.model) {
-			list = append(list, r.model)
-		}
+		list = append(list, r.model)
 	}
-	return list
+	return slices.Compact(list)
 }
 
 // methodName is the title of a method in tables and figures, or its name if this build does not

@@ -160,8 +160,8 @@ func (g *grid) csv() ([]byte, error) {
 				strconv.Itoa(len(s)),
 				exact(s.mean()),
 				exact(s.deviation()),
-				exact(s.min()),
-				exact(s.max()),
+				exact(slices.Min(s)),
+				exact(slices.Max(s)),
 			}))
 		}
 
