@@ -13,8 +13,9 @@ import (
 // Each kind of Byzantine worker runs alongside three correct ones. The result must match the
 // reference run, and recovery must not need the step timeout.
 func TestByzantineWorkers(t *testing.T) {
+	testutil.Extended(t)
 	seeds := uint64(6)
-	if !testutil.IsExtended() || raceEnabled {
+	if raceEnabled {
 		seeds = 2
 	}
 

@@ -7,6 +7,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // fastSite has steps of 10 ms, and log appends of up to 40 ms.
@@ -25,6 +27,7 @@ func TestSlowDiskDoesNotSetThePace(t *testing.T) {
 
 // When the leader fails, one entry is in flight and several steps wait for the next.
 func TestFailoverWithGroupedCommits(t *testing.T) {
+	testutil.Extended(t)
 	want := fastSite().run(t)
 	for _, kind := range []Kind{Crash, PowerLoss, Stop, Partition, DiskError, HungDisk} {
 		t.Run(fmt.Sprint(kind), func(t *testing.T) {

@@ -97,6 +97,7 @@ func TestScenarios(t *testing.T) {
 // TestFailingFirstWrites fails a disk at each write from the empty directory through the first
 // election. Of three replicas another one is then away, so that the job needs this one.
 func TestFailingFirstWrites(t *testing.T) {
+	testutil.Extended(t)
 	for write := 1; write <= firstWrites; write++ {
 		alone := ReferencePlan(false)
 		alone.FailingWrite = map[string]int{"c1": write}

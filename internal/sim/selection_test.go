@@ -259,6 +259,7 @@ func TestBottleneckBetweenSites(t *testing.T) {
 }
 
 func TestNoiseChangesNoGroup(t *testing.T) {
+	testutil.Extended(t)
 	for seed := range uint64(3) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			s := site{workers: 5, batch: 4, steps: 150}

@@ -9,9 +9,11 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 func TestReadingFlagsFixTheErrorsThatNameThem(t *testing.T) {
+	testutil.Extended(t)
 	for _, tc := range []struct {
 		trained dataset.Dialect
 		text    string

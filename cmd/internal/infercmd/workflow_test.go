@@ -114,12 +114,14 @@ func fillIn(t *testing.T, placeholder, row string) string {
 }
 
 func TestSuggestedTransfer(t *testing.T) {
+	testutil.Extended(t)
 	t.Chdir(t.TempDir())
 	trainAndFollow(t, "--task cb --prompt-length 2 --eval-first=false --model "+cmdtest.ModelDir,
 		`{"premise":"a","hypothesis":"b"}`, 4)
 }
 
 func TestSuggestedEvalUsesHeldOutRows(t *testing.T) {
+	testutil.Extended(t)
 	t.Chdir(t.TempDir())
 	rows := "text\ty\n"
 	for i := range 40 {

@@ -181,6 +181,9 @@ func (f *Flags) bindTraining() {
 		"automatically")
 	f.cmd.Hint("answer", "it is a key of a task config; pass such a file with --task")
 	f.cmd.Hint("train-file", "use --data")
+	for _, name := range []string{"epoch-limit", "step-limit", "min-steps"} { // --dry-run prints these.
+		f.cmd.Hint(name, "it is a bound of the recipe's length; omit it, or set the length with --steps or --epochs")
+	}
 	f.cmd.Hint("dataset-name", "use --data")
 	f.cmd.Hint("validation-file", "use --val-data")
 	f.cmd.Hint("max-seq-length", "use --max-source-length")

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // decoderJob returns the arguments that train a decoder-only model to rank two labels.
@@ -64,6 +65,7 @@ func TestDecoderRejectsUnsupportedJobs(t *testing.T) {
 }
 
 func TestDecoderResultDoesNotDependOnTheWorkers(t *testing.T) {
+	testutil.Extended(t)
 	for _, method := range []string{"dpt", "lora"} {
 		var files [2][]byte
 		for i, workers := range []string{"1", "3"} {

@@ -34,6 +34,7 @@ func TestModelExportReportsAnOmittedTokenizer(t *testing.T) {
 
 // A model that is uploaded to a hub can be used by name in every command.
 func TestModelsByName(t *testing.T) {
+	testutil.Extended(t)
 	dir := filepath.Join(t.TempDir(), "tiny-t5")
 	cmdtest.MustRun(t, nil, "model", "export", "--out", dir)
 	files := map[string][]byte{}

@@ -28,8 +28,9 @@ import (
 )
 
 // TestGoldenSettings pins the default job of every family, task and method. After changing a
-// default on purpose, rerun it with -update and review the difference.
+// default on purpose, rerun it with DPT_TEST_ALL=1 and -update, and review the difference.
 func TestGoldenSettings(t *testing.T) {
+	testutil.Extended(t)
 	var got strings.Builder
 	table := tabwriter.NewWriter(&got, 0, 0, 1, ' ', 0)
 	fmt.Fprintln(table, goldenHeader)
@@ -81,6 +82,7 @@ func TestEntryPointsResolveAlike(t *testing.T) {
 // TestPrintedSettingsRoundTrip checks, for every kind of job, that passing the values that
 // --dry-run prints gives the same job.
 func TestPrintedSettingsRoundTrip(t *testing.T) {
+	testutil.Extended(t)
 	cmd := cli.NewCommand("dpt train", "", "")
 	jobflags.Bind(cmd)
 

@@ -25,6 +25,7 @@ func TestTrainHelpListsTheFlagsOfTheReadme(t *testing.T) {
 }
 
 func TestSuggestedEvaluationScoresTheTestSplit(t *testing.T) {
+	testutil.Extended(t)
 	t.Chdir(t.TempDir())
 	cmdtest.WriteFile(t, ".", "train.csv", "text,out\na,x\nb,y\n")
 	cmdtest.WriteFile(t, ".", "val.csv", "text,out\nc,x\nd,x\ne,y\n")

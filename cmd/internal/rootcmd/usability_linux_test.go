@@ -11,6 +11,7 @@ import (
 )
 
 func TestOutputOnATerminal(t *testing.T) {
+	testutil.Extended(t)
 	classifier(t)
 	for args, want := range map[string]string{
 		"predict runs/a cold":                `^ *\d+\.\d%  (no|yes)\n *\d+\.\d%  (no|yes)\n$`,

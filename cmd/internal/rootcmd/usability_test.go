@@ -122,6 +122,7 @@ func TestObviousInputs(t *testing.T) {
 }
 
 func TestResumeIsSuggestedOnlyIfItWorks(t *testing.T) {
+	testutil.Extended(t)
 	head := "train --threads 1 --data train.csv --text-column text --label-column label --model " + classifier(t)
 	steps := head + " --out runs/b --steps "
 	cmdtest.MustRun(t, nil, strings.Fields(steps+"2")...)
@@ -144,6 +145,7 @@ func TestResumeIsSuggestedOnlyIfItWorks(t *testing.T) {
 }
 
 func TestMistakesHaveRemedies(t *testing.T) {
+	testutil.Extended(t)
 	const columns = " --text-column text --label-column label"
 	train := fmt.Sprintf("train --threads 1 --model %s --data ", classifier(t))
 	for _, c := range []struct{ args, stdin, want string }{

@@ -126,6 +126,7 @@ func TestEarlyStop(t *testing.T) {
 }
 
 func TestResumeAfterEarlyStopTrains(t *testing.T) {
+	testutil.Extended(t)
 	s := earlyStopSettings(t)
 	s.AutoStop = true
 	s.Patience = 1

@@ -126,6 +126,7 @@ func TestMixtureTrains(t *testing.T) {
 // Rounding the gradients of a large adapter changes its loss only slightly, and gives one result
 // for any number of workers, algorithm, audit or failure.
 func TestRoundedGradients(t *testing.T) {
+	testutil.Extended(t)
 	for name, options := range map[string]struct {
 		adapter   adapter.Options
 		optimizer string
@@ -137,9 +138,6 @@ func TestRoundedGradients(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if name == "LoRA" {
-				testutil.Extended(t)
-			}
 			s := settings()
 			s.Model = "" // The embedded model is wide enough for a large adapter.
 			s.Options = options.adapter
