@@ -19,16 +19,26 @@ func Locate(ctx context.Context, name string, logger *slog.Logger) (dir string, 
 		return InCache(nil, name)
 	}
 
-	repo, err := Parse(Models, name)
-	if err != nil {
-		return "", err
-	}
-
-	client, err := FromEnvironment(logger)
+	client, repo, err := Open(Models, name, logger, nil)
 	if err != nil {
 		return "", err
 	}
 	return client.Model(ctx, repo, false)
+}
+
+// Open parses a repository's name, and returns it with the client of [FromEnvironment]. progress
+// may be nil.
+func Open(kind Kind, name string, logger *slog.Logger, progress func(string, int64, int64)) (*Client, Repo, error) {
+	repo, err := Parse(kind, name)
+	if err != nil {
+		return nil, repo, err
+	}
+	client, err := FromEnvironment(logger)
+	if err != nil {
+		return nil, repo, err
+	}
+	client.Progress = progress
+	return client, repo, nil
 }
 
 // LocateAdapter is like [adapter.Find], but also downloads an adapter that is named as OWNER/NAME.
@@ -40,13 +50,10 @@ func LocateAdapter(
 		return adapter.Find(run), nil
 	}
 
-	client, err := FromEnvironment(logger)
+	client, repo, err := Open(Models, run, logger, progress)
 	if err != nil {
 		return "", err
 	}
-	client.Progress = progress
-
-	repo, _ := Parse(Models, run) // IsRemote has parsed it.
 	path, err = client.Adapter(ctx, repo)
 	if err != nil {
 		return "", fmt.Errorf("%s is not a local path: %w", run, err)

@@ -85,17 +85,10 @@ func LocateData(
 		return data, nil
 	}
 
-	repo, err := Parse(Datasets, name)
+	client, repo, err := Open(Datasets, name, logger, progress)
 	if err != nil {
 		return "", err
 	}
-
-	client, err := FromEnvironment(logger)
-	if err != nil {
-		return "", err
-	}
-
-	client.Progress = progress
 	dir, err = client.CachedData(ctx, repo, tasks)
 	if err != nil {
 		return "", fmt.Errorf("data %s does not exist locally, and cannot be downloaded: %w", name, err)

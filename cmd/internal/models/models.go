@@ -121,12 +121,7 @@ func Pin(ctx context.Context, model string, logger *slog.Logger) (string, error)
 		return filepath.Abs(model)
 	}
 
-	r, err := hub.Parse(hub.Models, model)
-	if err != nil {
-		return "", err
-	}
-
-	client, err := hub.FromEnvironment(logger)
+	client, r, err := hub.Open(hub.Models, model, logger, nil)
 	if err != nil {
 		return "", err
 	}
@@ -207,18 +202,11 @@ func CheckAdapter(path string) error {
 func withClient(
 	kind hub.Kind, name string, logger *slog.Logger, w io.Writer, f func(*hub.Client, hub.Repo) error,
 ) error {
-	repo, err := hub.Parse(kind, name)
-	if err != nil {
-		return err
-	}
-
-	client, err := hub.FromEnvironment(logger)
-	if err != nil {
-		return err
-	}
-
 	bar := &progress.Files{W: w, Logger: logger}
 	defer bar.Stop()
-	client.Progress = bar.Report
+	client, repo, err := hub.Open(kind, name, logger, bar.Report)
+	if err != nil {
+		return err
+	}
 	return f(client, repo)
 }

@@ -144,7 +144,6 @@ func (s *suite) attention(t *testing.T) {
 	many := s.engine(t, 3)
 	ref := reference(t)
 
-	names := []string{"out", "lse", "dq", "dkv"}
 	t.Run("wide heads in pieces", func(t *testing.T) {
 		r := rand.New(rand.NewPCG(1, 3))
 		c := randomAttention(r, true, true, false, []int{70})
@@ -157,7 +156,7 @@ func (s *suite) attention(t *testing.T) {
 
 		whole := c.run(t, eng, placement{})
 		for i, x := range c.pieces(t, eng) {
-			checkIdentical(t, names[i], x, whole[i])
+			checkIdentical(t, attentionResults[i], x, whole[i])
 		}
 	})
 
@@ -168,40 +167,48 @@ func (s *suite) attention(t *testing.T) {
 		lengths := [][]int{{1}, {1, 70, 3, 1, 129, 64}, {200, 2}, {65, 63, 1}}[seed/4]
 		t.Run(fmt.Sprintf("self=%v/causal=%v/biased=%v/%v", self, causal, biased, lengths), func(t *testing.T) {
 			c := randomAttention(rand.New(rand.NewPCG(seed, 3)), self, causal, biased, lengths)
-			want := c.run(t, ref, placement{})
-			got := c.run(t, eng, placement{})
-			got3 := c.run(t, many, placement{})
-			for i, name := range names {
-				s.compare(t, name, got[i], want[i])
-				checkIdentical(t, name+" with 3 threads", got3[i], got[i])
-			}
-
-			for _, at := range placements {
-				for i, x := range c.run(t, many, at) {
-					checkIdentical(t, fmt.Sprintf("%s with operands at %+v", names[i], at), x, got[i])
-				}
-			}
-
+			got := s.checkAttention(t, c.run, ref, eng, many)
 			if causal {
 				for i, x := range c.pieces(t, eng) {
-					checkIdentical(t, names[i]+" in pieces", x, got[i])
+					checkIdentical(t, attentionResults[i]+" in pieces", x, got[i])
 				}
 			}
-
 			for i := range lengths {
-				alone := c.segment(i)
-				for j, part := range alone.run(t, many, placement{}) {
-					rows := alone.nq
-					start := c.spec.Q[i].Start
-					if names[j] == "dkv" {
-						rows = alone.nk
-						start = c.spec.KV[i].Start
-					}
-					cols := len(part) / rows
-					checkIdentical(t, fmt.Sprintf("%s of segment %d alone", names[j], i), part,
-						got[j][start*cols:(start+rows)*cols])
-				}
+				checkSegment(t, c.spec, i, c.segment(i).run(t, many, placement{}), got)
 			}
 		})
+	}
+}
+
+// attentionResults names the results of an attention's run.
+var attentionResults = []string{"out", "lse", "dq", "dkv"}
+
+// checkAttention compares the results of one thread with those of the reference, of several threads
+// and of all placements, and returns them.
+func (s *suite) checkAttention(
+	t *testing.T, run func(*testing.T, engine.Engine, placement) [][]float64, ref, one, many engine.Engine,
+) [][]float64 {
+	got := run(t, one, placement{})
+	for i, want := range run(t, ref, placement{}) {
+		s.compare(t, attentionResults[i], got[i], want)
+	}
+	for _, at := range append([]placement{{}}, placements...) {
+		for i, x := range run(t, many, at) {
+			checkIdentical(t, fmt.Sprintf("%s with 3 threads and operands at %+v", attentionResults[i], at), x, got[i])
+		}
+	}
+	return got
+}
+
+// checkSegment compares the results of segment i alone with its part of the results of all.
+func checkSegment(t *testing.T, spec engine.SegmentSpec, i int, alone, all [][]float64) {
+	for j, name := range attentionResults {
+		rows := spec.Q[i]
+		if name == "dkv" {
+			rows = spec.KV[i]
+		}
+		cols := len(alone[j]) / rows.Len
+		checkIdentical(t, fmt.Sprintf("%s of segment %d alone", name, i), alone[j],
+			all[j][rows.Start*cols:][:rows.Len*cols])
 	}
 }

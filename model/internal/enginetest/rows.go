@@ -53,6 +53,23 @@ func rotate(heads, d int) rowOp {
 	}}
 }
 
+func gated(
+	name string, f int, forward func(e engine.Engine, y, x engine.Tensor),
+	backward func(e engine.Engine, dx, dy, x engine.Tensor),
+) rowOp {
+	return rowOp{name: name, in: []operand{narrow(2 * f), narrow(f)}, make: func(e engine.Engine, _ *rand.Rand) op {
+		return func(ws engine.Workspace, in []engine.Tensor, _ engine.Index) []engine.Tensor {
+			x, dy := in[0], in[1]
+			e.Scale(x, 3) // Reach the saturated range of the gate.
+			y := ws.Tensor(engine.Narrow, x.Rows(), f)
+			dx := ws.Tensor(engine.Narrow, x.Rows(), 2*f)
+			forward(e, y, x)
+			backward(e, dx, dy, x)
+			return []engine.Tensor{x, y, dx}
+		}
+	}}
+}
+
 func rowOps(r *rand.Rand) []rowOp {
 	d := 1 + r.IntN(70)
 	f := 1 + r.IntN(300)
@@ -167,28 +184,8 @@ func rowOps(r *rand.Rand) []rowOp {
 				return []engine.Tensor{dx}
 			}
 		}},
-		{name: "GatedGELU", in: []operand{narrow(2 * f), narrow(f)}, make: func(e engine.Engine, r *rand.Rand) op {
-			return func(ws engine.Workspace, in []engine.Tensor, _ engine.Index) []engine.Tensor {
-				x, dy := in[0], in[1]
-				e.Scale(x, 3) // Reach the saturated range of tanh.
-				y := ws.Tensor(engine.Narrow, x.Rows(), f)
-				dx := ws.Tensor(engine.Narrow, x.Rows(), 2*f)
-				e.GatedGELUForward(y, x)
-				e.GatedGELUBackward(dx, dy, x)
-				return []engine.Tensor{x, y, dx}
-			}
-		}},
-		{name: "GatedSiLU", in: []operand{narrow(2 * f), narrow(f)}, make: func(e engine.Engine, r *rand.Rand) op {
-			return func(ws engine.Workspace, in []engine.Tensor, _ engine.Index) []engine.Tensor {
-				x, dy := in[0], in[1]
-				e.Scale(x, 3) // Reach the saturated range of the sigmoid.
-				y := ws.Tensor(engine.Narrow, x.Rows(), f)
-				dx := ws.Tensor(engine.Narrow, x.Rows(), 2*f)
-				e.GatedSiLUForward(y, x)
-				e.GatedSiLUBackward(dx, dy, x)
-				return []engine.Tensor{x, y, dx}
-			}
-		}},
+		gated("GatedGELU", f, engine.Engine.GatedGELUForward, engine.Engine.GatedGELUBackward),
+		gated("GatedSiLU", f, engine.Engine.GatedSiLUForward, engine.Engine.GatedSiLUBackward),
 		{name: "CrossEntropy", in: []operand{wide(f)}, limit: f, make: func(e engine.Engine, r *rand.Rand) op {
 			return func(ws engine.Workspace, in []engine.Tensor, ids engine.Index) []engine.Tensor {
 				x := in[0]

@@ -86,39 +86,14 @@ func (s *suite) sharedAttention(t *testing.T) {
 	eng := s.engine(t, 1)
 	many := s.engine(t, 3)
 	ref := reference(t)
-	names := []string{"out", "lse", "dq", "dkv"}
 	for seed, lengths := range [][2][]int{
 		{{1}, {1}}, {{12, 1, 24}, {70, 3, 129}}, {{200, 2}, {1, 64}}, {{65, 63, 8}, {31, 65, 200}},
 	} {
 		t.Run(fmt.Sprint(lengths), func(t *testing.T) {
 			c := randomShared(rand.New(rand.NewPCG(uint64(seed), 4)), lengths[0], lengths[1])
-			want := c.run(t, ref, placement{})
-			got := c.run(t, eng, placement{})
-			got3 := c.run(t, many, placement{})
-			for i, name := range names {
-				s.compare(t, name, got[i], want[i])
-				checkIdentical(t, name+" with 3 threads", got3[i], got[i])
-			}
-
-			for _, at := range placements {
-				for i, x := range c.run(t, many, at) {
-					checkIdentical(t, fmt.Sprintf("%s with operands at %+v", names[i], at), x, got[i])
-				}
-			}
-
+			got := s.checkAttention(t, c.run, ref, eng, many)
 			for i := range c.spec.Q {
-				alone := c.segment(i)
-				for j, part := range alone.run(t, many, placement{}) {
-					rows := alone.nq
-					start := c.spec.Q[i].Start
-					if names[j] == "dkv" {
-						rows = alone.nk
-						start = c.spec.KV[i].Start
-					}
-					cols := len(part) / rows
-					checkIdentical(t, fmt.Sprintf("%s of segment %d alone", names[j], i), part,
-						got[j][start*cols:(start+rows)*cols])
-				}
+				checkSegment(t, c.spec, i, c.segment(i).run(t, many, placement{}), got)
 			}
 		})
 	}
