@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -72,11 +73,21 @@ func (p *process) shareLoading(ctx context.Context) {
 			}
 		case r.State == coordpb.LoadState_LOAD_STATE_LOADING && s.Started && !s.Over:
 			if id := p.server.RecordLoad(r).Loaded; id != "" {
-				p.cfg.Logger.Info("handing over to a replica that has loaded the job", "replica", id)
-				p.server.RecordLoad(&coordpb.LoadReport{Id: id}) // It is tried only once, in case it is down.
-				p.node.HandOver(id, p.cfg.Logger)
+				p.handOverTo(id)
 			}
 		}
+	}
+}
+
+// handOverTo transfers leadership to a replica that has loaded the job. A transfer can time out, so
+// that replica remains a candidate unless it is down.
+func (p *process) handOverTo(id string) {
+	p.cfg.Logger.Info("handing over to a replica that has loaded the job", "replica", id)
+	p.node.HandOver(id, p.cfg.Logger)
+
+	members, _ := p.node.Membership().Members() // It fails only when raft has stopped.
+	if slices.ContainsFunc(members, func(m Member) bool { return m.ID == id && m.Silent > 0 }) {
+		p.server.RecordLoad(&coordpb.LoadReport{Id: id})
 	}
 }
 
