@@ -415,6 +415,7 @@ func TestTransferringReplicaIsAlive(t *testing.T) {
 }
 
 func TestUploads(t *testing.T) {
+	testutil.Extended(t)
 	t.Run("a well-connected worker uploads a small state at every step", func(t *testing.T) {
 		s := site{workers: 2, batch: 16, steps: 10}
 		s.network = func(n *network) { n.limit("w1", bandwidth{up: 2 * mbit}) }

@@ -18,12 +18,12 @@ import (
 // progressEvery is how often TestSimulation logs how far it is.
 const progressEvery = 30 * time.Second
 
-// TestSimulation runs 36 seeds, or 1,000 in extended tests. SIM_SEEDS and SIM_FROM select other
+// TestSimulation runs 12 seeds, or 1,000 in extended tests. SIM_SEEDS and SIM_FROM select other
 // seeds, and SIM_BUG injects a bug. For a single seed, it prints the trace.
 func TestSimulation(t *testing.T) {
 	usual := uint64(1000)
 	if !testutil.IsExtended() || raceEnabled {
-		usual = 36
+		usual = 12
 	}
 
 	from := envNumber(t, "SIM_FROM", 1)

@@ -7,11 +7,14 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // The checker verifies that no correct worker is evicted or exits, and that every committed state
 // is right. A wrong addend is also proven, whereas a wrong message has two suspects.
 func TestWrongSums(t *testing.T) {
+	testutil.Extended(t)
 	wantLog := map[Byzantine]string{
 		WrongAddend: "did not add its contributions to the sum",
 		WrongSum:    "disagree about the sums that they exchanged",

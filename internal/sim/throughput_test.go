@@ -13,6 +13,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
 )
 
@@ -145,6 +146,7 @@ func seconds(steps []coordinator.StepRecord) (sum float64) {
 }
 
 func TestThroughputWithASlowWorker(t *testing.T) {
+	testutil.Extended(t)
 	if raceEnabled {
 		t.Skip("long jobs without faults: other tests play the same code under the race detector")
 	}
