@@ -126,7 +126,7 @@ func (p *process) checkAgreement(ctx context.Context) error {
 				"settings, data and model", diffs[0])}
 		case 2*(len(diffs)+loading) <= len(reports):
 			return nil
-		case !sleep(ctx, lingerPoll) || !p.node.IsLeader():
+		case sleep.For(ctx, lingerPoll) != nil || !p.node.IsLeader():
 			return cmp.Or(context.Cause(ctx), replica.ErrDeposed)
 		}
 	}
