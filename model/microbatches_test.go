@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/meter"
@@ -17,6 +18,7 @@ import (
 // TestMicroBatchesTogether checks, for every engine and dtype, that combining micro-batches changes
 // no result, even if a pass boundary splits one.
 func TestMicroBatchesTogether(t *testing.T) {
+	testutil.Extended(t)
 	wraps := map[string]func(engine.Engine) engine.Engine{
 		"":        nil,
 		"metered": func(e engine.Engine) engine.Engine { return meter.New(e) },

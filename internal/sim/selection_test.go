@@ -312,7 +312,7 @@ func TestSuspendedWorkerRejoins(t *testing.T) {
 // The jobs of PlanOf are too short for many changes of the group. These are long enough, and their
 // faults make the leader change members, algorithms and the spacing of commits.
 func TestChoicesNeverChangeTheResult(t *testing.T) {
-	seeds := uint64(3)
+	seeds := uint64(1)
 	if testutil.IsExtended() {
 		seeds = 40
 	}

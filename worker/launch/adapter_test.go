@@ -104,6 +104,7 @@ func TestAdaptersDoNotDependOnWorkersOrRestarts(t *testing.T) {
 }
 
 func TestPerLayerMuonDoesNotDependOnWorkersOrFailures(t *testing.T) {
+	testutil.Extended(t)
 	for _, head := range []string{job.HeadLM, job.HeadLinear} {
 		s := topicSettings(t, "dpt", head, false)
 		s.PromptLayers = adapter.LayersAll

@@ -12,11 +12,13 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // TestBaselines compares the untuned baseline of a prompt with a new LoRA adapter, which leaves the
 // model unchanged, and checks that clients and the output directory report the same baselines.
 func TestBaselines(t *testing.T) {
+	testutil.Extended(t)
 	train := func(method, template string) (res *coordinator.Result, last *coordpb.Job) {
 		s := job.PaperSettings()
 		s.Task = "cb"

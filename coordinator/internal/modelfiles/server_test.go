@@ -12,8 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
-	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
@@ -84,7 +82,7 @@ func TestFilesArriveFromAnyOffset(t *testing.T) {
 				got = append(got, m.Data...)
 			}
 			require.NoErrorf(t, <-ended, "%s from %d", f.Name, offset)
-			assert.Emptyf(t, cmp.Diff(want[offset:], got, cmpopts.EquateEmpty()), "%s from %d", f.Name, offset)
+			assert.Truef(t, bytes.Equal(want[offset:], got), "%s from %d", f.Name, offset)
 		}
 	}
 

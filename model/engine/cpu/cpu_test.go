@@ -238,6 +238,7 @@ func TestAttentionScratch(t *testing.T) {
 
 // A weight too large to transpose at once must give the reference's results.
 func TestLargeWeight(t *testing.T) {
+	testutil.Extended(t)
 	opt := Options{Threads: 2}
 	e := open(opt)
 	ref := portable.New[float64](2)
