@@ -17,8 +17,8 @@ import (
 // worker that computes its shard in one call runs the first during the encoder's backward pass.
 // Neither changes the sums.
 
-// stagedBackbone is a Backbone that returns the decoder's gradients early; *model.Backbone documents
-// the method.
+// stagedBackbone is a Backbone that returns the decoder's gradients early; *model.Backbone
+// documents the method.
 type stagedBackbone interface {
 	StagedLossGrads(w adapter.Weights, microBatches [][]model.Pair, afterDecoder model.StageFunc) (
 		[]model.Result, [][]float32, error)
@@ -84,8 +84,9 @@ func (s *gradientStep) computeOverlapped(b stagedBackbone, microBatches [][]mode
 	return list, finish(results, upstream, 0, pending)
 }
 
-// startDecoderReduce sums the decoder's part of the shard's contributions, and starts its all-reduce
-// in the background. If a value is out of range, it leaves the error to add, which can name the cause.
+// startDecoderReduce sums the decoder's part of the shard's contributions, and starts its
+// all-reduce in the background. If a value is out of range, it leaves the error to add, which can
+// name the cause.
 func (s *gradientStep) startDecoderReduce(list []*contribution) {
 	acc := s.trainer.acc
 	for _, c := range list {

@@ -40,7 +40,7 @@ func cgroups() []cgroup {
 	return readCgroups("/sys/fs/cgroup", string(groups))
 }
 
-// readCgroups implements cgroups. The inactive page cache counts as free, as it does in MemAvailable.
+// readCgroups implements cgroups. The inactive page cache counts as free, as in MemAvailable.
 func readCgroups(mount, groups string) (list []cgroup) {
 	for _, version := range []struct{ prefix, dir, limit, usage, cache string }{
 		{"0::", "", "memory.max", "memory.current", "inactive_file"},

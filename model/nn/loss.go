@@ -264,8 +264,8 @@ func (m *Model) lossGrads(
 	return m.downloadGradients(w, prompt, grads)
 }
 
-// downloadPrefixGradients downloads the gradients of the prefix's layers in [lo, hi). They are large,
-// so they go directly to their destination.
+// downloadPrefixGradients downloads the gradients of the prefix's layers in [lo, hi). They are
+// large, so they go directly to their destination.
 func (m *Model) downloadPrefixGradients(w adapter.Weights, lo, hi int, grads [][]float32) error {
 	if lo == hi {
 		return nil

@@ -45,8 +45,8 @@ func (s *slogSink) Accept(_ string, level hclog.Level, msg string, args ...any) 
 	s.logger.Log(context.Background(), to, msg, args...)
 }
 
-// isRoutine reports whether a log argument is an expected error: a replica stops without new entries
-// to save, or a follower needs a snapshot because its next entry has been compacted.
+// isRoutine reports whether a log argument is an expected error: a replica stops without new
+// entries to save, or a follower needs a snapshot because its next entry has been compacted.
 func isRoutine(arg any) bool {
 	err, _ := arg.(error)
 	return errors.Is(err, raft.ErrNothingNewToSnapshot) || errors.Is(err, raft.ErrLogNotFound)
