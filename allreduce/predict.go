@@ -12,7 +12,7 @@ import (
 // Predictions use 32-bit integers that wrap around, so decoding is exact whatever the weights are.
 
 const (
-	// maxColumns is the width of the widest matrix that is predicted. The time per element grows with it.
+	// maxColumns bounds the width of a predicted matrix, with which the time per element grows.
 	maxColumns = 32
 	// minRowsPerColumn excludes the matrices whose weights would cost more than they save.
 	minRowsPerColumn = 4

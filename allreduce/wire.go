@@ -241,7 +241,7 @@ func (a *Accumulator) addSpan(lo, hi int, data []byte) (err error) {
 	return err
 }
 
-// elementsOf returns the number of elements in the first block or run of data, unless it is the last.
+// elementsOf returns the number of elements in data's first block or run, unless it is the last.
 func elementsOf(data []byte) int {
 	if isRun(data) {
 		return int(data[0]) * RoundingBlock
