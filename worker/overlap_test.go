@@ -83,7 +83,7 @@ func newNoiseTrainer(t *testing.T, b Backbone) *trainer {
 	params := make([]float32, tr.adapter.Size())
 	gauss.New(1, "parameters").Fill(params, 1)
 	tr.state = *optim.NewState(params, tr.muonParams())
-	tr.state.Step = initialBits
+	tr.state.Step = 10 // The rounding is coarsest by now.
 	gauss.New(1, "momentum").Fill(tr.state.M, 1)
 	return tr
 }

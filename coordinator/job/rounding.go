@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/optim"
 )
 
 const (
@@ -41,4 +42,13 @@ func (s Spec) GradientSize() int {
 		return roundedElementBits * s.Parameters / 8
 	}
 	return exactElementBits * s.Parameters / 8
+}
+
+// RelativeGradientSize returns the size of a step's gradient as a multiple of GradientSize. The
+// first rounded gradients are more precise than the others.
+func (s Spec) RelativeGradientSize(step int64) float64 {
+	if !s.RoundsGradients {
+		return 1
+	}
+	return 1 + float64(optim.ExtraBits(step-1))/roundedElementBits
 }

@@ -56,3 +56,11 @@ func TestArithmeticOfEarlierFormat(t *testing.T) {
 		assert.Equal(t, test.want, checkArithmetic(s, spec), name)
 	}
 }
+
+func TestRelativeGradientSize(t *testing.T) {
+	rounded := Spec{RoundsGradients: true}
+	assert.Equal(t, 2.5, rounded.RelativeGradientSize(1))
+	assert.Equal(t, 1.25, rounded.RelativeGradientSize(6))
+	assert.Equal(t, 1.0, rounded.RelativeGradientSize(7))
+	assert.Equal(t, 1.0, Spec{}.RelativeGradientSize(1), "exact gradients")
+}

@@ -18,6 +18,10 @@ const (
 	minMeanSquare = 1e-30
 )
 
+// ExtraBits returns the additional precision that a whitened gradient needs after the given number
+// of steps. At first, the moments do not describe the gradients, so whitening has little effect.
+func ExtraBits(steps int64) int { return int(max(0, 6-steps)) }
+
 // Basis whitens gradients, so that they can be rounded to a few bits. An optimizer takes as long a
 // step in the directions of small gradients as in the others, and so it would amplify a rounding
 // error of the same size in all of them. In the basis, all directions have about the same scale.

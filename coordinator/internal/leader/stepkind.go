@@ -30,7 +30,7 @@ type stepKind interface {
 	// states. Every retry of such a step must verify its sums.
 	failsOnWrongSums() bool
 	// recordTiming tells the selector how long a completed step took, if that predicts later steps.
-	recordTiming(s *selection.Selector, step *stepProgress, took time.Duration)
+	recordTiming(jr *jobRun, step *stepProgress, took time.Duration)
 	// describe adds the progress of a step in flight to the cluster's status.
 	describe(step *stepProgress, status *coordpb.Cluster)
 	// record adds the results on which the ranks agree to the step's log entry.
@@ -60,7 +60,7 @@ func (gradientStep) usesAllWorkers() bool { return false }
 
 func (gradientStep) failsOnWrongSums() bool { return false }
 
-func (gradientStep) recordTiming(s *selection.Selector, step *stepProgress, took time.Duration) {
+func (gradientStep) recordTiming(jr *jobRun, step *stepProgress, took time.Duration) {
 	// The rank that enters the all-reduce last does not wait for the others.
 	limit := time.Since(step.sent)
 	timing := selection.Timing{Step: took, AllReduce: limit}
@@ -69,11 +69,16 @@ func (gradientStep) recordTiming(s *selection.Selector, step *stepProgress, took
 		timing.AllReduce = min(timing.AllReduce, max(time.Duration(r.report.ReduceNs), 0))
 	}
 
+	// A gradient that is larger than usual must not make the links look slow.
+	usual := time.Duration(float64(timing.AllReduce) / jr.job.Spec.RelativeGradientSize(int64(step.number)))
+	timing.Step -= min(timing.Step, timing.AllReduce-usual)
+	timing.AllReduce = usual
+
 	tokens := 0
 	for _, cost := range step.plan.Costs {
 		tokens += cost
 	}
-	s.RecordStep(tokens, timing)
+	jr.selector.RecordStep(tokens, timing)
 }
 
 // describe adds nothing, because the step counter shows the progress of gradient steps.
@@ -98,7 +103,7 @@ func (fitStep) usesAllWorkers() bool { return true }
 
 func (fitStep) failsOnWrongSums() bool { return true }
 
-func (fitStep) recordTiming(*selection.Selector, *stepProgress, time.Duration) {}
+func (fitStep) recordTiming(*jobRun, *stepProgress, time.Duration) {}
 
 // minFitSpeed is a lower bound on a worker's multiply-adds per second.
 const minFitSpeed = 1e9

@@ -283,7 +283,7 @@ func (jr *jobRun) completeStep(now time.Time, step *stepProgress) {
 	g.steps = slices.Delete(g.steps, 0, 1)
 	g.state = ids.Digest(e.StateDigest)
 	jr.completed = step.number
-	step.kind.recordTiming(jr.selector, step, took)
+	step.kind.recordTiming(jr, step, took)
 	jr.reviewGroup()
 
 	if step.uploader == nil {
