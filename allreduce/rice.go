@@ -114,7 +114,8 @@ func (m *matrix) unpack(words []word, data []byte) (rest []byte, _ error) {
 	in.readCodes(m.weights)
 	in.readCodes(m.residuals)
 	if used := int(in.position+7) / 8; used != len(in.data) {
-		return nil, fmt.Errorf("a run has %d bytes of codes, but its %d elements take %d", len(in.data), len(words), used)
+		return nil, fmt.Errorf("a run has %d bytes of codes, but its %d elements take %d",
+			len(in.data), len(words), used)
 	}
 
 	m.fromResiduals()

@@ -155,7 +155,8 @@ func TestProgressPrecedesLongCall(t *testing.T) {
 			var got [][2]int
 			io := stepIO{progress: func(_ int64, n, m int) error { got = append(got, [2]int{n, m}); return nil }}
 			p := planOf(make([]int32, c.pairs)...)
-			require.NoError(t, tr.computeShard(t.Context(), io, newGradientStep(t.Context(), tr, stepIO{}, p), p, &coordpb.Report{}))
+			kind := newGradientStep(t.Context(), tr, io, p)
+			require.NoError(t, tr.computeShard(t.Context(), io, kind, p, &coordpb.Report{}))
 			assert.Equalf(t, c.want, got, "of %d micro-batches it reports %v done and begun", c.pairs, got)
 		}
 	})

@@ -204,7 +204,8 @@ func (g *generation) serve(ctx context.Context, io stepIO) error {
 
 		if p := m.GetPlan(); p != nil {
 			g.session.Logger.Debug("step computed", "step", p.Step, "tokens", g.trainer.work.cost,
-				"gradient_seconds", g.trainer.work.took.Seconds(), "overlapped_seconds", g.trainer.work.overlapped.Seconds())
+				"gradient_seconds", g.trainer.work.took.Seconds(),
+				"overlapped_seconds", g.trainer.work.overlapped.Seconds())
 		}
 
 		for _, reply := range replies {

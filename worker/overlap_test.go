@@ -112,7 +112,8 @@ func pairOfWorkers(t *testing.T, backbones func([2]*allreduce.Node) [2]Backbone,
 		p.Shard = p.Shard[2*rank:][:2]
 		edit(p)
 		workers.Go(func() {
-			group, err := nodes[rank].Join(t.Context(), "job", 1, allreduce.Rank(rank), members, allreduce.AlgorithmRing)
+			node := nodes[rank]
+			group, err := node.Join(t.Context(), "job", 1, allreduce.Rank(rank), members, allreduce.AlgorithmRing)
 			if !assert.NoError(t, err) {
 				return
 			}
