@@ -71,32 +71,13 @@ func (b *Backbone) StagedLossGrads(w adapter.Weights, microBatches [][]Pair, aft
 	}
 
 	grads := make([][]float32, len(microBatches))
-	var staged sync.WaitGroup
-	var stagePanic error
-	var stage func()
-	if afterDecoder != nil {
-		stage = func() {
-			stage = nil // A retry must not repeat the call.
-			early := slices.Clone(results)
-			for i := range early {
-				early[i].sum()
-			}
-			partial := slices.Clone(grads)
-			staged.Go(func() {
-				stagePanic = panics.Catch(func() error {
-					afterDecoder(early, partial)
-					return nil
-				})
-			})
-		}
-	}
-
-	err := b.withinMemory(func() error {
-		defer staged.Wait()
-		return b.net.StagedLossGrads(w, microBatches, losses, grads, stage)
-	})
-	if stagePanic != nil {
-		panic(stagePanic)
+	var err error
+	if afterDecoder == nil {
+		err = b.withinMemory(func() error { return b.net.LossGrads(w, microBatches, losses, grads) })
+	} else {
+		err = b.runStaged(func(stage func()) error {
+			return b.net.StagedLossGrads(w, microBatches, losses, grads, stage)
+		}, results, grads, afterDecoder)
 	}
 	if err != nil {
 		return nil, nil, err
@@ -110,6 +91,38 @@ func (b *Backbone) StagedLossGrads(w adapter.Weights, microBatches [][]Pair, aft
 	}
 
 	return results, grads, nil
+}
+
+// runStaged is withinMemory for a call that fills results and grads, and may call stage on the way.
+func (b *Backbone) runStaged(
+	call func(stage func()) error, results []Result, grads [][]float32, afterDecoder StageFunc,
+) error {
+	var staged sync.WaitGroup
+	var stagePanic error
+	var stage func()
+	stage = func() {
+		stage = nil // A retry must not repeat the call.
+		early := slices.Clone(results)
+		for i := range early {
+			early[i].sum()
+		}
+		partial := slices.Clone(grads)
+		staged.Go(func() {
+			stagePanic = panics.Catch(func() error {
+				afterDecoder(early, partial)
+				return nil
+			})
+		})
+	}
+
+	err := b.withinMemory(func() error {
+		defer staged.Wait()
+		return call(stage)
+	})
+	if stagePanic != nil {
+		panic(stagePanic)
+	}
+	return err
 }
 
 // nonFinitePair recomputes the pairs individually and returns an error that identifies the first
