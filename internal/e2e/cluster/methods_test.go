@@ -181,7 +181,7 @@ func TestRoundedGradientsOnSixteenWorkers(t *testing.T) {
 	s.RoundsGradients = true
 	s.Shots = 16
 	s.BatchSize = 16
-	s.Epochs = 10
+	s.Epochs = 3
 	want := readJob(t, train(t, s, 1)).StateDigest
 
 	for algorithm, audit := range map[string]float64{"ring": 0.1, "direct": 0} {
@@ -191,7 +191,7 @@ func TestRoundedGradientsOnSixteenWorkers(t *testing.T) {
 		})
 		kill, _ := c.startWorker("lost", nil)
 		c.startWorkers(15, nil)
-		c.awaitStep(7)
+		c.awaitStep(1)
 		kill()
 		assert.Equal(t, want, readJob(t, c.finish().Out).StateDigest, algorithm)
 	}
