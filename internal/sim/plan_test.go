@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sort"
 	"time"
 
@@ -214,6 +215,9 @@ func PlanOf(seed uint64) Plan {
 		if p.Large && r.IntN(2) == 0 {
 			f.Kind = LostBlobs
 		}
+		if f.Kind == LostDisk && f.Host != Leader && f.At > 2*time.Second {
+			p.addStaleMajority(f)
+		}
 		p.Faults = append(p.Faults, f)
 	}
 
@@ -250,6 +254,16 @@ func PlanOf(seed uint64) Plan {
 	}
 	sort.SliceStable(p.Faults, func(i, j int) bool { return p.Faults[i].At < p.Faults[j].At })
 	return p
+}
+
+// addStaleMajority leaves a replica that has lost its disk alone with one that has missed some
+// commits. They must wait for the third. Independent faults rarely coincide like this.
+func (p *Plan) addStaleMajority(loss Fault) {
+	others := slices.DeleteFunc(p.coordinators(), func(name string) bool { return name == loss.Host })
+	const missed = 1500 * time.Millisecond
+	p.Faults = append(p.Faults,
+		Fault{At: loss.At - missed, For: missed + loss.For, Kind: Crash, Host: others[0]},
+		Fault{At: loss.At, For: loss.For + 4*time.Second, Kind: Crash, Host: others[1]})
 }
 
 // addSpares gives a third of the plans more workers than micro-batches, and a fault on one of them.
