@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/testutil"
@@ -155,15 +156,7 @@ func TestRoundedGradients(t *testing.T) {
 			assert.InEpsilon(t, lossAt(t, exactOut, 12), lossAt(t, roundedOut, 12), 0.01, "at the last step")
 
 			for algorithm, audit := range map[string]float64{"ring": 0, "direct": 0.2} {
-				c := startCoordinatorWith(t, s, 3, t.TempDir(), "", func(c *coordinator.Config) {
-					c.AllReduce = algorithm
-					c.Audit = audit
-				})
-				kill, _ := c.startWorker("lost", nil)
-				c.startWorkers(2, nil)
-				c.awaitStep(9)
-				kill()
-				assert.Equal(t, want, readJob(t, c.finish().Out).StateDigest, algorithm)
+				assert.Equal(t, want, digestAfterKill(t, s, 3, algorithm, audit, 9), algorithm)
 			}
 		})
 	}
@@ -185,16 +178,22 @@ func TestRoundedGradientsOnSixteenWorkers(t *testing.T) {
 	want := readJob(t, train(t, s, 1)).StateDigest
 
 	for algorithm, audit := range map[string]float64{"ring": 0.1, "direct": 0} {
-		c := startCoordinatorWith(t, s, 16, t.TempDir(), "", func(c *coordinator.Config) {
-			c.AllReduce = algorithm
-			c.Audit = audit
-		})
-		kill, _ := c.startWorker("lost", nil)
-		c.startWorkers(15, nil)
-		c.awaitStep(1)
-		kill()
-		assert.Equal(t, want, readJob(t, c.finish().Out).StateDigest, algorithm)
+		assert.Equal(t, want, digestAfterKill(t, s, 16, algorithm, audit, 1), algorithm)
 	}
+}
+
+// digestAfterKill returns the final state digest of a job that loses a worker after the given step.
+func digestAfterKill(t *testing.T, s job.Settings, workers int, algorithm string, audit float64, step ids.Step) string {
+	t.Helper()
+	c := startCoordinatorWith(t, s, workers, t.TempDir(), "", func(c *coordinator.Config) {
+		c.AllReduce = algorithm
+		c.Audit = audit
+	})
+	kill, _ := c.startWorker("lost", nil)
+	c.startWorkers(workers-1, nil)
+	c.awaitStep(step)
+	kill()
+	return readJob(t, c.finish().Out).StateDigest
 }
 
 func lossAt(t *testing.T, out string, step int) float64 {
