@@ -88,7 +88,7 @@ func (m *matrix) predict(j int) []int32 {
 		sum[i] = 1 << (weightBits - 1)
 	}
 
-	// Adding four columns at a time is twice as fast as adding one.
+	// Adding four columns at a time loads and stores the sum less often.
 	weights := m.weightsOf(j)
 	k := 0
 	for ; k+4 <= j; k += 4 {
