@@ -30,7 +30,6 @@ type Accumulator struct {
 	// These are the buffers of the wire encoding.
 	matrix matrix
 	terms  []word
-	summed []byte
 }
 
 // NewAccumulator returns an accumulator of n zeros.

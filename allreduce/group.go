@@ -72,6 +72,11 @@ type Group struct {
 	last      operationID // last is the most recently started all-reduce.
 	ran       Algorithm   // ran is the algorithm of last.
 	op        operation
+
+	// summed is the encoding of the complete sums of op's chunk summedChunk, or empty. The gather
+	// phase sends the same bytes several times, or forwards those that it has received.
+	summed      []byte
+	summedChunk int
 }
 
 // operation is the state of the all-reduce Group.last, guarded by Group.mu. It is advanced
@@ -84,11 +89,6 @@ type operation struct {
 	next     int      // next is the index of the current hop.
 	awaiting bool     // awaiting is set between a hop's send and its receive.
 	sending  *outLink // sending is the link blocked in SendMsg, if any.
-
-	// summed is the encoding of the complete sums of summedChunk, or nil. The gather phase sends the
-	// same bytes several times, or forwards those that it has received.
-	summed      []byte
-	summedChunk int
 }
 
 // hop returns the current hop, or the last one once all are done.

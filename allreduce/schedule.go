@@ -84,6 +84,15 @@ func (s *schedule) sendsTo(rank Rank, after int) bool {
 	return slices.ContainsFunc(s.hops[min(after+1, len(s.hops)):], func(h hop) bool { return h.to == rank })
 }
 
+// resends reports whether the given hop is in the gather phase, and the next one sends chunk.
+func (s *schedule) resends(chunk, current int) bool {
+	if s.hops[current].phase != Gather || current+1 == len(s.hops) {
+		return false
+	}
+	next := s.hops[current+1]
+	return next.to != noRank && next.send == chunk
+}
+
 // receivesFrom reports whether the given hop or a later one receives from rank.
 func (s *schedule) receivesFrom(rank Rank, firstHop int) bool {
 	return slices.ContainsFunc(s.hops[firstHop:], func(h hop) bool { return h.from == rank })
