@@ -78,7 +78,7 @@ func Announce(dir string, coord []string, secret string, remote ...string) (with
 // Announced returns the addresses of the running coordinator that writes to dir, or nil. The list
 // is empty if the coordinator listens only on the loopback interface of another machine.
 func Announced(dir string) ([]string, error) {
-	f, err := os.Open(filepath.Join(dir, announcementName))
+	f, err := fsutil.Open(filepath.Join(dir, announcementName))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	} else if err != nil {

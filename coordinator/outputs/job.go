@@ -8,11 +8,11 @@ import (
 	"fmt"
 	"io/fs"
 	"math"
-	"os"
 	"path/filepath"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
+	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/redact"
 )
 
@@ -161,7 +161,7 @@ func ReadOutcome(dir string) (*Outcome, error) {
 // ReadEvaluations reads the eval.jsonl of an output directory. A missing file is not an error.
 func ReadEvaluations(dir string) (list []EvalLine, err error) {
 	path := filepath.Join(dir, "eval.jsonl")
-	data, err := os.ReadFile(path)
+	data, err := fsutil.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	} else if err != nil {

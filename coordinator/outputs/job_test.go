@@ -2,7 +2,9 @@ package outputs
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -24,4 +26,17 @@ func TestReadJobReadsOnlyTheTail(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, int64(1000), j.Step)
 	assert.Equal(t, 2000.0, j.Seconds)
+}
+
+func TestNamedPipeDoesNotBlockReadJob(t *testing.T) {
+	for _, name := range []string{"job.json", "metrics.jsonl", "eval.jsonl"} {
+		dir := t.TempDir()
+		require.NoError(t, syscall.Mkfifo(filepath.Join(dir, name), 0o644))
+		if name != "job.json" {
+			require.NoError(t, os.WriteFile(filepath.Join(dir, "job.json"), []byte("{}"), 0o644))
+		}
+
+		_, err := ReadJob(dir)
+		assert.ErrorContains(t, err, name+": it is a named pipe")
+	}
 }

@@ -72,7 +72,7 @@ func OtherOwner(dir, jobID string) (*JobFile, error) {
 // ReadJobFile reads job.json in dir. It returns nil if the file is missing.
 func ReadJobFile(dir string) (*JobFile, error) {
 	path := filepath.Join(dir, "job.json")
-	data, err := os.ReadFile(path)
+	data, err := fsutil.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
 		return nil, nil
 	} else if err != nil {

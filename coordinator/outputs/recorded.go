@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"slices"
 
 	"github.com/dptune/dpt/coordinator/internal/fsm"
@@ -24,7 +23,7 @@ type recorded struct {
 
 func openRecorded(path string) (*recorded, error) {
 	r := &recorded{path: path, skipped: map[string]bool{}, postponed: map[string]bool{}}
-	data, err := os.ReadFile(path)
+	data, err := fsutil.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return r, nil
 	}

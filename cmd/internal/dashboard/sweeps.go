@@ -21,6 +21,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/sweep/report"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // sweeps renders sweep tables and caches them for all browsers, because a sweep may have thousands
@@ -183,7 +184,7 @@ func (s *sweeps) serveFigure(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	text, err := os.ReadFile(filepath.Join(s.dir, name))
+	text, err := fsutil.ReadFile(filepath.Join(s.dir, name))
 	if errors.Is(err, fs.ErrNotExist) {
 		http.NotFound(w, r)
 		return

@@ -54,7 +54,7 @@ func WriteGrid(dir string, g Grid) error {
 // ReadGrid reads what WriteGrid wrote, and validates it.
 func ReadGrid(dir string) (Grid, error) {
 	path := filepath.Join(dir, GridFile)
-	data, err := os.ReadFile(path)
+	data, err := fsutil.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return Grid{}, fmt.Errorf("%s: found no %s, want a directory that dpt sweep wrote", dir, GridFile)
 	} else if err != nil {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // Result is a finished run: a line of results.jsonl.
@@ -154,7 +155,7 @@ func Read(dir string) ([]Result, error) {
 // read parses the complete lines of a results file and returns their size in bytes. An incomplete
 // last line is ignored.
 func read(path string) (list []Result, size int64, err error) {
-	data, err := os.ReadFile(path)
+	data, err := fsutil.ReadFile(path)
 	if err != nil {
 		return nil, 0, err
 	}

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dptune/dpt/coordinator/outputs/tensorboard/internal/eventpb"
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // FileName is the name of the event file. It is fixed, so that a running TensorBoard follows a
@@ -104,7 +105,7 @@ func (e *File) Add(step int64, at time.Time, scalars ...Scalar) error {
 
 // Read calls f with the scalars of each event in a directory's event file.
 func Read(dir string, f func(step int64, scalars []Scalar)) error {
-	file, err := os.Open(filepath.Join(dir, FileName))
+	file, err := fsutil.Open(filepath.Join(dir, FileName))
 	if err != nil {
 		return fmt.Errorf("TensorBoard event file: %w", err)
 	}
