@@ -54,8 +54,8 @@ type Command struct {
 	log               *Log              // log holds the logging flags, if the command has them.
 	help              bool
 	helpAll           bool
-	runDir            bool // runDir is set by AcceptRunDir.
-	skipped           int  // skipped counts the arguments that became flags.
+	isRun             func(dir string) bool // isRun is set by AcceptRunDir.
+	skipped           int                   // skipped counts the arguments that became flags.
 	version           bool
 	config            string
 }
@@ -124,8 +124,9 @@ func (c *Command) Group(title string) *Group {
 // follows the error for an invalid value.
 func (c *Command) Hint(name, advice string) { c.hints[name] = advice }
 
-// AcceptRunDir lets the path of a directory as the first argument stand for --out.
-func (c *Command) AcceptRunDir() { c.runDir = true }
+// AcceptRunDir lets the path of a directory as the first argument stand for --out. A path that
+// could also be the name of a job does so only if isRun reports true.
+func (c *Command) AcceptRunDir(isRun func(dir string) bool) { c.isRun = isRun }
 
 // Exclusive makes it a usage error to set both flags.
 func (c *Command) Exclusive(a, b string) { c.exclusive = append(c.exclusive, [2]string{a, b}) }
@@ -179,9 +180,9 @@ func (c *Command) validate() error {
 	}
 
 	dir := c.Arg(0)
-	wantsDir := c.runDir && !c.Changed("out") && !c.Changed("coord")
+	wantsDir := c.isRun != nil && !c.Changed("out") && !c.Changed("coord")
 	mayNameJob := c.MaxArgs != 0 && !strings.ContainsAny(dir, "/.")
-	if wantsDir && !mayNameJob && ExistingDir(dir) == nil {
+	if wantsDir && ExistingDir(dir) == nil && (!mayNameJob || c.isRun(dir)) {
 		c.skipped = 1
 		_ = c.set.Set("out", dir) // The flag accepts any directory.
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/dptune/dpt/cmd/internal/traincmd"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/outputs"
 )
 
 // Cancel returns the "dpt cancel" command.
@@ -65,9 +64,8 @@ func Resume() *cli.Command {
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		dir := cmp.Or(cmd.Values()["out"], cmd.Arg(0))
-		f, _ := outputs.ReadJobFile(dir)
 		switch {
-		case dir != "" && f != nil && f.Request != nil && !cmd.Changed("coord"):
+		case dir != "" && isRun(dir) && !cmd.Changed("coord"):
 			return traincmd.ResumeRun(ctx, dir, r, std)
 		case strings.ContainsRune(cmd.Arg(0), filepath.Separator): // No job has such a name.
 			return traincmd.ResumeRun(ctx, cmd.Arg(0), r, std)

@@ -14,6 +14,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/rundir"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/sleep"
 )
 
@@ -98,6 +99,12 @@ func followFiles(
 			return err
 		}
 	}
+}
+
+// isRun reports whether dir is the output directory of a single job, and not that of a queue's job.
+func isRun(dir string) bool {
+	f, _ := outputs.ReadJobFile(dir)
+	return f != nil && f.Request != nil
 }
 
 // selectJob returns the job named in the arguments, or else the only one. If latest is set, it

@@ -35,6 +35,10 @@ func TestResumeRunDirectory(t *testing.T) {
 
 	run(cli.ExitDone, "train --task pairs --data . --out run --state-dir log --steps 1 --batch-size 1 "+
 		"--prompt-length 2 --max-target-length 2 --eval-every 1")
+	for _, command := range []string{"status", "describe", "logs", "wait"} {
+		run(cli.ExitDone, command+" run") // The directory's name is also a valid name of a job.
+	}
+
 	t.Chdir("run")
 	run(cli.ExitPermanent, "resume .") // It has finished.
 	run(cli.ExitPermanent, "resume ./missing")
