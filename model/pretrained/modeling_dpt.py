@@ -344,32 +344,34 @@ def split_heads(x, size):
     return x.view(*x.shape[:2], -1, size).transpose(1, 2)
 
 
-def attend(module, query, key, value, mask, bias):
-    """Attends to the module's prompt, which has no mask or position bias, and to the keys."""
-    scores = query @ key.transpose(2, 3)
-    if bias is not None:
-        scores = scores + bias
+def attend(module, query, key, value, mask, bias, scale):
+    """Attends to the module's prompt, which has no mask or position bias, and to the keys.
+
+    The fused operation does not round the scores, which in half precision can triple a model's error.
+    """
+    if bias is None:
+        bias = query.new_zeros(1, 1, 1, key.shape[2])
     if mask is not None:
         mask = mask[..., : key.shape[2]]
-        scores = scores.masked_fill(~mask, -torch.inf) if mask.dtype == torch.bool else scores + mask
+        bias = torch.where(mask, bias, -torch.inf) if mask.dtype == torch.bool else bias + mask
+    bias = functional.pad(bias.to(query.dtype), (module.prompt_key.shape[1], 0))
 
-    prompt_key, prompt_value = (split_heads(x, query.shape[3]) for x in (module.prompt_key, module.prompt_value))
-    weights = torch.cat([query @ prompt_key.transpose(2, 3), scores], -1).float().softmax(-1).to(value.dtype)
-    length = prompt_key.shape[2]
-    return (weights[..., :length] @ prompt_value + weights[..., length:] @ value).transpose(1, 2).flatten(2)
+    prepend = lambda prompt, x: torch.cat([split_heads(prompt, x.shape[3]).expand(x.shape[0], -1, -1, -1), x], 2)
+    key, value = prepend(module.prompt_key, key), prepend(module.prompt_value, value)
+    return functional.scaled_dot_product_attention(query, key, value, bias, scale=scale).transpose(1, 2).flatten(2)
 
 
 def bert_attention(self, hidden_states, attention_mask=None, *_, **__):
     size = self.attention_head_size
     query, key, value = (split_heads(linear(hidden_states), size) for linear in (self.query, self.key, self.value))
-    return attend(self, query * size**-0.5, key, value, attention_mask, None), None
+    return attend(self, query, key, value, attention_mask, None, size**-0.5), None
 
 
 def mpnet_attention(self, hidden_states, attention_mask, *arguments, **_):
     position_bias = arguments[-1]  # In Transformers 4, a head mask precedes it.
     size = self.attention_head_size
     query, key, value = (split_heads(linear(hidden_states), size) for linear in (self.q, self.k, self.v))
-    return (self.o(attend(self, query * size**-0.5, key, value, attention_mask, position_bias)),)
+    return (self.o(attend(self, query, key, value, attention_mask, position_bias, size**-0.5)),)
 
 
 def t5_attention(self, hidden_states, mask=None, key_value_states=None, position_bias=None, **options):
@@ -394,7 +396,7 @@ def t5_attention(self, hidden_states, mask=None, key_value_states=None, position
     if self.has_relative_attention_bias:
         position_bias = self.compute_bias(key.shape[2], key.shape[2])[:, :, -hidden_states.shape[1] :]
     query = split_heads(self.q(hidden_states), size)
-    return self.o(attend(self, query, key, value, mask, position_bias)), position_bias, None
+    return self.o(attend(self, query, key, value, mask, position_bias, scale=1)), position_bias, None
 
 
 def umt5_attention(self, hidden_states, encoder_hidden_states=None, attention_mask=None, **options):

@@ -6,6 +6,8 @@ Each call must give the result that the stock model implies, or one of the error
 import copy
 import json
 import pickle
+import sys
+import types
 import unittest
 
 import torch
@@ -30,6 +32,7 @@ def check(adapter, model, tokenizer):
         check_classifier(adapter, model, tokenizer, load)
     else:
         check_generation(model, tokenizer, load_stock(torch.float32), config["max_target_length"])
+    check_scores_are_not_rounded(sys.modules[tokenizer.find_task.__module__])
     return check_dtypes(model, tokenizer, load, load_stock)
 
 
@@ -119,6 +122,16 @@ def check_generation(model, tokenizer, stock, default_length):
     if "text2text-generation" in transformers.pipelines.get_supported_tasks():
         generate = transformers.pipeline("text2text-generation", model=model, tokenizer=tokenizer)
         expect.assertEqual(model.predict(TEXTS), [x["generated_text"] for x in generate(TEXTS, num_beams=1)])
+
+
+def check_scores_are_not_rounded(loader):
+    """The scores are 4096 and 4097, which are equal in half precision. Tiny models have no such scores."""
+    for dtype in torch.float16, torch.bfloat16:
+        vector = lambda *values: torch.tensor([[values]], dtype=dtype)
+        module = types.SimpleNamespace(prompt_key=vector(64, 0), prompt_value=vector(0, 0))
+        query, key, value = vector(64, 1)[None], vector(64, 1)[None], vector(1, 1)[None]
+        got = loader.attend(module, query, key, value, mask=None, bias=None, scale=1)
+        torch.testing.assert_close(got, vector(1, 1).sigmoid())
 
 
 def check_dtypes(model, tokenizer, load, load_stock):
