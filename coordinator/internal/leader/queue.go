@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"slices"
 	"time"
@@ -159,13 +160,14 @@ func (l *Leader) proposeStart(q fsm.Queued, j *job.Handle) {
 		err = outputs.CheckOwner(l.cfg.Policy.OutputDir(l.cfg.Out, q.Name), q.ID)
 	}
 
+	_, unreadable := errors.AsType[*fs.PathError](err)
 	switch {
 	case err == nil:
 		e.GetJobStarted().Blocked = slices.Sorted(maps.Keys(l.blocked))
 		l.propose(&proposal{entry: e, job: j})
 	case l.cfg.Policy.StopsOnFailure:
 		l.failed = err
-	case job.IsEnvironmental(err):
+	case unreadable || job.IsEnvironmental(err):
 		l.block(q, err)
 	default:
 		l.rejectJob(q, fmt.Errorf("job %s: %w; move it away, or submit the job under another name", q.Name, err))
