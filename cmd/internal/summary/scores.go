@@ -135,7 +135,8 @@ func writeScores(w io.Writer, res *outputs.Outcome) (err error) {
 // writeWeaknesses prints the start of the report for a task with more than two classes.
 func writeWeaknesses(w io.Writer, r dataset.Report) {
 	const shown = 3
-	if len(r.Classes) < shown {
+	isWeak := func(c dataset.ClassReport) bool { return c.Precision < 100 || c.Recall < 100 }
+	if len(r.Classes) < shown || !isWeak(r.Classes[0]) {
 		return
 	}
 	fmt.Fprintln(w, "Weakest classes and most frequent confusions (see eval.jsonl for the full report):")
