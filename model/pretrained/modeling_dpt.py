@@ -344,6 +344,13 @@ def split_heads(x, size):
     return x.view(*x.shape[:2], -1, size).transpose(1, 2)
 
 
+def refuse_unsupported(head_mask=None, layer_head_mask=None, output_attentions=None, **_):
+    if output_attentions:
+        raise ValueError("Per-layer prompts do not return attention weights; omit output_attentions.")
+    if head_mask is not None or layer_head_mask is not None:
+        raise ValueError("Per-layer prompts do not support head masks; omit them.")
+
+
 def attend(module, query, key, value, mask, bias, scale):
     """Attends to the module's prompt, which has no mask or position bias, and to the keys.
 
@@ -352,6 +359,8 @@ def attend(module, query, key, value, mask, bias, scale):
     if bias is None:
         bias = query.new_zeros(1, 1, 1, key.shape[2])
     if mask is not None:
+        if getattr(mask, "ndim", None) != 4:
+            raise ValueError('Per-layer prompts need the attention implementation "eager" or "sdpa".')
         mask = mask[..., : key.shape[2]]
         bias = torch.where(mask, bias, -torch.inf) if mask.dtype == torch.bool else bias + mask
     bias = functional.pad(bias.to(query.dtype), (module.prompt_key.shape[1], 0))
@@ -361,22 +370,23 @@ def attend(module, query, key, value, mask, bias, scale):
     return functional.scaled_dot_product_attention(query, key, value, bias, scale=scale).transpose(1, 2).flatten(2)
 
 
-def bert_attention(self, hidden_states, attention_mask=None, *_, **__):
+def bert_attention(self, hidden_states, attention_mask=None, *_, **options):
+    refuse_unsupported(**options)
     size = self.attention_head_size
     query, key, value = (split_heads(linear(hidden_states), size) for linear in (self.query, self.key, self.value))
     return attend(self, query, key, value, attention_mask, None, size**-0.5), None
 
 
-def mpnet_attention(self, hidden_states, attention_mask, *arguments, **_):
-    position_bias = arguments[-1]  # In Transformers 4, a head mask precedes it.
+def mpnet_attention(self, hidden_states, attention_mask, *arguments, **options):
+    *head_mask, position_bias = arguments  # Only Transformers 4 passes a head mask.
+    refuse_unsupported(*head_mask, **options)
     size = self.attention_head_size
     query, key, value = (split_heads(linear(hidden_states), size) for linear in (self.q, self.k, self.v))
     return (self.o(attend(self, query, key, value, attention_mask, position_bias, size**-0.5)),)
 
 
 def t5_attention(self, hidden_states, mask=None, key_value_states=None, position_bias=None, **options):
-    if options.get("output_attentions"):
-        raise ValueError("Per-layer prompts do not return attention weights; omit output_attentions.")
+    refuse_unsupported(**options)
     size = self.key_value_proj_dim
     cross = key_value_states is not None
     cache = next((x for x in options.values() if isinstance(x, transformers.Cache)), None)  # Its name varies.
@@ -396,6 +406,8 @@ def t5_attention(self, hidden_states, mask=None, key_value_states=None, position
     if self.has_relative_attention_bias:
         position_bias = self.compute_bias(key.shape[2], key.shape[2])[:, :, -hidden_states.shape[1] :]
     query = split_heads(self.q(hidden_states), size)
+    if mask is None and self.is_decoder and not cross:  # With "sdpa", Transformers omits a plain causal mask.
+        mask = query.new_ones(1, 1, query.shape[2], key.shape[2], dtype=torch.bool).tril(key.shape[2] - query.shape[2])
     return self.o(attend(self, query, key, value, mask, position_bias, scale=1)), position_bias, None
 
 
@@ -458,7 +470,8 @@ class DptPreTrainedModel(transformers.PreTrainedModel):
     @classmethod
     @torch.no_grad()
     def from_pretrained(cls, path, *, config, **options):
-        warn_unused(options, MODEL_OPTIONS)
+        outputs = {name: True for name in ("output_attentions", "output_hidden_states") if getattr(config, name)}
+        warn_unused(options | outputs, MODEL_OPTIONS)
         if not config.base_model:
             raise ValueError(f"{path} does not name its base model; pass base_model=DIRECTORY. The command "
                              "dpt model export writes the model that is embedded in dpt.")

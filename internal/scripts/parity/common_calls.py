@@ -28,6 +28,9 @@ def check(adapter, model, tokenizer):
 
     check_tokenizer(adapter, config, tokenizer)
     check_batches(model, tokenizer)
+    expect.assertWarnsRegex(UserWarning, "output_attentions", load, output_attentions=True)
+    if config.get("prompt_layers"):
+        check_attention_options(model, tokenizer)
     if classifies:
         check_classifier(adapter, model, tokenizer, load)
     else:
@@ -89,6 +92,22 @@ def check_batches(model, tokenizer):
     for options in {"padding": True}, {"padding": "max_length"}, {"padding": True, "padding_side": "left"}:
         got = copy.deepcopy(model)(**encode(model, tokenizer, TEXTS, **options)).logits
         torch.testing.assert_close(got, want, atol=1e-3, rtol=1e-3, msg=lambda text: f"{options}: {text}")
+
+
+def check_attention_options(model, tokenizer):
+    """Per-layer prompts replace the attention modules, which must not ignore their options."""
+    backbone = copy.deepcopy(model.encoder if hasattr(model, "head") else model)
+    inputs = encode(model, tokenizer, TEXTS[2:])
+    inputs.pop("token_type_ids", None)
+    expect.assertRaisesRegex(ValueError, "output_attentions", backbone, **inputs, output_attentions=True)
+    if transformers.__version__.startswith("4."):
+        head_mask = torch.zeros(backbone.config.num_attention_heads)
+        expect.assertRaisesRegex(ValueError, "head masks", backbone, **inputs, head_mask=head_mask)
+
+    if backbone._supports_sdpa:
+        want = backbone(**inputs)[0]
+        backbone.set_attn_implementation("sdpa")
+        torch.testing.assert_close(backbone(**inputs)[0], want)
 
 
 def check_classifier(adapter, model, tokenizer, load):
