@@ -101,8 +101,9 @@ def check_attention_options(model, tokenizer):
     inputs.pop("token_type_ids", None)
     expect.assertRaisesRegex(ValueError, "output_attentions", backbone, **inputs, output_attentions=True)
     if transformers.__version__.startswith("4."):
-        head_mask = torch.zeros(backbone.config.num_attention_heads)
-        expect.assertRaisesRegex(ValueError, "head masks", backbone, **inputs, head_mask=head_mask)
+        name = "decoder_head_mask" if backbone.config.is_encoder_decoder else "head_mask"
+        head_mask = {name: torch.zeros(backbone.config.num_attention_heads)}
+        expect.assertRaisesRegex(ValueError, "head masks", backbone, **inputs, **head_mask)
 
     if backbone._supports_sdpa:
         want = backbone(**inputs)[0]
