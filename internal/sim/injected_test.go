@@ -6,41 +6,52 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/internal/injected"
 )
 
 // TestInjectedBugs enables one protocol bug at a time and verifies that the checker detects it
-// within 1,000 seeds.
+// within 1,000 seeds. To save time, it first tries the seed that last detected the bug.
 func TestInjectedBugs(t *testing.T) {
-	for _, b := range []injected.Bug{
-		injected.SkipDigestComparison,
-		injected.AcceptStaleReport,
-		injected.AcceptReportOutOfOrder,
-		injected.SkipEvaluationAudit,
-		injected.SkipSumCheck,
-		injected.ServeStaleRead,
-		injected.SkipFileComparison,
-		injected.ExitOnInvalidJob,
-		injected.TrustSingleFailure,
-		injected.SkipQuarantine,
-		injected.SkipLogChecksum,
-		injected.IgnoreLostDisk,
-		injected.SkipBootstrapRecovery,
-		injected.KeepStaleState,
-		injected.ApplyStepTwice,
+	const seeds = 1000
+	for _, test := range []struct {
+		bug        injected.Bug
+		likelySeed uint64
+	}{
+		{injected.SkipDigestComparison, 1},
+		{injected.AcceptStaleReport, 28},
+		{injected.AcceptReportOutOfOrder, 172},
+		{injected.SkipEvaluationAudit, 109},
+		{injected.SkipSumCheck, 34},
+		{injected.ServeStaleRead, 37},
+		{injected.SkipFileComparison, 542},
+		{injected.ExitOnInvalidJob, 44},
+		{injected.TrustSingleFailure, 4},
+		{injected.SkipQuarantine, 15},
+		{injected.SkipLogChecksum, 187},
+		{injected.IgnoreLostDisk, 22},
+		{injected.SkipBootstrapRecovery, 50},
+		{injected.KeepStaleState, 2},
+		{injected.ApplyStepTwice, 6},
 	} {
-		bug := string(b)
+		bug := string(test.bug)
 		t.Run(bug, func(t *testing.T) {
-			found := false
-			newChildRunner(t, bug).runSeeds(t, 1, 1000, func(o outcome) bool {
-				found = found || len(o.Violations) > 0
-				if found {
-					t.Logf("found by seed %d (again: %s): %s", o.Seed, replayCommand(o.Seed, bug), o.Violations[0])
-				}
-				return !found
-			})
+			require.LessOrEqual(t, test.likelySeed, uint64(seeds))
+			found := detects(t, bug, test.likelySeed, 1) || detects(t, bug, 1, seeds)
 			assert.True(t, found, "not found within 1,000 seeds")
 		})
 	}
+}
+
+// detects reports whether one of n consecutive seeds has a violation if the bug is injected.
+func detects(t *testing.T, bug string, from, n uint64) (found bool) {
+	newChildRunner(t, bug).runSeeds(t, from, n, func(o outcome) bool {
+		found = len(o.Violations) > 0
+		if found {
+			t.Logf("found by seed %d (again: %s): %s", o.Seed, replayCommand(o.Seed, bug), o.Violations[0])
+		}
+		return !found
+	})
+	return found
 }
