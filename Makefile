@@ -21,8 +21,8 @@ stamp = $(if $(VERSION),-X $(cli).version=$(VERSION)) $(if $(REVISION),-X $(cli)
 build = $(GO) build -tags '$(1)' -buildvcs=$(BUILDVCS) -ldflags '$(stamp)' -o bin/ \
   ./cmd/dpt-coord ./cmd/dpt-worker ./cmd/dpt
 
-# The lint target runs vet.
-gotest = $(GO) test -vet=off -timeout 30m
+# The lint target runs vet. The timeout only detects a hang, so it allows for a busy machine.
+gotest = $(GO) test -vet=off -timeout 1h
 
 .PHONY: help
 help: ## List the targets.
@@ -130,16 +130,16 @@ test-data: ## Download the public data sets of the tests to bin/test-data.
 	sh docs/examples/trec.sh bin/test-data/trec
 
 # A suite fails if a prerequisite is missing. Name it in SKIP to leave it out.
-SUITES := test demo lint extended race sim-test cross-test darwin-vet gpu-test manifests browser-test k8s-test
-SUITES += python-test
+# Most suites leave a core idle, so two lanes run at once. The suites that run clusters in real time
+# share one lane. The other starts with a cross build, so that no package is compiled twice at once.
+cluster_suites := test demo extended race browser-test k8s-test
+SUITES := $(cluster_suites) darwin-vet lint gpu-test sim-test python-test cross-test manifests
+selected_suites = $(filter-out $(SKIP),$(SUITES))
 
 .PHONY: test-all
-test-all: ## Run every test suite except those in SKIP, and report their times.
-	@for suite in $(filter-out $(SKIP),$(SUITES)); do \
-	  start=$$SECONDS; $(MAKE) --no-print-directory $$suite; \
-	  times+=("$$suite passed in $$((SECONDS - start)) s"); echo "$${times[$${#times[@]} - 1]}"; \
-	done; \
-	printf '%s\n' '' "$${times[@]}" "All passed in $$SECONDS s"
+test-all: ## Run every test suite except those in SKIP, two at a time, and report their times.
+	@.ci/run-suites '$(filter $(cluster_suites),$(selected_suites))' \
+	  '$(filter-out $(cluster_suites),$(selected_suites))'
 	@$(if $(SKIP),echo 'Skipped suites: $(SKIP)')
 
 # The linter's cache holds absolute paths. In a cache shared with a checkout that has since been
@@ -240,7 +240,9 @@ bin/python/installed: internal/scripts/parity/requirements-cards.txt
 	touch $@
 
 # CARDS_FLAGS='--published FILE.csv' selects published checkpoints instead of tiny ones.
+# On tiny models, PyTorch's other threads would only spin.
 .PHONY: python-test
+python-test: export OMP_NUM_THREADS := 1
 python-test: build bin/python/installed ## Test the wheel, model cards, trackers and tutorial (DPT_TEST_DATA).
 	deploy/release/test-wheel $(python_env)/bin/python bin/dpt
 	$(python_env)/bin/python internal/scripts/parity/check_cards.py bin/dpt --also bin/python/oldest $(CARDS_FLAGS)
