@@ -186,3 +186,15 @@ func TestSummaryStatesWhatIsLeftToLearn(t *testing.T) {
 	request = nil // A queue records none.
 	assert.Regexp(t, "still rising.* dpt resume with --steps 80", summaryOf(50, 60))
 }
+
+func TestPerfectClassesAreNotWeak(t *testing.T) {
+	perfect := dataset.ClassReport{Precision: 100, Recall: 100, F1: 100, Support: 2}
+	report := dataset.Report{Classes: []dataset.ClassReport{perfect, perfect, perfect}}
+	var text bytes.Buffer
+	writeWeaknesses(&text, report)
+	assert.Empty(t, text.String())
+
+	report.Classes[0].Recall = 50
+	writeWeaknesses(&text, report)
+	assert.Contains(t, text.String(), "precision 100.0, recall 50.0")
+}
