@@ -1,6 +1,7 @@
 package jobcmd
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -18,6 +19,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/rundir"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/format"
 )
@@ -130,8 +132,8 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 	}
 
 	if len(j.Spec) > 0 {
-		settings := map[string]json.RawMessage{}
-		if err := json.Unmarshal(j.Spec, &settings); err != nil {
+		settings, err := effectiveSettings(j)
+		if err != nil {
 			return fmt.Errorf("job %s: settings: %w", j.Name, err)
 		}
 		fmt.Fprintf(table, "\nSETTING\tVALUE\n")
@@ -141,6 +143,20 @@ func writeJob(w io.Writer, j *coordpb.Job, s *rundir.Status) error {
 	}
 
 	return table.Flush()
+}
+
+// effectiveSettings returns the fields of a job's spec. The steps determine the epochs, because
+// --steps or a recipe's step limit overrides the recorded number.
+func effectiveSettings(j *coordpb.Job) (map[string]json.RawMessage, error) {
+	var spec job.Spec
+	settings := map[string]json.RawMessage{}
+	if err := cmp.Or(json.Unmarshal(j.Spec, &spec), json.Unmarshal(j.Spec, &settings)); err != nil {
+		return nil, err
+	}
+	if spec.StepsPerEpoch > 0 && !j.OnlyFitsHead() {
+		settings["epochs"] = fmt.Appendf(nil, "%.4g", spec.EpochsAt(ids.Step(spec.Steps)))
+	}
+	return settings, nil
 }
 
 // noticeKind returns the heading of a notice.
