@@ -179,12 +179,10 @@ func (c *Command) validate() error {
 		return err
 	}
 
-	dir := c.Arg(0)
-	wantsDir := c.isRun != nil && !c.Changed("out") && !c.Changed("coord")
-	mayNameJob := c.MaxArgs != 0 && !strings.ContainsAny(dir, "/.")
-	if wantsDir && ExistingDir(dir) == nil && (!mayNameJob || c.isRun(dir)) {
-		c.skipped = 1
-		_ = c.set.Set("out", dir) // The flag accepts any directory.
+	if c.isRun != nil && !c.Changed("out") && !c.Changed("coord") {
+		if err := c.takeRunDir(); err != nil {
+			return err
+		}
 	}
 
 	if len(c.Args()) > c.MaxArgs {
@@ -212,6 +210,29 @@ func (c *Command) validate() error {
 	}
 
 	return nil
+}
+
+// takeRunDir turns the first argument into --out, unless it names a job. See AcceptRunDir.
+func (c *Command) takeRunDir() error {
+	dir := c.Arg(0)
+	if err := ExistingDir(dir); err != nil {
+		if strings.Contains(dir, "/") { // No job has such a name.
+			return c.Usagef("%s: %v", quoteIfNeeded(dir), err)
+		}
+		return nil
+	}
+
+	mayNameJob := c.MaxArgs != 0 && !strings.ContainsAny(dir, "/.")
+	if mayNameJob && !c.isRun(dir) {
+		return nil
+	}
+	if next := c.Arg(1); next != "" && next != dir && c.isRun(dir) && c.isRun(next) {
+		return c.Usagef("%s and %s are both run directories; pass one at a time",
+			quoteIfNeeded(dir), quoteIfNeeded(next))
+	}
+
+	c.skipped = 1
+	return c.set.Set("out", dir)
 }
 
 // Has reports whether the named flag is defined.

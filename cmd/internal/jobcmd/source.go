@@ -37,7 +37,7 @@ func newStatusSource(cmd *cli.Command, f *flags.Coordinator, cfg client.Config, 
 
 	return func(ctx context.Context) (*rundir.Status, error) {
 		list, err := c.List(ctx, details, cmd.Args()...)
-		if err != nil && !cmd.Changed("coord") && len(cmd.Args()) == 0 {
+		if err != nil && !cmd.Changed("coord") {
 			err = fmt.Errorf("%w; for another coordinator, pass --coord and --token, or a run directory", err)
 		}
 		if err != nil {

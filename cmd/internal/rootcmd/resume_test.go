@@ -2,6 +2,7 @@ package rootcmd_test
 
 import (
 	"io"
+	"os"
 	"strings"
 	"testing"
 
@@ -35,8 +36,11 @@ func TestResumeRunDirectory(t *testing.T) {
 
 	run(cli.ExitDone, "train --task pairs --data . --out run --state-dir log --steps 1 --batch-size 1 "+
 		"--prompt-length 2 --max-target-length 2 --eval-every 1")
+	require.NoError(t, os.CopyFS("other", os.DirFS("run")))
 	for _, command := range []string{"status", "describe", "logs", "wait"} {
 		run(cli.ExitDone, command+" run") // The directory's name is also a valid name of a job.
+		assert.Contains(t, run(cli.ExitUsage, command+" runs/mistyped"), "runs/mistyped: does not exist")
+		assert.Contains(t, run(cli.ExitUsage, command+" run other"), "pass one at a time")
 	}
 
 	t.Chdir("run")
