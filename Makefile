@@ -130,8 +130,8 @@ test-data: ## Download the public data sets of the tests to bin/test-data.
 	sh docs/examples/trec.sh bin/test-data/trec
 
 # A suite fails if a prerequisite is missing. Name it in SKIP to leave it out.
-# Most suites leave a core idle, so two lanes run at once. The suites that run clusters in real time
-# share one lane. The other starts with a cross build, so that no package is compiled twice at once.
+# Most suites leave a core idle, so two lanes run at once. Most tests of clusters in real time share
+# one lane. The other starts with a cross build, so that the lanes begin with different compilations.
 cluster_suites := test demo extended race browser-test k8s-test
 SUITES := $(cluster_suites) darwin-vet lint gpu-test sim-test python-test cross-test manifests
 selected_suites = $(filter-out $(SKIP),$(SUITES))
