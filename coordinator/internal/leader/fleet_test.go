@@ -298,6 +298,9 @@ func (f *fleet) check() {
 // spent encoding the plans.
 func (f *fleet) runStep() (encoding time.Duration) {
 	f.t.Helper()
+	// Raft applies entries on its own goroutine, so the last report may already drop the batch.
+	n := len(f.leader.run.plans[f.step].Micro)
+
 	var done []int
 	var plans []proto.Message
 	for _, w := range f.sessions {
@@ -315,7 +318,6 @@ func (f *fleet) runStep() (encoding time.Duration) {
 	}
 
 	slices.Sort(done)
-	n := len(f.leader.run.plans[f.step].Micro)
 	require.Lenf(f.t, slices.Compact(done), n, "step %d: %d different micro-batches were assigned", f.step, len(done))
 
 	f.react()

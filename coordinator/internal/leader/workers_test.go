@@ -2,6 +2,7 @@ package leader
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -118,7 +119,7 @@ func TestFirstGenerationFixesNumerics(t *testing.T) {
 	require.False(t, f.leader.run.forming, "a generation is formed of workers with different numerics")
 
 	f.connect(2, f.ready("right"))
-	f.connect(3, f.ready("late")) // The generation is not yet committed.
+	f.connect(3, f.ready("late")) // The generation may or may not be committed yet.
 	f.leader.react(Event{proposal: <-f.proposal})
 	require.NotNil(t, f.leader.run.gen)
 	assert.Truef(t, slices.Equal(f.leader.run.gen.ranks, f.sessions[1:3]), "the generation is %+v", f.leader.run.gen)
@@ -126,9 +127,11 @@ func TestFirstGenerationFixesNumerics(t *testing.T) {
 	f.connect(4, f.ready("other")) // after it has begun
 	require.Len(t, f.ended, 3, "want those of workers 0, 3 and 4")
 
-	for i, want := range []string{`"other", the job with "right"`, `"late", the job`, `"other", the job`} {
-		assert.ErrorContains(t, f.ended[i], want, "a session ended")
-	}
+	reasons := errors.Join(f.ended...) // Their order depends on when raft applied the generation.
+	assert.ErrorContains(t, reasons, `worker-00000 computes with "other", the job with "right"`)
+	assert.ErrorContains(t, reasons, `worker-00003 computes with "late", the job with "right"`)
+	assert.ErrorContains(t, reasons, `worker-00004 computes with "other", the job with "right"`)
+
 	got := f.leader.workers.Ready()
 	assert.Truef(t, slices.Equal(f.sessions[1:3], got), "ready are %v, want workers 1 and 2", namesOf(got))
 }
