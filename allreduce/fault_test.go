@@ -16,6 +16,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
+
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // connTracker lets a test sever a node's connections, as a crash would.
@@ -299,10 +301,7 @@ func TestStreamWaitsForItsGeneration(t *testing.T) {
 func TestJoinWaitsForAMemberThatStartsLater(t *testing.T) {
 	noLeaks(t)
 	ctx := testContext(t)
-	lis, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	addr := lis.Addr().String()
-	lis.Close()
+	addr := testutil.FreeAddr(t)
 	first := newTestNode(t, nil)
 	members := []Member{{ID: "a", Addr: first.Addr()}, {ID: "b", Addr: addr}}
 
@@ -315,7 +314,7 @@ func TestJoinWaitsForAMemberThatStartsLater(t *testing.T) {
 
 	time.Sleep(10 * time.Millisecond) // This allows a retry or two. The outcome does not depend on it.
 	cancel()
-	err = <-failed
+	err := <-failed
 	peer := peerErrorOf(t, err)
 	assert.ErrorIs(t, err, context.Canceled, "join of b")
 	assert.Equal(t, Joining, peer.Action, "join of b")
@@ -332,9 +331,7 @@ func TestJoinWaitsForAMemberThatStartsLater(t *testing.T) {
 	second := newTestNode(t, func(c *Config) {
 		c.Listener.Close()
 		c.Listener, err = net.Listen("tcp", addr)
-		if err != nil {
-			t.Skipf("the port was taken by another process: %v", err)
-		}
+		require.NoError(t, err)
 	})
 
 	_, joinErr := second.Join(ctx, testJob, 2, 1, members, AlgorithmDirect)
@@ -346,17 +343,15 @@ func TestJoinWaitsForAMemberThatStartsLater(t *testing.T) {
 func TestAddressThatIsNotReached(t *testing.T) {
 	noLeaks(t)
 	ctx := testContext(t)
-	gone, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	gone.Close()
+	gone := testutil.FreeAddr(t)
 	a := newTestNode(t, func(c *Config) { c.reachTimeout = time.Millisecond })
 	b := newTestNode(t, nil)
 	assert.NoError(t, a.Reach(ctx, Member{Addr: b.Addr()}), "reachable node")
 
-	err = a.Reach(ctx, Member{Addr: gone.Addr().String()})
+	err := a.Reach(ctx, Member{Addr: gone})
 	assert.ErrorContains(t, err, "refused", "closed port, want connection refused")
 
-	members := []Member{{ID: "a", Addr: a.Addr()}, {ID: "b", Addr: gone.Addr().String()}}
+	members := []Member{{ID: "a", Addr: a.Addr()}, {ID: "b", Addr: gone}}
 	_, err = a.Join(ctx, testJob, 1, 0, members, AlgorithmDirect)
 	peer := peerErrorOf(t, err)
 	assert.Equal(t, "b", peer.ID)

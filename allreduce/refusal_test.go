@@ -3,21 +3,17 @@ package allreduce
 import (
 	"context"
 	"errors"
-	"net"
 	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
-	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // An unreachable peer is retried, but a permanent rejection is not.
 func TestJoinEndsAtARefusal(t *testing.T) {
-	lis, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	unused := lis.Addr().String()
-	lis.Close()
-
+	unused := testutil.FreeAddr(t)
 	refused := errors.New("it wants a certificate")
 	var attempts atomic.Int32
 	node := newTestNode(t, func(c *Config) {
@@ -32,7 +28,7 @@ func TestJoinEndsAtARefusal(t *testing.T) {
 	})
 
 	members := []Member{{ID: "a", Addr: node.Addr()}, {ID: "b", Addr: unused}}
-	_, err = node.Join(context.Background(), testJob, 1, 0, members, AlgorithmDirect)
+	_, err := node.Join(context.Background(), testJob, 1, 0, members, AlgorithmDirect)
 	peer := peerErrorOf(t, err)
 	assert.Equal(t, Rank(1), peer.Rank, "join")
 	assert.Equal(t, "b", peer.ID, "join")

@@ -3,11 +3,13 @@ package testutil
 
 import (
 	"bytes"
+	"fmt"
 	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -42,6 +44,25 @@ func Listen(t testing.TB) net.Listener {
 	require.NoError(t, err)
 	t.Cleanup(func() { l.Close() })
 	return l
+}
+
+var portsTried atomic.Int64
+
+// FreeAddr returns a loopback address on which nothing listens. Its port is below the ephemeral
+// range, so that neither an outgoing connection nor a listener on port 0 can take it in the meantime.
+func FreeAddr(t testing.TB) string {
+	t.Helper()
+	const firstPort, ports = 10000, 22000
+	for range 1000 {
+		offset := 101*os.Getpid() + int(portsTried.Add(1)) // The PID separates concurrent tests.
+		addr := fmt.Sprintf("127.0.0.1:%d", firstPort+offset%ports)
+		if l, err := net.Listen("tcp", addr); err == nil {
+			require.NoError(t, l.Close())
+			return addr
+		}
+	}
+	require.FailNow(t, "no free port")
+	return ""
 }
 
 // Output is a buffer that is safe for concurrent use.

@@ -56,9 +56,7 @@ func TestPreviousJobsOfAQueue(t *testing.T) {
 // The resumed coordinator has the flags of the first, so the same worker command serves it.
 func TestResumeRunOfACoordinator(t *testing.T) {
 	out := t.TempDir()
-	listener := testutil.Listen(t)
-	addr := listener.Addr().String()
-	require.NoError(t, listener.Close())
+	addr := testutil.FreeAddr(t)
 
 	var workers sync.WaitGroup
 	defer workers.Wait()

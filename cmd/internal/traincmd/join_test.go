@@ -140,9 +140,7 @@ func TestReplicasWithOtherSecrets(t *testing.T) {
 
 // startQueue runs a queue without TLS until the test ends, and returns its port.
 func startQueue(t *testing.T, args ...string) (port string) {
-	l := testutil.Listen(t)
-	_, port, _ = net.SplitHostPort(l.Addr().String())
-	l.Close()
+	_, port, _ = net.SplitHostPort(testutil.FreeAddr(t))
 
 	args = append(args, "--queue", "--insecure", "--out", t.TempDir(), "--listen", "127.0.0.1:"+port,
 		"--advertise", "localhost:"+port)
@@ -190,9 +188,7 @@ func TestCachedAddressOfAnotherCluster(t *testing.T) {
 // A command without TLS flags finds the certificate of a coordinator that starts later.
 func TestLocalClientStartsFirst(t *testing.T) {
 	t.Setenv("DPT_TLS_DIR", t.TempDir())
-	l := testutil.Listen(t)
-	addr := l.Addr().String()
-	l.Close()
+	addr := testutil.FreeAddr(t)
 
 	f := flags.Coordinator{Addrs: []string{addr}}
 	require.NoError(t, f.Check(cli.NewCommand("dpt", "", "")))
@@ -214,9 +210,7 @@ func TestNewSecretInvalidatesTokens(t *testing.T) {
 	out := t.TempDir()
 	token := newTestToken(t)
 	join := func(args ...string) error {
-		l := testutil.Listen(t)
-		addr := l.Addr().String()
-		l.Close()
+		addr := testutil.FreeAddr(t)
 
 		var running sync.WaitGroup
 		defer running.Wait()

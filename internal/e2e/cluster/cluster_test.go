@@ -24,6 +24,7 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/modeltest"
@@ -501,9 +502,7 @@ func otherModel(t *testing.T) string {
 }
 
 func TestWorkerWaitsForItsCoordinator(t *testing.T) {
-	l := listen(t, "127.0.0.1:0")
-	addr := l.Addr().String()
-	l.Close()
+	addr := testutil.FreeAddr(t)
 	early := &cluster{t: t, addr: addr}
 	_, ended := early.startWorker("early", nil)
 	time.Sleep(300 * time.Millisecond) // lets it fail at least once; the test does not depend on it

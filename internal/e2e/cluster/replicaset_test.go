@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"net"
-	"os"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -24,6 +22,7 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/worker"
 )
 
@@ -97,28 +96,10 @@ func newReplicaSet(t *testing.T, s job.Settings, ids ...string) *replicaSet {
 // reserve finds addresses for a replica.
 func (c *replicaSet) reserve(id string) *member {
 	c.t.Helper()
-	s := &member{id: id, out: filepath.Join(c.dir, id), raftAddr: freeAddr(c.t), workerAddr: freeAddr(c.t)}
+	s := &member{id: id, out: filepath.Join(c.dir, id), raftAddr: testutil.FreeAddr(c.t), workerAddr: testutil.FreeAddr(c.t)}
 	c.raftNetwork.names[s.raftAddr] = id
 	c.members[id] = s
 	return s
-}
-
-var portsTried atomic.Int64
-
-// freeAddr returns an address that a stopped replica can listen on again: its port is below those
-// that the system assigns to listeners on port 0.
-func freeAddr(t *testing.T) string {
-	t.Helper()
-	for range 1000 {
-		// Avoid the ports of concurrent test processes.
-		port := 10000 + (101*os.Getpid()+int(portsTried.Add(1)))%22000
-		if l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port)); err == nil {
-			l.Close()
-			return l.Addr().String()
-		}
-	}
-	require.FailNow(t, "no free port")
-	return ""
 }
 
 // noLeaks checks at the end of the test, after all has stopped, that no goroutine is left.

@@ -5,20 +5,20 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // chaosWindow is the coordinators' --commit-window.
@@ -177,8 +177,8 @@ func (c *chaos) cluster() {
 			listen[id] = hosts[i].addr(7070)
 			more = []string{"--insecure"}
 		} else {
-			raft = freeAddr(c.t)
-			listen[id] = freeAddr(c.t)
+			raft = testutil.FreeAddr(c.t)
+			listen[id] = testutil.FreeAddr(c.t)
 		}
 
 		peers = append(peers, id+"="+raft)
@@ -339,21 +339,4 @@ func (c *chaos) follower() *victim {
 func (c *chaos) worker() *victim {
 	c.turn++
 	return c.workers[c.turn%len(c.workers)]
-}
-
-var portsTried atomic.Int64
-
-// freeAddr returns an address below the ephemeral port range, so that a restarted process can reuse
-// it.
-func freeAddr(t *testing.T) string {
-	t.Helper()
-	for range 1000 {
-		port := 10000 + (101*os.Getpid()+int(portsTried.Add(1)))%22000 // The PID separates concurrent tests.
-		if l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port)); err == nil {
-			l.Close()
-			return l.Addr().String()
-		}
-	}
-	require.FailNow(t, "no free port")
-	return ""
 }

@@ -133,7 +133,7 @@ func TestLocalWorkerStartsFirst(t *testing.T) {
 	t.Parallel()
 	for name, host := range map[string]string{"loopback": "127.0.0.1", "another address": "0.0.0.0"} {
 		t.Run(name, func(t *testing.T) {
-			_, port, _ := strings.Cut(freeAddr(t), ":")
+			_, port, _ := strings.Cut(testutil.FreeAddr(t), ":")
 			env := []string{"DPT_TLS_DIR=" + t.TempDir()}
 			worker := startIn(t, env, "dpt-worker", "--coord", host+":"+port, "--threads", "1")
 			require.True(t, worker.stderr.Await("remedy"), worker.stderr.String())
