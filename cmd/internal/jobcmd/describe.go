@@ -154,7 +154,7 @@ func effectiveSettings(j *coordpb.Job) (map[string]json.RawMessage, error) {
 		return nil, err
 	}
 	if spec.StepsPerEpoch > 0 && !j.OnlyFitsHead() {
-		settings["epochs"] = fmt.Appendf(nil, "%.4g", spec.EpochsAt(ids.Step(spec.Steps)))
+		settings["epochs"] = fmt.Appendf(nil, "%.7g", spec.EpochsAt(ids.Step(spec.Steps)))
 	}
 	return settings, nil
 }

@@ -10,8 +10,12 @@ import (
 )
 
 func TestStepsOverrideTheDescribedEpochs(t *testing.T) {
-	j := &coordpb.Job{Spec: []byte(`{"epochs":100,"steps":10,"steps_per_epoch":8}`)}
-	settings, err := effectiveSettings(j)
-	require.NoError(t, err)
-	assert.Equal(t, "1.25", string(settings["epochs"]))
+	for spec, want := range map[string]string{
+		`{"epochs":100,"steps":10,"steps_per_epoch":8}`:    "1.25",
+		`{"epochs":100,"steps":12345,"steps_per_epoch":1}`: "12345",
+	} {
+		settings, err := effectiveSettings(&coordpb.Job{Spec: []byte(spec)})
+		require.NoError(t, err)
+		assert.Equal(t, want, string(settings["epochs"]))
+	}
 }
