@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -22,6 +23,28 @@ var update = flag.Bool("update", false, "regenerate the command-line reference")
 // TestReference checks that the command-line reference matches the programs' help.
 func TestReference(t *testing.T) {
 	const page = "../../../docs/reference/cli.md"
+	text := reference(t)
+	if *update {
+		testutil.WriteFile(t, page, []byte(text))
+	}
+	assert.Equalf(t, text, string(testutil.ReadFile(t, page)), "%s is out of date; run make docs", page)
+}
+
+// A default that depends on the machine must be described, or the reference holds only on one.
+func TestHelpIsTheSameOnEveryMachine(t *testing.T) {
+	want := reference(t)
+
+	cores := runtime.GOMAXPROCS(0)
+	defer runtime.GOMAXPROCS(cores)
+	runtime.GOMAXPROCS(cores + 16)
+	for _, name := range []string{"HOME", "XDG_CACHE_HOME", "XDG_CONFIG_HOME", "TMPDIR"} {
+		t.Setenv(name, t.TempDir())
+	}
+	assert.Equal(t, want, reference(t))
+}
+
+// reference returns the text of the command-line reference.
+func reference(t *testing.T) string {
 	t.Setenv("COLUMNS", "100")
 	var text strings.Builder
 	text.WriteString(referenceIntroduction)
@@ -38,10 +61,7 @@ func TestReference(t *testing.T) {
 		}
 	}
 
-	if *update {
-		testutil.WriteFile(t, page, []byte(text.String()))
-	}
-	assert.Equalf(t, text.String(), string(testutil.ReadFile(t, page)), "%s is out of date; run make docs", page)
+	return text.String()
 }
 
 const referenceIntroduction = `# Command-line reference

@@ -92,7 +92,7 @@ func Sweep() *cli.Command {
 	f.BindAddrs(g).DefaultText("local workers")
 	f.Addrs = nil
 	g.Int(&f.nodes, "nodes", "start `N` local workers, unless --coord is set", cli.Between(1, 1<<8)).
-		Alias("workers")
+		DefaultText("half of the cores").Alias("workers")
 	g.String(&f.shard, "shard", "run only shard `I/N` of the grid, counting from 0, in a subdirectory of --out; "+
 		"dpt report merges the shards", cli.NotEmpty).DefaultText("the whole grid")
 	f.devices.Bind(g)
