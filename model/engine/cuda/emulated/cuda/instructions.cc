@@ -162,64 +162,69 @@ template <bool transposed> static void ldmatrix(Warp &w, const Instruction &in) 
 void load_matrices(Warp &w, const Instruction &in) { ldmatrix<false>(w, in); }
 void load_transposed(Warp &w, const Instruction &in) { ldmatrix<true>(w, in); }
 
-// each_fragment calls f for lane 4g+t, in the notation of the PTX manual.
-template <class F> static void each_fragment(F f) {
-	for (int g = 0; g < 8; g++)
-		for (int t = 0; t < 4; t++) f(4 * g + t, g, t);
+// widen_pairs converts a register of bfloat16 pairs. values[8g+k] is element k of lanes 4g to 4g+3.
+template <class T> static void widen_pairs(const u32 *pairs, T *__restrict values) {
+	float narrow[64];
+	EACH_LANE {
+		narrow[2 * lane] = float_of(pairs[lane] << 16);
+		narrow[2 * lane + 1] = float_of(pairs[lane] & 0xffff0000);
+	}
+	std::copy_n(narrow, 64, values);
 }
 
-// Row is a row of mma's accumulator.
-typedef float Row __attribute__((vector_size(32)));
-
-// add_coarsely adds 8 products to sum, and then rounds toward zero. Tensor cores also truncate.
-static Row add_coarsely(Row sum, const float *a, const Row *b) {
-	typedef double Exact __attribute__((vector_size(64)));
-	typedef u64 Bits __attribute__((vector_size(64)));
+// truncate rounds toward zero to the precision of a float, as tensor cores do.
+static float truncate(float x) { return x; }
+static float truncate(double x) {
 	constexpr int extra_bits = 52 - 23;
+	return __builtin_bit_cast(double, __builtin_bit_cast(u64, x) >> extra_bits << extra_bits);
+}
 
-	Exact exact = __builtin_convertvector(sum, Exact);
-	for (int k = 0; k < 8; k++) exact += __builtin_convertvector(a[k] * b[k], Exact);
-	return __builtin_convertvector((Exact)((Bits)exact >> extra_bits << extra_bits), Row);
+// add_products adds 8 products to each element of an accumulator register, with T's precision. Lane
+// 4g+t multiplies row g and column 2t, both as widen_pairs stores them.
+template <class T> static void add_products(float *sums, const T *rows, const T *columns) {
+	typedef T Quad __attribute__((vector_size(4 * sizeof(T))));
+	T wide[32];
+	Quad quads[8];
+	std::copy_n(sums, 32, wide);
+	memcpy(quads, wide, sizeof wide);
+#pragma GCC unroll 1 // Otherwise GCC generates code that takes twice as long.
+	for (int k = 0; k < 8; k++) {
+		Quad column = {columns[k], columns[16 + k], columns[32 + k], columns[48 + k]};
+		for (int g = 0; g < 8; g++) quads[g] += rows[8 * g + k] * column;
+	}
+	memcpy(wide, quads, sizeof wide);
+	EACH_LANE sums[lane] = truncate(wide[lane]);
+}
+
+// mma_with implements mma. It sums groups of 8 products as T.
+template <class T> static void mma_with(Warp &w, const Instruction &in) {
+	const int *d_slots = in.operands, *a_slots = d_slots + 4, *b_slots = a_slots + 4, *c_slots = b_slots + 2;
+
+	// Register i of the accumulator has the rows from 8·(i/2) on, and the columns of parity i%2.
+	float sums[4][32];
+	for (int i = 0; i < 4; i++) memcpy(sums[i], w.reg(c_slots[i]), sizeof sums[i]);
+
+	for (int half = 0; half < 2; half++) { // Each half of the inner dimension has its own registers.
+		T rows[2][64], columns[64];
+		widen_pairs(w.reg(a_slots[2 * half]), rows[0]);
+		widen_pairs(w.reg(a_slots[2 * half + 1]), rows[1]);
+		widen_pairs(w.reg(b_slots[half]), columns);
+		for (int i = 0; i < 4; i++) add_products(sums[i], rows[i / 2], columns + 8 * (i % 2));
+	}
+
+	for (int i = 0; i < 4; i++) {
+		float *d = w.reg<float>(d_slots[i]);
+		EACH_LANE d[lane] = canonical(sums[i][lane]);
+	}
 }
 
 // mma computes d [16,8] = a [16,16]·b [16,8] + c. Its operands are 4 registers of d, 4 of a, 2 of b
 // and 4 of c. See "Matrix Fragments for mma.m16n8k16" in the PTX manual for their layout.
 void mma(Warp &w, const Instruction &in) {
-	const int *d_slots = in.operands, *a_slots = d_slots + 4, *b_slots = a_slots + 4, *c_slots = b_slots + 2;
-	auto low = [](u32 pair) { return float_of(pair << 16); };
-	auto high = [](u32 pair) { return float_of(pair & 0xffff0000); };
-
-	float a[16][16];
-	Row b[16], c[16];
-	for (int i = 0; i < 4; i++) {
-		const u32 *pairs = w.reg(a_slots[i]);
-		each_fragment([&](int lane, int g, int t) {
-			a[g + i % 2 * 8][2 * t + i / 2 * 8] = low(pairs[lane]);
-			a[g + i % 2 * 8][2 * t + i / 2 * 8 + 1] = high(pairs[lane]);
-		});
-		const float *sums = w.reg<float>(c_slots[i]);
-		each_fragment([&](int lane, int g, int t) { c[g + i / 2 * 8][2 * t + i % 2] = sums[lane]; });
-	}
-	for (int i = 0; i < 2; i++) {
-		const u32 *pairs = w.reg(b_slots[i]);
-		each_fragment([&](int lane, int g, int t) {
-			b[2 * t + i * 8][g] = low(pairs[lane]);
-			b[2 * t + i * 8 + 1][g] = high(pairs[lane]);
-		});
-	}
-
 	if (w.block->launch->coarse) {
-		for (int k = 0; k < 16; k += 8)
-			for (int row = 0; row < 16; row++) c[row] = add_coarsely(c[row], a[row] + k, b + k);
+		mma_with<double>(w, in);
 	} else {
-		for (int k = 0; k < 16; k++)
-			for (int row = 0; row < 16; row++) c[row] += a[row][k] * b[k];
-	}
-
-	for (int i = 0; i < 4; i++) {
-		float *sums = w.reg<float>(d_slots[i]);
-		each_fragment([&](int lane, int g, int t) { sums[lane] = c[g + i / 2 * 8][2 * t + i % 2]; });
-		EACH_LANE sums[lane] = canonical(sums[lane]);
+		mma_with<float>(w, in);
 	}
 }
 
