@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -34,6 +35,9 @@ func mustMake(t *testing.T, r Request) []File {
 }
 
 func TestMadeCertificatesVerify(t *testing.T) {
+	usersMask := syscall.Umask(0) // The modes below must not depend on it.
+	defer syscall.Umask(usersMask)
+
 	dir := filepath.Join(t.TempDir(), "certs")
 	files := mustMake(t,
 		request(dir, []string{"a.example", "10.0.0.1"}, []string{"2001:db8::7"}, []string{"*.b.example"}))
