@@ -55,8 +55,11 @@ func TestJoinBehindNAT(t *testing.T) {
 	}
 
 	dir := t.TempDir()
-	for path, mode := range map[string]os.FileMode{filepath.Dir(dir): 0o755, dir: 0o777, programs: 0o755} {
-		require.NoError(t, os.Chmod(path, mode))
+	require.NoError(t, os.Chmod(dir, 0o777))
+	executables, err := filepath.Glob(filepath.Join(programs, "dpt*"))
+	require.NoError(t, err)
+	for _, path := range append(executables, programs, filepath.Dir(dir)) {
+		require.NoError(t, os.Chmod(path, 0o755))
 	}
 
 	// Each host has its own home directory, so the workers cannot use the coordinator's files.
