@@ -242,13 +242,14 @@ func (s *sessions) write(ctx context.Context, stream coordpb.Coordinator_Session
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-s.leader.Done():
-			return s.drain(stream, w)
+			return s.drain(ctx, stream, w)
 		}
 	}
 }
 
-// drain flushes the outbox after the leadership term has ended.
-func (s *sessions) drain(stream coordpb.Coordinator_SessionServer, w *tracker.Worker) error {
+// drain flushes the outbox after the leadership term has ended. If the leader has ended the session
+// too, it returns that reason, which may tell the worker to exit.
+func (s *sessions) drain(ctx context.Context, stream coordpb.Coordinator_SessionServer, w *tracker.Worker) error {
 	for {
 		select {
 		case m := <-w.Outbox:
@@ -256,7 +257,7 @@ func (s *sessions) drain(stream coordpb.Coordinator_SessionServer, w *tracker.Wo
 				return err
 			}
 		default:
-			return leader.ErrClosed
+			return cmp.Or(context.Cause(ctx), leader.ErrClosed)
 		}
 	}
 }
