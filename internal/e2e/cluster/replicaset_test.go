@@ -96,7 +96,12 @@ func newReplicaSet(t *testing.T, s job.Settings, ids ...string) *replicaSet {
 // reserve finds addresses for a replica.
 func (c *replicaSet) reserve(id string) *member {
 	c.t.Helper()
-	s := &member{id: id, out: filepath.Join(c.dir, id), raftAddr: testutil.FreeAddr(c.t), workerAddr: testutil.FreeAddr(c.t)}
+	s := &member{
+		id:         id,
+		out:        filepath.Join(c.dir, id),
+		raftAddr:   testutil.FreeAddr(c.t),
+		workerAddr: testutil.FreeAddr(c.t),
+	}
 	c.raftNetwork.names[s.raftAddr] = id
 	c.members[id] = s
 	return s
