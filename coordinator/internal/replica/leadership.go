@@ -66,8 +66,14 @@ func (n *Node) Barrier() error {
 	} else if err != nil {
 		return fmt.Errorf("apply the raft log: %w", err)
 	}
-	n.caughtUp.Store(term)
-	return nil
+
+	// A call that began during the election may return after one from the new term.
+	for {
+		recorded := n.caughtUp.Load()
+		if recorded >= term || n.caughtUp.CompareAndSwap(recorded, term) {
+			return nil
+		}
+	}
 }
 
 // maxConfirmPause is the maximum polling interval of ConfirmLeadership.
