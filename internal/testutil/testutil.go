@@ -49,7 +49,7 @@ func Listen(t testing.TB) net.Listener {
 var portsTried atomic.Int64
 
 // FreeAddr returns a loopback address on which nothing listens. Its port is below the ephemeral
-// range, so that neither an outgoing connection nor a listener on port 0 can take it in the meantime.
+// range, so that neither an outgoing connection nor a listener on port 0 can take it.
 func FreeAddr(t testing.TB) string {
 	t.Helper()
 	const firstPort, ports = 10000, 22000
