@@ -195,12 +195,13 @@ func TestThroughputAfterASpeedChanges(t *testing.T) {
 	var before, during, after []coordinator.StepRecord
 	slow := workload{slowBy: []int{1, 1, 1, 3}}
 
+	// The start and the warm-up take about 3 s, so the worker slows down about 3 s into these steps.
 	for _, r := range steps[warmUp:] {
 		at += r.Seconds
 		switch {
-		case at < 4:
+		case at < 2.5:
 			before = append(before, r)
-		case at > 8 && at < 11:
+		case at > 6.5 && at < 11:
 			during = append(during, r)
 		case at > 17:
 			after = append(after, r)
