@@ -11,15 +11,20 @@ GOLANGCI_LINT ?= $(GO) run github.com/golangci/golangci-lint/v2/cmd/golangci-lin
 PROTOC_GEN_GO := google.golang.org/protobuf/cmd/protoc-gen-go@v1.36.12
 PROTOC_GEN_GO_GRPC := google.golang.org/grpc/cmd/protoc-gen-go-grpc@v1.6.2
 
-# Builds and tests use the same flags so that they share the build cache.
-export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath
+# Builds and tests use the same flags so that they share the build cache. Only a debugger reads DWARF,
+# so it is left out: stack traces and profiles do not need it. "go build" alone still includes it.
+export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath -gcflags=all=-dwarf=false
+
+# The compiler spends much of its time collecting garbage. This trades memory for that time.
+export GOGC ?= 400
 
 # VERSION and REVISION set the output of --version outside a Git checkout.
 BUILDVCS := $(shell git rev-parse HEAD >/dev/null 2>&1 && echo auto || echo false)
 cli := github.com/dptune/dpt/cmd/internal/cli
 stamp = $(if $(VERSION),-X $(cli).version=$(VERSION)) $(if $(REVISION),-X $(cli).revision=$(REVISION))
-build = $(GO) build -tags '$(1)' -buildvcs=$(BUILDVCS) -ldflags '$(stamp)' -o bin/ \
-  ./cmd/dpt-coord ./cmd/dpt-worker ./cmd/dpt
+# Linking is slow, and dpt acts as the program whose name it is started with, so only dpt is linked.
+build = $(GO) build -tags '$(1)' -buildvcs=$(BUILDVCS) -ldflags '-w $(stamp)' -o bin/ ./cmd/dpt && \
+  ln -sfn dpt bin/dpt-coord && ln -sfn dpt bin/dpt-worker
 
 # The lint target runs vet. The timeout only detects a hang, so it allows for a busy machine.
 gotest = $(GO) test -vet=off -timeout 1h
@@ -56,7 +61,7 @@ DEMO_OUT ?= runs/demo
 .PHONY: demo
 demo: build ## Train on one worker, then on a cluster whose leader is killed, and compare the results.
 	@rm -rf '$(DEMO_OUT)'
-	@$(GO) build -buildvcs=false -o bin/demo ./internal/demo
+	@$(GO) build -buildvcs=false -ldflags -w -o bin/demo ./internal/demo
 	@bin/demo bin '$(DEMO_OUT)'
 
 PREFIX ?= $(if $(or $(DESTDIR),$(filter 0,$(shell id -u))),/usr/local,$(HOME)/.local)
