@@ -12,13 +12,21 @@ check() {
   "$go" test -vet=off -count=1 -v -run '^Test(SelfTest|TrainingDigest.*)$/./f32' "$@" . | grep -v '^=== '
 }
 
+# The worker's digests add Muon, whitening and rounding. Those are Go code, so one C compiler for
+# each architecture suffices.
+check_worker() {
+  "$go" test -vet=off -count=1 -v -run '^TestTrainingDigest' "$@" ../../../worker | grep -v '^=== '
+}
+
 CC=gcc check -exec 'env GODEBUG=cpu.avx512f=off' # The prompt graphs use only the widest vectors.
+CC=gcc check_worker -exec 'env GODEBUG=cpu.avx512f=off'
 CC=gcc check -tags generic16
 CC=clang check -tags generic16
 export GOARCH=arm64
 CC='clang --target=aarch64-linux-gnu' check -exec qemu-aarch64
 export CC=aarch64-linux-gnu-gcc
 check -exec qemu-aarch64
+check_worker -exec qemu-aarch64
 
 # On arm64, Go fuses x*y+z unless the product is converted explicitly. One digest could miss that.
 cd ../../..
