@@ -25,6 +25,7 @@ import (
 	"github.com/dptune/dpt/internal/dial"
 	"github.com/dptune/dpt/internal/download"
 	"github.com/dptune/dpt/internal/sleep"
+	"github.com/dptune/dpt/internal/userdir"
 )
 
 // Client is a caching Hugging Face Hub client. Create one with [FromEnvironment].
@@ -45,24 +46,31 @@ type Client struct {
 // FromEnvironment returns a client configured like huggingface_hub, from HF_ENDPOINT, HF_TOKEN (or
 // the saved login token), HF_HUB_OFFLINE, HF_HUB_CACHE, HF_HOME and the proxy variables. A nil
 // logger selects [slog.Default].
+//
+// If no variable names the cache, and the default one is empty and not writable, the cache is in
+// the temporary directory.
 func FromEnvironment(logger *slog.Logger) (*Client, error) {
+	return fromEnvironment(logger, func(cache string) bool {
+		entries, _ := os.ReadDir(cache)
+		return len(entries) > 0
+	})
+}
+
+// fromEnvironment is like FromEnvironment. It uses a default cache that is not writable if that has
+// what the caller needs, as an image with a built-in model does.
+func fromEnvironment(logger *slog.Logger, suffices func(cache string) bool) (*Client, error) {
 	logger = cmp.Or(logger, slog.Default())
-	home := os.Getenv("HF_HOME")
-	if home == "" {
-		cache := os.Getenv("XDG_CACHE_HOME")
-		if cache == "" {
-			user, err := os.UserHomeDir()
-			if err != nil {
-				return nil, fmt.Errorf("locate the hub cache: %w; set HF_HOME", err)
-			}
-			cache = filepath.Join(user, ".cache")
-		}
-		home = filepath.Join(cache, "huggingface")
+	cache, err := cacheDir(suffices)
+	if err != nil {
+		return nil, fmt.Errorf("create the hub cache: %w; set HF_HOME to a writable directory", err)
 	}
 
 	token := cmp.Or(os.Getenv("HF_TOKEN"), os.Getenv("HUGGING_FACE_HUB_TOKEN"))
-	if token == "" {
-		file := cmp.Or(os.Getenv("HF_TOKEN_PATH"), filepath.Join(home, "token"))
+	file := os.Getenv("HF_TOKEN_PATH")
+	if home, err := hubHome(); err == nil && file == "" {
+		file = filepath.Join(home, "token")
+	}
+	if token == "" && file != "" {
 		data, err := os.ReadFile(file)
 		if err != nil && !errors.Is(err, os.ErrNotExist) {
 			logger.Warn("cannot read the hub token; continuing without authentication", "reason", err)
@@ -79,10 +87,42 @@ func FromEnvironment(logger *slog.Logger) (*Client, error) {
 		Endpoint: endpoint,
 		Token:    strings.TrimSpace(token),
 		Offline:  isTrue(os.Getenv("HF_HUB_OFFLINE")) || isTrue(os.Getenv("TRANSFORMERS_OFFLINE")),
-		Cache:    cmp.Or(os.Getenv("HF_HUB_CACHE"), os.Getenv("HUGGINGFACE_HUB_CACHE"), filepath.Join(home, "hub")),
+		Cache:    cache,
 		HTTP:     dial.Web(),
 		Logger:   logger,
 	}, nil
+}
+
+// hubHome returns the directory of huggingface_hub, which is below ~/.cache on macOS too.
+func hubHome() (string, error) {
+	if home := os.Getenv("HF_HOME"); home != "" {
+		return home, nil
+	}
+	if cache := os.Getenv("XDG_CACHE_HOME"); cache != "" {
+		return filepath.Join(cache, "huggingface"), nil
+	}
+
+	user, err := os.UserHomeDir()
+	return filepath.Join(user, ".cache", "huggingface"), err
+}
+
+// cacheDir returns the cache that the user has named, or else the default one or its replacement.
+func cacheDir(suffices func(cache string) bool) (string, error) {
+	if cache := cmp.Or(os.Getenv("HF_HUB_CACHE"), os.Getenv("HUGGINGFACE_HUB_CACHE")); cache != "" {
+		return cache, nil
+	}
+
+	return userdir.Choose("hub", func() (string, error) {
+		home, err := hubHome()
+		if err != nil {
+			return "", err
+		}
+		cache := filepath.Join(home, "hub")
+		if os.Getenv("HF_HOME") != "" || suffices(cache) {
+			return cache, nil
+		}
+		return cache, userdir.MakeWritable(cache, 0o777)
+	})
 }
 
 func isTrue(s string) bool {

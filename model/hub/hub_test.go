@@ -377,6 +377,35 @@ func TestNames(t *testing.T) {
 	}
 }
 
+func TestCacheWithoutAWritableHome(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir())
+	t.Setenv("XDG_CACHE_HOME", "")
+	for _, name := range []string{"HF_HOME", "HF_HUB_CACHE", "HUGGINGFACE_HUB_CACHE"} {
+		t.Setenv(name, "")
+	}
+	cacheOf := func(name string) string {
+		c, _, err := Open(Models, name, slog.New(slog.DiscardHandler), nil)
+		require.NoError(t, err)
+		return c.Cache
+	}
+
+	for _, home := range []string{"", os.DevNull} {
+		t.Setenv("HOME", home)
+		assert.Equalf(t, filepath.Clean(os.TempDir()), filepath.Dir(cacheOf("o/n")), "HOME=%s", home)
+	}
+
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	readOnly := filepath.Join(home, ".cache", "huggingface", "hub")
+	require.NoError(t, os.MkdirAll(filepath.Join(readOnly, "models--o--present"), 0o777))
+	require.NoError(t, os.Chmod(readOnly, 0o555))
+	defer func() { assert.NoError(t, os.Chmod(readOnly, 0o777)) }()
+	assert.Equal(t, readOnly, cacheOf("o/present"))
+	if os.Geteuid() != 0 { // Root can write to every directory.
+		assert.Equal(t, filepath.Clean(os.TempDir()), filepath.Dir(cacheOf("o/absent")))
+	}
+}
+
 func TestFromEnvironment(t *testing.T) {
 	home := t.TempDir()
 	for _, name := range strings.Fields("HF_ENDPOINT HF_TOKEN HUGGING_FACE_HUB_TOKEN HF_TOKEN_PATH HF_HUB_OFFLINE " +

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"os"
+	"path/filepath"
 
 	"github.com/dptune/dpt/model/adapter"
 )
@@ -33,12 +35,22 @@ func Open(kind Kind, name string, logger *slog.Logger, progress func(string, int
 	if err != nil {
 		return nil, repo, err
 	}
-	client, err := FromEnvironment(logger)
+	client, err := fromEnvironment(logger, repo.isIn)
 	if err != nil {
 		return nil, repo, err
 	}
 	client.Progress = progress
 	return client, repo, nil
+}
+
+// isIn reports whether a cache has files of the repository.
+func (r Repo) isIn(cache string) bool {
+	dir := filepath.Join(cache, r.folder())
+	if r.Kind == Datasets {
+		dir = filepath.Join(cache, dataFolder, r.folder())
+	}
+	_, err := os.Stat(dir)
+	return err == nil
 }
 
 // LocateAdapter is like [adapter.Find], but also downloads an adapter that is named as OWNER/NAME.

@@ -38,10 +38,13 @@ func DataURL(data string) string {
 // IsDataURL reports whether data starts with [DataPrefix].
 func IsDataURL(data string) bool { return strings.HasPrefix(data, DataPrefix) }
 
+// dataFolder is the directory in the cache that holds converted datasets.
+const dataFolder = "dpt-data"
+
 // CachedData downloads a dataset to the cache unless it is there, and returns its directory. Of a
 // dataset with several subsets, it downloads those named after the tasks, or else the default one.
 func (c *Client) CachedData(ctx context.Context, r Repo, tasks []string) (dir string, err error) {
-	dir = filepath.Join(c.Cache, "dpt-data", r.folder(), url.PathEscape(r.revision()))
+	dir = filepath.Join(c.Cache, dataFolder, r.folder(), url.PathEscape(r.revision()))
 	if !isDownloaded(dir, r, tasks) {
 		names, err := c.fetchData(ctx, r, dir, func(all []string) ([]string, error) {
 			lacksSubset := func(task string) bool { return !slices.Contains(all, task) }

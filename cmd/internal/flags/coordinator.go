@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -18,6 +16,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/endpoints"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/userdir"
 )
 
 // Coordinator holds the flags of a command that connects to a coordinator.
@@ -136,11 +135,11 @@ func (f *Coordinator) Client(cfg client.Config) (*client.Client, error) {
 // Endpoints returns the addresses of --coord, and the other replicas that earlier commands have
 // learned from them. Those are cached in the user's cache directory, if there is one.
 func Endpoints(addrs []string) *endpoints.Set {
-	dir, err := os.UserCacheDir()
+	dir, err := userdir.Cache("replicas")
 	if err != nil {
 		return endpoints.New(addrs, "")
 	}
-	return endpoints.New(addrs, filepath.Join(dir, "dpt", "replicas"))
+	return endpoints.New(addrs, dir)
 }
 
 // Connect checks the flags and returns a client with the default configuration.

@@ -12,40 +12,24 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"syscall"
 	"time"
 
 	"google.golang.org/grpc/credentials"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/auth"
-	"github.com/dptune/dpt/internal/fault"
+	"github.com/dptune/dpt/internal/certs"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/sleep"
+	"github.com/dptune/dpt/internal/userdir"
 )
 
-// tlsDir returns the directory of this user's CA. Without a writable home of the user's own, as in
-// a container, it is in the temporary directory.
+// tlsDir returns the directory of this user's CA.
 func tlsDir() (string, error) {
 	if dir := os.Getenv("DPT_TLS_DIR"); dir != "" {
 		return dir, fsutil.MakeOwnDir(dir)
 	}
-
-	// After another I/O error, the home may hold a CA that running workers trust.
-	unwritable := []error{fs.ErrPermission, syscall.EROFS, syscall.ENOSPC, syscall.EDQUOT}
-	dir, err := configuredTLSDir()
-	occurred := func(target error) bool { return errors.Is(err, target) }
-	if err == nil || fault.IsIO(err) && !slices.ContainsFunc(unwritable, occurred) {
-		return dir, err
-	}
-
-	dir = filepath.Join(os.TempDir(), fmt.Sprint("dpt-tls-", os.Getuid()))
-	if info, err := os.Lstat(dir); err == nil {
-		if err := fsutil.CheckOwner(dir, info, 0); err != nil { // Another user's link could be redirected.
-			return "", err
-		}
-	}
-	return dir, fsutil.MakeOwnDir(dir)
+	return userdir.Choose("tls", configuredTLSDir)
 }
 
 // configuredTLSDir creates dpt/tls in the user's configuration directory. It returns an error if
@@ -63,7 +47,13 @@ func configuredTLSDir() (string, error) {
 	if err := fsutil.MakeOwnDir(filepath.Dir(dir)); err != nil {
 		return "", err
 	}
-	return dir, fsutil.MakeOwnDir(dir)
+	if err := fsutil.MakeOwnDir(dir); err != nil {
+		return "", err
+	}
+	if _, err := os.Stat(filepath.Join(dir, certs.CAKeyFile)); !errors.Is(err, fs.ErrNotExist) {
+		return dir, err // Other machines may trust this CA, so it is used even in a read-only home.
+	}
+	return dir, userdir.MakeWritable(dir, 0o700)
 }
 
 // Unset reports whether no flag chooses how connections are secured.

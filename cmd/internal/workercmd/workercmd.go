@@ -12,7 +12,6 @@ import (
 	"math"
 	"net"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -26,6 +25,7 @@ import (
 	"github.com/dptune/dpt/coordinator/endpoints"
 	"github.com/dptune/dpt/internal/awake"
 	"github.com/dptune/dpt/internal/download"
+	"github.com/dptune/dpt/internal/userdir"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/worker"
 )
@@ -62,7 +62,7 @@ type workerFlags struct {
 
 // New returns the dpt-worker command.
 func New() *cli.Command {
-	f := workerFlags{coord: []string{"127.0.0.1:7070"}, cacheDir: defaultCache(), cacheGB: 50, log: cli.DefaultLog()}
+	f := workerFlags{coord: []string{"127.0.0.1:7070"}, cacheGB: 50, log: cli.DefaultLog()}
 	cmd := cli.NewCommand(name, "[flags]",
 		"Join a coordinator and compute gradients until its job finishes. Use the command that the "+
 			"coordinator prints. The backbone is downloaded from it and cached if necessary. Workers can be stopped "+
@@ -215,7 +215,7 @@ func (f *workerFlags) run(
 	return worker.Run(ctx, worker.Config{
 		Coordinators: f.coord, Endpoints: f.endpoints, ID: cmp.Or(f.id, newID()),
 		Listener: listener, Advertise: advertise, Model: f.modelDir, WaitTimeout: f.waitTimeout,
-		Cache:   &download.Cache{Dir: f.cacheDir, Max: int64(f.cacheGB * 1e9), Logger: logger},
+		Cache:   f.modelCache(logger),
 		Options: options, Version: cli.Version(), Logger: logger, Observer: joinObserver{observer, &f.joined},
 		Credentials: worker.Credentials{
 			Coordinator:     secure.CoordinatorCredentials(),
@@ -225,13 +225,21 @@ func (f *workerFlags) run(
 	})
 }
 
-// defaultCache falls back to the temporary directory if the user has no home, as in a container.
-func defaultCache() string {
-	dir, err := os.UserCacheDir()
-	if err != nil {
-		dir = os.TempDir()
+// modelCache returns the cache of downloaded backbones, or nil if no directory is writable. That is
+// not an error, because the worker may find the backbone at the coordinator's path.
+func (f *workerFlags) modelCache(logger *slog.Logger) *download.Cache {
+	cache := &download.Cache{Dir: f.cacheDir, Max: int64(f.cacheGB * 1e9), Logger: logger}
+	if f.cacheDir != "" || f.modelDir != "" { // A worker with --model downloads nothing.
+		return cache
 	}
-	return filepath.Join(dir, "dpt", "models")
+
+	dir, err := userdir.Cache("models")
+	if err != nil {
+		logger.Warn("cannot download backbones; set --cache to a writable directory", "reason", err)
+		return nil
+	}
+	cache.Dir = dir
+	return cache
 }
 
 func newID() string {
