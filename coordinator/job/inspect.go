@@ -117,11 +117,7 @@ func inspectModel(ctx context.Context, roots fsutil.Roots, name string, logger *
 }
 
 func hubArchitecture(ctx context.Context, name string, logger *slog.Logger) (nn.Architecture, error) {
-	repo, err := hub.Parse(hub.Models, name)
-	if err != nil {
-		return nil, err
-	}
-	client, err := hub.FromEnvironment(logger)
+	client, repo, err := hub.Open(hub.Models, name, logger, nil)
 	if err != nil {
 		return nil, err
 	}
