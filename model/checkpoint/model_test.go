@@ -197,7 +197,7 @@ func TestOpenModelRefuses(t *testing.T) {
 		{"truncated shard", with(sharded(t), "model-00002-of-00002.safetensors", "123"),
 			"model-00002-of-00002.safetensors: file is 3 bytes"},
 		{"index not JSON", with(sharded(t), "model.safetensors.index.json", "{"),
-			"model.safetensors.index.json: JSON ends in the middle of a value"},
+			"model.safetensors.index.json: unexpected end of JSON input"},
 		{"no weight map", with(sharded(t), "model.safetensors.index.json", "{}"), "weight_map is missing or empty"},
 		{"shard not a string", with(sharded(t), "model.safetensors.index.json", `{"weight_map":{"a":1}}`),
 			"shard of tensor a is not a string"},

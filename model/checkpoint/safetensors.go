@@ -371,10 +371,11 @@ func decodeUints(dec *json.Decoder) ([]uint64, error) {
 	return out, err
 }
 
-// noEOF replaces io.EOF with a descriptive error.
+// noEOF replaces a bare end of input with a descriptive error. It has the words of the error that
+// the decoder itself returns since Go 1.27, so that the message is the same with every release.
 func noEOF(err error) error {
-	if err == io.EOF {
-		return errors.New("JSON ends in the middle of a value")
+	if err == io.EOF || err == io.ErrUnexpectedEOF {
+		return errors.New("unexpected end of JSON input")
 	}
 	return err
 }

@@ -54,7 +54,7 @@ func TestParseRefuses(t *testing.T) {
 		{"not an object", raw(`["a"]`, 0), "header does not start with '{'"},
 		{"empty header", raw(``, 0), "header does not start with '{'"},
 		{"not UTF-8", raw("{\"\xff\":1}", 0), "header is not UTF-8"},
-		{"half an object", raw(`{"a":{"dtype":"F32"`, 0), "JSON ends in the middle"},
+		{"half an object", raw(`{"a":{"dtype":"F32"`, 0), "unexpected end of JSON input"},
 		{"text after", raw(one+"x", 8), "after the closing brace"},
 		{"object after", raw(one+"{}", 8), "after the closing brace"},
 		{"truncated data", raw(one, 7),

@@ -97,7 +97,7 @@ func build(dir, out string) error {
 	}
 
 	list := []string{"list", "-export", "-overlay", overlay, "-f", "{{.Export}}"}
-	goflags, err := output("go", "env", "GOFLAGS")
+	goflags, err := output(exec.Command("go", "env", "GOFLAGS"))
 	if err != nil {
 		return err
 	}
@@ -106,7 +106,12 @@ func build(dir, out string) error {
 		list = append(list, "-gcflags", "runtime=-trimpath="+trimPaths)
 	}
 
-	runtime, err := output("go", append(list, "runtime")...)
+	// A toolchain that GOTOOLCHAIN has downloaded is in the module cache, where overlays are forbidden.
+	// The runtime needs no modules, so compile it outside of this module and with another cache.
+	compile := exec.Command("go", append(list, "runtime")...)
+	compile.Dir = dir
+	compile.Env = append(compile.Environ(), "GOMODCACHE="+filepath.Join(dir, "modules"))
+	runtime, err := output(compile)
 	if err != nil {
 		return err
 	}
@@ -168,12 +173,11 @@ func runTool(runtime string, args []string) error {
 }
 
 // output runs a command and returns what it prints to standard output.
-func output(name string, args ...string) (string, error) {
-	cmd := exec.Command(name, args...)
+func output(cmd *exec.Cmd) (string, error) {
 	cmd.Stderr = os.Stderr
 	out, err := cmd.Output()
 	if err != nil {
-		return "", fmt.Errorf("%s %s: %w", name, strings.Join(args, " "), err)
+		return "", fmt.Errorf("%s: %w", strings.Join(cmd.Args, " "), err)
 	}
 	return strings.TrimSpace(string(out)), nil
 }

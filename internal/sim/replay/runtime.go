@@ -3,8 +3,11 @@ package main
 import (
 	"encoding/json"
 	"fmt"
+	gobuild "go/build"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -28,7 +31,7 @@ var edits = map[string][]change{
 	"rand.go": {
 		{"func rand() uint64 {\n", "func rand() uint64 { if simulating() { return simulatedRand(0) }\n"},
 		{"func maps_rand() uint64 {\n", "func maps_rand() uint64 { if simulating() { return simulatedRand(1) }\n"},
-		{"\tmp.cheaprand = rand()\n", "\tmp.cheaprand = bootstrapRand()\n"},
+		threadSeed(),
 		{"\tglobalRand.state.Init(*seed)\n", "\tclear(seed[:]); globalRand.state.Init(*seed)\n"},
 	},
 	"select.go": {
@@ -83,6 +86,18 @@ var edits = map[string][]change{
 	},
 }
 
+// threadSeed returns the change that keeps a new thread from drawing a number from the seeded
+// stream. Go 1.27 split the thread's state in two.
+func threadSeed() change {
+	if slices.Contains(gobuild.Default.ReleaseTags, "go1.27") {
+		return change{
+			"\tmp.cheaprand = uint32(rand())\n\tmp.cheaprand64 = rand()\n",
+			"\tmp.cheaprand = uint32(bootstrapRand())\n\tmp.cheaprand64 = bootstrapRand()\n",
+		}
+	}
+	return change{"\tmp.cheaprand = rand()\n", "\tmp.cheaprand = bootstrapRand()\n"}
+}
+
 // addition is appended to rand.go. It declares no variables, which would shift the symbol indexes
 // that other packages use. Its functions are referenced by linkname.
 const addition = `
@@ -121,7 +136,7 @@ func simulatedRand(of int) uint64 {
 // edit writes patched copies of the runtime's files to dir. It returns an overlay file for the go
 // command, and -trimpath rules that restore the original names.
 func edit(dir string) (overlay, trimPaths string, err error) {
-	root, err := output("go", "env", "GOROOT")
+	root, err := output(exec.Command("go", "env", "GOROOT"))
 	if err != nil {
 		return "", "", err
 	}

@@ -2,6 +2,14 @@
 
 #include "kernels.h"
 
+// GCC 10 and Clang 9 added these instructions. With an older compiler the table is empty, and such
+// CPUs use the AVX-512 kernels.
+#if defined(__clang__) ? __clang_major__ < 9 : __GNUC__ < 10
+
+const dpt_kernels dpt_kernels_avx512bf16 = {0};
+
+#else
+
 #include <immintrin.h>
 #include <math.h>
 #include <string.h>
@@ -18,3 +26,5 @@
 #include "kernels_impl.h"
 
 #include "target_end.h"
+
+#endif

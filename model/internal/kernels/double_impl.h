@@ -6,7 +6,7 @@ typedef double vd __attribute__((vector_size(4 * VL)));
 typedef float half_vector __attribute__((vector_size(2 * VL), aligned(4), may_alias));
 
 // narrow stores VL/2 floats.
-INLINE void narrow(float *p, vd x) { *(half_vector *)p = __builtin_convertvector(x, half_vector); }
+INLINE void narrow(float *p, vd x) { *(half_vector *)p = CONVERT(x, half_vector); }
 
 // widen loads VL/2 floats.
 INLINE vd widen(const float *p) {
@@ -15,7 +15,7 @@ INLINE vd widen(const float *p) {
 #elif AVX2
 	return (vd)_mm256_cvtps_pd(_mm_loadu_ps(p));
 #else
-	return __builtin_convertvector(*(const half_vector *)p, vd);
+	return CONVERT(*(const half_vector *)p, vd);
 #endif
 }
 

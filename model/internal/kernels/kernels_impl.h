@@ -9,6 +9,10 @@
 //   - There are no calls to libm and no approximate instructions.
 //   - The CPU does not flush subnormals, because x86 and Arm disagree on which results to flush.
 
+#if !defined(__clang__) && __GNUC__ < 8
+#error "the CPU engine needs GCC 8.5 or later, or Clang; set CC, or set CGO_ENABLED=0 for the portable engine"
+#endif
+
 #if defined(__clang__)
 #pragma clang fp contract(off)
 #endif
@@ -42,6 +46,20 @@ typedef float vf __attribute__((vector_size(4 * VL)));
 typedef int32_t vi __attribute__((vector_size(4 * VL)));
 typedef uint32_t vu __attribute__((vector_size(4 * VL)));
 typedef uint16_t vh __attribute__((vector_size(2 * VL)));
+
+// CONVERT converts each lane of the vector x to the element type of the vector type T. GCC has the
+// builtin since version 9. The loop gives the same bits, because C converts scalars by the same rules.
+#if defined(__clang__) || __GNUC__ >= 9
+#define CONVERT(x, T) __builtin_convertvector(x, T)
+#else
+#define CONVERT(x, T) \
+	({ \
+		__typeof__(x) from_ = (x); \
+		T to_ = {0}; \
+		for (unsigned i_ = 0; i_ < sizeof to_ / sizeof to_[0]; i_++) to_[i_] = from_[i_]; \
+		to_; \
+	})
+#endif
 
 INLINE vf splat(float x) { return x - (vf){0}; }
 
@@ -100,7 +118,7 @@ INLINE vf minv(vf a, vf b) {
 #endif
 }
 
-INLINE vf from_bf16(vh h) { return (vf)(__builtin_convertvector(h, vu) << 16); }
+INLINE vf from_bf16(vh h) { return (vf)(CONVERT(h, vu) << 16); }
 
 // to_bf16 rounds to nearest, ties to even; NaN stays NaN.
 INLINE vh to_bf16(vf x) {
@@ -110,7 +128,7 @@ INLINE vh to_bf16(vf x) {
 	vu u = (vu)x;
 	vu rounded = (u + 0x7fff + ((u >> 16) & 1)) >> 16;
 	vu nan = (vu)(x != x);
-	return __builtin_convertvector((rounded & ~nan) | (0x7fc0 & nan), vh);
+	return CONVERT((rounded & ~nan) | (0x7fc0 & nan), vh);
 }
 
 // These types allow unaligned access.
@@ -299,7 +317,7 @@ INLINE vf logv(vf x) {
 	vf s = (m - 1) / (m + 1), z = s * s;
 	vf p = madd(z, splat(0.298715204000473f), splat(0.39977553486824036f));
 	p = madd(p, z, splat(0.6666677594184875f));
-	vf e = __builtin_convertvector(n, vf);
+	vf e = CONVERT(n, vf);
 	vf y = madd(e, splat(0.693359375f), madd(s, madd(p, z, splat(2)), e * -2.12194440054690583e-4f));
 	return blend(x < INFINITY, y, x);
 }

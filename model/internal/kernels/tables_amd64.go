@@ -19,7 +19,7 @@ func wideTables() (list []unsafe.Pointer) {
 		return nil
 	}
 	if x.HasAVX512F && x.HasAVX512BW && x.HasAVX512DQ && x.HasAVX512VL {
-		if x.HasAVX512BF16 {
+		if x.HasAVX512BF16 && C.dpt_kernels_avx512bf16.name != nil { // An old compiler leaves it empty.
 			list = append(list, unsafe.Pointer(&C.dpt_kernels_avx512bf16))
 		}
 		list = append(list, unsafe.Pointer(&C.dpt_kernels_avx512))

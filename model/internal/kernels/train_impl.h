@@ -15,7 +15,7 @@ INLINE vu half(row r, long j, long m) {
 		memcpy(&v, (uint16_t *)r.p + j, sizeof v);
 	else
 		memcpy(&v, (uint16_t *)r.p + j, 2 * m);
-	return __builtin_convertvector(v, vu);
+	return CONVERT(v, vu);
 }
 
 // wg_pairs interleaves n columns of rows k and k+1 of m, starting at col. Out-of-range rows are not
