@@ -68,7 +68,7 @@ func (d *Devices) args(i, n int) []string {
 	}
 	threads := d.threads
 	if threads == 0 {
-		threads = max(1, runtime.GOMAXPROCS(0)/n)
+		threads = threadsOf(i, n, runtime.GOMAXPROCS(0))
 	}
 	return append(args, "--cpu", "--threads", strconv.Itoa(threads))
 }

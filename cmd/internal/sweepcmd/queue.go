@@ -52,8 +52,8 @@ func (f *sweepFlags) startLocalQueue(
 		Config: coordinator.Config{
 			Queue: true, Nodes: f.nodes, Listener: listener, CommitWindow: coordinator.MaxCommitWindow,
 			Out: filepath.Join(f.out, sweep.RunsDir), StateDir: filepath.Join(f.out, "state"),
-			Credentials: secure.ServerCredentials("workers"),
-			Version:     cli.Version(), Logger: logger.With("from", "coordinator"),
+			Credentials: secure.ServerCredentials("workers"), WorkerAdvice: localworkers.Advice,
+			Version: cli.Version(), Logger: logger.With("from", "coordinator"),
 			FindModel: func(ctx context.Context, model string) (string, error) {
 				return models.Find(ctx, model, logger, stderr)
 			},

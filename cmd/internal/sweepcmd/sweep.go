@@ -27,6 +27,7 @@ import (
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/internal/sysmem"
 	"github.com/dptune/dpt/model/hub"
 )
 
@@ -46,7 +47,7 @@ type sweepFlags struct {
 
 // Sweep returns the "dpt sweep" command.
 func Sweep() *cli.Command {
-	f := sweepFlags{preset: "table1", log: cli.DefaultLog(), nodes: max(1, runtime.GOMAXPROCS(0)/2)}
+	f := sweepFlags{preset: "table1", log: cli.DefaultLog()}
 	cmd := cli.NewCommand("dpt sweep", "--preset NAME --out DIR [flags]",
 		"Run one of the paper's experiments or a custom grid. Jobs run sequentially on the same workers, which load "+
 			"the backbone once. Each completed run is appended to DIR/results.jsonl and updates the report. Rerun "+
@@ -92,7 +93,7 @@ func Sweep() *cli.Command {
 	f.BindAddrs(g).DefaultText("local workers")
 	f.Addrs = nil
 	g.Int(&f.nodes, "nodes", "start `N` local workers, unless --coord is set", cli.Between(1, 1<<8)).
-		DefaultText("half of the cores").Alias("workers")
+		DefaultText("as many as have work and fit in memory, up to half of the cores").Alias("workers")
 	g.String(&f.shard, "shard", "run only shard `I/N` of the grid, counting from 0, in a subdirectory of --out; "+
 		"dpt report merges the shards", cli.NotEmpty).DefaultText("the whole grid")
 	f.devices.Bind(g)
@@ -214,6 +215,10 @@ func (f *sweepFlags) run(ctx context.Context, cmd *cli.Command, grid sweep.Grid,
 	remote := len(f.Addrs) > 0
 	if !remote {
 		warnOfUnusedCredentials(cmd, logger)
+		if f.nodes == 0 {
+			machine := localworkers.Machine{Cores: runtime.GOMAXPROCS(0), Memory: sysmem.Available()}
+			f.nodes = defaultWorkers(ctx, machine, grid, logger, std.Err)
+		}
 		stop, err := f.startLocalQueue(ctx, cancel, logger, std.Err)
 		if err != nil {
 			return err

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/localworkers"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/endpoints"
@@ -91,7 +92,7 @@ func (o *options) openListeners(
 		cfg.WorkerAdvice = "for a join command, run on the coordinator's machine: " +
 			cli.Invocation("dpt token create", "--coord", cfg.JoinAddr)
 	} else if o.security.JobSecret() != "" { // No other worker can join.
-		cfg.WorkerAdvice = "the local workers rejoin by themselves; if this lasts, check the machine's memory and load"
+		cfg.WorkerAdvice = localworkers.Advice
 	}
 	cfg.Logger.Log(ctx, level, "listening for workers", "address", addr, "nodes", cfg.Nodes)
 

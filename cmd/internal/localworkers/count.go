@@ -1,0 +1,54 @@
+package localworkers
+
+import "github.com/dptune/dpt/model"
+
+// Advice is the remedy to show while a job waits for its local workers.
+const Advice = "the local workers rejoin by themselves; if this lasts, check the machine's memory and load"
+
+// Machine describes what the local workers share.
+type Machine struct {
+	Cores  int
+	Memory int64 // Memory is the number of available bytes.
+}
+
+// Demand describes what a job asks of its workers.
+type Demand struct {
+	MicroBatches int   // MicroBatches is the number of units of work in a step.
+	Parameters   int64 // Parameters is the size of the backbone.
+	FineTunes    bool  // FineTunes is set if the job trains the backbone itself.
+}
+
+// MaxCount returns the number of workers that the cores allow, which is two threads for each.
+func (m Machine) MaxCount() int { return max(1, m.Cores/2) }
+
+// Count returns how many workers to start on the CPU. Each holds its own copy of the backbone, so a
+// worker without a micro-batch would only take memory and threads from the others.
+func (m Machine) Count(d Demand) int {
+	fit := m.Memory / 4 * 3 / d.workerMemory() // The rest is for the coordinator and the data.
+	useful := min(m.MaxCount(), d.MicroBatches)
+	return int(max(1, min(int64(useful), fit)))
+}
+
+// workerMemory estimates the bytes that one worker needs.
+func (d Demand) workerMemory() int64 {
+	const (
+		frozen = 4 // A weight is a float32.
+		// A trained weight also has a gradient, an exact sum of 8 bytes, a trainer state of
+		// three values, and an encoded copy of that state.
+		trained = frozen * (1 + 1 + 2 + 3 + 3)
+	)
+	if d.FineTunes {
+		return trained*d.Parameters + model.DefaultMaxMemory
+	}
+	return frozen*d.Parameters + model.DefaultMaxMemory
+}
+
+// threadsOf returns the threads of worker i of n. The shares differ by at most one, and add up to
+// all cores unless there are more workers than cores.
+func threadsOf(i, n, cores int) int {
+	threads := cores / n
+	if i < cores%n {
+		threads++
+	}
+	return max(1, threads)
+}
