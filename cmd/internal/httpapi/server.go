@@ -72,7 +72,8 @@ func Serve(l net.Listener, o Options) (*Server, error) {
 		h = httpguard.CheckHost("", h) // The address is the only access control.
 	}
 	s.http = httpguard.NewServer(h, o.Timeout, o.Logger)
-	l = connlimit.Fair(l, maxConnections, o.Logger)
+	connections := min(maxConnections, connlimit.Descriptors()/2) // Adapters are files too.
+	l = connlimit.Fair(l, connections, o.Logger)
 	if o.TLS != nil {
 		l = tls.NewListener(l, o.TLS)
 	}

@@ -25,8 +25,6 @@ import (
 )
 
 const (
-	// maxConnections reserves file descriptors for training traffic.
-	maxConnections = 1024
 	// handlerTimeout allows for a prediction that must load its model first.
 	handlerTimeout = 5 * time.Minute
 	// closeGrace is how long Close waits for in-flight requests.
@@ -34,6 +32,9 @@ const (
 	// maxScrapes limits concurrent scrapes.
 	maxScrapes = 4
 )
+
+// maxConnections reserves most file descriptors for training traffic, even if there are few.
+func maxConnections() int { return min(1024, connlimit.Descriptors()/4) }
 
 // Server is a running HTTP server. It is safe for concurrent use, and methods on nil are no-ops.
 type Server struct {
@@ -109,7 +110,7 @@ func Start(l net.Listener, cfg Config) *Server {
 
 // start serves HTTP and, if TLS is enabled, HTTPS on the same port.
 func (p *Server) start() {
-	l := connlimit.Fair(p.listener, maxConnections, p.logger)
+	l := connlimit.Fair(p.listener, maxConnections(), p.logger)
 	serve := func(l net.Listener) {
 		p.serving.Go(func() {
 			err := p.server.Serve(l)

@@ -228,7 +228,7 @@ func TestClose(t *testing.T) {
 
 func TestStalledRequestsDoNotBlockProbes(t *testing.T) {
 	p := open(t, "127.0.0.1:0", Config{})
-	for range maxConnections + 8 {
+	for range maxConnections() + 8 {
 		c, err := net.Dial("tcp", p.Addr())
 		require.NoError(t, err)
 		defer c.Close()
