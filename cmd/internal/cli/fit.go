@@ -9,7 +9,9 @@ import (
 
 var (
 	// trailingCommand matches a command that is indented, or that ends a line after a colon or "with".
-	trailingCommand = regexp.MustCompile(`(^ +|: | with )(\S*\bdpt(-coord|-worker)?|chmod) [^;]*$`)
+	// The path of its program is quoted if it has a space.
+	trailingCommand = regexp.MustCompile(`(^ +|: | with )` +
+		`(\S*\bdpt(-coord|-worker)?|'[^']*/dpt(-coord|-worker)?'|chmod) [^;]*$`)
 	// proseWord and shellWord match a word with the spaces before it.
 	proseWord = regexp.MustCompile(` *[^ ]+`)
 	shellWord = regexp.MustCompile(` *('[^']*'|\\.|[^ ])+`)

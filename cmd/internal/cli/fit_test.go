@@ -13,7 +13,8 @@ import (
 )
 
 func TestWrappedCommandsRunAsPrinted(t *testing.T) {
-	dir := t.TempDir()
+	dir := filepath.Join(t.TempDir(), "my programs")
+	require.NoError(t, os.Mkdir(dir, 0o700))
 	program := filepath.Join(dir, "dpt")
 	require.NoError(t, os.WriteFile(program, []byte("#!/bin/sh\nprintf '%s\\n' \"$@\"\n"), 0o700))
 	defer func(name string) { os.Args[0] = name }(os.Args[0])
