@@ -1,9 +1,9 @@
-# Run all test suites.
+# Run the fast suites on every push, and each slow one if its paths have changed.
 name: ci
 
 on:
   push:
-    branches: [main]
+    branches: ["**"] # For a tag, release.yml runs all suites.
   pull_request:
 
 permissions:
@@ -14,48 +14,29 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  # Each job has one build configuration, so that no job waits for another's compiler.
-  test:
-    name: ${{ matrix.name }}
-    runs-on: ubuntu-latest
-    timeout-minutes: 60
-    strategy:
-      fail-fast: false
-      matrix:
-        include:
-          - { name: native, suites: test demo extended manifests browser-test python-test }
-          - { name: race, suites: race }
-          - { name: simulation, suites: sim-test }
-          - { name: gpu, suites: lint gpu-test }
-          - { name: cross, suites: cross-test }
-          - { name: darwin, suites: darwin-vet }
-          - { name: kubernetes, suites: k8s-test }
-    env:
-      # With this variable set, a test fails if its data set is missing.
-      DPT_TEST_DATA: ${{ github.workspace }}/bin/test-data
-      # With this one, a test fails if it cannot create namespaces.
-      DPT_TEST_ROOT: "1"
-    steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-go@v6
-        with:
-          go-version-file: go.mod
-      - uses: mamba-org/setup-micromamba@v2
-      - uses: actions/cache@v4
-        with:
-          path: bin/test-data
-          key: test-data-${{ hashFiles('.ci/data.txt') }}
-      - run: make test-data
-      - run: sudo --preserve-env env PATH="$PATH" .ci/run ${{ matrix.suites }}
+  fast:
+    uses: ./.github/workflows/suites.yml
+    with:
+      suites: '["test demo manifests", "lint"]'
 
-  macos:
-    runs-on: macos-latest
-    timeout-minutes: 60
+  changes:
+    runs-on: ubuntu-latest
+    timeout-minutes: 5
+    permissions:
+      contents: read
+      pull-requests: read
+    outputs:
+      suites: ${{ steps.filter.outputs.changes }}
     steps:
       - uses: actions/checkout@v5
-      - uses: actions/setup-go@v6
+      - id: filter
+        uses: dorny/paths-filter@v3
         with:
-          go-version-file: go.mod
-      - run: make demo
-      - run: make test
-      - run: go test -vet=off -trimpath ./internal/e2e/process
+          filters: .github/suite-paths.yml
+
+  slow:
+    needs: changes
+    if: needs.changes.outputs.suites != '[]'
+    uses: ./.github/workflows/suites.yml
+    with:
+      suites: ${{ needs.changes.outputs.suites }}

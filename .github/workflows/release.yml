@@ -9,6 +9,9 @@ permissions:
   contents: read
 
 jobs:
+  suites:
+    uses: ./.github/workflows/suites.yml
+
   macos:
     runs-on: macos-latest
     timeout-minutes: 60
@@ -46,7 +49,6 @@ jobs:
           echo "VERSION=${GITHUB_REF_NAME#v}" >>"$GITHUB_ENV"
           echo "IMAGE=ghcr.io/${GITHUB_REPOSITORY,,}" >>"$GITHUB_ENV"
       - run: sudo apt-get update && sudo apt-get install --yes crossbuild-essential-arm64
-      - run: make test
       - run: make release MACOS_PROGRAM=bin/macos/dpt
       - run: make images
       - run: docker save --output bin/images.tar "$IMAGE:$VERSION" "$IMAGE-gpu:$VERSION"
@@ -60,7 +62,7 @@ jobs:
 
   # Only this job can write, and it runs no code of the repository or its dependencies.
   publish:
-    needs: build
+    needs: [build, suites]
     runs-on: ubuntu-latest
     timeout-minutes: 30
     permissions:

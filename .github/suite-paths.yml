@@ -1,0 +1,37 @@
+# The paths whose changes make ci.yml run each slow suite. A path that is missing here delays a
+# failure only until the nightly run of all suites.
+
+# Every suite depends on the build and on the modules.
+extended:
+  - &build [Makefile, go.mod, go.sum, .ci/**, .github/**, internal/testutil/**]
+  - [cmd/**, coordinator/**, dataset/**, model/**, worker/**, internal/e2e/**]
+race:
+  - *build
+  - &protocol [allreduce/**, coordinator/**, worker/**]
+  - [cmd/internal/httpapi/**, cmd/internal/httpserver/**, model/serving/**, internal/connlimit/**, internal/download/**]
+sim-test:
+  - *build
+  - *protocol
+  - [internal/sim/**, internal/injected/**, internal/steptime/**]
+gpu-test:
+  - *build
+  - [model/*.go, model/engine/**, model/internal/enginetest/**, model/nn/**]
+cross-test:
+  - *build
+  - &kernels [model/engine/cpu/**, model/internal/**]
+  - [internal/gauss/**, model/adapter/**, model/llama/**, model/nn/**, model/optim/**, model/prompt/**]
+darwin-vet: &platform
+  - *build
+  - *kernels
+  - ["**/*_darwin*.go", "**/*_linux*.go", "**/*_other*.go", deploy/release/**]
+macos: *platform
+browser-test:
+  - *build
+  - [cmd/internal/dashboard/**, cmd/internal/sweep/report/**, internal/theme/**]
+python-test:
+  - *build
+  - [coordinator/outputs/**, model/adapter/**, model/pretrained/**, deploy/release/**, internal/scripts/parity/**]
+  - [docs/tutorial.md, docs/examples/**]
+k8s-test:
+  - *build
+  - deploy/**
