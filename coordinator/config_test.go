@@ -42,6 +42,7 @@ func TestInvalidConfig(t *testing.T) {
 
 // A job runs with only the required fields set, and its state directory stays tied to it.
 func TestStandaloneJobWithDefaults(t *testing.T) {
+	testutil.Watchdog(t)
 	s := jobtest.Settings()
 	s.Steps = 2
 	s.EvalEvery = -1

@@ -13,6 +13,7 @@ import (
 )
 
 func TestBlockedEventLoopIsReported(t *testing.T) {
+	testutil.Watchdog(t)
 	defer func(old time.Duration) { maxStall = old }(maxStall)
 	maxStall = time.Second
 	ctx, stop := context.WithCancel(t.Context())

@@ -54,6 +54,7 @@ type run struct {
 
 func coordinate(t *testing.T, settings job.Settings, conf *auth.Transport, nodes int, log *slog.Logger) *run {
 	t.Helper()
+	testutil.Watchdog(t)
 	l := testutil.Listen(t)
 	r := &run{
 		t: t, out: t.TempDir(), addr: l.Addr().String(),

@@ -52,6 +52,7 @@ func startJoinableWith(
 	t *testing.T, open func(string, func() time.Time) (*auth.Authority, error), preset *auth.Token,
 ) *joinable {
 	t.Helper()
+	testutil.Watchdog(t)
 	clock := auth.NewClock()
 	l := testutil.Listen(t)
 	j := &joinable{run: &run{t: t, addr: l.Addr().String()}, clock: clock}

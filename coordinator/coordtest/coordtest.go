@@ -17,6 +17,7 @@ import (
 // addresses.
 func Start(t *testing.T, id string, join bool, options ...func(*coordinator.Config)) (work, raft string) {
 	t.Helper()
+	testutil.Watchdog(t)
 	workers := testutil.Listen(t)
 	replicas := testutil.Listen(t)
 	raft = replicas.Addr().String()

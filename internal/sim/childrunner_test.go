@@ -403,7 +403,7 @@ func (g *childRunner) runSeeds(t *testing.T, from, n uint64, tell func(outcome) 
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 
-	children := uint64(min(runtime.NumCPU(), int(n)))
+	children := uint64(min(runtime.NumCPU(), runtime.GOMAXPROCS(0), int(n)))
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for i := range children {

@@ -7,6 +7,8 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -92,31 +94,47 @@ func (o *Output) Reset() {
 	o.buf.Reset()
 }
 
-// Await waits until all texts have been written, and reports whether that happened within a minute.
+// Await waits until all texts have been written, and reports whether that happened within
+// [HangLimit].
 func (o *Output) Await(texts ...string) bool {
-	for range 6000 {
+	return poll(func() bool {
 		all := o.String()
-		missing := false
-		for _, text := range texts {
-			missing = missing || !strings.Contains(all, text)
-		}
-		if !missing {
-			return true
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
-	return false
+		isMissing := func(text string) bool { return !strings.Contains(all, text) }
+		return !slices.ContainsFunc(texts, isMissing)
+	})
 }
 
-// Eventually polls done until it reports true. The deadline only turns a hang into a failure that
-// names the condition, so it is far longer than any correct run needs.
+// Eventually polls done until it reports true. After [HangLimit], it fails the test with the name
+// of the condition.
 func Eventually(t testing.TB, what string, done func() bool) {
 	t.Helper()
-	deadline := time.Now().Add(5 * time.Minute)
+	require.Truef(t, poll(done), "timed out waiting for %s", what)
+}
+
+// poll waits until done reports true. After [HangLimit], it prints the stacks of all goroutines and
+// returns false.
+func poll(done func() bool) bool {
+	deadline := time.Now().Add(HangLimit())
 	for !done() {
-		require.Falsef(t, time.Now().After(deadline), "timed out waiting for %s", what)
+		if time.Now().After(deadline) {
+			stacks := make([]byte, 4<<20)
+			fmt.Fprintf(os.Stderr, "%s\n", stacks[:runtime.Stack(stacks, true)])
+			return false
+		}
 		time.Sleep(5 * time.Millisecond)
 	}
+	return true
+}
+
+// Fields splits a command line at spaces, except at those in the name of the temporary directory.
+func Fields(line string) []string {
+	const placeholder = "\x00TMPDIR\x00"
+	temp := filepath.Clean(os.TempDir())
+	words := strings.Fields(strings.ReplaceAll(line, temp, placeholder))
+	for i, word := range words {
+		words[i] = strings.ReplaceAll(word, placeholder, temp)
+	}
+	return words
 }
 
 // Extended skips the test unless DPT_TEST_ALL is set, as it is by "make test-all". Tests call it if

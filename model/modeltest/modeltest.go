@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/internal/gauss"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/t5"
 )
@@ -92,9 +93,10 @@ func DirWithVocabulary(tb testing.TB, n int) string {
 	return dir
 }
 
-// Main is a TestMain helper that writes the model to a temporary directory, sets *dir, runs the
-// tests and cleans up.
+// Main is a TestMain helper that calls [testutil.Isolate], writes the model to a temporary
+// directory, sets *dir, runs the tests and cleans up.
 func Main(m *testing.M, dir *string) (code int) {
+	defer testutil.Isolate()()
 	temp, err := os.MkdirTemp("", "tiny-random-t5-")
 	if err == nil {
 		err = write(temp, config(), cachedTensors())

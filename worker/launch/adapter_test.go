@@ -54,6 +54,7 @@ func topicSettings(t *testing.T, method, head string, multiLabel bool) job.Setti
 }
 
 func TestAdaptersDoNotDependOnWorkersOrRestarts(t *testing.T) {
+	testutil.Watchdog(t)
 	for name, s := range map[string]job.Settings{
 		"dpt and head":     topicSettings(t, "dpt", job.HeadAuto, false),
 		"lora":             topicSettings(t, adapter.MethodLoRA, job.HeadLM, false),
@@ -105,6 +106,7 @@ func TestAdaptersDoNotDependOnWorkersOrRestarts(t *testing.T) {
 
 func TestPerLayerMuonDoesNotDependOnWorkersOrFailures(t *testing.T) {
 	testutil.Extended(t)
+	testutil.Watchdog(t)
 	for _, head := range []string{job.HeadLM, job.HeadLinear} {
 		s := topicSettings(t, "dpt", head, false)
 		s.PromptLayers = adapter.LayersAll

@@ -19,6 +19,7 @@ import (
 // model unchanged, and checks that clients and the output directory report the same baselines.
 func TestBaselines(t *testing.T) {
 	testutil.Extended(t)
+	testutil.Watchdog(t)
 	train := func(method, template string) (res *coordinator.Result, last *coordpb.Job) {
 		s := job.PaperSettings()
 		s.Task = "cb"

@@ -33,6 +33,7 @@ func TestIncompleteConfig(t *testing.T) {
 }
 
 func TestWorkersStartAfterTheJobLoads(t *testing.T) {
+	testutil.Watchdog(t)
 	s := job.PaperSettings()
 	s.Data = filepath.Join(t.TempDir(), "missing")
 	_, err := Run(t.Context(), Config{
@@ -46,6 +47,7 @@ func TestWorkersStartAfterTheJobLoads(t *testing.T) {
 }
 
 func TestWorkerFailureEndsTraining(t *testing.T) {
+	testutil.Watchdog(t)
 	failure := errors.New("out of memory")
 	for _, queue := range []bool{false, true} {
 		_, err := Run(t.Context(), Config{
@@ -57,6 +59,7 @@ func TestWorkerFailureEndsTraining(t *testing.T) {
 }
 
 func TestOverflowingUpdateFailsTheJob(t *testing.T) {
+	testutil.Watchdog(t)
 	s := job.PaperSettings()
 	s.Task = "cb"
 	s.Steps = 3
@@ -75,6 +78,7 @@ func TestOverflowingUpdateFailsTheJob(t *testing.T) {
 }
 
 func TestRestartKeepsModelRevision(t *testing.T) {
+	testutil.Watchdog(t)
 	commit := strings.Repeat("a", 40)
 	s := job.PaperSettings()
 	s.Task = "cb"
@@ -102,6 +106,7 @@ func TestRestartKeepsModelRevision(t *testing.T) {
 }
 
 func TestTrainRefusesOtherClients(t *testing.T) {
+	testutil.Watchdog(t)
 	listener := testutil.Listen(t)
 	cfg := Config{Config: coordinator.Config{Queue: true, Listener: listener, Out: t.TempDir()}}
 	var running sync.WaitGroup

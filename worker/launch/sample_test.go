@@ -13,10 +13,12 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // Training at this rate ruins the fitted head, so the workers must return to an earlier state.
 func TestBestStateIsReportedOnTheWholeSplit(t *testing.T) {
+	testutil.Watchdog(t)
 	s := topicSettings(t, "dpt", job.HeadAuto, false)
 	s.EvalSample = 6
 	s.EvalEvery = 2

@@ -85,7 +85,7 @@ func TestParse(t *testing.T) {
 	testutil.WriteFile(t, file, nil)
 	s := newSettings()
 	c := s.command()
-	err := c.Parse(strings.Fields("--nodes=2 --steps 9000000000 --seed 18446744073709551615 --lr 1e-3 --warmup 1 " +
+	err := c.Parse(testutil.Fields("--nodes=2 --steps 9000000000 --seed 18446744073709551615 --lr 1e-3 --warmup 1 " +
 		"--template t5 --local --listen :0 --peers b:2,c:3 --peers d:4 --wait 5m --prompt p " +
 		"--model " + dir + " --data " + file))
 	require.NoError(t, err)
@@ -117,7 +117,9 @@ func TestAlias(t *testing.T) {
 }
 
 func TestUsageErrors(t *testing.T) {
-	dir := t.TempDir()
+	t.Chdir(t.TempDir()) // An absolute path may have a space, and would then be quoted.
+	const dir = "d"
+	require.NoError(t, os.Mkdir(dir, 0o700))
 	file := filepath.Join(dir, "f")
 	testutil.WriteFile(t, file, nil)
 

@@ -31,14 +31,7 @@ func Main(m *testing.M, root func() *cli.Command) {
 	os.Setenv("HTTPS_PROXY", "http://127.0.0.1:9")
 	os.Unsetenv("NO_PROXY")
 
-	tlsDir, err := os.MkdirTemp("", "dpt-tls-")
-	if err != nil {
-		panic(err)
-	}
-	os.Setenv("DPT_TLS_DIR", tlsDir)
-	code := modeltest.Main(m, &ModelDir)
-	os.RemoveAll(tlsDir)
-	os.Exit(code)
+	os.Exit(modeltest.Main(m, &ModelDir))
 }
 
 // ModelDir holds a small model with random weights.
@@ -57,6 +50,7 @@ func Run(t *testing.T, stdin io.Reader, args ...string) (code int, stdout, stder
 // RunExact runs dpt with args and returns its exit code and output.
 func RunExact(t *testing.T, stdin io.Reader, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
+	testutil.Watchdog(t)
 	var out, errs bytes.Buffer
 	if stdin == nil {
 		stdin = strings.NewReader("")

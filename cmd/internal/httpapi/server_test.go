@@ -13,7 +13,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -77,7 +76,7 @@ func serveModel(t testing.TB, modelDir string, change func(*Options)) *fixture {
 		Library:      NewLibrary(b, pre, logger),
 		Preprocessor: pre,
 		MaxBody:      4096,
-		Timeout:      time.Minute,
+		Timeout:      testutil.HangLimit(),
 		Metrics:      NewMetrics(),
 		Logger:       logger,
 	}
@@ -90,7 +89,7 @@ func serveModel(t testing.TB, modelDir string, change func(*Options)) *fixture {
 	s, err := Serve(l, o)
 	require.NoError(t, err)
 	t.Cleanup(func() {
-		assert.NoError(t, s.Stop(time.Minute))
+		assert.NoError(t, s.Stop(testutil.HangLimit()))
 
 		o.Batcher.Close()
 		_ = b.Close()

@@ -29,6 +29,7 @@ const tinyJob = " --steps 1 --batch-size 2 --max-source-length 24 --max-target-l
 // serveOnce runs a serve command and returns its response to one classification request.
 func serveOnce(t *testing.T, args []string, row string) string {
 	t.Helper()
+	testutil.Watchdog(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 

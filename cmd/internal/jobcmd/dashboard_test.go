@@ -22,6 +22,7 @@ import (
 // openDashboard runs dpt dashboard until the test ends, and returns the address that it prints.
 func openDashboard(t *testing.T, args ...string) string {
 	t.Helper()
+	testutil.Watchdog(t)
 	ctx, stop := context.WithCancel(t.Context())
 	out, in := io.Pipe()
 	ended := make(chan int, 1)

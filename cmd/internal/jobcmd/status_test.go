@@ -67,7 +67,7 @@ func TestStatusOffline(t *testing.T) {
 		}, ""},
 		{table + " 2", []string{"^2 "}, "seed1"},
 	} {
-		out := cmdtest.MustRun(t, nil, append([]string{"status", "--out"}, strings.Fields(test.args)...)...)
+		out := cmdtest.MustRun(t, nil, append([]string{"status", "--out"}, testutil.Fields(test.args)...)...)
 		for _, want := range test.want {
 			assert.Regexpf(t, "(?m)"+want, out, "%s: missing %s in", test.args, want)
 		}
@@ -104,7 +104,7 @@ func TestStatusOffline(t *testing.T) {
 		"logs --out " + table:                      "has no files",
 		"status --out " + filepath.Join(runs, "x"): "does not exist",
 	} {
-		code, _, errs := cmdtest.Run(t, nil, strings.Fields(args)...)
+		code, _, errs := cmdtest.Run(t, nil, testutil.Fields(args)...)
 		assert.NotZerof(t, code, "dpt %s, %s", args, errs)
 		assert.Containsf(t, errs, want, "dpt %s", args)
 	}

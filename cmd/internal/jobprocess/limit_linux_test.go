@@ -19,7 +19,7 @@ import (
 
 func TestMain(m *testing.M) {
 	MainIfSubprocess()
-	m.Run()
+	testutil.Main(m)
 }
 
 // load loads pairs with the given rows in a process that may use limit bytes.

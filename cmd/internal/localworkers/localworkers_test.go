@@ -21,7 +21,7 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, strings.Join(os.Args[2:], " "))
 		os.Exit(1)
 	}
-	m.Run()
+	testutil.Main(m)
 }
 
 func TestOutputIsDiscardedAfterInterrupt(t *testing.T) {

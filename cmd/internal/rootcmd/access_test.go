@@ -31,6 +31,7 @@ type runningCoordinator struct {
 }
 
 func startCoordinator(t *testing.T, out string, args ...string) *runningCoordinator {
+	testutil.Watchdog(t)
 	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
 	require.NoError(t, err)
 
@@ -64,7 +65,7 @@ func (c *runningCoordinator) await(pattern string) string {
 
 // run returns both outputs of a client command.
 func (c *runningCoordinator) run(command string) string {
-	_, out, errs := cmdtest.RunExact(c.t, nil, strings.Fields(command+" --coord "+c.addr)...)
+	_, out, errs := cmdtest.RunExact(c.t, nil, testutil.Fields(command+" --coord "+c.addr)...)
 	return out + errs
 }
 
@@ -191,7 +192,7 @@ func TestLocalJobIgnoresTheUsersCA(t *testing.T) {
 	defer stop()
 	training.Go(func() {
 		args := "train --task cb --prompt-length 2 --batch-size 1 --steps 1000000 --eval-every -1 --workers 1 --out "
-		cli.Run(ctx, cmdtest.Root(), strings.Fields(args+out), cli.IO{Out: io.Discard, Err: io.Discard})
+		cli.Run(ctx, cmdtest.Root(), testutil.Fields(args+out), cli.IO{Out: io.Discard, Err: io.Discard})
 	})
 
 	testutil.Eventually(t, "a committed step", func() bool {

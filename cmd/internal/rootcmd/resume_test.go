@@ -18,6 +18,7 @@ import (
 
 // A local run is extended from another working directory, without repeating its flags.
 func TestResumeRunDirectory(t *testing.T) {
+	testutil.Watchdog(t)
 	dir := t.TempDir()
 	t.Chdir(dir)
 	for _, name := range []string{"train.jsonl", "val.jsonl"} {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/modeltest"
 )
 
@@ -55,7 +56,7 @@ func TestUsageErrors(t *testing.T) {
 		{"certs --out x a --days 0", "--days 0: want 1 to 36500"},
 		{"export --merge " + file, "use --format merged"},
 	} {
-		code, out, errs := cmdtest.Run(t, nil, strings.Fields(test.args)...)
+		code, out, errs := cmdtest.Run(t, nil, testutil.Fields(test.args)...)
 		assert.Equalf(t, cli.ExitUsage, code, "dpt %s, stdout %q, stderr %q", test.args, out, errs)
 		assert.Emptyf(t, out, "dpt %s", test.args)
 		assert.Equalf(t, 1, strings.Count(errs, "\n"), "dpt %s", test.args)

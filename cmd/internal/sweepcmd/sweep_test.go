@@ -17,9 +17,11 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
+	"github.com/dptune/dpt/cmd/internal/localworkers"
 	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/tiny"
 )
@@ -220,7 +222,7 @@ func TestSweepStatesTheRecipesStepLimitInsteadOfItsEpochs(t *testing.T) {
 	var stdout, stderr strings.Builder
 	model := filepath.Join(t.TempDir(), "model")
 	require.NoError(t, checkpoint.CopyModel(model, tiny.FS(), nil))
-	args := strings.Fields("--preset custom --tasks cb --methods ft --dry-run --out unused --models " + model)
+	args := testutil.Fields("--preset custom --tasks cb --methods ft --dry-run --out unused --models " + model)
 	require.Equal(t, cli.ExitDone, cli.Run(t.Context(), Sweep(), args, cli.IO{Out: &stdout, Err: &stderr}), &stderr)
 	assert.Contains(t, stdout.String(), "of up to 192 steps")
 }
@@ -228,7 +230,7 @@ func TestSweepStatesTheRecipesStepLimitInsteadOfItsEpochs(t *testing.T) {
 func TestDryRunStatesTheCost(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "sweep")
 	var stdout, stderr strings.Builder
-	args := strings.Fields("--preset custom --tasks cb --methods dpt,ft --lrs 0.1,0.3 --seeds 1,2,3 --steps 2 " +
+	args := testutil.Fields("--preset custom --tasks cb --methods dpt,ft --lrs 0.1,0.3 --seeds 1,2,3 --steps 2 " +
 		"--batch-size 2 --dry-run --out " + out)
 	code := cli.Run(t.Context(), Sweep(), args, cli.IO{Out: &stdout, Err: &stderr})
 	require.Equal(t, cli.ExitDone, code, stderr.String())
@@ -237,4 +239,33 @@ func TestDryRunStatesTheCost(t *testing.T) {
 	assert.Regexp(t, `-cb-dpt\S*: 6 runs of 2 steps, \d`, stdout.String())
 	assert.Regexp(t, `Total: 12 steps, \d.* on this machine, plus 6 runs of full fine-tuning`, stdout.String())
 	assert.NoDirExists(t, out)
+}
+
+func TestDefaultWorkersHaveWorkInEveryRun(t *testing.T) {
+	const gib = 1 << 30
+	for _, c := range []struct {
+		name    string
+		machine localworkers.Machine
+		methods []string
+		args    string
+		want    int
+	}{
+		{"one core", localworkers.Machine{Cores: 1, Memory: 64 * gib}, []string{"dpt"}, "", 1},
+		{"a small batch", localworkers.Machine{Cores: 16, Memory: 64 * gib}, []string{"dpt"}, "--batch-size 1", 1},
+		{"many cores", localworkers.Machine{Cores: 192, Memory: 64 * gib}, []string{"dpt"},
+			"--batch-size 7 --micro-batch 2", 4},
+		{"little memory", localworkers.Machine{Cores: 192, Memory: 3 * gib}, []string{"dpt"},
+			"--batch-size 16 --micro-batch 1", 2},
+		{"the run with the least work", localworkers.Machine{Cores: 192, Memory: 64 * gib}, []string{"dpt", "ft"},
+			"--batch-size 4", 2},
+	} {
+		f := sweepFlags{preset: "table1", tasks: []string{"cb"}, methods: c.methods}
+		grid, err := gridOf(t, f, job.EncoderDecoder, strings.Fields(c.args)...)
+		require.NoError(t, err, c.name)
+
+		var log strings.Builder
+		logger := slog.New(slog.NewTextHandler(&log, nil))
+		assert.Equal(t, c.want, defaultWorkers(t.Context(), c.machine, grid, logger, io.Discard), c.name)
+		assert.Empty(t, log.String(), c.name)
+	}
 }

@@ -55,6 +55,7 @@ func TestPreviousJobsOfAQueue(t *testing.T) {
 
 // The resumed coordinator has the flags of the first, so the same worker command serves it.
 func TestResumeRunOfACoordinator(t *testing.T) {
+	testutil.Watchdog(t)
 	out := t.TempDir()
 	addr := testutil.FreeAddr(t)
 

@@ -168,14 +168,14 @@ func TestClientLearnsAdvertisedAddresses(t *testing.T) {
 
 	set := endpoints.New([]string{"127.0.0.1:" + ports[0]}, "")
 	testutil.Eventually(t, "three learned addresses", func() bool {
-		return listJobs(t, set, time.Minute) == nil && len(set.Addrs()) > 3
+		return listJobs(t, set, testutil.HangLimit()) == nil && len(set.Addrs()) > 3
 	})
 	assert.ElementsMatch(t, want, set.Addrs()[1:])
 }
 
 func TestCachedAddressOfAnotherCluster(t *testing.T) {
 	addr := "127.0.0.1:" + startQueue(t)
-	require.NoError(t, listJobs(t, endpoints.New([]string{addr}, ""), time.Minute))
+	require.NoError(t, listJobs(t, endpoints.New([]string{addr}, ""), testutil.HangLimit()))
 
 	cache := t.TempDir()
 	lost := []string{"127.0.0.1:1"}
@@ -192,7 +192,7 @@ func TestLocalClientStartsFirst(t *testing.T) {
 
 	f := flags.Coordinator{Addrs: []string{addr}}
 	require.NoError(t, f.Check(cli.NewCommand("dpt", "", "")))
-	c, err := f.Client(client.Config{RetryTimeout: time.Minute})
+	c, err := f.Client(client.Config{RetryTimeout: testutil.HangLimit()})
 	require.NoError(t, err)
 
 	args := []string{"--queue", "--listen", addr, "--secret", testSecret, "--out", t.TempDir()}
@@ -220,7 +220,9 @@ func TestNewSecretInvalidatesTokens(t *testing.T) {
 		running.Go(func() { runCoordinator(ctx, io.Discard, args...) })
 
 		creds := credentials.NewTLS(&tls.Config{ServerName: "join.dpt.invalid", InsecureSkipVerify: true})
-		c, err := client.New(client.Config{Addrs: []string{addr}, Credentials: creds, RetryTimeout: time.Minute})
+		c, err := client.New(client.Config{
+			Addrs: []string{addr}, Credentials: creds, RetryTimeout: testutil.HangLimit(),
+		})
 		require.NoError(t, err)
 		_, err = coordpb.NewTokensClient(c).Join(ctx, &coordpb.JoinRequest{Token: token})
 		return err

@@ -134,6 +134,7 @@ func startCoordinatorWith(
 	t *testing.T, s job.Settings, nodes int, out, addr string, change func(*coordinator.Config),
 ) *cluster {
 	t.Helper()
+	testutil.Watchdog(t)
 	if addr == "" {
 		addr = "127.0.0.1:0"
 	}

@@ -13,8 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
-
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator"
@@ -67,6 +65,7 @@ type member struct {
 // newReplicaSet reserves addresses for replicas. It starts none.
 func newReplicaSet(t *testing.T, s job.Settings, ids ...string) *replicaSet {
 	t.Helper()
+	testutil.Watchdog(t)
 	noLeaks(t)
 	c := &replicaSet{
 		t:             t,
@@ -111,15 +110,7 @@ func (c *replicaSet) reserve(id string) *member {
 func noLeaks(t *testing.T) {
 	before := runtime.NumGoroutine()
 	t.Cleanup(func() {
-		for range 200 {
-			if runtime.NumGoroutine() <= before {
-				return
-			}
-			time.Sleep(50 * time.Millisecond)
-		}
-		buf := make([]byte, 1<<20)
-		assert.Fail(t, fmt.Sprintf("%d goroutines are left, want %d as before:\n%s",
-			runtime.NumGoroutine(), before, buf[:runtime.Stack(buf, true)]))
+		testutil.Eventually(t, "the test's goroutines to end", func() bool { return runtime.NumGoroutine() <= before })
 	})
 }
 

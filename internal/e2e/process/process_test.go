@@ -57,6 +57,7 @@ func TestMain(m *testing.M) {
 	}
 
 	programs = dir
+	cleanup := testutil.Isolate()
 	// Use an empty fake Hub instead of the internet.
 	hub := httptest.NewServer(http.NotFoundHandler())
 	os.Setenv("HF_ENDPOINT", hub.URL)
@@ -64,6 +65,7 @@ func TestMain(m *testing.M) {
 	os.Setenv("DPT_TLS_DIR", filepath.Join(dir, "tls"))
 	code := modeltest.Main(m, &tinyModel)
 	hub.Close()
+	cleanup()
 	os.RemoveAll(dir)
 	os.Exit(code)
 }

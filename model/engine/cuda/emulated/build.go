@@ -87,12 +87,13 @@ func newBuilder() (*builder, error) {
 		return nil, fmt.Errorf("only Linux is supported, got %s", runtime.GOOS)
 	}
 
-	cache, err := os.UserCacheDir()
+	// Tests have a temporary home, so the outputs are kept with Go's own, where all packages find them.
+	cache, err := exec.Command("go", "env", "GOCACHE").Output()
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("go env GOCACHE: %w", err)
 	}
 
-	b := &builder{cache: filepath.Join(cache, "dpt", "emulated")}
+	b := &builder{cache: filepath.Join(strings.TrimSpace(string(cache)), "dpt-emulated")}
 	if err := os.MkdirAll(b.cache, 0o777); err != nil {
 		return nil, err
 	}
