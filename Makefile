@@ -1,4 +1,4 @@
-# Run "make help" to list the targets. "make demo" and "make test" need only Go, a C compiler and Git.
+# Run "make help" to list the targets. The README lists what "make demo" and "make test" need.
 
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
@@ -13,7 +13,7 @@ PROTOC_GEN_GO_GRPC := google.golang.org/grpc/cmd/protoc-gen-go-grpc@v1.6.2
 
 # Builds and tests use the same flags so that they share the build cache. Only a debugger reads DWARF,
 # so it is left out: stack traces and profiles do not need it. "go build" alone still includes it.
-export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath -gcflags=all=-dwarf=false
+export GOFLAGS := $(shell $(GO) env GOFLAGS 2>/dev/null) -trimpath -gcflags=all=-dwarf=false
 
 # The compiler spends much of its time collecting garbage. This trades memory for that time.
 export GOGC ?= 400
@@ -26,8 +26,14 @@ stamp = $(if $(VERSION),-X $(cli).version=$(VERSION)) $(if $(REVISION),-X $(cli)
 build = $(GO) build -tags '$(1)' -buildvcs=$(BUILDVCS) -ldflags '-w $(stamp)' -o bin/ ./cmd/dpt && \
   ln -sfn dpt bin/dpt-coord && ln -sfn dpt bin/dpt-worker
 
-# The lint target runs vet. The timeout only detects a hang, so it allows for a busy machine.
-gotest = $(GO) test -vet=off -timeout 1h
+# By default, Go links one test binary per core and runs one test per core in each. A link takes most
+# of a gigabyte, so the limit lets the tests run on many cores with 8 GB of memory.
+cores := $(or $(GOMAXPROCS),$(shell getconf _NPROCESSORS_ONLN))
+TEST_JOBS ?= $(or $(filter 1 2 3,$(cores)),4)
+
+# The lint target runs vet. The timeout is for a whole package on a busy machine; testutil.Watchdog
+# ends a hung test sooner.
+gotest = $(GO) test -vet=off -timeout 1h -p $(TEST_JOBS) -parallel $(TEST_JOBS)
 
 .PHONY: help
 help: ## List the targets.
@@ -38,12 +44,16 @@ help: ## List the targets.
 # CUDA is not empty if this machine has NVIDIA's driver or toolkit. "make build CUDA=" omits the engine.
 CUDA ?= $(or $(wildcard /proc/driver/nvidia),$(shell command -v nvidia-smi nvcc),$(wildcard /usr/local/cuda))
 
+# The cgo flags of a build with the CUDA engine are in the cache key of every package that depends on
+# cgo, even through package net. Commands that should reuse those packages need the same flags.
+same_cgo_flags = $(if $(CUDA),if [ -f bin/cuda/env ]; then . bin/cuda/env; fi;)
+
 .PHONY: build
 build: ## Build dpt, dpt-coord and dpt-worker in bin/, with the CUDA engine if a driver or toolkit is present.
 ifeq ($(CUDA),)
 	$(call build,)
 else
-	@if $(MAKE) --no-print-directory cuda; then $(MAKE) --no-print-directory gpu; else \
+	@if ! $(MAKE) --no-print-directory gpu; then \
 	  echo 'warning: building without the CUDA engine; fix the error above and run "make gpu"' >&2; \
 	  $(MAKE) --no-print-directory build CUDA=; fi
 endif
@@ -61,14 +71,20 @@ DEMO_OUT ?= runs/demo
 .PHONY: demo
 demo: build ## Train on one worker, then on a cluster whose leader is killed, and compare the results.
 	@rm -rf '$(DEMO_OUT)'
-	@$(GO) build -buildvcs=false -ldflags -w -o bin/demo ./internal/demo
+	@$(same_cgo_flags) $(GO) build -buildvcs=false -ldflags -w -o bin/demo ./internal/demo
 	@bin/demo bin '$(DEMO_OUT)'
 
 PREFIX ?= $(if $(or $(DESTDIR),$(filter 0,$(shell id -u))),/usr/local,$(HOME)/.local)
 prefix = $(DESTDIR)$(PREFIX)
 
+# The PATH of sudo often lacks Go. "make build && sudo make install" then installs what is in bin/.
+install_needs := $(if $(shell command -v $(GO)),build,bin/dpt)
+
+bin/dpt:
+	@echo 'make: $(GO) is not on PATH and $@ is missing; run "make build" first' >&2; exit 1
+
 .PHONY: install
-install: build ## Install the programs, manual pages and completions in PREFIX (~/.local; /usr/local for root).
+install: $(install_needs) ## Install the programs, manual pages and completions in PREFIX (~/.local; /usr/local for root).
 	mkdir -p '$(prefix)/bin'
 	install bin/dpt '$(prefix)/bin/dpt'
 	ln -sfn dpt '$(prefix)/bin/dpt-coord'
@@ -127,7 +143,7 @@ packages = $(GO) list ./...
 # The tests of the real programs are extended tests.
 .PHONY: test
 test: ## Run the unit and integration tests, offline.
-	$(gotest) $$($(packages) | grep -v /internal/e2e/process)
+	$(same_cgo_flags) $(gotest) $$($(packages) | grep -v /internal/e2e/process)
 
 .PHONY: test-data
 test-data: ## Download the public data sets of the tests to bin/test-data.
@@ -146,6 +162,9 @@ test-all: ## Run every test suite except those in SKIP, two at a time, and repor
 	@.ci/run-suites '$(filter $(cluster_suites),$(selected_suites))' \
 	  '$(filter-out $(cluster_suites),$(selected_suites))'
 	@$(if $(SKIP),echo 'Skipped suites: $(SKIP)')
+
+# Tests have a temporary home. These suites download real checkpoints, and keep them here instead.
+extended race gpu-test python-test: export HF_HOME ?= $(CURDIR)/bin/huggingface
 
 # The linter's cache holds absolute paths. In a cache shared with a checkout that has since been
 # removed, it could not open the generated files to exclude them.
@@ -266,6 +285,10 @@ fuzz: ## Run each fuzz target for FUZZTIME (5s).
 	    $(GO) test -run '^$$' -fuzz "^$$target\$$" -fuzztime '$(FUZZTIME)' "$$dir"; \
 	  done; \
 	done
+
+.PHONY: vulncheck
+vulncheck: ## Report known vulnerabilities in the code that the programs call. Needs the network.
+	$(GO) run golang.org/x/vuln/cmd/govulncheck@latest ./...
 
 SIM_SEEDS ?= 1000
 SIM_FROM ?= 1

@@ -19,7 +19,7 @@ class Programs:
         for name in ("dpt", "dpt-coord", "dpt-worker"):
             if not (self.directory / name).is_file():
                 raise SystemExit(f"{self.directory / name} is not there; "
-                                 f"build it with: go build -o {directory} ./cmd/...")
+                                 "build it with: make build")
 
     def dpt(self, *args, lines=None):
         """Runs dpt; lines are the JSON values of its standard input. Returns those of its standard output."""
