@@ -19,9 +19,6 @@
 // A [Rounding] shrinks a large vector to a few bits per element. It rounds each contribution and
 // the exact sum, so the result remains independent of the ranks.
 //
-// A [Trace] records linear checksums of an all-reduce, with which the caller can verify the sum and
-// locate a wrong one.
-//
 // # Transport
 //
 // The ring algorithm takes 2(n-1) hops of one chunk, over one connection per member. The direct

@@ -85,7 +85,6 @@ type operation struct {
 	running  bool
 	acc      *Accumulator
 	plan     *schedule
-	trace    *Trace   // trace is nil unless the operation is traced.
 	next     int      // next is the index of the current hop.
 	awaiting bool     // awaiting is set between a hop's send and its receive.
 	sending  *outLink // sending is the link blocked in SendMsg, if any.

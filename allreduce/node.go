@@ -42,9 +42,6 @@ type Config struct {
 	MaxMessageBytes int
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger
-	// Corrupt simulates faulty hardware, and is otherwise nil. It is called with the phase of each
-	// outgoing chunk, and with 0 for this member's addend. If it returns true, one element is changed.
-	Corrupt func(Phase) bool
 
 	// Only tests change the remaining fields.
 

@@ -70,7 +70,7 @@ func TestRoundedGaussianElementsTakeFewBits(t *testing.T) {
 	assert.InDelta(t, 2.3, 8*float64(len(acc.appendSpan(nil, 0, n)))/n, 0.1, "bits per element")
 }
 
-// Every group, schedule and assignment gives the rounded exact sum, with and without a trace.
+// Every group, schedule and assignment gives the rounded exact sum.
 func TestRoundedSumsAreIndependentOfTheGroup(t *testing.T) {
 	const contributions, length = 16, 21*RoundingBlock + 100
 	rounding := NewRounding(length-2, 0)
@@ -126,49 +126,21 @@ func TestRoundedSumsAreIndependentOfTheGroup(t *testing.T) {
 				return err
 			}
 
-			for step, trace := range []*Trace{nil, NewTrace([32]byte{1})} {
-				acc := NewAccumulator(length)
-				acc.SetRounding(rounding)
-				for i := rank; i < contributions; i += test.size {
-					assert.NoError(t, acc.Add(0, values[i], Limit(2*contributions)))
-				}
-				if err := g.AllReduceTraced(ctx, Step(step+1), 0, acc, trace); err != nil {
-					return err
-				}
-
-				got := make([]float64, length)
-				for j := range got {
-					got[j] = acc.Float64(j)
-				}
-				assert.Truef(t, slices.Equal(want, got), "%s: rank %d, step %d", name, rank, step+1)
-			}
-			return nil
-		})
-	}
-}
-
-// A trace covers the exact sum, so it reveals even an error that the rounding would remove.
-func TestTraceOfRoundedSum(t *testing.T) {
-	const size, length = 3, 3 * RoundingBlock
-	rounding := NewRounding(length, 0)
-	values := gaussianValues(rand.New(rand.NewPCG(5, 6)), length, 1024)
-	rounding.Round(values)
-
-	for _, corrupted := range []bool{false, true} {
-		ctx := testContext(t)
-		c := newCluster(t, size, nil)
-		c.nodes[1].config.Corrupt = func(phase Phase) bool { return corrupted && phase == Reduce }
-		groups := c.join(ctx, 1)
-		c.each(func(rank int) error {
-			trace := NewTrace([32]byte{1})
-			term := ChecksumOf(trace.Key(), values)
 			acc := NewAccumulator(length)
 			acc.SetRounding(rounding)
-			assert.NoError(t, acc.Add(0, values, Limit(2*size)))
+			for i := rank; i < contributions; i += test.size {
+				assert.NoError(t, acc.Add(0, values[i], Limit(2*contributions)))
+			}
+			if err := g.AllReduce(ctx, 1, acc); err != nil {
+				return err
+			}
 
-			err := groups[rank].AllReduceTraced(ctx, 1, 0, acc, trace)
-			assert.Equal(t, !corrupted, trace.Total == term.Plus(term).Plus(term))
-			return err
+			got := make([]float64, length)
+			for j := range got {
+				got[j] = acc.Float64(j)
+			}
+			assert.Truef(t, slices.Equal(want, got), "%s: rank %d", name, rank)
+			return nil
 		})
 	}
 }

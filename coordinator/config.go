@@ -103,10 +103,8 @@ type Config struct {
 	// [ErrGaveUp] or [ErrNoLeader].
 	WaitTimeout time.Duration
 	LogExamples bool
-	// Audit is the fraction of micro-batches, from 0 to 1, that a second worker recomputes.
-	Audit float64
 	// AllowMixedNumerics lets workers of different numerics classes share or take over a job, which
-	// is then no longer bitwise reproducible. Audits compare results only within a class.
+	// is then no longer bitwise reproducible.
 	AllowMixedNumerics bool
 
 	Version string
@@ -181,8 +179,6 @@ func (c *Config) setDefaults() error {
 		return errors.New("a queue waits indefinitely; remove the wait timeout")
 	case c.CommitWindow < 0:
 		return fmt.Errorf("got a commit window of %d steps, want at least 0", c.CommitWindow)
-	case !(c.Audit >= 0 && c.Audit <= 1):
-		return fmt.Errorf("got an audit fraction of %v, want 0 to 1", c.Audit)
 	case c.AllReduce != "" && !slices.Contains(AllReduceAlgorithms(), c.AllReduce):
 		return fmt.Errorf("got all-reduce algorithm %q, want one of %q", c.AllReduce, AllReduceAlgorithms())
 	}

@@ -27,7 +27,6 @@ func TestInvalidConfig(t *testing.T) {
 		"heartbeat timeout": func(c *coordinator.Config) { c.HeartbeatTimeout = -1 },
 		"all-reduce":        func(c *coordinator.Config) { c.AllReduce = "tree" },
 		"commit window":     func(c *coordinator.Config) { c.CommitWindow = -1 },
-		"audit fraction":    func(c *coordinator.Config) { c.Audit = 2 },
 	} {
 		cfg := coordinator.Config{Listener: testutil.Listen(t), Out: t.TempDir()}
 		change(&cfg)

@@ -14,7 +14,6 @@
 //	internal/server    gRPC services, worker streams and authorization
 //	internal/leader    event loop, job runs, generations and evaluations
 //	internal/tracker   worker states, speeds and quarantine
-//	internal/audit     report validation and disputes between workers
 //	replica, fsm       raft and the replicated state machine
 //	blobs, blobsync    trainer states that are too large for the log
 //	outputs            the files in the output directory

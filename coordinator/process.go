@@ -342,7 +342,7 @@ func (p *process) runTerm(ctx context.Context) error {
 		Node: node, Blobs: p.blobs, Jobs: p.jobs, Status: &p.status, Logger: cfg.Logger,
 		Policy: cfg.policy(), Out: cfg.Out, Overwrite: cfg.Overwrite, Version: cfg.Version,
 		WorkerAdvice: cfg.WorkerAdvice, InlineLimit: cfg.Storage.inline(),
-		Nodes: cfg.Nodes, MinNodes: cfg.MinNodes, Audit: cfg.Audit, AllowMixedNumerics: cfg.AllowMixedNumerics,
+		Nodes: cfg.Nodes, MinNodes: cfg.MinNodes, AllowMixedNumerics: cfg.AllowMixedNumerics,
 		CommitEvery: cfg.CommitEvery, CommitWindow: cfg.CommitWindow, AllReduce: cfg.AllReduce,
 		HeartbeatTimeout: cfg.HeartbeatTimeout, StepTimeout: cfg.StepTimeout, WaitTimeout: cfg.WaitTimeout,
 		OnGeneration: cfg.Observer.GenerationStarted, OnCommit: cfg.Observer.Committed, Mark: cfg.Mark,

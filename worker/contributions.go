@@ -1,9 +1,6 @@
 package worker
 
 import (
-	"crypto/sha256"
-	"encoding/binary"
-	"math"
 	"sync"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -27,32 +24,6 @@ type contribution struct {
 
 // bytes returns the size of the gradient or the features.
 func (c *contribution) bytes() int { return 4 * (len(c.grad) + len(c.features)) }
-
-// digest hashes the contribution together with its micro-batch index.
-func (c *contribution) digest(index int32) ids.Digest {
-	h := sha256.New()
-	const headerSize = 4 + 8 + 8 // The index, the token count and the loss.
-	b := make([]byte, 0, min(headerSize+c.bytes(), digestBufferSize))
-	b = binary.LittleEndian.AppendUint32(b, uint32(index))
-	b = binary.LittleEndian.AppendUint64(b, uint64(c.tokens))
-	b = binary.LittleEndian.AppendUint64(b, math.Float64bits(c.loss))
-
-	for _, values := range [][]float32{c.grad, c.features} {
-		for _, v := range values {
-			if len(b) == digestBufferSize {
-				h.Write(b)
-				b = b[:0]
-			}
-			b = binary.LittleEndian.AppendUint32(b, math.Float32bits(v))
-		}
-	}
-
-	h.Write(b)
-	return ids.Digest(h.Sum(nil))
-}
-
-// digestBufferSize bounds how many bytes of a contribution are encoded at a time.
-const digestBufferSize = 64 << 10
 
 // contributionCache holds the contributions to uncommitted steps, so that a retried step recomputes
 // only what was lost. A contribution is a pure function of its key. The cache is safe for

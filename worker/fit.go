@@ -17,17 +17,15 @@ import (
 )
 
 // fitStep is the stepKind that fits the head. The contribution of a micro-batch is its features,
-// which are assigned, cached and audited like gradients. The workers then solve the regression
+// which are assigned and cached like gradients. The workers then solve the regression
 // together, with one all-reduce per pass over the features. A retry encodes only the micro-batches
 // that were lost, and repeats the much cheaper passes.
 type fitStep struct {
-	*evidence
 	trainer *trainer
 	io      stepIO
 	plan    *coordpb.Plan
 
 	batches     []adapter.FitBatch // The features and targets of the shard.
-	audited     []adapter.FitBatch // Those of the audits, if there is evidence to collect.
 	uncollected int                // Bytes of features since the last garbage collection.
 
 	pass         int                            // The current pass, counted from 1.
@@ -46,7 +44,7 @@ func newFitStep(t *trainer, io stepIO, p *coordpb.Plan) (stepKind, error) {
 	}
 
 	var examples int64
-	for _, mb := range slices.Concat(p.Shard, p.Audit) {
+	for _, mb := range p.Shard {
 		if t.contributions.get(t.key(p.Step, mb)) == nil {
 			examples += int64(len(mb.Examples))
 		}
@@ -57,7 +55,7 @@ func newFitStep(t *trainer, io stepIO, p *coordpb.Plan) (stepKind, error) {
 			examples, err)
 	}
 
-	s := &fitStep{evidence: newEvidence(p), trainer: t, io: io, plan: p}
+	s := &fitStep{trainer: t, io: io, plan: p}
 	s.accumulators = map[int]*allreduce.Accumulator{}
 	return s, nil
 }
@@ -104,27 +102,16 @@ func (s *fitStep) compute(microBatches [][]model.Pair) ([]*contribution, error) 
 func (s *fitStep) check(*contribution) error { return nil }
 
 func (s *fitStep) add(mb *coordpb.MicroBatch, c *contribution) error {
-	s.batches = appendBatch(s.batches, mb, c)
-	return nil
-}
-
-func (s *fitStep) audit(mb *coordpb.MicroBatch, c *contribution) {
-	if s.evidence != nil {
-		s.audited = appendBatch(s.audited, mb, c)
-	}
-}
-
-// appendBatch appends a micro-batch with its features, unless it is empty.
-func appendBatch(list []adapter.FitBatch, mb *coordpb.MicroBatch, c *contribution) []adapter.FitBatch {
 	if len(mb.Examples) == 0 {
-		return list
+		return nil
 	}
 
 	b := adapter.FitBatch{Index: int(mb.Index), Features: c.features}
 	for _, e := range mb.Examples {
 		b.Targets = append(b.Targets, e.Target)
 	}
-	return append(list, b)
+	s.batches = append(s.batches, b)
+	return nil
 }
 
 // reduce solves the regression.
@@ -155,7 +142,7 @@ func (s *fitStep) sum(
 	s.pass++
 	if time.Since(s.reported) >= progressInterval {
 		s.reported = time.Now()
-		if err := s.io.pass(p.Step, len(p.Shard)+len(p.Audit), s.pass); err != nil {
+		if err := s.io.pass(p.Step, len(p.Shard), s.pass); err != nil {
 			return nil, err
 		}
 	}
@@ -166,7 +153,7 @@ func (s *fitStep) sum(
 	acc := s.accumulators[size]
 	acc.Reset()
 
-	for i, b := range slices.Concat(s.batches, s.audited) {
+	for _, b := range s.batches {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
@@ -175,10 +162,6 @@ func (s *fitStep) sum(
 			values[j] *= fitScale
 		}
 
-		s.addTerm(int32(b.Index), values, nil)
-		if i >= len(s.batches) {
-			continue
-		}
 		if err := acc.Add(0, values, allreduce.Limit(int(p.MicroBatches))); err != nil {
 			return nil, s.termError(group, b, fmt.Errorf("fit the head: %w", err))
 		}
@@ -208,18 +191,7 @@ func (s *fitStep) termError(group *allreduce.Group, b adapter.FitBatch, err erro
 func (s *fitStep) allReduce(ctx context.Context, group *allreduce.Group, acc *allreduce.Accumulator) error {
 	ctx, cancel := context.WithTimeout(ctx, s.trainer.stepTimeout)
 	defer cancel()
-
-	step := allreduce.Step(s.plan.Step)
-	pass := allreduce.Pass(s.pass)
-	if s.evidence == nil {
-		return group.AllReducePass(ctx, step, pass, acc)
-	}
-
-	// A comparison follows each pass, so the two take the odd and the even numbers.
-	if err := group.AllReduceTraced(ctx, step, 2*pass-1, acc, s.trace); err != nil {
-		return err
-	}
-	return s.compareSums(ctx, group, step, 2*pass)
+	return group.AllReducePass(ctx, allreduce.Step(s.plan.Step), allreduce.Pass(s.pass), acc)
 }
 
 // update installs the fitted head. The other parameters and the optimizer's moments do not change.

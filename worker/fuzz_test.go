@@ -252,11 +252,8 @@ func FuzzCoordinatorMessages(f *testing.F) {
 	add(2, plan(func(p *coordpb.Plan) { p.Shard[0].Examples[0] = example() }))
 	add(2, plan(func(p *coordpb.Plan) { p.Shard[0].Examples[0] = example(-1) }))
 	add(2, plan(func(p *coordpb.Plan) { p.Shard[0].Examples[0] = example(math.MaxInt32, 1) }))
-	add(2, plan(func(p *coordpb.Plan) { p.Shard[0].Index = math.MaxInt32; p.Compare = []int32{math.MaxInt32, -1} }))
-	add(2, plan(func(p *coordpb.Plan) {
-		p.Audit = p.Shard
-		p.Committed = math.MaxInt64
-	}))
+	add(2, plan(func(p *coordpb.Plan) { p.Shard[0].Index = math.MaxInt32 }))
+	add(2, plan(func(p *coordpb.Plan) { p.Committed = math.MaxInt64 }))
 
 	add(2, evaluate(&coordpb.Evaluate{MaxNewTokens: math.MaxInt32, Examples: []*coordpb.Example{example(4, 1)}}))
 	add(2, evaluate(&coordpb.Evaluate{MaxNewTokens: -1, Examples: []*coordpb.Example{example(4, 1)}}))

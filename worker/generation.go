@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -315,13 +316,10 @@ func (g *generation) reportFailure(err error) {
 	case errors.As(err, &data):
 		f.Fatal = true
 		f.MicroBatch = data.microBatch
-		f.Report = data.report
-		if data.report != nil {
-			f.Step = data.report.Step // A failed update may have advanced the state's step.
-		}
+		f.Step = cmp.Or(data.step, f.Step)
 		f.Error = data.Error() + "; " + data.remedy(f.Step)
 	case errors.As(err, new(suspectError)):
-		// The leader quarantines this worker, and verifies the sums of the next attempt.
+		// The leader quarantines this worker and repeats the step.
 	case errors.Is(err, model.ErrOutOfMemory):
 		// The worker remains useful for smaller micro-batches and other jobs.
 	case errors.Is(err, errTransfer):

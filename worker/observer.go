@@ -22,7 +22,7 @@ type Observer interface {
 type StepStats struct {
 	Generation uint64
 	Step       int64
-	Gradient   time.Duration       // Computing the shard and the audits.
+	Gradient   time.Duration       // Computing the shard.
 	AllReduce  time.Duration       // Includes waiting for slower workers.
 	Whole      time.Duration       // From the plan to the report.
 	Algorithm  allreduce.Algorithm // The algorithm that the all-reduce ran.

@@ -27,8 +27,7 @@ type stagedBackbone interface {
 // splitOf returns the index at which the decoder's part of a plan's gradient begins, or 0 if the
 // step has a single all-reduce. It is the same for all workers.
 func (t *trainer) splitOf(p *coordpb.Plan) int {
-	verified := len(p.ChecksumSeed) > 0 // The checksums describe the vector as a whole.
-	if !t.roundsGradients || verified || t.adapter.EncoderPrompts() == 0 {
+	if !t.roundsGradients || t.adapter.EncoderPrompts() == 0 {
 		return 0
 	}
 	split := t.adapter.EncoderPrompts() * t.adapter.Prompt().Size()

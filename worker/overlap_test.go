@@ -134,19 +134,16 @@ func pairOfWorkers(t *testing.T, backbones func([2]*allreduce.Node) [2]Backbone,
 
 func TestOverlapDoesNotChangeTheState(t *testing.T) {
 	unchanged := func(*coordpb.Plan) {}
-	verified := func(p *coordpb.Plan) { p.ChecksumSeed = []byte{1} }
 	succeed := stagedNoise{encoderBackward: func() error { return nil }}
 	fail := stagedNoise{encoderBackward: func() error { return errors.New("only a call for one micro-batch succeeds") }}
 	both := func(a, b Backbone) func([2]*allreduce.Node) [2]Backbone {
 		return func([2]*allreduce.Node) [2]Backbone { return [2]Backbone{a, b} }
 	}
 
-	want := pairOfWorkers(t, both(noiseBackbone{}, noiseBackbone{}), verified) // This step has one all-reduce.
+	want := pairOfWorkers(t, both(noiseBackbone{}, noiseBackbone{}), unchanged)
 	require.Equal(t, want[0], want[1])
-	assert.Equal(t, want, pairOfWorkers(t, both(noiseBackbone{}, noiseBackbone{}), unchanged), "neither overlaps")
 	assert.Equal(t, want, pairOfWorkers(t, both(succeed, noiseBackbone{}), unchanged), "one overlaps")
 	assert.Equal(t, want, pairOfWorkers(t, both(succeed, succeed), unchanged), "both overlap")
-	assert.Equal(t, want, pairOfWorkers(t, both(succeed, succeed), verified), "the sums are verified")
 	assert.Equal(t, want, pairOfWorkers(t, both(succeed, fail), unchanged), "a call fails after the decoder")
 }
 

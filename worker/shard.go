@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"runtime/debug"
-	"slices"
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -27,20 +26,18 @@ type shardWork struct {
 // calls.
 const progressInterval = 100 * time.Millisecond
 
-// computeShard passes the contributions of the shard to kind, and then computes the audited
-// micro-batches. It adds the requested digests and the work done to the report.
+// computeShard passes the contributions of the shard to kind, and adds the work done to the report.
 func (t *trainer) computeShard(
 	ctx context.Context, io stepIO, kind stepKind, p *coordpb.Plan, r *coordpb.Report,
 ) error {
 	t.work = shardWork{}
 	reported := time.Now()
-	work := slices.Concat(p.Shard, p.Audit)
 	single := !kind.sharesCalls()
-	for done := 0; done < len(work); {
+	for done := 0; done < len(p.Shard); {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		next, tokens := t.nextCall(p.Step, work[done:], single)
+		next, tokens := t.nextCall(p.Step, p.Shard[done:], single)
 		long := float64(tokens) > t.speed*progressInterval.Seconds()
 		progressDue := done > 0 && time.Since(reported) >= progressInterval
 		if long || progressDue {
@@ -64,16 +61,8 @@ func (t *trainer) computeShard(
 		}
 
 		for i, c := range list {
-			mb := next[i]
-			audited := done+i >= len(p.Shard)
-			if audited {
-				kind.audit(mb, c)
-			} else if err := kind.add(mb, c); err != nil {
-				return t.blameExample(kind, mb, err)
-			}
-			if audited || slices.Contains(p.Compare, mb.Index) {
-				d := c.digest(mb.Index)
-				r.Contributions = append(r.Contributions, &coordpb.Contribution{MicroBatch: mb.Index, Digest: d[:]})
+			if err := kind.add(next[i], c); err != nil {
+				return t.blameExample(kind, next[i], err)
 			}
 			if !c.cached {
 				t.spareGrad = c.grad // A full-model gradient is too large to cache or reallocate.
@@ -85,7 +74,7 @@ func (t *trainer) computeShard(
 
 	r.GradientNs = t.work.took.Nanoseconds()
 	r.GradientCost = t.work.cost
-	return io.progress(p.Step, len(work), 0)
+	return io.progress(p.Step, len(p.Shard), 0)
 }
 
 // nextCall returns the prefix of microBatches for the next model call, and its uncached token

@@ -2,7 +2,6 @@ package worker
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -20,8 +19,8 @@ type stepIO struct {
 	blobs    coordpb.BlobsClient
 }
 
-// stepKind is the part of a step that depends on its coordpb.StepKind. Caching, audits, progress
-// and reports are the same for all kinds. A value serves one plan.
+// stepKind is the part of a step that depends on its coordpb.StepKind. Caching, progress and
+// reports are the same for all kinds. A value serves one plan.
 type stepKind interface {
 	// sharesCalls reports whether it is faster to compute several micro-batches in one call.
 	sharesCalls() bool
@@ -31,14 +30,10 @@ type stepKind interface {
 	check(c *contribution) error
 	// add takes the contribution of a micro-batch in this worker's shard.
 	add(mb *coordpb.MicroBatch, c *contribution) error
-	// audit takes the contribution of a micro-batch in another worker's shard.
-	audit(mb *coordpb.MicroBatch, c *contribution)
 	// reduce combines the contributions of all workers. It does not change the trainer state.
 	reduce(ctx context.Context, group *allreduce.Group) error
 	// update advances the trainer state, identically on all workers, and reports the result.
 	update(r *coordpb.Report) error
-	// report adds the checksums that the plan asks for, if any, once reduce has returned.
-	report(r *coordpb.Report)
 	// wait waits for the step's work in the background.
 	wait()
 }
@@ -79,12 +74,7 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 	}
 	t.mark(BeforeReduce)
 	times.reduce = time.Now()
-	err = kind.reduce(ctx, group)
-	kind.report(r) // The checksums are needed even if the all-reduce has failed.
-	if failure, ok := errors.AsType[*dataError](err); ok && !failure.inMicroBatch() {
-		failure.report = r // The leader needs the checksums to tell a wrong sum from bad data.
-	}
-	if err != nil {
+	if err := kind.reduce(ctx, group); err != nil {
 		return nil, err
 	}
 	t.mark(afterReduce)
@@ -94,7 +84,7 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 	<-t.hashed
 	t.digest = ids.Digest{} // The state is invalid until the update completes.
 	if err := kind.update(r); err != nil {
-		return nil, &dataError{err: err, report: r}
+		return nil, &dataError{err: err, step: p.Step}
 	}
 	t.injectBugs(kind, r)
 	t.mark(afterUpdate)

@@ -19,10 +19,3 @@ func TestPlanOfUnsupportedKindIsRejected(t *testing.T) {
 		assert.ErrorContains(t, err, want)
 	}
 }
-
-// Audits compare digests, so they must cover the features.
-func TestDigestCoversFeatures(t *testing.T) {
-	a := &contribution{features: []float32{1, 2}}
-	b := &contribution{features: []float32{1, 3}}
-	assert.NotEqual(t, a.digest(0), b.digest(0))
-}

@@ -54,8 +54,8 @@ const maxNewTokens = 1 << 16
 // dataError is a failure that the same examples would cause on any worker.
 type dataError struct {
 	err        error
-	microBatch int32           // The one-based index of the failing micro-batch, or 0 if the update failed.
-	report     *coordpb.Report // What the step had computed when its update failed.
+	microBatch int32 // The one-based index of the failing micro-batch, or 0 if the update failed.
+	step       int64 // The step whose update failed, or 0. The update may have advanced the state.
 }
 
 func (e *dataError) Error() string { return e.err.Error() }

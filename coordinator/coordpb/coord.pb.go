@@ -2015,16 +2015,12 @@ type Plan struct {
 	MicroBatches int32                  `protobuf:"varint,3,opt,name=micro_batches,json=microBatches,proto3" json:"micro_batches,omitempty"` // The number of micro-batches in the global batch.
 	Shard        []*MicroBatch          `protobuf:"bytes,4,rep,name=shard,proto3" json:"shard,omitempty"`
 	AttachState  bool                   `protobuf:"varint,5,opt,name=attach_state,json=attachState,proto3" json:"attach_state,omitempty"` // This rank attaches the new state to its report.
-	Audit        []*MicroBatch          `protobuf:"bytes,6,rep,name=audit,proto3" json:"audit,omitempty"`                                 // Micro-batches of other ranks, computed only for comparison.
-	Compare      []int32                `protobuf:"varint,7,rep,packed,name=compare,proto3" json:"compare,omitempty"`                     // Micro-batches of the shard whose digests must be reported.
 	Committed    int64                  `protobuf:"varint,8,opt,name=committed,proto3" json:"committed,omitempty"`                        // The last committed step; its cached contributions can be evicted.
 	StoreState   bool                   `protobuf:"varint,9,opt,name=store_state,json=storeState,proto3" json:"store_state,omitempty"`    // This rank stores the new state as a blob, then reports.
-	// The next message continues shard and audit, and holds the fields other than those.
-	Continued bool     `protobuf:"varint,10,opt,name=continued,proto3" json:"continued,omitempty"`
-	Kind      StepKind `protobuf:"varint,11,opt,name=kind,proto3,enum=dpt.coord.v1.StepKind" json:"kind,omitempty"`
-	// If set, the report has Sums, with checksums from these 32 bytes. compare then lists the shard.
-	ChecksumSeed  []byte `protobuf:"bytes,12,opt,name=checksum_seed,json=checksumSeed,proto3" json:"checksum_seed,omitempty"`
-	Trial         bool   `protobuf:"varint,13,opt,name=trial,proto3" json:"trial,omitempty"` // A spare computes the shard only to measure its speed.
+	// The next message continues shard, and holds the other fields.
+	Continued     bool     `protobuf:"varint,10,opt,name=continued,proto3" json:"continued,omitempty"`
+	Kind          StepKind `protobuf:"varint,11,opt,name=kind,proto3,enum=dpt.coord.v1.StepKind" json:"kind,omitempty"`
+	Trial         bool     `protobuf:"varint,13,opt,name=trial,proto3" json:"trial,omitempty"` // A spare computes the shard only to measure its speed.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2094,20 +2090,6 @@ func (x *Plan) GetAttachState() bool {
 	return false
 }
 
-func (x *Plan) GetAudit() []*MicroBatch {
-	if x != nil {
-		return x.Audit
-	}
-	return nil
-}
-
-func (x *Plan) GetCompare() []int32 {
-	if x != nil {
-		return x.Compare
-	}
-	return nil
-}
-
 func (x *Plan) GetCommitted() int64 {
 	if x != nil {
 		return x.Committed
@@ -2136,13 +2118,6 @@ func (x *Plan) GetKind() StepKind {
 	return StepKind_STEP_KIND_GRADIENT
 }
 
-func (x *Plan) GetChecksumSeed() []byte {
-	if x != nil {
-		return x.ChecksumSeed
-	}
-	return nil
-}
-
 func (x *Plan) GetTrial() bool {
 	if x != nil {
 		return x.Trial
@@ -2163,9 +2138,7 @@ type Report struct {
 	GradientNs    int64                  `protobuf:"varint,8,opt,name=gradient_ns,json=gradientNs,proto3" json:"gradient_ns,omitempty"`       // This rank's time for its shard.
 	GradientCost  int64                  `protobuf:"varint,9,opt,name=gradient_cost,json=gradientCost,proto3" json:"gradient_cost,omitempty"` // The source, prompt and target tokens computed.
 	State         []byte                 `protobuf:"bytes,10,opt,name=state,proto3" json:"state,omitempty"`                                   // The new state if Plan.attach_state asks for it.
-	Contributions []*Contribution        `protobuf:"bytes,11,rep,name=contributions,proto3" json:"contributions,omitempty"`                   // For Plan.compare and Plan.audit.
 	Fit           []byte                 `protobuf:"bytes,12,opt,name=fit,proto3" json:"fit,omitempty"`                                       // The adapter.FitResult as JSON. Set only by STEP_KIND_FIT.
-	Sums          *Sums                  `protobuf:"bytes,13,opt,name=sums,proto3" json:"sums,omitempty"`                                     // For Plan.checksum_seed.
 	Trial         bool                   `protobuf:"varint,14,opt,name=trial,proto3" json:"trial,omitempty"`                                  // Copied from Plan. Only the gradient's time and cost are set.
 	ReduceNs      int64                  `protobuf:"varint,15,opt,name=reduce_ns,json=reduceNs,proto3" json:"reduce_ns,omitempty"`            // This rank's time in the all-reduce, including the wait for others.
 	unknownFields protoimpl.UnknownFields
@@ -2272,23 +2245,9 @@ func (x *Report) GetState() []byte {
 	return nil
 }
 
-func (x *Report) GetContributions() []*Contribution {
-	if x != nil {
-		return x.Contributions
-	}
-	return nil
-}
-
 func (x *Report) GetFit() []byte {
 	if x != nil {
 		return x.Fit
-	}
-	return nil
-}
-
-func (x *Report) GetSums() *Sums {
-	if x != nil {
-		return x.Sums
 	}
 	return nil
 }
@@ -2307,230 +2266,13 @@ func (x *Report) GetReduceNs() int64 {
 	return 0
 }
 
-// Contribution identifies what one micro-batch adds to the step's sums.
-type Contribution struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	MicroBatch    int32                  `protobuf:"varint,1,opt,name=micro_batch,json=microBatch,proto3" json:"micro_batch,omitempty"` // Index within the global batch.
-	Digest        []byte                 `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`                            // SHA-256 of the gradient, loss and token count, or of the features.
-	Checksum      []byte                 `protobuf:"bytes,3,opt,name=checksum,proto3" json:"checksum,omitempty"`                        // The checksum of what it adds to the step's all-reduces, if there are Sums.
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Contribution) Reset() {
-	*x = Contribution{}
-	mi := &file_coord_proto_msgTypes[25]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Contribution) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Contribution) ProtoMessage() {}
-
-func (x *Contribution) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[25]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Contribution.ProtoReflect.Descriptor instead.
-func (*Contribution) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{25}
-}
-
-func (x *Contribution) GetMicroBatch() int32 {
-	if x != nil {
-		return x.MicroBatch
-	}
-	return 0
-}
-
-func (x *Contribution) GetDigest() []byte {
-	if x != nil {
-		return x.Digest
-	}
-	return nil
-}
-
-func (x *Contribution) GetChecksum() []byte {
-	if x != nil {
-		return x.Checksum
-	}
-	return nil
-}
-
-// Sums describes the all-reduces of a step with linear checksums; see allreduce.Trace.
-type Sums struct {
-	state  protoimpl.MessageState `protogen:"open.v1"`
-	Digest []byte                 `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"` // A SHA-256 chain over their results.
-	Total  []byte                 `protobuf:"bytes,2,opt,name=total,proto3" json:"total,omitempty"`   // The checksum of their results.
-	Flows  []*Flow                `protobuf:"bytes,3,rep,name=flows,proto3" json:"flows,omitempty"`
-	// After each pass of a fit, the ranks compare their digests in another all-reduce. control is the
-	// checksum of what this rank has added to those, and diverged is set if it saw a difference.
-	Control       []byte `protobuf:"bytes,4,opt,name=control,proto3" json:"control,omitempty"`
-	Diverged      bool   `protobuf:"varint,5,opt,name=diverged,proto3" json:"diverged,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Sums) Reset() {
-	*x = Sums{}
-	mi := &file_coord_proto_msgTypes[26]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Sums) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Sums) ProtoMessage() {}
-
-func (x *Sums) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[26]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Sums.ProtoReflect.Descriptor instead.
-func (*Sums) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{26}
-}
-
-func (x *Sums) GetDigest() []byte {
-	if x != nil {
-		return x.Digest
-	}
-	return nil
-}
-
-func (x *Sums) GetTotal() []byte {
-	if x != nil {
-		return x.Total
-	}
-	return nil
-}
-
-func (x *Sums) GetFlows() []*Flow {
-	if x != nil {
-		return x.Flows
-	}
-	return nil
-}
-
-func (x *Sums) GetControl() []byte {
-	if x != nil {
-		return x.Control
-	}
-	return nil
-}
-
-func (x *Sums) GetDiverged() bool {
-	if x != nil {
-		return x.Diverged
-	}
-	return false
-}
-
-// Flow holds the checksums of the chunks that a rank has exchanged with one peer.
-type Flow struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Peer           int32                  `protobuf:"varint,1,opt,name=peer,proto3" json:"peer,omitempty"` // Its rank.
-	ReduceSent     []byte                 `protobuf:"bytes,2,opt,name=reduce_sent,json=reduceSent,proto3" json:"reduce_sent,omitempty"`
-	ReduceReceived []byte                 `protobuf:"bytes,3,opt,name=reduce_received,json=reduceReceived,proto3" json:"reduce_received,omitempty"`
-	GatherSent     []byte                 `protobuf:"bytes,4,opt,name=gather_sent,json=gatherSent,proto3" json:"gather_sent,omitempty"`
-	GatherReceived []byte                 `protobuf:"bytes,5,opt,name=gather_received,json=gatherReceived,proto3" json:"gather_received,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
-}
-
-func (x *Flow) Reset() {
-	*x = Flow{}
-	mi := &file_coord_proto_msgTypes[27]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Flow) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Flow) ProtoMessage() {}
-
-func (x *Flow) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[27]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Flow.ProtoReflect.Descriptor instead.
-func (*Flow) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{27}
-}
-
-func (x *Flow) GetPeer() int32 {
-	if x != nil {
-		return x.Peer
-	}
-	return 0
-}
-
-func (x *Flow) GetReduceSent() []byte {
-	if x != nil {
-		return x.ReduceSent
-	}
-	return nil
-}
-
-func (x *Flow) GetReduceReceived() []byte {
-	if x != nil {
-		return x.ReduceReceived
-	}
-	return nil
-}
-
-func (x *Flow) GetGatherSent() []byte {
-	if x != nil {
-		return x.GatherSent
-	}
-	return nil
-}
-
-func (x *Flow) GetGatherReceived() []byte {
-	if x != nil {
-		return x.GatherReceived
-	}
-	return nil
-}
-
 // Progress reports how much of a plan is done. It is sent before long model calls, periodically
 // between short ones, and when everything is computed.
 type Progress struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Generation uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
 	Step       int64                  `protobuf:"varint,2,opt,name=step,proto3" json:"step,omitempty"`
-	Done       int32                  `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"` // Micro-batches of Plan.shard and then Plan.audit, in their order.
+	Done       int32                  `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"` // Micro-batches of Plan.shard, in their order.
 	// The number of subsequent micro-batches being computed. They are completed and cached even if
 	// the generation ends.
 	InProgress    int32 `protobuf:"varint,4,opt,name=in_progress,json=inProgress,proto3" json:"in_progress,omitempty"`
@@ -2541,7 +2283,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_coord_proto_msgTypes[28]
+	mi := &file_coord_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2553,7 +2295,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[28]
+	mi := &file_coord_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2566,7 +2308,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{28}
+	return file_coord_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Progress) GetGeneration() uint64 {
@@ -2615,7 +2357,7 @@ type StallQuery struct {
 
 func (x *StallQuery) Reset() {
 	*x = StallQuery{}
-	mi := &file_coord_proto_msgTypes[29]
+	mi := &file_coord_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2627,7 +2369,7 @@ func (x *StallQuery) String() string {
 func (*StallQuery) ProtoMessage() {}
 
 func (x *StallQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[29]
+	mi := &file_coord_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2640,7 +2382,7 @@ func (x *StallQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StallQuery.ProtoReflect.Descriptor instead.
 func (*StallQuery) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{29}
+	return file_coord_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *StallQuery) GetGeneration() uint64 {
@@ -2672,7 +2414,7 @@ type StallReport struct {
 
 func (x *StallReport) Reset() {
 	*x = StallReport{}
-	mi := &file_coord_proto_msgTypes[30]
+	mi := &file_coord_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2684,7 +2426,7 @@ func (x *StallReport) String() string {
 func (*StallReport) ProtoMessage() {}
 
 func (x *StallReport) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[30]
+	mi := &file_coord_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2697,7 +2439,7 @@ func (x *StallReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StallReport.ProtoReflect.Descriptor instead.
 func (*StallReport) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{30}
+	return file_coord_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *StallReport) GetGeneration() uint64 {
@@ -2753,7 +2495,7 @@ type Suspend struct {
 
 func (x *Suspend) Reset() {
 	*x = Suspend{}
-	mi := &file_coord_proto_msgTypes[31]
+	mi := &file_coord_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2765,7 +2507,7 @@ func (x *Suspend) String() string {
 func (*Suspend) ProtoMessage() {}
 
 func (x *Suspend) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[31]
+	mi := &file_coord_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2778,7 +2520,7 @@ func (x *Suspend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspend.ProtoReflect.Descriptor instead.
 func (*Suspend) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{31}
+	return file_coord_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Suspend) GetGeneration() uint64 {
@@ -2800,7 +2542,7 @@ type Suspended struct {
 
 func (x *Suspended) Reset() {
 	*x = Suspended{}
-	mi := &file_coord_proto_msgTypes[32]
+	mi := &file_coord_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2812,7 +2554,7 @@ func (x *Suspended) String() string {
 func (*Suspended) ProtoMessage() {}
 
 func (x *Suspended) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[32]
+	mi := &file_coord_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2825,7 +2567,7 @@ func (x *Suspended) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspended.ProtoReflect.Descriptor instead.
 func (*Suspended) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{32}
+	return file_coord_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Suspended) GetGeneration() uint64 {
@@ -2866,7 +2608,7 @@ type Evaluate struct {
 
 func (x *Evaluate) Reset() {
 	*x = Evaluate{}
-	mi := &file_coord_proto_msgTypes[33]
+	mi := &file_coord_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2878,7 +2620,7 @@ func (x *Evaluate) String() string {
 func (*Evaluate) ProtoMessage() {}
 
 func (x *Evaluate) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[33]
+	mi := &file_coord_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2891,7 +2633,7 @@ func (x *Evaluate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Evaluate.ProtoReflect.Descriptor instead.
 func (*Evaluate) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{33}
+	return file_coord_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Evaluate) GetGeneration() uint64 {
@@ -2957,7 +2699,7 @@ type EvaluationReport struct {
 
 func (x *EvaluationReport) Reset() {
 	*x = EvaluationReport{}
-	mi := &file_coord_proto_msgTypes[34]
+	mi := &file_coord_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2969,7 +2711,7 @@ func (x *EvaluationReport) String() string {
 func (*EvaluationReport) ProtoMessage() {}
 
 func (x *EvaluationReport) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[34]
+	mi := &file_coord_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2982,7 +2724,7 @@ func (x *EvaluationReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvaluationReport.ProtoReflect.Descriptor instead.
 func (*EvaluationReport) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{34}
+	return file_coord_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *EvaluationReport) GetGeneration() uint64 {
@@ -3038,7 +2780,7 @@ type Output struct {
 
 func (x *Output) Reset() {
 	*x = Output{}
-	mi := &file_coord_proto_msgTypes[35]
+	mi := &file_coord_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3050,7 +2792,7 @@ func (x *Output) String() string {
 func (*Output) ProtoMessage() {}
 
 func (x *Output) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[35]
+	mi := &file_coord_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3063,7 +2805,7 @@ func (x *Output) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Output.ProtoReflect.Descriptor instead.
 func (*Output) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{35}
+	return file_coord_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Output) GetTokens() []int32 {
@@ -3096,16 +2838,15 @@ type Failure struct {
 	Fatal      bool                   `protobuf:"varint,4,opt,name=fatal,proto3" json:"fatal,omitempty"`                // The same input would fail on every worker.
 	PeerId     string                 `protobuf:"bytes,5,opt,name=peer_id,json=peerId,proto3" json:"peer_id,omitempty"` // The peer involved, if any.
 	// The one-based index of the fatal micro-batch, or 0 if the update failed.
-	MicroBatch    int32   `protobuf:"varint,6,opt,name=micro_batch,json=microBatch,proto3" json:"micro_batch,omitempty"`
-	Propagated    bool    `protobuf:"varint,7,opt,name=propagated,proto3" json:"propagated,omitempty"` // The neighbor only propagated another member's failure.
-	Report        *Report `protobuf:"bytes,8,opt,name=report,proto3" json:"report,omitempty"`          // If the update failed, the step's contributions and Sums.
+	MicroBatch    int32 `protobuf:"varint,6,opt,name=micro_batch,json=microBatch,proto3" json:"micro_batch,omitempty"`
+	Propagated    bool  `protobuf:"varint,7,opt,name=propagated,proto3" json:"propagated,omitempty"` // The neighbor only propagated another member's failure.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_coord_proto_msgTypes[36]
+	mi := &file_coord_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3117,7 +2858,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[36]
+	mi := &file_coord_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3130,7 +2871,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{36}
+	return file_coord_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Failure) GetGeneration() uint64 {
@@ -3182,13 +2923,6 @@ func (x *Failure) GetPropagated() bool {
 	return false
 }
 
-func (x *Failure) GetReport() *Report {
-	if x != nil {
-		return x.Report
-	}
-	return nil
-}
-
 // Heartbeat is sent in both directions every heartbeat_interval_ms. While a large message is in
 // transit, its bytes count as heartbeats.
 type Heartbeat struct {
@@ -3202,7 +2936,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_coord_proto_msgTypes[37]
+	mi := &file_coord_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3214,7 +2948,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[37]
+	mi := &file_coord_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3227,7 +2961,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{37}
+	return file_coord_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Heartbeat) GetMemory() int64 {
@@ -3262,7 +2996,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_coord_proto_msgTypes[38]
+	mi := &file_coord_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3274,7 +3008,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[38]
+	mi := &file_coord_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3287,7 +3021,7 @@ func (x *Redirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redirect.ProtoReflect.Descriptor instead.
 func (*Redirect) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{38}
+	return file_coord_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Redirect) GetLeader() string {
@@ -3317,7 +3051,7 @@ type Endpoints struct {
 
 func (x *Endpoints) Reset() {
 	*x = Endpoints{}
-	mi := &file_coord_proto_msgTypes[39]
+	mi := &file_coord_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3329,7 +3063,7 @@ func (x *Endpoints) String() string {
 func (*Endpoints) ProtoMessage() {}
 
 func (x *Endpoints) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[39]
+	mi := &file_coord_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3342,7 +3076,7 @@ func (x *Endpoints) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoints.ProtoReflect.Descriptor instead.
 func (*Endpoints) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{39}
+	return file_coord_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Endpoints) GetCluster() string {
@@ -3375,7 +3109,7 @@ type Leave struct {
 
 func (x *Leave) Reset() {
 	*x = Leave{}
-	mi := &file_coord_proto_msgTypes[40]
+	mi := &file_coord_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3387,7 +3121,7 @@ func (x *Leave) String() string {
 func (*Leave) ProtoMessage() {}
 
 func (x *Leave) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[40]
+	mi := &file_coord_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3400,7 +3134,7 @@ func (x *Leave) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leave.ProtoReflect.Descriptor instead.
 func (*Leave) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{40}
+	return file_coord_proto_rawDescGZIP(), []int{37}
 }
 
 // Finish ends the session: the job has ended, and the worker exits with status 0.
@@ -3413,7 +3147,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_coord_proto_msgTypes[41]
+	mi := &file_coord_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3425,7 +3159,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_coord_proto_msgTypes[41]
+	mi := &file_coord_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3438,7 +3172,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_coord_proto_rawDescGZIP(), []int{41}
+	return file_coord_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Finish) GetSteps() int64 {
@@ -3602,7 +3336,7 @@ const file_coord_proto_rawDesc = "" +
 	"\n" +
 	"MicroBatch\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x05R\x05index\x121\n" +
-	"\bexamples\x18\x02 \x03(\v2\x15.dpt.coord.v1.ExampleR\bexamples\"\xc0\x03\n" +
+	"\bexamples\x18\x02 \x03(\v2\x15.dpt.coord.v1.ExampleR\bexamples\"\xe3\x02\n" +
 	"\x04Plan\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -3610,17 +3344,14 @@ const file_coord_proto_rawDesc = "" +
 	"\x04step\x18\x02 \x01(\x03R\x04step\x12#\n" +
 	"\rmicro_batches\x18\x03 \x01(\x05R\fmicroBatches\x12.\n" +
 	"\x05shard\x18\x04 \x03(\v2\x18.dpt.coord.v1.MicroBatchR\x05shard\x12!\n" +
-	"\fattach_state\x18\x05 \x01(\bR\vattachState\x12.\n" +
-	"\x05audit\x18\x06 \x03(\v2\x18.dpt.coord.v1.MicroBatchR\x05audit\x12\x18\n" +
-	"\acompare\x18\a \x03(\x05R\acompare\x12\x1c\n" +
+	"\fattach_state\x18\x05 \x01(\bR\vattachState\x12\x1c\n" +
 	"\tcommitted\x18\b \x01(\x03R\tcommitted\x12\x1f\n" +
 	"\vstore_state\x18\t \x01(\bR\n" +
 	"storeState\x12\x1c\n" +
 	"\tcontinued\x18\n" +
 	" \x01(\bR\tcontinued\x12*\n" +
-	"\x04kind\x18\v \x01(\x0e2\x16.dpt.coord.v1.StepKindR\x04kind\x12#\n" +
-	"\rchecksum_seed\x18\f \x01(\fR\fchecksumSeed\x12\x14\n" +
-	"\x05trial\x18\r \x01(\bR\x05trial\"\xdf\x03\n" +
+	"\x04kind\x18\v \x01(\x0e2\x16.dpt.coord.v1.StepKindR\x04kind\x12\x14\n" +
+	"\x05trial\x18\r \x01(\bR\x05trialJ\x04\b\x06\x10\aJ\x04\b\a\x10\bJ\x04\b\f\x10\r\"\x81\x03\n" +
 	"\x06Report\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -3635,31 +3366,10 @@ const file_coord_proto_rawDesc = "" +
 	"gradientNs\x12#\n" +
 	"\rgradient_cost\x18\t \x01(\x03R\fgradientCost\x12\x14\n" +
 	"\x05state\x18\n" +
-	" \x01(\fR\x05state\x12@\n" +
-	"\rcontributions\x18\v \x03(\v2\x1a.dpt.coord.v1.ContributionR\rcontributions\x12\x10\n" +
-	"\x03fit\x18\f \x01(\fR\x03fit\x12&\n" +
-	"\x04sums\x18\r \x01(\v2\x12.dpt.coord.v1.SumsR\x04sums\x12\x14\n" +
+	" \x01(\fR\x05state\x12\x10\n" +
+	"\x03fit\x18\f \x01(\fR\x03fit\x12\x14\n" +
 	"\x05trial\x18\x0e \x01(\bR\x05trial\x12\x1b\n" +
-	"\treduce_ns\x18\x0f \x01(\x03R\breduceNs\"c\n" +
-	"\fContribution\x12\x1f\n" +
-	"\vmicro_batch\x18\x01 \x01(\x05R\n" +
-	"microBatch\x12\x16\n" +
-	"\x06digest\x18\x02 \x01(\fR\x06digest\x12\x1a\n" +
-	"\bchecksum\x18\x03 \x01(\fR\bchecksum\"\x94\x01\n" +
-	"\x04Sums\x12\x16\n" +
-	"\x06digest\x18\x01 \x01(\fR\x06digest\x12\x14\n" +
-	"\x05total\x18\x02 \x01(\fR\x05total\x12(\n" +
-	"\x05flows\x18\x03 \x03(\v2\x12.dpt.coord.v1.FlowR\x05flows\x12\x18\n" +
-	"\acontrol\x18\x04 \x01(\fR\acontrol\x12\x1a\n" +
-	"\bdiverged\x18\x05 \x01(\bR\bdiverged\"\xae\x01\n" +
-	"\x04Flow\x12\x12\n" +
-	"\x04peer\x18\x01 \x01(\x05R\x04peer\x12\x1f\n" +
-	"\vreduce_sent\x18\x02 \x01(\fR\n" +
-	"reduceSent\x12'\n" +
-	"\x0freduce_received\x18\x03 \x01(\fR\x0ereduceReceived\x12\x1f\n" +
-	"\vgather_sent\x18\x04 \x01(\fR\n" +
-	"gatherSent\x12'\n" +
-	"\x0fgather_received\x18\x05 \x01(\fR\x0egatherReceived\"\x87\x01\n" +
+	"\treduce_ns\x18\x0f \x01(\x03R\breduceNsJ\x04\b\v\x10\fJ\x04\b\r\x10\x0e\"\x87\x01\n" +
 	"\bProgress\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -3718,7 +3428,7 @@ const file_coord_proto_rawDesc = "" +
 	"\x06tokens\x18\x01 \x03(\x05R\x06tokens\x12\x19\n" +
 	"\bloss_sum\x18\x02 \x01(\x01R\alossSum\x12\x1f\n" +
 	"\vloss_tokens\x18\x03 \x01(\x03R\n" +
-	"lossTokens\"\xf1\x01\n" +
+	"lossTokens\"\xc9\x01\n" +
 	"\aFailure\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -3731,8 +3441,7 @@ const file_coord_proto_rawDesc = "" +
 	"microBatch\x12\x1e\n" +
 	"\n" +
 	"propagated\x18\a \x01(\bR\n" +
-	"propagated\x12,\n" +
-	"\x06report\x18\b \x01(\v2\x14.dpt.coord.v1.ReportR\x06report\"U\n" +
+	"propagatedJ\x04\b\b\x10\t\"U\n" +
 	"\tHeartbeat\x12\x16\n" +
 	"\x06memory\x18\x01 \x01(\x03R\x06memory\x12\x12\n" +
 	"\x04time\x18\x02 \x01(\x03R\x04time\x12\x1c\n" +
@@ -3770,7 +3479,7 @@ func file_coord_proto_rawDescGZIP() []byte {
 }
 
 var file_coord_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_coord_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
+var file_coord_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_coord_proto_goTypes = []any{
 	(StepKind)(0),              // 0: dpt.coord.v1.StepKind
 	(*WorkerMessage)(nil),      // 1: dpt.coord.v1.WorkerMessage
@@ -3798,51 +3507,48 @@ var file_coord_proto_goTypes = []any{
 	(*MicroBatch)(nil),         // 23: dpt.coord.v1.MicroBatch
 	(*Plan)(nil),               // 24: dpt.coord.v1.Plan
 	(*Report)(nil),             // 25: dpt.coord.v1.Report
-	(*Contribution)(nil),       // 26: dpt.coord.v1.Contribution
-	(*Sums)(nil),               // 27: dpt.coord.v1.Sums
-	(*Flow)(nil),               // 28: dpt.coord.v1.Flow
-	(*Progress)(nil),           // 29: dpt.coord.v1.Progress
-	(*StallQuery)(nil),         // 30: dpt.coord.v1.StallQuery
-	(*StallReport)(nil),        // 31: dpt.coord.v1.StallReport
-	(*Suspend)(nil),            // 32: dpt.coord.v1.Suspend
-	(*Suspended)(nil),          // 33: dpt.coord.v1.Suspended
-	(*Evaluate)(nil),           // 34: dpt.coord.v1.Evaluate
-	(*EvaluationReport)(nil),   // 35: dpt.coord.v1.EvaluationReport
-	(*Output)(nil),             // 36: dpt.coord.v1.Output
-	(*Failure)(nil),            // 37: dpt.coord.v1.Failure
-	(*Heartbeat)(nil),          // 38: dpt.coord.v1.Heartbeat
-	(*Redirect)(nil),           // 39: dpt.coord.v1.Redirect
-	(*Endpoints)(nil),          // 40: dpt.coord.v1.Endpoints
-	(*Leave)(nil),              // 41: dpt.coord.v1.Leave
-	(*Finish)(nil),             // 42: dpt.coord.v1.Finish
+	(*Progress)(nil),           // 26: dpt.coord.v1.Progress
+	(*StallQuery)(nil),         // 27: dpt.coord.v1.StallQuery
+	(*StallReport)(nil),        // 28: dpt.coord.v1.StallReport
+	(*Suspend)(nil),            // 29: dpt.coord.v1.Suspend
+	(*Suspended)(nil),          // 30: dpt.coord.v1.Suspended
+	(*Evaluate)(nil),           // 31: dpt.coord.v1.Evaluate
+	(*EvaluationReport)(nil),   // 32: dpt.coord.v1.EvaluationReport
+	(*Output)(nil),             // 33: dpt.coord.v1.Output
+	(*Failure)(nil),            // 34: dpt.coord.v1.Failure
+	(*Heartbeat)(nil),          // 35: dpt.coord.v1.Heartbeat
+	(*Redirect)(nil),           // 36: dpt.coord.v1.Redirect
+	(*Endpoints)(nil),          // 37: dpt.coord.v1.Endpoints
+	(*Leave)(nil),              // 38: dpt.coord.v1.Leave
+	(*Finish)(nil),             // 39: dpt.coord.v1.Finish
 }
 var file_coord_proto_depIdxs = []int32{
 	3,  // 0: dpt.coord.v1.WorkerMessage.hello:type_name -> dpt.coord.v1.Hello
 	8,  // 1: dpt.coord.v1.WorkerMessage.ready:type_name -> dpt.coord.v1.Ready
 	25, // 2: dpt.coord.v1.WorkerMessage.report:type_name -> dpt.coord.v1.Report
-	35, // 3: dpt.coord.v1.WorkerMessage.evaluation:type_name -> dpt.coord.v1.EvaluationReport
-	37, // 4: dpt.coord.v1.WorkerMessage.failure:type_name -> dpt.coord.v1.Failure
-	38, // 5: dpt.coord.v1.WorkerMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
-	41, // 6: dpt.coord.v1.WorkerMessage.leave:type_name -> dpt.coord.v1.Leave
-	29, // 7: dpt.coord.v1.WorkerMessage.progress:type_name -> dpt.coord.v1.Progress
-	33, // 8: dpt.coord.v1.WorkerMessage.suspended:type_name -> dpt.coord.v1.Suspended
+	32, // 3: dpt.coord.v1.WorkerMessage.evaluation:type_name -> dpt.coord.v1.EvaluationReport
+	34, // 4: dpt.coord.v1.WorkerMessage.failure:type_name -> dpt.coord.v1.Failure
+	35, // 5: dpt.coord.v1.WorkerMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
+	38, // 6: dpt.coord.v1.WorkerMessage.leave:type_name -> dpt.coord.v1.Leave
+	26, // 7: dpt.coord.v1.WorkerMessage.progress:type_name -> dpt.coord.v1.Progress
+	30, // 8: dpt.coord.v1.WorkerMessage.suspended:type_name -> dpt.coord.v1.Suspended
 	12, // 9: dpt.coord.v1.WorkerMessage.probe_result:type_name -> dpt.coord.v1.ProbeResult
 	5,  // 10: dpt.coord.v1.WorkerMessage.incompatible:type_name -> dpt.coord.v1.Incompatible
-	31, // 11: dpt.coord.v1.WorkerMessage.stall_report:type_name -> dpt.coord.v1.StallReport
+	28, // 11: dpt.coord.v1.WorkerMessage.stall_report:type_name -> dpt.coord.v1.StallReport
 	14, // 12: dpt.coord.v1.WorkerMessage.link_report:type_name -> dpt.coord.v1.LinkReport
 	4,  // 13: dpt.coord.v1.CoordinatorMessage.welcome:type_name -> dpt.coord.v1.Welcome
 	20, // 14: dpt.coord.v1.CoordinatorMessage.start_generation:type_name -> dpt.coord.v1.StartGeneration
 	24, // 15: dpt.coord.v1.CoordinatorMessage.plan:type_name -> dpt.coord.v1.Plan
-	34, // 16: dpt.coord.v1.CoordinatorMessage.evaluate:type_name -> dpt.coord.v1.Evaluate
-	42, // 17: dpt.coord.v1.CoordinatorMessage.finish:type_name -> dpt.coord.v1.Finish
-	38, // 18: dpt.coord.v1.CoordinatorMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
-	32, // 19: dpt.coord.v1.CoordinatorMessage.suspend:type_name -> dpt.coord.v1.Suspend
+	31, // 16: dpt.coord.v1.CoordinatorMessage.evaluate:type_name -> dpt.coord.v1.Evaluate
+	39, // 17: dpt.coord.v1.CoordinatorMessage.finish:type_name -> dpt.coord.v1.Finish
+	35, // 18: dpt.coord.v1.CoordinatorMessage.heartbeat:type_name -> dpt.coord.v1.Heartbeat
+	29, // 19: dpt.coord.v1.CoordinatorMessage.suspend:type_name -> dpt.coord.v1.Suspend
 	6,  // 20: dpt.coord.v1.CoordinatorMessage.idle:type_name -> dpt.coord.v1.Idle
 	11, // 21: dpt.coord.v1.CoordinatorMessage.probe:type_name -> dpt.coord.v1.Probe
 	17, // 22: dpt.coord.v1.CoordinatorMessage.notice:type_name -> dpt.coord.v1.Notice
-	30, // 23: dpt.coord.v1.CoordinatorMessage.stall_query:type_name -> dpt.coord.v1.StallQuery
+	27, // 23: dpt.coord.v1.CoordinatorMessage.stall_query:type_name -> dpt.coord.v1.StallQuery
 	15, // 24: dpt.coord.v1.CoordinatorMessage.tunnel_request:type_name -> dpt.coord.v1.TunnelRequest
-	40, // 25: dpt.coord.v1.CoordinatorMessage.endpoints:type_name -> dpt.coord.v1.Endpoints
+	37, // 25: dpt.coord.v1.CoordinatorMessage.endpoints:type_name -> dpt.coord.v1.Endpoints
 	13, // 26: dpt.coord.v1.CoordinatorMessage.measure_link:type_name -> dpt.coord.v1.MeasureLink
 	19, // 27: dpt.coord.v1.CoordinatorMessage.end_generation:type_name -> dpt.coord.v1.EndGeneration
 	7,  // 28: dpt.coord.v1.Welcome.train:type_name -> dpt.coord.v1.TrainSpec
@@ -3854,23 +3560,18 @@ var file_coord_proto_depIdxs = []int32{
 	22, // 34: dpt.coord.v1.Example.choices:type_name -> dpt.coord.v1.Choice
 	21, // 35: dpt.coord.v1.MicroBatch.examples:type_name -> dpt.coord.v1.Example
 	23, // 36: dpt.coord.v1.Plan.shard:type_name -> dpt.coord.v1.MicroBatch
-	23, // 37: dpt.coord.v1.Plan.audit:type_name -> dpt.coord.v1.MicroBatch
-	0,  // 38: dpt.coord.v1.Plan.kind:type_name -> dpt.coord.v1.StepKind
-	26, // 39: dpt.coord.v1.Report.contributions:type_name -> dpt.coord.v1.Contribution
-	27, // 40: dpt.coord.v1.Report.sums:type_name -> dpt.coord.v1.Sums
-	28, // 41: dpt.coord.v1.Sums.flows:type_name -> dpt.coord.v1.Flow
-	21, // 42: dpt.coord.v1.Evaluate.examples:type_name -> dpt.coord.v1.Example
-	36, // 43: dpt.coord.v1.EvaluationReport.outputs:type_name -> dpt.coord.v1.Output
-	25, // 44: dpt.coord.v1.Failure.report:type_name -> dpt.coord.v1.Report
-	1,  // 45: dpt.coord.v1.Coordinator.Session:input_type -> dpt.coord.v1.WorkerMessage
-	16, // 46: dpt.coord.v1.Coordinator.Tunnel:input_type -> dpt.coord.v1.TunnelFrame
-	2,  // 47: dpt.coord.v1.Coordinator.Session:output_type -> dpt.coord.v1.CoordinatorMessage
-	16, // 48: dpt.coord.v1.Coordinator.Tunnel:output_type -> dpt.coord.v1.TunnelFrame
-	47, // [47:49] is the sub-list for method output_type
-	45, // [45:47] is the sub-list for method input_type
-	45, // [45:45] is the sub-list for extension type_name
-	45, // [45:45] is the sub-list for extension extendee
-	0,  // [0:45] is the sub-list for field type_name
+	0,  // 37: dpt.coord.v1.Plan.kind:type_name -> dpt.coord.v1.StepKind
+	21, // 38: dpt.coord.v1.Evaluate.examples:type_name -> dpt.coord.v1.Example
+	33, // 39: dpt.coord.v1.EvaluationReport.outputs:type_name -> dpt.coord.v1.Output
+	1,  // 40: dpt.coord.v1.Coordinator.Session:input_type -> dpt.coord.v1.WorkerMessage
+	16, // 41: dpt.coord.v1.Coordinator.Tunnel:input_type -> dpt.coord.v1.TunnelFrame
+	2,  // 42: dpt.coord.v1.Coordinator.Session:output_type -> dpt.coord.v1.CoordinatorMessage
+	16, // 43: dpt.coord.v1.Coordinator.Tunnel:output_type -> dpt.coord.v1.TunnelFrame
+	42, // [42:44] is the sub-list for method output_type
+	40, // [40:42] is the sub-list for method input_type
+	40, // [40:40] is the sub-list for extension type_name
+	40, // [40:40] is the sub-list for extension extendee
+	0,  // [0:40] is the sub-list for field type_name
 }
 
 func init() { file_coord_proto_init() }
@@ -3916,7 +3617,7 @@ func file_coord_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_coord_proto_rawDesc), len(file_coord_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   42,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

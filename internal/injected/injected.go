@@ -16,10 +16,6 @@ const (
 	AcceptStaleReport Bug = "AcceptStaleReport"
 	// AcceptReportOutOfOrder lets a worker skip the report of a step.
 	AcceptReportOutOfOrder Bug = "AcceptReportOutOfOrder"
-	// SkipEvaluationAudit accepts the first result of an evaluation chunk, even if it is audited.
-	SkipEvaluationAudit Bug = "SkipEvaluationAudit"
-	// SkipSumCheck trusts the sums of an audited step.
-	SkipSumCheck Bug = "SkipSumCheck"
 	// ServeStaleRead serves clients without confirming leadership.
 	ServeStaleRead Bug = "ServeStaleRead"
 	// SkipFileComparison lets a new leader resume a job from different data.

@@ -12,7 +12,6 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/dptune/dpt/allreduce"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/internal/identity/identitytest"
 	"github.com/dptune/dpt/model"
@@ -33,14 +32,10 @@ const (
 	// BlackHole advertises an address that accepts connections and never responds, so its peers must
 	// use the relay.
 	BlackHole Byzantine = "black hole"
-	// WrongGradient corrupts some gradients.
-	WrongGradient Byzantine = "wrong gradient"
-	// WrongAddend reports the right gradients, but sometimes adds something else to the sum.
-	WrongAddend Byzantine = "wrong addend"
-	// WrongSum sometimes sends a wrong partial or final sum to one peer.
-	WrongSum Byzantine = "wrong sum"
-	// WrongEvaluation corrupts most outputs and losses.
-	WrongEvaluation Byzantine = "wrong evaluation"
+	// InvalidGradient puts a NaN into some gradients.
+	InvalidGradient Byzantine = "invalid gradient"
+	// InvalidEvaluation puts a NaN into most losses of an evaluation.
+	InvalidEvaluation Byzantine = "invalid evaluation"
 	// Mutation changes a field of some of its messages to any value.
 	Mutation Byzantine = "mutation"
 	// DroppedMessages drops some of its messages.
@@ -56,8 +51,8 @@ const (
 )
 
 var badKinds = []Byzantine{
-	Unreachable, WrongGradient, WrongEvaluation, Mutation, DroppedMessages, FalseFailure, StalledReduce, FakeSlowness,
-	BlackHole, Impersonation, WrongAddend, WrongSum,
+	Unreachable, InvalidGradient, InvalidEvaluation, Mutation, DroppedMessages, FalseFailure, StalledReduce,
+	FakeSlowness, BlackHole, Impersonation,
 }
 
 // byzantinePause is the length of a Byzantine worker's hang, which outlasts the run.
@@ -91,19 +86,16 @@ func (b Byzantine) install(cfg *worker.Config, h *host, r *rand.Rand, over <-cha
 				}
 			}
 		}()
-	case WrongGradient, WrongEvaluation:
+	case InvalidGradient, InvalidEvaluation:
 		open := cfg.Open
 		cfg.Open = func(dir string, options model.Options) (worker.Backbone, error) {
 			honest, err := open(dir, options)
 			return &corruptingBackbone{Backbone: honest, kind: b, now: now}, err
 		}
-	case WrongAddend:
-		cfg.Corrupt = func(phase allreduce.Phase) bool { return phase == 0 && now() }
-	case WrongSum:
-		cfg.Corrupt = func(phase allreduce.Phase) bool { return phase != 0 && now() && now() }
 	case Mutation:
 		cfg.Send = func(m *coordpb.WorkerMessage) bool {
-			if now() {
+			// The leader cannot tell a plausible wrong output from the right one.
+			if m.GetEvaluation() == nil && now() {
 				mutate(m.ProtoReflect(), r)
 			}
 			return true
@@ -171,8 +163,8 @@ func (b *corruptingBackbone) LossGrads(w adapter.Weights, microBatches [][]model
 	[]model.Result, [][]float32, error,
 ) {
 	results, grads, err := b.Backbone.LossGrads(w, microBatches)
-	if err == nil && b.kind == WrongGradient && b.now() {
-		grads[0][0] = math.Nextafter32(grads[0][0], 2)
+	if err == nil && b.kind == InvalidGradient && b.now() {
+		grads[0][0] = float32(math.NaN())
 	}
 	return results, grads, err
 }
@@ -182,11 +174,9 @@ func (b *corruptingBackbone) Evaluate(w adapter.Weights, pairs []model.Pair, max
 	[][]int32, model.Result, error,
 ) {
 	outputs, res, err := b.Backbone.Evaluate(w, pairs, maxNew)
-	// A worker evaluates only a few times in a run, so most of its results must be wrong for a
-	// missing audit to show.
-	if err == nil && b.kind == WrongEvaluation && !b.now() {
-		outputs[0] = pairs[0].Target
-		res.Losses[0] = 0
+	// A worker evaluates only a few times in a run, so most of its results are invalid.
+	if err == nil && b.kind == InvalidEvaluation && !b.now() {
+		res.Losses[0] = math.NaN()
 	}
 	return outputs, res, err
 }

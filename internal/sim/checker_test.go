@@ -96,8 +96,8 @@ func (w *world) checkGeneration(p *process, g ids.Generation, workers int, after
 		w.violationLocked("%v starts generation %d after generation %d", p, g, w.lastGeneration)
 	}
 
-	// Only audits and the fit of a head have work for more workers than a batch has micro-batches.
-	needsAll := w.plan.Byzantine != "" || len(w.plan.OtherNumerics) > 0 || w.plan.Head || w.plan.usesQueue()
+	// Only a disagreement or the fit of a head involves more workers than a batch has micro-batches.
+	needsAll := w.plan.Byzantine != "" || w.plan.Head || w.plan.usesQueue()
 	if most := w.settings().BatchSize; workers > most && !needsAll && w.Coordinator == nil {
 		w.violationLocked("%v starts generation %d of %d workers, want at most %d", p, g, workers, most)
 	}

@@ -13,8 +13,8 @@
 //   - The backbone, which is a cheap pure function that takes simulated time, and may hang.
 //   - Processes, which crash at arbitrary times or at named crash points. On the patched runtime,
 //     a third of the seeds also suspend all of them at once, for up to a day.
-//   - A Byzantine worker, in a third of the seeds with at least three workers. It corrupts results,
-//     drops messages, blames its peers or is unreachable.
+//   - A Byzantine worker, in a third of the seeds with at least three workers. It computes NaNs,
+//     alters or drops messages, blames its peers or is unreachable.
 //   - Clients of a job queue, in a sixth of the seeds. A job's files may be missing, different or
 //     blocking on one replica. Half of the replicas load jobs in processes that keep crashing.
 //     Once the queue has drained, replicas restart between idle periods.
@@ -30,7 +30,7 @@
 //   - Each committed step has the same state and batch digests as the reference run.
 //   - No step is skipped, and no restart loses a step that was reported as committed.
 //   - A failure repeats at most the commit interval plus the commit window.
-//   - Workers beyond the number of micro-batches are spares, unless audits need them.
+//   - Workers beyond the number of micro-batches are spares, unless a disagreement needs them.
 //   - No process exits unexpectedly, and only the Byzantine worker is evicted.
 //   - The final state, history digest, evaluations and adapter file match the reference run.
 //   - metrics.jsonl has each step once, and each example once per epoch.

@@ -7,9 +7,9 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// Audits within a class evict a Byzantine worker and no other, and a second class can take over.
+// No worker is evicted for its numerics class, and a second class can take over.
 func TestMixedNumerics(t *testing.T) {
-	for _, kind := range []Byzantine{WrongGradient, WrongEvaluation, FalseFailure} {
+	for _, kind := range []Byzantine{InvalidGradient, InvalidEvaluation, FalseFailure} {
 		plan := ReferencePlan(true)
 		plan.Workers = 5
 		plan.Byzantine = kind

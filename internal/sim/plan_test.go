@@ -202,7 +202,7 @@ func PlanOf(seed uint64) Plan {
 	p.Large = seededRand(seed, "large").IntN(3) == 0
 	if r := seededRand(seed, "bad"); p.Workers >= 3 && r.IntN(3) == 0 {
 		p.Byzantine = pick(r, badKinds)
-		p.Evaluate = p.Evaluate || p.Byzantine == WrongEvaluation
+		p.Evaluate = p.Evaluate || p.Byzantine == InvalidEvaluation
 	}
 
 	if r := seededRand(seed, "lost disk"); p.Replicas > 1 && r.IntN(2) == 0 {
@@ -226,15 +226,11 @@ func PlanOf(seed uint64) Plan {
 		p.FailingWrite = map[string]int{pick(r, p.coordinators()): 1 + r.IntN(1+r.IntN(firstWrites))}
 	}
 
-	// Faults can leave a Byzantine worker alone in its class, where no audit could detect it.
 	if r := seededRand(seed, "numerics"); p.Byzantine == "" && r.IntN(8) == 0 {
 		p.OtherNumerics = pick(r, [][]string{{"w2"}, {"w2", "w3"}, {"w3", "w4", "w5"}})
 	}
 
 	p.Head = p.Byzantine == "" && !p.usesQueue() && seededRand(seed, "head").IntN(8) == 0
-	if p.Byzantine == WrongAddend || p.Byzantine == WrongSum {
-		p.Head = !p.usesQueue() && seededRand(seed, "head").IntN(3) == 0
-	}
 	p.AllReduce = pick(seededRand(seed, "all-reduce"), []string{"", "", "direct", "direct", "ring"})
 	if r := seededRand(seed, "NAT"); r.IntN(4) == 0 {
 		p.OutboundOnly = pick(r, [][]string{{"w1"}, {"w2"}, {"w2", "w3"}, p.workers()})

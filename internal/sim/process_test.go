@@ -276,8 +276,7 @@ func (p *process) coordinatorConfig(old *process) (cfg coordinator.Config, err e
 	}
 
 	if w.plan.Byzantine != "" {
-		// Detecting the Byzantine worker requires audits and a second worker.
-		cfg.Audit = 1
+		// Detecting the Byzantine worker requires a second worker.
 		cfg.MinNodes = 2
 		cfg.StepTimeout = byzantinePause // Recovery must not rely on this timeout.
 	}
@@ -287,12 +286,7 @@ func (p *process) coordinatorConfig(old *process) (cfg coordinator.Config, err e
 		cfg.Roles = auth.Policy{Roleless: auth.AllRoles}
 	}
 
-	if len(w.plan.OtherNumerics) > 0 {
-		// Audits must not evict a worker for its class.
-		cfg.AllowMixedNumerics = true
-		cfg.Audit = 1
-	}
-
+	cfg.AllowMixedNumerics = len(w.plan.OtherNumerics) > 0
 	if w.plan.usesQueue() && p.rand("isolation").IntN(2) == 0 {
 		cfg.StartJobProcess = p.jobProcesses()
 	}

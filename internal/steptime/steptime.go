@@ -33,7 +33,7 @@ const (
 
 // Job describes the work in a step.
 type Job struct {
-	MicroBatches int // The number of micro-batches to compute, including audits.
+	MicroBatches int // The number of micro-batches to compute.
 	GradientSize int // The bytes of the vector that is all-reduced, in its encoding.
 	// MinWorkers is the size of the smallest group that Choose may return.
 	MinWorkers int

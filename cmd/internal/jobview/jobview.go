@@ -32,8 +32,6 @@ func Event(e *coordpb.ClusterEvent) string {
 		text = fmt.Sprintf("generation %d ended", e.Generation)
 	case "refused", "evicted":
 		text = worker + " was " + e.Kind
-	case "disputed":
-		text = worker + " disagreed with another worker in an audit"
 	case "suspended":
 		text = worker + " was suspended as a straggler"
 	case "resumed":

@@ -163,8 +163,6 @@ func newCommand(cfg *coordinator.Config, o *options, log *cli.Log) (*cli.Command
 		cli.Between(0, coordinator.MaxCommitWindow))
 	g.Duration(&cfg.HeartbeatTimeout, "heartbeat-timeout", "drop a worker after this long without a heartbeat",
 		cli.AtLeast(500*time.Millisecond))
-	g.Float(&cfg.Audit, "audit", "recompute a fraction `P` of micro-batches on a second worker, and evict workers "+
-		"with incorrect results", cli.Fraction)
 	g.Duration(&cfg.StepTimeout, "step-timeout", "limit the duration of an all-reduce, including the wait for the "+
 		"slowest worker, and of a hung model call",
 		cli.AtLeast(time.Second))

@@ -22,22 +22,11 @@ type Work struct {
 	Cached map[int]int
 	// InProgress maps a micro-batch to the rank that is already computing it.
 	InProgress map[int]int
-	// Audited holds the micro-batches that a second rank computes too.
-	Audited map[int]bool
-	// Classes, if not nil, holds each rank's numerics class. A rank audits only its own class,
-	// except to measure its speed.
-	Classes []string
-	// Excluded, if not nil, reports whether a rank may neither compute nor audit a micro-batch.
+	// Excluded, if not nil, reports whether a rank may not compute a micro-batch.
 	Excluded func(micro, rank int) bool
-	// Measured holds the ranks that receive an audit if they would otherwise idle, to measure their
-	// speed.
+	// Measured holds the ranks that receive a micro-batch even if that delays the step. Otherwise a
+	// rank that was once slow would never compute again, and so its recovery would go unnoticed.
 	Measured map[int]bool
-}
-
-// task is a micro-batch to compute: for the sum, or to audit it.
-type task struct {
-	micro int
-	audit bool
 }
 
 // maxTrials limits the optimization to a fraction of a millisecond.
@@ -46,32 +35,31 @@ const maxTrials = 100_000
 // assignment is an assignment under construction.
 type assignment struct {
 	Work
-	byRank     [][]task  // The movable tasks of each rank.
+	byRank     [][]int   // The movable micro-batches of each rank.
 	inProgress []int     // The cost of each rank's in-progress work, which cannot move.
 	loads      []float64 // The total cost of each rank.
 	pace       []float64 // Each rank's time per unit of work.
 	owner      []int     // The rank whose shard contains each micro-batch.
-	auditor    []int     // The rank that audits each micro-batch, or -1.
 	trials     int       // The number of candidates examined.
 }
 
-// Assign returns each rank's shard and audits as sorted lists of micro-batch indexes.
+// Assign returns each rank's shard as a sorted list of micro-batch indexes.
 //
 // It starts with longest-processing-time-first scheduling, breaking ties by lowest rank, and
 // improves the result by local moves and swaps. Small problems, where the greedy result is often
 // poor, are then solved by branch and bound.
 //
 // It returns an error if there are no ranks, a speed is not positive, or a micro-batch is excluded
-// from every rank. An audit with no eligible rank is omitted.
-func (w Work) Assign() (shards, audits [][]int, err error) {
+// from every rank.
+func (w Work) Assign() (shards [][]int, err error) {
 	if len(w.Speeds) == 0 {
-		return nil, nil, fmt.Errorf("assign %d micro-batches: found no ranks, want at least one", len(w.Costs))
+		return nil, fmt.Errorf("assign %d micro-batches: found no ranks, want at least one", len(w.Costs))
 	}
 
 	assigned := newAssignment(w)
 	for r, v := range w.Speeds {
 		if !(v > 0) {
-			return nil, nil, fmt.Errorf("assign %d micro-batches: rank %d has speed %v, want a positive one",
+			return nil, fmt.Errorf("assign %d micro-batches: rank %d has speed %v, want a positive one",
 				len(w.Costs), r, v)
 		}
 		assigned.pace[r] = 1 / v
@@ -94,15 +82,11 @@ func (w Work) Assign() (shards, audits [][]int, err error) {
 	}
 
 	for _, i := range longestFirst {
-		if assigned.owner[i] < 0 { // Otherwise the micro-batch stays with its current rank.
-			if err := assigned.place(task{micro: i}); err != nil {
-				return nil, nil, err
-			}
+		if assigned.owner[i] >= 0 {
+			continue // The micro-batch stays with its current rank.
 		}
-		if w.Audited[i] && len(w.Speeds) > 1 {
-			if err := assigned.place(task{micro: i, audit: true}); err != nil {
-				return nil, nil, err
-			}
+		if err := assigned.place(i); err != nil {
+			return nil, err
 		}
 	}
 
@@ -110,105 +94,66 @@ func (w Work) Assign() (shards, audits [][]int, err error) {
 		// Each call applies one move or swap.
 	}
 	assigned.search()
-
-	for _, i := range longestFirst {
-		if w.Audited[i] && assigned.auditor[i] < 0 {
-			_ = assigned.place(task{micro: i, audit: true}) // It may have moved to a class that has an auditor.
-		}
-	}
-
 	assigned.measure(longestFirst)
-	shards, audits = assigned.lists()
-	return shards, audits, nil
+
+	shards = make([][]int, len(w.Speeds))
+	for i, r := range assigned.owner {
+		shards[r] = append(shards[r], i)
+	}
+	return shards, nil
 }
 
 func newAssignment(w Work) *assignment {
 	d := &assignment{
 		Work:       w,
-		byRank:     make([][]task, len(w.Speeds)),
+		byRank:     make([][]int, len(w.Speeds)),
 		inProgress: make([]int, len(w.Speeds)),
 		loads:      make([]float64, len(w.Speeds)),
 		pace:       make([]float64, len(w.Speeds)),
 		owner:      make([]int, len(w.Costs)),
-		auditor:    make([]int, len(w.Costs)),
 	}
 
 	for i := range w.Costs {
 		d.owner[i] = -1
-		d.auditor[i] = -1
 	}
 	return d
 }
 
-func (d *assignment) lists() (shards, audits [][]int) {
-	shards = make([][]int, len(d.Speeds))
-	audits = make([][]int, len(d.Speeds))
-	for i, r := range d.owner {
-		shards[r] = append(shards[r], i)
-	}
-	for i, r := range d.auditor {
-		if r >= 0 {
-			audits[r] = append(audits[r], i)
-		}
-	}
-	return shards, audits
-}
-
 func (d *assignment) bars(micro, r int) bool { return d.Excluded != nil && d.Excluded(micro, r) }
-
-// allows reports whether rank r may take a task. A rank never audits its own shard.
-func (d *assignment) allows(p task, r int) bool {
-	other := d.auditor[p.micro]
-	if p.audit {
-		other = d.owner[p.micro]
-	}
-	return other != r && !d.bars(p.micro, r) && (other < 0 || d.sameClass(r, other))
-}
-
-func (d *assignment) sameClass(a, b int) bool {
-	return d.Classes == nil || d.Classes[a] == d.Classes[b]
-}
 
 // end returns the finish time of rank r with additional work.
 func (d *assignment) end(r, more int) float64 { return (d.loads[r] + float64(more)) * d.pace[r] }
 
-func (d *assignment) add(p task, r int) {
-	d.byRank[r] = append(d.byRank[r], p)
-	d.loads[r] += float64(d.Costs[p.micro])
-	if p.audit {
-		d.auditor[p.micro] = r
-	} else {
-		d.owner[p.micro] = r
-	}
+func (d *assignment) add(micro, r int) {
+	d.byRank[r] = append(d.byRank[r], micro)
+	d.loads[r] += float64(d.Costs[micro])
+	d.owner[micro] = r
 }
 
-func (d *assignment) remove(r, at int) task {
-	p := d.byRank[r][at]
+func (d *assignment) remove(r, at int) (micro int) {
+	micro = d.byRank[r][at]
 	d.byRank[r] = slices.Delete(d.byRank[r], at, at+1)
-	d.loads[r] -= float64(d.Costs[p.micro])
-	return p
+	d.loads[r] -= float64(d.Costs[micro])
+	return micro
 }
 
-// place assigns a task to the rank that would finish it earliest.
-func (d *assignment) place(p task) error {
+// place assigns a micro-batch to the rank that would finish it earliest.
+func (d *assignment) place(micro int) error {
 	best := -1
 	end := math.Inf(1)
-	cost := float64(d.Costs[p.micro])
+	cost := float64(d.Costs[micro])
 	pace := d.pace[:len(d.loads)]
 	for r, load := range d.loads {
-		if e := (load + cost) * pace[r]; e < end && d.allows(p, r) {
+		if e := (load + cost) * pace[r]; e < end && !d.bars(micro, r) {
 			best = r
 			end = e
 		}
 	}
 
-	switch {
-	case best >= 0:
-		d.add(p, best)
-	case !p.audit:
-		return fmt.Errorf("assign micro-batch %d: none of %d ranks may have it", p.micro, len(d.byRank))
+	if best < 0 {
+		return fmt.Errorf("assign micro-batch %d: none of %d ranks may have it", micro, len(d.byRank))
 	}
-
+	d.add(micro, best)
 	return nil
 }
 
@@ -232,13 +177,13 @@ func (d *assignment) improve() bool {
 	takenTask := -1
 
 	for i, p := range d.byRank[slowest] {
-		cost := d.Costs[p.micro]
+		cost := d.Costs[p]
 		for r := range d.byRank {
 			d.trials++
 			if d.trials > maxTrials {
 				return false
 			}
-			if r == slowest || !d.allows(p, r) {
+			if r == slowest || d.bars(p, r) {
 				continue
 			}
 
@@ -250,10 +195,10 @@ func (d *assignment) improve() bool {
 			}
 
 			for j, q := range d.byRank[r] {
-				otherCost := d.Costs[q.micro]
+				otherCost := d.Costs[q]
 				d.trials++
 				e := max(d.end(r, cost-otherCost), d.end(slowest, otherCost-cost))
-				if e < best && q.micro != p.micro && d.allows(q, slowest) {
+				if e < best && !d.bars(q, slowest) {
 					best = e
 					targetRank = r
 					givenTask = i
@@ -277,15 +222,18 @@ func (d *assignment) improve() bool {
 	return true
 }
 
-// measure assigns the shortest eligible audit to each idle rank that needs a speed measurement.
+// measure moves the shortest movable micro-batch to each idle rank that needs a measurement.
 func (d *assignment) measure(longestFirst []int) {
 	for r := range d.byRank {
 		if !d.Measured[r] || len(d.byRank[r]) > 0 || d.inProgress[r] > 0 {
 			continue
 		}
-		for _, i := range slices.Backward(longestFirst) {
-			if d.auditor[i] < 0 && d.owner[i] != r && !d.bars(i, r) {
-				d.add(task{micro: i, audit: true}, r)
+		for _, micro := range slices.Backward(longestFirst) {
+			owner := d.owner[micro]
+			at := slices.Index(d.byRank[owner], micro)
+			ownerNeedsIt := d.Measured[owner] && len(d.byRank[owner]) == 1
+			if at >= 0 && !ownerNeedsIt && !d.bars(micro, r) {
+				d.add(d.remove(owner, at), r)
 				break
 			}
 		}

@@ -13,8 +13,7 @@ import (
 
 // assign solves a problem that has only costs and speeds.
 func assign(costs []int, speeds []float64) ([][]int, error) {
-	shards, _, err := Work{Costs: costs, Speeds: speeds}.Assign()
-	return shards, err
+	return Work{Costs: costs, Speeds: speeds}.Assign()
 }
 
 // bestEnd returns the optimal makespan by exhaustive search.
@@ -126,9 +125,9 @@ func TestAssignIsCompleteAndBalanced(t *testing.T) {
 func TestPigeonholeBound(t *testing.T) {
 	bound := func(costs []int, speeds []float64) float64 {
 		d := newAssignment(Work{Costs: costs, Speeds: speeds})
-		var tasks []task
+		var tasks []int
 		for i := range costs {
-			tasks = append(tasks, task{micro: i})
+			tasks = append(tasks, i)
 		}
 		for r, speed := range speeds {
 			d.pace[r] = 1 / speed
@@ -191,7 +190,6 @@ func TestAssignRespectsConstraints(t *testing.T) {
 			Speeds:     make([]float64, n),
 			Cached:     map[int]int{},
 			InProgress: map[int]int{},
-			Audited:    map[int]bool{},
 			Measured:   map[int]bool{},
 		}
 
@@ -207,7 +205,6 @@ func TestAssignRespectsConstraints(t *testing.T) {
 			} else if r.IntN(3) == 0 {
 				d.InProgress[i] = r.IntN(n)
 			}
-			d.Audited[i] = r.IntN(2) == 0
 		}
 
 		no := -1 // one micro-batch that two ranks must not have
@@ -216,10 +213,9 @@ func TestAssignRespectsConstraints(t *testing.T) {
 			d.Excluded = func(micro, rank int) bool { return micro == no && rank < 2 }
 		}
 
-		shards, audits, err := d.Assign()
+		shards, err := d.Assign()
 		require.NoError(t, err)
 		owner := map[int]int{}
-		second := map[int]int{}
 		for rank := range n {
 			for _, i := range shards[rank] {
 				_, again := owner[i]
@@ -227,33 +223,21 @@ func TestAssignRespectsConstraints(t *testing.T) {
 
 				owner[i] = rank
 			}
-			for _, i := range audits[rank] {
-				_, again := second[i]
-				require.Falsef(t, again, "micro-batch %d is audited twice", i)
-
-				second[i] = rank
-			}
 		}
 
 		for i := range d.Costs {
 			rank, ok := owner[i]
 			h, held := d.Cached[i]
 			b, inProgress := d.InProgress[i]
-			a, audited := second[i]
 			switch {
 			case !ok:
 				assert.Fail(t, fmt.Sprintf("micro-batch %d is not assigned", i))
-			case audited && a == rank:
-				assert.Fail(t, fmt.Sprintf("rank %d audits micro-batch %d of its own", a, i))
-			case i == no && (rank < 2 || audited && a < 2):
-				assert.Fail(t, fmt.Sprintf("micro-batch %d goes to ranks %d and %d, which must not have it",
-					i, rank, a))
+			case i == no && rank < 2:
+				assert.Fail(t, fmt.Sprintf("micro-batch %d goes to rank %d, which must not have it", i, rank))
 			case held && i != no && h != rank:
 				assert.Fail(t, fmt.Sprintf("micro-batch %d goes to rank %d, rank %d holds it", i, rank, h))
 			case inProgress && i != no && b != rank:
 				assert.Fail(t, fmt.Sprintf("micro-batch %d goes to rank %d, rank %d computes it", i, rank, b))
-			case d.Audited[i] && !audited && n > 1 && i != no:
-				assert.Fail(t, fmt.Sprintf("micro-batch %d is not audited among %d ranks", i, n))
 			}
 		}
 	}
@@ -271,7 +255,7 @@ func TestAssignCountsWorkInProgress(t *testing.T) {
 		{slices.Repeat([]int{1}, 40), map[int]int{0: 1, 1: 1}, nil},
 	} {
 		w := Work{Costs: c.costs, Speeds: []float64{1, 1}, InProgress: c.inProgress}
-		shards, _, err := w.Assign()
+		shards, err := w.Assign()
 		require.NoError(t, err)
 		if c.want != nil {
 			assert.Equal(t, c.want, shards)
@@ -280,17 +264,16 @@ func TestAssignCountsWorkInProgress(t *testing.T) {
 	}
 }
 
-func TestIdleRankIsMeasured(t *testing.T) {
-	d := Work{Costs: []int{5, 3}, Speeds: []float64{10, 10, 0.1}, Measured: map[int]bool{2: true}}
-	shards, audits, err := d.Assign()
-	want := [][]int{nil, nil, {1}}
+func TestIdleRanksAreMeasured(t *testing.T) {
+	w := Work{Costs: []int{5, 3, 4}, Speeds: []float64{10, 0.1, 0.1}, Measured: map[int]bool{1: true, 2: true}}
+	shards, err := w.Assign()
 	require.NoError(t, err)
-	assert.Empty(t, shards[2])
-	assert.Equal(t, want, audits, "want the slow rank to audit the shorter one")
+	assert.Equal(t, [][]int{{0}, {1}, {2}}, shards, "each slow rank should get one of the shortest")
+}
 
-	impossible := Work{Costs: []int{1}, Speeds: []float64{1}, Excluded: func(int, int) bool { return true }}
-	_, _, err = impossible.Assign()
-	assert.Error(t, err, "a micro-batch that is excluded from all ranks is assigned")
+func TestMicroBatchThatNoRankMayHave(t *testing.T) {
+	_, err := Work{Costs: []int{1}, Speeds: []float64{1}, Excluded: func(int, int) bool { return true }}.Assign()
+	assert.ErrorContains(t, err, "none of 1 ranks may have it")
 }
 
 func BenchmarkDealToAThousandRanks(b *testing.B) {
@@ -309,18 +292,4 @@ func BenchmarkDealToAThousandRanks(b *testing.B) {
 		_, err := assign(costs, speeds)
 		require.NoError(b, err)
 	}
-}
-
-// An audit counts as load while the shards are balanced. If it were placed afterward, one rank
-// would get the four short micro-batches and the audit, and finish at 8.
-func TestAuditsAreBalanced(t *testing.T) {
-	w := Work{Costs: []int{4, 1, 1, 1, 1}, Speeds: []float64{1, 1}, Audited: map[int]bool{0: true}}
-	shards, audits, err := w.Assign()
-	require.NoError(t, err)
-	require.Equal(t, []int{0}, slices.Concat(audits...))
-
-	for rank := range shards {
-		shards[rank] = append(shards[rank], audits[rank]...)
-	}
-	assert.Equal(t, 6.0, lastEnd(w.Costs, w.Speeds, shards))
 }

@@ -5,16 +5,16 @@ import (
 	"slices"
 )
 
-// maxSearched is the largest number of tasks for which branch and bound is used.
+// maxSearched is the largest number of micro-batches for which branch and bound is used.
 const maxSearched = 12
 
 // search optimizes a small assignment by branch and bound.
 //
 // Over 3,000 random problems with 2 to 12 micro-batches and 2 to 5 ranks of unequal speed, it
-// shortens a step by 1.1% on average (0.3 to 1.0% with audits, 0.9% with cached contributions, 0.2%
-// at equal speeds) and by 21 to 48% in the worst cases. It takes at most 0.3 ms.
+// shortens a step by 1.1% on average (0.9% with cached contributions, 0.2% at equal speeds) and
+// by 21 to 48% in the worst cases. It takes at most 0.3 ms.
 func (d *assignment) search() {
-	var tasks []task
+	var tasks []int
 	for _, ofRank := range d.byRank {
 		tasks = append(tasks, ofRank...)
 	}
@@ -52,35 +52,26 @@ func (d *assignment) search() {
 // pigeonholeBound returns a lower bound on the makespan of tasks, which are sorted longest first.
 // Among the k longest tasks, either two share a rank, or one runs on a rank that is no faster than
 // the k-th fastest. With one task per rank, this usually proves the greedy result optimal.
-func (d *assignment) pigeonholeBound(tasks []task) (bound float64) {
+func (d *assignment) pigeonholeBound(tasks []int) (bound float64) {
 	pace := slices.Sorted(slices.Values(d.pace))
 	for k, p := range tasks[:min(len(tasks), len(pace))] {
-		cost := float64(d.Costs[p.micro])
+		cost := float64(d.Costs[p])
 		end := cost * pace[k]
 		if k > 0 {
-			end = min(end, (cost+float64(d.Costs[tasks[k-1].micro]))*pace[0])
+			end = min(end, (cost+float64(d.Costs[tasks[k-1]]))*pace[0])
 		}
 		bound = max(bound, end)
 	}
 	return bound
 }
 
-// searchOrder sorts the longest tasks first, and each audit after its micro-batch.
-func (d *assignment) searchOrder(a, b task) int {
-	order := cmp.Or(d.Costs[b.micro]-d.Costs[a.micro], a.micro-b.micro)
-	if order != 0 || a.audit == b.audit {
-		return order
-	}
-	if b.audit {
-		return -1
-	}
-	return 1
-}
+// searchOrder sorts the longest micro-batches first.
+func (d *assignment) searchOrder(a, b int) int { return cmp.Or(d.Costs[b]-d.Costs[a], a-b) }
 
 // searcher holds the state of the branch-and-bound search.
 type searcher struct {
 	*assignment
-	tasks      []task
+	tasks      []int
 	ranks      []int   // The rank of each task in the current branch.
 	loads      []int   // The cost of each rank in the current branch.
 	best       float64 // The best makespan so far.
@@ -104,36 +95,21 @@ func (s *searcher) try(i int, end float64) {
 
 	p := s.tasks[i]
 	for r := range s.loads {
-		switch {
-		case s.bars(p.micro, r):
-			continue
-		case p.audit && !s.mayAudit(i, r):
-			continue
-		case !p.audit && s.repeats(r):
+		if s.bars(p, r) || s.repeats(r) {
 			continue
 		}
 
 		s.ranks[i] = r
-		s.loads[r] += s.Costs[p.micro]
+		s.loads[r] += s.Costs[p]
 		s.try(i+1, max(end, float64(s.loads[r])*s.pace[r]))
-		s.loads[r] -= s.Costs[p.micro]
+		s.loads[r] -= s.Costs[p]
 	}
-}
-
-// mayAudit reports whether rank r may take audit i, given its owner in the current branch.
-func (s *searcher) mayAudit(i, r int) bool {
-	micro := s.tasks[i].micro
-	owner := s.owner[micro]
-	if i > 0 && s.tasks[i-1].micro == micro {
-		owner = s.ranks[i-1]
-	}
-	return owner != r && s.sameClass(owner, r)
 }
 
 // repeats reports whether rank r is interchangeable with the previous rank, so that its branch can
 // be pruned.
 func (s *searcher) repeats(r int) bool {
-	if r == 0 || s.Excluded != nil || len(s.Cached) > 0 || len(s.Audited) > 0 {
+	if r == 0 || s.Excluded != nil || len(s.Cached) > 0 {
 		return false
 	}
 	return s.loads[r-1] == s.loads[r] && s.Speeds[r-1] == s.Speeds[r]

@@ -2,19 +2,18 @@ package leader
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/coordinator/ids"
-	"github.com/dptune/dpt/coordinator/internal/audit"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
+	"github.com/dptune/dpt/internal/awake"
 	"github.com/dptune/dpt/internal/injected"
 )
 
-// outcomesAgree reports whether all ranks report the same outcome for a step. They must be known to
-// have applied the same sums, because a dissenting minority is evicted. Without a majority, the job
-// waits for a tie-breaker and is then blocked.
+// outcomesAgree reports whether all ranks report the same successful outcome for a step. Otherwise
+// it ends the generation, and the step is repeated once. If the ranks disagree again, a dissenting
+// minority is evicted. Without a majority, the job waits for a tie-breaker and is then blocked.
 func (jr *jobRun) outcomesAgree(step *stepProgress) bool {
 	votes := map[stepOutcome]int{}
 	for _, r := range step.ranks {
@@ -25,6 +24,16 @@ func (jr *jobRun) outcomesAgree(step *stepProgress) bool {
 	unanimousSuccess := len(votes) == 1 && !fails
 	if unanimousSuccess || injected.Enabled(injected.SkipDigestComparison) {
 		return true
+	}
+
+	// A rank's result depends on the sums that its peers have sent. One flipped bit in the all-reduce
+	// would put correct workers in the minority, or make the update fail on all of them, so a single
+	// attempt proves nothing.
+	if len(step.ranks) > 1 && step.number > jr.repeated {
+		jr.repeated = step.number
+		jr.endGeneration(aborted,
+			fmt.Errorf("the results of step %d differ or are invalid; repeating it", step.number))
+		return false
 	}
 
 	for winner, n := range votes {
@@ -47,7 +56,7 @@ func (jr *jobRun) outcomesAgree(step *stepProgress) bool {
 		voters = append(voters, w.ID)
 	}
 
-	block := func() { jr.block("%w", reason) }
+	block := func() { jr.block(reason) }
 	if !jr.awaitTieBreaker(voters, reason, block) {
 		block()
 	}
@@ -117,94 +126,58 @@ func (s *stepProgress) describeOutcomes() string {
 	return strings.Join(list, ", ")
 }
 
-// auditedMicroBatches selects which of the n micro-batches of step t a second rank recomputes.
-func (jr *jobRun) auditedMicroBatches(t ids.Step, n int) map[int]bool {
-	if jr.cfg.Audit <= 0 || len(jr.gen.ranks) < 2 {
-		return nil
-	}
-	list := map[int]bool{}
-	for i := range n {
-		if audit.Sampled(jr.job.Spec.Seed, t, i, jr.cfg.Audit) && jr.disputes.Find(t, i) == nil {
-			list[i] = true
-		}
-	}
-	return list
+// tie is a disagreement that the connected workers cannot resolve. Training pauses briefly, because
+// another worker may be about to reconnect.
+type tie struct {
+	voters  map[string]bool // IDs of the workers that have already voted.
+	wait    awake.Wait
+	after   ids.Step
+	resolve func() // Called if no other worker arrives.
 }
 
-// contributionsAgree compares the digests of the micro-batches that several workers computed. It
-// returns false if the step must be abandoned, because a dispute is unresolved or a rank was
-// evicted.
-func (jr *jobRun) contributionsAgree(step *stepProgress) bool {
-	digests, ok := jr.reportedDigests(step)
-	if !ok {
+// awaitTieBreaker ends the generation and delays the next one until a worker that is not in voters
+// is available. It returns false once tieBreakTimeout has expired.
+func (jr *jobRun) awaitTieBreaker(voters []string, reason error, resolve func()) bool {
+	t := jr.tie
+	if t == nil || t.after != jr.committedStep() {
+		t = &tie{voters: map[string]bool{}, after: jr.committedStep()}
+		t.wait.Begin(tieBreakTimeout)
+	}
+	if t.wait.Exceeded() {
+		jr.tie = nil
 		return false
 	}
 
-	// Record all claims before any dispute ends the generation. Workers cache their contributions,
-	// so a retry would only repeat the same digests.
-	var open []*audit.Dispute
-	for _, micro := range slices.Sorted(maps.Keys(digests)) {
-		first := digests[micro][0]
-		differ := slices.ContainsFunc(digests[micro], func(d rankDigest) bool {
-			return d.digest != first.digest && d.worker.Numerics == first.worker.Numerics
-		})
-		if !differ && jr.disputes.Find(step.number, micro) == nil {
-			continue
-		}
-
-		d := jr.disputes.Open(step.number, micro, jr.committedStep())
-		state := jr.gen.verifiedState()
-		for _, r := range digests[micro] {
-			d.AddFrom(state, r.worker, audit.Claim{Digest: r.digest})
-		}
-		open = append(open, d)
+	jr.tie = t
+	t.resolve = resolve
+	for _, id := range voters {
+		t.voters[id] = true
 	}
 
-	// Resolve the disputes that have a verdict first.
-	for _, wantDecided := range []bool{true, false} {
-		for _, d := range open {
-			if _, decided := d.Verdict(); decided != wantDecided {
-				continue
-			}
-			if proceed := jr.resolveDispute(d); !proceed {
-				return false
-			}
-		}
+	if jr.gen != nil {
+		jr.endGeneration(broken, reason)
+		jr.logger.Warn("waiting for another worker to break a tie", "for", tieBreakTimeout)
 	}
-
 	return true
 }
 
-type rankDigest struct {
-	worker *tracker.Worker
-	digest ids.Digest
-}
+// needsTieBreaker reports whether members must wait for an additional worker. After
+// tieBreakTimeout, it resolves the tie without one.
+func (jr *jobRun) needsTieBreaker(members []*tracker.Worker) bool {
+	t := jr.tie
+	if t == nil || t.after != jr.committedStep() {
+		jr.tie = nil
+		return false
+	}
 
-// reportedDigests groups the reported contribution digests by micro-batch, in rank order. It evicts
-// a rank that did not report exactly the requested digests.
-func (jr *jobRun) reportedDigests(step *stepProgress) (list map[int][]rankDigest, ok bool) {
-	list = map[int][]rankDigest{}
-	for _, r := range step.ranks {
-		w := r.worker
-		want := r.digests
-		if len(r.report.Contributions) != len(want) {
-			jr.evict(w, "%s reports the digests of %d contributions to step %d, want %d",
-				w, len(r.report.Contributions), step.number, len(want))
-			return nil, false
-		}
-
-		for _, p := range r.report.Contributions {
-			micro := int(p.MicroBatch)
-			d, err := ids.DigestOf(p.Digest)
-			again := slices.ContainsFunc(list[micro], func(o rankDigest) bool { return o.worker == w })
-			if again || err != nil || !want[micro] {
-				jr.evict(w, "%s reports an unrequested or malformed digest for micro-batch %d of step %d",
-					w, micro, step.number)
-				return nil, false
-			}
-			list[micro] = append(list[micro], rankDigest{w, d})
+	for _, w := range members {
+		if !t.voters[w.ID] {
+			return false
 		}
 	}
 
-	return list, true
+	if t.wait.Exceeded() {
+		t.resolve()
+	}
+	return true
 }

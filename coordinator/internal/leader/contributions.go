@@ -37,7 +37,7 @@ func (c *contributions) of(t ids.Step) *stepContributions {
 func (c *contributions) assign(step *stepProgress) {
 	assigned := c.of(step.number).assigned
 	for _, r := range step.ranks {
-		assigned[r.worker] = append(assigned[r.worker], r.assigned...)
+		assigned[r.worker] = append(assigned[r.worker], r.shard...)
 	}
 }
 

@@ -9,14 +9,47 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
-	"github.com/dptune/dpt/coordinator/internal/audit"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
-	"github.com/dptune/dpt/internal/awake"
 	"github.com/dptune/dpt/internal/injected"
 )
 
-// onMicroBatchFailure handles a report that a micro-batch cannot be computed. A second worker must
-// confirm it before the job fails, because faulty hardware also produces NaNs.
+// dispute is one worker's claim that a micro-batch cannot be computed. A bad example fails on every
+// worker and must fail the job, but faulty hardware also produces NaNs. The leader therefore repeats
+// the step with the micro-batch on another worker. If it fails there too, the job fails. If it
+// succeeds, the claimant is evicted.
+//
+// Disputes are not replicated. A new leader repeats the step, and so receives the claim again.
+type dispute struct {
+	step       ids.Step
+	microBatch int
+	state      ids.Digest // The trainer state from which the claimant computed.
+	claimant   *tracker.Worker
+	failure    string // The claimant's error.
+}
+
+func (d *dispute) String() string {
+	return fmt.Sprintf("micro-batch %d of step %d: %s says that it cannot be computed",
+		d.microBatch, d.step, d.claimant)
+}
+
+// isClaimant compares identities, because a worker that reconnects has a new session and possibly a
+// new ID, and must not confirm its own claim.
+func (d *dispute) isClaimant(w *tracker.Worker) bool { return w.Identity() == d.claimant.Identity() }
+
+// canJudge reports whether w can give a second opinion.
+func (d *dispute) canJudge(w *tracker.Worker) bool { return !d.isClaimant(w) }
+
+// findDispute returns the dispute about a micro-batch, or nil.
+func (jr *jobRun) findDispute(t ids.Step, micro int) *dispute {
+	for _, d := range jr.disputes {
+		if d.step == t && d.microBatch == micro {
+			return d
+		}
+	}
+	return nil
+}
+
+// onMicroBatchFailure handles a report that a micro-batch cannot be computed.
 func (jr *jobRun) onMicroBatchFailure(w *tracker.Worker, f *coordpb.Failure) {
 	step := ids.Step(f.Step)
 	micro := int(f.MicroBatch) - 1
@@ -46,137 +79,116 @@ func (jr *jobRun) onMicroBatchFailure(w *tracker.Worker, f *coordpb.Failure) {
 		return
 	}
 
-	d := jr.disputes.Open(step, micro, jr.committedStep())
-	d.AddFrom(state, w, audit.Claim{Fails: true})
-	if d.Failure == "" {
-		d.Failure = f.Error
+	// A claim about another state says nothing about this one. The states differ if an uncommitted
+	// earlier step was repeated with another result, as with mixed numerics.
+	d := jr.findDispute(step, micro)
+	if d == nil || d.state != state {
+		jr.disputes = slices.DeleteFunc(jr.disputes, func(other *dispute) bool { return other == d })
+		d = &dispute{step: step, microBatch: micro, state: state, claimant: w, failure: f.Error}
+		jr.disputes = append(jr.disputes, d)
 	}
-	jr.resolveDispute(d)
-}
 
-// publishDispute emits one event for each worker involved, the first time that they disagree.
-func (jr *jobRun) publishDispute(d *audit.Dispute) {
-	if d.Published || d.Unanimous() {
+	if d.canJudge(w) {
+		jr.failJob(step, d.failure)
 		return
 	}
-	d.Published = true
-	for _, id := range d.Workers {
-		if w := d.Author(id, jr.workers.All()); w != nil {
-			jr.emit("disputed", w, d.String())
-		}
+	jr.seekSecondOpinion(d)
+}
+
+// seekSecondOpinion ends the generation, so that another worker computes the micro-batch. If none
+// becomes available within tieBreakTimeout, the claim stands and the job fails.
+func (jr *jobRun) seekSecondOpinion(d *dispute) {
+	available := jr.available()
+	if slices.ContainsFunc(available, d.canJudge) {
+		jr.endGeneration(aborted, fmt.Errorf("%s; retrying on another worker", d))
+		return
+	}
+
+	voters := []string{d.claimant.ID}
+	for _, w := range available {
+		voters = append(voters, w.ID) // This is the claimant, possibly under a new ID.
+	}
+	giveUp := func() { jr.failJob(d.step, d.failure) }
+	if !jr.awaitTieBreaker(voters, errors.New(d.String()), giveUp) {
+		giveUp()
 	}
 }
 
-// resolveDispute closes a dispute if there is a verdict, and otherwise retries the step on another
-// worker. It reports whether the current generation can proceed.
-func (jr *jobRun) resolveDispute(d *audit.Dispute) (proceed bool) {
-	jr.publishDispute(d)
-	winner, decided := d.Verdict()
-	if !decided {
-		if slices.ContainsFunc(jr.available(), d.CanVote) {
-			jr.endGeneration(aborted, fmt.Errorf("%s; retrying on another worker", d))
-			return false
+// unanswerableDispute returns a dispute about step t that no member can judge, or nil.
+func (jr *jobRun) unanswerableDispute(t ids.Step) *dispute {
+	for _, d := range jr.disputes {
+		if d.step == t && !slices.ContainsFunc(jr.gen.ranks, d.canJudge) {
+			return d
 		}
-
-		retry := func() { jr.resolveDispute(d) }
-		if waiting := jr.awaitTieBreaker(d.Workers, errors.New(d.String()), retry); waiting {
-			return false
-		}
-
-		jr.disputes.Close(d)
-		if len(d.Workers) > 1 || !d.ByWorker[d.Workers[0]].Fails {
-			jr.block("%s; no other worker is available to break the tie", d)
-			return false
-		}
-		winner = d.ByWorker[d.Workers[0]] // No second opinion is available.
 	}
-
-	jr.disputes.Close(d)
-	if winner.Fails {
-		jr.failJob(d.Step, d.Failure)
-		return false
-	}
-	return jr.evictDissenters(d.String(), &d.Claims, winner)
+	return nil
 }
 
-// evictDissenters evicts the workers whose claim differs from winner. It reports whether the
-// current generation is unaffected.
-func (jr *jobRun) evictDissenters(what string, claims *audit.Claims, winner audit.Claim) (proceed bool) {
-	proceed = true
-	for _, id := range claims.Workers {
-		if claims.ByWorker[id] == winner {
+// refuteClaims closes the disputes about a step that has succeeded, and evicts their claimants. It
+// reports false if one was a member, whose contributions to the step cannot be trusted.
+func (jr *jobRun) refuteClaims(step *stepProgress) (proceed bool) {
+	if len(jr.disputes) == 0 {
+		return true
+	}
+
+	state := jr.gen.verifiedState()
+	for _, d := range jr.disputes {
+		if d.step != step.number || d.state != state {
 			continue
 		}
 
 		jr.tie = nil
-		w := claims.Author(id, jr.workers.All())
-		if w == nil {
-			jr.logger.Error("disconnected worker had computed an incorrect result",
-				"worker", claims.Names[id], "reason", what)
-			continue
-		}
-
-		if jr.gen != nil && jr.gen.rank(w) >= 0 {
-			proceed = false
-		}
-		jr.evict(w, "%s: this machine computes differently from the others", what)
-	}
-
-	return proceed
-}
-
-// tie is a dispute that the connected workers cannot resolve. Training pauses briefly, because
-// another worker may be about to reconnect.
-type tie struct {
-	voters  map[string]bool // IDs of the workers that have already voted.
-	wait    awake.Wait
-	after   ids.Step
-	resolve func() // Called if no other worker arrives.
-}
-
-// awaitTieBreaker ends the generation and delays the next one until a worker that is not in voters
-// is available. It returns false once tieBreakTimeout has expired.
-func (jr *jobRun) awaitTieBreaker(voters []string, reason error, resolve func()) bool {
-	t := jr.tie
-	if t == nil || t.after != jr.committedStep() {
-		t = &tie{voters: map[string]bool{}, after: jr.committedStep()}
-		t.wait.Begin(tieBreakTimeout)
-	}
-	if t.wait.Exceeded() {
-		jr.tie = nil
-		return false
-	}
-
-	jr.tie = t
-	t.resolve = resolve
-	for _, id := range voters {
-		t.voters[id] = true
-	}
-
-	if jr.gen != nil {
-		jr.endGeneration(broken, reason)
-		jr.logger.Warn("waiting for another worker to break a tie", "for", tieBreakTimeout)
-	}
-	return true
-}
-
-// needsTieBreaker reports whether members must wait for an additional worker. After
-// tieBreakTimeout, it resolves the tie without one.
-func (jr *jobRun) needsTieBreaker(members []*tracker.Worker) bool {
-	t := jr.tie
-	if t == nil || t.after != jr.committedStep() {
-		jr.tie = nil
-		return false
-	}
-
-	for _, w := range members {
-		if !t.voters[w.ID] {
-			return false
+		jr.logger.Warn("another worker has computed a micro-batch that had failed",
+			"claim", d.String(), "reason", d.failure)
+		for _, w := range jr.workers.All() {
+			if d.isClaimant(w) {
+				jr.evict(w, "%s, but another worker can: this machine computes differently from the others", d)
+			}
 		}
 	}
 
-	if t.wait.Exceeded() {
-		t.resolve()
+	jr.disputes = slices.DeleteFunc(jr.disputes, func(d *dispute) bool { return d.step <= step.number })
+	return jr.gen != nil
+}
+
+// withoutClaimants omits the workers that have an open claim. They would probably fail on another
+// micro-batch, and so end each generation before it could refute them.
+func (jr *jobRun) withoutClaimants(list []*tracker.Worker) []*tracker.Worker {
+	return slices.DeleteFunc(slices.Clone(list), func(w *tracker.Worker) bool {
+		return slices.ContainsFunc(jr.disputes, func(d *dispute) bool { return d.isClaimant(w) })
+	})
+}
+
+// stateBefore returns the state from which the members of a generation began step t, if they have
+// agreed on it. That is not known for generations before the last one that failed.
+func (jr *jobRun) stateBefore(number uint64, t ids.Step) (state ids.Digest, verified bool) {
+	for _, g := range []*generation{jr.gen, jr.recovery.failed} {
+		if g != nil && uint64(g.number) == number && g.step(t-1) == nil {
+			return g.verifiedState(), true
+		}
 	}
-	return true
+	return state, false
+}
+
+// verifiedState returns the state from which the oldest step in flight began.
+func (g *generation) verifiedState() ids.Digest {
+	if g.state != (ids.Digest{}) {
+		return g.state
+	}
+
+	status := g.node.Status()
+	if status.State == nil {
+		return status.Blob.Digest
+	}
+	return ids.Sum(status.State)
+}
+
+// discardEarlyFailure handles a report that a micro-batch fails with a state that has not been
+// verified. If the failure is real, it recurs once the step no longer runs ahead.
+func (jr *jobRun) discardEarlyFailure(w *tracker.Worker, f *coordpb.Failure) {
+	jr.lockstep = max(jr.lockstep, ids.Step(f.Step))
+	if jr.isCurrent(f.Generation) {
+		jr.endGeneration(broken,
+			fmt.Errorf("%s at step %d, before the previous step was verified: %s", w, f.Step, f.Error))
+	}
 }

@@ -1,13 +1,10 @@
 package leader
 
 import (
-	"cmp"
-	"fmt"
 	"math"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -16,39 +13,6 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 )
-
-// A worker whose report differs from the other two is evicted, and nothing is committed.
-func TestMinorityIsEvicted(t *testing.T) {
-	for name, lie := range map[string]func(r *coordpb.Report){
-		"state":         func(r *coordpb.Report) { r.StateDigest = make([]byte, len(ids.Digest{})) },
-		"loss":          func(r *coordpb.Report) { r.LossSum = math.Nextafter(r.LossSum, 2) },
-		"tokens":        func(r *coordpb.Report) { r.Tokens++ },
-		"learning rate": func(r *coordpb.Report) { r.LearningRate = 1e300 },
-		"gradient norm": func(r *coordpb.Report) { r.GradNorm = -1 },
-	} {
-		t.Run(name, func(t *testing.T) {
-			f := newFleet(t, 3)
-			f.leader.cfg.MinNodes = 2
-			faulty := f.leader.run.gen.step(f.step).uploader.worker // its values would go into the log
-
-			// The second attempt shows that all have applied the same sum.
-			for range 2 {
-				f.attemptStep(func(w *tracker.Worker, r *coordpb.Report) {
-					if w == faulty {
-						lie(r)
-					}
-				})
-			}
-
-			require.Len(t, f.ended, 1)
-			require.ErrorContains(t, f.ended[0], "worker "+faulty.ID+" (")
-			assert.ErrorContains(t, f.ended[0], "2 of 3 workers")
-			assert.Zero(t, f.leader.committedStep())
-			assert.Zero(t, f.leader.inFlight)
-			assert.NoError(t, f.leader.failed)
-		})
-	}
-}
 
 // Fatal failure reports count only from workers that were assigned the micro-batch.
 func TestUnassignedClaimsAreRejected(t *testing.T) {
@@ -73,7 +37,7 @@ func TestUnassignedClaimsAreRejected(t *testing.T) {
 
 	// A member may report only on its own shard.
 	w := f.sessions[0]
-	others := f.leader.run.gen.step(f.step).ranks[1].assigned[0]
+	others := f.leader.run.gen.step(f.step).ranks[1].shard[0]
 	claim(w, f.step, others, uint64(generation))
 	claim(w, f.step, math.MaxInt32-1, uint64(generation))
 	require.NotNil(t, f.leader.run.gen)
@@ -88,62 +52,79 @@ func TestUnassignedClaimsAreRejected(t *testing.T) {
 	assert.Lenf(t, f.ended, 6, "%d claims ended their sessions", len(f.ended))
 }
 
-// A worker with two incorrect micro-batches is evicted even if they are detected in different
-// rounds. Contributions are cached, so the disputes must be resolved concurrently.
-func TestTwoDisputesAtOnce(t *testing.T) {
-	const workers = 4
-	j := fleetJob(t, workers)
-	f := emptyFleet(t, j, fleetNode(t, j), workers)
-	f.leader.cfg.Audit = 1
-	f.leader.cfg.MinNodes = 2
-	for i := range workers {
-		f.connect(i, f.ready("n"))
+// claimFailure makes a member report that a micro-batch of the next step cannot be computed.
+func (f *fleet) claimFailure(w *tracker.Worker, micro int) {
+	m := &coordpb.Failure{
+		Generation: uint64(f.leader.run.gen.number),
+		Step:       int64(f.step),
+		Error:      "not finite",
+		Fatal:      true,
+		MicroBatch: int32(micro) + 1,
+	}
+	f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Failure{Failure: m}})
+}
+
+// ownerOf returns the member that is to compute a micro-batch of the next step.
+func (f *fleet) ownerOf(micro int) *tracker.Worker {
+	ranks := f.leader.run.gen.step(f.step).ranks
+	return ranks[slices.IndexFunc(ranks, func(r *rankProgress) bool { return slices.Contains(r.shard, micro) })].worker
+}
+
+func TestConfirmedClaimFailsJob(t *testing.T) {
+	f := newFleet(t, 2)
+	claimant := f.ownerOf(0)
+	f.claimFailure(claimant, 0)
+	require.False(t, f.leader.run.failing)
+
+	f.ensureGeneration()
+	require.NotSame(t, claimant, f.ownerOf(0))
+	f.claimFailure(f.ownerOf(0), 0)
+	assert.True(t, f.leader.run.failing)
+	assert.Empty(t, f.ended)
+}
+
+func TestRefutedClaimEvictsClaimant(t *testing.T) {
+	for name, test := range map[string]struct{ minNodes, proposals int }{
+		"the others compute the step alone":            {1, 1},
+		"the claimant has contributed to the step too": {2, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFleet(t, 2)
+			f.leader.cfg.MinNodes = test.minNodes
+			claimant := f.ownerOf(0)
+			f.claimFailure(claimant, 0)
+			f.attemptStep(func(*tracker.Worker, *coordpb.Report) {})
+
+			require.Len(t, f.ended, 1)
+			assert.ErrorContains(t, f.ended[0], claimant.String()+" says that it cannot be computed")
+			assert.Equal(t, test.proposals, f.leader.inFlight)
+			assert.False(t, f.leader.run.failing)
+			assert.Empty(t, f.leader.run.disputes)
+		})
+	}
+}
+
+func TestClaimStandsWithoutAnotherWorker(t *testing.T) {
+	f := newFleet(t, 1)
+	f.claimFailure(f.sessions[0], 0)
+	require.False(t, f.leader.run.failing, "the leader did not wait for another worker")
+	require.NotNil(t, f.leader.run.tie)
+
+	f.leader.run.tie.resolve()
+	assert.True(t, f.leader.run.failing)
+}
+
+func TestRenamedClaimantGivesNoSecondOpinion(t *testing.T) {
+	session := func(id, key string) *tracker.Worker {
+		w := tracker.NewWorker(&coordpb.Hello{WorkerId: "w"}, nil)
+		w.ID = id
+		w.Key = key
+		return w
 	}
 
-	faulty := f.sessions[workers-1]
-	for round := range 8 {
-		f.react() // the generation is in the log
-		for _, w := range f.sessions {
-			p := f.nextPlan(w)
-			pending := slices.Concat(p.Shard, p.Audit)
-			f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Progress{Progress: &coordpb.Progress{
-				Generation: p.Generation,
-				Step:       p.Step,
-				Done:       int32(len(pending)),
-			}}})
-
-			r := f.report(p)
-			for i, mb := range pending {
-				// The worker corrupts one micro-batch in the first round, and more in later rounds.
-				wrong := w == faulty && (round > 0 || mb == slices.MaxFunc(pending, compareIndexes))
-				digest := ids.Sum(fmt.Append(nil, mb.Index, wrong))
-				r.Contributions[i].Digest = digest[:]
-			}
-
-			f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Report{Report: r}})
-		}
-
-		if len(f.ended) > 0 {
-			break
-		}
-		f.leader.run.recovery.notBefore = time.Time{}
-		f.leader.react(Event{tick: true})
-	}
-
-	require.Len(t, f.ended, 1)
-	require.ErrorContains(t, f.ended[0], "worker "+faulty.ID+" (")
-
-	// The remaining workers repeat the step.
-	f.leader.run.recovery.notBefore = time.Time{}
-	f.leader.react(Event{tick: true})
-	f.leader.react(Event{proposal: <-f.proposal})
-	for _, w := range f.sessions {
-		if w == faulty {
-			continue
-		}
-		p := f.nextPlan(w)
-		assert.Equalf(t, f.step, ids.Step(p.Step), "%s gets the plan of step %d", w, p.Step)
-	}
+	d := &dispute{claimant: session("w", "faulty")}
+	assert.False(t, d.canJudge(session("w~faulty", "faulty")))
+	assert.True(t, d.canJudge(session("w", "newcomer")))
 }
 
 // nextPlan is the next plan of the present generation that is sent to a worker.
@@ -154,8 +135,6 @@ func (f *fleet) nextPlan(w *tracker.Worker) *coordpb.Plan {
 		}
 	}
 }
-
-func compareIndexes(a, b *coordpb.MicroBatch) int { return cmp.Compare(a.Index, b.Index) }
 
 // Strings from workers are truncated before they are logged or forwarded.
 func TestWorkersTextIsBounded(t *testing.T) {

@@ -2,7 +2,6 @@ package leader
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -11,12 +10,10 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
-	"github.com/dptune/dpt/coordinator/internal/audit"
 	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/internal/injected"
 )
 
 const (
@@ -44,7 +41,7 @@ type evaluation struct {
 	step    ids.Step
 	started time.Time
 	chunks  []evalChunk
-	queue   []int             // Unassigned chunks, listed once per required result.
+	queue   []int             // The chunks that are neither assigned nor accepted.
 	outputs []*coordpb.Output // Indexed by example; nil until the chunk is accepted.
 	missing int               // The number of chunks not yet accepted.
 
@@ -53,24 +50,16 @@ type evaluation struct {
 	answered map[*tracker.Worker]int
 }
 
-// evalChunk is a group of examples. One worker computes it unless it is audited, late or disputed.
+// evalChunk is a group of examples. One worker computes it, and a second one if the first is late.
 type evalChunk struct {
-	wanted   int           // The number of results that must agree.
 	holders  []chunkHolder // The workers that are computing it.
-	claims   audit.Claims  // The digests returned so far.
-	outputs  map[audit.Claim][]*coordpb.Output
-	decided  bool
+	accepted bool
 	cachedBy []*tracker.Worker // The workers that computed it for an earlier leader.
 }
 
 type chunkHolder struct {
 	*tracker.Worker
 	since time.Time
-}
-
-// canAssignTo reports whether w can vote on the chunk and has not been assigned it.
-func (h *evalChunk) canAssignTo(w *tracker.Worker) bool {
-	return h.claims.CanVote(w) && h.holder(w) < 0
 }
 
 // holder returns the index of w in holders, or -1.
@@ -106,14 +95,6 @@ func newEvaluation(jr *jobRun, step ids.Step, untuned, full bool) *evaluation {
 		outputs:  make([]*coordpb.Output, examples),
 		missing:  n,
 		answered: map[*tracker.Worker]int{},
-	}
-
-	for i := range e.chunks {
-		e.chunks[i].wanted = 1
-		// Negative indexes keep the sampling of chunks independent of that of micro-batches.
-		if audit.Sampled(jr.job.Spec.Seed, step, -1-i, jr.cfg.Audit) {
-			e.chunks[i].wanted = 2
-		}
 	}
 
 	for w, cached := range jr.cachedChunks {
@@ -152,11 +133,10 @@ func (e *evaluation) markCached(w *tracker.Worker, cached *coordpb.CachedEvaluat
 func (e *evaluation) nextFor(w *tracker.Worker, responsive tracker.Peers) int {
 	uncached := -1
 	cachedByOther := -1
+	willReturn := func(other *tracker.Worker) bool { return responsive[other] }
 	for at, chunk := range e.queue {
 		h := &e.chunks[chunk]
-		willReturn := func(other *tracker.Worker) bool { return responsive[other] && h.canAssignTo(other) }
 		switch {
-		case !h.canAssignTo(w):
 		case slices.Contains(h.cachedBy, w):
 			return at
 		case len(h.cachedBy) == 0 && uncached < 0:
@@ -178,12 +158,7 @@ func (e *evaluation) requeue() {
 	for i := range e.chunks {
 		h := &e.chunks[i]
 		h.holders = nil
-		if h.decided {
-			continue
-		}
-
-		missingResults := max(1, h.wanted-len(h.claims.Workers))
-		for range missingResults {
+		if !h.accepted {
 			e.queue = append(e.queue, i)
 		}
 	}
@@ -200,14 +175,13 @@ func (e *evaluation) release(w *tracker.Worker) {
 		}
 
 		h.holders = slices.Delete(h.holders, at, at+1)
-		if !h.decided {
+		if !h.accepted && len(h.holders) == 0 {
 			e.queue = append(e.queue, i)
 		}
 	}
 }
 
-// evaluators returns the members, and then the spares that would shorten the evaluation. It returns
-// all spares if a chunk needs the vote of another worker.
+// evaluators returns the members, and then the spares that would shorten the evaluation.
 func (e *evaluation) evaluators() []*tracker.Worker {
 	g := e.run.gen
 	spares := e.run.spareWorkers()
@@ -228,13 +202,6 @@ func (e *evaluation) evaluators() []*tracker.Worker {
 		hasState := s.loaded == stateID{g.number, e.step}
 		if idle && e.run.selector.CanEvaluate(w, hasState, left) {
 			list = append(list, w)
-		}
-	}
-
-	for _, chunk := range e.queue {
-		h := &e.chunks[chunk]
-		if len(h.holders) == 0 && !slices.ContainsFunc(list, h.canAssignTo) {
-			return slices.Concat(g.ranks, spares)
 		}
 	}
 	return list
@@ -279,7 +246,6 @@ func (e *evaluation) evaluate() {
 	}
 
 	e.reassignLateChunks(evaluators, held)
-	e.resolveOpenChunks()
 }
 
 // capacity returns the maximum number of outstanding chunks for w.
@@ -303,9 +269,12 @@ func (e *evaluation) reassignLateChunks(evaluators []*tracker.Worker, held map[*
 
 		// Training gives a late spare a trial at once. It gets no chunks while that is incomplete.
 		e.run.selector.RecordLate(h.holders[0].Worker)
+		if h.accepted {
+			continue
+		}
 
 		for _, w := range evaluators {
-			if held[w] == 0 && h.canAssignTo(w) {
+			if held[w] == 0 {
 				held[w]++
 				e.logger.Warn("evaluation chunk is late; also assigning it to another worker",
 					"chunk", i, "late", h.holders[0].ID, "worker", w.ID)
@@ -350,35 +319,30 @@ func (e *evaluation) onEvaluation(w *tracker.Worker, r *coordpb.EvaluationReport
 
 	h := &e.chunks[chunk]
 	at := h.holder(w)
-	since := h.holders[at].since
-	h.holders = slices.Delete(h.holders, at, at+1)
-
 	from, to := e.bounds(chunk)
-	if err := audit.CheckOutputs(e.set, from, to, e.run.job.Vocabulary, r.Outputs); err != nil {
+	if err := checkOutputs(e.set, from, to, e.run.job.Vocabulary, r.Outputs); err != nil {
+		// The worker still holds the chunk, so its eviction returns the chunk to the queue.
 		e.run.evict(w, "%s returns evaluation chunk %d of step %d with %v", w, chunk, r.Step, err)
 		return
 	}
 
+	since := h.holders[at].since
+	h.holders = slices.Delete(h.holders, at, at+1)
 	if !slices.Contains(h.cachedBy, w) { // A cached chunk says nothing about the worker's speed.
 		e.took += time.Since(since)
 		e.returned++
 		e.answered[w]++
 	}
-	answer := audit.Claim{Digest: audit.OutputsDigest(r.Outputs)}
-	h.claims.Add(w, answer)
-
-	if h.decided { // Another worker finished first.
-		if winner, sure := h.claims.Verdict(); sure {
-			e.run.evictDissenters(e.describeChunk(chunk), &h.claims, winner)
-		}
-		return
+	if h.accepted {
+		return // Another worker finished first.
 	}
 
-	if h.outputs == nil {
-		h.outputs = map[audit.Claim][]*coordpb.Output{}
+	copy(e.outputs[from:to], r.Outputs)
+	h.accepted = true
+	e.missing--
+	if e.missing == 0 {
+		e.proposeEvaluation()
 	}
-	h.outputs[answer] = r.Outputs
-	e.resolveChunk(chunk)
 }
 
 // proposeEvaluation scores the outputs in the background, and then proposes the evaluation.
@@ -413,68 +377,4 @@ func (e *evaluation) proposeEvaluation() {
 		}
 		e.propose(&proposal{entry: entry.EvaluationCommitted(result)})
 	})
-}
-
-// resolveChunk accepts a chunk if enough results agree, and otherwise requests another result.
-func (e *evaluation) resolveChunk(chunk int) {
-	h := &e.chunks[chunk]
-	winner, decided := h.claims.Verdict()
-	switch {
-	case decided:
-	case len(h.claims.Workers) >= h.wanted && h.claims.Unanimous(), injected.Enabled(injected.SkipEvaluationAudit):
-		winner = h.claims.ByWorker[h.claims.Workers[0]]
-	case len(h.holders) == 0 && !slices.Contains(e.queue, chunk):
-		e.queue = append(e.queue, chunk)
-		return
-	default:
-		return
-	}
-
-	e.acceptChunk(chunk, winner)
-}
-
-// resolveOpenChunks handles chunks that need a result which no remaining worker can provide. A
-// single result is accepted; conflicting results need a tie-breaker.
-func (e *evaluation) resolveOpenChunks() {
-	for _, chunk := range slices.Clone(e.queue) {
-		h := &e.chunks[chunk]
-		if len(h.claims.Workers) == 0 || len(h.holders) > 0 || slices.ContainsFunc(e.run.available(), h.canAssignTo) {
-			continue
-		}
-
-		if !h.claims.Unanimous() {
-			reason := errors.New(e.describeChunk(chunk))
-			if waiting := e.run.awaitTieBreaker(h.claims.Workers, reason, e.resolveOpenChunks); waiting {
-				return
-			}
-			e.run.block("%s; no other worker is available to break the tie", e.describeChunk(chunk))
-			return
-		}
-
-		e.queue = slices.DeleteFunc(e.queue, func(o int) bool { return o == chunk })
-		e.acceptChunk(chunk, h.claims.ByWorker[h.claims.Workers[0]])
-		if e.run.gen == nil {
-			return
-		}
-	}
-}
-
-// acceptChunk stores a chunk's outputs and evicts dissenters. After the last chunk, it proposes the
-// evaluation.
-func (e *evaluation) acceptChunk(chunk int, winner audit.Claim) {
-	h := &e.chunks[chunk]
-	from, to := e.bounds(chunk)
-	copy(e.outputs[from:to], h.outputs[winner])
-	h.decided = true
-	h.outputs = nil
-	e.queue = slices.DeleteFunc(e.queue, func(o int) bool { return o == chunk })
-	e.missing--
-	e.run.evictDissenters(e.describeChunk(chunk), &h.claims, winner)
-	if e.missing == 0 {
-		e.proposeEvaluation()
-	}
-}
-
-func (e *evaluation) describeChunk(chunk int) string {
-	return fmt.Sprintf("evaluation chunk %d after step %d: %s", chunk, e.step, &e.chunks[chunk].claims)
 }

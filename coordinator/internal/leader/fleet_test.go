@@ -275,7 +275,6 @@ func (f *fleet) report(p *coordpb.Plan) *coordpb.Report {
 	if p.AttachState {
 		r.State = f.state
 	}
-	addSums(p, r)
 	return r
 }
 

@@ -129,7 +129,6 @@ func seedMessages() []*coordpb.WorkerMessage {
 		report(func(r *coordpb.Report) {
 			r.Tokens = 1
 			r.State = nil
-			r.Contributions = []*coordpb.Contribution{{MicroBatch: -1}, {MicroBatch: 1 << 30, Digest: digest}}
 		}),
 		{Body: &coordpb.WorkerMessage_Evaluation{Evaluation: &coordpb.EvaluationReport{Generation: 1, Step: 1}}},
 		failure(1 << 30),

@@ -167,8 +167,8 @@ const (
 	// broken means that a member has left, failed or been evicted, or that the all-reduce has stalled
 	// or its results cannot be trusted. The next generation waits for the members' failure reports.
 	broken
-	// aborted means that the leader repeats a step, without a straggler or with more checks. It counts
-	// as a failure, but no reports are expected, so only repeated ones delay the next generation.
+	// aborted means that the leader repeats a step, without a straggler or for a second opinion. It
+	// counts as a failure, but no reports are expected, so only repeated ones cause a delay.
 	aborted
 )
 

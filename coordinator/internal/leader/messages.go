@@ -109,17 +109,11 @@ func planMessages(m *coordpb.Plan, tokens int) (list []*coordpb.CoordinatorMessa
 	}
 
 	shard := splitBySize(m.Shard)
-	audit := splitBySize(m.Audit)
 	for _, part := range shard[:len(shard)-1] {
 		list = append(list, planMessage(&coordpb.Plan{Shard: part, Continued: true}))
 	}
 
-	for _, part := range audit[:len(audit)-1] {
-		list = append(list, planMessage(&coordpb.Plan{Audit: part, Continued: true}))
-	}
-
 	m.Shard = shard[len(shard)-1]
-	m.Audit = audit[len(audit)-1]
 	return append(list, planMessage(m))
 }
 

@@ -17,8 +17,8 @@ func TestLargePlansAreSplit(t *testing.T) {
 		all = append(all, &coordpb.MicroBatch{Index: int32(i), Examples: []*coordpb.Example{example}})
 	}
 
-	var shard, audit []*coordpb.MicroBatch
-	list := planMessages(&coordpb.Plan{Step: 1, Shard: all[:8], Audit: all[8:]}, 1<<30)
+	var shard []*coordpb.MicroBatch
+	list := planMessages(&coordpb.Plan{Step: 1, Shard: all}, 1<<30)
 	for i, m := range list {
 		p := m.GetPlan()
 		last := i == len(list)-1
@@ -29,9 +29,7 @@ func TestLargePlansAreSplit(t *testing.T) {
 		}
 
 		shard = append(shard, p.Shard...)
-		audit = append(audit, p.Audit...)
 	}
 
-	assert.Truef(t, slices.Equal(shard, all[:8]), "got %d micro-batches, want 8 in order", len(shard))
-	assert.Truef(t, slices.Equal(audit, all[8:]), "got %d audits, want 4 in order", len(audit))
+	assert.Truef(t, slices.Equal(shard, all), "got %d micro-batches, want 12 in order", len(shard))
 }

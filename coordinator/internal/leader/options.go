@@ -31,7 +31,6 @@ type Options struct {
 	HeartbeatTimeout time.Duration
 	WaitTimeout      time.Duration
 	StepTimeout      time.Duration
-	Audit            float64
 	AllReduce        string
 
 	AllowMixedNumerics bool

@@ -16,7 +16,6 @@ type stepProgress struct {
 	plan     *job.StepPlan
 	ranks    []*rankProgress
 	uploader *rankProgress // The rank that uploads the state, or nil if no commit follows the step.
-	seed     []byte        // The seed of the checksums, or nil if the sums are not verified.
 
 	sent         time.Time
 	waitingSince time.Time // When a rank last finished computing, or the latest pass began.
@@ -30,10 +29,9 @@ type stepProgress struct {
 // rankProgress is one rank's part of a step.
 type rankProgress struct {
 	worker   *tracker.Worker
-	shard    []int        // The micro-batches that enter the sum.
-	assigned []int        // The shard followed by the audits.
-	cost     int          // Assigned tokens, excluding cached micro-batches.
-	digests  map[int]bool // The micro-batches whose digests must be reported.
+	shard    []int // The micro-batches that enter the sum.
+	cost     int   // The tokens of the shard, excluding cached micro-batches.
+	measured bool  // The shard may have been assigned only to measure the worker's speed.
 
 	freeAt     time.Time       // When it reported the previous step, if that was after this one was sent.
 	done       int             // The number of assigned micro-batches computed.
@@ -47,7 +45,7 @@ func (r *rankProgress) isComputing() bool { return r.computedAt.IsZero() }
 
 func (s *stepProgress) workload(r *rankProgress) tracker.Workload {
 	load := tracker.Workload{Sent: s.sent}
-	for _, i := range r.assigned {
+	for _, i := range r.shard {
 		load.Costs = append(load.Costs, s.plan.Costs[i])
 	}
 	return load
@@ -74,13 +72,13 @@ func (s *stepProgress) recordPass(pass int) {
 // recordProgress records that a rank has finished its first done micro-batches and is computing the
 // next started ones.
 func (jr *jobRun) recordProgress(step *stepProgress, r *rankProgress, done, started int) {
-	done = min(max(done, r.done), len(r.assigned))
-	started = min(max(started, 0), len(r.assigned)-done)
-	jr.contributions.hold(step.number, r.assigned[r.done:done], holder{id: r.worker.ID})
-	jr.contributions.hold(step.number, r.assigned[done:done+started], holder{id: r.worker.ID, started: true})
+	done = min(max(done, r.done), len(r.shard))
+	started = min(max(started, 0), len(r.shard)-done)
+	jr.contributions.hold(step.number, r.shard[r.done:done], holder{id: r.worker.ID})
+	jr.contributions.hold(step.number, r.shard[done:done+started], holder{id: r.worker.ID, started: true})
 
 	r.done = done
-	if done == len(r.assigned) && r.isComputing() {
+	if done == len(r.shard) && r.isComputing() {
 		r.computedAt = time.Now()
 		step.waitingSince = r.computedAt
 	}

@@ -7,7 +7,6 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
-	"github.com/dptune/dpt/coordinator/internal/audit"
 	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/internal/selection"
@@ -20,12 +19,14 @@ import (
 type jobRun struct {
 	*term
 
-	job          *job.Handle // Nil between jobs.
-	jobID        string
-	gen          *generation
-	eval         *evaluation // The evaluation in progress, if any.
-	disputes     audit.Disputes
-	verification verification
+	job   *job.Handle // Nil between jobs.
+	jobID string
+	gen   *generation
+	eval  *evaluation // The evaluation in progress, if any.
+
+	disputes []*dispute // The failures of micro-batches that await a second opinion.
+	repeated ids.Step   // The latest step that was repeated because the ranks' results differed.
+	lockstep ids.Step   // Up to this step, a plan waits until the previous step is complete.
 
 	selector      *selection.Selector
 	spares        map[*tracker.Worker]*spareWork
@@ -181,6 +182,17 @@ func (jr *jobRun) failJob(at ids.Step, reason string) {
 	jr.propose(&proposal{entry: entry.JobFailed(at, reason)})
 }
 
+// block stops a job whose workers disagree without a culprit. A queued job lets the others run and
+// is tried again later. A standalone job gives up, and can be resumed.
+func (jr *jobRun) block(reason error) {
+	if jr.cfg.Policy.StopsOnFailure {
+		jr.fail("%w: %w", ErrGaveUp, reason)
+		return
+	}
+	jr.unavailable = reason
+	jr.endGeneration(retired, errBlocked)
+}
+
 func (jr *jobRun) requiredWorkers() int {
 	if jr.started {
 		return jr.cfg.MinNodes
@@ -208,7 +220,7 @@ func (jr *jobRun) onFailure(w *tracker.Worker, f *coordpb.Failure) {
 	rank := jr.gen.rank(w)
 	step := jr.gen.step(ids.Step(f.Step))
 	if f.Fatal && step != nil && step.ranks[rank].report == nil {
-		jr.onUpdateFailure(step, rank, f.Report, f.Error)
+		jr.onUpdateFailure(step, rank, f.Error)
 		return
 	}
 

@@ -7,7 +7,6 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
-	"github.com/dptune/dpt/coordinator/internal/audit"
 	"github.com/dptune/dpt/coordinator/internal/selection"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/internal/steptime"
@@ -19,7 +18,6 @@ import (
 func (jr *jobRun) newSelector() *selection.Selector {
 	cfg := selection.Config{
 		MicroBatches: jr.microBatches(),
-		Audit:        jr.cfg.Audit,
 		GradientSize: jr.job.Spec.GradientSize(),
 		StateSize:    jr.job.Spec.StateSize(),
 		Resumed:      jr.started,
@@ -34,14 +32,11 @@ func (jr *jobRun) microBatches() int { return gradientStep{spec: &jr.job.Spec}.m
 
 func (jr *jobRun) selectionInput() selection.Input {
 	in := selection.Input{Now: time.Now(), Available: jr.available(), MinWorkers: jr.cfg.MinNodes}
-	if jr.cfg.Audit > 0 || jr.verification.always {
-		in.MinWorkers = max(in.MinWorkers, 2) // Audits and the comparison of sums need two workers.
-	}
 
 	// Any worker may have to vote on a disagreement about the next step.
 	committed := jr.committedStep()
-	disputed := slices.ContainsFunc(jr.disputes, func(d *audit.Dispute) bool { return d.Step > committed })
-	tied := jr.tie != nil && jr.tie.after == committed
+	disputed := slices.ContainsFunc(jr.disputes, func(d *dispute) bool { return d.step > committed })
+	tied := jr.repeated > committed || jr.tie != nil && jr.tie.after == committed
 	in.NeedsAll = disputed || tied || jr.kindOf(committed+1).usesAllWorkers()
 
 	if g := jr.gen; g != nil {

@@ -140,7 +140,7 @@ func TestClaimsAboutSpeed(t *testing.T) {
 			sent := time.Now().Add(-c.ago)
 			w := f.sessions[0]
 			step := &stepProgress{sent: sent, plan: &job.StepPlan{Costs: []int{50, 50}}}
-			r := &rankProgress{worker: w, assigned: []int{0, 1}, cost: 100, computedAt: sent.Add(c.ago)}
+			r := &rankProgress{worker: w, shard: []int{0, 1}, cost: 100, computedAt: sent.Add(c.ago)}
 
 			f.leader.run.gen.measureSpeed(step, r, &coordpb.Report{GradientCost: c.cost, GradientNs: c.ns})
 			got := w.Speed * 3600

@@ -7,7 +7,6 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
-	"github.com/dptune/dpt/coordinator/internal/audit"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/internal/selection"
@@ -16,7 +15,7 @@ import (
 )
 
 // stepKind is the part of the leader's work that depends on a step's coordpb.StepKind. Assignment,
-// audits, agreement and commits are the same for all kinds.
+// agreement and commits are the same for all kinds.
 type stepKind interface {
 	// maxMicroBatches bounds the number of micro-batches, even if the batch is not prepared yet.
 	maxMicroBatches() int
@@ -26,9 +25,6 @@ type stepKind interface {
 	passTime() time.Duration
 	// usesAllWorkers reports whether the step has enough work for any number of workers.
 	usesAllWorkers() bool
-	// failsOnWrongSums reports whether ranks whose sums differ fail instead of reporting different
-	// states. Every retry of such a step must verify its sums.
-	failsOnWrongSums() bool
 	// recordTiming tells the selector how long a completed step took, if that predicts later steps.
 	recordTiming(jr *jobRun, step *stepProgress, took time.Duration)
 	// describe adds the progress of a step in flight to the cluster's status.
@@ -57,8 +53,6 @@ func (gradientStep) maxPasses() int { return 0 }
 func (gradientStep) passTime() time.Duration { return 0 }
 
 func (gradientStep) usesAllWorkers() bool { return false }
-
-func (gradientStep) failsOnWrongSums() bool { return false }
 
 func (gradientStep) recordTiming(jr *jobRun, step *stepProgress, took time.Duration) {
 	// The rank that enters the all-reduce last does not wait for the others.
@@ -101,8 +95,6 @@ func (fitStep) maxPasses() int { return adapter.MaxFitPasses }
 
 func (fitStep) usesAllWorkers() bool { return true }
 
-func (fitStep) failsOnWrongSums() bool { return true }
-
 func (fitStep) recordTiming(*jobRun, *stepProgress, time.Duration) {}
 
 // minFitSpeed is a lower bound on a worker's multiply-adds per second.
@@ -126,7 +118,7 @@ func (s fitStep) describe(step *stepProgress, status *coordpb.Cluster) {
 // record logs the fit. If the job has no other evaluation, it adds the cross-validated score to the
 // entry.
 func (s fitStep) record(r *coordpb.Report, e *fsmpb.StepCommitted) {
-	fit, _ := audit.ParseFit(r.Fit) // The report has been validated.
+	fit, _ := parseFit(r.Fit) // The report has been validated.
 	if !fit.Converged {
 		s.logger.Warn("the fit of the head stopped at its iteration limit, and may be less accurate than it could be")
 	}

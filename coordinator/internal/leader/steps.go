@@ -12,7 +12,6 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/assign"
-	"github.com/dptune/dpt/coordinator/internal/audit"
 	"github.com/dptune/dpt/coordinator/internal/blobsync"
 	"github.com/dptune/dpt/coordinator/internal/entry"
 	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
@@ -43,7 +42,7 @@ func (jr *jobRun) plan(committed, total ids.Step) {
 			return
 		case commitPending && jr.commitPolicy.usesBlobs() && jr.isCommitDue(t):
 			return // Only one blob is replicated at a time.
-		case t <= jr.verification.lockstep && len(g.steps) > 0:
+		case t <= jr.lockstep && len(g.steps) > 0:
 			return
 		}
 
@@ -60,36 +59,23 @@ func (jr *jobRun) plan(committed, total ids.Step) {
 func (jr *jobRun) assignStep(t ids.Step) *stepProgress {
 	g := jr.gen
 	plan := jr.plans[t]
-	work := jr.workOf(t, plan)
-	shards, audits, err := work.Assign()
-	if d := jr.disputes.Exhausted(t, g.ranks); err != nil && d != nil {
-		// The workers that could vote have left, or the dispute already has a verdict.
-		if proceed := jr.resolveDispute(d); !proceed {
-			return nil
-		}
-		return jr.assignStep(t)
+	if d := jr.unanswerableDispute(t); d != nil {
+		jr.seekSecondOpinion(d)
+		return nil
 	}
+
+	work := jr.workOf(t, plan)
+	shards, err := work.Assign()
 	if err != nil {
 		jr.fail("step %d: %w", t, err)
 		return nil
 	}
 
 	step := &stepProgress{number: t, kind: jr.kindOf(t), plan: plan, sent: time.Now()}
-	step.seed = jr.checksumSeed(step.kind, len(work.Audited) > 0)
-	audited := map[int]bool{}
-	for _, i := range slices.Concat(audits...) {
-		audited[i] = true
-	}
-
 	for rank, w := range g.ranks {
-		r := &rankProgress{worker: w, shard: shards[rank], digests: map[int]bool{}}
-		r.assigned = slices.Concat(r.shard, audits[rank])
-		for position, i := range r.assigned {
-			if audited[i] || step.seed != nil {
-				r.digests[i] = true
-			}
-			isAudit := position >= len(r.shard)
-			if cachedBy, cached := work.Cached[i]; isAudit || !cached || cachedBy != rank {
+		r := &rankProgress{worker: w, shard: shards[rank], measured: work.Measured[rank]}
+		for _, i := range r.shard {
+			if cachedBy, cached := work.Cached[i]; !cached || cachedBy != rank {
 				r.cost += plan.Costs[i]
 			}
 		}
@@ -113,7 +99,6 @@ func (g *generation) sendPlans(step *stepProgress, usesBlobs bool) {
 
 	for rank, r := range step.ranks {
 		message := g.emptyPlan(step.number, step.plan)
-		message.ChecksumSeed = step.seed
 		message.Committed = int64(g.committedStep())
 		message.AttachState = r == step.uploader && !usesBlobs
 		message.StoreState = r == step.uploader && usesBlobs
@@ -124,12 +109,6 @@ func (g *generation) sendPlans(step *stepProgress, usesBlobs bool) {
 
 		for _, i := range r.shard {
 			message.Shard = append(message.Shard, step.plan.Micro[i])
-			if r.digests[i] {
-				message.Compare = append(message.Compare, int32(i))
-			}
-		}
-		for _, i := range r.assigned[len(r.shard):] {
-			message.Audit = append(message.Audit, step.plan.Micro[i])
 		}
 
 		for _, part := range planMessages(message, step.plan.Tokens) {
@@ -147,30 +126,15 @@ func (jr *jobRun) workOf(t ids.Step, p *job.StepPlan) assign.Work {
 		Speeds:     g.speeds(),
 		Cached:     held,
 		InProgress: started,
-		Audited:    jr.auditedMicroBatches(t, len(p.Micro)),
 		Measured:   g.ranksToMeasure(),
 	}
 
-	if g.cfg.AllowMixedNumerics {
-		for _, w := range g.ranks {
-			work.Classes = append(work.Classes, w.Numerics)
+	if len(jr.disputes) > 0 {
+		work.Excluded = func(micro, rank int) bool {
+			d := jr.findDispute(t, micro)
+			return d != nil && d.isClaimant(g.ranks[rank])
 		}
 	}
-
-	for _, d := range jr.disputes {
-		if d.Step != t {
-			continue
-		}
-		if work.Audited == nil {
-			work.Audited = map[int]bool{}
-		}
-		work.Audited[d.MicroBatch] = true // Collect two votes at once if possible.
-		work.Excluded = func(micro, r int) bool {
-			d := jr.disputes.Find(t, micro)
-			return d != nil && !d.CanVote(g.ranks[r])
-		}
-	}
-
 	return work
 }
 
@@ -189,8 +153,8 @@ func (jr *jobRun) onReport(w *tracker.Worker, report *coordpb.Report) {
 		w.Close(codes.InvalidArgument, "%s reports step %d before step %d", w, report.Step, due.number)
 		return
 	}
-	if err := audit.CheckReport(report); errors.Is(err, audit.ErrImplausible) {
-		jr.onUpdateFailure(step, rank, report, err.Error())
+	if err := checkReport(report); errors.Is(err, errImplausible) {
+		jr.onUpdateFailure(step, rank, err.Error())
 		return
 	} else if err != nil {
 		w.Close(codes.InvalidArgument, "%s reports step %d with %v", w, report.Step, err)
@@ -198,7 +162,7 @@ func (jr *jobRun) onReport(w *tracker.Worker, report *coordpb.Report) {
 	}
 
 	r := step.ranks[rank]
-	jr.recordProgress(step, r, len(r.assigned), 0)
+	jr.recordProgress(step, r, len(r.shard), 0)
 	g.measureSpeed(step, r, report)
 	if r == step.uploader {
 		jr.commitPolicy.measureUpload(r, report)
@@ -207,9 +171,8 @@ func (jr *jobRun) onReport(w *tracker.Worker, report *coordpb.Report) {
 }
 
 // onUpdateFailure records that a rank cannot apply a step. The other ranks' reports will show
-// whether the job, this worker or a peer is at fault. report holds what the rank has computed, if
-// anything.
-func (jr *jobRun) onUpdateFailure(step *stepProgress, rank int, report *coordpb.Report, reason string) {
+// whether the job, this worker or a peer is at fault.
+func (jr *jobRun) onUpdateFailure(step *stepProgress, rank int, reason string) {
 	r := step.ranks[rank]
 	if due := jr.gen.oldestUnreported(rank); due != step {
 		r.worker.Close(codes.InvalidArgument, "%s reports a failure of step %d before step %d",
@@ -219,10 +182,10 @@ func (jr *jobRun) onUpdateFailure(step *stepProgress, rank int, report *coordpb.
 
 	// The rank leaves its group, which may end the generation in the next step before all have
 	// reported.
-	jr.verification.lockstep = max(jr.verification.lockstep, step.number+1)
+	jr.lockstep = max(jr.lockstep, step.number+1)
 	r.applyError = cmp.Or(reason, "no reason given")
-	jr.recordProgress(step, r, len(r.assigned), 0)
-	jr.addReport(step, rank, cmp.Or(report, &coordpb.Report{}))
+	jr.recordProgress(step, r, len(r.shard), 0)
+	jr.addReport(step, rank, &coordpb.Report{})
 }
 
 // oldestUnreported returns the earliest step in flight that a rank has not reported. One must
@@ -243,7 +206,7 @@ func (jr *jobRun) addReport(step *stepProgress, rank int, report *coordpb.Report
 		step.firstReport = now
 	}
 	step.reported++
-	if step.reported == len(step.ranks) && jr.verify(step) {
+	if step.reported == len(step.ranks) && jr.outcomesAgree(step) && jr.refuteClaims(step) {
 		jr.completeStep(now, step)
 	}
 }

@@ -132,7 +132,7 @@ func (g *generation) lateRanks(now time.Time, step *stepProgress) (late []stragg
 			waiting++
 		case took > allowed:
 			reason := fmt.Errorf("computed %d of %d micro-batches of step %d in %v, expected all within %v",
-				r.done, len(r.assigned), step.number, took.Round(time.Millisecond), expected.Round(time.Millisecond))
+				r.done, len(r.shard), step.number, took.Round(time.Millisecond), expected.Round(time.Millisecond))
 			late = append(late, straggler{r, reason})
 		case unheard > silence && took > stragglerGrace:
 			late = append(late, hung)
@@ -196,11 +196,11 @@ func (g *generation) computeTimeout(step *stepProgress, r *rankProgress, speed f
 func (g *generation) suspend(now time.Time, step *stepProgress, r *rankProgress) {
 	w := r.worker
 	w.Suspend(step.workload(r))
-	if assigned := r.assigned; len(assigned) > 0 {
+	if len(r.shard) > 0 {
 		// Progress reports lag, so assume that one more micro-batch is done than was reported.
-		done := min(r.done+1, len(assigned))
+		done := min(r.done+1, len(r.shard))
 		var cost int
-		for _, i := range assigned[:done] {
+		for _, i := range r.shard[:done] {
 			cost += step.plan.Costs[i]
 		}
 		w.Cap(float64(cost) / now.Sub(step.sent).Seconds())
@@ -214,16 +214,16 @@ func (g *generation) updateWorkerStats(step *stepProgress) {
 	g.madeProgress = true
 	var first time.Time // When the fastest rank finished computing.
 	for _, r := range step.ranks {
-		if len(r.assigned) > 0 && (first.IsZero() || r.computedAt.Before(first)) {
+		if len(r.shard) > 0 && (first.IsZero() || r.computedAt.Before(first)) {
 			first = r.computedAt
 		}
 	}
 
 	for _, r := range step.ranks {
-		if len(r.assigned) > 0 {
+		if len(r.shard) > 0 {
 			r.worker.RecordLag(r.computedAt.Sub(first))
 		}
-		r.worker.ScheduleMeasurement(r.report.GradientCost != 0, len(r.shard) > 0)
+		r.worker.ScheduleMeasurement(r.report.GradientCost != 0, !r.measured)
 	}
 
 	g.workers.RecordStep(g.ranks)

@@ -53,7 +53,7 @@ func progress(p *coordpb.Plan) *coordpb.WorkerMessage {
 	return &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Progress{Progress: &coordpb.Progress{
 		Generation: p.Generation,
 		Step:       p.Step,
-		Done:       int32(len(p.Shard) + len(p.Audit)),
+		Done:       int32(len(p.Shard)),
 	}}}
 }
 

@@ -216,14 +216,11 @@ func (jr *jobRun) warnOfMixedNumerics(w *tracker.Worker) {
 // available returns the workers that are eligible for the next generation.
 func (jr *jobRun) available() []*tracker.Worker {
 	required := jr.requiredWorkers()
-	if jr.verification.always {
-		required = max(required, 2) // A quarantine must not leave the faulty worker alone.
-	}
 	if jr.tie != nil {
 		required = len(jr.workers.Ready()) // Even a quarantined worker can break a tie.
 	}
 	list := jr.workers.Available(time.Now(), required)
-	if rest := jr.disputes.WithoutFailing(list); len(rest) >= jr.cfg.MinNodes {
+	if rest := jr.withoutClaimants(list); len(rest) >= jr.cfg.MinNodes {
 		return rest
 	}
 	return list

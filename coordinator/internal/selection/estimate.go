@@ -2,7 +2,6 @@ package selection
 
 import (
 	"cmp"
-	"math"
 	"slices"
 	"time"
 
@@ -36,10 +35,10 @@ const (
 	longRoundTrip, suddenWait, maxSteadyState = 20 * time.Millisecond, 250 * time.Millisecond, 256 << 10
 )
 
-// stepJob describes a gradient step. Audits are work too, so they bring spares into the group.
+// stepJob describes a gradient step.
 func (s *Selector) stepJob(in Input) steptime.Job {
 	return steptime.Job{
-		MicroBatches: int(math.Round(float64(s.cfg.MicroBatches) * (1 + s.cfg.Audit))),
+		MicroBatches: s.cfg.MicroBatches,
 		GradientSize: s.cfg.GradientSize,
 		MinWorkers:   in.MinWorkers,
 		Algorithm:    s.cfg.Algorithm,

@@ -159,11 +159,6 @@ func TestRulesForMissingAndNoisyMeasurements(t *testing.T) {
 
 func TestRulesForFormingAGroup(t *testing.T) {
 	checkRules(t, []rule{
-		{"audits need workers too", func() any {
-			c := newCluster(2, make([]machine, 4)...)
-			c.cfg.Audit = 0.5
-			return c.formed()
-		}, "abc"},
 		{"a failure keeps the other members", func() any {
 			return running(3, 3, machine{}, machine{}, machine{link: narrow}).formedWithoutFirst()
 		}, "bc"},

@@ -36,8 +36,7 @@ const (
 
 // Config describes the job.
 type Config struct {
-	MicroBatches int                // The micro-batches of a gradient step, without audits.
-	Audit        float64            // The fraction of them that a second worker recomputes.
+	MicroBatches int                // The micro-batches of a gradient step.
 	GradientSize int                // The bytes of the vector that is all-reduced.
 	StateSize    int                // The size of the trainer state in bytes.
 	Algorithm    steptime.Algorithm // If not empty, the only algorithm that may be used.

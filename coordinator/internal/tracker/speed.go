@@ -89,16 +89,16 @@ func (p *Throughput) Cap(speed float64) {
 	}
 }
 
-// ScheduleMeasurement records whether the worker computed anything in a step, and whether that
-// included a shard as opposed to audits only.
-func (p *Throughput) ScheduleMeasurement(computed, hadShard bool) {
+// ScheduleMeasurement records whether the worker computed anything in a step, and whether it
+// was given that work on merit, rather than because a measurement was due.
+func (p *Throughput) ScheduleMeasurement(computed, onMerit bool) {
 	switch {
 	case !computed:
 		p.unmeasured++
 		if p.IsIdle() {
 			p.ForgetPeakSpeed()
 		}
-	case hadShard:
+	case onMerit:
 		p.measureAfter = firstMeasure
 	default:
 		p.measureAfter = min(max(2*p.measureAfter, firstMeasure), maxMeasure)

@@ -381,7 +381,7 @@ func TestMicroBatchesOfAShardShareCalls(t *testing.T) {
 	job := readJob(t, c.out)
 	for _, n := range []int{1, 2, 3} {
 		largest.Store(0)
-		c := startCoordinatorWith(t, s, n, t.TempDir(), "", withAudit(0.3))
+		c := startCoordinator(t, s, n, t.TempDir(), "")
 		c.startWorkers(n, counting(false))
 		c.finish()
 		c.mustEqual(prompt, job)

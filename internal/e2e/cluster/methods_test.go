@@ -125,7 +125,7 @@ func TestMixtureTrains(t *testing.T) {
 }
 
 // Rounding the gradients of a large adapter changes its loss only slightly, and gives one result
-// for any number of workers, algorithm, audit or failure.
+// for any number of workers, algorithm or failure.
 func TestRoundedGradients(t *testing.T) {
 	testutil.Extended(t)
 	for name, options := range map[string]struct {
@@ -155,8 +155,8 @@ func TestRoundedGradients(t *testing.T) {
 			assert.InEpsilon(t, lossAt(t, exactOut, 5), lossAt(t, roundedOut, 5), 1e-3, "after four precise steps")
 			assert.InEpsilon(t, lossAt(t, exactOut, 12), lossAt(t, roundedOut, 12), 0.01, "at the last step")
 
-			for algorithm, audit := range map[string]float64{"ring": 0, "direct": 0.2} {
-				assert.Equal(t, want, digestAfterKill(t, s, 3, algorithm, audit, 9), algorithm)
+			for _, algorithm := range []string{"ring", "direct"} {
+				assert.Equal(t, want, digestAfterKill(t, s, 3, algorithm, 9), algorithm)
 			}
 		})
 	}
@@ -177,18 +177,15 @@ func TestRoundedGradientsOnSixteenWorkers(t *testing.T) {
 	s.Epochs = 3
 	want := readJob(t, train(t, s, 1)).StateDigest
 
-	for algorithm, audit := range map[string]float64{"ring": 0.1, "direct": 0} {
-		assert.Equal(t, want, digestAfterKill(t, s, 16, algorithm, audit, 1), algorithm)
+	for _, algorithm := range []string{"ring", "direct"} {
+		assert.Equal(t, want, digestAfterKill(t, s, 16, algorithm, 1), algorithm)
 	}
 }
 
 // digestAfterKill returns the final state digest of a job that loses a worker after the given step.
-func digestAfterKill(t *testing.T, s job.Settings, workers int, algorithm string, audit float64, step ids.Step) string {
+func digestAfterKill(t *testing.T, s job.Settings, workers int, algorithm string, step ids.Step) string {
 	t.Helper()
-	c := startCoordinatorWith(t, s, workers, t.TempDir(), "", func(c *coordinator.Config) {
-		c.AllReduce = algorithm
-		c.Audit = audit
-	})
+	c := startCoordinatorWith(t, s, workers, t.TempDir(), "", func(c *coordinator.Config) { c.AllReduce = algorithm })
 	kill, _ := c.startWorker("lost", nil)
 	c.startWorkers(workers-1, nil)
 	c.awaitStep(step)

@@ -1,8 +1,6 @@
-package audit
+package leader
 
 import (
-	"crypto/sha256"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -14,11 +12,11 @@ import (
 	"github.com/dptune/dpt/model/adapter"
 )
 
-// ErrImplausible marks a result that a correct worker can compute from wrong sums.
-var ErrImplausible = errors.New("implausible")
+// errImplausible marks a result that a correct worker can compute from wrong sums.
+var errImplausible = errors.New("implausible")
 
-// CheckReport rejects step reports that a correct worker could not produce from the right sums.
-func CheckReport(r *coordpb.Report) error {
+// checkReport rejects step reports that a correct worker could not produce from the right sums.
+func checkReport(r *coordpb.Report) error {
 	if _, err := ids.DigestOf(r.StateDigest); err != nil {
 		return fmt.Errorf("a state %w", err)
 	}
@@ -39,12 +37,12 @@ func CheckReport(r *coordpb.Report) error {
 		}
 	}
 
-	_, err := ParseFit(r.Fit)
+	_, err := parseFit(r.Fit)
 	return err
 }
 
-// ParseFit decodes and validates Report.Fit, which may be empty.
-func ParseFit(data []byte) (fit adapter.FitResult, err error) {
+// parseFit decodes and validates Report.Fit, which may be empty.
+func parseFit(data []byte) (fit adapter.FitResult, err error) {
 	if len(data) == 0 {
 		return fit, nil
 	}
@@ -55,14 +53,14 @@ func ParseFit(data []byte) (fit adapter.FitResult, err error) {
 	}
 	if s := fit.HeldOut; s != nil && (min(s.MicroF1, s.MacroF1) < 0 || max(s.MicroF1, s.MacroF1) > 100.001) {
 		return fit, fmt.Errorf("%w cross-validated scores of %v and %v, want percentages",
-			ErrImplausible, s.MicroF1, s.MacroF1)
+			errImplausible, s.MicroF1, s.MacroF1)
 	}
 	return fit, nil
 }
 
-// CheckOutputs rejects evaluation outputs that the model could not produce for the examples of set
+// checkOutputs rejects evaluation outputs that the model could not produce for the examples of set
 // in [from, to).
-func CheckOutputs(set *job.TokenizedSet, from, to, vocabulary int, outputs []*coordpb.Output) error {
+func checkOutputs(set *job.TokenizedSet, from, to, vocabulary int, outputs []*coordpb.Output) error {
 	if len(outputs) != to-from {
 		return fmt.Errorf("%d outputs, want %d", len(outputs), to-from)
 	}
@@ -84,21 +82,4 @@ func CheckOutputs(set *job.TokenizedSet, from, to, vocabulary int, outputs []*co
 	}
 
 	return nil
-}
-
-// OutputsDigest returns a hash of the exact tokens and losses.
-func OutputsDigest(outputs []*coordpb.Output) ids.Digest {
-	h := sha256.New()
-	var b []byte
-	for _, o := range outputs {
-		b = binary.LittleEndian.AppendUint64(b[:0], uint64(len(o.Tokens)))
-		for _, id := range o.Tokens {
-			b = binary.LittleEndian.AppendUint32(b, uint32(id))
-		}
-		b = binary.LittleEndian.AppendUint64(b, math.Float64bits(o.LossSum))
-		b = binary.LittleEndian.AppendUint64(b, uint64(o.LossTokens))
-		h.Write(b)
-	}
-
-	return ids.Digest(h.Sum(nil))
 }
