@@ -143,7 +143,6 @@ func (o *ownJob) load(ctx context.Context) (err error) {
 	read := job.Load
 	if f := o.previous; f != nil && f.Request != nil && !cfg.Overwrite && f.HasSteps(cfg.Out) {
 		read = job.Reload
-		s.Format = f.Request.Format // A run keeps the format in which it started.
 	}
 
 	if cfg.FindModel != nil {

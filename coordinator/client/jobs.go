@@ -9,9 +9,7 @@ import (
 	"slices"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -26,19 +24,7 @@ func (c *Client) Submit(ctx context.Context, name string, s job.Settings) (*coor
 		return nil, err
 	}
 
-	j, err := coordpb.NewJobsClient(c).Submit(ctx, &coordpb.SubmitJob{Name: name, Settings: settings})
-	rejected, ok := errors.AsType[*Error](err)
-	if !ok || status.Code(err) != codes.InvalidArgument {
-		return j, err
-	}
-
-	// An older coordinator cannot explain what it does not understand.
-	list, listErr := coordpb.NewJobsClient(c).List(ctx, &coordpb.ListJobs{Names: []string{name}})
-	if listErr == nil && int(list.SettingsFormat) < s.Format {
-		rejected.Err = status.Errorf(codes.InvalidArgument, "this client is newer than the coordinator, which has "+
-			"version %s; upgrade the coordinator, or submit the job with that version", list.Version)
-	}
-	return nil, err
+	return coordpb.NewJobsClient(c).Submit(ctx, &coordpb.SubmitJob{Name: name, Settings: settings})
 }
 
 // Inspect describes a model or an adapter on the coordinator's machine. Use it as

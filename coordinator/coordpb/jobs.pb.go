@@ -312,16 +312,15 @@ func (x *PrioritizeJob) GetJob() string {
 }
 
 type JobList struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Jobs           []*Job                 `protobuf:"bytes,1,rep,name=jobs,proto3" json:"jobs,omitempty"`
-	Workers        int32                  `protobuf:"varint,2,opt,name=workers,proto3" json:"workers,omitempty"`                                     // Number of workers that are ready.
-	Leader         string                 `protobuf:"bytes,3,opt,name=leader,proto3" json:"leader,omitempty"`                                        // The leader's replica ID.
-	Cluster        *Cluster               `protobuf:"bytes,4,opt,name=cluster,proto3" json:"cluster,omitempty"`                                      // Absent just after an election.
-	Time           int64                  `protobuf:"varint,5,opt,name=time,proto3" json:"time,omitempty"`                                           // The leader's clock in Unix nanoseconds.
-	Version        string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`                                      // The leader's build.
-	SettingsFormat int32                  `protobuf:"varint,7,opt,name=settings_format,json=settingsFormat,proto3" json:"settings_format,omitempty"` // The newest format of a job's settings that the leader reads.
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Jobs          []*Job                 `protobuf:"bytes,1,rep,name=jobs,proto3" json:"jobs,omitempty"`
+	Workers       int32                  `protobuf:"varint,2,opt,name=workers,proto3" json:"workers,omitempty"` // Number of workers that are ready.
+	Leader        string                 `protobuf:"bytes,3,opt,name=leader,proto3" json:"leader,omitempty"`    // The leader's replica ID.
+	Cluster       *Cluster               `protobuf:"bytes,4,opt,name=cluster,proto3" json:"cluster,omitempty"`  // Absent just after an election.
+	Time          int64                  `protobuf:"varint,5,opt,name=time,proto3" json:"time,omitempty"`       // The leader's clock in Unix nanoseconds.
+	Version       string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`  // The leader's build.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JobList) Reset() {
@@ -394,13 +393,6 @@ func (x *JobList) GetVersion() string {
 		return x.Version
 	}
 	return ""
-}
-
-func (x *JobList) GetSettingsFormat() int32 {
-	if x != nil {
-		return x.SettingsFormat
-	}
-	return 0
 }
 
 // Job is the committed state of a job.
@@ -1687,8 +1679,8 @@ func (x *Worker) GetClockSeconds() float64 {
 type ClusterEvent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Time  int64                  `protobuf:"varint,1,opt,name=time,proto3" json:"time,omitempty"` // Unix nanoseconds, strictly increasing.
-	// For a worker: joined, left, refused, evicted, suspended, resumed or disputed (an audit
-	// mismatch). For a generation: started or ended. For a new leader, which host names: elected.
+	// For a worker: joined, left, refused, evicted, suspended or resumed. For a generation: started
+	// or ended. For a new leader, which host names: elected.
 	Kind          string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
 	Job           string `protobuf:"bytes,3,opt,name=job,proto3" json:"job,omitempty"`                // The running job's ID, if any.
 	Step          int64  `protobuf:"varint,4,opt,name=step,proto3" json:"step,omitempty"`             // Committed steps.
@@ -1874,15 +1866,14 @@ const file_jobs_proto_rawDesc = "" +
 	"\tCancelJob\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\"!\n" +
 	"\rPrioritizeJob\x12\x10\n" +
-	"\x03job\x18\x01 \x01(\tR\x03job\"\xea\x01\n" +
+	"\x03job\x18\x01 \x01(\tR\x03job\"\xc7\x01\n" +
 	"\aJobList\x12%\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x11.dpt.coord.v1.JobR\x04jobs\x12\x18\n" +
 	"\aworkers\x18\x02 \x01(\x05R\aworkers\x12\x16\n" +
 	"\x06leader\x18\x03 \x01(\tR\x06leader\x12/\n" +
 	"\acluster\x18\x04 \x01(\v2\x15.dpt.coord.v1.ClusterR\acluster\x12\x12\n" +
 	"\x04time\x18\x05 \x01(\x03R\x04time\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\x12'\n" +
-	"\x0fsettings_format\x18\a \x01(\x05R\x0esettingsFormat\"\x97\x05\n" +
+	"\aversion\x18\x06 \x01(\tR\aversionJ\x04\b\a\x10\b\"\x97\x05\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +

@@ -3,6 +3,7 @@ package job_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"strings"
 	"testing"
@@ -52,8 +53,9 @@ func TestCacheErrorNamesTheJob(t *testing.T) {
 	c := &job.Cache{Logger: slog.New(slog.DiscardHandler)}
 	held, err := c.Load(t.Context(), "a", "good", request(t, func(*job.Settings) {}))
 	require.NoError(t, err)
+	unknownField := fmt.Appendf(nil, `{"Format":%d,"Sudo":1}`, job.CurrentFormat)
 	for want, request := range map[string][]byte{
-		"job bad: settings: ":                                []byte(`{"Sudo":1}`),
+		"job bad: settings: ":                                unknownField,
 		"job bad: data directory \"nowhere\" does not exist": request(t, func(s *job.Settings) { s.Data = "nowhere" }),
 	} {
 		_, err := c.Load(t.Context(), "b", "bad", request)

@@ -283,7 +283,7 @@ func (l *loader) resolveSpec() error {
 		MetricForBest:   s.MetricForBest,
 	}
 
-	return checkArithmetic(s, l.Spec)
+	return nil
 }
 
 // specifyEvaluation sets the evaluation fields of the spec. Without an evaluation split, it

@@ -36,10 +36,8 @@ type stepCost struct {
 	fixedTokens float64
 	// commonTokens is the length of the prefix that the examples of a micro-batch can share.
 	commonTokens float64
-	// gradientElements is the length of a micro-batch's gradient, or 0 if that is ignored.
+	// gradientElements is the length of a micro-batch's gradient.
 	gradientElements int
-	// maxElements bounds the gradientElements of all micro-batches.
-	maxElements int
 }
 
 func (c stepCost) microBatches(size int) int { return (c.batchSize + size - 1) / size }
@@ -59,7 +57,7 @@ func (c stepCost) of(size int) float64 {
 func (c stepCost) smallestMicroBatch() int {
 	coarsest := min(coarseMicroBatch, c.batchSize)
 	for size := 1; size < coarsest; size *= 2 {
-		fits := c.microBatches(size)*c.gradientElements <= c.maxElements
+		fits := c.microBatches(size)*c.gradientElements <= maxGradientElements
 		if fits && c.of(size) <= maxSlowdown*c.of(coarsest) {
 			return size
 		}
@@ -92,14 +90,9 @@ func (t *training) microBatch(s Settings, base adapter.Base) int {
 	} else {
 		cost.exampleTokens += float64(s.VirtualTokens())
 	}
-	if s.Format >= formatBoundedGradients {
-		cost.gradientElements = t.gradientElements(s, base)
-	}
 
-	cost.maxElements = maxGradientElements
-	if s.Format < formatWhitenedGradients {
-		cost.maxElements = 1 << 24
-	} else if cost.commonTokens < minCommonShare*meanTokens {
+	cost.gradientElements = t.gradientElements(s, base)
+	if cost.commonTokens < minCommonShare*meanTokens {
 		cost.commonTokens = 0
 	}
 	return cost.smallestMicroBatch()

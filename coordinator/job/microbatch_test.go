@@ -29,7 +29,6 @@ func TestSmallestMicroBatch(t *testing.T) {
 		"a batch of three": {stepCost{batchSize: 3, exampleTokens: 10, fixedTokens: 6}, 3},
 		"a batch of one":   {stepCost{batchSize: 1, exampleTokens: 10, fixedTokens: 6}, 1},
 	} {
-		c.cost.maxElements = maxGradientElements
 		assert.Equal(t, c.want, c.cost.smallestMicroBatch(), name)
 	}
 }

@@ -31,58 +31,34 @@ func (s Settings) Request() ([]byte, error) {
 	return data, nil
 }
 
-// These are the values of Settings.Format. Each is the minor version that introduced it. Add one
-// when the same settings would otherwise load as a different job.
-const (
-	oldestFormat = 3
-	// formatBoundedGradients raises an automatic MicroBatch for a large adapter.
-	formatBoundedGradients = 4
-	// formatWhitenedGradients rounds every large adapter's gradients in one way, stores no second
-	// moments for Muon, and gives long texts smaller micro-batches.
-	formatWhitenedGradients = 5
-	// CurrentFormat is the format of new jobs.
-	CurrentFormat = formatWhitenedGradients
-)
+// CurrentFormat is the only Settings.Format that this version runs. Increase it when the same
+// settings would otherwise load as a different job, or a step would compute a different result.
+const CurrentFormat = 6
 
 // UnmarshalJSON implements json.Unmarshaler. Unknown fields are an error because they might affect
 // the result.
 func (s *Settings) UnmarshalJSON(data []byte) error {
 	type fields Settings
-	stored := struct {
-		*fields
-		RendersReplies, BoundsGradients bool // These keys identify the formats that had no number.
-	}{fields: (*fields)(s)}
-	if err := json.Unmarshal(data, &stored); err != nil {
+	if err := json.Unmarshal(data, (*fields)(s)); err != nil {
 		return err
 	}
-
-	switch {
-	case stored.BoundsGradients:
-		s.Format = formatBoundedGradients
-	case stored.RendersReplies:
-		s.Format = oldestFormat
-	}
 	if s.CheckFormat() != nil {
-		return nil // The results of such a run remain readable.
+		return nil // Such a job never runs, but its results remain readable.
 	}
-	return strictjson.Unmarshal(data, &stored)
+	return strictjson.Unmarshal(data, (*fields)(s))
 }
 
-// CheckFormat returns an error if this version cannot run the job.
+// ErrOtherFormat rejects the settings of a job that another version has written.
+var ErrOtherFormat = errors.New("another version of dpt wrote them; continue with that version, or start a new " +
+	"run from the old run's adapter in another directory")
+
+// CheckFormat returns an [ErrOtherFormat] if this version cannot run the job.
 func (s Settings) CheckFormat() error {
-	switch {
-	case s.Format > CurrentFormat:
-		return fmt.Errorf("a newer version wrote the settings in format %d, and this one reads formats up to %d; "+
-			"upgrade it", s.Format, CurrentFormat)
-	case s.Format < oldestFormat && s.Task != "":
-		return ErrObsolete
+	if s.Format != CurrentFormat {
+		return fmt.Errorf("got settings in format %d, want %d: %w", s.Format, CurrentFormat, ErrOtherFormat)
 	}
 	return nil
 }
-
-// ErrObsolete rejects the settings of a job that is too old to resume.
-var ErrObsolete = errors.New("runs of versions 0.1 and 0.2 cannot be resumed; finish the run with version 0.3, or " +
-	"use its adapter as the initial adapter of a new run")
 
 // ParseRequest decodes and validates the output of Request.
 func ParseRequest(data []byte) (Settings, error) {

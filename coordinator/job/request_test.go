@@ -55,27 +55,18 @@ func TestRequestHoldsThousandsOfLabels(t *testing.T) {
 	assert.Len(t, s.TaskConfigs[0].Labels, len(d.Labels))
 }
 
-func TestParseRequestFindsTheFormat(t *testing.T) {
+func TestParseRequestAcceptsOneFormat(t *testing.T) {
 	current, err := job.PaperSettings().Request()
 	require.NoError(t, err)
 	stored := func(keys string) []byte {
 		return bytes.Replace(current, fmt.Appendf(nil, `"Format":%d,`, job.CurrentFormat), []byte(keys), 1)
 	}
 
-	for keys, want := range map[string]int{
-		`"RendersReplies":true,`:                        3,
-		`"RendersReplies":true,"BoundsGradients":true,`: 4,
-		`"Format":4,`: 4,
-	} {
-		s, err := job.ParseRequest(stored(keys))
-		require.NoError(t, err, keys)
-		assert.Equal(t, want, s.Format, keys)
+	for _, keys := range []string{"", `"BoundsGradients":true,`, `"Format":5,`, `"Format":99,"Unknown":1,`} {
+		_, err := job.ParseRequest(stored(keys))
+		assert.ErrorIs(t, err, job.ErrOtherFormat, keys)
 	}
 
-	_, err = job.ParseRequest(stored(""))
-	assert.ErrorIs(t, err, job.ErrObsolete)
-	_, err = job.ParseRequest(stored(`"Format":99,"Unknown":1,`))
-	assert.ErrorContains(t, err, "a newer version")
-	_, err = job.ParseRequest(stored(`"Format":4,"Unknown":1,`))
+	_, err = job.ParseRequest(stored(fmt.Sprintf(`"Format":%d,"Unknown":1,`, job.CurrentFormat)))
 	assert.ErrorContains(t, err, "Unknown")
 }

@@ -1,8 +1,6 @@
 package job
 
 import (
-	"errors"
-
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/optim"
 )
@@ -18,22 +16,7 @@ const (
 // A prompt at the input is always exact, and so is full fine-tuning.
 func roundsGradients(s Settings, parameters int) bool {
 	inEveryLayer := s.Method == adapter.MethodLoRA || s.PerLayer()
-	if s.Format < formatWhitenedGradients {
-		inEveryLayer = s.Method == adapter.MethodLoRA
-	}
 	return s.RoundsGradients && inEveryLayer && parameters >= minRoundedParameters
-}
-
-// ErrArithmeticChanged rejects a stored job whose steps this version would compute differently.
-var ErrArithmeticChanged = errors.New("version 0.5 cannot resume an earlier run that uses Muon or rounds " +
-	"LoRA's gradients; finish the run with version 0.4, or start a new run from its adapter")
-
-// checkArithmetic returns ErrArithmeticChanged if spec is that of a job that is too old to resume.
-func checkArithmetic(s Settings, spec Spec) error {
-	if s.Format < formatWhitenedGradients && (spec.RoundsGradients || spec.MuonParameters > 0) {
-		return ErrArithmeticChanged
-	}
-	return nil
 }
 
 // GradientSize estimates the bytes of a step's gradient in the all-reduce's encoding.

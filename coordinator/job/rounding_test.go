@@ -33,30 +33,6 @@ func TestOnlyLargeAdaptersAreRounded(t *testing.T) {
 	}
 }
 
-// A job of version 0.4 either keeps its arithmetic or is rejected.
-func TestArithmeticOfEarlierFormat(t *testing.T) {
-	const large = 294_912
-	perLayer := adapter.Options{Method: "dpt", PromptLayers: adapter.LayersAll}
-	for name, test := range map[string]struct {
-		options        adapter.Options
-		muonParameters int
-		want           error
-	}{
-		"an input prompt":              {adapter.Options{Method: "dpt"}, 0, nil},
-		"per-layer prompts with AdamW": {perLayer, 0, nil},
-		"per-layer prompts with Muon":  {perLayer, large, ErrArithmeticChanged},
-		"a large LoRA":                 {adapter.Options{Method: adapter.MethodLoRA}, 0, ErrArithmeticChanged},
-	} {
-		s := PaperSettings()
-		s.Format = formatBoundedGradients
-		s.Options = test.options
-		s.RoundsGradients = true
-
-		spec := Spec{RoundsGradients: roundsGradients(s, large), MuonParameters: test.muonParameters}
-		assert.Equal(t, test.want, checkArithmetic(s, spec), name)
-	}
-}
-
 func TestRelativeGradientSize(t *testing.T) {
 	rounded := Spec{RoundsGradients: true}
 	assert.Equal(t, 2.5, rounded.RelativeGradientSize(1))

@@ -16,8 +16,7 @@ import (
 // choices, and loading only fits the head and the lengths to the model and the data. A zero field
 // selects a default only where its comment says so.
 type Settings struct {
-	// Format selects the rules by which loading completes the settings, so that a stored job keeps
-	// its result in later versions. It is CurrentFormat for a new job.
+	// Format must be CurrentFormat. It keeps a stored job from resuming under different rules.
 	Format int
 
 	Model     string // Model is a Transformers model directory. Empty selects the embedded model.

@@ -316,7 +316,7 @@ func (r *recorder) recordSteps(recent []fsm.StepRecord, report bool) error {
 				"from", r.writer.last+1, "to", rec.Step-1)
 		}
 
-		examples, err := r.describeBatch(&rec)
+		examples, err := r.loggedExamples(rec.Step)
 		if errors.Is(err, errTooSlow) {
 			r.opts.Logger.Warn("metrics.jsonl lacks the last steps", "from", rec.Step, "reason", err)
 			return nil
@@ -337,21 +337,16 @@ func (r *recorder) recordSteps(recent []fsm.StepRecord, report bool) error {
 	return nil
 }
 
-// describeBatch completes a record of an earlier version, and returns the IDs of the step's
-// examples if they are logged. Otherwise it does not touch the job's data.
-func (r *recorder) describeBatch(rec *fsm.StepRecord) (examples []string, err error) {
-	if rec.Epoch > 0 && !r.opts.LogExamples {
+// loggedExamples returns the IDs of a step's examples if they are logged. Otherwise it does not
+// touch the job's data.
+func (r *recorder) loggedExamples(step ids.Step) ([]string, error) {
+	if !r.opts.LogExamples {
 		return nil, nil
 	}
 
-	plan, err := r.job.PastPlan(r.work, rec.Step)
+	plan, err := r.job.PastPlan(r.work, step)
 	if err != nil {
 		return nil, err
-	}
-	rec.Epoch = plan.Epoch
-	rec.BatchTokens = int64(plan.Tokens)
-	if !r.opts.LogExamples {
-		return nil, nil
 	}
 	return plan.IDs, nil
 }

@@ -22,9 +22,8 @@ func TestRecorderReadsTheDataOnlyIfItMust(t *testing.T) {
 		handle   *job.Handle
 		examples []string
 	}{
-		"a current record":          {current, withoutData, nil},
-		"a record of version 0.4.0": {fsm.StepRecord{Step: 1, Tokens: 1, Seconds: 1}, j.Handle(), nil},
-		"logged examples":           {current, j.Handle(), plan.IDs},
+		"a current record": {current, withoutData, nil},
+		"logged examples":  {current, j.Handle(), plan.IDs},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := &recorder{job: test.handle, work: t.Context()}

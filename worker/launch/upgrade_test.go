@@ -1,14 +1,9 @@
 package launch
 
 import (
-	"context"
-	"encoding/json"
-	"errors"
-	"flag"
-	"math"
+	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -17,21 +12,16 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/adapter"
 )
 
-var updateFixture = flag.Bool("update-fixture", false, "regenerate the upgrade fixture")
+// earlierRun is the output directory of a finished job of an earlier version. It must not be
+// regenerated.
+const earlierRun = "testdata/earlier-run"
 
-// The committed output of an earlier build must load, and its job must match the same settings.
-func TestUpgrade(t *testing.T) {
-	const fixture = "testdata/format1"
-	must := func(err error) {
-		t.Helper()
-		require.NoError(t, err)
-	}
-
+// earlierSettings returns the settings of earlierRun.
+func earlierSettings() job.Settings {
 	s := job.PaperSettings()
 	s.Task = "cb"
 	s.Steps = 2
@@ -39,110 +29,61 @@ func TestUpgrade(t *testing.T) {
 	s.PromptLength = 2
 	s.Bottleneck = 1
 	s.EvalEvery = -1
-
-	train := func(out string) (*coordinator.Result, error) {
-		return Run(t.Context(), Config{Config: coordinator.Config{Settings: s, Out: out}})
-	}
-
-	if *updateFixture {
-		must(os.RemoveAll(fixture))
-		_, err := train(fixture)
-		must(err)
-		must(os.RemoveAll(fixture + "/tensorboard")) // Its file names contain the host name.
-	}
-
-	for _, name := range []string{"adapter.safetensors", "adapter"} {
-		_, err := adapter.Read(filepath.Join(fixture, name))
-		must(err)
-	}
-
-	out := t.TempDir()
-	must(os.CopyFS(out, os.DirFS(fixture)))
-	res, err := train(out)
-	require.NoError(t, err)
-	require.Truef(t, res.AlreadyDone, "got %+v", res)
-	require.Equal(t, ids.Step(2), res.Steps)
-
-	must(os.WriteFile(out+"/state/format", []byte("999"), 0o600))
-	before, err := os.ReadFile(out + "/state/raft.db")
-	must(err)
-	_, err = train(out)
-	assert.ErrorIs(t, err, coordinator.ErrFormat)
-
-	after, _ := os.ReadFile(out + "/state/raft.db")
-	assert.Equal(t, after, before, "a rejected log was modified")
+	return s
 }
 
-// An earlier build's interrupted job continues from its recorded settings. The engine may round
-// differently by now, but the data order, tokenization and optimizer must give the same losses.
-func TestUpgradeUnfinishedJob(t *testing.T) {
-	const fixture = "testdata/format1-unfinished"
-	if *updateFixture {
-		writeUnfinishedFixture(t, fixture)
-	}
-
-	out := t.TempDir()
-	copyErr := os.CopyFS(out, os.DirFS(fixture))
-	f, readErr := outputs.ReadJobFile(out)
-	_, adapterErr := adapter.Read(out + "/adapter.safetensors")
-	var want []float64
-	err := json.Unmarshal(testutil.ReadFile(t, out, "losses.json"), &want)
-	require.NoError(t, errors.Join(copyErr, readErr, adapterErr, err))
-
-	// The earlier build can finish the job until this one has continued it.
-	stateFormat := func() string { return string(testutil.ReadFile(t, out, "state/format")) }
-	original := stateFormat()
-	other := *f.Request
-	other.Seed++
-	_, err = Run(t.Context(), Config{Config: coordinator.Config{Settings: other, Out: out}})
-	require.ErrorContains(t, err, "seed")
-	assert.Equal(t, original, stateFormat())
-
-	got := trainLosses(t, coordinator.Config{Settings: *f.Request, Out: out, AllowMixedNumerics: true})
-	assert.Equal(t, "3\n", stateFormat())
-	near := func(a, b float64) bool { return math.Abs(a-b) <= 1e-3*b }
-	require.NotZero(t, f.Step)
-	require.NotEmpty(t, got)
-	assert.Truef(t, slices.EqualFunc(got, want[f.Step:], near),
-		"after step %d: got the losses %v, want %v", f.Step, got, want[f.Step:])
-}
-
-// trainLosses finishes a job and returns the losses of its new steps.
-func trainLosses(t *testing.T, cfg coordinator.Config) (losses []float64) {
-	t.Helper()
-	cfg.Observer.Step = func(r coordinator.StepRecord) { losses = append(losses, r.Loss()) }
-	_, err := Run(t.Context(), Config{Config: cfg})
-	require.NoError(t, err)
-	return losses
-}
-
-func writeUnfinishedFixture(t *testing.T, dir string) {
-	s := job.PaperSettings()
-	s.Task = "cb"
-	s.Steps = 8
-	s.Shots = 6
-	s.BatchSize = 2
-	s.PromptLength = 2
-	s.Bottleneck = 1
-	s.MaxSourceLength = 24
-	s.EvalEvery = 8
-	s.EvalFirst = true
-	losses, err := json.Marshal(trainLosses(t, coordinator.Config{Settings: s, Out: t.TempDir()}))
-	require.NoError(t, errors.Join(err, os.RemoveAll(dir)))
-
-	ctx, stop := context.WithCancel(t.Context())
-	defer stop()
-
-	cfg := coordinator.Config{Settings: s, Out: dir}
-	cfg.Observer.Step = func(r coordinator.StepRecord) {
-		if r.Step == 2 {
-			stop()
+// contentsOf returns the files below dir by path. A directory has empty contents.
+func contentsOf(t *testing.T, dir string) map[string]string {
+	contents := map[string]string{}
+	err := filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+		contents[path] = ""
+		if err == nil && !entry.IsDir() {
+			contents[path] = string(testutil.ReadFile(t, path))
 		}
+		return err
+	})
+	require.NoError(t, err)
+	return contents
+}
+
+// The version that wrote a run must still be able to finish it after this one has refused it.
+func TestRunOfAnotherFormatIsRefusedUntouched(t *testing.T) {
+	for name, test := range map[string]struct {
+		remove    []string
+		overwrite bool
+		want      error
+	}{
+		"the whole run":             {nil, false, job.ErrOtherFormat},
+		"overwriting it":            {nil, true, coordinator.ErrFormat},
+		"its state":                 {[]string{"job.json"}, false, coordinator.ErrFormat},
+		"its state, with no format": {[]string{"job.json", "state/format"}, false, coordinator.ErrFormat},
+	} {
+		t.Run(name, func(t *testing.T) {
+			out := t.TempDir()
+			require.NoError(t, os.CopyFS(out, os.DirFS(earlierRun)))
+			for _, file := range test.remove {
+				require.NoError(t, os.Remove(filepath.Join(out, file)))
+			}
+			before := contentsOf(t, out)
+
+			cfg := coordinator.Config{Settings: earlierSettings(), Out: out, Overwrite: test.overwrite}
+			_, err := Run(t.Context(), Config{Config: cfg})
+			assert.ErrorIs(t, err, test.want)
+			assert.ErrorContains(t, err, "start a new run from the old run's adapter")
+			assert.Equal(t, before, contentsOf(t, out))
+		})
+	}
+}
+
+func TestNewRunStartsFromAnEarlierAdapter(t *testing.T) {
+	for _, name := range []string{"adapter.safetensors", "adapter"} {
+		_, err := adapter.Read(filepath.Join(earlierRun, name))
+		assert.NoError(t, err, name)
 	}
 
-	_, err = Run(ctx, Config{Config: cfg})
-	require.ErrorIs(t, err, context.Canceled, "want an interrupted job")
-
-	testutil.WriteFile(t, dir+"/losses.json", losses)
-	require.NoError(t, os.RemoveAll(dir+"/tensorboard"))
+	s := earlierSettings()
+	s.Init = filepath.Join(earlierRun, "adapter.safetensors")
+	result, err := Run(t.Context(), Config{Config: coordinator.Config{Settings: s, Out: t.TempDir()}})
+	require.NoError(t, err)
+	assert.Equal(t, ids.Step(2), result.Steps)
 }

@@ -189,11 +189,3 @@ func (q *recordingQueue) record(t *testing.T, command string, flags []string) *j
 func (q *recordingQueue) sweep(t *testing.T, c settingsCase) *job.Settings {
 	return q.record(t, "sweep", append(c.flags(true), "--preset", "custom", "--seeds", "42", "--out", t.TempDir()))
 }
-
-// The recording queue reports no format of settings, like a coordinator of version 0.4.
-func TestNewerClientSaysSo(t *testing.T) {
-	queue := startRecordingQueue(t)
-	code, _, errs := cmdtest.RunExact(t, nil, "submit", "--coord", queue.addr, "--insecure", "--name", "job")
-	assert.Equal(t, cli.ExitPermanent, code)
-	assert.Contains(t, errs, "this client is newer than the coordinator")
-}

@@ -71,7 +71,7 @@ func TestRunsOfVersion010(t *testing.T) {
 			for _, args := range [][]string{{"resume", run}, {"train", "--out", run}} {
 				code, _, errs := cmdtest.RunExact(t, nil, args...)
 				assert.Equal(t, 3, code, args)
-				assert.Contains(t, errs, job.ErrObsolete.Error(), args)
+				assert.Contains(t, errs, job.ErrOtherFormat.Error(), args)
 			}
 		})
 	}

@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/model/hub"
@@ -80,7 +81,7 @@ func readResumable(dir string, r ResumeOptions) (*outputs.JobFile, error) {
 	case f.Flags["queue"] == "true":
 		return nil, errors.New("it belongs to a queue; pass --coord and the job's name")
 	case f.Request == nil:
-		return nil, errors.New("its version did not record its settings; repeat its command with --resume")
+		return nil, fmt.Errorf("its job.json has no settings: %w", job.ErrOtherFormat)
 	}
 	if err := f.Request.CheckFormat(); err != nil {
 		return nil, err

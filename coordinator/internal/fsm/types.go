@@ -117,7 +117,7 @@ type StepRecord struct {
 	GradNorm     float64
 	Seconds      float64
 	Workers      int
-	Epoch        int64 // It counts from 1, and is 0 in the records of versions before 0.5.0.
+	Epoch        int64 // It counts from 1.
 	BatchTokens  int64 // Source and target tokens, excluding the prompt.
 }
 

@@ -48,8 +48,6 @@ type checkedLog struct {
 	running atomic.Bool // running is set once raft's goroutines are the callers.
 	// truncated, if not nil, is called after the entries from an index on have been removed.
 	truncated func(from uint64)
-	// upgrade, if not nil, is called before the writes that need the current format.
-	upgrade func() error
 	// leadsOthers reports whether this replica leads and has peers. It is valid once running is set.
 	leadsOthers func() bool
 
@@ -203,14 +201,7 @@ func (l *checkedLog) StoreLogs(logs []*raft.Log) error {
 		sealed[i] = &c
 	}
 	what := fmt.Sprintf("entries %d to %d", logs[0].Index, logs[len(logs)-1].Index)
-	return l.write(what, func() error {
-		if l.upgrade != nil && slices.ContainsFunc(logs, needsUpgrade) {
-			if err := l.upgrade(); err != nil {
-				return err
-			}
-		}
-		return l.store.StoreLogs(sealed)
-	})
+	return l.write(what, func() error { return l.store.StoreLogs(sealed) })
 }
 
 // DeleteRange implements raft.LogStore.

@@ -120,13 +120,15 @@ func TestTruncatedLog(t *testing.T) {
 // A truncated log is rejected unless only free pages were lost.
 func TestLogTruncatedAnywhere(t *testing.T) {
 	t.Parallel()
-	whole, err := os.ReadFile(filepath.Join(dirWithTenSteps(t, false), logFile))
+	intact := dirWithTenSteps(t, false)
+	whole, err := os.ReadFile(filepath.Join(intact, logFile))
 	require.NoError(t, err)
 	refused := 0
 	const cuts = 60
 
 	for i := range cuts {
 		dir := t.TempDir()
+		require.NoError(t, os.CopyFS(dir, os.DirFS(intact)))
 		path := filepath.Join(dir, logFile)
 		size := len(whole)*(i+1)/(cuts+1) + i*7
 		require.NoError(t, os.WriteFile(path, whole[:size], 0o600))

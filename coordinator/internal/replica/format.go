@@ -4,76 +4,52 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
-	"sync"
 
-	"github.com/hashicorp/raft"
-
-	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
-// format is the version of a state directory. Change it when existing directories would be misread,
-// or when an earlier build would misread new ones. This build also reads formerFormats.
-const format = "3"
-
-var formerFormats = []string{"1", "2"}
+// format is the only version of a state directory that this build reads. Change it when existing
+// directories would be misread, or when an earlier build would misread new ones.
+const format = "4"
 
 // ErrFormat reports a state directory that this build cannot read.
-var ErrFormat = errors.New("written by an incompatible version; finish its jobs with that version, " +
-	"or use another state directory")
+var ErrFormat = errors.New("another version of dpt wrote it; continue with that version, or start a new run " +
+	"from the old run's adapter in another directory")
 
-// readFormat returns the version of dir, or "" if it has none. An unknown one is an ErrFormat.
-func readFormat(dir string) (string, error) {
+// checkFormat returns an ErrFormat unless dir has the current format or no log yet. It reports
+// whether the format is recorded.
+func checkFormat(dir string) (recorded bool, _ error) {
 	data, err := os.ReadFile(filepath.Join(dir, "format"))
-	if errors.Is(err, fs.ErrNotExist) {
-		return "", nil
-	}
-
-	got := strings.TrimSpace(string(data))
-	if err == nil && got != format && !slices.Contains(formerFormats, got) {
-		err = fmt.Errorf("got format %.20q, want %q: %w", got, format, ErrFormat)
-	}
-	return got, err
-}
-
-func writeFormat(dir string) error {
-	return fsutil.WriteFileAtomic(filepath.Join(dir, "format"), []byte(format+"\n"))
-}
-
-// markFormat records the version of a compatible directory that has none. For a directory in a
-// former format, it returns a function that records the current one.
-func markFormat(dir string, logger *slog.Logger) (upgrade func() error, _ error) {
-	got, err := readFormat(dir)
-	switch {
-	case err != nil:
-		return nil, fmt.Errorf("state directory %s: %w", dir, err)
-	case got == format:
-		return nil, nil
-	case slices.Contains(formerFormats, got):
-		return sync.OnceValue(func() error { return writeFormat(dir) }), nil
-	}
-
-	s, err := OpenStopped(dir, logger)
 	if err == nil {
-		err = s.Close()
+		if got := strings.TrimSpace(string(data)); got != format {
+			return false, fmt.Errorf("got format %.20q, want %q: %w", got, format, ErrFormat)
+		}
+		return true, nil
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
+	if !errors.Is(err, fs.ErrNotExist) {
+		return false, err
 	}
-	return nil, writeFormat(dir)
+
+	// The format is recorded before the log is created, so a crash cannot leave a log without it.
+	_, err = os.Stat(filepath.Join(dir, "raft.db"))
+	if err == nil {
+		return false, fmt.Errorf("got a log without a format, want format %q: %w", format, ErrFormat)
+	}
+	if !errors.Is(err, fs.ErrNotExist) {
+		return false, err
+	}
+	return false, nil
 }
 
-// needsUpgrade reports whether an entry may not be written in the former format. Those with which a
-// term begins may be, so that the earlier build can still finish a job that this one rejects.
-func needsUpgrade(l *raft.Log) bool {
-	if l.Type != raft.LogCommand {
-		return false
+// markFormat records the format of a new directory. It leaves a directory of another format
+// untouched, so that the version which wrote it can still use it.
+func markFormat(dir string) error {
+	recorded, err := checkFormat(dir)
+	if err != nil || recorded {
+		return err
 	}
-	e, err := fsm.Decode(l.Data)
-	return err != nil || e.GetCoordinatorJoined() == nil
+	return fsutil.WriteFileAtomic(filepath.Join(dir, "format"), []byte(format+"\n"))
 }

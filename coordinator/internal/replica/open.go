@@ -103,12 +103,10 @@ func Open(
 
 	// Open the log first, because its lock protects the whole directory.
 	path := filepath.Join(dir, "raft.db")
-	var upgrade func() error
 	ownsLog := storage.Log == nil
 	if ownsLog {
-		upgrade, err = markFormat(dir, logger)
-		if err != nil {
-			return nil, err
+		if err := markFormat(dir); err != nil {
+			return nil, fmt.Errorf("state directory %s: %w", dir, err)
 		}
 		storage.Log, err = openBolt(path)
 		if err != nil {
@@ -126,7 +124,7 @@ func Open(
 	n := &Node{
 		id:             standaloneID,
 		machine:        newMachine(fail),
-		log:            &checkedLog{path: path, store: storage.Log, fail: fail, upgrade: upgrade},
+		log:            &checkedLog{path: path, store: storage.Log, fail: fail},
 		logger:         logger,
 		leadership:     leadership,
 		broken:         broken,

@@ -40,7 +40,7 @@ func OpenStopped(dir string, logger *slog.Logger) (s *Stopped, err error) {
 		}
 	}()
 
-	if _, err := readFormat(dir); err != nil {
+	if _, err := checkFormat(dir); err != nil {
 		return nil, err
 	}
 
@@ -96,9 +96,6 @@ func (s *Stopped) replay(snapshots *snapshotDir) error {
 		if err := s.Machine.Restore(data); err != nil {
 			return err
 		}
-		if s.Machine.Started() && s.Machine.Request().ID == "" {
-			return ErrFormat
-		}
 		restored = list[0].Index
 	}
 
@@ -116,11 +113,7 @@ func (s *Stopped) replay(snapshots *snapshotDir) error {
 			continue
 		}
 
-		m := s.Machine
-		e, err := m.Apply(entry.Data)
-		if e.GetJobStarted() != nil && !m.Started() && len(m.Queue())+len(m.Ended()) == 0 {
-			return ErrFormat // Unversioned builds started a standalone job without queuing it.
-		}
+		_, err := s.Machine.Apply(entry.Data)
 		if err != nil && !errors.Is(err, fsm.ErrRejected) {
 			return fmt.Errorf("entry %d: %w", index, err)
 		}

@@ -46,6 +46,10 @@ func Recover(dir string, logger *slog.Logger) (r Recovered, err error) {
 		return r, fmt.Errorf("state directory %s: found no raft log: %w", dir, err)
 	}
 
+	if _, err := checkFormat(dir); err != nil {
+		return r, fmt.Errorf("state directory %s: %w", dir, err)
+	}
+
 	store, err := openBolt(path)
 	if err != nil {
 		return r, fmt.Errorf("state directory %s: %w", dir, err)

@@ -154,14 +154,7 @@ func (srv *Server) checkFiles(ctx context.Context, name string, s job.Settings) 
 
 // resubmitted returns the existing job if its settings match, which makes Submit idempotent.
 func (srv *Server) resubmitted(existing *coordpb.Job, name string, request []byte) (*coordpb.Job, error) {
-	matches := func(q fsm.Queued) bool {
-		if q.Name != name {
-			return false
-		}
-		stored, _ := job.ParseRequest(q.Request) // An earlier version encoded the same settings differently.
-		encoded, err := stored.Request()
-		return err == nil && string(encoded) == string(request)
-	}
+	matches := func(q fsm.Queued) bool { return q.Name == name && string(q.Request) == string(request) }
 	same := false
 	srv.node.View(func(m *fsm.Machine) {
 		for _, q := range append(slices.Clone(m.Queue()), m.Request()) {
@@ -192,11 +185,10 @@ func (srv *Server) List(ctx context.Context, m *coordpb.ListJobs) (*coordpb.JobL
 
 	matches := func(id, name string) bool { return len(wanted) == 0 || wanted[name] || wanted[id] }
 	list := &coordpb.JobList{
-		Workers:        srv.opts.Status.ReadyWorkers.Load(),
-		Time:           time.Now().UnixNano(),
-		Version:        srv.opts.Version,
-		SettingsFormat: job.CurrentFormat,
-		Jobs:           srv.jobs(m.Evaluations, matches),
+		Workers: srv.opts.Status.ReadyWorkers.Load(),
+		Time:    time.Now().UnixNano(),
+		Version: srv.opts.Version,
+		Jobs:    srv.jobs(m.Evaluations, matches),
 	}
 
 	if len(wanted) == 0 && len(list.Jobs) == 0 && srv.opts.Status.Starting.Load() {

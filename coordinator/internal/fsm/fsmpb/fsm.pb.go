@@ -789,7 +789,7 @@ type StepCommitted struct {
 	Earlier       []*StepCommitted       `protobuf:"bytes,12,rep,name=earlier,proto3" json:"earlier,omitempty"`                             // Preceding steps that this entry also commits.
 	StateSize     int64                  `protobuf:"varint,13,opt,name=state_size,json=stateSize,proto3" json:"state_size,omitempty"`       // The size in bytes if the state is a blob, and otherwise 0.
 	Evaluation    *EvaluationCommitted   `protobuf:"bytes,14,opt,name=evaluation,proto3" json:"evaluation,omitempty"`                       // A score that the step itself produced, if any.
-	Epoch         int64                  `protobuf:"varint,15,opt,name=epoch,proto3" json:"epoch,omitempty"`                                // Starts at 1. Versions before 0.5.0 record neither it nor batch_tokens.
+	Epoch         int64                  `protobuf:"varint,15,opt,name=epoch,proto3" json:"epoch,omitempty"`                                // Starts at 1.
 	BatchTokens   int64                  `protobuf:"varint,16,opt,name=batch_tokens,json=batchTokens,proto3" json:"batch_tokens,omitempty"` // The number of source and target tokens in the global batch.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1356,7 +1356,7 @@ type TokenCreated struct {
 	Expires       int64                  `protobuf:"varint,4,opt,name=expires,proto3" json:"expires,omitempty"` // In Unix seconds.
 	Revoked       bool                   `protobuf:"varint,5,opt,name=revoked,proto3" json:"revoked,omitempty"` // Set only in snapshots.
 	User          bool                   `protobuf:"varint,6,opt,name=user,proto3" json:"user,omitempty"`       // Grants the user role instead of the worker role.
-	Pin           string                 `protobuf:"bytes,7,opt,name=pin,proto3" json:"pin,omitempty"`          // Identifies the CA. Version 0.3 did not record it.
+	Pin           string                 `protobuf:"bytes,7,opt,name=pin,proto3" json:"pin,omitempty"`          // Identifies the CA.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
