@@ -1,7 +1,6 @@
 package hub
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha1"
@@ -165,7 +164,7 @@ func (c *Client) Files(ctx context.Context, r Repo) (commit string, files []stri
 
 	at := c.Endpoint + "/api/" + string(r.Kind) + "/" + r.Name + "/revision/" + url.PathEscape(r.revision())
 	err = c.retry(ctx, func(ctx context.Context) error {
-		resp, err := c.send(ctx, http.MethodGet, at, r, nil, nil)
+		resp, err := c.send(ctx, http.MethodGet, at, r, nil)
 		if err != nil {
 			return err
 		}
@@ -223,10 +222,8 @@ func (c *Client) retry(ctx context.Context, f func(context.Context) error) error
 }
 
 // send performs a request. It converts error statuses to errors as [download.Source] requires.
-func (c *Client) send(
-	ctx context.Context, method, at string, r Repo, header http.Header, body []byte,
-) (*http.Response, error) {
-	req, err := http.NewRequestWithContext(ctx, method, at, bytes.NewReader(body))
+func (c *Client) send(ctx context.Context, method, at string, r Repo, header http.Header) (*http.Response, error) {
+	req, err := http.NewRequestWithContext(ctx, method, at, nil)
 	if err != nil {
 		return nil, &download.PermanentError{Err: err}
 	}
@@ -321,7 +318,7 @@ type remote struct {
 func (c *Client) describe(ctx context.Context, r Repo, at string) (f remote, err error) {
 	err = c.retry(ctx, func(ctx context.Context) error {
 		// Disable compression to get the true size.
-		resp, err := c.send(ctx, http.MethodHead, at, r, http.Header{"Accept-Encoding": {"identity"}}, nil)
+		resp, err := c.send(ctx, http.MethodHead, at, r, http.Header{"Accept-Encoding": {"identity"}})
 		if err != nil {
 			return err
 		}
@@ -360,7 +357,7 @@ func (c *Client) source(r Repo, at string) download.Source {
 			header.Set("Range", fmt.Sprintf("bytes=%d-", offset))
 		}
 
-		resp, err := c.send(ctx, http.MethodGet, at, r, header, nil)
+		resp, err := c.send(ctx, http.MethodGet, at, r, header)
 		if err != nil {
 			return nil, err
 		}

@@ -1,4 +1,4 @@
-// Package hub downloads models and datasets from the Hugging Face Hub and uploads adapters.
+// Package hub downloads models and datasets from the Hugging Face Hub.
 //
 // It shares its cache with Python's huggingface_hub:
 //

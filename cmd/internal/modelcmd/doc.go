@@ -1,2 +1,2 @@
-// Package modelcmd implements the commands that download, export and upload models and adapters.
+// Package modelcmd implements the commands that download and export models and adapters.
 package modelcmd

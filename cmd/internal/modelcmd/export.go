@@ -59,7 +59,8 @@ func Export() *cli.Command {
 		"weights. With merged, a linear head without a prompt becomes a sentence-transformers model, which " +
 		"truncates long inputs. gguf needs a decoder-only model, and also writes NAME.Modelfile for Ollama. " +
 		"Prompts cannot be merged. adapter writes a directory like that of a run, which includes a module for " +
-		"Transformers if PEFT cannot run the adapter. peft is the same, but fails in that case."
+		"Transformers if PEFT cannot run the adapter. peft is the same, but fails in that case. To " +
+		"share the result, upload it with: hf upload OWNER/NAME PATH"
 	cmd.Examples = []cli.Example{
 		{Command: "dpt export runs/support --out support-model"},
 		{Command: "dpt export runs/chat --format gguf --out chat.gguf"},
@@ -73,8 +74,8 @@ func Export() *cli.Command {
 	g.String(&f.out, "out", "write to `PATH`", cli.NotEmpty).DefaultText("NAME-FORMAT or NAME.gguf, named after RUN")
 	g.String(&f.model, "model", "check the adapter against, and read the base model from, "+models.Usage,
 		models.Check).DefaultText("the adapter's base model")
-	g.String(&f.baseModel, "base-model", "record `NAME` as the adapter's base model",
-		cli.NotEmpty).DefaultText("--model")
+	g.String(&f.baseModel, "base-model", "record `NAME` as the adapter's base model; required if that is a local "+
+		"directory", cli.NotEmpty).DefaultText("--model")
 	g.Bool(&f.force, "force", "overwrite the exported files if they exist, and keep all others")
 	cmd.Hint("merge", "use --format merged")
 
@@ -154,6 +155,13 @@ func (f *exportFlags) exportAdapter(saved adapter.File, logger *slog.Logger) (er
 	out.Base, err = describeBase(f.model, saved, logger)
 	if err != nil {
 		return err
+	}
+
+	// An export is meant for sharing. Nobody else could load it from a local path, and its files would
+	// disclose that path.
+	if f.baseModel == "" && adapter.IsLocalModel(name) {
+		return cli.Permanent(fmt.Errorf("the adapter's base model is the local directory %s; record its name on the "+
+			"hub with --base-model OWNER/NAME, or keep the path for local use with --base-model DIR", name))
 	}
 
 	if f.model == "" && !pretrained.NeedsModel(saved) {

@@ -1,4 +1,4 @@
-// Package models implements the --model and --tokenizer flags, and hub transfers with progress
+// Package models implements the --model and --tokenizer flags, and hub downloads with progress
 // bars.
 package models
 
@@ -68,21 +68,6 @@ func Explain(name string, err error) error {
 		err = fmt.Errorf("%w; add the owner, as in sentence-transformers/all-MiniLM-L6-v2", err)
 	}
 	return cli.Permanent(err)
-}
-
-// Push uploads dir to a model repository and returns the commit URL. It reports progress to w.
-func Push(
-	ctx context.Context, name, dir, message string, private bool, logger *slog.Logger, w io.Writer,
-) (string, error) {
-	var commitURL string
-	err := withClient(hub.Models, name, logger, w, func(client *hub.Client, r hub.Repo) (err error) {
-		commitURL, err = client.Push(ctx, r, dir, message, private)
-		return err
-	})
-	if _, refused := errors.AsType[*hub.RefusedError](err); refused {
-		return "", cli.Permanent(fmt.Errorf("%w; use a token with write access", err))
-	}
-	return commitURL, err
 }
 
 // GetData downloads a dataset's Parquet files to dir. See [hub.Client.Data].

@@ -41,7 +41,7 @@ func TestDecoderTrainsAndPredicts(t *testing.T) {
 		}
 
 		out := filepath.Join(t.TempDir(), "out")
-		cmdtest.MustRun(t, nil, "export", "--adapter", run, "--out", out)
+		cmdtest.MustRun(t, nil, "export", "--adapter", run, "--base-model", "some/model", "--out", out)
 		_, err := os.Stat(filepath.Join(out, "adapter_config.json"))
 		assert.NoErrorf(t, err, "%s: PEFT cannot load the export", method)
 

@@ -46,7 +46,9 @@ func TestEncoderWithPromptPredictsAndExports(t *testing.T) {
 	}
 
 	out := filepath.Join(t.TempDir(), "out")
-	cmdtest.MustRun(t, nil, "export", run, "--out", out)
+	base, err := adapter.BaseModel(run)
+	require.NoError(t, err)
+	cmdtest.MustRun(t, nil, "export", run, "--base-model", base, "--out", out)
 	for _, name := range []string{"config.json", "modeling_dpt.py", "tokenizer_config.json", "tokenizer.json"} {
 		assert.Equal(t, testutil.ReadFile(t, run, "adapter", name), testutil.ReadFile(t, out, name), name)
 	}

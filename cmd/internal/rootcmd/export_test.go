@@ -77,3 +77,25 @@ func listDir(t *testing.T, dir string) []string {
 	}
 	return names
 }
+
+func TestExportRecordsNoLocalPath(t *testing.T) {
+	dir := t.TempDir()
+	modelDir, err := filepath.Abs(cmdtest.ModelDir)
+	require.NoError(t, err)
+	file := cmdtest.NewPrompt(t)
+	file.Metadata = map[string]string{"base_model": modelDir}
+	saved := cmdtest.WritePrompt(t, dir, "p.safetensors", file)
+	out := filepath.Join(dir, "out")
+
+	for _, flags := range [][]string{nil, {"--model", cmdtest.ModelDir}} {
+		code, _, errs := cmdtest.Run(t, nil, append([]string{"export", saved, "--out", out}, flags...)...)
+		assert.NotZero(t, code, flags)
+		assert.Contains(t, errs, "--base-model OWNER/NAME", flags)
+		assert.NoDirExists(t, out, flags)
+	}
+
+	cmdtest.MustRun(t, nil, "export", saved, "--format", "adapter", "--base-model", "some/model", "--out", out)
+	for _, name := range listDir(t, out) {
+		assert.NotContains(t, string(testutil.ReadFile(t, out, name)), modelDir, name)
+	}
+}

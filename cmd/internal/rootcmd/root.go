@@ -32,7 +32,7 @@ func New() *cli.Command {
 		{Command: `dpt predict runs/support "Where is my card?"`},
 	}
 	cmd.Common = []string{
-		"train", "resume", "sweep", "eval", "predict", "serve", "export", "push", "data", "model",
+		"train", "resume", "sweep", "eval", "predict", "serve", "export", "data", "model",
 		"status", "logs", "dashboard", "token", "submit", "wait", "fetch", "cancel", "doctor",
 	}
 	cmd.Hint("merge", "use dpt export RUN --format merged")
@@ -43,7 +43,7 @@ func New() *cli.Command {
 		jobcmd.Fetch(), jobcmd.Next(), jobcmd.Cancel(), clustercmd.Doctor(), clustercmd.Coord(), clustercmd.Certs())
 	cmd.Add("Monitoring", jobcmd.Status(), jobcmd.Describe(), jobcmd.Logs(), jobcmd.Dashboard(), benchcmd.New())
 	cmd.Add("Inference", infercmd.Eval(), infercmd.Predict(), infercmd.Score(), infercmd.Serve())
-	cmd.Add("Models and data", modelcmd.Export(), modelcmd.Push(), modelcmd.New(), datacmd.New(), infercmd.Tokenize())
+	cmd.Add("Models and data", modelcmd.Export(), modelcmd.New(), datacmd.New(), infercmd.Tokenize())
 	cmd.Add("Shell integration", completionCommand(), manCommand())
 
 	return cmd

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Trains every family with every method, and compares each model card's code with dpt predict.
 
-"make python-test" runs it. This script trains, predicts and pushes the adapters to a local hub.
-It then runs run_cards.py once for each version of Transformers.
+"make python-test" runs it. This script trains, predicts and uploads the adapters to a local
+hub with hf upload. It then runs run_cards.py once for each version of Transformers.
 """
 
 import argparse
@@ -193,14 +193,23 @@ def train(args, case, texts, directory):
     (directory / "expected.json").write_text(json.dumps(expected))
 
 
-def push(args, case, directory, hub):
+def upload(repository, directory, hub):
+    """Runs the client of huggingface_hub, as the documentation tells users to."""
+    hf = pathlib.Path(sys.executable).with_name("hf")
+    result = subprocess.run([hf, "upload", repository, directory], text=True, capture_output=True, env=os.environ | hub)
+    if result.returncode:
+        sys.exit(f"hf upload {repository} {directory}:\n{result.stderr}")
+
+
+def share(args, case, directory, hub):
     """Uploads the adapter. A local base model is uploaded too, because an adapter may name no path."""
-    adapter = directory / "run"
+    adapter = directory / "run/adapter"
     if isinstance(case.model, pathlib.Path):
-        adapter, base = directory / "export", "base/" + case.name
-        dpt(args, "push", case.model, base, env=hub)
+        adapter, base = directory / "export", "base/" + case.model.name
+        if base not in local_hub.Handler.repositories:
+            upload(base, case.model, hub)
         dpt(args, "export", directory / "run", "--format", "adapter", "--base-model", base, "--out", adapter, "--force")
-    dpt(args, "push", adapter, "test/" + case.name, env=hub)
+    upload("test/" + case.name, adapter, hub)
 
 
 def main(args, work):
@@ -217,7 +226,7 @@ def main(args, work):
             directory = work / case.name
             if not (directory / "expected.json").exists():
                 train(args, case, texts, directory)
-            push(args, case, directory, hub)
+            share(args, case, directory, hub)
             directories.append(directory)
 
         command = [sys.executable, HERE / "run_cards.py", *directories]

@@ -352,7 +352,8 @@ def export(bench):
         path, soft = bench.soft("v1.0", method, length=100, bottleneck=bottleneck, std=0.3)
         out = bench.work / "adapter"
         shutil.rmtree(out, ignore_errors=True)
-        bench.programs.dpt("export", "--adapter", path, "--out", out, "--model", bench.model("v1.0"))
+        bench.programs.dpt("export", "--adapter", path, "--out", out, "--model", bench.model("v1.0"),
+                           "--base-model", "test/v1.0")
         peft = PeftModel.from_pretrained(reference.load(bench.model("v1.0")), out).eval()
         with torch.no_grad():
             logits = peft(input_ids=ids, attention_mask=mask, labels=reference.labels([t for _, t in pairs])).logits

@@ -1,4 +1,4 @@
-"""A Hugging Face Hub in memory, with the routes that dpt push and from_pretrained use."""
+"""A Hugging Face Hub in memory, with the routes that hf upload and from_pretrained use."""
 
 import base64
 import contextlib

@@ -232,7 +232,7 @@ def round_trip():
                              init_lora_weights=False)
     theirs, ours, rows = WORK / "export/peft", WORK / "export/back", read("disfl")["val"][:4]
     peft.get_peft_model(base, config).save_pretrained(theirs)
-    subprocess.run([DPT, "export", "--adapter", theirs, "--out", ours, "--force"], check=True)
+    subprocess.run([DPT, "export", "--adapter", theirs, "--base-model", MODEL, "--out", ours, "--force"], check=True)
     model = peft.PeftModel.from_pretrained(load_base()[0], ours)
     tensors = to_float64(model)
     return gradient_error(theirs, rows, seq2seq_loss(model, tokenizer, rows), tensors)

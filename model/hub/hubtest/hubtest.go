@@ -31,14 +31,12 @@ type Hub struct {
 	*httptest.Server
 	store *httptest.Server
 
-	Mu         sync.Mutex
-	Files      map[string][]byte // Mu guards this field and those below.
-	Commit     string            // commit hash of main
-	Token      string            // required token, if not empty
-	DenyCreate bool              // reject repository creation
-	Fault      Fault             // optional
-	requests   []string          // METHOD PATH, and the range if there is one
-	stored     map[string][]byte // uploaded LFS objects, by SHA-256
+	Mu       sync.Mutex
+	Files    map[string][]byte // Mu guards this field and those below.
+	Commit   string            // commit hash of main
+	Token    string            // required token, if not empty
+	Fault    Fault             // optional
+	requests []string          // METHOD PATH, and the range if there is one
 }
 
 // large is the minimum size of an LFS file.
@@ -73,10 +71,6 @@ func (h *Hub) serve(w http.ResponseWriter, r *http.Request) {
 	if h.Token != "" && r.Header.Get("Authorization") != "Bearer "+h.Token {
 		w.Header().Set("X-Error-Message", "Repository not found")
 		http.Error(w, "", http.StatusUnauthorized)
-		return
-	}
-
-	if h.servePush(w, r) {
 		return
 	}
 
@@ -123,10 +117,6 @@ func (h *Hub) serveStore(w http.ResponseWriter, r *http.Request) {
 	h.Mu.Lock()
 	defer h.Mu.Unlock()
 
-	if r.Method == http.MethodPut {
-		h.keep(w, r)
-		return
-	}
 	if data := h.Stored(r.URL.Path); data != nil {
 		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(data))
 		return
