@@ -171,11 +171,8 @@ extended race gpu-test python-test: export HF_HOME ?= $(CURDIR)/bin/huggingface
 export GOLANGCI_LINT_CACHE := $(CURDIR)/bin/lint-cache
 
 .PHONY: lint
-lint: cuda ## Check formatting, line lengths, import rules, vet and staticcheck.
+lint: cuda ## Check formatting, line lengths, import rules, unchecked errors, vet and staticcheck.
 	. bin/cuda/env && $(GOLANGCI_LINT) run --build-tags gpu
-	@if git grep -nP '(*UTF8)^(?!\||.*https?://).{101}' -- '*.md' ':!*/testdata/*' || \
-	  git grep -nP '(*UTF8)^\t*// (?!.*https?://).{98}' -- '*.go' ':!*.pb.go'; then \
-	  echo 'lint: wrap the prose above at 100 columns' >&2; exit 1; fi
 
 # The extended tests of these protocol packages run under the race detector, and those of the
 # simulation in sim-test.

@@ -14,8 +14,7 @@ import (
 	"github.com/dptune/dpt/internal/steptime"
 )
 
-// Every rule of this package has a row here or in selector_test.go that fails without it. To verify
-// that, run internal/scripts/selection_rules.py.
+// Every rule of this package has a row here or in selector_test.go that fails without it.
 
 // rule is a situation, and what the selector makes of it.
 type rule struct {

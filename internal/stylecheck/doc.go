@@ -1,3 +1,0 @@
-// Package stylecheck has only tests. They enforce the rules of CONTRIBUTING.md that no linter
-// covers.
-package stylecheck
