@@ -89,7 +89,7 @@ func checkStages(t *testing.T, dir string, o Options, microBatches [][]Pair) {
 	require.NoError(t, err)
 	want, wantGrads, err := b.LossGrads(w, microBatches)
 	require.NoError(t, err)
-	decoder := a.EncoderPrompts() * 3 * b.Dim()
+	decoder := w.Prefix.EncoderLayers * 3 * b.Dim()
 	require.Positive(t, decoder)
 
 	// With one byte, each example has its own pass, and each micro-batch its own accumulators.

@@ -26,9 +26,11 @@ type recordingTrainable struct {
 	calls  []int
 }
 
-func (o *recordingTrainable) sharesPasses() bool { return o.shares }
+func (o *recordingTrainable) sharesCalls() bool { return o.shares }
 
-func (o *recordingTrainable) lossGrads(_ []float32, microBatches [][]model.Pair, _ []float32) ([]*contribution, error) {
+func (o *recordingTrainable) lossGrads(_ []float32, microBatches [][]model.Pair, _ gradientOptions) (
+	[]*contribution, error,
+) {
 	o.calls = append(o.calls, len(microBatches))
 	var list []*contribution
 	for _, pairs := range microBatches {
@@ -84,7 +86,7 @@ func TestCallsTakeSeveralMicroBatches(t *testing.T) {
 
 				p := planOf(c.tokens...)
 				for _, i := range c.cached {
-					_, err := tr.compute(newGradientStep(t.Context(), tr, stepIO{}, p), 1, p.Shard[i:i+1])
+					_, err := tr.compute(t.Context(), newGradientStep(tr, stepIO{}, p), p, p.Shard[i:i+1])
 					require.NoError(t, err)
 				}
 
@@ -92,7 +94,7 @@ func TestCallsTakeSeveralMicroBatches(t *testing.T) {
 				done := -1
 				io := stepIO{progress: func(_ int64, n, _ int) error { done = n; return nil }}
 				var r coordpb.Report
-				err := tr.computeShard(context.Background(), io, newGradientStep(t.Context(), tr, stepIO{}, p), p, &r)
+				err := tr.computeShard(context.Background(), io, newGradientStep(tr, stepIO{}, p), p, &r)
 				assert.Equal(t, c.calls, o.calls)
 
 				if c.bad != "" {
@@ -155,7 +157,7 @@ func TestProgressPrecedesLongCall(t *testing.T) {
 			var got [][2]int
 			io := stepIO{progress: func(_ int64, n, m int) error { got = append(got, [2]int{n, m}); return nil }}
 			p := planOf(make([]int32, c.pairs)...)
-			kind := newGradientStep(t.Context(), tr, io, p)
+			kind := newGradientStep(tr, io, p)
 			require.NoError(t, tr.computeShard(t.Context(), io, kind, p, &coordpb.Report{}))
 			assert.Equalf(t, c.want, got, "of %d micro-batches it reports %v done and begun", c.pairs, got)
 		}

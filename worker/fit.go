@@ -67,7 +67,7 @@ func (s *fitStep) sharesCalls() bool { return false }
 // default pace, the heap would grow to twice the size of all features.
 const collectEvery = 128 << 20
 
-func (s *fitStep) compute(microBatches [][]model.Pair) ([]*contribution, error) {
+func (s *fitStep) compute(_ context.Context, microBatches [][]model.Pair, _ bool) ([]*contribution, error) {
 	t := s.trainer
 	w, err := t.adapter.Weights(t.state.Params)
 	if err != nil {

@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/allreduce"
@@ -18,25 +17,6 @@ import (
 	"github.com/dptune/dpt/model/optim"
 	"github.com/dptune/dpt/model/t5"
 )
-
-func TestRoundingAfter(t *testing.T) {
-	factors := []optim.Group{{Size: 1024}, {Size: 128}, {Size: 896}}
-	for name, test := range map[string]struct {
-		step   int64
-		groups []optim.Group
-		want   []uint8
-	}{
-		"the first step":    {0, factors[:1], []uint8{8, 8, 8, 8}},
-		"the sixth step":    {5, factors[:1], []uint8{3, 3, 3, 3}},
-		"the seventh step":  {6, factors[:1], []uint8{2, 2, 2, 2}},
-		"a late step":       {1000, factors[:1], []uint8{2, 2, 2, 2}},
-		"a small group":     {1000, factors, []uint8{2, 2, 2, 2, 7, 2, 2, 2}},
-		"groups of a LoRA":  {1000, []optim.Group{{Size: 512}, {Size: 128}}, []uint8{2, 2, 2}},
-		"a trailing vector": {1000, []optim.Group{{Size: 512}, {Size: 2}}, []uint8{2, 2, 7}},
-	} {
-		assert.Equal(t, test.want, roundingAfter(test.step, test.groups).Bits, name)
-	}
-}
 
 // instantBackbone has the shapes of a model, and returns noise as its gradients.
 type instantBackbone struct {
@@ -92,8 +72,8 @@ func BenchmarkHost(b *testing.B) {
 
 			for b.Loop() {
 				plan := &coordpb.Plan{Step: t.state.Step + 1, MicroBatches: int32(microBatches)}
-				step := newGradientStep(b.Context(), t, stepIO{}, plan)
-				contributions, err := step.compute(make([][]model.Pair, microBatches))
+				step := newGradientStep(t, stepIO{}, plan)
+				contributions, err := step.compute(b.Context(), make([][]model.Pair, microBatches), false)
 				require.NoError(b, err)
 				for _, c := range contributions {
 					require.NoError(b, step.add(nil, c))

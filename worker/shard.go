@@ -48,7 +48,7 @@ func (t *trainer) computeShard(
 		}
 
 		// If a batched call fails, retry one micro-batch at a time to identify the culprit.
-		list, err := t.compute(kind, p.Step, next)
+		list, err := t.compute(ctx, kind, p, next)
 		if err != nil && ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -57,12 +57,12 @@ func (t *trainer) computeShard(
 			continue
 		}
 		if err != nil {
-			return t.blameExample(kind, next[0], err)
+			return t.blameExample(ctx, kind, next[0], err)
 		}
 
 		for i, c := range list {
 			if err := kind.add(next[i], c); err != nil {
-				return t.blameExample(kind, next[i], err)
+				return t.blameExample(ctx, kind, next[i], err)
 			}
 			if !c.cached {
 				t.spareGrad = c.grad // A full-model gradient is too large to cache or reallocate.
@@ -96,7 +96,10 @@ func (t *trainer) nextCall(step int64, microBatches []*coordpb.MicroBatch, singl
 }
 
 // compute returns the contributions of microBatches, computing the uncached ones in a single call.
-func (t *trainer) compute(kind stepKind, step int64, microBatches []*coordpb.MicroBatch) ([]*contribution, error) {
+func (t *trainer) compute(
+	ctx context.Context, kind stepKind, p *coordpb.Plan, microBatches []*coordpb.MicroBatch,
+) ([]*contribution, error) {
+	step := p.Step
 	list := make([]*contribution, len(microBatches))
 	var missing []int
 	var pairs [][]model.Pair
@@ -121,7 +124,8 @@ func (t *trainer) compute(kind stepKind, step int64, microBatches []*coordpb.Mic
 	}
 
 	t.contributions.begin(inProgress)
-	computed, err := t.callModel(kind, pairs...)
+	wholeShard := len(missing) == len(p.Shard) && !p.Trial // A trial has no all-reduce.
+	computed, err := t.callModel(ctx, kind, pairs, wholeShard)
 	t.contributions.begin(nil)
 	if err != nil {
 		return nil, err
@@ -162,7 +166,9 @@ func (t *trainer) cost(examples []*coordpb.Example) (tokens int64) {
 }
 
 // callModel computes contributions, and turns a panic into an error.
-func (t *trainer) callModel(kind stepKind, microBatches ...[]model.Pair) (_ []*contribution, err error) {
+func (t *trainer) callModel(
+	ctx context.Context, kind stepKind, microBatches [][]model.Pair, wholeShard bool,
+) (_ []*contribution, err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			err = fmt.Errorf("the loss function panicked: %v\n%s", r, debug.Stack())
@@ -171,19 +177,20 @@ func (t *trainer) callModel(kind stepKind, microBatches ...[]model.Pair) (_ []*c
 
 	end := t.watchdog.watch(t.stepTimeout)
 	defer end()
-	return kind.compute(microBatches)
+	return kind.compute(ctx, microBatches, wholeShard)
 }
 
 // blameExample identifies the example that makes a micro-batch fail. Computation is deterministic,
 // so it would fail on every worker. A GPU failure is returned as it is, so that it does not fail
 // the job.
-func (t *trainer) blameExample(kind stepKind, mb *coordpb.MicroBatch, cause error) error {
+func (t *trainer) blameExample(ctx context.Context, kind stepKind, mb *coordpb.MicroBatch, cause error) error {
 	if model.IsDeviceError(cause) {
 		return cause
 	}
 
 	for _, e := range mb.Examples {
-		list, err := t.callModel(kind, pairsOf([]*coordpb.Example{e}))
+		alone := [][]model.Pair{pairsOf([]*coordpb.Example{e})}
+		list, err := t.callModel(ctx, kind, alone, false)
 		if model.IsDeviceError(err) {
 			return err
 		}

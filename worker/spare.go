@@ -29,10 +29,11 @@ func (t *trainer) trial(ctx context.Context, io stepIO, p *coordpb.Plan) (*coord
 	if p.Step != t.state.Step+1 {
 		return nil, fmt.Errorf("trial of step %d, want one of step %d", p.Step, t.state.Step+1)
 	}
-	kind, err := t.kindOf(ctx, io, p)
+	kind, err := t.kindOf(io, p)
 	if err != nil {
 		return nil, err
 	}
+	defer kind.wait()
 
 	r := &coordpb.Report{Generation: p.Generation, Step: p.Step, Trial: true}
 	if err := t.computeShard(ctx, io, kind, p, r); err != nil {

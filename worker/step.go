@@ -25,7 +25,8 @@ type stepKind interface {
 	// sharesCalls reports whether it is faster to compute several micro-batches in one call.
 	sharesCalls() bool
 	// compute returns one contribution per micro-batch, each bitwise independent of the others.
-	compute(microBatches [][]model.Pair) ([]*contribution, error)
+	// wholeShard promises that the step will add these and no others, and then reduce them.
+	compute(ctx context.Context, microBatches [][]model.Pair, wholeShard bool) ([]*contribution, error)
 	// check returns the error that add would return for c if it were the only contribution.
 	check(c *contribution) error
 	// add takes the contribution of a micro-batch in this worker's shard.
@@ -39,10 +40,10 @@ type stepKind interface {
 }
 
 // kindOf returns the implementation of a plan.
-func (t *trainer) kindOf(ctx context.Context, io stepIO, p *coordpb.Plan) (stepKind, error) {
+func (t *trainer) kindOf(io stepIO, p *coordpb.Plan) (stepKind, error) {
 	switch p.Kind {
 	case coordpb.StepKind_STEP_KIND_GRADIENT:
-		return newGradientStep(ctx, t, io, p), nil
+		return newGradientStep(t, io, p), nil
 	case coordpb.StepKind_STEP_KIND_FIT:
 		return newFitStep(t, io, p)
 	}
@@ -57,7 +58,7 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 	}
 	t.contributions.dropThrough(p.Committed) // A committed step is never repeated.
 	times := stepTimes{compute: time.Now()}
-	kind, err := t.kindOf(ctx, io, p)
+	kind, err := t.kindOf(io, p)
 	if err != nil {
 		return nil, err
 	}

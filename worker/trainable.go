@@ -3,6 +3,7 @@ package worker
 import (
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/internal/strictjson"
@@ -27,6 +28,16 @@ type Backbone interface {
 	Close() error
 }
 
+// stagedBackbone is a Backbone that returns the decoder's gradients early; *model.Backbone
+// documents the method.
+type stagedBackbone interface {
+	StagedLossGrads(w adapter.Weights, microBatches [][]model.Pair, afterDecoder model.StageFunc) (
+		[]model.Result, [][]float32, error)
+}
+
+// A failed type assertion would only make steps slower, which no test of the results could notice.
+var _ stagedBackbone = (*model.Backbone)(nil)
+
 // trainableBackbone is a Backbone whose own weights can be trained; *model.Backbone documents the
 // methods.
 type trainableBackbone interface {
@@ -38,14 +49,24 @@ type trainableBackbone interface {
 // backbone, or the backbone's own.
 type trainable interface {
 	// lossGrads returns one contribution per micro-batch, each bitwise independent of the others.
-	// into is an optional buffer to reuse for a gradient.
-	lossGrads(params []float32, microBatches [][]model.Pair, into []float32) ([]*contribution, error)
-	// sharesPasses reports whether batching several micro-batches in one lossGrads call is faster.
-	sharesPasses() bool
+	lossGrads(params []float32, microBatches [][]model.Pair, options gradientOptions) ([]*contribution, error)
+	// sharesCalls reports whether batching several micro-batches in one lossGrads call is faster.
+	sharesCalls() bool
 	// evaluate returns each pair's output, of up to maxNew tokens, and scores its target. If untuned
 	// is set, params are those of step 0 and the original model is evaluated.
 	evaluate(params []float32, untuned bool, pairs []model.Pair, maxNew int) ([][]int32, model.Result, error)
 }
+
+// gradientOptions holds ways to make lossGrads faster. A trainable may ignore any of them.
+type gradientOptions struct {
+	into       []float32      // A buffer to reuse for a gradient, or nil.
+	early      earlyFunc      // Called at most once, during the encoder's backward pass, unless it is nil.
+	overlapped *time.Duration // Receives the time for which the model ran after early was called.
+}
+
+// earlyFunc receives contributions whose gradients are complete only from Adapter.DecoderOffset on.
+// Their losses and token counts are final. Its error fails the call of lossGrads.
+type earlyFunc func([]*contribution) error
 
 // newTrainable returns the adapter that config describes, after checking that it fits the backbone
 // and this machine.
@@ -87,31 +108,77 @@ type frozen struct {
 	adapter  *adapter.Adapter
 }
 
-// lossGrads computes the adapter's tensors once and runs the backbone on all micro-batches
-// together.
-func (f frozen) lossGrads(params []float32, microBatches [][]model.Pair, _ []float32) (list []*contribution, _ error) {
+// lossGrads computes P = A·B once, runs the backbone on all micro-batches together, and turns each
+// one's dP into dA and dB.
+func (f frozen) lossGrads(params []float32, microBatches [][]model.Pair, options gradientOptions) (
+	[]*contribution, error,
+) {
 	w, err := f.adapter.Weights(params)
 	if err != nil {
 		return nil, err
 	}
+	if staged, ok := f.backbone.(stagedBackbone); ok && options.early != nil {
+		return f.lossGradsInStages(staged, w, params, microBatches, options)
+	}
 
-	results, grads, err := f.backbone.LossGrads(w, microBatches)
+	results, upstream, err := f.backbone.LossGrads(w, microBatches)
 	if err != nil {
 		return nil, nn.WithoutIndex(err) // The index is relative to this call.
 	}
 
-	grads, err = f.adapter.Backward(params, grads)
+	grads, err := f.adapter.Backward(params, upstream)
 	if err != nil {
 		return nil, err
 	}
-
-	for i, res := range results {
-		list = append(list, &contribution{grad: grads[i], loss: res.Loss, tokens: res.Tokens})
-	}
-	return list, nil
+	return contributionsOf(results, grads), nil
 }
 
-func (f frozen) sharesPasses() bool { return true }
+// lossGradsInStages derives dA and dB of the decoder's prompts as soon as the backbone has their
+// dP, and those of the encoder's at the end.
+func (f frozen) lossGradsInStages(
+	b stagedBackbone, w adapter.Weights, params []float32, microBatches [][]model.Pair, options gradientOptions,
+) ([]*contribution, error) {
+	grads := make([][]float32, len(microBatches))
+	for i := range grads {
+		grads[i] = make([]float32, len(params))
+	}
+
+	pending := len(params) // The gradients before this index are incomplete.
+	var staged time.Time
+	var earlyErr error
+	results, upstream, err := b.StagedLossGrads(w, microBatches, func(results []model.Result, upstream [][]float32) {
+		staged = time.Now()
+		pending = f.adapter.DecoderOffset()
+		earlyErr = f.adapter.BackwardPrompts(grads, params, upstream, pending, len(params))
+		if earlyErr == nil {
+			earlyErr = options.early(contributionsOf(results, grads))
+		}
+	})
+	if err != nil {
+		return nil, nn.WithoutIndex(err) // It names the example, which earlyErr cannot.
+	}
+	if earlyErr != nil {
+		return nil, earlyErr
+	}
+	if !staged.IsZero() { // The backbone omits the stage if memory is short.
+		*options.overlapped = time.Since(staged)
+	}
+
+	if err := f.adapter.BackwardPrompts(grads, params, upstream, 0, pending); err != nil {
+		return nil, err
+	}
+	return contributionsOf(results, grads), nil
+}
+
+func contributionsOf(results []model.Result, grads [][]float32) []*contribution {
+	list := make([]*contribution, len(results))
+	for i, result := range results {
+		list[i] = &contribution{grad: grads[i], loss: result.Loss, tokens: result.Tokens}
+	}
+	return list
+}
+
+func (f frozen) sharesCalls() bool { return true }
 
 func (f frozen) evaluate(
 	params []float32, untuned bool, pairs []model.Pair, maxNew int,
@@ -129,9 +196,10 @@ func (f frozen) evaluate(
 // fullFineTuning trains the backbone's own weights, without a prompt.
 type fullFineTuning struct{ backbone trainableBackbone }
 
-func (w fullFineTuning) lossGrads(params []float32, microBatches [][]model.Pair, into []float32) (
+func (w fullFineTuning) lossGrads(params []float32, microBatches [][]model.Pair, options gradientOptions) (
 	[]*contribution, error,
 ) {
+	into := options.into
 	list := make([]*contribution, len(microBatches))
 	for i, pairs := range microBatches {
 		res, grad, err := w.backbone.WeightsLossGrad(params, pairs, into)
@@ -144,8 +212,8 @@ func (w fullFineTuning) lossGrads(params []float32, microBatches [][]model.Pair,
 	return list, nil
 }
 
-// sharesPasses reports false, as a gradient of all weights takes too much memory to have several.
-func (w fullFineTuning) sharesPasses() bool { return false }
+// sharesCalls reports false, as a gradient of all weights takes too much memory to have several.
+func (w fullFineTuning) sharesCalls() bool { return false }
 
 func (w fullFineTuning) evaluate(
 	params []float32, _ bool, pairs []model.Pair, maxNew int,

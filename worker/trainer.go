@@ -125,7 +125,7 @@ func newTrainer(owner *worker, w *coordpb.Welcome) (*trainer, error) {
 		t.spareGrad = before.spareGrad
 	} else {
 		owner.trainer = nil
-		t.acc = allreduce.NewAccumulator(n + 2)
+		t.acc = allreduce.NewAccumulator(n + totals)
 		t.grad = make([]float32, n)
 	}
 

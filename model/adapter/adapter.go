@@ -127,7 +127,7 @@ func (c Config) Prompt() prompt.Config {
 type Adapter struct {
 	Config
 	layers           []string        // layers names the sublayers of per-layer prompts.
-	encoderPrompts   int             // See EncoderPrompts.
+	encoderPrompts   int             // encoderPrompts counts the prompts before DecoderOffset.
 	promptSize, size int             // promptSize counts the parameters of all prompts.
 	graphs           []*prompt.Graph // graphs are built on first use, one for each goroutine.
 }
@@ -192,9 +192,14 @@ func (a *Adapter) Size() int { return a.size }
 // Prompts returns the number of prompts.
 func (a *Adapter) Prompts() int { return max(len(a.layers), min(a.PromptLength, 1)) }
 
-// EncoderPrompts returns the number of per-layer prompts in an encoder, which come first, if a
-// decoder has some too. It returns 0 otherwise.
-func (a *Adapter) EncoderPrompts() int { return a.encoderPrompts }
+// DecoderOffset returns the index of the first parameter of a decoder's per-layer prompts, if they
+// follow those of an encoder and are the last parameters. It returns 0 otherwise.
+func (a *Adapter) DecoderOffset() int {
+	if a.encoderPrompts == 0 {
+		return 0
+	}
+	return a.encoderPrompts * a.Prompt().Size()
+}
 
 // promptParams returns the parameters of the i-th prompt.
 func (a *Adapter) promptParams(params []float32, i int) []float32 {

@@ -48,7 +48,7 @@ const (
 type Prefix struct {
 	Length int
 	Layers []LayerPrompt
-	// EncoderLayers is the result of [Adapter.EncoderPrompts] in training, and otherwise 0.
+	// EncoderLayers counts the layers before [Adapter.DecoderOffset] in training, and is otherwise 0.
 	EncoderLayers int
 	// KV holds the keys and values of a decoder-only model as PEFT's prefix tuning stores them:
 	// row-major [Length, layers, 2, Base.KVDim]. Models use it only if Layers is nil, in which case

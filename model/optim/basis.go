@@ -65,9 +65,9 @@ func (c Config) Basis(s *State, groups []Group) Basis {
 	return b
 }
 
-// Within returns a basis that changes only the groups that begin in [lo, hi).
-func (b Basis) Within(lo, hi int) Basis {
-	isOutside := func(g groupBasis) bool { return g.offset < lo || g.offset >= hi }
+// Covering returns a basis that changes only the groups that have an element in [lo, hi).
+func (b Basis) Covering(lo, hi int) Basis {
+	isOutside := func(g groupBasis) bool { return g.offset+g.Size <= lo || g.offset >= hi }
 	return Basis{groups: slices.DeleteFunc(slices.Clone(b.groups), isOutside), size: hi - lo}
 }
 

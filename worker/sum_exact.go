@@ -1,0 +1,81 @@
+package worker
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/dptune/dpt/allreduce"
+	"github.com/dptune/dpt/coordinator/coordpb"
+)
+
+// totals is the number of elements that follow the gradient in an accumulator: the loss sum and the
+// token count. They travel with the gradient, which saves a second all-reduce.
+const totals = 2
+
+// exactSum is the summation that loses nothing. A sum of floats would depend on the order of its
+// terms, and so on the number of workers. The accumulator holds integers, whose sum does not.
+type exactSum struct {
+	acc     *allreduce.Accumulator // The gradient, followed by the totals.
+	size    int                    // The length of the gradient.
+	limit   float64                // The largest magnitude that one contribution may add.
+	step    allreduce.Step
+	timeout time.Duration
+}
+
+func newExactSum(t *trainer, p *coordpb.Plan, acc *allreduce.Accumulator) *exactSum {
+	acc.Reset()
+	return &exactSum{
+		acc:     acc,
+		size:    len(t.grad),
+		limit:   allreduce.Limit(int(p.MicroBatches)),
+		step:    allreduce.Step(p.Step),
+		timeout: t.stepTimeout,
+	}
+}
+
+func (s *exactSum) overlap(context.Context) earlyFunc { return nil }
+
+func (s *exactSum) add(c *contribution) error {
+	if err := s.acc.Add(0, c.grad, s.limit); err != nil {
+		return err
+	}
+	return s.addTotals(c)
+}
+
+func (s *exactSum) addTotals(c *contribution) error {
+	if err := s.acc.AddFloat64(s.size, c.loss, s.limit); err != nil {
+		return err
+	}
+	return s.acc.AddInt(s.size+1, int64(c.tokens))
+}
+
+func (s *exactSum) reduce(ctx context.Context, group *allreduce.Group) error {
+	return s.reducePart(ctx, group, 0, s.acc)
+}
+
+// reducePart does one all-reduce of the step. part is the accumulator or a slice of it.
+func (s *exactSum) reducePart(
+	ctx context.Context, group *allreduce.Group, pass allreduce.Pass, part *allreduce.Accumulator,
+) error {
+	ctx, cancel := context.WithTimeout(ctx, s.timeout)
+	defer cancel()
+	return group.AllReducePass(ctx, s.step, pass, part)
+}
+
+// mean divides by the tokens of the global batch. A mean of the workers' means would weight the
+// tokens differently for each assignment.
+func (s *exactSum) mean(grad []float32) (loss float64, tokens int64, err error) {
+	tokens, err = s.acc.Int(s.size + 1)
+	if err != nil {
+		return 0, 0, fmt.Errorf("token count: %w", err)
+	}
+	if tokens < 1 {
+		return 0, 0, fmt.Errorf("global batch of %d target tokens, want at least 1", tokens)
+	}
+
+	s.acc.Quotients(grad, float64(tokens))
+	return s.acc.Float64(s.size), tokens, nil
+}
+
+func (s *exactSum) wait() {}
