@@ -12,7 +12,7 @@ func TestAlgorithms(t *testing.T) {
 	const size, fits = 5, 100 // A message holds fits elements.
 	ctx := testContext(t)
 	ring := func(rank Rank, size int) schedule { return ringSchedule(rank, size, 1) }
-	twoRounds := func(rank Rank, size int) schedule { return ringSchedule(rank, size, 2) }
+	twoSegments := func(rank Rank, size int) schedule { return ringSchedule(rank, size, 2) }
 
 	for i, test := range []struct {
 		algorithm, ran Algorithm
@@ -22,7 +22,7 @@ func TestAlgorithms(t *testing.T) {
 		{"", AlgorithmRing, 10, ring},
 		{AlgorithmRing, AlgorithmRing, 10, ring},
 		{AlgorithmDirect, AlgorithmDirect, size * fits, directSchedule},
-		{AlgorithmDirect, AlgorithmRing, 900, twoRounds},
+		{AlgorithmDirect, AlgorithmRing, 900, twoSegments},
 	} {
 		c := newCluster(t, size, func(c *Config) { c.MaxMessageBytes = headerSize + maxPacked(fits) })
 		accs, sums := randomAccumulators(rand.New(rand.NewPCG(1, 2)), size, test.length)

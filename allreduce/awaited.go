@@ -85,9 +85,9 @@ func (g *Group) awaited() (peer *PeerError, hops int) {
 		return nil, 0
 	}
 
-	// A large vector needs several rounds.
+	// A large vector needs several segments.
 	perPhase := max(1, len(g.members)-1)
-	round := h.index / perPhase
-	phasesDone := 2*round + int(h.phase-Reduce)
+	segment := h.index / perPhase
+	phasesDone := 2*segment + int(h.phase-Reduce)
 	return peer, int(g.last.pass)*hopsPerPass + 1 + phasesDone*len(g.members) + h.index%perPhase
 }

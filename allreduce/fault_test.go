@@ -400,7 +400,7 @@ func TestMembersThatDisagree(t *testing.T) {
 func TestWrongUseEndsTheGroup(t *testing.T) {
 	noLeaks(t)
 	ctx := testContext(t)
-	c := newCluster(t, 2, ringInRounds)
+	c := newCluster(t, 2, ringInSegments)
 
 	tests := []struct {
 		name string

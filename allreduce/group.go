@@ -55,8 +55,8 @@ type Group struct {
 	inLinks    []*inLink
 	outLinks   []*outLink
 
-	// roundsPlan caches the latest multi-round schedule. It is guarded by mu.
-	roundsPlan schedule
+	// segmentedPlan caches the latest schedule with several segments. It is guarded by mu.
+	segmentedPlan schedule
 
 	life     context.Context         // life is canceled when the group ends.
 	end      context.CancelCauseFunc // end cancels life. It is called under mu.

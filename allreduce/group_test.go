@@ -64,8 +64,8 @@ func newCluster(t testing.TB, n int, change func(*Config)) *cluster {
 // ringOnly forces the ring algorithm.
 func ringOnly(c *Config) { c.ringOnly = true }
 
-// ringInRounds forces the ring algorithm with ten elements per message.
-func ringInRounds(c *Config) {
+// ringInSegments forces the ring algorithm with ten elements per message.
+func ringInSegments(c *Config) {
 	c.ringOnly = true
 	c.MaxMessageBytes = headerSize + maxPacked(10)
 }
@@ -73,7 +73,7 @@ func ringInRounds(c *Config) {
 // forEachSchedule runs a test once with each schedule.
 func forEachSchedule(t *testing.T, test func(t *testing.T, config func(*Config))) {
 	t.Run("ring", func(t *testing.T) { test(t, ringOnly) })
-	t.Run("rounds", func(t *testing.T) { test(t, ringInRounds) })
+	t.Run("segments", func(t *testing.T) { test(t, ringInSegments) })
 	t.Run("direct", func(t *testing.T) { test(t, nil) })
 }
 

@@ -38,7 +38,7 @@ type Config struct {
 	// such as a rejected certificate. Join does not retry after such an error.
 	Refusal func(addr string) error
 	// MaxMessageBytes limits the message size and must be equal on all members. Longer vectors are
-	// reduced in several rounds. The default of 16 MiB holds at least a million elements.
+	// reduced in several segments. The default of 16 MiB holds at least a million elements.
 	MaxMessageBytes int
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger

@@ -109,12 +109,12 @@ func TestRoundedSumsAreIndependentOfTheGroup(t *testing.T) {
 		algorithm Algorithm
 		blocks    int // A message holds this many blocks.
 	}{
-		"one member":       {1, AlgorithmRing, 100},
-		"a ring of 3":      {3, AlgorithmRing, 100},
-		"a ring in rounds": {3, AlgorithmRing, 2},
-		"a ring of 16":     {16, AlgorithmRing, 100},
-		"direct, 3":        {3, AlgorithmDirect, 100},
-		"direct, 16":       {16, AlgorithmDirect, 100},
+		"one member":         {1, AlgorithmRing, 100},
+		"a ring of 3":        {3, AlgorithmRing, 100},
+		"a ring in segments": {3, AlgorithmRing, 2},
+		"a ring of 16":       {16, AlgorithmRing, 100},
+		"direct, 3":          {3, AlgorithmDirect, 100},
+		"direct, 16":         {16, AlgorithmDirect, 100},
 	} {
 		ctx := testContext(t)
 		c := newCluster(t, test.size, func(c *Config) {

@@ -69,7 +69,7 @@ type hop struct {
 }
 
 // startsGather reports whether h is the first hop to send a sum that its own rank has completed. In
-// every schedule, that is the first gather hop of a round, which has size-1 of them.
+// every schedule, that is the first gather hop of a segment, which has size-1 of them.
 func (h hop) startsGather(size int) bool { return h.phase == Gather && h.index%(size-1) == 0 }
 
 // schedule is the sequence of hops of one rank. The transport requires that a message sent in a hop
@@ -99,17 +99,17 @@ func (s *schedule) receivesFrom(rank Rank, firstHop int) bool {
 }
 
 // ringSchedule returns the ring all-reduce, with size-1 hops per phase. It is bandwidth-optimal,
-// transferring less than twice the vector per member, and so suits large vectors. With several
-// rounds, each round reduces one part of the vector.
-func ringSchedule(rank Rank, size, rounds int) schedule {
-	// Ranks and the chunks of a round share one numbering: chunk(i) is rank+i modulo size.
+// transferring less than twice the vector per member, and so suits large vectors. A vector whose
+// chunks would not fit in a message is divided into segments, which are reduced one after another.
+func ringSchedule(rank Rank, size, segments int) schedule {
+	// Ranks and the chunks of a segment share one numbering: chunk(i) is rank+i modulo size.
 	chunk := func(i int) int { return ((int(rank)+i)%size + size) % size }
 	to := Rank(chunk(1))
 	from := Rank(chunk(-1))
-	s := schedule{chunks: size * rounds}
-	for round := range rounds {
-		first := size * round
-		index := (size - 1) * round
+	s := schedule{chunks: size * segments}
+	for segment := range segments {
+		first := size * segment
+		index := (size - 1) * segment
 		for i := range size - 1 {
 			s.hops = append(s.hops, hop{
 				phase: Reduce, index: index + i,
@@ -117,7 +117,7 @@ func ringSchedule(rank Rank, size, rounds int) schedule {
 				from: from, receive: first + chunk(-i-1),
 			})
 		}
-		// Chunk rank+1 of the round is now summed over all ranks.
+		// Chunk rank+1 of the segment is now summed over all ranks.
 		for i := range size - 1 {
 			s.hops = append(s.hops, hop{
 				phase: Gather, index: index + i,

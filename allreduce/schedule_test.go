@@ -25,7 +25,7 @@ func TestSchedules(t *testing.T) {
 			{Reduce, 0, 2, 0, 1, 0}, {Reduce, 1, 2, 0, 0, 3}, {Reduce, 2, 2, 0, 3, 2},
 			{Gather, 0, 2, 0, 2, 1}, {Gather, 1, 2, 0, 1, 0}, {Gather, 2, 2, 0, 0, 3},
 		}}},
-		{"ring of two, two rounds", ringSchedule(1, 2, 2), schedule{4, []hop{
+		{"ring of two, two segments", ringSchedule(1, 2, 2), schedule{4, []hop{
 			{Reduce, 0, 0, 0, 1, 0}, {Gather, 0, 0, 0, 0, 1}, {Reduce, 1, 0, 0, 3, 2}, {Gather, 1, 0, 0, 2, 3},
 		}}},
 		{"direct of three", directSchedule(1, 3), schedule{3, []hop{
@@ -42,13 +42,13 @@ func TestSchedules(t *testing.T) {
 
 // TestSchedulesReduce executes the schedules asynchronously on sets of ranks instead of values.
 func TestSchedulesReduce(t *testing.T) {
-	rounds := func(n int) func(Rank, int) schedule {
+	segments := func(n int) func(Rank, int) schedule {
 		return func(rank Rank, size int) schedule { return ringSchedule(rank, size, n) }
 	}
 	for name, plan := range map[string]func(Rank, int) schedule{
-		"ring":           rounds(1),
-		"ring in rounds": rounds(3),
-		"direct":         directSchedule,
+		"ring":             segments(1),
+		"ring in segments": segments(3),
+		"direct":           directSchedule,
 	} {
 		for size := 1; size <= 33; size++ {
 			playSchedule(t, name, size, plan)
