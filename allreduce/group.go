@@ -110,6 +110,8 @@ func (g *Group) endWith(err error, graceful bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
+	// The first error is the cause. Later ones, such as the streams that the teardown cancels, would
+	// blame healthy peers.
 	if g.err != nil {
 		return
 	}
@@ -144,6 +146,7 @@ func (g *Group) run() {
 	defer close(g.finished)
 	defer g.node.unregister(g)
 
+	// Join may still be opening streams, which would stay open if the teardown ran before it.
 	<-g.joinOver
 	<-g.life.Done()
 	g.mu.Lock()
@@ -153,6 +156,8 @@ func (g *Group) run() {
 	}
 	g.mu.Unlock()
 
+	// Only the neighbors of a dead member notice it. Each passes the abort on, so the rest of the ring
+	// fails at once instead of after a timeout.
 	var closing sync.WaitGroup
 	for _, o := range g.outLinks {
 		closing.Go(func() {

@@ -101,6 +101,16 @@ func (s *schedule) receivesFrom(rank Rank, firstHop int) bool {
 // ringSchedule returns the ring all-reduce, with size-1 hops per phase. It is bandwidth-optimal,
 // transferring less than twice the vector per member, and so suits large vectors. A vector whose
 // chunks would not fit in a message is divided into segments, which are reduced one after another.
+//
+// With three ranks, each starts with its own terms of three chunks, and sends to the next rank:
+//
+//	hop        rank 0 sends   rank 1 sends   rank 2 sends   the receiver
+//	reduce 0   chunk 0        chunk 1        chunk 2        adds its term, and has two of three
+//	reduce 1   chunk 2        chunk 0        chunk 1        adds its term, and has the sum
+//	gather 0   chunk 1        chunk 2        chunk 0        stores the sum
+//	gather 1   chunk 0        chunk 1        chunk 2        stores the sum, and has all three
+//
+// A rank always sends the chunk that it has just received, so one missing rank stops all the others.
 func ringSchedule(rank Rank, size, segments int) schedule {
 	// Ranks and the chunks of a segment share one numbering: chunk(i) is rank+i modulo size.
 	chunk := func(i int) int { return ((int(rank)+i)%size + size) % size }

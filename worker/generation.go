@@ -87,6 +87,9 @@ func (g *generation) start(ctx context.Context, before *generation) {
 		defer close(g.done)
 		defer g.session.unfinished.Add(-1)
 		defer g.cancel()
+
+		// Both generations use the same trainer. Restoring the state while the previous one is still in a
+		// model call would cache a gradient of mixed parameters.
 		if before != nil {
 			<-before.done
 		}
@@ -102,6 +105,8 @@ func (g *generation) start(ctx context.Context, before *generation) {
 // run restores the state, joins the group and processes the queue. The group forms concurrently
 // with the state download and the first gradient, so that faster neighbors do not time out.
 func (g *generation) run(stopped context.Context) {
+	// This worker may be several uncommitted steps ahead of the leader's state, and its new peers may
+	// not be. It always goes back, so that all ranks begin with the same parameters.
 	if g.stateBlob.Size == 0 {
 		if err := g.trainer.restore(g.state, g.resume); err != nil {
 			g.reportFailure(fmt.Errorf("generation %d: %w", g.number, err))
@@ -150,6 +155,8 @@ func (g *generation) run(stopped context.Context) {
 
 	err := g.fetchState(ctx)
 	if err == nil {
+		// The outbox is flushed before a failure is reported. The leader could otherwise hear of a failure
+		// in step 5 before the report of step 4, and would discard a step that had succeeded.
 		flush := g.startSending()
 		err = g.serve(ctx, stepIO{
 			group: awaitGroup, progress: g.sendProgress, pass: g.sendPass, blobs: g.session.blobs,

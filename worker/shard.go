@@ -38,6 +38,9 @@ func (t *trainer) computeShard(
 			return err
 		}
 		next, tokens := t.nextCall(p.Step, p.Shard[done:], single)
+
+		// Progress is reported before a long call, not only after it. If the generation ends meanwhile, the
+		// leader then knows to give these micro-batches to this worker again.
 		long := float64(tokens) > t.speed*progressInterval.Seconds()
 		progressDue := done > 0 && time.Since(reported) >= progressInterval
 		if long || progressDue {

@@ -52,7 +52,13 @@ func (t *trainer) kindOf(io stepIO, p *coordpb.Plan) (stepKind, error) {
 
 // step does one step of any kind: the shard's contributions, the all-reduce and the update. The
 // report is complete once t.hashed is closed.
+//
+// A step is tentative until the leader has committed it. After any error here, or on any other
+// worker, the generation ends and the next one restores the committed state on every worker. This
+// function therefore undoes nothing, even if some workers have updated and others have not.
 func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordpb.Report, error) {
+	// Plans arrive in order and ahead of time. After a gap, this worker would apply a batch to another
+	// state than its peers.
 	if p.Step != t.state.Step+1 {
 		return nil, fmt.Errorf("plan of step %d, want one of step %d", p.Step, t.state.Step+1)
 	}
@@ -69,10 +75,14 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 		return nil, err // The failure report names the step.
 	}
 
+	// The group is needed only now, so it has been forming while the first gradients were computed.
 	group, err := io.group(ctx)
 	if err != nil {
 		return nil, err
 	}
+
+	// If a peer dies during the all-reduce, its neighbors' streams break and the abort travels around
+	// the ring. The contributions are cached by now, so the retry computes only those of the lost peer.
 	t.mark(BeforeReduce)
 	times.reduce = time.Now()
 	if err := kind.reduce(ctx, group); err != nil {
@@ -82,14 +92,19 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 
 	times.update = time.Now()
 	r.ReduceNs = times.update.Sub(times.reduce).Nanoseconds()
+
+	// The previous step's state may still be being hashed, and the update changes it in place. If the
+	// update fails halfway, the zero digest keeps the next generation from reusing that state.
 	<-t.hashed
-	t.digest = ids.Digest{} // The state is invalid until the update completes.
+	t.digest = ids.Digest{}
 	if err := kind.update(r); err != nil {
 		return nil, &dataError{err: err, step: p.Step}
 	}
 	t.injectBugs(kind, r)
 	t.mark(afterUpdate)
 
+	// A blob is stored before the report is sent, because the leader evicts a worker that reports a
+	// state which it has not received.
 	t.hashInBackground(r, p.AttachState && !p.StoreState)
 	if p.StoreState {
 		if err := t.storeState(ctx, io.blobs, p.Generation); err != nil {

@@ -181,6 +181,8 @@ func (t *trainer) restore(data []byte, step int64) error {
 			s.Step, len(s.Params), step, t.adapter.Size())
 	}
 
+	// The previous generation's last state may still be being hashed, and its digest would overwrite
+	// the one that is set below.
 	<-t.hashed
 	if injected.Enabled(injected.KeepStaleState) && t.state.Step > s.Step {
 		t.state.Step = s.Step

@@ -38,7 +38,9 @@ func (m *Machine) Apply(data []byte) (*fsmpb.Entry, error) {
 		return entry, startJob(m, b.JobStarted)
 	}
 
-	// All other entries require a running job.
+	// All other entries require a running job. A client's JobCancelled can enter the log just before a
+	// step that the leader has already proposed. That step must not change a job which has been
+	// archived and reported as ended.
 	switch {
 	case m.finished:
 		return entry, reject("the job is finished")
@@ -101,6 +103,8 @@ func startJob(m *Machine, e *fsmpb.JobStarted) error {
 		return err
 	}
 
+	// This is the first change to the machine, so every check that can reject the entry comes before
+	// it.
 	resumed, err := dequeueJob(m, e)
 	if err != nil {
 		return err
@@ -117,6 +121,8 @@ func startJob(m *Machine, e *fsmpb.JobStarted) error {
 		Notices:       e.Notices,
 	}
 
+	// The entry always carries the initial state, which must not replace the checkpoint of a resumed
+	// job.
 	if resumed {
 		return nil
 	}
@@ -129,6 +135,9 @@ func startJob(m *Machine, e *fsmpb.JobStarted) error {
 
 // startGeneration replaces the group and withdraws any offer, because its step will be recomputed.
 func startGeneration(m *Machine, e *fsmpb.GenerationStarted) error {
+	// The generation's number is a fencing token: from here on, commitStep rejects the steps of all
+	// earlier groups. The group must resume from exactly the committed step. From an earlier one it
+	// would apply a batch twice, and from a later one it would skip a batch.
 	switch {
 	case m.job == nil:
 		return reject("generation %d before any job", e.Generation)
@@ -191,11 +200,20 @@ func commitStep(m *Machine, e *fsmpb.StepCommitted) error {
 	if m.job == nil {
 		return reject("step %d before any job", e.Step)
 	}
+
+	// Early stopping is decided here rather than by the leader, so a job stops at the same step
+	// whichever leader sees the deciding evaluation.
 	if m.Exhausted() {
 		return reject("step %d after %s", e.Step, m.patienceText())
 	}
 
-	// Check all steps before the first one changes the machine.
+	// Check all steps before the first one changes the machine. Only the last one has a state, so
+	// applying some of them would leave a step count that does not match the stored state.
+	//
+	// Each step must be the next one, and of the current generation. That makes a commit happen
+	// exactly once. Suppose that a leader dies after proposing step 7. If the entry survives, the next
+	// leader applies it before it acts, and resumes after step 7. If not, it starts a generation after
+	// step 6, which computes the same step 7 again.
 	next := m.step
 	batches := make([]ids.Digest, 0, len(e.Earlier)+1)
 	states := make([]ids.Digest, 0, len(e.Earlier)+1)
@@ -279,6 +297,8 @@ func addRecord(m *Machine, r StepRecord) {
 
 // commitEvaluation records the evaluation of the committed state, which may become the best one.
 func commitEvaluation(m *Machine, e *fsmpb.EvaluationCommitted) error {
+	// The machine holds only the latest state, so an evaluation of an earlier step would record the
+	// wrong one as the best. A second evaluation of the same step would count twice toward the patience.
 	switch {
 	case m.job == nil:
 		return reject("evaluation before any job")

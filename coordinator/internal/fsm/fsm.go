@@ -154,6 +154,9 @@ func (m *Machine) Blobs() (list []ids.Blob) {
 	if m.best != nil {
 		add(m.best.Blob)
 	}
+
+	// An offered blob is not committed yet, but the leader counts this replica's copy toward the
+	// majority. Deleting it now could leave a committed step without its state.
 	if m.offer != nil {
 		add(m.offer.Blob)
 	}

@@ -66,6 +66,8 @@ func (jr *jobRun) outcomesAgree(step *stepProgress) bool {
 // evictMinority evicts the ranks that disagree with winner, which has n votes.
 func (jr *jobRun) evictMinority(step *stepProgress, winner stepOutcome, n int) {
 	jr.tie = nil
+
+	// The first eviction ends the generation, so the loop uses only the step's own list of ranks.
 	for _, r := range slices.Backward(step.ranks) {
 		w := r.worker
 		got := r.outcome()
@@ -138,6 +140,8 @@ type tie struct {
 // awaitTieBreaker ends the generation and delays the next one until a worker that is not in voters
 // is available. It returns false once tieBreakTimeout has expired.
 func (jr *jobRun) awaitTieBreaker(voters []string, reason error, resolve func()) bool {
+	// The wait belongs to the committed step, not to the attempt. If each attempt began a new one, two
+	// workers that always disagree would be retried forever.
 	t := jr.tie
 	if t == nil || t.after != jr.committedStep() {
 		t = &tie{voters: map[string]bool{}, after: jr.committedStep()}

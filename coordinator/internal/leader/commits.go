@@ -84,6 +84,8 @@ func (p *commitPolicy) spacing(stepTime time.Duration) ids.Step {
 
 // isCommitDue reports whether a commit should follow step t, which is the next to be planned.
 func (jr *jobRun) isCommitDue(t ids.Step) bool {
+	// A new group, the end of the job and an evaluation all need the committed state of this step, and
+	// would wait forever for one that nobody uploads.
 	if jr.gen.regroup != nil || int64(t) >= jr.job.Spec.Steps || jr.job.EvalDue(t) {
 		return true
 	}
@@ -141,6 +143,9 @@ func (g *generation) commitOffer() {
 	}
 
 	e := g.offer
+
+	// Followers download only the blob that the log offers, so there are no copies to count until the
+	// offer is applied.
 	offer := g.node.Status().Offer
 	if offer == nil || offer.Step != ids.Step(e.Step) || offer.Generation != g.number {
 		return // The offer has not been applied yet.

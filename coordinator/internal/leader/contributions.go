@@ -50,6 +50,8 @@ func (c *contributions) hold(t ids.Step, microBatches []int, h holder) {
 	holders := c.of(t).holders
 	for _, micro := range microBatches {
 		other := holders[micro]
+
+		// The worker that has finished can return the contribution at once, so a retry should go to it.
 		cachedByOther := c.workers.IsReady(other.id) && !other.started
 		if !h.started || !cachedByOther {
 			holders[micro] = h

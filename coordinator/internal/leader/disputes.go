@@ -65,8 +65,9 @@ func (jr *jobRun) onMicroBatchFailure(w *tracker.Worker, f *coordpb.Failure) {
 		return
 	}
 
-	// The report is valid after its generation, but only from a worker that was assigned the
-	// micro-batch.
+	// The report is valid after its generation, because another member's failure may have ended that
+	// first. It counts only from a worker that was assigned the micro-batch, or any two workers could
+	// fail the job without having seen its data.
 	if !jr.contributions.wasAssigned(step, micro, w) {
 		w.Close(codes.InvalidArgument, "%s claims that micro-batch %d of step %d cannot be computed, "+
 			"which it was not asked for", w, micro, step)

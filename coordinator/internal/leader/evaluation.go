@@ -306,6 +306,8 @@ func (e *evaluation) sendChunk(w *tracker.Worker, chunk int) {
 
 // onEvaluation validates and records a worker's result for a chunk.
 func (e *evaluation) onEvaluation(w *tracker.Worker, r *coordpb.EvaluationReport) {
+	// A late worker may answer after another has completed that evaluation and the next has begun.
+	// Chunk numbers repeat, so its outputs would be scored as this one's.
 	if ids.Step(r.Step) != e.step || r.Untuned != e.untuned || r.Full != e.full {
 		return
 	}

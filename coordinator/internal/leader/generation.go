@@ -71,9 +71,15 @@ func (jr *jobRun) isCurrent(number uint64) bool {
 // waits for outstanding proposals, which belong to the previous generation.
 func (jr *jobRun) formGeneration() {
 	now := time.Now()
+
+	// GenerationStarted names the committed step. If a step of the previous generation were still in
+	// flight, it would commit first, and the log would reject the generation.
 	if jr.forming || jr.inFlight > 0 || now.Before(jr.recovery.notBefore) {
 		return
 	}
+
+	// Blame is assigned only now, when the reports have had time to arrive. The first report alone
+	// names two workers, and either could be at fault.
 	if r := &jr.recovery; len(r.reports) > 0 {
 		jr.workers.QuarantineSuspects(r.reports, r.failed.madeProgress)
 		r.reports = nil
@@ -100,8 +106,14 @@ func (jr *jobRun) formGeneration() {
 
 // onGeneration starts a generation after its log entry is committed.
 func (jr *jobRun) onGeneration(e *fsmpb.GenerationStarted, chosen selection.Group) {
+	// Workers hear of a generation only after its number is committed. Otherwise a leader could die
+	// after telling them, and its successor could give the same number to another group, whose messages
+	// would be mistaken for each other's.
 	members := chosen.Members
 	jr.forming = false
+
+	// The first generation has just fixed the job's numerics, and workers may have left while the entry
+	// was in flight.
 	jr.rejectOtherNumerics()
 	for _, w := range members {
 		if !jr.workers.Has(w) {
@@ -205,6 +217,8 @@ func (jr *jobRun) endGeneration(cause endCause, reason error) {
 	jr.logger.Log(jr.ctx, level, "generation ended", "generation", g.number, "reason", reason)
 	jr.emit("ended", nil, reason.Error())
 
+	// All ranks have agreed on the steps in nextEntry, so they are valid however the generation ends.
+	// They must enter the log before the next GenerationStarted, after which it rejects them.
 	if jr.isRunning() {
 		g.proposeNextEntry()
 	}
@@ -236,6 +250,8 @@ func (r *recovery) backOff(g *generation, cause endCause, reason error) {
 
 // addReport saves a member's report of why g failed, for assigning blame later.
 func (r *recovery) addReport(w *tracker.Worker, g *generation, m *coordpb.Failure) {
+	// An abort travels around the whole ring. A member that only passed it on would blame its innocent
+	// neighbor.
 	if m.Propagated || g.rank(w) < 0 || injected.Enabled(injected.SkipQuarantine) {
 		return
 	}

@@ -158,6 +158,10 @@ func (l *Leader) Run(ctx context.Context) error {
 	waiterDone := make(chan struct{})
 	go func() {
 		defer close(waiterDone)
+
+		// One goroutine waits for all proposals in turn, so the event loop sees their outcomes in the order
+		// of the log. The loop itself must not wait, or a slow disk would delay the handling of reports and
+		// make healthy workers look late.
 		for p := range l.proposals {
 			p.err = p.future.Wait()
 			if l.cfg.OnCommit != nil && p.err == nil && p.entry.GetStepCommitted() != nil {
@@ -172,6 +176,8 @@ func (l *Leader) Run(ctx context.Context) error {
 	}()
 
 	defer func() {
+		// The context is canceled first. Nothing reads events any more, so the goroutines would otherwise
+		// block on sending their last one.
 		stop(nil)
 		close(l.proposals)
 		<-waiterDone
@@ -206,6 +212,8 @@ func (l *Leader) Close(err error) {
 	l.statusCache.Clear()
 	l.statusCache.Blocked.Clear()
 
+	// The code tells a worker what to do next. Unavailable makes it look for another leader, and keep
+	// its cache for that one. The others make it exit.
 	status := l.node.Status()
 	for _, w := range l.workers.All() {
 		switch {
@@ -244,7 +252,8 @@ func (l *Leader) handle(e Event) {
 	case e.Hello != nil:
 		l.onHello(e.Worker)
 	case e.Worker != nil && !l.workers.Has(e.Worker):
-		// Ignore sessions that were rejected or replaced.
+		// The session was rejected or replaced, but its events may still be queued. The end of an old
+		// session must not drop the new one of the same worker.
 	case e.Message != nil:
 		l.onMessage(e.Worker, e.Message)
 	case e.Worker != nil:
@@ -266,6 +275,8 @@ func (l *Leader) onMessage(w *tracker.Worker, m *coordpb.WorkerMessage) {
 		b.Ready.ModelName = entry.TruncateReason(b.Ready.ModelName)
 		l.run.onReady(w, b.Ready)
 	case *coordpb.WorkerMessage_Report:
+		// A report may arrive after its generation has ended. The next generation repeats the same step
+		// numbers, so only the generation's number tells the old report from the new one.
 		acceptStale := l.run.gen != nil && injected.Enabled(injected.AcceptStaleReport)
 		if b.Report.Trial {
 			l.run.endTrial(w, b.Report)
@@ -293,6 +304,7 @@ func (l *Leader) onMessage(w *tracker.Worker, m *coordpb.WorkerMessage) {
 			l.run.emit("resumed", w, "")
 		}
 	case *coordpb.WorkerMessage_Incompatible:
+		// The message may concern the previous job, which says nothing about this one.
 		if b.Incompatible.JobId == l.run.jobID && !w.IsReady() {
 			l.run.reject(w, "%s is incompatible: %s", w, entry.TruncateReason(b.Incompatible.Error))
 		}
@@ -363,6 +375,8 @@ func (t *term) propose(p *proposal) {
 
 // onApplied handles the outcome of a proposal.
 func (l *Leader) onApplied(a *proposal) {
+	// A rejected entry is in the log, but has changed nothing. Clients can cancel or reorder jobs
+	// between a proposal and its application, so that is not always a fault of the leader.
 	if errors.Is(a.err, fsm.ErrRejected) {
 		if a.job != nil {
 			l.onStartRejected(a.job, a.err)
@@ -373,7 +387,9 @@ func (l *Leader) onApplied(a *proposal) {
 	}
 
 	if a.err != nil {
-		// Leadership was lost or the disk failed. The job resumes under the next leader.
+		// Leadership was lost or the disk failed, and the entry may or may not be committed. This
+		// replica cannot tell, so it stops. The next leader reads the answer from its log, and either
+		// continues after the step or repeats it, with the same result.
 		l.deposed = a.err
 		return
 	}
@@ -390,6 +406,8 @@ func (l *Leader) onApplied(a *proposal) {
 		l.unblock(l.run.jobID)
 		l.run.onGeneration(b.GenerationStarted, a.group)
 	case *fsmpb.Entry_StepCommitted:
+		// Only a commit counts as progress. If the start of a generation reset the count, a group that
+		// always fails in its first step would be retried at full speed forever.
 		l.run.recovery.attempts = 0
 		l.run.idle.End()
 		l.run.pace.reduceTimeouts = 0

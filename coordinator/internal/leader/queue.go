@@ -64,6 +64,8 @@ func (l *Leader) advanceQueue() {
 		l.endJob() // The job was canceled or another was prioritized.
 	}
 
+	// A JobStarted in flight has not removed its job from the queue yet. Without waiting for it, the
+	// leader would load and start that job a second time.
 	if l.run.job != nil || l.loading != "" || l.inFlight > 0 || q.ID == "" {
 		return
 	}
@@ -127,6 +129,7 @@ func (l *Leader) onLoaded(id string, j *job.Handle, err error) {
 		return // The term is ending, which may have interrupted the load.
 	}
 
+	// Loading takes time, during which a client may have canceled the job or put another before it.
 	q, running := l.nextJob()
 	switch {
 	case q.ID != id || l.ctx.Err() != nil:

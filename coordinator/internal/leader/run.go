@@ -41,11 +41,13 @@ type jobRun struct {
 	sets        map[job.SetName]*job.TokenizedSet // The prepared evaluation sets, or nil for those in progress.
 	unavailable error                             // Why the job must be blocked, if it must.
 
-	rejections   []string   // Why the most recent workers were disconnected.
-	incompatible awake.Wait // It lasts while too few workers are compatible.
-	tie          *tie       // Non-nil while waiting for a tie-breaker.
+	rejections []string // Why the most recent workers were disconnected.
+	tie        *tie     // Non-nil while waiting for a tie-breaker.
+	// incompatible measures how long too few workers have matched the job's model and numerics.
+	// Without a limit, a job that can never start would keep the whole queue waiting.
+	incompatible awake.Wait
 
-	idle       awake.Wait // It lasts while the job is unable to train.
+	idle       awake.Wait // Measures how long the job has been unable to train; see limitWait.
 	started    bool       // A generation has run or the wait has timed out, so MinNodes workers suffice.
 	completed  ids.Step   // The last completed step, whose commit may still be in flight.
 	expected   int        // The previous leader's group size, until the first new generation.
@@ -82,61 +84,69 @@ func newRun(t *term, j *job.Handle) *jobRun {
 }
 
 // advance takes the job's next action: it finishes the job, forms a generation, evaluates or sends
-// plans. It runs after every event.
+// plans. It runs after every event, and derives the action from the committed state rather than
+// from the event. A new leader therefore needs no recovery code: whatever its predecessor left
+// uncommitted is simply the next thing to do.
 func (jr *jobRun) advance() {
 	if jr.gen != nil {
 		jr.gen.commitOffer()
 	}
+	// One entry of steps is in flight at a time. Those that complete meanwhile share the next entry.
 	if jr.gen != nil && jr.inFlight == 0 {
 		jr.gen.proposeNextEntry()
 	}
 
+	// status lacks the proposals in flight. While there are any, it may be about to change, so no
+	// decision that ends the job or the generation may rest on it.
 	status := jr.node.Status()
+	settled := jr.inFlight == 0
+
 	untunedDue := jr.job.Spec.UntunedTemplate != "" && status.Step == 0 && !status.HasUntuned
-	evalDue := untunedDue || jr.job.EvalDue(status.Step) && !status.Evaluated
-	full := jr.fullEvaluationDue(status)
+	periodicDue := jr.job.EvalDue(status.Step) && !status.Evaluated
+	fullDue := jr.fullEvaluationDue(status)
+	evaluationDue := untunedDue || periodicDue || fullDue
+
+	// The log rejects an evaluation after JobFinished, so the last one must come first.
 	trained := status.Step == status.TotalSteps || status.Exhausted
-	if trained && !evalDue && !full {
-		if !jr.finishing && jr.inFlight == 0 {
+	if trained && !evaluationDue {
+		if settled && !jr.finishing {
 			jr.finishing = true
 			jr.propose(&proposal{entry: entry.JobFinished(status.Step < status.TotalSteps)})
 		}
 		return
 	}
 
-	// The group changes only at a committed step boundary.
-	step := status.Step
-	if full {
-		step = status.Best.Step
+	// The next action needs workers that hold the state after this step.
+	stateStep := status.Step
+	if fullDue {
+		stateStep = status.Best.Step
 	}
+	workersHaveState := jr.gen != nil && jr.gen.planned == stateStep
 
+	// A better group takes over once every planned step is committed. Ending the generation earlier
+	// would discard those steps, unless the selector has found that repeating them is faster.
 	switch g := jr.gen; {
-	case g == nil || jr.inFlight > 0:
-	case g.regroup != nil && (g.planned == step || g.abandon):
+	case g == nil || !settled:
+	case g.regroup != nil && (workersHaveState || g.abandon):
 		jr.endGeneration(retired, g.regroup)
-	case full && g.planned != step:
+	case fullDue && !workersHaveState:
 		jr.endGeneration(retired, errors.New("the workers load the best state to evaluate the whole split"))
 	}
 
-	if jr.gen == nil {
-		jr.planOf(status.Step + 1)
+	switch {
+	case jr.gen == nil:
+		jr.planOf(status.Step + 1) // The batch is prepared while the group forms.
 		jr.formGeneration()
-		return
-	}
-
-	if evalDue || full {
-		if jr.gen.planned == step && jr.gen.regroup == nil {
-			if jr.eval == nil {
-				jr.eval = newEvaluation(jr, step, untunedDue, full)
-			}
-			if jr.eval != nil {
-				jr.eval.evaluate()
-			}
+	case !evaluationDue:
+		jr.plan(status.Step, status.TotalSteps)
+	case workersHaveState && jr.gen.regroup == nil:
+		if jr.eval == nil {
+			jr.eval = newEvaluation(jr, stateStep, untunedDue, fullDue)
 		}
-		return
+		if jr.eval != nil { // It is nil until the examples are prepared.
+			jr.eval.evaluate()
+		}
 	}
-
-	jr.plan(status.Step, status.TotalSteps)
 }
 
 // fullEvaluationDue reports whether training has ended and the best state, which was chosen on a
@@ -173,6 +183,9 @@ func (jr *jobRun) failJob(at ids.Step, reason string) {
 	if jr.failing {
 		return
 	}
+
+	// The generation ends first, which proposes its completed steps. They then precede JobFailed in the
+	// log, after which they would be rejected and a resumed job would have to repeat them.
 	jr.failing = true
 	jr.endGeneration(retired, errors.New("the job has failed"))
 	s := jr.node.Status()
@@ -210,6 +223,8 @@ func (jr *jobRun) onFailure(w *tracker.Worker, f *coordpb.Failure) {
 		return
 	}
 
+	// When a worker dies, each neighbor reports it, and the first report or the closed session ends the
+	// generation. The later reports end nothing, but they show whom to quarantine.
 	if !jr.isCurrent(f.Generation) || jr.gen.rank(w) < 0 {
 		if g := jr.recovery.failed; jr.gen == nil && g != nil && uint64(g.number) == f.Generation {
 			jr.recovery.addReport(w, g, f)
@@ -217,6 +232,8 @@ func (jr *jobRun) onFailure(w *tracker.Worker, f *coordpb.Failure) {
 		return
 	}
 
+	// A failed update counts as the rank's report. One worker's word must not fail the job, so the
+	// leader waits to see whether the others fail too.
 	rank := jr.gen.rank(w)
 	step := jr.gen.step(ids.Step(f.Step))
 	if f.Fatal && step != nil && step.ranks[rank].report == nil {

@@ -41,6 +41,8 @@ func (jr *jobRun) checkStall(now time.Time) {
 		return
 	}
 
+	// One blocked link makes every rank wait for its neighbor in turn. Only the rank that is blocked at
+	// the earliest hop points at the cause, so the leader hears all of them before it blames anyone.
 	first := step.stall.first
 	expired := now.Sub(step.stall.since) > tracker.ProbeTimeout
 	pending := slices.ContainsFunc(step.ranks, func(r *rankProgress) bool { return r.queried })
@@ -56,6 +58,8 @@ func (jr *jobRun) checkStall(now time.Time) {
 
 // queryIfStalled asks the ranks what blocks them if the all-reduce of a step has timed out.
 func (g *generation) queryIfStalled(now time.Time, step *stepProgress) {
+	// Ranks rightly wait in the all-reduce for one that is still computing. That case belongs to
+	// checkStragglers, which blames the slow worker rather than a link.
 	computing := slices.ContainsFunc(step.ranks, (*rankProgress).isComputing)
 	reporting := step.reported > 0 && !step.isReportLate(now)
 	if computing || reporting {

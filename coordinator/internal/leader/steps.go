@@ -24,28 +24,11 @@ import (
 const maxStepsAhead = 16
 
 // plan sends the plans up to the next commit and the commit window beyond it, so that commits
-// overlap with computation. It stops at a step that needs an evaluation, and at a commit if another
-// group is waiting to take over.
+// overlap with computation.
 func (jr *jobRun) plan(committed, total ids.Step) {
 	g := jr.gen
 	g.commits = slices.DeleteFunc(g.commits, func(t ids.Step) bool { return t <= committed })
-	for t := g.planned + 1; t <= total; t++ {
-		commitPending := len(g.commits) > 0
-		switch {
-		case jr.planOf(t) == nil, len(g.steps) >= maxStepsAhead, g.abandon:
-			return
-		case commitPending && t > g.commits[0]+jr.commitPolicy.window(jr.selector.BusyTime()):
-			return
-		case g.regroup != nil && t-1 == g.lastCommit():
-			return
-		case t-1 > committed && jr.job.EvalDue(t-1):
-			return
-		case commitPending && jr.commitPolicy.usesBlobs() && jr.isCommitDue(t):
-			return // Only one blob is replicated at a time.
-		case t <= jr.lockstep && len(g.steps) > 0:
-			return
-		}
-
+	for t := g.planned + 1; t <= total && jr.mayPlan(t, committed); t++ {
 		step := jr.assignStep(t)
 		if step == nil {
 			return
@@ -54,11 +37,45 @@ func (jr *jobRun) plan(committed, total ids.Step) {
 	}
 }
 
+// mayPlan reports whether the plans of step t, which is the next one, can be sent now. If not,
+// advance asks again after the next event.
+func (jr *jobRun) mayPlan(t, committed ids.Step) bool {
+	g := jr.gen
+	if batchReady := jr.planOf(t) != nil; !batchReady {
+		return false
+	}
+
+	// A worker whose queue overflows ends its session.
+	queuesFull := len(g.steps) >= maxStepsAhead
+
+	// A failure discards every uncommitted step, so the window bounds the work that is repeated.
+	commitPending := len(g.commits) > 0
+	beyondWindow := commitPending && t > g.commits[0]+jr.commitPolicy.window(jr.selector.BusyTime())
+
+	// Another group takes over when all planned steps are committed. That moment would never come if
+	// planning stayed ahead of the commits.
+	handingOver := g.abandon || g.regroup != nil && t-1 == g.lastCommit()
+
+	// A worker holds only its latest state. After step t, it could no longer evaluate step t-1.
+	awaitsEvaluation := t-1 > committed && jr.job.EvalDue(t-1)
+
+	// The log holds one offer at a time, and would reject that of a second blob.
+	awaitsBlob := commitPending && jr.commitPolicy.usesBlobs() && jr.isCommitDue(t)
+
+	// A failure says nothing about the data unless the ranks had agreed on the state before it. The
+	// steps around one are therefore repeated without running ahead.
+	awaitsAgreement := t <= jr.lockstep && len(g.steps) > 0
+
+	return !queuesFull && !beyondWindow && !handingOver && !awaitsEvaluation && !awaitsBlob && !awaitsAgreement
+}
+
 // assignStep divides step t among the ranks. If that is impossible, it ends the generation or the
 // job, and returns nil.
 func (jr *jobRun) assignStep(t ids.Step) *stepProgress {
 	g := jr.gen
 	plan := jr.plans[t]
+
+	// The workers that could give a second opinion may have left since the claim was made.
 	if d := jr.unanswerableDispute(t); d != nil {
 		jr.seekSecondOpinion(d)
 		return nil
@@ -82,6 +99,7 @@ func (jr *jobRun) assignStep(t ids.Step) *stepProgress {
 		step.ranks = append(step.ranks, r)
 	}
 
+	// All ranks will have the same state, so one uploads it and the others send only its digest.
 	if jr.isCommitDue(t) {
 		step.uploader = step.ranks[g.chooseUploader()]
 	}
@@ -102,6 +120,9 @@ func (g *generation) sendPlans(step *stepProgress, usesBlobs bool) {
 		message.Committed = int64(g.committedStep())
 		message.AttachState = r == step.uploader && !usesBlobs
 		message.StoreState = r == step.uploader && usesBlobs
+
+		// The upload must be expected before the plan is sent. The server refuses any other blob, so a fast
+		// worker would otherwise be turned away.
 		if message.StoreState {
 			upload := blobsync.Upload{Worker: r.worker.Identity(), Generation: g.number, Step: step.number}
 			g.blobs.ExpectUpload(upload, int64(g.job.Spec.StateSize()))
@@ -149,6 +170,8 @@ func (jr *jobRun) onReport(w *tracker.Worker, report *coordpb.Report) {
 		return
 	}
 
+	// Steps must complete in order. If a rank could skip its report of step 4, step 5 might complete
+	// first, and the log would reject the gap.
 	if due := g.oldestUnreported(rank); due != step && !injected.Enabled(injected.AcceptReportOutOfOrder) {
 		w.Close(codes.InvalidArgument, "%s reports step %d before step %d", w, report.Step, due.number)
 		return
@@ -205,6 +228,9 @@ func (jr *jobRun) addReport(step *stepProgress, rank int, report *coordpb.Report
 	if step.reported == 0 {
 		step.firstReport = now
 	}
+
+	// A step needs every rank's report, because the missing one may be about to disagree. If that rank
+	// has died, its generation ends and the step is repeated.
 	step.reported++
 	if step.reported == len(step.ranks) && jr.outcomesAgree(step) && jr.refuteClaims(step) {
 		jr.completeStep(now, step)
@@ -216,6 +242,9 @@ func (jr *jobRun) addReport(step *stepProgress, rank int, report *coordpb.Report
 func (jr *jobRun) completeStep(now time.Time, step *stepProgress) {
 	g := jr.gen
 	g.updateWorkerStats(step)
+
+	// The ranks have agreed on a digest, but only the uploader vouches for the bytes. If those were
+	// wrong, the log would hold a state that no later generation could resume from.
 	if err := jr.checkUpload(step); err != nil {
 		jr.evict(step.uploader.worker, "%w", err)
 		return
@@ -249,6 +278,8 @@ func (jr *jobRun) completeStep(now time.Time, step *stepProgress) {
 	step.kind.recordTiming(jr, step, took)
 	jr.reviewGroup()
 
+	// A step without a state cannot be committed alone, because a new generation must find the state
+	// of the last committed step. It waits for the next step that has one.
 	if step.uploader == nil {
 		g.pending = append(g.pending, e)
 		return

@@ -79,6 +79,8 @@ func (jr *jobRun) checkStragglers(now time.Time) {
 		return
 	}
 
+	// Only the oldest step is judged. A rank cannot begin a later one until this all-reduce is
+	// complete, so its delay there is not its own.
 	step := g.steps[0]
 	late, waiting, busy := g.lateRanks(now, step)
 	if busy || len(late) == 0 {

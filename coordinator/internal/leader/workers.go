@@ -24,7 +24,8 @@ func (l *Leader) onHello(w *tracker.Worker) {
 	}
 
 	if previous != nil {
-		// The worker reconnected before its old stream timed out.
+		// The worker reconnected before its old stream timed out. It has lost its place in the group,
+		// so the old session is dropped first, which ends that generation.
 		l.run.drop(previous, errors.New("reconnected"))
 		previous.Close(codes.FailedPrecondition, "worker %s reconnected", previous.ID)
 	}
@@ -156,6 +157,9 @@ func (jr *jobRun) drop(w *tracker.Worker, reason error) {
 	} else {
 		jr.logger.Debug("session ended before the worker was ready", "worker", w.ID, "reason", reason)
 	}
+
+	// The ring cannot complete a sum without this member, and some members may hold a partial one. The
+	// others do not repair the ring: they all restart from the committed state.
 	if jr.gen != nil && jr.gen.rank(w) >= 0 {
 		jr.endGeneration(broken, memberLost{fmt.Errorf("%s left: %w", w, reason)})
 	}

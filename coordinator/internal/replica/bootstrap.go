@@ -136,6 +136,8 @@ func (j *joiner) enter(i identity) error {
 		return nil
 	}
 
+	// The identity is saved before the replica votes or acknowledges anything. After a crash, it would
+	// otherwise report that it has no log, and could help to bootstrap a second cluster.
 	i.Replica = old.Replica
 	i.Incarnation = old.Incarnation
 	if err := i.save(j.node.log); err != nil {
@@ -144,6 +146,7 @@ func (j *joiner) enter(i identity) error {
 	j.node.machine.admittedAfter(i.Since)
 
 	// Write the first entry before publishing the identity, which lets peers' messages through.
+	// Otherwise a peer's newer term could arrive first, after which raft would reject this entry.
 	if len(i.InitialMembers) > 0 {
 		durable := j.node.transport.appendFirst(bootstrapEntry(i.InitialMembers))
 		if !durable {

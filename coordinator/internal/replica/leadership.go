@@ -60,6 +60,11 @@ func (n *Node) Leader() (id, workerAddr string) {
 // Barrier waits until all entries committed by earlier leaders are applied. It returns ErrDeposed
 // on a follower.
 func (n *Node) Barrier() error {
+	// A new leader's log holds every committed entry, but its state machine may not have applied them
+	// yet. Acting before the barrier, it would resume from an older step than the committed one.
+	//
+	// The term is read first. Read afterward, it could be a newer one, for which this barrier proves
+	// nothing.
 	term := n.Term()
 	if err := n.raft.Barrier(0).Error(); deposed(err) {
 		return ErrDeposed
@@ -67,7 +72,8 @@ func (n *Node) Barrier() error {
 		return fmt.Errorf("apply the raft log: %w", err)
 	}
 
-	// A call that began during the election may return after one from the new term.
+	// A call that began during the election may return after one from the new term. If it recorded its
+	// older term, every read would wait for a barrier that nobody issues.
 	for {
 		recorded := n.caughtUp.Load()
 		if recorded >= term || n.caughtUp.CompareAndSwap(recorded, term) {
@@ -93,6 +99,8 @@ func (n *Node) ConfirmLeadership(ctx context.Context) error {
 	}
 
 	for pause := time.Millisecond / 4; ; pause = min(2*pause, maxConfirmPause) {
+		// The term is checked after the acknowledgments are counted. In the other order, this replica could
+		// lose its leadership in between, and serve a state that another leader has since changed.
 		confirmed := n.caughtUp.Load() == term && n.isFollowedAfter(sent)
 		if !n.IsLeader() || n.Term() != term {
 			return ErrDeposed

@@ -172,6 +172,8 @@ func (m *machine) apply(l *raft.Log) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
+	// raft keeps delivering entries until the replica has stopped. Applying one after a skipped entry
+	// would produce a state that no other replica has.
 	if m.broken != nil {
 		return m.broken
 	}
@@ -193,6 +195,9 @@ func (m *machine) apply(l *raft.Log) error {
 func (m *machine) StoreConfiguration(index uint64, c raft.Configuration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
+	// A replica that was removed and later admitted again replays its own removal, which must not stop
+	// it.
 	if index <= m.since {
 		return
 	}
@@ -235,6 +240,7 @@ func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
 
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+	// raft would label the snapshot with entries that were never applied, and then delete them.
 	if m.broken != nil {
 		return nil, m.broken
 	}

@@ -279,6 +279,8 @@ func (ms *Membership) admitNew(ctx context.Context, id string, members []Member)
 		return response, fmt.Errorf("replica %s has no log and was not admitted: %w", id, err)
 	}
 
+	// The admission follows the committed demotion. If the empty replica could vote first, it and one
+	// lagging replica would be a majority, and could elect a leader that lacks committed steps.
 	ms.node.book.admit(raft.ServerID(id), response.Incarnation, since)
 	ms.node.logger.Info("replica admitted as a learner", "id", id, "address", response.Addr)
 	if _, err := ms.node.probe(ctx, raft.ServerID(id)); err != nil { // The handshake carries the admission.

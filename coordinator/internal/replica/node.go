@@ -49,6 +49,8 @@ type Node struct {
 
 // Close compacts the log and stops the replica. The snapshot lets the next start skip log replay.
 func (n *Node) Close() error {
+	// Compactions must not overlap, so the periodic one ends before the last one begins. After a fault
+	// there is no last one, because it would delete the entries from which a restart can recover.
 	n.stopCompaction()
 	healthy := n.log.err() == nil && n.machine.err() == nil && !n.Stopped()
 	if !healthy {

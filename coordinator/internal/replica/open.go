@@ -101,7 +101,8 @@ func Open(
 		}
 	}
 
-	// Open the log first, because its lock protects the whole directory.
+	// Open the log first, because its lock protects the whole directory. Without it, a second process
+	// would remove the temporary file of a snapshot that the first is still writing.
 	path := filepath.Join(dir, "raft.db")
 	ownsLog := storage.Log == nil
 	if ownsLog {
@@ -237,6 +238,8 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 		return err
 	}
 
+	// This precedes the start of raft, which replays the configurations from before this replica's
+	// admission.
 	n.machine.admittedAfter(n.joiner.self.Since)
 	if existing && n.joiner.self.Replica != string(n.id) {
 		// A standalone coordinator's log seeds a replicated cluster.
