@@ -26,14 +26,22 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
     def do_POST(self):
         body = self.rfile.read(int(self.headers["Content-Length"]))
+        endpoint = "http://" + self.headers["Host"]
+        if self.path == "/api/repos/create":
+            request = json.loads(body)
+            return self.reply({"url": f"{endpoint}/{request['organization']}/{request['name']}"})
+        if self.path == "/api/validate-yaml":
+            return self.reply({})
         if "/preupload/" in self.path:
-            files = [{"path": file["path"], "uploadMode": "regular"} for file in json.loads(body)["files"]]
+            files = [{"path": file["path"], "uploadMode": "regular", "shouldIgnore": False}
+                     for file in json.loads(body)["files"]]
             return self.reply({"files": files})
         commit = hashlib.sha1(body).hexdigest()
         if match := re.fullmatch(r"/api/models/(.*)/commit/main", self.path):
             files = [line["value"] for line in map(json.loads, body.splitlines()) if line["key"] == "file"]
             self.repositories[match[1]] = commit, {file["path"]: base64.b64decode(file["content"]) for file in files}
-        self.reply({"commitOid": commit, "commitUrl": self.path})
+            return self.reply({"commitOid": commit, "commitUrl": f"{endpoint}/{match[1]}/commit/{commit}"})
+        self.reply({}, 404)
 
     def do_GET(self):
         match = re.match(r"(?:/api/models)?/([^/]+/[^/?]+)(?:/(\w+)/[^/?]+/?([^?]*))?", self.path)
@@ -57,5 +65,6 @@ def serve():
     """Yields the environment variables that select the hub."""
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
-        yield {"HF_ENDPOINT": f"http://127.0.0.1:{server.server_port}", "HF_TOKEN": "unused", "HF_HUB_OFFLINE": "0"}
+        yield {"HF_ENDPOINT": f"http://127.0.0.1:{server.server_port}", "HF_TOKEN": "unused", "HF_HUB_OFFLINE": "0",
+               "HF_HUB_DISABLE_UPDATE_CHECK": "1"}
         server.shutdown()
