@@ -158,9 +158,33 @@ func (o *ownJob) load(ctx context.Context) (err error) {
 		return &LoadError{err}
 	}
 
+	// This precedes any change of the log, so that a refused start leaves the previous job resumable.
+	if err := checkOutputs(cfg.Out, s, j.Handle()); err != nil {
+		return &LoadError{err}
+	}
+
 	o.handle = j.Handle()
 	o.request = s
 	return o.request.MakeAbsolute()
+}
+
+// checkOutputs returns an error if the job's outputs in dir would replace a file of the user, or one
+// of the job's own inputs, which it reads again at every restart.
+func checkOutputs(dir string, s job.Settings, j *job.Handle) error {
+	for _, input := range []string{s.Model, s.Init} {
+		if input == "" {
+			continue
+		}
+		isOutput, err := outputs.IsWritten(dir, input)
+		if err != nil {
+			return err
+		}
+		if isOutput {
+			return fmt.Errorf("the job reads %s, which its outputs would replace; copy it out of %s, or choose "+
+				"another output directory", input, dir)
+		}
+	}
+	return outputs.CheckFiles(dir, j)
 }
 
 // pinModel returns NAME@COMMIT if the job in the log was started on the same hub model, even if

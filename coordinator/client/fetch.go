@@ -15,6 +15,8 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/download"
+	"github.com/dptune/dpt/internal/fault"
+	"github.com/dptune/dpt/internal/owned"
 	"github.com/dptune/dpt/internal/transfer"
 )
 
@@ -26,10 +28,21 @@ type FetchProgress struct {
 }
 
 // Fetch downloads the output files of a completed job to dir and verifies their SHA-256 digests. It
-// skips files that are already present and resumes partial ones. onProgress may be nil.
+// skips files that are already present and resumes partial ones. It replaces only the files of an
+// earlier Fetch, and returns an [*owned.ForeignError] before it starts if another one is in the way.
+// onProgress may be nil.
 func (c *Client) Fetch(ctx context.Context, name, dir string, onProgress func(FetchProgress)) (FetchProgress, error) {
 	files, err := c.listFiles(ctx, name)
 	if err != nil {
+		return FetchProgress{}, err
+	}
+
+	fetched := owned.In(dir, "fetch")
+	missing, err := missingFiles(dir, files)
+	if err != nil {
+		return FetchProgress{}, err
+	}
+	if err := fetched.Reserve(missing...); err != nil {
 		return FetchProgress{}, err
 	}
 
@@ -61,7 +74,22 @@ func (c *Client) Fetch(ctx context.Context, name, dir string, onProgress func(Fe
 		p.Bytes = before + file.Size
 	}
 
-	return p, nil
+	return p, fetched.Seal(missing...)
+}
+
+// missingFiles returns the paths of the files that dir does not have with the same content.
+func missingFiles(dir string, files []*coordpb.JobFile) (paths []string, _ error) {
+	for _, file := range files {
+		want := download.File{Size: file.Size, Sum: file.Sha256}
+		present, err := want.Is(filepath.Join(dir, filepath.FromSlash(file.Path)))
+		if fault.IsIO(err) {
+			return nil, err
+		}
+		if !present {
+			paths = append(paths, file.Path)
+		}
+	}
+	return paths, nil
 }
 
 func (c *Client) listFiles(ctx context.Context, name string) (files []*coordpb.JobFile, err error) {

@@ -13,6 +13,7 @@ import (
 	"github.com/gofrs/flock"
 
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/owned"
 )
 
 // announcementName is the file that holds the addresses of the coordinator writing to a directory.
@@ -26,6 +27,11 @@ type announcement struct {
 	Secret string   `json:"secret,omitempty"`
 }
 
+func isAnnouncement(data []byte) bool {
+	var a announcement
+	return json.Unmarshal(data, &a) == nil && a.Coord != nil
+}
+
 // Announce publishes the coordinator's addresses in dir, which it creates if necessary, until
 // withdraw is called. Other machines that share dir also try the addresses in remote. secret is the
 // job's own secret, if any. It is stored only if the file system keeps the file private.
@@ -35,6 +41,11 @@ func Announce(dir string, coord []string, secret string, remote ...string) (with
 		name, _, _ := net.SplitHostPort(addr)
 		return name == "localhost" || net.ParseIP(name).IsLoopback()
 	})
+
+	path := filepath.Join(dir, announcementName)
+	if err := owned.CheckFile(path, isAnnouncement); owned.IsForeign(err) {
+		return nil, err
+	}
 
 	// Lock the file before renaming it, so that readers never see it unlocked.
 	var f *os.File
@@ -46,7 +57,6 @@ func Announce(dir string, coord []string, secret string, remote ...string) (with
 		return nil, fmt.Errorf("output directory: %w; choose a writable directory", err)
 	}
 
-	path := filepath.Join(dir, announcementName)
 	held := flock.New(f.Name(), flock.SetFlag(os.O_RDWR))
 	_, _ = held.TryLock() // Some file systems do not support locks.
 	if info, err := f.Stat(); err != nil || fsutil.CheckOwner(path, info, 0o077) != nil {

@@ -2,6 +2,7 @@ package job
 
 import (
 	"fmt"
+	"path"
 	"path/filepath"
 
 	"github.com/dptune/dpt/coordinator/ids"
@@ -21,6 +22,31 @@ type Export struct {
 	Params []float32
 	Final  bool           // Final selects the names of the last state instead of the best one's.
 	Facts  []adapter.Fact // Facts are listed in the best adapter's model card.
+}
+
+// These directories hold the best and the last model of full fine-tuning.
+const (
+	bestModelDir  = "model"
+	finalModelDir = "final"
+)
+
+// nameResults sets Results, so that a file in their way is found before the job trains.
+func (l *loader) nameResults() error {
+	addBelow := func(dir string, names []string) {
+		for _, name := range names {
+			l.Results = append(l.Results, path.Join(dir, name))
+		}
+	}
+
+	if l.Spec.FineTunes() {
+		names := append(checkpoint.WrittenFiles(l.modelFiles()), adapter.FineTunedFile)
+		addBelow(bestModelDir, names)
+		addBelow(finalModelDir, names)
+	} else {
+		l.Results = []string{adapter.FileName, adapter.FinalFileName}
+		addBelow(adapter.PEFTDirName, pretrained.WrittenFiles(l.tokenizerFiles))
+	}
+	return nil
 }
 
 // export writes final.safetensors, or adapter.safetensors and its directory. Full fine-tuning
@@ -72,9 +98,9 @@ func (j *Job) exportModel(e Export, metadata map[string]string) error {
 		tensors = append(tensors, checkpoint.F32(p.Name, p.Shape, e.Params[p.Offset:p.Offset+p.Size()]))
 	}
 
-	dir := filepath.Join(e.Dir, "model")
+	dir := filepath.Join(e.Dir, bestModelDir)
 	if e.Final {
-		dir = filepath.Join(e.Dir, "final")
+		dir = filepath.Join(e.Dir, finalModelDir)
 	}
 	if err := checkpoint.WriteModel(dir, j.ModelConfig, tensors, j.modelFiles()); err != nil {
 		return err

@@ -20,6 +20,8 @@ type Info struct {
 	Vocabulary  int               // Vocabulary is the number of token IDs that the model embeds and outputs.
 	Majority    *dataset.Baseline // Majority is the majority class or another trivial baseline, or nil.
 	MetricNames []string          // MetricNames lists the metrics of the first task.
+	// Results lists the files that Export may write, relative to the output directory.
+	Results []string
 	// Sampled is set if the best state is chosen on a sample of the evaluation split.
 	Sampled bool
 	// Notices holds what loading has logged, such as the job's length and warnings about the data,

@@ -72,6 +72,7 @@ func loadIn(roots fsutil.Roots, s Settings, started bool, logger *slog.Logger) (
 		l.specifyEvaluation,
 		l.readExportedFiles,
 		l.readAdapterFiles,
+		l.nameResults,
 		l.initialize,
 		l.logWorkload,
 	} {

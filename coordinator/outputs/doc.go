@@ -9,6 +9,7 @@
 //	job.json             the resolved settings, digests and status
 //	tensorboard/         TensorBoard events
 //	trainer_state.json   the training history in the format of Transformers
+//	dpt_run_files.json   the list of the files above, which are all that a run may delete or replace
 //	.coordinator         the address of the running coordinator
 //
 // metrics.jsonl and the event file are appended to; all other files are replaced atomically. Every

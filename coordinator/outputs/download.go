@@ -6,39 +6,39 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/dptune/dpt/coordinator/job"
 )
 
-// Files returns the slash-separated paths of a job's outputs in dir, ignoring unrelated files.
+// Files returns the slash-separated paths of a job's outputs in dir. It omits the user's files, such
+// as a base model in model/, because every client of the job may download the result.
 func Files(dir string) (list []string, err error) {
-	root, err := os.OpenRoot(dir)
+	names, err := written(dir).Names()
 	if err != nil {
 		return nil, fmt.Errorf("output directory: %w", err)
 	}
-	defer root.Close()
 
-	for _, name := range job.OutputNames {
-		err := fs.WalkDir(root.FS(), name, func(at string, e fs.DirEntry, err error) error {
-			if errors.Is(err, fs.ErrNotExist) {
-				return nil
-			}
-			if err == nil && e.Type().IsRegular() && job.IsOutput(at) {
-				list = append(list, at)
-			}
-			return err
-		})
-		if err != nil {
-			return nil, fmt.Errorf("output directory %s: %w", dir, err)
+	for _, name := range names {
+		info, err := os.Lstat(filepath.Join(dir, filepath.FromSlash(name)))
+		switch {
+		case errors.Is(err, fs.ErrNotExist): // The job has reserved the name, but had no use for it.
+		case err != nil:
+			return nil, fmt.Errorf("output directory: %w", err)
+		case info.Mode().IsRegular() && job.IsOutput(name):
+			list = append(list, name)
 		}
 	}
-
 	return list, nil
 }
 
 // OpenFile opens a file listed by [Files]. For any other name, the error wraps [fs.ErrNotExist].
 func OpenFile(dir, name string) (*os.File, error) {
-	if !job.IsOutput(name) {
+	names, err := written(dir).Names()
+	if err != nil {
+		return nil, err
+	}
+	if !job.IsOutput(name) || !slices.Contains(names, name) {
 		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
 	}
 

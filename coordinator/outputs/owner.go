@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
@@ -14,14 +15,15 @@ import (
 
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs/tensorboard"
 	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/owned"
 	"github.com/dptune/dpt/internal/redact"
-	"github.com/dptune/dpt/model/adapter"
 )
 
-// An output directory belongs to the job named in its job.json. The process that writes to it holds
-// a lock on metrics.jsonl.
+// The outputs in a directory belong to the job named in its job.json, and all other files to the
+// user. The process that writes the outputs holds a lock on metrics.jsonl.
 
 // errInUse means that another process holds the lock.
 var errInUse = errors.New("in use by another process; give each process its own output directory")
@@ -54,8 +56,45 @@ func Claim(dir string) (release func(), err error) {
 	return nil, fmt.Errorf("output directory %s: %w", dir, errInUse)
 }
 
-// resultNames are the outputs that hold trained parameters.
-var resultNames = []string{adapter.FileName, adapter.LegacyFileName, "final.safetensors", "adapter", "model", "final"}
+// written returns the list of the files that runs have written to dir.
+func written(dir string) owned.Dir { return owned.In(dir, "run") }
+
+// journals are the outputs whose digests are never recorded. A crash can leave them with a partial
+// line, and every start repairs them from the log. job.json is last, because takeOver removes it last.
+var journals = []string{"tensorboard/" + tensorboard.FileName, "metrics.jsonl", "job.json"}
+
+// sealedOutputs returns the job's other outputs.
+func sealedOutputs(j *job.Handle) []string {
+	return slices.Concat(j.Results, []string{"eval.jsonl", "trainer_state.json"})
+}
+
+// CheckFiles returns an [*owned.ForeignError] if one of the job's outputs would replace a file in dir
+// that no run has written.
+func CheckFiles(dir string, j *job.Handle) error {
+	return written(dir).Check(slices.Concat(journals, sealedOutputs(j))...)
+}
+
+// IsWritten reports whether a run in dir has written path, or a file below it.
+func IsWritten(dir, path string) (bool, error) {
+	names, err := written(dir).Names()
+	if err != nil {
+		return false, err
+	}
+	wanted, err := os.Stat(path)
+	if err != nil {
+		return false, err
+	}
+
+	for _, name := range names {
+		for ; name != "."; name = filepath.Dir(name) {
+			info, err := os.Stat(filepath.Join(dir, name))
+			if err == nil && os.SameFile(info, wanted) {
+				return true, nil
+			}
+		}
+	}
+	return false, nil
+}
 
 // OtherOwner returns the job.json in dir if it belongs to a different job, and nil otherwise.
 func OtherOwner(dir, jobID string) (*JobFile, error) {
@@ -108,7 +147,10 @@ func CheckOwner(dir, jobID string) error {
 
 // takeOver claims dir for a job. It removes stale temporary files and another job's outputs, unless
 // those have results and overwrite is not set. The caller must hold the lock.
-func takeOver(dir, jobID string, overwrite bool, metrics *os.File) error {
+func takeOver(dir string, j *job.Handle, jobID string, overwrite bool, metrics *os.File) error {
+	if err := CheckFiles(dir, j); err != nil {
+		return err
+	}
 	other, err := OtherOwner(dir, jobID)
 	if fault.IsIO(err) {
 		return err
@@ -118,23 +160,42 @@ func takeOver(dir, jobID string, overwrite bool, metrics *os.File) error {
 		if err := CheckOwner(dir, jobID); err != nil && !overwrite {
 			return err
 		}
-		for _, name := range job.OutputNames {
-			if name == "job.json" || name == "metrics.jsonl" {
-				continue // These hold the ownership and the lock.
-			}
-			if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
-				return fmt.Errorf("output directory: %w", err)
-			}
-		}
-		if err := metrics.Truncate(0); err != nil {
+		if err := removeOutputs(dir, metrics); err != nil {
 			return fmt.Errorf("output directory: %w", err)
 		}
 	}
 
-	for _, name := range append([]string{""}, resultNames...) {
-		if err := fsutil.RemoveTempFiles(filepath.Join(dir, name)); err != nil {
+	names := slices.Concat(journals, sealedOutputs(j))
+	if err := written(dir).Reserve(names...); err != nil {
+		return fmt.Errorf("output directory: %w", err)
+	}
+	for _, sub := range directoriesOf(names) {
+		if err := fsutil.RemoveTempFiles(filepath.Join(dir, sub)); err != nil {
 			return fmt.Errorf("output directory: %w", err)
 		}
 	}
 	return nil
+}
+
+// removeOutputs removes the files of the previous job. job.json goes last: after a crash without it,
+// the next job would take the remaining metrics for its own.
+func removeOutputs(dir string, metrics *os.File) error {
+	names, err := written(dir).Names()
+	if err != nil {
+		return err
+	}
+	if err := metrics.Truncate(0); err != nil { // The file stays, because it holds the lock.
+		return err
+	}
+
+	names = slices.DeleteFunc(names, func(name string) bool { return name == "metrics.jsonl" || name == "job.json" })
+	return written(dir).Remove(append(names, "job.json")...)
+}
+
+func directoriesOf(names []string) (dirs []string) {
+	for _, name := range names {
+		dirs = append(dirs, filepath.Dir(name))
+	}
+	slices.Sort(dirs)
+	return slices.Compact(dirs)
 }

@@ -25,11 +25,16 @@ func TestOutputDirectoryBelongsToOneJob(t *testing.T) {
 		"adapter/adapter_model.safetensors": "adapter",
 		"job.json":                          `{"job_id":"a","status":"finished","step":1,"settings":{"task":"cb"}}`,
 
-		"notes.tmp": "the user's own",
+		"notes.tmp":               "the user's own",
+		"adapter/notes.txt":       "the user's own",
+		"model/model.safetensors": "the user's own",
+
 		".adapter.safetensors1234567890123456789":        "half written",
 		"adapter/.adapter_config.json123456789012345678": "half written",
 	}
 
+	require.NoError(t, written(o.Dir).Reserve(
+		"metrics.jsonl", "eval.jsonl", "adapter.safetensors", "adapter/adapter_model.safetensors", "job.json"))
 	for name, text := range files {
 		path := filepath.Join(o.Dir, filepath.FromSlash(name))
 		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
@@ -66,8 +71,7 @@ func TestOutputDirectoryBelongsToOneJob(t *testing.T) {
 	defer w.close()
 	assert.Zerof(t, w.last, "%d steps of the previous job were attributed to the new one", w.last)
 
-	// job.json is the recorder's next file.
-	expect("written over", func(name string) bool { return name == "notes.tmp" || name == "job.json" })
+	expect("written over", func(name string) bool { return files[name] == "the user's own" })
 }
 
 func TestClaim(t *testing.T) {

@@ -122,11 +122,9 @@ func (r *recorder) run(ctx context.Context) (err error) {
 	stopLimit := r.limitWork(ctx)
 	defer stopLimit()
 	defer func() {
-		if r.writer != nil {
-			closeErr := r.writer.close()
-			if err == nil {
-				err = closeErr
-			}
+		closeErr := r.close()
+		if err == nil {
+			err = closeErr
 		}
 	}()
 
@@ -141,6 +139,18 @@ func (r *recorder) run(ctx context.Context) (err error) {
 			return r.stop(ctx)
 		}
 	}
+}
+
+// close seals and closes the outputs, if they have been opened.
+func (r *recorder) close() error {
+	if r.writer == nil {
+		return nil
+	}
+	if r.work.Err() != nil {
+		// An abandoned export may still replace a file, which would then look like the user's edit.
+		return r.writer.close()
+	}
+	return errors.Join(r.writer.seal(), r.writer.close())
 }
 
 // workGrace is how long the outputs of a stopped job may wait for its data.

@@ -55,7 +55,7 @@ func openWriter(o *Options, j *job.Handle, jobID string, committed ids.Step) (_ 
 	if err != nil {
 		return nil, fmt.Errorf("output directory %s: %w", dir, err)
 	}
-	if err := takeOver(dir, jobID, o.Overwrite, file); err != nil {
+	if err := takeOver(dir, j, jobID, o.Overwrite, file); err != nil {
 		return nil, err
 	}
 
@@ -122,6 +122,9 @@ func (w *writer) readLines(committed ids.Step) error {
 
 // sync flushes the append-only files to disk. All others are synced when they are written.
 func (w *writer) sync() error { return errors.Join(w.metrics.Sync(), w.trackers.events.Sync()) }
+
+// seal records the digests of the outputs, so that a later start notices if the user has edited one.
+func (w *writer) seal() error { return written(w.dir).Seal(sealedOutputs(w.job)...) }
 
 func (w *writer) close() error {
 	return errors.Join(w.metrics.Close(), w.trackers.close(), w.lock.Close())

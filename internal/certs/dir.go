@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/owned"
 )
 
 // These are the names of the CA's files.
@@ -34,7 +35,7 @@ type Request struct {
 	Roles   []string
 	CAFor   time.Duration
 	LeafFor time.Duration
-	Force   bool // Force overwrites existing leaves, but never the CA.
+	Force   bool // Force overwrites the leaves that Make has written, but never the CA.
 	Secrets bool // Secrets also writes a Kubernetes Secret directory per machine.
 	Now     time.Time
 	CAName  string // CAName is the common name of a new CA. The default has the date and a nonce.
@@ -140,6 +141,15 @@ func Make(r Request) ([]File, error) {
 		}
 	}
 
+	var names []string
+	for _, w := range writes {
+		names = append(names, filepath.ToSlash(w.name))
+	}
+	written := owned.In(r.Dir, "certs")
+	if err := written.Reserve(names...); err != nil {
+		return nil, err
+	}
+
 	for _, w := range writes {
 		path := filepath.Join(r.Dir, w.name)
 		err := os.MkdirAll(filepath.Dir(path), 0o700)
@@ -152,7 +162,7 @@ func Make(r Request) ([]File, error) {
 		files = append(files, File{Path: path, What: w.what})
 	}
 
-	return files, nil
+	return files, written.Seal(names...)
 }
 
 // openCA loads the directory's CA, or creates one if neither of its files exists.

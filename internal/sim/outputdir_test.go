@@ -27,15 +27,16 @@ func (p *process) keepOutputs() {
 		return
 	}
 
-	err := filepath.WalkDir(p.out, func(path string, d fs.DirEntry, err error) error {
-		var data []byte
-		if err == nil && !d.IsDir() {
-			data, err = os.ReadFile(path)
-		}
+	paths, err := outputPaths(p.out)
+	if err != nil {
+		p.world.violationLocked("%v: outputs: %v", p, err)
+	}
+	for _, path := range paths {
+		data, err := os.ReadFile(path)
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil // The file was renamed concurrently.
-		} else if err != nil || d.IsDir() {
-			return err
+			continue // The file was renamed concurrently.
+		} else if err != nil {
+			p.world.violationLocked("%v: outputs: %v", p, err)
 		}
 
 		_, synced := p.synced.Load(filepath.Dir(path))
@@ -44,16 +45,32 @@ func (p *process) keepOutputs() {
 				p.world.violationLocked("%v: job.json says finished before the outputs are durable", p)
 			}
 		}
-		if p.powerLost && d.Name() == "metrics.jsonl" && !synced {
+		if p.powerLost && filepath.Base(path) == "metrics.jsonl" && !synced {
 			data = data[:p.rand("metrics").IntN(len(data)+1)]
 		}
 
 		p.left = append(p.left, savedFile{strings.TrimPrefix(path, p.out), data})
+	}
+}
+
+// outputPaths returns the files below dir. A crash is instantaneous but this snapshot is not, so the
+// lists of written files come first. A list that was read later could have the digest of an adapter
+// that the process has replaced in between.
+func outputPaths(dir string) ([]string, error) {
+	var lists, others []string
+	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
+		case err != nil:
+			return err
+		case d.Name() == "dpt_run_files.json":
+			lists = append(lists, path)
+		case !d.IsDir():
+			others = append(others, path)
+		}
 		return nil
 	})
-	if err != nil {
-		p.world.violationLocked("%v: outputs: %v", p, err)
-	}
+	return append(lists, others...), err
 }
 
 // saysFinished reports whether a file is the job.json of a finished job.

@@ -139,7 +139,7 @@ func Read(path string) (File, error) { return ReadIn(nil, path) }
 // nil.
 func ReadIn(roots fsutil.Roots, path string) (File, error) {
 	path = cmp.Or(InRun(path), path)
-	if _, err := os.Stat(filepath.Join(path, fineTunedFile)); err == nil {
+	if _, err := os.Stat(filepath.Join(path, FineTunedFile)); err == nil {
 		return readFineTuned(roots, path)
 	} else if fault.IsIO(err) {
 		return File{}, err

@@ -10,9 +10,9 @@ import (
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
-// fineTunedFile holds the metadata of a fully fine-tuned model, in its directory. [Read]
+// FineTunedFile holds the metadata of a fully fine-tuned model, in its directory. [Read]
 // reads such a directory as an adapter without tensors that fits only that model.
-const fineTunedFile = "dpt_metadata.json"
+const FineTunedFile = "dpt_metadata.json"
 
 type fineTuned struct {
 	Dim      int               `json:"d_model"`
@@ -21,7 +21,7 @@ type fineTuned struct {
 
 // FileNames lists the files that Read may read from a directory.
 func FileNames() []string {
-	return []string{adapterConfig, adapterWeights, adapterTorch, fineTunedFile}
+	return []string{adapterConfig, adapterWeights, adapterTorch, FineTunedFile}
 }
 
 // WriteFineTuned stores adapter metadata in the directory of a fine-tuned model. Its
@@ -33,18 +33,18 @@ func WriteFineTuned(dir string, dim int, metadata map[string]string) error {
 	if err != nil {
 		return err
 	}
-	return fsutil.WriteFileAtomic(filepath.Join(dir, fineTunedFile), data)
+	return fsutil.WriteFileAtomic(filepath.Join(dir, FineTunedFile), data)
 }
 
-// readFineTuned reads fineTunedFile from dir.
+// readFineTuned reads FineTunedFile from dir.
 func readFineTuned(roots fsutil.Roots, dir string) (File, error) {
 	var file fineTuned
-	data, err := fsutil.ReadAtMost(roots.Open, filepath.Join(dir, fineTunedFile), maxMetadata)
+	data, err := fsutil.ReadAtMost(roots.Open, filepath.Join(dir, FineTunedFile), maxMetadata)
 	if err == nil {
 		err = json.Unmarshal(data, &file)
 	}
 	if err != nil {
-		return File{}, fmt.Errorf("read %s in %s: %w", fineTunedFile, dir, err)
+		return File{}, fmt.Errorf("read %s in %s: %w", FineTunedFile, dir, err)
 	}
 
 	saved := File{Dim: file.Dim, Metadata: map[string]string{}, FineTuned: true}

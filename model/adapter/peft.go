@@ -21,6 +21,9 @@ const (
 	adapterTorch   = "adapter_model.bin" // used by PEFT before 0.7
 )
 
+// PEFTFiles returns the names of the files that [ExportPEFT] may write.
+func PEFTFiles() []string { return []string{adapterWeights, adapterCard, adapterConfig} }
+
 // peftConfig is the adapter_config.json of Hugging Face PEFT's prompt tuning.
 // NumTransformerSubmodules is 1: the prompt goes before the encoder's input and
 // the decoder has none. Its default for SEQ_2_SEQ_LM is 2.
@@ -122,7 +125,7 @@ func ExportPEFT(dir string, file File, baseModel string, model Base, about ...Fa
 		return err
 	}
 	if !file.LoadsInPEFT() {
-		return os.RemoveAll(filepath.Join(dir, adapterConfig))
+		return nil
 	}
 
 	return fsutil.WriteFileAtomic(filepath.Join(dir, adapterConfig), buf.Bytes())

@@ -30,6 +30,11 @@ func BF16(name string, shape []int, data []float32) Tensor {
 	return t
 }
 
+// WrittenFiles returns the names of the files that [WriteModel] writes, given its extra files.
+func WrittenFiles(extra map[string][]byte) []string {
+	return append(slices.Sorted(maps.Keys(extra)), weightsFile, configFile)
+}
+
 // WriteModel writes a model directory as Transformers' save_pretrained does: model.safetensors,
 // config.json, and the extra files (a tokenizer's) by name. Each file is written atomically,
 // config.json last, so that a new directory has one only once it is complete.

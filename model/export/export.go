@@ -100,6 +100,14 @@ func Float32Config(data []byte) (config map[string]any, _ error) {
 	return config, nil
 }
 
+// signature marks the GGUF files and Modelfiles that a later export may replace.
+const signature = "Written by dpt export."
+
+// IsOwnGGUF reports whether the first bytes of a file are those of a file that [GGUF] has written.
+func IsOwnGGUF(head []byte) bool {
+	return bytes.HasPrefix(head, []byte("GGUF")) && bytes.Contains(head, []byte(signature))
+}
+
 // GGUF writes a decoder-only model with its tokenizer and chat template to the file at path.
 func GGUF(
 	path, name string, lora *adapter.LoRA, arch nn.Architecture, ckpt *checkpoint.Model, tok tokenizer.Tokenizer,
@@ -117,6 +125,7 @@ func GGUF(
 
 	file := family.GGUF(tensors)
 	file.Metadata["general.name"] = name
+	file.Metadata["general.description"] = signature
 	if err := file.SetTokenizer(tok, arch.Info().VocabSize, arch.Info().EOS); err != nil {
 		return err
 	}

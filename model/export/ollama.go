@@ -1,6 +1,7 @@
 package export
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -105,6 +106,12 @@ func NewModelfile(ggufName string, t tokenizer.Tokenizer, contextLength int) (Mo
 	return out, nil
 }
 
+// IsOwnModelfile reports whether a text is that of a [Modelfile].
+func IsOwnModelfile(text []byte) bool { return bytes.HasSuffix(text, []byte(modelfileEnd)) }
+
+// modelfileEnd is the last line, so that a Modelfile to which the user has added lines is theirs.
+const modelfileEnd = "# " + signature + "\n"
+
 const modelfileFormat = `FROM "./%s"
 TEMPLATE """{{ $previous := "" }}
 {{- range .Messages }}
@@ -113,7 +120,7 @@ TEMPLATE """{{ $previous := "" }}
 PARAMETER temperature 0
 PARAMETER repeat_penalty 1
 PARAMETER num_ctx %d
-`
+` + modelfileEnd
 
 // boundary returns the boundary before message i.
 func (s shape) boundary(i int) (b boundary) {

@@ -13,6 +13,8 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/internal/download"
+	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/owned"
 	"github.com/dptune/dpt/internal/stage"
 )
 
@@ -23,12 +25,29 @@ const converted = "refs/convert/parquet"
 const defaultSubset = "default"
 
 // Data downloads a dataset's Parquet files to dir as SUBSET/SPLIT-00000-of-00002.parquet, omitting
-// SUBSET if there is only one. Valid existing files are kept. An empty subsets selects all.
+// SUBSET if there is only one. Valid existing files are kept, and others are replaced only if an
+// earlier download wrote them. An empty subsets selects all.
 //
 // If the hub is unreachable, a complete earlier download is used, so that a pod can restart during
 // an outage.
 func (c *Client) Data(ctx context.Context, r Repo, dir string, subsets []string) error {
-	names, err := c.fetchData(ctx, r, dir, func(all []string) ([]string, error) {
+	if err := owned.CheckFile(filepath.Join(dir, manifestFile), isManifest); err != nil {
+		return err
+	}
+
+	// An interrupted download has listed none of its files, but those are current.
+	checkOwner := func(name string, current download.File) error {
+		path := filepath.Join(dir, name)
+		return owned.CheckFile(path, func([]byte) bool {
+			if isListed(dir, name) {
+				return true
+			}
+			isCurrent, _ := current.Is(path)
+			return isCurrent
+		})
+	}
+
+	names, err := c.fetchData(ctx, r, dir, checkOwner, func(all []string) ([]string, error) {
 		for _, name := range subsets {
 			if !slices.Contains(all, name) {
 				return nil, fmt.Errorf("data set %s: found no subset %s, want one of %s",
@@ -42,7 +61,7 @@ func (c *Client) Data(ctx context.Context, r Repo, dir string, subsets []string)
 	}
 
 	_, refused := errors.AsType[*RefusedError](err)
-	if refused || ctx.Err() != nil || !isDownloaded(dir, r, subsets) {
+	if refused || owned.IsForeign(err) || ctx.Err() != nil || !isDownloaded(dir, r, subsets) {
 		return err
 	}
 
@@ -56,6 +75,21 @@ const manifestFile = ".hub.json"
 
 func manifestKey(r Repo, subsets []string) string {
 	return strings.Join(append([]string{r.String()}, subsets...), " ")
+}
+
+func isManifest(text []byte) bool {
+	var list map[string]map[string]int64
+	return json.Unmarshal(text, &list) == nil
+}
+
+// isListed reports whether a completed download has written the named file.
+func isListed(dir, name string) bool {
+	for _, sizes := range readManifest(dir) {
+		if _, listed := sizes[name]; listed {
+			return true
+		}
+	}
+	return false
 }
 
 func readManifest(dir string) (list map[string]map[string]int64) {
@@ -82,7 +116,7 @@ func updateManifest(dir string, r Repo, subsets, names []string) error {
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(filepath.Join(dir, manifestFile), text, 0o666)
+	return fsutil.WriteFileAtomic(filepath.Join(dir, manifestFile), text)
 }
 
 func isDownloaded(dir string, r Repo, subsets []string) bool {
@@ -95,10 +129,13 @@ func isDownloaded(dir string, r Repo, subsets []string) bool {
 	return len(sizes) > 0
 }
 
+// fileCheck returns an error if the named file may not be replaced with the hub's current one.
+type fileCheck func(name string, current download.File) error
+
 // fetchData downloads the subsets that choose selects, or all if it selects none, and returns the
 // paths of the files relative to dir.
 func (c *Client) fetchData(
-	ctx context.Context, r Repo, dir string, choose func(all []string) ([]string, error),
+	ctx context.Context, r Repo, dir string, check fileCheck, choose func(all []string) ([]string, error),
 ) (names []string, err error) {
 	if c.Offline {
 		return nil, fmt.Errorf("data set %s: %w", r, errOffline)
@@ -143,7 +180,7 @@ func (c *Client) fetchData(
 		if len(all) > 1 {
 			name = filepath.Join(filepath.FromSlash(p.subset), name)
 		}
-		if err := c.saveFile(ctx, r, commit, p, filepath.Join(dir, name)); err != nil {
+		if err := c.saveFile(ctx, r, commit, p, dir, name, check); err != nil {
 			return nil, err
 		}
 		names = append(names, name)
@@ -153,12 +190,17 @@ func (c *Client) fetchData(
 }
 
 // saveFile downloads one shard of a split.
-func (c *Client) saveFile(ctx context.Context, r Repo, commit string, p part, path string) error {
+func (c *Client) saveFile(ctx context.Context, r Repo, commit string, p part, dir, name string, check fileCheck) error {
 	at := c.fileURL(r, commit, p.file)
 	f, err := c.describe(ctx, r, at)
 	if err != nil {
 		return err
 	}
+	if err := check(name, f.File); err != nil {
+		return err
+	}
+
+	path := filepath.Join(dir, name)
 	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
 		return err
 	}

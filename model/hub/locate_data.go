@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/dptune/dpt/internal/download"
 )
 
 // DataPrefix marks a data path as the name of a dataset on the hub, as in the datasets library.
@@ -46,7 +48,8 @@ const dataFolder = "dpt-data"
 func (c *Client) CachedData(ctx context.Context, r Repo, tasks []string) (dir string, err error) {
 	dir = filepath.Join(c.Cache, dataFolder, r.folder(), url.PathEscape(r.revision()))
 	if !isDownloaded(dir, r, tasks) {
-		names, err := c.fetchData(ctx, r, dir, func(all []string) ([]string, error) {
+		anyFile := func(string, download.File) error { return nil } // The cache holds no files of the user.
+		names, err := c.fetchData(ctx, r, dir, anyFile, func(all []string) ([]string, error) {
 			lacksSubset := func(task string) bool { return !slices.Contains(all, task) }
 			switch {
 			case len(all) == 1:

@@ -9,13 +9,11 @@ package pretrained
 import (
 	_ "embed" // The Python module is embedded.
 	"encoding/json"
-	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
+	"maps"
+	"slices"
 
 	"github.com/dptune/dpt/dataset/tokenizer"
-	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
@@ -52,15 +50,21 @@ type Adapter struct {
 // NeedsModel reports whether [Write] reads the base model's weights.
 func NeedsModel(file adapter.File) bool { return file.NeedsKV() || !file.LoadsInPEFT() }
 
-// Write writes an adapter to dir, which it creates if needed. It replaces each file atomically.
+// WrittenFiles returns the names of the files that [Write] may write, given Adapter.TokenizerFiles.
+func WrittenFiles(tokenizerFiles map[string][]byte) []string {
+	names := slices.AppendSeq(adapter.PEFTFiles(), maps.Keys(tokenizerFiles))
+	names = append(names, tokenizer.ConfigFile, ModuleFile, ConfigFile)
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// Write writes an adapter to dir, which it creates if needed. It replaces each file atomically, and
+// deletes none, so the caller must remove the files of another adapter first.
 // If it needs the base model, it reads one weight matrix at a time.
 func Write(dir string, a Adapter) error {
 	files, err := tokenizerFiles(a)
 	if err == nil && NeedsModel(a.File) {
 		err = a.readModel(files)
-	}
-	if err == nil && a.File.LoadsInPEFT() {
-		err = removeModule(dir)
 	}
 	if err == nil {
 		err = export.WriteFiles(dir, files)
@@ -102,15 +106,4 @@ func (a *Adapter) readModel(files map[string][]byte) error {
 	files[ModuleFile] = module
 	files[ConfigFile], err = json.MarshalIndent(c, "", "  ")
 	return err
-}
-
-// removeModule removes the module of an earlier adapter, and its config.
-func removeModule(dir string) error {
-	path := filepath.Join(dir, ModuleFile)
-	if _, err := os.Stat(path); fault.IsIO(err) {
-		return err
-	} else if err != nil {
-		return nil
-	}
-	return errors.Join(os.RemoveAll(filepath.Join(dir, ConfigFile)), os.Remove(path))
 }

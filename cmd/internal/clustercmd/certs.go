@@ -51,7 +51,7 @@ func Certs() *cli.Command {
 	g.Int(&caDays, "ca-days", "make a new CA valid for `N` days", cli.Between(1, 36500))
 	g.Bool(&secrets, "secrets", "also write a directory per machine with tls.crt, tls.key and ca.crt for a "+
 		"Kubernetes Secret")
-	g.Bool(&force, "force", "overwrite existing certificates, except the CA")
+	g.Bool(&force, "force", "overwrite the certificates that this command wrote earlier, except the CA")
 
 	cmd.Run = func(_ context.Context, std cli.IO) error {
 		if len(cmd.Args()) == 0 {

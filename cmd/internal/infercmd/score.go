@@ -2,6 +2,7 @@ package infercmd
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -10,6 +11,7 @@ import (
 	"io"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/internal/owned"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/pipeline"
@@ -66,6 +68,11 @@ func Score() *cli.Command {
 		if f.weights != "" && f.adapter != "" {
 			return cmd.Usagef("--weight-grad %s cannot be combined with --adapter %s",
 				f.weights, f.adapter)
+		}
+		for _, path := range []string{f.grad, f.logits, f.weights} {
+			if err := owned.CheckFile(path, isScoreOutput); err != nil {
+				return err
+			}
 		}
 		if f.weights != "" && f.weights == f.logits {
 			return cmd.Usagef("--weight-grad and --logits are both %s; use different files", f.weights)
@@ -267,10 +274,15 @@ func (s *scorer) print(sum float64, tokens int) error {
 	return err
 }
 
+// scoreMetadata marks the files that a later dpt score may replace.
+var scoreMetadata = map[string]string{"written_by": "dpt score"}
+
+func isScoreOutput(head []byte) bool { return bytes.Contains(head, []byte(`"written_by":"dpt score"`)) }
+
 // write saves the requested logits and gradients.
 func (s *scorer) write() error {
 	if s.flags.logits != "" {
-		if err := checkpoint.Write(s.flags.logits, s.logits, nil); err != nil {
+		if err := checkpoint.Write(s.flags.logits, s.logits, scoreMetadata); err != nil {
 			return err
 		}
 	}
@@ -282,5 +294,5 @@ func (s *scorer) write() error {
 	if err != nil {
 		return err
 	}
-	return checkpoint.Write(cmp.Or(s.flags.grad, s.flags.weights), tensors, nil)
+	return checkpoint.Write(cmp.Or(s.flags.grad, s.flags.weights), tensors, scoreMetadata)
 }

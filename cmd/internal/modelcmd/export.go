@@ -20,6 +20,7 @@ import (
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/owned"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
@@ -76,7 +77,7 @@ func Export() *cli.Command {
 		models.Check).DefaultText("the adapter's base model")
 	g.String(&f.baseModel, "base-model", "record `NAME` as the adapter's base model; required if that is a local "+
 		"directory", cli.NotEmpty).DefaultText("--model")
-	g.Bool(&f.force, "force", "overwrite the exported files if they exist, and keep all others")
+	g.Bool(&f.force, "force", "replace an earlier export, or add to a directory that has other files")
 	cmd.Hint("merge", "use --format merged")
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
@@ -337,6 +338,10 @@ func (f *exportFlags) writeGGUF(
 	saved adapter.File, arch nn.Architecture, m *checkpoint.Model, tok tokenizer.Tokenizer, logger *slog.Logger,
 ) error {
 	modelfilePath := export.ModelfilePath(f.out)
+	foreign := cmp.Or(owned.CheckFile(f.out, export.IsOwnGGUF), owned.CheckFile(modelfilePath, export.IsOwnModelfile))
+	if foreign != nil {
+		return foreign
+	}
 	for _, path := range []string{f.out, modelfilePath} {
 		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() && !f.force {
 			return fmt.Errorf("%s exists; choose another --out, or pass --force", path)
@@ -422,8 +427,10 @@ func describeBase(dir string, saved adapter.File, logger *slog.Logger) (adapter.
 	return base, nil
 }
 
-// writeDir creates --out atomically. With --force, a non-empty directory is updated in place.
-func (f *exportFlags) writeDir(write func(dir string) error) error {
+// writeDir creates --out atomically. With --force, it replaces the earlier export in a directory that
+// is not empty.
+func (f *exportFlags) writeDir(writeFiles func(dir string) error) error {
+	write := func(dir string) error { return owned.In(dir, "export").Replace(writeFiles) }
 	entries, err := os.ReadDir(f.out)
 	switch {
 	case err != nil && !errors.Is(err, fs.ErrNotExist):

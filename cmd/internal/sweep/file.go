@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/owned"
 )
 
 const (
@@ -43,6 +44,12 @@ func WriteGrid(dir string, g Grid) error {
 			return fmt.Errorf("%s: holds a different sweep; use the same settings as before or another directory", path)
 		}
 		return nil
+	}
+
+	// The grid is written before the results, so results without one are not a sweep's.
+	never := func([]byte) bool { return false }
+	if err := owned.CheckFile(filepath.Join(dir, File), never); err != nil {
+		return err
 	}
 
 	if err := os.MkdirAll(dir, 0o755); err != nil {

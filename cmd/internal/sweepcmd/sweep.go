@@ -195,6 +195,9 @@ func (f *sweepFlags) run(ctx context.Context, cmd *cli.Command, grid sweep.Grid,
 	if run, _ := outputs.ReadJobFile(f.out); run != nil {
 		return fmt.Errorf("--out %s holds a training run; use another directory", f.out)
 	}
+	if err := report.CheckFiles(f.out); err != nil {
+		return err
+	}
 	if err := sweep.WriteGrid(f.out, grid); err != nil {
 		return err
 	}

@@ -156,11 +156,18 @@ func (l *Leader) onLoaded(id string, j *job.Handle, err error) {
 	}
 }
 
-// proposeStart starts a queued job, unless its directory holds another job's outputs.
+// proposeStart starts a queued job, unless another job's outputs or a user's files are in its way.
 func (l *Leader) proposeStart(q fsm.Queued, j *job.Handle) {
 	e, err := entry.JobStarted(q.ID, j, l.cfg.InlineLimit)
+	dir := l.cfg.Policy.OutputDir(l.cfg.Out, q.Name)
 	if err == nil && !l.cfg.Overwrite {
-		err = outputs.CheckOwner(l.cfg.Policy.OutputDir(l.cfg.Out, q.Name), q.ID)
+		err = outputs.CheckOwner(dir, q.ID)
+		if errors.Is(err, outputs.ErrOtherOutputs) && !l.cfg.Policy.OwnJob {
+			err = fmt.Errorf("%w; move it away, or submit the job under another name", err)
+		}
+	}
+	if err == nil {
+		err = outputs.CheckFiles(dir, j)
 	}
 
 	_, unreadable := errors.AsType[*fs.PathError](err)
@@ -173,7 +180,7 @@ func (l *Leader) proposeStart(q fsm.Queued, j *job.Handle) {
 	case unreadable || job.IsEnvironmental(err):
 		l.block(q, err)
 	default:
-		l.rejectJob(q, fmt.Errorf("job %s: %w; move it away, or submit the job under another name", q.Name, err))
+		l.rejectJob(q, fmt.Errorf("job %s: %w", q.Name, err))
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/owned"
 )
 
 // Write renders the sweep in dir as report.html, as report.md with SVG and PNG figures, and as
@@ -31,8 +32,31 @@ func Write(dir string) (string, error) {
 			"steps or other learning rates.", format.Count(len(unimproved), "run"))
 	}
 
-	if err := d.addScores(dir, g.Preset, newGrid(results)); err != nil {
-		return "", err
+	err = written(dir).Replace(func(staging string) error { return d.write(staging, g.Preset, results) })
+	return filepath.Join(dir, "report.html"), err
+}
+
+func written(dir string) owned.Dir { return owned.In(dir, "report") }
+
+// figureNames lists the figures of all presets. Which of them a report has depends on the results.
+var figureNames = []string{
+	"figure-custom", "figure1-average", "figure4-fewshot", "figure5-bottleneck", "figure6-length", "figure7-short",
+	"figure8-overparam", "figure9-rank",
+}
+
+// CheckFiles returns an [*owned.ForeignError] if a file in dir could be in the way of [Write].
+func CheckFiles(dir string) error {
+	names := []string{"report.html", "report.md", "tables.csv"}
+	for _, name := range figureNames {
+		names = append(names, name+".svg", name+".png")
+	}
+	return written(dir).Check(names...)
+}
+
+// write adds the results to the document, and writes all of its files to dir.
+func (d *document) write(dir, preset string, results []sweep.Result) error {
+	if err := d.addScores(dir, preset, newGrid(results)); err != nil {
+		return err
 	}
 
 	d.Sections = append(d.Sections, section{Title: "All runs", Table: runsTable(results), Long: true})
@@ -41,14 +65,13 @@ func Write(dir string) (string, error) {
 	}
 
 	if err := fsutil.WriteFileAtomic(filepath.Join(dir, "report.md"), d.markdown()); err != nil {
-		return "", err
+		return err
 	}
 	text, err := d.html()
 	if err != nil {
-		return "", err
+		return err
 	}
-	path := filepath.Join(dir, "report.html")
-	return path, fsutil.WriteFileAtomic(path, text)
+	return fsutil.WriteFileAtomic(filepath.Join(dir, "report.html"), text)
 }
 
 // addScores adds the tables of scores and the figures, and writes them into dir as files too.

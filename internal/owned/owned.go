@@ -1,0 +1,75 @@
+// Package owned keeps dpt from deleting or replacing a file that it did not write.
+//
+// A name proves nothing: with "--out .", model/config.json may be the result of an earlier run, or
+// the user's only copy of the base model. So a command that writes several files keeps a list of
+// them in their directory; see [Dir]. A command that writes one file would litter the user's
+// directory with such a list, so it recognizes its earlier output by the content; see [CheckFile].
+package owned
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+)
+
+// ForeignError reports that a file is in the way of an output.
+type ForeignError struct {
+	Path string
+	// Modified is set if dpt wrote the file, and its content has changed since.
+	Modified bool
+}
+
+func (e *ForeignError) Error() string {
+	problem := "this command did not write it"
+	if e.Modified {
+		problem = "it has changed since dpt wrote it"
+	}
+	return fmt.Sprintf("%s is in the way of an output, and %s; move it away, or write the output elsewhere",
+		e.Path, problem)
+}
+
+// Permanent returns true, because only the user can move the file.
+func (e *ForeignError) Permanent() bool { return true }
+
+// IsForeign reports whether err wraps a [*ForeignError].
+func IsForeign(err error) bool {
+	_, foreign := errors.AsType[*ForeignError](err)
+	return foreign
+}
+
+// headSize is the number of bytes from which CheckFile recognizes a file.
+const headSize = 1 << 20
+
+// CheckFile returns a [*ForeignError] if writing to path would replace a file that isOurs does not
+// recognize by its first mebibyte. An empty file, as mktemp creates, has nothing to lose, and a pipe
+// or a device is written to and not replaced.
+func CheckFile(path string, isOurs func(head []byte) bool) error {
+	info, err := os.Stat(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err != nil:
+		return err
+	case info.IsDir():
+		return &ForeignError{Path: path}
+	case !info.Mode().IsRegular() || info.Size() == 0:
+		return nil
+	}
+
+	file, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+
+	head, err := io.ReadAll(io.LimitReader(file, headSize))
+	if err != nil {
+		return err
+	}
+	if !isOurs(head) {
+		return &ForeignError{Path: path}
+	}
+	return nil
+}
