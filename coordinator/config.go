@@ -73,8 +73,9 @@ type Config struct {
 
 	// Out is the output directory.
 	Out string
-	// Overwrite allows a job to replace another job's outputs. A standalone job without replication
-	// also discards the log of a job that has ended or has other settings.
+	// Overwrite allows a job to replace another job's outputs, but never a file that no run wrote. A
+	// standalone job without replication also discards a job that has ended or has other settings, with
+	// its join tokens.
 	Overwrite bool
 	// Resume continues a standalone job that has failed or stopped early, and lets Settings extend
 	// it. Every replica needs it.

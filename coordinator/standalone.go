@@ -45,6 +45,7 @@ type ownJob struct {
 func newOwnJob(cfg *Config, status *statuscache.Cache) (*ownJob, error) {
 	o := &ownJob{cfg: cfg, status: status, ready: make(chan struct{})}
 	status.Starting.Store(true)
+	status.MayReplace.Store(cfg.Replication == nil) // The log is not known until it has been replayed.
 
 	var err error
 	o.previous, err = outputs.ReadJobFile(cfg.Out)
@@ -68,8 +69,8 @@ func (o *ownJob) Load(ctx context.Context, id, _ string, _ []byte) (j *job.Handl
 	}
 
 	o.node.View(func(m *fsm.Machine) { // Another leader may have started the job with its own settings.
-		if diff := o.diff(m); m.JobID() == id && diff != "" {
-			err = &LoadError{o.mismatch(m, diff, false)}
+		if m.JobID() == id && describeDifference(m, o.handle.Spec) != "" {
+			err = &LoadError{o.mismatch(m, otherJob)}
 		}
 	})
 	return o.handle, err
@@ -224,6 +225,7 @@ func (o *ownJob) submit(loaded bool, confirm func() error) (started bool, err er
 	var entries []*fsmpb.Entry
 	var id string
 	o.node.View(func(m *fsm.Machine) {
+		o.status.MayReplace.Store(o.mayReplace(m, loaded))
 		entries, err = o.entriesFor(m, loaded)
 		started = len(m.Queue()) == 0
 		id = m.JobID()
@@ -257,55 +259,73 @@ func (o *ownJob) submit(loaded bool, confirm func() error) (started bool, err er
 
 // entriesFor returns the entries that submit, resume or replace the job in the log so that it runs
 // with this replica's settings. It returns none if that is the case already, or not known yet.
-func (o *ownJob) entriesFor(m *fsm.Machine, loaded bool) (entries []*fsmpb.Entry, err error) {
-	cfg := o.cfg
+func (o *ownJob) entriesFor(m *fsm.Machine, loaded bool) ([]*fsmpb.Entry, error) {
 	id := ids.NewJobID()
 	submit := entry.JobQueued(id, id, []byte(fsm.StandaloneRequest))
 
-	queued := len(m.Queue()) > 0
-	if queued {
-		m = m.Queue()[0].Checkpoint()
-	}
+	m, queued := existingJob(m)
 	switch {
-	case !queued && !m.Started():
-		return append(entries, submit), nil
+	case m == nil && !queued:
+		return []*fsmpb.Entry{submit}, nil
 	case m == nil || !loaded:
 		return nil, nil
 	}
 
-	spec := o.handle.Spec
-	diff := o.diff(m)
-	steps := ids.Step(spec.Steps)
-	longEnough := steps >= m.TotalSteps() || steps > m.Step() && (m.Finished() || queued)
-	continues := longEnough && job.CheckResume(m.Spec(), spec) == nil
-	// The default early stopping ends a job permanently, unless a chosen length turns it off.
-	mayTrain := m.Failure() != nil || m.StoppedEarly() != "" && spec.StopAfter == 0
-	cancelled := m.Status() == fsm.Cancelled // An attempt to resume or replace the job was interrupted.
-
+	// The log resumes or replaces only a job that has ended.
+	var end []*fsmpb.Entry
 	if !m.Over() {
-		entries = append(entries, entry.JobCancelled(m.JobID(), ""))
+		end = append(end, entry.JobCancelled(m.JobID(), ""))
 	}
-	switch {
-	case o.node.Alone() && (cfg.Overwrite && (diff != "" || m.Over()) || m.Step() == 0 && diff != ""):
-		cfg.Logger.Info("discarding the previous job", "step", m.Step(), "state_dir", cfg.StateDir)
-		return append(entries, submit), nil
-	case queued && continues:
-		return nil, nil
-	case diff == "" && cancelled, cfg.Resume && continues && (diff != "" || mayTrain):
-		return append(entries, entry.JobResumed(m.JobID(), m.Request().Request)), nil
-	case diff == "":
-		return nil, nil
+
+	r := o.restartOf(m, queued)
+	r.difference = differenceOf(m, r.state, o.handle.Spec)
+	switch decide(r) {
+	case replace:
+		o.cfg.Logger.Info("discarding the previous job", "step", m.Step(), "state_dir", o.cfg.StateDir)
+		return append(end, submit), nil
+	case resume:
+		return append(end, entry.JobResumed(m.JobID(), m.Request().Request)), nil
+	case refuse:
+		return nil, &LoadError{o.mismatch(m, r.difference)}
 	}
-	return nil, &LoadError{o.mismatch(m, diff, continues)}
+	return nil, nil
 }
 
-// diff describes how the current job of m differs from the loaded one, or returns "".
-func (o *ownJob) diff(m *fsm.Machine) string {
-	diff, err := job.DiffSpec(m.Spec(), o.handle.Spec)
-	if err != nil {
-		return err.Error()
+// existingJob returns the state of the log's job, or nil if it has none or has never started it.
+func existingJob(m *fsm.Machine) (_ *fsm.Machine, queued bool) {
+	switch {
+	case len(m.Queue()) > 0:
+		return m.Queue()[0].Checkpoint(), true
+	case m.Started():
+		return m, false
 	}
-	return diff
+	return nil, false
+}
+
+// restartOf describes this start apart from the difference, which is known once the job has loaded.
+func (o *ownJob) restartOf(m *fsm.Machine, queued bool) restart {
+	return restart{
+		state:      stateOf(m, queued),
+		trained:    m.Step() > 0,
+		overwrite:  o.cfg.Overwrite,
+		resume:     o.cfg.Resume,
+		replicated: !o.node.Alone(),
+	}
+}
+
+// mayReplace reports whether this start has yet to replace the log's job, or to find out if it will.
+func (o *ownJob) mayReplace(m *fsm.Machine, loaded bool) bool {
+	m, queued := existingJob(m)
+	if m == nil {
+		return false
+	}
+
+	r := o.restartOf(m, queued)
+	r.difference = otherJob
+	if loaded {
+		r.difference = differenceOf(m, r.state, o.handle.Spec)
+	}
+	return decide(r) == replace
 }
 
 // These errors of [Run] reject a state directory. The caller adds the remedy.
@@ -316,10 +336,11 @@ var (
 )
 
 // mismatch explains that the log holds another job than the configured one.
-func (o *ownJob) mismatch(m *fsm.Machine, diff string, continues bool) error {
+func (o *ownJob) mismatch(m *fsm.Machine, kind difference) error {
 	dir := o.cfg.StateDir
+	diff := describeDifference(m, o.handle.Spec)
 	switch failure := m.Failure(); {
-	case continues:
+	case kind == otherLength:
 		return fmt.Errorf("state directory %s %w: %s", dir, ErrOtherLength, diff)
 	case !o.node.Alone():
 		return fmt.Errorf("the log in %s holds another job than the one configured on replica %s: %s; every replica "+

@@ -110,6 +110,17 @@ func Announced(dir string) ([]string, error) {
 	return a.Coord, nil
 }
 
+// AnnouncedSince reports whether a coordinator has announced itself in dir since the named file there
+// was last written.
+func AnnouncedSince(dir, name string) bool {
+	announced, err := os.Stat(filepath.Join(dir, announcementName))
+	if err != nil {
+		return false
+	}
+	file, err := os.Stat(filepath.Join(dir, name))
+	return err == nil && announced.ModTime().After(file.ModTime())
+}
+
 // AnnouncedSecret returns the secret of the job that writes to dir, or "" if it has published none.
 func AnnouncedSecret(dir string) string {
 	var a announcement

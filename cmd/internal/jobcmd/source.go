@@ -14,6 +14,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/rundir"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/endpoints"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/sleep"
 )
@@ -81,6 +82,8 @@ func followFiles(
 	ctx context.Context, cmd *cli.Command, dir string, follow bool, stderr io.Writer, show func(*coordpb.Job) error,
 ) error {
 	for first := true; ; first = false {
+		// A coordinator that is starting may yet resume or replace the job that the files describe.
+		outdated := isRun(dir) && endpoints.AnnouncedSince(dir, "job.json")
 		s, err := readDir(ctx, cmd, rundir.Reader{Dir: dir})
 		if err != nil {
 			return err
@@ -90,7 +93,7 @@ func followFiles(
 		}
 
 		j := s.Latest()
-		pending := j.GetStatus() == coordpb.StatusRunning || j.GetStatus() == coordpb.StatusQueued
+		pending := outdated || j.GetStatus() == coordpb.StatusRunning || j.GetStatus() == coordpb.StatusQueued
 		if err := show(j); err != nil || !follow || !pending || s.Stale == "" {
 			return err
 		}

@@ -66,3 +66,6 @@ func stoppedEarly(status Status, step, total ids.Step, evaluations []Evaluation)
 	return fmt.Sprintf("stopped early at step %d of %d: %d evaluations in a row without an improvement",
 		step, total, Stale(evaluations))
 }
+
+// StopAfter returns the step before which the current job does not stop early, or 0.
+func (m *Machine) StopAfter() ids.Step { return ids.Step(m.job.GetStopAfter()) }

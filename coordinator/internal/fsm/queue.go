@@ -122,8 +122,11 @@ func enqueueJob(m *Machine, e *fsmpb.JobQueued) error {
 		return reject("job %q: the queue is full (%d bytes of large settings)", e.Name, largeBudget)
 	}
 
-	if string(e.Request) == StandaloneRequest {
-		m.ended = nil // Such a job replaces its predecessor, whose states are released.
+	if string(e.Request) == StandaloneRequest && m.Started() {
+		// A standalone job replaces its predecessor. The tokens go in the same entry, so that a machine
+		// that was invited to the old job has no moment in which to read the new one's data.
+		m.ended = nil
+		m.tokens = nil
 	}
 	m.queue = append(slices.Clip(m.queue), Queued{ID: e.JobId, Name: e.Name, Request: e.Request})
 	return nil

@@ -261,6 +261,10 @@ func (srv *Server) job(ref string) *coordpb.Job {
 
 // jobs lists the matching jobs in the order ended, running, queued, optionally with evaluations.
 func (srv *Server) jobs(evaluations bool, wanted func(id, name string) bool) (list []*coordpb.Job) {
+	if srv.opts.Status.MayReplace.Load() {
+		return nil
+	}
+
 	blocked := func(id string) string {
 		v, _ := srv.opts.Status.Blocked.Load(id)
 		reason, _ := v.(string)

@@ -23,6 +23,9 @@ type Cache struct {
 	// Starting is set until a standalone job has started with this replica's settings. Until then,
 	// the log may describe an earlier job.
 	Starting atomic.Bool
+	// MayReplace is set while the start may yet replace that earlier job. Clients are not shown the job
+	// then, because one that waits for the new job would take its status or its name.
+	MayReplace atomic.Bool
 	// ReadyWorkers is the number of workers that have loaded the model.
 	ReadyWorkers atomic.Int32
 	// Blocked maps the ID of a job that cannot be loaded yet to the reason, a string.
