@@ -101,7 +101,7 @@ type Config struct {
 	StepTimeout time.Duration
 	// WaitTimeout, if not 0, limits how long a standalone job waits for workers or for the other
 	// replicas. It then starts with MinNodes workers if it can, and otherwise gives up with
-	// [ErrGaveUp] or [ErrNoLeader].
+	// [ErrGaveUp] or [ErrNoLeader]. It also limits a load that makes no progress; see [ErrLoadHung].
 	WaitTimeout time.Duration
 	LogExamples bool
 	// AllowMixedNumerics lets workers of different numerics classes share or take over a job, which

@@ -18,6 +18,7 @@ import (
 	"github.com/dptune/dpt/internal/dial"
 	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/sleep"
+	"github.com/dptune/dpt/internal/stage"
 )
 
 // Replicas tell their leader whether they have loaded the job. A leader that is still loading hands
@@ -34,6 +35,39 @@ const (
 	// agreementTimeout is how long the first leader waits for the others to load the job.
 	agreementTimeout = 30 * time.Second
 )
+
+// ErrLoadHung reports that the load of a standalone job has made no progress for Config.WaitTimeout.
+// A read may still be blocked, so the process should exit.
+var ErrLoadHung = errors.New("loading the job has made no progress")
+
+// minLoadTimeout keeps a short WaitTimeout from ending a healthy load. A single read can take half a
+// minute on storage that first has to fetch or spin up the file.
+const minLoadTimeout = time.Minute
+
+// LoadWatchdog tells a hung load from a slow one. The zero value is ready to use.
+type LoadWatchdog struct {
+	advances uint64
+	stalled  awake.Wait
+}
+
+// Check returns an [ErrLoadHung] if no call has seen progress for waitTimeout, unless that is 0. Call it
+// periodically during a load, and call Stop afterwards.
+func (w *LoadWatchdog) Check(waitTimeout time.Duration) error {
+	if waitTimeout == 0 {
+		return nil
+	}
+
+	previous := w.advances
+	w.advances = stage.Advances()
+	limit := max(waitTimeout, minLoadTimeout)
+	if w.stalled.Lasts(w.advances == previous, limit) {
+		return fmt.Errorf("%w for %v; check the storage that holds the model and the data", ErrLoadHung, limit)
+	}
+	return nil
+}
+
+// Stop releases the watchdog's timer.
+func (w *LoadWatchdog) Stop() { w.stalled.End() }
 
 // loadReport tells whether this replica could lead the running job. It also can if none is running.
 func (p *process) loadReport() *coordpb.LoadReport {
@@ -136,7 +170,7 @@ func (p *process) checkAgreement(ctx context.Context) error {
 // blame returns the error of a replica that cannot load its standalone job. The job is at fault
 // only if a majority of the replicas cannot load it either.
 func (p *process) blame(ctx context.Context, err error) error {
-	if p.node.Alone() || ctx.Err() != nil || fault.IsIO(err) {
+	if p.node.Alone() || ctx.Err() != nil || fault.IsIO(err) || errors.Is(err, ErrLoadHung) {
 		return err
 	}
 

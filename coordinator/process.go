@@ -21,6 +21,7 @@ import (
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/awake"
 	"github.com/dptune/dpt/internal/connlimit"
+	"github.com/dptune/dpt/internal/fault"
 )
 
 // Run runs a replica until its job finishes or, in queue mode, until ctx is canceled. It closes the
@@ -160,7 +161,9 @@ func (p *process) record(ctx context.Context) error {
 
 	if own := p.own; own != nil {
 		if err := own.start(ctx, func() error { return p.checkAgreement(ctx) }); err != nil {
-			return p.blame(ctx, err)
+			err = p.blame(ctx, err)
+			final := fault.IsPermanent(err) && !errors.Is(err, ErrOnlyThisReplica)
+			return &leader.LoadFailure{Err: err, Final: final}
 		}
 		o.Request = &own.request
 		o.Flags = own.flags

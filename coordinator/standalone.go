@@ -8,6 +8,7 @@ import (
 	"maps"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
@@ -18,6 +19,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/statuscache"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/awake"
 	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/stage"
 	"github.com/dptune/dpt/model/hub"
@@ -91,9 +93,17 @@ func (o *ownJob) Loaded() *job.Handle {
 // A leader starts the job only if confirm succeeds.
 func (o *ownJob) start(ctx context.Context, confirm func() error) error {
 	changes := o.node.Changes()
+	startedEmpty := o.node.StartedEmpty()
 	loading := start(func() error { return o.load(ctx) })
 	replaying := start(func() error { return outputs.AwaitReplay(ctx, o.node) })
 	loaded, replayed := loading.done, replaying.done // Each is set to nil once it has been received.
+
+	var watchdog LoadWatchdog
+	defer watchdog.Stop()
+	var catchingUp awake.Wait
+	defer catchingUp.End()
+	ticker := time.NewTicker(superviseInterval)
+	defer ticker.Stop()
 
 	for {
 		select {
@@ -106,6 +116,13 @@ func (o *ownJob) start(ctx context.Context, confirm func() error) error {
 		case <-replayed:
 			replayed = nil
 		case <-changes:
+		case <-ticker.C:
+			if loaded != nil {
+				if err := watchdog.Check(o.cfg.WaitTimeout); err != nil {
+					return err
+				}
+				continue // A leader's submit writes a barrier to the log, which a long load need not repeat.
+			}
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
@@ -113,7 +130,14 @@ func (o *ownJob) start(ctx context.Context, confirm func() error) error {
 		if replayed != nil || ctx.Err() != nil {
 			continue
 		}
+
 		started, err := o.submit(loaded == nil, confirm)
+		// A follower that starts with an empty directory passes through every length that the job has
+		// had, so it gets time to reach the current one.
+		mayBeBehind := errors.Is(err, ErrOtherLength) && startedEmpty && !o.node.IsLeader()
+		if mayBeBehind && !catchingUp.Lasts(true, verdictTimeout) {
+			continue
+		}
 		if endsProcess(err) {
 			return err
 		}

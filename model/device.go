@@ -42,7 +42,7 @@ func (d Device) String() string {
 }
 
 // ErrNoCUDA is returned when a GPU is requested from a build without the CUDA engine.
-var ErrNoCUDA = errors.New("this build has no CUDA engine (use a release, or build it with make gpu)")
+var ErrNoCUDA = errors.New("this build has no CUDA engine (build it with make gpu)")
 
 // has reports whether engine b can run on d.
 func (d Device) has(b builtin) bool { return d.kind == deviceAuto || b.gpu == (d.kind == deviceGPU) }

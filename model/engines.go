@@ -190,7 +190,7 @@ func newEngine(o Options) (_ engine.Engine, why string, _ error) {
 			why = " (" + auto + ": " + reason + ")"
 			if !b.gpu && cpuEngines() == nil {
 				cmp.Or(o.Logger, slog.Default()).Warn("this build has no native CPU engine, and is about seven times " +
-					"slower; install a release, or rebuild with a C compiler and CGO_ENABLED=1")
+					"slower; rebuild with a C compiler and CGO_ENABLED=1")
 			}
 		}
 		return e, why, nil

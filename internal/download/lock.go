@@ -12,6 +12,7 @@ import (
 
 	"github.com/dptune/dpt/internal/awake"
 	"github.com/dptune/dpt/internal/sleep"
+	"github.com/dptune/dpt/internal/stage"
 )
 
 const (
@@ -121,6 +122,7 @@ func await(ctx context.Context, f *os.File, shared bool, waiting func(), partial
 			return nil
 		}
 		lastVersion = version
+		stage.Advance() // The holder is alive, or the lease would run out.
 
 		if err := sleep.For(ctx, lockPoll); err != nil {
 			return err

@@ -4,6 +4,7 @@ package stage
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 )
 
 type key struct{}
@@ -15,7 +16,18 @@ func With(ctx context.Context, receive func(stage string)) context.Context {
 
 // Report describes what the work does from now on, as in "reading the data".
 func Report(ctx context.Context, format string, args ...any) {
+	Advance()
 	if receive, ok := ctx.Value(key{}).(func(string)); ok {
 		receive(fmt.Sprintf(format, args...))
 	}
 }
+
+// advances belongs to the process and not to a context, because the readers of rows and tensors have
+// none. Its only use is to tell a slow load from a hung one, and a process loads one standalone job.
+var advances atomic.Uint64
+
+// Advance records that a load has made progress, such as by reading a few rows or a tensor.
+func Advance() { advances.Add(1) }
+
+// Advances returns a number that changes with each call of Advance or Report.
+func Advances() uint64 { return advances.Load() }

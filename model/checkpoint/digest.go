@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/dptune/dpt/internal/stage"
 )
 
 // Digest returns a SHA-256 over the canonical form of the architecture (see nn.Architecture) and
@@ -44,6 +46,7 @@ func (m *Model) digestTensors() ([][32]byte, error) {
 			t, err := m.tensors[name].Tensor(name)
 			if err == nil {
 				sums[i] = digestTensor(t)
+				stage.Advance()
 			}
 			return err
 		})

@@ -140,7 +140,14 @@ type RefusedError struct {
 
 func (e *RefusedError) Error() string { return e.Text }
 
-var errOffline = errors.New("HF_HUB_OFFLINE is set; unset it to allow network access")
+var errOffline error = offlineError{}
+
+type offlineError struct{}
+
+func (offlineError) Error() string { return "HF_HUB_OFFLINE is set; unset it to allow network access" }
+
+// Permanent returns true, because a file that is missing from the cache stays missing.
+func (offlineError) Permanent() bool { return true }
 
 const (
 	// maxList is the maximum size of a file listing, in bytes.

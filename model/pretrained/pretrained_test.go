@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/owned"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
@@ -88,13 +89,19 @@ func TestDirectoryHasOneLoader(t *testing.T) {
 	input := layers
 	input.File = adapter.File{Length: 1, Dim: layers.Base.Dim, Embeddings: make([]float32, layers.Base.Dim)}
 	dir := t.TempDir()
+	replace := func(a Adapter) {
+		require.NoError(t, owned.In(dir, "export").Replace(func(dir string) error { return Write(dir, a) }))
+		names, err := owned.In(dir, "export").Names()
+		require.NoError(t, err)
+		assert.Subset(t, WrittenFiles(a.TokenizerFiles), names)
+	}
 
-	require.NoError(t, Write(dir, input))
-	require.NoError(t, Write(dir, layers))
+	replace(input)
+	replace(layers)
 	assert.NoFileExists(t, filepath.Join(dir, "adapter_config.json"))
 	assert.Equal(t, module, testutil.ReadFile(t, dir, ModuleFile))
 
-	require.NoError(t, Write(dir, input))
+	replace(input)
 	assert.NoFileExists(t, filepath.Join(dir, ConfigFile))
 	assert.NoFileExists(t, filepath.Join(dir, ModuleFile))
 }

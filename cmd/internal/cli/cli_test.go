@@ -500,3 +500,47 @@ func TestHungShutdownEnds(t *testing.T) {
 	require.Error(t, child.Run())
 	assert.Equal(t, ExitInterrupted, child.ProcessState.ExitCode())
 }
+
+func TestErrorNamesTheVariable(t *testing.T) {
+	t.Setenv("DPT_BATCH_SIZE", "77")
+	t.Setenv("DPT_DATA", "rows.csv")
+	for message, want := range map[string]string{
+		"--batch-size is too large":  "; DPT_BATCH_SIZE sets --batch-size",
+		"batch_size differs":         "; DPT_BATCH_SIZE sets --batch-size",
+		"open rows.csv: is not here": "; DPT_DATA sets --data",
+		"the disk has 177 bytes":     "",
+	} {
+		cmd := NewCommand("prog", "", "")
+		cmd.Group("Flags").Int(new(int), "batch-size", "")
+		cmd.Group("Flags").String(new(string), "data", "")
+		cmd.Run = func(context.Context, IO) error { return errors.New(message) }
+
+		var stderr strings.Builder
+		Run(t.Context(), cmd, nil, IO{Err: &stderr})
+		assert.Equal(t, "prog: "+message+want+"\n", stderr.String())
+	}
+}
+
+func TestRefuse(t *testing.T) {
+	run := func(args ...string) (code int, stderr string) {
+		cmd := NewCommand("prog", "", "")
+		cmd.Group("Flags").Int(new(int), "threads", "")
+		cmd.Run = func(context.Context, IO) error { return cmd.Refuse("on a queue", "threads") }
+		var log strings.Builder
+		code = Run(t.Context(), cmd, args, IO{Err: &log})
+		return code, log.String()
+	}
+
+	code, stderr := run()
+	assert.Equal(t, ExitDone, code)
+	assert.Empty(t, stderr)
+
+	code, stderr = run("--threads", "2")
+	assert.Equal(t, ExitUsage, code)
+	assert.Contains(t, stderr, "--threads has no effect on a queue")
+
+	t.Setenv("DPT_THREADS", "2")
+	code, stderr = run()
+	assert.Equal(t, ExitDone, code)
+	assert.Contains(t, stderr, "from=DPT_THREADS")
+}

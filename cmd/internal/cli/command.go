@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"regexp"
 	"slices"
 	"strings"
@@ -43,8 +44,11 @@ type Command struct {
 	parent            *Command
 	children          []*Command
 	rawArgs           []string
-	shutdownExtension atomic.Int64 // See ExtendShutdown.
-	secrets           []string     // secrets names the flags that Group.Secret has bound.
+	shutdownExtension atomic.Int64       // See ExtendShutdown.
+	fromEnvironment   map[string]string  // fromEnvironment maps a flag to the variable that has set it.
+	typed             map[string]bool    // typed holds the flags of the command line.
+	stderr            io.Writer          // stderr is nil unless the command is run.
+	secrets           map[string]*string // secrets holds the variables that Group.Secret has bound.
 	dynamicErr        error
 	exclusive         [][2]string
 	set               *pflag.FlagSet
@@ -70,6 +74,7 @@ type Example struct {
 func NewCommand(name, synopsis, about string) *Command {
 	c := &Command{
 		Name: name, Synopsis: synopsis, About: about, aliases: map[string]string{}, hints: map[string]string{},
+		secrets: map[string]*string{},
 	}
 	lastWord := name[strings.LastIndexByte(name, ' ')+1:]
 	c.cobra = &cobra.Command{
@@ -152,7 +157,8 @@ func (c *Command) execute(cc *cobra.Command, _ []string) error {
 	if err := c.validate(); err != nil {
 		return err
 	}
-	c.warn(cc.ErrOrStderr())
+	c.stderr = cc.ErrOrStderr()
+	c.warn()
 	return c.Run(cc.Context(), IO{In: cc.InOrStdin(), Out: cc.OutOrStdout(), Err: cc.ErrOrStderr()})
 }
 
@@ -255,7 +261,7 @@ func (c *Command) CommandLine() string {
 		flag, _, inline := strings.Cut(arg, "=")
 		name, isFlag := strings.CutPrefix(flag, "--")
 		switch {
-		case !isFlag || !slices.Contains(c.secrets, name):
+		case !isFlag || c.secrets[name] == nil:
 		case inline:
 			args[i] = flag + "=" + strings.ToUpper(name)
 		case i+1 < len(args):

@@ -109,7 +109,7 @@ func (g *Group) String(dst *string, name, usage string, checks ...Check[string])
 // Secret binds a string that [Command.Values] and [Command.CommandLine] omit. It has no checks,
 // because their errors would quote it.
 func (g *Group) Secret(dst *string, name, usage string) *Flag {
-	g.cmd.secrets = append(g.cmd.secrets, name)
+	g.cmd.secrets[name] = dst
 	return bind(g, dst, name, usage, "TEXT", func(string) string { return "" },
 		func(s string) (string, error) { return s, nil }, nil)
 }

@@ -178,11 +178,13 @@ func Run(ctx context.Context, root *Command, args []string, std IO) int {
 	if usage, ok := errors.AsType[*UsageError](err); ok {
 		name = usage.Command
 	}
-	fmt.Fprintln(std.Err, Fit(std.Err, name+": "+oneLine(err.Error())))
+	message := name + ": " + oneLine(err.Error())
 
 	if _, interrupted := errors.AsType[*Interrupted](context.Cause(ctx)); interrupted {
+		fmt.Fprintln(std.Err, Fit(std.Err, message))
 		return ExitFailed // The interruption may have caused an error that looks permanent.
 	}
+	fmt.Fprintln(std.Err, Fit(std.Err, message+target.environmentNote(err.Error())))
 	return exitCode(err)
 }
 

@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"maps"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -26,6 +26,10 @@ func envName(flag string) string {
 
 // readSources fills unset flags from the environment and then from the config file.
 func (c *Command) readSources() error {
+	c.typed = map[string]bool{}
+	c.fromEnvironment = map[string]string{}
+	c.set.Visit(func(f *pflag.Flag) { c.typed[f.Name] = true })
+
 	if c.CommandLineOnly {
 		if c.Changed("config") {
 			return c.Usagef("--config is not supported here; pass the flags directly")
@@ -44,6 +48,7 @@ func (c *Command) readSources() error {
 		if err := c.set.Set(name, value); err != nil {
 			return c.usageError(envName(name)+": ", err)
 		}
+		c.fromEnvironment[c.set.Lookup(name).Name] = envName(name)
 	}
 
 	if c.config == "" {
@@ -52,19 +57,71 @@ func (c *Command) readSources() error {
 	return c.readFile(c.config)
 }
 
+// environmentNote names the variables behind the flags and values that an error's message mentions, or
+// is empty. The message alone would puzzle a user who has typed neither.
+func (c *Command) environmentNote(message string) (note string) {
+	for _, name := range slices.Sorted(maps.Keys(c.fromEnvironment)) {
+		// A message may spell --batch-size as batch_size or batch size.
+		mention := `\b` + strings.ReplaceAll(name, "-", "[-_ ]") + `\b`
+		if value := c.set.Lookup(name).Value.String(); value != "" {
+			mention += `|(^|[ "=])` + regexp.QuoteMeta(strings.ToValidUTF8(value, "")) + `($|[ ":;,/])`
+		}
+		if regexp.MustCompile(mention).MatchString(message) {
+			note += fmt.Sprintf("; %s sets --%s", c.fromEnvironment[name], name)
+		}
+	}
+	return note
+}
+
+// Refuse returns a usage error if one of the named flags is on the command line, because it "has no
+// effect" followed by where. A variable or a config file may be meant for other commands too, so a flag
+// from there causes only a warning.
+func (c *Command) Refuse(where string, names ...string) error {
+	for _, name := range names {
+		switch {
+		case c.typed[name]:
+			return c.Usagef("--%s has no effect %s", name, where)
+		case c.Changed(name):
+			c.logger().Warn("a flag has no effect "+where, "flag", "--"+name,
+				"from", cmp.Or(c.fromEnvironment[name], c.config))
+		}
+	}
+	return nil
+}
+
+// GivenArgs returns those of the named flags that the command line or the config file has set, as
+// --NAME=VALUE, to pass to another command. That command reads the environment itself.
+func (c *Command) GivenArgs(names ...string) (args []string) {
+	for _, name := range names {
+		if !c.Changed(name) || c.fromEnvironment[name] != "" {
+			continue
+		}
+		value := c.set.Lookup(name).Value.String()
+		if secret, isSecret := c.secrets[name]; isSecret {
+			value = *secret
+		}
+		args = append(args, "--"+name+"="+value)
+	}
+	return args
+}
+
+func (c *Command) logger() *slog.Logger {
+	if c.stderr == nil {
+		return slog.New(slog.DiscardHandler)
+	}
+	if c.log == nil {
+		return DefaultLog().Logger(c.stderr)
+	}
+	return c.log.Logger(c.stderr)
+}
+
 // warn reports likely mistakes in the sources of the flags.
-func (c *Command) warn(w io.Writer) {
+func (c *Command) warn() {
 	if c.CommandLineOnly {
 		return
 	}
-
-	log := DefaultLog()
-	if c.log != nil {
-		log = *c.log
-	}
-
-	c.warnOfMisspelledVariables(log.Logger(w))
-	c.warnOfReadableSecrets(log.Logger(w))
+	c.warnOfMisspelledVariables(c.logger())
+	c.warnOfReadableSecrets(c.logger())
 }
 
 // warnOfMisspelledVariables reports the environment variables that resemble a flag of this command

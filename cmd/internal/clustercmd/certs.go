@@ -76,6 +76,7 @@ func Certs() *cli.Command {
 		if errors.Is(err, fs.ErrExist) {
 			err = fmt.Errorf("%w; use --force to overwrite it", err)
 		}
+		err = cli.Permanent(err) // Unless an I/O error has caused it, the directory's files are at fault.
 
 		for _, f := range files {
 			verb := "wrote"

@@ -31,7 +31,7 @@ func TestCerts(t *testing.T) {
 		"a second machine does not keep the CA:\n%s", out)
 
 	code, _, errs := cmdtest.Run(t, nil, "certs", "--out", dir, "b")
-	assert.Equalf(t, 1, code, "again, stderr %q", errs)
+	assert.Equalf(t, 3, code, "again, stderr %q", errs)
 	assert.Contains(t, errs, "b.pem: file already exists; use --force", "again")
 
 	cmdtest.MustRun(t, nil, "certs", "--out", dir, "b", "--force")
@@ -56,7 +56,7 @@ func TestCertsForSecrets(t *testing.T) {
 	}
 
 	code, _, errs := cmdtest.Run(t, nil, hosts...)
-	assert.Equalf(t, 1, code, "again, stderr %q", errs)
+	assert.Equalf(t, 3, code, "again, stderr %q", errs)
 	assert.Contains(t, errs, "use --force", "again")
 
 	cmdtest.MustRun(t, nil, append(hosts, "--force")...)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/cmd/internal/security"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -55,7 +56,7 @@ func createTokenCommand() *cli.Command {
 }
 
 func generateTokenCommand() *cli.Command {
-	var secretFlags flags.Secret
+	var secretFlags security.Flags
 	cmd := cli.NewCommand("dpt token generate", "[--secret-file FILE]",
 		"Generate a join token without a running coordinator. Pass it to both dpt-coord and dpt-worker. It does "+
 			"not expire, and works in every run with the same secret. Without a secret, it works only for "+
@@ -63,17 +64,17 @@ func generateTokenCommand() *cli.Command {
 	cmd.Short = "Generate a token in advance"
 	cmd.Examples = []cli.Example{{Command: "dpt token generate --secret-file secret"}}
 	cmd.Notes = "To save it in a private file, run: (umask 077; dpt token generate > token)"
-	secretFlags.Bind(cmd, cmd.Group("Security"))
+	secretFlags.BindSecret(cmd, cmd.Group("Security"))
 
 	cmd.Run = func(_ context.Context, std cli.IO) error {
-		secret, err := secretFlags.Read(cmd)
+		secret, err := secretFlags.ReadSecret(cmd)
 		if err != nil {
 			return err
 		}
 
 		var issuer interface{ NewToken() auth.Token } = secret
 		if secret == nil {
-			issuer, err = flags.OpenAuthority(nil)
+			issuer, err = security.OpenAuthority(nil)
 			if err != nil {
 				return err
 			}

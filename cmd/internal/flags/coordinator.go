@@ -2,16 +2,14 @@
 package flags
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
-	"log/slog"
 	"strings"
 	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/cmd/internal/security"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/endpoints"
@@ -23,12 +21,9 @@ import (
 type Coordinator struct {
 	Addrs    []string
 	Dir      string // Dir is a local output directory that is used instead of Addrs.
-	Security TLS
-
-	tokenFlags  Token
-	secretFlags Secret
-	token       *auth.Token
-	secret      *auth.Secret
+	Security security.Flags
+	// Credentials is set by Check.
+	Credentials security.Credentials
 
 	// WaitTimeout, if not 0, limits how long a command waits out an outage.
 	WaitTimeout time.Duration
@@ -51,9 +46,9 @@ func (f *Coordinator) Bind(cmd *cli.Command) *cli.Group {
 // BindCredentials adds the flags for a token, the replicas' secret and certificates.
 func (f *Coordinator) BindCredentials(cmd *cli.Command) {
 	g := cmd.Group("Security")
-	f.tokenFlags.Bind(cmd, g, "connect from another machine with the `TOKEN` that dpt-coord or dpt token printed")
-	f.secretFlags.Bind(cmd, g)
-	f.Security.Bind(g)
+	f.Security.BindToken(cmd, g, "connect from another machine with the `TOKEN` that dpt-coord or dpt token printed")
+	f.Security.BindSecret(cmd, g)
+	f.Security.BindTLS(g)
 }
 
 // BindWithDir is like Bind, but also adds --out.
@@ -87,49 +82,19 @@ func (f *Coordinator) Check(cmd *cli.Command) (err error) {
 func (f *Coordinator) SelectCredentials(cmd *cli.Command) (err error) {
 	if f.Dir != "" {
 		if secret := endpoints.AnnouncedSecret(f.Dir); secret != "" {
-			f.Security = TLS{}
-			f.Security.jobSecret, err = auth.ParseSecret(secret)
+			f.Credentials, err = security.ParseJobSecret(secret)
 			return err
 		}
 	}
-
-	var tokenErr, secretErr error
-	f.token, tokenErr = f.tokenFlags.Read(cmd)
-	f.secret, secretErr = f.secretFlags.Read(cmd)
-	if err := cmp.Or(tokenErr, secretErr); err != nil {
-		return err
-	}
-	if f.token != nil || f.secret != nil {
-		return f.Security.RequireAuthority(cmd, "a token or a secret")
-	}
-
-	if len(f.Addrs) > 0 { // A local sweep has none, and needs no CA.
-		if err := f.Security.FindLocal(f.Addrs); err != nil {
-			return err
-		}
-	}
-	return f.Security.Check(cmd)
+	f.Credentials, err = f.Security.ForClient(cmd, f.Addrs)
+	return err
 }
 
 // Client returns a client for cfg with the addresses and credentials of the flags, which must
 // already be checked.
 func (f *Coordinator) Client(cfg client.Config) (*client.Client, error) {
-	logger := cli.WarningsOnly(cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)))
-	creds, err := f.Security.clientCredentials(logger)
-	if err != nil {
-		return nil, err
-	}
-	cfg.Credentials = creds
-	if f.Security.found {
-		cfg.Credentials = &localCredentials{
-			ClientCredentials: creds, security: f.Security, addrs: f.Addrs, logger: logger,
-		}
-	}
-
 	cfg.Endpoints = Endpoints(f.Addrs)
-	cfg.Token = f.token
-	cfg.Secret = f.secret
-	return client.New(cfg)
+	return f.Credentials.NewClient(cfg, f.Addrs)
 }
 
 // Endpoints returns the addresses of --coord, and the other replicas that earlier commands have

@@ -20,7 +20,7 @@ func (f *Device) Bind(g *cli.Group) {
 	f.gpu = -1
 	f.dtype = "auto"
 	f.engine = "auto"
-	g.Int(&f.gpu, "gpu", "use GPU `N`, a zero-based index into CUDA_VISIBLE_DEVICES; requires a release or make gpu",
+	g.Int(&f.gpu, "gpu", "use GPU `N`, a zero-based index into CUDA_VISIBLE_DEVICES; requires make gpu",
 		cli.AtLeast(0)).
 		DefaultText("a free GPU if supported, else the CPU")
 	g.Bool(&f.cpu, "cpu", "use the CPU")

@@ -7,6 +7,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/httpserver"
+	"github.com/dptune/dpt/cmd/internal/security"
 	"github.com/dptune/dpt/coordinator/auth"
 )
 
@@ -32,7 +33,7 @@ func (f *HTTP) BindDashboard(g *cli.Group) {
 }
 
 // Check rejects a non-loopback address unless TLS, --http-plain or --insecure allows it.
-func (f *HTTP) Check(cmd *cli.Command, security *TLS) error {
+func (f *HTTP) Check(cmd *cli.Command, credentials security.Credentials) error {
 	if f.dashboard && f.addr == "" {
 		f.addr = "127.0.0.1:0"
 	}
@@ -49,12 +50,12 @@ func (f *HTTP) Check(cmd *cli.Command, security *TLS) error {
 	if f.plain {
 		return nil
 	}
-	return security.Check(cmd, Address{Flag: "http", Addr: f.addr})
+	return credentials.CheckListen(cmd, "http", f.addr)
 }
 
 // Open starts the server. It returns nil if no address is set.
 func (f *HTTP) Open(
-	program string, secure *auth.Transport, security *TLS, logger *slog.Logger,
+	program string, secure *auth.Transport, mode security.Mode, logger *slog.Logger,
 ) (*httpserver.Server, error) {
 	if f.addr == "" {
 		return nil, nil
@@ -67,12 +68,12 @@ func (f *HTTP) Open(
 
 	host, _, _ := net.SplitHostPort(f.addr)
 	key := rand.Text()
-	if security.insecure {
+	if mode == security.Insecure {
 		key = ""
 	}
 	p := httpserver.Start(l, httpserver.Config{
 		Program: program, Version: cli.Version(), Host: host, TLS: secure, Key: key,
-		PlainProbes: f.plain, Insecure: security.insecure, Pprof: f.pprof, Logger: logger,
+		PlainProbes: f.plain, Insecure: mode == security.Insecure, Pprof: f.pprof, Logger: logger,
 	})
 	if !f.dashboard {
 		logger.Info("serving health, readiness and metrics", "address", "http://"+p.Addr())

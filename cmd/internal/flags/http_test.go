@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/security"
 )
 
 func TestHTTPCheck(t *testing.T) {
@@ -21,12 +22,14 @@ func TestHTTPCheck(t *testing.T) {
 		{[]string{"--http-plain"}, "--http-plain requires --http"},
 	} {
 		var f HTTP
-		var security TLS
+		var securityFlags security.Flags
 		cmd := cli.NewCommand("test", "", "")
 		f.Bind(cmd.Group("HTTP"))
-		security.Bind(cmd.Group("Security"))
+		securityFlags.BindTLS(cmd.Group("Security"))
 		require.NoError(t, cmd.Parse(c.args))
-		err := f.Check(cmd, &security)
+		credentials, err := securityFlags.ForServer(cmd)
+		require.NoError(t, err)
+		err = f.Check(cmd, credentials)
 		require.Equalf(t, c.says == "", err == nil, "%v: %v, want %q", c.args, err, c.says)
 		if err != nil {
 			assert.ErrorContainsf(t, err, c.says, "%v", c.args)

@@ -18,6 +18,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/httpapi"
 	"github.com/dptune/dpt/cmd/internal/models"
+	"github.com/dptune/dpt/cmd/internal/security"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/pipeline"
@@ -26,9 +27,10 @@ import (
 
 type serveFlags struct {
 	pipelineFlags
-	security   flags.TLS
-	adapters   []string
-	adapterDir string
+	security    security.Flags
+	credentials security.Credentials // credentials is resolved from security.
+	adapters    []string
+	adapterDir  string
 
 	listen    string
 	tokens    string
@@ -84,7 +86,8 @@ func (f *serveFlags) command() *cli.Command {
 	g.Int(&f.limits.Batch, "max-batch", "limit the number of inputs per step", cli.AtLeast(1))
 	f.bindLengths(cmd)
 	f.http.Bind(cmd.Group("Health and metrics"))
-	f.security.Bind(cmd.Group("Security"))
+	f.security.BindTLS(cmd.Group("Security"))
+	f.security.BindRoleless(cmd.Group("Security"))
 	f.log.Bind(cmd.Group("Logging"))
 
 	return cmd
@@ -121,10 +124,18 @@ func (f *serveFlags) check(ctx context.Context, cmd *cli.Command, stderr io.Writ
 		f.adapter = ""
 	}
 
-	if err := f.security.Check(cmd, flags.Address{Flag: "listen", Addr: f.listen}); err != nil {
+	if err := cmd.Refuse("on a server, which dials no peer", "tls-server-name"); err != nil {
 		return err
 	}
-	return f.http.Check(cmd, &f.security)
+	credentials, err := f.security.ForServer(cmd)
+	if err != nil {
+		return err
+	}
+	f.credentials = credentials
+	if err := credentials.CheckListen(cmd, "listen", f.listen); err != nil {
+		return err
+	}
+	return f.http.Check(cmd, credentials)
 }
 
 // named maps the names given to --adapter to their paths.
@@ -188,7 +199,7 @@ func Serve() *cli.Command {
 		}
 
 		logger := f.log.Logger(std.Err)
-		secure, err := f.security.Open(logger)
+		secure, err := f.credentials.Open(logger)
 		if err != nil {
 			return err
 		}
@@ -203,7 +214,7 @@ func Serve() *cli.Command {
 
 		// Listen before loading the model, so that a bad address fails fast and probes work during
 		// startup.
-		port, err := f.http.Open("dpt-serve", secure, &f.security, logger)
+		port, err := f.http.Open("dpt-serve", secure, f.credentials.Mode(), logger)
 		if err != nil {
 			return err
 		}

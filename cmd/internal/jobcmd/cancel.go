@@ -9,6 +9,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/cmd/internal/security"
 	"github.com/dptune/dpt/cmd/internal/traincmd"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -44,6 +45,8 @@ func Resume() *cli.Command {
 		"Continue a stopped, failed or canceled job from its last committed step, or extend a job with its optimizer "+
 			"state and data order. RUN_DIR is the output directory of dpt train or dpt-coord, whose flags "+
 			"apply again; with replicas, resume each one. JOB is a name or ID in a queue.")
+	cmd.Notes = "With RUN_DIR, any credential flag replaces all of the run's own."
+	cmd.Common = []string{"steps", "epochs", "threads", "allow-mixed-numerics", "coord", "out", "token", "secret-file"}
 	cmd.Short = "Continue or extend a job that has ended"
 	cmd.Examples = []cli.Example{
 		{Command: "dpt resume --epochs 200 runs/cb"},
@@ -62,18 +65,26 @@ func Resume() *cli.Command {
 		return fmt.Sprintf("%s resumes after step %d", j.GetName(), j.GetStep()), err
 	}).Run
 
+	new(security.Flags).BindRoleless(cmd.Group("Security")) // GivenArgs passes it to the coordinator.
+
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		dir := cmp.Or(cmd.Values()["out"], cmd.Arg(0))
+		r.Credentials = cmd.GivenArgs(security.Names...)
 		switch {
+		case cmd.Changed("out") && isRun(dir) && cmd.Arg(0) != "":
+			return cmd.Usagef("--out %s is a single run; pass either that or %s", dir, cmd.Arg(0))
 		case dir != "" && isRun(dir) && !cmd.Changed("coord"):
 			return traincmd.ResumeRun(ctx, dir, r, std)
 		case strings.ContainsRune(cmd.Arg(0), filepath.Separator): // No job has such a name.
+			if err := cmd.Refuse("on a run directory; pass the name of a job", "coord", "out"); err != nil {
+				return err
+			}
 			return traincmd.ResumeRun(ctx, cmd.Arg(0), r, std)
 		case r.AllowMixedNumerics:
 			return cmd.Usagef("--allow-mixed-numerics applies only to RUN_DIR; for a queue, pass it to dpt-coord")
-		case r.Threads > 0: // DPT_THREADS may be meant for other commands.
-			cli.DefaultLog().Logger(std.Err).Warn("a flag has no effect, because a queue has its own workers",
-				"flag", "--threads")
+		}
+		if err := cmd.Refuse("on a queue's job; pass it to dpt-coord", "threads", "tls-roleless"); err != nil {
+			return err
 		}
 		return resumeQueued(ctx, std)
 	}

@@ -92,7 +92,7 @@ func (f *Flags) explain(err error, file string) error {
 				"--delimiter if it has another separator", kinds[i], name, describeColumns(file, names))
 		}
 	}
-	return flags.NameInError(err)
+	return cli.Permanent(flags.NameInError(err))
 }
 
 // checkColumns validates the column flags and returns the columns. Without any, it selects the

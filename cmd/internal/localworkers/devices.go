@@ -1,6 +1,7 @@
 package localworkers
 
 import (
+	"errors"
 	"runtime"
 	"strconv"
 
@@ -20,7 +21,7 @@ type Devices struct {
 func (d *Devices) Bind(g *cli.Group) {
 	d.dtype = "auto"
 	d.engine = "auto"
-	g.Int(&d.gpus, "gpus", "run one local worker on each of the first `N` GPUs; requires a release or make gpu",
+	g.Int(&d.gpus, "gpus", "run one local worker on each of the first `N` GPUs; requires make gpu",
 		cli.Between(0, 64)).DefaultText("the CPU")
 	g.String(&d.dtype, "dtype", "compute matmuls on local workers in `TYPE`: f32, bf16 or auto, which is the "+
 		"running job's, or else bf16 on a GPU that supports it")
@@ -48,7 +49,11 @@ func (d *Devices) Check(cmd *cli.Command, nodes *int, local bool) error {
 		return cmd.Usagef("--gpus %d and --nodes %d, want one worker for each GPU", d.gpus, *nodes)
 	}
 
-	return d.Options(0).Check()
+	err := d.Options(0).Check()
+	if d.gpus > 0 && !errors.Is(err, model.ErrNoCUDA) && err != nil {
+		return &cli.FaultyError{Err: err} // Another machine's GPU may work.
+	}
+	return cli.Permanent(err)
 }
 
 // Options returns the engine options of worker i.

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/cmd/internal/security"
 	"github.com/dptune/dpt/internal/sleep"
 	"github.com/dptune/dpt/model"
 )
@@ -35,7 +35,7 @@ const Command = "worker"
 // The workers' output is discarded once cmdCtx is done, because they outlive the coordinator and
 // would warn that it is unavailable.
 func Runner(
-	cmdCtx context.Context, n int, devices *Devices, security *flags.TLS, log cli.Log, stderr io.Writer,
+	cmdCtx context.Context, n int, devices *Devices, credentials security.Credentials, log cli.Log, stderr io.Writer,
 ) func(ctx context.Context, i int, addr string) error {
 	if gpus := model.GPUs(); gpus > 0 && devices.gpus == 0 {
 		log.Logger(stderr).Info("workers are using the CPU; set --gpus to give each a GPU", "gpus", gpus)
@@ -48,9 +48,9 @@ func Runner(
 			Command, "--coord", addr, "--quiet", "--log-format", log.For(stderr).Format,
 			"--id", fmt.Sprint("local-", i),
 		}
-		args = slices.Concat(args, security.Args(), devices.args(i, n))
+		args = slices.Concat(args, credentials.Args(), devices.args(i, n))
 		output := muted{cmdCtx, muted{ctx, stderr}} // Either context mutes it.
-		return supervise(ctx, args, security.Env(), output)
+		return supervise(ctx, args, credentials.Env(), output)
 	}
 }
 

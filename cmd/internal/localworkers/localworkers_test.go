@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/cmd/internal/security"
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -28,7 +28,8 @@ func TestOutputIsDiscardedAfterInterrupt(t *testing.T) {
 	interrupted, cancel := context.WithCancel(t.Context())
 	cancel()
 	var stderr testutil.Output
-	err := Runner(interrupted, 1, &Devices{gpus: 1}, &flags.TLS{}, cli.DefaultLog(), &stderr)(t.Context(), 0, "host:7")
+	run := Runner(interrupted, 1, &Devices{gpus: 1}, security.Credentials{}, cli.DefaultLog(), &stderr)
+	err := run(t.Context(), 0, "host:7")
 	assert.Error(t, err)
 	assert.Empty(t, stderr.String(), "want the crash loop and no output")
 }
@@ -36,7 +37,7 @@ func TestOutputIsDiscardedAfterInterrupt(t *testing.T) {
 func TestCrashLoopIsReported(t *testing.T) {
 	var stderr testutil.Output
 	devices := &Devices{gpus: 2, dtype: "bf16", engine: "cuda"}
-	err := Runner(t.Context(), 2, devices, &flags.TLS{}, cli.DefaultLog(), &stderr)(t.Context(), 1, "host:7")
+	err := Runner(t.Context(), 2, devices, security.Credentials{}, cli.DefaultLog(), &stderr)(t.Context(), 1, "host:7")
 	const want = "--coord host:7 --quiet --log-format text --id local-1 --dtype bf16 --engine cuda --gpu 1"
 	require.Error(t, err)
 	assert.Truef(t, strings.HasSuffix(err.Error(), want), "got %v, want the worker's last line %q", err, want)

@@ -427,17 +427,17 @@ func describeBase(dir string, saved adapter.File, logger *slog.Logger) (adapter.
 	return base, nil
 }
 
-// writeDir creates --out atomically. With --force, it replaces the earlier export in a directory that
-// is not empty.
+// writeDir creates --out atomically, or fills it if it is empty. With --force, it replaces the earlier
+// export in a directory that is not empty.
 func (f *exportFlags) writeDir(writeFiles func(dir string) error) error {
 	write := func(dir string) error { return owned.In(dir, "export").Replace(writeFiles) }
 	entries, err := os.ReadDir(f.out)
 	switch {
-	case err != nil && !errors.Is(err, fs.ErrNotExist):
-	case len(entries) == 0:
+	case errors.Is(err, fs.ErrNotExist):
 		err = checkpoint.CreateDir(f.out, write)
-	case f.force:
-		err = write(f.out)
+	case err != nil:
+	case len(entries) == 0 || f.force:
+		err = write(f.out) // The directory stays, because it may be a mount point or the working directory.
 	default:
 		err = fmt.Errorf("it already contains %s; choose an empty or new directory, or pass --force", entries[0].Name())
 	}

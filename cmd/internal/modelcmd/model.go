@@ -98,6 +98,11 @@ func exportCommand() *cli.Command {
 	g.String(&name, "model", "load "+models.Usage, models.Check).DefaultText("the embedded tiny T5")
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
+		if entries, _ := os.ReadDir(out); len(entries) > 0 { // CopyModel reports other problems.
+			return cli.Permanent(fmt.Errorf("--out %s: it already contains %s; choose a new or empty directory",
+				out, entries[0].Name()))
+		}
+
 		logger := cli.DefaultLog().Logger(std.Err)
 		dir, err := models.Find(ctx, name, logger, std.Err)
 		if err != nil {

@@ -33,7 +33,9 @@ func TestExport(t *testing.T) {
 
 	cmdtest.MustRun(t, nil, "export", "--adapter", file, "--out", empty, "--force", "--base-model", "other")
 	checkAdapter(t, empty, p, "other")
-	want := []string{"README.md", "adapter_config.json", "adapter_model.safetensors", "notes.txt"}
+	want := []string{
+		"README.md", "adapter_config.json", "adapter_model.safetensors", "dpt_export_files.json", "notes.txt",
+	}
 	assert.Equal(t, want, listDir(t, empty), "after --force")
 
 	for name, want := range map[string]string{"a.onnx": "no export to a .onnx file", "a.gguf": "decoder-only model"} {

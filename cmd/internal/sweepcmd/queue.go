@@ -2,6 +2,7 @@ package sweepcmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -10,9 +11,9 @@ import (
 	"sync"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/localworkers"
 	"github.com/dptune/dpt/cmd/internal/models"
+	"github.com/dptune/dpt/cmd/internal/security"
 	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/client"
@@ -26,13 +27,11 @@ import (
 func (f *sweepFlags) startLocalQueue(
 	ctx context.Context, abort context.CancelCauseFunc, logger *slog.Logger, stderr io.Writer,
 ) (stop func(), err error) {
-	if !f.Security.Insecure() {
-		f.Coordinator = flags.Coordinator{}
-		if err := f.Security.UseJobSecret(); err != nil {
-			return nil, err
-		}
+	f.Credentials, err = security.NewJobSecret()
+	if err != nil {
+		return nil, err
 	}
-	secure, err := f.Security.Open(logger)
+	secure, err := f.Credentials.Open(logger)
 	if err != nil {
 		return nil, err
 	}
@@ -58,13 +57,17 @@ func (f *sweepFlags) startLocalQueue(
 				return models.Find(ctx, model, logger, stderr)
 			},
 		},
-		RunWorker: localworkers.Runner(sweeping, f.nodes, &f.devices, &f.Security, f.log, stderr),
+		RunWorker: localworkers.Runner(sweeping, f.nodes, &f.devices, f.Credentials, f.log, stderr),
 	}
 
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var running sync.WaitGroup
 	running.Go(func() {
-		if _, err := launch.Run(ctx, cfg); err != nil {
+		_, err := launch.Run(ctx, cfg)
+		if errors.Is(err, coordinator.ErrFormat) {
+			err = cli.Permanent(err)
+		}
+		if err != nil {
 			abort(err)
 		}
 	})
@@ -74,16 +77,6 @@ func (f *sweepFlags) startLocalQueue(
 		cancel()
 		running.Wait()
 	}, nil
-}
-
-// warnOfUnusedCredentials names the flags that a local queue replaces with its own credentials.
-// They are not an error, because the environment may set them for other commands.
-func warnOfUnusedCredentials(cmd *cli.Command, logger *slog.Logger) {
-	for _, name := range []string{"token", "token-file", "secret", "secret-file", "tls-cert", "tls-key", "tls-ca"} {
-		if cmd.Changed(name) {
-			logger.Warn("a local sweep does not use this flag; pass --coord to run on a cluster", "flag", "--"+name)
-		}
-	}
 }
 
 // queue adapts a coordinator client to sweep.Jobs.

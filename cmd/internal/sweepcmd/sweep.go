@@ -19,6 +19,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/localworkers"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/cmd/internal/progress"
+	"github.com/dptune/dpt/cmd/internal/security"
 	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/cmd/internal/sweep/report"
 	"github.com/dptune/dpt/coordinator/client"
@@ -134,7 +135,13 @@ func (f *sweepFlags) prepare(
 	if err := f.devices.Check(cmd, &f.nodes, len(f.Addrs) == 0); err != nil {
 		return grid, err
 	}
-	if err := f.Check(cmd); err != nil {
+	if len(f.Addrs) > 0 {
+		err = f.Check(cmd)
+	} else {
+		err = cmd.Refuse("on a local sweep, which has a secret of its own; pass --coord to run on a cluster",
+			security.Names...)
+	}
+	if err != nil {
 		return grid, err
 	}
 
@@ -193,13 +200,13 @@ func (f *sweepFlags) run(ctx context.Context, cmd *cli.Command, grid sweep.Grid,
 	defer release()
 
 	if run, _ := outputs.ReadJobFile(f.out); run != nil {
-		return fmt.Errorf("--out %s holds a training run; use another directory", f.out)
+		return cli.Permanent(fmt.Errorf("--out %s holds a training run; use another directory", f.out))
 	}
 	if err := report.CheckFiles(f.out); err != nil {
 		return err
 	}
 	if err := sweep.WriteGrid(f.out, grid); err != nil {
-		return err
+		return cli.Permanent(err)
 	}
 
 	results, err := sweep.Open(f.out)
@@ -217,7 +224,6 @@ func (f *sweepFlags) run(ctx context.Context, cmd *cli.Command, grid sweep.Grid,
 
 	remote := len(f.Addrs) > 0
 	if !remote {
-		warnOfUnusedCredentials(cmd, logger)
 		if f.nodes == 0 {
 			machine := localworkers.Machine{Cores: runtime.GOMAXPROCS(0), Memory: sysmem.Available()}
 			f.nodes = defaultWorkers(ctx, machine, grid, logger, std.Err)
@@ -234,7 +240,7 @@ func (f *sweepFlags) run(ctx context.Context, cmd *cli.Command, grid sweep.Grid,
 		return err
 	}
 
-	withdraw, err := endpoints.Announce(f.out, f.Addrs, f.Security.JobSecret())
+	withdraw, err := endpoints.Announce(f.out, f.Addrs, f.Credentials.JobSecret())
 	if err != nil {
 		return err
 	}

@@ -207,15 +207,11 @@ func TestOnlyThePapersPresetsTrainLargeTasksFor100Epochs(t *testing.T) {
 	}
 }
 
-func TestLocalSweepNamesUnusedCredentials(t *testing.T) {
-	cmd := Sweep()
-	require.NoError(t, cmd.Parse([]string{"--out", "grid", "--token-file", "token"}))
-	var log strings.Builder
-
-	warnOfUnusedCredentials(cmd, slog.New(slog.NewTextHandler(&log, nil)))
-
-	assert.Contains(t, log.String(), "flag=--token-file")
-	assert.Equal(t, 1, strings.Count(log.String(), "\n"))
+func TestLocalSweepRefusesCredentials(t *testing.T) {
+	var stderr strings.Builder
+	args := []string{"--out", t.TempDir(), "--token-file", "token"}
+	assert.Equal(t, cli.ExitUsage, cli.Run(t.Context(), Sweep(), args, cli.IO{Out: &stderr, Err: &stderr}))
+	assert.Contains(t, stderr.String(), "--token-file has no effect on a local sweep")
 }
 
 func TestSweepStatesTheRecipesStepLimitInsteadOfItsEpochs(t *testing.T) {

@@ -85,7 +85,7 @@ func (o *options) serve(
 	sysmem.LimitHeap()
 
 	if o.local {
-		runWorker := localworkers.Runner(ctx, cfg.Nodes, &o.devices, &o.security, log, std.Err)
+		runWorker := localworkers.Runner(ctx, cfg.Nodes, &o.devices, o.credentials, log, std.Err)
 		return launch.Run(ctx, launch.Config{Config: *cfg, RunWorker: runWorker})
 	}
 	return coordinator.Run(ctx, *cfg)

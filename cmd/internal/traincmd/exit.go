@@ -22,7 +22,8 @@ func (o *options) explain(cmd *cli.Command, err error) error {
 	case wasStopped:
 		return fmt.Errorf("stopped after committed step %d of %d; to resume, run: %s",
 			stopped.Step, stopped.Total, o.resumes)
-	case isAny(err, coordinator.ErrDiskHung, coordinator.ErrNoLeader, coordinator.ErrOnlyThisReplica):
+	case isAny(err, coordinator.ErrDiskHung, coordinator.ErrLoadHung, coordinator.ErrNoLeader,
+		coordinator.ErrOnlyThisReplica):
 		return &cli.FaultyError{Err: withRemedy(err)}
 	case isAny(err, coordinator.ErrGaveUp, coordinator.ErrOtherCA, coordinator.ErrNoLocks, coordinator.ErrFormat,
 		outputs.ErrOtherOutputs):

@@ -10,8 +10,8 @@ import (
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
 	"github.com/dptune/dpt/cmd/internal/localworkers"
+	"github.com/dptune/dpt/cmd/internal/security"
 	"github.com/dptune/dpt/coordinator"
-	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/model"
 )
@@ -27,11 +27,9 @@ type options struct {
 	raftListen    string
 	election      time.Duration
 	join          bool
-	security      flags.TLS
-	secretFlags   flags.Secret
-	secret        *auth.Secret // secret is nil unless secretFlags sets it.
-	tokenFlags    flags.Token
-	loopbackNames []string // loopbackNames lists the listen addresses that bindRemotely replaced.
+	security      security.Flags
+	credentials   security.Credentials // credentials is resolved from security.
+	loopbackNames []string             // loopbackNames lists the listen addresses that bindRemotely replaced.
 	http          flags.HTTP
 	local         bool
 	devices       localworkers.Devices
@@ -65,6 +63,11 @@ func (o *options) check(cmd *cli.Command, jobFlags *jobflags.Flags, cfg *coordin
 	if cfg.Queue && o.dryRun {
 		return cmd.Usagef("--dry-run and --queue are mutually exclusive")
 	}
+	if !cfg.Queue {
+		if err := cmd.Refuse("without --queue, because clients submit no jobs", "data-root"); err != nil {
+			return err
+		}
+	}
 	if cfg.Resume && (cfg.Queue || cfg.Overwrite) {
 		return cmd.Usagef("--resume excludes --queue and --overwrite")
 	}
@@ -83,24 +86,10 @@ func (o *options) check(cmd *cli.Command, jobFlags *jobflags.Flags, cfg *coordin
 		return err
 	}
 
-	if err := o.readSecrets(cmd, cfg); err != nil {
+	if err := o.resolveCredentials(cmd, cfg); err != nil {
 		return err
 	}
-
-	addrs := []string{o.listen, o.advertise, o.raftListen}
-	for _, peer := range o.peers {
-		_, addr, _ := strings.Cut(peer, "=")
-		addrs = append(addrs, addr)
-	}
-
-	isRemote := func(addr string) bool { return addr != "" && !cli.Loopback(addr) }
-	hasCredentials := !o.security.Unset() && !o.security.Insecure()
-	o.shared = hasCredentials || slices.ContainsFunc(addrs, isRemote)
-	o.security.UseAuthority()
-	if err := o.security.Check(cmd); err != nil {
-		return err
-	}
-	if err := o.http.Check(cmd, &o.security); err != nil {
+	if err := o.http.Check(cmd, o.credentials); err != nil {
 		return err
 	}
 	if err := o.replication(cmd, cfg); err != nil {
@@ -116,11 +105,34 @@ func (o *options) check(cmd *cli.Command, jobFlags *jobflags.Flags, cfg *coordin
 	o.resumes = cmd.CommandLine()
 	cfg.Version = cli.Version()
 	cfg.Flags = cmd.Values()
+	cfg.Flags[credentialsKey] = string(o.credentials.Mode())
 	if cfg.Queue {
 		for _, name := range jobFlags.Names() {
 			delete(cfg.Flags, name)
 		}
 	}
+	return nil
+}
+
+// resolveCredentials sets credentials and shared.
+func (o *options) resolveCredentials(cmd *cli.Command, cfg *coordinator.Config) (err error) {
+	addrs := []string{o.listen, o.advertise, o.raftListen}
+	for _, peer := range o.peers {
+		_, addr, _ := strings.Cut(peer, "=")
+		addrs = append(addrs, addr)
+	}
+	remote := slices.ContainsFunc(addrs, func(addr string) bool { return addr != "" && !cli.Loopback(addr) })
+
+	// Only its own workers, and commands that are given its directory, know the random port of a local
+	// job. Replicas are never such a job, because each would draw another secret.
+	isLocalJob := o.local && !remote && !cfg.Queue && len(o.peers) == 0 && strings.HasSuffix(o.listen, ":0")
+	o.credentials, err = o.security.ForCoordinator(cmd, isLocalJob)
+	if err != nil {
+		return err
+	}
+
+	mode := o.credentials.Mode()
+	o.shared = remote || mode == security.Certificate || mode == security.Secret || o.credentials.Token() != nil
 	return nil
 }
 
@@ -142,8 +154,9 @@ func newCommand(cfg *coordinator.Config, o *options, log *cli.Log) (*cli.Command
 	g.Int(&cfg.Nodes, "nodes", "set the number of workers to wait for before training starts", cli.Between(1, 1<<12)).
 		Alias("workers")
 	g.Int(&cfg.MinNodes, "min-nodes", "train with at least `N` workers, even if fewer would be faster", cli.AtLeast(1))
-	g.Duration(&cfg.WaitTimeout, "wait-timeout", "give up after this long without enough workers or replicas, or "+
-		"start if --min-nodes have joined", cli.AtLeast(time.Duration(0))).DefaultText("no limit")
+	g.Duration(&cfg.WaitTimeout, "wait-timeout", "give up after this long without enough workers or replicas or "+
+		"without progress in loading, or start if --min-nodes have joined", cli.AtLeast(time.Duration(0))).
+		DefaultText("no limit")
 	g.Bool(&o.local, "local", "also start the workers on this machine")
 	o.devices.Bind(g)
 	flags.BindMixedNumerics(g, &cfg.AllowMixedNumerics)
@@ -168,9 +181,11 @@ func newCommand(cfg *coordinator.Config, o *options, log *cli.Log) (*cli.Command
 		cli.AtLeast(time.Second))
 
 	g = cmd.Group("Security")
-	o.secretFlags.Bind(cmd, g)
-	o.tokenFlags.Bind(cmd, g, "admit workers with the `TOKEN` from dpt token generate instead of printing a new one")
-	o.security.Bind(g)
+	o.security.BindSecret(cmd, g)
+	o.security.BindToken(cmd, g,
+		"admit workers with the `TOKEN` from dpt token generate instead of printing a new one")
+	o.security.BindTLS(g)
+	o.security.BindRoleless(g)
 	g.Strings(&cfg.DataRoots, "data-root", "let submitted jobs read files only below `DIR,...`", cli.NotEmpty).
 		DefaultText("the working directory, or any directory on loopback without credential flags")
 

@@ -80,12 +80,21 @@ func (o *options) awaitSettings(ctx context.Context, resolve resolver, cfg *coor
 	if !o.local && cfg.Out != "" {
 		grace = time.After(resolveGrace)
 	}
-	select {
-	case <-done:
-	case <-grace:
-		return nil
-	case <-ctx.Done():
-		return errNotStarted
+	var watchdog coordinator.LoadWatchdog
+	defer watchdog.Stop()
+	for resolving := true; resolving; {
+		select {
+		case <-done:
+			resolving = false
+		case <-grace:
+			return nil
+		case <-ctx.Done():
+			return errNotStarted
+		case <-time.After(time.Second):
+			if err := watchdog.Check(cfg.WaitTimeout); err != nil {
+				return &cli.FaultyError{Err: err}
+			}
+		}
 	}
 
 	resolved, err := resolve()

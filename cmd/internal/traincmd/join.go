@@ -11,6 +11,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/cmd/internal/security"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
@@ -42,64 +43,34 @@ func ownIP(ctx context.Context) string {
 	return "127.0.0.1"
 }
 
-// readSecrets reads the replicas' secret and the preset join token. Each selects the coordinator's
-// own CA.
-func (o *options) readSecrets(cmd *cli.Command, cfg *coordinator.Config) (err error) {
-	o.secret, err = o.secretFlags.Read(cmd)
-	if err != nil {
-		return err
-	}
-
-	cfg.PresetToken, err = o.tokenFlags.Read(cmd)
-	switch {
-	case err != nil:
-		return err
-	case o.secret != nil:
-		return o.security.RequireAuthority(cmd, "a secret")
-	case cfg.PresetToken != nil:
-		return o.security.RequireAuthority(cmd, "a join token")
-	}
-	return nil
-}
-
 // secretRemedy tells how to give all replicas the same CA.
 const secretRemedy = "start every replica with the same --secret-file or DPT_SECRET, made with openssl rand -hex 32"
 
-// openAuthority sets cfg.Authority to the coordinator's own CA.
-func (o *options) openAuthority(cfg *coordinator.Config) error {
-	ca, err := flags.OpenAuthority(o.secret)
-	if err != nil {
-		return err
+// logAuthority reports where the coordinator's own CA, if any, comes from.
+func (o *options) logAuthority(cfg *coordinator.Config) {
+	ca := o.credentials.Authority()
+	if ca == nil {
+		return
 	}
 
 	dir := filepath.Dir(ca.Files.CA)
 	switch {
-	case o.secret != nil:
+	case o.credentials.Mode() == security.Secret:
 		cfg.Logger.Info("derived the CA from the secret", "dir", dir)
 	case ca.Created && cfg.Replication != nil && o.shared:
 		cfg.Logger.Warn("created a CA that replicas on other machines do not trust", "dir", dir, "remedy", secretRemedy)
 	case ca.Created:
 		cfg.Logger.Debug("created a CA", "dir", dir)
 	}
-
-	if cfg.PresetToken != nil {
-		if err := ca.CheckToken(*cfg.PresetToken); err != nil {
-			return cli.Permanent(err)
-		}
-	}
-
-	cfg.Authority = ca
-	o.security.UseCertificateOf(ca)
-	return nil
 }
 
 // explainOtherCA adds the remedy to a dial error if the peer has another secret, or none. It keeps
 // errors about the user's own certificates, which may be in rotation.
 func (o *options) explainOtherCA(err error) error {
 	switch {
-	case !o.security.Automatic() || !auth.IsUnknownCA(err):
+	case o.credentials.Authority() == nil || !auth.IsUnknownCA(err):
 		return err
-	case o.secret == nil:
+	case o.credentials.Mode() == security.UserCA:
 		return fmt.Errorf("%w, and this one has no secret; %s", coordinator.ErrOtherCA, secretRemedy)
 	}
 	return fmt.Errorf("%w, so their secrets differ or one has none; %s", coordinator.ErrOtherCA, secretRemedy)
@@ -110,7 +81,7 @@ func (o *options) usesTokens(cfg *coordinator.Config) bool { return cfg.Authorit
 
 // workerCommand returns the command for a worker that needs no token.
 func (o *options) workerCommand(cfg *coordinator.Config) string {
-	return cli.Invocation("dpt-worker", "--coord", cfg.JoinAddr) + o.security.WorkerFlags()
+	return cli.Invocation("dpt-worker", "--coord", cfg.JoinAddr) + o.credentials.WorkerFlags()
 }
 
 // announce tells how to add a worker.
@@ -122,10 +93,23 @@ func (o *options) announce(
 		announceToken(ctx, tokens, cfg, log, w)
 	case o.local || log.Quiet:
 	case log.HumanReadable():
-		fmt.Fprint(w, cli.Fit(w, "\nTo add a worker, run:\n\n    "+o.workerCommand(cfg)+"\n\n"))
+		text := "\nTo add a worker, run:\n\n    " + o.workerCommand(cfg) + "\n\n"
+		if cli.Loopback(cfg.JoinAddr) {
+			text += "Only this machine can connect; " + loopbackAdvice(cfg.JoinAddr) + ".\n\n"
+		}
+		fmt.Fprint(w, cli.Fit(w, text))
+	case cli.Loopback(cfg.JoinAddr):
+		cfg.Logger.Info("to add a worker, run the command", "command", o.workerCommand(cfg),
+			"note", loopbackAdvice(cfg.JoinAddr))
 	default:
 		cfg.Logger.Info("to add a worker, run the command", "command", o.workerCommand(cfg))
 	}
+}
+
+// loopbackAdvice tells how to open a coordinator that listens on the loopback address addr.
+func loopbackAdvice(addr string) string {
+	_, port, _ := net.SplitHostPort(addr)
+	return "for workers on other machines, restart with --listen :" + port
 }
 
 // announceToken waits for a leader, and has it store the preset token or, if that is nil, create

@@ -12,6 +12,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/localworkers"
+	"github.com/dptune/dpt/cmd/internal/security"
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/endpoints"
@@ -24,27 +25,17 @@ const raftProtocol = "dpt-raft"
 
 // openCredentials secures the coordinator's port.
 func (o *options) openCredentials(ctx context.Context, cfg *coordinator.Config) (secure *auth.Transport, err error) {
-	// Only its own workers, and commands that are given its directory, know a local job's port.
-	isLocalJob := o.local && !o.shared && !cfg.Queue && strings.HasSuffix(o.listen, ":0")
-	if o.security.Automatic() && isLocalJob {
-		if err := o.security.UseJobSecret(); err != nil {
-			return nil, err
-		}
-	}
-	if o.security.Automatic() {
-		if err := o.openAuthority(cfg); err != nil {
-			return nil, err
-		}
-	}
-
-	secure, err = o.security.OpenWhenValid(ctx, cfg.Logger)
+	o.logAuthority(cfg)
+	secure, err = o.credentials.OpenWhenValid(ctx, cfg.Logger)
 	if err != nil {
 		return nil, err
 	}
 	if err := secure.ForPeer(auth.Replica).CheckRole(); err != nil {
-		return nil, fmt.Errorf("--tls-cert: %w", err)
+		return nil, cli.Permanent(fmt.Errorf("--tls-cert: %w", err))
 	}
 
+	cfg.Authority = o.credentials.Authority()
+	cfg.PresetToken = o.credentials.Token()
 	cfg.Credentials = secure.WithAuthority(cfg.Authority).ServerCredentials("workers")
 	cfg.Roles = secure.Policy()
 	return secure, nil
@@ -91,8 +82,11 @@ func (o *options) openListeners(
 	if o.usesTokens(cfg) {
 		cfg.WorkerAdvice = "for a join command, run on the coordinator's machine: " +
 			cli.Invocation("dpt token create", "--coord", cfg.JoinAddr)
-	} else if o.security.JobSecret() != "" { // No other worker can join.
+	} else if o.credentials.Mode() == security.JobSecret { // No other worker can join.
 		cfg.WorkerAdvice = localworkers.Advice
+	}
+	if cli.Loopback(cfg.JoinAddr) && !o.local {
+		cfg.WorkerAdvice += "; " + loopbackAdvice(cfg.JoinAddr)
 	}
 	cfg.Logger.Log(ctx, level, "listening for workers", "address", addr, "nodes", cfg.Nodes)
 
@@ -117,11 +111,11 @@ func (o *options) claim(cfg *coordinator.Config, secure *auth.Transport) (releas
 		_, peerAddr, _ := strings.Cut(peer, "=")
 		aliases = append(aliases, peerAddr)
 	}
-	if err := o.security.Publish(addr, aliases...); err != nil {
+	if err := o.credentials.Publish(addr, aliases...); err != nil {
 		cfg.Logger.Info("commands on this machine need TLS flags", "reason", err)
 	}
 
-	withdraw, err := endpoints.Announce(cfg.Out, []string{addr}, o.security.JobSecret(), cfg.JoinAddr)
+	withdraw, err := endpoints.Announce(cfg.Out, []string{addr}, o.credentials.JobSecret(), cfg.JoinAddr)
 	if err != nil {
 		unlock()
 		return nil, err
@@ -140,7 +134,7 @@ func checkLocal(secure *auth.Transport, addr string) error {
 	}
 	err = cmp.Or(secure.ForPeer(auth.Replica).CheckHost(host), secure.ForPeer(auth.Worker).CheckRole())
 	if err != nil {
-		return fmt.Errorf("--local: %w", err)
+		return cli.Permanent(fmt.Errorf("--local: %w", err))
 	}
 	return nil
 }
@@ -150,7 +144,7 @@ func (o *options) confineJobs(cmd *cli.Command, cfg *coordinator.Config) error {
 	if len(cfg.DataRoots) == 0 {
 		cfg.DataRoots = defaultRoots(o.shared)
 	}
-	return cmp.Or(o.secretFlags.CheckOutside(cmd, cfg.DataRoots), o.tokenFlags.CheckOutside(cmd, cfg.DataRoots))
+	return o.security.CheckOutside(cmd, cfg.DataRoots)
 }
 
 // defaultRoots confines remote users to the working directory, unless that is the file system's

@@ -27,7 +27,7 @@ func (o *options) monitor(
 	ctx context.Context, cfg *coordinator.Config, secure *auth.Transport, display progress.Display, log cli.Log,
 	w io.Writer,
 ) (stop func(), err error) {
-	port, err := o.http.Open("dpt-coord", secure, &o.security, cfg.Logger)
+	port, err := o.http.Open("dpt-coord", secure, o.credentials.Mode(), cfg.Logger)
 	if err != nil {
 		return nil, err
 	}

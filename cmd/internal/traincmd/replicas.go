@@ -143,7 +143,7 @@ func (o *options) bindRemotely(cmd *cli.Command) {
 		return
 	}
 
-	if !cmd.Changed("listen") && o.security.Automatic() {
+	if !cmd.Changed("listen") && o.credentials.Authority() != nil {
 		o.listen = ":" + workerPort
 	}
 	if isLoopbackName(o.listen) {

@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/security"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/settings"
@@ -23,7 +24,14 @@ type ResumeOptions struct {
 	Epochs             int
 	Threads            int // Threads, if positive, replaces the run's number.
 	AllowMixedNumerics bool
+	// Credentials holds the credential flags that were typed, as --NAME=VALUE. They replace all of the
+	// run's own, because a mix of two modes could only be refused.
+	Credentials []string
 }
+
+// credentialsKey records the mode of the credentials among the flags in job.json. The value of --secret
+// is not recorded, so nothing else would show that the run needs it.
+const credentialsKey = "credentials"
 
 // transientFlags apply to one command rather than to its run.
 var transientFlags = []string{"out", "resume", "overwrite", "config", "log-format", "log-level", "quiet"}
@@ -44,8 +52,13 @@ func ResumeRun(ctx context.Context, dir string, r ResumeOptions, std cli.IO) err
 	log := cli.DefaultLog()
 	cmd, jobFlags := bind(&cfg, &o, &log)
 
+	if len(r.Credentials) > 0 && !cmd.Has("insecure") {
+		return cli.Permanent(fmt.Errorf("credential flags have no effect on %s, because a run of dpt train admits "+
+			"only its own workers; omit them", dir))
+	}
+
 	resolved := &settings.Resolved{Settings: *f.Request}
-	args := []string{"--resume", "--out=" + dir}
+	args := append([]string{"--resume", "--out=" + dir}, r.Credentials...)
 	defaultValues := cmd.Values()
 	for _, name := range slices.Sorted(maps.Keys(f.Flags)) {
 		value := f.Flags[name]
@@ -53,6 +66,7 @@ func ResumeRun(ctx context.Context, dir string, r ResumeOptions, std cli.IO) err
 		case slices.Contains(jobFlags.Names(), name):
 			resolved.Origins = append(resolved.Origins, settings.Origin{Name: name, Value: value})
 		case !cmd.Has(name) || slices.Contains(transientFlags, name):
+		case len(r.Credentials) > 0 && slices.Contains(security.Names, name):
 		case value != defaultValues[name] || name == "listen": // Its default depends on other flags.
 			args = append(args, "--"+name+"="+value)
 		}
@@ -64,6 +78,12 @@ func ResumeRun(ctx context.Context, dir string, r ResumeOptions, std cli.IO) err
 	if err := o.check(cmd, jobFlags, &cfg); err != nil {
 		return err
 	}
+	hadSecret := f.Flags[credentialsKey] == string(security.Secret)
+	if hadSecret && o.credentials.Mode() == security.UserCA {
+		return cli.Permanent(fmt.Errorf("cannot resume %s: it was started with a secret, which is not recorded, and "+
+			"without which its workers and replicas cannot connect; pass --secret-file, or set DPT_SECRET", dir))
+	}
+
 	o.resumes = cli.Invocation("dpt resume", dir)
 	resolve := func() (*settings.Resolved, error) { return resolved, nil }
 	return o.run(ctx, cmd, resolve, &cfg, log.For(std.Err), std)
@@ -86,7 +106,9 @@ func readResumable(dir string, r ResumeOptions) (*outputs.JobFile, error) {
 	if err := f.Request.CheckFormat(); err != nil {
 		return nil, err
 	}
-	if _, err := os.Stat(cmp.Or(f.Flags["state-dir"], filepath.Join(dir, "state"))); err != nil {
+	// A replica that has lost its state gets it from the others.
+	replicated := f.Flags["peers"] != "" || f.Flags["peers-dns"] != ""
+	if _, err := os.Stat(cmp.Or(f.Flags["state-dir"], filepath.Join(dir, "state"))); err != nil && !replicated {
 		return nil, fmt.Errorf("%w; restore the state, or start a new run from the adapter with --init", err)
 	}
 

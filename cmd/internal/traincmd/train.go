@@ -4,6 +4,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/jobflags"
+	"github.com/dptune/dpt/cmd/internal/security"
 	"github.com/dptune/dpt/coordinator"
 )
 
@@ -23,6 +24,9 @@ func newTrainCommand(cfg *coordinator.Config, o *options, log *cli.Log) (*cli.Co
 	}
 	cmd.Hint("", "pass the training file with --data")
 	cmd.Hint("gpu", "pass the number of GPUs with --gpus")
+	for _, name := range security.Names {
+		cmd.Hint(name, "only its own workers can join dpt train; to admit others, use dpt-coord")
+	}
 	jobFlags := jobflags.Bind(cmd)
 
 	o.local = true

@@ -11,39 +11,32 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/security"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/worker"
 )
 
-// findCredentials selects a local job's secret, a join token, the TLS flags, or else this user's
-// credentials.
-func (f *workerFlags) findCredentials(cmd *cli.Command) (err error) {
-	if inherited, err := f.security.InheritJobSecret(); inherited || err != nil {
-		return err
+// findCredentials returns the secret of the local job that has started this worker, or else the
+// credentials of the flags.
+func (f *workerFlags) findCredentials(cmd *cli.Command) (security.Credentials, error) {
+	if secret := security.InheritedJobSecret(); secret != "" {
+		return security.ParseJobSecret(secret)
 	}
-
-	f.token, err = f.tokenFlags.Read(cmd)
-	if err != nil {
-		return err
-	}
-	if f.token != nil {
-		return f.security.RequireAuthority(cmd, "a join token")
-	}
-
-	f.local = f.security.Unset()
-	return f.security.FindLocal(f.coord)
+	return f.security.ForClient(cmd, f.coord)
 }
 
 // runFunc runs the worker until the job ends or ctx is done.
 type runFunc func(ctx context.Context, secure *auth.Transport) error
 
-// withLocalCredentials calls run again whenever a coordinator on this machine starts with other
+// withPublishedCredentials calls run again whenever a coordinator on this machine starts with other
 // credentials, so that their start order does not matter. Once the worker has joined, it keeps its
 // credentials.
-func (f *workerFlags) withLocalCredentials(ctx context.Context, logger *slog.Logger, run runFunc) error {
+func (f *workerFlags) withPublishedCredentials(
+	ctx context.Context, published security.Credentials, logger *slog.Logger, run runFunc,
+) error {
 	for {
-		secure, err := f.security.OpenWhenValid(ctx, logger)
+		secure, err := published.OpenWhenValid(ctx, logger)
 		if err != nil {
 			return err
 		}
@@ -52,8 +45,7 @@ func (f *workerFlags) withLocalCredentials(ctx context.Context, logger *slog.Log
 		runCtx, stop := context.WithCancel(ctx)
 		replaced := false
 		watching.Go(func() {
-			_, replaced = f.security.AwaitLocal(runCtx, f.coord)
-			replaced = replaced && !f.joined.Load()
+			replaced = published.AwaitRepublished(runCtx, f.coord) && !f.joined.Load()
 			if replaced {
 				stop()
 			}
@@ -64,26 +56,28 @@ func (f *workerFlags) withLocalCredentials(ctx context.Context, logger *slog.Log
 		watching.Wait()
 
 		// The coordinator may have rejected the worker before the watcher noticed it.
-		found, changed := f.security.RefreshLocal(f.coord)
+		found, changed := published.Republished(f.coord)
 		newCredentials := replaced || changed && !f.joined.Load()
 		if err == nil || ctx.Err() != nil || !newCredentials {
 			return err
 		}
 		if changed {
 			logger.Info("a coordinator has started on this machine; using its certificate")
-			f.security = found
+			published = found
 		}
 	}
 }
 
 // withCredentials calls run with the worker's transport. With a token, it first joins the cluster,
 // and then renews the certificate until run returns.
-func (f *workerFlags) withCredentials(ctx context.Context, logger *slog.Logger, run runFunc) error {
-	if f.local {
-		return f.withLocalCredentials(ctx, logger, run)
+func (f *workerFlags) withCredentials(
+	ctx context.Context, chosen security.Credentials, logger *slog.Logger, run runFunc,
+) error {
+	if chosen.Mode() == security.Published {
+		return f.withPublishedCredentials(ctx, chosen, logger, run)
 	}
-	if f.token == nil {
-		secure, err := f.security.OpenWhenValid(ctx, logger)
+	if chosen.Mode() != security.Token {
+		secure, err := chosen.OpenWhenValid(ctx, logger)
 		if err != nil {
 			return err
 		}
@@ -94,7 +88,8 @@ func (f *workerFlags) withCredentials(ctx context.Context, logger *slog.Logger, 
 		return client.New(client.Config{Endpoints: f.endpoints, Credentials: creds, RetryTimeout: time.Nanosecond})
 	}
 
-	member, err := auth.Join(ctx, auth.JoinConfig{Addrs: f.coord, Connect: connect, Token: *f.token, Logger: logger})
+	joining := auth.JoinConfig{Addrs: f.coord, Connect: connect, Token: *chosen.Token(), Logger: logger}
+	member, err := auth.Join(ctx, joining)
 	if err != nil {
 		return err
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/localworkers"
 	"github.com/dptune/dpt/cmd/internal/metrics"
+	"github.com/dptune/dpt/cmd/internal/security"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/endpoints"
 	"github.com/dptune/dpt/internal/awake"
@@ -44,7 +45,6 @@ const name = "dpt-worker"
 type workerFlags struct {
 	coord              []string
 	endpoints          *endpoints.Set // endpoints holds coord and the addresses learned from it.
-	local              bool           // local is set if the credentials are those of a coordinator on this machine.
 	listen, advertise  string
 	id                 string
 	modelDir, cacheDir string
@@ -52,9 +52,7 @@ type workerFlags struct {
 	stopWaiting        func() bool // stopWaiting ends the limit on the waits before worker.Run.
 	joined             atomic.Bool // joined is set once a coordinator has admitted the worker.
 	cacheGB            float64
-	tokenFlags         flags.Token
-	token              *auth.Token // token is nil unless tokenFlags sets it.
-	security           flags.TLS
+	security           security.Flags
 	monitor            flags.HTTP
 	engine             flags.Device
 	log                cli.Log
@@ -73,7 +71,7 @@ func New() *cli.Command {
 	g := cmd.Group("Cluster")
 	g.Strings(&f.coord, "coord", "connect to any of the coordinator replicas at `ADDRESS,...`; the worker learns the "+
 		"others", cli.HostPort)
-	f.tokenFlags.Bind(cmd, g, "join with the `TOKEN` that dpt-coord or dpt token printed")
+	f.security.BindToken(cmd, g, "join with the `TOKEN` that dpt-coord or dpt token printed")
 	g.String(&f.listen, "listen", "listen for all-reduce traffic on `ADDRESS`; port 0 picks a free port", cli.HostPort).
 		DefaultText("127.0.0.1:0, or all interfaces for a remote coordinator")
 	g.String(&f.advertise, "advertise", "advertise `ADDRESS` to the other workers", cli.HostPort).
@@ -82,7 +80,8 @@ func New() *cli.Command {
 		DefaultText("host name, PID and a random suffix")
 	g.Duration(&f.waitTimeout, "wait-timeout", "give up after this long without a coordinator",
 		cli.AtLeast(time.Duration(0))).DefaultText("no limit")
-	f.security.Bind(cmd.Group("Security"))
+	f.security.BindTLS(cmd.Group("Security"))
+	f.security.BindRoleless(cmd.Group("Security"))
 	f.monitor.Bind(cmd.Group("Monitoring"))
 	g = cmd.Group("Backbone")
 	g.String(&f.modelDir, "model", "load the backbone from `DIR`").
@@ -144,37 +143,34 @@ func (f *workerFlags) start(ctx context.Context, cmd *cli.Command, std cli.IO) e
 	}
 
 	logger := f.log.Logger(std.Err)
-	if err := f.findCredentials(cmd); err != nil {
+	credentials, err := f.findCredentials(cmd)
+	if err != nil {
 		return err
 	}
-	if err := f.check(cmd); err != nil {
+	if err := f.check(cmd, credentials); err != nil {
 		return err
 	}
 
 	f.endpoints = flags.Endpoints(f.coord)
-	return f.withCredentials(ctx, logger, func(ctx context.Context, secure *auth.Transport) error {
-		return f.run(ctx, options, secure, logger)
+	return f.withCredentials(ctx, credentials, logger, func(ctx context.Context, secure *auth.Transport) error {
+		return f.run(ctx, options, secure, credentials.Mode(), logger)
 	})
 }
 
 // check chooses the default listen address and validates the network flags.
-func (f *workerFlags) check(cmd *cli.Command) error {
+func (f *workerFlags) check(cmd *cli.Command, credentials security.Credentials) error {
 	defaultListen := "127.0.0.1:0"
 	if slices.ContainsFunc(f.coord, func(addr string) bool { return !cli.Loopback(addr) }) {
 		defaultListen = ":0"
 	}
 	f.listen = cmp.Or(f.listen, defaultListen)
-	if err := f.security.Check(cmd); err != nil {
-		return err
-	}
-
-	return f.monitor.Check(cmd, &f.security)
+	return f.monitor.Check(cmd, credentials)
 }
 
 func (f *workerFlags) run(
-	ctx context.Context, options model.Options, secure *auth.Transport, logger *slog.Logger,
+	ctx context.Context, options model.Options, secure *auth.Transport, mode security.Mode, logger *slog.Logger,
 ) error {
-	port, err := f.monitor.Open("dpt-worker", secure, &f.security, logger)
+	port, err := f.monitor.Open("dpt-worker", secure, mode, logger)
 	if err != nil {
 		return err
 	}

@@ -35,6 +35,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/injected"
+	"github.com/dptune/dpt/internal/redact"
 )
 
 // term holds the dependencies and state that all jobs of one leadership term share.
@@ -204,6 +205,17 @@ func (l *Leader) Run(ctx context.Context) error {
 	}
 }
 
+// LoadFailure ends a term because the replica cannot load its standalone job.
+type LoadFailure struct {
+	Err error
+	// Final is set if neither a restart nor another replica can load the job. The workers then exit,
+	// because they would otherwise hold their machines while they wait for a coordinator.
+	Final bool
+}
+
+func (e *LoadFailure) Error() string { return e.Err.Error() }
+func (e *LoadFailure) Unwrap() error { return e.Err }
+
 // Close ends all sessions. err, the result of Run, determines whether workers exit or look for the
 // next leader.
 func (l *Leader) Close(err error) {
@@ -215,8 +227,14 @@ func (l *Leader) Close(err error) {
 	// The code tells a worker what to do next. Unavailable makes it look for another leader, and keep
 	// its cache for that one. The others make it exit.
 	status := l.node.Status()
+	load, loadFailed := errors.AsType[*LoadFailure](err)
 	for _, w := range l.workers.All() {
 		switch {
+		case loadFailed && load.Final:
+			w.Close(codes.Aborted, "the coordinator cannot load its job: %s", redact.Message(load.Err))
+		case loadFailed:
+			w.Close(codes.Unavailable, "replica %s cannot load its job, and can be restarted: %s",
+				l.node.ID(), redact.Message(load.Err))
 		case err == nil && status.Failure != nil:
 			w.End(JobFailedError(status.Failure))
 		case err == nil:

@@ -59,7 +59,10 @@ func shrinkBolt(path string) error {
 		_ = os.Remove(shrunk) // A crash may have left one.
 		defer os.Remove(shrunk)
 
-		err := withBolt(shrunk, options, func(_ string, db *bbolt.DB) error { return bbolt.Compact(db, original, 0) })
+		err := withBolt(shrunk, options, func(_ string, db *bbolt.DB) error {
+			db.AllocSize = 0 // By default, bbolt rounds the file up to a power of two or adds 16 MiB.
+			return bbolt.Compact(db, original, 0)
+		})
 		if err != nil {
 			return err
 		}

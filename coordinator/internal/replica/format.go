@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/owned"
 )
 
 // format is the only version of a state directory that this build reads. Change it when existing
@@ -36,7 +37,7 @@ func checkFormat(dir string) (recorded bool, _ error) {
 	// The format is recorded before the log is created, so a crash cannot leave a log without it.
 	_, err = os.Stat(filepath.Join(dir, "raft.db"))
 	if err == nil {
-		return false, fmt.Errorf("got a log without a format, want format %q: %w", format, ErrFormat)
+		return false, fmt.Errorf("got raft.db without a format, want format %q: %w", format, ErrFormat)
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
 		return false, err
@@ -50,6 +51,14 @@ func markFormat(dir string) error {
 	recorded, err := checkFormat(dir)
 	if err != nil || recorded {
 		return err
+	}
+
+	// Everything that a replica writes follows the format, so these names would be the user's files.
+	for _, name := range []string{"raft.db.shrunk", snapshotsDir, "blobs", "recorded.json"} {
+		path := filepath.Join(dir, name)
+		if _, err := os.Lstat(path); err == nil {
+			return &owned.ForeignError{Path: path}
+		}
 	}
 	return fsutil.WriteFileAtomic(filepath.Join(dir, "format"), []byte(format+"\n"))
 }

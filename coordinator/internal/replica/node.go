@@ -42,6 +42,8 @@ type Node struct {
 	tasks      sync.WaitGroup
 	stopTasks  context.CancelFunc
 
+	startedEmpty bool
+
 	joiner     joiner
 	membership Membership
 	monitor    leaderMonitor
@@ -107,6 +109,9 @@ func (n *Node) ID() string { return string(n.id) }
 
 // Alone reports whether this is a standalone replica without peers.
 func (n *Node) Alone() bool { return n.transport == nil }
+
+// StartedEmpty reports whether the state directory held no log when this process opened it.
+func (n *Node) StartedEmpty() bool { return n.startedEmpty }
 
 // Broken returns a channel that receives the first fatal storage error.
 func (n *Node) Broken() <-chan error { return n.broken }

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -17,6 +18,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/owned"
 )
 
 const (
@@ -90,7 +92,9 @@ func Open(
 	stateSize int,
 	logger *slog.Logger,
 ) (opened *Node, err error) {
-	if err := os.MkdirAll(dir, 0o755); err != nil {
+	if err := os.MkdirAll(dir, 0o755); errors.Is(err, syscall.ENOTDIR) {
+		return nil, fmt.Errorf("state directory: %w", &owned.ForeignError{Path: dir})
+	} else if err != nil {
 		return nil, fmt.Errorf("state directory: %w", err)
 	}
 	broken := make(chan error, 1)
@@ -233,6 +237,7 @@ func (n *Node) start(conf *raft.Config, snapshots raft.SnapshotStore, rep *Repli
 		return fmt.Errorf("read raft's state: %w", err)
 	}
 
+	n.startedEmpty = !existing
 	n.joiner.self, err = n.identify(rep, existing, dir)
 	if err != nil {
 		return err

@@ -6,6 +6,7 @@ import (
 	"iter"
 
 	"github.com/dptune/dpt/internal/panics"
+	"github.com/dptune/dpt/internal/stage"
 )
 
 // Result holds the results of a [Reader]'s methods for one row.
@@ -55,6 +56,7 @@ func sendBatches(r Reader, batches chan<- []Result, stop <-chan struct{}) {
 	for more := true; more; {
 		var batch []Result
 		batch, more = readBatch(r)
+		stage.Advance()
 		select {
 		case batches <- batch:
 		case <-stop:

@@ -314,7 +314,7 @@ func TestQueuedJobFailsAlone(t *testing.T) {
 	assert.Containsf(t, j.Reason, "holds another job's outputs",
 		"a job with the name of another one's outputs failed because %q", j.Reason)
 
-	c.await("blocked", "finished")
+	assert.Contains(t, c.await("blocked", "failed").Reason, "is in the way of an output")
 	c.await("done", "finished")
 	// Outputs are written in job order.
 	c.await("long", "running")

@@ -1,4 +1,4 @@
-package flags
+package security
 
 import (
 	"log/slog"
@@ -43,19 +43,25 @@ func TestTLS(t *testing.T) {
 		{"--tls-cert a --tls-key b --tls-ca c --tls-server-name trainer.test:7",
 			"--tls-server-name trainer.test:7: found a port"},
 		{"--tls-cert a --tls-key b --tls-ca c --tls-server-name *.test", "--tls-server-name *.test: found a wildcard"},
+		{"--tls-roleless replica", "--tls-roleless requires --tls-cert, --tls-key and --tls-ca"},
 		{"--tls-cert= --tls-key b --tls-ca c", "--tls-cert \"\": want a value that is not empty"},
 	} {
-		var f TLS
-		var listen string
+		var f Flags
+		var credentials Credentials
+		listen := "127.0.0.1:0"
 		cmd := cli.NewCommand("prog", "", "")
 		g := cmd.Group("Security")
 		g.String(&listen, "listen", "")
-		f.Bind(g)
+		f.BindTLS(g)
+		f.BindRoleless(g)
 		args := strings.Fields(test.args)
 
 		err := cmd.Parse(args)
 		if err == nil {
-			err = f.Check(cmd, Address{Flag: "listen", Addr: listen})
+			credentials, err = f.ForServer(cmd)
+		}
+		if err == nil {
+			err = credentials.CheckListen(cmd, "listen", listen)
 		}
 
 		if test.want != "" {
@@ -67,23 +73,26 @@ func TestTLS(t *testing.T) {
 		}
 
 		assert.NoError(t, err, test.args)
-		assert.Subset(t, args, f.Args(), test.args)
+		assert.Subset(t, args, credentials.Args(), test.args)
 		secure := slices.DeleteFunc(slices.Clone(args), func(a string) bool {
 			return a == "--listen" || strings.Contains(a, ":")
 		})
-		assert.Lenf(t, f.Args(), len(secure), "%s: the child's flags", test.args)
+		assert.Lenf(t, credentials.Args(), len(secure), "%s: the child's flags", test.args)
 	}
 }
 
 func TestTLSOpen(t *testing.T) {
-	var f TLS
+	_, err := Credentials{}.Open(nil)
+	assert.Error(t, err, "unresolved credentials must not open without TLS")
+
+	f := Credentials{mode: Loopback}
 	assert.Empty(t, f.Args(), "no flags")
 
 	c, err := f.Open(nil)
 	require.NoError(t, err, "no flags")
 	assert.False(t, c.Enabled(), "no flags")
 
-	f.files = auth.Files{Cert: "nowhere", Key: "nowhere", CA: "nowhere"}
+	f = Credentials{mode: Certificate, files: auth.Files{Cert: "nowhere", Key: "nowhere", CA: "nowhere"}}
 	_, err = f.Open(nil)
 	assert.ErrorContains(t, err, "TLS certificate: open nowhere", "no files")
 }
@@ -98,7 +107,8 @@ func TestOpenWaitsForTheClock(t *testing.T) {
 		require.NoError(t, err)
 
 		var log strings.Builder
-		f := TLS{files: auth.Files{Cert: dir + "/host.pem", Key: dir + "/host-key.pem", CA: dir + "/ca.pem"}}
+		files := auth.Files{Cert: dir + "/host.pem", Key: dir + "/host-key.pem", CA: dir + "/ca.pem"}
+		f := Credentials{mode: Certificate, files: files}
 		_, err = f.OpenWhenValid(t.Context(), slog.New(slog.NewTextHandler(&log, nil)))
 		require.NoError(t, err)
 		assert.Contains(t, log.String(), "the clock of this machine or of the certificate's issuer is wrong")

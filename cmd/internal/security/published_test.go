@@ -1,8 +1,9 @@
-package flags
+package security
 
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -17,15 +18,15 @@ func TestPublishedCredentialsApplyOnlyToTheirHosts(t *testing.T) {
 	require.NoError(t, err)
 	ca, err := OpenAuthority(secret)
 	require.NoError(t, err)
-	coordinator := TLS{automatic: true, files: ca.Files}
+	coordinator := Credentials{mode: Secret, files: ca.Files}
 	require.NoError(t, coordinator.Publish("127.0.0.1:7070", "198.51.100.2:7071"))
 
 	for addr, want := range map[string]bool{
 		"127.0.0.1:7070": true, "198.51.100.2:7070": true, "198.51.100.3:7070": false, "127.0.0.1:7072": false,
 	} {
-		var client TLS
-		require.NoError(t, client.FindLocal([]string{addr}))
-		assert.Equal(t, want, client.files == ca.Files, addr)
+		found, err := findPublished([]string{addr})
+		require.NoError(t, err)
+		assert.Equal(t, want, found.files == ca.Files, addr)
 	}
 }
 
@@ -47,13 +48,13 @@ func TestAnotherUsersConfigDirectoryIsNotUsed(t *testing.T) {
 }
 
 func TestWorkerInheritsTheJobSecret(t *testing.T) {
-	var coordinator, worker TLS
-	require.NoError(t, coordinator.UseJobSecret())
+	coordinator, err := NewJobSecret()
+	require.NoError(t, err)
 	assert.Empty(t, coordinator.Args(), "arguments are visible to other users")
 
-	t.Setenv(jobSecretVariable, coordinator.JobSecret())
-	inherited, err := worker.InheritJobSecret()
+	name, value, _ := strings.Cut(coordinator.Env()[0], "=")
+	t.Setenv(name, value)
+	worker, err := ParseJobSecret(InheritedJobSecret())
 	require.NoError(t, err)
-	require.True(t, inherited)
 	assert.Equal(t, coordinator.JobSecret(), worker.JobSecret())
 }

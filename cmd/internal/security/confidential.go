@@ -1,6 +1,7 @@
-package flags
+package security
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -27,7 +28,7 @@ func (f *confidential) read(cmd *cli.Command, parse func(text string) error) err
 		source += "-file"
 		data, err := fsutil.ReadFile(f.file)
 		if err != nil {
-			return fmt.Errorf("%s: %w", source, err)
+			return cli.Permanent(fmt.Errorf("%s: %w", source, err))
 		}
 		text = string(data)
 		source += " " + f.file
@@ -41,8 +42,8 @@ func (f *confidential) read(cmd *cli.Command, parse func(text string) error) err
 	return nil
 }
 
-// CheckOutside rejects a file that submitted jobs could read as data, because it is below a root.
-func (f *confidential) CheckOutside(cmd *cli.Command, roots fsutil.Roots) error {
+// checkOutside rejects a file that is below a root.
+func (f *confidential) checkOutside(cmd *cli.Command, roots fsutil.Roots) error {
 	if f.file == "" {
 		return nil
 	}
@@ -53,17 +54,15 @@ func (f *confidential) CheckOutside(cmd *cli.Command, roots fsutil.Roots) error 
 	return nil
 }
 
-// Token holds --token and --token-file.
-type Token struct{ confidential }
-
-// Bind adds the flags to the group. usage describes --token.
-func (f *Token) Bind(cmd *cli.Command, g *cli.Group, usage string) {
-	f.bind(cmd, g, "token", "the token", usage)
+// CheckOutside rejects a file of credentials that submitted jobs could read as data, because it is
+// below one of the roots.
+func (f *Flags) CheckOutside(cmd *cli.Command, roots fsutil.Roots) error {
+	return cmp.Or(f.secret.checkOutside(cmd, roots), f.token.checkOutside(cmd, roots))
 }
 
-// Read returns the join token, or nil if there is none.
-func (f *Token) Read(cmd *cli.Command) (token *auth.Token, err error) {
-	err = f.read(cmd, func(text string) error {
+// readToken returns the join token, or nil if there is none.
+func (f *Flags) readToken(cmd *cli.Command) (token *auth.Token, err error) {
+	err = f.token.read(cmd, func(text string) error {
 		parsed, err := auth.ParseToken(text)
 		token = &parsed
 		return err
@@ -71,18 +70,9 @@ func (f *Token) Read(cmd *cli.Command) (token *auth.Token, err error) {
 	return token, err
 }
 
-// Secret holds --secret and --secret-file.
-type Secret struct{ confidential }
-
-// Bind adds the flags to the group.
-func (f *Secret) Bind(cmd *cli.Command, g *cli.Group) {
-	f.bind(cmd, g, "secret", "the replicas' secret",
-		"authenticate with the `SECRET` that all replicas share, made with openssl rand -hex 32")
-}
-
-// Read returns the secret, or nil if there is none.
-func (f *Secret) Read(cmd *cli.Command) (secret *auth.Secret, err error) {
-	err = f.read(cmd, func(text string) (err error) {
+// ReadSecret returns the replicas' secret, or nil if there is none.
+func (f *Flags) ReadSecret(cmd *cli.Command) (secret *auth.Secret, err error) {
+	err = f.secret.read(cmd, func(text string) (err error) {
 		secret, err = auth.ParseSecret(text)
 		return err
 	})
