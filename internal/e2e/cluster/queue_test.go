@@ -212,6 +212,7 @@ func TestSubmitRefuses(t *testing.T) {
 	c := startQueue(t, 1, t.TempDir(), "")
 	c.submit("taken", settings())
 	jobs := c.jobs()
+	unknown := bytes.Replace(good, []byte(`{`), []byte(`{"Colour":"red",`), 1)
 	bad := bytes.Replace(good, []byte(`"BatchSize":4`), []byte(`"BatchSize":0`), 1)
 	for name, r := range map[string]struct {
 		job      string
@@ -221,7 +222,7 @@ func TestSubmitRefuses(t *testing.T) {
 	}{
 		"a path for a name":   {"../x", good, codes.InvalidArgument, `"../x"`},
 		"no settings":         {"x", nil, codes.InvalidArgument, "settings"},
-		"an unknown setting":  {"x", []byte(`{"Colour":"red"}`), codes.InvalidArgument, "Colour"},
+		"an unknown setting":  {"x", unknown, codes.InvalidArgument, "Colour"},
 		"a bad setting":       {"x", bad, codes.InvalidArgument, "batch-size"},
 		"a name that is used": {"taken", changed, codes.AlreadyExists, "other settings"},
 	} {
