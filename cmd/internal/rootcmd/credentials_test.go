@@ -164,6 +164,7 @@ func expectTraining(t *testing.T, c *program, out string, mode security.Mode, wo
 
 // Every way to start a coordinator, with each kind of credentials, on loopback and beyond.
 func TestCredentialsOfEveryCommand(t *testing.T) {
+	testutil.Extended(t)
 	job := append(tinyJob(t), "--steps", "1000000")
 	for _, row := range credentialRows(t) {
 		worker := append([]string{"dpt-worker"}, row.worker...)
