@@ -61,7 +61,7 @@ func serveOnce(t *testing.T, args []string, row string) string {
 // returns the training log and the prediction for row.
 func trainAndFollow(t *testing.T, flags, row string, suggestions int) (log, prediction string) {
 	t.Helper()
-	code, summary, log := cmdtest.RunExact(t, nil, strings.Fields("train --out run "+flags+tinyJob)...)
+	code, summary, log := cmdtest.RunExact(t, nil, testutil.Fields("train --out run "+flags+tinyJob)...)
 	_, next, _ := strings.Cut(summary, "Next:\n")
 	require.Zerof(t, code, "%s%s", log, summary)
 	require.Equalf(t, suggestions, strings.Count(next, "\n"), "%s%s", log, summary)

@@ -169,7 +169,7 @@ func TestReadableSecretsAreReported(t *testing.T) {
 			return errs
 		}
 		assert.Empty(t, warnings(0o600), flag)
-		assert.Contains(t, warnings(0o644), "chmod 600 "+path, flag)
+		assert.Contains(t, warnings(0o644), "chmod 600 "+cli.ShellJoin([]string{path}), flag)
 
 		cmdtest.WriteFile(t, dir, "..data", "")
 		assert.Empty(t, warnings(0o644), "in a Kubernetes volume")

@@ -15,6 +15,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/model/hub/hubtest"
 	"github.com/dptune/dpt/model/modeltest"
@@ -86,7 +87,7 @@ func TestPredictReadsWhatTrains(t *testing.T) {
 		{`{"text": "café, noir", "label": NaN}`, "", 1},
 		{"\"café, noir\"\n", "", 1},
 	} {
-		args := append([]string{"predict", run, "--show-source"}, strings.Fields(c.args)...)
+		args := append([]string{"predict", run, "--show-source"}, testutil.Fields(c.args)...)
 		out := cmdtest.MustRun(t, strings.NewReader(c.stdin), args...)
 		assert.Equalf(t, c.lines, strings.Count(out, "\n"), "%s, one with the decoded text", c.args)
 		assert.Containsf(t, out, `"café, noir"`, "%s, one with the decoded text", c.args)

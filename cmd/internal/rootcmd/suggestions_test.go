@@ -30,7 +30,7 @@ func TestSuggestedEvaluationScoresTheTestSplit(t *testing.T) {
 	cmdtest.WriteFile(t, ".", "train.csv", "text,out\na,x\nb,y\n")
 	cmdtest.WriteFile(t, ".", "val.csv", "text,out\nc,x\nd,x\ne,y\n")
 	cmdtest.WriteFile(t, ".", "test.csv", "text,out\nf,\ng,\nh,\ni,x\n")
-	summary := cmdtest.MustRun(t, nil, strings.Fields("train --data train.csv --val-data val.csv --text-column text "+
+	summary := cmdtest.MustRun(t, nil, testutil.Fields("train --data train.csv --val-data val.csv --text-column text "+
 		"--target-column out --steps 1 --max-target-length 4 --out run --model "+cmdtest.ModelDir)...)
 	assert.Contains(t, summary, "most frequent target")
 	assert.Contains(t, summary, " eval run --split test\n")

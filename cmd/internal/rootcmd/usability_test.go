@@ -92,7 +92,7 @@ func TestObviousInputs(t *testing.T) {
 	testutil.Extended(t)
 	model := classifier(t)
 	run := func(stdin, args string) string {
-		code, out, errs := cmdtest.RunExact(t, strings.NewReader(stdin), strings.Fields(args)...)
+		code, out, errs := cmdtest.RunExact(t, strings.NewReader(stdin), testutil.Fields(args)...)
 		assert.Zerof(t, code, "dpt %s: %s", args, errs)
 
 		return out
@@ -125,7 +125,7 @@ func TestResumeIsSuggestedOnlyIfItWorks(t *testing.T) {
 	testutil.Extended(t)
 	head := "train --threads 1 --data train.csv --text-column text --label-column label --model " + classifier(t)
 	steps := head + " --out runs/b --steps "
-	cmdtest.MustRun(t, nil, strings.Fields(steps+"2")...)
+	cmdtest.MustRun(t, nil, testutil.Fields(steps+"2")...)
 
 	for _, c := range []struct {
 		args string
@@ -135,8 +135,8 @@ func TestResumeIsSuggestedOnlyIfItWorks(t *testing.T) {
 		{steps + "3 --seed 7", false},
 		{steps + "3", true},
 	} {
-		code, _, errs := cmdtest.RunExact(t, nil, strings.Fields(c.args)...)
-		resumed, _, _ := cmdtest.RunExact(t, nil, strings.Fields(c.args+" --resume")...)
+		code, _, errs := cmdtest.RunExact(t, nil, testutil.Fields(c.args)...)
+		resumed, _, _ := cmdtest.RunExact(t, nil, testutil.Fields(c.args+" --resume")...)
 		assert.NotZerof(t, code, "dpt %s: %q", c.args, errs)
 		assert.Equalf(t, c.want, strings.Contains(errs, "--resume"), "dpt %s", c.args)
 		assert.Equalf(t, c.want, resumed == 0,
@@ -191,7 +191,7 @@ func TestMistakesHaveRemedies(t *testing.T) {
 		{"export runs/a --format gguf", "", "--format merged"},
 		{"merge runs/a", "", "dpt export RUN --format merged"},
 	} {
-		code, out, errs := cmdtest.RunExact(t, strings.NewReader(c.stdin), strings.Fields(c.args)...)
+		code, out, errs := cmdtest.RunExact(t, strings.NewReader(c.stdin), testutil.Fields(c.args)...)
 		assert.NotZerof(t, code, "dpt %s, %q and %q", c.args, out, errs)
 		assert.Emptyf(t, out, "dpt %s", c.args)
 		assert.Containsf(t, errs, c.want, "dpt %s", c.args)
