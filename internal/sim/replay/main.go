@@ -121,9 +121,10 @@ func build(dir, out string) error {
 		return err
 	}
 
-	// Skip vet, which -toolexec would rerun on all dependencies.
+	// Skip vet, which -toolexec would rerun on all dependencies. The go command splits the value of
+	// that flag at spaces, unless it is quoted.
 	cmd := exec.Command("go", "test", "-c", "-vet=off", "-tags", "replay,injectbugs",
-		"-toolexec", self, "-o", out, simulation)
+		"-toolexec", `"`+self+`"`, "-o", out, simulation)
 	cmd.Env = append(os.Environ(), linkVariable+"="+runtime)
 	cmd.Stdout = os.Stderr
 	cmd.Stderr = os.Stderr
