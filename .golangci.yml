@@ -2,8 +2,17 @@ version: "2"
 
 linters:
   default: none
-  enable: [depguard, govet, ineffassign, lll, staticcheck, unused]
+  enable: [depguard, errcheck, govet, ineffassign, lll, staticcheck, unused]
   settings:
+    errcheck:
+      exclude-functions:
+        # A message for a terminal that is gone has nowhere else to go.
+        - fmt.Fprint
+        - fmt.Fprintf
+        - fmt.Fprintln
+        # These fail only for a malformed name.
+        - os.Setenv
+        - os.Unsetenv
     lll:
       line-length: 120
       tab-width: 4
@@ -101,6 +110,19 @@ linters:
           deny:
             - pkg: github.com/spf13
               desc: only cmd defines flags
+  exclusions:
+    rules:
+      # Close releases a connection, a lock, an engine or a file that was read. Data that must be
+      # stored is written through fsutil or followed by Sync, which report their errors.
+      - linters: [errcheck]
+        text: '[.][Cc]lose` is not checked'
+      # A failure of deferred cleanup leaves a temporary file, and must not hide the result.
+      - linters: [errcheck]
+        source: '^\s*defer '
+        text: '(os[.]Remove|os[.]RemoveAll|[.]Cleanup)` is not checked'
+      - linters: [errcheck]
+        path: _test[.]go
+        text: '(os[.]RemoveAll|[.]Stop)` is not checked'
 
 formatters:
   enable: [gofmt]

@@ -85,7 +85,7 @@ func awaitedMember(t *testing.T, c *cluster, silent int, joins bool) {
 		if i != silent && err == nil {
 			assert.Fail(t, fmt.Sprintf("rank %d of %d has a sum without rank %d", i, size, silent))
 		} else if err != nil && !errors.Is(err, context.Canceled) {
-			peerErrorOf(t, err)
+			assert.ErrorAs(t, err, new(*PeerError))
 		}
 	}
 }

@@ -178,9 +178,11 @@ func FuzzDecodeMessage(f *testing.F) {
 				_ = m.reason()
 			} else {
 				acc := NewAccumulator(m.count)
-				acc.setSpan(0, m.count, m.payload)
+				if acc.setSpan(0, m.count, m.payload) != nil {
+					continue // The payload is malformed.
+				}
 				again := NewAccumulator(m.count)
-				again.setSpan(0, m.count, acc.appendSpan(nil, 0, m.count))
+				require.NoError(t, again.setSpan(0, m.count, acc.appendSpan(nil, 0, m.count)))
 				require.True(t, again.Equal(acc), "values differ after a second round trip")
 
 				_ = acc.addSpan(0, m.count, m.payload) // Overflow is allowed.

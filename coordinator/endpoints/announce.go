@@ -68,7 +68,7 @@ func Announce(dir string, coord []string, secret string, remote ...string) (with
 	}
 
 	if err != nil {
-		os.Remove(f.Name())
+		err = errors.Join(err, os.Remove(f.Name()))
 		held.Close()
 		f.Close()
 		return nil, fmt.Errorf("output directory: publish coordinator address: %w", err)
@@ -78,7 +78,7 @@ func Announce(dir string, coord []string, secret string, remote ...string) (with
 		ours, err := f.Stat()
 		current, currentErr := os.Stat(path)
 		if err == nil && currentErr == nil && os.SameFile(ours, current) {
-			os.Remove(path)
+			_ = os.Remove(path) // A leftover file is ignored, as after a crash, because nobody holds its lock.
 		}
 		held.Close()
 		f.Close()

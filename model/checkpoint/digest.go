@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
+	"hash"
 	"runtime"
 	"strings"
 
@@ -65,9 +65,9 @@ func digestTensor(t Tensor) [32]byte {
 }
 
 // writeField writes b with a length prefix, which makes the encoding unambiguous.
-func writeField(h io.Writer, b []byte) {
+func writeField(h hash.Hash, b []byte) {
 	var n [8]byte
 	binary.LittleEndian.PutUint64(n[:], uint64(len(b)))
-	h.Write(n[:]) // a hash's Write never fails
+	h.Write(n[:])
 	h.Write(b)
 }

@@ -239,7 +239,7 @@ func TestMaliciousModelServer(t *testing.T) {
 		coordpb.RegisterCoordinatorServer(srv, l)
 		coordpb.RegisterModelsServer(srv, l)
 		listener := listen(t, "127.0.0.1:0")
-		go srv.Serve(listener)
+		go func() { _ = srv.Serve(listener) }() // It fails only when the test closes the listener.
 		c := &cluster{t: t, addr: listener.Addr().String()}
 		_, ended := c.startWorker("w", elsewhere("/elsewhere", t.TempDir()))
 		err := endOf(t, ended)

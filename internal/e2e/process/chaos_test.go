@@ -260,7 +260,7 @@ func (c *chaos) table() string {
 		fmt.Fprintf(w, "%s\t%d\t%v\t%v\t%v\n", name, c.did[name], at(0.5), at(0.95), at(1))
 	}
 
-	w.Flush()
+	_ = w.Flush() // It writes to memory.
 	var sum, most int
 	for _, n := range c.again {
 		sum += n

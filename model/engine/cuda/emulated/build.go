@@ -120,14 +120,14 @@ func newBuilder() (*builder, error) {
 	return b, nil
 }
 
-func (b *builder) close() { os.RemoveAll(b.work) }
+func (b *builder) close() { _ = os.RemoveAll(b.work) } // It holds only temporary files.
 
 // clean removes cache entries that have been unused for a month.
 func (b *builder) clean() {
 	entries, _ := os.ReadDir(b.cache)
 	for _, entry := range entries {
 		if info, err := entry.Info(); err == nil && time.Since(info.ModTime()) > 30*24*time.Hour {
-			os.RemoveAll(filepath.Join(b.cache, entry.Name()))
+			_ = os.RemoveAll(filepath.Join(b.cache, entry.Name())) // The next build tries again.
 		}
 	}
 }

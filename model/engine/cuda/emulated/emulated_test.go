@@ -100,7 +100,7 @@ func (p probe) run(t *testing.T, input []float32, args ...any) ([]float32, strin
 
 	c := exec.Command(p.program, words...)
 	var in, out, failure bytes.Buffer
-	binary.Write(&in, binary.LittleEndian, input)
+	require.NoError(t, binary.Write(&in, binary.LittleEndian, input))
 	c.Stdin = &in
 	c.Stdout = &out
 	c.Stderr = &failure
@@ -109,7 +109,7 @@ func (p probe) run(t *testing.T, input []float32, args ...any) ([]float32, strin
 	}
 
 	y := make([]float32, out.Len()/4)
-	binary.Read(&out, binary.LittleEndian, y)
+	require.NoError(t, binary.Read(&out, binary.LittleEndian, y))
 	return y, strings.TrimSpace(failure.String())
 }
 

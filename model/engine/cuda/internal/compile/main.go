@@ -108,8 +108,7 @@ func assembleAll(cache string, ptx map[string][]byte, dir string) error {
 	if err := group.Wait(); err != nil {
 		return err
 	}
-	printUsage(os.Stdout, targets, logs)
-	return nil
+	return printUsage(os.Stdout, targets, logs)
 }
 
 // openCompiler loads NVRTC from dir, downloading it if needed.

@@ -20,7 +20,7 @@ var (
 
 // printUsage prints each kernel's registers per thread, spill bytes and static shared memory for
 // each architecture.
-func printUsage(w io.Writer, targets, logs []string) {
+func printUsage(w io.Writer, targets, logs []string) error {
 	cells := map[string][]string{} // by kernel, then target
 	for i, log := range logs {
 		var kernel, spill string
@@ -58,5 +58,5 @@ func printUsage(w io.Writer, targets, logs []string) {
 		fmt.Fprint(table, "\n", name, "\t", strings.Join(cells[name], "\t"))
 	}
 	fmt.Fprintln(table)
-	table.Flush()
+	return table.Flush()
 }

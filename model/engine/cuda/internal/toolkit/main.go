@@ -39,7 +39,8 @@ func main() {
 	dir := flag.String("o", filepath.Join("bin", "cuda"), "write the files to `dir`")
 	flag.Parse()
 	if err := run(*dir); err != nil {
-		os.Remove(filepath.Join(*dir, "env")) // Its presence indicates a complete setup.
+		// The presence of env indicates a complete setup.
+		err = errors.Join(err, os.RemoveAll(filepath.Join(*dir, "env")))
 		fmt.Fprintln(os.Stderr, "toolkit:", err)
 		os.Exit(1)
 	}
