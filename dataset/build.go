@@ -17,8 +17,9 @@ type Example struct {
 	// passage/query (plus the answer index in Train) for ReCoRD. Duplicates get the suffixes "#2",
 	// "#3" and so on, in file order.
 	ID string
-	// Location is the file name and the row number, as in "train.csv:17". Unlike ID, it never quotes
-	// the data. Rows are counted from 1 in each file, without the header.
+	// Location is the file name with the line on which the row starts, as in "train.csv:17", or
+	// with the row's number if the format has no lines, as in "train.parquet: row 16". Unlike ID, it
+	// never quotes the data.
 	Location string
 	// Source is the encoder input.
 	Source string
@@ -41,8 +42,8 @@ type Example struct {
 	// Unseen holds the labels of an evaluation example that the task lacks. No prediction is correct
 	// for such an example, and it has no loss.
 	Unseen []string
-	// Answers holds the references of a free-text task. ReCoRD's are deduplicated and sorted. It is
-	// nil for classification tasks and WSC.
+	// Answers holds the references of a free-text task, which in Split.Eval come from all rows with
+	// this input. ReCoRD's are deduplicated and sorted. It is nil for classification tasks and WSC.
 	Answers []string
 	// Group identifies the question of a MultiRC answer. It is empty for other tasks.
 	Group string
@@ -66,18 +67,18 @@ func (f *Findings) reportEmptyInputs(log *slog.Logger, n, total int) {
 
 // builder accumulates the examples of a split. It is not safe for concurrent use.
 type builder struct {
-	spec        *spec
-	template    Template
-	split       string
-	inference   bool              // During inference, rows need no ID or answer.
-	rows        int               // rows counts the rows read, including the current one.
-	file        string            // file is the base name of the current file.
-	earlierRows int               // earlierRows counts the rows of the files before it.
-	uses        map[string]int    // uses counts the occurrences of each base ID.
-	groups      map[string]string // groups maps MultiRC questions to their group IDs.
-	labeled     *bool             // labeled is nil until the first row of a test split is read.
-	train       []Example
-	eval        []Example
+	spec      *spec
+	template  Template
+	split     string
+	inference bool              // During inference, rows need no ID or answer.
+	rows      int               // rows counts the rows read, including the current one.
+	file      string            // file is the base name of the current file.
+	position  string            // position locates the current row in it; see rows.Reader.At.
+	uses      map[string]int    // uses counts the occurrences of each base ID.
+	groups    map[string]string // groups maps MultiRC questions to their group IDs.
+	labeled   *bool             // labeled is nil until the first row of a test split is read.
+	train     []Example
+	eval      []Example
 
 	skipped  Skipped
 	pending  []Example // pending holds the unlabeled test examples, which count only if all are.
@@ -114,7 +115,7 @@ func (b *builder) parse(o rows.Object) {
 }
 
 // location returns Example.Location for the current row.
-func (b *builder) location() string { return fmt.Sprint(b.file, ":", b.rows-b.earlierRows) }
+func (b *builder) location() string { return b.file + b.position }
 
 // render returns an unlabeled example whose source is the template filled with the field values.
 func (b *builder) render(value func(field string) string) Example {
@@ -158,7 +159,7 @@ func (b *builder) checkLabel(o rows.Object, field string, has bool, want string)
 		o.Fail("field %q is present, but earlier examples have none, want all or none to have it", o.Path(field))
 	case b.split == splitTest:
 		o.Fail("field %q is %w, but earlier examples have it, want all or none to have it", o.Path(field), ErrMissing)
-	case o.Has(field):
+	case o.Fields[field] != nil:
 		o.Fail("field %q is %s, which means unlabeled, want %s; complete or remove the row",
 			o.Path(field), rows.Describe(o.Fields[field]), want)
 	default:

@@ -33,7 +33,7 @@
 // The [Paper] template follows the DPT reference implementation at publication, [DPT] is a variant
 // without task prefixes, and [T5] follows T5's super_glue_*_v102 tasks. Their quirks are preserved
 // because published scores depend on them. For example, only T5 tells whether COPA asks for a cause
-// or an effect.
+// or an effect. WSC also has the template [Record].
 //
 //   - ReCoRD: Answers and entities are deduplicated and sorted, and highlights are joined as in T5.
 //     Each answer is a training example. Evaluation compares one prediction with all answers.
@@ -55,8 +55,10 @@
 //	exact_match              equal texts, apart from surrounding white space
 //	em                       exact match per group, or after SQuAD normalization for free text
 //	rouge1, rouge2, rougeL   as in rouge_score, without stemming
+//	rougeLsum                the same for texts of several sentences, which it splits
 //	bleu                     corpus BLEU with sacrebleu's defaults
 //
 // A prediction that matches no label is incorrect. For f1a it counts as the opposite of the true
-// label, as in T5's evaluation code.
+// label, as in T5's evaluation code. Rows of free text with the same input are scored as one example
+// with several references.
 package dataset

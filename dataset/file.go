@@ -122,6 +122,33 @@ func (t Task) WithColumns(from, to []string, answer string) (Task, error) {
 	return NewTask(d)
 }
 
+// WithPrefix returns the config with a literal text before the source of each template.
+func (d TaskConfig) WithPrefix(prefix string) TaskConfig {
+	literal := strings.NewReplacer("{", "{{", "}", "}}").Replace(prefix)
+	d.Source = literal + d.Source
+	d.Templates = maps.Clone(d.Templates)
+	for name, w := range d.Templates {
+		d.Templates[name] = TemplateConfig{literal + w.Source, w.Targets}
+	}
+	return d
+}
+
+// WithPrefix is like [TaskConfig.WithPrefix] for a task, which keeps its way of reading files.
+func (t Task) WithPrefix(prefix string) Task {
+	if prefix == "" {
+		return t
+	}
+
+	s := *t.spec
+	s.TaskConfig = s.TaskConfig.WithPrefix(prefix)
+	s.templates = map[Template]*compiledTemplate{}
+	for name, w := range t.spec.templates {
+		source := append(pattern{{text: prefix}}, w.source...)
+		s.templates[name] = &compiledTemplate{source, w.targets, w.classes}
+	}
+	return Task{&s}
+}
+
 // WithDialect returns a task that reads its files with other options.
 func (t Task) WithDialect(d Dialect) Task {
 	s := *t.spec

@@ -111,8 +111,13 @@ func filesOf(fsys fs.FS, dir string, task Task, split string) ([]string, error) 
 
 	// NAME.jsonl takes precedence. Any other pair of candidates is ambiguous.
 	var found [][]string
-	var unknown, text string
-	for _, name := range splitNames[split] {
+	var unknown []string
+	var text string
+	stems := splitNames[split]
+	if task.spec.diagnostic && split == splitTest { // SuperGLUE publishes AX-b/AX-b.jsonl.
+		stems = append([]string{task.Title()}, stems...)
+	}
+	for _, name := range stems {
 		shards := map[string][]string{} // Shards are grouped by format.
 		for _, e := range entries {
 			stem, format, compression, ok := rows.FormatOf(e.Name())
@@ -128,7 +133,7 @@ func filesOf(fsys fs.FS, dir string, task Task, split string) ([]string, error) 
 			case strings.EqualFold(stem, name) && ok:
 				found = append(found, []string{path.Join(dir, e.Name())})
 			case strings.EqualFold(strings.SplitN(e.Name(), ".", 2)[0], name) && !e.IsDir():
-				unknown = path.Join(dir, e.Name())
+				unknown = append(unknown, displayPath(fsys, path.Join(dir, e.Name())))
 			}
 		}
 
@@ -150,11 +155,31 @@ func filesOf(fsys fs.FS, dir string, task Task, split string) ([]string, error) 
 			displayPath(fsys, found[0][0]), displayPath(fsys, found[1][0]))
 	case text != "":
 		return []string{text}, nil
-	case unknown != "":
-		return nil, fmt.Errorf("%s: unknown format, want %s", displayPath(fsys, unknown), rows.WantFormats)
+	case len(unknown) == 2: // They are probably train.source and train.target, or two languages.
+		return nil, fmt.Errorf("%s: unknown format, want %s; %s", unknown[0], rows.WantFormats,
+			JoinAdvice(unknown[0], unknown[1], displayPath(fsys, path.Join(dir, split+".tsv"))))
+	case unknown != nil:
+		return nil, fmt.Errorf("%s: unknown format, want %s", unknown[0], rows.WantFormats)
 	}
 
-	return nil, &fs.PathError{Op: "open", Path: displayPath(fsys, path.Join(dir, split+".jsonl")), Err: fs.ErrNotExist}
+	table := displayPath(fsys, path.Join(dir, split+".tsv"))
+	err = &fs.PathError{Op: "open", Path: displayPath(fsys, path.Join(dir, split+".jsonl")), Err: fs.ErrNotExist}
+	var similar []string // These have names such as src-train.txt and tgt-train.txt.
+	for _, e := range entries {
+		if !e.IsDir() && SplitOfFile(e.Name()) == split {
+			similar = append(similar, displayPath(fsys, path.Join(dir, e.Name())))
+		}
+	}
+	if len(similar) == 2 {
+		return nil, fmt.Errorf("%w; %s", err, JoinAdvice(similar[0], similar[1], table))
+	}
+	return nil, err
+}
+
+// JoinAdvice tells how to convert two line-aligned files to a table with the columns of [Pairs].
+func JoinAdvice(source, target, table string) string {
+	return fmt.Sprintf(`join line-aligned files, with the sources first: (printf 'source\ttarget\n'; paste %q %q) > %q`,
+		source, target, table)
 }
 
 // shardName matches the shard names of the Hugging Face Hub.
@@ -204,7 +229,7 @@ func locateTask(fsys fs.FS, task Task) (name string, isArchive bool, err error) 
 	if err != nil {
 		return "", false, err
 	}
-	if dir != "" && (task.spec.Files != nil || hasSplits(dir) || !hasSplits(".")) {
+	if dir != "" && (task.spec.Files != nil || task.spec.diagnostic || hasSplits(dir) || !hasSplits(".")) {
 		return dir, false, nil
 	}
 
@@ -214,6 +239,9 @@ func locateTask(fsys fs.FS, task Task) (name string, isArchive bool, err error) 
 	}
 	if i := slices.IndexFunc(entries, task.isArchive); i >= 0 {
 		return entries[i].Name(), true, nil
+	}
+	if task.spec.diagnostic { // Splits in the root are RTE's own.
+		return "", false, &fs.PathError{Op: "open", Path: displayPath(fsys, task.Dir()), Err: fs.ErrNotExist}
 	}
 	if slices.ContainsFunc(entries, isSplitFile) {
 		return ".", false, nil

@@ -35,7 +35,7 @@ func TestMalformedLines(t *testing.T) {
 		{"boolq", [2]string{`true`, `2`}, "want false or true", `field "label" is the number 2`},
 		{"boolq", [2]string{`true`, `"yes"`}, "want false or true", `field "label" is the string "yes"`},
 		{"boolq", [2]string{`, "label": true`, ``}, "want false or true", `field "label" is missing`},
-		{"boolq", [2]string{`true`, `null`}, "want false or true", `field "label" is missing`},
+		{"boolq", [2]string{`true`, `null`}, "want false or true", `field "label" is null`},
 		{"cb", [2]string{`"neutral"`, `"maybe"`}, "want one of entailment, contradiction, neutral",
 			`field "label" is the string "maybe"`},
 		{"cb", [2]string{`"neutral"`, `3`}, "want one of entailment, contradiction, neutral",

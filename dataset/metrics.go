@@ -31,6 +31,17 @@ func (m Metrics) Primary() float64 {
 	return m.mean()
 }
 
+// PrimaryName names the value that Primary returns.
+func (m Metrics) PrimaryName() string {
+	if _, ok := m.Get(itemF1); ok {
+		return itemF1
+	}
+	if len(m) == 1 {
+		return m[0].Name
+	}
+	return "mean of metrics"
+}
+
 func (m Metrics) mean() float64 {
 	var sum float64
 	count := 0

@@ -41,7 +41,8 @@ func OpenDirIn(roots fsutil.Roots, dir string) (fs.FS, error) {
 	}
 
 	if !info.IsDir() {
-		return nil, fmt.Errorf("data directory %q is a file, want %s", dir, wantDir)
+		return nil, fmt.Errorf("data directory %q is a file, want %s; %s",
+			dir, wantDir, JoinAdvice("SOURCES", "TARGETS", "FILE.tsv"))
 	}
 	return namedFS{FS: roots.DirFS(dir), dir: dir}, nil
 }

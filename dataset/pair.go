@@ -55,7 +55,7 @@ func (b *builder) rowID(o rows.Object) string {
 		return ""
 	case b.spec.ID == "":
 		return strconv.Itoa(b.rows - 1)
-	case b.spec.superGLUE:
+	case b.spec.superGLUE && !b.spec.diagnostic: // AX-b quotes its indices.
 		return strconv.Itoa(o.Int(b.spec.ID))
 	}
 	return o.Plain(b.spec.ID)

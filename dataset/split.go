@@ -34,8 +34,11 @@ type Split struct {
 	// Train holds the training examples. ReCoRD has one per answer, and WSC has only its positive
 	// rows. It is empty if the split is unlabeled.
 	Train []Example
-	// Eval holds the examples to predict. ReCoRD has one per query.
+	// Eval holds the examples to predict. ReCoRD has one per query, and a labeled split of free text
+	// has one per distinct input.
 	Eval []Example
+	// MergedRows counts the rows that repeat an input of free text, and so only add a reference.
+	MergedRows int
 	// Labeled reports whether the rows have answers. Only a test split may lack them.
 	Labeled bool
 	// Skipped counts the rows that are not examples.
@@ -64,6 +67,11 @@ func (s *Split) Warn(overlap int, findings *Findings, log *slog.Logger) {
 	total := len(s.Eval)
 	log = log.With(TaskAttr(s.Task.Name()), "split", s.Name)
 	s.Skipped.Warn(total, findings, log)
+	if s.MergedRows > 0 {
+		log.Info("rows with the same input are scored as one example with several references",
+			"merged_rows", s.MergedRows)
+	}
+
 	empty := 0
 	for _, e := range s.Eval {
 		if e.HasEmptyInput() {
@@ -199,7 +207,6 @@ func (r *splitReader) readFile(fsys fs.FS, name string, maxRow int) error {
 	}
 
 	r.file = path.Base(name)
-	r.earlierRows = r.rows
 	return r.readRows(reader, shown)
 }
 
@@ -235,6 +242,7 @@ func (r *splitReader) readRows(reader rows.Reader, shown string) error {
 		}
 
 		if err == nil {
+			r.position = next.At
 			if o.OK() && r.selects(o) {
 				r.parse(o)
 			} else {
@@ -361,6 +369,7 @@ func (r *splitReader) finish(shown string) (*Split, error) {
 		Digest: r.digest(),
 	}
 	split.unlabelBlankTest()
+	split.mergeReferences()
 	return split, nil
 }
 

@@ -79,6 +79,39 @@ func (t Task) SubmissionFile() string {
 	return t.Title() + ".jsonl"
 }
 
+// SubmissionLines maps each of the ten files of a submission to its number of lines, which is the
+// number of rows in the published test split. ReCoRD has a line per query.
+func SubmissionLines() map[string]int {
+	return map[string]int{
+		"AX-b.jsonl": 1104, "AX-g.jsonl": 356, "BoolQ.jsonl": 3245, "CB.jsonl": 250, "COPA.jsonl": 500,
+		"MultiRC.jsonl": 166, "ReCoRD.jsonl": 10_000, "RTE.jsonl": 3000, "WiC.jsonl": 1400, "WSC.jsonl": 146,
+	}
+}
+
+// Diagnostics returns the diagnostic sets that a model for the task predicts in a submission: AX-b
+// and AX-g for RTE, and none for any other task. They have RTE's templates and labels, and only a
+// test split. Their names are those of the subsets on the Hugging Face Hub.
+func (t Task) Diagnostics() []Task {
+	if t.spec == nil || !t.spec.superGLUE || t.Name() != "rte" {
+		return nil
+	}
+	return []Task{
+		t.diagnostic("axb", "AX-b", "sentence1", "sentence2"),
+		t.diagnostic("axg", "AX-g", "premise", "hypothesis"),
+	}
+}
+
+// diagnostic returns a copy of RTE that reads its two texts from the given columns.
+func (t Task) diagnostic(name, title, premise, hypothesis string) Task {
+	renamed := *t.spec
+	renamed.Name = name
+	renamed.Title = title
+	task := must(Task{&renamed}.WithColumns([]string{"premise", "hypothesis"}, []string{premise, hypothesis}, ""))
+	task.spec.superGLUE = true
+	task.spec.diagnostic = true
+	return task
+}
+
 // submission builds a leaderboard file. MultiRC nests answers in questions and passages.
 type submission struct {
 	bytes.Buffer

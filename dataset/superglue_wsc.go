@@ -1,6 +1,7 @@
 package dataset
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -37,17 +38,22 @@ func parseWSC(b *builder, o rows.Object) {
 		return
 	}
 
-	mark := markDPT
-	if b.template == T5 {
-		mark = markT5
+	var query, marked string
+	switch b.template {
+	case Record:
+		query = clozeQuery(text, span2)
+		marked = text
+	case T5:
+		marked = markT5(text, span2)
+	default:
+		marked = markDPT(text, span2)
 	}
-	marked := mark(text, span2)
-	if marked == "" {
+	if marked == "" || b.template == Record && query == "" {
 		o.Fail("field %q is the string %s, want a word of the text", target.Path("span2_text"), rows.Clip(span2.text))
 		return
 	}
 
-	e := b.example(id, map[string]string{"text": marked})
+	e := b.example(id, map[string]string{"text": marked, "query": query})
 	e.Label = class
 	e.Target = span1.text
 	b.eval = append(b.eval, e)
@@ -124,6 +130,44 @@ func markT5(text string, pronoun span) string {
 		after = strings.TrimRight(" "+after, " ")
 	}
 	return before + "*" + pronoun.text + "*" + after
+}
+
+// possessives are the pronouns that a noun replaces with "'s". "Her" is not among them, because it
+// is also the object form.
+var possessives = []string{"his", "its", "my", "their", "your"}
+
+// sentenceEnd matches the punctuation and the space between two sentences, or a title such as
+// "Mr. ", which is then its first group. Trained adapters depend on this rule, so it must not
+// change.
+var sentenceEnd = regexp.MustCompile(`(\b(?:Mr|Mrs|Ms|Dr|[A-Z])\.\s+)|[.!?]["']?\s+`)
+
+// clozeQuery returns the sentence of the pronoun, in which ReCoRD's "@placeholder" replaces it. It
+// returns "" if the pronoun does not occur.
+func clozeQuery(text string, pronoun span) string {
+	at := wordAt(text, pronoun)
+	if at < 0 {
+		return ""
+	}
+	after := at + len(pronoun.text)
+
+	start := 0
+	end := len(text)
+	for _, match := range sentenceEnd.FindAllStringSubmatchIndex(text, -1) {
+		isTitle := match[2] >= 0
+		switch {
+		case isTitle:
+		case match[1] <= at:
+			start = match[1]
+		case match[0] >= after:
+			end = min(end, match[1])
+		}
+	}
+
+	placeholder := "@placeholder"
+	if slices.Contains(possessives, strings.ToLower(pronoun.text)) {
+		placeholder += "'s"
+	}
+	return strings.TrimSpace(text[start:at] + placeholder + text[after:end])
 }
 
 // afterWords returns the offset after n words, each followed by one white space character, or -1.

@@ -53,3 +53,32 @@ func TestWSCSpanIsCorrected(t *testing.T) {
 		assert.True(t, o.OK(), c.name)
 	}
 }
+
+func TestClozeQuery(t *testing.T) {
+	for _, c := range []struct {
+		name, text string
+		pronoun    span
+		want       string
+	}{
+		{"one sentence", "Tom asked if he could go.", span{"he", 3}, "Tom asked if @placeholder could go."},
+		{"a middle sentence", "Tom ran. He sat! Ann left.", span{"He", 2}, "@placeholder sat!"},
+		{"the last word", "Ann saw it. Tom left.", span{"it", 2}, "Ann saw @placeholder."},
+		{"a possessive", "Tom ran. His dog sat.", span{"His", 2}, "@placeholder's dog sat."},
+		{"her", "Ann met her there.", span{"her", 2}, "Ann met @placeholder there."},
+		{"titles", "Mr. Ax met Dr. K. Bo, and he sat.", span{"he", 7}, "Mr. Ax met Dr. K. Bo, and @placeholder sat."},
+		{"a closing quote", `Tom said "Go." Then he sat.`, span{"he", 4}, "Then @placeholder sat."},
+		{"the nearest of two", "Then he ran. Then he sat.", span{"he", 4}, "Then @placeholder sat."},
+		{"absent", "Tom left.", span{"it", 1}, ""},
+	} {
+		assert.Equal(t, c.want, clozeQuery(c.text, c.pronoun), c.name)
+	}
+}
+
+func TestWSCInTheFormatOfReCoRD(t *testing.T) {
+	e := mustLoadLines(t, "wsc", "val", Record, lineOf["wsc"]).Eval[0]
+
+	const want = "record query: Ann thanked the girls because @placeholder helped. " +
+		"passage: Ann thanked the girls because they helped."
+	assert.Equal(t, want, e.Source)
+	assert.Equal(t, "the girls", e.Target)
+}

@@ -19,6 +19,7 @@ type Task struct {
 type spec struct {
 	TaskConfig
 	superGLUE  bool // SuperGLUE tasks check field types strictly.
+	diagnostic bool // diagnostic is set for the tasks of Diagnostics.
 	allTables  bool // allTables reads all splits of a JSON document as one.
 	rules      rule
 	labelIndex labelIndex
@@ -143,7 +144,7 @@ func (t Task) Labels(tmpl Template) []string {
 // TruncatesEnd reports whether a long source loses its end instead of part of its longest field.
 // That is the rule of the DPT authors' code, so it applies to their SuperGLUE templates.
 func (t Task) TruncatesEnd(tmpl Template) bool {
-	return t.spec != nil && t.spec.superGLUE && tmpl != T5
+	return t.spec != nil && t.spec.superGLUE && tmpl != T5 && tmpl != Record
 }
 
 // Preprocesses reports whether a source needs more than a row's fields in the template.

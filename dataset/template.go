@@ -13,4 +13,7 @@ const (
 	Paper Template = "paper"
 	// T5 is the format of T5's super_glue_*_v102 tasks, with label words as targets.
 	T5 Template = "t5"
+	// Record poses WSC in the format of T5's ReCoRD task. The published checkpoints do not know the
+	// prefix of their own WSC task, but they fill in ReCoRD's placeholder without any training.
+	Record Template = "record"
 )

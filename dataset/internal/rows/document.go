@@ -69,7 +69,10 @@ func openJSON(f fs.File, r io.Reader, opt Options) (Reader, error) {
 		d.rows = append(d.rows, rows...)
 	}
 
-	return d, nil
+	if isSQuAD(d.rows) {
+		d.rows, err = flattenSQuAD(d.rows, opt.Fields)
+	}
+	return d, err
 }
 
 // tablesIn returns the members of a document that have one of the keys and can hold rows.

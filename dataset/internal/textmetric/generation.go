@@ -52,19 +52,19 @@ func RougeL(a, p string) float64 {
 	return harmonic(len(commonSubsequence(answer, prediction)), len(prediction), len(answer))
 }
 
-// RougeLsum returns the summary-level F-measure (Lin, 2004, section 3.2). As in rouge_score, each
-// line is a sentence.
+// RougeLsum returns the summary-level F-measure (Lin, 2004, section 3.2). It splits the texts into
+// sentences itself, because T5 cannot write the line breaks by which rouge_score finds them.
 func RougeLsum(a, p string) float64 {
 	prediction := rougeWords(p)
 	unused := map[string]int{}
 	hits := 0
 	countNGrams(unused, prediction, 1)
 
-	for line := range strings.Lines(a) {
-		sentence := rougeWords(line)
+	predicted := sentenceWords(p)
+	for _, sentence := range sentenceWords(a) {
 		union := map[int]bool{}
-		for other := range strings.Lines(p) {
-			for _, i := range commonSubsequence(sentence, rougeWords(other)) {
+		for _, other := range predicted {
+			for _, i := range commonSubsequence(sentence, other) {
 				if !union[i] && unused[sentence[i]] > 0 {
 					union[i] = true
 					unused[sentence[i]]--

@@ -1,6 +1,8 @@
 package textmetric
 
 import (
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -38,4 +40,33 @@ func TestRougeWithoutOverlap(t *testing.T) {
 			assert.Zero(t, score("", "a b"), "empty answer")
 		})
 	}
+}
+
+func TestRougeLsumSplitsSentences(t *testing.T) {
+	assert.Equal(t, 1.0, RougeLsum("The cat sat. A dog ran!", "A dog ran! The cat sat."))
+	assert.Equal(t, 0.5, RougeL("The cat sat. A dog ran!", "A dog ran! The cat sat."))
+}
+
+// The expected sentences are those of NLTK's sent_tokenize.
+func TestSentenceWords(t *testing.T) {
+	for text, want := range map[string][][]string{
+		"Mr. Li left. He ran.":       {{"mr", "li", "left"}, {"he", "ran"}},
+		"The U.S. army won 3.5 wars": {{"the", "u", "s", "army", "won", "3", "5", "wars"}},
+		"It rains . we sit .":        {{"it", "rains"}, {"we", "sit"}},
+		`He said "go." Why? No.`:     {{"he", "said", "go"}, {"why"}, {"no"}},
+	} {
+		assert.Equal(t, want, sentenceWords(text), text)
+	}
+}
+
+// Model outputs are arbitrary text, and splitting it must neither fail nor lose a word.
+func FuzzSentenceWords(f *testing.F) {
+	for _, text := range []string{
+		"", ".", "é. É. 。a。b", "a.\xff b. \xe2", "a... b?! \u00a0c.\r\n\nd", "(a.) “b.” c",
+	} {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		assert.Equal(t, strings.Join(rougeWords(text), " "), strings.Join(slices.Concat(sentenceWords(text)...), " "))
+	})
 }
