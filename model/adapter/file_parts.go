@@ -78,9 +78,10 @@ func (file File) Mergeable() bool {
 	return len(file.Tensors("")) == len(mergeable.Tensors(""))
 }
 
-// These lengths, in tokens, apply to an adapter whose metadata has none.
+// These lengths, in tokens, are those of the standard recipe. They apply to an adapter whose
+// metadata has none.
 const (
-	DefaultMaxSourceLength = 256
+	DefaultMaxSourceLength = 512
 	DefaultMaxTargetLength = 128
 )
 

@@ -31,6 +31,10 @@ type Config struct {
 	MLPBias       bool    `json:"mlp_bias"`
 	RoPE          RoPE    `json:"rope_parameters"`
 	EOS           tokens  `json:"eos_token_id"`
+
+	// Constraints are those of generation_config.json. They are not in the digest, because they do
+	// not change what an adapter learns.
+	Constraints nn.Constraints `json:"-"`
 }
 
 // tokens is stored as one token ID or as a list.
@@ -133,8 +137,8 @@ func (j *configJSON) resolve() Config {
 	return c
 }
 
-// applyGeneration reads the end-of-sequence tokens of a generation_config.json.
-func (c *Config) applyGeneration(data []byte) error {
+// applyGeneration reads the end-of-sequence tokens and the constraints of a generation_config.json.
+func (c *Config) applyGeneration(data []byte) (err error) {
 	var settings map[string]json.RawMessage
 	if err := json.Unmarshal(data, &settings); err != nil {
 		return err
@@ -148,7 +152,8 @@ func (c *Config) applyGeneration(data []byte) error {
 			return fmt.Errorf("eos_token_id: %w", err)
 		}
 	}
-	return nn.CheckGeneration(settings)
+	c.Constraints, err = nn.ParseGeneration(settings)
+	return err
 }
 
 func (c Config) validate() error {
@@ -216,7 +221,7 @@ func (c Config) Info() nn.Info {
 
 	return nn.Info{
 		Base: base, VocabSize: c.VocabSize, MaxLength: c.Positions, EOS: c.EOS,
-		PromptKV: c.Layers * 2 * c.kv(),
+		PromptKV: c.Layers * 2 * c.kv(), Constraints: c.Constraints,
 	}
 }
 
@@ -248,6 +253,7 @@ func (c Config) Miniature() (nn.Architecture, nn.Weights) {
 	c.VocabSize = 256
 	c.Positions = 160
 	c.EOS = tokens{1}
+	c.Constraints = nn.Constraints{}
 	return c, Random(1)
 }
 

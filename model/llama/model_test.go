@@ -51,8 +51,14 @@ func TestUnsupportedSettingsAreRejectedByName(t *testing.T) {
 		assert.ErrorContainsf(t, err, "rope_type", "%s, want an error that names rope_type", settings)
 	}
 
-	_, err := parse("", `{"repetition_penalty": 1.1}`)
-	assert.Error(t, err, "a repetition penalty for greedy decoding was accepted")
+	_, err := parse("", `{"suppress_tokens": [1]}`)
+	assert.ErrorContains(t, err, "suppress_tokens")
+
+	penaltyOf := func(generation string) *float64 {
+		return must(parse("", generation)).Info().Constraints.RepetitionPenalty
+	}
+	assert.Equal(t, new(1.1), penaltyOf(`{"repetition_penalty": 1.1}`))
+	assert.Nil(t, penaltyOf(`{"repetition_penalty": 1.1, "do_sample": true}`), "a default for sampling")
 }
 
 func TestBothConfigFormatsHaveOneDigest(t *testing.T) {

@@ -60,6 +60,9 @@ type Info struct {
 	TokenTypes int // number of token types, or 0; see tokenizer.SecondType
 	Pooling    Pooling
 	EOS        []int32 // generation stops at any of these tokens
+	StartToken int32   // the first input of a separate decoder during generation
+	// Constraints holds those of the checkpoint, which apply unless a query overrides them.
+	Constraints Constraints
 	// PromptKV is the number of key and value gradients that a PromptAccumulator keeps for each shared
 	// row and micro-batch, if it keeps them for all layers.
 	PromptKV int

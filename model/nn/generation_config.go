@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// neutral lists the generation settings that affect greedy decoding, with their no-op values other
+// neutral lists the unsupported settings that affect greedy decoding, with their no-op values other
 // than null. Beams, sampling and output length are omitted because the caller controls them.
 var neutral = []struct {
 	field  string
@@ -21,23 +21,29 @@ var neutral = []struct {
 	{"forced_decoder_ids", []string{"[]"}},
 	{"forced_eos_token_id", nil},
 	{"guidance_scale", []string{"1", "1.0"}},
-	{"min_length", []string{"0"}},
-	{"min_new_tokens", []string{"0"}},
-	{"no_repeat_ngram_size", []string{"0"}},
-	{"repetition_penalty", []string{"1", "1.0"}},
 	{"sequence_bias", []string{"[]", "{}"}},
 	{"suppress_tokens", []string{"[]"}},
 	{"watermarking_config", nil},
 }
 
-// CheckGeneration rejects the settings of a generation_config.json with which Transformers would
-// process logits during greedy decoding.
-func CheckGeneration(settings map[string]json.RawMessage) error {
+// ParseGeneration returns the constraints in the settings of a generation_config.json. It rejects
+// any other setting with which Transformers would process logits during greedy decoding.
+func ParseGeneration(settings map[string]json.RawMessage) (Constraints, error) {
 	for _, n := range neutral {
 		value := string(settings[n.field])
 		if value != "" && value != "null" && !slices.Contains(n.values, value) {
-			return fmt.Errorf("%s is %.40s, which is not supported; remove it", n.field, value)
+			return Constraints{}, fmt.Errorf("%s is %.40s, which is not supported; remove it from a copy of the "+
+				"model's directory, and pass that as the model", n.field, value)
 		}
 	}
-	return nil
+
+	var c Constraints
+	encoded, err := json.Marshal(settings)
+	if err != nil {
+		return c, err
+	}
+	if err := json.Unmarshal(encoded, &c); err != nil {
+		return c, err
+	}
+	return c, c.Check()
 }

@@ -21,6 +21,8 @@ type Search struct {
 	TopK        int     // top_k; 0 disables the filter
 	TopP        float64 // top_p, for nucleus sampling
 	Seed        uint64  // seeds a separate generator for each query
+
+	Constraints // A nil field takes the value of Info.Constraints.
 }
 
 // DefaultSearch is Transformers' GenerationConfig().
@@ -50,7 +52,7 @@ func (s *Search) Check() error {
 	case !(s.TopP > 0 && s.TopP <= 1):
 		return setting.Errorf("%s is %v, want more than 0, and at most 1", setting.Name("top_p"), s.TopP)
 	}
-	return nil
+	return s.Constraints.Check()
 }
 
 func finite(v float64) bool { return !math.IsNaN(v) && !math.IsInf(v, 0) }
@@ -70,10 +72,27 @@ type hypothesis struct {
 	score float64
 }
 
-// searchState is the beam search or sampling state of one query.
+// searchOf returns the settings with which a query is decoded, or nil if every token is simply the
+// one with the highest logit, which the engine finds without copying the logits to the host.
+func (c *Info) searchOf(q Query) *Search {
+	search := DefaultSearch()
+	if q.Search != nil {
+		search = *q.Search
+	}
+	search.Constraints = search.Constraints.or(c.Constraints)
+	if q.MaxNew == 0 || search.isGreedy() && !search.Constraints.active() {
+		return nil
+	}
+	return &search
+}
+
+func (s *Search) isGreedy() bool { return !s.Sample && s.Beams == 1 }
+
+// searchState is the state of one query that is decoded on the host.
 type searchState struct {
 	*Search
-	limit    int // maximum output length
+	context  []int32 // context holds the decoder's input before the first output token.
+	limit    int     // maximum output length
 	running  []hypothesis
 	finished []hypothesis // at most Beams finished hypotheses, best first
 	done     bool
@@ -83,8 +102,9 @@ type searchState struct {
 // extend appends a token to each running sequence and returns the parent of each new sequence.
 // It calls poll before each beam.
 func (s *searchState) extend(cfg *Info, logits []float64, poll func()) (parents []int) {
-	if s.Sample {
-		s.sample(cfg, logits)
+	if s.Beams == 1 {
+		s.constrain(logits, s.context, s.running[0].ids, cfg.EOS)
+		s.appendToken(cfg, s.choose(logits))
 		return []int{0}
 	}
 
@@ -93,6 +113,8 @@ func (s *searchState) extend(cfg *Info, logits []float64, poll func()) (parents 
 		poll()
 		row := logits[i*vocab : (i+1)*vocab]
 		logSoftmax(row)
+		// Beam search in Transformers constrains the log probabilities, and does not normalize again.
+		s.constrain(row, s.context, s.running[i].ids, cfg.EOS)
 		for j := range row {
 			row[j] += s.running[i].score
 		}
@@ -101,22 +123,27 @@ func (s *searchState) extend(cfg *Info, logits []float64, poll func()) (parents 
 	return s.extendBeams(cfg, logits)
 }
 
-// sample appends a randomly sampled token to the single sequence.
-func (s *searchState) sample(cfg *Info, logits []float64) {
-	one := &s.running[0]
-	ids, probabilities := s.Distribution(logits)
+// choose returns the next token of a single sequence: the most probable one, or a sample.
+func (s *searchState) choose(logits []float64) int32 {
+	if !s.Sample {
+		return int32(best(logits, 1)[0])
+	}
 
 	// Sample by inverting the cumulative distribution.
+	ids, probabilities := s.Distribution(logits)
 	left := s.random.Float64()
-	id := ids[len(ids)-1]
 	for i, p := range probabilities {
 		left -= p
 		if left < 0 {
-			id = ids[i]
-			break
+			return ids[i]
 		}
 	}
+	return ids[len(ids)-1]
+}
 
+// appendToken extends or ends the single sequence.
+func (s *searchState) appendToken(cfg *Info, id int32) {
+	one := &s.running[0]
 	if !slices.Contains(cfg.EOS, id) {
 		one.ids = append(one.ids, id)
 	}

@@ -32,13 +32,14 @@ type Sequence struct {
 	windows                     windowedSource
 	promptLength, stepElems     int
 	started, encoded, generated bool
-	search                      *searchState // nil for greedy decoding
+	search                      *searchState // nil for unconstrained greedy decoding
 }
 
 // newSequence plans a valid query.
 func (m *Model) newSequence(q Query) *Sequence {
 	c := len(q.Adapter.Prompt) / m.info.Dim
 	windows := newWindowedSource(q.Source)
+	q.Search = m.info.searchOf(q)
 	var plan SequencePlan
 	if q.Adapter.Head != nil {
 		q.Targets = nil
@@ -59,7 +60,10 @@ func (m *Model) newSequence(q Query) *Sequence {
 	if q.Search != nil {
 		s.search = &searchState{
 			Search: q.Search, limit: q.MaxNew, running: make([]hypothesis, 1),
-			random: rand.New(rand.NewPCG(q.Search.Seed, 0)),
+			context: []int32{m.info.StartToken}, random: rand.New(rand.NewPCG(q.Search.Seed, 0)),
+		}
+		if m.info.DecoderOnly {
+			s.search.context = q.Source
 		}
 	}
 

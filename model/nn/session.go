@@ -307,7 +307,7 @@ func (s *Session) decode(batch []*Sequence) error {
 	return nil
 }
 
-// extend performs one step of sampling or beam search.
+// extend performs one step of sampling, beam search or constrained greedy decoding.
 func (s *Session) extend(q *Sequence, logits engine.Tensor) error {
 	p := &s.m.pass
 	p.Poll()
@@ -320,7 +320,7 @@ func (s *Session) extend(q *Sequence, logits engine.Tensor) error {
 	q.generated = q.search.done
 	if q.generated {
 		q.Output = q.search.finished[0].ids
-	} else if q.search.Sample {
+	} else if q.search.Beams == 1 {
 		q.Output = q.search.running[0].ids
 	}
 

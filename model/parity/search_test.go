@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/nn"
 )
 
 // searches is search.json.
@@ -33,9 +34,11 @@ type settings struct {
 	Temperature   float64
 	TopK          int     `json:"top_k"`
 	TopP          float64 `json:"top_p"`
+	nn.Constraints
 }
 
-// TestBeams compares beam search with Transformers, batched together with greedy queries.
+// TestBeams compares beam search and the constraints with Transformers, batched together with greedy
+// queries.
 func TestBeams(t *testing.T) {
 	for _, name := range tiny {
 		t.Run(name, func(t *testing.T) {
@@ -55,6 +58,7 @@ func TestBeams(t *testing.T) {
 				for _, beams := range want.Beams {
 					s := model.DefaultSearch()
 					s.Beams = beams.Search.NumBeams
+					s.Constraints = beams.Search.Constraints
 					if p := beams.Search.LengthPenalty; p != nil {
 						s.LengthPenalty = *p
 					}

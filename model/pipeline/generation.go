@@ -18,6 +18,12 @@ type GenerationConfig struct {
 	TopK          *int           `json:"top_k"`
 	TopP          *float64       `json:"top_p"`
 	Seed          *uint64        `json:"seed"` // nil picks a random seed; samples differ from PyTorch's
+
+	// These default to the values in the model's generation_config.json. MinLength counts the
+	// decoder's start token or, for a decoder-only model, the input.
+	MinLength         *int     `json:"min_length"`
+	NoRepeatNGramSize *int     `json:"no_repeat_ngram_size"`
+	RepetitionPenalty *float64 `json:"repetition_penalty"`
 }
 
 // EarlyStopping is "false", "true" or "never". In JSON it may also be a boolean.
@@ -33,8 +39,8 @@ func (e *EarlyStopping) UnmarshalJSON(data []byte) error {
 	return json.Unmarshal(data, (*string)(e))
 }
 
-// Search validates the settings and returns them with defaults applied, or nil for greedy decoding.
-// A setting that would have no effect is an error.
+// Search validates the settings and returns them with defaults applied, or nil for greedy decoding
+// with the model's own constraints. A setting that would have no effect is an error.
 func (s GenerationConfig) Search() (*model.Search, error) {
 	search := model.DefaultSearch()
 	set(&search.Beams, s.NumBeams)
@@ -45,6 +51,9 @@ func (s GenerationConfig) Search() (*model.Search, error) {
 	set(&search.TopK, s.TopK)
 	set(&search.TopP, s.TopP)
 	set(&search.Seed, s.Seed)
+	search.MinLength = s.MinLength
+	search.NoRepeatNGramSize = s.NoRepeatNGramSize
+	search.RepetitionPenalty = s.RepetitionPenalty
 	if err := search.Check(); err != nil {
 		return nil, err
 	}
@@ -58,7 +67,8 @@ func (s GenerationConfig) Search() (*model.Search, error) {
 		return nil, setting.Errorf("%s and %s require %s of 2 or more",
 			setting.Name("length_penalty"), setting.Name("early_stopping"), setting.Name("num_beams"))
 	}
-	if !search.Sample && search.Beams == 1 {
+	constrains := s.MinLength != nil || s.NoRepeatNGramSize != nil || s.RepetitionPenalty != nil
+	if !search.Sample && search.Beams == 1 && !constrains {
 		return nil, nil
 	}
 

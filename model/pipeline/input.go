@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -26,7 +27,8 @@ type Preprocessor struct {
 
 	search                       *model.Search // search is nil for greedy decoding.
 	randomSeed                   bool
-	defaultSource, defaultTarget bool // An adapter's lengths override only defaults.
+	defaultSource, defaultTarget bool    // An adapter's lengths override only defaults.
+	defaults                     Lengths // defaults apply to an adapter without lengths.
 
 	base       tokenizer.Tokenizer // base is the tokenizer without an adapter, unless that is Tokenizer.
 	chosen     bool                // chosen is set if base is not the model's own.
@@ -62,20 +64,41 @@ func (p Preprocessor) ForAdapter(metadata map[string]string) Preprocessor {
 	p.last = new(atomic.Pointer[cachedObjective])
 	p.Window = length(adapter.WindowLengthKey, 0)
 	if p.defaultSource {
-		p.MaxSource = length("max_source_length", DefaultMaxSourceLength)
+		p.MaxSource = length("max_source_length", p.defaults.Source)
 	}
 	if p.defaultTarget {
-		p.MaxTarget = length("max_target_length", DefaultMaxTargetLength)
+		p.MaxTarget = length("max_target_length", p.defaults.Target)
 	}
 
 	return p
 }
 
-// setModel adapts the tokenizer to the model that it must fit.
+// WarnOfGuessedLengths logs the lengths that neither [Config] nor the metadata of the named adapter
+// sets. PEFT drops the metadata when it saves an adapter, and other lengths change its predictions.
+func (p Preprocessor) WarnOfGuessedLengths(name string, metadata map[string]string, logger *slog.Logger) {
+	var guessed []any
+	if p.defaultSource && metadata["max_source_length"] == "" {
+		guessed = append(guessed, "max_source_length", p.defaults.Source)
+	}
+	if p.defaultTarget && metadata["max_target_length"] == "" {
+		guessed = append(guessed, "max_target_length", p.defaults.Target)
+	}
+	if guessed != nil {
+		logger.With("adapter", name).Warn("the adapter does not record these lengths, so those of a default job "+
+			"are used; set them if it was trained with others", guessed...)
+	}
+}
+
+// setModel adapts the tokenizer and the default source length to the model that they must fit.
 func (p *Preprocessor) setModel(b *model.Backbone, name string) (err error) {
 	p.vocabulary = b.VocabSize()
 	if got := p.Tokenizer.VocabSize(); got > p.vocabulary {
 		return fmt.Errorf("tokenizer: %d ids, want at most %d, the vocab_size of model %s", got, p.vocabulary, name)
+	}
+
+	if limit := b.Architecture().Info().MaxLength; limit > 0 && p.defaultSource {
+		p.defaults.Source = min(p.defaults.Source, limit)
+		p.MaxSource = p.defaults.Source
 	}
 
 	format := tokenizer.ChatFormatOf(p.Tokenizer)
@@ -343,8 +366,8 @@ func (in *Input) Check() error {
 		return in.err
 	}
 	if _, maxNew := in.objective.Request(); maxNew == 0 && in.pre.search != nil {
-		return errors.New("do_sample, temperature, top_k, top_p and num_beams have no effect on classification, " +
-			"which predicts the most probable label; omit them")
+		return errors.New("do_sample, temperature, top_k, top_p, num_beams, min_length, no_repeat_ngram_size and " +
+			"repetition_penalty have no effect on classification, which predicts the most probable label; omit them")
 	}
 	return nil
 }
@@ -352,6 +375,15 @@ func (in *Input) Check() error {
 // Prediction decodes the model's reply to the input's query.
 func (in *Input) Prediction(r model.Reply) Prediction {
 	return in.objective.Predict(r.Output, r.Losses)
+}
+
+// AtLimit reports whether the text of a reply ends because it reached the maximum target length,
+// and not because the model ended it.
+func (in *Input) AtLimit(r model.Reply) bool { return atLimit(in.objective, r.Output) }
+
+func atLimit(o objective.Objective, output []int32) bool {
+	_, maxNew := o.Request()
+	return maxNew > 0 && len(output) == maxNew // The output lacks the end-of-sequence token.
 }
 
 // Tokens returns the source length after truncation, including </s>.

@@ -58,6 +58,8 @@ type Config struct {
 	// MaxTargetLength limits the length of generated text. Zero selects the
 	// adapter's, or the default.
 	MaxTargetLength int
+	// Defaults replaces DefaultMaxSourceLength and DefaultMaxTargetLength, unless a field is zero.
+	Defaults Lengths
 	// Generation selects beam search or sampling. The zero value is greedy decoding.
 	Generation GenerationConfig
 
@@ -65,6 +67,13 @@ type Config struct {
 	Options model.Options
 	// Logger receives warnings. If nil, [slog.Default] is used.
 	Logger *slog.Logger
+}
+
+// Lengths holds limits in tokens.
+type Lengths struct{ Source, Target int }
+
+func (l Lengths) orDefaults() Lengths {
+	return Lengths{Source: cmp.Or(l.Source, DefaultMaxSourceLength), Target: cmp.Or(l.Target, DefaultMaxTargetLength)}
 }
 
 // Pipeline combines a model, its tokenizer and an optional adapter. It is not safe for
@@ -94,15 +103,17 @@ func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 		return nil, err
 	}
 
+	defaults := cfg.Defaults.orDefaults()
 	p := &Pipeline{
 		schema: &Schema{},
 		logger: cfg.Logger,
 		pre: Preprocessor{
 			Encoder: objective.Encoder{
-				MaxSource: max(0, cmp.Or(cfg.MaxSourceLength, DefaultMaxSourceLength)),
-				MaxTarget: cmp.Or(cfg.MaxTargetLength, DefaultMaxTargetLength),
+				MaxSource: max(0, cmp.Or(cfg.MaxSourceLength, defaults.Source)),
+				MaxTarget: cmp.Or(cfg.MaxTargetLength, defaults.Target),
 			},
 
+			defaults:      defaults,
 			defaultSource: cfg.MaxSourceLength == 0,
 			defaultTarget: cfg.MaxTargetLength == 0,
 			chosen:        cfg.Tokenizer != nil,
@@ -225,6 +236,7 @@ func (p *Pipeline) SetAdapter(name string, file adapter.File) error {
 	p.schema = schemas[0]
 	p.pre = p.pre.ForAdapter(file.Metadata)
 	p.pre.Tokenizer = tok
+	p.pre.WarnOfGuessedLengths(name, file.Metadata, p.logger)
 	return nil
 }
 
@@ -299,6 +311,7 @@ func (p *Pipeline) Predict(ctx context.Context, inputs ...*Input) ([]Prediction,
 	defer stopPolling()
 
 	truncated := 0
+	truncatedOutputs := 0
 	predictions := make([]Prediction, 0, len(inputs))
 	for batch := range slices.Chunk(inputs, BatchSize) {
 		if ctx.Err() != nil {
@@ -326,10 +339,13 @@ func (p *Pipeline) Predict(ctx context.Context, inputs ...*Input) ([]Prediction,
 
 		for i, reply := range replies {
 			predictions = append(predictions, batch[i].Prediction(reply))
+			if batch[i].AtLimit(reply) {
+				truncatedOutputs++
+			}
 		}
 	}
 
-	p.warnTruncated(truncated, len(inputs))
+	p.warnTruncated(truncated, truncatedOutputs, len(inputs))
 	return predictions, nil
 }
 
@@ -339,9 +355,14 @@ func (p *Pipeline) interruptOn(ctx context.Context) (stop func()) {
 	return func() { p.canceled = nil }
 }
 
-func (p *Pipeline) warnTruncated(n, total int) {
-	if n > 0 {
-		p.logger.Warn("inputs were truncated", "truncated", n, "inputs", total, "max_source_length", p.pre.MaxSource)
+func (p *Pipeline) warnTruncated(inputs, outputs, total int) {
+	if inputs > 0 {
+		p.logger.Warn("inputs were truncated",
+			"truncated", inputs, "inputs", total, "max_source_length", p.pre.MaxSource)
+	}
+	if outputs > 0 {
+		p.logger.Warn("outputs were cut at the length limit; raise the maximum target length, or limit repetition "+
+			"if they loop", "cut", outputs, "outputs", total, "max_target_length", p.pre.MaxTarget)
 	}
 }
 
@@ -349,6 +370,7 @@ func (p *Pipeline) warnTruncated(n, total int) {
 type Evaluation struct {
 	Outputs   []string        // generated text, or the predicted label's target, for each example
 	Truncated int             // number of truncated sources
+	AtLimit   int             // number of outputs that were cut at the maximum target length
 	Loss      float64         // mean cross-entropy per target token, in nats
 	Metrics   dataset.Metrics // in percent; empty if the split is unlabeled
 }
@@ -395,6 +417,9 @@ func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evalua
 
 		for i, ids := range outputs {
 			e.Outputs = append(e.Outputs, o.Decode(ids))
+			if atLimit(o, ids) {
+				e.AtLimit++
+			}
 			if batch[i].Unseen != nil {
 				result.Loss -= result.Losses[i]
 				result.Tokens -= result.Counts[i]
@@ -405,7 +430,7 @@ func (p *Pipeline) Evaluate(ctx context.Context, split *dataset.Split) (e Evalua
 		tokens += result.Tokens
 	}
 
-	p.warnTruncated(e.Truncated, len(split.Eval))
+	p.warnTruncated(e.Truncated, e.AtLimit, len(split.Eval))
 	e.Loss /= float64(max(tokens, 1))
 	if split.Labeled {
 		e.Metrics, err = o.Score(split, e.Outputs)

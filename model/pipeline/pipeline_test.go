@@ -65,8 +65,8 @@ func TestOpenFindsTheModelOfARun(t *testing.T) {
 }
 
 func TestTruncation(t *testing.T) {
-	for limit, want := range map[int]int{0: DefaultMaxSourceLength, 10: 10, NoTruncation: 301} {
-		got := open(t, Config{MaxSourceLength: limit}).Text(strings.Repeat("a", 300)).Tokens()
+	for limit, want := range map[int]int{0: DefaultMaxSourceLength, 10: 10, NoTruncation: 601} {
+		got := open(t, Config{MaxSourceLength: limit}).Text(strings.Repeat("a", 600)).Tokens()
 		assert.Equalf(t, want, got, "limit %d", limit)
 	}
 }

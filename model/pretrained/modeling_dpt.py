@@ -489,6 +489,8 @@ class DptPreTrainedModel(transformers.PreTrainedModel):
             model.load_state_dict(weights)
             cls.check_probe(model, config, path, dtype)
 
+        # Tools load a tokenizer by the model's name, and that of the base model would omit the template.
+        model.name_or_path = model.config.name_or_path = str(path)
         model.tokenizer = tokenizer
         model.predict = functools.partial(predict_in_batches, functools.partial(cls.predict_batch, model))
         model.save_pretrained = refuse_to_save
@@ -556,6 +558,7 @@ class DptForSeq2SeqLM(DptPreTrainedModel):
         for target in targets:
             output = model.generate(
                 **inputs, prefix_allowed_tokens_fn=lambda _, ids: [target[len(ids) - 1]], max_length=len(target) + 1,
+                min_length=0, min_new_tokens=None, no_repeat_ngram_size=0,  # The model's own could forbid the target.
                 output_logits=True, return_dict_in_generate=True)
             losses.append(functional.cross_entropy(torch.cat(output.logits), output.sequences[0, 1:], reduction="sum"))
         return torch.stack(losses)

@@ -2,6 +2,7 @@ package t5
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"math"
 	"strings"
@@ -20,6 +21,12 @@ func Parse(file func(name string) []byte) (nn.Architecture, error) {
 	if settings := file("generation_config.json"); settings != nil {
 		if err := ApplyGeneration(&c, settings); err != nil {
 			return nil, err
+		}
+	} else {
+		// Older checkpoints keep the constraints in config.json, where Transformers then finds them.
+		err = json.Unmarshal(file("config.json"), &c.Constraints)
+		if err := cmp.Or(err, c.Constraints.Check()); err != nil {
+			return nil, fmt.Errorf("config: %w", err)
 		}
 	}
 	c.canonical, err = canonicalConfig(file("config.json"))
@@ -73,7 +80,15 @@ func (c Config) Info() nn.Info {
 			attention("decoder", i, 1, "EncDecAttention", "encoder.final_layer_norm")
 		}
 	}
-	return nn.Info{Base: base, VocabSize: c.VocabSize, EOS: c.EOSTokenIDs}
+	return nn.Info{
+		Base: base, VocabSize: c.VocabSize, EOS: c.EOSTokenIDs,
+		StartToken: c.generationStart(), Constraints: c.Constraints,
+	}
+}
+
+// generationStart returns the decoder's first input during generation.
+func (c Config) generationStart() int32 {
+	return valueOr(c.GenerationStartToken, c.DecoderStartToken)
 }
 
 // Canonical implements nn.Architecture for a Config from Parse.
@@ -102,6 +117,7 @@ func (c Config) Miniature() (nn.Architecture, nn.Weights) {
 	c.PadTokenID = 0
 	c.DecoderStartToken = 0
 	c.GenerationStartToken = nil
+	c.Constraints = nn.Constraints{}
 	c.EOSTokenIDs = []int32{1}
 	return c.architecture(), c.Random(1)
 }

@@ -32,6 +32,7 @@ type Config struct {
 	DecoderStartToken int32
 	// GenerationStartToken, if set, replaces DecoderStartToken in generation but not in losses.
 	GenerationStartToken *int32
+	Constraints          nn.Constraints // Constraints are those of generation_config.json.
 
 	canonical []byte // set by Parse
 }

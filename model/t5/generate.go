@@ -80,7 +80,7 @@ func (c *cache) Next(batch []*nn.Sequence) engine.Tensor {
 	spec := engine.SegmentSpec{Causal: true}
 	for _, q := range batch {
 		for beam := range q.Beams() {
-			last := valueOr(c.cfg.GenerationStartToken, c.cfg.DecoderStartToken)
+			last := c.cfg.generationStart()
 			self := selfRows(q, beam)
 			if q.Position > 0 {
 				last = q.LastToken(beam)

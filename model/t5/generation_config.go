@@ -8,17 +8,19 @@ import (
 	"github.com/dptune/dpt/model/nn"
 )
 
-// ApplyGeneration applies the decoder_start_token_id of a generation_config.json. It rejects a file
-// under which Transformers' greedy output would differ from ours, because it changes the
-// end-of-sequence tokens or processes logits.
+// ApplyGeneration applies the decoder_start_token_id and the constraints of a
+// generation_config.json. It rejects a file under which Transformers' greedy output would differ
+// from ours, because it changes the end-of-sequence tokens or processes logits in another way.
 func ApplyGeneration(c *Config, data []byte) error {
 	var settings map[string]json.RawMessage
 	if err := json.Unmarshal(data, &settings); err != nil {
 		return fmt.Errorf("generation_config.json: %w", err)
 	}
-	if err := nn.CheckGeneration(settings); err != nil {
+	constraints, err := nn.ParseGeneration(settings)
+	if err != nil {
 		return fmt.Errorf("generation_config.json: %w", err)
 	}
+	c.Constraints = constraints
 
 	var special struct {
 		Start *int32          `json:"decoder_start_token_id"`

@@ -36,6 +36,7 @@ type response struct {
 	Sources []string              `json:"sources,omitempty"`
 
 	Truncated []int `json:"truncated,omitempty"` // indices of truncated inputs
+	AtLimit   []int `json:"at_limit,omitempty"`  // indices of outputs that were cut at max_new_tokens
 }
 
 type score struct {
@@ -224,6 +225,9 @@ func (s *Server) respond(
 	res := response{Adapter: served.Name, Step: served.Metadata["step"], Truncated: truncated(list)}
 	for i, q := range list {
 		res.Outputs = append(res.Outputs, q.Prediction(replies[i]))
+		if q.AtLimit(replies[i]) {
+			res.AtLimit = append(res.AtLimit, i)
+		}
 		if req.ShowSource {
 			res.Sources = append(res.Sources, q.Source)
 		}

@@ -103,6 +103,8 @@ func (l *Library) Set(name, from string, file adapter.File) error {
 		return err
 	}
 
+	l.pre.WarnOfGuessedLengths(from, file.Metadata, l.logger)
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.adapters[name] = served

@@ -173,6 +173,9 @@ components:
         top_k: {type: integer, minimum: 0}
         top_p: {type: number, exclusiveMinimum: 0, maximum: 1}
         seed: {type: integer, minimum: 0}
+        min_length: {type: integer, minimum: 0}
+        no_repeat_ngram_size: {type: integer, minimum: 0}
+        repetition_penalty: {type: number, exclusiveMinimum: 0}
     Request:
       allOf: [{$ref: "#/components/schemas/Generation"}]
       required: [inputs]
@@ -204,6 +207,7 @@ components:
             items: {type: object, properties: {loss: {type: number}, tokens: {type: integer}}}
         sources: {$ref: "#/components/schemas/Strings"}
         truncated: {$ref: "#/components/schemas/Truncated"}
+        at_limit: {type: array, items: {type: integer}, description: Indices of outputs cut at the length limit}
     Message:
       type: object
       properties: {role: {enum: [system, developer, user, assistant]}, content: {type: [string, array]}}

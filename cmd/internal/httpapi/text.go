@@ -133,7 +133,7 @@ func (s *Server) run(ctx context.Context, t *textRequest, emit func(i int, token
 		if queries[i].Search != nil && queries[i].Search.Sample {
 			r.seed = &queries[i].Search.Seed
 		}
-		r.atLimit = !r.stopped && len(reply.Output) == t.pre.MaxTarget
+		r.atLimit = !r.stopped && t.inputs[i].AtLimit(reply)
 	}
 
 	return results, err

@@ -27,6 +27,9 @@ def check(adapter, model, tokenizer):
     load = lambda **options: auto_class.from_pretrained(adapter, trust_remote_code=True, **options)
 
     check_tokenizer(adapter, config, tokenizer)
+    for name in model.name_or_path, model.config.name_or_path:  # Tools load the tokenizer by either.
+        named = transformers.AutoTokenizer.from_pretrained(name, trust_remote_code=True)
+        expect.assertEqual(tokenizer(TEXTS).input_ids, named(TEXTS).input_ids)
     check_batches(model, tokenizer)
     expect.assertWarnsRegex(UserWarning, "output_attentions", load, output_attentions=True)
     if config.get("prompt_layers"):

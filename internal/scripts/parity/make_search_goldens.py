@@ -1,5 +1,5 @@
-"""Writes testdata/*/search.json: Transformers' beam search outputs and sampling distributions
-for the models of make_goldens.py.
+"""Writes testdata/*/search.json: Transformers' outputs with beams and constraints, and its sampling
+distributions, for the models of make_goldens.py.
 
     python make_search_goldens.py
 
@@ -21,6 +21,13 @@ SEARCHES = [
     dict(num_beams=5, length_penalty=2.0, early_stopping=True),
     dict(num_beams=3, length_penalty=-1.0),
     dict(num_beams=3, length_penalty=1.5, early_stopping="never"),
+    dict(num_beams=1, no_repeat_ngram_size=1),
+    dict(num_beams=1, no_repeat_ngram_size=2, min_length=9),
+    dict(num_beams=1, repetition_penalty=1.7),
+    dict(num_beams=3, no_repeat_ngram_size=2),
+    dict(num_beams=3, min_length=9, length_penalty=-1.0),
+    dict(num_beams=3, min_new_tokens=9, length_penalty=-1.0),
+    dict(num_beams=4, repetition_penalty=1.7, no_repeat_ngram_size=3, min_length=5),
 ]
 DRAWS = [
     dict(temperature=1.0, top_k=50, top_p=1.0),

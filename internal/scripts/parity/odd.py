@@ -57,7 +57,7 @@ SINGLE = {
     "a tensor left over": dict(extra={"encoder.adapter.weight": (3, 3)}, refused="unexpected"),
     "GELU without a gate": dict(feed_forward_proj="gelu", refused="feed_forward_proj"),
     "a gated ReLU": dict(feed_forward_proj="gated-relu", refused="feed_forward_proj"),
-    "no_repeat_ngram_size": dict(generation={"no_repeat_ngram_size": 2}, refused="no_repeat_ngram_size"),
+    "suppress_tokens": dict(generation={"suppress_tokens": [5]}, refused="suppress_tokens"),
     "beams by default": dict(generation={"num_beams": 4, "max_length": 7}),
     "T5's vocabulary": dict(tokens=[]),
     "added tokens": dict(tokens=["<sep>", "New York", "naïve"]),
