@@ -168,6 +168,7 @@ func (o *ownJob) load(ctx context.Context) (err error) {
 	read := job.Load
 	if f := o.previous; f != nil && f.Request != nil && !cfg.Overwrite && f.HasSteps(cfg.Out) {
 		read = job.Reload
+		s.KeepEvalSamples(f.Settings)
 	}
 
 	if cfg.FindModel != nil {

@@ -137,7 +137,7 @@ func (j *Job) loadData(settings *Settings, logger *slog.Logger) (*training, erro
 		t.objectives = append(t.objectives, j.objective(s, task, t.template, t.linearHead))
 	}
 
-	j.Eval, err = j.loadEvalSet(t.template, t.linearHead, s, logger)
+	j.Eval, err = j.loadEvalSet(t.template, "", t.linearHead, s)
 	if err != nil {
 		return nil, err
 	}
@@ -151,11 +151,6 @@ func (j *Job) loadData(settings *Settings, logger *slog.Logger) (*training, erro
 			train := t.parts[slices.Index(names, split.Task.Name())]
 			split.Warn(split.Overlap(train), &j.findings, logger)
 		}
-	}
-
-	j.Majority, err = j.Eval.baseline()
-	if err != nil {
-		return nil, err
 	}
 
 	if s.EvalUntuned && j.Eval.Len() > 0 {

@@ -5,13 +5,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
+	"math"
 	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model/objective"
 )
@@ -94,7 +94,13 @@ func (s Spec) PeriodicEvaluations() int64 {
 const (
 	MetricMean  = "mean"  // The mean of a task's metrics is its SuperGLUE score.
 	MetricFirst = "first" // The paper selects by a task's first metric.
+	// MetricLoss selects the lowest validation loss. The score is then [LossScore].
+	MetricLoss = "loss"
 )
+
+// LossScore converts a mean cross-entropy in nats to a score like any other: a percentage for which
+// higher is better. It is the geometric mean of the probabilities of the target tokens.
+func LossScore(loss float64) float64 { return 100 * math.Exp(-loss) }
 
 // validateMetric checks that every task has the metric that selects the best state.
 func (s Settings) validateMetric() error {
@@ -103,7 +109,7 @@ func (s Settings) validateMetric() error {
 	}
 	tasks, _ := ParseTasks(s.Task, s.TaskConfigs...) // Load reports an invalid task.
 	for _, task := range tasks {
-		valid := append(task.Metrics(), MetricFirst, MetricMean)
+		valid := append(task.Metrics(), MetricFirst, MetricMean, MetricLoss)
 		if !slices.Contains(valid, s.MetricForBest) {
 			want := fmt.Sprintf("one of %s for %s", strings.Join(valid, ", "), dataset.TaskPhrase(task.Name()))
 			return &SettingError{Name: "metric-for-best", Found: s.MetricForBest, Want: want}
@@ -125,11 +131,12 @@ type EvalSet struct {
 	origin     []int              // origin holds, for a sample, the index of each example in the whole set.
 }
 
-// loadEvalSet reads the evaluation splits of the job's tasks. The set is empty without evaluation.
-func (j *Job) loadEvalSet(tmpl dataset.Template, head bool, s Settings, logger *slog.Logger) (*EvalSet, error) {
+// loadEvalSet reads the evaluation splits of the job's tasks, with an instruction before each
+// source. The set is empty without evaluation.
+func (j *Job) loadEvalSet(tmpl dataset.Template, instruction string, head bool, s Settings) (*EvalSet, error) {
 	set := &EvalSet{job: j}
 	for _, task := range j.Tasks {
-		split, err := j.loadEval(task, tmpl, s)
+		split, err := j.loadEval(task.WithPrefix(instruction), tmpl, s)
 		if err != nil {
 			return nil, err
 		}
@@ -150,10 +157,10 @@ func (j *Job) loadEvalSet(tmpl dataset.Template, head bool, s Settings, logger *
 	return set, nil
 }
 
-// sample returns a fixed subset with about n examples per task. It returns s if n is 0 or the
-// subset would not be much smaller.
+// sample returns a fixed subset with about n examples per task, which is part of every larger one.
+// It returns s if no task has more.
 func (s *EvalSet) sample(n int) *EvalSet {
-	if n == 0 || 2*s.Len() <= 3*n*len(s.Splits) {
+	if !slices.ContainsFunc(s.Splits, func(split *dataset.Split) bool { return len(split.Eval) > n }) {
 		return s
 	}
 
@@ -174,47 +181,42 @@ func (s *EvalSet) sample(n int) *EvalSet {
 	return sub
 }
 
+// UntunedTemplate returns the template of the untuned baseline of a job that trains with the given
+// one. Published checkpoints know T5's formats, so any other template would understate the baseline.
+func UntunedTemplate(tasks []dataset.Task, trained dataset.Template) dataset.Template {
+	if trained != dataset.Record && allHaveTemplate(tasks, dataset.T5) {
+		return dataset.T5
+	}
+	return trained
+}
+
+// UntunedInstruction returns the text before each source of the untuned baseline, which may be
+// empty. A head's input is usually bare text, from which the untuned model could not infer the task.
+func (s Settings) UntunedInstruction(tasks []dataset.Task, template dataset.Template) string {
+	if !s.LinearHead(tasks) || template == dataset.T5 || !ranksCheaply(tasks[0]) {
+		return ""
+	}
+	return "Is the following text " + strings.Join(tasks[0].Labels(template), " or ") + "? "
+}
+
+// ranksCheaply reports whether ranking the labels of a task costs less than training a head for it.
+func ranksCheaply(task dataset.Task) bool {
+	return len(task.LabelNames()) <= fewLabels && !task.MultiLabel()
+}
+
 // loadUntuned returns the input of the untuned baseline, which has no head, or nil.
 func (j *Job) loadUntuned(t *training, s Settings, logger *slog.Logger) (*EvalSet, error) {
-	// Published checkpoints know T5's format, so any other template would understate the baseline.
-	template := t.template
+	template := UntunedTemplate(j.Tasks, t.template)
 	task := j.Tasks[0]
-	if allHaveTemplate(j.Tasks, dataset.T5) {
-		template = dataset.T5
-	}
-
-	if !t.linearHead {
-		if template == t.template {
-			return j.Eval, nil
-		}
-		return j.loadEvalSet(template, false, s, logger)
-	}
-
-	if len(task.LabelNames()) > fewLabels || task.MultiLabel() { // Ranking would cost more than training.
+	switch {
+	case !t.linearHead && template == t.template:
+		return j.Eval, nil
+	case t.linearHead && !ranksCheaply(task):
 		logger.Info("skipping the untuned baseline, which ranks only a few labels, one per row",
 			"labels", len(task.LabelNames()), "max_labels", fewLabels, "multi_label", task.MultiLabel())
 		return nil, nil
 	}
-
-	set, err := j.loadEvalSet(template, false, s, logger)
-	if err == nil && template != dataset.T5 {
-		set.instruct(task.Labels(template))
-	}
-	return set, err
-}
-
-// instruct prefixes each source with the labels. A head's input is usually bare text, from which
-// the untuned model could not infer the task.
-func (s *EvalSet) instruct(labels []string) {
-	prefix := "Is the following text " + strings.Join(labels, " or ") + "? "
-	for i := range s.examples {
-		e := &s.examples[i]
-		e.Source = prefix + e.Source
-		e.Fields = slices.Clone(e.Fields)
-		for k, f := range e.Fields {
-			e.Fields[k] = tokenizer.Span{Start: len(prefix) + f.Start, End: len(prefix) + f.End}
-		}
-	}
+	return j.loadEvalSet(template, s.UntunedInstruction(j.Tasks, template), false, s)
 }
 
 // Len returns the number of examples.
@@ -267,13 +269,16 @@ func (s *EvalSet) Score(texts []string) (all dataset.Metrics, score float64, err
 // baselineSampleMetrics scores those predictions for j.Eval that the untuned baseline also covers,
 // as JSON. It returns nil unless the baseline covers a sample of the same examples.
 func (j *Job) baselineSampleMetrics(texts []string) ([]byte, error) {
-	sample := j.Eval.sample(j.Spec.EvalSample)
+	sample := j.sample
 	if j.Untuned == nil || sample == j.Eval || !slices.Equal(sample.origin, j.Untuned.origin) {
 		return nil, nil
 	}
 
 	var selected []string
 	for _, i := range sample.origin {
+		if j.Eval.origin != nil { // Both are samples of the whole set.
+			i, _ = slices.BinarySearch(j.Eval.origin, i)
+		}
 		selected = append(selected, texts[i])
 	}
 
@@ -329,6 +334,50 @@ func (s Spec) selectionScore(metrics dataset.Metrics) float64 {
 		return value
 	}
 	return metrics.Primary()
+}
+
+// ScoreOf returns the score that selects the best state, with the name of what it measures, given
+// the metrics that [EvalSet.Score] returns. ok is false if they do not determine it.
+func (s Spec) ScoreOf(metrics dataset.Metrics) (score dataset.Metric, ok bool) {
+	if s.MetricForBest == MetricLoss {
+		return dataset.Metric{Name: "token probability"}, false
+	}
+	if len(metrics) == 0 {
+		return dataset.Metric{Name: "score"}, false
+	}
+
+	var byTask []dataset.Metrics
+	previous := ""
+	for i, m := range metrics {
+		task, name, qualified := strings.Cut(m.Name, ".")
+		if !qualified {
+			task = ""
+			name = m.Name
+		}
+		if i == 0 || task != previous {
+			byTask = append(byTask, nil)
+		}
+		byTask[len(byTask)-1] = append(byTask[len(byTask)-1], dataset.Metric{Name: name, Value: m.Value})
+		previous = task
+	}
+
+	for _, ofTask := range byTask {
+		score.Value += s.selectionScore(ofTask)
+	}
+	score.Value /= float64(len(byTask))
+
+	_, isNamed := metrics.Get(s.MetricForBest)
+	switch {
+	case len(byTask) > 1:
+		score.Name = "mean over tasks"
+	case isNamed:
+		score.Name = s.MetricForBest
+	case s.MetricForBest == MetricFirst:
+		score.Name = metrics[0].Name
+	default:
+		score.Name = metrics.PrimaryName()
+	}
+	return score, true
 }
 
 func (s *EvalSet) qualify(split *dataset.Split, metrics dataset.Metrics) dataset.Metrics {

@@ -1,8 +1,11 @@
 package job
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
+	"os"
 	"slices"
 
 	"github.com/dptune/dpt/dataset"
@@ -11,6 +14,7 @@ import (
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/objective"
+	"github.com/dptune/dpt/model/tiny"
 )
 
 // This file adapts the tokenizer and the default lengths to the training data. The results must not
@@ -189,6 +193,63 @@ func prepare(s Settings, logger *slog.Logger) (*loader, error) {
 	}
 	l.train, err = l.loadData(&l.settings, logger)
 	return l, err
+}
+
+// FitEncoder returns the tokenizer and the lengths with which a job would encode its examples, for
+// inference without an adapter that records them. It reads neither the model's weights nor an
+// evaluation split. Without a training split, the lengths are those of the settings.
+func FitEncoder(s Settings, logger *slog.Logger) (objective.Encoder, error) {
+	files := tiny.FS()
+	if s.Model != "" {
+		files = os.DirFS(s.Model)
+	}
+	arch, err := model.ReadArchitectureFS(files)
+	if err != nil {
+		return objective.Encoder{}, fmt.Errorf("model %s: %w", s.Model, err)
+	}
+
+	s.Windows = false // Only an adapter's metadata can select them.
+	l := &loader{Job: &Job{Model: arch.Info()}, settings: s}
+	l.Tokenizer, err = openTokenizer(nil, s)
+	if err != nil {
+		return objective.Encoder{}, err
+	}
+	if err := l.applyModelLimits(); err != nil {
+		return objective.Encoder{}, err
+	}
+
+	t := l.availableTraining(logger)
+	l.fitSentinels(t)
+	if err := l.fitChatFormat(t); err != nil {
+		return objective.Encoder{}, err
+	}
+	if t.size() > 0 {
+		l.settings = l.fitLengths(l.settings, t, logger)
+	}
+	return l.settings.Encoder(l.Tokenizer, l.lengthLimit()), nil
+}
+
+// availableTraining returns those training splits of the settings that exist and can change the
+// encoder. Inference does not need them, so one that is invalid causes only a warning.
+func (l *loader) availableTraining(logger *slog.Logger) *training {
+	s := l.settings
+	tasks, _ := ParseTasks(s.Task, s.TaskConfigs...) // The settings have been resolved.
+	t := &training{decoderOnly: tokenizer.DecoderOnly(l.Tokenizer), linearHead: s.LinearHead(tasks)}
+	for _, task := range tasks {
+		isSuperGLUE := task.SubmissionFile() != ""
+		if s.Data == "" || isSuperGLUE {
+			continue
+		}
+
+		train, err := s.loadTraining(nil, task, dataset.Template(s.Template))
+		if err == nil {
+			t.parts = append(t.parts, train)
+		} else if !errors.Is(err, fs.ErrNotExist) {
+			logger.Warn("cannot read the training split, so the default lengths may differ from those of training",
+				"reason", err)
+		}
+	}
+	return t
 }
 
 // Tokenization returns the tokenizer of a job in its chat format, and the settings with the lengths

@@ -69,6 +69,9 @@ type SavedTask struct {
 	BuiltIn  bool
 	// HasQueryPrefix is set if the task's inputs start with QueryPrefix.
 	HasQueryPrefix bool
+	// HasPrefix is set if columns defined the task, and any text precedes them. Like the labels, the
+	// text is not part of a description.
+	HasPrefix bool
 	// Labels is a digest, because a description may be sent to clients that cannot read the adapter.
 	Labels string
 }
@@ -186,8 +189,20 @@ func inspectAdapter(roots fsutil.Roots, path string) (*SavedAdapter, error) {
 			Template:       string(template),
 			BuiltIn:        first.Embedded(),
 			HasQueryPrefix: strings.HasPrefix(first.Config().Source, QueryPrefix),
+			HasPrefix:      hasPrefix(first),
 			Labels:         labelsDigest(first),
 		}
 	}
 	return saved, nil
+}
+
+// hasPrefix computes SavedTask.HasPrefix. Several columns are labeled with their names, which is not
+// a prefix.
+func hasPrefix(task dataset.Task) bool {
+	fields, _ := task.Fields(dataset.DPT) // Every task has this template.
+	if task.Name() != dataset.Custom || task.Conversational() {
+		return false
+	}
+	before, _, _ := strings.Cut(task.Config().Source, "{"+fields[0]+"}")
+	return before != "" && (len(fields) == 1 || before != fields[0]+": ")
 }

@@ -51,12 +51,13 @@ type Job struct {
 	Layout      []nn.Parameter // Layout is set only for full fine-tuning.
 	Tokenizer   tokenizer.Tokenizer
 	Tasks       []dataset.Task
-	Eval        *EvalSet     // Eval is empty without evaluation.
+	Eval        *EvalSet     // Eval is empty without evaluation. See also Spec.MaxEvalSamples.
 	Periodic    *EvalSet     // Periodic is Eval, or the sample of it on which the best state is chosen.
 	Untuned     *EvalSet     // Untuned is the input of the untuned baseline, or nil.
 	Initial     *optim.State // Initial is the trainer state at step 0.
 
-	started bool // started is set if the job has been loaded before; see [Reload].
+	sample  *EvalSet // sample is Eval, or the part of it that has the examples of Untuned.
+	started bool     // started is set if the job has been loaded before; see [Reload].
 
 	// tokenizerFiles holds the tokenizer that is saved with the result.
 	findings       dataset.Findings // findings collects what loading finds in the data.

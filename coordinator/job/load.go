@@ -13,6 +13,7 @@ import (
 	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/redact"
+	"github.com/dptune/dpt/internal/setting"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
@@ -299,14 +300,12 @@ func (l *loader) specifyEvaluation() error {
 
 	if len(j.Eval.Splits) > 0 {
 		j.Spec.EvalSplit = j.Eval.Splits[0].Name
-		j.Spec.EvalExamples = j.Eval.Len()
 		var digests []ids.Digest
 		for _, split := range j.Eval.Splits {
 			digests = append(digests, split.Digest)
 		}
 		j.Spec.EvalDigest = digestOf(digests).String()
-		l.scheduleEvaluations()
-		return nil
+		return l.scheduleEvaluations()
 	}
 
 	if s.Patience > 0 && !s.AutoStop {
@@ -315,6 +314,14 @@ func (l *loader) specifyEvaluation() error {
 			Found: fmt.Sprint(s.Patience),
 			Want:  "0, as the data has no split to evaluate",
 		}
+	}
+
+	const omitted = "it omitted, as the job has no split to evaluate"
+	if err := cmp.Or(
+		setting.Require(s.MaxEvalSamples == 0, "max-eval-samples", s.MaxEvalSamples, omitted),
+		setting.Require(s.MetricForBest != MetricLoss, "metric-for-best", MetricLoss, omitted),
+	); err != nil {
+		return err
 	}
 
 	j.Spec.EvalEvery = -1
@@ -332,59 +339,6 @@ func (l *loader) specifyEvaluation() error {
 	}
 
 	return nil
-}
-
-// scheduleEvaluations applies EvalSample, EvalCount and AutoStop of the settings.
-func (l *loader) scheduleEvaluations() {
-	s := l.settings
-	spec := &l.Spec
-	sample := l.Eval.sample(s.EvalSample)
-	if sample != l.Eval {
-		spec.EvalSample = s.EvalSample
-	}
-	if l.Untuned != nil {
-		l.Untuned = l.Untuned.sample(s.EvalSample)
-	}
-
-	if s.EvalEvery == 0 && s.EvalCount > 0 {
-		budget := spec.Steps * int64(s.BatchSize) / int64(l.Eval.Len())
-		if s.MinSteps > 0 {
-			budget = s.EvalCount
-		} else if s.EvalSample > 0 {
-			budget = l.affordableEvaluations(sample)
-		}
-		n := max(1, min(s.EvalCount, budget))
-		spec.EvalEvery = (spec.Steps + n - 1) / n
-	}
-	if s.AutoStop {
-		spec.StopAfter = l.train.stepsToReadAll(s, spec.StepsPerEpoch)
-	}
-
-	// With only one evaluation, there is no state to choose.
-	interval := cmp.Or(spec.EvalEvery, spec.StepsPerEpoch)
-	evaluatesAfterFit := l.EvalDue(1) && spec.Steps > 1
-	if spec.EvalFirst || interval < spec.Steps || evaluatesAfterFit {
-		l.Periodic = sample
-		l.Sampled = sample != l.Eval
-	}
-}
-
-// affordableEvaluations returns the number of evaluations of a sample that, with the baseline and
-// the evaluation of the whole split, cost a quarter of the training.
-func (l *loader) affordableEvaluations(sample *EvalSet) int64 {
-	cost := 0.5 // An example takes about half as long to evaluate as to train on.
-	if _, generated := l.Eval.Objective(0).Request(); generated > 0 {
-		cost = 1.5
-	}
-	examples := float64(l.Spec.Steps) * float64(l.Spec.BatchSize) / 4 / cost
-	if l.Untuned != nil {
-		examples -= float64(l.Untuned.Len())
-	}
-	if sample != l.Eval {
-		examples -= float64(l.Eval.Len())
-	}
-
-	return int64(examples) / int64(sample.Len())
 }
 
 // openCheckpoint opens the model in dir, or the embedded model if dir is empty.

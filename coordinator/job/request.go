@@ -107,6 +107,7 @@ func (s *Settings) Extend(spec Spec, finishedAt, steps int64, epochs int) error 
 		s.Epochs = cmp.Or(epochs, s.Epochs)
 		s.StepLimit = 0
 		s.MinSteps = 0
+		s.KeepEvalSamples(spec)
 		if s.AutoStop {
 			s.AutoStop = false
 			s.Patience = 0

@@ -170,6 +170,9 @@ func (j *Job) score(s Scoring) (*Scores, error) {
 	}
 
 	scores.Score = score
+	if j.Spec.MetricForBest == MetricLoss {
+		scores.Score = LossScore(scores.Loss)
+	}
 	scores.Metrics, err = json.Marshal(metrics)
 	if err != nil || s.Set == UntunedSet {
 		return scores, err

@@ -78,7 +78,7 @@ type Settings struct {
 	// AutoStop makes Patience safe as a default. It then applies only once every example has been
 	// read, and only with a validation split, and a lower loss also counts as an improvement.
 	AutoStop bool `json:",omitempty"`
-	// MetricForBest selects the best state: a metric's name, "first" or "mean" (the default).
+	// MetricForBest selects the best state: a metric's name, "loss", "first" or "mean" (the default).
 	MetricForBest string `json:",omitempty"`
 	// EvalUntuned also evaluates the model without an adapter, as a baseline.
 	EvalUntuned bool `json:",omitempty"`
@@ -94,11 +94,17 @@ type Settings struct {
 	// over the examples, regardless of the limits. The fit of a head counts as such a pass.
 	MinSteps int64 `json:",omitempty"`
 	// EvalCount, if positive and EvalEvery is zero, spaces up to this many evaluations evenly.
-	// Without MinSteps, there are fewer if they would take over a fifth of the job's time.
+	// There are fewer if they would take over a quarter of the job's time.
 	EvalCount int64 `json:",omitempty"`
 	// EvalSample, if positive, chooses the best state and scores the untuned baseline on a fixed sample
-	// of about this many examples per task. The best state is then evaluated on the whole split.
+	// of about this many examples per task. The best state is then evaluated on all examples.
 	EvalSample int `json:",omitempty"`
+	// MaxEvalSamples, if positive, limits every evaluation to a fixed random sample of this many
+	// examples per task.
+	MaxEvalSamples int `json:",omitempty"`
+	// FitEvalSamples lets a job with EvalCount also choose such a limit, and a smaller EvalSample, to
+	// stay within that quarter.
+	FitEvalSamples bool `json:",omitempty"`
 }
 
 // AdapterConfig and OptimizerConfig name the components' configs where they are embedded.
@@ -163,6 +169,9 @@ func (s Settings) Validate() error {
 		setting.Require(s.EvalEvery >= -1,
 			"eval-every", s.EvalEvery, "a number of steps, 0 (every epoch) or -1 (never)"),
 		setting.Require(s.EvalSample >= 0, "eval-sample", s.EvalSample, "at least 0"),
+		setting.Require(s.MaxEvalSamples >= 0, "max-eval-samples", s.MaxEvalSamples, "at least 0"),
+		setting.Require(s.MaxEvalSamples == 0 || s.EvalEvery >= 0,
+			"max-eval-samples", s.MaxEvalSamples, "it omitted when evaluation is disabled"),
 		setting.Require(s.Patience >= 0, "patience", s.Patience, "at least 0"),
 		setting.Require(s.Patience == 0 || s.EvalEvery >= 0, "patience", s.Patience, "0 when evaluation is disabled"),
 

@@ -30,6 +30,7 @@ type Spec struct {
 	EvalDigest      string  `json:"eval_digest,omitempty"`
 	EvalExamples    int     `json:"eval_examples"`
 	EvalSample      int     `json:"eval_sample,omitempty"`
+	MaxEvalSamples  int     `json:"max_eval_samples,omitempty"` // It is set if EvalExamples counts a sample.
 	Shots           int     `json:"shots"`
 	Parameters      int     `json:"trainable_parameters"`
 	InitFrom        string  `json:"init_from"` // See adapter.Options.Initialization.

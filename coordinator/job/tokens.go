@@ -110,7 +110,7 @@ func (j *Job) checkExamples(s Settings, task dataset.Task, size int, at func(int
 	}
 
 	log = log.With(dataset.TaskAttr(task.Name()), "checked", n)
-	unwritable.warn(n, &j.findings, log)
+	unwritable.warn(j.Tokenizer, task, n, &j.findings, log)
 
 	report := func(key string, examples int, message, advice string, attrs ...any) {
 		j.findings.Report(log, findingOf(key, examples, n, message, advice), attrs...)
@@ -173,12 +173,13 @@ func WarnUnwritable(tok tokenizer.Tokenizer, split *dataset.Split, findings *dat
 	for _, e := range split.Eval {
 		unwritable.add(tok, e)
 	}
-	unwritable.warn(len(split.Eval), findings, log.With(dataset.TaskAttr(split.Task.Name()), "split", split.Name))
+	log = log.With(dataset.TaskAttr(split.Task.Name()), "split", split.Name)
+	unwritable.warn(tok, split.Task, len(split.Eval), findings, log)
 }
 
 // unwritableTargets counts the results of [tokenizer.Unwritable].
 type unwritableTargets struct {
-	targets int
+	targets []string
 	byPart  map[string]int
 }
 
@@ -194,14 +195,20 @@ func (u *unwritableTargets) add(tok tokenizer.Tokenizer, e dataset.Example) {
 		u.byPart = map[string]int{}
 	}
 
-	u.targets++
+	u.targets = append(u.targets, e.Target)
 	for _, part := range parts {
 		u.byPart[part]++
 	}
 }
 
 // warn names the most frequent parts, and the share of the checked targets that have any.
-func (u *unwritableTargets) warn(checked int, findings *dataset.Findings, log *slog.Logger) {
+func (u *unwritableTargets) warn(
+	tok tokenizer.Tokenizer, task dataset.Task, checked int, findings *dataset.Findings, log *slog.Logger,
+) {
+	if u.targets == nil {
+		return
+	}
+
 	const shown = 12
 	parts := slices.Sorted(maps.Keys(u.byPart))
 	slices.SortStableFunc(parts, func(a, b string) int { return u.byPart[b] - u.byPart[a] })
@@ -212,8 +219,39 @@ func (u *unwritableTargets) warn(checked int, findings *dataset.Findings, log *s
 		}
 	}
 
-	finding := findingOf("unwritable_targets", u.targets, checked, "the tokenizer cannot write some targets",
-		"; use a byte-level model, such as Qwen/Qwen2.5-0.5B-Instruct")
-	findings.Report(log, finding, "characters", strings.Join(parts, " "), "targets", u.targets,
-		"share", fmt.Sprintf("%.3g%%", 100*float64(u.targets)/float64(checked)))
+	n := len(u.targets)
+	finding := findingOf("unwritable_targets", n, checked, "the tokenizer cannot write some targets",
+		u.advice(tok, task))
+	findings.Report(log, finding, "characters", strings.Join(parts, " "), "targets", n,
+		"share", fmt.Sprintf("%.3g%%", 100*float64(n)/float64(checked)))
+}
+
+// advice completes the warning. It recommends another model only if the best output that this one
+// can write lowers the task's first metric, and differs from the target in more than white space.
+func (u *unwritableTargets) advice(tok tokenizer.Tokenizer, task dataset.Task) string {
+	const scoredTargets, tolerance = 200, 0.5 // The tolerance is in points.
+	targets := u.targets[:min(len(u.targets), scoredTargets)]
+	split := dataset.Split{Task: task, Labeled: true}
+	var written []string
+	onlySpacing := true
+	for _, target := range targets {
+		output := tokenizer.WithSentinels(tok).Decode(tok.Encode(target))
+		written = append(written, output)
+		split.Eval = append(split.Eval, dataset.Example{Target: target, Answers: []string{target}})
+		onlySpacing = onlySpacing && slices.Equal(strings.Fields(output), strings.Fields(target))
+	}
+
+	perfect, errPerfect := split.Score(targets)
+	reachable, errReachable := split.Score(written)
+	switch {
+	case errPerfect != nil || errReachable != nil:
+		return ""
+	case reachable[0].Value >= perfect[0].Value-tolerance:
+		return "; " + perfect[0].Name + " ignores the difference"
+	case onlySpacing:
+		return "; replace their line breaks and repeated spaces with one space, or score them with --metrics f1"
+	case tokenizer.DecoderOnly(tok):
+		return "; use a byte-level model, such as Qwen/Qwen2.5-0.5B-Instruct"
+	}
+	return "; replace these characters, or use a byte-level model, such as google/byt5-small"
 }

@@ -81,3 +81,27 @@ func TestUnsupportedTokenizerOption(t *testing.T) {
 	_, err := Load(s, slog.New(slog.DiscardHandler))
 	assert.ErrorContains(t, err, "tokenizer_config.json sets split_special_tokens")
 }
+
+func TestAnotherModelIsAdvisedOnlyIfTheScoreSuffers(t *testing.T) {
+	for _, c := range []struct{ target, metric, want string }{
+		{"a {a} a", "rougeL", "rougeL ignores the difference"},
+		{"a {a} a", "exact_match", "google/byt5-small"},
+		{"a b a", "rougeL", "google/byt5-small"},
+		{"a  a", "f1", "f1 ignores the difference"},
+		{"a  a", "exact_match", "repeated spaces with one space"},
+	} {
+		s := settingsWithoutLetters(t, "1,"+c.target+"\n")
+		testutil.WriteFile(t, filepath.Join(s.Tokenizer, "tokenizer.json"), []byte(`{
+			"added_tokens": [{"id": 0, "content": "<pad>", "special": true},
+				{"id": 1, "content": "</s>", "special": true}],
+			"pre_tokenizer": {"type": "Sequence", "pretokenizers": [{"type": "WhitespaceSplit"},
+				{"type": "Metaspace", "replacement": "▁"}]},
+			"model": {"unk_id": 2, "vocab": [["<pad>", 0], ["</s>", 0], ["<unk>", 0], ["▁", -1], ["a", -1]]}}`))
+		s.TaskConfigs[0].Metrics = []string{c.metric}
+
+		var log strings.Builder
+		_, err := Load(s, slog.New(slog.NewTextHandler(&log, nil)))
+		assert.NoError(t, err)
+		assert.Contains(t, log.String(), c.want, "%+v", c)
+	}
+}

@@ -53,7 +53,7 @@ func (l Loader) inferTask(ctx context.Context, request Request, measureLanguage 
 	if request.Task != "" || request.TaskConfigs != nil {
 		return nil, errors.New("the request has both columns and a task; set the columns in the task config")
 	}
-	if err := request.Columns.check(); err != nil {
+	if err := request.Columns.Check(); err != nil {
 		return nil, err
 	}
 
@@ -100,8 +100,8 @@ func (l Loader) findData(ctx context.Context, data string) (dir string, err erro
 	return hub.LocateData(ctx, data, tasks, l.logger(), nil)
 }
 
-// check returns an error unless the columns define exactly one kind of task.
-func (c *Columns) check() error {
+// Check returns an error unless the columns define exactly one kind of task.
+func (c *Columns) Check() error {
 	hasAnswer := c.Label != "" || c.Target != ""
 	switch {
 	case c.Messages != "" && (len(c.Text) > 0 || hasAnswer):

@@ -93,6 +93,7 @@ func TestInputPrefix(t *testing.T) {
 	for name, c := range map[string]struct {
 		model   string
 		initial *job.SavedTask
+		prefix  *string
 		want    string
 	}{
 		"the default encoder": {want: "query: {text}"},
@@ -101,9 +102,12 @@ func TestInputPrefix(t *testing.T) {
 		"another encoder":     {model: "sentence-transformers/all-MiniLM-L6-v2", want: "{text}"},
 		"an instruction E5":   {model: "intfloat/multilingual-e5-large-instruct", want: "{text}"},
 		"an adapter with it":  {model: "copy", initial: &job.SavedTask{HasQueryPrefix: true}, want: "query: {text}"},
+		"a chosen prefix":     {prefix: new("{a}: "), want: "{{a}}: {text}"},
+		"an empty prefix":     {prefix: new(""), want: "{text}"},
 		"an adapter without":  {initial: &job.SavedTask{}, want: "{text}"},
 	} {
 		request := settings.Request{Model: c.model, Columns: &settings.Columns{Text: []string{"text"}, Label: "label"}}
+		request.SourcePrefix = c.prefix
 		config := dataset.TaskConfig{Name: dataset.Custom, Source: "{text}", Answer: "label"}
 		config.Labels = []dataset.Label{{Data: "a"}, {Data: "b"}}
 		inputs := settings.Inputs{Family: job.Encoder, Task: &settings.ColumnTask{Data: "data", Config: config}}
@@ -115,6 +119,17 @@ func TestInputPrefix(t *testing.T) {
 		s, err := settings.Resolve(request, inputs)
 		require.NoError(t, err, name)
 		assert.Equal(t, c.want, s.TaskConfigs[0].Source, name)
+	}
+}
+
+func TestSourcePrefixIsRefusedWhereItHasNoPlace(t *testing.T) {
+	chat := dataset.TaskConfig{Name: "chat", Messages: "messages"}
+	for task, want := range map[string]string{
+		"cb": "their own prefixes", "pairs": "--text-column source", "chat": "system message",
+	} {
+		request := settings.Request{Task: task, TaskConfigs: []dataset.TaskConfig{chat}, SourcePrefix: new("a: ")}
+		_, err := settings.Resolve(request, settings.Inputs{Family: job.EncoderDecoder})
+		assert.ErrorContains(t, err, want, task)
 	}
 }
 

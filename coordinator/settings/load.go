@@ -103,7 +103,21 @@ func (l Loader) Load(ctx context.Context, request Request) (*Resolved, error) {
 		return nil, err
 	}
 	l.warnUnused(resolved.Unused())
+	if inputs.losesPrefix(request) {
+		l.logger().Warn("the initial adapter was trained with a source prefix, but this job has none; " +
+			"pass the same --source-prefix, or an empty one")
+	}
 	return resolved, nil
+}
+
+// losesPrefix reports whether the initial adapter has a source prefix that the job neither inherits
+// nor replaces.
+func (inputs Inputs) losesPrefix(request Request) bool {
+	if inputs.Initial == nil || inputs.Initial.Task == nil || inputs.Task == nil {
+		return false
+	}
+	trained := inputs.Initial.Task
+	return trained.HasPrefix && !trained.HasQueryPrefix && request.SourcePrefix == nil
 }
 
 func (l Loader) warnUnused(reasons map[string]string) {

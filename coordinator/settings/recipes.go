@@ -180,10 +180,12 @@ func (r *resolver) defaultMicroBatch() candidate[int] {
 
 // defaultTemplate returns the recipe's template, which applies only if every task has it.
 func (r *resolver) defaultTemplate() dataset.Template {
-	switch r.Recipe {
-	case Paper:
+	switch {
+	case r.Recipe == Paper:
 		return dataset.Paper
-	case Standard:
+	case r.Recipe == Standard && r.isSuperGLUE() && r.allTasksHave(dataset.Record):
+		return dataset.Record
+	case r.Recipe == Standard:
 		return dataset.T5
 	}
 	return dataset.DPT
@@ -284,8 +286,8 @@ func standardDefaults() defaults {
 		epochs:          10,
 		minSteps:        200,
 		stepLimit:       10_000,
-		maxSourceLength: 512,
-		maxTargetLength: 128,
+		maxSourceLength: adapter.DefaultMaxSourceLength,
+		maxTargetLength: adapter.DefaultMaxTargetLength,
 		evalCount:       10,
 		evalSample:      500,
 		patience:        3,
@@ -361,8 +363,11 @@ const (
 // optional revision. Their model cards recommend it for classification, but no file records it.
 var e5Names = regexp.MustCompile(`^intfloat/(multilingual-)?e5-(small|base|large)(-v2)?(@.*)?$`)
 
-// defaultInputPrefix returns the text before each input of a task that the columns define.
-func (r *resolver) defaultInputPrefix() candidate[string] {
+// defaultSourcePrefix returns the text before each input of a task that the columns define.
+func (r *resolver) defaultSourcePrefix() candidate[string] {
+	if r.columnTask == nil || r.hasConversations() {
+		return candidate[string]{}
+	}
 	if r.initial != nil && r.initial.Task != nil {
 		return when(r.initial.Task.HasQueryPrefix, because(job.QueryPrefix, FromInitialAdapter))
 	}

@@ -33,6 +33,8 @@ type Request struct {
 	Shots        int
 	Mixture      string
 	MixtureLimit int
+	// SourcePrefix precedes every source of a task that is not built in, as in "summarize: ".
+	SourcePrefix *string
 
 	// Init is a run directory or an adapter, local or on the hub, to start from. Its method and sizes
 	// become the defaults.
@@ -68,6 +70,9 @@ type Request struct {
 	EvalEvery *int64
 	EvalFirst *bool
 	EvalSplit string
+	// MaxEvalSamples is 0 for all examples. If it is nil, the standard recipe limits them to what the
+	// job's length affords.
+	MaxEvalSamples *int
 	// Metrics replaces the metrics of every task, none of which may be built in.
 	Metrics       []string
 	MetricForBest string

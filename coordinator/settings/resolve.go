@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/dptune/dpt/coordinator/job"
@@ -115,9 +116,6 @@ func (r *resolver) resolveTask() (err error) {
 		r.Data = task.Data // The request may name a file in this directory.
 		r.Task = task.Config.Name
 		r.TaskConfigs = []dataset.TaskConfig{task.Config}
-		if prefix := r.defaultInputPrefix(); prefix.value != "" && task.Config.Source != "" {
-			r.TaskConfigs[0].Source = pick(r, "input-prefix", prefix) + task.Config.Source
-		}
 	} else {
 		r.Task = pick(r, "task", chosen(request.Task), because(r.Task, FromDefault))
 		r.TaskConfigs = slices.Clone(request.TaskConfigs)
@@ -133,7 +131,39 @@ func (r *resolver) resolveTask() (err error) {
 	if err != nil {
 		return err
 	}
+	if err := r.resolveSourcePrefix(); err != nil {
+		return err
+	}
 	return r.resolveMetrics()
+}
+
+// resolveSourcePrefix stores the prefix in the task configs, so that the adapter records it and
+// inference applies it without a flag.
+func (r *resolver) resolveSourcePrefix() (err error) {
+	prefix := pick(r, "source-prefix", chosenOptional(r.request.SourcePrefix), r.defaultSourcePrefix())
+	if prefix == "" {
+		return nil
+	}
+
+	refuse := func(want string) error {
+		return &job.SettingError{Name: "source-prefix", Found: strconv.Quote(prefix), Want: want}
+	}
+	for _, task := range r.tasks {
+		switch {
+		case task.Name() == dataset.Pairs:
+			return refuse("the columns instead of the task: --text-column source --target-column target")
+		case task.Embedded():
+			return refuse("it omitted, because the templates of " + task.Name() + " have their own prefixes")
+		case task.Conversational():
+			return refuse("it omitted; give the conversations a system message instead")
+		}
+	}
+
+	for i, config := range r.TaskConfigs {
+		r.TaskConfigs[i] = config.WithPrefix(prefix)
+	}
+	r.tasks, err = job.ParseTasks(r.Task, r.TaskConfigs...)
+	return err
 }
 
 // resolveMetrics stores the chosen metrics in the task configs.
@@ -306,6 +336,8 @@ func (r *resolver) resolveEvaluation() {
 	r.EvalEvery = pick(r, "eval-every", chosenOptional(request.EvalEvery))
 	r.EvalCount = pick(r, "eval-count", when(!choseInterval, because(recipe.evalCount, recipe.source)))
 	r.EvalSample = pick(r, "eval-sample", when(!choseInterval, because(recipe.evalSample, recipe.source)))
+	r.MaxEvalSamples = pick(r, "max-eval-samples", chosenOptional(request.MaxEvalSamples))
+	r.FitEvalSamples = r.EvalCount > 0 && request.MaxEvalSamples == nil
 
 	r.EvalFirst = pick(r, "eval-first", chosenOptional(request.EvalFirst), because(recipe.evalFirst, recipe.source))
 	r.EvalUntuned = pick(r, "eval-untuned",
@@ -321,7 +353,9 @@ func (r *resolver) resolveEvaluation() {
 		chosenOptional(request.Patience), when(r.AutoStop, because(recipe.patience, recipe.source)))
 
 	// The head's fit cross-validates, so a job that ends after it can train on all examples.
-	crossValidates := r.OnlyFitsHead() && r.EvalSplit == ""
+	// Cross-validation has no loss and takes no sample, so those settings keep the holdout.
+	needsSplit := r.EvalSplit != "" || r.MaxEvalSamples > 0 || r.MetricForBest == job.MetricLoss
+	crossValidates := r.OnlyFitsHead() && !needsSplit
 	if crossValidates && r.columnTask != nil && !r.columnTask.NeedsHoldout {
 		r.TaskConfigs[0].Holdout = false
 	}

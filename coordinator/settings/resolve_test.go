@@ -50,6 +50,9 @@ func TestRecipeSelection(t *testing.T) {
 	}{
 		{settings.Request{Task: "cb"}, selected{"demo", "dpt", ""}},
 		{settings.Request{Model: "t5", Task: "cb,rte"}, selected{"standard", "t5", "vocabulary"}},
+		{settings.Request{Model: "t5", Task: "wsc"}, selected{"standard", "record", "vocabulary"}},
+		{settings.Request{Model: "t5", Task: "wsc,rte"}, selected{"standard", "t5", "vocabulary"}},
+		{settings.Request{Model: "t5", Task: "wsc", Recipe: "paper"}, selected{"paper", "paper", "uniform"}},
 		{settings.Request{Model: "t5", Task: "cb", Recipe: "paper"}, selected{"paper", "paper", "uniform"}},
 		{settings.Request{Model: "t5", Task: "cb", Template: "dpt"}, selected{"standard", "dpt", "vocabulary"}},
 		{settings.Request{Model: "t5", Task: "cb", InitText: "text"}, selected{"standard", "t5", ""}},
@@ -150,7 +153,7 @@ func TestRecipeEvaluation(t *testing.T) {
 
 func TestPaperRecipe(t *testing.T) {
 	s := resolve(t, settings.Request{Recipe: "paper", Task: "cb"}, job.EncoderDecoder).Settings
-	s.StepLimit = 40
+	s.StepLimit = 80
 	s.EvalCount = 4
 
 	for metric, want := range map[string]string{s.MetricForBest: "accuracy", "f1_macro": "f1_macro"} {
@@ -168,8 +171,8 @@ func TestPaperRecipe(t *testing.T) {
 		wantScore, _ := metrics.Get(want)
 		assert.Equal(t, wantScore, score, "%s: want %s of %v", metric, want, metrics)
 
-		assert.Equal(t, int64(40), j.Spec.Steps)
-		assert.Equal(t, int64(20), j.Spec.EvalEvery, "640 training examples allow only two evaluations of 256")
+		assert.Equal(t, int64(80), j.Spec.Steps)
+		assert.Equal(t, int64(40), j.Spec.EvalEvery, "1,280 examples allow the baseline and two evaluations of 256")
 	}
 
 	s.MetricForBest = "bleu"

@@ -310,6 +310,9 @@ func (c *Command) explain(err error) string {
 	case errors.As(err, &unknown):
 		if short := unknown.GetSpecifiedShortnames(); short != "" {
 			text := fmt.Sprintf("unknown flag -%s in -%s", unknown.GetSpecifiedName(), short)
+			if advice := c.hints["-"+short]; advice != "" {
+				return fmt.Sprintf("unknown flag -%s; %s", short, advice)
+			}
 			if c.MaxArgs > 0 {
 				text += "; put -- before an argument that starts with a hyphen"
 			}

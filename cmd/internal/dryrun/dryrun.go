@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"math/rand/v2"
+	"strings"
 	"time"
 
 	"github.com/dptune/dpt/cmd/internal/usage"
@@ -202,9 +203,18 @@ func (e *Estimate) Print(w io.Writer) error {
 
 	_, err := fmt.Fprintf(w, "Total:       %s on this machine (%s)\n", formatDuration(total), e.Engine)
 	if err == nil && e.Evaluating() > e.Training() {
-		_, err = fmt.Fprintln(w, "Evaluation dominates; increase --eval-every or decrease --max-target-length")
+		_, err = fmt.Fprintf(w, "Evaluation dominates; pass --max-eval-samples %d to evaluate fewer examples\n",
+			e.affordableSamples())
 	}
 	return err
+}
+
+// affordableSamples returns the examples per task with which the job's evaluations would take a
+// quarter of its time.
+func (e *Estimate) affordableSamples() int64 {
+	tasks := int64(strings.Count(e.Spec.Task, ",") + 1)
+	affordable := float64(e.EvalExamples) * e.Training().Seconds() / 3 / e.Evaluating().Seconds()
+	return max(1, int64(affordable)/e.Evaluations/tasks)
 }
 
 // formatDuration is format.Duration with millisecond resolution below one second.

@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -55,4 +56,15 @@ func TestRun(t *testing.T) {
 	s.Method = adapter.MethodFull
 	_, err = Run(t.Context(), s, model.Options{}, 0, slog.New(slog.DiscardHandler))
 	assert.ErrorContains(t, err, "does not support --method ft", "full fine-tuning")
+}
+
+func TestAdviceReducesEvaluationToAQuarter(t *testing.T) {
+	e := Estimate{
+		Spec: job.Spec{Task: "cb", EvalExamples: 3000}, Steps: 30, StepTime: time.Second,
+		Evaluations: 2, EvalExamples: 6000, EvalTime: 300 * time.Second,
+	}
+
+	var out strings.Builder
+	require.NoError(t, e.Print(&out))
+	assert.Contains(t, out.String(), "--max-eval-samples 50 ", "2 evaluations of 50 examples take 10 of 40 seconds")
 }

@@ -13,6 +13,11 @@ func BindTargetList(g *cli.Group, value *string) *cli.Flag {
 		"with commas (sequence), or as alternative answers (references)", dataset.TargetLists...)
 }
 
+// BindSourcePrefix adds --source-prefix.
+func BindSourcePrefix(g *cli.Group, value *string) *cli.Flag {
+	return g.String(value, "source-prefix", "put `TEXT` before every source, as in \"summarize: \"")
+}
+
 // BindMetrics adds --metrics. [MetricNames] parses its values.
 func BindMetrics(g *cli.Group, values *[]string) *cli.Flag {
 	return g.Strings(values, "metrics", "report the comma-separated `METRICS`; the choices are "+

@@ -44,7 +44,8 @@ func (f *Flags) bindColumns() {
 func oneColumn(current *string) cli.Check[string] {
 	return func(name string) error {
 		if *current != "" && *current != name {
-			return fmt.Errorf("the answer is already column %q; join several labels in one column", *current)
+			return fmt.Errorf("the answer is already column %q; join several labels in one column, or give each "+
+				"reference its own row", *current)
 		}
 		return nil
 	}

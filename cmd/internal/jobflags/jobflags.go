@@ -136,8 +136,10 @@ func (f *Flags) bindData(g *cli.Group) {
 		"directory, and the embedded model uses toy data")
 	g.String(&s.ValData, "val-data", "validate on the file or directory `PATH`", cli.NotEmpty).
 		DefaultText("part of --data")
-	g.String(&s.Template, "template", "format examples with template `NAME`: dpt, paper, t5, or one from "+
-		"the task config", cli.NotEmpty).DefaultText(fromRecipe)
+	g.String(&s.Template, "template", "format examples with template `NAME`: dpt, paper, t5, record for wsc, or "+
+		"one from the task config", cli.NotEmpty).DefaultText(fromRecipe)
+	flags.BindSourcePrefix(g, optional(f, "source-prefix", &s.SourcePrefix, "")).
+		DefaultText(`"query: " for E5, and otherwise none`)
 }
 
 func (f *Flags) bindTraining() {
@@ -175,19 +177,11 @@ func (f *Flags) bindTraining() {
 	g.Int(&s.MaxTargetLength, "max-target-length", "truncate targets and generated outputs to `N` tokens",
 		cli.AtLeast(1)).DefaultText(fromRecipe)
 
-	f.cmd.Hint("per-device-train-batch-size", "use --batch-size for the global batch size and --micro-batch for "+
-		"the examples processed at a time")
-	f.cmd.Hint("gradient-accumulation-steps", "use --batch-size; gradients are accumulated over micro-batches "+
-		"automatically")
-	f.cmd.Hint("answer", "it is a key of a task config; pass such a file with --task")
-	f.cmd.Hint("train-file", "use --data")
-	for _, name := range []string{"epoch-limit", "step-limit", "min-steps"} { // --dry-run prints these.
-		f.cmd.Hint(name, "it is a bound of the recipe's length; omit it, or set the length with --steps or --epochs")
+	for name, advice := range hints {
+		if !f.cmd.Has(name) {
+			f.cmd.Hint(name, advice)
+		}
 	}
-	f.cmd.Hint("dataset-name", "use --data")
-	f.cmd.Hint("validation-file", "use --val-data")
-	f.cmd.Hint("max-seq-length", "use --max-source-length")
-	f.cmd.Hint("warmup-steps", "use --warmup with a step count above 1")
 
 	g = f.group("Evaluation")
 	g.Int64(optional(f, "eval-every", &s.EvalEvery, 0), "eval-every",
@@ -195,9 +189,12 @@ func (f *Flags) bindTraining() {
 		cli.AtLeast(int64(-1))).Alias("eval-steps").DefaultText(fromRecipe)
 	g.Choice(&s.EvalSplit, "eval-split", "evaluate and select the best adapter on `SPLIT`: val or train",
 		"val", "validation", "train").DefaultText("val, if present")
+	g.Int(optional(f, "max-eval-samples", &s.MaxEvalSamples, 0), "max-eval-samples",
+		"evaluate a fixed random sample of `N` examples per task; 0 means all", cli.AtLeast(0)).
+		DefaultText("all, or as many as fit in a quarter of the job's time")
 	flags.BindMetrics(g, &s.Metrics).DefaultText("the task's")
 	g.String(&s.MetricForBest, "metric-for-best", "select the best step by `METRIC`: a metric of the task, first "+
-		"(the task's first metric) or mean", cli.NotEmpty).DefaultText(fromRecipe).Alias("metric-for-best-model")
+		"(the task's first metric), mean or loss", cli.NotEmpty).DefaultText(fromRecipe).Alias("metric-for-best-model")
 	g.Bool(optional(f, "eval-first", &s.EvalFirst, false), "eval-first", "also evaluate before the first step").
 		DefaultText(fromRecipe)
 	g.Int(optional(f, "patience", &s.Patience, 0), "patience", "stop after `N` consecutive evaluations without "+

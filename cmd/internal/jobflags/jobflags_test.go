@@ -103,3 +103,15 @@ func TestUnreadableInitialAdapterIsPermanent(t *testing.T) {
 		assert.ErrorAs(t, err, new(*cli.PermanentError), path)
 	}
 }
+
+func TestFlagsOfOtherProgramsGetHints(t *testing.T) {
+	for flag, want := range map[string]string{
+		"--datasets=rte": "--task", "--model_name": "--model", "--enc_prompt_tokens": "--prompt-length",
+		"-ts": "--batch-size", "-e": "--epochs", "--bottle_neck": "--bottleneck", "--summary_column": "--target-column",
+		"--max_train_samples": "--shots", "--num_beams": "dpt eval",
+	} {
+		cmd := cli.NewCommand("dpt train", "", "")
+		Bind(cmd)
+		assert.ErrorContains(t, cmd.Parse([]string{flag, "1"}), want, flag)
+	}
+}

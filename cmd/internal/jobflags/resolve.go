@@ -85,7 +85,8 @@ func (f *Flags) sharedRequest() (settings.Request, error) {
 
 	if cli.ExistingFile(request.Data) == nil && !settings.IsDataPath(request.Data) {
 		return request, f.cmd.Usagef("--data %s has an unknown format; save a spreadsheet as CSV, or use the "+
-			"extension .csv, .tsv, .txt, .json, .jsonl or .parquet", request.Data)
+			"extension .csv, .tsv, .txt, .json, .jsonl or .parquet; %s", request.Data,
+			dataset.JoinAdvice("SOURCES", "TARGETS", "FILE.tsv"))
 	}
 	_, dataErr := os.Stat(request.Data)
 	_, valErr := os.Stat(request.ValData)

@@ -102,6 +102,9 @@ func writeScores(w io.Writer, res *outputs.Outcome) (err error) {
 	if e := res.Evaluations[0]; e.Split == job.CrossValidation {
 		fmt.Fprintf(w, "Cross-validated scores on %d held-out examples; the saved head was then fitted to all %d:\n",
 			e.Examples, res.Settings.TrainExamples)
+	} else if res.Settings.MaxEvalSamples > 0 {
+		fmt.Fprintf(w, "Scores on a sample of %d examples of split %s (dpt eval scores all of it):\n",
+			res.Settings.EvalExamples, e.Split)
 	} else {
 		fmt.Fprintf(w, "Scores on the %d examples of split %s:\n", res.Settings.EvalExamples, e.Split)
 	}

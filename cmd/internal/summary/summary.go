@@ -245,6 +245,10 @@ func (r *Report) nextCommands(sum fields) []string {
 	data := flag("--data", s.Data)
 	tokenizer := flag("--tokenizer", s.Tokenizer)
 	split := cmp.Or(sum.EvalSplit, "train")
+	holdsOut := slices.ContainsFunc(s.TaskConfigs, func(d dataset.TaskConfig) bool { return d.Holdout })
+	if sum.EvalSplit == "" && holdsOut { // The job has neither evaluated nor trained on these rows.
+		split = "val"
+	}
 	list := [][]string{
 		slices.Concat([]string{dpt, "eval", run}, tokenizer, splitFlags(s, split)),
 		slices.Concat([]string{dpt, "predict", run, inputPlaceholder(s)}, tokenizer),
