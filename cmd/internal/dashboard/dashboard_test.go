@@ -185,25 +185,45 @@ func TestPageShowsBaselines(t *testing.T) {
 	job := &coordpb.Job{
 		Id: "1", Name: "cb", Status: "running", Step: 1, TotalSteps: 2,
 		Majority: []byte(`{"accuracy":50}`), Untuned: []byte(`{"accuracy":75}`),
+		Best: &coordpb.JobEvaluation{Step: 1, Score: 70, Metrics: []byte(`{"accuracy":70}`)},
 	}
 	_, page := get(t, serve(t, &service{
 		list:    &coordpb.JobList{Jobs: []*coordpb.Job{job}},
 		streams: []stream{{updates: []*coordpb.JobUpdate{{Job: job}}}},
 	}))
 	assert.Contains(t, page, "majority class: accuracy 50.0; untuned model: accuracy 75.0", "the page lacks")
+	assert.Contains(t, page, `<div class="unbeaten"><dt>Best accuracy`)
+	assert.Contains(t, page, "does not beat the untuned model (75")
 }
 
-func TestChartNamesTheBaseline(t *testing.T) {
-	var v view
-	update := func(spec string) {
-		v.add(&coordpb.JobUpdate{Job: &coordpb.Job{Id: "1", Spec: []byte(spec), Untuned: []byte(`{"f1":71,"em":9}`)}})
+func TestScoreIsComparedWithTheStrongerBaseline(t *testing.T) {
+	copied := func(metric string, value float64) baseline { return baseline{"copy of the input", metric, value} }
+	for spec, want := range map[string]struct {
+		name      string
+		baselines []baseline
+		beaten    bool
+	}{
+		`{"metric_for_best":"first","eval_sample":500}`: {
+			"f1", []baseline{copied("f1", 86), {"untuned model, on a sample", "f1", 55}}, false,
+		},
+		`{"metric_for_best":"em"}`: {"em", []baseline{{"untuned model", "em", 9}, copied("em", 0)}, true},
+		`{"metric_for_best":"mean"}`: {
+			"mean of metrics", []baseline{copied("mean of metrics", 43), {"untuned model", "mean of metrics", 32}}, true,
+		},
+		`{"metric_for_best":"loss"}`: {
+			"token probability", []baseline{copied("f1", 86), {"untuned model", "f1", 55}}, false,
+		},
+	} {
+		var v view
+		v.add(&coordpb.JobUpdate{Job: &coordpb.Job{
+			Id: "1", Spec: []byte(spec), Best: &coordpb.JobEvaluation{Metrics: []byte(`{"f1":75,"em":20}`)},
+			Untuned: []byte(`{"f1":55,"em":9}`), Majority: []byte(`{"name":"copy of the input","f1":86,"em":0}`),
+		}})
+
+		assert.Equal(t, want.name, v.ScoreName(), spec)
+		assert.Equal(t, want.baselines, v.baselines(), spec)
+		assert.Equal(t, want.beaten, v.Unbeaten() == nil, spec)
 	}
-
-	update(`{"metric_for_best":"em"}`)
-	assert.Equal(t, &baseline{Label: "untuned model: em", Value: 9}, v.untuned())
-
-	update(`{"metric_for_best":"first","eval_sample":500}`)
-	assert.Equal(t, &baseline{Label: "untuned model, on a sample: f1", Value: 71}, v.untuned())
 }
 
 // messages yields the server-sent events from url.

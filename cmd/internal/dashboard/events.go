@@ -35,8 +35,9 @@ type message struct {
 	First       bool              `json:"first,omitempty"`
 	Steps       *columns          `json:"steps,omitempty"`       // Steps holds only new steps.
 	Evaluations []evaluation      `json:"evaluations,omitempty"` // Evaluations is the complete list.
-	Marks       []chartMark       `json:"marks"`                 // Marks and Untuned are in every message.
-	Untuned     *baseline         `json:"untuned"`
+	Marks       []chartMark       `json:"marks"`                 // Marks, ScoreName and Baselines are in every message.
+	ScoreName   string            `json:"scoreName"`
+	Baselines   []baseline        `json:"baselines"`
 	Other       *comparison       `json:"other,omitempty"`
 	Parts       map[string]string `json:"parts,omitempty"` // Parts maps element IDs to HTML.
 }
@@ -49,8 +50,9 @@ type chartMark struct {
 
 // baseline is a horizontal line on the score chart.
 type baseline struct {
-	Label string  `json:"label"`
-	Value float64 `json:"value"`
+	Name   string  `json:"name"`
+	Metric string  `json:"metric"`
+	Value  float64 `json:"value"`
 }
 
 // comparison is the history of the job that is overlaid on the charts.
@@ -217,7 +219,8 @@ type sender struct {
 func (s *sender) send(delta *coordpb.JobUpdate) error {
 	update := message{Job: s.view.Job.GetId(), First: s.sent == nil, Parts: map[string]string{}}
 	update.Marks = s.view.marks()
-	update.Untuned = s.view.untuned()
+	update.ScoreName = s.view.ScoreName()
+	update.Baselines = s.view.baselines()
 	if len(delta.GetSteps()) > 0 {
 		update.Steps = columnsOf(delta.Steps)
 	}

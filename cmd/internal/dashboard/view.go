@@ -13,6 +13,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/jobview"
 	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model/hub"
 )
@@ -140,20 +141,62 @@ func (v *view) marks() (list []chartMark) {
 	return slices.Compact(list)
 }
 
-// untuned returns the untuned model's selection metric or else its first one, or nil.
-func (v *view) untuned() *baseline {
-	var metrics dataset.Metrics
-	if json.Unmarshal(v.Job.GetUntuned(), &metrics) != nil || len(metrics) == 0 {
-		return nil
+// spec returns the job's spec, which is zero if it is not known yet.
+func (v *view) spec() (spec job.Spec) {
+	_ = json.Unmarshal(v.Job.GetSpec(), &spec)
+	return spec
+}
+
+// ScoreName names the metric that the job's scores measure.
+func (v *view) ScoreName() string {
+	metrics := v.Job.GetBest().GetMetrics()
+	if len(v.Evaluations) > 0 {
+		metrics = v.Evaluations[0].Metrics
+	}
+	score, _ := v.spec().ScoreOf(parseScores(metrics).Metrics)
+	return score.Name
+}
+
+// parseScores decodes the metrics of an evaluation or a baseline. They are empty if there are none.
+func parseScores(data []byte) (scores dataset.Baseline) {
+	_ = json.Unmarshal(data, &scores)
+	return scores
+}
+
+// baselines returns the baselines in the measure of the job's scores, the stronger one first. They
+// record no loss, so a job that selects by it is compared in its first metric.
+func (v *view) baselines() (list []baseline) {
+	spec := v.comparedSpec()
+	trivial := parseScores(v.Job.GetMajority())
+	untuned := parseScores(v.Job.GetUntuned())
+	untuned.Name = jobview.UntunedName(v.Job)
+	for _, b := range []dataset.Baseline{untuned, trivial} {
+		if score, ok := spec.ScoreOf(b.Metrics); ok {
+			list = append(list, baseline{Name: b.Name, Metric: score.Name, Value: score.Value})
+		}
 	}
 
-	name := v.setting("metric for best")
-	value, ok := metrics.Get(name)
-	if !ok {
-		name = metrics[0].Name
-		value = metrics[0].Value
+	slices.SortStableFunc(list, func(a, b baseline) int { return cmp.Compare(b.Value, a.Value) })
+	return list
+}
+
+// comparedSpec returns the spec whose score compares the job with its baselines.
+func (v *view) comparedSpec() job.Spec {
+	spec := v.spec()
+	if spec.MetricForBest == job.MetricLoss {
+		spec.MetricForBest = job.MetricFirst
 	}
-	return &baseline{Label: jobview.UntunedName(v.Job) + ": " + name, Value: value}
+	return spec
+}
+
+// Unbeaten returns the stronger baseline if the best state does not beat it, and otherwise nil.
+func (v *view) Unbeaten() *baseline {
+	best, ok := v.comparedSpec().ScoreOf(parseScores(v.Job.GetBest().GetMetrics()).Metrics)
+	baselines := v.baselines()
+	if !ok || len(baselines) == 0 || best.Value > baselines[0].Value {
+		return nil
+	}
+	return &baselines[0]
 }
 
 // addOther looks up the job to compare with.
@@ -229,7 +272,7 @@ func pointsOf(list []*coordpb.JobEvaluation, best *coordpb.JobEvaluation) []eval
 			Best:  best != nil && e.Step == best.Step && e.Split == best.Split,
 		}
 		var metrics map[string]float64
-		if json.Unmarshal(e.Metrics, &metrics) == nil && len(metrics) > 1 {
+		if json.Unmarshal(e.Metrics, &metrics) == nil {
 			points[i].Metrics = metrics
 		}
 	}

@@ -131,7 +131,7 @@ func Baselines(j *coordpb.Job) string {
 // points from that on the whole split, which the best state has.
 func UntunedName(j *coordpb.Job) string {
 	var spec job.Spec
-	if json.Unmarshal(j.Spec, &spec) == nil && spec.EvalSample > 0 {
+	if json.Unmarshal(j.GetSpec(), &spec) == nil && spec.EvalSample > 0 {
 		return "untuned model, on a sample"
 	}
 	return "untuned model"

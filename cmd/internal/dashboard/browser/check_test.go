@@ -85,8 +85,10 @@ func (r record) problems(b *tab) (list []string) {
 		}
 	}
 
-	text := eval[map[string]string](b, `Object.fromEntries(
-		[...document.querySelectorAll('#figures div')].map((e) => [...e.children].map((c) => c.textContent)))`)
+	// The name of the best score's metric depends on the job's task.
+	text := eval[map[string]string](b, `Object.fromEntries([...document.querySelectorAll('#figures div')].map((e) =>
+		[e.children[0].textContent.replace(/^Best (accuracy|mean of metrics)/, 'Best score'),
+			e.children[1].textContent]))`)
 	for name, want := range map[string]struct {
 		value float64
 		unit  string

@@ -52,7 +52,8 @@ let job = '';
 let steps = emptySteps(); // This is the downsampled history.
 let evaluations = [];
 let marks = []; // These are the lost workers and the leader changes.
-let untuned = null;
+let scoreName = 'score';
+let baselines = []; // The stronger one is first.
 let other = null; // This is the job to compare with.
 let zoom = null; // When zoomed, this is {min, max, steps}.
 
@@ -115,10 +116,9 @@ const charts = {
     for (const split of splitsOf(evaluations)) {
       const part = evaluations.filter((e) => e.split === split);
       const names = Object.keys(part[0].metrics ?? {});
-      const selecting = names.find((name) => part.every((e) => e.metrics?.[name] === e.score));
-      const title = `${split} ${selecting ?? 'score'}`;
+      const title = `${split} ${scoreName}`;
       list.push({ name: title, color: '--good', data: of(part, (e) => e.score), width: 2, points: true });
-      names.filter((name) => name !== selecting).forEach((name, i) => {
+      names.filter((name) => name !== scoreName).forEach((name, i) => {
         const color = ['--accent', '--violet', '--teal', '--bad'][i % 4];
         list.push({ name, color, data: of(part, (e) => e.metrics?.[name]), width: 1, dash: i >= 4 });
       });
@@ -126,10 +126,10 @@ const charts = {
     if (other) {
       list.push({ name: parameters.get('with'), color: '--other', data: of(other.evaluations, (e) => e.score), width: 1.5, dash: true, points: true });
     }
-    if (untuned) {
-      const data = [[0, steps.step.at(-1) ?? 1], [untuned.value, untuned.value]];
-      list.push({ name: untuned.label, color: '--dim', data, width: 1.5, dash: true, points: false });
-    }
+    baselines.forEach(({ name, metric, value }, i) => {
+      const data = [[0, steps.step.at(-1) ?? 1], [value, value]];
+      list.push({ name: `${name}: ${metric}`, color: i ? '--dim' : '--warn', data, width: 1.5, dash: true, points: false });
+    });
     const best = evaluations.filter((e) => e.best);
     list.push({ name: 'best', color: '--warn', data: of(best, (e) => e.score), star: true }); // Draw it on top.
     return list;
@@ -140,12 +140,12 @@ const charts = {
   ],
   norm: (s) => [
     { name: '', color: '--warn', data: [s.step, s.norm], faint: true },
-    { name: 'mean', color: '--warn', data: [s.step, smooth(s.norm)], width: 1.5 },
+    { name: 'smoothed', color: '--warn', data: [s.step, smooth(s.norm)], width: 1.5 },
     ...(other ? [{ name: parameters.get('with'), color: '--other', data: [other.step, smooth(other.norm)], width: 1.5, dash: true }] : []),
   ],
   tokens: (s) => [
     { name: '', color: '--teal', data: [s.step, s.tokens], faint: true },
-    { name: 'mean', color: '--teal', data: [s.step, smooth(s.tokens)], width: 1.5 },
+    { name: 'smoothed', color: '--teal', data: [s.step, smooth(s.tokens)], width: 1.5 },
     ...(other ? [{ name: parameters.get('with'), color: '--other', data: [other.step, smooth(other.tokens)], width: 1.5, dash: true }] : []),
   ],
 };
@@ -281,7 +281,7 @@ function legend(name, index) {
     swatch.style.color = `var(${s.color})`;
     return [entry(swatch, `${s.name} ${format(values[i][k])}`.trim() + (units[name] ?? '')), ' '];
   });
-  if (index != null && x[at] != null) entries.unshift(entry(`step ${x[at]}:`), ' ');
+  if (x[at] != null) entries.unshift(entry(index == null ? 'latest:' : `step ${x[at]}:`), ' ');
   const element = $(`${name}-legend`);
   element.style.minHeight = index == null ? '' : `${element.offsetHeight}px`; // Keep the chart still.
   element.replaceChildren(...entries);
@@ -369,7 +369,8 @@ function applyMessage(message) {
   if (message.other) other = { ...emptySteps(), ...message.other.steps, evaluations: message.other.evaluations ?? [] };
   for (const [id, html] of Object.entries(message.parts ?? {})) patch($(id), html);
   marks = message.marks ?? [];
-  untuned = message.untuned;
+  scoreName = message.scoreName;
+  baselines = message.baselines ?? [];
   if (message.parts?.head) live(state() === 'live', state());
   document.title = `${$('head').querySelector('h1').firstChild.data.trim()} · dpt`;
   draw();
