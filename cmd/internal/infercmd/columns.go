@@ -1,6 +1,7 @@
 package infercmd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -11,11 +12,13 @@ import (
 )
 
 // columnFlags maps the fields of an adapter's task to the columns of a file that names them
-// differently, and overrides the options with which training read its files.
+// differently, and overrides the options with which training read its files. If there is no task,
+// "dpt eval" defines one with them.
 type columnFlags struct {
-	text    []string
-	answer  string
-	reading flags.Dialect
+	text          []string
+	label, target string
+	messages      string
+	reading       flags.Dialect
 }
 
 func (f *columnFlags) bindInputs(g *cli.Group) {
@@ -24,8 +27,12 @@ func (f *columnFlags) bindInputs(g *cli.Group) {
 }
 
 func (f *columnFlags) bindAnswer(g *cli.Group) {
-	g.String(&f.answer, "label-column", "read the labels or references from column `NAME`", cli.NotEmpty).
-		DefaultText("as in training").Alias("target-column")
+	g.String(&f.label, "label-column", "read the labels from column `NAME`", cli.NotEmpty).
+		DefaultText("as in training")
+	g.String(&f.target, "target-column", "read the references from column `NAME`", cli.NotEmpty).
+		DefaultText("as in training")
+	g.String(&f.messages, "messages-column", "read the conversations from column `NAME`", cli.NotEmpty).
+		DefaultText("as in training")
 }
 
 func (f *columnFlags) bindReading(cmd *cli.Command) {
@@ -67,26 +74,36 @@ func (f *columnFlags) apply(cmd *cli.Command, task dataset.Task, template datase
 
 // rename returns the task with the flags' columns.
 func (f *columnFlags) rename(cmd *cli.Command, task dataset.Task, template dataset.Template) (dataset.Task, error) {
-	if f.text == nil && f.answer == "" {
+	answer := cmp.Or(f.label, f.target)
+	inputs := f.text
+	switch {
+	case f.label != "" && f.target != "":
+		return task, cmd.Usagef("--label-column and --target-column are mutually exclusive")
+	case f.messages != "" && (inputs != nil || !task.Conversational()):
+		return task, cmd.Usagef("--messages-column needs a task of conversations, and replaces --text-column; omit it")
+	case f.messages != "":
+		inputs = []string{f.messages}
+	case inputs == nil && answer == "":
 		return task, nil
 	}
 	if task.Name() == "" || task.Embedded() {
-		return task, cmd.Usagef("column flags apply only to an adapter of a custom task; rename the columns")
+		return task, cmd.Usagef("column flags apply only to a custom task; rename the columns, or omit --task and " +
+			"RUN to define a task by them")
 	}
 
 	fields, err := task.Fields(template)
 	if err != nil {
 		return task, err
 	}
-	if f.text != nil && len(f.text) != len(fields) {
+	if inputs != nil && len(inputs) != len(fields) {
 		return task, cmd.Usagef("pass --text-column once for each input: %s", strings.Join(fields, ", "))
 	}
 
-	if f.text == nil {
+	if inputs == nil {
 		fields = nil // Only the answer's column is renamed.
 	}
 
-	task, err = task.WithColumns(fields, f.text, f.answer)
+	task, err = task.WithColumns(fields, inputs, answer)
 	if err != nil {
 		return task, cmd.Usagef("%s", err)
 	}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"strings"
 	"text/tabwriter"
 
@@ -18,31 +17,35 @@ import (
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
-	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/internal/fsutil"
-	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/pipeline"
 )
 
 type evalFlags struct {
 	pipelineFlags
-	task        string
-	data        string
-	split       string
-	template    string
-	limit       int
-	predictions string
-	analyze     bool
-	submission  string
-	json        bool
-	columns     columnFlags
-	metrics     []string
-	targetList  string
-	search      generationFlags
-	findings    dataset.Findings
-	run         *outputs.JobFile // run is nil unless the adapter is in a run's directory.
+	task         string
+	data         string
+	valData      string
+	sourcePrefix string
+	split        string
+	template     string
+	limit        int
+	predictions  string
+	analyze      bool
+	submission   string
+	json         bool
+	columns      columnFlags
+	metrics      []string
+	targetList   string
+	search       generationFlags
+	findings     dataset.Findings
+	run          *outputs.JobFile // run is nil unless the adapter is in a run's directory.
+
+	// splits, if set, is the job whose splits are evaluated: the run, or that of the flags.
+	splits      *job.Settings
+	instruction string // instruction precedes each source; see job.Settings.UntunedInstruction.
 }
 
 // Eval returns the "dpt eval" command.
@@ -51,7 +54,9 @@ func Eval() *cli.Command {
 	cmd := cli.NewCommand("dpt eval", "RUN [--data PATH] [--split SPLIT]",
 		"Print the metrics of an adapter, in percent, and its mean loss. A terminal shows a table, and a pipe gets "+
 			"one JSON object per task.")
-	cmd.Notes = "Metrics follow SuperGLUE and the T5 code. For an unlabeled split, use --predictions or --submission."
+	cmd.Notes = "Metrics follow SuperGLUE and the T5 code. For an unlabeled split, use --predictions or --submission." +
+		"\n\nWithout RUN, the base model is evaluated. The data flags then have the meanings and the defaults that " +
+		"they have in dpt train, so the score is that of its untuned model."
 	cmd.Short = "Evaluate an adapter on a dataset split"
 	cmd.Common = []string{
 		"data", "split", "text-column", "label-column", "limit", "metrics", "report", "predictions", "json",
@@ -61,8 +66,10 @@ func Eval() *cli.Command {
 
 	cmd.Examples = []cli.Example{
 		{Command: "dpt eval runs/support --data test.csv --report"},
+		{Text: "Score a base model on the rows that training would validate on:",
+			Command: "dpt eval --model google-t5/t5-small --data train.csv --text-column en --target-column de"},
 		{Text: "Write files for the SuperGLUE leaderboard:",
-			Command: "dpt eval runs/cb --data ./superglue --split test --submission ./submission"},
+			Command: "dpt eval runs/cb --data ./superglue --submission ./submission"},
 	}
 
 	cmd.MaxArgs = 1
@@ -73,15 +80,18 @@ func Eval() *cli.Command {
 		"comma-separated list", jobflags.CheckTasks).DefaultText("the adapter's task")
 	g.String(&f.data, "data", "evaluate `PATH`: a data file, a directory, or a dataset on the hub; a directory "+
 		"holds the splits, or one subdirectory per task", models.CheckData).DefaultText("the data of RUN or FILE.toml")
+	g.String(&f.valData, "val-data", "evaluate the file or directory `PATH`, and take the defaults from the training "+
+		"data in --data", cli.Existing).DefaultText("part of --data")
 	f.columns.bindInputs(g)
 	f.columns.bindAnswer(g)
+	flags.BindSourcePrefix(g, &f.sourcePrefix).DefaultText("the adapter's")
 	flags.BindTargetList(g, &f.targetList).DefaultText("as in training")
 	g.Choice(&f.split, "split", "evaluate `SPLIT`: train, val, validation or test",
 		"train", "val", "validation", "test").DefaultText("val, or all rows of a file")
 	g.String(&f.template, "template", "format examples with template `NAME`: dpt, t5, or one from the task config").
-		DefaultText("the adapter's template, or dpt")
+		DefaultText("the adapter's, or as in dpt train")
 	g.Int(&f.limit, "limit", "evaluate a fixed random sample of `N` examples; 0 means all", cli.AtLeast(0)).
-		DefaultText("all")
+		DefaultText("all").Alias("max-eval-samples")
 	f.columns.bindReading(cmd)
 	f.bindLengths(cmd)
 	f.search.bind(cmd, false)
@@ -92,32 +102,26 @@ func Eval() *cli.Command {
 		cli.NewFile)
 	g.Bool(&f.json, "json", "print JSON even on a terminal")
 	g.Bool(&f.analyze, "report", "add per-class precision and recall, frequent confusions and sample predictions")
-	g.String(&f.submission, "submission", "write files for SuperGLUE's leaderboard, such as CB.jsonl, to `DIR`",
-		cli.NotEmpty)
+	g.String(&f.submission, "submission", "predict the test split, and write files for SuperGLUE's leaderboard, "+
+		"such as CB.jsonl, to `DIR`; rte also writes the diagnostic sets", cli.NotEmpty)
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if err := f.check(ctx, cmd, std.Err); err != nil {
 			return err
 		}
-		if f.task == "" && f.adapter == "" {
-			return cmd.Usagef("--task is missing; pass a run directory as RUN, a task config FILE.toml, or one of "+
-				"the tasks %s",
-				strings.Join(dataset.Tasks(), ", "))
-		}
-
-		tasks, err := f.readTasks(cmd)
-		if err != nil {
+		if err := f.checkSubmission(cmd); err != nil {
 			return err
 		}
-		if f.adapter != "" {
-			f.run, _ = outputs.ReadJobFile(filepath.Dir(f.adapter)) // An adapter need not be in a run's directory.
-		}
-
-		if err := f.checkData(cmd, tasks); err != nil {
+		if err := f.checkPredictions(cmd); err != nil {
 			return err
 		}
 
 		generation, err := f.search.search(cmd, false)
+		if err != nil {
+			return err
+		}
+
+		tasks, err := f.selectTasks(ctx, cmd, std.Err)
 		if err != nil {
 			return err
 		}
@@ -135,7 +139,7 @@ func Eval() *cli.Command {
 
 		b := pipe.Backbone()
 		logger := cli.DefaultLog().Logger(std.Err)
-		if f.data == "" && !f.usesRunData() {
+		if f.data == "" && f.splits == nil {
 			if err := job.CheckEmbeddedData(f.model, b.VocabSize(), b.Dim(), logger); err != nil {
 				return err
 			}
@@ -157,6 +161,9 @@ func Eval() *cli.Command {
 			predictions = append(predictions, predictionsOf(split.Split, result.Outputs, len(splits) > 1)...)
 		}
 
+		if f.submission != "" {
+			f.describeSubmission(logger)
+		}
 		if f.predictions != "" {
 			return writePredictions(f.predictions, predictions)
 		}
@@ -178,7 +185,7 @@ func (f *evalFlags) checkData(cmd *cli.Command, tasks []dataset.Task) error {
 			return err
 		}
 
-		hasDefaultData := task.Embedded() || f.usesRunData()
+		hasDefaultData := task.Embedded() || f.splits != nil
 		changedByFlags := tasks[i] != task
 		if f.data == "" && (!hasDefaultData || changedByFlags) {
 			return cmd.Usagef("--data is missing; pass the file or directory to evaluate")
@@ -190,16 +197,22 @@ func (f *evalFlags) checkData(cmd *cli.Command, tasks []dataset.Task) error {
 		}
 	}
 
-	in, errIn := os.Stat(f.data)
-	out, errOut := os.Stat(f.predictions)
-	if errIn == nil && errOut == nil && os.SameFile(in, out) {
-		return cmd.Usagef("--predictions would overwrite --data; choose another file")
-	}
-
 	if cmd.Changed("split") { // The split may be in another file, with another format.
 		return nil
 	}
 	return f.columns.checkFile(cmd, f.data)
+}
+
+// checkPredictions rejects a file of predictions that would replace the data.
+func (f *evalFlags) checkPredictions(cmd *cli.Command) error {
+	out, errOut := os.Stat(f.predictions)
+	for flag, path := range map[string]string{"data": f.data, "val-data": f.valData} {
+		in, errIn := os.Stat(path)
+		if errIn == nil && errOut == nil && os.SameFile(in, out) {
+			return cmd.Usagef("--predictions would overwrite --%s; choose another file", flag)
+		}
+	}
+	return nil
 }
 
 // withScoring applies --metrics and --target-list to a task.
@@ -234,62 +247,6 @@ func (f *evalFlags) report(split evalSplit, result pipeline.Evaluation, std cli.
 
 	_, err = std.Out.Write(line)
 	return err
-}
-
-// writeSubmission writes a split's file for SuperGLUE's leaderboard.
-func (f *evalFlags) writeSubmission(split *dataset.Split, texts []string, std cli.IO) error {
-	data, invalid, err := split.Submission(texts)
-	if err != nil {
-		return fmt.Errorf("--submission: %w", err)
-	}
-
-	if invalid > 0 {
-		const warning = "%s: %d of %d predictions are not valid labels and were replaced with the first label\n"
-		if _, err := fmt.Fprintf(std.Err, warning, split.Task.SubmissionFile(), invalid, len(texts)); err != nil {
-			return err
-		}
-	}
-
-	if err := os.MkdirAll(f.submission, 0o777); err != nil {
-		return fmt.Errorf("--submission: %w", err)
-	}
-	return fsutil.WriteFileAtomic(filepath.Join(f.submission, split.Task.SubmissionFile()), data)
-}
-
-// readTasks returns the tasks to evaluate. The tasks and the template default to the adapter's
-// metadata.
-func (f *evalFlags) readTasks(cmd *cli.Command) (tasks []dataset.Task, err error) {
-	if f.adapter != "" {
-		saved, err := adapter.Read(f.adapter)
-		if err != nil {
-			return nil, err
-		}
-
-		var template dataset.Template
-		tasks, template, err = dataset.DescribedTasks(saved.Metadata)
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", f.adapter, err)
-		}
-		if f.template == "" {
-			f.template = string(template)
-		}
-	}
-
-	if f.task != "" {
-		list, err := settings.ReadTasks(f.task)
-		if err != nil {
-			return nil, err
-		}
-		if f.data == "" {
-			f.data = list.Dir
-		}
-		return list.List()
-	}
-
-	if len(tasks) == 0 {
-		return nil, cmd.Usagef("--task is missing and %s does not record its task; pass --task TASK", f.adapter)
-	}
-	return tasks, nil
 }
 
 // reportTable formats the metrics and the report, which may be nil, for a terminal.
@@ -345,13 +302,15 @@ func reportLine(result pipeline.Evaluation, split evalSplit, report *dataset.Rep
 		Template  string            `json:"template"`
 		Examples  int               `json:"examples"`
 		Truncated int               `json:"truncated,omitempty"`
+		AtLimit   int               `json:"outputs_at_limit,omitempty"`
+		Merged    int               `json:"merged_rows,omitempty"`
 		Unseen    int               `json:"unseen_labels,omitempty"`
 		Unlabeled int               `json:"unlabeled_rows,omitempty"`
 		Overlap   int               `json:"seen_in_training,omitempty"`
 		*dataset.Report
 	}{
 		loss, split.baseline, split.Task.Name(), split.Name, string(split.Template), len(split.Eval), result.Truncated,
-		unseen, split.Skipped.Unlabeled, split.overlap, report,
+		result.AtLimit, split.MergedRows, unseen, split.Skipped.Unlabeled, split.overlap, report,
 	})
 	if err != nil { // JSON has no NaN
 		return nil, fmt.Errorf("loss %v, want a finite number", loss)

@@ -41,11 +41,18 @@ func (f *evalFlags) load(
 		names = append(names, task.Name())
 	}
 
+	for _, task := range f.diagnosticsOf(tasks) {
+		names = append(names, task.Name())
+	}
+
 	var dir, file string
-	if dataset.IsDataFile(f.data) {
+	switch {
+	case f.data == "" && f.splits != nil:
+		dir = f.splits.Data
+	case dataset.IsDataFile(f.data):
 		dir = filepath.Dir(f.data)
 		file = filepath.Base(f.data)
-	} else {
+	default:
 		dir, err = models.FindData(ctx, settings.DataURL(f.data), names, logger, stderr)
 		if err != nil {
 			return nil, err
@@ -60,8 +67,8 @@ func (f *evalFlags) load(
 	run := f.run
 	for _, task := range tasks {
 		var split *dataset.Split
-		if f.usesRunData() {
-			split, err = f.loadRunSplit(task)
+		if f.splits != nil {
+			split, err = f.loadJobSplit(task)
 		} else {
 			split, err = f.loadSplit(fsys, file, task, cmd.Changed("split"), logger)
 			err = explainDataError(err)
@@ -71,7 +78,7 @@ func (f *evalFlags) load(
 		}
 
 		title := "split " + split.Name
-		wholeFile := file != "" && !cmd.Changed("split")
+		wholeFile := file != "" && f.splits == nil && !cmd.Changed("split")
 		if split.Name == allRows || wholeFile {
 			title = f.data
 		} else if task.Name() != dataset.Custom {
@@ -110,7 +117,25 @@ func (f *evalFlags) load(
 		splits = append(splits, s)
 	}
 
+	if f.submission == "" {
+		return splits, nil
+	}
+	diagnostics, err := f.loadDiagnostics(fsys, tasks, logger)
+	if err != nil {
+		return nil, err
+	}
+	splits = append(splits, diagnostics...)
+	for _, split := range splits {
+		if err := f.checkReplacement(split.Split, logger); err != nil {
+			return nil, err
+		}
+	}
 	return splits, nil
+}
+
+// read reads a split in the format that the model gets.
+func (f *evalFlags) read(fsys fs.FS, task dataset.Task, split string) (*dataset.Split, error) {
+	return dataset.Load(fsys, task.WithPrefix(f.instruction), split, dataset.Template(f.template))
 }
 
 var errCrossValidated = errors.New("the run has no validation split, because it was cross-validated and then " +
@@ -121,19 +146,13 @@ func (f *evalFlags) crossValidated() bool {
 	return f.run != nil && f.run.Settings.EvalSplit == job.CrossValidation && strings.HasPrefix(f.split, "val")
 }
 
-// usesRunData reports whether the data is that of the run, which this machine still has.
-func (f *evalFlags) usesRunData() bool {
-	return f.data == "" && f.task == "" && f.run != nil && f.run.Request != nil &&
-		cli.Existing(f.run.Request.Data) == nil
-}
-
-// loadRunSplit reads a split of the run's data.
-func (f *evalFlags) loadRunSplit(task dataset.Task) (*dataset.Split, error) {
-	if f.crossValidated() {
+// loadJobSplit reads a split of the job in f.splits.
+func (f *evalFlags) loadJobSplit(task dataset.Task) (*dataset.Split, error) {
+	if f.crossValidated() && f.valData == "" {
 		return nil, errCrossValidated
 	}
 
-	s := f.run.Request
+	s := f.splits
 	own, err := job.ParseTasks(task.Name(), s.TaskConfigs...) // Adapters do not record the names of files.
 	if err != nil {
 		return nil, err
@@ -148,7 +167,7 @@ func (f *evalFlags) loadRunSplit(task dataset.Task) (*dataset.Split, error) {
 		return nil, err
 	}
 
-	split, err := dataset.Load(fsys, task, f.split, dataset.Template(f.template))
+	split, err := f.read(fsys, task, f.split)
 	if err != nil {
 		return nil, fmt.Errorf("%w; pass the file to evaluate with --data", err)
 	}
@@ -185,7 +204,7 @@ func (f *evalFlags) loadSplit(
 		}
 	}
 
-	split, err := dataset.Load(fsys, task, name, dataset.Template(f.template))
+	split, err := f.read(fsys, task, name)
 	if err == nil && whole && !named {
 		if !split.Labeled && dataset.SplitOfFile(file) != "test" {
 			split = cmp.Or(f.loadEmptyTargets(fsys, file, task, logger), split)
@@ -203,7 +222,7 @@ func (f *evalFlags) loadSplit(
 // they are unknown. It returns nil if the file has no targets.
 func (f *evalFlags) loadEmptyTargets(fsys fs.FS, file string, task dataset.Task, logger *slog.Logger) *dataset.Split {
 	task, _ = task.WholeFile(fsys, file, "val")
-	split, err := dataset.Load(fsys, task, "val", dataset.Template(f.template))
+	split, err := f.read(fsys, task, "val")
 	if err != nil || !split.Labeled {
 		return nil
 	}

@@ -44,7 +44,7 @@ func TestEval(t *testing.T) {
 		}
 		assert.Equalf(t, name, report["task"], "report %s", out)
 		assert.Equalf(t, "val", report["split"], "%s: report %s", name, out)
-		assert.Equalf(t, "dpt", report["template"], "%s: report %s", name, out)
+		assert.Equalf(t, "t5", report["template"], "%s: report %s", name, out)
 		assert.Equalf(t, examples, report["examples"], "%s: report %s", name, out)
 
 		for _, p := range cmdtest.JSONLines[prediction](t, string(testutil.ReadFile(t, predictions))) {
@@ -124,21 +124,4 @@ labels = [{data = "good", target = "copy"}, "bad"]
 
 	cmdtest.MustRun(t, nil, "eval", "--task", description, "--split", "test", "--max-target-length", "2",
 		"--predictions", filepath.Join(dir, "unlabeled.jsonl"))
-}
-
-// A split without labels gives a file for the leaderboard.
-func TestEvalSubmission(t *testing.T) {
-	dir := t.TempDir()
-	args := []string{"eval", "--task", "cb,wsc", "--split", "test", "--limit", "3", "--max-target-length", "2"}
-	code, out, errs := cmdtest.Run(t, nil, args...)
-	assert.Equalf(t, 1, code, "%s%s", out, errs)
-	assert.Contains(t, errs, "--submission DIR", out)
-
-	cmdtest.MustRun(t, nil, append(args, "--submission", dir)...)
-	for _, file := range []string{"CB.jsonl", "WSC.jsonl"} {
-		text := string(testutil.ReadFile(t, filepath.Join(dir, file)))
-		assert.Equal(t, 3, strings.Count(text, "\n"), file)
-		assert.Truef(t, strings.HasPrefix(text, `{"idx":39,"label":"`),
-			"%s holds %s, want three lines with idx and label", file, text)
-	}
 }

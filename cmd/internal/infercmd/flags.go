@@ -8,6 +8,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/models"
+	"github.com/dptune/dpt/dataset/tokenizer"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub"
@@ -25,6 +26,9 @@ type pipelineFlags struct {
 	maxTarget int
 
 	lengths *cli.Command // lengths is the command passed to bindLengths, if any.
+
+	defaults pipeline.Lengths    // defaults is zero until useDefaults sets it.
+	fitted   tokenizer.Tokenizer // fitted, if set, is the base model's tokenizer as training uses it.
 }
 
 func (f *pipelineFlags) bind(cmd *cli.Command) {
@@ -74,14 +78,12 @@ func (f *pipelineFlags) defaultModel(path string) error {
 
 // bindLengths adds the length limits of the commands that generate text.
 func (f *pipelineFlags) bindLengths(cmd *cli.Command) {
-	f.maxSource = pipeline.DefaultMaxSourceLength
-	f.maxTarget = pipeline.DefaultMaxTargetLength
 	f.lengths = cmd
 	g := cmd.Group("Lengths")
 	g.Int(&f.maxSource, "max-source-length", "truncate sources to `N` tokens, including </s>; 0 disables truncation",
-		cli.AtLeast(0)).DefaultText("the adapter's, or 256")
+		cli.AtLeast(0)).DefaultText("the adapter's, or as in dpt train")
 	g.Int(&f.maxTarget, "max-target-length", "generate at most `N` tokens", cli.AtLeast(1)).
-		DefaultText("the adapter's, or 128")
+		DefaultText("the adapter's, or as in dpt train")
 }
 
 // open completes cfg from the flags and opens the pipeline. Download progress goes to stderr.
@@ -93,7 +95,8 @@ func (f *pipelineFlags) open(ctx context.Context, cfg pipeline.Config, stderr io
 		return nil, err
 	}
 
-	if f.tokenizer != "" {
+	cfg.Tokenizer = f.fitted
+	if f.tokenizer != "" && f.fitted == nil {
 		cfg.Tokenizer, err = models.OpenTokenizer(f.tokenizer, f.model)
 		if err != nil {
 			return nil, err
@@ -104,13 +107,18 @@ func (f *pipelineFlags) open(ctx context.Context, cfg pipeline.Config, stderr io
 	cfg.Adapter = f.adapter
 	cfg.Options = f.options
 	cfg.MaxSourceLength = cmp.Or(f.maxSource, pipeline.NoTruncation)
-	cfg.MaxTargetLength = f.maxTarget
-	if f.lengths != nil && !f.lengths.Changed("max-source-length") {
-		cfg.MaxSourceLength = 0
-	}
-	if f.lengths != nil && !f.lengths.Changed("max-target-length") {
-		cfg.MaxTargetLength = 0
+	cfg.MaxTargetLength = cmp.Or(f.maxTarget, pipeline.DefaultMaxTargetLength)
+	if f.lengths == nil { // The command generates no text, and truncates only on request.
+		return pipeline.Open(ctx, cfg)
 	}
 
+	if !f.lengths.Changed("max-source-length") {
+		cfg.MaxSourceLength = 0
+	}
+	cfg.MaxTargetLength = f.maxTarget
+	cfg.Defaults = f.defaults
+	if cfg.Defaults == (pipeline.Lengths{}) {
+		cfg.Defaults = f.textDefaults(ctx)
+	}
 	return pipeline.Open(ctx, cfg)
 }

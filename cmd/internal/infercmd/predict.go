@@ -28,14 +28,15 @@ import (
 
 type predictFlags struct {
 	pipelineFlags
-	task       string
-	template   string
-	format     string
-	data       string
-	showSource bool
-	search     generationFlags
-	columns    columnFlags
-	fields     map[string]*string // values of the per-field flags
+	task         string
+	template     string
+	sourcePrefix string
+	format       string
+	data         string
+	showSource   bool
+	search       generationFlags
+	columns      columnFlags
+	fields       map[string]*string // values of the per-field flags
 }
 
 // Predict returns the "dpt predict" command.
@@ -71,7 +72,8 @@ func Predict() *cli.Command {
 	g.String(&f.task, "task", "use `TASK`: "+strings.Join(dataset.Tasks(), ", ")+", or a task config FILE.toml",
 		jobflags.CheckTasks).DefaultText("the adapter's task")
 	g.String(&f.template, "template", "format rows with template `NAME`: dpt, t5, or one from the task config").
-		DefaultText("the adapter's template, or dpt")
+		DefaultText("the adapter's, or as in dpt train")
+	flags.BindSourcePrefix(g, &f.sourcePrefix).DefaultText("the adapter's")
 	g = cmd.Group("Input and output")
 	g.String(&f.data, "data", "read the rows of `FILE`, in any format that training reads", cli.ExistingFile).
 		DefaultText("standard input")
@@ -84,12 +86,10 @@ func Predict() *cli.Command {
 	f.bindLengths(cmd)
 	f.search.bind(cmd, true)
 
-	var schema *pipeline.Schema
-	var schemaErr error
 	cmd.DynamicFlags = func(args []string) error {
-		schema, schemaErr = f.bindFields(cmd, args)
-		if schemaErr != nil && flagValue(args, "task") == "" {
-			return fmt.Errorf("read the fields of the adapter's task: %w", schemaErr)
+		err := f.bindFields(cmd, args)
+		if err != nil && flagValue(args, "task") == "" { // Parsing reports an invalid task.
+			return fmt.Errorf("read the fields of the adapter's task: %w", err)
 		}
 		return nil
 	}
@@ -98,11 +98,9 @@ func Predict() *cli.Command {
 		if err := f.check(ctx, cmd, std.Err); err != nil {
 			return err
 		}
-		if schemaErr == nil { // bindFields saw only unparsed arguments.
-			schema, schemaErr = loadSchema(f.adapter, f.task, f.template)
-		}
-		if schemaErr != nil {
-			return schemaErr
+		schema, err := f.loadSchema(ctx, cmd, std.Err)
+		if err != nil {
+			return err
 		}
 		return f.run(ctx, cmd, schema, std)
 	}
@@ -156,7 +154,7 @@ func (f *predictFlags) run(ctx context.Context, cmd *cli.Command, schema *pipeli
 		return err
 	}
 	defer pipe.Close()
-	if f.adapter != "" && f.task == "" {
+	if f.adapter != "" && f.task == "" && f.sourcePrefix == "" {
 		pipe.Adapter().WarnIfTaskless(cli.DefaultLog().Logger(std.Err), f.adapter)
 	}
 
@@ -251,6 +249,13 @@ func (f *predictFlags) inputKind(
 // second argument is a file.
 func (f *predictFlags) resolveInput(cmd *cli.Command, schema *pipeline.Schema) (map[string]string, error) {
 	row := f.givenFields(cmd)
+	for name := range row {
+		if !slices.Contains(schema.Fields, name) && f.columns.text == nil {
+			return nil, cmd.Usagef("template %s does not use --%s; omit it, or choose another --template",
+				schema.Template, name)
+		}
+	}
+
 	text := cmd.Arg(1)
 	hasText := len(cmd.Args()) == 2
 	exists := cli.ExistingFile(text) == nil
@@ -296,7 +301,7 @@ func holdsLines(path string, schema *pipeline.Schema, dialect dataset.Dialect) b
 }
 
 // bindFields adds a flag for each task field. It must find the task in args before they are parsed.
-func (f *predictFlags) bindFields(cmd *cli.Command, args []string) (*pipeline.Schema, error) {
+func (f *predictFlags) bindFields(cmd *cli.Command, args []string) error {
 	run := cmp.Or(flagValue(args, "adapter"), flagValue(args, "prompt"))
 	if run == "" && len(args) > 0 && hub.IsRemote(args[0]) {
 		run = args[0]
@@ -308,7 +313,7 @@ func (f *predictFlags) bindFields(cmd *cli.Command, args []string) (*pipeline.Sc
 		var err error
 		run, err = models.FindRun(ctx, run, io.Discard)
 		if err != nil {
-			return nil, err
+			return err
 		}
 	}
 
@@ -322,22 +327,36 @@ func (f *predictFlags) bindFields(cmd *cli.Command, args []string) (*pipeline.Sc
 		}
 	}
 
-	schema, err := loadSchema(run, flagValue(args, "task"), flagValue(args, "template"))
+	if models.CheckAdapter(run) != nil {
+		run = "" // Parsing reports it.
+	}
+	recorded, err := readRecord(run)
 	if err != nil {
-		return nil, err
+		return err
+	}
+	task, _, err := recorded.findTask(flagValue(args, "task"))
+	if err != nil || task == (dataset.Task{}) {
+		return err
 	}
 
-	for _, name := range schema.Fields {
+	// The template may depend on the model, so resolveInput rejects the fields that it does not use.
+	var fields []string
+	for _, template := range task.Templates() {
+		names, _ := task.Fields(template) // The task has this template.
+		fields = append(fields, names...)
+	}
+
+	for _, name := range fields {
 		if cmd.Has(name) || strings.ContainsAny(name, " =") || strings.HasPrefix(name, "-") {
 			continue // The field can still be set through JSON or interactively.
 		}
 		value := new(string)
 		f.fields[name] = value
-		g := cmd.Group("Fields of task " + schema.Task.Name())
+		g := cmd.Group("Fields of task " + task.Name())
 		g.String(value, name, "set this field to `TEXT`").DefaultText("none")
 	}
 
-	return schema, nil
+	return nil
 }
 
 // flagValue returns the last value of a flag in unparsed arguments, or "".
@@ -355,49 +374,75 @@ func flagValue(args []string, name string) (value string) {
 	return value
 }
 
-// loadSchema resolves the task and template. Empty values default to the adapter's metadata.
-func loadSchema(run, task, template string) (*pipeline.Schema, error) {
-	var metadata map[string]string
-	if run != "" && models.CheckAdapter(run) == nil {
-		saved, err := adapter.Read(run)
-		if err != nil {
-			return nil, err
+// findTask returns the task that --task names, preferring the config that the adapter records, and
+// the default directory of its data. Without a name, it returns the adapter's first task, if any.
+func (r record) findTask(name string) (task dataset.Task, dir string, err error) {
+	for _, task := range r.tasks {
+		if name == "" || task.Name() == name {
+			return task, "", nil
 		}
-		metadata = saved.Metadata
+	}
+	if name == "" {
+		return task, "", nil
 	}
 
-	if task == "" && template == "" {
-		return pipeline.SchemaFromMetadata(metadata, "")
+	list, err := settings.ReadTasks(name)
+	if err != nil {
+		return task, "", fmt.Errorf("--task: %w", err)
 	}
+	tasks, _ := list.List() // ReadTasks has parsed them.
+	return tasks[0], list.Dir, nil
+}
 
-	tasks, selectedTemplate, err := dataset.DescribedTasks(metadata)
+// loadSchema returns the task and the template, and completes the lengths.
+func (f *predictFlags) loadSchema(ctx context.Context, cmd *cli.Command, stderr io.Writer) (*pipeline.Schema, error) {
+	recorded, err := readRecord(f.adapter)
+	if err != nil {
+		return nil, err
+	}
+	task, dir, err := recorded.findTask(f.task)
 	if err != nil {
 		return nil, err
 	}
 
-	if task != "" {
-		if i := slices.IndexFunc(tasks, func(t dataset.Task) bool { return t.Name() == task }); i >= 0 {
-			tasks = tasks[i:] // Prefer the task config used in training.
-		} else {
-			list, err := settings.ReadTasks(task)
-			if err != nil {
-				return nil, fmt.Errorf("--task: %w", err)
-			}
-			tasks, err = list.List()
-			if err != nil {
-				return nil, fmt.Errorf("--task: %w", err)
-			}
-		}
-	}
-
-	if len(tasks) == 0 {
+	hasTask := task != dataset.Task{}
+	switch {
+	case !hasTask && f.template != "":
 		return nil, errors.New("--template requires --task or an adapter that records its task")
-	}
-	if template != "" {
-		selectedTemplate = dataset.Template(template)
+	case !hasTask && f.sourcePrefix == "":
+		return &pipeline.Schema{}, nil
+	case !hasTask:
+		task, err = dataset.NewTask(dataset.TaskConfig{Name: dataset.Custom, Source: "{text}", Answer: "target"})
+		if err != nil {
+			return nil, err
+		}
+	case cmd.Changed("source-prefix") && slices.Contains(recorded.tasks, task):
+		return nil, cmd.Usagef(prefixIsRecorded)
 	}
 
-	return pipeline.NewSchema(tasks[0], selectedTemplate)
+	logger := cli.DefaultLog().Logger(stderr)
+	tasks := []dataset.Task{task}
+	recorded.warnOfOtherSources(tasks, f.sourcePrefix, logger)
+	known := recorded.templateFor(tasks, f.template)
+	if known != "" && recorded.hasLengths && f.sourcePrefix == "" {
+		return pipeline.NewSchema(task, known)
+	}
+
+	request := requestFor(tasks)
+	request.Data = dir
+	request.Recipe = recipeFor(f.model)
+	request.Template = string(known)
+	request.SourcePrefix = ifSet(cmd, "source-prefix", &f.sourcePrefix)
+	s, err := f.resolve(ctx, cmd, request, stderr)
+	if err != nil {
+		return nil, err
+	}
+
+	if err := f.useDefaults(s, logger); err != nil {
+		return nil, err
+	}
+	template, instruction := f.formatOf(s, tasks, known, logger)
+	return pipeline.NewSchema(task.WithPrefix(instruction+f.sourcePrefix), template)
 }
 
 // givenFields returns the fields set by flags, or nil.

@@ -7,10 +7,13 @@ import (
 	"github.com/dptune/dpt/model/pipeline"
 )
 
-// generationFlags configures beam search and sampling.
+// generationFlags configures beam search, sampling and the constraints on repetition and length.
 type generationFlags struct {
 	model.Search
 	earlyStopping string
+	minLength     int
+	ngramSize     int
+	penalty       float64
 }
 
 // bind adds the flags. If listsLabels is set, --top-k also limits the labels that are printed.
@@ -23,6 +26,12 @@ func (f *generationFlags) bind(cmd *cli.Command, listsLabels bool) {
 		"longer outputs")
 	g.Choice(&f.earlyStopping, "early-stopping", "stop beam search once --num-beams hypotheses are finished",
 		"false", "true", "never")
+	g.Int(&f.minLength, "min-length", "generate until the sequence has at least `N` tokens, counting the decoder's "+
+		"start token or a decoder-only model's input", cli.AtLeast(0)).DefaultText("the model's, or 0")
+	g.Int(&f.ngramSize, "no-repeat-ngram-size", "never repeat a sequence of `N` tokens; 0 allows all repetition",
+		cli.AtLeast(0)).DefaultText("the model's, or 0")
+	g.Float(&f.penalty, "repetition-penalty", "penalize tokens that have occurred by this factor; 1 is no penalty",
+		cli.MoreThan(0.0)).DefaultText("the model's, or 1")
 	g.Bool(&f.Sample, "do-sample", "sample tokens instead of decoding greedily")
 	g.Float(&f.Temperature, "temperature", "set the sampling temperature", cli.MoreThan(0.0))
 	if listsLabels {
@@ -48,6 +57,10 @@ func (f *generationFlags) search(cmd *cli.Command, classifies bool) (pipeline.Ge
 		TopK:          ifSet(cmd, "top-k", &f.TopK),
 		TopP:          ifSet(cmd, "top-p", &f.TopP),
 		Seed:          ifSet(cmd, "seed", &f.Seed),
+
+		MinLength:         ifSet(cmd, "min-length", &f.minLength),
+		NoRepeatNGramSize: ifSet(cmd, "no-repeat-ngram-size", &f.ngramSize),
+		RepetitionPenalty: ifSet(cmd, "repetition-penalty", &f.penalty),
 	}
 
 	if classifies && !f.Sample {

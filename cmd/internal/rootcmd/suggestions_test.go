@@ -42,6 +42,7 @@ func TestSuggestedEvaluationScoresTheTestSplit(t *testing.T) {
 		code, stdout, stderr := cmdtest.RunExact(t, nil, strings.Fields("eval run "+flags)...)
 		require.Equal(t, cli.ExitDone, code, stderr)
 		assert.Contains(t, stdout, want)
-		assert.NotContains(t, stderr, "WARN", flags)
+		assert.Contains(t, stderr, "outputs were cut", "the random model never ends a text")
+		assert.Equal(t, 1, strings.Count(stderr, "WARN"), flags)
 	}
 }
