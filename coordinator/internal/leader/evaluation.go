@@ -195,8 +195,15 @@ func (e *evaluation) evaluators() []*tracker.Worker {
 		left = perChunk * time.Duration(len(e.queue))
 	}
 
+	// Only a generation records that numerics are mixed. A spare of another class would change the
+	// scores of a job that still counts as bitwise reproducible.
+	numerics := e.node.Status().Numerics
 	list := slices.Clone(g.ranks)
 	for _, w := range spares {
+		if w.Numerics != numerics {
+			continue
+		}
+
 		s := e.run.spareOf(w)
 		idle := s.trial == nil && s.failedIn != g.number
 		hasState := s.loaded == stateID{g.number, e.step}
