@@ -20,7 +20,7 @@ func TestInjectedBugs(t *testing.T) {
 		likelySeed uint64
 	}{
 		{injected.SkipDigestComparison, 1},
-		{injected.AcceptStaleReport, 83},
+		{injected.AcceptStaleReport, 535},
 		{injected.AcceptReportOutOfOrder, 119},
 		{injected.ServeStaleRead, 43},
 		{injected.SkipFileComparison, 542},
