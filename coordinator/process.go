@@ -220,8 +220,14 @@ func (p *process) run(ctx context.Context) error {
 
 // supervise starts and stops leadership terms until the replica should exit. It returns nil if the
 // job finished and a *FailedError if it failed.
+//
+// A replica that raft calls the leader always has a term. That is checked after every event and
+// tick, and not only when raft announces a change, because a term can end without one: raft rejects
+// proposals during a transfer of leadership, and stays silent if the transfer then fails. The
+// replica's heartbeats would prevent an election, so nothing would ever be committed again.
 func (p *process) supervise(ctx context.Context, serving, recording *task) (err error) {
-	var current *term            // Nil unless this replica is the leader.
+	var leads bool               // What raft has last announced.
+	var current *term            // The term that is running or has completed the job, or nil.
 	var termOver <-chan struct{} // Set to nil once the term has ended.
 	recorded := recording.done   // Set to nil once the recorder has returned.
 	var failed *FailedError      // Set if the job failed permanently.
@@ -235,7 +241,7 @@ func (p *process) supervise(ctx context.Context, serving, recording *task) (err 
 
 	for {
 		select {
-		case lead := <-p.node.Leadership():
+		case leads = <-p.node.Leadership():
 			if current != nil {
 				current.stop(replica.ErrDeposed)
 				select {
@@ -249,16 +255,15 @@ func (p *process) supervise(ctx context.Context, serving, recording *task) (err 
 				current = nil
 				termOver = nil
 			}
-
 			reported = false
-			if lead {
-				current = p.startTerm(ctx)
-				termOver = current.done
-			}
 		case <-termOver:
 			termOver = nil
 			if endsProcess(current.err) {
 				return current.err
+			}
+			if current.err != nil {
+				current = nil
+				continue // A new term would fail at once too, so it waits for the next tick.
 			}
 		case <-recorded:
 			recorded = nil
@@ -279,6 +284,7 @@ func (p *process) supervise(ctx context.Context, serving, recording *task) (err 
 			if p.node.Stopped() {
 				return errRemoved
 			}
+			p.server.DropFormerLeader()
 			if err := p.checkWaits(&waits); err != nil && recorded != nil {
 				return err
 			}
@@ -293,6 +299,11 @@ func (p *process) supervise(ctx context.Context, serving, recording *task) (err 
 			return context.Cause(ctx)
 		}
 
+		if leads && current == nil {
+			current = p.startTerm(ctx)
+			termOver = current.done
+		}
+
 		finishedHere := recorded == nil && termOver == nil
 		if finishedHere && (reported || p.noReplicaWaits()) {
 			return outcome(failed)
@@ -300,7 +311,7 @@ func (p *process) supervise(ctx context.Context, serving, recording *task) (err 
 	}
 }
 
-// term is one period in which this replica is the leader.
+// term is one run of the leader's work. One of raft's terms may have several.
 type term struct {
 	*task
 	stop context.CancelCauseFunc

@@ -91,6 +91,9 @@ func (o *ownJob) Loaded() *job.Handle {
 // start loads the job, and returns once the log has started it with this replica's settings. If ctx
 // is canceled first, the loading continues in the background, because reads cannot be interrupted.
 // A leader starts the job only if confirm succeeds.
+//
+// Like a term, the submission follows from the replica's state at every tick, and not only from
+// changes of the log. A failed transfer of leadership rejects it without changing anything.
 func (o *ownJob) start(ctx context.Context, confirm func() error) error {
 	changes := o.node.Changes()
 	startedEmpty := o.node.StartedEmpty()

@@ -58,7 +58,7 @@ func (s *inProcessConn) abort() {
 }
 
 // conn returns the connection to the current leader.
-func (s *inProcessConn) conn() (*grpc.ClientConn, error) {
+func (s *inProcessConn) conn() (grpc.ClientConnInterface, error) {
 	if remote, err := s.link.get(); remote != nil || err != nil {
 		return remote, err
 	}

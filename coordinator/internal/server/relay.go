@@ -8,6 +8,8 @@ import (
 	"sync"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -21,45 +23,115 @@ type leaderLink struct {
 	node *replica.Node
 	dial func(addr string) (*grpc.ClientConn, error)
 
-	mu   sync.Mutex
-	addr string
-	conn *grpc.ClientConn
+	mu     sync.Mutex
+	closed bool
+	addr   string
+	conn   *grpc.ClientConn
 }
 
 // get returns a connection to the leader, or nil if the leader is this replica or unknown.
-func (l *leaderLink) get() (*grpc.ClientConn, error) {
+func (l *leaderLink) get() (grpc.ClientConnInterface, error) {
 	n := l.node
 	id, addr := n.Leader()
 	if n.IsLeader() || id == "" || id == n.ID() || addr == "" {
 		return nil, nil
 	}
+	return l.connect(addr)
+}
 
+// connect returns the connection to addr, which replaces that to the previous leader. It returns nil
+// after close. Otherwise the watcher of a leader that has handed over would follow its successor, and
+// keep the stopped process alive.
+func (l *leaderLink) connect(addr string) (grpc.ClientConnInterface, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
+	if l.closed {
+		return nil, nil
+	}
 	if l.addr == addr {
-		return l.conn, nil
+		return leaderConn{l.conn}, nil
 	}
 
 	conn, err := l.dial(addr)
 	if err != nil {
 		return nil, err
 	}
-	if l.conn != nil {
-		l.conn.Close() // The leader has changed.
-	}
 
+	l.disconnect()
 	l.addr = addr
 	l.conn = conn
-	return conn, nil
+	return leaderConn{conn}, nil
+}
+
+// DropFormerLeader ends the calls to a replica that another has succeeded, so that they are retried
+// there. Call it periodically. A leader that has lost its power closes no connection, and a watcher
+// only reads, so it would otherwise wait for that leader indefinitely.
+func (srv *Server) DropFormerLeader() {
+	if _, addr := srv.node.Leader(); addr != "" {
+		srv.link.keepOnly(addr)
+	}
+}
+
+func (l *leaderLink) keepOnly(addr string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.addr != addr {
+		l.disconnect()
+	}
 }
 
 func (l *leaderLink) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.closed = true
+	l.disconnect()
+}
+
+// disconnect closes the connection, if any. l.mu is held.
+func (l *leaderLink) disconnect() {
 	if l.conn != nil {
 		l.conn.Close()
 	}
+	l.addr = ""
+	l.conn = nil
+}
+
+// leaderConn is a connection that the link may close during a call. gRPC reports that as Canceled,
+// which tells a caller to stop, so it is changed to Unavailable, which tells it to try again.
+type leaderConn struct{ conn *grpc.ClientConn }
+
+// Invoke implements grpc.ClientConnInterface.
+func (c leaderConn) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
+	return retryable(ctx, c.conn.Invoke(ctx, method, args, reply, opts...))
+}
+
+// NewStream implements grpc.ClientConnInterface.
+func (c leaderConn) NewStream(
+	ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption,
+) (grpc.ClientStream, error) {
+	stream, err := c.conn.NewStream(ctx, desc, method, opts...)
+	if err != nil {
+		return nil, retryable(ctx, err)
+	}
+	return leaderStream{stream, ctx}, nil
+}
+
+// leaderStream is a stream of a leaderConn.
+type leaderStream struct {
+	grpc.ClientStream
+	caller context.Context
+}
+
+func (s leaderStream) SendMsg(m any) error { return retryable(s.caller, s.ClientStream.SendMsg(m)) }
+func (s leaderStream) RecvMsg(m any) error { return retryable(s.caller, s.ClientStream.RecvMsg(m)) }
+
+// retryable replaces a cancellation that the caller has not asked for.
+func retryable(caller context.Context, err error) error {
+	if status.Code(err) == codes.Canceled && caller.Err() == nil {
+		return status.Error(codes.Unavailable, "the connection to the leader was closed")
+	}
+	return err
 }
 
 // relays reports whether a method may be relayed. Membership changes may not, because replicas lack
@@ -70,7 +142,7 @@ func relays(method string) bool {
 }
 
 // connFor returns the connection to relay a call to, or nil to handle it locally.
-func (l *leaderLink) connFor(ctx context.Context, method string) (*grpc.ClientConn, error) {
+func (l *leaderLink) connFor(ctx context.Context, method string) (grpc.ClientConnInterface, error) {
 	if !relays(method) || !coordpb.IsRelayed(ctx) {
 		return nil, nil
 	}
