@@ -60,8 +60,8 @@ type term struct {
 	failed      error     // A transient failure that stops this replica.
 }
 
-// Leader is the event loop of one leadership term. Post and Done are safe for concurrent use. All
-// other state belongs to the goroutine that calls Run.
+// Leader is the event loop of one leadership term. Post, Done and Farewell are safe for concurrent
+// use. All other state belongs to the goroutine that calls Run.
 type Leader struct {
 	*term
 	run    *jobRun // Never nil; run.job is nil between jobs.
@@ -81,6 +81,10 @@ type Leader struct {
 	ticked      time.Time
 	done        bool  // The standalone job has ended.
 	deposed     error // Leadership was lost, or the log cannot be written.
+
+	// Close sets one of these; see Farewell.
+	finish    *coordpb.CoordinatorMessage
+	dismissal error
 }
 
 // Event is an input to the event loop. The zero value only makes the leader re-examine its state.
@@ -216,8 +220,8 @@ type LoadFailure struct {
 func (e *LoadFailure) Error() string { return e.Err.Error() }
 func (e *LoadFailure) Unwrap() error { return e.Err }
 
-// Close ends all sessions. err, the result of Run, determines whether workers exit or look for the
-// next leader.
+// Close makes all sessions end. err, the result of Run, determines whether workers exit or look for
+// the next leader.
 func (l *Leader) Close(err error) {
 	defer close(l.closed)
 	l.statusCache.Ticked.Store(nil)
@@ -226,28 +230,34 @@ func (l *Leader) Close(err error) {
 
 	// The code tells a worker what to do next. Unavailable makes it look for another leader, and keep
 	// its cache for that one. The others make it exit.
-	status := l.node.Status()
+	last := l.node.Status()
 	load, loadFailed := errors.AsType[*LoadFailure](err)
-	for _, w := range l.workers.All() {
-		switch {
-		case loadFailed && load.Final:
-			w.Close(codes.Aborted, "the coordinator cannot load its job: %s", redact.Message(load.Err))
-		case loadFailed:
-			w.Close(codes.Unavailable, "replica %s cannot load its job, and can be restarted: %s",
-				l.node.ID(), redact.Message(load.Err))
-		case err == nil && status.Failure != nil:
-			w.End(JobFailedError(status.Failure))
-		case err == nil:
-			w.Send(FinishMessage(status.Step))
-		case errors.Is(err, ErrGaveUp):
-			w.Close(codes.Aborted, "%v", err)
-		case l.failed != nil:
-			w.Close(codes.Unavailable, "the coordinator has stopped, and can be restarted: %v", err)
-		default:
-			w.Close(codes.Unavailable, "replica %s lost leadership after step %d", l.node.ID(), status.Step)
-		}
+	switch {
+	case loadFailed && load.Final:
+		l.dismissal = status.Errorf(codes.Aborted, "the coordinator cannot load its job: %s", redact.Message(load.Err))
+	case loadFailed:
+		l.dismissal = status.Errorf(codes.Unavailable, "replica %s cannot load its job, and can be restarted: %s",
+			l.node.ID(), redact.Message(load.Err))
+	case err == nil && last.Failure != nil:
+		l.dismissal = JobFailedError(last.Failure)
+	case err == nil:
+		l.finish = FinishMessage(last.Step)
+	case errors.Is(err, ErrGaveUp):
+		l.dismissal = status.Errorf(codes.Aborted, "%v", err)
+	case l.failed != nil:
+		l.dismissal = status.Errorf(codes.Unavailable, "the coordinator has stopped, and can be restarted: %v", err)
+	default:
+		l.dismissal = status.Errorf(codes.Unavailable, "replica %s lost leadership after step %d",
+			l.node.ID(), last.Step)
 	}
 }
+
+// Farewell returns the last message of every session, or else the gRPC error that ends it. It is
+// valid once Done is closed.
+//
+// Sessions ask for it because the event loop does not know them all. A worker whose Hello was still
+// queued would otherwise look for the next leader of a job that has ended.
+func (l *Leader) Farewell() (*coordpb.CoordinatorMessage, error) { return l.finish, l.dismissal }
 
 // react handles an event and then advances the queue and the job.
 func (l *Leader) react(e Event) {

@@ -99,9 +99,7 @@ func (s *sessions) serve(stream coordpb.Coordinator_SessionServer) error {
 	if p, ok := peer.FromContext(ctx); ok {
 		w.Origin, _, _ = net.SplitHostPort(p.Addr.String()) // It stays empty for other networks.
 	}
-	if err := s.leader.Post(ctx, leader.Event{Worker: w, Hello: hello}); err != nil {
-		return err
-	}
+	_ = s.leader.Post(ctx, leader.Event{Worker: w, Hello: hello}) // write reports why it has failed.
 
 	// The reader exits when this handler returns and gRPC closes the stream.
 	go s.read(ctx, stream, w)
@@ -236,7 +234,7 @@ func (s *sessions) write(ctx context.Context, stream coordpb.Coordinator_Session
 				s.directory.add(self)
 			}
 			current = s.directory.observe(self, m)
-			if finished, err := deliver(stream, m); finished || err != nil {
+			if err := stream.Send(m); err != nil {
 				return err
 			}
 		case <-ctx.Done():
@@ -247,25 +245,24 @@ func (s *sessions) write(ctx context.Context, stream coordpb.Coordinator_Session
 	}
 }
 
-// drain flushes the outbox after the leadership term has ended. If the leader has ended the session
-// too, it returns that reason, which may tell the worker to exit.
+// drain flushes the outbox after the leadership term has ended, and then sends the leader's farewell.
+// If the leader has ended this session before, it returns that reason, which may tell the worker to
+// exit.
 func (s *sessions) drain(ctx context.Context, stream coordpb.Coordinator_SessionServer, w *tracker.Worker) error {
 	for {
 		select {
 		case m := <-w.Outbox:
-			if finished, err := deliver(stream, m); finished || err != nil {
+			if err := stream.Send(m); err != nil {
 				return err
 			}
 		default:
-			return cmp.Or(context.Cause(ctx), leader.ErrClosed)
+			finish, dismissal := s.leader.Farewell()
+			if err := cmp.Or(context.Cause(ctx), dismissal); err != nil {
+				return err
+			}
+			return stream.Send(finish)
 		}
 	}
-}
-
-// deliver sends a message and reports whether it was the session's last.
-func deliver(stream coordpb.Coordinator_SessionServer, m *coordpb.CoordinatorMessage) (finished bool, err error) {
-	finished = m.GetFinish() != nil
-	return finished, stream.Send(m)
 }
 
 func heartbeatMessage() *coordpb.CoordinatorMessage {
