@@ -12,6 +12,7 @@ import (
 	"syscall"
 
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/numeric"
 	"github.com/dptune/dpt/internal/redact"
 )
 
@@ -60,6 +61,7 @@ func (s *Service) Do(c *Call, r *Reply) error {
 	if err != nil {
 		r.Failure = &Failure{Text: err.Error(), Public: redact.Message(err), Environmental: IsEnvironmental(err)}
 		r.Failure.Unavailable = IsUnavailable(err)
+		_, r.Failure.Numeric = errors.AsType[*numeric.Error](err)
 		r.Failure.Errno, _ = errors.AsType[syscall.Errno](err)
 	}
 	return nil
@@ -83,6 +85,7 @@ func (s *Service) load(c *LoadCall, r *Reply, logger *slog.Logger) (err error) {
 type Failure struct {
 	Text, Public               string // Public is Text without the contents of files.
 	Environmental, Unavailable bool
+	Numeric                    bool
 	Errno                      syscall.Errno
 }
 
@@ -100,6 +103,9 @@ func (f *Failure) Unwrap() (list []error) {
 	}
 	if f.Unavailable {
 		list = append(list, UnavailableError{errors.New(f.Text)})
+	}
+	if f.Numeric {
+		list = append(list, numeric.Errorf("%s", f.Text))
 	}
 	return list
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/blobs"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/numeric"
 	"github.com/dptune/dpt/internal/sleep"
 	"github.com/dptune/dpt/model/adapter"
 )
@@ -61,6 +62,12 @@ func (r *recorder) refreshAdapter() error {
 	err := r.export(best, false)
 	if errors.Is(err, errTooSlow) || errors.Is(err, blobs.ErrCorrupt) || errors.Is(err, blobs.ErrMissing) {
 		r.opts.Logger.Warn("best adapter not written yet", "step", best.step, "reason", err)
+		return nil
+	}
+	if _, diverged := errors.AsType[*numeric.Error](err); diverged {
+		// Finite factors can have a product that overflows. The next step then fails the job and says why,
+		// whereas an error here would stop every restart before that.
+		r.opts.Logger.Warn("adapter not written, because training has diverged", "step", best.step, "reason", err)
 		return nil
 	}
 	if err != nil {

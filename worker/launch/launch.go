@@ -25,7 +25,9 @@ import (
 	"github.com/dptune/dpt/worker"
 )
 
-// WorkerFunc runs worker i against the coordinator at addr until the job ends or ctx is canceled.
+// WorkerFunc runs worker i against the coordinator at addr until the job ends or ctx is canceled. Its
+// errors are those of [worker.Run]. Any other error means that the worker has crashed, and [Run]
+// then calls it again, unless it keeps crashing.
 type WorkerFunc func(ctx context.Context, i int, addr string) error
 
 // Config configures [Run].
@@ -72,7 +74,8 @@ func Run(ctx context.Context, cfg Config) (*coordinator.Result, error) {
 	startWorkers := sync.OnceFunc(func() {
 		for i := range cfg.Nodes {
 			running.Go(func() {
-				if err := cfg.RunWorker(workerCtx, i, addr); err != nil {
+				run := func() error { return cfg.RunWorker(workerCtx, i, addr) }
+				if err := supervise(workerCtx, run); err != nil {
 					abort(fmt.Errorf("local worker %d: %w", i, err))
 				}
 			})
@@ -188,7 +191,7 @@ func (cfg *Config) runInProcess(ctx context.Context, i int, addr string, secure 
 		return err
 	}
 
-	err = worker.Run(ctx, worker.Config{
+	return worker.Run(ctx, worker.Config{
 		Coordinators: []string{addr}, ID: fmt.Sprint("local-", i), Listener: listener,
 		Options: cfg.Engine, Version: cfg.Version, Logger: cfg.Logger,
 		Credentials: worker.Credentials{
@@ -197,8 +200,4 @@ func (cfg *Config) runInProcess(ctx context.Context, i int, addr string, secure 
 			AllReduceClient: secure.ForPeer(auth.Worker).ClientCredentials("the all-reduce peer", true),
 		},
 	})
-	if failure, ok := errors.AsType[*worker.PermanentError](err); ok && failure.Aborted {
-		return nil // An error would stop the coordinator before it has recorded the job's failure.
-	}
-	return err
 }

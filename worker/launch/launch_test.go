@@ -77,6 +77,27 @@ func TestOverflowingUpdateFailsTheJob(t *testing.T) {
 	assert.ErrorContains(t, err, "lower the learning rate")
 }
 
+// After step 1, A and B are finite but their product is not, so no adapter can be written.
+func TestOverflowingPromptDoesNotHideTheFailure(t *testing.T) {
+	testutil.Watchdog(t)
+	s := job.PaperSettings()
+	s.Task = "cb"
+	s.Steps = 3
+	s.BatchSize = 2
+	s.PromptLength = 2
+	s.EvalEvery = -1
+	s.Warmup = 0
+	s.LR = 1e30
+
+	cfg := Config{Config: coordinator.Config{Settings: s, Out: t.TempDir(), Nodes: 2, MinNodes: 2}}
+	for _, run := range []string{"the first run", "a restart"} {
+		_, err := Run(t.Context(), cfg)
+		var failed *coordinator.FailedError
+		require.ErrorAs(t, err, &failed, run)
+		assert.EqualValues(t, 1, failed.Committed, run)
+	}
+}
+
 func TestRestartKeepsModelRevision(t *testing.T) {
 	testutil.Watchdog(t)
 	commit := strings.Repeat("a", 40)

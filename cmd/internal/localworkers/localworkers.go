@@ -1,4 +1,5 @@
-// Package localworkers runs workers as supervised subprocesses of the current executable.
+// Package localworkers runs workers as subprocesses of the current executable. Package launch
+// supervises them.
 package localworkers
 
 import (
@@ -15,23 +16,17 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/security"
-	"github.com/dptune/dpt/internal/sleep"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/worker"
 )
 
-const (
-	// A worker that exits within minUptime, maxQuickExits times in a row, is not restarted.
-	minUptime     = 10 * time.Second
-	maxQuickExits = 3
-	restartDelay  = 500 * time.Millisecond
-	// stopGrace is the time between SIGTERM and SIGKILL.
-	stopGrace = 5 * time.Second
-)
+// stopGrace is the time between SIGTERM and SIGKILL.
+const stopGrace = 5 * time.Second
 
 // Command is the hidden first argument that makes the executable run as a worker.
 const Command = "worker"
 
-// Runner returns a function that runs one of n workers in a subprocess and restarts it if it dies.
+// Runner returns a function that runs one of n workers in a subprocess.
 // The workers' output is discarded once cmdCtx is done, because they outlive the coordinator and
 // would warn that it is unavailable.
 func Runner(
@@ -50,46 +45,37 @@ func Runner(
 		}
 		args = slices.Concat(args, credentials.Args(), devices.args(i, n))
 		output := muted{cmdCtx, muted{ctx, stderr}} // Either context mutes it.
-		return supervise(ctx, args, credentials.Env(), output)
+		return run(ctx, args, credentials.Env(), output)
 	}
 }
 
-// supervise restarts a worker until it exits successfully, crash-loops, or ctx is done.
-func supervise(ctx context.Context, args, env []string, stderr io.Writer) error {
+// run runs a worker until it exits or ctx is done.
+func run(ctx context.Context, args, env []string, stderr io.Writer) error {
 	self, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("locate the executable: %w", err)
 	}
 
-	quickExits := 0
-	for {
-		start := time.Now()
-		output := &lastLine{w: stderr}
-		cmd := exec.CommandContext(ctx, self, args...)
-		cmd.Env = append(os.Environ(), env...)
-		cmd.Stderr = output
-		cmd.SysProcAttr = childAttr()
-		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
-		cmd.WaitDelay = stopGrace
-
-		err := cmd.Run()
-		if err == nil || ctx.Err() != nil {
-			return nil
-		}
-
-		quickExits++
-		if time.Since(start) > minUptime {
-			quickExits = 1
-		}
-		if quickExits >= maxQuickExits {
-			return &cli.FaultyError{Err: fmt.Errorf("exited %d times shortly after starting, last with %w: %s",
-				quickExits, err, output.line())}
-		}
-
-		if sleep.For(ctx, restartDelay) != nil {
-			return nil
-		}
+	output := &lastLine{w: stderr}
+	cmd := exec.CommandContext(ctx, self, args...)
+	cmd.Env = append(os.Environ(), env...)
+	cmd.Stderr = output
+	cmd.SysProcAttr = childAttr()
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	cmd.WaitDelay = stopGrace
+	if err := cmd.Run(); err != nil {
+		return errorOf(cmd.ProcessState.ExitCode(), fmt.Errorf("%w: %s", err, output.line()))
 	}
+	return nil
+}
+
+// errorOf gives the failure of a subprocess the meaning of its exit code. A worker exits with
+// cli.ExitPermanent only if its coordinator has told it that the job cannot go on.
+func errorOf(code int, failure error) error {
+	if code == cli.ExitPermanent {
+		return &worker.PermanentError{Err: failure, Aborted: true}
+	}
+	return &cli.FaultyError{Err: failure}
 }
 
 // lastLine forwards a worker's standard error and retains the last line.

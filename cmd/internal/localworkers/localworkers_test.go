@@ -13,6 +13,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/security"
 	"github.com/dptune/dpt/internal/testutil"
+	"github.com/dptune/dpt/worker"
 )
 
 // As a worker subprocess, the test binary prints its arguments and fails.
@@ -31,15 +32,27 @@ func TestOutputIsDiscardedAfterInterrupt(t *testing.T) {
 	run := Runner(interrupted, 1, &Devices{gpus: 1}, security.Credentials{}, cli.DefaultLog(), &stderr)
 	err := run(t.Context(), 0, "host:7")
 	assert.Error(t, err)
-	assert.Empty(t, stderr.String(), "want the crash loop and no output")
+	assert.Empty(t, stderr.String(), "want the crash and no output")
 }
 
-func TestCrashLoopIsReported(t *testing.T) {
+func TestCrashIsReported(t *testing.T) {
 	var stderr testutil.Output
 	devices := &Devices{gpus: 2, dtype: "bf16", engine: "cuda"}
 	err := Runner(t.Context(), 2, devices, security.Credentials{}, cli.DefaultLog(), &stderr)(t.Context(), 1, "host:7")
 	const want = "--coord host:7 --quiet --log-format text --id local-1 --dtype bf16 --engine cuda --gpu 1"
 	require.Error(t, err)
 	assert.Truef(t, strings.HasSuffix(err.Error(), want), "got %v, want the worker's last line %q", err, want)
-	assert.GreaterOrEqual(t, strings.Count(stderr.String(), want), maxQuickExits)
+	assert.ErrorAs(t, err, new(*cli.FaultyError))
+	assert.Contains(t, stderr.String(), want)
+}
+
+func TestFailedJobIsNotACrash(t *testing.T) {
+	var permanent *worker.PermanentError
+	require.ErrorAs(t, errorOf(cli.ExitPermanent, assert.AnError), &permanent)
+	assert.True(t, permanent.Aborted)
+
+	const killed = -1
+	for _, code := range []int{killed, cli.ExitFailed, cli.ExitUsage, cli.ExitFaulty} {
+		assert.NotErrorAs(t, errorOf(code, assert.AnError), &permanent, "exit code %d", code)
+	}
 }
