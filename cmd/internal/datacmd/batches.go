@@ -44,7 +44,7 @@ func batchesCommand() *cli.Command {
 
 		plan, err := job.Plans(s, logger)
 		if err != nil {
-			return err
+			return cli.Permanent(err)
 		}
 
 		enc := json.NewEncoder(std.Out)

@@ -62,12 +62,12 @@ func (f *dataFlags) examples(task dataset.Task, split string, log *slog.Logger) 
 		if err == nil {
 			train.Skipped.Warn(train.Len(), nil, log.With(dataset.TaskAttr(task.Name()), "split", split))
 		}
-		return train, err
+		return train, cli.Permanent(err)
 	}
 
 	s, err := dataset.Load(fsys, task, split, dataset.Template(f.settings.Template))
 	if err != nil {
-		return nil, err
+		return nil, cli.Permanent(err)
 	}
 
 	s.Warn(0, nil, log)

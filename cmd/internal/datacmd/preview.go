@@ -74,7 +74,7 @@ func previewCommand() *cli.Command {
 		if tokenizer.DecoderOnly(tok) || s.FitSourceLength || s.FitTargetLength {
 			tok, f.settings, err = job.Tokenization(f.settings, slog.New(slog.DiscardHandler))
 			if err != nil {
-				return err
+				return cli.Permanent(err)
 			}
 		}
 

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/usage"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
@@ -53,7 +54,7 @@ func Run(
 
 	j, err := job.Load(s, logger)
 	if err != nil {
-		return nil, err
+		return nil, cli.Permanent(err)
 	}
 
 	usage.ResetPeak()

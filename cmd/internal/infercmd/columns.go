@@ -112,7 +112,7 @@ func (f *columnFlags) rename(cmd *cli.Command, task dataset.Task, template datas
 
 // explainDataError adds the remedy to an error in a data file, which may be nil.
 func explainDataError(err error) error {
-	err = flags.NameInError(err)
+	err = cli.Permanent(flags.NameInError(err))
 	if errors.Is(err, dataset.ErrMissing) {
 		return fmt.Errorf("%w; if the columns have other names than in training, pass --text-column; "+
 			"if the file has no header, pass --columns", err)

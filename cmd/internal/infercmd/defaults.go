@@ -74,6 +74,9 @@ func (f *pipelineFlags) resolve(
 	if invalid, ok := errors.AsType[*job.SettingError](err); ok {
 		return job.Settings{}, cmd.Usagef("--%s", invalid) // Settings have the same names as their flags.
 	}
+	if _, invalid := errors.AsType[*settings.DataError](err); invalid {
+		err = cli.Permanent(flags.NameInError(err))
+	}
 	if err != nil {
 		return job.Settings{}, flags.NameInError(err)
 	}
@@ -87,7 +90,7 @@ func (f *pipelineFlags) resolve(
 func (f *pipelineFlags) useDefaults(s job.Settings, logger *slog.Logger) error {
 	encoder, err := job.FitEncoder(s, logger)
 	if err != nil {
-		return err
+		return cli.Permanent(err) // It reads only local files.
 	}
 
 	f.defaults = pipeline.Lengths{Source: encoder.MaxSource, Target: encoder.MaxTarget}

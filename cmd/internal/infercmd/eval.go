@@ -20,6 +20,8 @@ import (
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/owned"
+	"github.com/dptune/dpt/internal/strictjson"
 	"github.com/dptune/dpt/model/pipeline"
 )
 
@@ -203,7 +205,7 @@ func (f *evalFlags) checkData(cmd *cli.Command, tasks []dataset.Task) error {
 	return f.columns.checkFile(cmd, f.data)
 }
 
-// checkPredictions rejects a file of predictions that would replace the data.
+// checkPredictions rejects a file of predictions that would replace the data, or another file of the user.
 func (f *evalFlags) checkPredictions(cmd *cli.Command) error {
 	out, errOut := os.Stat(f.predictions)
 	for flag, path := range map[string]string{"data": f.data, "val-data": f.valData} {
@@ -212,7 +214,14 @@ func (f *evalFlags) checkPredictions(cmd *cli.Command) error {
 			return cmd.Usagef("--predictions would overwrite --%s; choose another file", flag)
 		}
 	}
-	return nil
+	return owned.CheckFile(f.predictions, isPredictions)
+}
+
+// isPredictions reports whether a file begins with a line that writePredictions could have written.
+func isPredictions(head []byte) bool {
+	line, _, _ := bytes.Cut(head, []byte("\n"))
+	hasFields := bytes.Contains(line, []byte(`"id":`)) && bytes.Contains(line, []byte(`,"prediction":`))
+	return hasFields && strictjson.Unmarshal(line, new(prediction)) == nil
 }
 
 // withScoring applies --metrics and --target-list to a task.

@@ -135,7 +135,8 @@ func (f *evalFlags) load(
 
 // read reads a split in the format that the model gets.
 func (f *evalFlags) read(fsys fs.FS, task dataset.Task, split string) (*dataset.Split, error) {
-	return dataset.Load(fsys, task.WithPrefix(f.instruction), split, dataset.Template(f.template))
+	loaded, err := dataset.Load(fsys, task.WithPrefix(f.instruction), split, dataset.Template(f.template))
+	return loaded, cli.Permanent(err)
 }
 
 var errCrossValidated = errors.New("the run has no validation split, because it was cross-validated and then " +

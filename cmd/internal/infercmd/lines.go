@@ -66,9 +66,9 @@ func (l *lineReader) wouldBlock() bool {
 	return bytes.IndexByte(rest, '\n') < 0
 }
 
-// errorf makes an error about the line last returned.
+// errorf returns a permanent error about the content of the line last returned.
 func (l *lineReader) errorf(format string, args ...any) error {
-	return fmt.Errorf("%s: line %d: %w", l.name, l.number, fmt.Errorf(format, args...))
+	return cli.Permanent(fmt.Errorf("%s: line %d: %w", l.name, l.number, fmt.Errorf(format, args...)))
 }
 
 // unmarshal reads one JSON value that is the whole line. want describes the value for errors.

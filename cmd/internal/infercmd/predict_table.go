@@ -31,7 +31,7 @@ func (p *predictor) predictTable(ctx context.Context, name string, r io.Reader) 
 	header := in.Columns
 	out.Comma = in.Comma
 	if header == nil {
-		return fmt.Errorf("%s is empty, want a header line with the field names", name)
+		return cli.Permanent(fmt.Errorf("%s is empty, want a header line with the field names", name))
 	}
 
 	columns := []string{"output"}
@@ -123,6 +123,7 @@ func (p *predictor) predictFile(ctx context.Context, path string) error {
 		return cmp.Or(err, p.write(batch, predictions))
 	}
 
+	var predictErr error // Unlike an error of the data, it may be transient.
 	err = file.Each(func(row dataset.Row) error {
 		input, err := pre.Row(schema, row)
 		if err != nil {
@@ -132,8 +133,12 @@ func (p *predictor) predictFile(ctx context.Context, path string) error {
 		if len(inputs) < pipeline.BatchSize {
 			return nil
 		}
-		return flush()
+		predictErr = flush()
+		return predictErr
 	})
+	if predictErr != nil {
+		return err
+	}
 
 	return errors.Join(flush(), explainDataError(err))
 }

@@ -170,7 +170,7 @@ func (s *scorer) run(ctx context.Context) error {
 	}
 
 	if s.tokens == 0 {
-		return fmt.Errorf(`%s: no lines, want a {"source", "target"} on each`, s.in.name)
+		return cli.Permanent(fmt.Errorf(`%s: no lines, want a {"source", "target"} on each`, s.in.name))
 	}
 	if err := s.print(s.loss, s.tokens); err != nil {
 		return err

@@ -14,6 +14,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/owned"
 )
 
 // checkSubmission selects the test split for --submission, and rejects the flags that would select
@@ -75,8 +76,8 @@ func (f *evalFlags) loadDiagnostics(fsys fs.FS, tasks []dataset.Task, logger *sl
 	return splits, nil
 }
 
-// checkReplacement returns an error if a split would replace a complete file of the submission with
-// an incomplete one, and otherwise warns if it is incomplete.
+// checkReplacement returns an error if a split would replace a file of the user, or a complete file of
+// the submission with an incomplete one, and otherwise warns if it is incomplete.
 func (f *evalFlags) checkReplacement(split *dataset.Split, logger *slog.Logger) error {
 	placeholder, _, err := split.Submission(make([]string, len(split.Eval)))
 	if err != nil {
@@ -84,6 +85,10 @@ func (f *evalFlags) checkReplacement(split *dataset.Split, logger *slog.Logger) 
 	}
 
 	name := split.Task.SubmissionFile()
+	if err := f.submitted().Check(name); err != nil {
+		return fmt.Errorf("--submission: %w", err)
+	}
+
 	lines := countLines(placeholder)
 	want := dataset.SubmissionLines()[name]
 	if lines == want {
@@ -91,7 +96,8 @@ func (f *evalFlags) checkReplacement(split *dataset.Split, logger *slog.Logger) 
 	}
 	if isComplete(f.submission, name) {
 		return fmt.Errorf("--submission: the test split has %d of the leaderboard's %d rows, and would replace the "+
-			"complete %s; pass the published data, or another directory", lines, want, filepath.Join(f.submission, name))
+			"complete %s; pass the published data, or another directory",
+			lines, want, filepath.Join(f.submission, name))
 	}
 	logger.Warn("the test split is not the published one, so the leaderboard will reject this file of the submission",
 		"file", name, "rows", lines, "want", want)
@@ -120,11 +126,17 @@ func (f *evalFlags) writeSubmission(split *dataset.Split, texts []string, std cl
 		}
 	}
 
-	if err := os.MkdirAll(f.submission, 0o777); err != nil {
+	name := split.Task.SubmissionFile()
+	if err := f.submitted().Reserve(name); err != nil {
 		return fmt.Errorf("--submission: %w", err)
 	}
-	return fsutil.WriteFileAtomic(filepath.Join(f.submission, split.Task.SubmissionFile()), data)
+	if err := fsutil.WriteFileAtomic(filepath.Join(f.submission, name), data); err != nil {
+		return err
+	}
+	return f.submitted().Seal(name)
 }
+
+func (f *evalFlags) submitted() owned.Dir { return owned.In(f.submission, "submission") }
 
 // describeSubmission logs which of the ten files the submission still lacks. Each task usually has
 // its own adapter, so several commands fill one directory.
@@ -132,7 +144,7 @@ func (f *evalFlags) describeSubmission(logger *slog.Logger) {
 	names := slices.Sorted(maps.Keys(dataset.SubmissionLines()))
 	missing := slices.DeleteFunc(names, func(name string) bool { return isComplete(f.submission, name) })
 	if len(missing) == 0 {
-		logger.Info("the submission has all ten files; zip them for the leaderboard", "dir", f.submission)
+		logger.Info("the submission has all ten files; zip the .jsonl files for the leaderboard", "dir", f.submission)
 		return
 	}
 	logger.Info("the submission needs more files; evaluate their tasks with the same --submission",

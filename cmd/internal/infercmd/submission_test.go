@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/internal/owned"
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -56,7 +57,7 @@ func TestRTEDoesNotStandInForADiagnosticSet(t *testing.T) {
 func TestSubmissionNeedsTheWholeTestSplit(t *testing.T) {
 	writeTestSplits(t)
 	complete := strings.Repeat("{}\n", 3000)
-	require.NoError(t, os.Mkdir("out", 0o755))
+	require.NoError(t, owned.In("out", "submission").Reserve("RTE.jsonl"))
 	cmdtest.WriteFile(t, "out", "RTE.jsonl", complete)
 
 	for flags, want := range map[string]string{

@@ -41,7 +41,7 @@ func TestTokenize(t *testing.T) {
 // Output for the lines before an invalid one is flushed.
 func TestTokenizeFlushesOnError(t *testing.T) {
 	code, out, errs := cmdtest.Run(t, strings.NewReader("\"a\"\nx\n\"b\"\n"), "tokenize", "--tokenizer", "byte")
-	assert.Equalf(t, 1, code, "stdout %q, stderr %q", out, errs)
+	assert.Equalf(t, 3, code, "stdout %q, stderr %q", out, errs)
 	assert.Equal(t, "[100]\n", out)
 	assert.Contains(t, errs, "line 2")
 }

@@ -38,11 +38,18 @@ func TestInvalidDataIsPermanent(t *testing.T) {
 		} {
 			for _, command := range [][]string{
 				{"dpt", "train", "--out", t.TempDir()},
+				{"dpt", "train", "--dry-run"},
+				{"dpt", "data", "preview"},
+				{"dpt", "data", "batches"},
+				{"dpt", "eval", "--split", "train"},
 			} {
 				p := startProgram(t, command, model, data)
 				assert.Equalf(t, cli.ExitPermanent, p.wait(), "%q: %s", slices.Concat(command, data), &p.log)
 			}
 		}
+
+		p := startProgram(t, []string{"dpt", "predict", "--task", "pairs", "--data", file}, model)
+		assert.Equalf(t, cli.ExitPermanent, p.wait(), "predict %s: %s", name, &p.log)
 	}
 }
 

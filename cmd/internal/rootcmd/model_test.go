@@ -45,7 +45,7 @@ func TestModelsByName(t *testing.T) {
 	require.Equal(t, all, listDir(t, dir))
 
 	code, _, errs := cmdtest.Run(t, nil, "model", "export", "--out", dir)
-	assert.Equalf(t, 1, code, "into a directory with files, stderr %q", errs)
+	assert.Equalf(t, 3, code, "into a directory with files, stderr %q", errs)
 	assert.Lenf(t, listDir(t, filepath.Dir(dir)), 1, "into a directory with files, stderr %q", errs)
 
 	h := hubtest.New(t, files)
@@ -83,7 +83,7 @@ func TestModelsByName(t *testing.T) {
 		assert.Equalf(t, want, got, "offline %s", model)
 	}
 	code, _, errs = cmdtest.Run(t, strings.NewReader(question), "predict", "--model", "o/other")
-	assert.Equalf(t, 1, code, "offline with an uncached model, stderr %q", errs)
+	assert.Equalf(t, 3, code, "offline with an uncached model, stderr %q", errs)
 	assert.Contains(t, errs, "o/other is not in the cache", "offline with an uncached model")
 
 	m, err := checkpoint.OpenModel(snapshot)

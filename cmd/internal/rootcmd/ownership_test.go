@@ -66,12 +66,14 @@ func TestNoCommandReplacesAUsersFile(t *testing.T) {
 			"sweep", "--preset", "custom", "--out", ".", "--models", cmdtest.ModelDir, "--tasks", "cb", "--methods",
 			"dpt", "--seeds", "1", "--steps", "1", "--batch-size", "1", "--max-target-length", "2",
 		},
-		"export": {"export", run, "--force", "--base-model", "owner/model", "--out", "."},
-		"fetch":  {"fetch", "--coord", queue.addr, "job", "--out", "."},
-		"certs":  {"certs", "--force", "--secrets", "--out", ".", "host"},
-		"score":  {"score", "--model", cmdtest.ModelDir, "--data", rows, "--logits", "logits", "--weight-grad", "grad"},
-		"model":  {"model", "export", "--model", cmdtest.ModelDir, "--out", "model"},
-		"man":    {"man", "--out", "."},
+		"export":     {"export", run, "--force", "--base-model", "owner/model", "--out", "."},
+		"fetch":      {"fetch", "--coord", queue.addr, "job", "--out", "."},
+		"certs":      {"certs", "--force", "--secrets", "--out", ".", "host"},
+		"eval":       {"eval", run, "--data", rows, "--predictions", "predictions.jsonl"},
+		"submission": {"eval", "--model", cmdtest.ModelDir, "--task", "cb", "--submission", "."},
+		"score":      {"score", "--model", cmdtest.ModelDir, "--data", rows, "--logits", "a", "--weight-grad", "b"},
+		"model":      {"model", "export", "--model", cmdtest.ModelDir, "--out", "model"},
+		"man":        {"man", "--out", "."},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Chdir(t.TempDir())

@@ -3,6 +3,7 @@ package rootcmd
 import (
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -110,7 +111,12 @@ func TestFailures(t *testing.T) {
 		{"no such GPU", "", []string{"predict", "--gpu", "99"}, "gpu"},
 	} {
 		code, _, errs := cmdtest.Run(t, strings.NewReader(test.stdin), test.args...)
-		assert.Equalf(t, cli.ExitFailed, code, "%s, stderr %q", test.name, errs)
+		want := cli.ExitFailed
+		subject, _, _ := strings.Cut(test.name, ":")
+		if slices.Contains([]string{"pairs", "source", "tokenize", "eval"}, subject) { // The data is at fault.
+			want = cli.ExitPermanent
+		}
+		assert.Equalf(t, want, code, "%s, stderr %q", test.name, errs)
 		assert.Equal(t, 1, strings.Count(errs, "\n"), test.name)
 		assert.Contains(t, errs, test.want, test.name)
 		assert.Truef(t, strings.HasPrefix(errs, "dpt "+test.args[0]+": "), "%s, stderr %q", test.name, errs)
