@@ -110,7 +110,8 @@ func (s *schedule) receivesFrom(rank Rank, firstHop int) bool {
 //	gather 0   chunk 1        chunk 2        chunk 0        stores the sum
 //	gather 1   chunk 0        chunk 1        chunk 2        stores the sum, and has all three
 //
-// A rank always sends the chunk that it has just received, so one missing rank stops all the others.
+// A rank always sends the chunk that it has just received, so one missing rank stops all the
+// others.
 func ringSchedule(rank Rank, size, segments int) schedule {
 	// Ranks and the chunks of a segment share one numbering: chunk(i) is rank+i modulo size.
 	chunk := func(i int) int { return ((int(rank)+i)%size + size) % size }

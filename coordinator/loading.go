@@ -36,12 +36,12 @@ const (
 	agreementTimeout = 30 * time.Second
 )
 
-// ErrLoadHung reports that the load of a standalone job has made no progress for Config.WaitTimeout.
-// A read may still be blocked, so the process should exit.
+// ErrLoadHung reports that the load of a standalone job has made no progress for
+// Config.WaitTimeout. A read may still be blocked, so the process should exit.
 var ErrLoadHung = errors.New("loading the job has made no progress")
 
-// minLoadTimeout keeps a short WaitTimeout from ending a healthy load. A single read can take half a
-// minute on storage that first has to fetch or spin up the file.
+// minLoadTimeout keeps a short WaitTimeout from ending a healthy load. A single read can take half
+// a minute on storage that first has to fetch or spin up the file.
 const minLoadTimeout = time.Minute
 
 // LoadWatchdog tells a hung load from a slow one. The zero value is ready to use.
@@ -50,8 +50,8 @@ type LoadWatchdog struct {
 	stalled  awake.Wait
 }
 
-// Check returns an [ErrLoadHung] if no call has seen progress for waitTimeout, unless that is 0. Call it
-// periodically during a load, and call Stop afterwards.
+// Check returns an [ErrLoadHung] if no call has seen progress for waitTimeout, unless that is 0.
+// Call it periodically during a load, and call Stop afterwards.
 func (w *LoadWatchdog) Check(waitTimeout time.Duration) error {
 	if waitTimeout == 0 {
 		return nil

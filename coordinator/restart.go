@@ -12,7 +12,8 @@ import (
 type action string
 
 const (
-	// keep leaves the log as it is. A running job continues, and an ended one has its outputs rewritten.
+	// keep leaves the log as it is. A running job continues, and an ended one has its outputs
+	// rewritten.
 	keep action = "keep"
 	// resume queues the job again with its committed state, and with this start's length.
 	resume action = "resume"

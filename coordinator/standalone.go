@@ -197,8 +197,8 @@ func (o *ownJob) load(ctx context.Context) (err error) {
 	return o.request.MakeAbsolute()
 }
 
-// checkOutputs returns an error if the job's outputs in dir would replace a file of the user, or one
-// of the job's own inputs, which it reads again at every restart.
+// checkOutputs returns an error if the job's outputs in dir would replace a file of the user, or
+// one of the job's own inputs, which it reads again at every restart.
 func checkOutputs(dir string, s job.Settings, j *job.Handle) error {
 	for _, input := range []string{s.Model, s.Init} {
 		if input == "" {
@@ -341,7 +341,8 @@ func (o *ownJob) restartOf(m *fsm.Machine, queued bool) restart {
 	}
 }
 
-// mayReplace reports whether this start has yet to replace the log's job, or to find out if it will.
+// mayReplace reports whether this start has yet to replace the log's job, or to find out if it
+// will.
 func (o *ownJob) mayReplace(m *fsm.Machine, loaded bool) bool {
 	m, queued := existingJob(m)
 	if m == nil {

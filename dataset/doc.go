@@ -59,6 +59,6 @@
 //	bleu                     corpus BLEU with sacrebleu's defaults
 //
 // A prediction that matches no label is incorrect. For f1a it counts as the opposite of the true
-// label, as in T5's evaluation code. Rows of free text with the same input are scored as one example
-// with several references.
+// label, as in T5's evaluation code. Rows of free text with the same input are scored as one
+// example with several references.
 package dataset

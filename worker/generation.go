@@ -322,7 +322,8 @@ func (g *generation) reportFailure(err error) {
 		f.Propagated = peer.Aborted
 	case errors.As(err, &data) && g.spare:
 		// A trial is not an assignment, so its failure is no claim about the job. The spare may be a member
-		// by the time that this arrives, and the leader evicts a member for a claim that it did not ask for.
+		// by the time that this arrives, and the leader evicts a member for a claim that it did not ask
+		// for.
 	case errors.As(err, &data):
 		f.Fatal = true
 		f.MicroBatch = data.microBatch

@@ -29,8 +29,8 @@ type FetchProgress struct {
 
 // Fetch downloads the output files of a completed job to dir and verifies their SHA-256 digests. It
 // skips files that are already present and resumes partial ones. It replaces only the files of an
-// earlier Fetch, and returns an [*owned.ForeignError] before it starts if another one is in the way.
-// onProgress may be nil.
+// earlier Fetch, and returns an [*owned.ForeignError] before it starts if another one is in the
+// way. onProgress may be nil.
 func (c *Client) Fetch(ctx context.Context, name, dir string, onProgress func(FetchProgress)) (FetchProgress, error) {
 	files, err := c.listFiles(ctx, name)
 	if err != nil {

@@ -110,8 +110,8 @@ func Announced(dir string) ([]string, error) {
 	return a.Coord, nil
 }
 
-// AnnouncedSince reports whether a coordinator has announced itself in dir since the named file there
-// was last written.
+// AnnouncedSince reports whether a coordinator has announced itself in dir since the named file
+// there was last written.
 func AnnouncedSince(dir, name string) bool {
 	announced, err := os.Stat(filepath.Join(dir, announcementName))
 	if err != nil {

@@ -182,7 +182,8 @@ func (s *EvalSet) sample(n int) *EvalSet {
 }
 
 // UntunedTemplate returns the template of the untuned baseline of a job that trains with the given
-// one. Published checkpoints know T5's formats, so any other template would understate the baseline.
+// one. Published checkpoints know T5's formats, so any other template would understate the
+// baseline.
 func UntunedTemplate(tasks []dataset.Task, trained dataset.Template) dataset.Template {
 	if trained != dataset.Record && allHaveTemplate(tasks, dataset.T5) {
 		return dataset.T5
@@ -191,7 +192,8 @@ func UntunedTemplate(tasks []dataset.Task, trained dataset.Template) dataset.Tem
 }
 
 // UntunedInstruction returns the text before each source of the untuned baseline, which may be
-// empty. A head's input is usually bare text, from which the untuned model could not infer the task.
+// empty. A head's input is usually bare text, from which the untuned model could not infer the
+// task.
 func (s Settings) UntunedInstruction(tasks []dataset.Task, template dataset.Template) string {
 	if !s.LinearHead(tasks) || template == dataset.T5 || !ranksCheaply(tasks[0]) {
 		return ""

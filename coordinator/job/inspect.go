@@ -196,8 +196,8 @@ func inspectAdapter(roots fsutil.Roots, path string) (*SavedAdapter, error) {
 	return saved, nil
 }
 
-// hasPrefix computes SavedTask.HasPrefix. Several columns are labeled with their names, which is not
-// a prefix.
+// hasPrefix computes SavedTask.HasPrefix. Several columns are labeled with their names, which is
+// not a prefix.
 func hasPrefix(task dataset.Task) bool {
 	fields, _ := task.Fields(dataset.DPT) // Every task has this template.
 	if task.Name() != dataset.Custom || task.Conversational() {

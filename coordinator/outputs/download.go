@@ -11,8 +11,8 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 )
 
-// Files returns the slash-separated paths of a job's outputs in dir. It omits the user's files, such
-// as a base model in model/, because every client of the job may download the result.
+// Files returns the slash-separated paths of a job's outputs in dir. It omits the user's files,
+// such as a base model in model/, because every client of the job may download the result.
 func Files(dir string) (list []string, err error) {
 	names, err := written(dir).Names()
 	if err != nil {

@@ -66,7 +66,8 @@ func Claim(dir string) (release func(), err error) {
 func written(dir string) owned.Dir { return owned.In(dir, "run") }
 
 // journals are the outputs whose digests are never recorded. A crash can leave them with a partial
-// line, and every start repairs them from the log. job.json is last, because takeOver removes it last.
+// line, and every start repairs them from the log. job.json is last, because takeOver removes it
+// last.
 var journals = []string{"tensorboard/" + tensorboard.FileName, "metrics.jsonl", "job.json"}
 
 // sealedOutputs returns the job's other outputs.
@@ -74,8 +75,8 @@ func sealedOutputs(j *job.Handle) []string {
 	return slices.Concat(j.Results, []string{"eval.jsonl", "trainer_state.json"})
 }
 
-// CheckFiles returns an [*owned.ForeignError] if one of the job's outputs would replace a file in dir
-// that no run has written.
+// CheckFiles returns an [*owned.ForeignError] if one of the job's outputs would replace a file in
+// dir that no run has written.
 func CheckFiles(dir string, j *job.Handle) error {
 	return written(dir).Check(slices.Concat(journals, sealedOutputs(j))...)
 }
@@ -184,8 +185,8 @@ func takeOver(dir string, j *job.Handle, jobID string, overwrite bool, metrics *
 	return nil
 }
 
-// removeOutputs removes the files of the previous job. job.json goes last: after a crash without it,
-// the next job would take the remaining metrics for its own.
+// removeOutputs removes the files of the previous job. job.json goes last: after a crash without
+// it, the next job would take the remaining metrics for its own.
 func removeOutputs(dir string, metrics *os.File) error {
 	names, err := written(dir).Names()
 	if err != nil {

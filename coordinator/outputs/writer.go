@@ -123,7 +123,8 @@ func (w *writer) readLines(committed ids.Step) error {
 // sync flushes the append-only files to disk. All others are synced when they are written.
 func (w *writer) sync() error { return errors.Join(w.metrics.Sync(), w.trackers.events.Sync()) }
 
-// seal records the digests of the outputs, so that a later start notices if the user has edited one.
+// seal records the digests of the outputs, so that a later start notices if the user has edited
+// one.
 func (w *writer) seal() error { return written(w.dir).Seal(sealedOutputs(w.job)...) }
 
 func (w *writer) close() error {

@@ -22,8 +22,8 @@ import (
 // Names are slash-separated and relative to the directory.
 //
 // A writer calls Reserve before it writes, so that it still owns its files after a crash. It calls
-// Seal afterwards, which records their digests, so that a later edit by the user is not lost either.
-// Only one process may do so at a time.
+// Seal afterwards, which records their digests, so that a later edit by the user is not lost
+// either. Only one process may do so at a time.
 type Dir struct{ path, kind string }
 
 // In returns the directory at path, which need not exist. Each kind of command, such as "run" or
@@ -48,7 +48,8 @@ func (d Dir) Check(names ...string) error {
 	return d.checkAll(l, names)
 }
 
-// Reserve is like Check, but also adds the names to the list. It creates the directory if necessary.
+// Reserve is like Check, but also adds the names to the list. It creates the directory if
+// necessary.
 func (d Dir) Reserve(names ...string) error {
 	l, err := d.read()
 	if err != nil {

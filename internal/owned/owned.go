@@ -43,8 +43,8 @@ func IsForeign(err error) bool {
 const headSize = 1 << 20
 
 // CheckFile returns a [*ForeignError] if writing to path would replace a file that isOurs does not
-// recognize by its first mebibyte. An empty file, as mktemp creates, has nothing to lose, and a pipe
-// or a device is written to and not replaced.
+// recognize by its first mebibyte. An empty file, as mktemp creates, has nothing to lose, and a
+// pipe or a device is written to and not replaced.
 func CheckFile(path string, isOurs func(head []byte) bool) error {
 	info, err := os.Stat(path)
 	switch {

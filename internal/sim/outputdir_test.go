@@ -53,9 +53,9 @@ func (p *process) keepOutputs() {
 	}
 }
 
-// outputPaths returns the files below dir. A crash is instantaneous but this snapshot is not, so the
-// lists of written files come first. A list that was read later could have the digest of an adapter
-// that the process has replaced in between.
+// outputPaths returns the files below dir. A crash is instantaneous but this snapshot is not, so
+// the lists of written files come first. A list that was read later could have the digest of an
+// adapter that the process has replaced in between.
 func outputPaths(dir string) ([]string, error) {
 	var lists, others []string
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {

@@ -37,8 +37,8 @@ type settings struct {
 	nn.Constraints
 }
 
-// TestBeams compares beam search and the constraints with Transformers, batched together with greedy
-// queries.
+// TestBeams compares beam search and the constraints with Transformers, batched together with
+// greedy queries.
 func TestBeams(t *testing.T) {
 	for _, name := range tiny {
 		t.Run(name, func(t *testing.T) {

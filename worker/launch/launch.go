@@ -25,9 +25,9 @@ import (
 	"github.com/dptune/dpt/worker"
 )
 
-// WorkerFunc runs worker i against the coordinator at addr until the job ends or ctx is canceled. Its
-// errors are those of [worker.Run]. Any other error means that the worker has crashed, and [Run]
-// then calls it again, unless it keeps crashing.
+// WorkerFunc runs worker i against the coordinator at addr until the job ends or ctx is canceled.
+// Its errors are those of [worker.Run]. Any other error means that the worker has crashed, and
+// [Run] then calls it again, unless it keeps crashing.
 type WorkerFunc func(ctx context.Context, i int, addr string) error
 
 // Config configures [Run].

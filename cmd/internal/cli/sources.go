@@ -57,8 +57,8 @@ func (c *Command) readSources() error {
 	return c.readFile(c.config)
 }
 
-// environmentNote names the variables behind the flags and values that an error's message mentions, or
-// is empty. The message alone would puzzle a user who has typed neither.
+// environmentNote names the variables behind the flags and values that an error's message mentions,
+// or is empty. The message alone would puzzle a user who has typed neither.
 func (c *Command) environmentNote(message string) (note string) {
 	for _, name := range slices.Sorted(maps.Keys(c.fromEnvironment)) {
 		// A message may spell --batch-size as batch_size or batch size.
@@ -74,8 +74,8 @@ func (c *Command) environmentNote(message string) (note string) {
 }
 
 // Refuse returns a usage error if one of the named flags is on the command line, because it "has no
-// effect" followed by where. A variable or a config file may be meant for other commands too, so a flag
-// from there causes only a warning.
+// effect" followed by where. A variable or a config file may be meant for other commands too, so a
+// flag from there causes only a warning.
 func (c *Command) Refuse(where string, names ...string) error {
 	for _, name := range names {
 		switch {

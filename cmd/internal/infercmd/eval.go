@@ -205,7 +205,8 @@ func (f *evalFlags) checkData(cmd *cli.Command, tasks []dataset.Task) error {
 	return f.columns.checkFile(cmd, f.data)
 }
 
-// checkPredictions rejects a file of predictions that would replace the data, or another file of the user.
+// checkPredictions rejects a file of predictions that would replace the data, or another file of
+// the user.
 func (f *evalFlags) checkPredictions(cmd *cli.Command) error {
 	out, errOut := os.Stat(f.predictions)
 	for flag, path := range map[string]string{"data": f.data, "val-data": f.valData} {

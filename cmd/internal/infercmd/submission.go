@@ -76,8 +76,8 @@ func (f *evalFlags) loadDiagnostics(fsys fs.FS, tasks []dataset.Task, logger *sl
 	return splits, nil
 }
 
-// checkReplacement returns an error if a split would replace a file of the user, or a complete file of
-// the submission with an incomplete one, and otherwise warns if it is incomplete.
+// checkReplacement returns an error if a split would replace a file of the user, or a complete file
+// of the submission with an incomplete one, and otherwise warns if it is incomplete.
 func (f *evalFlags) checkReplacement(split *dataset.Split, logger *slog.Logger) error {
 	placeholder, _, err := split.Submission(make([]string, len(split.Eval)))
 	if err != nil {

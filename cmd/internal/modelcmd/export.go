@@ -427,8 +427,8 @@ func describeBase(dir string, saved adapter.File, logger *slog.Logger) (adapter.
 	return base, nil
 }
 
-// writeDir creates --out atomically, or fills it if it is empty. With --force, it replaces the earlier
-// export in a directory that is not empty.
+// writeDir creates --out atomically, or fills it if it is empty. With --force, it replaces the
+// earlier export in a directory that is not empty.
 func (f *exportFlags) writeDir(writeFiles func(dir string) error) error {
 	write := func(dir string) error { return owned.In(dir, "export").Replace(writeFiles) }
 	entries, err := os.ReadDir(f.out)

@@ -107,7 +107,8 @@ func tinyJob(t *testing.T) []string {
 	}
 }
 
-// credentialRow holds the flags of one kind of credentials, and the mode that a coordinator then has.
+// credentialRow holds the flags of one kind of credentials, and the mode that a coordinator then
+// has.
 type credentialRow struct {
 	name        string
 	coordinator []string
@@ -137,8 +138,9 @@ func credentialRows(t *testing.T) []credentialRow {
 	}
 }
 
-// expectTraining checks that the coordinator which writes to out has the mode, that its job trains, and
-// that it admits a client without credentials only if it is insecure. worker is nil for local workers.
+// expectTraining checks that the coordinator which writes to out has the mode, that its job trains,
+// and that it admits a client without credentials only if it is insecure. worker is nil for local
+// workers.
 func expectTraining(t *testing.T, c *program, out string, mode security.Mode, worker []string) {
 	t.Helper()
 	f := c.awaitJobFile(t, out)
@@ -234,7 +236,8 @@ func TestCredentialsOfEveryCommand(t *testing.T) {
 	}
 }
 
-// job.json omits the secret, so the resumed coordinator would have a CA that its workers do not trust.
+// job.json omits the secret, so the resumed coordinator would have a CA that its workers do not
+// trust.
 func TestResumeAsksForTheSecret(t *testing.T) {
 	out := t.TempDir()
 	first := startProgram(t, []string{"dpt-coord", "--secret", clusterSecret, "--listen", "127.0.0.1:0", "--out", out},

@@ -21,8 +21,8 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
-// situation is a command line to which TestEveryFlagHasAnEffect adds each flag in turn. A command that
-// takes different paths, as dpt resume does for a directory and for a queue, has one for each.
+// situation is a command line to which TestEveryFlagHasAnEffect adds each flag in turn. A command
+// that takes different paths, as dpt resume does for a directory and for a queue, has one for each.
 type situation struct {
 	args []string
 	// until matches the output after which the command is stopped, if it does not end by itself.
@@ -56,7 +56,8 @@ func situations(t *testing.T) []situation {
 	mustFinish(t, sweep, []string{"--out", swept})
 
 	// The queue has no workers after its first job, so its second job stays as it is.
-	// It is insecure, because a client with credentials is then rejected at once, and the reverse retries.
+	// It is insecure, because a client with credentials is then rejected at once, and the reverse
+	// retries.
 	queue := []string{"--insecure=true", "--coord", startCoordinator(t, t.TempDir(), "--queue", "--insecure").addr}
 	withCA := []string{"--coord", startCoordinator(t, t.TempDir(), "--queue").addr}
 	worker := startProgram(t, []string{"dpt-worker"}, queue)
@@ -143,8 +144,8 @@ func situations(t *testing.T) []situation {
 	}
 }
 
-// A flag must change what its command does, or make it fail. One that is parsed and then ignored leaves
-// the user believing in a setting, as when --tls-cert is accepted and the port stays open.
+// A flag must change what its command does, or make it fail. One that is parsed and then ignored
+// leaves the user believing in a setting, as when --tls-cert is accepted and the port stays open.
 func TestEveryFlagHasAnEffect(t *testing.T) {
 	testutil.Extended(t)
 	t.Setenv("HF_HUB_OFFLINE", "1")
@@ -220,8 +221,8 @@ func findCommand(t *testing.T, args []string) *cobra.Command {
 	return c
 }
 
-// validValues returns the values that the parser accepts for a flag. Rejecting any other says nothing
-// about what the command does with it.
+// validValues returns the values that the parser accepts for a flag. Rejecting any other says
+// nothing about what the command does with it.
 func validValues(t *testing.T, s situation, name string, candidates []string) []string {
 	flag := findCommand(t, s.args).Flags().Lookup(name)
 	if flag.Value.Type() == "bool" {
@@ -233,8 +234,8 @@ func validValues(t *testing.T, s situation, name string, candidates []string) []
 	return slices.DeleteFunc(slices.Clone(candidates), func(value string) bool { return flag.Value.Set(value) != nil })
 }
 
-// volatile matches what changes from run to run: tokens and keys, random IDs, and the digits of times,
-// ports and rates.
+// volatile matches what changes from run to run: tokens and keys, random IDs, and the digits of
+// times, ports and rates.
 var volatile = regexp.MustCompile(
 	`dpt1\.\S+|key=\w+|\b[0-9a-f]{6,}\b|(time|seconds)=\S+|:\d{5}\b|\d+(\.\d+)? ?[mµ]?s\b|\S+ \S+ of memory`)
 
@@ -267,8 +268,8 @@ func (s situation) observe(t *testing.T, more ...string) string {
 	return description
 }
 
-// describeFile returns what a file shows of the flags. Most files of a stopped command depend on how far
-// it got. job.json lists all flags, used or not, so only its settings count.
+// describeFile returns what a file shows of the flags. Most files of a stopped command depend on
+// how far it got. job.json lists all flags, used or not, so only its settings count.
 func describeFile(t *testing.T, name string, stopped bool) string {
 	switch base := filepath.Base(name); {
 	case base == "job.json" && !strings.HasPrefix(name, "sweep/"):

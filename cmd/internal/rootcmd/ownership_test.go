@@ -42,8 +42,8 @@ func mustFinish(t *testing.T, words ...[]string) {
 	require.Zero(t, p.wait(), &p.log)
 }
 
-// Each command first runs in an empty directory, which shows every name that it writes. It then runs
-// beside a user's file of each name in turn, and must either name that file or leave it alone.
+// Each command first runs in an empty directory, which shows every name that it writes. It then
+// runs beside a user's file of each name in turn, and must either name that file or leave it alone.
 func TestNoCommandReplacesAUsersFile(t *testing.T) {
 	testutil.Extended(t)
 	job := append(tinyJob(t), "--steps", "1")

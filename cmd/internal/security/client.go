@@ -13,7 +13,8 @@ import (
 	"github.com/dptune/dpt/coordinator/client"
 )
 
-// NewClient returns a client for cfg that has these credentials. addrs are those of the coordinator.
+// NewClient returns a client for cfg that has these credentials. addrs are those of the
+// coordinator.
 func (c Credentials) NewClient(cfg client.Config, addrs []string) (*client.Client, error) {
 	if c.mode == Token {
 		cfg.Token = c.token

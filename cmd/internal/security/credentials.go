@@ -56,11 +56,12 @@ func ParseJobSecret(text string) (Credentials, error) {
 	return Credentials{mode: JobSecret, secret: secret}, err
 }
 
-// jobSecretVariable passes a job's secret to its workers. Other users can read a process's arguments,
-// but not its environment.
+// jobSecretVariable passes a job's secret to its workers. Other users can read a process's
+// arguments, but not its environment.
 const jobSecretVariable = "DPT_JOB_SECRET"
 
-// InheritedJobSecret returns the secret that a parent process has passed with [Credentials.Env], or "".
+// InheritedJobSecret returns the secret that a parent process has passed with [Credentials.Env], or
+// "".
 func InheritedJobSecret() string { return os.Getenv(jobSecretVariable) }
 
 // Env returns the variables that a worker subprocess needs besides Args.
@@ -97,8 +98,8 @@ func (c Credentials) WorkerFlags() string {
 	return ""
 }
 
-// CheckListen rejects the address of a flag if other machines could reach it without TLS, unless the
-// user has opted out.
+// CheckListen rejects the address of a flag if other machines could reach it without TLS, unless
+// the user has opted out.
 func (c Credentials) CheckListen(cmd *cli.Command, flag, addr string) error {
 	if c.mode != Loopback || cli.Loopback(addr) {
 		return nil

@@ -10,8 +10,8 @@ import (
 	"github.com/dptune/dpt/internal/certs"
 )
 
-// Flags holds the credential flags of a command, which binds those that it supports. Only the parser
-// changes them.
+// Flags holds the credential flags of a command, which binds those that it supports. Only the
+// parser changes them.
 type Flags struct {
 	files       auth.Files
 	serverNames []string
@@ -174,7 +174,8 @@ func (f *Flags) ForServer(cmd *cli.Command) (Credentials, error) {
 	return f.resolve(cmd, serverProcess)
 }
 
-// ForClient returns the credentials of a worker or a command that connects to the coordinator at addrs.
+// ForClient returns the credentials of a worker or a command that connects to the coordinator at
+// addrs.
 func (f *Flags) ForClient(cmd *cli.Command, addrs []string) (Credentials, error) {
 	c, err := f.resolve(cmd, clientProcess)
 	if err != nil || c.mode != Published {
@@ -183,8 +184,8 @@ func (f *Flags) ForClient(cmd *cli.Command, addrs []string) (Credentials, error)
 	return findPublished(addrs)
 }
 
-// ForCoordinator returns the credentials of a coordinator, and creates its CA if necessary. isLocalJob
-// tells that only its own subprocesses can know its port.
+// ForCoordinator returns the credentials of a coordinator, and creates its CA if necessary.
+// isLocalJob tells that only its own subprocesses can know its port.
 func (f *Flags) ForCoordinator(cmd *cli.Command, isLocalJob bool) (Credentials, error) {
 	p := coordinatorProcess
 	if isLocalJob {

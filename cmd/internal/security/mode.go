@@ -1,5 +1,5 @@
-// Package security resolves a command's credential flags, once, to an immutable [Credentials] with a
-// named [Mode]. Package auth implements the TLS that they select.
+// Package security resolves a command's credential flags, once, to an immutable [Credentials] with
+// a named [Mode]. Package auth implements the TLS that they select.
 package security
 
 import "errors"
@@ -17,8 +17,8 @@ const (
 	// UserCA is a coordinator's default. The CA is in the user's configuration directory, so that its
 	// join tokens survive a restart.
 	UserCA Mode = "user CA"
-	// JobSecret is like Secret with a random secret for each start. It serves a job whose workers are its
-	// own subprocesses, which then depends on no file that outlives it.
+	// JobSecret is like Secret with a random secret for each start. It serves a job whose workers are
+	// its own subprocesses, which then depends on no file that outlives it.
 	JobSecret Mode = "job secret"
 	// Token obtains a certificate from the coordinator with --token.
 	Token Mode = "token"

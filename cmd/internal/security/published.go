@@ -17,8 +17,8 @@ import (
 	"github.com/dptune/dpt/internal/sleep"
 )
 
-// A coordinator publishes the paths of its certificate, so that its user's other commands on the same
-// machine need no credential flags.
+// A coordinator publishes the paths of its certificate, so that its user's other commands on the
+// same machine need no credential flags.
 
 // published describes the credentials of the last coordinator on a port. It holds only paths and
 // names. It outlives the coordinator, so that commands can still reach the other replicas.
@@ -139,8 +139,8 @@ func explainRefusal(r *auth.RefusedError) {
 	}
 }
 
-// Republished returns the credentials of a coordinator at addrs that has started on this machine since
-// c was resolved, if they differ. c must be in the mode [Published].
+// Republished returns the credentials of a coordinator at addrs that has started on this machine
+// since c was resolved, if they differ. c must be in the mode [Published].
 func (c Credentials) Republished(addrs []string) (_ Credentials, changed bool) {
 	found, err := findPublished(addrs)
 	return found, err == nil && found.files != c.files

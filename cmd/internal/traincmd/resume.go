@@ -29,8 +29,8 @@ type ResumeOptions struct {
 	Credentials []string
 }
 
-// credentialsKey records the mode of the credentials among the flags in job.json. The value of --secret
-// is not recorded, so nothing else would show that the run needs it.
+// credentialsKey records the mode of the credentials among the flags in job.json. The value of
+// --secret is not recorded, so nothing else would show that the run needs it.
 const credentialsKey = "credentials"
 
 // transientFlags apply to one command rather than to its run.

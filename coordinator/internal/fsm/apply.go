@@ -298,7 +298,8 @@ func addRecord(m *Machine, r StepRecord) {
 // commitEvaluation records the evaluation of the committed state, which may become the best one.
 func commitEvaluation(m *Machine, e *fsmpb.EvaluationCommitted) error {
 	// The machine holds only the latest state, so an evaluation of an earlier step would record the
-	// wrong one as the best. A second evaluation of the same step would count twice toward the patience.
+	// wrong one as the best. A second evaluation of the same step would count twice toward the
+	// patience.
 	switch {
 	case m.job == nil:
 		return reject("evaluation before any job")

@@ -14,9 +14,9 @@ import (
 )
 
 // dispute is one worker's claim that a micro-batch cannot be computed. A bad example fails on every
-// worker and must fail the job, but faulty hardware also produces NaNs. The leader therefore repeats
-// the step with the micro-batch on another worker. If it fails there too, the job fails. If it
-// succeeds, the claimant is evicted.
+// worker and must fail the job, but faulty hardware also produces NaNs. The leader therefore
+// repeats the step with the micro-batch on another worker. If it fails there too, the job fails. If
+// it succeeds, the claimant is evicted.
 //
 // Disputes are not replicated. A new leader repeats the step, and so receives the claim again.
 type dispute struct {

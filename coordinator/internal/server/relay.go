@@ -39,9 +39,9 @@ func (l *leaderLink) get() (grpc.ClientConnInterface, error) {
 	return l.connect(addr)
 }
 
-// connect returns the connection to addr, which replaces that to the previous leader. It returns nil
-// after close. Otherwise the watcher of a leader that has handed over would follow its successor, and
-// keep the stopped process alive.
+// connect returns the connection to addr, which replaces that to the previous leader. It returns
+// nil after close. Otherwise the watcher of a leader that has handed over would follow its
+// successor, and keep the stopped process alive.
 func (l *leaderLink) connect(addr string) (grpc.ClientConnInterface, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

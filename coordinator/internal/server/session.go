@@ -245,9 +245,9 @@ func (s *sessions) write(ctx context.Context, stream coordpb.Coordinator_Session
 	}
 }
 
-// drain flushes the outbox after the leadership term has ended, and then sends the leader's farewell.
-// If the leader has ended this session before, it returns that reason, which may tell the worker to
-// exit.
+// drain flushes the outbox after the leadership term has ended, and then sends the leader's
+// farewell. If the leader has ended this session before, it returns that reason, which may tell the
+// worker to exit.
 func (s *sessions) drain(ctx context.Context, stream coordpb.Coordinator_SessionServer, w *tracker.Worker) error {
 	for {
 		select {

@@ -64,8 +64,8 @@ func (w *lateWorker) Send(m *coordpb.CoordinatorMessage) error {
 	return nil
 }
 
-// The coordinator may exit before a worker connects again, so one whose Hello the event loop has never
-// handled must learn the outcome too.
+// The coordinator may exit before a worker connects again, so one whose Hello the event loop has
+// never handled must learn the outcome too.
 func TestUnhandledHelloLearnsTheOutcome(t *testing.T) {
 	node := replicatest.OpenLeader(t, t.TempDir())
 	defer node.Close()

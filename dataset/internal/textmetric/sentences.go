@@ -19,8 +19,8 @@ var punkt = sync.OnceValue(func() *sentences.DefaultSentenceTokenizer {
 	return sentences.NewSentenceTokenizer(parameters)
 })
 
-// sentenceWords returns the ROUGE tokens of each sentence of a text. As in the summarization example
-// of Transformers, a line break also ends a sentence.
+// sentenceWords returns the ROUGE tokens of each sentence of a text. As in the summarization
+// example of Transformers, a line break also ends a sentence.
 func sentenceWords(text string) (words [][]string) {
 	for _, sentence := range punkt().Tokenize(text) {
 		for line := range strings.Lines(sentence.Text) {
