@@ -179,3 +179,20 @@ func TestTaskConfigWithoutThePrefixOfTrainingIsReported(t *testing.T) {
 		assert.NotContains(t, stderr, "another source", args[0])
 	}
 }
+
+func TestFlagsForTheRowsApplyToTheTasksOfABaseModel(t *testing.T) {
+	t.Chdir(t.TempDir())
+	writeTasks(t)
+	cmdtest.WriteFile(t, ".", "bare.csv", "a;b\n")
+	cmdtest.WriteFile(t, ".", "renamed.csv", "question,reply\na,b\n")
+
+	for _, flags := range []string{
+		"--task pairs --data bare.csv --columns source,target --delimiter ;",
+		"--task own/task.toml --data renamed.csv --text-column question --target-column reply",
+		"--task record --data glue",
+		"--data renamed.csv --text-column question --target-column reply",
+	} {
+		got := cmdtest.MustRun(t, nil, strings.Fields("eval --metrics bleu --max-target-length 1 "+flags)...)
+		assert.Contains(t, got, `{"bleu":`, flags)
+	}
+}

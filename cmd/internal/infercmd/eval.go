@@ -175,7 +175,7 @@ func Eval() *cli.Command {
 	return cmd
 }
 
-// checkData validates the data flags.
+// checkData validates the data flags, and applies them to the tasks in place.
 func (f *evalFlags) checkData(cmd *cli.Command, tasks []dataset.Task) error {
 	for i, task := range tasks {
 		_, err := task.Fields(dataset.Template(f.template))
@@ -191,6 +191,9 @@ func (f *evalFlags) checkData(cmd *cli.Command, tasks []dataset.Task) error {
 		changedByFlags := tasks[i] != task
 		if f.data == "" && (!hasDefaultData || changedByFlags) {
 			return cmd.Usagef("--data is missing; pass the file or directory to evaluate")
+		}
+		if f.valData != "" && changedByFlags {
+			return cmd.Usagef("column and file flags cannot change a task with --val-data; pass that file as --data")
 		}
 
 		tasks[i], err = f.withScoring(tasks[i])

@@ -3,11 +3,11 @@ package infercmd
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
@@ -52,13 +52,16 @@ func (f *evalFlags) selectTasks(ctx context.Context, cmd *cli.Command, stderr io
 
 	known := recorded.templateFor(tasks, f.template)
 	f.template = string(known)
-	if err := f.checkData(cmd, tasks); err != nil {
+	flagged := slices.Clone(tasks)
+	if err := f.checkData(cmd, flagged); err != nil {
 		return nil, err
 	}
 	if known != "" && recorded.hasLengths && f.valData == "" && !cmd.Changed("source-prefix") {
-		return tasks, nil
+		return flagged, nil
 	}
 
+	// The flags for columns, files and metrics describe only the evaluated rows, so they are not part
+	// of the job, and apply to its tasks afterward.
 	request := requestFor(tasks)
 	request.Data = f.data
 	if dataset.IsDataFile(f.data) {
@@ -74,7 +77,11 @@ func (f *evalFlags) selectTasks(ctx context.Context, cmd *cli.Command, stderr io
 	if f.valData != "" {
 		f.splits = &s
 	}
-	return f.adopt(s, known, cli.DefaultLog().Logger(stderr))
+	tasks, err = f.adopt(s, known, cli.DefaultLog().Logger(stderr))
+	if err != nil {
+		return nil, err
+	}
+	return tasks, f.checkData(cmd, tasks)
 }
 
 // defineByColumns returns the task that the column flags define, as they do for "dpt train".
@@ -119,6 +126,11 @@ func (f *evalFlags) defineByColumns(ctx context.Context, cmd *cli.Command, stder
 	tasks, err := f.adopt(s, dataset.Template(f.template), logger)
 	if err != nil {
 		return nil, err
+	}
+
+	tasks[0], err = f.withScoring(tasks[0])
+	if err != nil {
+		return nil, cmd.Usagef("%s", flags.NameInError(err))
 	}
 
 	// A file that training would validate on is evaluated whole. Of any other data, the rows are
@@ -177,12 +189,6 @@ func (f *evalFlags) adopt(s job.Settings, known dataset.Template, logger *slog.L
 	tasks, err := job.ParseTasks(s.Task, s.TaskConfigs...)
 	if err != nil {
 		return nil, err
-	}
-	for i, task := range tasks {
-		tasks[i], err = f.withScoring(task)
-		if err != nil {
-			return nil, fmt.Errorf("--metrics: %w", flags.NameInError(err))
-		}
 	}
 
 	template, instruction := f.formatOf(s, tasks, known, logger)
