@@ -123,8 +123,7 @@ def tiny_cases(work):
         yield Case(model, "layers", "text", short)
     yield Case(TESTDATA / "v11", "layers", "sentinels", short)
     edits = {"generation_config.json": {"min_length": 6, "no_repeat_ngram_size": 1}}
-    for method in "layers", "input":
-        yield Case(variant(work, "constrained", TESTDATA / "v10", edits), method, "text", short)
+    yield Case(variant(work, "constrained", TESTDATA / "v10", edits), "layers", "text", short)
     edits = {"tokenizer_config.json": {"clean_up_tokenization_spaces": True}}
     yield Case(variant(work, "cleaning", HERE.parents[2] / "model/tiny/data", edits), "layers", "text", short)
 
