@@ -68,8 +68,8 @@ type hop struct {
 	send, receive int  // These are chunk indices.
 }
 
-// startsGather reports whether h is the first hop to send a sum that its own rank has completed. In
-// every schedule, that is the first gather hop of a segment, which has size-1 of them.
+// startsGather reports whether h is the first hop after its rank has completed a sum. In every
+// schedule, that is the first gather hop of a segment, which has size-1 of them.
 func (h hop) startsGather(size int) bool { return h.phase == Gather && h.index%(size-1) == 0 }
 
 // schedule is the sequence of hops of one rank. The transport requires that a message sent in a hop
@@ -110,8 +110,8 @@ func (s *schedule) receivesFrom(rank Rank, firstHop int) bool {
 //	gather 0   chunk 1        chunk 2        chunk 0        stores the sum
 //	gather 1   chunk 0        chunk 1        chunk 2        stores the sum, and has all three
 //
-// A rank always sends the chunk that it has just received, so one missing rank stops all the
-// others.
+// After its first hop, a rank sends the chunk that it has just received, so one missing rank stops
+// all the others.
 func ringSchedule(rank Rank, size, segments int) schedule {
 	// Ranks and the chunks of a segment share one numbering: chunk(i) is rank+i modulo size.
 	chunk := func(i int) int { return ((int(rank)+i)%size + size) % size }

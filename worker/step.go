@@ -75,7 +75,7 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 		return nil, err // The failure report names the step.
 	}
 
-	// The group is needed only now, so it has been forming while the first gradients were computed.
+	// Only an overlapped sum needs the group earlier, so it has been forming during the computation.
 	group, err := io.group(ctx)
 	if err != nil {
 		return nil, err

@@ -85,7 +85,7 @@ func newRun(t *term, j *job.Handle) *jobRun {
 
 // advance takes the job's next action: it finishes the job, forms a generation, evaluates or sends
 // plans. It runs after every event, and derives the action from the committed state rather than
-// from the event. A new leader therefore needs no recovery code: whatever its predecessor left
+// from the event. A new leader therefore has nothing to undo: whatever its predecessor left
 // uncommitted is simply the next thing to do.
 func (jr *jobRun) advance() {
 	if jr.gen != nil {
