@@ -98,7 +98,7 @@ func TestDataOnTheHub(t *testing.T) {
 func TestInitialAdapterOnTheHub(t *testing.T) {
 	files := map[string][]byte{}
 	for _, name := range []string{"adapter_config.json", "adapter_model.safetensors"} {
-		files[name] = testutil.ReadFile(t, "../../worker/launch/testdata/format1/adapter", name)
+		files[name] = testutil.ReadFile(t, "../../worker/launch/testdata/earlier-run/adapter", name)
 	}
 	serve(t, files)
 
