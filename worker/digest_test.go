@@ -38,7 +38,7 @@ func TestTrainingDigestOfRoundedSteps(t *testing.T) {
 	for _, test := range []struct{ name, adapter, optimizer, want string }{
 		{
 			"per-layer DPT", perLayer + `"prompt_length": 32, "bottleneck": 16}`, muon,
-			"9b33f9eb8a26f434e15e659b677ac5bd67e26bddfb50944d1336951431ed95e1",
+			"80f78aaacc46bbdb60d7792844cd6d7eb704ebf487de2dfc8f0d22c70966abfd",
 		},
 		{
 			"per-layer DPT in partial blocks", perLayer + `"prompt_length": 5, "bottleneck": 4}`, muon,

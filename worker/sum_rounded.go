@@ -9,8 +9,8 @@ import (
 	"github.com/dptune/dpt/model/optim"
 )
 
-// roundedSum is the summation for large gradients, which would take too long to send exactly. It
-// whitens each micro-batch's gradient, rounds it to a few bits per element, and sums the results
+// roundedSum is the summation for per-layer prompts and LoRA, whose exact gradients are slow to send.
+// It whitens each micro-batch's gradient, rounds it to a few bits per element, and sums the results
 // exactly. Rounding a worker's partial sum instead would make the result depend on the assignment.
 //
 // It also overlaps the all-reduce with the model. The gradients of a decoder's per-layer prompts,
@@ -67,26 +67,24 @@ const (
 	// roundingBits makes the unit a quarter of a block's RMS. A coarser one raises Muon's loss; see
 	// docs/results/defaults.
 	roundingBits = 2
-	// A group with at most 1/smallGroupRatio of the largest one's parameters gets smallGroupBits more.
-	// Such a group, like DPT's B, costs little to send, and is too small for whitening to be accurate.
-	smallGroupRatio = 8
-	smallGroupBits  = 5
+	// preciseBits are added for a group that is optim.Group.Precise, such as DPT's B. The adapter marks
+	// it by its role. A rule by size would take the bits away as soon as a user lengthens the prompt.
+	preciseBits = 5
 )
 
 // roundingAfter returns the rounding of the step that follows the given one.
 func roundingAfter(step int64, groups []optim.Group) allreduce.Rounding {
-	elements, largest := 0, 0
+	elements := 0
 	for _, g := range groups {
 		elements += g.Size
-		largest = max(largest, g.Size)
 	}
 
 	bits := roundingBits + uint8(optim.ExtraBits(step))
 	rounding := allreduce.NewRounding(elements, bits)
 	offset := 0
 	for _, g := range groups {
-		if g.Size*smallGroupRatio <= largest {
-			rounding.SetBits(offset, offset+g.Size, bits+smallGroupBits)
+		if g.Precise {
+			rounding.SetBits(offset, offset+g.Size, bits+preciseBits)
 		}
 		if g.FactorCols > 0 {
 			rounding.SetMatrix(offset, offset+g.Size, g.FactorCols)

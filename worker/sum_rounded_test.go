@@ -21,19 +21,19 @@ import (
 )
 
 func TestRoundingAfter(t *testing.T) {
-	factors := []optim.Group{{Size: 1024}, {Size: 128}, {Size: 896}}
+	factors := []optim.Group{{Size: 1024}, {Size: 128, Precise: true}, {Size: 896}}
 	for name, test := range map[string]struct {
 		step   int64
 		groups []optim.Group
 		want   []uint8
 	}{
-		"the first step":    {0, factors[:1], []uint8{8, 8, 8, 8}},
-		"the sixth step":    {5, factors[:1], []uint8{3, 3, 3, 3}},
-		"the seventh step":  {6, factors[:1], []uint8{2, 2, 2, 2}},
-		"a late step":       {1000, factors[:1], []uint8{2, 2, 2, 2}},
-		"a small group":     {1000, factors, []uint8{2, 2, 2, 2, 7, 2, 2, 2}},
-		"groups of a LoRA":  {1000, []optim.Group{{Size: 512}, {Size: 128}}, []uint8{2, 2, 2}},
-		"a trailing vector": {1000, []optim.Group{{Size: 512}, {Size: 2}}, []uint8{2, 2, 7}},
+		"the first step":       {0, factors[:1], []uint8{8, 8, 8, 8}},
+		"the sixth step":       {5, factors[:1], []uint8{3, 3, 3, 3}},
+		"the seventh step":     {6, factors[:1], []uint8{2, 2, 2, 2}},
+		"a late step":          {1000, factors[:1], []uint8{2, 2, 2, 2}},
+		"a precise group":      {1000, factors, []uint8{2, 2, 2, 2, 7, 2, 2, 2}},
+		"a large precise one":  {1000, []optim.Group{{Size: 256}, {Size: 512, Precise: true}}, []uint8{2, 7, 7}},
+		"a small ordinary one": {1000, []optim.Group{{Size: 512}, {Size: 2}}, []uint8{2, 2, 2}},
 	} {
 		assert.Equal(t, test.want, roundingAfter(test.step, test.groups).Bits, name)
 	}

@@ -50,7 +50,10 @@ var publishedShapes = map[string]struct {
 
 // cost is what a job needs from a cluster.
 type cost struct {
-	gradientKB, stateKB int
+	// The bytes of a gradient depend on its values, so TestCostOfRounding in package worker measures them.
+	parameters int
+	rounded    bool
+	stateKB    int
 	// These count the workers that can share a step of short and of long texts.
 	shortWorkers, longWorkers int
 }
@@ -63,30 +66,31 @@ func TestCostOfDefaults(t *testing.T) {
 		want                cost
 	}{
 		// SuperGLUE has a prompt at the input.
-		{"T5-Small", "rte", "", cost{21, 51, 16, 16}},
-		{"T5-Base", "rte", "", cost{31, 75, 16, 16}},
-		{"T5-Large", "rte", "", cost{41, 100, 16, 16}},
-		{"T5-Large", "record", "", cost{41, 100, 32, 32}},
+		{"T5-Small", "rte", "", cost{4_256, false, 51, 16, 16}},
+		{"T5-Base", "rte", "", cost{6_304, false, 75, 16, 16}},
+		{"T5-Large", "rte", "", cost{8_352, false, 100, 16, 16}},
+		{"T5-Large", "record", "", cost{8_352, false, 100, 32, 32}},
 
 		// A user's own task has per-layer prompts.
-		{"T5-Small", "", "", cost{78, 1253, 4, 16}},
-		{"T5-Base", "", "", cost{230, 3686, 4, 16}},
-		{"T5-Large", "", "", cost{608, 9732, 4, 8}},
-		{"SmolLM2-135M", "", "", cost{145, 2334, 2, 16}},
-		{"Qwen2.5-1.5B", "", "", cost{351, 5619, 2, 8}},
-		{"E5-Small", "", "", cost{50, 83, 4, 16}},
-		{"BERT-Base", "", "", cost{100, 166, 4, 16}},
+		{"T5-Small", "", "", cost{156_672, true, 1253, 4, 16}},
+		{"T5-Base", "", "", cost{460_800, true, 3686, 4, 16}},
+		{"T5-Large", "", "", cost{1_216_512, true, 9732, 4, 8}},
+		{"SmolLM2-135M", "", "", cost{291_840, true, 2334, 2, 16}},
+		{"Qwen2.5-1.5B", "", "", cost{702_464, true, 5619, 2, 8}},
+		{"E5-Small", "", "", cost{10_082, true, 83, 4, 16}},
+		{"BERT-Base", "", "", cost{20_066, true, 166, 4, 16}},
 
-		{"T5-Small", "", "lora", cost{147, 3538, 4, 16}},
-		{"T5-Base", "", "lora", cost{442, 10616, 4, 16}},
-		{"T5-Large", "", "lora", cost{1179, 28311, 4, 8}},
-		{"SmolLM2-135M", "", "lora", cost{230, 5529, 2, 16}},
+		{"T5-Small", "", "lora", cost{294_912, true, 3538, 4, 16}},
+		{"T5-Base", "", "lora", cost{884_736, true, 10616, 4, 16}},
+		{"T5-Large", "", "lora", cost{2_359_296, true, 28311, 4, 8}},
+		{"SmolLM2-135M", "", "lora", cost{460_800, true, 5529, 2, 16}},
 	} {
 		name := fmt.Sprintf("%s, task %q, method %q", test.model, test.task, test.method)
 		short := defaultSpec(t, test.model, test.task, test.method, 16)
 		long := defaultSpec(t, test.model, test.task, test.method, 100)
 		assert.Equal(t, test.want, cost{
-			gradientKB:   long.GradientSize() / 1000,
+			parameters:   long.Parameters,
+			rounded:      long.RoundsGradients,
 			stateKB:      long.StateSize() / 1000,
 			shortWorkers: short.BatchSize / short.MicroBatch,
 			longWorkers:  long.BatchSize / long.MicroBatch,

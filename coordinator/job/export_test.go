@@ -56,7 +56,7 @@ func SpecOfShape(s Settings, base adapter.Base, sample []nn.Pair) (Spec, error) 
 		Parameters:      a.Size(),
 		BatchSize:       s.BatchSize,
 		MicroBatch:      train.microBatch(s, base),
-		RoundsGradients: roundsGradients(s, a.Size()),
+		RoundsGradients: s.RoundsGradients,
 		MuonParameters:  s.MuonParams(a.Groups(s.LR)),
 	}, nil
 }

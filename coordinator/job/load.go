@@ -271,7 +271,7 @@ func (l *loader) resolveSpec() error {
 		Steps:           total,
 		BatchSize:       s.BatchSize,
 		MicroBatch:      l.planner.microBatch,
-		RoundsGradients: roundsGradients(s, l.Adapter.Size()),
+		RoundsGradients: s.RoundsGradients,
 		MuonParameters:  s.MuonParams(l.Adapter.Groups(s.LR)),
 		GroupByLength:   s.GroupByLength,
 		WarmupSteps:     optim.WarmupSteps(s.Warmup, total),

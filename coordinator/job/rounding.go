@@ -5,19 +5,13 @@ import (
 	"github.com/dptune/dpt/model/optim"
 )
 
-const (
-	// minRoundedParameters is the size from which a gradient takes a second to all-reduce at 10 Mbit/s.
-	minRoundedParameters = 1 << 17
-	// These are the typical bits of an element in the all-reduce's encoding.
-	exactElementBits, roundedElementBits = 40, 4
-)
+// These are the typical bits of an element in the all-reduce's encoding.
+const exactElementBits, roundedElementBits = 40, 4
 
-// roundsGradients returns Spec.RoundsGradients for an adapter with the given number of parameters.
-// A prompt at the input is always exact, and so is full fine-tuning.
-func roundsGradients(s Settings, parameters int) bool {
-	inEveryLayer := s.Method == adapter.MethodLoRA || s.PerLayer()
-	return s.RoundsGradients && inEveryLayer && parameters >= minRoundedParameters
-}
+// CanRoundGradients reports whether the method has an adapter in every layer, whose exact gradient
+// is slow to send. The answer must not depend on the adapter's size: an exact element takes ten
+// times the bits of a rounded one, so a smaller adapter would then send more than a larger one.
+func (s Settings) CanRoundGradients() bool { return s.Method == adapter.MethodLoRA || s.PerLayer() }
 
 // GradientSize estimates the bytes of a step's gradient in the all-reduce's encoding.
 func (s Spec) GradientSize() int {

@@ -8,28 +8,19 @@ import (
 	"github.com/dptune/dpt/model/adapter"
 )
 
-func TestOnlyLargeAdaptersAreRounded(t *testing.T) {
-	const large, small = 294_912, 20_000
-	lora := adapter.Options{Method: adapter.MethodLoRA}
-	perLayer := adapter.Options{Method: "dpt", PromptLayers: adapter.LayersAll}
+func TestOnlyAdaptersInEveryLayerCanBeRounded(t *testing.T) {
 	for name, test := range map[string]struct {
-		options    adapter.Options
-		parameters int
-		want       bool
+		options adapter.Options
+		want    bool
 	}{
-		"a large LoRA":            {lora, large, true},
-		"a small LoRA":            {lora, small, false},
-		"large per-layer prompts": {perLayer, large, true},
-		"small per-layer prompts": {perLayer, small, false},
-		"a large input prompt":    {adapter.Options{Method: "dpt"}, large, false},
-		"full fine-tuning":        {adapter.Options{Method: adapter.MethodFull}, large, false},
+		"LoRA":                   {adapter.Options{Method: adapter.MethodLoRA}, true},
+		"prompts in all layers":  {adapter.Options{Method: "dpt", PromptLayers: adapter.LayersAll}, true},
+		"prompts in the decoder": {adapter.Options{Method: "dpt", PromptLayers: adapter.LayersDecoder}, true},
+		"a prompt at the input":  {adapter.Options{Method: "dpt", PromptLayers: adapter.LayersInput}, false},
+		"a head alone":           {adapter.Options{Method: adapter.MethodHead}, false},
+		"full fine-tuning":       {adapter.Options{Method: adapter.MethodFull}, false},
 	} {
-		s := PaperSettings()
-		s.Options = test.options
-		assert.False(t, roundsGradients(s, test.parameters), "%s with the paper's settings", name)
-
-		s.RoundsGradients = true
-		assert.Equal(t, test.want, roundsGradients(s, test.parameters), name)
+		assert.Equal(t, test.want, Settings{Options: test.options}.CanRoundGradients(), name)
 	}
 }
 

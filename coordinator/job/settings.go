@@ -50,8 +50,8 @@ type Settings struct {
 	// MicroBatch is the number of examples in a unit of work. Zero selects the smallest size that
 	// barely slows down a single worker, from the lengths of the examples.
 	MicroBatch int
-	// RoundsGradients rounds the gradients of a large adapter, so that they cost less to send; see
-	// Spec.RoundsGradients.
+	// RoundsGradients rounds the gradients, so that they cost less to send; see Spec.RoundsGradients.
+	// It requires CanRoundGradients.
 	RoundsGradients bool `json:",omitempty"`
 	// GroupByLength puts examples of similar length in a batch; see sampler.LengthGrouped.
 	GroupByLength bool    `json:",omitempty"`
@@ -157,6 +157,8 @@ func (s Settings) Validate() error {
 		s.OptimizerConfig.Validate(),
 		setting.Require(s.Optimizer != optim.Muon || s.HasFactors(),
 			"optimizer", s.Optimizer, "it omitted, because only the methods dpt and lora have low-rank factors"),
+		setting.Require(!s.RoundsGradients || s.CanRoundGradients(),
+			"exact-gradients", false, "it omitted, because only per-layer prompts and LoRA can be rounded"),
 		setting.Require(s.Epochs >= 1, "epochs", s.Epochs, "at least 1"),
 		setting.Require(s.Steps >= 0, "steps", s.Steps, "at least 0"),
 		setting.Between("batch-size", s.BatchSize, 1, 1<<16),

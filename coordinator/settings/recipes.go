@@ -165,6 +165,17 @@ func (r *resolver) defaultHeadLearningRate() candidate[float64] {
 	return when(applies, because(1e-4, "recipe standard for an encoder's fitted head"))
 }
 
+// defaultExactGradients reports whether the workers sum their gradients without rounding them.
+func (r *resolver) defaultExactGradients() candidate[bool] {
+	switch {
+	case r.Recipe == Paper:
+		return because(true, "recipe paper")
+	case r.CanRoundGradients():
+		return because(false, "per-layer prompts and LoRA are rounded")
+	}
+	return because(true, "the method is never rounded")
+}
+
 // defaultMicroBatch returns the number of examples in a unit of work. Where it does not apply, the
 // job chooses the size from the lengths of its examples; see job.Settings.MicroBatch.
 func (r *resolver) defaultMicroBatch() candidate[int] {

@@ -58,6 +58,8 @@ type Request struct {
 	Warmup      *float64
 	WeightDecay *float64
 	MaxGradNorm *float64
+	// ExactGradients is the opposite of job.Settings.RoundsGradients.
+	ExactGradients *bool
 
 	Epochs          int
 	Steps           int64

@@ -283,6 +283,7 @@ func (r *resolver) resolveOptimizer() {
 	r.Warmup = pick(r, "warmup", chosenOptional(request.Warmup), because(r.Warmup, FromDefault))
 	r.WeightDecay = pick(r, "weight-decay", chosenOptional(request.WeightDecay), because(r.WeightDecay, FromDefault))
 	r.MaxGradNorm = pick(r, "max-grad-norm", chosenOptional(request.MaxGradNorm), because(r.MaxGradNorm, FromDefault))
+	r.RoundsGradients = !pick(r, "exact-gradients", chosenOptional(request.ExactGradients), r.defaultExactGradients())
 }
 
 // resolveBudget resolves the size of a batch and the length of the job.
@@ -296,7 +297,6 @@ func (r *resolver) resolveBudget() {
 		chosen(request.MicroBatch),
 		when(microBatch.value > r.BatchSize, because(r.BatchSize, "the batch size")),
 		microBatch)
-	r.RoundsGradients = r.Recipe == Standard
 	r.GroupByLength = pick(r, "group-by-length",
 		chosenOptional(request.GroupByLength), because(r.Recipe == Standard, "recipe "+r.Recipe))
 

@@ -64,13 +64,44 @@ func TestRecipeSelection(t *testing.T) {
 	}
 }
 
+func TestRoundingFollowsTheMethod(t *testing.T) {
+	type request = settings.Request
+	for name, test := range map[string]struct {
+		request request
+		want    bool
+	}{
+		"per-layer prompts":        {request{PromptLayers: "all"}, true},
+		"the smallest of them":     {request{PromptLayers: "all", PromptLength: 2, Bottleneck: 1}, true},
+		"LoRA of rank 1":           {request{Method: "lora", LoRARank: 1}, true},
+		"LoRA in the demo":         {request{Method: "lora", Recipe: settings.Demo}, true},
+		"a long input prompt":      {request{Method: "pt", PromptLength: 1000}, false},
+		"full fine-tuning":         {request{Method: "ft"}, false},
+		"the paper's recipe":       {request{Method: "lora", Recipe: settings.Paper}, false},
+		"exact by choice":          {request{Method: "lora", ExactGradients: new(true)}, false},
+		"rounded despite a recipe": {request{Method: "lora", Recipe: settings.Paper, ExactGradients: new(false)}, true},
+	} {
+		test.request.Model = "t5"
+		test.request.Data = "data"
+		assert.Equal(t, test.want, resolve(t, test.request, job.EncoderDecoder).RoundsGradients, name)
+	}
+}
+
+func TestRefusesToRoundAnInputPrompt(t *testing.T) {
+	request := settings.Request{ExactGradients: new(false)}
+	_, err := settings.Resolve(request, settings.Inputs{Family: job.EncoderDecoder})
+
+	var refusal *job.SettingError
+	require.ErrorAs(t, err, &refusal)
+	assert.Equal(t, "exact-gradients", refusal.Name)
+}
+
 // TestChoicesAlwaysWin includes the choices whose value is zero or false.
 func TestChoicesAlwaysWin(t *testing.T) {
 	request := settings.Request{
 		Model: "model", Data: "data", Task: "cb", Template: "dpt", Seed: new(uint64(0)), Method: "lora",
 		LoRATargets: "q", Optimizer: "muon", LR: new(0.0), Warmup: new(0.0), WeightDecay: new(0.0),
 		MaxGradNorm: new(0.0), Epochs: 7, BatchSize: 6, MicroBatch: 3, MaxSourceLength: 50, MaxTargetLength: 5,
-		EvalEvery: new(int64(0)), EvalFirst: new(false), MetricForBest: "f1_macro",
+		EvalEvery: new(int64(0)), EvalFirst: new(false), MetricForBest: "f1_macro", ExactGradients: new(false),
 	}
 
 	want := map[string]string{
@@ -78,6 +109,7 @@ func TestChoicesAlwaysWin(t *testing.T) {
 		"target-modules": "q", "optimizer": "muon", "lr": "0", "warmup": "0", "weight-decay": "0",
 		"max-grad-norm": "0", "epochs": "7", "batch-size": "6", "micro-batch": "3", "max-source-length": "50",
 		"max-target-length": "5", "eval-every": "0", "eval-first": "false", "metric-for-best": "f1_macro",
+		"exact-gradients": "false",
 	}
 
 	for _, family := range []job.Family{job.EncoderDecoder, job.Encoder, job.Decoder} {

@@ -11,7 +11,7 @@ import (
 // stepSettings are the settings that only gradient steps use.
 var stepSettings = []string{
 	"lr", "head-lr", "optimizer", "warmup", "weight-decay", "max-grad-norm", "batch-size", "micro-batch",
-	"group-by-length", "patience",
+	"exact-gradients", "group-by-length", "patience",
 }
 
 // Unused maps the name of each setting that the user chose, but that has no effect, to the reason.

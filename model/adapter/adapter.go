@@ -216,7 +216,7 @@ func (a *Adapter) Groups(lr float64) []optim.Group {
 	var groups []optim.Group
 	for range a.Prompts() {
 		for _, t := range a.Prompt().Tensors() {
-			g := optim.Group{Size: t.Size(), LR: lr}
+			g := optim.Group{Size: t.Size(), LR: lr, Precise: t.Precise}
 			if t.Factor {
 				g.FactorCols = t.Shape[1]
 			}
@@ -231,8 +231,10 @@ func (a *Adapter) Groups(lr float64) []optim.Group {
 	}
 
 	if h := a.Head; h != nil {
+		// A rare class has a small gradient, which a block that it shares with a common one would lose.
 		groups = append(groups,
-			optim.Group{Size: h.Classes * h.Dim, LR: h.LR / h.FeatureScale}, optim.Group{Size: h.Classes, LR: h.LR})
+			optim.Group{Size: h.Classes * h.Dim, LR: h.LR / h.FeatureScale, Precise: true},
+			optim.Group{Size: h.Classes, LR: h.LR, Precise: true})
 	}
 	if n := a.Head.thresholds(); n > 0 {
 		groups = append(groups, optim.Group{Size: n}) // A rate of 0 keeps them as they were fitted.

@@ -67,6 +67,8 @@ type Group struct {
 	LR   float64 // LR is the peak learning rate, which replaces Config.LR.
 	// FactorCols is the number of columns if the group is a row-major low-rank factor, and otherwise 0.
 	FactorCols int
+	// Precise is set if the group's gradient needs more bits than the others when it is rounded.
+	Precise bool
 }
 
 // usesMuon reports whether Muon updates g, instead of AdamW.

@@ -24,6 +24,8 @@ type Tensor struct {
 	Shape  []int // one or two dimensions
 	Offset int
 	Factor bool // The tensor is one matrix of a low-rank product.
+	// Precise is set if the tensor's gradient needs more bits than the others when it is rounded.
+	Precise bool
 }
 
 // Size returns the number of elements of t.

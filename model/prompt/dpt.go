@@ -27,7 +27,8 @@ var decomposed = Method{
 	tensors: func(c Config) []Tensor {
 		return []Tensor{
 			{Name: "A", Shape: []int{c.Dim, c.Bottleneck}, Factor: true},
-			{Name: "B", Shape: []int{c.Bottleneck, c.Length}, Factor: true},
+			// An error in B raises the loss more than one in A; see docs/results/defaults.
+			{Name: "B", Shape: []int{c.Bottleneck, c.Length}, Factor: true, Precise: true},
 		}
 	},
 	build: func(c Config, trained gorgonia.Nodes) (*gorgonia.Node, error) {

@@ -188,6 +188,11 @@ func (e *Estimate) Print(w io.Writer) error {
 		task, s.TrainExamples, s.Method, s.Parameters, tiny.NameOf(s.Model))
 	fmt.Fprintf(w, "Steps:       %d of %d examples in micro-batches of %d, %s each: %s\n",
 		e.Steps, s.BatchSize, s.MicroBatch, formatDuration(e.StepTime), formatDuration(e.Training()))
+	if s.RoundsGradients {
+		fmt.Fprintln(w, "Gradients:   rounded to reduce the traffic; pass --exact-gradients to keep every bit")
+	} else {
+		fmt.Fprintln(w, "Gradients:   exact")
+	}
 
 	total := e.Training() + e.Evaluating()
 	if e.Evaluations > 0 {

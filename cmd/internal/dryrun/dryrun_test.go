@@ -58,6 +58,18 @@ func TestRun(t *testing.T) {
 	assert.ErrorContains(t, err, "does not support --method ft", "full fine-tuning")
 }
 
+func TestStatesWhetherGradientsAreRounded(t *testing.T) {
+	for rounds, want := range map[bool]string{
+		false: "Gradients:   exact\n",
+		true:  "Gradients:   rounded to reduce the traffic; pass --exact-gradients",
+	} {
+		e := Estimate{Spec: job.Spec{RoundsGradients: rounds}}
+		var out strings.Builder
+		require.NoError(t, e.Print(&out))
+		assert.Contains(t, out.String(), want)
+	}
+}
+
 func TestAdviceReducesEvaluationToAQuarter(t *testing.T) {
 	e := Estimate{
 		Spec: job.Spec{Task: "cb", EvalExamples: 3000}, Steps: 30, StepTime: time.Second,

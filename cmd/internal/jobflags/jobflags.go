@@ -161,6 +161,9 @@ func (f *Flags) bindTraining() {
 	g.Bool(optional(f, "group-by-length", &s.GroupByLength, false), "group-by-length",
 		"batch examples of similar length together, so that workers finish a step at the same time").
 		DefaultText(fromRecipe)
+	g.Bool(optional(f, "exact-gradients", &s.ExactGradients, false), "exact-gradients",
+		"sum the gradients of per-layer prompts and LoRA without rounding them, which sends up to ten times as much").
+		DefaultText(fromRecipe)
 	g.Choice(&s.Optimizer, "optimizer", "update with AdamW (adamw), or orthogonalize the momentum of the low-rank "+
 		"factors of DPT and LoRA (muon)", optim.Optimizers...).DefaultText(fromRecipe)
 	g.Float(optional(f, "lr", &s.LR, 0), "lr", "set the peak learning rate", cli.AtLeast(0.0)).
