@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -57,6 +58,8 @@ type Group struct {
 
 	// segmentedPlan caches the latest schedule with several segments. It is guarded by mu.
 	segmentedPlan schedule
+
+	sent atomic.Int64 // sent counts the bytes for TakeSent.
 
 	life     context.Context         // life is canceled when the group ends.
 	end      context.CancelCauseFunc // end cancels life. It is called under mu.

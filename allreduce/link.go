@@ -203,6 +203,10 @@ func (g *Group) watch(o *outLink) {
 	}
 }
 
+// TakeSent returns the message bytes that this member has sent since the previous call, or since it
+// joined the group. They exclude the framing of gRPC, TLS and TCP.
+func (g *Group) TakeSent() int64 { return g.sent.Swap(0) }
+
 // send sends a message to a peer. It may block on flow control.
 //
 // Blocked senders cannot deadlock, because gRPC accepts a whole message once the earlier ones are
@@ -210,6 +214,7 @@ func (g *Group) watch(o *outLink) {
 // and the first hop never blocks.
 func (g *Group) send(o *outLink, buffer *[]byte) error {
 	g.node.sent.Add(uint64(len(*buffer)))
+	g.sent.Add(int64(len(*buffer)))
 	o.sending <- struct{}{}
 	err := o.stream.SendMsg(&outbound{mem.NewBuffer(buffer, &g.node.buffers)})
 	<-o.sending

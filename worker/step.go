@@ -92,6 +92,7 @@ func (t *trainer) step(ctx context.Context, io stepIO, p *coordpb.Plan) (*coordp
 
 	times.update = time.Now()
 	r.ReduceNs = times.update.Sub(times.reduce).Nanoseconds()
+	r.ReduceBytes = group.TakeSent()
 
 	// The previous step's state may still be being hashed, and the update changes it in place. If the
 	// update fails halfway, the zero digest keeps the next generation from reusing that state.

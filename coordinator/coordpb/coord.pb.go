@@ -2141,6 +2141,7 @@ type Report struct {
 	Fit           []byte                 `protobuf:"bytes,12,opt,name=fit,proto3" json:"fit,omitempty"`                                       // The adapter.FitResult as JSON. Set only by STEP_KIND_FIT.
 	Trial         bool                   `protobuf:"varint,14,opt,name=trial,proto3" json:"trial,omitempty"`                                  // Copied from Plan. Only the gradient's time and cost are set.
 	ReduceNs      int64                  `protobuf:"varint,15,opt,name=reduce_ns,json=reduceNs,proto3" json:"reduce_ns,omitempty"`            // This rank's time in the all-reduce, including the wait for others.
+	ReduceBytes   int64                  `protobuf:"varint,16,opt,name=reduce_bytes,json=reduceBytes,proto3" json:"reduce_bytes,omitempty"`   // What this rank has sent to its peers since its previous report.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2262,6 +2263,13 @@ func (x *Report) GetTrial() bool {
 func (x *Report) GetReduceNs() int64 {
 	if x != nil {
 		return x.ReduceNs
+	}
+	return 0
+}
+
+func (x *Report) GetReduceBytes() int64 {
+	if x != nil {
+		return x.ReduceBytes
 	}
 	return 0
 }
@@ -3351,7 +3359,7 @@ const file_coord_proto_rawDesc = "" +
 	"\tcontinued\x18\n" +
 	" \x01(\bR\tcontinued\x12*\n" +
 	"\x04kind\x18\v \x01(\x0e2\x16.dpt.coord.v1.StepKindR\x04kind\x12\x14\n" +
-	"\x05trial\x18\r \x01(\bR\x05trialJ\x04\b\x06\x10\aJ\x04\b\a\x10\bJ\x04\b\f\x10\r\"\x81\x03\n" +
+	"\x05trial\x18\r \x01(\bR\x05trialJ\x04\b\x06\x10\aJ\x04\b\a\x10\bJ\x04\b\f\x10\r\"\xa4\x03\n" +
 	"\x06Report\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -3369,7 +3377,8 @@ const file_coord_proto_rawDesc = "" +
 	" \x01(\fR\x05state\x12\x10\n" +
 	"\x03fit\x18\f \x01(\fR\x03fit\x12\x14\n" +
 	"\x05trial\x18\x0e \x01(\bR\x05trial\x12\x1b\n" +
-	"\treduce_ns\x18\x0f \x01(\x03R\breduceNsJ\x04\b\v\x10\fJ\x04\b\r\x10\x0e\"\x87\x01\n" +
+	"\treduce_ns\x18\x0f \x01(\x03R\breduceNs\x12!\n" +
+	"\freduce_bytes\x18\x10 \x01(\x03R\vreduceBytesJ\x04\b\v\x10\fJ\x04\b\r\x10\x0e\"\x87\x01\n" +
 	"\bProgress\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +

@@ -21,6 +21,13 @@ type StepLine struct {
 	Workers      int      `json:"workers"`
 	StateDigest  string   `json:"state_digest"`
 	Examples     []string `json:"examples,omitempty"` // Example IDs in batch order.
+	Traffic
+}
+
+// Traffic counts the bytes that the workers have sent, without the framing of gRPC, TLS and TCP.
+type Traffic struct {
+	AllReduceBytes int64 `json:"allreduce_bytes"` // The sum of what each worker sent to the others.
+	UploadBytes    int64 `json:"upload_bytes"`    // The trainer states that were sent to the leader.
 }
 
 // EvalLine is a line of eval.jsonl.

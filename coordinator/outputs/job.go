@@ -132,6 +132,7 @@ type Outcome struct {
 	JobFile
 	Evaluations     []EvalLine `json:"evaluations"`
 	TokensPerSecond float64    `json:"tokens_per_s"` // This is estimated from a sample of the steps.
+	Traffic         Traffic    `json:"traffic"`      // This is the total of all committed steps.
 }
 
 // ReadOutcome reads the outcome of the job in dir.
@@ -146,6 +147,11 @@ func ReadOutcome(dir string) (*Outcome, error) {
 		return nil, err
 	}
 
+	o.Traffic, err = totalTraffic(dir, f.Step)
+	if err != nil {
+		return nil, err
+	}
+
 	lines, err := Steps(dir, 0, f.Step, 10_000)
 	var tokens, seconds float64
 	for _, l := range lines {
@@ -156,6 +162,27 @@ func ReadOutcome(dir string) (*Outcome, error) {
 		o.TokensPerSecond = tokens / seconds
 	}
 	return o, err
+}
+
+// totalTraffic sums the traffic of the steps through last. It reads all of them, because a regular
+// sample could hit every upload of the state, or none.
+func totalTraffic(dir string, last int64) (total Traffic, err error) {
+	const page = 10_000 // This bounds the memory for a long job.
+	for after := int64(0); after < last; after += page {
+		lines, err := Steps(dir, after, min(after+page, last), page)
+		if err != nil {
+			return Traffic{}, err
+		}
+		if len(lines) == 0 {
+			break
+		}
+
+		for _, l := range lines {
+			total.AllReduceBytes += l.AllReduceBytes
+			total.UploadBytes += l.UploadBytes
+		}
+	}
+	return total, nil
 }
 
 // ReadEvaluations reads the eval.jsonl of an output directory. A missing file is not an error.

@@ -146,6 +146,7 @@ func (w *writer) writeStep(r fsm.StepRecord, examples []string) error {
 		Workers:      r.Workers,
 		StateDigest:  r.StateDigest.String(),
 		Examples:     examples,
+		Traffic:      Traffic{AllReduceBytes: r.AllReduceBytes, UploadBytes: r.UploadBytes},
 	}
 
 	line, err := json.Marshal(l)

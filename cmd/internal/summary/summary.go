@@ -54,6 +54,7 @@ type fields struct {
 	Model           string          `json:"model,omitempty"`   // Model is set for full fine-tuning.
 	StateDigest     string          `json:"state_digest"`
 	Seconds         float64         `json:"seconds"` // Seconds is Report.Elapsed, or else the job's time.
+	outputs.Traffic
 }
 
 func (r *Report) fields() fields {
@@ -66,6 +67,7 @@ func (r *Report) fields() fields {
 		AdapterStep:    r.AdapterStep,
 		StateDigest:    r.StateDigest,
 		Seconds:        cmp.Or(r.Elapsed.Seconds(), r.Seconds),
+		Traffic:        r.Traffic,
 	}
 
 	if share, known := r.Settings.ShareRead(ids.Step(r.Step)); known {
@@ -132,6 +134,10 @@ func (r *Report) Write(w io.Writer, asJSON bool) error {
 	r.writeContinuation(&b)
 
 	fmt.Fprintf(&b, "Time:    %s\n", r.describeTime())
+	if traffic := r.Traffic; traffic != (outputs.Traffic{}) {
+		fmt.Fprintf(&b, "Traffic: %s of gradients between workers, %s of states to the coordinator\n",
+			format.Bytes(traffic.AllReduceBytes), format.Bytes(traffic.UploadBytes))
+	}
 	if sum.Model != "" {
 		fmt.Fprintf(&b, "Model:   %s (for Transformers)\n", sum.Model)
 	} else if sum.Adapter != "" {

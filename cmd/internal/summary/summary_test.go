@@ -19,6 +19,18 @@ import (
 	"github.com/dptune/dpt/model/adapter"
 )
 
+func TestSummaryCountsAllTraffic(t *testing.T) {
+	var report Report
+	report.Traffic = outputs.Traffic{AllReduceBytes: 32_200_000, UploadBytes: 1_500_000_000}
+
+	var text, js bytes.Buffer
+	require.NoError(t, report.Write(&text, false))
+	assert.Contains(t, oneLine(text.String()),
+		"Traffic: 32.2 MB of gradients between workers, 1.5 GB of states to the coordinator")
+	require.NoError(t, report.Write(&js, true))
+	assert.Contains(t, js.String(), `"allreduce_bytes":32200000,"upload_bytes":1500000000`)
+}
+
 // The summary compares the best metrics with the initial ones and the majority baseline.
 func TestSummary(t *testing.T) {
 	res := &Report{Dir: "out", Elapsed: 90 * time.Second}

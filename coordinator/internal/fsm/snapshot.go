@@ -325,6 +325,9 @@ func (r StepRecord) proto() *fsmpb.StepCommitted {
 		Workers:      int32(r.Workers),
 		Epoch:        r.Epoch,
 		BatchTokens:  r.BatchTokens,
+
+		AllReduceBytes: r.AllReduceBytes,
+		UploadBytes:    r.UploadBytes,
 	}
 }
 
@@ -340,6 +343,9 @@ func recordOf(e *fsmpb.StepCommitted) StepRecord {
 		Workers:      int(e.Workers),
 		Epoch:        e.Epoch,
 		BatchTokens:  e.BatchTokens,
+
+		AllReduceBytes: e.AllReduceBytes,
+		UploadBytes:    e.UploadBytes,
 	}
 
 	copy(r.BatchDigest[:], e.BatchDigest)

@@ -119,6 +119,9 @@ type StepRecord struct {
 	Workers      int
 	Epoch        int64 // It counts from 1.
 	BatchTokens  int64 // Source and target tokens, excluding the prompt.
+
+	AllReduceBytes int64
+	UploadBytes    int64
 }
 
 // TokensPerSecond returns the step's throughput.

@@ -268,6 +268,13 @@ func (jr *jobRun) completeStep(now time.Time, step *stepProgress) {
 		BatchTokens: int64(step.plan.Tokens),
 	}
 
+	for _, r := range step.ranks {
+		e.AllReduceBytes += max(0, r.report.ReduceBytes)
+	}
+	if step.uploader != nil {
+		e.UploadBytes = int64(jr.job.Spec.StateSize())
+	}
+
 	step.kind.record(agreed, e)
 	if !jr.commitPolicy.commitsEveryStep() {
 		g.recordComputed(e, step.plan)

@@ -21,10 +21,11 @@ import (
 	"github.com/dptune/dpt/worker"
 )
 
-// volatileFields lists the output fields that vary between runs: timings, group details and the job
-// ID.
+// volatileFields lists the output fields that vary between runs: timings, traffic, group details and
+// the job ID.
 var volatileFields = []string{
 	"seconds", "tokens_per_s", "generation", "workers", "job_id", "eval_runtime", "eval_samples_per_second",
+	"allreduce_bytes", "upload_bytes",
 }
 
 // resultFiles returns the files of an output directory by name, without volatileFields. It omits

@@ -124,8 +124,8 @@ func TestMixtureTrains(t *testing.T) {
 	}
 }
 
-// Rounding the gradients of a large adapter changes its loss only slightly, and gives one result
-// for any number of workers, algorithm or failure.
+// Rounding the gradients of an adapter changes its loss only slightly, and gives one result for
+// any number of workers, algorithm or failure.
 func TestRoundedGradients(t *testing.T) {
 	testutil.Extended(t)
 	for name, options := range map[string]struct {
@@ -160,6 +160,42 @@ func TestRoundedGradients(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Three workers, and sixteen with one micro-batch each, reach the state of one worker. The prompts
+// are so small that A and B share blocks, and that a ring has more members than a pass has blocks.
+func TestSmallRoundedPromptsOnAnyNumberOfWorkers(t *testing.T) {
+	testutil.Extended(t)
+	s := settings()
+	s.Options = adapter.Options{Method: prompt.DPT, PromptLayers: adapter.LayersAll, PromptLength: 10, Bottleneck: 4}
+	s.InitStd = 1
+	s.Optimizer = optim.Muon
+	s.RoundsGradients = true
+	s.Shots = 16
+	s.BatchSize = 16
+	s.MicroBatch = 1
+	s.Epochs = 8
+	want := readJob(t, train(t, s, 1)).StateDigest
+
+	for _, workers := range []int{3, 16} {
+		assert.Equal(t, want, readJob(t, train(t, s, workers)).StateDigest, "%d workers", workers)
+	}
+}
+
+func TestOutcomeCountsAllTraffic(t *testing.T) {
+	s := settings()
+	alone, err := outputs.ReadOutcome(train(t, s, 1))
+	require.NoError(t, err)
+	pair, err := outputs.ReadOutcome(train(t, s, 2))
+	require.NoError(t, err)
+
+	states := pair.Step * int64(pair.Settings.StateSize()) // A small state is uploaded at every step.
+	assert.Equal(t, outputs.Traffic{UploadBytes: states}, alone.Traffic)
+	assert.Equal(t, states, pair.Traffic.UploadBytes)
+
+	// Each of two workers sends one half of its sum, and one half of the total.
+	gradients := 2 * pair.Step * int64(pair.Settings.GradientSize())
+	assert.InEpsilon(t, gradients, pair.Traffic.AllReduceBytes, 0.4)
 }
 
 // Sixteen workers, each with one micro-batch, reach the state of one worker.

@@ -123,7 +123,7 @@ func TestWatchMatchesOutputFiles(t *testing.T) {
 		streamed := outputs.StepLine{
 			Step: got.Step, Epoch: got.Epoch, Loss: got.Loss, LR: got.LearningRate, GradNorm: got.GradNorm,
 			TokensPerSec: got.TokensPerSecond, Seconds: got.Seconds, Generation: got.Generation,
-			Workers: int(got.Workers), StateDigest: l.StateDigest,
+			Workers: int(got.Workers), StateDigest: l.StateDigest, Traffic: l.Traffic,
 		}
 		l.Examples = nil
 		assert.Equal(t, mustJSON(t, l), mustJSON(t, streamed))

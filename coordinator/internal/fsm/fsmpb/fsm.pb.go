@@ -774,25 +774,27 @@ func (x *GenerationStarted) GetMixed() bool {
 
 // StepCommitted commits a step on which all workers of the generation agree.
 type StepCommitted struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Generation    uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
-	Step          int64                  `protobuf:"varint,2,opt,name=step,proto3" json:"step,omitempty"`                                 // Starts at 1.
-	BatchDigest   []byte                 `protobuf:"bytes,3,opt,name=batch_digest,json=batchDigest,proto3" json:"batch_digest,omitempty"` // SHA-256 over the global batch
-	StateDigest   []byte                 `protobuf:"bytes,4,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // SHA-256 of the state after the step.
-	State         []byte                 `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`                                // Empty if it is a blob, and within earlier.
-	LossSum       float64                `protobuf:"fixed64,6,opt,name=loss_sum,json=lossSum,proto3" json:"loss_sum,omitempty"`           // Summed over the target tokens of the global batch.
-	Tokens        int64                  `protobuf:"varint,7,opt,name=tokens,proto3" json:"tokens,omitempty"`                             // The number of target tokens in the global batch.
-	LearningRate  float64                `protobuf:"fixed64,8,opt,name=learning_rate,json=learningRate,proto3" json:"learning_rate,omitempty"`
-	GradNorm      float64                `protobuf:"fixed64,9,opt,name=grad_norm,json=gradNorm,proto3" json:"grad_norm,omitempty"`          // The norm of the mean gradient, before clipping.
-	Seconds       float64                `protobuf:"fixed64,10,opt,name=seconds,proto3" json:"seconds,omitempty"`                           // Wall time since the step before, as the leader measured it.
-	Workers       int32                  `protobuf:"varint,11,opt,name=workers,proto3" json:"workers,omitempty"`                            // The size of the generation.
-	Earlier       []*StepCommitted       `protobuf:"bytes,12,rep,name=earlier,proto3" json:"earlier,omitempty"`                             // Preceding steps that this entry also commits.
-	StateSize     int64                  `protobuf:"varint,13,opt,name=state_size,json=stateSize,proto3" json:"state_size,omitempty"`       // The size in bytes if the state is a blob, and otherwise 0.
-	Evaluation    *EvaluationCommitted   `protobuf:"bytes,14,opt,name=evaluation,proto3" json:"evaluation,omitempty"`                       // A score that the step itself produced, if any.
-	Epoch         int64                  `protobuf:"varint,15,opt,name=epoch,proto3" json:"epoch,omitempty"`                                // Starts at 1.
-	BatchTokens   int64                  `protobuf:"varint,16,opt,name=batch_tokens,json=batchTokens,proto3" json:"batch_tokens,omitempty"` // The number of source and target tokens in the global batch.
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Generation     uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
+	Step           int64                  `protobuf:"varint,2,opt,name=step,proto3" json:"step,omitempty"`                                 // Starts at 1.
+	BatchDigest    []byte                 `protobuf:"bytes,3,opt,name=batch_digest,json=batchDigest,proto3" json:"batch_digest,omitempty"` // SHA-256 over the global batch
+	StateDigest    []byte                 `protobuf:"bytes,4,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // SHA-256 of the state after the step.
+	State          []byte                 `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`                                // Empty if it is a blob, and within earlier.
+	LossSum        float64                `protobuf:"fixed64,6,opt,name=loss_sum,json=lossSum,proto3" json:"loss_sum,omitempty"`           // Summed over the target tokens of the global batch.
+	Tokens         int64                  `protobuf:"varint,7,opt,name=tokens,proto3" json:"tokens,omitempty"`                             // The number of target tokens in the global batch.
+	LearningRate   float64                `protobuf:"fixed64,8,opt,name=learning_rate,json=learningRate,proto3" json:"learning_rate,omitempty"`
+	GradNorm       float64                `protobuf:"fixed64,9,opt,name=grad_norm,json=gradNorm,proto3" json:"grad_norm,omitempty"`                     // The norm of the mean gradient, before clipping.
+	Seconds        float64                `protobuf:"fixed64,10,opt,name=seconds,proto3" json:"seconds,omitempty"`                                      // Wall time since the step before, as the leader measured it.
+	Workers        int32                  `protobuf:"varint,11,opt,name=workers,proto3" json:"workers,omitempty"`                                       // The size of the generation.
+	Earlier        []*StepCommitted       `protobuf:"bytes,12,rep,name=earlier,proto3" json:"earlier,omitempty"`                                        // Preceding steps that this entry also commits.
+	StateSize      int64                  `protobuf:"varint,13,opt,name=state_size,json=stateSize,proto3" json:"state_size,omitempty"`                  // The size in bytes if the state is a blob, and otherwise 0.
+	Evaluation     *EvaluationCommitted   `protobuf:"bytes,14,opt,name=evaluation,proto3" json:"evaluation,omitempty"`                                  // A score that the step itself produced, if any.
+	Epoch          int64                  `protobuf:"varint,15,opt,name=epoch,proto3" json:"epoch,omitempty"`                                           // Starts at 1.
+	BatchTokens    int64                  `protobuf:"varint,16,opt,name=batch_tokens,json=batchTokens,proto3" json:"batch_tokens,omitempty"`            // The number of source and target tokens in the global batch.
+	AllReduceBytes int64                  `protobuf:"varint,17,opt,name=all_reduce_bytes,json=allReduceBytes,proto3" json:"all_reduce_bytes,omitempty"` // What all workers together sent to each other.
+	UploadBytes    int64                  `protobuf:"varint,18,opt,name=upload_bytes,json=uploadBytes,proto3" json:"upload_bytes,omitempty"`            // The size of the state if a worker uploaded it, and otherwise 0.
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *StepCommitted) Reset() {
@@ -933,6 +935,20 @@ func (x *StepCommitted) GetEpoch() int64 {
 func (x *StepCommitted) GetBatchTokens() int64 {
 	if x != nil {
 		return x.BatchTokens
+	}
+	return 0
+}
+
+func (x *StepCommitted) GetAllReduceBytes() int64 {
+	if x != nil {
+		return x.AllReduceBytes
+	}
+	return 0
+}
+
+func (x *StepCommitted) GetUploadBytes() int64 {
+	if x != nil {
+		return x.UploadBytes
 	}
 	return 0
 }
@@ -2065,7 +2081,7 @@ const file_fsm_proto_rawDesc = "" +
 	"\vresume_step\x18\x03 \x01(\x03R\n" +
 	"resumeStep\x12\x1a\n" +
 	"\bnumerics\x18\x04 \x01(\tR\bnumerics\x12\x14\n" +
-	"\x05mixed\x18\x05 \x01(\bR\x05mixed\"\x96\x04\n" +
+	"\x05mixed\x18\x05 \x01(\bR\x05mixed\"\xe3\x04\n" +
 	"\rStepCommitted\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -2088,7 +2104,9 @@ const file_fsm_proto_rawDesc = "" +
 	"evaluation\x18\x0e \x01(\v2\x1f.dpt.fsm.v1.EvaluationCommittedR\n" +
 	"evaluation\x12\x14\n" +
 	"\x05epoch\x18\x0f \x01(\x03R\x05epoch\x12!\n" +
-	"\fbatch_tokens\x18\x10 \x01(\x03R\vbatchTokens\"n\n" +
+	"\fbatch_tokens\x18\x10 \x01(\x03R\vbatchTokens\x12(\n" +
+	"\x10all_reduce_bytes\x18\x11 \x01(\x03R\x0eallReduceBytes\x12!\n" +
+	"\fupload_bytes\x18\x12 \x01(\x03R\vuploadBytes\"n\n" +
 	"\fStateOffered\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
