@@ -14,9 +14,8 @@ import sections
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 RESULTS = ROOT / "docs/results/cluster"
 
-METHODS = {"dpt": "DPT", "per-layer": "Per-layer DPT", "lora": "LoRA",
+METHODS = {"dpt": "DPT", "per-layer": "Per-layer DPT", "slow-link": "Per-layer DPT, rank 4", "lora": "LoRA",
            "per-layer-short": "Per-layer DPT, short texts", "per-layer-long": "Per-layer DPT, long texts"}
-VERSION = "0.5"
 NETWORKS = {"lan": "LAN", "lan-dilated": "LAN, dilated", "wan": "WAN", "wan-dilated": "WAN, dilated",
             "wan-loss": "WAN, 1% loss", "wan-nat": "WAN, all behind NAT"}
 EXTRA_WORKERS = {"slow": "Ten times slower", "narrow": "1 Mbit/s", "far": "300 ms away"}
@@ -46,8 +45,12 @@ class Scaling:
     def __init__(self):
         self.runs = collections.defaultdict(list)
         for run in read("scaling"):
-            cell = Cell(*(run[field] for field in Cell._fields))
-            self.runs[cell._replace(version="") if cell.system.startswith("ddp") else cell].append(run)
+            self.runs[Cell(*(run[field] for field in Cell._fields))].append(run)
+        self.latest = max(cell.version for cell in self.runs)
+
+        # DDP keeps only its runs beside the latest version, because the others may be from another CPU.
+        for cell in sorted(cell for cell in self.runs if cell.system.startswith("ddp")):
+            self.runs[cell._replace(version="")] = self.runs.pop(cell)
 
     def times(self, cell):
         return [statistics.mean(run["steps_ms"][MEASURED]) for run in self.runs[cell]]
@@ -83,7 +86,7 @@ class Scaling:
 def write_scaling_tables(scaling):
     def peers(cell):
         """Returns the cells of DDP, which stand beside only the latest version that has been measured."""
-        superseded = cell.version != VERSION and cell._replace(version=VERSION) in scaling.runs
+        superseded = any(other > cell for other in scaling.runs if other._replace(version=cell.version) == cell)
         return ["" if superseded else scaling.format(cell._replace(system=system, version=""))
                 for system in ("ddp", "ddp-fp16", "ddp-powersgd")]
 
@@ -92,6 +95,17 @@ def write_scaling_tables(scaling):
         [METHODS[cell.method], NETWORKS[cell.network], cell.workers, cell.version, scaling.format(cell),
          scaling.used_workers(cell), *peers(cell)]
         for cell in scaling.cells(system="auto", extra="") if cell.workers in (1, 4, 16)])
+
+    def kilobytes(cell, field):
+        return f"{statistics.median(run[field] for run in scaling.runs[cell]) / 1000:,.0f}"
+
+    rows = [[METHODS[cell.method], NETWORKS[cell.network], kilobytes(cell, "sent_bytes"),
+             kilobytes(cell, "upload_bytes")]
+            for cell in scaling.cells(system="auto", extra="", workers=16, version=scaling.latest)
+            if "upload_bytes" in scaling.runs[cell][0]]
+    if rows:
+        header = ["Method", "Network", "Gradients from each worker, KB per step", "State from one worker, KB per step"]
+        sections.write_table("traffic", header, rows)
 
     rows = []
     for extra, label in EXTRA_WORKERS.items():
@@ -103,7 +117,7 @@ def write_scaling_tables(scaling):
 
 
 def plot_scaling(scaling):
-    methods = "dpt", "per-layer", "lora"
+    methods = [method for method in METHODS if scaling.cells(method=method, workers=16)]
     figure, axes = plt.subplots(1, len(methods), figsize=(10, 2.6), sharex=True, layout="constrained")
     for ax, method in zip(axes, methods):
         cells = scaling.cells(method=method, workers=16, extra="")
@@ -111,7 +125,7 @@ def plot_scaling(scaling):
         best_ddp = min((cell for cell in cells if cell.system.startswith("ddp") and cell.network == "wan"),
                        key=scaling.step_ms)
         labels = [f"dpt {cell.version}" + cell.network.removeprefix("wan").replace("-", ", ") for cell in ours]
-        colors = ["#0072b2" if cell.version == VERSION else "#999999" for cell in ours]
+        colors = ["#0072b2" if cell.version == scaling.latest else "#999999" for cell in ours]
         bars = ax.barh([*labels, "DDP, best"], [scaling.speedup(cell) for cell in [*ours, best_ddp]],
                        color=[*colors, "#d55e00"])
         ax.bar_label(bars, fmt="%.1f", padding=2)

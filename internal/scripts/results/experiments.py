@@ -162,7 +162,7 @@ class Runner:
         return seconds
 
     def measure_traffic(self, data, flags):
-        """Measures the bytes that one of two workers sends per step. dpt-coord must be beside DPT."""
+        """Measures the bytes per step of a job with two workers. dpt-coord must be beside DPT."""
         sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "bench"))
         import cluster
 
@@ -298,14 +298,18 @@ def traffic(run):
             for name, (flags, _, _) in METHODS.items()}
 
 
+TREC_FLAGS = short_flags("google-t5/t5-small", "trec", 200)
+CLASSIFIER_FLAGS = "--text-column text --label-column label"
+
 # The values are a job's data, its flags and its seeds.
 ROUNDED_JOBS = {
     "Per-layer DPT, Banking77": (
         "banking77_holdout",
         f"{short_flags('google/flan-t5-small', 'banking77_holdout', 300)} {per_layer_dpt(32, 16)} --lr 0.3", (1, 2, 3)),
-    "Per-layer DPT, TREC": (
-        "trec", f"{short_flags('google-t5/t5-small', 'trec', 200)} {per_layer_dpt(32, 16)} --lr 0.1", (1, 2, 3)),
-    "LoRA, TREC": ("trec", f"{short_flags('google-t5/t5-small', 'trec', 200)} {METHODS['LoRA'][0]} --lr 0.003", (1, 2)),
+    "Per-layer DPT, TREC": ("trec", f"{TREC_FLAGS} {per_layer_dpt(32, 16)} --lr 0.1", (1, 2, 3)),
+    "Per-layer DPT of rank 4, TREC": ("trec", f"{TREC_FLAGS} {per_layer_dpt(10, 4)} --lr 0.1", (1, 2, 3)),
+    "Per-layer DPT of length 100, TREC": ("trec", f"{TREC_FLAGS} {per_layer_dpt(100, 16)} --lr 0.1", (1, 2, 3)),
+    "LoRA, TREC": ("trec", f"{TREC_FLAGS} {METHODS['LoRA'][0]} --lr 0.003", (1, 2)),
     "Per-layer DPT, SmolLM2 on Disfl-QA": (
         "disfl_sample",
         f"{short_flags('HuggingFaceTB/SmolLM2-135M-Instruct', 'disfl_sample', 60)} --batch-size 8 "
@@ -314,17 +318,22 @@ ROUNDED_JOBS = {
 
 
 def rounding(run):
-    """Compares exact and rounded gradients. The recipe paper does not round them."""
-    def exact(flags):
-        return flags.replace(" --lr", " --recipe paper --group-by-length --lr")
+    """Compares exact and rounded gradients. Each result is a list of pairs, one per seed."""
+    def pair(data, flags):
+        # Some of the recorded runs are exact because they have the recipe paper.
+        by_recipe = "--lr" in flags and lookup(data, flags.replace(" --lr", " --recipe paper --group-by-length --lr"))
+        return by_recipe or run(data, f"{flags} --exact-gradients"), run(data, flags)
 
-    return {name: [[run(data, f"{variant} --seed {seed}") for seed in seeds] for variant in (exact(flags), flags)]
-            for name, (data, flags, seeds) in ROUNDED_JOBS.items()}
+    results = {name: [pair(data, f"{flags} --seed {seed}") for seed in seeds]
+               for name, (data, flags, seeds) in ROUNDED_JOBS.items()}
+    for name, data in ("TREC", "trec_classes"), ("SST-2", "sst2_classes"):
+        results[f"Default classifier, {name}"] = [pair(data, CLASSIFIER_FLAGS)]
+    return results
 
 
 def classifier(run):
     """Runs the default classifier where it continues from the fitted head."""
-    return [run(f"{name}_classes", "--text-column text --label-column label") for name in ("trec", "sst2")]
+    return [run(f"{name}_classes", CLASSIFIER_FLAGS) for name in ("trec", "sst2")]
 
 
 def superglue(run, size, tasks):

@@ -50,11 +50,25 @@ def compared():
             yield name, rate, traffic[name], [first(run["test"]) for run in seeds if run]
 
 
+def spread(scores):
+    return f"{mean(scores):.1f}" + (f" ± {stdev(scores):.1f}" if len(scores) > 1 else "")
+
+
 def methods():
-    return ["Method", "Parameters", "KB sent per step", "Rate", "Seeds", "Test accuracy"], [
-        [name, f"{sent['parameters']:,}", f"{sent['sent_bytes'] / 1000:,.0f}", rate, len(scores),
-         f"{mean(scores):.1f}" + (f" ± {stdev(scores):.1f}" if len(scores) > 1 else "")]
-        for name, rate, sent, scores in compared()]
+    """Lists each method at the rate that the holdout chose."""
+    searches = experiments.rates(lookup)
+    header = ["Method", "Parameters", "Gradients, KB per step", "State, KB per step", "Rate", "Seeds", "Test accuracy"]
+    return header, [
+        [name, f"{sent['parameters']:,}", f"{sent['sent_bytes'] / 1000:,.0f}", f"{sent['upload_bytes'] / 1000:,.0f}",
+         rate, len(scores), spread(scores)]
+        for name, rate, sent, scores in compared() if rate == experiments.best_rate(searches[name])]
+
+
+def paper():
+    """Lists the paper's methods at the paper's rate."""
+    return ["Method", "Rate", "Seeds", "Test accuracy"], [
+        [name, rate, len(scores), spread(scores)]
+        for name, rate, _, scores in compared() if rate == experiments.PAPER_RATE]
 
 
 def rounding():
@@ -68,9 +82,12 @@ def rounding():
     def accuracies(runs):
         return cell([first(run["evaluations"][-1]["metrics"]) for run in runs], 1)
 
-    return ["Job", "Seeds", "Loss, exact", "Loss, rounded", "Exact match, exact", "Exact match, rounded"], [
-        [name, len(exact), losses(exact), losses(rounded), accuracies(exact), accuracies(rounded)]
-        for name, (exact, rounded) in experiments.rounding(lookup).items() if all(exact + rounded)]
+    rows = []
+    for name, pairs in experiments.rounding(lookup).items():
+        if finished := [pair for pair in pairs if all(pair)]:
+            exact, rounded = zip(*finished)
+            rows.append([name, len(finished), losses(exact), losses(rounded), accuracies(exact), accuracies(rounded)])
+    return ["Job", "Seeds", "Loss, exact", "Loss, rounded", "Score, exact", "Score, rounded"], rows
 
 
 def best_evaluation(run):
@@ -117,15 +134,16 @@ def plot():
     for name, rate, sent, scores in compared():
         color = f"C{list(experiments.METHODS).index(name)}"
         is_best = rate == experiments.best_rate(searches[name])
-        ax.scatter([sent["sent_bytes"]] * len(scores), scores, edgecolors=color,
+        ax.scatter([sent["sent_bytes"] + sent["upload_bytes"]] * len(scores), scores, edgecolors=color,
                    facecolors=color if is_best else "none", label=f"{name}, rate {rate}")
-    ax.set(xscale="log", xlabel="bytes that one of two workers sends per step", ylabel="test accuracy of each seed")
+    ax.set(xscale="log", xlabel="bytes of gradients and state that one worker sends per step",
+           ylabel="test accuracy of each seed")
     figure.legend(loc="outside right center", frameon=False)
     figure.savefig(experiments.RESULTS.with_name("traffic.svg"), metadata={"Date": None})
 
 
 if __name__ == "__main__":
-    for table in shapes, rates, methods, rounding, budget, capacity, results:
+    for table in shapes, rates, methods, paper, rounding, budget, capacity, results:
         header, rows = table()
         if rows:
             sections.write_result("defaults-" + table.__name__, header, rows)
