@@ -54,7 +54,7 @@ func TestMuonMatchesReference(t *testing.T) {
 			polar.Scale(0.25*lr*math.Sqrt(float64(rows*cols))/mat.Norm(&polar, 2), &polar)
 			want.Scale(1-lr*decay, want)
 			want.Sub(want, &polar)
-			_, err := newMuon(lr).Update(s, grad, 1, Group{rows * cols, lr, cols})
+			_, err := newMuon(lr).Update(s, grad, 1, Group{Size: rows * cols, LR: lr, FactorCols: cols})
 			require.NoError(t, err)
 		}
 
@@ -75,7 +75,7 @@ func TestMuonDoesNotAmplifyNoise(t *testing.T) {
 		for i := range grad {
 			grad[i] = scale * x[i/cols] * y[i%cols]
 		}
-		_, err := newMuon(1).Update(s, grad, 1, Group{rows * cols, 1, cols})
+		_, err := newMuon(1).Update(s, grad, 1, Group{Size: rows * cols, LR: 1, FactorCols: cols})
 		got := GlobalNorm(s.Params)
 		want := 0.25 * math.Sqrt(float64(rank*cols))
 		require.NoErrorf(t, err, "rank %d", rank)
@@ -89,7 +89,8 @@ func TestMuonDeterminism(t *testing.T) {
 	adam := NewState(slices.Clone(s.Params[60:]), 0)
 	for step := range 30 {
 		grad := normal(fmt.Sprint("grad", step), 70)
-		_, err := newMuon(1).Update(s, grad, 1, Group{48, 1, 4}, Group{12, 1, 3}, Group{10, 0.1, 0})
+		_, err := newMuon(1).Update(s, grad, 1,
+			Group{Size: 48, LR: 1, FactorCols: 4}, Group{Size: 12, LR: 1, FactorCols: 3}, Group{Size: 10, LR: 0.1, FactorCols: 0})
 		_, errAdam := NewAdamW(0.1, 0.01).Update(adam, grad[60:], 1)
 		require.NoError(t, err)
 		require.NoError(t, errAdam)
