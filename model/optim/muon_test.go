@@ -90,7 +90,8 @@ func TestMuonDeterminism(t *testing.T) {
 	for step := range 30 {
 		grad := normal(fmt.Sprint("grad", step), 70)
 		_, err := newMuon(1).Update(s, grad, 1,
-			Group{Size: 48, LR: 1, FactorCols: 4}, Group{Size: 12, LR: 1, FactorCols: 3}, Group{Size: 10, LR: 0.1, FactorCols: 0})
+			Group{Size: 48, LR: 1, FactorCols: 4}, Group{Size: 12, LR: 1, FactorCols: 3},
+			Group{Size: 10, LR: 0.1, FactorCols: 0})
 		_, errAdam := NewAdamW(0.1, 0.01).Update(adam, grad[60:], 1)
 		require.NoError(t, err)
 		require.NoError(t, errAdam)

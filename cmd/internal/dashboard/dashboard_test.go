@@ -208,7 +208,8 @@ func TestScoreIsComparedWithTheStrongerBaseline(t *testing.T) {
 		},
 		`{"metric_for_best":"em"}`: {"em", []baseline{{"untuned model", "em", 9}, copied("em", 0)}, true},
 		`{"metric_for_best":"mean"}`: {
-			"mean of metrics", []baseline{copied("mean of metrics", 43), {"untuned model", "mean of metrics", 32}}, true,
+			"mean of metrics", []baseline{copied("mean of metrics", 43), {"untuned model", "mean of metrics", 32}},
+			true,
 		},
 		`{"metric_for_best":"loss"}`: {
 			"token probability", []baseline{copied("f1", 86), {"untuned model", "f1", 55}}, false,
