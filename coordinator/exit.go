@@ -95,28 +95,24 @@ func (t *task) waitForDisk(cause error) error {
 // endTerm stops the term, if any, before shutdown and transfers leadership to another replica.
 func (p *process) endTerm(t *term, stopped bool, err error) {
 	broken := errors.Is(err, errBroken)
-	if t != nil {
-		p.stopTerm(t, broken, err)
-	}
-	if !broken && (stopped || err != nil) {
-		p.node.HandOver("", p.cfg.Logger)
-	}
-}
-
-// stopTerm stops a term and waits for it, but only for brokenGrace if the storage has failed.
-func (p *process) stopTerm(t *term, broken bool, cause error) {
 	var timeout <-chan time.Time
 	if broken {
-		// The event loop may be blocked on a proposal that raft will never resolve. Shutdown
-		// unblocks it.
+		// raft may never resolve a proposal of the event loop, or the barrier with which a standalone job
+		// starts, even before the first term. Shutdown unblocks them.
 		p.node.Shutdown()
 		timeout = time.After(brokenGrace)
 	}
 
-	t.stop(cause)
-	select {
-	case <-t.done:
-	case <-timeout:
+	if t != nil {
+		t.stop(err)
+		select {
+		case <-t.done:
+		case <-timeout:
+		}
+	}
+
+	if !broken && (stopped || err != nil) {
+		p.node.HandOver("", p.cfg.Logger)
 	}
 }
 

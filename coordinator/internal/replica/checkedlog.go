@@ -45,7 +45,9 @@ type checkedLog struct {
 	path    string // path is used in error messages.
 	store   LogStore
 	fail    func(error) // fail stops the replica. It is idempotent and safe for concurrent use.
-	running atomic.Bool // running is set once raft's goroutines are the callers.
+	running atomic.Bool // running is set once raft has started.
+	// calledByRaft is set once raft's goroutines may be the callers.
+	calledByRaft atomic.Bool
 	// truncated, if not nil, is called after the entries from an index on have been removed.
 	truncated func(from uint64)
 	// leadsOthers reports whether this replica leads and has peers. It is valid once running is set.
@@ -72,11 +74,11 @@ func (l *checkedLog) setBroken(err error) {
 	l.fail(err)
 }
 
-// halt calls setBroken for an error on which raft would panic. It exits the goroutine if raft is
-// running, and otherwise returns err.
+// halt calls setBroken for an error on which raft would panic. It exits the goroutine if that may be
+// one of raft's, and otherwise returns err.
 func (l *checkedLog) halt(err error) error {
 	l.setBroken(err)
-	if l.running.Load() {
+	if l.calledByRaft.Load() {
 		runtime.Goexit()
 	}
 	return err

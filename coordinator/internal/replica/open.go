@@ -366,24 +366,37 @@ func lastCommand(logs raft.LogStore) (uint64, error) {
 	return 0, nil
 }
 
-// newRaft calls raft.NewRaft and converts its panic on an unreadable entry into an error.
+// newRaft calls raft.NewRaft and converts a failure of the log, or a panic, into an error.
+//
+// raft starts its goroutines before it returns, and the first election may write to the log at once.
+// The log must therefore end its callers from before the call, which gets a goroutine of its own.
 func newRaft(
 	conf *raft.Config,
 	machine raft.FSM,
 	logs raft.LogStore,
-	stable raft.StableStore,
+	stable *checkedLog,
 	snapshots raft.SnapshotStore,
 	transport raft.Transport,
 ) (r *raft.Raft, err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			r = nil
-			if cause, ok := p.(error); ok {
-				err = cause
-			} else {
+	stable.calledByRaft.Store(true)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		defer func() {
+			switch p := recover().(type) {
+			case nil:
+			case error:
+				err = p
+			default:
 				err = fmt.Errorf("%v", p)
 			}
-		}
+		}()
+		r, err = raft.NewRaft(conf, machine, logs, stable, snapshots, transport)
 	}()
-	return raft.NewRaft(conf, machine, logs, stable, snapshots, transport)
+
+	<-done
+	if r == nil && err == nil {
+		return nil, stable.err() // The log has ended the goroutine.
+	}
+	return r, err
 }
