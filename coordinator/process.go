@@ -22,6 +22,7 @@ import (
 	"github.com/dptune/dpt/internal/awake"
 	"github.com/dptune/dpt/internal/connlimit"
 	"github.com/dptune/dpt/internal/fault"
+	"github.com/dptune/dpt/internal/injected"
 )
 
 // Run runs a replica until its job finishes or, in queue mode, until ctx is canceled. It closes the
@@ -261,7 +262,7 @@ func (p *process) supervise(ctx context.Context, serving, recording *task) (err 
 			if endsProcess(current.err) {
 				return current.err
 			}
-			if current.err != nil {
+			if current.err != nil && !injected.Enabled(injected.KeepEndedTerm) {
 				current = nil
 				continue // A new term would fail at once too, so it waits for the next tick.
 			}

@@ -36,4 +36,8 @@ const (
 	KeepStaleState Bug = "KeepStaleState"
 	// ApplyStepTwice applies the first update of a resumed generation twice.
 	ApplyStepTwice Bug = "ApplyStepTwice"
+	// DiscardFinish makes a worker discard the coordinator's last messages after a failed send.
+	DiscardFinish Bug = "DiscardFinish"
+	// KeepEndedTerm starts no other term after one that has ended while its replica still leads.
+	KeepEndedTerm Bug = "KeepEndedTerm"
 )

@@ -73,6 +73,7 @@ func (w *world) checkStart(p *process, spec job.Spec, step ids.Step) {
 
 	p.ledger = w.ledgerOf(spec.Canonical())
 	p.lastKnown = step
+	p.reportedAt = w.now()
 	w.recordLocked("%v resumes after step %d", p, step)
 
 	// A follower may lag, but the only replica has every committed step.
@@ -97,7 +98,7 @@ func (w *world) checkGeneration(p *process, g ids.Generation, workers int, after
 	}
 
 	// Only a disagreement or the fit of a head involves more workers than a batch has micro-batches.
-	needsAll := w.plan.Byzantine != "" || w.plan.Head || w.plan.usesQueue()
+	needsAll := w.plan.Byzantine != "" || w.plan.fails() || w.plan.Head || w.plan.usesQueue()
 	if most := w.settings().BatchSize; workers > most && !needsAll && w.Coordinator == nil {
 		w.violationLocked("%v starts generation %d of %d workers, want at most %d", p, g, workers, most)
 	}
@@ -111,9 +112,12 @@ func (w *world) checkGeneration(p *process, g ids.Generation, workers int, after
 // checkResume verifies the step from which a standalone job's generation resumes. w.mu must be
 // held.
 func (w *world) checkResume(p *process, g ids.Generation, after ids.Step) {
-	if known := p.ledger.lastKnown; after < known {
-		w.violationLocked("%v starts generation %d after step %d, but step %d was reported as committed",
-			p, g, after, known)
+	// There is at most one ledger. p may not have it yet, because a leader can be ahead of its recorder.
+	for _, l := range w.ledgers {
+		if after < l.lastKnown {
+			w.violationLocked("%v starts generation %d after step %d, but step %d was reported as committed",
+				p, g, after, l.lastKnown)
+		}
 	}
 
 	// Steps that were planned but not committed are repeated.
@@ -151,11 +155,13 @@ func (w *world) checkCommit(p *process, r coordinator.StepRecord) {
 	}
 
 	p.lastKnown = r.Step
+	p.reportedAt = w.now()
 	l := p.ledger
 	first, seen := l.steps[r.Step]
 	if !seen {
 		l.steps[r.Step] = r
 		w.report.CommitTimes = append(w.report.CommitTimes, w.now())
+		w.excusedAt = w.now()
 	} else if first.StateDigest != r.StateDigest || first.BatchDigest != r.BatchDigest ||
 		first.Generation != r.Generation {
 		w.violationLocked("%v: step %d has state %s of generation %d, it was committed with %s of generation %d",
@@ -211,7 +217,7 @@ func (w *world) checkEnd(winner *process) {
 	w.report.Processes = len(w.processes)
 	w.report.Calls = len(w.history.calls)
 	for key, l := range w.ledgers {
-		if winner != nil {
+		if winner != nil && !w.plan.fails() {
 			if err := l.checkOutputs(winner.out, winner.result.StateDigest.String()); err != nil {
 				w.violationLocked("%v: %v", winner, err)
 			}

@@ -18,12 +18,17 @@
 //   - Clients of a job queue, in a sixth of the seeds. A job's files may be missing, different or
 //     blocking on one replica. Half of the replicas load jobs in processes that keep crashing.
 //     Once the queue has drained, replicas restart between idle periods.
+//   - Scheduling. On the patched runtime, goroutines pause at channel operations in a third of the
+//     seeds, and in more of those that stress starts and ends.
 //
 // # Runs
 //
 // PlanOf derives a cluster, a job and a fault schedule from a seed, and Run executes it. Every
 // fault is eventually repaired, after which the job must finish within a bounded time. A separate
 // test leaves the leader unreachable, and requires the other replicas to finish without it.
+//
+// Every fifth seed stresses starts and ends instead: slow loads, graceful restarts, late workers,
+// jobs that fail, and the permanent loss of the replica to which a leader hands over.
 //
 // # Invariants
 //
@@ -38,6 +43,9 @@
 //     replica with intact files writes its outputs.
 //   - Every replica of an idle queue becomes ready.
 //   - Once a standalone job has ended, every process exits, even one that starts afterward.
+//   - While no fault is in effect, a majority and a worker commit a step within a bounded time, every
+//     welcomed worker learns the job's outcome, and every coordinator's watcher keeps up.
+//   - A coordinator's watcher ends with it.
 //
 // TestLiveness runs the same faults during an endless job, whose throughput must then return.
 //

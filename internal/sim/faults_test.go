@@ -39,6 +39,9 @@ func (w *world) inject(f Fault) {
 
 	p := w.current[f.Host]
 	w.recordLocked("fault: %v", f)
+	if f.Kind != Join {
+		w.disturb(f.For)
+	}
 	w.mu.Unlock()
 	repair := func(do func()) { w.schedule(w.now()+f.For, func() { w.record("repair: %v", f); do() }) }
 

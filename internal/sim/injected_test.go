@@ -32,6 +32,8 @@ func TestInjectedBugs(t *testing.T) {
 		{injected.SkipBootstrapRecovery, 50},
 		{injected.KeepStaleState, 2},
 		{injected.ApplyStepTwice, 6},
+		{injected.DiscardFinish, 15},
+		{injected.KeepEndedTerm, 75},
 	} {
 		bug := string(test.bug)
 		t.Run(bug, func(t *testing.T) {

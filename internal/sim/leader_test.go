@@ -122,7 +122,7 @@ func TestMajoritySuffices(t *testing.T) {
 	}
 
 	for seed := uint64(1); plans > 0; seed++ {
-		plan := PlanOf(seed)
+		plan := faultPlan(seed)
 		if plan.Replicas == 1 || plan.usesQueue() {
 			continue
 		}

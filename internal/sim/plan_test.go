@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -47,6 +48,20 @@ type Plan struct {
 	// FailingWrite maps a replica to the one-based index of the log write that fails in its first
 	// process. The bootstrap writes are too close together for a timed fault to separate them.
 	FailingWrite map[string]int
+
+	// Monitored gives every coordinator a watcher, and enables the checks of monitor_test.go.
+	Monitored bool
+	// Pauses is the chance in percent that a goroutine pauses when it first passes a channel
+	// operation. It has no effect without the runtime of command replay.
+	Pauses uint64
+	// SlowLoad and SlowOpen are the most extra time that a coordinator takes to load its standalone
+	// job, and a worker to open the model.
+	SlowLoad, SlowOpen time.Duration
+	// DivergingLR, if not 0, is a learning rate at which the standalone job fails.
+	DivergingLR float64
+	// LosesSuccessor makes a replica lose its power permanently, just as a leader that is still loading
+	// first hands over to it.
+	LosesSuccessor bool
 }
 
 // Kind is a kind of fault.
@@ -139,8 +154,29 @@ const faultWindow = 4 * time.Second
 // firstWrites is how many writes take a replica from an empty disk through its first election.
 const firstWrites = 12
 
-// PlanOf derives a plan from a seed.
+// longestPause is a quarter of the election timeout. Longer pauses would model a machine on which
+// raft cannot keep a leader, and nothing is promised there.
+const longestPause = 128 * time.Millisecond
+
+// PlanOf derives a plan from a seed. Every fifth seed has a plan of starts and ends. Every third has
+// pauses, and so do twice as many of the former, because that is where races are.
 func PlanOf(seed uint64) Plan {
+	p := faultPlan(seed)
+	pauses := seed%3 == 0
+	if seed%5 == 0 {
+		p = lifecyclePlan(seed)
+		pauses = seed%3 != 1
+	}
+
+	p.Monitored = true
+	if pauses {
+		p.Pauses = pick(seededRand(seed, "pauses"), []uint64{8, 16, 32})
+	}
+	return p
+}
+
+// faultPlan returns a plan in which faults of all kinds hit a cluster while it trains.
+func faultPlan(seed uint64) Plan {
 	// Choose the cluster and the job.
 	r := seededRand(seed, "plan")
 	p := Plan{
@@ -381,6 +417,9 @@ func (p *Plan) fault(r *rand.Rand) Fault {
 // usesQueue reports whether the coordinator runs in queue mode.
 func (p *Plan) usesQueue() bool { return len(p.Users) > 0 }
 
+// fails reports whether the standalone job must fail.
+func (p *Plan) fails() bool { return p.DivergingLR != 0 }
+
 // coordinators returns the names of the replicas.
 func (p *Plan) coordinators() (names []string) {
 	for i := range p.Replicas {
@@ -445,6 +484,7 @@ func (p *Plan) settings() job.Settings {
 	s.MaxSourceLength = 24
 	s.MaxTargetLength = 4
 	s.EvalEvery = -1
+	s.LR = cmp.Or(p.DivergingLR, s.LR)
 	if p.Head {
 		s.Head = job.HeadLinear
 	}

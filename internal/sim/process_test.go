@@ -52,17 +52,20 @@ type process struct {
 	err    error
 
 	// Guarded by world.mu.
-	dead            bool        // The process has ended, and its further actions are ignored.
-	retired         bool        // It has exited because the job is over, and has no successor.
-	powerLost       bool        // It ended in a power loss.
-	stopping        bool        // It was asked to stop.
-	diskFailing     bool        // A disk fault was injected.
-	diskLost        bool        // Its disk was erased.
-	left            []savedFile // Its outputs at exit.
-	ledger          *ledger     // The current job's ledger, or nil.
-	generationStart ids.Step    // The step from which its last generation resumed.
-	plansSent       ids.Step    // The number of steps planned in that generation.
-	lastKnown       ids.Step    // The last step that it reported, or -1.
+	dead            bool           // The process has ended, and its further actions are ignored.
+	retired         bool           // It has exited because the job is over, and has no successor.
+	powerLost       bool           // It ended in a power loss.
+	stopping        bool           // It was asked to stop.
+	diskFailing     bool           // A disk fault was injected.
+	diskLost        bool           // Its disk was erased.
+	left            []savedFile    // Its outputs at exit.
+	ledger          *ledger        // The current job's ledger, or nil.
+	generationStart ids.Step       // The step from which its last generation resumed.
+	plansSent       ids.Step       // The number of steps planned in that generation.
+	lastKnown       ids.Step       // The last step that it reported, or -1.
+	reportedAt      time.Duration  // When it reported that.
+	watchedStep     ids.Step       // The last step of which its watcher knows, or -1.
+	session         sessionTracker // Used only for a worker.
 }
 
 // errCrash cancels the goroutines of a crashed process.
@@ -88,6 +91,8 @@ func (w *world) start(name string) {
 		host:        &host{net: w.net, name: name},
 		done:        make(chan struct{}),
 		lastKnown:   -1,
+		watchedStep: -1,
+		session:     sessionTracker{world: w},
 		slowdown:    w.slowdown(name),
 	}
 
@@ -113,6 +118,10 @@ func (w *world) start(name string) {
 		}
 		run = func() { p.err = worker.Run(ctx, cfg) }
 	} else {
+		if w.winner == nil {
+			w.disturb(0)
+		}
+		p.drawPauses()
 		cfg, err := p.coordinatorConfig(old)
 		if err != nil {
 			w.violationLocked("%v cannot be started: %v", p, err)
@@ -122,7 +131,11 @@ func (w *world) start(name string) {
 		if w.Coordinator != nil {
 			w.Coordinator(&cfg)
 		}
-		run = func() { p.result, p.err = coordinator.Run(ctx, cfg) }
+		awaitWatcher := p.watch(&cfg)
+		run = func() {
+			p.result, p.err = coordinator.Run(ctx, cfg)
+			awaitWatcher()
+		}
 	}
 
 	go func() {
@@ -182,6 +195,7 @@ func (p *process) workerConfig() worker.Config {
 		Mark:        p.mark,
 		Open: func(_ string, options model.Options) (worker.Backbone, error) {
 			time.Sleep(between(compute, time.Millisecond, 300*time.Millisecond))
+			time.Sleep(p.delay("open", p.world.plan.SlowOpen))
 			b := &backbone{
 				numerics:    referenceNumerics,
 				dim:         p.world.dim,
@@ -213,6 +227,8 @@ func (p *process) workerConfig() worker.Config {
 	}
 	if p.name == byzantineHost {
 		p.world.plan.Byzantine.install(&cfg, p.host, p.rand("bad"), p.over)
+	} else if p.world.plan.Monitored {
+		p.session.install(&cfg)
 	}
 
 	for _, c := range p.world.plan.coordinators() {
@@ -249,7 +265,7 @@ func (p *process) coordinatorConfig(old *process) (cfg coordinator.Config, err e
 		Settings:         w.settings(),
 		Queue:            w.plan.usesQueue(),
 		FindData:         p.findData,
-		Nodes:            w.plan.Workers,
+		Nodes:            max(1, w.plan.Workers),
 		MinNodes:         1,
 		Listener:         p.host.listen(workerPort),
 		Out:              p.out,
@@ -286,6 +302,14 @@ func (p *process) coordinatorConfig(old *process) (cfg coordinator.Config, err e
 		cfg.Roles = auth.Policy{Roleless: auth.AllRoles}
 	}
 
+	if w.plan.SlowLoad > 0 {
+		settings := cfg.Settings
+		cfg.Resolve = func(context.Context, map[string]string) (job.Settings, error) {
+			w.sleep(p.delay("load", w.plan.SlowLoad)) // Like a read, it cannot be interrupted.
+			return settings, nil
+		}
+	}
+
 	cfg.AllowMixedNumerics = len(w.plan.OtherNumerics) > 0
 	if w.plan.usesQueue() && p.rand("isolation").IntN(2) == 0 {
 		cfg.StartJobProcess = p.jobProcesses()
@@ -320,6 +344,7 @@ func (p *process) crash(powerLost bool, why string) {
 
 	p.dead = true
 	p.powerLost = powerLost
+	w.disturb(0)
 	p.keepOutputs()
 	w.recordLocked("%v crashes: %s", p, why)
 	w.mu.Unlock()
@@ -363,7 +388,9 @@ type logHandler struct {
 }
 
 func (h *logHandler) Enabled(_ context.Context, l slog.Level) bool {
-	return h.p.world.Log || l >= slog.LevelError || l == slog.LevelInfo && h.p.world.plan.SlowTakeover > 0
+	plan := &h.p.world.plan
+	followsLeaders := plan.Monitored || plan.SlowTakeover > 0
+	return h.p.world.Log || l >= slog.LevelError || l == slog.LevelInfo && followsLeaders
 }
 
 func (h *logHandler) Handle(_ context.Context, r slog.Record) error {
@@ -373,8 +400,14 @@ func (h *logHandler) Handle(_ context.Context, r slog.Record) error {
 	}
 	r.Attrs(func(a slog.Attr) bool { text += " " + a.String(); return true })
 	h.p.world.checkLog(h.p, r.Level, r.Message, text)
-	if r.Message == "this replica leads" {
-		h.p.world.sleep(h.p.world.plan.SlowTakeover)
+
+	switch w := h.p.world; r.Message {
+	case "this replica leads":
+		w.onTerm(h.p)
+		w.sleep(w.plan.SlowTakeover)
+	case "handing over to a replica that has loaded the job":
+		_, successor, _ := strings.Cut(text, " replica=")
+		w.onHandOver(successor)
 	}
 	return nil
 }

@@ -150,7 +150,7 @@ func TestLiveness(t *testing.T) {
 	var longest time.Duration
 	from := envNumber(t, "SIM_FROM", 1)
 	for seed := from; seed < from+envNumber(t, "SIM_SEEDS", usual); seed++ {
-		all := PlanOf(seed)
+		all := faultPlan(seed)
 		plan := Plan{
 			Seed: seed, Replicas: all.Replicas, Workers: all.Workers, CommitEvery: 1, CommitWindow: 1,
 			Compact: all.Compact, Faults: all.Faults, AllReduce: all.AllReduce, OutboundOnly: all.OutboundOnly,

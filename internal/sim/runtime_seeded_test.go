@@ -17,3 +17,9 @@ func seedRuntime(seed uint64)
 //
 //go:linkname skipTime runtime.skipTime
 func skipTime(nanoseconds int64)
+
+// setPauses makes the goroutines of the bubble sleep at random, for at most longest nanoseconds.
+// percent is the chance at the first pass of a place in the code after this call.
+//
+//go:linkname setPauses runtime.setPauses
+func setPauses(seed, percent uint64, longest int64)

@@ -9,3 +9,5 @@ const replaysExactly = false
 func seedRuntime(uint64) {}
 
 func skipTime(int64) {}
+
+func setPauses(uint64, uint64, int64) {}

@@ -56,22 +56,26 @@ type world struct {
 
 	helpers sync.WaitGroup // Tracks sendGarbage, replace and useQueue.
 
-	mu           sync.Mutex
-	report       *Report
-	current      map[string]*process // The last process of each host.
-	processes    []*process          // All processes, in the order of starting.
-	disks        map[string]*disk
-	armedCrashes map[string][]*Fault // Each host's pending CrashAtPoint faults.
-	flippedBits  map[string]func()   // Restores the flipped bit on each host.
-	corrupted    map[string]string   // Maps each corrupted item to its host.
-	joins        map[string]bool     // Hosts whose replica is a replacement.
-	shuttingDown bool                // Events are no longer checked.
+	mu            sync.Mutex
+	report        *Report
+	current       map[string]*process // The last process of each host.
+	processes     []*process          // All processes, in the order of starting.
+	disks         map[string]*disk
+	armedCrashes  map[string][]*Fault // Each host's pending CrashAtPoint faults.
+	flippedBits   map[string]func()   // Restores the flipped bit on each host.
+	corrupted     map[string]string   // Maps each corrupted item to its host.
+	joins         map[string]bool     // Hosts whose replica is a replacement.
+	shuttingDown  bool                // Events are no longer checked.
+	lostSuccessor bool                // See Plan.LosesSuccessor.
 
 	// These fields hold the checker's observations.
 	leader         string // The replica that started the last generation.
 	ledgers        map[string]*ledger
 	lastGeneration ids.Generation // The last generation that was started.
 	lastPlanner    *process       // The process that started it.
+	terms          int            // How often a replica has started the leader's work.
+	calmSince      time.Duration  // The end of the last disturbance, which may be in the future.
+	excusedAt      time.Duration  // The last commit, or the last time that none was possible.
 }
 
 // crashEvent is a process that has crashed at the crash point of a fault.
@@ -102,6 +106,10 @@ func newWorld(plan Plan, options Options, dir string) *world {
 		over:         make(chan struct{}),
 	}
 
+	if plan.fails() {
+		w.References = nil // No reference run has this job.
+	}
+
 	w.hangs, w.endHangs = context.WithCancel(context.Background())
 	w.net.createLinks(plan.hosts())
 	if w.Network != nil {
@@ -127,6 +135,8 @@ func (w *world) runScript() {
 
 	if w.plan.usesQueue() {
 		w.helpers.Go(w.useQueue)
+	} else if w.plan.Monitored {
+		w.schedule(time.Second, w.monitor)
 	}
 
 	if w.Until != nil {
@@ -213,6 +223,9 @@ func (w *world) shutDown() {
 	processes := slices.Clone(w.processes)
 	w.mu.Unlock()
 
+	if w.plan.Pauses > 0 {
+		setPauses(0, 0, 0)
+	}
 	w.endHangs()
 	for _, p := range processes {
 		p.cancel(errCrash)
@@ -245,7 +258,7 @@ func (w *world) handleEnd(p *process) (winner *process) {
 	}
 
 	p.dead = true
-	if p.err != nil || w.plan.usesQueue() { // Otherwise it has no successor.
+	if !w.isOutcome(p.err) { // Otherwise it has no successor.
 		p.keepOutputs()
 	}
 
@@ -254,8 +267,12 @@ func (w *world) handleEnd(p *process) (winner *process) {
 		p.mount.crash()
 	}
 
+	if !p.isWorker() && !w.isOutcome(p.err) && !hasGivenUp(p.err) {
+		w.disturb(0)
+	}
+
 	switch {
-	case p.err == nil && !w.plan.usesQueue():
+	case w.isOutcome(p.err):
 		p.retired = true
 		w.recordLocked("%v has finished", p)
 		if !p.isWorker() {
@@ -268,6 +285,9 @@ func (w *world) handleEnd(p *process) (winner *process) {
 	case w.winner != nil && hasGivenUp(p.err):
 		p.retired = true
 		w.recordLocked("%v gives up: %v", p, p.err)
+		if p.session.isOwedOutcome() {
+			w.violationLocked("%v was welcomed by the last leader, but has not learned the job's outcome", p)
+		}
 		return nil
 	case p.passHung.Load() && errors.Is(p.err, worker.ErrHung):
 		w.recordLocked("%v exits after a hung pass", p)

@@ -3,9 +3,11 @@
 //
 //	go run ./internal/sim/replay -seed 17
 //	go run ./internal/sim/replay -o bin/simulation.test
+//	go run ./internal/sim/replay -dpt -o bin/paused/dpt
 //
 // The first form prints the trace of seed 17, and the second only builds the binary. The extended
-// tests of package sim use the same binary, so their failures reproduce here.
+// tests of package sim use the same binary, so their failures reproduce here. The third form builds
+// the real program with that runtime, whose goroutines then pause at random if SIM_PAUSES is set.
 package main
 
 import (
@@ -19,7 +21,10 @@ import (
 	"strings"
 )
 
-const simulation = "github.com/dptune/dpt/internal/sim"
+const (
+	simulation = "github.com/dptune/dpt/internal/sim"
+	program    = "github.com/dptune/dpt/cmd/dpt"
+)
 
 func main() {
 	if runtime := os.Getenv(linkVariable); runtime != "" {
@@ -29,8 +34,9 @@ func main() {
 	seed := flag.Int64("seed", -1, "run this seed")
 	bug := flag.String("bug", "", "inject this bug (see package injected)")
 	log := flag.Bool("log", false, "include process logs in the trace")
+	dpt := flag.Bool("dpt", false, "build the real program instead of the test binary")
 	flag.Parse()
-	exit(run(*out, *seed, *bug, *log))
+	exit(run(*out, *seed, *bug, *log, *dpt))
 }
 
 // exit terminates the program, propagating the exit status of a failed subprocess.
@@ -47,9 +53,12 @@ func exit(err error) {
 }
 
 // run builds the binary at out, or in a temporary directory, and runs seed unless it is negative.
-func run(out string, seed int64, bug string, log bool) error {
+func run(out string, seed int64, bug string, log, dpt bool) error {
 	if out == "" && seed < 0 {
 		return errors.New("specify -o or -seed")
+	}
+	if dpt && seed >= 0 {
+		return errors.New("the real program cannot replay a seed; remove -dpt or -seed")
 	}
 
 	dir, err := os.MkdirTemp("", "dpt-replay-")
@@ -66,7 +75,12 @@ func run(out string, seed int64, bug string, log bool) error {
 		return err
 	}
 
-	if err := build(dir, out); err != nil {
+	// Skip vet, which -toolexec would rerun on all dependencies.
+	command, target := []string{"test", "-c", "-vet=off", "-tags", "replay,injectbugs"}, simulation
+	if dpt {
+		command, target = []string{"build"}, program
+	}
+	if err := build(dir, append(command, "-o", out), target); err != nil {
 		return err
 	}
 	if seed < 0 {
@@ -88,9 +102,9 @@ func run(out string, seed int64, bug string, log bool) error {
 // the path of the archive of the edited runtime.
 const linkVariable = "DPT_REPLAY_RUNTIME"
 
-// build compiles the patched runtime and links the test binary against it. The patches do not
-// change the runtime's export data, so other packages come from the build cache.
-func build(dir, out string) error {
+// build compiles the patched runtime and runs a go command that links target against it. The patches
+// do not change the runtime's export data, so other packages come from the build cache.
+func build(dir string, command []string, target string) error {
 	overlay, trimPaths, err := edit(dir)
 	if err != nil {
 		return err
@@ -121,15 +135,16 @@ func build(dir, out string) error {
 		return err
 	}
 
-	// Skip vet, which -toolexec would rerun on all dependencies. The go command splits the value of
-	// that flag at spaces, unless it is quoted.
-	cmd := exec.Command("go", "test", "-c", "-vet=off", "-tags", "replay,injectbugs",
-		"-toolexec", `"`+self+`"`, "-o", out, simulation)
+	// The go command does not know that runTool replaces the runtime. Without the name of its archive
+	// in the flags, it would take an existing binary with other patches for up to date.
+	identity := "-ldflags=-X main.patchedRuntime=" + filepath.Base(runtime)
+	tool := `"` + self + `"` // The value of -toolexec is split at spaces, unless it is quoted.
+	cmd := exec.Command("go", append(command, identity, "-toolexec", tool, target)...)
 	cmd.Env = append(os.Environ(), linkVariable+"="+runtime)
 	cmd.Stdout = os.Stderr
 	cmd.Stderr = os.Stderr
 	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("build the simulation: %w", err)
+		return fmt.Errorf("build %s: %w", target, err)
 	}
 
 	return nil

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	gobuild "go/build"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -143,7 +144,12 @@ func edit(dir string) (overlay, trimPaths string, err error) {
 
 	var list struct{ Replace map[string]string }
 	list.Replace = map[string]string{}
-	for name, changes := range edits {
+	all := maps.Clone(edits)
+	for name, changes := range pauseEdits {
+		all[name] = slices.Concat(all[name], changes)
+	}
+
+	for name, changes := range all {
 		path := filepath.Join(root, "src", "runtime", name)
 		data, err := os.ReadFile(path)
 		if err != nil {
@@ -160,7 +166,7 @@ func edit(dir string) (overlay, trimPaths string, err error) {
 		}
 
 		if name == "rand.go" {
-			text += addition
+			text += addition + pauseAddition
 		}
 
 		list.Replace[path] = filepath.Join(dir, name)

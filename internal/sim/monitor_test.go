@@ -1,0 +1,198 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/dptune/dpt/coordinator"
+	jobclient "github.com/dptune/dpt/coordinator/client"
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/worker"
+)
+
+// This file checks what a cluster owes while it is calm: no fault is in effect, no coordinator starts
+// or dies, and the leader stays the same. It need not be complete, because a lost replica may never
+// return.
+
+const (
+	// progressTimeout is how long a calm cluster with a majority and a worker may commit nothing. It
+	// is the time in which TestLiveness requires the throughput to return.
+	progressTimeout = recoveryTime
+	// watcherTimeout is how long a watcher may take to learn of its job in a calm cluster, and to return
+	// after its coordinator.
+	watcherTimeout = 5 * time.Second
+)
+
+// disturb records that the cluster is not calm for the next d. w.mu is held.
+func (w *world) disturb(d time.Duration) { w.calmSince = max(w.calmSince, w.now()+d) }
+
+// onTerm is called when a replica starts the leader's work.
+func (w *world) onTerm(p *process) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if p.dead {
+		return
+	}
+
+	w.terms++
+	if w.terms > 1 { // The first has no predecessor whose sessions would end.
+		w.disturb(0)
+	}
+}
+
+// monitor checks every second that the standalone job advances, and that its watchers are served.
+func (w *world) monitor() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.winner != nil {
+		return
+	}
+
+	var replicas []*process
+	workers := 0
+	for _, p := range w.processes {
+		switch {
+		case p.dead || p.name == byzantineHost:
+		case p.isWorker():
+			workers++
+		default:
+			replicas = append(replicas, p)
+		}
+	}
+
+	hasMajority := 2*len(replicas) > w.plan.Replicas
+	if !hasMajority || workers == 0 {
+		w.excusedAt = w.now()
+	}
+	if w.now()-max(w.calmSince, w.excusedAt) > progressTimeout {
+		w.violationLocked("%v and %d workers have committed nothing for %v", replicas, workers, progressTimeout)
+		return
+	}
+
+	// A follower's watcher is served by the leader, which may still be loading.
+	limit := watcherTimeout
+	if w.plan.Replicas > 1 {
+		limit += w.plan.SlowLoad + w.plan.SlowTakeover
+	}
+	for _, p := range replicas {
+		uninformed := p.ledger != nil && p.watchedStep < p.lastKnown
+		if uninformed && hasMajority && w.now()-max(w.calmSince, p.reportedAt) > limit {
+			w.violationLocked("the watcher of %v has not learned of step %d for %v", p, p.lastKnown, limit)
+			return
+		}
+	}
+
+	w.schedule(w.now()+time.Second, w.monitor)
+}
+
+// watch follows the job as dpt-coord does, which cannot exit before its watcher has returned. Call
+// await after the coordinator has returned.
+func (p *process) watch(cfg *coordinator.Config) (await func()) {
+	w := p.world
+	if !w.plan.Monitored {
+		return func() {}
+	}
+
+	watcher := &jobclient.Watcher{Request: coordpb.WatchJob{IntervalMs: 500}}
+	watcher.OnUpdate = func(u *coordpb.JobUpdate) {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if u.Job != nil {
+			p.watchedStep = ids.Step(u.Job.Step)
+		}
+	}
+
+	ctx, giveUp := context.WithCancel(context.Background())
+	var following sync.WaitGroup
+	cfg.Connected = func(conn grpc.ClientConnInterface) {
+		following.Go(func() { watcher.Follow(ctx, coordpb.NewJobsClient(conn)) })
+	}
+
+	return func() {
+		defer giveUp()
+		late := time.AfterFunc(watcherTimeout, func() {
+			defer giveUp()
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			if !p.dead && !w.shuttingDown {
+				w.violationLocked("%v has returned %v, but its watcher keeps the process alive", p, p.err)
+			}
+		})
+		defer late.Stop()
+		following.Wait()
+	}
+}
+
+// sessionTracker finds out when a worker dialed for the last session in which it was welcomed. A
+// later moment would not do, because a welcome can arrive after its coordinator has died. The tracker
+// is guarded by world.mu.
+type sessionTracker struct {
+	world     *world
+	dialedAt  time.Duration // The last connection to a coordinator, which may be a tunnel.
+	inSession bool
+	welcomed  bool
+	beganAt   time.Duration // It is valid if welcomed is set.
+}
+
+// install makes a worker report to the tracker.
+func (s *sessionTracker) install(cfg *worker.Config) {
+	w := s.world
+	dial := cfg.Dial
+	cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+		if strings.HasSuffix(addr, fmt.Sprint(":", workerPort)) {
+			w.mu.Lock()
+			s.dialedAt = w.now()
+			w.mu.Unlock()
+		}
+		return dial(ctx, addr)
+	}
+
+	// A worker sends nothing but its Hello, which Send does not see, and Leave until it is welcomed.
+	cfg.Send = func(m *coordpb.WorkerMessage) bool {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if m.GetHeartbeat() != nil && !s.inSession {
+			s.inSession = true
+			s.welcomed = true
+			s.beganAt = s.dialedAt
+		}
+		return true
+	}
+	cfg.Observer = s
+}
+
+func (s *sessionTracker) Joined(joined bool) {
+	s.world.mu.Lock()
+	defer s.world.mu.Unlock()
+	if !joined {
+		s.inSession = false
+	}
+}
+
+func (s *sessionTracker) Stalled(error)         {}
+func (s *sessionTracker) Step(worker.StepStats) {}
+
+// isOwedOutcome reports whether the worker was welcomed in a cluster that has been calm since. Without
+// a limit on its wait, which is the default, a worker that missed the outcome would never exit.
+func (s *sessionTracker) isOwedOutcome() bool { return s.welcomed && s.beganAt >= s.world.calmSince }
+
+// isOutcome reports whether a process has ended with the outcome that the standalone job must have.
+func (w *world) isOutcome(err error) bool {
+	if w.plan.usesQueue() {
+		return false
+	}
+	if !w.plan.fails() {
+		return err == nil
+	}
+
+	failure, ok := errors.AsType[*worker.PermanentError](err)
+	return ok && failure.Aborted || errors.As(err, new(*coordinator.FailedError))
+}
