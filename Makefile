@@ -306,12 +306,14 @@ bench: ## Run the Go benchmarks that match BENCH, each for BENCHTIME.
 
 # CHAOS_FLAGS accepts -chaos.calm (one fault at a time), -chaos.events=N (at least N faults of each
 # kind), -chaos.net (network faults; needs root) and -chaos.heartbeat=DURATION.
+# CHAOS_RUNS is the number of rolling restarts and of interrupted runs, with paused goroutines.
 CHAOS ?= 5m
+CHAOS_RUNS ?= 200
 
 .PHONY: chaos
-chaos: ## Kill and pause real processes for CHAOS, compare the results and time the recovery.
-	DPT_TEST_ALL=1 $(GO) test -count=1 -timeout 0 -run '^TestChaos$$' -v ./internal/e2e/process \
-	  -chaos '$(CHAOS)' $(CHAOS_FLAGS)
+chaos: ## Kill and pause real processes for CHAOS, and restart and interrupt them CHAOS_RUNS times.
+	DPT_TEST_ALL=1 $(GO) test -count=1 -timeout 0 -run '^Test(Chaos$$|Stress)' -v ./internal/e2e/process \
+	  -chaos '$(CHAOS)' -chaos.runs '$(CHAOS_RUNS)' $(CHAOS_FLAGS)
 
 .PHONY: parity
 parity: build ## Compare with Transformers, PyTorch and PEFT. Needs internal/scripts/requirements.txt.

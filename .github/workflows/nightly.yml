@@ -1,5 +1,5 @@
 # Run all suites, and the checks whose results change without a commit: a new release of Go, a new
-# input from the fuzzer, or a new vulnerability.
+# input from the fuzzer, a new interleaving of the real programs, or a new vulnerability.
 name: nightly
 
 on:
@@ -38,6 +38,18 @@ jobs:
         with:
           name: fuzz
           path: "**/testdata/fuzz"
+
+  chaos:
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: go.mod
+      - run: make chaos
 
   oldest-gcc:
     runs-on: ubuntu-latest
