@@ -57,13 +57,15 @@ func TestNodeResumesFromDisk(t *testing.T) {
 // A bit flip anywhere in the log is either detected at startup or harmless.
 func TestFlippedBitInTheLog(t *testing.T) {
 	testutil.Extended(t)
-	good, err := os.ReadFile(filepath.Join(dirWithTenSteps(t, false), logFile))
+	intact := dirWithTenSteps(t, false)
+	good, err := os.ReadFile(filepath.Join(intact, logFile))
 	require.NoError(t, err)
 	refused := 0
 	for at := 40; at < len(good); at += 1 + len(good)/61 {
 		bad := bytes.Clone(good)
 		bad[at] ^= 0x10
 		dir := t.TempDir()
+		require.NoError(t, os.CopyFS(dir, os.DirFS(intact)))
 		path := filepath.Join(dir, logFile)
 		require.NoError(t, os.WriteFile(path, bad, 0o600))
 		n, err := open(dir)
