@@ -23,6 +23,12 @@ type process struct {
 	killed  bool
 }
 
+// setsFlag reports whether an entry of the environment would change the commands that the demo
+// prints, as DPT_TOKEN does if the user has exported it for a real cluster.
+func setsFlag(entry string) bool {
+	return strings.HasPrefix(entry, "DPT_") && !strings.HasPrefix(entry, "DPT_TLS_DIR=")
+}
+
 func startProcess(name, program string, args []string, logPath string) (*process, error) {
 	if err := os.MkdirAll(filepath.Dir(logPath), 0o755); err != nil {
 		return nil, err
@@ -41,6 +47,7 @@ func startProcess(name, program string, args []string, logPath string) (*process
 		logPath: logPath,
 		exited:  make(chan struct{}),
 	}
+	p.cmd.Env = slices.DeleteFunc(os.Environ(), setsFlag)
 	p.cmd.Stdout = &p.stdout
 	p.cmd.Stderr = log
 	if err := p.cmd.Start(); err != nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/mini"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // writeTasks writes a few rows of every kind of task to the current directory.
@@ -80,7 +81,7 @@ func TestEvalOfBaseModelIsTheUntunedBaseline(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			run := t.TempDir()
 			train := slices.Concat([]string{"train", "--out", run},
-				strings.Fields(flags+" --steps 1 --batch-size 1 --prompt-length 2 --threads 1"))
+				testutil.Fields(flags+" --steps 1 --batch-size 1 --prompt-length 2 --threads 1"))
 			code, _, stderr := cmdtest.RunExact(t, nil, train...)
 			require.Zero(t, code, stderr)
 			job, err := outputs.ReadJobFile(run)
@@ -88,7 +89,7 @@ func TestEvalOfBaseModelIsTheUntunedBaseline(t *testing.T) {
 			untuned := job.UntunedEvaluation
 			require.NotNil(t, untuned)
 
-			code, stdout, stderr := cmdtest.RunExact(t, nil, strings.Fields("eval --threads 1 "+flags)...)
+			code, stdout, stderr := cmdtest.RunExact(t, nil, testutil.Fields("eval --threads 1 "+flags)...)
 			require.Zero(t, code, stderr)
 			var want, got map[string]any
 			require.NoError(t, json.Unmarshal(untuned.Metrics, &want))
@@ -192,7 +193,7 @@ func TestFlagsForTheRowsApplyToTheTasksOfABaseModel(t *testing.T) {
 		"--task record --data glue",
 		"--data renamed.csv --text-column question --target-column reply",
 	} {
-		got := cmdtest.MustRun(t, nil, strings.Fields("eval --metrics bleu --max-target-length 1 "+flags)...)
+		got := cmdtest.MustRun(t, nil, testutil.Fields("eval --metrics bleu --max-target-length 1 "+flags)...)
 		assert.Contains(t, got, `{"bleu":`, flags)
 	}
 }

@@ -28,7 +28,7 @@ func writeTestSplits(t *testing.T) {
 }
 
 func submit(t *testing.T, flags string) (code int, stderr string) {
-	code, _, stderr = cmdtest.Run(t, nil, strings.Fields("eval --task rte --submission out "+flags)...)
+	code, _, stderr = cmdtest.Run(t, nil, testutil.Fields("eval --task rte --submission out "+flags)...)
 	return code, stderr
 }
 
