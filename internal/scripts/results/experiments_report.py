@@ -57,7 +57,8 @@ def spread(scores):
 def methods():
     """Lists each method at the rate that the holdout chose."""
     searches = experiments.rates(lookup)
-    header = ["Method", "Parameters", "Gradients, KB per step", "State, KB per step", "Rate", "Seeds", "Test accuracy"]
+    traffic = ["Gradients, KB per step", "State, KB per step"]
+    header = ["Method", "Parameters", *traffic, "Learning rate", "Seeds", "Test accuracy"]
     return header, [
         [name, f"{sent['parameters']:,}", f"{sent['sent_bytes'] / 1000:,.0f}", f"{sent['upload_bytes'] / 1000:,.0f}",
          rate, len(scores), spread(scores)]
