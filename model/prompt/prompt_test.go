@@ -254,8 +254,10 @@ func TestConfig(t *testing.T) {
 	cfg := dpt(1024, 10, 100)
 	assert.Equal(t, 11_240, cfg.Size())
 
-	got := fmt.Sprint(cfg.Tensors())
-	assert.Equal(t, "[{A [1024 10] 0 true} {B [10 100] 10240 true}]", got)
+	assert.Equal(t, []Tensor{
+		{Name: "A", Shape: []int{1024, 10}, Factor: true},
+		{Name: "B", Shape: []int{10, 100}, Offset: 10_240, Factor: true, Precise: true},
+	}, cfg.Tensors())
 
 	for want, bad := range map[string]Config{
 		`unknown method "lora", want one of dpt`: {Method: "lora", Dim: 1, Length: 1, Bottleneck: 1},
