@@ -251,8 +251,7 @@ func (s situation) observe(t *testing.T, more ...string) string {
 		log := p.log.String()
 		// A coordinator may describe its job before it has written job.json.
 		trains := s.args[0] == "dpt-coord" || s.args[1] == "train"
-		jobFiles, _ := filepath.Glob("*/job.json")
-		lacksJobFile := trains && strings.Contains(log, "msg=job ") && len(jobFiles) == 0
+		lacksJobFile := trains && strings.Contains(log, "msg=job ") && !hasJobFile()
 		return p.hasExited() || until.MatchString(log) && !lacksJobFile
 	})
 	output := p.log.String()
@@ -266,6 +265,14 @@ func (s situation) observe(t *testing.T, more ...string) string {
 		description += describeFile(t, name, s.until != "")
 	}
 	return description
+}
+
+// hasJobFile reports whether a job.json exists below the working directory, in the directory of
+// --out or in the default one, runs/TASK.
+func hasJobFile() bool {
+	inOut, _ := filepath.Glob("*/job.json")
+	inDefault, _ := filepath.Glob("runs/*/job.json")
+	return len(inOut)+len(inDefault) > 0
 }
 
 // describeFile returns what a file shows of the flags. Most files of a stopped command depend on
