@@ -66,7 +66,7 @@ func TestMinorityIsEvicted(t *testing.T) {
 	}
 }
 
-// A single wrong result may come from a peer's wrong sum, so it is not held against the worker.
+// A single wrong result may come from a peer's wrong sum, so the worker is not evicted for it.
 func TestSingleDisagreementRepeatsStep(t *testing.T) {
 	f := newFleet(t, 3)
 	f.attemptStep(func(w *tracker.Worker, r *coordpb.Report) {
