@@ -94,7 +94,8 @@ func (d Dir) Names() ([]string, error) {
 }
 
 // Remove deletes the named files in the given order, and the subdirectories that this leaves empty.
-// It keeps a file that is not listed or has been modified, which is the user's from then on.
+// It keeps a file that is not listed or has been modified, which is the user's from then on. Through
+// a symbolic link that leaves the directory, it deletes only a sealed file.
 func (d Dir) Remove(names ...string) error {
 	l, err := d.read()
 	if err != nil || len(names) == 0 {
@@ -102,12 +103,12 @@ func (d Dir) Remove(names ...string) error {
 	}
 
 	for _, name := range names {
-		_, listed := l.Files[name]
+		recorded, listed := l.Files[name]
 		if !listed {
 			continue
 		}
 		err := d.check(l, name)
-		if err == nil {
+		if err == nil && d.mayRemove(name, recorded) {
 			err = d.removeFile(name)
 		}
 		if err != nil && !IsForeign(err) {
@@ -116,6 +117,17 @@ func (d Dir) Remove(names ...string) error {
 		delete(l.Files, name)
 	}
 	return d.write(l)
+}
+
+// mayRemove reports whether a file that has passed the check may be deleted. A downloaded directory
+// could hold a link to the user's home, with a list that claims the files there. Its author cannot
+// know their digests, so nothing less counts as evidence outside the directory.
+func (d Dir) mayRemove(name, recorded string) bool {
+	if _, _, inside := (fsutil.Roots{d.path}).Locate(d.pathOf(name)); inside {
+		return true
+	}
+	digest, err := digestOf(d.pathOf(name))
+	return err == nil && digest == recorded
 }
 
 func (d Dir) removeFile(name string) error {

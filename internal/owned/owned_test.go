@@ -2,6 +2,8 @@ package owned
 
 import (
 	"bytes"
+	"crypto/sha256"
+	"fmt"
 	"os"
 	"path/filepath"
 	"syscall"
@@ -112,6 +114,37 @@ func TestListCannotClaimFilesOutside(t *testing.T) {
 
 	require.NoError(t, In(filepath.Join(parent, "out"), "test").Remove("../notes"))
 	assert.Equal(t, "mine", read(t, parent, "notes"))
+}
+
+// The directory has the links "file" and "dir", which both lead to a file outside it.
+func TestRemoveThroughALinkThatLeavesTheDirectory(t *testing.T) {
+	digestOfText := fmt.Sprintf("%x", sha256.Sum256([]byte("text")))
+	for _, c := range []struct {
+		name     string
+		recorded string
+		content  string
+		survives bool
+	}{
+		{"sealed", digestOfText, "text", false},
+		{"unsealed", unsealed, "text", true},
+		{"another digest", digestOfText, "other text", true},
+		{"empty", digestOfText, "", true},
+	} {
+		for _, name := range []string{"file", "dir/notes"} {
+			t.Run(c.name+" "+name, func(t *testing.T) {
+				outside := t.TempDir()
+				write(t, outside, "notes", c.content)
+				d := In(t.TempDir(), "test")
+				require.NoError(t, os.Symlink(filepath.Join(outside, "notes"), d.pathOf("file")))
+				require.NoError(t, os.Symlink(outside, d.pathOf("dir")))
+				require.NoError(t, d.write(list{Files: map[string]string{name: c.recorded}}))
+
+				require.NoError(t, d.Remove(name))
+				_, err := os.Stat(filepath.Join(outside, "notes"))
+				assert.Equal(t, c.survives, err == nil)
+			})
+		}
+	}
 }
 
 func TestUsersFileWithTheNameOfTheList(t *testing.T) {
