@@ -13,8 +13,8 @@ import (
 	"log/slog"
 	"maps"
 	"path/filepath"
+	"regexp"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/dptune/dpt/coordinator/ids"
@@ -31,6 +31,9 @@ const (
 	partialSuffix = ".tmp"
 	corruptSuffix = ".corrupt"
 )
+
+// leftoverName matches the names that the store gives such files, so that it deletes no others.
+var leftoverName = regexp.MustCompile(`^[0-9a-f]{64}(\.[0-9]+\.tmp|\.corrupt)$`)
 
 // Store is a directory of blobs. It is safe for concurrent use.
 type Store struct {
@@ -57,7 +60,7 @@ func OpenOn(disk Disk, dir string, logger *slog.Logger) (*Store, error) {
 	}
 
 	for _, name := range names {
-		if strings.HasSuffix(name, partialSuffix) || strings.HasSuffix(name, corruptSuffix) {
+		if leftoverName.MatchString(name) {
 			if err := disk.Remove(name); err != nil {
 				return nil, fmt.Errorf("blobs: %w", err)
 			}

@@ -249,3 +249,22 @@ func TestCorruption(t *testing.T) {
 		})
 	}
 }
+
+func TestOpenDeletesOnlyItsOwnLeftovers(t *testing.T) {
+	digest := ids.Sum([]byte("blob")).String()
+	for name, survives := range map[string]bool{
+		digest + ".12" + partialSuffix: false,
+		digest + corruptSuffix:         false,
+		digest + ".copy.tmp":           true,
+		"notes.tmp":                    true,
+		"notes.corrupt":                true,
+	} {
+		dir := t.TempDir()
+		path := filepath.Join(dir, name)
+		require.NoError(t, os.WriteFile(path, []byte("text"), 0o644))
+
+		open(t, dir)
+		_, err := os.Stat(path)
+		assert.Equal(t, survives, err == nil, name)
+	}
+}
