@@ -11,19 +11,25 @@ import (
 )
 
 const (
-	// A worker that crashes within minUptime, maxQuickExits times in a row, is not restarted.
-	minUptime     = 10 * time.Second
-	maxQuickExits = 3
-	restartDelay  = 500 * time.Millisecond
+	// A worker is not restarted after maxFailures in a row. One that is killed after minUptime starts
+	// a new count, because that is preemption and not a fault of the worker.
+	maxFailures  = 3
+	minUptime    = 10 * time.Second
+	restartDelay = 500 * time.Millisecond
 	// rejoinDelay is how long a coordinator that has dismissed its workers has to exit.
 	rejoinDelay = 10 * time.Second
 )
+
+// ErrFaulty marks an error of Config.RunWorker with which the worker has given up, for example after
+// a failed self-test. It counts as a failure however long the worker ran, because loading a large
+// model takes minutes.
+var ErrFaulty = errors.New("faulty worker")
 
 // supervise runs a local worker, in this process or another, until the job finishes or ctx is done.
 // It returns an error only if the worker itself is at fault, because an error stops the coordinator
 // and replaces its account of the job.
 func supervise(ctx context.Context, run func() error) error {
-	quickExits := 0
+	failures := 0
 	for {
 		start := time.Now()
 		err := run()
@@ -39,14 +45,14 @@ func supervise(ctx context.Context, run func() error) error {
 			delay = rejoinDelay
 		case isPermanent:
 			return err
-		case time.Since(start) > minUptime:
-			quickExits = 1
+		case time.Since(start) > minUptime && !errors.Is(err, ErrFaulty):
+			failures = 1
 		default:
-			quickExits++
+			failures++
 		}
 
-		if quickExits >= maxQuickExits {
-			return fmt.Errorf("exited %d times shortly after starting, last with %w", quickExits, err)
+		if failures >= maxFailures {
+			return fmt.Errorf("exited %d times in a row, last with %w", failures, err)
 		}
 		if sleep.For(ctx, delay) != nil {
 			return nil

@@ -31,6 +31,7 @@ func TestSupervise(t *testing.T) {
 		{"the worker is evicted", time.Second, evicted, time.Hour, 1, evicted},
 		{"the worker crashes at once", time.Second, crash, time.Hour, 3, crash},
 		{"the worker crashes now and then", time.Minute, crash, 5 * time.Minute, 5, nil},
+		{"the self-test fails after a slow load", time.Minute, ErrFaulty, time.Hour, 3, ErrFaulty},
 		{"the worker fails as it is stopped", time.Minute, evicted, time.Second, 1, nil},
 	} {
 		synctest.Test(t, func(t *testing.T) {

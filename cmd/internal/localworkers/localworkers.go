@@ -18,6 +18,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/security"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/worker"
+	"github.com/dptune/dpt/worker/launch"
 )
 
 // stopGrace is the time between SIGTERM and SIGKILL.
@@ -72,10 +73,14 @@ func run(ctx context.Context, args, env []string, stderr io.Writer) error {
 // errorOf gives the failure of a subprocess the meaning of its exit code. A worker exits with
 // cli.ExitPermanent only if its coordinator has told it that the job cannot go on.
 func errorOf(code int, failure error) error {
-	if code == cli.ExitPermanent {
+	switch code {
+	case cli.ExitPermanent:
 		return &worker.PermanentError{Err: failure, Aborted: true}
+	case cli.ExitFaulty:
+		return &cli.FaultyError{Err: fmt.Errorf("%w: %w", launch.ErrFaulty, failure)}
+	default:
+		return &cli.FaultyError{Err: failure}
 	}
-	return &cli.FaultyError{Err: failure}
 }
 
 // lastLine forwards a worker's standard error and retains the last line.

@@ -14,6 +14,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/security"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/worker"
+	"github.com/dptune/dpt/worker/launch"
 )
 
 // As a worker subprocess, the test binary prints its arguments and fails.
@@ -54,5 +55,14 @@ func TestFailedJobIsNotACrash(t *testing.T) {
 	const killed = -1
 	for _, code := range []int{killed, cli.ExitFailed, cli.ExitUsage, cli.ExitFaulty} {
 		assert.NotErrorAs(t, errorOf(code, assert.AnError), &permanent, "exit code %d", code)
+	}
+}
+
+func TestOnlyAWorkerThatGivesUpIsFaulty(t *testing.T) {
+	assert.ErrorIs(t, errorOf(cli.ExitFaulty, assert.AnError), launch.ErrFaulty)
+
+	const killed = -1
+	for _, code := range []int{killed, cli.ExitFailed, cli.ExitUsage, cli.ExitPermanent} {
+		assert.NotErrorIs(t, errorOf(code, assert.AnError), launch.ErrFaulty, "exit code %d", code)
 	}
 }
