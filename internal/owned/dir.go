@@ -94,8 +94,8 @@ func (d Dir) Names() ([]string, error) {
 }
 
 // Remove deletes the named files in the given order, and the subdirectories that this leaves empty.
-// It keeps a file that is not listed or has been modified, which is the user's from then on. Through
-// a symbolic link that leaves the directory, it deletes only a sealed file.
+// It keeps a file that is not listed or has been modified, which is the user's from then on.
+// Through a symbolic link that leaves the directory, it deletes only a sealed file.
 func (d Dir) Remove(names ...string) error {
 	l, err := d.read()
 	if err != nil || len(names) == 0 {

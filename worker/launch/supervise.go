@@ -20,9 +20,9 @@ const (
 	rejoinDelay = 10 * time.Second
 )
 
-// ErrFaulty marks an error of Config.RunWorker with which the worker has given up, for example after
-// a failed self-test. It counts as a failure however long the worker ran, because loading a large
-// model takes minutes.
+// ErrFaulty marks an error of Config.RunWorker with which the worker has given up, for example
+// after a failed self-test. It counts as a failure however long the worker ran, because loading a
+// large model takes minutes.
 var ErrFaulty = errors.New("faulty worker")
 
 // supervise runs a local worker, in this process or another, until the job finishes or ctx is done.

@@ -21,8 +21,7 @@ NETWORKS = {"lan": "LAN", "lan-dilated": "LAN, dilated", "wan": "WAN", "wan-dila
 EXTRA_WORKERS = {"slow": "Ten times slower", "narrow": "1 Mbit/s", "far": "300 ms away"}
 MEASURED = slice(-16, None)  # These steps of a scaling run are measured.
 
-# The version is dpt's, and empty for DDP.
-Cell = collections.namedtuple("Cell", "method network workers system extra version", defaults=["", ""])
+Cell = collections.namedtuple("Cell", "method network workers system extra", defaults=[""])
 
 PREEMPTION = {
     "dpt": ("dpt", "#0072b2"),
@@ -46,11 +45,6 @@ class Scaling:
         self.runs = collections.defaultdict(list)
         for run in read("scaling"):
             self.runs[Cell(*(run[field] for field in Cell._fields))].append(run)
-        self.latest = max(cell.version for cell in self.runs)
-
-        # DDP keeps only its runs beside the latest version, because the others may be from another CPU.
-        for cell in sorted(cell for cell in self.runs if cell.system.startswith("ddp")):
-            self.runs[cell._replace(version="")] = self.runs.pop(cell)
 
     def times(self, cell):
         return [statistics.mean(run["steps_ms"][MEASURED]) for run in self.runs[cell]]
@@ -61,7 +55,7 @@ class Scaling:
     def speedup(self, cell):
         """Compares with one worker of the same system on the LAN."""
         system = "ddp" if cell.system.startswith("ddp") else "auto"
-        return self.step_ms(Cell(cell.method, "lan", 1, system, version=cell.version)) / self.step_ms(cell)
+        return self.step_ms(Cell(cell.method, "lan", 1, system)) / self.step_ms(cell)
 
     def used_workers(self, cell):
         counts = [count for run in self.runs[cell] for count in run["used_workers"][MEASURED]]
@@ -80,32 +74,28 @@ class Scaling:
     def cells(self, **fields):
         found = [cell for cell in self.runs if all(getattr(cell, name) == value for name, value in fields.items())]
         return sorted(found, key=lambda cell: (
-            list(METHODS).index(cell.method), list(NETWORKS).index(cell.network), cell.workers, cell.version))
+            list(METHODS).index(cell.method), list(NETWORKS).index(cell.network), cell.workers))
 
 
 def write_scaling_tables(scaling):
     def peers(cell):
-        """Returns the cells of DDP, which stand beside only the latest version that has been measured."""
-        superseded = any(other > cell for other in scaling.runs if other._replace(version=cell.version) == cell)
-        return ["" if superseded else scaling.format(cell._replace(system=system, version=""))
-                for system in ("ddp", "ddp-fp16", "ddp-powersgd")]
+        return [scaling.format(cell._replace(system=system)) for system in ("ddp", "ddp-fp16", "ddp-powersgd")]
 
-    header = ["Method", "Network", "Workers", "Version", "dpt", "In use", "DDP", "DDP, fp16", "DDP, PowerSGD"]
+    header = ["Method", "Network", "Workers", "dpt", "In use", "DDP", "DDP, fp16", "DDP, PowerSGD"]
     sections.write_table("scaling", header, [
-        [METHODS[cell.method], NETWORKS[cell.network], cell.workers, cell.version, scaling.format(cell),
-         scaling.used_workers(cell), *peers(cell)]
-        for cell in scaling.cells(system="auto", extra="") if cell.workers in (1, 4, 16)])
+        [METHODS[cell.method], NETWORKS[cell.network], cell.workers, scaling.format(cell), scaling.used_workers(cell),
+         *peers(cell)]
+        for cell in scaling.cells(system="auto", extra="") if cell.workers in (1, 16)])
 
     def kilobytes(cell, field):
         return f"{statistics.median(run[field] for run in scaling.runs[cell]) / 1000:,.0f}"
 
-    rows = [[METHODS[cell.method], NETWORKS[cell.network], kilobytes(cell, "sent_bytes"),
-             kilobytes(cell, "upload_bytes")]
-            for cell in scaling.cells(system="auto", extra="", workers=16, version=scaling.latest)
-            if "upload_bytes" in scaling.runs[cell][0]]
-    if rows:
-        header = ["Method", "Network", "Gradients from each worker, KB per step", "State from one worker, KB per step"]
-        sections.write_table("traffic", header, rows)
+    header = ["Method", "Network", "Gradients from each worker, KB per step", "State from one worker, KB per step",
+              "Cores used by all processes"]
+    sections.write_table("traffic", header, [
+        [METHODS[cell.method], NETWORKS[cell.network], kilobytes(cell, "sent_bytes"), kilobytes(cell, "upload_bytes"),
+         f"{statistics.median(run['cores'] for run in scaling.runs[cell]):.1f}"]
+        for cell in scaling.cells(system="auto", extra="", workers=16)])
 
     rows = []
     for extra, label in EXTRA_WORKERS.items():
@@ -124,8 +114,8 @@ def plot_scaling(scaling):
         ours = [cell for cell in cells if cell.system == "auto" and cell.network.startswith("wan")]
         best_ddp = min((cell for cell in cells if cell.system.startswith("ddp") and cell.network == "wan"),
                        key=scaling.step_ms)
-        labels = [f"dpt {cell.version}" + cell.network.removeprefix("wan").replace("-", ", ") for cell in ours]
-        colors = ["#0072b2" if cell.version == scaling.latest else "#999999" for cell in ours]
+        labels = ["dpt" + cell.network.removeprefix("wan").replace("-", ", ") for cell in ours]
+        colors = ["#0072b2"] * len(ours)
         bars = ax.barh([*labels, "DDP, best"], [scaling.speedup(cell) for cell in [*ours, best_ddp]],
                        color=[*colors, "#d55e00"])
         ax.bar_label(bars, fmt="%.1f", padding=2)
