@@ -134,8 +134,9 @@ func checkSums(t testing.TB, accs []*Accumulator, sums []*big.Int) {
 	t.Helper()
 	for r, acc := range accs {
 		for i, want := range sums {
-			got := bigOf(acc.words[i])
-			require.Zerof(t, got.Cmp(want), "rank %d, number %d: got %v units, want %v", r, i, got, want)
+			if got := bigOf(acc.words[i]); got.Cmp(want) != 0 {
+				require.Failf(t, "wrong sum", "rank %d, number %d: got %v units, want %v", r, i, got, want)
+			}
 		}
 	}
 }
@@ -311,8 +312,9 @@ func TestChunksLargerThanEveryWindow(t *testing.T) {
 		for j := range length {
 			want := word{lo: size * uint64(j), hi: size * (size - 1) / 2}
 			for i := range accs {
-				require.Equalf(t, want, accs[i].words[j],
-					"rank %d, number %d: got %v, want %v", i, j, accs[i].words[j], want)
+				if got := accs[i].words[j]; got != want {
+					require.Failf(t, "wrong sum", "rank %d, number %d: got %v, want %v", i, j, got, want)
+				}
 			}
 		}
 	}

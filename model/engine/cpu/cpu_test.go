@@ -271,12 +271,17 @@ func TestLargeWeight(t *testing.T) {
 
 	y, dx := run(e)
 	wantY, wantDX := run(ref)
-	for i := range y {
-		require.InDeltaf(t, wantY[i], y[i], 1e-5*50, "forward: element %d is %g, want %g", i, y[i], wantY[i])
-	}
+	requireNear(t, "forward", wantY, y, 1e-5*50)
+	requireNear(t, "backward", wantDX, dx, 1e-5*1500)
+}
 
-	for i := range dx {
-		require.InDeltaf(t, wantDX[i], dx[i], 1e-5*1500, "backward: element %d is %g, want %g", i, dx[i], wantDX[i])
+// requireNear is require.InDeltaSlice for tensors with millions of elements. A NaN fails it.
+func requireNear(t *testing.T, what string, want, got []float64, delta float64) {
+	t.Helper()
+	for i := range want {
+		if !(math.Abs(got[i]-want[i]) <= delta) {
+			require.Failf(t, what, "element %d is %g, want %g within %g", i, got[i], want[i], delta)
+		}
 	}
 }
 
