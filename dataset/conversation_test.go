@@ -32,6 +32,7 @@ func TestConversationsInEveryFormat(t *testing.T) {
 		{Role: "assistant", Content: "a"}, {Role: "user", Content: "q"},
 	}
 
+	locations := map[string]string{"train.jsonl": "train.jsonl:2", "train.csv": "train.csv:3"}
 	for name, text := range map[string]string{
 		"train.jsonl": strings.Repeat(`{"turns": `+list+"}\n", 2),
 		"train.csv":   "id,turns\n" + strings.Repeat(`1,"`+strings.ReplaceAll(list, `"`, `""`)+"\"\n", 2),
@@ -41,7 +42,7 @@ func TestConversationsInEveryFormat(t *testing.T) {
 		e := train.At(1)
 		assert.Equal(t, want, e.Messages, name)
 		assert.Equal(t, "a", e.Target, name)
-		assert.Contains(t, []string{"train.jsonl:2", "train.csv:3"}, e.Location, name)
+		assert.Equal(t, locations[name], e.Location)
 	}
 }
 

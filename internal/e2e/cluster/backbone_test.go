@@ -21,6 +21,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/internal/download"
 	"github.com/dptune/dpt/internal/redact"
+	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/modeltest"
@@ -254,7 +255,7 @@ func endOf(t *testing.T, ended <-chan error) error {
 	select {
 	case err := <-ended:
 		return err
-	case <-time.After(2 * time.Minute):
+	case <-time.After(testutil.HangLimit()):
 		require.FailNow(t, "the worker continues")
 		return nil
 	}

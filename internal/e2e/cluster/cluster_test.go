@@ -216,7 +216,7 @@ func (c *cluster) finish() *coordinator.Result {
 	case o := <-c.result:
 		require.NoError(c.t, o.err, "coordinator")
 		return o.res
-	case <-time.After(2 * time.Minute):
+	case <-time.After(testutil.HangLimit()):
 		require.FailNow(c.t, "the job does not end")
 	}
 	return nil
@@ -231,7 +231,7 @@ func (c *cluster) awaitStep(want ids.Step) {
 			if s >= want {
 				return
 			}
-		case <-time.After(time.Minute):
+		case <-time.After(testutil.HangLimit()):
 			require.FailNow(c.t, fmt.Sprintf("step %d is not committed", want))
 		}
 	}
@@ -246,7 +246,7 @@ func (c *cluster) awaitLog(message string) {
 			if m == message {
 				return
 			}
-		case <-time.After(time.Minute):
+		case <-time.After(testutil.HangLimit()):
 			require.FailNow(c.t, fmt.Sprintf("the coordinator does not log %q", message))
 		}
 	}
@@ -515,24 +515,15 @@ func TestWorkerWaitsForItsCoordinator(t *testing.T) {
 // awaitFile waits until a file exists.
 func awaitFile(t *testing.T, path string) {
 	t.Helper()
-	for range 6000 {
-		if _, err := os.Stat(path); err == nil {
-			return
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
-	require.FailNow(t, fmt.Sprintf("timed out waiting for %s", path))
+	testutil.Eventually(t, path, func() bool {
+		_, err := os.Stat(path)
+		return err == nil
+	})
 }
 
 // awaitRecorded waits until a directory has all outputs of a finished job.
 func awaitRecorded(t *testing.T, dir string) {
 	t.Helper()
 	awaitFile(t, filepath.Join(dir, "job.json"))
-	for range 6000 {
-		if readJob(t, dir).Finished {
-			return
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
-	require.FailNow(t, fmt.Sprintf("%s does not get the outputs of a finished job", dir))
+	testutil.Eventually(t, "the outputs of a finished job in "+dir, func() bool { return readJob(t, dir).Finished })
 }

@@ -186,7 +186,11 @@ func TestOutcomeCountsAllTraffic(t *testing.T) {
 	s := settings()
 	alone, err := outputs.ReadOutcome(train(t, s, 1))
 	require.NoError(t, err)
-	pair, err := outputs.ReadOutcome(train(t, s, 2))
+
+	// On a busy machine, the leader could otherwise make one of the two a spare, which sends nothing.
+	c := startCoordinatorWith(t, s, 2, t.TempDir(), "", func(c *coordinator.Config) { c.MinNodes = 2 })
+	c.startWorkers(2, nil)
+	pair, err := outputs.ReadOutcome(c.finish().Out)
 	require.NoError(t, err)
 
 	states := pair.Step * int64(pair.Settings.StateSize()) // A small state is uploaded at every step.

@@ -306,14 +306,12 @@ var workersPort = regexp.MustCompile(`listening for workers.*?address"?[=:]"?([^
 // workerAddrOf waits until a coordinator listens for workers and returns the address.
 func workerAddrOf(t *testing.T, p *process) string {
 	t.Helper()
-	for range 600 {
-		if m := workersPort.FindStringSubmatch(p.stderr.String()); m != nil {
-			return m[1]
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
-	require.FailNow(t, fmt.Sprintf("the coordinator does not log its address:\n%s", p.stderr.String()))
-	return ""
+	testutil.Eventually(t, "the coordinator's address", func() bool {
+		return p.hasExited() || workersPort.MatchString(p.stderr.String())
+	})
+	match := workersPort.FindStringSubmatch(p.stderr.String())
+	require.NotNilf(t, match, "the coordinator exited without logging its address:\n%s", &p.stderr)
+	return match[1]
 }
 
 func TestUsageErrors(t *testing.T) {
