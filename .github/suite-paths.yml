@@ -15,11 +15,12 @@ sim-test:
   - [internal/sim/**, internal/injected/**, internal/steptime/**]
 gpu-test:
   - *build
-  - [model/*.go, model/engine/**, model/internal/enginetest/**, model/nn/**]
+  - [model/*.go, model/engine/**, model/internal/**, model/nn/**]
 cross-test:
   - *build
   - &kernels [model/engine/cpu/**, model/internal/**]
   - [internal/gauss/**, model/adapter/**, model/llama/**, model/nn/**, model/optim/**, model/prompt/**]
+  - [allreduce/**, worker/**, model/t5/**, model/tiny/**]
 darwin-vet: &platform
   - *build
   - *kernels
