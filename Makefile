@@ -48,6 +48,12 @@ CUDA ?= $(or $(wildcard /proc/driver/nvidia),$(shell command -v nvidia-smi nvcc)
 # cgo, even through package net. Commands that should reuse those packages need the same flags.
 same_cgo_flags = $(if $(CUDA),if [ -f bin/cuda/env ]; then . bin/cuda/env; fi;)
 
+# Those flags take precedence over an installed toolkit. Without one, the C compiler's search paths
+# suffice. They are in no cache key, so the suites with the gpu tag then reuse the others' packages.
+cuda_paths = C_INCLUDE_PATH='$(CURDIR)/bin/cuda/include'$${C_INCLUDE_PATH:+:$$C_INCLUDE_PATH} \
+  LIBRARY_PATH='$(CURDIR)/bin/cuda/lib'$${LIBRARY_PATH:+:$$LIBRARY_PATH}
+use_cuda = $(if $(CUDA),. bin/cuda/env,export $(cuda_paths))
+
 .PHONY: build
 build: ## Build dpt, dpt-coord and dpt-worker in bin/, with the CUDA engine if a driver or toolkit is present.
 ifeq ($(CUDA),)
@@ -153,8 +159,10 @@ test-data: ## Download the public data sets of the tests to bin/test-data.
 # A suite fails if a prerequisite is missing. Name it in SKIP to leave it out.
 # Most suites leave a core idle, so two lanes run at once. Most tests of clusters in real time share
 # one lane. The other starts with a cross build, so that the lanes begin with different compilations.
-cluster_suites := test demo extended race browser-test k8s-test
-SUITES := $(cluster_suites) darwin-vet lint gpu-test sim-test python-test cross-test manifests
+# Its suites that wait or use one core come early, while the first lane can use the rest. It ends with
+# those that use all cores, so that none is idle if the first lane has finished.
+cluster_suites := test demo extended race browser-test
+SUITES := $(cluster_suites) darwin-vet lint k8s-test cross-test python-test manifests gpu-test sim-test
 selected_suites = $(filter-out $(SKIP),$(SUITES))
 
 .PHONY: test-all
@@ -172,17 +180,17 @@ export GOLANGCI_LINT_CACHE := $(CURDIR)/bin/lint-cache
 
 .PHONY: lint
 lint: cuda ## Check formatting, line lengths, import rules, unchecked errors, vet and staticcheck.
-	. bin/cuda/env && $(GOLANGCI_LINT) run --build-tags gpu
+	$(use_cuda) && $(GOLANGCI_LINT) run --build-tags gpu
 
-# The extended tests of these protocol packages run under the race detector, and those of the
-# simulation in sim-test.
+# The extended tests of these protocol packages run under the race detector, those of the simulation
+# in sim-test, and those of the CUDA engine in gpu-test.
 protocol := /(allreduce|coordinator/internal/replica|internal/e2e/cluster)$$
 # The other packages have no test that DPT_TEST_ALL changes.
 has_extended = grep -rlE --include='*_test.go' 'testutil\.(Is)?Extended\(' . | xargs -n 1 dirname | sort -u
 
 .PHONY: extended
 extended: ## Run the expensive tests, those of the real programs, and those with real checkpoints (DPT_TEST_DATA).
-	DPT_TEST_ALL=1 $(gotest) $$($(has_extended) | grep -vE '$(protocol)|/internal/sim|/cuda/internal/driver')
+	DPT_TEST_ALL=1 $(gotest) $$($(has_extended) | grep -vE '$(protocol)|/internal/sim|/model/engine/cuda')
 	cd internal/e2e/importer && $(gotest) ./...
 
 # A package is concurrent if it imports a synchronization package or net/http, or starts a goroutine.
@@ -207,9 +215,13 @@ cross-test: ## Check one training digest with GCC and Clang on amd64 and, under 
 bin/zig/ziglang/zig:
 	$(PYTHON) -m pip install --quiet --no-deps --target bin/zig ziglang==0.15.2
 
+# Code that never runs, or hardly does, compiles much faster without optimizations.
+unoptimized := -N -l -dwarf=false
+
 .PHONY: darwin-vet
 darwin-vet: bin/zig/ziglang/zig ## Vet all packages and tests for macOS on arm64. Needs pip.
-	ZIG='$(CURDIR)/$<' CC='$(CURDIR)/deploy/release/darwin-cc' CGO_ENABLED=1 GOOS=darwin GOARCH=arm64 $(GO) vet ./...
+	ZIG='$(CURDIR)/$<' CC='$(CURDIR)/deploy/release/darwin-cc' CGO_ENABLED=1 GOOS=darwin GOARCH=arm64 \
+	  $(GO) vet -gcflags='all=$(unoptimized)' ./...
 
 # Outside the CUDA engine, tests that use the emulator have GPU in their names.
 gpu_packages = $(GO) list -tags gpu -test -f '{{.ImportPath}} {{.Deps}}' ./... | \
@@ -229,13 +241,13 @@ bin/cuda/headers-%/include:
 gpu-test: export DPT_TEST_CUDA_INCLUDE := $(cuda_headers:%=$(CURDIR)/%/include)
 gpu-test: cuda $(cuda_headers:=/include) ## Test the CUDA engine on an emulated GPU. Needs g++ and micromamba.
 	$$($(GO) env CXX) --version >/dev/null
-	. bin/cuda/env && export DPT_TEST_ALL=1 && $(gotest) -tags 'gpu' ./model/engine/cuda/... && \
+	$(use_cuda) && export DPT_TEST_ALL=1 && $(gotest) -tags 'gpu' ./model/engine/cuda/... && \
 	  $(gotest) -tags 'gpu' -run GPU $$($(gpu_packages))
 
 # The manifests are outside the test's module, so Go's test cache would miss changes to them.
 .PHONY: manifests
 manifests: ## Validate the manifests against the Kubernetes API types and the programs' flags.
-	cd deploy/test && $(gotest) -count=1 .
+	cd deploy/test && $(gotest) -count=1 -gcflags='k8s.io/...=$(unoptimized)' .
 
 # SCREENS=DIR writes screenshots of both themes instead. COST=N measures the dashboard's overhead.
 .PHONY: browser-test
@@ -261,8 +273,11 @@ bin/python/installed: internal/scripts/parity/requirements-cards.txt
 	touch $@
 
 # CARDS_FLAGS='--published FILE.csv' selects published checkpoints instead of tiny ones.
-# On tiny models, PyTorch's other threads would only spin.
+# On tiny models, PyTorch's other threads would only spin. uv installs no bytecode, so where
+# PYTHONDONTWRITEBYTECODE is set, as in many images, a hundred processes would compile the same modules.
 .PHONY: python-test
+python-test: export PYTHONDONTWRITEBYTECODE :=
+python-test: export PYTHONPYCACHEPREFIX := $(CURDIR)/bin/python-bytecode
 python-test: export OMP_NUM_THREADS := 1
 python-test: build bin/python/installed ## Test the wheel, model cards, trackers and tutorial (DPT_TEST_DATA).
 	deploy/release/test-wheel $(python_env)/bin/python bin/dpt
@@ -321,7 +336,7 @@ parity: build ## Compare with Transformers, PyTorch and PEFT. Needs internal/scr
 
 .PHONY: check-kernels
 check-kernels: cuda ## Test the CUDA engine on an emulated GPU that detects races in every launch.
-	. bin/cuda/env && DPT_TEST_ALL=1 DPT_EMULATED_CHECK=1 $(gotest) -count=1 -tags 'gpu' ./model/engine/cuda
+	$(use_cuda) && DPT_TEST_ALL=1 DPT_EMULATED_CHECK=1 $(gotest) -count=1 -tags 'gpu' ./model/engine/cuda
 
 .PHONY: gpu-check-files
 gpu-check-files: cuda ## Bundle gpu-check in bin/gpu-check for a machine without Go.

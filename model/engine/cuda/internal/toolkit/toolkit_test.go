@@ -45,6 +45,22 @@ int main(void) {
 	assert.True(t, after.ModTime().Equal(before.ModTime()), "the library was rebuilt")
 }
 
+// The flags in the file env lead the C compiler to the header and the library.
+func TestEnvironment(t *testing.T) {
+	if _, err := exec.LookPath("gcc"); err != nil {
+		t.Skip("gcc is not installed")
+	}
+
+	t.Setenv("CC", "gcc")
+	t.Chdir(t.TempDir()) // The flags cannot hold an absolute path with a space.
+	require.NoError(t, write("cuda/include/cuda.h", []byte("int cuInit(unsigned);\n#define FLAGS 0\n")))
+	require.NoError(t, library("cuda/lib"))
+	require.NoError(t, environment("cuda"))
+	require.NoError(t, write("main.c", []byte("#include <cuda.h>\nint main(void) { return cuInit(FLAGS); }\n")))
+
+	assert.NoError(t, command("sh", "-c", ". cuda/env && gcc $CGO_CFLAGS main.c $CGO_LDFLAGS -lcuda -ldl"))
+}
+
 func TestUsableHeader(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "cuda.h")
 	for text, want := range map[string]bool{
