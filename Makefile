@@ -186,7 +186,8 @@ lint: cuda ## Check formatting, line lengths, import rules, unchecked errors, ve
 # in sim-test, and those of the CUDA engine in gpu-test.
 protocol := /(allreduce|coordinator/internal/replica|internal/e2e/cluster)$$
 # The other packages have no test that DPT_TEST_ALL changes.
-has_extended = grep -rlE --include='*_test.go' 'testutil\.(Is)?Extended\(' . | xargs -n 1 dirname | sort -u
+has_extended = grep -rlE --exclude-dir=bin --include='*_test.go' 'testutil\.(Is)?Extended\(' . | \
+  xargs -n 1 dirname | sort -u
 
 .PHONY: extended
 extended: ## Run the expensive tests, those of the real programs, and those with real checkpoints (DPT_TEST_DATA).
@@ -291,7 +292,8 @@ FUZZTIME ?= 5s
 
 .PHONY: fuzz
 fuzz: ## Run each fuzz target for FUZZTIME (5s).
-	@grep -rl --include='*_test.go' '^func Fuzz' . | xargs -n 1 dirname | sort -u | while read -r dir; do \
+	@grep -rl --exclude-dir=bin --include='*_test.go' '^func Fuzz' . | xargs -n 1 dirname | sort -u | \
+	while read -r dir; do \
 	  for target in $$(sed -nE 's/^func (Fuzz[A-Za-z0-9_]*)\(.*/\1/p' "$$dir"/*_test.go); do \
 	    echo "fuzz $$dir $$target"; \
 	    $(GO) test -run '^$$' -fuzz "^$$target\$$" -fuzztime '$(FUZZTIME)' "$$dir"; \

@@ -191,6 +191,11 @@ func TestNothingElseDials(t *testing.T) {
 			return err
 		}
 
+		// Other suites write to these directories at the same time, and copy the sources into bin.
+		if entry.IsDir() && (path == filepath.Join(root, "bin") || path == filepath.Join(root, "runs")) {
+			return fs.SkipDir
+		}
+
 		here := filepath.ToSlash(path)
 		if entry.IsDir() && (strings.HasPrefix(entry.Name(), ".git") || strings.HasSuffix(here, "internal/dial")) {
 			return fs.SkipDir
