@@ -116,6 +116,29 @@ func TestAlias(t *testing.T) {
 	}
 }
 
+func TestErrorNamesTheAliasThatWasWritten(t *testing.T) {
+	t.Chdir(t.TempDir())
+	testutil.WriteFile(t, "flags.toml", []byte("learning_rate = 0"))
+
+	const invalid = "--lr 0: want more than 0 (see p --help)"
+	for args, want := range map[string]string{
+		"--lr 0":              invalid,
+		"--learning-rate 0":   invalid + "; --learning-rate is another name for --lr",
+		"--learning_rate=0":   invalid + "; --learning_rate is another name for --lr",
+		"--config flags.toml": "--config flags.toml: " + invalid + "; --learning_rate is another name for --lr",
+
+		"--learning-rate 1 --lr-decay 0": "--lr-decay 0: want more than 0 (see p --help)",
+	} {
+		c := NewCommand("p", "", "")
+		c.Group("Job").Float(new(float64), "lr", "rate", MoreThan(0.0)).Alias("learning-rate")
+		c.Group("Job").Float(new(float64), "lr-decay", "decay", MoreThan(0.0))
+
+		var stderr bytes.Buffer
+		Run(t.Context(), c, strings.Fields(args), IO{Out: io.Discard, Err: &stderr})
+		assert.Equal(t, "p: "+want+"\n", stderr.String(), args)
+	}
+}
+
 func TestUsageErrors(t *testing.T) {
 	t.Chdir(t.TempDir()) // An absolute path may have a space, and would then be quoted.
 	const dir = "d"

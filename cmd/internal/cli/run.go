@@ -184,7 +184,8 @@ func Run(ctx context.Context, root *Command, args []string, std IO) int {
 		fmt.Fprintln(std.Err, Fit(std.Err, message))
 		return ExitFailed // The interruption may have caused an error that looks permanent.
 	}
-	fmt.Fprintln(std.Err, Fit(std.Err, message+target.environmentNote(err.Error())))
+	notes := target.aliasNote(err.Error()) + target.environmentNote(err.Error())
+	fmt.Fprintln(std.Err, Fit(std.Err, message+notes))
 	return exitCode(err)
 }
 

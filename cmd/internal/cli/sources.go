@@ -73,6 +73,27 @@ func (c *Command) environmentNote(message string) (note string) {
 	return note
 }
 
+// aliasNote names the aliases that the user wrote for the flags that an error's message mentions, or
+// is empty. Messages use a flag's main name, which that user may never have seen.
+func (c *Command) aliasNote(message string) (note string) {
+	written := slices.Clone(c.configKeys)
+	for _, arg := range c.rawArgs {
+		flag, _, _ := strings.Cut(arg, "=")
+		if name, isFlag := strings.CutPrefix(flag, "--"); isFlag {
+			written = append(written, name)
+		}
+	}
+	slices.Sort(written)
+
+	for _, alias := range slices.Compact(written) {
+		name, isAlias := c.aliases[strings.ReplaceAll(alias, "_", "-")]
+		if isAlias && regexp.MustCompile(`--`+name+`($|[^\w-])`).MatchString(message) {
+			note += fmt.Sprintf("; --%s is another name for --%s", alias, name)
+		}
+	}
+	return note
+}
+
 // Refuse returns a usage error if one of the named flags is on the command line, because it "has no
 // effect" followed by where. A variable or a config file may be meant for other commands too, so a
 // flag from there causes only a warning.
@@ -211,6 +232,7 @@ func (c *Command) readTable(path string, table map[string]any) error {
 			continue
 		}
 
+		c.configKeys = append(c.configKeys, name)
 		values, err := flagValues(table[name])
 		if err != nil {
 			return c.Usagef("--config %s: %s: %v", path, name, err)
