@@ -2,6 +2,7 @@ package pipeline
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 
 	"github.com/dptune/dpt/internal/setting"
@@ -25,6 +26,9 @@ type GenerationConfig struct {
 	NoRepeatNGramSize *int     `json:"no_repeat_ngram_size"`
 	RepetitionPenalty *float64 `json:"repetition_penalty"`
 }
+
+// ErrMinLength reports that every output would be cut before it has [GenerationConfig.MinLength].
+var ErrMinLength = errors.New("no output can reach the minimum length")
 
 // EarlyStopping is "false", "true" or "never". In JSON it may also be a boolean.
 type EarlyStopping string

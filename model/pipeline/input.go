@@ -15,6 +15,7 @@ import (
 
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/setting"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/objective"
@@ -44,11 +45,22 @@ type cachedObjective struct {
 	objective            objective.Objective
 }
 
-// SetGeneration selects beam search or sampling. The zero config selects greedy decoding.
+// SetGeneration selects beam search or sampling. The zero config selects greedy decoding. Call it
+// once the tokenizer and MaxTarget are final, because they bound the minimum length.
 func (p *Preprocessor) SetGeneration(c GenerationConfig) (err error) {
 	p.search, err = c.Search()
 	p.randomSeed = c.Seed == nil
-	return err
+	if err != nil {
+		return err
+	}
+
+	// The minimum length of a decoder-only model includes its input, so a long input can reach any.
+	longest := 1 + p.MaxTarget
+	if c.MinLength != nil && *c.MinLength > longest && !tokenizer.DecoderOnly(p.Tokenizer) {
+		return setting.Errorf("%w: %s is %d, want at most %d, the start token plus the maximum target length; "+
+			"lower it, or raise that limit", ErrMinLength, setting.Name("min_length"), *c.MinLength, longest)
+	}
+	return nil
 }
 
 // ForAdapter returns p with the lengths in an adapter's metadata, up to [MaxAdapterLength], unless

@@ -120,10 +120,6 @@ func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 		},
 	}
 
-	if err := p.pre.SetGeneration(cfg.Generation); err != nil {
-		return nil, err
-	}
-
 	if err := cfg.locateModel(ctx, file); err != nil {
 		return nil, err
 	}
@@ -148,6 +144,9 @@ func Open(ctx context.Context, cfg Config) (*Pipeline, error) {
 	err = p.pre.setModel(p.backbone, cfg.Model)
 	if err == nil && cfg.Adapter != "" {
 		err = p.SetAdapter(cfg.Adapter, file)
+	}
+	if err == nil {
+		err = p.pre.SetGeneration(cfg.Generation)
 	}
 
 	if err == nil && cfg.Schema != nil {

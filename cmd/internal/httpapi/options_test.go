@@ -81,6 +81,7 @@ func TestOptionsWithoutEffectAreRejected(t *testing.T) {
 		{"v1/classify", `"adapter":"cb","inputs":["a"],"targets":["b"]`, "targets"},
 		{"v1/score", `"adapter":"cb","inputs":["a"],"targets":["b"],"do_sample":true`, "do_sample"},
 		{"v1/generate", `"adapter":"cb","inputs":["a"],"max_new_tokens":0`, "max_new_tokens"},
+		{"v1/generate", `"adapter":"cb","inputs":["a"],"max_new_tokens":2,"min_length":4`, "min_length is 4"},
 		{"v1/generate", `"adapter":"cb","prompt":"notes","inputs":["a"]`, "prompt"},
 		{"v1/completions", `"model":"cb","prompt":` + row + `,"temperature":1`, "temperature"},
 		{"v1/completions", `"model":"notes","prompt":"a","max_tokens":41`, "max_tokens"},

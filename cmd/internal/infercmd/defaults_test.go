@@ -145,7 +145,7 @@ func TestGuessedValuesAreReported(t *testing.T) {
 func TestOutputsAtTheLimitAreReported(t *testing.T) {
 	t.Chdir(t.TempDir())
 	writeTasks(t)
-	limit := []string{"--min-length", "9", "--max-target-length", "3"}
+	limit := []string{"--min-length", "4", "--max-target-length", "3"}
 
 	_, _, stderr := cmdtest.Run(t, strings.NewReader("a\nb\n"), append([]string{"predict"}, limit...)...)
 	assert.Contains(t, stderr, "cut=2 outputs=2 max_target_length=3")
@@ -153,6 +153,17 @@ func TestOutputsAtTheLimitAreReported(t *testing.T) {
 	for _, beams := range []string{"1", "2"} {
 		args := append([]string{"eval", "--task", "own/task.toml", "--num-beams", beams}, limit...)
 		assert.Contains(t, cmdtest.MustRun(t, nil, args...), `"outputs_at_limit":3`, "%s beams", beams)
+	}
+}
+
+func TestUnreachableMinimumLengthIsRefused(t *testing.T) {
+	t.Chdir(t.TempDir())
+	writeTasks(t)
+
+	for _, command := range []string{"predict", "eval --task own/task.toml"} {
+		code, _, stderr := cmdtest.Run(t, nil, strings.Fields(command+" --min-length 5 --max-target-length 3")...)
+		assert.Equal(t, cli.ExitUsage, code, command)
+		assert.Contains(t, stderr, "--min-length is 5, want at most 4", command)
 	}
 }
 

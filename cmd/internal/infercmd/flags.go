@@ -3,6 +3,7 @@ package infercmd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"io"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
@@ -120,5 +121,10 @@ func (f *pipelineFlags) open(ctx context.Context, cfg pipeline.Config, stderr io
 	if cfg.Defaults == (pipeline.Lengths{}) {
 		cfg.Defaults = f.textDefaults(ctx)
 	}
-	return pipeline.Open(ctx, cfg)
+
+	pipe, err := pipeline.Open(ctx, cfg)
+	if errors.Is(err, pipeline.ErrMinLength) {
+		return nil, f.lengths.Usagef("%s", flags.NameInError(err))
+	}
+	return pipe, err
 }
