@@ -108,7 +108,7 @@ func Eval() *cli.Command {
 		"such as CB.jsonl, to `DIR`; rte also writes the diagnostic sets", cli.NotEmpty)
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		if err := f.check(ctx, cmd, std.Err); err != nil {
+		if err := f.check(ctx, cmd, cmd.Args(), std.Err); err != nil {
 			return err
 		}
 		if err := f.checkSubmission(cmd); err != nil {

@@ -48,14 +48,15 @@ func (f *pipelineFlags) bindModel(cmd *cli.Command) {
 	f.device.Bind(cmd.Group("Engine"))
 }
 
-// check validates the parsed flags and resolves RUN. Download progress goes to stderr.
-func (f *pipelineFlags) check(ctx context.Context, cmd *cli.Command, stderr io.Writer) (err error) {
+// check validates the parsed flags and resolves RUN, which runArgs holds unless it is empty.
+// Download progress goes to stderr.
+func (f *pipelineFlags) check(ctx context.Context, cmd *cli.Command, runArgs []string, stderr io.Writer) (err error) {
 	f.options, err = f.device.Options(cmd)
 	if err != nil {
 		return err
 	}
 
-	f.adapter, err = models.RunArg(cmd, f.adapter)
+	f.adapter, err = models.RunArg(cmd, runArgs, f.adapter)
 	if err != nil || f.adapter == "" {
 		return err
 	}

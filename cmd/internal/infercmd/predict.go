@@ -33,6 +33,7 @@ type predictFlags struct {
 	sourcePrefix string
 	format       string
 	data         string
+	input        []string // input holds the argument TEXT or FILE, or is empty.
 	showSource   bool
 	search       generationFlags
 	columns      columnFlags
@@ -95,7 +96,9 @@ func Predict() *cli.Command {
 	}
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		if err := f.check(ctx, cmd, std.Err); err != nil {
+		var runArgs []string
+		runArgs, f.input = splitArgs(cmd.Args(), f.adapter != "")
+		if err := f.check(ctx, cmd, runArgs, std.Err); err != nil {
 			return err
 		}
 		schema, err := f.loadSchema(ctx, cmd, std.Err)
@@ -106,6 +109,15 @@ func Predict() *cli.Command {
 	}
 
 	return cmd
+}
+
+// splitArgs separates RUN from TEXT or FILE. With --adapter, a single argument is the input, unless
+// it is a directory. That is more likely a second RUN than a text, and is refused as one.
+func splitArgs(args []string, hasAdapter bool) (run, input []string) {
+	if len(args) == 0 || hasAdapter && len(args) == 1 && cli.ExistingDir(args[0]) != nil {
+		return nil, args
+	}
+	return args[:1], args[1:]
 }
 
 // run predicts the input that the arguments select.
@@ -245,8 +257,8 @@ func (f *predictFlags) inputKind(
 	return lineStream
 }
 
-// resolveInput returns the row that TEXT or the fields' flags define, if any. It sets f.data if the
-// second argument is a file.
+// resolveInput returns the row that TEXT or the fields' flags define, if any. It sets f.data if
+// f.input is a file.
 func (f *predictFlags) resolveInput(cmd *cli.Command, schema *pipeline.Schema) (map[string]string, error) {
 	row := f.givenFields(cmd)
 	for name := range row {
@@ -256,8 +268,11 @@ func (f *predictFlags) resolveInput(cmd *cli.Command, schema *pipeline.Schema) (
 		}
 	}
 
-	text := cmd.Arg(1)
-	hasText := len(cmd.Args()) == 2
+	hasText := len(f.input) > 0
+	var text string
+	if hasText {
+		text = f.input[0]
+	}
 	exists := cli.ExistingFile(text) == nil
 	isData := dataset.IsDataFile(text)
 	switch {

@@ -48,6 +48,25 @@ func TestPredictKeepsOrder(t *testing.T) {
 	assert.Empty(t, cmdtest.MustRun(t, nil, "predict"), "no input")
 }
 
+func TestPredictTakesItsInputAfterTheAdapterFlag(t *testing.T) {
+	dir := t.TempDir()
+	run := cmdtest.WritePrompt(t, dir, "adapter.safetensors", cmdtest.NewPrompt(t))
+	file := cmdtest.WriteFile(t, dir, "texts.txt", "a text\n")
+	predict := func(args ...string) []string {
+		return append([]string{"predict", "--task", "pairs", "--show-source", "--max-target-length", "2"}, args...)
+	}
+
+	want := cmdtest.MustRun(t, nil, predict(run, "a text")...)
+	require.Contains(t, want, "a text")
+	assert.Equal(t, want, cmdtest.MustRun(t, nil, predict("--adapter", run, "a text")...))
+	assert.Equal(t, want, cmdtest.MustRun(t, nil, predict("--adapter", run, file)...))
+
+	for _, args := range [][]string{{"--adapter", run, dir}, {"--adapter", run, run, "a text"}} {
+		_, _, stderr := cmdtest.Run(t, nil, predict(args...)...)
+		assert.Contains(t, stderr, "pass either RUN or --adapter", args)
+	}
+}
+
 // TestPredictRows checks that flags, JSON and CSV all yield the most probable label.
 func TestPredictRows(t *testing.T) {
 	dir := t.TempDir()

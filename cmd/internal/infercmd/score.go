@@ -56,7 +56,7 @@ func Score() *cli.Command {
 	g.String(&f.weights, "weight-grad", "write the gradient with respect to all weights to `OUT`", cli.NewFile)
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
-		if err := f.check(ctx, cmd, std.Err); err != nil {
+		if err := f.check(ctx, cmd, cmd.Args(), std.Err); err != nil {
 			return err
 		}
 		if f.grad != "" && f.adapter == "" {

@@ -109,7 +109,7 @@ func (f *serveFlags) check(ctx context.Context, cmd *cli.Command, stderr io.Writ
 	if len(cmd.Args()) == 0 && len(f.adapters) == 0 && f.adapterDir == "" {
 		return cmd.Usagef("no adapter specified; pass a run directory, --adapter NAME=PATH or --adapter-dir DIR")
 	}
-	if err := f.pipelineFlags.check(ctx, cmd, stderr); err != nil {
+	if err := f.pipelineFlags.check(ctx, cmd, cmd.Args(), stderr); err != nil {
 		return err
 	}
 

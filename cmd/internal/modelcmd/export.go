@@ -82,7 +82,7 @@ func Export() *cli.Command {
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		var err error
-		f.adapter, err = models.RunArg(cmd, f.adapter)
+		f.adapter, err = models.RunArg(cmd, cmd.Args(), f.adapter)
 		if err != nil {
 			return err
 		}

@@ -147,13 +147,12 @@ func CheckRun(run string) error {
 	return CheckAdapter(adapter.Find(run))
 }
 
-// RunArg returns the command's first argument, which must pass CheckRun, or else flag, the value of
-// --adapter.
-func RunArg(cmd *cli.Command, flag string) (string, error) {
-	if len(cmd.Args()) == 0 {
+// RunArg returns the first of args, which must pass CheckRun, or else flag, the value of --adapter.
+func RunArg(cmd *cli.Command, args []string, flag string) (string, error) {
+	if len(args) == 0 {
 		return flag, nil
 	}
-	run := cmd.Arg(0)
+	run := args[0]
 	if flag != "" {
 		return "", cmd.Usagef("unexpected argument %q; pass either RUN or --adapter", run)
 	}
