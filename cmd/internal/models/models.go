@@ -62,7 +62,7 @@ func Explain(name string, err error) error {
 	}
 
 	if !strings.Contains(name, "@") {
-		err = fmt.Errorf("%w; no local directory has that name either", err)
+		err = fmt.Errorf("model %s does not exist locally, and cannot be downloaded: %w", name, err)
 	}
 	if !strings.Contains(name, "/") {
 		err = fmt.Errorf("%w; add the owner, as in sentence-transformers/all-MiniLM-L6-v2", err)

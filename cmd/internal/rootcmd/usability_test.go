@@ -204,6 +204,20 @@ func TestMistakesHaveRemedies(t *testing.T) {
 	assert.Contains(t, errs, "TEXT is empty", "an empty TEXT")
 }
 
+// A mistyped path is also a valid name on the hub, whose refusal alone would mislead.
+func TestMissingPathComesBeforeTheRefusalOfTheHub(t *testing.T) {
+	classifier(t)
+	serveData(t, nil)
+	for args, want := range map[string]string{
+		"train --model nope --data train.csv --text-column text --label-column label": "dpt train: model nope",
+		"train --data nope --task cb": "dpt train: data nope",
+		"predict --model nope":        "dpt predict: model nope",
+	} {
+		_, _, stderr := cmdtest.RunExact(t, nil, strings.Fields(args)...)
+		assert.Contains(t, stderr, want+" does not exist locally, and cannot be downloaded: ", args)
+	}
+}
+
 func TestHubModelsThatCannotBeTrained(t *testing.T) {
 	classifier(t)
 	serveData(t, map[string][]byte{"config.json": []byte(`{"model_type": "gpt2"}`)})
