@@ -185,6 +185,9 @@ func (t *trackers) writeState() error {
 		best := t.evaluations[fsm.BestIndex(t.evaluations)]
 		state["best_global_step"] = int64(best.Step)
 		state["best_metric"] = best.Score
+		if t.spec.MetricForBest == job.MetricLoss { // Transformers holds the loss itself, and minimizes it.
+			state["best_metric"] = best.Loss
+		}
 	}
 	data, err := json.MarshalIndent(state, "", "  ")
 	if err != nil {

@@ -109,3 +109,21 @@ func TestTrackersFollowTheLog(t *testing.T) {
 	assert.Equal(t, loss(2), state.History[2].Loss)
 	assert.Equal(t, int64(2), state.History[3].Step)
 }
+
+func TestBestMetricIsTheLossThatSelectedTheStep(t *testing.T) {
+	dir := t.TempDir()
+	tr := &trackers{dir: dir, spec: job.Spec{MetricForBest: job.MetricLoss, StepsPerEpoch: 1}}
+	for step, loss := range []float64{3, 0.5, 2} {
+		tr.evaluations = append(tr.evaluations, fsm.Evaluation{
+			Step: ids.Step(step), Loss: loss, Score: job.LossScore(loss), Metrics: json.RawMessage(`{}`),
+		})
+	}
+	require.NoError(t, tr.writeState())
+
+	data, err := os.ReadFile(filepath.Join(dir, "trainer_state.json"))
+	require.NoError(t, err)
+	var state map[string]any
+	require.NoError(t, json.Unmarshal(data, &state))
+	assert.Equal(t, 0.5, state["best_metric"])
+	assert.Equal(t, 1.0, state["best_global_step"])
+}
