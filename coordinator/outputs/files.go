@@ -77,7 +77,8 @@ type JobFile struct {
 	Untuned  json.RawMessage `json:"untuned,omitempty"`
 	// UntunedEvaluation is the evaluation whose metrics are in Untuned.
 	UntunedEvaluation *EvalLine `json:"untuned_evaluation,omitempty"`
-	// Epochs counts the epochs that have begun. The losses are the means of the first and the last.
+	// Epochs counts the epochs that have begun. The losses are the means over the target tokens of
+	// the first and the last.
 	Epochs         int     `json:"epochs,omitempty"`
 	FirstEpochLoss float64 `json:"first_epoch_loss,omitempty"`
 	LastEpochLoss  float64 `json:"last_epoch_loss,omitempty"`

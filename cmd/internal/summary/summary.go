@@ -119,10 +119,10 @@ func (r *Report) Write(w io.Writer, asJSON bool) error {
 		}
 	}
 	if r.Epochs > 1 {
-		fmt.Fprintf(&b, "Mean training loss: %.4f in the first epoch, %.4f in the last.\n",
+		fmt.Fprintf(&b, "Mean training loss per token: %.4f in the first epoch, %.4f in the last.\n",
 			r.FirstEpochLoss, r.LastEpochLoss)
 	} else if r.Epochs == 1 { // Version 0.4 recorded no losses.
-		fmt.Fprintf(&b, "Mean training loss: %.4f.\n", r.LastEpochLoss)
+		fmt.Fprintf(&b, "Mean training loss per token: %.4f.\n", r.LastEpochLoss)
 	}
 
 	if err := writeScores(&b, &r.Outcome); err != nil {

@@ -67,7 +67,7 @@ func TestSummary(t *testing.T) {
 	require.NoError(t, res.Write(&text, false))
 
 	for _, want := range []string{
-		"Mean training loss: 0.0000. Scores",
+		"Mean training loss per token: 0.0000. Scores",
 		"accuracy loss untuned model (template t5) 90.00 3.0000 best (step 20) 87.50",
 		"Warning: the best accuracy does not beat the untuned model",
 	} {

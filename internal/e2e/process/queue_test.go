@@ -139,7 +139,7 @@ func TestQueue(t *testing.T) {
 	text, err = dpt("wait", "--fetch", fetched, "short")
 	require.NoError(t, err, "wait")
 	assert.Contains(t, text, "short is finished: step 3 of 3 in ", "wait")
-	assert.Contains(t, text, "Mean training loss: ", "wait prints the summary of dpt train")
+	assert.Contains(t, text, "Mean training loss per token: ", "wait prints the summary of dpt train")
 	assert.Regexp(t, `Read [\d.]+% of the \d+ training examples`, text, "wait")
 	assert.Equal(t, 1, strings.Count(text, "job length"), "wait: %s", text)
 	assert.Equal(t, testutil.ReadFile(t, out, "short", "adapter.safetensors"),
