@@ -26,7 +26,7 @@ func Dashboard() *cli.Command {
 		"Serve a dashboard on this machine and print its URL. The command connects to the coordinator with its own "+
 			"certificate, so the browser needs none. With RUN_DIR, it can also show and compare completed runs.")
 	cmd.Short = "Monitor jobs in a browser"
-	cmd.AcceptRunDir(isRun)
+	cmd.AcceptRunDir(holdsRuns)
 	cmd.Common = []string{"out", "coord", "token", "listen"}
 
 	cmd.Examples = []cli.Example{

@@ -31,7 +31,7 @@ func Describe() *cli.Command {
 		"Show a job's progress, evaluations, settings and workers. JOB is a name or ID. With --out, it defaults to "+
 			"the most recent job.")
 	cmd.Short = "Show the details of a job"
-	cmd.AcceptRunDir(isRun)
+	cmd.AcceptRunDir(holdsRuns)
 	cmd.MaxArgs = 1
 	cmd.Examples = []cli.Example{
 		{Command: "dpt describe --coord trainer:7070 --token TOKEN rte-1"},

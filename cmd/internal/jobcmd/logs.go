@@ -27,7 +27,7 @@ func Logs() *cli.Command {
 		"Print a job's recent steps, its evaluations, and the worker events seen by the current leader. JOB is a "+
 			"name or ID. With --out, it defaults to the most recent job.")
 	cmd.Short = "Print a job's steps, evaluations and events"
-	cmd.AcceptRunDir(isRun)
+	cmd.AcceptRunDir(holdsRuns)
 	cmd.MaxArgs = 1
 	cmd.Examples = []cli.Example{{Command: "dpt logs --coord trainer:7070 --token TOKEN -f rte-1"}}
 	g := f.BindWithDir(cmd)

@@ -6,12 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
+	"os"
+	"slices"
 	"time"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/rundir"
+	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/endpoints"
@@ -108,6 +112,19 @@ func followFiles(
 func isRun(dir string) bool {
 	f, _ := outputs.ReadJobFile(dir)
 	return f != nil && f.Request != nil
+}
+
+// holdsRuns reports whether dir is the output directory of a job, a sweep or a queue, or the parent
+// of runs. The files of a queue's job do not count, because they are often in a directory with the
+// job's name, and the coordinator knows more about that job.
+func holdsRuns(dir string) bool {
+	if isRun(dir) {
+		return true
+	}
+	return slices.ContainsFunc([]string{sweep.GridFile, "*/job.json"}, func(pattern string) bool {
+		matches, _ := fs.Glob(os.DirFS(dir), pattern) // The patterns are valid.
+		return len(matches) > 0
+	})
 }
 
 // selectJob returns the job named in the arguments, or else the only one. If latest is set, it

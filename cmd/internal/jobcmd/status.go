@@ -33,7 +33,7 @@ func Status() *cli.Command {
 		"List completed, running and queued jobs, optionally filtered by name or ID. With --out, list the runs in a "+
 			"local directory, even if no coordinator is running. A sweep's runs can also be selected by number.")
 	cmd.Short = "List jobs and their progress"
-	cmd.AcceptRunDir(isRun)
+	cmd.AcceptRunDir(holdsRuns)
 	cmd.MaxArgs = 1 << 12
 
 	cmd.Examples = []cli.Example{

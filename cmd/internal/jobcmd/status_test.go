@@ -110,6 +110,26 @@ func TestStatusOffline(t *testing.T) {
 	}
 }
 
+func TestDirectoryWithoutASlash(t *testing.T) {
+	t.Chdir(t.TempDir())
+	require.NoError(t, os.Rename(filepath.Dir(writeRun(t, "one", 0.3, "ab")), "runs"))
+	require.NoError(t, os.Rename(writeRun(t, "fetched", 0.3, "ab"), "fetched"))
+	require.NoError(t, os.Mkdir("empty", 0o700))
+	grid, err := sweep.Preset("custom", []string{""})
+	require.NoError(t, err)
+	grid.Tasks = []string{"cb"}
+	grid.Settings = job.PaperSettings()
+	require.NoError(t, sweep.WriteGrid("table", grid))
+	results, err := sweep.Open("table")
+	require.NoError(t, err)
+	results.Close()
+
+	assert.Regexp(t, `one +finished`, cmdtest.MustRun(t, nil, "status", "runs"))
+	assert.Contains(t, cmdtest.MustRun(t, nil, "status", "table"), "0 of 3 runs finished")
+	assert.False(t, holdsRuns("fetched"), "the files of a queue's job")
+	assert.False(t, holdsRuns("empty"))
+}
+
 // With --out, commands query the coordinator that writes to the directory.
 func TestStatusOfLocalRun(t *testing.T) {
 	t.Setenv("DPT_INSECURE", "true") // The replicas of package coordtest have no TLS.

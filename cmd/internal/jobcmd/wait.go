@@ -29,7 +29,7 @@ func Wait() *cli.Command {
 		"Wait for a job to end and show its progress on standard error. The command survives leader changes and "+
 			"coordinator outages. Interrupting it does not cancel the job.")
 	cmd.Short = "Wait for a job to finish"
-	cmd.AcceptRunDir(isRun)
+	cmd.AcceptRunDir(holdsRuns)
 	cmd.Common = []string{"coord", "out", "fetch", "token", "secret-file"}
 	cmd.MaxArgs = 1
 	cmd.Notes = "The exit code is 0 if the job finished, 1 if the wait was interrupted, and 3 if the job failed, " +
