@@ -52,6 +52,9 @@ func Logs() *cli.Command {
 		}
 		var retries client.Config
 		if follow {
+			if err := checkBeforeWaiting(ctx, cmd, &f); err != nil {
+				return err
+			}
 			retries = retryOutages(&f, cli.DefaultLog().Logger(std.Err))
 		}
 		c, err := f.Client(retries)

@@ -167,6 +167,26 @@ func awaitJob(
 	return selectJob(ctx, cmd, c, latest)
 }
 
+// checkBeforeWaiting returns an error if a command is about to wait for a coordinator that the user
+// has not named, and that does not answer. Its argument is then probably a mistyped run directory,
+// and the wait would never end. f must already be checked.
+func checkBeforeWaiting(ctx context.Context, cmd *cli.Command, f *flags.Coordinator) error {
+	if len(cmd.Args()) == 0 || f.Dir != "" || cmd.Changed("coord") || cmd.Changed("wait-timeout") {
+		return nil
+	}
+	c, err := f.Client(client.Config{})
+	if err != nil {
+		return err
+	}
+
+	const withDetails = false
+	if _, err := c.List(ctx, withDetails); client.IsUnavailable(err) {
+		return fmt.Errorf("%s is not a run directory, and no coordinator answers: %w; correct the name, or pass "+
+			"--coord to wait for a coordinator", cmd.Arg(0), err)
+	}
+	return nil // The command's own request reports any other error.
+}
+
 // retryOutages configures a client that waits out coordinator outages, up to f.WaitTimeout.
 func retryOutages(f *flags.Coordinator, logger *slog.Logger) client.Config {
 	return client.Config{RetryTimeout: cmp.Or(f.WaitTimeout, client.RetryForever), Logger: logger}

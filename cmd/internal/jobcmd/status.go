@@ -61,6 +61,9 @@ func Status() *cli.Command {
 			write = writeJobLines
 		}
 		if watch {
+			if err := checkBeforeWaiting(ctx, cmd, &f); err != nil {
+				return err
+			}
 			return watchJobs(ctx, read, write, std)
 		}
 

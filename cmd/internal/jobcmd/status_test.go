@@ -215,3 +215,21 @@ func TestStatusExplainsTheSpeed(t *testing.T) {
 	require.NoError(t, writeJobLines(&lines, s))
 	assert.Contains(t, lines.String(), `"bottleneck":"the network","spares":{"b":"it is slow","c":`)
 }
+
+func TestOnlyANamedCoordinatorIsAwaited(t *testing.T) {
+	check := func(args string) error {
+		var f flags.Coordinator
+		cmd := cli.NewCommand("dpt wait", "", "")
+		cmd.MaxArgs = 1
+		f.BindWithDir(cmd).Duration(&f.WaitTimeout, "wait-timeout", "")
+		require.NoError(t, cmd.Parse(strings.Fields("--insecure "+args)))
+		f.Addrs = []string{"127.0.0.1:1"} // The user may have a coordinator at the default address.
+		require.NoError(t, f.SelectCredentials(cmd))
+		return checkBeforeWaiting(t.Context(), cmd, &f)
+	}
+
+	assert.ErrorContains(t, check("mistyped"), "mistyped is not a run directory, and no coordinator answers")
+	for _, args := range []string{"", "--coord 127.0.0.1:1 job", "--wait-timeout 1h job", "--out . job"} {
+		assert.NoError(t, check(args), args)
+	}
+}

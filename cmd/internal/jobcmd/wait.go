@@ -55,6 +55,9 @@ func Wait() *cli.Command {
 		if err != nil {
 			return err
 		}
+		if err := checkBeforeWaiting(ctx, cmd, &f); err != nil {
+			return err
+		}
 		return waitForJob(ctx, &f, name, fetch, log, std)
 	}
 
