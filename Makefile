@@ -72,11 +72,11 @@ cuda: ## Download cuda.h with pip and write the CUDA build environment to bin/cu
 gpu: cuda ## Build the programs with the CUDA engine. No toolkit, driver or GPU is needed.
 	. bin/cuda/env && $(call build,gpu)
 
+# Each demo writes to a new subdirectory of DEMO_OUT, and deletes nothing.
 DEMO_OUT ?= runs/demo
 
 .PHONY: demo
 demo: build ## Train on one worker, then on a cluster whose leader is killed, and compare the results.
-	@rm -rf '$(DEMO_OUT)'
 	@$(same_cgo_flags) $(GO) build -buildvcs=false -ldflags -w -o bin/demo ./internal/demo
 	@bin/demo bin '$(DEMO_OUT)'
 
@@ -139,8 +139,8 @@ push-images: ## Push both images to their registry (VERSION, IMAGE).
 	$(DOCKER) push '$(IMAGE)-gpu:$(release_version)'
 
 .PHONY: clean
-clean: ## Remove build outputs and the demo's runs.
-	rm -rf bin dist '$(DEMO_OUT)' coverage.out
+clean: ## Remove build outputs. Runs stay, including the demo's.
+	rm -rf bin dist coverage.out
 
 # Testing
 

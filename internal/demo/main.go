@@ -5,6 +5,8 @@
 // Usage:
 //
 //	demo BIN_DIR OUT_DIR
+//
+// It writes to the first of OUT_DIR/1, OUT_DIR/2 and so on that does not exist.
 package main
 
 import (
@@ -12,6 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -45,9 +48,14 @@ func main() {
 	}
 }
 
-func run(bin, out string) error {
+func run(bin, parent string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+
+	out, err := newRunDir(parent)
+	if err != nil {
+		return err
+	}
 
 	fmt.Printf("\nThe job tunes a prompt for the embedded toy T5:\n\n    JOB=%q\n", strings.Join(jobFlags, " "))
 	single, err := trainOnOneWorker(ctx, bin, filepath.Join(out, "single"))
@@ -66,6 +74,20 @@ func run(bin, out string) error {
 	fmt.Printf("The adapters and logs are in %s.\n", out)
 	fmt.Println("Next, follow docs/tutorial.md to train a published T5 on two workers in ten minutes.")
 	return nil
+}
+
+// newRunDir creates a numbered directory in parent. In an earlier demo's directory, the jobs would
+// resume instead of training, and emptying it could delete files of the user.
+func newRunDir(parent string) (string, error) {
+	if err := os.MkdirAll(parent, 0o755); err != nil {
+		return "", err
+	}
+	for n := 1; ; n++ {
+		dir := filepath.Join(parent, strconv.Itoa(n))
+		if err := os.Mkdir(dir, 0o755); !errors.Is(err, fs.ErrExist) {
+			return dir, err
+		}
+	}
 }
 
 func trainOnOneWorker(ctx context.Context, bin, dir string) (summary, error) {

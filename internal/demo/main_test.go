@@ -2,6 +2,8 @@ package main
 
 import (
 	"io"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -19,4 +21,19 @@ func TestCompareAcceptsEqualDigests(t *testing.T) {
 func TestCompareRejectsOtherDigests(t *testing.T) {
 	assert.Error(t, compare(io.Discard, summary{StateDigest: "3107"}, summary{StateDigest: "3108"}))
 	assert.Error(t, compare(io.Discard, summary{}, summary{}), "both digests are missing")
+}
+
+func TestEachDemoHasANewDirectory(t *testing.T) {
+	parent := filepath.Join(t.TempDir(), "runs", "demo")
+	first, err := newRunDir(parent)
+	require.NoError(t, err)
+	assert.Equal(t, filepath.Join(parent, "1"), first)
+
+	usersFile := filepath.Join(parent, "2")
+	require.NoError(t, os.WriteFile(usersFile, []byte("notes"), 0o600))
+	second, err := newRunDir(parent)
+	require.NoError(t, err)
+	assert.Equal(t, filepath.Join(parent, "3"), second)
+	assert.DirExists(t, first)
+	assert.FileExists(t, usersFile)
 }
