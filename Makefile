@@ -167,7 +167,7 @@ selected_suites = $(filter-out $(SKIP),$(SUITES))
 
 .PHONY: test-all
 test-all: ## Run every test suite except those in SKIP, two at a time, and report their times.
-	@.ci/run-suites '$(filter $(cluster_suites),$(selected_suites))' \
+	@MAKE='$(MAKE)' .ci/run-suites '$(filter $(cluster_suites),$(selected_suites))' \
 	  '$(filter-out $(cluster_suites),$(selected_suites))'
 	@$(if $(SKIP),echo 'Skipped suites: $(SKIP)')
 
