@@ -28,12 +28,6 @@ import (
 // errInUse means that another process holds the lock.
 var errInUse = errors.New("in use by another process; give each process its own output directory")
 
-// invalidError marks a path or a file as unusable. As always, an I/O error overrides that.
-type invalidError struct{ error }
-
-func (e invalidError) Unwrap() error   { return e.error }
-func (e invalidError) Permanent() bool { return true }
-
 // lock takes an exclusive lock on an existing file, or returns errInUse. It succeeds on file
 // systems that do not support locks.
 func lock(path string) (*flock.Flock, error) {
@@ -50,7 +44,7 @@ func lock(path string) (*flock.Flock, error) {
 // Claim succeeds and only the locks of individual files apply.
 func Claim(dir string) (release func(), err error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return nil, invalidError{fmt.Errorf("output directory: %w; choose a writable directory", err)}
+		return nil, fault.Permanent(fmt.Errorf("output directory: %w; choose a writable directory", err))
 	}
 	l := flock.New(dir, flock.SetFlag(os.O_RDONLY))
 	for range 50 { // A process that was just killed may hold the lock for a moment.
@@ -128,7 +122,7 @@ func ReadJobFile(dir string) (*JobFile, error) {
 	f := new(JobFile)
 	if err := json.Unmarshal(data, f); err != nil {
 		err = fmt.Errorf("%s does not describe a run of dpt: %w; move it away, or use another directory", path, err)
-		return nil, invalidError{redact.Contents(path, err)}
+		return nil, fault.Permanent(redact.Contents(path, err))
 	}
 	return f, nil
 }

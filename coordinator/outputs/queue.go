@@ -48,13 +48,11 @@ func CheckMode(n *replica.Node, p policy.Policy, stateDir string) error {
 	standalone := string(q.Request) == fsm.StandaloneRequest
 	switch {
 	case standalone && !p.OwnJob:
-		return invalidError{
-			fmt.Errorf("state directory %s belongs to a standalone job; use another one for a queue", stateDir),
-		}
+		return fault.Permanent(
+			fmt.Errorf("state directory %s belongs to a standalone job; use another one for a queue", stateDir))
 	case found && !standalone && p.OwnJob:
-		return invalidError{
-			fmt.Errorf("state directory %s belongs to a job queue; use another one for this job", stateDir),
-		}
+		return fault.Permanent(
+			fmt.Errorf("state directory %s belongs to a job queue; use another one for this job", stateDir))
 	}
 
 	return nil

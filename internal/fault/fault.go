@@ -17,6 +17,20 @@ func IsPermanent(err error) bool {
 	return errors.As(err, &marked) && marked.Permanent() && !IsIO(err)
 }
 
+// Permanent marks an error, which may be nil, as one that a retry cannot fix, such as invalid
+// training data. An I/O error in its tree overrides the mark.
+func Permanent(err error) error {
+	if err == nil {
+		return nil
+	}
+	return permanentError{err}
+}
+
+type permanentError struct{ error }
+
+func (e permanentError) Unwrap() error   { return e.error }
+func (e permanentError) Permanent() bool { return true }
+
 // invalidPath lists the errors that describe a path rather than the storage behind it.
 var invalidPath = []syscall.Errno{syscall.ENOENT, syscall.ENOTDIR, syscall.EISDIR, syscall.ELOOP, syscall.ENAMETOOLONG}
 

@@ -15,6 +15,13 @@ type marked struct{ error }
 func (marked) Permanent() bool { return true }
 func (m marked) Unwrap() error { return m.error }
 
+func TestPermanent(t *testing.T) {
+	assert.NoError(t, Permanent(nil))
+	assert.ErrorIs(t, Permanent(assert.AnError), assert.AnError)
+	assert.True(t, IsPermanent(Permanent(assert.AnError)))
+	assert.False(t, IsPermanent(Permanent(syscall.EIO)))
+}
+
 func TestIsPermanent(t *testing.T) {
 	open := func(errno syscall.Errno) error { return &fs.PathError{Op: "open", Path: "data", Err: errno} }
 	for name, c := range map[string]struct {

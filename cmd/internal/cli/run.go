@@ -54,23 +54,9 @@ func (e *UsageError) Error() string {
 	return fmt.Sprintf("%s (see %s --help)", e.Message, Invocation(e.Command))
 }
 
-// PermanentError is a failure that a retry cannot fix, such as invalid training data, unless an
-// I/O error has caused it.
-type PermanentError struct{ Err error }
-
-func (e *PermanentError) Error() string { return e.Err.Error() }
-func (e *PermanentError) Unwrap() error { return e.Err }
-
-// Permanent returns true; see [fault.IsPermanent].
-func (e *PermanentError) Permanent() bool { return true }
-
-// Permanent wraps a non-nil error in a *[PermanentError].
-func Permanent(err error) error {
-	if err == nil {
-		return nil
-	}
-	return &PermanentError{err}
-}
+// Permanent makes an error, which may be nil, end the command with [ExitPermanent], unless an I/O
+// error has caused it.
+func Permanent(err error) error { return fault.Permanent(err) }
 
 // FaultyError is a failure of this machine or its connection. It takes precedence over a permanent
 // error that it wraps, because the job may succeed without the machine.

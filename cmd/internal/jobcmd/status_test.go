@@ -12,7 +12,9 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/cmd/internal/rundir"
 	"github.com/dptune/dpt/cmd/internal/sweep"
 	"github.com/dptune/dpt/coordinator/coordpb"

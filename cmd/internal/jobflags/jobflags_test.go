@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/internal/fault"
 )
 
 func TestDependentDefaults(t *testing.T) {
@@ -100,7 +101,7 @@ func TestUnreadableInitialAdapterIsPermanent(t *testing.T) {
 		require.NoError(t, cmd.Parse([]string{"--init", path}))
 
 		_, err := f.Resolve(t.Context(), nil, io.Discard)
-		assert.ErrorAs(t, err, new(*cli.PermanentError), path)
+		assert.Truef(t, fault.IsPermanent(err), "%s: %v", path, err)
 	}
 }
 
