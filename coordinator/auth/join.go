@@ -98,7 +98,7 @@ func (m *Member) join(ctx context.Context) error {
 		}
 
 		message := "cannot join the cluster yet; retrying"
-		remedy := "start the coordinator, or correct its address; without --listen, it accepts only its own machine"
+		remedy := dial.NoCoordinatorRemedy
 		delay := joinRetry
 		if _, wrongClock := errors.AsType[*ClockError](err); wrongClock {
 			message = "the clock of this machine or of the coordinator is wrong; retrying"

@@ -11,6 +11,10 @@ import (
 	"google.golang.org/grpc/status"
 )
 
+// NoCoordinatorRemedy is the advice for a process that cannot reach any coordinator.
+const NoCoordinatorRemedy = "start the coordinator, or correct its address; " +
+	"without --listen, it accepts only its own machine"
+
 // ResolveError reports a failed host lookup. It is often transient, because a cluster's DNS records
 // may be created after its processes start.
 type ResolveError struct {
