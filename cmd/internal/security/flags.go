@@ -54,7 +54,7 @@ func (f *Flags) BindTLS(g *cli.Group) {
 	g.String(&f.files.CA, "tls-ca", "trust the CAs in PEM `FILE`", cli.NotEmpty).
 		DefaultText("none")
 	g.Strings(&f.serverNames, "tls-server-name", "verify peer certificates against `NAME` instead of the dialed "+
-		"host; use coordinator=NAME and worker=NAME to set it per role", serverNameEntry).
+		"host; use coordinator=NAME and worker=NAME to set it per role", checkServerName).
 		DefaultText("the dialed host")
 	g.Bool(&f.insecure, "insecure", "disable TLS, and admit anyone who can reach the ports")
 }
@@ -66,39 +66,42 @@ func defaultRoleless() (names []string) {
 	return names
 }
 
-// serverNameEntry validates NAME or ROLE=NAME.
-func serverNameEntry(v string) error {
-	role, name, ok := strings.Cut(v, "=")
-	if !ok {
-		role = ""
-		name = v
-	}
-	if ok && role != "coordinator" && role != "worker" {
-		return fmt.Errorf("found the role %q, want coordinator or worker", role)
+// parseServerName parses NAME, which applies to both roles, or ROLE=NAME.
+func parseServerName(entry string) (roles []auth.Role, name string, err error) {
+	role, name, hasRole := strings.Cut(entry, "=")
+	switch {
+	case !hasRole:
+		roles = []auth.Role{auth.Replica, auth.Worker}
+		name = entry
+	case role == "coordinator":
+		roles = []auth.Role{auth.Replica}
+	case role == "worker":
+		roles = []auth.Role{auth.Worker}
+	default:
+		return nil, "", fmt.Errorf("found the role %q, want coordinator or worker", role)
 	}
 
 	if err := certs.CheckHost(name); err != nil {
-		return err
+		return nil, "", err
 	}
 	if strings.Contains(name, "*") {
-		return errors.New("found a wildcard, want a concrete host name")
+		return nil, "", errors.New("found a wildcard, want a concrete host name")
 	}
+	return roles, name, nil
+}
 
-	return nil
+func checkServerName(entry string) error {
+	_, _, err := parseServerName(entry)
+	return err
 }
 
 // namesByRole parses --tls-server-name. Each role may have only one name.
 func namesByRole(serverNames []string) (map[auth.Role]string, error) {
 	names := map[auth.Role]string{}
-	for _, v := range serverNames {
-		role, name, ok := strings.Cut(v, "=")
-		roles := []auth.Role{auth.Worker}
-		if role == "coordinator" {
-			roles[0] = auth.Replica
-		}
-		if !ok {
-			name = v
-			roles = []auth.Role{auth.Replica, auth.Worker}
+	for _, entry := range serverNames {
+		roles, name, err := parseServerName(entry)
+		if err != nil {
+			return nil, fmt.Errorf("--tls-server-name %s: %w", entry, err)
 		}
 
 		for _, r := range roles {
