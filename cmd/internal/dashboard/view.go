@@ -43,6 +43,7 @@ type view struct {
 
 	name       string    // See Dashboard.Name.
 	now        time.Time // now is the end of the timeline.
+	spec       job.Spec  // spec is the decoded Job.Spec.
 	list       *coordpb.JobList
 	otherSteps []*coordpb.JobStep
 	otherSent  bool
@@ -75,6 +76,7 @@ func (v *view) add(u *coordpb.JobUpdate) {
 		}
 		if !bytes.Equal(u.Job.Spec, v.Job.GetSpec()) {
 			v.Settings = settingsOf(u.Job.Spec)
+			v.spec = parseSpec(u.Job.Spec)
 		}
 		v.Job = u.Job
 	}
@@ -141,9 +143,9 @@ func (v *view) marks() (list []chartMark) {
 	return slices.Compact(list)
 }
 
-// spec returns the job's spec, which is zero if it is not known yet.
-func (v *view) spec() (spec job.Spec) {
-	_ = json.Unmarshal(v.Job.GetSpec(), &spec)
+// parseSpec decodes a job's spec. It is zero if the job has none yet.
+func parseSpec(data []byte) (spec job.Spec) {
+	_ = json.Unmarshal(data, &spec)
 	return spec
 }
 
@@ -153,7 +155,7 @@ func (v *view) ScoreName() string {
 	if len(v.Evaluations) > 0 {
 		metrics = v.Evaluations[0].Metrics
 	}
-	score, _ := v.spec().ScoreOf(parseScores(metrics).Metrics)
+	score, _ := v.spec.ScoreOf(parseScores(metrics).Metrics)
 	return score.Name
 }
 
@@ -182,7 +184,7 @@ func (v *view) baselines() (list []baseline) {
 
 // comparedSpec returns the spec whose score compares the job with its baselines.
 func (v *view) comparedSpec() job.Spec {
-	spec := v.spec()
+	spec := v.spec
 	if spec.MetricForBest == job.MetricLoss {
 		spec.MetricForBest = job.MetricFirst
 	}
