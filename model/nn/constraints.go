@@ -81,12 +81,13 @@ func (c Constraints) constrain(scores []float64, context, output, eos []int32) {
 	input := slices.Concat(context, output)
 	forbidden := math.Inf(-1)
 
-	penalty := valueOr(c.RepetitionPenalty, 1)
-	for _, id := range slices.Compact(slices.Sorted(slices.Values(input))) {
-		if scores[id] < 0 {
-			scores[id] *= penalty
-		} else {
-			scores[id] /= penalty
+	if penalty := valueOr(c.RepetitionPenalty, 1); penalty != 1 {
+		for _, id := range slices.Compact(slices.Sorted(slices.Values(input))) {
+			if scores[id] < 0 {
+				scores[id] *= penalty
+			} else {
+				scores[id] /= penalty
+			}
 		}
 	}
 
