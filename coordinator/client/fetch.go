@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -54,6 +55,11 @@ func (c *Client) Fetch(ctx context.Context, name, dir string, onProgress func(Fe
 	for i, file := range files {
 		p.Path = file.Path
 		p.File = i + 1
+		if !slices.Contains(missing, file.Path) {
+			p.Bytes += file.Size
+			continue
+		}
+
 		path := filepath.Join(dir, filepath.FromSlash(file.Path))
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			return p, err
