@@ -94,12 +94,12 @@ func (f *evalFlags) defineByColumns(ctx context.Context, cmd *cli.Command, stder
 	messages, completion := dataset.ConversationColumns(names)
 
 	namesColumn := c.text != nil || c.label != "" || c.target != "" || c.messages != ""
-	isComplete := f.data != "" && (namesColumn || messages != "")
+	definesTask := f.data != "" && (namesColumn || messages != "")
 	switch {
-	case !isComplete && f.adapter != "":
+	case !definesTask && f.adapter != "":
 		return nil, cmd.Usagef("--task is missing and %s does not record its task; "+remedy,
 			f.adapter, strings.Join(dataset.Tasks(), ", "))
-	case !isComplete:
+	case !definesTask:
 		return nil, cmd.Usagef("--task is missing; pass a run directory as RUN, or "+remedy,
 			strings.Join(dataset.Tasks(), ", "))
 	case f.model == "":
