@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"log/slog"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -108,7 +107,7 @@ func countLines(data []byte) int { return bytes.Count(data, []byte("\n")) }
 
 // isComplete reports whether a file of the submission in dir has a line for every test row.
 func isComplete(dir, name string) bool {
-	data, err := os.ReadFile(filepath.Join(dir, name))
+	data, err := fsutil.ReadFile(filepath.Join(dir, name))
 	return err == nil && countLines(data) == dataset.SubmissionLines()[name]
 }
 

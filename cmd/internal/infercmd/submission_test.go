@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -71,4 +72,15 @@ func TestSubmissionNeedsTheWholeTestSplit(t *testing.T) {
 		assert.Contains(t, stderr, want, flags)
 		assert.Equal(t, complete, string(testutil.ReadFile(t, "out/RTE.jsonl")), flags)
 	}
+}
+
+func TestNamedPipeDoesNotBlockASubmission(t *testing.T) {
+	testutil.Watchdog(t)
+	writeTestSplits(t)
+	require.NoError(t, os.Mkdir("out", 0o700))
+	require.NoError(t, syscall.Mkfifo("out/CB.jsonl", 0o600))
+
+	code, stderr := submit(t, "--data glue/RTE")
+	require.Zero(t, code, stderr)
+	assert.Contains(t, stderr, "CB.jsonl", "the files that are missing")
 }
