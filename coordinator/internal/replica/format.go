@@ -23,7 +23,7 @@ var ErrFormat = errors.New("another version of dpt wrote it; continue with that 
 // checkFormat returns an ErrFormat unless dir has the current format or no log yet. It reports
 // whether the format is recorded.
 func checkFormat(dir string) (recorded bool, _ error) {
-	data, err := os.ReadFile(filepath.Join(dir, "format"))
+	data, err := fsutil.ReadFile(filepath.Join(dir, "format"))
 	if err == nil {
 		if got := strings.TrimSpace(string(data)); got != format {
 			return false, fmt.Errorf("got format %.20q, want %q: %w", got, format, ErrFormat)
