@@ -48,12 +48,6 @@ CUDA ?= $(or $(wildcard /proc/driver/nvidia),$(shell command -v nvidia-smi nvcc)
 # cgo, even through package net. Commands that should reuse those packages need the same flags.
 same_cgo_flags = $(if $(CUDA),if [ -f bin/cuda/env ]; then . bin/cuda/env; fi;)
 
-# Those flags take precedence over an installed toolkit. Without one, the C compiler's search paths
-# suffice. They are in no cache key, so the suites with the gpu tag then reuse the others' packages.
-cuda_paths = C_INCLUDE_PATH='$(CURDIR)/bin/cuda/include'$${C_INCLUDE_PATH:+:$$C_INCLUDE_PATH} \
-  LIBRARY_PATH='$(CURDIR)/bin/cuda/lib'$${LIBRARY_PATH:+:$$LIBRARY_PATH}
-use_cuda = $(if $(CUDA),. bin/cuda/env,export $(cuda_paths))
-
 .PHONY: build
 build: ## Build dpt, dpt-coord and dpt-worker in bin/, with the CUDA engine if a driver or toolkit is present.
 ifeq ($(CUDA),)
@@ -175,12 +169,13 @@ test-all: ## Run every test suite except those in SKIP, two at a time, and repor
 extended race gpu-test python-test: export HF_HOME ?= $(CURDIR)/bin/huggingface
 
 # The linter's cache holds absolute paths. In a cache shared with a checkout that has since been
-# removed, it could not open the generated files to exclude them.
+# removed, it could not open the generated files to exclude them. So does the output of cgo in Go's
+# cache, but the flags in bin/cuda/env name this checkout and give that output a key of its own.
 export GOLANGCI_LINT_CACHE := $(CURDIR)/bin/lint-cache
 
 .PHONY: lint
 lint: cuda ## Check formatting, line lengths, import rules, unchecked errors, vet and staticcheck.
-	$(use_cuda) && $(GOLANGCI_LINT) run --build-tags gpu
+	. bin/cuda/env && $(GOLANGCI_LINT) run --build-tags gpu
 
 # The extended tests of these protocol packages run under the race detector, those of the simulation
 # in sim-test, and those of the CUDA engine in gpu-test.
@@ -242,7 +237,7 @@ bin/cuda/headers-%/include:
 gpu-test: export DPT_TEST_CUDA_INCLUDE := $(cuda_headers:%=$(CURDIR)/%/include)
 gpu-test: cuda $(cuda_headers:=/include) ## Test the CUDA engine on an emulated GPU. Needs g++ and micromamba.
 	$$($(GO) env CXX) --version >/dev/null
-	$(use_cuda) && export DPT_TEST_ALL=1 && $(gotest) -tags 'gpu' ./model/engine/cuda/... && \
+	. bin/cuda/env && export DPT_TEST_ALL=1 && $(gotest) -tags 'gpu' ./model/engine/cuda/... && \
 	  $(gotest) -tags 'gpu' -run GPU $$($(gpu_packages))
 
 # The manifests are outside the test's module, so Go's test cache would miss changes to them.
@@ -338,7 +333,7 @@ parity: build ## Compare with Transformers, PyTorch and PEFT. Needs internal/scr
 
 .PHONY: check-kernels
 check-kernels: cuda ## Test the CUDA engine on an emulated GPU that detects races in every launch.
-	$(use_cuda) && DPT_TEST_ALL=1 DPT_EMULATED_CHECK=1 $(gotest) -count=1 -tags 'gpu' ./model/engine/cuda
+	. bin/cuda/env && DPT_TEST_ALL=1 DPT_EMULATED_CHECK=1 $(gotest) -count=1 -tags 'gpu' ./model/engine/cuda
 
 .PHONY: gpu-check-files
 gpu-check-files: cuda ## Bundle gpu-check in bin/gpu-check for a machine without Go.
