@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/internal/numeric"
 	"github.com/dptune/dpt/model"
 )
 
@@ -50,6 +52,9 @@ func (t *trainer) evaluate(chunks []*coordpb.Evaluate) ([]*coordpb.WorkerMessage
 	end := t.watchdog.watch(t.stepTimeout)
 	outputs, score, err := t.trainable.evaluate(t.state.Params, first.Untuned, pairs, int(first.MaxNewTokens))
 	end()
+	if _, notFinite := errors.AsType[*numeric.Error](err); notFinite && !first.Untuned {
+		err = fmt.Errorf("%w; %s", err, numeric.DivergedRemedy)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("evaluate step %d: %w", first.Step, err)
 	}

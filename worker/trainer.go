@@ -74,7 +74,7 @@ func (e *dataError) remedy(step int64) string {
 	_, outOfRange := errors.AsType[*allreduce.RangeError](e.err)
 	followsUpdate := step > 1 || !e.inMicroBatch() // The micro-batches of step 1 use the initial parameters.
 	if (notFinite || outOfRange) && followsUpdate {
-		return "training has probably diverged, so lower the learning rate"
+		return numeric.DivergedRemedy
 	}
 	return "the same data would fail again, so correct it"
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/blobs"
 	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/numeric"
 	"github.com/dptune/dpt/internal/sleep"
 	"github.com/dptune/dpt/model/adapter"
@@ -96,6 +97,10 @@ func (r *recorder) writeResults(ctx context.Context) error {
 		err := r.export(last, true)
 		if err == nil {
 			err = r.export(best, false)
+		}
+		if _, diverged := errors.AsType[*numeric.Error](err); diverged {
+			// No step follows that could fail the job, and a restart would find the same parameters.
+			return fault.Permanent(fmt.Errorf("%w; %s", err, numeric.DivergedRemedy))
 		}
 		if !errors.Is(err, blobs.ErrCorrupt) && !errors.Is(err, blobs.ErrMissing) {
 			return err

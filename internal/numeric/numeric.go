@@ -4,6 +4,9 @@ package numeric
 
 import "fmt"
 
+// DivergedRemedy is the advice for an Error that trained parameters have caused.
+const DivergedRemedy = "training has probably diverged, so lower the learning rate"
+
 // Error reports a computed value that is not finite or that would overflow.
 type Error struct{ message string }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/tiny"
 )
@@ -77,19 +78,41 @@ func TestOverflowingUpdateFailsTheJob(t *testing.T) {
 	assert.ErrorContains(t, err, "lower the learning rate")
 }
 
-// After step 1, A and B are finite but their product is not, so no adapter can be written.
-func TestOverflowingPromptDoesNotHideTheFailure(t *testing.T) {
-	testutil.Watchdog(t)
+// overflowingJob returns a job whose A and B are finite after step 1, but whose prompt is not, so no
+// adapter can be written.
+func overflowingJob(steps int64) job.Settings {
 	s := job.PaperSettings()
 	s.Task = "cb"
-	s.Steps = 3
+	s.Steps = steps
 	s.BatchSize = 2
 	s.PromptLength = 2
 	s.EvalEvery = -1
 	s.Warmup = 0
 	s.LR = 1e30
+	return s
+}
 
-	cfg := Config{Config: coordinator.Config{Settings: s, Out: t.TempDir(), Nodes: 2, MinNodes: 2}}
+func TestOverflowInTheLastStepIsPermanent(t *testing.T) {
+	testutil.Watchdog(t)
+	_, err := Run(t.Context(), Config{Config: coordinator.Config{Settings: overflowingJob(1), Out: t.TempDir()}})
+	require.ErrorContains(t, err, "lower the learning rate")
+	assert.True(t, fault.IsPermanent(err))
+}
+
+func TestOverflowInAnEvaluationHasItsRemedy(t *testing.T) {
+	testutil.Watchdog(t)
+	s := overflowingJob(3)
+	s.EvalEvery = 1
+	s.MaxEvalSamples = 2
+
+	_, err := Run(t.Context(), Config{Config: coordinator.Config{Settings: s, Out: t.TempDir()}})
+	assert.ErrorContains(t, err, "evaluate step 1")
+	assert.ErrorContains(t, err, "lower the learning rate")
+}
+
+func TestOverflowingPromptDoesNotHideTheFailure(t *testing.T) {
+	testutil.Watchdog(t)
+	cfg := Config{Config: coordinator.Config{Settings: overflowingJob(3), Out: t.TempDir(), Nodes: 2, MinNodes: 2}}
 	for _, run := range []string{"the first run", "a restart"} {
 		_, err := Run(t.Context(), cfg)
 		var failed *coordinator.FailedError
