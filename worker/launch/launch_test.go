@@ -78,8 +78,8 @@ func TestOverflowingUpdateFailsTheJob(t *testing.T) {
 	assert.ErrorContains(t, err, "lower the learning rate")
 }
 
-// overflowingJob returns a job whose A and B are finite after step 1, but whose prompt is not, so no
-// adapter can be written.
+// overflowingJob returns a job whose A and B are finite after step 1, but whose prompt is not, so
+// no adapter can be written.
 func overflowingJob(steps int64) job.Settings {
 	s := job.PaperSettings()
 	s.Task = "cb"

@@ -73,8 +73,8 @@ func (c *Command) environmentNote(message string) (note string) {
 	return note
 }
 
-// aliasNote names the aliases that the user wrote for the flags that an error's message mentions, or
-// is empty. Messages use a flag's main name, which that user may never have seen.
+// aliasNote names the aliases that the user wrote for the flags that an error's message mentions,
+// or is empty. Messages use a flag's main name, which that user may never have seen.
 func (c *Command) aliasNote(message string) (note string) {
 	written := slices.Clone(c.configKeys)
 	for _, arg := range c.rawArgs {
