@@ -78,6 +78,17 @@ func TestSimulation(t *testing.T) {
 	}
 }
 
+// TestRareSeeds runs seeds beyond those of TestSimulation that have found a bug.
+func TestRareSeeds(t *testing.T) {
+	testutil.Extended(t)
+	const diskFailsBeforeAnEntryIsApplied = 12771
+
+	newChildRunner(t, "").runSeeds(t, diskFailsBeforeAnEntryIsApplied, 1, func(o outcome) bool {
+		assert.Empty(t, o.Violations, strings.Join(o.Trace, "\n"))
+		return true
+	})
+}
+
 // TestReplay runs 10 seeds, or SIM_REPLAYS, twice, and compares the traces: the same events at the
 // same nanosecond.
 func TestReplay(t *testing.T) {

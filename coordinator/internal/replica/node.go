@@ -89,8 +89,16 @@ func (n *Node) stop() error {
 	return errors.Join(err, n.log.close())
 }
 
-// Shutdown asks raft to stop, and does not wait for it.
-func (n *Node) Shutdown() { n.raft.Shutdown() }
+// Shutdown asks raft to stop, and does not wait for it. It first lets the state machine take the
+// committed entries, because raft would drop them without ever answering their proposals.
+func (n *Node) Shutdown() {
+	const poll, limit = 10 * time.Millisecond, time.Second // A hung disk can block the state machine.
+	deadline := time.Now().Add(limit)
+	for n.raft.Stats()["fsm_pending"] != "0" && time.Now().Before(deadline) {
+		time.Sleep(poll)
+	}
+	n.raft.Shutdown()
+}
 
 // Stopped reports whether raft was shut down or this replica was removed from the cluster.
 func (n *Node) Stopped() bool { return n.raft.State() == raft.Shutdown || n.removed() }
