@@ -118,14 +118,23 @@ func (p *process) watch(cfg *coordinator.Config) (await func()) {
 
 	return func() {
 		defer giveUp()
-		late := time.AfterFunc(watcherTimeout, func() {
-			defer giveUp()
+		w.mu.Lock()
+		deadline := w.now() + watcherTimeout
+		var late *time.Timer
+		late = time.AfterFunc(watcherTimeout, func() {
 			w.mu.Lock()
 			defer w.mu.Unlock()
+			if left := deadline - w.now(); left > 0 { // The timer has counted a suspension of all processes.
+				late.Reset(left)
+				return
+			}
+
+			defer giveUp()
 			if !p.dead && !w.shuttingDown {
 				w.violationLocked("%v has returned %v, but its watcher keeps the process alive", p, p.err)
 			}
 		})
+		w.mu.Unlock()
 		defer late.Stop()
 		following.Wait()
 	}

@@ -81,12 +81,16 @@ func TestSimulation(t *testing.T) {
 // TestRareSeeds runs seeds beyond those of TestSimulation that have found a bug.
 func TestRareSeeds(t *testing.T) {
 	testutil.Extended(t)
-	const diskFailsBeforeAnEntryIsApplied = 12771
-
-	newChildRunner(t, "").runSeeds(t, diskFailsBeforeAnEntryIsApplied, 1, func(o outcome) bool {
-		assert.Empty(t, o.Violations, strings.Join(o.Trace, "\n"))
-		return true
-	})
+	runner := newChildRunner(t, "")
+	for _, seed := range []uint64{
+		1479,  // All processes are suspended while a watcher is returning.
+		12771, // The disk fails between the commit of an entry and its application.
+	} {
+		runner.runSeeds(t, seed, 1, func(o outcome) bool {
+			assert.Emptyf(t, o.Violations, "seed %d:\n%s", seed, strings.Join(o.Trace, "\n"))
+			return true
+		})
+	}
 }
 
 // TestReplay runs 10 seeds, or SIM_REPLAYS, twice, and compares the traces: the same events at the
