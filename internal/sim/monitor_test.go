@@ -18,16 +18,16 @@ import (
 	"github.com/dptune/dpt/worker"
 )
 
-// This file checks what a cluster owes while it is calm: no fault is in effect, no coordinator starts
-// or dies, and the leader stays the same. It need not be complete, because a lost replica may never
-// return.
+// This file checks what a cluster owes while it is calm: no fault is in effect, no coordinator
+// starts or dies, and the leader stays the same. It need not be complete, because a lost replica
+// may never return.
 
 const (
 	// progressTimeout is how long a calm cluster with a majority and a worker may commit nothing. It
 	// is the time in which TestLiveness requires the throughput to return.
 	progressTimeout = recoveryTime
-	// watcherTimeout is how long a watcher may take to learn of its job in a calm cluster, and to return
-	// after its coordinator.
+	// watcherTimeout is how long a watcher may take to learn of its job in a calm cluster, and to
+	// return after its coordinator.
 	watcherTimeout = 5 * time.Second
 )
 
@@ -141,8 +141,8 @@ func (p *process) watch(cfg *coordinator.Config) (await func()) {
 }
 
 // sessionTracker finds out when a worker dialed for the last session in which it was welcomed. A
-// later moment would not do, because a welcome can arrive after its coordinator has died. The tracker
-// is guarded by world.mu.
+// later moment would not do, because a welcome can arrive after its coordinator has died. The
+// tracker is guarded by world.mu.
 type sessionTracker struct {
 	world     *world
 	dialedAt  time.Duration // The last connection to a coordinator, which may be a tunnel.
@@ -189,8 +189,9 @@ func (s *sessionTracker) Joined(joined bool) {
 func (s *sessionTracker) Stalled(error)         {}
 func (s *sessionTracker) Step(worker.StepStats) {}
 
-// isOwedOutcome reports whether the worker was welcomed in a cluster that has been calm since. Without
-// a limit on its wait, which is the default, a worker that missed the outcome would never exit.
+// isOwedOutcome reports whether the worker was welcomed in a cluster that has been calm since.
+// Without a limit on its wait, which is the default, a worker that missed the outcome would never
+// exit.
 func (s *sessionTracker) isOwedOutcome() bool { return s.welcomed && s.beganAt >= s.world.calmSince }
 
 // isOutcome reports whether a process has ended with the outcome that the standalone job must have.
