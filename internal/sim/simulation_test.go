@@ -84,6 +84,7 @@ func TestRareSeeds(t *testing.T) {
 	runner := newChildRunner(t, "")
 	for _, seed := range []uint64{
 		1479,  // All processes are suspended while a watcher is returning.
+		1746,  // The Hello of a stopped worker arrives after that of its successor.
 		12771, // The disk fails between the commit of an entry and its application.
 	} {
 		runner.runSeeds(t, seed, 1, func(o outcome) bool {

@@ -27,7 +27,7 @@ func (l *Leader) onHello(w *tracker.Worker) {
 		// The worker reconnected before its old stream timed out. It has lost its place in the group,
 		// so the old session is dropped first, which ends that generation.
 		l.run.drop(previous, errors.New("reconnected"))
-		previous.Close(codes.FailedPrecondition, "worker %s reconnected", previous.ID)
+		previous.Close(codeForReplaced(previous, w), "worker %s reconnected", previous.ID)
 	}
 
 	if now := time.Now(); len(l.workers.All()) == 0 && l.run.mayReconnect(now) {
@@ -39,6 +39,16 @@ func (l *Leader) onHello(w *tracker.Worker) {
 	if w.IsRenamed() {
 		w.Notify("a worker with another key has this worker's ID, so the cluster knows this one as %s", w.ID)
 	}
+}
+
+// codeForReplaced returns the code that ends a session which another has replaced. The Hello of a
+// dead stream can arrive after that of its successor, so the replaced session may be the live one,
+// and must try again. From another origin it may be a clone, and the two would take turns forever.
+func codeForReplaced(replaced, by *tracker.Worker) codes.Code {
+	if replaced.Origin == by.Origin {
+		return codes.Unavailable
+	}
+	return codes.FailedPrecondition
 }
 
 // welcome sends the current job to a worker, or Idle if there is none.

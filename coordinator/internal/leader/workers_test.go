@@ -16,6 +16,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc/codes"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
@@ -268,4 +269,10 @@ func TestWaitTimeout(t *testing.T) {
 			assert.True(t, f.leader.run.isRunning(), "the job must remain resumable")
 		})
 	}
+}
+
+func TestReplacedSessionRetriesUnlessItMayBeAClone(t *testing.T) {
+	replaced := &tracker.Worker{Origin: "10.0.0.1"}
+	assert.Equal(t, codes.Unavailable, codeForReplaced(replaced, &tracker.Worker{Origin: "10.0.0.1"}))
+	assert.Equal(t, codes.FailedPrecondition, codeForReplaced(replaced, &tracker.Worker{Origin: "10.0.0.2"}))
 }
