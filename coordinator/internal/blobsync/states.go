@@ -2,6 +2,7 @@ package blobsync
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -11,7 +12,8 @@ import (
 	"github.com/dptune/dpt/model/optim"
 )
 
-// write stores the blob that fill produces. An error is fatal to the replica.
+// write stores the blob that fill produces. An error other than a cancellation is fatal to the
+// replica.
 func (s *Sync) write(b ids.Blob, fill func(io.Writer) error) error {
 	w, err := s.opts.Blobs.Create(b)
 	if err == nil {
@@ -23,7 +25,8 @@ func (s *Sync) write(b ids.Blob, fill func(io.Writer) error) error {
 		}
 	}
 
-	if err != nil {
+	// Unloading a job cancels the generation of its initial state, which is no fault of the disk.
+	if err != nil && !errors.Is(err, context.Canceled) {
 		s.opts.Node.Fail(err)
 	}
 	return err
