@@ -21,7 +21,7 @@ func TestInjectedBugs(t *testing.T) {
 	}{
 		{injected.SkipDigestComparison, 1},
 		{injected.AcceptStaleReport, 899},
-		{injected.AcceptReportOutOfOrder, 4},
+		{injected.AcceptReportOutOfOrder, 237},
 		{injected.ServeStaleRead, 43},
 		{injected.SkipFileComparison, 542},
 		{injected.ExitOnInvalidJob, 652},
