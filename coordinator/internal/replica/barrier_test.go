@@ -4,8 +4,12 @@ import (
 	"log/slog"
 	"testing"
 
+	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
+	"github.com/dptune/dpt/internal/testutil"
 )
 
 // A Barrier that began during the election can return after one that began in the new term. If it
@@ -20,4 +24,38 @@ func TestLateBarrierKeepsTheNewerTerm(t *testing.T) {
 	n.caughtUp.Store(newer)
 	require.NoError(t, n.Barrier())
 	assert.Equal(t, newer, n.caughtUp.Load())
+}
+
+// raft drops the entries that wait for the state machine when it shuts down, and answers none of them.
+func TestShutdownEndsTheWaitForQueuedEntries(t *testing.T) {
+	testutil.Watchdog(t)
+	n, err := Open(t.TempDir(), Storage{}, nil, 0, slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	defer n.Close()
+	require.True(t, <-n.Leadership())
+
+	n.machine.mu.Lock() // No entry can be applied.
+	defer n.machine.mu.Unlock()
+	proposal := n.Propose(&fsmpb.Entry{})
+	barrier := n.raft.Barrier(0)
+	n.Shutdown()
+
+	assert.ErrorIs(t, proposal.Wait(), ErrDeposed)
+	assert.ErrorIs(t, n.await(barrier), raft.ErrRaftShutdown)
+}
+
+// await depends on a field of raft's futures, so a new version of raft must keep it in each of them.
+func TestAwaitAcceptsEveryKindOfFuture(t *testing.T) {
+	testutil.Watchdog(t)
+	n, err := Open(t.TempDir(), Storage{}, nil, 0, slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	defer n.Close()
+	require.True(t, <-n.Leadership())
+
+	assert.NoError(t, n.await(n.raft.Barrier(0)))
+	assert.NoError(t, n.await(n.raft.AddNonvoter("other", "other", 0, 0)))
+	assert.ErrorContains(t, n.await(n.raft.LeadershipTransfer()), "cannot find peer")
+	n.Shutdown()
+	assert.ErrorIs(t, n.await(n.raft.Snapshot()), raft.ErrRaftShutdown)
+	assert.ErrorIs(t, n.await(n.raft.Barrier(0)), raft.ErrRaftShutdown)
 }

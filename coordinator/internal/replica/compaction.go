@@ -130,7 +130,7 @@ func (n *Node) compact(ctx context.Context, broken <-chan error) error {
 // goroutine, so it also returns when ctx is done or broken, which may be nil, receives an error.
 func (n *Node) snapshot(ctx context.Context, broken <-chan error) error {
 	taken := make(chan error, 1)
-	go func() { taken <- n.raft.Snapshot().Error() }()
+	go func() { taken <- n.await(n.raft.Snapshot()) }()
 
 	select {
 	case <-ctx.Done():

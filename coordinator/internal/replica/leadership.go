@@ -66,7 +66,7 @@ func (n *Node) Barrier() error {
 	// The term is read first. Read afterward, it could be a newer one, for which this barrier proves
 	// nothing.
 	term := n.Term()
-	if err := n.raft.Barrier(0).Error(); deposed(err) {
+	if err := n.await(n.raft.Barrier(0)); deposed(err) {
 		return ErrDeposed
 	} else if err != nil {
 		return fmt.Errorf("apply the raft log: %w", err)
@@ -156,7 +156,7 @@ func (n *Node) HandOver(id string, logger *slog.Logger) {
 	}
 
 	done := make(chan error, 1)
-	go func() { done <- transfer().Error() }()
+	go func() { done <- n.await(transfer()) }()
 
 	select {
 	case err := <-done:

@@ -130,7 +130,7 @@ func (ms *Membership) checkMajority(ctx context.Context, members []Member, witho
 func (ms *Membership) Add(id, addr string) error {
 	ms.node.book.prefer(raft.ServerID(id), addr)
 	f := ms.node.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(addr), 0, membershipTimeout)
-	return membershipError(f)
+	return ms.awaitChange(f)
 }
 
 // Remove removes a replica. It returns ErrNoMajority if that would lose the quorum, and ErrDeposed
@@ -143,12 +143,12 @@ func (ms *Membership) Remove(ctx context.Context, id string) error {
 	if err := ms.checkMajority(ctx, members, id); err != nil {
 		return err
 	}
-	return membershipError(ms.node.raft.RemoveServer(raft.ServerID(id), 0, membershipTimeout))
+	return ms.awaitChange(ms.node.raft.RemoveServer(raft.ServerID(id), 0, membershipTimeout))
 }
 
-// membershipError waits for a membership change and returns its error.
-func membershipError(f raft.IndexFuture) error {
-	err := f.Error()
+// awaitChange waits for a membership change and returns its error.
+func (ms *Membership) awaitChange(f raft.IndexFuture) error {
+	err := ms.node.await(f)
 	if deposed(err) {
 		return fmt.Errorf("%w: %w", ErrDeposed, err)
 	}
@@ -241,7 +241,7 @@ func (ms *Membership) promote(id string) error {
 	}
 	for _, s := range f.Configuration().Servers {
 		if s.ID == raft.ServerID(id) {
-			return membershipError(ms.node.raft.AddVoter(s.ID, s.Address, 0, membershipTimeout))
+			return ms.awaitChange(ms.node.raft.AddVoter(s.ID, s.Address, 0, membershipTimeout))
 		}
 	}
 	return nil
@@ -269,7 +269,7 @@ func (ms *Membership) admitNew(ctx context.Context, id string, members []Member)
 		ms.node.logger.Warn("replica has lost its log; demoting it to learner", "id", id, "address", response.Addr)
 		err = ms.checkMajority(ctx, members, id)
 		if err == nil {
-			err = membershipError(ms.node.raft.DemoteVoter(raft.ServerID(id), 0, membershipTimeout))
+			err = ms.awaitChange(ms.node.raft.DemoteVoter(raft.ServerID(id), 0, membershipTimeout))
 		}
 	default:
 		err = nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"reflect"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -29,6 +30,9 @@ type Node struct {
 
 	ownsLog        bool   // ownsLog is set if the log is a file in the state directory.
 	stopCompaction func() // stopCompaction ends compactWhenDue and waits for it. It is idempotent.
+
+	stopping       chan struct{} // stopping is closed just before raft is shut down; see await.
+	releaseWaiters func()        // releaseWaiters closes stopping. It is idempotent.
 
 	// The remaining fields are used only with replication.
 	transport  *transport    // transport is nil on a standalone replica.
@@ -81,6 +85,7 @@ func (n *Node) stop() error {
 		// Close the transport first so that no entry is acknowledged without being persisted.
 		err = n.transport.Close()
 	}
+	n.releaseWaiters()
 	if n.raft != nil {
 		err = errors.Join(err, n.raft.Shutdown().Error())
 	}
@@ -89,15 +94,24 @@ func (n *Node) stop() error {
 	return errors.Join(err, n.log.close())
 }
 
-// Shutdown asks raft to stop, and does not wait for it. It first lets the state machine take the
-// committed entries, because raft would drop them without ever answering their proposals.
+// Shutdown asks raft to stop, and does not wait for it. Every wait for a proposal or a barrier then
+// ends with ErrDeposed.
 func (n *Node) Shutdown() {
-	const poll, limit = 10 * time.Millisecond, time.Second // A hung disk can block the state machine.
-	deadline := time.Now().Add(limit)
-	for n.raft.Stats()["fsm_pending"] != "0" && time.Now().Before(deadline) {
-		time.Sleep(poll)
-	}
+	n.releaseWaiters()
 	n.raft.Shutdown()
+}
+
+// await returns the error of a future, or raft.ErrRaftShutdown once this replica is stopping.
+//
+// raft never answers a request that is still in one of its queues when it shuts down, for example a
+// committed entry that the state machine has yet to apply. Its futures have a field that ends the
+// wait, but it sets that only for its own requests, and their types are not exported. Waiting in
+// another goroutine instead would leave that goroutine behind.
+func (n *Node) await(f raft.Future) error {
+	if pending := reflect.ValueOf(f); pending.Kind() == reflect.Pointer { // Other futures have failed already.
+		pending.Elem().FieldByName("ShutdownCh").Set(reflect.ValueOf(n.stopping))
+	}
+	return f.Error()
 }
 
 // Stopped reports whether raft was shut down or this replica was removed from the cluster.
@@ -137,16 +151,19 @@ func (n *Node) Propose(e *fsmpb.Entry) Proposal {
 	if err != nil {
 		panic(fmt.Sprintf("replica: marshal log entry: %v", err))
 	}
-	return Proposal{n.raft.Apply(data, 0)}
+	return Proposal{n, n.raft.Apply(data, 0)}
 }
 
 // Proposal is an entry that is waiting to be committed.
-type Proposal struct{ future raft.ApplyFuture }
+type Proposal struct {
+	node   *Node
+	future raft.ApplyFuture
+}
 
 // Wait blocks until the entry is committed and applied locally. It returns an fsm.ErrRejected if
 // the state machine rejected the entry, and ErrDeposed if leadership was lost.
 func (p Proposal) Wait() error {
-	if err := p.future.Error(); deposed(err) {
+	if err := p.node.await(p.future); deposed(err) {
 		return fmt.Errorf("%w: %w", ErrDeposed, err)
 	} else if err != nil {
 		return fmt.Errorf("commit to the raft log: %w", err)

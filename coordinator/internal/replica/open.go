@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"sync"
 	"syscall"
 	"time"
 
@@ -136,9 +137,11 @@ func Open(
 		fail:           fail,
 		ownsLog:        ownsLog,
 		stopCompaction: func() {},
+		stopping:       make(chan struct{}),
 		started:        make(chan struct{}),
 	}
 
+	n.releaseWaiters = sync.OnceFunc(func() { close(n.stopping) })
 	n.log.truncated = n.machine.discardFrom
 	n.log.leadsOthers = func() bool { return !n.Alone() && n.IsLeader() }
 	n.joiner = joiner{node: n, entering: make(chan struct{}, 1)}
