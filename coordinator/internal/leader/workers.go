@@ -27,7 +27,8 @@ func (l *Leader) onHello(w *tracker.Worker) {
 		// The worker reconnected before its old stream timed out. It has lost its place in the group,
 		// so the old session is dropped first, which ends that generation.
 		l.run.drop(previous, errors.New("reconnected"))
-		previous.Close(codeForReplaced(previous, w), "worker %s reconnected", previous.ID)
+		previous.Close(codeForReplaced(previous, w),
+			"worker %s reconnected; if this repeats, two workers have that ID, and each needs its own", previous.ID)
 	}
 
 	if now := time.Now(); len(l.workers.All()) == 0 && l.run.mayReconnect(now) {
