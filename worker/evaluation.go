@@ -52,8 +52,8 @@ func (t *trainer) evaluate(chunks []*coordpb.Evaluate) ([]*coordpb.WorkerMessage
 	end := t.watchdog.watch(t.stepTimeout)
 	outputs, score, err := t.trainable.evaluate(t.state.Params, first.Untuned, pairs, int(first.MaxNewTokens))
 	end()
-	if _, notFinite := errors.AsType[*numeric.Error](err); notFinite && !first.Untuned {
-		err = fmt.Errorf("%w; %s", err, numeric.DivergedRemedy)
+	if _, notFinite := errors.AsType[*numeric.Error](err); notFinite {
+		return nil, &dataError{err: fmt.Errorf("evaluate step %d: %w", first.Step, err), inEvaluation: true}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("evaluate step %d: %w", first.Step, err)

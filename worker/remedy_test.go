@@ -30,6 +30,10 @@ func TestRemedyTellsDivergenceFromBadData(t *testing.T) {
 	assert.Contains(t, diverged.remedy(3), "training has probably diverged")
 	assert.Contains(t, diverged.remedy(1), "the same data would fail again")
 
+	evaluated := &dataError{err: nan, inEvaluation: true}
+	assert.Contains(t, evaluated.remedy(2), "training has probably diverged")
+	assert.Contains(t, evaluated.remedy(1), "the same data would fail again")
+
 	tooLarge := allreduce.NewAccumulator(1).Add(0, []float32{1e22}, allreduce.Limit(1))
 	exploded := &dataError{err: fmt.Errorf("example 7: %w", tooLarge), microBatch: 1}
 	assert.Contains(t, exploded.remedy(3), "training has probably diverged")

@@ -53,16 +53,14 @@ const maxNewTokens = 1 << 16
 
 // dataError is a failure that the same examples would cause on any worker.
 type dataError struct {
-	err        error
-	microBatch int32 // The one-based index of the failing micro-batch, or 0 if the update failed.
-	step       int64 // The step whose update failed, or 0. The update may have advanced the state.
+	err          error
+	microBatch   int32 // The one-based index of the failing micro-batch, or 0 if something else failed.
+	inEvaluation bool  // An evaluation failed, and not a step.
+	step         int64 // The step whose update failed, or 0. The update may have advanced the state.
 }
 
 func (e *dataError) Error() string { return e.err.Error() }
 func (e *dataError) Unwrap() error { return e.err }
-
-// inMicroBatch reports whether a micro-batch failed, rather than the all-reduce or the update.
-func (e *dataError) inMicroBatch() bool { return e.microBatch > 0 }
 
 // suspectError is a failure of a micro-batch that a wrong sum from a peer may have caused. It ends
 // only the generation.
@@ -72,8 +70,9 @@ type suspectError struct{ error }
 func (e *dataError) remedy(step int64) string {
 	_, notFinite := errors.AsType[*numeric.Error](e.err)
 	_, outOfRange := errors.AsType[*allreduce.RangeError](e.err)
-	followsUpdate := step > 1 || !e.inMicroBatch() // The micro-batches of step 1 use the initial parameters.
-	if (notFinite || outOfRange) && followsUpdate {
+	// The micro-batches of step 1, and the evaluations before it, use the initial parameters.
+	untrained := step == 1 && (e.microBatch > 0 || e.inEvaluation)
+	if (notFinite || outOfRange) && !untrained {
 		return numeric.DivergedRemedy
 	}
 	return "the same data would fail again, so correct it"

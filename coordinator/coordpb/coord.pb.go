@@ -2847,7 +2847,8 @@ type Failure struct {
 	PeerId     string                 `protobuf:"bytes,5,opt,name=peer_id,json=peerId,proto3" json:"peer_id,omitempty"` // The peer involved, if any.
 	// The one-based index of the fatal micro-batch, or 0 if the update failed.
 	MicroBatch    int32 `protobuf:"varint,6,opt,name=micro_batch,json=microBatch,proto3" json:"micro_batch,omitempty"`
-	Propagated    bool  `protobuf:"varint,7,opt,name=propagated,proto3" json:"propagated,omitempty"` // The neighbor only propagated another member's failure.
+	Propagated    bool  `protobuf:"varint,7,opt,name=propagated,proto3" json:"propagated,omitempty"`                         // The neighbor only propagated another member's failure.
+	InEvaluation  bool  `protobuf:"varint,9,opt,name=in_evaluation,json=inEvaluation,proto3" json:"in_evaluation,omitempty"` // The fatal input is a chunk of an evaluation, and not part of a step.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2927,6 +2928,13 @@ func (x *Failure) GetMicroBatch() int32 {
 func (x *Failure) GetPropagated() bool {
 	if x != nil {
 		return x.Propagated
+	}
+	return false
+}
+
+func (x *Failure) GetInEvaluation() bool {
+	if x != nil {
+		return x.InEvaluation
 	}
 	return false
 }
@@ -3437,7 +3445,7 @@ const file_coord_proto_rawDesc = "" +
 	"\x06tokens\x18\x01 \x03(\x05R\x06tokens\x12\x19\n" +
 	"\bloss_sum\x18\x02 \x01(\x01R\alossSum\x12\x1f\n" +
 	"\vloss_tokens\x18\x03 \x01(\x03R\n" +
-	"lossTokens\"\xc9\x01\n" +
+	"lossTokens\"\xee\x01\n" +
 	"\aFailure\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -3450,7 +3458,8 @@ const file_coord_proto_rawDesc = "" +
 	"microBatch\x12\x1e\n" +
 	"\n" +
 	"propagated\x18\a \x01(\bR\n" +
-	"propagatedJ\x04\b\b\x10\t\"U\n" +
+	"propagated\x12#\n" +
+	"\rin_evaluation\x18\t \x01(\bR\finEvaluationJ\x04\b\b\x10\t\"U\n" +
 	"\tHeartbeat\x12\x16\n" +
 	"\x06memory\x18\x01 \x01(\x03R\x06memory\x12\x12\n" +
 	"\x04time\x18\x02 \x01(\x03R\x04time\x12\x1c\n" +

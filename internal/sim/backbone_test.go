@@ -3,9 +3,11 @@ package sim
 import (
 	"encoding/binary"
 	"hash/fnv"
+	"math"
 	"slices"
 	"time"
 
+	"github.com/dptune/dpt/internal/numeric"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 )
@@ -110,6 +112,10 @@ func (b *backbone) Evaluate(
 	res, _ := b.lossGrad(w.Prompt, pairs)
 	if b.interrupted() {
 		return nil, model.Result{}, model.ErrInterrupted
+	}
+
+	if !(res.Loss <= math.MaxFloat32) { // A real model computes in float32. The negation also catches NaN.
+		return nil, model.Result{}, numeric.Errorf("loss is %v, want a finite number", res.Loss)
 	}
 
 	out := make([][]int32, len(pairs))

@@ -73,7 +73,7 @@ func (w *world) checkStart(p *process, spec job.Spec, step ids.Step) {
 
 	p.ledger = w.ledgerOf(spec.Canonical())
 	p.lastKnown = step
-	p.reportedAt = w.now()
+	p.behindSince = w.now()
 	w.recordLocked("%v resumes after step %d", p, step)
 
 	// A follower may lag, but the only replica has every committed step.
@@ -154,8 +154,10 @@ func (w *world) checkCommit(p *process, r coordinator.StepRecord) {
 		w.violationLocked("%v reports step %d after step %d", p, r.Step, p.lastKnown)
 	}
 
+	if p.watchedStep >= p.lastKnown {
+		p.behindSince = w.now()
+	}
 	p.lastKnown = r.Step
-	p.reportedAt = w.now()
 	l := p.ledger
 	first, seen := l.steps[r.Step]
 	if !seen {

@@ -97,6 +97,12 @@ func (w *world) inject(f Fault) {
 	switch f.Kind {
 	case Crash, PowerLoss:
 		p.crash(f.Kind == PowerLoss, string(f.Kind))
+	case LostMachine:
+		w.mu.Lock()
+		p.retired = true
+		w.mu.Unlock()
+		p.crash(true, string(f.Kind))
+		return
 	case LostDisk, Replace:
 		p.crash(true, string(f.Kind))
 		w.mu.Lock()

@@ -28,6 +28,8 @@ func lifecyclePlan(seed uint64) Plan {
 		DivergingLR: pick(r, []float64{0, 0, 0, 0, 1e12, 1e30}),
 	}
 
+	p.Evaluate = p.fails() && seededRand(seed, "evaluate").IntN(2) == 0
+
 	// In half of the plans, the restarts precede the first worker. A job would not outlast them.
 	var firstWorker time.Duration
 	idle := r.IntN(2) == 0
@@ -35,6 +37,8 @@ func lifecyclePlan(seed uint64) Plan {
 	case idle && p.Replicas == 1:
 		p.SlowLoad = 0 // A single replica elects itself at once, so only a quick load races with that.
 		firstWorker = p.addRestarts(r, 6, watcherTimeout+2*time.Second)
+	case idle && seededRand(seed, "lost leader").IntN(4) == 0:
+		firstWorker = p.addLostLeader()
 	case idle:
 		firstWorker = p.addOutage(r)
 	default:
@@ -79,6 +83,15 @@ func (p *Plan) addOutage(r *rand.Rand) (end time.Duration) {
 		down := between(r, 10*time.Millisecond, 300*time.Millisecond)
 		p.Faults = append(p.Faults, Fault{At: p.SlowLoad + 3*time.Second, For: down, Kind: kind, Host: name})
 	}
+	return p.end()
+}
+
+// addLostLeader cuts the leader's power while the other replicas' watchers follow it, and returns when.
+// The job then takes longer than a watcher may take to find the new leader.
+func (p *Plan) addLostLeader() (at time.Duration) {
+	p.SlowLoad = 0
+	p.SlowPairs = 500 * time.Millisecond
+	p.Faults = append(p.Faults, Fault{At: 5 * time.Second, Kind: LostMachine, Host: Leader})
 	return p.end()
 }
 

@@ -84,7 +84,7 @@ func (w *world) monitor() {
 	}
 	for _, p := range replicas {
 		uninformed := p.ledger != nil && p.watchedStep < p.lastKnown
-		if uninformed && hasMajority && w.now()-max(w.calmSince, p.reportedAt) > limit {
+		if uninformed && hasMajority && w.now()-max(w.calmSince, p.behindSince) > limit {
 			w.violationLocked("the watcher of %v has not learned of step %d for %v", p, p.lastKnown, limit)
 			return
 		}
@@ -105,7 +105,8 @@ func (p *process) watch(cfg *coordinator.Config) (await func()) {
 	watcher.OnUpdate = func(u *coordpb.JobUpdate) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if u.Job != nil {
+		if u.Job != nil && ids.Step(u.Job.Step) != p.watchedStep {
+			p.behindSince = w.now()
 			p.watchedStep = ids.Step(u.Job.Step)
 		}
 	}

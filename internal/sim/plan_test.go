@@ -62,17 +62,21 @@ type Plan struct {
 	// LosesSuccessor makes a replica lose its power permanently, just as a leader that is still loading
 	// first hands over to it.
 	LosesSuccessor bool
+	// SlowPairs is the extra time that a worker takes for each example.
+	SlowPairs time.Duration
 }
 
 // Kind is a kind of fault.
 type Kind string
 
-// Every fault except Join is repaired after Fault.For, which restarts any stopped process.
+// Every fault except Join and LostMachine is repaired after Fault.For, which restarts any stopped process.
 const (
 	// Crash kills a process.
 	Crash Kind = "crash"
 	// PowerLoss kills a process without closing its connections.
 	PowerLoss Kind = "power loss"
+	// LostMachine is a PowerLoss after which the host never returns, so no reboot resets its connections.
+	LostMachine Kind = "lost machine"
 	// CrashAtPoint kills a process when it reaches a crash point.
 	CrashAtPoint Kind = "crash at point"
 	// Stop shuts a process down gracefully.
@@ -494,6 +498,9 @@ func (p *Plan) settings() job.Settings {
 		s.EvalFirst = false
 		s.EvalUntuned = true
 		s.EvalSample = 20
+	}
+	if p.Evaluate && p.fails() {
+		s.EvalEvery = 1 // An evaluation is then the first to use the parameters that have diverged.
 	}
 
 	return s

@@ -63,7 +63,7 @@ type process struct {
 	generationStart ids.Step       // The step from which its last generation resumed.
 	plansSent       ids.Step       // The number of steps planned in that generation.
 	lastKnown       ids.Step       // The last step that it reported, or -1.
-	reportedAt      time.Duration  // When it reported that.
+	behindSince     time.Duration  // When its watcher last advanced, or fell behind lastKnown.
 	watchedStep     ids.Step       // The last step of which its watcher knows, or -1.
 	session         sessionTracker // Used only for a worker.
 }
@@ -204,7 +204,7 @@ func (p *process) workerConfig() worker.Config {
 				interrupted: options.Interrupted,
 				pairTime: func() time.Duration {
 					t := between(compute, 10*time.Millisecond, 120*time.Millisecond)
-					return time.Duration(p.slowdown.Load()) * t
+					return time.Duration(p.slowdown.Load())*t + p.world.plan.SlowPairs
 				},
 			}
 

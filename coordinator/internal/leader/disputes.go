@@ -16,20 +16,27 @@ import (
 // dispute is one worker's claim that a micro-batch cannot be computed. A bad example fails on every
 // worker and must fail the job, but faulty hardware also produces NaNs. The leader therefore
 // repeats the step with the micro-batch on another worker. If it fails there too, the job fails. If
-// it succeeds, the claimant is evicted.
+// it succeeds, the claimant is evicted. The same rule applies to an evaluation that is not finite.
 //
 // Disputes are not replicated. A new leader repeats the step, and so receives the claim again.
 type dispute struct {
 	step       ids.Step
-	microBatch int
-	state      ids.Digest // The trainer state from which the claimant computed.
+	microBatch int        // It is wholeEvaluation if the claim is about the evaluation of the step.
+	state      ids.Digest // The trainer state from which the claimant computed a micro-batch.
 	claimant   *tracker.Worker
 	failure    string // The claimant's error.
 }
 
+// wholeEvaluation stands for an evaluation in a dispute. A worker computes several chunks in one call,
+// so it does not know which one has failed.
+const wholeEvaluation = -1
+
 func (d *dispute) String() string {
-	return fmt.Sprintf("micro-batch %d of step %d: %s says that it cannot be computed",
-		d.microBatch, d.step, d.claimant)
+	subject := fmt.Sprintf("micro-batch %d", d.microBatch)
+	if d.microBatch == wholeEvaluation {
+		subject = "the evaluation"
+	}
+	return fmt.Sprintf("%s of step %d: %s says that it cannot be computed", subject, d.step, d.claimant)
 }
 
 // isClaimant compares identities, because a worker that reconnects has a new session and possibly a
@@ -89,14 +96,38 @@ func (jr *jobRun) onMicroBatchFailure(w *tracker.Worker, f *coordpb.Failure) {
 		jr.disputes = append(jr.disputes, d)
 	}
 
+	jr.recordClaim(d, w)
+}
+
+// onEvaluationFailure handles a report that a chunk of an evaluation cannot be computed.
+func (jr *jobRun) onEvaluationFailure(w *tracker.Worker, f *coordpb.Failure) {
+	if !jr.isCurrent(f.Generation) || jr.gen.rank(w) < 0 {
+		return // Its chunks have been reassigned. If the failure is real, it recurs.
+	}
+
+	e := jr.eval
+	if e == nil || !e.awaits(w) {
+		// Others have computed its chunks, but it has left the generation.
+		jr.endGeneration(broken, fmt.Errorf("%s: %s", w, f.Error))
+		return
+	}
+
+	if e.dispute == nil {
+		e.dispute = &dispute{step: e.step, microBatch: wholeEvaluation, claimant: w, failure: f.Error}
+	}
+	jr.recordClaim(e.dispute, w)
+}
+
+// recordClaim handles a failure of the disputed work on w. The job fails if that is a second opinion.
+func (jr *jobRun) recordClaim(d *dispute, w *tracker.Worker) {
 	if d.canJudge(w) {
-		jr.failJob(step, d.failure)
+		jr.failJob(d.step, d.failure)
 		return
 	}
 	jr.seekSecondOpinion(d)
 }
 
-// seekSecondOpinion ends the generation, so that another worker computes the micro-batch. If none
+// seekSecondOpinion ends the generation, so that another worker does the disputed work. If none
 // becomes available within tieBreakTimeout, the claim stands and the job fails.
 func (jr *jobRun) seekSecondOpinion(d *dispute) {
 	available := jr.available()
@@ -134,17 +165,8 @@ func (jr *jobRun) refuteClaims(step *stepProgress) (proceed bool) {
 
 	state := jr.gen.verifiedState()
 	for _, d := range jr.disputes {
-		if d.step != step.number || d.state != state {
-			continue
-		}
-
-		jr.tie = nil
-		jr.logger.Warn("another worker has computed a micro-batch that had failed",
-			"claim", d.String(), "reason", d.failure)
-		for _, w := range jr.workers.All() {
-			if d.isClaimant(w) {
-				jr.evict(w, "%s, but another worker can: this machine computes differently from the others", d)
-			}
+		if d.step == step.number && d.state == state {
+			jr.refute(d)
 		}
 	}
 
@@ -152,12 +174,28 @@ func (jr *jobRun) refuteClaims(step *stepProgress) (proceed bool) {
 	return jr.gen != nil
 }
 
-// withoutClaimants omits the workers that have an open claim. They would probably fail on another
-// micro-batch, and so end each generation before it could refute them.
+// refute evicts the claimant of work that another worker has done.
+func (jr *jobRun) refute(d *dispute) {
+	jr.tie = nil
+	jr.logger.Warn("another worker has computed what had failed", "claim", d.String(), "reason", d.failure)
+	for _, w := range jr.workers.All() {
+		if d.isClaimant(w) {
+			jr.evict(w, "%s, but another worker can: this machine computes differently from the others", d)
+		}
+	}
+}
+
+// withoutClaimants omits the workers that have an open claim. They would probably fail on other work,
+// and so end each generation before it could refute them.
 func (jr *jobRun) withoutClaimants(list []*tracker.Worker) []*tracker.Worker {
-	return slices.DeleteFunc(slices.Clone(list), func(w *tracker.Worker) bool {
-		return slices.ContainsFunc(jr.disputes, func(d *dispute) bool { return d.isClaimant(w) })
-	})
+	return slices.DeleteFunc(slices.Clone(list), jr.isClaimant)
+}
+
+func (jr *jobRun) isClaimant(w *tracker.Worker) bool {
+	if e := jr.eval; e != nil && e.dispute != nil && e.dispute.isClaimant(w) {
+		return true
+	}
+	return slices.ContainsFunc(jr.disputes, func(d *dispute) bool { return d.isClaimant(w) })
 }
 
 // stateBefore returns the state from which the members of a generation began step t, if they have

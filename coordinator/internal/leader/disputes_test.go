@@ -1,7 +1,10 @@
 package leader
 
 import (
+	"fmt"
 	"math"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -11,7 +14,9 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
+	"github.com/dptune/dpt/coordinator/internal/jobtest"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
+	"github.com/dptune/dpt/coordinator/job"
 )
 
 // Fatal failure reports count only from workers that were assigned the micro-batch.
@@ -112,6 +117,107 @@ func TestClaimStandsWithoutAnotherWorker(t *testing.T) {
 
 	f.leader.run.tie.resolve()
 	assert.True(t, f.leader.run.failing)
+}
+
+// newEvaluatingFleet returns a fleet whose members each hold two chunks of the first evaluation.
+func newEvaluatingFleet(t *testing.T, workers int) *fleet {
+	t.Helper()
+	const row = `{"premise":"words","hypothesis":"words","label":"entailment","idx":%d}`
+	rows := make([]string, workers*evalAhead*evalChunkSize)
+	for i := range rows {
+		rows[i] = fmt.Sprintf(row, i)
+	}
+	data := jobtest.RTE(t, rows...)
+	require.NoError(t, os.Link(filepath.Join(data, "RTE", "train.jsonl"), filepath.Join(data, "RTE", "val.jsonl")))
+
+	j := jobtest.Load(t, func(s *job.Settings) {
+		s.Data = data
+		s.BatchSize = workers
+		s.MicroBatch = 1
+		s.EvalEvery = 1
+		s.EvalFirst = true
+		s.EvalUntuned = false
+	}).Handle()
+	f := startFleet(t, j, fleetNode(t, j), workers)
+	f.leader.react(Event{}) // The examples are prepared now.
+	require.NotNil(t, f.leader.run.eval)
+	return f
+}
+
+// failEvaluation makes a worker report that its chunks in a generation cannot be computed.
+func (f *fleet) failEvaluation(w *tracker.Worker, generation ids.Generation) {
+	m := &coordpb.Failure{Generation: uint64(generation), Error: "not finite", Fatal: true, InEvaluation: true}
+	f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Failure{Failure: m}})
+}
+
+// answerChunks makes a worker return valid outputs for its chunks until it holds none.
+func (f *fleet) answerChunks(w *tracker.Worker) {
+	for e := f.leader.run.eval; e.awaits(w); {
+		m := (<-w.Outbox).GetEvaluate()
+		if m == nil || !f.leader.run.isCurrent(m.Generation) {
+			continue
+		}
+
+		r := &coordpb.EvaluationReport{Generation: m.Generation, Step: m.Step, Chunk: m.Chunk}
+		for _, example := range m.Examples {
+			answer := example.Target[:len(example.Target)-1] // An output lacks the end-of-sequence token.
+			r.Outputs = append(r.Outputs, &coordpb.Output{Tokens: answer, LossTokens: int64(len(example.Target))})
+		}
+		f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Evaluation{Evaluation: r}})
+	}
+}
+
+func TestConfirmedFailureOfEvaluationFailsJob(t *testing.T) {
+	f := newEvaluatingFleet(t, 2)
+	claimant, judge := f.sessions[0], f.sessions[1]
+	first := f.leader.run.gen.number
+	f.failEvaluation(claimant, first)
+	f.failEvaluation(judge, first)
+	require.False(t, f.leader.run.failing, "a report from a generation that has ended has counted")
+
+	f.ensureGeneration()
+	f.failEvaluation(judge, f.leader.run.gen.number)
+	assert.True(t, f.leader.run.failing)
+	assert.Empty(t, f.ended)
+}
+
+func TestRefutedFailureOfEvaluationEvictsClaimant(t *testing.T) {
+	for name, minNodes := range map[string]int{"the claimant is a spare": 1, "the claimant is a member": 2} {
+		t.Run(name, func(t *testing.T) {
+			f := newEvaluatingFleet(t, 2)
+			f.leader.cfg.MinNodes = minNodes
+			claimant, judge := f.sessions[0], f.sessions[1]
+			f.failEvaluation(claimant, f.leader.run.gen.number)
+			f.ensureGeneration()
+			require.False(t, f.leader.run.eval.awaits(claimant))
+			f.answerChunks(judge)
+
+			require.Len(t, f.ended, 1)
+			assert.ErrorContains(t, f.ended[0], "the evaluation of step 0: "+claimant.String()+" says that it cannot")
+			assert.False(t, f.leader.run.failing)
+			assert.NotNil(t, (<-f.proposal).entry.GetEvaluationCommitted())
+		})
+	}
+}
+
+func TestFailureOfEvaluationStandsWithoutAnotherWorker(t *testing.T) {
+	f := newEvaluatingFleet(t, 1)
+	f.failEvaluation(f.sessions[0], f.leader.run.gen.number)
+	require.False(t, f.leader.run.failing, "the leader did not wait for another worker")
+	require.NotNil(t, f.leader.run.tie)
+
+	f.leader.run.tie.resolve()
+	assert.True(t, f.leader.run.failing)
+}
+
+func TestFailureOfEvaluationIsNoClaimWithoutAChunk(t *testing.T) {
+	f := newEvaluatingFleet(t, 2)
+	w := f.sessions[0]
+	f.answerChunks(w)
+	f.failEvaluation(w, f.leader.run.gen.number)
+
+	assert.Nil(t, f.leader.run.eval.dispute)
+	assert.Nil(t, f.leader.run.gen, "the worker has left the generation")
 }
 
 func TestRenamedClaimantGivesNoSecondOpinion(t *testing.T) {

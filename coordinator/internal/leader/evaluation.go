@@ -44,6 +44,7 @@ type evaluation struct {
 	queue   []int             // The chunks that are neither assigned nor accepted.
 	outputs []*coordpb.Output // Indexed by example; nil until the chunk is accepted.
 	missing int               // The number of chunks not yet accepted.
+	dispute *dispute          // A worker's claim that it cannot be computed, if any.
 
 	returned int           // The number of chunks returned, without cached ones.
 	took     time.Duration // The total latency of the returned chunks.
@@ -181,6 +182,11 @@ func (e *evaluation) release(w *tracker.Worker) {
 	}
 }
 
+// awaits reports whether w holds a chunk that is still missing.
+func (e *evaluation) awaits(w *tracker.Worker) bool {
+	return slices.ContainsFunc(e.chunks, func(h evalChunk) bool { return !h.accepted && h.holder(w) >= 0 })
+}
+
 // evaluators returns the members, and then the spares that would shorten the evaluation.
 func (e *evaluation) evaluators() []*tracker.Worker {
 	g := e.run.gen
@@ -225,6 +231,15 @@ func (e *evaluation) done() int { return len(e.outputs) - min(e.missing*evalChun
 // evaluate assigns chunks to the workers that have unused capacity.
 func (e *evaluation) evaluate() {
 	evaluators := e.evaluators()
+	if d := e.dispute; d != nil {
+		// The workers that could give a second opinion may have left since the claim was made.
+		if !slices.ContainsFunc(e.run.gen.ranks, d.canJudge) {
+			e.run.seekSecondOpinion(d)
+			return
+		}
+		evaluators = slices.DeleteFunc(slices.Clone(evaluators), d.isClaimant)
+	}
+
 	responsive := tracker.PeersOf(evaluators) // They would return a cached chunk at once.
 	held := map[*tracker.Worker]int{}
 	for i := range e.chunks {
@@ -349,9 +364,15 @@ func (e *evaluation) onEvaluation(w *tracker.Worker, r *coordpb.EvaluationReport
 	copy(e.outputs[from:to], r.Outputs)
 	h.accepted = true
 	e.missing--
-	if e.missing == 0 {
-		e.proposeEvaluation()
+	if e.missing > 0 {
+		return
 	}
+
+	if d := e.dispute; d != nil {
+		e.dispute = nil
+		e.run.refute(d)
+	}
+	e.proposeEvaluation()
 }
 
 // proposeEvaluation scores the outputs in the background, and then proposes the evaluation.

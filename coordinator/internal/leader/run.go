@@ -218,6 +218,10 @@ func (jr *jobRun) onFailure(w *tracker.Worker, f *coordpb.Failure) {
 	if jr.onSpareFailure(w, f) {
 		return
 	}
+	if f.Fatal && f.InEvaluation {
+		jr.onEvaluationFailure(w, f)
+		return
+	}
 	if f.Fatal && f.MicroBatch > 0 {
 		jr.onMicroBatchFailure(w, f)
 		return
