@@ -15,6 +15,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/owned"
 )
 
 // writer writes one job's files. It is not safe for concurrent use.
@@ -38,7 +39,7 @@ func openWriter(o *Options, j *job.Handle, jobID string, committed ids.Step) (_ 
 	}
 
 	path := filepath.Join(dir, "metrics.jsonl")
-	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o644)
+	file, err := owned.OpenInPlace(path, 0o644)
 	if err != nil {
 		return nil, fmt.Errorf("output directory: %w", err)
 	}

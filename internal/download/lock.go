@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/internal/awake"
+	"github.com/dptune/dpt/internal/owned"
 	"github.com/dptune/dpt/internal/sleep"
 	"github.com/dptune/dpt/internal/stage"
 )
@@ -75,7 +76,7 @@ func Lock(ctx context.Context, path string, shared bool, waiting func(), partial
 	waiting = sync.OnceFunc(waiting)
 
 	for {
-		f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o666)
+		f, err := owned.OpenInPlace(path, 0o666)
 		if err != nil {
 			return nil, err
 		}

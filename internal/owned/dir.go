@@ -95,7 +95,7 @@ func (d Dir) Names() ([]string, error) {
 
 // Remove deletes the named files in the given order, and the subdirectories that this leaves empty.
 // It keeps a file that is not listed or has been modified, which is the user's from then on.
-// Through a symbolic link that leaves the directory, it deletes only a sealed file.
+// In a subdirectory that is a symbolic link to elsewhere, it deletes only a sealed file.
 func (d Dir) Remove(names ...string) error {
 	l, err := d.read()
 	if err != nil || len(names) == 0 {
@@ -131,12 +131,7 @@ func (d Dir) mayRemove(name, recorded string) bool {
 }
 
 func (d Dir) removeFile(name string) error {
-	// A write has followed the user's symbolic link, so dpt's file is the target.
-	target, err := fsutil.Target(d.pathOf(name))
-	if err != nil {
-		return err
-	}
-	if err := os.Remove(target); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(d.pathOf(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 
@@ -200,6 +195,9 @@ func filesBelow(dir string) (names []string, err error) {
 }
 
 func (d Dir) checkAll(l list, names []string) error {
+	if isLink(d.listPath()) {
+		return &ForeignError{Path: d.listPath(), Link: true}
+	}
 	for _, name := range names {
 		if err := d.check(l, name); err != nil {
 			return err
@@ -208,11 +206,13 @@ func (d Dir) checkAll(l list, names []string) error {
 	return nil
 }
 
-// check returns a *ForeignError unless name is missing, empty, or as the list describes it.
+// check returns a *ForeignError unless name is missing, empty, or as the list describes it. A
+// symbolic link never passes, because the list may have come with it and so proves nothing about
+// its target.
 func (d Dir) check(l list, name string) error {
 	file := d.pathOf(name)
 	recorded, listed := l.Files[name]
-	info, err := os.Stat(file)
+	info, err := os.Lstat(file)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
@@ -220,6 +220,8 @@ func (d Dir) check(l list, name string) error {
 		return &ForeignError{Path: fileAbove(file)}
 	case err != nil:
 		return err
+	case info.Mode()&fs.ModeSymlink != 0:
+		return &ForeignError{Path: file, Link: true}
 	case !info.Mode().IsRegular():
 		return &ForeignError{Path: file}
 	case info.Size() == 0:

@@ -12,6 +12,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"syscall"
 )
 
 // ForeignError reports that a file is in the way of an output.
@@ -19,9 +20,16 @@ type ForeignError struct {
 	Path string
 	// Modified is set if dpt wrote the file, and its content has changed since.
 	Modified bool
+	// Link is set if the file is a symbolic link.
+	Link bool
 }
 
 func (e *ForeignError) Error() string {
+	if e.Link {
+		return fmt.Sprintf("%s is a symbolic link, so writing it would change another file; remove the link, or "+
+			"link its directory instead", e.Path)
+	}
+
 	problem := "this command did not write it"
 	if e.Modified {
 		problem = "it has changed since dpt wrote it"
@@ -37,6 +45,22 @@ func (e *ForeignError) Permanent() bool { return true }
 func IsForeign(err error) bool {
 	_, foreign := errors.AsType[*ForeignError](err)
 	return foreign
+}
+
+// OpenInPlace opens or creates a file that the caller appends to or truncates. It returns a
+// [*ForeignError] if path is a symbolic link, which could lead to any file of the user's. The
+// directories in path may be links.
+func OpenInPlace(path string, perm fs.FileMode) (*os.File, error) {
+	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW, perm)
+	if err != nil && isLink(path) {
+		return nil, &ForeignError{Path: path, Link: true}
+	}
+	return file, err
+}
+
+func isLink(path string) bool {
+	info, err := os.Lstat(path)
+	return err == nil && info.Mode()&fs.ModeSymlink != 0
 }
 
 // headSize is the number of bytes from which CheckFile recognizes a file.

@@ -43,6 +43,7 @@ func TestWhoseFile(t *testing.T) {
 		prepare  func(t *testing.T, d Dir)
 		inTheWay string // It is empty if the file may be written.
 		modified bool
+		link     bool
 		survives bool // The file exists after Remove.
 	}{
 		{name: "missing", prepare: func(*testing.T, Dir) {}},
@@ -67,8 +68,17 @@ func TestWhoseFile(t *testing.T) {
 		{name: "another command's", inTheWay: name, survives: true, prepare: func(t *testing.T, d Dir) {
 			writeSealed(t, In(d.path, "other"), name)
 		}},
-		{name: "a link to the user's", inTheWay: name, survives: true, prepare: func(t *testing.T, d Dir) {
+		{name: "a link to the user's", inTheWay: name, link: true, survives: true, prepare: func(t *testing.T, d Dir) {
 			write(t, d.path, "sub/target", "mine")
+			require.NoError(t, os.Symlink("target", d.pathOf(name)))
+		}},
+		{name: "a listed link", inTheWay: name, link: true, survives: true, prepare: func(t *testing.T, d Dir) {
+			require.NoError(t, d.Reserve(name))
+			write(t, d.path, "sub/target", "mine")
+			require.NoError(t, os.Symlink("target", d.pathOf(name)))
+		}},
+		{name: "a link to nothing", inTheWay: name, link: true, prepare: func(t *testing.T, d Dir) {
+			require.NoError(t, os.Mkdir(d.pathOf("sub"), 0o755))
 			require.NoError(t, os.Symlink("target", d.pathOf(name)))
 		}},
 		{name: "a directory", inTheWay: name, survives: true, prepare: func(t *testing.T, d Dir) {
@@ -85,7 +95,7 @@ func TestWhoseFile(t *testing.T) {
 
 			var want error
 			if c.inTheWay != "" {
-				want = &ForeignError{Path: d.pathOf(c.inTheWay), Modified: c.modified}
+				want = &ForeignError{Path: d.pathOf(c.inTheWay), Modified: c.modified, Link: c.link}
 			}
 			assert.Equal(t, want, d.Check(name))
 
@@ -116,7 +126,6 @@ func TestListCannotClaimFilesOutside(t *testing.T) {
 	assert.Equal(t, "mine", read(t, parent, "notes"))
 }
 
-// The directory has the links "file" and "dir", which both lead to a file outside it.
 func TestRemoveThroughALinkThatLeavesTheDirectory(t *testing.T) {
 	digestOfText := fmt.Sprintf("%x", sha256.Sum256([]byte("text")))
 	for _, c := range []struct {
@@ -130,21 +139,45 @@ func TestRemoveThroughALinkThatLeavesTheDirectory(t *testing.T) {
 		{"another digest", digestOfText, "other text", true},
 		{"empty", digestOfText, "", true},
 	} {
-		for _, name := range []string{"file", "dir/notes"} {
-			t.Run(c.name+" "+name, func(t *testing.T) {
-				outside := t.TempDir()
-				write(t, outside, "notes", c.content)
-				d := In(t.TempDir(), "test")
-				require.NoError(t, os.Symlink(filepath.Join(outside, "notes"), d.pathOf("file")))
-				require.NoError(t, os.Symlink(outside, d.pathOf("dir")))
-				require.NoError(t, d.write(list{Files: map[string]string{name: c.recorded}}))
+		t.Run(c.name, func(t *testing.T) {
+			outside := t.TempDir()
+			write(t, outside, "notes", c.content)
+			d := In(t.TempDir(), "test")
+			require.NoError(t, os.Symlink(outside, d.pathOf("dir")))
+			require.NoError(t, d.write(list{Files: map[string]string{"dir/notes": c.recorded}}))
 
-				require.NoError(t, d.Remove(name))
-				_, err := os.Stat(filepath.Join(outside, "notes"))
-				assert.Equal(t, c.survives, err == nil)
-			})
-		}
+			require.NoError(t, d.Remove("dir/notes"))
+			_, err := os.Stat(filepath.Join(outside, "notes"))
+			assert.Equal(t, c.survives, err == nil)
+		})
 	}
+}
+
+func TestListThatIsALink(t *testing.T) {
+	d := In(t.TempDir(), "test")
+	target := filepath.Join(t.TempDir(), "target")
+	require.NoError(t, os.Symlink(target, d.listPath()))
+
+	assert.Equal(t, &ForeignError{Path: d.listPath(), Link: true}, d.Reserve("file"))
+	assert.NoFileExists(t, target)
+}
+
+func TestOpenInPlaceFollowsOnlyLinksToDirectories(t *testing.T) {
+	dir := t.TempDir()
+	write(t, dir, "real/notes", "mine")
+	for name, target := range map[string]string{"to-file": "real/notes", "to-nothing": "missing"} {
+		link := filepath.Join(dir, name)
+		require.NoError(t, os.Symlink(target, link))
+		_, err := OpenInPlace(link, 0o644)
+		assert.Equal(t, &ForeignError{Path: link, Link: true}, err)
+	}
+	assert.NoFileExists(t, filepath.Join(dir, "missing"))
+
+	require.NoError(t, os.Symlink("real", filepath.Join(dir, "to-dir")))
+	file, err := OpenInPlace(filepath.Join(dir, "to-dir", "new"), 0o644)
+	require.NoError(t, err)
+	require.NoError(t, file.Close())
+	assert.FileExists(t, filepath.Join(dir, "real", "new"))
 }
 
 func TestUsersFileWithTheNameOfTheList(t *testing.T) {

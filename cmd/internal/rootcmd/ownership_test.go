@@ -13,6 +13,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/cmdtest"
+	"github.com/dptune/dpt/coordinator/outputs/tensorboard"
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -111,6 +112,29 @@ func isLikeAnother(file string) bool {
 	isSubcommandPage := strings.HasPrefix(file, "dpt-") && strings.HasSuffix(file, ".1")
 	isSweepsRun := strings.HasPrefix(file, "runs/")
 	return isSubcommandPage || isSweepsRun || strings.HasPrefix(file, "state/snapshots/")
+}
+
+// A directory from someone else lists its outputs as dpt's, but one of them is a link to a file of
+// the user's. The directory itself may be a link.
+func TestTrainingWritesThroughNoLinkToAFile(t *testing.T) {
+	out := filepath.Join(t.TempDir(), "link")
+	require.NoError(t, os.Symlink(t.TempDir(), out))
+	train := slices.Concat([]string{"dpt", "train", "--steps", "1", "--overwrite", "--out", out}, tinyJob(t))
+	mustFinish(t, train)
+
+	for _, name := range []string{"metrics.jsonl", "tensorboard/" + tensorboard.FileName, "adapter.safetensors"} {
+		users := cmdtest.WriteFile(t, t.TempDir(), "notes", usersText)
+		link := filepath.Join(out, name)
+		testutil.RemoveFile(t, link)
+		require.NoError(t, os.Symlink(users, link))
+
+		p := startProgram(t, train)
+		assert.Equal(t, cli.ExitPermanent, p.wait(), name)
+		assert.Contains(t, p.log.String(), name+" is a symbolic link")
+		assert.Equal(t, usersText, string(testutil.ReadFile(t, users)), name)
+		testutil.RemoveFile(t, link)
+	}
+	mustFinish(t, train)
 }
 
 // The base model is in model/, where full fine-tuning would write its result.

@@ -15,6 +15,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/owned"
 )
 
 // Result is a finished run: a line of results.jsonl.
@@ -78,7 +79,7 @@ func Open(dir string) (*Results, error) {
 	}
 
 	path := filepath.Join(dir, File)
-	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o644)
+	file, err := owned.OpenInPlace(path, 0o644)
 	if err != nil {
 		return nil, fmt.Errorf("sweep results: %w", err)
 	}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/outputs/tensorboard/internal/eventpb"
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/owned"
 )
 
 // FileName is the name of the event file. It is fixed, so that a running TensorBoard follows a
@@ -45,7 +46,7 @@ func Open(dir string) (_ *File, err error) {
 		return nil, fmt.Errorf("TensorBoard event file: %w", err)
 	}
 
-	f, err := os.OpenFile(filepath.Join(dir, FileName), os.O_RDWR|os.O_CREATE, 0o644)
+	f, err := owned.OpenInPlace(filepath.Join(dir, FileName), 0o644)
 	if err != nil {
 		return nil, fmt.Errorf("TensorBoard event file: %w", err)
 	}
