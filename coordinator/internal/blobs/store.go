@@ -33,7 +33,8 @@ const (
 )
 
 // leftoverName matches the names that the store gives such files, so that it deletes no others.
-var leftoverName = regexp.MustCompile(`^[0-9a-f]{64}(\.[0-9]+\.tmp|\.corrupt)$`)
+var leftoverName = regexp.MustCompile(fmt.Sprintf(`^[0-9a-f]{64}(\.[0-9]+%s|%s)$`,
+	regexp.QuoteMeta(partialSuffix), regexp.QuoteMeta(corruptSuffix)))
 
 // Store is a directory of blobs. It is safe for concurrent use.
 type Store struct {
