@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -149,10 +150,12 @@ func TestDecodersGradientsTravelDuringTheEncodersPass(t *testing.T) {
 		var backbones []Backbone
 		for _, node := range nodes {
 			backbones = append(backbones, stagedNoise{encoderBackward: func() error {
-				testutil.Eventually(t, "the peer's gradients", func() bool {
+				// This runs outside the test's goroutine, so it must not stop the test.
+				hasReceived := func() bool {
 					_, received := node.Traffic()
 					return received > 0
-				})
+				}
+				assert.Eventually(t, hasReceived, testutil.HangLimit(), time.Millisecond, "the peer's gradients")
 				return nil
 			}})
 		}
