@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -95,12 +97,21 @@ func WindowLength(metadata map[string]string) int {
 	return max(n, 0)
 }
 
-// WarnIfUntrained logs a warning if the adapter is the initial state of its run.
+// WarnIfUntrained logs a warning if the adapter at path is the initial state of its run.
 func (file File) WarnIfUntrained(log *slog.Logger, path string) {
-	if file.Metadata["step"] == "0" {
-		log.Warn("the adapter is from step 0, before its run trained it; if that run was interrupted, "+
-			"repeat its command to resume it", "adapter", path)
+	if file.Metadata["step"] != "0" {
+		return
 	}
+
+	// Only a run that has finished has its last adapter beside its best one.
+	final := filepath.Join(filepath.Dir(filepath.Clean(path)), FinalFileName)
+	if _, err := os.Stat(final); err == nil {
+		log.Warn("the adapter is from step 0, because no later step of its run scored better",
+			"adapter", path, "last_step", final)
+		return
+	}
+	log.Warn("the adapter is from step 0, so either no later step scored better, or its run was interrupted; "+
+		"to resume a run, repeat its command", "adapter", path)
 }
 
 // WarnIfTaskless logs a warning if the adapter records no task. Its inputs then have no template,

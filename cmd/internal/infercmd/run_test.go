@@ -113,6 +113,20 @@ func TestReadingWithoutHeaderIsReported(t *testing.T) {
 	}
 }
 
+func TestFinishedRunWithoutProgressIsNotCalledInterrupted(t *testing.T) {
+	run := t.TempDir()
+	p := cmdtest.NewPrompt(t)
+	p.Metadata = map[string]string{"step": "0", "max_target_length": "2"}
+	cmdtest.WritePrompt(t, run, "adapter.safetensors", p)
+	p.Metadata["step"] = "5"
+	cmdtest.WritePrompt(t, run, "final.safetensors", p)
+
+	code, _, stderr := cmdtest.Run(t, nil, "predict", run, "a")
+	assert.Zero(t, code, stderr)
+	assert.Contains(t, stderr, "because no later step of its run scored better")
+	assert.NotContains(t, stderr, "was interrupted")
+}
+
 // A run that was interrupted before its first step leaves its initial adapter.
 func TestUntrainedAdapterIsReported(t *testing.T) {
 	for step, want := range map[string]bool{"0": true, "1": false} {
