@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -328,9 +329,9 @@ func TestRunExitCodes(t *testing.T) {
 		{"done", t.Context(), fail(nil), 0, "", ""},
 		{"failed", t.Context(), fail(errors.Join(errors.New("one"), errors.New("two\n  three"))), 1, "",
 			"prog: one; two; three\n"},
-		{"faulty machine", t.Context(), fail(&FaultyError{Permanent(errors.New("no GPU"))}), 4, "",
+		{"faulty machine", t.Context(), fail(&FaultyError{fault.Permanent(errors.New("no GPU"))}), 4, "",
 			"prog: no GPU\n"},
-		{"permanent failure", t.Context(), fail(fmt.Errorf("job: %w", Permanent(errors.New("no data")))), 3, "",
+		{"permanent failure", t.Context(), fail(fmt.Errorf("job: %w", fault.Permanent(errors.New("no data")))), 3, "",
 			"prog: job: no data\n"},
 		{"wrapped usage", t.Context(), fail(fmt.Errorf("job: %w", &UsageError{Command: "prog sub", Message: "--a 1"})),
 			2, "", "prog sub: job: --a 1 (see prog sub --help)\n"},

@@ -54,10 +54,6 @@ func (e *UsageError) Error() string {
 	return fmt.Sprintf("%s (see %s --help)", e.Message, Invocation(e.Command))
 }
 
-// Permanent makes an error, which may be nil, end the command with [ExitPermanent], unless an I/O
-// error has caused it.
-func Permanent(err error) error { return fault.Permanent(err) }
-
 // FaultyError is a failure of this machine or its connection. It takes precedence over a permanent
 // error that it wraps, because the job may succeed without the machine.
 type FaultyError struct{ Err error }

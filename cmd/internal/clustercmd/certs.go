@@ -11,6 +11,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/internal/certs"
+	"github.com/dptune/dpt/internal/fault"
 )
 
 const oneDay = 24 * time.Hour
@@ -76,7 +77,7 @@ func Certs() *cli.Command {
 		if errors.Is(err, fs.ErrExist) {
 			err = fmt.Errorf("%w; use --force to overwrite it", err)
 		}
-		err = cli.Permanent(err) // Unless an I/O error has caused it, the directory's files are at fault.
+		err = fault.Permanent(err) // Unless an I/O error has caused it, the directory's files are at fault.
 
 		for _, f := range files {
 			verb := "wrote"

@@ -8,6 +8,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/jobflags"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/fault"
 )
 
 func batchesCommand() *cli.Command {
@@ -44,7 +45,7 @@ func batchesCommand() *cli.Command {
 
 		plan, err := job.Plans(s, logger)
 		if err != nil {
-			return cli.Permanent(err)
+			return fault.Permanent(err)
 		}
 
 		enc := json.NewEncoder(std.Out)

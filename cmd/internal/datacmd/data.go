@@ -6,6 +6,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/fault"
 )
 
 // New returns the "dpt data" command.
@@ -62,12 +63,12 @@ func (f *dataFlags) examples(task dataset.Task, split string, log *slog.Logger) 
 		if err == nil {
 			train.Skipped.Warn(train.Len(), nil, log.With(dataset.TaskAttr(task.Name()), "split", split))
 		}
-		return train, cli.Permanent(err)
+		return train, fault.Permanent(err)
 	}
 
 	s, err := dataset.Load(fsys, task, split, dataset.Template(f.settings.Template))
 	if err != nil {
-		return nil, cli.Permanent(err)
+		return nil, fault.Permanent(err)
 	}
 
 	s.Warn(0, nil, log)

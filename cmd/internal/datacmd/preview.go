@@ -15,6 +15,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/model/objective"
 )
@@ -74,7 +75,7 @@ func previewCommand() *cli.Command {
 		if tokenizer.DecoderOnly(tok) || s.FitSourceLength || s.FitTargetLength {
 			tok, f.settings, err = job.Tokenization(f.settings, slog.New(slog.DiscardHandler))
 			if err != nil {
-				return cli.Permanent(err)
+				return fault.Permanent(err)
 			}
 		}
 

@@ -11,12 +11,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/usage"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
@@ -54,7 +54,7 @@ func Run(
 
 	j, err := job.Load(s, logger)
 	if err != nil {
-		return nil, cli.Permanent(err)
+		return nil, fault.Permanent(err)
 	}
 
 	usage.ResetPeak()

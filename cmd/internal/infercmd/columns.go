@@ -9,6 +9,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/fault"
 )
 
 // columnFlags maps the fields of an adapter's task to the columns of a file that names them
@@ -112,7 +113,7 @@ func (f *columnFlags) rename(cmd *cli.Command, task dataset.Task, template datas
 
 // explainDataError adds the remedy to an error in a data file, which may be nil.
 func explainDataError(err error) error {
-	err = cli.Permanent(flags.NameInError(err))
+	err = fault.Permanent(flags.NameInError(err))
 	if errors.Is(err, dataset.ErrMissing) {
 		return fmt.Errorf("%w; if the columns have other names than in training, pass --text-column; "+
 			"if the file has no header, pass --columns", err)

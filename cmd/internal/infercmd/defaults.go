@@ -15,6 +15,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/pipeline"
 )
@@ -75,7 +76,7 @@ func (f *pipelineFlags) resolve(
 		return job.Settings{}, cmd.Usagef("--%s", invalid) // Settings have the same names as their flags.
 	}
 	if _, invalid := errors.AsType[*settings.DataError](err); invalid {
-		err = cli.Permanent(flags.NameInError(err))
+		err = fault.Permanent(flags.NameInError(err))
 	}
 	if err != nil {
 		return job.Settings{}, flags.NameInError(err)
@@ -90,7 +91,7 @@ func (f *pipelineFlags) resolve(
 func (f *pipelineFlags) useDefaults(s job.Settings, logger *slog.Logger) error {
 	encoder, err := job.FitEncoder(s, logger)
 	if err != nil {
-		return cli.Permanent(err) // It reads only local files.
+		return fault.Permanent(err) // It reads only local files.
 	}
 
 	f.defaults = pipeline.Lengths{Source: encoder.MaxSource, Target: encoder.MaxTarget}

@@ -18,6 +18,7 @@ import (
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/settings"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/fault"
 )
 
 // allRows is the name that results give to a whole file, which is not any particular split.
@@ -136,7 +137,7 @@ func (f *evalFlags) load(
 // read reads a split in the format that the model gets.
 func (f *evalFlags) read(fsys fs.FS, task dataset.Task, split string) (*dataset.Split, error) {
 	loaded, err := dataset.Load(fsys, task.WithPrefix(f.instruction), split, dataset.Template(f.template))
-	return loaded, cli.Permanent(err)
+	return loaded, fault.Permanent(err)
 }
 
 var errCrossValidated = errors.New("the run has no validation split, because it was cross-validated and then " +

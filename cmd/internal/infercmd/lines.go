@@ -11,6 +11,7 @@ import (
 	"os"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/internal/fault"
 )
 
 // readSize is the size of one read in bytes.
@@ -68,7 +69,7 @@ func (l *lineReader) wouldBlock() bool {
 
 // errorf returns a permanent error about the content of the line last returned.
 func (l *lineReader) errorf(format string, args ...any) error {
-	return cli.Permanent(fmt.Errorf("%s: line %d: %w", l.name, l.number, fmt.Errorf(format, args...)))
+	return fault.Permanent(fmt.Errorf("%s: line %d: %w", l.name, l.number, fmt.Errorf(format, args...)))
 }
 
 // unmarshal reads one JSON value that is the whole line. want describes the value for errors.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/model/pipeline"
 )
 
@@ -31,7 +32,7 @@ func (p *predictor) predictTable(ctx context.Context, name string, r io.Reader) 
 	header := in.Columns
 	out.Comma = in.Comma
 	if header == nil {
-		return cli.Permanent(fmt.Errorf("%s is empty, want a header line with the field names", name))
+		return fault.Permanent(fmt.Errorf("%s is empty, want a header line with the field names", name))
 	}
 
 	columns := []string{"output"}

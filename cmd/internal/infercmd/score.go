@@ -11,6 +11,7 @@ import (
 	"io"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/owned"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/checkpoint"
@@ -170,7 +171,7 @@ func (s *scorer) run(ctx context.Context) error {
 	}
 
 	if s.tokens == 0 {
-		return cli.Permanent(fmt.Errorf(`%s: no lines, want a {"source", "target"} on each`, s.in.name))
+		return fault.Permanent(fmt.Errorf(`%s: no lines, want a {"source", "target"} on each`, s.in.name))
 	}
 	if err := s.print(s.loss, s.tokens); err != nil {
 		return err

@@ -20,6 +20,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/endpoints"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/sleep"
 )
 
@@ -66,7 +67,7 @@ func dirReader(cmd *cli.Command, f *flags.Coordinator) rundir.Reader {
 func readDir(ctx context.Context, cmd *cli.Command, r rundir.Reader) (*rundir.Status, error) {
 	s, err := r.Read(ctx, cmd.Args()...)
 	if errors.Is(err, rundir.ErrNoRuns) {
-		err = cli.Permanent(fmt.Errorf("%w; pass the output directory of dpt train, dpt-coord or dpt sweep", err))
+		err = fault.Permanent(fmt.Errorf("%w; pass the output directory of dpt train, dpt-coord or dpt sweep", err))
 	}
 	return s, err
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/awake"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/format"
 )
 
@@ -171,9 +172,9 @@ func checkFinished(j *coordpb.Job) error {
 	case j.Status == coordpb.StatusFinished:
 		return nil
 	case j.Reason != "":
-		return cli.Permanent(fmt.Errorf("job %s is %s: %s", j.Name, j.Status, j.Reason))
+		return fault.Permanent(fmt.Errorf("job %s is %s: %s", j.Name, j.Status, j.Reason))
 	}
-	return cli.Permanent(fmt.Errorf("job %s is %s", j.Name, j.Status))
+	return fault.Permanent(fmt.Errorf("job %s is %s", j.Name, j.Status))
 }
 
 // describeEnd summarizes a job's outcome in one line.

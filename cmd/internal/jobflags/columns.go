@@ -93,7 +93,7 @@ func (f *Flags) explain(err error, file string) error {
 				"--delimiter if it has another separator", kinds[i], name, describeColumns(file, names))
 		}
 	}
-	return cli.Permanent(flags.NameInError(err))
+	return fault.Permanent(flags.NameInError(err))
 }
 
 // checkColumns validates the column flags and returns the columns. Without any, it selects the

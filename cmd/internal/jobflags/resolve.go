@@ -133,12 +133,12 @@ func (f *Flags) Explain(err error) error {
 	if isModelError || isAdapterError {
 		_, isRemote := errors.AsType[*client.Error](err) // Such an error knows whether it is permanent.
 		if !isRemote && !job.IsUnavailable(err) && !client.IsUnavailable(err) {
-			return cli.Permanent(err)
+			return fault.Permanent(err)
 		}
 	}
 
 	if errors.Is(err, fs.ErrNotExist) {
-		return cli.Permanent(err)
+		return fault.Permanent(err)
 	}
 	return err
 }

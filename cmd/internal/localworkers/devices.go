@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/model"
 )
 
@@ -53,7 +54,7 @@ func (d *Devices) Check(cmd *cli.Command, nodes *int, local bool) error {
 	if d.gpus > 0 && !errors.Is(err, model.ErrNoCUDA) && err != nil {
 		return &cli.FaultyError{Err: err} // Another machine's GPU may work.
 	}
-	return cli.Permanent(err)
+	return fault.Permanent(err)
 }
 
 // Options returns the engine options of worker i.

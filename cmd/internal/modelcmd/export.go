@@ -19,6 +19,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/owned"
 	"github.com/dptune/dpt/model"
@@ -161,7 +162,7 @@ func (f *exportFlags) exportAdapter(saved adapter.File, logger *slog.Logger) (er
 	// An export is meant for sharing. Nobody else could load it from a local path, and its files would
 	// disclose that path.
 	if f.baseModel == "" && adapter.IsLocalModel(name) {
-		return cli.Permanent(fmt.Errorf("the adapter's base model is the local directory %s; record its name on the "+
+		return fault.Permanent(fmt.Errorf("the adapter's base model is the local directory %s; record its name on the "+
 			"hub with --base-model OWNER/NAME, or keep the path for local use with --base-model DIR", name))
 	}
 

@@ -8,6 +8,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/models"
 	"github.com/dptune/dpt/dataset/tokenizer"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/model/checkpoint"
 	"github.com/dptune/dpt/model/hub"
@@ -99,7 +100,7 @@ func exportCommand() *cli.Command {
 
 	cmd.Run = func(ctx context.Context, std cli.IO) error {
 		if entries, _ := os.ReadDir(out); len(entries) > 0 { // CopyModel reports other problems.
-			return cli.Permanent(fmt.Errorf("--out %s: it already contains %s; choose a new or empty directory",
+			return fault.Permanent(fmt.Errorf("--out %s: it already contains %s; choose a new or empty directory",
 				out, entries[0].Name()))
 		}
 

@@ -16,6 +16,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/progress"
 	"github.com/dptune/dpt/coordinator/settings"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/hub"
 )
@@ -67,7 +68,7 @@ func Explain(name string, err error) error {
 	if !strings.Contains(name, "/") {
 		err = fmt.Errorf("%w; add the owner, as in sentence-transformers/all-MiniLM-L6-v2", err)
 	}
-	return cli.Permanent(err)
+	return fault.Permanent(err)
 }
 
 // GetData downloads a dataset's Parquet files to dir. See [hub.Client.Data].
@@ -91,7 +92,7 @@ func FindData(ctx context.Context, data string, tasks []string, logger *slog.Log
 	defer bar.Stop()
 	dir, err := hub.LocateData(ctx, data, tasks, logger, bar.Report)
 	if _, refused := errors.AsType[*hub.RefusedError](err); refused {
-		err = cli.Permanent(err)
+		err = fault.Permanent(err)
 	}
 	return dir, err
 }
@@ -113,7 +114,7 @@ func Pin(ctx context.Context, model string, logger *slog.Logger) (string, error)
 
 	commit, err := client.Resolve(ctx, r)
 	if _, refused := errors.AsType[*hub.RefusedError](err); refused {
-		return "", cli.Permanent(fmt.Errorf("%w; %s", err, settings.RemoteDirectoryAdvice))
+		return "", fault.Permanent(fmt.Errorf("%w; %s", err, settings.RemoteDirectoryAdvice))
 	}
 	if ctx.Err() != nil {
 		return "", ctx.Err()

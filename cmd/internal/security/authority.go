@@ -11,6 +11,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/internal/certs"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/userdir"
 )
@@ -64,7 +65,7 @@ func OpenAuthority(secret *auth.Secret) (ca *auth.Authority, err error) {
 		if dir != "" { // A volume's fsGroup, for example, makes existing keys readable by the group.
 			remedy += ", or make this one private: " + cli.ShellJoin([]string{"chmod", "-R", "go-rwx", dir})
 		}
-		return nil, cli.Permanent(fmt.Errorf("open this user's CA: %w; %s", err, remedy))
+		return nil, fault.Permanent(fmt.Errorf("open this user's CA: %w; %s", err, remedy))
 	}
 	return ca, nil
 }

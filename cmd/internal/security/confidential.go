@@ -7,6 +7,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/fsutil"
 )
 
@@ -28,7 +29,7 @@ func (f *confidential) read(cmd *cli.Command, parse func(text string) error) err
 		source += "-file"
 		data, err := fsutil.ReadFile(f.file)
 		if err != nil {
-			return cli.Permanent(fmt.Errorf("%s: %w", source, err))
+			return fault.Permanent(fmt.Errorf("%s: %w", source, err))
 		}
 		text = string(data)
 		source += " " + f.file

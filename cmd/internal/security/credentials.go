@@ -12,6 +12,7 @@ import (
 
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/sleep"
 )
 
@@ -141,7 +142,7 @@ func (c Credentials) openFiles(logger *slog.Logger) (*auth.Transport, error) {
 	}
 
 	secure, err := auth.Open(cfg)
-	return secure, cli.Permanent(err) // Unless a read has failed, the files are missing or invalid.
+	return secure, fault.Permanent(err) // Unless a read has failed, the files are missing or invalid.
 }
 
 // OpenWhenValid is like Open, but waits while the certificate is not yet valid, as on a machine

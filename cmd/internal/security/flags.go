@@ -8,6 +8,7 @@ import (
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/internal/certs"
+	"github.com/dptune/dpt/internal/fault"
 )
 
 // Flags holds the credential flags of a command, which binds those that it supports. Only the
@@ -208,7 +209,7 @@ func (f *Flags) ForCoordinator(cmd *cli.Command, isLocalJob bool) (Credentials, 
 	}
 	c.files = c.authority.Files
 	if c.token != nil {
-		return c, cli.Permanent(c.authority.CheckToken(*c.token))
+		return c, fault.Permanent(c.authority.CheckToken(*c.token))
 	}
 	return c, nil
 }

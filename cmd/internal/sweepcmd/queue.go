@@ -19,6 +19,7 @@ import (
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/worker/launch"
 )
 
@@ -65,7 +66,7 @@ func (f *sweepFlags) startLocalQueue(
 	running.Go(func() {
 		_, err := launch.Run(ctx, cfg)
 		if errors.Is(err, coordinator.ErrFormat) {
-			err = cli.Permanent(err)
+			err = fault.Permanent(err)
 		}
 		if err != nil {
 			abort(err)

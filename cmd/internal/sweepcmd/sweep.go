@@ -27,6 +27,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/settings"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/internal/sysmem"
 	"github.com/dptune/dpt/model/hub"
@@ -200,13 +201,13 @@ func (f *sweepFlags) run(ctx context.Context, cmd *cli.Command, grid sweep.Grid,
 	defer release()
 
 	if run, _ := outputs.ReadJobFile(f.out); run != nil {
-		return cli.Permanent(fmt.Errorf("--out %s holds a training run; use another directory", f.out))
+		return fault.Permanent(fmt.Errorf("--out %s holds a training run; use another directory", f.out))
 	}
 	if err := report.CheckFiles(f.out); err != nil {
 		return err
 	}
 	if err := sweep.WriteGrid(f.out, grid); err != nil {
-		return cli.Permanent(err)
+		return fault.Permanent(err)
 	}
 
 	results, err := sweep.Open(f.out)

@@ -9,6 +9,7 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/fault"
 )
 
 var errNotStarted = errors.New("stopped before the job started")
@@ -27,7 +28,7 @@ func (o *options) explain(cmd *cli.Command, err error) error {
 		return &cli.FaultyError{Err: withRemedy(err)}
 	case isAny(err, coordinator.ErrGaveUp, coordinator.ErrOtherCA, coordinator.ErrNoLocks, coordinator.ErrFormat,
 		outputs.ErrOtherOutputs):
-		return cli.Permanent(withRemedy(err))
+		return fault.Permanent(withRemedy(err))
 	}
 
 	if bad, ok := errors.AsType[*job.SettingError](err); ok {

@@ -18,6 +18,7 @@ import (
 	"github.com/dptune/dpt/coordinator/endpoints"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/fault"
 )
 
 // raftProtocol is the ALPN name for raft. It makes the raft port reject misdirected gRPC clients.
@@ -31,7 +32,7 @@ func (o *options) openCredentials(ctx context.Context, cfg *coordinator.Config) 
 		return nil, err
 	}
 	if err := secure.ForPeer(auth.Replica).CheckRole(); err != nil {
-		return nil, cli.Permanent(fmt.Errorf("--tls-cert: %w", err))
+		return nil, fault.Permanent(fmt.Errorf("--tls-cert: %w", err))
 	}
 
 	cfg.Authority = o.credentials.Authority()
@@ -134,7 +135,7 @@ func checkLocal(secure *auth.Transport, addr string) error {
 	}
 	err = cmp.Or(secure.ForPeer(auth.Replica).CheckHost(host), secure.ForPeer(auth.Worker).CheckRole())
 	if err != nil {
-		return cli.Permanent(fmt.Errorf("--local: %w", err))
+		return fault.Permanent(fmt.Errorf("--local: %w", err))
 	}
 	return nil
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/coordinator/settings"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/model/hub"
 )
 
@@ -41,7 +42,7 @@ var transientFlags = []string{"out", "resume", "overwrite", "config", "log-forma
 func ResumeRun(ctx context.Context, dir string, r ResumeOptions, std cli.IO) error {
 	f, err := readResumable(dir, r)
 	if err != nil {
-		return cli.Permanent(fmt.Errorf("cannot resume %s: %w", dir, err))
+		return fault.Permanent(fmt.Errorf("cannot resume %s: %w", dir, err))
 	}
 
 	bind := newTrainCommand
@@ -53,7 +54,7 @@ func ResumeRun(ctx context.Context, dir string, r ResumeOptions, std cli.IO) err
 	cmd, jobFlags := bind(&cfg, &o, &log)
 
 	if len(r.Credentials) > 0 && !cmd.Has("insecure") {
-		return cli.Permanent(fmt.Errorf("credential flags have no effect on %s, because a run of dpt train admits "+
+		return fault.Permanent(fmt.Errorf("credential flags have no effect on %s, because a run of dpt train admits "+
 			"only its own workers; omit them", dir))
 	}
 
@@ -80,7 +81,7 @@ func ResumeRun(ctx context.Context, dir string, r ResumeOptions, std cli.IO) err
 	}
 	hadSecret := f.Flags[credentialsKey] == string(security.Secret)
 	if hadSecret && o.credentials.Mode() == security.UserCA {
-		return cli.Permanent(fmt.Errorf("cannot resume %s: it was started with a secret, which is not recorded, and "+
+		return fault.Permanent(fmt.Errorf("cannot resume %s: it was started with a secret, which is not recorded, and "+
 			"without which its workers and replicas cannot connect; pass --secret-file, or set DPT_SECRET", dir))
 	}
 

@@ -26,6 +26,7 @@ import (
 	"github.com/dptune/dpt/coordinator/endpoints"
 	"github.com/dptune/dpt/internal/awake"
 	"github.com/dptune/dpt/internal/download"
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/userdir"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/worker"
@@ -123,7 +124,7 @@ func classify(ctx context.Context, err error) error {
 		return fmt.Errorf("left the job (%w); run the same command to rejoin", err)
 	}
 	if failure, ok := errors.AsType[*worker.PermanentError](err); ok && failure.Aborted {
-		return cli.Permanent(err)
+		return fault.Permanent(err)
 	}
 
 	if _, usage := errors.AsType[*cli.UsageError](err); usage {
