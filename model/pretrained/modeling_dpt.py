@@ -620,8 +620,12 @@ class DptForSequenceClassification(DptPreTrainedModel):
         self.head.to(base.device)
         return self
 
-    def forward(self, input_ids, attention_mask=None, token_type_ids=None, labels=None, return_dict=True):
+    def forward(self, input_ids, attention_mask=None, token_type_ids=None, labels=None, return_dict=True,
+                output_attentions=None, output_hidden_states=None):
         """Returns the logits [rows, labels] for the output of DptTokenizer, and with labels their loss."""
+        if output_attentions or output_hidden_states:
+            raise ValueError("The classifier returns only logits and a loss; omit output_attentions and "
+                             "output_hidden_states, or call features() for the pooled hidden states.")
         logits = self.head(self.features(input_ids, attention_mask, token_type_ids))
         loss = None
         if labels is not None and self.config.thresholds:

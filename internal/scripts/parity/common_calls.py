@@ -123,6 +123,9 @@ def check_classifier(adapter, model, tokenizer, load):
     labels = torch.tensor([0, 1, 2])
     output = model(**inputs, labels=labels)
     torch.testing.assert_close(output.loss, torch.nn.functional.cross_entropy(output.logits, labels))
+    for name in "output_attentions", "output_hidden_states":
+        expect.assertRaisesRegex(ValueError, name, model, **inputs, **{name: True})
+        torch.testing.assert_close(model(**inputs, **{name: False}).logits, output.logits)
 
     graph = torch.export.export(model, (), inputs).module()
     torch.testing.assert_close(graph(**other).logits, model(**other).logits, atol=1e-3, rtol=1e-3)
