@@ -137,7 +137,7 @@ func situations(t *testing.T) []situation {
 		{line("dpt data preview --task cb"), "", flags{likeTraining: flagNames(t, "dpt train")}},
 		{line("dpt data batches --task cb"), "", flags{likeTraining: flagNames(t, "dpt train")}},
 		{line("dpt tokenize"), "", flags{"it needs standard input": "eos"}},
-		{line("dpt bench step --batch 1 --source-length 1 --prompt-length 1 --passes 1", model), `measured .*\n`,
+		{line("dpt bench step --batch 1 --source-length 1 --prompt-length 1 --time 1ms", model), `measured .*\n`,
 			flags{"they show only among the timings, which vary": "time passes"}},
 		{line("dpt completion bash"), "", nil},
 		{line("dpt man --out man"), "", nil},
