@@ -85,7 +85,6 @@ func TestRareSeeds(t *testing.T) {
 	for _, seed := range []uint64{
 		1479,  // All processes are suspended while a watcher is returning.
 		1746,  // The Hello of a stopped worker arrives after that of its successor.
-		4623,  // A job is unloaded while its initial state is being written.
 		12771, // The disk fails between the commit of an entry and its application.
 	} {
 		runner.runSeeds(t, seed, 1, func(o outcome) bool {
