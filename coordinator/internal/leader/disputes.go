@@ -21,19 +21,19 @@ import (
 // Disputes are not replicated. A new leader repeats the step, and so receives the claim again.
 type dispute struct {
 	step       ids.Step
-	microBatch int        // It is wholeEvaluation if the claim is about the evaluation of the step.
-	state      ids.Digest // The trainer state from which the claimant computed a micro-batch.
+	microBatch int
+	state      ids.Digest // The trainer state from which the claimant computed.
 	claimant   *tracker.Worker
 	failure    string // The claimant's error.
-}
 
-// wholeEvaluation stands for an evaluation in a dispute. A worker computes several chunks in one call,
-// so it does not know which one has failed.
-const wholeEvaluation = -1
+	// chunks is set instead of microBatch and state if the claim is about the evaluation of the step.
+	// It lists all that the claimant held, because a worker computes several in one call.
+	chunks []int
+}
 
 func (d *dispute) String() string {
 	subject := fmt.Sprintf("micro-batch %d", d.microBatch)
-	if d.microBatch == wholeEvaluation {
+	if len(d.chunks) > 0 {
 		subject = "the evaluation"
 	}
 	return fmt.Sprintf("%s of step %d: %s says that it cannot be computed", subject, d.step, d.claimant)
@@ -106,14 +106,14 @@ func (jr *jobRun) onEvaluationFailure(w *tracker.Worker, f *coordpb.Failure) {
 	}
 
 	e := jr.eval
-	if e == nil || !e.awaits(w) {
+	if e == nil || len(e.awaitedFrom(w)) == 0 {
 		// Others have computed its chunks, but it has left the generation.
 		jr.endGeneration(broken, fmt.Errorf("%s: %s", w, f.Error))
 		return
 	}
 
 	if e.dispute == nil {
-		e.dispute = &dispute{step: e.step, microBatch: wholeEvaluation, claimant: w, failure: f.Error}
+		e.dispute = &dispute{step: e.step, chunks: e.awaitedFrom(w), claimant: w, failure: f.Error}
 	}
 	jr.recordClaim(e.dispute, w)
 }
@@ -172,6 +172,17 @@ func (jr *jobRun) refuteClaims(step *stepProgress) (proceed bool) {
 
 	jr.disputes = slices.DeleteFunc(jr.disputes, func(d *dispute) bool { return d.step <= step.number })
 	return jr.gen != nil
+}
+
+// refuteClaim closes the evaluation's dispute once other workers have returned all of its chunks. It
+// must not wait for the rest, or the loss of those workers would let the claim fail the job.
+func (e *evaluation) refuteClaim() {
+	d := e.dispute
+	isMissing := func(chunk int) bool { return !e.chunks[chunk].accepted }
+	if d != nil && !slices.ContainsFunc(d.chunks, isMissing) {
+		e.dispute = nil
+		e.run.refute(d)
+	}
 }
 
 // refute evicts the claimant of work that another worker has done.

@@ -150,21 +150,20 @@ func (f *fleet) failEvaluation(w *tracker.Worker, generation ids.Generation) {
 	f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Failure{Failure: m}})
 }
 
-// answerChunks makes a worker return valid outputs for its chunks until it holds none.
-func (f *fleet) answerChunks(w *tracker.Worker) {
-	for e := f.leader.run.eval; e.awaits(w); {
-		m := (<-w.Outbox).GetEvaluate()
-		if m == nil || !f.leader.run.isCurrent(m.Generation) {
-			continue
-		}
-
-		r := &coordpb.EvaluationReport{Generation: m.Generation, Step: m.Step, Chunk: m.Chunk}
-		for _, example := range m.Examples {
-			answer := example.Target[:len(example.Target)-1] // An output lacks the end-of-sequence token.
-			r.Outputs = append(r.Outputs, &coordpb.Output{Tokens: answer, LossTokens: int64(len(example.Target))})
-		}
-		f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Evaluation{Evaluation: r}})
+// answerChunk makes a worker return valid outputs for its next chunk, and returns that chunk.
+func (f *fleet) answerChunk(w *tracker.Worker) int {
+	m := (<-w.Outbox).GetEvaluate()
+	for m == nil || !f.leader.run.isCurrent(m.Generation) {
+		m = (<-w.Outbox).GetEvaluate()
 	}
+
+	r := &coordpb.EvaluationReport{Generation: m.Generation, Step: m.Step, Chunk: m.Chunk}
+	for _, example := range m.Examples {
+		answer := example.Target[:len(example.Target)-1] // An output lacks the end-of-sequence token.
+		r.Outputs = append(r.Outputs, &coordpb.Output{Tokens: answer, LossTokens: int64(len(example.Target))})
+	}
+	f.send(w, &coordpb.WorkerMessage{Body: &coordpb.WorkerMessage_Evaluation{Evaluation: r}})
+	return int(m.Chunk)
 }
 
 func TestConfirmedFailureOfEvaluationFailsJob(t *testing.T) {
@@ -187,15 +186,21 @@ func TestRefutedFailureOfEvaluationEvictsClaimant(t *testing.T) {
 			f := newEvaluatingFleet(t, 2)
 			f.leader.cfg.MinNodes = minNodes
 			claimant, judge := f.sessions[0], f.sessions[1]
+			e := f.leader.run.eval
+			require.Equal(t, []int{0, 2}, e.awaitedFrom(claimant))
 			f.failEvaluation(claimant, f.leader.run.gen.number)
 			f.ensureGeneration()
-			require.False(t, f.leader.run.eval.awaits(claimant))
-			f.answerChunks(judge)
+			require.Empty(t, e.awaitedFrom(claimant))
 
+			for chunk := range 3 {
+				require.Empty(t, f.ended, "the claimant is evicted before its chunks are computed")
+				require.Equal(t, chunk, f.answerChunk(judge))
+			}
 			require.Len(t, f.ended, 1)
 			assert.ErrorContains(t, f.ended[0], "the evaluation of step 0: "+claimant.String()+" says that it cannot")
+			assert.Nil(t, e.dispute)
+			assert.Equal(t, 1, e.missing, "the claim is refuted before the evaluation ends")
 			assert.False(t, f.leader.run.failing)
-			assert.NotNil(t, (<-f.proposal).entry.GetEvaluationCommitted())
 		})
 	}
 }
@@ -213,7 +218,9 @@ func TestFailureOfEvaluationStandsWithoutAnotherWorker(t *testing.T) {
 func TestFailureOfEvaluationIsNoClaimWithoutAChunk(t *testing.T) {
 	f := newEvaluatingFleet(t, 2)
 	w := f.sessions[0]
-	f.answerChunks(w)
+	for range evalAhead {
+		f.answerChunk(w)
+	}
 	f.failEvaluation(w, f.leader.run.gen.number)
 
 	assert.Nil(t, f.leader.run.eval.dispute)

@@ -182,9 +182,14 @@ func (e *evaluation) release(w *tracker.Worker) {
 	}
 }
 
-// awaits reports whether w holds a chunk that is still missing.
-func (e *evaluation) awaits(w *tracker.Worker) bool {
-	return slices.ContainsFunc(e.chunks, func(h evalChunk) bool { return !h.accepted && h.holder(w) >= 0 })
+// awaitedFrom returns the missing chunks that w holds.
+func (e *evaluation) awaitedFrom(w *tracker.Worker) (chunks []int) {
+	for i, h := range e.chunks {
+		if !h.accepted && h.holder(w) >= 0 {
+			chunks = append(chunks, i)
+		}
+	}
+	return chunks
 }
 
 // evaluators returns the members, and then the spares that would shorten the evaluation.
@@ -364,15 +369,10 @@ func (e *evaluation) onEvaluation(w *tracker.Worker, r *coordpb.EvaluationReport
 	copy(e.outputs[from:to], r.Outputs)
 	h.accepted = true
 	e.missing--
-	if e.missing > 0 {
-		return
+	e.refuteClaim()
+	if e.missing == 0 {
+		e.proposeEvaluation()
 	}
-
-	if d := e.dispute; d != nil {
-		e.dispute = nil
-		e.run.refute(d)
-	}
-	e.proposeEvaluation()
 }
 
 // proposeEvaluation scores the outputs in the background, and then proposes the evaluation.
