@@ -229,7 +229,7 @@ function create(name, series) {
     width: element.clientWidth,
     height: element.closest('.wide') ? 260 : 170,
     legend: { show: false },
-    padding: [12, 8, 0, 0],
+    padding: [12, 20, 0, 0],
     scales: { y: name === 'score' ? { range: scoreRange } : { distr: name === 'loss' && logarithmic ? 3 : 1 }, x: { time: false, range: (u, min, max) => [min ?? 0, max ?? 1] } },
     axes: [
       { ...axis, size: 28, values: (u, at) => at.map((v) => (Number.isInteger(v) ? format(v).replace(/\.0+$/, '') : '')) },
