@@ -42,7 +42,7 @@ func parseRate(text string) (r sweep.Rate, err error) {
 	r.Method = method
 	r.LR, err = strconv.ParseFloat(value, 64)
 	if err != nil || !(r.LR > 0) || r.LR > 1e6 {
-		return r, errors.New("want positive numbers, or METHOD=X")
+		return r, errors.New("want positive numbers up to 1e6, or METHOD=X")
 	}
 	if hasMethod && !slices.Contains(adapter.MethodNames(), method) {
 		return r, fmt.Errorf("want METHOD one of %s", strings.Join(adapter.MethodNames(), ", "))
