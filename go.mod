@@ -40,7 +40,7 @@ require (
 require (
 	github.com/rivo/uniseg v0.4.7
 	golang.org/x/exp v0.0.0-20220909182711-5c715a9e8561 // indirect
-	golang.org/x/net v0.60.0 // indirect
+	golang.org/x/net v0.60.0
 )
 
 require (

@@ -197,8 +197,8 @@ func filesBelow(dir string) (names []string, err error) {
 }
 
 func (d Dir) checkAll(l list, names []string) error {
-	if isLink(d.listPath()) {
-		return &ForeignError{Path: d.listPath(), Link: true}
+	if err := RefuseLink(d.listPath()); err != nil {
+		return err
 	}
 	for _, name := range names {
 		if err := d.check(l, name); err != nil {

@@ -7,6 +7,7 @@
 package owned
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -52,15 +53,19 @@ func IsForeign(err error) bool {
 // directories in path may be links.
 func OpenInPlace(path string, perm fs.FileMode) (*os.File, error) {
 	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW, perm)
-	if err != nil && isLink(path) {
-		return nil, &ForeignError{Path: path, Link: true}
+	if err != nil {
+		return nil, cmp.Or(RefuseLink(path), err)
 	}
-	return file, err
+	return file, nil
 }
 
-func isLink(path string) bool {
-	info, err := os.Lstat(path)
-	return err == nil && info.Mode()&fs.ModeSymlink != 0
+// RefuseLink returns a [*ForeignError] if path is a symbolic link, even one whose target is missing,
+// because a write would create that target.
+func RefuseLink(path string) error {
+	if info, err := os.Lstat(path); err == nil && info.Mode()&fs.ModeSymlink != 0 {
+		return &ForeignError{Path: path, Link: true}
+	}
+	return nil
 }
 
 // headSize is the number of bytes from which CheckFile recognizes a file.

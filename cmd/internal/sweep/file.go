@@ -33,6 +33,9 @@ func WriteGrid(dir string, g Grid) error {
 	}
 
 	path := filepath.Join(dir, GridFile)
+	if err := owned.RefuseLink(path); err != nil {
+		return err
+	}
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 		have, err := ReadGrid(dir)
 		if err != nil {

@@ -252,6 +252,15 @@ func TestGridFile(t *testing.T) {
 	assert.ErrorContains(t, err, "holds a different sweep", "another grid in the same directory")
 }
 
+func TestLinkInPlaceOfTheGridIsRefused(t *testing.T) {
+	dir := t.TempDir()
+	target := filepath.Join(t.TempDir(), "missing")
+	require.NoError(t, os.Symlink(target, filepath.Join(dir, GridFile)))
+
+	assert.ErrorContains(t, WriteGrid(dir, contestGrid(t)), "is a symbolic link")
+	assert.NoFileExists(t, target)
+}
+
 func TestVaryPrompts(t *testing.T) {
 	g, err := Preset("table1", []string{""})
 	require.NoError(t, err)

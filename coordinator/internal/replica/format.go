@@ -48,6 +48,13 @@ func checkFormat(dir string) (recorded bool, _ error) {
 // markFormat records the format of a new directory. It leaves a directory of another format
 // untouched, so that the version which wrote it can still use it.
 func markFormat(dir string) error {
+	// A directory from someone else could link the files with fixed names to any file of the user's.
+	for _, name := range []string{"format", "raft.db", "raft.db.shrunk", "recorded.json"} {
+		if err := owned.RefuseLink(filepath.Join(dir, name)); err != nil {
+			return err
+		}
+	}
+
 	recorded, err := checkFormat(dir)
 	if err != nil || recorded {
 		return err

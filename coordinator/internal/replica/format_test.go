@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"log/slog"
+	"os"
 	"path/filepath"
 	"syscall"
 	"testing"
@@ -16,4 +18,16 @@ func TestNamedPipeIsNoFormat(t *testing.T) {
 
 	_, err := checkFormat(dir)
 	assert.ErrorContains(t, err, "regular file")
+}
+
+func TestLinkInTheStateDirectoryIsRefused(t *testing.T) {
+	for _, name := range []string{"format", "raft.db", "raft.db.shrunk", "recorded.json"} {
+		dir := t.TempDir()
+		target := filepath.Join(t.TempDir(), "missing")
+		require.NoError(t, os.Symlink(target, filepath.Join(dir, name)))
+
+		_, err := Open(dir, Storage{}, nil, 0, slog.New(slog.DiscardHandler))
+		require.ErrorContains(t, err, name+" is a symbolic link")
+		assert.NoFileExists(t, target)
+	}
 }
