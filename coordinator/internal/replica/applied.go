@@ -1,10 +1,6 @@
 package replica
 
-import (
-	"io"
-
-	"github.com/hashicorp/raft"
-)
+import "github.com/hashicorp/raft"
 
 // Applied entries are committed, so they match those of every later leader. raft 1.7 nevertheless
 // compares them using only the log. If a snapshot has replaced an entry, raft rejects the append
@@ -33,7 +29,6 @@ func acknowledgeApplied(rpc raft.RPC, term, applied uint64) bool {
 	if !ok || m.Term < term || m.LastLogIndex > applied {
 		return false
 	}
-	_, err := io.Copy(io.Discard, rpc.Reader)
-	rpc.Respond(&raft.InstallSnapshotResponse{RPCHeader: ownHeader, Term: m.Term, Success: err == nil}, err)
+	rpc.Respond(&raft.InstallSnapshotResponse{RPCHeader: ownHeader, Term: m.Term, Success: true}, nil)
 	return true
 }

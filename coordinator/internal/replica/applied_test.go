@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"strings"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -52,12 +51,10 @@ func TestAcknowledgeApplied(t *testing.T) {
 		{"a snapshot after the applied entry", 3, 7, false},
 		{"a deposed leader's snapshot", 2, 5, false},
 	} {
-		data := strings.NewReader("state")
 		responses := make(chan raft.RPCResponse, 1)
 		m := &raft.InstallSnapshotRequest{Term: c.term, LastLogIndex: c.last}
-		got := acknowledgeApplied(raft.RPC{Command: m, Reader: data, RespChan: responses}, term, applied)
+		got := acknowledgeApplied(raft.RPC{Command: m, RespChan: responses}, term, applied)
 		require.Equal(t, c.want, got, c.name)
-		assert.Equalf(t, c.want, data.Len() == 0, "%s: %d bytes are unread", c.name, data.Len())
 		if got {
 			response := (<-responses).Response.(*raft.InstallSnapshotResponse)
 			assert.Truef(t, response.Success, "%s: a failure was reported to the leader", c.name)

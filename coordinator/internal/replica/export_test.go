@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"io"
 	"net"
 	"time"
 
@@ -56,6 +57,19 @@ func (n *Node) Campaign() { n.transport.campaign() }
 
 // Inject delivers a message to raft and returns the response.
 func (n *Node) Inject(message any) any { return n.transport.inject(message) }
+
+// SendSnapshot sends size bytes of data to a peer, as a snapshot that is ahead of every log.
+func (n *Node) SendSnapshot(to raft.Server, data io.Reader, size int64) error {
+	request := &raft.InstallSnapshotRequest{
+		RPCHeader:       ownHeader,
+		SnapshotVersion: raft.SnapshotVersionMax,
+		Term:            n.Term(),
+		LastLogIndex:    1 << 40,
+		Configuration:   raft.EncodeConfiguration(n.raft.GetConfiguration().Configuration()),
+		Size:            size,
+	}
+	return n.transport.InstallSnapshot(to.ID, to.Address, request, new(raft.InstallSnapshotResponse), data)
+}
 
 // HaltRaft stops raft, leaves the log open, and returns the last index.
 func (n *Node) HaltRaft() uint64 {

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"sync"
@@ -15,7 +16,8 @@ import (
 const maxTermJump = 1 << 32
 
 // transport wraps raft's network transport. It resolves addresses through the peer book, rejects
-// implausible terms, filters out applied entries, and can inject messages into the local raft node.
+// implausible terms, filters out applied entries, receives snapshots before raft reads them, and can
+// inject messages into the local raft node.
 type transport struct {
 	*raft.NetworkTransport
 	book    *peerBook
@@ -58,28 +60,58 @@ func (t *transport) forward() {
 	case <-t.closed:
 		return
 	}
+	snapshots := make(chan raft.RPC)
 	for {
 		select {
 		case rpc := <-t.NetworkTransport.Consumer():
-			applied := t.node.raft.AppliedIndex()
-			if refused := t.refuse(rpc); refused {
+			if _, isSnapshot := rpc.Command.(*raft.InstallSnapshotRequest); isSnapshot {
+				t.forwarder.Go(func() { t.receiveSnapshot(rpc, snapshots) })
 				continue
 			}
-			if handled := acknowledgeApplied(rpc, t.term(), applied); handled {
-				continue
-			}
-			if m, ok := rpc.Command.(*raft.AppendEntriesRequest); ok {
-				skipApplied(m, applied)
-			}
-
-			select {
-			case t.rpcs <- rpc:
-			case <-t.closed:
-				return
-			}
+			t.deliver(rpc)
+		case rpc := <-snapshots:
+			t.deliver(rpc)
 		case <-t.closed:
 			return
 		}
+	}
+}
+
+// receiveSnapshot reads a snapshot's data into memory, and then sends the request to received.
+//
+// raft would read the data on its main goroutine, without a deadline. If the sender lost its power
+// meanwhile, this replica would neither vote nor campaign, and of three replicas no majority would
+// be left.
+func (t *transport) receiveSnapshot(rpc raft.RPC, received chan<- raft.RPC) {
+	data, err := io.ReadAll(io.LimitReader(rpc.Reader, maxSnapshot+1)) // The snapshot store rejects the excess.
+	if err != nil {
+		rpc.Respond(&raft.InstallSnapshotResponse{}, fmt.Errorf("receive a snapshot: %w", err))
+		return
+	}
+
+	rpc.Reader = bytes.NewReader(data)
+	select {
+	case received <- rpc:
+	case <-t.closed:
+	}
+}
+
+// deliver hands a message to raft, unless the transport answers it.
+func (t *transport) deliver(rpc raft.RPC) {
+	applied := t.node.raft.AppliedIndex()
+	if refused := t.refuse(rpc); refused {
+		return
+	}
+	if handled := acknowledgeApplied(rpc, t.term(), applied); handled {
+		return
+	}
+	if m, ok := rpc.Command.(*raft.AppendEntriesRequest); ok {
+		skipApplied(m, applied)
+	}
+
+	select {
+	case t.rpcs <- rpc:
+	case <-t.closed:
 	}
 }
 
