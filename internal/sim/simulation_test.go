@@ -78,7 +78,8 @@ func TestSimulation(t *testing.T) {
 	}
 }
 
-// TestRareSeeds runs seeds beyond those of TestSimulation that have found a bug.
+// TestRareSeeds runs seeds beyond those of TestSimulation that have found a bug. A change to the code
+// can move the pauses so that a seed no longer reaches its bug, so it does not replace a unit test.
 func TestRareSeeds(t *testing.T) {
 	testutil.Extended(t)
 	runner := newChildRunner(t, "")
