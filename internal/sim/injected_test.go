@@ -33,7 +33,7 @@ func TestInjectedBugs(t *testing.T) {
 		{injected.KeepStaleState, 2},
 		{injected.ApplyStepTwice, 6},
 		{injected.DiscardFinish, 15},
-		{injected.KeepEndedTerm, 75},
+		{injected.KeepEndedTerm, 5},
 	} {
 		bug := string(test.bug)
 		t.Run(bug, func(t *testing.T) {

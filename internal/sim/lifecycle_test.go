@@ -78,6 +78,9 @@ func (p *Plan) addRestarts(r *rand.Rand, n int, interval time.Duration) (end tim
 func (p *Plan) addOutage(r *rand.Rand) (end time.Duration) {
 	p.SlowLoad = 4 * time.Second
 	p.LosesSuccessor = r.IntN(4) != 0
+	if p.LosesSuccessor {
+		p.SlowTakeover = 3 * time.Second // The leader's first proposal then falls into the failing transfer.
+	}
 	kind := pick(r, []Kind{Stop, Crash})
 	for _, name := range p.coordinators() {
 		down := between(r, 10*time.Millisecond, 300*time.Millisecond)
