@@ -32,7 +32,7 @@ func TestInjectedBugs(t *testing.T) {
 		{injected.SkipBootstrapRecovery, 683},
 		{injected.KeepStaleState, 2},
 		{injected.ApplyStepTwice, 6},
-		{injected.DiscardFinish, 15},
+		{injected.DiscardFinish, 65},
 		{injected.KeepEndedTerm, 5},
 	} {
 		bug := string(test.bug)
