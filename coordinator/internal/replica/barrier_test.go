@@ -12,13 +12,21 @@ import (
 	"github.com/dptune/dpt/internal/testutil"
 )
 
+// openLeader returns a standalone replica that has elected itself. Package replicatest cannot serve
+// these tests, because it imports this package.
+func openLeader(t *testing.T) *Node {
+	t.Helper()
+	n, err := Open(t.TempDir(), Storage{}, nil, 0, slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = n.Close() })
+	require.True(t, <-n.Leadership())
+	return n
+}
+
 // A Barrier that began during the election can return after one that began in the new term. If it
 // recorded its own term, ConfirmLeadership would wait forever.
 func TestLateBarrierKeepsTheNewerTerm(t *testing.T) {
-	n, err := Open(t.TempDir(), Storage{}, nil, 0, slog.New(slog.DiscardHandler))
-	require.NoError(t, err)
-	defer n.Close()
-	require.True(t, <-n.Leadership())
+	n := openLeader(t)
 
 	newer := n.Term() + 1
 	n.caughtUp.Store(newer)
@@ -29,10 +37,7 @@ func TestLateBarrierKeepsTheNewerTerm(t *testing.T) {
 // raft drops the entries that wait for the state machine when it shuts down, and answers none of them.
 func TestShutdownEndsTheWaitForQueuedEntries(t *testing.T) {
 	testutil.Watchdog(t)
-	n, err := Open(t.TempDir(), Storage{}, nil, 0, slog.New(slog.DiscardHandler))
-	require.NoError(t, err)
-	defer n.Close()
-	require.True(t, <-n.Leadership())
+	n := openLeader(t)
 
 	n.machine.mu.Lock() // No entry can be applied.
 	defer n.machine.mu.Unlock()
@@ -47,10 +52,7 @@ func TestShutdownEndsTheWaitForQueuedEntries(t *testing.T) {
 // await depends on a field of raft's futures, so a new version of raft must keep it in each of them.
 func TestAwaitAcceptsEveryKindOfFuture(t *testing.T) {
 	testutil.Watchdog(t)
-	n, err := Open(t.TempDir(), Storage{}, nil, 0, slog.New(slog.DiscardHandler))
-	require.NoError(t, err)
-	defer n.Close()
-	require.True(t, <-n.Leadership())
+	n := openLeader(t)
 
 	assert.NoError(t, n.await(n.raft.Barrier(0)))
 	assert.NoError(t, n.await(n.raft.AddNonvoter("other", "other", 0, 0)))
