@@ -25,3 +25,11 @@ type Accelerator interface {
 	// Memory returns the free and total device memory in bytes.
 	Memory() (free, total int64, err error)
 }
+
+// Synchronize calls the method of [Accelerator] if e has it. Other engines have no pending ops.
+func Synchronize(e Engine) error {
+	if device, ok := e.(Accelerator); ok {
+		return device.Synchronize()
+	}
+	return nil
+}

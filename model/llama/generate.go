@@ -78,6 +78,9 @@ func (m *network) NewCache(ws engine.Workspace, _, kvRows int) nn.Cache {
 	return c
 }
 
+// Invalidate implements nn.ReusingCache.
+func (c *cache) Invalidate() { c.starts = nil }
+
 // CacheElems implements nn.Generator.
 func (m *network) CacheElems(_, kvRows int) int { return kvRows * m.cfg.Layers * 2 * m.cfg.kv() }
 

@@ -60,22 +60,37 @@ func (m *Model) setLoRA(l *adapter.LoRA) error {
 		return err
 	}
 
-	for _, to := range s.modules {
-		to.linear.lora = to.linear.lora[:0]
-	}
-
-	s.current = l
-	s.attached = s.attached[:0]
+	s.detach()
 	if l == nil {
 		return nil
 	}
 
+	s.current = l
 	for _, f := range l.Modules {
 		if err := s.attach(m.pass.Engine, l, f); err != nil {
-			return errors.Join(fmt.Errorf("LoRA module %s: %w", f.Name, err), m.setLoRA(nil))
+			m.pass.check(fmt.Errorf("LoRA module %s: %w", f.Name, err))
 		}
 	}
 	return nil
+}
+
+// detach removes the current LoRA from the layers. The engine keeps its factors.
+func (s *loraState) detach() {
+	for _, to := range s.modules {
+		to.linear.lora = to.linear.lora[:0]
+	}
+	s.current = nil
+	s.attached = s.attached[:0]
+}
+
+// invalidate makes the next use of any LoRA upload its factors again.
+func (s *loraState) invalidate() {
+	s.detach()
+	for _, to := range s.modules {
+		for _, r := range to.byRank {
+			r.source = nil
+		}
+	}
 }
 
 // attach adds one module's factors to its layer, uploading them unless the engine has them.
@@ -155,15 +170,13 @@ func loraSize(l *adapter.LoRA) (n int) {
 }
 
 // appendLoRAGradients appends the gradients of A and B of each module to that of each micro-batch.
-func (p *Pass) appendLoRAGradients(grads [][]float32) error {
+func (p *Pass) appendLoRAGradients(grads [][]float32) {
 	s := &p.lora
 	rank := s.current.Rank
 	width := s.grads.Cols()
 	size := s.grads.Rows() * width
 	s.buffer = slices.Grow(s.buffer[:0], size)[:size]
-	if err := p.Engine.DownloadFloat32(s.buffer, s.grads); err != nil {
-		return fmt.Errorf("LoRA gradient: %w", err)
-	}
+	p.check(p.Engine.DownloadFloat32(s.buffer, s.grads))
 
 	scale := s.current.Scale()
 	for i, grad := range grads {
@@ -183,8 +196,6 @@ func (p *Pass) appendLoRAGradients(grads [][]float32) error {
 		}
 		grads[i] = grad
 	}
-
-	return nil
 }
 
 // appendTransposed appends scale·srcᵀ to dst, for a row-major src with the given column count.

@@ -63,7 +63,9 @@ func (m *Model) LossGrads(w adapter.Weights, microBatches [][]Pair, losses [][]f
 func (m *Model) StagedLossGrads(
 	w adapter.Weights, microBatches [][]Pair, losses [][]float64, grads [][]float32, afterDecoder func(),
 ) (err error) {
-	defer endInterrupted(&err)
+	m.pass.beginCall()
+	defer m.pass.endCall(&err)
+
 	if len(losses) != len(microBatches) || len(grads) != len(microBatches) {
 		return fmt.Errorf("%d loss and %d gradient buffers, want %d each", len(losses), len(grads), len(microBatches))
 	}
@@ -241,16 +243,12 @@ func (m *Model) lossGrads(
 		}
 
 		if w.Head != nil {
-			err = m.headPass(w.Head, in, work.pairs[lo:hi], work.places[lo:hi], losses)
+			m.headPass(w.Head, in, work.pairs[lo:hi], work.places[lo:hi], losses)
 		} else if afterDecoder != nil && hi == len(work.pairs) {
 			pending = w.Prefix.EncoderLayers
-			err = m.stagedPass(w, in, lo, losses, grads, afterDecoder)
+			m.stagedPass(w, in, lo, losses, grads, afterDecoder)
 		} else {
-			err = m.tokenPass(in, work.pairs[lo:hi], work.places[lo:hi], losses)
-		}
-
-		if err != nil {
-			return err
+			m.tokenPass(in, work.pairs[lo:hi], work.places[lo:hi], losses)
 		}
 		lo = hi
 	}
@@ -258,54 +256,43 @@ func (m *Model) lossGrads(
 	if deferred, ok := m.network.(PromptAccumulator); ok && train {
 		deferred.EndPrompt(prompt)
 	}
-	if err := m.downloadPrefixGradients(w, 0, pending, grads); err != nil {
-		return err
-	}
-	return m.downloadGradients(w, prompt, grads)
+	m.downloadPrefixGradients(w, 0, pending, grads)
+	m.downloadGradients(w, prompt, grads)
+	return nil
 }
 
 // downloadPrefixGradients downloads the gradients of the prefix's layers in [lo, hi). They are
 // large, so they go directly to their destination.
-func (m *Model) downloadPrefixGradients(w adapter.Weights, lo, hi int, grads [][]float32) error {
+func (m *Model) downloadPrefixGradients(w adapter.Weights, lo, hi int, grads [][]float32) {
 	if lo == hi {
-		return nil
+		return
 	}
 
 	part := &adapter.Prefix{Length: w.Prefix.Length, Layers: w.Prefix.Layers[lo:hi]}
 	offset := len(w.Prompt) + lo*part.Length*m.info.Dim
 	for i, dprefix := range m.pass.prefixGradients(part, len(grads), m.info.Dim) {
-		if err := m.pass.Engine.DownloadFloat32(grads[i][offset:][:part.Size()], dprefix); err != nil {
-			return fmt.Errorf("gradient: %w", err)
-		}
+		m.pass.check(m.pass.Engine.DownloadFloat32(grads[i][offset:][:part.Size()], dprefix))
 	}
-	return nil
 }
 
 // downloadGradients flattens the other accumulators of each micro-batch.
-func (m *Model) downloadGradients(w adapter.Weights, prompt *Prompt, grads [][]float32) error {
+func (m *Model) downloadGradients(w adapter.Weights, prompt *Prompt, grads [][]float32) {
 	c := len(w.Prompt)
 	h := headSize(w.Head)
 	if c > 0 {
-		dprompt, err := m.pass.fetch(prompt.DX)
-		if err != nil {
-			return fmt.Errorf("gradient: %w", err)
-		}
+		dprompt := m.pass.fetch(prompt.DX)
 		for i, grad := range grads {
 			appendScaled(grad[:0], dprompt[i*c:(i+1)*c], 1)
 		}
 	}
 
 	if w.LoRA != nil {
-		if err := m.pass.appendLoRAGradients(grads); err != nil {
-			return err
-		}
+		m.pass.appendLoRAGradients(grads)
 	}
 
 	for i, grad := range grads {
 		grads[i] = appendScaled(grad, m.work.head[i*h:(i+1)*h], 1)
 	}
-
-	return nil
 }
 
 // arrange puts the pairs in execution order. It replaces a document with its windows, if there is
@@ -368,31 +355,27 @@ func (m *Model) beginPass(prompt *Prompt, pairs []Pair) *Input {
 }
 
 // tokenPass computes the losses of the targets, and backpropagates them if in.Train is set.
-func (m *Model) tokenPass(in *Input, pairs []Pair, places []place, losses [][]float64) error {
+func (m *Model) tokenPass(in *Input, pairs []Pair, places []place, losses [][]float64) {
 	loss, dhidden := m.forwardToLoss(in, pairs)
 	if in.Train {
 		m.generator.Backward(in, dhidden)
 	}
-	return m.fetchLosses(loss, pairs, places, losses)
+	m.fetchLosses(loss, pairs, places, losses)
 }
 
 // stagedPass is tokenPass for the last pairs of a call, from the given one on. It downloads the
 // losses and the gradients of the decoder's prompts before the encoder's backward pass.
 func (m *Model) stagedPass(
 	w adapter.Weights, in *Input, first int, losses [][]float64, grads [][]float32, afterDecoder func(),
-) (err error) {
+) {
 	pairs := m.work.pairs[first:]
 	loss, dhidden := m.forwardToLoss(in, pairs)
 	in.AfterDecoder = func() {
-		err = cmp.Or(
-			m.fetchLosses(loss, pairs, m.work.places[first:], losses),
-			m.downloadPrefixGradients(w, w.Prefix.EncoderLayers, len(w.Prefix.Layers), grads))
-		if err == nil {
-			afterDecoder()
-		}
+		m.fetchLosses(loss, pairs, m.work.places[first:], losses)
+		m.downloadPrefixGradients(w, w.Prefix.EncoderLayers, len(w.Prefix.Layers), grads)
+		afterDecoder()
 	}
 	m.generator.Backward(in, dhidden)
-	return err
 }
 
 // forwardToLoss returns the results of crossEntropy for the targets of pairs.
@@ -407,18 +390,13 @@ func (m *Model) forwardToLoss(in *Input, pairs []Pair) (loss, dhidden engine.Ten
 }
 
 // fetchLosses sums the loss of each pair's targets.
-func (m *Model) fetchLosses(loss engine.Tensor, pairs []Pair, places []place, losses [][]float64) error {
-	rest, err := m.pass.fetch(loss)
-	if err != nil {
-		return fmt.Errorf("losses: %w", err)
-	}
-
+func (m *Model) fetchLosses(loss engine.Tensor, pairs []Pair, places []place, losses [][]float64) {
+	rest := m.pass.fetch(loss)
 	for i, at := range places {
 		n := len(pairs[i].Labels())
 		losses[at.microBatch][at.index] = sum(rest[:n])
 		rest = rest[n:]
 	}
-	return nil
 }
 
 // maxLogits bounds the number of logits that a loss keeps in memory.
@@ -475,7 +453,7 @@ func (m *Model) logits(hidden engine.Tensor) engine.Tensor {
 
 // headPass classifies the pairs and accumulates the head's gradient. It backpropagates through the
 // network if in.Train is set.
-func (m *Model) headPass(head *adapter.Head, in *Input, pairs []Pair, places []place, losses [][]float64) error {
+func (m *Model) headPass(head *adapter.Head, in *Input, pairs []Pair, places []place, losses [][]float64) {
 	p := &m.pass
 	work := &m.work
 	d := m.info.Dim
@@ -484,11 +462,7 @@ func (m *Model) headPass(head *adapter.Head, in *Input, pairs []Pair, places []p
 	work.dhidden = slices.Grow(work.dhidden[:0], hidden.Rows()*d)[:hidden.Rows()*d]
 	clear(work.dhidden) // Prompt vectors are not pooled, so they stay zero.
 
-	windows, err := m.pool(hidden, in.Spans, func(i int) int { return len(pairs[i].Source) })
-	if err != nil {
-		return err
-	}
-
+	windows := m.pool(hidden, in.Spans, func(i int) int { return len(pairs[i].Source) })
 	for i, at := range places {
 		s := windows[i]
 		if document := work.documentAt(at); document != nil {
@@ -509,8 +483,6 @@ func (m *Model) headPass(head *adapter.Head, in *Input, pairs []Pair, places []p
 		p.Engine.Upload(dout, work.dhidden)
 		m.network.EncodeBackward(in, dout)
 	}
-
-	return nil
 }
 
 // headBackward returns the loss of pooled hidden states and their gradient. It adds the gradient of
@@ -526,7 +498,9 @@ func (m *Model) headBackward(head *adapter.Head, pooled []float64, target []int3
 
 // Logits returns each pair's logits, [target length × VocabSize] row-major, under teacher forcing.
 func (m *Model) Logits(w adapter.Weights, pairs []Pair) (_ [][]float32, err error) {
-	defer endInterrupted(&err)
+	m.pass.beginCall()
+	defer m.pass.endCall(&err)
+
 	if w.Head != nil {
 		return nil, errors.New("an adapter with a linear head has no token logits; use its class probabilities")
 	}
@@ -549,10 +523,7 @@ func (m *Model) Logits(w adapter.Weights, pairs []Pair) (_ [][]float32, err erro
 		hi := m.plan.passEnd(lo, len(pairs), func(i int) int { return m.elems(w, work.pairs[i], false) })
 		in := m.beginPass(prompt, work.pairs[lo:hi])
 		hidden := m.generator.Forward(in, work.pairs[lo:hi])
-		rest, err := m.pass.fetch(m.logits(hidden))
-		if err != nil {
-			return nil, err
-		}
+		rest := m.pass.fetch(m.logits(hidden))
 		for _, at := range work.places[lo:hi] {
 			n := len(pairs[at.index].Labels()) * m.info.VocabSize
 			out[at.index] = appendScaled(make([]float32, 0, n), rest[:n], 1)

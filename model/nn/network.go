@@ -125,3 +125,9 @@ type Input struct {
 	// It resets the scratch memory.
 	AfterDecoder func()
 }
+
+// ReusingCache is a Cache whose new sequences copy rows that earlier ones computed.
+type ReusingCache interface {
+	// Invalidate prevents the reuse of all rows computed so far.
+	Invalidate()
+}

@@ -1,10 +1,6 @@
 package nn
 
-import (
-	"errors"
-
-	"github.com/dptune/dpt/model/engine"
-)
+import "github.com/dptune/dpt/model/engine"
 
 // Pass gives a network its engine and memory, and implements the shared layers. The same code
 // serves frozen and trainable weights: a weight is trainable if it has a gradient accumulator.
@@ -23,6 +19,10 @@ type Pass struct {
 	lora         loraState
 	prefixLayers map[string]*prefixLayer // by name; the map is immutable
 	interrupted  func() bool
+
+	calls   int            // calls counts the calls in progress, of which all but one are preempted.
+	failure error          // failure is the first engine error of those calls.
+	caches  []ReusingCache // caches holds the KV caches that outlive a call.
 }
 
 // Memory holds the buffers of a pass. A Session swaps it out to preempt the pass. Each workspace
@@ -81,32 +81,6 @@ func (p *Pass) Part(name string) {
 	}
 }
 
-// ErrInterrupted is returned when Options.Interrupted aborts a call.
-var ErrInterrupted = errors.New("interrupted")
-
-// Poll must be called before each layer. It lets a session preempt the pass, and polls
-// Options.Interrupted. Layer functions do not return errors, so it unwinds with a panic that
-// endInterrupted recovers. The next call resets the workspaces.
-func (p *Pass) Poll() {
-	if p.yield != nil {
-		p.yield()
-	}
-	if p.interrupted != nil && p.interrupted() {
-		panic(ErrInterrupted)
-	}
-}
-
-// endInterrupted converts the panic of Poll to an error. It must be deferred.
-func endInterrupted(err *error) {
-	switch e := recover(); e {
-	case nil:
-	case ErrInterrupted:
-		*err = ErrInterrupted
-	default:
-		panic(e)
-	}
-}
-
 // Zeros returns a Wide tensor of zeros.
 func (p *Pass) Zeros(ws engine.Workspace, rows, cols int) engine.Tensor {
 	t := ws.Tensor(engine.Wide, rows, cols)
@@ -132,15 +106,6 @@ func AppendRows(rows []int32, span engine.Span) []int32 {
 		rows = append(rows, int32(span.Start+i))
 	}
 	return rows
-}
-
-// fetch downloads t to a buffer that is valid until the next fetch.
-func (p *Pass) fetch(t engine.Tensor) ([]float64, error) {
-	n := t.Rows() * t.Cols()
-	if cap(p.download) < n {
-		p.download = make([]float64, n)
-	}
-	return p.download[:n], p.Engine.Download(p.download[:n], t)
 }
 
 // layOut returns the input of n sources, which is valid until the next call.

@@ -1,7 +1,6 @@
 package nn
 
 import (
-	"fmt"
 	"math"
 	"slices"
 
@@ -53,7 +52,7 @@ type projected struct {
 
 // pool combines the hidden states of each window, with one download for all of them. Window i is
 // the last length(i) rows of spans[i].
-func (m *Model) pool(hidden engine.Tensor, spans []engine.Span, length func(i int) int) ([]pooled, error) {
+func (m *Model) pool(hidden engine.Tensor, spans []engine.Span, length func(i int) int) []pooled {
 	d := m.info.Dim
 	c := &m.info.Pooling
 	windows := make([]pooled, len(spans))
@@ -66,10 +65,7 @@ func (m *Model) pool(hidden engine.Tensor, spans []engine.Span, length func(i in
 	if singleRows {
 		hidden = m.pass.gatherFirstRows(hidden, windows)
 	}
-	states, err := m.pass.fetch(hidden)
-	if err != nil {
-		return nil, fmt.Errorf("encoder output: %w", err)
-	}
+	states := m.pass.fetch(hidden)
 
 	for i := range windows {
 		s := &windows[i]
@@ -85,7 +81,7 @@ func (m *Model) pool(hidden engine.Tensor, spans []engine.Span, length func(i in
 			s.values = columnMeans(values, d)
 		}
 	}
-	return windows, nil
+	return windows
 }
 
 // pooledRows returns the rows to combine for a window that is the last n rows of span.

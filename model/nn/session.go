@@ -39,6 +39,9 @@ func NewSession(m *Model) *Session {
 	s.sourceRows.shared = rows - rows/8
 	s.kvRows.shared = rows - rows/8
 	s.stepElems = half / MaxDepth
+	if cache, ok := s.cache.(ReusingCache); ok {
+		m.pass.caches = append(m.pass.caches, cache)
+	}
 	return s
 }
 
@@ -109,7 +112,7 @@ func (s *Session) Release(seq *Sequence) {
 
 // Step advances started, unfinished sequences by one step. An error invalidates all of them. If
 // yield is not nil, it is called between layers and may preempt the step by calling Step for other
-// sequences.
+// sequences. An engine error then ends both steps.
 func (s *Session) Step(batch []*Sequence, yield func()) (err error) {
 	m := s.m
 	if s.depth > len(s.nested) {
@@ -122,16 +125,15 @@ func (s *Session) Step(batch []*Sequence, yield func()) (err error) {
 		defer swap()
 	}
 
-	lora := m.pass.lora.current
 	s.depth++
-	m.pass.yield = yield
-	defer func() {
-		restoreErr := m.setLoRA(lora)
-		err = cmp.Or(err, restoreErr)
-		m.pass.yield = nil
-		s.depth--
-	}()
-	defer endInterrupted(&err)
+	defer func() { s.depth-- }()
+	m.pass.beginCall()
+	defer m.pass.endCall(&err)
+
+	if yield != nil {
+		m.pass.yield = func() { s.preempt(yield) }
+		defer func() { m.pass.yield = nil }()
+	}
 
 	for len(batch) > 0 {
 		var group []*Sequence
@@ -146,20 +148,26 @@ func (s *Session) Step(batch []*Sequence, yield func()) (err error) {
 		scoring, decoding := Partition(encoded, (*Sequence).scoring)
 		heads, fresh := Partition(fresh, func(q *Sequence) bool { return q.Query.Adapter.Head != nil })
 		s.prefill(fresh)
-		classifyErr := s.classify(heads)
-		scoreErr := s.score(scoring)
-		decodeErr := s.decode(decoding)
-		if err := cmp.Or(classifyErr, scoreErr, decodeErr); err != nil {
-			return err
-		}
+		s.classify(heads)
+		s.score(scoring)
+		s.decode(decoding)
 	}
 
 	m.pass.Part("")
 	return nil
 }
 
+// preempt calls yield, which may run other steps, and then restores the LoRA of the current one.
+func (s *Session) preempt(yield func()) {
+	p := &s.m.pass
+	lora := p.lora.current
+	yield()
+	p.check(p.failure) // Another step may have received the error of one of this step's ops.
+	p.check(s.m.setLoRA(lora))
+}
+
 // Interrupt ends the current step with [ErrInterrupted]. Only its yield function may call it.
-func (s *Session) Interrupt() { panic(ErrInterrupted) }
+func (s *Session) Interrupt() { panic(abort{}) }
 
 // beginEncoding starts a pass over the next window of each sequence.
 func (s *Session) beginEncoding(batch []*Sequence) *Input {
@@ -173,18 +181,14 @@ func (s *Session) beginEncoding(batch []*Sequence) *Input {
 }
 
 // classify encodes the next window of each sequence, and applies its head after the last one.
-func (s *Session) classify(batch []*Sequence) error {
+func (s *Session) classify(batch []*Sequence) {
 	if len(batch) == 0 {
-		return nil
+		return
 	}
 
 	in := s.beginEncoding(batch)
 	hidden := s.m.network.Encode(in)
-	windows, err := s.m.pool(hidden, in.Spans, func(i int) int { return len(batch[i].windows.pending[0]) })
-	if err != nil {
-		return err
-	}
-
+	windows := s.m.pool(hidden, in.Spans, func(i int) int { return len(batch[i].windows.pending[0]) })
 	for i, q := range batch {
 		q.windows.add(windows[i].values)
 		if len(q.windows.pending) > 0 {
@@ -197,8 +201,6 @@ func (s *Session) classify(batch []*Sequence) error {
 		q.Reply = Reply{Output: head.Predict(losses), Losses: losses, Features: features}
 		q.encoded = true
 	}
-
-	return nil
 }
 
 func (s *Session) prefill(batch []*Sequence) {
@@ -235,9 +237,9 @@ func (s *Session) uploadPrompts(batch []*Sequence) *Prompt {
 }
 
 // score computes the losses of each sequence's next targets.
-func (s *Session) score(batch []*Sequence) error {
+func (s *Session) score(batch []*Sequence) {
 	if len(batch) == 0 {
-		return nil
+		return
 	}
 
 	p := &s.m.pass
@@ -249,11 +251,7 @@ func (s *Session) score(batch []*Sequence) error {
 	}
 
 	loss, _ := s.m.crossEntropy(s.cache.Score(batch), false)
-	rest, err := p.fetch(loss)
-	if err != nil {
-		return fmt.Errorf("losses: %w", err)
-	}
-
+	rest := p.fetch(loss)
 	for _, q := range batch {
 		for _, t := range q.NextTargets() {
 			q.Losses = append(q.Losses, sum(rest[:len(t)]))
@@ -264,14 +262,12 @@ func (s *Session) score(batch []*Sequence) error {
 			q.more = nil
 		}
 	}
-
-	return nil
 }
 
 // decode generates one token for each sequence.
-func (s *Session) decode(batch []*Sequence) error {
+func (s *Session) decode(batch []*Sequence) {
 	if len(batch) == 0 {
-		return nil
+		return
 	}
 
 	p := &s.m.pass
@@ -279,9 +275,7 @@ func (s *Session) decode(batch []*Sequence) error {
 	p.Part("decoding")
 	logits := s.m.logits(s.cache.Next(batch))
 	next := make([]int32, logits.Rows())
-	if err := p.Engine.Argmax(next, logits); err != nil {
-		return fmt.Errorf("next tokens: %w", err)
-	}
+	p.check(p.Engine.Argmax(next, logits))
 
 	row := 0
 	for _, q := range batch {
@@ -290,9 +284,7 @@ func (s *Session) decode(batch []*Sequence) error {
 		case slices.Contains(next[row:row+n], -1):
 			q.Err = &NaNError{Token: q.Position}
 		case q.search != nil:
-			if err := s.extend(q, p.Batch.View(logits, row, n, 0, logits.Cols())); err != nil {
-				return err
-			}
+			s.extend(q, p.Batch.View(logits, row, n, 0, logits.Cols()))
 		case slices.Contains(s.m.info.EOS, next[row]):
 			q.generated = true
 		default:
@@ -303,19 +295,13 @@ func (s *Session) decode(batch []*Sequence) error {
 		q.Position++
 		row += n
 	}
-
-	return nil
 }
 
 // extend performs one step of sampling, beam search or constrained greedy decoding.
-func (s *Session) extend(q *Sequence, logits engine.Tensor) error {
+func (s *Session) extend(q *Sequence, logits engine.Tensor) {
 	p := &s.m.pass
 	p.Poll()
-	values, err := p.fetch(logits)
-	if err != nil {
-		return fmt.Errorf("next tokens: %w", err)
-	}
-
+	values := p.fetch(logits)
 	parents := q.search.extend(&s.m.info, values, p.Poll)
 	q.generated = q.search.done
 	if q.generated {
@@ -325,7 +311,6 @@ func (s *Session) extend(q *Sequence, logits engine.Tensor) error {
 	}
 
 	s.cache.Reorder(q, parents)
-	return nil
 }
 
 // rowAllocator is a first-fit allocator. Rows [shared, size) are the reserve.
