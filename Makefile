@@ -71,7 +71,7 @@ DEMO_OUT ?= runs/demo
 
 .PHONY: demo
 demo: build ## Train on one worker, then on a cluster whose leader is killed, and compare the results.
-	@$(same_cgo_flags) $(GO) build -buildvcs=false -ldflags -w -o bin/demo ./internal/demo
+	@$(same_cgo_flags) $(GO) build -buildvcs=false -ldflags -w -o bin/demo ./internal/dev/demo
 	@bin/demo bin '$(DEMO_OUT)'
 
 PREFIX ?= $(if $(or $(DESTDIR),$(filter 0,$(shell id -u))),/usr/local,$(HOME)/.local)
@@ -143,7 +143,7 @@ packages = $(GO) list ./...
 # The tests of the real programs are extended tests.
 .PHONY: test
 test: ## Run the unit and integration tests, offline.
-	$(same_cgo_flags) $(gotest) $$($(packages) | grep -v /internal/e2e/process)
+	$(same_cgo_flags) $(gotest) $$($(packages) | grep -v /internal/dev/e2e/process)
 
 .PHONY: test-data
 test-data: ## Download the public data sets of the tests to bin/test-data.
@@ -179,15 +179,15 @@ lint: cuda ## Check formatting, line lengths, import rules, unchecked errors, ve
 
 # The extended tests of these protocol packages run under the race detector, those of the simulation
 # in sim-test, and those of the CUDA engine in gpu-test.
-protocol := /(allreduce|coordinator/internal/replica|internal/e2e/cluster)$$
+protocol := /(allreduce|coordinator/internal/replica|internal/dev/e2e/cluster)$$
 # The other packages have no test that DPT_TEST_ALL changes.
 has_extended = grep -rlE --exclude-dir=bin --include='*_test.go' 'testutil\.(Is)?Extended\(' . | \
   xargs -n 1 dirname | sort -u
 
 .PHONY: extended
 extended: ## Run the expensive tests, those of the real programs, and those with real checkpoints (DPT_TEST_DATA).
-	DPT_TEST_ALL=1 $(gotest) $$($(has_extended) | grep -vE '$(protocol)|/internal/sim|/model/engine/cuda')
-	cd internal/e2e/importer && $(gotest) ./...
+	DPT_TEST_ALL=1 $(gotest) $$($(has_extended) | grep -vE '$(protocol)|/internal/dev/sim|/model/engine/cuda')
+	cd internal/dev/e2e/importer && $(gotest) ./...
 
 # A package is concurrent if it imports a synchronization package or net/http, or starts a goroutine.
 concurrent = $(GO) list -f '{{range .GoFiles}}{{$$.Dir}}/{{.}}{{"\n"}}{{end}}' ./... | \
@@ -198,11 +198,11 @@ concurrent = $(GO) list -f '{{range .GoFiles}}{{$$.Dir}}/{{.}}{{"\n"}}{{end}}' .
 race: ## Run the tests of all concurrent packages, and a few simulations, under the race detector.
 	DPT_TEST_ALL=1 $(gotest) -race $$($(packages) | grep -E '$(protocol)')
 	$(gotest) -race $$($(concurrent) | grep -vE '$(protocol)')
-	SIM_SEEDS=4 $(gotest) -race -run '^TestSimulation$$' ./internal/sim
+	SIM_SEEDS=4 $(gotest) -race -run '^TestSimulation$$' ./internal/dev/sim
 
 .PHONY: sim-test
 sim-test: ## Run the long simulation, deterministic replay and the injected bugs.
-	DPT_TEST_ALL=1 $(gotest) -tags injectbugs ./internal/sim/...
+	DPT_TEST_ALL=1 $(gotest) -tags injectbugs ./internal/dev/sim/...
 
 .PHONY: cross-test
 cross-test: ## Check one training digest with GCC and Clang on amd64 and, under qemu-user, arm64.
@@ -248,7 +248,7 @@ manifests: ## Validate the manifests against the Kubernetes API types and the pr
 # SCREENS=DIR writes screenshots of both themes instead. COST=N measures the dashboard's overhead.
 .PHONY: browser-test
 browser-test: build ## Test the web pages in Chromium, which must be on PATH (SCREENS, COST).
-	cd cmd/internal/dashboard/browser && $(gotest) -count=1 -bin '$(CURDIR)/bin' \
+	cd cmd/internal/web/dashboard/browser && $(gotest) -count=1 -bin '$(CURDIR)/bin' \
 	  $(if $(SCREENS),-run TestScreens -screens '$(abspath $(SCREENS))') $(if $(COST),-v -run TestCost -cost $(COST)) .
 
 .PHONY: k8s-test
@@ -259,7 +259,7 @@ k8s-test: ## Test the deployment on a temporary Kubernetes cluster. Needs root a
 python_env := bin/python/env
 uv := bin/python/uv/bin/uv --quiet --no-cache
 
-bin/python/installed: internal/scripts/parity/requirements-cards.txt
+bin/python/installed: internal/dev/scripts/parity/requirements-cards.txt
 	rm -rf $(@D)
 	$(PYTHON) -m pip install --quiet --no-deps --target $(@D)/uv uv==0.13.15
 	$(PYTHON) -m venv --without-pip $(python_env)
@@ -277,9 +277,10 @@ python-test: export PYTHONPYCACHEPREFIX := $(CURDIR)/bin/python-bytecode
 python-test: export OMP_NUM_THREADS := 1
 python-test: build bin/python/installed ## Test the wheel, model cards, trackers and tutorial (DPT_TEST_DATA).
 	deploy/release/test-wheel $(python_env)/bin/python bin/dpt
-	$(python_env)/bin/python internal/scripts/parity/check_cards.py bin/dpt --also bin/python/oldest $(CARDS_FLAGS)
-	$(python_env)/bin/python internal/scripts/parity/check_trackers.py bin/dpt
-	DPT_TEST_PYTHON='$(CURDIR)/$(python_env)/bin/python' $(gotest) -count=1 -run '^TestTutorial$$' ./internal/e2e/process
+	$(python_env)/bin/python internal/dev/scripts/parity/check_cards.py bin/dpt --also bin/python/oldest $(CARDS_FLAGS)
+	$(python_env)/bin/python internal/dev/scripts/parity/check_trackers.py bin/dpt
+	DPT_TEST_PYTHON='$(CURDIR)/$(python_env)/bin/python' $(gotest) -count=1 -run '^TestTutorial$$' \
+	  ./internal/dev/e2e/process
 
 # Manual checks
 
@@ -305,8 +306,8 @@ SIM_FROM ?= 1
 .PHONY: simulate
 simulate: ## Simulate clusters under faults for SIM_SEEDS seeds, starting at SIM_FROM.
 	@mkdir -p bin
-	$(GO) run ./internal/sim/replay -o bin/simulation.test
-	cd internal/sim && SIM_SEEDS=$(SIM_SEEDS) SIM_FROM=$(SIM_FROM) \
+	$(GO) run ./internal/dev/sim/replay -o bin/simulation.test
+	cd internal/dev/sim && SIM_SEEDS=$(SIM_SEEDS) SIM_FROM=$(SIM_FROM) \
 	  ../../bin/simulation.test -test.run '^TestSimulation$$' -test.v -test.timeout 0
 
 BENCH ?= .
@@ -324,12 +325,12 @@ CHAOS_RUNS ?= 200
 
 .PHONY: chaos
 chaos: ## Kill and pause real processes for CHAOS, and restart and interrupt them CHAOS_RUNS times.
-	DPT_TEST_ALL=1 $(GO) test -count=1 -timeout 0 -run '^Test(Chaos$$|Stress)' -v ./internal/e2e/process \
+	DPT_TEST_ALL=1 $(GO) test -count=1 -timeout 0 -run '^Test(Chaos$$|Stress)' -v ./internal/dev/e2e/process \
 	  -chaos '$(CHAOS)' -chaos.runs '$(CHAOS_RUNS)' $(CHAOS_FLAGS)
 
 .PHONY: parity
-parity: build ## Compare with Transformers, PyTorch and PEFT. Needs internal/scripts/requirements.txt.
-	$(PYTHON) internal/scripts/parity/run.py $(PARITY_FLAGS)
+parity: build ## Compare with Transformers, PyTorch and PEFT. Needs internal/dev/scripts/requirements.txt.
+	$(PYTHON) internal/dev/scripts/parity/run.py $(PARITY_FLAGS)
 
 .PHONY: check-kernels
 check-kernels: cuda ## Test the CUDA engine on an emulated GPU that detects races in every launch.
@@ -346,7 +347,7 @@ gpu-check-files: cuda ## Bundle gpu-check in bin/gpu-check for a machine without
 	  $(GO) test -c -tags gpu -o bin/gpu-check/model.test ./model
 	mkdir -p bin/gpu-check/model/parity
 	cp -r model/parity/testdata bin/gpu-check/model/parity/
-	cp internal/scripts/parity/gpu_check.py bin/gpu-check/
+	cp internal/dev/scripts/parity/gpu_check.py bin/gpu-check/
 
 .PHONY: gpu-check
 gpu-check: gpu-check-files ## Check conformance, memory safety and speed on a real GPU.
@@ -356,7 +357,7 @@ gpu-check: gpu-check-files ## Check conformance, memory safety and speed on a re
 
 .PHONY: docs
 docs: ## Regenerate the command-line reference.
-	$(gotest) ./cmd/internal/rootcmd -run TestReference -update
+	$(gotest) ./cmd/internal/commands/rootcmd -run TestReference -update
 
 .PHONY: proto
 proto: ## Regenerate the protobuf and gRPC code. Needs protoc.

@@ -4,15 +4,15 @@
 # Every suite depends on the build and on the modules.
 extended:
   - &build [Makefile, go.mod, go.sum, .ci/**, .github/**, internal/testutil/**]
-  - [cmd/**, coordinator/**, dataset/**, model/**, worker/**, internal/e2e/**]
+  - [cmd/**, coordinator/**, dataset/**, model/**, worker/**, internal/dev/e2e/**]
 race:
   - *build
   - &protocol [allreduce/**, coordinator/**, worker/**]
-  - [cmd/internal/httpapi/**, cmd/internal/httpserver/**, model/serving/**, internal/connlimit/**, internal/download/**]
+  - [cmd/internal/web/httpapi/**, cmd/internal/web/httpserver/**, model/serving/**, internal/net/**]
 sim-test:
   - *build
   - *protocol
-  - [internal/sim/**, internal/injected/**, internal/steptime/**]
+  - [internal/dev/sim/**, internal/injected/**, coordinator/internal/steptime/**]
 gpu-test:
   - *build
   - [model/*.go, model/engine/**, model/internal/**, model/nn/**]
@@ -28,10 +28,10 @@ darwin-vet: &platform
 macos: *platform
 browser-test:
   - *build
-  - [cmd/internal/dashboard/**, cmd/internal/sweep/report/**, internal/theme/**]
+  - [cmd/internal/web/dashboard/**, cmd/internal/sweep/report/**, cmd/internal/web/theme/**]
 python-test:
   - *build
-  - [coordinator/outputs/**, model/adapter/**, model/pretrained/**, deploy/release/**, internal/scripts/parity/**]
+  - [coordinator/outputs/**, model/adapter/**, model/pretrained/**, deploy/release/**, internal/dev/scripts/parity/**]
   - [docs/tutorial.md, docs/examples/**]
 k8s-test:
   - *build

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+
+	"github.com/dptune/dpt/allreduce/fixed"
 )
 
 // Every algorithm runs its documented schedule and returns the exact sum.
@@ -24,7 +26,7 @@ func TestAlgorithms(t *testing.T) {
 		{AlgorithmDirect, AlgorithmDirect, size * fits, directSchedule},
 		{AlgorithmDirect, AlgorithmRing, 900, twoSegments},
 	} {
-		c := newCluster(t, size, func(c *Config) { c.MaxMessageBytes = headerSize + maxPacked(fits) })
+		c := newCluster(t, size, func(c *Config) { c.MaxMessageBytes = headerSize + fixed.MaxPacked(fits) })
 		accs, sums := randomAccumulators(rand.New(rand.NewPCG(1, 2)), size, test.length)
 		c.each(func(rank int) error {
 			g, err := c.nodes[rank].Join(ctx, testJob, 1, Rank(rank), c.members, test.algorithm)

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/dptune/dpt/internal/connlimit"
+	"github.com/dptune/dpt/internal/net/connlimit"
 )
 
 // hopsPerPass exceeds every position within one all-reduce.

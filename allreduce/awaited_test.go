@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
+
+	"github.com/dptune/dpt/allreduce/fixed"
 )
 
 // A member that stalls before or after joining is identified as the awaited peer with the fewest
@@ -44,7 +46,7 @@ func awaitedMember(t *testing.T, c *cluster, silent int, joins bool) {
 			if err != nil || i == silent {
 				return err
 			}
-			return r.AllReduce(ctx, 5, NewAccumulator(40))
+			return r.AllReduce(ctx, 5, fixed.NewAccumulator(40))
 		})
 	}()
 

@@ -17,6 +17,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 
+	"github.com/dptune/dpt/allreduce/fixed"
+
 	"github.com/stretchr/testify/require"
 )
 
@@ -27,33 +29,37 @@ const (
 	benchLength = 11240 + 2
 )
 
-// benchGradient returns one member's contribution: full-precision gradients around 1e-3, the loss
-// and the token count.
-func benchGradient(seed uint64) *Accumulator {
+// benchGradient returns one member's encoded contribution: full-precision gradients around 1e-3,
+// the loss and the token count.
+func benchGradient(seed uint64) []byte {
 	rng := rand.New(rand.NewPCG(seed, 41))
-	acc := NewAccumulator(benchLength)
+	acc := fixed.NewAccumulator(benchLength)
 	gradient := make([]float32, benchLength-2)
 	for range 4 {
 		for i := range gradient {
 			gradient[i] = float32(1e-3 * rng.NormFloat64())
 		}
-		if err := acc.Add(0, gradient, Limit(1024)); err != nil {
+		if err := acc.Add(0, gradient, fixed.Limit(1024)); err != nil {
 			panic(err)
 		}
 	}
 
 	if err := errors.Join(
-		acc.AddFloat64(benchLength-2, 37.125, Limit(1024)),
+		acc.AddFloat64(benchLength-2, 37.125, fixed.Limit(1024)),
 		acc.AddInt(benchLength-1, 4096),
 	); err != nil {
 		panic(err)
 	}
 
-	return acc
+	return acc.AppendSpan(nil, 0, benchLength)
 }
 
-// copyFrom resets acc so that sums do not grow across iterations.
-func (a *Accumulator) copyFrom(from *Accumulator) { copy(a.words, from.words) }
+// refill resets acc to a result of benchGradient, so that sums do not grow across iterations.
+func refill(acc *fixed.Accumulator, encoded []byte) {
+	if err := acc.SetSpan(0, benchLength, encoded); err != nil {
+		panic(err)
+	}
+}
 
 func reportTimes(b *testing.B, times []time.Duration) {
 	slices.Sort(times)
@@ -67,11 +73,11 @@ func BenchmarkAllReduce(b *testing.B) {
 	c := newCluster(b, benchSize, nil)
 	groups := c.join(ctx, 1)
 
-	inputs := make([]*Accumulator, benchSize)
-	accs := make([]*Accumulator, benchSize)
+	inputs := make([][]byte, benchSize)
+	accs := make([]*fixed.Accumulator, benchSize)
 	for i := range accs {
 		inputs[i] = benchGradient(uint64(i))
-		accs[i] = NewAccumulator(benchLength)
+		accs[i] = fixed.NewAccumulator(benchLength)
 	}
 
 	var times []time.Duration
@@ -81,7 +87,7 @@ func BenchmarkAllReduce(b *testing.B) {
 	for b.Loop() {
 		step++
 		for i := range accs {
-			accs[i].copyFrom(inputs[i])
+			refill(accs[i], inputs[i])
 		}
 		begin := time.Now()
 		c.each(func(i int) error { return groups[i].AllReduce(ctx, step, accs[i]) })
@@ -136,10 +142,10 @@ func benchMember() error {
 	}
 
 	input := benchGradient(uint64(rank))
-	acc := NewAccumulator(benchLength)
+	acc := fixed.NewAccumulator(benchLength)
 	began := cpuTime()
 	for step := Step(0); ; step++ {
-		acc.copyFrom(input)
+		refill(acc, input)
 		if err := group.AllReduce(ctx, step, acc); err != nil {
 			fmt.Println(int64(cpuTime() - began)) // The parent process has finished.
 			return nil
@@ -157,7 +163,7 @@ func cpuTime() time.Duration {
 }
 
 // BenchmarkAllReduceProcesses runs one process per member, over loopback. The cpu-ms metric is the
-// total CPU time per step. internal/scripts/bench/allreduce.py measures other libraries.
+// total CPU time per step. internal/dev/scripts/bench/allreduce.py measures other libraries.
 func BenchmarkAllReduceProcesses(b *testing.B) {
 	ctx := context.Background()
 	node := newTestNode(b, nil)
@@ -197,12 +203,12 @@ func BenchmarkAllReduceProcesses(b *testing.B) {
 	group, err := node.Join(ctx, testJob, 1, 0, members, AlgorithmDirect)
 	require.NoError(b, err)
 	input := benchGradient(0)
-	acc := NewAccumulator(benchLength)
+	acc := fixed.NewAccumulator(benchLength)
 	var times []time.Duration
 	began := cpuTime()
 
 	for step := Step(0); b.Loop(); step++ {
-		acc.copyFrom(input)
+		refill(acc, input)
 		begin := time.Now()
 		require.NoError(b, group.AllReduce(ctx, step, acc))
 		times = append(times, time.Since(begin))

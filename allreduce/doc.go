@@ -2,22 +2,17 @@
 //
 // Each process has one [Node], which accepts and dials peer connections. A generation is a fixed
 // membership: [Node.Join] turns a member list into a [Group], and [Group.AllReduce] replaces each
-// member's [Accumulator] with the sum over all members.
+// member's [fixed.Accumulator] with the sum over all members.
 //
 //	node, err := allreduce.NewNode(allreduce.Config{Listener: lis})
 //	group, err := node.Join(ctx, job, generation, rank, members, allreduce.AlgorithmRing)
 //	acc.Reset()
-//	err = acc.Add(0, gradient, allreduce.Limit(microBatches))
+//	err = acc.Add(0, gradient, fixed.Limit(microBatches))
 //	err = group.AllReduce(ctx, step, acc)
 //
 // # Determinism
 //
-// Elements are 128-bit fixed-point values with a unit of 2^-96. A float32 of magnitude 2^-73 or
-// more converts exactly. Because integer addition is associative, the result is bitwise identical
-// for any assignment of contributions to ranks and any summation order. [Limit] rules out overflow.
-//
-// A [Rounding] shrinks a large vector to a few bits per element. It rounds each contribution and
-// the exact sum, so the result remains independent of the ranks.
+// Sums are exact, so they depend on neither the ranks nor the order of the hops; see package fixed.
 //
 // # Transport
 //

@@ -7,6 +7,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/allreduce/fixed"
 )
 
 // All members can tell a departure from a failure, whatever the text of the failure is.
@@ -18,7 +20,7 @@ func TestDepartureIsTyped(t *testing.T) {
 		groups := c.join(ctx, Generation(generation))
 		stopped, stop := context.WithCancelCause(ctx)
 		stop(cause)
-		require.Error(t, groups[0].AllReduce(stopped, 1, NewAccumulator(5)), "a canceled all-reduce succeeded")
+		require.Error(t, groups[0].AllReduce(stopped, 1, fixed.NewAccumulator(5)), "a canceled all-reduce succeeded")
 
 		left := cause == context.Canceled
 		for i, r := range groups[1:] {

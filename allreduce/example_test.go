@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/dptune/dpt/allreduce"
+	"github.com/dptune/dpt/allreduce/fixed"
 )
 
 // Four members sum the gradients of four micro-batches. The float32 1e-8 is lost when it is added
@@ -35,7 +36,7 @@ func Example() {
 	}
 
 	// In production, each member runs the following in its own process.
-	sums := make([]*allreduce.Accumulator, len(gradients))
+	sums := make([]*fixed.Accumulator, len(gradients))
 	var wg sync.WaitGroup
 	for rank, gradient := range gradients {
 		wg.Go(func() {
@@ -45,8 +46,8 @@ func Example() {
 			}
 			defer group.Close()
 
-			sum := allreduce.NewAccumulator(len(gradient))
-			if err := sum.Add(0, gradient, allreduce.Limit(len(gradients))); err != nil {
+			sum := fixed.NewAccumulator(len(gradient))
+			if err := sum.Add(0, gradient, fixed.Limit(len(gradients))); err != nil {
 				log.Fatal(err)
 			}
 			if err := group.AllReduce(ctx, 1, sum); err != nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 
+	"github.com/dptune/dpt/allreduce/fixed"
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -208,9 +209,9 @@ func TestContextEndsTheWait(t *testing.T) {
 			cancel(gaveUp)
 			return nil
 		case 2:
-			return groups[2].AllReduce(waitCtx, 9, NewAccumulator(5))
+			return groups[2].AllReduce(waitCtx, 9, fixed.NewAccumulator(5))
 		}
-		return groups[0].AllReduce(ctx, 9, NewAccumulator(5))
+		return groups[0].AllReduce(ctx, 9, fixed.NewAccumulator(5))
 	})
 
 	peer := peerErrorOf(t, errs[2])
@@ -240,13 +241,13 @@ func TestContextEndsTheWait(t *testing.T) {
 
 	// Rank 1 receives the abort even though it is idle.
 	<-groups[1].life.Done()
-	peer = peerErrorOf(t, groups[1].AllReduce(ctx, 9, NewAccumulator(5)))
+	peer = peerErrorOf(t, groups[1].AllReduce(ctx, 9, fixed.NewAccumulator(5)))
 	assert.Truef(t, peer.Aborted, "rank 1: got %v, want an abort by a peer", peer)
 
 	expired, cancelNow := context.WithDeadline(ctx, time.Unix(0, 0))
 	defer cancelNow()
 	groups = c.join(ctx, 5)
-	assert.ErrorIs(t, groups[0].AllReduce(expired, 1, NewAccumulator(5)), context.DeadlineExceeded)
+	assert.ErrorIs(t, groups[0].AllReduce(expired, 1, fixed.NewAccumulator(5)), context.DeadlineExceeded)
 }
 
 func TestLaterGenerationEndsTheGroup(t *testing.T) {
@@ -255,11 +256,11 @@ func TestLaterGenerationEndsTheGroup(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	old := c.join(ctx, 1)
 	waiting := make(chan error)
-	go func() { waiting <- old[2].AllReduce(ctx, 1, NewAccumulator(4)) }()
+	go func() { waiting <- old[2].AllReduce(ctx, 1, fixed.NewAccumulator(4)) }()
 	eventually(t, "rank 2 waits", func() bool { return old[2].awaiting(2) })
 	groups := c.join(ctx, 2)
 	assert.Error(t, <-waiting, "a step of generation 1 was completed by one member")
-	assert.Error(t, old[0].AllReduce(ctx, 1, NewAccumulator(4)), "the group of generation 1 still works")
+	assert.Error(t, old[0].AllReduce(ctx, 1, fixed.NewAccumulator(4)), "the group of generation 1 still works")
 
 	rng := rand.New(rand.NewPCG(23, 24))
 	accs, sums := randomAccumulators(rng, 3, 4)
@@ -282,7 +283,7 @@ func TestStreamWaitsForItsGeneration(t *testing.T) {
 	go func() {
 		group, err := c.nodes[0].Join(ctx, testJob, 2, 0, c.members, AlgorithmDirect)
 		if err == nil {
-			err = group.AllReduce(ctx, 1, NewAccumulator(3))
+			err = group.AllReduce(ctx, 1, fixed.NewAccumulator(3))
 		}
 		early <- err
 	}()
@@ -295,7 +296,7 @@ func TestStreamWaitsForItsGeneration(t *testing.T) {
 
 	group, err := c.nodes[1].Join(ctx, testJob, 2, 1, c.members, AlgorithmDirect)
 	require.NoError(t, err)
-	assert.NoError(t, errors.Join(group.AllReduce(ctx, 1, NewAccumulator(3)), <-early))
+	assert.NoError(t, errors.Join(group.AllReduce(ctx, 1, fixed.NewAccumulator(3)), <-early))
 }
 
 func TestJoinWaitsForAMemberThatStartsLater(t *testing.T) {
@@ -408,34 +409,34 @@ func TestWrongUseEndsTheGroup(t *testing.T) {
 		want string
 	}{
 		{"a step again", func(groups []*Group, i int) error {
-			if err := groups[i].AllReduce(ctx, 5, NewAccumulator(1)); err != nil {
+			if err := groups[i].AllReduce(ctx, 5, fixed.NewAccumulator(1)); err != nil {
 				return err
 			}
-			return groups[i].AllReduce(ctx, 5, NewAccumulator(1))
+			return groups[i].AllReduce(ctx, 5, fixed.NewAccumulator(1))
 		}, "step 5 was begun before"},
 		{"too many hops", func(groups []*Group, i int) error {
-			return groups[i].AllReduce(ctx, 1, NewAccumulator(2*10*maxHops+1))
+			return groups[i].AllReduce(ctx, 1, fixed.NewAccumulator(2*10*maxHops+1))
 		}, "1310701 elements in messages of at most 218 bytes take 65536 hops, want at most 65535"},
 		{"lengths differ", func(groups []*Group, i int) error {
-			return groups[i].AllReduce(ctx, 1, NewAccumulator(4+i))
+			return groups[i].AllReduce(ctx, 1, fixed.NewAccumulator(4+i))
 		}, "a vector of"},
 		{"steps differ", func(groups []*Group, i int) error {
-			return groups[i].AllReduce(ctx, Step(i), NewAccumulator(4))
+			return groups[i].AllReduce(ctx, Step(i), fixed.NewAccumulator(4))
 		}, "message with step 1, but step 0 is not complete"},
 		{"overflow", func(groups []*Group, i int) error {
-			acc := NewAccumulator(4)
-			acc.words[3] = word{hi: 1 << 62}
+			acc := fixed.NewAccumulator(4)
+			setWord(acc, 3, word{hi: 1 << 62})
 			return groups[i].AllReduce(ctx, 1, acc)
 		}, "element 3: the sum overflows the range"},
 		{"two at once", func(groups []*Group, i int) error {
 			if i == 1 {
 				<-groups[1].life.Done()
-				return groups[1].AllReduce(ctx, 1, NewAccumulator(1))
+				return groups[1].AllReduce(ctx, 1, fixed.NewAccumulator(1))
 			}
 			first := make(chan error)
-			go func() { first <- groups[0].AllReduce(ctx, 1, NewAccumulator(1)) }()
+			go func() { first <- groups[0].AllReduce(ctx, 1, fixed.NewAccumulator(1)) }()
 			assertEventually(t, "the first is in progress", func() bool { return groups[0].awaiting(0) })
-			err := groups[0].AllReduce(ctx, 2, NewAccumulator(1))
+			err := groups[0].AllReduce(ctx, 2, fixed.NewAccumulator(1))
 			assert.Error(t, <-first, "the first all-reduce was completed by one member")
 
 			return err
@@ -449,7 +450,7 @@ func TestWrongUseEndsTheGroup(t *testing.T) {
 				defer groups[0].mu.Unlock()
 				return groups[0].inLinks[0].left != nil && groups[0].outLinks[0].ended != nil
 			})
-			err := groups[0].AllReduce(ctx, 1, NewAccumulator(1))
+			err := groups[0].AllReduce(ctx, 1, fixed.NewAccumulator(1))
 			assert.ErrorIs(t, err, ErrLeft)
 
 			return err
@@ -459,11 +460,11 @@ func TestWrongUseEndsTheGroup(t *testing.T) {
 				assertEventually(t, "rank 0 waits", func() bool { return groups[0].awaiting(0) })
 				return groups[1].Close()
 			}
-			return groups[0].AllReduce(ctx, 1, NewAccumulator(1))
+			return groups[0].AllReduce(ctx, 1, fixed.NewAccumulator(1))
 		}, "the peer left the group"},
 		{"closed here", func(groups []*Group, i int) error {
 			groups[i].Close()
-			err := groups[i].AllReduce(ctx, 1, NewAccumulator(1))
+			err := groups[i].AllReduce(ctx, 1, fixed.NewAccumulator(1))
 			assert.ErrorIs(t, err, ErrClosed)
 
 			return err
@@ -482,8 +483,8 @@ func TestWrongUseEndsTheGroup(t *testing.T) {
 	// One member alone has no peer to fail, but the same rules hold.
 	group, err := c.nodes[0].Join(ctx, testJob, 100, 0, c.members[:1], AlgorithmDirect)
 	require.NoError(t, err)
-	assert.NoError(t, group.AllReduce(ctx, 1, NewAccumulator(100)))
-	assert.Error(t, group.AllReduce(ctx, 1, NewAccumulator(100)), "a step was summed twice")
+	assert.NoError(t, group.AllReduce(ctx, 1, fixed.NewAccumulator(100)))
+	assert.Error(t, group.AllReduce(ctx, 1, fixed.NewAccumulator(100)), "a step was summed twice")
 }
 
 func TestNodeCloseWakesEveryone(t *testing.T) {
@@ -493,7 +494,7 @@ func TestNodeCloseWakesEveryone(t *testing.T) {
 	groups := c.join(ctx, 1)
 	reduced := make(chan error)
 	joined := make(chan error)
-	go func() { reduced <- groups[0].AllReduce(ctx, 1, NewAccumulator(4)) }()
+	go func() { reduced <- groups[0].AllReduce(ctx, 1, fixed.NewAccumulator(4)) }()
 	go func() {
 		_, err := c.nodes[0].Join(ctx, "another job", 1, 0, c.members, AlgorithmDirect)
 		joined <- err
@@ -514,7 +515,7 @@ func TestNodeCloseWakesEveryone(t *testing.T) {
 	assert.ErrorIs(t, err, ErrClosed)
 
 	// The failure propagates to the other members.
-	peer := peerErrorOf(t, groups[1].AllReduce(ctx, 1, NewAccumulator(4)))
+	peer := peerErrorOf(t, groups[1].AllReduce(ctx, 1, fixed.NewAccumulator(4)))
 	assert.Truef(t, peer.Aborted, "got %v", peer)
 	assert.ErrorContains(t, peer.Err, "rank 0 (w0): node: closed", "want an abort because rank 0 was closed")
 

@@ -10,8 +10,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/dptune/dpt/internal/dial"
-	"github.com/dptune/dpt/internal/identity"
+	"github.com/dptune/dpt/allreduce/fixed"
+	"github.com/dptune/dpt/internal/net/dial"
+	"github.com/dptune/dpt/internal/net/identity"
 )
 
 // Member identifies a member of a group.
@@ -86,7 +87,7 @@ type Group struct {
 // first by the caller of AllReduce and then by each hop's receive goroutine.
 type operation struct {
 	running  bool
-	acc      *Accumulator
+	acc      *fixed.Accumulator
 	plan     *schedule
 	next     int      // next is the index of the current hop.
 	awaiting bool     // awaiting is set between a hop's send and its receive.

@@ -5,10 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/big"
+	"math"
 	"math/rand/v2"
 	"net"
 	"runtime"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -16,6 +17,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
+
+	"github.com/dptune/dpt/allreduce/fixed"
 )
 
 // testTimeout only turns a hang into a failure. It allows for the race detector on a busy machine.
@@ -67,7 +70,7 @@ func ringOnly(c *Config) { c.ringOnly = true }
 // ringInSegments forces the ring algorithm with ten elements per message.
 func ringInSegments(c *Config) {
 	c.ringOnly = true
-	c.MaxMessageBytes = headerSize + maxPacked(10)
+	c.MaxMessageBytes = headerSize + fixed.MaxPacked(10)
 }
 
 // forEachSchedule runs a test once with each schedule.
@@ -109,35 +112,36 @@ func concurrently(n int, f func(i int) error) []error {
 	return errs
 }
 
-// randomAccumulators returns one accumulator per rank and their exact sums.
-func randomAccumulators(rng *rand.Rand, ranks, length int) ([]*Accumulator, []*big.Int) {
-	accs := make([]*Accumulator, ranks)
-	sums := make([]*big.Int, length)
-	for i := range sums {
-		sums[i] = new(big.Int)
-	}
+// randomFloat32 has any sign and any exponent below 2^20, zeros and subnormals included.
+func randomFloat32(rng *rand.Rand) float32 {
+	return float32(math.Ldexp(2*rng.Float64()-1, 20-rng.IntN(172)))
+}
 
-	for r := range accs {
-		accs[r] = NewAccumulator(length)
-		for i := range sums {
-			if err := accs[r].AddFloat64(i, float64(randomFloat32(rng)), Limit(ranks)); err != nil {
-				panic(err)
-			}
-			sums[i].Add(sums[i], bigOf(accs[r].words[i]))
+// randomAccumulators returns one accumulator per rank and their sum. Package fixed tests such a
+// local sum against math/big.
+func randomAccumulators(rng *rand.Rand, ranks, length int) (accs []*fixed.Accumulator, sums *fixed.Accumulator) {
+	sums = fixed.NewAccumulator(length)
+	limit := fixed.Limit(ranks)
+	for range ranks {
+		values := make([]float32, length)
+		for i := range values {
+			values[i] = randomFloat32(rng)
 		}
+
+		acc := fixed.NewAccumulator(length)
+		if err := errors.Join(acc.Add(0, values, limit), sums.Add(0, values, limit)); err != nil {
+			panic(err)
+		}
+		accs = append(accs, acc)
 	}
 
 	return accs, sums
 }
 
-func checkSums(t testing.TB, accs []*Accumulator, sums []*big.Int) {
+func checkSums(t testing.TB, accs []*fixed.Accumulator, sums *fixed.Accumulator) {
 	t.Helper()
-	for r, acc := range accs {
-		for i, want := range sums {
-			if got := bigOf(acc.words[i]); got.Cmp(want) != 0 {
-				require.Failf(t, "wrong sum", "rank %d, number %d: got %v units, want %v", r, i, got, want)
-			}
-		}
+	for rank, acc := range accs {
+		require.Truef(t, acc.Equal(sums), "rank %d has a wrong sum", rank)
 	}
 }
 
@@ -203,17 +207,17 @@ func bitsAreIndependentOfSplitAndOrder(t *testing.T, config func(*Config)) {
 		}
 	}
 
-	var want *Accumulator
+	var want *fixed.Accumulator
 	for generation, size := range []int{1, 2, 3, 5} {
 		c := newCluster(t, size, config)
 		groups := c.join(ctx, Generation(generation))
-		accs := make([]*Accumulator, size)
+		accs := make([]*fixed.Accumulator, size)
 		for r := range accs {
-			accs[r] = NewAccumulator(length)
+			accs[r] = fixed.NewAccumulator(length)
 		}
 
 		for _, m := range rng.Perm(microBatches) {
-			require.NoError(t, accs[rng.IntN(size)].Add(0, gradients[m], Limit(microBatches)))
+			require.NoError(t, accs[rng.IntN(size)].Add(0, gradients[m], fixed.Limit(microBatches)))
 		}
 
 		c.each(func(i int) error { return groups[i].AllReduce(ctx, 0, accs[i]) })
@@ -238,8 +242,8 @@ func membersRunAtTheirOwnPace(t *testing.T, config func(*Config)) {
 	c := newCluster(t, size, config)
 	groups := c.join(ctx, 1)
 
-	var accs [steps][]*Accumulator
-	var sums [steps][]*big.Int
+	var accs [steps][]*fixed.Accumulator
+	var sums [steps]*fixed.Accumulator
 	for s := range steps {
 		accs[s], sums[s] = randomAccumulators(rng, size, length)
 	}
@@ -300,27 +304,101 @@ func TestChunksLargerThanEveryWindow(t *testing.T) {
 
 	groups := c.join(ctx, 1)
 	for step := range 2 {
-		accs := make([]*Accumulator, size)
+		accs := make([]*fixed.Accumulator, size)
 		for i := range accs {
-			accs[i] = NewAccumulator(length)
+			accs[i] = fixed.NewAccumulator(length)
 			for j := range length {
-				accs[i].words[j] = word{lo: uint64(j), hi: uint64(i)}
+				setWord(accs[i], j, word{lo: uint64(j), hi: uint64(i)})
 			}
 		}
 
 		c.each(func(i int) error { return groups[i].AllReduce(ctx, Step(step), accs[i]) })
+		want := fixed.NewAccumulator(length)
 		for j := range length {
-			want := word{lo: size * uint64(j), hi: size * (size - 1) / 2}
-			for i := range accs {
-				if got := accs[i].words[j]; got != want {
-					require.Failf(t, "wrong sum", "rank %d, number %d: got %v, want %v", i, j, got, want)
-				}
-			}
+			setWord(want, j, word{lo: size * uint64(j), hi: size * (size - 1) / 2})
 		}
+		checkSums(t, accs, want)
 	}
 }
 
 func TestNodeNeedsAListener(t *testing.T) {
 	_, err := NewNode(Config{})
 	assert.Error(t, err, "a node without a listener was accepted")
+}
+
+// Every group, schedule and assignment gives the rounded exact sum.
+func TestRoundedSumsAreIndependentOfTheGroup(t *testing.T) {
+	const contributions, length = 16, 21*fixed.RoundingBlock + 100
+	rounding := fixed.NewRounding(length-2, 0)
+	rounding.SetBits(10*fixed.RoundingBlock-1, 10*fixed.RoundingBlock+1, 3)
+	rounding.SetMatrix(2*fixed.RoundingBlock, 18*fixed.RoundingBlock, 8)
+	rng := rand.New(rand.NewPCG(3, 4))
+
+	// The reference sums in float64, which is exact for these scales.
+	want := make([]float64, length)
+	values := make([][]float32, contributions)
+	for i := range values {
+		for range length {
+			values[i] = append(values[i], float32(math.Ldexp(rng.NormFloat64(), -i)))
+		}
+		rounding.Round(values[i])
+		values[i][length-2] = 0.125
+		values[i][length-1] = 1000
+		for j, v := range values[i] {
+			want[j] += float64(v)
+		}
+	}
+	for i, block := range slices.Collect(slices.Chunk(want[:rounding.Elements], fixed.RoundingBlock)) {
+		squares := 0.0
+		for _, v := range block {
+			squares += v * v
+		}
+		unit := math.Exp2(math.Round(math.Log2(math.Sqrt(squares / float64(len(block))))))
+		if i == 9 || i == 10 {
+			unit /= 8
+		}
+		for j, v := range block {
+			block[j] = math.RoundToEven(v/unit) * unit
+		}
+	}
+
+	for name, test := range map[string]struct {
+		size      int
+		algorithm Algorithm
+		blocks    int // A message holds this many blocks.
+	}{
+		"one member":         {1, AlgorithmRing, 100},
+		"a ring of 3":        {3, AlgorithmRing, 100},
+		"a ring in segments": {3, AlgorithmRing, 2},
+		"a ring of 16":       {16, AlgorithmRing, 100},
+		"direct, 3":          {3, AlgorithmDirect, 100},
+		"direct, 16":         {16, AlgorithmDirect, 100},
+	} {
+		ctx := testContext(t)
+		c := newCluster(t, test.size, func(c *Config) {
+			c.MaxMessageBytes = headerSize + fixed.MaxPacked(test.blocks*fixed.RoundingBlock+blockSize)
+		})
+		c.each(func(rank int) error {
+			g, err := c.nodes[rank].Join(ctx, testJob, 1, Rank(rank), c.members, test.algorithm)
+			if err != nil {
+				return err
+			}
+
+			acc := fixed.NewAccumulator(length)
+			acc.SetRounding(rounding)
+			for i := rank; i < contributions; i += test.size {
+				assert.NoError(t, acc.Add(0, values[i], fixed.Limit(2*contributions)))
+			}
+			if err := g.AllReduce(ctx, 1, acc); err != nil {
+				return err
+			}
+
+			got := make([]float64, length)
+			for j := range got {
+				got[j] = acc.Float64(j)
+			}
+			assert.Truef(t, slices.Equal(want, got), "%s: rank %d", name, rank)
+			return nil
+		})
+	}
 }

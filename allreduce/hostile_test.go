@@ -22,6 +22,8 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+
+	"github.com/dptune/dpt/allreduce/fixed"
 )
 
 // fakePeer is rank 1 in a group of two. The test scripts its messages. It accepts every stream and
@@ -191,9 +193,9 @@ func hostileMessagesEndTheirStreamOnly(t *testing.T, config func(*Config), await
 			generation := Generation(2 * i)
 			group, stream := p.meet(ctx, victim, generation)
 			sendBytes(t, stream, tt.data(generation))
-			acc := NewAccumulator(length)
-			for i := range acc.words {
-				acc.words[i] = word{hi: 1 << 62}
+			acc := fixed.NewAccumulator(length)
+			for i := range acc.Len() {
+				setWord(acc, i, word{hi: 1 << 62})
 			}
 			err := group.AllReduce(ctx, 7, acc)
 			assert.ErrorContains(t, err, tt.want)
@@ -215,7 +217,7 @@ func hostileMessagesEndTheirStreamOnly(t *testing.T, config func(*Config), await
 			h.kind = kindGather
 			h.chunk = 1 - awaited.chunk
 			sendBytes(t, stream, sealed(h, zeros(h.count)))
-			assert.NoError(t, group.AllReduce(ctx, 7, NewAccumulator(length)), "the next generation")
+			assert.NoError(t, group.AllReduce(ctx, 7, fixed.NewAccumulator(length)), "the next generation")
 		})
 	}
 }
@@ -263,7 +265,7 @@ func TestStaleMessagesAreDropped(t *testing.T) {
 	sendBytes(t, stream, message(func(h *header) { gather(h); h.step = 9 }, 40))
 
 	for i, want := range [][2]int64{{20, 12}, {40, 32}} {
-		acc := NewAccumulator(2)
+		acc := fixed.NewAccumulator(2)
 		for j := range 2 {
 			require.NoError(t, acc.AddInt(j, int64(j+1)))
 		}
@@ -299,7 +301,7 @@ func TestMessageTooMany(t *testing.T) {
 		require.NoError(t, groups[h.from].send(groups[h.from].outTo(0), &message))
 	}
 
-	peer := peerErrorOf(t, groups[0].AllReduce(ctx, 3, NewAccumulator(3)))
+	peer := peerErrorOf(t, groups[0].AllReduce(ctx, 3, fixed.NewAccumulator(3)))
 	assert.Equal(t, Rank(2), peer.Rank)
 	assert.Contains(t, peer.Error(), "want nothing more from it", "want an excess message from rank 2")
 }
@@ -409,10 +411,10 @@ func TestPeerThatReadsNothing(t *testing.T) {
 	gaveUp := errors.New("gave up")
 	waitCtx, cancel := context.WithCancelCause(ctx)
 	done := make(chan error)
-	acc := NewAccumulator(length)
+	acc := fixed.NewAccumulator(length)
 	rng := rand.New(rand.NewPCG(25, 26))
-	for i := range acc.words {
-		acc.words[i] = word{lo: rng.Uint64(), hi: rng.Uint64() >> 2} // These values are incompressible.
+	for i := range acc.Len() {
+		setWord(acc, i, word{lo: rng.Uint64(), hi: rng.Uint64() >> 2}) // These values are incompressible.
 	}
 
 	go func() { done <- group.AllReduce(waitCtx, 1, acc) }()

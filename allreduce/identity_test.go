@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 
-	"github.com/dptune/dpt/internal/identity/identitytest"
+	"github.com/dptune/dpt/internal/net/identity/identitytest"
 )
 
 // newKeyedCluster returns a cluster in which each member has a key of its own.

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
 
-	"github.com/dptune/dpt/internal/connlimit"
-	"github.com/dptune/dpt/internal/identity"
+	"github.com/dptune/dpt/internal/net/connlimit"
+	"github.com/dptune/dpt/internal/net/identity"
 )
 
 // A measurement is a series of exchanges on one stream. A request holds the size of its response,

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"hash/crc32"
 	"strings"
+
+	"github.com/dptune/dpt/allreduce/fixed"
 )
 
 // A message is a fixed header followed by a payload, all little-endian:
@@ -139,7 +141,7 @@ func decodeMessage(b []byte) (message, error) {
 	var err error
 	switch m.kind {
 	case kindReduce, kindGather:
-		err = checkPacked(m.payload, m.count)
+		err = fixed.CheckPacked(m.payload, m.count)
 	case kindAbort:
 		if m.count > maxReason {
 			return message{}, fmt.Errorf("abort with a reason of %d bytes, want at most %d", m.count, maxReason)

@@ -3,12 +3,16 @@ package allreduce
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/metadata"
+
+	"github.com/dptune/dpt/allreduce/fixed"
 )
 
 func sealed(h header, payload []byte) []byte {
@@ -30,9 +34,29 @@ var sampleHeader = header{
 	count:      2,
 }
 
-// elements returns the encoding of words.
-func elements(words ...word) []byte {
-	return (&Accumulator{words: words}).appendSpan(nil, 0, len(words))
+// These are the sizes of package fixed's encoding, which is part of the protocol.
+const wordSize, blockSize = 16, 32
+
+// word is a 128-bit element in two's complement.
+type word struct{ lo, hi uint64 }
+
+// elements returns an encoding of words at their full width.
+func elements(words ...word) (b []byte) {
+	for block := range slices.Chunk(words, blockSize) {
+		b = append(b, 0, wordSize)
+		for _, w := range block {
+			b = binary.LittleEndian.AppendUint64(b, w.lo)
+			b = binary.LittleEndian.AppendUint64(b, w.hi)
+		}
+	}
+	return b
+}
+
+// setWord replaces element i of acc.
+func setWord(acc *fixed.Accumulator, i int, w word) {
+	if err := acc.SetSpan(i, i+1, elements(w)); err != nil {
+		panic(err)
+	}
 }
 
 // zeros returns the full-width encoding of n zeros.
@@ -177,15 +201,15 @@ func FuzzDecodeMessage(f *testing.F) {
 			if m.kind == kindAbort {
 				_ = m.reason()
 			} else {
-				acc := NewAccumulator(m.count)
-				if acc.setSpan(0, m.count, m.payload) != nil {
+				acc := fixed.NewAccumulator(m.count)
+				if acc.SetSpan(0, m.count, m.payload) != nil {
 					continue // The payload is malformed.
 				}
-				again := NewAccumulator(m.count)
-				require.NoError(t, again.setSpan(0, m.count, acc.appendSpan(nil, 0, m.count)))
+				again := fixed.NewAccumulator(m.count)
+				require.NoError(t, again.SetSpan(0, m.count, acc.AppendSpan(nil, 0, m.count)))
 				require.True(t, again.Equal(acc), "values differ after a second round trip")
 
-				_ = acc.addSpan(0, m.count, m.payload) // Overflow is allowed.
+				_ = acc.AddSpan(0, m.count, m.payload) // Overflow is allowed.
 			}
 		}
 	})

@@ -17,8 +17,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/dptune/dpt/internal/connlimit"
-	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/net/connlimit"
+	"github.com/dptune/dpt/internal/net/dial"
 )
 
 // Config configures a Node. Listener is required.

@@ -15,8 +15,8 @@ import (
 	grpcpeer "google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
-	"github.com/dptune/dpt/internal/dial"
-	"github.com/dptune/dpt/internal/identity"
+	"github.com/dptune/dpt/internal/net/dial"
+	"github.com/dptune/dpt/internal/net/identity"
 )
 
 // This file chooses between the two paths to a peer: a direct connection and the relay. The relay

@@ -3,6 +3,8 @@ package allreduce
 import (
 	"fmt"
 	"slices"
+
+	"github.com/dptune/dpt/allreduce/fixed"
 )
 
 // Generation identifies the membership of a group. It increases within a job.
@@ -176,4 +178,11 @@ func span(length, size, chunk int) (lo, hi int) {
 		hi++
 	}
 	return lo, hi
+}
+
+// chunkOf returns the half-open element range of one of the given number of chunks.
+func chunkOf(acc *fixed.Accumulator, chunks, index int) (lo, hi int) {
+	granule := acc.Granule()
+	lo, hi = span((acc.Len()+granule-1)/granule, chunks, index)
+	return min(lo*granule, acc.Len()), min(hi*granule, acc.Len())
 }

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 
-	"github.com/dptune/dpt/internal/connlimit"
+	"github.com/dptune/dpt/internal/net/connlimit"
 	"github.com/dptune/dpt/internal/panics"
 )
 

@@ -15,8 +15,8 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/replica"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/awake"
-	"github.com/dptune/dpt/internal/dial"
 	"github.com/dptune/dpt/internal/fault"
+	"github.com/dptune/dpt/internal/net/dial"
 	"github.com/dptune/dpt/internal/sleep"
 	"github.com/dptune/dpt/internal/stage"
 )

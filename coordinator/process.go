@@ -20,9 +20,9 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/internal/awake"
-	"github.com/dptune/dpt/internal/connlimit"
 	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/injected"
+	"github.com/dptune/dpt/internal/net/connlimit"
 )
 
 // Run runs a replica until its job finishes or, in queue mode, until ctx is canceled. It closes the

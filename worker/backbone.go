@@ -16,10 +16,10 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
-	"github.com/dptune/dpt/internal/download"
 	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/format"
-	"github.com/dptune/dpt/internal/transfer"
+	"github.com/dptune/dpt/internal/net/download"
+	"github.com/dptune/dpt/internal/net/transfer"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/tiny"
 )

@@ -13,7 +13,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
-	"github.com/dptune/dpt/internal/transfer"
+	"github.com/dptune/dpt/internal/net/transfer"
 	"github.com/dptune/dpt/model/optim"
 )
 

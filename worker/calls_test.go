@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/dptune/dpt/allreduce"
+	"github.com/dptune/dpt/allreduce/fixed"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/model"
 )
@@ -81,7 +81,7 @@ func TestCallsTakeSeveralMicroBatches(t *testing.T) {
 				o := &recordingTrainable{shares: c.shares}
 				tr := newTestTrainer(1)
 				tr.trainable = o
-				tr.acc = allreduce.NewAccumulator(3)
+				tr.acc = fixed.NewAccumulator(3)
 				tr.grad = make([]float32, 1)
 
 				p := planOf(c.tokens...)
@@ -141,7 +141,7 @@ func TestProgressPrecedesLongCall(t *testing.T) {
 		o := &recordingTrainable{shares: true}
 		tr := newTestTrainer(1)
 		tr.trainable = o
-		tr.acc = allreduce.NewAccumulator(3)
+		tr.acc = fixed.NewAccumulator(3)
 		tr.grad = make([]float32, 1)
 
 		for _, c := range []struct {

@@ -9,7 +9,7 @@ import (
 	"sync"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/net/dial"
 )
 
 // discovery decides the order in which a worker tries replicas: first the target of the last

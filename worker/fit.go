@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/allreduce"
+	"github.com/dptune/dpt/allreduce/fixed"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/internal/sysmem"
 	"github.com/dptune/dpt/model"
@@ -28,9 +29,9 @@ type fitStep struct {
 	batches     []adapter.FitBatch // The features and targets of the shard.
 	uncollected int                // Bytes of features since the last garbage collection.
 
-	pass         int                            // The current pass, counted from 1.
-	reported     time.Time                      // When a pass was last reported.
-	accumulators map[int]*allreduce.Accumulator // By length.
+	pass         int                        // The current pass, counted from 1.
+	reported     time.Time                  // When a pass was last reported.
+	accumulators map[int]*fixed.Accumulator // By length.
 
 	fitted []float32 // The head's new parameters; set by reduce.
 	result adapter.FitResult
@@ -56,7 +57,7 @@ func newFitStep(t *trainer, io stepIO, p *coordpb.Plan) (stepKind, error) {
 	}
 
 	s := &fitStep{trainer: t, io: io, plan: p}
-	s.accumulators = map[int]*allreduce.Accumulator{}
+	s.accumulators = map[int]*fixed.Accumulator{}
 	return s, nil
 }
 
@@ -148,7 +149,7 @@ func (s *fitStep) sum(
 	}
 
 	if s.accumulators[size] == nil {
-		s.accumulators[size] = allreduce.NewAccumulator(size)
+		s.accumulators[size] = fixed.NewAccumulator(size)
 	}
 	acc := s.accumulators[size]
 	acc.Reset()
@@ -162,7 +163,7 @@ func (s *fitStep) sum(
 			values[j] *= fitScale
 		}
 
-		if err := acc.Add(0, values, allreduce.Limit(int(p.MicroBatches))); err != nil {
+		if err := acc.Add(0, values, fixed.Limit(int(p.MicroBatches))); err != nil {
 			return nil, s.termError(group, b, fmt.Errorf("fit the head: %w", err))
 		}
 	}
@@ -188,7 +189,7 @@ func (s *fitStep) termError(group *allreduce.Group, b adapter.FitBatch, err erro
 }
 
 // allReduce sums the terms of the current pass over all workers.
-func (s *fitStep) allReduce(ctx context.Context, group *allreduce.Group, acc *allreduce.Accumulator) error {
+func (s *fitStep) allReduce(ctx context.Context, group *allreduce.Group, acc *fixed.Accumulator) error {
 	ctx, cancel := context.WithTimeout(ctx, s.trainer.stepTimeout)
 	defer cancel()
 	return group.AllReducePass(ctx, allreduce.Step(s.plan.Step), allreduce.Pass(s.pass), acc)

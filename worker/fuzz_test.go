@@ -22,7 +22,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/endpoints"
 	"github.com/dptune/dpt/coordinator/ids"
-	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/net/dial"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/modeltest"
 	"github.com/dptune/dpt/model/optim"

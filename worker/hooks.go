@@ -5,8 +5,8 @@ import (
 	"net"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/internal/dial"
 	"github.com/dptune/dpt/internal/injected"
+	"github.com/dptune/dpt/internal/net/dial"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/tiny"
 )

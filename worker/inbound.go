@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/internal/atomictime"
-	"github.com/dptune/dpt/internal/dial"
-	"github.com/dptune/dpt/internal/transfer"
+	"github.com/dptune/dpt/internal/net/dial"
+	"github.com/dptune/dpt/internal/net/transfer"
 )
 
 // inbound tracks what arrives on the connection to the coordinator. On a slow link, a trainer state

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/dptune/dpt/allreduce"
+	"github.com/dptune/dpt/allreduce/fixed"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/tiny"
@@ -34,7 +34,7 @@ func TestRemedyTellsDivergenceFromBadData(t *testing.T) {
 	assert.Contains(t, evaluated.remedy(2), "training has probably diverged")
 	assert.Contains(t, evaluated.remedy(1), "the same data would fail again")
 
-	tooLarge := allreduce.NewAccumulator(1).Add(0, []float32{1e22}, allreduce.Limit(1))
+	tooLarge := fixed.NewAccumulator(1).Add(0, []float32{1e22}, fixed.Limit(1))
 	exploded := &dataError{err: fmt.Errorf("example 7: %w", tooLarge), microBatch: 1}
 	assert.Contains(t, exploded.remedy(3), "training has probably diverged")
 

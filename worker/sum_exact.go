@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/allreduce"
+	"github.com/dptune/dpt/allreduce/fixed"
 	"github.com/dptune/dpt/coordinator/coordpb"
 )
 
@@ -16,19 +17,19 @@ const totals = 2
 // exactSum is the summation that loses nothing. A sum of floats would depend on the order of its
 // terms, and so on the number of workers. The accumulator holds integers, whose sum does not.
 type exactSum struct {
-	acc     *allreduce.Accumulator // The gradient, followed by the totals.
-	size    int                    // The length of the gradient.
-	limit   float64                // The largest magnitude that one contribution may add.
+	acc     *fixed.Accumulator // The gradient, followed by the totals.
+	size    int                // The length of the gradient.
+	limit   float64            // The largest magnitude that one contribution may add.
 	step    allreduce.Step
 	timeout time.Duration
 }
 
-func newExactSum(t *trainer, p *coordpb.Plan, acc *allreduce.Accumulator) *exactSum {
+func newExactSum(t *trainer, p *coordpb.Plan, acc *fixed.Accumulator) *exactSum {
 	acc.Reset()
 	return &exactSum{
 		acc:     acc,
 		size:    len(t.grad),
-		limit:   allreduce.Limit(int(p.MicroBatches)),
+		limit:   fixed.Limit(int(p.MicroBatches)),
 		step:    allreduce.Step(p.Step),
 		timeout: t.stepTimeout,
 	}
@@ -56,7 +57,7 @@ func (s *exactSum) reduce(ctx context.Context, group *allreduce.Group) error {
 
 // reducePart does one all-reduce of the step. part is the accumulator or a slice of it.
 func (s *exactSum) reducePart(
-	ctx context.Context, group *allreduce.Group, pass allreduce.Pass, part *allreduce.Accumulator,
+	ctx context.Context, group *allreduce.Group, pass allreduce.Pass, part *fixed.Accumulator,
 ) error {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()

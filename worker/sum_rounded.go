@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/dptune/dpt/allreduce"
+	"github.com/dptune/dpt/allreduce/fixed"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/model/optim"
 )
@@ -25,7 +26,7 @@ import (
 type roundedSum struct {
 	exact    *exactSum          // Holds the rounded values.
 	basis    func() optim.Basis // Whitens a gradient. The result is computed once.
-	rounding allreduce.Rounding
+	rounding fixed.Rounding
 	scratch  []float32 // Holds a gradient while it is whitened and rounded.
 	split    int       // See splitOf.
 
@@ -35,7 +36,7 @@ type roundedSum struct {
 	earlyErr     error // The result of that all-reduce, once background is done.
 }
 
-func newRoundedSum(t *trainer, io stepIO, p *coordpb.Plan, acc *allreduce.Accumulator) *roundedSum {
+func newRoundedSum(t *trainer, io stepIO, p *coordpb.Plan, acc *fixed.Accumulator) *roundedSum {
 	s := &roundedSum{
 		exact:      newExactSum(t, p, acc),
 		basis:      sync.OnceValue(func() optim.Basis { return t.optimizer.Basis(&t.state, t.groups) }),
@@ -47,7 +48,7 @@ func newRoundedSum(t *trainer, io stepIO, p *coordpb.Plan, acc *allreduce.Accumu
 
 	// The all-reduce rounds the sum too, which can increase it, so it needs room to spare.
 	acc.SetRounding(s.rounding)
-	s.exact.limit = allreduce.Limit(2 * int(p.MicroBatches))
+	s.exact.limit = fixed.Limit(2 * int(p.MicroBatches))
 
 	// The host would otherwise be idle while a GPU runs the model.
 	s.background.Go(func() { s.basis() })
@@ -58,11 +59,11 @@ func newRoundedSum(t *trainer, io stepIO, p *coordpb.Plan, acc *allreduce.Accumu
 // block is rounded as a whole, so the one in which the encoder's gradients end belongs to the late
 // part, with the few of the decoder's that it holds.
 func splitOf(decoderOffset, size int) int {
-	blocks := (decoderOffset + allreduce.RoundingBlock - 1) / allreduce.RoundingBlock
-	return min(blocks*allreduce.RoundingBlock, size)
+	blocks := (decoderOffset + fixed.RoundingBlock - 1) / fixed.RoundingBlock
+	return min(blocks*fixed.RoundingBlock, size)
 }
 
-// These constants determine the precision of rounded gradients; see allreduce.Rounding.Bits.
+// These constants determine the precision of rounded gradients; see fixed.Rounding.Bits.
 const (
 	// roundingBits makes the unit a quarter of a block's RMS. A coarser one raises Muon's loss; see
 	// docs/results/defaults.
@@ -73,14 +74,14 @@ const (
 )
 
 // roundingAfter returns the rounding of the step that follows the given one.
-func roundingAfter(step int64, groups []optim.Group) allreduce.Rounding {
+func roundingAfter(step int64, groups []optim.Group) fixed.Rounding {
 	elements := 0
 	for _, g := range groups {
 		elements += g.Size
 	}
 
 	bits := roundingBits + uint8(optim.ExtraBits(step))
-	rounding := allreduce.NewRounding(elements, bits)
+	rounding := fixed.NewRounding(elements, bits)
 	offset := 0
 	for _, g := range groups {
 		if g.Precise {

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/allreduce"
+	"github.com/dptune/dpt/allreduce/fixed"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/internal/gauss"
@@ -195,5 +196,5 @@ func TestEarlyGradientOutOfRangeNamesItsExample(t *testing.T) {
 	require.ErrorAs(t, err, &failure)
 	assert.Equal(t, int32(2), failure.microBatch)
 	assert.ErrorContains(t, err, fmt.Sprint("example ", hugeToken))
-	assert.ErrorAs(t, err, new(*allreduce.RangeError))
+	assert.ErrorAs(t, err, new(*fixed.RangeError))
 }

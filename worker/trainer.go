@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/allreduce"
+	"github.com/dptune/dpt/allreduce/fixed"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/internal/injected"
@@ -40,12 +41,12 @@ type trainer struct {
 	hashed        chan struct{} // Closed once state is no longer being hashed.
 	contributions *contributionCache
 	evaluations   *evaluationCache
-	work          shardWork              // The work done in the current step.
-	resumedAfter  int64                  // The committed step from which the generation resumes.
-	acc           *allreduce.Accumulator // The gradient, then the loss sum and the token count.
-	grad          []float32              // The mean gradient.
-	spareGrad     []float32              // A gradient buffer available for reuse.
-	speed         float64                // Tokens per second in the latest model call.
+	work          shardWork          // The work done in the current step.
+	resumedAfter  int64              // The committed step from which the generation resumes.
+	acc           *fixed.Accumulator // The gradient, then the loss sum and the token count.
+	grad          []float32          // The mean gradient.
+	spareGrad     []float32          // A gradient buffer available for reuse.
+	speed         float64            // Tokens per second in the latest model call.
 }
 
 // maxNewTokens bounds the outputs of an evaluation, whose memory and time grow with it.
@@ -69,7 +70,7 @@ type suspectError struct{ error }
 // remedy returns the advice for a job that fails with e at a step.
 func (e *dataError) remedy(step int64) string {
 	_, notFinite := errors.AsType[*numeric.Error](e.err)
-	_, outOfRange := errors.AsType[*allreduce.RangeError](e.err)
+	_, outOfRange := errors.AsType[*fixed.RangeError](e.err)
 	// The micro-batches of step 1, and the evaluations before it, use the initial parameters.
 	untrained := step == 1 && (e.microBatch > 0 || e.inEvaluation)
 	if (notFinite || outOfRange) && !untrained {
@@ -124,7 +125,7 @@ func newTrainer(owner *worker, w *coordpb.Welcome) (*trainer, error) {
 		t.spareGrad = before.spareGrad
 	} else {
 		owner.trainer = nil
-		t.acc = allreduce.NewAccumulator(n + totals)
+		t.acc = fixed.NewAccumulator(n + totals)
 		t.grad = make([]float32, n)
 	}
 

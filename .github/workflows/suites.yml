@@ -54,4 +54,4 @@ jobs:
         run: |
           make demo
           make test
-          go test -vet=off -trimpath -gcflags=all=-dwarf=false -timeout 1h ./internal/e2e/process
+          go test -vet=off -trimpath -gcflags=all=-dwarf=false -timeout 1h ./internal/dev/e2e/process

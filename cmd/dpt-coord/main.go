@@ -5,9 +5,9 @@ import (
 	"os"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/commands/traincmd"
+	"github.com/dptune/dpt/cmd/internal/commands/workercmd"
 	"github.com/dptune/dpt/cmd/internal/jobprocess"
-	"github.com/dptune/dpt/cmd/internal/traincmd"
-	"github.com/dptune/dpt/cmd/internal/workercmd"
 )
 
 func main() {

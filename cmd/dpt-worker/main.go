@@ -5,7 +5,7 @@ import (
 	"os"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/workercmd"
+	"github.com/dptune/dpt/cmd/internal/commands/workercmd"
 )
 
 func main() { cli.Main(workercmd.New(), os.Args[1:]) }

@@ -9,10 +9,10 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/commands/rootcmd"
+	"github.com/dptune/dpt/cmd/internal/commands/traincmd"
+	"github.com/dptune/dpt/cmd/internal/commands/workercmd"
 	"github.com/dptune/dpt/cmd/internal/jobprocess"
-	"github.com/dptune/dpt/cmd/internal/rootcmd"
-	"github.com/dptune/dpt/cmd/internal/traincmd"
-	"github.com/dptune/dpt/cmd/internal/workercmd"
 )
 
 func main() {

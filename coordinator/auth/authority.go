@@ -10,9 +10,9 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/dptune/dpt/internal/certs"
 	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/net/certs"
 )
 
 const (

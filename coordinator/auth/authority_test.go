@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/dptune/dpt/internal/certs"
+	"github.com/dptune/dpt/internal/net/certs"
 )
 
 // openValid opens the CA in dir, verifies its files, and returns its pin.

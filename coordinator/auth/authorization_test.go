@@ -17,8 +17,8 @@ import (
 
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/internal/certs"
-	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/net/certs"
+	"github.com/dptune/dpt/internal/net/dial"
 	"github.com/dptune/dpt/internal/testutil"
 )
 

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/dptune/dpt/allreduce"
+	"github.com/dptune/dpt/allreduce/fixed"
 	"github.com/dptune/dpt/internal/testutil"
 )
 
@@ -60,7 +61,7 @@ func BenchmarkAllReduce(b *testing.B) {
 			}
 
 			groups := make([]*allreduce.Group, members)
-			accs := make([]*allreduce.Accumulator, members)
+			accs := make([]*fixed.Accumulator, members)
 			each := func(do func(i int) error) {
 				var wg sync.WaitGroup
 				for i := range members {
@@ -72,7 +73,7 @@ func BenchmarkAllReduce(b *testing.B) {
 			}
 
 			each(func(i int) (err error) {
-				accs[i] = allreduce.NewAccumulator(length)
+				accs[i] = fixed.NewAccumulator(length)
 				rank := allreduce.Rank(i)
 				groups[i], err = nodes[i].Join(b.Context(), "bench", 1, rank, list, allreduce.AlgorithmDirect)
 				return err

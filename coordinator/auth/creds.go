@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/dptune/dpt/internal/identity"
+	"github.com/dptune/dpt/internal/net/identity"
 )
 
 // http2 is the ALPN name of gRPC's protocol.

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/credentials"
 
-	"github.com/dptune/dpt/internal/certs"
+	"github.com/dptune/dpt/internal/net/certs"
 	"github.com/dptune/dpt/internal/testutil"
 )
 

@@ -20,8 +20,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/internal/certs"
-	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/net/certs"
+	"github.com/dptune/dpt/internal/net/dial"
 	"github.com/dptune/dpt/internal/sleep"
 )
 

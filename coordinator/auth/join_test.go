@@ -26,7 +26,7 @@ import (
 	"github.com/dptune/dpt/coordinator/auth"
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/internal/certs"
+	"github.com/dptune/dpt/internal/net/certs"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/worker"
 )

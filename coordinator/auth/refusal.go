@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/net/dial"
 )
 
 // RefusedError reports that either side rejected a TLS handshake.

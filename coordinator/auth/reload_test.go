@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/dptune/dpt/internal/certs"
+	"github.com/dptune/dpt/internal/net/certs"
 	"github.com/dptune/dpt/internal/testutil"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dptune/dpt/internal/certs"
+	"github.com/dptune/dpt/internal/net/certs"
 )
 
 // Role is a set of permissions granted by a certificate.

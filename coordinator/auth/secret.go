@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dptune/dpt/internal/certs"
+	"github.com/dptune/dpt/internal/net/certs"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/net/dial"
 )
 
 // handshakeTimeout limits a server handshake.

@@ -12,7 +12,7 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/coordtest"
-	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/net/dial"
 )
 
 // Only the name's last address accepts connections, and proxy variables must be ignored.

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/net/dial"
 )
 
 // Invoke implements [grpc.ClientConnInterface].

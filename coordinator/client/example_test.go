@@ -8,7 +8,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/client"
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/coordinator/settings"
+	"github.com/dptune/dpt/coordinator/resolver"
 )
 
 // This example submits a job, waits for it and downloads its outputs.
@@ -27,8 +27,8 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	request := settings.Request{Task: "cb", PromptLength: 4, BatchSize: 2, Steps: 2, EvalEvery: new(int64(-1))}
-	resolved, err := settings.Load(ctx, request, nil)
+	request := resolver.Request{Task: "cb", PromptLength: 4, BatchSize: 2, Steps: 2, EvalEvery: new(int64(-1))}
+	resolved, err := resolver.Load(ctx, request, nil)
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -15,10 +15,10 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/internal/download"
 	"github.com/dptune/dpt/internal/fault"
+	"github.com/dptune/dpt/internal/net/download"
+	"github.com/dptune/dpt/internal/net/transfer"
 	"github.com/dptune/dpt/internal/owned"
-	"github.com/dptune/dpt/internal/transfer"
 )
 
 // FetchProgress describes a download in progress.

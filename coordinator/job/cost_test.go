@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/coordinator/settings"
+	"github.com/dptune/dpt/coordinator/resolver"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
@@ -111,19 +111,19 @@ func defaultSpec(t *testing.T, modelName, task, method string, tokens int) job.S
 	})
 	require.NoError(t, err)
 
-	request := settings.Request{Model: modelName, Data: "data", Task: task, Method: method}
-	inputs := settings.Inputs{Family: shape.family}
+	request := resolver.Request{Model: modelName, Data: "data", Task: task, Method: method}
+	inputs := resolver.Inputs{Family: shape.family}
 	if task == "" {
-		columns := settings.Columns{Text: []string{"text"}, Target: "target"}
+		columns := resolver.Columns{Text: []string{"text"}, Target: "target"}
 		config := dataset.TaskConfig{Name: "custom", Source: "{text}", Answer: "{target}"}
 		if shape.family == job.Encoder {
-			columns = settings.Columns{Text: columns.Text, Label: "target"}
+			columns = resolver.Columns{Text: columns.Text, Label: "target"}
 			config.Labels = []dataset.Label{{Data: "no"}, {Data: "yes"}}
 		}
 		request.Columns = &columns
-		inputs.Task = &settings.ColumnTask{Config: config, Data: "data", Examples: 5000, Validates: true}
+		inputs.Task = &resolver.ColumnTask{Config: config, Data: "data", Examples: 5000, Validates: true}
 	}
-	resolved, err := settings.Resolve(request, inputs)
+	resolved, err := resolver.Resolve(request, inputs)
 	require.NoError(t, err)
 
 	base := arch.Info().Base

@@ -50,7 +50,7 @@ type Spec struct {
 	EvalEvery       int64   `json:"eval_every"`
 	EvalFirst       bool    `json:"eval_first"`
 	// RoundsGradients is set if gradients are whitened and rounded to a few bits; see optim.Basis and
-	// allreduce.Rounding.
+	// fixed.Rounding.
 	RoundsGradients bool `json:"rounds_gradients,omitempty"`
 	// MuonParameters is the number of parameters that have no second moment in the trainer state.
 	MuonParameters int `json:"muon_parameters,omitempty"`

@@ -73,7 +73,7 @@ archive() {
   ln -s dpt "dist/$1/bin/dpt-coord"
   ln -s dpt "dist/$1/bin/dpt-worker"
   cp -r "$shared"/. "dist/$1"
-  go test -vet=off -count=1 ./internal/e2e/docs -run '^TestLinks$' -root "$PWD/dist/$1"
+  go test -vet=off -count=1 ./internal/dev/e2e/docs -run '^TestLinks$' -root "$PWD/dist/$1"
   tar --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" \
     -C dist -c "$1" | gzip -n >"dist/$1.tar.gz"
 }

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dptune/dpt/internal/download"
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/net/download"
 	"github.com/dptune/dpt/internal/stage"
 )
 

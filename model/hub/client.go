@@ -21,8 +21,8 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 
-	"github.com/dptune/dpt/internal/dial"
-	"github.com/dptune/dpt/internal/download"
+	"github.com/dptune/dpt/internal/net/dial"
+	"github.com/dptune/dpt/internal/net/download"
 	"github.com/dptune/dpt/internal/sleep"
 	"github.com/dptune/dpt/internal/userdir"
 )

@@ -12,8 +12,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dptune/dpt/internal/download"
 	"github.com/dptune/dpt/internal/fsutil"
+	"github.com/dptune/dpt/internal/net/download"
 	"github.com/dptune/dpt/internal/owned"
 	"github.com/dptune/dpt/internal/stage"
 )

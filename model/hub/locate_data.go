@@ -12,7 +12,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dptune/dpt/internal/download"
+	"github.com/dptune/dpt/internal/net/download"
 )
 
 // DataPrefix marks a data path as the name of a dataset on the hub, as in the datasets library.

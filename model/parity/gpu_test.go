@@ -38,7 +38,7 @@ func TestGPUCheckFailsOnHang(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.Mkdir(filepath.Join(dir, "model"), 0o777))
 	for name, text := range map[string]string{
-		"gpu_check.py": string(testutil.ReadFile(t, "../../internal/scripts/parity/gpu_check.py")),
+		"gpu_check.py": string(testutil.ReadFile(t, "../../internal/dev/scripts/parity/gpu_check.py")),
 		"dpt":          "#!/bin/sh\necho '{\"numerics\": \"cuda/f32/sm_75/\"}'",
 		"model.test":   "#!/bin/sh\n",
 		"driver.test":  "#!/bin/sh\n",

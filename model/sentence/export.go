@@ -176,7 +176,7 @@ func labeledConfig(data []byte, labels []string, head *adapter.Head) ([]byte, er
 //go:embed card.md.tmpl
 var cardTemplate string
 
-// card returns a model card. internal/scripts/parity/check_export.py compares its code with dpt
+// card returns a model card. internal/dev/scripts/parity/check_export.py compares its code with dpt
 // predict. window is the result of adapter.WindowLength.
 func card(task dataset.Task, name dataset.Template, tok tokenizer.Tokenizer, window int) ([]byte, error) {
 	source := cmp.Or(task.Config().Templates[name].Source, task.Config().Source)

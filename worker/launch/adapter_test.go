@@ -17,7 +17,7 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/coordinator/settings"
+	"github.com/dptune/dpt/coordinator/resolver"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/adapter"
@@ -30,7 +30,7 @@ import (
 // training.
 func topicSettings(t *testing.T, method, head string, multiLabel bool) job.Settings {
 	t.Helper()
-	request := settings.Request{Data: t.TempDir(), Task: "topic", Recipe: settings.Standard, Method: method, Head: head}
+	request := resolver.Request{Data: t.TempDir(), Task: "topic", Recipe: resolver.Standard, Method: method, Head: head}
 	task := dataset.TaskConfig{Name: request.Task, Source: "{text}", Answer: "label", MultiLabel: multiLabel}
 	var rows [2][]byte
 	for class, words := range []string{
@@ -48,7 +48,7 @@ func topicSettings(t *testing.T, method, head string, multiLabel bool) job.Setti
 	testutil.WriteFile(t, filepath.Join(request.Data, "val.jsonl"), rows[1])
 	request.TaskConfigs = []dataset.TaskConfig{task}
 
-	s, err := settings.Load(t.Context(), request, nil)
+	s, err := resolver.Load(t.Context(), request, nil)
 	require.NoError(t, err)
 	return s
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/net/dial"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/worker"
@@ -33,7 +33,7 @@ type WorkerFunc func(ctx context.Context, i int, addr string) error
 // Config configures [Run].
 type Config struct {
 	// Config configures the coordinator. Out is required, and so is Settings unless Queue is set; get
-	// them from settings.Load. A model or a dataset on the Hugging Face Hub is downloaded. Nodes is the
+	// them from resolver.Load. A model or a dataset on the Hugging Face Hub is downloaded. Nodes is the
 	// number of workers and defaults to 1. Listener defaults to a free loopback port.
 	coordinator.Config
 	// Engine configures the in-process workers. By default they share the CPU cores equally.

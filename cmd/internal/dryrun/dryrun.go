@@ -11,13 +11,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dptune/dpt/cmd/internal/usage"
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/internal/sysmem"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/tiny"
@@ -57,7 +57,7 @@ func Run(
 		return nil, fault.Permanent(err)
 	}
 
-	usage.ResetPeak()
+	sysmem.ResetPeak()
 	b, err := model.Load(tiny.Opener(s.Model), options)
 	if err != nil {
 		return nil, err
@@ -83,7 +83,7 @@ func Run(
 		}
 	}
 
-	e.Memory = usage.PeakResident()
+	e.Memory = sysmem.PeakResident()
 	return e, nil
 }
 

@@ -5,11 +5,11 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"github.com/dptune/dpt/coordinator/settings"
+	"github.com/dptune/dpt/coordinator/resolver"
 )
 
 // FormatSettings returns a table of the settings that affect a job, and where each value came from.
-func FormatSettings(resolved *settings.Resolved) string {
+func FormatSettings(resolved *resolver.Resolved) string {
 	var text strings.Builder
 	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "SETTING\tSOURCE\tVALUE")

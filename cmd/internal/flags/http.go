@@ -6,8 +6,8 @@ import (
 	"net"
 
 	"github.com/dptune/dpt/cmd/internal/cli"
-	"github.com/dptune/dpt/cmd/internal/httpserver"
-	"github.com/dptune/dpt/cmd/internal/security"
+	"github.com/dptune/dpt/cmd/internal/flags/security"
+	"github.com/dptune/dpt/cmd/internal/web/httpserver"
 	"github.com/dptune/dpt/coordinator/auth"
 )
 

@@ -16,7 +16,6 @@ import (
 	"syscall"
 
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/internal/subprocess"
 )
 
 // subprocessArg is the subprocess's first argument. The second is its memory limit in bytes.
@@ -38,7 +37,7 @@ func MainIfSubprocess() {
 	if err != nil {
 		panic(err)
 	}
-	if err := subprocess.LimitMemory(limit); err != nil {
+	if err := limitMemory(limit); err != nil {
 		panic(err)
 	}
 
@@ -85,7 +84,7 @@ func Starter(limit int64, logger *slog.Logger) func() (io.ReadWriteCloser, error
 		return nil
 	}
 	return func() (io.ReadWriteCloser, error) {
-		self, err := subprocess.Executable()
+		self, err := executable()
 		if err != nil {
 			return nil, err
 		}

@@ -15,7 +15,7 @@ import (
 	"strings"
 
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/coordinator/settings"
+	"github.com/dptune/dpt/coordinator/resolver"
 	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/format"
 	"github.com/dptune/dpt/model/adapter"
@@ -124,8 +124,8 @@ type Grid struct {
 	Settings job.Settings `json:"settings"`
 
 	// request holds the choices that all runs share. Each Run overrides its own fields.
-	request    settings.Request
-	columnTask *settings.ColumnTask  // columnTask is the task that request.Columns defines, or nil.
+	request    resolver.Request
+	columnTask *resolver.ColumnTask  // columnTask is the task that request.Columns defines, or nil.
 	families   map[string]job.Family // families holds the family of each model.
 }
 
@@ -155,8 +155,8 @@ func (g Grid) Total() int { return len(g.ShardRuns()) }
 
 // Share sets the choices that all runs share, and the family of each of the grid's models. Each run
 // takes its other settings from the recipe for its own model, task and method. columnTask is the
-// result of [settings.Loader.ColumnTask] if request.Columns is set, and nil otherwise.
-func (g *Grid) Share(request settings.Request, columnTask *settings.ColumnTask, families map[string]job.Family) error {
+// result of [resolver.Loader.ColumnTask] if request.Columns is set, and nil otherwise.
+func (g *Grid) Share(request resolver.Request, columnTask *resolver.ColumnTask, families map[string]job.Family) error {
 	g.request = request
 	g.families = families
 	g.columnTask = nil
@@ -171,9 +171,9 @@ func (g *Grid) Share(request settings.Request, columnTask *settings.ColumnTask, 
 	reference := request
 	reference.Task = cmp.Or(g.Tasks...)
 	if cmp.Or(g.Models...) != "" && request.Data != "" {
-		reference.Recipe = cmp.Or(request.Recipe, settings.Paper)
+		reference.Recipe = cmp.Or(request.Recipe, resolver.Paper)
 	}
-	resolved, err := settings.Resolve(reference, settings.Inputs{Family: job.EncoderDecoder, Task: g.columnTask})
+	resolved, err := resolver.Resolve(reference, resolver.Inputs{Family: job.EncoderDecoder, Task: g.columnTask})
 	if err != nil {
 		return err
 	}
@@ -203,7 +203,7 @@ func (g Grid) RunSettings(run Run) (job.Settings, error) {
 		request.LR = &run.LR
 	}
 
-	resolved, err := settings.Resolve(request, settings.Inputs{Family: g.families[run.Model], Task: g.columnTask})
+	resolved, err := resolver.Resolve(request, resolver.Inputs{Family: g.families[run.Model], Task: g.columnTask})
 	if err != nil {
 		return job.Settings{}, err
 	}

@@ -8,14 +8,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/coordinator/settings"
+	"github.com/dptune/dpt/coordinator/resolver"
 )
 
 func TestRunner(t *testing.T) {
 	t.Parallel()
 	g, err := Preset("short", []string{""})
 	require.NoError(t, err)
-	share(t, &g, settings.Request{BatchSize: 8})
+	share(t, &g, resolver.Request{BatchSize: 8})
 	dir := t.TempDir()
 	bad := g.Runs()[7]
 	q := &fakeQueue{fails: "x." + bad.Key()}

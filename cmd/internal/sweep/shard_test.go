@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/coordinator/settings"
+	"github.com/dptune/dpt/coordinator/resolver"
 )
 
 // contestGrid has nine learning rates of dpt and one of pt on two tasks, with two seeds.
@@ -23,7 +23,7 @@ func contestGrid(t *testing.T) Grid {
 		Seeds:    []uint64{1, 2},
 	}
 
-	share(t, &g, settings.Request{Epochs: 20})
+	share(t, &g, resolver.Request{Epochs: 20})
 	rates := []Rate{{"pt", 0.3}}
 	for i := range 9 {
 		rates = append(rates, Rate{"dpt", float64(i+1) / 10})
@@ -88,7 +88,7 @@ func TestMissingAndMismatchedShards(t *testing.T) {
 	assert.Len(t, results, jobs)
 	assert.Equal(t, g.Total(), got.Total())
 
-	share(t, &g, settings.Request{Epochs: 21})
+	share(t, &g, resolver.Request{Epochs: 21})
 	runShard(t, g, Shard{0, 2}, dir)
 	_, _, err = Load(dir)
 	assert.ErrorContains(t, err, "different sweeps", "want one about different sweeps")

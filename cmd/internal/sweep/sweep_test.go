@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/job"
-	"github.com/dptune/dpt/coordinator/settings"
+	"github.com/dptune/dpt/coordinator/resolver"
 
 	"github.com/dptune/dpt/dataset"
 )
@@ -103,7 +103,7 @@ func TestKeys(t *testing.T) {
 }
 
 // share sets the shared choices of a grid whose models are all T5s.
-func share(t *testing.T, g *Grid, request settings.Request) {
+func share(t *testing.T, g *Grid, request resolver.Request) {
 	t.Helper()
 	families := map[string]job.Family{}
 	for _, model := range g.Models {
@@ -122,7 +122,7 @@ func TestVaryLearningRates(t *testing.T) {
 		Seeds:    []uint64{1},
 	}
 
-	share(t, &g, settings.Request{LR: new(0.3)})
+	share(t, &g, resolver.Request{LR: new(0.3)})
 	learningRate := func(run Run) float64 {
 		s, err := g.RunSettings(run)
 		require.NoError(t, err)

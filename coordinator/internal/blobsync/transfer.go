@@ -14,7 +14,7 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/blobs"
-	"github.com/dptune/dpt/internal/identity"
+	"github.com/dptune/dpt/internal/net/identity"
 )
 
 // errUnwanted aborts the download of a blob that is no longer referenced.

@@ -10,10 +10,10 @@ import (
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/internal/selection"
+	"github.com/dptune/dpt/coordinator/internal/steptime"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/internal/injected"
-	"github.com/dptune/dpt/internal/steptime"
 )
 
 // This file has the life cycle of a generation: formGeneration proposes one, onGeneration starts

@@ -12,8 +12,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/dptune/dpt/internal/connlimit"
-	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/net/connlimit"
+	"github.com/dptune/dpt/internal/net/dial"
 )
 
 const (

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dptune/dpt/coordinator/internal/steptime"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
-	"github.com/dptune/dpt/internal/steptime"
 )
 
 // This file turns noisy and incomplete measurements into the inputs of package steptime.

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dptune/dpt/coordinator/internal/steptime"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
-	"github.com/dptune/dpt/internal/steptime"
 )
 
 // This file decides what spares do. Their links are measured against the members, and their speeds

@@ -19,8 +19,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dptune/dpt/coordinator/internal/steptime"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
-	"github.com/dptune/dpt/internal/steptime"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/dptune/dpt/internal/connlimit"
+	"github.com/dptune/dpt/internal/net/connlimit"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/internal/dial"
+	"github.com/dptune/dpt/internal/net/dial"
 )
 
 // inProcessConn is a [grpc.ClientConnInterface] that routes calls to the leader. If this replica is

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dptune/dpt/coordinator/auth"
-	"github.com/dptune/dpt/internal/identity"
+	"github.com/dptune/dpt/internal/net/identity"
 )
 
 // principal is the authenticated origin of a call. Both fields are empty without TLS.

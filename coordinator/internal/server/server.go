@@ -27,7 +27,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/statuscache"
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
-	"github.com/dptune/dpt/internal/connlimit"
+	"github.com/dptune/dpt/internal/net/connlimit"
 	"github.com/dptune/dpt/internal/panics"
 )
 

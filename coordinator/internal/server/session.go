@@ -17,9 +17,9 @@ import (
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/internal/leader"
 	"github.com/dptune/dpt/coordinator/internal/tracker"
-	"github.com/dptune/dpt/internal/connlimit"
-	"github.com/dptune/dpt/internal/dial"
-	"github.com/dptune/dpt/internal/identity"
+	"github.com/dptune/dpt/internal/net/connlimit"
+	"github.com/dptune/dpt/internal/net/dial"
+	"github.com/dptune/dpt/internal/net/identity"
 )
 
 // Session implements coordpb.CoordinatorServer.

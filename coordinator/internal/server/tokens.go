@@ -20,7 +20,7 @@ import (
 	"github.com/dptune/dpt/coordinator/internal/fsm"
 	"github.com/dptune/dpt/coordinator/internal/fsm/fsmpb"
 	"github.com/dptune/dpt/coordinator/internal/replica"
-	"github.com/dptune/dpt/internal/connlimit"
+	"github.com/dptune/dpt/internal/net/connlimit"
 )
 
 const (

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/internal/connlimit"
-	"github.com/dptune/dpt/internal/identity"
+	"github.com/dptune/dpt/internal/net/connlimit"
+	"github.com/dptune/dpt/internal/net/identity"
 )
 
 // tunnelPoll is how often an open tunnel's permission is checked.

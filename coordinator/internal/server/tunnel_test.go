@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/internal/identity"
+	"github.com/dptune/dpt/internal/net/identity"
 )
 
 // testRelay is a relay whose workers have the key "key of " followed by their ID.

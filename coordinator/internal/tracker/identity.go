@@ -3,7 +3,7 @@ package tracker
 import (
 	"fmt"
 
-	"github.com/dptune/dpt/internal/identity"
+	"github.com/dptune/dpt/internal/net/identity"
 )
 
 // Identity returns the name that only the holder of the worker's key can claim. Unlike the ID, it

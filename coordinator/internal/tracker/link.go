@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/internal/steptime"
+	"github.com/dptune/dpt/coordinator/internal/steptime"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
-	"github.com/dptune/dpt/internal/steptime"
+	"github.com/dptune/dpt/coordinator/internal/steptime"
 )
 
 func testWorker(id, host, addr string) *Worker {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/internal/atomictime"
-	"github.com/dptune/dpt/internal/transfer"
+	"github.com/dptune/dpt/internal/net/transfer"
 )
 
 // outboxSize limits the messages queued for one worker. The leader sends only a few per step, so a

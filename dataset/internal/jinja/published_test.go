@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/internal/dev/wheel"
 	"github.com/dptune/dpt/internal/testutil"
-	"github.com/dptune/dpt/internal/wheel"
 )
 
 // The chat templates of published models render as in Transformers; see testdata/make_published.py.

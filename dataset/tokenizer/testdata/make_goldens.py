@@ -1,6 +1,6 @@
 """Writes the goldens of this directory with the reference tokenizers.
 
-    pip install -r internal/scripts/requirements.txt
+    pip install -r internal/dev/scripts/requirements.txt
     python make_goldens.py [--train] [--data DIR]
 
 --train also trains the three small models anew; the goldens of the others do not

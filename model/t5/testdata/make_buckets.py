@@ -1,4 +1,4 @@
-"""Writes buckets.json: relative position buckets as Transformers computes them (versions: internal/scripts/requirements.txt)."""
+"""Writes buckets.json: relative position buckets as Transformers computes them (versions: internal/dev/scripts/requirements.txt)."""
 import json
 import pathlib
 

@@ -19,7 +19,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/dptune/dpt/internal/wheel"
+	"github.com/dptune/dpt/internal/dev/wheel"
 	"github.com/dptune/dpt/model/engine/cuda/kernels"
 )
 

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/dptune/dpt/internal/wheel"
+	"github.com/dptune/dpt/internal/dev/wheel"
 	"github.com/dptune/dpt/model/engine/cuda/kernels"
 )
 

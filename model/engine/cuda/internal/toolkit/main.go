@@ -22,7 +22,7 @@ import (
 	"runtime"
 	"strings"
 
-	"github.com/dptune/dpt/internal/wheel"
+	"github.com/dptune/dpt/internal/dev/wheel"
 )
 
 // These constants pin the package that provides cuda.h and the header's digest.

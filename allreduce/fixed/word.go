@@ -1,0 +1,183 @@
+package fixed
+
+import (
+	"math"
+	"math/bits"
+)
+
+// Shift counts in this file may be 64 or more, including wrapped unsigned differences. Go defines
+// such shifts to yield zero, which removes the inapplicable terms from each expression.
+
+// plus returns w+x modulo 2^128. The top bit of overflow is set if the signed
+// sum does not fit.
+func (w word) plus(x word) (sum word, overflow uint64) {
+	var carry uint64
+	sum.lo, carry = bits.Add64(w.lo, x.lo, 0)
+	sum.hi, _ = bits.Add64(w.hi, x.hi, carry)
+	return sum, (w.hi ^ sum.hi) & (x.hi ^ sum.hi)
+}
+
+// minus returns w-x modulo 2^128.
+func (w word) minus(x word) (difference word) {
+	var borrow uint64
+	difference.lo, borrow = bits.Sub64(w.lo, x.lo, 0)
+	difference.hi, _ = bits.Sub64(w.hi, x.hi, borrow)
+	return difference
+}
+
+// times returns w·v modulo 2^128.
+func (w word) times(v int64) (product word) {
+	product.hi, product.lo = bits.Mul64(w.lo, uint64(v))
+	product.hi += w.hi*uint64(v) + w.lo*uint64(v>>63)
+	return product
+}
+
+// shiftedLeft returns m·2^s modulo 2^128.
+func shiftedLeft(m uint64, s uint) word {
+	return word{lo: m << s, hi: m>>(64-s) | m<<(s-64)}
+}
+
+// shiftedUp returns w·2^s modulo 2^128.
+func (w word) shiftedUp(s uint) word {
+	return word{lo: w.lo << s, hi: w.hi<<s | w.lo>>(64-s) | w.lo<<(s-64)}
+}
+
+// shiftedRight returns w/2^s, rounded down, for s < 128.
+func (w word) shiftedRight(s uint) word {
+	if s >= 64 {
+		return word{lo: uint64(int64(w.hi) >> (s - 64)), hi: uint64(int64(w.hi) >> 63)}
+	}
+	return word{lo: w.lo>>s | w.hi<<(64-s), hi: uint64(int64(w.hi) >> s)}
+}
+
+// A float32 has a sign and an exponent, followed by mantissa32 bits of its significand.
+const mantissa32, bias32 = 23, 127
+
+// exactExponent is the smallest biased exponent at which all float32 values are multiples of 2^-96.
+const exactExponent = bias32 + mantissa32 - fractionBits
+
+// float32Units maps the sign and exponent of a float32 to the value of its last bit. It is zero
+// below exactExponent and beyond the range.
+var float32Units = func() (units [512]word) {
+	for e := exactExponent; e < bias32+31; e++ {
+		units[e] = shiftedLeft(1, uint(e-exactExponent))
+		units[256+e] = word{}.minus(units[e])
+	}
+	return units
+}()
+
+// fromExactFloat32 is fromFloat32 for the bits of a value that needs no rounding. It multiplies
+// instead of shifting, which needs no branches.
+func fromExactFloat32(b uint32) (w word) {
+	m := uint64(b&(1<<mantissa32-1) | 1<<mantissa32)
+	unit := &float32Units[b>>mantissa32]
+	w.hi, w.lo = bits.Mul64(m, unit.lo)
+	w.hi += m * unit.hi
+	return w
+}
+
+// needsRounding reports whether a normal float32 with the given bits is below exactExponent. Zero
+// and subnormals round to zero.
+func needsRounding(b uint32) bool {
+	exponent := (b >> mantissa32) & 0xff
+	return exponent-1 < exactExponent-1 // An exponent of 0 wraps around.
+}
+
+// fromFloat32 returns v in units of 2^-96, rounded to nearest even, or zero unless |v| < 2^31.
+func fromFloat32(v float32) word {
+	if b := math.Float32bits(v); !needsRounding(b) {
+		return fromExactFloat32(b)
+	}
+	return fromFloat64(float64(v))
+}
+
+// fromFloat64 returns v in units of 2^-96, rounded to nearest even. |v| < 2^31.
+func fromFloat64(v float64) word {
+	const bias, mantissa = 1023, 52
+	b := math.Float64bits(v)
+	exponent := int(b>>mantissa) & 0x7ff
+	if exponent == 0 {
+		return word{}
+	}
+	m := b&(1<<mantissa-1) | 1<<mantissa
+	return signedShift(m, exponent-bias-mantissa+fractionBits, uint64(int64(b)>>63))
+}
+
+// signedShift returns m·2^shift, rounded to nearest even, negated if sign is all
+// ones (else it is 0). m < 2^53, and the result fits.
+func signedShift(m uint64, shift int, sign uint64) word {
+	var w word
+	if shift >= 0 {
+		w = shiftedLeft(m, uint(shift))
+	} else {
+		w.lo = word{lo: m}.roundedShift(uint(-shift))
+	}
+	var carry uint64
+	w.lo, carry = bits.Add64(w.lo^sign, sign&1, 0)
+	w.hi = (w.hi ^ sign) + carry
+	return w
+}
+
+// roundedShift returns w/2^s rounded to nearest even, for an unsigned w whose
+// quotient fits into 64 bits.
+func (w word) roundedShift(s uint) uint64 {
+	if s == 0 {
+		return w.lo
+	}
+
+	q := w.lo>>s | w.hi<<(64-s) | w.hi>>(s-64)
+	rest := w.minus(shiftedLeft(q, s))
+	half := shiftedLeft(1, s-1)
+	above := rest.hi > half.hi || rest.hi == half.hi && rest.lo > half.lo
+
+	// A shift of more than 128 makes half vanish, but then w, which has at most
+	// 128 bits, is below it.
+	if s <= 128 && (above || rest == half && q&1 == 1) {
+		q++
+	}
+	return q
+}
+
+// highUnit is the value of the last bit of a word's high half. Rounded gradients are usually
+// multiples of it, and convert faster for that.
+const highUnit = 1.0 / (1 << (fractionBits - 64))
+
+// fromRounded is fromFloat64 for a value that is likely to be a multiple of highUnit.
+func fromRounded(v float64) word {
+	if high := int64(v / highUnit); float64(high)*highUnit == v {
+		return word{hi: uint64(high)}
+	}
+	return fromFloat64(v)
+}
+
+// float64 returns the value of w, rounded to nearest even.
+func (w word) float64() float64 {
+	if w.lo == 0 {
+		return float64(int64(w.hi)) * highUnit
+	}
+	return w.longFloat64()
+}
+
+// longFloat64 is the general case of float64.
+func (w word) longFloat64() float64 {
+	sign := uint64(int64(w.hi) >> 63)
+	lo, carry := bits.Add64(w.lo^sign, sign&1, 0)
+
+	// The minimum value maps to its magnitude, 2^127.
+	hi := (w.hi ^ sign) + carry
+	exponent := 64 - fractionBits
+	if hi == 0 {
+		hi = lo
+		lo = 0
+		exponent -= 64
+	}
+
+	// Keep the leading 63 bits, and set the last of them if any later bit is set. The conversion then
+	// rounds correctly, and the scaling is exact.
+	n := bits.LeadingZeros64(hi) & 63
+	top := hi<<n | lo>>1>>(63-n)
+	rest := top&1 | lo<<n
+	top = top>>1 | (rest|-rest)>>63
+
+	return float64(int64(top)) * math.Float64frombits(sign<<63|uint64(1023+exponent+1-n)<<52)
+}

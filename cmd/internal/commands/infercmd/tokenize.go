@@ -1,0 +1,86 @@
+package infercmd
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"strconv"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags/models"
+	"github.com/dptune/dpt/dataset/tokenizer"
+)
+
+// Tokenize returns the "dpt tokenize" command.
+func Tokenize() *cli.Command {
+	var spec string
+	var eos bool
+	cmd := cli.NewCommand("dpt tokenize", "--tokenizer FILE|DIR|byte [--eos] < strings.jsonl",
+		"Read one JSON string per line and write its token IDs as a JSON array. The IDs match SentencePiece and the "+
+			"tokenizers of Transformers. Output is streamed.")
+	cmd.Short = "Convert text to token IDs"
+	cmd.Examples = []cli.Example{{Command: `echo '"Is this it? <extra_id_0>"' | dpt tokenize --tokenizer ` +
+		`./t5-large/spiece.model --eos`}}
+	g := cmd.Group("Tokenizer")
+	models.BindTokenizer(g, &spec).Required()
+	g.Bool(&eos, "eos", "append the ID of </s>")
+
+	cmd.Run = func(ctx context.Context, std cli.IO) error {
+		tok, err := models.OpenTokenizer(spec, "")
+		if err != nil {
+			return err
+		}
+		return tokenize(newLineReader(ctx, "standard input", std.In), tok, eos, std.Out)
+	}
+
+	return cmd
+}
+
+func tokenize(in *lineReader, tok tokenizer.Tokenizer, eos bool, w io.Writer) (err error) {
+	out := bufio.NewWriterSize(w, readSize)
+	// Flush earlier output even if a line is invalid.
+	defer func() { err = errors.Join(err, out.Flush()) }()
+
+	var text string
+	var encoded []byte
+	for {
+		if in.wouldBlock() {
+			if err := out.Flush(); err != nil {
+				return nil // bufio keeps the error; the deferred Flush returns it
+			}
+		}
+		line, err := in.next()
+		if err == io.EOF {
+			return nil
+		} else if err != nil {
+			return err
+		}
+
+		if err := in.unmarshal(line, &text, "a JSON string"); err != nil {
+			return err
+		}
+		if bytes.Equal(bytes.TrimSpace(line), []byte("null")) { // Unmarshal accepts null silently.
+			return in.errorf("found null, want a JSON string")
+		}
+
+		encoded = append(encoded[:0], '[')
+		for _, id := range tok.Encode(text) {
+			encoded = strconv.AppendInt(encoded, int64(id), 10)
+			encoded = append(encoded, ',')
+		}
+
+		if eos {
+			encoded = strconv.AppendInt(encoded, int64(tok.EOSID()), 10)
+			encoded = append(encoded, ',')
+		}
+		if len(encoded) > 1 {
+			encoded = encoded[:len(encoded)-1] // Drop the trailing comma.
+		}
+
+		if _, err := out.Write(append(encoded, ']', '\n')); err != nil {
+			return nil // The deferred Flush returns the error.
+		}
+	}
+}

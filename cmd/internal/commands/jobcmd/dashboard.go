@@ -1,0 +1,105 @@
+package jobcmd
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/cmd/internal/flags/models"
+	"github.com/dptune/dpt/cmd/internal/status/rundir"
+	"github.com/dptune/dpt/cmd/internal/sweep"
+	"github.com/dptune/dpt/cmd/internal/web/dashboard"
+	"github.com/dptune/dpt/cmd/internal/web/httpserver"
+	"github.com/dptune/dpt/coordinator/coordpb"
+)
+
+// Dashboard returns the "dpt dashboard" command.
+func Dashboard() *cli.Command {
+	var f flags.Coordinator
+	listen := "127.0.0.1:0"
+	log := cli.DefaultLog()
+	cmd := cli.NewCommand("dpt dashboard", "[RUN_DIR | --coord ADDRESS]",
+		"Serve a dashboard on this machine and print its URL. The command connects to the coordinator with its own "+
+			"certificate, so the browser needs none. With RUN_DIR, it can also show and compare completed runs.")
+	cmd.Short = "Monitor jobs in a browser"
+	cmd.AcceptRunDir(holdsRuns)
+	cmd.Common = []string{"out", "coord", "token", "listen"}
+
+	cmd.Examples = []cli.Example{
+		{Command: "dpt dashboard --coord trainer:7070 --token TOKEN"},
+		{Text: "Show a local sweep with its tables and figures:", Command: "dpt dashboard runs/table1"},
+		{Text: "Show all runs in a directory:", Command: "dpt dashboard runs"},
+	}
+
+	g := f.BindWithDir(cmd)
+	g.String(&listen, "listen", "listen on the loopback `ADDRESS`; port 0 picks a free port", cli.HostPort)
+	log.Bind(cmd.Group("Logging"))
+
+	cmd.Run = func(ctx context.Context, std cli.IO) error {
+		if !cli.Loopback(listen) {
+			return cmd.Usagef("--listen %s: want a loopback address such as 127.0.0.1:0", listen)
+		}
+
+		var page dashboard.Dashboard
+		if err := connectDashboard(ctx, cmd, &f, &page); err != nil {
+			return err
+		}
+
+		l, err := cli.Listen("listen", listen)
+		if err != nil {
+			return err
+		}
+
+		server := httpserver.Start(l, httpserver.Config{
+			Program: "dpt", Version: cli.Version(), Key: rand.Text(), Logger: log.Logger(std.Err),
+		})
+		defer server.Close()
+
+		page.Register(server.Handle)
+		if _, err := fmt.Fprintln(std.Out, server.URL("")); err != nil {
+			return err
+		}
+
+		page.Retain(ctx)
+		return nil
+	}
+
+	return cmd
+}
+
+// connectDashboard points page at the coordinator or, if none is running, at the files in --out.
+func connectDashboard(ctx context.Context, cmd *cli.Command, f *flags.Coordinator, page *dashboard.Dashboard) error {
+	if f.Dir != "" {
+		if _, err := os.Stat(filepath.Join(f.Dir, sweep.GridFile)); err == nil {
+			page.WatchSweep(f.Dir)
+		}
+		page.Name = models.RunName(f.Dir)
+	}
+
+	offline, err := isOffline(ctx, cmd, f)
+	if err != nil {
+		return err
+	}
+	if offline {
+		files := rundir.Reader{Dir: f.Dir}
+		page.Watch(files.JobsClient())
+		_, err := readDir(ctx, cmd, files) // Report an invalid directory at startup.
+		return err
+	}
+
+	c, err := f.Connect(cmd)
+	if err != nil {
+		return err
+	}
+
+	if _, err := c.List(ctx, false); err != nil { // Report a wrong address or token at startup.
+		return err
+	}
+	page.Watch(coordpb.NewJobsClient(c))
+	page.WatchReplicas(coordpb.NewReplicasClient(c))
+	return nil
+}

@@ -1,0 +1,110 @@
+package jobcmd
+
+import (
+	"archive/tar"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/cmd/internal/status/progress"
+	"github.com/dptune/dpt/coordinator/client"
+	"github.com/dptune/dpt/internal/format"
+)
+
+// Fetch returns the "dpt fetch" command.
+func Fetch() *cli.Command {
+	var f flags.Coordinator
+	out := ""
+	log := cli.DefaultLog()
+	cmd := cli.NewCommand("dpt fetch", "--coord ADDRESS [JOB] [--out DIR]",
+		"Download the adapters, metrics and settings of a completed job and verify their SHA-256 digests. "+
+			"Existing files are skipped and interrupted downloads resume.")
+	cmd.Short = "Download a job's output files"
+	cmd.Common = []string{"coord", "out", "token", "secret-file"}
+	cmd.MaxArgs = 1
+
+	cmd.Examples = []cli.Example{
+		{Command: "dpt fetch --coord trainer:7070 --token TOKEN rte-1 --out runs/rte-1"},
+		{
+			Text:    "Download from Kubernetes without port forwarding:",
+			Command: "kubectl exec dpt-coord-0 -- dpt fetch rte-1 --out - | tar x",
+		},
+	}
+
+	g := f.Bind(cmd)
+	g.String(&out, "out", "write the files to `DIR`, or as a tar archive to standard output if DIR is -", cli.NotEmpty).
+		DefaultText("the job's name")
+	log.Bind(cmd.Group("Logging"))
+
+	cmd.Run = func(ctx context.Context, std cli.IO) error {
+		name, err := awaitJob(ctx, cmd, &f, false, log.Logger(std.Err))
+		if err != nil {
+			return err
+		}
+		if !filepath.IsLocal(name) || filepath.Base(name) != name { // It becomes a directory.
+			return cmd.Usagef("%q is not the name of a job", name)
+		}
+
+		if out == "" {
+			out = name
+		}
+
+		if out == "-" {
+			if cli.IsTerminal(std.Out) {
+				return cmd.Usagef("--out -: standard output is a terminal; redirect it or pipe it to tar x")
+			}
+			return fetchArchive(ctx, &f, name, log, std)
+		}
+
+		return fetchJob(ctx, &f, name, out, log, std)
+	}
+
+	return cmd
+}
+
+// fetchArchive writes a tar archive of the job's directory to standard output.
+func fetchArchive(ctx context.Context, f *flags.Coordinator, job string, log cli.Log, std cli.IO) error {
+	dir, err := os.MkdirTemp("", "dpt-fetch-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+
+	// Verify all files before writing any output.
+	if err := fetchJob(ctx, f, job, filepath.Join(dir, job), log, cli.IO{Out: io.Discard, Err: std.Err}); err != nil {
+		return err
+	}
+
+	w := tar.NewWriter(std.Out)
+	if err := w.AddFS(os.DirFS(dir)); err != nil {
+		return err
+	}
+	return w.Close()
+}
+
+// fetchJob downloads a job's files to dir and shows the progress.
+func fetchJob(ctx context.Context, f *flags.Coordinator, job, dir string, log cli.Log, std cli.IO) error {
+	line, _, logger := progress.WithLogger(std.Err, log)
+	defer line.Stop()
+
+	c, err := f.Client(retryOutages(f, logger))
+	if err != nil {
+		return err
+	}
+
+	total, err := c.Fetch(ctx, job, dir, func(p client.FetchProgress) {
+		line.Draw(p.Bytes, p.TotalBytes, fmt.Sprintf("file %d of %d", p.File, p.Files),
+			format.Bytes(p.Bytes)+" of "+format.Bytes(p.TotalBytes), p.Path)
+	})
+	if err != nil {
+		return err
+	}
+
+	line.Stop()
+	_, err = fmt.Fprintf(std.Out, "%s: %s, %s\n", dir, format.Count(total.Files, "file"), format.Bytes(total.Bytes))
+	return err
+}

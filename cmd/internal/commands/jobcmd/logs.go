@@ -1,0 +1,199 @@
+package jobcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/cmd/internal/status/jobview"
+	"github.com/dptune/dpt/cmd/internal/status/rundir"
+	"github.com/dptune/dpt/coordinator/client"
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/internal/format"
+)
+
+// Logs returns the "dpt logs" command.
+func Logs() *cli.Command {
+	var f flags.Coordinator
+	var follow bool
+	tail := 20
+	cmd := cli.NewCommand("dpt logs", "[RUN_DIR | --coord ADDRESS] [JOB]",
+		"Print a job's recent steps, its evaluations, and the worker events seen by the current leader. JOB is a "+
+			"name or ID. With --out, it defaults to the most recent job.")
+	cmd.Short = "Print a job's steps, evaluations and events"
+	cmd.AcceptRunDir(holdsRuns)
+	cmd.MaxArgs = 1
+	cmd.Examples = []cli.Example{{Command: "dpt logs --coord trainer:7070 --token TOKEN -f rte-1"}}
+	g := f.BindWithDir(cmd)
+	g.ShortBool(&follow, "follow", "f", "stream updates until the job ends")
+	g.Int(&tail, "tail", "start with the last `N` steps; 0 prints all, downsampled to 10,000",
+		cli.AtLeast(0))
+
+	cmd.Run = func(ctx context.Context, std cli.IO) error {
+		printer := newLogPrinter(std.Out)
+		offline, err := isOffline(ctx, cmd, &f)
+		if err != nil {
+			return err
+		}
+		if offline {
+			return followFiles(ctx, cmd, f.Dir, follow, std.Err, func(j *coordpb.Job) error {
+				return printer.printFiles(f.Dir, j.GetName(), tail)
+			})
+		}
+
+		if err := f.Check(cmd); err != nil {
+			return err
+		}
+		var retries client.Config
+		if follow {
+			if err := checkBeforeWaiting(ctx, cmd, &f); err != nil {
+				return err
+			}
+			retries = retryOutages(&f, cli.DefaultLog().Logger(std.Err))
+		}
+		c, err := f.Client(retries)
+		if err != nil {
+			return err
+		}
+
+		name, err := selectJob(ctx, cmd, c, f.Dir != "")
+		if err != nil {
+			return err
+		}
+
+		const withDetails = false
+		list, err := c.List(ctx, withDetails, name)
+		if err != nil {
+			return err
+		}
+
+		req := &coordpb.WatchJob{Job: list.Jobs[0].Id, Points: 10_000}
+		if tail > 0 {
+			req.AfterStep = max(0, list.Jobs[0].Step-int64(tail))
+		}
+
+		if follow {
+			_, err = c.Watch(ctx, req, printer.print)
+			return errors.Join(err, printer.err)
+		}
+
+		u, err := client.CurrentState(ctx, coordpb.NewJobsClient(c), req)
+		if err != nil {
+			return err
+		}
+
+		printer.print(u)
+		return printer.err
+	}
+
+	return cmd
+}
+
+// printFiles prints what is new in a job's files below the output directory out.
+func (p *logPrinter) printFiles(out, name string, tail int) error {
+	dir := rundir.Reader{Dir: out}.JobDir(name)
+	if dir == "" {
+		return fmt.Errorf("--out %s: job %s has no files; list the jobs with dpt status --out %[1]s", out, name)
+	}
+
+	j, err := rundir.ReadJob(dir, name)
+	if err != nil {
+		return err
+	}
+
+	u := &coordpb.JobUpdate{Job: j, Evaluations: j.Evaluations}
+	after := int64(0)
+	if tail > 0 {
+		after = max(0, j.Step-int64(tail))
+	}
+	if p.job != nil && p.job.Id == j.Id {
+		after = p.job.Step
+		u.Evaluations = j.Evaluations[min(len(p.job.Evaluations), len(j.Evaluations)):]
+	}
+
+	lines, err := outputs.Steps(dir, after, j.Step, 10_000)
+	if err != nil {
+		return err
+	}
+
+	u.Steps = outputs.Protos(lines)
+	p.print(u)
+	return p.err
+}
+
+// logPrinter prints updates of a job as lines.
+type logPrinter struct {
+	w   io.Writer
+	err error // err is the first write error.
+
+	job             *coordpb.Job // job is the latest state received.
+	status, waiting string       // These are the last values printed.
+}
+
+func newLogPrinter(w io.Writer) *logPrinter { return &logPrinter{w: cli.Printable(w)} }
+
+func (p *logPrinter) line(format string, args ...any) {
+	if p.err == nil {
+		_, p.err = fmt.Fprintf(p.w, format+"\n", args...)
+	}
+}
+
+// print interleaves an update's steps, events and evaluations in step order.
+func (p *logPrinter) print(u *coordpb.JobUpdate) {
+	if len(p.job.GetNotices()) == 0 {
+		for _, notice := range job.ParseNotices(u.Job.GetNotices()) {
+			p.line("%s: %s", noticeKind(notice), notice)
+		}
+	}
+	if u.Job != nil {
+		p.job = u.Job
+	}
+
+	evaluations := u.Evaluations
+	events := u.Events
+	printBefore := func(step int64) {
+		for len(events) > 0 && events[0].Step < step {
+			e := events[0]
+			events = events[1:]
+			p.line("%s %s", time.Unix(0, e.Time).Format(time.TimeOnly), jobview.Event(e))
+		}
+		for len(evaluations) > 0 && evaluations[0].Step < step {
+			e := evaluations[0]
+			evaluations = evaluations[1:]
+			p.line("evaluation after %s: %s, loss %.4f (%s of %s, %s)%s", jobview.Step(p.job, e.Step),
+				jobview.Score(e), e.Loss, format.Count(e.Examples, "example"), e.Split, format.Duration(e.Seconds),
+				jobview.ToySuffix(p.job))
+		}
+	}
+
+	for _, s := range u.Steps {
+		printBefore(s.Step)
+		if p.job.IsFit(s.Step) {
+			p.line("fit of the head: loss %.4f, %.0f tokens/s, %s",
+				s.Loss, s.TokensPerSecond, format.Count(s.Workers, "worker"))
+			continue
+		}
+		p.line("step %d, epoch %d: loss %.4f, learning rate %.4g, gradient norm %.4g, %.0f tokens/s, %s",
+			s.Step, s.Epoch, s.Loss, s.LearningRate, s.GradNorm, s.TokensPerSecond, format.Count(s.Workers, "worker"))
+	}
+
+	const afterAllSteps = 1 << 62
+	printBefore(afterAllSteps)
+	if waiting := u.Cluster.GetWaiting(); u.Cluster != nil && waiting != p.waiting {
+		p.waiting = waiting
+		if waiting != "" {
+			p.line("%s", waiting)
+		}
+	}
+
+	if u.Job != nil && u.Job.Status != p.status {
+		p.status = u.Job.Status
+		p.line("%s", describeEnd(u.Job))
+	}
+}

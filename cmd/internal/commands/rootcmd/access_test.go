@@ -1,0 +1,208 @@
+package rootcmd_test
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/commands/cmdtest"
+	"github.com/dptune/dpt/cmd/internal/commands/traincmd"
+	"github.com/dptune/dpt/cmd/internal/commands/workercmd"
+	"github.com/dptune/dpt/internal/testutil"
+)
+
+const clusterSecret = "5c1f0e7ab94d2386f7a0c3e19b5d8842"
+
+// runningCoordinator is a dpt-coord without workers.
+type runningCoordinator struct {
+	t             *testing.T
+	addr, logFile string
+	stop          func()
+}
+
+func startCoordinator(t *testing.T, out string, args ...string) *runningCoordinator {
+	testutil.Watchdog(t)
+	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	require.NoError(t, err)
+
+	var running sync.WaitGroup
+	ctx, cancel := context.WithCancel(t.Context())
+	args = append(args, "--listen", "127.0.0.1:0", "--out", out)
+	running.Go(func() {
+		defer log.Close()
+		cli.Run(ctx, traincmd.Coordinator(), args, cli.IO{Out: log, Err: log})
+	})
+	c := &runningCoordinator{t: t, logFile: log.Name(), stop: func() {
+		cancel()
+		running.Wait()
+	}}
+	t.Cleanup(c.stop)
+
+	c.addr = c.await(`listening for workers" address=(\S+) `)
+	c.await(`(add a worker|can join with)`)
+	return c
+}
+
+// await returns the first group of a pattern once it occurs in the log.
+func (c *runningCoordinator) await(pattern string) string {
+	var match [][]byte
+	testutil.Eventually(c.t, pattern, func() bool {
+		match = regexp.MustCompile(pattern).FindSubmatch(testutil.ReadFile(c.t, c.logFile))
+		return match != nil
+	})
+	return string(match[1])
+}
+
+// run returns both outputs of a client command.
+func (c *runningCoordinator) run(command string) string {
+	_, out, errs := cmdtest.RunExact(c.t, nil, testutil.Fields(command+" --coord "+c.addr)...)
+	return out + errs
+}
+
+func becomeAnotherUser(t *testing.T) { t.Setenv("DPT_TLS_DIR", t.TempDir()) }
+
+func TestAnotherUserIsRefused(t *testing.T) {
+	c := startCoordinator(t, t.TempDir(), "--queue", "--dashboard")
+	assert.Contains(t, c.run("status"), "no job yet")
+
+	page := c.await(`browser" address="(\S+)\?`) + "static/dashboard.css"
+	key := c.await(`(\?key=\w+)"`)
+	for url, want := range map[string]int{page: 403, page + "?key=x": 403, page + key: 200} {
+		response, err := http.Get(url)
+		require.NoError(t, err)
+		response.Body.Close()
+		assert.Equal(t, want, response.StatusCode, url)
+	}
+
+	becomeAnotherUser(t)
+	assert.Contains(t, c.run("status"), "belongs to another user or machine; pass --token")
+	assert.NotContains(t, c.run("status --insecure"), "no job yet")
+
+	var errs strings.Builder
+	cli.Run(t.Context(), workercmd.New(), []string{"--coord", c.addr}, cli.IO{Out: io.Discard, Err: &errs})
+	assert.Contains(t, errs.String(), "belongs to another user")
+}
+
+func TestClientsNeverDowngrade(t *testing.T) {
+	c := startCoordinator(t, t.TempDir(), "--queue", "--insecure")
+	assert.Contains(t, c.run("status --insecure"), "no job yet")
+	assert.Contains(t, c.run("status"), "does not speak TLS")
+}
+
+func TestRightsOfTokens(t *testing.T) {
+	c := startCoordinator(t, t.TempDir(), "--queue", "--secret", clusterSecret)
+	becomeAnotherUser(t)
+	asAdmin := " --secret " + clusterSecret
+	asWorker := " --token " + c.run("token create --token-only"+asAdmin)
+	userToken := c.run("token create --token-only --role user" + asAdmin)
+	asUser := " --token " + userToken
+
+	assert.Contains(t, c.run("status"+asUser), "no job yet")
+	assert.Contains(t, c.run("cancel x"+asUser), "no job has")
+	for _, command := range []string{"status", "cancel x", "token create", "coord remove --id a"} {
+		assert.Contains(t, c.run(command+asWorker), "has only the worker role", command)
+	}
+	for _, command := range []string{"token create", "token list", "coord remove --id a"} {
+		assert.Contains(t, c.run(command+asUser), "has only the user role", command)
+	}
+
+	c.run("token revoke " + userToken + asAdmin)
+	assert.Contains(t, c.run("status"+asUser), "was revoked")
+}
+
+func TestReplacedTokensAreRevoked(t *testing.T) {
+	out := t.TempDir()
+	var list string
+	for i, secret := range []string{clusterSecret, clusterSecret, clusterSecret + "7"} {
+		token := cmdtest.MustRun(t, nil, "token", "generate", "--secret", secret)
+		c := startCoordinator(t, out, "--queue", "--secret", secret, "--token", token)
+		if i == 1 {
+			assert.Regexp(t, `^\w+\trevoked.*\n\w+\tvalid.*\n$`, c.run("token list"))
+			c.run("token create")
+		}
+		list = c.run("token list")
+		c.stop()
+	}
+	assert.Regexp(t, `^(\w+\trevoked.*\n){3}\w+\tvalid.*\n$`, list)
+}
+
+func TestWatchTheOnlyJob(t *testing.T) {
+	out := t.TempDir()
+	c := startCoordinator(t, out, "--task", "cb", "--steps", "77")
+	c.await(`(toy job)`)
+	asWorker := " --token " + c.run("token create --token-only")
+
+	becomeAnotherUser(t)
+	assert.Contains(t, c.run("logs"+asWorker), "step 0 of 77")
+	assert.Contains(t, c.run("describe"+asWorker), "toy job")
+	assert.Contains(t, c.run("cancel"+asWorker), "has only the worker role")
+
+	fromFiles := cmdtest.Await(t, "0/77", "status", out)
+	assert.Regexp(t, `running +0/77`, fromFiles)
+	assert.Contains(t, fromFiles, "the files were last updated")
+
+	code, _, errs := cmdtest.RunExact(t, nil, "wait", out, "--wait-timeout", "1ms")
+	assert.Equal(t, cli.ExitFailed, code)
+	assert.Contains(t, errs, "no new step")
+}
+
+func TestReadableSecretsAreReported(t *testing.T) {
+	dir := t.TempDir()
+	for flag, text := range map[string]string{
+		"--secret-file": clusterSecret, "--config": "secret = '" + clusterSecret + "'",
+	} {
+		path := cmdtest.WriteFile(t, dir, "file", text)
+		warnings := func(mode os.FileMode) string {
+			require.NoError(t, os.Chmod(path, mode))
+			code, _, errs := cmdtest.RunExact(t, nil, "token", "generate", flag, path)
+			require.Zero(t, code, errs)
+			return errs
+		}
+		assert.Empty(t, warnings(0o600), flag)
+		assert.Contains(t, warnings(0o644), "chmod 600 "+cli.ShellJoin([]string{path}), flag)
+
+		cmdtest.WriteFile(t, dir, "..data", "")
+		assert.Empty(t, warnings(0o644), "in a Kubernetes volume")
+		testutil.RemoveFile(t, dir, "..data")
+	}
+}
+
+func TestBareCommandPrintsHelp(t *testing.T) {
+	assert.Equal(t, cmdtest.MustRun(t, nil, "--help"), cmdtest.MustRun(t, nil))
+}
+
+func TestLocalJobIgnoresTheUsersCA(t *testing.T) {
+	broken := cmdtest.WriteFile(t, t.TempDir(), "file", "")
+	t.Setenv("DPT_TLS_DIR", filepath.Join(broken, "tls"))
+	out := filepath.Join(t.TempDir(), "run")
+
+	var training sync.WaitGroup
+	defer training.Wait()
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	training.Go(func() {
+		args := "train --task cb --prompt-length 2 --batch-size 1 --steps 1000000 --eval-every -1 --workers 1 --out "
+		cli.Run(ctx, cmdtest.Root(), testutil.Fields(args+out), cli.IO{Out: io.Discard, Err: io.Discard})
+	})
+
+	testutil.Eventually(t, "a committed step", func() bool {
+		info, err := os.Stat(filepath.Join(out, "metrics.jsonl"))
+		return err == nil && info.Size() > 0
+	})
+	// Only the coordinator knows its workers, and it publishes them on a timer.
+	testutil.Eventually(t, "the worker in the status", func() bool {
+		code, stdout, stderr := cmdtest.RunExact(t, nil, "status", out)
+		require.Equal(t, cli.ExitDone, code, stderr)
+		return strings.Contains(stdout, "1 worker ready")
+	})
+}

@@ -1,0 +1,55 @@
+// Package rootcmd assembles the command tree of dpt.
+package rootcmd
+
+import (
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/commands/benchcmd"
+	"github.com/dptune/dpt/cmd/internal/commands/clustercmd"
+	"github.com/dptune/dpt/cmd/internal/commands/datacmd"
+	"github.com/dptune/dpt/cmd/internal/commands/infercmd"
+	"github.com/dptune/dpt/cmd/internal/commands/jobcmd"
+	"github.com/dptune/dpt/cmd/internal/commands/modelcmd"
+	"github.com/dptune/dpt/cmd/internal/commands/sweepcmd"
+	"github.com/dptune/dpt/cmd/internal/commands/traincmd"
+	"github.com/dptune/dpt/cmd/internal/commands/workercmd"
+	"github.com/dptune/dpt/model"
+)
+
+// New returns the dpt command. A command can be run only once.
+func New() *cli.Command {
+	cmd := cli.NewParent("dpt",
+		"Train Decomposed Prompt Tuning (DPT) on a frozen T5, data-parallel across CPU or GPU workers. Raft commits "+
+			"every step, so any process can be killed, and the result is bitwise identical for any number of "+
+			"workers. Run dpt-coord and dpt-worker for a cluster, or dpt train for one machine. dpt also trains "+
+			"LoRA adapters and classifiers on your own data, and serves them.")
+	cmd.Short = "Run fault-tolerant distributed prompt tuning"
+	cmd.Notes = "Commands use the embedded tiny T5 unless --model is set, " +
+		"and the embedded dataset unless --data is set."
+	cmd.Examples = []cli.Example{
+		{Command: "dpt-coord --nodes 4 --listen :7070 --model google-t5/t5-base --data superglue --task record"},
+		{Command: "dpt-worker --coord 10.0.0.1:7070 --token TOKEN --gpu 0"},
+		{Command: "dpt train --data train.csv --text-column text --label-column category --out runs/support"},
+		{Command: `dpt predict runs/support "Where is my card?"`},
+	}
+	cmd.Common = []string{
+		"train", "resume", "sweep", "eval", "predict", "serve", "export", "data", "model",
+		"status", "logs", "dashboard", "token", "submit", "wait", "fetch", "cancel", "doctor",
+	}
+	cmd.Hint("merge", "use dpt export RUN --format merged")
+	cmd.Hint("chat", "use dpt predict RUN, or dpt serve RUN and an OpenAI client")
+	cmd.Engines = model.Engines()
+	cmd.Add("Training", traincmd.Train(), jobcmd.Resume(), sweepcmd.Sweep(), sweepcmd.Report())
+	cmd.Add("Clusters (see also dpt-coord and dpt-worker)", clustercmd.Token(), jobcmd.Submit(), jobcmd.Wait(),
+		jobcmd.Fetch(), jobcmd.Next(), jobcmd.Cancel(), clustercmd.Doctor(), clustercmd.Coord(), clustercmd.Certs())
+	cmd.Add("Monitoring", jobcmd.Status(), jobcmd.Describe(), jobcmd.Logs(), jobcmd.Dashboard(), benchcmd.New())
+	cmd.Add("Inference", infercmd.Eval(), infercmd.Predict(), infercmd.Score(), infercmd.Serve())
+	cmd.Add("Models and data", modelcmd.Export(), modelcmd.New(), datacmd.New(), infercmd.Tokenize())
+	cmd.Add("Shell integration", completionCommand(), manCommand())
+
+	return cmd
+}
+
+// programs returns the root commands of all three executables.
+func programs() []*cli.Command {
+	return []*cli.Command{New(), traincmd.Coordinator(), workercmd.New()}
+}

@@ -1,0 +1,92 @@
+// Package traincmd implements dpt-coord and "dpt train".
+package traincmd
+
+import (
+	"context"
+	"runtime"
+	"time"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/localworkers"
+	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/coordinator/resolver"
+	"github.com/dptune/dpt/internal/sysmem"
+	"github.com/dptune/dpt/worker/launch"
+)
+
+// Coordinator returns the dpt-coord command.
+func Coordinator() *cli.Command { return build(newCommand) }
+
+func build(bind binder) *cli.Command {
+	cfg, o := defaults()
+	log := cli.DefaultLog()
+	cmd, jobFlags := bind(&cfg, &o, &log)
+	cmd.Run = func(ctx context.Context, std cli.IO) error {
+		log = log.For(std.Err)
+		if err := o.check(cmd, jobFlags, &cfg); err != nil {
+			return err
+		}
+
+		resolve := func() (*resolver.Resolved, error) { return jobFlags.Resolve(ctx, log.Logger(std.Err), std.Err) }
+		if o.dryRun {
+			return o.estimate(ctx, resolve, log, std)
+		}
+		return o.run(ctx, cmd, resolve, &cfg, log, std)
+	}
+	return cmd
+}
+
+// run completes cfg, runs the coordinator, and prints the result of a standalone job.
+func (o *options) run(
+	ctx context.Context, cmd *cli.Command, resolve resolveFunc, cfg *coordinator.Config, log cli.Log, std cli.IO,
+) error {
+	start := time.Now()
+	terminal := std.Err
+	display := newDisplay(&std, log, cfg)
+	if err := o.configureJobs(ctx, cmd, resolve, cfg, terminal); err != nil {
+		return err
+	}
+	secure, err := o.openCredentials(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	stopMonitor, err := o.monitor(ctx, cfg, secure, display, log, std.Err)
+	if err != nil {
+		return err
+	}
+
+	res, err := o.serve(ctx, cmd, cfg, secure, log, std)
+	stopMonitor()
+	if err != nil || cfg.Queue { // A queue has no end, so a signal is the way to stop it.
+		return o.explain(cmd, err)
+	}
+	return o.summarize(std.Out, res, time.Since(start), log)
+}
+
+// serve opens the ports, claims the output directory and runs the coordinator.
+func (o *options) serve(
+	ctx context.Context, cmd *cli.Command, cfg *coordinator.Config, secure *auth.Transport, log cli.Log, std cli.IO,
+) (*coordinator.Result, error) {
+	if err := o.openListeners(ctx, cmd, cfg, secure); err != nil {
+		return nil, err
+	}
+	defer cfg.Listener.Close()
+	release, err := o.claim(cfg, secure)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+
+	// A coordinator's heap is small, and each step copies the trainer state several times. Untouched
+	// memory, which is not resident, keeps the garbage collector from running every few steps.
+	ballast := make([]byte, 32<<20)
+	defer runtime.KeepAlive(ballast)
+	sysmem.LimitHeap()
+
+	if o.local {
+		runWorker := localworkers.Runner(ctx, cfg.Nodes, &o.devices, o.credentials, log, std.Err)
+		return launch.Run(ctx, launch.Config{Config: *cfg, RunWorker: runWorker})
+	}
+	return coordinator.Run(ctx, *cfg)
+}

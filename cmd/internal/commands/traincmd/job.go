@@ -1,0 +1,143 @@
+package traincmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/dryrun"
+	"github.com/dptune/dpt/cmd/internal/flags/jobflags"
+	"github.com/dptune/dpt/cmd/internal/flags/models"
+	"github.com/dptune/dpt/cmd/internal/jobprocess"
+	"github.com/dptune/dpt/cmd/internal/status/summary"
+	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/coordinator/resolver"
+	"github.com/dptune/dpt/internal/sysmem"
+)
+
+// resolveFunc returns the settings of a standalone job. It may read all of the job's data.
+type resolveFunc func() (*resolver.Resolved, error)
+
+// resolveGrace is how long a mistake in the settings may take to be reported before the coordinator
+// creates its directory and starts to answer.
+const resolveGrace = time.Second
+
+// configureJobs tells the coordinator where the settings, models and data of its jobs come from.
+// Downloads report their progress to w.
+func (o *options) configureJobs(
+	ctx context.Context, cmd *cli.Command, resolve resolveFunc, cfg *coordinator.Config, w io.Writer,
+) error {
+	if cfg.Queue {
+		w = io.Discard
+	}
+	cfg.FindModel = func(ctx context.Context, model string) (string, error) {
+		return models.Find(ctx, model, cfg.Logger, w)
+	}
+	if cfg.Queue {
+		cfg.StartJobProcess = jobprocess.Starter(sysmem.Limit()/4*3, cfg.Logger) // Leave room for the coordinator.
+		return o.confineJobs(cmd, cfg)
+	}
+
+	resolve = sync.OnceValues(resolve)
+	cfg.Resolve = func(ctx context.Context, flags map[string]string) (job.Settings, error) {
+		resolved, err := resolve()
+		if err != nil {
+			return job.Settings{}, err
+		}
+		for _, origin := range resolved.Origins {
+			if cmd.Has(origin.Name) {
+				flags[origin.Name] = origin.Value
+			}
+		}
+		o.typed = resolved.Settings
+		err = jobflags.FindData(ctx, &o.typed, cfg.Logger, w)
+		return o.typed, err
+	}
+	return o.awaitSettings(ctx, resolve, cfg)
+}
+
+// awaitSettings starts to resolve the settings. It waits for them beyond resolveGrace only if the
+// workers are local, or if they name the output directory.
+func (o *options) awaitSettings(ctx context.Context, resolve resolveFunc, cfg *coordinator.Config) error {
+	if cfg.Replication != nil && cfg.Out != "" {
+		return nil // Only the other replicas can tell whether an error is the job's or this machine's.
+	}
+
+	done := make(chan struct{})
+	go func() { // A read cannot be interrupted, so this goroutine may last until the process exits.
+		defer close(done)
+		_, _ = resolve()
+	}()
+
+	var grace <-chan time.Time
+	if !o.local && cfg.Out != "" {
+		grace = time.After(resolveGrace)
+	}
+	var watchdog coordinator.LoadWatchdog
+	defer watchdog.Stop()
+	for resolving := true; resolving; {
+		select {
+		case <-done:
+			resolving = false
+		case <-grace:
+			return nil
+		case <-ctx.Done():
+			return errNotStarted
+		case <-time.After(time.Second):
+			if err := watchdog.Check(cfg.WaitTimeout); err != nil {
+				return &cli.FaultyError{Err: err}
+			}
+		}
+	}
+
+	resolved, err := resolve()
+	if err == nil && cfg.Out == "" {
+		cfg.Out = filepath.Join("runs", strings.ReplaceAll(strings.ToLower(resolved.Task), ",", "+"))
+		cfg.Flags["out"] = cfg.Out
+	}
+	return err
+}
+
+// estimate implements --dry-run.
+func (o *options) estimate(ctx context.Context, resolve resolveFunc, log cli.Log, std cli.IO) error {
+	resolved, err := resolve()
+	if err != nil {
+		return err
+	}
+	if _, err := fmt.Fprintln(std.Out, dryrun.FormatSettings(resolved)); err != nil {
+		return err
+	}
+
+	s := resolved.Settings
+	logger := log.Logger(std.Err)
+	if err := jobflags.FindFiles(ctx, &s, logger, std.Err); err != nil {
+		return err
+	}
+
+	estimate, err := dryrun.Run(ctx, s, o.devices.Options(0), 10*time.Second, logger)
+	if err != nil {
+		return err
+	}
+	return estimate.Print(std.Out)
+}
+
+// summarize prints the result of a finished job. elapsed is this process's wall time.
+func (o *options) summarize(w io.Writer, res *coordinator.Result, elapsed time.Duration, log cli.Log) error {
+	outcome, err := outputs.ReadOutcome(res.Out)
+	if err != nil {
+		return err
+	}
+	if res.AlreadyDone && !log.JSON() {
+		fmt.Fprint(w, cli.Fit(w, "This job had already finished; its outputs were rewritten. Use a different --out "+
+			"to start a new job.\n"))
+	}
+	report := summary.Report{Outcome: *outcome, Dir: res.Out, Typed: &o.typed, Elapsed: elapsed}
+	return report.Write(w, log.JSON())
+}

@@ -1,0 +1,161 @@
+package traincmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/cmd/internal/flags/security"
+	"github.com/dptune/dpt/coordinator"
+	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/coordinator/client"
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/internal/net/dial"
+	"github.com/dptune/dpt/internal/sleep"
+)
+
+// joinAddr returns the address at which workers should dial this replica.
+func (o *options) joinAddr(ctx context.Context, listening net.Addr) string {
+	host, port, _ := net.SplitHostPort(o.workerAddr(listening))
+	if net.ParseIP(host).IsUnspecified() {
+		host = ownIP(ctx)
+	}
+	return net.JoinHostPort(host, port)
+}
+
+// ownIP returns this machine's address on its default route or else on any network.
+func ownIP(ctx context.Context) string {
+	if ip, err := (dial.Dialer{}).LocalIP(ctx, "192.0.2.1:9"); err == nil { // No packet is sent.
+		return ip
+	}
+	addrs, _ := net.InterfaceAddrs()
+	for _, a := range addrs {
+		if network, ok := a.(*net.IPNet); ok && network.IP.IsGlobalUnicast() {
+			return network.IP.String()
+		}
+	}
+	return "127.0.0.1"
+}
+
+// secretRemedy tells how to give all replicas the same CA.
+const secretRemedy = "start every replica with the same --secret-file or DPT_SECRET, made with openssl rand -hex 32"
+
+// logAuthority reports where the coordinator's own CA, if any, comes from.
+func (o *options) logAuthority(cfg *coordinator.Config) {
+	ca := o.credentials.Authority()
+	if ca == nil {
+		return
+	}
+
+	dir := filepath.Dir(ca.Files.CA)
+	switch {
+	case o.credentials.Mode() == security.Secret:
+		cfg.Logger.Info("derived the CA from the secret", "dir", dir)
+	case ca.Created && cfg.Replication != nil && o.shared:
+		cfg.Logger.Warn("created a CA that replicas on other machines do not trust", "dir", dir, "remedy", secretRemedy)
+	case ca.Created:
+		cfg.Logger.Debug("created a CA", "dir", dir)
+	}
+}
+
+// explainOtherCA adds the remedy to a dial error if the peer has another secret, or none. It keeps
+// errors about the user's own certificates, which may be in rotation.
+func (o *options) explainOtherCA(err error) error {
+	switch {
+	case o.credentials.Authority() == nil || !auth.IsUnknownCA(err):
+		return err
+	case o.credentials.Mode() == security.UserCA:
+		return fmt.Errorf("%w, and this one has no secret; %s", coordinator.ErrOtherCA, secretRemedy)
+	}
+	return fmt.Errorf("%w, so their secrets differ or one has none; %s", coordinator.ErrOtherCA, secretRemedy)
+}
+
+// usesTokens reports whether workers are expected to join with a token.
+func (o *options) usesTokens(cfg *coordinator.Config) bool { return cfg.Authority != nil && o.shared }
+
+// workerCommand returns the command for a worker that needs no token.
+func (o *options) workerCommand(cfg *coordinator.Config) string {
+	return cli.Invocation("dpt-worker", "--coord", cfg.JoinAddr) + o.credentials.WorkerFlags()
+}
+
+// announce tells how to add a worker.
+func (o *options) announce(
+	ctx context.Context, tokens coordpb.TokensClient, cfg *coordinator.Config, log cli.Log, w io.Writer,
+) {
+	switch {
+	case o.usesTokens(cfg):
+		announceToken(ctx, tokens, cfg, log, w)
+	case o.local || log.Quiet:
+	case log.HumanReadable():
+		text := "\nTo add a worker, run:\n\n    " + o.workerCommand(cfg) + "\n\n"
+		if cli.Loopback(cfg.JoinAddr) {
+			text += "Only this machine can connect; " + loopbackAdvice(cfg.JoinAddr) + ".\n\n"
+		}
+		fmt.Fprint(w, cli.Fit(w, text))
+	case cli.Loopback(cfg.JoinAddr):
+		cfg.Logger.Info("to add a worker, run the command", "command", o.workerCommand(cfg),
+			"note", loopbackAdvice(cfg.JoinAddr))
+	default:
+		cfg.Logger.Info("to add a worker, run the command", "command", o.workerCommand(cfg))
+	}
+}
+
+// loopbackAdvice tells how to open a coordinator that listens on the loopback address addr.
+func loopbackAdvice(addr string) string {
+	_, port, _ := net.SplitHostPort(addr)
+	return "for workers on other machines, restart with --listen :" + port
+}
+
+// announceToken waits for a leader, and has it store the preset token or, if that is nil, create
+// one. It then prints the worker's command, which is the only output that contains a new token.
+func announceToken(
+	ctx context.Context, tokens coordpb.TokensClient, cfg *coordinator.Config, log cli.Log, w io.Writer,
+) {
+	preset := cfg.PresetToken
+	logger := cfg.Logger
+	request := &coordpb.CreateToken{TtlSeconds: int64(auth.DefaultTokenTTL.Seconds())}
+	if preset != nil {
+		request = &coordpb.CreateToken{Preset: preset.Reveal()}
+	}
+
+	for {
+		t, err := tokens.Create(ctx, request)
+		switch {
+		case err == nil && preset != nil:
+			logger.Info("workers can join with the preset token", "token", preset.ID,
+				"coord", strings.Join(t.Addrs, ","))
+		case err == nil && log.JSON():
+			logger.Info("to add a worker, run the command on any machine",
+				"command", flags.TokenCommand("dpt-worker", t))
+		case err == nil:
+			fmt.Fprint(w, cli.Fit(w, instructions(t, cfg)))
+		case ctx.Err() != nil:
+		case client.IsUnavailable(err):
+			if sleep.For(ctx, 100*time.Millisecond) == nil {
+				continue
+			}
+		default:
+			logger.Warn("failed to create a join token; run dpt token create", "reason", dial.Reason(err))
+		}
+
+		return
+	}
+}
+
+// instructions returns the commands with which other machines join and watch the coordinator.
+func instructions(t *coordpb.CreatedToken, cfg *coordinator.Config) string {
+	text := fmt.Sprintf("\nTo add a worker, run this on any machine within %.0f hours:\n\n    %s\n\n",
+		auth.DefaultTokenTTL.Hours(), flags.TokenCommand("dpt-worker", t))
+	if cfg.Queue {
+		return text + fmt.Sprintf("To submit and watch jobs from another machine, run this here:\n\n    %s\n\n",
+			cli.Invocation("dpt token create", "--role", "user", "--coord", cfg.JoinAddr))
+	}
+	return text + fmt.Sprintf("To watch the job and download its result (dpt status and dpt dashboard "+
+		"take the same token):\n\n    %s\n\n", flags.TokenCommand("dpt wait --fetch result", t))
+}

@@ -1,0 +1,144 @@
+package traincmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags/security"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/outputs"
+	"github.com/dptune/dpt/coordinator/resolver"
+	"github.com/dptune/dpt/internal/fault"
+	"github.com/dptune/dpt/model/hub"
+)
+
+// ResumeOptions configures [ResumeRun].
+type ResumeOptions struct {
+	Steps              int64 // Steps or Epochs, if positive, is the new total.
+	Epochs             int
+	Threads            int // Threads, if positive, replaces the run's number.
+	AllowMixedNumerics bool
+	// Credentials holds the credential flags that were typed, as --NAME=VALUE. They replace all of the
+	// run's own, because a mix of two modes could only be refused.
+	Credentials []string
+}
+
+// credentialsKey records the mode of the credentials among the flags in job.json. The value of
+// --secret is not recorded, so nothing else would show that the run needs it.
+const credentialsKey = "credentials"
+
+// transientFlags apply to one command rather than to its run.
+var transientFlags = []string{"out", "resume", "overwrite", "config", "log-format", "log-level", "quiet"}
+
+// ResumeRun continues or extends the standalone run in dir. It repeats the run's command with
+// --resume, and with the settings in job.json instead of the job's flags.
+func ResumeRun(ctx context.Context, dir string, r ResumeOptions, std cli.IO) error {
+	f, err := readResumable(dir, r)
+	if err != nil {
+		return fault.Permanent(fmt.Errorf("cannot resume %s: %w", dir, err))
+	}
+
+	bind := newTrainCommand
+	if _, isCoordinator := f.Flags["local"]; isCoordinator {
+		bind = newCommand
+	}
+	cfg, o := defaults()
+	log := cli.DefaultLog()
+	cmd, jobFlags := bind(&cfg, &o, &log)
+
+	if len(r.Credentials) > 0 && !cmd.Has("insecure") {
+		return fault.Permanent(fmt.Errorf("credential flags have no effect on %s, because a run of dpt train admits "+
+			"only its own workers; omit them", dir))
+	}
+
+	resolved := &resolver.Resolved{Settings: *f.Request}
+	args := append([]string{"--resume", "--out=" + dir}, r.Credentials...)
+	defaultValues := cmd.Values()
+	for _, name := range slices.Sorted(maps.Keys(f.Flags)) {
+		value := f.Flags[name]
+		switch {
+		case slices.Contains(jobFlags.Names(), name):
+			resolved.Origins = append(resolved.Origins, resolver.Origin{Name: name, Value: value})
+		case !cmd.Has(name) || slices.Contains(transientFlags, name):
+		case len(r.Credentials) > 0 && slices.Contains(security.Names, name):
+		case value != defaultValues[name] || name == "listen": // Its default depends on other flags.
+			args = append(args, "--"+name+"="+value)
+		}
+	}
+
+	if err := cmd.Parse(args); err != nil {
+		return err
+	}
+	if err := o.check(cmd, jobFlags, &cfg); err != nil {
+		return err
+	}
+	hadSecret := f.Flags[credentialsKey] == string(security.Secret)
+	if hadSecret && o.credentials.Mode() == security.UserCA {
+		return fault.Permanent(fmt.Errorf("cannot resume %s: it was started with a secret, which is not recorded, and "+
+			"without which its workers and replicas cannot connect; pass --secret-file, or set DPT_SECRET", dir))
+	}
+
+	o.resumes = cli.Invocation("dpt resume", dir)
+	resolve := func() (*resolver.Resolved, error) { return resolved, nil }
+	return o.run(ctx, cmd, resolve, &cfg, log.For(std.Err), std)
+}
+
+// readResumable reads the job.json of a standalone run that still has its state, and applies r to
+// its request and flags.
+func readResumable(dir string, r ResumeOptions) (*outputs.JobFile, error) {
+	f, err := outputs.ReadJobFile(dir)
+	switch {
+	case err != nil:
+		return nil, err
+	case f == nil:
+		return nil, errors.New("it has no job.json; pass the output directory of dpt train or dpt-coord")
+	case f.Flags["queue"] == "true":
+		return nil, errors.New("it belongs to a queue; pass --coord and the job's name")
+	case f.Request == nil:
+		return nil, fmt.Errorf("its job.json has no settings: %w", job.ErrOtherFormat)
+	}
+	if err := f.Request.CheckFormat(); err != nil {
+		return nil, err
+	}
+	// A replica that has lost its state gets it from the others.
+	replicated := f.Flags["peers"] != "" || f.Flags["peers-dns"] != ""
+	if _, err := os.Stat(cmp.Or(f.Flags["state-dir"], filepath.Join(dir, "state"))); err != nil && !replicated {
+		return nil, fmt.Errorf("%w; restore the state, or start a new run from the adapter with --init", err)
+	}
+
+	// Like dpt train, a command that is repeated after its last step completes the outputs.
+	var finishedAt int64
+	total := cmp.Or(r.Steps, int64(r.Epochs)*f.Settings.StepsPerEpoch)
+	if repeated := total == f.Step && total == f.Settings.Steps; f.Finished && !repeated {
+		finishedAt = f.Step
+	}
+	if err := f.Request.Extend(f.Settings, finishedAt, r.Steps, r.Epochs); err != nil {
+		return nil, err
+	}
+
+	f.Request.Model = f.Settings.Model
+	if _, err := os.Stat(f.Request.Model); err != nil {
+		f.Request.Model = hub.NameOf(f.Request.Model) // Download the same commit again.
+	}
+
+	f.Flags = maps.Collect(maps.All(f.Flags)) // A run of the Go API may have none.
+	f.Flags["steps"] = fmt.Sprint(f.Request.Steps)
+	f.Flags["epochs"] = fmt.Sprint(f.Request.Epochs)
+	if r.Threads > 0 {
+		f.Flags["threads"] = fmt.Sprint(r.Threads)
+	}
+	if r.AllowMixedNumerics {
+		f.Flags["allow-mixed-numerics"] = "true"
+	}
+	if f.Flags["peers-dns"] != "" {
+		delete(f.Flags, "peers") // They were derived from it.
+	}
+	return f, nil
+}

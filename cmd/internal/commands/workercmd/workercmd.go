@@ -1,0 +1,250 @@
+// Package workercmd implements dpt-worker. The other programs link it to start local workers.
+package workercmd
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/cmd/internal/flags/security"
+	"github.com/dptune/dpt/cmd/internal/localworkers"
+	"github.com/dptune/dpt/cmd/internal/web/metrics"
+	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/coordinator/endpoints"
+	"github.com/dptune/dpt/internal/awake"
+	"github.com/dptune/dpt/internal/fault"
+	"github.com/dptune/dpt/internal/net/download"
+	"github.com/dptune/dpt/internal/userdir"
+	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/worker"
+)
+
+// MainIfSubprocess runs a worker and exits if package localworkers started this process.
+func MainIfSubprocess() {
+	if len(os.Args) > 1 && os.Args[1] == localworkers.Command {
+		cmd := New()
+		cmd.CommandLineOnly = true
+		cli.Main(cmd, os.Args[2:])
+	}
+}
+
+const name = "dpt-worker"
+
+type workerFlags struct {
+	coord              []string
+	endpoints          *endpoints.Set // endpoints holds coord and the addresses learned from it.
+	listen, advertise  string
+	id                 string
+	modelDir, cacheDir string
+	waitTimeout        time.Duration
+	stopWaiting        func() bool // stopWaiting ends the limit on the waits before worker.Run.
+	joined             atomic.Bool // joined is set once a coordinator has admitted the worker.
+	cacheGB            float64
+	security           security.Flags
+	monitor            flags.HTTP
+	engine             flags.Device
+	log                cli.Log
+}
+
+// New returns the dpt-worker command.
+func New() *cli.Command {
+	f := workerFlags{coord: []string{"127.0.0.1:7070"}, cacheGB: 50, log: cli.DefaultLog()}
+	cmd := cli.NewCommand(name, "[flags]",
+		"Join a coordinator and compute gradients until its job finishes. Use the command that the "+
+			"coordinator prints. The backbone is downloaded from it and cached if necessary. Workers can be stopped "+
+			"and restarted at any time, and retry while the coordinator is unreachable.")
+	cmd.Short = "Run a training worker"
+	cmd.Common = []string{"coord", "token", "gpu", "cpu", "dtype", "threads", "listen", "advertise"}
+	cmd.Engines = model.Engines()
+	g := cmd.Group("Cluster")
+	g.Strings(&f.coord, "coord", "connect to any of the coordinator replicas at `ADDRESS,...`; the worker learns the "+
+		"others", cli.HostPort)
+	f.security.BindToken(cmd, g, "join with the `TOKEN` that dpt-coord or dpt token printed")
+	g.String(&f.listen, "listen", "listen for all-reduce traffic on `ADDRESS`; port 0 picks a free port", cli.HostPort).
+		DefaultText("127.0.0.1:0, or all interfaces for a remote coordinator")
+	g.String(&f.advertise, "advertise", "advertise `ADDRESS` to the other workers", cli.HostPort).
+		DefaultText("the listen address")
+	g.String(&f.id, "id", "identify this worker by the unique `NAME`", cli.NotEmpty).
+		DefaultText("host name, PID and a random suffix")
+	g.Duration(&f.waitTimeout, "wait-timeout", "give up after this long without a coordinator",
+		cli.AtLeast(time.Duration(0))).DefaultText("no limit")
+	f.security.BindTLS(cmd.Group("Security"))
+	f.security.BindRoleless(cmd.Group("Security"))
+	f.monitor.Bind(cmd.Group("Monitoring"))
+	g = cmd.Group("Backbone")
+	g.String(&f.modelDir, "model", "load the backbone from `DIR`").
+		DefaultText("the coordinator's path, or a downloaded copy")
+	g.String(&f.cacheDir, "cache", "cache downloaded backbones in `DIR`, which workers may share", cli.NotEmpty).
+		DefaultText("dpt/models in the user's cache directory")
+	g.Float(&f.cacheGB, "cache-size", "limit the cache to `GB`, evicting the least recently used models",
+		cli.MoreThan(0.0))
+	f.engine.Bind(cmd.Group("Engine"))
+	f.log.Bind(cmd.Group("Logging"))
+	cmd.Examples = []cli.Example{
+		{Text: "A worker on the coordinator's machine:", Command: name + " --coord 127.0.0.1:7070"},
+		{Text: "A worker on another machine:", Command: name + " --coord trainer:7070 --token TOKEN --gpu 0"},
+	}
+
+	cmd.Run = func(ctx context.Context, std cli.IO) error {
+		ctx, giveUp := context.WithCancelCause(ctx)
+		defer giveUp(nil)
+		waiting := awake.AfterFunc(cmp.Or(f.waitTimeout, math.MaxInt64), func() {
+			giveUp(fmt.Errorf("%w at %s for %v", worker.ErrNoCoordinator, strings.Join(f.coord, ","), f.waitTimeout))
+		})
+		defer waiting.Stop()
+		f.stopWaiting = waiting.Stop
+
+		return classify(ctx, f.start(ctx, cmd, std))
+	}
+
+	return cmd
+}
+
+// classify sets the exit code of a worker's error. Only the coordinator can tell that the job
+// cannot succeed, so every other failure is this machine's.
+func classify(ctx context.Context, err error) error {
+	if err == nil {
+		return nil
+	}
+	err = cmp.Or(context.Cause(ctx), err)
+	if _, stopped := errors.AsType[*cli.Interrupted](err); stopped {
+		return fmt.Errorf("left the job (%w); run the same command to rejoin", err)
+	}
+	if failure, ok := errors.AsType[*worker.PermanentError](err); ok && failure.Aborted {
+		return fault.Permanent(err)
+	}
+
+	if _, usage := errors.AsType[*cli.UsageError](err); usage {
+		return err
+	}
+	if errors.Is(err, worker.ErrNoCoordinator) {
+		err = fmt.Errorf("%w; unless the job has ended, check --coord or raise --wait-timeout", err)
+	}
+	return &cli.FaultyError{Err: err}
+}
+
+// start obtains the worker's credentials and runs it.
+func (f *workerFlags) start(ctx context.Context, cmd *cli.Command, std cli.IO) error {
+	options, err := f.engine.Options(cmd)
+	if err != nil {
+		return err
+	}
+
+	logger := f.log.Logger(std.Err)
+	credentials, err := f.findCredentials(cmd)
+	if err != nil {
+		return err
+	}
+	if err := f.check(cmd, credentials); err != nil {
+		return err
+	}
+
+	f.endpoints = flags.Endpoints(f.coord)
+	return f.withCredentials(ctx, credentials, logger, func(ctx context.Context, secure *auth.Transport) error {
+		return f.run(ctx, options, secure, credentials.Mode(), logger)
+	})
+}
+
+// check chooses the default listen address and validates the network flags.
+func (f *workerFlags) check(cmd *cli.Command, credentials security.Credentials) error {
+	defaultListen := "127.0.0.1:0"
+	if slices.ContainsFunc(f.coord, func(addr string) bool { return !cli.Loopback(addr) }) {
+		defaultListen = ":0"
+	}
+	f.listen = cmp.Or(f.listen, defaultListen)
+	return f.monitor.Check(cmd, credentials)
+}
+
+func (f *workerFlags) run(
+	ctx context.Context, options model.Options, secure *auth.Transport, mode security.Mode, logger *slog.Logger,
+) error {
+	port, err := f.monitor.Open("dpt-worker", secure, mode, logger)
+	if err != nil {
+		return err
+	}
+	defer port.Close()
+
+	observer := metrics.NewWorker()
+	if port != nil {
+		port.Register(observer)
+		port.AddCheck("worker", observer.Ready)
+		port.SetLiveness(observer.Alive)
+	}
+
+	listener, err := cli.Listen("listen", f.listen)
+	if err != nil {
+		return err
+	}
+	defer listener.Close()
+
+	resolver := addressResolver{logger: logger}
+	advertise := f.advertise
+	if advertise == "" {
+		advertise, err = resolver.findAddr(ctx, listener.Addr(), f.endpoints.Addrs())
+		if err != nil {
+			return err
+		}
+	}
+
+	if host, _, err := net.SplitHostPort(advertise); err == nil {
+		if err := secure.ForPeer(auth.Worker).CheckHost(host); err != nil {
+			return fmt.Errorf("%w; use --advertise to set a different address", err)
+		}
+	}
+	if err := resolver.awaitName(ctx, advertise); err != nil {
+		return err
+	}
+
+	f.stopWaiting()
+	return worker.Run(ctx, worker.Config{
+		Coordinators: f.coord, Endpoints: f.endpoints, ID: cmp.Or(f.id, newID()),
+		Listener: listener, Advertise: advertise, Model: f.modelDir, WaitTimeout: f.waitTimeout,
+		Cache:   f.modelCache(logger),
+		Options: options, Version: cli.Version(), Logger: logger, Observer: joinObserver{observer, &f.joined},
+		Credentials: worker.Credentials{
+			Coordinator:     secure.CoordinatorCredentials(),
+			AllReduceServer: secure.RequireRole(auth.Worker).ServerCredentials("the all-reduce"),
+			AllReduceClient: secure.ForPeer(auth.Worker).ClientCredentials("the all-reduce peer", true),
+		},
+	})
+}
+
+// modelCache returns the cache of downloaded backbones, or nil if no directory is writable. That is
+// not an error, because the worker may find the backbone at the coordinator's path.
+func (f *workerFlags) modelCache(logger *slog.Logger) *download.Cache {
+	cache := &download.Cache{Dir: f.cacheDir, Max: int64(f.cacheGB * 1e9), Logger: logger}
+	if f.cacheDir != "" || f.modelDir != "" { // A worker with --model downloads nothing.
+		return cache
+	}
+
+	dir, err := userdir.Cache("models")
+	if err != nil {
+		logger.Warn("cannot download backbones; set --cache to a writable directory", "reason", err)
+		return nil
+	}
+	cache.Dir = dir
+	return cache
+}
+
+func newID() string {
+	host, err := os.Hostname()
+	if err != nil {
+		host = "worker"
+	}
+	var nonce [3]byte
+	rand.Read(nonce[:])
+	return fmt.Sprintf("%s-%d-%s", host, os.Getpid(), hex.EncodeToString(nonce[:]))
+}

@@ -1,0 +1,167 @@
+package jobflags
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/coordinator/resolver"
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/fault"
+)
+
+// columnFlags defines a task without a task config.
+type columnFlags struct {
+	text          []string
+	label, target string
+	targetList    string
+	messages      string
+	completion    string // completion is set only if the columns are recognized.
+	reading       flags.Dialect
+	dialect       dataset.Dialect // dialect is the result of reading.
+	flagNames     []string
+}
+
+func (f *Flags) bindColumns() {
+	c := &f.columns
+	g := f.group("Columns (instead of a task)")
+	g.Strings(&c.text, "text-column", "read the input from column `NAME`; may be repeated")
+	g.String(&c.label, "label-column", "predict the labels in column `NAME`", oneColumn(&c.label))
+	g.String(&c.target, "target-column", "generate the text in column `NAME`", oneColumn(&c.target))
+	flags.BindTargetList(g, &c.targetList)
+	g.String(&c.messages, "messages-column", "learn the assistant's turns of the conversations in column `NAME`",
+		cli.NotEmpty).DefaultText("that of OpenAI's, ShareGPT's, TRL's or Alpaca's format")
+	c.reading.Bind(g)
+	c.flagNames = g.Names()
+}
+
+// oneColumn rejects a second answer column, which would otherwise replace the first.
+func oneColumn(current *string) cli.Check[string] {
+	return func(name string) error {
+		if *current != "" && *current != name {
+			return fmt.Errorf("the answer is already column %q; join several labels in one column, or give each "+
+				"reference its own row", *current)
+		}
+		return nil
+	}
+}
+
+func (f *Flags) hasColumns() bool { return slices.ContainsFunc(f.columns.flagNames, f.cmd.Changed) }
+
+// trainingFile returns data if it is a data file, or else the first file in that directory that is
+// named as a training split. It returns "" if there is none.
+func trainingFile(data string) string {
+	entries, err := os.ReadDir(data)
+	if err != nil && dataset.IsDataFile(data) {
+		return data
+	}
+	for _, e := range entries {
+		if dataset.IsDataFile(e.Name()) && dataset.SplitOfFile(e.Name()) == "train" {
+			return filepath.Join(data, e.Name())
+		}
+	}
+	return ""
+}
+
+func describeColumns(file string, names []string) string {
+	return fmt.Sprintf("%s has the columns %.40q", file, names[:min(len(names), 20)])
+}
+
+// explain makes an error in the training file name the flag that fixes it.
+func (f *Flags) explain(err error, file string) error {
+	if fault.IsIO(err) {
+		return err
+	}
+	if _, ok := errors.AsType[*dataset.DialectError](err); ok {
+		return f.cmd.Usagef("%s", flags.NameInError(err))
+	}
+
+	c := f.columns
+	names, _ := dataset.Columns(file, c.dialect) // err covers a file that cannot be read.
+	kinds := append([]string{"label", "target", "messages"}, slices.Repeat([]string{"text"}, len(c.text))...)
+	requested := append([]string{c.label, c.target, c.messages}, c.text...)
+	for i, name := range requested {
+		outer, _, _ := strings.Cut(name, ".")
+		found := slices.Contains(names, name) || slices.Contains(names, outer)
+		if name != "" && names != nil && !found {
+			return f.cmd.Usagef("--%s-column %s: %s; choose one, or set --columns if the file has no header, or "+
+				"--delimiter if it has another separator", kinds[i], name, describeColumns(file, names))
+		}
+	}
+	return fault.Permanent(flags.NameInError(err))
+}
+
+// checkColumns validates the column flags and returns the columns. Without any, it selects the
+// conversations of a file. hasModel tells whether another flag determines the model.
+func (f *Flags) checkColumns(data string, hasModel bool) (*resolver.Columns, error) {
+	c := &f.columns
+	c.dialect = c.reading.Apply(f.cmd, dataset.Dialect{})
+
+	answer := c.label + c.target
+	statErr := cli.ExistingFile(data)
+	switch {
+	case f.cmd.Changed("task") || f.cmd.Changed("tasks"):
+		return nil, f.cmd.Usagef("--task cannot be combined with column flags; set the columns in the task config")
+	case data == "":
+		return nil, f.cmd.Usagef("--data is missing; pass the file that has these columns")
+	case fault.IsIO(statErr):
+		return nil, f.cmd.Usagef("--data %s: %v", data, statErr)
+	case dataset.IsDataFile(data) && statErr != nil:
+		return nil, f.cmd.Usagef("--data %s: no such file; pass the path of the training file", data)
+	case c.messages != "" && (len(c.text) > 0 || answer != ""):
+		return nil, f.cmd.Usagef("--messages-column holds both the input and the answer; omit the other column flags")
+	case c.label != "" && c.target != "":
+		return nil, f.cmd.Usagef("pass --label-column to classify or --target-column to generate text, but not both")
+	case c.messages == "" && (len(c.text) == 0 || answer == ""):
+		if err := f.selectMessagesColumn(data); err != nil {
+			return nil, err
+		}
+	}
+
+	switch {
+	case !hasModel && c.messages != "":
+		return nil, f.cmd.Usagef("--model is missing; pass a chat model, such as HuggingFaceTB/SmolLM2-135M-Instruct")
+	case !hasModel && c.label == "":
+		return nil, f.cmd.Usagef("--model is missing; pass a model that generates text, such as google/flan-t5-small")
+	case slices.Contains(c.text, answer):
+		return nil, f.cmd.Usagef("column %q is both an input and the answer; choose different columns", answer)
+	case strings.ContainsAny(strings.Join(c.text, "")+c.messages, "{}"):
+		return nil, f.cmd.Usagef("an input column needs a name without braces; rename the column")
+	}
+
+	return &resolver.Columns{
+		Text: c.text, Label: c.label, Target: c.target, Messages: c.messages, Completion: c.completion,
+		TargetList: c.targetList, Dialect: c.dialect,
+	}, nil
+}
+
+// selectMessagesColumn completes the column flags if none names a column and the training file has
+// the usual columns of conversations. Otherwise, it returns an error that lists the file's columns.
+func (f *Flags) selectMessagesColumn(data string) error {
+	const remedy = "pass --text-column NAME, and --label-column NAME to classify or --target-column NAME to " +
+		"generate text"
+	c := &f.columns
+
+	file := trainingFile(data)
+	if file == "" {
+		return f.cmd.Usagef(remedy)
+	}
+	names, err := dataset.Columns(file, c.dialect)
+	if err != nil {
+		return f.explain(err, file)
+	}
+
+	namesColumn := len(c.text) > 0 || c.label != "" || c.target != ""
+	messages, completion := dataset.ConversationColumns(names)
+	if namesColumn || messages == "" {
+		return f.cmd.Usagef("%s; %s", describeColumns(file, names), remedy)
+	}
+	c.messages = messages
+	c.completion = completion
+	return nil
+}

@@ -1,0 +1,249 @@
+// Package jobflags binds job settings to flags for the commands that start jobs.
+package jobflags
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"strings"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/cmd/internal/flags/models"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/resolver"
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/optim"
+)
+
+// fromRecipe describes the default of a flag that a recipe can set.
+const fromRecipe = "from the recipe"
+
+// Flags holds the flags that are bound to a request for a job.
+type Flags struct {
+	// InspectRemote, if set, describes the files that are unavailable on this machine.
+	InspectRemote func(context.Context, job.Files) (job.Description, error)
+
+	cmd     *cli.Command
+	request resolver.Request
+	groups  []*cli.Group
+	columns columnFlags
+	// optionals copy the flags whose zero value is a valid choice to the request, if they were set.
+	optionals []func()
+}
+
+// Bind binds all job flags.
+func Bind(cmd *cli.Command) *Flags {
+	f := &Flags{cmd: cmd}
+	s := &f.request
+	defaults := job.PaperSettings()
+
+	g := f.group("Job")
+	g.String(&s.Model, "model", "adapt "+models.Usage+"; without one, SuperGLUE tasks use an embedded tiny T5").
+		DefaultText("a sentence encoder with --label-column").Alias("model-name-or-path")
+	f.bindData(g)
+	g.String(&s.Task, "task", "train on a SuperGLUE `TASK` or a task config FILE.toml; the built-in tasks are "+
+		strings.Join(dataset.Tasks(), ", ")+" and "+dataset.Pairs+" (source and target columns); a comma-separated "+
+		"list trains one adapter on a mixture", CheckTasks).DefaultText("the column flags, or rte")
+	g.Choice(&s.Mixture, "mixture",
+		"sample multiple tasks in proportion to their sizes, or equally",
+		job.Mixtures...).DefaultText("proportional")
+	g.Int(&s.MixtureLimit, "mixture-limit", "cap each task's size at `K` examples when weighting a "+
+		"proportional mixture",
+		cli.AtLeast(1)).DefaultText("262144")
+	g.Int(&s.Shots, "shots", "train on `K` randomly sampled examples (the paper uses 8, 16 and 32); 0 uses all",
+		cli.AtLeast(0))
+	g.Uint64(optional(f, "seed", &s.Seed, defaults.Seed), "seed", "seed the initialization and the data order")
+
+	f.bindColumns()
+
+	g = f.group("Prompt")
+	g.Choice(&s.Method, "method", methodHelp(), adapter.MethodNames()...).
+		DefaultText(fromRecipe)
+	g.Int(&s.PromptLength, "prompt-length", "use `N` virtual tokens (c in the paper)",
+		cli.Between(1, 1<<16)).Alias("num-virtual-tokens").DefaultText(fromRecipe)
+	g.Choice(&s.PromptLayers, "prompt-layers", "prepend DPT's prompt to the source (input), or give each attention "+
+		"sublayer of the decoder, or all of them, its own prompt of extra keys and values", adapter.PromptLayers...).
+		DefaultText(fromRecipe)
+	bottleneck, bottleneckDefault := bottleneckHelp()
+	g.Int(&s.Bottleneck, "bottleneck", bottleneck, cli.Between(1, 1<<20)).
+		DefaultText(fromRecipe + ", or " + bottleneckDefault + ", per-layer dpt 4")
+	g.Choice(&s.InitFrom, "init-from", "initialize from a normal distribution (gaussian), from U(-0.5, 0.5) as in "+
+		"the paper's code (uniform), from embeddings of the 5,000 most frequent tokens (vocabulary), or from label "+
+		"embeddings followed by such tokens (labels)", adapter.InitFroms...).
+		DefaultText(fromRecipe + ", or " + initFromDefault())
+	g.Float(&s.InitStd, "init-std", "set the standard deviation of Gaussian initialization", cli.MoreThan(0.0)).
+		DefaultText(fmt.Sprint(defaults.InitStd))
+	g.String(&s.InitText, "init-text", "initialize from the token embeddings of `TEXT`, repeated to the prompt length",
+		cli.NotEmpty).DefaultText("--init-from")
+	g.String(&s.Init, "init", "initialize from `RUN`: a run directory or an adapter, whose model, method and sizes "+
+		"become the defaults").DefaultText("--init-from")
+
+	g = f.group("LoRA")
+	g.Int(&s.LoRARank, "lora-r", "set the rank of the updates", cli.AtLeast(1)).
+		DefaultText(fromRecipe + ", or 8").Alias("lora-rank")
+	g.Float(&s.LoRAAlpha, "lora-alpha", "scale the updates by this value divided by the rank", cli.MoreThan(0.0)).
+		DefaultText("the rank")
+	g.String(&s.LoRATargets, "target-modules", "adapt all-linear or the comma-separated `MODULES`, named as in "+
+		"Transformers: q,v in T5, query,value in BERT, and q_proj,v_proj in Llama and Qwen", cli.NotEmpty).
+		DefaultText(fromRecipe + ", or those two").Alias("lora-target-modules")
+
+	g = f.group("Head")
+	g.Choice(&s.Head, "head", "predict with a classifier on the encoder output (linear) or with the decoder (lm)",
+		job.Heads...).DefaultText(fromRecipe)
+	g.Float(&s.HeadLR, "head-lr", "set the peak learning rate of a linear head", cli.MoreThan(0.0)).
+		DefaultText("from the recipe, or 0.005")
+	g.Choice(&s.ClassWeights, "class-weights", "weight the loss of a linear head by inverse class frequency (balanced)",
+		adapter.ClassWeightings...).DefaultText("none")
+	f.bindTraining()
+	return f
+}
+
+// BindShared binds only the data, training and evaluation flags, which a sweep's jobs share.
+func BindShared(cmd *cli.Command) *Flags {
+	f := &Flags{cmd: cmd}
+	f.bindData(f.group("Data"))
+	f.bindColumns()
+	f.bindTraining()
+	return f
+}
+
+func (f *Flags) group(title string) *cli.Group {
+	g := f.cmd.Group(title)
+	f.groups = append(f.groups, g)
+	return g
+}
+
+// optional returns the variable for the flag with the given name, which starts at the default that
+// the help shows. If the flag is set, choice points to the variable in the request.
+func optional[T any](f *Flags, name string, choice **T, shownDefault T) *T {
+	variable := new(shownDefault)
+	f.optionals = append(f.optionals, func() {
+		if f.cmd.Changed(name) {
+			*choice = variable
+		}
+	})
+	return variable
+}
+
+func (f *Flags) bindData(g *cli.Group) {
+	s := &f.request
+	g.String(&s.Tokenizer, "tokenizer", "load the tokenizer from `FILE` or a directory").DefaultText("the model's")
+	g.String(&s.Data, "data", "train on `PATH`: a CSV, JSON or Parquet file, a directory, or a dataset on the hub; "+
+		"a directory holds the splits, or one subdirectory per task; without it, a task config uses its own "+
+		"directory, and the embedded model uses toy data")
+	g.String(&s.ValData, "val-data", "validate on the file or directory `PATH`", cli.NotEmpty).
+		DefaultText("part of --data")
+	g.String(&s.Template, "template", "format examples with template `NAME`: dpt, paper, t5, record for wsc, or "+
+		"one from the task config", cli.NotEmpty).DefaultText(fromRecipe)
+	flags.BindSourcePrefix(g, optional(f, "source-prefix", &s.SourcePrefix, "")).
+		DefaultText(`"query: " for E5, and otherwise none`)
+}
+
+func (f *Flags) bindTraining() {
+	s := &f.request
+	defaults := job.PaperSettings()
+
+	g := f.group("Training")
+	g.Choice(&s.Recipe, "recipe", "take the defaults from a budget that follows the data (standard) or from the "+
+		"authors' 100 epochs (paper); explicit flags take precedence", resolver.Recipes...).
+		DefaultText("standard, or demo for the embedded model or data")
+	g.Int(&s.Epochs, "epochs", "train for `N` epochs", cli.AtLeast(1)).Alias("num-train-epochs").
+		DefaultText(fromRecipe)
+	g.Int64(&s.Steps, "steps", "train for `N` optimizer steps; 0 uses --epochs",
+		cli.AtLeast(int64(0))).Alias("max-steps").DefaultText("--epochs")
+	g.Int(&s.BatchSize, "batch-size", "set the global batch size; it is shared by all workers", cli.Between(1, 1<<16)).
+		DefaultText(fromRecipe)
+	g.Int(&s.MicroBatch, "micro-batch", "assign work in units of `N` examples, at most --batch-size",
+		cli.AtLeast(1)).DefaultText(fromRecipe + ", or the fewest that do not slow down one worker")
+	g.Bool(optional(f, "group-by-length", &s.GroupByLength, false), "group-by-length",
+		"batch examples of similar length together, so that workers finish a step at the same time").
+		DefaultText(fromRecipe)
+	g.Bool(optional(f, "exact-gradients", &s.ExactGradients, false), "exact-gradients",
+		"sum the gradients of per-layer prompts and LoRA without rounding them, which sends up to ten times as much").
+		DefaultText(fromRecipe)
+	g.Choice(&s.Optimizer, "optimizer", "update with AdamW (adamw), or orthogonalize the momentum of the low-rank "+
+		"factors of DPT and LoRA (muon)", optim.Optimizers...).DefaultText(fromRecipe)
+	g.Float(optional(f, "lr", &s.LR, 0), "lr", "set the peak learning rate", cli.AtLeast(0.0)).
+		Alias("learning-rate").DefaultText(fromRecipe)
+	g.Float(optional(f, "warmup", &s.Warmup, defaults.Warmup), "warmup", "warm up for this fraction of the steps, "+
+		"or this many steps if above 1; the rate then decays linearly to 0", cli.AtLeast(0.0)).Alias("warmup-ratio")
+	g.Float(optional(f, "weight-decay", &s.WeightDecay, defaults.WeightDecay), "weight-decay",
+		"set the decoupled weight decay", cli.AtLeast(0.0))
+	g.Float(optional(f, "max-grad-norm", &s.MaxGradNorm, defaults.MaxGradNorm), "max-grad-norm",
+		"clip the global gradient norm; 0 disables clipping", cli.AtLeast(0.0))
+	g.Int(&s.MaxSourceLength, "max-source-length", "truncate sources to `N` tokens; </s> counts, but not the prompt; "+
+		"an encoder reads a source beyond its own maximum length in windows",
+		cli.AtLeast(1)).DefaultText(fromRecipe)
+	g.Int(&s.MaxTargetLength, "max-target-length", "truncate targets and generated outputs to `N` tokens",
+		cli.AtLeast(1)).DefaultText(fromRecipe)
+
+	for name, advice := range hints {
+		if !f.cmd.Has(name) {
+			f.cmd.Hint(name, advice)
+		}
+	}
+
+	g = f.group("Evaluation")
+	g.Int64(optional(f, "eval-every", &s.EvalEvery, 0), "eval-every",
+		"evaluate every `N` steps; 0 evaluates every epoch and -1 never",
+		cli.AtLeast(int64(-1))).Alias("eval-steps").DefaultText(fromRecipe)
+	g.Choice(&s.EvalSplit, "eval-split", "evaluate and select the best adapter on `SPLIT`: val or train",
+		"val", "validation", "train").DefaultText("val, if present")
+	g.Int(optional(f, "max-eval-samples", &s.MaxEvalSamples, 0), "max-eval-samples",
+		"evaluate a fixed random sample of `N` examples per task; 0 means all", cli.AtLeast(0)).
+		DefaultText("all, or as many as fit in a quarter of the job's time")
+	flags.BindMetrics(g, &s.Metrics).DefaultText("the task's")
+	g.String(&s.MetricForBest, "metric-for-best", "select the best step by `METRIC`: a metric of the task, first "+
+		"(the task's first metric), mean or loss", cli.NotEmpty).DefaultText(fromRecipe).Alias("metric-for-best-model")
+	g.Bool(optional(f, "eval-first", &s.EvalFirst, false), "eval-first", "also evaluate before the first step").
+		DefaultText(fromRecipe)
+	g.Int(optional(f, "patience", &s.Patience, 0), "patience", "stop after `N` consecutive evaluations without "+
+		"improvement; 0 disables early stopping; does not change the learning rate schedule", cli.AtLeast(0)).
+		DefaultText("from the recipe, or 0")
+}
+
+// FindData replaces a hub dataset in s with its directory, downloading it if necessary.
+func FindData(ctx context.Context, s *job.Settings, log *slog.Logger, w io.Writer) (err error) {
+	s.Data, err = models.FindData(ctx, s.Data, s.TaskNames(), log, w)
+	return err
+}
+
+// FindFiles is like FindData, but also finds the model.
+func FindFiles(ctx context.Context, s *job.Settings, log *slog.Logger, w io.Writer) (err error) {
+	if err := FindData(ctx, s, log, w); err != nil {
+		return err
+	}
+	s.Model, err = models.Find(ctx, s.Model, log, w)
+	return err
+}
+
+// FirstChanged returns the name of the first job flag that was set, or "".
+func (f *Flags) FirstChanged() string {
+	for _, name := range f.Names() {
+		if f.cmd.Changed(name) {
+			return name
+		}
+	}
+	return ""
+}
+
+// Names returns the names of all job flags.
+func (f *Flags) Names() (names []string) {
+	for _, g := range f.groups {
+		names = append(names, g.Names()...)
+	}
+	return names
+}
+
+// Absolute prepares settings for a remote coordinator: it makes paths absolute and pins the
+// revision of a Hub model.
+func Absolute(ctx context.Context, s *job.Settings, logger *slog.Logger) (err error) {
+	s.Model, err = models.Pin(ctx, s.Model, logger)
+	if err != nil {
+		return err
+	}
+	return s.MakeAbsolute()
+}

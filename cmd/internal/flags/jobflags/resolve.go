@@ -1,0 +1,144 @@
+package jobflags
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+
+	"github.com/dptune/dpt/cmd/internal/cli"
+	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/cmd/internal/flags/models"
+	"github.com/dptune/dpt/coordinator/client"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/coordinator/resolver"
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/fault"
+)
+
+// Resolve returns the settings of the job that the flags of [Bind] describe. The name of a dataset
+// on the hub becomes a URL for [FindData]. Warnings go to log, and download progress to w.
+func (f *Flags) Resolve(ctx context.Context, log *slog.Logger, w io.Writer) (*resolver.Resolved, error) {
+	request, err := f.sharedRequest()
+	if err != nil {
+		return nil, err
+	}
+
+	if f.definesTaskByColumns(request.Data) {
+		request.Columns, err = f.checkColumns(request.Data, request.Model != "" || request.Init != "")
+	} else if isDataFile(request.Data) {
+		err = f.cmd.Usagef("--data %s is a file, but --task finds its splits in a directory; pass the directory, or "+
+			"replace --task with --text-column and --label-column or --target-column", request.Data)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	resolved, err := f.loader(log, w).Load(ctx, request)
+	if err != nil {
+		return nil, f.Explain(err)
+	}
+	return resolved, nil
+}
+
+// Shared returns the choices that the flags of [BindShared] make for all jobs of a sweep, and the
+// task that the column flags define, or nil.
+func (f *Flags) Shared(
+	ctx context.Context, log *slog.Logger, w io.Writer,
+) (resolver.Request, *resolver.ColumnTask, error) {
+	request, err := f.sharedRequest()
+	if err != nil {
+		return request, nil, err
+	}
+	if !f.hasColumns() && !dataset.IsDataFile(request.Data) {
+		return request, nil, nil
+	}
+
+	request.Columns, err = f.checkColumns(request.Data, true)
+	if err != nil {
+		return request, nil, err
+	}
+	task, err := f.loader(log, w).ColumnTask(ctx, request)
+	if err != nil {
+		return request, nil, f.Explain(err)
+	}
+	return request, task, nil
+}
+
+// Family returns the family of a model.
+func (f *Flags) Family(ctx context.Context, model string, log *slog.Logger) (job.Family, error) {
+	family, err := f.loader(log, io.Discard).Family(ctx, model)
+	return family, f.Explain(err)
+}
+
+// sharedRequest returns the request with the parsed flags, after checking the paths of its data.
+func (f *Flags) sharedRequest() (resolver.Request, error) {
+	for _, copyToRequest := range f.optionals {
+		copyToRequest()
+	}
+	request := f.request
+	request.Metrics = flags.MetricNames(request.Metrics)
+	request.Data = resolver.DataURL(request.Data)
+
+	if cli.ExistingFile(request.Data) == nil && !resolver.IsDataPath(request.Data) {
+		return request, f.cmd.Usagef("--data %s has an unknown format; save a spreadsheet as CSV, or use the "+
+			"extension .csv, .tsv, .txt, .json, .jsonl or .parquet; %s", request.Data,
+			dataset.JoinAdvice("SOURCES", "TARGETS", "FILE.tsv"))
+	}
+	_, dataErr := os.Stat(request.Data)
+	_, valErr := os.Stat(request.ValData)
+	if err := errors.Join(dataErr, valErr); fault.IsIO(err) {
+		return request, err
+	}
+	if dataErr == nil && request.ValData != "" && valErr != nil {
+		return request, f.cmd.Usagef("--val-data %s: no such file or directory; correct the path, or omit the flag",
+			request.ValData)
+	}
+	return request, nil
+}
+
+func (f *Flags) loader(log *slog.Logger, w io.Writer) resolver.Loader {
+	return resolver.Loader{
+		Logger:        log,
+		InspectRemote: f.InspectRemote,
+		FindData: func(ctx context.Context, data string, tasks []string) (string, error) {
+			return models.FindData(ctx, data, tasks, log, w)
+		},
+		WarnUnused: func(name, reason string) {
+			log.Warn("a flag has no effect, because "+reason, "flag", "--"+name)
+		},
+	}
+}
+
+// Explain restates an error of package settings, which may be nil, in terms of the flags.
+func (f *Flags) Explain(err error) error {
+	if invalid, ok := errors.AsType[*resolver.DataError](err); ok {
+		return f.explain(invalid.Err, trainingFile(invalid.Path))
+	}
+	if invalid, ok := errors.AsType[*job.SettingError](err); ok {
+		return f.cmd.Usagef("--%s", invalid) // Settings have the same names as their flags.
+	}
+	if _, ok := errors.AsType[*resolver.TemplateError](err); ok {
+		return f.cmd.Usagef("--template %s: %s", cmp.Or(f.request.Template, string(dataset.DPT)), err)
+	}
+
+	unreadable, isModelError := errors.AsType[*resolver.ModelError](err)
+	_, isAdapterError := errors.AsType[*resolver.AdapterError](err)
+	if isModelError {
+		err = models.Explain(unreadable.Model, err)
+	}
+	if isModelError || isAdapterError {
+		_, isRemote := errors.AsType[*client.Error](err) // Such an error knows whether it is permanent.
+		if !isRemote && !job.IsUnavailable(err) && !client.IsUnavailable(err) {
+			return fault.Permanent(err)
+		}
+	}
+
+	if errors.Is(err, fs.ErrNotExist) {
+		return fault.Permanent(err)
+	}
+	return err
+}

@@ -1,0 +1,429 @@
+package dashboard
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"html/template"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dptune/dpt/cmd/internal/status/jobview"
+	"github.com/dptune/dpt/coordinator/coordpb"
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/model/hub"
+)
+
+const (
+	// maxEvents limits the retained events. The other constants limit table rows.
+	maxEvents        = 2048
+	shownEvents      = 100
+	shownEvaluations = 100
+	shownJobs        = 50
+)
+
+// view is the template data for one browser. It is not safe for concurrent use.
+type view struct {
+	Selected string // Selected is the job in the URL, or "" for the running job.
+	With     string // With names the job to compare against.
+
+	Outage      string // Outage explains why updates have stopped.
+	Job         *coordpb.Job
+	Settings    []setting
+	Last        *coordpb.JobStep
+	Evaluations []*coordpb.JobEvaluation
+	Cluster     *coordpb.Cluster
+	Events      []*coordpb.ClusterEvent
+	Other       *coordpb.Job         // Other is the job that With names.
+	Replicas    *coordpb.ReplicaList // Replicas is nil without replication.
+
+	name       string    // See Dashboard.Name.
+	now        time.Time // now is the end of the timeline.
+	spec       job.Spec  // spec is the decoded Job.Spec.
+	list       *coordpb.JobList
+	otherSteps []*coordpb.JobStep
+	otherSent  bool
+	sweeps     *sweeps
+}
+
+// setting is a row of the table of settings.
+type setting struct{ Name, Value string }
+
+// IsDigest reports whether the value is a hash, which the page abbreviates.
+func (s setting) IsDigest() bool { return strings.HasSuffix(s.Name, " digest") }
+
+func (d *Dashboard) newView(r *http.Request) *view {
+	return &view{
+		Selected: r.FormValue("job"),
+		With:     r.FormValue("with"),
+		name:     d.Name,
+		now:      time.Now(),
+		sweeps:   &d.sweeps,
+	}
+}
+
+// add merges an update into the view.
+func (v *view) add(u *coordpb.JobUpdate) {
+	markEnd(v.Job, u)
+	if u.Job != nil {
+		if u.Job.Id != v.Job.GetId() {
+			v.Last = nil
+			v.Evaluations = nil
+		}
+		if !bytes.Equal(u.Job.Spec, v.Job.GetSpec()) {
+			v.Settings = settingsOf(u.Job.Spec)
+			v.spec = parseSpec(u.Job.Spec)
+		}
+		v.Job = u.Job
+	}
+
+	if n := len(u.Steps); n > 0 {
+		v.Last = u.Steps[n-1]
+	}
+	v.Last = cmp.Or(v.Job.GetComputed(), v.Last)
+	v.Evaluations = append(v.Evaluations, u.Evaluations...)
+	if u.Cluster != nil {
+		v.Cluster = u.Cluster
+	}
+
+	v.Events = append(v.Events, u.Events...)
+	v.Events = v.Events[max(0, len(v.Events)-maxEvents):]
+	if v.Over() {
+		v.Cluster = nil
+		v.Replicas = nil
+	}
+}
+
+// jobEnd is the kind of an event that only extends the timeline to the end of a job.
+const jobEnd = "job end"
+
+// markEnd adds a jobEnd event to an update that ends a running job.
+func markEnd(before *coordpb.Job, u *coordpb.JobUpdate) {
+	if before.GetStatus() == "running" && hasEnded(u.Job) {
+		u.Events = append(u.Events, &coordpb.ClusterEvent{Kind: jobEnd, Time: time.Now().UnixNano()})
+	}
+}
+
+// interrupt records that updates have stopped, and discards what is no longer known.
+func (v *view) interrupt(err error) {
+	v.Cluster = nil
+	v.Replicas = nil
+	if !v.Over() {
+		v.Outage = explain(err)
+	}
+}
+
+// Over reports whether a standalone job has ended, so that its coordinator is expected to exit.
+func (v *view) Over() bool { return hasEnded(v.Job) && v.Job.Name == v.Job.Id }
+
+func hasEnded(j *coordpb.Job) bool {
+	return slices.Contains([]string{"finished", "failed", "cancelled"}, j.GetStatus())
+}
+
+// StatusOf returns the status of a job, unless that may have changed during an outage.
+func (v *view) StatusOf(j *coordpb.Job) string {
+	if v.Outage != "" && !hasEnded(j) {
+		return "unknown"
+	}
+	return j.GetStatus()
+}
+
+// marks returns the steps at which the job lost a worker or changed its leader.
+func (v *view) marks() (list []chartMark) {
+	labels := map[string]string{"left": "worker lost", "evicted": "worker lost", "elected": "new leader"}
+	for _, e := range v.Events {
+		if label := labels[e.Kind]; label != "" && e.Job == v.Job.GetId() && e.Step < v.Job.GetTotalSteps() {
+			list = append(list, chartMark{e.Step, label})
+		}
+	}
+	return slices.Compact(list)
+}
+
+// parseSpec decodes a job's spec. It is zero if the job has none yet.
+func parseSpec(data []byte) (spec job.Spec) {
+	_ = json.Unmarshal(data, &spec)
+	return spec
+}
+
+// ScoreName names the metric that the job's scores measure.
+func (v *view) ScoreName() string {
+	metrics := v.Job.GetBest().GetMetrics()
+	if len(v.Evaluations) > 0 {
+		metrics = v.Evaluations[0].Metrics
+	}
+	score, _ := v.spec.ScoreOf(parseScores(metrics).Metrics)
+	return score.Name
+}
+
+// parseScores decodes the metrics of an evaluation or a baseline. They are empty if there are none.
+func parseScores(data []byte) (scores dataset.Baseline) {
+	_ = json.Unmarshal(data, &scores)
+	return scores
+}
+
+// baselines returns the baselines in the measure of the job's scores, the stronger one first. They
+// record no loss, so a job that selects by it is compared in its first metric.
+func (v *view) baselines() (list []baseline) {
+	spec := v.comparedSpec()
+	trivial := parseScores(v.Job.GetMajority())
+	untuned := parseScores(v.Job.GetUntuned())
+	untuned.Name = jobview.UntunedName(v.Job)
+	for _, b := range []dataset.Baseline{untuned, trivial} {
+		if score, ok := spec.ScoreOf(b.Metrics); ok {
+			list = append(list, baseline{Name: b.Name, Metric: score.Name, Value: score.Value})
+		}
+	}
+
+	slices.SortStableFunc(list, func(a, b baseline) int { return cmp.Compare(b.Value, a.Value) })
+	return list
+}
+
+// comparedSpec returns the spec whose score compares the job with its baselines.
+func (v *view) comparedSpec() job.Spec {
+	spec := v.spec
+	if spec.MetricForBest == job.MetricLoss {
+		spec.MetricForBest = job.MetricFirst
+	}
+	return spec
+}
+
+// Unbeaten returns the stronger baseline if the best state does not beat it, and otherwise nil.
+func (v *view) Unbeaten() *baseline {
+	best, ok := v.comparedSpec().ScoreOf(parseScores(v.Job.GetBest().GetMetrics()).Metrics)
+	baselines := v.baselines()
+	if !ok || len(baselines) == 0 || best.Value > baselines[0].Value {
+		return nil
+	}
+	return &baselines[0]
+}
+
+// addOther looks up the job to compare with.
+func (v *view) addOther(ctx context.Context, jobs coordpb.JobsClient) error {
+	list, err := jobs.List(ctx, &coordpb.ListJobs{Evaluations: true, Names: []string{v.With}})
+	if err != nil {
+		return err
+	}
+
+	if len(list.Jobs) == 0 {
+		v.Other = nil
+		v.otherSteps = nil
+		return nil
+	}
+
+	before := v.Other
+	v.Other = list.Jobs[len(list.Jobs)-1]
+	sameJob := before.GetId() == v.Other.Id
+	if sameJob && before.Step == v.Other.Step && len(before.Evaluations) == len(v.Other.Evaluations) {
+		return nil
+	}
+
+	steps, err := jobs.Steps(ctx, &coordpb.ListSteps{Job: v.Other.Id})
+	if err != nil {
+		return err
+	}
+
+	v.otherSteps = steps.Steps
+	v.otherSent = false
+	return nil
+}
+
+// settingsOf returns the members of a JSON object in order.
+func settingsOf(spec []byte) (list []setting) {
+	dec := json.NewDecoder(bytes.NewReader(spec))
+	if _, err := dec.Token(); err != nil {
+		return nil
+	}
+
+	for dec.More() {
+		name, err := dec.Token()
+		if err != nil {
+			return list
+		}
+
+		var value json.RawMessage
+		if err := dec.Decode(&value); err != nil {
+			return list
+		}
+
+		text := string(value)
+		_ = json.Unmarshal(value, &text) // Unquote strings and leave other values unchanged.
+		if name == "model" {
+			text = hub.NameOf(text)
+		}
+		list = append(list, setting{strings.ReplaceAll(name.(string), "_", " "), text})
+	}
+
+	return list
+}
+
+// points returns the evaluations as chart points.
+func (v *view) points() []evaluation { return pointsOf(v.Evaluations, v.Job.GetBest()) }
+
+func pointsOf(list []*coordpb.JobEvaluation, best *coordpb.JobEvaluation) []evaluation {
+	points := make([]evaluation, len(list))
+	for i, e := range list {
+		points[i] = evaluation{
+			Step:  e.Step,
+			Split: e.Split,
+			Loss:  e.Loss,
+			Score: e.Score,
+			Best:  best != nil && e.Step == best.Step && e.Split == best.Split,
+		}
+		var metrics map[string]float64
+		if json.Unmarshal(e.Metrics, &metrics) == nil {
+			points[i].Metrics = metrics
+		}
+	}
+
+	return points
+}
+
+// Report returns the report of the best evaluation, or nil if it has none.
+func (v *view) Report() *dataset.Report {
+	var r dataset.Report
+	err := json.Unmarshal(v.Job.GetBest().GetReport(), &r)
+	if err != nil || len(r.Classes)+len(r.Samples) == 0 {
+		return nil
+	}
+	return &r
+}
+
+// NameOf returns the display name of a job.
+func (v *view) NameOf(j *coordpb.Job) string {
+	if j.Name == j.Id && len(v.list.GetJobs()) <= 1 {
+		return cmp.Or(v.name, j.Name)
+	}
+	return j.Name
+}
+
+// Title returns the job's display name.
+func (v *view) Title() string {
+	switch {
+	case v.Job != nil && (v.NameOf(v.Job) != v.Job.Id || len(v.list.GetJobs()) > 1):
+		return v.NameOf(v.Job)
+	case v.setting("task") != "":
+		return v.setting("task") // A job outside a queue has no name.
+	}
+	return "Dashboard"
+}
+
+// About summarizes the job's task, method and model.
+func (v *view) About() string {
+	var list []string
+	if task := v.setting("task"); task != "" && task != v.Title() && task != dataset.Custom {
+		list = append(list, task)
+	}
+	if method := v.setting("method"); method != "" {
+		list = append(list, method)
+	}
+
+	if v.Job != nil && len(list) > 0 {
+		model, _, _ := strings.Cut(v.setting("model"), "@")
+		if model == "" {
+			model = "embedded toy T5"
+		}
+		list = append(list, model[strings.LastIndexByte(model, '/')+1:])
+	}
+
+	return strings.Join(list, " · ")
+}
+
+func (v *view) setting(name string) string {
+	for _, s := range v.Settings {
+		if s.Name == name {
+			return s.Value
+		}
+	}
+	return ""
+}
+
+// Status returns the job's current activity as one word.
+func (v *view) Status() string {
+	switch {
+	case v.Outage != "":
+		return v.StatusOf(v.Job)
+	case v.Job == nil:
+		return "idle"
+	case v.Job.Status == "running" && v.Cluster.GetWaiting() != "":
+		return "waiting"
+	case v.Job.Status == "running" && v.Cluster.GetEvaluation() != nil:
+		return "evaluating"
+	case v.Job.Status == "running" && v.Cluster.GetFit() != nil:
+		return "fitting"
+	}
+	return v.Job.Status
+}
+
+// Running reports whether the job is running.
+func (v *view) Running() bool { return v.StatusOf(v.Job) == "running" }
+
+// SinceStep is the time since the last step if its speed is stale, and otherwise 0.
+func (v *view) SinceStep() time.Duration {
+	return time.Duration(v.Job.GetSecondsSinceStep() * float64(time.Second))
+}
+
+// Left is the time that the job will take.
+func (v *view) Left() time.Duration {
+	return time.Duration(v.Job.GetSecondsLeft() * float64(time.Second))
+}
+
+// Queue reports whether the coordinator accepts submissions. Outside a queue, a job's name is its
+// ID.
+func (v *view) Queue() bool {
+	isStandalone := func(j *coordpb.Job) bool { return j.Name == j.Id }
+	return v.list != nil && !slices.ContainsFunc(v.list.Jobs, isStandalone)
+}
+
+// Jobs returns up to shownJobs jobs, including both pending and completed ones.
+func (v *view) Jobs() []*coordpb.Job {
+	jobs := slices.Clone(v.list.GetJobs())
+	for i, j := range jobs {
+		if j.Id == v.Job.GetId() {
+			jobs[i] = v.Job // The list is refreshed less often.
+		}
+	}
+
+	queue, completed := jobview.InOrder(jobs)
+	queueLimit := max(shownJobs/2, shownJobs-len(completed))
+	queue = queue[:min(len(queue), queueLimit)]
+	completed = completed[:min(len(completed), shownJobs-len(queue))]
+	return slices.Concat(queue, completed)
+}
+
+// Next returns the ID of the first queued job, or "".
+func (v *view) Next() string {
+	for _, j := range v.list.GetJobs() {
+		if j.Status == "queued" {
+			return j.Id
+		}
+	}
+	return ""
+}
+
+// MoreJobs returns the number of jobs that Jobs omits.
+func (v *view) MoreJobs() int { return max(0, len(v.list.GetJobs())-shownJobs) }
+
+// Sweeps returns the rendered sweep tables.
+func (v *view) Sweeps() template.HTML { return v.sweeps.get(v.list) }
+
+// Leader returns the leader's ID.
+func (v *view) Leader() string { return v.list.GetLeader() }
+
+// LastEvaluations returns recent evaluations, newest first.
+func (v *view) LastEvaluations() []*coordpb.JobEvaluation {
+	last := slices.Clone(v.Evaluations[max(0, len(v.Evaluations)-shownEvaluations):])
+	slices.Reverse(last)
+	return last
+}
+
+// LastEvents returns recent events, newest first.
+func (v *view) LastEvents() []*coordpb.ClusterEvent {
+	last := slices.Clone(v.Events[max(0, len(v.Events)-shownEvents):])
+	last = slices.DeleteFunc(last, func(e *coordpb.ClusterEvent) bool { return e.Kind == jobEnd })
+	slices.Reverse(last)
+	return last
+}

@@ -1,0 +1,98 @@
+package httpserver
+
+import (
+	"crypto/subtle"
+	"net"
+	"net/http"
+	"net/url"
+
+	"github.com/dptune/dpt/cmd/internal/web/httpguard"
+	"github.com/dptune/dpt/coordinator/auth"
+)
+
+// access enforces the rules in the package documentation.
+type access struct {
+	secure   *auth.Transport
+	plain    bool
+	insecure bool
+	host     string
+	key      string
+}
+
+// forProbes protects the health and metrics endpoints, which accept any valid certificate.
+func (a access) forProbes(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.TLS == nil && !a.plain && !a.insecure && !isLoopback(r.RemoteAddr) {
+			forbid(w, "remote access requires HTTPS with a client certificate, unless plaintext probes are enabled")
+			return
+		}
+		h.ServeHTTP(w, r)
+	})
+}
+
+// forUsers applies the same authorization as the jobs service.
+func (a access) forUsers(h http.Handler) http.Handler {
+	return httpguard.CheckHost(a.host, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.TLS != nil && auth.TokenOf(r.TLS.PeerCertificates[0]) != "": // Its token may be revoked.
+			forbid(w, "this port accepts no tokens; use dpt dashboard")
+			return
+		case r.TLS != nil: // The handshake verified the certificate.
+			if err := a.secure.Policy().Check(r.TLS.PeerCertificates[0], auth.User); err != nil {
+				forbid(w, err.Error())
+				return
+			}
+		case a.key != "" && isLoopback(r.RemoteAddr):
+			requireKey(a.key, h).ServeHTTP(w, r)
+			return
+		case a.secure.Enabled():
+			forbid(w, "use HTTPS with a client certificate that has the user role")
+			return
+		case (a.plain || !a.insecure) && !isLoopback(r.RemoteAddr): // Plain probes grant nothing else.
+			forbid(w, "remote access requires TLS; enable it or connect through a tunnel")
+			return
+		}
+		h.ServeHTTP(w, r)
+	}))
+}
+
+func forbid(w http.ResponseWriter, why string) { http.Error(w, why, http.StatusForbidden) }
+
+// isLoopback reports whether a HOST:PORT is local, which includes tunnels and port forwarding.
+func isLoopback(addr string) bool {
+	host, _, err := net.SplitHostPort(addr)
+	ip := net.ParseIP(host)
+	return err == nil && ip != nil && ip.IsLoopback()
+}
+
+// requireKey admits only browsers that have opened a URL with ?key=key, and stores the key in a
+// cookie. This stops other local users from acting with the owner's certificate.
+func requireKey(key string, h http.Handler) http.Handler {
+	isKey := func(found string) bool { return subtle.ConstantTimeCompare([]byte(found), []byte(key)) == 1 }
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		// Cookies are shared across ports, so include the port in the name.
+		_, port, _ := net.SplitHostPort(r.Host)
+		name := "dpt-dashboard-" + port
+		if r.Method == http.MethodGet && isKey(r.URL.Query().Get("key")) {
+			http.SetCookie(w, &http.Cookie{
+				Name: name, Value: key, Path: "/", HttpOnly: true, SameSite: http.SameSiteStrictMode,
+			})
+			if r.URL.Path != "/" { // Tools such as go tool pprof keep no cookies.
+				h.ServeHTTP(w, r)
+				return
+			}
+
+			query := r.URL.Query()
+			query.Del("key")
+			http.Redirect(w, r, (&url.URL{Path: "/", RawQuery: query.Encode()}).String(), http.StatusSeeOther)
+			return
+		}
+
+		if c, err := r.Cookie(name); err != nil || !isKey(c.Value) {
+			http.Error(w, "missing or invalid key; open the URL that the command printed",
+				http.StatusForbidden)
+			return
+		}
+		h.ServeHTTP(w, r)
+	})
+}

@@ -1,0 +1,80 @@
+package resolver
+
+import (
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/model/adapter"
+)
+
+// The functions in this file return the values that a job inherits from its initial adapter. None
+// of them applies to a job without one.
+
+func (r *resolver) initialPath() candidate[string] {
+	if r.initial == nil {
+		return candidate[string]{}
+	}
+	return chosen(r.initial.Path)
+}
+
+func (r *resolver) inheritedMethod() candidate[string] {
+	if r.initial == nil {
+		return candidate[string]{}
+	}
+	return because(r.initial.Method, FromInitialAdapter)
+}
+
+// inheritedPromptLayers applies unless the job's method cannot have the adapter's per-layer
+// prompts.
+func (r *resolver) inheritedPromptLayers() candidate[string] {
+	if r.initial == nil {
+		return candidate[string]{}
+	}
+	applies := r.initial.PromptLayers == "" || r.initial.Method == r.Method
+	return when(applies, because(r.initial.PromptLayers, FromInitialAdapter))
+}
+
+func (r *resolver) inheritedPromptLength() candidate[int] {
+	if r.initial == nil {
+		return candidate[int]{}
+	}
+	return when(r.initial.PromptLength > 0, because(r.initial.PromptLength, FromInitialAdapter))
+}
+
+// inheritedBottleneck applies to the same method only, because each gives it its own meaning.
+func (r *resolver) inheritedBottleneck() candidate[int] {
+	if r.initial == nil {
+		return candidate[int]{}
+	}
+	return when(r.initial.Method == r.Method, because(r.initial.Bottleneck, FromInitialAdapter))
+}
+
+// inheritedTemplate applies if all of the job's tasks have the adapter's template, and both the job
+// and the adapter use built-in tasks or both use custom ones.
+func (r *resolver) inheritedTemplate() candidate[string] {
+	if r.initial == nil || r.initial.Task == nil {
+		return candidate[string]{}
+	}
+	trained := r.initial.Task
+	applies := trained.BuiltIn == r.tasks[0].Embedded() && r.allTasksHave(dataset.Template(trained.Template))
+	return when(applies, because(trained.Template, FromInitialAdapter))
+}
+
+// inheritedHead returns the adapter's kind of head, if the job's task allows it.
+func (r *resolver) inheritedHead() candidate[string] {
+	if r.initial == nil || r.Method == adapter.MethodHead || len(r.tasks) > 1 {
+		return candidate[string]{}
+	}
+	task := r.tasks[0]
+
+	// A prompt at the input transfers to another task with either kind of head. The layers that other
+	// adapters change depend on the head.
+	sameLabels := r.initial.Task != nil && r.initial.Task.HasLabelsOf(task)
+	if r.initial.HasInputPrompt() && !sameLabels {
+		return candidate[string]{}
+	}
+
+	if r.initial.LinearHead {
+		return when(task.LabelNames() != nil, because(job.HeadLinear, FromInitialAdapter))
+	}
+	return when(!task.MultiLabel(), because(job.HeadLM, FromInitialAdapter))
+}

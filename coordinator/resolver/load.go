@@ -1,0 +1,203 @@
+package resolver
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"path/filepath"
+	"slices"
+
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/fault"
+	"github.com/dptune/dpt/internal/setting"
+	"github.com/dptune/dpt/model/hub"
+	"github.com/dptune/dpt/model/prompt"
+)
+
+// Load resolves a request on this machine, and logs a warning for each choice that has no effect.
+// It downloads only the configuration of a model on the hub. logger may be nil.
+//
+// Pass the result to train.Run or to client.Client.Submit.
+func Load(ctx context.Context, request Request, logger *slog.Logger) (job.Settings, error) {
+	resolved, err := Loader{Logger: logger}.Load(ctx, request)
+	if err != nil {
+		return job.Settings{}, err
+	}
+	return resolved.Settings, nil
+}
+
+// Loader reads the [Inputs] of a request. The zero value reads them on this machine.
+type Loader struct {
+	// Logger receives warnings about the data. If it is nil, nothing is logged.
+	Logger *slog.Logger
+	// FindData returns the directory of a hub.DataURL, and any other path unchanged. It defaults to
+	// [hub.LocateData].
+	FindData func(ctx context.Context, data string, tasks []string) (dir string, err error)
+	// InspectRemote, if set, describes a model or an adapter that is unavailable on this machine. Set
+	// it to client.Client.Inspect for a job that is submitted to a queue.
+	InspectRemote func(ctx context.Context, files job.Files) (job.Description, error)
+	// WarnUnused reports a choice that has no effect. By default, Logger receives a warning.
+	WarnUnused func(name, reason string)
+}
+
+func (l Loader) logger() *slog.Logger { return cmp.Or(l.Logger, slog.New(slog.DiscardHandler)) }
+
+// Load reads the inputs of a request and resolves it. A model whose config cannot be read is an
+// error, because the defaults depend on it.
+func (l Loader) Load(ctx context.Context, request Request) (*Resolved, error) {
+	var inputs Inputs
+	var err error
+	request.Data = DataURL(request.Data)
+	if request.Init != "" {
+		request.Init, err = hub.LocateAdapter(ctx, request.Init, l.logger(), nil)
+		if err != nil {
+			return nil, fmt.Errorf("initial adapter: %w", err)
+		}
+		inputs.Initial, err = l.initialAdapter(ctx, request.Init)
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	if request.Columns == nil && request.Task == "" && dataset.IsDataFile(request.Data) {
+		names, err := dataset.Columns(request.Data, dataset.Dialect{})
+		if fault.IsIO(err) { // Otherwise inferTask rejects the empty columns.
+			return nil, err
+		}
+		request.Columns = new(Columns)
+		request.Columns.Messages, request.Columns.Completion = dataset.ConversationColumns(names)
+	}
+	if request.Columns != nil {
+		hasModel := request.Model != "" || inputs.Initial != nil && inputs.Initial.Model != ""
+		inputs.Task, err = l.inferTask(ctx, request, !hasModel)
+	} else {
+		err = request.readTasks()
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	model := firstThatApplies(modelCandidates(request, inputs.Task, inputs.Initial))
+	if model.value != "" && model.source != FromUser && model.source != FromInitialAdapter {
+		l.logger().Info("selected a sentence encoder; pass --model to use another",
+			"model", model.value, "reason", model.source)
+	}
+	inputs.Family, err = l.Family(ctx, model.value)
+	if err != nil {
+		return nil, err
+	}
+
+	mayBeNewDPT := cmp.Or(request.Method, prompt.DPT) == prompt.DPT && inputs.Initial == nil
+	if inputs.Family == job.Encoder && mayBeNewDPT && inputs.Task != nil {
+		if err := inputs.Task.measure(request); err != nil {
+			return nil, err
+		}
+	}
+
+	resolved, err := Resolve(request, inputs)
+	if err != nil {
+		return nil, err
+	}
+	l.warnUnused(resolved.Unused())
+	if inputs.losesPrefix(request) {
+		l.logger().Warn("the initial adapter was trained with a source prefix, but this job has none; " +
+			"pass the same --source-prefix, or an empty one")
+	}
+	return resolved, nil
+}
+
+// losesPrefix reports whether the initial adapter has a source prefix that the job neither inherits
+// nor replaces.
+func (inputs Inputs) losesPrefix(request Request) bool {
+	if inputs.Initial == nil || inputs.Initial.Task == nil || inputs.Task == nil {
+		return false
+	}
+	trained := inputs.Initial.Task
+	return trained.HasPrefix && !trained.HasQueryPrefix && request.SourcePrefix == nil
+}
+
+func (l Loader) warnUnused(reasons map[string]string) {
+	for _, name := range slices.Sorted(maps.Keys(reasons)) {
+		if l.WarnUnused != nil {
+			l.WarnUnused(name, reasons[name])
+		} else {
+			l.logger().Warn("a setting has no effect, because "+reasons[name], "setting", name)
+		}
+	}
+}
+
+// AdapterError reports that a job's initial adapter is unavailable or invalid.
+type AdapterError struct{ Err error }
+
+func (e *AdapterError) Error() string { return e.Err.Error() }
+func (e *AdapterError) Unwrap() error { return e.Err }
+
+// ModelError reports that the config of a job's model is unavailable, invalid or unsupported.
+type ModelError struct {
+	Model string
+	Err   error
+}
+
+func (e *ModelError) Error() string { return e.Err.Error() }
+func (e *ModelError) Unwrap() error { return e.Err }
+
+// Family returns the family of a model, which is a directory, a name on the hub, or empty for the
+// embedded model. An error is a *[ModelError].
+func (l Loader) Family(ctx context.Context, model string) (job.Family, error) {
+	description, err := l.inspect(ctx, job.Files{Model: model})
+	if err != nil {
+		return "", &ModelError{Model: model, Err: err}
+	}
+	return description.Family, nil
+}
+
+func (l Loader) initialAdapter(ctx context.Context, path string) (*job.SavedAdapter, error) {
+	description, err := l.inspect(ctx, job.Files{Adapter: path})
+	if err != nil {
+		return nil, &AdapterError{err}
+	}
+	if description.Adapter.FineTuned {
+		const want = "an adapter, but it is a fine-tuned model; pass it as the model"
+		return nil, &setting.Error{Name: "init", Found: path, Want: want}
+	}
+	return description.Adapter, nil
+}
+
+// RemoteDirectoryAdvice completes the error for a submitted model that is not on the hub. A
+// relative path such as models/t5 is also a valid name there.
+const RemoteDirectoryAdvice = "the model was taken as a name on the hub, so if it is a directory on the " +
+	"coordinator's machine, pass its absolute path"
+
+// inspect describes files on this machine or, if they are unavailable here, on the coordinator's.
+func (l Loader) inspect(ctx context.Context, files job.Files) (job.Description, error) {
+	description, err := job.Inspect(ctx, nil, files, l.logger())
+	if !job.IsUnavailable(err) || l.InspectRemote == nil || ctx.Err() != nil {
+		return description, err
+	}
+
+	var errModel, errAdapter error
+	if files.Model != "" && !hub.IsName(files.Model) {
+		files.Model, errModel = filepath.Abs(files.Model)
+	}
+	if files.Adapter != "" {
+		files.Adapter, errAdapter = filepath.Abs(files.Adapter)
+	}
+	if err := errors.Join(errModel, errAdapter); err != nil {
+		return job.Description{}, err
+	}
+
+	description, err = l.InspectRemote(ctx, files)
+	if err != nil {
+		name := cmp.Or(files.Model, files.Adapter)
+		err = fmt.Errorf("%s is unavailable on this machine; on the coordinator's: %w", name, err)
+		if hub.IsName(files.Model) {
+			err = fmt.Errorf("%w; %s", err, RemoteDirectoryAdvice)
+		}
+		return job.Description{}, err
+	}
+	return description, nil
+}

@@ -1,0 +1,9 @@
+package resolver_test
+
+import (
+	"testing"
+
+	"github.com/dptune/dpt/internal/testutil"
+)
+
+func TestMain(m *testing.M) { testutil.Main(m) }

@@ -1,0 +1,96 @@
+package resolver
+
+import (
+	"cmp"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/model/hub"
+)
+
+// Tasks is a parsed list of tasks.
+type Tasks struct {
+	Names       string               // Names is comma-separated.
+	TaskConfigs []dataset.TaskConfig // TaskConfigs defines the custom tasks.
+	// Dir is the default data directory: that of the first task config if all tasks are custom, and
+	// otherwise empty.
+	Dir string
+}
+
+// ReadTasks parses a comma-separated list of task config files and names. A name refers to a
+// built-in task or to one of custom.
+func ReadTasks(list string, custom ...dataset.TaskConfig) (t Tasks, err error) {
+	t.TaskConfigs = slices.Clone(custom)
+	var names []string
+	files := 0
+	for _, name := range strings.Split(list, ",") {
+		name = strings.TrimSpace(name)
+		if strings.EqualFold(filepath.Ext(name), ".toml") {
+			d, err := dataset.ReadTaskConfig(name)
+			if err != nil {
+				return t, err
+			}
+			if files == 0 {
+				t.Dir = filepath.Dir(name)
+			}
+			files++
+			t.TaskConfigs = append(t.TaskConfigs, d)
+			name = d.Name
+		}
+
+		names = append(names, name)
+	}
+
+	if files < len(names) {
+		t.Dir = ""
+	}
+
+	t.Names = strings.Join(names, ",")
+	_, err = t.List()
+	return t, err
+}
+
+// List returns the tasks, in their order.
+func (t Tasks) List() ([]dataset.Task, error) { return job.ParseTasks(t.Names, t.TaskConfigs...) }
+
+// IsDataPath reports whether name has the extension of a data file or an archive.
+func IsDataPath(name string) bool {
+	return dataset.IsDataFile(name) || strings.EqualFold(filepath.Ext(name), ".zip")
+}
+
+// DataURL is like [hub.DataURL], but takes the name of a data file or an archive for a path.
+func DataURL(data string) string {
+	if IsDataPath(data) {
+		return data
+	}
+	return hub.DataURL(data)
+}
+
+// readTasks replaces the task config files in the request with their contents, and verifies that
+// they define the template.
+func (r *Request) readTasks() error {
+	list, err := ReadTasks(cmp.Or(r.Task, job.PaperSettings().Task), r.TaskConfigs...)
+	if err != nil {
+		return err
+	}
+
+	tasks, _ := list.List() // ReadTasks has parsed them.
+	for _, task := range tasks {
+		if _, err := task.Fields(cmp.Or(dataset.Template(r.Template), dataset.DPT)); err != nil {
+			return &TemplateError{err}
+		}
+	}
+
+	if r.Task != "" {
+		r.Task = list.Names
+	}
+	r.TaskConfigs = list.TaskConfigs
+	r.Data = cmp.Or(r.Data, list.Dir)
+	return nil
+}
+
+// TemplateError reports that a task does not define the requested template.
+type TemplateError struct{ error }

@@ -1,0 +1,387 @@
+package resolver
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/setting"
+	"github.com/dptune/dpt/model/adapter"
+	"github.com/dptune/dpt/model/prompt"
+)
+
+// Inputs describes the files that a request refers to. A [Loader] reads it.
+type Inputs struct {
+	Family  job.Family        // Family is that of the job's model.
+	Task    *ColumnTask       // Task is set if and only if Request.Columns is.
+	Initial *job.SavedAdapter // Initial is set if and only if Request.Init is.
+}
+
+// Resolved is the result of [Resolve].
+type Resolved struct {
+	job.Settings
+	// Origins lists the settings in the order in which they were resolved.
+	Origins []Origin
+}
+
+// resolver holds the state of Resolve. Each setting is assigned once, and depends only on the
+// request, the inputs and the settings before it.
+type resolver struct {
+	Resolved
+
+	request    Request
+	family     job.Family
+	columnTask *ColumnTask
+	initial    *job.SavedAdapter
+	tasks      []dataset.Task
+	defaults   defaults
+}
+
+// Resolve returns the settings of the job that a request describes. It is pure. An invalid setting
+// is a *[job.SettingError].
+func Resolve(request Request, inputs Inputs) (*Resolved, error) {
+	if err := inputs.check(request); err != nil {
+		return nil, err
+	}
+
+	r := &resolver{request: request, family: inputs.Family, columnTask: inputs.Task, initial: inputs.Initial}
+	r.Settings = job.PaperSettings() // This supplies the values that are the same in every recipe.
+	if err := r.resolveTask(); err != nil {
+		return nil, err
+	}
+	if err := r.resolveRecipe(); err != nil {
+		return nil, err
+	}
+	r.resolveMethod()
+
+	r.defaults = r.recipeDefaults()
+	r.resolveAdapter()
+	r.resolveOptimizer()
+	r.resolveBudget()
+	r.resolveEvaluation()
+
+	if err := cmp.Or(r.CheckFamily(r.family), r.Validate()); err != nil {
+		return nil, err
+	}
+	return &r.Resolved, nil
+}
+
+// check returns an error unless the inputs describe everything that the request refers to.
+func (inputs Inputs) check(request Request) error {
+	switch {
+	case inputs.Family == "":
+		return errors.New("the model's family is unknown; read the inputs with a Loader")
+	case (request.Init != "") != (inputs.Initial != nil):
+		return errors.New("the inputs do not match the request's initial adapter; read them with a Loader")
+	case (request.Columns != nil) != (inputs.Task != nil):
+		return errors.New("the inputs do not match the request's columns; read them with a Loader")
+	}
+	return nil
+}
+
+// modelCandidates returns the possible models of a job, in order of precedence.
+func modelCandidates(request Request, task *ColumnTask, initial *job.SavedAdapter) []candidate[string] {
+	candidates := []candidate[string]{chosen(request.Model)}
+	if initial != nil && initial.Model != "" {
+		candidates = append(candidates, because(initial.Model, FromInitialAdapter))
+	}
+
+	switch {
+	case task == nil || request.Columns.Label == "":
+		return candidates
+	case task.ForeignShare > maxForeignShare:
+		reason := fmt.Sprintf("%.0f%% of the text does not read as English", 100*task.ForeignShare)
+		return append(candidates, because(multilingualEncoder, reason))
+	}
+	return append(candidates, because(englishEncoder, "the text is English"))
+}
+
+// resolveTask resolves the model, the data and the tasks.
+func (r *resolver) resolveTask() (err error) {
+	request := r.request
+	var encoderTask *ColumnTask // With another family, an empty name is the embedded model.
+	if r.family == job.Encoder {
+		encoderTask = r.columnTask
+	}
+	r.Model = pick(r, "model", modelCandidates(request, encoderTask, r.initial)...)
+	r.Tokenizer = pick(r, "tokenizer", chosen(request.Tokenizer))
+	r.Data = pick(r, "data", chosen(request.Data))
+
+	if task := r.columnTask; task != nil {
+		r.Data = task.Data // The request may name a file in this directory.
+		r.Task = task.Config.Name
+		r.TaskConfigs = []dataset.TaskConfig{task.Config}
+	} else {
+		r.Task = pick(r, "task", chosen(request.Task), because(r.Task, FromDefault))
+		r.TaskConfigs = slices.Clone(request.TaskConfigs)
+	}
+
+	r.ValData = pick(r, "val-data", chosen(request.ValData))
+	r.Shots = pick(r, "shots", chosen(request.Shots))
+	r.Mixture = pick(r, "mixture", chosen(request.Mixture))
+	r.MixtureLimit = pick(r, "mixture-limit", chosen(request.MixtureLimit))
+	r.Seed = pick(r, "seed", chosenOptional(request.Seed), because(r.Seed, FromDefault))
+
+	r.tasks, err = job.ParseTasks(r.Task, r.TaskConfigs...)
+	if err != nil {
+		return err
+	}
+	if err := r.resolveSourcePrefix(); err != nil {
+		return err
+	}
+	return r.resolveMetrics()
+}
+
+// resolveSourcePrefix stores the prefix in the task configs, so that the adapter records it and
+// inference applies it without a flag.
+func (r *resolver) resolveSourcePrefix() (err error) {
+	prefix := pick(r, "source-prefix", chosenOptional(r.request.SourcePrefix), r.defaultSourcePrefix())
+	if prefix == "" {
+		return nil
+	}
+
+	refuse := func(want string) error {
+		return &job.SettingError{Name: "source-prefix", Found: strconv.Quote(prefix), Want: want}
+	}
+	for _, task := range r.tasks {
+		switch {
+		case task.Name() == dataset.Pairs:
+			return refuse("the columns instead of the task: --text-column source --target-column target")
+		case task.Embedded():
+			return refuse("it omitted, because the templates of " + task.Name() + " have their own prefixes")
+		case task.Conversational():
+			return refuse("it omitted; give the conversations a system message instead")
+		}
+	}
+
+	for i, config := range r.TaskConfigs {
+		r.TaskConfigs[i] = config.WithPrefix(prefix)
+	}
+	r.tasks, err = job.ParseTasks(r.Task, r.TaskConfigs...)
+	return err
+}
+
+// resolveMetrics stores the chosen metrics in the task configs.
+func (r *resolver) resolveMetrics() error {
+	metrics := r.request.Metrics
+	list := pick(r, "metrics", chosen(strings.Join(metrics, ",")))
+	if len(metrics) == 0 {
+		return nil
+	}
+
+	for _, task := range r.tasks {
+		if task.Embedded() {
+			return &job.SettingError{Name: "metrics", Found: list,
+				Want: "it omitted for the built-in task " + task.Name() + "; choose them when you evaluate the result"}
+		}
+		if _, err := task.WithScoring(metrics, ""); err != nil {
+			return &job.SettingError{Name: "metrics", Found: list, Want: "others: " + err.Error()}
+		}
+	}
+
+	for i := range r.TaskConfigs {
+		r.TaskConfigs[i].Metrics = metrics
+	}
+	return nil
+}
+
+// resolveRecipe resolves the recipe and the template.
+func (r *resolver) resolveRecipe() error {
+	r.Recipe = pick(r, "recipe", chosen(r.request.Recipe), r.defaultRecipe())
+	if err := setting.OneOf("recipe", r.Recipe, Recipes); err != nil {
+		return err
+	}
+
+	template := r.defaultTemplate()
+	r.Template = pick(r, "template",
+		chosen(r.request.Template),
+		r.inheritedTemplate(),
+		when(r.allTasksHave(template), because(string(template), "recipe "+r.Recipe)),
+		because(string(dataset.DPT), FromDefault))
+	return nil
+}
+
+// resolveMethod resolves the method and the kind of head.
+func (r *resolver) resolveMethod() {
+	r.Method = pick(r, "method", chosen(r.request.Method), r.inheritedMethod(), r.defaultMethod())
+
+	choosesByTask := r.request.Head == job.HeadAuto
+	auto := choosesByTask || r.Recipe == Standard && !r.isSuperGLUE()
+	r.Head = pick(r, "head",
+		when(!choosesByTask, chosen(r.request.Head)),
+		when(r.family == job.Encoder, because(job.HeadLinear, "an encoder cannot generate text")),
+		when(r.family == job.Decoder, because(job.HeadLM, "a decoder-only model has no other head")),
+		when(!choosesByTask, r.inheritedHead()),
+		r.headForTask(auto))
+}
+
+// headForTask returns the head that the method and the task require. If auto is set, it also
+// selects a linear head for the tasks where that is better.
+func (r *resolver) headForTask(auto bool) candidate[string] {
+	trial := r.Settings
+	if auto {
+		trial.Head = job.HeadAuto
+	}
+	if trial.LinearHead(r.tasks) {
+		return because(job.HeadLinear, "the method and the task")
+	}
+	return because(job.HeadLM, "the method and the task")
+}
+
+// resolveAdapter resolves the sizes and the initialization of the adapter.
+func (r *resolver) resolveAdapter() {
+	request := r.request
+	recipe := r.defaults
+	isDPT := r.Method == prompt.DPT
+
+	r.Init = pick(r, "init", r.initialPath())
+	r.InitText = pick(r, "init-text", chosen(request.InitText))
+	defaultStd := r.InitStd
+	r.InitStd = pick(r, "init-std", chosen(request.InitStd), because(defaultStd, FromDefault))
+
+	r.PromptLayers = pick(r, "prompt-layers",
+		chosen(request.PromptLayers),
+		r.inheritedPromptLayers(),
+		r.defaultPromptLayers())
+
+	choseInitialization := request.Init != "" || request.InitText != "" || r.InitStd != defaultStd
+	r.InitFrom = pick(r, "init-from",
+		chosen(request.InitFrom),
+		when(isDPT && !r.PerLayer() && !choseInitialization, because(recipe.dptInit, recipe.source)))
+
+	r.PromptLength = pick(r, "prompt-length",
+		chosen(request.PromptLength),
+		r.inheritedPromptLength(),
+		because(recipe.promptLength, recipe.source))
+	r.Bottleneck = pick(r, "bottleneck", chosen(request.Bottleneck), r.inheritedBottleneck(), r.defaultBottleneck())
+
+	// The rank, alpha and targets of an initial LoRA depend on the model's layers, so they stay zero
+	// until the job is loaded; see adapter.Options.WithLoRAOf.
+	inheritsLoRA := r.initial != nil && r.initial.Method == adapter.MethodLoRA
+	r.LoRARank = pick(r, "lora-r", chosen(request.LoRARank))
+	r.LoRAAlpha = pick(r, "lora-alpha", chosen(request.LoRAAlpha))
+	r.LoRATargets = pick(r, "target-modules",
+		chosen(request.LoRATargets),
+		when(!inheritsLoRA, because(recipe.loraTargets, recipe.source)))
+
+	r.ClassWeights = pick(r, "class-weights", chosen(request.ClassWeights))
+}
+
+// resolveOptimizer resolves the optimizer and its hyperparameters.
+func (r *resolver) resolveOptimizer() {
+	request := r.request
+
+	r.Optimizer = pick(r, "optimizer", chosen(request.Optimizer), r.defaultOptimizer())
+	r.LR = pick(r, "lr", chosenOptional(request.LR), r.defaultLearningRate())
+	r.HeadLR = pick(r, "head-lr", chosen(request.HeadLR), r.defaultHeadLearningRate())
+
+	r.Warmup = pick(r, "warmup", chosenOptional(request.Warmup), because(r.Warmup, FromDefault))
+	r.WeightDecay = pick(r, "weight-decay", chosenOptional(request.WeightDecay), because(r.WeightDecay, FromDefault))
+	r.MaxGradNorm = pick(r, "max-grad-norm", chosenOptional(request.MaxGradNorm), because(r.MaxGradNorm, FromDefault))
+	r.RoundsGradients = !pick(r, "exact-gradients", chosenOptional(request.ExactGradients), r.defaultExactGradients())
+}
+
+// resolveBudget resolves the size of a batch and the length of the job.
+func (r *resolver) resolveBudget() {
+	request := r.request
+	recipe := r.defaults
+
+	r.BatchSize = pick(r, "batch-size", chosen(request.BatchSize), because(recipe.batchSize, recipe.source))
+	microBatch := r.defaultMicroBatch()
+	r.MicroBatch = pick(r, "micro-batch",
+		chosen(request.MicroBatch),
+		when(microBatch.value > r.BatchSize, because(r.BatchSize, "the batch size")),
+		microBatch)
+	r.GroupByLength = pick(r, "group-by-length",
+		chosenOptional(request.GroupByLength), because(r.Recipe == Standard, "recipe "+r.Recipe))
+
+	fitsLengths := r.Recipe == Standard && !r.isSuperGLUE() && r.Head != job.HeadLinear
+	r.FitSourceLength = fitsLengths && request.MaxSourceLength == 0
+	r.FitTargetLength = fitsLengths && request.MaxTargetLength == 0
+	r.MaxSourceLength = pick(r, nameOf("max-source-length", r.FitSourceLength, "source-length-floor"),
+		chosen(request.MaxSourceLength), because(recipe.maxSourceLength, recipe.source))
+	r.MaxTargetLength = pick(r, nameOf("max-target-length", r.FitTargetLength, "target-length-floor"),
+		chosen(request.MaxTargetLength), because(recipe.maxTargetLength, recipe.source))
+	r.Windows = r.family == job.Encoder
+
+	choseLength := request.choosesLength()
+	r.Epochs = pick(r, nameOf("epochs", !choseLength && recipe.stepLimit > 0, "epoch-limit"),
+		chosen(request.Epochs), because(recipe.epochs, recipe.source))
+	r.Steps = pick(r, "steps", chosen(request.Steps))
+	r.MinSteps = pick(r, "min-steps", when(!choseLength, because(recipe.minSteps, recipe.source)))
+	r.StepLimit = pick(r, "step-limit", when(!choseLength, because(recipe.stepLimit, recipe.source)))
+	r.TokenLimit = pick(r, "token-limit", when(!choseLength, because(recipe.tokenLimit, recipe.source)))
+}
+
+// nameOf returns the name under which a value is reported. A user's choice is exact, so a value
+// that is only a parameter of a rule has the rule's name, which is not that of a choice.
+func nameOf(choice string, followsRule bool, rule string) string {
+	if followsRule {
+		return rule
+	}
+	return choice
+}
+
+// resolveEvaluation resolves when and how the job is evaluated.
+func (r *resolver) resolveEvaluation() {
+	request := r.request
+	recipe := r.defaults
+
+	choseInterval := request.EvalEvery != nil
+	r.EvalEvery = pick(r, "eval-every", chosenOptional(request.EvalEvery))
+	r.EvalCount = pick(r, "eval-count", when(!choseInterval, because(recipe.evalCount, recipe.source)))
+	r.EvalSample = pick(r, "eval-sample", when(!choseInterval, because(recipe.evalSample, recipe.source)))
+	r.MaxEvalSamples = pick(r, "max-eval-samples", chosenOptional(request.MaxEvalSamples))
+	r.FitEvalSamples = r.EvalCount > 0 && request.MaxEvalSamples == nil
+
+	r.EvalFirst = pick(r, "eval-first", chosenOptional(request.EvalFirst), because(recipe.evalFirst, recipe.source))
+	r.EvalUntuned = pick(r, "eval-untuned",
+		when(r.family == job.Encoder, because(false, "an encoder alone predicts nothing")),
+		because(true, FromDefault))
+	r.EvalSplit = pick(r, "eval-split", chosen(request.EvalSplit))
+	r.MetricForBest = pick(r, "metric-for-best",
+		chosen(request.MetricForBest), because(recipe.metricForBest, recipe.source))
+
+	// The recipe's patience suits only its own length and number of evaluations.
+	r.AutoStop = recipe.patience > 0 && request.Patience == nil && !choseInterval && !request.choosesLength()
+	r.Patience = pick(r, nameOf("patience", r.AutoStop, "auto-stop-patience"),
+		chosenOptional(request.Patience), when(r.AutoStop, because(recipe.patience, recipe.source)))
+
+	// The head's fit cross-validates, so a job that ends after it can train on all examples.
+	// Cross-validation has no loss and takes no sample, so those settings keep the holdout.
+	needsSplit := r.EvalSplit != "" || r.MaxEvalSamples > 0 || r.MetricForBest == job.MetricLoss
+	crossValidates := r.OnlyFitsHead() && !needsSplit
+	if crossValidates && r.columnTask != nil && !r.columnTask.NeedsHoldout {
+		r.TaskConfigs[0].Holdout = false
+	}
+}
+
+func (r *resolver) allTasksHave(template dataset.Template) bool {
+	lacksTemplate := func(task dataset.Task) bool { return !slices.Contains(task.Templates(), template) }
+	return !slices.ContainsFunc(r.tasks, lacksTemplate)
+}
+
+func (r *resolver) isSuperGLUE() bool { return r.allTasksHave(dataset.Paper) }
+
+func (r *resolver) hasTask(name string) bool {
+	return slices.ContainsFunc(r.tasks, func(task dataset.Task) bool { return task.Name() == name })
+}
+
+func (r *resolver) hasConversations() bool {
+	return slices.ContainsFunc(r.tasks, dataset.Task.Conversational)
+}
+
+// choosesLength reports whether the user chose the length of the job.
+func (r Request) choosesLength() bool { return r.Epochs != 0 || r.Steps != 0 }
+
+// configuresPrompt reports whether the user chose a setting that only a prompt uses.
+func (r Request) configuresPrompt() bool {
+	choseSize := r.PromptLength != 0 || r.PromptLayers != "" || r.Bottleneck != 0
+	choseInitialization := r.InitFrom != "" || r.InitText != "" || r.InitStd != 0
+	return choseSize || choseInitialization
+}

@@ -1,0 +1,373 @@
+"""Runs the cluster benchmarks of BENCHMARKS.md and appends to their result files.
+
+Requires root, iproute2, internal/dev/scripts/requirements.txt, and the programs and process.test in bin/.
+BIN names another directory. Run the calibration before the scaling benchmark, which uses it.
+"""
+
+import argparse
+import collections
+import contextlib
+import dataclasses
+import datetime
+import functools
+import itertools
+import json
+import os
+import pathlib
+import re
+import signal
+import socket
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+
+from hosts import BIN, REPLICAS, ROOT, Cluster, Link, address
+
+RESULTS = ROOT / "docs/results/cluster"
+MODEL = "google-t5/t5-base"
+STEPS = 36
+# DDP does not adapt to its workers and links, so it skips most of the steps that are not measured.
+DDP_FIRST_STEP = 18
+
+# On a dilated network, passes and transfers take this many times as long, and the measured times are
+# divided by it. Sixteen workers on two cores then have the equivalent of one core each.
+DILATION = 8
+
+# These are the links of the workers. The replicas have the same delay and 1 Gbit/s.
+LAN = Link(down_mbit=1000, up_mbit=1000)
+WAN = Link(delay_ms=10, down_mbit=100, up_mbit=10)
+NETWORKS = {
+    "lan": LAN,
+    "wan": WAN,
+    "wan-loss": dataclasses.replace(WAN, loss=0.01),
+    "wan-nat": dataclasses.replace(WAN, nat=True),
+    "lan-dilated": Link(down_mbit=1000 / DILATION, up_mbit=1000 / DILATION),
+    "wan-dilated": Link(WAN.delay_ms * DILATION, WAN.down_mbit / DILATION, WAN.up_mbit / DILATION,
+                        buffer_ms=WAN.buffer_ms * DILATION),
+}
+
+# An extra worker has its own link, and passes that take this many times as long.
+EXTRA_WORKERS = {
+    "slow": (LAN, 10),
+    "narrow": (Link(down_mbit=1, up_mbit=1), 1),
+    "far": (dataclasses.replace(LAN, delay_ms=150), 1),
+}
+
+# These are the shapes of the default adapters of MODEL, for DDP.
+DIM, PROMPT_LENGTH, RANK, LORA_PARAMETERS = 768, 20, 8, 884_736
+SUBLAYERS, PER_LAYER_LENGTH, PER_LAYER_RANK = 36, 32, 16
+
+# The method "slow-link" is per-layer DPT with the prompts that docs/how-to/methods.md recommends for slow links.
+SLOW_LINK_LENGTH, SLOW_LINK_RANK = 10, 4
+PER_LAYER_METHODS = "per-layer", "slow-link"
+
+# The cell "headline" stands for these, so that every figure in the README can come from one run.
+HEADLINE = [
+    "dpt,per-layer,slow-link,lora:lan:1:auto,ddp",
+    "per-layer,slow-link:wan-dilated:16:auto",
+    "dpt,per-layer,slow-link:wan:16:auto,ddp,ddp-fp16,ddp-powersgd",
+    "lora:wan:16:auto,ddp,ddp-fp16",  # PowerSGD needs matrices, and the stand-in for LoRA is one vector.
+    "lora,dpt:lan:16:auto,ddp",
+]
+
+# These make the delay of per-layer DPT resemble the real passes of the benchmark "shape". With this
+# spread of the prompt vectors' gradients, an element takes as many bits on the wire as a real one.
+ENCODER_BACKWARD_SHARE = 0.3
+SPREAD = 1.6
+
+# These flags make RTE a user's own generation task, for which per-layer DPT is the default.
+RTE_COLUMNS = ["--text-column=premise", "--text-column=hypothesis", "--target-column=label"]
+
+
+@functools.cache
+def model_dir(name):
+    return subprocess.check_output([BIN / "dpt", "model", "get", name], text=True).strip()
+
+
+def version():
+    """Returns the major and minor version of the programs."""
+    return re.search(r"\d+\.\d+", subprocess.check_output([BIN / "dpt", "--version"], text=True))[0]
+
+
+def rte_job(args, method, model=MODEL):
+    """Returns the flags of the default job on RTE."""
+    if method in PER_LAYER_METHODS:
+        task = [f"--data={args.superglue}/RTE/train.jsonl", *RTE_COLUMNS]
+    else:
+        task = [f"--data={args.superglue}", "--task=rte", f"--method={method}"]
+    if method == "slow-link":
+        task += [f"--prompt-length={SLOW_LINK_LENGTH}", f"--bottleneck={SLOW_LINK_RANK}"]
+    return [f"--model={model_dir(model)}", *task, "--eval-every=-1"]
+
+
+def read_lines(path):
+    return [json.loads(line) for line in path.read_text().splitlines()]
+
+
+def free_address():
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        return f"127.0.0.1:{server.getsockname()[1]}"
+
+
+def traffic(records):
+    """Returns the mean bytes per step that each worker sends to its peers, and that one uploads to the leader."""
+    if "upload_bytes" not in records[0]:  # DDP does not record its traffic.
+        return {}
+    return {"sent_bytes": round(statistics.mean(r["allreduce_bytes"] / r["workers"] for r in records)),
+            "upload_bytes": round(statistics.mean(r["upload_bytes"] for r in records))}
+
+
+def run_real_workers(job_flags, workers, steps):
+    """Trains with real single-threaded workers on loopback.
+
+    Returns the steps' records, the first worker's log line for each pass, and the traffic.
+    """
+    with contextlib.ExitStack() as stack:
+        out = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        listen = free_address()
+        coordinator = stack.enter_context(subprocess.Popen(
+            [BIN / "dpt-coord", *job_flags, f"--nodes={workers}", f"--min-nodes={workers}", f"--steps={steps}",
+             f"--listen={listen}", f"--out={out}/run", "--quiet"], stdout=subprocess.DEVNULL))
+        for rank in range(workers):
+            worker = stack.enter_context(subprocess.Popen(
+                [BIN / "dpt-worker", f"--coord={listen}", "--threads=1", "--log-level=debug", "--log-format=json"],
+                stderr=stack.enter_context(open(out / f"{rank}", "w"))))
+            stack.callback(worker.kill)
+
+        if coordinator.wait() != 0:
+            raise SystemExit(f"the coordinator failed with status {coordinator.returncode}")
+
+        passes = [line for line in read_lines(out / "0") if line["msg"] == "step computed"]
+        parameters = json.loads((out / "run/job.json").read_text())["settings"]["trainable_parameters"]
+        records = read_lines(out / "run/metrics.jsonl")
+        typical = records[len(records) // 2:]  # The first steps keep more bits.
+        return records, passes, {"parameters": parameters, **traffic(typical)}
+
+
+def calibrate(args, method):
+    """Fits the time of a real pass to a fixed cost and a cost per token, minimizing the relative error."""
+    passes = []
+    for batch_size, steps in (1, 25), (4, 7), (16, 4):
+        _, measured, _ = run_real_workers([*rte_job(args, method), f"--batch-size={batch_size}"], 1, steps)
+        # The first pass allocates memory.
+        passes += [[line["tokens"], round(1000 * line["gradient_seconds"], 1)] for line in measured[1:]]
+
+    def weighted(term):
+        return sum(term(tokens, ms) / ms**2 for tokens, ms in passes)
+
+    total = weighted(lambda tokens, ms: 1)
+    mean_tokens = weighted(lambda tokens, ms: tokens) / total
+    mean_ms = weighted(lambda tokens, ms: ms) / total
+    covariance = weighted(lambda tokens, ms: (tokens - mean_tokens) * (ms - mean_ms))
+    token_ms = covariance / weighted(lambda tokens, ms: (tokens - mean_tokens) ** 2)
+    return {"method": method, "pass_ms": round(mean_ms - token_ms * mean_tokens, 1), "token_ms": round(token_ms, 3),
+            "passes": passes}
+
+
+def measure_shape(args, model):
+    """Measures what the delay must imitate for per-layer DPT, apart from its length.
+
+    The share of a pass that follows the decoder's backward pass is that of one example on MODEL. The
+    bytes are those of 16 real workers, for which the given model must be small enough.
+    """
+    _, passes, _ = run_real_workers([*rte_job(args, "per-layer"), "--batch-size=1"], 1, 25)
+    shares = [round(line["overlapped_seconds"] / line["gradient_seconds"], 3) for line in passes[1:]]
+    _, _, sent = run_real_workers([*rte_job(args, "per-layer", model), "--allreduce=direct"], 16, STEPS + 1)
+    return {"model": model, "shares": shares, **sent}
+
+
+def calibration_of(args, method):
+    """Returns the milliseconds of a delay per pass, per token and per micro-batch."""
+    if method == "slow-link":
+        # Per-layer prompts add their key and value projections to DPT's delay, in proportion to their length.
+        plain, default = calibration_of(args, "dpt"), calibration_of(args, "per-layer")
+        share = SLOW_LINK_LENGTH / PER_LAYER_LENGTH
+        return {cost: plain[cost] + share * (default[cost] - plain[cost]) for cost in plain}
+
+    fit = [c for c in read_lines(args.out / "calibration.jsonl") if c["method"] == method][-1]
+    return {cost: fit.get(cost, 0) for cost in ("pass_ms", "token_ms", "micro_ms")}
+
+
+def measure_real(args, method, workers):
+    """Runs the same steps with the real model and with the delay."""
+    records, _, _ = run_real_workers(rte_job(args, method), int(workers), 7)
+    delayed = measure_scaling(args, method, "lan", workers, "auto")
+    return {"method": method, "workers": int(workers), "steps_ms": [round(1000 * r["seconds"], 1) for r in records],
+            "delayed_ms": delayed["steps_ms"][:len(records)]}
+
+
+def import_ddp():
+    """Imports PyTorch, including the modules that it loads lazily, so that forked ranks share it."""
+    import ddp
+
+    ddp.torch.set_num_threads(1)
+    ddp.torch.optim.AdamW(ddp.Prompt().parameters()).step()
+    return ddp
+
+
+def ddp_delays(args, method, workers, calibration):
+    """Returns each rank's seconds per step on dpt's batches, with the examples balanced by length."""
+    output = subprocess.check_output([BIN / "dpt", "data", "batches", *rte_job(args, method),
+                                      f"--first={DDP_FIRST_STEP}", f"--count={STEPS + 2 - DDP_FIRST_STEP}"])
+    batches = collections.defaultdict(list)
+    for example in map(json.loads, output.splitlines()):
+        prompt = PROMPT_LENGTH if method == "dpt" else 0
+        batches[example["step"]].append(prompt + len(example["source"]) + len(example["target"]))
+
+    delays = [[] for _ in range(workers)]
+    for lengths in batches.values():
+        tokens = [0] * workers
+        for length in sorted(lengths, reverse=True):
+            tokens[tokens.index(min(tokens))] += length
+        for rank, count in enumerate(tokens):
+            fixed_ms = calibration["pass_ms"] + calibration["micro_ms"]  # A rank has one micro-batch.
+            delays[rank].append((fixed_ms + count * calibration["token_ms"]) / 1000)
+    return delays
+
+
+def start_ddp(cluster, args, method, workers, calibration, hook):
+    ddp = import_ddp()
+    adapters = {
+        "dpt": lambda: ddp.Prompt(DIM, PROMPT_LENGTH, RANK),
+        "per-layer": lambda: ddp.PerLayerPrompts(SUBLAYERS, DIM, PER_LAYER_LENGTH, PER_LAYER_RANK),
+        "slow-link": lambda: ddp.PerLayerPrompts(SUBLAYERS, DIM, SLOW_LINK_LENGTH, SLOW_LINK_RANK),
+        "lora": lambda: ddp.LoRA(LORA_PARAMETERS),
+    }
+    (cluster.dir / "out0").mkdir()
+    for rank, delays in enumerate(ddp_delays(args, method, workers, calibration)):
+        cluster.fork(REPLICAS + rank, ddp.train, cluster.dir / "out0", delays, adapters[method], hook, RANK=str(rank),
+                     WORLD_SIZE=str(workers), MASTER_ADDR=address(REPLICAS), MASTER_PORT="29500")
+
+
+def measure_scaling(args, method, network, workers, system, extra=""):
+    """Runs the default job with a calibrated delay in place of the model."""
+    dilation = DILATION if network.endswith("-dilated") else 1
+    calibration = {cost: dilation * ms for cost, ms in calibration_of(args, method).items()}
+    members = [(NETWORKS[network], 1)] * int(workers) + ([EXTRA_WORKERS[extra]] if extra else [])
+    replica = Link(NETWORKS[network].delay_ms, LAN.down_mbit / dilation, LAN.up_mbit / dilation)
+
+    with Cluster([replica] * REPLICAS + [link for link, _ in members]) as cluster:
+        if system.startswith("ddp"):
+            steps = STEPS + 1 - DDP_FIRST_STEP
+            start_ddp(cluster, args, method, len(members), calibration, hook=system.removeprefix("ddp").lstrip("-"))
+        else:
+            steps = STEPS
+            # The job is longer than the measurement, so that its last commit is not measured.
+            cluster.start_replicas([*rte_job(args, method), f"--steps={STEPS + 1}", f"--nodes={len(members)}",
+                                    f"--allreduce={system}"])
+            shape = []
+            if method in PER_LAYER_METHODS:
+                shape = [f"-bench.share={ENCODER_BACKWARD_SHARE}", f"-bench.spread={SPREAD}"]
+            for rank, (_, slowdown) in enumerate(members):
+                cluster.start_worker(rank, model_dir(MODEL), slowdown * calibration["pass_ms"],
+                                     slowdown * calibration["token_ms"], slowdown * calibration["micro_ms"], shape)
+        *_, records = cluster.follow(steps)
+        if args.log:
+            print((cluster.dir / "log").read_text(), file=sys.stderr)
+
+    first, last = records[0], records[-1]
+    return {
+        "version": version(), "system": system, "method": method, "network": network, "workers": int(workers),
+        "extra": extra, "digest": last["state_digest"][:16], "used_workers": [r["workers"] for r in records],
+        "cores": round((last["cpu"] - first["cpu"]) / max(last["time"] - first["time"], 0.1), 2),
+        "steps_ms": [round(1000 * r["seconds"] / dilation) for r in records], **traffic(records[-16:]),
+    }
+
+
+def write_placeholder(directory):
+    """Writes a data set and a placeholder checkpoint that has T5-Large's hidden size."""
+    import transformers
+
+    config = transformers.T5Config(vocab_size=384, d_model=1024, d_kv=16, d_ff=16, num_layers=1, num_heads=1,
+                                   decoder_start_token_id=0)
+    transformers.set_seed(1)
+    transformers.T5ForConditionalGeneration(config).save_pretrained(directory / "model")
+    (directory / "model/tokenizer_config.json").write_text('{"tokenizer_class": "ByT5Tokenizer"}')
+    (directory / "CB").mkdir()
+    rows = ({"idx": i, "premise": f"{i:04} " * 40, "hypothesis": "h", "label": "neutral"} for i in range(256))
+    (directory / "CB/train.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+
+
+def measure_preemption(args, system, kills):
+    """Trains with four workers and 1 s steps, and kills one worker per minute from second 30."""
+    warmup = 4
+    steps = warmup + 60 * args.minutes
+    killed = []
+    inputs = BIN / "cluster-benchmark"
+
+    with Cluster([Link()] * (REPLICAS + 4)) as cluster:
+        def start_worker(rank):
+            return cluster.start_worker(rank, inputs / "model", micro_batch_ms=500)
+
+        if system == "dpt":
+            if not inputs.exists():
+                write_placeholder(inputs)
+            cluster.start_replicas([
+                "--nodes=4", f"--model={inputs}/model", f"--data={inputs}", "--task=cb", "--recipe=paper",
+                "--eval-every=-1", f"--steps={steps}", "--micro-batch=2"])
+            workers = [start_worker(rank) for rank in range(4)]
+        else:
+            (cluster.dir / "out0").mkdir()
+            import_ddp()
+            from torch.distributed import run
+
+            fork = ["--start-method=fork", "--run-path"] if system == "torchrun-fork" else []
+            cluster.fork(REPLICAS, run.main, [
+                "--standalone", "--local-addr=127.0.0.1", "--nproc-per-node=4", "--max-restarts=100", *fork,
+                str(ROOT / "internal/dev/scripts/bench/ddp.py"), str(cluster.dir / "out0"), str(steps), "1",
+                "--checkpoint"])
+
+        for records in cluster.follow(steps):
+            if len(records) < warmup or len(killed) == int(kills):
+                continue
+            elapsed = time.monotonic() - records[warmup - 1]["time"]
+            if elapsed < 30 + 60 * len(killed):
+                continue
+            killed.append(round(elapsed, 2))
+            rank = 1 + len(killed) % 3
+            if system == "dpt":
+                workers[rank].kill()
+                workers[rank] = start_worker(rank)
+            else:
+                os.kill(int((cluster.dir / f"out0/pid{rank}").read_text()), signal.SIGKILL)
+
+    return {"system": system, "kills": killed, "digest": records[-1]["state_digest"][:16],
+            "times": [round(r["time"] - records[warmup - 1]["time"], 2) for r in records[warmup:]]}
+
+
+# Each benchmark has a function and the format of its cells.
+BENCHMARKS = {
+    "calibration": (calibrate, "dpt|lora"),
+    "shape": (measure_shape, "MODEL"),
+    "scaling": (measure_scaling, f"headline, or dpt|per-layer|slow-link|lora:{'|'.join(NETWORKS)}:WORKERS:"
+                                 f"auto|ring|direct|ddp|ddp-fp16|ddp-powersgd[:{'|'.join(EXTRA_WORKERS)}]"),
+    "real": (measure_real, "dpt|per-layer|lora:WORKERS"),
+    "preemption": (measure_preemption, "dpt|torchrun|torchrun-fork:KILLS"),
+}
+
+
+def main():
+    formats = "; ".join(f"{cell} for {name}" for name, (_, cell) in BENCHMARKS.items())
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("benchmark", choices=BENCHMARKS)
+    parser.add_argument("cells", nargs="+", help=f"measure {formats}; each field may be a comma-separated list")
+    parser.add_argument("--superglue", default="superglue", help="read RTE from this directory")
+    parser.add_argument("--minutes", type=int, default=3, help="set the length of a preemption run")
+    parser.add_argument("--log", action="store_true", help="print the log of each scaling run")
+    parser.add_argument("--out", type=pathlib.Path, default=RESULTS, help="append the results in this directory")
+    args = parser.parse_args()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+
+    measure, _ = BENCHMARKS[args.benchmark]
+    for cell in HEADLINE if args.cells == ["headline"] else args.cells:
+        for fields in itertools.product(*(field.split(",") for field in cell.split(":"))):
+            line = json.dumps({"date": str(datetime.date.today())} | measure(args, *fields))
+            print(line, flush=True)
+            with open(args.out / f"{args.benchmark}.jsonl", "a") as results:
+                print(line, file=results)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,135 @@
+"""Benchmarks training steps of dpt and PyTorch on published checkpoints, and updates BENCHMARKS.md.
+
+    python peer.py ../../../../bin/dpt SUPERGLUE_DIR
+
+Run it on an idle machine. BENCHMARKS.md describes the method.
+"""
+
+import argparse
+import ctypes
+import datetime
+import itertools
+import json
+import pathlib
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+
+import peft
+import torch
+import transformers
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
+import sections
+from parity import reference
+
+T5, SMOLLM = "google-t5/t5-small", "HuggingFaceTB/SmolLM2-135M-Instruct"
+METHODS = {"dpt": "DPT", "lora": "LoRA", "ft": "Full fine-tuning"}
+TASKS = {"wic": "WiC", "rte": "RTE", "boolq": "BoolQ"}
+CASES = [(T5, "dpt", "wic"), (T5, "dpt", "rte"), (T5, "dpt", "boolq"), (T5, "lora", "rte"), (T5, "ft", "rte"),
+         (SMOLLM, "lora", "wic")]
+WARMUP = 1
+IGNORED = -100  # Transformers computes no loss for this label.
+
+
+def run_dpt(args, job):
+    """Returns the job's settings, and the seconds and the (source, target) tokens of each step."""
+    steps = WARMUP + args.steps
+    with tempfile.TemporaryDirectory() as out:
+        # The job is longer than the measurement, so that its last commit is not measured.
+        subprocess.run([args.dpt, "train", *job, f"--steps={steps + 1}", "--eval-every=-1", "--engine=cpu",
+                        f"--threads={args.threads}", "--quiet", f"--out={out}"], check=True, stdout=subprocess.DEVNULL)
+        settings = json.loads(pathlib.Path(out, "job.json").read_text())["settings"]
+        lines = pathlib.Path(out, "metrics.jsonl").read_text().splitlines()
+
+    plan = subprocess.check_output([args.dpt, "data", "batches", *job, f"--count={steps}"])
+    by_step = itertools.groupby(map(json.loads, plan.splitlines()), key=lambda example: example["step"])
+    batches = [[(example["source"], example["target"]) for example in batch] for _, batch in by_step]
+    return settings, [json.loads(line)["seconds"] for line in lines[:steps]], batches
+
+
+def causal_loss(model, pairs):
+    """Pads on the left, so that logits are needed only for the last positions."""
+    width = max(len(source) + len(target) for source, target in pairs)
+    kept = max(len(target) for _, target in pairs)
+
+    def padded(rows, length, value):
+        return torch.tensor([[value] * (length - len(row)) + row for row in rows])
+
+    tokens = [source + target for source, target in pairs]
+    mask = padded([[1] * len(row) for row in tokens], width, 0)
+    logits = model(input_ids=padded(tokens, width, 0), attention_mask=mask, logits_to_keep=kept + 1).logits
+    labels = padded([target for _, target in pairs], kept, IGNORED)
+    return torch.nn.functional.cross_entropy(logits[:, :-1].flatten(0, 1), labels.flatten())
+
+
+def run_pytorch(name, method, settings, batches):
+    """Returns the seconds of each step, with as many trainable parameters as dpt has."""
+    loader = transformers.AutoModelForSeq2SeqLM if name == T5 else transformers.AutoModelForCausalLM
+    model = loader.from_pretrained(name, dtype=torch.float32, use_cache=False).requires_grad_(method == "ft")
+    factors = []
+    if method == "lora":
+        model = peft.get_peft_model(model, peft.LoraConfig(r=8))
+    elif method == "dpt":
+        shapes = (model.config.d_model, settings["bottleneck"]), (settings["bottleneck"], settings["prompt_length"])
+        factors = [torch.randn(shape, requires_grad=True) for shape in shapes]
+    model.eval()
+    parameters = factors or [p for p in model.parameters() if p.requires_grad]
+    assert sum(p.numel() for p in parameters) == settings["trainable_parameters"]
+    optimizer = torch.optim.AdamW(parameters, lr=1e-4, fused=True)
+
+    seconds = []
+    for pairs in batches:
+        began = time.perf_counter()
+        prompt = reference.product(*factors) if factors else None
+        loss = reference.forward(model, prompt, pairs).loss if name == T5 else causal_loss(model, pairs)
+        loss.backward()
+        torch.nn.utils.clip_grad_norm_(parameters, 1)
+        optimizer.step()
+        optimizer.zero_grad(set_to_none=False)
+        seconds.append(time.perf_counter() - began)
+        assert loss.isfinite()
+    return seconds
+
+
+def configure_pytorch(threads):
+    """Keeps freed memory, as dpt does. Otherwise PyTorch would spend much of a step in page faults."""
+    m_trim_threshold, m_mmap_max = -1, -4
+    ctypes.CDLL(None).mallopt(m_trim_threshold, -1)
+    ctypes.CDLL(None).mallopt(m_mmap_max, 0)
+    torch.set_flush_denormal(True)  # Threads inherit this mode, so set it before any start.
+    torch.set_num_threads(threads)
+    torch.manual_seed(1)
+    torch.ones(1 << 30)  # This touches 4 GiB before any measurement.
+
+
+def measure(args, name, method, task):
+    job = [f"--model={name}", f"--method={method}", f"--data={args.superglue}", f"--task={task}"]
+    settings, our_seconds, batches = run_dpt(args, job)
+    ours = statistics.mean(our_seconds[WARMUP:])
+    theirs = statistics.mean(run_pytorch(name, method, settings, batches)[WARMUP:])
+    row = [name.split("/")[1], METHODS[method], TASKS[task], f"{ours:.2f}", f"{theirs:.2f}", f"{theirs / ours:.2f}×"]
+    print(row, flush=True)
+    return row
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__.split("\n\n")[0])
+    parser.add_argument("dpt", help="run this dpt program")
+    parser.add_argument("superglue", help="read SuperGLUE from this directory")
+    parser.add_argument("--steps", type=int, default=8, help="measure this many steps per case")
+    parser.add_argument("--threads", type=int, default=2, help="give each system this many threads")
+    args = parser.parse_args()
+
+    configure_pytorch(args.threads)
+    rows = [measure(args, *case) for case in CASES]
+    sections.write_table("steps", ["Model", "Method", "Task", "dpt, s", "PyTorch, s", "Speedup"], rows)
+    sections.write("steps-setup", f"{datetime.date.today()}, {sections.cpu()}, {args.threads} threads, "
+                   f"means of {args.steps} steps.\nPyTorch {torch.__version__}, Transformers "
+                   f"{transformers.__version__}, PEFT {peft.__version__}.")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,205 @@
+"""Renders the cluster benchmarks' tables in BENCHMARKS.md and their plots in docs/images."""
+
+import collections
+import json
+import pathlib
+import statistics
+import sys
+
+import matplotlib.pyplot as plt
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
+import sections
+
+ROOT = pathlib.Path(__file__).resolve().parents[4]
+RESULTS = ROOT / "docs/results/cluster"
+
+METHODS = {"dpt": "DPT", "per-layer": "Per-layer DPT", "slow-link": "Per-layer DPT, rank 4", "lora": "LoRA",
+           "per-layer-short": "Per-layer DPT, short texts", "per-layer-long": "Per-layer DPT, long texts"}
+NETWORKS = {"lan": "LAN", "lan-dilated": "LAN, dilated", "wan": "WAN", "wan-dilated": "WAN, dilated",
+            "wan-loss": "WAN, 1% loss", "wan-nat": "WAN, all behind NAT"}
+EXTRA_WORKERS = {"slow": "Ten times slower", "narrow": "1 Mbit/s", "far": "300 ms away"}
+MEASURED = slice(-16, None)  # These steps of a scaling run are measured.
+
+Cell = collections.namedtuple("Cell", "method network workers system extra", defaults=[""])
+
+PREEMPTION = {
+    "dpt": ("dpt", "#0072b2"),
+    "torchrun-fork": ("torchrun, forked ranks", "#d55e00"),
+    "torchrun": ("torchrun", "#cc79a7"),
+}
+
+
+def read(name):
+    return [json.loads(line) for line in (RESULTS / f"{name}.jsonl").read_text().splitlines()]
+
+
+def save(figure, name):
+    figure.savefig(ROOT / f"docs/images/{name}.svg", metadata={"Date": None})
+
+
+class Scaling:
+    """Holds the runs of the scaling benchmark by cell."""
+
+    def __init__(self):
+        self.runs = collections.defaultdict(list)
+        for run in read("scaling"):
+            self.runs[Cell(*(run[field] for field in Cell._fields))].append(run)
+
+    def times(self, cell):
+        return [statistics.mean(run["steps_ms"][MEASURED]) for run in self.runs[cell]]
+
+    def step_ms(self, cell):
+        return statistics.median(self.times(cell))
+
+    def speedup(self, cell):
+        """Compares with one worker of the same system on the LAN."""
+        system = "ddp" if cell.system.startswith("ddp") else "auto"
+        return self.step_ms(Cell(cell.method, "lan", 1, system)) / self.step_ms(cell)
+
+    def used_workers(self, cell):
+        counts = [count for run in self.runs[cell] for count in run["used_workers"][MEASURED]]
+        return f"{min(counts)} to {max(counts)}" if min(counts) < max(counts) else min(counts)
+
+    def format_time(self, cell):
+        times = self.times(cell)
+        if len(times) == 1:
+            return f"{times[0]:,.0f}"
+        summary = f"{statistics.median(times):,.0f} ± {(max(times) - min(times)) / 2:.0f}"
+        return f"{summary}, two runs" if len(times) == 2 else summary
+
+    def format(self, cell):
+        return f"{self.format_time(cell)} ({self.speedup(cell):.1f}×)" if cell in self.runs else ""
+
+    def cells(self, **fields):
+        found = [cell for cell in self.runs if all(getattr(cell, name) == value for name, value in fields.items())]
+        return sorted(found, key=lambda cell: (
+            list(METHODS).index(cell.method), list(NETWORKS).index(cell.network), cell.workers))
+
+
+def write_scaling_tables(scaling):
+    def peers(cell):
+        return [scaling.format(cell._replace(system=system)) for system in ("ddp", "ddp-fp16", "ddp-powersgd")]
+
+    header = ["Method", "Network", "Workers", "dpt", "In use", "DDP", "DDP, fp16", "DDP, PowerSGD"]
+    sections.write_table("scaling", header, [
+        [METHODS[cell.method], NETWORKS[cell.network], cell.workers, scaling.format(cell), scaling.used_workers(cell),
+         *peers(cell)]
+        for cell in scaling.cells(system="auto", extra="") if cell.workers in (1, 16)])
+
+    def kilobytes(cell, field):
+        return f"{statistics.median(run[field] for run in scaling.runs[cell]) / 1000:,.0f}"
+
+    header = ["Method", "Network", "Gradients from each worker, KB per step", "State from one worker, KB per step",
+              "Cores used by all processes"]
+    sections.write_table("traffic", header, [
+        [METHODS[cell.method], NETWORKS[cell.network], kilobytes(cell, "sent_bytes"), kilobytes(cell, "upload_bytes"),
+         f"{statistics.median(run['cores'] for run in scaling.runs[cell]):.1f}"]
+        for cell in scaling.cells(system="auto", extra="", workers=16)])
+
+    rows = []
+    for extra, label in EXTRA_WORKERS.items():
+        for cell in scaling.cells(system="auto", extra=extra):
+            without = cell._replace(extra="")
+            rows.append([label, scaling.format_time(without), scaling.format_time(cell),
+                         f"{scaling.step_ms(cell) / scaling.step_ms(without) - 1:+.1%}", scaling.used_workers(cell)])
+    sections.write_table("extra", ["Added worker", "Without it", "With it", "Change", "Workers in use"], rows)
+
+
+def plot_scaling(scaling):
+    methods = [method for method in METHODS if scaling.cells(method=method, workers=16)]
+    figure, axes = plt.subplots(1, len(methods), figsize=(10, 2.6), sharex=True, layout="constrained")
+    for ax, method in zip(axes, methods):
+        cells = scaling.cells(method=method, workers=16, extra="")
+        ours = [cell for cell in cells if cell.system == "auto" and cell.network.startswith("wan")]
+        best_ddp = min((cell for cell in cells if cell.system.startswith("ddp") and cell.network == "wan"),
+                       key=scaling.step_ms)
+        labels = ["dpt" + cell.network.removeprefix("wan").replace("-", ", ") for cell in ours]
+        colors = ["#0072b2"] * len(ours)
+        bars = ax.barh([*labels, "DDP, best"], [scaling.speedup(cell) for cell in [*ours, best_ddp]],
+                       color=[*colors, "#d55e00"])
+        ax.bar_label(bars, fmt="%.1f", padding=2)
+        ax.set(title=METHODS[method], xlim=(0, 16))
+        ax.invert_yaxis()
+    figure.supxlabel("Speedup of 16 workers over one, at 40 ms and 100/10 Mbit/s. A delay replaces T5-Base.",
+                     fontsize=9)
+    save(figure, "scaling")
+
+
+def write_calibration():
+    rows = []
+    for fit in read("calibration"):
+        if not fit["passes"]:  # These costs are estimated.
+            continue
+        errors = [abs((fit["pass_ms"] + tokens * fit["token_ms"]) / ms - 1) for tokens, ms in fit["passes"]]
+        rows.append([METHODS[fit["method"]], f"{fit['pass_ms']:.0f}", f"{fit['token_ms']:.2f}", len(errors),
+                     f"{statistics.median(errors):.0%}"])
+    sections.write_table("calibration", ["Method", "Per pass, ms", "Per token, ms", "Passes", "Median error"], rows)
+
+    rows = []
+    for real in read("real"):
+        delayed = statistics.mean(real["delayed_ms"][1:])  # The first step allocates memory.
+        measured = statistics.mean(real["steps_ms"][1:])
+        rows.append([METHODS[real["method"]], real["workers"], f"{measured:,.0f}", f"{delayed:,.0f}",
+                     f"{measured / delayed - 1:+.0%}"])
+    sections.write_table("real", ["Method", "Workers", "Real T5-Base, ms", "Delay, ms", "Difference"], rows)
+
+
+def write_projection():
+    """Adds the measured costs of the host to the simulated steps, without any overlap."""
+    runs = read("gpu_host")
+    header = ["Method", "Version", "Micro-batch", "Download, MB", "GPU idle, ms", "CPU while idle, ms"]
+    sections.write_table("host", header, [
+        [METHODS[run["method"]], run["version"], run["micro_batch"], f"{run['download_mb']:.0f}",
+         f"{run['idle_ms']:.0f}", f"{run['idle_cpu_ms']:.0f}"]
+        for run in sorted(runs, key=lambda run: (run["method"], run["version"])) if "idle_ms" in run])
+
+    host = next(run for run in runs if run["method"] == "dpt")
+    split_s = host["evaluation_cpu"] + 8e-6 * host["evaluation_launches"] + host["evaluation_flops"] / 60e12
+    splits = 1 + 11 * 500 / 10_000  # The baseline and ten evaluations use a sample.
+    fixed_s = host["coordinator_start_s"] + host["worker_start_s"] + splits * split_s
+    rows = []
+    for row in read("projection"):
+        step_ms = max(row["step_ms"] + host["worker_ms"], host["coordinator_ms"])
+        rows.append([row["workers"], row["used_workers"], f"{row['step_ms']:.0f}", f"{step_ms:.0f}",
+                     f"{(10 * step_ms + fixed_s) / 60:.0f}"])
+    header = ["GPUs", "In use", "Simulated step, ms", "With the host, ms", "Job of 10,000 steps, minutes"]
+    sections.write_table("projection", header, rows)
+
+
+def preemption():
+    rounds = collections.defaultdict(list)
+    for r in read("preemption"):
+        rounds[r["system"], bool(r["kills"])].append(r)
+    runs = {key: sorted(rs, key=lambda r: r["times"][-1])[len(rs) // 2] for key, rs in rounds.items()}
+    figure, ax = plt.subplots(figsize=(7, 3), layout="constrained")
+    rows = []
+    for system, (label, color) in PREEMPTION.items():
+        if (system, True) not in runs:
+            continue
+        baseline, killed = runs[system, False], runs[system, True]
+        before, after = baseline["times"][-1], killed["times"][-1]
+        both = rounds[system, False], rounds[system, True]
+        rows.append([label, *(", ".join(f"{r['times'][-1]:.1f}" for r in rs) for rs in both),
+                     f"{(after - before) / len(killed['kills']):.1f}", f"{before / after:.1%}",
+                     "yes" if len({r["digest"] for rs in both for r in rs}) == 1 else "no"])
+        ax.plot(killed["times"], [a - b for a, b in zip(killed["times"], baseline["times"])], label=label, color=color)
+    ax.vlines(runs["dpt", True]["kills"], 0, 1, transform=ax.get_xaxis_transform(), colors="#777777",
+              linestyles=":", label="Worker killed")
+    ax.set(xlabel="Time, s", ylabel="Cumulative time lost, s")
+    ax.legend(loc="upper left", framealpha=1)
+    save(figure, "preemption")
+    header = ["System", "Undisturbed, s", "With kills, s", "Lost per kill, s", "Goodput", "Identical result"]
+    sections.write_table("preemption", header, rows)
+
+
+plt.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "dpt", "axes.spines.top": False,
+                     "axes.spines.right": False, "axes.grid": True, "grid.alpha": 0.25, "axes.titlesize": 11})
+
+if __name__ == "__main__":
+    results = Scaling()
+    write_scaling_tables(results)
+    plot_scaling(results)
+    write_calibration()
+    write_projection()
+    preemption()

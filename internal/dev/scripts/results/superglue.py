@@ -1,0 +1,291 @@
+"""Generates the SuperGLUE tables and figures of docs/results from result files.
+
+    superglue.py                           Update the tables and the figures. Needs matplotlib.
+    superglue.py collect RUN OUT FLAGS...  Summarize a run directory. run_superglue.sh calls this.
+
+A result is named SYSTEM-TASK-SEED.json. docs/results/superglue/README.md lists the systems. The
+runs of the default recipe are those of experiments.py.
+"""
+
+import json
+import sys
+from pathlib import Path
+from statistics import mean, stdev
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from results import experiments
+import sections
+
+ROOT = Path(__file__).resolve().parents[4]
+RESULTS = ROOT / "docs/results/superglue"
+SWEEPS = ROOT / "docs/results/few-shot"
+
+TASKS = dict(wsc="WSC", wic="WiC", boolq="BoolQ", cb="CB", copa="COPA", multirc="MultiRC", rte="RTE")
+# These are the T5-Small rows of Table 1 in Xiao et al. (2023), and DPT's scores on the larger models.
+PAPER = {
+    "pt": [63.14, 59.29, 66.78, 74.99, 58.33, 64.89, 59.92],
+    "dpt": [63.78, 64.31, 71.74, 79.16, 58.00, 64.89, 70.51],
+}
+PAPER_BASE = {"wsc": 67.30, "copa": 56.66, "cb": 78.56}
+PAPER_LARGE = {"wsc": 79.16, "copa": 62.33, "cb": 88.09}
+
+
+def collect(run, out, *flags):
+    job = json.loads(Path(run, "job.json").read_text())
+    evaluations = [json.loads(line) for line in Path(run, "eval.jsonl").open()]
+    result = {
+        "flags": " ".join(flags),
+        "cpu_seconds": round(sum(map(float, Path(run + ".time").read_text().split()))),
+        **{key: job["settings"][key] for key in ("task", "seed", "steps", "steps_per_epoch")},
+        **{key: job.get(key) for key in ("state_digest", "majority", "untuned")},
+        "evaluations": [{k: e[k] for k in ("step", "examples", "loss", "metrics", "probe") if k in e}
+                        for e in evaluations],
+    }
+    Path(out).write_text(json.dumps(result) + "\n")
+
+
+def load(pattern):
+    return [json.loads(path.read_text()) for path in sorted(RESULTS.glob(pattern + ".json"))]
+
+
+def defaults(experiment):
+    """Returns the finished runs of an experiment on SuperGLUE by task."""
+    runs = filter(None, experiment(experiments.lookup))
+    return {run["flags"].split("--task ")[1].split()[0]: run for run in runs}
+
+
+def first(metrics):
+    return next(iter(metrics.values()))
+
+
+def curve(run):
+    return [first(e["metrics"]) for e in run["evaluations"]]
+
+
+def majority(run):
+    return first(run["majority"])
+
+
+def whole(run):
+    """Returns the evaluations on the whole split, as opposed to a sample of it."""
+    size = max(e.get("examples", 0) for e in run["evaluations"])
+    return [e for e in run["evaluations"] if e.get("examples", 0) == size]
+
+
+def untuned(run):
+    """Returns the baseline on the whole split. A run scores only a sample of a large split."""
+    for task, metrics in json.loads((RESULTS / "untuned.json").read_text()).items():
+        if f"--task {task}" in run["flags"]:
+            return first(metrics)
+    return first(run["untuned"])
+
+
+def best(run):
+    return max(first(e["metrics"]) for e in whole(run))
+
+
+def final(run):
+    """Returns the score of the last step, or None if that was evaluated only on a sample."""
+    return curve(run)[-1] if run["evaluations"][-1] in whole(run) else None
+
+
+def minutes(run):
+    return run["cpu_seconds"] / 60
+
+
+def average(system, task, value):
+    return mean(map(value, load(f"{system}-{task}-*")))
+
+
+def cells(values):
+    return ["not run" if v is None else f"{v:.1f}" for v in values]
+
+
+def task_row(name, values):
+    return [name, *cells([*values, mean(values)])]
+
+
+def scores():
+    """Shows the default recipe on T5-Small."""
+    by_task = defaults(experiments.small)
+    runs = [by_task[task] for task in TASKS]
+    return ["T5-Small", *TASKS.values(), "Mean"], [
+        task_row("Majority class", list(map(majority, runs))),
+        task_row("Untuned model", list(map(untuned, runs))),
+        task_row("Paper: prompt tuning", PAPER["pt"]),
+        task_row("Paper: DPT", PAPER["dpt"]),
+        task_row("Default, best step", list(map(best, runs))),
+        task_row("Default, last step", list(map(final, runs))),
+        ["Steps", *(f"{run['steps']:,}" for run in runs), ""],
+        task_row("CPU minutes", list(map(minutes, runs))),
+    ]
+
+
+def paper_recipe():
+    """Shows the paper's recipe on T5-Small."""
+    def row(system, method, task):
+        published = dict(zip(TASKS, PAPER[method]))[task]
+        ours = [average(system, task, value) for value in (best, final, minutes)]
+        name = "DPT" if method == "dpt" else METHODS[method]
+        return [TASKS[task], name, len(load(f"{system}-{task}-*")), *cells([published, *ours])]
+
+    return ["Task", "Method", "Seeds", "Paper", "Best", "Last", "CPU minutes"], [
+        *(row("paper", "dpt", task) for task in ("wsc", "copa", "cb")), row("paper-pt", "pt", "cb")]
+
+
+def larger_model(name, experiment, paper):
+    """Shows the default recipe on the tasks that have a score in paper."""
+    return [name, "Majority", "Untuned", "Paper: DPT", "Best step", "Last step", "Steps", "CPU minutes"], [
+        [TASKS[task], *cells([majority(run), untuned(run), paper[task], best(run), final(run)]), run["steps"],
+         *cells([minutes(run)])]
+        for task, run in defaults(experiment).items() if task in paper]
+
+
+def base():
+    return larger_model("T5-Base", experiments.base, PAPER_BASE)
+
+
+def large():
+    return larger_model("T5-Large", experiments.large, PAPER_LARGE)
+
+
+def wsc():
+    """Compares the variants of the paper recipe on WSC. Means exclude the 10 warm-up epochs."""
+
+    def row(run, dropout):
+        accuracies, losses = curve(run), [e["loss"] for e in run["evaluations"]]
+        scores = cells([best(run), mean(accuracies[10:]), final(run)])
+        rows, seed = 32 if "--shots 32" in run["flags"] else 259, run["flags"].split("--seed ")[1]
+        return [rows, seed, dropout, len(accuracies), *scores, f"{mean(losses[10:]):.2f}"]
+
+    plain = [row(run, "no") for run in load("paper-wsc-*") + load("shots-wsc-*")]
+    rows = sorted(plain + [row(run, "yes") for run in load("dropout/*wsc-*")], key=lambda r: (-r[0], r[1:3]))
+    return ["Training examples", "Seed", "Dropout", "Epochs", "Best", "Mean", "Last", "Mean loss"], rows
+
+
+def runs():
+    return ["Flags", "Untuned", "Best", "Last", "Steps", "CPU minutes"], [
+        [f"`{r['flags']}`", *cells([untuned(r), best(r), final(r)]), r["steps"], *cells([minutes(r)])]
+        for r in load("paper-*") + load("shots-*") + load("rank-*")
+    ]
+
+
+def held_out():
+    def row(r):
+        flags = r["flags"].removeprefix("--model google-t5/t5-small --recipe fast ")
+        return [f"`{flags}`", *cells([final(r)]), f"{r['evaluations'][-1]['loss']:.4f}", *cells([minutes(r)])]
+
+    return ["Flags", "Held-out accuracy", "Held-out loss", "CPU minutes"], list(map(row, load("search/*")))
+
+
+METHODS = dict(dpt="DPT, rank 2", pt="Prompt tuning")
+
+
+def sweep_runs():
+    return [json.loads(line) for path in sorted(SWEEPS.glob("*/results.jsonl")) for line in path.open()]
+
+
+def final_loss(run):
+    return run["evaluations"][-1]["loss"]
+
+
+def selection():
+    """Shows how much the number of evaluations adds to the best score of the runs that have 100."""
+    def row(run):
+        flags, points = run["flags"].removeprefix("--model google-t5/t5-small --recipe paper "), curve(run)
+        return [f"`{flags}`", *cells([max(points), mean(max(points[start::10]) for start in range(10))])]
+
+    return ["Run of the `paper` recipe", "Best of 100", "Best of 10"], [
+        row(run) for run in load("paper-*") + load("shots-*")]
+
+
+def few_shot_setting(run):
+    return run["prompt_length"], run["method"], run["lr"]
+
+
+def few_shot_search():
+    """Compares the rates and prompt lengths on 16 training examples."""
+    runs = [r for r in sweep_runs() if r.get("shots") == 16]
+
+    def row(setting):
+        own = [r for r in runs if few_shot_setting(r) == setting]
+        tasks = [[r for r in own if r["task"] == task] for task in ("cb", "rte")]
+        length, method, lr = setting
+        name = f"DPT, rank {own[0]['bottleneck']}" if method == "dpt" else METHODS[method]
+        return [name, length, f"{own[0]['trainable_parameters']:,}", f"{lr:g}",
+                *(f"{mean(first(r['metrics']) for r in seeds):.1f}, {mean(map(final_loss, seeds)):.3f}"
+                  for seeds in tasks)]
+
+    return ["T5-Base, 16 examples", "Prompt vectors", "Parameters", "Rate", "CB", "RTE"], [
+        row(setting) for setting in sorted(set(map(few_shot_setting, runs)))]
+
+
+def few_shot():
+    """Compares the prompts by the number of training examples. dpt eval wrote the untuned scores."""
+    runs = [r for r in sweep_runs() if "shots" in r]
+    complete = {few_shot_setting(r) for r in runs if r["shots"] != 16}
+    runs = [r for r in runs if few_shot_setting(r) in complete]
+    columns = [(task, shots) for task in ("cb", "rte") for shots in (8, 16, 32)]
+
+    def cell(*key):
+        seeds = [first(r["metrics"]) for r in runs if (r["method"], r["lr"], r["task"], r["shots"]) == key]
+        return f"{mean(seeds):.1f} ± {stdev(seeds):.1f}" if seeds else "not run"
+
+    baselines = [json.loads((SWEEPS / f"fewshot/untuned-{task}.json").read_text())["accuracy"] for task, _ in columns]
+    return ["T5-Base", "Rate", *(f"{TASKS[task]}, {shots}" for task, shots in columns)], [
+        ["Untuned model", "", *cells(baselines)],
+        *([METHODS[method], f"{lr:g}", *(cell(method, lr, *column) for column in columns)]
+          for method, lr in sorted({(r["method"], r["lr"]) for r in runs}))]
+
+
+def plot():
+    import matplotlib.pyplot as plt
+
+    plt.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "dpt", "font.size": 9})
+    published = dict(zip(TASKS, PAPER["dpt"]))
+    panels = [(f"{TASKS[task]}, default", [run], published[task], [])
+              for task, run in defaults(experiments.small).items()]
+    panels += [
+        (f"{title}, {name}", results, paper[task], load(f"dropout/{system}-{task}-*"))
+        for system, name, paper in (
+            ("paper", "paper recipe", published),
+            ("shots", "paper recipe, 32 examples", published),
+            ("paper-pt", "paper recipe, prompt tuning", dict(zip(TASKS, PAPER["pt"]))),
+        )
+        for task, title in TASKS.items()
+        if (results := load(f"{system}-{task}-*"))
+    ]
+    rows = (len(panels) + len(load("rank-*")) + 3) // 4
+    figure, axes = plt.subplots(rows, 4, figsize=(11, 2.5 * rows), layout="constrained")
+    axes, legend = list(axes.flat), {}
+    for title, results, paper, with_dropout in panels:
+        ax = axes.pop(0)
+        for label, color, group in (("ours", "#0072B2", results), ("with dropout", "#E69F00", with_dropout)):
+            for r in group:
+                steps = [e["step"] for e in r["evaluations"]]
+                ax.plot(steps, curve(r), "o-" if len(steps) < 20 else "-", color=color, label=label)
+        ax.axhline(paper, color="#D55E00", label="paper")
+        ax.axhline(untuned(results[0]), color="black", linestyle="--", label="untuned")
+        ax.axhline(majority(results[0]), color="gray", linestyle=":", label="majority")
+        ax.set(title=title, xlabel="step", ylabel="validation score", xlim=(0, None))
+        legend |= {label: handle for handle, label in zip(*ax.get_legend_handles_labels())}
+    figure.legend(legend.values(), legend.keys(), loc="outside upper center", ncols=5, frameon=False)
+    for r in load("rank-*"):
+        ax = axes.pop(0)
+        for sign, color in (("positive", "#009E73"), ("negative", "#CC79A7")):
+            ax.plot(*zip(*((e["step"], e["probe"][sign]) for e in r["evaluations"])), "o-", color=color, label=sign)
+        ax.set(title="CB, rank probe", xlabel="step", ylabel="diagonal entries of Σ")
+        ax.legend(frameon=False)
+    for ax in axes:
+        ax.remove()
+    figure.savefig(RESULTS / "curves.svg", metadata={"Date": None})
+
+
+def render():
+    for table in (scores, paper_recipe, selection, few_shot, few_shot_search, wsc, base, large, runs, held_out):
+        sections.write_result(table.__name__, *table())
+    plot()
+
+
+if __name__ == "__main__":
+    collect(*sys.argv[2:]) if sys.argv[1:2] == ["collect"] else render()
