@@ -174,8 +174,15 @@ extended race gpu-test python-test: export HF_HOME ?= $(CURDIR)/bin/huggingface
 export GOLANGCI_LINT_CACHE := $(CURDIR)/bin/lint-cache
 
 .PHONY: lint
-lint: cuda ## Check formatting, line lengths, import rules, unchecked errors, vet and staticcheck.
+lint: cuda python-lint ## Check formatting, line lengths, import rules, unchecked errors, vet and staticcheck.
 	. bin/cuda/env && $(GOLANGCI_LINT) run --build-tags gpu
+
+bin/ruff/bin/ruff:
+	$(PYTHON) -m pip install --quiet --no-deps --target bin/ruff ruff==0.17.8
+
+.PHONY: python-lint
+python-lint: bin/ruff/bin/ruff ## Check the Python files with Ruff. Needs pip.
+	$< check --no-cache --config internal/dev/scripts/pyproject.toml --extend-exclude bin,runs .
 
 # The extended tests of these protocol packages run under the race detector, those of the simulation
 # in sim-test, and those of the CUDA engine in gpu-test.

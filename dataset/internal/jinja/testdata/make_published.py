@@ -14,10 +14,9 @@ import zipfile
 
 from transformers.utils import chat_template_utils
 
-HERE = pathlib.Path(__file__).resolve().parent
-sys.path.insert(0, str(HERE.parents[3] / "internal/dev/scripts/parity"))
-from check_templates import CONVERSATIONS
+from parity.check_templates import CONVERSATIONS
 
+HERE = pathlib.Path(__file__).resolve().parent
 TEMPLATES = """cohere deepseek_r1_distill gemma3 glm4moe gptoss llama3 llama3_1 llama3_2 mistral phi4 qwen2_5 qwen3
     qwen3_coder smollm2""".split()
 SHARED = dict(bos_token="<s>", eos_token="</s>", add_generation_prompt=True, tools=None)

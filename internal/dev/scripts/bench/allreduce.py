@@ -2,7 +2,7 @@
 
     python allreduce.py [--rounds 5] [--steps 2000]
 
-Run it on an idle machine. It needs Go, PyTorch (internal/dev/scripts/requirements.txt) and Open MPI
+Run it on an idle machine. It needs Go, PyTorch (internal/dev/scripts/README.md) and Open MPI
 (Debian: openmpi-bin and libopenmpi-dev). Each round runs every library once, in new processes.
 """
 
@@ -21,7 +21,6 @@ import sys
 import tempfile
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 import sections
 
 HERE = pathlib.Path(__file__).resolve().parent

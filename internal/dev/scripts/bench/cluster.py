@@ -1,6 +1,6 @@
 """Runs the cluster benchmarks of BENCHMARKS.md and appends to their result files.
 
-Requires root, iproute2, internal/dev/scripts/requirements.txt, and the programs and process.test in bin/.
+Requires root, iproute2, internal/dev/scripts/README.md, and the programs and process.test in bin/.
 BIN names another directory. Run the calibration before the scaling benchmark, which uses it.
 """
 
@@ -23,7 +23,7 @@ import sys
 import tempfile
 import time
 
-from hosts import BIN, REPLICAS, ROOT, Cluster, Link, address
+from bench.hosts import BIN, REPLICAS, ROOT, Cluster, Link, address
 
 RESULTS = ROOT / "docs/results/cluster"
 MODEL = "google-t5/t5-base"
@@ -200,7 +200,7 @@ def measure_real(args, method, workers):
 
 def import_ddp():
     """Imports PyTorch, including the modules that it loads lazily, so that forked ranks share it."""
-    import ddp
+    from bench import ddp
 
     ddp.torch.set_num_threads(1)
     ddp.torch.optim.AdamW(ddp.Prompt().parameters()).step()

@@ -8,12 +8,9 @@ Run it on an idle machine, with TMPDIR on the disk to be measured.
 
 import argparse
 import datetime
-import pathlib
 import re
 import subprocess
-import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 import sections
 
 

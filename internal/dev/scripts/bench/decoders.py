@@ -24,7 +24,6 @@ import torch
 import transformers
 from safetensors.torch import save_file
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 from bench import inference
 from results import custom
 import sections

@@ -17,8 +17,8 @@ import subprocess
 import tempfile
 import time
 
-from cluster import RESULTS, RTE_COLUMNS, free_address, read_lines
-from hosts import ROOT
+from bench.cluster import RESULTS, RTE_COLUMNS, free_address, read_lines
+from bench.hosts import ROOT
 
 VOCABULARY = 32128
 WARMUP = 5

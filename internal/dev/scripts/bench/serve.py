@@ -28,7 +28,6 @@ import textwrap
 import threading
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 import sections
 
 LENGTH, BOTTLENECK = 100, 10

@@ -22,7 +22,6 @@ import openai
 import torch
 import transformers
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 from bench import inference
 
 DPT, LLAMA_SERVER, DATA = sys.argv[1:4]

@@ -20,7 +20,6 @@ import openapi_spec_validator
 import transformers
 import yaml
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 from bench import inference
 
 DPT, MODEL = sys.argv[1], (sys.argv[2:] or ["google/flan-t5-small"])[0]

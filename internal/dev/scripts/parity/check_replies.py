@@ -80,7 +80,8 @@ def in_transformers(directory, requests):
 
 def in_ollama(ollama, work, requests):
     address = free_address()
-    env = os.environ | dict(HOME=str(work), OLLAMA_MODELS=str(work / "ollama"), OLLAMA_HOST=address, OLLAMA_NO_CLOUD="1")
+    env = os.environ | dict(HOME=str(work), OLLAMA_MODELS=str(work / "ollama"),
+                            OLLAMA_HOST=address, OLLAMA_NO_CLOUD="1")
     with serving(address, "api/tags", [ollama, "serve"], env=env):
         subprocess.run([ollama, "create", "tuned", "-f", work / "tuned.Modelfile"], env=env, check=True,
                        capture_output=True)
@@ -116,13 +117,15 @@ def main(dpt, ollama, run, path, llama_server=None):
         work = pathlib.Path(work)
         subprocess.run([dpt, "export", run, "--format", "merged", "--out", work / "merged"], check=True)
         subprocess.run([dpt, "export", run, "--out", work / "tuned.gguf"], check=True)
-        loaders = {"Transformers": in_transformers(work / "merged", requests), "Ollama": in_ollama(ollama, work, requests)}
+        loaders = {"Transformers": in_transformers(work / "merged", requests),
+                   "Ollama": in_ollama(ollama, work, requests)}
         if llama_server:
             loaders["llama.cpp"] = in_llama_cpp(llama_server, work, requests)
 
         for name, results in loaders.items():
             differing = [(got, expected) for got, expected in zip(results, want, strict=True) if got != expected]
-            print(f"{name}: {len(want) - len(differing)} of {len(want)} replies and prompt lengths are equal", flush=True)
+            print(f"{name}: {len(want) - len(differing)} of {len(want)} replies and prompt lengths are equal",
+                  flush=True)
             for got, expected in differing:
                 print(f"  got {got}, want {expected}")
             failed = failed or bool(differing)

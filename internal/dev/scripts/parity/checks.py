@@ -152,7 +152,7 @@ def score(bench):
             loss, losses, want, _ = reference.score(model, soft, pairs)
             farthest = max((g - w).abs().max().item() for g, w in zip(logits, want))
             bench.report.within(what + "logits", farthest, LOGITS)
-            each = [relative(p["loss"] * p["tokens"], l) for p, l in zip(printed, losses)]
+            each = [relative(p["loss"] * p["tokens"], loss) for p, loss in zip(printed, losses)]
             bench.report.within(what + "loss of a pair", max(each), LOSS)
             bench.report.within(what + "mean token loss", relative(printed[-1]["loss"], loss), LOSS)
             counts = [len(t) for _, t in pairs]

@@ -22,7 +22,8 @@ PUBLISHED = "HuggingFaceTB/SmolLM2-135M-Instruct"
 EXAMPLES = [("What's 12 + 30?", "It is 42."), ("\n Où est la gare? ", "Là"), ("ok", ""),
             ("Why?", "So")]  # Four examples share the start of the chat template.
 PIECES = ["a", "The", " the", "'s", "'LL", "'", " ", "  ", "\n", "\r\n", "\t", "\v", "\x85", "\xa0", "\u3000", "\x04",
-          "\x1c", "1", "2345", "½", "٣", ".", "?!", "e\u0301", "é", "東京", "🙂", "<|im_end|>", "<|im_start|>", "<think>"]
+          "\x1c", "1", "2345", "½", "٣", ".", "?!", "e\u0301", "é", "東京", "🙂",
+          "<|im_end|>", "<|im_start|>", "<think>"]
 SPLIT = (r"(?i:'s|'t|'re|'ve|'m|'ll|'d)|[^\r\n\p{L}\p{N}]?\p{L}+|%s| ?[^\s\p{L}\p{N}]+[\r\n]*|"
          r"\s*[\r\n]+|\s+(?!\S)|\s+")
 CHAT = """{{ bos_token }}{% for m in messages %}

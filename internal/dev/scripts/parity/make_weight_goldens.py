@@ -58,7 +58,7 @@ def goldens(directory):
           " ".join(f"{s[0]:.4f}" for s in steps), f"drift {drift:.1e}")
     assert drift < 1e-4
     save_file({n: g.contiguous() for n, g in grads.items()}, directory / "weights.safetensors")
-    rows = {**SETTINGS, "steps": [dict(loss=l, grad_norm=n) for l, n in steps]}
+    rows = {**SETTINGS, "steps": [dict(loss=loss, grad_norm=norm) for loss, norm in steps]}
     (directory / "weights.json").write_text(json.dumps(rows, indent=1) + "\n")
 
 

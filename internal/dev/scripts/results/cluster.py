@@ -4,11 +4,9 @@ import collections
 import json
 import pathlib
 import statistics
-import sys
 
 import matplotlib.pyplot as plt
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 import sections
 
 ROOT = pathlib.Path(__file__).resolve().parents[4]

@@ -20,7 +20,6 @@ import subprocess
 import sys
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 import sections
 
 MODEL = "google/flan-t5-small"
@@ -193,7 +192,6 @@ def card_loss(model, adapter, rows):
 
 def parity():
     """Runs the model cards' code, and compares its predictions and gradients with ours."""
-    import torch
     result = {}
     for name in ("poem-dpt", "poem-lora"):
         adapter, rows, card = WORK / "export" / name, read(RUNS[name][0])["val"][:32], {}

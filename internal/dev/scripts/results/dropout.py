@@ -4,7 +4,7 @@
 
 The initial prompt, batches, schedule and evaluation are those of "dpt train TRAIN_FLAGS", so only
 dropout differs. The result is stored as dropout/NAME.json beside this script after every epoch.
-DPT overrides the program. The script needs the packages in internal/dev/scripts/requirements.txt.
+DPT overrides the program. The script needs the packages in internal/dev/scripts/README.md.
 """
 
 import json
@@ -20,7 +20,6 @@ from safetensors import safe_open
 from safetensors.torch import save_file
 from transformers import get_linear_schedule_with_warmup
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from parity import reference
 
 ROOT = Path(__file__).resolve().parents[4]

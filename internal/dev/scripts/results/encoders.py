@@ -24,7 +24,6 @@ import subprocess
 import sys
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 import sections
 
 ROOT = pathlib.Path(__file__).resolve().parents[4]

@@ -163,8 +163,7 @@ class Runner:
 
     def measure_traffic(self, data, flags):
         """Measures the bytes per step of a job with two workers. dpt-coord must be beside DPT."""
-        sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "bench"))
-        import cluster
+        from bench import cluster
 
         cluster.BIN = self.options.dpt.parent
         _, _, sent = cluster.run_real_workers([f"--data={self.prepare(data)}", *flags.split()], 2, 40)

@@ -1,11 +1,8 @@
 #!/usr/bin/env python3
 """Generates the tables and the figure of docs/results/defaults from runs.jsonl. Needs matplotlib."""
 
-import sys
-from pathlib import Path
 from statistics import mean, stdev
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from results import experiments
 from results.experiments import lookup
 import sections

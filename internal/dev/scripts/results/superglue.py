@@ -12,7 +12,6 @@ import sys
 from pathlib import Path
 from statistics import mean, stdev
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from results import experiments
 import sections
 
