@@ -68,7 +68,7 @@ func (f *HTTP) Open(
 
 	host, _, _ := net.SplitHostPort(f.addr)
 	key := rand.Text()
-	if mode == security.Insecure {
+	if mode == security.Insecure && !f.plain {
 		key = ""
 	}
 	p := httpserver.Start(l, httpserver.Config{

@@ -17,13 +17,16 @@ type access struct {
 	insecure bool
 	host     string
 	key      string
+	// local is set if the port listens only on loopback. On any other port, a loopback source address
+	// proves nothing, because the sidecar of a service mesh delivers remote requests from one.
+	local bool
 }
 
 // forProbes protects the health and metrics endpoints, which accept any valid certificate.
 func (a access) forProbes(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.TLS == nil && !a.plain && !a.insecure && !isLoopback(r.RemoteAddr) {
-			forbid(w, "remote access requires HTTPS with a client certificate, unless plaintext probes are enabled")
+		if r.TLS == nil && !a.plain && !a.insecure && !a.isLocal(r) {
+			forbid(w, "this port requires HTTPS with a client certificate, unless plaintext probes are enabled")
 			return
 		}
 		h.ServeHTTP(w, r)
@@ -48,13 +51,15 @@ func (a access) forUsers(h http.Handler) http.Handler {
 		case a.secure.Enabled():
 			forbid(w, "use HTTPS with a client certificate that has the user role")
 			return
-		case (a.plain || !a.insecure) && !isLoopback(r.RemoteAddr): // Plain probes grant nothing else.
+		case (a.plain || !a.insecure) && !a.isLocal(r): // Plain probes grant nothing else.
 			forbid(w, "remote access requires TLS; enable it or connect through a tunnel")
 			return
 		}
 		h.ServeHTTP(w, r)
 	}))
 }
+
+func (a access) isLocal(r *http.Request) bool { return a.local && isLoopback(r.RemoteAddr) }
 
 func forbid(w http.ResponseWriter, why string) { http.Error(w, why, http.StatusForbidden) }
 

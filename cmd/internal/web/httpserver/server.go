@@ -58,7 +58,7 @@ type check struct {
 	run  func() error
 }
 
-// Config configures a server. The zero value serves plaintext to loopback clients only.
+// Config configures a server. The zero value serves plaintext only on a loopback listener.
 type Config struct {
 	Program, Version string // Program and Version label the dpt_build_info metric.
 	Host             string // Host is an additional name to accept in the Host header.
@@ -75,7 +75,7 @@ func Start(l net.Listener, cfg Config) *Server {
 	logger := cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	a := access{
 		secure: cmp.Or(cfg.TLS, auth.Plain(logger)), plain: cfg.PlainProbes, insecure: cfg.Insecure, host: cfg.Host,
-		key: cfg.Key,
+		key: cfg.Key, local: isLoopback(l.Addr().String()),
 	}
 	ctx, cancelRequests := context.WithCancel(context.Background())
 

@@ -165,13 +165,13 @@ func TestAccess(t *testing.T) {
 		client                 *http.Client
 		health, metrics, pages int // These are status codes; 0 means a failed connection.
 	}{
-		{"loopback", Config{}, "http", "127.0.0.1", client(), 200, 200, 200},
+		{"sidecar", Config{}, "http", "127.0.0.1", client(), 403, 403, 403},
 		{"plain, elsewhere", Config{PlainProbes: true}, "http", remote, client(), 200, 200, 403},
-		{"plain, here", Config{PlainProbes: true}, "http", "127.0.0.1", client(), 200, 200, 200},
+		{"plain, sidecar", Config{Insecure: true, PlainProbes: true}, "http", "127.0.0.1", client(), 200, 200, 403},
 		{"insecure", Config{Insecure: true}, "http", remote, client(), 200, 200, 200},
 		{"insecure probes", Config{Insecure: true, PlainProbes: true}, "http", remote, client(), 200, 200, 403},
 		{"TLS, plain text", withTLS, "http", remote, client(), 403, 403, 403},
-		{"TLS, plain text, here", withTLS, "http", "127.0.0.1", client(), 200, 200, 403},
+		{"TLS, plain text, sidecar", withTLS, "http", "127.0.0.1", client(), 403, 403, 403},
 		{"TLS, plain probes", Config{TLS: secure, PlainProbes: true}, "http", remote, client(), 200, 200, 403},
 		{"TLS, user", withTLS, "https", remote, client(user), 200, 200, 200},
 		{"TLS, worker", withTLS, "https", remote, client(worker), 200, 200, 403},
