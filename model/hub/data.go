@@ -3,7 +3,6 @@ package hub
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"path"
@@ -28,8 +27,8 @@ const defaultSubset = "default"
 // SUBSET if there is only one. Valid existing files are kept, and others are replaced only if an
 // earlier download wrote them. An empty subsets selects all.
 //
-// If the hub is unreachable, a complete earlier download is used, so that a pod can restart during
-// an outage.
+// If the hub is unreachable or refuses the request, a complete earlier download is used, so that a
+// pod can restart during an outage, or after its token has expired.
 func (c *Client) Data(ctx context.Context, r Repo, dir string, subsets []string) error {
 	if err := owned.CheckFile(filepath.Join(dir, manifestFile), isManifest); err != nil {
 		return err
@@ -60,8 +59,7 @@ func (c *Client) Data(ctx context.Context, r Repo, dir string, subsets []string)
 		return updateManifest(dir, r, subsets, names)
 	}
 
-	_, refused := errors.AsType[*RefusedError](err)
-	if refused || owned.IsForeign(err) || ctx.Err() != nil || !isDownloaded(dir, r, subsets) {
+	if owned.IsForeign(err) || ctx.Err() != nil || !isDownloaded(dir, r, subsets) {
 		return err
 	}
 

@@ -333,6 +333,15 @@ func TestData(t *testing.T) {
 	err := c.Data(t.Context(), r, dir, []string{"wic"})
 	assert.ErrorContains(t, err, "cb, rte", "unknown subset, want a list of the available subsets")
 
+	h.Mu.Lock()
+	h.Fault = func(w http.ResponseWriter, _ *http.Request) bool {
+		w.WriteHeader(http.StatusForbidden)
+		return true
+	}
+	h.Mu.Unlock()
+	assert.NoError(t, c.Data(t.Context(), r, dir, []string{"cb"}), "refused with all files cached")
+	assert.Error(t, c.Data(t.Context(), r, t.TempDir(), []string{"cb"}), "refused without a download")
+
 	// A complete earlier download works offline.
 	c.Offline = true
 	assert.NoError(t, c.Data(t.Context(), r, dir, []string{"cb"}), "offline with all files cached")
