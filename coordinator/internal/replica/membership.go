@@ -161,6 +161,7 @@ func (ms *Membership) manageMembers(ctx context.Context) {
 	defer ticker.Stop()
 
 	var lastFailure string // Repeated errors are logged once.
+	absent := absences{}
 	for {
 		select {
 		case <-ticker.C:
@@ -169,6 +170,7 @@ func (ms *Membership) manageMembers(ctx context.Context) {
 		}
 
 		if !ms.node.IsLeader() {
+			clear(absent)
 			continue
 		}
 		if ms.node.caughtUp.Load() != ms.node.Term() {
@@ -177,7 +179,7 @@ func (ms *Membership) manageMembers(ctx context.Context) {
 			}
 		}
 
-		err := ms.reviewMembers(ctx)
+		err := ms.reviewMembers(ctx, absent)
 		if errors.Is(err, ErrDeposed) || ctx.Err() != nil {
 			continue
 		}
@@ -192,11 +194,12 @@ func (ms *Membership) manageMembers(ctx context.Context) {
 }
 
 // reviewMembers reconciles the members and the configured peers that are not members.
-func (ms *Membership) reviewMembers(ctx context.Context) error {
+func (ms *Membership) reviewMembers(ctx context.Context, absent absences) error {
 	members, err := ms.Members()
 	if err != nil {
 		return err
 	}
+	absent.update(members, time.Now(), ms.node.logger)
 
 	known := map[string]bool{}
 	for _, m := range members {

@@ -1,0 +1,32 @@
+package replica
+
+import (
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+)
+
+func TestAbsenceIsLoggedOnce(t *testing.T) {
+	absent := absences{}
+	var now time.Time
+	review := func(silent time.Duration) string {
+		var log strings.Builder
+		now = now.Add(absenceGrace)
+		absent.update([]Member{{ID: "a"}, {ID: "b", Silent: silent}}, now, slog.New(slog.NewTextHandler(&log, nil)))
+		return log.String()
+	}
+
+	assert.Empty(t, review(time.Hour), "a new leader has not heard from the replica yet")
+	assert.Empty(t, review(0), "no loss was reported")
+
+	for range 2 {
+		assert.Empty(t, review(time.Second))
+		assert.Regexp(t, "WARN.*replica lost.* id=b", review(time.Second))
+		assert.Empty(t, review(time.Second))
+		assert.Regexp(t, "replica returned.* id=b after=15s", review(0))
+		assert.Empty(t, review(0))
+	}
+}
