@@ -26,6 +26,7 @@ import (
 	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/coordinator/outputs"
 	"github.com/dptune/dpt/dataset"
+	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/internal/net/dial"
 )
 
@@ -218,6 +219,8 @@ type Storage struct {
 	// Inline is the size in bytes above which a trainer state is stored as a blob. It defaults to
 	// [job.InlineState], which is also its maximum.
 	Inline int
+	// SpaceOf measures the file system of a directory. It defaults to [fsutil.SpaceOf].
+	SpaceOf func(dir string) (_ fsutil.Space, known bool)
 }
 
 func (s Storage) openBlobs(dir string, logger *slog.Logger) (*blobs.Store, error) {
@@ -232,6 +235,14 @@ func (s Storage) inline() int {
 		return job.InlineState
 	}
 	return min(s.Inline, job.InlineState)
+}
+
+func (c *Config) volumes() *outputs.Volumes {
+	volumes := &outputs.Volumes{Dirs: []string{c.Out, c.StateDir}, SpaceOf: c.Storage.SpaceOf}
+	if volumes.SpaceOf == nil {
+		volumes.SpaceOf = fsutil.SpaceOf
+	}
+	return volumes
 }
 
 func (c *Config) policy() policy.Policy {

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/dptune/dpt/coordinator/coordpb"
@@ -49,6 +50,7 @@ type ReplicaState struct {
 	Workers    int                // The size of that generation.
 	Ready      int                // Workers that have loaded the model; valid on the leader.
 	Jobs       map[fsm.Status]int // The number of jobs in each status.
+	Blocked    int                // The queued and running jobs that are blocked; valid on the leader.
 
 	// The remaining fields describe the current or most recent job.
 
@@ -121,8 +123,15 @@ func (p *process) state() ReplicaState {
 			s.Jobs[e.Status]++
 		}
 
+		unfinished := slices.Clone(m.Queue())
 		if m.Status() == fsm.Running {
 			s.Jobs[m.Status()]++
+			unfinished = append(unfinished, m.Request())
+		}
+		for _, q := range unfinished {
+			if _, blocked := p.status.Blocked.Load(q.ID); blocked {
+				s.Blocked++
+			}
 		}
 	})
 

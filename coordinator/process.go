@@ -65,6 +65,7 @@ type process struct {
 	server  *server.Server
 	status  statuscache.Cache
 	settled outputs.Settled
+	volumes *outputs.Volumes // volumes is nil for a standalone job.
 }
 
 // open opens the state directory and creates the components. It loads no job.
@@ -81,6 +82,7 @@ func open(cfg *Config) (_ *process, err error) {
 			FindData:      cfg.FindData,
 		}
 		p.jobs = p.queue
+		p.volumes = cfg.volumes()
 	} else {
 		p.own, err = newOwnJob(cfg, &p.status)
 		if err != nil {
@@ -156,7 +158,7 @@ func (p *process) record(ctx context.Context) error {
 	o := outputs.Options{
 		Node: p.node, Blobs: p.blobs, Settled: &p.settled, Policy: cfg.policy(), Logger: cfg.Logger,
 		Dir: cfg.Out, StateDir: cfg.StateDir, Overwrite: cfg.Overwrite, LogExamples: cfg.LogExamples,
-		Version: cfg.Version, Flags: cfg.Flags, Mark: cfg.Mark,
+		Version: cfg.Version, Flags: cfg.Flags, Mark: cfg.Mark, Volumes: p.volumes,
 		OnStart: cfg.Observer.JobStarted, OnStep: cfg.Observer.Step, OnEvaluation: cfg.Observer.Evaluation,
 	}
 
@@ -356,7 +358,7 @@ func (p *process) runTerm(ctx context.Context) error {
 	opts := &leader.Options{
 		Node: node, Blobs: p.blobs, Jobs: p.jobs, Status: &p.status, Logger: cfg.Logger,
 		Policy: cfg.policy(), Out: cfg.Out, Overwrite: cfg.Overwrite, Version: cfg.Version,
-		WorkerAdvice: cfg.WorkerAdvice, InlineLimit: cfg.Storage.inline(),
+		WorkerAdvice: cfg.WorkerAdvice, InlineLimit: cfg.Storage.inline(), Volumes: p.volumes,
 		Nodes: cfg.Nodes, MinNodes: cfg.MinNodes, AllowMixedNumerics: cfg.AllowMixedNumerics,
 		CommitEvery: cfg.CommitEvery, CommitWindow: cfg.CommitWindow, AllReduce: cfg.AllReduce,
 		HeartbeatTimeout: cfg.HeartbeatTimeout, StepTimeout: cfg.StepTimeout, WaitTimeout: cfg.WaitTimeout,

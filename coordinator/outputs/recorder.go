@@ -46,6 +46,8 @@ type Options struct {
 	LogExamples bool
 	// Settled receives the jobs for which nothing more will be written.
 	Settled *Settled
+	// Volumes, if not nil, makes the recorder wait for disk space.
+	Volumes *Volumes
 	// Overwrite allows a job to delete another job's outputs.
 	Overwrite bool
 	// Request, Version and Flags are recorded in job.json.
@@ -129,7 +131,7 @@ func (r *recorder) run(ctx context.Context) (err error) {
 	}()
 
 	for {
-		done, err := r.catchUp(ctx)
+		done, err := r.catchUpWithSpace(ctx)
 		if done || err != nil {
 			return err
 		}

@@ -368,6 +368,9 @@ func (l *Leader) onTick() {
 	if l.run.recovery.attempts > maxFailedGenerations {
 		l.blockRun(l.run.recovery.describe())
 	}
+	if err := l.cfg.Volumes.Full(); err != nil && l.run.isRunning() {
+		l.run.unavailable = err
+	}
 	if l.run.unavailable != nil {
 		l.run.endGeneration(retired, errBlocked)
 		l.blockRun(l.run.unavailable)

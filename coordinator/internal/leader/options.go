@@ -14,11 +14,12 @@ import (
 
 // Options configures a [Leader]. Fields without a comment are documented in coordinator.Config.
 type Options struct {
-	Node   *replica.Node
-	Blobs  *blobsync.Sync
-	Jobs   outputs.JobLoader
-	Status *statuscache.Cache
-	Logger *slog.Logger
+	Node    *replica.Node
+	Blobs   *blobsync.Sync
+	Jobs    outputs.JobLoader
+	Volumes *outputs.Volumes // Nil for a standalone job.
+	Status  *statuscache.Cache
+	Logger  *slog.Logger
 
 	Policy           policy.Policy
 	Overwrite        bool

@@ -17,7 +17,7 @@ import (
 	"github.com/dptune/dpt/internal/redact"
 )
 
-// blockedJob is a job whose files, hub or workers are unavailable.
+// blockedJob is a job whose files, hub, workers or disk space are unavailable.
 type blockedJob struct {
 	reason   error
 	attempts int
@@ -149,6 +149,16 @@ func (l *Leader) onLoaded(id string, j *job.Handle, err error) {
 		l.propose(&proposal{entry: entry.JobFailed(s.Step, reason)})
 	case err != nil:
 		l.rejectJob(q, err)
+	default:
+		l.admit(q, j, running)
+	}
+}
+
+// admit starts or resumes a loaded job, or blocks it until there is disk space for it.
+func (l *Leader) admit(q fsm.Queued, j *job.Handle, running bool) {
+	switch err := l.cfg.Volumes.Admit(j.Spec); {
+	case err != nil:
+		l.block(q, err)
 	case running:
 		l.startRun(j)
 	default:

@@ -30,9 +30,12 @@ spec:
             summary: Replica {{ $labels.pod }} is down, has no leader or is lagging.
             description: Another replica failure may lose the quorum.
         - alert: DptNoWorkers
+          # If all jobs are blocked, connected workers have no model to load, so none is ready.
           expr: >-
             max by (namespace) (dpt_workers_ready) == 0
             and on (namespace) max by (namespace) (dpt_jobs{status=~"running|queued"}) > 0
+            unless on (namespace) dpt_jobs_blocked
+            == on (namespace, pod) sum by (namespace, pod) (dpt_jobs{status=~"running|queued"})
           for: 5m
           labels:
             severity: warning
@@ -44,9 +47,37 @@ spec:
           expr: >-
             max by (namespace) (changes(dpt_job_step[10m])) == 0
             and on (namespace) max by (namespace) (dpt_jobs{status="running"}) > 0
+            unless on (namespace) dpt_jobs_blocked
+            == on (namespace, pod) sum by (namespace, pod) (dpt_jobs{status=~"running|queued"})
           for: 50m
           labels:
             severity: warning
           annotations:
             summary: A running job has committed no step for an hour.
             description: Check dpt status and the leader's log for the cause.
+        - alert: DptJobBlocked
+          expr: max by (namespace) (dpt_jobs_blocked) > 0
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: A job is blocked by its files, the hub, its workers or a full volume.
+            description: dpt status shows the reason. The job continues once that is repaired.
+        - alert: DptJobFailed
+          # A failed job stays listed, so the alert is about an increase, and resolves after an hour.
+          expr: >-
+            max by (namespace) (dpt_jobs{status="failed"})
+            > min_over_time(max by (namespace) (dpt_jobs{status="failed"})[1h:])
+          labels:
+            severity: warning
+          annotations:
+            summary: A job has failed within the last hour.
+            description: dpt status shows the reason, and dpt resume continues the job.
+        - alert: DptVolumeFilling
+          expr: min by (namespace, pod) (dpt_volume_free_bytes / dpt_volume_size_bytes) < 0.2
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: The volume of {{ $labels.pod }} is more than 80% full.
+            description: Fetch and delete old outputs, or enlarge the volume, before jobs are blocked.

@@ -101,6 +101,7 @@ tests:
       - {series: 'dpt_replica_leader{namespace="dpt", pod="dpt-coord-0"}', values: 1x90}
       - {series: 'dpt_jobs{namespace="dpt", pod="dpt-coord-0", status="queued"}', values: 1x90}
       - {series: 'dpt_workers_ready{namespace="dpt", pod="dpt-coord-0"}', values: 1x5 0x85}
+      - {series: 'dpt_jobs_blocked{namespace="dpt", pod="dpt-coord-0"}', values: 0x90}
     promql_expr_test:
       - expr: *firing
         eval_time: 9m
@@ -122,3 +123,49 @@ tests:
       - expr: *firing
         eval_time: 75m
         exp_samples: [{labels: '{alertname="DptJobStalled"}', value: 1}]
+
+  - name: a job is blocked
+    interval: 1m
+    input_series:
+      - {series: 'dpt_replica_leader{namespace="dpt", pod="dpt-coord-0"}', values: 1x90}
+      - {series: 'dpt_jobs{namespace="dpt", pod="dpt-coord-0", status="running"}', values: 1x90}
+      - {series: 'dpt_jobs_blocked{namespace="dpt", pod="dpt-coord-0"}', values: 0x5 1x85}
+      - {series: 'dpt_workers_ready{namespace="dpt", pod="dpt-coord-0"}', values: 1x5 0x85}
+      - {series: 'dpt_job_step{namespace="dpt", pod="dpt-coord-0"}', values: 7x90}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 80m
+        exp_samples: [{labels: '{alertname="DptJobBlocked"}', value: 1}]
+
+  - name: a job fails long after another
+    interval: 1m
+    input_series:
+      - {series: 'dpt_replica_leader{namespace="dpt", pod="dpt-coord-0"}', values: 1x90}
+      - {series: 'dpt_jobs{namespace="dpt", pod="dpt-coord-0", status="failed"}', values: 1x5 2x85}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 8m
+        exp_samples: [{labels: '{alertname="DptJobFailed"}', value: 1}]
+      - expr: *firing
+        eval_time: 80m
+        exp_samples: []
+
+  - name: a volume fills
+    interval: 1m
+    input_series:
+      - {series: 'dpt_replica_leader{namespace="dpt", pod="dpt-coord-0"}', values: 1x90}
+      - {series: 'dpt_volume_size_bytes{namespace="dpt", pod="dpt-coord-0"}', values: 100x90}
+      - {series: 'dpt_volume_free_bytes{namespace="dpt", pod="dpt-coord-0"}', values: 90-1x90}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 70m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 80m
+        exp_samples: [{labels: '{alertname="DptVolumeFilling", pod="dpt-coord-0"}', value: 1}]

@@ -1,13 +1,14 @@
 package download
 
 import (
-	"errors"
 	"fmt"
 	"path/filepath"
 	"syscall"
 	"time"
 
+	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/internal/format"
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // ContentError reports that the downloaded data has the wrong size or digest. The data is
@@ -52,15 +53,15 @@ func (e *SpaceError) Unwrap() error { return syscall.ENOSPC }
 // checkSpace checks that the file system of path has need bytes available.
 func checkSpace(path string, need int64) error {
 	dir := filepath.Dir(path)
-	if free := freeSpace(dir); free >= 0 && need > free {
-		return &SpaceError{Dir: dir, Need: need, Free: free}
+	if space, known := fsutil.SpaceOf(dir); known && need > space.Free {
+		return &SpaceError{Dir: dir, Need: need, Free: space.Free}
 	}
 	return nil
 }
 
 // spaceError converts a disk-full error into a *SpaceError.
 func spaceError(err error, path string, need int64) error {
-	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+	if fault.IsFull(err) {
 		return &SpaceError{Dir: filepath.Dir(path), Need: need, Free: -1}
 	}
 	return err

@@ -21,6 +21,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/dptune/dpt/internal/fsutil"
 )
 
 // fast disables the backoff.
@@ -147,7 +149,7 @@ func TestRefused(t *testing.T) {
 		"half a digest": {(&flakySource{data: data}).open, File{Size: 9, Sum: make([]byte, 16)}, "digest of 16, want"},
 		"no room":       {(&flakySource{data: data}).open, File{1 << 60, make([]byte, 32)}, "1152921504.6 GB more"},
 	} {
-		if name == "no room" && freeSpace(t.TempDir()) < 0 {
+		if _, known := fsutil.SpaceOf(t.TempDir()); name == "no room" && !known {
 			continue // The free space is unknown on this platform.
 		}
 		dir := t.TempDir()
@@ -211,7 +213,7 @@ func TestOneFetchesForAll(t *testing.T) {
 	}
 
 	wg.Wait()
-	if freeSpace(t.TempDir()) >= 0 {
+	if _, known := fsutil.SpaceOf(t.TempDir()); known {
 		assert.Equal(t, int32(1), g.calls.Load())
 	}
 

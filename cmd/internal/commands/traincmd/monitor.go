@@ -34,7 +34,7 @@ func (o *options) monitor(
 
 	page := dashboard.Dashboard{Name: models.RunName(cfg.Out)}
 	if port != nil {
-		replica := replicametrics.NewCoordinator()
+		replica := replicametrics.NewCoordinator(cfg.Out)
 		port.Register(replica)
 		port.AddCheck("replica", replica.Ready)
 		port.SetLiveness(replica.Alive)

@@ -13,11 +13,13 @@ import (
 	"github.com/dptune/dpt/coordinator"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/internal/fsutil"
 	"github.com/dptune/dpt/model/tiny"
 )
 
 // Coordinator is the Prometheus collector for one replica.
 type Coordinator struct {
+	out         string
 	gauges      metrics.Gauges
 	steps       prometheus.Histogram
 	commits     prometheus.Histogram
@@ -30,9 +32,11 @@ type Coordinator struct {
 
 var _ prometheus.Collector = (*Coordinator)(nil)
 
-// NewCoordinator returns a collector. Pass its Observer to the replica.
-func NewCoordinator() *Coordinator {
+// NewCoordinator returns a collector for a replica with the output directory out. Pass its Observer
+// to the replica.
+func NewCoordinator(out string) *Coordinator {
 	c := &Coordinator{
+		out:    out,
 		gauges: metrics.Gauges{},
 		steps: metrics.NewHistogram("dpt_step_duration_seconds",
 			"Time between committed steps, as the leader measured it."),
@@ -50,6 +54,9 @@ func NewCoordinator() *Coordinator {
 	g.Add("dpt_workers", "Workers in the latest generation.")
 	g.Add("dpt_workers_ready", "Workers that have loaded the model (leader only).")
 	g.Add("dpt_jobs", "Known jobs by status.", "status")
+	g.Add("dpt_jobs_blocked", "Queued or running jobs that are blocked (leader only).")
+	g.Add("dpt_volume_free_bytes", "Free space on the volume of the output directory.")
+	g.Add("dpt_volume_size_bytes", "Size of the volume of the output directory.")
 	g.Add("dpt_job_info", "1; the labels describe the current job.", "job_name", "task", "method", "model")
 	g.Add("dpt_job_step", "Committed steps of the current job.")
 	g.Add("dpt_job_steps", "Total steps of the current job.")
@@ -133,7 +140,13 @@ func (c *Coordinator) Collect(to chan<- prometheus.Metric) {
 	send("dpt_generation", float64(s.Generation))
 	send("dpt_workers", float64(s.Workers))
 
+	if space, known := fsutil.SpaceOf(c.out); known {
+		send("dpt_volume_free_bytes", float64(space.Free))
+		send("dpt_volume_size_bytes", float64(space.Size))
+	}
+
 	if s.Leads {
+		send("dpt_jobs_blocked", float64(s.Blocked))
 		send("dpt_workers_ready", float64(s.Ready))
 		for _, r := range s.Replicas {
 			send("dpt_replica_lag_entries", float64(r.Lag), r.ID)

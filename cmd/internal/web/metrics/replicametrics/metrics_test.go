@@ -23,7 +23,7 @@ import (
 
 // filled returns collectors in which every metric has a value.
 func filled() (*Coordinator, *metrics.Worker) {
-	c := NewCoordinator()
+	c := NewCoordinator(".")
 	o := c.Observer()
 	o.Opened(func() coordinator.ReplicaState {
 		return coordinator.ReplicaState{
@@ -97,7 +97,7 @@ func TestConventions(t *testing.T) {
 
 // Collectors start out not ready.
 func TestReady(t *testing.T) {
-	c := NewCoordinator()
+	c := NewCoordinator(".")
 	w := metrics.NewWorker()
 	assert.Error(t, c.Ready(), "ready from the start")
 	assert.Error(t, w.Ready(), "ready from the start")
