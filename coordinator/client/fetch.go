@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -26,13 +27,34 @@ type FetchProgress struct {
 	Path              string // Path is the current file, relative to the job's directory.
 	File, Files       int    // File counts from 1.
 	Bytes, TotalBytes int64
+	// Interim is set if the job has not ended, so that the files are only its best adapter so far.
+	Interim bool
 }
+
+// fetchAttempts limits how often a download starts over because its files have changed.
+const fetchAttempts = 20
 
 // Fetch downloads the output files of a completed job to dir and verifies their SHA-256 digests. It
 // skips files that are already present and resumes partial ones. It replaces only the files of an
 // earlier Fetch, and returns an [*owned.ForeignError] before it starts if another one is in the
 // way. onProgress may be nil.
+//
+// Of a job that has not ended, it downloads only the best adapter so far.
 func (c *Client) Fetch(ctx context.Context, name, dir string, onProgress func(FetchProgress)) (FetchProgress, error) {
+	for attempt := 1; ; attempt++ {
+		// A running job may save a better adapter between the listing and the download. After a change of
+		// leader, the files are another replica's, whose timestamps differ.
+		p, err := c.fetch(ctx, name, dir, onProgress)
+		if _, changed := errors.AsType[*download.ContentError](err); !changed {
+			return p, err
+		}
+		if attempt == fetchAttempts {
+			return p, fmt.Errorf("%w; the job's files keep changing, so try again later", err)
+		}
+	}
+}
+
+func (c *Client) fetch(ctx context.Context, name, dir string, onProgress func(FetchProgress)) (FetchProgress, error) {
 	files, err := c.listFiles(ctx, name)
 	if err != nil {
 		return FetchProgress{}, err
@@ -47,7 +69,8 @@ func (c *Client) Fetch(ctx context.Context, name, dir string, onProgress func(Fe
 		return FetchProgress{}, err
 	}
 
-	p := FetchProgress{Files: len(files)}
+	isJobFile := func(file *coordpb.JobFile) bool { return file.Path == "job.json" }
+	p := FetchProgress{Files: len(files), Interim: !slices.ContainsFunc(files, isJobFile)}
 	for _, file := range files {
 		p.TotalBytes += file.Size
 	}
@@ -74,13 +97,16 @@ func (c *Client) Fetch(ctx context.Context, name, dir string, onProgress func(Fe
 		}}
 
 		want := download.File{Size: file.Size, Sum: file.Sha256}
-		if err := download.Fetch(ctx, path, want, c.fileSource(name, file.Path), options); err != nil {
+		if err := download.Fetch(ctx, path, want, c.fileSource(name, file), options); err != nil {
+			return p, err
+		}
+		if err := fetched.Seal(file.Path); err != nil { // Another attempt would skip this file.
 			return p, err
 		}
 		p.Bytes = before + file.Size
 	}
 
-	return p, fetched.Seal(missing...)
+	return p, nil
 }
 
 // missingFiles returns the paths of the files that dir does not have with the same content.
@@ -126,10 +152,10 @@ func (c *Client) listFiles(ctx context.Context, name string) (files []*coordpb.J
 	return files, err
 }
 
-func (c *Client) fileSource(name, path string) download.Source {
+func (c *Client) fileSource(name string, file *coordpb.JobFile) download.Source {
 	return func(ctx context.Context, offset int64) (io.ReadCloser, error) {
 		ctx, cancel := context.WithCancel(ctx)
-		req := &coordpb.ReadJobFile{Job: name, Path: path, Offset: offset}
+		req := &coordpb.ReadJobFile{Job: name, Path: file.Path, Offset: offset}
 		stream, err := coordpb.NewJobsClient(c).ReadFile(ctx, req)
 		if err != nil {
 			cancel()
@@ -137,6 +163,10 @@ func (c *Client) fileSource(name, path string) download.Source {
 		}
 		next := func() ([]byte, error) {
 			chunk, err := stream.Recv()
+			offset += int64(len(chunk.GetData()))
+			if errors.Is(err, io.EOF) && offset < file.Size { // A broken stream would end with another error.
+				err = &download.ContentError{Text: fmt.Sprintf("received %d bytes, want %d", offset, file.Size)}
+			}
 			if failure, ok := errors.AsType[*Error](err); ok && failure.Permanent() {
 				err = &download.PermanentError{Err: err}
 			}

@@ -20,3 +20,8 @@ func IsOutput(name string) bool {
 	return fs.ValidPath(name) && slices.Contains(OutputNames, first) &&
 		!strings.Contains(name, "/.") && !strings.Contains(name, `\`)
 }
+
+// IsBestWeights reports whether an output holds the weights of the best adapter or fine-tuned model.
+func IsBestWeights(name string) bool {
+	return name == adapter.FileName || name == bestModelDir+"/model.safetensors"
+}

@@ -7,8 +7,11 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
+	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/model/adapter"
 )
 
 // Files returns the slash-separated paths of a job's outputs in dir. It omits the user's files,
@@ -30,6 +33,36 @@ func Files(dir string) (list []string, err error) {
 		}
 	}
 	return list, nil
+}
+
+// FinalFiles is like [Files] for an ended job. It returns nothing unless dir holds that job's final
+// outputs, which for a finished job include its result. A script may delete the volume after a
+// download that has succeeded.
+func FinalFiles(dir, jobID string, finished bool) ([]string, error) {
+	if recorded, err := IsRecorded(dir, jobID); err != nil || !recorded {
+		return nil, err
+	}
+	names, err := Files(dir)
+	if err != nil || finished && !slices.ContainsFunc(names, job.IsBestWeights) {
+		return nil, err
+	}
+	return names, nil
+}
+
+// AdapterFiles returns the files of a job's best adapter so far, or nothing while dir has only the
+// untrained one. It omits the other outputs, which change faster than a client can download them.
+func AdapterFiles(dir, jobID string) ([]string, error) {
+	f, err := ReadJobFile(dir)
+	if err != nil || f == nil || ids.OriginalID(f.JobID) != ids.OriginalID(jobID) || f.AdapterStep == 0 {
+		return nil, err
+	}
+	names, err := Files(dir)
+	if err != nil || !slices.Contains(names, adapter.FileName) {
+		return nil, err
+	}
+	return slices.DeleteFunc(names, func(name string) bool {
+		return name != adapter.FileName && !strings.HasPrefix(name, adapter.PEFTDirName+"/")
+	}), nil
 }
 
 // OpenFile opens a file listed by [Files]. For any other name, the error wraps [fs.ErrNotExist].

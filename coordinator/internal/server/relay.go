@@ -180,26 +180,37 @@ func (l *leaderLink) relayStream(
 		return err
 	}
 
-	leader, err := conn.NewStream(stream.Context(), &grpc.StreamDesc{ServerStreams: true}, info.FullMethod)
+	_, err = forward(stream.Context(), conn, info.FullMethod, request, stream)
+	return err
+}
+
+// forward makes a server-streaming call on conn, and passes its responses to the client. answered
+// reports whether there were any.
+func forward(
+	ctx context.Context, conn grpc.ClientConnInterface, method string, request any, client grpc.ServerStream,
+) (answered bool, _ error) {
+	upstream, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, method)
 	if err != nil {
-		return err
+		return false, err
 	}
-	if err := leader.SendMsg(request); err != nil && !errors.Is(err, io.EOF) { // RecvMsg returns the cause.
-		return err
+	if err := upstream.SendMsg(request); err != nil && !errors.Is(err, io.EOF) { // RecvMsg returns the cause.
+		return false, err
 	}
-	if err := leader.CloseSend(); err != nil {
-		return err
+	if err := upstream.CloseSend(); err != nil {
+		return false, err
 	}
 
 	for {
 		response := new(anyMessage)
-		if err := leader.RecvMsg(response); errors.Is(err, io.EOF) {
-			return nil
+		if err := upstream.RecvMsg(response); errors.Is(err, io.EOF) {
+			return answered, nil
 		} else if err != nil {
-			return err
+			return answered, err
 		}
-		if err := stream.SendMsg(response); err != nil {
-			return err
+
+		answered = true
+		if err := client.SendMsg(response); err != nil {
+			return answered, err
 		}
 	}
 }

@@ -22,6 +22,7 @@ func Fetch() *cli.Command {
 	log := cli.DefaultLog()
 	cmd := cli.NewCommand("dpt fetch", "--coord ADDRESS [JOB] [--out DIR]",
 		"Download the adapters, metrics and settings of a completed job and verify their SHA-256 digests. "+
+			"Of a running job, download the best adapter so far. "+
 			"Existing files are skipped and interrupted downloads resume.")
 	cmd.Short = "Download a job's output files"
 	cmd.Common = []string{"coord", "out", "token", "secret-file"}
@@ -105,6 +106,9 @@ func fetchJob(ctx context.Context, f *flags.Coordinator, job, dir string, log cl
 	}
 
 	line.Stop()
+	if total.Interim {
+		logger.Warn("the job has not ended, so this is only its best adapter so far", "job", job)
+	}
 	_, err = fmt.Fprintf(std.Out, "%s: %s, %s\n", dir, format.Count(total.Files, "file"), format.Bytes(total.Bytes))
 	return err
 }

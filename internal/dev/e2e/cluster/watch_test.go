@@ -229,8 +229,8 @@ func TestWatchersOfAQueue(t *testing.T) {
 	all, err := c.watch(&coordpb.WatchJob{Job: "long", AfterStep: 5, IntervalMs: 50}, func(u *coordpb.JobUpdate) {
 		if u.Job.GetStatus() == "running" && u.Job.Step > 20 && !cancelled {
 			cancelled = true
-			_, err := c.readJobFile("long", "job.json", 0)
-			assert.Equalf(t, codes.Aborted, status.Code(err), "a file of a job that runs: %v", err)
+			_, err := c.readJobFile("waits", "job.json", 0)
+			assert.Equalf(t, codes.Aborted, status.Code(err), "a file of a job that has not started: %v", err)
 
 			for _, name := range []string{"waits", "long"} {
 				// The second watch starts after the job has ended.
