@@ -32,6 +32,7 @@ import (
 
 const (
 	defaultTimeout      = 15 * time.Second // A membership change can take as long as an election.
+	inspectTimeout      = 30 * time.Minute // The coordinator may read all of the training data.
 	defaultRetryTimeout = 3 * time.Second
 	maxRedirects        = 5
 	maxResponseBytes    = 64 << 20 // This fits thousands of jobs with their evaluations.
@@ -56,7 +57,7 @@ type Config struct {
 	// Token or Secret, if not nil, replaces Credentials. Secret takes precedence.
 	Token  *auth.Token
 	Secret *auth.Secret
-	// Timeout limits one unary request to one replica. The default is 15 seconds.
+	// Timeout limits one unary request to one replica, except Inspect. The default is 15 seconds.
 	Timeout time.Duration
 	// RetryTimeout is how long to retry while no leader is available. The default is 3 seconds.
 	RetryTimeout time.Duration
@@ -152,11 +153,11 @@ func (c *Client) routeTo(t dial.Target) route {
 // request performs RPCs on a connection to one replica. It is responsible for closing conn.
 type request func(ctx context.Context, conn *grpc.ClientConn) error
 
-// unary adapts call to a request that is limited by the configured timeout.
-func (c *Client) unary(call func(context.Context, grpc.ClientConnInterface) error) request {
+// unary adapts call to a request that is limited by a timeout.
+func unary(timeout time.Duration, call func(context.Context, grpc.ClientConnInterface) error) request {
 	return func(ctx context.Context, conn *grpc.ClientConn) error {
 		defer conn.Close()
-		ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
+		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		return call(ctx, conn)
 	}

@@ -19,7 +19,12 @@ import (
 
 // Invoke implements [grpc.ClientConnInterface].
 func (c *Client) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
-	return c.do(ctx, c.unary(func(ctx context.Context, conn grpc.ClientConnInterface) error {
+	timeout := c.cfg.Timeout
+	if method == coordpb.Jobs_Inspect_FullMethodName {
+		timeout = inspectTimeout
+	}
+
+	return c.do(ctx, unary(timeout, func(ctx context.Context, conn grpc.ClientConnInterface) error {
 		// The coordinator limits the size of a connection's first request. No job has an empty name,
 		// so the response to this one is small too.
 		if m, ok := args.(proto.Message); ok && proto.Size(m) > coordpb.MaxFirstRequest {

@@ -27,10 +27,18 @@ func (c *Client) Submit(ctx context.Context, name string, s job.Settings) (*coor
 	return coordpb.NewJobsClient(c).Submit(ctx, &coordpb.SubmitJob{Name: name, Settings: settings})
 }
 
-// Inspect describes a model or an adapter on the coordinator's machine. Use it as
+// Inspect describes a model, an adapter or data on the coordinator's machine. Use it as
 // settings.Loader.InspectRemote.
 func (c *Client) Inspect(ctx context.Context, files job.Files) (job.Description, error) {
 	request := &coordpb.InspectFiles{Model: files.Model, Adapter: files.Adapter}
+	if files.Data != nil {
+		query, err := json.Marshal(files.Data)
+		if err != nil {
+			return job.Description{}, err
+		}
+		request.Data = query
+	}
+
 	reply, err := coordpb.NewJobsClient(c).Inspect(ctx, request)
 	if err != nil {
 		return job.Description{}, err
@@ -120,7 +128,7 @@ func (c *Client) Probe(ctx context.Context, addr string) ([]Probe, error) {
 	probes := make([]Probe, len(targets))
 	for i, t := range targets {
 		p := &probes[i]
-		list := c.unary(func(ctx context.Context, conn grpc.ClientConnInterface) error {
+		list := unary(c.cfg.Timeout, func(ctx context.Context, conn grpc.ClientConnInterface) error {
 			none := &coordpb.ListJobs{Names: []string{"-"}} // No job can have this name.
 			_, err := coordpb.NewJobsClient(conn).List(ctx, none, grpc.Peer(&p.Peer))
 			return err

@@ -79,6 +79,7 @@ type InspectFiles struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Model         string                 `protobuf:"bytes,1,opt,name=model,proto3" json:"model,omitempty"`     // A directory on the coordinator's machine, or a name on the hub.
 	Adapter       string                 `protobuf:"bytes,2,opt,name=adapter,proto3" json:"adapter,omitempty"` // A path on the coordinator's machine.
+	Data          []byte                 `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`       // A job.DataQuery as JSON, or empty.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -125,6 +126,13 @@ func (x *InspectFiles) GetAdapter() string {
 		return x.Adapter
 	}
 	return ""
+}
+
+func (x *InspectFiles) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
 }
 
 type FileDescription struct {
@@ -1854,10 +1862,11 @@ const file_jobs_proto_rawDesc = "" +
 	"jobs.proto\x12\fdpt.coord.v1\";\n" +
 	"\tSubmitJob\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
-	"\bsettings\x18\x02 \x01(\fR\bsettings\">\n" +
+	"\bsettings\x18\x02 \x01(\fR\bsettings\"R\n" +
 	"\fInspectFiles\x12\x14\n" +
 	"\x05model\x18\x01 \x01(\tR\x05model\x12\x18\n" +
-	"\aadapter\x18\x02 \x01(\tR\aadapter\"3\n" +
+	"\aadapter\x18\x02 \x01(\tR\aadapter\x12\x12\n" +
+	"\x04data\x18\x03 \x01(\fR\x04data\"3\n" +
 	"\x0fFileDescription\x12 \n" +
 	"\vdescription\x18\x01 \x01(\fR\vdescription\"B\n" +
 	"\bListJobs\x12 \n" +

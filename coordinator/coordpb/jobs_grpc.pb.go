@@ -43,8 +43,8 @@ type JobsClient interface {
 	// Submit appends a job to the queue and returns once it is committed. If a job with the same name
 	// and settings exists, it is returned instead.
 	Submit(ctx context.Context, in *SubmitJob, opts ...grpc.CallOption) (*Job, error)
-	// Inspect describes a model or an adapter that the client cannot read, because the defaults of a
-	// job depend on them.
+	// Inspect describes a model, an adapter or data on the coordinator's machine, because the defaults
+	// of a job depend on them.
 	Inspect(ctx context.Context, in *InspectFiles, opts ...grpc.CallOption) (*FileDescription, error)
 	// List returns the ended jobs (oldest first), the running job and the queued jobs.
 	List(ctx context.Context, in *ListJobs, opts ...grpc.CallOption) (*JobList, error)
@@ -63,8 +63,8 @@ type JobsClient interface {
 	Watch(ctx context.Context, in *WatchJob, opts ...grpc.CallOption) (grpc.ServerStreamingClient[JobUpdate], error)
 	// Steps returns a range of a job's steps, downsampled if necessary.
 	Steps(ctx context.Context, in *ListSteps, opts ...grpc.CallOption) (*StepList, error)
-	// Files streams the names and digests of a job's output files. It returns ABORTED until the job
-	// has ended.
+	// Files streams the names and digests of a job's output files. Until the job has ended, those are
+	// the files of its best adapter so far, and the call returns ABORTED if there is none.
 	Files(ctx context.Context, in *ListFiles, opts ...grpc.CallOption) (grpc.ServerStreamingClient[JobFile], error)
 	// ReadFile streams one of these files.
 	ReadFile(ctx context.Context, in *ReadJobFile, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FileChunk], error)
@@ -215,8 +215,8 @@ type JobsServer interface {
 	// Submit appends a job to the queue and returns once it is committed. If a job with the same name
 	// and settings exists, it is returned instead.
 	Submit(context.Context, *SubmitJob) (*Job, error)
-	// Inspect describes a model or an adapter that the client cannot read, because the defaults of a
-	// job depend on them.
+	// Inspect describes a model, an adapter or data on the coordinator's machine, because the defaults
+	// of a job depend on them.
 	Inspect(context.Context, *InspectFiles) (*FileDescription, error)
 	// List returns the ended jobs (oldest first), the running job and the queued jobs.
 	List(context.Context, *ListJobs) (*JobList, error)
@@ -235,8 +235,8 @@ type JobsServer interface {
 	Watch(*WatchJob, grpc.ServerStreamingServer[JobUpdate]) error
 	// Steps returns a range of a job's steps, downsampled if necessary.
 	Steps(context.Context, *ListSteps) (*StepList, error)
-	// Files streams the names and digests of a job's output files. It returns ABORTED until the job
-	// has ended.
+	// Files streams the names and digests of a job's output files. Until the job has ended, those are
+	// the files of its best adapter so far, and the call returns ABORTED if there is none.
 	Files(*ListFiles, grpc.ServerStreamingServer[JobFile]) error
 	// ReadFile streams one of these files.
 	ReadFile(*ReadJobFile, grpc.ServerStreamingServer[FileChunk]) error

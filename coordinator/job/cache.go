@@ -149,6 +149,9 @@ func (c *Cache) Inspect(ctx context.Context, files Files) (Description, error) {
 
 	paths := Settings{Model: files.Model}
 	paths.Init = files.Adapter
+	if files.Data != nil {
+		paths.Data = files.Data.Path
+	}
 	if err := paths.CheckRoots(c.Roots); err != nil {
 		return Description{}, err
 	}
@@ -156,7 +159,7 @@ func (c *Cache) Inspect(ctx context.Context, files Files) (Description, error) {
 	if c.StartProcess == nil {
 		return Inspect(ctx, c.Roots, files, c.Logger)
 	}
-	return inspectInProcess(ctx, c.StartProcess, InspectCall{Files: files, Roots: c.Roots})
+	return inspectInProcess(ctx, c.StartProcess, InspectCall{Files: files, Roots: c.Roots}, c.Logger)
 }
 
 // inspectionTurn returns c.inspecting, which it creates on first use.

@@ -42,12 +42,16 @@ func familyOf(info nn.Info) Family {
 type Files struct {
 	Model   string // Model is a directory, a name on the hub, or empty for the embedded model.
 	Adapter string // Adapter is an adapter or a run directory. It may be empty.
+	// Data, if not nil, is described instead of the other files.
+	Data *DataQuery
 }
 
 // Description holds the properties of [Files] on which a job's defaults depend.
 type Description struct {
 	Family  Family
 	Adapter *SavedAdapter // Adapter is nil if Files.Adapter is empty.
+	Task    *ColumnTask   // Task is nil if Files.Data is.
+	Notices []LogRecord   // Notices holds the warnings about the data, without quotations from it.
 }
 
 // SavedAdapter describes the adapter from which a job starts.
@@ -83,10 +87,15 @@ func labelsDigest(task dataset.Task) string {
 	return ids.Sum([]byte(strings.Join(task.LabelNames(), "\x00"))).String()
 }
 
-// Inspect describes a model and an adapter without loading the model's weights. It reads only below
+// Inspect describes data, or a model and an adapter, without loading any weights. It reads only below
 // the roots, unless those are nil. If a path does not exist or the hub does not provide the model's
 // config, the error wraps an [UnavailableError].
 func Inspect(ctx context.Context, roots fsutil.Roots, files Files, logger *slog.Logger) (Description, error) {
+	if files.Data != nil {
+		description, err := inspectData(roots, *files.Data, logger)
+		return description, redact.Contents(files.Data.Path, err)
+	}
+
 	family, err := inspectModel(ctx, roots, files.Model, logger)
 	if err != nil || files.Adapter == "" {
 		return Description{Family: family}, err

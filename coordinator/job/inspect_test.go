@@ -6,12 +6,14 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/job"
+	"github.com/dptune/dpt/dataset"
 	"github.com/dptune/dpt/internal/redact"
 	"github.com/dptune/dpt/internal/testutil"
 )
@@ -60,5 +62,46 @@ func TestInspectInAProcess(t *testing.T) {
 	assert.NotContains(t, redact.Message(err), "private", "a client must not see the contents of a file")
 
 	_, err = inspect(t.TempDir())
+	assert.ErrorContains(t, err, "outside the coordinator's data roots")
+}
+
+func TestInspectData(t *testing.T) {
+	root := t.TempDir()
+	table := filepath.Join(root, "table.csv")
+	testutil.WriteFile(t, table, []byte("text,label,private\n"+strings.Repeat("good,yes,a\nbad,no,b\n", 10)))
+	chat := filepath.Join(root, "chat.jsonl")
+	testutil.WriteFile(t, chat, []byte(`{"prompt": "hello", "completion": "hi"}`))
+
+	inspect := func(query job.DataQuery) (*job.ColumnTask, error) {
+		cache, _ := pipeProcesses(io.Discard)
+		cache.Roots = []string{root}
+		description, err := cache.Inspect(t.Context(), job.Files{Data: &query})
+		return description.Task, err
+	}
+
+	query := job.DataQuery{
+		Path:     table,
+		Config:   dataset.TaskConfig{Name: dataset.Custom, Source: "{text}", Answer: "label"},
+		Classify: true,
+	}
+	local, err := job.InferTask(nil, root, query, nil)
+	require.NoError(t, err)
+	remote, err := inspect(query)
+	require.NoError(t, err)
+	assert.Equal(t, local.Config, remote.Config)
+	assert.Equal(t, 20, remote.Examples)
+
+	remote, err = inspect(job.DataQuery{Path: chat, Config: dataset.TaskConfig{Name: dataset.Custom}})
+	require.NoError(t, err)
+	assert.Equal(t, "prompt", remote.Config.Messages)
+
+	query.Config.Answer = "other"
+	_, err = inspect(query)
+	require.ErrorContains(t, err, "private")
+	assert.NotContains(t, redact.Message(err), "private", "a client must not see the contents of a file")
+	assert.Contains(t, redact.Message(err), "column is missing")
+
+	query.Path = filepath.Join(t.TempDir(), "table.csv")
+	_, err = inspect(query)
 	assert.ErrorContains(t, err, "outside the coordinator's data roots")
 }

@@ -43,7 +43,7 @@ func ParseNotices(encoded []byte) []LogRecord {
 
 // publicTextKeys lists the text attributes that a notice keeps. Any other may quote the job's
 // files, which a client is not allowed to read.
-var publicTextKeys = []string{"task", "split", "metrics", "characters", "share", "epochs"}
+var publicTextKeys = []string{"task", "split", "column", "metrics", "characters", "share", "epochs"}
 
 // isPublic reports whether a client may see an attribute.
 func isPublic(attr slog.Attr) bool {

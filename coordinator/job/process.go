@@ -154,7 +154,7 @@ func startProcess(
 
 // inspectInProcess runs [Inspect] in a new process.
 func inspectInProcess(
-	ctx context.Context, start func() (io.ReadWriteCloser, error), call InspectCall,
+	ctx context.Context, start func() (io.ReadWriteCloser, error), call InspectCall, logger *slog.Logger,
 ) (Description, error) {
 	pipe, err := start()
 	if err != nil {
@@ -166,6 +166,9 @@ func inspectInProcess(
 	reply, err := conn.call(ctx, &Call{Inspect: &call})
 	if err != nil {
 		return Description{}, err
+	}
+	for _, record := range reply.Logs {
+		record.Log(ctx, logger)
 	}
 	return *reply.Description, nil
 }

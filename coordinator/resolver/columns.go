@@ -3,48 +3,27 @@ package resolver
 import (
 	"context"
 	"errors"
-	"io/fs"
+	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 
+	"github.com/dptune/dpt/coordinator/job"
 	"github.com/dptune/dpt/dataset"
-	"github.com/dptune/dpt/internal/fault"
 	"github.com/dptune/dpt/model/hub"
 )
 
 // ColumnTask is the task that a request's [Columns] define, completed from the training data.
-type ColumnTask struct {
-	Config dataset.TaskConfig
-	Data   string // Data is the directory or the hub.DataURL that holds the splits.
-	// ForeignShare is the share of the text that does not read as English, from 0 to 1. It is measured
-	// only if it has to choose the model.
-	ForeignShare float64
-	// NeedsHoldout keeps Config's holdout even in a job that cross-validates. A Loader sets it if an
-	// ignored validation file would take the holdout's place.
-	NeedsHoldout bool
-
-	// The remaining fields are measured only if an encoder's method or budget may depend on them.
-	Examples  int  // Examples counts the training examples, without the holdout.
-	MeanBytes int  // MeanBytes is the mean length of their inputs.
-	Validates bool // Validates is set if there is a validation split or a holdout.
-
-	files fs.FS // files holds the splits. It is nil unless a Loader inferred the task.
-}
+type ColumnTask = job.ColumnTask
 
 // DataError reports that a task cannot be inferred from its training data.
-type DataError struct {
-	Path string // Path is the training file or its directory.
-	Err  error
-}
-
-func (e *DataError) Error() string { return e.Err.Error() }
-func (e *DataError) Unwrap() error { return e.Err }
+type DataError = job.DataError
 
 // ColumnTask returns the task that request.Columns defines. Invalid data is a *[DataError].
 func (l Loader) ColumnTask(ctx context.Context, request Request) (*ColumnTask, error) {
 	task, err := l.inferTask(ctx, request, false)
 	if err == nil && request.Columns.Label != "" {
-		err = task.measure(request)
+		err = task.Measure(request.Data, request.ValData != "")
 	}
 	return task, err
 }
@@ -53,43 +32,58 @@ func (l Loader) inferTask(ctx context.Context, request Request, measureLanguage 
 	if request.Task != "" || request.TaskConfigs != nil {
 		return nil, errors.New("the request has both columns and a task; set the columns in the task config")
 	}
-	if err := request.Columns.Check(); err != nil {
-		return nil, err
-	}
 
-	task := &ColumnTask{Data: request.Data}
-	file := ""
-	if dataset.IsDataFile(request.Data) {
-		task.Data = filepath.Dir(request.Data)
-		file = filepath.Base(request.Data)
+	query := job.DataQuery{
+		Path:            request.Data,
+		Config:          request.Columns.taskConfig(),
+		Explicit:        request.Columns.Dialect.Explicit,
+		Classify:        request.Columns.Label != "",
+		HasVal:          request.ValData != "",
+		MeasureLanguage: measureLanguage,
 	}
-	dir, err := l.findData(ctx, task.Data)
-	if err != nil {
-		return nil, err
-	}
+	invalid := request.Columns.Check()
 
-	fsys, err := dataset.OpenDir(dir)
-	if err != nil {
-		return nil, err
-	}
-
-	task.files = fsys
-	classifies := request.Columns.Label != ""
-	task.Config, err = dataset.InferConfig(fsys, request.Columns.taskConfig(), dataset.Inference{
-		File: file, Classify: classifies, HasVal: request.ValData != "", Logger: l.logger(),
-	})
-	if err != nil {
-		return nil, &DataError{Path: filepath.Join(dir, file), Err: err}
-	}
-
-	if measureLanguage && classifies {
-		task.ForeignShare, err = foreignShare(fsys, task.Config)
-		if err != nil {
-			return nil, err
+	// The coordinator's copy is the one that trains, and one at the same path here may differ from it.
+	if l.InspectRemote != nil && !hub.IsDataURL(request.Data) && (invalid == nil || !query.NamesColumns()) {
+		task, err := l.inferRemotely(ctx, query)
+		if _, unreadable := os.Stat(request.Data); err == nil || unreadable != nil {
+			return task, err
 		}
+		// The coordinator's errors may not quote the data, so the copy here explains a mistake better.
 	}
-	task.NeedsHoldout, err = needsHoldout(fsys, task.Config)
-	return task, err
+	if invalid != nil {
+		return nil, invalid
+	}
+
+	data, _ := query.Split()
+	dir, err := l.findData(ctx, data)
+	if err != nil {
+		return nil, err
+	}
+	return job.InferTask(nil, dir, query, l.logger())
+}
+
+// inferRemotely asks the coordinator to infer a task, and logs its warnings.
+func (l Loader) inferRemotely(ctx context.Context, query job.DataQuery) (_ *ColumnTask, err error) {
+	data, _ := query.Split()
+	query.Path, err = filepath.Abs(query.Path)
+	if err != nil {
+		return nil, err
+	}
+
+	description, err := l.InspectRemote(ctx, job.Files{Data: &query})
+	if err != nil {
+		return nil, fmt.Errorf("read the data on the coordinator's machine: %w", err)
+	}
+	if description.Task == nil {
+		return nil, errors.New("the coordinator cannot describe data; upgrade it to this version")
+	}
+
+	for _, notice := range description.Notices {
+		notice.Log(ctx, l.logger())
+	}
+	description.Task.Data = data
+	return description.Task, nil
 }
 
 func (l Loader) findData(ctx context.Context, data string) (dir string, err error) {
@@ -138,59 +132,4 @@ func sourceTemplate(columns []string) string {
 		parts = append(parts, name+": {"+name+"}")
 	}
 	return strings.Join(parts, " ")
-}
-
-func foreignShare(fsys fs.FS, config dataset.TaskConfig) (float64, error) {
-	task, err := dataset.NewTask(config)
-	if err != nil {
-		return 0, err
-	}
-	train, err := dataset.LoadTraining(fsys, task, dataset.DPT)
-	if err != nil {
-		return 0, err
-	}
-	return train.ForeignShare(), nil
-}
-
-// measure sets the fields that choose an encoder's method and budget.
-func (t *ColumnTask) measure(request Request) error {
-	task, err := dataset.NewTask(t.Config)
-	if err != nil {
-		return err
-	}
-	train, err := dataset.LoadTraining(t.files, task, dataset.DPT)
-	if err != nil {
-		return &DataError{Path: request.Data, Err: err}
-	}
-
-	const sampled = 2000
-	n := min(sampled, train.Len())
-	bytes := 0
-	for i := range n {
-		bytes += len(train.At(i * train.Len() / n).Source)
-	}
-	t.Examples = train.Len()
-	t.MeanBytes = bytes / max(n, 1)
-
-	found, err := dataset.HasSplit(t.files, task, "val")
-	if fault.IsIO(err) { // Loading the job reports an ambiguous split.
-		return err
-	}
-	t.Validates = found || t.Config.Holdout || request.ValData != ""
-	return nil
-}
-
-// needsHoldout computes ColumnTask.NeedsHoldout.
-func needsHoldout(fsys fs.FS, config dataset.TaskConfig) (bool, error) {
-	if !config.Holdout {
-		return false, nil
-	}
-
-	config.Holdout = false
-	task, err := dataset.NewTask(config)
-	if err != nil {
-		return false, err
-	}
-	found, err := dataset.HasSplit(fsys, task, "val")
-	return found || err != nil, nil // Without the holdout, an ambiguous split would be an error.
 }

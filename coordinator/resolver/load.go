@@ -37,8 +37,8 @@ type Loader struct {
 	// FindData returns the directory of a hub.DataURL, and any other path unchanged. It defaults to
 	// [hub.LocateData].
 	FindData func(ctx context.Context, data string, tasks []string) (dir string, err error)
-	// InspectRemote, if set, describes a model or an adapter that is unavailable on this machine. Set
-	// it to client.Client.Inspect for a job that is submitted to a queue.
+	// InspectRemote, if set, describes a model or an adapter that is unavailable on this machine, and
+	// any data that is not on the hub. Set it to client.Client.Inspect for a job of a queue.
 	InspectRemote func(ctx context.Context, files job.Files) (job.Description, error)
 	// WarnUnused reports a choice that has no effect. By default, Logger receives a warning.
 	WarnUnused func(name, reason string)
@@ -93,7 +93,7 @@ func (l Loader) Load(ctx context.Context, request Request) (*Resolved, error) {
 
 	mayBeNewDPT := cmp.Or(request.Method, prompt.DPT) == prompt.DPT && inputs.Initial == nil
 	if inputs.Family == job.Encoder && mayBeNewDPT && inputs.Task != nil {
-		if err := inputs.Task.measure(request); err != nil {
+		if err := inputs.Task.Measure(request.Data, request.ValData != ""); err != nil {
 			return nil, err
 		}
 	}

@@ -3,9 +3,11 @@ package resolver_test
 import (
 	"context"
 	"io/fs"
+	"log/slog"
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -78,6 +80,31 @@ func TestFilesOfAnotherMachineAreInspectedThere(t *testing.T) {
 	s, err := loader.Load(t.Context(), resolver.Request{Model: elsewhere, Data: "data"})
 	require.NoError(t, err)
 	assert.Equal(t, "head", s.Method)
+}
+
+func TestCoordinatorsDataDefinesTheTask(t *testing.T) {
+	there := filepath.Join(t.TempDir(), "data.csv")
+	testutil.WriteFile(t, there, []byte("text,label\n"+strings.Repeat("good,yes\nbad,no\n", 10)))
+	request := resolver.Request{
+		Model: encoderDir, Data: there, Columns: &resolver.Columns{Text: []string{"text"}, Label: "label"},
+	}
+	want, err := resolver.Load(t.Context(), request, nil)
+	require.NoError(t, err)
+
+	loader := resolver.Loader{InspectRemote: func(ctx context.Context, files job.Files) (job.Description, error) {
+		files.Data.Path = there
+		return job.Inspect(ctx, nil, files, slog.New(slog.DiscardHandler))
+	}}
+	want.Data = t.TempDir()
+	request.Data = filepath.Join(want.Data, "data.csv")
+	got, err := loader.Load(t.Context(), request)
+	require.NoError(t, err)
+	assert.Equal(t, want, got.Settings, "the client has no copy")
+
+	testutil.WriteFile(t, request.Data, []byte("text,label\n"+strings.Repeat("good,up\nbad,down\n", 10)))
+	got, err = loader.Load(t.Context(), request)
+	require.NoError(t, err)
+	assert.Equal(t, want, got.Settings, "the client has an outdated copy")
 }
 
 func TestRelativePathOfAnotherMachineIsExplained(t *testing.T) {

@@ -100,7 +100,14 @@ func (srv *Server) Inspect(ctx context.Context, m *coordpb.InspectFiles) (*coord
 		return nil, err
 	}
 
-	description, err := srv.opts.InspectFiles(ctx, job.Files{Model: m.Model, Adapter: m.Adapter})
+	files := job.Files{Model: m.Model, Adapter: m.Adapter}
+	if len(m.Data) > 0 {
+		if err := json.Unmarshal(m.Data, &files.Data); err != nil {
+			return nil, status.Errorf(codes.InvalidArgument, "decode the query of the data: %v", err)
+		}
+	}
+
+	description, err := srv.opts.InspectFiles(ctx, files)
 	if err != nil {
 		srv.logger.Warn("cannot inspect the files of a job", "reason", err)
 		code := codes.InvalidArgument

@@ -96,6 +96,9 @@ func (f *Flags) explain(err error, file string) error {
 	return fault.Permanent(flags.NameInError(err))
 }
 
+const columnsRemedy = "pass --text-column NAME, and --label-column NAME to classify or --target-column NAME to " +
+	"generate text"
+
 // checkColumns validates the column flags and returns the columns. Without any, it selects the
 // conversations of a file. hasModel tells whether another flag determines the model.
 func (f *Flags) checkColumns(data string, hasModel bool) (*resolver.Columns, error) {
@@ -104,19 +107,25 @@ func (f *Flags) checkColumns(data string, hasModel bool) (*resolver.Columns, err
 
 	answer := c.label + c.target
 	statErr := cli.ExistingFile(data)
+	onlyRemote := f.InspectRemote != nil && statErr != nil
 	switch {
 	case f.cmd.Changed("task") || f.cmd.Changed("tasks"):
 		return nil, f.cmd.Usagef("--task cannot be combined with column flags; set the columns in the task config")
 	case data == "":
 		return nil, f.cmd.Usagef("--data is missing; pass the file that has these columns")
-	case fault.IsIO(statErr):
+	case fault.IsIO(statErr) && !onlyRemote:
 		return nil, f.cmd.Usagef("--data %s: %v", data, statErr)
-	case dataset.IsDataFile(data) && statErr != nil:
+	case dataset.IsDataFile(data) && statErr != nil && !onlyRemote:
 		return nil, f.cmd.Usagef("--data %s: no such file; pass the path of the training file", data)
 	case c.messages != "" && (len(c.text) > 0 || answer != ""):
 		return nil, f.cmd.Usagef("--messages-column holds both the input and the answer; omit the other column flags")
 	case c.label != "" && c.target != "":
 		return nil, f.cmd.Usagef("pass --label-column to classify or --target-column to generate text, but not both")
+	case c.messages == "" && onlyRemote && dataset.IsDataFile(data):
+		// Without any column, the coordinator looks for conversations.
+		if (len(c.text) == 0) != (answer == "") {
+			return nil, f.cmd.Usagef(columnsRemedy)
+		}
 	case c.messages == "" && (len(c.text) == 0 || answer == ""):
 		if err := f.selectMessagesColumn(data); err != nil {
 			return nil, err
@@ -143,13 +152,11 @@ func (f *Flags) checkColumns(data string, hasModel bool) (*resolver.Columns, err
 // selectMessagesColumn completes the column flags if none names a column and the training file has
 // the usual columns of conversations. Otherwise, it returns an error that lists the file's columns.
 func (f *Flags) selectMessagesColumn(data string) error {
-	const remedy = "pass --text-column NAME, and --label-column NAME to classify or --target-column NAME to " +
-		"generate text"
 	c := &f.columns
 
 	file := trainingFile(data)
 	if file == "" {
-		return f.cmd.Usagef(remedy)
+		return f.cmd.Usagef(columnsRemedy)
 	}
 	names, err := dataset.Columns(file, c.dialect)
 	if err != nil {
@@ -159,7 +166,7 @@ func (f *Flags) selectMessagesColumn(data string) error {
 	namesColumn := len(c.text) > 0 || c.label != "" || c.target != ""
 	messages, completion := dataset.ConversationColumns(names)
 	if namesColumn || messages == "" {
-		return f.cmd.Usagef("%s; %s", describeColumns(file, names), remedy)
+		return f.cmd.Usagef("%s; %s", describeColumns(file, names), columnsRemedy)
 	}
 	c.messages = messages
 	c.completion = completion

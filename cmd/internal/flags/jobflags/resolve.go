@@ -88,6 +88,10 @@ func (f *Flags) sharedRequest() (resolver.Request, error) {
 			"extension .csv, .tsv, .txt, .json, .jsonl or .parquet; %s", request.Data,
 			dataset.JoinAdvice("SOURCES", "TARGETS", "FILE.tsv"))
 	}
+	if f.InspectRemote != nil { // The coordinator checks its own paths.
+		return request, nil
+	}
+
 	_, dataErr := os.Stat(request.Data)
 	_, valErr := os.Stat(request.ValData)
 	if err := errors.Join(dataErr, valErr); fault.IsIO(err) {
