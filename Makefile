@@ -119,7 +119,7 @@ release-macos: ## Build bin/macos/dpt for the macOS archive. Run it on a Mac (VE
 	MACOSX_DEPLOYMENT_TARGET=13.0 CGO_ENABLED=1 GOOS=darwin GOARCH=arm64 $(GO) build -buildvcs=false -o bin/macos/dpt \
 	  -ldflags '-s -w -X $(cli).version=$(release_version) -X $(cli).revision=$(release_revision)' ./cmd/dpt
 
-build_image = $(DOCKER) build -f deploy/image/Dockerfile --target $(1) -t '$(2):$(release_version)' \
+build_image = $(DOCKER) build --pull -f deploy/image/Dockerfile --target $(1) -t '$(2):$(release_version)' \
   --build-arg VERSION='$(release_version)' --build-arg REVISION='$(release_revision)' .
 
 .PHONY: images
@@ -303,9 +303,11 @@ fuzz: ## Run each fuzz target for FUZZTIME (5s).
 	  done; \
 	done
 
+# PROGRAM=FILE scans a built program, with the Go release that built it. VULNDB=URL names a database.
 .PHONY: vulncheck
 vulncheck: ## Report known vulnerabilities in the code that the programs call. Needs the network.
-	$(GO) run golang.org/x/vuln/cmd/govulncheck@latest ./...
+	$(GO) run golang.org/x/vuln/cmd/govulncheck@latest $(if $(VULNDB),-db '$(VULNDB)') \
+	  $(if $(PROGRAM),-mode binary '$(PROGRAM)',./...)
 
 SIM_SEEDS ?= 1000
 SIM_FROM ?= 1

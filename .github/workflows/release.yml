@@ -8,6 +8,11 @@ on:
 permissions:
   contents: read
 
+# go.mod names the oldest supported Go, which lacks security fixes, so releases take the newest patch.
+# They use no cache, because a less trusted workflow could have written it.
+env:
+  GO_VERSION: 1.26.x
+
 jobs:
   suites:
     uses: ./.github/workflows/suites.yml
@@ -21,7 +26,9 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version-file: go.mod
+          go-version: ${{ env.GO_VERSION }}
+          check-latest: true
+          cache: false
       - run: make demo
       - run: make release-macos VERSION="${GITHUB_REF_NAME#v}"
       - uses: actions/upload-artifact@v4
@@ -39,7 +46,9 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version-file: go.mod
+          go-version: ${{ env.GO_VERSION }}
+          check-latest: true
+          cache: false
       - uses: actions/download-artifact@v4
         with:
           name: macos
@@ -51,6 +60,18 @@ jobs:
       - run: sudo apt-get update && sudo apt-get install --yes crossbuild-essential-arm64
       - run: make release MACOS_PROGRAM=bin/macos/dpt
       - run: make images
+      - name: Scan the programs of the archives and the images
+        run: |
+          mkdir bin/scan
+          for archive in dist/*.tar.gz; do
+            tar -xzOf "$archive" --wildcards '*/bin/dpt' >"bin/scan/$(basename "$archive" .tar.gz)"
+          done
+          for image in "$IMAGE"{,-gpu}; do
+            docker cp "$(docker create "$image:$VERSION"):/usr/local/bin/dpt" "bin/scan/${image##*/}"
+          done
+          for program in bin/scan/*; do
+            make vulncheck PROGRAM="$program"
+          done
       - run: docker save --output bin/images.tar "$IMAGE:$VERSION" "$IMAGE-gpu:$VERSION"
       - uses: actions/upload-artifact@v4
         with:

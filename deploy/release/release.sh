@@ -54,18 +54,7 @@ while targets=$(missing_targets) && [ -n "$targets" ] && [ "$targets" != "$previ
   previous=$targets
 done
 
-# Include the licenses of all linked modules.
-go list -tags gpu -deps -f '{{with .Module}}{{if not .Main}}{{.Path}} {{.Dir}}{{end}}{{end}}' ./cmd/dpt | sort -u |
-  while read -r module dir; do
-    found=0
-    for file in "$dir"/{LICENSE,LICENCE,License,license,COPYING,NOTICE}*; do
-      [ -f "$file" ] || continue
-      found=1
-      mkdir -p "$shared/licenses/$module"
-      cp --no-preserve=mode "$file" "$shared/licenses/$module/"
-    done
-    ((found)) || { echo "release: found no license of $module in $dir, want one to ship with it" >&2; exit 1; }
-  done
+deploy/release/collect-licenses "$shared/licenses"
 
 # archive NAME completes the directory dist/NAME, which has bin/dpt, and writes its archive and wheel.
 archive() {
