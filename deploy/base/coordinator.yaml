@@ -51,8 +51,6 @@ spec:
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
@@ -62,9 +60,12 @@ spec:
           image: dpt:dev
           command: [dpt-coord]
           env:
-            # Keep this entry first: the tls-secret component replaces it by index.
-            - name: DPT_INSECURE
-              value: "true"
+            - name: DPT_SECRET
+              valueFrom:
+                secretKeyRef: {name: dpt, key: secret}
+            - name: DPT_TOKEN
+              valueFrom:
+                secretKeyRef: {name: dpt, key: token}
             # This is the cache for models downloaded from the Hugging Face Hub.
             - name: HF_HOME
               value: /var/lib/dpt/hub
@@ -102,6 +103,7 @@ spec:
             requests:
               cpu: 100m
               memory: 256Mi
+              ephemeral-storage: 1Gi
             limits:
               memory: 2Gi
           securityContext:

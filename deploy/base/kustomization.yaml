@@ -6,4 +6,3 @@ resources:
   - ../namespace
   - coordinator.yaml
   - worker.yaml
-  - networkpolicy.yaml

@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/instance: queue
     app.kubernetes.io/component: worker
 spec:
-  replicas: 2
+  # There is no count of replicas, because every kubectl apply would then undo your scaling.
   strategy:
     rollingUpdate:
       # An update must not wait for a free GPU.
@@ -32,9 +32,6 @@ spec:
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
       # Leave a failed node after 10 s instead of the default of 5 minutes.
@@ -68,9 +65,9 @@ spec:
             - --http-plain
             - --log-format=json
           env:
-            # Keep this entry first: the tls-secret component replaces it by index.
-            - name: DPT_INSECURE
-              value: "true"
+            - name: DPT_TOKEN
+              valueFrom:
+                secretKeyRef: {name: dpt, key: token}
             - name: POD
               valueFrom:
                 fieldRef:
@@ -102,6 +99,7 @@ spec:
             requests:
               cpu: "1"
               memory: 512Mi
+              ephemeral-storage: 4Gi # The model is downloaded to /tmp.
             limits:
               memory: 4Gi
           securityContext:

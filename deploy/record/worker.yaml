@@ -5,6 +5,8 @@ metadata:
 spec:
   template:
     spec:
+      # A job keeps to the type of GPU on which it started. If your cluster has several, select one
+      # with a nodeSelector, as the overlay in ../README.md does.
       containers:
         - name: worker
           resources:

@@ -88,19 +88,6 @@ var podEffects = map[string]func(t *testing.T, role string, pod *corev1.PodSpec)
 		readsData := role == "coordinator" || role == "sweep"
 		assert.Equal(t, readsData, mountedAt(pod, "/models") != nil, role)
 	},
-	"tls-secret": func(t *testing.T, role string, pod *corev1.PodSpec) {
-		container := pod.Containers[0]
-		assert.NotContains(t, slices.Concat(container.Command, container.Args), "--insecure", role)
-		assert.Nil(t, variable(container, "DPT_INSECURE"), role)
-		assert.NotNil(t, variable(container, "DPT_TLS_CERT"), role)
-
-		secrets := map[string]string{
-			"coordinator": "dpt-coord-tls", "worker": "dpt-worker-tls", "client": "dpt-client-tls",
-		}
-		volume := mountedAt(pod, "/tls")
-		require.NotNil(t, volume, role)
-		assert.Equal(t, secrets[role], volume.Secret.SecretName, role)
-	},
 	"replicas": func(t *testing.T, role string, pod *corev1.PodSpec) {
 		assert.Equal(t, role == "coordinator", slices.Contains(pod.Containers[0].Args, "--replicas=3"), role)
 	},
@@ -175,7 +162,7 @@ func TestComponentsChangeWhatTheySupport(t *testing.T) {
 }
 
 func TestPodComponentsRejectATrainJob(t *testing.T) {
-	for _, component := range []string{"gpu", "spot", "models-pvc", "tls-secret"} {
+	for _, component := range []string{"gpu", "spot", "models-pvc"} {
 		_, err := kustomize(overlay(t, withComponent("jobs/trainjob", component)))
 		assert.ErrorContains(t, err, "add this component to the TrainingRuntime", component)
 	}

@@ -3,6 +3,7 @@ package test
 import (
 	"math"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -36,7 +37,10 @@ func TestBatchJobsFollowTheExitCodes(t *testing.T) {
 
 			for role, job := range byRole {
 				container := job.Template.Spec.Containers[0]
-				assert.Contains(t, slices.Concat(container.Command, container.Args), "--wait-timeout=10m", role)
+				command := strings.Join(slices.Concat(container.Command, container.Args), " ")
+				assert.Equal(t, role == "worker", strings.Contains(command, "--wait-timeout"),
+					"%s: a worker must release its GPU, but a wait for GPUs must not fail the job", role)
+				assert.NotContains(t, command, "--nodes", "the first worker would wait for the others indefinitely")
 			}
 			assert.Equal(t, []int32{2, 3}, failingCodes(byRole["coordinator"]))
 

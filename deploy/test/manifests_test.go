@@ -13,7 +13,6 @@ import (
 	"sync"
 	"testing"
 
-	certmanagerv1 "github.com/cert-manager/cert-manager/pkg/apis/certmanager/v1"
 	trainerv1alpha1 "github.com/kubeflow/trainer/v2/pkg/apis/trainer/v1alpha1"
 	monitoringv1 "github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring/v1"
 	"github.com/stretchr/testify/assert"
@@ -54,8 +53,6 @@ var newObject = map[string]func() metav1.Object{
 	"batch/v1 Job":                            func() metav1.Object { return new(batchv1.Job) },
 	"policy/v1 PodDisruptionBudget":           func() metav1.Object { return new(policyv1.PodDisruptionBudget) },
 	"networking.k8s.io/v1 NetworkPolicy":      func() metav1.Object { return new(networkingv1.NetworkPolicy) },
-	"cert-manager.io/v1 Issuer":               func() metav1.Object { return new(certmanagerv1.Issuer) },
-	"cert-manager.io/v1 Certificate":          func() metav1.Object { return new(certmanagerv1.Certificate) },
 	"monitoring.coreos.com/v1 PodMonitor":     func() metav1.Object { return new(monitoringv1.PodMonitor) },
 	"monitoring.coreos.com/v1 PrometheusRule": func() metav1.Object { return new(monitoringv1.PrometheusRule) },
 	"jobset.x-k8s.io/v1alpha2 JobSet":         func() metav1.Object { return new(jobsetv1alpha2.JobSet) },
@@ -223,6 +220,7 @@ func checkSelector(t *testing.T, o metav1.Object, objects []metav1.Object) {
 	case *policyv1.PodDisruptionBudget:
 		selector = o.Spec.Selector
 	case *networkingv1.NetworkPolicy:
+		objects = render(t, "../base") // The namespace has the policies, but no pods.
 		selector = &o.Spec.PodSelector
 		for _, rule := range o.Spec.Ingress {
 			for _, p := range rule.Ports {
@@ -338,9 +336,10 @@ func TestCompose(t *testing.T) {
 	require.NoError(t, err)
 	var file struct {
 		Services map[string]struct {
-			Image      string
-			Entrypoint []string
-			Command    []string
+			Image       string
+			Entrypoint  []string
+			Command     []string
+			Environment map[string]string
 		}
 	}
 	require.NoError(t, yaml.Unmarshal(text, &file))
@@ -348,6 +347,9 @@ func TestCompose(t *testing.T) {
 
 	for name, s := range file.Services {
 		assert.Contains(t, images, s.Image, name)
+		assert.NotContains(t, s.Command, "--insecure", name)
+		assert.Contains(t, s.Environment["DPT_TOKEN"], "${DPT_TOKEN:?", "%s must have no default token", name)
+		assert.Equal(t, name == "coordinator", strings.HasPrefix(s.Environment["DPT_SECRET"], "${DPT_SECRET:?"), name)
 
 		out, err := runProgram(t, slices.Concat(s.Entrypoint, s.Command, []string{"--help"})...)
 		assert.NoErrorf(t, err, "%s: %v: %s", name, s.Command, out)

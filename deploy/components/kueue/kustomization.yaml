@@ -21,10 +21,3 @@ patches:
         path: /metadata/annotations
         value:
           kueue.x-k8s.io/job-min-parallelism: "1"
-  - target:
-      kind: Job
-      labelSelector: app.kubernetes.io/name=dpt,app.kubernetes.io/component=coordinator
-    patch: |
-      - op: add
-        path: /spec/template/spec/containers/0/args/-
-        value: --nodes=1

@@ -40,8 +40,6 @@ spec:
               enableServiceLinks: false
               securityContext:
                 runAsNonRoot: true
-                runAsUser: 65532
-                runAsGroup: 65532
                 fsGroup: 65532
                 fsGroupChangePolicy: OnRootMismatch
                 seccompProfile:
@@ -51,20 +49,24 @@ spec:
                   image: dpt:dev
                   command: [dpt-coord]
                   env:
-                    # Keep this entry first: the tls-secret component replaces it by index.
-                    - name: DPT_INSECURE
-                      value: "true"
+                    - name: DPT_SECRET
+                      valueFrom:
+                        secretKeyRef: {name: dpt, key: secret}
+                    - name: DPT_TOKEN
+                      valueFrom:
+                        secretKeyRef: {name: dpt, key: token}
+                    # Downloads are cached on the volume, so that a restarted pod does not need the hub.
+                    - name: HF_HOME
+                      value: /run/dpt/.hub
                   args:
+                    # There is no --wait-timeout, because workers may wait for GPUs for any time.
                     - --listen=0.0.0.0:7070
-                    - --nodes=2
-                    - --min-nodes=1
                     - --task=cb
                     - --prompt-length=20
                     - --steps=60
                     - --eval-every=20
                     - --max-target-length=8
                     - --out=/run/dpt/out
-                    - --wait-timeout=10m
                     - --http=0.0.0.0:9090
                     - --http-plain
                     - --log-format=json
@@ -77,6 +79,7 @@ spec:
                     requests:
                       cpu: 100m
                       memory: 256Mi
+                      ephemeral-storage: 1Gi
                     limits:
                       memory: 2Gi
                   securityContext:
@@ -100,7 +103,7 @@ spec:
         spec:
           parallelism: 2
           completions: 2
-          # Only the coordinator gives up. docs/how-to/operations.md lists the exit codes.
+          # Only the coordinator ends the job. docs/how-to/operations.md lists the exit codes.
           backoffLimit: 2147483647
           podFailurePolicy:
             rules:
@@ -124,9 +127,6 @@ spec:
               terminationGracePeriodSeconds: 30
               securityContext:
                 runAsNonRoot: true
-                runAsUser: 65532
-                runAsGroup: 65532
-                fsGroup: 65532
                 seccompProfile:
                   type: RuntimeDefault
               tolerations: []
@@ -135,9 +135,9 @@ spec:
                   image: dpt:dev
                   command: [dpt-worker]
                   env:
-                    # Keep this entry first: the tls-secret component replaces it by index.
-                    - name: DPT_INSECURE
-                      value: "true"
+                    - name: DPT_TOKEN
+                      valueFrom:
+                        secretKeyRef: {name: dpt, key: token}
                     # Use one thread per requested CPU, rounded up, instead of all cores of the node.
                     - name: DPT_THREADS
                       valueFrom:
@@ -159,6 +159,7 @@ spec:
                     requests:
                       cpu: "1"
                       memory: 512Mi
+                      ephemeral-storage: 4Gi # The model is downloaded to /tmp.
                     limits:
                       memory: 4Gi
                   securityContext:

@@ -59,8 +59,6 @@ spec:
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
@@ -70,20 +68,24 @@ spec:
           image: dpt:dev
           command: [dpt-coord]
           env:
-            # Keep this entry first: the tls-secret component replaces it by index.
-            - name: DPT_INSECURE
-              value: "true"
+            - name: DPT_SECRET
+              valueFrom:
+                secretKeyRef: {name: dpt, key: secret}
+            - name: DPT_TOKEN
+              valueFrom:
+                secretKeyRef: {name: dpt, key: token}
+            # Downloads are cached on the volume, so that a restarted pod does not need the hub.
+            - name: HF_HOME
+              value: /run/dpt/.hub
           args:
+            # There is no --wait-timeout, because workers may wait for GPUs for any time.
             - --listen=0.0.0.0:7070
-            - --nodes=2
-            - --min-nodes=1
             - --task=cb
             - --prompt-length=20
             - --steps=60
             - --eval-every=20
             - --max-target-length=8
             - --out=/run/dpt/out
-            - --wait-timeout=10m
             - --http=0.0.0.0:9090
             - --http-plain
             - --log-format=json
@@ -96,6 +98,7 @@ spec:
             requests:
               cpu: 100m
               memory: 256Mi
+              ephemeral-storage: 1Gi
             limits:
               memory: 2Gi
           securityContext:

@@ -43,9 +43,6 @@ spec:
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
       tolerations: []
@@ -54,9 +51,9 @@ spec:
           image: dpt:dev
           command: [dpt-worker]
           env:
-            # Keep this entry first: the tls-secret component replaces it by index.
-            - name: DPT_INSECURE
-              value: "true"
+            - name: DPT_TOKEN
+              valueFrom:
+                secretKeyRef: {name: dpt, key: token}
             # Use one thread per requested CPU, rounded up, instead of all cores of the node.
             - name: DPT_THREADS
               valueFrom:
@@ -78,6 +75,7 @@ spec:
             requests:
               cpu: "1"
               memory: 512Mi
+              ephemeral-storage: 4Gi # The model is downloaded to /tmp.
             limits:
               memory: 4Gi
           securityContext:

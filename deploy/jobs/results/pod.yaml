@@ -24,6 +24,7 @@ spec:
         requests:
           cpu: 10m
           memory: 16Mi
+          ephemeral-storage: 16Mi
         limits:
           memory: 128Mi
       securityContext:

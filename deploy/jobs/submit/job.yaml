@@ -27,9 +27,6 @@ spec:
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
       containers:
@@ -37,9 +34,9 @@ spec:
           image: dpt:dev
           command: [dpt, submit]
           env:
-            # Keep this entry first: the tls-secret component replaces it by index.
-            - name: DPT_INSECURE
-              value: "true"
+            - name: DPT_SECRET
+              valueFrom:
+                secretKeyRef: {name: dpt, key: secret}
           args:
             - --coord=dpt-coord:7070
             - --wait
@@ -53,6 +50,7 @@ spec:
             requests:
               cpu: 50m
               memory: 64Mi
+              ephemeral-storage: 1Gi
             limits:
               memory: 512Mi
           securityContext:

@@ -1,4 +1,4 @@
-# Submit one job to the queue of overlays/single. Add the tls-secret component if it uses TLS.
+# Submit one job to the queue of overlays/single.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: dpt

@@ -35,8 +35,6 @@ spec:
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
@@ -47,8 +45,11 @@ spec:
           image: dpt:dev
           command: [dpt, sweep]
           env:
-            - name: HOME # Downloaded models are cached below this directory.
+            - name: HOME
               value: /tmp
+            # Downloads are cached on the volume, so that a restarted pod does not need the hub.
+            - name: HF_HOME
+              value: /run/dpt/.hub
             # Use one thread per requested CPU, rounded up, instead of all cores of the node.
             - name: DPT_THREADS
               valueFrom:
@@ -67,6 +68,7 @@ spec:
             requests:
               cpu: "1"
               memory: 512Mi
+              ephemeral-storage: 1Gi
             limits:
               memory: 4Gi
           securityContext:

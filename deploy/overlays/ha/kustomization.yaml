@@ -1,5 +1,4 @@
-# Deploy three coordinator replicas with mutual TLS and GPU workers. Create the Secrets first, or
-# add ../../components/cert-manager.
+# Deploy three coordinator replicas and GPU workers.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: dpt
@@ -7,5 +6,4 @@ resources:
   - ../../base
 components:
   - ../../components/replicas
-  - ../../components/tls-secret
   - ../../components/gpu

@@ -1,5 +1,4 @@
-# Deploy one coordinator and two CPU workers. Traffic is unencrypted, and network policies restrict
-# it to this namespace.
+# Deploy one coordinator and CPU workers.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: dpt

@@ -1,5 +1,5 @@
-# The cluster test deploys three replicas with TLS and two workers. The CPU limit leaves a small
-# machine enough time for Kubernetes.
+# The cluster test deploys three replicas. The CPU limit leaves a small machine enough time for
+# Kubernetes.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: dpt
@@ -7,7 +7,6 @@ resources:
   - ../../base
 components:
   - ../../components/replicas
-  - ../../components/tls-secret
 patches:
   - target:
       kind: Deployment
@@ -18,6 +17,7 @@ patches:
           requests:
             cpu: 50m
             memory: 64Mi
+            ephemeral-storage: 64Mi
           limits:
             cpu: 200m
             memory: 1Gi

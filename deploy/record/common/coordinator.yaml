@@ -17,6 +17,7 @@ spec:
             requests:
               cpu: 100m
               memory: 128Mi
+              ephemeral-storage: 16Mi
             limits:
               memory: 512Mi
           securityContext:

@@ -27,3 +27,4 @@ patches:
         value:
           cpu: "2"
           memory: 2Gi
+          ephemeral-storage: 1Gi

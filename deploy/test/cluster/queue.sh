@@ -6,8 +6,7 @@ tmp=$(mktemp -d -p "$work/run")
 export HOME=$tmp # Commands cache the replicas' addresses below it.
 nodes=(node1 node2 node3)
 replicas=(dpt-coord-0 dpt-coord-1 dpt-coord-2)
-coord=(--coord dpt-coord:7070 --tls-server-name coordinator=dpt-coord --tls-ca "$tmp/certs/dpt-client/ca.crt"
-  --tls-cert "$tmp/certs/dpt-client/tls.crt" --tls-key "$tmp/certs/dpt-client/tls.key")
+coord=(--coord dpt-coord:7070 --secret-file "$tmp/secret")
 
 k() { kubectl --namespace dpt "$@"; }
 say() { printf '%4d s  %s\n' "$SECONDS" "$*"; }
@@ -32,16 +31,16 @@ await() {
 }
 ready() { k rollout status "$1" --timeout=600s >/dev/null || fail "$1 is not ready"; }
 
-# certificates creates or renews the Secrets.
-certificates() {
-  dpt certs --out "$tmp/certs" --secrets --force --role replica,user dpt-coord >/dev/null
-  dpt certs --out "$tmp/certs" --secrets --force --role worker dpt-worker >/dev/null
-  dpt certs --out "$tmp/certs" --secrets --force --role user dpt-client >/dev/null
-  for who in coord worker client; do
-    k create secret generic "dpt-$who-tls" --from-file="$tmp/certs/dpt-$who" --dry-run=client -o yaml |
-      k apply -f - >/dev/null
-  done
+# guide TEXT runs the README's block of commands that contains TEXT, so that it is tested as written.
+guide() {
+  local commands
+  commands=$(awk -v RS= -v text="$1" '/^    / && index($0, text) { print; exit }' "$deploy/README.md")
+  [ -n "$commands" ] || fail "the README has no command with '$1'"
+  pushd "$tmp" >/dev/null
+  eval "$commands"
+  popd >/dev/null
 }
+ln -s "$deploy" "$work/images/bin" "$tmp"
 
 # volume NAME MODE creates a persistent volume in volumes/NAME. Like network storage, it is
 # accessible from every node.
@@ -54,10 +53,11 @@ volume() {
 END
 }
 
-# prepare creates the namespace, the Secrets and the replicas' volumes.
+# prepare creates the namespace, the Secret and the replicas' volumes.
 prepare() {
-  kubectl apply -k "$deploy/namespace" >/dev/null
-  certificates
+  guide 'create secret' >/dev/null
+  echo "$DPT_SECRET" >"$tmp/secret"
+  unset DPT_SECRET
   for i in 0 1 2; do volume "$i" ReadWriteOnce; done
 }
 

@@ -7,8 +7,6 @@ resources:
   - ../../jobs/submit
 components:
   - ../../components/replicas
-  - ../../components/tls-secret
-  - ../../components/cert-manager
   - ../../components/models-pvc
   - ../../components/gpu
   - ../../components/spot

@@ -6,7 +6,6 @@ resources:
   - ../../base
 components:
   - ../../components/replicas
-  - ../../components/tls-secret
   - ../../components/models-pvc
 replicas:
   - name: dpt-worker
