@@ -205,6 +205,7 @@ func (g *generation) serve(ctx context.Context, io stepIO) error {
 
 		var chunks []*coordpb.Evaluate
 		chunks, next = g.takeChunks(m)
+		began := time.Now()
 		replies, err := g.trainer.handle(ctx, io, m.GetPlan(), chunks)
 		if err != nil {
 			return err
@@ -214,6 +215,8 @@ func (g *generation) serve(ctx context.Context, io stepIO) error {
 			g.session.Logger.Debug("step computed", "step", p.Step, "tokens", g.trainer.work.cost,
 				"gradient_seconds", g.trainer.work.took.Seconds(),
 				"overlapped_seconds", g.trainer.work.overlapped.Seconds())
+		} else {
+			g.logEvaluation(chunks, time.Since(began))
 		}
 
 		for _, reply := range replies {
@@ -223,6 +226,15 @@ func (g *generation) serve(ctx context.Context, io stepIO) error {
 			g.session.mark(afterReport)
 		}
 	}
+}
+
+func (g *generation) logEvaluation(chunks []*coordpb.Evaluate, took time.Duration) {
+	var tokens int64
+	for _, chunk := range chunks {
+		tokens += g.trainer.cost(chunk.Examples)
+	}
+	g.session.Logger.Debug("chunks evaluated", "step", g.trainer.state.Step, "chunks", len(chunks), "tokens", tokens,
+		"seconds", took.Seconds())
 }
 
 // takeChunks batches m with the evaluation requests queued directly behind it. next is the first

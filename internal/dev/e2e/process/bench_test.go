@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/dptune/dpt/coordinator/auth"
+	"github.com/dptune/dpt/internal/net/download"
 	"github.com/dptune/dpt/model"
 	"github.com/dptune/dpt/model/adapter"
 	"github.com/dptune/dpt/model/checkpoint"
@@ -39,6 +40,11 @@ var (
 	benchMicro  = flag.Duration("bench.micro", 0, "set the duration that each micro-batch adds to a pass")
 	benchShare  = flag.Float64("bench.share", 0, "set the share of a pass that follows the decoder's backward pass")
 	benchSpread = flag.Float64("bench.spread", 0, "set the deviation of the logarithm of a prompt vector's gradient")
+
+	benchCache     = flag.String("bench.cache", "", "download the model to this directory, as a new machine would")
+	benchLoad      = flag.Duration("bench.load", 0, "set the time that the worker takes to load the model")
+	benchEvalPass  = flag.Duration("bench.eval-pass", 0, "set the fixed duration of a pass of an evaluation")
+	benchEvalToken = flag.Duration("bench.eval-token", 0, "set the duration that each token adds to that pass")
 )
 
 // hostLink describes how a host of the benchmark is connected to the router.
@@ -115,7 +121,8 @@ func runDelayedWorker(t *testing.T) {
 			AllReduceServer: secure.RequireRole(auth.Worker).ServerCredentials("the all-reduce"),
 			AllReduceClient: secure.ForPeer(auth.Worker).ClientCredentials("the all-reduce peer", true),
 		},
-		Open: openDelayed,
+		Open:  openDelayed,
+		Cache: &download.Cache{Dir: *benchCache, Max: 1e10, Logger: slog.Default()},
 	})
 	require.NoError(t, err)
 }
@@ -142,6 +149,11 @@ type delayedBackbone struct {
 }
 
 func openDelayed(dir string, _ model.Options) (worker.Backbone, error) {
+	if !strings.HasPrefix(dir, *benchCache) {
+		return nil, os.ErrNotExist // A new machine does not have the coordinator's files.
+	}
+
+	time.Sleep(*benchLoad)
 	arch, err := model.ReadArchitecture(dir)
 	if err != nil {
 		return nil, err
@@ -182,8 +194,7 @@ func (b *delayedBackbone) StagedLossGrads(
 		done = done.Add(*benchMicro)
 		offset := 0
 		for _, pair := range pairs {
-			tokens := len(w.Prompt)/b.base.Dim + len(pair.Source) + len(pair.Target)
-			done = done.Add(time.Duration(tokens) * *benchToken)
+			done = done.Add(time.Duration(b.tokens(w, pair)) * *benchToken)
 			results[i].Tokens += len(pair.Target)
 			for _, token := range pair.Source {
 				offset = (31*offset + int(token)) % size
@@ -199,6 +210,37 @@ func (b *delayedBackbone) StagedLossGrads(
 	afterDecoder(results, grads)
 	time.Sleep(time.Until(done))
 	return results, grads, nil
+}
+
+// Evaluate returns losses that depend on the example and the prompt, and the target if the loss is
+// low, so that a misplaced output changes the score. It prints its tokens for the benchmark.
+func (b *delayedBackbone) Evaluate(w adapter.Weights, pairs []model.Pair, _ int) ([][]int32, model.Result, error) {
+	var result model.Result
+	outputs := make([][]int32, len(pairs))
+	tokens := 0
+	for i, pair := range pairs {
+		loss := 1.0
+		if len(w.Prompt) > 0 {
+			loss = math.Abs(math.Sin(float64(w.Prompt[len(pair.Source)])))
+		}
+		outputs[i] = pair.Target[:len(pair.Target)-1]
+		if loss > 0.5 && len(pair.Choices) == 0 {
+			outputs[i] = nil
+		}
+
+		result.Losses = append(result.Losses, loss)
+		result.Counts = append(result.Counts, len(pair.Target))
+		tokens += b.tokens(w, pair)
+	}
+
+	fmt.Printf("evaluating %d tokens\n", tokens)
+	time.Sleep(*benchEvalPass + time.Duration(tokens)**benchEvalToken)
+	return outputs, result, nil
+}
+
+// tokens returns the number of prompt, source and target tokens of an example.
+func (b *delayedBackbone) tokens(w adapter.Weights, pair model.Pair) int {
+	return len(w.Prompt)/b.base.Dim + len(pair.Source) + len(pair.Target)
 }
 
 // spread multiplies each vector of a gradient by a log-normal factor. A few vectors dominate a real
