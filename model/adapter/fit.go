@@ -3,7 +3,7 @@ package adapter
 import (
 	"math"
 
-	"github.com/dptune/dpt/model/internal/kernels"
+	"github.com/dptune/dpt/internal/kernels"
 	"github.com/dptune/dpt/model/internal/linalg"
 	"github.com/dptune/dpt/model/optim"
 )

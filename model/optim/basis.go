@@ -4,8 +4,8 @@ import (
 	"math"
 	"slices"
 
+	"github.com/dptune/dpt/internal/kernels"
 	"github.com/dptune/dpt/internal/parallel"
-	"github.com/dptune/dpt/model/internal/kernels"
 	"github.com/dptune/dpt/model/internal/linalg"
 )
 

@@ -10,7 +10,7 @@ import (
 	"gorgonia.org/gorgonia"
 	"gorgonia.org/tensor"
 
-	"github.com/dptune/dpt/model/internal/kernels"
+	"github.com/dptune/dpt/internal/kernels"
 )
 
 // matmulOp is a deterministic matrix multiplication, A (m×k) · B (k×n). Methods must use it instead

@@ -2,15 +2,15 @@
 
 package cpu
 
-// #cgo CFLAGS: -Wall -I${SRCDIR}/../../internal/kernels
+// #cgo CFLAGS: -Wall -I${SRCDIR}/../../../internal/kernels
 // #include "kernels.h"
 import "C"
 
 import (
 	"fmt"
 
+	"github.com/dptune/dpt/internal/kernels"
 	"github.com/dptune/dpt/model/engine"
-	"github.com/dptune/dpt/model/internal/kernels"
 )
 
 // Options configures the engine.

@@ -12,11 +12,11 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/dptune/dpt/internal/kernels"
 	"github.com/dptune/dpt/internal/testutil"
 	"github.com/dptune/dpt/model/engine"
 	"github.com/dptune/dpt/model/engine/portable"
 	"github.com/dptune/dpt/model/internal/enginetest"
-	"github.com/dptune/dpt/model/internal/kernels"
 )
 
 // With bfloat16's unit roundoff u = 2⁻⁹, an attention score in the suite (d ≤ 20 terms) has a mean

@@ -1,4 +1,4 @@
-// Package cpu is the default engine. Its C kernels, in model/internal/kernels, are vectorized for
+// Package cpu is the default engine. Its C kernels, in internal/kernels, are vectorized for
 // AVX2, AVX-512 and NEON and need only cgo.
 //
 // # Matmuls

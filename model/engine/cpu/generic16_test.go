@@ -2,4 +2,4 @@
 
 package cpu
 
-import _ "github.com/dptune/dpt/model/internal/kernels/generic16"
+import _ "github.com/dptune/dpt/internal/kernels/generic16"

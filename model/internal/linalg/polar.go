@@ -4,7 +4,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/dptune/dpt/model/internal/kernels"
+	"github.com/dptune/dpt/internal/kernels"
 )
 
 // Gram returns the row-major Gram matrix of the short side of a row-major matrix G: Gᵀ·G if it has

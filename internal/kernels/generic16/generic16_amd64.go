@@ -11,7 +11,7 @@ import "C"
 import (
 	"unsafe"
 
-	"github.com/dptune/dpt/model/internal/kernels"
+	"github.com/dptune/dpt/internal/kernels"
 )
 
 func init() { kernels.Register(unsafe.Pointer(&C.dpt_kernels_generic16)) }
