@@ -4,7 +4,7 @@
 # Every suite depends on the build and on the modules.
 extended:
   - &build [Makefile, go.mod, go.sum, .ci/**, .github/**, internal/testutil/**]
-  - [cmd/**, coordinator/**, dataset/**, model/**, worker/**, internal/dev/e2e/**]
+  - [cmd/**, coordinator/**, dataset/**, model/**, worker/**, internal/kernels/**, internal/dev/e2e/**]
 race:
   - *build
   - &protocol [allreduce/**, coordinator/**, worker/**]
@@ -15,10 +15,10 @@ sim-test:
   - [internal/dev/sim/**, internal/injected/**, coordinator/internal/steptime/**]
 gpu-test:
   - *build
-  - [model/*.go, model/engine/**, model/internal/**, model/nn/**]
+  - [model/*.go, model/engine/**, model/internal/**, internal/kernels/**, model/nn/**]
 cross-test:
   - *build
-  - &kernels [model/engine/cpu/**, model/internal/**]
+  - &kernels [model/engine/cpu/**, model/internal/**, internal/kernels/**]
   - [internal/gauss/**, model/adapter/**, model/llama/**, model/nn/**, model/optim/**, model/prompt/**]
   - [allreduce/**, worker/**, model/t5/**, model/tiny/**]
 darwin-vet: &platform

@@ -16,6 +16,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/dptune/dpt/internal/kernels"
 	"github.com/dptune/dpt/internal/numeric"
 	"github.com/dptune/dpt/internal/parallel"
 	"github.com/dptune/dpt/model/adapter"
@@ -373,13 +374,7 @@ func checkFinite(prompt []float32) error {
 func allFinite(x []float32) bool {
 	var found atomic.Bool
 	parallel.Ranges(len(x), len(x), func(lo, hi int) {
-		// Adding one to the exponent carries into the sign bit only if the value is not finite.
-		const exponent, one, sign = 0xff << 23, 1 << 23, 1 << 31
-		var carries uint32
-		for _, v := range x[lo:hi] {
-			carries |= math.Float32bits(v)&exponent + one
-		}
-		if carries&sign != 0 {
+		if !kernels.Host.AllFinite(x[lo:hi]) {
 			found.Store(true)
 		}
 	})
@@ -388,5 +383,8 @@ func allFinite(x []float32) bool {
 
 // firstNonFinite returns the index of the first NaN or infinity, or -1.
 func firstNonFinite(x []float32) int {
+	if allFinite(x) {
+		return -1
+	}
 	return slices.IndexFunc(x, func(v float32) bool { return v-v != 0 })
 }

@@ -7,6 +7,9 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"unsafe"
+
+	"github.com/dptune/dpt/internal/kernels"
 	"github.com/dptune/dpt/internal/parallel"
 )
 
@@ -19,6 +22,11 @@ const (
 
 // word is one signed 128-bit number in two's complement.
 type word struct{ lo, hi uint64 }
+
+// halvesOf returns the memory of words in the form that the kernels take.
+func halvesOf(words []word) []uint64 {
+	return unsafe.Slice((*uint64)(unsafe.Pointer(unsafe.SliceData(words))), 2*len(words))
+}
 
 // Accumulator is a vector of signed 128-bit fixed-point values in [-2^31, 2^31) with a unit of
 // 2^-96. Addition is exact and therefore independent of order. Overflow is an error. An Accumulator
@@ -43,7 +51,6 @@ func (a *Accumulator) Slice(lo, hi int) *Accumulator {
 	return &Accumulator{words: a.words[lo:hi], rounding: a.rounding.Slice(lo, hi)}
 }
 
-// length returns the number of elements.
 // Len returns the number of elements.
 func (a *Accumulator) Len() int { return len(a.words) }
 
@@ -124,24 +131,8 @@ func addWithin(dst []word, values []float32, limit float64) bool {
 // addFloat32s is addWithin on one core. It makes a single pass, because a model's gradient exceeds
 // the caches.
 func addFloat32s(dst []word, values []float32, limit float64) bool {
-	var overflows uint64
-	var magnitude uint32
-	dst = dst[:len(values)]
-
-	for i, v := range values {
-		b := math.Float32bits(v)
-		x := fromExactFloat32(b) // This is fromFloat32, which is too large to be inlined.
-		if needsRounding(b) {
-			x = fromFloat32(v)
-		}
-		var o uint64
-		dst[i], o = dst[i].plus(x)
-		overflows |= o
-		magnitude = max(magnitude, b<<1) // The shift drops the sign bit.
-	}
-
-	largest := math.Float32frombits(magnitude >> 1) // This is NaN if any value is.
-	return overflows>>63 == 0 && float64(largest) < limit
+	largest, overflow := kernels.Host.AddFixed(halvesOf(dst), values)
+	return !overflow && float64(largest) < limit
 }
 
 // AddFloat64 adds v to element i, exactly if |v| >= 2^-44. Rounding and errors are as for Add.
@@ -179,9 +170,7 @@ func (a *Accumulator) Float64(i int) float64 { return a.words[i].float64() }
 // Quotients sets each dst[i] to Float64(i)/divisor, rounded to float32.
 func (a *Accumulator) Quotients(dst []float32, divisor float64) {
 	parallel.Ranges(len(dst), len(dst), func(lo, hi int) {
-		for i, w := range a.words[lo:hi] {
-			dst[lo+i] = float32(w.float64() / divisor)
-		}
+		kernels.Host.DivideFixed(dst[lo:hi], halvesOf(a.words[lo:hi]), divisor)
 	})
 }
 

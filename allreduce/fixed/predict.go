@@ -3,6 +3,8 @@ package fixed
 import (
 	"math"
 	"slices"
+
+	"github.com/dptune/dpt/internal/kernels"
 )
 
 // The columns of a factor's gradient are correlated, because a few tokens dominate each step. The
@@ -30,6 +32,7 @@ type matrix struct {
 	residuals     []int32 // residuals is column-major.
 	weights       []int32 // weights has j values for column j, in order.
 	prediction    []int32 // prediction is one column.
+	dots          []int64 // dots is one column of the Gram matrix.
 }
 
 // resize prepares the buffers for n elements.
@@ -41,6 +44,7 @@ func (m *matrix) resize(n, columns int) {
 	m.residuals = resized(m.residuals, m.rows*columns)
 	m.weights = resized(m.weights, columns*(columns-1)/2)
 	m.prediction = resized(m.prediction, m.rows)
+	m.dots = resized(m.dots, columns)
 	clear(m.elements[n:])
 }
 
@@ -52,13 +56,7 @@ func (m *matrix) weightsOf(j int) []int32 { return m.weights[j*(j-1)/2:][:j] }
 
 // toResiduals computes the weights and the residuals from the elements.
 func (m *matrix) toResiduals() {
-	for j := range m.columns {
-		column := m.column(j)
-		for i := range column {
-			column[i] = m.elements[i*m.columns+j]
-		}
-	}
-
+	kernels.Transpose(m.byColumn, m.elements, m.rows, m.columns)
 	m.fit()
 	for j := range m.columns {
 		column := m.column(j)
@@ -76,9 +74,9 @@ func (m *matrix) fromResiduals() {
 		residuals := m.residuals[j*m.rows:][:m.rows]
 		for i, p := range m.predict(j) {
 			column[i] = residuals[i] + p>>weightBits
-			m.elements[i*m.columns+j] = column[i]
 		}
 	}
+	kernels.Transpose(m.elements, m.byColumn, m.columns, m.rows)
 }
 
 // predict returns the prediction of column j, with weightBits fractional bits and plus one half.
@@ -87,24 +85,7 @@ func (m *matrix) predict(j int) []int32 {
 	for i := range sum {
 		sum[i] = 1 << (weightBits - 1)
 	}
-
-	// Adding four columns at a time loads and stores the sum less often.
-	weights := m.weightsOf(j)
-	k := 0
-	for ; k+4 <= j; k += 4 {
-		w := [4]int32(weights[k:])
-		a, b := m.column(k)[:len(sum)], m.column(k + 1)[:len(sum)]
-		c, d := m.column(k + 2)[:len(sum)], m.column(k + 3)[:len(sum)]
-		for i := range sum {
-			sum[i] += w[0]*a[i] + w[1]*b[i] + w[2]*c[i] + w[3]*d[i]
-		}
-	}
-	for ; k < j; k++ {
-		w := weights[k]
-		for i, v := range m.column(k)[:len(sum)] {
-			sum[i] += w * v
-		}
-	}
+	kernels.Host.AddColumns(sum, m.byColumn, m.weightsOf(j))
 	return sum
 }
 
@@ -114,8 +95,10 @@ func (m *matrix) fit() {
 	var gram, weights [maxColumns][maxColumns]float64
 	rows := min(m.rows, fittedRows)
 	for j := range m.columns {
-		for k := range j + 1 {
-			gram[k][j] = dot(m.column(k)[:rows], m.column(j))
+		dots := m.dots[:j+1]
+		kernels.Host.DotColumns(dots, m.byColumn, m.rows, m.column(j)[:rows])
+		for k, dot := range dots {
+			gram[k][j] = float64(dot)
 		}
 		gram[j][j]++ // This keeps the pivots positive.
 	}
@@ -135,13 +118,4 @@ func (m *matrix) fit() {
 			m.weightsOf(k)[l] = int32(math.Round(weights[k][l] * (1 << weightBits)))
 		}
 	}
-}
-
-// dot returns the inner product of a with as many elements of b, modulo 2^64.
-func dot(a, b []int32) float64 {
-	var sum int64
-	for i, v := range b[:len(a)] {
-		sum += int64(a[i]) * int64(v)
-	}
-	return float64(sum)
 }

@@ -96,6 +96,16 @@ func toMultiples(multiples []int32, words []word) (shift uint8, ok bool) {
 	}
 
 	var lost uint64
+	multiples = multiples[:len(words)]
+	if shift >= 64 { // This is the usual case; see highUnit.
+		for i := range words {
+			v := int64(words[i].hi) >> (shift & 63)
+			lost |= uint64(v ^ int64(int32(v)))
+			multiples[i] = int32(v)
+		}
+		return shift, lost == 0
+	}
+
 	for i, w := range words {
 		w = w.shiftedRight(uint(shift))
 		v := int64(int32(w.lo))

@@ -3,6 +3,8 @@ package fixed
 import (
 	"math"
 	"math/bits"
+
+	"github.com/dptune/dpt/internal/kernels"
 )
 
 // Shift counts in this file may be 64 or more, including wrapped unsigned differences. Go defines
@@ -50,43 +52,10 @@ func (w word) shiftedRight(s uint) word {
 	return word{lo: w.lo>>s | w.hi<<(64-s), hi: uint64(int64(w.hi) >> s)}
 }
 
-// A float32 has a sign and an exponent, followed by mantissa32 bits of its significand.
-const mantissa32, bias32 = 23, 127
-
-// exactExponent is the smallest biased exponent at which all float32 values are multiples of 2^-96.
-const exactExponent = bias32 + mantissa32 - fractionBits
-
-// float32Units maps the sign and exponent of a float32 to the value of its last bit. It is zero
-// below exactExponent and beyond the range.
-var float32Units = func() (units [512]word) {
-	for e := exactExponent; e < bias32+31; e++ {
-		units[e] = shiftedLeft(1, uint(e-exactExponent))
-		units[256+e] = word{}.minus(units[e])
-	}
-	return units
-}()
-
-// fromExactFloat32 is fromFloat32 for the bits of a value that needs no rounding. It multiplies
-// instead of shifting, which needs no branches.
-func fromExactFloat32(b uint32) (w word) {
-	m := uint64(b&(1<<mantissa32-1) | 1<<mantissa32)
-	unit := &float32Units[b>>mantissa32]
-	w.hi, w.lo = bits.Mul64(m, unit.lo)
-	w.hi += m * unit.hi
-	return w
-}
-
-// needsRounding reports whether a normal float32 with the given bits is below exactExponent. Zero
-// and subnormals round to zero.
-func needsRounding(b uint32) bool {
-	exponent := (b >> mantissa32) & 0xff
-	return exponent-1 < exactExponent-1 // An exponent of 0 wraps around.
-}
-
 // fromFloat32 returns v in units of 2^-96, rounded to nearest even, or zero unless |v| < 2^31.
 func fromFloat32(v float32) word {
-	if b := math.Float32bits(v); !needsRounding(b) {
-		return fromExactFloat32(b)
+	if !(math.Abs(float64(v)) < rangeEnd) {
+		return word{}
 	}
 	return fromFloat64(float64(v))
 }
@@ -155,29 +124,5 @@ func (w word) float64() float64 {
 	if w.lo == 0 {
 		return float64(int64(w.hi)) * highUnit
 	}
-	return w.longFloat64()
-}
-
-// longFloat64 is the general case of float64.
-func (w word) longFloat64() float64 {
-	sign := uint64(int64(w.hi) >> 63)
-	lo, carry := bits.Add64(w.lo^sign, sign&1, 0)
-
-	// The minimum value maps to its magnitude, 2^127.
-	hi := (w.hi ^ sign) + carry
-	exponent := 64 - fractionBits
-	if hi == 0 {
-		hi = lo
-		lo = 0
-		exponent -= 64
-	}
-
-	// Keep the leading 63 bits, and set the last of them if any later bit is set. The conversion then
-	// rounds correctly, and the scaling is exact.
-	n := bits.LeadingZeros64(hi) & 63
-	top := hi<<n | lo>>1>>(63-n)
-	rest := top&1 | lo<<n
-	top = top>>1 | (rest|-rest)>>63
-
-	return float64(int64(top)) * math.Float64frombits(sign<<63|uint64(1023+exponent+1-n)<<52)
+	return kernels.FixedToFloat64(w.lo, w.hi)
 }

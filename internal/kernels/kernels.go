@@ -53,5 +53,6 @@ func MatmulFloat64(c []float64, a Strided, b []float64, m, k, n int) {
 		C.long(a.ColStride), doubles(b[:k*n]), C.long(m), C.long(k), C.long(n))
 }
 
-func floats(x []float32) *C.float   { return (*C.float)(&x[0]) }
-func doubles(x []float64) *C.double { return (*C.double)(&x[0]) }
+func floats(x []float32) *C.float   { return dataOf[C.float](x) }
+func doubles(x []float64) *C.double { return dataOf[C.double](x) }
+func ints(x []int32) *C.int32_t     { return dataOf[C.int32_t](x) }

@@ -133,6 +133,17 @@ typedef struct {
 	dpt_bits needed;
 } dpt_masked;
 
+// dpt_adamw is AdamWScalars of host.go.
+typedef struct {
+	float decay, weight1, weight2, beta2, step_size, root2, epsilon;
+} dpt_adamw;
+
+// dpt_fixed_status holds the results of add_fixed.
+typedef struct {
+	float largest;
+	bool overflow;
+} dpt_fixed_status;
+
 typedef struct {
 	const char *name;
 	int fused; // whether multiply-adds round once
@@ -168,6 +179,14 @@ typedef struct {
 	void (*matmul_double)(float *c, const float *a, const float *b, long m, long k, long n, double *scratch);
 	// This function sets c [m,n] = a·b without fusing. Element (i, l) of a is at i·row_stride + l·col_stride.
 	void (*matmul_float64)(double *c, const double *a, long row_stride, long col_stride, const double *b, long m, long k, long n);
+	// Loops in host.go documents the host's loops over parameters.
+	bool (*all_finite)(const float *x, long n);
+	void (*adamw)(float *params, float *first, float *second, const float *grad, long n, dpt_adamw k);
+	void (*transpose_floats)(float *dst, const float *src, long rows, long cols);
+	dpt_fixed_status (*add_fixed)(uint64_t *words, const float *values, long n);
+	void (*divide_fixed)(float *dst, const uint64_t *words, long n, double divisor);
+	void (*add_columns)(int32_t *sum, const int32_t *columns, const int32_t *weights, long rows, long cols);
+	void (*dot_columns)(int64_t *dots, const int32_t *columns, long stride, const int32_t *x, long rows, long cols);
 	// For tests: y = exp(x), log(x), sigmoid(x).
 	void (*exp)(float *y, const float *x, long n);
 	void (*log)(float *y, const float *x, long n);

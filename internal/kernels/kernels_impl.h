@@ -358,6 +358,7 @@ static void test_sigmoid(float *y, const float *x, long n) { EACH(n) storef(y, j
 #include "native_impl.h"
 #include "pack_impl.h"
 #include "double_impl.h"
+#include "host_impl.h"
 
 const dpt_kernels TABLE = {
 	.name = NAME,
@@ -380,6 +381,13 @@ const dpt_kernels TABLE = {
 	.panel = PANEL,
 	.matmul_double = matmul_double,
 	.matmul_float64 = matmul_float64,
+	.all_finite = all_finite,
+	.adamw = adamw,
+	.transpose_floats = transpose_floats,
+	.add_fixed = add_fixed,
+	.divide_fixed = divide_fixed,
+	.add_columns = add_columns,
+	.dot_columns = dot_columns,
 	.exp = test_exp,
 	.log = test_log,
 	.sigmoid = test_sigmoid,

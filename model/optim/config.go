@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/dptune/dpt/internal/kernels"
 	"github.com/dptune/dpt/internal/numeric"
 	"github.com/dptune/dpt/internal/parallel"
 	"github.com/dptune/dpt/internal/setting"
@@ -159,11 +160,10 @@ func (c Config) updateGroups(s *State, grad []float32, factor float64, groups []
 			c.adamW(part, partGrad, lr)
 		}
 
-		for i, p := range part.Params {
-			if p-p != 0 { // The difference is NaN unless p is finite.
-				return numeric.Errorf("optimizer: parameter %d became %v at step %d (learning rate %g)",
-					g.offset+i, p, s.Step, lr)
-			}
+		if !kernels.Host.AllFinite(part.Params) {
+			i := slices.IndexFunc(part.Params, func(p float32) bool { return p-p != 0 })
+			return numeric.Errorf("optimizer: parameter %d became %v at step %d (learning rate %g)",
+				g.offset+i, part.Params[i], s.Step, lr)
 		}
 	}
 	return nil

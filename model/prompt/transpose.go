@@ -8,6 +8,8 @@ import (
 	"github.com/chewxy/hm"
 	"gorgonia.org/gorgonia"
 	"gorgonia.org/tensor"
+
+	"github.com/dptune/dpt/internal/kernels"
 )
 
 // transposition is an op that materializes the transpose of a rows×cols matrix. Gorgonia's
@@ -46,7 +48,7 @@ func (t transposition) Do(in ...gorgonia.Value) (gorgonia.Value, error) {
 		return nil, err
 	}
 	out := t.out.sized(len(x))
-	transposeInto(out, x, t.rows, t.cols)
+	kernels.Transpose(out, x, t.rows, t.cols)
 	return tensor.New(tensor.WithShape(t.cols, t.rows), tensor.WithBacking(out)), nil
 }
 
@@ -89,22 +91,4 @@ func floats(v gorgonia.Value, n int) ([]float32, error) {
 		}
 	}
 	return nil, fmt.Errorf("prompt: value is %T, want %d float32s", v.Data(), n)
-}
-
-// transposeInto writes the cols×rows transpose of the rows×cols matrix src.
-func transposeInto(dst, src []float32, rows, cols int) {
-	if rows > cols { // Make the inner loop the long one.
-		for j := range cols {
-			row := dst[j*rows:][:rows]
-			for i := range row {
-				row[i] = src[i*cols+j]
-			}
-		}
-		return
-	}
-	for i := range rows {
-		for j, v := range src[i*cols : (i+1)*cols] {
-			dst[j*rows+i] = v
-		}
-	}
 }

@@ -10,10 +10,11 @@ go=${GO:-go}
 check() {
   echo "cross-test: $CC"
   "$go" test -vet=off -count=1 -v -run '^Test(SelfTest|TrainingDigest.*)$/./f32' "$@" . | grep -v '^=== '
+  "$go" test -vet=off -count=1 "$@" ../../../internal/kernels
 }
 
-# The worker's digests add Muon, whitening and rounding. Those are Go code, so one C compiler for
-# each architecture suffices.
+# The worker's digests add Muon, whitening and rounding. Their kernels are tested above, so one C
+# compiler for each architecture suffices.
 check_worker() {
   "$go" test -vet=off -count=1 -v -run '^TestTrainingDigest' "$@" ../../../worker | grep -v '^=== '
 }
@@ -30,7 +31,7 @@ check_worker -exec qemu-aarch64
 
 # On arm64, Go fuses x*y+z unless the product is converted explicitly. One digest could miss that.
 cd ../../..
-assembly=$("$go" build -gcflags=-S ./internal/gauss ./model/{adapter,internal/linalg,llama,nn,optim,prompt} 2>&1)
+assembly=$("$go" build -gcflags=-S ./internal/{gauss,kernels} ./model/{adapter,internal/linalg,llama,nn,optim,prompt} 2>&1)
 if grep -E '\sFN?M(ADD|SUB)[SD]\s' <<<"$assembly"; then
   echo 'cross-test: wrap the products above in float32() or float64()' >&2
   exit 1

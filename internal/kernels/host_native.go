@@ -1,0 +1,87 @@
+//go:build cgo && unix && (amd64 || arm64)
+
+package kernels
+
+// #include "kernels.h"
+//
+// // Go cannot call a function pointer.
+// static bool call_all_finite(const dpt_kernels *t, const float *x, long n) { return t->all_finite(x, n); }
+//
+// static void call_adamw(const dpt_kernels *t, float *params, float *first, float *second, const float *grad,
+//		long n, dpt_adamw k) {
+//	t->adamw(params, first, second, grad, n, k);
+// }
+//
+// static dpt_fixed_status call_add_fixed(const dpt_kernels *t, uint64_t *words, const float *values, long n) {
+//	return t->add_fixed(words, values, n);
+// }
+//
+// static void call_divide_fixed(const dpt_kernels *t, float *dst, const uint64_t *words, long n, double divisor) {
+//	t->divide_fixed(dst, words, n, divisor);
+// }
+//
+// static void call_add_columns(const dpt_kernels *t, int32_t *sum, const int32_t *columns, const int32_t *weights,
+//		long rows, long cols) {
+//	t->add_columns(sum, columns, weights, rows, cols);
+// }
+//
+// static void call_dot_columns(const dpt_kernels *t, int64_t *dots, const int32_t *columns, long stride,
+//		const int32_t *x, long rows, long cols) {
+//	t->dot_columns(dots, columns, stride, x, rows, cols);
+// }
+//
+// static void call_transpose(const dpt_kernels *t, float *dst, const float *src, long rows, long cols) {
+//	t->transpose_floats(dst, src, rows, cols);
+// }
+import "C"
+
+import "unsafe"
+
+// Host is the fastest implementation of the loops that this CPU supports.
+var Host Loops = nativeOf(tables[0])
+
+// native implements Loops with the C kernels of one instruction set. It slices each argument to the
+// length that the kernel accesses, because C checks no bounds.
+type native struct{ table *C.dpt_kernels }
+
+func nativeOf(table unsafe.Pointer) native { return native{(*C.dpt_kernels)(table)} }
+
+func (t native) AllFinite(x []float32) bool {
+	return bool(C.call_all_finite(t.table, floats(x), C.long(len(x))))
+}
+
+func (t native) AdamW(params, first, second, grad []float32, k AdamWScalars) {
+	scalars := C.dpt_adamw{
+		decay: C.float(k.Decay), weight1: C.float(k.Weight1), weight2: C.float(k.Weight2), beta2: C.float(k.Beta2),
+		step_size: C.float(k.StepSize), root2: C.float(k.Root2), epsilon: C.float(k.Epsilon),
+	}
+	n := len(grad)
+	C.call_adamw(t.table, floats(params[:n]), floats(first[:n]), floats(second[:n]), floats(grad), C.long(n), scalars)
+}
+
+func (t native) AddFixed(words []uint64, values []float32) (largest float32, overflow bool) {
+	n := len(values)
+	status := C.call_add_fixed(t.table, dataOf[C.uint64_t](words[:2*n]), floats(values), C.long(n))
+	return float32(status.largest), bool(status.overflow)
+}
+
+func (t native) DivideFixed(dst []float32, words []uint64, divisor float64) {
+	n := len(dst)
+	C.call_divide_fixed(t.table, floats(dst), dataOf[C.uint64_t](words[:2*n]), C.long(n), C.double(divisor))
+}
+
+func (t native) AddColumns(sum, columns, weights []int32) {
+	rows, cols := len(sum), len(weights)
+	C.call_add_columns(t.table, ints(sum), ints(columns[:rows*cols]), ints(weights), C.long(rows), C.long(cols))
+}
+
+func (t native) DotColumns(dots []int64, columns []int32, stride int, x []int32) {
+	rows, cols := len(x), len(dots)
+	columns = columns[:max(0, (cols-1)*stride+rows)]
+	C.call_dot_columns(t.table, dataOf[C.int64_t](dots), ints(columns), C.long(stride), ints(x),
+		C.long(rows), C.long(cols))
+}
+
+func (t native) transpose(dst, src []float32, rows, cols int) {
+	C.call_transpose(t.table, floats(dst), floats(src), C.long(rows), C.long(cols))
+}

@@ -1,0 +1,100 @@
+//go:build cgo && unix && (amd64 || arm64)
+
+package kernels
+
+import (
+	"fmt"
+	"math"
+	"math/big"
+	"math/rand/v2"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func generate[T any](n int, next func() T) []T {
+	values := make([]T, n)
+	for i := range values {
+		values[i] = next()
+	}
+	return values
+}
+
+// inputs generates the arguments of the loops.
+type inputs struct{ *rand.Rand }
+
+func (in inputs) integer() int32  { return int32(in.Uint32()) }
+func (in inputs) normal() float32 { return float32(in.NormFloat64()) }
+
+// anyFloat has any exponent, and often trailing zeros, which make ties.
+func (in inputs) anyFloat() float32 { return math.Float32frombits(in.Uint32() &^ (1<<in.IntN(24) - 1)) }
+
+// word has runs of equal bits at both ends, which make carries and ties.
+func (in inputs) word() uint64 {
+	return uint64(int64(in.Uint64()<<in.IntN(65))>>in.IntN(64)) ^ in.Uint64N(2)
+}
+
+// loopCases returns each loop's results for n elements.
+var loopCases = map[string]func(l Loops, in inputs, n int) []any{
+	"AllFinite": func(l Loops, in inputs, n int) []any { return []any{l.AllFinite(generate(n, in.anyFloat))} },
+	"AdamW": func(l Loops, in inputs, n int) []any {
+		params, first, second := generate(n, in.normal), generate(n, in.normal), generate(n, in.Float32)
+		l.AdamW(params, first, second, generate(n, in.anyFloat), AdamWScalars{0.99, 0.1, 0.001, 0.999, -0.3, 0.7, 1e-4})
+		return []any{params, first, second}
+	},
+	"AddFixed": func(l Loops, in inputs, n int) []any {
+		words := generate(2*n, in.word)
+		largest, overflow := l.AddFixed(words, generate(n, in.anyFloat))
+		return []any{words, largest, overflow}
+	},
+	"DivideFixed": func(l Loops, in inputs, n int) []any {
+		quotients := make([]float32, n)
+		l.DivideFixed(quotients, generate(2*n, in.word), float64(1+n%3))
+		return []any{quotients}
+	},
+	"AddColumns": func(l Loops, in inputs, n int) []any {
+		sum := generate(n, in.integer)
+		l.AddColumns(sum, generate(5*n, in.integer), generate(n%5, in.integer))
+		return []any{sum}
+	},
+	"DotColumns": func(l Loops, in inputs, n int) []any {
+		dots := generate(n%5, in.Int64)
+		l.DotColumns(dots, generate(5*(n+3), in.integer), n+3, generate(n, in.integer))
+		return []any{dots}
+	},
+	"transpose": func(l Loops, in inputs, n int) []any {
+		rows, cols := n%37, n%19
+		dst := make([]float32, rows*cols+1) // The last element must remain zero.
+		l.transpose(dst, generate(rows*cols, in.normal), rows, cols)
+		return []any{dst}
+	},
+}
+
+func TestNativeLoopsMatchPortable(t *testing.T) {
+	for name, run := range loopCases {
+		t.Run(name, func(t *testing.T) {
+			for n := range 150 {
+				// The text distinguishes all values, including the sign of zero, but not NaNs.
+				results := func(l Loops) string {
+					return fmt.Sprint(run(l, inputs{rand.New(rand.NewPCG(1, uint64(n)))}, n))
+				}
+				want := results(portable{})
+				for i, table := range Tables() {
+					require.Equal(t, want, results(nativeOf(table)), "table %d, %d elements", i, n)
+				}
+			}
+		})
+	}
+}
+
+func TestFixedToFloat64RoundsOnce(t *testing.T) {
+	in := inputs{rand.New(rand.NewPCG(1, 2))}
+	for range 50_000 {
+		low, high := in.word(), in.word()
+		units := new(big.Int).Lsh(big.NewInt(int64(high)), 64)
+		want, _ := units.Add(units, new(big.Int).SetUint64(low)).Float64()
+		if got := FixedToFloat64(low, high) * 0x1p96; got != want {
+			require.Equal(t, want, got, "%016x %016x", high, low)
+		}
+	}
+}
