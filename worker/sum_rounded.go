@@ -108,11 +108,10 @@ func (s *roundedSum) add(c *contribution) error {
 	return s.exact.addTotals(c)
 }
 
-// addRange whitens, rounds and adds the elements of a gradient in [lo, hi). It works on a copy,
-// because the cache keeps c for a retry of the step, which must not whiten it a second time.
+// addRange whitens, rounds and adds the elements of a gradient in [lo, hi). It leaves c unchanged,
+// because the cache keeps it for a retry of the step, which must not whiten it a second time.
 func (s *roundedSum) addRange(c *contribution, lo, hi int) error {
-	copy(s.scratch, c.grad)
-	s.basis().Covering(lo, hi).Whiten(s.scratch)
+	s.basis().Covering(lo, hi).Whiten(s.scratch, c.grad)
 	values := s.scratch[lo:hi]
 	s.rounding.Slice(lo, hi).Round(values)
 	return s.exact.acc.Add(lo, values, s.exact.limit)

@@ -71,39 +71,46 @@ func (b Basis) Covering(lo, hi int) Basis {
 	return Basis{groups: slices.DeleteFunc(slices.Clone(b.groups), isOutside), size: hi - lo}
 }
 
-// Whiten expresses a gradient in the basis, in place.
-func (b Basis) Whiten(grad []float32) {
-	b.transform(grad, func(g *groupBasis) []float32 { return g.whiten })
+// Whiten sets dst to a gradient expressed in the basis. The two may be the same slice. It writes only
+// the groups that the basis covers.
+func (b Basis) Whiten(dst, grad []float32) {
+	b.transform(dst, grad, func(g *groupBasis) []float32 { return g.whiten })
 }
 
-// Restore is the inverse of Whiten.
+// Restore is the inverse of Whiten, in place.
 func (b Basis) Restore(grad []float32) {
-	b.transform(grad, func(g *groupBasis) []float32 { return g.restore })
+	b.transform(grad, grad, func(g *groupBasis) []float32 { return g.restore })
 }
 
-func (b Basis) transform(grad []float32, factorsOf func(*groupBasis) []float32) {
+func (b Basis) transform(dst, grad []float32, factorsOf func(*groupBasis) []float32) {
 	parallel.Ranges(len(b.groups), b.size, func(lo, hi int) {
 		var scratch []float32
 		for i := lo; i < hi; i++ {
 			g := &b.groups[i]
-			values := grad[g.offset:][:g.Size]
-			factors := factorsOf(g)
-			if !g.muon || factors == nil {
-				for j, factor := range factors {
-					values[j] *= factor
-				}
-				continue
+			from := grad[g.offset:][:g.Size]
+			if g.muon && &dst[0] == &grad[0] { // A matmul cannot work in place.
+				scratch = append(scratch[:0], from...)
+				from = scratch
 			}
-
-			scratch = append(scratch[:0], values...)
-			cols := g.FactorCols
-			if rows := g.Size / cols; rows > cols {
-				kernels.Matmul(values, scratch, factors, rows, cols, cols)
-			} else {
-				kernels.Matmul(values, factors, scratch, rows, rows, cols)
-			}
+			g.multiply(dst[g.offset:][:g.Size], from, factorsOf(g))
 		}
 	})
+}
+
+// multiply applies g.whiten or g.restore to the group's gradient.
+func (g *groupBasis) multiply(dst, grad, factors []float32) {
+	switch cols := g.FactorCols; {
+	case factors == nil:
+		copy(dst, grad)
+	case !g.muon:
+		for i, factor := range factors {
+			dst[i] = grad[i] * factor
+		}
+	case g.Size/cols > cols:
+		kernels.Matmul(dst, grad, factors, g.Size/cols, cols, cols)
+	default:
+		kernels.Matmul(dst, factors, grad, g.Size/cols, g.Size/cols, cols)
+	}
 }
 
 // adamWBasis returns the factors of the elements whose second moments are v.

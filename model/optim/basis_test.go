@@ -32,7 +32,7 @@ func TestMuonBasisWhitensTheMomentum(t *testing.T) {
 	c := newMuon(1)
 	s, groups := skewedState(t, c)
 	whitened := slices.Clone(s.M)
-	c.Basis(s, groups).Whiten(whitened)
+	c.Basis(s, groups).Whiten(whitened, whitened)
 
 	assert.Greater(t, mat.Cond(dense(64, 4, s.M[:256]), 2), 10.0, "the tall momentum")
 	assert.InDelta(t, 1, mat.Cond(dense(64, 4, whitened[:256]), 2), 0.01, "the whitened tall momentum")
@@ -48,7 +48,7 @@ func TestAdamWBasisEqualizesTheSecondMoments(t *testing.T) {
 	}
 	assert.Greater(t, slices.Max(roots[:256])/slices.Min(roots[:256]), float32(10))
 
-	c.Basis(s, groups).Whiten(roots)
+	c.Basis(s, groups).Whiten(roots, roots)
 	assert.InDelta(t, 1, slices.Max(roots[:256])/slices.Min(roots[:256]), 0.05)
 }
 
@@ -59,7 +59,7 @@ func TestRestoreInvertsWhiten(t *testing.T) {
 		got := slices.Clone(want)
 		basis := c.Basis(s, groups)
 
-		basis.Whiten(got)
+		basis.Whiten(got, got)
 		assert.NotEqual(t, want[256:264], got[256:264], "the vector must use AdamW's basis")
 		basis.Restore(got)
 		assert.InDeltaSlice(t, want, got, 1e-5, c.Optimizer)
@@ -71,7 +71,7 @@ func TestBasisOfInitialStateChangesNothing(t *testing.T) {
 	c := newMuon(1)
 	want := normal("grad", 40)
 	got := slices.Clone(want)
-	c.Basis(NewState(make([]float32, 40), 32), groups).Whiten(got)
+	c.Basis(NewState(make([]float32, 40), 32), groups).Whiten(got, got)
 	assert.Equal(t, want, got)
 }
 
@@ -83,7 +83,7 @@ func TestWhiteningIsBounded(t *testing.T) {
 	s.V[0] = 1
 
 	grad := slices.Repeat([]float32{1}, 40)
-	newMuon(1).Basis(s, groups).Whiten(grad)
+	newMuon(1).Basis(s, groups).Whiten(grad, grad)
 	assert.InDelta(t, 100, slices.Max(grad[:32]), 1e-3, "Muon")
 	assert.InDelta(t, 100, slices.Max(grad[32:]), 1e-3, "AdamW")
 }

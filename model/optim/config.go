@@ -132,7 +132,8 @@ func (c Config) Update(s *State, grad []float32, factor float64, groups ...Group
 	}
 
 	norm = ClipGlobalNorm(grad, c.MaxGradNorm)
-	if err := cmp.Or(c.Validate(), s.check(), checkStep(len(s.Params), grad, factor, groups)); err != nil {
+	err = cmp.Or(c.Validate(), s.check(), checkStep(len(s.Params), grad, factor, groups), checkRange(grad, norm))
+	if err != nil {
 		return norm, fmt.Errorf("optimizer: %w", err)
 	}
 	if want := len(s.Params) - c.MuonParams(groups); len(s.V) != want {
@@ -178,13 +179,6 @@ func checkStep(n int, grad []float32, factor float64, groups []Group) error {
 		return fmt.Errorf("learning rate factor is %v, want a number in [0, +Inf)", factor)
 	}
 
-	for i, g := range grad {
-		if !(g >= -maxGrad && g <= maxGrad) {
-			return numeric.Errorf("gradient of parameter %d is %v, want a finite number of magnitude at most %g",
-				i, g, float64(maxGrad))
-		}
-	}
-
 	for _, g := range groups {
 		n -= g.Size
 		validSize := g.Size >= 1 && n >= 0 && g.Size%max(g.FactorCols, 1) == 0
@@ -196,6 +190,20 @@ func checkStep(n int, grad []float32, factor float64, groups []Group) error {
 
 	if n != 0 {
 		return fmt.Errorf("the groups omit %d of %d parameters", n, len(grad))
+	}
+	return nil
+}
+
+// checkRange checks that no element exceeds maxGrad, given the gradient's norm before clipping.
+func checkRange(grad []float32, norm float64) error {
+	if norm < maxGrad/2 { // The norm bounds every element, so an ordinary step needs no scan.
+		return nil
+	}
+	for i, g := range grad {
+		if !(g >= -maxGrad && g <= maxGrad) {
+			return numeric.Errorf("gradient of parameter %d is %v, want a finite number of magnitude at most %g",
+				i, g, float64(maxGrad))
+		}
 	}
 	return nil
 }
