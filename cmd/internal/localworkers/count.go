@@ -33,9 +33,9 @@ func (m Machine) Count(d Demand) int {
 func (d Demand) workerMemory() int64 {
 	const (
 		frozen = 4 // A weight is a float32.
-		// A trained weight also has a gradient, an exact sum of 8 bytes, a trainer state of
-		// three values, and an encoded copy of that state.
-		trained = frozen * (1 + 1 + 2 + 3 + 3)
+		// A trained weight has two more copies, a gradient in the engine, that of a micro-batch and the
+		// mean, an exact sum of 16 bytes, and a trainer state of three values.
+		trained = frozen + 2*4 + 3*4 + 16 + 3*4
 	)
 	if d.FineTunes {
 		return trained*d.Parameters + model.DefaultMaxMemory

@@ -29,6 +29,13 @@ func TestCount(t *testing.T) {
 	}
 }
 
+// A worker that fine-tunes T5-Small has a measured peak of 3,913 to 4,464 MiB.
+func TestMemoryOfFineTuning(t *testing.T) {
+	mib := Demand{Parameters: 60_506_624, FineTunes: true}.workerMemory() >> 20
+	assert.GreaterOrEqual(t, mib, int64(3913))
+	assert.LessOrEqual(t, mib, int64(4464))
+}
+
 func TestWorkersShareAllCores(t *testing.T) {
 	for _, c := range []struct {
 		cores int
