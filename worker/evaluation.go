@@ -98,7 +98,7 @@ type evaluationKey struct {
 }
 
 type cachedChunk struct {
-	input  ids.Digest // Another build of the coordinator may tokenize the examples differently.
+	input  ids.Digest // Another leader may divide or tokenize the examples differently.
 	report []byte     // The encoding takes a fraction of the message's memory.
 }
 

@@ -122,8 +122,14 @@ func TestClaimStandsWithoutAnotherWorker(t *testing.T) {
 // newEvaluatingFleet returns a fleet whose members each hold two chunks of the first evaluation.
 func newEvaluatingFleet(t *testing.T, workers int) *fleet {
 	t.Helper()
+	return newFleetWithExamples(t, workers, workers*evalAhead*evalChunkSize)
+}
+
+// newFleetWithExamples returns a fleet that has begun to evaluate that many examples.
+func newFleetWithExamples(t *testing.T, workers, examples int) *fleet {
+	t.Helper()
 	const row = `{"premise":"words","hypothesis":"words","label":"entailment","idx":%d}`
-	rows := make([]string, workers*evalAhead*evalChunkSize)
+	rows := make([]string, examples)
 	for i := range rows {
 		rows[i] = fmt.Sprintf(row, i)
 	}

@@ -17,9 +17,11 @@ import (
 )
 
 const (
-	// evalChunkSize is the number of examples per chunk. A worker batches all of its pending
+	// evalChunkSize is the largest number of examples per chunk. A worker batches all of its pending
 	// chunks.
 	evalChunkSize = 16
+	// manyChunks is the number of chunks per worker beyond which one more makes little difference.
+	manyChunks = 8
 	// A worker is assigned about evalHold worth of chunks, and at least evalAhead, so that it never
 	// idles.
 	evalHold     = 500 * time.Millisecond
@@ -82,7 +84,7 @@ func newEvaluation(jr *jobRun, step ids.Step, untuned, full bool) *evaluation {
 	}
 
 	examples := len(set.Examples)
-	n := (examples + evalChunkSize - 1) / evalChunkSize
+	n := chunkCount(examples, len(jr.gen.ranks)+len(jr.spareWorkers()))
 	e := &evaluation{
 		term:     jr.term,
 		run:      jr,
@@ -103,6 +105,23 @@ func newEvaluation(jr *jobRun, step ids.Step, untuned, full bool) *evaluation {
 	}
 	e.requeue()
 	return e
+}
+
+// chunkCount returns the number of chunks into which the examples are divided evenly.
+//
+// Each worker gets as many as the others. In full chunks, 56 examples would occupy only four of 16
+// workers. They are no smaller than that requires, because each pass has a fixed cost.
+//
+// The chunks of a long evaluation do not depend on the workers, so that a new leader can use the
+// cached ones even if it has lost a worker. A short one is then recomputed, because a worker's
+// cache compares the examples.
+func chunkCount(examples, workers int) int {
+	chunks := (examples + evalChunkSize - 1) / evalChunkSize
+	perWorker := (chunks + workers - 1) / workers
+	if perWorker > manyChunks {
+		return chunks
+	}
+	return min(examples, perWorker*workers)
 }
 
 // recordCachedChunks records what a worker has evaluated for an earlier leader. cached may be nil.
@@ -227,11 +246,13 @@ func (e *evaluation) evaluators() []*tracker.Worker {
 
 // bounds returns the half-open range of examples in a chunk.
 func (e *evaluation) bounds(chunk int) (from, to int) {
-	return chunk * evalChunkSize, min((chunk+1)*evalChunkSize, len(e.outputs))
+	return chunk * len(e.outputs) / len(e.chunks), (chunk + 1) * len(e.outputs) / len(e.chunks)
 }
 
 // done returns the approximate number of completed examples.
-func (e *evaluation) done() int { return len(e.outputs) - min(e.missing*evalChunkSize, len(e.outputs)) }
+func (e *evaluation) done() int {
+	return len(e.outputs) - e.missing*len(e.outputs)/max(1, len(e.chunks))
+}
 
 // evaluate assigns chunks to the workers that have unused capacity.
 func (e *evaluation) evaluate() {

@@ -1,0 +1,36 @@
+package leader
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+)
+
+func TestChunkCount(t *testing.T) {
+	for _, c := range []struct{ examples, workers, want int }{
+		{56, 1, 4},
+		{56, 3, 6},
+		{56, 16, 16},
+		{5, 16, 5},
+		{277, 16, 32},
+		{10_000, 15, 625},
+		{10_000, 16, 625},
+	} {
+		assert.Equal(t, c.want, chunkCount(c.examples, c.workers), "%+v", c)
+	}
+}
+
+func TestSmallEvaluationUsesEveryWorker(t *testing.T) {
+	f := newFleetWithExamples(t, 4, 14)
+	e := f.leader.run.eval
+
+	var shares [][2]int
+	for _, w := range f.sessions {
+		for _, chunk := range e.awaitedFrom(w) {
+			from, to := e.bounds(chunk)
+			shares = append(shares, [2]int{from, to})
+		}
+		assert.Len(t, e.awaitedFrom(w), 1)
+	}
+	assert.ElementsMatch(t, [][2]int{{0, 3}, {3, 7}, {7, 10}, {10, 14}}, shares)
+}
