@@ -29,8 +29,6 @@ import (
 )
 
 const (
-	// Streams is the maximum number of concurrent weight downloads per replica.
-	Streams = 4
 	// turnTimeout is how long a download may stall before its slot is released.
 	turnTimeout = 10 * time.Second
 	// positionInterval is the time between position updates to a queued worker.
@@ -44,14 +42,14 @@ type Server struct {
 	coordpb.UnimplementedModelsServer
 	loaded func() *job.Handle
 	logger *slog.Logger
-	slots  *fifoSemaphore
+	slots  slots
 
 	turnTimeout time.Duration // Overridden in tests.
 }
 
 // NewServer returns a server for the model of the current job. loaded returns nil if there is none.
 func NewServer(loaded func() *job.Handle, logger *slog.Logger) *Server {
-	return &Server{loaded: loaded, logger: logger, slots: newLine(Streams), turnTimeout: turnTimeout}
+	return &Server{loaded: loaded, logger: logger, turnTimeout: turnTimeout}
 }
 
 type model struct {
@@ -243,6 +241,7 @@ func (s *Server) send(f io.Reader, stream grpc.ServerStreamingServer[coordpb.Mod
 			if err := stream.Send(&coordpb.ModelChunk{Data: chunk[:n]}); err != nil {
 				return err
 			}
+			s.slots.recordSent(n)
 			sent()
 		}
 

@@ -165,7 +165,7 @@ func TestWorkersWaitForTheirTurn(t *testing.T) {
 		return <-r.pieces
 	}
 
-	for i := range Streams {
+	for i := range minSlots {
 		m := begin()
 		require.NotEmptyf(t, m.Data, "worker %d waits (%d ahead)", i, m.Ahead)
 	}
@@ -180,7 +180,7 @@ func TestWorkersWaitForTheirTurn(t *testing.T) {
 	for range streams[0].pieces {
 	}
 
-	for m := range streams[Streams].pieces {
+	for m := range streams[minSlots].pieces {
 		if len(m.Data) > 0 {
 			break
 		}
@@ -198,7 +198,7 @@ func TestWorkersWaitForTheirTurn(t *testing.T) {
 	// Fill all slots with downloads that stall after one chunk.
 	s.turnTimeout = time.Millisecond
 	ctx = t.Context()
-	for range Streams {
+	for range minSlots {
 		begin()
 	}
 
