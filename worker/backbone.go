@@ -14,6 +14,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"sync"
+
 	"github.com/dptune/dpt/coordinator/coordpb"
 	"github.com/dptune/dpt/coordinator/ids"
 	"github.com/dptune/dpt/internal/fault"
@@ -33,6 +35,8 @@ const (
 	fetchAttempts = 3
 	// fetchLogInterval is the time between progress messages.
 	fetchLogInterval = 10 * time.Second
+	// slowDownload is the projected time from which another source is worth a restart of the worker.
+	slowDownload = 5 * time.Minute
 	// maxModelFiles limits the number of files in a model.
 	maxModelFiles = 10_000
 )
@@ -92,14 +96,14 @@ func (s *session) loadBackbone(ctx context.Context, name string, want ids.Digest
 		s.Logger.Info("cannot load the model from the coordinator's path", "reason", err)
 	}
 
-	return s.readAhead(ctx, func(ctx context.Context) error { return s.loadCached(ctx, want) })
+	return s.readAhead(ctx, func(ctx context.Context) error { return s.loadCached(ctx, name, want) })
 }
 
 // loadCached loads the model from the cache, downloading it if it is missing or corrupt.
-func (s *session) loadCached(ctx context.Context, want ids.Digest) error {
+func (s *session) loadCached(ctx context.Context, name string, want ids.Digest) error {
 	for try := 1; ; try++ {
 		entry, err := s.Cache.Open(ctx, want.String(), func(dir string, makeRoom func(int64) error) error {
-			return s.fetchModel(ctx, want, dir, makeRoom)
+			return s.fetchModel(ctx, name, want, dir, makeRoom)
 		})
 		if errors.Is(err, errModelDownload) {
 			return err
@@ -163,7 +167,9 @@ func (w *worker) closeBackbone() (err error) {
 }
 
 // fetchModel downloads the missing files of a model into dir.
-func (s *session) fetchModel(ctx context.Context, want ids.Digest, dir string, makeRoom func(int64) error) error {
+func (s *session) fetchModel(
+	ctx context.Context, name string, want ids.Digest, dir string, makeRoom func(int64) error,
+) error {
 	list, err := s.models.Describe(ctx, &coordpb.DescribeModel{Digest: want[:]})
 	if err != nil {
 		return fmt.Errorf("%w: %w", errModelDownload, plainError(err))
@@ -185,6 +191,7 @@ func (s *session) fetchModel(ctx context.Context, want ids.Digest, dir string, m
 
 	s.Logger.Info("downloading the model from the coordinator", "bytes", total, "into", s.Cache.Dir)
 	began := time.Now()
+	received := s.watchPace(name, total)
 	for _, f := range list.Files {
 		path := filepath.Join(dir, filepath.FromSlash(f.Name))
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
@@ -198,7 +205,7 @@ func (s *session) fetchModel(ctx context.Context, want ids.Digest, dir string, m
 			continue
 		}
 
-		if err := s.fetchWeights(ctx, want, f, path); err != nil {
+		if err := s.fetchWeights(ctx, want, f, path, received); err != nil {
 			return err
 		}
 	}
@@ -207,8 +214,26 @@ func (s *session) fetchModel(ctx context.Context, want ids.Digest, dir string, m
 	return nil
 }
 
+// watchPace returns a function that takes the size of each chunk of a model, and calls SlowDownload
+// if they arrive too slowly. It first waits a tenth of slowDownload, because even a fast coordinator
+// queues a download for a few seconds.
+func (c Config) watchPace(path string, total int64) func(bytes int) {
+	began := time.Now()
+	received := 0
+	var once sync.Once
+	return func(bytes int) {
+		received += bytes
+		due := float64(time.Since(began)) / float64(slowDownload) // This share should have arrived.
+		if c.SlowDownload != nil && due >= 0.1 && float64(received) < due*float64(total) {
+			once.Do(func() { c.SlowDownload(path) })
+		}
+	}
+}
+
 // fetchWeights downloads one weights file. Its content is verified later, by the backbone's digest.
-func (s *session) fetchWeights(ctx context.Context, model ids.Digest, f *coordpb.ModelFile, path string) error {
+func (s *session) fetchWeights(
+	ctx context.Context, model ids.Digest, f *coordpb.ModelFile, path string, received func(int),
+) error {
 	lastReport := time.Now()
 	source := func(ctx context.Context, offset int64) (io.ReadCloser, error) {
 		ctx, cancel := context.WithCancel(ctx)
@@ -217,7 +242,7 @@ func (s *session) fetchWeights(ctx context.Context, model ids.Digest, f *coordpb
 			cancel()
 			return nil, fmt.Errorf("%w: %w", errModelDownload, plainError(err))
 		}
-		return &transfer.ChunkReader{Next: s.modelChunks(stream), Cancel: cancel}, nil
+		return &transfer.ChunkReader{Next: s.modelChunks(stream, received), Cancel: cancel}, nil
 	}
 
 	return download.Fetch(ctx, path, download.File{Size: f.Size}, source, download.Options{
@@ -236,7 +261,9 @@ func (s *session) fetchWeights(ctx context.Context, model ids.Digest, f *coordpb
 
 // modelChunks returns a function that receives the next chunk, which is empty while the download is
 // queued.
-func (s *session) modelChunks(stream grpc.ServerStreamingClient[coordpb.ModelChunk]) func() ([]byte, error) {
+func (s *session) modelChunks(
+	stream grpc.ServerStreamingClient[coordpb.ModelChunk], received func(int),
+) func() ([]byte, error) {
 	var ahead int32 // This is the queue position that was last logged.
 	return func() ([]byte, error) {
 		m, err := stream.Recv()
@@ -256,6 +283,7 @@ func (s *session) modelChunks(stream grpc.ServerStreamingClient[coordpb.ModelChu
 			s.Logger.Info("model download queued behind other workers", "ahead", m.Ahead)
 		}
 		ahead = m.Ahead
+		received(len(m.Data))
 		return m.Data, nil
 	}
 }

@@ -17,8 +17,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"io"
+
 	"github.com/dptune/dpt/cmd/internal/cli"
 	"github.com/dptune/dpt/cmd/internal/flags"
+	"github.com/dptune/dpt/cmd/internal/flags/models"
 	"github.com/dptune/dpt/cmd/internal/flags/security"
 	"github.com/dptune/dpt/cmd/internal/localworkers"
 	"github.com/dptune/dpt/cmd/internal/web/metrics"
@@ -29,6 +32,7 @@ import (
 	"github.com/dptune/dpt/internal/net/download"
 	"github.com/dptune/dpt/internal/userdir"
 	"github.com/dptune/dpt/model"
+	"github.com/dptune/dpt/model/hub"
 	"github.com/dptune/dpt/worker"
 )
 
@@ -44,19 +48,19 @@ func MainIfSubprocess() {
 const name = "dpt-worker"
 
 type workerFlags struct {
-	coord              []string
-	endpoints          *endpoints.Set // endpoints holds coord and the addresses learned from it.
-	listen, advertise  string
-	id                 string
-	modelDir, cacheDir string
-	waitTimeout        time.Duration
-	stopWaiting        func() bool // stopWaiting ends the limit on the waits before worker.Run.
-	joined             atomic.Bool // joined is set once a coordinator has admitted the worker.
-	cacheGB            float64
-	security           security.Flags
-	monitor            flags.HTTP
-	engine             flags.Device
-	log                cli.Log
+	coord             []string
+	endpoints         *endpoints.Set // endpoints holds coord and the addresses learned from it.
+	listen, advertise string
+	id                string
+	model, cacheDir   string
+	waitTimeout       time.Duration
+	stopWaiting       func() bool // stopWaiting ends the limit on the waits before worker.Run.
+	joined            atomic.Bool // joined is set once a coordinator has admitted the worker.
+	cacheGB           float64
+	security          security.Flags
+	monitor           flags.HTTP
+	engine            flags.Device
+	log               cli.Log
 }
 
 // New returns the dpt-worker command.
@@ -85,8 +89,8 @@ func New() *cli.Command {
 	f.security.BindRoleless(cmd.Group("Security"))
 	f.monitor.Bind(cmd.Group("Monitoring"))
 	g = cmd.Group("Backbone")
-	g.String(&f.modelDir, "model", "load the backbone from `DIR`").
-		DefaultText("the coordinator's path, or a downloaded copy")
+	g.String(&f.model, "model", "load "+models.Usage).
+		DefaultText("the coordinator's path, or a copy downloaded from it")
 	g.String(&f.cacheDir, "cache", "cache downloaded backbones in `DIR`, which workers may share", cli.NotEmpty).
 		DefaultText("dpt/models in the user's cache directory")
 	g.Float(&f.cacheGB, "cache-size", "limit the cache to `GB`, evicting the least recently used models",
@@ -154,7 +158,7 @@ func (f *workerFlags) start(ctx context.Context, cmd *cli.Command, std cli.IO) e
 
 	f.endpoints = flags.Endpoints(f.coord)
 	return f.withCredentials(ctx, credentials, logger, func(ctx context.Context, secure *auth.Transport) error {
-		return f.run(ctx, options, secure, credentials.Mode(), logger)
+		return f.run(ctx, options, secure, credentials.Mode(), logger, std.Err)
 	})
 }
 
@@ -170,6 +174,7 @@ func (f *workerFlags) check(cmd *cli.Command, credentials security.Credentials) 
 
 func (f *workerFlags) run(
 	ctx context.Context, options model.Options, secure *auth.Transport, mode security.Mode, logger *slog.Logger,
+	progress io.Writer,
 ) error {
 	port, err := f.monitor.Open("dpt-worker", secure, mode, logger)
 	if err != nil {
@@ -208,11 +213,17 @@ func (f *workerFlags) run(
 		return err
 	}
 
+	// A download from the hub is no wait for a coordinator, so --wait-timeout must not end it.
 	f.stopWaiting()
+	modelDir, err := models.Find(ctx, f.model, logger, progress)
+	if err != nil {
+		return err
+	}
+
 	return worker.Run(ctx, worker.Config{
 		Coordinators: f.coord, Endpoints: f.endpoints, ID: cmp.Or(f.id, newID()),
-		Listener: listener, Advertise: advertise, Model: f.modelDir, WaitTimeout: f.waitTimeout,
-		Cache:   f.modelCache(logger),
+		Listener: listener, Advertise: advertise, Model: modelDir, WaitTimeout: f.waitTimeout,
+		Cache: f.modelCache(logger), SlowDownload: func(path string) { logger.Warn(slowDownloadAdvice(path)) },
 		Options: options, Version: cli.Version(), Logger: logger, Observer: joinObserver{observer, &f.joined},
 		Credentials: worker.Credentials{
 			Coordinator:     secure.CoordinatorCredentials(),
@@ -222,11 +233,21 @@ func (f *workerFlags) run(
 	})
 }
 
+// slowDownloadAdvice names another source for the model that the coordinator has at path. It pins the
+// revision, because the coordinator rejects any other weights.
+func slowDownloadAdvice(path string) string {
+	const slow = "the download from the coordinator is slow; "
+	if repo, ok := hub.Origin(path); ok {
+		return slow + "to use the hub instead, restart this worker with --model " + repo.String()
+	}
+	return slow + "if this machine has a copy of the model, restart this worker with --model DIR"
+}
+
 // modelCache returns the cache of downloaded backbones, or nil if no directory is writable. That is
 // not an error, because the worker may find the backbone at the coordinator's path.
 func (f *workerFlags) modelCache(logger *slog.Logger) *download.Cache {
 	cache := &download.Cache{Dir: f.cacheDir, Max: int64(f.cacheGB * 1e9), Logger: logger}
-	if f.cacheDir != "" || f.modelDir != "" { // A worker with --model downloads nothing.
+	if f.cacheDir != "" || f.model != "" { // A worker with --model does not use this cache.
 		return cache
 	}
 
